@@ -497,7 +497,6 @@ func (c *limitSearch) handlerChanged(window sample) bool {
 	return true
 }
 
-// nextHigherLimit is the higher limit to try next.
 func (c *limitSearch) nextHigherLimit() int {
 	return min(max(c.limit+1, int(math.Round(float64(c.limit)*c.higher.factor))), c.highest)
 }

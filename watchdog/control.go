@@ -10,7 +10,7 @@ import (
 	"github.com/weir-run/weir/internal/fwatchdog/parent"
 )
 
-// How a local replica obeys the weir that has started it; see contract.Order.
+// How a local replica is controlled by the weir that has started it; see contract.ControlMessage.
 
 const (
 	// parentExitGrace is how long requests may take to finish after weir's end.
@@ -19,13 +19,13 @@ const (
 	slotReleaseGrace = 50 * time.Millisecond
 )
 
-// serveControlMessages obeys orders until weir has ended, and then ends the Watchdog.
+// serveControlMessages handles control messages until weir has ended, and then ends the Watchdog.
 func (w *Watchdog) serveControlMessages(drain context.CancelCauseFunc) {
 	parent.Receive(func(message contract.ControlMessage) { w.handleControlMessage(message, drain) }, w.Wake)
 	sleeps := w.supervisor != nil && w.supervisor.State().Paused()
 	w.parentAdmission.ParentExited()
 	drain(errors.New("weir has ended"))
-	if !sleeps { // a sleeper waits for its turn, and then has kill_grace
+	if !sleeps { // a sleeper waits for the wake lock, and then has kill_grace
 		time.AfterFunc(parentExitGrace, w.Kill)
 	}
 }

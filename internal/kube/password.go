@@ -16,7 +16,7 @@ import (
 
 const (
 	passwordKey = "password"
-	// passwordCheckInterval is how often KeepPassword looks at the Secret.
+	// passwordCheckInterval is how often ReconcilePassword looks at the Secret.
 	passwordCheckInterval = 10 * time.Second
 )
 

@@ -48,7 +48,7 @@ const (
 	// That holds until EventBackgroundStartEnded, which follows when a request arrives or the wait ends.
 	EventBackgroundStart      = "unasked"
 	EventBackgroundStartEnded = "asked"
-	// EventInUse means that the handler does not give way. Text says why, and can follow "because".
+	// EventInUse means that the handler is not preempted. Text says why, and can follow "because".
 	EventInUse = "inUse"
 	// EventUnused means that weir may stop the replica.
 	EventUnused = "unused"

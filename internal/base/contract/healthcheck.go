@@ -5,7 +5,7 @@ import (
 	"strings"
 )
 
-// Monitors are health checks and scrapes of a function's own paths. Neither program counts them as load.
+// Neither program counts health checks and scrapes of a function's own paths as load.
 
 const (
 	// HeaderHealthCheck marks a request that a gateway has not counted, so that fwatchdog does not count it either. In
@@ -20,7 +20,7 @@ const (
 	GRPCServing = "\x00\x00\x00\x00\x02\x08\x01"
 )
 
-// healthCheckUserAgents are the beginnings of the User-Agents of monitors.
+// healthCheckUserAgents are the beginnings of the User-Agents of health checkers and scrapers.
 var healthCheckUserAgents = [...]string{
 	"kube-probe/",
 	"Prometheus/", "Blackbox Exporter/", "Blackbox-Exporter/", "vm_promscrape", "Alloy/", "GrafanaAgent/", "otelcol",
@@ -30,7 +30,7 @@ var healthCheckUserAgents = [...]string{
 	"Envoy/HC", "Consul Health Check", "Uptime-Kuma/", "grpc_health_probe",
 }
 
-// MayBeHealthCheck reports whether r has the form of a monitor's request: a GET, HEAD or OPTIONS without a body or
+// MayBeHealthCheck reports whether r has the form of a health check or scrape: a GET, HEAD or OPTIONS without a body or
 // Upgrade, or a gRPC health check. A browser's preflight needs the function's own answer. path is the one that the function gets.
 func MayBeHealthCheck(r *http.Request, path string) bool {
 	switch r.Method {
@@ -44,7 +44,7 @@ func MayBeHealthCheck(r *http.Request, path string) bool {
 	return false
 }
 
-// FromHealthChecker reports whether the header of r is that of a well-known monitor. Anybody can send one.
+// FromHealthChecker reports whether the header of r is that of a well-known health checker. Anybody can send one.
 func FromHealthChecker(r *http.Request) bool {
 	if agent := r.Header["User-Agent"]; len(agent) > 0 && agent[0] != "" {
 		for _, prefix := range &healthCheckUserAgents {

@@ -1,6 +1,6 @@
 package contract
 
-// HeaderHandlerCondition is set by /_/ready if fwatchdog may start its handler more than once. Such a fwatchdog obeys HeaderHasOtherPod.
+// HeaderHandlerCondition is set by /_/ready if fwatchdog may start its handler more than once. Such a fwatchdog honors HeaderHasOtherPod.
 const HeaderHandlerCondition = "X-Watchdog-Handler"
 
 // Values of HeaderHandlerCondition.

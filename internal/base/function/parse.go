@@ -24,7 +24,6 @@ type Sources struct {
 	TemplateAnnotations, TemplateLabels map[string]string
 }
 
-// sourcesByPrecedence are the sources in order of precedence.
 var sourcesByPrecedence = [...]struct {
 	name string
 	of   func(*Sources) map[string]string

@@ -169,7 +169,7 @@ func parseTimeOfDay(text string) (TimeOfDay, error) {
 	return TimeOfDay(time.Duration(h)*time.Hour + time.Duration(m)*time.Minute), nil
 }
 
-// timeZoneCache caches time zones, because thousands of functions may use the same one, and each takes
+// timeZoneCache exists because thousands of functions may use the same zone, and each takes
 // some kilobytes. Only existing zones are cached.
 var timeZoneCache sync.Map // string → *time.Location
 

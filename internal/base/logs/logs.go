@@ -32,7 +32,6 @@ const (
 	closeTimeout = 2 * time.Second
 )
 
-// flushUrgency is how soon a buffer must be written.
 type flushUrgency int
 
 const (

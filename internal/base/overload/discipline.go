@@ -72,7 +72,7 @@ func (o *Discipline) RecordServed() {
 }
 
 // RecordAbandoned records that a client has left while its request ran, and reports whether the order has changed. answered means that
-// the response had begun. Do not call Abandoned for a stream that only its client ends.
+// the response had begun. Do not call RecordAbandoned for a stream that only its client ends.
 func (o *Discipline) RecordAbandoned(now time.Time, waited, ran time.Duration, answered bool) (changed bool) {
 	if waited <= ran { // it was not mainly the wait that took too long
 		return false

@@ -106,7 +106,7 @@ func Load(spec any, prefix string, lowerCase bool, env map[string]string) (used 
 	return resolve(spec, prefix, lowerCase, env, func(s Setting, text string) { setField(fields.FieldByName(s.Name), text) })
 }
 
-// resolve calls set for every setting, with its value or default as translate returns it.
+// resolve calls set for every setting, with its value or default as normalize returns it.
 func resolve(spec any, prefix string, lowerCase bool, env map[string]string, set func(Setting, string)) (used map[string]Variable, invalid []*Error) {
 	used = map[string]Variable{}
 	for _, s := range List(spec) {
@@ -128,7 +128,7 @@ func resolve(spec any, prefix string, lowerCase bool, env map[string]string, set
 	return used, invalid
 }
 
-// setField stores a result of translate, which is always valid.
+// setField stores a result of normalize, which is always valid.
 func setField(field reflect.Value, text string) {
 	switch v := field.Addr().Interface().(type) {
 	case encoding.TextUnmarshaler:

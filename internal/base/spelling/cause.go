@@ -38,7 +38,7 @@ func ExplainInvalid(text string) string {
 	return fmt.Sprintf("it has a decimal comma: write %q", whole+"."+afterComma)
 }
 
-// ExplainInvalidDuration is Cause for an invalid duration.
+// ExplainInvalidDuration is ExplainInvalid for an invalid duration.
 func ExplainInvalidDuration(text string) string {
 	if cause := ExplainInvalid(text); cause != "" {
 		return cause

@@ -16,7 +16,7 @@ const MaxSearchedYAML = 2 << 20
 var prefix = regexp.MustCompile(`^(?:yaml: )?(?:line (\d+): )?`)
 
 // LocateYAMLError returns the first line, from 1 on, after which parse fails as it does for the whole text, and the
-// message without a line. In a text larger than MaxSearched, the error may also be further down.
+// message without a line. In a text larger than MaxSearchedYAML, the error may also be further down.
 func LocateYAMLError(text string, parse func(string) error) (line int, message string) {
 	lines := strings.SplitAfter(strings.TrimSuffix(text, "\n"), "\n")
 	failure := func(text string) string {

@@ -78,7 +78,7 @@ func (l *List[T]) addToClient(e *Entry[T], c Client) {
 	}
 }
 
-// removeFromClient undoes join.
+// removeFromClient undoes addToClient.
 func (l *List[T]) removeFromClient(e *Entry[T]) {
 	a := e.state
 	if a == nil {

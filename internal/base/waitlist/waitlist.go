@@ -19,7 +19,7 @@ type Entry[T any] struct {
 	ticket  uint64
 	arrival time.Time
 	inAll   *list.Element
-	// state is nil for a request of Nobody.
+	// state is nil for a request of NoClient.
 	state    *clientState
 	inClient *list.Element
 }

@@ -45,7 +45,6 @@ Until the call ends, and while it is kept as a failed call, the path and the sta
 	})
 }
 
-// showCallOutput is the JSON of weir calls show.
 type showCallOutput struct {
 	queue.Call
 	Request *queue.Request `json:"request,omitempty"`

@@ -127,7 +127,6 @@ func (t *table) print(to io.Writer) error {
 	return errors.Join(err, w.Flush())
 }
 
-// joinNonEmpty joins the texts that are not empty.
 func joinNonEmpty(separator string, texts ...string) (all string) {
 	for _, text := range texts {
 		if all != "" && text != "" {

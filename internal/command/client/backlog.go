@@ -18,7 +18,7 @@ func (f Function) BacklogSnapshot(ctx context.Context) (e queue.BacklogSnapshot,
 	return e, err
 }
 
-// CancelAll cancels the calls of an Extent. After an error, total has those of the pages before.
+// CancelAll cancels the calls of a BacklogSnapshot. After an error, total has those of the pages before.
 func (f Function) CancelAll(ctx context.Context, e queue.BacklogSnapshot) (total queue.CanceledPage, err error) {
 	for after := uint64(0); ; {
 		var page queue.CanceledPage
@@ -34,7 +34,7 @@ func (f Function) CancelAll(ctx context.Context, e queue.BacklogSnapshot) (total
 	}
 }
 
-// DeleteAll deletes the dead letters of an Extent, and returns how many.
+// DeleteAll deletes the dead letters of a BacklogSnapshot, and returns how many.
 func (f Function) DeleteAll(ctx context.Context, e queue.BacklogSnapshot) (int, error) {
 	var result struct{ Deleted int }
 	path := fmt.Sprintf("/system/dead-letters?function=%s&through=%d", url.QueryEscape(f.Name), e.LastDeadLetter)

@@ -52,7 +52,7 @@ func (s *sockets) addDatagramSocket(at listenAddress, inode, unread uint32) {
 	}
 }
 
-// drainedDatagramSockets returns the mailboxes that the handler reads. Datagrams that it ignores do not count as use.
+// drainedDatagramSockets returns the datagram sockets that the handler reads. Datagrams that it ignores do not count as use.
 func (s *sockets) drainedDatagramSockets() []socket {
 	return slices.DeleteFunc(slices.Clone(s.mailboxes), func(m socket) bool { return m.arrivals > 0 })
 }

@@ -41,7 +41,7 @@ const (
 	peerSameUser // it has the user of a process of the handler whose descriptors are hidden, so it may be either
 )
 
-// socket is a listener or a mailbox of the handler, or its end of a connection to a listener.
+// socket is a listener or a datagram socket of the handler, or its end of a connection to a listener.
 type socket struct {
 	listenAddress
 	inode    uint32 // 0 until it is accepted
@@ -118,7 +118,6 @@ func (s *sockets) belongsToHandler(inode, user uint32) bool {
 	return false
 }
 
-// peerKindOf returns who has a socket.
 func (s *sockets) peerKindOf(inode, user uint32) peerKind {
 	switch {
 	case inode == 0:

@@ -13,12 +13,12 @@ import (
 const (
 	// lockPollInterval is how often the machine's locks are read for a handler that holds a lock.
 	lockPollInterval = 5 * time.Second
-	// portCheckGrace is how long a monitor may take to close its connection. It delays the wake-up for a client.
+	// portCheckGrace is how long a health check may take to close its connection. It delays the wake-up for a client.
 	portCheckGrace = 20 * time.Millisecond
 )
 
 // WakeWatcher finds those who wait for a handler whose processes do not run: whoever used it when the pause began, and
-// whoever arrives afterwards. Call Awaited before the pause, and Watch once it has begun. One goroutine at a time may
+// whoever arrives afterwards. Call HasWaitingClient before the pause, and Watch once it has begun. One goroutine at a time may
 // use it.
 type WakeWatcher struct {
 	Handler
@@ -30,8 +30,8 @@ type WakeWatcher struct {
 	processes []proctable.Process
 	kernel    sockdiag.Client
 	sockets   *sockets
-	arrivals  map[uint32]int // at the beginning, by inode, of the listeners, mailboxes and connections of strangers
-	connected bool           // there are such connections or mailboxes, which cost more to look at
+	arrivals  map[uint32]int // at the beginning, by inode, of the listeners, datagram sockets and connections of external peers
+	connected bool           // there are such connections or datagram sockets, which cost more to look at
 
 	rings chan struct{}
 	stop  func() // nil if the kernel does not ring, so that each tick must look

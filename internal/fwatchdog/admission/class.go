@@ -37,7 +37,7 @@ const (
 // Classifier finds the class of a request.
 type Classifier struct {
 	ExemptProbes bool
-	// ProbePaths and ProbeAgents add to the well-known monitors.
+	// ProbePaths and ProbeAgents add to the well-known health checkers.
 	ProbePaths, ProbeAgents []string
 	Light                   light.List
 }
@@ -65,7 +65,7 @@ func (k *Classifier) isProbe(r *http.Request) bool {
 		slices.ContainsFunc(k.ProbeAgents, func(part string) bool { return strings.Contains(r.UserAgent(), part) })
 }
 
-// takeClassSlot gives t a slot of its class, or makes it Limited. So a forged User-Agent gains few slots, and no class is worse
+// takeClassSlot gives t a slot of its class, or makes it ClassLimited. So a forged User-Agent gains few slots, and no class is worse
 // off than ordinary requests.
 func (c *Controller) takeClassSlot(t *Ticket) {
 	allowed := math.MaxInt

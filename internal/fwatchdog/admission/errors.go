@@ -23,7 +23,7 @@ var (
 	// ErrShuttingDown and ErrHandlerExited are the causes for Close.
 	ErrShuttingDown  = &Rejection{http.StatusServiceUnavailable, contract.RejectDraining, "shutting down; the request was not started"}
 	ErrHandlerExited = &Rejection{http.StatusBadGateway, contract.RejectHandler, "the handler exited before a slot was free"}
-	// ErrAsleep is the error of a Probe while the handler sleeps.
+	// ErrAsleep is the error of a probe while the handler sleeps.
 	ErrAsleep = errors.New("the handler sleeps")
 
 	errRestarting = &Rejection{http.StatusServiceUnavailable, contract.RejectRestart, "the handler is being started again" + retryLaterText}

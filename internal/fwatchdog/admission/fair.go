@@ -25,7 +25,7 @@ type fairQueueDiagnostics struct {
 
 func (t *Ticket) viaGateway() bool { return t.request.Header[contract.HeaderStartTime] != nil }
 
-// identifyClient sets the client of a Limited request.
+// identifyClient sets the client of a ClassLimited request.
 func (c *Controller) identifyClient(t *Ticket) {
 	t.client = c.cfg.FairQueue.ClientOf(t.request, t.viaGateway())
 	c.detectProxyAddress(t)

@@ -10,7 +10,7 @@ type Handler interface {
 	// BeginRequest keeps the handler awake until EndRequest.
 	BeginRequest(*http.Request)
 	EndRequest(*http.Request)
-	// BeginProbe takes their place for a Probe. If the handler sleeps, it returns false, and EndProbe does not follow.
+	// BeginProbe takes their place for a probe. If the handler sleeps, it returns false, and EndProbe does not follow.
 	BeginProbe() bool
 	EndProbe()
 	// Accepts reports which classes need not wait for a start.

@@ -13,7 +13,7 @@ import (
 // maxRetryAfter is the maximum of Retry-After in seconds. Longer estimates are not reliable.
 const maxRetryAfter = 5 * 60
 
-// latencyTracker learns from the durations of Limited requests: for Retry-After, and for an automatic limit.
+// latencyTracker learns from the durations of ClassLimited requests: for Retry-After, and for an automatic limit.
 type latencyTracker struct {
 	// mean is an exponential moving average of the seconds of about 16 requests.
 	mean atomic.Uint64

@@ -19,7 +19,6 @@ type waiter struct {
 	changed chan struct{} // has a value after a change of progress
 }
 
-// waitProgress is how far a waiting request has come.
 type waitProgress struct {
 	lacks  Cause // none once the request has left the list
 	err    error
@@ -33,7 +32,7 @@ type waitList struct {
 	forSlot, withSlot waitlist.List[*waiter]
 	discipline        overload.Discipline
 	lastTicket        uint64
-	// count has the number of waiting requests for each cause, and load the number of Limited ones.
+	// count has the number of waiting requests for each cause, and load the number of ClassLimited ones.
 	count, load [NumCauses]int
 	// seconds is the integral of load up to now.
 	seconds [NumCauses]float64

@@ -16,7 +16,7 @@ type Stats struct {
 	LastStart, LastUse time.Time
 	// Probes and Light requests have slots of their own.
 	Probes, Light int
-	// Waiting counts Limited requests by what they lack. Those that lack anything but a Slot have their slot.
+	// Waiting counts ClassLimited requests by what they lack. Those that lack anything but a slot have their slot.
 	Waiting [NumCauses]int
 	// AnyWaiting includes the other classes.
 	AnyWaiting bool

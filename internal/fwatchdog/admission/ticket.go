@@ -13,7 +13,7 @@ import (
 
 // A Ticket is the state of one request. The caller provides it, so that a request that does not wait allocates nothing.
 type Ticket struct {
-	// Class becomes Limited in Admit if the slots of the class are taken.
+	// Class becomes ClassLimited in Admit if the slots of the class are taken.
 	Class Class
 	// Start is when the request was admitted.
 	Arrival, Start time.Time

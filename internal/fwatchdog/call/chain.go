@@ -34,7 +34,7 @@ type Chain struct {
 	Timeouts   Timeouts
 	Mode       Mode
 	Run        Runner
-	// ContentType is that of all responses in the modes Fork and Classic.
+	// ContentType is that of all responses in ModeFork and ModeClassic.
 	ContentType string
 	// WatchUploads tells a stalled upload from a hung handler, for Unanswered, even without a limit on silence.
 	WatchUploads bool

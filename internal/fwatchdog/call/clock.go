@@ -144,7 +144,7 @@ func (c *timeoutClock) pause() time.Time {
 	return deadline
 }
 
-// resume undoes freeze, and returns the new deadlines and the length of the pause.
+// resume undoes pause, and returns the new deadlines and the length of the pause.
 func (c *timeoutClock) resume() (exec, write time.Time, paused time.Duration) {
 	c.mu.Lock()
 	defer c.mu.Unlock()

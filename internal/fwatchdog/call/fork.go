@@ -16,7 +16,7 @@ import (
 // ErrProgramIsServer is for fork.Handler.Refuse.
 var ErrProgramIsServer = errors.New("the program is an HTTP server")
 
-// StartProcess returns the Runner of the modes Fork and Classic.
+// StartProcess returns the Runner of ModeFork and ModeClassic.
 func StartProcess(h *fork.Handler) Runner {
 	return func(c *Call) error {
 		err := h.Serve(c, c.Request, c.processDeadline(c.deadlines()))

@@ -9,7 +9,7 @@ import (
 	"github.com/weir-run/weir/internal/http/proxy"
 )
 
-// Forward returns the Runner of mode Proxy. p is the proxy of s.
+// Forward returns the Runner of ModeProxy. p is the proxy of s.
 func Forward(s *handler.Supervisor, p *proxy.Proxy) Runner {
 	return func(c *Call) (err error) {
 		exec, write := c.deadlines()

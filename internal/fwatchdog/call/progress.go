@@ -6,7 +6,7 @@ import (
 	"time"
 )
 
-// progressEpoch lets a flow store monotonic times as integers.
+// progressEpoch lets a progress store monotonic times as integers.
 var progressEpoch = time.Now()
 
 // progress records when data of a request or of its response has last moved. It replaces the body of

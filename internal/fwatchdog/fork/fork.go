@@ -431,7 +431,6 @@ func writeError(err error) error {
 	return context.Canceled
 }
 
-// startError wraps an error of starting the process.
 func startError(err error) error {
 	if errors.Is(err, syscall.E2BIG) {
 		return fmt.Errorf("%w: the request headers are too large for the environment of a process: %w", ErrNotStarted, err)

@@ -11,7 +11,7 @@ import (
 const (
 	// defaultQuietTime is how long the response waits for an idle background process that
 	// has the output open. More output is likely from a shell, which is between two commands, and from a
-	// process that has paused before. They get patience times as long.
+	// process that has paused before. They get busyQuietTimeFactor times as long.
 	defaultQuietTime    = time.Second
 	busyQuietTimeFactor = 3
 	// checksPerQuietTime is how often the output is checked for silence in that time.

@@ -4,9 +4,9 @@ import "github.com/weir-run/weir/internal/host/resource"
 
 // Thresholds are meant for what requests use. A handler may also hold most of a
 // resource without any request: a fixed heap, a model, a pool of threads. That is
-// its resting level. A default threshold leaves a margin above that level.
+// its idle baseline. A default threshold leaves a margin above that level.
 
-// baselinePolicy says which samples without a running request set the resting level.
+// baselinePolicy says which samples without a running request set the idle baseline.
 type baselinePolicy int
 
 const (
@@ -22,7 +22,7 @@ const (
 )
 
 const (
-	// usableHeadroomFraction is how much of what is free above the resting level requests may use. The
+	// usableHeadroomFraction is how much of what is free above the idle baseline requests may use. The
 	// remainder is for errors of the estimate.
 	usableHeadroomFraction = 2.0 / 3
 	// maxRaisedThreshold is the highest share of the limit to which a threshold is raised.
@@ -47,7 +47,7 @@ func (r *idleBaseline) update(samples []resource.Sample, load requestLoad, idle 
 }
 
 // raiseThreshold returns the threshold for sample i: threshold, or more if that leaves too
-// little above the resting level.
+// little above the idle baseline.
 func (r *idleBaseline) raiseThreshold(threshold float64, i int, limit float64) float64 {
 	if i >= len(r.samples) {
 		return threshold

@@ -29,7 +29,6 @@ type capacity struct {
 
 var allowAll = capacity{running: unlimited, resource: Memory, waiting: unlimited}
 
-// intersect returns what both allow.
 func (a capacity) intersect(b capacity) capacity {
 	if b.running < a.running || b.running == a.running && b.rejects && !a.rejects {
 		a.running, a.resource = b.running, b.resource
@@ -41,5 +40,4 @@ func (a capacity) intersect(b capacity) capacity {
 	return a
 }
 
-// floorCount rounds a number of requests down.
 func floorCount(n float64) int { return int(max(0, min(n, unlimited))) }

@@ -100,7 +100,6 @@ func (e *estimator) advise(r *route, firstIdle float64) string {
 		text, n, verb, e.memoryLimit/mib, basis, inflight, queue)
 }
 
-// formatSize formats the length of a body.
 func formatSize(n float64) string {
 	if n < 1<<20 {
 		return fmt.Sprintf("%.0f KiB", math.Ceil(n/(1<<10)))

@@ -18,8 +18,7 @@ const (
 	// failureRetention is how long a request that has failed still counts as running.
 	failureRetention = time.Second
 	// maxFailures limits the list if a handler fails all the time.
-	maxFailures = 1000
-	// maxNamedRoutes is how many routes a message names.
+	maxFailures    = 1000
 	maxNamedRoutes = 5
 	// maxNamedCalls is how many single requests a message names.
 	maxNamedCalls = 20

@@ -10,7 +10,7 @@ import (
 	"github.com/weir-run/weir/internal/fwatchdog/hibernate"
 )
 
-// A handler that sleeps runs again only when the local provider gives it room: the permission to start or wake.
+// A handler that sleeps runs again only when the local provider admits it.
 
 // admissionRetryDelay follows a refusal, unless a request arrives. A connection or a signal keeps waiting, and would
 // otherwise ask without a break.
@@ -55,7 +55,7 @@ func (s *Supervisor) contextUntilAbort() (context.Context, context.CancelFunc) {
 	return ctx, cancel
 }
 
-// awaitWake is awaitWakeReason, followed by the wait for room. That wait outlasts ctx, because a handler must run to
+// awaitWake is awaitWakeReason, followed by the wait for admission. That wait outlasts ctx, because a handler must run to
 // save its data. After errAborted, its processes have been killed.
 func (s *Supervisor) awaitWake(ctx context.Context, image *hibernate.Image) (reason string, err error) {
 	aborted, cancel := s.contextUntilAbort()

@@ -23,7 +23,7 @@ const (
 	// quickly, and a start of minutes does not cause many attempts.
 	minProbeInterval = 2 * time.Millisecond
 	maxProbeInterval = 50 * time.Millisecond
-	// slowStartThreshold is the time after which the first Delay is reported.
+	// slowStartThreshold is the time after which the first StartSlow is reported.
 	slowStartThreshold = 5 * time.Second
 	// daemonCheckInterval is the interval of checks whether a daemonized handler still
 	// runs. It is not a child of this process, which therefore is not notified.

@@ -69,7 +69,7 @@ func (s *Supervisor) awaitReasonToStart(ctx context.Context) {
 	}
 }
 
-// awaitStartAdmission is awaitAdmission, and reports for how long no request waits for the room.
+// awaitStartAdmission is awaitAdmission, and reports for how long no request waits for the admission.
 func (s *Supervisor) awaitStartAdmission(ctx context.Context) bool {
 	if wanted := s.current().wanted; wanted.Err() == nil && s.cfg.AwaitAdmission != nil {
 		s.cfg.OnEvent(BackgroundStart{})

@@ -146,7 +146,7 @@ type portFinder struct {
 	watched  time.Time    // the beginning of portWatchDuration
 	nextScan time.Time
 	logged   int  // the number of ports in the last Choice; -1 after a new choice
-	warned   bool // an Ambiguity has been reported for the choice
+	warned   bool // a PortAmbiguous has been reported for the choice
 
 	front atomic.Pointer[frontProxy] // nil unless the chosen port is one; any goroutine may read it
 }

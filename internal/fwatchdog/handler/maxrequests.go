@@ -43,7 +43,7 @@ type countedRequests struct {
 	lastWrite        time.Time         // the end of the last job that may have written
 	lightPasses      bool              // in the state Finishing, although no limited job runs
 	othersRestart    bool              // the last request had contract.HeaderDeferRestart
-	deferred         bool              // a Deferral has been reported for the present process
+	deferred         bool              // a RestartDeferred has been reported for the present process
 	// After a postponement, Finishing begins again at retry, or at retryIdle if no job runs.
 	retry, retryIdle time.Time
 }
@@ -72,7 +72,6 @@ func (d *requestDurations) overdueThreshold() time.Duration {
 	return overdueAge
 }
 
-// resetRequestCount begins the count for a new process.
 func (s *Supervisor) resetRequestCount() {
 	s.mu.Lock()
 	defer s.mu.Unlock()

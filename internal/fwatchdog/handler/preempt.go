@@ -59,7 +59,7 @@ func (s *Supervisor) isPreemptPending() bool {
 	return s.question.open
 }
 
-// resolvePreemptFromState answers an open question, or passes it to the idleWatcher. It follows each change of the state.
+// resolvePreemptFromState answers a pending preemptRequest, or passes it to the idleWatcher. It follows each change of the state.
 func (s *Supervisor) resolvePreemptFromState() {
 	q := &s.question
 	q.mu.Lock()
@@ -85,7 +85,7 @@ func (s *Supervisor) resolvePreemptFromState() {
 	}
 }
 
-// resolvePreempt reports e if there is an open question.
+// resolvePreempt reports e if there is a pending preemptRequest.
 func (s *Supervisor) resolvePreempt(e Event) {
 	s.question.mu.Lock()
 	defer s.question.mu.Unlock()
@@ -99,7 +99,7 @@ func (s *Supervisor) resolvePreemptLocked(e Event) {
 	}
 }
 
-// reportAndResolvePreempt reports e in any case, and takes it for the answer to an open question.
+// reportAndResolvePreempt reports e in any case, and takes it for the answer to a pending preemptRequest.
 func (s *Supervisor) reportAndResolvePreempt(e Event) {
 	s.question.mu.Lock()
 	defer s.question.mu.Unlock()

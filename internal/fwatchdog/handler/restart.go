@@ -134,7 +134,7 @@ func (s *Supervisor) postponeRestart(cause error) {
 	s.setStateLocked(Serving)
 }
 
-// stopForRestart stops a handler that has finished. It does not become Asleep, so it need not ask for room again.
+// stopForRestart stops a handler that has finished. It does not become Asleep, so it need not ask for admission again.
 func (s *Supervisor) stopForRestart(ctx context.Context) {
 	s.reportRestart()
 	s.RequestStart()

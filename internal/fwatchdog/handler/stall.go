@@ -6,7 +6,7 @@ import (
 )
 
 // StalledTime returns the total time in which the handler could not start, because its processes were being stopped or renewed,
-// or it waited for room. That time does not count towards the timeouts of waiting requests.
+// or it waited for admission. That time does not count towards the timeouts of waiting requests.
 func (s *Supervisor) StalledTime() time.Duration { return s.stalls.total() }
 
 // Restarting reports whether requests wait because of Config.MaxRequests, a Crash, or a handler that is Stuck.

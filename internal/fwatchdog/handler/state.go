@@ -32,7 +32,7 @@ const (
 	Exited     // for good: requests fail
 	Hibernated // its processes are held without their memory, or on their way back
 	Pausing    // on its way to Hibernated, which may still be refused or called off
-	Finishing  // it completes its work before a restart; no Change reports the way here or back
+	Finishing  // it completes its work before a restart; no StateChange reports the way here or back
 )
 
 func (s State) String() string {
@@ -47,11 +47,11 @@ func (s State) blocksRequests() bool { return s != Serving && s != Exited }
 // Paused reports whether the same processes continue if Serving follows.
 func (s State) Paused() bool { return s == Pausing || s == Hibernated }
 
-// Causes of a Change.
+// Causes of a StateChange.
 var (
-	// ErrIdle means that the handler has had no request for Config.IdleTimeout, or gives way.
+	// ErrIdle means that the handler has had no request for Config.IdleTimeout, or is preempted.
 	ErrIdle = errors.New("idle")
-	// ErrMaxRequests is the cause of Stopping and Waking in a Renewal.
+	// ErrMaxRequests is the cause of Stopping and Waking in a Restart.
 	ErrMaxRequests = errors.New("the handler has served its requests")
 	// ErrHibernatedLong means that the handler has hibernated for Config.HibernateTimeout.
 	ErrHibernatedLong = errors.New("hibernated for long")
@@ -118,7 +118,7 @@ type PortChosen struct {
 	Others  string
 }
 
-// PortAmbiguous follows a Choice once if the Other port serves an application too.
+// PortAmbiguous follows a PortChosen once if the Other port serves an application too.
 type PortAmbiguous struct{ Chosen, Other netip.AddrPort }
 
 // StartSlow reports that the handler does not accept connections After its start, and again each time that has doubled.
@@ -178,16 +178,16 @@ type StillHibernates struct{}
 // Restart precedes the restart of a handler that has received Requests. It ends the Streams.
 type Restart struct{ Requests, Streams int }
 
-// RestartPostponed reports the first time that a Renewal has to wait. Reason can follow "because".
+// RestartPostponed reports the first time that a Restart has to wait. Reason can follow "because".
 type RestartPostponed struct{ Reason error }
 
-// RestartDeferred reports that a Renewal is due, and waits for the restarts of other replicas.
+// RestartDeferred reports that a Restart is due, and waits for the restarts of other replicas.
 type RestartDeferred struct{}
 
-// RestartSlow reports that a Renewal has held requests for that long, and still waits for the handler's work.
+// RestartSlow reports that a Restart has held requests for that long, and still waits for the handler's work.
 type RestartSlow struct{ For time.Duration }
 
-// Crash reports that a handler in the state Serving has exited by itself. It precedes the Change.
+// Crash reports that a handler in the state Serving has exited by itself. It precedes the StateChange.
 type Crash struct {
 	Exit     *ExitError
 	Restarts bool // otherwise Exited follows
@@ -202,7 +202,7 @@ type OutOfMemory struct{}
 // BackgroundStart precedes a call of Config.AwaitAdmission for which no request waits.
 type BackgroundStart struct{}
 
-// BackgroundStartEnded ends Unasked: a request waits now, or the call has returned. It may be repeated.
+// BackgroundStartEnded ends a BackgroundStart: a request waits now, or the call has returned. It may be repeated.
 type BackgroundStartEnded struct{}
 
 // HibernationRefused reports why an idle handler is stopped instead.

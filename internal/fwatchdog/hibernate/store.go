@@ -62,7 +62,6 @@ func (s *store) open(dir string) (err error) {
 	return testHookStep("open")
 }
 
-// planChunks divides the pages into chunks.
 func (s *store) planChunks(processes []*process) {
 	for _, p := range processes {
 		blocks, scattered := splitBlocks(p.saved)

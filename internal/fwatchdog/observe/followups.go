@@ -8,7 +8,7 @@ import (
 	"github.com/weir-run/weir/internal/base/contract"
 )
 
-// A probe can cause further connections, its companions: a redirect that the kubelet follows, a proxy in the pod
+// A probe can cause further connections, its follow-ups: a redirect that the kubelet follows, a proxy in the pod
 // that passes it on, or the other commands of a script. One that keeps coming right beside the probe gets a
 // series of its own.
 const (
@@ -16,7 +16,7 @@ const (
 	maxFollowUps = 10
 	// maxFollowUpGap is the longest pause between the connections of one probe; maxExecFollowUpGap is that of a script.
 	maxFollowUpGap, maxExecFollowUpGap = 40 * time.Millisecond, 150 * time.Millisecond
-	// What comes with one of a probe's first earlyProbeCount is most likely its companion. It is accepted with
+	// What comes with one of a probe's first earlyProbeCount is most likely its follow-up. It is accepted with
 	// earlyConfidence, and a script may take its whole timeout. Later, it is more likely a client, and needs maxConfidence.
 	earlyProbeCount, earlyConfidence = 6, 2
 	// refererBytes is less than the header that the kubelet adds when it follows a redirect.
@@ -32,13 +32,13 @@ func (p *probe) mayHaveCaused(beat, v *exchangeSample) bool {
 		v.peer == beat.peer && v.bytes >= beat.bytes+refererBytes && v.end >= beat.at-maxFollowUpGap
 }
 
-// isFollowUp reports whether v can be the companion of an earlier visit.
+// isFollowUp reports whether v can be the follow-up of an earlier visit.
 func (ps *probeMatcher) isFollowUp(p *probe, v *exchangeSample) bool {
 	return slices.ContainsFunc(ps.history, func(h exchangeSample) bool { return h.at <= v.at && p.mayHaveCaused(&h, v) })
 }
 
 // tracksRedirect reports whether the series of p looks like the redirects of a probe, and v like the probe itself.
-// Without that, the probe would never be found, because a companion cannot come first.
+// Without that, the probe would never be found, because a follow-up cannot come first.
 func (ps *probeMatcher) tracksRedirect(p *probe, v *exchangeSample) bool {
 	own := &p.own.last
 	return !own.local && own.endpoint == v.endpoint && own.bytes >= v.bytes+refererBytes && ps.isFollowUp(p, own) && !ps.isFollowUp(p, v)
@@ -74,7 +74,7 @@ func (ps *probeMatcher) learnFollowUps(p *probe, now time.Duration) {
 		if tight {
 			from, to = min(from, v.at), max(to, v.end)
 		}
-		// Without a surplus, it is the companion of another probe that runs at the same time.
+		// Without a surplus, it is the follow-up of another probe that runs at the same time.
 		wanted := tight && slices.ContainsFunc(ps.history, func(h exchangeSample) bool {
 			return h.role == roleClient && p.isSimilar(&h, v) && (h.at-v.at).Abs() < p.period-p.jitter && ps.isNearProbe(&h)
 		})

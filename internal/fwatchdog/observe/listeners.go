@@ -22,7 +22,6 @@ type listeners struct {
 	unknown []closedConn
 }
 
-// closedConn is a closed connection.
 type closedConn struct {
 	sockdiag.TCP
 	at time.Time

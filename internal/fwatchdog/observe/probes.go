@@ -29,8 +29,8 @@ import (
 // (steady is well below 0). These lose 2 for a late visit, and end at 0. find also replaces a series that is
 // overdue, or unsteady while a precise one exists. recordSurplus drops all series if one seems to block another.
 //
-// companions.go adds series for the connections that a probe causes, such as redirects. They are learned from
-// what comes right beside the probe's own visits (its beats) and not alone. A companion gains 1 for each beat that
+// followups.go adds series for the connections that a probe causes, such as redirects. They are learned from
+// what comes right beside the probe's own visits (its beats) and not alone. A follow-up gains 1 for each beat that
 // it accompanies, and loses 2 for each that it misses and 3 for a late visit. It explains nothing until it has
 // maxConfidence, or earlyConfidence in the first beats, and it ends at 0 or with the probe's own series.
 //
@@ -111,7 +111,7 @@ type probeSeries struct {
 	// steady is the jitter minus four times the mean deviation of its visits.
 	steady time.Duration
 	trust  int
-	// active: it explains visits. A companion must first earn trust.
+	// active: it explains visits. A follow-up must first earn trust.
 	active bool
 }
 
@@ -167,7 +167,7 @@ func (s *probeSeries) earlyTolerance() time.Duration {
 	return s.probe.jitter - min(max(0, s.steady), s.probe.jitter/2)
 }
 
-// mismatchScore ranks the free series for a visit. Companions of rare probes come last, so that one which was learned
+// mismatchScore ranks the free series for a visit. Follow-ups of rare probes come last, so that one which was learned
 // from another probe's visits stays unused, and ends.
 func (s *probeSeries) mismatchScore(t time.Duration) time.Duration {
 	if s == &s.probe.own {
@@ -309,7 +309,7 @@ func (ps *probeMatcher) learnSeries(v exchangeSample) *probe {
 	for _, p := range ps.all {
 		exec := p.Kind == contract.ProbeExec
 		taken := p.own.active && v.at < p.own.due+p.jitter && !ps.tracksRedirect(p, &v)
-		// An unsteady series may consist of another probe's visits. It gives way to a precise one.
+		// An unsteady series may consist of another probe's visits. A precise one replaces it.
 		if taken && (exec || p.own.steady >= 0 || p.isSimilar(&p.own.last, &v)) {
 			continue
 		}
@@ -317,7 +317,7 @@ func (ps *probeMatcher) learnSeries(v exchangeSample) *probe {
 			continue
 		}
 		// An exec probe may make no connection at all, so it needs more evidence. What looks like the
-		// companion of another visit waits for two more periods, in which the real series can be found.
+		// follow-up of another visit waits for two more periods, in which the real series can be found.
 		earlier := 1
 		if exec {
 			earlier++
@@ -334,7 +334,7 @@ func (ps *probeMatcher) learnSeries(v exchangeSample) *probe {
 		return nil
 	}
 	for _, p := range ps.all {
-		p.beats = 1 // their companions can only now be told from those of this probe
+		p.beats = 1 // their follow-ups can only now be told from those of this probe
 	}
 	best.own, best.companions = probeSeries{probe: best, last: v, due: v.at + best.period, wasDue: v.at, trust: maxConfidence, active: true}, nil
 	if best.Kind == contract.ProbeExec {

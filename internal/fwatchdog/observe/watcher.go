@@ -44,8 +44,7 @@ const (
 	maxDumpDelay = 5 * time.Second
 	// eventBatchDelay lets events gather, so that they do not each wake the observer.
 	eventBatchDelay = 5 * time.Millisecond
-	// lostEventsTTL is how long lost events are reported.
-	lostEventsTTL = 10 * time.Second
+	lostEventsTTL   = 10 * time.Second
 	// maxRetryInterval is the longest time between attempts to open the kernel's interface.
 	maxRetryInterval = time.Minute
 

@@ -26,15 +26,15 @@ type Admission struct {
 	waited  atomic.Pointer[time.Time] // the end of the last wait
 }
 
-// NewAdmission returns the Room of the replica whose temporary directory is dir.
+// NewAdmission returns the Admission of the replica whose temporary directory is dir.
 func NewAdmission(dir string) *Admission {
 	return &Admission{answers: make(chan error, 1), alone: make(chan struct{}), turns: openWakeLock(dir)}
 }
 
-// MarkHibernatable makes the successor of a killed weir wait for this process, which may need a turn.
+// MarkHibernatable makes the successor of a killed weir wait for this process, which may need the wakeLock.
 func (r *Admission) MarkHibernatable() { r.turns.register() }
 
-// RequireApproval obeys contract.ControlRequireAdmission.
+// RequireApproval applies contract.ControlRequireAdmission.
 func (r *Admission) RequireApproval() { r.asks.Store(true) }
 
 // Resolve makes Await return err.
@@ -45,10 +45,10 @@ func (r *Admission) Resolve(err error) {
 	}
 }
 
-// ParentExited makes Await take turns. Call it once.
+// ParentExited makes Await use the wakeLock. Call it once.
 func (r *Admission) ParentExited() { close(r.alone) }
 
-// Await returns nil when the handler may run, and otherwise a AdmissionError or the error of ctx. One goroutine may use it.
+// Await returns nil when the handler may run, and otherwise an AdmissionError or the error of ctx. One goroutine may use it.
 func (r *Admission) Await(ctx context.Context) error {
 	select {
 	case <-r.alone:
@@ -89,7 +89,7 @@ func (r *Admission) sinceWait() time.Duration {
 }
 
 // WithDeadline is context.WithDeadlineCause, except that the time from now to the deadline begins anew after each wait
-// for room. A zero deadline is none. Only context.Cause tells why the result is done.
+// for admission. A zero deadline is none. Only context.Cause tells why the result is done.
 func (r *Admission) WithDeadline(ctx context.Context, deadline time.Time, cause error) (context.Context, context.CancelFunc) {
 	timeout := time.Until(deadline)
 	if deadline.IsZero() {

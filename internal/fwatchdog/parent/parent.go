@@ -44,7 +44,7 @@ func Flush() {
 	}
 }
 
-// Receive calls obey for each order, and wake for each zero byte. It returns when weir has ended.
+// Receive calls handle for each control message, and wake for each zero byte. It returns when weir has ended.
 func Receive(handle func(contract.ControlMessage), wake func()) {
 	readControlMessages(bufio.NewReader(parentOutbox.file), handle, wake)
 }

@@ -8,7 +8,7 @@ import (
 	"github.com/weir-run/weir/internal/base/contract"
 )
 
-// Whatever precedes an order, it arrives, and each zero byte is a wake-up.
+// Whatever precedes a control message, it arrives, and each zero byte is a wake-up.
 func FuzzReadOrders(f *testing.F) {
 	f.Add("\x00{\"kind\":\"new\",\"more\":[]}\n\x00no JSON")
 	f.Fuzz(func(t *testing.T, before string) {

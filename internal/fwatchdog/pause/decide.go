@@ -17,7 +17,6 @@ type memorySnapshot struct {
 	stalled time.Duration
 }
 
-// jobState is what is known about a request.
 type jobState struct {
 	size int64
 	// growing means that it has grown lately, or was paused while it grew.
@@ -28,7 +27,7 @@ type jobState struct {
 }
 
 const (
-	// The largest request may wait for its client, or for a lock of a paused one. After patience, the others may
+	// The largest request may wait for its client, or for a lock of a paused one. After stallTimeout, the others may
 	// use the memory that was kept free for it. After deadlockTimeout, they may also use half of the reserve. That is before
 	// the default timeout would end the largest. After maxStall, nothing is paused.
 	stallTimeout    = 3 * time.Second

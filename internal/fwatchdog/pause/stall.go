@@ -12,7 +12,7 @@ type stallTracker struct {
 }
 
 const (
-	// minProgressCPUTime is more CPU time than polling for a lock needs within patience.
+	// minProgressCPUTime is more CPU time than polling for a lock needs within stallTimeout.
 	minProgressCPUTime = 100 * time.Millisecond
 	// peakSizeDelay is when a request that works, but does not grow, has probably reached its size.
 	peakSizeDelay = 10 * time.Second

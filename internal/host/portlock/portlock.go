@@ -42,7 +42,7 @@ func Check(a Address) error {
 	return nil
 }
 
-// Reserve is Take for a server that is about to start.
+// Reserve is Lock for a server that is about to start.
 func (c *AddressLock) Reserve(ctx context.Context, a Address) error {
 	if err := Check(a); err != nil {
 		return err

@@ -39,7 +39,6 @@ func (c *Child) members() []proctable.Process {
 
 func (c *Child) writesOutput(pid int) bool { return proctable.PipeAt(pid, 1).In(c.pipes[1:]...) }
 
-// outputFilters returns the filters among members.
 func (c *Child) outputFilters(members []proctable.Process) []proctable.Process {
 	found := proctable.WithDescendants(members, func(p proctable.Process) bool {
 		input := proctable.PipeAt(p.PID, 0)

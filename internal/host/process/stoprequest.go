@@ -146,7 +146,6 @@ func inBackground(p proctable.Process) bool {
 	return p.HasNullInput() || ignoresSignal(p.PID, syscall.SIGINT)
 }
 
-// ignoresSignal reports whether sig has no effect on pid.
 func ignoresSignal(pid int, sig syscall.Signal) bool {
 	if sig == syscall.SIGWINCH { // the only stop signal that is ignored by default
 		return !proctable.Process{PID: pid}.CatchesSignal(sig)

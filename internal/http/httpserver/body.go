@@ -16,7 +16,6 @@ const (
 	// maxDiscardBytes is how much of a body the handler may leave unread. With more, a response that has
 	// not begun gets Connection: close.
 	maxDiscardBytes = 256 << 10
-	// maxTrailerBytes is the largest size of a trailer.
 	maxTrailerBytes = 64 << 10
 	// awaitedBodySize is how much of a body AwaitBody waits for.
 	awaitedBodySize = 64 << 10
@@ -98,7 +97,7 @@ func (b *body) sendContinue() {
 }
 
 // SendContinue asks for the body of the request that w responds to, as its first read would. It is for handlers that
-// may begin their response before that read. If w does not come from a Server, Continue does nothing.
+// may begin their response before that read. If w does not come from a Server, SendContinue does nothing.
 func SendContinue(w http.ResponseWriter) {
 	if r := unwrap(w); r != nil && r.body != nil {
 		r.body.mu.Lock()

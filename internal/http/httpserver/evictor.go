@@ -36,7 +36,7 @@ type Evictor struct {
 	// Descriptors are counted only after acceptsLeft connections, or with more than maxRequests.
 	acceptsLeft, requests, maxRequests atomic.Int64
 
-	mu       sync.Mutex // is held while room is made
+	mu       sync.Mutex // is held while descriptors are freed
 	server   atomic.Pointer[Server]
 	standard netHTTPConns
 }

@@ -2,14 +2,14 @@ package httpserver
 
 import "net/http"
 
-// RawHeader are fields of a response's header that bypass its map, which saves a proxy from hashing,
-// checking and copying them once more. No Content-Type is guessed for a response that has Lines.
+// RawHeader has fields of a response's header that bypass its map, which saves a proxy from hashing,
+// checking and copying them once more. No Content-Type is guessed for a response that has a RawHeader.
 type RawHeader struct {
 	text          []byte
 	used, hasDate bool
 }
 
-// UseRawHeader returns the Lines of the final response, which WriteHeader must start next. length is its
+// UseRawHeader returns the RawHeader of the final response, which WriteHeader must start next. length is its
 // Content-Length, or -1. The result is nil if w does not come from a Server, or if its header has fields already.
 func UseRawHeader(w http.ResponseWriter, length int64) *RawHeader {
 	r := unwrap(w)

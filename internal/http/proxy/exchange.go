@@ -105,7 +105,6 @@ var exchangePool = sync.Pool{New: func() any {
 	return &exchange{out: make([]byte, 0, 2<<10)}
 }}
 
-// activeExchanges counts the exchanges that are in use.
 var activeExchanges atomic.Int32
 
 func newExchange() *exchange {

@@ -63,7 +63,6 @@ func (b *reader) fill() (err error) {
 	return err
 }
 
-// compactOrGrow drops what was read, or grows the buffer.
 func (b *reader) compactOrGrow() {
 	switch {
 	case b.r == b.w:

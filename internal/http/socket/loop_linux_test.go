@@ -228,7 +228,7 @@ func TestShortReadLeavesSomething(t *testing.T) {
 	}
 }
 
-// request sends text with Request in a new task of l, or in a goroutine if l is nil, and returns the response.
+// request sends text with WriteBeforeNextRead in a new task of l, or in a goroutine if l is nil, and returns the response.
 func request(t *testing.T, l *eventLoop, c *Conn, text string) (response string, err error) {
 	t.Helper()
 	done := make(chan struct{})

@@ -53,7 +53,7 @@ func (l *eventLoop) onAlarm() {
 	}
 }
 
-// postponeTimer is arm without setting a timer. It returns false unless the alarm will ring before the deadline.
+// postponeTimer is armTimer without setting a timer. It returns false unless the alarm will ring before the deadline.
 func (d *ioDirection) postponeTimer() bool {
 	l := d.stream.loop
 	if l.supervised.Load() || time.Until(d.deadline) <= stallTime {

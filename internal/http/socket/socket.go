@@ -130,10 +130,10 @@ var errPartial = errors.New("the request was written partially")
 
 // WriteBeforeNextRead lets the next Read write p before it waits for the response, which saves a system call.
 // Read returns ErrStale, and does not write anything, if the connection has data to read already.
-// p must not change until Requested returns all of its length.
+// p must not change until RequestBytesWritten returns all of its length.
 func (s *Conn) WriteBeforeNextRead(p []byte) { s.request, s.requestSent = p, 0 }
 
-// RequestBytesWritten returns how many bytes of the last Request were written.
+// RequestBytesWritten returns how many bytes of the last WriteBeforeNextRead were written.
 func (s *Conn) RequestBytesWritten() int { return s.requestSent }
 
 // Read implements io.Reader. It waits until the read deadline.
@@ -252,7 +252,7 @@ func (s *Conn) TryWrite(p []byte) (int, error) { return s.TryWriteAll([][]byte{p
 // WriteHint is what follows a write. The kernel may hold back the last packet, to send both together.
 type WriteHint uint8
 
-// The values of Next.
+// The values of WriteHint.
 const (
 	HintUnknown WriteHint = iota
 	HintMore              // another write, at once

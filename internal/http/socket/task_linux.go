@@ -79,7 +79,7 @@ func growStack(i int) byte {
 }
 
 // BindToTask lets the task t use s, which does not come from ListenHTTP. Until BindToTask(nil), only t may read from s.
-// No other goroutine may use s during the call. If s changes its Place, it may lose its deadlines.
+// No other goroutine may use s during the call. If s changes its LoopAffinity, it may lose its deadlines.
 func (s *Conn) BindToTask(t *Task) {
 	if s.stream == nil && (t == nil || !s.moveToEventLoop(t.loop)) {
 		t.WillBlock()

@@ -34,7 +34,7 @@ func (e *editor) protectFromAnchorChanges(n *node) {
 	}
 }
 
-// protectMergeKey is keep for the merge key of a mapping that turns from old into want. An alias can stay if
+// protectMergeKey is protectFromAnchorChanges for the merge key of a mapping that turns from old into want. An alias can stay if
 // the mapping does not inherit the fields that have changed.
 func (e *editor) protectMergeKey(merged, old, want *node) {
 	now := e.changed[merged.target]

@@ -193,7 +193,6 @@ func mapOf(pairs ...any) *node {
 	return n
 }
 
-// offsetError is an error at an offset of a document.
 type offsetError struct {
 	offset  int
 	message string

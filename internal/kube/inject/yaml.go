@@ -56,7 +56,6 @@ func decodeYAML(source string) (*yaml.Node, error) {
 	return document.Content[0], nil
 }
 
-// locateSyntaxError returns the syntax error of a document.
 func locateSyntaxError(source string) error {
 	line, message := spelling.LocateYAMLError(source, func(text string) error { _, err := decodeYAML(text); return err })
 	offset := 0

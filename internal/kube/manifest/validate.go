@@ -36,7 +36,6 @@ func (e *Error) Error() string {
 
 func (e *Error) Unwrap() error { return function.ErrInvalid }
 
-// fieldErrors collects the mistakes of a request.
 type fieldErrors []FieldError
 
 func fieldPath(path ...string) []string { return path }

@@ -50,7 +50,7 @@ type Workloads interface {
 	IsReadyAtZero(function.Ref) bool
 }
 
-// Config configures a Reconciler. Call Signal when an answer of Workloads, IsLeader or Addresses changes.
+// Config configures a Reconciler. Call Trigger when an answer of Workloads, IsLeader or Addresses changes.
 type Config struct {
 	Log       *slog.Logger
 	Errors    *client.ErrorLog

@@ -15,7 +15,6 @@ import (
 	"github.com/weir-run/weir/internal/scale/autoscaler/policy"
 )
 
-// activityRetentionSeconds is how long samples are kept.
 const activityRetentionSeconds = 120
 
 // Activity is the recent load of a function, at all instances of weir and all of its pods.

@@ -8,7 +8,7 @@ import (
 	"github.com/weir-run/weir/internal/scale/autoscaler/policy"
 )
 
-// The local provider makes room without the autoscaler. This file adds that, and OOM kills, to the explanations.
+// The local provider preempts functions without the autoscaler. This file adds that, and OOM kills, to the explanations.
 
 // currentSummary explains the replicas that a function has now.
 func (a *Autoscaler) currentSummary(ref function.Ref, d policy.Decision, s summaryContext) policy.Summary {
@@ -20,7 +20,7 @@ func (a *Autoscaler) currentSummary(ref function.Ref, d policy.Decision, s summa
 	return usual
 }
 
-// withCapacityReason returns usual, unless the function waits for room, has made room, or was killed for lack of it.
+// withCapacityReason returns usual, unless the function waits for capacity, was preempted, or was killed for lack of memory.
 func withCapacityReason(usual policy.Summary, fn *function.Function, started int) policy.Summary {
 	m := fn.Memory
 	hibernates := fn.Replicas > 0 && fn.Replicas == fn.Hibernation.Replicas

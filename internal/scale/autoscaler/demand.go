@@ -140,7 +140,6 @@ func (c *demandCollector) classifyPods() (watchdogs []*fleet.Pod, others map[str
 // readingInterval is the time since the last reading of a gateway, in seconds. It is 0 if that is too short for a mean.
 type readingInterval float64
 
-// lastReading returns the last reading of a gateway.
 func (c *demandCollector) lastReading(g gatewayDemand) (fleet.Demand, readingInterval) {
 	last, known := c.t.gateways[g.gateway]
 	if span := g.now.Sub(last.now).Seconds(); known && span >= minMeanSpanSeconds {

@@ -17,7 +17,7 @@ func awakeDependents(dependents []*fleet.Entry, demand map[string][]gatewayDeman
 		requested := slices.ContainsFunc(demand[fn.Ref.String()], func(g gatewayDemand) bool { return g.demand.Running+g.demand.Waiting > 0 })
 		if fn.Fixed { // it runs outside of weir, which knows only its requests
 			runs, hasProcess = requested, false
-		} else if requested && fn.Hibernation.Replicas > 0 { // it waits for room
+		} else if requested && fn.Hibernation.Replicas > 0 { // it waits for capacity
 			runs = true
 		}
 		if !runs && !hasProcess {

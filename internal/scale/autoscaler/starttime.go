@@ -14,14 +14,14 @@ const maxStartSamples = 5
 type startTimes struct {
 	observed bool
 	newest   time.Time            // the creation of the newest pod so far, on the provider's clock
-	pending  map[string]time.Time // when each pod that has yet to serve was first seen, by name; zero while it waits for room
+	pending  map[string]time.Time // when each pod that has yet to serve was first seen, by name; zero while it waits for capacity
 	recent   []time.Duration
 	// typical is the median of recent, 0 if no start has been seen.
 	typical time.Duration
 }
 
-// observe is called with all pods in every evaluation. If roomAwaited, the starts of those without an address have
-// not begun, because they wait for room or for their turn.
+// observe is called with all pods in every evaluation. If unschedulable, the starts of those without an address have
+// not begun, because they wait for capacity or for their group's lock.
 func (s *startTimes) observe(now time.Time, pods []*fleet.Pod, unschedulable bool) {
 	known, pending := s.newest, s.pending
 	s.pending = nil

@@ -12,12 +12,12 @@ import (
 	"github.com/weir-run/weir/internal/scale/fleet"
 )
 
-// Each gateway finds out for itself which pods are sick, and avoids them. The leader learns it from their reports.
+// Each gateway finds out for itself which pods are unhealthy, and avoids them. The leader learns it from their reports.
 
 // maxNamedPods keeps the remedy within the length of an Event.
 const maxNamedPods = 5
 
-// unhealthyPods returns the sorted names of the pods that a gateway reports as sick, unless another has had a later success there.
+// unhealthyPods returns the sorted names of the pods that a gateway reports as unhealthy, unless another has had a later success there.
 // The gateways may disagree, so the result is limited to half of the replicas again.
 func unhealthyPods(pods []*fleet.Pod, gateways []gatewayDemand, replicas int) (names []string) {
 	for _, p := range pods {
@@ -47,7 +47,7 @@ func (c change) deletionOrder() map[string]int {
 	return order
 }
 
-// markUnhealthy tells the provider which pods are sick, for reductions by a user or another autoscaler.
+// markUnhealthy tells the provider which pods are unhealthy, for reductions by a user or another autoscaler.
 func (a *Autoscaler) markUnhealthy(ctx context.Context, c change) {
 	ref := c.fn.Ref
 	if err := a.cfg.Provider.ProtectPods(ctx, ref, c.deletionOrder()); err != nil && ctx.Err() == nil {

@@ -25,7 +25,7 @@ func (s requestState) waits() bool {
 // requestCounts has the numbers of one function's requests. The dispatcher's lock guards it.
 type requestCounts struct {
 	// running requests are at a pod, waiting ones are not: they are queued, or their body is being read.
-	// Monitors, light requests and Connections are no load, and are counted apart.
+	// Health checks, light requests and Connections are no load, and are counted apart.
 	running, waiting inFlightMeter
 	monitors         struct{ running, waiting int }
 	light            struct {
@@ -35,7 +35,7 @@ type requestCounts struct {
 	connections map[*Connection]struct{}
 	connecting  int // requests that wait to become Connections; together they add 1 to waiting
 
-	requests                           uint64 // total, without monitors
+	requests                           uint64 // total, without health checks
 	lastStart, lastEnd, lastDisconnect time.Time
 	lastHandled                        time.Time // the end of the last attempt that a handler received
 }
@@ -68,15 +68,15 @@ func (c *requestCounts) add(w *Waiter, n int, now time.Time) {
 	}
 }
 
-// waitingRequests returns how many requests wait, without monitors.
+// waitingRequests returns how many requests wait, without health checks.
 func (c *requestCounts) waitingRequests() int {
 	return c.waiting.n + c.light.waiting + max(0, c.connecting-1)
 }
 
-// waitingTotal returns how many requests wait, including monitors.
+// waitingTotal returns how many requests wait, including health checks.
 func (c *requestCounts) waitingTotal() int { return c.waitingRequests() + c.monitors.waiting }
 
-// inProgress returns the number of requests and Connections, without monitors.
+// inProgress returns the number of requests and Connections, without health checks.
 func (c *requestCounts) inProgress() int {
 	return c.running.n + c.light.running + c.waitingRequests() + len(c.connections)
 }

@@ -86,7 +86,7 @@ func (d *Dispatcher) Ref() function.Ref { return d.ref }
 // Admit registers a new request, and starts to scale the function and its dependencies
 // from zero if necessary. If the request is ready to be sent, and a slot is free, it gets
 // the slot. Otherwise it counts as waiting, and the caller must call Wait or Cancel.
-// The error is an *Error, or for a monitor also ErrAtZero or ErrStarting.
+// The error is an *Error, or for a health check also ErrAtZero or ErrStarting.
 func (d *Dispatcher) Admit(w *Waiter, ready bool) error {
 	if w.Kind == KindHealthCheck {
 		return d.admitHealthCheck(w, ready)
@@ -299,7 +299,7 @@ func (d *Dispatcher) logOverload() {
 	go d.registry.cfg.Log.Warn(overload.LIFOLogMessage, "function", d.name) // the log may block
 }
 
-// CountFinished counts a finished request other than a monitor or a Connection. rejected is true for a client's request
+// CountFinished counts a finished request other than a health check or a Connection. rejected is true for a client's request
 // that no pod could accept.
 func (d *Dispatcher) CountFinished(rejected bool) {
 	if rejected {
@@ -345,7 +345,7 @@ func (d *Dispatcher) assignFreed(p *endpoint, now time.Time) {
 		return
 	}
 	if !d.dependencies.ready(e) {
-		d.triggerRecheck() // monitors need no dependencies
+		d.triggerRecheck() // health checks need no dependencies
 		return
 	}
 	p.refreshLimit(now)

@@ -54,7 +54,7 @@ type endpoint struct {
 	// removed: the pod is no longer one of the function's.
 	removed bool
 
-	running           inFlightMeter // without monitors
+	running           inFlightMeter // without health checks
 	monitors          int           // running ones
 	calls             int           // how many of running are asynchronous calls
 	handled, rejected uint64        // attempts

@@ -6,7 +6,7 @@ import (
 	"github.com/weir-run/weir/internal/base/waitlist"
 )
 
-// clientBy returns whose turn a request takes under a value of fair_queue. Monitors and asynchronous calls take no turns.
+// clientBy returns whose turn a request takes under a value of fair_queue. Health checks and asynchronous calls take no turns.
 func (w *Waiter) clientBy(key waitlist.Key) waitlist.Client {
 	if key == waitlist.Off || w.Request == nil || !w.isClient() {
 		return waitlist.NoClient

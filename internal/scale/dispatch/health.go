@@ -31,7 +31,7 @@ const (
 	// They also follow closely while the others are stalled: all are full, and have taken no request for stallFactor times
 	// as long as one usually takes, but at least for minTrialPause.
 	stallFactor = 2
-	// A pod is sick after failedTrialsUntilUnhealthy failed trials, between which the others have served. A burst of bad requests can make
+	// A pod is unhealthy after failedTrialsUntilUnhealthy failed trials, between which the others have served. A burst of bad requests can make
 	// any pod fail for a moment, which is worth neither a warning nor a replica.
 	failedTrialsUntilUnhealthy = 3
 )

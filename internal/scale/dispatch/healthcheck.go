@@ -8,7 +8,7 @@ import (
 	"github.com/weir-run/weir/internal/scale/fleet"
 )
 
-// ErrAtZero is why a monitor gets no slot if the function has no replicas, and a request would start it.
+// ErrAtZero is why a health check gets no slot if the function has no replicas, and a request would start it.
 var ErrAtZero = errors.New("the function is scaled to zero")
 
 // scaleToZeroLag is how much later than its pods a gateway may learn that a function is scaled to zero.
@@ -22,7 +22,6 @@ func atZero(e *fleet.Entry) bool {
 // isRunning reports whether the function has a started pod that is not about to stop.
 func isRunning(e *fleet.Entry) bool { return !atZero(e) && e.StartedPods() > 0 }
 
-// admitHealthCheck is Admit for a monitor.
 func (d *Dispatcher) admitHealthCheck(w *Waiter, ready bool) error {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -33,7 +32,7 @@ func (d *Dispatcher) admitHealthCheck(w *Waiter, ready bool) error {
 	return d.assignOrMarkWaiting(w, e, ready, now)
 }
 
-// releaseHealthChecksAtZero ends the wait of all monitors if no pod runs. The caller holds the lock.
+// releaseHealthChecksAtZero ends the wait of all health checks if no pod runs. The caller holds the lock.
 func (d *Dispatcher) releaseHealthChecksAtZero(e *fleet.Entry, now time.Time) {
 	if d.counts.monitors.waiting == 0 || isRunning(e) {
 		return
@@ -54,7 +53,7 @@ func (d *Dispatcher) AtZero() bool {
 	return atZero(e) && d.policy.errorWithoutPod(e, time.Now()) == ErrAtZero
 }
 
-// AwaitZero is AtZero for a monitor that has found no working pod. It waits briefly, because the provider may
+// AwaitZero is AtZero for a health check that has found no working pod. It waits briefly, because the provider may
 // not have reported the scaling to zero yet.
 func (d *Dispatcher) AwaitZero(ctx context.Context) bool {
 	ctx, cancel := context.WithTimeout(ctx, scaleToZeroLag)

@@ -21,7 +21,7 @@ func (t outlierDetector) isEjected(p *endpoint) bool {
 	return p.health.failing() && t.hasMajorityWithout(p, isServing)
 }
 
-// reportsUnhealthy is avoids for a sick pod, except that it stays true while the working pods restart.
+// reportsUnhealthy is isEjected for an unhealthy pod, except that it stays true while the working pods restart.
 func (t outlierDetector) reportsUnhealthy(p *endpoint) bool {
 	return p.health.unhealthy() && t.hasMajorityWithout(p, func(pod *fleet.Pod) bool { return pod.State() != fleet.Stopping })
 }
@@ -107,7 +107,7 @@ func (d *Dispatcher) tryEjectedPod(w *Waiter, e *fleet.Entry, now time.Time) boo
 	return true
 }
 
-// recordOutcome consumes w.Outcome. Monitors and light requests do not count: a pod that can do no work may still serve those.
+// recordOutcome consumes w.Outcome. Health checks and light requests do not count: a pod that can do no work may still serve those.
 func (d *Dispatcher) recordOutcome(w *Waiter, p *endpoint, now time.Time) {
 	outcome, h := w.Outcome, &p.health
 	w.Outcome = OutcomeUnknown
@@ -129,7 +129,7 @@ func (d *Dispatcher) recordOutcome(w *Waiter, p *endpoint, now time.Time) {
 	}
 }
 
-// unhealthyPods counts the pods that this gateway reports as sick.
+// unhealthyPods counts the pods that this gateway reports as unhealthy.
 func (d *Dispatcher) unhealthyPods() (n int) {
 	d.mu.Lock()
 	defer d.mu.Unlock()

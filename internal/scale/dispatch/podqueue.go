@@ -70,25 +70,25 @@ func (ps *endpoints) shortestQueue(c *selectionCriteria) (best *endpoint) {
 	return best
 }
 
-// WantsRequeue reports whether the pod of w should hand the request back if the guards hold it for long, although the pod has a queue.
+// WantsRequeue reports whether the pod of w should reject the request for requeueing if the guards hold it for long, although the pod has a queue.
 func (d *Dispatcher) WantsRequeue(w *Waiter) bool {
 	return w.pod.Status().MaxQueue > 0 && !w.overflowed && canScaleUp(d.entry.Load())
 }
 
-// HasOtherPod reports whether the pod of w should hand the request back if it would wait for a restart of the handler.
+// HasOtherPod reports whether the pod of w should reject the request for requeueing if it would wait for a restart of the handler.
 func (w *Waiter) HasOtherPod() bool { return w.Port == 0 && !w.overflowed && w.pod.MayRequeue() }
 
-// Direct clients or other gateways may have taken a slot that seems free. Then the pod hands the request back.
+// Direct clients or other gateways may have taken a slot that seems free. Then the pod rejects the request, and weir requeues it.
 const (
 	// minQueueTime is not 0, because a pod may free a slot a moment after its response has arrived.
 	minQueueTime = 20 * time.Millisecond
 	// maxRequeueAge is enough for a quick new pod. An older request stays in a queue: the slots may never be left free.
 	maxRequeueAge = 4 * time.Second
-	// requeuePenaltyTime is how long after its pause a pod that has handed a request back is the last choice.
+	// requeuePenaltyTime is how long after its pause a pod that has rejected a request for requeueing is the last choice.
 	requeuePenaltyTime = time.Second
 )
 
-// QueueTime returns how long a client's request should wait in a pod that is to hand it back, or 0 for no limit. The time
+// QueueTime returns how long a client's request should wait in a pod that is to reject it for requeueing, or 0 for no limit. The time
 // grows with the request's age, so that the request is soon served by a queue that moves.
 func (w *Waiter) QueueTime() time.Duration {
 	age := time.Since(w.arrived)

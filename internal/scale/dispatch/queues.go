@@ -34,7 +34,7 @@ const (
 type queues struct {
 	running *inFlightMeter // the function's busy slots; only read
 
-	clients, calls waitlist.List[*Waiter] // clients includes monitors
+	clients, calls waitlist.List[*Waiter] // clients includes health checks
 	order          overload.Discipline    // of clients
 	fairQueue      waitlist.Key           // by which the queued clients were identified
 	lastTicket     uint64
@@ -137,7 +137,7 @@ func (q *queues) isAsyncCallDue() bool {
 	return q.overtaken >= asyncSlotDivisor-1 && q.runningCalls <= q.running.n/asyncSlotDivisor
 }
 
-// isNext reports whether no queued request comes before w. A monitor passes requests that wait for a dependency.
+// isNext reports whether no queued request comes before w. A health check passes requests that wait for a dependency.
 func (q *queues) isNext(w *Waiter, awaitsDependency bool) bool {
 	if w.Kind == KindHealthCheck && awaitsDependency {
 		return true

@@ -12,7 +12,7 @@ type Load struct {
 	Requests uint64 // so far
 	// Running requests are at a pod. Waiting ones are Queued, or their body is being read.
 	Running, Waiting, Queued int
-	// Monitors is the number of monitors that run or wait. Of the other numbers, only Queued includes them.
+	// Monitors is the number of health checks that run or wait. Of the other numbers, only Queued includes them.
 	Monitors int
 	// Connections is the number of open Connections, which are in none of the other numbers.
 	Connections int

@@ -93,7 +93,7 @@ func (ps *endpoints) availability(p *endpoint, c *selectionCriteria) availabilit
 	}
 	running, accepted := c.limits(p)
 	if c.class == classHealthCheck || p.monitors > 0 {
-		accepted = min(accepted, p.pod.Limit()) // fwatchdog has extra slots for monitors, so its queue would not keep the limit
+		accepted = min(accepted, p.pod.Limit()) // fwatchdog has extra slots for health checks, so its queue would not keep the limit
 	}
 	switch {
 	case n >= limit, accepted > 0 && n >= accepted:

@@ -7,7 +7,7 @@ import (
 	"github.com/weir-run/weir/internal/base/function"
 )
 
-// ErrStarting is why a monitor, or a request of KindBrowserPage, gets no slot while the function starts.
+// ErrStarting is why a health check, or a request of KindBrowserPage, gets no slot while the function starts.
 var ErrStarting = errors.New("the function is starting")
 
 // startingPageDelay is how long a request of KindBrowserPage waits for a start. Browsers see no page during quick starts.

@@ -80,7 +80,7 @@ func (p *waitPolicy) stoppedAmong(dependencies []*fleet.Entry) error {
 }
 
 // checkFailing returns an error if it is pointless for a client to wait, because the function, or a dependency
-// that it needs to start, gets no room from the local provider, keeps crashing or has no image.
+// that it needs to start, gets no capacity from the local provider, keeps crashing or has no image.
 func (p *waitPolicy) checkFailing(e *fleet.Entry, lastHandled, now time.Time) error {
 	if text := e.Function().Unschedulable; text != "" {
 		return functionError(p.ref, ReasonCapacity, "%s", text)

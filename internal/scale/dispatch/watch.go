@@ -29,7 +29,7 @@ func (d *Dispatcher) watch() {
 		if !more {
 			return
 		}
-		if d.Load().Waiting > 0 { // not only monitors
+		if d.Load().Waiting > 0 { // not only health checks
 			d.keepDependenciesAwake(e, time.Now())
 		}
 		timer.Reset(next)
@@ -59,7 +59,7 @@ func (d *Dispatcher) serveQueue(e *fleet.Entry) (next time.Duration, dependencyC
 		return 0, nil, false
 	}
 	d.queues.clock.set(causeOfWait(e, d.dependencies.hasWaiters()), now)
-	if d.counts.waitingRequests() > 0 { // not only monitors
+	if d.counts.waitingRequests() > 0 { // not only health checks
 		d.waker.startWake(e, now)
 	}
 	next = d.endpoints.recheckAfter

@@ -8,7 +8,7 @@ type Condition uint8
 
 // The conditions, from the best to the worst.
 const (
-	ConditionUnreported Condition = iota // as good as Normal
+	ConditionUnreported Condition = iota // as good as ConditionNormal
 	ConditionNormal
 	ConditionRestarting
 	ConditionFailed // the handler could not start again

@@ -34,7 +34,7 @@ func (p *Pod) ready(kind Kind) bool {
 	return info.Ready || wasReadyOnUnreachableNode(info) || checksSuffice(info) && (passed || len(info.Checks.Pending) == 0)
 }
 
-// wasReadyOnUnreachableNode reports whether a pod was ready when its node fell silent. Only probes can tell whether it still serves.
+// wasReadyOnUnreachableNode reports whether a pod was ready when its node became unreachable. Only probes can tell whether it still serves.
 func wasReadyOnUnreachableNode(info *function.Pod) bool {
 	return info.UnreachableNode != "" && !info.Pending && info.Checks == nil
 }
@@ -42,7 +42,7 @@ func wasReadyOnUnreachableNode(info *function.Pod) bool {
 // checksSuffice reports whether a pod without fwatchdog can be ready before the provider says so.
 func checksSuffice(info *function.Pod) bool { return info.Checks != nil && info.Checks.Sufficient }
 
-// requireReady takes a pod whose application is not ready out of service. A Failed one stays, so that clients learn
+// requireReady takes a pod whose application is not ready out of service. One with ConditionFailed stays, so that clients learn
 // the reason. p.mu is locked.
 func (p *Pod) requireReady(s *Status) {
 	if s.State == Started && s.Condition != ConditionFailed && !p.ready(s.Kind) {

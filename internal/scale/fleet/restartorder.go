@@ -1,7 +1,7 @@
 package fleet
 
 // ShouldDeferRestart reports whether others restart, and more than half of the started pods would with p. Pods that
-// restart already have their turns in the order of the list, so that not all of them give way.
+// restart already have their turns in the order of the list, so that not all of them defer.
 func (p *Pod) ShouldDeferRestart() bool {
 	own := p.Status().Condition
 	if own == ConditionUnreported {

@@ -114,7 +114,7 @@ func (inv *invocation) fail(err error) {
 	}
 }
 
-// hasSubstituteResponse reports whether an error leads to the response for a monitor or to the starting page.
+// hasSubstituteResponse reports whether an error leads to the response for a health check or to the starting page.
 func (inv *invocation) hasSubstituteResponse(err error) bool {
 	if e, ok := errors.AsType[*dispatch.Error](err); ok && inv.waiter.Kind == dispatch.KindBrowserPage {
 		return e.Reason == dispatch.ReasonNotWoken || e.Reason == dispatch.ReasonNotStarted || e.Reason == dispatch.ReasonDependency

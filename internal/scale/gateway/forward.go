@@ -38,7 +38,7 @@ type invocation struct {
 
 	// viaService: the client has connected to the function's own Service.
 	viaService bool
-	// standIn: weir has answered a monitor in place of the function, or sent the starting page.
+	// standIn: weir has answered a health check in place of the function, or sent the starting page.
 	standIn bool
 
 	// status is the status code of the response, 0 until it is known.
@@ -53,7 +53,7 @@ type invocation struct {
 	unanswered bool
 	// lasting: the request has become a lasting connection, which its client may end at any time.
 	lasting bool
-	// briefWait: the last pod was asked to hand the request back after its QueueTime.
+	// briefWait: the last pod was asked to reject the request for requeueing after its QueueTime.
 	briefWait bool
 	// interrupted: the last pod's fwatchdog reported that the handler exited while it
 	// handled the request, which can be sent to another pod.

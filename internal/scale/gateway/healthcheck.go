@@ -53,7 +53,7 @@ func exemptsProbes(fn *function.Function) bool {
 	return on || !valid
 }
 
-// markHealthCheck tells a fwatchdog not to count a monitor. In all other cases it removes that header, so that
+// markHealthCheck tells a fwatchdog not to count a health check. In all other cases it removes that header, so that
 // both programs count the same requests.
 func (inv *invocation) markHealthCheck() {
 	switch {
@@ -64,7 +64,7 @@ func (inv *invocation) markHealthCheck() {
 	}
 }
 
-// hitStoppingPod reports whether a monitor has failed only because the function was just being scaled to zero.
+// hitStoppingPod reports whether a health check has failed only because the function was just being scaled to zero.
 func (inv *invocation) hitStoppingPod(e *ErrorResponse) bool {
 	lost := e.Reason == reasonConnectionLost || e.Reason == string(dispatch.ReasonNotStarted) && inv.entry.Function().Failure() == ""
 	return lost && inv.dispatcher.AwaitZero(inv.r.Context())
@@ -89,7 +89,7 @@ func (inv *invocation) respondToHealthCheck(state error) {
 	_, _ = io.WriteString(inv.w, healthCheckBody) // fails only if the client disconnected
 }
 
-// healthCheckResult returns the label result of a finished monitor.
+// healthCheckResult returns the label result of a finished health check.
 func (inv *invocation) healthCheckResult() string {
 	switch {
 	case inv.standIn:

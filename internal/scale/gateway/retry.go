@@ -55,7 +55,7 @@ func (inv *invocation) tryAgain(failed *proxy.AttemptError) bool {
 		if s := failed.Response.Status; s == http.StatusTooManyRequests || s == http.StatusServiceUnavailable {
 			inv.podWasFull = true
 		}
-		if failed.Final || inv.rejectReason == contract.RejectNoCapacity { // the request has already waited in the replica for room
+		if failed.Final || inv.rejectReason == contract.RejectNoCapacity { // the request has already waited in the replica for admission
 			inv.forwardRejection(failed)
 			return false
 		}

@@ -251,7 +251,7 @@ type cancelRange struct {
 
 func (m cancelRange) covers(seq uint64) bool { return seq > m.After && seq <= m.Through }
 
-// broadcastCancelRange applies a mark in all instances.
+// broadcastCancelRange applies a cancelRange in all instances.
 func (q *Queue) broadcastCancelRange(m cancelRange) {
 	q.applyCancelRange(m)
 	if _, instances := q.instanceRank(); instances > 1 {
@@ -261,7 +261,7 @@ func (q *Queue) broadcastCancelRange(m cancelRange) {
 	}
 }
 
-// receiveCancelRange takes the mark of any instance.
+// receiveCancelRange takes the cancelRange of any instance.
 func (q *Queue) receiveCancelRange(text string) {
 	var m cancelRange
 	if json.Unmarshal([]byte(text), &m) == nil {
@@ -269,7 +269,7 @@ func (q *Queue) receiveCancelRange(text string) {
 	}
 }
 
-// applyCancelRange stops the jobs of a mark, and remembers it for calls that the store is delivering.
+// applyCancelRange stops the jobs of a cancelRange, and remembers it for calls that the store is delivering.
 func (q *Queue) applyCancelRange(m cancelRange) {
 	var stopped []*job
 	m.at = time.Now()

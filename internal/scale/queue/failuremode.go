@@ -20,15 +20,15 @@ const (
 )
 
 const (
-	// retriesPerSuccess is how much faster than calls succeed their retries start under a Limit. The excess finds out
+	// retriesPerSuccess is how much faster than calls succeed their retries start while RateLimited. The excess finds out
 	// whether the function can take more.
 	retriesPerSuccess = 1.25
-	// minConsecutiveResults is how many attempts in a row must fail for an Outage, and must succeed for the end of a Limit.
+	// minConsecutiveResults is how many attempts in a row must fail for an Outage, and must succeed for the end of a rate limit.
 	minConsecutiveResults = 8
-	// rateLimitFailureRatio is the share of failures from which there may be a Limit. Shares that differ by less than alike are the same.
+	// rateLimitFailureRatio is the share of failures from which there may be a rate limit. Shares that differ by less than similarRatioTolerance are the same.
 	rateLimitFailureRatio = 1.0 / 8
 	similarRatioTolerance = 1.0 / 4
-	// Attempts with one number usually succeed if they have had usualSuccessRatio of about the last remembered successes.
+	// Attempts with one number usually succeed if they have had usualSuccessRatio of about the last successHistoryLength successes.
 	usualSuccessRatio    = 1.0 / 8
 	successHistoryLength = 32
 	// A failed retry speaks for an Outage only if fewer than mostlyFailingRatio of its number had failed before.
@@ -42,9 +42,9 @@ const (
 	decaySuccessIntervals = 8
 )
 
-// failureDetector finds Trouble in the results of a function's attempts. It compares attempts with the same number, because
+// failureDetector finds a FailureMode in the results of a function's attempts. It compares attempts with the same number, because
 // an outage or a limit hits all numbers alike. A bad record fails every retry while other first attempts succeed, and
-// a function that lets its callers poll fails every first attempt while later ones succeed: neither is Trouble.
+// a function that lets its callers poll fails every first attempt while later ones succeed: neither is a FailureMode.
 //
 // It has no clock of its own, and is not safe for concurrent use.
 type failureDetector struct {
@@ -76,7 +76,7 @@ type attemptStats struct {
 	updated     time.Time
 	lastSuccess time.Time
 	reliable    bool    // at lastSuccess, fewer than mostlyFailingRatio had failed
-	successes   float64 // among about the last remembered ones of the function
+	successes   float64 // among about the last successHistoryLength ones of the function
 }
 
 func (t *attemptStats) add(now time.Time, memory time.Duration, failed float64) {
@@ -226,7 +226,7 @@ func (o *failureDetector) recoverableRatio(now time.Time, rules *function.Retry,
 	return min(1, got/expected)
 }
 
-// limitedRate returns how many retries may start in a second under a Limit.
+// limitedRate returns how many retries may start in a second while RateLimited.
 func (o *failureDetector) limitedRate() float64 { return retriesPerSuccess * o.throughput.perSecond() }
 
 // peakRate is the highest recent number of events per second. With an average, failures that no pace avoids would

@@ -15,7 +15,7 @@ import (
 const (
 	// probeInterval is the time between two retries in an Outage, unless few calls are held.
 	probeInterval = time.Second
-	// lateStageTokenCost is how many starts a call beyond the early stage counts for under a Limit. It exceeds retriesPerSuccess, so
+	// lateStageTokenCost is how many starts a call beyond the early stage counts for while RateLimited. It exceeds retriesPerSuccess, so
 	// that these calls stay below the limit.
 	lateStageTokenCost = 1.5
 	// burstTime is for how long unused starts are saved up.
@@ -25,7 +25,7 @@ const (
 	maxRedeliverInterval = 100 * time.Millisecond
 	// redeliverMargin keeps a call from being recalled when the store may already have delivered it again.
 	redeliverMargin = time.Second
-	// The log reports Trouble when calls have been held for logDelay, and at most once in logInterval.
+	// The log reports a FailureMode when calls have been held for logDelay, and at most once in logInterval.
 	logDelay    = time.Second
 	logInterval = time.Minute
 	// rateTimeConstant is the time constant of the rate that users see.
@@ -52,7 +52,7 @@ func stageOf(attempts int, rules *function.Retry) retryStage {
 	return lastStage
 }
 
-// retryPacer slows down the retries of one function while it has Trouble. Under a Limit, they start a little faster than
+// retryPacer slows down the retries of one function while it has a FailureMode. While RateLimited, they start a little faster than
 // calls succeed. In an Outage, single ones find out when it has ended. It never delays a first attempt.
 //
 // The other retries are held: they go back to the store with a long delay, which is no attempt, and are recalled when
@@ -68,7 +68,7 @@ type retryPacer struct {
 	// starts limits the retries that start, and recalls those that are recalled. Not every retry was recalled, and
 	// another instance may get one that was.
 	starts, recalls tokenBucket
-	// released is the size of the last batch that was recalled at releasedAt, without Trouble.
+	// released is the size of the last batch that was recalled at releasedAt, without a FailureMode.
 	released   int
 	releasedAt time.Time
 
@@ -161,7 +161,7 @@ func (p *retryPacer) allows(a *tokenBucket, now time.Time, rules *function.Retry
 	}
 	isTurn := s <= p.nextStage()
 	// Until a retry has succeeded, one call goes on with its attempts, because the function may only let its callers poll.
-	// Otherwise it keeps them, because it may meet a Limit after the Outage.
+	// Otherwise it keeps them, because it may meet a rate limit after the Outage.
 	if trouble == Outage {
 		isTurn = s != lastStage && (isTurn || !p.outcomes.retryWorks)
 	}
@@ -177,7 +177,7 @@ func (p *retryPacer) nextStage() (s retryStage) {
 }
 
 // admit returns 0 if the retry of a call that has had some attempts may start. Otherwise it returns the delay with
-// which the call is held. That grows with the Trouble's age, and ends in time for an attempt before the call's expiry.
+// which the call is held. That grows with the FailureMode's age, and ends in time for an attempt before the call's expiry.
 func (p *retryPacer) admit(now time.Time, rules *function.Retry, attempts int, expiry time.Time) (delay time.Duration) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -232,7 +232,7 @@ func (p *retryPacer) releaseHeld(now time.Time, rules *function.Retry) (receipts
 		}
 		interval = min(max(time.Duration(float64(time.Second)/p.rate(now, trouble)), minRedeliverInterval), interval)
 	} else if now.Sub(p.releasedAt) >= interval {
-		// The batches double, so that few calls lose an attempt if the Trouble is not over.
+		// The batches double, so that few calls lose an attempt if the FailureMode is not over.
 		p.released, p.releasedAt = min(max(1, 2*p.released), p.heldCount()), now
 		for range p.released {
 			receipts = p.appendNewest(receipts, now)
@@ -282,7 +282,7 @@ func withoutDue(calls []heldCall, now time.Time) []heldCall {
 	return calls
 }
 
-// logChange reports the beginning and the end of Trouble that holds calls.
+// logChange reports the beginning and the end of a FailureMode that holds calls.
 func (p *retryPacer) logChange(now time.Time, rules *function.Retry, trouble FailureMode) {
 	o := &p.outcomes
 	if trouble == noFailureMode && p.logged != noFailureMode && p.heldCount() == 0 {

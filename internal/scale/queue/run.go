@@ -10,7 +10,7 @@ import (
 	"github.com/weir-run/weir/internal/base/function"
 )
 
-// Run processes calls until ctx ends. Then it interrupts running calls, and hands them back for
+// Run processes calls until ctx ends. Then it interrupts running calls, and requeues them for
 // another instance or the next start. Call Drain before to avoid that. Run can be called once.
 func (q *Queue) Run(ctx context.Context, pods Pods) error {
 	q.mu.Lock()
@@ -142,7 +142,6 @@ func (q *Queue) removeOldState(all map[Lane]Backlog) {
 	maps.DeleteFunc(q.marks, func(_ Lane, m cancelRange) bool { return time.Since(m.at) > cancelledTTL })
 }
 
-// extendLeases renews the leases of all jobs.
 func (q *Queue) extendLeases(ctx context.Context) {
 	ticker := time.NewTicker(q.cfg.Store.Lease() / 3)
 	defer ticker.Stop()

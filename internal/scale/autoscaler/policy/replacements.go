@@ -11,7 +11,7 @@ import (
 // Kubernetes counts a pod on a lost node as a replica for five minutes. So Decide works without such pods,
 // and adds them to its result. Whichever pods a reduction deletes, as many others as wanted remain.
 
-// replacementReplicas are the part of the replicas that is not there for the load: lost and sick pods, and after their return or deletion
+// replacementReplicas are the part of the replicas that is not there for the load: lost and unhealthy pods, and after their return or deletion
 // the extra ones, until they are removed. Otherwise panic mode would keep those, and each loss would add more.
 type replacementReplicas struct {
 	replicas int
@@ -32,7 +32,7 @@ func (s *replacementReplicas) subtract(d *Demand) int {
 	return max(1, d.Replicas-s.replicas)
 }
 
-// add raises out.Wanted by the lost and sick pods, up to the maximum. forLoad is the result of subtract.
+// add raises out.Wanted by the lost and unhealthy pods, up to the maximum. forLoad is the result of subtract.
 func (s *replacementReplicas) add(d *Demand, forLoad int, out *Decision) {
 	s.needed = out.Wanted
 	extra := d.Lost + s.forSick.count(d, s.needed)
@@ -55,8 +55,8 @@ func (s *replacementReplicas) add(d *Demand, forLoad int, out *Decision) {
 	}
 }
 
-// unhealthyReplacements decides whether sick pods get extra replicas. They do until the load falls: then the reduction removes the
-// sick pods. Removing them earlier would start pods without end if each new one is sick too.
+// unhealthyReplacements decides whether unhealthy pods get extra replicas. They do until the load falls: then the reduction removes the
+// unhealthy pods. Removing them earlier would start pods without end if each new one is unhealthy too.
 type unhealthyReplacements struct {
 	// needed is how many replicas the load needed when the others last were too few.
 	needed int
@@ -113,7 +113,7 @@ func (d Decision) unreachableNodeSummary(s SummaryContext) (m Summary) {
 	return m
 }
 
-// unhealthySummary is for a function that has extra replicas for sick ones.
+// unhealthySummary is for a function that has extra replicas for unhealthy ones.
 func (d Decision) unhealthySummary() (m Summary) {
 	m.Headline = fmt.Sprintf("%s, %d of them extra because avoided ones do not count", format.Replicas(d.Replicas), d.trace.extra)
 	m.Add("Next", d.scaleToZeroCountdown())
