@@ -20,7 +20,7 @@ func (s *reservation) resumeAfterDependencies(now time.Time) {
 	missing, isMissing := w.missingDependency()
 	if !isMissing || s.replica.isRetired() || !w.provider.running || now.Sub(s.admitted) >= s.holdTimeout() {
 		s.admission.endDependencyWait()
-		s.session.send(contract.ControlMessage{Kind: contract.ControlRoom})
+		s.session.send(contract.ControlMessage{Kind: contract.ControlAdmit})
 		return
 	}
 	s.admission.beginDependencyWait()

@@ -158,7 +158,7 @@ func (k *scheduler) refuse(s *reservation, shortage capacity.Shortage, free int6
 	}
 	s.admission.dequeue()
 	s.waiting = ""
-	s.session.send(contract.ControlMessage{Kind: contract.ControlNoRoom, Text: "function " + w.def.ref.String() + ": " + text})
+	s.session.send(contract.ControlMessage{Kind: contract.ControlDenyAdmission, Text: "function " + w.def.ref.String() + ": " + text})
 }
 
 // describeMemoryHolders names the largest functions other than w.
@@ -190,7 +190,7 @@ func (k *scheduler) cancelUnwantedStart(s *reservation, now time.Time) {
 	}
 	w := s.replica.workload
 	use := k.uses[w.def.ref]
-	wanted := use.Open() || len(use.NeededBy) > 0 || !w.isPreemptible() && w.def.spec.Group == ""
+	wanted := use.HasOpenRequests() || len(use.NeededBy) > 0 || !w.isPreemptible() && w.def.spec.Group == ""
 	if !expired && !s.replica.oomKilled || !s.admission.isQueued() || s.replica.isRetired() || wanted || w.hasProcess() {
 		return
 	}
@@ -232,7 +232,7 @@ func (k *scheduler) advancePreemption(w *workload, use autoscaler.Usage, now tim
 	}
 	switch {
 	case !answered && now.Sub(pending.at) < preemptTimeout:
-	case !answered, hibernates, use.Open(), use.Last.After(pending.at), len(use.NeededBy) > 0:
+	case !answered, hibernates, use.HasOpenRequests(), use.Last.After(pending.at), len(use.NeededBy) > 0:
 		w.memory.declinePreemption()
 	case !w.memory.paused:
 		pending.agreed = true

@@ -113,7 +113,7 @@ func (sim *simulation) starting(name string) *simulatedReplica {
 		sim.t.Fatal("it may not start")
 	}
 	s.report(contract.EventAcceptsControl)
-	s.expectMessages(contract.ControlAskFirst)
+	s.expectMessages(contract.ControlRequireAdmission)
 	return s
 }
 
@@ -130,7 +130,7 @@ func (sim *simulation) serving(name string) *simulatedReplica {
 // waking adds a replica that has hibernated, and asks to run again.
 func (sim *simulation) waking(name string) *simulatedReplica {
 	s := sim.serving(name)
-	s.report(contract.EventHibernated, contract.EventWantsRoom)
+	s.report(contract.EventHibernated, contract.EventAdmissionRequest)
 	return s
 }
 
@@ -250,11 +250,11 @@ func TestWakeUpIsReadyOnlyWhenTheHandlerIsBack(t *testing.T) {
 		app.report(contract.EventHibernated)
 		app.expect("after the hibernation", capacity.Asleep, notWaiting, settled)
 		app.holdRequest()
-		app.report(contract.EventWantsRoom)
+		app.report(contract.EventAdmissionRequest)
 		app.expect("after it has asked", capacity.Asleep, queued, settled)
 		app.expectMessages()
 		sim.roundAfter(0)
-		app.expectMessages(contract.ControlRoom)
+		app.expectMessages(contract.ControlAdmit)
 
 		sim.roundAfter(time.Second)
 		app.expect("while only the Fleet takes it for ready", capacity.Starting, notWaiting, warmingUp)
@@ -273,15 +273,15 @@ func TestWakeUpIsReadyOnlyWhenTheHandlerIsBack(t *testing.T) {
 func TestRefusedSleeperLeavesTheQueue(t *testing.T) {
 	simulate(t, func(t *testing.T, sim *simulation) {
 		app := sim.waking("app")
-		app.report(contract.EventUnasked)
+		app.report(contract.EventBackgroundStart)
 		sim.cfg.MaxReplicas = 0
 		sim.roundAfter(time.Hour)
 		app.expect("while it only retries", capacity.Asleep, queued, settled)
-		app.report(contract.EventAsked)
+		app.report(contract.EventBackgroundStartEnded)
 		sim.roundAfter(simulatedHoldTime - instant)
 		app.expectMessages()
 		sim.roundAfter(instant)
-		app.expectMessages(contract.ControlNoRoom)
+		app.expectMessages(contract.ControlDenyAdmission)
 		app.expect("after the hold timeout", capacity.Asleep, notWaiting, settled)
 	})
 }
@@ -289,7 +289,7 @@ func TestRefusedSleeperLeavesTheQueue(t *testing.T) {
 func TestRetryIsPreemptibleWhileItGrows(t *testing.T) {
 	simulate(t, func(t *testing.T, sim *simulation) {
 		app := sim.serving("app")
-		app.report(contract.EventAsleep, contract.EventUnasked, contract.EventWantsRoom)
+		app.report(contract.EventAsleep, contract.EventBackgroundStart, contract.EventAdmissionRequest)
 		sim.roundAfter(0)
 		app.expect("after its admission", capacity.Running, notWaiting, growing)
 		app.holdRequest()
@@ -325,7 +325,7 @@ func TestGraceOfAStoppingSleeperBeginsAtItsAdmission(t *testing.T) {
 			t.Errorf("in the queue, %s of %s are left", left, grace)
 		}
 		sim.roundAfter(0)
-		app.expectMessages(contract.ControlRoom)
+		app.expectMessages(contract.ControlAdmit)
 		app.expect("after its admission", capacity.Leaving, notWaiting, growing)
 		if app.outcome != outcomeKnown {
 			t.Error("a wake-up in order to stop may count as a failed start")
@@ -427,7 +427,7 @@ func TestSleeperWaitsForItsDependency(t *testing.T) {
 				client.expectMessages()
 				end(client)
 				sim.roundAfter(0)
-				client.expectMessages(contract.ControlRoom)
+				client.expectMessages(contract.ControlAdmit)
 				if client.admission != notWaiting || dependency.isAwaited() {
 					t.Errorf("its admission is %d, and isAwaited is %t", client.admission, dependency.isAwaited())
 				}
@@ -440,7 +440,7 @@ func TestSleeperMayAskAgainWhileItWaitsForItsDependency(t *testing.T) {
 	simulate(t, func(t *testing.T, sim *simulation) {
 		client := sim.waking("client")
 		sim.roundAfter(0)
-		client.report(contract.EventWantsRoom)
+		client.report(contract.EventAdmissionRequest)
 		client.expect("after it has asked again", capacity.Asleep, queuedAgain, settled)
 		if !sim.functions[ref("app")].isAwaited() {
 			t.Error("it no longer waits for its dependency")
@@ -449,7 +449,7 @@ func TestSleeperMayAskAgainWhileItWaitsForItsDependency(t *testing.T) {
 		client.expect("after its second admission", capacity.Starting, awaitingDependency, warmingUp)
 		client.expectMessages()
 
-		client.report(contract.EventWantsRoom)
+		client.report(contract.EventAdmissionRequest)
 		client.stop()
 		sim.scheduler.follow(time.Now())
 		client.expect("after the stop", capacity.Asleep, queued, settled)
@@ -462,7 +462,7 @@ func TestPreemptionWaitsForTheAnswer(t *testing.T) {
 		app := sim.serving("app")
 		app.report(contract.EventUnused) // not an answer to the next question
 		sim.queue("always")
-		sim.roundAfter(contract.QuietTime)
+		sim.roundAfter(contract.MinIdleBeforePreempt)
 		app.expectMessages(contract.ControlPreempt)
 		sim.roundAfter(preemptTimeout / 2)
 		sim.roundAfter(0)

@@ -132,8 +132,8 @@ const (
 type wakeCause uint8
 
 const (
-	wakeOnDemand wakeCause = iota // after EventAsked, and at first
-	wakeToRetry                   // after EventUnasked: it repeats a failed start, and no request waits for that
+	wakeOnDemand wakeCause = iota // after EventBackgroundStartEnded, and at first
+	wakeToRetry                   // after EventBackgroundStart: it repeats a failed start, and no request waits for that
 )
 
 // preemptAnswer is fwatchdog's answer to ControlPreempt. It lasts until the next admission or preemption. EventInUse is

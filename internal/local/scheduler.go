@@ -204,7 +204,7 @@ func (k *scheduler) describe(s *reservation, now time.Time) capacity.Replica {
 	return r
 }
 
-func isQuiet(lastUse, now time.Time) bool { return now.Sub(lastUse) >= contract.QuietTime }
+func isQuiet(lastUse, now time.Time) bool { return now.Sub(lastUse) >= contract.MinIdleBeforePreempt }
 
 // legacyIdleTime is how long a fwatchdog without control messages needs to report background work.
 const legacyIdleTime = 11 * time.Second
@@ -212,7 +212,7 @@ const legacyIdleTime = 11 * time.Second
 // inUse reports whether it is pointless to preempt w, or the functions that need it.
 func (k *scheduler) inUse(w *workload, now time.Time) bool {
 	use := w.withoutHeld(k.uses[w.def.ref])
-	if use.Open() || now.Sub(w.memory.declinedAt) < preemptPause {
+	if use.HasOpenRequests() || now.Sub(w.memory.declinedAt) < preemptPause {
 		return true
 	}
 	for s := range w.reservations {

@@ -13,7 +13,7 @@ import (
 
 // A Ticket is the state of one request. The caller provides it, so that a request that does not wait allocates nothing.
 type Ticket struct {
-	// Class becomes Limited in Admit if the slots of the class are taken.
+	// Class becomes ClassLimited in Admit if the slots of the class are taken.
 	Class Class
 	// Start is when the request was admitted.
 	Arrival, Start time.Time
@@ -41,12 +41,12 @@ func (t *Ticket) begin(r *http.Request) {
 	}
 }
 
-// forGuard describes the request. queues means that the user has set max_queue.
-func (t *Ticket) forGuard(queues bool) guard.Request {
+// guardRequest describes the request. queues means that the user has set max_queue.
+func (t *Ticket) guardRequest(queues bool) guard.Request {
 	r := t.request
 	return guard.Request{
 		Method: r.Method, Path: r.URL.Path, CallID: r.Header[contract.HeaderCallID], Length: r.ContentLength, Body: t.body,
-		Queues: queues, Light: t.Class == Light, Stream: t.asksForStream(),
+		Queues: queues, Light: t.Class == ClassLight, Stream: t.asksForStream(),
 	}
 }
 

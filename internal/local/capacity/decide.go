@@ -111,7 +111,7 @@ func (p *plan) hasGroupLock(w *entry) bool {
 		case w.Stalled >= lockTime && r.failsToStart():
 			p.add(Drain, r, w, GroupLock)
 		case r.Phase == Starting:
-		case w.Stalled >= lockTime+contract.QuietTime+w.WaitTimeout:
+		case w.Stalled >= lockTime+contract.MinIdleBeforePreempt+w.WaitTimeout:
 			action = Refuse
 		case w.Stalled >= lockTime && !r.AwaitsFirstRequest:
 			p.add(Drain, r, w, GroupLock)

@@ -14,15 +14,15 @@ const maxStartSamples = 5
 type startTimes struct {
 	observed bool
 	newest   time.Time            // the creation of the newest pod so far, on the provider's clock
-	pending  map[string]time.Time // when each pod that has yet to serve was first seen, by name; zero while it waits for room
+	pending  map[string]time.Time // when each pod that has yet to serve was first seen, by name; zero while it waits for capacity
 	recent   []time.Duration
 	// typical is the median of recent, 0 if no start has been seen.
 	typical time.Duration
 }
 
-// observe is called with all pods in every evaluation. If roomAwaited, the starts of those without an address have
-// not begun, because they wait for room or for their turn.
-func (s *startTimes) observe(now time.Time, pods []*fleet.Pod, roomAwaited bool) {
+// observe is called with all pods in every evaluation. If unschedulable, the starts of those without an address have
+// not begun, because they wait for capacity or for their group's lock.
+func (s *startTimes) observe(now time.Time, pods []*fleet.Pod, unschedulable bool) {
 	known, pending := s.newest, s.pending
 	s.pending = nil
 	for _, p := range pods {
@@ -36,14 +36,14 @@ func (s *startTimes) observe(now time.Time, pods []*fleet.Pod, roomAwaited bool)
 			seen = now
 		}
 		switch {
-		case !isNew || info.Failure != "" || info.SilentNode != "":
+		case !isNew || info.Failure != "" || info.UnreachableNode != "":
 		case state == fleet.Started:
 			s.add(now.Sub(seen))
 		case state == fleet.Starting:
 			if s.pending == nil {
 				s.pending = map[string]time.Time{}
 			}
-			if roomAwaited && info.Addr == "" {
+			if unschedulable && info.Addr == "" {
 				seen = time.Time{}
 			}
 			s.pending[info.Name] = seen

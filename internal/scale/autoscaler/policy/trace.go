@@ -16,14 +16,14 @@ type decisionTrace struct {
 	rejected         bool
 	// panicLeft is how long panic mode lasts if the load stays low.
 	panicLeft time.Duration
-	// downWindow is set if it keeps replicas, halved if maxDown does, working if their work does.
+	// downWindow is set if it keeps replicas, halved if maxScaleDownRate does, working if their work does.
 	downWindow      time.Duration
 	halved, working bool
 	// reserve is the reserveTime if it keeps replicas.
 	reserve time.Duration
 	// idleSinceSchedule: the last activity was a wake-up time of the schedule.
 	idleSinceSchedule bool
-	// lost and sick are those of the Demand, and extra is how many of the wanted replicas replace them.
+	// lost and unhealthy are those of the Demand, and extra is how many of the wanted replicas replace them.
 	lost, sick, extra int
 }
 
