@@ -39,7 +39,7 @@ func (o oomLog) advice() string {
 
 // attributeKill reports whether an OOM kill explains the SIGKILL of a child, and logs it.
 func (o oomLog) attributeKill() bool {
-	taken, _ := o.kills.Claim(1)
+	taken, _ := o.kills.TakeUnattributed(1)
 	if taken > 0 {
 		o.log.logFailure("the kernel has killed the handler because it is out of memory (OOM kill): " + o.advice())
 	}
@@ -53,13 +53,13 @@ func (o oomLog) watch(ctx context.Context, nextSample func() <-chan struct{}) {
 		case <-ctx.Done():
 		case <-nextSample():
 		}
-		_, left := o.kills.Claim(0)
+		_, left := o.kills.TakeUnattributed(0)
 		if left == 0 {
 			continue
 		}
 		advice := o.advice()
 		_ = wait.For(ctx, oomAttributionWindow)
-		if taken, _ := o.kills.Claim(left); taken > 0 && !o.shared {
+		if taken, _ := o.kills.TakeUnattributed(left); taken > 0 && !o.shared {
 			o.log.errorf("the kernel has killed a process in fwatchdog's cgroup because it is out of memory (OOM kill): %s", advice)
 		}
 	}

@@ -40,11 +40,11 @@ func (c *Command) serverPort() int {
 	return c.ServerPort
 }
 
-func (c *Command) brief() bool { return c != nil && c.Brief != nil }
+func (c *Command) hasBriefOutput() bool { return c != nil && c.Brief != nil }
 
-func (c *Command) oneCopy() bool { return c != nil && c.OneCopy }
+func (c *Command) isSingleReplica() bool { return c != nil && c.OneCopy }
 
-const oneCopyAdvice = "requests may have to wait, because only one copy of the server runs. To allow more, start weir run with --max-replicas 3. " +
+const singleReplicaAdvice = "requests may have to wait, because only one copy of the server runs. To allow more, start weir run with --max-replicas 3. " +
 	"All copies share this directory, so they must not write the same files, and each must listen on $PORT"
 
 // howToSet tells the user how to change a setting of fwatchdog. c may be nil.
@@ -73,8 +73,8 @@ const (
 	maxCommandDelay = 8 * time.Second
 )
 
-// firstDelay returns the delay from which those of a new replica grow.
-func (p *Provider) firstDelay(r *replica) time.Duration {
+// initialRestartDelay returns the delay from which those of a new replica grow.
+func (p *Provider) initialRestartDelay(r *replica) time.Duration {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if r.created.Sub(r.workload.zeroedAt) > crashLoopWindow {

@@ -57,8 +57,8 @@ var samplePorts = ports{function: 20001, metrics: 20002, handler: 20003}
 // graceMargin is the additional time for fwatchdog to stop after its timeouts.
 const graceMargin = 5 * time.Second
 
-// process reads the settings of replicas, and validates them with fwatchdog's own code.
-func (r *definitions) process(d *definition, e *stack.Function) {
+// readProcessSettings reads the settings of replicas, and validates them with fwatchdog's own code.
+func (r *definitions) readProcessSettings(d *definition, e *stack.Function) {
 	name := e.Name
 	if d.environment == nil {
 		d.environment = map[string]string{}
@@ -106,7 +106,7 @@ func (r *definitions) process(d *definition, e *stack.Function) {
 		for _, err := range joined.Unwrap() {
 			at := e.Position
 			if invalid, ok := errors.AsType[*watchdog.ConfigError](err); ok {
-				at = e.AtVariable(invalid.Name)
+				at = e.PositionOfVariable(invalid.Name)
 			}
 			r.addError(at, "%s: %v", name, err)
 		}
@@ -115,7 +115,7 @@ func (r *definitions) process(d *definition, e *stack.Function) {
 		r.notes = append(r.notes, name+": "+warning)
 	}
 	if cfg.HandlerSleep == "hibernate" && err == nil {
-		r.hibernation(d, e, &cfg)
+		r.applyHibernation(d, e, &cfg)
 	}
 	if e.Requests != nil {
 		d.requestedMemory, _ = quantity.Parse(e.Requests.Memory) // the parser has warned of a mistake

@@ -88,8 +88,8 @@ func reachable[T comparable](first T, byRef map[function.Ref]T, edges func(T) []
 	return all
 }
 
-// needOfDependencies returns capacity.Replica.Dependencies. A sleeper that stops wakes those that hibernate, but starts none.
-func (s *reservation) needOfDependencies() (bytes int64) {
+// dependencyMemory returns capacity.Replica.Dependencies. A sleeper that stops wakes those that hibernate, but starts none.
+func (s *reservation) dependencyMemory() (bytes int64) {
 	if s.phase != capacity.Asleep {
 		return 0
 	}

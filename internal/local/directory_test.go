@@ -17,7 +17,7 @@ func TestDirectoryWithoutLock(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	removeOld(parent, slog.New(slog.DiscardHandler), nil)
+	removeStaleDirectories(parent, slog.New(slog.DiscardHandler), nil)
 	if _, err := os.Stat(empty); err == nil {
 		t.Error("the empty directory is left behind")
 	}

@@ -16,12 +16,12 @@ type failedStarts struct {
 	took  int64         // see capacity.Replica.Took
 }
 
-func (f *failedStarts) pauses(now time.Time) bool { return now.Before(f.until) }
+func (f *failedStarts) isBackingOff(now time.Time) bool { return now.Before(f.until) }
 
 // add records a failure. One during a pause does not prolong that: it may have lacked memory.
 func (f *failedStarts) add(took int64, now time.Time) {
 	f.took = max(f.took, took)
-	if !f.pauses(now) {
+	if !f.isBackingOff(now) {
 		f.pause = min(max(2*f.pause, minFailurePause), maxFailurePause)
 		f.until = now.Add(f.pause)
 	}
@@ -50,7 +50,7 @@ func (s *reservation) noteFailure() {
 // It reports whether the pause was the cause. Such a kill says little about the program's size.
 func (s *reservation) clearBackoffAfterOOM() (byPause bool) {
 	failed := &s.replica.workload.memory.failed
-	byPause = s.overcommittedFree > 0 && failed.pauses(time.Now())
+	byPause = s.overcommittedFree > 0 && failed.isBackingOff(time.Now())
 	couldSleep := func(other *reservation) bool {
 		return other.replica.workload != s.replica.workload && other.phase.Awake() && other.replica.workload.isPreemptible()
 	}

@@ -12,7 +12,7 @@ func TestPauseAfterFailedStartsDoublesAndEnds(t *testing.T) {
 		f.add(1, now)
 		now = now.Add(minutes * time.Minute)
 		f.add(1, now.Add(-time.Second))
-		if !f.pauses(now.Add(-time.Second)) || f.pauses(now) {
+		if !f.isBackingOff(now.Add(-time.Second)) || f.isBackingOff(now) {
 			t.Fatalf("the pause of %d minutes is off by %s", minutes, f.until.Sub(now))
 		}
 	}

@@ -30,18 +30,18 @@ type serverPort struct {
 	collides bool
 }
 
-func (s *serverPort) single() bool { return s.fixed != 0 || s.collides }
+func (s *serverPort) allowsOneReplica() bool { return s.fixed != 0 || s.collides }
 
 func (s *serverPort) sameAddress(other *serverPort) bool {
 	return s.fixed != 0 && s.fixed == other.fixed || s.socket != "" && s.socket == other.socket
 }
 
-// excludes reports whether processes of two versions of a function may need the same port.
-func (s *serverPort) excludes(other *serverPort) bool {
+// conflictsWith reports whether processes of two versions of a function may need the same port.
+func (s *serverPort) conflictsWith(other *serverPort) bool {
 	if s.fixed != 0 && other.fixed != 0 {
 		return s.fixed == other.fixed
 	}
-	return s.collides || (s.single() || s.unknown) && (other.single() || other.unknown)
+	return s.collides || (s.allowsOneReplica() || s.unknown) && (other.allowsOneReplica() || other.unknown)
 }
 
 // localPort returns the port of a URL on this machine, or 0.
@@ -76,7 +76,7 @@ func (r *replica) mayNeedPortOf(other *replica) bool {
 		return true
 	}
 	related := r.def.ref == other.def.ref || other.workload.deleted
-	return related && other.def.port.excludes(r.def.port)
+	return related && other.def.port.conflictsWith(r.def.port)
 }
 
 // stopPortConflicts stops the old replicas that would keep a new one from starting, and starts the new ones.
@@ -86,7 +86,7 @@ func (w *workload) stopPortConflicts() {
 		return
 	}
 	for _, r := range slices.Clone(w.active) {
-		if !r.def.sameProcess(w.def) && r.def.port.excludes(w.def.port) {
+		if !r.def.sameProcess(w.def) && r.def.port.conflictsWith(w.def.port) {
 			w.stop(r)
 		}
 	}
@@ -102,15 +102,15 @@ func (p *Provider) setServerPort(r *replica, fixed int) {
 	known.unknown, known.fixed = false, fixed
 	r.problem, r.failure = "", ""
 	if changed && fixed != 0 {
-		r.workload.keepOnly(r, fmt.Sprintf("the server listens on the fixed port %d", fixed))
+		r.workload.stopAllExcept(r, fmt.Sprintf("the server listens on the fixed port %d", fixed))
 	}
 	r.workload.publish()
 	p.changed.Broadcast()
 }
 
-// limitAfterCollision is for a replica that has exited because an address is in use. If another one
+// limitAfterPortConflict is for a replica that has exited because an address is in use. If another one
 // serves, it probably has that address, and becomes the only one. That is not so if it serves despite the same complaint.
-func (p *Provider) limitAfterCollision(r *replica) {
+func (p *Provider) limitAfterPortConflict(r *replica) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	w := r.workload
@@ -120,18 +120,18 @@ func (p *Provider) limitAfterCollision(r *replica) {
 	}
 	first := w.active[i]
 	first.def.port.collides, r.def.port.collides = true, true
-	w.keepOnly(first, "the server needs a port that its first replica has")
+	w.stopAllExcept(first, "the server needs a port that its first replica has")
 	w.stopPortConflicts()
 }
 
-// keepOnly stops all replicas of the function's current definition but r.
-func (w *workload) keepOnly(r *replica, why string) {
+// stopAllExcept stops all replicas of the function's current definition but r.
+func (w *workload) stopAllExcept(r *replica, why string) {
 	if r.def.port != w.def.port || w.deleted {
 		return
 	}
 	if w.def.spec.Max > 1 {
 		advice := "let it listen only on $PORT"
-		if w.provider.cfg.Command.oneCopy() {
+		if w.provider.cfg.Command.isSingleReplica() {
 			advice += ", and add --max-replicas"
 		}
 		w.provider.Event(w.def.ref, function.Event{Warning: true, Reason: "FixedPort",

@@ -25,8 +25,8 @@ type sleepState struct {
 
 var sleepEvents = []string{contract.EventServing, contract.EventHibernated, contract.EventResumed, contract.EventProcessesLost, contract.EventStopping}
 
-// hibernation applies handler_sleep=hibernate. cfg has the settings of the replicas.
-func (r *definitions) hibernation(d *definition, e *stack.Function, cfg *watchdog.Config) {
+// applyHibernation applies handler_sleep=hibernate. cfg has the settings of the replicas.
+func (r *definitions) applyHibernation(d *definition, e *stack.Function, cfg *watchdog.Config) {
 	if d.spec.Group != "" {
 		r.warnings = append(r.warnings, e.Position.Sprintf("%s: it is stopped instead of hibernating, because a member of a weir/group would keep its GPU", e.Name))
 		d.environment[settings.Lookup(d.environment, "handler_sleep").Name] = "stop"
@@ -49,7 +49,7 @@ func (r *definitions) hibernation(d *definition, e *stack.Function, cfg *watchdo
 		}
 		d.hibernateDir = dir
 		if err := diskfile.Check(dir); err != nil {
-			r.addError(e.AtVariable("hibernate_dir"), "%s: hibernate_dir=%.100q: expected a writable directory on a disk, but %v", e.Name, cfg.HibernateDir, err)
+			r.addError(e.PositionOfVariable("hibernate_dir"), "%s: hibernate_dir=%.100q: expected a writable directory on a disk, but %v", e.Name, cfg.HibernateDir, err)
 		}
 	}
 }

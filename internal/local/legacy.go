@@ -54,9 +54,9 @@ func (s *watchdogSession) readLegacyEvent(line string) {
 	}
 	if e := legacyEvent(line); e.Kind != "" {
 		// A fwatchdog with events has written the first one by now, but its goroutine may be late.
-		s.catchUp()
+		s.readPendingEvents()
 		if !s.hasEvents {
-			s.handle(e)
+			s.handleEvent(e)
 		}
 	} else if p := s.r.workload.provider; s.open && s.given == 0 && !s.listens { // with upstream_url, no line says that the server listens
 		p.mu.Lock()

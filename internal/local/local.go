@@ -126,7 +126,7 @@ func New(cfg Config) (*Provider, error) {
 		functions: map[function.Ref]*workload{}, first: s,
 		done: make(chan struct{}), forceStop: make(chan struct{}),
 	}
-	p.cfg.Uses = func() map[function.Ref]autoscaler.Usage { return p.withLingering(cfg.Uses()) }
+	p.cfg.Uses = func() map[function.Ref]autoscaler.Usage { return p.withPendingStops(cfg.Uses()) }
 	p.changed.L = &p.mu
 	p.scheduler, p.sizes = newScheduler(p), openSizeCache(cfg.CacheDir, cfg.Stack)
 	for _, d := range s.functions {
@@ -153,14 +153,14 @@ func (p *Provider) Run(ctx context.Context, f *fleet.Fleet) error {
 	if ctx.Err() != nil {
 		return nil
 	}
-	removeOld(p.cfg.TempDir, p.cfg.Log, ctx.Done())
+	removeStaleDirectories(p.cfg.TempDir, p.cfg.Log, ctx.Done())
 	closeInheritedOnExec()
 	temp, lock, err := makeDirectory(p.cfg.TempDir)
 	if err != nil {
 		return err
 	}
 	defer lock.Close()
-	defer cleanUp(temp, 0, nil)
+	defer removeDirectoryAndProcesses(temp, 0, nil)
 	p.mu.Lock()
 	p.tempDir = temp
 	p.fleet, p.running = f, true
@@ -209,7 +209,7 @@ func (p *Provider) Peers() []string { return nil }
 
 // Event logs warnings. The autoscaler logs the others itself.
 func (p *Provider) Event(ref function.Ref, e function.Event) {
-	if p.cfg.Command.brief() {
+	if p.cfg.Command.hasBriefOutput() {
 		p.cfg.Command.Brief(e)
 	}
 	level := slog.LevelDebug
@@ -270,7 +270,7 @@ func (p *Provider) scale(w *workload, n int) error {
 	case !p.running:
 		return fmt.Errorf("%s: %w: it is not running", ref, function.ErrUnavailable)
 	}
-	if limit := w.maximum(); n > limit {
+	if limit := w.maxReplicas(); n > limit {
 		p.Event(ref, function.Event{Warning: true, Reason: "MaxReached", Message: fmt.Sprintf("%d replicas requested, the maximum is %d", n, limit)})
 		n = limit
 	}
@@ -343,8 +343,8 @@ func (p *Provider) setPorts(r *replica, ports *ports) {
 	r.workload.publish()
 }
 
-// setWork records why a replica is in use without requests, or with "" that it is not.
-func (p *Provider) setWork(r *replica, work string) {
+// setBusyReason records why a replica is in use without requests, or with "" that it is not.
+func (p *Provider) setBusyReason(r *replica, work string) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if r.work == "" && work != "" {

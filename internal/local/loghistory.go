@@ -71,9 +71,9 @@ func (h *logHistory) notify() {
 	}
 }
 
-// from returns the lines from number n on that are still stored, and the number of the first one. changed is nil
+// linesFrom returns the lines from number n on that are still stored, and the number of the first one. changed is nil
 // if the history is closed.
-func (h *logHistory) from(n int) (lines []logLine, first int, changed <-chan struct{}) {
+func (h *logHistory) linesFrom(n int) (lines []logLine, first int, changed <-chan struct{}) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	if h.changed == nil && !h.closed {
@@ -85,7 +85,7 @@ func (h *logHistory) from(n int) (lines []logLine, first int, changed <-chan str
 
 func (h *logHistory) read(ctx context.Context, r logs.Request, yield func(logs.Message) error) error {
 	for next, past := 0, true; ; past = false {
-		lines, first, changed := h.from(next)
+		lines, first, changed := h.linesFrom(next)
 		missed := first - next
 		next = first + len(lines)
 		lines = slices.DeleteFunc(lines, func(l logLine) bool {

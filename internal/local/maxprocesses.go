@@ -9,9 +9,9 @@ import (
 // A function never has more processes than its maximum, including those that are still stopping. So with a
 // maximum of one, a program has saved its files before its next copy reads them.
 
-// maximum returns how many replicas Scale may request.
-func (w *workload) maximum() int {
-	if w.def.port.single() {
+// maxReplicas returns how many replicas Scale may request.
+func (w *workload) maxReplicas() int {
+	if w.def.port.allowsOneReplica() {
 		return 1
 	}
 	return w.def.spec.Max
@@ -20,8 +20,8 @@ func (w *workload) maximum() int {
 // spec returns the specification of the function, with the maximum for the autoscaler.
 func (w *workload) spec() function.Spec {
 	spec := w.def.spec
-	spec.Max = w.maximum()
-	if w.provider.cfg.Command.oneCopy() {
+	spec.Max = w.maxReplicas()
+	if w.provider.cfg.Command.isSingleReplica() {
 		spec.Max = min(spec.Max, max(spec.WakeReplicas(), w.want))
 	}
 	spec.Min, spec.AtStart = min(spec.Min, spec.Max), min(spec.AtStart, spec.Max)
@@ -36,8 +36,8 @@ func (w *workload) maxProcesses() int {
 	return w.spec().Max
 }
 
-// awaited returns a replica whose process keeps r from starting one, or nil. It prefers one that is stopping.
-func (r *replica) awaited() (found *replica) {
+// blockingReplica returns a replica whose process keeps r from starting one, or nil. It prefers one that is stopping.
+func (r *replica) blockingReplica() (found *replica) {
 	started := r.workload.provider.started
 	if r.stopping || slices.Contains(started, r) {
 		return nil
@@ -60,10 +60,10 @@ func (r *replica) awaited() (found *replica) {
 	return found
 }
 
-// awaited returns the stopping replica that the function's requests wait for, or nil.
-func (w *workload) awaited() (found *replica) {
+// blockingReplica returns the stopping replica that the function's requests wait for, or nil.
+func (w *workload) blockingReplica() (found *replica) {
 	for _, r := range w.active {
-		other := r.awaited()
+		other := r.blockingReplica()
 		if other == nil {
 			return nil
 		}
@@ -80,7 +80,7 @@ func (r *replica) awaitProcessSlot() bool {
 	p := r.workload.provider
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	for r.awaited() != nil {
+	for r.blockingReplica() != nil {
 		p.changed.Wait()
 	}
 	if !r.stopping {
@@ -96,7 +96,7 @@ func (r *replica) releaseProcessSlot() (stopping bool) {
 	p.started = slices.DeleteFunc(p.started, func(other *replica) bool { return other == r })
 	r.problem, r.work = "", ""
 	r.reservation.release()
-	p.signalUnneeded()
+	p.stopReplicasWithoutDependents()
 	p.changed.Broadcast()
 	return r.stopping
 }

@@ -31,8 +31,8 @@ func (m *measurement) take() {
 	}
 }
 
-// idleMeasuring is how often a program is measured that is awake, but gets no requests.
-const idleMeasuring = 30 * time.Second
+// idleMeasureInterval is how often a program is measured that is awake, but gets no requests.
+const idleMeasureInterval = 30 * time.Second
 
 func (s *reservation) needsMeasuring(use autoscaler.Usage, now time.Time) bool {
 	switch age := now.Sub(s.measured); {
@@ -41,11 +41,11 @@ func (s *reservation) needsMeasuring(use autoscaler.Usage, now time.Time) bool {
 	case s.phase == capacity.Asleep:
 		return s.measured.IsZero()
 	case s.start.grows():
-		return age >= 2*busyRound
+		return age >= 2*busyRoundInterval
 	case use.HasOpenRequests() || use.Last.After(s.measured) || s.replica.work != "":
-		return age >= quietRound/2
+		return age >= quietRoundInterval/2
 	default:
-		return age >= idleMeasuring
+		return age >= idleMeasureInterval
 	}
 }
 

@@ -52,16 +52,16 @@ type memoryState struct {
 // memoryStatus is the scheduler's part of a function.Function.
 type memoryStatus struct {
 	function.Memory
-	noRoom string
-	paused bool
+	unschedulable string
+	paused        bool
 	// queued: its requests wait for the scheduler, which limits that time itself.
 	queued bool
 }
 
 func (m *memoryState) declinePreemption() { m.preemption, m.declinedAt = nil, time.Now() }
 
-// followUse needs a use that is newer than paused. Only such a count of requests is final.
-func (m *memoryState) followUse(use autoscaler.Usage, now time.Time) {
+// recordUsage needs a use that is newer than paused. Only such a count of requests is final.
+func (m *memoryState) recordUsage(use autoscaler.Usage, now time.Time) {
 	if len(use.NeededBy) > 0 {
 		m.needed = now
 	}
@@ -140,8 +140,8 @@ func (w *workload) raiseSize(s *reservation) {
 	}
 }
 
-// withoutHeld leaves out the requests that the scheduler itself holds back. They wait for the next start.
-func (w *workload) withoutHeld(use autoscaler.Usage) autoscaler.Usage {
+// withoutHeldRequests leaves out the requests that the scheduler itself holds back. They wait for the next start.
+func (w *workload) withoutHeldRequests(use autoscaler.Usage) autoscaler.Usage {
 	if drained := w.memory.drained; !drained.IsZero() {
 		use.Waiting = 0
 		if use.Last.After(drained) {
@@ -195,7 +195,7 @@ func (w *workload) memoryStatus() memoryStatus {
 			status.Waiting, status.WaitingReason = s.waiting, waitingReasons[s.shortage]
 		}
 		if !w.hasProcess() {
-			status.noRoom = cmp.Or(status.noRoom, s.refusal)
+			status.unschedulable = cmp.Or(status.unschedulable, s.refusal)
 			status.queued = status.queued || s.waiting != "" && !s.isAboveMinimum()
 		}
 	}
@@ -213,7 +213,7 @@ func (w *workload) publishMemory() {
 func (w *workload) describeMemory(fn *function.Function) {
 	status := w.memoryStatus()
 	w.memory.published = status
-	fn.Memory, fn.Unschedulable, fn.Paused = status.Memory, status.noRoom, status.paused
+	fn.Memory, fn.Unschedulable, fn.Paused = status.Memory, status.unschedulable, status.paused
 	if status.queued || status.paused {
 		w.holdFrom = time.Now().Add(function.MaxHoldTimeout)
 	}

@@ -21,7 +21,7 @@ func (r *replica) checkNeighbors() error {
 	if portlock.Check(portlock.ResolveURL(context.Background(), upstream)) == nil {
 		return nil
 	}
-	r.workload.provider.limitAfterCollision(r)
+	r.workload.provider.limitAfterPortConflict(r)
 	return &exitError{status: "was not started", advice: r.neighborAdvice()}
 }
 

@@ -8,13 +8,13 @@ import (
 	"strings"
 )
 
-// maxLine is more than the length of fwatchdog's lines by default. Longer lines are split.
-const maxLine = 128 << 10
+// maxLineLength is more than the length of fwatchdog's lines by default. Longer lines are split.
+const maxLineLength = 128 << 10
 
 // Limits for the last output of a replica, which is logged when it exits.
 const (
-	maxLastLines = 10
-	maxLastLine  = 300
+	maxLastLines      = 10
+	maxLastLineLength = 300
 	// maxErrorLines is how many lines of a Command's stderr its callers get.
 	maxErrorLines = 5
 )
@@ -44,7 +44,7 @@ func (s *watchdogSession) copyLine(line string) (text string) {
 				return strings.Contains(text, strconv.Itoa(port))
 			})
 		}
-		if prefix != nil && cfg.Command.brief() {
+		if prefix != nil && cfg.Command.hasBriefOutput() {
 			line = line[len(prefix[0]):]
 			if prefix[1] == "" && !s.takeFailure(line) {
 				return ""
@@ -58,7 +58,7 @@ func (s *watchdogSession) copyLine(line string) (text string) {
 // takeFailure reports whether an event has announced a message. Printing the event itself would put it before
 // the output that explains it.
 func (s *watchdogSession) takeFailure(message string) bool {
-	s.catchUp()
+	s.readPendingEvents()
 	i := slices.Index(s.failures, message)
 	if i >= 0 {
 		s.failures = slices.Delete(s.failures, i, i+1)
@@ -94,12 +94,12 @@ func (s *watchdogSession) readStderr(line string) {
 }
 
 func appendLast(lines []string, line string, limit int) []string {
-	return append(lines[max(0, len(lines)+1-limit):], line[:min(len(line), maxLastLine)])
+	return append(lines[max(0, len(lines)+1-limit):], line[:min(len(line), maxLastLineLength)])
 }
 
 // lastOutput returns the last lines of stderr, without those before the handler's start. The caller holds mu.
 func (s *watchdogSession) lastOutput() []string {
-	text := s.beforeHandler[:min(len(s.beforeHandler), maxLastLine/2)] // the lines are cut
+	text := s.beforeHandler[:min(len(s.beforeHandler), maxLastLineLength/2)] // the lines are cut
 	i := slices.IndexFunc(s.last, func(line string) bool { return text != "" && strings.Contains(line, text) })
 	return s.last[min(i+1, max(0, len(s.last)-1)):]
 }

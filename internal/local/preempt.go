@@ -24,8 +24,8 @@ const (
 	preemptTimeout = time.Minute
 	// refusalTime is how long requests fail after a refusal. Later ones wait again.
 	refusalTime = time.Second
-	// maxHolders limits the functions that a refusal names.
-	maxHolders = 5
+	// maxNamedMemoryHolders limits the functions that a refusal names.
+	maxNamedMemoryHolders = 5
 )
 
 // preemption says for whom a function is to sleep.
@@ -47,11 +47,11 @@ func (k *scheduler) applyEach(steps []capacity.Step, reservations []*reservation
 	for _, step := range steps {
 		s, other := reservations[step.Replica], reservations[step.For].replica.def.ref
 		w, why := s.replica.workload, preemption{by: other, shortage: step.Shortage, at: now}
-		if (step.Action == capacity.Overcommit || step.Action == capacity.Refuse) && s.awaitsLingering() {
+		if (step.Action == capacity.Overcommit || step.Action == capacity.Refuse) && s.awaitsPendingStop() {
 			step.Action = capacity.Wait
 		}
 		admits := step.Action == capacity.Overcommit || step.Action == capacity.Admit
-		if admits && s.deferForShutdown(free) || step.Action == capacity.Overcommit && k.provider.signalEarlyFor(s) {
+		if admits && s.deferForShutdown(free) || step.Action == capacity.Overcommit && k.provider.stopDependenciesEarlyFor(s) {
 			return // the other steps assume that s wakes now
 		}
 		switch step.Action {
@@ -75,7 +75,7 @@ func (k *scheduler) applyEach(steps []capacity.Step, reservations []*reservation
 			}
 		case capacity.Preempt:
 			k.requestPreemption(w, why)
-		case capacity.Hold:
+		case capacity.HoldRequests:
 			held[w] = true
 		case capacity.Drain:
 			if drained := w.memory.drained; !drained.IsZero() && isQuiet(drained, now) {
@@ -167,7 +167,7 @@ func (k *scheduler) describeMemoryHolders(w *workload, now time.Time) string {
 	all = slices.DeleteFunc(all, func(other *workload) bool { return other == w || other.usedMemory() == 0 })
 	slices.SortFunc(all, func(a, b *workload) int { return cmp.Compare(b.usedMemory(), a.usedMemory()) })
 	var names []string
-	for _, other := range all[:min(len(all), maxHolders)] {
+	for _, other := range all[:min(len(all), maxNamedMemoryHolders)] {
 		state := "idle"
 		if !other.isPreemptible() {
 			state = "without weir/zero"
@@ -224,7 +224,7 @@ func (k *scheduler) advancePreemption(w *workload, use autoscaler.Usage, now tim
 	if pending == nil {
 		return
 	}
-	use = w.withoutHeld(use)
+	use = w.withoutHeldRequests(use)
 	answered, hibernates := true, false
 	for s := range w.reservations {
 		answered = answered && (s.answer == answeredUnused || s.replica.stopping || s.phase != capacity.Running)

@@ -66,9 +66,9 @@ func (s *watchdogSession) startProcess(path, dir string, env []string) (*watchdo
 	var reading sync.WaitGroup
 	reading.Go(func() { _ = s.events.Read(readEvents) })
 	reading.Go(func() {
-		_ = process.CopyLines(lineWriter(s.readStdout), stdout, maxLine, nil)
+		_ = process.CopyLines(lineWriter(s.readStdout), stdout, maxLineLength, nil)
 	})
-	reading.Go(func() { _ = process.CopyLines(lineWriter(s.readStderr), stderr, maxLine, nil) })
+	reading.Go(func() { _ = process.CopyLines(lineWriter(s.readStderr), stderr, maxLineLength, nil) })
 	closeAll := func() { _, _, _ = stdout.Close(), stderr.Close(), parentEnd.Close() }
 	p := &watchdogProcess{Process: cmd.Process, done: make(chan struct{}), finish: func() {
 		defer time.AfterFunc(outputTimeout, closeAll).Stop()
@@ -141,8 +141,8 @@ func makeDirectory(parent string) (dir string, lock *os.File, err error) {
 	return "", nil, fmt.Errorf("temporary directory for replicas: %w", err)
 }
 
-// removeOld removes the directories of killed instances, and ends their processes.
-func removeOld(parent string, log *slog.Logger, abort <-chan struct{}) {
+// removeStaleDirectories removes the directories of killed instances, and ends their processes.
+func removeStaleDirectories(parent string, log *slog.Logger, abort <-chan struct{}) {
 	dirs, _ := filepath.Glob(filepath.Join(parent, directoryPattern))
 	for _, dir := range dirs {
 		info, err := os.Lstat(dir)
@@ -160,7 +160,7 @@ func removeOld(parent string, log *slog.Logger, abort <-chan struct{}) {
 			continue
 		}
 		if unix.Flock(int(lock.Fd()), unix.LOCK_EX|unix.LOCK_NB) == nil && awaitSleepers(dir, log, abort) {
-			killed := cleanUp(dir, graceMargin, abort)
+			killed := removeDirectoryAndProcesses(dir, graceMargin, abort)
 			if killed > 0 {
 				log.Warn("processes that a killed weir had left were killed without waiting for "+contract.SettingName("kill_grace")+", so unsaved data is lost", "after", graceMargin)
 			}
@@ -170,7 +170,7 @@ func removeOld(parent string, log *slog.Logger, abort <-chan struct{}) {
 	}
 }
 
-// maxKillRounds limits how often cleanUp searches for processes, because they may fork meanwhile.
+// maxKillRounds limits how often removeDirectoryAndProcesses searches for processes, because they may fork meanwhile.
 const maxKillRounds = 20
 
 // replicaVariable has the directory of a replica in the environment of its handler, so that weir finds the processes
@@ -184,12 +184,12 @@ func belongsTo(environ []byte, dir string) bool {
 	return has("TMPDIR", "/") || has("TMPDIR", "\x00") || has(replicaVariable, "/") || has(replicaVariable, "\x00")
 }
 
-// leftoverInterval is how often cleanUp checks whether processes have ended.
+// leftoverInterval is how often removeDirectoryAndProcesses checks whether processes have ended.
 const leftoverInterval = 50 * time.Millisecond
 
-// cleanUp removes a directory, and stops the processes that belong to it. After grace, or when abort is closed,
+// removeDirectoryAndProcesses removes a directory, and stops the processes that belong to it. After grace, or when abort is closed,
 // it kills them.
-func cleanUp(dir string, grace time.Duration, abort <-chan struct{}) (killed int) {
+func removeDirectoryAndProcesses(dir string, grace time.Duration, abort <-chan struct{}) (killed int) {
 	left := signalProcesses(dir, unix.SIGTERM)
 	for end := time.Now().Add(grace); left > 0 && time.Now().Before(end); left = signalProcesses(dir, 0) {
 		select {

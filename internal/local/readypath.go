@@ -6,15 +6,15 @@ import (
 )
 
 const (
-	// readyNoticeTime is how long a server may load before the status says that requests wait for it.
-	readyNoticeTime = 10 * time.Second
+	// slowReadyNoticeDelay is how long a server may load before the status says that requests wait for it.
+	slowReadyNoticeDelay = 10 * time.Second
 	// readyInterval is how often that status is updated. Requests do not wait for it.
 	readyInterval = 250 * time.Millisecond
 )
 
-// followReadyPath explains why a Command that listens gets no requests, and makes them fail after its StartTimeout.
-// The server keeps loading. followReadyPath returns when it is ready, or when done is closed.
-func (s *watchdogSession) followReadyPath(timeout time.Duration, done <-chan struct{}) {
+// pollReadyPath explains why a Command that listens gets no requests, and makes them fail after its StartTimeout.
+// The server keeps loading. pollReadyPath returns when it is ready, or when done is closed.
+func (s *watchdogSession) pollReadyPath(timeout time.Duration, done <-chan struct{}) {
 	r, p, path := s.r, s.r.workload.provider, lookupSetting(s.r.def.environment, "ready_path")
 	for start, ready := time.Now(), path == ""; !ready; {
 		select {
@@ -23,7 +23,7 @@ func (s *watchdogSession) followReadyPath(timeout time.Duration, done <-chan str
 		case <-time.After(readyInterval):
 		}
 		s.mu.Lock()
-		if waited := time.Since(start); s.listens && waited >= min(timeout, readyNoticeTime) {
+		if waited := time.Since(start); s.listens && waited >= min(timeout, slowReadyNoticeDelay) {
 			problem := fmt.Sprintf("the server listens, but %.200s has not returned 200 yet", path)
 			if waited >= timeout {
 				problem += fmt.Sprintf(" after %s. If it needs more time, raise --start-timeout; otherwise correct --ready-path", timeout)

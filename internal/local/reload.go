@@ -103,8 +103,8 @@ func (p *Provider) redefine(w *workload, d *definition) {
 	if changed {
 		p.reportInvalidSettings(w)
 	}
-	if w.want > w.maximum() && p.running {
-		w.resize(w.maximum()) // a new replica could not start beside the others
+	if w.want > w.maxReplicas() && p.running {
+		w.resize(w.maxReplicas()) // a new replica could not start beside the others
 	}
 	w.publish()
 	if !w.replaceOld() {
@@ -133,7 +133,7 @@ func (p *Provider) finishUpdate(w *workload, d *definition) {
 // reportInvalidSettings creates an event for each invalid label and annotation.
 func (p *Provider) reportInvalidSettings(w *workload) {
 	for _, setting := range w.def.invalidSettings {
-		message := w.def.source.AtSetting(setting).Sprintf("%s; the default is used", setting)
+		message := w.def.source.PositionOfSetting(setting).Sprintf("%s; the default is used", setting)
 		p.Event(w.def.ref, function.Event{Warning: true, Reason: "BadSetting", Message: message})
 	}
 }

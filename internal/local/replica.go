@@ -23,15 +23,15 @@ import (
 
 // Delays before a replica that has exited is started again.
 const (
-	minDelay = time.Second
-	maxDelay = 30 * time.Second
-	// servedDelay follows a process that has served a request, because the next one probably will too. That it had
+	minRestartDelay = time.Second
+	maxRestartDelay = 30 * time.Second
+	// restartDelayAfterServing follows a process that has served a request, because the next one probably will too. That it had
 	// requests is not enough: a server that exits at each one would use up the attempts of asynchronous calls.
-	servedDelay = 100 * time.Millisecond
+	restartDelayAfterServing = 100 * time.Millisecond
 	// stableTime is how long a process must run to reset the delay.
 	stableTime = time.Minute
-	// failingDelay is the delay after the third exit in a row. From then on the replica is failing.
-	failingDelay = 4 * minDelay
+	// crashLoopDelay is the delay after the third exit in a row. From then on the replica is failing.
+	crashLoopDelay = 4 * minRestartDelay
 	// maxPortAttempts limits the starts of a fwatchdog that fails before it opens its ports: another program may
 	// have taken one.
 	maxPortAttempts = 3
@@ -90,7 +90,7 @@ type replica struct {
 // run runs one process after another until stop is closed.
 func (r *replica) run() {
 	defer r.workload.provider.removeReplica(r)
-	delay := r.workload.provider.firstDelay(r)
+	delay := r.workload.provider.initialRestartDelay(r)
 	for attempts := 1; r.awaitProcessSlot(); {
 		if !r.workload.provider.scheduler.awaitAdmission(r) {
 			r.releaseProcessSlot()
@@ -110,9 +110,9 @@ func (r *replica) run() {
 		if r.workload.provider.scheduler.killedDuringBackoff(r) { // it may be repaired, so its requests wait for a start with enough memory
 			delay = 0
 		}
-		delay = nextDelay(delay, runTime)
+		delay = nextRestartDelay(delay, runTime)
 		if exit, ok := errors.AsType[*exitError](err); ok && exit.succeeded {
-			delay = servedDelay
+			delay = restartDelayAfterServing
 		}
 		failedCommand := r.reportExit(err, runTime, delay)
 		select {
@@ -156,7 +156,7 @@ func (r *replica) reportExit(err error, runTime, delay time.Duration) (failedCom
 		message = fmt.Sprintf("%s: %s; the next one starts in %s", r.name, ended, delay)
 		fallthrough
 	default:
-		if delay >= failingDelay {
+		if delay >= crashLoopDelay {
 			failure = "BackOff (" + public + ")"
 		}
 	}
@@ -169,13 +169,13 @@ func (r *replica) reportExit(err error, runTime, delay time.Duration) (failedCom
 	return failedCommand
 }
 
-// nextDelay returns the delay after a process that has run for runTime. delay is the previous
+// nextRestartDelay returns the delay after a process that has run for runTime. delay is the previous
 // delay.
-func nextDelay(delay, runTime time.Duration) time.Duration {
+func nextRestartDelay(delay, runTime time.Duration) time.Duration {
 	if runTime >= stableTime {
-		return minDelay
+		return minRestartDelay
 	}
-	return min(max(2*delay, minDelay), maxDelay)
+	return min(max(2*delay, minRestartDelay), maxRestartDelay)
 }
 
 // runProcess runs one process. It returns its exit status as an error.
@@ -198,9 +198,9 @@ func (r *replica) runProcess() error {
 	}
 	leftNothing := false
 	defer func() {
-		if leftNothing { // cleanUp would read all processes of the machine
+		if leftNothing { // removeDirectoryAndProcesses would read all processes of the machine
 			_ = os.RemoveAll(tempDir)
-		} else if cleanUp(tempDir, r.def.killGrace, p.forceStop) > 0 {
+		} else if removeDirectoryAndProcesses(tempDir, r.def.killGrace, p.forceStop) > 0 {
 			r.reportKill("a process that it has left")
 		}
 	}()
@@ -226,7 +226,7 @@ func (r *replica) runProcess() error {
 	exit := start.explainExit(process.status)
 	exit.succeeded = succeeded
 	if exit.inUse && !exit.early && !PortInUse(ports.handler) {
-		p.limitAfterCollision(r)
+		p.limitAfterPortConflict(r)
 	}
 	return exit
 }
@@ -244,7 +244,7 @@ func (r *replica) waitForExit(process *watchdogProcess, start *watchdogSession, 
 	command := r.workload.provider.cfg.Command
 	if command != nil && r.def.server {
 		startTimer = time.After(command.StartTimeout)
-		go start.followReadyPath(command.StartTimeout, process.done)
+		go start.pollReadyPath(command.StartTimeout, process.done)
 	}
 	stop := r.stop
 	for {
@@ -256,7 +256,7 @@ func (r *replica) waitForExit(process *watchdogProcess, start *watchdogSession, 
 		case <-r.wake:
 			_ = start.events.Control(func(fd uintptr) { _, _ = unix.Write(int(fd), []byte{0}) }) // never blocks
 		case <-startTimer:
-			start.timeOut(command.StartTimeout)
+			start.reportStartTimeout(command.StartTimeout)
 		case <-stop:
 			stop, forceStop = nil, r.workload.provider.forceStop
 			r.terminate(process, contract.ControlStop)
@@ -307,7 +307,7 @@ func (r *replica) pod() function.Pod {
 		pod.Reason, pod.Message = "WaitingForRoom", r.reservation.waiting
 	} else if r.backOff {
 		pod.Reason, pod.Failure = "BackOff", r.failure
-	} else if other := r.awaited(); other != nil {
+	} else if other := r.blockingReplica(); other != nil {
 		pod.Reason, pod.Message = "WaitingForOldReplica", "the maximum of replicas includes "+other.name+" until it has ended"
 		if r.mayNeedPortOf(other) {
 			pod.Reason, pod.Message = "WaitingForPort", "it may need the same port as "+other.name

@@ -211,7 +211,7 @@ func (k *scheduler) onExit(r *replica, code int) {
 	if code != 128+int(syscall.SIGKILL) {
 		return
 	}
-	kills, _ := k.kills.Claim(1)
+	kills, _ := k.kills.TakeUnattributed(1)
 	k.provider.mu.Lock()
 	defer k.provider.mu.Unlock()
 	if kills > 0 {
@@ -234,8 +234,8 @@ func (s *reservation) onOOMKill() {
 	s.enter(capacity.Leaving)
 }
 
-// followStart notices that the program is ready, and that it has served its first request.
-func (s *reservation) followStart(use autoscaler.Usage, now time.Time) {
+// updateStartState notices that the program is ready, and that it has served its first request.
+func (s *reservation) updateStartState(use autoscaler.Usage, now time.Time) {
 	if s.outcome == outcomePending && s.handler == handlerPresent && s.replica.workload.isStarted(s.replica) { // also if no request has waited for that long
 		s.noteSuccess()
 	}

@@ -169,7 +169,7 @@ func (s *simulatedReplica) stop() {
 }
 
 func (s *simulatedReplica) described() capacity.Replica {
-	return s.scheduler.describe(s.reservation, time.Now())
+	return s.scheduler.replicaSnapshot(s.reservation, time.Now())
 }
 
 // expect checks the states, and what capacity.Decide learns of them.
@@ -210,7 +210,7 @@ func TestMemoryIsPromisedUntilAStartStopsGrowing(t *testing.T) {
 		app.holdRequest()
 		sim.roundAfter(growthTime - instant)
 		app.measure(100 * mebibyte)
-		if next := sim.roundAfter(growthTime - instant); next != busyRound {
+		if next := sim.roundAfter(growthTime - instant); next != busyRoundInterval {
 			t.Errorf("while it grows, the next round is in %s", next)
 		}
 		app.expect("soon after its last growth", capacity.Starting, notWaiting, warmingUp)
@@ -358,7 +358,7 @@ func TestStartFailsOnlyIfItWasNeverReady(t *testing.T) {
 				app := sim.starting("app")
 				c.run(app)
 				app.release()
-				if got := app.replica.workload.memory.failed.pauses(time.Now()); got != c.failed {
+				if got := app.replica.workload.memory.failed.isBackingOff(time.Now()); got != c.failed {
 					t.Errorf("failed is %t", got)
 				}
 			})
@@ -402,7 +402,7 @@ func TestOOMKillIsNoFailedStartIfOthersCouldHaveSlept(t *testing.T) {
 			app := sim.starting("app")
 			app.report(contract.EventOutOfMemory)
 			app.release()
-			if got := app.replica.workload.memory.failed.pauses(time.Now()); got != failed {
+			if got := app.replica.workload.memory.failed.isBackingOff(time.Now()); got != failed {
 				t.Errorf("beside %s, failed is %t", neighbor, got)
 			}
 		})
@@ -421,7 +421,7 @@ func TestSleeperWaitsForItsDependency(t *testing.T) {
 				client, dependency := sim.waking("client"), sim.functions[ref("app")]
 				sim.roundAfter(0)
 				client.expect("after its admission", capacity.Starting, awaitingDependency, warmingUp)
-				if next := sim.roundAfter(simulatedHoldTime - instant); next != busyRound || !dependency.isAwaited() {
+				if next := sim.roundAfter(simulatedHoldTime - instant); next != busyRoundInterval || !dependency.isAwaited() {
 					t.Errorf("the next round is in %s, and isAwaited is %t", next, dependency.isAwaited())
 				}
 				client.expectMessages()
@@ -451,7 +451,7 @@ func TestSleeperMayAskAgainWhileItWaitsForItsDependency(t *testing.T) {
 
 		client.report(contract.EventAdmissionRequest)
 		client.stop()
-		sim.scheduler.follow(time.Now())
+		sim.scheduler.updateReservations(time.Now())
 		client.expect("after the stop", capacity.Asleep, queued, settled)
 	})
 }

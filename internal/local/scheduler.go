@@ -14,11 +14,11 @@ import (
 
 // Times between two rounds of the scheduler. Events cause further rounds, and while all replicas sleep there are no others.
 const (
-	busyRound   = 100 * time.Millisecond // replicas wait, start or are preempted
-	sharedRound = time.Second            // one function may grow, and need the memory of another
-	quietRound  = 5 * time.Second        // only the displayed sizes can change
-	// roundPause lets one round handle a burst of events.
-	roundPause = 5 * time.Millisecond
+	busyRoundInterval   = 100 * time.Millisecond // replicas wait, start or are preempted
+	sharedRoundInterval = time.Second            // one function may grow, and need the memory of another
+	quietRoundInterval  = 5 * time.Second        // only the displayed sizes can change
+	// roundDebounce lets one round handle a burst of events.
+	roundDebounce = 5 * time.Millisecond
 )
 
 // scheduler lets replicas start and wake when there is capacity. In each round it gathers a capacity.Snapshot, and takes the
@@ -53,7 +53,7 @@ func (k *scheduler) run(done <-chan struct{}) {
 		if pause := k.round(); pause > 0 {
 			next = time.After(pause)
 		}
-		time.Sleep(roundPause)
+		time.Sleep(roundDebounce)
 		select {
 		case <-next:
 		case <-k.wake:
@@ -72,7 +72,7 @@ func (k *scheduler) round() time.Duration {
 	uses := k.provider.cfg.Uses()
 	k.provider.mu.Lock()
 	k.uses = uses
-	due := k.follow(time.Now())
+	due := k.updateReservations(time.Now())
 	k.provider.mu.Unlock()
 
 	for _, m := range due {
@@ -97,8 +97,8 @@ func (k *scheduler) round() time.Duration {
 	return k.nextRoundIn()
 }
 
-// follow applies what has happened since the last round, and returns the measurements that are due.
-func (k *scheduler) follow(now time.Time) (due []*measurement) {
+// updateReservations applies what has happened since the last round, and returns the measurements that are due.
+func (k *scheduler) updateReservations(now time.Time) (due []*measurement) {
 	for _, s := range k.reservations {
 		use := k.uses[s.replica.def.ref]
 		if s.admission.awaitsDependency() {
@@ -107,8 +107,8 @@ func (k *scheduler) follow(now time.Time) (due []*measurement) {
 		if s.admission.isQueued() && s.isOptional(use) { // its wait timeout begins when somebody needs it
 			s.queueMoved = now
 		}
-		s.replica.workload.memory.followUse(use, now)
-		s.followStart(use, now)
+		s.replica.workload.memory.recordUsage(use, now)
+		s.updateStartState(use, now)
 		k.advancePreemption(s.replica.workload, use, now)
 		if s.needsMeasuring(use, now) {
 			due = append(due, &measurement{reservation: s, pid: s.pid, since: s.since})
@@ -122,7 +122,7 @@ func (k *scheduler) nextRoundIn() time.Duration {
 	for _, s := range k.reservations {
 		isNeeded := s.admission.isQueued() && !s.isAboveMinimum() && s.wakeCause == wakeOnDemand
 		if isNeeded || s.start.grows() || s.admission.awaitsDependency() || s.replica.workload.memory.preemption != nil {
-			return busyRound
+			return busyRoundInterval
 		}
 		if s.phase.Awake() || s.admission.isQueued() || s.measured.IsZero() {
 			awake++
@@ -131,9 +131,9 @@ func (k *scheduler) nextRoundIn() time.Duration {
 	}
 	switch {
 	case awake > 1 && anyPreemptible:
-		return sharedRound
+		return sharedRoundInterval
 	case awake > 0:
-		return quietRound
+		return quietRoundInterval
 	}
 	return 0
 }
@@ -142,7 +142,7 @@ func (k *scheduler) snapshot(now time.Time) capacity.Snapshot {
 	snapshot := capacity.Snapshot{MaxAwake: k.provider.cfg.MaxReplicas, Typical: k.typicalSize(), Disks: map[uint64]int64{}}
 	snapshot.Free, snapshot.Swap, snapshot.Measured = k.headroom.Read()
 	for _, s := range k.reservations {
-		r := k.describe(s, now)
+		r := k.replicaSnapshot(s, now)
 		snapshot.Replicas = append(snapshot.Replicas, r)
 		if _, known := snapshot.Disks[r.Disk]; !known && r.Disk != 0 && r.Stored > 0 {
 			snapshot.Disks[r.Disk] = s.disk.free()
@@ -165,7 +165,7 @@ func (k *scheduler) typicalSize() int64 {
 	return sizes[(len(sizes)-1)/2]
 }
 
-func (k *scheduler) describe(s *reservation, now time.Time) capacity.Replica {
+func (k *scheduler) replicaSnapshot(s *reservation, now time.Time) capacity.Replica {
 	w := s.replica.workload
 	use := k.uses[w.def.ref]
 	r := capacity.Replica{
@@ -175,8 +175,8 @@ func (k *scheduler) describe(s *reservation, now time.Time) capacity.Replica {
 		Steady: max(0, s.measured.Sub(s.changed)),
 		Used:   s.used, Peak: w.memory.peak, Least: w.memory.least, Requested: s.replica.def.requestedMemory,
 		Stored: s.stored, Disk: s.disk.device,
-		Preemptible: w.isPreemptible(), InUse: k.inUse(w, now), Needed: len(use.NeededBy) > 0, Idle: now.Sub(w.lastUse(w.withoutHeld(use))),
-		JustUsed: !isQuiet(w.withoutHeld(use).Last, now) || !isQuiet(w.memory.needed, now),
+		Preemptible: w.isPreemptible(), InUse: k.inUse(w, now), Needed: len(use.NeededBy) > 0, Idle: now.Sub(w.lastUse(w.withoutHeldRequests(use))),
+		JustUsed: !isQuiet(w.withoutHeldRequests(use).Last, now) || !isQuiet(w.memory.needed, now),
 		Waits:    s.admission.isQueued(), Stalled: now.Sub(s.queueMoved), WaitTimeout: s.holdTimeout(),
 	}
 	if now.Sub(w.memory.killedAt) < oomKillTTL {
@@ -195,8 +195,8 @@ func (k *scheduler) describe(s *reservation, now time.Time) capacity.Replica {
 	if s.admission.isQueued() {
 		r.Replaces = s.replicaToReplace() != nil
 		r.Extra = !r.Replaces && s.isOptional(use)
-		r.Failed, r.Took = !s.replica.stopping && w.memory.failed.pauses(now), w.memory.failed.took
-		r.Dependencies = s.needOfDependencies()
+		r.Failed, r.Took = !s.replica.stopping && w.memory.failed.isBackingOff(now), w.memory.failed.took
+		r.Dependencies = s.dependencyMemory()
 		r.Urgent = slices.ContainsFunc(k.reservations, func(other *reservation) bool {
 			return other.phase.Awake() && slices.Contains(use.NeededBy, other.replica.def.ref)
 		})
@@ -211,7 +211,7 @@ const legacyIdleTime = 11 * time.Second
 
 // inUse reports whether it is pointless to preempt w, or the functions that need it.
 func (k *scheduler) inUse(w *workload, now time.Time) bool {
-	use := w.withoutHeld(k.uses[w.def.ref])
+	use := w.withoutHeldRequests(k.uses[w.def.ref])
 	if use.HasOpenRequests() || now.Sub(w.memory.declinedAt) < preemptPause {
 		return true
 	}

@@ -49,8 +49,8 @@ func TestWhichStartsPreemptNobody(t *testing.T) {
 			s.replica.exit = &function.Exit{}
 		}
 		p.scheduler, s.scheduler.reservations = s.scheduler, []*reservation{s}
-		s.scheduler.follow(ended)
-		if got := s.scheduler.describe(s, ended); got.Extra != c.want || (got.Stalled == 0) != c.want {
+		s.scheduler.updateReservations(ended)
+		if got := s.scheduler.replicaSnapshot(s, ended); got.Extra != c.want || (got.Stalled == 0) != c.want {
 			t.Errorf("%s: Extra is %t after a wait of %s", name, got.Extra, got.Stalled)
 		}
 	}
@@ -64,7 +64,7 @@ func TestRetryOfAFailedStartPreemptsNobody(t *testing.T) {
 	p.scheduler, s.scheduler.reservations, s.replica.reservation = s.scheduler, []*reservation{s}, s
 	for _, kind := range []string{contract.EventBackgroundStart, contract.EventBackgroundStartEnded} {
 		s.scheduler.onEvent(&watchdogSession{r: s.replica}, contract.Event{Kind: kind})
-		if extra := s.scheduler.describe(s, time.Now()).Extra; extra != (kind == contract.EventBackgroundStart) {
+		if extra := s.scheduler.replicaSnapshot(s, time.Now()).Extra; extra != (kind == contract.EventBackgroundStart) {
 			t.Errorf("after the event %s, Extra is %t", kind, extra)
 		}
 	}
@@ -80,7 +80,7 @@ func TestSleeperThatAwaitsItsDependency(t *testing.T) {
 	p.functions = map[function.Ref]*workload{ref("app"): app, ref("mid"): add("mid", 10, ref("db")), ref("db"): db}
 	sleeper := &reservation{scheduler: p.scheduler, replica: &replica{workload: app}, phase: capacity.Asleep, admission: awaitingDependency}
 	p.scheduler.reservations = []*reservation{sleeper}
-	if got := sleeper.needOfDependencies(); got != 110 {
+	if got := sleeper.dependencyMemory(); got != 110 {
 		t.Errorf("its dependencies need %d, want the measured sizes of the whole chain", got)
 	}
 	if (&reservation{scheduler: p.scheduler, replica: &replica{workload: db}}).isSpeculative(autoscaler.Usage{NeededBy: []function.Ref{ref("mid")}}) {

@@ -56,14 +56,16 @@ func (s *watchdogSession) readEvents(fd uintptr) (ended bool) {
 		s.hasEvents, s.partial = true, lines[len(lines)-1]
 		for _, line := range lines[:len(lines)-1] {
 			if e := (contract.Event{}); json.Unmarshal(line, &e) == nil {
-				s.handle(s.completeLegacyEvent(e))
+				s.handleEvent(s.completeLegacyEvent(e))
 			}
 		}
 	}
 }
 
-// catchUp handles the events that were written before the current line of output. The caller holds mu.
-func (s *watchdogSession) catchUp() { _ = s.events.Control(func(fd uintptr) { s.readEvents(fd) }) }
+// readPendingEvents handles the events that were written before the current line of output. The caller holds mu.
+func (s *watchdogSession) readPendingEvents() {
+	_ = s.events.Control(func(fd uintptr) { s.readEvents(fd) })
+}
 
 // send never blocks. The socket's buffer suffices, because weir waits for answers. It needs no lock.
 func (s *watchdogSession) send(message contract.ControlMessage) {
@@ -71,8 +73,8 @@ func (s *watchdogSession) send(message contract.ControlMessage) {
 	_ = s.events.Control(func(fd uintptr) { _, _ = unix.Write(int(fd), append(line, '\n')) })
 }
 
-// handle acts on an event. The caller holds mu.
-func (s *watchdogSession) handle(e contract.Event) {
+// handleEvent acts on an event. The caller holds mu.
+func (s *watchdogSession) handleEvent(e contract.Event) {
 	p, command := s.r.workload.provider, s.r.workload.provider.cfg.Command
 	if s.r.def.hibernateAfter > 0 && slices.Contains(sleepEvents, e.Kind) {
 		p.setSleep(s.r, e)
@@ -102,13 +104,13 @@ func (s *watchdogSession) handle(e contract.Event) {
 		}
 		p.setServerPort(s.r, e.Port)
 	case e.Kind == contract.EventBusy:
-		p.setWork(s.r, fmt.Sprintf("%.300s", e.Text))
+		p.setBusyReason(s.r, fmt.Sprintf("%.300s", e.Text))
 	case e.Kind == contract.EventAddressTaken:
 		s.addressTaken = true
 	case e.Kind == contract.EventKilled:
 		s.r.reportKill("the program")
 	case e.Kind == contract.EventFailure && e.Repeats: // setSleep has told it
-	case e.Kind == contract.EventFailure && command.brief():
+	case e.Kind == contract.EventFailure && command.hasBriefOutput():
 		first, _, _ := strings.Cut(e.Text, "\n")
 		s.failures = append(s.failures, first)
 	}
@@ -142,8 +144,8 @@ func (s *watchdogSession) modeAdvice() string {
 	return "If it reads stdin and writes stdout, remove mode: http"
 }
 
-// timeOut makes requests fail if the server has not started. It may still do so.
-func (s *watchdogSession) timeOut(after time.Duration) {
+// reportStartTimeout makes requests fail if the server has not started. It may still do so.
+func (s *watchdogSession) reportStartTimeout(after time.Duration) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if !s.listens {

@@ -16,8 +16,8 @@ const (
 	sizesVersion = 1
 	// A larger file or size is damaged. Sums of such sizes could overflow.
 	maxSizesFile, maxCachedSize = 4 << 20, 1 << 46
-	// sizesPause is the least time between two writes, because sizes change with every run.
-	sizesPause = 10 * time.Second
+	// sizesWriteInterval is the least time between two writes, because sizes change with every run.
+	sizesWriteInterval = 10 * time.Second
 )
 
 // sizesFile is the stored format.
@@ -86,7 +86,7 @@ func (c *sizeCache) run(log *slog.Logger, done <-chan struct{}) {
 			log.Info("weir cannot store the sizes of the programs, so it measures them again after a restart: set WEIR_DATA_DIR to a writable directory", "error", err)
 		}
 		select {
-		case <-time.After(sizesPause):
+		case <-time.After(sizesWriteInterval):
 		case <-done:
 		}
 	}

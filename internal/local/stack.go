@@ -79,22 +79,22 @@ func (r *definitions) function(e *stack.Function, namespace string) {
 	}
 	for _, variable := range slices.Sorted(maps.Keys(e.Environment)) {
 		if variable == "" || strings.ContainsAny(variable, "=\x00") || strings.ContainsRune(e.Environment[variable], 0) {
-			r.addError(e.At("environment", variable), "%s: environment variable %.100q: expected a name without '=', and text without a zero byte", name, variable)
+			r.addError(e.PositionOf("environment", variable), "%s: environment variable %.100q: expected a name without '=', and text without a zero byte", name, variable)
 		}
 	}
 	d.applySettings(e)
 	for _, w := range function.ConnectorWarnings(e.Annotations) {
-		r.warnings = append(r.warnings, e.At("annotations", w.Key).Sprintf("%s: %s", name, w.Text))
+		r.warnings = append(r.warnings, e.PositionOf("annotations", w.Key).Sprintf("%s: %s", name, w.Text))
 	}
 	switch {
 	case e.URL == "":
-		r.process(d, e)
+		r.readProcessSettings(d, e)
 	case e.Fprocess != "":
 		r.addError(e.Position, "%s: both url and fprocess: expected url for what runs elsewhere, else fprocess", name)
 	default:
 		d.addr = hostPort(e.URL)
 		if d.addr == "" {
-			r.addError(e.At("url"), "%s: url=%.100q: expected http://HOST or http://HOST:PORT, with a port from 1 to 65535", name, mask.Secrets(e.URL))
+			r.addError(e.PositionOf("url"), "%s: url=%.100q: expected http://HOST or http://HOST:PORT, with a port from 1 to 65535", name, mask.Secrets(e.URL))
 		}
 		if len(e.Environment) > 0 {
 			r.notes = append(r.notes, name+": environment is not used, for the function runs elsewhere")

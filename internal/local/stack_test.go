@@ -137,7 +137,7 @@ func TestNextDelay(t *testing.T) {
 	var got []time.Duration
 	delay := time.Duration(0)
 	for _, life := range []time.Duration{0, 0, time.Second, 59 * time.Second, 0, 0, 0, time.Minute, 0} {
-		delay = nextDelay(delay, life)
+		delay = nextRestartDelay(delay, life)
 		got = append(got, delay/time.Second)
 	}
 	if want := []time.Duration{1, 2, 4, 8, 16, 30, 30, 1, 2}; !slices.Equal(got, want) {

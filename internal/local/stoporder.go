@@ -24,7 +24,7 @@ func (w *workload) stop(r *replica) {
 		other.orderStopAfter(r)
 	}
 	p.retired = append(p.retired, r)
-	p.signalUnneeded()
+	p.stopReplicasWithoutDependents()
 }
 
 // stopTogether sends no signal until f has returned, so f may stop replicas in any order.
@@ -32,7 +32,7 @@ func (p *Provider) stopTogether(f func()) {
 	p.collectsStops = true
 	f()
 	p.collectsStops = false
-	p.signalUnneeded()
+	p.stopReplicasWithoutDependents()
 }
 
 func (r *replica) isRetired() bool { return !r.retired.IsZero() }
@@ -70,9 +70,9 @@ func (r *replica) stopTime() (total time.Duration) {
 	return total
 }
 
-// signalUnneeded applies the rule. A replica without a process leaves its dependents to its successor, except at the
+// stopReplicasWithoutDependents applies the rule. A replica without a process leaves its dependents to its successor, except at the
 // shutdown, when there is none.
-func (p *Provider) signalUnneeded() {
+func (p *Provider) stopReplicasWithoutDependents() {
 	if p.collectsStops {
 		return
 	}
@@ -102,7 +102,7 @@ func (p *Provider) removeReplica(r *replica) {
 		other.stopsAfter = slices.DeleteFunc(other.stopsAfter, isThis)
 	}
 	r.workload.publish()
-	p.signalUnneeded()
+	p.stopReplicasWithoutDependents()
 	p.changed.Broadcast()
 }
 
@@ -118,9 +118,9 @@ func (r *replica) startsAfter(old *replica) bool {
 	return old.hadDependents && !old.workload.hasProcess() && (r.def.ref == old.def.ref || r.dependsOn(old) && !r.hasStoppingDependent())
 }
 
-// withLingering adds the dependents of lingering replicas to uses, because the gateway forgets what a reload has
+// withPendingStops adds the dependents of lingering replicas to uses, because the gateway forgets what a reload has
 // removed. It takes the lock itself.
-func (p *Provider) withLingering(uses map[function.Ref]autoscaler.Usage) map[function.Ref]autoscaler.Usage {
+func (p *Provider) withPendingStops(uses map[function.Ref]autoscaler.Usage) map[function.Ref]autoscaler.Usage {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if !slices.ContainsFunc(p.retired, (*replica).isStopPending) {
@@ -140,17 +140,17 @@ func (p *Provider) withLingering(uses map[function.Ref]autoscaler.Usage) map[fun
 	return all
 }
 
-// awaitsLingering reports whether s, for which memory is short, waits for that of a lingering replica. One that others
+// awaitsPendingStop reports whether s, for which memory is short, waits for that of a lingering replica. One that others
 // need cannot, because the lingering one may be waiting for them.
-func (s *reservation) awaitsLingering() bool {
+func (s *reservation) awaitsPendingStop() bool {
 	needed := s.replica.isRetired() || s.replica.hasStoppingDependent() || len(s.scheduler.uses[s.replica.def.ref].NeededBy) > 0
 	return !needed && slices.ContainsFunc(s.scheduler.provider.retired, func(r *replica) bool { return r.isStopPending() && r.isAwake() })
 }
 
-// signalEarlyFor is the exception to the rule. A stopping sleeper that cannot fit would be killed before it saves
+// stopDependenciesEarlyFor is the exception to the rule. A stopping sleeper that cannot fit would be killed before it saves
 // anything, so a replica that lingers only for sleepers stops first, if possible a dependency of this one. It returns
 // true if one does.
-func (p *Provider) signalEarlyFor(s *reservation) bool {
+func (p *Provider) stopDependenciesEarlyFor(s *reservation) bool {
 	if free, swap, _ := s.scheduler.headroom.Read(); !s.replica.stopping || s.stored <= free+swap {
 		return false
 	}
@@ -171,11 +171,11 @@ func (p *Provider) signalEarlyFor(s *reservation) bool {
 // deferForShutdown moves a stopping sleeper to the end of the queue if it hardly fits with its dependencies, while those
 // of another one are awake. That one frees their memory when it ends. It returns true if s has to wait.
 func (s *reservation) deferForShutdown(free int64) bool {
-	if need := s.needOfDependencies(); !s.replica.stopping || need == 0 || s.stored+need <= free/2 {
+	if need := s.dependencyMemory(); !s.replica.stopping || need == 0 || s.stored+need <= free/2 {
 		return false
 	}
 	canSave := func(r *replica) bool {
-		return r.stopping && r.reservation != nil && r.reservation.needOfDependencies() == 0
+		return r.stopping && r.reservation != nil && r.reservation.dependencyMemory() == 0
 	}
 	if !slices.ContainsFunc(s.scheduler.provider.retired, func(r *replica) bool { return r.isAwake() && slices.ContainsFunc(r.stopsAfter, canSave) }) {
 		return false

@@ -178,14 +178,14 @@ func (w *workload) publish() {
 	}
 	fn := &function.Function{
 		Ref: w.def.ref, Kind: function.KindProcess, Spec: w.spec(), InvalidSettings: w.def.invalidSettings,
-		Replicas: w.want, Version: w.versionText(), NeverScaled: !w.scaled, ManualMax: w.maximum(),
+		Replicas: w.want, Version: w.versionText(), NeverScaled: !w.scaled, ManualMax: w.maxReplicas(),
 		Created: w.created, Info: w.def.info, Hibernation: w.describeHibernation(),
 		BusyAdvice: "To " + verb + " it anyway, " + w.provider.cfg.Command.howToSet("awake_while_busy", "false"),
 	}
-	if w.provider.cfg.Command.oneCopy() {
-		fn.MaxAdvice = oneCopyAdvice
+	if w.provider.cfg.Command.isSingleReplica() {
+		fn.MaxAdvice = singleReplicaAdvice
 	}
-	if old, now := w.awaited(), time.Now(); old != nil {
+	if old, now := w.blockingReplica(), time.Now(); old != nil {
 		fn.AwaitedPod, w.holdFrom = old.name, now.Add(old.stopTime())
 	} else if w.holdFrom.After(now) {
 		w.holdFrom = now

@@ -94,13 +94,13 @@ func (o generateOptions) write(out, warnings io.Writer) error {
 	var errs []error
 	for _, f := range file.Functions {
 		for _, setting := range invalidSettings(f) {
-			fmt.Fprintln(warnings, "warning:", f.AtSetting(setting).Sprintf("%s; the default is used", setting))
+			fmt.Fprintln(warnings, "warning:", f.PositionOfSetting(setting).Sprintf("%s; the default is used", setting))
 		}
 		for _, w := range function.ConnectorWarnings(f.Annotations) {
-			fmt.Fprintln(warnings, "warning:", f.At("annotations", w.Key).Sprintf("%s: %s", f.Name, w.Text))
+			fmt.Fprintln(warnings, "warning:", f.PositionOf("annotations", w.Key).Sprintf("%s: %s", f.Name, w.Text))
 		}
 		if settings.Lookup(f.Environment, "handler_sleep").Value == "hibernate" && settings.Lookup(f.Environment, "handler_idle_timeout").Value == "" {
-			fmt.Fprintln(warnings, "warning:", f.AtVariable("handler_sleep").Sprintf("%s: in a pod, handler_sleep has no effect without handler_idle_timeout, and weir/zero removes the pod with its memory", f.Name))
+			fmt.Fprintln(warnings, "warning:", f.PositionOfVariable("handler_sleep").Sprintf("%s: in a pod, handler_sleep has no effect without handler_idle_timeout, and weir/zero removes the pod with its memory", f.Name))
 		}
 		errs = append(errs, o.writeFunction(out, f))
 	}
@@ -159,7 +159,7 @@ func download(address string) ([]byte, error) {
 func (o generateOptions) writeFunction(out io.Writer, f *stack.Function) error {
 	d, err := o.deployment(f)
 	if err != nil {
-		return f.At("lang").Errorf("function %.100q: %w", f.Name, err)
+		return f.PositionOf("lang").Errorf("function %.100q: %w", f.Name, err)
 	}
 	deployment, err := manifest.Deployment(d, nil)
 	if err != nil {
@@ -194,7 +194,7 @@ func withErrorPositions(f *stack.Function, err error) error {
 	}
 	var errs []error
 	for _, m := range invalid.Mistakes {
-		if at := f.At(m.Path...); f.Image == "" && slices.Equal(m.Path, []string{"image"}) {
+		if at := f.PositionOf(m.Path...); f.Image == "" && slices.Equal(m.Path, []string{"image"}) {
 			errs = append(errs, at.Errorf("function %.100q has no image: a cluster needs one, such as image: registry.example.com/hello:1.0", f.Name))
 		} else {
 			errs = append(errs, at.Errorf("invalid function %.100q: %s", f.Name, m.Text))

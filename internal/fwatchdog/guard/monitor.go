@@ -107,11 +107,11 @@ func (m *resourceMonitor) measure() (known bool) {
 			if s.Limit == 0 {
 				continue
 			}
-			free, threshold := limit-used, float64(resource.FreeAt(m.threshold, s.Limit))
+			free, threshold := limit-used, float64(resource.MinFree(m.threshold, s.Limit))
 			remaining = min(remaining, free-threshold)
 			cleared = cleared && free >= clearFreeFactor*threshold
 		} else {
-			n, ok := resource.UsedAt(m.threshold, s.Limit)
+			n, ok := resource.MaxUsed(m.threshold, s.Limit)
 			if !ok {
 				continue
 			}
@@ -186,7 +186,7 @@ func (m *resourceMonitor) allowedCapacity(o requestLoad, now time.Time) capacity
 	if m.perRequest > 0 {
 		a.running = floorCount(float64(o.running) + m.remaining/m.perRequest)
 	}
-	if free, _ := resource.Nearest(m.samples); m.perWaiter > 0 {
+	if free, _ := resource.NearestLimit(m.samples); m.perWaiter > 0 {
 		if m.kind == FileDescriptors { // those above the threshold are for probes
 			free = int64(m.remaining)
 		}
@@ -251,7 +251,7 @@ func (m *resourceMonitor) addTo(r *reading) {
 		r.used[i], r.remaining[i] = m.neighbors.ownUsage(m.used, m.remaining), m.remaining
 	}
 	if m.kind == Memory {
-		_, limit := resource.Nearest(m.samples)
+		_, limit := resource.NearestLimit(m.samples)
 		r.memoryLimit = float64(limit)
 		if m.threshold.Absolute() {
 			r.memoryLimit = m.used + m.remaining

@@ -14,13 +14,13 @@ import (
 // cgroup finds the cgroup of this process for one controller, and the cgroups
 // above it that are visible here.
 type cgroup struct {
-	files
+	fileReader
 	controller string
 
 	dirs  []string // names in files.root, innermost first
 	v2    bool
-	own   []byte // /proc/self/cgroup when dirs were found
-	found reuse  // of dirs
+	own   []byte    // /proc/self/cgroup when dirs were found
+	found resultTTL // of dirs
 }
 
 // maxLevels is the maximum number of nested cgroups that are read. Kubernetes
@@ -54,9 +54,9 @@ func (c *cgroup) appendLevels(dst []Sample, read func(dir string, own bool) (Sam
 	return dst, nil
 }
 
-// incomplete converts fs.ErrNotExist for a cgroup that has the controller, because
+// wrapMissingFile converts fs.ErrNotExist for a cgroup that has the controller, because
 // appendLevels skips a cgroup with this error.
-func incomplete(err error) error {
+func wrapMissingFile(err error) error {
 	if errors.Is(err, fs.ErrNotExist) {
 		return fmt.Errorf("incomplete cgroup: %v", err)
 	}
@@ -73,10 +73,10 @@ var errNoController = errors.New("no such controller")
 
 // locate updates dirs.
 func (c *cgroup) locate() error {
-	if len(c.dirs) > 0 && c.found.allowed() {
+	if len(c.dirs) > 0 && c.found.isValid() {
 		return nil
 	}
-	c.found = reuseFor(locateInterval - 1)
+	c.found = newResultTTL(locateInterval - 1)
 	text, err := c.text("proc/self/cgroup")
 	if err != nil {
 		c.reset()
@@ -91,7 +91,7 @@ func (c *cgroup) locate() error {
 	if !ok {
 		return fmt.Errorf("proc/self/cgroup: no %s controller: %w", c.controller, errNoController)
 	}
-	large := files{root: c.root} // with its own buffer, which is large and not needed later
+	large := fileReader{root: c.root} // with its own buffer, which is large and not needed later
 	text, err = large.text("proc/self/mountinfo")
 	if err != nil {
 		return err
@@ -99,21 +99,21 @@ func (c *cgroup) locate() error {
 	dir, top := "", ""
 	for _, m := range parseMounts(text, c.controller, v2) {
 		found, ok := m.find(c, name)
-		if ok && (dir == "" || depth(m.dir, found) >= depth(top, dir)) {
+		if ok && (dir == "" || levelsBetween(m.dir, found) >= levelsBetween(top, dir)) {
 			dir, top = found, m.dir
 		}
 	}
 	if dir == "" {
 		return fmt.Errorf("%s cgroup %s: not visible in any mount", c.controller, name)
 	}
-	c.own, c.v2, c.dirs = own, v2, upTo(dir, top)
+	c.own, c.v2, c.dirs = own, v2, dirAndParents(dir, top)
 	return nil
 }
 
 func (c *cgroup) reset() { c.dirs, c.own = nil, nil }
 
-// upTo returns dir and its parents up to top.
-func upTo(dir, top string) []string {
+// dirAndParents returns dir and its parents up to top.
+func dirAndParents(dir, top string) []string {
 	dirs := []string{dir}
 	for dir != top && dir != "." && len(dirs) < maxLevels {
 		dir = path.Dir(dir)
@@ -122,8 +122,8 @@ func upTo(dir, top string) []string {
 	return dirs
 }
 
-// depth is the number of levels from top to dir.
-func depth(top, dir string) int { return strings.Count(dir, "/") - strings.Count(top, "/") }
+// levelsBetween is the number of levels from top to dir.
+func levelsBetween(top, dir string) int { return strings.Count(dir, "/") - strings.Count(top, "/") }
 
 // parseCgroup finds the cgroup for a controller in /proc/self/cgroup: in the
 // hierarchy of the controller (version 1), otherwise in that of version 2.
@@ -250,7 +250,7 @@ type pids struct {
 // newPids returns a source with a sample for each pids cgroup that limits this
 // process. If there is none, the samples are our cgroup and the whole machine.
 func newPids(root fs.FS) Source {
-	return &pids{cgroup: cgroup{files: files{root: root}, controller: "pids"}}
+	return &pids{cgroup: cgroup{fileReader: fileReader{root: root}, controller: "pids"}}
 }
 
 func (p *pids) Read(dst []Sample) ([]Sample, error) {
@@ -299,7 +299,7 @@ func (p *pids) readLevel(dir string, own bool) (s Sample, err error) {
 		return s, nil
 	}
 	s.Used, err = p.number(dir + "/pids.current")
-	return s, incomplete(err)
+	return s, wrapMissingFile(err)
 }
 
 // readHost appends the processes and threads of the whole machine.

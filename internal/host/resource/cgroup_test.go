@@ -317,7 +317,7 @@ func TestParseMounts(t *testing.T) {
 }
 
 func TestFindInMount(t *testing.T) {
-	c := cgroup{files: files{root: fstest.MapFS{
+	c := cgroup{fileReader: fileReader{root: fstest.MapFS{
 		"cg/b/x":     {},
 		"cg/own/x":   {},
 		"cg/a/own/x": {},
@@ -408,7 +408,7 @@ func newNestedCgroups(t *testing.T, controller, v1limit, v2limit string) nestedC
 	if os.Geteuid() != 0 {
 		t.Skip("only root can create cgroups")
 	}
-	c := cgroup{files: files{root: newHostFS()}, controller: controller}
+	c := cgroup{fileReader: fileReader{root: newHostFS()}, controller: controller}
 	if err := c.locate(); err != nil {
 		t.Skip(err)
 	}
@@ -552,7 +552,7 @@ func FuzzCgroup(f *testing.F) {
 	f.Add([]byte("0::/../.."), []byte("1 1 0:1 /.. /a/\\056\\056/b rw - cgroup2 none rw"), []byte("7"))
 	f.Fuzz(func(t *testing.T, cgroupText, mountinfo, stat []byte) {
 		for _, controller := range []string{"memory", "pids"} {
-			c := cgroup{controller: controller, files: files{root: allDirs{
+			c := cgroup{controller: controller, fileReader: fileReader{root: allDirs{
 				"proc/self/cgroup":    {Data: cgroupText},
 				"proc/self/mountinfo": {Data: mountinfo},
 				"proc/self/stat":      {Data: stat},

@@ -11,7 +11,7 @@ import (
 func CgroupCPU() func() (seconds float64, ok bool) { return cgroupCPU(newHostFS()) }
 
 func cgroupCPU(root fs.FS) func() (float64, bool) {
-	c := &cgroup{files: files{root: root}, controller: "cpuacct"}
+	c := &cgroup{fileReader: fileReader{root: root}, controller: "cpuacct"}
 	if c.locate() != nil || c.isMachine() {
 		return nil
 	}
@@ -24,7 +24,7 @@ func cgroupCPU(root fs.FS) func() (float64, bool) {
 			return float64(nanoseconds) / 1e9, err == nil
 		}
 		stat, _ := c.text(c.dirs[0] + "/cpu.stat")
-		microseconds, ok := field(stat, "usage_usec")
+		microseconds, ok := statField(stat, "usage_usec")
 		return float64(microseconds) / 1e6, ok
 	}
 	if _, ok := read(); !ok {

@@ -13,7 +13,7 @@ import (
 
 // descriptors counts the open file descriptors of processes.
 type descriptors struct {
-	files
+	fileReader
 	sizeChecked bool // whether sizeIsCount is known
 	sizeIsCount bool // the size of a /proc/PID/fd directory is the number of descriptors
 }
@@ -23,7 +23,7 @@ type process struct {
 	pid        int
 	fd, limits string // file names
 	last       Sample
-	counted    reuse // of last
+	counted    resultTTL // of last
 }
 
 func newProcess(name string) *process {
@@ -48,11 +48,11 @@ func (d *descriptors) count(p *process) (uint64, error) {
 		}
 		return uint64(max(0, info.Size())), nil
 	}
-	if p.counted.allowed() {
+	if p.counted.isValid() {
 		return p.last.Used, nil
 	}
 	n, err := d.countEntries(p.fd)
-	p.counted = reuseFor(n / entriesPerRead)
+	p.counted = newResultTTL(n / entriesPerRead)
 	return uint64(n), err
 }
 
@@ -146,7 +146,7 @@ type ownDescriptors struct {
 }
 
 func newOwnDescriptors(root fs.FS) Source {
-	return &ownDescriptors{descriptors: descriptors{files: files{root: root}}, self: newProcess("self")}
+	return &ownDescriptors{descriptors: descriptors{fileReader: fileReader{root: root}}, self: newProcess("self")}
 }
 
 func (o *ownDescriptors) Read(dst []Sample) ([]Sample, error) {
@@ -166,14 +166,14 @@ type handlerDescriptors struct {
 	// processes, so that workers count for the resting level. It may be nil.
 	starting  func() bool
 	processes []*process // the handler first
-	found     reuse      // of processes
+	found     resultTTL  // of processes
 	next      int        // index of the descendant that was read last
 }
 
 // newHandlerDescriptors returns a source for the process pid, which is 0 while
 // there is no handler.
 func newHandlerDescriptors(root fs.FS, pid func() int) Source {
-	return &handlerDescriptors{descriptors: descriptors{files: files{root: root}}, pid: pid}
+	return &handlerDescriptors{descriptors: descriptors{fileReader: fileReader{root: root}}, pid: pid}
 }
 
 const (
@@ -182,8 +182,8 @@ const (
 	// maxThreads is the maximum number of their threads that are searched for
 	// children.
 	maxThreads = 256
-	// findInterval is the number of reads between two searches for processes.
-	findInterval = 20
+	// processSearchInterval is the number of reads between two searches for processes.
+	processSearchInterval = 20
 	// descendantsPerRead is the number of descendants that each read updates, in
 	// addition to the handler and the process with the highest usage.
 	descendantsPerRead = 2
@@ -195,7 +195,7 @@ func (h *handlerDescriptors) Read(dst []Sample) ([]Sample, error) {
 		h.processes = nil
 		return dst, ErrNoData
 	}
-	if len(h.processes) == 0 || h.processes[0].pid != pid || !h.found.allowed() || h.starting != nil && h.starting() {
+	if len(h.processes) == 0 || h.processes[0].pid != pid || !h.found.isValid() || h.starting != nil && h.starting() {
 		h.findProcesses(pid)
 	}
 	if err := h.update(h.processes[0]); errors.Is(err, fs.ErrNotExist) {
@@ -204,14 +204,14 @@ func (h *handlerDescriptors) Read(dst []Sample) ([]Sample, error) {
 	} else if err != nil {
 		return dst, err
 	}
-	if highest := h.highest(); highest != h.processes[0] {
+	if highest := h.highestUsage(); highest != h.processes[0] {
 		h.updateDescendant(highest)
 	}
 	for range min(descendantsPerRead, len(h.processes)-1) {
 		h.next = h.next%(len(h.processes)-1) + 1
 		h.updateDescendant(h.processes[h.next])
 	}
-	return append(dst, h.highest().last), nil
+	return append(dst, h.highestUsage().last), nil
 }
 
 // updateDescendant updates p. If that fails, the process has probably exited.
@@ -221,8 +221,8 @@ func (h *handlerDescriptors) updateDescendant(p *process) {
 	}
 }
 
-// highest returns the process with the highest usage.
-func (h *handlerDescriptors) highest() *process {
+// highestUsage returns the process with the highest usage.
+func (h *handlerDescriptors) highestUsage() *process {
 	highest := h.processes[0]
 	for _, p := range h.processes[1:] {
 		if p.last.Usage() > highest.last.Usage() {
@@ -238,7 +238,7 @@ func (h *handlerDescriptors) findProcesses(pid int) {
 	for _, p := range h.processes {
 		known[p.pid] = p
 	}
-	h.processes, h.found = h.processes[:0:0], reuseFor(findInterval-1)
+	h.processes, h.found = h.processes[:0:0], newResultTTL(processSearchInterval-1)
 	for _, pid := range proctable.Descendants(h.root, pid, maxProcesses, maxThreads) {
 		p := known[pid]
 		if p == nil {

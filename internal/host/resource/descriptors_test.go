@@ -173,7 +173,7 @@ func TestHandlerDescriptors(t *testing.T) {
 func readUntil(t *testing.T, s Source, want Sample) {
 	t.Helper()
 	var got []Sample
-	for range findInterval + maxProcesses {
+	for range processSearchInterval + maxProcesses {
 		var err error
 		if got, err = s.Read(got[:0]); err != nil || len(got) != 1 {
 			t.Fatalf("%v, %v", got, err)
@@ -354,7 +354,7 @@ func TestSourcesCloseFiles(t *testing.T) {
 		for _, s := range sources {
 			s.Read(nil)
 		}
-		f := files{root: root}
+		f := fileReader{root: root}
 		f.text("proc/self/fd") // a directory
 		f.text("nowhere")
 		f.number("proc/self/stat")

@@ -9,9 +9,9 @@ import (
 	"time"
 )
 
-// directory is the space that the files in a directory take, compared with a size that
+// directoryUsage is the space that the files in a directory take, compared with a size that
 // the file system does not enforce. The kubelet measures an emptyDir in the same way.
-type directory struct {
+type directoryUsage struct {
 	path string
 	size uint64
 
@@ -23,27 +23,27 @@ const (
 	// maxEntries and maxDepth limit a walk. Further files are not counted.
 	maxEntries = 100_000
 	maxDepth   = 32
-	// entryPause passes for each file before the next walk, so that many files cost about 1 % of a
+	// walkDelayPerFile passes for each file before the next walk, so that many files cost about 1 % of a
 	// processor. A walk's duration would be a bad measure, because a busy machine may interrupt it.
-	entryPause = 500 * time.Microsecond
+	walkDelayPerFile = 500 * time.Microsecond
 )
 
-func (d *directory) Read(dst []Sample) ([]Sample, error) {
+func (d *directoryUsage) Read(dst []Sample) ([]Sample, error) {
 	if !time.Now().Before(d.next) {
 		entries := maxEntries
-		used, err := spaceOf(d.path+"/.", maxDepth, &entries) // path itself may be a link
+		used, err := diskUsage(d.path+"/.", maxDepth, &entries) // path itself may be a link
 		if err != nil {
 			return dst, fmt.Errorf("size of the files: %w", err)
 		}
-		d.used, d.next = used, time.Now().Add(time.Duration(maxEntries-entries)*entryPause)
+		d.used, d.next = used, time.Now().Add(time.Duration(maxEntries-entries)*walkDelayPerFile)
 	}
 	return append(dst, Sample{Used: d.used, Limit: d.size}), nil
 }
 
-// spaceOf returns the bytes that are allocated for the files below path. It follows no
+// diskUsage returns the bytes that are allocated for the files below path. It follows no
 // links, and subtracts the number of files from *entries. Files that disappear or
 // cannot be read are skipped.
-func spaceOf(path string, depth int, entries *int) (used uint64, err error) {
+func diskUsage(path string, depth int, entries *int) (used uint64, err error) {
 	dir, err := os.OpenFile(path, os.O_RDONLY|syscall.O_DIRECTORY|syscall.O_NOFOLLOW, 0)
 	if err != nil {
 		return 0, err
@@ -55,7 +55,7 @@ func spaceOf(path string, depth int, entries *int) (used uint64, err error) {
 		for _, file := range files {
 			used += uint64(file.Sys().(*syscall.Stat_t).Blocks) * 512
 			if file.IsDir() && depth > 0 {
-				below, _ := spaceOf(filepath.Join(path, file.Name()), depth-1, entries)
+				below, _ := diskUsage(filepath.Join(path, file.Name()), depth-1, entries)
 				used += below
 			}
 		}

@@ -24,7 +24,7 @@ func newHardLimit(root fs.FS) *HardLimit {
 // Free returns the bytes below the nearest limit, and that limit. They are math.MaxInt64 and 0 if they are unknown.
 func (h *HardLimit) Free() (free, limit int64) {
 	h.samples, _ = h.memory.Read(h.samples[:0])
-	return Nearest(h.samples)
+	return NearestLimit(h.samples)
 }
 
 // FreeSwap returns how many bytes the kernel would move to swap space before it kills a process. Call it after Free.

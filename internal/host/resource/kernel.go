@@ -19,10 +19,10 @@ type kernelMemory struct {
 	counted uint64 // its kernel memory when they were counted
 }
 
-// caches returns the bytes that the kernel can free in the cgroup dir, whose processes use mapped bytes.
-func (k *kernelMemory) caches(f *files, dir string, own bool, mapped uint64) uint64 {
+// reclaimableBytes returns the bytes that the kernel can free in the cgroup dir, whose processes use mapped bytes.
+func (k *kernelMemory) reclaimableBytes(f *fileReader, dir string, own bool, mapped uint64) uint64 {
 	all, _ := f.number(dir + "/memory.kmem.usage_in_bytes")
-	if own && distance(all, k.counted) > recountStep {
+	if own && absDiff(all, k.counted) > recountStep {
 		lines := func(name string) uint64 {
 			text, _ := f.text(dir + name)
 			return uint64(bytes.Count(text, []byte("\n")))

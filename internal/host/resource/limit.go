@@ -44,8 +44,8 @@ func NewFreeMemory() func() int64 {
 	}
 }
 
-// Nearest returns the amount below the nearest limit, and that limit. Without one, they are math.MaxInt64 and 0.
-func Nearest(samples []Sample) (free, limit int64) {
+// NearestLimit returns the amount below the nearest limit, and that limit. Without one, they are math.MaxInt64 and 0.
+func NearestLimit(samples []Sample) (free, limit int64) {
 	free = math.MaxInt64
 	for _, s := range samples {
 		if left := int64(s.Limit - min(s.Limit, s.Used)); s.Limit > 0 && left < free {
@@ -58,7 +58,7 @@ func Nearest(samples []Sample) (free, limit int64) {
 // NewDescriptorCount returns a function that counts the descriptors of this process, 0 if that is impossible, and
 // says how many its limit and t allow. It must not be called concurrently.
 func NewDescriptorCount(t Threshold) func() (used, allowed int) {
-	own := descriptors{files: files{root: newHostFS()}}
+	own := descriptors{fileReader: fileReader{root: newHostFS()}}
 	dir := "dev/fd"
 	if runtime.GOOS == "linux" {
 		dir = "proc/self/fd"
@@ -71,7 +71,7 @@ func NewDescriptorCount(t Threshold) func() (used, allowed int) {
 		if errors.Is(err, syscall.EMFILE) {
 			used = allowed
 		}
-		if threshold, ok := UsedAt(t, allowed); ok {
+		if threshold, ok := MaxUsed(t, allowed); ok {
 			allowed = min(allowed, threshold)
 		}
 		return int(used), int(allowed)

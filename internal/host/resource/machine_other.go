@@ -39,18 +39,18 @@ func freeMachineSwap() uint64 {
 
 // newMachineMemory reads the proc file system that is mounted at the absolute path proc.
 func newMachineMemory(proc string) machineMemory {
-	f, arcstats := files{root: newHostFS()}, path.Join(proc[1:], "spl/kstat/zfs/arcstats")
-	var noZFS reuse
+	f, arcstats := fileReader{root: newHostFS()}, path.Join(proc[1:], "spl/kstat/zfs/arcstats")
+	var noZFS resultTTL
 	return func() (total, available uint64, err error) {
 		stat, err := readMeminfo(proc)
 		if err != nil {
 			return 0, 0, err
 		}
 		total, available = stat.Total, stat.Available
-		if !noZFS.allowed() {
+		if !noZFS.isValid() {
 			text, err := f.text(arcstats)
 			if errors.Is(err, fs.ErrNotExist) {
-				noZFS = reuseFor(locateInterval - 1)
+				noZFS = newResultTTL(locateInterval - 1)
 			}
 			available += zfsCache(text, total)
 		}

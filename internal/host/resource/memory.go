@@ -14,9 +14,9 @@ import (
 type memory struct {
 	cgroup
 	host       machineMemory
-	share      share
+	share      ownMemoryEstimate
 	kernel     kernelMemory
-	absent     reuse // of the result that no cgroup is visible
+	absent     resultTTL // of the result that no cgroup is visible
 	ignoreHigh bool
 	hostTotal  uint64 // 0 until it is known
 	lowest     uint64 // limit of our cgroup and of all above it, visible or not; 0 if unknown
@@ -29,7 +29,7 @@ func newMemory(root fs.FS) Source {
 	if _, host := root.(hostFS); host && runtime.GOOS == "darwin" {
 		return newMachineMemory("/proc")
 	}
-	return &memory{cgroup: cgroup{files: files{root: root}, controller: "memory"}, host: newMachineMemory("/proc"), share: share{measure: processMemory}}
+	return &memory{cgroup: cgroup{fileReader: fileReader{root: root}, controller: "memory"}, host: newMachineMemory("/proc"), share: ownMemoryEstimate{measure: processMemory}}
 }
 
 func (m *memory) Read(dst []Sample) ([]Sample, error) {
@@ -38,7 +38,7 @@ func (m *memory) Read(dst []Sample) ([]Sample, error) {
 		return dst, err
 	}
 	cgroups := all[len(dst):]
-	if _, limit := Nearest(cgroups); limit > 0 {
+	if _, limit := NearestLimit(cgroups); limit > 0 {
 		return all, nil
 	}
 	total, available, err := m.host()
@@ -52,9 +52,9 @@ func (m *memory) Read(dst []Sample) ([]Sample, error) {
 	var own uint64
 	if len(cgroups) > 0 {
 		// The first sample shows growth, and the free amount is exact, so a rough share is enough.
-		own = m.share.of(cgroups[0].Used, available/8)
+		own = m.share.ownPartOf(cgroups[0].Used, available/8)
 	} else {
-		own = m.share.of(total-available, 0)
+		own = m.share.ownPartOf(total-available, 0)
 	}
 	own = max(1, min(own, total-available)) // a limit of 0 would mean none
 	return append(all, Sample{Used: own, Limit: own + available}), nil
@@ -65,14 +65,14 @@ func (m *memory) readCgroups(dst []Sample) ([]Sample, error) {
 	if m.hostTotal == 0 {
 		m.hostTotal, _, _ = m.host()
 	}
-	if m.absent.allowed() {
+	if m.absent.isValid() {
 		return dst, nil
 	}
 	if err := m.locate(); err != nil {
 		if errors.Is(err, syscall.EMFILE) {
 			return dst, err
 		}
-		m.absent = reuseFor(locateInterval - 1)
+		m.absent = newResultTTL(locateInterval - 1)
 		return dst, nil
 	}
 	all, err := m.readLevels(dst)
@@ -128,13 +128,13 @@ func (m *memory) readLevel(dir string, own bool) (s Sample, err error) {
 			s.Limit = high
 		}
 	}
-	s.Limit = m.effective(s.Limit)
+	s.Limit = m.effectiveLimit(s.Limit)
 	if s.Limit == 0 && !own {
 		return s, nil
 	}
 	s.Used, err = m.number(dir + usage)
 	if err != nil {
-		return s, incomplete(err)
+		return s, wrapMissingFile(err)
 	}
 	stat, err := m.text(dir + "/memory.stat")
 	if errors.Is(err, fs.ErrNotExist) { // as in gVisor; caches then count as used
@@ -144,28 +144,28 @@ func (m *memory) readLevel(dir string, own bool) (s Sample, err error) {
 		return s, err
 	}
 	for i, name := range caches {
-		cache, ok := field(stat, name)
+		cache, ok := statField(stat, name)
 		if i == 0 && !ok {
 			return s, fmt.Errorf("%s/memory.stat: no %s: %w", dir, name, errFormat)
 		}
 		s.Used -= min(s.Used, cache)
 	}
 	if own {
-		lowest, _ := field(stat, "hierarchical_memory_limit") // only in version 1
-		m.lowest = m.effective(lowest)
+		lowest, _ := statField(stat, "hierarchical_memory_limit") // only in version 1
+		m.lowest = m.effectiveLimit(lowest)
 	}
 	if !m.v2 {
-		anonymous, _ := field(stat, "total_rss")
-		shared, _ := field(stat, "total_shmem")
+		anonymous, _ := statField(stat, "total_rss")
+		shared, _ := statField(stat, "total_shmem")
 		pages := min(s.Used, anonymous+shared) // a lower bound, because the root's usage has no kernel memory
-		s.Used -= min(s.Used-pages, m.kernel.caches(&m.files, dir, own, pages))
+		s.Used -= min(s.Used-pages, m.kernel.reclaimableBytes(&m.fileReader, dir, own, pages))
 	}
 	return s, nil
 }
 
-// effective returns limit, or 0 if it has no effect because the machine does not
+// effectiveLimit returns limit, or 0 if it has no effect because the machine does not
 // have more memory.
-func (m *memory) effective(limit uint64) uint64 {
+func (m *memory) effectiveLimit(limit uint64) uint64 {
 	if limit >= noLimit || m.hostTotal > 0 && limit >= m.hostTotal {
 		return 0
 	}

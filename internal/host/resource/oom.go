@@ -17,15 +17,15 @@ type OOMKills struct {
 func NewOOMKills() *OOMKills { return newOOMKills(newHostFS()) }
 
 func newOOMKills(root fs.FS) *OOMKills {
-	k := &OOMKills{cgroup: cgroup{files: files{root: root}, controller: "memory"}}
+	k := &OOMKills{cgroup: cgroup{fileReader: fileReader{root: root}, controller: "memory"}}
 	_ = k.cgroup.locate()
-	k.Claim(^uint64(0))
+	k.TakeUnattributed(^uint64(0))
 	return k
 }
 
-// Claim takes up to limit of the kills that nobody has claimed, and returns their number. With 0, it takes none.
+// TakeUnattributed takes up to limit of the kills that nobody has claimed, and returns their number. With 0, it takes none.
 // left is the number of the others.
-func (k *OOMKills) Claim(limit uint64) (taken, left uint64) {
+func (k *OOMKills) TakeUnattributed(limit uint64) (taken, left uint64) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	file := "/memory.oom_control"
@@ -34,7 +34,7 @@ func (k *OOMKills) Claim(limit uint64) (taken, left uint64) {
 	}
 	for _, dir := range k.cgroup.dirs { // the innermost one that has the controller
 		if text, err := k.cgroup.text(dir + file); err == nil {
-			total, _ := field(text, "oom_kill")
+			total, _ := statField(text, "oom_kill")
 			left = total - min(total, k.claimed)
 			break
 		}

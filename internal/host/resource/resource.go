@@ -29,4 +29,4 @@ func HandlerDescriptors(pid func() int, starting func() bool) Source {
 func Disk(path string) (bytes, inodes Source) { return newDisk(path) }
 
 // Directory compares the bytes of the files below path with size.
-func Directory(path string, size uint64) Source { return &directory{path: path, size: size} }
+func Directory(path string, size uint64) Source { return &directoryUsage{path: path, size: size} }

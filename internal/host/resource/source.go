@@ -40,8 +40,8 @@ type Source interface {
 	Read(dst []Sample) ([]Sample, error)
 }
 
-// reuse says how long a source may use a result that is expensive to get.
-type reuse struct {
+// resultTTL says how long a source may use a result that is expensive to get.
+type resultTTL struct {
 	reads int // that may still use it
 	until time.Time
 }
@@ -49,11 +49,13 @@ type reuse struct {
 // readInterval is the usual time between two reads of a source.
 const readInterval = 200 * time.Millisecond
 
-// reuseFor allows n reads, or fewer if samples are rare.
-func reuseFor(n int) reuse { return reuse{n, time.Now().Add(time.Duration(n) * readInterval)} }
+// newResultTTL allows n reads, or fewer if samples are rare.
+func newResultTTL(n int) resultTTL {
+	return resultTTL{n, time.Now().Add(time.Duration(n) * readInterval)}
+}
 
-// allowed is called once in each read.
-func (r *reuse) allowed() bool {
+// isValid is called once in each read.
+func (r *resultTTL) isValid() bool {
 	r.reads--
 	return r.reads >= 0 && time.Now().Before(r.until)
 }
@@ -104,17 +106,17 @@ func (f smallFile) Read(b []byte) (int, error) {
 
 func (f smallFile) Close() error { return unix.Close(f.fd) }
 
-// maxFile is the maximum size of a file. The list of mounts of a busy node takes a
+// maxFileSize is the maximum size of a file. The list of mounts of a busy node takes a
 // few hundred KiB.
-const maxFile = 4 << 20
+const maxFileSize = 4 << 20
 
-// files reads small files of /proc and /sys into a reused buffer.
-type files struct {
+// fileReader reads small files of /proc and /sys into a reused buffer.
+type fileReader struct {
 	root fs.FS
 	buf  []byte
 }
 
-func (f *files) open(name string) (io.ReadCloser, error) {
+func (f *fileReader) open(name string) (io.ReadCloser, error) {
 	if host, ok := f.root.(hostFS); ok {
 		return host.openSmall(name)
 	}
@@ -122,7 +124,7 @@ func (f *files) open(name string) (io.ReadCloser, error) {
 }
 
 // text returns the content of a file. It is valid until the next call.
-func (f *files) text(name string) ([]byte, error) {
+func (f *fileReader) text(name string) ([]byte, error) {
 	file, err := f.open(name)
 	if err != nil {
 		return nil, err
@@ -140,21 +142,21 @@ func (f *files) text(name string) ([]byte, error) {
 			return f.buf[:n], nil
 		case err != nil:
 			return nil, err
-		case n == maxFile:
-			return nil, fmt.Errorf("%s: more than %d bytes", name, maxFile)
+		case n == maxFileSize:
+			return nil, fmt.Errorf("%s: more than %d bytes", name, maxFileSize)
 		case n == len(f.buf):
-			f.buf = append(f.buf, make([]byte, min(n, maxFile-n))...)
+			f.buf = append(f.buf, make([]byte, min(n, maxFileSize-n))...)
 		}
 	}
 }
 
 // number reads a file that contains one number.
-func (f *files) number(name string) (uint64, error) { return f.parse(name, parseNumber) }
+func (f *fileReader) number(name string) (uint64, error) { return f.parse(name, parseNumber) }
 
 // limit reads a file that contains a limit. It returns 0 if there is no limit.
-func (f *files) limit(name string) (uint64, error) { return f.parse(name, parseLimit) }
+func (f *fileReader) limit(name string) (uint64, error) { return f.parse(name, parseLimit) }
 
-func (f *files) parse(name string, parse func([]byte) (uint64, bool)) (uint64, error) {
+func (f *fileReader) parse(name string, parse func([]byte) (uint64, bool)) (uint64, error) {
 	text, err := f.text(name)
 	if err != nil {
 		return 0, err
@@ -189,9 +191,9 @@ func parseLimit(text []byte) (uint64, bool) {
 	return n, ok
 }
 
-// field returns the number after name, in a file with a name and a number per
+// statField returns the number after name, in a file with a name and a number per
 // line.
-func field(text []byte, name string) (uint64, bool) {
+func statField(text []byte, name string) (uint64, bool) {
 	for line := range bytes.Lines(text) {
 		if rest, ok := bytes.CutPrefix(line, []byte(name)); ok && len(rest) > 0 && rest[0] == ' ' {
 			return parseNumber(rest[1:])

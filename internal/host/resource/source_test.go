@@ -9,11 +9,11 @@ import (
 )
 
 func TestMaxFile(t *testing.T) {
-	f := files{root: fstest.MapFS{
-		"long":    {Data: make([]byte, maxFile-1)},
-		"toolong": {Data: make([]byte, maxFile)},
+	f := fileReader{root: fstest.MapFS{
+		"long":    {Data: make([]byte, maxFileSize-1)},
+		"toolong": {Data: make([]byte, maxFileSize)},
 	}}
-	if text, err := f.text("long"); err != nil || len(text) != maxFile-1 {
+	if text, err := f.text("long"); err != nil || len(text) != maxFileSize-1 {
 		t.Errorf("%d bytes, %v", len(text), err)
 	}
 	if _, err := f.text("toolong"); err == nil {
@@ -35,7 +35,7 @@ func FuzzNumbers(f *testing.F) {
 			t.Fatalf("%q: number %d, limit %d, %v", text, n, limit, limitOk)
 		}
 		line := append([]byte("name "), text...)
-		if m, ok2 := field(line, "name"); ok && (!ok2 || m != n) {
+		if m, ok2 := statField(line, "name"); ok && (!ok2 || m != n) {
 			t.Fatalf("%q: %d, %v", line, m, ok2)
 		}
 	})
@@ -44,14 +44,14 @@ func FuzzNumbers(f *testing.F) {
 // A move to another cgroup, or a new process of the handler, must be found even if samples are rare.
 func TestReuseEndsWithReadsOrTime(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		r := reuseFor(2)
+		r := newResultTTL(2)
 		for i, want := range []bool{true, true, false} {
-			if r.allowed() != want {
+			if r.isValid() != want {
 				t.Errorf("read %d: reused %t", i, !want)
 			}
 		}
-		r = reuseFor(findInterval)
-		if time.Sleep(10 * time.Second); r.allowed() {
+		r = newResultTTL(processSearchInterval)
+		if time.Sleep(10 * time.Second); r.isValid() {
 			t.Error("reused after a rest")
 		}
 	})

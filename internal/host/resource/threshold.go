@@ -85,9 +85,9 @@ func (t Threshold) Off() bool { return t == Threshold{} }
 // Absolute reports whether the threshold is an amount, not a share.
 func (t Threshold) Absolute() bool { return t.absolute > 0 }
 
-// UsedAt returns the amount of limit that may be used, at least 1. If the threshold
+// MaxUsed returns the amount of limit that may be used, at least 1. If the threshold
 // is off, or a share of an unknown limit, ok is false.
-func UsedAt(t Threshold, limit uint64) (amount uint64, ok bool) {
+func MaxUsed(t Threshold, limit uint64) (amount uint64, ok bool) {
 	if t.Absolute() {
 		return t.absolute, true
 	}
@@ -97,8 +97,8 @@ func UsedAt(t Threshold, limit uint64) (amount uint64, ok bool) {
 	return max(1, t.percentOf(limit)), true
 }
 
-// FreeAt returns the amount of total that must stay free, 0 if the threshold is off.
-func FreeAt(t Threshold, total uint64) uint64 {
+// MinFree returns the amount of total that must stay free, 0 if the threshold is off.
+func MinFree(t Threshold, total uint64) uint64 {
 	if t.Absolute() {
 		return t.absolute
 	}

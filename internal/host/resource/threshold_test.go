@@ -82,10 +82,10 @@ func TestThresholdOfLimit(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if used, ok := UsedAt(m, c.limit); used != c.used || ok != c.ok {
+		if used, ok := MaxUsed(m, c.limit); used != c.used || ok != c.ok {
 			t.Errorf("%s of %d: %d, %v, want %d, %v", c.text, c.limit, used, ok, c.used, c.ok)
 		}
-		if free := FreeAt(m, c.limit); free != c.free {
+		if free := MinFree(m, c.limit); free != c.free {
 			t.Errorf("%s of %d: %d free, want %d", c.text, c.limit, free, c.free)
 		}
 	}
@@ -109,12 +109,12 @@ func FuzzThreshold(f *testing.F) {
 		if m.Off() != (text == "off") || m.percent < 0 || m.percent > 100 || m.absolute > math.MaxInt64 || m.percent > 0 && m.absolute > 0 {
 			t.Fatalf("%q: %+v", text, m)
 		}
-		used, ok := UsedAt(m, limit)
+		used, ok := MaxUsed(m, limit)
 		if ok != (!m.Off() && (limit > 0 || m.Absolute())) || ok && (used == 0 || !m.Absolute() && used > limit) {
 			t.Fatalf("%q of %d: %d, %v", text, limit, used, ok)
 		}
-		if !m.Absolute() && FreeAt(m, limit) > limit {
-			t.Fatalf("%q of %d: %d free", text, limit, FreeAt(m, limit))
+		if !m.Absolute() && MinFree(m, limit) > limit {
+			t.Fatalf("%q of %d: %d free", text, limit, MinFree(m, limit))
 		}
 	})
 }

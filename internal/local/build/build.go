@@ -199,7 +199,7 @@ type builder struct {
 }
 
 func (b *builder) build(ctx context.Context, extra []string) error {
-	fprocess, err := b.combine(extra)
+	fprocess, err := b.assembleContext(extra)
 	if err != nil {
 		return err
 	}
@@ -223,7 +223,7 @@ func (b *builder) build(ctx context.Context, extra []string) error {
 	if err := b.separateInproc(ctx); err != nil {
 		return err
 	}
-	if err := b.usePort(); err != nil {
+	if err := b.configureServerPort(); err != nil {
 		return err
 	}
 	if err := b.install(ctx); err != nil {

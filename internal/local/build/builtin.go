@@ -14,11 +14,11 @@ import (
 // templates have, and file modes. `go test ./internal/local/build -run SameAs -update` writes it.
 
 //go:embed templates.zip
-var archive string
+var templatesZip string
 
 // BuiltInTemplates returns a file system with one directory for each template.
 var BuiltInTemplates = sync.OnceValue(func() fs.FS {
-	r, err := zip.NewReader(strings.NewReader(archive), int64(len(archive)))
+	r, err := zip.NewReader(strings.NewReader(templatesZip), int64(len(templatesZip)))
 	if err != nil {
 		panic("the built-in templates are damaged: " + err.Error())
 	}

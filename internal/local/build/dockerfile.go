@@ -23,11 +23,11 @@ type image struct {
 	env     map[string]string
 	workdir string
 	command []string // ENTRYPOINT and CMD
-	copies  []copied
+	copies  []copyInstruction
 }
 
-// copied is a COPY instruction: from is in the build context, to is an absolute path.
-type copied struct{ from, to string }
+// copyInstruction is a COPY instruction: from is in the build context, to is an absolute path.
+type copyInstruction struct{ from, to string }
 
 // readDockerfile returns the last stage of a Dockerfile.
 func readDockerfile(file string, args map[string]string) (*image, error) {
@@ -132,7 +132,7 @@ func (d *dockerfile) stage(base *image, s instructions.Stage) (*image, error) {
 			if from := d.stages[strings.ToLower(c.From)]; from != nil { // it has the build context in its working directory
 				source = strings.TrimPrefix(source, from.workdir+"/")
 			}
-			i.copies = append(i.copies, copied{source, i.path(c.DestPath)})
+			i.copies = append(i.copies, copyInstruction{source, i.path(c.DestPath)})
 		case *instructions.EntrypointCommand:
 			entrypoint, i.command = c.CmdLine, c.CmdLine
 		case *instructions.CmdCommand:
@@ -177,7 +177,7 @@ func (i *image) settings(dir string) (map[string]string, error) {
 }
 
 // link makes a directory available under the name to which the Dockerfile copies it.
-func (i *image) link(c copied, dir string) error {
+func (i *image) link(c copyInstruction, dir string) error {
 	to, inside := strings.CutPrefix(c.to, strings.TrimSuffix(i.workdir, "/")+"/")
 	from := filepath.Join(dir, filepath.Clean("/"+c.from))
 	info, err := os.Stat(from)

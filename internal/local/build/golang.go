@@ -17,7 +17,7 @@ var goModule = regexp.MustCompile(`(?m)^module\s+"?([^\s"]+)`)
 // mention. The Dockerfiles of such templates change go.mod in RUN instructions. As there, the handler
 // gets the module path that the template imports.
 func (b *builder) addHandlerModule(ctx context.Context) error {
-	if filepath.Clean(b.handler) == "." || b.has("go.work") || !b.has(filepath.Join(b.handler, "go.mod")) {
+	if filepath.Clean(b.handler) == "." || b.hasTemplateFile("go.work") || !b.hasTemplateFile(filepath.Join(b.handler, "go.mod")) {
 		return nil
 	}
 	text, err := os.ReadFile(filepath.Join(b.dir, "go.mod"))
@@ -38,7 +38,7 @@ func (b *builder) addHandlerModule(ctx context.Context) error {
 }
 
 func (b *builder) buildGo(ctx context.Context, program string) error {
-	if b.has(goBuilder) {
+	if b.hasTemplateFile(goBuilder) {
 		warning, err := b.output(ctx, b.dir, "go", "run", goBuilder, program)
 		if warning != "" {
 			b.project.print(b.name, warning)
@@ -49,7 +49,7 @@ func (b *builder) buildGo(ctx context.Context, program string) error {
 		return err
 	}
 	args := []string{"build", "-o", program}
-	if !b.has("go.work") { // go build rejects -mod=mod in a workspace
+	if !b.hasTemplateFile("go.work") { // go build rejects -mod=mod in a workspace
 		args = append(args, "-mod=mod")
 	}
 	return b.run(ctx, b.dir, "go", append(args, ".")...)

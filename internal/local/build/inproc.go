@@ -31,7 +31,7 @@ func (b *builder) separateInproc(ctx context.Context) error {
 	if err := copyBuiltInFile("golang-http/main.go", main); err != nil {
 		return err
 	}
-	// usePort replaces the port.
+	// configureServerPort replaces the port.
 	b.env["mode"], b.env["fprocess"], b.env["upstream_url"] = "http", "./handler", "http://127.0.0.1:8082"
 	b.env["handler_restart"] = cmp.Or(b.env["handler_restart"], "true")
 	return b.requireWeir(ctx)

@@ -21,15 +21,15 @@ func (b *builder) install(ctx context.Context) error {
 	fprocess := cmp.Or(b.env["fprocess"], b.env["function_process"])
 	program, _, _ := strings.Cut(strings.TrimSpace(fprocess), " ")
 	switch {
-	case strings.HasPrefix(program, "python") || b.has("requirements.txt"):
+	case strings.HasPrefix(program, "python") || b.hasTemplateFile("requirements.txt"):
 		if err := b.installPython(ctx); err != nil {
 			return err
 		}
-	case b.has("package.json") || program == "node":
+	case b.hasTemplateFile("package.json") || program == "node":
 		if err := b.installNode(ctx); err != nil {
 			return err
 		}
-	case b.has("go.mod"):
+	case b.hasTemplateFile("go.mod"):
 		if program == "" || !filepath.IsLocal(program) {
 			return fmt.Errorf("fprocess %q: expected the program that go build creates, such as ./handler; templates that contain the watchdog itself do not work here", fprocess)
 		}
@@ -38,8 +38,8 @@ func (b *builder) install(ctx context.Context) error {
 	return b.checkProgram(program)
 }
 
-// has reports whether the template has a file with this name.
-func (b *builder) has(name string) bool {
+// hasTemplateFile reports whether the template has a file with this name.
+func (b *builder) hasTemplateFile(name string) bool {
 	_, err := os.Stat(filepath.Join(b.dir, name))
 	return err == nil
 }
@@ -84,14 +84,14 @@ func (b *builder) output(ctx context.Context, dir, program string, args ...strin
 	return string(output), nil
 }
 
-// completeName is a file that exists in a directory of dependencies after all were installed.
-const completeName = ".complete"
+// completeMarkerFile is a file that exists in a directory of dependencies after all were installed.
+const completeMarkerFile = ".complete"
 
 // dependencies returns a directory for dependencies that depends on the content of the given files.
 // Builds with the same content share it. install fills it the first time.
 func (b *builder) dependencies(kind string, content []byte, install func(dir string) error) (string, error) {
 	dir := filepath.Join(b.project.cfg.Dir, b.name, fmt.Sprintf("%s-%.8x", kind, sha256.Sum256(content)))
-	if _, err := os.Stat(filepath.Join(dir, completeName)); err == nil {
+	if _, err := os.Stat(filepath.Join(dir, completeMarkerFile)); err == nil {
 		return dir, nil
 	}
 	if err := errors.Join(os.RemoveAll(dir), os.MkdirAll(dir, 0o700)); err != nil {
@@ -100,7 +100,7 @@ func (b *builder) dependencies(kind string, content []byte, install func(dir str
 	if err := install(dir); err != nil {
 		return "", err
 	}
-	return dir, os.WriteFile(filepath.Join(dir, completeName), nil, 0o600)
+	return dir, os.WriteFile(filepath.Join(dir, completeMarkerFile), nil, 0o600)
 }
 
 // installPython creates a virtual environment with the packages of all requirements.txt. It also

@@ -18,13 +18,13 @@ import (
 // the same time.
 var fixedPorts = portlock.NewPorts(30000, 32699, 1)
 
-// maxSource is the maximum size of a template's file that may contain the port of the server.
-const maxSource = 1 << 20
+// maxSourceSize is the maximum size of a template's file that may contain the port of the server.
+const maxSourceSize = 1 << 20
 
-// usePort makes the server of the template listen on a port of its own. Most servers read http_port:
-// then weir chooses a port for each replica. In others, usePort replaces the number in the copy of
+// configureServerPort makes the server of the template listen on a port of its own. Most servers read http_port:
+// then weir chooses a port for each replica. In others, configureServerPort replaces the number in the copy of
 // the template. All replicas would then use the same port, and so there is only one.
-func (b *builder) usePort() error {
+func (b *builder) configureServerPort() error {
 	name := "upstream_url"
 	if b.env[name] == "" {
 		name = "http_upstream_url"
@@ -90,7 +90,7 @@ func (b *builder) templateSources() (map[string][]byte, error) {
 		case "", ".md", ".yml", ".json", ".txt", ".mod", ".sum": // "": Dockerfile
 			continue
 		}
-		if !info.Mode().IsRegular() || info.Size() > maxSource {
+		if !info.Mode().IsRegular() || info.Size() > maxSourceSize {
 			continue
 		}
 		path := filepath.Join(b.dir, entry.Name())

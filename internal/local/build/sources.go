@@ -22,9 +22,9 @@ import (
 // defaultHandlerFolder is where a template expects the handler.
 const defaultHandlerFolder = "function"
 
-// combine copies the template and then the handler to the build directory, as faas-cli does. It
+// assembleContext copies the template and then the handler to the build directory, as faas-cli does. It
 // returns the fprocess of template.yml.
-func (b *builder) combine(extra []string) (fprocess string, err error) {
+func (b *builder) assembleContext(extra []string) (fprocess string, err error) {
 	// Paths in a Root cannot leave it, not even through symbolic links.
 	root, err := os.OpenRoot(b.project.sources)
 	if err != nil {
@@ -193,8 +193,8 @@ func (p *Project) sourcesSum(sum string) string {
 // library and works on all file systems.
 const watchInterval = 300 * time.Millisecond
 
-// shortenedDelay is how long Watch waits for the rest of a file that has only lost its last lines.
-const shortenedDelay = 3 * time.Second
+// truncatedFileDelay is how long Watch waits for the rest of a file that has only lost its last lines.
+const truncatedFileDelay = 3 * time.Second
 
 // Watch calls Build when sources have changed, and then reload. It returns when ctx is done.
 func (p *Project) Watch(ctx context.Context, reload func()) {
@@ -213,7 +213,7 @@ func (p *Project) Watch(ctx context.Context, reload func()) {
 			last, since = sum, time.Now()
 			continue
 		}
-		if sum == p.sum || shortened && time.Since(since) < shortenedDelay {
+		if sum == p.sum || shortened && time.Since(since) < truncatedFileDelay {
 			continue
 		}
 		if err := p.Build(ctx); err != nil {

@@ -13,8 +13,8 @@ import (
 	"github.com/weir-run/weir/internal/base/buildinfo"
 )
 
-// storeNames are the built-in templates whose names OpenFaaS uses too, in part for other handlers.
-var storeNames = []string{"bash-streaming", "golang-http", "node", "python3-http"}
+// openFaaSTemplateNames are the built-in templates whose names OpenFaaS uses too, in part for other handlers.
+var openFaaSTemplateNames = []string{"bash-streaming", "golang-http", "node", "python3-http"}
 
 // findTemplate returns the template.yml of the function's template, and a function that copies the
 // template to the build. dir is where the project may have it; otherwise it is a built-in one.
@@ -35,7 +35,7 @@ func (b *builder) findTemplate(root *os.Root, dir string) (settings []byte, copy
 			lang, filepath.Join(root.Name(), "template"), strings.Join(BuiltInNames(), ", "))
 	}
 	note := "using weir's built-in template " + lang
-	if slices.Contains(storeNames, lang) {
+	if slices.Contains(openFaaSTemplateNames, lang) {
 		note += "; if the handler is written for OpenFaaS's, run `faas-cli template store pull " + lang + "`"
 	}
 	if _, noted := b.project.noted.LoadOrStore(b.name+" "+lang, true); !noted {

@@ -107,10 +107,10 @@ const (
 
 // These apply to all replicas of a function.
 const (
-	Preempt Action = iota + Replace + 1 // sleep, unless fwatchdog finds it in use
-	Drain                               // hold new requests back, and stop after the running ones and the quiet time
-	Stop                                // stop a sleeper
-	Hold                                // hold new requests back, so that it gets its quiet time
+	Preempt      Action = iota + Replace + 1 // sleep, unless fwatchdog finds it in use
+	Drain                                    // hold new requests back, and stop after the running ones and the quiet time
+	Stop                                     // stop a sleeper
+	HoldRequests                             // hold new requests back, so that it gets its quiet time
 )
 
 // Step is one thing to do. Replica and For are indexes of Snapshot.Replicas.
@@ -123,9 +123,9 @@ type Step struct {
 }
 
 const (
-	// briefTime is how long the queue stands still for a start, a first request or a stop. After that, replicas
+	// backfillDelay is how long the queue stands still for a start, a first request or a stop. After that, replicas
 	// that fit may pass one that does not.
-	briefTime = 5 * time.Second
+	backfillDelay = 5 * time.Second
 	// overcommitAfter limits the wait of a replica that may fit although busy functions leave it too little.
 	overcommitAfter = 30 * time.Second
 	// minLockTime is how long a busy member of a group keeps the lock while another one waits. Frequent short requests
@@ -133,13 +133,13 @@ const (
 	minLockTime = 10 * time.Second
 	// A fifth of the memory stays free for requests and for the programs' code. Without half of that,
 	// fwatchdog's guard holds requests back.
-	reserveShare = 5
-	// A program that has never run gets an eighth of the memory, but at most maxGuess.
-	guessShare, maxGuess = 8, 128 << 20
+	reserveDivisor = 5
+	// A program that has never run gets an eighth of the memory, but at most maxSizeGuess.
+	sizeGuessDivisor, maxSizeGuess = 8, 128 << 20
 	// Such programs may all be far larger, so as many grow at a time as can get firstStartSize each, but at least one.
-	// One that is ready, and steady for steadyTime, lets the next one start. Before it is ready, that takes briefTime:
+	// One that is ready, and steady for steadyTime, lets the next one start. Before it is ready, that takes backfillDelay:
 	// a launcher script stays small for a while.
 	firstStartSize, steadyTime = 512 << 20, 500 * time.Millisecond
 	// Sleepers may keep a third of the memory when it is short.
-	sleeperShare = 3
+	sleeperMemoryDivisor = 3
 )

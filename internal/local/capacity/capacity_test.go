@@ -216,7 +216,7 @@ func brokenRule(s Snapshot) string {
 			if r.Stopping || r.Extra || !r.Preemptible && step.Shortage == Memory {
 				return "a replica is refused that must wait or run"
 			}
-		case Preempt, Stop, Hold:
+		case Preempt, Stop, HoldRequests:
 			if r.JustUsed && step.Action == Preempt || r.InUse || r.Needed || r.AwaitsFirstRequest || !r.Preemptible && step.Shortage != GroupLock {
 				return "a function is preempted that must stay"
 			}

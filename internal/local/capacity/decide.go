@@ -37,24 +37,24 @@ func Decide(s Snapshot) []Step {
 		p.all = append(p.all, &entry{r, i})
 		p.total += r.Used
 	}
-	p.reserve = p.total / reserveShare
-	p.unseen = sum(p.where(func(r *entry) bool { return r.Grows && r.Age < briefTime && !r.isSteady() }), p.likely)
-	queue := p.where(func(r *entry) bool { return r.Waits })
-	slices.SortStableFunc(queue, func(a, b *entry) int { return cmp.Compare(a.rank(), b.rank()) })
+	p.reserve = p.total / reserveDivisor
+	p.unseen = sum(p.filter(func(r *entry) bool { return r.Grows && r.Age < backfillDelay && !r.isSteady() }), p.expectedGrowth)
+	queue := p.filter(func(r *entry) bool { return r.Waits })
+	slices.SortStableFunc(queue, func(a, b *entry) int { return cmp.Compare(a.queuePriority(), b.queuePriority()) })
 	slices.SortStableFunc(p.all, func(a, b *entry) int { return cmp.Compare(b.Idle, a.Idle) })
 	for _, w := range queue {
-		p.serve(w)
+		p.planQueued(w)
 	}
 	if s.Measured {
-		p.followGrowth()
+		p.preemptForGrowth()
 		p.limitSleepers()
 		p.freeDisks()
 	}
 	return p.steps
 }
 
-// rank puts those first on which the memory of others depends.
-func (r *entry) rank() int {
+// queuePriority puts those first on which the memory of others depends.
+func (r *entry) queuePriority() int {
 	switch {
 	case r.Extra:
 		return 4
@@ -68,9 +68,9 @@ func (r *entry) rank() int {
 	return 3
 }
 
-// serve adds the steps for one replica in the queue.
-func (p *plan) serve(w *entry) {
-	if p.holdsBack(w) || !p.hasGroupLock(w) || !p.isWithinQuota(w) {
+// planQueued adds the steps for one replica in the queue.
+func (p *plan) planQueued(w *entry) {
+	if p.waitsForBackoff(w) || !p.hasGroupLock(w) || !p.isWithinQuota(w) {
 		return
 	}
 	action := p.findMemory(w)
@@ -124,13 +124,13 @@ func (p *plan) hasGroupLock(w *entry) bool {
 }
 
 func (p *plan) groupLockHolders(w *entry) []*entry {
-	return p.where(func(r *entry) bool {
+	return p.filter(func(r *entry) bool {
 		return w.Group != "" && r.Group == w.Group && (r.Function != w.Function || r.Stopping) && (r.Phase.Awake() || r.Stored > 0)
 	})
 }
 
 func (p *plan) quotaHolders() []*entry {
-	return p.where(func(r *entry) bool { return r.Phase.Awake() && !r.Stopping })
+	return p.filter(func(r *entry) bool { return r.Phase.Awake() && !r.Stopping })
 }
 
 // isWithinQuota reports whether one more replica may be awake. Otherwise it adds the steps for w.
@@ -140,14 +140,14 @@ func (p *plan) isWithinQuota(w *entry) bool {
 	if missing <= 0 || w.Stopping || w.Replaces {
 		return true
 	}
-	leaving := func() int { return len(p.where(func(r *entry) bool { return r.Phase == Leaving && !r.Stopping })) }
+	leaving := func() int { return len(p.filter(func(r *entry) bool { return r.Phase == Leaving && !r.Stopping })) }
 	for _, r := range holders {
 		if !w.Extra && r.canBePreempted() && leaving() < missing {
 			p.preempt(r, w, ReplicaQuota)
 		}
 	}
 	action := Wait
-	if !w.Extra && (p.overdue(w) || w.Stalled >= w.WaitTimeout && len(p.claims) == 0 && !slices.ContainsFunc(holders, (*entry).changes)) {
+	if !w.Extra && (p.isStarved(w) || w.Stalled >= w.WaitTimeout && len(p.claims) == 0 && !slices.ContainsFunc(holders, (*entry).isInTransition)) {
 		action = Refuse
 	}
 	p.quotaClaimed++
@@ -155,8 +155,8 @@ func (p *plan) isWithinQuota(w *entry) bool {
 	return false
 }
 
-// overdue reports whether w waits in vain for functions that seem idle, but decline again and again.
-func (p *plan) overdue(w *entry) bool {
+// isStarved reports whether w waits in vain for functions that seem idle, but decline again and again.
+func (p *plan) isStarved(w *entry) bool {
 	startsOrStops := func(r *entry) bool { return r.Phase == Starting || r.Stopping && r.Phase.Awake() }
 	return w.Stalled >= w.WaitTimeout+overcommitAfter && !slices.ContainsFunc(p.all, startsOrStops)
 }
@@ -167,7 +167,7 @@ func (p *plan) preempt(r, w *entry, shortage Shortage) {
 	case !r.JustUsed:
 		p.add(Preempt, r, w, shortage)
 	case shortage != GroupLock && w.Waits && w.Stalled >= minLockTime:
-		p.add(Hold, r, w, shortage)
+		p.add(HoldRequests, r, w, shortage)
 	}
 	for _, other := range p.all {
 		if other.Function == r.Function && other.Phase == Running {
@@ -187,14 +187,14 @@ func (r *entry) failsToStart() bool {
 
 func (r *entry) canBePreempted() bool { return r.Preemptible && r.unused() }
 
-// changes reports whether r is in a phase that ends by itself.
-func (r *entry) changes() bool { return r.Phase == Starting || r.Phase == Leaving }
+// isInTransition reports whether r is in a phase that ends by itself.
+func (r *entry) isInTransition() bool { return r.Phase == Starting || r.Phase == Leaving }
 
 func (p *plan) add(action Action, r, other *entry, shortage Shortage) {
 	p.steps = append(p.steps, Step{action, r.index, other.index, shortage})
 }
 
-func (p *plan) where(selected func(*entry) bool) (found []*entry) {
+func (p *plan) filter(selected func(*entry) bool) (found []*entry) {
 	for _, r := range p.all {
 		if selected(r) {
 			found = append(found, r)

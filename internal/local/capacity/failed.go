@@ -9,7 +9,7 @@ func (p *plan) wouldDisplace(w *entry) bool {
 	if len(p.groupLockHolders(w)) > 0 || len(p.quotaHolders())+p.quotaClaimed >= p.MaxAwake {
 		return true
 	}
-	least := max(w.Took, w.Peak, p.requested(w)) - w.Used
+	least := max(w.Took, w.Peak, p.requestedMemory(w)) - w.Used
 	return p.Measured && p.othersCouldFree(w) && least+p.reserve/2 > p.budget().now+p.Swap
 }
 
@@ -18,8 +18,8 @@ func (p *plan) othersCouldFree(w *entry) bool {
 	return slices.ContainsFunc(p.all, func(r *entry) bool { return r.Function != w.Function && r.Preemptible && r.Used > 0 })
 }
 
-// holdsBack reports whether w has to wait because of its failure, and then adds its step.
-func (p *plan) holdsBack(w *entry) bool {
+// waitsForBackoff reports whether w has to wait because of its failure, and then adds its step.
+func (p *plan) waitsForBackoff(w *entry) bool {
 	if !w.Failed || w.Extra || w.Replaces || !p.wouldDisplace(w) {
 		return false
 	}

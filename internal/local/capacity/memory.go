@@ -19,10 +19,10 @@ func (p *plan) budget() budget {
 	for _, r := range p.all {
 		var promised, likely int64
 		if r.Grows {
-			promised, likely = p.promise(r), p.likely(r)
+			promised, likely = p.reservedMemory(r), p.expectedGrowth(r)
 		}
 		now -= promised
-		brief := r.Age < briefTime
+		brief := r.Age < backfillDelay
 		// Nobody sleeps for the part of a promise that is only caution.
 		if brief {
 			coming += promised - likely
@@ -43,41 +43,41 @@ func (p *plan) budget() budget {
 		}
 	}
 	for _, r := range p.claims {
-		now -= p.promise(r)
-		coming += p.promise(r) - p.likely(r)
+		now -= p.reservedMemory(r)
+		coming += p.reservedMemory(r) - p.expectedGrowth(r)
 	}
 	return budget{now, now + coming, now + coming + soon, now + coming + soon + ever}
 }
 
-// requested ignores an amount that must be meant for another machine.
-func (p *plan) requested(r *entry) int64 {
+// requestedMemory ignores an amount that must be meant for another machine.
+func (p *plan) requestedMemory(r *entry) int64 {
 	if r.Requested > p.total {
 		return 0
 	}
 	return r.Requested
 }
 
-// promise returns how much memory is kept for r while it starts. A guess ends when r is ready and has stopped growing,
+// reservedMemory returns how much memory is kept for r while it starts. A guess ends when r is ready and has stopped growing,
 // because its first request may be long, or wait for a dependency that needs this memory.
-func (p *plan) promise(r *entry) int64 {
+func (p *plan) reservedMemory(r *entry) int64 {
 	if p.sizeIsUnknown(r) && r.Phase == Running && r.isSteady() {
 		return 0
 	}
-	guess := max(p.Typical, min(p.total/guessShare, maxGuess))
-	size := cmp.Or(max(r.Peak, p.requested(r)), guess)
+	guess := max(p.Typical, min(p.total/sizeGuessDivisor, maxSizeGuess))
+	size := cmp.Or(max(r.Peak, p.requestedMemory(r)), guess)
 	return max(0, size-r.Used)
 }
 
-// likely returns how much of its promise r will probably take.
-func (p *plan) likely(r *entry) int64 {
-	return min(p.promise(r), max(0, cmp.Or(r.Peak, p.Typical)-r.Used))
+// expectedGrowth returns how much of its reserved memory r will probably take.
+func (p *plan) expectedGrowth(r *entry) int64 {
+	return min(p.reservedMemory(r), max(0, cmp.Or(r.Peak, p.Typical)-r.Used))
 }
 
-func (p *plan) sizeIsUnknown(r *entry) bool { return r.Peak == 0 && p.requested(r) == 0 }
+func (p *plan) sizeIsUnknown(r *entry) bool { return r.Peak == 0 && p.requestedMemory(r) == 0 }
 
 func (r *entry) isSteady() bool {
 	if r.Phase == Starting {
-		return r.Steady >= briefTime
+		return r.Steady >= backfillDelay
 	}
 	return r.Steady >= steadyTime
 }
@@ -87,15 +87,15 @@ func (p *plan) tooManyFirstStarts(w *entry) bool {
 	if !p.Measured || !p.sizeIsUnknown(w) {
 		return false
 	}
-	growing := p.where(func(r *entry) bool {
+	growing := p.filter(func(r *entry) bool {
 		return p.sizeIsUnknown(r) && r.Grows && !r.isSteady() && r.Age < overcommitAfter
 	})
 	return len(growing) > 0 && int64(len(growing)+1)*firstStartSize > p.Free+p.Swap
 }
 
-// need returns how much must be free for w. A program of unknown size may be like the largest one that could be preempted.
-func (p *plan) need(w *entry) int64 {
-	need := p.promise(w)
+// memoryNeeded returns how much must be free for w. A program of unknown size may be like the largest one that could be preempted.
+func (p *plan) memoryNeeded(w *entry) int64 {
+	need := p.reservedMemory(w)
 	if p.sizeIsUnknown(w) {
 		for _, r := range p.all {
 			if r.Preemptible && r.Phase.Awake() {
@@ -106,14 +106,14 @@ func (p *plan) need(w *entry) int64 {
 	return need
 }
 
-// wanted is need, and what the dependencies of w will need. Without them, a sleeper might be unable to save.
-func (p *plan) wanted(w *entry) int64 { return p.need(w) + w.Dependencies }
+// memoryWithDependencies is memoryNeeded, and what the dependencies of w will need. Without them, a sleeper might be unable to save.
+func (p *plan) memoryWithDependencies(w *entry) int64 { return p.memoryNeeded(w) + w.Dependencies }
 
 // cannotFit reports whether w does not fit even with more memory, and other functions are the cause.
 func (p *plan) cannotFit(w *entry, more int64) bool {
 	available := p.Free + w.Used + more
 	for _, r := range p.all {
-		if r.Phase == Leaving || r.Phase.Awake() && r.Preemptible && (!r.InUse || r.Age < briefTime) {
+		if r.Phase == Leaving || r.Phase.Awake() && r.Preemptible && (!r.InUse || r.Age < backfillDelay) {
 			available += r.Used
 		}
 	}
@@ -129,8 +129,8 @@ func (p *plan) findMemory(w *entry) Action {
 	if !p.Measured {
 		return Admit
 	}
-	b, need := p.budget(), p.wanted(w)
-	fitsBeside := p.likely(w)+p.reserve/2 <= b.now+p.Swap
+	b, need := p.budget(), p.memoryWithDependencies(w)
+	fitsBeside := p.expectedGrowth(w)+p.reserve/2 <= b.now+p.Swap
 	switch {
 	case need+p.reserve <= b.now && len(p.claims) == 0:
 		return p.admission(w, b)
@@ -140,14 +140,14 @@ func (p *plan) findMemory(w *entry) Action {
 		return Admit
 	case w.Extra:
 		return Wait
-	case w.Failed && p.othersCouldFree(w): // holdsBack has found that it may fit
+	case w.Failed && p.othersCouldFree(w): // waitsForBackoff has found that it may fit
 		return p.admission(w, b)
-	case p.overdue(w) && w.Preemptible && !w.Stopping && w.Least > p.Free+p.Swap+w.Used:
+	case p.isStarved(w) && w.Preemptible && !w.Stopping && w.Least > p.Free+p.Swap+w.Used:
 		return Refuse
-	case p.overdue(w):
+	case p.isStarved(w):
 		return Overcommit
 	case need+p.reserve <= b.soon:
-		return p.claim(w)
+		return p.preemptFor(w)
 	case len(p.claims) > 0:
 		return Wait
 	}
@@ -156,17 +156,17 @@ func (p *plan) findMemory(w *entry) Action {
 
 // withoutReserve is findMemory for a replica for which the idle functions cannot free enough.
 func (p *plan) withoutReserve(w *entry, b budget) Action {
-	need, mayImprove := p.wanted(w), b.ever > b.soon
+	need, mayImprove := p.memoryWithDependencies(w), b.ever > b.soon
 	switch {
 	case !w.Stopping && !w.Urgent && p.stopSurplusSleepers(w):
 		return Wait
 	case need+p.reserve/2 <= b.soon+p.Swap:
-	case w.Urgent && p.likely(w) <= b.soon:
+	case w.Urgent && p.expectedGrowth(w) <= b.soon:
 	case p.stopSleepersFor(w, b):
 		return Wait
 	case mayImprove && w.Stalled < min(w.WaitTimeout/2, overcommitAfter):
 		return Wait
-	case slices.ContainsFunc(p.all, func(r *entry) bool { return r.changes() && r.Age >= briefTime }):
+	case slices.ContainsFunc(p.all, func(r *entry) bool { return r.isInTransition() && r.Age >= backfillDelay }):
 		return Wait
 	case !p.cannotFit(w, 0):
 	case !p.cannotFit(w, p.unseen):
@@ -178,7 +178,7 @@ func (p *plan) withoutReserve(w *entry, b budget) Action {
 	}
 	// It runs with as much as can be freed.
 	if b.soon > b.now {
-		return p.claim(w)
+		return p.preemptFor(w)
 	}
 	return p.admission(w, b)
 }
@@ -186,15 +186,15 @@ func (p *plan) withoutReserve(w *entry, b budget) Action {
 // admission returns Overcommit if w may not fit, and the kernel might then kill another program.
 func (p *plan) admission(w *entry, b budget) Action {
 	others, available := p.total-p.Free-w.Used, b.now+p.Swap
-	if others > 0 && p.need(w) > available || w.Peak == 0 && others > available {
+	if others > 0 && p.memoryNeeded(w) > available || w.Peak == 0 && others > available {
 		return Overcommit
 	}
 	return Admit
 }
 
-// claim lets idle functions sleep for w, and keeps their memory for it.
-func (p *plan) claim(w *entry) Action {
-	wanted := p.wanted(w) + p.reserve
+// preemptFor lets idle functions sleep for w, and keeps their memory for it.
+func (p *plan) preemptFor(w *entry) Action {
+	wanted := p.memoryWithDependencies(w) + p.reserve
 	for _, r := range p.all {
 		if r.canBePreempted() && p.budget().coming < wanted {
 			p.preempt(r, w, Memory)
@@ -204,9 +204,9 @@ func (p *plan) claim(w *entry) Action {
 	return Wait
 }
 
-// followGrowth lets idle functions sleep when those in use have taken half of the reserve.
-func (p *plan) followGrowth() {
-	inUse := p.where(func(r *entry) bool { return r.InUse && !r.Waits && !r.Extra })
+// preemptForGrowth lets idle functions sleep when those in use have taken half of the reserve.
+func (p *plan) preemptForGrowth() {
+	inUse := p.filter(func(r *entry) bool { return r.InUse && !r.Waits && !r.Extra })
 	if len(inUse) == 0 || p.Free+p.Swap >= p.reserve/2 {
 		return
 	}

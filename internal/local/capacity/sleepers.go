@@ -7,8 +7,8 @@ import (
 
 // A sleeper keeps its fwatchdog, and a file if it hibernates. To free these, it is stopped.
 
-func used(r *entry) int64   { return r.Used }
-func stored(r *entry) int64 { return r.Stored }
+func usedBytes(r *entry) int64   { return r.Used }
+func storedBytes(r *entry) int64 { return r.Stored }
 
 func sum(all []*entry, size func(*entry) int64) (total int64) {
 	for _, r := range all {
@@ -19,12 +19,12 @@ func sum(all []*entry, size func(*entry) int64) (total int64) {
 
 // shortfall returns how much r lacks even if all functions sleep that may.
 func (p *plan) shortfall(r *entry, b budget) int64 {
-	return p.likely(r) + p.reserve/4 - b.ever - p.Swap
+	return p.expectedGrowth(r) + p.reserve/4 - b.ever - p.Swap
 }
 
-// stoppable returns the sleepers that stop or may be stopped, and that can get the memory to save.
-func (p *plan) stoppable(b budget) []*entry {
-	return p.where(func(r *entry) bool {
+// stoppableSleepers returns the sleepers that stop or may be stopped, and that can get the memory to save.
+func (p *plan) stoppableSleepers(b budget) []*entry {
+	return p.filter(func(r *entry) bool {
 		if r.Phase != Asleep || r.Stored > 0 && p.shortfall(r, b) > 0 {
 			return false
 		}
@@ -55,17 +55,17 @@ func (p *plan) stopSleepersFor(w *entry, b budget) bool {
 	if missing <= 0 {
 		return false
 	}
-	sleepers := slices.DeleteFunc(p.stoppable(b), func(r *entry) bool { return r == w })
-	if len(sleepers) == 0 || p.likely(w) > b.ever+p.Swap+sum(sleepers, used) {
+	sleepers := slices.DeleteFunc(p.stoppableSleepers(b), func(r *entry) bool { return r == w })
+	if len(sleepers) == 0 || p.expectedGrowth(w) > b.ever+p.Swap+sum(sleepers, usedBytes) {
 		return false
 	}
-	p.stopOldest(sleepers, missing-p.unseen, used, w, Memory)
+	p.stopOldest(sleepers, missing-p.unseen, usedBytes, w, Memory)
 	return true
 }
 
 // limitSleepers stops the sleepers beyond their share, if memory is short.
 func (p *plan) limitSleepers() {
-	inUse := p.where(func(r *entry) bool { return r.InUse && !r.Extra })
+	inUse := p.filter(func(r *entry) bool { return r.InUse && !r.Extra })
 	if len(inUse) == 0 || len(p.claims) == 0 && p.Free >= p.reserve {
 		return
 	}
@@ -75,20 +75,20 @@ func (p *plan) limitSleepers() {
 
 // stopSurplusSleepers stops sleepers for w while all together have more than their share, and reports whether any stop.
 func (p *plan) stopSurplusSleepers(w *entry) bool {
-	all := p.where(func(r *entry) bool { return r.Phase == Asleep })
-	surplus := sum(all, used) - (p.total+p.unseen)/sleeperShare
+	all := p.filter(func(r *entry) bool { return r.Phase == Asleep })
+	surplus := sum(all, usedBytes) - (p.total+p.unseen)/sleeperMemoryDivisor
 	if surplus <= 0 {
 		return false
 	}
-	sleepers := p.stoppable(p.budget())
-	p.stopOldest(sleepers, surplus, used, w, Memory)
+	sleepers := p.stoppableSleepers(p.budget())
+	p.stopOldest(sleepers, surplus, usedBytes, w, Memory)
 	return len(sleepers) > 0
 }
 
 // freeDisks stops sleepers whose files would keep a program that is awake from hibernating.
 func (p *plan) freeDisks() {
 	for _, disk := range slices.Sorted(maps.Keys(p.Disks)) {
-		awake := p.where(func(r *entry) bool { return r.Disk == disk && r.Phase == Running })
+		awake := p.filter(func(r *entry) bool { return r.Disk == disk && r.Phase == Running })
 		changes := func(r *entry) bool { return r.Disk == disk && (r.Phase == Leaving || r.Stopping) } // its file grows or goes
 		if len(awake) == 0 || slices.ContainsFunc(p.all, changes) {
 			continue
@@ -98,9 +98,9 @@ func (p *plan) freeDisks() {
 		if missing <= 0 {
 			continue
 		}
-		sleepers := slices.DeleteFunc(p.stoppable(p.budget()), func(r *entry) bool { return r.Disk != disk || r.Stored == 0 })
-		if missing <= sum(sleepers, stored) {
-			p.stopOldest(sleepers, missing, stored, largest, Disk)
+		sleepers := slices.DeleteFunc(p.stoppableSleepers(p.budget()), func(r *entry) bool { return r.Disk != disk || r.Stored == 0 })
+		if missing <= sum(sleepers, storedBytes) {
+			p.stopOldest(sleepers, missing, storedBytes, largest, Disk)
 		}
 	}
 }

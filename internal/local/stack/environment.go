@@ -23,11 +23,11 @@ func (p *parser) environmentFile(key string, item entry) []variable {
 		p.file.sources[path] = decode(data)
 		switch {
 		case errors.Is(err, fs.ErrNotExist) && !p.Cluster: // such files are often not in Git
-			p.warn(item.line, "%s: %s does not exist, so the function runs without its variables", show(key), show(path))
+			p.warn(item.line, "%s: %s does not exist, so the function runs without its variables", quoteForMessage(key), quoteForMessage(path))
 		case err != nil:
-			p.fail(item.line, "%s: %s", show(key), show(err.Error()))
+			p.fail(item.line, "%s: %s", quoteForMessage(key), quoteForMessage(err.Error()))
 		default:
-			p.spend(len(data))
+			p.countExpansion(len(data))
 			p.path, p.inEnvironmentFile = path, true
 			variables = p.variables(p.file.sources[path])
 			p.path, p.inEnvironmentFile = p.file.Path, false
@@ -35,7 +35,7 @@ func (p *parser) environmentFile(key string, item entry) []variable {
 		p.environmentFiles[path] = variables
 	}
 	for _, v := range variables {
-		if !p.spend(len(v.name) + len(v.value)) {
+		if !p.countExpansion(len(v.name) + len(v.value)) {
 			return nil
 		}
 	}
@@ -54,7 +54,7 @@ func (p *parser) findEnvironmentFile(key string, item entry) string {
 	case err != nil:
 		return item.key
 	case p.Cluster && !os.SameFile(here, there):
-		p.warn(item.line, "%s: %s of the working directory is used, as in faas-cli, but weir up uses %s", show(key), show(item.key), show(path))
+		p.warn(item.line, "%s: %s of the working directory is used, as in faas-cli, but weir up uses %s", quoteForMessage(key), quoteForMessage(item.key), quoteForMessage(path))
 		return item.key
 	}
 	return path

@@ -13,9 +13,9 @@ import (
 
 // Limits for what aliases and variables can make of a small file.
 const (
-	maxExpanded = 64 << 20 // bytes of text, with entryCost for each entry
-	entryCost   = 100
-	maxMerges   = 64 // levels of <<
+	maxExpanded        = 64 << 20 // bytes of text, with entryOverheadBytes for each entry
+	entryOverheadBytes = 100
+	maxMerges          = 64 // levels of <<
 )
 
 // entry is a key with its value.
@@ -40,9 +40,9 @@ func (e entry) child(key string, line int, value *yaml.Node) entry {
 	return entry{key, strings.TrimPrefix(e.path+"."+key, "."), line, resolve(value)}
 }
 
-// spend counts an entry of a size, and reports whether the file is still within maxExpanded.
-func (p *parser) spend(size int) bool {
-	p.expanded += entryCost + size
+// countExpansion counts an entry of a size, and reports whether the file is still within maxExpanded.
+func (p *parser) countExpansion(size int) bool {
+	p.expanded += entryOverheadBytes + size
 	return p.expanded <= maxExpanded
 }
 
@@ -53,12 +53,12 @@ func (p *parser) wrongKind(e entry, expected string) {
 	case yaml.MappingNode:
 		found = "keys with values"
 	case yaml.ScalarNode:
-		found = "the text " + show(e.value.Value)
+		found = "the text " + quoteForMessage(e.value.Value)
 		if key, _, ok := strings.Cut(e.value.Value, ":"); ok && !strings.ContainsAny(key, " $") {
 			found += "; a colon needs a space after it"
 		}
 	}
-	p.fail(cmp.Or(e.line, e.value.Line), "%s: expected %s, but found %s", show(cmp.Or(e.path, "the file")), expected, found)
+	p.fail(cmp.Or(e.line, e.value.Line), "%s: expected %s, but found %s", quoteForMessage(cmp.Or(e.path, "the file")), expected, found)
 }
 
 // mapping returns the entries of a mapping, with those that << merges into it.
@@ -70,7 +70,7 @@ func (p *parser) merged(e entry, expected string, depth int) (entries []entry) {
 	if depth > maxMerges {
 		p.expanded = maxExpanded + 1
 	}
-	if !p.spend(0) {
+	if !p.countExpansion(0) {
 		return nil
 	}
 	if e.value.Kind != yaml.MappingNode {
@@ -83,24 +83,24 @@ func (p *parser) merged(e entry, expected string, depth int) (entries []entry) {
 	for pair := range slices.Chunk(e.value.Content, 2) {
 		key, value := resolve(pair[0]), resolve(pair[1])
 		switch {
-		case !p.spend(len(e.path) + len(key.Value)):
+		case !p.countExpansion(len(e.path) + len(key.Value)):
 			return nil
 		case key.ShortTag() == "!!merge" && value.Kind == yaml.SequenceNode:
 			merges = append(merges, value.Content...)
 		case key.ShortTag() == "!!merge":
 			merges = append(merges, value)
 		case key.Kind != yaml.ScalarNode:
-			p.fail(key.Line, "%s: expected a name as the key; put quotes around a value that begins with { or [", show(e.path))
+			p.fail(key.Line, "%s: expected a name as the key; put quotes around a value that begins with { or [", quoteForMessage(e.path))
 		default:
 			child := e.child(p.expand(key.Value, e.child(key.Value, key.Line, key)), key.Line, value)
 			if i := strings.IndexFunc(child.key, isInvisible); i >= 0 {
-				p.fail(key.Line, "the key %s has %s", show(child.key), describeFirst(child.key[i:]))
+				p.fail(key.Line, "the key %s has %s", quoteForMessage(child.key), describeFirstRune(child.key[i:]))
 				continue
 			} else if strings.ContainsFunc(child.key, unicode.IsControl) {
-				p.fail(key.Line, "the key %s has a control character: remove it", show(child.key))
+				p.fail(key.Line, "the key %s has a control character: remove it", quoteForMessage(child.key))
 				continue
-			} else if problem := describeFirst(child.key); problem != "" {
-				p.warn(key.Line, "the key %s has %s", show(child.key), problem)
+			} else if problem := describeFirstRune(child.key); problem != "" {
+				p.warn(key.Line, "the key %s has %s", quoteForMessage(child.key), problem)
 			}
 			entries = append(entries, child)
 		}
@@ -115,7 +115,7 @@ func (p *parser) merged(e entry, expected string, depth int) (entries []entry) {
 	}
 	for _, n := range merges {
 		for _, other := range p.merged(entry{e.key, e.path, n.Line, resolve(n)}, expected, depth+1) {
-			if p.spend(0) && !has[other.key] {
+			if p.countExpansion(0) && !has[other.key] {
 				has[other.key] = true
 				entries = append(entries, other)
 			}
@@ -135,9 +135,9 @@ func (p *parser) withoutRepeats(entries []entry) (unique []entry) {
 			unique = append(unique, e)
 			continue
 		case p.inEnvironmentFile:
-			p.warn(e.line, "%s is already defined in line %d: the last value is used", show(e.path), unique[i].line)
+			p.warn(e.line, "%s is already defined in line %d: the last value is used", quoteForMessage(e.path), unique[i].line)
 		default:
-			p.fail(e.line, "%s is already defined in line %d: remove one of them", show(e.path), unique[i].line)
+			p.fail(e.line, "%s is already defined in line %d: remove one of them", quoteForMessage(e.path), unique[i].line)
 		}
 		unique[i] = e
 	}
@@ -158,16 +158,16 @@ func (p *parser) text(e entry) string {
 	// The word is not shown, because it may be a password.
 	const dropped = "%s: YAML drops a first word that begins with %c: if it is part of the value, put the value in quotes"
 	if n.Style&yaml.TaggedStyle != 0 && !strings.HasPrefix(n.Tag, "!!") {
-		p.warn(e.line, dropped, show(e.path), '!')
+		p.warn(e.line, dropped, quoteForMessage(e.path), '!')
 	} else if n.Anchor != "" && n.Value == "" && isNull(n) {
-		p.warn(e.line, dropped, show(e.path), '&')
+		p.warn(e.line, dropped, quoteForMessage(e.path), '&')
 	}
-	if isNull(n) || !p.spend(len(n.Value)) {
+	if isNull(n) || !p.countExpansion(len(n.Value)) {
 		return ""
 	}
 	value := n.Value
 	if n.Tag == "!!binary" && n.Decode(&value) != nil {
-		p.fail(e.line, "%s: expected base64 after !!binary", show(e.path))
+		p.fail(e.line, "%s: expected base64 after !!binary", quoteForMessage(e.path))
 	}
 	if n.Style == 0 {
 		p.checkValue(e.line, e.path, value)
@@ -182,7 +182,7 @@ func (p *parser) items(e entry) (items []entry) {
 		return []entry{e}
 	}
 	for _, n := range e.value.Content {
-		if !p.spend(0) {
+		if !p.countExpansion(0) {
 			return nil
 		}
 		items = append(items, entry{e.key, e.path, n.Line, resolve(n)})
@@ -216,7 +216,7 @@ func (p *parser) pairs(e entry) (entries []entry) {
 			} else if !found {
 				value = "${" + name + "}"
 			}
-			p.spend(len(name))
+			p.countExpansion(len(name))
 			entries = append(entries, e.child(strings.TrimSpace(name), item.line, &yaml.Node{Kind: yaml.ScalarNode, Tag: "!!str", Value: value}))
 			continue
 		}
@@ -226,7 +226,7 @@ func (p *parser) pairs(e entry) (entries []entry) {
 		case name >= 0 && len(fields) == 2 && fields[1-name].key == "value":
 			entries = append(entries, e.child(p.text(fields[name]), item.line, fields[1-name].value))
 		case len(fields) == 1 && strings.Contains(fields[0].key, "="):
-			p.fail(item.line, `%s: put quotes around an element that contains ": "`, show(e.path))
+			p.fail(item.line, `%s: put quotes around an element that contains ": "`, quoteForMessage(e.path))
 		default:
 			entries = append(entries, fields...)
 		}
@@ -236,7 +236,7 @@ func (p *parser) pairs(e entry) (entries []entry) {
 
 // unknownKey returns the message for a key that is not one of known.
 func unknownKey(e entry, known []string) string {
-	message := show(e.path) + ": unknown key; "
+	message := quoteForMessage(e.path) + ": unknown key; "
 	if meant := spelling.Suggest(e.key, known); meant != "" {
 		return message + "did you mean " + meant + "?"
 	}

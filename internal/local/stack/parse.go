@@ -68,7 +68,7 @@ func Parse(data []byte, path string, o Options) (*File, error) {
 	p := &parser{Options: o, path: path, environmentFiles: map[string][]variable{}, templateSources: map[string]string{}}
 	p.file = &File{Path: path, sources: map[string]string{path: text}}
 	if root := p.document(text); root != nil {
-		p.top(root)
+		p.parseRoot(root)
 		if len(p.errs) > 0 {
 			p.explainCharacters(text, false)
 		}
@@ -116,7 +116,7 @@ func (p *parser) unknown(e entry, known []string) {
 	}
 }
 
-func (p *parser) top(root *yaml.Node) {
+func (p *parser) parseRoot(root *yaml.Node) {
 	hasFunctions := false
 	for _, e := range p.mapping(entry{value: root}, "functions: with the functions below it") {
 		p.unused = e.key != "functions" && slices.Contains(topKeys, e.key)
@@ -135,7 +135,7 @@ func (p *parser) top(root *yaml.Node) {
 			}
 		case "version":
 			if version := p.text(e); !slices.Contains([]string{"", "1", "1.0"}, version) {
-				p.warn(e.line, "version %s is unknown: the file is read as version 1.0", show(version))
+				p.warn(e.line, "version %s is unknown: the file is read as version 1.0", quoteForMessage(version))
 			}
 		case "provider":
 			p.provider(e)
@@ -159,7 +159,7 @@ func (p *parser) top(root *yaml.Node) {
 func (p *parser) provider(e entry) {
 	for _, field := range p.fields(e, "name", "gateway", "network") {
 		if name := p.text(field); field.key == "name" && !slices.Contains([]string{"", "openfaas", "faas", "weir"}, name) {
-			p.warn(field.line, "provider.name is %s: the file is read as one for openfaas", show(name))
+			p.warn(field.line, "provider.name is %s: the file is read as one for openfaas", quoteForMessage(name))
 		}
 	}
 }
@@ -260,7 +260,7 @@ func (p *parser) function(e entry) {
 	if command != nil {
 		f.Fprocess = p.text(*command)
 		if p.Cluster && strings.Contains(f.Fprocess, "$PORT") && !scriptStart.MatchString(f.Fprocess) {
-			p.warn(command.line, "%s: weir replaces $PORT only on this machine: for a cluster, write ${PORT:-5000} and set upstream_url to that port", show(command.path))
+			p.warn(command.line, "%s: weir replaces $PORT only on this machine: for a cluster, write ${PORT:-5000} and set upstream_url to that port", quoteForMessage(command.path))
 		}
 	}
 	p.setDirectory(f)
@@ -273,10 +273,10 @@ func (p *parser) function(e entry) {
 func (p *parser) isUnused(e entry) bool {
 	switch {
 	case p.Cluster && slices.Contains(localKeys, e.key):
-		p.add(&p.file.Notes, e.line, "%s has no effect on a cluster", show(e.path))
+		p.add(&p.file.Notes, e.line, "%s has no effect on a cluster", quoteForMessage(e.path))
 	case !p.Cluster && (e.key == "requests" || e.key == "secrets"): // a function can run without them, so a mistake is only a warning
 	case !p.Cluster && slices.Contains(clusterKeys, e.key):
-		p.add(&p.file.Notes, e.line, "%s has no effect on local functions", show(e.path))
+		p.add(&p.file.Notes, e.line, "%s has no effect on local functions", quoteForMessage(e.path))
 	case p.Cluster:
 		return e.key == "handler" || e.key == "build_args"
 	default:
@@ -298,9 +298,9 @@ func (p *parser) resources(e entry, record func(entry)) *Resources {
 			r.CPU, mistake = amount, quantity.CheckCPU(amount)
 		}
 		if mistake != nil && mistake.Fatal {
-			p.fail(field.line, "%s %.100q: %s", show(field.path), amount, show(mistake.Text))
+			p.fail(field.line, "%s %.100q: %s", quoteForMessage(field.path), amount, quoteForMessage(mistake.Text))
 		} else if mistake != nil {
-			p.warn(field.line, "%s %.100q: %s", show(field.path), amount, show(mistake.Text))
+			p.warn(field.line, "%s %.100q: %s", quoteForMessage(field.path), amount, quoteForMessage(mistake.Text))
 		}
 	}
 	return r
@@ -310,7 +310,7 @@ func (p *parser) boolean(e entry) bool {
 	text := p.text(e)
 	value, ok := spelling.ParseBool(text)
 	if !ok && text != "" {
-		p.fail(e.line, "%s: expected true or false, but found %s", show(e.path), show(text))
+		p.fail(e.line, "%s: expected true or false, but found %s", quoteForMessage(e.path), quoteForMessage(text))
 	}
 	return value
 }
@@ -320,9 +320,9 @@ func (p *parser) setDirectory(f *Function) {
 	given := f.Directory
 	dir, err := filepath.Abs(p.nextToStack(cmp.Or(given, ".")))
 	if err != nil {
-		p.fail(f.At("directory").Line, "%s.directory: %v", show(f.Name), err)
+		p.fail(f.PositionOf("directory").Line, "%s.directory: %v", quoteForMessage(f.Name), err)
 	} else if info, err := os.Stat(dir); given != "" && !p.Cluster && (err != nil || !info.IsDir()) {
-		p.warn(f.At("directory").Line, "%s.directory: %s is not a directory, so the function cannot start in it", show(f.Name), show(dir))
+		p.warn(f.PositionOf("directory").Line, "%s.directory: %s is not a directory, so the function cannot start in it", quoteForMessage(f.Name), quoteForMessage(dir))
 	}
 	f.Directory = dir
 }

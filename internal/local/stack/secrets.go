@@ -21,22 +21,22 @@ func (p *parser) setSecretFiles(f *Function) {
 	if p.Cluster || len(f.Secrets) == 0 {
 		return
 	}
-	key := show(f.Name) + ".secrets"
+	key := quoteForMessage(f.Name) + ".secrets"
 	if f.URL != "" {
-		p.add(&p.file.Notes, f.At("secrets").Line, "%s is not used, for the function runs elsewhere", key)
+		p.add(&p.file.Notes, f.PositionOf("secrets").Line, "%s is not used, for the function runs elsewhere", key)
 		return
 	}
-	p.add(&p.file.Notes, f.At("secrets").Line, "%s: on this machine, the handler must read them from $%s, not from /var/openfaas/secrets", key, SecretsVariable)
+	p.add(&p.file.Notes, f.PositionOf("secrets").Line, "%s: on this machine, the handler must read them from $%s, not from /var/openfaas/secrets", key, SecretsVariable)
 	for _, name := range slices.Compact(slices.Sorted(slices.Values(f.Secrets))) {
-		line := f.At("secrets", name).Line
+		line := f.PositionOf("secrets", name).Line
 		if name != filepath.Base(name) || !filepath.IsLocal(name) || name == "." {
-			p.warn(line, "%s: %s is not the name of a file, so the function does not get it: use the name of a file in %s", key, show(name), SecretsDir)
+			p.warn(line, "%s: %s is not the name of a file, so the function does not get it: use the name of a file in %s", key, quoteForMessage(name), SecretsDir)
 			continue
 		}
 		path := p.nextToStack(filepath.Join(SecretsDir, name))
 		err := checkSecret(path)
 		if err != nil {
-			p.warn(line, "%s: %s: %v, so the function runs without this secret: write its value to that file", key, show(path), err)
+			p.warn(line, "%s: %s: %v, so the function runs without this secret: write its value to that file", key, quoteForMessage(path), err)
 		}
 		if err != nil && !errors.Is(err, fs.ErrNotExist) { // a missing file can still be created
 			continue

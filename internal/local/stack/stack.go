@@ -79,9 +79,9 @@ type Resources struct {
 	Memory, CPU string
 }
 
-// At returns the position of a key, such as At("labels", "weir/max"). If the file does not set the
+// PositionOf returns the position of a key, such as PositionOf("labels", "weir/max"). If the file does not set the
 // key, it is the position of the nearest key above it, or that of the function.
-func (f *Function) At(path ...string) Position {
+func (f *Function) PositionOf(path ...string) Position {
 	for ; len(path) > 0; path = path[:len(path)-1] {
 		if p, ok := f.Keys[strings.Join(path, ".")]; ok {
 			return p
@@ -90,8 +90,8 @@ func (f *Function) At(path ...string) Position {
 	return f.Position
 }
 
-// AtVariable returns the position of a variable of the environment, which may be fprocess.
-func (f *Function) AtVariable(name string) Position {
+// PositionOfVariable returns the position of a variable of the environment, which may be fprocess.
+func (f *Function) PositionOfVariable(name string) Position {
 	if p, ok := f.Keys["fprocess"]; ok && name == "fprocess" {
 		return p
 	}
@@ -101,12 +101,12 @@ func (f *Function) AtVariable(name string) Position {
 	return f.Position
 }
 
-// AtSetting returns the position of an invalid label or annotation.
-func (f *Function) AtSetting(s function.InvalidSetting) Position {
+// PositionOfSetting returns the position of an invalid label or annotation.
+func (f *Function) PositionOfSetting(s function.InvalidSetting) Position {
 	if strings.HasSuffix(s.Object, "label") {
-		return f.At("labels", s.Key)
+		return f.PositionOf("labels", s.Key)
 	}
-	return f.At("annotations", s.Key)
+	return f.PositionOf("annotations", s.Key)
 }
 
 // Clone returns a copy whose fields and maps may be changed.

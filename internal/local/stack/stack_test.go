@@ -249,7 +249,7 @@ func TestEnvironmentFiles(t *testing.T) {
 			t.Fatal(err)
 		}
 		f, want := file.Functions[0], map[string]string{"a": "010", "b": "x # y", "c": "${SET}", "d": "x=y", "e": "", "f": "", "g": "#fff", "h": "i", "z": "inline"}
-		if !maps.Equal(f.Environment, want) || f.AtVariable("b") != (Position{dotenv, 3}) || f.Directory != dir {
+		if !maps.Equal(f.Environment, want) || f.PositionOfVariable("b") != (Position{dotenv, 3}) || f.Directory != dir {
 			t.Errorf("got %+v, want %v", f, want)
 		}
 		if len(file.Warnings) != 1 || !strings.Contains(file.Warnings[0], "a.yml:3: environment.a is already defined in line 2") {

@@ -70,15 +70,15 @@ func (p *parser) document(text string) *yaml.Node {
 }
 
 var (
-	// specialStart matches a line whose value begins with a character that YAML reserves.
-	specialStart = regexp.MustCompile("^\\s*(?:-|[^\\s:]+:)\\s+([*&!@%`|>])")
+	// reservedIndicatorPattern matches a line whose value begins with a character that YAML reserves.
+	reservedIndicatorPattern = regexp.MustCompile("^\\s*(?:-|[^\\s:]+:)\\s+([*&!@%`|>])")
 	// partlyQuoted matches a line whose value goes on after its closing quote.
 	partlyQuoted = regexp.MustCompile(`^\s*(?:-|[^\s:]+:)\s+(?:"[^"\\]*"|'[^']*')\s*[^\s#,\]}']`)
 )
 
 // yamlAdvice says what to do about an error of the library in a line, or returns "".
 func yamlAdvice(message, line string) string {
-	special := specialStart.FindStringSubmatch(line)
+	special := reservedIndicatorPattern.FindStringSubmatch(line)
 	switch {
 	case strings.Contains(message, "escape") || strings.Contains(message, "hexdecimal"):
 		return `use single quotes around a value that contains \`
@@ -112,9 +112,9 @@ func isInvisible(r rune) bool {
 	return r > unicode.MaxASCII && unicode.IsSpace(r) || r == '\u200b' || r == '\u2060' || r == '\ufeff'
 }
 
-// describe says what is wrong with a character that word processors and web pages put in place of
+// describeRune says what is wrong with a character that word processors and web pages put in place of
 // one of YAML, or returns "".
-func describe(r rune) string {
+func describeRune(r rune) string {
 	switch {
 	case r == '\u00a0' || r == '\u202f':
 		return fmt.Sprintf("a no-break space (%U): replace it with a normal space", r)
@@ -130,10 +130,10 @@ func describe(r rune) string {
 	return ""
 }
 
-// describeFirst describes the first such character of text.
-func describeFirst(text string) string {
+// describeFirstRune describes the first such character of text.
+func describeFirstRune(text string) string {
 	for _, r := range text {
-		if problem := describe(r); problem != "" {
+		if problem := describeRune(r); problem != "" {
 			return problem
 		}
 	}
@@ -149,7 +149,7 @@ func (p *parser) explainCharacters(text string, invalid bool) (number int) {
 	for i, line := range strings.Split(text, "\n") {
 		content := strings.TrimLeft(line, " \t")
 		isControl := func(r rune) bool { return unicode.IsControl(r) && r != '\t' && r != '\u0085' }
-		switch problem := describeFirst(lineStart.FindString(line)); {
+		switch problem := describeFirstRune(lineStart.FindString(line)); {
 		case !utf8.ValidString(line):
 			p.fail(i+1, "the text is not in UTF-8: save the file as UTF-8")
 		case strings.ContainsFunc(line, isControl):
@@ -175,16 +175,16 @@ func (p *parser) checkValue(line int, path, value string) {
 	last, _ := utf8.DecodeLastRuneInString(value)
 	switch {
 	case isInvisible(first), strings.ContainsRune(typographicQuotes, first) && strings.ContainsRune(typographicQuotes+`"'`, last):
-		p.warn(line, "%s: the value begins with %s", show(path), describe(first))
+		p.warn(line, "%s: the value begins with %s", quoteForMessage(path), describeRune(first))
 	case isInvisible(last):
-		p.warn(line, "%s: the value ends with %s", show(path), describe(last))
-	case isCommand(path) && describeFirst(value) != "":
-		p.warn(line, "%s: the command has %s", show(path), describeFirst(value))
+		p.warn(line, "%s: the value ends with %s", quoteForMessage(path), describeRune(last))
+	case isCommand(path) && describeFirstRune(value) != "":
+		p.warn(line, "%s: the command has %s", quoteForMessage(path), describeFirstRune(value))
 	}
 }
 
-// show makes text from a file safe for a message.
-func show(text string) string {
+// quoteForMessage makes text from a file safe for a message.
+func quoteForMessage(text string) string {
 	if len(text) > 200 || strings.ContainsFunc(text, func(r rune) bool { return !unicode.IsPrint(r) }) {
 		return fmt.Sprintf("%.200q", text)
 	}

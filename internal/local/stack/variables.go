@@ -87,7 +87,7 @@ func (p *parser) expand(text string, e entry) string {
 			length = 2
 		case strings.HasPrefix(rest, "$$"):
 			if i < script && !p.unused {
-				p.warn(e.line, "%s: $$ stays as it is here, but weir generate and faas-cli turn it into $", show(e.path))
+				p.warn(e.line, "%s: $$ stays as it is here, but weir generate and faas-cli turn it into $", quoteForMessage(e.path))
 			}
 			out.WriteString("$$")
 			length = 2
@@ -97,7 +97,7 @@ func (p *parser) expand(text string, e entry) string {
 			if i < script || !p.isForScript(value, assigned) {
 				value = p.evaluate(value, e)
 			}
-			if !p.spend(len(value)) {
+			if !p.countExpansion(len(value)) {
 				return ""
 			}
 			out.WriteString(value)
@@ -144,11 +144,11 @@ func (p *parser) evaluate(variable string, e entry) string {
 	switch _, isSet := p.lookup(name); {
 	case p.unused:
 	case !ok:
-		p.warn(e.line, "%s: %s stays as it is: expected a variable such as ${NAME} or ${NAME:-default}", show(e.path), show(variable))
+		p.warn(e.line, "%s: %s stays as it is: expected a variable such as ${NAME} or ${NAME:-default}", quoteForMessage(e.path), quoteForMessage(variable))
 	case !isSet && operator == "":
-		p.warn(e.line, "%s: the variable %s is not set, so it is empty: set it, give it a default with ${%[2]s:-VALUE}, or keep the text with $${%[2]s}", show(e.path), show(name))
+		p.warn(e.line, "%s: the variable %s is not set, so it is empty: set it, give it a default with ${%[2]s:-VALUE}, or keep the text with $${%[2]s}", quoteForMessage(e.path), quoteForMessage(name))
 	case operator == ":+" || !isSet && operator == ":?":
-		p.warn(e.line, "%s: in %s, %s means the same as :- does, as in faas-cli", show(e.path), show(variable), operator)
+		p.warn(e.line, "%s: in %s, %s means the same as :- does, as in faas-cli", quoteForMessage(e.path), quoteForMessage(variable), operator)
 	}
 	return value
 }
