@@ -119,7 +119,7 @@ func callAsPerson(ctx context.Context, url string) (seconds []float64) {
 	var calls sync.WaitGroup
 	for i := range personRequests {
 		calls.Go(func() {
-			if wait.For(ctx, batchWarmUp+time.Duration(i)*personInterval) != nil {
+			if wait.Sleep(ctx, batchWarmUp+time.Duration(i)*personInterval) != nil {
 				return
 			}
 			if sent := time.Now(); callAs(ctx, client, url, "person") {
@@ -144,7 +144,7 @@ func callAsBatch(ctx context.Context, url string) int {
 		workers.Go(func() {
 			// Real jobs differ in length, so their slots do not all become free at the same moment.
 			pause := time.Duration(min(i, batchSlots)) * batchWork / batchSlots
-			for wait.For(ctx, pause) == nil {
+			for wait.Sleep(ctx, pause) == nil {
 				pause = 0
 				if !callAs(ctx, client, url, "batch") {
 					pause = batchWork

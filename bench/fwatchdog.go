@@ -456,7 +456,7 @@ func restAfterLoad(ctx context.Context, s settings, r *report) error {
 		return err
 	}
 	defer watchdog.stop()
-	if err := errors.Join(heavyLoad(ctx, watchdog), wait.For(ctx, maxRestTime)); err != nil {
+	if err := errors.Join(heavyLoad(ctx, watchdog), wait.Sleep(ctx, maxRestTime)); err != nil {
 		return err
 	}
 	peak, peakErr := watchdog.memory("VmHWM")

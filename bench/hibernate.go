@@ -102,7 +102,7 @@ func measureNaps(ctx context.Context, s settings, p program) (naps [2][]nap, err
 	for round := range s.rounds {
 		for _, i := range order(round, len(sites)) {
 			n := nap{awake: awake[i]}
-			err := errors.Join(awaitSleep(ctx, sites[0].server), awaitSleep(ctx, sites[1].server), wait.For(ctx, sleepTime))
+			err := errors.Join(awaitSleep(ctx, sites[0].server), awaitSleep(ctx, sites[1].server), wait.Sleep(ctx, sleepTime))
 			if err == nil && sleepModes[i] == "hibernate" {
 				err = checkFileOnDisk(sites[i].pid())
 			}
@@ -127,7 +127,7 @@ func (n *nap) measure(ctx context.Context, s *site) error {
 	resident, unread := s.memory("VmRSS")
 	asleep, unlisted := anonymousMemory(s.pid())
 	before, err := s.metric(wakeSum)
-	if err := errors.Join(unread, unlisted, err, wait.For(ctx, settleTime)); err != nil {
+	if err := errors.Join(unread, unlisted, err, wait.Sleep(ctx, settleTime)); err != nil {
 		return err
 	}
 	began := time.Now()
@@ -196,10 +196,10 @@ func hibernateOverhead(ctx context.Context, s settings, r *report) error {
 	if g.err != nil {
 		return g.err
 	}
-	if err := errors.Join(awaitSleep(ctx, g.servers[0]), awaitSleep(ctx, g.servers[1]), wait.For(ctx, idleTime), checkFileOnDisk(g.servers[1].pid())); err != nil {
+	if err := errors.Join(awaitSleep(ctx, g.servers[0]), awaitSleep(ctx, g.servers[1]), wait.Sleep(ctx, idleTime), checkFileOnDisk(g.servers[1].pid())); err != nil {
 		return err
 	}
-	shares, err := cpuShares(g.servers, func() error { return wait.For(ctx, idleDuration/2) })
+	shares, err := cpuShares(g.servers, func() error { return wait.Sleep(ctx, idleDuration/2) })
 	if err != nil {
 		return err
 	}

@@ -207,7 +207,7 @@ func measureSleepers(ctx context.Context, h *appHost, r *report) error {
 		}
 		return err
 	}
-	if err := errors.Join(wait.For(ctx, h.idle), eventually(ctx, allSleep), wait.For(ctx, sleepersRest)); err != nil {
+	if err := errors.Join(wait.Sleep(ctx, h.idle), eventually(ctx, allSleep), wait.Sleep(ctx, sleepersRest)); err != nil {
 		return err
 	}
 	share, err := h.cpuShare(ctx, sleepersTime)

@@ -132,7 +132,7 @@ func (h *appHost) awaitEnd(ctx context.Context, mustEnd func(pid int) bool) erro
 		if i < 0 {
 			return err
 		}
-		if err := wait.For(ctx, 50*time.Millisecond); err != nil {
+		if err := wait.Sleep(ctx, 50*time.Millisecond); err != nil {
 			return fmt.Errorf("process %d still runs: %w", pids[i], err)
 		}
 	}
@@ -188,7 +188,7 @@ func (h *appHost) cpuShare(ctx context.Context, during time.Duration) (float64, 
 	pids, unlisted := h.cgroup.Processes()
 	began := time.Now()
 	before, unread := processCPU(pids...)
-	if err := errors.Join(unlisted, unread, wait.For(ctx, during)); err != nil {
+	if err := errors.Join(unlisted, unread, wait.Sleep(ctx, during)); err != nil {
 		return 0, err
 	}
 	after, err := processCPU(pids...)

@@ -28,7 +28,7 @@ var (
 
 	observerQuery = url.Values{"name[]": {
 		contract.MetricRequests, contract.MetricInFlight, contract.MetricInFlightSeconds, contract.MetricLastStart,
-		contract.MetricReady, contract.MetricObserverUnsure, contract.MetricObserverPeer,
+		contract.MetricReady, contract.MetricObserverUnreliable, contract.MetricObserverPeerLastActive,
 	}}.Encode()
 )
 
@@ -170,7 +170,7 @@ func (o *observer) scrape() (got reading, err error) {
 	}
 	for name, to := range map[string]*float64{
 		contract.MetricRequests: &got.requests, contract.MetricInFlight: &got.inFlight,
-		contract.MetricLastStart: &got.lastActive, contract.MetricObserverUnsure: &got.unsure,
+		contract.MetricLastStart: &got.lastActive, contract.MetricObserverUnreliable: &got.unsure,
 	} {
 		*to, err = sumMetric(string(text), name)
 		if err != nil {

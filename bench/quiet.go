@@ -61,7 +61,7 @@ func quietPod(ctx context.Context, s settings, r *report) (err error) {
 		r.atMost(load+": CPU ÷ that of nginx", ratios(ours, peer), maxQuietCPU)
 		addRow(load, median(ours), median(peer))
 	}
-	shares, err := cpuShares(proxies, func() error { return wait.For(ctx, idleDuration) })
+	shares, err := cpuShares(proxies, func() error { return wait.Sleep(ctx, idleDuration) })
 	if err != nil {
 		return err
 	}
@@ -86,7 +86,7 @@ func trickle(ctx context.Context, client *http.Client, servers []*server) error 
 		if err != nil || resp.StatusCode != http.StatusOK || string(body) != smallResponse {
 			return fmt.Errorf("%s: status %d, body %q, error %v", to.name, resp.StatusCode, body, err)
 		}
-		if err := wait.For(ctx, time.Until(began.Add(time.Duration(i+1)*gap))); err != nil {
+		if err := wait.Sleep(ctx, time.Until(began.Add(time.Duration(i+1)*gap))); err != nil {
 			return err
 		}
 	}

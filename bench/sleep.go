@@ -107,7 +107,7 @@ func measureWakeUps(ctx context.Context, s settings, delay time.Duration, port s
 		if err != nil {
 			return nil, nil, err
 		}
-		if err := wait.For(ctx, settleTime); err != nil {
+		if err := wait.Sleep(ctx, settleTime); err != nil {
 			return nil, nil, err
 		}
 		began := time.Now()
@@ -190,7 +190,7 @@ func sleepMemory(ctx context.Context, s settings, r *report) error {
 		if err := awaitSleep(ctx, watchdog); err != nil {
 			return err
 		}
-		if err := wait.For(ctx, idleTime); err != nil {
+		if err := wait.Sleep(ctx, idleTime); err != nil {
 			return err
 		}
 		resident, err := watchdog.memory("VmRSS")
@@ -218,7 +218,7 @@ func sleepMemory(ctx context.Context, s settings, r *report) error {
 		if asleep, err := watchdog.metric(contract.MetricAsleep); err != nil || asleep != 1 {
 			return fmt.Errorf("the handler does not sleep while it is monitored: %v", err)
 		}
-		if err := wait.For(ctx, monitorInterval); err != nil {
+		if err := wait.Sleep(ctx, monitorInterval); err != nil {
 			return err
 		}
 		resident, err := watchdog.memory("VmRSS")

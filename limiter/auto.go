@@ -90,17 +90,17 @@ const (
 	squaredDurationUnit = 100 * time.Microsecond
 	// maxSquaredDuration limits what one request adds to the squared durations.
 	maxSquaredDuration = time.Hour
-	// startLimit is the first limit. It does not overload a handler that
+	// initialAutoLimit is the first limit. It does not overload a handler that
 	// processes one request at a time, and the limit can still reach hundreds
 	// within three windows.
-	startLimit = 4
+	initialAutoLimit = 4
 )
 
 // NewAutoLimit returns an AutoLimit for l and sets the first limit of l. The
 // limit stays between 1 and highest.
 func NewAutoLimit(l *Limiter, highest int) *AutoLimit {
 	highest = min(max(highest, 1), MaxLimit)
-	a := &AutoLimit{l: l, search: newLimitSearch(min(startLimit, highest), highest)}
+	a := &AutoLimit{l: l, search: newLimitSearch(min(initialAutoLimit, highest), highest)}
 	l.Resize(a.search.limit)
 	return a
 }
@@ -152,7 +152,7 @@ func (a *AutoLimit) Run(ctx context.Context) {
 }
 
 // decide keeps lasting connections out of the search, which would wait for their end.
-func (a *AutoLimit) decide(s sample) decision {
+func (a *AutoLimit) decide(s sample) limitDecision {
 	lasting, unused := 0, 0
 	if a.Lasting != nil {
 		lasting = a.Lasting()
@@ -183,7 +183,7 @@ func (a *AutoLimit) takeSample() sample {
 	return s
 }
 
-func (a *AutoLimit) apply(d decision) {
+func (a *AutoLimit) apply(d limitDecision) {
 	from := a.l.Limit()
 	if d.limit == from {
 		return
@@ -268,22 +268,22 @@ func (s sample) slotHoldTime() float64 {
 
 // A window is a sample that is large enough to judge a limit.
 const (
-	windowSeconds  = 1.0
-	windowRequests = 10
+	windowMinSeconds  = 1.0
+	windowMinRequests = 10
 	// windowMaxRelativeError is the relative error at which a window is complete.
 	windowMaxRelativeError = 0.03
-	// windowTurnovers is the maximum length of a window, in turnovers, if its error
+	// windowMaxSlotTurnovers is the maximum length of a window, in turnovers, if its error
 	// stays above windowMaxRelativeError. For the trial of a higher limit, it is one.
-	windowTurnovers = 2
+	windowMaxSlotTurnovers = 2
 	// windowMinEndedShare is the share of the slot time that the ended requests must
 	// account for. At the start and after an increase of the limit, short
 	// requests end first and make the handler look too fast.
 	windowMinEndedShare = 0.9
 )
 
-// complete reports whether s is a complete window.
-func (s sample) complete(maxTurnovers float64) bool {
-	if s.seconds < windowSeconds || s.ended < windowRequests || s.duration < windowMinEndedShare*s.running {
+// isCompleteWindow reports whether s is a complete window.
+func (s sample) isCompleteWindow(maxTurnovers float64) bool {
+	if s.seconds < windowMinSeconds || s.ended < windowMinRequests || s.duration < windowMinEndedShare*s.running {
 		return false
 	}
 	return s.relativeError() <= windowMaxRelativeError || s.seconds >= maxTurnovers*s.slotHoldTime()
@@ -291,9 +291,9 @@ func (s sample) complete(maxTurnovers float64) bool {
 
 // Ratios are expressed as logarithms: log(2) means twice as much.
 const (
-	// minGain is the share of the ideal gain that a higher limit must reach to be
-	// kept: with twice the slots, 2^minGain times the responses.
-	minGain = 0.2
+	// minThroughputGain is the share of the ideal gain that a higher limit must reach to be
+	// kept: with twice the slots, 2^minThroughputGain times the responses.
+	minThroughputGain = 0.2
 	// idealGainTolerance is the part of the ideal gain that may be missing if a higher
 	// limit is nearly ideal. A lower limit would then clearly reduce the number of
 	// responses, and is not tried soon.
@@ -302,30 +302,30 @@ const (
 	// its window is complete.
 	maxThroughputLoss = 0.2
 	// Factors between the current limit and the one that is tried. The next trial
-	// after a failed one uses minFactor. While trials succeed, the factor grows to
+	// after a failed one uses minTrialFactor. While trials succeed, the factor grows to
 	// one of the maximums.
-	minFactor       = 1.25
-	maxFactorHigher = 4.0
-	maxFactorLower  = 2.0
-	// settleTurnovers is how many turnovers after a change are ignored.
-	settleTurnovers = 1.5
-	// maxWindowsHigher and maxWindowsLower are the longest intervals between trials, in windows.
+	minTrialFactor    = 1.25
+	maxIncreaseFactor = 4.0
+	maxDecreaseFactor = 2.0
+	// settleSlotTurnovers is how many turnovers after a change are ignored.
+	settleSlotTurnovers = 1.5
+	// maxWindowsBetweenHigherTrials and maxWindowsBetweenLowerTrials are the longest intervals between trials, in windows.
 	// A trial of a higher limit increases the latency a little, and a trial of a
 	// lower limit reduces the number of responses. When the handler becomes slower,
 	// new trials start earlier. When it becomes faster, that may not be visible
 	// before the next trial.
-	maxWindowsHigher = 8
-	maxWindowsLower  = 32
+	maxWindowsBetweenHigherTrials = 8
+	maxWindowsBetweenLowerTrials  = 32
 	// costChangeThreshold is the change of cost that shows that the handler or its load has
 	// changed.
 	costChangeThreshold = 0.25
 	// guardDecreaseFactor reduces the limit once per window while a resource guard
 	// rejects requests.
 	guardDecreaseFactor = 0.9
-	// minIncrease is the smallest assumed increase of running requests in a trial.
+	// minConcurrencyIncrease is the smallest assumed increase of running requests in a trial.
 	// If the increase is smaller, the limit is rarely reached, and a higher one does
 	// no harm as long as the cost stays the same.
-	minIncrease = 0.05
+	minConcurrencyIncrease = 0.05
 )
 
 // limitSearch decides on the limit. It uses neither the clock nor the Limiter:
@@ -341,13 +341,13 @@ const (
 //
 //   - A trial raises or lowers the limit by a factor, which grows while trials succeed. The
 //     limit rises only if it was reached or if requests waited.
-//   - A higher limit is kept if it gains, or may gain, minGain of what a perfectly scaling
+//   - A higher limit is kept if it gains, or may gain, minThroughputGain of what a perfectly scaling
 //     handler would gain. A lower limit is kept if it certainly loses less than that.
 //     "Certainly" refers to the standard error of the two windows.
 //   - A higher limit that clearly loses responses is given up before its window is complete.
 //   - After failed trials, trials become rare: one higher limit in nine windows, and one lower
 //     limit in thirty-three. If the cost changes by costChangeThreshold, both are due after one more window.
-//   - After each change, settleTurnovers are ignored.
+//   - After each change, settleSlotTurnovers are ignored.
 //   - While a resource guard rejects requests and at least half of the limit is in flight,
 //     the limit falls by a tenth per second.
 //
@@ -383,9 +383,9 @@ type trialSchedule struct {
 	due      int     // windows until the next trial
 }
 
-// decision is the limit from now on, why it changed, and what was measured
+// limitDecision is the limit from now on, why it changed, and what was measured
 // under the previous one.
-type decision struct {
+type limitDecision struct {
 	limit int
 	cause Cause
 	seen  sample
@@ -394,14 +394,14 @@ type decision struct {
 func newLimitSearch(start, highest int) limitSearch {
 	return limitSearch{
 		highest: highest, limit: start,
-		higher: trialSchedule{factor: maxFactorHigher, interval: 1},
-		lower:  trialSchedule{factor: maxFactorLower, interval: 1, due: 1},
+		higher: trialSchedule{factor: maxIncreaseFactor, interval: 1},
+		lower:  trialSchedule{factor: maxDecreaseFactor, interval: 1, due: 1},
 	}
 }
 
 // tick must be called at least ten times per window, with what was measured
 // since the last call.
-func (c *limitSearch) tick(s sample, guardTripped bool) decision {
+func (c *limitSearch) tick(s sample, guardTripped bool) limitDecision {
 	c.current = c.current.plus(s)
 	switch {
 	case guardTripped:
@@ -413,8 +413,8 @@ func (c *limitSearch) tick(s sample, guardTripped bool) decision {
 	case c.settle > 0:
 		c.settle, c.current = 0, sample{}
 		return c.keepLimit()
-	case !c.current.complete(c.maxTurnovers()):
-		if c.trial == 0 && c.current.seconds >= windowSeconds && c.current.full == 0 && c.current.inFlight() < float64(c.limit)/2 {
+	case !c.current.isCompleteWindow(c.maxSlotTurnovers()):
+		if c.trial == 0 && c.current.seconds >= windowMinSeconds && c.current.full == 0 && c.current.inFlight() < float64(c.limit)/2 {
 			c.current = sample{} // little load: do not mix it with the load that follows
 		}
 		return c.keepLimit()
@@ -427,28 +427,28 @@ func (c *limitSearch) tick(s sample, guardTripped bool) decision {
 	return c.nextTrial(window)
 }
 
-func (c *limitSearch) maxTurnovers() float64 {
+func (c *limitSearch) maxSlotTurnovers() float64 {
 	if c.trial > c.limit {
 		return 1
 	}
-	return windowTurnovers
+	return windowMaxSlotTurnovers
 }
 
-func (c *limitSearch) keepLimit() decision {
+func (c *limitSearch) keepLimit() limitDecision {
 	if c.trial != 0 {
-		return decision{limit: c.trial}
+		return limitDecision{limit: c.trial}
 	}
-	return decision{limit: c.limit}
+	return limitDecision{limit: c.limit}
 }
 
 // reduceForGuard lowers the limit once per window while a resource guard rejects
 // requests, and postpones trials of higher limits.
-func (c *limitSearch) reduceForGuard() decision {
-	c.higher.interval, c.higher.due, c.higher.factor = maxWindowsHigher, maxWindowsHigher, minFactor
+func (c *limitSearch) reduceForGuard() limitDecision {
+	c.higher.interval, c.higher.due, c.higher.factor = maxWindowsBetweenHigherTrials, maxWindowsBetweenHigherTrials, minTrialFactor
 	if c.trial != 0 {
 		return c.revert(c.current, 2)
 	}
-	if c.current.seconds < windowSeconds {
+	if c.current.seconds < windowMinSeconds {
 		return c.keepLimit()
 	}
 	window := c.current
@@ -456,13 +456,13 @@ func (c *limitSearch) reduceForGuard() decision {
 	if window.inFlight() >= float64(c.limit)/2 {
 		c.limit = max(1, int(guardDecreaseFactor*float64(c.limit)))
 	}
-	return decision{c.limit, CauseGuard, window}
+	return limitDecision{c.limit, CauseGuard, window}
 }
 
 // nextTrial decides after a window under the best known limit whether to try
 // another one.
-func (c *limitSearch) nextTrial(window sample) decision {
-	if c.handlerChanged(window) {
+func (c *limitSearch) nextTrial(window sample) limitDecision {
+	if c.requestCostChanged(window) {
 		return c.keepLimit()
 	}
 	c.baseline = c.baseline.plus(window)
@@ -481,10 +481,10 @@ func (c *limitSearch) nextTrial(window sample) decision {
 	return c.keepLimit()
 }
 
-// handlerChanged reports whether the handler or its load differs from before.
+// requestCostChanged reports whether the handler or its load differs from before.
 // Trials in both directions are then due, but only after the next window: the
 // change happened within this one.
-func (c *limitSearch) handlerChanged(window sample) bool {
+func (c *limitSearch) requestCostChanged(window sample) bool {
 	change := math.Log(window.slotSecondsPerResponse() / c.baselineCost)
 	if c.baselineCost <= 0 || math.Abs(change) <= max(costChangeThreshold, 3*window.relativeError()) {
 		return false
@@ -506,21 +506,21 @@ func (c *limitSearch) nextHigherLimit() int {
 func (c *limitSearch) nextLowerLimit(window sample) int {
 	factor := c.lower.factor
 	if window.timedOut > window.ended/2 {
-		factor = maxFactorLower
+		factor = maxDecreaseFactor
 	}
 	from := min(float64(c.limit), math.Ceil(window.inFlight()))
 	return max(1, min(c.limit-1, int(math.Round(from/factor))))
 }
 
-func (c *limitSearch) startTrial(limit int, cause Cause, window sample) decision {
-	c.trial, c.settle = limit, settleTurnovers*window.slotHoldTime()
-	return decision{limit, cause, window}
+func (c *limitSearch) startTrial(limit int, cause Cause, window sample) limitDecision {
+	c.trial, c.settle = limit, settleSlotTurnovers*window.slotHoldTime()
+	return limitDecision{limit, cause, window}
 }
 
 // evaluateTrial compares the window of a trial with the baseline. If the trial is
 // better, its limit becomes the best known one, and the next trial starts from
 // there while the limit is reached.
-func (c *limitSearch) evaluateTrial(window sample) decision {
+func (c *limitSearch) evaluateTrial(window sample) limitDecision {
 	c.slower = false
 	uncertainty := math.Hypot(window.relativeError(), c.baseline.relativeError())
 	if c.trial > c.limit {
@@ -529,20 +529,20 @@ func (c *limitSearch) evaluateTrial(window sample) decision {
 		// Half of the uncertainty counts in favor of the trial. The uncertainty is
 		// high when durations differ widely, and a limit that is too high does
 		// little harm then.
-		case costIncrease > (1-minGain)*increase+uncertainty/2:
+		case costIncrease > (1-minThroughputGain)*increase+uncertainty/2:
 			return c.revert(window, 2)
 		case costIncrease < idealGainTolerance*increase:
-			c.lower.interval, c.lower.due = maxWindowsLower, maxWindowsLower
+			c.lower.interval, c.lower.due = maxWindowsBetweenLowerTrials, maxWindowsBetweenLowerTrials
 		default:
 			c.lower.interval, c.lower.due = 1, 0
 		}
-		c.higher.factor, c.higher.due = min(c.higher.factor*c.higher.factor, maxFactorHigher), 0
+		c.higher.factor, c.higher.due = min(c.higher.factor*c.higher.factor, maxIncreaseFactor), 0
 	} else {
 		increase, costIncrease := compareSamples(window, c.baseline)
-		if costIncrease <= (1-minGain)*increase+uncertainty {
+		if costIncrease <= (1-minThroughputGain)*increase+uncertainty {
 			return c.revert(window, 4)
 		}
-		c.lower.factor, c.lower.due = min(c.lower.factor*math.Sqrt(c.lower.factor), maxFactorLower), 0
+		c.lower.factor, c.lower.due = min(c.lower.factor*math.Sqrt(c.lower.factor), maxDecreaseFactor), 0
 	}
 	c.lowerFirst = c.trial < c.limit
 	c.limit, c.trial = c.trial, 0
@@ -552,23 +552,23 @@ func (c *limitSearch) evaluateTrial(window sample) decision {
 
 // revert ends a failed trial. The interval until the next trial in the same
 // direction is multiplied by delay.
-func (c *limitSearch) revert(seen sample, delay int) decision {
-	t, maxInterval := &c.higher, maxWindowsHigher
+func (c *limitSearch) revert(seen sample, delay int) limitDecision {
+	t, maxInterval := &c.higher, maxWindowsBetweenHigherTrials
 	c.lowerFirst = true
 	if c.trial < c.limit {
-		t, maxInterval, c.lowerFirst = &c.lower, maxWindowsLower, false
+		t, maxInterval, c.lowerFirst = &c.lower, maxWindowsBetweenLowerTrials, false
 	}
 	t.interval = min(delay*t.interval, maxInterval)
-	t.due, t.factor = t.interval, minFactor
-	c.settle = settleTurnovers * max(c.baseline.slotHoldTime(), seen.slotHoldTime())
+	t.due, t.factor = t.interval, minTrialFactor
+	c.settle = settleSlotTurnovers * max(c.baseline.slotHoldTime(), seen.slotHoldTime())
 	c.trial, c.current, c.baseline = 0, sample{}, c.baseline.halved()
-	return decision{c.limit, CauseRevert, seen}
+	return limitDecision{c.limit, CauseRevert, seen}
 }
 
 // trialReducesThroughput reports whether the trial of a higher limit clearly reduces the number
 // of responses. It is then ended before its window is complete.
 func (c *limitSearch) trialReducesThroughput() bool {
-	if c.current.ended < windowRequests || c.baseline.slotSecondsPerResponse() <= 0 {
+	if c.current.ended < windowMinRequests || c.baseline.slotSecondsPerResponse() <= 0 {
 		return false
 	}
 	costIncrease := math.Log(c.current.slotSecondsPerResponse()/c.baseline.slotSecondsPerResponse()) - 3*(c.current.relativeError()+c.baseline.relativeError())
@@ -581,8 +581,8 @@ func (c *limitSearch) trialReducesThroughput() bool {
 // number of running requests.
 func compareSamples(low, high sample) (increase, costIncrease float64) {
 	if low.running <= 0 || low.slotSecondsPerResponse() <= 0 {
-		return minIncrease, 0 // nothing was measured
+		return minConcurrencyIncrease, 0 // nothing was measured
 	}
 	increase = math.Log(high.inFlight() / low.inFlight())
-	return max(increase, minIncrease), math.Log(high.slotSecondsPerResponse() / low.slotSecondsPerResponse())
+	return max(increase, minConcurrencyIncrease), math.Log(high.slotSecondsPerResponse() / low.slotSecondsPerResponse())
 }

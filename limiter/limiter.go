@@ -49,13 +49,13 @@ type Limiter struct {
 	maxQueue int
 	pool     sync.Pool // of *waiter; not global, so that each synctest bubble has its own
 
-	mu             sync.Mutex // guards all fields below
-	running, limit int        // limit is unlimited when there is none
-	now            int64      // time of the last event
-	runningTime    integral   // up to now
-	lastStart      int64      // when a slot was last taken, or never
+	mu             sync.Mutex     // guards all fields below
+	running, limit int            // limit is unlimited when there is none
+	now            int64          // time of the last event
+	runningTime    requestTimeSum // up to now
+	lastStart      int64          // when a slot was last taken, or never
 	queue          waitQueue
-	waitingTime    integral // up to queue.now
+	waitingTime    requestTimeSum // up to queue.now
 }
 
 const noTimestamp = -1
@@ -80,14 +80,14 @@ func normalizeLimit(limit int) int {
 // Try takes a slot if one is free and fewer than maxRunning requests run. It never
 // waits. It returns nil, ErrFull or ErrNotAllowed. After nil, the caller must
 // call Release once, in a defer.
-func (l *Limiter) Try(maxRunning int) error { return l.try(l.clock(), maxRunning) }
+func (l *Limiter) Try(maxRunning int) error { return l.tryAcquireAt(l.nanosSinceStart(), maxRunning) }
 
 // TryAt is Try for a caller that has just read the clock.
 func (l *Limiter) TryAt(now time.Time, maxRunning int) error {
-	return l.try(int64(now.Sub(l.start)), maxRunning)
+	return l.tryAcquireAt(int64(now.Sub(l.start)), maxRunning)
 }
 
-func (l *Limiter) try(now int64, maxRunning int) error {
+func (l *Limiter) tryAcquireAt(now int64, maxRunning int) error {
 	l.mu.Lock()
 	if l.running >= l.limit {
 		l.mu.Unlock()
@@ -113,7 +113,7 @@ func (l *Limiter) Acquire(ctx context.Context) error { return l.Wait(ctx, nil) }
 
 // Release returns a slot. The first waiting request gets it. Release panics if
 // no slot is taken.
-func (l *Limiter) Release() { l.release(l.clock()) }
+func (l *Limiter) Release() { l.release(l.nanosSinceStart()) }
 
 // ReleaseAt is Release for a caller that has just read the clock.
 func (l *Limiter) ReleaseAt(now time.Time) { l.release(int64(now.Sub(l.start))) }
@@ -124,14 +124,14 @@ func (l *Limiter) release(now int64) {
 		l.mu.Unlock()
 		panic("limiter: Release without Acquire")
 	}
-	l.advance(now)
+	l.accumulateRunningTime(now)
 	if l.queue.len == 0 || l.running > l.limit {
 		l.running--
 		l.mu.Unlock()
 		return
 	}
 	// One request ends and another starts, so running does not change.
-	l.advanceQueue()
+	l.accumulateWaitingTime()
 	l.lastStart = l.now
 	w := l.queue.pop()
 	l.mu.Unlock()
@@ -174,26 +174,26 @@ func (l *Limiter) Limit() int {
 // waiting requests get the new slots before Resize returns. If it is lower,
 // running requests continue, and none starts until fewer than limit run.
 func (l *Limiter) Resize(limit int) {
-	now := l.clock()
+	now := l.nanosSinceStart()
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.limit = normalizeLimit(limit)
 	for l.queue.len > 0 && l.running < l.limit {
 		l.takeSlot(now)
-		l.advanceQueue()
+		l.accumulateWaitingTime()
 		l.queue.pop().granted <- struct{}{} // buffered: does not block
 	}
 }
 
 // takeSlot takes a free slot. The caller holds mu.
 func (l *Limiter) takeSlot(now int64) {
-	l.advance(now)
+	l.accumulateRunningTime(now)
 	l.running++
 	l.lastStart = l.now
 }
 
-// clock returns the nanoseconds since New.
-func (l *Limiter) clock() int64 { return int64(time.Since(l.start)) }
+// nanosSinceStart returns the nanoseconds since New.
+func (l *Limiter) nanosSinceStart() int64 { return int64(time.Since(l.start)) }
 
 // Wait is Acquire for a caller that must know whether it waits, for example
 // after Try has returned ErrFull. It calls waiting, unless it is nil, after the
@@ -201,7 +201,7 @@ func (l *Limiter) clock() int64 { return int64(time.Since(l.start)) }
 // granted while waiting runs. Wait does not call waiting if it takes a free slot
 // or returns ErrFull.
 func (l *Limiter) Wait(ctx context.Context, waiting func()) error {
-	now := l.clock()
+	now := l.nanosSinceStart()
 	l.mu.Lock()
 	if l.running < l.limit {
 		l.takeSlot(now)
@@ -212,14 +212,14 @@ func (l *Limiter) Wait(ctx context.Context, waiting func()) error {
 		l.mu.Unlock()
 		return ErrFull
 	}
-	l.advance(now)
-	l.advanceQueue()
+	l.accumulateRunningTime(now)
+	l.accumulateWaitingTime()
 	w := l.pool.Get().(*waiter)
 	l.queue.push(w)
 	l.mu.Unlock()
 
 	if waiting != nil {
-		l.notify(waiting, w)
+		l.callWaitingHook(waiting, w)
 	}
 	select {
 	case <-w.granted:
@@ -231,9 +231,9 @@ func (l *Limiter) Wait(ctx context.Context, waiting func()) error {
 	}
 }
 
-// notify calls waiting for w. If waiting panics, w leaves the wait queue;
+// callWaitingHook calls waiting for w. If waiting panics, w leaves the wait queue;
 // otherwise it would be granted a slot that nobody releases.
-func (l *Limiter) notify(waiting func(), w *waiter) {
+func (l *Limiter) callWaitingHook(waiting func(), w *waiter) {
 	returned := false
 	defer func() {
 		if !returned {
@@ -247,12 +247,12 @@ func (l *Limiter) notify(waiting func(), w *waiter) {
 // removeWaiter removes w from the wait queue. If w has been granted a slot in the
 // meantime, leave releases the slot.
 func (l *Limiter) removeWaiter(w *waiter) {
-	now := l.clock()
+	now := l.nanosSinceStart()
 	l.mu.Lock()
 	queued := w.queued
 	if queued {
-		l.advance(now)
-		l.advanceQueue()
+		l.accumulateRunningTime(now)
+		l.accumulateWaitingTime()
 		l.queue.remove(w)
 	}
 	l.mu.Unlock()
@@ -327,8 +327,8 @@ func (l *Limiter) Stats() Stats {
 	sinceStart := now.Sub(l.start)
 
 	l.mu.Lock()
-	l.advance(int64(sinceStart))
-	l.advanceQueue()
+	l.accumulateRunningTime(int64(sinceStart))
+	l.accumulateWaitingTime()
 	running, waiting, runningTime, waitingTime, lastStart := l.running, l.queue.len, l.runningTime, l.waitingTime, l.lastStart
 	l.mu.Unlock()
 
@@ -345,39 +345,39 @@ func (l *Limiter) Stats() Stats {
 	return s
 }
 
-// advance integrates running up to now. It is called with mu held, before
+// accumulateRunningTime integrates running up to now. It is called with mu held, before
 // running changes or is read.
 //
 // Callers read the clock before they take mu, so now may be earlier than l.now. The
 // event then counts as simultaneous with the previous one. The time of an event is
 // therefore always within its own call, and never before that of the previous
 // event. This keeps the integral exact, monotonic and at most limit × time.
-func (l *Limiter) advance(now int64) {
+func (l *Limiter) accumulateRunningTime(now int64) {
 	if now > l.now {
 		l.runningTime.add(l.running, now-l.now)
 		l.now = now
 	}
 }
 
-// advanceQueue integrates the length of the wait queue up to l.now. It is called
+// accumulateWaitingTime integrates the length of the wait queue up to l.now. It is called
 // after advance, before the queue changes or is read.
-func (l *Limiter) advanceQueue() {
+func (l *Limiter) accumulateWaitingTime() {
 	l.waitingTime.add(l.queue.len, l.now-l.queue.now)
 	l.queue.now = l.now
 }
 
-// integral is a sum of requests × nanoseconds. 64 bits would overflow after five
+// requestTimeSum is a sum of requests × nanoseconds. 64 bits would overflow after five
 // hours of a million requests.
-type integral struct{ high, low uint64 }
+type requestTimeSum struct{ high, low uint64 }
 
-func (i *integral) add(requests int, nanoseconds int64) {
+func (i *requestTimeSum) add(requests int, nanoseconds int64) {
 	high, low := bits.Mul64(uint64(requests), uint64(nanoseconds))
 	var carry uint64
 	i.low, carry = bits.Add64(i.low, low, 0)
 	i.high += high + carry
 }
 
-func (i integral) seconds() float64 {
+func (i requestTimeSum) seconds() float64 {
 	seconds, nanoseconds := bits.Div64(i.high, i.low, uint64(time.Second))
 	return float64(seconds) + float64(nanoseconds)/float64(time.Second)
 }

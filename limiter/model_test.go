@@ -262,7 +262,7 @@ func (c *comparison) compare() {
 	}
 }
 
-func (i integral) duration() time.Duration {
+func (i requestTimeSum) duration() time.Duration {
 	seconds, nanoseconds := bits.Div64(i.high, i.low, uint64(time.Second))
 	return time.Duration(seconds)*time.Second + time.Duration(nanoseconds)
 }

@@ -224,7 +224,7 @@ func BenchmarkAdmit(b *testing.B) {
 
 func BenchmarkReject(b *testing.B) {
 	w, out, r := newIdle(b, "max_inflight=1")
-	reserve(b, w, admission.ClassLimited)
+	reserve(b, w, admission.ClassRegular)
 	b.ReportAllocs()
 	for b.Loop() {
 		w.chain.ServeHTTP(out, r)

@@ -84,7 +84,7 @@ func TestInvalidSettings(t *testing.T) {
 		{"max_body", "Mi", size},
 		{"max_body", "9223372036854775807Ki", size},
 		{"max_body", "4611686018427387904", size},
-		{"upstream_reuse", "often", expectedReuse},
+		{"upstream_reuse", "often", validReuseValues},
 		{"buffer_http", "ture", boolean},
 		{"WATCHDOG_LOG_CALL_ID", `"true"`, boolean},
 		{"cgi_headers", "nope", boolean},

@@ -43,24 +43,24 @@ func (w *Watchdog) handleControlMessage(message contract.ControlMessage, drain c
 	case contract.ControlDenyAdmission:
 		w.parentAdmission.Resolve(parent.AdmissionError(message.Text))
 	case contract.ControlPreempt:
-		w.preempt()
-	case contract.ControlIdleTime:
+		w.handlePreemptRequest()
+	case contract.ControlSetIdleTime:
 		if w.supervisor != nil {
 			w.supervisor.SetIdleTime(time.Duration(message.Millis) * time.Millisecond)
 		}
 	}
 }
 
-func (w *Watchdog) preempt() {
+func (w *Watchdog) handlePreemptRequest() {
 	inFlight := func() bool { return w.admission.Stats().RunningOrWaiting() > 0 }
 	for end := time.Now().Add(slotReleaseGrace); inFlight() && time.Now().Before(end); {
 		time.Sleep(idlePollInterval)
 	}
 	switch {
 	case inFlight():
-		w.onEvent(handler.InUse{Reason: "a request is in flight"})
+		w.onEvent(handler.PreemptRefused{Reason: "a request is in flight"})
 	case w.supervisor == nil:
-		w.onEvent(handler.Unused{})
+		w.onEvent(handler.PreemptAllowed{})
 	default:
 		w.supervisor.Preempt()
 	}

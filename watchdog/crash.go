@@ -10,17 +10,17 @@ import (
 
 // What the log and the metrics say about a handler that has crashed or is stuck.
 
-// ownsServer reports whether fwatchdog has a server that it could start again.
-func (c *Config) ownsServer() bool { return c.Mode == ModeHTTP && len(c.Command) > 0 }
+// launchesHTTPServer reports whether fwatchdog has a server that it could start again.
+func (c *Config) launchesHTTPServer() bool { return c.Mode == ModeHTTP && len(c.Command) > 0 }
 
-func (c *Config) restartsOnCrash() bool { return c.HandlerRestart && c.ownsServer() }
+func (c *Config) restartsOnCrash() bool { return c.HandlerRestart && c.launchesHTTPServer() }
 
 // restartsWhenStuck needs no handler_restart under a local weir, which has no liveness probe.
 func (c *Config) restartsWhenStuck() bool {
-	return c.StuckTimeout > 0 && (c.HandlerRestart || c.replica) && c.ownsServer()
+	return c.StuckTimeout > 0 && (c.HandlerRestart || c.replica) && c.launchesHTTPServer()
 }
 
-func (w *Watchdog) onCrash(c handler.Crash) {
+func (w *Watchdog) onCrash(c handler.CrashEvent) {
 	n, requests := w.runningRequests()
 	next := ""
 	switch {
@@ -35,7 +35,7 @@ func (w *Watchdog) onCrash(c handler.Crash) {
 	w.log.logFailure(fmt.Sprintf("the handler has crashed (%s)%s. %s", c.Exit.Text, next, requests))
 }
 
-func (w *Watchdog) onStuck() {
+func (w *Watchdog) onHandlerStuck() {
 	_, requests := w.runningRequests()
 	w.log.logFailure(fmt.Sprintf("the handler is stuck, because requests have only timed out for %s (%s): starting it again. If they need longer, raise %s. %s",
 		w.cfg.StuckTimeout, contract.SettingName("stuck_timeout"), contract.SettingName("exec_timeout"), requests))
@@ -43,7 +43,7 @@ func (w *Watchdog) onStuck() {
 
 // runningRequests returns the number of requests that may have caused a fault, and a sentence that lists them.
 func (w *Watchdog) runningRequests() (n int, sentence string) {
-	n, list := w.resources.Gate.RunningCalls(time.Now())
+	n, list := w.resources.Gate.DescribeRunningCalls(time.Now())
 	return n, runningRequestsText(n, list)
 }
 

@@ -41,7 +41,7 @@ func (w *Watchdog) drain(cause error, handlerExit <-chan error) error {
 	w.log.printf("No new connections allowed, draining: %d requests", w.admission.Stats().RunningOrWaiting())
 	timeout, cancel := w.parentAdmission.WithDeadline(context.Background(), time.Now().Add(w.cfg.ShutdownTimeout), context.DeadlineExceeded)
 	defer cancel()
-	if w.cfg.sharesShutdownTimeout() {
+	if w.cfg.killGraceUsesShutdownTimeout() {
 		w.killAt = time.Now().Add(w.cfg.ShutdownTimeout + w.cfg.KillGrace)
 	}
 	closed := w.shutdownServer(timeout)
@@ -55,7 +55,7 @@ func (w *Watchdog) drain(cause error, handlerExit <-chan error) error {
 			return ErrKilled
 		}
 	}
-	if timeout.Err() == nil && w.runningCount() > 0 && w.reaper.Running() {
+	if timeout.Err() == nil && w.runningCount() > 0 && w.reaper.AnyRunning() {
 		w.log.printf("only %d endless streams and upgraded connections are open: stopping the handler, so that it can end them", w.runningCount())
 		if err := w.terminateAndWait(timeout); err != nil {
 			return err
@@ -68,7 +68,7 @@ func (w *Watchdog) drain(cause error, handlerExit <-chan error) error {
 	}
 	w.log.errorf("shutdown_timeout of %s exceeded: aborting %d requests", w.cfg.ShutdownTimeout, w.runningCount())
 	w.rejectWaiting()
-	if w.runningCount() == 0 || !w.reaper.Running() {
+	if w.runningCount() == 0 || !w.reaper.AnyRunning() {
 		return nil
 	}
 	if w.cfg.wrapsServer() && w.signaledAt.Load() != nil { // it waits for the end of its streams, as nginx does after SIGQUIT
@@ -76,7 +76,7 @@ func (w *Watchdog) drain(cause error, handlerExit <-chan error) error {
 	}
 	// The handler may still end its responses properly.
 	if w.proxy != nil {
-		w.proxy.ExpectInterruptions()
+		w.proxy.MarkUpstreamStopping()
 	}
 	w.killAt = time.Now().Add(w.cfg.KillGrace)
 	grace, cancel := context.WithDeadline(context.Background(), w.killAt)
@@ -85,17 +85,17 @@ func (w *Watchdog) drain(cause error, handlerExit <-chan error) error {
 }
 
 // runningCount returns the number of requests and probes that have a slot.
-func (w *Watchdog) runningCount() int { return w.admission.Stats().WithSlot() }
+func (w *Watchdog) runningCount() int { return w.admission.Stats().SlotsInUse() }
 
 // onlyStreamsLeft reports whether all requests have their responses, except endless streams and
 // upgraded connections. closed is the result of shutdownServer.
 func (w *Watchdog) onlyStreamsLeft(closed <-chan struct{}) bool {
-	streams, http1Streams := w.chain.Streams.Open()
+	streams, http1Streams := w.chain.Streams.Count()
 	upgraded := 0
 	if w.proxy != nil {
-		upgraded = w.proxy.Upgraded()
+		upgraded = w.proxy.UpgradedConnCount()
 	}
-	if s := w.admission.Stats(); s.WithSlot() > streams+upgraded || s.Waiting[admission.CauseSlot] > 0 {
+	if s := w.admission.Stats(); s.SlotsInUse() > streams+upgraded || s.Waiting[admission.CauseSlot] > 0 {
 		return false
 	}
 	select {
@@ -113,7 +113,7 @@ func (w *Watchdog) terminateAndWait(ctx context.Context) error {
 	w.reaper.Terminate()
 	return w.awaitResponses(ctx, func() bool {
 		w.reaper.Terminate()
-		return w.reaper.Running()
+		return w.reaper.AnyRunning()
 	})
 }
 
@@ -202,7 +202,7 @@ func (w *Watchdog) awaitSlotsReleased(ctx context.Context) <-chan struct{} {
 	done := make(chan struct{})
 	go func() {
 		defer close(done)
-		for w.runningCount() > 0 && wait.For(ctx, idlePollInterval) == nil {
+		for w.runningCount() > 0 && wait.Sleep(ctx, idlePollInterval) == nil {
 		}
 	}()
 	return done

@@ -6,8 +6,8 @@ import (
 	"github.com/weir-run/weir/internal/base/contract"
 )
 
-// registerDrainForecast adds the metrics from which weir learns whether it may delete a pod that has requests.
-func (w *Watchdog) registerDrainForecast() {
+// registerDrainMetrics adds the metrics from which weir learns whether it may delete a pod that has requests.
+func (w *Watchdog) registerDrainMetrics() {
 	gauge := func(name string, labels prometheus.Labels, read func() float64) {
 		w.metrics.registry.MustRegister(prometheus.NewGaugeFunc(prometheus.GaugeOpts{Name: name, Help: metricHelp(name), ConstLabels: labels}, read))
 	}
@@ -27,12 +27,12 @@ func (w *Watchdog) registerDrainForecast() {
 		}
 		return w.cfg.HealthcheckInterval.Seconds() + longest.Seconds()
 	})
-	risk(contract.DrainRiskUnlimited, func() bool { return longest == 0 })
-	risk(contract.DrainRiskTooShort, func() bool { return w.cfg.ShutdownTimeout < longest })
+	risk(contract.DrainRiskNoExecTimeout, func() bool { return longest == 0 })
+	risk(contract.DrainRiskShortShutdownTimeout, func() bool { return w.cfg.ShutdownTimeout < longest })
 	risk(contract.DrainRiskStreams, func() bool {
-		streams, _ := w.chain.Streams.Open()
+		streams, _ := w.chain.Streams.Count()
 		// Files are sent without regard to exec_timeout.
-		return streams > 0 || w.proxy != nil && w.proxy.Upgraded() > 0 || w.cfg.Mode == ModeStatic && w.runningCount() > 0
+		return streams > 0 || w.proxy != nil && w.proxy.UpgradedConnCount() > 0 || w.cfg.Mode == ModeStatic && w.runningCount() > 0
 	})
 	// exec_timeout counts neither waits nor pauses.
 	risk(contract.DrainRiskWaiting, func() bool { return w.admission.Stats().AnyWaiting || w.resources.turns.Stats().Paused > 0 })

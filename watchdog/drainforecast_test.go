@@ -13,11 +13,11 @@ func TestDrainForecast(t *testing.T) {
 		env, contentType, risk string
 		seconds                float64
 	}{
-		{"", "", contract.DrainRiskUnlimited, 0},
-		{"exec_timeout=0", "", contract.DrainRiskUnlimited, 0},
-		{"write_timeout=10m", "", contract.DrainRiskUnlimited, 0},
+		{"", "", contract.DrainRiskNoExecTimeout, 0},
+		{"exec_timeout=0", "", contract.DrainRiskNoExecTimeout, 0},
+		{"write_timeout=10m", "", contract.DrainRiskNoExecTimeout, 0},
 		{"exec_timeout=10m", "", "", 600.125},
-		{"exec_timeout=10m shutdown_timeout=9m", "", contract.DrainRiskTooShort, 600.125},
+		{"exec_timeout=10m shutdown_timeout=9m", "", contract.DrainRiskShortShutdownTimeout, 600.125},
 		{"exec_timeout=10m", "text/event-stream", contract.DrainRiskStreams, 600.125},
 	} {
 		t.Run(test.env+test.contentType, func(t *testing.T) {

@@ -19,14 +19,14 @@ import (
 func (w *Watchdog) onEvent(event handler.Event) {
 	switch e := event.(type) {
 	case handler.StateChange:
-		w.hibernation.onChange(e)
+		w.hibernation.onStateChange(e)
 		w.onStateChange(e)
-	case handler.Hibernation:
+	case handler.HibernatedEvent:
 		w.memory.releaseSoon()
 		w.hibernation.onHibernated(e)
-	case handler.StillHibernates:
+	case handler.AlreadyHibernated:
 		parent.Send(w.hibernation.told)
-	case handler.Resumption:
+	case handler.ResumedEvent:
 		w.hibernation.onResumed(e)
 	case handler.ProcessesLost:
 		w.hibernation.onProcessesLost(e)
@@ -52,10 +52,10 @@ func (w *Watchdog) onEvent(event handler.Event) {
 		w.warnOfAmbiguousPort(e)
 	case handler.StartSlow:
 		elsewhere := strings.Join(e.Elsewhere, " or ")
-		parent.Send(contract.Event{Kind: contract.EventWaiting, Seconds: int(e.After.Seconds()), Unusable: e.Unusable, Elsewhere: elsewhere})
+		parent.Send(contract.Event{Kind: contract.EventSlowStart, Seconds: int(e.After.Seconds()), Unusable: e.Unusable, Elsewhere: elsewhere})
 		where := ""
 		if elsewhere != "" && w.cfg.wrappedServerPort() != 0 {
-			where = wrapAdvice(e.Elsewhere)
+			where = wrapPortAdvice(e.Elsewhere)
 		} else if elsewhere != "" {
 			where = "; the handler listens elsewhere, so set upstream_url=" + elsewhere
 		} else if e.Sockets != nil {
@@ -65,17 +65,17 @@ func (w *Watchdog) onEvent(event handler.Event) {
 		} else if len(w.cfg.Command) > 0 {
 			where = "; the handler does not listen anywhere yet"
 		}
-		reason := fmt.Sprintf("found no TCP port of the handler%s. %s", where, w.ownPortsHint())
+		reason := fmt.Sprintf("found no TCP port of the handler%s. %s", where, w.portConflictHint())
 		if port := w.cfg.wrappedServerPort(); port != 0 {
 			reason = fmt.Sprintf("%v (-wrap %d)%s", e.Err, port, where)
 		} else if w.cfg.UpstreamURL != "" {
 			reason = fmt.Sprintf("%v (upstream_url=%s)%s", e.Err, w.cfg.UpstreamURL, where)
 		} else if e.Unusable != "" {
-			reason = fmt.Sprintf("the handler listens only on %s; to use one of these, set upstream_url=http://HOST:PORT. %s", e.Unusable, w.ownPortsHint())
+			reason = fmt.Sprintf("the handler listens only on %s; to use one of these, set upstream_url=http://HOST:PORT. %s", e.Unusable, w.portConflictHint())
 		}
 		w.log.warnf("not ready after %s: %s", e.After, reason)
 	case handler.NoPortChosen:
-		w.log.errorf("the handler has exited before it served a port; see its output for the cause. Only if that is a port: %s", w.ownPortsHint())
+		w.log.errorf("the handler has exited before it served a port; see its output for the cause. Only if that is a port: %s", w.portConflictHint())
 	case handler.HandlerKilled:
 		parent.Send(contract.Event{Kind: contract.EventKilled})
 		w.warnOfKill(e.Grace)
@@ -85,22 +85,22 @@ func (w *Watchdog) onEvent(event handler.Event) {
 		} else {
 			w.log.printf("the handler stays awake %s", e.Reason)
 		}
-	case handler.Restart:
+	case handler.RestartEvent:
 		w.metrics.restarts.Inc()
 		w.log.printf("restarting the handler after %d requests (handler_max_requests); open streams: %d", e.Requests, e.Streams)
-	case handler.Crash:
+	case handler.CrashEvent:
 		w.onCrash(e)
-	case handler.Stuck:
-		w.onStuck()
+	case handler.StuckEvent:
+		w.onHandlerStuck()
 	case handler.RestartPostponed:
 		w.log.warnf("the restart for handler_max_requests is postponed, because %v; the handler serves on until the next attempt", e.Reason)
 	case handler.RestartDeferred:
 		w.log.printf("the restart for handler_max_requests is postponed while other replicas restart; the handler serves on")
 	case handler.RestartSlow:
 		w.log.warnf("the restart for handler_max_requests has held new requests for %s, and still waits for the handler's work to end; add a replica to serve them meanwhile", e.For)
-	case handler.InUse:
+	case handler.PreemptRefused:
 		parent.Send(contract.Event{Kind: contract.EventInUse, Text: e.Reason})
-	case handler.Unused:
+	case handler.PreemptAllowed:
 		parent.Send(contract.Event{Kind: contract.EventUnused})
 	case handler.BackgroundStart:
 		parent.Send(contract.Event{Kind: contract.EventBackgroundStart})
@@ -108,8 +108,8 @@ func (w *Watchdog) onEvent(event handler.Event) {
 		parent.Send(contract.Event{Kind: contract.EventBackgroundStartEnded})
 	case handler.OutOfMemory:
 		parent.Send(contract.Event{Kind: contract.EventOutOfMemory})
-	case handler.Busy:
-		w.onBusy(e)
+	case handler.BusyEvent:
+		w.onHandlerBusy(e)
 	}
 }
 
@@ -126,7 +126,7 @@ func (w *Watchdog) warnOfAmbiguousPort(a handler.PortAmbiguous) {
 
 func (w *Watchdog) warnOfKill(grace time.Duration) {
 	setting := "kill_grace"
-	if w.health.State() >= health.Draining && w.cfg.sharesShutdownTimeout() {
+	if w.health.State() >= health.Draining && w.cfg.killGraceUsesShutdownTimeout() {
 		setting = "shutdown_timeout"
 	}
 	if at := w.signaledAt.Load(); at != nil {
@@ -136,24 +136,24 @@ func (w *Watchdog) warnOfKill(grace time.Duration) {
 		grace.Round(time.Millisecond), StopSignal(w.reaper.StopSignal()), setting)
 }
 
-func (w *Watchdog) onBusy(b handler.Busy) {
+func (w *Watchdog) onHandlerBusy(b handler.BusyEvent) {
 	parent.Send(contract.Event{Kind: contract.EventBusy, Text: b.Text})
 	if w.cfg.HandlerIdleTimeout <= 0 {
 		return
 	}
-	w.metrics.setBusy(b.Kind)
+	w.metrics.setBusyGauge(b.Kind)
 	if b.Overdue && w.cfg.parentIdleTime != w.cfg.HandlerIdleTimeout { // weir reports it for its own idle time
-		w.logBusy(b)
+		w.logHandlerBusy(b)
 	}
 }
 
-// logBusy logs work once between two requests, even if it comes and goes. It logs direct clients only once at all,
+// logHandlerBusy logs work once between two requests, even if it comes and goes. It logs direct clients only once at all,
 // because a health check would cause the same line after every request.
-func (w *Watchdog) logBusy(b handler.Busy) {
+func (w *Watchdog) logHandlerBusy(b handler.BusyEvent) {
 	period := b.Kind + b.Since.String()
 	advice := "; to let it sleep regardless, set awake_while_busy=false"
 	switch {
-	case b.Kind == activity.KindPort:
+	case b.Kind == activity.BusyKindPort:
 		if w.loggedClients {
 			return
 		}
@@ -164,7 +164,7 @@ func (w *Watchdog) logBusy(b handler.Busy) {
 	default:
 		w.loggedWork = period
 	}
-	if b.Kind == activity.KindRequest {
+	if b.Kind == activity.BusyKindRequest {
 		advice = ""
 	}
 	w.log.printf("no new request for %s, but the handler stays awake because %s%s", w.cfg.HandlerIdleTimeout, b.Text, advice)
@@ -227,8 +227,8 @@ func (w *Watchdog) onStateChange(c handler.StateChange) {
 	}
 }
 
-// ownPortsHint is for handlers that do not start because they need one of the watchdog's ports.
-func (w *Watchdog) ownPortsHint() string {
+// portConflictHint is for handlers that do not start because they need one of the watchdog's ports.
+func (w *Watchdog) portConflictHint() string {
 	if w.cfg.replica { // weir has chosen the watchdog's ports
 		return "It should listen on $PORT, or on a port that no other program uses"
 	}

@@ -9,11 +9,11 @@ import (
 	"github.com/weir-run/weir/internal/http/httpserver"
 )
 
-// newEvictor returns an Evictor that closes idle connections before they make the descriptor guard reject requests.
-func (w *Watchdog) newEvictor() *httpserver.Evictor {
+// newIdleConnEvictor returns an Evictor that closes idle connections before they make the descriptor guard reject requests.
+func (w *Watchdog) newIdleConnEvictor() *httpserver.IdleConnEvictor {
 	var logged time.Time
-	return &httpserver.Evictor{
-		Descriptors: resource.NewDescriptorCount(w.cfg.MaxFds),
+	return &httpserver.IdleConnEvictor{
+		Descriptors: resource.NewDescriptorCountFunc(w.cfg.MaxFds),
 		Admitted: func() int {
 			s := w.admission.Stats()
 			return s.RunningOrWaiting() - s.Waiting[admission.CauseStart] - s.WaitingForGuard()

@@ -46,7 +46,7 @@ func TestWhichRequestsAreProbes(t *testing.T) {
 	for _, agent := range []string{"", "curl/8.5.0", "Go-http-client/1.1", "Googlebot/2.1", "Grafana/11.1.0", "x " + kubelet} {
 		check(false, "GET", "/metrics", "", "User-Agent", agent)
 	}
-	check(true, "GET", "/metrics", "", "User-Agent", "my-collector/1", contract.HeaderScrape, "10")
+	check(true, "GET", "/metrics", "", "User-Agent", "my-collector/1", contract.HeaderScrapeTimeout, "10")
 	check(true, "GET", "/healthz?deep=1", "")
 	check(true, "GET", "/a%20b", "")
 	check(false, "GET", "/healthz/../job", "")
@@ -136,7 +136,7 @@ func TestProbesPassTheResourceGuard(t *testing.T) {
 	if err := w.Listen(); err != nil {
 		t.Fatal(err)
 	}
-	defer w.startLimits()()
+	defer w.startGuardsAndAutoLimit()()
 	status := func(agent string) int {
 		r, recorder := httptest.NewRequest("GET", "/", nil), httptest.NewRecorder()
 		r.Header.Set("User-Agent", agent)

@@ -6,7 +6,7 @@ import (
 	"github.com/weir-run/weir/internal/fwatchdog/admission"
 )
 
-func (c *Config) fairQueue() waitlist.Key {
+func (c *Config) fairQueueKey() waitlist.FairQueueKey {
 	key, _ := waitlist.ParseKey(c.FairQueue) // see checkFairQueue
 	return key
 }
@@ -14,7 +14,7 @@ func (c *Config) fairQueue() waitlist.Key {
 func (c *Config) checkFairQueue(report reportFunc) {
 	if key, err := waitlist.ParseKey(c.FairQueue); err != nil {
 		report("fair_queue", c.FairQueue, err.Error())
-	} else if key != waitlist.Off && c.MaxInflight <= 0 {
+	} else if key != waitlist.KeyOff && c.MaxInflight <= 0 {
 		report("fair_queue", c.FairQueue, contract.SettingName("max_inflight")+" to be set too, because without a limit no request waits")
 	}
 }
@@ -23,7 +23,7 @@ func (c *Config) checkFairQueue(report reportFunc) {
 func (w *Watchdog) logIneffectiveFairQueue(a *admission.Controller) {
 	name := contract.SettingName("fair_queue")
 	a.OnNoClients = func(requests int) {
-		w.log.warnf("none of the first %d requests had the header %s, so all count as one client; check %s", requests, w.cfg.fairQueue(), name)
+		w.log.warnf("none of the first %d requests had the header %s, so all count as one client; check %s", requests, w.cfg.fairQueueKey(), name)
 	}
 	a.OnOneClient = func() {
 		w.log.warnf("%s sees only one client, although X-Forwarded-For names several, so they take no turns. It probably sees a proxy's address: "+

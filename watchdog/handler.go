@@ -17,12 +17,12 @@ func (w *Watchdog) newRunner() (call.Runner, error) {
 	case ModeHTTP:
 		return w.httpRunner()
 	case ModeStreaming, ModeSerializing, ModeClassic:
-		return call.StartProcess(w.newForkHandler()), nil
+		return call.ForkRunner(w.newForkHandler()), nil
 	case ModeStatic:
 		if _, err := os.Stat(w.cfg.StaticPath); err != nil {
 			w.log.errorf("static_path: %v: all requests get a 404 response until it exists", err)
 		}
-		return call.ServeFiles(static.Handler(w.cfg.StaticPath, w.cfg.StaticListing)), nil
+		return call.StaticFileRunner(static.Handler(w.cfg.StaticPath, w.cfg.StaticListing)), nil
 	case ModeInproc:
 		if w.cfg.Handler == nil {
 			return nil, errors.New("mode inproc: Config.Handler is nil")
@@ -37,8 +37,8 @@ func (c *Config) forksPerRequest() bool {
 	return c.Mode == ModeStreaming || c.Mode == ModeSerializing || c.Mode == ModeClassic
 }
 
-// maxBuffered is the maximum size of a body that is buffered in memory.
-func (c *Config) maxBuffered() int64 {
+// maxBufferedBodySize is the maximum size of a body that is buffered in memory.
+func (c *Config) maxBufferedBodySize() int64 {
 	if c.MaxBody > 0 {
 		return c.MaxBody
 	}
@@ -54,13 +54,13 @@ func (w *Watchdog) newForkHandler() *fork.Handler {
 		ContentType:    w.cfg.ContentType,
 		CGIHeaders:     w.cfg.CGIHeaders,
 		CGI:            w.cfg.CGIResponse,
-		MaxBuffered:    w.cfg.maxBuffered(),
+		MaxBuffered:    w.cfg.maxBufferedBodySize(),
 		MaxBody:        w.cfg.MaxBody,
 		Stderr:         w.logOutput.lineWriter("stderr", w.stderr),
 		PrefixLogs:     w.logOutput.prefix,
 		LogBufferSize:  w.cfg.LogBufferSize,
-		Log:            w.log.timestamped(slog.LevelInfo),
-		ErrorLog:       w.log.timestamped(slog.LevelError),
+		Log:            w.log.timestampedLineWriter(slog.LevelInfo),
+		ErrorLog:       w.log.timestampedLineWriter(slog.LevelError),
 		Debug:          w.logOutput.lineWriter("stdout", w.stdout),
 		CombineOutput:  w.cfg.CombineOutput,
 		WriteDebug:     w.cfg.WriteDebug,
@@ -69,11 +69,11 @@ func (w *Watchdog) newForkHandler() *fork.Handler {
 		KillGrace:      w.cfg.KillGrace,
 		Turns:          w.resources.turns,
 		Logf:           w.log.warnf,
-		Examine:        modeHint(w.log),
+		Examine:        newWrongModeDetector(w.log),
 	}
-	h.Memory.Free = w.cfg.newFreeMemory()
+	h.Memory.Free = w.cfg.newFreeMemoryFunc()
 	if w.cfg.refuseServers {
-		refuseServers(h)
+		failRequestsIfProgramIsServer(h)
 	}
 	return h
 }

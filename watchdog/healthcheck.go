@@ -21,12 +21,12 @@ import (
 // fwatchdog -run-healthcheck reads the lock file. If there is none, it asks the watchdog's port.
 
 const (
-	// headerHealthCheck in a request for /_/health asks for the same header in the response: checkPassed, or why the
+	// headerHealthCheck in a request for /_/health asks for the same header in the response: healthCheckPassed, or why the
 	// check fails. No other program at the port sends it.
 	headerHealthCheck = "X-Watchdog-Check"
-	checkPassed       = "passed"
-	// checkTimeout limits that request.
-	checkTimeout = 5 * time.Second
+	healthCheckPassed = "passed"
+	// healthCheckTimeout limits that request.
+	healthCheckTimeout = 5 * time.Second
 )
 
 // Probe is a complete exec probe. It returns the exit code: 0 if the watchdog with this environment has been
@@ -43,7 +43,7 @@ func Probe(environ []string, stderr io.Writer) int {
 	result := ""
 	if !locked {
 		result = requestHealthCheck(environ)
-		if result == checkPassed {
+		if result == healthCheckPassed {
 			return 0
 		}
 		fmt.Fprintln(stderr, "unable to find lock file.")
@@ -59,13 +59,13 @@ func Probe(environ []string, stderr io.Writer) int {
 // requestHealthCheck returns the headerHealthCheck of the watchdog with this environment, or "" if none responds.
 func requestHealthCheck(environ []string) string {
 	var v envSettings
-	settings.Load(&v, envPrefix, true, settings.Environ(environ)) // other settings need not be valid
-	conn, err := net.DialTimeout("tcp", net.JoinHostPort(v.ListenAddress, strconv.Itoa(v.Port)), checkTimeout)
+	settings.Load(&v, envPrefix, true, settings.ParseEnviron(environ)) // other settings need not be valid
+	conn, err := net.DialTimeout("tcp", net.JoinHostPort(v.ListenAddress, strconv.Itoa(v.Port)), healthCheckTimeout)
 	if err != nil {
 		return ""
 	}
 	defer conn.Close()
-	_ = conn.SetDeadline(time.Now().Add(checkTimeout))
+	_ = conn.SetDeadline(time.Now().Add(healthCheckTimeout))
 	fmt.Fprintf(conn, "GET %s HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n%s: \r\n\r\n", contract.HealthPath, headerHealthCheck)
 	r, err := http.ReadResponse(bufio.NewReader(io.LimitReader(conn, 2*maxReasonBytes)), nil)
 	if err != nil {
@@ -77,13 +77,13 @@ func requestHealthCheck(environ []string) string {
 // setHealthCheckHeader adds headerHealthCheck to the response of /_/health if r asks for it.
 func (l *lockFile) setHealthCheckHeader(rw http.ResponseWriter, r *http.Request) {
 	if r.Header[headerHealthCheck] != nil {
-		rw.Header().Set(headerHealthCheck, cmp.Or(l.failure(), checkPassed))
+		rw.Header().Set(headerHealthCheck, cmp.Or(l.failure(), healthCheckPassed))
 	}
 }
 
 // awaitFirstReady requests ready_path until it has succeeded or ctx is done, because nobody else may.
 func (p *probes) awaitFirstReady(ctx context.Context) {
-	for p.cfg.ReadyPath != "" && wait.For(ctx, readinessPollInterval) == nil && !p.lock.ready.Load() {
+	for p.cfg.ReadyPath != "" && wait.Sleep(ctx, readinessPollInterval) == nil && !p.lock.ready.Load() {
 		if p.health.State() == health.Serving && p.programProblem.Load() == nil {
 			p.checkUnlessAsleep(ctx, p.readyPath.status)
 		}

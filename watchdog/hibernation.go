@@ -18,7 +18,7 @@ import (
 	"github.com/weir-run/weir/internal/host/diskfile"
 )
 
-const sleepHibernate = "hibernate"
+const sleepModeHibernate = "hibernate"
 
 // hibernationReporter reports what a hibernating handler does, in the log, the metrics and to weir.
 type hibernationReporter struct {
@@ -39,7 +39,7 @@ func (h *hibernationReporter) enabled() bool { return h.dir != "" }
 
 // prepare chooses the directory and registers the metrics, if the handler is to hibernate.
 func (h *hibernationReporter) prepare() error {
-	if h.cfg.HandlerSleep != sleepHibernate {
+	if h.cfg.HandlerSleep != sleepModeHibernate {
 		return nil
 	}
 	if h.cfg.HandlerIdleTimeout <= 0 {
@@ -49,10 +49,10 @@ func (h *hibernationReporter) prepare() error {
 	h.dir = h.cfg.HibernateDir
 	if h.dir == "" {
 		h.chooseDir()
-	} else if err := diskfile.Check(h.dir); err != nil {
+	} else if err := diskfile.CheckDir(h.dir); err != nil {
 		return settings.NewError("hibernate_dir", h.dir, fmt.Sprintf("a writable directory on a disk, but %v", err))
 	}
-	h.freed = prometheus.NewGauge(prometheus.GaugeOpts{Name: contract.MetricHibernated, Help: metricHelp(contract.MetricHibernated)})
+	h.freed = prometheus.NewGauge(prometheus.GaugeOpts{Name: contract.MetricHibernatedBytes, Help: metricHelp(contract.MetricHibernatedBytes)})
 	h.results = prometheus.NewCounterVec(prometheus.CounterOpts{Name: contract.MetricHibernations, Help: metricHelp(contract.MetricHibernations)}, []string{"result"})
 	for _, result := range []string{"ok", "refused", "lost"} {
 		h.results.WithLabelValues(result)
@@ -63,19 +63,19 @@ func (h *hibernationReporter) prepare() error {
 
 // chooseDir takes the first usual directory that can hold the file. If none can, each hibernation tries the first again.
 func (h *hibernationReporter) chooseDir() {
-	first := cmp.Or(settings.Environ(h.cfg.Environ)["TMPDIR"], "/var/tmp")
+	first := cmp.Or(settings.ParseEnviron(h.cfg.Environ)["TMPDIR"], "/var/tmp")
 	for _, dir := range []string{first, "/var/tmp", "/tmp"} {
-		if diskfile.Check(dir) == nil {
+		if diskfile.CheckDir(dir) == nil {
 			h.dir = dir
 			return
 		}
 	}
 	h.dir = first
 	h.noDisk = true
-	h.log.warnf("warning: the handler will be stopped, not hibernated, because %v. Set hibernate_dir to a writable directory on a disk", diskfile.Check(first))
+	h.log.warnf("warning: the handler will be stopped, not hibernated, because %v. Set hibernate_dir to a writable directory on a disk", diskfile.CheckDir(first))
 }
 
-func (h *hibernationReporter) onHibernated(e handler.Hibernation) {
+func (h *hibernationReporter) onHibernated(e handler.HibernatedEvent) {
 	h.counted = true
 	h.freed.Set(float64(e.Freed))
 	h.results.WithLabelValues("ok").Inc()
@@ -85,7 +85,7 @@ func (h *hibernationReporter) onHibernated(e handler.Hibernation) {
 	h.log.printf("no request for %s: the handler hibernates, and has freed %s in %s", e.Idle, contract.FormatFreedMemory(e.Freed, e.Total), e.Took.Round(time.Millisecond))
 }
 
-func (h *hibernationReporter) onResumed(e handler.Resumption) {
+func (h *hibernationReporter) onResumed(e handler.ResumedEvent) {
 	h.freed.Set(0)
 	h.metrics.wakes.WithLabelValues(wakeOK).Inc()
 	h.metrics.wakeSeconds.Observe(e.Took.Seconds())
@@ -97,7 +97,7 @@ func (h *hibernationReporter) onProcessesLost(e handler.ProcessesLost) {
 	text := fmt.Sprintf("these processes ended right after the wake-up, and their memory is lost: %.120s. "+
 		"If the server took the pause for a hang, raise the timeout of its workers", strings.Join(e.Processes, ", "))
 	parent.Send(contract.Event{Kind: contract.EventProcessesLost, Text: text})
-	h.logStop(slog.LevelWarn, "warning: "+text)
+	h.logStopReason(slog.LevelWarn, "warning: "+text)
 }
 
 func (h *hibernationReporter) onRefused(e handler.HibernationRefused) {
@@ -109,7 +109,7 @@ func (h *hibernationReporter) onRefused(e handler.HibernationRefused) {
 	parent.Send(contract.Event{Kind: contract.EventStopping, Text: reason})
 	if reason != h.refusal {
 		h.refusal = reason
-		h.logStop(slog.LevelWarn, "warning: the handler cannot hibernate, and is stopped instead, because "+reason)
+		h.logStopReason(slog.LevelWarn, "warning: the handler cannot hibernate, and is stopped instead, because "+reason)
 	}
 }
 
@@ -134,11 +134,11 @@ func (h *hibernationReporter) howToDenyIOUring() string {
 	return "set " + setting + "=true"
 }
 
-func (h *hibernationReporter) onChange(c handler.StateChange) {
+func (h *hibernationReporter) onStateChange(c handler.StateChange) {
 	switch {
 	case c.To == handler.Serving:
 		h.counted = false
-	case c.Cause == handler.ErrHibernatedLong:
+	case c.Cause == handler.ErrHibernateTimeout:
 		text := fmt.Sprintf("it has hibernated for %s (%s)", h.cfg.HibernateTimeout, contract.SettingName("hibernate_timeout"))
 		parent.Send(contract.Event{Kind: contract.EventStopping, Text: text})
 		h.log.printf("stopping the handler, because %s", text)
@@ -146,12 +146,12 @@ func (h *hibernationReporter) onChange(c handler.StateChange) {
 		h.freed.Set(0)
 		h.results.WithLabelValues("lost").Inc()
 		parent.Send(contract.Event{Kind: contract.EventStopping, Text: c.Cause.Error()})
-		h.logStop(slog.LevelError, fmt.Sprintf("error: %v. What it had only in memory is lost, and the next request starts it anew", c.Cause))
+		h.logStopReason(slog.LevelError, fmt.Sprintf("error: %v. What it had only in memory is lost, and the next request starts it anew", c.Cause))
 	}
 }
 
-// logStop logs a failure that an EventStopping or EventProcessesLost has reported.
-func (h *hibernationReporter) logStop(level slog.Level, text string) {
+// logStopReason logs a failure that an EventStopping or EventProcessesLost has reported.
+func (h *hibernationReporter) logStopReason(level slog.Level, text string) {
 	parent.Send(contract.Event{Kind: contract.EventFailure, Text: text, Repeats: true})
 	h.log.logf(level, "%s", text)
 }

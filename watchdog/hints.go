@@ -11,9 +11,9 @@ import (
 // modeHintInterval limits how often processes are examined.
 const modeHintInterval = 10 * time.Second
 
-// modeHint returns a function that examines the process of a request that takes long. If it
+// newWrongModeDetector returns a function that examines the process of a request that takes long. If it
 // listens on a port, it is probably an HTTP server, which needs mode=http. This is logged once.
-func modeHint(log *logger) func(pid int) {
+func newWrongModeDetector(log *logger) func(pid int) {
 	var mu sync.Mutex
 	var last time.Time
 	logged := false

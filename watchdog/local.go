@@ -43,14 +43,14 @@ const (
 	lowestEphemeralPort = 32768
 )
 
-// helperPorts are the defaults of the browsers and drivers that programs start for their work.
-var helperPorts = []uint16{2828, 4444, 9222, 9515}
+// browserDriverPorts are the defaults of the browsers and drivers that programs start for their work.
+var browserDriverPorts = []uint16{2828, 4444, 9222, 9515}
 
-// refuseServers makes h end a request if its process serves HTTP. Such a
+// failRequestsIfProgramIsServer makes h end a request if its process serves HTTP. Such a
 // process never exits, so the request would hang until its timeout.
-func refuseServers(h *fork.Handler) {
-	given, _ := strconv.ParseUint(settings.Environ(h.Environ)["PORT"], 10, 16)
-	before := proctable.NewScanner(0)
+func failRequestsIfProgramIsServer(h *fork.Handler) {
+	given, _ := strconv.ParseUint(settings.ParseEnviron(h.Environ)["PORT"], 10, 16)
+	before := proctable.NewListenerScanner(0)
 	h.Examine, h.RefuseInterval = nil, serverCheckInterval
 	h.Refuse = func(pid int) error {
 		ctx, cancel := context.WithTimeout(context.Background(), serverCheckTimeout)
@@ -58,7 +58,7 @@ func refuseServers(h *fork.Handler) {
 		scanner := *before // requests are checked concurrently
 		for _, l := range scanner.Scan(pid, false) {
 			port := l.Port()
-			if port >= lowestEphemeralPort || slices.Contains(helperPorts, port) {
+			if port >= lowestEphemeralPort || slices.Contains(browserDriverPorts, port) {
 				continue
 			}
 			if port == uint16(given) || handler.ServesApplication(ctx, l) {

@@ -13,13 +13,13 @@ import (
 const (
 	// memoryReleaseDelay is the time without new requests after which memory is released, and the interval of that check.
 	memoryReleaseDelay = 5 * time.Second
-	// The heap is collected after gcAllocThreshold was allocated, or after gcGoroutineThreshold have ended, as they
+	// The heap is collected after gcAllocThreshold was allocated, or after gcExitedGoroutinesThreshold have ended, as they
 	// do with the connections of clients.
-	gcAllocThreshold     = 1 << 20
-	gcGoroutineThreshold = 16
-	// The program's pages are released when more than maxMappedBytes are resident. The periodic work of the watchdog
+	gcAllocThreshold            = 1 << 20
+	gcExitedGoroutinesThreshold = 16
+	// The program's pages are released when more than maxResidentExecutableBytes are resident. The periodic work of the watchdog
 	// alone maps less.
-	maxMappedBytes = 2560 << 10
+	maxResidentExecutableBytes = 2560 << 10
 )
 
 // memoryReleaser returns unused memory to the operating system. The runtime alone would keep the heap of the last
@@ -54,13 +54,13 @@ func (m *memoryReleaser) run(ctx context.Context) {
 		}
 		total, running := allocatedBytes(), runtime.NumGoroutine()
 		goroutines = max(goroutines, running)
-		if m.shrink != nil && (total >= due || goroutines-running >= gcGoroutineThreshold) {
+		if m.shrink != nil && (total >= due || goroutines-running >= gcExitedGoroutinesThreshold) {
 			due, goroutines = total+gcAllocThreshold, running
 			m.shrink()
 			runtime.GC() // a sync.Pool is empty after two collections
 			debug.FreeOSMemory()
 		}
-		if proctable.MappedBytes() > maxMappedBytes {
+		if proctable.ResidentFileBytes() > maxResidentExecutableBytes {
 			proctable.ReleaseExecutablePages()
 		}
 	}

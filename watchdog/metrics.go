@@ -58,7 +58,7 @@ type gaugeSources struct {
 	ready   func() bool
 	cpu     func() (seconds float64, ok bool)
 	// usage returns the used share of each resource that is known.
-	usage func() map[guard.Kind]float64
+	usage func() map[guard.ResourceKind]float64
 	// dropped is the number of lost log lines.
 	dropped func() uint64
 }
@@ -72,7 +72,7 @@ var metricFamilies = []metricFamily{
 	{contract.MetricInFlight, "gauge", "", "Requests that have a slot."},
 	{contract.MetricInFlightSeconds, "counter", "", "Total time in flight, summed over all requests. Its rate is the exact mean number of requests in flight, for any scrape interval."},
 	{contract.MetricLastStart, "gauge", "", "Unix time at which a request last got a slot, or a light request began; 0 before the first."},
-	{contract.MetricAbandoned, "gauge", "", "Requests that have timed out or lost their client, and keep their slot because their process or server still works."},
+	{contract.MetricAbandonedRequests, "gauge", "", "Requests that have timed out or lost their client, and keep their slot because their process or server still works."},
 	{contract.MetricMaxInflight, "gauge", "", "Current limit of requests in flight; 0 means no limit."},
 	{contract.MetricHighestInflight, "gauge", "", "Maximum of watchdog_max_inflight with `max_inflight=auto`; otherwise absent."},
 	{contract.MetricQueueDepth, "gauge", "", "Requests that wait for a slot."},
@@ -85,12 +85,12 @@ var metricFamilies = []metricFamily{
 	{contract.MetricLightInFlight, "gauge", "", "Light requests in progress."},
 	{contract.MetricConnections, "counter", "", "New connections to the handler; only in mode http."},
 	{contract.MetricResourceUsage, "gauge", "resource", "Usage divided by limit, for `memory`, `fds` (watchdog or handler, whichever is higher), `pids` and `disk` (bytes or inodes, whichever is higher). Absent if it is unknown or the threshold is off."},
-	{contract.MetricHeld, "gauge", "", "Requests in flight that a resource guard has not let start yet."},
+	{contract.MetricRequestsHeld, "gauge", "", "Requests in flight that a resource guard has not let start yet."},
 	{contract.MetricHeldSeconds, "counter", "cause", "Total time in which requests in flight have waited for the handler's `start`, `memory`, `fds`, `pids` or `disk`. Its rate is their mean number."},
-	{contract.MetricWait, "histogram", "cause", "Seconds that requests have waited, whether or not they were served: for one of those causes, for a `slot`, or in a `pause`."},
+	{contract.MetricWaitSeconds, "histogram", "cause", "Seconds that requests have waited, whether or not they were served: for one of those causes, for a `slot`, or in a `pause`."},
 	{contract.MetricIdleMemory, "gauge", "", "Memory in use that belongs to no request; 0 if it is unknown."},
 	{contract.MetricRequestMemory, "gauge", "", "The most memory that one request has needed; 0 if it is unknown."},
-	{contract.MetricPaused, "gauge", "", "Requests whose processes are paused until memory returns."},
+	{contract.MetricRequestsPaused, "gauge", "", "Requests whose processes are paused until memory returns."},
 	{contract.MetricPauses, "counter", "", "Times that a request was paused."},
 	{contract.MetricRequestsOutOfMemory, "counter", "", "Requests that were ended because pausing was not enough."},
 	{contract.MetricReady, "gauge", "", "1 if /_/ready returns 200. The response of the function's ready_path is ignored."},
@@ -99,8 +99,8 @@ var metricFamilies = []metricFamily{
 	{contract.MetricCPUSeconds, "counter", "", "CPU seconds of the container, from its cgroup; outside a container, CPU seconds of the watchdog and the handler."},
 	{contract.MetricLogLinesDropped, "counter", "", "Log lines, including those of the handler, that were dropped because nobody read them."},
 	{contract.MetricAsleep, "gauge", "", "1 while the handler sleeps, wakes or restarts. The `watchdog_handler_` metrics exist only if the handler may sleep or restart."},
-	{contract.MetricBusy, "gauge", "cause", "1 while `cpu`, `port`, `lock` or an open `request` keeps the handler awake."},
-	{contract.MetricHibernated, "gauge", "", "Memory that the hibernating handler has given back; 0 while it does not hibernate."},
+	{contract.MetricHandlerBusy, "gauge", "cause", "1 while `cpu`, `port`, `lock` or an open `request` keeps the handler awake."},
+	{contract.MetricHibernatedBytes, "gauge", "", "Memory that the hibernating handler has given back; 0 while it does not hibernate."},
 	{contract.MetricHibernations, "counter", "result", "Hibernations: `ok`, `refused` for a stop instead, and `lost` if the handler had to be killed."},
 	{contract.MetricSleeps, "counter", "", "Times that the handler was stopped for being idle."},
 	{contract.MetricRestarts, "counter", "", "Restarts for `handler_max_requests`. Their starts also count as wakes."},
@@ -136,7 +136,7 @@ func newMetrics(g gaugeSources) *metrics {
 	}
 	for _, reason := range []string{
 		contract.RejectInflight, contract.RejectQueue, contract.RejectDraining,
-		contract.RejectHandler, contract.RejectMemory, contract.RejectFds, contract.RejectPids, contract.RejectDisk,
+		contract.RejectHandlerDown, contract.RejectMemory, contract.RejectFds, contract.RejectPids, contract.RejectDisk,
 	} {
 		m.rejected.WithLabelValues(reason)
 	}
@@ -150,8 +150,8 @@ func newMetrics(g gaugeSources) *metrics {
 // Values of the label result.
 const wakeOK, wakeFailed = "ok", "failed"
 
-// registerSleep adds the metrics of a handler that may start more than once.
-func (m *metrics) registerSleep(sleeps func() bool, restartTime func() time.Duration) {
+// registerSleepMetrics adds the metrics of a handler that may start more than once.
+func (m *metrics) registerSleepMetrics(sleeps func() bool, restartTime func() time.Duration) {
 	m.sleeps = prometheus.NewCounter(prometheus.CounterOpts{Name: contract.MetricSleeps, Help: metricHelp(contract.MetricSleeps)})
 	m.restarts = prometheus.NewCounter(prometheus.CounterOpts{Name: contract.MetricRestarts, Help: metricHelp(contract.MetricRestarts)})
 	m.wakes = prometheus.NewCounterVec(prometheus.CounterOpts{Name: contract.MetricWakes, Help: metricHelp(contract.MetricWakes)}, []string{"result"})
@@ -165,25 +165,25 @@ func (m *metrics) registerSleep(sleeps func() bool, restartTime func() time.Dura
 		}
 		return 0
 	})
-	m.busy = prometheus.NewGaugeVec(prometheus.GaugeOpts{Name: contract.MetricBusy, Help: metricHelp(contract.MetricBusy)}, []string{"cause"})
-	m.setBusy("")
+	m.busy = prometheus.NewGaugeVec(prometheus.GaugeOpts{Name: contract.MetricHandlerBusy, Help: metricHelp(contract.MetricHandlerBusy)}, []string{"cause"})
+	m.setBusyGauge("")
 	restartSeconds := prometheus.NewCounterFunc(prometheus.CounterOpts{Name: contract.MetricRestartSeconds, Help: metricHelp(contract.MetricRestartSeconds)},
 		func() float64 { return restartTime().Seconds() })
 	m.registry.MustRegister(asleep, m.busy, m.sleeps, m.restarts, restartSeconds, m.wakes, m.wakeSeconds)
 }
 
-func (m *metrics) registerCrashes() {
+func (m *metrics) registerCrashMetrics() {
 	m.crashes = prometheus.NewCounter(prometheus.CounterOpts{Name: contract.MetricCrashes, Help: metricHelp(contract.MetricCrashes)})
 	m.registry.MustRegister(m.crashes)
 }
 
-func (m *metrics) registerAbandoned(count func() int64) {
-	m.registry.MustRegister(prometheus.NewGaugeFunc(prometheus.GaugeOpts{Name: contract.MetricAbandoned, Help: metricHelp(contract.MetricAbandoned)},
+func (m *metrics) registerAbandonedGauge(count func() int64) {
+	m.registry.MustRegister(prometheus.NewGaugeFunc(prometheus.GaugeOpts{Name: contract.MetricAbandonedRequests, Help: metricHelp(contract.MetricAbandonedRequests)},
 		func() float64 { return float64(count()) }))
 }
 
-// registerGuards adds the metrics of the need for memory, and of pauses.
-func (m *metrics) registerGuards(g *resourceGuards) {
+// registerGuardMetrics adds the metrics of the need for memory, and of pauses.
+func (m *metrics) registerGuardMetrics(g *resourceGuards) {
 	gauge := func(name string, read func() float64) prometheus.Collector {
 		return prometheus.NewGaugeFunc(prometheus.GaugeOpts{Name: name, Help: metricHelp(name)}, read)
 	}
@@ -191,16 +191,16 @@ func (m *metrics) registerGuards(g *resourceGuards) {
 		return prometheus.NewCounterFunc(prometheus.CounterOpts{Name: name, Help: metricHelp(name)}, func() float64 { return float64(read()) })
 	}
 	m.registry.MustRegister(
-		gauge(contract.MetricIdleMemory, func() float64 { idle, _ := g.Gate.MemoryNeeds(); return idle }),
-		gauge(contract.MetricRequestMemory, func() float64 { _, request := g.Gate.MemoryNeeds(); return request }),
-		gauge(contract.MetricPaused, func() float64 { return float64(g.turns.Stats().Paused) }),
+		gauge(contract.MetricIdleMemory, func() float64 { idle, _ := g.Gate.MemoryEstimates(); return idle }),
+		gauge(contract.MetricRequestMemory, func() float64 { _, request := g.Gate.MemoryEstimates(); return request }),
+		gauge(contract.MetricRequestsPaused, func() float64 { return float64(g.turns.Stats().Paused) }),
 		counter(contract.MetricPauses, func() uint64 { return g.turns.Stats().Pauses }),
 		counter(contract.MetricRequestsOutOfMemory, func() uint64 { return g.turns.Stats().Ended }))
 }
 
-// setBusy takes the kind of an activity.BusyReason.
-func (m *metrics) setBusy(kind string) {
-	for _, cause := range []string{activity.KindCPU, activity.KindPort, activity.KindLock, activity.KindRequest} {
+// setBusyGauge takes the kind of an activity.BusyReason.
+func (m *metrics) setBusyGauge(kind string) {
+	for _, cause := range []string{activity.BusyKindCPU, activity.BusyKindPort, activity.BusyKindLock, activity.BusyKindRequest} {
 		m.busy.WithLabelValues(cause).Set(map[string]float64{kind: 1}[cause])
 	}
 }
@@ -214,12 +214,12 @@ func (m *metrics) countConnections() func() {
 
 // observe counts a request.
 func (m *metrics) observe(method string, code int, duration time.Duration) {
-	s := m.find(method, code)
+	s := m.seriesFor(method, code)
 	s.count.Inc()
 	s.duration.Observe(duration.Seconds())
 }
 
-func (m *metrics) find(method string, code int) *requestSeries {
+func (m *metrics) seriesFor(method string, code int) *requestSeries {
 	index := len(methodLabels)
 	for i, known := range methodLabels {
 		if method == known {
@@ -272,7 +272,7 @@ func newGaugeCollector(g gaugeSources) *gaugeCollector {
 		queuedSeconds:   desc(contract.MetricQueueSeconds),
 		queueRatio:      desc(contract.MetricQueueRatio),
 		light:           desc(contract.MetricLightInFlight),
-		held:            desc(contract.MetricHeld),
+		held:            desc(contract.MetricRequestsHeld),
 		heldSeconds:     desc(contract.MetricHeldSeconds, "cause"),
 		ready:           desc(contract.MetricReady),
 		cpu:             desc(contract.MetricCPUSeconds),

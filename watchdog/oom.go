@@ -25,7 +25,7 @@ type oomLog struct {
 
 // advice says what to do about a kill that has just happened, and which requests it has hit.
 func (o oomLog) advice() string {
-	n, requests := o.gate.Running(time.Now())
+	n, requests := o.gate.DescribeRunningRoutes(time.Now())
 	const raise = "raise the memory limit (such as --memory)"
 	switch n {
 	case 0:
@@ -37,8 +37,8 @@ func (o oomLog) advice() string {
 		raise, contract.SettingName("max_inflight"), contract.SettingName("max_queue"), runningRequestsText(n, requests))
 }
 
-// attributeKill reports whether an OOM kill explains the SIGKILL of a child, and logs it.
-func (o oomLog) attributeKill() bool {
+// consumeOOMKill reports whether an OOM kill explains the SIGKILL of a child, and logs it.
+func (o oomLog) consumeOOMKill() bool {
 	taken, _ := o.kills.TakeUnattributed(1)
 	if taken > 0 {
 		o.log.logFailure("the kernel has killed the handler because it is out of memory (OOM kill): " + o.advice())
@@ -58,7 +58,7 @@ func (o oomLog) watch(ctx context.Context, nextSample func() <-chan struct{}) {
 			continue
 		}
 		advice := o.advice()
-		_ = wait.For(ctx, oomAttributionWindow)
+		_ = wait.Sleep(ctx, oomAttributionWindow)
 		if taken, _ := o.kills.TakeUnattributed(left); taken > 0 && !o.shared {
 			o.log.errorf("the kernel has killed a process in fwatchdog's cgroup because it is out of memory (OOM kill): %s", advice)
 		}

@@ -41,8 +41,8 @@ func (o *logOutput) shrinkBuffers() {
 	o.stderr.Shrink()
 }
 
-// sharedStreams returns the streams of this process that a command after -- gets, as it would from any init.
-func (c *Config) sharedStreams(stdout, stderr io.Writer) (s handler.Streams) {
+// inheritedStdio returns the streams of this process that a command after -- gets, as it would from any init.
+func (c *Config) inheritedStdio(stdout, stderr io.Writer) (s handler.Stdio) {
 	if !c.fromArguments {
 		return s
 	}
@@ -50,7 +50,7 @@ func (c *Config) sharedStreams(stdout, stderr io.Writer) (s handler.Streams) {
 	if input, err := os.Stdin.Stat(); err == nil && input.Mode()&os.ModeCharDevice == 0 {
 		s.Stdin = os.Stdin
 	}
-	changesLines := c.PrefixLogs || c.LogFormat == "json" || c.LogBufferSize != defaults().LogBufferSize
+	changesLines := c.PrefixLogs || c.LogFormat == "json" || c.LogBufferSize != defaultSettings().LogBufferSize
 	switch {
 	case changesLines || stdout != os.Stdout || stderr != os.Stderr:
 	case process.IsControllingTerminal(os.Stdout) && process.IsControllingTerminal(os.Stderr):
@@ -117,16 +117,16 @@ func (o *logOutput) lineWriter(stream string, to io.Writer) io.Writer {
 		}
 		return a
 	}
-	return jsonLines{to, slog.New(slog.NewJSONHandler(to, &slog.HandlerOptions{ReplaceAttr: withoutLevel})).With("stream", stream)}
+	return jsonLineWriter{to, slog.New(slog.NewJSONHandler(to, &slog.HandlerOptions{ReplaceAttr: withoutLevel})).With("stream", stream)}
 }
 
-// jsonLines writes lines that are JSON objects unchanged, and others as the message of an object.
-type jsonLines struct {
+// jsonLineWriter writes lines that are JSON objects unchanged, and others as the message of an object.
+type jsonLineWriter struct {
 	out  io.Writer
 	wrap *slog.Logger // writes to out
 }
 
-func (j jsonLines) Write(p []byte) (int, error) {
+func (j jsonLineWriter) Write(p []byte) (int, error) {
 	for line := range bytes.Lines(p) {
 		text := bytes.TrimSuffix(bytes.TrimSuffix(line, []byte("\n")), []byte("\r"))
 		if !isJSONObject(text) {

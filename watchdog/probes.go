@@ -36,16 +36,16 @@ type probes struct {
 func (w *Watchdog) newProbes() *probes {
 	return &probes{
 		cfg: &w.cfg, health: w.health, admission: w.admission, resources: w.resources, unanswered: &w.chain.Unanswered, lock: &w.lock, log: w.log,
-		readyPath: &readyPathCheck{path: w.cfg.ReadyPath, run: w.chain.Check, timeout: w.cfg.readyPathTimeout(), onReady: w.lock.setReady},
+		readyPath: &readyPathCheck{path: w.cfg.ReadyPath, run: w.chain.ServeReadinessCheck, timeout: w.cfg.readyPathTimeout(), onReady: w.lock.setReady},
 	}
 }
 
 // readyHandler serves /_/ready. It adds the limits that gateways need.
 func (p *probes) readyHandler() http.Handler {
 	ready, light := p.health.Ready(p.ready), p.cfg.classifier().Light.String()
-	fairQueue := string(p.cfg.fairQueue())
+	fairQueue := string(p.cfg.fairQueueKey())
 	return http.HandlerFunc(func(rw http.ResponseWriter, r *http.Request) {
-		httpserver.WillBlock(rw)
+		httpserver.MarkBlocking(rw)
 		rw.Header().Set(contract.HeaderMaxInflight, strconv.Itoa(p.admission.Limit()))
 		rw.Header().Set(contract.HeaderMaxQueue, strconv.Itoa(p.cfg.MaxQueue))
 		if light != "" {
@@ -54,7 +54,7 @@ func (p *probes) readyHandler() http.Handler {
 		if fairQueue != "" {
 			rw.Header().Set(contract.HeaderFairQueue, fairQueue)
 		}
-		if p.cfg.restartsHandler() {
+		if p.cfg.mayRestartHandler() {
 			rw.Header().Set(contract.HeaderHandlerCondition, handlerCondition(p.supervisor))
 		}
 		ready.ServeHTTP(rw, r)
@@ -95,7 +95,7 @@ func (p *probes) checkUnlessAsleep(ctx context.Context, check func(context.Conte
 // checkHandler returns 503 if the handler of mode http accepts no connections.
 func (p *probes) checkHandler(ctx context.Context) (status int, reason string) {
 	if p.supervisor != nil {
-		if err := p.supervisor.Check(ctx); err != nil {
+		if err := p.supervisor.CheckConnection(ctx); err != nil {
 			return http.StatusServiceUnavailable, "the handler accepts no connections: " + err.Error()
 		}
 	}
@@ -138,7 +138,7 @@ func (p *probes) logReadiness(ctx context.Context) {
 			case <-ctx.Done():
 			case <-sampled:
 			}
-		} else if wait.For(ctx, readinessPollInterval) == nil && p.health.State() == health.Serving {
+		} else if wait.Sleep(ctx, readinessPollInterval) == nil && p.health.State() == health.Serving {
 			status, reason := p.checkCapacity()
 			if status == http.StatusOK && p.supervisor.RefusesConnections() {
 				status, reason = p.checkUnlessAsleep(ctx, p.checkHandler)

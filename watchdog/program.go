@@ -20,7 +20,7 @@ func (p *probes) monitorProgram(reaper *process.Reaper) (stop func()) {
 		p.lock.update(nil)
 		return func() {}
 	}
-	checker := process.Checker{Reaper: reaper, Spec: process.Spec{Path: p.cfg.Command[0], Env: p.cfg.Environ}}
+	checker := process.ExecChecker{Reaper: reaper, Spec: process.Spec{Path: p.cfg.Command[0], Env: p.cfg.Environ}}
 	last := checker.Check()
 	p.setProgramError(last)
 	ctx, cancel := context.WithCancel(context.Background())

@@ -61,13 +61,13 @@ func startBusy(t testing.TB, h http.HandlerFunc, env ...string) *busyWatchdog {
 func startReserved(t testing.TB, h http.HandlerFunc, env ...string) *busyWatchdog {
 	t.Helper()
 	b := startWithOneSlot(t, h, env...)
-	b.release = sync.OnceFunc(reserve(t, b.Watchdog, admission.ClassLimited))
+	b.release = sync.OnceFunc(reserve(t, b.Watchdog, admission.ClassRegular))
 	t.Cleanup(b.release)
 	return b
 }
 
 // reserve takes a slot.
-func reserve(t testing.TB, w *Watchdog, class admission.Class) (release func()) {
+func reserve(t testing.TB, w *Watchdog, class admission.RequestClass) (release func()) {
 	t.Helper()
 	ticket := &admission.Ticket{Class: class, Arrival: time.Now()}
 	if err := w.admission.Admit(ticket, httptest.NewRecorder(), httptest.NewRequest("GET", "/", nil)); err != nil {
@@ -843,7 +843,7 @@ func TestHandlerExitRejectsTheQueue(t *testing.T) {
 	done := make(chan struct{})
 	go func() { b.failRequests(); close(done) }()
 	for _, c := range clients {
-		if resp := c.want(502, "the handler exited before a slot was free\n"); resp.Header.Get(contract.HeaderReject) != contract.RejectHandler || !resp.Close {
+		if resp := c.want(502, "the handler exited before a slot was free\n"); resp.Header.Get(contract.HeaderReject) != contract.RejectHandlerDown || !resp.Close {
 			t.Errorf("%v, want the reason handler and a closed connection", resp.Header)
 		}
 	}

@@ -31,7 +31,7 @@ func (c *readyPathCheck) status(ctx context.Context) (int, string) {
 	c.mu.Lock()
 	if c.pending == nil && (c.updated.IsZero() || time.Since(c.updated) > readyPathTTL) {
 		c.pending = make(chan struct{})
-		go c.request(c.pending)
+		go c.sendRequest(c.pending)
 	}
 	pending := c.pending
 	c.mu.Unlock()
@@ -56,7 +56,7 @@ func (c *readyPathCheck) freshStatus(ctx context.Context) int {
 	return status
 }
 
-func (c *readyPathCheck) request(done chan struct{}) {
+func (c *readyPathCheck) sendRequest(done chan struct{}) {
 	ctx, cancel := context.WithTimeout(context.Background(), c.timeout)
 	code := http.StatusServiceUnavailable
 	defer func() {

@@ -28,8 +28,8 @@ const envPrefix = settings.WatchdogPrefix
 // envSettings are all settings: those of Config, and two whose values are not single fields
 // of Config.
 type envSettings struct {
-	FunctionProcess command  `envconfig:"function_process" alias:"fprocess" modes:"streaming, serializing, http, classic" desc:"The handler's command, unless one follows '--'. If it is unset in mode http, fwatchdog starts no handler."`
-	InflightLimit   inflight `envconfig:"max_inflight" default:"0" desc:"Maximum concurrent requests. Further ones get 429, or wait if there is a queue. 0 or less means no limit. 'auto:64' finds the best limit up to 64, and 'auto' up to 1000."`
+	FunctionProcess command            `envconfig:"function_process" alias:"fprocess" modes:"streaming, serializing, http, classic" desc:"The handler's command, unless one follows '--'. If it is unset in mode http, fwatchdog starts no handler."`
+	InflightLimit   maxInflightSetting `envconfig:"max_inflight" default:"0" desc:"Maximum concurrent requests. Further ones get 429, or wait if there is a queue. 0 or less means no limit. 'auto:64' finds the best limit up to 64, and 'auto' up to 1000."`
 	Config
 }
 
@@ -37,7 +37,7 @@ type envSettings struct {
 type command []string
 
 func (c *command) UnmarshalText(text []byte) error {
-	words, err := process.Split(string(text))
+	words, err := process.SplitCommand(string(text))
 	switch {
 	case err != nil:
 		return errors.New("a command as a shell would split it: " + err.Error())
@@ -48,18 +48,18 @@ func (c *command) UnmarshalText(text []byte) error {
 	return nil
 }
 
-type inflight struct {
+type maxInflightSetting struct {
 	limit int
 	auto  bool
 }
 
-// defaultAutoMax is the maximum of max_inflight=auto. It is higher than the number of
+// defaultAutoInflightMax is the maximum of max_inflight=auto. It is higher than the number of
 // requests that a container normally runs, and below most limits of file descriptors.
-const defaultAutoMax = 1000
+const defaultAutoInflightMax = 1000
 
-func (v *inflight) UnmarshalText(text []byte) error {
+func (v *maxInflightSetting) UnmarshalText(text []byte) error {
 	if string(text) == "auto" {
-		*v = inflight{defaultAutoMax, true}
+		*v = maxInflightSetting{defaultAutoInflightMax, true}
 		return nil
 	}
 	digits, auto := strings.CutPrefix(string(text), "auto:")
@@ -67,7 +67,7 @@ func (v *inflight) UnmarshalText(text []byte) error {
 	if err != nil || auto && n < 1 {
 		return errors.New("a whole number of at most 2147483647, auto, or auto:64 with a number over 0")
 	}
-	*v = inflight{int(n), auto}
+	*v = maxInflightSetting{int(n), auto}
 	return nil
 }
 
@@ -87,11 +87,11 @@ func FromEnv(environ []string, defaultMode Mode) (Config, error) {
 // FromCommand is FromEnv for a program that has the handler's command as its arguments. Unless
 // command is empty, it replaces fprocess, and a defaultMode of ModeStreaming becomes ModeHTTP.
 func FromCommand(command, environ []string, defaultMode Mode) (Config, error) {
-	return fromVariables(command, environ, settings.Environ(environ), defaultMode)
+	return configFromEnvMap(command, environ, settings.ParseEnviron(environ), defaultMode)
 }
 
-// fromVariables reads the settings from env, which it changes.
-func fromVariables(command, environ []string, env map[string]string, defaultMode Mode) (Config, error) {
+// configFromEnvMap reads the settings from env, which it changes.
+func configFromEnvMap(command, environ []string, env map[string]string, defaultMode Mode) (Config, error) {
 	if defaultMode == ModeClassic {
 		// classic-watchdog has no setting "mode": in its images, that variable is for the handler.
 		delete(env, "mode")
@@ -106,7 +106,7 @@ func fromVariables(command, environ []string, env map[string]string, defaultMode
 	}
 	var ignored []*ConfigError
 	for { // a default that replaces a value can make another setting invalid
-		cfg, invalid := load(command, environ, env, defaultMode)
+		cfg, invalid := loadConfig(command, environ, env, defaultMode)
 		var errs []error
 		for _, e := range invalid {
 			if mayBeHandlerVariable(e, cfg.Mode) && env[e.Name] != "" {
@@ -129,7 +129,7 @@ func fromVariables(command, environ []string, env map[string]string, defaultMode
 // The settings of of-watchdog and classic-watchdog. Their images may use any other name for the
 // handler. Do not add new settings.
 var (
-	sharedSettings = []string{"fprocess", "port", "read_timeout", "write_timeout", "exec_timeout", "healthcheck_interval",
+	commonOpenFaaSSettings = []string{"fprocess", "port", "read_timeout", "write_timeout", "exec_timeout", "healthcheck_interval",
 		"content_type", "suppress_lock", "max_inflight", "cgi_headers", "jwt_auth", "jwt_auth_debug", "jwt_auth_local"}
 	ofWatchdogSettings = []string{"function_process", "http_upstream_url", "upstream_url", "static_path", "http_buffer_req_body",
 		"buffer_http", "prefix_logs", "log_buffer_size", "ready_path", "log_callid", "log_call_id"}
@@ -143,7 +143,7 @@ func mayBeHandlerVariable(e *ConfigError, mode Mode) bool {
 	if mode == ModeClassic {
 		own = classicSettings
 	}
-	return e.Name == strings.ToLower(e.Name) && e.Name != "mode" && !slices.Contains(sharedSettings, e.Name) && !slices.Contains(own, e.Name) &&
+	return e.Name == strings.ToLower(e.Name) && e.Name != "mode" && !slices.Contains(commonOpenFaaSSettings, e.Name) && !slices.Contains(own, e.Name) &&
 		!strings.ContainsRune(e.Value, 0) // no process can get such a variable
 }
 
@@ -158,8 +158,8 @@ func (c *Config) Warnings() []string {
 	return lines
 }
 
-// load reads the settings in env. The Config is only valid if there are no errors.
-func load(command, environ []string, env map[string]string, defaultMode Mode) (Config, []*ConfigError) {
+// loadConfig reads the settings in env. The Config is only valid if there are no errors.
+func loadConfig(command, environ []string, env map[string]string, defaultMode Mode) (Config, []*ConfigError) {
 	var v envSettings
 	read := settings.Load
 	if slices.Equal(environ, os.Environ()) {
@@ -188,8 +188,8 @@ func load(command, environ []string, env map[string]string, defaultMode Mode) (C
 	return cfg, invalid
 }
 
-// defaults are the variables of an empty environment.
-var defaults = sync.OnceValue(func() (v envSettings) {
+// defaultSettings are the variables of an empty environment.
+var defaultSettings = sync.OnceValue(func() (v envSettings) {
 	settings.Load(&v, envPrefix, false, nil)
 	return v
 })
@@ -197,15 +197,15 @@ var defaults = sync.OnceValue(func() (v envSettings) {
 // DefaultConfig returns the Config of mode m with all defaults. In some modes it
 // is valid only after Command, UpstreamURL or Handler is set.
 func DefaultConfig(m Mode) Config {
-	v := defaults()
+	v := defaultSettings()
 	c := v.config(nil, m)
 	c.LockPath, c.DiskPath = LockPath(nil), tempDir(nil)
 	return c
 }
 
-// maxDefaultInterval is the maximum default of healthcheck_interval. OpenFaaS's 30 s would
+// maxDefaultHealthcheckInterval is the maximum default of healthcheck_interval. OpenFaaS's 30 s would
 // use up the whole grace period of Kubernetes.
-const maxDefaultInterval = 5 * time.Second
+const maxDefaultHealthcheckInterval = 5 * time.Second
 
 // config returns the Config with the defaults that depend on the mode or on other settings.
 func (v *envSettings) config(used map[string]settings.Variable, defaultMode Mode) Config {
@@ -222,7 +222,7 @@ func (v *envSettings) config(used map[string]settings.Variable, defaultMode Mode
 		c.ContentType = ""
 	}
 	if unset("healthcheck_interval") {
-		c.HealthcheckInterval = min(c.WriteTimeout, maxDefaultInterval)
+		c.HealthcheckInterval = min(c.WriteTimeout, maxDefaultHealthcheckInterval)
 	}
 	if unset("shutdown_timeout") {
 		c.ShutdownTimeout = c.WriteTimeout
@@ -290,9 +290,9 @@ func (c *Config) checkSettings(used map[string]settings.Variable, invalid []*Con
 	return errs
 }
 
-// distinctiveSettings are settings that a handler hardly has too. Names that are similar to them are
+// watchdogSpecificSettings are settings that a handler hardly has too. Names that are similar to them are
 // reported even with capitals; other capitals, such as LOG_LEVEL, are for the handler.
-var distinctiveSettings = []string{"fprocess", "upstream_url", "exec_timeout", "max_inflight", "max_queue", "queue_timeout", "handler_idle_timeout"}
+var watchdogSpecificSettings = []string{"fprocess", "upstream_url", "exec_timeout", "max_inflight", "max_queue", "queue_timeout", "handler_idle_timeout"}
 
 // misspelledSettings returns the variables that are probably meant as settings, but are
 // none, with the name of the most similar setting or "".
@@ -301,13 +301,13 @@ func misspelledSettings(environ []string) map[string]string {
 	for _, s := range settings.List(new(envSettings)) {
 		names = append(names, s.Names...)
 	}
-	env := settings.Environ(environ)
-	misspelled := settings.Unknown(new(envSettings), envPrefix, env)
+	env := settings.ParseEnviron(environ)
+	misspelled := settings.UnknownVariables(new(envSettings), envPrefix, env)
 	for name := range env {
 		if slices.Contains(names, name) || strings.HasPrefix(name, envPrefix+"_") {
 			continue
 		}
-		if meant := spelling.Suggest(name, names); meant != "" && (name == strings.ToLower(name) || slices.Contains(distinctiveSettings, meant)) {
+		if meant := spelling.Suggest(name, names); meant != "" && (name == strings.ToLower(name) || slices.Contains(watchdogSpecificSettings, meant)) {
 			misspelled[name] = meant
 		}
 	}

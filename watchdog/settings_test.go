@@ -505,7 +505,7 @@ func configPage() string {
 	}
 	list := func(names []string) string { return "`" + strings.Join(names, "`, `") + "`" }
 	return fmt.Sprintf(strings.ReplaceAll(configText, "´", "`"),
-		table.String(), list(sharedSettings), list(classicSettings), list(ofWatchdogSettings), namespaceFile)
+		table.String(), list(commonOpenFaaSSettings), list(classicSettings), list(ofWatchdogSettings), namespaceFile)
 }
 
 // configText has ´ for the backquote, which a raw string cannot contain.

@@ -14,7 +14,7 @@ func (p *probes) liveHandler() http.Handler {
 	return http.HandlerFunc(func(rw http.ResponseWriter, r *http.Request) {
 		p.lock.setHealthCheckHeader(rw, r)
 		if p.cfg.StuckTimeout > 0 {
-			httpserver.WillBlock(rw) // for a measurement
+			httpserver.MarkBlocking(rw) // for a measurement
 		}
 		live.ServeHTTP(rw, r)
 	})
@@ -26,19 +26,19 @@ func (p *probes) stuckReason() string {
 	if timeout <= 0 {
 		return ""
 	}
-	if p.onlyTimeoutsFor(timeout) {
+	if p.allRequestsTimedOutFor(timeout) {
 		return fmt.Sprintf("stuck: requests time out, and the handler has answered none for %s", timeout)
 	}
 	// With at most one request in flight, the cause is a leak and not the load. Only a restart releases the resource.
-	p.resources.Refresh()
+	p.resources.SampleIfStale()
 	if kind, since, ok := p.resources.Tripped(); ok && min(time.Since(since), time.Since(p.resources.LastConcurrentAt())) >= timeout {
 		return fmt.Sprintf("stuck: %s threshold exceeded for %s with at most one request in flight", kind, timeout)
 	}
 	return ""
 }
 
-// onlyTimeoutsFor reports whether requests have only timed out for that long.
-func (p *probes) onlyTimeoutsFor(timeout time.Duration) bool {
+// allRequestsTimedOutFor reports whether requests have only timed out for that long.
+func (p *probes) allRequestsTimedOutFor(timeout time.Duration) bool {
 	n, first, last := p.unanswered.Count()
 	// One timeout may be the fault of its request, unless no other can get a slot.
 	s := p.admission.Stats()

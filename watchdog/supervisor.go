@@ -17,19 +17,19 @@ import (
 
 // Mode http: package handler runs the process.
 
-// defaultIdleGrace is the grace period of Kubernetes. Nothing hurries an idle stop, whereas at shutdown a container
+// defaultIdleKillGrace is the grace period of Kubernetes. Nothing hurries an idle stop, whereas at shutdown a container
 // engine kills everything after 10 s.
-const defaultIdleGrace = 30 * time.Second
+const defaultIdleKillGrace = 30 * time.Second
 
-// idleGrace returns the time between SIGTERM and SIGKILL when the handler goes to sleep.
-func (c *Config) idleGrace() time.Duration {
-	if c.unset.kill.is(c.KillGrace) {
-		return defaultIdleGrace
+// idleKillGrace returns the time between SIGTERM and SIGKILL when the handler goes to sleep.
+func (c *Config) idleKillGrace() time.Duration {
+	if c.unset.kill.matches(c.KillGrace) {
+		return defaultIdleKillGrace
 	}
 	return c.KillGrace
 }
 
-func (c *Config) restartsHandler() bool {
+func (c *Config) mayRestartHandler() bool {
 	return c.HandlerIdleTimeout > 0 || c.HandlerMaxRequests > 0 || c.restartsOnCrash() || c.restartsWhenStuck()
 }
 
@@ -50,7 +50,7 @@ func (c *Config) checkSleep(report reportFunc) {
 	case len(c.Command) == 0:
 		report("handler_idle_timeout", value, "off, or a command in fprocess or after --: fwatchdog can only stop a handler that it has started")
 	}
-	if !slices.Contains([]string{"", "stop", sleepHibernate}, c.HandlerSleep) {
+	if !slices.Contains([]string{"", "stop", sleepModeHibernate}, c.HandlerSleep) {
 		report("handler_sleep", c.HandlerSleep, "stop or hibernate")
 	}
 }
@@ -89,17 +89,17 @@ func (w *Watchdog) httpRunner() (_ call.Runner, err error) {
 	}
 	p.BufferBody, p.MaxBody = c.BufferHTTP, c.MaxBody
 	if p.BufferBody {
-		p.MaxBody = c.maxBuffered()
+		p.MaxBody = c.maxBufferedBodySize()
 	}
 	p.Reuse, p.OnConnect, p.HTTP2 = reuseModes[c.Reuse], w.metrics.countConnections(), httpserver.HasHTTP2
-	p.HideDisconnect, p.Memory.Free = c.HideDisconnect, c.newFreeMemory()
+	p.HideDisconnect, p.Memory.Free = c.HideDisconnect, c.newFreeMemoryFunc()
 	p.Follower = &call.AbandonedTracker{Timeout: cmp.Or(w.timeouts.Exec, c.WriteTimeout), KeepsSlot: c.MaxInflight > 0, Warnf: w.log.warnf}
 	only, _ := strconv.ParseUint(c.serverPort, 10, 16)
 	cfg := handler.Config{
 		Command: c.Command, Environ: c.Environ, FindPort: c.UpstreamURL == "", OnlyPort: uint16(only), NamedPort: c.wrappedServerPort(), OwnsProcess: w.ownsProcess(),
-		IdleTimeout: c.HandlerIdleTimeout, WakeTimeout: cmp.Or(w.timeouts.Exec, w.timeouts.Silence.Value), IdleGrace: c.idleGrace(), Abort: w.kill, HibernateTimeout: c.HibernateTimeout,
+		IdleTimeout: c.HandlerIdleTimeout, WakeTimeout: cmp.Or(w.timeouts.Exec, w.timeouts.Silence.Value), IdleGrace: c.idleKillGrace(), Abort: w.kill, HibernateTimeout: c.HibernateTimeout,
 		BusyWithin: cmp.Or(c.HandlerIdleTimeout, c.parentIdleTime), MeasureWork: c.AwakeWhileBusy, OnDemand: c.HandlerIdleTimeout > 0 || c.replica,
-		MaxRequests: c.HandlerMaxRequests, JobTimeout: w.timeouts.HandlerLimit(),
+		MaxRequests: c.HandlerMaxRequests, JobTimeout: w.timeouts.HandlerTimeout(),
 		Reaper: w.reaper, Proxy: p, CopyOutput: w.logOutput.copy, OnEvent: w.onEvent, Logf: w.log.printf,
 		Draining: func() bool { return w.health.State() >= health.Draining },
 	}
@@ -109,11 +109,11 @@ func (w *Watchdog) httpRunner() (_ call.Runner, err error) {
 	cfg.HasNeighbors = c.replica
 	cfg.Restart, cfg.FaultGrace = c.restartsOnCrash(), c.KillGrace
 	if c.restartsWhenStuck() {
-		cfg.Stuck = func() bool { return w.probes.onlyTimeoutsFor(c.StuckTimeout) }
+		cfg.Stuck = func() bool { return w.probes.allRequestsTimedOutFor(c.StuckTimeout) }
 	}
 	p.KeepUnsent = cfg.Restart || cfg.Stuck != nil
 	if w.ownsProcess() {
-		cfg.Streams = c.sharedStreams(w.Stdout, w.Stderr)
+		cfg.Streams = c.inheritedStdio(w.Stdout, w.Stderr)
 	}
 	w.interactive = cfg.Streams.Stderr != nil
 	if c.ReadyPath != "" {
@@ -131,13 +131,13 @@ func (w *Watchdog) httpRunner() (_ call.Runner, err error) {
 	w.proxy, w.supervisor = p, handler.New(cfg)
 	w.probes.supervisor = w.supervisor
 	w.admission.Handler = w.supervisor
-	if c.restartsHandler() {
-		w.metrics.registerSleep(w.supervisor.IsAsleep, w.supervisor.RestartTime)
+	if c.mayRestartHandler() {
+		w.metrics.registerSleepMetrics(w.supervisor.IsAsleep, w.supervisor.RestartTime)
 		w.admission.HandsBack, w.chain.Failure = w.shouldRejectDuringRestart, w.supervisor.Failure
 	}
 	if cfg.Restart {
-		w.metrics.registerCrashes()
+		w.metrics.registerCrashMetrics()
 		w.chain.Responds = w.supervisor.RecordResponse
 	}
-	return call.Forward(w.supervisor, p), nil
+	return call.ProxyRunner(w.supervisor, p), nil
 }

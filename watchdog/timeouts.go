@@ -16,9 +16,9 @@ type defaultTimeout struct {
 	valid bool
 }
 
-// is reports whether a field with the value d still has its default: neither a variable nor the
+// matches reports whether a field with the value d still has its default: neither a variable nor the
 // program has set it.
-func (v defaultTimeout) is(d time.Duration) bool { return v.valid && v.value == d }
+func (v defaultTimeout) matches(d time.Duration) bool { return v.valid && v.value == d }
 
 // defaultTimeouts are the timeouts that FromEnv or DefaultConfig has given their defaults.
 type defaultTimeouts struct{ read, write, exec, client, queue, shutdown, kill defaultTimeout }
@@ -45,13 +45,13 @@ func (c *Config) extendDefaultTimeouts() {
 	if longest == 0 {
 		longest = max(t.Exec, t.Read)
 	}
-	if c.unset.shutdown.is(c.ShutdownTimeout) {
+	if c.unset.shutdown.matches(c.ShutdownTimeout) {
 		c.ShutdownTimeout = max(c.ShutdownTimeout, longest)
 		c.unset.shutdown.value = c.ShutdownTimeout
 	}
-	if c.unset.queue.is(c.QueueTimeout) && c.QueueTimeout > 0 {
+	if c.unset.queue.matches(c.QueueTimeout) && c.QueueTimeout > 0 {
 		switch {
-		case c.unset.exec.is(c.ExecTimeout):
+		case c.unset.exec.matches(c.ExecTimeout):
 			c.QueueTimeout = max(c.QueueTimeout, longest)
 		case t.Exec == 0:
 			c.QueueTimeout = 0
@@ -63,11 +63,11 @@ func (c *Config) extendDefaultTimeouts() {
 }
 
 func (c *Config) timeouts() (t call.Timeouts) {
-	readSet, execSet := !c.unset.read.is(c.ReadTimeout), !c.unset.exec.is(c.ExecTimeout)
+	readSet, execSet := !c.unset.read.matches(c.ReadTimeout), !c.unset.exec.matches(c.ExecTimeout)
 	if readSet {
 		t.Read = c.ReadTimeout
 	}
-	if !c.unset.write.is(c.WriteTimeout) {
+	if !c.unset.write.matches(c.WriteTimeout) {
 		t.Write = c.WriteTimeout
 	}
 	if execSet {
@@ -79,7 +79,7 @@ func (c *Config) timeouts() (t call.Timeouts) {
 	if t.Write > c.ExecTimeout || c.ExecTimeout == 0 {
 		t.Silence.Name, t.Silence.Value = "write_timeout", c.WriteTimeout
 	}
-	if !readSet && c.unset.client.is(c.ClientTimeout) && t.Write == 0 {
+	if !readSet && c.unset.client.matches(c.ClientTimeout) && t.Write == 0 {
 		t.UploadSilence = call.TimeLimit{Name: "read_timeout", Value: c.ReadTimeout, Silence: true}
 	}
 	return t

@@ -132,7 +132,7 @@ func (i *instance) pacedRequest(lines int, pause time.Duration, upload int, head
 func TestTimeoutsInEveryMode(t *testing.T) {
 	programtest.SkipIfShort(t)
 	t.Parallel()
-	const async = contract.HeaderAsyncTime + ": 1h\r\n"
+	const async = contract.HeaderAsyncTimeout + ": 1h\r\n"
 	for _, c := range []struct {
 		name, env, header string
 		// pause is in fifths of the default, which is also the value of $d.
@@ -154,7 +154,7 @@ func TestTimeoutsInEveryMode(t *testing.T) {
 		{name: "async", header: async, lines: 1, pause: 8},
 		{name: "async with exec_timeout", env: "exec_timeout=$d", header: async, lines: 1, pause: 1000, exceeded: "exec_timeout of $d exceeded"},
 		{name: "async with X-Timeout", header: async + "X-Timeout: $d\r\n", lines: 1, pause: 1000, exceeded: "X-Timeout of $d exceeded"},
-		{name: "async too long", header: contract.HeaderAsyncTime + ": $d\r\n", lines: 1, pause: 1000, exceeded: "WEIR_ASYNC_MAX_TIME of $d exceeded"},
+		{name: "async too long", header: contract.HeaderAsyncTimeout + ": $d\r\n", lines: 1, pause: 1000, exceeded: "WEIR_ASYNC_MAX_TIME of $d exceeded"},
 	} {
 		for _, mode := range []Mode{ModeHTTP, ModeStreaming, ModeSerializing, ModeClassic, ModeInproc} {
 			if mode == ModeInproc && c.upload > 0 && c.env != "" && c.exceeded != "" {

@@ -30,7 +30,7 @@ const (
 	ReuseOff  Reuse = "off"
 )
 
-const expectedReuse = "auto, on or off"
+const validReuseValues = "auto, on or off"
 
 // UnmarshalText implements encoding.TextUnmarshaler. It also accepts the other spellings of booleans.
 func (r *Reuse) UnmarshalText(text []byte) error {
@@ -38,7 +38,7 @@ func (r *Reuse) UnmarshalText(text []byte) error {
 	case len(text) == 0 || strings.EqualFold(string(text), "auto"):
 		*r = ReuseAuto
 	case !ok:
-		return errors.New(expectedReuse)
+		return errors.New(validReuseValues)
 	case on:
 		*r = ReuseOn
 	default:
@@ -48,14 +48,14 @@ func (r *Reuse) UnmarshalText(text []byte) error {
 }
 
 // reuseModes has the valid values of Reuse.
-var reuseModes = map[Reuse]proxy.Reuse{ReuseAuto: proxy.ReuseAuto, ReuseOn: proxy.ReuseAlways, ReuseOff: proxy.ReuseNever}
+var reuseModes = map[Reuse]proxy.ReusePolicy{ReuseAuto: proxy.ReuseAuto, ReuseOn: proxy.ReuseAlways, ReuseOff: proxy.ReuseNever}
 
-// lookupTimeout limits how long the start waits for the addresses of the upstream's host.
-const lookupTimeout = 2 * time.Second
+// dnsLookupTimeout limits how long the start waits for the addresses of the upstream's host.
+const dnsLookupTimeout = 2 * time.Second
 
-// checkOwnUpstream returns an error if upstream_url leads to one of the watchdog's ports. They
+// checkUpstreamIsNotSelf returns an error if upstream_url leads to one of the watchdog's ports. They
 // must be open, because a port of 0 is not known earlier.
-func (w *Watchdog) checkOwnUpstream() error {
+func (w *Watchdog) checkUpstreamIsNotSelf() error {
 	u, err := url.Parse(w.cfg.UpstreamURL)
 	if w.cfg.Mode != ModeHTTP || err != nil || u.Scheme != "http" {
 		return nil
@@ -73,7 +73,7 @@ func (w *Watchdog) checkOwnUpstream() error {
 
 // resolveHost returns the addresses of host, or none if they are unknown.
 func resolveHost(host string) []netip.Addr {
-	ctx, cancel := context.WithTimeout(context.Background(), lookupTimeout)
+	ctx, cancel := context.WithTimeout(context.Background(), dnsLookupTimeout)
 	defer cancel()
 	addrs, err := net.DefaultResolver.LookupNetIP(ctx, "ip", host)
 	if name, _ := os.Hostname(); err != nil && (strings.EqualFold(host, name) || strings.EqualFold(strings.TrimSuffix(host, "."), "localhost")) {

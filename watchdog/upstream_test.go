@@ -26,7 +26,7 @@ func TestUpstreamThatIsTheWatchdog(t *testing.T) {
 		t.Helper()
 		w := &Watchdog{cfg: Config{Mode: ModeHTTP, UpstreamURL: "http://" + upstream},
 			listener: listenerAt{address: listen + ":80"}, metricsListener: listenerAt{address: listen + ":8081"}}
-		if err := w.checkOwnUpstream(); (err != nil) != refused {
+		if err := w.checkUpstreamIsNotSelf(); (err != nil) != refused {
 			t.Errorf("listening at %s, upstream %s: %v", listen, upstream, err)
 		}
 	}

@@ -38,7 +38,7 @@ type reportFunc func(name, value, expected string)
 func (c *Config) check(report reportFunc) {
 	c.checkMode(report)
 	c.checkPorts(report)
-	c.checkTimes(report)
+	c.checkDurations(report)
 	c.checkQueue(report)
 	c.checkProbePaths(report)
 	c.checkLightRequests(report)
@@ -48,8 +48,8 @@ func (c *Config) check(report reportFunc) {
 	if c.MinDisk != (Threshold{}) && c.DiskPath == "" {
 		report("disk_path", "", "a directory, unless "+contract.SettingName("min_disk")+" is off")
 	}
-	if c.MaxHeader < 0 || c.MaxHeader > maxHeader {
-		report("max_header", strconv.FormatInt(c.MaxHeader, 10), fmt.Sprintf("a number of bytes up to %d", maxHeader))
+	if c.MaxHeader < 0 || c.MaxHeader > maxHeaderBytes {
+		report("max_header", strconv.FormatInt(c.MaxHeader, 10), fmt.Sprintf("a number of bytes up to %d", maxHeaderBytes))
 	}
 	if c.DiskSize < 0 {
 		report("disk_size", strconv.FormatInt(c.DiskSize, 10), "a number of bytes, not negative")
@@ -98,7 +98,7 @@ func (c *Config) checkMode(report reportFunc) {
 			report("http_upstream_url", c.UpstreamURL, expected)
 		}
 		if _, ok := reuseModes[c.Reuse]; !ok {
-			report("upstream_reuse", string(c.Reuse), expectedReuse)
+			report("upstream_reuse", string(c.Reuse), validReuseValues)
 		}
 	case ModeStatic:
 		if c.StaticPath == "" {
@@ -170,7 +170,7 @@ func (c *Config) checkPorts(report reportFunc) {
 // durations cannot overflow.
 const maxDuration = time.Duration(1 << 62)
 
-func (c *Config) checkTimes(report reportFunc) {
+func (c *Config) checkDurations(report reportFunc) {
 	for _, t := range []struct {
 		name string
 		d    time.Duration

@@ -13,8 +13,8 @@ import (
 
 // fwatchdog -wrap PORT: a server that was not written for fwatchdog behaves as it does behind tini.
 
-// wrapDefaults replace the defaults of these settings.
-var wrapDefaults = map[string]string{"exec_timeout": "0", "prefix_logs": "false"}
+// wrapFlagDefaults replace the defaults of these settings.
+var wrapFlagDefaults = map[string]string{"exec_timeout": "0", "prefix_logs": "false"}
 
 // Wrap is FromCommand for an HTTP server that was not written for the watchdog, and listens on port: "80", or "80/tcp" as in
 // a Dockerfile. The Watchdog looks for no other port, and leaves the variable PORT alone. Unless environ says otherwise,
@@ -28,21 +28,21 @@ func Wrap(port string, command, environ []string) (Config, error) {
 	if len(command) == 0 {
 		return Config{}, errors.New("-wrap needs the server's command, as in: fwatchdog -wrap 80 -- COMMAND")
 	}
-	env := settings.Environ(environ)
-	for name, value := range wrapDefaults {
+	env := settings.ParseEnviron(environ)
+	for name, value := range wrapFlagDefaults {
 		if env[name] == "" { // a name with the prefix comes first in any case
 			env[name] = value
 		}
 	}
-	cfg, err := fromVariables(command, environ, env, ModeHTTP)
+	cfg, err := configFromEnvMap(command, environ, env, ModeHTTP)
 	if err != nil {
 		return Config{}, err
 	}
 	cfg.wrapPort = uint16(number)
 	if cfg.UpstreamURL == "" {
-		cfg.UpstreamURL = cfg.wrapURL()
+		cfg.UpstreamURL = cfg.wrappedServerURL()
 	}
-	if err := cfg.checkWrap(); err != nil {
+	if err := cfg.checkWrapFlag(); err != nil {
 		return Config{}, err
 	}
 	return cfg, nil
@@ -50,20 +50,22 @@ func Wrap(port string, command, environ []string) (Config, error) {
 
 func (c *Config) wrapsServer() bool { return c.wrapPort != 0 }
 
-// sharesShutdownTimeout reports whether a stopping server gets what requests have left of ShutdownTimeout.
-func (c *Config) sharesShutdownTimeout() bool { return c.wrapsServer() && c.unset.kill.is(c.KillGrace) }
+// killGraceUsesShutdownTimeout reports whether a stopping server gets what requests have left of ShutdownTimeout.
+func (c *Config) killGraceUsesShutdownTimeout() bool {
+	return c.wrapsServer() && c.unset.kill.matches(c.KillGrace)
+}
 
-func (c *Config) wrapURL() string { return fmt.Sprint("http://127.0.0.1:", c.wrapPort) }
+func (c *Config) wrappedServerURL() string { return fmt.Sprint("http://127.0.0.1:", c.wrapPort) }
 
 // wrappedServerPort returns the port of -wrap, or 0 if there is none or upstream_url replaces it.
 func (c *Config) wrappedServerPort() uint16 {
-	if c.UpstreamURL != c.wrapURL() {
+	if c.UpstreamURL != c.wrappedServerURL() {
 		return 0
 	}
 	return c.wrapPort
 }
 
-func (c *Config) checkWrap() error {
+func (c *Config) checkWrapFlag() error {
 	port := int(c.wrappedServerPort())
 	switch {
 	case c.Mode != ModeHTTP:
@@ -77,8 +79,8 @@ func (c *Config) checkWrap() error {
 	return nil
 }
 
-// wrapAdvice says what to do if the server does not listen on the port of -wrap, but at these URLs.
-func wrapAdvice(urls []string) string {
+// wrapPortAdvice says what to do if the server does not listen on the port of -wrap, but at these URLs.
+func wrapPortAdvice(urls []string) string {
 	var flags []string
 	for _, text := range urls {
 		if u, err := url.Parse(text); err == nil && !slices.Contains(flags, "-wrap "+u.Port()) {

@@ -241,7 +241,7 @@ func (c *crashTest) finish() {
 		if call.kind != withCallback {
 			continue
 		}
-		p.waitCall(id, "has delivered its callback", func(o queue.Call) bool { return o.Callback != nil && o.Callback.State == queue.Succeeded })
+		p.waitCall(id, "has delivered its callback", func(o queue.Call) bool { return o.Callback != nil && o.Callback.State == queue.StateSucceeded })
 		c.mu.Lock()
 		if c.callbacks[callIDOf(id)] == 0 {
 			c.t.Errorf("no callback for %s", id)
@@ -254,14 +254,14 @@ func (c *crashTest) finish() {
 }
 
 func (c *crashTest) checkResult(call *sentCall, result queue.Call, letters int) {
-	want, code, attempts := queue.Succeeded, http.StatusOK, 1
+	want, code, attempts := queue.StateSucceeded, http.StatusOK, 1
 	switch call.kind {
 	case retried:
 		attempts = 2
 	case badRequest:
-		want, code = queue.Failed, http.StatusBadRequest
+		want, code = queue.StateFailed, http.StatusBadRequest
 	case failing:
-		want, code, attempts = queue.Dead, http.StatusInternalServerError, 2
+		want, code, attempts = queue.StateDead, http.StatusInternalServerError, 2
 	}
 	if call.kind == failing && result.Code == http.StatusBadGateway { // its pod was killed during the last attempt
 		code = result.Code
@@ -270,7 +270,7 @@ func (c *crashTest) checkResult(call *sentCall, result queue.Call, letters int) 
 	if result.State != want || result.Code != code || result.Attempts < attempts || result.ID != call.id {
 		c.t.Errorf("%s: %+v, want %s with %d", call.path(), result, want, code)
 	}
-	if letters > 1 || (letters > 0) != (want != queue.Succeeded) {
+	if letters > 1 || (letters > 0) != (want != queue.StateSucceeded) {
 		c.t.Errorf("%s is %s and has %d dead letters", result.ID, result.State, letters)
 	}
 }

@@ -54,7 +54,7 @@ func TestOutageIsShownAndLosesNoCall(t *testing.T) {
 		t.Fatal(err)
 	}
 	for _, call := range p.waitAllEnded(ids) {
-		if call.State != queue.Succeeded {
+		if call.State != queue.StateSucceeded {
 			t.Errorf("%+v", call)
 		}
 	}

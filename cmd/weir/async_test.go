@@ -78,7 +78,7 @@ func TestRetryTimes(t *testing.T) {
 	id := p.submitAccepted("four?status=500&size=10", "")
 	var next, ended []time.Time
 	call := p.waitCall(id, "has ended", func(c queue.Call) bool {
-		if c.State == queue.Retrying && !c.Next.IsZero() && !slices.ContainsFunc(next, c.Next.Equal) {
+		if c.State == queue.StateRetrying && !c.Next.IsZero() && !slices.ContainsFunc(next, c.Next.Equal) {
 			next, ended = append(next, c.Next), append(ended, c.Ended)
 		}
 		return c.State.Ended()
@@ -99,25 +99,25 @@ func TestRetryTimes(t *testing.T) {
 			t.Errorf("attempt %d has X-Retry %q", i+1, e.Retry)
 		}
 	}
-	if call.State != queue.Dead || call.Attempts != 4 || call.MaxAttempts != 4 || len(attempts) != 4 ||
+	if call.State != queue.StateDead || call.Attempts != 4 || call.MaxAttempts != 4 || len(attempts) != 4 ||
 		call.Code != http.StatusInternalServerError || !strings.HasPrefix(call.Reason, "attempts") {
 		t.Errorf("%+v after %d attempts", call, len(attempts))
 	}
 
 	id = p.submitAccepted("four?status=503,200&retry-after=3", "")
-	call = p.waitCall(id, "waits for its next attempt", func(c queue.Call) bool { return c.State == queue.Retrying && !c.Next.IsZero() })
+	call = p.waitCall(id, "waits for its next attempt", func(c queue.Call) bool { return c.State == queue.StateRetrying && !c.Next.IsZero() })
 	if wait := call.Next.Sub(call.Ended); wait != 3*time.Second {
 		t.Errorf("retry %v after a response with Retry-After: 3", wait)
 	}
-	if call := p.waitEnded(id); call.State != queue.Succeeded || call.Attempts != 2 {
+	if call := p.waitEnded(id); call.State != queue.StateSucceeded || call.Attempts != 2 {
 		t.Errorf("%+v", call)
 	}
-	if call := p.waitEnded(p.submitAccepted("four?status=502", "")); call.State != queue.Failed || call.Code != http.StatusBadGateway || call.Attempts != 1 {
+	if call := p.waitEnded(p.submitAccepted("four?status=502", "")); call.State != queue.StateFailed || call.Code != http.StatusBadGateway || call.Attempts != 1 {
 		t.Errorf("a status that is not in retry.codes: %+v", call)
 	}
 
 	id = p.submitAccepted("late?status=500", "")
-	p.waitCall(id, "waits for its next attempt", func(c queue.Call) bool { return c.State == queue.Retrying && !c.Next.IsZero() })
+	p.waitCall(id, "waits for its next attempt", func(c queue.Call) bool { return c.State == queue.StateRetrying && !c.Next.IsZero() })
 	p.request(http.MethodDelete, "/async-call/"+id, "").check(t, http.StatusOK, `"state":"failed"`, `"reason":"cancelled"`)
 }
 
@@ -131,9 +131,9 @@ func TestCancel(t *testing.T) {
 	running := p.submitAccepted("one?ms=600000", "")
 	queued := p.submitAccepted("one?ms=1", "")
 	next := p.submitAccepted("one?ms=1", "")
-	p.waitCall(running, "is running", func(c queue.Call) bool { return c.State == queue.Running })
+	p.waitCall(running, "is running", func(c queue.Call) bool { return c.State == queue.StateRunning })
 	p.Until("the handler has the first call", func() bool { return len(entriesOf(requests.read(), running, eventStarted)) == 1 })
-	if call, code := p.status(queued); call.State != queue.Queued || code != http.StatusOK {
+	if call, code := p.status(queued); call.State != queue.StateQueued || code != http.StatusOK {
 		t.Errorf("%d %+v", code, call)
 	}
 	for _, id := range []string{queued, running} {
@@ -141,7 +141,7 @@ func TestCancel(t *testing.T) {
 		p.request(http.MethodDelete, "/async-call/"+id, "").check(t, http.StatusConflict, "has ended")
 	}
 	p.Until("the request of the handler ends", func() bool { return len(entriesOf(requests.read(), running, eventDisconnected)) == 1 })
-	if call := p.waitEnded(next); call.State != queue.Succeeded {
+	if call := p.waitEnded(next); call.State != queue.StateSucceeded {
 		t.Errorf("the next call: %+v", call)
 	}
 	all := requests.read()
@@ -156,7 +156,7 @@ func TestCancel(t *testing.T) {
 	p.request(http.MethodDelete, "/async-function/"+id, "").check(t, http.StatusOK, `"reason":"cancelled"`)
 	// OpenFaaS's clients use it with the X-Call-Id of the 202.
 	running, queued = p.submitAccepted("one?ms=600000", ""), p.submitAccepted("one?ms=600000", "", "X-Call-Id: order-17")
-	p.waitCall(running, "is running", func(c queue.Call) bool { return c.State == queue.Running })
+	p.waitCall(running, "is running", func(c queue.Call) bool { return c.State == queue.StateRunning })
 	for _, call := range [][2]string{{queued, "order-17"}, {running, callIDOf(running)}} {
 		p.request(http.MethodDelete, "/async-function/"+call[1], "").check(t, http.StatusOK, `"reason":"cancelled"`, call[0])
 		p.request(http.MethodDelete, "/async-function/"+call[1], "").check(t, http.StatusConflict, "has ended")
@@ -214,7 +214,7 @@ func TestDeadLetters(t *testing.T) {
 	r = p.request(http.MethodPost, "/system/dead-letters/"+first, "")
 	r.check(t, http.StatusAccepted)
 	resent := strings.TrimPrefix(r.Header.Get("Location"), "/async-call/")
-	if call := p.waitEnded(resent); call.State != queue.Dead || call.Resent != first || call.CallID != "trace-1" {
+	if call := p.waitEnded(resent); call.State != queue.StateDead || call.Resent != first || call.CallID != "trace-1" {
 		t.Errorf("sent again: %+v", call)
 	}
 	if received := entriesOf(requests.read(), "trace-1", eventStarted); len(received) != 2 || received[1].Body != hashOf("body of the first") || received[1].URI != "/some/path?status=500" {
@@ -229,7 +229,7 @@ func TestDeadLetters(t *testing.T) {
 	if all = p.deadLetters(); len(all) != 1 || all[0].ID != resent {
 		t.Errorf("%+v", all)
 	}
-	if call, code := p.status(second); code != http.StatusOK || call.State != queue.Dead {
+	if call, code := p.status(second); code != http.StatusOK || call.State != queue.StateDead {
 		t.Errorf("the status of a deleted dead letter: %d %+v", code, call)
 	}
 }
@@ -258,11 +258,11 @@ func TestCallbacks(t *testing.T) {
 	p := startAsync(t, "functions:\n"+loggingFunction(t, "echo", requests, nil, fastRetries)+loggingFunction(t, "next", requests, nil, fastRetries), "WEIR_CALLBACK_ALLOW=127.0.0.1")
 	id := p.submitAccepted("echo?n=1", "hello", "X-Callback-Url: "+failsOnce.URL+"/path?key=confidential#x", "X-Call-Id: trace-2")
 	call := p.waitCall(id, "has a callback that failed once", func(c queue.Call) bool { return c.Callback != nil && c.Callback.Attempts == 1 })
-	if call.State != queue.Succeeded || call.Callback.State != queue.Retrying || call.Callback.Code != http.StatusServiceUnavailable || call.Callback.Next.IsZero() {
+	if call.State != queue.StateSucceeded || call.Callback.State != queue.StateRetrying || call.Callback.Code != http.StatusServiceUnavailable || call.Callback.Next.IsZero() {
 		t.Errorf("%+v %+v", call, call.Callback)
 	}
 	call = p.waitCall(id, "has delivered its callback", func(c queue.Call) bool { return c.Callback != nil && c.Callback.State.Ended() })
-	if call.Callback.State != queue.Succeeded || call.Callback.Attempts != 2 || call.Callback.URL != failsOnce.URL+"/path" {
+	if call.Callback.State != queue.StateSucceeded || call.Callback.Attempts != 2 || call.Callback.URL != failsOnce.URL+"/path" {
 		t.Errorf("%+v", call.Callback)
 	}
 	mu.Lock()
@@ -276,7 +276,7 @@ func TestCallbacks(t *testing.T) {
 
 	id = p.submitAccepted("echo?n=2", "hello", "X-Callback-Url: "+p.URL+"/function/next/from/echo?n=3")
 	call = p.waitCall(id, "has submitted its callback as a call", func(c queue.Call) bool { return c.Callback != nil && c.Callback.Call != "" })
-	if next := p.waitEnded(call.Callback.Call); next.Function != "next.default" || next.State != queue.Succeeded {
+	if next := p.waitEnded(call.Callback.Call); next.Function != "next.default" || next.State != queue.StateSucceeded {
 		t.Errorf("%+v", next)
 	}
 	p.WaitLog("trace-2") // the X-Call-Id

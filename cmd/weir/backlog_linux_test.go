@@ -59,8 +59,8 @@ func TestCancelAllAndDeleteAllAskFirst(t *testing.T) {
 		line, question, done, path string
 		state                      queue.State
 	}{
-		{"calls delete --all f", "Delete 1 failed call of f", "1 failed call deleted", "f?status=400", queue.Failed},
-		{"calls cancel --all f", "Cancel 1 call of f", "1 call canceled", "f?status=500", queue.Retrying},
+		{"calls delete --all f", "Delete 1 failed call of f", "1 failed call deleted", "f?status=400", queue.StateFailed},
+		{"calls cancel --all f", "Cancel 1 call of f", "1 call canceled", "f?status=500", queue.StateRetrying},
 	} {
 		add := func() { p.submitAndWait(verb.path, "", verb.state) }
 		add()

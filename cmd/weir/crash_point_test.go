@@ -150,10 +150,10 @@ func (s *crashingStore) AckAll(ctx context.Context, deliveries []queue.Delivery)
 	return s.Store.AckAll(ctx, own)
 }
 
-func (s *crashingStore) SaveUnless(ctx context.Context, id queue.ID, data []byte, keep time.Duration, ended func([]byte) bool) error {
+func (s *crashingStore) SaveUnlessEnded(ctx context.Context, id queue.ID, data []byte, keep time.Duration, ended func([]byte) bool) error {
 	s.reach("before save")
 	defer s.reach("after save")
-	return s.Store.SaveUnless(ctx, id, data, keep, ended)
+	return s.Store.SaveUnlessEnded(ctx, id, data, keep, ended)
 }
 
 func (s *crashingStore) AddDeadLetter(ctx context.Context, lane queue.Lane, id queue.ID, letter []byte) error {

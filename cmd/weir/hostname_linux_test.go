@@ -23,7 +23,7 @@ func TestAnyHostName(t *testing.T) {
 			programtest.SetHostName(t, name)
 			p := startAsync(t, stack, "OTEL_EXPORTER_OTLP_ENDPOINT="+c.url)
 			p.get("/function/f", traceparent(coldTrace)).check(t, http.StatusOK)
-			if call := p.waitEnded(p.submitAccepted("f", "")); call.State != queue.Succeeded {
+			if call := p.waitEnded(p.submitAccepted("f", "")); call.State != queue.StateSucceeded {
 				t.Errorf("asynchronous call: %+v", call)
 			}
 			p.Signal(syscall.SIGTERM) // exports the remaining spans

@@ -17,6 +17,6 @@ import (
 var version, commit = "dev", "unknown" // set by the linker
 
 func main() {
-	version, commit := buildinfo.Complete(version, commit)
+	version, commit := buildinfo.VersionAndCommit(version, commit)
 	os.Exit(cli.Main(os.Args[1:], server.Options{Version: version, Commit: commit}))
 }

@@ -43,7 +43,7 @@ func TestStatusShowsRequestsThatWaitForMemory(t *testing.T) {
 	t.Cleanup(load.Wait)
 	for range 3 {
 		load.Go(func() {
-			for wait.For(t.Context(), 10*time.Millisecond) == nil {
+			for wait.Sleep(t.Context(), 10*time.Millisecond) == nil {
 				r, _ := http.NewRequestWithContext(t.Context(), http.MethodGet, p.URL+path, nil)
 				if response, err := client.Do(r); err == nil {
 					response.Body.Close()

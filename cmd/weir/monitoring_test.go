@@ -86,7 +86,7 @@ scrape_configs:
 	} {
 		for range clients {
 			load.Go(func() {
-				for wait.For(t.Context(), 200*time.Millisecond) == nil {
+				for wait.Sleep(t.Context(), 200*time.Millisecond) == nil {
 					r, _ := http.NewRequestWithContext(t.Context(), http.MethodPost, target, nil)
 					r.Header.Set("X-Callback-Url", p.URL+"/function/failing")
 					if response, err := client.Do(r); err == nil {

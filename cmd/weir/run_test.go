@@ -188,7 +188,7 @@ func TestRunKeepsCallsUntilTheCommandWorks(t *testing.T) {
 	p.Signal(syscall.SIGINT)
 	p.Wait()
 	p.Args = []string{"run", "--name", "f", fixedServer(t), "127.0.0.1:$PORT"}
-	p.launchRun().waitCall(id, "has succeeded", func(c queue.Call) bool { return c.State == queue.Succeeded })
+	p.launchRun().waitCall(id, "has succeeded", func(c queue.Call) bool { return c.State == queue.StateSucceeded })
 }
 
 func TestTwoRunsAtOnce(t *testing.T) {

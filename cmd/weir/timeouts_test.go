@@ -24,7 +24,7 @@ func TestCallStatusNamesTheLimit(t *testing.T) {
 		entry("unset", "sleep 1000", "mode: streaming")+
 		entry("env", "env", "mode: streaming"),
 		"WEIR_ASYNC_MAX_TIME=2s", "WEIR_CLIENT_TIMEOUT=1s")
-	const header = contract.HeaderAsyncTime + ": 1ns"
+	const header = contract.HeaderAsyncTimeout + ": 1ns"
 	calls := map[string]string{}
 	for name, want := range map[string]string{
 		"silent": "exec_timeout of 200ms exceeded", "begun": "write_timeout of 300ms exceeded",

@@ -53,7 +53,7 @@ func TestUpHasAQueueForEachProject(t *testing.T) {
 	a.Args = []string{"up", "-f", "link/stack.yaml"}
 	a.Launch().Ready()
 	a.waitStore()
-	if call, _ := a.status(id); call.State != queue.Succeeded {
+	if call, _ := a.status(id); call.State != queue.StateSucceeded {
 		t.Errorf("after a restart: %+v", call)
 	}
 	if files, err := os.ReadDir(filepath.Join(a.Dir, "project")); err != nil || len(files) != 1 {

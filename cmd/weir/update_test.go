@@ -55,7 +55,7 @@ func checkUpdate(t *testing.T, path string, interrupted bool) {
 		t.Errorf("new dead letters: %+v", letters)
 	}
 	for name := range fixtureFunctions {
-		if call := p.waitEnded(p.submitAccepted(name+"/new", "")); call.State != queue.Succeeded {
+		if call := p.waitEnded(p.submitAccepted(name+"/new", "")); call.State != queue.StateSucceeded {
 			t.Errorf("a new call of %s: %+v", name, call)
 		}
 	}
@@ -89,7 +89,7 @@ func (c *storedCall) checkOpens(p *program, server *fixtureServer, port int) {
 		checkKeepsFields(t, c.Path, c.Status, p.get("/async-call/"+c.ID).text)
 	default:
 		c.checkRequest(t, server)
-		if call.State != queue.Succeeded || call.CallID != c.CallID || !bytes.Equal(call.Result.Body, reversed(c.Body)) || c.Function == "retrying" && call.Attempts < 2 {
+		if call.State != queue.StateSucceeded || call.CallID != c.CallID || !bytes.Equal(call.Result.Body, reversed(c.Body)) || c.Function == "retrying" && call.Attempts < 2 {
 			t.Errorf("%s: %+v", c.Path, call)
 		}
 	}
@@ -129,7 +129,7 @@ func (c *storedCall) checkRequest(t testing.TB, server *fixtureServer) {
 func (c *storedCall) checkCallback(t testing.TB, server *fixtureServer, call queue.Call) {
 	hadEnded := c.Function == "succeeded" || c.Function == "dead"
 	wasPending := hadEnded && c.Receiver == "busy"
-	if call.Callback == nil || call.Callback.State != queue.Succeeded || strings.Contains(call.Callback.URL, "token") || wasPending && call.Callback.Attempts < 2 {
+	if call.Callback == nil || call.Callback.State != queue.StateSucceeded || strings.Contains(call.Callback.URL, "token") || wasPending && call.Callback.Attempts < 2 {
 		t.Errorf("%s has the callback %+v", c.Path, call.Callback)
 	}
 	r, arrived := server.request(c.callbackPath())

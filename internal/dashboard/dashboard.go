@@ -20,7 +20,7 @@ import (
 )
 
 //go:embed static
-var static embed.FS
+var staticFiles embed.FS
 
 // Config has the sources of the dashboard. All are required.
 type Config struct {
@@ -58,21 +58,21 @@ var responseHeaders = map[string]string{
 	"Cache-Control":                "no-store",
 }
 
-// scriptHeader is sent by the script of the page. For other origins, browsers send such a header only after
+// csrfHeader is sent by the script of the page. For other origins, browsers send such a header only after
 // a successful preflight, and the dashboard rejects all preflights.
-const scriptHeader = "X-Weir-Dashboard"
+const csrfHeader = "X-Weir-Dashboard"
 
 // Handler returns the page and its API. Every request needs the password of the gateway.
 func Handler(cfg Config) http.Handler {
 	mux := http.NewServeMux()
-	mux.HandleFunc("GET /{$}", func(w http.ResponseWriter, r *http.Request) { http.ServeFileFS(w, r, static, "static/index.html") })
-	mux.Handle("GET /static/{file}", http.FileServerFS(static))
-	mux.Handle("GET /overview", requireScriptHeader(cfg.serveOverview))
-	management := requireScriptHeader(cfg.API.Management().ServeHTTP)
+	mux.HandleFunc("GET /{$}", func(w http.ResponseWriter, r *http.Request) { http.ServeFileFS(w, r, staticFiles, "static/index.html") })
+	mux.Handle("GET /static/{file}", http.FileServerFS(staticFiles))
+	mux.Handle("GET /overview", requireCSRFHeader(cfg.serveOverview))
+	management := requireCSRFHeader(cfg.API.ManagementHandler().ServeHTTP)
 	for _, route := range apiRoutes {
 		mux.Handle(route, management)
 	}
-	protected := cfg.API.Protect(mux)
+	protected := cfg.API.RequireAuth(mux)
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		for name, value := range responseHeaders {
 			w.Header().Set(name, value)
@@ -81,9 +81,9 @@ func Handler(cfg Config) http.Handler {
 	})
 }
 
-func requireScriptHeader(next http.HandlerFunc) http.HandlerFunc {
+func requireCSRFHeader(next http.HandlerFunc) http.HandlerFunc {
 	return func(w http.ResponseWriter, r *http.Request) {
-		if r.Header.Get(scriptHeader) == "" {
+		if r.Header.Get(csrfHeader) == "" {
 			http.Error(w, "this path is only for the dashboard's own page; the API is on the port of the gateway", http.StatusForbidden)
 			return
 		}
@@ -108,9 +108,9 @@ type functionRow struct {
 	// Fixed: weir cannot scale the function.
 	Fixed bool `json:"fixed,omitempty"`
 	// Problem is why pods do not start, or else a recent OOM kill, or else the ReplicaProblem.
-	Problem string          `json:"problem,omitempty"`
-	Memory  function.Memory `json:"memory,omitzero"`
-	Async   api.AsyncStatus `json:"async,omitzero"`
+	Problem string                `json:"problem,omitempty"`
+	Memory  function.MemoryStatus `json:"memory,omitzero"`
+	Async   api.AsyncStatus       `json:"async,omitzero"`
 	// Activity is nil if it is unknown.
 	*autoscaler.Activity
 }

@@ -27,7 +27,7 @@ import (
 
 // Main runs the program, and may exit. Its arguments are the variables that the linker sets.
 func Main(version, commit, defaultMode string) {
-	version, commit = buildinfo.Complete(version, commit)
+	version, commit = buildinfo.VersionAndCommit(version, commit)
 	showVersion := flag.Bool("version", false, "print the version and exit")
 	probe := flag.Bool("run-healthcheck", false, "exit with 0 if the running fwatchdog has been ready and does not drain, else with 1")
 	var wrap *string // nil without the flag
@@ -117,7 +117,7 @@ const gcPercent = 200
 func run(version, commit string, wrap *string, defaultMode watchdog.Mode) error {
 	parent.Connect()
 	defer parent.Flush()
-	contract.UseFlags(os.Getenv(contract.EnvRun) != "")
+	contract.UseFlagNamesInMessages(os.Getenv(contract.EnvStartedByWeirRun) != "")
 	if os.Getenv("GOGC") == "" {
 		debug.SetGCPercent(gcPercent)
 	}

@@ -33,14 +33,14 @@ type objectCache struct {
 
 	mu         sync.Mutex
 	fleet      *fleet.Fleet
-	scopes     map[string]*scope
+	scopes     map[string]*watchScope
 	namespaces map[string]*namespaceCache
 }
 
-// scope is one watched namespace, or all of them. Its functions are published
+// watchScope is one watched namespace, or all of them. Its functions are published
 // once every resource was listed: without its pods a function would look scaled
 // to zero.
-type scope struct {
+type watchScope struct {
 	unlisted map[string]bool
 	// unreadable: it could not be listed yet, and weir serves the others meanwhile.
 	unreadable bool
@@ -83,16 +83,16 @@ const (
 	kindLeases         = "Lease"
 	kindServices       = "Service"
 	kindEndpointSlices = "EndpointSlice"
-	// indexedServices are the Services as the cache stores them.
-	indexedServices = "targets of Services"
-	// servicePorts are the ports of the functions' Services, which follow from all others.
-	servicePorts = "ports of Services"
+	// serviceIndexResource are the Services as the cache stores them.
+	serviceIndexResource = "targets of Services"
+	// servicePortsResource are the ports of the functions' Services, which follow from all others.
+	servicePortsResource = "ports of Services"
 )
 
 func newObjectCache(log *slog.Logger, scopes []string, sendEvent func(client.ObjectRef, function.Event) bool) *objectCache {
-	c := &objectCache{log: log, sendEvent: sendEvent, scopes: map[string]*scope{}, namespaces: map[string]*namespaceCache{}}
+	c := &objectCache{log: log, sendEvent: sendEvent, scopes: map[string]*watchScope{}, namespaces: map[string]*namespaceCache{}}
 	for _, ns := range scopes {
-		c.scopes[ns] = &scope{unlisted: map[string]bool{kindDeployments: true, kindStatefulSets: true, kindPods: true, kindHPAs: true}, stale: map[string]bool{}}
+		c.scopes[ns] = &watchScope{unlisted: map[string]bool{kindDeployments: true, kindStatefulSets: true, kindPods: true, kindHPAs: true}, stale: map[string]bool{}}
 	}
 	return c
 }
@@ -136,7 +136,7 @@ func (c *objectCache) namespacesOf(scope string) []*namespaceCache {
 	return all
 }
 
-func (c *objectCache) scopeOf(namespace string) *scope {
+func (c *objectCache) scopeOf(namespace string) *watchScope {
 	if s := c.scopes[namespace]; s != nil {
 		return s
 	}
@@ -156,9 +156,9 @@ func (c *objectCache) isListed(scope string) bool {
 	return len(c.scopes[scope].unlisted) == 0
 }
 
-// refresh publishes or removes the functions of namespaces after a change of Leases. decided
+// refreshServedNamespaces publishes or removes the functions of namespaces after a change of Leases. decided
 // reports whether it is known who serves a scope.
-func (c *objectCache) refresh(decided func(scope string) bool) {
+func (c *objectCache) refreshServedNamespaces(decided func(scope string) bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	for name := range c.scopes {
@@ -179,10 +179,10 @@ func (c *objectCache) refreshNamespace(ns *namespaceCache) {
 	ns.published = synced
 	if synced {
 		for _, p := range ns.pods {
-			ns.assign(p)
+			ns.assignToWorkload(p)
 		}
 		for key := range ns.workloads {
-			c.publish(ns, key.name)
+			c.publishFunction(ns, key.name)
 		}
 		return
 	}
@@ -203,7 +203,7 @@ func (c *objectCache) markListed(scope, resource string) {
 	}
 	delete(s.unlisted, resource)
 	if len(s.unlisted) > 0 {
-		if s.unlisted[servicePorts] {
+		if s.unlisted[servicePortsResource] {
 			c.servicesChanged()
 		}
 		return
@@ -224,7 +224,7 @@ func (c *objectCache) putWorkload(parsed parsedObject) {
 	defer c.mu.Unlock()
 	ns := c.namespace(parsed.ref.Namespace)
 	key := keyOf(parsed.ref)
-	c.putTemplate(ns, parsed)
+	c.putPodTemplate(ns, parsed)
 	delete(ns.nonFunctionsAtZero, key)
 	if parsed.workload == nil {
 		if t := parsed.target; t.uid != "" && t.replicas == 0 {
@@ -250,7 +250,7 @@ func (c *objectCache) putWorkload(parsed parsedObject) {
 	} else if w.update(parsed.workload) {
 		c.assignPods(ns, w)
 	}
-	c.publish(ns, key.name)
+	c.publishFunction(ns, key.name)
 }
 
 func (c *objectCache) deleteWorkload(kind string, name types.NamespacedName) {
@@ -259,7 +259,7 @@ func (c *objectCache) deleteWorkload(kind string, name types.NamespacedName) {
 	ns, key := c.namespace(name.Namespace), workloadKey{kind, name.Name}
 	delete(ns.misconfigured, key)
 	delete(ns.nonFunctionsAtZero, key)
-	c.removeTemplate(ns, key)
+	c.removePodTemplate(ns, key)
 	c.removeWorkload(ns, key)
 	c.dropIfEmpty(ns)
 }
@@ -292,7 +292,7 @@ func (c *objectCache) removeWorkload(ns *namespaceCache, key workloadKey) {
 	for _, p := range slices.Clone(w.pods) {
 		c.reassignPod(ns, p)
 	}
-	c.publish(ns, key.name)
+	c.publishFunction(ns, key.name)
 }
 
 func (c *objectCache) putPod(namespace string, p *pod) {
@@ -307,17 +307,17 @@ func (c *objectCache) putPod(namespace string, p *pod) {
 	var before *workload
 	if old != nil {
 		before = old.workload
-		ns.unassign(old)
+		ns.unassignFromWorkload(old)
 	}
 	if !c.synced(namespace) {
 		return
 	}
-	ns.assign(p)
+	ns.assignToWorkload(p)
 	if before != nil && before != p.workload {
-		c.publish(ns, before.ref.Name)
+		c.publishFunction(ns, before.ref.Name)
 	}
 	if p.workload != nil {
-		c.publish(ns, p.workload.ref.Name)
+		c.publishFunction(ns, p.workload.ref.Name)
 	}
 }
 
@@ -336,9 +336,9 @@ func (c *objectCache) removePod(ns *namespaceCache, name string) {
 	}
 	delete(ns.pods, name)
 	w := p.workload
-	ns.unassign(p)
+	ns.unassignFromWorkload(p)
 	if w != nil {
-		c.publish(ns, w.ref.Name)
+		c.publishFunction(ns, w.ref.Name)
 	}
 }
 
@@ -352,7 +352,7 @@ func (c *objectCache) putHPA(name types.NamespacedName, target workloadKey) {
 
 func (c *objectCache) setHPATarget(ns *namespaceCache, name string, target workloadKey) {
 	if target == (workloadKey{}) {
-		ns.setZeroHPA(name, false)
+		ns.setHPAScalesToZero(name, false)
 	}
 	old := ns.hpas[name]
 	if old == target {
@@ -364,18 +364,18 @@ func (c *objectCache) setHPATarget(ns *namespaceCache, name string, target workl
 		if ns.hpaCount[old] == 0 {
 			delete(ns.hpaCount, old)
 		}
-		c.publish(ns, old.name)
+		c.publishFunction(ns, old.name)
 	}
 	if target != (workloadKey{}) {
 		ns.hpas[name] = target
 		ns.hpaCount[target]++
-		c.publish(ns, target.name)
+		c.publishFunction(ns, target.name)
 	}
 }
 
-// publish puts the function of a name into the Fleet if it has changed. If a
+// publishFunction puts the function of a name into the Fleet if it has changed. If a
 // Deployment and a StatefulSet have the same name, only the Deployment is served.
-func (c *objectCache) publish(ns *namespaceCache, name string) {
+func (c *objectCache) publishFunction(ns *namespaceCache, name string) {
 	if !c.synced(ns.name) {
 		return
 	}
@@ -388,13 +388,13 @@ func (c *objectCache) publish(ns *namespaceCache, name string) {
 	}
 	w.hidden = false
 	if hidden != nil && !hidden.hidden {
-		c.unpublish(hidden)
+		c.unpublishFunction(hidden)
 	}
 	ns.updatePortRule(w)
 	c.syncReadyAtZero(w)
-	fn := w.function(ns.hpaCount[workloadKey{w.kind, name}] > 0)
-	w.zeroHPA = ns.zeroHPAOf(workloadKey{w.kind, name})
-	fn.ZeroBlocker, fn.OOMKill = c.zeroBlocker(w), w.lastOOMKill()
+	fn := w.toFunction(ns.hpaCount[workloadKey{w.kind, name}] > 0)
+	w.zeroHPA = ns.scaleToZeroHPAOf(workloadKey{w.kind, name})
+	fn.ZeroBlocker, fn.OOMKill = c.scaleToZeroBlocker(w), w.lastOOMKill()
 	if w.published != nil && w.publishedConfig == w.config && w.published.OOMKill == fn.OOMKill && sameState(w.published, fn) {
 		return
 	}
@@ -403,7 +403,7 @@ func (c *objectCache) publish(ns *namespaceCache, name string) {
 	c.reportWarnings(w)
 }
 
-func (c *objectCache) unpublish(w *workload) {
+func (c *objectCache) unpublishFunction(w *workload) {
 	w.hidden = true
 	if w.published != nil {
 		c.fleet.Delete(w.ref)
@@ -429,24 +429,24 @@ func (c *objectCache) assignPods(ns *namespaceCache, w *workload) {
 // reassignPod assigns a pod, and publishes its old and its new function.
 func (c *objectCache) reassignPod(ns *namespaceCache, p *pod) {
 	before := p.workload
-	ns.assign(p)
+	ns.assignToWorkload(p)
 	if before == p.workload {
 		return
 	}
 	for _, w := range []*workload{before, p.workload} {
 		if w != nil {
-			c.publish(ns, w.ref.Name)
+			c.publishFunction(ns, w.ref.Name)
 		}
 	}
 }
 
-// assign adds a pod to the workload that it belongs to.
-func (ns *namespaceCache) assign(p *pod) {
+// assignToWorkload adds a pod to the workload that it belongs to.
+func (ns *namespaceCache) assignToWorkload(p *pod) {
 	w := ns.workloadOf(p)
 	if w == p.workload && (w == nil || slices.Contains(w.pods, p)) {
 		return
 	}
-	ns.unassign(p)
+	ns.unassignFromWorkload(p)
 	p.workload = w
 	if w != nil {
 		i, _ := slices.BinarySearchFunc(w.pods, p.Info.Name, func(q *pod, name string) int { return cmp.Compare(q.Info.Name, name) })
@@ -454,7 +454,7 @@ func (ns *namespaceCache) assign(p *pod) {
 	}
 }
 
-func (ns *namespaceCache) unassign(p *pod) {
+func (ns *namespaceCache) unassignFromWorkload(p *pod) {
 	if w := p.workload; w != nil {
 		w.pods = slices.DeleteFunc(w.pods, func(q *pod) bool { return q == p })
 		p.workload = nil

@@ -15,11 +15,11 @@ import (
 	"github.com/weir-run/weir/internal/kube/client"
 )
 
-// maxCostPatches is how many deletion costs are written at the same time.
-const maxCostPatches = 8
+// maxParallelDeletionCostPatches is how many deletion costs are written at the same time.
+const maxParallelDeletionCostPatches = 8
 
 // ProtectPods makes a Deployment delete its busy pods last when it scales down, by
-// adding the number of their requests, or function.StopFirst, to the deletion cost of the pod template. It
+// adding the number of their requests, or function.DeletionCostStopFirst, to the deletion cost of the pod template. It
 // writes only changes, and does nothing for StatefulSets, which delete the pod with
 // the highest ordinal first.
 func (p *Provider) ProtectPods(ctx context.Context, ref function.Ref, busy map[string]int) error {
@@ -28,16 +28,16 @@ func (p *Provider) ProtectPods(ctx context.Context, ref function.Ref, busy map[s
 	}
 	a := p.api.Load()
 	var all errgroup.Group
-	all.SetLimit(maxCostPatches)
-	for _, patch := range p.cache.costPatches(ref, busy) {
-		all.Go(func() error { return p.patchCost(ctx, a, ref, patch) })
+	all.SetLimit(maxParallelDeletionCostPatches)
+	for _, patch := range p.cache.deletionCostPatches(ref, busy) {
+		all.Go(func() error { return p.patchDeletionCost(ctx, a, ref, patch) })
 	}
 	return all.Wait()
 }
 
-// patchCost writes through the subresource status, which accepts changes of annotations but
+// patchDeletionCost writes through the subresource status, which accepts changes of annotations but
 // ignores those of the spec, so that weir needs no permission to change what a pod runs.
-func (p *Provider) patchCost(ctx context.Context, a *client.API, ref function.Ref, patch costPatch) error {
+func (p *Provider) patchDeletionCost(ctx context.Context, a *client.API, ref function.Ref, patch deletionCostPatch) error {
 	ctx, cancel := context.WithTimeout(ctx, client.WriteTimeout)
 	defer cancel()
 	call := client.APIRequest{Verb: "patch", Resource: "pods/status", Namespace: ref.Namespace}
@@ -47,19 +47,19 @@ func (p *Provider) patchCost(ctx context.Context, a *client.API, ref function.Re
 	}
 	p.errors.Observe(call, err)
 	if err == nil {
-		p.cache.recordCost(ref, patch)
+		p.cache.recordDeletionCost(ref, patch)
 	}
 	return call.Wrap(err)
 }
 
-// costPatch sets the deletion cost of a pod, or removes it if it is empty.
-type costPatch struct {
+// deletionCostPatch sets the deletion cost of a pod, or removes it if it is empty.
+type deletionCostPatch struct {
 	pod  string
 	uid  types.UID
 	cost string
 }
 
-func (c costPatch) body() []byte {
+func (c deletionCostPatch) body() []byte {
 	var cost *string
 	if c.cost != "" {
 		cost = &c.cost
@@ -70,8 +70,8 @@ func (c costPatch) body() []byte {
 	return body
 }
 
-// costPatches returns the changes of deletion costs that ProtectPods has to write.
-func (c *objectCache) costPatches(ref function.Ref, busy map[string]int) []costPatch {
+// deletionCostPatches returns the changes of deletion costs that ProtectPods has to write.
+func (c *objectCache) deletionCostPatches(ref function.Ref, busy map[string]int) []deletionCostPatch {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	w := c.servedWorkload(ref)
@@ -84,21 +84,21 @@ func (c *objectCache) costPatches(ref function.Ref, busy map[string]int) []costP
 	for _, n := range busy {
 		idle = min(max(idle, math.MinInt32-int64(n)), math.MaxInt32-int64(n))
 	}
-	var patches []costPatch
+	var patches []deletionCostPatch
 	for _, p := range w.pods {
 		cost := w.config.deletionCost
 		if sum := idle + int64(busy[p.Info.Name]); sum != template {
 			cost = strconv.FormatInt(sum, 10)
 		}
 		if cost != p.deletionCost && !p.Info.Stopping {
-			patches = append(patches, costPatch{p.Info.Name, p.UID, cost})
+			patches = append(patches, deletionCostPatch{p.Info.Name, p.UID, cost})
 		}
 	}
 	return patches
 }
 
-// recordCost remembers weir's own patch until the watch has reported it.
-func (c *objectCache) recordCost(ref function.Ref, patch costPatch) {
+// recordDeletionCost remembers weir's own patch until the watch has reported it.
+func (c *objectCache) recordDeletionCost(ref function.Ref, patch deletionCostPatch) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if p := c.namespace(ref.Namespace).pods[patch.pod]; p != nil && p.UID == patch.uid {

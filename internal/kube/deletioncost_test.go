@@ -31,25 +31,25 @@ func TestBusyPodsCostMoreThanTheTemplate(t *testing.T) {
 			v.putPod(readPod(p))
 		}
 		check := func(busy map[string]int, want costs) {
-			for _, patch := range v.costPatches(ref, busy) {
-				v.recordCost(ref, patch)
+			for _, patch := range v.deletionCostPatches(ref, busy) {
+				v.recordDeletionCost(ref, patch)
 				got[patch.pod] = patch.cost
 			}
 			if !maps.Equal(got, want) {
 				t.Errorf("template %q, requests %v: costs %v, expected %v", template, busy, got, want)
 			}
-			if again := v.costPatches(ref, busy); len(again) > 0 {
+			if again := v.deletionCostPatches(ref, busy); len(again) > 0 {
 				t.Errorf("template %q, requests %v: written again: %v", template, busy, again)
 			}
 		}
 		check(map[string]int{"busy": 1, "busiest": 3}, want)
 		first, _ := strconv.Atoi(template)
-		first = max(first+function.StopFirst, math.MinInt32)
+		first = max(first+function.DeletionCostStopFirst, math.MinInt32)
 		others := strconv.Itoa(first + 1)
 		if template == "" {
 			others = ""
 		}
-		check(map[string]int{"busy": function.StopFirst}, costs{"idle": others, "busy": strconv.Itoa(first), "busiest": others})
+		check(map[string]int{"busy": function.DeletionCostStopFirst}, costs{"idle": others, "busy": strconv.Itoa(first), "busiest": others})
 		check(nil, costs{"idle": template, "busy": template, "busiest": template})
 	}
 }

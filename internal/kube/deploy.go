@@ -13,12 +13,12 @@ import (
 func (p *Provider) newDeployer() *deploy.Deployer {
 	return deploy.New(deploy.Config{
 		Log: p.cfg.Log, PullPolicy: p.cfg.PullPolicy, SendEvent: p.events.Send,
-		API: p.servedAPI, IsStatefulSet: p.cache.isStatefulSet, HasSeen: p.cache.hasSeenVersion,
+		API: p.apiForNamespace, IsStatefulSet: p.cache.isStatefulSet, HasSeen: p.cache.hasSeenVersion,
 	})
 }
 
-// servedAPI returns the clients if weir serves a namespace.
-func (p *Provider) servedAPI(namespace string) (*client.API, error) {
+// apiForNamespace returns the clients if weir serves a namespace.
+func (p *Provider) apiForNamespace(namespace string) (*client.API, error) {
 	a := p.api.Load()
 	if a == nil {
 		return nil, fmt.Errorf("%w: not connected to Kubernetes yet", function.ErrUnavailable)

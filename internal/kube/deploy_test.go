@@ -258,8 +258,8 @@ func TestSecrets(t *testing.T) {
 	}
 	must(t, l.Deploy(ctx, p.request("f", func(d *openfaas.FunctionDeployment) { d.Secrets = []string{"registry", "foreign"} }), false))
 	pod := p.live(t, "f").Spec.Template.Spec
-	if len(pod.ImagePullSecrets) != 1 || pod.ImagePullSecrets[0].Name != "registry" || !slices.Equal(secrets(&pod), []string{"foreign"}) {
-		t.Errorf("pull secrets %v, files %v", pod.ImagePullSecrets, secrets(&pod))
+	if len(pod.ImagePullSecrets) != 1 || pod.ImagePullSecrets[0].Name != "registry" || !slices.Equal(secretNames(&pod), []string{"foreign"}) {
+		t.Errorf("pull secrets %v, files %v", pod.ImagePullSecrets, secretNames(&pod))
 	}
 	must(t, l.RemoveSecret(ctx, p.namespace, "key"))
 	if _, err := client.Get(ctx, "key", metav1.GetOptions{}); !apierrors.IsNotFound(err) {

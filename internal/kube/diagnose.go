@@ -17,15 +17,15 @@ const (
 	// diagnoseInterval is also how long a pod may be created before its Events are read.
 	diagnoseInterval = 5 * time.Second
 	diagnoseTimeout  = 5 * time.Second
-	// maxDiagnoses limits the requests of one interval.
-	maxDiagnoses = 20
+	// maxDiagnosesPerInterval limits the requests of one interval.
+	maxDiagnosesPerInterval = 20
 	// maxEventAge is when an Event does not explain the present state any more.
 	maxEventAge = 10 * time.Minute
 )
 
-// diagnose finds the reasons that Kubernetes reports only as Events: why the volume of a pod cannot
+// diagnoseStuckWorkloads finds the reasons that Kubernetes reports only as Events: why the volume of a pod cannot
 // be mounted, and why the pods of a StatefulSet cannot be created. It also finds the pods that no node reports on.
-func (p *Provider) diagnose(ctx context.Context, api coreclient.EventsGetter) {
+func (p *Provider) diagnoseStuckWorkloads(ctx context.Context, api coreclient.EventsGetter) {
 	ticker := time.NewTicker(diagnoseInterval)
 	defer ticker.Stop()
 	for {
@@ -34,7 +34,7 @@ func (p *Provider) diagnose(ctx context.Context, api coreclient.EventsGetter) {
 			return
 		case <-ticker.C:
 		}
-		p.cache.publishUnreported()
+		p.cache.republishWithUnreportedPods()
 		for _, o := range p.cache.stuckObjects() {
 			if why := p.lastWarning(ctx, api, o); why.Reason != "" {
 				p.cache.setWaitingReason(o, why)
@@ -68,7 +68,7 @@ func (c *objectCache) stuckObjects() (all []client.ObjectRef) {
 	defer c.mu.Unlock()
 	for _, ns := range c.namespaces {
 		for _, w := range ns.workloads {
-			if len(all) >= maxDiagnoses {
+			if len(all) >= maxDiagnosesPerInterval {
 				return all
 			}
 			if w.published == nil || w.replicas == 0 {
@@ -102,12 +102,12 @@ func (c *objectCache) setWaitingReason(o client.ObjectRef, why pods.WaitingReaso
 	}
 	if w := ns.workloads[keyOf(o)]; w != nil && w.uid == o.UID {
 		w.creationFailure = why
-		c.publish(ns, o.Name)
+		c.publishFunction(ns, o.Name)
 		return
 	}
 	if p := ns.pods[o.Name]; o.Kind == kindPods && p != nil && p.UID == o.UID && p.workload != nil && p.Info.Reason == "ContainerCreating" {
 		p.Info.Reason, p.Info.Message = why.Reason, why.Message
-		c.publish(ns, p.workload.ref.Name)
+		c.publishFunction(ns, p.workload.ref.Name)
 	}
 }
 

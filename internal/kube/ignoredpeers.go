@@ -32,7 +32,7 @@ func prometheusAddresses(pod *corev1.Pod) []netip.Prefix {
 	if cmp.Or(pod.Labels["app.kubernetes.io/component"], pod.Labels["component"]) == "alertmanager" {
 		return nil
 	}
-	return pods.OwnAddresses(pod)
+	return pods.ExclusiveAddresses(pod)
 }
 
 type prometheusPods struct {
@@ -67,6 +67,6 @@ func (s *prometheusPods) store(namespace string) client.Store[corev1.Pod] {
 			return func() { s.put(name, addresses) }
 		},
 		Remove: func(name types.NamespacedName) { s.put(name, nil) },
-		Stored: client.LockedKeys(&s.mu, s.pods),
+		Stored: client.LockedKeysFunc(&s.mu, s.pods),
 	}
 }

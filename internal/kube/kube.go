@@ -84,13 +84,13 @@ type Provider struct {
 	cfg             Config
 	scopes          []string
 	errors          *client.ErrorLog
-	watcher         client.Watcher
+	watcher         client.WatchConfig
 	cache           *objectCache
-	events          *client.Events
+	events          *client.EventSender
 	election        *leases.Election
 	peers           *peers.Set
 	prometheus      prometheusPods
-	namespaceLeases *leases.Namespaces
+	namespaceLeases *leases.NamespaceOwnership
 	services        *services.Reconciler       // nil for NoServices
 	api             atomic.Pointer[client.API] // nil until connected
 	// logStreams has an element for each pod whose logs are being read.
@@ -121,25 +121,25 @@ func New(cfg Config) (*Provider, error) {
 	client.RedirectKlog(cfg.Log)
 	p := &Provider{cfg: cfg, scopes: scopes, errors: client.NewErrorLog(cfg.Log), logStreams: make(chan struct{}, maxLogStreams)}
 	p.requests = func(function.Ref) uint64 { return 0 }
-	p.events = client.NewEvents(p.errors)
+	p.events = client.NewEventSender(p.errors)
 	installation := leases.Config{Log: cfg.Log, Errors: p.errors, Namespace: cfg.Namespace, Lease: cfg.Lease, Identity: cfg.Identity}
 	p.election = leases.NewElection(installation)
 	p.peers = peers.New(peers.Config{Namespace: cfg.Namespace, Selector: cfg.Peers, Identity: cfg.Identity, Port: cfg.PeerPort})
 	p.prometheus.pods = map[types.NamespacedName][]netip.Prefix{}
 	p.cache = newObjectCache(cfg.Log, scopes, p.sendLeaderEvent)
-	p.watcher = client.Watcher{Errors: p.errors, WasRead: p.cache.wasRead, OnUnreadable: p.cache.markUnreadable}
+	p.watcher = client.WatchConfig{Errors: p.errors, WasRead: p.cache.hasListedWorkloadsAndPods, OnUnreadable: p.cache.markUnreadable}
 	p.election.OnElected = p.cache.sendPendingWarnings
-	p.namespaceLeases = leases.NewNamespaces(installation, scopes)
-	p.namespaceLeases.OnChange, p.namespaceLeases.SendEvent = func() { p.cache.refresh(p.namespaceLeases.IsDecided) }, p.sendLeaderEvent
+	p.namespaceLeases = leases.NewNamespaceOwnership(installation, scopes)
+	p.namespaceLeases.OnChange, p.namespaceLeases.SendEvent = func() { p.cache.refreshServedNamespaces(p.namespaceLeases.IsOwnerKnown) }, p.sendLeaderEvent
 	p.cache.serves, p.namespaceLeases.OnFailure = p.namespaceLeases.Serves, p.cache.markUnreadable
 	p.Deployer = p.newDeployer()
 	p.recordsMu = map[string]*sync.Mutex{}
 	for name, s := range p.cache.scopes {
 		p.recordsMu[name] = &sync.Mutex{}
-		s.unlisted[kindLeases], s.unlisted[kindReplicaSets], s.unlisted[indexedServices] = true, true, true
+		s.unlisted[kindLeases], s.unlisted[kindReplicaSets], s.unlisted[serviceIndexResource] = true, true, true
 	}
 	if cfg.Services != NoServices && cfg.Services != "" {
-		p.useServices()
+		p.initServiceReconciler()
 	}
 	return p, nil
 }
@@ -188,23 +188,23 @@ func (p *Provider) Run(ctx context.Context, f *fleet.Fleet) error {
 	all.Go(func() { p.election.Run(ctx, a.Leases) })
 	for _, ns := range p.scopes {
 		all.Go(func() {
-			client.NewWatch(p.watcher, a.Leases.Leases(ns), p.namespaceLeases.Store(ns, p.cache.wasRead)).Run(ctx)
+			client.NewWatch(p.watcher, a.Leases.Leases(ns), p.namespaceLeases.Store(ns, p.cache.hasListedWorkloadsAndPods)).Run(ctx)
 		})
-		all.Go(func() { p.reconcileRecords(ctx, a, ns) })
+		all.Go(func() { p.reconcileScaleRecords(ctx, a, ns) })
 	}
 	all.Go(func() { p.namespaceLeases.Run(ctx, a.Leases) })
 	if p.services != nil {
 		all.Go(func() { p.services.Run(ctx, a.EndpointSlices) })
 		all.Go(func() { p.peers.CheckHealth(ctx) })
 	}
-	all.Go(func() { p.diagnose(ctx, a.Background) })
+	all.Go(func() { p.diagnoseStuckWorkloads(ctx, a.Background) })
 	all.Wait()
 	return nil
 }
 
 // IsLeader reports whether this instance may scale functions down: it holds the
 // Lease and knows its peers.
-func (p *Provider) IsLeader() bool { return p.election.IsLeader() && p.peers.IsListed() }
+func (p *Provider) IsLeader() bool { return p.election.IsLeader() && p.peers.HasSynced() }
 
 // Peers returns host:port of the metrics of each other instance.
 func (p *Provider) Peers() []string { return p.peers.Addresses() }
@@ -215,12 +215,12 @@ func (p *Provider) InstanceRank() (rank, instances int) { return p.peers.Instanc
 
 // IsSoleInstance reports whether the peers are known, and whether there are none.
 func (p *Provider) IsSoleInstance() (known, alone bool) {
-	return p.peers.IsListed(), len(p.peers.Addresses()) == 0
+	return p.peers.HasSynced(), len(p.peers.Addresses()) == 0
 }
 
-// Conflict returns why this weir does not serve a namespace, or "". With an empty namespace, it
+// WhyNotServed returns why this weir does not serve a namespace, or "". With an empty namespace, it
 // returns why weir serves none.
-func (p *Provider) Conflict(namespace string) string {
+func (p *Provider) WhyNotServed(namespace string) string {
 	if namespace != "" {
 		return cmp.Or(p.namespaceLeases.Conflict(namespace), p.cache.unreadableReason(namespace))
 	}

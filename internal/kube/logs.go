@@ -28,8 +28,8 @@ const (
 	maxLogPods = 50
 	// maxLogLine is the length in bytes at which a line is split into several messages.
 	maxLogLine = 64 << 10
-	// followInterval is how often new pods are looked for, and broken streams are opened again.
-	followInterval = time.Second
+	// logFollowInterval is how often new pods are looked for, and broken streams are opened again.
+	logFollowInterval = time.Second
 )
 
 // logPod is a pod whose logs can be read.
@@ -41,7 +41,7 @@ type logPod struct {
 // Logs passes the log lines of a function's pods to yield. r.Tail is the maximum for each pod.
 // Without r.Follow the lines are in order of time.
 func (p *Provider) Logs(ctx context.Context, r logs.Request, yield func(logs.Message) error) error {
-	a, err := p.servedAPI(r.Namespace)
+	a, err := p.apiForNamespace(r.Namespace)
 	if err != nil {
 		return err
 	}
@@ -53,7 +53,7 @@ func (p *Provider) Logs(ctx context.Context, r logs.Request, yield func(logs.Mes
 	defer cancel() // closes the streams
 	if r.Follow {
 		f := logFollower{
-			p: p, api: a, request: r, messages: make(chan logs.Message), ended: make(chan streamEnd),
+			p: p, api: a, request: r, messages: make(chan logs.Message), ended: make(chan logStreamResult),
 			reading: map[string]bool{}, last: map[string]time.Time{},
 		}
 		defer f.readers.Wait()
@@ -92,7 +92,7 @@ func (c *objectCache) logPods(r logs.Request) ([]logPod, error) {
 // first error after the logs of the others.
 func (p *Provider) pastLogs(ctx context.Context, a *client.API, r logs.Request, pods []logPod, yield func(logs.Message) error) error {
 	errs := fleet.MergeLogs(ctx, pods, func(ctx context.Context, pod logPod, yield func(logs.Message) error) error {
-		if err := p.readLog(ctx, a, r, pod, sinceOf(r), yield); !isLogUnavailable(err) {
+		if err := p.readLog(ctx, a, r, pod, logsSinceTime(r), yield); !isLogUnavailable(err) {
 			return err
 		}
 		return nil
@@ -108,13 +108,13 @@ type logFollower struct {
 
 	readers  sync.WaitGroup
 	messages chan logs.Message
-	ended    chan streamEnd
+	ended    chan logStreamResult
 	// reading has the pods whose logs are being read, last the time of each pod's last line.
 	reading map[string]bool
 	last    map[string]time.Time
 }
 
-type streamEnd struct {
+type logStreamResult struct {
 	pod string
 	err error
 }
@@ -125,7 +125,7 @@ func (f *logFollower) run(ctx context.Context, pods []logPod, yield func(logs.Me
 	}
 	all := f.request
 	all.Tail = 0 // pods that are found later have not written much yet
-	poll := time.NewTicker(followInterval)
+	poll := time.NewTicker(logFollowInterval)
 	defer poll.Stop()
 	for {
 		select {
@@ -160,19 +160,19 @@ func (f *logFollower) start(ctx context.Context, pod logPod, r logs.Request) {
 	f.reading[pod.name] = true
 	after, known := f.last[pod.name]
 	if !known {
-		after = sinceOf(r)
+		after = logsSinceTime(r)
 	}
 	f.readers.Go(func() {
 		err := f.p.readLog(ctx, f.api, r, pod, after, fleet.SendLogsTo(ctx, f.messages))
 		select {
-		case f.ended <- streamEnd{pod.name, err}:
+		case f.ended <- logStreamResult{pod.name, err}:
 		case <-ctx.Done():
 		}
 	})
 }
 
-// sinceOf returns the time after which the lines of r are, or the zero time.
-func sinceOf(r logs.Request) time.Time {
+// logsSinceTime returns the time after which the lines of r are, or the zero time.
+func logsSinceTime(r logs.Request) time.Time {
 	if r.Since == nil || r.Since.IsZero() {
 		return time.Time{}
 	}
@@ -210,7 +210,7 @@ func (p *Provider) readLog(ctx context.Context, a *client.API, r logs.Request, p
 		if apierrors.IsForbidden(err) {
 			return client.UserErrorf(function.ErrForbidden, "weir may not %s: set the value logs.enabled=true of weir's chart, or use kubectl logs: %v", call, err)
 		}
-		return call.WrapDeploy(err)
+		return call.WrapDeployError(err)
 	}
 	defer body.Close()
 	lines := bufio.NewReaderSize(body, maxLogLine)

@@ -32,8 +32,8 @@ func TestTwoInstallations(t *testing.T) {
 	if second.fleet.Len() != 0 {
 		t.Error("both serve the function")
 	}
-	if text := second.Conflict(p.namespace); !strings.Contains(text, p.namespace+"/weir") || second.Conflict("") != text || first.Conflict("") != "" {
-		t.Errorf("conflict: %q, of the first: %q", text, first.Conflict(""))
+	if text := second.WhyNotServed(p.namespace); !strings.Contains(text, p.namespace+"/weir") || second.WhyNotServed("") != text || first.WhyNotServed("") != "" {
+		t.Errorf("conflict: %q, of the first: %q", text, first.WhyNotServed(""))
 	}
 	if err := second.Wake(t.Context(), ref, 1); err == nil {
 		t.Error("the second one scales the function")
@@ -52,7 +52,7 @@ func TestTwoInstallations(t *testing.T) {
 		t.Error("took over as soon as the first one stopped, which may be a restart")
 	}
 	must(t, p.admin.CoordinationV1().Leases(p.namespace).Delete(t.Context(), "functions."+p.namespace+".weir", metav1.DeleteOptions{}))
-	eventually(t, "the second one to take over", func() bool { return second.fleet.Get(ref) != nil && second.Conflict("") == "" })
+	eventually(t, "the second one to take over", func() bool { return second.fleet.Get(ref) != nil && second.WhyNotServed("") == "" })
 	must(t, second.Wake(t.Context(), ref, 1))
 
 	back := p.start(t).waitSynced(t)

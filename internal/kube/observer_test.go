@@ -66,8 +66,8 @@ func TestObserverNotices(t *testing.T) {
 		v.putWorkload(readDeployment(d))
 		// An old pod with fwatchdog must not cause GraceTooShort or ProbeTooSlow for this template.
 		v.putPod(readPod(livePod("ns", "old", "1", app, workloadKey{})))
-		f.Get(ref).Pods()[0].Update(fleet.Status{Kind: fleet.KindWatchdog})
-		v.SetServices([]string{"ns"}, map[function.Ref]services.Result{ref: {Ports: []function.ServicePort{{Listen: 10000}}}})
+		f.Get(ref).Pods()[0].Update(fleet.PodStatus{Kind: fleet.KindWatchdog})
+		v.SetServiceResults([]string{"ns"}, map[function.Ref]services.Result{ref: {Ports: []function.ServicePort{{Listen: 10000}}}})
 		if got := strings.Join(owner.all, ", "); got != tc.want {
 			t.Errorf("%+v: %q", tc, got)
 		}
@@ -83,8 +83,8 @@ func TestWatchdogOfOneWriterMustNotWait(t *testing.T) {
 		d.Spec.Strategy.Type, d.Spec.Template.Spec = appsv1.RecreateDeploymentStrategyType, podtest.FromYAML(t, "containers: [{name: a, env: ["+env+"]}]", "").Spec
 		v.putWorkload(readDeployment(d))
 		v.putPod(readPod(livePod("ns", "p", "1", app, workloadKey{})))
-		f.Get(ref).Pods()[0].Update(fleet.Status{Kind: fleet.KindWatchdog})
-		v.SetServices([]string{"ns"}, map[function.Ref]services.Result{ref: {Ports: []function.ServicePort{{Listen: 10000}}}})
+		f.Get(ref).Pods()[0].Update(fleet.PodStatus{Kind: fleet.KindWatchdog})
+		v.SetServiceResults([]string{"ns"}, map[function.Ref]services.Result{ref: {Ports: []function.ServicePort{{Listen: 10000}}}})
 		if got := strings.Join(owner.all, ", "); strings.Contains(got, "WriterStopsLate") != want || strings.Contains(got, "ProbeTooSlow") {
 			t.Errorf("%s: %q", env, got)
 		}
@@ -116,7 +116,7 @@ func TestObserverInCluster(t *testing.T) {
 	if o := pod.Observer; !fn.Observed || addr.Port() != 6379 || o == nil || !o.ApplicationRuns || fmt.Sprint(o.Probes) != "[{exec 0 10 1 0}]" {
 		t.Errorf("%+v, %+v", pod, o)
 	}
-	if known, unknown := l.PodAt(addr.Addr()), l.PodAt(netip.IPv6Loopback()); known != pod.Name+"."+p.namespace || unknown != "" {
+	if known, unknown := l.PodNameByIP(addr.Addr()), l.PodNameByIP(netip.IPv6Loopback()); known != pod.Name+"."+p.namespace || unknown != "" {
 		t.Errorf("PodAt: %q and %q", known, unknown)
 	}
 	eventually(t, "an Event", func() bool { return len(p.events(t, "HPANeeded")) == 1 })

@@ -16,32 +16,32 @@ import (
 // replicas are raised. The strategy Recreate only prevents that in a rollout, and ReadWriteOnce only between
 // nodes. So weir leaves a workload at zero until its old pods have ended, if they must not overlap with new ones.
 
-// awaitedPod returns Function.AwaitedPod.
-func (w *workload) awaitedPod() string {
+// podBlockingStart returns Function.AwaitedPod.
+func (w *workload) podBlockingStart() string {
 	if !w.oneWriter || w.replicas > 0 || len(w.pods) == 0 {
 		return ""
 	}
 	return w.pods[0].Info.Name
 }
 
-func (c *objectCache) awaitedPod(ref function.Ref) string {
+func (c *objectCache) podBlockingStart(ref function.Ref) string {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if w := c.servedWorkload(ref); w != nil {
-		return w.awaitedPod()
+		return w.podBlockingStart()
 	}
 	return ""
 }
 
-// checkOldPods returns function.ErrOldPods unless all pods of a target at zero have ended. The watch may not
+// checkOldPodsEnded returns function.ErrOldPodsRunning unless all pods of a target at zero have ended. The watch may not
 // have reported a pod yet, so the last word is the API server's. The answer holds as long as t's version does.
 // Scaling with that version fails if another instance has scaled in between, so instances need no lock.
-func (p *Provider) checkOldPods(ctx context.Context, a *client.API, t scaleTarget) error {
-	if name := p.cache.awaitedPod(t.ref); name != "" {
-		return fmt.Errorf("%w: %s", function.ErrOldPods, name)
+func (p *Provider) checkOldPodsEnded(ctx context.Context, a *client.API, t scaleTarget) error {
+	if name := p.cache.podBlockingStart(t.ref); name != "" {
+		return fmt.Errorf("%w: %s", function.ErrOldPodsRunning, name)
 	}
 	if !t.generationObserved { // its controller may still create a pod for earlier replicas
-		return function.ErrOldPods
+		return function.ErrOldPodsRunning
 	}
 	call := client.APIRequest{Verb: "list", Resource: "pods", Namespace: t.ref.Namespace}
 	list, err := a.Core.Pods(t.ref.Namespace).List(ctx, metav1.ListOptions{LabelSelector: t.selector.String(), FieldSelector: pods.LiveFieldSelector})
@@ -54,7 +54,7 @@ func (p *Provider) checkOldPods(ctx context.Context, a *client.API, t scaleTarge
 	for i := range list.Items {
 		pod := &list.Items[i]
 		if p.cache.namespace(t.ref.Namespace).ownerOf(controllerOf(pod), labels.Set(pod.Labels)) == keyOf(t.objectRef()) {
-			return fmt.Errorf("%w: %s", function.ErrOldPods, pod.Name)
+			return fmt.Errorf("%w: %s", function.ErrOldPodsRunning, pod.Name)
 		}
 	}
 	return nil

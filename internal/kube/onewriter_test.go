@@ -59,7 +59,7 @@ func TestNoStartBesideOldPod(t *testing.T) {
 			release := p.holdPod(t, first, "f")
 			refused := func(what string, err error) {
 				t.Helper()
-				if !errors.Is(err, function.ErrOldPods) {
+				if !errors.Is(err, function.ErrOldPodsRunning) {
 					t.Fatalf("%s: %v, want ErrOldPods", what, err)
 				}
 			}
@@ -79,7 +79,7 @@ func TestNoStartBesideOldPod(t *testing.T) {
 				podStore(blind.cache, p.namespace, &blind.prometheus).Retain(nil)
 				err := blind.Wake(t.Context(), ref, 1)
 				refused("Wake without the pod in the view", err)
-				return err != function.ErrOldPods
+				return err != function.ErrOldPodsRunning
 			})
 			release()
 			eventually(t, "the start", func() bool { return second.Wake(t.Context(), ref, 1) == nil })

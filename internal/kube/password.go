@@ -50,7 +50,7 @@ func (p *Provider) ReconcilePassword(ctx context.Context, secret, password strin
 		return
 	}
 	defer a.Close()
-	for warned := false; wait.For(ctx, passwordCheckInterval) == nil; {
+	for warned := false; wait.Sleep(ctx, passwordCheckInterval) == nil; {
 		stored, err := p.ensurePassword(ctx, a, secret, password)
 		if err == nil && stored != password && !warned {
 			warned = true

@@ -15,7 +15,7 @@ func TestPeersInCluster(t *testing.T) {
 	t.Parallel()
 	p := newTestNamespace(t, kindDeployments)
 	l := p.start(t).waitSynced(t)
-	eventually(t, "peers known", l.peers.IsListed)
+	eventually(t, "peers known", l.peers.HasSynced)
 	labels := map[string]string{"app.kubernetes.io/instance": "weir"}
 	selector := &metav1.LabelSelector{MatchLabels: labels}
 	replicas := int32(2)

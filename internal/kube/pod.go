@@ -50,9 +50,9 @@ func (s labelSet) Has(key string) bool { _, has := s.Lookup(key); return has }
 
 func (s labelSet) Get(key string) string { value, _ := s.Lookup(key); return value }
 
-// PodAt returns NAME.NAMESPACE of the watched pod with an address. It returns "" if there is none, or if the
+// PodNameByIP returns NAME.NAMESPACE of the watched pod with an address. It returns "" if there is none, or if the
 // pod has the address of its node. It searches all pods, so it is for requests of users only.
-func (p *Provider) PodAt(address netip.Addr) string {
+func (p *Provider) PodNameByIP(address netip.Addr) string {
 	ip := address.String()
 	p.cache.mu.Lock()
 	defer p.cache.mu.Unlock()

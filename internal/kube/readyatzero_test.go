@@ -191,7 +191,7 @@ func TestReadyAtZeroWrites(t *testing.T) {
 	// The instance that does not lead holds the slice, and may remove the pod at a second.
 	hold := func(second time.Duration) step {
 		return func(t *testing.T, w *sliceWorld) {
-			from, err := w.instances[1].PrepareZero(t.Context(), w, functionF)
+			from, err := w.instances[1].PrepareScaleToZero(t.Context(), w, functionF)
 			if got := from.Sub(w.start).Truncate(time.Second); err != nil || got != second*time.Second {
 				t.Errorf("the pod may be removed at %v, want %d s: %v", got, second, err)
 			}
@@ -259,7 +259,7 @@ func TestHoldFails(t *testing.T) {
 		expect := func(want string) {
 			t.Helper()
 			time.Sleep(time.Second)
-			if _, err := s.PrepareZero(t.Context(), w, functionF); err == nil || !strings.Contains(err.Error(), want) {
+			if _, err := s.PrepareScaleToZero(t.Context(), w, functionF); err == nil || !strings.Contains(err.Error(), want) {
 				t.Errorf("error %v, want %q", err, want)
 			}
 		}
@@ -279,7 +279,7 @@ func TestHoldWaitsForTheFirstUpdate(t *testing.T) {
 		w.setFunction("f", 1, "weir/ready-at-zero", "false")
 		synctest.Wait() // the next update follows after a pause
 		w.setFunction("f", 1)
-		if from, err := w.instances[0].PrepareZero(t.Context(), w, functionF); err != nil || !from.After(time.Now()) {
+		if from, err := w.instances[0].PrepareScaleToZero(t.Context(), w, functionF); err != nil || !from.After(time.Now()) {
 			t.Errorf("the pod may be removed from %v: %v", from, err)
 		}
 	})
@@ -393,7 +393,7 @@ func TestReadyAtZeroWithoutPermission(t *testing.T) {
 	_, err = roles.Update(t.Context(), role, metav1.UpdateOptions{})
 	must(t, err)
 	eventually(t, "a denial", func() bool {
-		_, err := l.PrepareZero(t.Context(), p.ref("f"))
+		_, err := l.PrepareScaleToZero(t.Context(), p.ref("f"))
 		return errors.Is(err, function.ErrForbidden)
 	})
 	if err := l.Scale(t.Context(), p.ref("f"), 0, ""); !errors.Is(err, function.ErrForbidden) || !strings.Contains(err.Error(), "may update endpointslices") {

@@ -16,10 +16,10 @@ import (
 	"github.com/weir-run/weir/internal/kube/leases"
 )
 
-// recordsKey is the annotation of a Lease with the records of its scope, as JSON. They are not kept in the
+// scaleRecordsAnnotation is the annotation of a Lease with the records of its scope, as JSON. They are not kept in the
 // workloads, because a rollback replaces their annotations, a StatefulSet's controller drops foreign conditions, and weir
 // may not edit them. A Lease holds 256 KiB, or about 8,000 records. Another format needs another key.
-const recordsKey = "weir/workloads-v1"
+const scaleRecordsAnnotation = "weir/workloads-v1"
 
 // conflictRetryDelay is how long a write waits after a conflict, until the watch has reported the new version.
 const conflictRetryDelay = 50 * time.Millisecond
@@ -40,16 +40,16 @@ type scaleRecords map[string]scaleRecord
 // recordKey is the last group of the UID, which has 48 random bits.
 func (t *scaleTarget) recordKey() string { return string(t.uid[max(0, len(t.uid)-12):]) }
 
-// editRecords changes the records of a scope, and returns them. edit may be called several times. Without the
+// editScaleRecords changes the records of a scope, and returns them. edit may be called several times. Without the
 // permission for Leases, nothing is stored.
-func (p *Provider) editRecords(ctx context.Context, a *client.API, scope string, edit func(scaleRecords)) (scaleRecords, error) {
+func (p *Provider) editScaleRecords(ctx context.Context, a *client.API, scope string, edit func(scaleRecords)) (scaleRecords, error) {
 	p.recordsMu[scope].Lock()
 	defer p.recordsMu[scope].Unlock()
 	for retries := client.NewConflictRetries(); ; {
-		lease, all := p.namespaceLeases.NextRenewal(scope), scaleRecords{}
-		stored := lease != nil && json.Unmarshal([]byte(lease.Annotations[recordsKey]), &all) == nil && all != nil
+		lease, all := p.namespaceLeases.RenewedOwnLease(scope), scaleRecords{}
+		stored := lease != nil && json.Unmarshal([]byte(lease.Annotations[scaleRecordsAnnotation]), &all) == nil && all != nil
 		if !stored {
-			all = p.cache.initialRecords(scope)
+			all = p.cache.initialScaleRecords(scope)
 		}
 		before := maps.Clone(all)
 		edit(all)
@@ -58,23 +58,23 @@ func (p *Provider) editRecords(ctx context.Context, a *client.API, scope string,
 			return all, nil
 		}
 		text, _ := json.Marshal(all) // numbers and booleans cannot fail
-		metav1.SetMetaDataAnnotation(&lease.ObjectMeta, recordsKey, string(text))
-		call := client.APIRequest{Verb: "update", Resource: leases.Resource, Namespace: lease.Namespace}
+		metav1.SetMetaDataAnnotation(&lease.ObjectMeta, scaleRecordsAnnotation, string(text))
+		call := client.APIRequest{Verb: "update", Resource: leases.RBACResource, Namespace: lease.Namespace}
 		written, err := a.Leases.Leases(lease.Namespace).Update(ctx, lease, metav1.UpdateOptions{})
 		p.errors.Observe(call, err)
 		if err == nil {
 			p.namespaceLeases.Put(written)
 			return all, nil
 		}
-		if !apierrors.IsConflict(err) || !retries.Allow() || wait.For(ctx, conflictRetryDelay) != nil {
+		if !apierrors.IsConflict(err) || !retries.Allow() || wait.Sleep(ctx, conflictRetryDelay) != nil {
 			return nil, errors.New(call.Wrap(err).Error()) // not a conflict or deletion of the function
 		}
 	}
 }
 
-// initialRecords are those of a Lease that has none, as after an installation: it takes over the functions
+// initialScaleRecords are those of a Lease that has none, as after an installation: it takes over the functions
 // that an earlier weir has scaled to zero.
-func (c *objectCache) initialRecords(scope string) scaleRecords {
+func (c *objectCache) initialScaleRecords(scope string) scaleRecords {
 	all := scaleRecords{}
 	for _, w := range c.snapshot(scope) {
 		if w.replicas == 0 && w.spec != nil && w.spec.ScaleToZero {
@@ -84,13 +84,13 @@ func (c *objectCache) initialRecords(scope string) scaleRecords {
 	return all
 }
 
-// recordZero stores the replicas of a function that is about to be scaled to zero.
-func (p *Provider) recordZero(ctx context.Context, a *client.API, t scaleTarget) error {
+// recordScaleToZero stores the replicas of a function that is about to be scaled to zero.
+func (p *Provider) recordScaleToZero(ctx context.Context, a *client.API, t scaleTarget) error {
 	scope := p.namespaceLeases.ScopeOf(t.ref.Namespace)
-	if p.namespaceLeases.NextRenewal(scope) == nil { // the permission may have just returned
+	if p.namespaceLeases.RenewedOwnLease(scope) == nil { // the permission may have just returned
 		p.namespaceLeases.Renew(ctx, a.Leases, scope, false)
 	}
-	_, err := p.editRecords(ctx, a, scope, func(all scaleRecords) {
+	_, err := p.editScaleRecords(ctx, a, scope, func(all scaleRecords) {
 		all[t.recordKey()] = scaleRecord{t.replicas, t.generation, all[t.recordKey()].Called}
 	})
 	if err != nil {

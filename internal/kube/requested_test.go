@@ -24,12 +24,12 @@ func TestFunctionIsListedAsRequested(t *testing.T) {
 	must(t, err)
 	must(t, l.Deploy(ctx, p.request("f"), false))
 	eventually(t, "the function", func() bool { return l.fleet.Get(p.ref("f")) != nil })
-	info := func() function.Info { return l.function(t, p.ref("f")).Info }
+	info := func() function.OpenFaaSInfo { return l.function(t, p.ref("f")).Info }
 	if got := info(); len(got.Labels)+len(got.Annotations)+len(got.EnvVars) > 0 {
 		t.Errorf("more than was requested: %+v", got)
 	}
 	for i := range 3 {
-		want := function.Info{
+		want := function.OpenFaaSInfo{
 			Image: "example.test/f:" + strconv.Itoa(i), EnvProcess: "cat", Secrets: []string{"registry"}, Constraints: []string{"disk=ssd"}, ReadOnly: true,
 			EnvVars: map[string]string{"fprocess": "cat", "OPENFAAS_NAME": "g", "WATCHDOG_DISK_SIZE": "1Gi", "EMPTY": ""},
 			Labels:  map[string]string{"team": "x", "faas_function": "f"}, Annotations: map[string]string{"topic": "t"},

@@ -11,8 +11,8 @@ import (
 	"github.com/weir-run/weir/internal/kube/client"
 )
 
-// recordInterval is how often the records are compared with the workloads.
-const recordInterval = time.Second
+// scaleRecordSyncInterval is how often the records are compared with the workloads.
+const scaleRecordSyncInterval = time.Second
 
 // workloadState is a function, or another workload without replicas, at one moment.
 type workloadState struct {
@@ -40,15 +40,15 @@ func (c *objectCache) snapshot(scope string) (all []workloadState) {
 	return all
 }
 
-// copyCalledFlags copies scaleRecord.Called to the functions of a scope.
-func (c *objectCache) copyCalledFlags(scope string, all scaleRecords) {
+// markCalledFunctions copies scaleRecord.Called to the functions of a scope.
+func (c *objectCache) markCalledFunctions(scope string, all scaleRecords) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	for _, ns := range c.namespacesOf(scope) {
 		for key, w := range ns.workloads {
 			if called := all[w.recordKey()].Called; called != w.wasCalled {
 				w.wasCalled = called
-				c.publish(ns, key.name)
+				c.publishFunction(ns, key.name)
 			}
 		}
 	}
@@ -58,11 +58,11 @@ func (c *objectCache) copyCalledFlags(scope string, all scaleRecords) {
 // It must be called before Run.
 func (p *Provider) CountRequestsWith(count func(function.Ref) uint64) { p.requests = count }
 
-// reconcileRecords keeps the records of a scope up to date until ctx is done. On the leader it also gives workloads
+// reconcileScaleRecords keeps the records of a scope up to date until ctx is done. On the leader it also gives workloads
 // their replicas back.
-func (p *Provider) reconcileRecords(ctx context.Context, a *client.API, scope string) {
+func (p *Provider) reconcileScaleRecords(ctx context.Context, a *client.API, scope string) {
 	viaService := map[string]uint64{} // by id, the requests that may have come through a Service
-	for wait.For(ctx, recordInterval) == nil {
+	for wait.Sleep(ctx, scaleRecordSyncInterval) == nil {
 		if !p.cache.isListed(scope) {
 			continue
 		}
@@ -78,7 +78,7 @@ func (p *Provider) reconcileRecords(ctx context.Context, a *client.API, scope st
 		}
 		maps.DeleteFunc(viaService, func(id string, _ uint64) bool { return workloads[id].spec == nil })
 		editing, cancel := context.WithTimeout(ctx, client.WriteTimeout)
-		all, err := p.editRecords(editing, a, scope, func(all scaleRecords) {
+		all, err := p.editScaleRecords(editing, a, scope, func(all scaleRecords) {
 			for _, id := range called {
 				all[id] = scaleRecord{all[id].Replicas, all[id].Generation, true}
 			}
@@ -90,10 +90,10 @@ func (p *Provider) reconcileRecords(ctx context.Context, a *client.API, scope st
 		if err != nil {
 			continue // it is logged
 		}
-		p.cache.copyCalledFlags(scope, all)
+		p.cache.markCalledFunctions(scope, all)
 		for id, r := range all {
 			if w := workloads[id]; leader && r.Replicas > 0 && w.served && w.spec == nil {
-				p.restore(ctx, w.scaleTarget, r.Replicas)
+				p.restoreReplicas(ctx, w.scaleTarget, r.Replicas)
 			}
 		}
 	}
@@ -109,9 +109,9 @@ func (all scaleRecords) dropOutdated(workloads map[string]workloadState) {
 	}
 }
 
-// restore starts a workload that weir has scaled to zero, and that is no function any more. After an error,
-// reconcileRecords calls it again.
-func (p *Provider) restore(ctx context.Context, t scaleTarget, replicas int) {
+// restoreReplicas starts a workload that weir has scaled to zero, and that is no function any more. After an error,
+// reconcileScaleRecords calls it again.
+func (p *Provider) restoreReplicas(ctx context.Context, t scaleTarget, replicas int) {
 	if p.updateReplicas(ctx, t, replicas, isAtZero) != nil {
 		return
 	}

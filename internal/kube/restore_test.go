@@ -34,7 +34,7 @@ func (p *testNamespace) records(t *testing.T) (all scaleRecords) {
 	t.Helper()
 	lease, err := p.admin.CoordinationV1().Leases(p.namespace).Get(t.Context(), "functions."+p.namespace+".weir", metav1.GetOptions{})
 	must(t, err)
-	_ = json.Unmarshal([]byte(lease.Annotations[recordsKey]), &all)
+	_ = json.Unmarshal([]byte(lease.Annotations[scaleRecordsAnnotation]), &all)
 	return all
 }
 
@@ -43,8 +43,8 @@ func TestFormatOfRecords(t *testing.T) {
 	var all scaleRecords
 	must(t, json.Unmarshal([]byte(`{"5d1c0a9e42b7":{"r":2,"g":7,"c":true}}`), &all))
 	w := scaleTarget{uid: "0b0e5f6a-1c2d-4e3f-8a9b-5d1c0a9e42b7"}
-	if recordsKey != "weir/workloads-v1" || all[w.recordKey()] != (scaleRecord{Replicas: 2, Generation: 7, Called: true}) {
-		t.Errorf("%s: %+v", recordsKey, all)
+	if scaleRecordsAnnotation != "weir/workloads-v1" || all[w.recordKey()] != (scaleRecord{Replicas: 2, Generation: 7, Called: true}) {
+		t.Errorf("%s: %+v", scaleRecordsAnnotation, all)
 	}
 }
 

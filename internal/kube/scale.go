@@ -47,7 +47,7 @@ func (t *scaleTarget) objectRef() client.ObjectRef {
 // the watch last reported, and reads the object only after a conflict: if many
 // instances of weir wake a function, one write succeeds. Concurrent calls are safe, but
 // each may cost two requests, so an instance makes one call at a time for a function.
-// Like Scale, it may fail with function.ErrOldPods, and must then be called again.
+// Like Scale, it may fail with function.ErrOldPodsRunning, and must then be called again.
 func (p *Provider) Wake(ctx context.Context, ref function.Ref, replicas int) error {
 	if replicas < 1 || replicas > math.MaxInt32 {
 		return fmt.Errorf("wake %s: invalid number of replicas %d: expected 1 to %d", ref, replicas, math.MaxInt32)
@@ -63,7 +63,7 @@ func isAtZero(t scaleTarget) (bool, error) { return t.replicas == 0, nil }
 
 // Scale sets the replicas. With a version, it fails with function.ErrConflict if
 // the object's spec has changed since; changes of its status do not matter. A caller
-// with a version calls PrepareZero itself; without one, Scale does so and waits.
+// with a version calls PrepareScaleToZero itself; without one, Scale does so and waits.
 func (p *Provider) Scale(ctx context.Context, ref function.Ref, replicas int, version string) error {
 	if replicas < 0 || replicas > math.MaxInt32 {
 		return fmt.Errorf("scale %s: invalid number of replicas %d: expected 0 to %d", ref, replicas, math.MaxInt32)
@@ -73,7 +73,7 @@ func (p *Provider) Scale(ctx context.Context, ref function.Ref, replicas int, ve
 		return err
 	}
 	if version == "" && replicas == 0 && t.replicas > 0 {
-		if err := p.awaitZero(ctx, ref); err != nil {
+		if err := p.awaitScaleToZeroAllowed(ctx, ref); err != nil {
 			return err
 		}
 	}
@@ -112,7 +112,7 @@ func (p *Provider) writeScale(ctx context.Context, t scaleTarget, replicas int) 
 	ctx, cancel := context.WithTimeout(ctx, client.WriteTimeout)
 	defer cancel()
 	if t.oneWriter && t.replicas == 0 && replicas > 0 {
-		if err := p.checkOldPods(ctx, a, t); err != nil {
+		if err := p.checkOldPodsEnded(ctx, a, t); err != nil {
 			return err
 		}
 	}
@@ -120,7 +120,7 @@ func (p *Provider) writeScale(ctx context.Context, t scaleTarget, replicas int) 
 		if t.generation == 0 { // the caller reads it
 			return fmt.Errorf("scale %s: %w", t.ref, function.ErrConflict)
 		}
-		if err := p.recordZero(ctx, a, t); err != nil {
+		if err := p.recordScaleToZero(ctx, a, t); err != nil {
 			return err
 		}
 	}
@@ -193,10 +193,10 @@ func (c *objectCache) latestTarget(ref function.Ref) (scaleTarget, error) {
 		}
 		return scaleTarget{}, fmt.Errorf("%w: %s", function.ErrNotFound, ref)
 	}
-	return w.latest(), nil
+	return w.latestScaleTarget(), nil
 }
 
-func (w *workload) latest() scaleTarget {
+func (w *workload) latestScaleTarget() scaleTarget {
 	if w.pendingWrite != nil {
 		return *w.pendingWrite
 	}
@@ -219,7 +219,7 @@ func (c *objectCache) servedWorkload(ref function.Ref) *workload {
 func (c *objectCache) recordWrite(t scaleTarget) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if w := c.servedWorkload(t.ref); w != nil && w.uid == t.uid && client.IsNewerVersion(t.version, w.latest().version) {
+	if w := c.servedWorkload(t.ref); w != nil && w.uid == t.uid && client.IsNewerVersion(t.version, w.latestScaleTarget().version) {
 		w.pendingWrite = &t
 	}
 }

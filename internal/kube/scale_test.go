@@ -176,14 +176,14 @@ func TestRecordsAreStoredAfterAStall(t *testing.T) {
 	t.Parallel()
 	p := newTestNamespace(t, kindDeployments)
 	l := p.start(t).waitSynced(t)
-	eventually(t, "the claim", func() bool { return l.namespaceLeases.NextRenewal(p.namespace) != nil })
+	eventually(t, "the claim", func() bool { return l.namespaceLeases.RenewedOwnLease(p.namespace) != nil })
 	stall := sync.OnceFunc(func() {
 		_, err := p.admin.CoordinationV1().Leases(p.namespace).Patch(t.Context(), "functions."+p.namespace+".weir",
 			types.MergePatchType, []byte(`{"metadata":{"labels":{"changed":"yes"}}}`), metav1.PatchOptions{})
 		must(t, err)
 		time.Sleep(client.ConflictTimeout)
 	})
-	_, err := l.editRecords(t.Context(), l.api.Load(), p.namespace, func(all scaleRecords) {
+	_, err := l.editScaleRecords(t.Context(), l.api.Load(), p.namespace, func(all scaleRecords) {
 		stall()
 		all["f"] = scaleRecord{Replicas: 2}
 	})

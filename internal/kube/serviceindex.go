@@ -149,7 +149,7 @@ func (c *objectCache) indexService(ns *namespaceCache, s *services.Service) {
 	}
 	for key, w := range ns.workloads {
 		if old.selects(w.config.podLabels) || latest.selects(w.config.podLabels) {
-			c.publish(ns, key.name)
+			c.publishFunction(ns, key.name)
 		}
 	}
 }
@@ -181,7 +181,7 @@ func serviceStore(c *objectCache, scope string, r *services.Reconciler) client.S
 			return indexed()
 		},
 		OnListed: func() {
-			c.lockAndMarkListed(scope, indexedServices)
+			c.lockAndMarkListed(scope, serviceIndexResource)
 			if r != nil {
 				c.lockAndMarkListed(scope, kindServices)
 				r.Trigger()

@@ -14,8 +14,8 @@ import (
 
 // This file connects the cache with package services.
 
-// useServices is called by New.
-func (p *Provider) useServices() {
+// initServiceReconciler is called by New.
+func (p *Provider) initServiceReconciler() {
 	p.services = services.New(services.Config{
 		Log: p.cfg.Log, Errors: p.errors, Workloads: p.cache, IsLeader: p.IsLeader, Addresses: p.peers.ServingAddresses,
 		AllFunctions: p.cfg.Services == AllServices,
@@ -27,50 +27,50 @@ func (p *Provider) useServices() {
 		signal()
 	}
 	for _, s := range p.cache.scopes {
-		s.unlisted[kindServices], s.unlisted[kindEndpointSlices], s.unlisted[servicePorts] = true, true, true
+		s.unlisted[kindServices], s.unlisted[kindEndpointSlices], s.unlisted[servicePortsResource] = true, true, true
 	}
 }
 
-// AwaitRelease returns when no EndpointSlice has the address of this instance any more, which is about to
+// AwaitEndpointRemoval returns when no EndpointSlice has the address of this instance any more, which is about to
 // stop. The nodes still need time to notice. If no other instance can take over, it returns at once.
-func (p *Provider) AwaitRelease(ctx context.Context) {
+func (p *Provider) AwaitEndpointRemoval(ctx context.Context) {
 	if own, replaceable := p.peers.OwnAddresses(); p.services != nil && replaceable {
-		p.services.AwaitRelease(ctx, own)
+		p.services.AwaitEndpointRemoval(ctx, own)
 	}
 }
 
-// PrepareZero lists weir as a ready endpoint of the Services of a function with weir/ready-at-zero, and returns
+// PrepareScaleToZero lists weir as a ready endpoint of the Services of a function with weir/ready-at-zero, and returns
 // the time from which its last pod may be removed. If that is in the future, the caller must ask again then.
 // If the pod is not removed, the change is undone after some seconds.
-func (p *Provider) PrepareZero(ctx context.Context, ref function.Ref) (from time.Time, err error) {
+func (p *Provider) PrepareScaleToZero(ctx context.Context, ref function.Ref) (from time.Time, err error) {
 	a := p.api.Load()
 	if p.services == nil || a == nil {
 		return time.Time{}, nil
 	}
-	return p.services.PrepareZero(ctx, a.EndpointSlices, ref)
+	return p.services.PrepareScaleToZero(ctx, a.EndpointSlices, ref)
 }
 
-// awaitZero returns when the last pod of a function may be removed.
-func (p *Provider) awaitZero(ctx context.Context, ref function.Ref) error {
+// awaitScaleToZeroAllowed returns when the last pod of a function may be removed.
+func (p *Provider) awaitScaleToZeroAllowed(ctx context.Context, ref function.Ref) error {
 	for {
-		from, err := p.PrepareZero(ctx, ref)
+		from, err := p.PrepareScaleToZero(ctx, ref)
 		if err != nil || !from.After(time.Now()) {
 			return err
 		}
-		if err := wait.For(ctx, time.Until(from)); err != nil {
+		if err := wait.Sleep(ctx, time.Until(from)); err != nil {
 			return err
 		}
 	}
 }
 
-// putTemplate stores the pod template of a workload.
-func (c *objectCache) putTemplate(ns *namespaceCache, parsed parsedObject) {
+// putPodTemplate stores the pod template of a workload.
+func (c *objectCache) putPodTemplate(ns *namespaceCache, parsed parsedObject) {
 	if c.servicesChanged == nil {
 		return
 	}
 	key := keyOf(parsed.ref)
 	if parsed.template.Labels == nil { // being deleted
-		c.removeTemplate(ns, key)
+		c.removePodTemplate(ns, key)
 		return
 	}
 	old, w := ns.templates[key], ns.workloads[key]
@@ -83,7 +83,7 @@ func (c *objectCache) putTemplate(ns *namespaceCache, parsed parsedObject) {
 	}
 }
 
-func (c *objectCache) removeTemplate(ns *namespaceCache, key workloadKey) {
+func (c *objectCache) removePodTemplate(ns *namespaceCache, key workloadKey) {
 	if _, found := ns.templates[key]; found {
 		delete(ns.templates, key)
 		c.servicesChanged()
@@ -101,7 +101,7 @@ func (c *objectCache) ServiceNamespaces(byDefault string) (scopes []string, all 
 		}
 	}
 	for _, ns := range c.namespaces {
-		if !c.servesServices(ns.name) {
+		if !c.managesServicesIn(ns.name) {
 			continue
 		}
 		one := services.Namespace{Name: ns.name, Workloads: make([]*services.Workload, 0, len(ns.templates))}
@@ -112,7 +112,7 @@ func (c *objectCache) ServiceNamespaces(byDefault string) (scopes []string, all 
 				fn.Setting, fn.Explicit = cmp.Or(w.config.spec.Service, byDefault), w.config.spec.Service != ""
 				ns.updatePortRule(w)
 				fn.Port = w.config.containers.Port(w.rule)
-				fn.Recent = time.Since(w.created) < services.CreationGrace
+				fn.Recent = time.Since(w.created) < services.MissingServiceGracePeriod
 				fn.Ready, fn.AtZero = w.hasReadyPod(), w.readyAtZero()
 			}
 			one.Workloads = append(one.Workloads, fn)
@@ -123,11 +123,11 @@ func (c *objectCache) ServiceNamespaces(byDefault string) (scopes []string, all 
 }
 
 // listed reports whether everything that the Services depend on was listed.
-func (s *scope) listed() bool {
-	return len(s.unlisted) == 0 || len(s.unlisted) == 1 && s.unlisted[servicePorts]
+func (s *watchScope) listed() bool {
+	return len(s.unlisted) == 0 || len(s.unlisted) == 1 && s.unlisted[servicePortsResource]
 }
 
-func (c *objectCache) servesServices(namespace string) bool {
+func (c *objectCache) managesServicesIn(namespace string) bool {
 	return c.scopeOf(namespace).listed() && (c.serves == nil || c.serves(namespace))
 }
 
@@ -136,11 +136,11 @@ func (c *objectCache) servesServices(namespace string) bool {
 func (c *objectCache) IsServed(namespace string) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	return c.servesServices(namespace)
+	return c.managesServicesIn(namespace)
 }
 
-// SetServices publishes the results for all functions in the given scopes.
-func (c *objectCache) SetServices(scopes []string, results map[function.Ref]services.Result) {
+// SetServiceResults publishes the results for all functions in the given scopes.
+func (c *objectCache) SetServiceResults(scopes []string, results map[function.Ref]services.Result) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	for _, scope := range scopes {
@@ -152,13 +152,13 @@ func (c *objectCache) SetServices(scopes []string, results map[function.Ref]serv
 					continue
 				}
 				w.services = result
-				c.publish(ns, key.name)
+				c.publishFunction(ns, key.name)
 				if w.published != nil {
 					c.reportWarnings(w)
 				}
 			}
 		}
-		c.markListed(scope, servicePorts)
+		c.markListed(scope, servicePortsResource)
 	}
 }
 

@@ -238,7 +238,7 @@ func (p *testNamespace) stopInstance(t *testing.T, l *testProvider, pod string) 
 	eventually(t, "the deletion to be known", func() bool {
 		return !slices.Contains(l.peers.ServingAddresses()[discoveryv1.AddressTypeIPv4], it.Status.PodIP)
 	})
-	l.AwaitRelease(t.Context())
+	l.AwaitEndpointRemoval(t.Context())
 	for _, slice := range p.slices(t) {
 		for _, e := range slice.Endpoints {
 			if slices.Contains(e.Addresses, it.Status.PodIP) {

@@ -32,7 +32,7 @@ func (p *Provider) StartFunctions(ctx context.Context) error {
 		switch err := p.updateReplicas(ctx, w.scaleTarget, replicas, isAtZero); {
 		case err == nil:
 			p.cfg.Log.Info("function started", "function", w.ref.String(), "replicas", replicas)
-		case errors.Is(err, function.ErrOldPods) && ctx.Err() == nil:
+		case errors.Is(err, function.ErrOldPodsRunning) && ctx.Err() == nil:
 			waiting = append(waiting, w)
 		case !errors.Is(err, function.ErrNotFound):
 			errs = append(errs, fmt.Errorf("%s stays at zero: %w", w.ref, err))
@@ -82,7 +82,7 @@ func (p *Provider) StartFunctions(ctx context.Context) error {
 	for len(waiting) > 0 {
 		w := waiting[0]
 		waiting = waiting[1:]
-		_ = wait.For(ctx, uninstallPollInterval) // start reports that ctx is done
+		_ = wait.Sleep(ctx, uninstallPollInterval) // start reports that ctx is done
 		if t, err := p.getTarget(ctx, w.scaleTarget); err == nil {
 			w.scaleTarget = t
 		} else if errors.Is(err, function.ErrNotFound) {
@@ -120,9 +120,9 @@ const (
 	uninstallPollInterval = 200 * time.Millisecond
 )
 
-// DeleteSlices deletes the EndpointSlices of weir in the configured namespaces, after weir was
+// DeleteEndpointSlices deletes the EndpointSlices of weir in the configured namespaces, after weir was
 // uninstalled.
-func (p *Provider) DeleteSlices(ctx context.Context) error {
+func (p *Provider) DeleteEndpointSlices(ctx context.Context) error {
 	a, err := client.New(p.clientConfig())
 	if err != nil {
 		return err

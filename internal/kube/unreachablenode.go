@@ -18,8 +18,8 @@ const (
 	unreachableNodeReason = "NodeSilent"
 )
 
-// firstUnreported returns the earliest UnreportedSince of the pods that are not stopping, or zero.
-func (w *workload) firstUnreported() (first time.Time) {
+// earliestUnreportedTime returns the earliest UnreportedSince of the pods that are not stopping, or zero.
+func (w *workload) earliestUnreportedTime() (first time.Time) {
 	for _, p := range w.pods {
 		if since := p.UnreachableNode.UnreportedSince; !since.IsZero() && !p.Info.Stopping && (first.IsZero() || since.Before(first)) {
 			first = since
@@ -31,7 +31,7 @@ func (w *workload) firstUnreported() (first time.Time) {
 // markUnreachableNodes sets UnreachableNode and its explanation in pods, which are those of w.
 // A virtual node that reports on a running pod late looks unreachable until then.
 func (w *workload) markUnreachableNodes(pods []function.Pod, now time.Time) {
-	first := w.firstUnreported()
+	first := w.earliestUnreportedTime()
 	for i, p := range w.pods {
 		node, since := p.UnreachableNode.Name, p.UnreachableNode.UnreportedSince
 		if node != "" && (since.IsZero() || now.Sub(since) >= firstPodStatusTimeout && since.Sub(first) < unreportedPodWindow) {
@@ -40,14 +40,14 @@ func (w *workload) markUnreachableNodes(pods []function.Pod, now time.Time) {
 	}
 }
 
-// publishUnreported publishes the functions with unreported pods again, because no watch tells when firstPodStatusTimeout is over.
-func (c *objectCache) publishUnreported() {
+// republishWithUnreportedPods publishes the functions with unreported pods again, because no watch tells when firstPodStatusTimeout is over.
+func (c *objectCache) republishWithUnreportedPods() {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	for _, ns := range c.namespaces {
 		for key, w := range ns.workloads {
-			if !w.firstUnreported().IsZero() {
-				c.publish(ns, key.name)
+			if !w.earliestUnreportedTime().IsZero() {
+				c.publishFunction(ns, key.name)
 			}
 		}
 	}

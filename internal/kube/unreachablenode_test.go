@@ -75,12 +75,12 @@ func TestUnreportedPodsAreReplacedTwice(t *testing.T) {
 		for i, name := range []string{"a", "b", "c", "d"} {
 			v.putPod(readPod(scheduledPod(name)))
 			time.Sleep(firstPodStatusTimeout - time.Second)
-			v.publishUnreported()
+			v.republishWithUnreportedPods()
 			if f().Pods[i].UnreachableNode != "" {
 				t.Errorf("pod %s had no time to be reported", name)
 			}
 			time.Sleep(time.Second)
-			v.publishUnreported()
+			v.republishWithUnreportedPods()
 			if p := f().Pods[i]; (p.UnreachableNode != "") != (i < 2) {
 				t.Errorf("pod %s: %+v", name, p)
 			}
@@ -90,7 +90,7 @@ func TestUnreportedPodsAreReplacedTwice(t *testing.T) {
 
 func TestExclusiveWorkloads(t *testing.T) {
 	d := deployment("ns", "f", "u", labelsOfF, marked)
-	exclusive := func(o parsedObject) bool { return o.workload.function(false).Exclusive }
+	exclusive := func(o parsedObject) bool { return o.workload.toFunction(false).Exclusive }
 	if exclusive(readDeployment(d)) {
 		t.Error("a plain Deployment is exclusive")
 	}

@@ -50,9 +50,9 @@ func (c *objectCache) unreadableReason(namespace string) string {
 	return ""
 }
 
-// wasRead reports whether the workloads and pods of a scope were listed. Until then, a denial may be for the
+// hasListedWorkloadsAndPods reports whether the workloads and pods of a scope were listed. Until then, a denial may be for the
 // whole namespace, and does not mean that weir has to do without a resource.
-func (c *objectCache) wasRead(scope string) bool {
+func (c *objectCache) hasListedWorkloadsAndPods(scope string) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	s := c.scopes[scope]
@@ -69,13 +69,13 @@ func (c *objectCache) setStale(scope, kind string, stale bool) {
 	c.scopes[scope].stale[kind] = stale
 	for _, ns := range c.namespacesOf(scope) {
 		for key := range ns.workloads {
-			c.publish(ns, key.name)
+			c.publishFunction(ns, key.name)
 		}
 	}
 }
 
-// staleBlocker blocks if weir would not see the next start of a function.
-func (c *objectCache) staleBlocker(w *workload) function.ZeroBlocker {
+// staleWatchBlocker blocks if weir would not see the next start of a function.
+func (c *objectCache) staleWatchBlocker(w *workload) function.ZeroBlocker {
 	if s := c.scopeOf(w.ref.Namespace); s.stale[kindPods] || s.stale[w.kind] {
 		return function.ZeroBlocker{Cause: "weir cannot read its namespace, so it could not start it again", Remedy: unreadableAdvice}
 	}

@@ -75,7 +75,7 @@ func (g *guestSetup) expectReturn(t *testing.T) {
 	g.other.grantTo(t, g.home)
 	eventually(t, "the function", func() bool {
 		e := g.weir.fleet.Get(g.other.ref("web"))
-		return e != nil && e.Function().ZeroBlocker.String() == "" && g.weir.Conflict(g.other.namespace) == ""
+		return e != nil && e.Function().ZeroBlocker.String() == "" && g.weir.WhyNotServed(g.other.namespace) == ""
 	})
 	g.expectPort(t)
 	eventually(t, "the recorded replicas", func() bool { return g.other.replicas(t, "idle") == 3 })
@@ -92,7 +92,7 @@ func TestStartWithUnreadableNamespace(t *testing.T) {
 	g.weir.stop()
 	g.weir = g.home.start(t, g.configure).waitSynced(t)
 	must(t, g.weir.Wake(t.Context(), g.home.ref("f"), 1))
-	if one, all := g.weir.Conflict(g.other.namespace), g.weir.Conflict(""); !strings.Contains(one, "cannot read") || all != "" {
+	if one, all := g.weir.WhyNotServed(g.other.namespace), g.weir.WhyNotServed(""); !strings.Contains(one, "cannot read") || all != "" {
 		t.Errorf("%q for the namespace, %q for all", one, all)
 	}
 	g.expectReturn(t)
@@ -132,7 +132,7 @@ func TestUninstallWithDeletedNamespace(t *testing.T) {
 		cfg.Namespaces = namespaces
 		weir, err := New(cfg)
 		must(t, err)
-		return errors.Join(weir.DeleteSlices(t.Context()), weir.StartFunctions(t.Context()))
+		return errors.Join(weir.DeleteEndpointSlices(t.Context()), weir.StartFunctions(t.Context()))
 	}
 	must(t, uninstall("deleted", p.namespace))
 	if n := p.replicas(t, "f"); n != 1 {

@@ -32,7 +32,7 @@ func (c *objectCache) warnings(w *workload) (all []warning) {
 	if text := w.config.containers.PortWarning(w.rule, w.config.metricsPort); text != "" {
 		all = append(all, warning{"PortGuessed", text})
 	}
-	if w.config.graceWarning != "" && c.isWatchdog(w) {
+	if w.config.graceWarning != "" && c.runsFwatchdog(w) {
 		all = append(all, warning{"GraceTooShort", w.config.graceWarning})
 	}
 	if problem := c.serviceProblem(w); problem != "" {
@@ -40,10 +40,10 @@ func (c *objectCache) warnings(w *workload) (all []warning) {
 	}
 	all = append(all, c.readyAtZeroWarnings(w)...)
 	all = append(all, c.zeroBlockerWarnings(w)...)
-	if w.config.probeWarning != "" && len(w.services.Ports) > 0 && w.config.spec.ScaleToZero && c.isWatchdog(w) {
+	if w.config.probeWarning != "" && len(w.services.Ports) > 0 && w.config.spec.ScaleToZero && c.runsFwatchdog(w) {
 		all = append(all, warning{"ProbeTooSlow", w.config.probeWarning})
 	}
-	if w.config.drainWarning != "" && c.isWatchdog(w) {
+	if w.config.drainWarning != "" && c.runsFwatchdog(w) {
 		all = append(all, warning{"WriterStopsLate", w.config.drainWarning})
 	}
 	all = append(all, w.observerWarnings()...)
@@ -72,9 +72,9 @@ func (c *objectCache) lacksServicePermission(w *workload) bool {
 	return c.servicesChanged == nil && setting != "" && setting != function.NoService
 }
 
-// isWatchdog reports whether a pod of the function is known to be a fwatchdog. During a rollout that adds
+// runsFwatchdog reports whether a pod of the function is known to be a fwatchdog. During a rollout that adds
 // an observer, old pods say nothing about the template.
-func (c *objectCache) isWatchdog(w *workload) bool {
+func (c *objectCache) runsFwatchdog(w *workload) bool {
 	e := c.fleet.Get(w.ref)
 	return e != nil && !w.hidden && !w.config.hasObserver && slices.ContainsFunc(e.Pods(), func(p *fleet.Pod) bool { return p.Status().Kind == fleet.KindWatchdog })
 }
@@ -161,7 +161,7 @@ func (w *workload) observerWarnings() (all []warning) {
 	if w.config.preStopWarning != "" {
 		all = append(all, warning{"NoPreStopHook", w.config.preStopWarning})
 	}
-	if spec := &w.config.spec; w.config.hasObserver && spec.Type == function.CPU && spec.Max > spec.Min && w.published != nil && !w.published.ExternallyScaled {
+	if spec := &w.config.spec; w.config.hasObserver && spec.Type == function.ScaleTypeCPU && spec.Max > spec.Min && w.published != nil && !w.published.ExternallyScaled {
 		all = append(all, warning{"HPANeeded", "The function is scaled by cpu, which the sidecar " + contract.ObserverName + " does not measure, " +
 			"so weir adds no replicas for it. Create a HorizontalPodAutoscaler, or scale by capacity or rps."})
 	}
@@ -173,7 +173,7 @@ func (w *workload) oomWarnings() (all []warning) {
 	now := time.Now()
 	for _, p := range w.pods {
 		if kill := p.LastOOMKill(); kill.IsRecent(now) {
-			all = append(all, warning{function.OutOfMemory, kill.String()})
+			all = append(all, warning{function.ReasonOutOfMemory, kill.String()})
 		}
 	}
 	return all

@@ -115,9 +115,9 @@ func TestShortGraceNotice(t *testing.T) {
 		}
 		v.putPod(readPod(p))
 	}
-	for _, kind := range []fleet.Kind{fleet.KindNoWatchdog, fleet.KindWatchdog, fleet.KindWatchdog} {
+	for _, kind := range []fleet.PodKind{fleet.KindNoWatchdog, fleet.KindWatchdog, fleet.KindWatchdog} {
 		put(false)
-		f.Get(function.Ref{Name: "f", Namespace: "ns"}).Pods()[0].Update(fleet.Status{State: fleet.Started, Kind: kind})
+		f.Get(function.Ref{Name: "f", Namespace: "ns"}).Pods()[0].Update(fleet.PodStatus{State: fleet.PodStarted, Kind: kind})
 		before := len(owner.all)
 		put(true)
 		if kind == fleet.KindNoWatchdog && len(owner.all) != before {

@@ -99,7 +99,7 @@ func hpaStore(c *objectCache, scope string) client.Store[autoscalingv2.Horizonta
 		Read: func(h *autoscalingv2.HorizontalPodAutoscaler) func() {
 			name, target, toZero := client.NameOf(h), hpaTarget(h), h.Spec.MinReplicas != nil && *h.Spec.MinReplicas == 0
 			return func() {
-				c.putHPAMinimum(name, toZero)
+				c.putHPAScalesToZero(name, toZero)
 				c.putHPA(name, target)
 			}
 		},

@@ -45,7 +45,7 @@ type workload struct {
 	scaleTarget
 	created time.Time
 	// rule is that of config, with the ports of the Services.
-	rule *pods.PortRule
+	rule *pods.PortSelectionRule
 	// config is never modified, only replaced, because published functions share it.
 	config *workloadConfig
 
@@ -84,11 +84,11 @@ type workload struct {
 type workloadConfig struct {
 	spec    function.Spec
 	invalid []function.InvalidSetting
-	info    function.Info
+	info    function.OpenFaaSInfo
 	// podLabels and containers are those of the pod template. rule has no targets.
 	podLabels  labelSet
 	containers pods.Containers
-	rule       pods.PortRule
+	rule       pods.PortSelectionRule
 	// deletionCost is the one in the pod template.
 	deletionCost string
 	// graceWarning is the text of the warning GraceTooShort, if it applies to a
@@ -139,7 +139,7 @@ func readWorkload(meta *metav1.ObjectMeta, replicas *int32, labelSelector *metav
 		t.replicas = int(*replicas)
 	}
 	parsed.target = t
-	spec, marked, invalid := function.Parse(function.Sources{
+	spec, marked, invalid := function.Parse(function.SpecSources{
 		Kind: t.kind, Namespace: meta.Namespace, Name: meta.Name,
 		Annotations: meta.Annotations, Labels: meta.Labels,
 		TemplateAnnotations: template.Annotations, TemplateLabels: template.Labels,
@@ -152,19 +152,19 @@ func readWorkload(meta *metav1.ObjectMeta, replicas *int32, labelSelector *metav
 		scaleTarget: t, created: meta.CreationTimestamp.Time,
 		config: &workloadConfig{
 			spec: spec, invalid: invalid, info: infoOf(meta, template),
-			deletionCost: template.Annotations[deletionCostKey], graceWarning: pods.GraceWarning(template),
+			deletionCost: template.Annotations[deletionCostKey], graceWarning: pods.GracePeriodWarning(template),
 			hasObserver: pods.HasObserver(&template.Spec), metricsPort: pods.MetricsPort(template, &spec),
 		},
 	}
 	if t.oneWriter { // it must stop at once, even if that refuses connections
-		w.config.sleepWarning, w.config.drainWarning = pods.SleepWarning(&template.Spec), pods.DrainWarning(template)
+		w.config.sleepWarning, w.config.drainWarning = pods.PreStopSleepWarning(&template.Spec), pods.DrainWarning(template)
 	} else {
 		w.config.preStopWarning, w.config.probeWarning = pods.PreStopWarning(template), pods.ProbeWarning(template)
 	}
 	w.config.podLabels = labelSetOf(template.Labels)
 	slices.SortFunc(w.config.podLabels, func(a, b label) int { return cmp.Compare(a.key.Value(), b.key.Value()) })
 	w.config.containers = pods.ContainersOf(template.Annotations, template.Spec.Containers, template.Spec.InitContainers)
-	w.config.rule = pods.NewPortRule(meta.Name, spec.Port, &w.config.info, w.config.containers)
+	w.config.rule = pods.NewPortSelectionRule(meta.Name, spec.Port, &w.config.info, w.config.containers)
 	w.rule = &w.config.rule
 	w.replicasWriter = replicasWriterOf(meta)
 	parsed.workload = w
@@ -184,13 +184,13 @@ func (w *workload) update(latest *workload) (selectorChanged bool) {
 	return selectorChanged
 }
 
-// function returns the function to publish.
-func (w *workload) function(hasHPA bool) *function.Function {
+// toFunction returns the function to publish.
+func (w *workload) toFunction(hasHPA bool) *function.Function {
 	fn := &function.Function{
 		Ref: w.ref, Kind: w.kind, Spec: w.config.spec, InvalidSettings: w.config.invalid,
 		Replicas: w.replicas, Version: versionOf(w.uid, w.generation), ExternallyScaled: hasHPA,
 		Created: w.created, Info: w.config.info, Reason: w.creationFailure.Reason, Message: w.creationFailure.Message,
-		ServicePorts: w.services.Ports, Observed: w.config.hasObserver, AwaitedPod: w.awaitedPod(),
+		ServicePorts: w.services.Ports, Observed: w.config.hasObserver, AwaitedPod: w.podBlockingStart(),
 		Exclusive: w.oneWriter || w.kind == kindStatefulSets,
 	}
 	if len(w.pods) > 0 {
@@ -231,11 +231,11 @@ var hiddenAnnotations = map[string]bool{
 	deploy.RestartedAtAnnotation:        true,
 }
 
-func infoOf(meta *metav1.ObjectMeta, template *corev1.PodTemplateSpec) function.Info {
-	info := function.Info{
+func infoOf(meta *metav1.ObjectMeta, template *corev1.PodTemplateSpec) function.OpenFaaSInfo {
+	info := function.OpenFaaSInfo{
 		Labels:      mergeMetadata(meta.Labels, template.Labels),
 		Annotations: mergeMetadata(meta.Annotations, template.Annotations),
-		Secrets:     secrets(&template.Spec),
+		Secrets:     secretNames(&template.Spec),
 	}
 	for _, key := range slices.Sorted(maps.Keys(template.Spec.NodeSelector)) {
 		info.Constraints = append(info.Constraints, key+"="+template.Spec.NodeSelector[key])
@@ -259,9 +259,9 @@ func infoOf(meta *metav1.ObjectMeta, template *corev1.PodTemplateSpec) function.
 			info.EnvVars[env.Name] = env.Value
 		}
 	}
-	info.Limits, info.Requests = resources(c.Resources.Limits), resources(c.Resources.Requests)
+	info.Limits, info.Requests = toFunctionResources(c.Resources.Limits), toFunctionResources(c.Resources.Requests)
 	info.ReadOnly = c.SecurityContext != nil && c.SecurityContext.ReadOnlyRootFilesystem != nil && *c.SecurityContext.ReadOnlyRootFilesystem
-	manifest.AsRequested(&info, &template.Spec, c)
+	manifest.RestoreOriginalRequest(&info, &template.Spec, c)
 	return info
 }
 
@@ -282,7 +282,7 @@ func mergeMetadata(object, template map[string]string) map[string]string {
 	return all
 }
 
-func secrets(pod *corev1.PodSpec) []string {
+func secretNames(pod *corev1.PodSpec) []string {
 	var names []string
 	for _, v := range pod.Volumes {
 		if v.Secret != nil {
@@ -301,7 +301,7 @@ func secrets(pod *corev1.PodSpec) []string {
 	return slices.Compact(names)
 }
 
-func resources(list corev1.ResourceList) *function.Resources {
+func toFunctionResources(list corev1.ResourceList) *function.Resources {
 	var r function.Resources
 	if q, ok := list[corev1.ResourceMemory]; ok {
 		r.Memory = q.String()

@@ -60,14 +60,14 @@ func TestReadWorkload(t *testing.T) {
 	if w == nil {
 		t.Fatal("not a function")
 	}
-	if w.replicas != 3 || w.config.deletionCost != "-5" || w.config.spec.Max != 7 || w.config.spec.Type != function.RPS {
+	if w.replicas != 3 || w.config.deletionCost != "-5" || w.config.spec.Max != 7 || w.config.spec.Type != function.ScaleTypeRPS {
 		t.Errorf("replicas %d, cost %q, spec %+v", w.replicas, w.config.deletionCost, w.config.spec)
 	}
-	fn := w.function(true)
+	fn := w.toFunction(true)
 	if fn.Ref != (function.Ref{Name: "f", Namespace: "ns"}) || fn.Kind != function.KindDeployment || fn.Version != "u/4" || !fn.ExternallyScaled {
 		t.Errorf("function %+v", fn)
 	}
-	want := function.Info{
+	want := function.OpenFaaSInfo{
 		Image: "img:1", EnvProcess: "cat", EnvVars: map[string]string{"mode": "http"},
 		Constraints: []string{"a=1", "b=2"}, Secrets: []string{"api", "key"},
 		Labels:      map[string]string{"team": "a", "app": "f", "faas_function": "f"},

@@ -29,8 +29,8 @@ func deletesPVCs(s *appsv1.StatefulSet) bool {
 	return len(s.Spec.VolumeClaimTemplates) > 0 && policy != nil && policy.WhenScaled == appsv1.DeletePersistentVolumeClaimRetentionPolicyType
 }
 
-// zeroBlocker returns why a function must not be scaled to zero.
-func (c *objectCache) zeroBlocker(w *workload) function.ZeroBlocker {
+// scaleToZeroBlocker returns why a function must not be scaled to zero.
+func (c *objectCache) scaleToZeroBlocker(w *workload) function.ZeroBlocker {
 	if w.config.deletesPVCs {
 		return volumeLossBlocker
 	}
@@ -40,7 +40,7 @@ func (c *objectCache) zeroBlocker(w *workload) function.ZeroBlocker {
 	if w.lacksService() && !w.wasCalled {
 		return noServiceBlocker
 	}
-	return cmp.Or(c.staleBlocker(w), w.rolloutBlocker(), w.startBlocker())
+	return cmp.Or(c.staleWatchBlocker(w), w.rolloutBlocker(), w.startBlocker())
 }
 
 // hasService reports whether callers of a Service can start the function. A Service that only has ports for
@@ -91,18 +91,18 @@ func (w *workload) hpaConflict() function.ZeroBlocker {
 	}
 }
 
-// putHPAMinimum stores whether an HPA has minReplicas: 0.
-func (c *objectCache) putHPAMinimum(name types.NamespacedName, zero bool) {
+// putHPAScalesToZero stores whether an HPA has minReplicas: 0.
+func (c *objectCache) putHPAScalesToZero(name types.NamespacedName, zero bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	ns := c.namespace(name.Namespace)
-	ns.setZeroHPA(name.Name, zero)
+	ns.setHPAScalesToZero(name.Name, zero)
 	if target, known := ns.hpas[name.Name]; known {
-		c.publish(ns, target.name)
+		c.publishFunction(ns, target.name)
 	}
 }
 
-func (ns *namespaceCache) setZeroHPA(name string, zero bool) {
+func (ns *namespaceCache) setHPAScalesToZero(name string, zero bool) {
 	switch i, found := slices.BinarySearch(ns.zeroHPAs, name); {
 	case zero && !found:
 		ns.zeroHPAs = slices.Insert(ns.zeroHPAs, i, name)
@@ -111,8 +111,8 @@ func (ns *namespaceCache) setZeroHPA(name string, zero bool) {
 	}
 }
 
-// zeroHPAOf returns the name of an HPA that scales a workload to zero, or "".
-func (ns *namespaceCache) zeroHPAOf(key workloadKey) string {
+// scaleToZeroHPAOf returns the name of an HPA that scales a workload to zero, or "".
+func (ns *namespaceCache) scaleToZeroHPAOf(key workloadKey) string {
 	for _, name := range ns.zeroHPAs {
 		if ns.hpas[name] == key {
 			return name

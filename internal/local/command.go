@@ -8,10 +8,10 @@ import (
 	"github.com/weir-run/weir/internal/base/function"
 )
 
-// Command has the settings for weir run, whose function is a command that the user has typed and watches.
+// RunCommand has the settings for weir run, whose function is a command that the user has typed and watches.
 // Messages name the flags of weir run. Requests fail after the first start that fails, and the next
 // start is left to a later request.
-type Command struct {
+type RunCommand struct {
 	// Environ is the whole environment of the handler, except for PORT and replicaVariable. It does not configure fwatchdog.
 	Environ []string
 	// Variables are added to Environ after $PORT is replaced in them, as in a stack file.
@@ -33,22 +33,22 @@ type Command struct {
 }
 
 // serverPort returns 0 also if c is nil.
-func (c *Command) serverPort() int {
+func (c *RunCommand) serverPort() int {
 	if c == nil {
 		return 0
 	}
 	return c.ServerPort
 }
 
-func (c *Command) hasBriefOutput() bool { return c != nil && c.Brief != nil }
+func (c *RunCommand) hasBriefOutput() bool { return c != nil && c.Brief != nil }
 
-func (c *Command) isSingleReplica() bool { return c != nil && c.OneCopy }
+func (c *RunCommand) isSingleReplica() bool { return c != nil && c.OneCopy }
 
 const singleReplicaAdvice = "requests may have to wait, because only one copy of the server runs. To allow more, start weir run with --max-replicas 3. " +
 	"All copies share this directory, so they must not write the same files, and each must listen on $PORT"
 
-// howToSet tells the user how to change a setting of fwatchdog. c may be nil.
-func (c *Command) howToSet(name, value string) string {
+// settingAdvice tells the user how to change a setting of fwatchdog. c may be nil.
+func (c *RunCommand) settingAdvice(name, value string) string {
 	if c == nil {
 		return "set " + name + "=" + value + " in the function's environment"
 	}
@@ -69,8 +69,8 @@ func commandLine(words []string) string {
 const (
 	// crashLoopWindow is how soon after a failed start of a Command another one means that calls keep it starting.
 	crashLoopWindow = 2 * time.Second
-	// maxCommandDelay limits how long callers then get the last error, although the user may have corrected it.
-	maxCommandDelay = 8 * time.Second
+	// maxCommandRestartDelay limits how long callers then get the last error, although the user may have corrected it.
+	maxCommandRestartDelay = 8 * time.Second
 )
 
 // initialRestartDelay returns the delay from which those of a new replica grow.
@@ -80,7 +80,7 @@ func (p *Provider) initialRestartDelay(r *replica) time.Duration {
 	if r.created.Sub(r.workload.zeroedAt) > crashLoopWindow {
 		return 0
 	}
-	return min(r.workload.zeroedDelay, maxCommandDelay/2)
+	return min(r.workload.zeroedDelay, maxCommandRestartDelay/2)
 }
 
 // ReasonStartFailed is the function.Function.Reason of a Command that is at zero after a failed start.

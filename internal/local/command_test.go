@@ -12,7 +12,7 @@ func FuzzCommandLine(f *testing.F) {
 	f.Add("it's", "")
 	f.Add("a \"b\"\n\\", "$HOME *")
 	f.Fuzz(func(t *testing.T, a, b string) {
-		got, err := process.Split(commandLine([]string{a, b}))
+		got, err := process.SplitCommand(commandLine([]string{a, b}))
 		if !strings.Contains(a+b, "\x00") && !slices.Equal(got, []string{a, b}) {
 			t.Errorf("got %q, %v", got, err)
 		}

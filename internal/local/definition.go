@@ -15,14 +15,14 @@ import (
 	"github.com/weir-run/weir/watchdog"
 )
 
-// definition is a function in the stack file.
-type definition struct {
+// functionDefinition is a function in the stack file.
+type functionDefinition struct {
 	ref    function.Ref
 	source *stack.Function
 
 	spec            function.Spec
 	invalidSettings []function.InvalidSetting
-	info            function.Info
+	info            function.OpenFaaSInfo
 
 	// addr is the HOST:PORT of a function with url, otherwise empty.
 	addr string
@@ -51,14 +51,14 @@ type definition struct {
 	port *serverPort
 }
 
-// samplePorts are the ports for the validation of settings.
-var samplePorts = ports{function: 20001, metrics: 20002, handler: 20003}
+// validationPorts are the ports for the validation of settings.
+var validationPorts = ports{function: 20001, metrics: 20002, handler: 20003}
 
-// graceMargin is the additional time for fwatchdog to stop after its timeouts.
-const graceMargin = 5 * time.Second
+// stopGraceMargin is the additional time for fwatchdog to stop after its timeouts.
+const stopGraceMargin = 5 * time.Second
 
 // readProcessSettings reads the settings of replicas, and validates them with fwatchdog's own code.
-func (r *definitions) readProcessSettings(d *definition, e *stack.Function) {
+func (r *stackDefinitions) readProcessSettings(d *functionDefinition, e *stack.Function) {
 	name := e.Name
 	if d.environment == nil {
 		d.environment = map[string]string{}
@@ -75,7 +75,7 @@ func (r *definitions) readProcessSettings(d *definition, e *stack.Function) {
 	command := lookupSetting(env, "function_process", "fprocess")
 	upstream := lookupSetting(env, "http_upstream_url", "upstream_url")
 	if command == "" && lookupSetting(env, "mode") != string(watchdog.ModeStatic) && (!isHTTP || upstream == "") {
-		r.addError(e.Position, "%s: no fprocess: %s", name, adviceWithoutCommand(e))
+		r.addError(e.Position, "%s: no fprocess: %s", name, missingCommandAdvice(e))
 		return
 	}
 	d.server = isHTTP && command != ""
@@ -121,11 +121,11 @@ func (r *definitions) readProcessSettings(d *definition, e *stack.Function) {
 		d.requestedMemory, _ = quantity.Parse(e.Requests.Memory) // the parser has warned of a mistake
 	}
 	d.killGrace = cfg.KillGrace
-	d.grace = cfg.HealthcheckInterval + cfg.ShutdownTimeout + cfg.KillGrace + graceMargin
+	d.grace = cfg.HealthcheckInterval + cfg.ShutdownTimeout + cfg.KillGrace + stopGraceMargin
 }
 
-// adviceWithoutCommand says what a function without a command lacks.
-func adviceWithoutCommand(e *stack.Function) string {
+// missingCommandAdvice says what a function without a command lacks.
+func missingCommandAdvice(e *stack.Function) string {
 	switch {
 	case e.Lang != "" && e.Handler != "":
 		return "only weir up builds a function from lang and handler, with the fprocess of its template; otherwise set fprocess to the handler's command"
@@ -136,12 +136,12 @@ func adviceWithoutCommand(e *stack.Function) string {
 }
 
 // applySettings creates the specification of the function from its labels and annotations.
-func (d *definition) applySettings(e *stack.Function) {
+func (d *functionDefinition) applySettings(e *stack.Function) {
 	kind := function.KindProcess
 	if e.URL != "" {
 		kind = function.KindURL
 	}
-	src := function.Sources{Kind: kind, Namespace: d.ref.Namespace, Name: d.ref.Name, Annotations: e.Annotations, Labels: e.Labels}
+	src := function.SpecSources{Kind: kind, Namespace: d.ref.Namespace, Name: d.ref.Name, Annotations: e.Annotations, Labels: e.Labels}
 	if _, hasMark, _ := function.Parse(src); !hasMark {
 		src.Annotations = map[string]string{}
 		maps.Copy(src.Annotations, e.Annotations)
@@ -150,9 +150,9 @@ func (d *definition) applySettings(e *stack.Function) {
 	d.spec, _, d.invalidSettings = function.Parse(src)
 }
 
-// describe sets what the API displays.
-func (d *definition) describe(e *stack.Function) {
-	d.info = function.Info{
+// setInfo sets what the API displays.
+func (d *functionDefinition) setInfo(e *stack.Function) {
+	d.info = function.OpenFaaSInfo{
 		Image: e.URL, EnvVars: d.environment,
 		EnvProcess: lookupSetting(d.environment, "function_process", "fprocess"),
 		Labels:     e.Labels, Annotations: e.Annotations,

@@ -15,10 +15,10 @@ import (
 
 // resumeAfterDependencies lets a sleeper run. After its hold timeout, it runs without them, as it would
 // without weir. During the shutdown, none is started.
-func (s *reservation) resumeAfterDependencies(now time.Time) {
+func (s *memoryReservation) resumeAfterDependencies(now time.Time) {
 	w := s.replica.workload
 	missing, isMissing := w.missingDependency()
-	if !isMissing || s.replica.isRetired() || !w.provider.running || now.Sub(s.admitted) >= s.holdTimeout() {
+	if !isMissing || s.replica.isStopRequested() || !w.provider.running || now.Sub(s.admitted) >= s.requestHoldTimeout() {
 		s.admission.endDependencyWait()
 		s.session.send(contract.ControlMessage{Kind: contract.ControlAdmit})
 		return
@@ -43,9 +43,9 @@ func (w *workload) missingDependency() (function.Ref, bool) {
 	return function.Ref{}, false
 }
 
-// isAwaited reports whether a sleeper waits for w in order to wake.
-func (w *workload) isAwaited() bool {
-	return slices.ContainsFunc(w.provider.scheduler.reservations, func(s *reservation) bool {
+// hasWaitingDependent reports whether a sleeper waits for w in order to wake.
+func (w *workload) hasWaitingDependent() bool {
+	return slices.ContainsFunc(w.provider.scheduler.reservations, func(s *memoryReservation) bool {
 		return s.admission.awaitsDependency() && slices.Contains(s.replica.workload.withDependencies(), w)
 	})
 }
@@ -55,16 +55,16 @@ func (w *workload) withDependencies() []*workload {
 	return reachable(w, w.provider.functions, func(w *workload) []function.Ref { return w.def.spec.DependsOn })
 }
 
-// resolveNeeds sets the needs of each definition. In a cycle, it ignores the same dependency as the Fleet.
-func (r *definitions) resolveNeeds() {
-	byRef, specs := map[function.Ref]*definition{}, map[function.Ref]*function.Spec{}
+// resolveDependencies sets the needs of each definition. In a cycle, it ignores the same dependency as the Fleet.
+func (r *stackDefinitions) resolveDependencies() {
+	byRef, specs := map[function.Ref]*functionDefinition{}, map[function.Ref]*function.Spec{}
 	for _, d := range r.functions {
 		byRef[d.ref], specs[d.ref] = d, &d.spec
 	}
 	ignored := function.CheckDependencies(specs)
-	edges := func(d *definition) []function.Ref {
+	edges := func(d *functionDefinition) []function.Ref {
 		return slices.DeleteFunc(slices.Clone(d.spec.DependsOn), func(to function.Ref) bool {
-			_, is := ignored[function.Edge{From: d.ref, To: to}]
+			_, is := ignored[function.DependencyEdge{From: d.ref, To: to}]
 			return is
 		})
 	}
@@ -89,8 +89,8 @@ func reachable[T comparable](first T, byRef map[function.Ref]T, edges func(T) []
 }
 
 // dependencyMemory returns capacity.Replica.Dependencies. A sleeper that stops wakes those that hibernate, but starts none.
-func (s *reservation) dependencyMemory() (bytes int64) {
-	if s.phase != capacity.Asleep {
+func (s *memoryReservation) dependencyMemory() (bytes int64) {
+	if s.phase != capacity.PhaseAsleep {
 		return 0
 	}
 	var lingering []*workload
@@ -104,7 +104,7 @@ func (s *reservation) dependencyMemory() (bytes int64) {
 		}
 	}
 	for _, other := range all[1:] {
-		if !other.isAwake() && (other.hasProcess() || slices.Contains(lingering, other) || !s.replica.isRetired()) {
+		if !other.isAwake() && (other.hasProcess() || slices.Contains(lingering, other) || !s.replica.isStopRequested()) {
 			bytes += max(0, other.memory.peak-other.usedMemory())
 		}
 	}

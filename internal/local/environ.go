@@ -15,9 +15,9 @@ import (
 // inheritedVariables are the environment variables of weir that replicas get.
 var inheritedVariables = []string{"PATH", "HOME", "LANG", "TZ"}
 
-// drainInterval is the default of fwatchdog's healthcheck_interval for replicas. It can be short
+// defaultHealthcheckInterval is the default of fwatchdog's healthcheck_interval for replicas. It can be short
 // because weir stops sending requests before it stops a replica.
-const drainInterval = "250ms"
+const defaultHealthcheckInterval = "250ms"
 
 // serverKillGrace is the default of kill_grace in mode http, like the grace period of Kubernetes. In other
 // modes, that setting also prolongs requests.
@@ -25,13 +25,13 @@ const serverKillGrace = "30s"
 
 // replicaEnviron returns the environment of a replica's fwatchdog, including the variables for its handler.
 // Only fwatchdog has dir as TMPDIR, for its lock file. The handler's temporary files outlast the replica.
-func (c *Config) replicaEnviron(d *definition, ports ports, dir string) []string {
+func (c *Config) replicaEnviron(d *functionDefinition, ports ports, dir string) []string {
 	env := environ(c.Environ, d.environment, ports)
 	handler := maps.Clone(env)
 	handler["TMPDIR"] = cmp.Or(env["TMPDIR"], c.TempDir)
 	if c.Command != nil {
-		handler, env[contract.EnvRun] = settings.Environ(c.Command.Environ), "true"
-		for name, value := range settings.Environ(c.Command.Variables) {
+		handler, env[contract.EnvStartedByWeirRun] = settings.ParseEnviron(c.Command.Environ), "true"
+		for name, value := range settings.ParseEnviron(c.Command.Variables) {
 			handler[name] = expandPort(value, ports.handler)
 		}
 	}
@@ -57,10 +57,10 @@ func (c *Config) replicaEnviron(d *definition, ports ports, dir string) []string
 
 // environ returns the settings of a replica: some variables of weir, then those of the stack file, then its ports.
 func environ(base []string, stack map[string]string, ports ports) map[string]string {
-	env := settings.Environ(base)
+	env := settings.ParseEnviron(base)
 	maps.DeleteFunc(env, func(name, _ string) bool { return !slices.Contains(inheritedVariables, name) })
 	if lookupSetting(stack, "healthcheck_interval") == "" {
-		env["healthcheck_interval"] = drainInterval
+		env["healthcheck_interval"] = defaultHealthcheckInterval
 	}
 	if lookupSetting(stack, "kill_grace") == "" && lookupSetting(stack, "mode") == "http" {
 		env["kill_grace"] = serverKillGrace
@@ -81,11 +81,11 @@ func environ(base []string, stack map[string]string, ports ports) map[string]str
 // validationEnv returns the environment with which the settings of a stack file are validated. It
 // has example ports if the stack file sets none.
 func validationEnv(stack map[string]string) []string {
-	env := environ(nil, stack, samplePorts)
+	env := environ(nil, stack, validationPorts)
 	env[contract.EnvReplica] = "true"
 	for _, name := range []string{"port", "metrics_port", "WATCHDOG_PORT", "WATCHDOG_METRICS_PORT", "listen_address", "WATCHDOG_LISTEN_ADDRESS"} {
 		if value := stack[name]; value != "" {
-			env[name] = expandPort(value, samplePorts.handler)
+			env[name] = expandPort(value, validationPorts.handler)
 		}
 	}
 	return sortedEnv(env)

@@ -72,7 +72,7 @@ func PortInUse(port int) bool {
 // mayNeedPortOf reports whether the process of another replica may have the port that r needs. A function
 // that a reload has removed may be the same one with another name.
 func (r *replica) mayNeedPortOf(other *replica) bool {
-	if other.isRetired() && r.def.port.sameAddress(other.def.port) {
+	if other.isStopRequested() && r.def.port.sameAddress(other.def.port) {
 		return true
 	}
 	related := r.def.ref == other.def.ref || other.workload.deleted
@@ -108,14 +108,14 @@ func (p *Provider) setServerPort(r *replica, fixed int) {
 	p.changed.Broadcast()
 }
 
-// limitAfterPortConflict is for a replica that has exited because an address is in use. If another one
+// limitReplicasAfterPortConflict is for a replica that has exited because an address is in use. If another one
 // serves, it probably has that address, and becomes the only one. That is not so if it serves despite the same complaint.
-func (p *Provider) limitAfterPortConflict(r *replica) {
+func (p *Provider) limitReplicasAfterPortConflict(r *replica) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	w := r.workload
 	i := slices.IndexFunc(w.active, func(other *replica) bool { return other != r && w.isStarted(other) })
-	if i < 0 || r.isRetired() || w.active[i].sawAddrInUse.Load() {
+	if i < 0 || r.isStopRequested() || w.active[i].sawAddrInUse.Load() {
 		return
 	}
 	first := w.active[i]
@@ -138,7 +138,7 @@ func (w *workload) stopAllExcept(r *replica, why string) {
 			Message: why + ", so it runs as one replica; for more, " + advice})
 	}
 	for _, other := range slices.Clone(w.active) {
-		if other != r && !r.isRetired() {
+		if other != r && !r.isStopRequested() {
 			w.stop(other)
 		}
 	}
@@ -147,14 +147,14 @@ func (w *workload) stopAllExcept(r *replica, why string) {
 	}
 }
 
-// takenPortDelay is how long a replica gets no requests if another program listens at its upstream_url.
+// upstreamPortInUseDelay is how long a replica gets no requests if another program listens at its upstream_url.
 // A handler that needs the port exits by then. One that does not is meant to use that program.
-const takenPortDelay = 5 * time.Second
+const upstreamPortInUseDelay = 5 * time.Second
 
 // checkUpstream keeps requests from another program that listens at a fixed upstream_url. It returns
 // how long the replica must get no requests. A Command is not started at all.
 func (r *replica) checkUpstream() (delay time.Duration, err error) {
-	if err := r.checkNeighbors(); err != nil {
+	if err := r.checkAddressConflict(); err != nil {
 		return 0, err
 	}
 	port := cmp.Or(r.workload.provider.cfg.Command.serverPort(), localPort(lookupSetting(r.def.environment, "http_upstream_url", "upstream_url")))
@@ -165,6 +165,6 @@ func (r *replica) checkUpstream() (delay time.Duration, err error) {
 		return 0, &exitError{status: "was not started", advice: r.portAdvice(0)}
 	}
 	r.workload.provider.Event(r.def.ref, function.Event{Warning: true, Reason: "PortInUse",
-		Message: fmt.Sprintf("%s: another program listens on port %d of upstream_url; it gets the requests if the handler still runs in %s", r.name, port, takenPortDelay)})
-	return takenPortDelay, nil
+		Message: fmt.Sprintf("%s: another program listens on port %d of upstream_url; it gets the requests if the handler still runs in %s", r.name, port, upstreamPortInUseDelay)})
+	return upstreamPortInUseDelay, nil
 }

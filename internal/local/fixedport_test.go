@@ -22,7 +22,7 @@ func (s *fixture) function() *function.Function { return s.fleet.Get(ref("f")).F
 func (s *fixture) waitFailure(text string) {
 	s.t.Helper()
 	eventually(s.t, "the failure "+text, func() string {
-		if fn := s.function(); !strings.Contains(fn.Failure(), text) {
+		if fn := s.function(); !strings.Contains(fn.StartFailure(), text) {
 			return fmt.Sprintf("%+v", fn.Pods)
 		}
 		return ""

@@ -4,14 +4,14 @@ import (
 	"github.com/weir-run/weir/internal/base/function"
 )
 
-// checkGroups reports the functions that need two members of one group at the same time.
-func (r *definitions) checkGroups() {
-	byRef := map[function.Ref]*definition{}
+// checkGroupConflicts reports the functions that need two members of one group at the same time.
+func (r *stackDefinitions) checkGroupConflicts() {
+	byRef := map[function.Ref]*functionDefinition{}
 	for _, d := range r.functions {
 		byRef[d.ref] = d
 	}
 	for _, d := range r.functions {
-		members := map[string]*definition{}
+		members := map[string]*functionDefinition{}
 		for _, needed := range d.withDependencies(byRef) {
 			group := needed.spec.Group
 			if other := members[group]; other != nil && group != "" {
@@ -25,6 +25,6 @@ func (r *definitions) checkGroups() {
 }
 
 // withDependencies returns d and all functions that run while it does.
-func (d *definition) withDependencies(byRef map[function.Ref]*definition) []*definition {
-	return reachable(d, byRef, func(d *definition) []function.Ref { return d.spec.DependsOn })
+func (d *functionDefinition) withDependencies(byRef map[function.Ref]*functionDefinition) []*functionDefinition {
+	return reachable(d, byRef, func(d *functionDefinition) []function.Ref { return d.spec.DependsOn })
 }

@@ -26,14 +26,14 @@ type sleepState struct {
 var sleepEvents = []string{contract.EventServing, contract.EventHibernated, contract.EventResumed, contract.EventProcessesLost, contract.EventStopping}
 
 // applyHibernation applies handler_sleep=hibernate. cfg has the settings of the replicas.
-func (r *definitions) applyHibernation(d *definition, e *stack.Function, cfg *watchdog.Config) {
+func (r *stackDefinitions) applyHibernation(d *functionDefinition, e *stack.Function, cfg *watchdog.Config) {
 	if d.spec.Group != "" {
 		r.warnings = append(r.warnings, e.Position.Sprintf("%s: it is stopped instead of hibernating, because a member of a weir/group would keep its GPU", e.Name))
 		d.environment[settings.Lookup(d.environment, "handler_sleep").Name] = "stop"
 		return
 	}
 	d.ownIdleTime = lookupSetting(d.environment, "handler_idle_timeout") != ""
-	if d.ownIdleTime && d.schedulesIdleTime() {
+	if d.ownIdleTime && d.hasScheduledIdleTimeouts() {
 		r.warnings = append(r.warnings, e.Position.Sprintf("%s: the idle times of weir/schedule do not apply to hibernation, because handler_idle_timeout is set: remove that setting", e.Name))
 	}
 	if d.spec.ScaleToZero && d.server && !d.ownIdleTime {
@@ -48,14 +48,14 @@ func (r *definitions) applyHibernation(d *definition, e *stack.Function, cfg *wa
 			dir = filepath.Join(d.directory, dir)
 		}
 		d.hibernateDir = dir
-		if err := diskfile.Check(dir); err != nil {
+		if err := diskfile.CheckDir(dir); err != nil {
 			r.addError(e.PositionOfVariable("hibernate_dir"), "%s: hibernate_dir=%.100q: expected a writable directory on a disk, but %v", e.Name, cfg.HibernateDir, err)
 		}
 	}
 }
 
-// setSleep records an event that changes the sleepState of a replica. fwatchdog logs it, except in the brief output.
-func (p *Provider) setSleep(r *replica, e contract.Event) {
+// recordSleepEvent records an event that changes the sleepState of a replica. fwatchdog logs it, except in the brief output.
+func (p *Provider) recordSleepEvent(r *replica, e contract.Event) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	h, news := &r.workload.hibernation, true
@@ -64,7 +64,7 @@ func (p *Provider) setSleep(r *replica, e contract.Event) {
 	case contract.EventServing:
 		r.warnOfIgnoredSchedule()
 		r.sleep.kept, r.sleep.message, h.StopReason, news = true, "", "", false
-		r.workload.newVersion() // the autoscaler may have just decided to stop it
+		r.workload.bumpVersion() // the autoscaler may have just decided to stop it
 	case contract.EventHibernated:
 		r.sleep, r.workload.toldStop = sleepState{true, true, e.Bytes, e.Total, function.DescribeHibernation(e.Bytes, e.Total)}, ""
 	case contract.EventResumed:
@@ -83,8 +83,8 @@ func (p *Provider) setSleep(r *replica, e contract.Event) {
 	}
 }
 
-// describeHibernation returns the totals of the function, and the present state of its replicas.
-func (w *workload) describeHibernation() function.Hibernation {
+// hibernationStatus returns the totals of the function, and the present state of its replicas.
+func (w *workload) hibernationStatus() function.Hibernation {
 	h := w.hibernation
 	for _, r := range w.active {
 		h.After, h.Keeps = cmp.Or(h.After, r.hibernateAfter()), h.Keeps || r.sleep.kept

@@ -13,35 +13,35 @@ import (
 // weir works with it. The texts are those of such versions, so they never change.
 
 var (
-	legacyMessage   = regexp.MustCompile(`^(?:\d{4}/\d\d/\d\d \d\d:\d\d:\d\d |\{"time":"[^"]*","level":"INFO","msg":")(.*?)(?:"\})?$`)
-	legacyListening = regexp.MustCompile(`^Listening on port: \d+$`)
-	legacyStarting  = regexp.MustCompile(`^(?:Forking: |upstream_url is not set: starting the handler with PORT=(\d+))`)
-	legacyServing   = regexp.MustCompile(`^forwarding requests to the handler at \S+:(\d+)`)
-	legacyWaiting   = regexp.MustCompile(`^not ready after (\w+): (?:the handler listens only on ([^;]*)|.*so set upstream_url=(.*))?`)
-	legacyFailure   = regexp.MustCompile(`^[A-Z]+ \S+ - 50[04]\b|killing it|command not (found|executable)`)
+	legacyMessagePattern   = regexp.MustCompile(`^(?:\d{4}/\d\d/\d\d \d\d:\d\d:\d\d |\{"time":"[^"]*","level":"INFO","msg":")(.*?)(?:"\})?$`)
+	legacyListeningPattern = regexp.MustCompile(`^Listening on port: \d+$`)
+	legacyStartingPattern  = regexp.MustCompile(`^(?:Forking: |upstream_url is not set: starting the handler with PORT=(\d+))`)
+	legacyServingPattern   = regexp.MustCompile(`^forwarding requests to the handler at \S+:(\d+)`)
+	legacyWaitingPattern   = regexp.MustCompile(`^not ready after (\w+): (?:the handler listens only on ([^;]*)|.*so set upstream_url=(.*))?`)
+	legacyFailurePattern   = regexp.MustCompile(`^[A-Z]+ \S+ - 50[04]\b|killing it|command not (found|executable)`)
 )
 
 // legacyEvent returns the event for a line of a legacy fwatchdog's stderr. For most lines, it has no kind.
 func legacyEvent(line string) (e contract.Event) {
-	found := legacyMessage.FindStringSubmatch(line)
+	found := legacyMessagePattern.FindStringSubmatch(line)
 	if found == nil || strings.HasPrefix(found[1], "stderr: ") {
 		return e
 	}
 	e.Text = found[1]
 	is := func(r *regexp.Regexp) bool { found = r.FindStringSubmatch(e.Text); return found != nil }
 	switch {
-	case is(legacyListening):
+	case is(legacyListeningPattern):
 		e.Kind = contract.EventListening
-	case is(legacyStarting):
+	case is(legacyStartingPattern):
 		e.Kind = contract.EventStarting
 		e.Port, _ = strconv.Atoi(found[1])
-	case is(legacyServing):
+	case is(legacyServingPattern):
 		e.Kind = contract.EventServing
 		e.Port, _ = strconv.Atoi(found[1])
-	case is(legacyWaiting):
+	case is(legacyWaitingPattern):
 		waited, _ := time.ParseDuration(found[1])
-		e.Kind, e.Seconds, e.Unusable, e.Elsewhere = contract.EventWaiting, int(waited.Seconds()), found[2], found[3]
-	case is(legacyFailure):
+		e.Kind, e.Seconds, e.Unusable, e.Elsewhere = contract.EventSlowStart, int(waited.Seconds()), found[2], found[3]
+	case is(legacyFailurePattern):
 		e.Kind = contract.EventFailure
 	}
 	return e

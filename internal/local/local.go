@@ -38,7 +38,7 @@ type Config struct {
 	// Stack then only appears in messages.
 	Load func() (*stack.File, error)
 	// Command is nil except for weir run.
-	Command *Command
+	Command *RunCommand
 	// Namespace is the default namespace.
 	Namespace string
 	// Fwatchdog is the path of fwatchdog.
@@ -81,17 +81,17 @@ type Provider struct {
 
 	mu        sync.Mutex
 	functions map[function.Ref]*workload
-	first     *definitions // those of New, whose messages Run logs
-	fleet     *fleet.Fleet // nil before Run
+	first     *stackDefinitions // those of New, whose messages Run logs
+	fleet     *fleet.Fleet      // nil before Run
 	scheduler *scheduler
-	sizes     *sizeCache
+	sizes     *peakMemoryCache
 	// started are the replicas that have a process. changed wakes those that wait to start one.
 	started []*replica
 	changed sync.Cond
 	running bool // true from the start of Run until its context ends
 	// retired are the replicas that linger or are stopping, including those of removed functions.
 	retired       []*replica
-	collectsStops bool // true during stopTogether
+	collectsStops bool // true during batchStops
 }
 
 // New reads the stack file. The error lists all mistakes with file and line.
@@ -128,21 +128,21 @@ func New(cfg Config) (*Provider, error) {
 	}
 	p.cfg.Uses = func() map[function.Ref]autoscaler.Usage { return p.withPendingStops(cfg.Uses()) }
 	p.changed.L = &p.mu
-	p.scheduler, p.sizes = newScheduler(p), openSizeCache(cfg.CacheDir, cfg.Stack)
+	p.scheduler, p.sizes = newScheduler(p), openPeakMemoryCache(cfg.CacheDir, cfg.Stack)
 	for _, d := range s.functions {
 		p.add(d)
 	}
 	return p, nil
 }
 
-func (p *Provider) add(d *definition) *workload {
+func (p *Provider) add(d *functionDefinition) *workload {
 	if port := p.cfg.Command.serverPort(); port != 0 {
 		*d.port = serverPort{fixed: port}
 	}
 	w := &workload{provider: p, def: d, created: time.Now()}
-	w.memory.sizeKey = d.sizeKey()
+	w.memory.sizeKey = d.peakMemoryCacheKey()
 	w.memory.peak = p.sizes.peaks[w.memory.sizeKey]
-	w.newVersion()
+	w.bumpVersion()
 	p.functions[d.ref] = w
 	return w
 }
@@ -180,7 +180,7 @@ func (p *Provider) Run(ctx context.Context, f *fleet.Fleet) error {
 	p.mu.Lock()
 	p.running = false
 	close(p.done)
-	p.stopTogether(func() {
+	p.batchStops(func() {
 		for _, w := range p.functions {
 			for len(w.active) > 0 {
 				w.stop(w.active[0])
@@ -302,20 +302,22 @@ func (p *Provider) ProtectPods(_ context.Context, ref function.Ref, busy map[str
 	return nil
 }
 
-// uid returns the ID of the next process.
-func (p *Provider) uid() string { return p.id + "-" + strconv.FormatUint(p.serial.Add(1), 10) }
+// nextProcessUID returns the ID of the next process.
+func (p *Provider) nextProcessUID() string {
+	return p.id + "-" + strconv.FormatUint(p.serial.Add(1), 10)
+}
 
 // setProcess records the new process of a replica.
 func (p *Provider) setProcess(r *replica, uid string, process *watchdogSession) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	r.uid, r.ports, r.backOff, r.failure = uid, nil, false, ""
-	r.reservation.onProcess(process)
+	r.reservation.onProcessStart(process)
 	r.workload.publish()
 }
 
 // setExited records that a process has exited by itself. The next one starts after a delay.
-func (p *Provider) setExited(r *replica, failure, lastExit string, exit *function.Exit) {
+func (p *Provider) setExited(r *replica, failure, lastExit string, exit *function.ProcessExit) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	r.backOff, r.failure, r.lastExit, r.exit = true, failure, lastExit, exit
@@ -348,7 +350,7 @@ func (p *Provider) setBusyReason(r *replica, work string) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if r.work == "" && work != "" {
-		r.workload.newVersion() // the autoscaler may have just decided to stop it
+		r.workload.bumpVersion() // the autoscaler may have just decided to stop it
 	}
 	r.work = work
 	r.workload.publish()

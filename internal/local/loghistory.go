@@ -13,10 +13,10 @@ import (
 )
 
 const (
-	// maxHistory limits the memory for the output of one function, in bytes.
-	maxHistory = 1 << 20
-	// lineOverhead is the memory that a logLine needs besides its text.
-	lineOverhead = 64
+	// maxLogHistoryBytes limits the memory for the output of one function, in bytes.
+	maxLogHistoryBytes = 1 << 20
+	// logLineOverheadBytes is the memory that a logLine needs besides its text.
+	logLineOverheadBytes = 64
 )
 
 // Logs implements api.LogReader. It has the last lines of all replicas, also of those that have ended.
@@ -49,8 +49,8 @@ func (h *logHistory) add(replica, text string) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	h.lines = append(h.lines, logLine{time.Now(), replica, text})
-	for h.size += len(text) + lineOverhead; h.size > maxHistory; h.dropped++ {
-		h.size -= len(h.lines[0].text) + lineOverhead
+	for h.size += len(text) + logLineOverheadBytes; h.size > maxLogHistoryBytes; h.dropped++ {
+		h.size -= len(h.lines[0].text) + logLineOverheadBytes
 		h.lines[0], h.lines = logLine{}, h.lines[1:]
 	}
 	h.notify()

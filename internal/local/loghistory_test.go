@@ -30,7 +30,7 @@ func TestHistoryIsBoundedAndReportsGaps(t *testing.T) {
 		t.Fatalf("%d lines, %v", len(got), err)
 	}
 	kept := len(got) - 2
-	if kept*1000 > maxHistory || kept*1000 < maxHistory/2 || !strings.HasSuffix(got[len(got)-1], "2999") {
+	if kept*1000 > maxLogHistoryBytes || kept*1000 < maxLogHistoryBytes/2 || !strings.HasSuffix(got[len(got)-1], "2999") {
 		t.Errorf("%d lines were kept", kept)
 	}
 	if !strings.Contains(got[1], fmt.Sprint(n-kept, " lines")) {

@@ -53,7 +53,7 @@ func (r *replica) blockingReplica() (found *replica) {
 		}
 	}
 	for _, other := range started {
-		if (free <= 0 && same(other) || r.mayNeedPortOf(other) || r.startsAfter(other)) && (found == nil || other.isRetired()) {
+		if (free <= 0 && same(other) || r.mayNeedPortOf(other) || r.startsAfter(other)) && (found == nil || other.isStopRequested()) {
 			found = other
 		}
 	}
@@ -67,7 +67,7 @@ func (w *workload) blockingReplica() (found *replica) {
 		if other == nil {
 			return nil
 		}
-		if other.isRetired() {
+		if other.isStopRequested() {
 			found = other
 		}
 	}

@@ -8,9 +8,9 @@ import (
 	"github.com/weir-run/weir/internal/scale/autoscaler"
 )
 
-// measurement is the size of a reservation's processes in the phase that has begun at since.
-type measurement struct {
-	reservation *reservation
+// memoryMeasurement is the size of a reservation's processes in the phase that has begun at since.
+type memoryMeasurement struct {
+	reservation *memoryReservation
 	pid         int
 	since       time.Time
 	bytes       int64
@@ -20,7 +20,7 @@ type measurement struct {
 }
 
 // take needs no lock.
-func (m *measurement) take() {
+func (m *memoryMeasurement) take() {
 	tree := proctable.Tree(m.pid)
 	m.bytes = proctable.MemoryOf(tree)
 	for _, p := range tree {
@@ -34,29 +34,29 @@ func (m *measurement) take() {
 // idleMeasureInterval is how often a program is measured that is awake, but gets no requests.
 const idleMeasureInterval = 30 * time.Second
 
-func (s *reservation) needsMeasuring(use autoscaler.Usage, now time.Time) bool {
+func (s *memoryReservation) needsMeasuring(use autoscaler.Usage, now time.Time) bool {
 	switch age := now.Sub(s.measured); {
 	case s.pid == 0:
 		return false
-	case s.phase == capacity.Asleep:
+	case s.phase == capacity.PhaseAsleep:
 		return s.measured.IsZero()
-	case s.start.grows():
-		return age >= 2*busyRoundInterval
+	case s.start.isMemoryGrowing():
+		return age >= 2*busyScheduleInterval
 	case use.HasOpenRequests() || use.Last.After(s.measured) || s.replica.work != "":
-		return age >= quietRoundInterval/2
+		return age >= idleScheduleInterval/2
 	default:
 		return age >= idleMeasureInterval
 	}
 }
 
-func (s *reservation) record(m *measurement, now time.Time) {
+func (s *memoryReservation) recordMeasurement(m *memoryMeasurement, now time.Time) {
 	if !m.since.Equal(s.since) {
 		return
 	}
 	if m.bytes > s.used+mebibyte {
 		s.grew, s.changed = now, now
 	}
-	if s.phase == capacity.Starting && (m.busy || m.cpu != s.cpu) {
+	if s.phase == capacity.PhaseStarting && (m.busy || m.cpu != s.cpu) {
 		s.changed = now
 	}
 	s.measured, s.cpu = now, m.cpu
@@ -64,9 +64,9 @@ func (s *reservation) record(m *measurement, now time.Time) {
 		return
 	}
 	s.used, s.peak = m.bytes, max(s.peak, m.bytes)
-	if s.phase == capacity.Running && !s.start.awaitsFirstRequest() && s.startTime > 0 {
-		s.replica.workload.learnSize(s)
-	} else if !s.start.grows() {
-		s.replica.workload.raiseSize(s)
+	if s.phase == capacity.PhaseRunning && !s.start.awaitsFirstRequest() && s.startTime > 0 {
+		s.replica.workload.learnMemorySize(s)
+	} else if !s.start.isMemoryGrowing() {
+		s.replica.workload.raisePeakMemory(s)
 	}
 }

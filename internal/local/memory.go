@@ -17,8 +17,8 @@ import (
 
 // The status of a function that is at zero after an OOM kill.
 const (
-	reasonKilled  = function.OutOfMemory
-	messageKilled = "the kernel has killed it for lack of memory, so it starts again only for a request"
+	reasonOOMKilled  = function.ReasonOutOfMemory
+	messageOOMKilled = "the kernel has killed it for lack of memory, so it starts again only for a request"
 )
 
 // oomKillTTL is how long a kill proves that a program does not fit. A neighbor may have been the cause.
@@ -28,7 +28,7 @@ const oomKillTTL = 5 * time.Minute
 type memoryState struct {
 	// peak and least are those of capacity.Replica, from the last run. sizedBy is the reservation of that run.
 	peak, least int64
-	sizedBy     *reservation
+	sizedBy     *memoryReservation
 	sizeKey     string // of the program that peak was measured for
 	// insufficientSize did not suffice for the start that was killed at killedAt.
 	insufficientSize int64
@@ -51,7 +51,7 @@ type memoryState struct {
 
 // memoryStatus is the scheduler's part of a function.Function.
 type memoryStatus struct {
-	function.Memory
+	function.MemoryStatus
 	unschedulable string
 	paused        bool
 	// queued: its requests wait for the scheduler, which limits that time itself.
@@ -72,7 +72,7 @@ func (m *memoryState) recordUsage(use autoscaler.Usage, now time.Time) {
 	}
 }
 
-func (w *workload) reservations(yield func(*reservation) bool) {
+func (w *workload) reservations(yield func(*memoryReservation) bool) {
 	for _, list := range [...][]*replica{w.active, w.stopping} {
 		for _, r := range list {
 			if r.reservation != nil && !yield(r.reservation) {
@@ -83,7 +83,7 @@ func (w *workload) reservations(yield func(*reservation) bool) {
 }
 
 func (w *workload) isAwake() bool {
-	return slices.ContainsFunc(slices.Collect(w.reservations), func(s *reservation) bool { return s.phase.Awake() })
+	return slices.ContainsFunc(slices.Collect(w.reservations), func(s *memoryReservation) bool { return s.phase.Awake() })
 }
 
 // hasProcess reports whether a replica that is not stopping has a fwatchdog.
@@ -92,7 +92,7 @@ func (w *workload) hasProcess() bool {
 }
 
 func (r *replica) hasProcess() bool {
-	return r.reservation != nil && r.reservation.phase != capacity.Absent
+	return r.reservation != nil && r.reservation.phase != capacity.PhaseNoProcess
 }
 
 func (r *replica) isAwake() bool { return r.reservation != nil && r.reservation.phase.Awake() }
@@ -100,7 +100,7 @@ func (r *replica) isAwake() bool { return r.reservation != nil && r.reservation.
 // countSleepers counts the replicas whose program sleeps, and is not about to wake.
 func (w *workload) countSleepers() (n int) {
 	for s := range w.reservations {
-		if s.phase == capacity.Asleep && !s.admission.isQueued() && !s.replica.isRetired() {
+		if s.phase == capacity.PhaseAsleep && !s.admission.isQueued() && !s.replica.isStopRequested() {
 			n++
 		}
 	}
@@ -121,22 +121,22 @@ func (w *workload) lastUse(use autoscaler.Usage) time.Time {
 	return slices.MaxFunc(times, time.Time.Compare)
 }
 
-// learnSize takes the size of a replica that serves. A new run replaces the sizes of one that has ended.
-func (w *workload) learnSize(s *reservation) {
+// learnMemorySize takes the size of a replica that serves. A new run replaces the sizes of one that has ended.
+func (w *workload) learnMemorySize(s *memoryReservation) {
 	m := &w.memory
 	if m.sizedBy == nil || m.sizedBy.replica.reservation != m.sizedBy {
 		m.sizedBy, m.peak, m.least, m.insufficientSize = s, 0, s.used, 0
-		m.sizeKey = s.replica.def.sizeKey()
+		m.sizeKey = s.replica.def.peakMemoryCacheKey()
 	}
 	m.peak = max(m.peak, s.peak)
 	m.least = min(m.least, s.used)
 }
 
-// raiseSize learns from a replica that has not served yet, or no longer does. It may not have reached its full size,
+// raisePeakMemory learns from a replica that has not served yet, or no longer does. It may not have reached its full size,
 // and one that was never ready may have been only a launcher.
-func (w *workload) raiseSize(s *reservation) {
+func (w *workload) raisePeakMemory(s *memoryReservation) {
 	if m := &w.memory; s.startTime > 0 && s.peak > m.peak && s.replica.def.sameProcess(w.def) {
-		m.peak, m.sizeKey = s.peak, w.def.sizeKey()
+		m.peak, m.sizeKey = s.peak, w.def.peakMemoryCacheKey()
 	}
 }
 
@@ -162,8 +162,8 @@ func (w *workload) neededMemory() int64 {
 	return max(w.memory.peak, w.memory.insufficientSize, w.def.requestedMemory)
 }
 
-// stopEarly scales the function to zero for another one.
-func (w *workload) stopEarly(why preemption) {
+// stopForPreemption scales the function to zero for another one.
+func (w *workload) stopForPreemption(why preemption) {
 	w.memory.preemption = nil
 	if w.want > 0 && w.provider.running {
 		w.recordPreemption(why)
@@ -171,7 +171,7 @@ func (w *workload) stopEarly(why preemption) {
 	}
 }
 
-var shortageNames = map[capacity.Shortage]string{capacity.Memory: "memory", capacity.ReplicaQuota: "a replica", capacity.GroupLock: "its turn", capacity.Disk: "disk space"}
+var shortageNames = map[capacity.Shortage]string{capacity.ShortageMemory: "memory", capacity.ShortageReplicaQuota: "a replica", capacity.ShortageGroupLock: "its turn", capacity.ShortageDisk: "disk space"}
 
 func (w *workload) recordPreemption(why preemption) {
 	message := "function sleeps early to make room"
@@ -183,11 +183,11 @@ func (w *workload) recordPreemption(why preemption) {
 	w.memory.earlySleeps++
 }
 
-var waitingReasons = map[capacity.Shortage]string{capacity.Memory: "memory", capacity.ReplicaQuota: "replicas", capacity.GroupLock: "turn", capacity.Retry: "retry"}
+var waitingReasons = map[capacity.Shortage]string{capacity.ShortageMemory: "memory", capacity.ShortageReplicaQuota: "replicas", capacity.ShortageGroupLock: "turn", capacity.ShortageRetryBackoff: "retry"}
 
 func (w *workload) memoryStatus() memoryStatus {
 	m := &w.memory
-	status := memoryStatus{paused: m.paused, Memory: function.Memory{
+	status := memoryStatus{paused: m.paused, MemoryStatus: function.MemoryStatus{
 		UsedBytes: w.usedMemory(), NeedBytes: w.neededMemory(), SleptFor: m.sleptFor, EarlySleeps: m.earlySleeps,
 	}}
 	for s := range w.reservations {
@@ -209,38 +209,38 @@ func (w *workload) publishMemory() {
 	}
 }
 
-// describeMemory adds the scheduler's part to fn.
-func (w *workload) describeMemory(fn *function.Function) {
+// fillMemoryStatus adds the scheduler's part to fn.
+func (w *workload) fillMemoryStatus(fn *function.Function) {
 	status := w.memoryStatus()
 	w.memory.published = status
-	fn.Memory, fn.Unschedulable, fn.Paused = status.Memory, status.unschedulable, status.paused
+	fn.Memory, fn.Unschedulable, fn.Paused = status.MemoryStatus, status.unschedulable, status.paused
 	if status.queued || status.paused {
 		w.holdFrom = time.Now().Add(function.MaxHoldTimeout)
 	}
 	if w.memory.oomKilled {
-		fn.Reason, fn.Message = reasonKilled, messageKilled
+		fn.Reason, fn.Message = reasonOOMKilled, messageOOMKilled
 	}
 }
 
-// disk is the file system to which a program hibernates. It is zero if there is none.
-type disk struct {
+// hibernationVolume is the file system to which a program hibernates. It is zero if there is none.
+type hibernationVolume struct {
 	dir    string
 	device uint64
 }
 
 // hibernationDisk makes the choice of a fwatchdog whose TMPDIR is in tempDir.
-func (d *definition) hibernationDisk(tempDir string) disk {
+func (d *functionDefinition) hibernationDisk(tempDir string) hibernationVolume {
 	for _, dir := range []string{cmp.Or(d.hibernateDir, tempDir), "/var/tmp", "/tmp"} {
 		var stat unix.Stat_t
-		if d.hibernateAfter > 0 && diskfile.Check(dir) == nil && unix.Stat(dir, &stat) == nil {
-			return disk{dir, uint64(stat.Dev)}
+		if d.hibernateAfter > 0 && diskfile.CheckDir(dir) == nil && unix.Stat(dir, &stat) == nil {
+			return hibernationVolume{dir, uint64(stat.Dev)}
 		}
 	}
-	return disk{}
+	return hibernationVolume{}
 }
 
-// free returns the bytes that hibernation may take. It leaves the last 1 % alone, as fwatchdog does.
-func (d disk) free() int64 {
+// freeBytes returns the bytes that hibernation may take. It leaves the last 1 % alone, as fwatchdog does.
+func (d hibernationVolume) freeBytes() int64 {
 	usage, err := diskusage.Usage(d.dir)
 	if err != nil {
 		return math.MaxInt64

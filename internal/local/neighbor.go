@@ -9,8 +9,8 @@ import (
 
 // fwatchdog keeps requests from a neighbor's server; see package claim. weir only saves it the attempt, and explains.
 
-// checkNeighbors returns an error if another replica has the address that is configured for r's server.
-func (r *replica) checkNeighbors() error {
+// checkAddressConflict returns an error if another replica has the address that is configured for r's server.
+func (r *replica) checkAddressConflict() error {
 	upstream := lookupSetting(r.def.environment, "http_upstream_url", "upstream_url")
 	if port := r.workload.provider.cfg.Command.serverPort(); port != 0 {
 		upstream = fmt.Sprint("http://localhost:", port)
@@ -18,15 +18,15 @@ func (r *replica) checkNeighbors() error {
 	if !r.def.server || upstream == "" || portVariable.MatchString(upstream) {
 		return nil
 	}
-	if portlock.Check(portlock.ResolveURL(context.Background(), upstream)) == nil {
+	if portlock.CheckAvailable(portlock.ResolveURL(context.Background(), upstream)) == nil {
 		return nil
 	}
-	r.workload.provider.limitAfterPortConflict(r)
-	return &exitError{status: "was not started", advice: r.neighborAdvice()}
+	r.workload.provider.limitReplicasAfterPortConflict(r)
+	return &exitError{status: "was not started", advice: r.addressConflictAdvice()}
 }
 
-// neighborAdvice is for a server whose address another replica has. Clients may see it, so it names no path.
-func (r *replica) neighborAdvice() string {
+// addressConflictAdvice is for a server whose address another replica has. Clients may see it, so it names no path.
+func (r *replica) addressConflictAdvice() string {
 	p := r.workload.provider
 	p.mu.Lock()
 	defer p.mu.Unlock()

@@ -13,27 +13,27 @@ import (
 // orphanStopTimeout is how long weir waits for the next sleeper of a killed weir to end.
 const orphanStopTimeout = 2 * time.Minute
 
-// awaitSleepers waits while the sleepers of the killed weir with the directory dir save their data one after another; see
+// awaitOrphanedSleepers waits while the sleepers of the killed weir with the directory dir save their data one after another; see
 // contract.EnvReplica. It returns false if abort is closed first.
-func awaitSleepers(dir string, log *slog.Logger, abort <-chan struct{}) bool {
-	left := savingReplicas(dir)
+func awaitOrphanedSleepers(dir string, log *slog.Logger, abort <-chan struct{}) bool {
+	left := countSavingReplicas(dir)
 	if left > 0 {
 		log.Info("waiting for the programs of a killed weir, which wake from hibernation one by one to save their data", "programs", left)
 	}
 	for moved := time.Now(); left > 0 && time.Since(moved) < orphanStopTimeout; {
 		select {
-		case <-time.After(leftoverInterval):
+		case <-time.After(processExitPollInterval):
 		case <-abort:
 			return false
 		}
-		if now := savingReplicas(dir); now != left {
+		if now := countSavingReplicas(dir); now != left {
 			left, moved = now, time.Now()
 		}
 	}
 	return true
 }
 
-func savingReplicas(dir string) int {
+func countSavingReplicas(dir string) int {
 	entries, _ := os.ReadDir(dir)
 	return len(slices.DeleteFunc(entries, func(e os.DirEntry) bool { return !e.IsDir() || !isLocked(filepath.Join(dir, e.Name())) }))
 }

@@ -20,7 +20,7 @@ func TestSleepersOfKilledWeirAreAwaited(t *testing.T) {
 	close(aborted)
 	for lock, want := range map[int]bool{unix.LOCK_SH: false, unix.LOCK_UN: true} {
 		_ = unix.Flock(int(replica.Fd()), lock)
-		if ended := awaitSleepers(filepath.Dir(replica.Name()), slog.New(slog.DiscardHandler), aborted); ended != want {
+		if ended := awaitOrphanedSleepers(filepath.Dir(replica.Name()), slog.New(slog.DiscardHandler), aborted); ended != want {
 			t.Errorf("after the flock operation %d, the sleepers have ended: %t", lock, ended)
 		}
 	}

@@ -6,8 +6,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// zombie is SZOMB of <sys/proc.h>.
-const zombie = 5
+// processStateZombie is SZOMB of <sys/proc.h>.
+const processStateZombie = 5
 
 // processes returns the IDs of this user's processes.
 func processes() (pids []int) {
@@ -16,7 +16,7 @@ func processes() (pids []int) {
 		return nil
 	}
 	for _, p := range all {
-		if p.Proc.P_stat != zombie {
+		if p.Proc.P_stat != processStateZombie {
 			pids = append(pids, int(p.Proc.P_pid))
 		}
 	}
@@ -33,7 +33,7 @@ func signalProcesses(dir string, signal unix.Signal) (n int) {
 	done := map[int]bool{own: true}
 	for _, pid := range processes() {
 		start, err := unix.SysctlRaw("kern.procargs2", pid) // arguments and environment
-		if err != nil || !belongsTo(start, dir) {
+		if err != nil || !environBelongsToDir(start, dir) {
 			continue
 		}
 		session, err := unix.Getsid(pid)

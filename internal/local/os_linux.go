@@ -14,7 +14,7 @@ func signalProcesses(dir string, signal unix.Signal) (n int) {
 		if err != nil {
 			continue
 		}
-		if belongsTo(append([]byte{0}, p.Environ()...), dir) && unix.PidfdSendSignal(fd, signal, nil, 0) == nil {
+		if environBelongsToDir(append([]byte{0}, p.Environ()...), dir) && unix.PidfdSendSignal(fd, signal, nil, 0) == nil {
 			n++
 		}
 		_ = unix.Close(fd)

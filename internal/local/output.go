@@ -13,8 +13,8 @@ const maxLineLength = 128 << 10
 
 // Limits for the last output of a replica, which is logged when it exits.
 const (
-	maxLastLines      = 10
-	maxLastLineLength = 300
+	maxOutputTailLines      = 10
+	maxOutputTailLineLength = 300
 	// maxErrorLines is how many lines of a Command's stderr its callers get.
 	maxErrorLines = 5
 )
@@ -46,7 +46,7 @@ func (s *watchdogSession) copyLine(line string) (text string) {
 		}
 		if prefix != nil && cfg.Command.hasBriefOutput() {
 			line = line[len(prefix[0]):]
-			if prefix[1] == "" && !s.takeFailure(line) {
+			if prefix[1] == "" && !s.takeAnnouncedFailure(line) {
 				return ""
 			}
 		}
@@ -55,9 +55,9 @@ func (s *watchdogSession) copyLine(line string) (text string) {
 	return text
 }
 
-// takeFailure reports whether an event has announced a message. Printing the event itself would put it before
+// takeAnnouncedFailure reports whether an event has announced a message. Printing the event itself would put it before
 // the output that explains it.
-func (s *watchdogSession) takeFailure(message string) bool {
+func (s *watchdogSession) takeAnnouncedFailure(message string) bool {
 	s.readPendingEvents()
 	i := slices.Index(s.failures, message)
 	if i >= 0 {
@@ -72,8 +72,8 @@ func (s *watchdogSession) readStdout(line string) {
 	s.copyLine(line)
 }
 
-// namedPort matches the port in the errors of Node and Go (:3000), Ruby (port 3000) and Python ('::', 3000).
-var namedPort = regexp.MustCompile(`(?::|port |', )(\d{4,5})\b`)
+// portInErrorPattern matches the port in the errors of Node and Go (:3000), Ruby (port 3000) and Python ('::', 3000).
+var portInErrorPattern = regexp.MustCompile(`(?::|port |', )(\d{4,5})\b`)
 
 // readStderr copies a line of stderr, and keeps what may explain a failure.
 func (s *watchdogSession) readStderr(line string) {
@@ -81,25 +81,25 @@ func (s *watchdogSession) readStderr(line string) {
 	defer s.mu.Unlock()
 	s.readLegacyEvent(line)
 	text := s.copyLine(line)
-	s.last = appendLast(s.last, line, maxLastLines)
+	s.last = appendToTail(s.last, line, maxOutputTailLines)
 	if text != "" && text[0] != ' ' && text[0] != '\t' { // not the frames of a stack trace
-		s.errors = appendLast(s.errors, text, maxErrorLines)
+		s.errors = appendToTail(s.errors, text, maxErrorLines)
 	}
 	if strings.Contains(line, "ddress already in use") || strings.Contains(line, "EADDRINUSE") {
 		s.r.sawAddrInUse.Store(true)
-		if found := namedPort.FindStringSubmatch(line); found != nil {
+		if found := portInErrorPattern.FindStringSubmatch(line); found != nil {
 			s.wanted, _ = strconv.Atoi(found[1])
 		}
 	}
 }
 
-func appendLast(lines []string, line string, limit int) []string {
-	return append(lines[max(0, len(lines)+1-limit):], line[:min(len(line), maxLastLineLength)])
+func appendToTail(lines []string, line string, limit int) []string {
+	return append(lines[max(0, len(lines)+1-limit):], line[:min(len(line), maxOutputTailLineLength)])
 }
 
 // lastOutput returns the last lines of stderr, without those before the handler's start. The caller holds mu.
 func (s *watchdogSession) lastOutput() []string {
-	text := s.beforeHandler[:min(len(s.beforeHandler), maxLastLineLength/2)] // the lines are cut
+	text := s.beforeHandler[:min(len(s.beforeHandler), maxOutputTailLineLength/2)] // the lines are cut
 	i := slices.IndexFunc(s.last, func(line string) bool { return text != "" && strings.Contains(line, text) })
 	return s.last[min(i+1, max(0, len(s.last)-1)):]
 }

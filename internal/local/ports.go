@@ -8,7 +8,7 @@ import (
 type ports struct{ function, metrics, handler int }
 
 // replicaPorts are below the ephemeral range of Linux (32768 to 60999).
-var replicaPorts = portlock.NewPorts(10000, 29999, 3)
+var replicaPorts = portlock.NewPortPool(10000, 29999, 3)
 
 // reservePorts returns ports that no other replica on this machine gets before the call of release.
 func reservePorts() (reserved ports, release func(), err error) {

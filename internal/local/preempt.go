@@ -17,15 +17,15 @@ import (
 // How the scheduler takes the steps of capacity.Decide.
 
 const (
-	// preemptPause is how long a function counts as in use after it has declined a preemption. workPreemptPause applies
+	// declinedPreemptionBackoff is how long a function counts as in use after it has declined a preemption. busyPreemptionBackoff applies
 	// while it also reports work.
-	preemptPause, workPreemptPause = time.Second, 5 * time.Second
+	declinedPreemptionBackoff, busyPreemptionBackoff = time.Second, 5 * time.Second
 	// preemptTimeout is how long the answer may take, which includes a hibernation.
 	preemptTimeout = time.Minute
-	// refusalTime is how long requests fail after a refusal. Later ones wait again.
-	refusalTime = time.Second
-	// maxNamedMemoryHolders limits the functions that a refusal names.
-	maxNamedMemoryHolders = 5
+	// requestRefusalDuration is how long requests fail after a refusal. Later ones wait again.
+	requestRefusalDuration = time.Second
+	// maxListedMemoryHolders limits the functions that a refusal names.
+	maxListedMemoryHolders = 5
 )
 
 // preemption says for whom a function is to sleep.
@@ -38,52 +38,52 @@ type preemption struct {
 }
 
 // apply takes the steps. Their indexes refer to reservations.
-func (k *scheduler) apply(steps []capacity.Step, reservations []*reservation, free int64, now time.Time) {
-	k.provider.stopTogether(func() { k.applyEach(steps, reservations, free, now) })
+func (k *scheduler) apply(steps []capacity.Step, reservations []*memoryReservation, free int64, now time.Time) {
+	k.provider.batchStops(func() { k.applyEachStep(steps, reservations, free, now) })
 }
 
-func (k *scheduler) applyEach(steps []capacity.Step, reservations []*reservation, free int64, now time.Time) {
+func (k *scheduler) applyEachStep(steps []capacity.Step, reservations []*memoryReservation, free int64, now time.Time) {
 	held := map[*workload]bool{}
 	for _, step := range steps {
 		s, other := reservations[step.Replica], reservations[step.For].replica.def.ref
 		w, why := s.replica.workload, preemption{by: other, shortage: step.Shortage, at: now}
-		if (step.Action == capacity.Overcommit || step.Action == capacity.Refuse) && s.awaitsPendingStop() {
-			step.Action = capacity.Wait
+		if (step.Action == capacity.ActionOvercommit || step.Action == capacity.ActionRefuse) && s.awaitsPendingStop() {
+			step.Action = capacity.ActionWait
 		}
-		admits := step.Action == capacity.Overcommit || step.Action == capacity.Admit
-		if admits && s.deferForShutdown(free) || step.Action == capacity.Overcommit && k.provider.stopDependenciesEarlyFor(s) {
+		admits := step.Action == capacity.ActionOvercommit || step.Action == capacity.ActionAdmit
+		if admits && s.deferForShutdown(free) || step.Action == capacity.ActionOvercommit && k.provider.stopDependenciesEarlyFor(s) {
 			return // the other steps assume that s wakes now
 		}
 		switch step.Action {
-		case capacity.Overcommit:
-			if s.phase == capacity.Absent && s.replica.def.server {
+		case capacity.ActionOvercommit:
+			if s.phase == capacity.PhaseNoProcess && s.replica.def.server {
 				s.overcommittedFree = free
 			} else if s.replica.stopping && s.pid != 0 {
 				s.setOOMScore([]byte(maxOOMScoreAdj))
 			}
 			k.admit(s, now)
-		case capacity.Admit:
+		case capacity.ActionAdmit:
 			k.admit(s, now)
-		case capacity.Wait:
+		case capacity.ActionWait:
 			s.waiting, s.shortage = k.explainWait(s, step.Shortage, other), step.Shortage
-		case capacity.Refuse:
+		case capacity.ActionRefuse:
 			s.waiting, s.shortage = k.explainWait(s, step.Shortage, other), step.Shortage
 			k.refuse(s, step.Shortage, free, now)
-		case capacity.Replace:
+		case capacity.ActionReplace:
 			if old := s.replicaToReplace(); old != nil && !old.hasStoppingDependent() { // it would linger, and free nothing
 				w.stop(old)
 			}
-		case capacity.Preempt:
+		case capacity.ActionPreempt:
 			k.requestPreemption(w, why)
-		case capacity.HoldRequests:
+		case capacity.ActionHoldRequests:
 			held[w] = true
-		case capacity.Drain:
-			if drained := w.memory.drained; !drained.IsZero() && isQuiet(drained, now) {
-				w.stopEarly(why)
+		case capacity.ActionDrain:
+			if drained := w.memory.drained; !drained.IsZero() && isIdleEnoughToPreempt(drained, now) {
+				w.stopForPreemption(why)
 			}
 			held[w] = w.want > 0
-		case capacity.Stop:
-			w.stopEarly(why)
+		case capacity.ActionStop:
+			w.stopForPreemption(why)
 		}
 	}
 	for _, w := range k.provider.functions {
@@ -92,58 +92,58 @@ func (k *scheduler) applyEach(steps []capacity.Step, reservations []*reservation
 	}
 }
 
-func (k *scheduler) admit(s *reservation, now time.Time) {
+func (k *scheduler) admit(s *memoryReservation, now time.Time) {
 	if !s.admission.isQueued() {
 		return
 	}
 	s.admission.dequeue()
 	s.waiting, s.refusal = "", ""
 	s.admitted, s.grew, s.startTime = now, now, 0
-	s.answer = unanswered
+	s.answer = preemptUnanswered
 	s.requestsAtAdmission = k.uses[s.replica.def.ref].Pods[s.replica.name].Attempts
 	s.replica.oomKilled, s.replica.killedDuringBackoff = false, false
 	if s.replica.stopping {
-		s.start, s.outcome = growing, outcomeKnown
+		s.start, s.outcome = warmupGrowing, startOutcomeKnown
 	} else {
-		s.start, s.outcome = warmingUp, outcomePending
+		s.start, s.outcome = warmupGrowingAwaitingRequest, startOutcomePending
 		s.replica.workload.memory.sleptFor = ""
 	}
-	s.enter(capacity.Starting)
+	s.setPhase(capacity.PhaseStarting)
 	if s.wakeCause == wakeToRetry { // the start may hang again, so it is preemptible like an idle program
 		s.start.endRequestWait()
-		s.enter(capacity.Running)
+		s.setPhase(capacity.PhaseRunning)
 	}
 	s.noteQueueMoved(now)
-	if s.acceptsControl() {
+	if s.acceptsControlMessages() {
 		s.resumeAfterDependencies(now)
 	}
 	k.provider.changed.Broadcast()
 }
 
-// explainWait returns function.Memory.Waiting.
-func (k *scheduler) explainWait(s *reservation, shortage capacity.Shortage, other function.Ref) string {
+// explainWait returns function.MemoryStatus.Waiting.
+func (k *scheduler) explainWait(s *memoryReservation, shortage capacity.Shortage, other function.Ref) string {
 	switch shortage {
-	case capacity.GroupLock:
+	case capacity.ShortageGroupLock:
 		return fmt.Sprintf("it is the turn of %s in the group %s", other, s.replica.def.spec.Group)
-	case capacity.Retry:
+	case capacity.ShortageRetryBackoff:
 		return "its last start has failed, and no other function sleeps for it before " + s.replica.workload.memory.failed.until.UTC().Format(time.RFC3339)
-	case capacity.ReplicaQuota:
+	case capacity.ShortageReplicaQuota:
 		return fmt.Sprintf("all functions together may have %d replicas that are awake", k.provider.cfg.MaxReplicas)
 	}
 	return "too little memory is free"
 }
 
 // refuse makes the requests fail that wait for s.
-func (k *scheduler) refuse(s *reservation, shortage capacity.Shortage, free int64, now time.Time) {
+func (k *scheduler) refuse(s *memoryReservation, shortage capacity.Shortage, free int64, now time.Time) {
 	if !s.admission.isQueued() || s.refusal != "" {
 		return
 	}
 	w := s.replica.workload
 	text := "it cannot run now, because " + s.waiting
 	switch shortage {
-	case capacity.Memory:
+	case capacity.ShortageMemory:
 		text += fmt.Sprintf(": it needs %d MiB, and %d MiB are free. %s. Add memory, or let them sleep", w.neededMemory()/mebibyte, free/mebibyte, k.describeMemoryHolders(w, now))
-	case capacity.Retry:
+	case capacity.ShortageRetryBackoff:
 		text += ". If it is repaired, reload the stack file"
 	default:
 		text += ", and that has not changed in time. To wait longer, raise weir/hold-timeout"
@@ -152,7 +152,7 @@ func (k *scheduler) refuse(s *reservation, shortage capacity.Shortage, free int6
 		w.memory.refusalLoggedAt = now
 		k.provider.Event(w.def.ref, function.Event{Warning: true, Reason: "NoRoom", Message: text})
 	}
-	if s.phase == capacity.Absent {
+	if s.phase == capacity.PhaseNoProcess {
 		s.refusal, s.refused, s.queueMoved = text, now, now
 		return
 	}
@@ -167,7 +167,7 @@ func (k *scheduler) describeMemoryHolders(w *workload, now time.Time) string {
 	all = slices.DeleteFunc(all, func(other *workload) bool { return other == w || other.usedMemory() == 0 })
 	slices.SortFunc(all, func(a, b *workload) int { return cmp.Compare(b.usedMemory(), a.usedMemory()) })
 	var names []string
-	for _, other := range all[:min(len(all), maxNamedMemoryHolders)] {
+	for _, other := range all[:min(len(all), maxListedMemoryHolders)] {
 		state := "idle"
 		if !other.isPreemptible() {
 			state = "without weir/zero"
@@ -183,20 +183,20 @@ func (k *scheduler) describeMemoryHolders(w *workload, now time.Time) string {
 }
 
 // cancelUnwantedStart scales a function to zero whose start nobody waits for, after a refusal or an OOM kill.
-func (k *scheduler) cancelUnwantedStart(s *reservation, now time.Time) {
-	expired := s.refusal != "" && now.Sub(s.refused) >= refusalTime
+func (k *scheduler) cancelUnwantedStart(s *memoryReservation, now time.Time) {
+	expired := s.refusal != "" && now.Sub(s.refused) >= requestRefusalDuration
 	if expired {
 		s.refusal = ""
 	}
 	w := s.replica.workload
 	use := k.uses[w.def.ref]
 	wanted := use.HasOpenRequests() || len(use.NeededBy) > 0 || !w.isPreemptible() && w.def.spec.Group == ""
-	if !expired && !s.replica.oomKilled || !s.admission.isQueued() || s.replica.isRetired() || wanted || w.hasProcess() {
+	if !expired && !s.replica.oomKilled || !s.admission.isQueued() || s.replica.isStopRequested() || wanted || w.hasProcess() {
 		return
 	}
 	w.memory.oomKilled = s.replica.oomKilled
 	if s.replica.oomKilled {
-		k.provider.Event(w.def.ref, function.Event{Warning: true, Reason: reasonKilled, Message: messageKilled})
+		k.provider.Event(w.def.ref, function.Event{Warning: true, Reason: reasonOOMKilled, Message: messageOOMKilled})
 	}
 	w.resize(0)
 }
@@ -205,12 +205,12 @@ func (k *scheduler) cancelUnwantedStart(s *reservation, now time.Time) {
 func (k *scheduler) requestPreemption(w *workload, why preemption) {
 	w.memory.preemption = &why
 	for s := range w.reservations {
-		if !s.acceptsControl() {
-			s.answer = answeredUnused
+		if !s.acceptsControlMessages() {
+			s.answer = preemptAnsweredUnused
 			continue
 		}
-		s.answer = unanswered
-		if s.phase == capacity.Running {
+		s.answer = preemptUnanswered
+		if s.phase == capacity.PhaseRunning {
 			s.session.send(contract.ControlMessage{Kind: contract.ControlPreempt})
 		}
 	}
@@ -227,7 +227,7 @@ func (k *scheduler) advancePreemption(w *workload, use autoscaler.Usage, now tim
 	use = w.withoutHeldRequests(use)
 	answered, hibernates := true, false
 	for s := range w.reservations {
-		answered = answered && (s.answer == answeredUnused || s.replica.stopping || s.phase != capacity.Running)
+		answered = answered && (s.answer == preemptAnsweredUnused || s.replica.stopping || s.phase != capacity.PhaseRunning)
 		hibernates = hibernates || s.stored > 0 && !s.replica.stopping
 	}
 	switch {
@@ -238,6 +238,6 @@ func (k *scheduler) advancePreemption(w *workload, use autoscaler.Usage, now tim
 		pending.agreed = true
 		k.notify()
 	default:
-		w.stopEarly(*pending)
+		w.stopForPreemption(*pending)
 	}
 }

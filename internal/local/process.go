@@ -30,8 +30,8 @@ type watchdogProcess struct {
 	finish func()
 }
 
-// outputTimeout is how long weir waits for output after the end of a process.
-const outputTimeout = 2 * time.Second
+// outputDrainTimeout is how long weir waits for output after the end of a process.
+const outputDrainTimeout = 2 * time.Second
 
 // startProcess runs the program at path in the directory dir, and passes its output and its events to s.
 func (s *watchdogSession) startProcess(path, dir string, env []string) (*watchdogProcess, error) {
@@ -71,7 +71,7 @@ func (s *watchdogSession) startProcess(path, dir string, env []string) (*watchdo
 	reading.Go(func() { _ = process.CopyLines(lineWriter(s.readStderr), stderr, maxLineLength, nil) })
 	closeAll := func() { _, _, _ = stdout.Close(), stderr.Close(), parentEnd.Close() }
 	p := &watchdogProcess{Process: cmd.Process, done: make(chan struct{}), finish: func() {
-		defer time.AfterFunc(outputTimeout, closeAll).Stop()
+		defer time.AfterFunc(outputDrainTimeout, closeAll).Stop()
 		reading.Wait()
 		closeAll()
 	}}
@@ -159,10 +159,10 @@ func removeStaleDirectories(parent string, log *slog.Logger, abort <-chan struct
 			_ = unix.Rmdir(dir)
 			continue
 		}
-		if unix.Flock(int(lock.Fd()), unix.LOCK_EX|unix.LOCK_NB) == nil && awaitSleepers(dir, log, abort) {
-			killed := removeDirectoryAndProcesses(dir, graceMargin, abort)
+		if unix.Flock(int(lock.Fd()), unix.LOCK_EX|unix.LOCK_NB) == nil && awaitOrphanedSleepers(dir, log, abort) {
+			killed := removeDirectoryAndProcesses(dir, stopGraceMargin, abort)
 			if killed > 0 {
-				log.Warn("processes that a killed weir had left were killed without waiting for "+contract.SettingName("kill_grace")+", so unsaved data is lost", "after", graceMargin)
+				log.Warn("processes that a killed weir had left were killed without waiting for "+contract.SettingName("kill_grace")+", so unsaved data is lost", "after", stopGraceMargin)
 			}
 			log.Info("removed the temporary directory that a killed weir had left", "directory", dir, "processes", killed)
 		}
@@ -177,15 +177,15 @@ const maxKillRounds = 20
 // that a killed fwatchdog leaves.
 const replicaVariable = "FWATCHDOG_REPLICA"
 
-// belongsTo reports whether an environment, whose variables follow zero bytes, is that of a fwatchdog or a handler
+// environBelongsToDir reports whether an environment, whose variables follow zero bytes, is that of a fwatchdog or a handler
 // whose directory is dir or inside it.
-func belongsTo(environ []byte, dir string) bool {
+func environBelongsToDir(environ []byte, dir string) bool {
 	has := func(name, end string) bool { return bytes.Contains(environ, []byte("\x00"+name+"="+dir+end)) }
 	return has("TMPDIR", "/") || has("TMPDIR", "\x00") || has(replicaVariable, "/") || has(replicaVariable, "\x00")
 }
 
-// leftoverInterval is how often removeDirectoryAndProcesses checks whether processes have ended.
-const leftoverInterval = 50 * time.Millisecond
+// processExitPollInterval is how often removeDirectoryAndProcesses checks whether processes have ended.
+const processExitPollInterval = 50 * time.Millisecond
 
 // removeDirectoryAndProcesses removes a directory, and stops the processes that belong to it. After grace, or when abort is closed,
 // it kills them.
@@ -193,7 +193,7 @@ func removeDirectoryAndProcesses(dir string, grace time.Duration, abort <-chan s
 	left := signalProcesses(dir, unix.SIGTERM)
 	for end := time.Now().Add(grace); left > 0 && time.Now().Before(end); left = signalProcesses(dir, 0) {
 		select {
-		case <-time.After(leftoverInterval):
+		case <-time.After(processExitPollInterval):
 		case <-abort:
 			end = time.Time{}
 		}
@@ -201,7 +201,7 @@ func removeDirectoryAndProcesses(dir string, grace time.Duration, abort <-chan s
 	for round := 0; left > 0 && round < maxKillRounds; round++ {
 		left = signalProcesses(dir, unix.SIGKILL)
 		killed = max(killed, left)
-		time.Sleep(leftoverInterval) // until they have released their files and ports
+		time.Sleep(processExitPollInterval) // until they have released their files and ports
 	}
 	_ = os.RemoveAll(dir)
 	return killed

@@ -8,8 +8,8 @@ import (
 const (
 	// slowReadyNoticeDelay is how long a server may load before the status says that requests wait for it.
 	slowReadyNoticeDelay = 10 * time.Second
-	// readyInterval is how often that status is updated. Requests do not wait for it.
-	readyInterval = 250 * time.Millisecond
+	// readyPollInterval is how often that status is updated. Requests do not wait for it.
+	readyPollInterval = 250 * time.Millisecond
 )
 
 // pollReadyPath explains why a Command that listens gets no requests, and makes them fail after its StartTimeout.
@@ -20,7 +20,7 @@ func (s *watchdogSession) pollReadyPath(timeout time.Duration, done <-chan struc
 		select {
 		case <-done:
 			return
-		case <-time.After(readyInterval):
+		case <-time.After(readyPollInterval):
 		}
 		s.mu.Lock()
 		if waited := time.Since(start); s.listens && waited >= min(timeout, slowReadyNoticeDelay) {
@@ -28,7 +28,7 @@ func (s *watchdogSession) pollReadyPath(timeout time.Duration, done <-chan struc
 			if waited >= timeout {
 				problem += fmt.Sprintf(" after %s. If it needs more time, raise --start-timeout; otherwise correct --ready-path", timeout)
 			}
-			p.setProblem(r, problem, waited >= timeout)
+			p.setStartProblem(r, problem, waited >= timeout)
 		}
 		s.mu.Unlock()
 		p.mu.Lock()

@@ -19,11 +19,11 @@ func (p *Provider) Reload() error {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.logMessages(s)
-	p.stopTogether(func() { p.apply(s) })
+	p.batchStops(func() { p.apply(s) })
 	return nil
 }
 
-func (p *Provider) apply(s *definitions) {
+func (p *Provider) apply(s *stackDefinitions) {
 	var changed []*workload
 	known := map[function.Ref]bool{}
 	for _, d := range s.functions {
@@ -78,7 +78,7 @@ func (p *Provider) remove(w *workload) {
 	}
 }
 
-func (p *Provider) redefine(w *workload, d *definition) {
+func (p *Provider) redefine(w *workload, d *functionDefinition) {
 	changed := !slices.Equal(w.def.invalidSettings, d.invalidSettings)
 	if before := &w.def.spec; w.want == 0 && !d.spec.ScaleToZero && (before.ScaleToZero || before.Stopped) {
 		w.scaled = false // the autoscaler starts the minimum again
@@ -99,7 +99,7 @@ func (p *Provider) redefine(w *workload, d *definition) {
 		}
 	}
 	w.applySchedule()
-	w.newVersion()
+	w.bumpVersion()
 	if changed {
 		p.reportInvalidSettings(w)
 	}
@@ -107,17 +107,17 @@ func (p *Provider) redefine(w *workload, d *definition) {
 		w.resize(w.maxReplicas()) // a new replica could not start beside the others
 	}
 	w.publish()
-	if !w.replaceOld() {
+	if !w.replaceOutdatedReplicas() {
 		p.replicas.Go(func() { p.finishUpdate(w, d) })
 	}
 }
 
 // finishUpdate replaces replicas until all have the definition d, or until there is a newer one.
-func (p *Provider) finishUpdate(w *workload, d *definition) {
+func (p *Provider) finishUpdate(w *workload, d *functionDefinition) {
 	for {
 		changed := p.fleet.Changed()
 		p.mu.Lock()
-		done := w.def != d || w.replaceOld()
+		done := w.def != d || w.replaceOutdatedReplicas()
 		p.mu.Unlock()
 		if done {
 			return

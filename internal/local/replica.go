@@ -28,8 +28,8 @@ const (
 	// restartDelayAfterServing follows a process that has served a request, because the next one probably will too. That it had
 	// requests is not enough: a server that exits at each one would use up the attempts of asynchronous calls.
 	restartDelayAfterServing = 100 * time.Millisecond
-	// stableTime is how long a process must run to reset the delay.
-	stableTime = time.Minute
+	// restartBackoffResetTime is how long a process must run to reset the delay.
+	restartBackoffResetTime = time.Minute
 	// crashLoopDelay is the delay after the third exit in a row. From then on the replica is failing.
 	crashLoopDelay = 4 * minRestartDelay
 	// maxPortAttempts limits the starts of a fwatchdog that fails before it opens its ports: another program may
@@ -48,7 +48,7 @@ const forceStopTime = time.Second
 // replica runs a process of a function. If the process exits by itself, replica starts another one.
 type replica struct {
 	workload *workload
-	def      *definition
+	def      *functionDefinition
 	name     string
 	created  time.Time
 	// stop is closed to stop the replica.
@@ -73,7 +73,7 @@ type replica struct {
 	backOff  bool
 	lastExit string
 	crashes  function.Crashes
-	exit     *function.Exit
+	exit     *function.ProcessExit
 	// problem says why the process does not serve yet.
 	problem string
 	// failure is function.Pod.Failure during that delay, or with a problem.
@@ -82,7 +82,7 @@ type replica struct {
 	work  string
 	sleep sleepState
 	// reservation is nil unless it has a process, or waits for admission.
-	reservation *reservation
+	reservation *memoryReservation
 	// These two are true from an OOM kill until the next start.
 	oomKilled, killedDuringBackoff bool
 }
@@ -130,7 +130,7 @@ func (r *replica) run() {
 func (r *replica) reportExit(err error, runTime, delay time.Duration) (failedCommand bool) {
 	p := r.workload.provider
 	// Clients must not see paths, which other errors have.
-	public, advice, output, last := "no process was started", "", "", &function.Exit{}
+	public, advice, output, last := "no process was started", "", "", &function.ProcessExit{}
 	exit, exited := errors.AsType[*exitError](err)
 	if exited {
 		if exit.advice != "" {
@@ -172,7 +172,7 @@ func (r *replica) reportExit(err error, runTime, delay time.Duration) (failedCom
 // nextRestartDelay returns the delay after a process that has run for runTime. delay is the previous
 // delay.
 func nextRestartDelay(delay, runTime time.Duration) time.Duration {
-	if runTime >= stableTime {
+	if runTime >= restartBackoffResetTime {
 		return minRestartDelay
 	}
 	return min(max(2*delay, minRestartDelay), maxRestartDelay)
@@ -191,7 +191,7 @@ func (r *replica) runProcess() error {
 	}
 	defer release()
 	ports.handler = cmp.Or(p.cfg.Command.serverPort(), ports.handler)
-	uid := p.uid()
+	uid := p.nextProcessUID()
 	tempDir := filepath.Join(p.tempDir, r.name+"."+uid)
 	if err := os.Mkdir(tempDir, 0o700); err != nil {
 		return fmt.Errorf("temporary directory: %w", err)
@@ -226,7 +226,7 @@ func (r *replica) runProcess() error {
 	exit := start.explainExit(process.status)
 	exit.succeeded = succeeded
 	if exit.inUse && !exit.early && !PortInUse(ports.handler) {
-		p.limitAfterPortConflict(r)
+		p.limitReplicasAfterPortConflict(r)
 	}
 	return exit
 }
@@ -266,9 +266,9 @@ func (r *replica) waitForExit(process *watchdogProcess, start *watchdogSession, 
 		case <-forceTimer:
 			r.workload.provider.cfg.Log.Warn("replica killed at the second signal, so unsaved data is lost. After one signal, it has the time of "+contract.SettingName("kill_grace"), "function", r.def.ref.String(), "replica", r.name)
 			r.terminate(process, contract.ControlKill)
-			killTimer = time.After(graceMargin)
+			killTimer = time.After(stopGraceMargin)
 		case <-killTimer:
-			if left := r.workload.provider.scheduler.graceLeft(r); left > 0 && forceTimer == nil {
+			if left := r.workload.provider.scheduler.extraStopGrace(r); left > 0 && forceTimer == nil {
 				killTimer = time.After(left)
 				continue
 			}
@@ -282,7 +282,7 @@ func (r *replica) waitForExit(process *watchdogProcess, start *watchdogSession, 
 func (r *replica) terminate(process *watchdogProcess, kind string) {
 	r.workload.provider.mu.Lock()
 	defer r.workload.provider.mu.Unlock()
-	if r.reservation.acceptsControl() {
+	if r.reservation.acceptsControlMessages() {
 		r.reservation.session.send(contract.ControlMessage{Kind: kind})
 	} else {
 		_ = process.Signal(unix.SIGTERM)
@@ -294,7 +294,7 @@ func (r *replica) reportKill(who string) {
 	longer := fmt.Sprintf("%.0fs", max(2*r.def.killGrace, time.Minute).Seconds())
 	r.workload.provider.Event(r.def.ref, function.Event{Warning: true, Reason: "Killed", Message: fmt.Sprintf(
 		"%s: %s was killed, because it still ran %s after SIGTERM, so unsaved data is lost. To give it more time, %s",
-		r.name, who, r.def.killGrace, r.workload.provider.cfg.Command.howToSet("kill_grace", longer))})
+		r.name, who, r.def.killGrace, r.workload.provider.cfg.Command.settingAdvice("kill_grace", longer))})
 }
 
 // pod returns the replica as a pod. The caller holds the Provider's mu.
@@ -315,7 +315,7 @@ func (r *replica) pod() function.Pod {
 		if r.startsAfter(other) {
 			pod.Reason, pod.Message = "WaitingForOldReplica", "it starts when "+other.name+" and its stopping dependents have ended"
 		}
-		if !other.isRetired() {
+		if !other.isStopRequested() {
 			pod.Failure = other.failure
 		}
 	} else if r.problem != "" && !r.workload.isStarted(r) {

@@ -15,8 +15,8 @@ import (
 )
 
 const (
-	// growthTime is how long memory stays promised to a start that takes no more of it.
-	growthTime = 30 * time.Second
+	// memoryGrowthTimeout is how long memory stays promised to a start that takes no more of it.
+	memoryGrowthTimeout = 30 * time.Second
 	// firstRequestGrace is how long a replica that has started waits for its first request. A starting page needs that.
 	firstRequestGrace = 3 * time.Second
 	// maxOOMScoreAdj is the oom_score_adj of a program that the kernel is to kill before all others.
@@ -24,19 +24,19 @@ const (
 	mebibyte       = 1 << 20
 )
 
-// reservation is what the scheduler knows about one fwatchdog, from its wait for admission until all its processes have
+// memoryReservation is what the scheduler knows about one fwatchdog, from its wait for admission until all its processes have
 // ended. The Provider's mu protects it. capacity.Replica explains the fields that both have.
-type reservation struct {
+type memoryReservation struct {
 	scheduler *scheduler
 	replica   *replica
 	pid       int              // 0 before the start
 	session   *watchdogSession // nil unless fwatchdog accepts control messages
-	idleTime  time.Duration    // of the last ControlIdleTime, or 0
-	disk      disk
+	idleTime  time.Duration    // of the last ControlSetIdleTime, or 0
+	disk      hibernationVolume
 
 	// See reservationstate.go.
 	admission admissionState
-	start     startState
+	start     warmupState
 	outcome   startOutcome
 	handler   handlerState
 	wakeCause wakeCause
@@ -49,11 +49,11 @@ type reservation struct {
 
 	queueMoved time.Time // the beginning of capacity.Replica.Stalled
 	admitted   time.Time
-	waiting    string            // function.Memory.Waiting
+	waiting    string            // function.MemoryStatus.Waiting
 	shortage   capacity.Shortage // the cause of that
 	refusal    string            // function.Function.Unschedulable
 	refused    time.Time
-	// overcommittedFree is the memory that was free when it was admitted with capacity.Overcommit, or 0.
+	// overcommittedFree is the memory that was free when it was admitted with capacity.ActionOvercommit, or 0.
 	overcommittedFree int64
 
 	used, peak, stored int64
@@ -65,7 +65,7 @@ type reservation struct {
 // awaitAdmission waits until r may start a process, and returns false if it is stopped before. In both cases, call release
 // afterwards. It takes the lock itself.
 func (k *scheduler) awaitAdmission(r *replica) bool {
-	s := &reservation{scheduler: k, replica: r, disk: r.def.hibernationDisk(k.provider.tempDir)}
+	s := &memoryReservation{scheduler: k, replica: r, disk: r.def.hibernationDisk(k.provider.tempDir)}
 	k.provider.mu.Lock()
 	defer k.provider.mu.Unlock()
 	r.reservation = s
@@ -76,23 +76,23 @@ func (k *scheduler) awaitAdmission(r *replica) bool {
 	return !r.stopping
 }
 
-func (s *reservation) enqueue() {
+func (s *memoryReservation) enqueue() {
 	s.admission.enqueue()
 	s.queueMoved = time.Now()
 	s.scheduler.reservations = append(slices.DeleteFunc(s.scheduler.reservations, s.is), s)
 	s.scheduler.notify()
 }
 
-func (s *reservation) acceptsControl() bool { return s.session != nil }
+func (s *memoryReservation) acceptsControlMessages() bool { return s.session != nil }
 
-func (s *reservation) is(other *reservation) bool { return other == s }
+func (s *memoryReservation) is(other *memoryReservation) bool { return other == s }
 
 // release is called when all processes have ended.
-func (s *reservation) release() {
+func (s *memoryReservation) release() {
 	s.scheduler.reservations = slices.DeleteFunc(s.scheduler.reservations, s.is)
 	s.replica.reservation = nil
-	s.replica.workload.raiseSize(s)
-	s.noteFailure()
+	s.replica.workload.raisePeakMemory(s)
+	s.recordStartFailure()
 	if s.pid != 0 {
 		s.replica.workload.memory.ended = time.Now()
 	}
@@ -103,7 +103,7 @@ func (s *reservation) release() {
 }
 
 // noteQueueMoved tells those behind s that the queue has moved. A replica that stops comes before all others.
-func (s *reservation) noteQueueMoved(now time.Time) {
+func (s *memoryReservation) noteQueueMoved(now time.Time) {
 	behind := s.scheduler.reservations
 	if !s.replica.stopping {
 		behind = behind[slices.Index(behind, s)+1:]
@@ -113,9 +113,9 @@ func (s *reservation) noteQueueMoved(now time.Time) {
 	}
 }
 
-func (s *reservation) enter(phase capacity.Phase) {
+func (s *memoryReservation) setPhase(phase capacity.Phase) {
 	if phase.Awake() && s.replica.stopping {
-		phase = capacity.Leaving
+		phase = capacity.PhaseStopping
 	}
 	s.phase, s.since, s.measured = phase, time.Now(), time.Time{}
 	s.changed = s.since
@@ -123,27 +123,27 @@ func (s *reservation) enter(phase capacity.Phase) {
 }
 
 // onStop is called when the replica begins to stop. s may be nil.
-func (s *reservation) onStop() {
+func (s *memoryReservation) onStop() {
 	if s == nil {
 		return
 	}
 	s.start.endRequestWait()
 	s.refusal = ""
-	if s.phase == capacity.Absent {
+	if s.phase == capacity.PhaseNoProcess {
 		s.admission.dequeue()
 	}
-	s.enter(s.phase)
+	s.setPhase(s.phase)
 }
 
-// onProcess is called when fwatchdog has been started.
-func (s *reservation) onProcess(process *watchdogSession) {
+// onProcessStart is called when fwatchdog has been started.
+func (s *memoryReservation) onProcessStart(process *watchdogSession) {
 	s.pid = process.process.Pid
 	if s.overcommittedFree > 0 {
 		s.setOOMScore([]byte(maxOOMScoreAdj)) // it has no data to lose yet
 	}
 }
 
-func (s *reservation) setOOMScore(score []byte) {
+func (s *memoryReservation) setOOMScore(score []byte) {
 	set := func(pid int) { _ = os.WriteFile(proctable.ProcPath(pid, "oom_score_adj"), score, 0) }
 	set(s.pid) // before the search, so that a handler that it misses inherits the score
 	for _, p := range proctable.Tree(s.pid) {
@@ -162,7 +162,7 @@ func (k *scheduler) onEvent(process *watchdogSession, e contract.Event) {
 		process.send(contract.ControlMessage{Kind: contract.ControlRequireAdmission})
 		s.replica.workload.applySchedule()
 	case contract.EventAdmissionRequest:
-		s.sleep()
+		s.markAsleep()
 		s.enqueue()
 	case contract.EventBackgroundStart:
 		s.wakeCause = wakeToRetry
@@ -171,18 +171,18 @@ func (k *scheduler) onEvent(process *watchdogSession, e contract.Event) {
 		s.wakeCause = wakeOnDemand
 		k.notify()
 	case contract.EventHibernated:
-		s.sleep()
+		s.markAsleep()
 		s.stored = max(s.stored, e.Bytes)
 	case contract.EventAsleep:
-		s.sleep()
+		s.markAsleep()
 		s.stored = 0
 	case contract.EventResumed, contract.EventServing:
-		s.handler, s.stored = handlerPresent, 0
-		if s.phase == capacity.Asleep { // it has not asked
-			s.enter(capacity.Running)
+		s.handler, s.stored = handlerAwake, 0
+		if s.phase == capacity.PhaseAsleep { // it has not asked
+			s.setPhase(capacity.PhaseRunning)
 		}
 	case contract.EventUnused, contract.EventStopping:
-		s.answer = answeredUnused
+		s.answer = preemptAnsweredUnused
 		k.notify()
 	case contract.EventInUse:
 		s.replica.workload.memory.declinePreemption()
@@ -192,15 +192,15 @@ func (k *scheduler) onEvent(process *watchdogSession, e contract.Event) {
 	}
 }
 
-func (s *reservation) sleep() {
-	if s.phase == capacity.Asleep {
+func (s *memoryReservation) markAsleep() {
+	if s.phase == capacity.PhaseAsleep {
 		return
 	}
-	s.noteFailure()
+	s.recordStartFailure()
 	s.endStart()
-	s.used, s.handler = 0, handlerAway
-	s.enter(capacity.Asleep)
-	if w := s.replica.workload; w.memory.preemption != nil && !w.isAwake() && s.answer == unanswered {
+	s.used, s.handler = 0, handlerAsleepOrWaking
+	s.setPhase(capacity.PhaseAsleep)
+	if w := s.replica.workload; w.memory.preemption != nil && !w.isAwake() && s.answer == preemptUnanswered {
 		w.recordPreemption(*w.memory.preemption)
 	}
 }
@@ -220,7 +220,7 @@ func (k *scheduler) onExit(r *replica, code int) {
 }
 
 // onOOMKill learns from an OOM kill. A program that was killed at its start needs more than it has got.
-func (s *reservation) onOOMKill() {
+func (s *memoryReservation) onOOMKill() {
 	byBackoff := s.clearBackoffAfterOOM()
 	s.replica.oomKilled, s.replica.killedDuringBackoff = true, s.replica.killedDuringBackoff || byBackoff
 	m := &s.replica.workload.memory
@@ -230,45 +230,45 @@ func (s *reservation) onOOMKill() {
 	if s.overcommittedFree > 0 {
 		m.insufficientSize, m.killedAt = s.overcommittedFree+s.overcommittedFree/8, time.Now()
 	}
-	s.start, s.overcommittedFree = settled, 0
-	s.enter(capacity.Leaving)
+	s.start, s.overcommittedFree = warmupDone, 0
+	s.setPhase(capacity.PhaseStopping)
 }
 
 // updateStartState notices that the program is ready, and that it has served its first request.
-func (s *reservation) updateStartState(use autoscaler.Usage, now time.Time) {
-	if s.outcome == outcomePending && s.handler == handlerPresent && s.replica.workload.isStarted(s.replica) { // also if no request has waited for that long
-		s.noteSuccess()
+func (s *memoryReservation) updateStartState(use autoscaler.Usage, now time.Time) {
+	if s.outcome == startOutcomePending && s.handler == handlerAwake && s.replica.workload.isStarted(s.replica) { // also if no request has waited for that long
+		s.recordStartSuccess()
 	}
-	if s.start == settled {
+	if s.start == warmupDone {
 		return
 	}
-	if now.Sub(s.grew) >= growthTime {
+	if now.Sub(s.grew) >= memoryGrowthTimeout {
 		s.start.endGrowth()
 	}
 	served := use.Pods[s.replica.name].Attempts > s.requestsAtAdmission
-	ready := s.handler == handlerPresent && (served || s.replica.workload.isStarted(s.replica))
+	ready := s.handler == handlerAwake && (served || s.replica.workload.isStarted(s.replica))
 	switch {
-	case s.phase == capacity.Leaving:
+	case s.phase == capacity.PhaseStopping:
 	case ready && s.startTime == 0:
 		s.startTime = now.Sub(s.admitted)
-		s.noteSuccess()
-		s.enter(capacity.Running)
+		s.recordStartSuccess()
+		s.setPhase(capacity.PhaseRunning)
 		s.noteQueueMoved(now)
-	case s.phase == capacity.Starting && !s.start.grows():
-		s.phase = capacity.Running // it may never be ready, so it keeps the queue waiting no longer
+	case s.phase == capacity.PhaseStarting && !s.start.isMemoryGrowing():
+		s.phase = capacity.PhaseRunning // it may never be ready, so it keeps the queue waiting no longer
 	}
 	graceFrom := s.replica.workload.lastUse(use)
 	if ready {
 		graceFrom = s.since
 	}
 	unwanted := !use.HasOpenRequests() && (!s.replica.workload.isPreemptible() || now.Sub(graceFrom) >= firstRequestGrace)
-	if s.phase == capacity.Running && (served || unwanted || ready && s.isAboveMinimum()) {
+	if s.phase == capacity.PhaseRunning && (served || unwanted || ready && s.isAboveMinimum()) {
 		s.endStart()
 	}
 }
 
-func (s *reservation) endStart() {
-	s.start, s.measured = settled, time.Time{}
+func (s *memoryReservation) endStart() {
+	s.start, s.measured = warmupDone, time.Time{}
 	if s.overcommittedFree > 0 {
 		own, _ := os.ReadFile("/proc/self/oom_score_adj")
 		s.setOOMScore([]byte(process.ChildOOMScore(string(own))))
@@ -278,11 +278,11 @@ func (s *reservation) endStart() {
 }
 
 // isAboveMinimum is false for a sleeper, because only a new start adds a replica.
-func (s *reservation) isAboveMinimum() bool {
+func (s *memoryReservation) isAboveMinimum() bool {
 	before := 0
 	for _, other := range s.replica.workload.active {
 		if other == s.replica {
-			return s.phase != capacity.Asleep && before >= s.replica.workload.def.spec.Min
+			return s.phase != capacity.PhaseAsleep && before >= s.replica.workload.def.spec.Min
 		}
 		if other.def.sameProcess(s.replica.def) {
 			before++
@@ -291,16 +291,16 @@ func (s *reservation) isAboveMinimum() bool {
 	return false
 }
 
-func (s *reservation) isOptional(use autoscaler.Usage) bool {
+func (s *memoryReservation) isStartOptional(use autoscaler.Usage) bool {
 	return s.wakeCause == wakeToRetry || s.isAboveMinimum() || s.isSpeculative(use)
 }
 
 // isSpeculative reports whether s is a start that nobody has asked for since the function last ran: after a crash, or of a
 // group's member that has a dependent. Such starts would push other functions out again and again.
-func (s *reservation) isSpeculative(use autoscaler.Usage) bool {
+func (s *memoryReservation) isSpeculative(use autoscaler.Usage) bool {
 	w, crashed, needed := s.replica.workload, s.replica.exit != nil, len(use.NeededBy) > 0
 	switch {
-	case s.phase != capacity.Absent, use.HasOpenRequests(), use.Last.After(w.memory.ended), w.isAwaited():
+	case s.phase != capacity.PhaseNoProcess, use.HasOpenRequests(), use.Last.After(w.memory.ended), w.hasWaitingDependent():
 		return false
 	case w.def.spec.Group != "":
 		return crashed || needed
@@ -308,23 +308,23 @@ func (s *reservation) isSpeculative(use autoscaler.Usage) bool {
 	return crashed && !needed && w.isPreemptible()
 }
 
-// holdTimeout is how long the requests of its function wait for a start.
-func (s *reservation) holdTimeout() time.Duration {
+// requestHoldTimeout is how long the requests of its function wait for a start.
+func (s *memoryReservation) requestHoldTimeout() time.Duration {
 	return cmp.Or(s.replica.workload.def.spec.HoldTimeout, s.scheduler.provider.cfg.HoldTime)
 }
 
 // replicaToReplace returns an old replica that is to stop when s has started, or nil.
-func (s *reservation) replicaToReplace() *replica {
+func (s *memoryReservation) replicaToReplace() *replica {
 	w := s.replica.workload
 	i := slices.IndexFunc(w.active, func(r *replica) bool { return !r.def.sameProcess(w.def) })
-	if i < 0 || len(w.active) <= w.want || s.phase != capacity.Absent || !s.replica.def.sameProcess(w.def) {
+	if i < 0 || len(w.active) <= w.want || s.phase != capacity.PhaseNoProcess || !s.replica.def.sameProcess(w.def) {
 		return nil
 	}
 	return w.active[i]
 }
 
-// graceLeft returns how much longer r may take to stop, because it has waited for admission. It takes the lock itself.
-func (k *scheduler) graceLeft(r *replica) time.Duration {
+// extraStopGrace returns how much longer r may take to stop, because it has waited for admission. It takes the lock itself.
+func (k *scheduler) extraStopGrace(r *replica) time.Duration {
 	k.provider.mu.Lock()
 	defer k.provider.mu.Unlock()
 	if r.reservation.admission.isQueued() {

@@ -69,12 +69,12 @@ func simulate(t *testing.T, test func(*testing.T, *simulation)) {
 // roundAfter lets time pass, and makes one round. It returns the time until the next one.
 func (sim *simulation) roundAfter(d time.Duration) time.Duration {
 	time.Sleep(d)
-	return sim.scheduler.round()
+	return sim.scheduler.scheduleOnce()
 }
 
 // simulatedReplica is a reservation with the other ends of its connections.
 type simulatedReplica struct {
-	*reservation
+	*memoryReservation
 	sim *simulation
 	// mayStart gets the result of awaitAdmission.
 	mayStart chan bool
@@ -85,7 +85,7 @@ type simulatedReplica struct {
 // queue adds a replica that waits for its first start.
 func (sim *simulation) queue(name string) *simulatedReplica {
 	w := sim.functions[ref(name)]
-	r := &replica{workload: w, def: w.def, name: name + "-1", uid: sim.uid(), created: time.Now(), stop: make(chan struct{})}
+	r := &replica{workload: w, def: w.def, name: name + "-1", uid: sim.nextProcessUID(), created: time.Now(), stop: make(chan struct{})}
 	w.active, w.want = append(w.active, r), w.want+1
 	childEnd, parentEnd, err := socketPair()
 	if err != nil {
@@ -95,13 +95,13 @@ func (sim *simulation) queue(name string) *simulatedReplica {
 	s.watchdog.events, _ = parentEnd.SyscallConn()
 	sim.t.Cleanup(func() {
 		_, _ = childEnd.Close(), parentEnd.Close()
-		if !r.isRetired() {
+		if !r.isStopRequested() {
 			s.stop() // ends awaitAdmission
 		}
 	})
 	go func() { s.mayStart <- sim.scheduler.awaitAdmission(r) }()
 	synctest.Wait()
-	s.reservation = r.reservation
+	s.memoryReservation = r.reservation
 	return s
 }
 
@@ -123,7 +123,7 @@ func (sim *simulation) serving(name string) *simulatedReplica {
 	s.becomeReady()
 	s.serveRequest()
 	sim.roundAfter(time.Second)
-	s.expect("after its first request", capacity.Running, notWaiting, settled)
+	s.expect("after its first request", capacity.PhaseRunning, admissionNotWaiting, warmupDone)
 	return s
 }
 
@@ -141,8 +141,8 @@ func (s *simulatedReplica) report(kinds ...string) {
 }
 
 func (s *simulatedReplica) becomeReady() {
-	s.sim.setPorts(s.replica, &samplePorts)
-	s.sim.fleet.Get(s.replica.def.ref).Pods()[0].Update(fleet.Status{State: fleet.Started})
+	s.sim.setPorts(s.replica, &validationPorts)
+	s.sim.fleet.Get(s.replica.def.ref).Pods()[0].Update(fleet.PodStatus{State: fleet.PodStarted})
 }
 
 // holdRequest lets a request wait at the gateway until serveRequest.
@@ -159,7 +159,7 @@ func (s *simulatedReplica) serveRequest() {
 }
 
 func (s *simulatedReplica) measure(bytes int64) {
-	s.record(&measurement{since: s.since, bytes: bytes}, time.Now())
+	s.recordMeasurement(&memoryMeasurement{since: s.since, bytes: bytes}, time.Now())
 }
 
 func (s *simulatedReplica) stop() {
@@ -169,19 +169,19 @@ func (s *simulatedReplica) stop() {
 }
 
 func (s *simulatedReplica) described() capacity.Replica {
-	return s.scheduler.replicaSnapshot(s.reservation, time.Now())
+	return s.scheduler.replicaSnapshot(s.memoryReservation, time.Now())
 }
 
 // expect checks the states, and what capacity.Decide learns of them.
-func (s *simulatedReplica) expect(when string, phase capacity.Phase, admission admissionState, start startState) {
+func (s *simulatedReplica) expect(when string, phase capacity.Phase, admission admissionState, start warmupState) {
 	s.sim.t.Helper()
 	if s.phase != phase || s.admission != admission || s.start != start {
 		s.sim.t.Fatalf("%s: phase, admission and start are %d, %d and %d, want %d, %d and %d", when, s.phase, s.admission, s.start, phase, admission, start)
 	}
 	got := s.described()
-	if got.Waits != (admission == queued || admission == queuedAgain) ||
-		got.Grows != (start == warmingUp || start == growing) ||
-		got.AwaitsFirstRequest != (start == warmingUp || start == awaitingRequest) {
+	if got.Waits != (admission == admissionQueued || admission == admissionQueuedAwaitingDependency) ||
+		got.Grows != (start == warmupGrowingAwaitingRequest || start == warmupGrowing) ||
+		got.AwaitsFirstRequest != (start == warmupGrowingAwaitingRequest || start == warmupAwaitingRequest) {
 		s.sim.t.Fatalf("%s: it is described as %+v", when, got)
 	}
 }
@@ -208,16 +208,16 @@ func TestMemoryIsPromisedUntilAStartStopsGrowing(t *testing.T) {
 	simulate(t, func(t *testing.T, sim *simulation) {
 		app := sim.starting("app")
 		app.holdRequest()
-		sim.roundAfter(growthTime - instant)
+		sim.roundAfter(memoryGrowthTimeout - instant)
 		app.measure(100 * mebibyte)
-		if next := sim.roundAfter(growthTime - instant); next != busyRoundInterval {
+		if next := sim.roundAfter(memoryGrowthTimeout - instant); next != busyScheduleInterval {
 			t.Errorf("while it grows, the next round is in %s", next)
 		}
-		app.expect("soon after its last growth", capacity.Starting, notWaiting, warmingUp)
+		app.expect("soon after its last growth", capacity.PhaseStarting, admissionNotWaiting, warmupGrowingAwaitingRequest)
 		sim.roundAfter(instant)
-		app.expect("after growthTime", capacity.Running, notWaiting, awaitingRequest)
+		app.expect("after growthTime", capacity.PhaseRunning, admissionNotWaiting, warmupAwaitingRequest)
 		app.stop()
-		app.expect("after the stop", capacity.Leaving, notWaiting, settled)
+		app.expect("after the stop", capacity.PhaseStopping, admissionNotWaiting, warmupDone)
 	})
 }
 
@@ -230,14 +230,14 @@ func TestReadyProgramAwaitsItsFirstRequest(t *testing.T) {
 		if app.startTime != 10*time.Second {
 			t.Errorf("its start has taken %s", app.startTime)
 		}
-		always.expect("without weir/zero", capacity.Running, notWaiting, settled)
+		always.expect("without weir/zero", capacity.PhaseRunning, admissionNotWaiting, warmupDone)
 		sim.roundAfter(firstRequestGrace - instant)
-		app.expect("within the grace", capacity.Running, notWaiting, warmingUp)
+		app.expect("within the grace", capacity.PhaseRunning, admissionNotWaiting, warmupGrowingAwaitingRequest)
 		if !app.described().InUse {
 			t.Error("it may be preempted within the grace")
 		}
 		sim.roundAfter(instant)
-		app.expect("after the grace", capacity.Running, notWaiting, settled)
+		app.expect("after the grace", capacity.PhaseRunning, admissionNotWaiting, warmupDone)
 		if app.described().InUse {
 			t.Error("it is in use after the grace")
 		}
@@ -248,25 +248,25 @@ func TestWakeUpIsReadyOnlyWhenTheHandlerIsBack(t *testing.T) {
 	simulate(t, func(t *testing.T, sim *simulation) {
 		app := sim.serving("app")
 		app.report(contract.EventHibernated)
-		app.expect("after the hibernation", capacity.Asleep, notWaiting, settled)
+		app.expect("after the hibernation", capacity.PhaseAsleep, admissionNotWaiting, warmupDone)
 		app.holdRequest()
 		app.report(contract.EventAdmissionRequest)
-		app.expect("after it has asked", capacity.Asleep, queued, settled)
+		app.expect("after it has asked", capacity.PhaseAsleep, admissionQueued, warmupDone)
 		app.expectMessages()
 		sim.roundAfter(0)
 		app.expectMessages(contract.ControlAdmit)
 
 		sim.roundAfter(time.Second)
-		app.expect("while only the Fleet takes it for ready", capacity.Starting, notWaiting, warmingUp)
-		if app.outcome != outcomePending {
+		app.expect("while only the Fleet takes it for ready", capacity.PhaseStarting, admissionNotWaiting, warmupGrowingAwaitingRequest)
+		if app.outcome != startOutcomePending {
 			t.Error("the wake-up has succeeded without a handler")
 		}
 		app.report(contract.EventResumed)
 		sim.roundAfter(time.Second)
-		app.expect("with its handler, and only an earlier request", capacity.Running, notWaiting, warmingUp)
+		app.expect("with its handler, and only an earlier request", capacity.PhaseRunning, admissionNotWaiting, warmupGrowingAwaitingRequest)
 		app.serveRequest()
 		sim.roundAfter(0)
-		app.expect("after the request", capacity.Running, notWaiting, settled)
+		app.expect("after the request", capacity.PhaseRunning, admissionNotWaiting, warmupDone)
 	})
 }
 
@@ -276,13 +276,13 @@ func TestRefusedSleeperLeavesTheQueue(t *testing.T) {
 		app.report(contract.EventBackgroundStart)
 		sim.cfg.MaxReplicas = 0
 		sim.roundAfter(time.Hour)
-		app.expect("while it only retries", capacity.Asleep, queued, settled)
+		app.expect("while it only retries", capacity.PhaseAsleep, admissionQueued, warmupDone)
 		app.report(contract.EventBackgroundStartEnded)
 		sim.roundAfter(simulatedHoldTime - instant)
 		app.expectMessages()
 		sim.roundAfter(instant)
 		app.expectMessages(contract.ControlDenyAdmission)
-		app.expect("after the hold timeout", capacity.Asleep, notWaiting, settled)
+		app.expect("after the hold timeout", capacity.PhaseAsleep, admissionNotWaiting, warmupDone)
 	})
 }
 
@@ -291,10 +291,10 @@ func TestRetryIsPreemptibleWhileItGrows(t *testing.T) {
 		app := sim.serving("app")
 		app.report(contract.EventAsleep, contract.EventBackgroundStart, contract.EventAdmissionRequest)
 		sim.roundAfter(0)
-		app.expect("after its admission", capacity.Running, notWaiting, growing)
+		app.expect("after its admission", capacity.PhaseRunning, admissionNotWaiting, warmupGrowing)
 		app.holdRequest()
-		sim.roundAfter(growthTime)
-		app.expect("after growthTime", capacity.Running, notWaiting, settled)
+		sim.roundAfter(memoryGrowthTimeout)
+		app.expect("after growthTime", capacity.PhaseRunning, admissionNotWaiting, warmupDone)
 	})
 }
 
@@ -304,13 +304,13 @@ func TestStopEndsTheWaitForAFirstStart(t *testing.T) {
 		sim.serving("always")
 		app := sim.queue("app")
 		sim.roundAfter(time.Second)
-		app.expect("beyond the quota", capacity.Absent, queued, settled)
+		app.expect("beyond the quota", capacity.PhaseNoProcess, admissionQueued, warmupDone)
 		app.stop()
 		if <-app.mayStart {
 			t.Error("it may start after its stop")
 		}
 		sim.roundAfter(0)
-		app.expect("after the stop", capacity.Absent, notWaiting, settled)
+		app.expect("after the stop", capacity.PhaseNoProcess, admissionNotWaiting, warmupDone)
 	})
 }
 
@@ -320,18 +320,18 @@ func TestGraceOfAStoppingSleeperBeginsAtItsAdmission(t *testing.T) {
 		grace := app.replica.def.grace
 		app.stop()
 		time.Sleep(2 * grace)
-		app.expect("after the stop", capacity.Asleep, queued, settled)
-		if left := sim.scheduler.graceLeft(app.replica); left != grace {
+		app.expect("after the stop", capacity.PhaseAsleep, admissionQueued, warmupDone)
+		if left := sim.scheduler.extraStopGrace(app.replica); left != grace {
 			t.Errorf("in the queue, %s of %s are left", left, grace)
 		}
 		sim.roundAfter(0)
 		app.expectMessages(contract.ControlAdmit)
-		app.expect("after its admission", capacity.Leaving, notWaiting, growing)
-		if app.outcome != outcomeKnown {
+		app.expect("after its admission", capacity.PhaseStopping, admissionNotWaiting, warmupGrowing)
+		if app.outcome != startOutcomeKnown {
 			t.Error("a wake-up in order to stop may count as a failed start")
 		}
 		time.Sleep(grace - time.Second)
-		if left := sim.scheduler.graceLeft(app.replica); left != time.Second {
+		if left := sim.scheduler.extraStopGrace(app.replica); left != time.Second {
 			t.Errorf("%s are left, want 1s", left)
 		}
 	})
@@ -346,9 +346,9 @@ func TestStartFailsOnlyIfItWasNeverReady(t *testing.T) {
 		"its handler exits":  {func(s *simulatedReplica) { s.report(contract.EventAsleep) }, true},
 		"it is cancelled":    {func(s *simulatedReplica) { time.Sleep(firstRequestGrace - instant); s.stop() }, false},
 		"it is stopped late": {func(s *simulatedReplica) { time.Sleep(firstRequestGrace); s.stop() }, true},
-		"it has settled":     {func(s *simulatedReplica) { s.sim.roundAfter(growthTime) }, true},
+		"it has settled":     {func(s *simulatedReplica) { s.sim.roundAfter(memoryGrowthTimeout) }, true},
 		"it is ready after it has settled": {func(s *simulatedReplica) {
-			s.sim.roundAfter(growthTime)
+			s.sim.roundAfter(memoryGrowthTimeout)
 			s.becomeReady()
 			s.sim.roundAfter(time.Second)
 		}, false},
@@ -371,7 +371,7 @@ func TestOOMKillRaisesTheSizeOnlyAtAStart(t *testing.T) {
 		for s, want := range map[*simulatedReplica]int64{sim.serving("always"): 100 * mebibyte, sim.starting("app"): 200 * mebibyte} {
 			s.measure(100 * mebibyte)
 			s.report(contract.EventOutOfMemory)
-			s.expect("after the kill", capacity.Leaving, notWaiting, settled)
+			s.expect("after the kill", capacity.PhaseStopping, admissionNotWaiting, warmupDone)
 			if got := s.described().Peak; got != want {
 				t.Errorf("%s needs %d, want %d", s.replica.name, got, want)
 			}
@@ -420,16 +420,16 @@ func TestSleeperWaitsForItsDependency(t *testing.T) {
 			simulate(t, func(t *testing.T, sim *simulation) {
 				client, dependency := sim.waking("client"), sim.functions[ref("app")]
 				sim.roundAfter(0)
-				client.expect("after its admission", capacity.Starting, awaitingDependency, warmingUp)
-				if next := sim.roundAfter(simulatedHoldTime - instant); next != busyRoundInterval || !dependency.isAwaited() {
-					t.Errorf("the next round is in %s, and isAwaited is %t", next, dependency.isAwaited())
+				client.expect("after its admission", capacity.PhaseStarting, admissionAwaitingDependency, warmupGrowingAwaitingRequest)
+				if next := sim.roundAfter(simulatedHoldTime - instant); next != busyScheduleInterval || !dependency.hasWaitingDependent() {
+					t.Errorf("the next round is in %s, and isAwaited is %t", next, dependency.hasWaitingDependent())
 				}
 				client.expectMessages()
 				end(client)
 				sim.roundAfter(0)
 				client.expectMessages(contract.ControlAdmit)
-				if client.admission != notWaiting || dependency.isAwaited() {
-					t.Errorf("its admission is %d, and isAwaited is %t", client.admission, dependency.isAwaited())
+				if client.admission != admissionNotWaiting || dependency.hasWaitingDependent() {
+					t.Errorf("its admission is %d, and isAwaited is %t", client.admission, dependency.hasWaitingDependent())
 				}
 			})
 		})
@@ -441,18 +441,18 @@ func TestSleeperMayAskAgainWhileItWaitsForItsDependency(t *testing.T) {
 		client := sim.waking("client")
 		sim.roundAfter(0)
 		client.report(contract.EventAdmissionRequest)
-		client.expect("after it has asked again", capacity.Asleep, queuedAgain, settled)
-		if !sim.functions[ref("app")].isAwaited() {
+		client.expect("after it has asked again", capacity.PhaseAsleep, admissionQueuedAwaitingDependency, warmupDone)
+		if !sim.functions[ref("app")].hasWaitingDependent() {
 			t.Error("it no longer waits for its dependency")
 		}
 		sim.roundAfter(time.Second)
-		client.expect("after its second admission", capacity.Starting, awaitingDependency, warmingUp)
+		client.expect("after its second admission", capacity.PhaseStarting, admissionAwaitingDependency, warmupGrowingAwaitingRequest)
 		client.expectMessages()
 
 		client.report(contract.EventAdmissionRequest)
 		client.stop()
 		sim.scheduler.updateReservations(time.Now())
-		client.expect("after the stop", capacity.Asleep, queued, settled)
+		client.expect("after the stop", capacity.PhaseAsleep, admissionQueued, warmupDone)
 	})
 }
 
@@ -472,7 +472,7 @@ func TestPreemptionWaitsForTheAnswer(t *testing.T) {
 		app.report(contract.EventUnused)
 		sim.roundAfter(0) // holds new requests back
 		sim.roundAfter(0)
-		app.expect("after its answer", capacity.Leaving, notWaiting, settled)
+		app.expect("after its answer", capacity.PhaseStopping, admissionNotWaiting, warmupDone)
 	})
 }
 
@@ -493,6 +493,6 @@ func TestLegacyWatchdogIsPreemptedWithoutAnAnswer(t *testing.T) {
 		sim.roundAfter(0) // holds new requests back
 		sim.roundAfter(0)
 		app.expectMessages()
-		app.expect("after legacyIdleTime", capacity.Leaving, notWaiting, settled)
+		app.expect("after legacyIdleTime", capacity.PhaseStopping, admissionNotWaiting, warmupDone)
 	})
 }

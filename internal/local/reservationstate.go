@@ -5,127 +5,133 @@ package local
 // admissionState is what a reservation waits for before its program may run.
 //
 //	           enqueue            admit
-//	notWaiting ───────▶ queued ──────────▶ awaitingDependency ◀──▶ queuedAgain
+//	admissionNotWaiting ───────▶ queued ──────────▶ admissionAwaitingDependency ◀──▶ admissionQueuedAwaitingDependency
 //	    ▲                 │                        │
 //	    ├─────────────────┘ admit, refuse, stop    │
 //	    └──────────────────────────────────────────┘ the dependencies have started, the hold timeout, stop
 //
 // Only a sleeper awaits dependencies, and only a sleeper leaves the queue when it is refused. One that stops stays
-// in the queue, because it wakes in order to save. From queuedAgain, the end of the wait for dependencies leads to queued.
+// in the queue, because it wakes in order to save. From admissionQueuedAwaitingDependency, the end of the wait for dependencies leads to queued.
 type admissionState uint8
 
 const (
-	notWaiting         admissionState = iota
-	queued                            // for its first start, or to wake
-	awaitingDependency                // it is admitted, but fwatchdog has not been told yet
-	queuedAgain                       // both, because fwatchdog has asked again during that wait
+	admissionNotWaiting               admissionState = iota
+	admissionQueued                                  // for its first start, or to wake
+	admissionAwaitingDependency                      // it is admitted, but fwatchdog has not been told yet
+	admissionQueuedAwaitingDependency                // both, because fwatchdog has asked again during that wait
 )
 
-func (a *admissionState) isQueued() bool { return *a == queued || *a == queuedAgain }
+func (a *admissionState) isQueued() bool {
+	return *a == admissionQueued || *a == admissionQueuedAwaitingDependency
+}
 
 func (a *admissionState) awaitsDependency() bool {
-	return *a == awaitingDependency || *a == queuedAgain
+	return *a == admissionAwaitingDependency || *a == admissionQueuedAwaitingDependency
 }
 
 func (a *admissionState) enqueue() {
 	switch *a {
-	case notWaiting:
-		*a = queued
-	case awaitingDependency:
-		*a = queuedAgain
+	case admissionNotWaiting:
+		*a = admissionQueued
+	case admissionAwaitingDependency:
+		*a = admissionQueuedAwaitingDependency
 	}
 }
 
 func (a *admissionState) dequeue() {
 	switch *a {
-	case queued:
-		*a = notWaiting
-	case queuedAgain:
-		*a = awaitingDependency
+	case admissionQueued:
+		*a = admissionNotWaiting
+	case admissionQueuedAwaitingDependency:
+		*a = admissionAwaitingDependency
 	}
 }
 
 // beginDependencyWait follows an admission. It changes nothing if that wait has begun already.
 func (a *admissionState) beginDependencyWait() {
-	if *a == notWaiting {
-		*a = awaitingDependency
+	if *a == admissionNotWaiting {
+		*a = admissionAwaitingDependency
 	}
 }
 
 func (a *admissionState) endDependencyWait() {
 	switch *a {
-	case awaitingDependency:
-		*a = notWaiting
-	case queuedAgain:
-		*a = queued
+	case admissionAwaitingDependency:
+		*a = admissionNotWaiting
+	case admissionQueuedAwaitingDependency:
+		*a = admissionQueued
 	}
 }
 
-// startState is what a start or a wake-up still gets from the scheduler: a promise of memory while it grows, and
+// warmupState is what a start or a wake-up still gets from the scheduler: a promise of memory while it grows, and
 // protection from preemption until its first request.
 //
-//	          admit                   growthTime
-//	settled ────────▶ warmingUp ───────────────────▶ awaitingRequest
+//	          admit                   memoryGrowthTimeout
+//	settled ────────▶ warmupGrowingAwaitingRequest ───────────────────▶ warmupAwaitingRequest
 //	                      │ stop, retry                    │ stop
-//	                      ▼           growthTime           ▼
+//	                      ▼           memoryGrowthTimeout           ▼
 //	                   growing ──────────────────────▶  settled
 //
 // From every state, it reaches settled after its first request or firstRequestGrace, when it sleeps, and at an OOM kill.
-type startState uint8
+type warmupState uint8
 
 const (
-	settled         startState = iota // no start is in progress
-	warmingUp                         // it grows, and awaits its first request
-	awaitingRequest                   // it has stopped growing
-	growing                           // it expects no request
+	warmupDone                   warmupState = iota // no start is in progress
+	warmupGrowingAwaitingRequest                    // it grows, and awaits its first request
+	warmupAwaitingRequest                           // it has stopped growing
+	warmupGrowing                                   // it expects no request
 )
 
-func (s *startState) grows() bool { return *s == warmingUp || *s == growing }
+func (s *warmupState) isMemoryGrowing() bool {
+	return *s == warmupGrowingAwaitingRequest || *s == warmupGrowing
+}
 
-func (s *startState) awaitsFirstRequest() bool { return *s == warmingUp || *s == awaitingRequest }
+func (s *warmupState) awaitsFirstRequest() bool {
+	return *s == warmupGrowingAwaitingRequest || *s == warmupAwaitingRequest
+}
 
-func (s *startState) endGrowth() {
+func (s *warmupState) endGrowth() {
 	switch *s {
-	case warmingUp:
-		*s = awaitingRequest
-	case growing:
-		*s = settled
+	case warmupGrowingAwaitingRequest:
+		*s = warmupAwaitingRequest
+	case warmupGrowing:
+		*s = warmupDone
 	}
 }
 
-func (s *startState) endRequestWait() {
+func (s *warmupState) endRequestWait() {
 	switch *s {
-	case warmingUp:
-		*s = growing
-	case awaitingRequest:
-		*s = settled
+	case warmupGrowingAwaitingRequest:
+		*s = warmupGrowing
+	case warmupAwaitingRequest:
+		*s = warmupDone
 	}
 }
 
 // startOutcome says whether the last start may still count as failed. A program may get ready long after it has settled.
 //
 //	              admit, unless it stops
-//	outcomeKnown ───────────────────────▶ outcomePending
+//	startOutcomeKnown ───────────────────────▶ startOutcomePending
 //	      ▲                                     │
 //	      └─────────────────────────────────────┘ it is ready, it has ended, or others have caused its OOM kill
 type startOutcome uint8
 
 const (
-	outcomeKnown   startOutcome = iota
-	outcomePending              // it was admitted in order to serve, and has not been ready since
+	startOutcomeKnown   startOutcome = iota
+	startOutcomePending              // it was admitted in order to serve, and has not been ready since
 )
 
 // handlerState says whether the Fleet's readiness counts. A sleeper stays ready there, so that it gets requests.
 //
 //	                  sleep
-//	handlerPresent ─────────▶ handlerAway
+//	handlerAwake ─────────▶ handlerAsleepOrWaking
 //	      ▲                        │
 //	      └────────────────────────┘ EventResumed, EventServing
 type handlerState uint8
 
 const (
-	handlerPresent handlerState = iota // also during the first start
-	handlerAway                        // it sleeps, or is on its way back
+	handlerAwake          handlerState = iota // also during the first start
+	handlerAsleepOrWaking                     // it sleeps, or is on its way back
 )
 
 // wakeCause is why a sleeper asks for admission. fwatchdog reports it before it asks, and may change it at any time.
@@ -141,6 +147,6 @@ const (
 type preemptAnswer uint8
 
 const (
-	unanswered     preemptAnswer = iota
-	answeredUnused               // also assumed for a fwatchdog that cannot be asked
+	preemptUnanswered     preemptAnswer = iota
+	preemptAnsweredUnused               // also assumed for a fwatchdog that cannot be asked
 )

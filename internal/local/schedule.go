@@ -10,7 +10,7 @@ import (
 
 // fwatchdog hibernates a handler by itself, so it must know the idle times of weir/schedule. Callers hold the Provider's mu.
 
-func (d *definition) schedulesIdleTime() bool {
+func (d *functionDefinition) hasScheduledIdleTimeouts() bool {
 	return d.spec.Schedule != nil && len(d.spec.Schedule.IdleTimeouts) > 0
 }
 
@@ -19,13 +19,13 @@ func (w *workload) applySchedule() {
 	now := time.Now()
 	idleTime := w.def.spec.Schedule.IdleTimeout(now, w.def.spec.ZeroAfter)
 	for s := range w.reservations {
-		if s.acceptsControl() && !s.replica.def.ownIdleTime && idleTime != cmp.Or(s.idleTime, s.replica.def.spec.ZeroAfter) {
+		if s.acceptsControlMessages() && !s.replica.def.ownIdleTime && idleTime != cmp.Or(s.idleTime, s.replica.def.spec.ZeroAfter) {
 			s.idleTime = idleTime
-			s.session.send(contract.ControlMessage{Kind: contract.ControlIdleTime, Millis: idleTime.Milliseconds()})
+			s.session.send(contract.ControlMessage{Kind: contract.ControlSetIdleTime, Millis: idleTime.Milliseconds()})
 			w.publish()
 		}
 	}
-	if w.followsSchedule || !w.def.schedulesIdleTime() || len(w.active) == 0 {
+	if w.followsSchedule || !w.def.hasScheduledIdleTimeouts() || len(w.active) == 0 {
 		return
 	}
 	w.followsSchedule = true
@@ -48,7 +48,7 @@ func (r *replica) hibernateAfter() time.Duration {
 
 // warnOfIgnoredSchedule is called when a handler that may hibernate has started.
 func (r *replica) warnOfIgnoredSchedule() {
-	if r.workload.def.schedulesIdleTime() && !r.reservation.acceptsControl() {
+	if r.workload.def.hasScheduledIdleTimeouts() && !r.reservation.acceptsControlMessages() {
 		r.workload.provider.Event(r.def.ref, function.Event{Warning: true, Reason: "BadSetting",
 			Message: "the idle times of weir/schedule do not apply to hibernation, because fwatchdog is too old: update it"})
 	}

@@ -14,11 +14,11 @@ import (
 
 // Times between two rounds of the scheduler. Events cause further rounds, and while all replicas sleep there are no others.
 const (
-	busyRoundInterval   = 100 * time.Millisecond // replicas wait, start or are preempted
-	sharedRoundInterval = time.Second            // one function may grow, and need the memory of another
-	quietRoundInterval  = 5 * time.Second        // only the displayed sizes can change
-	// roundDebounce lets one round handle a burst of events.
-	roundDebounce = 5 * time.Millisecond
+	busyScheduleInterval      = 100 * time.Millisecond // replicas wait, start or are preempted
+	contendedScheduleInterval = time.Second            // one function may grow, and need the memory of another
+	idleScheduleInterval      = 5 * time.Second        // only the displayed sizes can change
+	// scheduleDebounce lets one round handle a burst of events.
+	scheduleDebounce = 5 * time.Millisecond
 )
 
 // scheduler lets replicas start and wake when there is capacity. In each round it gathers a capacity.Snapshot, and takes the
@@ -28,7 +28,7 @@ type scheduler struct {
 	headroom resource.Headroom
 	kills    *resource.OOMKills
 	// reservations are in the order in which they have last joined the queue.
-	reservations []*reservation
+	reservations []*memoryReservation
 	// uses is the gateway's knowledge at the beginning of the round.
 	uses map[function.Ref]autoscaler.Usage
 	wake chan struct{}
@@ -50,25 +50,25 @@ func (k *scheduler) notify() {
 func (k *scheduler) run(done <-chan struct{}) {
 	for {
 		var next <-chan time.Time
-		if pause := k.round(); pause > 0 {
+		if pause := k.scheduleOnce(); pause > 0 {
 			next = time.After(pause)
 		}
-		time.Sleep(roundDebounce)
+		time.Sleep(scheduleDebounce)
 		select {
 		case <-next:
 		case <-k.wake:
 		case <-done:
 			k.provider.mu.Lock()
 			defer k.provider.mu.Unlock()
-			k.provider.rememberSizes()
+			k.provider.cachePeakMemory()
 			close(k.provider.sizes.unsaved)
 			return
 		}
 	}
 }
 
-// round returns the time until the next one, or 0. It takes the lock itself, but not while it measures processes.
-func (k *scheduler) round() time.Duration {
+// scheduleOnce returns the time until the next one, or 0. It takes the lock itself, but not while it measures processes.
+func (k *scheduler) scheduleOnce() time.Duration {
 	uses := k.provider.cfg.Uses()
 	k.provider.mu.Lock()
 	k.uses = uses
@@ -83,7 +83,7 @@ func (k *scheduler) round() time.Duration {
 	defer k.provider.mu.Unlock()
 	now := time.Now()
 	for _, m := range due {
-		m.reservation.record(m, now)
+		m.reservation.recordMeasurement(m, now)
 	}
 	for _, s := range k.reservations {
 		k.cancelUnwantedStart(s, now)
@@ -93,25 +93,25 @@ func (k *scheduler) round() time.Duration {
 	for _, w := range k.provider.functions {
 		w.publishMemory()
 	}
-	k.provider.rememberSizes()
+	k.provider.cachePeakMemory()
 	return k.nextRoundIn()
 }
 
 // updateReservations applies what has happened since the last round, and returns the measurements that are due.
-func (k *scheduler) updateReservations(now time.Time) (due []*measurement) {
+func (k *scheduler) updateReservations(now time.Time) (due []*memoryMeasurement) {
 	for _, s := range k.reservations {
 		use := k.uses[s.replica.def.ref]
 		if s.admission.awaitsDependency() {
 			s.resumeAfterDependencies(now)
 		}
-		if s.admission.isQueued() && s.isOptional(use) { // its wait timeout begins when somebody needs it
+		if s.admission.isQueued() && s.isStartOptional(use) { // its wait timeout begins when somebody needs it
 			s.queueMoved = now
 		}
 		s.replica.workload.memory.recordUsage(use, now)
 		s.updateStartState(use, now)
 		k.advancePreemption(s.replica.workload, use, now)
 		if s.needsMeasuring(use, now) {
-			due = append(due, &measurement{reservation: s, pid: s.pid, since: s.since})
+			due = append(due, &memoryMeasurement{reservation: s, pid: s.pid, since: s.since})
 		}
 	}
 	return due
@@ -121,8 +121,8 @@ func (k *scheduler) nextRoundIn() time.Duration {
 	awake, anyPreemptible := 0, false
 	for _, s := range k.reservations {
 		isNeeded := s.admission.isQueued() && !s.isAboveMinimum() && s.wakeCause == wakeOnDemand
-		if isNeeded || s.start.grows() || s.admission.awaitsDependency() || s.replica.workload.memory.preemption != nil {
-			return busyRoundInterval
+		if isNeeded || s.start.isMemoryGrowing() || s.admission.awaitsDependency() || s.replica.workload.memory.preemption != nil {
+			return busyScheduleInterval
 		}
 		if s.phase.Awake() || s.admission.isQueued() || s.measured.IsZero() {
 			awake++
@@ -131,27 +131,27 @@ func (k *scheduler) nextRoundIn() time.Duration {
 	}
 	switch {
 	case awake > 1 && anyPreemptible:
-		return sharedRoundInterval
+		return contendedScheduleInterval
 	case awake > 0:
-		return quietRoundInterval
+		return idleScheduleInterval
 	}
 	return 0
 }
 
 func (k *scheduler) snapshot(now time.Time) capacity.Snapshot {
-	snapshot := capacity.Snapshot{MaxAwake: k.provider.cfg.MaxReplicas, Typical: k.typicalSize(), Disks: map[uint64]int64{}}
+	snapshot := capacity.Snapshot{MaxAwake: k.provider.cfg.MaxReplicas, Typical: k.typicalPeakMemory(), Disks: map[uint64]int64{}}
 	snapshot.Free, snapshot.Swap, snapshot.Measured = k.headroom.Read()
 	for _, s := range k.reservations {
 		r := k.replicaSnapshot(s, now)
 		snapshot.Replicas = append(snapshot.Replicas, r)
 		if _, known := snapshot.Disks[r.Disk]; !known && r.Disk != 0 && r.Stored > 0 {
-			snapshot.Disks[r.Disk] = s.disk.free()
+			snapshot.Disks[r.Disk] = s.disk.freeBytes()
 		}
 	}
 	return snapshot
 }
 
-func (k *scheduler) typicalSize() int64 {
+func (k *scheduler) typicalPeakMemory() int64 {
 	var sizes []int64
 	for _, w := range k.provider.functions {
 		if w.memory.peak > 0 {
@@ -165,46 +165,48 @@ func (k *scheduler) typicalSize() int64 {
 	return sizes[(len(sizes)-1)/2]
 }
 
-func (k *scheduler) replicaSnapshot(s *reservation, now time.Time) capacity.Replica {
+func (k *scheduler) replicaSnapshot(s *memoryReservation, now time.Time) capacity.Replica {
 	w := s.replica.workload
 	use := k.uses[w.def.ref]
 	r := capacity.Replica{
 		Function: w.def.ref.String(), Group: cmp.Or(s.replica.def.spec.Group, w.def.spec.Group),
 		Phase: s.phase, Age: now.Sub(s.since), StartTime: s.startTime, Stopping: s.replica.stopping,
-		AwaitsFirstRequest: s.start.awaitsFirstRequest(), Grows: s.start.grows(),
+		AwaitsFirstRequest: s.start.awaitsFirstRequest(), Grows: s.start.isMemoryGrowing(),
 		Steady: max(0, s.measured.Sub(s.changed)),
 		Used:   s.used, Peak: w.memory.peak, Least: w.memory.least, Requested: s.replica.def.requestedMemory,
 		Stored: s.stored, Disk: s.disk.device,
 		Preemptible: w.isPreemptible(), InUse: k.inUse(w, now), Needed: len(use.NeededBy) > 0, Idle: now.Sub(w.lastUse(w.withoutHeldRequests(use))),
-		JustUsed: !isQuiet(w.withoutHeldRequests(use).Last, now) || !isQuiet(w.memory.needed, now),
-		Waits:    s.admission.isQueued(), Stalled: now.Sub(s.queueMoved), WaitTimeout: s.holdTimeout(),
+		JustUsed: !isIdleEnoughToPreempt(w.withoutHeldRequests(use).Last, now) || !isIdleEnoughToPreempt(w.memory.needed, now),
+		Waits:    s.admission.isQueued(), Stalled: now.Sub(s.queueMoved), WaitTimeout: s.requestHoldTimeout(),
 	}
 	if now.Sub(w.memory.killedAt) < oomKillTTL {
 		r.Least = max(r.Least, w.memory.insufficientSize)
 	}
-	if s.phase == capacity.Running && !r.InUse && r.Idle >= s.replica.def.hibernateAfter {
+	if s.phase == capacity.PhaseRunning && !r.InUse && r.Idle >= s.replica.def.hibernateAfter {
 		r.Disk = 0 // it may be writing its file, which would then count twice
 	}
 	if s.stored > 0 {
 		r.Least = s.stored + s.used
 		r.Peak = max(r.Peak, r.Least)
 	}
-	if preemption := w.memory.preemption; preemption != nil && s.phase == capacity.Running {
-		r.Phase, r.Age = capacity.Leaving, now.Sub(preemption.at)
+	if preemption := w.memory.preemption; preemption != nil && s.phase == capacity.PhaseRunning {
+		r.Phase, r.Age = capacity.PhaseStopping, now.Sub(preemption.at)
 	}
 	if s.admission.isQueued() {
 		r.Replaces = s.replicaToReplace() != nil
-		r.Extra = !r.Replaces && s.isOptional(use)
+		r.Extra = !r.Replaces && s.isStartOptional(use)
 		r.Failed, r.Took = !s.replica.stopping && w.memory.failed.isBackingOff(now), w.memory.failed.took
 		r.Dependencies = s.dependencyMemory()
-		r.Urgent = slices.ContainsFunc(k.reservations, func(other *reservation) bool {
+		r.Urgent = slices.ContainsFunc(k.reservations, func(other *memoryReservation) bool {
 			return other.phase.Awake() && slices.Contains(use.NeededBy, other.replica.def.ref)
 		})
 	}
 	return r
 }
 
-func isQuiet(lastUse, now time.Time) bool { return now.Sub(lastUse) >= contract.MinIdleBeforePreempt }
+func isIdleEnoughToPreempt(lastUse, now time.Time) bool {
+	return now.Sub(lastUse) >= contract.MinIdleBeforePreempt
+}
 
 // legacyIdleTime is how long a fwatchdog without control messages needs to report background work.
 const legacyIdleTime = 11 * time.Second
@@ -212,15 +214,15 @@ const legacyIdleTime = 11 * time.Second
 // inUse reports whether it is pointless to preempt w, or the functions that need it.
 func (k *scheduler) inUse(w *workload, now time.Time) bool {
 	use := w.withoutHeldRequests(k.uses[w.def.ref])
-	if use.HasOpenRequests() || now.Sub(w.memory.declinedAt) < preemptPause {
+	if use.HasOpenRequests() || now.Sub(w.memory.declinedAt) < declinedPreemptionBackoff {
 		return true
 	}
 	for s := range w.reservations {
 		// The report of work may be from the start, so fwatchdog is asked to confirm it.
-		if s.start.awaitsFirstRequest() || s.replica.work != "" && (!s.acceptsControl() || now.Sub(w.memory.declinedAt) < workPreemptPause) {
+		if s.start.awaitsFirstRequest() || s.replica.work != "" && (!s.acceptsControlMessages() || now.Sub(w.memory.declinedAt) < busyPreemptionBackoff) {
 			return true
 		}
-		if s.phase.Awake() && !s.acceptsControl() && (s.replica.def.hibernateAfter > 0 || now.Sub(w.lastUse(use)) < legacyIdleTime) {
+		if s.phase.Awake() && !s.acceptsControlMessages() && (s.replica.def.hibernateAfter > 0 || now.Sub(w.lastUse(use)) < legacyIdleTime) {
 			return true
 		}
 	}

@@ -43,12 +43,12 @@ func TestWhichStartsPreemptNobody(t *testing.T) {
 		"which gets a request":           {member, autoscaler.Usage{NeededBy: dependent, Last: ended.Add(time.Second)}, false, false},
 	} {
 		p := &Provider{running: true}
-		w := &workload{provider: p, def: &definition{spec: c.spec}, memory: memoryState{ended: ended}}
-		s := &reservation{scheduler: &scheduler{provider: p, uses: map[function.Ref]autoscaler.Usage{{}: c.use}}, replica: &replica{workload: w, def: w.def}, admission: queued}
+		w := &workload{provider: p, def: &functionDefinition{spec: c.spec}, memory: memoryState{ended: ended}}
+		s := &memoryReservation{scheduler: &scheduler{provider: p, uses: map[function.Ref]autoscaler.Usage{{}: c.use}}, replica: &replica{workload: w, def: w.def}, admission: admissionQueued}
 		if c.crashed {
-			s.replica.exit = &function.Exit{}
+			s.replica.exit = &function.ProcessExit{}
 		}
-		p.scheduler, s.scheduler.reservations = s.scheduler, []*reservation{s}
+		p.scheduler, s.scheduler.reservations = s.scheduler, []*memoryReservation{s}
 		s.scheduler.updateReservations(ended)
 		if got := s.scheduler.replicaSnapshot(s, ended); got.Extra != c.want || (got.Stalled == 0) != c.want {
 			t.Errorf("%s: Extra is %t after a wait of %s", name, got.Extra, got.Stalled)
@@ -58,10 +58,10 @@ func TestWhichStartsPreemptNobody(t *testing.T) {
 
 func TestRetryOfAFailedStartPreemptsNobody(t *testing.T) {
 	p := &Provider{running: true}
-	w := &workload{provider: p, def: &definition{}}
+	w := &workload{provider: p, def: &functionDefinition{}}
 	busy := map[function.Ref]autoscaler.Usage{{}: {Running: 1}} // in another replica
-	s := &reservation{scheduler: &scheduler{provider: p, uses: busy}, replica: &replica{workload: w, def: w.def}, phase: capacity.Asleep, admission: queued}
-	p.scheduler, s.scheduler.reservations, s.replica.reservation = s.scheduler, []*reservation{s}, s
+	s := &memoryReservation{scheduler: &scheduler{provider: p, uses: busy}, replica: &replica{workload: w, def: w.def}, phase: capacity.PhaseAsleep, admission: admissionQueued}
+	p.scheduler, s.scheduler.reservations, s.replica.reservation = s.scheduler, []*memoryReservation{s}, s
 	for _, kind := range []string{contract.EventBackgroundStart, contract.EventBackgroundStartEnded} {
 		s.scheduler.onEvent(&watchdogSession{r: s.replica}, contract.Event{Kind: kind})
 		if extra := s.scheduler.replicaSnapshot(s, time.Now()).Extra; extra != (kind == contract.EventBackgroundStart) {
@@ -74,16 +74,16 @@ func TestSleeperThatAwaitsItsDependency(t *testing.T) {
 	p := &Provider{running: true}
 	p.scheduler = &scheduler{provider: p}
 	add := func(name string, peak int64, dependencies ...function.Ref) *workload {
-		return &workload{provider: p, def: &definition{ref: ref(name), spec: function.Spec{Group: name, DependsOn: dependencies}, requestedMemory: 1 << 40}, memory: memoryState{peak: peak}}
+		return &workload{provider: p, def: &functionDefinition{ref: ref(name), spec: function.Spec{Group: name, DependsOn: dependencies}, requestedMemory: 1 << 40}, memory: memoryState{peak: peak}}
 	}
 	app, db := add("app", 1, ref("mid")), add("db", 100)
 	p.functions = map[function.Ref]*workload{ref("app"): app, ref("mid"): add("mid", 10, ref("db")), ref("db"): db}
-	sleeper := &reservation{scheduler: p.scheduler, replica: &replica{workload: app}, phase: capacity.Asleep, admission: awaitingDependency}
-	p.scheduler.reservations = []*reservation{sleeper}
+	sleeper := &memoryReservation{scheduler: p.scheduler, replica: &replica{workload: app}, phase: capacity.PhaseAsleep, admission: admissionAwaitingDependency}
+	p.scheduler.reservations = []*memoryReservation{sleeper}
 	if got := sleeper.dependencyMemory(); got != 110 {
 		t.Errorf("its dependencies need %d, want the measured sizes of the whole chain", got)
 	}
-	if (&reservation{scheduler: p.scheduler, replica: &replica{workload: db}}).isSpeculative(autoscaler.Usage{NeededBy: []function.Ref{ref("mid")}}) {
+	if (&memoryReservation{scheduler: p.scheduler, replica: &replica{workload: db}}).isSpeculative(autoscaler.Usage{NeededBy: []function.Ref{ref("mid")}}) {
 		t.Error("the member of a group for which it waits does not get the group lock")
 	}
 }

@@ -37,7 +37,7 @@ type watchdogSession struct {
 	addressTaken  bool     // by another replica
 	wanted        int      // the port that the handler has named as in use, or 0
 	namesOwnPort  bool     // its output has named a port of weir run
-	unusable      string   // of the last EventWaiting
+	unusable      string   // of the last EventSlowStart
 	elsewhere     string   // likewise
 	stopReason    string   // of the last EventStopping, for completeLegacyEvent
 	beforeHandler string   // fwatchdog's last message before the handler's start
@@ -77,7 +77,7 @@ func (s *watchdogSession) send(message contract.ControlMessage) {
 func (s *watchdogSession) handleEvent(e contract.Event) {
 	p, command := s.r.workload.provider, s.r.workload.provider.cfg.Command
 	if s.r.def.hibernateAfter > 0 && slices.Contains(sleepEvents, e.Kind) {
-		p.setSleep(s.r, e)
+		p.recordSleepEvent(s.r, e)
 	}
 	p.scheduler.onEvent(s, e)
 	switch waited := time.Duration(e.Seconds) * time.Second; {
@@ -86,9 +86,9 @@ func (s *watchdogSession) handleEvent(e contract.Event) {
 		s.publish.Reset(time.Until(s.trusted))
 	case e.Kind == contract.EventStarting:
 		s.given, s.beforeHandler = e.Port, e.Text
-	case e.Kind == contract.EventWaiting:
+	case e.Kind == contract.EventSlowStart:
 		s.unusable, s.elsewhere = e.Unusable, e.Elsewhere
-		p.setProblem(s.r, s.notListening(waited), false)
+		p.setStartProblem(s.r, s.notListeningText(waited), false)
 	case e.Kind == contract.EventServing && command != nil && slices.Contains(command.OwnPorts, e.Port):
 		// Some systems allow that for another address. fwatchdog would forward requests to weir.
 		s.listens = false
@@ -109,15 +109,15 @@ func (s *watchdogSession) handleEvent(e contract.Event) {
 		s.addressTaken = true
 	case e.Kind == contract.EventKilled:
 		s.r.reportKill("the program")
-	case e.Kind == contract.EventFailure && e.Repeats: // setSleep has told it
+	case e.Kind == contract.EventFailure && e.Repeats: // recordSleepEvent has told it
 	case e.Kind == contract.EventFailure && command.hasBriefOutput():
 		first, _, _ := strings.Cut(e.Text, "\n")
 		s.failures = append(s.failures, first)
 	}
 }
 
-// notListening describes a handler that runs, but does not serve. The caller holds mu.
-func (s *watchdogSession) notListening(waited time.Duration) string {
+// notListeningText describes a handler that runs, but does not serve. The caller holds mu.
+func (s *watchdogSession) notListeningText(waited time.Duration) string {
 	if s.elsewhere != "" && s.given == 0 { // a legacy fwatchdog also sends it without upstream_url
 		return fmt.Sprintf("the server listens only at %.200s after %s, not at its %s. Unless it is still starting, remove that setting, so that weir finds the port",
 			s.elsewhere, waited, contract.SettingName("upstream_url"))
@@ -149,12 +149,12 @@ func (s *watchdogSession) reportStartTimeout(after time.Duration) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if !s.listens {
-		s.r.workload.provider.setProblem(s.r, s.notListening(after)+". If it needs more time, raise --start-timeout", true)
+		s.r.workload.provider.setStartProblem(s.r, s.notListeningText(after)+". If it needs more time, raise --start-timeout", true)
 	}
 }
 
-// setProblem records why a running process does not serve. With fail, requests no longer wait for it.
-func (p *Provider) setProblem(r *replica, problem string, fail bool) {
+// setStartProblem records why a running process does not serve. With fail, requests no longer wait for it.
+func (p *Provider) setStartProblem(r *replica, problem string, fail bool) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if r.stopping || r.failure != "" || r.workload.isStarted(r) {
@@ -197,7 +197,7 @@ func (s *watchdogSession) explainExit(status process.Status) *exitError {
 	switch {
 	case s.addressTaken:
 		e.served = false
-		e.inUse, e.advice = true, s.r.neighborAdvice()
+		e.inUse, e.advice = true, s.r.addressConflictAdvice()
 	case e.served: // whatever it has printed, it has got its port
 	case s.r.sawAddrInUse.Load():
 		e.inUse, e.advice = true, s.r.portAdvice(s.wanted)
@@ -211,7 +211,7 @@ func (s *watchdogSession) explainExit(status process.Status) *exitError {
 }
 
 // ownPortAdvice is for a server that may need one of weir's ports.
-func (c *Command) ownPortAdvice() string {
+func (c *RunCommand) ownPortAdvice() string {
 	var ports []string
 	for _, port := range c.OwnPorts {
 		ports = append(ports, strconv.Itoa(port))

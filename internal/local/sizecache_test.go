@@ -42,7 +42,7 @@ func TestUnwritableSizeCache(t *testing.T) {
 
 func TestDamagedSizesAreIgnored(t *testing.T) {
 	dir := t.TempDir()
-	c := openSizeCache(dir, "stack.yaml")
+	c := openPeakMemoryCache(dir, "stack.yaml")
 	if err := c.write(nil); err != nil {
 		t.Fatal(err)
 	}
@@ -58,7 +58,7 @@ func TestDamagedSizesAreIgnored(t *testing.T) {
 		if err := os.WriteFile(c.path, []byte(text), 0o600); err != nil {
 			t.Fatal(err)
 		}
-		if got := openSizeCache(dir, "stack.yaml").peaks["a"]; got != want {
+		if got := openPeakMemoryCache(dir, "stack.yaml").peaks["a"]; got != want {
 			t.Errorf("%s: got %d, want %d", text, got, want)
 		}
 	}
@@ -73,9 +73,9 @@ func TestRunWithoutAResponseShowsTheSize(t *testing.T) {
 		"never ready":               {0, 0, 0},
 		"larger when it has served": {time.Second, 80, 80},
 	} {
-		w := &workload{def: &definition{}, memory: memoryState{peak: c.before}}
-		s := &reservation{scheduler: &scheduler{}, replica: &replica{workload: w, def: w.def}, phase: capacity.Running, start: warmingUp, startTime: c.startTime}
-		s.record(&measurement{bytes: 50}, time.Now())
+		w := &workload{def: &functionDefinition{}, memory: memoryState{peak: c.before}}
+		s := &memoryReservation{scheduler: &scheduler{}, replica: &replica{workload: w, def: w.def}, phase: capacity.PhaseRunning, start: warmupGrowingAwaitingRequest, startTime: c.startTime}
+		s.recordMeasurement(&memoryMeasurement{bytes: 50}, time.Now())
 		s.release()
 		if w.memory.peak != c.want {
 			t.Errorf("%s: got %d, want %d", name, w.memory.peak, c.want)

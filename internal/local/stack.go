@@ -16,30 +16,30 @@ import (
 	"github.com/weir-run/weir/internal/local/stack"
 )
 
-// definitions are the functions of a stack file, ready to run.
-type definitions struct {
-	functions []*definition
+// stackDefinitions are the functions of a stack file, ready to run.
+type stackDefinitions struct {
+	functions []*functionDefinition
 	// notes has a message for each setting that has no effect, and warnings one for each likely mistake.
 	notes, warnings []string
 	errs            []error
 }
 
 // load returns the functions of Load. The error lists all mistakes, one on each line.
-func (cfg Config) load() (*definitions, error) {
+func (cfg Config) load() (*stackDefinitions, error) {
 	file, err := cfg.Load()
 	if file == nil {
 		return nil, err
 	}
-	r := &definitions{notes: slices.Clone(file.Notes), warnings: file.Warnings, errs: []error{err}}
+	r := &stackDefinitions{notes: slices.Clone(file.Notes), warnings: file.Warnings, errs: []error{err}}
 	for _, f := range file.Functions {
 		first := len(r.notes)
-		r.function(f, cfg.Namespace)
+		r.addFunction(f, cfg.Namespace)
 		for i := first; i < len(r.notes); i++ {
 			r.notes[i] = f.Position.Sprintf("%s", r.notes[i])
 		}
 	}
-	r.checkGroups()
-	r.resolveNeeds()
+	r.checkGroupConflicts()
+	r.resolveDependencies()
 	if errors.Join(r.errs...) != nil {
 		for _, warning := range r.warnings { // it may be the cause
 			r.errs = append(r.errs, errors.New(warning))
@@ -50,12 +50,12 @@ func (cfg Config) load() (*definitions, error) {
 
 // lookupEnv returns a variable of weir's environment.
 func (cfg Config) lookupEnv(name string) (string, bool) {
-	value, found := settings.Environ(cfg.Environ)[name]
+	value, found := settings.ParseEnviron(cfg.Environ)[name]
 	return value, found
 }
 
 // logMessages logs the warnings and notes of a stack file.
-func (p *Provider) logMessages(s *definitions) {
+func (p *Provider) logMessages(s *stackDefinitions) {
 	for _, warning := range s.warnings {
 		p.cfg.Log.Warn(warning)
 	}
@@ -65,13 +65,13 @@ func (p *Provider) logMessages(s *definitions) {
 }
 
 // addError adds a mistake.
-func (r *definitions) addError(at stack.Position, format string, args ...any) {
+func (r *stackDefinitions) addError(at stack.Position, format string, args ...any) {
 	r.errs = append(r.errs, at.Errorf(format, args...))
 }
 
-func (r *definitions) function(e *stack.Function, namespace string) {
+func (r *stackDefinitions) addFunction(e *stack.Function, namespace string) {
 	name := e.Name
-	d := &definition{source: e, port: new(serverPort), environment: maps.Clone(e.Environment), directory: e.Directory, secrets: e.SecretFiles}
+	d := &functionDefinition{source: e, port: new(serverPort), environment: maps.Clone(e.Environment), directory: e.Directory, secrets: e.SecretFiles}
 	var err error
 	d.ref, err = function.ParseRef(name, cmp.Or(e.Namespace, namespace))
 	if err != nil || d.ref.Name != name {
@@ -100,7 +100,7 @@ func (r *definitions) function(e *stack.Function, namespace string) {
 			r.notes = append(r.notes, name+": environment is not used, for the function runs elsewhere")
 		}
 	}
-	d.describe(e)
+	d.setInfo(e)
 	r.functions = append(r.functions, d)
 }
 

@@ -19,11 +19,11 @@ var update = flag.Bool("update", false, "rewrite the golden files")
 
 const stackDir = "../../testdata/stacks"
 
-func parseStack(text []byte, path, namespace string) (*definitions, error) {
+func parseStack(text []byte, path, namespace string) (*stackDefinitions, error) {
 	return Config{Namespace: namespace, Load: func() (*stack.File, error) { return stack.Parse(text, path, stack.Options{}) }}.load()
 }
 
-func readStack(path, namespace string) (*definitions, error) {
+func readStack(path, namespace string) (*stackDefinitions, error) {
 	return Config{Namespace: namespace, Load: (&stack.Reader{Path: path}).Read}.load()
 }
 
@@ -71,7 +71,7 @@ func TestFullStack(t *testing.T) {
 		fmt.Fprintf(&b, "%s: image %s, process %q, address %q, grace %s\n", d.ref, d.info.Image, d.info.EnvProcess, d.addr, d.grace)
 		fmt.Fprintf(&b, "  %s %v min %d max %d target %g zero %t after %s\n", d.spec.Type, d.invalidSettings, d.spec.Min, d.spec.Max, d.spec.Target, d.spec.ScaleToZero, d.spec.ZeroAfter)
 		if d.addr == "" {
-			for _, entry := range sortedEnv(environ([]string{"PATH=/bin", "HOME=/h", "LANG=C", "TZ=UTC", "USER=u", "WEIR_STACK=s"}, d.environment, samplePorts)) {
+			for _, entry := range sortedEnv(environ([]string{"PATH=/bin", "HOME=/h", "LANG=C", "TZ=UTC", "USER=u", "WEIR_STACK=s"}, d.environment, validationPorts)) {
 				fmt.Fprintf(&b, "    %s\n", entry)
 			}
 		}
@@ -101,13 +101,13 @@ func TestSampleStackIsValid(t *testing.T) {
 // Functions of SlimFaas have its defaults, all others have those of weir.
 func TestDefaults(t *testing.T) {
 	t.Parallel()
-	for annotation, max := range map[string]int{"weir/min: '1'": function.DefaultMax, "SlimFaas/Function: 'true'": 1, "SlimFaas/Function: 'false'": function.DefaultMax} {
+	for annotation, max := range map[string]int{"weir/min: '1'": function.DefaultMaxReplicas, "SlimFaas/Function: 'true'": 1, "SlimFaas/Function: 'false'": function.DefaultMaxReplicas} {
 		s, err := parseStack([]byte("functions: {a: {fprocess: cat, annotations: {"+annotation+"}}}"), "f", "default")
 		if err != nil {
 			t.Fatal(err)
 		}
 		spec := s.functions[0].spec
-		if spec.Type != function.Capacity || spec.ScaleToZero != (max == 1) || spec.Max != max {
+		if spec.Type != function.ScaleTypeCapacity || spec.ScaleToZero != (max == 1) || spec.Max != max {
 			t.Errorf("%s: got %+v, want max %d", annotation, spec, max)
 		}
 	}
@@ -177,7 +177,7 @@ func FuzzStack(f *testing.F) {
 			if d.addr == "" && d.grace <= 0 {
 				t.Errorf("%s: got grace %v, want more than 0", d.ref, d.grace)
 			}
-			for _, entry := range sortedEnv(environ(nil, d.environment, samplePorts)) {
+			for _, entry := range sortedEnv(environ(nil, d.environment, validationPorts)) {
 				if strings.ContainsRune(entry, 0) || strings.HasPrefix(entry, "=") {
 					t.Errorf("got invalid variable %q", entry)
 				}

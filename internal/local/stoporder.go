@@ -27,30 +27,30 @@ func (w *workload) stop(r *replica) {
 	p.stopReplicasWithoutDependents()
 }
 
-// stopTogether sends no signal until f has returned, so f may stop replicas in any order.
-func (p *Provider) stopTogether(f func()) {
+// batchStops sends no signal until f has returned, so f may stop replicas in any order.
+func (p *Provider) batchStops(f func()) {
 	p.collectsStops = true
 	f()
 	p.collectsStops = false
 	p.stopReplicasWithoutDependents()
 }
 
-func (r *replica) isRetired() bool { return !r.retired.IsZero() }
+func (r *replica) isStopRequested() bool { return !r.retired.IsZero() }
 
-func (r *replica) isStopPending() bool { return r.isRetired() && !r.stopping }
+func (r *replica) isStopPending() bool { return r.isStopRequested() && !r.stopping }
 
 func (r *replica) dependsOn(other *replica) bool { return slices.Contains(r.needs, other.def.ref) }
 
 // orderStopAfter lets r wait for other if that is a dependent. The wait is limited: each dependent is killed after its grace,
 // later ones do not count, and neither does one that closes a cycle, as it can after a reload has reversed a dependency.
 func (r *replica) orderStopAfter(other *replica) {
-	if r.isStopPending() && other.dependsOn(r) && !other.created.After(r.retired) && !slices.Contains(other.withAwaitedDependents(), r) {
+	if r.isStopPending() && other.dependsOn(r) && !other.created.After(r.retired) && !slices.Contains(other.withDependentsStoppingFirst(), r) {
 		r.stopsAfter, r.hadDependents = append(r.stopsAfter, other), true
 	}
 }
 
-// withAwaitedDependents returns r, and all replicas that end before it gets its signal.
-func (r *replica) withAwaitedDependents() []*replica {
+// withDependentsStoppingFirst returns r, and all replicas that end before it gets its signal.
+func (r *replica) withDependentsStoppingFirst() []*replica {
 	all := []*replica{r}
 	for i := 0; i < len(all); i++ {
 		for _, other := range all[i].stopsAfter {
@@ -62,9 +62,9 @@ func (r *replica) withAwaitedDependents() []*replica {
 	return all
 }
 
-// stopTime returns how long a retired replica may take to end.
-func (r *replica) stopTime() (total time.Duration) {
-	for _, other := range r.withAwaitedDependents() {
+// maxStopDuration returns how long a retired replica may take to end.
+func (r *replica) maxStopDuration() (total time.Duration) {
+	for _, other := range r.withDependentsStoppingFirst() {
 		total += other.def.grace
 	}
 	return total
@@ -78,13 +78,13 @@ func (p *Provider) stopReplicasWithoutDependents() {
 	}
 	for _, r := range p.retired {
 		if r.isStopPending() && (len(r.stopsAfter) == 0 || p.running && !r.hasProcess()) {
-			r.signal()
+			r.signalStop()
 		}
 	}
 }
 
-// signal marks r as stopping in the Fleet, then stops it.
-func (r *replica) signal() {
+// signalStop marks r as stopping in the Fleet, then stops it.
+func (r *replica) signalStop() {
 	r.stopping, r.stopsAfter = true, nil
 	r.reservation.onStop()
 	r.workload.publish()
@@ -142,15 +142,15 @@ func (p *Provider) withPendingStops(uses map[function.Ref]autoscaler.Usage) map[
 
 // awaitsPendingStop reports whether s, for which memory is short, waits for that of a lingering replica. One that others
 // need cannot, because the lingering one may be waiting for them.
-func (s *reservation) awaitsPendingStop() bool {
-	needed := s.replica.isRetired() || s.replica.hasStoppingDependent() || len(s.scheduler.uses[s.replica.def.ref].NeededBy) > 0
+func (s *memoryReservation) awaitsPendingStop() bool {
+	needed := s.replica.isStopRequested() || s.replica.hasStoppingDependent() || len(s.scheduler.uses[s.replica.def.ref].NeededBy) > 0
 	return !needed && slices.ContainsFunc(s.scheduler.provider.retired, func(r *replica) bool { return r.isStopPending() && r.isAwake() })
 }
 
 // stopDependenciesEarlyFor is the exception to the rule. A stopping sleeper that cannot fit would be killed before it saves
 // anything, so a replica that lingers only for sleepers stops first, if possible a dependency of this one. It returns
 // true if one does.
-func (p *Provider) stopDependenciesEarlyFor(s *reservation) bool {
+func (p *Provider) stopDependenciesEarlyFor(s *memoryReservation) bool {
 	if free, swap, _ := s.scheduler.headroom.Read(); !s.replica.stopping || s.stored <= free+swap {
 		return false
 	}
@@ -163,14 +163,14 @@ func (p *Provider) stopDependenciesEarlyFor(s *reservation) bool {
 	if found != nil {
 		p.Event(found.def.ref, function.Event{Warning: true, Reason: "NoRoom", Message: found.name + " stops before its dependents, because " +
 			s.replica.name + " needs its memory to wake and stop. They cannot save data to it. To avoid this, add memory"})
-		found.signal()
+		found.signalStop()
 	}
 	return found != nil
 }
 
 // deferForShutdown moves a stopping sleeper to the end of the queue if it hardly fits with its dependencies, while those
 // of another one are awake. That one frees their memory when it ends. It returns true if s has to wait.
-func (s *reservation) deferForShutdown(free int64) bool {
+func (s *memoryReservation) deferForShutdown(free int64) bool {
 	if need := s.dependencyMemory(); !s.replica.stopping || need == 0 || s.stored+need <= free/2 {
 		return false
 	}

@@ -16,7 +16,7 @@ import (
 // workload is a function with its replicas. The caller of its methods holds the Provider's mu.
 type workload struct {
 	provider *Provider
-	def      *definition
+	def      *functionDefinition
 	created  time.Time
 	history  logHistory // has its own lock
 
@@ -49,7 +49,7 @@ type workload struct {
 func (w *workload) resize(n int) {
 	w.provider.cfg.Log.Debug("replicas", "function", w.def.ref.String(), "from", w.want, "to", n)
 	w.want = n
-	w.newVersion()
+	w.bumpVersion()
 	for len(w.active) < n {
 		w.startReplica()
 	}
@@ -59,8 +59,8 @@ func (w *workload) resize(n int) {
 	w.publish()
 }
 
-// newVersion changes the version, so that a Scale with an old version fails.
-func (w *workload) newVersion() {
+// bumpVersion changes the version, so that a Scale with an old version fails.
+func (w *workload) bumpVersion() {
 	w.version = w.provider.serial.Add(1)
 	w.provider.changed.Broadcast() // the maximum may have risen
 }
@@ -80,7 +80,7 @@ func (w *workload) startReplica() {
 		workload: w, def: w.def, needs: w.def.needs, created: time.Now(), stop: make(chan struct{}), wake: make(chan struct{}, 1),
 		name: w.def.ref.Name + "-" + strconv.Itoa(w.started),
 	}
-	r.uid = w.provider.uid()
+	r.uid = w.provider.nextProcessUID()
 	w.active = append(w.active, r)
 	w.provider.replicas.Go(r.run)
 }
@@ -92,7 +92,7 @@ func (w *workload) stopOneOf(of []*replica) {
 		return cmp.Or(
 			compareBool(a.ports != nil, b.ports != nil),
 			compareBool(!w.hasFailed(a), !w.hasFailed(b)),
-			compareBool(w.load[a.name] != function.StopFirst, w.load[b.name] != function.StopFirst),
+			compareBool(w.load[a.name] != function.DeletionCostStopFirst, w.load[b.name] != function.DeletionCostStopFirst),
 			compareBool(a.work != "", b.work != ""),
 			compareBool(a.sleep.kept, b.sleep.kept),
 			cmp.Compare(w.load[a.name], w.load[b.name]),
@@ -111,10 +111,10 @@ func compareBool(a, b bool) int {
 	return 1
 }
 
-// replaceOld replaces replicas with an old definition one by one. It starts a new one first if the maximum
+// replaceOutdatedReplicas replaces replicas with an old definition one by one. It starts a new one first if the maximum
 // allows that, and stops an old one when all new ones are ready. If they never are, the old ones keep
 // running. It returns true if there is nothing to replace.
-func (w *workload) replaceOld() (done bool) {
+func (w *workload) replaceOutdatedReplicas() (done bool) {
 	w.stopPortConflicts()
 	for {
 		var old []*replica
@@ -145,7 +145,7 @@ func (w *workload) replaceOld() (done bool) {
 func (w *workload) isStarted(r *replica) bool {
 	e := w.provider.fleet.Get(w.def.ref)
 	return e != nil && slices.ContainsFunc(e.Pods(), func(p *fleet.Pod) bool {
-		return p.Info().UID == r.uid && p.State() == fleet.Started && !p.Status().LacksResources && p.Status().Condition != fleet.ConditionFailed
+		return p.Info().UID == r.uid && p.State() == fleet.PodStarted && !p.Status().LacksResources && p.Status().Condition != fleet.ConditionFailed
 	})
 }
 
@@ -179,18 +179,18 @@ func (w *workload) publish() {
 	fn := &function.Function{
 		Ref: w.def.ref, Kind: function.KindProcess, Spec: w.spec(), InvalidSettings: w.def.invalidSettings,
 		Replicas: w.want, Version: w.versionText(), NeverScaled: !w.scaled, ManualMax: w.maxReplicas(),
-		Created: w.created, Info: w.def.info, Hibernation: w.describeHibernation(),
-		BusyAdvice: "To " + verb + " it anyway, " + w.provider.cfg.Command.howToSet("awake_while_busy", "false"),
+		Created: w.created, Info: w.def.info, Hibernation: w.hibernationStatus(),
+		BusyAdvice: "To " + verb + " it anyway, " + w.provider.cfg.Command.settingAdvice("awake_while_busy", "false"),
 	}
 	if w.provider.cfg.Command.isSingleReplica() {
 		fn.MaxAdvice = singleReplicaAdvice
 	}
 	if old, now := w.blockingReplica(), time.Now(); old != nil {
-		fn.AwaitedPod, w.holdFrom = old.name, now.Add(old.stopTime())
+		fn.AwaitedPod, w.holdFrom = old.name, now.Add(old.maxStopDuration())
 	} else if w.holdFrom.After(now) {
 		w.holdFrom = now
 	}
-	w.describeMemory(fn)
+	w.fillMemoryStatus(fn)
 	fn.HoldFrom = w.holdFrom
 	if w.failedStart != "" {
 		fn.Reason, fn.Message = ReasonStartFailed, w.failedStart
@@ -202,13 +202,13 @@ func (w *workload) publish() {
 	}
 	if w.def.addr != "" {
 		fn.Kind, fn.Fixed, fn.Replicas = function.KindURL, true, 1
-		fn.Pods = []function.Pod{w.urlPod()}
+		fn.Pods = []function.Pod{w.externalURLPod()}
 	}
 	w.provider.fleet.Put(fn)
 }
 
-// urlPod returns the pod of a function with url. The Fleet checks whether it is ready.
-func (w *workload) urlPod() function.Pod {
+// externalURLPod returns the pod of a function with url. The Fleet checks whether it is ready.
+func (w *workload) externalURLPod() function.Pod {
 	pod := function.Pod{Name: "url", UID: w.def.addr, Addr: w.def.addr, Ready: true, Permanent: true, Created: w.created}
 	if port := w.def.spec.MetricsPort; port != 0 {
 		host, _, _ := net.SplitHostPort(w.def.addr) // the address is valid
@@ -218,7 +218,7 @@ func (w *workload) urlPod() function.Pod {
 }
 
 // sameProcess reports whether two definitions start the same process.
-func (d *definition) sameProcess(other *definition) bool {
+func (d *functionDefinition) sameProcess(other *functionDefinition) bool {
 	return d == other || d.grace == other.grace && d.spec.Group == other.spec.Group && d.directory == other.directory &&
 		maps.Equal(d.environment, other.environment) && slices.Equal(d.secrets, other.secrets)
 }

@@ -14,7 +14,7 @@ var documents = []struct{ name, pkg, typeName string }{
 	{"calls", "internal/scale/queue", "CallPage"},
 	{"dead-letter", "internal/scale/queue", "DeadLetter"},
 	{"dead-letters", "internal/command/api", "deadLetterList"},
-	{"dead-letters-resent", "internal/command/api", "resentPage"},
+	{"dead-letters-resent", "internal/command/api", "resendResult"},
 	{"dead-letters-deleted", "internal/command/api", "deleteDeadLettersResult"},
 	{"call-request", "internal/scale/queue", "Request"},
 	{"backlog", "internal/scale/queue", "BacklogSnapshot"},
@@ -27,7 +27,7 @@ var documents = []struct{ name, pkg, typeName string }{
 	{"deletion", "github.com/openfaas/faas-provider/types", "DeleteFunctionRequest"},
 	{"secret", "github.com/openfaas/faas-provider/types", "Secret"},
 	{"log-line", "github.com/openfaas/faas-provider/logs", "Message"},
-	{"log-end", "internal/command/api", "logEnd"},
+	{"log-end", "internal/command/api", "logErrorMessage"},
 }
 
 // TestJSON lists the fields of JSON documents by their Go types. It includes those that

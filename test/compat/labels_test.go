@@ -14,7 +14,7 @@ func TestLabels(t *testing.T) {
 	t.Parallel()
 	l, today := newLoader(t), surface{}
 	for key := range l.constants(labelPattern, "internal/base/function") {
-		if _, isFunction, _ := function.Parse(function.Sources{Labels: map[string]string{key: "true"}}); isFunction {
+		if _, isFunction, _ := function.Parse(function.SpecSources{Labels: map[string]string{key: "true"}}); isFunction {
 			today.add("%s marks a function", key)
 		} else if isSetting(key) {
 			today.add("%s is a setting", key)
@@ -33,7 +33,7 @@ func TestLabels(t *testing.T) {
 // reported, or also without a value.
 func isSetting(key string) bool {
 	reported := func(value string) bool {
-		_, _, invalid := function.Parse(function.Sources{
+		_, _, invalid := function.Parse(function.SpecSources{
 			Labels: map[string]string{"faas_function": "f"}, Annotations: map[string]string{key: value},
 		})
 		return slices.ContainsFunc(invalid, func(s function.InvalidSetting) bool { return s.Key == key })

@@ -35,9 +35,9 @@ func checkMetrics(t *testing.T, programs map[string]string) {
 	released, today := readList(t, list), surface{}
 	addRareMetrics(t, today)
 	// The observer needs a network namespace of its own. test/fwatchdog checks that it serves these.
-	today.add("fwatchdog %s", contract.MetricObserverUnsure)
-	today.add("fwatchdog %s", contract.MetricObserverPeer)
-	today.add("fwatchdog %s", contract.MetricObserverIdle)
+	today.add("fwatchdog %s", contract.MetricObserverUnreliable)
+	today.add("fwatchdog %s", contract.MetricObserverPeerLastActive)
+	today.add("fwatchdog %s", contract.MetricObserverIdleConnections)
 	// Some series appear a moment after the response that causes them.
 	for deadline := time.Now().Add(programtest.WaitTimeout); ; time.Sleep(20 * time.Millisecond) {
 		for url, program := range programs {

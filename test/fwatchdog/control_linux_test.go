@@ -109,7 +109,7 @@ func TestSleeperWakesOnlyWithRoom(t *testing.T) {
 	p.giveWayUntil(contract.EventInUse)
 	p.order(contract.ControlAdmit)
 	w.count(2)
-	p.send(contract.ControlMessage{Kind: contract.ControlIdleTime, Millis: 1})
+	p.send(contract.ControlMessage{Kind: contract.ControlSetIdleTime, Millis: 1})
 	p.next(contract.EventHibernated)
 
 	w.Signal(syscall.SIGTERM)

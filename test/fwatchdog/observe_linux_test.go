@@ -188,7 +188,7 @@ func (p *observedPod) await(series string, want float64) {
 }
 
 func peerSeries(peer string, port int, state string) string {
-	return fmt.Sprintf(`%s{peer="%s",port="%d",state="%s"}`, contract.MetricObserverPeer, peer, port, state)
+	return fmt.Sprintf(`%s{peer="%s",port="%d",state="%s"}`, contract.MetricObserverPeerLastActive, peer, port, state)
 }
 
 func (p *observedPod) awaitPeer(peer string, port int, state string) {
@@ -202,7 +202,7 @@ func TestObserverCountsEachInboundConnectionOnce(t *testing.T) {
 		l := p.listen(fmt.Sprint(c.listen, ":", 80+i)) // it may be gone before any dump has seen it
 		p.exchange(l, "", net.JoinHostPort(c.peer, fmt.Sprint(80+i)))
 		l.Close()
-		p.awaitPeer(c.peer, 80+i, contract.PeerActive)
+		p.awaitPeer(c.peer, 80+i, contract.PeerStateActive)
 		p.await(contract.MetricRequests, float64(i+1))
 	}
 }
@@ -229,7 +229,7 @@ func TestObserverIgnoresTCPProbesAndSettings(t *testing.T) {
 	client.Close()
 	_, _ = io.Copy(io.Discard, server)
 	server.Close()
-	p.awaitPeer("127.0.0.9", 80, contract.PeerActive)
+	p.awaitPeer("127.0.0.9", 80, contract.PeerStateActive)
 	p.await(contract.MetricRequests, 1)
 }
 
@@ -237,7 +237,7 @@ func TestObserverSeesSilentRequests(t *testing.T) {
 	p := startObserver(t)
 	client, server := p.connect(p.listen("127.0.0.1:80"), "", "127.0.0.1:80")
 	p.pass(client, server, 80)
-	p.awaitPeer("127.0.0.1", 80, contract.PeerWaiting)
+	p.awaitPeer("127.0.0.1", 80, contract.PeerStateWaiting)
 	for i := range 3 { // the response and the next request are within one step of the kernel's clock
 		p.pass(server, client, 200)
 		p.pass(client, server, 80)
@@ -251,7 +251,7 @@ func TestObserverSeesSilentRequests(t *testing.T) {
 
 	rules, _ := json.Marshal(contract.ObserverRules{BusyWhileConnected: true})
 	p.get("/metrics", string(rules))
-	p.awaitPeer("127.0.0.1", 80, contract.PeerConnected)
+	p.awaitPeer("127.0.0.1", 80, contract.PeerStateConnected)
 	client.Close()
 	p.await(contract.MetricInFlight, 0)
 }
@@ -276,7 +276,7 @@ func TestObserverCountsResetConnections(t *testing.T) {
 		client, server := p.connect(l, c.peer, c.address)
 		p.pass(client, server, 80)
 		if i == 2 {
-			p.awaitPeer(c.peer, 80, contract.PeerWaiting)
+			p.awaitPeer(c.peer, 80, contract.PeerStateWaiting)
 		}
 		p.pass(server, client, 200)
 		if !c.byServer {
@@ -285,7 +285,7 @@ func TestObserverCountsResetConnections(t *testing.T) {
 		reset(server)
 		_, _ = io.Copy(io.Discard, client)
 		client.Close()
-		p.awaitPeer(c.peer, 80, contract.PeerActive)
+		p.awaitPeer(c.peer, 80, contract.PeerStateActive)
 		p.await(contract.MetricRequests, float64(i+1))
 	}
 }
@@ -308,8 +308,8 @@ func TestObserverSeesShortQueries(t *testing.T) {
 	p.pass(client, server, 60)
 	p.pass(server, client, 11)
 	p.pass(client, server, 13)
-	p.awaitPeer("127.0.0.2", 80, contract.PeerActive)
-	if all, idle := p.metric(contract.MetricInFlight), p.metric(contract.MetricObserverIdle); all != 2 || idle != 2 {
+	p.awaitPeer("127.0.0.2", 80, contract.PeerStateActive)
+	if all, idle := p.metric(contract.MetricInFlight), p.metric(contract.MetricObserverIdleConnections); all != 2 || idle != 2 {
 		t.Errorf("%v in flight, of which %v are no load; want 2 and 2", all, idle)
 	}
 }
@@ -318,7 +318,7 @@ func TestObserverIsReadyWhenTheApplicationListens(t *testing.T) {
 	p := startObserver(t)
 	expect := func(when string, want int) {
 		t.Helper()
-		if status, _ := p.get(contract.ReadyPath+"?"+contract.ObserverAwaitQuery, ""); status != want {
+		if status, _ := p.get(contract.ReadyPath+"?"+contract.ObserverAwaitListenerQuery, ""); status != want {
 			t.Errorf("%s: status %d, want %d", when, status, want)
 		}
 	}
@@ -398,7 +398,7 @@ func TestObserverRulesHeader(t *testing.T) {
 
 func TestObserverReportsLostEvents(t *testing.T) {
 	p := startObserver(t)
-	const lost = contract.MetricObserverUnsure + `{reason="lost"}`
+	const lost = contract.MetricObserverUnreliable + `{reason="lost"}`
 	p.await(lost, 0)
 	p.Signal(syscall.SIGSTOP)
 	eventually(t, "the observer to stop", func() bool { return programtest.Stopped(p.Pid()) })

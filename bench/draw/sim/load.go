@@ -87,6 +87,6 @@ func (s *simulation) neededReplicas() int {
 	if load == 0 && s.result.spec.ScaleToZero {
 		return 0
 	}
-	perReplica := s.result.spec.TargetFor(s.maxInflight) * s.result.spec.Proportion
+	perReplica := s.result.spec.TargetPerReplica(s.maxInflight) * s.result.spec.Proportion
 	return min(max(1, s.result.spec.Min, int(math.Ceil(load/perReplica))), s.result.spec.Max)
 }

@@ -101,7 +101,7 @@ func table(results []*result) string {
 
 // draw returns the diagram as SVG. All lines are in replicas, so that they share one axis.
 func (r *result) draw() chart.Chart {
-	perReplica := r.spec.TargetFor(r.maxInflight) * r.spec.Proportion
+	perReplica := r.spec.TargetPerReplica(r.maxInflight) * r.spec.Proportion
 	line := func(name string, color int, value func(snapshot) float64) chart.Line {
 		l := chart.Line{Name: name, Color: color}
 		for _, s := range r.snapshots {

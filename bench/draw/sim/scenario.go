@@ -57,7 +57,7 @@ type labels map[string]string
 func (l labels) parse() function.Spec {
 	all := labels{"weir/function": "true", "weir/max": "100"}
 	maps.Copy(all, l)
-	spec, _, invalid := function.Parse(function.Sources{Annotations: all})
+	spec, _, invalid := function.Parse(function.SpecSources{Annotations: all})
 	if len(invalid) > 0 {
 		panic(invalid)
 	}

@@ -9,7 +9,7 @@ import (
 )
 
 const (
-	decisionInterval = policy.Tick
+	decisionInterval = policy.TickInterval
 	// waitTimeout is how long a request waits for a pod before it is rejected.
 	waitTimeout = 2 * time.Minute
 )

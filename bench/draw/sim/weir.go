@@ -40,7 +40,7 @@ func (w *weir) step(tick bool) {
 	if w.revision != w.sim.revision {
 		w.updateFleet()
 	}
-	d := w.autoscaler.Step(context.Background(), w.fleet.Get(ref), tick)
+	d := w.autoscaler.EvaluateAndWait(context.Background(), w.fleet.Get(ref), tick)
 	if d.ChangesReplicas() {
 		w.sim.result.decisions = append(w.sim.result.decisions, d)
 	}
@@ -63,17 +63,17 @@ func (w *weir) updateFleet() {
 	for _, known := range w.fleet.Get(ref).Pods() {
 		switch p := w.pods[known.Info().Name]; {
 		case p.started:
-			known.Update(fleet.Status{Kind: fleet.KindWatchdog, MaxInflight: s.maxInflight, State: fleet.Started, HasFreeSlot: true})
+			known.Update(fleet.PodStatus{Kind: fleet.KindWatchdog, MaxInflight: s.maxInflight, State: fleet.PodStarted, HasFreeSlot: true})
 		case p.responds:
-			known.Update(fleet.Status{Kind: fleet.KindWatchdog, MaxInflight: s.maxInflight, State: fleet.Starting})
+			known.Update(fleet.PodStatus{Kind: fleet.KindWatchdog, MaxInflight: s.maxInflight, State: fleet.PodStarting})
 		}
 	}
 }
 
 // report returns the gateway's counters. They include the function from its first request.
-func (w *weir) report() fleet.Report {
+func (w *weir) report() fleet.DemandReport {
 	s := w.sim
-	report := fleet.Report{Gateway: "sim", Now: s.clock()}
+	report := fleet.DemandReport{Gateway: "sim", Now: s.clock()}
 	if s.arrived == 0 {
 		return report
 	}

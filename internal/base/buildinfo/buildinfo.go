@@ -16,16 +16,16 @@ const noVersion, noCommit = "dev", "unknown"
 // commitLength is that of the commit in Go's pseudo-versions.
 const commitLength = 12
 
-// Complete returns the version and commit that the linker has set, or else those that Go has recorded.
+// VersionAndCommit returns the version and commit that the linker has set, or else those that Go has recorded.
 // `go install` of a tag records no commit.
-func Complete(version, commit string) (string, string) {
+func VersionAndCommit(version, commit string) (string, string) {
 	if info, ok := debug.ReadBuildInfo(); ok && (version == noVersion || commit == noCommit) {
-		return complete(version, commit, info)
+		return fillFromBuildInfo(version, commit, info)
 	}
 	return version, commit
 }
 
-func complete(version, commit string, info *debug.BuildInfo) (string, string) {
+func fillFromBuildInfo(version, commit string, info *debug.BuildInfo) (string, string) {
 	if version == noVersion && strings.HasPrefix(info.Main.Version, "v") {
 		version = info.Main.Version
 	}

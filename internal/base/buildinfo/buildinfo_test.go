@@ -23,7 +23,7 @@ func TestComplete(t *testing.T) {
 			info.Settings = []debug.BuildSetting{{Key: "vcs.revision", Value: c.revision}}
 		}
 		version, commit, _ := strings.Cut(c.linked, " ")
-		if version, commit = complete(version, commit, info); version+" "+commit != c.want {
+		if version, commit = fillFromBuildInfo(version, commit, info); version+" "+commit != c.want {
 			t.Errorf("%+v: got %s %s", c, version, commit)
 		}
 	}

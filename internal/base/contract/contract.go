@@ -15,7 +15,7 @@ const (
 )
 
 // DemandPath is served on the metrics port. The instances of weir read each other's demand
-// from it, as a fleet.Report in JSON.
+// from it, as a fleet.DemandReport in JSON.
 const DemandPath = "/demand"
 
 // ActivityPath is served on the metrics port. Other instances of weir read the leader's load and scaling
@@ -49,9 +49,9 @@ const (
 	HeaderDuration = "X-Duration-Seconds"
 	// HeaderTimeout is a time limit of the client, as a Go duration.
 	HeaderTimeout = "X-Timeout"
-	// HeaderAsyncTime is how long an asynchronous call may take, as a Go duration. Only the gateway
+	// HeaderAsyncTimeout is how long an asynchronous call may take, as a Go duration. Only the gateway
 	// sets it. It replaces the watchdog's defaults, but no timeout that is set.
-	HeaderAsyncTime = "X-Weir-Async-Max-Time"
+	HeaderAsyncTimeout = "X-Weir-Async-Max-Time"
 	// HeaderTimeoutExceeded is set if a time limit has ended the request. It names the limit and its value.
 	HeaderTimeoutExceeded = "X-Watchdog-Timeout"
 	// HeaderSlotHeld is set with HeaderTimeoutExceeded if the request keeps its slot, because the handler may still work on it.
@@ -70,8 +70,8 @@ const (
 	HeaderCallbackURL = "X-Callback-Url"
 	// HeaderForwardedFor lists the addresses of the client and of proxies.
 	HeaderForwardedFor = "X-Forwarded-For"
-	// HeaderPeer is the address from which the watchdog received a request that already named a client.
-	HeaderPeer = "X-Watchdog-Peer"
+	// HeaderPeerAddress is the address from which the watchdog received a request that already named a client.
+	HeaderPeerAddress = "X-Watchdog-Peer"
 	// HeaderAttempt is the number of the attempt. It is only set if a pod may already
 	// have received the request in an earlier attempt.
 	HeaderAttempt = "X-Weir-Try"
@@ -127,8 +127,8 @@ func FormatCallID(b [16]byte) string {
 
 // Values of HeaderInternal.
 const (
-	InternalWatchdog   = "of-watchdog"
-	InternalMiddleware = "faas-middleware"
+	InternalHeaderWatchdog   = "of-watchdog"
+	InternalHeaderMiddleware = "faas-middleware"
 )
 
 // Values of HeaderReject, and of the reason label of MetricRejected.
@@ -136,9 +136,9 @@ const (
 	RejectInflight = "inflight"
 	RejectQueue    = "queue"
 	RejectDraining = "draining"
-	// RejectHandler is used with status 502: the handler has exited, or accepts no
+	// RejectHandlerDown is used with status 502: the handler has exited, or accepts no
 	// connections.
-	RejectHandler = "handler"
+	RejectHandlerDown = "handler"
 	// RejectRestart is only for requests with HeaderHasOtherPod.
 	RejectRestart = "restart"
 	// RejectNoCapacity follows ControlDenyAdmission. weir passes the response on, with this value in HeaderError.
@@ -152,10 +152,10 @@ const (
 
 // Values of the label cause of MetricDrainRisk.
 const (
-	DrainRiskUnlimited = "exec_timeout"
-	DrainRiskTooShort  = "shutdown_timeout"
-	DrainRiskStreams   = "streams"
-	DrainRiskWaiting   = "waiting"
+	DrainRiskNoExecTimeout        = "exec_timeout"
+	DrainRiskShortShutdownTimeout = "shutdown_timeout"
+	DrainRiskStreams              = "streams"
+	DrainRiskWaiting              = "waiting"
 )
 
 // Metrics of the watchdog.
@@ -177,12 +177,12 @@ const (
 	MetricProbes              = "watchdog_probe_requests_total"
 	MetricConnections         = "watchdog_upstream_connections_total"
 	MetricResourceUsage       = "watchdog_resource_usage_ratio"
-	MetricHeld                = "watchdog_requests_held"
+	MetricRequestsHeld        = "watchdog_requests_held"
 	MetricHeldSeconds         = "watchdog_held_seconds_total"
-	MetricWait                = "watchdog_wait_seconds"
+	MetricWaitSeconds         = "watchdog_wait_seconds"
 	MetricIdleMemory          = "watchdog_idle_memory_bytes"
 	MetricRequestMemory       = "watchdog_request_memory_bytes"
-	MetricPaused              = "watchdog_requests_paused"
+	MetricRequestsPaused      = "watchdog_requests_paused"
 	MetricPauses              = "watchdog_request_pauses_total"
 	MetricRequestsOutOfMemory = "watchdog_requests_out_of_memory_total"
 	MetricReady               = "watchdog_ready"
@@ -191,16 +191,16 @@ const (
 	MetricCPUSeconds          = "watchdog_cpu_seconds_total"
 	MetricLogLinesDropped     = "watchdog_log_lines_dropped_total"
 	MetricAsleep              = "watchdog_handler_asleep"
-	MetricBusy                = "watchdog_handler_busy"
-	MetricHibernated          = "watchdog_handler_hibernated_bytes"
+	MetricHandlerBusy         = "watchdog_handler_busy"
+	MetricHibernatedBytes     = "watchdog_handler_hibernated_bytes"
 	MetricHibernations        = "watchdog_handler_hibernations_total"
 	MetricSleeps              = "watchdog_handler_sleeps_total"
 	MetricRestarts            = "watchdog_handler_restarts_total"
 	MetricRestartSeconds      = "watchdog_handler_restart_seconds_total"
 	MetricWakes               = "watchdog_handler_wakes_total"
 	MetricWakeSeconds         = "watchdog_handler_wake_seconds"
-	// MetricAbandoned is the number of requests that have timed out or lost their client, and still hold a slot.
-	MetricAbandoned = "watchdog_abandoned_requests"
+	// MetricAbandonedRequests is the number of requests that have timed out or lost their client, and still hold a slot.
+	MetricAbandonedRequests = "watchdog_abandoned_requests"
 	// MetricCrashes counts the exits of a serving handler that fwatchdog has restarted. It is present with handler_restart.
 	MetricCrashes = "watchdog_handler_crashes_total"
 )

@@ -29,8 +29,8 @@ const (
 	// answer is EventInUse, EventUnused, or, with handler_sleep=hibernate, EventHibernated or EventStopping. Messages that
 	// precede the answer may share it. A handler that already hibernates repeats its EventHibernated.
 	ControlPreempt = "giveWay"
-	// ControlIdleTime replaces EnvIdleTime, and the idle time of a handler that hibernates, with Millis.
-	ControlIdleTime = "idleTime"
+	// ControlSetIdleTime replaces EnvIdleTime, and the idle time of a handler that hibernates, with Millis.
+	ControlSetIdleTime = "idleTime"
 	// ControlStop and ControlKill act like the first and the second SIGTERM, but do not count as signals. A supervisor that
 	// signals all processes would otherwise cause the second one.
 	ControlStop = "stop"

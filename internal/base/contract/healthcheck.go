@@ -11,13 +11,13 @@ const (
 	// HeaderHealthCheck marks a request that a gateway has not counted, so that fwatchdog does not count it either. In
 	// a response it means that the gateway has answered in place of the function, or fwatchdog in place of a sleeping handler.
 	HeaderHealthCheck = "X-Weir-Monitor"
-	// HeaderScrape identifies programs that contain Prometheus' scraper, such as the distributions of
+	// HeaderScrapeTimeout identifies programs that contain Prometheus' scraper, such as the distributions of
 	// the OpenTelemetry Collector. Each has another User-Agent.
-	HeaderScrape = "X-Prometheus-Scrape-Timeout-Seconds"
+	HeaderScrapeTimeout = "X-Prometheus-Scrape-Timeout-Seconds"
 	// GRPCHealthPath is the method that gRPC probes call.
 	GRPCHealthPath = "/grpc.health.v1.Health/Check"
-	// GRPCServing is an uncompressed message of two bytes: a HealthCheckResponse with the status SERVING.
-	GRPCServing = "\x00\x00\x00\x00\x02\x08\x01"
+	// GRPCServingResponse is an uncompressed message of two bytes: a HealthCheckResponse with the status SERVING.
+	GRPCServingResponse = "\x00\x00\x00\x00\x02\x08\x01"
 )
 
 // healthCheckUserAgents are the beginnings of the User-Agents of health checkers and scrapers.
@@ -55,5 +55,5 @@ func FromHealthChecker(r *http.Request) bool {
 	} else if r.Method == http.MethodOptions && r.Host == "" { // HAProxy's option httpchk
 		return true
 	}
-	return r.Method != http.MethodPost && r.Header[HeaderScrape] != nil
+	return r.Method != http.MethodPost && r.Header[HeaderScrapeTimeout] != nil
 }

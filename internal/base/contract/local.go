@@ -42,10 +42,10 @@ const (
 	// EventStarting precedes the start of the handler. Port is its PORT if fwatchdog looks for its port, and 0
 	// with upstream_url. Text is the last message that fwatchdog logs before the handler's output.
 	EventStarting = "starting"
-	// EventWaiting means that the handler does not serve after Seconds. It accompanies each log line about that.
+	// EventSlowStart means that the handler does not serve after Seconds. It accompanies each log line about that.
 	// Unusable lists the handler's TCP ports if fwatchdog looks for one and has chosen none. With upstream_url, Elsewhere
 	// lists the URLs of the TCP ports on which the handler listens, if there are any.
-	EventWaiting = "waiting"
+	EventSlowStart = "waiting"
 	// EventServing means that the handler listens, and precedes its first request. Port is the one that fwatchdog
 	// has chosen, and 0 with upstream_url. It follows each new choice, and may be repeated without one.
 	EventServing = "serving"

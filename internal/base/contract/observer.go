@@ -11,9 +11,9 @@ const (
 	ObserverPortVariable = "observe_port"
 	// ObserverDrainVariable is the setting that, if false, makes it exit at once when its pod stops.
 	ObserverDrainVariable = "observe_drain"
-	// ObserverAwaitQuery, as the query of ReadyPath, says that a container of the pod has no readiness probe.
+	// ObserverAwaitListenerQuery, as the query of ReadyPath, says that a container of the pod has no readiness probe.
 	// The observer is then not ready before the application listens.
-	ObserverAwaitQuery = "await=listener"
+	ObserverAwaitListenerQuery = "await=listener"
 )
 
 // HeaderObserverRules has the ObserverRules as JSON, in each request of weir for the observer's metrics.
@@ -22,12 +22,12 @@ const (
 // own rules can keep the pod running, as with any request, but cannot make it look idle to weir.
 const HeaderObserverRules = "X-Weir-Observer-Rules"
 
-// Limits of ObserverRules. With the longest values they fit into MaxObserverRules bytes.
+// Limits of ObserverRules. With the longest values they fit into MaxObserverRulesSize bytes.
 const (
-	MaxObserverProbes = 64
-	MaxObserverPeers  = 512
-	MaxObserverPorts  = 128
-	MaxObserverRules  = 40 << 10
+	MaxObserverProbes    = 64
+	MaxObserverPeers     = 512
+	MaxObserverPorts     = 128
+	MaxObserverRulesSize = 40 << 10
 )
 
 // ObserverRules say which traffic is not activity. They come from weir, because only the API server knows
@@ -70,31 +70,31 @@ const (
 // Metrics that the observer has in addition to MetricRequests, MetricInFlight, MetricInFlightSeconds,
 // MetricLastStart and MetricReady. Its MetricLastStart is the last activity, or its own start.
 const (
-	// MetricObserverUnsure is 1 while the observer may miss activity. It has the label reason.
-	MetricObserverUnsure = "watchdog_observer_unsure"
-	// MetricObserverIdle is the part of MetricInFlight that keeps the pod, but is no load: connections that are
+	// MetricObserverUnreliable is 1 while the observer may miss activity. It has the label reason.
+	MetricObserverUnreliable = "watchdog_observer_unsure"
+	// MetricObserverIdleConnections is the part of MetricInFlight that keeps the pod, but is no load: connections that are
 	// only open, or may never get a response. MetricInFlightSeconds leaves them out. Older observers lack it.
-	MetricObserverIdle = "watchdog_observer_idle_connections"
-	// MetricObserverPeer is when a peer was last active, for the MaxReportedPeers that are busy or most recent.
+	MetricObserverIdleConnections = "watchdog_observer_idle_connections"
+	// MetricObserverPeerLastActive is when a peer was last active, for the MaxReportedPeers that are busy or most recent.
 	// It has the labels peer (an IP address), port (of the pod) and state. It is only served if name[]
 	// asks for it, because its labels keep changing.
-	MetricObserverPeer = "watchdog_observer_peer_last_active_timestamp_seconds"
-	MaxReportedPeers   = 5
+	MetricObserverPeerLastActive = "watchdog_observer_peer_last_active_timestamp_seconds"
+	MaxReportedPeers             = 5
 )
 
-// Values of the label reason of MetricObserverUnsure.
+// Values of the label reason of MetricObserverUnreliable.
 const (
-	// UnsureUnsupported: the kernel or the container's sandbox does not report sockets.
-	UnsureUnsupported = "unsupported"
-	// UnsureLost: the kernel has dropped reports in the last seconds.
-	UnsureLost = "lost"
-	// UnsureStale: the sockets were not read recently, or there are too many.
-	UnsureStale = "stale"
+	// ObserverUnsupported: the kernel or the container's sandbox does not report sockets.
+	ObserverUnsupported = "unsupported"
+	// ObserverReportsLost: the kernel has dropped reports in the last seconds.
+	ObserverReportsLost = "lost"
+	// ObserverDataStale: the sockets were not read recently, or there are too many.
+	ObserverDataStale = "stale"
 )
 
-// Values of the label state of MetricObserverPeer.
+// Values of the label state of MetricObserverPeerLastActive.
 const (
-	PeerActive    = "active"    // data was exchanged
-	PeerWaiting   = "waiting"   // it has sent data, and waits for the response
-	PeerConnected = "connected" // a connection is open, with BusyWhileConnected
+	PeerStateActive    = "active"    // data was exchanged
+	PeerStateWaiting   = "waiting"   // it has sent data, and waits for the response
+	PeerStateConnected = "connected" // a connection is open, with BusyWhileConnected
 )

@@ -10,9 +10,9 @@ const HeaderServerTiming = "Server-Timing"
 
 // Causes of a wait, and values of the label cause. The others are the resources: RejectMemory and so on.
 const (
-	WaitSlot  = "slot"
-	WaitStart = "start"
-	WaitPause = "pause"
+	WaitCauseSlot  = "slot"
+	WaitCauseStart = "start"
+	WaitCausePause = "pause"
 )
 
 // ServerTiming returns an entry of HeaderServerTiming, such as fwatchdog-memory;dur=1500.0. Its unit is milliseconds.

@@ -2,12 +2,12 @@ package function
 
 import "time"
 
-// Checks are the application's own readiness checks that the provider has not seen pass. They are
+// ReadinessChecks are the application's own readiness checks that the provider has not seen pass. They are
 // read-only. Checks of fwatchdog's own paths are not among them: weir reads /_/ready anyway, except
 // in a pod with an Observer.
-type Checks struct {
+type ReadinessChecks struct {
 	// Pending are the checks that weir can make itself, in order.
-	Pending []Check
+	Pending []ReadinessCheck
 	// Awaited names a check that only the provider can make, or is empty.
 	Awaited string
 	// Sufficient: the provider waits for nothing but Pending, so that a pod without fwatchdog is
@@ -15,8 +15,8 @@ type Checks struct {
 	Sufficient bool
 }
 
-// Check is an HTTP or TCP check of a port at the pod's own IP address.
-type Check struct {
+// ReadinessCheck is an HTTP or TCP check of a port at the pod's own IP address.
+type ReadinessCheck struct {
 	// Name is for messages, such as "the readinessProbe of container app".
 	Name string
 	Port int

@@ -7,13 +7,13 @@ import (
 	"strings"
 )
 
-// Edge is the dependency of one function on another.
-type Edge struct{ From, To Ref }
+// DependencyEdge is the dependency of one function on another.
+type DependencyEdge struct{ From, To Ref }
 
 // CheckDependencies returns the dependencies that must be ignored, each with the reason: those
 // that complete a cycle, and those on functions that do not exist. functions must contain all
 // functions. The result is the same on every instance of weir.
-func CheckDependencies(functions map[Ref]*Spec) (ignore map[Edge]InvalidSetting) {
+func CheckDependencies(functions map[Ref]*Spec) (ignore map[DependencyEdge]InvalidSetting) {
 	var dependent []Ref
 	for ref, s := range functions {
 		if len(s.DependsOn) > 0 {
@@ -21,7 +21,7 @@ func CheckDependencies(functions map[Ref]*Spec) (ignore map[Edge]InvalidSetting)
 		}
 	}
 	slices.SortFunc(dependent, compareRefs)
-	s := &dependencySearch{functions: functions, ignore: map[Edge]InvalidSetting{}, done: map[Ref]bool{}, position: map[Ref]int{}}
+	s := &dependencySearch{functions: functions, ignore: map[DependencyEdge]InvalidSetting{}, done: map[Ref]bool{}, position: map[Ref]int{}}
 	for _, ref := range dependent {
 		if !s.done[ref] {
 			s.visit(ref)
@@ -33,7 +33,7 @@ func CheckDependencies(functions map[Ref]*Spec) (ignore map[Edge]InvalidSetting)
 // dependencySearch is a depth-first search.
 type dependencySearch struct {
 	functions map[Ref]*Spec
-	ignore    map[Edge]InvalidSetting
+	ignore    map[DependencyEdge]InvalidSetting
 	done      map[Ref]bool
 	path      []Ref       // from the start to the present function
 	position  map[Ref]int // in path
@@ -46,10 +46,10 @@ func (s *dependencySearch) visit(ref Ref) {
 		first, cycle := s.position[to]
 		switch {
 		case cycle:
-			s.drop(Edge{ref, to}, "no cycle: "+cycleText(s.path[first:], to)+"; this dependency is ignored")
+			s.ignoreEdge(DependencyEdge{ref, to}, "no cycle: "+cycleText(s.path[first:], to)+"; this dependency is ignored")
 		case s.done[to]:
 		case s.functions[to] == nil:
-			s.drop(Edge{ref, to}, "an existing function; this dependency is ignored")
+			s.ignoreEdge(DependencyEdge{ref, to}, "an existing function; this dependency is ignored")
 		default:
 			s.visit(to)
 		}
@@ -59,7 +59,7 @@ func (s *dependencySearch) visit(ref Ref) {
 	s.done[ref] = true
 }
 
-func (s *dependencySearch) drop(e Edge, expected string) {
+func (s *dependencySearch) ignoreEdge(e DependencyEdge, expected string) {
 	s.ignore[e] = InvalidSetting{
 		Object: fmt.Sprintf("function %s/%s", e.From.Namespace, e.From.Name),
 		Key:    cmp.Or(s.functions[e.From].DependsOnKey, weirPrefix+"depends-on"), Value: e.To.String(), Expected: expected,

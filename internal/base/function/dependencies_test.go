@@ -25,8 +25,8 @@ func graph(text string) map[Ref]*Spec {
 }
 
 func TestCheckDependencies(t *testing.T) {
-	edge := func(from, to string) Edge { return Edge{Ref{from, "ns"}, Ref{to, "ns"}} }
-	for text, want := range map[string][]Edge{
+	edge := func(from, to string) DependencyEdge { return DependencyEdge{Ref{from, "ns"}, Ref{to, "ns"}} }
+	for text, want := range map[string][]DependencyEdge{
 		"":                          nil,
 		"a b":                       nil,
 		"a>b b>c c":                 nil,
@@ -55,7 +55,7 @@ func TestCheckDependencies(t *testing.T) {
 
 func TestCheckDependenciesReason(t *testing.T) {
 	ignore := CheckDependencies(graph("a>b b>c c>a"))
-	got := ignore[Edge{Ref{"c", "ns"}, Ref{"a", "ns"}}].String()
+	got := ignore[DependencyEdge{Ref{"c", "ns"}, Ref{"a", "ns"}}].String()
 	want := `function ns/c: weir/depends-on="a.ns": expected no cycle: a.ns → b.ns → c.ns → a.ns; this dependency is ignored`
 	if got != want {
 		t.Errorf("got  %s\nwant %s", got, want)
@@ -100,7 +100,7 @@ func TestCheckDependenciesOfRandomGraphs(t *testing.T) {
 				t.Fatalf("still depends on %v, which does not exist", ref)
 			}
 			for _, to := range g[ref].DependsOn {
-				if _, ignored := ignore[Edge{ref, to}]; !ignored {
+				if _, ignored := ignore[DependencyEdge{ref, to}]; !ignored {
 					follow(to, depth+1)
 				}
 			}

@@ -1,8 +1,8 @@
 package function
 
-// Failure returns why no pod of the function is expected to start, or "" if one may: all pods
+// StartFailure returns why no pod of the function is expected to start, or "" if one may: all pods
 // that are not stopping have a Failure. Clients may see it.
-func (f *Function) Failure() (failure string) {
+func (f *Function) StartFailure() (failure string) {
 	if f.Replicas == 0 {
 		return ""
 	}

@@ -20,7 +20,7 @@ func TestIgnoreLists(t *testing.T) {
 		{"ports", "0", ""},
 		{"ports", "65536", ""},
 	} {
-		spec, _, invalid := Parse(Sources{Annotations: map[string]string{"weir/function": "true", "weir/ignore-" + c.key: c.value}})
+		spec, _, invalid := Parse(SpecSources{Annotations: map[string]string{"weir/function": "true", "weir/ignore-" + c.key: c.value}})
 		got := fmt.Sprint(spec.IgnorePaths, spec.IgnorePeers, spec.IgnorePorts)
 		if c.want == "" && (len(invalid) != 1 || got != "[] [] []") || c.want != "" && (len(invalid) > 0 || got != c.want) {
 			t.Errorf("%s=%q: %s, invalid: %v", c.key, c.value, got, invalid)

@@ -1,20 +1,20 @@
 package function
 
-// Key returns the key, of any system, that gives the workload a value for one of weir's keys, such as
+// EffectiveKey returns the key, of any system, that gives the workload a value for one of weir's keys, such as
 // weir/min. It returns "" if there is none.
-func (s Sources) Key(weirKey string) string {
-	keys := perSystem{weirKey}
-	if weirKey == functionKeys[weir] {
-		keys = functionKeys
+func (s SpecSources) EffectiveKey(weirKey string) string {
+	keys := perLabelSystem{weirKey}
+	if weirKey == functionMarkerKeys[systemWeir] {
+		keys = functionMarkerKeys
 	}
 	for i := range settings {
-		if settings[i].keys[weir] == weirKey {
+		if settings[i].keys[systemWeir] == weirKey {
 			keys = settings[i].keys
 		}
 	}
 	p := parser{src: &s}
-	for by := range numSystems {
-		if v, found := p.find(keys[by], by); found {
+	for by := range numLabelSystems {
+		if v, found := p.findValue(keys[by], by); found {
 			return v.key
 		}
 	}

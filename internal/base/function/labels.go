@@ -12,14 +12,14 @@ import (
 // Limits of Kubernetes.
 const (
 	maxLabelValueLength = 63
-	maxKeyPrefix        = 253
+	maxKeyPrefixLength  = 253
 )
 
 const labelValueRule = "at most 63 letters, digits, '-', '_' and '.', with a letter or digit at both ends"
 
 // CheckLabel returns an error that says what to do if Kubernetes would reject a label.
 func CheckLabel(key, text string) error {
-	if !isKey(key) {
+	if !isQualifiedName(key) {
 		return keyError("label", key)
 	}
 	if text == "" || isLabelValue(text) {
@@ -39,7 +39,7 @@ func CheckLabel(key, text string) error {
 
 // CheckAnnotationKey is CheckLabel for the key of an annotation.
 func CheckAnnotationKey(key string) error {
-	if !isKey(strings.ToLower(key)) {
+	if !isQualifiedName(strings.ToLower(key)) {
 		return keyError("annotation", key)
 	}
 	return nil
@@ -74,7 +74,7 @@ func suggestLabelValue(key, text string) string {
 	return same
 }
 
-func isKey(key string) bool {
+func isQualifiedName(key string) bool {
 	prefix, name, found := strings.Cut(key, "/")
 	if !found {
 		return isLabelValue(key)
@@ -84,7 +84,7 @@ func isKey(key string) bool {
 			return false
 		}
 	}
-	return len(prefix) <= maxKeyPrefix && isLabelValue(name)
+	return len(prefix) <= maxKeyPrefixLength && isLabelValue(name)
 }
 
 func isLabelValue(s string) bool {

@@ -1,10 +1,10 @@
 package function
 
-// OutOfMemory is the Reason of a local function that stays at zero after an OOM kill, and of the Event for an OOMKill.
-const OutOfMemory = "OutOfMemory"
+// ReasonOutOfMemory is the Reason of a local function that stays at zero after an OOM kill, and of the Event for an OOMKill.
+const ReasonOutOfMemory = "OutOfMemory"
 
-// Memory describes the memory of a function on weir's own machine, and how it shares that with others.
-type Memory struct {
+// MemoryStatus describes the memory of a function on weir's own machine, and how it shares that with others.
+type MemoryStatus struct {
 	// UsedBytes is what its replicas hold now, and NeedBytes what weir frees before one starts or wakes.
 	UsedBytes int64 `json:"usedBytes"`
 	NeedBytes int64 `json:"needBytes"`
@@ -19,4 +19,4 @@ type Memory struct {
 }
 
 // IsZero reports whether nothing is known, as in Kubernetes.
-func (m Memory) IsZero() bool { return m == Memory{} }
+func (m MemoryStatus) IsZero() bool { return m == MemoryStatus{} }

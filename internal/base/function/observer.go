@@ -2,8 +2,8 @@ package function
 
 import "github.com/weir-run/weir/internal/base/contract"
 
-// Observer is the sidecar that reports the TCP traffic of a pod. It is read-only.
-type Observer struct {
+// ObserverSidecar is the sidecar that reports the TCP traffic of a pod. It is read-only.
+type ObserverSidecar struct {
 	// Port is that of its metrics, at the pod's address.
 	Port int
 	// Probes are those of the pod's other containers, MeshPorts those of a service mesh's proxy.
@@ -12,7 +12,7 @@ type Observer struct {
 	// HTTPPorts and AwaitPort are those of contract.ObserverRules.
 	HTTPPorts []uint16
 	AwaitPort uint16
-	// Awaits: it is not ready before the application listens; see contract.ObserverAwaitQuery.
+	// Awaits: it is not ready before the application listens; see contract.ObserverAwaitListenerQuery.
 	Awaits bool
 	// Unprobed has the names of the containers without a readiness probe.
 	Unprobed []string

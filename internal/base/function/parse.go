@@ -13,9 +13,9 @@ import (
 	"github.com/weir-run/weir/internal/base/spelling"
 )
 
-// Sources are the labels and annotations of a workload. If the same key is in several of them,
+// SpecSources are the labels and annotations of a workload. If the same key is in several of them,
 // the first one in the order of these fields applies.
-type Sources struct {
+type SpecSources struct {
 	// Kind, Namespace and Name are those of the workload. Namespace is also the default for
 	// DependsOn.
 	Kind, Namespace, Name string
@@ -26,15 +26,15 @@ type Sources struct {
 
 var sourcesByPrecedence = [...]struct {
 	name string
-	of   func(*Sources) map[string]string
+	of   func(*SpecSources) map[string]string
 }{
-	{"annotation", func(s *Sources) map[string]string { return s.Annotations }},
-	{"label", func(s *Sources) map[string]string { return s.Labels }},
-	{"template annotation", func(s *Sources) map[string]string { return s.TemplateAnnotations }},
-	{"template label", func(s *Sources) map[string]string { return s.TemplateLabels }},
+	{"annotation", func(s *SpecSources) map[string]string { return s.Annotations }},
+	{"label", func(s *SpecSources) map[string]string { return s.Labels }},
+	{"template annotation", func(s *SpecSources) map[string]string { return s.TemplateAnnotations }},
+	{"template label", func(s *SpecSources) map[string]string { return s.TemplateLabels }},
 }
 
-func (s *Sources) has(key string) bool {
+func (s *SpecSources) has(key string) bool {
 	for _, p := range sourcesByPrecedence {
 		if _, found := p.of(s)[key]; found {
 			return true
@@ -52,7 +52,7 @@ type rawValue struct {
 // parser builds a Spec.
 type parser struct {
 	Spec
-	src     *Sources
+	src     *SpecSources
 	invalid []InvalidSetting
 	// given has the valid values by their weir key, without defaults.
 	given map[string]rawValue
@@ -63,7 +63,7 @@ type parser struct {
 // Parse reads the settings of a workload from the keys of all three systems. isFunction reports
 // whether it is marked as a function. If so, spec is always valid: an invalid setting is reported, and
 // replaced by the default. If not, invalid has only what may be the reason.
-func Parse(src Sources) (spec Spec, isFunction bool, invalid []InvalidSetting) {
+func Parse(src SpecSources) (spec Spec, isFunction bool, invalid []InvalidSetting) {
 	p := &parser{src: &src, given: map[string]rawValue{}}
 	p.checkUnknownKeys()
 	by, isFunction := p.findFunctionKey()
@@ -71,12 +71,12 @@ func Parse(src Sources) (spec Spec, isFunction bool, invalid []InvalidSetting) {
 		return Spec{}, false, p.invalid
 	}
 	for i := range settings {
-		p.read(&settings[i], by)
+		p.readSetting(&settings[i], by)
 	}
 	p.reconcileReplicas(by)
 	p.reconcileRetryWaits(by)
 	if _, given := p.given[weirPrefix+"gateway-only"]; !given {
-		p.GatewayOnly = p.isTrue(functionKeys[slimfaas], slimfaas) || p.isTrue("com.openfaas.scale.zero", openfaas)
+		p.GatewayOnly = p.isTrue(functionMarkerKeys[systemSlimFaas], systemSlimFaas) || p.isTrue("com.openfaas.scale.zero", systemOpenFaaS)
 	}
 	p.checkVisibility()
 	return p.Spec, true, p.invalid
@@ -85,15 +85,15 @@ func Parse(src Sources) (spec Spec, isFunction bool, invalid []InvalidSetting) {
 // findFunctionKey returns the first system whose key marks the workload as a function. If weir/function
 // is false, the others do not count.
 func (p *parser) findFunctionKey() (by labelSystem, isFunction bool) {
-	for by := range numSystems {
-		if by == openfaas {
+	for by := range numLabelSystems {
+		if by == systemOpenFaaS {
 			// Any value counts, even an empty one.
-			if p.src.has(functionKeys[openfaas]) {
-				return openfaas, true
+			if p.src.has(functionMarkerKeys[systemOpenFaaS]) {
+				return systemOpenFaaS, true
 			}
 			continue
 		}
-		v, found := p.find(functionKeys[by], by)
+		v, found := p.findValue(functionMarkerKeys[by], by)
 		if !found {
 			continue
 		}
@@ -102,27 +102,27 @@ func (p *parser) findFunctionKey() (by labelSystem, isFunction bool) {
 			p.reject(v, spelling.WithCause(expectedBool, spelling.ExplainInvalid(v.text)))
 		case yes:
 			return by, true
-		case by == weir:
+		case by == systemWeir:
 			return by, false
 		}
 	}
 	return 0, false
 }
 
-// read reads one setting from the key of the first system that has a value, or sets its default.
+// readSetting reads one setting from the key of the first system that has a value, or sets its default.
 // An invalid value is not replaced by the value of another system.
-func (p *parser) read(s *setting, marked labelSystem) {
-	for by := range numSystems {
-		v, found := p.find(s.keys[by], by)
+func (p *parser) readSetting(s *setting, marked labelSystem) {
+	for by := range numLabelSystems {
+		v, found := p.findValue(s.keys[by], by)
 		if !found {
 			continue
 		}
 		expected := s.read(p, v)
 		if expected == "" {
-			p.given[s.keys[weir]] = v
+			p.given[s.keys[systemWeir]] = v
 			return
 		}
-		cause := invalidValueCause(s.keys[weir], v)
+		cause := invalidValueCause(s.keys[systemWeir], v)
 		if v.key == "SlimFaas/Scale" { // JSON
 			cause = spelling.DescribeInvisibleRune(v.text)
 		}
@@ -132,13 +132,13 @@ func (p *parser) read(s *setting, marked labelSystem) {
 	if def := s.defaults[marked]; def != "" {
 		v := rawValue{text: def, place: "default", by: marked}
 		if expected := s.read(p, v); expected != "" {
-			panic("function: the default of " + s.keys[weir] + " is not " + expected)
+			panic("function: the default of " + s.keys[systemWeir] + " is not " + expected)
 		}
 	}
 }
 
-// find returns the value of a key from the first place that has one. Empty values do not count.
-func (p *parser) find(key string, by labelSystem) (rawValue, bool) {
+// findValue returns the value of a key from the first place that has one. Empty values do not count.
+func (p *parser) findValue(key string, by labelSystem) (rawValue, bool) {
 	if key == "" {
 		return rawValue{}, false
 	}
@@ -151,7 +151,7 @@ func (p *parser) find(key string, by labelSystem) (rawValue, bool) {
 }
 
 func (p *parser) isTrue(key string, by labelSystem) bool {
-	v, _ := p.find(key, by)
+	v, _ := p.findValue(key, by)
 	yes, _ := spelling.ParseBool(v.text)
 	return yes
 }
@@ -160,8 +160,8 @@ func (p *parser) isTrue(key string, by labelSystem) bool {
 func (p *parser) reconcileReplicas(marked labelSystem) {
 	least, minGiven := p.given[weirPrefix+"min"]
 	most, maxGiven := p.given[weirPrefix+"max"]
-	maxGiven = maxGiven && most.by != slimfaas // only about scaling by load
-	if marked == slimfaas && !maxGiven {
+	maxGiven = maxGiven && most.by != systemSlimFaas // only about scaling by load
+	if marked == systemSlimFaas && !maxGiven {
 		p.Max = max(p.Max, p.AtStart)
 	}
 	switch {
@@ -172,7 +172,7 @@ func (p *parser) reconcileReplicas(marked labelSystem) {
 		delete(p.given, weirPrefix+"min")
 		minGiven = false
 		p.Min = 1
-		if marked == slimfaas {
+		if marked == systemSlimFaas {
 			p.Min = 0
 		}
 	default:
@@ -208,7 +208,7 @@ func (p *parser) reconcileRetryWaits(marked labelSystem) {
 	case minGiven && maxGiven:
 		p.reject(least, fmt.Sprintf("at most %s, which is %s", most.key, r.MaxWait))
 		r.MinWait = DefaultRetryMinWait
-		if marked == slimfaas {
+		if marked == systemSlimFaas {
 			r.MinWait = SlimFaasRetryMinWait
 		}
 		r.MinWait = min(r.MinWait, r.MaxWait)
@@ -221,8 +221,8 @@ func (p *parser) reconcileRetryWaits(marked labelSystem) {
 
 // knownKeys returns the keys that weir reads, those of weir first.
 var knownKeys = sync.OnceValue(func() (keys []string) {
-	for by := range numSystems {
-		keys = append(keys, functionKeys[by])
+	for by := range numLabelSystems {
+		keys = append(keys, functionMarkerKeys[by])
 		for i := range settings {
 			if key := settings[i].keys[by]; key != "" {
 				keys = append(keys, key)
@@ -241,9 +241,9 @@ func (p *parser) checkUnknownKeys() {
 				continue
 			}
 			if meant := cmp.Or(keyForAlias(key), similarKey(stripInvisible(key))); meant != "" {
-				p.reject(rawValue{key, text, place.name, weir}, spelling.WithCause("the key "+meant, spelling.DescribeInvisibleRune(key)))
+				p.reject(rawValue{key, text, place.name, systemWeir}, spelling.WithCause("the key "+meant, spelling.DescribeInvisibleRune(key)))
 			} else if strings.HasPrefix(key, weirPrefix) {
-				p.reject(rawValue{key, text, place.name, weir}, "one of "+strings.Join(knownKeys()[:len(settings)+1], ", "))
+				p.reject(rawValue{key, text, place.name, systemWeir}, "one of "+strings.Join(knownKeys()[:len(settings)+1], ", "))
 			}
 		}
 	}
@@ -269,11 +269,11 @@ func similarKey(key string) string {
 
 // checkVisibility warns that weir does not hide private functions and paths as SlimFaas does.
 func (p *parser) checkVisibility() {
-	v, found := p.find("SlimFaas/DefaultVisibility", slimfaas)
+	v, found := p.findValue("SlimFaas/DefaultVisibility", systemSlimFaas)
 	if found && strings.EqualFold(v.text, "private") {
 		p.reject(v, "Public: weir does not restrict clients; limit them in the ingress, or in weir's NetworkPolicy with the chart's value networkPolicy.from")
 	}
-	paths, _ := p.find("SlimFaas/PathsStartWithVisibility", slimfaas)
+	paths, _ := p.findValue("SlimFaas/PathsStartWithVisibility", systemSlimFaas)
 	for rule := range strings.SplitSeq(paths.text, ",") {
 		if visibility, _, found := strings.Cut(rule, ":"); found && strings.EqualFold(strings.TrimSpace(visibility), "private") {
 			p.reject(paths, "only Public paths: everybody who can reach weir can call the Private ones; block them in the ingress or in the function")
@@ -308,20 +308,22 @@ func truncate(s string) string {
 // The functions below read one value each. They return what they expected, or "" if the value is
 // valid.
 
-func (p *parser) readMin(v rawValue) string         { return readInt(&p.Min, v, 0, MaxReplicas) }
-func (p *parser) readAtStart(v rawValue) string     { return readInt(&p.AtStart, v, 0, MaxReplicas) }
+func (p *parser) readMinReplicas(v rawValue) string { return readInt(&p.Min, v, 0, MaxReplicas) }
+func (p *parser) readReplicasAtStart(v rawValue) string {
+	return readInt(&p.AtStart, v, 0, MaxReplicas)
+}
 func (p *parser) readPort(v rawValue) string        { return readInt(&p.Port, v, 1, 65535) }
 func (p *parser) readMetricsPort(v rawValue) string { return readInt(&p.MetricsPort, v, 1, 65535) }
 
-func (p *parser) readMax(v rawValue) string {
-	if v.by == slimfaas && v.key != "" {
-		return p.readScale(v)
+func (p *parser) readMaxReplicas(v rawValue) string {
+	if v.by == systemSlimFaas && v.key != "" {
+		return p.readSlimFaasScale(v)
 	}
 	return readInt(&p.Max, v, 1, MaxReplicas)
 }
 
-// readScale reads SlimFaas/Scale. Without triggers SlimFaas does not scale by load.
-func (p *parser) readScale(v rawValue) string {
+// readSlimFaasScale reads SlimFaas/Scale. Without triggers SlimFaas does not scale by load.
+func (p *parser) readSlimFaasScale(v rawValue) string {
 	scale := struct {
 		ReplicaMax *int
 		Triggers   []json.RawMessage
@@ -334,7 +336,7 @@ func (p *parser) readScale(v rawValue) string {
 	case len(scale.Triggers) == 0:
 		p.Max = 1
 	case scale.ReplicaMax == nil:
-		p.Max = DefaultMax
+		p.Max = DefaultMaxReplicas
 	default:
 		p.Max = *scale.ReplicaMax
 	}
@@ -355,7 +357,7 @@ func (p *parser) readAsyncPerReplica(v rawValue) string {
 
 // minConcurrency is 1 for SlimFaas, where 0 does not mean "no limit".
 func minConcurrency(v rawValue) int {
-	if v.by == slimfaas {
+	if v.by == systemSlimFaas {
 		return 1
 	}
 	return 0
@@ -389,9 +391,9 @@ func (p *parser) readGroup(v rawValue) string {
 	return ""
 }
 
-func (p *parser) readType(v rawValue) string {
+func (p *parser) readScaleType(v rawValue) string {
 	t := ScaleType(strings.ToLower(v.text))
-	if !slices.Contains([]ScaleType{Capacity, RPS, CPU, Queue}, t) {
+	if !slices.Contains([]ScaleType{ScaleTypeCapacity, ScaleTypeRPS, ScaleTypeCPU, ScaleTypeQueue}, t) {
 		return "one of capacity, rps, cpu, queue"
 	}
 	p.Type = t
@@ -399,16 +401,16 @@ func (p *parser) readType(v rawValue) string {
 }
 
 func (p *parser) readTarget(v rawValue) string {
-	if v.by == slimfaas {
+	if v.by == systemSlimFaas {
 		n := 0
 		expected := readInt(&n, v, 1, MaxConcurrency)
-		if expected == "" && (p.Type == Capacity || p.Type == Queue) {
+		if expected == "" && (p.Type == ScaleTypeCapacity || p.Type == ScaleTypeQueue) {
 			p.Target = float64(n)
 		}
 		return expected
 	}
 	text := v.text
-	if p.Type == CPU {
+	if p.Type == ScaleTypeCPU {
 		text = strings.TrimSuffix(text, "m")
 	}
 	f, ok := spelling.ParseNumber(text)
@@ -416,22 +418,22 @@ func (p *parser) readTarget(v rawValue) string {
 	case ok && f > 0 && f <= MaxTarget:
 		p.Target = f
 		return ""
-	case p.Type == CPU:
+	case p.Type == ScaleTypeCPU:
 		return fmt.Sprintf("milli-CPU per replica, more than 0 and at most %d, such as 500 or 500m", MaxTarget)
 	}
 	return fmt.Sprintf("a number of more than 0 and at most %d", MaxTarget)
 }
 
-func (p *parser) readProportion(v rawValue) string {
+func (p *parser) readTargetUtilization(v rawValue) string {
 	f, ok := spelling.ParseFraction(v.text)
-	if !ok || f < MinProportion || f > 1 {
+	if !ok || f < MinTargetUtilization || f > 1 {
 		return "a number from 0.01 to 1, or a percentage such as 70%"
 	}
 	p.Proportion = f
 	return ""
 }
 
-func (p *parser) readZero(v rawValue) string         { return readBool(&p.zero, v) }
+func (p *parser) readScaleToZero(v rawValue) string  { return readBool(&p.zero, v) }
 func (p *parser) readGatewayOnly(v rawValue) string  { return readBool(&p.GatewayOnly, v) }
 func (p *parser) readStopped(v rawValue) string      { return readBool(&p.Stopped, v) }
 func (p *parser) readStartWithAny(v rawValue) string { return readBool(&p.StartWithAny, v) }
@@ -461,13 +463,13 @@ func readBool(to *bool, v rawValue) string {
 
 func (p *parser) readZeroAfter(v rawValue) string {
 	t, ok := spelling.ParseDuration(v.text)
-	if v.by == slimfaas {
-		if !ok || t < 0 || t > MaxZeroAfter {
-			return "whole seconds from 0 to " + strconv.Itoa(int(MaxZeroAfter/time.Second))
+	if v.by == systemSlimFaas {
+		if !ok || t < 0 || t > MaxIdleTimeout {
+			return "whole seconds from 0 to " + strconv.Itoa(int(MaxIdleTimeout/time.Second))
 		}
-		t = max(MinZeroAfter, t)
+		t = max(MinIdleTimeout, t)
 	}
-	if !ok || t < MinZeroAfter || t > MaxZeroAfter {
+	if !ok || t < MinIdleTimeout || t > MaxIdleTimeout {
 		return expectedDuration + ", from 1s to 365d"
 	}
 	p.ZeroAfter = t
@@ -483,13 +485,13 @@ func (p *parser) readHoldTimeout(v rawValue) string {
 	return ""
 }
 
-func (p *parser) readDownWindow(v rawValue) string {
+func (p *parser) readScaleDownWindow(v rawValue) string {
 	if on, ok := spelling.ParseBool(v.text); ok && !on {
 		p.DownWindow, p.DownWindowOff = 0, true
 		return ""
 	}
 	t, ok := spelling.ParseDuration(v.text)
-	if !ok || t < 0 || t > MaxDownWindow {
+	if !ok || t < 0 || t > MaxScaleDownWindow {
 		return expectedDuration + ", at most 1h, or off"
 	}
 	p.DownWindow, p.DownWindowOff = t, t == 0
@@ -498,7 +500,7 @@ func (p *parser) readDownWindow(v rawValue) string {
 
 func (p *parser) readRetryAttempts(v rawValue) string {
 	least := 1
-	if v.by == openfaas {
+	if v.by == systemOpenFaaS {
 		least = 0 // users of OpenFaaS write it to disable retries
 	}
 	expected := readInt(&p.Retry.Attempts, v, least, MaxRetryAttempts)
@@ -592,7 +594,7 @@ func (p *parser) readDependsOn(v rawValue) string {
 
 func (p *parser) readSchedule(v rawValue) string {
 	zone := "UTC"
-	if v.by == slimfaas {
+	if v.by == systemSlimFaas {
 		zone = "GB" // the default of SlimFaas
 	}
 	s, err := parseSchedule([]byte(v.text), zone)

@@ -45,7 +45,7 @@ func (s *Schedule) IdleTimeout(now time.Time, fallback time.Duration) time.Durat
 	timeout := fallback
 	var since time.Time
 	for _, t := range s.IdleTimeouts {
-		if at := s.last(t.From, now); !at.Before(since) {
+		if at := s.lastOccurrence(t.From, now); !at.Before(since) {
 			since, timeout = at, t.Timeout
 		}
 	}
@@ -59,26 +59,26 @@ func (s *Schedule) LastWake(now time.Time) (time.Time, bool) {
 	}
 	var last time.Time
 	for _, t := range s.WakeUp {
-		if at := s.last(t, now); at.After(last) {
+		if at := s.lastOccurrence(t, now); at.After(last) {
 			last = at
 		}
 	}
 	return last, true
 }
 
-// last returns the last time that is not after now at which local time was t.
-func (s *Schedule) last(t TimeOfDay, now time.Time) time.Time {
+// lastOccurrence returns the last time that is not after now at which local time was t.
+func (s *Schedule) lastOccurrence(t TimeOfDay, now time.Time) time.Time {
 	for day := 1; ; day-- {
-		if at := s.instant(t, now, day); !at.After(now) {
+		if at := s.occurrenceOnDay(t, now, day); !at.After(now) {
 			return at
 		}
 	}
 }
 
-// instant returns when local time is t, a number of days after now. If t occurs twice because
+// occurrenceOnDay returns when local time is t, a number of days after now. If t occurs twice because
 // summer time ends, it returns the first time. If t is skipped because summer time begins, it adds
 // the skipped time: 02:30 becomes 03:30. SlimFaas does the same; time.Date guarantees neither.
-func (s *Schedule) instant(t TimeOfDay, now time.Time, day int) time.Time {
+func (s *Schedule) occurrenceOnDay(t TimeOfDay, now time.Time, day int) time.Time {
 	year, month, date := now.In(s.Location).Date()
 	// The local time, as if the time zone was UTC.
 	local := time.Date(year, month, date+day, 0, 0, 0, 0, time.UTC).Add(time.Duration(t))
@@ -148,10 +148,10 @@ func parseSchedule(text []byte, zone string) (*Schedule, error) {
 		if err != nil {
 			return nil, err
 		}
-		if timeout.Value < 0 || timeout.Value > int64(MaxZeroAfter/time.Second) {
-			return nil, fmt.Errorf("0 to %d seconds as the Value of %s", MaxZeroAfter/time.Second, t)
+		if timeout.Value < 0 || timeout.Value > int64(MaxIdleTimeout/time.Second) {
+			return nil, fmt.Errorf("0 to %d seconds as the Value of %s", MaxIdleTimeout/time.Second, t)
 		}
-		s.IdleTimeouts = append(s.IdleTimeouts, IdleTimeout{t, max(MinZeroAfter, time.Duration(timeout.Value)*time.Second)})
+		s.IdleTimeouts = append(s.IdleTimeouts, IdleTimeout{t, max(MinIdleTimeout, time.Duration(timeout.Value)*time.Second)})
 	}
 	slices.Sort(s.WakeUp)
 	s.WakeUp = slices.Compact(s.WakeUp)

@@ -165,7 +165,7 @@ func FuzzSchedule(f *testing.F) {
 		}
 		// Go's time zones cover these years.
 		now := time.Unix(unix%(8000*365*24*3600), 0)
-		if idle := s.IdleTimeout(now, time.Hour); idle < MinZeroAfter || idle > MaxZeroAfter {
+		if idle := s.IdleTimeout(now, time.Hour); idle < MinIdleTimeout || idle > MaxIdleTimeout {
 			t.Errorf("idle timeout %v", idle)
 		}
 		last, ok1 := s.LastWake(now)
@@ -187,7 +187,7 @@ func (s *Schedule) NextWake(now time.Time) (time.Time, bool) {
 	var next time.Time
 	for i, t := range s.WakeUp {
 		for day := -1; ; day++ {
-			if at := s.instant(t, now, day); at.After(now) {
+			if at := s.occurrenceOnDay(t, now, day); at.After(now) {
 				if i == 0 || at.Before(next) {
 					next = at
 				}

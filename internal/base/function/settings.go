@@ -5,27 +5,27 @@ package function
 type labelSystem int
 
 const (
-	weir labelSystem = iota
-	openfaas
-	slimfaas
-	numSystems
+	systemWeir labelSystem = iota
+	systemOpenFaaS
+	systemSlimFaas
+	numLabelSystems
 )
 
-// perSystem has one text for each system.
-type perSystem [numSystems]string
+// perLabelSystem has one text for each system.
+type perLabelSystem [numLabelSystems]string
 
 const weirPrefix = "weir/"
 
-// functionKeys are the keys that mark a workload as a function. The one of OpenFaaS may have any value.
-var functionKeys = perSystem{weirPrefix + "function", "faas_function", "SlimFaas/Function"}
+// functionMarkerKeys are the keys that mark a workload as a function. The one of OpenFaaS may have any value.
+var functionMarkerKeys = perLabelSystem{weirPrefix + "function", "faas_function", "SlimFaas/Function"}
 
 // setting is one row of the table in docs/reference/labels.md.
 type setting struct {
 	// keys are empty for systems that do not have the setting.
-	keys perSystem
+	keys perLabelSystem
 	// defaults are values for read. The system whose key marks the workload determines which
 	// one applies. If it is empty, the default is the zero value.
-	defaults perSystem
+	defaults perLabelSystem
 	// read stores a value in the parser, or returns what it expected. The value is not empty, and
 	// has no space around it.
 	read func(p *parser, v rawValue) (expected string)
@@ -38,39 +38,39 @@ const (
 
 // settings are read in this order: target depends on type.
 var settings = []setting{
-	{perSystem{weirPrefix + "min", "com.openfaas.scale.min", "SlimFaas/ReplicasMin"}, perSystem{"1", "1", "0"}, (*parser).readMin},
-	{perSystem{weirPrefix + "max", "com.openfaas.scale.max", "SlimFaas/Scale"}, perSystem{"20", "20", "1"}, (*parser).readMax},
-	{perSystem{weirPrefix + "type", "com.openfaas.scale.type", ""}, perSystem{string(Capacity), string(RPS), string(Capacity)}, (*parser).readType},
-	{perSystem{weirPrefix + "target", "com.openfaas.scale.target", "SlimFaas/NumberParallelRequestPerPod"}, perSystem{}, (*parser).readTarget},
-	{perSystem{weirPrefix + "target-proportion", "com.openfaas.scale.target-proportion", ""}, perSystem{"0.90", "0.90", "0.90"}, (*parser).readProportion},
-	{perSystem{weirPrefix + "zero", "com.openfaas.scale.zero", ""}, perSystem{}, (*parser).readZero},
-	{perSystem{weirPrefix + "zero-after", "com.openfaas.scale.zero-duration", "SlimFaas/TimeoutSecondBeforeSetReplicasMin"}, perSystem{"15m", "15m", "300"}, (*parser).readZeroAfter},
-	{perSystem{weirPrefix + "hold-timeout", "", ""}, perSystem{}, (*parser).readHoldTimeout},
-	{perSystem{weirPrefix + "gateway-only", "", ""}, perSystem{}, (*parser).readGatewayOnly},
-	{perSystem{weirPrefix + "stopped", "", ""}, perSystem{}, (*parser).readStopped},
-	{perSystem{weirPrefix + "down-window", "com.openfaas.scale.down.window", ""}, perSystem{}, (*parser).readDownWindow},
-	{perSystem{weirPrefix + "at-start", "", "SlimFaas/ReplicasAtStart"}, perSystem{}, (*parser).readAtStart},
-	{perSystem{weirPrefix + "concurrency", "", ""}, perSystem{}, (*parser).readConcurrency},
-	{perSystem{weirPrefix + "async-concurrency", "", "SlimFaas/NumberParallelRequest"}, perSystem{"", "", "10"}, (*parser).readAsyncConcurrency},
-	{perSystem{weirPrefix + "async-per-replica", "", "SlimFaas/NumberParallelRequestPerPod"}, perSystem{"", "", "10"}, (*parser).readAsyncPerReplica},
-	{perSystem{weirPrefix + "retry-attempts", "com.openfaas.retry.attempts", ""}, perSystem{"10", "10", "4"}, (*parser).readRetryAttempts},
-	{perSystem{weirPrefix + "retry-codes", "com.openfaas.retry.codes", ""}, perSystem{"408,429,500,502,503,504", "408,429,500,502,503,504", "500,502,503"}, (*parser).readRetryCodes},
-	{perSystem{weirPrefix + "retry-min-wait", "com.openfaas.retry.min_wait", ""}, perSystem{"10s", "10s", "2s"}, (*parser).readRetryMinWait},
-	{perSystem{weirPrefix + "retry-max-wait", "com.openfaas.retry.max_wait", ""}, perSystem{"120s", "120s", "8s"}, (*parser).readRetryMaxWait},
-	{perSystem{weirPrefix + "retry-jitter", "com.openfaas.retry.jitter", ""}, perSystem{string(FullJitter), string(FullJitter), string(NoJitter)}, (*parser).readRetryJitter},
-	{perSystem{weirPrefix + "depends-on", "", "SlimFaas/DependsOn"}, perSystem{}, (*parser).readDependsOn},
-	{perSystem{weirPrefix + "group", "", ""}, perSystem{}, (*parser).readGroup},
-	{perSystem{weirPrefix + "schedule", "", "SlimFaas/Schedule"}, perSystem{}, (*parser).readSchedule},
-	{perSystem{weirPrefix + "start-with-any", "", "SlimFaas/ReplicasStartAsSoonAsOneFunctionRetrieveARequest"}, perSystem{}, (*parser).readStartWithAny},
-	{perSystem{weirPrefix + "cors", "", ""}, perSystem{"false", "false", "true"}, (*parser).readCORS},
-	{perSystem{weirPrefix + "upstream-reuse", "", ""}, perSystem{}, (*parser).readUpstreamReuse},
-	{perSystem{weirPrefix + "port", "", ""}, perSystem{}, (*parser).readPort},
-	{perSystem{weirPrefix + "metrics-port", "", ""}, perSystem{}, (*parser).readMetricsPort},
-	{perSystem{weirPrefix + "service", "", ""}, perSystem{}, (*parser).readService},
-	{perSystem{weirPrefix + "ready-at-zero", "", ""}, perSystem{}, (*parser).readReadyAtZero},
-	{perSystem{weirPrefix + "starting-page", "", ""}, perSystem{}, (*parser).readStartingPage},
-	{perSystem{weirPrefix + "ignore-paths", "", ""}, perSystem{}, (*parser).readIgnorePaths},
-	{perSystem{weirPrefix + "ignore-peers", "", ""}, perSystem{}, (*parser).readIgnorePeers},
-	{perSystem{weirPrefix + "ignore-ports", "", ""}, perSystem{}, (*parser).readIgnorePorts},
-	{perSystem{weirPrefix + "busy-while-connected", "", ""}, perSystem{}, (*parser).readBusyWhileConnected},
+	{perLabelSystem{weirPrefix + "min", "com.openfaas.scale.min", "SlimFaas/ReplicasMin"}, perLabelSystem{"1", "1", "0"}, (*parser).readMinReplicas},
+	{perLabelSystem{weirPrefix + "max", "com.openfaas.scale.max", "SlimFaas/Scale"}, perLabelSystem{"20", "20", "1"}, (*parser).readMaxReplicas},
+	{perLabelSystem{weirPrefix + "type", "com.openfaas.scale.type", ""}, perLabelSystem{string(ScaleTypeCapacity), string(ScaleTypeRPS), string(ScaleTypeCapacity)}, (*parser).readScaleType},
+	{perLabelSystem{weirPrefix + "target", "com.openfaas.scale.target", "SlimFaas/NumberParallelRequestPerPod"}, perLabelSystem{}, (*parser).readTarget},
+	{perLabelSystem{weirPrefix + "target-proportion", "com.openfaas.scale.target-proportion", ""}, perLabelSystem{"0.90", "0.90", "0.90"}, (*parser).readTargetUtilization},
+	{perLabelSystem{weirPrefix + "zero", "com.openfaas.scale.zero", ""}, perLabelSystem{}, (*parser).readScaleToZero},
+	{perLabelSystem{weirPrefix + "zero-after", "com.openfaas.scale.zero-duration", "SlimFaas/TimeoutSecondBeforeSetReplicasMin"}, perLabelSystem{"15m", "15m", "300"}, (*parser).readZeroAfter},
+	{perLabelSystem{weirPrefix + "hold-timeout", "", ""}, perLabelSystem{}, (*parser).readHoldTimeout},
+	{perLabelSystem{weirPrefix + "gateway-only", "", ""}, perLabelSystem{}, (*parser).readGatewayOnly},
+	{perLabelSystem{weirPrefix + "stopped", "", ""}, perLabelSystem{}, (*parser).readStopped},
+	{perLabelSystem{weirPrefix + "down-window", "com.openfaas.scale.down.window", ""}, perLabelSystem{}, (*parser).readScaleDownWindow},
+	{perLabelSystem{weirPrefix + "at-start", "", "SlimFaas/ReplicasAtStart"}, perLabelSystem{}, (*parser).readReplicasAtStart},
+	{perLabelSystem{weirPrefix + "concurrency", "", ""}, perLabelSystem{}, (*parser).readConcurrency},
+	{perLabelSystem{weirPrefix + "async-concurrency", "", "SlimFaas/NumberParallelRequest"}, perLabelSystem{"", "", "10"}, (*parser).readAsyncConcurrency},
+	{perLabelSystem{weirPrefix + "async-per-replica", "", "SlimFaas/NumberParallelRequestPerPod"}, perLabelSystem{"", "", "10"}, (*parser).readAsyncPerReplica},
+	{perLabelSystem{weirPrefix + "retry-attempts", "com.openfaas.retry.attempts", ""}, perLabelSystem{"10", "10", "4"}, (*parser).readRetryAttempts},
+	{perLabelSystem{weirPrefix + "retry-codes", "com.openfaas.retry.codes", ""}, perLabelSystem{"408,429,500,502,503,504", "408,429,500,502,503,504", "500,502,503"}, (*parser).readRetryCodes},
+	{perLabelSystem{weirPrefix + "retry-min-wait", "com.openfaas.retry.min_wait", ""}, perLabelSystem{"10s", "10s", "2s"}, (*parser).readRetryMinWait},
+	{perLabelSystem{weirPrefix + "retry-max-wait", "com.openfaas.retry.max_wait", ""}, perLabelSystem{"120s", "120s", "8s"}, (*parser).readRetryMaxWait},
+	{perLabelSystem{weirPrefix + "retry-jitter", "com.openfaas.retry.jitter", ""}, perLabelSystem{string(FullJitter), string(FullJitter), string(NoJitter)}, (*parser).readRetryJitter},
+	{perLabelSystem{weirPrefix + "depends-on", "", "SlimFaas/DependsOn"}, perLabelSystem{}, (*parser).readDependsOn},
+	{perLabelSystem{weirPrefix + "group", "", ""}, perLabelSystem{}, (*parser).readGroup},
+	{perLabelSystem{weirPrefix + "schedule", "", "SlimFaas/Schedule"}, perLabelSystem{}, (*parser).readSchedule},
+	{perLabelSystem{weirPrefix + "start-with-any", "", "SlimFaas/ReplicasStartAsSoonAsOneFunctionRetrieveARequest"}, perLabelSystem{}, (*parser).readStartWithAny},
+	{perLabelSystem{weirPrefix + "cors", "", ""}, perLabelSystem{"false", "false", "true"}, (*parser).readCORS},
+	{perLabelSystem{weirPrefix + "upstream-reuse", "", ""}, perLabelSystem{}, (*parser).readUpstreamReuse},
+	{perLabelSystem{weirPrefix + "port", "", ""}, perLabelSystem{}, (*parser).readPort},
+	{perLabelSystem{weirPrefix + "metrics-port", "", ""}, perLabelSystem{}, (*parser).readMetricsPort},
+	{perLabelSystem{weirPrefix + "service", "", ""}, perLabelSystem{}, (*parser).readService},
+	{perLabelSystem{weirPrefix + "ready-at-zero", "", ""}, perLabelSystem{}, (*parser).readReadyAtZero},
+	{perLabelSystem{weirPrefix + "starting-page", "", ""}, perLabelSystem{}, (*parser).readStartingPage},
+	{perLabelSystem{weirPrefix + "ignore-paths", "", ""}, perLabelSystem{}, (*parser).readIgnorePaths},
+	{perLabelSystem{weirPrefix + "ignore-peers", "", ""}, perLabelSystem{}, (*parser).readIgnorePeers},
+	{perLabelSystem{weirPrefix + "ignore-ports", "", ""}, perLabelSystem{}, (*parser).readIgnorePorts},
+	{perLabelSystem{weirPrefix + "busy-while-connected", "", ""}, perLabelSystem{}, (*parser).readBusyWhileConnected},
 }

@@ -36,19 +36,19 @@ func TestDocumentedSettings(t *testing.T) {
 		return cells
 	}
 	for _, s := range settings {
-		key := s.keys[weir]
+		key := s.keys[systemWeir]
 		cells := row(own, key)
-		if slices.Contains(cells[:], "") || !strings.Contains(cells[1], code(s.defaults[weir])) {
-			t.Errorf("%s has the cells %q, want values, the default %q and a meaning", key, cells, s.defaults[weir])
+		if slices.Contains(cells[:], "") || !strings.Contains(cells[1], code(s.defaults[systemWeir])) {
+			t.Errorf("%s has the cells %q, want values, the default %q and a meaning", key, cells, s.defaults[systemWeir])
 		}
 		cells = row(others, key)
 		for i, name := range []string{"OpenFaaS", "SlimFaas"} {
-			by := openfaas + labelSystem(i)
+			by := systemOpenFaaS + labelSystem(i)
 			if cells[i] != code(s.keys[by]) {
 				t.Errorf("%s has the key %q for %s, want %q", key, cells[i], name, s.keys[by])
 			}
 			want := name + " default: " + code(s.defaults[by])
-			if s.defaults[by] != s.defaults[weir] && !strings.Contains(cells[2], want) {
+			if s.defaults[by] != s.defaults[systemWeir] && !strings.Contains(cells[2], want) {
 				t.Errorf("%s has the differences %q, want %q", key, cells[2], want)
 			}
 		}
@@ -62,15 +62,15 @@ func TestExamples(t *testing.T) {
 		if i%2 == 0 || !isYAML {
 			continue
 		}
-		all := Sources{Annotations: map[string]string{}}
+		all := SpecSources{Annotations: map[string]string{}}
 		for line := range strings.SplitSeq(text, "\n") {
 			key, value, found := strings.Cut(strings.TrimSpace(line), ": ")
 			if found && (strings.Contains(key, "/") || strings.Contains(key, "faas")) {
 				all.Annotations[key] = strings.Trim(value, `"'`)
 			}
 		}
-		if !all.has(functionKeys[weir]) && !all.has(functionKeys[openfaas]) && !all.has(functionKeys[slimfaas]) {
-			if _, _, invalid := Parse(marked(weir, all.Annotations)); len(invalid) > 0 {
+		if !all.has(functionMarkerKeys[systemWeir]) && !all.has(functionMarkerKeys[systemOpenFaaS]) && !all.has(functionMarkerKeys[systemSlimFaas]) {
+			if _, _, invalid := Parse(marked(systemWeir, all.Annotations)); len(invalid) > 0 {
 				t.Errorf("%s\ninvalid %v", text, invalid)
 			}
 			continue
@@ -120,18 +120,18 @@ func TestEverySettingHasAnEffect(t *testing.T) {
 		"weir/ignore-ports":         "9090,9121",
 		"weir/busy-while-connected": "true",
 	}
-	before, _, _ := Parse(marked(weir, nil))
+	before, _, _ := Parse(marked(systemWeir, nil))
 	for _, s := range settings {
-		key := s.keys[weir]
+		key := s.keys[systemWeir]
 		value, found := values[key]
 		if !found {
 			t.Errorf("this test has no value for %s", key)
 			continue
 		}
-		src := marked(weir, map[string]string{key: value})
+		src := marked(systemWeir, map[string]string{key: value})
 		src.Kind = KindProcess
 		after, _, invalid := Parse(src)
-		if len(invalid) > 0 || fmt.Sprint(before) == fmt.Sprint(after) && value != string(Capacity) {
+		if len(invalid) > 0 || fmt.Sprint(before) == fmt.Sprint(after) && value != string(ScaleTypeCapacity) {
 			t.Errorf("%s: %s: invalid %v, or without effect", key, value, invalid)
 		}
 	}

@@ -7,7 +7,7 @@ import (
 )
 
 func parseAnnotation(key, text string) (Spec, []InvalidSetting) {
-	spec, _, invalid := Parse(Sources{Labels: map[string]string{"weir/function": "Yes"}, Annotations: map[string]string{key: text}})
+	spec, _, invalid := Parse(SpecSources{Labels: map[string]string{"weir/function": "Yes"}, Annotations: map[string]string{key: text}})
 	return spec, invalid
 }
 

@@ -18,16 +18,16 @@ import (
 const (
 	// MaxConcurrent is how many light requests a replica runs at once. Further ones are ordinary requests.
 	MaxConcurrent = 256
-	// maxLength keeps the list small enough for a header.
-	maxLength = 2048
+	// maxListLength keeps the list small enough for a header.
+	maxListLength = 2048
 )
 
 var methods = []string{"GET", "HEAD", "POST", "PUT", "PATCH", "DELETE", "OPTIONS", "QUERY", "PROPFIND", "REPORT"}
 
 // A List selects requests. The zero List selects none.
-type List []entry
+type List []requestPattern
 
-type entry struct {
+type requestPattern struct {
 	method string // "" for all
 	path   string // "" for all
 }
@@ -36,7 +36,7 @@ type entry struct {
 // segment, and at the end for one or more. The error is a noun phrase that says what is valid.
 func Parse(text string) (list List, err error) {
 	for item := range strings.FieldsFuncSeq(text, func(r rune) bool { return r == ',' || r == '\n' }) {
-		var e entry
+		var e requestPattern
 		words := strings.Fields(item)
 		if len(words) > 0 && slices.Contains(methods, strings.ToUpper(words[0])) {
 			e.method, words = strings.ToUpper(words[0]), words[1:]
@@ -48,12 +48,12 @@ func Parse(text string) (list List, err error) {
 			return nil, fmt.Errorf(`a list such as "GET, POST /jobs/*/cancel", but %q does not fit: an entry is a method, a path or both, `+
 				"a path is written as in a URL without a query, and * is a whole segment", words[0])
 		}
-		if e != (entry{}) {
+		if e != (requestPattern{}) {
 			list = append(list, e)
 		}
 	}
-	if len(list.String()) > maxLength {
-		return nil, fmt.Errorf("a list of at most %d characters", maxLength)
+	if len(list.String()) > maxListLength {
+		return nil, fmt.Errorf("a list of at most %d characters", maxListLength)
 	}
 	return list, nil
 }

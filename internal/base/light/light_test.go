@@ -35,7 +35,7 @@ func TestHas(t *testing.T) {
 }
 
 func TestInvalidLists(t *testing.T) {
-	for _, text := range []string{"GETT", "status", "GET POST", "GET /a /b", "GET; POST", "GET/a", "*", "/*.css", "/a?b=1", "/a/../b", "/jobs/{id}", "/ä", strings.Repeat("/a", maxLength)} {
+	for _, text := range []string{"GETT", "status", "GET POST", "GET /a /b", "GET; POST", "GET/a", "*", "/*.css", "/a?b=1", "/a/../b", "/jobs/{id}", "/ä", strings.Repeat("/a", maxListLength)} {
 		if _, err := Parse(text); err == nil {
 			t.Errorf("%q is accepted", text)
 		}

@@ -13,9 +13,9 @@ import (
 )
 
 const (
-	// maxBuffered is the size of each of the two buffers: one is filled while the
+	// maxBufferSize is the size of each of the two buffers: one is filled while the
 	// other is written. It holds the access log of about 10,000 requests.
-	maxBuffered = 1 << 20
+	maxBufferSize = 1 << 20
 	// flushDelay is how long a line may stay in the buffer. While lines keep coming, it is busyFlushDelay,
 	// because each write interrupts the requests.
 	flushDelay, busyFlushDelay = 5 * time.Millisecond, 50 * time.Millisecond
@@ -56,7 +56,7 @@ type Writer struct {
 	OnDropped func(lines uint64)
 
 	sink  io.Writer
-	timer *time.Timer // calls flushTimer
+	timer *time.Timer // calls onFlushTimer
 	stall *time.Timer // wakes up Writes when the sink is stalled
 	// stallTimeout is the constant, except in tests.
 	stallTimeout time.Duration
@@ -88,7 +88,7 @@ type Writer struct {
 func New(sink io.Writer) *Writer {
 	w := &Writer{sink: sink, spare: []byte{}, stallTimeout: stallTimeout}
 	w.written.L = &w.mu
-	w.timer = time.AfterFunc(time.Hour, w.flushTimer)
+	w.timer = time.AfterFunc(time.Hour, w.onFlushTimer)
 	w.timer.Stop()
 	w.stall = time.AfterFunc(time.Hour, func() {
 		w.mu.Lock()
@@ -103,7 +103,7 @@ func New(sink io.Writer) *Writer {
 // the buffer is full and the sink is not stalled. It returns len(p) and nil even if the
 // lines are lost, because a program must not fail if it cannot log. After Close it
 // returns os.ErrClosed.
-func (w *Writer) Write(p []byte) (int, error) { return w.add(p, flushSoon) }
+func (w *Writer) Write(p []byte) (int, error) { return w.appendToBuffer(p, flushSoon) }
 
 // Batched returns a writer for lines that may wait for a second while they keep coming, such as an access log.
 // They stay in order with those of Write.
@@ -111,9 +111,9 @@ func (w *Writer) Batched() io.Writer { return batchedWriter{w} }
 
 type batchedWriter struct{ w *Writer }
 
-func (b batchedWriter) Write(p []byte) (int, error) { return b.w.add(p, flushBatched) }
+func (b batchedWriter) Write(p []byte) (int, error) { return b.w.appendToBuffer(p, flushBatched) }
 
-func (w *Writer) add(p []byte, u flushUrgency) (int, error) {
+func (w *Writer) appendToBuffer(p []byte, u flushUrgency) (int, error) {
 	w.order.Lock()
 	defer w.order.Unlock()
 	w.mu.Lock()
@@ -122,7 +122,7 @@ func (w *Writer) add(p []byte, u flushUrgency) (int, error) {
 		return 0, os.ErrClosed
 	}
 	for rest := p; len(rest) > 0; {
-		n := min(len(rest), maxBuffered)
+		n := min(len(rest), maxBufferSize)
 		if !w.awaitSpace(n) {
 			w.drop(rest)
 			if len(rest) < len(p) { // a part was buffered
@@ -135,7 +135,7 @@ func (w *Writer) add(p []byte, u flushUrgency) (int, error) {
 		w.buffer = append(w.buffer, rest[:n]...)
 		w.in += uint64(n)
 		rest, w.needed = rest[n:], max(w.needed, u)
-		w.schedule()
+		w.scheduleFlush()
 	}
 	return len(p), nil
 }
@@ -155,7 +155,7 @@ func (w *Writer) Shrink() {
 // awaitSpace returns true when the buffer has space for n bytes, and false if the sink
 // is stalled. The caller holds mu.
 func (w *Writer) awaitSpace(n int) bool {
-	for len(w.buffer)+n > maxBuffered {
+	for len(w.buffer)+n > maxBufferSize {
 		if w.writing && time.Since(w.since) >= w.stallTimeout {
 			return false
 		}
@@ -216,8 +216,8 @@ func (w *Writer) Err() error {
 	return w.err
 }
 
-// schedule sets the timer. The caller holds mu.
-func (w *Writer) schedule() {
+// scheduleFlush sets the timer. The caller holds mu.
+func (w *Writer) scheduleFlush() {
 	if len(w.buffer) >= flushSize {
 		w.needed = flushNow
 	}
@@ -239,12 +239,12 @@ func (w *Writer) schedule() {
 	}
 }
 
-func (w *Writer) flushTimer() {
+func (w *Writer) onFlushTimer() {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	w.timed = 0
 	if !w.writing {
-		w.write()
+		w.writeToSink()
 	}
 }
 
@@ -255,14 +255,14 @@ func (w *Writer) flushUntil(n uint64) {
 		if w.writing {
 			w.written.Wait()
 		} else {
-			w.write()
+			w.writeToSink()
 		}
 	}
 }
 
-// write passes one buffer to the sink. The caller holds mu, which is unlocked
+// writeToSink passes one buffer to the sink. The caller holds mu, which is unlocked
 // meanwhile, and has checked that writing is false.
-func (w *Writer) write() {
+func (w *Writer) writeToSink() {
 	if len(w.buffer) == 0 {
 		return
 	}
@@ -298,7 +298,7 @@ func (w *Writer) write() {
 	w.out += uint64(len(full))
 	w.spare, w.writing = full[:0], false
 	if len(w.buffer) > 0 {
-		w.schedule()
+		w.scheduleFlush()
 	}
 	w.written.Broadcast()
 }

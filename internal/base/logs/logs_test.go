@@ -22,7 +22,7 @@ import (
 	"github.com/weir-run/weir/test/support/programtest"
 )
 
-const maxBuffered = 1 << 20 // as in the package
+const maxBufferSize = 1 << 20 // as in the package
 
 // sink records what is written to it. It can block and fail.
 type sink struct {
@@ -170,7 +170,7 @@ func TestSlowSinkLosesNothing(t *testing.T) {
 		s := &sink{gate: make(chan struct{})}
 		w := logs.New(s)
 		line := append(bytes.Repeat([]byte{'x'}, 1023), '\n')
-		const lines = 5 * maxBuffered / 1024
+		const lines = 5 * maxBufferSize / 1024
 		done := make(chan error)
 		go func() {
 			for range lines {
@@ -204,14 +204,14 @@ func TestStalledSink(t *testing.T) {
 		w := logs.New(s)
 		w.OnDropped = func(n uint64) { fmt.Fprintf(w, "%d log lines dropped\n", n) }
 		line := append(bytes.Repeat([]byte{'x'}, 1023), '\n')
-		const lines = 10 * maxBuffered / 1024
+		const lines = 10 * maxBufferSize / 1024
 		start := time.Now()
 		for range lines {
 			if n, err := w.Write(line); n != len(line) || err != nil {
 				t.Fatal(n, err)
 			}
 		}
-		if _, err := w.Write(bytes.Repeat(line, 3*maxBuffered/1024)); err != nil {
+		if _, err := w.Write(bytes.Repeat(line, 3*maxBufferSize/1024)); err != nil {
 			t.Fatal(err)
 		}
 		if took := time.Since(start); took > 2*time.Second {
@@ -224,7 +224,7 @@ func TestStalledSink(t *testing.T) {
 		}
 		text := s.text()
 		received := strings.Count(text, "\n") - 1
-		dropped := lines + 3*maxBuffered/1024 - received
+		dropped := lines + 3*maxBufferSize/1024 - received
 		if uint64(dropped) != w.Dropped() || dropped == 0 || !strings.HasSuffix(text, fmt.Sprintf("\n%d log lines dropped\n", dropped)) {
 			t.Errorf("%d of %d lines dropped; the log ends in %q", dropped, lines, text[max(0, len(text)-60):])
 		}
@@ -248,7 +248,7 @@ func TestCloseDoesNotWaitForStalledSink(t *testing.T) {
 func TestCloseWaitsForWriter(t *testing.T) {
 	s := &sink{gate: make(chan struct{})}
 	w := logs.New(s).WaitForSink()
-	huge := bytes.Repeat([]byte("0123456789abcde\n"), 5*maxBuffered/16)
+	huge := bytes.Repeat([]byte("0123456789abcde\n"), 5*maxBufferSize/16)
 	wrote := make(chan error, 1)
 	go func() {
 		_, err := w.Write(huge)
@@ -287,16 +287,16 @@ func TestLinesAreNeverMixed(t *testing.T) {
 	var all sync.WaitGroup
 	var filler [writers][]byte
 	for id := range writers {
-		filler[id] = bytes.Repeat([]byte{byte('a' + id)}, 2*maxBuffered)
+		filler[id] = bytes.Repeat([]byte{byte('a' + id)}, 2*maxBufferSize)
 		all.Go(func() {
 			rng := rand.New(rand.NewPCG(uint64(id), 3))
 			for i := range each {
 				size := rng.IntN(300)
 				switch rng.IntN(60) {
 				case 0:
-					size = maxBuffered + rng.IntN(maxBuffered)
+					size = maxBufferSize + rng.IntN(maxBufferSize)
 				case 1, 2, 3:
-					size = rng.IntN(maxBuffered)
+					size = rng.IntN(maxBufferSize)
 				}
 				line := fmt.Appendf(nil, "%d %d %d %s\n", id, i, size, filler[id][:size])
 				if n, err := w.Write(line); n != len(line) || err != nil {
@@ -314,7 +314,7 @@ func TestLinesAreNeverMixed(t *testing.T) {
 	}()
 	var next [writers]int
 	count := 0
-	for lines := bufio.NewReaderSize(r, 4*maxBuffered); ; count++ {
+	for lines := bufio.NewReaderSize(r, 4*maxBufferSize); ; count++ {
 		line, err := lines.ReadSlice('\n')
 		if errors.Is(err, io.EOF) && len(line) == 0 {
 			break

@@ -19,14 +19,14 @@ func Secrets(text string) string {
 		var from, to int
 		switch text[i] {
 		case '=', ' ':
-			from, to = valueAfter(text, i)
+			from, to = findSecretValue(text, i)
 		case ':':
-			from, to = passwordAfter(text, i)
+			from, to = findURLPassword(text, i)
 			if from == to {
-				from, to = fieldAfter(text, i)
+				from, to = findSecretJSONField(text, i)
 			}
 		case '@':
-			from, to = passwordBefore(text, i)
+			from, to = findDSNPassword(text, i)
 		case '-':
 			from, to = findResultID(text, i)
 		}
@@ -60,14 +60,14 @@ func Command(args []string) []string {
 
 // Parts and endings of names, in lower case.
 var (
-	secretParts       = bytes.Fields([]byte("key token secret passw passphrase signature credential authorization"))
-	secretSuffixes    = bytes.Fields([]byte("pass pwd sig jwt"))
-	nonSecretSuffixes = bytes.Fields([]byte("file path dir stdin tokens tokenizer keyword keywords"))
+	secretNameSubstrings = bytes.Fields([]byte("key token secret passw passphrase signature credential authorization"))
+	secretSuffixes       = bytes.Fields([]byte("pass pwd sig jwt"))
+	nonSecretSuffixes    = bytes.Fields([]byte("file path dir stdin tokens tokenizer keyword keywords"))
 )
 
 // isSecret reports whether name is a single name that suggests a secret.
 func isSecret(name string) bool {
-	if len(name) < len("key") || runStart(name, len(name), isNameByte) > 0 {
+	if len(name) < len("key") || scanBackWhile(name, len(name), isNameByte) > 0 {
 		return false
 	}
 	var buffer [64]byte
@@ -77,7 +77,7 @@ func isSecret(name string) bool {
 	}
 	has := func(part []byte) bool { return bytes.Contains(lower, part) }
 	endsIn := func(ending []byte) bool { return bytes.HasSuffix(lower, ending) }
-	return (slices.ContainsFunc(secretParts, has) || slices.ContainsFunc(secretSuffixes, endsIn)) && !slices.ContainsFunc(nonSecretSuffixes, endsIn)
+	return (slices.ContainsFunc(secretNameSubstrings, has) || slices.ContainsFunc(secretSuffixes, endsIn)) && !slices.ContainsFunc(nonSecretSuffixes, endsIn)
 }
 
 func isIDByte(c byte) bool { return 'a' <= c && c <= 'z' || '0' <= c && c <= '9' }
@@ -86,8 +86,8 @@ func isNameByte(c byte) bool {
 	return isIDByte(c) || 'A' <= c && c <= 'Z' || c == '-' || c == '_' || c == '.' || c == '%' || c == '[' || c == ']'
 }
 
-// runStart returns where the run of bytes begins that ends before text[i].
-func runStart(text string, i int, in func(byte) bool) int {
+// scanBackWhile returns where the run of bytes begins that ends before text[i].
+func scanBackWhile(text string, i int, in func(byte) bool) int {
 	for i > 0 && in(text[i-1]) {
 		i--
 	}
@@ -107,9 +107,9 @@ func indexUnescaped(text string, i int, ends string) int {
 	return min(i, len(text))
 }
 
-// valueAfter finds the value of NAME=VALUE or -NAME VALUE. text[i] follows the name.
-func valueAfter(text string, i int) (from, to int) {
-	start, before := runStart(text, i, isNameByte), byte(' ')
+// findSecretValue finds the value of NAME=VALUE or -NAME VALUE. text[i] follows the name.
+func findSecretValue(text string, i int) (from, to int) {
+	start, before := scanBackWhile(text, i, isNameByte), byte(' ')
 	if start > 0 {
 		before = text[start-1]
 	}
@@ -136,9 +136,9 @@ func valueAfter(text string, i int) (from, to int) {
 	return from, indexUnescaped(text, from, valueTerminators)
 }
 
-// passwordAfter finds the password in ://USER:PASSWORD@ at text[i], or the token in ://TOKEN@. A password may
+// findURLPassword finds the password in ://USER:PASSWORD@ at text[i], or the token in ://TOKEN@. A password may
 // have bytes that should be escaped, because errors repeat such URLs.
-func passwordAfter(text string, i int) (from, to int) {
+func findURLPassword(text string, i int) (from, to int) {
 	rest, ok := strings.CutPrefix(text[i:], "://")
 	if !ok {
 		return 0, 0
@@ -158,8 +158,8 @@ func passwordAfter(text string, i int) (from, to int) {
 	return from, from + at
 }
 
-// fieldAfter finds the string in "NAME": "VALUE" by the colon at text[i]. The quotes may be escaped, as in a quoted argument.
-func fieldAfter(text string, i int) (from, to int) {
+// findSecretJSONField finds the string in "NAME": "VALUE" by the colon at text[i]. The quotes may be escaped, as in a quoted argument.
+func findSecretJSONField(text string, i int) (from, to int) {
 	name, ok := strings.CutSuffix(text[:i], `"`)
 	if !ok {
 		return 0, 0
@@ -167,7 +167,7 @@ func fieldAfter(text string, i int) (from, to int) {
 	name, escaped := strings.CutSuffix(name, `\`)
 	quote := text[len(name):i]
 	value, ok := strings.CutPrefix(strings.TrimLeft(text[i+1:], " "), quote)
-	if !ok || !isSecret(name[runStart(name, len(name), isNameByte):]) {
+	if !ok || !isSecret(name[scanBackWhile(name, len(name), isNameByte):]) {
 		return 0, 0
 	}
 	from = len(text) - len(value)
@@ -188,8 +188,8 @@ func fieldAfter(text string, i int) (from, to int) {
 // schemesWithAt look like a user, as in npm:left-pad@1.3.0.
 var schemesWithAt = []string{"acct", "jsr", "mailto", "npm", "sip", "xmpp"}
 
-// passwordBefore finds the password in USER:PASSWORD@ without a scheme by the @ at text[i], as in the addresses of MySQL.
-func passwordBefore(text string, i int) (from, to int) {
+// findDSNPassword finds the password in USER:PASSWORD@ without a scheme by the @ at text[i], as in the addresses of MySQL.
+func findDSNPassword(text string, i int) (from, to int) {
 	const maxLength = 200 // keeps the time linear
 	word := text[max(0, i-maxLength):i]
 	word = word[strings.LastIndexAny(word, valueTerminators+"'")+1:]
@@ -198,7 +198,7 @@ func passwordBefore(text string, i int) (from, to int) {
 	}
 	user, password, _ := strings.Cut(word, ":")
 	isImage := strings.HasPrefix(text[i:], "@sha256:")
-	if user == "" || '0' <= user[0] && user[0] <= '9' || slices.Contains(schemesWithAt, user) || runStart(user, len(user), isNameByte) > 0 || strings.HasPrefix(password, "//") || isImage {
+	if user == "" || '0' <= user[0] && user[0] <= '9' || slices.Contains(schemesWithAt, user) || scanBackWhile(user, len(user), isNameByte) > 0 || strings.HasPrefix(password, "//") || isImage {
 		return 0, 0
 	}
 	rest := text[i:min(len(text), i+maxLength)] // the password may contain @
@@ -214,7 +214,7 @@ func findResultID(text string, i int) (from, to int) {
 		from = i + len("-call/")
 		return from, indexUnescaped(text, from, valueTerminators+"/?&:,;")
 	}
-	from, to = runStart(text, i, isIDByte), i+1
+	from, to = scanBackWhile(text, i, isIDByte), i+1
 	if i-from != nonceLength || strings.ContainsAny(text[from:i], "0189") { // base 32 has no such digits
 		return 0, 0
 	}

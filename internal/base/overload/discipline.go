@@ -16,9 +16,9 @@ import "time"
 const LIFOLogMessage = "clients leave soon after their wait ends, so the newest requests now start first until that stops; add capacity to serve them all"
 
 const (
-	// The order changes when the wasted slots add up to wasteThreshold. Each slot that was of use multiplies that sum by wasteDecay.
-	wasteThreshold = 2.5
-	wasteDecay     = 0.9
+	// The order changes when the wasted slots add up to wastedSlotsThreshold. Each slot that was of use multiplies that sum by wastedSlotsDecay.
+	wastedSlotsThreshold = 2.5
+	wastedSlotsDecay     = 0.9
 	// The change lasts for lifoDurationFactor times the patience of the clients after the last client has left. Trials that find no
 	// greater patience are as far apart.
 	lifoDurationFactor = 10
@@ -26,8 +26,8 @@ const (
 	timeoutMarginDivisor = 8
 )
 
-// Discipline belongs to one queue, whose lock guards it. The zero Discipline is first in, first out.
-type Discipline struct {
+// AdaptiveLIFO belongs to one queue, whose lock guards it. The zero Discipline is first in, first out.
+type AdaptiveLIFO struct {
 	// unanswered counts the clients that have left before their response, and answered those that have left during it.
 	unanswered, answered wastedSlots
 	change, trial        lifoPeriod
@@ -43,12 +43,12 @@ type wastedSlots struct {
 
 func (w *wastedSlots) add(stayed time.Duration) (enough bool) {
 	w.slots, w.longest = w.slots+1, max(w.longest, stayed)
-	return w.slots >= wasteThreshold
+	return w.slots >= wastedSlotsThreshold
 }
 
 func (w *wastedSlots) decay() {
-	w.slots *= wasteDecay
-	if w.slots < 1-wasteDecay {
+	w.slots *= wastedSlotsDecay
+	if w.slots < 1-wastedSlotsDecay {
 		*w = wastedSlots{}
 	}
 }
@@ -66,14 +66,14 @@ func (p lifoPeriod) skipsRequest(now, arrived time.Time) bool {
 }
 
 // RecordServed records that a client has stayed for its response.
-func (o *Discipline) RecordServed() {
+func (o *AdaptiveLIFO) RecordServed() {
 	o.unanswered.decay()
 	o.answered.decay()
 }
 
 // RecordAbandoned records that a client has left while its request ran, and reports whether the order has changed. answered means that
 // the response had begun. Do not call RecordAbandoned for a stream that only its client ends.
-func (o *Discipline) RecordAbandoned(now time.Time, waited, ran time.Duration, answered bool) (changed bool) {
+func (o *AdaptiveLIFO) RecordAbandoned(now time.Time, waited, ran time.Duration, answered bool) (changed bool) {
 	if waited <= ran { // it was not mainly the wait that took too long
 		return false
 	}
@@ -88,7 +88,7 @@ func (o *Discipline) RecordAbandoned(now time.Time, waited, ran time.Duration, a
 	return o.startLIFO(now, patience)
 }
 
-func (o *Discipline) recordLeftDuringResponse(now time.Time, stayed time.Duration) (changed bool) {
+func (o *AdaptiveLIFO) recordLeftDuringResponse(now time.Time, stayed time.Duration) (changed bool) {
 	if o.trial.active(now.Add(-stayed)) { // the trial may have made the wait longer
 		return false
 	}
@@ -107,7 +107,7 @@ func (o *Discipline) recordLeftDuringResponse(now time.Time, stayed time.Duratio
 }
 
 // RecordLeftQueue records that a client has left while its request waited, and reports whether the order has changed.
-func (o *Discipline) RecordLeftQueue(now, arrived time.Time) (changed bool) {
+func (o *AdaptiveLIFO) RecordLeftQueue(now, arrived time.Time) (changed bool) {
 	stayed := now.Sub(arrived)
 	switch active := o.change.active(now); {
 	case o.trial.active(now) && stayed >= o.trial.patience/2: // an earlier end has another reason
@@ -122,14 +122,14 @@ func (o *Discipline) RecordLeftQueue(now, arrived time.Time) (changed bool) {
 }
 
 // RecordTimeout records that the timeout of the queue has ended a wait for a slot.
-func (o *Discipline) RecordTimeout(now, arrived time.Time) {
+func (o *AdaptiveLIFO) RecordTimeout(now, arrived time.Time) {
 	if !o.change.active(arrived) && !o.trial.active(arrived) { // else the request may have been passed over
 		o.timedOut = now
 	}
 }
 
 // startLIFO begins or prolongs the change, and reports whether it has begun.
-func (o *Discipline) startLIFO(now time.Time, patience time.Duration) (begun bool) {
+func (o *AdaptiveLIFO) startLIFO(now time.Time, patience time.Duration) (begun bool) {
 	active := o.change.active(now)
 	if active {
 		patience = max(patience, o.change.patience)
@@ -139,6 +139,6 @@ func (o *Discipline) startLIFO(now time.Time, patience time.Duration) (begun boo
 }
 
 // NewestFirst reports whether the next slot goes to the newest request, and not to the oldest, which arrived at the time oldest.
-func (o *Discipline) NewestFirst(now, oldest time.Time) bool {
+func (o *AdaptiveLIFO) NewestFirst(now, oldest time.Time) bool {
 	return o.change.skipsRequest(now, oldest) || o.trial.skipsRequest(now, oldest)
 }

@@ -38,7 +38,7 @@ type simulation struct {
 
 func (s *simulation) run(length time.Duration) {
 	var (
-		o                Discipline
+		o                AdaptiveLIFO
 		waiting, running []*request
 	)
 	count := func(changed bool) {

@@ -15,10 +15,10 @@ var units = map[string]int64{
 	"Ki": 1 << 10, "Mi": 1 << 20, "Gi": 1 << 30, "Ti": 1 << 40, "Pi": 1 << 50, "Ei": 1 << 60,
 }
 
-// maxLength and maxExponent limit the effort for long numbers.
+// maxLength and maxExponentLength limit the effort for long numbers.
 const (
-	maxLength   = 64
-	maxExponent = len("e+18")
+	maxLength         = 64
+	maxExponentLength = len("e+18")
 )
 
 // Parse accepts the quantities of Kubernetes, such as 1048576, 512Mi, 1.5G, 129e6 and
@@ -31,7 +31,7 @@ func Parse(text string) (int64, error) {
 	exponent := strings.IndexAny(number, "eE")
 	switch {
 	case !known, milli && unit != "", len(number) > maxLength, strings.Trim(number, "0123456789.eE+-") != "",
-		exponent >= 0 && (unit != "" || milli || len(number)-exponent > maxExponent):
+		exponent >= 0 && (unit != "" || milli || len(number)-exponent > maxExponentLength):
 		return 0, ErrInvalid
 	}
 	amount, ok := new(big.Rat).SetString(number)

@@ -44,7 +44,7 @@ func CheckCPU(text string) *ValidationError {
 	if text == "" || valid && !strings.HasPrefix(unit, "M") {
 		return nil
 	}
-	digits, unit := split(text)
+	digits, unit := splitDigitsAndUnit(text)
 	if valid {
 		return &ValidationError{Text: fmt.Sprintf("%s means millions of cores: write %sm for thousandths of a core", unit, digits)}
 	}
@@ -68,7 +68,7 @@ func ExplainInvalid(text string) string {
 	if cause := spelling.ExplainInvalid(text); cause != "" {
 		return cause
 	}
-	digits, unit := split(text)
+	digits, unit := splitDigitsAndUnit(text)
 	letter := strings.TrimSuffix(strings.TrimSuffix(strings.ToUpper(unit), "B"), "I")
 	meant := digits + letter + "i"
 	switch _, ok := spelling.ParseNumber(digits); {
@@ -82,8 +82,8 @@ func ExplainInvalid(text string) string {
 	return ""
 }
 
-// split returns the digits at the start of text and what follows, both without white space.
-func split(text string) (digits, unit string) {
+// splitDigitsAndUnit returns the digits at the start of text and what follows, both without white space.
+func splitDigitsAndUnit(text string) (digits, unit string) {
 	text = strings.TrimSpace(text)
 	unit = strings.TrimLeft(text, "0123456789.")
 	digits = text[:len(text)-len(unit)]

@@ -21,7 +21,7 @@ func LoadFromProcessEnv(spec any, prefix string, lowerCase bool, env map[string]
 	environLock.Lock()
 	defer environLock.Unlock()
 	corrections := map[string]string{}
-	used, invalid = resolve(spec, prefix, lowerCase, env, func(s Setting, text string) {
+	used, invalid = resolveValues(spec, prefix, lowerCase, env, func(s Setting, text string) {
 		if found, ok := s.foundByEnvconfig(prefix); !ok || found != text {
 			corrections[prefix+"_"+strings.ToUpper(s.Names[0])] = text
 		}

@@ -48,9 +48,9 @@ func list(t reflect.Type) []Setting {
 	return all
 }
 
-// Environ returns the variables in environ, which has the format of os.Environ. If a
+// ParseEnviron returns the variables in environ, which has the format of os.Environ. If a
 // name occurs twice, the last value is used, as in os/exec.
-func Environ(environ []string) map[string]string {
+func ParseEnviron(environ []string) map[string]string {
 	env := make(map[string]string, len(environ))
 	for _, entry := range environ {
 		if name, value, ok := strings.Cut(entry, "="); ok {
@@ -79,8 +79,8 @@ func NewError(name, value, expected string) *Error {
 	return &Error{Name: name, Value: value, Expected: expected, Want: expected}
 }
 
-// maxErrorValue is the maximum length in bytes of a value in an error message.
-const maxErrorValue = 100
+// maxErrorValueLength is the maximum length in bytes of a value in an error message.
+const maxErrorValueLength = 100
 
 func (e *Error) Error() string {
 	expected := cmp.Or(e.Expected, e.Want)
@@ -88,8 +88,8 @@ func (e *Error) Error() string {
 		return fmt.Sprintf("%s is not set: expected %s", e.Name, expected)
 	}
 	value, more := mask.Secrets(e.Value), ""
-	if len(value) > maxErrorValue {
-		value, more = value[:maxErrorValue], "…"
+	if len(value) > maxErrorValueLength {
+		value, more = value[:maxErrorValueLength], "…"
 	}
 	return fmt.Sprintf("%s=%q%s: expected %s", e.Name, value, more, expected)
 }
@@ -103,11 +103,11 @@ func (e *Error) Error() string {
 // Load neither reads nor changes the environment of this process. For that, see LoadFromProcessEnv.
 func Load(spec any, prefix string, lowerCase bool, env map[string]string) (used map[string]Variable, invalid []*Error) {
 	fields := reflect.ValueOf(spec).Elem()
-	return resolve(spec, prefix, lowerCase, env, func(s Setting, text string) { setField(fields.FieldByName(s.Name), text) })
+	return resolveValues(spec, prefix, lowerCase, env, func(s Setting, text string) { setField(fields.FieldByName(s.Name), text) })
 }
 
-// resolve calls set for every setting, with its value or default as normalize returns it.
-func resolve(spec any, prefix string, lowerCase bool, env map[string]string, set func(Setting, string)) (used map[string]Variable, invalid []*Error) {
+// resolveValues calls set for every setting, with its value or default as normalize returns it.
+func resolveValues(spec any, prefix string, lowerCase bool, env map[string]string, set func(Setting, string)) (used map[string]Variable, invalid []*Error) {
 	used = map[string]Variable{}
 	for _, s := range List(spec) {
 		name := s.Names[0]
@@ -282,9 +282,9 @@ func ParseDuration(text string) (time.Duration, error) {
 	return d, nil
 }
 
-// Unknown returns the variables with the prefix that are not settings, with the setting
+// UnknownVariables returns the variables with the prefix that are not settings, with the setting
 // that was probably meant or "".
-func Unknown(spec any, prefix string, env map[string]string) map[string]string {
+func UnknownVariables(spec any, prefix string, env map[string]string) map[string]string {
 	var known []string
 	for _, s := range List(spec) {
 		for _, name := range s.Names {

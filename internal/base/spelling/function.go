@@ -10,7 +10,7 @@ func SuggestFunction(name string, known []string) (meant []string) {
 	short, _, _ := strings.Cut(name, ".")
 	for _, candidate := range known {
 		candidateShort, _, _ := strings.Cut(candidate, ".")
-		if short == "" || len(candidateShort) > maxLength {
+		if short == "" || len(candidateShort) > maxNameLength {
 			continue
 		}
 		errors := editDistance(short, candidateShort)

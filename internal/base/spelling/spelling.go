@@ -59,7 +59,7 @@ func ParseDuration(text string) (time.Duration, bool) {
 		var number, name string
 		number, rest = cutLeading(rest, "0123456789.")
 		name, rest = cutLeading(strings.TrimLeft(rest, " \t"), "abcdefghijklmnopqrstuvwxyz")
-		unit, times := unitOf(name)
+		unit, times := parseDurationUnit(name)
 		d, err := time.ParseDuration(number + unit)
 		if times == 0 || err != nil || d > (1<<63-1-total)/times {
 			return 0, false
@@ -78,8 +78,8 @@ func cutLeading(text, set string) (run, rest string) {
 	return text[:len(text)-len(rest)], rest
 }
 
-// unitOf returns a unit as a multiple of one of Go's. times is 0 if it is unknown.
-func unitOf(name string) (unit string, times time.Duration) {
+// parseDurationUnit returns a unit as a multiple of one of Go's. times is 0 if it is unknown.
+func parseDurationUnit(name string) (unit string, times time.Duration) {
 	switch name {
 	case "ns", "us":
 		return name, 1

@@ -32,13 +32,13 @@ func sameLetters(a, b string) bool {
 	return len(a) == len(b) && strings.Trim(a, b) == "" && strings.Trim(b, a) == ""
 }
 
-// maxLength is the maximum length of a known name without separators.
-const maxLength = 63
+// maxNameLength is the maximum length of a known name without separators.
+const maxNameLength = 63
 
 // editDistance returns how many letters must be inserted, deleted, replaced or swapped
 // with the next one to turn a into b.
 func editDistance(a, b string) int {
-	var rows [3][maxLength + 1]int
+	var rows [3][maxNameLength + 1]int
 	before, previous, current := rows[0][:len(b)+1], rows[1][:len(b)+1], rows[2][:len(b)+1]
 	for j := range previous {
 		previous[j] = j

@@ -7,9 +7,9 @@ import (
 
 var processStart = time.Now()
 
-// Now is time.Now for deadlines and durations, at half the cost: it reads only the monotonic clock. Its
+// MonotonicNow is time.Now for deadlines and durations, at half the cost: it reads only the monotonic clock. Its
 // time of day does not follow changes of the system's clock, and must not be shown.
-func Now() time.Time { return processStart.Add(time.Since(processStart)) }
+func MonotonicNow() time.Time { return processStart.Add(time.Since(processStart)) }
 
 // AppendSeconds appends a duration that is not negative in seconds, rounded to 1 to 9 decimals.
 func AppendSeconds(b []byte, d time.Duration, decimals int) []byte {

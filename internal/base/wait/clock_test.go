@@ -25,7 +25,7 @@ func TestAppendSeconds(t *testing.T) {
 }
 
 func TestNow(t *testing.T) {
-	before, now, after := time.Now(), Now(), time.Now()
+	before, now, after := time.Now(), MonotonicNow(), time.Now()
 	if now.Before(before) || now.After(after) {
 		t.Errorf("%s is not between %s and %s", now, before, after)
 	}

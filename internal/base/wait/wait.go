@@ -6,8 +6,8 @@ import (
 	"time"
 )
 
-// For returns nil after d, or the error of ctx if that is done first.
-func For(ctx context.Context, d time.Duration) error {
+// Sleep returns nil after d, or the error of ctx if that is done first.
+func Sleep(ctx context.Context, d time.Duration) error {
 	timer := time.NewTimer(d)
 	defer timer.Stop()
 	select {

@@ -12,7 +12,7 @@ const maxOvertakes = 16
 
 // clientState exists only while the client has a request that waits or runs.
 type clientState struct {
-	client  Client
+	client  ClientID
 	running int
 	waiting list.List // of entries, by ticket
 	// These are valid while a request waits.
@@ -44,9 +44,9 @@ func (h *clientHeap) Pop() any {
 	return a
 }
 
-func (l *List[T]) stateOf(c Client) *clientState {
+func (l *List[T]) stateOf(c ClientID) *clientState {
 	if l.clients == nil {
-		l.clients = map[Client]*clientState{}
+		l.clients = map[ClientID]*clientState{}
 	}
 	if l.clients[c] == nil {
 		l.clients[c] = &clientState{client: c}
@@ -54,14 +54,14 @@ func (l *List[T]) stateOf(c Client) *clientState {
 	return l.clients[c]
 }
 
-func (l *List[T]) closeIfUnused(a *clientState) {
+func (l *List[T]) removeClientIfUnused(a *clientState) {
 	if a.running == 0 && a.waiting.Len() == 0 {
 		delete(l.clients, a.client)
 	}
 }
 
 // addToClient adds a waiting request to the state of its client.
-func (l *List[T]) addToClient(e *Entry[T], c Client) {
+func (l *List[T]) addToClient(e *Entry[T], c ClientID) {
 	if c == NoClient {
 		return
 	}
@@ -92,11 +92,11 @@ func (l *List[T]) removeFromClient(e *Entry[T]) {
 	}
 	l.turns.Remove(a.inRotation)
 	heap.Remove(&l.longest, a.heapIndex)
-	l.closeIfUnused(a)
+	l.removeClientIfUnused(a)
 }
 
 // ReassignClients gives each waiting request another client.
-func (l *List[T]) ReassignClients(clientOf func(T) Client) {
+func (l *List[T]) ReassignClients(clientOf func(T) ClientID) {
 	for e := range walk[*Entry[T]](&l.all, fromFront) {
 		l.removeFromClient(e)
 	}
@@ -105,15 +105,15 @@ func (l *List[T]) ReassignClients(clientOf func(T) Client) {
 	}
 }
 
-// Started records that a request has got a slot, whether or not the request has waited. Ended must follow.
-func (l *List[T]) Started(c Client) {
+// RecordStart records that a request has got a slot, whether or not the request has waited. Ended must follow.
+func (l *List[T]) RecordStart(c ClientID) {
 	if c != NoClient {
 		l.stateOf(c).running++
 	}
 }
 
-// Ended records that a request has freed its slot, which ends the turn of its client.
-func (l *List[T]) Ended(c Client) {
+// RecordEnd records that a request has freed its slot, which ends the turn of its client.
+func (l *List[T]) RecordEnd(c ClientID) {
 	if c == NoClient {
 		return
 	}
@@ -121,7 +121,7 @@ func (l *List[T]) Ended(c Client) {
 	a.running--
 	switch {
 	case a.waiting.Len() == 0:
-		l.closeIfUnused(a)
+		l.removeClientIfUnused(a)
 	case l.direction == fromBack:
 		l.turns.MoveToFront(a.inRotation)
 	default:
@@ -136,7 +136,7 @@ func (l *List[T]) nextOfLeastServedClient(may func(T) bool) (best *Entry[T]) {
 		if best != nil && a.running >= best.state.running {
 			continue
 		}
-		if e := find(&a.waiting, l.direction, may); e != nil {
+		if e := firstEligible(&a.waiting, l.direction, may); e != nil {
 			best = e
 			if a.running == 0 {
 				break
@@ -146,10 +146,10 @@ func (l *List[T]) nextOfLeastServedClient(may func(T) bool) (best *Entry[T]) {
 	return best
 }
 
-// ToEvict returns the request that must leave a full list to admit one of the newcomer, or the zero T. That is the newest
+// EvictionCandidate returns the request that must leave a full list to admit one of the newcomer, or the zero T. That is the newest
 // request of the client that has most, unless the newcomer would then have more. No request must leave once there are over half
 // as many clients as requests, so that a client cannot empty the list by changing its identity.
-func (l *List[T]) ToEvict(newcomer Client) (request T) {
+func (l *List[T]) EvictionCandidate(newcomer ClientID) (request T) {
 	if newcomer == NoClient || len(l.longest) == 0 {
 		return request
 	}

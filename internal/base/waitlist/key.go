@@ -12,56 +12,56 @@ import (
 	"github.com/weir-run/weir/internal/base/spelling"
 )
 
-// Key is a value of fair_queue: Off, Address, or the canonical name of the header that identifies a client.
-type Key string
+// FairQueueKey is a value of fair_queue: Off, Address, or the canonical name of the header that identifies a client.
+type FairQueueKey string
 
 const (
-	Off     Key = ""
-	Address Key = "address"
+	KeyOff     FairQueueKey = ""
+	KeyAddress FairQueueKey = "address"
 )
 
-// Client identifies the sender of requests. It is a hash with a random seed, so it has a fixed size and reveals no secret.
-type Client uint64
+// ClientID identifies the sender of requests. It is a hash with a random seed, so it has a fixed size and reveals no secret.
+type ClientID uint64
 
 const (
 	// NoClient's requests take no turns.
-	NoClient Client = iota
-	// Anonymous is the client of all requests that lack the header.
-	Anonymous
+	NoClient ClientID = iota
+	// AnonymousClient is the client of all requests that lack the header.
+	AnonymousClient
 )
 
 // maxKeyLength is more than the name of any common header needs.
 const maxKeyLength = 100
 
 var (
-	errNoKey          = errors.New("address, or the name of a header such as Authorization; without a value, clients take no turns")
+	errInvalidKey     = errors.New("address, or the name of a header such as Authorization; without a value, clients take no turns")
 	errUnstableHeader = errors.New("address, or a header that identifies a client; this header describes a request or its connection")
 
 	// unstableHeaders change with each request, or on the way from the gateway to the pod.
 	unstableHeaders = []string{
 		"Host", "Connection", "Keep-Alive", "Upgrade", "Te", "Trailer", "Transfer-Encoding", "Content-Length", "Expect", "Date",
-		"Proxy-Authorization", "Traceparent", contract.HeaderCallID, contract.HeaderStartTime, contract.HeaderPeer,
+		"Proxy-Authorization", "Traceparent", contract.HeaderCallID, contract.HeaderStartTime, contract.HeaderPeerAddress,
 	}
 
 	seed = maphash.MakeSeed()
 )
 
 // ParseKey reads fair_queue. With an error, which says what was expected, the Key is Off.
-func ParseKey(text string) (Key, error) {
+func ParseKey(text string) (FairQueueKey, error) {
 	text = strings.TrimSpace(text)
 	_, isBool := spelling.ParseBool(text)
 	name := http.CanonicalHeaderKey(text)
 	switch {
 	case text == "":
-		return Off, nil
-	case strings.EqualFold(text, string(Address)):
-		return Address, nil
+		return KeyOff, nil
+	case strings.EqualFold(text, string(KeyAddress)):
+		return KeyAddress, nil
 	case isBool, name == "None", len(text) > maxKeyLength, strings.ContainsFunc(text, isInvalidInName):
-		return Off, errNoKey
+		return KeyOff, errInvalidKey
 	case slices.Contains(unstableHeaders, name):
-		return Off, errUnstableHeader
+		return KeyOff, errUnstableHeader
 	}
-	return Key(name), nil
+	return FairQueueKey(name), nil
 }
 
 func isInvalidInName(c rune) bool {
@@ -72,38 +72,38 @@ func isInvalidInName(c rune) bool {
 // caller to X-Forwarded-For. A request thus has the same client in the gateway and in the pod.
 //
 // Of X-Forwarded-For, only the entry of the nearest proxy counts, because a client can write all earlier entries.
-func (k Key) ClientOf(r *http.Request, viaGateway bool) Client {
+func (k FairQueueKey) ClientOf(r *http.Request, viaGateway bool) ClientID {
 	switch {
-	case k == Off:
+	case k == KeyOff:
 		return NoClient
 	case k.IsAddress():
-		return clientNamed(k.address(r, viaGateway))
+		return hashClientName(k.clientAddress(r, viaGateway))
 	}
-	return clientNamed(r.Header.Get(string(k)))
+	return hashClientName(r.Header.Get(string(k)))
 }
 
 // IsAddress reports whether k identifies clients by their address.
-func (k Key) IsAddress() bool { return k == Address || k == contract.HeaderForwardedFor }
+func (k FairQueueKey) IsAddress() bool { return k == KeyAddress || k == contract.HeaderForwardedFor }
 
 // ForwardedClient returns whom the first entry of X-Forwarded-For names. Anybody can write that, so it must decide no turn.
-func ForwardedClient(r *http.Request) Client {
+func ForwardedClient(r *http.Request) ClientID {
 	first, _, _ := strings.Cut(r.Header.Get(contract.HeaderForwardedFor), ",")
-	return clientNamed(withoutPort(strings.TrimSpace(first)))
+	return hashClientName(withoutPort(strings.TrimSpace(first)))
 }
 
-func clientNamed(name string) Client {
+func hashClientName(name string) ClientID {
 	if name == "" {
-		return Anonymous
+		return AnonymousClient
 	}
-	return max(Anonymous+1, Client(maphash.String(seed, name)))
+	return max(AnonymousClient+1, ClientID(maphash.String(seed, name)))
 }
 
-func (k Key) address(r *http.Request, viaGateway bool) string {
+func (k FairQueueKey) clientAddress(r *http.Request, viaGateway bool) string {
 	caller, proxied := r.RemoteAddr, strings.Join(r.Header[contract.HeaderForwardedFor], ",")
 	if viaGateway {
 		proxied, caller = cutLast(proxied)
 	}
-	if _, last := cutLast(proxied); k != Address && last != "" {
+	if _, last := cutLast(proxied); k != KeyAddress && last != "" {
 		caller = last
 	}
 	return withoutPort(caller)

@@ -26,11 +26,11 @@ type Entry[T any] struct {
 
 // List has waiting requests. Set Discipline before use. The lock of the owner guards both.
 type List[T any] struct {
-	Discipline *overload.Discipline
+	Discipline *overload.AdaptiveLIFO
 
 	all list.List // of *Entry[T], by ticket
 
-	clients map[Client]*clientState
+	clients map[ClientID]*clientState
 	turns   list.List // of the clients with waiting requests
 	longest clientHeap
 	// lead is limited by maxOvertakes. It changes by leadStep when chosen, the last result of Next, leaves the list.
@@ -64,8 +64,8 @@ func walk[V any](l *list.List, d direction) iter.Seq[V] {
 	}
 }
 
-// find returns the first entry whose request may start, or nil.
-func find[T any](l *list.List, d direction, may func(T) bool) *Entry[T] {
+// firstEligible returns the first entry whose request may start, or nil.
+func firstEligible[T any](l *list.List, d direction, may func(T) bool) *Entry[T] {
 	for e := range walk[*Entry[T]](l, d) {
 		if may == nil || may(e.value) {
 			return e
@@ -91,7 +91,7 @@ func insert[T any](l *list.List, e *Entry[T]) *list.Element {
 func (l *List[T]) Len() int { return l.all.Len() }
 
 // Add lets a request wait. Tickets rise in order of arrival, so a request that returns with its ticket gets its place back.
-func (l *List[T]) Add(request T, c Client, ticket uint64, arrival time.Time) *Entry[T] {
+func (l *List[T]) Add(request T, c ClientID, ticket uint64, arrival time.Time) *Entry[T] {
 	e := &Entry[T]{value: request, ticket: ticket, arrival: arrival}
 	e.inAll = insert(&l.all, e)
 	l.addToClient(e, c)
@@ -121,8 +121,8 @@ func (l *List[T]) Oldest() (request T) {
 // All yields the requests, oldest first. The current request may be removed.
 func (l *List[T]) All(yield func(T) bool) { l.each(fromFront, yield) }
 
-// InOrder is All, but begins with the newest request under overload. It is for requests that do not compete for a slot.
-func (l *List[T]) InOrder(now time.Time) iter.Seq[T] {
+// InServiceOrder is All, but begins with the newest request under overload. It is for requests that do not compete for a slot.
+func (l *List[T]) InServiceOrder(now time.Time) iter.Seq[T] {
 	return func(yield func(T) bool) {
 		if e := l.all.Front(); e != nil {
 			l.each(l.directionAt(now, e.Value.(*Entry[T])), yield)
@@ -145,13 +145,13 @@ func (l *List[T]) directionAt(now time.Time, oldest *Entry[T]) direction {
 // Next returns the request that gets a free slot, or the zero T. The request stays in the list. may says whether a request
 // can use that slot; nil means that all can.
 func (l *List[T]) Next(now time.Time, may func(T) bool) (request T) {
-	oldest := find(&l.all, fromFront, may)
+	oldest := firstEligible(&l.all, fromFront, may)
 	if oldest == nil {
 		return request
 	}
 	l.direction = l.directionAt(now, oldest)
 	if oldest.state == nil {
-		return find(&l.all, l.direction, may).value
+		return firstEligible(&l.all, l.direction, may).value
 	}
 	l.chosen, l.leadStep = oldest, -1
 	if l.lead < maxOvertakes || l.direction == fromBack {

@@ -12,7 +12,7 @@ import (
 )
 
 type request struct {
-	client Client
+	client ClientID
 	entry  *Entry[*request]
 }
 
@@ -23,14 +23,14 @@ type queue struct {
 }
 
 func newQueue(clients string) *queue {
-	q := &queue{List: List[*request]{Discipline: new(overload.Discipline)}}
+	q := &queue{List: List[*request]{Discipline: new(overload.AdaptiveLIFO)}}
 	for _, c := range clients {
-		q.add(Client(c))
+		q.add(ClientID(c))
 	}
 	return q
 }
 
-func (q *queue) add(c Client) *request {
+func (q *queue) add(c ClientID) *request {
 	r := &request{client: c}
 	q.tickets++
 	r.entry = q.Add(r, c, q.tickets, time.Now())
@@ -40,7 +40,7 @@ func (q *queue) add(c Client) *request {
 func (q *queue) start() *request {
 	r := q.Next(time.Now(), nil)
 	q.Remove(r.entry)
-	q.Started(r.client)
+	q.RecordStart(r.client)
 	return r
 }
 
@@ -48,7 +48,7 @@ func (q *queue) start() *request {
 func (q *queue) drain() (order string) {
 	for q.Len() > 0 {
 		r := q.start()
-		q.Ended(r.client)
+		q.RecordEnd(r.client)
 		order += string(rune(r.client))
 	}
 	return order
@@ -62,8 +62,8 @@ func TestClientsTakeTurns(t *testing.T) {
 
 func TestFewestRunningGoesFirst(t *testing.T) {
 	q := newQueue("aabb")
-	q.Started('a')
-	q.Started('a')
+	q.RecordStart('a')
+	q.RecordStart('a')
 	if first, second := q.start(), q.start(); first.client != 'b' || second.client != 'b' {
 		t.Error("the client with more slots has got another")
 	}
@@ -72,16 +72,16 @@ func TestFewestRunningGoesFirst(t *testing.T) {
 func TestChangingIdentityGainsLittle(t *testing.T) {
 	const honest = 100
 	q := newQueue(strings.Repeat("a", honest))
-	for i := range Client(1000) {
+	for i := range ClientID(1000) {
 		q.add(1000 + i)
 	}
 	if first := string([]rune(q.drain())[:2*honest+maxOvertakes]); strings.Count(first, "a") != honest {
 		t.Errorf("only %d of the earlier requests have run", strings.Count(first, "a"))
 	}
 	q = newQueue(strings.Repeat("a", honest))
-	c := Client(1000)
-	for ; q.ToEvict(c) != nil; c++ {
-		q.Remove(q.ToEvict(c).entry)
+	c := ClientID(1000)
+	for ; q.EvictionCandidate(c) != nil; c++ {
+		q.Remove(q.EvictionCandidate(c).entry)
 		q.add(c)
 	}
 	if c-1000 != honest/2 {
@@ -92,10 +92,10 @@ func TestChangingIdentityGainsLittle(t *testing.T) {
 func TestSurplus(t *testing.T) {
 	q := newQueue("aabba")
 	newest := q.add('a')
-	if q.ToEvict('c') != newest || q.ToEvict('b') != newest || q.ToEvict('a') != nil || q.ToEvict(NoClient) != nil {
+	if q.EvictionCandidate('c') != newest || q.EvictionCandidate('b') != newest || q.EvictionCandidate('a') != nil || q.EvictionCandidate(NoClient) != nil {
 		t.Error("not the newest request of the client that has most, for the others only")
 	}
-	if newQueue("aaabb").ToEvict('b') != nil {
+	if newQueue("aaabb").EvictionCandidate('b') != nil {
 		t.Error("two clients would displace each other")
 	}
 }
@@ -108,7 +108,7 @@ func TestRandom(t *testing.T) {
 		waiting := slices.Collect(q.All)
 		switch op := random.IntN(8); {
 		case op < 4 && i < 20000 && q.Len() < 50:
-			q.add(Client(random.IntN(1 + random.IntN(20))))
+			q.add(ClientID(random.IntN(1 + random.IntN(20))))
 		case op == 4 && q.Len() > 0:
 			q.Remove(waiting[random.IntN(len(waiting))].entry)
 		case op < 7 && q.Len() > 0 && len(running) < 8:
@@ -118,7 +118,7 @@ func TestRandom(t *testing.T) {
 				t.Fatal("a request has passed another of its client")
 			}
 		case len(running) > 0:
-			q.Ended(running[0].client)
+			q.RecordEnd(running[0].client)
 			running = running[1:]
 		}
 		for _, a := range q.clients {
@@ -133,30 +133,30 @@ func TestRandom(t *testing.T) {
 }
 
 func TestGatewayAndPodSeeTheSameClient(t *testing.T) {
-	client := func(k Key, peer, forwarded string, viaGateway bool) Client {
+	client := func(k FairQueueKey, peer, forwarded string, viaGateway bool) ClientID {
 		return k.ClientOf(&http.Request{RemoteAddr: peer, Header: http.Header{"X-Forwarded-For": {forwarded}}}, viaGateway)
 	}
 	for _, c := range []struct {
-		key                          Key
+		key                          FairQueueKey
 		peer, forwarded, inPod, want string
 	}{
-		{Address, "192.0.2.1:5", "", "192.0.2.1", "192.0.2.1"},
-		{Address, "[2001:db8::1]:5", "forged", "forged, 2001:db8::1", "2001:db8::1"},
+		{KeyAddress, "192.0.2.1:5", "", "192.0.2.1", "192.0.2.1"},
+		{KeyAddress, "[2001:db8::1]:5", "forged", "forged, 2001:db8::1", "2001:db8::1"},
 		{"X-Forwarded-For", "192.0.2.1:5", "", "192.0.2.1", "192.0.2.1"},
 		{"X-Forwarded-For", "192.0.2.1:5", "forged, 192.0.2.2:7", "forged, 192.0.2.2:7, 192.0.2.1", "192.0.2.2"},
 	} {
-		want := client(Address, c.want, "", false)
-		if want <= Anonymous || client(c.key, c.peer, c.forwarded, false) != want || client(c.key, "10.0.0.1:9", c.inPod, true) != want {
+		want := client(KeyAddress, c.want, "", false)
+		if want <= AnonymousClient || client(c.key, c.peer, c.forwarded, false) != want || client(c.key, "10.0.0.1:9", c.inPod, true) != want {
 			t.Errorf("%+v", c)
 		}
 	}
 }
 
 func FuzzParseKey(f *testing.F) {
-	for text, want := range map[string]Key{
-		"": Off, " Address ": Address, "x-api-key": "X-Api-Key", "true": Off, "off": Off, "a b": Off, "a,b": Off, "host": Off, "X-Call-Id": Off,
+	for text, want := range map[string]FairQueueKey{
+		"": KeyOff, " Address ": KeyAddress, "x-api-key": "X-Api-Key", "true": KeyOff, "off": KeyOff, "a b": KeyOff, "a,b": KeyOff, "host": KeyOff, "X-Call-Id": KeyOff,
 	} {
-		if key, err := ParseKey(text); key != want || (err != nil) != (want == Off && text != "") {
+		if key, err := ParseKey(text); key != want || (err != nil) != (want == KeyOff && text != "") {
 			f.Errorf("%q: %q, %v", text, key, err)
 		}
 		f.Add(text)

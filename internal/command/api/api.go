@@ -43,9 +43,9 @@ type Config struct {
 	// Logs reads the logs of functions. The default is Deployer.
 	Logs LogReader
 	// Async returns the queue of asynchronous calls, or why it is not open. If nil, they are rejected.
-	Async func(context.Context) (Async, error)
+	Async func(context.Context) (AsyncQueue, error)
 	// Retries describes the asynchronous calls of a function that wait for a retry. May be nil.
-	Retries func(function.Ref) queue.Retries
+	Retries func(function.Ref) queue.RetryStats
 	// Progress counts the asynchronous calls of a function. May be nil.
 	Progress func(function.Ref) queue.Progress
 	// AsyncMaxBody limits the body of an asynchronous call, in bytes. 0 selects DefaultAsyncMaxBody.
@@ -94,9 +94,9 @@ func New(g *gateway.Gateway, cfg Config) *API {
 	if cfg.Logs == nil {
 		cfg.Logs = cfg.Deployer
 	}
-	a := &API{cfg: cfg, gateway: g, closed: g.Dispatch().Context(), auth: newAuthenticator(cfg.User, cfg.Password, cfg.Token),
+	a := &API{cfg: cfg, gateway: g, closed: g.Dispatchers().Context(), auth: newAuthenticator(cfg.User, cfg.Password, cfg.Token),
 		own: map[function.Ref]bool{{Name: "localhost"}: true}, ownLocal: map[function.Ref]bool{}, logSlots: make(streamSlots, maxLogStreams)}
-	a.feed = statusFeed{api: a, slots: make(streamSlots, maxStreams)}
+	a.feed = statusFeed{api: a, slots: make(streamSlots, maxEventStreams)}
 	for _, host := range cfg.Hosts {
 		host = hostName(host)
 		if ref, ok := parseLocalhost(host); ok {
@@ -122,7 +122,7 @@ func (a *API) wake(w http.ResponseWriter, r *request) {
 		return
 	}
 	running := r.entry.StartedPods() > 0
-	a.gateway.Dispatch().Wake(r.entry) // restarts the idle time of a running function
+	a.gateway.Dispatchers().Wake(r.entry) // restarts the idle time of a running function
 	switch {
 	case r.Method == http.MethodPost: // as SlimFaas does
 		w.WriteHeader(http.StatusNoContent)
@@ -136,12 +136,12 @@ func (a *API) wake(w http.ResponseWriter, r *request) {
 // wakeAll is wake for all functions that are not stopped.
 func (a *API) wakeAll(w http.ResponseWriter, _ *request) {
 	if !a.synced() {
-		writeUnsynced(w)
+		writeNotSyncedError(w)
 		return
 	}
 	for e := range a.cfg.Fleet.All() {
 		if !e.Function().Spec.Stopped {
-			a.gateway.Dispatch().Wake(e)
+			a.gateway.Dispatchers().Wake(e)
 		}
 	}
 	w.WriteHeader(http.StatusNoContent)
@@ -151,9 +151,9 @@ func (a *API) wakeAll(w http.ResponseWriter, _ *request) {
 func (a *API) healthz(w http.ResponseWriter, _ *request) {
 	switch {
 	case a.gateway.Draining():
-		gateway.WriteError(w, &gateway.ErrorResponse{Status: http.StatusServiceUnavailable, Reason: string(dispatch.ReasonStopping), Text: "draining"})
+		gateway.WriteError(w, &gateway.ErrorResponse{Status: http.StatusServiceUnavailable, Reason: string(dispatch.ReasonShuttingDown), Text: "draining"})
 	case !a.gateway.Ready():
-		writeUnsynced(w)
+		writeNotSyncedError(w)
 	case a.cfg.Conflict("") != "":
 		gateway.WriteText(w, http.StatusServiceUnavailable, a.cfg.Conflict(""))
 	default:

@@ -14,8 +14,8 @@ import (
 	"github.com/weir-run/weir/internal/scale/queue"
 )
 
-// Async is the queue of asynchronous calls. queue.Queue implements it and describes the methods.
-type Async interface {
+// AsyncQueue is the queue of asynchronous calls. queue.Queue implements it and describes the methods.
+type AsyncQueue interface {
 	CheckCallback(url string) error
 	CallbackFunction(url string) (ref function.Ref, own bool)
 	Submit(ctx context.Context, m *queue.Message, key string) (id queue.ID, duplicate bool, err error)
@@ -24,7 +24,7 @@ type Async interface {
 	Cancel(ctx context.Context, id queue.ID) (queue.Call, error)
 	CancelByCallID(ctx context.Context, callID string) (queue.Call, error)
 	Calls(ctx context.Context, ref function.Ref, after uint64, n int) (queue.CallPage, error)
-	LastResult(ctx context.Context) (uint64, error)
+	LastResultPosition(ctx context.Context) (uint64, error)
 	Results(ctx context.Context, ref function.Ref, callIDPrefix string, after uint64) (queue.ResultPage, error)
 	DeadLetters(ctx context.Context, ref function.Ref, after uint64, n int) ([]queue.DeadLetter, error)
 	DeadLetter(ctx context.Context, id queue.ID) (queue.DeadLetter, error)
@@ -36,9 +36,9 @@ type Async interface {
 const (
 	// DefaultAsyncMaxBody is the limit of OpenFaaS's queue.
 	DefaultAsyncMaxBody = 1 << 20
-	// queueTimeout limits one operation of the queue, so that clients learn in
+	// queueOperationTimeout limits one operation of the queue, so that clients learn in
 	// time that the store is unavailable.
-	queueTimeout = 10 * time.Second
+	queueOperationTimeout = 10 * time.Second
 	// maxIdempotencyKey limits a client's Idempotency-Key.
 	maxIdempotencyKey = 255
 	// storeRetryAfterSeconds is the Retry-After header if the store is full or unavailable,
@@ -55,14 +55,14 @@ const (
 
 const noQueueText = "weir has no queue for asynchronous calls, because neither WEIR_DATA_DIR nor WEIR_NATS_URL is set"
 
-// withQueue returns a handler that calls handle with the open queue and a context with queueTimeout.
-func withQueue(handle func(*API, context.Context, Async, http.ResponseWriter, *request)) handlerFunc {
+// withQueue returns a handler that calls handle with the open queue and a context with queueOperationTimeout.
+func withQueue(handle func(*API, context.Context, AsyncQueue, http.ResponseWriter, *request)) handlerFunc {
 	return func(a *API, w http.ResponseWriter, r *request) {
 		if a.cfg.Async == nil {
 			gateway.WriteError(w, &gateway.ErrorResponse{Status: http.StatusServiceUnavailable, Reason: contract.ErrorNoQueue, Text: noQueueText})
 			return
 		}
-		ctx, cancel := context.WithTimeout(r.Context(), queueTimeout)
+		ctx, cancel := context.WithTimeout(r.Context(), queueOperationTimeout)
 		defer cancel()
 		q, err := a.cfg.Async(ctx)
 		if err != nil {
@@ -73,9 +73,9 @@ func withQueue(handle func(*API, context.Context, Async, http.ResponseWriter, *r
 	}
 }
 
-// withCall is withQueue for paths with the ID of a call.
-func withCall(handle func(*API, context.Context, Async, http.ResponseWriter, *request, queue.ID)) handlerFunc {
-	return withQueue(func(a *API, ctx context.Context, q Async, w http.ResponseWriter, r *request) {
+// withCallID is withQueue for paths with the ID of a call.
+func withCallID(handle func(*API, context.Context, AsyncQueue, http.ResponseWriter, *request, queue.ID)) handlerFunc {
+	return withQueue(func(a *API, ctx context.Context, q AsyncQueue, w http.ResponseWriter, r *request) {
 		id, err := queue.ParseID(r.name)
 		if err != nil {
 			gateway.WriteText(w, http.StatusNotFound, fmt.Sprintf("no such call: %.64q: %v", r.name, err))
@@ -85,7 +85,7 @@ func withCall(handle func(*API, context.Context, Async, http.ResponseWriter, *re
 	})
 }
 
-func (a *API) showCall(ctx context.Context, q Async, w http.ResponseWriter, r *request, id queue.ID) {
+func (a *API) showCall(ctx context.Context, q AsyncQueue, w http.ResponseWriter, r *request, id queue.ID) {
 	call, err := q.Call(ctx, id)
 	// Errors show nothing of a function, and a page that polls needs to read them.
 	if err == nil && !a.allowsCORS(r.Request, call.Function) {
@@ -94,7 +94,7 @@ func (a *API) showCall(ctx context.Context, q Async, w http.ResponseWriter, r *r
 	a.writeResult(w, call, err)
 }
 
-func (a *API) showRequest(ctx context.Context, q Async, w http.ResponseWriter, _ *request, id queue.ID) {
+func (a *API) showRequest(ctx context.Context, q AsyncQueue, w http.ResponseWriter, _ *request, id queue.ID) {
 	request, err := q.Request(ctx, id)
 	if errors.Is(err, queue.ErrNotFound) {
 		gateway.WriteText(w, http.StatusNotFound, "no such request: weir keeps it only until the call ends, or with its dead letter")
@@ -119,7 +119,7 @@ const (
 )
 
 // listCalls lists the calls of a function that have not ended.
-func (a *API) listCalls(ctx context.Context, q Async, w http.ResponseWriter, r *request) {
+func (a *API) listCalls(ctx context.Context, q AsyncQueue, w http.ResponseWriter, r *request) {
 	ref, after, n, err := a.parsePage(r)
 	switch {
 	case err != nil:
@@ -133,7 +133,7 @@ func (a *API) listCalls(ctx context.Context, q Async, w http.ResponseWriter, r *
 }
 
 // listResults lists the calls of a function that have ended. Without after, it only says where the list ends now.
-func (a *API) listResults(ctx context.Context, q Async, w http.ResponseWriter, r *request) {
+func (a *API) listResults(ctx context.Context, q AsyncQueue, w http.ResponseWriter, r *request) {
 	ref, after, _, err := a.parsePage(r)
 	switch query := r.URL.Query(); {
 	case err != nil:
@@ -141,7 +141,7 @@ func (a *API) listResults(ctx context.Context, q Async, w http.ResponseWriter, r
 	case ref == function.Ref{}:
 		gateway.WriteText(w, http.StatusBadRequest, "expected the query parameter function=NAME")
 	case query.Get("after") == "":
-		last, err := q.LastResult(ctx)
+		last, err := q.LastResultPosition(ctx)
 		a.writeResult(w, queue.ResultPage{Calls: []queue.Call{}, Next: last}, err)
 	default:
 		page, err := q.Results(ctx, ref, query.Get("callIdPrefix"), after)
@@ -157,7 +157,7 @@ type deadLetterList struct {
 }
 
 // serveDeadLetters lists dead letters, or sends a page of them again.
-func (a *API) serveDeadLetters(ctx context.Context, q Async, w http.ResponseWriter, r *request) {
+func (a *API) serveDeadLetters(ctx context.Context, q AsyncQueue, w http.ResponseWriter, r *request) {
 	ref, after, n, err := a.parsePage(r)
 	if err != nil {
 		gateway.WriteText(w, http.StatusBadRequest, err.Error())
@@ -165,7 +165,7 @@ func (a *API) serveDeadLetters(ctx context.Context, q Async, w http.ResponseWrit
 	}
 	letters, err := q.DeadLetters(ctx, ref, after, n)
 	if r.Method == http.MethodPost && err == nil {
-		writeJSON(w, a.resend(ctx, q, letters, n))
+		writeJSON(w, a.resendDeadLetters(ctx, q, letters, n))
 		return
 	}
 	list := deadLetterList{DeadLetters: letters}
@@ -178,8 +178,8 @@ func (a *API) serveDeadLetters(ctx context.Context, q Async, w http.ResponseWrit
 	a.writeResult(w, list, err)
 }
 
-// resentPage is the result of sending a page of dead letters again.
-type resentPage struct {
+// resendResult is the result of sending a page of dead letters again.
+type resendResult struct {
 	Resent int `json:"resent"`
 	// Failed has the reasons why others are still dead letters, by ID.
 	Failed map[string]string `json:"failed,omitempty"`
@@ -187,8 +187,8 @@ type resentPage struct {
 	Next uint64 `json:"next,omitempty"`
 }
 
-func (a *API) resend(ctx context.Context, q Async, letters []queue.DeadLetter, n int) resentPage {
-	page := resentPage{Failed: map[string]string{}}
+func (a *API) resendDeadLetters(ctx context.Context, q AsyncQueue, letters []queue.DeadLetter, n int) resendResult {
+	page := resendResult{Failed: map[string]string{}}
 	for _, letter := range letters {
 		id, err := queue.ParseID(letter.ID)
 		if err == nil {
@@ -232,7 +232,7 @@ func (a *API) parsePage(r *request) (ref function.Ref, after uint64, n int, err 
 }
 
 // serveDeadLetter returns a dead letter, sends it again, or deletes it.
-func (a *API) serveDeadLetter(ctx context.Context, q Async, w http.ResponseWriter, r *request, id queue.ID) {
+func (a *API) serveDeadLetter(ctx context.Context, q AsyncQueue, w http.ResponseWriter, r *request, id queue.ID) {
 	var letter queue.DeadLetter
 	var resent queue.ID
 	var err error

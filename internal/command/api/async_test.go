@@ -20,7 +20,7 @@ import (
 
 // fakeAsync is an Async that records its calls and returns err.
 type fakeAsync struct {
-	Async // for the methods that no test calls
+	AsyncQueue // for the methods that no test calls
 
 	mu        sync.Mutex
 	messages  []*queue.Message
@@ -90,15 +90,15 @@ func (a *fakeAsync) takeMessage(t *testing.T) *queue.Message {
 }
 
 func (a *fakeAsync) Call(_ context.Context, id queue.ID) (queue.Call, error) {
-	return queue.Call{ID: id.String(), State: queue.Running}, a.record("status %s", id)
+	return queue.Call{ID: id.String(), State: queue.StateRunning}, a.record("status %s", id)
 }
 
 func (a *fakeAsync) Cancel(_ context.Context, id queue.ID) (queue.Call, error) {
-	return queue.Call{ID: id.String(), State: queue.Failed, Reason: "cancelled"}, a.record("cancel %s", id)
+	return queue.Call{ID: id.String(), State: queue.StateFailed, Reason: "cancelled"}, a.record("cancel %s", id)
 }
 
 func (a *fakeAsync) CancelByCallID(_ context.Context, callID string) (queue.Call, error) {
-	return queue.Call{CallID: callID, State: queue.Failed, Reason: "cancelled"}, a.record("search %s", callID)
+	return queue.Call{CallID: callID, State: queue.StateFailed, Reason: "cancelled"}, a.record("search %s", callID)
 }
 
 func (a *fakeAsync) DeadLetters(_ context.Context, ref function.Ref, after uint64, n int) ([]queue.DeadLetter, error) {
@@ -107,7 +107,7 @@ func (a *fakeAsync) DeadLetters(_ context.Context, ref function.Ref, after uint6
 }
 
 func (a *fakeAsync) DeadLetter(_ context.Context, id queue.ID) (queue.DeadLetter, error) {
-	return queue.DeadLetter{Call: queue.Call{ID: id.String(), State: queue.Dead}, Number: 9, Body: []byte("x")}, a.record("letter %s", id)
+	return queue.DeadLetter{Call: queue.Call{ID: id.String(), State: queue.StateDead}, Number: 9, Body: []byte("x")}, a.record("letter %s", id)
 }
 
 func (*fakeAsync) Calls(context.Context, function.Ref, uint64, int) (queue.CallPage, error) {
@@ -135,8 +135,8 @@ func (*fakeAsync) CheckCallback(url string) error {
 func (*fakeAsync) CallbackFunction(string) (ref function.Ref, own bool) { return ref, false }
 
 // opened returns a Config.Async for a queue that is open.
-func opened(q Async) func(context.Context) (Async, error) {
-	return func(context.Context) (Async, error) { return q, nil }
+func opened(q AsyncQueue) func(context.Context) (AsyncQueue, error) {
+	return func(context.Context) (AsyncQueue, error) { return q, nil }
 }
 
 func newAsyncFixture(t testing.TB, change func(*testConfig)) (*apiFixture, *fakeAsync) {
@@ -258,7 +258,7 @@ func TestInvalidSubmit(t *testing.T) {
 			t.Errorf("%q: %d", body, rec.Code)
 		}
 	}
-	if load := a.Dispatch().For(a.fleet.Get(function.Ref{Name: "echo", Namespace: "fn"})).Load(); load != (dispatch.Load{}) {
+	if load := a.Dispatchers().DispatcherFor(a.fleet.Get(function.Ref{Name: "echo", Namespace: "fn"})).Load(); load != (dispatch.Load{}) {
 		t.Errorf("the calls have left %+v", load)
 	}
 }
@@ -266,7 +266,7 @@ func TestInvalidSubmit(t *testing.T) {
 // TestQueueNotOpen: all routes of the queue ask the client to try again.
 func TestQueueNotOpen(t *testing.T) {
 	a, _ := newAsyncFixture(t, func(c *testConfig) {
-		c.Async = func(context.Context) (Async, error) { return nil, queue.ErrNotOpen }
+		c.Async = func(context.Context) (AsyncQueue, error) { return nil, queue.ErrNotOpen }
 	})
 	for _, path := range []string{"/async-function/echo", "/async-call/" + fakeID.String(), "/system/async-calls?function=echo", "/system/dead-letters"} {
 		rec := a.request("GET", path, "", withPassword)
@@ -420,14 +420,14 @@ func TestResendDeadLetters(t *testing.T) {
 	}
 	for _, c := range []struct {
 		query, calls string
-		want         resentPage
+		want         resendResult
 	}{
-		{"?function=echo&limit=2", "letters echo.fn 0 2; resend " + fakeID.String(), resentPage{Resent: 1, Next: 11}},
-		{"?after=3", "letters . 3 100; resend " + fakeID.String() + "; resend " + fakeID.String(), resentPage{Resent: 2}},
+		{"?function=echo&limit=2", "letters echo.fn 0 2; resend " + fakeID.String(), resendResult{Resent: 1, Next: 11}},
+		{"?after=3", "letters . 3 100; resend " + fakeID.String() + "; resend " + fakeID.String(), resendResult{Resent: 2}},
 	} {
 		c.want.Failed = map[string]string{undecodableID.String(): "the dead letter cannot be decoded; GET shows it, DELETE deletes it"}
 		rec := a.request("POST", "/system/dead-letters"+c.query, "", withPassword)
-		var got resentPage
+		var got resendResult
 		if err := json.Unmarshal(rec.Body.Bytes(), &got); err != nil {
 			t.Fatal(err)
 		}

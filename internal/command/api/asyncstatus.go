@@ -18,7 +18,7 @@ type AsyncStatus struct {
 
 // RetryStatus describes the calls that wait for a retry.
 type RetryStatus struct {
-	queue.Retries
+	queue.RetryStats
 	// Why and Advice are set while retries are slowed. Only the server knows how its user writes a label.
 	Why    string `json:"why,omitempty"`
 	Advice string `json:"advice,omitempty"`
@@ -35,11 +35,11 @@ func (a *API) AsyncStatus(ref function.Ref) (s AsyncStatus) {
 	return s
 }
 
-func explainRetries(r queue.Retries) RetryStatus {
+func explainRetries(r queue.RetryStats) RetryStatus {
 	if r.Waiting == 0 {
 		return RetryStatus{}
 	}
-	s := RetryStatus{Retries: r}
+	s := RetryStatus{RetryStats: r}
 	switch r.Slowed {
 	case queue.RateLimited:
 		s.Why = "many calls fail"

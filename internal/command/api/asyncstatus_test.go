@@ -9,19 +9,19 @@ import (
 
 func TestExplainRetries(t *testing.T) {
 	for _, c := range []struct {
-		retries    queue.Retries
+		retries    queue.RetryStats
 		why, label string
 	}{
-		{queue.Retries{Waiting: 3}, "", ""},
-		{queue.Retries{Waiting: 3, Slowed: queue.RateLimited, LastStatus: 429}, "many calls fail, the last with status 429", "weir/async-concurrency"},
-		{queue.Retries{Waiting: 3, Slowed: queue.Outage}, "all calls fail", "weir/retry-max-wait"},
+		{queue.RetryStats{Waiting: 3}, "", ""},
+		{queue.RetryStats{Waiting: 3, Slowed: queue.RateLimited, LastStatus: 429}, "many calls fail, the last with status 429", "weir/async-concurrency"},
+		{queue.RetryStats{Waiting: 3, Slowed: queue.Outage}, "all calls fail", "weir/retry-max-wait"},
 	} {
 		got := explainRetries(c.retries)
-		if got.Retries != c.retries || got.Why != c.why || !strings.Contains(got.Advice, c.label) || (got.Advice == "") != (c.label == "") {
+		if got.RetryStats != c.retries || got.Why != c.why || !strings.Contains(got.Advice, c.label) || (got.Advice == "") != (c.label == "") {
 			t.Errorf("%+v: %+v", c.retries, got)
 		}
 	}
-	if got := explainRetries(queue.Retries{PerSecond: 2}); got != (RetryStatus{}) {
+	if got := explainRetries(queue.RetryStats{PerSecond: 2}); got != (RetryStatus{}) {
 		t.Errorf("no call waits, but the status is %+v", got)
 	}
 }

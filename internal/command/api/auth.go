@@ -30,8 +30,8 @@ func newAuthenticator(user, password, token string) authenticator {
 	}
 }
 
-// Protect returns a handler that calls next only for requests that may use the protected routes.
-func (a *API) Protect(next http.Handler) http.Handler {
+// RequireAuth returns a handler that calls next only for requests that may use the protected routes.
+func (a *API) RequireAuth(next http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if a.auth.authorize(w, r) {
 			next.ServeHTTP(w, r)

@@ -226,7 +226,7 @@ func TestFunctionsDoNotGetThePassword(t *testing.T) {
 // TestManagement: the handler for the dashboard needs the password for all routes, and leads to no function.
 func TestManagement(t *testing.T) {
 	t.Parallel()
-	management := newAPIFixture(t, nil).handler.Management()
+	management := newAPIFixture(t, nil).handler.ManagementHandler()
 	for _, c := range []struct {
 		method, url, origin string
 		password            bool

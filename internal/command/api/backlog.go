@@ -26,8 +26,8 @@ type deleteDeadLettersResult struct {
 	Deleted int `json:"deleted"`
 }
 
-func (a *API) showBacklogSnapshot(ctx context.Context, q Async, w http.ResponseWriter, r *request) {
-	ref, _, err := a.parseFunction(r)
+func (a *API) showBacklogSnapshot(ctx context.Context, q AsyncQueue, w http.ResponseWriter, r *request) {
+	ref, _, err := a.parseFunctionQuery(r)
 	if err != nil {
 		gateway.WriteText(w, http.StatusBadRequest, err.Error())
 		return
@@ -36,8 +36,8 @@ func (a *API) showBacklogSnapshot(ctx context.Context, q Async, w http.ResponseW
 	a.writeResult(w, extent, err)
 }
 
-func (a *API) cancelAll(ctx context.Context, q Async, w http.ResponseWriter, r *request) {
-	ref, after, through, err := a.parseRange(r, "lastCall")
+func (a *API) cancelAll(ctx context.Context, q AsyncQueue, w http.ResponseWriter, r *request) {
+	ref, after, through, err := a.parseRangeQuery(r, "lastCall")
 	if err != nil {
 		gateway.WriteText(w, http.StatusBadRequest, err.Error())
 		return
@@ -49,8 +49,8 @@ func (a *API) cancelAll(ctx context.Context, q Async, w http.ResponseWriter, r *
 	a.writeResult(w, page, err)
 }
 
-func (a *API) deleteDeadLetters(ctx context.Context, q Async, w http.ResponseWriter, r *request) {
-	ref, after, through, err := a.parseRange(r, "lastDeadLetter")
+func (a *API) deleteDeadLetters(ctx context.Context, q AsyncQueue, w http.ResponseWriter, r *request) {
+	ref, after, through, err := a.parseRangeQuery(r, "lastDeadLetter")
 	if err == nil && after > 0 {
 		err = errors.New("after is not supported: dead letters are deleted from the oldest one on")
 	}
@@ -65,8 +65,8 @@ func (a *API) deleteDeadLetters(ctx context.Context, q Async, w http.ResponseWri
 	a.writeResult(w, deleteDeadLettersResult{n}, err)
 }
 
-// parseFunction returns the query parameters function, which is required, and after.
-func (a *API) parseFunction(r *request) (ref function.Ref, after uint64, err error) {
+// parseFunctionQuery returns the query parameters function, which is required, and after.
+func (a *API) parseFunctionQuery(r *request) (ref function.Ref, after uint64, err error) {
 	ref, after, _, err = a.parsePage(r)
 	if err == nil && ref == (function.Ref{}) {
 		err = errNoFunctionParameter
@@ -74,10 +74,10 @@ func (a *API) parseFunction(r *request) (ref function.Ref, after uint64, err err
 	return ref, after, err
 }
 
-// parseRange also returns through. It is required, so that a repeated request affects no newer calls. field is
+// parseRangeQuery also returns through. It is required, so that a repeated request affects no newer calls. field is
 // where clients find it.
-func (a *API) parseRange(r *request, field string) (ref function.Ref, after, through uint64, err error) {
-	ref, after, err = a.parseFunction(r)
+func (a *API) parseRangeQuery(r *request, field string) (ref function.Ref, after, through uint64, err error) {
+	ref, after, err = a.parseFunctionQuery(r)
 	if err != nil {
 		return ref, 0, 0, err
 	}

@@ -16,8 +16,8 @@ func (a *API) redirectToReferer(w http.ResponseWriter, r *http.Request, target s
 	if !ok || gateway.FromProxy(r) {
 		return false
 	}
-	name, _ := cutName(page)
-	if ref, err := function.ParseRef(name, a.cfg.Namespace); err != nil || a.find(ref) == nil {
+	name, _ := cutFirstSegment(page)
+	if ref, err := function.ParseRef(name, a.cfg.Namespace); err != nil || a.findFunction(ref) == nil {
 		return false
 	}
 	gateway.WriteRedirect(w, functionPath+name+target)

@@ -16,8 +16,8 @@ import (
 	"github.com/weir-run/weir/internal/scale/queue"
 )
 
-// searchTimeout limits the search for an X-Call-Id, which reads every queued call once.
-const searchTimeout = 10 * time.Minute
+// callIDSearchTimeout limits the search for an X-Call-Id, which reads every queued call once.
+const callIDSearchTimeout = 10 * time.Minute
 
 // generatedCallID matches the X-Call-Id of a call whose client has sent none.
 var generatedCallID = regexp.MustCompile(`^[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}$`)
@@ -26,35 +26,35 @@ var generatedCallID = regexp.MustCompile(`^[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]
 // there, by DELETE with the ID or X-Call-Id of a call. It is authorized like other
 // cancellations, and a function with that name takes precedence.
 func (a *API) submitOrCancel(w http.ResponseWriter, r *request) {
-	if r.Method != http.MethodDelete || strings.HasPrefix(r.rest, "/") || a.cfg.Async == nil || !a.mayBeCall(r) || a.mayBeFunction(r) {
+	if r.Method != http.MethodDelete || strings.HasPrefix(r.rest, "/") || a.cfg.Async == nil || !a.nameMayBeCallID(r) || a.nameMayBeFunction(r) {
 		withFunction((*API).submit)(a, w, r)
 	} else if a.auth.authorize(w, r.Request) {
 		cancelCall(a, w, r)
 	}
 }
 
-// mayBeCall reports whether r.name may identify a call. A client's own X-Call-Id can be any word, so without the
+// nameMayBeCallID reports whether r.name may identify a call. A client's own X-Call-Id can be any word, so without the
 // password it counts as the name of a function.
-func (a *API) mayBeCall(r *request) bool {
+func (a *API) nameMayBeCallID(r *request) bool {
 	_, err := queue.ParseID(r.name)
 	return err == nil || generatedCallID.MatchString(r.name) || r.name != "" && a.auth.validCredentials(r.Request)
 }
 
-// mayBeFunction reports whether r.name is the name of a function, or may be one
+// nameMayBeFunction reports whether r.name is the name of a function, or may be one
 // because the fleet is not synced.
-func (a *API) mayBeFunction(r *request) bool {
+func (a *API) nameMayBeFunction(r *request) bool {
 	ref, err := function.ParseRef(r.name, a.cfg.Namespace)
-	return err == nil && (!a.awaitSync(r.Request) || a.find(ref) != nil)
+	return err == nil && (!a.awaitSync(r.Request) || a.findFunction(ref) != nil)
 }
 
 // cancelCall cancels the call with the ID r.name, or else all calls with this X-Call-Id.
-var cancelCall = withQueue(func(a *API, ctx context.Context, q Async, w http.ResponseWriter, r *request) {
+var cancelCall = withQueue(func(a *API, ctx context.Context, q AsyncQueue, w http.ResponseWriter, r *request) {
 	call, err := queue.Call{}, queue.ErrNotFound
 	if id, invalid := queue.ParseID(r.name); invalid == nil {
 		call, err = q.Cancel(ctx, id)
 	}
 	if callID, _ := url.PathUnescape(r.name); errors.Is(err, queue.ErrNotFound) && contract.ValidCallID(callID) {
-		ctx, cancel := context.WithTimeout(r.Context(), searchTimeout)
+		ctx, cancel := context.WithTimeout(r.Context(), callIDSearchTimeout)
 		defer cancel()
 		call, err = q.CancelByCallID(ctx, callID)
 	}

@@ -26,7 +26,7 @@ func (a *API) allowsCORS(r *http.Request, name string) bool {
 	if err != nil {
 		return false
 	}
-	e := a.findSynced(r, ref)
+	e := a.findFunctionAfterSync(r, ref)
 	return e != nil && e.Function().Spec.CORS
 }
 
@@ -57,7 +57,7 @@ func (a *API) setCORSHeaders(w http.ResponseWriter, r *request, t *route) {
 }
 
 // checkCrossOriginCallback keeps a page from reaching a function that is not open through the callback of one that is.
-func (a *API) checkCrossOriginCallback(q Async, r *request, url string) error {
+func (a *API) checkCrossOriginCallback(q AsyncQueue, r *request, url string) error {
 	asWrite := &http.Request{Method: http.MethodPost, Host: r.Host, Header: r.Header} // Check allows every GET
 	if !r.entry.Function().Spec.CORS || a.auth.crossOrigin.Check(asWrite) == nil {
 		return nil

@@ -8,10 +8,10 @@ import (
 	"github.com/weir-run/weir/internal/scale/fleet"
 )
 
-// DemandHandler serves the gateway's load as JSON to the leader. If the query has the revision
+// LoadReportHandler serves the gateway's load as JSON to the leader. If the query has the revision
 // of an earlier report of this gateway, the response contains only what changed
 // since.
-func (a *API) DemandHandler() http.Handler {
+func (a *API) LoadReportHandler() http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if r.Method != http.MethodGet && r.Method != http.MethodHead {
 			w.Header().Set("Allow", "GET, HEAD")
@@ -24,6 +24,6 @@ func (a *API) DemandHandler() http.Handler {
 			revision = 0
 		}
 		w.Header().Set("Content-Type", "application/json")
-		_ = json.NewEncoder(w).Encode(a.gateway.Dispatch().ReportChanges(q.Get(fleet.QueryGateway), revision)) // fails only if the client disconnected
+		_ = json.NewEncoder(w).Encode(a.gateway.Dispatchers().ReportChanges(q.Get(fleet.QueryGateway), revision)) // fails only if the client disconnected
 	})
 }

@@ -15,7 +15,7 @@ import (
 func admit(t testing.TB, a *API, name string) {
 	t.Helper()
 	e := fleettest.Put(a.cfg.Fleet, fleettest.NewFunction(name, 1, 1), fleettest.WatchdogStatus(2, 0))
-	if err := a.gateway.Dispatch().For(e).Admit(new(dispatch.Waiter), true); err != nil {
+	if err := a.gateway.Dispatchers().DispatcherFor(e).Admit(new(dispatch.Waiter), true); err != nil {
 		t.Fatal(err)
 	}
 }
@@ -24,16 +24,16 @@ func TestDemandHandler(t *testing.T) {
 	a, f := newAPI(t, nil)
 	admit(t, a, "a")
 	fleettest.Put(f, fleettest.NewFunction("without-requests", 1, 1), fleettest.WatchdogStatus(2, 0))
-	get := func(a *API, query string) (r fleet.Report) {
+	get := func(a *API, query string) (r fleet.DemandReport) {
 		t.Helper()
 		rec := httptest.NewRecorder()
-		a.DemandHandler().ServeHTTP(rec, httptest.NewRequest("GET", "/?"+query, nil))
+		a.LoadReportHandler().ServeHTTP(rec, httptest.NewRequest("GET", "/?"+query, nil))
 		if err := json.Unmarshal(rec.Body.Bytes(), &r); err != nil {
 			t.Fatal(err)
 		}
 		return r
 	}
-	got, want := get(a, ""), a.gateway.Dispatch().Report()
+	got, want := get(a, ""), a.gateway.Dispatchers().Report()
 	if got.Gateway != want.Gateway || got.Gateway == "" || len(got.Functions) != 1 {
 		t.Fatalf("%+v", got)
 	}
@@ -53,7 +53,7 @@ func TestDemandHandler(t *testing.T) {
 		t.Error("two gateways have the same ID")
 	}
 	rec := httptest.NewRecorder()
-	a.DemandHandler().ServeHTTP(rec, httptest.NewRequest("POST", "/", nil))
+	a.LoadReportHandler().ServeHTTP(rec, httptest.NewRequest("POST", "/", nil))
 	if rec.Code != 405 || rec.Header().Get("Allow") == "" {
 		t.Errorf("POST: %d", rec.Code)
 	}
@@ -66,8 +66,8 @@ func BenchmarkReport(b *testing.B) {
 		admit(b, a, fmt.Sprintf("f%d", i))
 	}
 	for name, report := range map[string]func(){
-		"value": func() { a.gateway.Dispatch().Report() },
-		"JSON":  func() { a.DemandHandler().ServeHTTP(httptest.NewRecorder(), httptest.NewRequest("GET", "/", nil)) },
+		"value": func() { a.gateway.Dispatchers().Report() },
+		"JSON":  func() { a.LoadReportHandler().ServeHTTP(httptest.NewRecorder(), httptest.NewRequest("GET", "/", nil)) },
 	} {
 		b.Run(name, func(b *testing.B) {
 			b.ReportAllocs()

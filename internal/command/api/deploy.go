@@ -62,7 +62,7 @@ func (a *API) deployFunction(w http.ResponseWriter, r *request) {
 		return
 	}
 	a.logChange(r, "function", ref.String())
-	a.awaitFleet(r.Context(), func() bool { return a.cfg.Fleet.Get(ref) != nil })
+	a.awaitFleetUpdate(r.Context(), func() bool { return a.cfg.Fleet.Get(ref) != nil })
 	if all := warnings.All(); len(all) > 0 {
 		gateway.WriteText(w, http.StatusAccepted, "Warning: "+strings.Join(all, "\nWarning: "))
 		return
@@ -85,13 +85,13 @@ func (a *API) deleteFunction(w http.ResponseWriter, r *request) {
 		return
 	}
 	a.logChange(r, "function", ref.String())
-	a.awaitFleet(r.Context(), func() bool { return a.cfg.Fleet.Get(ref) == nil })
+	a.awaitFleetUpdate(r.Context(), func() bool { return a.cfg.Fleet.Get(ref) == nil })
 	w.WriteHeader(http.StatusAccepted)
 }
 
-// awaitFleet waits until the fleet has a change, so that the client's next request does not get
+// awaitFleetUpdate waits until the fleet has a change, so that the client's next request does not get
 // an outdated response, such as 404 for a new function.
-func (a *API) awaitFleet(ctx context.Context, hasChange func() bool) {
+func (a *API) awaitFleetUpdate(ctx context.Context, hasChange func() bool) {
 	ctx, cancel := context.WithTimeout(ctx, fleetUpdateTimeout)
 	defer cancel()
 	for {

@@ -86,7 +86,7 @@ func (d *fakeDeployer) Deploy(ctx context.Context, f *types.FunctionDeployment, 
 	if err := save(d.functions, ref, *f, update); err != nil {
 		return err
 	}
-	fn := &function.Function{Ref: ref, Kind: function.KindDeployment, Spec: fleettest.DefaultSpec(), Info: function.Info{Image: f.Image}}
+	fn := &function.Function{Ref: ref, Kind: function.KindDeployment, Spec: fleettest.DefaultSpec(), Info: function.OpenFaaSInfo{Image: f.Image}}
 	if f.Annotations != nil {
 		fn.Info.Annotations = *f.Annotations
 	}

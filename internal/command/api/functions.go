@@ -49,7 +49,7 @@ type functionDescription struct {
 	InvalidSettings []function.InvalidSetting `json:"faults,omitempty"`
 	Pods            []podStatus               `json:"pods,omitempty"`
 	Hibernation     function.Hibernation      `json:"hibernation,omitzero"`
-	Memory          function.Memory           `json:"memory,omitzero"`
+	Memory          function.MemoryStatus     `json:"memory,omitzero"`
 	Async           AsyncStatus               `json:"async,omitzero"`
 	// Missing is why pods cannot be created, and MissingReason the CamelCase word for that.
 	Missing       string `json:"missing,omitempty"`
@@ -71,7 +71,7 @@ type podStatus struct {
 	Reason   string `json:"reason,omitempty"`
 	Message  string `json:"message,omitempty"`
 	LastExit string `json:"lastExit,omitempty"`
-	*function.Exit
+	*function.ProcessExit
 }
 
 func podStatuses(e *fleet.Entry) (all []podStatus) {
@@ -80,7 +80,7 @@ func podStatuses(e *fleet.Entry) (all []podStatus) {
 		all = append(all, podStatus{
 			Name: info.Name, State: p.State().String(), Kind: status.Kind.String(),
 			HasFreeSlot: status.HasFreeSlot, LacksResources: status.LacksResources,
-			Reason: cmp.Or(info.Reason, p.UnreachableReason()), Message: info.Message, LastExit: info.LastExit, Exit: info.Exit,
+			Reason: cmp.Or(info.Reason, p.UnreachableReason()), Message: info.Message, LastExit: info.LastExit, ProcessExit: info.Exit,
 		})
 	}
 	return all
@@ -102,7 +102,7 @@ func (a *API) functionStatus(e *fleet.Entry) functionStatus {
 		Constraints: info.Constraints, Secrets: info.Secrets,
 		Labels: orEmpty(info.Labels), Annotations: orEmpty(info.Annotations),
 		Limits: info.Limits, Requests: info.Requests, ReadOnly: info.ReadOnly,
-		InvocationCount:   float64(a.gateway.Dispatch().RequestCount(fn.Ref)),
+		InvocationCount:   float64(a.gateway.Dispatchers().RequestCount(fn.Ref)),
 		Replicas:          uint64(max(0, fn.Replicas)),
 		AvailableReplicas: uint64(e.StartedPods()),
 		CreatedAt:         fn.Created,
@@ -116,7 +116,7 @@ func (a *API) listFunctions(w http.ResponseWriter, r *request) {
 		return
 	}
 	if !a.synced() {
-		writeUnsynced(w)
+		writeNotSyncedError(w)
 		return
 	}
 	all := []functionStatus{}
@@ -143,7 +143,7 @@ func (a *API) describeFunction(w http.ResponseWriter, r *request) {
 		d.Autoscaling = explain(fn.Ref)
 	}
 	d.Async = a.AsyncStatus(fn.Ref)
-	d.InvalidSettings = slices.Concat(fn.InvalidSettings, a.gateway.Dispatch().IgnoredDependencies(fn.Ref))
+	d.InvalidSettings = slices.Concat(fn.InvalidSettings, a.gateway.Dispatchers().IgnoredDependencies(fn.Ref))
 	writeJSON(w, d)
 }
 
@@ -173,7 +173,7 @@ func notStartedReason(e *fleet.Entry) string {
 		}
 	}
 	for _, p := range e.Pods() {
-		if info := p.Info(); p.State() == fleet.Starting {
+		if info := p.Info(); p.State() == fleet.PodStarting {
 			add(info.Reason, cmp.Or(info.Message, p.UnreachableReason()), info.LastExit)
 		}
 	}
@@ -183,7 +183,7 @@ func notStartedReason(e *fleet.Entry) string {
 
 func (a *API) listNamespaces(w http.ResponseWriter, _ *request) {
 	if !a.synced() {
-		writeUnsynced(w)
+		writeNotSyncedError(w)
 		return
 	}
 	all := map[string]bool{a.cfg.Namespace: true}
@@ -193,7 +193,7 @@ func (a *API) listNamespaces(w http.ResponseWriter, _ *request) {
 	writeJSON(w, slices.Sorted(maps.Keys(all)))
 }
 
-func (a *API) info(w http.ResponseWriter, _ *request) {
+func (a *API) serveInfo(w http.ResponseWriter, _ *request) {
 	version := map[string]string{"sha": a.cfg.Commit, "release": a.cfg.Version}
 	writeJSON(w, map[string]any{
 		"provider": map[string]any{"provider": "weir", "orchestration": a.cfg.Orchestration, "version": version},
@@ -222,7 +222,7 @@ func (a *API) scaleFunction(w http.ResponseWriter, r *request) {
 		return
 	}
 	// faas-cli sends the namespace in the body.
-	if a.lookup(w, r, a.namespace(r, body.Namespace)) != 0 {
+	if a.resolveFunction(w, r, a.namespace(r, body.Namespace)) != 0 {
 		return
 	}
 	fn := r.entry.Function()
@@ -241,10 +241,10 @@ func (a *API) scaleFunction(w http.ResponseWriter, r *request) {
 	replicas := int(*body.Replicas)
 	ctx, cancel := context.WithTimeout(r.Context(), scaleTimeout)
 	defer cancel()
-	a.gateway.Dispatch().ScaleLater(r.entry, 0) // this request replaces an earlier one
+	a.gateway.Dispatchers().ScaleAfterOldPodsExit(r.entry, 0) // this request replaces an earlier one
 	switch err := a.cfg.Scaler.Scale(ctx, fn.Ref, replicas, ""); {
-	case errors.Is(err, function.ErrOldPods):
-		a.gateway.Dispatch().ScaleLater(r.entry, replicas)
+	case errors.Is(err, function.ErrOldPodsRunning):
+		a.gateway.Dispatchers().ScaleAfterOldPodsExit(r.entry, replicas)
 	case err != nil:
 		writeProviderError(w, fmt.Errorf("scale %s: %w", fn.Ref, err))
 		return

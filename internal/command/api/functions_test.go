@@ -27,7 +27,7 @@ func figlet() *function.Function {
 		Ref: function.Ref{Name: "figlet", Namespace: "fn"}, Kind: function.KindDeployment,
 		Spec: fleettest.DefaultSpec(), Replicas: 3, Created: time.Date(2026, 5, 4, 3, 2, 1, 0, time.UTC),
 		InvalidSettings: []function.InvalidSetting{{Object: "Deployment fn/figlet, label", Key: "weir/min", Value: "x", Expected: "a number"}},
-		Info: function.Info{
+		Info: function.OpenFaaSInfo{
 			Image: "ghcr.io/x/figlet:1", EnvProcess: "figlet", EnvVars: map[string]string{"a": "b"},
 			Constraints: []string{"node=1"}, Secrets: []string{"s"},
 			Labels: map[string]string{"faas_function": "figlet"}, Annotations: map[string]string{"topic": "t"},

@@ -54,17 +54,17 @@ func (a *API) isLikelyGatewayName(name string) bool {
 	return name == "gateway" || name == "weir" || a.own[function.Ref{Name: name}]
 }
 
-// localhostIsFunction reports whether a request is for the function that its Host names, if that exists. An
+// localhostRoutesToFunction reports whether a request is for the function that its Host names, if that exists. An
 // Ingress of a local cluster has a name below localhost too, which weir may not know to be its own. So for
 // NAME.localhost, routes have precedence if a proxy sent the request, or the name is a usual one for weir.
-func (a *API) localhostIsFunction(ref function.Ref, r *http.Request, target string) bool {
+func (a *API) localhostRoutesToFunction(ref function.Ref, r *http.Request, target string) bool {
 	shared := ref.Namespace == "" && (a.isLikelyGatewayName(ref.Name) || gateway.FromProxy(r))
 	return !a.isGatewayLocalhost(ref) && !(shared && hasRoute(r, target))
 }
 
-// LocalHost returns the shortest name below localhost at which a function has all paths, or "" if weir
+// LocalhostName returns the shortest name below localhost at which a function has all paths, or "" if weir
 // itself has these names.
-func (a *API) LocalHost(ref function.Ref) string {
+func (a *API) LocalhostName(ref function.Ref) string {
 	switch {
 	case ref.Namespace == a.cfg.Namespace && !a.isLikelyGatewayName(ref.Name) && !a.isGatewayLocalhost(function.Ref{Name: ref.Name}):
 		return ref.Name + localDomain

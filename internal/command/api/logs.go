@@ -24,8 +24,8 @@ const maxLogStreams = 64
 // errLogsDraining ends a log that would otherwise continue.
 var errLogsDraining = errors.New("weir is shutting down; repeat the request")
 
-// logEnd is the last message of a log that an error ends. Its text is for clients that do not know the field.
-type logEnd struct {
+// logErrorMessage is the last message of a log that an error ends. Its text is for clients that do not know the field.
+type logErrorMessage struct {
 	Error string `json:"error"`
 	logs.Message
 }
@@ -43,7 +43,7 @@ func (a *API) showLogs(w http.ResponseWriter, r *request) {
 		return
 	}
 	r.name = query.Name
-	if a.lookup(w, r, a.namespace(r, "")) != 0 {
+	if a.resolveFunction(w, r, a.namespace(r, "")) != 0 {
 		return
 	}
 	if !a.logSlots.acquire(w) {
@@ -63,7 +63,7 @@ func (a *API) showLogs(w http.ResponseWriter, r *request) {
 	switch {
 	case err == nil || r.Context().Err() != nil:
 	case started:
-		_ = to.sendJSON(logEnd{err.Error(), logs.Message{Name: ref.Name, Namespace: ref.Namespace, Timestamp: time.Now(), Text: "weir: the log ends here: " + err.Error()}})
+		_ = to.sendJSON(logErrorMessage{err.Error(), logs.Message{Name: ref.Name, Namespace: ref.Namespace, Timestamp: time.Now(), Text: "weir: the log ends here: " + err.Error()}})
 	default:
 		writeProviderError(w, err)
 	}

@@ -30,16 +30,16 @@ func parseHost(host string) (ref function.Ref, ok bool) {
 	return function.Ref{Name: name, Namespace: namespace}, ok
 }
 
-// hostRef returns the function that a Host names, whether it exists or not. ok is
+// functionRefFromHost returns the function that a Host names, whether it exists or not. ok is
 // false for the names of weir itself: they never lead to a function, which could
 // otherwise get requests that are meant for weir. A name without a namespace may be
 // one that weir does not know to be its own, so ok is also false if a route serves the request.
-func (a *API) hostRef(r *http.Request, target string) (ref function.Ref, ok bool) {
+func (a *API) functionRefFromHost(r *http.Request, target string) (ref function.Ref, ok bool) {
 	host := hostName(r.Host)
 	ref, ok = parseLocalhost(host)
 	if ok {
 		ref = a.resolveSubdomain(ref)
-		ok = a.localhostIsFunction(ref, r, target)
+		ok = a.localhostRoutesToFunction(ref, r, target)
 	} else {
 		ref, ok = parseHost(host)
 		ok = ok && !a.own[ref] && (ref.Namespace != "" || !hasRoute(r, target))
@@ -53,21 +53,21 @@ func (a *API) hostRef(r *http.Request, target string) (ref function.Ref, ok bool
 
 // functionByHost returns the function that the Host names, or nil.
 func (a *API) functionByHost(r *http.Request, target string) *fleet.Entry {
-	ref, ok := a.hostRef(r, target)
+	ref, ok := a.functionRefFromHost(r, target)
 	if !ok {
 		return nil
 	}
 	return a.cfg.Fleet.Get(ref)
 }
 
-// handleUnsynced handles requests that cannot be routed yet: until the fleet is
+// handleBeforeFleetSync handles requests that cannot be routed yet: until the fleet is
 // synced, any Host in the form of a function's name may turn out to be one. It
 // returns false if the request can be routed.
-func (a *API) handleUnsynced(w http.ResponseWriter, r *http.Request, target string) bool {
+func (a *API) handleBeforeFleetSync(w http.ResponseWriter, r *http.Request, target string) bool {
 	if a.synced() {
 		return false
 	}
-	ref, ok := a.hostRef(r, target)
+	ref, ok := a.functionRefFromHost(r, target)
 	if !ok {
 		return false
 	}
@@ -81,13 +81,13 @@ func (a *API) handleUnsynced(w http.ResponseWriter, r *http.Request, target stri
 		a.ServeHTTP(w, r)
 		return true
 	}
-	writeUnsynced(w)
+	writeNotSyncedError(w)
 	return true
 }
 
-// syncTimeout limits how long a request waits until the fleet is synced. If it
+// fleetSyncTimeout limits how long a request waits until the fleet is synced. If it
 // takes longer, the provider is probably unavailable.
-const syncTimeout = 10 * time.Second
+const fleetSyncTimeout = 10 * time.Second
 
 // awaitSync waits until the fleet is synced, and reports whether it is. After a
 // restart, weir may get requests before its readiness is checked again.
@@ -95,12 +95,12 @@ func (a *API) awaitSync(r *http.Request) bool {
 	if a.synced() {
 		return true
 	}
-	limit, timeout := a.gateway.Dispatch().HoldLimits()
+	limit, timeout := a.gateway.Dispatchers().WaitLimits()
 	defer a.waiting.Add(-1)
 	if a.waiting.Add(1) > int64(limit) {
 		return false
 	}
-	timer := time.NewTimer(min(timeout, syncTimeout))
+	timer := time.NewTimer(min(timeout, fleetSyncTimeout))
 	defer timer.Stop()
 	select {
 	case <-a.cfg.Fleet.Synced():
@@ -115,7 +115,7 @@ func (a *API) awaitSync(r *http.Request) bool {
 // unknown name does not mean 404.
 func (a *API) synced() bool { return a.cfg.Fleet.IsSynced() }
 
-func writeUnsynced(w http.ResponseWriter) {
+func writeNotSyncedError(w http.ResponseWriter) {
 	w.Header().Set("Retry-After", "1")
 	gateway.WriteText(w, http.StatusServiceUnavailable, "weir has not read the list of functions yet; try again, and see weir's log if this persists")
 }
@@ -124,12 +124,12 @@ func writeUnsynced(w http.ResponseWriter) {
 // ignores the query, which belongs to the function.
 func withFunction(handle handlerFunc) handlerFunc {
 	return func(a *API, w http.ResponseWriter, r *request) {
-		status := a.lookup(w, r, a.cfg.Namespace)
+		status := a.resolveFunction(w, r, a.cfg.Namespace)
 		switch status {
 		case 0:
 			handle(a, w, r)
 		case http.StatusNotFound, http.StatusBadRequest:
-			a.gateway.CountUnknown(status)
+			a.gateway.CountUnknownFunction(status)
 		}
 	}
 }
@@ -138,7 +138,7 @@ func withFunction(handle handlerFunc) handlerFunc {
 // handle. The query may contain its namespace.
 func withNamespacedFunction(handle handlerFunc) handlerFunc {
 	return func(a *API, w http.ResponseWriter, r *request) {
-		if a.lookup(w, r, a.namespace(r, "")) == 0 {
+		if a.resolveFunction(w, r, a.namespace(r, "")) == 0 {
 			handle(a, w, r)
 		}
 	}
@@ -148,7 +148,7 @@ func withNamespacedFunction(handle handlerFunc) handlerFunc {
 // they call a function.
 const openFaaSNamespace = "openfaas-fn"
 
-func (a *API) find(ref function.Ref) *fleet.Entry {
+func (a *API) findFunction(ref function.Ref) *fleet.Entry {
 	e := a.cfg.Fleet.Get(ref)
 	if e == nil && ref.Namespace == openFaaSNamespace {
 		e = a.cfg.Fleet.Get(function.Ref{Name: ref.Name, Namespace: a.cfg.Namespace})
@@ -156,30 +156,30 @@ func (a *API) find(ref function.Ref) *fleet.Entry {
 	return e
 }
 
-// findSynced is find, but waits for the fleet to be synced if the function is not known yet.
-func (a *API) findSynced(r *http.Request, ref function.Ref) *fleet.Entry {
-	e := a.find(ref)
+// findFunctionAfterSync is find, but waits for the fleet to be synced if the function is not known yet.
+func (a *API) findFunctionAfterSync(r *http.Request, ref function.Ref) *fleet.Entry {
+	e := a.findFunction(ref)
 	if e == nil && a.awaitSync(r) {
-		e = a.find(ref)
+		e = a.findFunction(ref)
 	}
 	return e
 }
 
-// lookup sets r.entry to the function r.name. namespace applies if the name has
+// resolveFunction sets r.entry to the function r.name. namespace applies if the name has
 // none. If there is no such function, lookup writes an error and returns its
 // status, otherwise 0.
-func (a *API) lookup(w http.ResponseWriter, r *request, namespace string) int {
+func (a *API) resolveFunction(w http.ResponseWriter, r *request, namespace string) int {
 	ref, err := function.ParseRef(r.name, namespace)
 	if err != nil {
 		gateway.WriteText(w, http.StatusBadRequest, err.Error())
 		return http.StatusBadRequest
 	}
-	r.entry = a.findSynced(r.Request, ref)
+	r.entry = a.findFunctionAfterSync(r.Request, ref)
 	switch {
 	case r.entry != nil:
 		return 0
 	case !a.synced():
-		writeUnsynced(w)
+		writeNotSyncedError(w)
 		return http.StatusServiceUnavailable
 	}
 	if conflict := a.cfg.Conflict(ref.Namespace); conflict != "" {

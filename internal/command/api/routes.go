@@ -45,12 +45,12 @@ var (
 var routes = []route{
 	{functionPath, nil, true, true, withFunction((*API).invoke)},
 	{asyncFunctionPath, nil, true, true, (*API).submitOrCancel},
-	{"/async-call/", getMethods, true, false, withCall((*API).showCall)},
+	{"/async-call/", getMethods, true, false, withCallID((*API).showCall)},
 	{"/wake-function/", []string{http.MethodGet, http.MethodPost}, true, false, withNamespacedFunction((*API).wake)},
 	{"/wake-functions", []string{http.MethodPost}, true, false, (*API).wakeAll},
-	{"/status-function/", getMethods, true, false, withNamespacedFunction((*API).status)},
-	{"/status-functions", getMethods, true, false, (*API).statuses},
-	{"/status-functions-stream", getMethods, true, false, (*API).stream},
+	{"/status-function/", getMethods, true, false, withNamespacedFunction((*API).serveStatus)},
+	{"/status-functions", getMethods, true, false, (*API).serveAllStatuses},
+	{"/status-functions-stream", getMethods, true, false, (*API).serveStatusStream},
 	{"/healthz", getMethods, true, false, (*API).healthz},
 
 	{"/async-call/", []string{http.MethodDelete}, false, false, cancelCall},
@@ -63,11 +63,11 @@ var routes = []route{
 	{"/system/async-results", getMethods, false, false, withQueue((*API).listResults)},
 	{"/system/async-calls", []string{http.MethodDelete}, false, false, withQueue((*API).cancelAll)},
 	{"/system/async-backlog", getMethods, false, false, withQueue((*API).showBacklogSnapshot)},
-	{"/system/async-calls/", getMethods, false, false, withCall((*API).showRequest)},
+	{"/system/async-calls/", getMethods, false, false, withCallID((*API).showRequest)},
 	{"/system/dead-letters", []string{http.MethodGet, http.MethodPost}, false, false, withQueue((*API).serveDeadLetters)},
 	{"/system/dead-letters", []string{http.MethodDelete}, false, false, withQueue((*API).deleteDeadLetters)},
-	{"/system/dead-letters/", []string{http.MethodGet, http.MethodPost, http.MethodDelete}, false, false, withCall((*API).serveDeadLetter)},
-	{"/system/info", getMethods, false, false, (*API).info},
+	{"/system/dead-letters/", []string{http.MethodGet, http.MethodPost, http.MethodDelete}, false, false, withCallID((*API).serveDeadLetter)},
+	{"/system/info", getMethods, false, false, (*API).serveInfo},
 	{"/system/namespaces", getMethods, false, false, (*API).listNamespaces},
 	{"/system/namespace/", getOrWriteMethods, false, false, notImplemented("weir does not create namespaces: use kubectl create namespace, and add it to WEIR_NAMESPACE")},
 	{"/system/secrets", getMethods, false, false, withDeployer((*API).listSecrets, secretsUnsupportedText)},
@@ -93,7 +93,7 @@ type request struct {
 	// rest is the remaining path and query, unchanged.
 	name, rest string
 	// prefix is zero except for the route of functionPath.
-	prefix gateway.Prefix
+	prefix gateway.PathPrefix
 	// entry is the function, if the route names one.
 	entry *fleet.Entry
 }
@@ -107,15 +107,15 @@ func (t *route) match(target string) (name, rest string, ok bool) {
 	if !strings.HasSuffix(t.path, "/") {
 		return "", after, after == "" || after[0] == '?'
 	}
-	name, rest = cutName(after)
+	name, rest = cutFirstSegment(after)
 	if !t.subpaths && strings.HasPrefix(rest, "/") {
 		return "", "", false
 	}
 	return name, rest, true
 }
 
-// cutName splits a raw path and query before the first slash or the query.
-func cutName(s string) (name, rest string) {
+// cutFirstSegment splits a raw path and query before the first slash or the query.
+func cutFirstSegment(s string) (name, rest string) {
 	end := strings.IndexAny(s, "/?")
 	if end < 0 {
 		end = len(s)
@@ -154,8 +154,8 @@ func hasRoute(r *http.Request, target string) bool {
 	return false
 }
 
-// hasPath reports whether a route has the target, with any method.
-func hasPath(target string) bool {
+// isRoutePath reports whether a route has the target, with any method.
+func isRoutePath(target string) bool {
 	for i := range routes {
 		if _, _, ok := routes[i].match(target); ok {
 			return true
@@ -188,7 +188,7 @@ func (a *API) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 			continue
 		}
 		if t.path != functionPath {
-			httpserver.WillBlock(w)
+			httpserver.MarkBlocking(w)
 		}
 		if !t.public && !a.auth.authorize(w, r) {
 			return
@@ -200,10 +200,10 @@ func (a *API) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		}
 		req.name, req.rest = name, rest
 		if t.path == functionPath {
-			req.prefix = gateway.Prefix{Path: target[:len(target)-len(rest)], HasRoute: hasPath}
+			req.prefix = gateway.PathPrefix{Path: target[:len(target)-len(rest)], HasRoute: isRoutePath}
 		}
 		switch {
-		case a.handleUnsynced(w, r, target): // first, or a function's response could get the route's CORS headers
+		case a.handleBeforeFleetSync(w, r, target): // first, or a function's response could get the route's CORS headers
 		case preflight:
 			a.writePreflight(w, req, t)
 		default:
@@ -216,7 +216,7 @@ func (a *API) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	case allow != nil:
 		w.Header().Set("Allow", strings.Join(allow, ", "))
 		gateway.WriteText(w, http.StatusMethodNotAllowed, "method not allowed; use "+strings.Join(allow, ", "))
-	case a.handleUnsynced(w, r, target):
+	case a.handleBeforeFleetSync(w, r, target):
 	case strings.HasPrefix(target, protectedPrefix) && !a.auth.authorize(w, r):
 	case a.redirectToReferer(w, r, target):
 	default:
@@ -224,10 +224,10 @@ func (a *API) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	}
 }
 
-// Management returns a handler of the routes for a port that only operators use. Every request needs the password, no Host
+// ManagementHandler returns a handler of the routes for a port that only operators use. Every request needs the password, no Host
 // names a function, and no page of another origin may read a response.
-func (a *API) Management() http.Handler {
-	return a.Protect(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+func (a *API) ManagementHandler() http.Handler {
+	return a.RequireAuth(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		target, ok := gateway.RequestTarget(w, r)
 		if !ok {
 			return

@@ -44,11 +44,11 @@ func (a *API) statusOf(e *fleet.Entry) functionReadiness {
 	return functionReadiness{ready, ready.Requested, fn.Kind, "Public", name}
 }
 
-func (a *API) status(w http.ResponseWriter, r *request) { writeJSON(w, a.statusOf(r.entry)) }
+func (a *API) serveStatus(w http.ResponseWriter, r *request) { writeJSON(w, a.statusOf(r.entry)) }
 
-func (a *API) statuses(w http.ResponseWriter, _ *request) {
+func (a *API) serveAllStatuses(w http.ResponseWriter, _ *request) {
 	if !a.synced() {
-		writeUnsynced(w)
+		writeNotSyncedError(w)
 		return
 	}
 	writeJSON(w, a.readinessOfAll())

@@ -14,10 +14,10 @@ import (
 )
 
 const (
-	// maxStreams limits the event streams that are open at once.
-	maxStreams = 256
-	// streamInterval is the minimum time between two events of a stream.
-	streamInterval = 500 * time.Millisecond
+	// maxEventStreams limits the event streams that are open at once.
+	maxEventStreams = 256
+	// minEventInterval is the minimum time between two events of a stream.
+	minEventInterval = 500 * time.Millisecond
 	// keepAliveInterval is how often a comment is written to a stream without events.
 	// Proxies close idle connections, and only a write detects a client that is gone.
 	keepAliveInterval = 15 * time.Second
@@ -59,11 +59,11 @@ func (s streamSlots) acquire(w http.ResponseWriter) bool {
 
 func (s streamSlots) release() { <-s }
 
-// stream writes the state of all functions as server-sent events: one at once,
+// serveStatusStream writes the state of all functions as server-sent events: one at once,
 // and one after each change.
-func (a *API) stream(w http.ResponseWriter, r *request) {
+func (a *API) serveStatusStream(w http.ResponseWriter, r *request) {
 	if !a.synced() {
-		writeUnsynced(w)
+		writeNotSyncedError(w)
 		return
 	}
 	if !a.feed.slots.acquire(w) {
@@ -97,7 +97,7 @@ func (f *statusFeed) write(ctx context.Context, to eventWriter) {
 			}
 			last = event
 		}
-		if !f.awaitChange(ctx, to, changed) || wait.For(ctx, streamInterval) != nil {
+		if !f.awaitChange(ctx, to, changed) || wait.Sleep(ctx, minEventInterval) != nil {
 			return
 		}
 	}
@@ -132,13 +132,13 @@ func (f *statusFeed) awaitChange(ctx context.Context, to eventWriter, changed <-
 	}
 }
 
-// current returns the current event, at most streamInterval old, and a channel
+// current returns the current event, at most minEventInterval old, and a channel
 // that is closed when it is out of date.
 func (f *statusFeed) current() (event []byte, changed <-chan struct{}) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	changed = f.api.cfg.Fleet.Changed()
-	if f.event != nil && (f.changed == changed || time.Since(f.built) < streamInterval) {
+	if f.event != nil && (f.changed == changed || time.Since(f.built) < minEventInterval) {
 		return f.event, f.changed
 	}
 	text, err := json.Marshal(map[string]any{"Functions": f.api.readinessOfAll()})

@@ -110,7 +110,7 @@ func (r *streamRecorder) take() []string {
 	return writes
 }
 
-// TestStatusStreamInterval: many changes within streamInterval are one event.
+// TestStatusStreamInterval: many changes within minEventInterval are one event.
 func TestStatusStreamInterval(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		a, f := newAPI(t, nil)
@@ -127,7 +127,7 @@ func TestStatusStreamInterval(t *testing.T) {
 			f.Put(fleettest.NewFunction("a", i, 0))
 			synctest.Wait()
 		}
-		time.Sleep(3 * streamInterval)
+		time.Sleep(3 * minEventInterval)
 		synctest.Wait()
 		for _, c := range clients {
 			got := c.take()
@@ -136,7 +136,7 @@ func TestStatusStreamInterval(t *testing.T) {
 			}
 		}
 		f.Put(fleettest.NewFunction("a", 999, 0)) // changes nothing
-		time.Sleep(2 * streamInterval)
+		time.Sleep(2 * minEventInterval)
 		if got := clients[0].take(); len(got) != 0 {
 			t.Errorf("after no change: %q", got)
 		}
@@ -166,7 +166,7 @@ func TestStatusEventIsShared(t *testing.T) {
 		default:
 			t.Error("the channel of an old event is not closed")
 		}
-		time.Sleep(streamInterval)
+		time.Sleep(minEventInterval)
 		if event, _ := feed.current(); !strings.Contains(string(event), `"numberRequested":1`) {
 			t.Errorf("after streamInterval: %s", event)
 		}
@@ -189,7 +189,7 @@ func TestStatusStreamsEnd(t *testing.T) {
 		// Their number is limited.
 		ctx, leave := context.WithCancel(t.Context())
 		var all sync.WaitGroup
-		for range maxStreams {
+		for range maxEventStreams {
 			all.Go(func() { handler.ServeHTTP(&streamRecorder{header: http.Header{}}, request(ctx)) })
 		}
 		synctest.Wait()

@@ -35,7 +35,7 @@ func (a *API) submit(w http.ResponseWriter, r *request) {
 		key, err = a.checkSubmitHeaders(q, r)
 	}
 	if err == nil {
-		m, err = a.gateway.ReadCall(w, r.Request, r.entry, functionPath+r.name, r.rest, a.cfg.AsyncMaxBody)
+		m, err = a.gateway.ReadAsyncCall(w, r.Request, r.entry, functionPath+r.name, r.rest, a.cfg.AsyncMaxBody)
 	}
 	if err != nil {
 		a.writeSubmitError(w, r, err)
@@ -43,7 +43,7 @@ func (a *API) submit(w http.ResponseWriter, r *request) {
 	}
 	m.Accepted = start
 
-	ctx, cancel := context.WithTimeout(r.Context(), queueTimeout)
+	ctx, cancel := context.WithTimeout(r.Context(), queueOperationTimeout)
 	defer cancel()
 	endSubmit := a.gateway.TraceSubmit(r.Request, m)
 	id, duplicate, err := q.Submit(ctx, m, key)
@@ -64,15 +64,15 @@ func (a *API) submit(w http.ResponseWriter, r *request) {
 
 // checkSubmitHeaders checks the headers of an asynchronous call, and returns its
 // Idempotency-Key.
-func (a *API) checkSubmitHeaders(q Async, r *request) (key string, err error) {
+func (a *API) checkSubmitHeaders(q AsyncQueue, r *request) (key string, err error) {
 	bad := func(reason, format string, args ...any) (string, error) {
 		return "", &gateway.ErrorResponse{Status: http.StatusBadRequest, Reason: reason, Text: fmt.Sprintf(format, args...)}
 	}
-	key, ok := singleValue(r.Request, headerIdempotencyKey)
-	if !ok || !visibleASCII(key) || len(key) > maxIdempotencyKey {
+	key, ok := singleHeaderValue(r.Request, headerIdempotencyKey)
+	if !ok || !isVisibleASCII(key) || len(key) > maxIdempotencyKey {
 		return bad("key", "invalid %s: expected one value of 1 to %d visible ASCII characters", headerIdempotencyKey, maxIdempotencyKey)
 	}
-	callback, ok := singleValue(r.Request, contract.HeaderCallbackURL)
+	callback, ok := singleHeaderValue(r.Request, contract.HeaderCallbackURL)
 	switch {
 	case !ok:
 		return bad("callback", "%s: expected one value", contract.HeaderCallbackURL)
@@ -93,9 +93,9 @@ func (a *API) checkSubmitHeaders(q Async, r *request) (key string, err error) {
 	return key, nil
 }
 
-// singleValue returns the value of a header, or "" without one. ok is false if
+// singleHeaderValue returns the value of a header, or "" without one. ok is false if
 // the header has several values.
-func singleValue(r *http.Request, name string) (value string, ok bool) {
+func singleHeaderValue(r *http.Request, name string) (value string, ok bool) {
 	switch values := r.Header[name]; len(values) {
 	case 0:
 		return "", true
@@ -105,8 +105,8 @@ func singleValue(r *http.Request, name string) (value string, ok bool) {
 	return "", false
 }
 
-// visibleASCII reports whether text has only visible ASCII characters.
-func visibleASCII(text string) bool {
+// isVisibleASCII reports whether text has only visible ASCII characters.
+func isVisibleASCII(text string) bool {
 	for i := range len(text) {
 		if text[i] <= ' ' || text[i] >= 0x7f {
 			return false
@@ -121,7 +121,7 @@ func asyncBodyError(limit int64) *gateway.ErrorResponse {
 
 // writeSubmitError writes the response for a call that was not stored.
 func (a *API) writeSubmitError(w http.ResponseWriter, r *request, err error) {
-	response, cause := gateway.ResponseFor(w, err), ""
+	response, cause := gateway.ErrorResponseFor(w, err), ""
 	switch {
 	case errors.Is(err, requestbody.ErrTooLarge):
 		response = asyncBodyError(a.cfg.AsyncMaxBody)

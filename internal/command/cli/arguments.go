@@ -7,11 +7,11 @@ import (
 	"github.com/spf13/cobra"
 )
 
-// goStyleCommands accept flags as Go's package flag does: each with one dash or two.
-var goStyleCommands = []string{"up", "generate", "inject"}
+// singleDashFlagCommands accept flags as Go's package flag does: each with one dash or two.
+var singleDashFlagCommands = []string{"up", "generate", "inject"}
 
-// standardArguments rewrites flags such as -namespace and --f to the forms that cobra expects.
-func standardArguments(root *cobra.Command, args []string) []string {
+// normalizeFlagDashes rewrites flags such as -namespace and --f to the forms that cobra expects.
+func normalizeFlagDashes(root *cobra.Command, args []string) []string {
 	args = append([]string{}, args...) // cobra takes nil for os.Args
 	if len(args) == 0 {
 		return args
@@ -20,13 +20,13 @@ func standardArguments(root *cobra.Command, args []string) []string {
 	case "-version", "--version":
 		return []string{"version"}
 	case "--":
-		return standardArguments(root, args[1:])
+		return normalizeFlagDashes(root, args[1:])
 	}
 	if cmd, _, _ := root.Find(args[:1]); cmd == root && !strings.HasPrefix(args[0], "-") && !strings.HasPrefix(args[0], cobra.ShellCompRequestCmd) {
 		return args[:1] // the error is the unknown command, not one of its flags
 	}
 	cmd, first := root, 0
-	if slices.Contains(goStyleCommands, args[0]) {
+	if slices.Contains(singleDashFlagCommands, args[0]) {
 		cmd, _, _ = root.Find(args[:1])
 		first = 1
 	}

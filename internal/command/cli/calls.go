@@ -53,7 +53,7 @@ are not listed, but "weir calls show ID" finds them until their result expires, 
 	cmd.Flags().BoolVar(&onlyFailed, "failed", false, "list only the calls that have failed")
 	cmd.Flags().IntVar(&limit, "limit", 100, "list at most this `number` of open calls, and of failed ones, for each function")
 	format.addTo(cmd)
-	return c.command(cmd, func(cmd *cobra.Command, args []string) error {
+	return c.setUpCommand(cmd, func(cmd *cobra.Command, args []string) error {
 		switch {
 		case len(args) > 1 && cmd.HasSubCommands():
 			return rejectUnknownCommand(cmd, args)
@@ -67,7 +67,7 @@ are not listed, but "weir calls show ID" finds them until their result expires, 
 				return c.showCall(cmd, args[0], format, false)
 			}
 		}
-		functions, err := c.functions(cmd, args...)
+		functions, err := c.resolveFunctions(cmd, args...)
 		cmd.SuggestionsMinimumDistance = 2
 		if errors.Is(err, errNoFunction) && len(cmd.SuggestionsFor(args[0])) > 0 {
 			return rejectUnknownCommand(cmd, args)
@@ -103,7 +103,7 @@ func (c *connection) listCalls(cmd *cobra.Command, functions []client.Function, 
 		return err
 	}
 	err := c.forEachInstance(functions, everything, func(weir *client.Client, own []client.Function) error {
-		for _, name := range deadLetterNames(own, everything) {
+		for _, name := range deadLetterFilters(own, everything) {
 			if err := add(weir.DeadLetters(cmd.Context(), name, limit+1)); err != nil {
 				return err
 			}
@@ -125,12 +125,12 @@ func (c *connection) listCalls(cmd *cobra.Command, functions []client.Function, 
 	return all, err
 }
 
-// deadLetterNames returns the names by which the dead letters of functions are selected.
-func deadLetterNames(functions []client.Function, everything bool) []string {
+// deadLetterFilters returns the names by which the dead letters of functions are selected.
+func deadLetterFilters(functions []client.Function, everything bool) []string {
 	if everything {
 		return []string{""}
 	}
-	return distinct(functions, func(f client.Function) string { return f.Name })
+	return sortedUniqueValues(functions, func(f client.Function) string { return f.Name })
 }
 
 // forEachInstance calls do for each instance that has some of the functions, or with everything for each. Instances without
@@ -171,20 +171,20 @@ func callsTable(calls []queue.Call, functions []client.Function) *table {
 		names[f.Ref.String()] = f.Name
 	}
 	t := new(table)
-	t.row("ID", "FUNCTION", "STATE", "ATTEMPTS", "ACCEPTED", "REASON")
+	t.addRow("ID", "FUNCTION", "STATE", "ATTEMPTS", "ACCEPTED", "REASON")
 	for _, call := range calls {
 		reason := call.Reason
 		if code := strconv.Itoa(call.Code); call.Code != 0 && !strings.Contains(reason, code) {
 			reason = joinNonEmpty(", ", reason, "status "+code)
 		}
-		t.row(call.ID, cmp.Or(names[call.Function], call.Function), string(call.State), strconv.Itoa(startedAttempts(call)), cmp.Or(relativeTime(call.Accepted), "-"), reason)
+		t.addRow(call.ID, cmp.Or(names[call.Function], call.Function), string(call.State), strconv.Itoa(startedAttempts(call)), cmp.Or(relativeTime(call.Accepted), "-"), reason)
 	}
 	return t
 }
 
 // startedAttempts includes the attempt that runs. The API counts only those that have ended.
 func startedAttempts(call queue.Call) int {
-	if call.State == queue.Running {
+	if call.State == queue.StateRunning {
 		return call.Attempts + 1
 	}
 	return call.Attempts
@@ -211,8 +211,8 @@ func checkIDs(cmd *cobra.Command, args []string) error {
 	return nil
 }
 
-// withCall calls do for one instance after another, until one knows the call.
-func (c *connection) withCall(do func(*client.Client) error) error {
+// tryInstancesForCall calls do for one instance after another, until one knows the call.
+func (c *connection) tryInstancesForCall(do func(*client.Client) error) error {
 	var errs []error
 	for _, weir := range c.clients {
 		err := do(weir)

@@ -35,7 +35,7 @@ func (f *bulkFlags) confirm(cmd *cobra.Command, format string, args ...any) erro
 	if f.yes || !isTerminal(in) {
 		return nil
 	}
-	fmt.Fprint(cmd.ErrOrStderr(), printable(fmt.Sprintf(format, args...)), " [y/N] ")
+	fmt.Fprint(cmd.ErrOrStderr(), sanitizeForTerminal(fmt.Sprintf(format, args...)), " [y/N] ")
 	line, _ := bufio.NewReader(in).ReadString('\n') // no answer means no
 	if answer := strings.ToLower(strings.TrimSpace(line)); answer != "y" && answer != "yes" {
 		return errNotConfirmed
@@ -49,7 +49,7 @@ func (c *connection) backlogSnapshotOf(cmd *cobra.Command, args []string) (clien
 	if len(args) != 1 || args[0] == "" {
 		return client.Function{}, queue.BacklogSnapshot{}, usageError("expected %s --all NAME, with the name of one function", cmd.CommandPath())
 	}
-	found, err := c.functions(cmd, args[0])
+	found, err := c.resolveFunctions(cmd, args[0])
 	if err == nil {
 		extent, err := found[0].BacklogSnapshot(cmd.Context())
 		return found[0], extent, withStoreAdvice(err)
@@ -77,7 +77,7 @@ func (c *connection) backlogSnapshotOf(cmd *cobra.Command, args []string) (clien
 	return found[0], extent, nil
 }
 
-func (c *connection) cancelAll(cmd *cobra.Command, args []string, flags *bulkFlags) error {
+func (c *connection) cancelAllCalls(cmd *cobra.Command, args []string, flags *bulkFlags) error {
 	f, extent, err := c.backlogSnapshotOf(cmd, args)
 	if err == nil && extent.Calls > 0 {
 		err = flags.confirm(cmd, "Cancel %s of %s at %s? Canceled calls cannot be retried.", pluralize(extent.Calls, "call"), f.Name, f.Client.URL)
@@ -98,14 +98,14 @@ func (c *connection) cancelAll(cmd *cobra.Command, args []string, flags *bulkFla
 	return fmt.Errorf("%s stayed in the queue, because this weir cannot read them: if an update is under way, repeat the command after it", pluralize(total.Unreadable, "call"))
 }
 
-func (c *connection) deleteAll(cmd *cobra.Command, args []string, flags *bulkFlags) error {
+func (c *connection) deleteDeadLetters(cmd *cobra.Command, args []string, flags *bulkFlags) error {
 	f, extent, err := c.backlogSnapshotOf(cmd, args)
 	if err == nil && extent.DeadLetters > 0 {
 		err = flags.confirm(cmd, "Delete %s of %s at %s? Deleted calls cannot be retried.", pluralize(extent.DeadLetters, "failed call"), f.Name, f.Client.URL)
 	}
 	deleted := 0
 	if err == nil && extent.DeadLetters > 0 {
-		deleted, err = f.DeleteAll(cmd.Context(), extent)
+		deleted, err = f.DeleteDeadLetters(cmd.Context(), extent)
 	}
 	if err != nil {
 		return err

@@ -33,22 +33,22 @@ with a new ID. "weir calls --failed" lists them.`,
 		},
 	}
 	cmd.Flags().BoolVar(&all, "all", false, "retry all failed calls; the arguments may name functions")
-	return c.command(cmd, func(cmd *cobra.Command, args []string) error {
+	return c.setUpCommand(cmd, func(cmd *cobra.Command, args []string) error {
 		if all {
-			return c.retryAll(cmd, args)
+			return c.retryDeadLetters(cmd, args)
 		}
 		if err := checkIDs(cmd, args); err != nil {
 			return err
 		}
-		return c.changeCalls(cmd, args, func(ctx context.Context, weir *client.Client, id string) (string, error) {
-			again, err := weir.Retry(ctx, id)
+		return c.applyToCalls(cmd, args, func(ctx context.Context, weir *client.Client, id string) (string, error) {
+			again, err := weir.RetryDeadLetter(ctx, id)
 			return "queued again as " + again, explainNoDeadLetter(ctx, weir, id, err)
 		})
 	})
 }
 
-func (c *connection) retryAll(cmd *cobra.Command, names []string) error {
-	functions, err := c.functions(cmd, names...)
+func (c *connection) retryDeadLetters(cmd *cobra.Command, names []string) error {
+	functions, err := c.resolveFunctions(cmd, names...)
 	if err != nil {
 		return err
 	}
@@ -56,8 +56,8 @@ func (c *connection) retryAll(cmd *cobra.Command, names []string) error {
 	total := 0
 	var errs []error
 	err = c.forEachInstance(functions, everything, func(weir *client.Client, own []client.Function) error {
-		for _, name := range deadLetterNames(own, everything) {
-			resent, failed, err := weir.RetryAll(cmd.Context(), name)
+		for _, name := range deadLetterFilters(own, everything) {
+			resent, failed, err := weir.RetryDeadLetters(cmd.Context(), name)
 			total += resent
 			for _, id := range slices.Sorted(maps.Keys(failed)) {
 				errs = append(errs, fmt.Errorf("%s: %s", id, failed[id]))
@@ -88,14 +88,14 @@ With --all, cancel all calls of a function, except those that arrive after the c
 		Args:    cobra.ArbitraryArgs,
 	}
 	flags.addTo(cmd, &c, "cancel all calls of the function that the argument names")
-	return c.command(cmd, func(cmd *cobra.Command, args []string) error {
+	return c.setUpCommand(cmd, func(cmd *cobra.Command, args []string) error {
 		if flags.all {
-			return c.cancelAll(cmd, args, &flags)
+			return c.cancelAllCalls(cmd, args, &flags)
 		}
 		if len(args) == 0 {
 			return checkIDs(cmd, args)
 		}
-		return c.changeCalls(cmd, args, func(ctx context.Context, weir *client.Client, id string) (string, error) {
+		return c.applyToCalls(cmd, args, func(ctx context.Context, weir *client.Client, id string) (string, error) {
 			err := weir.Cancel(ctx, id)
 			if client.HasStatus(err, http.StatusConflict) {
 				err = errors.New("the call has ended: weir calls show prints its result, and weir calls delete removes it if it has failed")
@@ -117,28 +117,28 @@ func newDeleteCallCommand() *cobra.Command {
 		Args:       cobra.ArbitraryArgs,
 	}
 	flags.addTo(cmd, &c, "delete all failed calls of the function that the argument names")
-	return c.command(cmd, func(cmd *cobra.Command, args []string) error {
+	return c.setUpCommand(cmd, func(cmd *cobra.Command, args []string) error {
 		if flags.all {
-			return c.deleteAll(cmd, args, &flags)
+			return c.deleteDeadLetters(cmd, args, &flags)
 		}
 		if err := checkIDs(cmd, args); err != nil {
 			return err
 		}
-		return c.changeCalls(cmd, args, func(ctx context.Context, weir *client.Client, id string) (string, error) {
-			return "deleted", explainNoDeadLetter(ctx, weir, id, weir.Delete(ctx, id))
+		return c.applyToCalls(cmd, args, func(ctx context.Context, weir *client.Client, id string) (string, error) {
+			return "deleted", explainNoDeadLetter(ctx, weir, id, weir.DeleteDeadLetter(ctx, id))
 		})
 	})
 }
 
-// changeCalls changes each call and prints what has happened to it. An error does not stop the others.
-func (c *connection) changeCalls(cmd *cobra.Command, args []string, change func(context.Context, *client.Client, string) (outcome string, err error)) error {
+// applyToCalls changes each call and prints what has happened to it. An error does not stop the others.
+func (c *connection) applyToCalls(cmd *cobra.Command, args []string, change func(context.Context, *client.Client, string) (outcome string, err error)) error {
 	if err := c.connect(cmd); err != nil {
 		return err
 	}
 	var errs []error
 	for _, arg := range args {
 		id := callID(arg)
-		err := c.withCall(func(weir *client.Client) error {
+		err := c.tryInstancesForCall(func(weir *client.Client) error {
 			outcome, err := change(cmd.Context(), weir, id)
 			if err != nil {
 				return err
@@ -160,7 +160,7 @@ func explainNoDeadLetter(ctx context.Context, weir *client.Client, id string, er
 	switch call, err := weir.Call(ctx, id); {
 	case err != nil:
 		return err
-	case call.State == queue.Failed || call.State == queue.Dead:
+	case call.State == queue.StateFailed || call.State == queue.StateDead:
 		return errors.New("the call was canceled, retried or deleted before; weir calls --failed lists those that are kept")
 	default:
 		return fmt.Errorf("the call has not failed: its state is %s", call.State)

@@ -32,7 +32,7 @@ Until the call ends, and while it is kept as a failed call, the path and the sta
 	}
 	cmd.Flags().BoolVar(&onlyResult, "result", false, "print only the body of the response; fail unless the call has succeeded and the body is complete")
 	format.addTo(cmd)
-	return c.command(cmd, func(cmd *cobra.Command, args []string) error {
+	return c.setUpCommand(cmd, func(cmd *cobra.Command, args []string) error {
 		switch err := checkIDs(cmd, args); {
 		case err != nil:
 			return err
@@ -56,12 +56,12 @@ func (c *connection) showCall(cmd *cobra.Command, arg string, format outputForma
 	}
 	var call queue.Call
 	var request *queue.Request
-	err := c.withCall(func(weir *client.Client) (err error) {
+	err := c.tryInstancesForCall(func(weir *client.Client) (err error) {
 		call, err = weir.Call(cmd.Context(), callID(arg))
-		if err != nil || onlyResult || call.State == queue.Succeeded {
+		if err != nil || onlyResult || call.State == queue.StateSucceeded {
 			return err
 		}
-		request, err = weir.Request(cmd.Context(), callID(arg))
+		request, err = weir.CallRequest(cmd.Context(), callID(arg))
 		if err != nil {
 			printNote(cmd, "the request is not shown: %v", err)
 		}
@@ -83,7 +83,7 @@ func (c *connection) showCall(cmd *cobra.Command, arg string, format outputForma
 	if !isText(call.Result) {
 		body = "The result is not text. Save it with: weir calls show " + call.ID + " --result > FILE"
 	}
-	_, err = fmt.Fprintf(out, "\n%s\n", printableLines(body))
+	_, err = fmt.Fprintf(out, "\n%s\n", sanitizeLinesForTerminal(body))
 	return err
 }
 
@@ -102,7 +102,7 @@ func isTruncated(r *queue.Result) bool { return r.Cut || int64(len(r.Body)) < r.
 // printResult writes the body of the response unchanged, except to a terminal.
 func printResult(to io.Writer, call queue.Call) error {
 	switch {
-	case call.State != queue.Succeeded:
+	case call.State != queue.StateSucceeded:
 		return fmt.Errorf("the call has not succeeded: its state is %s; see weir calls show %s", call.State, call.ID)
 	case call.Result == nil:
 		return nil
@@ -110,7 +110,7 @@ func printResult(to io.Writer, call queue.Call) error {
 	body := string(call.Result.Body)
 	if f, ok := to.(*os.File); ok {
 		if info, err := f.Stat(); err == nil && info.Mode()&os.ModeCharDevice != 0 {
-			body = printableLines(body)
+			body = sanitizeLinesForTerminal(body)
 		}
 	}
 	if _, err := io.WriteString(to, body); err != nil || !isTruncated(call.Result) {
@@ -134,37 +134,37 @@ func requestBody(r *queue.Request) string {
 // callDetails describes a call. request may be nil.
 func callDetails(call queue.Call, request *queue.Request) *table {
 	t := new(table)
-	t.field("ID", call.ID)
-	t.field("X-Call-Id", call.CallID)
-	t.field("Function", call.Function)
+	t.addField("ID", call.ID)
+	t.addField("X-Call-Id", call.CallID)
+	t.addField("Function", call.Function)
 	if request != nil {
-		t.field("Request", request.Method+" "+request.Path)
-		t.field("Request body", requestBody(request))
+		t.addField("Request", request.Method+" "+request.Path)
+		t.addField("Request body", requestBody(request))
 	}
-	t.field("State", string(call.State))
-	t.field("Reason", call.Reason)
+	t.addField("State", string(call.State))
+	t.addField("Reason", call.Reason)
 	attempts := strconv.Itoa(startedAttempts(call))
 	if call.MaxAttempts > 0 {
 		attempts += fmt.Sprintf(" of at most %d", call.MaxAttempts)
 	}
-	t.field("Attempts", attempts)
-	t.field("Retry of", call.Resent)
-	t.field("Accepted", relativeTime(call.Accepted))
-	t.field("Started", relativeTime(call.Started))
-	t.field("Next attempt", relativeTime(call.Next))
+	t.addField("Attempts", attempts)
+	t.addField("Retry of", call.Resent)
+	t.addField("Accepted", relativeTime(call.Accepted))
+	t.addField("Started", relativeTime(call.Started))
+	t.addField("Next attempt", relativeTime(call.Next))
 	if call.Code != 0 {
-		t.field("Response", fmt.Sprintf("status %d after %s", call.Code, time.Duration(call.Seconds*float64(time.Second)).Round(time.Millisecond)))
+		t.addField("Response", fmt.Sprintf("status %d after %s", call.Code, time.Duration(call.Seconds*float64(time.Second)).Round(time.Millisecond)))
 	}
 	if callback := call.Callback; callback != nil {
-		t.field("Callback", joinNonEmpty(", ", callback.URL, string(callback.State), callback.Reason))
-		t.field("Callback cut", callback.Cut)
+		t.addField("Callback", joinNonEmpty(", ", callback.URL, string(callback.State), callback.Reason))
+		t.addField("Callback cut", callback.Cut)
 	}
 	if r := call.Result; r != nil {
 		cut := ""
 		if isTruncated(r) {
 			cut = fmt.Sprintf("only the first %d are stored", len(r.Body))
 		}
-		t.field("Result", joinNonEmpty(", ", r.ContentType, pluralize(int(r.Size), "byte"), cut))
+		t.addField("Result", joinNonEmpty(", ", r.ContentType, pluralize(int(r.Size), "byte"), cut))
 	}
 	return t
 }

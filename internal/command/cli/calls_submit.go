@@ -54,7 +54,7 @@ With --results, the same command goes on where it was interrupted. Without it, t
 	flags.StringVar(&cfg.Path, "path", "", "the `path` and query of each request")
 	flags.StringArrayVarP(&headers, "header", "H", nil, "a `header` of each request, as 'Name: value'")
 	flags.BoolVar(&cfg.NoWait, "no-wait", false, "end when all calls are queued, and print their IDs; with --results, a later run collects the results")
-	return c.command(cmd, func(cmd *cobra.Command, args []string) (err error) {
+	return c.setUpCommand(cmd, func(cmd *cobra.Command, args []string) (err error) {
 		if len(args) == 0 || len(args) > 2 {
 			return usageError("expected weir calls submit NAME [FILE]")
 		}
@@ -76,7 +76,7 @@ With --results, the same command goes on where it was interrupted. Without it, t
 		} else if c.passwordStdin {
 			return usageError("stdin cannot have both the password and the records: name a FILE, or use --password-file")
 		}
-		functions, err := c.functions(cmd, args[0])
+		functions, err := c.resolveFunctions(cmd, args[0])
 		if err != nil {
 			return err
 		}
@@ -128,7 +128,7 @@ func submit(cmd *cobra.Command, f client.Function, cfg dataset.Config) error {
 	cfg.Encode = func(to io.Writer, r dataset.Result) error { return printJSON(to, r, "") }
 	run := dataset.New(cfg)
 	stopShowing := screen.show(run.Progress)
-	err := run.Do(ctx)
+	err := run.Execute(ctx)
 	stopShowing()
 	p := run.Progress()
 	switch {

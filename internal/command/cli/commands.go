@@ -19,7 +19,7 @@ import (
 func Main(args []string, o server.Options) int {
 	socket.ReserveProcessors(os.Getenv("GOMAXPROCS") != "")
 	root := newRootCommand(o)
-	root.SetArgs(standardArguments(root, args))
+	root.SetArgs(normalizeFlagDashes(root, args))
 	err := root.Execute()
 	if err == nil {
 		return 0
@@ -59,7 +59,7 @@ environment variables: "weir help settings" lists them.`,
 		Args:          rejectUnknownCommand,
 		SilenceErrors: true,
 		SilenceUsage:  true,
-		RunE:          func(*cobra.Command, []string) error { return withLog(o, nil, (*serverLaunch).serve) },
+		RunE:          func(*cobra.Command, []string) error { return runWithConfigAndLog(o, nil, (*serverLaunch).serve) },
 	}
 	root.SetVersionTemplate(versionLine)
 	root.Flags().Bool("version", false, "print the version")
@@ -81,7 +81,7 @@ environment variables: "weir help settings" lists them.`,
 		newInjectCommand(o.Version),
 		newGenerateCommand(),
 	)
-	root.AddCommand(newVersionCommand(versionLine), newSettingsTopic(), newUninstallCommand(server.DeleteCommand, o), newUninstallCommand(server.StartCommand, o))
+	root.AddCommand(newVersionCommand(versionLine), newSettingsTopic(), newUninstallCommand(server.DeleteSlicesCommand, o), newUninstallCommand(server.StartFunctionsCommand, o))
 	rejectUnknownTopics(root)
 	return root
 }
@@ -138,7 +138,7 @@ func newUninstallCommand(name string, o server.Options) *cobra.Command {
 		Short:  "A step of helm uninstall",
 		Hidden: true,
 		RunE: func(*cobra.Command, []string) error {
-			return withLog(o, nil, func(l *serverLaunch) error { return server.AfterUninstall(name, l.config, l.Options) })
+			return runWithConfigAndLog(o, nil, func(l *serverLaunch) error { return server.RunUninstallHook(name, l.config, l.Options) })
 		},
 	}
 }

@@ -40,8 +40,8 @@ password, by flags or as WEIR_URL and WEIR_PASSWORD. For the chart's release "we
   export WEIR_URL=http://localhost:8080
   export WEIR_PASSWORD=$(kubectl get secret weir-auth -o jsonpath='{.data.password}' | base64 -d)`
 
-// packageDataDir is the WEIR_DATA_DIR of the packages' systemd unit, whose user has no home directory.
-const packageDataDir = "/var/lib/weir"
+// systemdDataDir is the WEIR_DATA_DIR of the packages' systemd unit, whose user has no home directory.
+const systemdDataDir = "/var/lib/weir"
 
 // maxCAFile is several times the size of a bundle with all public CAs.
 const maxCAFile = 4 << 20
@@ -55,8 +55,8 @@ type connection struct {
 	clients []*client.Client
 }
 
-// command completes a command that uses a running weir: it adds the flags and their help, and calls run.
-func (c *connection) command(cmd *cobra.Command, run func(cmd *cobra.Command, args []string) error) *cobra.Command {
+// setUpCommand completes a command that uses a running weir: it adds the flags and their help, and calls run.
+func (c *connection) setUpCommand(cmd *cobra.Command, run func(cmd *cobra.Command, args []string) error) *cobra.Command {
 	cmd.Long += connectHelp
 	flags := cmd.Flags()
 	flags.SortFlags = false
@@ -77,7 +77,7 @@ func (c *connection) command(cmd *cobra.Command, run func(cmd *cobra.Command, ar
 		}
 		exit := &exitError{code: 1}
 		errors.As(err, &exit)
-		return &exitError{code: exit.code, err: errors.New(printableLines(err.Error()))} // it may quote a server
+		return &exitError{code: exit.code, err: errors.New(sanitizeLinesForTerminal(err.Error()))} // it may quote a server
 	}
 	return cmd
 }
@@ -89,7 +89,7 @@ func usageError(format string, args ...any) error {
 
 // localInstances is client.Instances for all directories in which a weir may have recorded itself.
 func localInstances() (all []client.Instance, denied string) {
-	return client.Instances(append(server.InstanceDirs(os.Getenv("WEIR_DATA_DIR")), packageDataDir)...)
+	return client.Instances(append(server.InstanceDirs(os.Getenv("WEIR_DATA_DIR")), systemdDataDir)...)
 }
 
 // connect sets clients: the weir at the URL, or else all that run on this machine.
@@ -107,7 +107,7 @@ func (c *connection) connect(cmd *cobra.Command) error {
 		if err != nil {
 			return usageError("--url or %s: %w", urlVariable, err)
 		}
-		instances = slices.DeleteFunc(instances, func(i client.Instance) bool { return !i.IsAt(u) })
+		instances = slices.DeleteFunc(instances, func(i client.Instance) bool { return !i.MatchesURL(u) })
 		if len(instances) == 0 {
 			return c.connectRemote(cmd, u, user, password)
 		}
@@ -165,7 +165,7 @@ func (c *connection) connectRemote(cmd *cobra.Command, u *url.URL, user, passwor
 		return err
 	}
 	remote := client.New(u, roots)
-	if err := remote.Identify(cmd.Context()); err != nil {
+	if err := remote.VerifyServer(cmd.Context()); err != nil {
 		return err
 	}
 	inURL, _ := u.User.Password()

@@ -76,7 +76,7 @@ func (o generateOptions) print() error {
 
 // write writes the objects of all functions, or returns the errors of all functions.
 func (o generateOptions) write(out, warnings io.Writer) error {
-	file, err := o.read()
+	file, err := o.readStackFile()
 	if file != nil {
 		for _, warning := range slices.Concat(file.Warnings, file.Notes) {
 			fmt.Fprintln(warnings, "warning:", warning)
@@ -107,8 +107,8 @@ func (o generateOptions) write(out, warnings io.Writer) error {
 	return errors.Join(errs...)
 }
 
-// read reads the selected functions from a file or a URL.
-func (o generateOptions) read() (*stack.File, error) {
+// readStackFile reads the selected functions from a file or a URL.
+func (o generateOptions) readStackFile() (*stack.File, error) {
 	pattern := o.regex
 	if o.filter != "" && o.regex != "" {
 		return nil, errors.New("use --filter or --regex, not both")
@@ -153,7 +153,7 @@ func download(address string) ([]byte, error) {
 	if response.StatusCode != http.StatusOK {
 		return nil, fmt.Errorf("the server responds with status %d", response.StatusCode)
 	}
-	return io.ReadAll(io.LimitReader(response.Body, stack.MaxSize+1))
+	return io.ReadAll(io.LimitReader(response.Body, stack.MaxFileSize+1))
 }
 
 func (o generateOptions) writeFunction(out io.Writer, f *stack.Function) error {
@@ -182,7 +182,7 @@ func (o generateOptions) writeFunction(out io.Writer, f *stack.Function) error {
 func invalidSettings(f *stack.Function) []function.InvalidSetting {
 	labels := map[string]string{manifest.FunctionLabel: f.Name}
 	maps.Copy(labels, f.Labels)
-	_, _, invalid := function.Parse(function.Sources{Namespace: "default", Labels: labels, Annotations: f.Annotations})
+	_, _, invalid := function.Parse(function.SpecSources{Namespace: "default", Labels: labels, Annotations: f.Annotations})
 	return invalid
 }
 
@@ -207,21 +207,21 @@ func withErrorPositions(f *stack.Function, err error) error {
 func (o generateOptions) deployment(f *stack.Function) (*types.FunctionDeployment, error) {
 	d := &types.FunctionDeployment{
 		Service: f.Name, Namespace: cmp.Or(o.namespace, f.Namespace),
-		Image: withTag(f.Image), EnvProcess: f.Fprocess, EnvVars: f.Environment,
+		Image: withDefaultTag(f.Image), EnvProcess: f.Fprocess, EnvVars: f.Environment,
 		Secrets: f.Secrets, Labels: &f.Labels, Annotations: &f.Annotations, Constraints: f.Constraints,
-		Limits: resources(f.Limits), Requests: resources(f.Requests),
+		Limits: toFunctionResources(f.Limits), Requests: toFunctionResources(f.Requests),
 		ReadOnlyRootFilesystem: f.ReadOnlyRootFilesystem,
 	}
 	var err error
 	if cmp.Or(f.Fprocess, f.Environment["fprocess"]) == "" && o.readTemplate && f.Lang != "" && f.Lang != "dockerfile" {
-		d.EnvProcess, err = templateProcess(f)
+		d.EnvProcess, err = templateFprocess(f)
 	}
 	return d, err
 }
 
-// templateProcess returns the fprocess of a function's template. The template is in the working
+// templateFprocess returns the fprocess of a function's template. The template is in the working
 // directory as for faas-cli, or next to the stack file as for weir up.
-func templateProcess(f *stack.Function) (string, error) {
+func templateFprocess(f *stack.Function) (string, error) {
 	path := filepath.Join("template", f.Lang, "template.yml")
 	text, err := os.ReadFile(path)
 	if other := filepath.Join(filepath.Dir(f.Position.File), path); errors.Is(err, fs.ErrNotExist) && !strings.Contains(f.Position.File, "://") {
@@ -242,15 +242,15 @@ func templateProcess(f *stack.Function) (string, error) {
 	return template.Fprocess, nil
 }
 
-// withTag adds the tag latest to an image without a tag or digest.
-func withTag(image string) string {
+// withDefaultTag adds the tag latest to an image without a tag or digest.
+func withDefaultTag(image string) string {
 	if image == "" || strings.Contains(image[strings.LastIndex(image, "/")+1:], ":") {
 		return image
 	}
 	return image + ":latest"
 }
 
-func resources(r *stack.Resources) *types.FunctionResources {
+func toFunctionResources(r *stack.Resources) *types.FunctionResources {
 	if r == nil {
 		return nil
 	}

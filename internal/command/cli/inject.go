@@ -31,7 +31,7 @@ func newInjectCommand(version string) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "inject [FILE...|-]",
 		Short: "Add the sidecar that lets any Deployment scale to zero",
-		Long:  fmt.Sprintf(injectHelp, inject.MaxInput>>20),
+		Long:  fmt.Sprintf(injectHelp, inject.MaxInputSize>>20),
 		Example: `  kubectl get deployment,service shop -o yaml | weir inject | kubectl apply -f -
   helm install shop ./chart --post-renderer weir --post-renderer-args inject    # Helm 3`,
 		RunE: func(cmd *cobra.Command, _ []string) error {

@@ -13,9 +13,9 @@ import (
 	"github.com/weir-run/weir/internal/local/build"
 )
 
-// programDirs returns the directory of weir's executable, and that of the symbolic link through which
+// executableDirs returns the directory of weir's executable, and that of the symbolic link through which
 // it was started.
-func programDirs() []string {
+func executableDirs() []string {
 	executable, _ := os.Executable() // on macOS it may be the link
 	called, _ := exec.LookPath(os.Args[0])
 	target, _ := filepath.EvalSymlinks(executable)
@@ -38,7 +38,7 @@ func findFwatchdog(setting, version, commit string) (string, error) {
 		}
 		return path, nil
 	}
-	dirs := programDirs()
+	dirs := executableDirs()
 	for _, dir := range dirs {
 		if path, err := exec.LookPath(filepath.Join(dir, "fwatchdog")); err == nil {
 			return path, nil
@@ -52,11 +52,11 @@ func findFwatchdog(setting, version, commit string) (string, error) {
 	return path, nil
 }
 
-// ownSource returns where the source of this program is: in the checkout that it runs from, which is
+// weirModuleSource returns where the source of this program is: in the checkout that it runs from, which is
 // its directory or the one above, or else in its version of the module.
-func ownSource(version, commit string) build.Source {
-	source := build.Source{Version: buildinfo.ModuleQuery(version, commit)}
-	for _, dir := range programDirs() {
+func weirModuleSource(version, commit string) build.WeirModuleSource {
+	source := build.WeirModuleSource{Version: buildinfo.ModuleQuery(version, commit)}
+	for _, dir := range executableDirs() {
 		for _, dir := range []string{dir, filepath.Dir(dir)} {
 			if text, _ := os.ReadFile(filepath.Join(dir, "go.mod")); bytes.HasPrefix(text, []byte("module "+buildinfo.Module+"\n")) {
 				source.Checkout = dir

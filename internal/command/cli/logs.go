@@ -18,8 +18,8 @@ import (
 	"github.com/weir-run/weir/internal/scale/fleet"
 )
 
-// maxLogFunctions is half of the logs that one instance of weir sends at once.
-const maxLogFunctions = 32
+// maxLogStreams is half of the logs that one instance of weir sends at once.
+const maxLogStreams = 32
 
 func newLogsCommand() *cobra.Command {
 	var c connection
@@ -48,7 +48,7 @@ goes on while the function is at zero, and shows new replicas too; Ctrl-C ends i
 	flags.StringVar(&request.Instance, "replica", "", "only the lines of the replica or pod with this `name`")
 	flags.BoolVarP(&timestamps, "timestamps", "t", false, "start each line with its time")
 	format.addTo(cmd)
-	return c.command(cmd, func(cmd *cobra.Command, args []string) error {
+	return c.setUpCommand(cmd, func(cmd *cobra.Command, args []string) error {
 		if since < 0 {
 			return usageError("--since %s: expected a positive duration such as 10m", since)
 		}
@@ -57,14 +57,14 @@ goes on while the function is at zero, and shows new replicas too; Ctrl-C ends i
 		} else if since > 0 {
 			request.Since = new(time.Now().Add(-since))
 		}
-		functions, err := c.functions(cmd, args...)
+		functions, err := c.resolveFunctions(cmd, args...)
 		switch {
 		case err != nil:
 			return err
 		case len(functions) == 0:
-			return errors.New(noFunctions)
-		case len(functions) > maxLogFunctions:
-			return usageError("%d functions are too many: name at most %d, or select a namespace with -n", len(functions), maxLogFunctions)
+			return errors.New(noFunctionsAdvice)
+		case len(functions) > maxLogStreams:
+			return usageError("%d functions are too many: name at most %d, or select a namespace with -n", len(functions), maxLogStreams)
 		}
 		lines := 0
 		show := func(f client.Function, m faaslogs.Message) error {
@@ -76,7 +76,7 @@ goes on while the function is at zero, and shows new replicas too; Ctrl-C ends i
 			if slices.ContainsFunc(functions, func(other client.Function) bool { return other.Ref.Name == f.Ref.Name && other.Ref != f.Ref }) {
 				prefix += "." + f.Ref.Namespace
 			}
-			prefix += instanceSuffix(f, functions)
+			prefix += disambiguationSuffix(f, functions)
 			if timestamps {
 				prefix = m.Timestamp.Local().Format("2006-01-02T15:04:05.000Z07:00 ") + prefix
 			}

@@ -7,10 +7,10 @@ import (
 	"github.com/weir-run/weir/internal/base/mask"
 )
 
-// maskedLog masks the secrets in the messages, strings and errors of a log. ReplaceAttr would slow down every line.
-type maskedLog struct{ slog.Handler }
+// secretMaskingHandler masks the secrets in the messages, strings and errors of a log. ReplaceAttr would slow down every line.
+type secretMaskingHandler struct{ slog.Handler }
 
-func (m maskedLog) Handle(ctx context.Context, record slog.Record) error {
+func (m secretMaskingHandler) Handle(ctx context.Context, record slog.Record) error {
 	record.Message = mask.Secrets(record.Message)
 	hasSecret := false
 	record.Attrs(func(a slog.Attr) bool {
@@ -29,15 +29,17 @@ func (m maskedLog) Handle(ctx context.Context, record slog.Record) error {
 	return m.Handler.Handle(ctx, masked)
 }
 
-func (m maskedLog) WithAttrs(attrs []slog.Attr) slog.Handler {
+func (m secretMaskingHandler) WithAttrs(attrs []slog.Attr) slog.Handler {
 	masked := make([]slog.Attr, len(attrs))
 	for i, a := range attrs {
 		masked[i], _ = maskAttr(a)
 	}
-	return maskedLog{m.Handler.WithAttrs(masked)}
+	return secretMaskingHandler{m.Handler.WithAttrs(masked)}
 }
 
-func (m maskedLog) WithGroup(name string) slog.Handler { return maskedLog{m.Handler.WithGroup(name)} }
+func (m secretMaskingHandler) WithGroup(name string) slog.Handler {
+	return secretMaskingHandler{m.Handler.WithGroup(name)}
+}
 
 func maskAttr(a slog.Attr) (_ slog.Attr, changed bool) {
 	switch a.Value.Kind() {

@@ -58,9 +58,9 @@ func workDirRank(weir *client.Client) int {
 	return 0
 }
 
-// functions connects, and returns the functions with these names. Without names, it returns all, or those
+// resolveFunctions connects, and returns the functions with these names. Without names, it returns all, or those
 // of the namespace.
-func (c *connection) functions(cmd *cobra.Command, names ...string) (found []client.Function, err error) {
+func (c *connection) resolveFunctions(cmd *cobra.Command, names ...string) (found []client.Function, err error) {
 	for _, name := range names {
 		if _, namespace, ok := strings.Cut(name, "."); ok && c.namespace != "" && namespace != c.namespace {
 			return nil, usageError("%q and -n %q name two namespaces: omit one", name, c.namespace)
@@ -71,14 +71,14 @@ func (c *connection) functions(cmd *cobra.Command, names ...string) (found []cli
 		return nil, err
 	}
 	if len(names) == 0 {
-		found = c.inNamespace(all)
+		found = c.filterByNamespace(all)
 		if len(found) == 0 && len(all) > 0 {
-			return nil, fmt.Errorf("the namespace %q has no functions; these have: %s", c.namespace, shortList(namespacesOf(all)))
+			return nil, fmt.Errorf("the namespace %q has no functions; these have: %s", c.namespace, joinTruncated(namespacesOf(all)))
 		}
 		return found, nil
 	}
 	for _, name := range names {
-		f, err := c.find(all, name)
+		f, err := c.findFunction(all, name)
 		if err != nil {
 			return nil, err
 		}
@@ -89,17 +89,17 @@ func (c *connection) functions(cmd *cobra.Command, names ...string) (found []cli
 	return found, nil
 }
 
-func (c *connection) inNamespace(all []client.Function) []client.Function {
+func (c *connection) filterByNamespace(all []client.Function) []client.Function {
 	return slices.DeleteFunc(slices.Clone(all), func(f client.Function) bool { return c.namespace != "" && f.Ref.Namespace != c.namespace })
 }
 
-func (c *connection) find(all []client.Function, name string) (client.Function, error) {
+func (c *connection) findFunction(all []client.Function, name string) (client.Function, error) {
 	if c.namespace != "" && !strings.Contains(name, ".") {
 		name += "." + c.namespace
 	}
 	found := slices.DeleteFunc(slices.Clone(all), func(f client.Function) bool { return f.Name != name && f.Ref.String() != name })
 	if len(found) == 0 {
-		return client.Function{}, unknownFunction(all, name)
+		return client.Function{}, unknownFunctionError(all, name)
 	}
 	slices.SortStableFunc(found, func(a, b client.Function) int { return cmp.Compare(workDirRank(b.Client), workDirRank(a.Client)) })
 	if len(found) == 1 || workDirRank(found[0].Client) > workDirRank(found[1].Client) {
@@ -112,29 +112,29 @@ func (c *connection) find(all []client.Function, name string) (client.Function, 
 	return client.Function{}, errors.New(text)
 }
 
-// instanceSuffix returns a text to put after the name of f if another instance has a function with that name, or "".
-func instanceSuffix(f client.Function, all []client.Function) string {
+// disambiguationSuffix returns a text to put after the name of f if another instance has a function with that name, or "".
+func disambiguationSuffix(f client.Function, all []client.Function) string {
 	if !slices.ContainsFunc(all, func(other client.Function) bool { return other.Ref == f.Ref && other.Client != f.Client }) {
 		return ""
 	}
 	return " at " + strings.TrimPrefix(f.Client.URL, "http://")
 }
 
-func unknownFunction(all []client.Function, name string) error {
-	names := distinct(all, func(f client.Function) string { return f.Name })
-	advice := "weir has " + shortList(names)
+func unknownFunctionError(all []client.Function, name string) error {
+	names := sortedUniqueValues(all, func(f client.Function) string { return f.Name })
+	advice := "weir has " + joinTruncated(names)
 	if meant := spelling.SuggestFunction(name, names); len(meant) > 0 {
 		advice = "did you mean " + strings.Join(meant[:min(len(meant), 3)], " or ") + "?"
 	} else if len(names) == 0 {
-		advice = noFunctions
+		advice = noFunctionsAdvice
 	}
 	return fmt.Errorf("%w %.130q: %s", errNoFunction, name, advice)
 }
 
-const noFunctions = "weir has no functions; add one to its stack file, or annotate a Deployment with weir/function=true"
+const noFunctionsAdvice = "weir has no functions; add one to its stack file, or annotate a Deployment with weir/function=true"
 
-// distinct returns a text for each function, sorted and without duplicates.
-func distinct(all []client.Function, text func(client.Function) string) (texts []string) {
+// sortedUniqueValues returns a text for each function, sorted and without duplicates.
+func sortedUniqueValues(all []client.Function, text func(client.Function) string) (texts []string) {
 	for _, f := range all {
 		texts = append(texts, text(f))
 	}
@@ -143,10 +143,10 @@ func distinct(all []client.Function, text func(client.Function) string) (texts [
 }
 
 func namespacesOf(all []client.Function) []string {
-	return distinct(all, func(f client.Function) string { return f.Ref.Namespace })
+	return sortedUniqueValues(all, func(f client.Function) string { return f.Ref.Namespace })
 }
 
-func shortList(names []string) string {
+func joinTruncated(names []string) string {
 	const most = 10
 	if len(names) > most {
 		return fmt.Sprintf("%s and %d more", strings.Join(names[:most], ", "), len(names)-most)
@@ -160,7 +160,7 @@ func (c *connection) completeNames(n int) cobra.CompletionFunc {
 		if len(args) >= n {
 			return nil, cobra.ShellCompDirectiveNoFileComp
 		}
-		return completions(distinct(c.inNamespace(c.functionsForShell(cmd)), func(f client.Function) string {
+		return completions(sortedUniqueValues(c.filterByNamespace(c.functionsForCompletion(cmd)), func(f client.Function) string {
 			switch {
 			case strings.Contains(prefix, "."):
 				return f.Ref.String()
@@ -173,11 +173,11 @@ func (c *connection) completeNames(n int) cobra.CompletionFunc {
 }
 
 func (c *connection) completeNamespaces(cmd *cobra.Command, _ []string, prefix string) ([]string, cobra.ShellCompDirective) {
-	return completions(namespacesOf(c.functionsForShell(cmd)), nil, prefix)
+	return completions(namespacesOf(c.functionsForCompletion(cmd)), nil, prefix)
 }
 
-// functionsForShell returns the functions that it finds quickly, and without reading stdin.
-func (c *connection) functionsForShell(cmd *cobra.Command) []client.Function {
+// functionsForCompletion returns the functions that it finds quickly, and without reading stdin.
+func (c *connection) functionsForCompletion(cmd *cobra.Command) []client.Function {
 	ctx, cancel := context.WithTimeout(context.Background(), completionTimeout)
 	defer cancel()
 	cmd.SetContext(ctx)

@@ -44,17 +44,17 @@ func (o *outputFormat) Set(text string) error {
 
 var colorCode = regexp.MustCompile(`\x1b\[[0-9;]*m`)
 
-// controlsTerminal reports whether a character could move the cursor, change the terminal or reorder text.
-func controlsTerminal(r rune) bool {
+// isTerminalControl reports whether a character could move the cursor, change the terminal or reorder text.
+func isTerminalControl(r rune) bool {
 	return r != '\t' && unicode.IsControl(r) || unicode.Is(unicode.Bidi_Control, r)
 }
 
-// printable returns text from outside as one harmless line: without colors, and with other control characters escaped.
-func printable(text string) string {
+// sanitizeForTerminal returns text from outside as one harmless line: without colors, and with other control characters escaped.
+func sanitizeForTerminal(text string) string {
 	text = colorCode.ReplaceAllString(strings.TrimSuffix(text, "\r"), "")
 	var b strings.Builder
 	for _, r := range text { // an invalid byte becomes U+FFFD
-		if controlsTerminal(r) {
+		if isTerminalControl(r) {
 			b.WriteString(strings.Trim(strconv.QuoteRuneToASCII(r), "'"))
 		} else {
 			b.WriteRune(r)
@@ -63,18 +63,18 @@ func printable(text string) string {
 	return b.String()
 }
 
-// printableLines is printable for a text that keeps its line breaks.
-func printableLines(text string) string {
+// sanitizeLinesForTerminal is printable for a text that keeps its line breaks.
+func sanitizeLinesForTerminal(text string) string {
 	lines := strings.Split(text, "\n")
 	for i := range lines {
-		lines[i] = printable(lines[i])
+		lines[i] = sanitizeForTerminal(lines[i])
 	}
 	return strings.Join(lines, "\n")
 }
 
 // printLine writes a line that may contain text from outside.
 func printLine(to io.Writer, format string, args ...any) error {
-	_, err := fmt.Fprintln(to, printable(fmt.Sprintf(format, args...)))
+	_, err := fmt.Fprintln(to, sanitizeForTerminal(fmt.Sprintf(format, args...)))
 	return err
 }
 
@@ -93,7 +93,7 @@ func printJSON(to io.Writer, v any, indent string) error {
 		return err
 	}
 	for _, r := range text.String() {
-		if r >= utf8.RuneSelf-1 && controlsTerminal(r) { // the encoder has escaped those below DEL
+		if r >= utf8.RuneSelf-1 && isTerminalControl(r) { // the encoder has escaped those below DEL
 			fmt.Fprintf(&escaped, `\u%04x`, r)
 		} else {
 			escaped.WriteRune(r)
@@ -106,18 +106,18 @@ func printJSON(to io.Writer, v any, indent string) error {
 // table is text in aligned columns.
 type table struct{ text strings.Builder }
 
-// row adds a line. An empty one ends the columns above it.
-func (t *table) row(cells ...string) {
+// addRow adds a line. An empty one ends the columns above it.
+func (t *table) addRow(cells ...string) {
 	for i, cell := range cells {
-		cells[i] = strings.ReplaceAll(printable(cell), "\t", " ")
+		cells[i] = strings.ReplaceAll(sanitizeForTerminal(cell), "\t", " ")
 	}
 	t.text.WriteString(strings.TrimRight(strings.Join(cells, "\t"), "\t") + "\n")
 }
 
-// field adds a line with a name and a value, unless the value is empty.
-func (t *table) field(name, value string) {
+// addField adds a line with a name and a value, unless the value is empty.
+func (t *table) addField(name, value string) {
 	if value != "" {
-		t.row(name+":", value)
+		t.addRow(name+":", value)
 	}
 }
 

@@ -50,7 +50,7 @@ in your home directory, and continue when you run the same command, or the same 
   weir run --mode streaming -- wc -w`,
 		DisableFlagsInUseLine: true,
 		RunE: func(cmd *cobra.Command, args []string) error {
-			contract.UseFlags(true)
+			contract.UseFlagNamesInMessages(true)
 			r, err := f.prepareRun(args, cmd.OutOrStdout())
 			if err != nil {
 				return err
@@ -59,17 +59,17 @@ in your home directory, and continue when you run the same command, or the same 
 				printNote(cmd, "%s", text)
 			}
 			defer r.unlock()
-			return withLog(o, r.settings, r.serve)
+			return runWithConfigAndLog(o, r.settings, r.serve)
 		},
 	}
-	f.define(cmd.Flags())
+	f.register(cmd.Flags())
 	_ = cmd.RegisterFlagCompletionFunc("mode", cobra.FixedCompletions(runModes, cobra.ShellCompDirectiveNoFileComp)) // the flag exists
 	_ = cmd.RegisterFlagCompletionFunc("sleep", cobra.FixedCompletions(runSleepModes, cobra.ShellCompDirectiveNoFileComp))
 	return cmd
 }
 
-// define adds the flags of weir run to a set.
-func (f *runFlags) define(flags *pflag.FlagSet) {
+// register adds the flags of weir run to a set.
+func (f *runFlags) register(flags *pflag.FlagSet) {
 	f.changed = flags.Changed
 	flags.SortFlags = false
 	flags.SetInterspersed(false) // flags after COMMAND are its own, also without --
@@ -80,13 +80,13 @@ func (f *runFlags) define(flags *pflag.FlagSet) {
 	flags.StringVar(&f.maxInflight, "max-inflight", "", "the `NUMBER` of concurrent requests per replica, or auto; others wait (default no limit)")
 	flags.StringVar(&f.lightRequests, "light-requests", "", "a `LIST` of requests that --max-inflight does not limit, such as 'GET, POST /jobs/*/cancel'")
 	flags.StringVar(&f.fairQueue, "fair-queue", "", "let waiting clients take turns; the `KEY` is address, or a header that identifies a client, such as Authorization")
-	flags.IntVar(&f.maxReplicas, "max-replicas", function.DefaultMax, "the maximum `NUMBER` of replicas (default 1 for a server without --max-inflight, else 20)")
+	flags.IntVar(&f.maxReplicas, "max-replicas", function.DefaultMaxReplicas, "the maximum `NUMBER` of replicas (default 1 for a server without --max-inflight, else 20)")
 	flags.Lookup("max-replicas").DefValue = "0"
 	flags.IntVarP(&f.port, "port", "p", -1, "weir's own `PORT`, 0 for any (default 8080, or a free one if that is taken)")
 	flags.Lookup("port").DefValue = "0" // keeps -1 out of the help
 	flags.IntVar(&f.serverPort, "server-port", 0, "the fixed `PORT` of the server, if weir does not find it or picks the wrong one")
 	flags.StringVar(&f.readyPath, "ready-path", "", "after a start, requests wait until this `PATH` of the server returns 200")
-	flags.StringVar(&f.startTimeout, "start-timeout", "30s", "requests fail if the server is not ready after this `DURATION` (default 30s, or "+readyStartTimeout+" with --ready-path)")
+	flags.StringVar(&f.startTimeout, "start-timeout", "30s", "requests fail if the server is not ready after this `DURATION` (default 30s, or "+startTimeoutWithReadyPath+" with --ready-path)")
 	flags.Lookup("start-timeout").DefValue = ""
 	flags.StringVar(&f.timeout, "timeout", "", "the maximum `DURATION` of a request (default no limit)")
 	flags.StringArrayVarP(&f.env, "env", "e", nil, "a setting of fwatchdog or a variable of COMMAND, as `NAME=VALUE`; repeat it for more")
@@ -102,7 +102,7 @@ func (f *runFlags) define(flags *pflag.FlagSet) {
 type runSession struct {
 	function *stack.Function
 	spec     function.Spec
-	command  local.Command
+	command  local.RunCommand
 	// settings replace variables of the environment.
 	settings map[string]string
 	// listeners are open already, so that another weir run cannot take their ports. The key is the address.
@@ -122,7 +122,7 @@ func (f *runFlags) prepareRun(args []string, stdout io.Writer) (*runSession, err
 		return nil, fmt.Errorf("current directory: %w", err)
 	}
 	r := &runSession{stdout: stdout, unlock: func() {}, verbose: f.verbose || os.Getenv("WEIR_LOG_LEVEL") != "" || os.Getenv("WEIR_LOG_FORMAT") != ""}
-	r.function, r.command.StartTimeout, err = f.function(args, dir)
+	r.function, r.command.StartTimeout, err = f.toFunction(args, dir)
 	if err != nil {
 		return nil, &exitError{code: 2, err: err}
 	}
@@ -151,7 +151,7 @@ func (f *runFlags) prepareRun(args []string, stdout io.Writer) (*runSession, err
 // serve runs weir with the command as its only function.
 func (r *runSession) serve(l *serverLaunch) error {
 	if brief := (briefLog{out: l.Output}); !r.verbose {
-		l.Log, l.stopping, r.command.Brief = slog.New(brief), brief.stopping, brief.event
+		l.Log, l.stopping, r.command.Brief = slog.New(brief), brief.printStopping, brief.printEvent
 	}
 	l.Listeners, l.Local, l.hangupStops = r.listeners, r.configure, true
 	l.started = func(ctx context.Context, w *server.Server) { r.printURLs(ctx, w, l.config.BasicAuthUser) }
@@ -176,7 +176,7 @@ func (r *runSession) printURLs(ctx context.Context, w *server.Server, user strin
 	if w.Hibernates(ref) {
 		verb, idle = "hibernates", cmp.Or(r.function.Environment["handler_idle_timeout"], idle)
 	}
-	text := fmt.Sprintf("%s starts with the first request, and %s after %s without one. Ctrl-C stops weir.\n\n", ref.Name, verb, withUnit(idle))
+	text := fmt.Sprintf("%s starts with the first request, and %s after %s without one. Ctrl-C stops weir.\n\n", ref.Name, verb, withDefaultUnit(idle))
 	if !r.spec.ScaleToZero {
 		text = ref.Name + " runs until Ctrl-C stops weir.\n\n"
 	}
@@ -201,8 +201,8 @@ func (r *runSession) printURLs(ctx context.Context, w *server.Server, user strin
 	fmt.Fprintln(r.stdout, text)
 }
 
-// withUnit returns a duration as the user has typed it, but a plain number as seconds.
-func withUnit(duration string) string {
+// withDefaultUnit returns a duration as the user has typed it, but a plain number as seconds.
+func withDefaultUnit(duration string) string {
 	if _, err := strconv.ParseFloat(duration, 64); err == nil {
 		return duration + "s"
 	}

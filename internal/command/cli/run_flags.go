@@ -46,11 +46,11 @@ var runModes = []string{"http", "streaming", "serializing", "classic", "static"}
 
 var runSleepModes = []string{"stop", "hibernate"}
 
-// readyStartTimeout is the default of --start-timeout with a readiness path, because such servers load for a while.
-const readyStartTimeout = "2m"
+// startTimeoutWithReadyPath is the default of --start-timeout with a readiness path, because such servers load for a while.
+const startTimeoutWithReadyPath = "2m"
 
-// function returns the function that the flags describe. Errors name the flag.
-func (f *runFlags) function(args []string, dir string) (_ *stack.Function, startTimeout time.Duration, err error) {
+// toFunction returns the function that the flags describe. Errors name the flag.
+func (f *runFlags) toFunction(args []string, dir string) (_ *stack.Function, startTimeout time.Duration, err error) {
 	fn := &stack.Function{
 		Command: args, Directory: dir, Labels: map[string]string{},
 		// As without weir, a request may take as long as its client waits, also on a replica that is being removed.
@@ -63,12 +63,12 @@ func (f *runFlags) function(args []string, dir string) (_ *stack.Function, start
 		}
 	}
 	duration := func(flag, text string) time.Duration {
-		spec, _, invalid := function.Parse(function.Sources{Annotations: map[string]string{"weir/function": "true", "weir/zero-after": text}})
+		spec, _, invalid := function.Parse(function.SpecSources{Annotations: map[string]string{"weir/function": "true", "weir/zero-after": text}})
 		check(len(invalid) == 0 && strings.TrimSpace(text) != "", flag, text, "a duration such as 30s or 5m, at least 1s")
 		return spec.ZeroAfter
 	}
 	ref, nameErr := function.ParseRef(f.name, "default")
-	check(f.name == "" || nameErr == nil && ref.Name == f.name, "name", f.name, "at most 63 lower-case letters, digits and '-' between them, such as "+cmp.Or(toName(f.name), "shop"))
+	check(f.name == "" || nameErr == nil && ref.Name == f.name, "name", f.name, "at most 63 lower-case letters, digits and '-' between them, such as "+cmp.Or(toFunctionName(f.name), "shop"))
 	check(slices.Contains(runModes, f.mode), "mode", f.mode, "http for a server; streaming, serializing or classic for a program that uses stdin and stdout; static for files")
 	check(f.maxReplicas >= 1 && f.maxReplicas <= local.DefaultMaxReplicas, "max-replicas", f.maxReplicas, fmt.Sprint("1 to ", local.DefaultMaxReplicas))
 	check(f.port >= -1 && f.port <= math.MaxUint16, "port", f.port, "0 to 65535")
@@ -108,7 +108,7 @@ func (f *runFlags) function(args []string, dir string) (_ *stack.Function, start
 	if fn.Environment["handler_sleep"] == "hibernate" {
 		check(mode == "http", "mode", mode, "http with --sleep hibernate: in other modes, no process runs between requests")
 		if dir := fn.Environment["hibernate_dir"]; dir != "" {
-			problem := diskfile.Check(dir)
+			problem := diskfile.CheckDir(dir)
 			check(problem == nil, "env", "hibernate_dir="+dir, fmt.Sprint("a writable directory on a disk, but ", problem))
 		}
 	}
@@ -118,7 +118,7 @@ func (f *runFlags) function(args []string, dir string) (_ *stack.Function, start
 		check(mode == "http", "mode", mode, "http with --server-port")
 	}
 	if fn.Environment["ready_path"] != "" && !f.changed("start-timeout") {
-		f.startTimeout = readyStartTimeout
+		f.startTimeout = startTimeoutWithReadyPath
 	}
 	startTimeout = duration("start-timeout", f.startTimeout)
 	if startTimeout >= time.Minute { // requests wait for 2 minutes by default
@@ -132,7 +132,7 @@ func (f *runFlags) function(args []string, dir string) (_ *stack.Function, start
 		return nil, 0, err
 	case mode == "static":
 		check(len(args) == 0, "mode", mode, "no command: it serves the files of this directory, or of --env static_path")
-		fn.Name, fn.Environment["static_path"] = cmp.Or(f.name, toName(filepath.Base(dir)), "app"), cmp.Or(fn.Environment["static_path"], dir)
+		fn.Name, fn.Environment["static_path"] = cmp.Or(f.name, toFunctionName(filepath.Base(dir)), "app"), cmp.Or(fn.Environment["static_path"], dir)
 	case len(args) == 0:
 		return nil, 0, errors.New("no command: expected weir run -- COMMAND, such as weir run -- python3 -m http.server")
 	default:
@@ -145,20 +145,20 @@ func (f *runFlags) function(args []string, dir string) (_ *stack.Function, start
 func (f *runFlags) isSingleReplica(fn *stack.Function) bool {
 	limit, err := strconv.Atoi(cmp.Or(fn.Environment["max_inflight"], "0")) // an error for auto
 	return fn.Environment["mode"] == "http" && err == nil && limit <= 0 && max(f.spec.Min, f.spec.AtStart) <= 1 &&
-		!f.changed("max-replicas") && function.Sources{Labels: fn.Labels}.Key("weir/max") == ""
+		!f.changed("max-replicas") && function.SpecSources{Labels: fn.Labels}.EffectiveKey("weir/max") == ""
 }
 
-// launcherPattern matches programs whose name says nothing about the application.
-var launcherPattern = regexp.MustCompile(`^(python|node|ruby|php|perl|java|sh|bash|env|go|deno|bun|npm|npx|uv|flask|uvicorn|gunicorn|manage|main|index|start|run)[0-9.]*$`)
+// genericProgramPattern matches programs whose name says nothing about the application.
+var genericProgramPattern = regexp.MustCompile(`^(python|node|ruby|php|perl|java|sh|bash|env|go|deno|bun|npm|npx|uv|flask|uvicorn|gunicorn|manage|main|index|start|run)[0-9.]*$`)
 
 // defaultName returns the name of the program if it is the user's own or a filter, and else that of the directory.
 func defaultName(program, dir string, server bool) string {
 	name := filepath.Base(program)
 	name = strings.TrimSuffix(name, filepath.Ext(name))
-	if launcherPattern.MatchString(name) || server && !strings.Contains(program, "/") {
-		return cmp.Or(toName(filepath.Base(dir)), "app")
+	if genericProgramPattern.MatchString(name) || server && !strings.Contains(program, "/") {
+		return cmp.Or(toFunctionName(filepath.Base(dir)), "app")
 	}
-	return cmp.Or(toName(name), "app")
+	return cmp.Or(toFunctionName(name), "app")
 }
 
 var invalidNameChars = regexp.MustCompile(`[^a-z0-9]+`)
@@ -166,8 +166,8 @@ var invalidNameChars = regexp.MustCompile(`[^a-z0-9]+`)
 // maxNameLength is that of a DNS label.
 const maxNameLength = 63
 
-// toName converts a text to the name of a function. It returns "" if the text has no letters or digits.
-func toName(text string) string {
+// toFunctionName converts a text to the name of a function. It returns "" if the text has no letters or digits.
+func toFunctionName(text string) string {
 	name := strings.TrimLeft(invalidNameChars.ReplaceAllString(strings.ToLower(text), "-"), "-")
 	return strings.TrimRight(name[:min(len(name), maxNameLength)], "-")
 }
@@ -176,7 +176,7 @@ func toName(text string) string {
 func checkProgram(program string, environ []string) error {
 	reaper := process.NewReaper(false)
 	defer reaper.Close()
-	err := (&process.Checker{Reaper: reaper, Spec: process.Spec{Path: program, Env: environ}}).Check()
+	err := (&process.ExecChecker{Reaper: reaper, Spec: process.Spec{Path: program, Env: environ}}).Check()
 	if err == nil {
 		return nil
 	}

@@ -31,10 +31,10 @@ func (b briefLog) print(text string) {
 	fmt.Fprintf(b.out, "weir | %s\n", text)
 }
 
-// event prints changes of the replicas.
-func (b briefLog) event(e function.Event) {
-	switch scaled := e.Reason == function.ScaledUp || e.Reason == function.ScaledDown; {
-	case e.Reason == function.Woken:
+// printEvent prints changes of the replicas.
+func (b briefLog) printEvent(e function.Event) {
+	switch scaled := e.Reason == function.ReasonScaledUp || e.Reason == function.ReasonScaledDown; {
+	case e.Reason == function.ReasonWoken:
 		b.print("starting")
 	case e.Reason == function.ReasonHibernates:
 		b.print(e.Message)
@@ -45,7 +45,7 @@ func (b briefLog) event(e function.Event) {
 	}
 }
 
-func (b briefLog) stopping() {
+func (b briefLog) printStopping() {
 	b.print("stopping; Ctrl-C again does not wait for requests, and kills the program")
 }
 

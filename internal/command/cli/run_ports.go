@@ -27,12 +27,12 @@ const (
 	dashboardPortOffset = 3
 )
 
-var digits = regexp.MustCompile(`[0-9]+`)
+var digitsPattern = regexp.MustCompile(`[0-9]+`)
 
 // openPorts opens weir's ports, except those that the user has set in variables, and adds them to the settings. It
 // avoids the ports that the command line names, because the server probably needs them.
 func (r *runSession) openPorts(f runFlags, args []string) error {
-	named := digits.FindAllString(fmt.Sprint(args, f.env, " ", f.serverPort), -1)
+	named := digitsPattern.FindAllString(fmt.Sprint(args, f.env, " ", f.serverPort), -1)
 	isFree := func(port int) bool { return !slices.Contains(named, strconv.Itoa(port)) && !local.PortInUse(port) }
 	r.listeners = map[string]net.Listener{}
 	// open uses the first port that is free. The last one need not be free at ::1.
@@ -55,7 +55,7 @@ func (r *runSession) openPorts(f runFlags, args []string) error {
 		}
 		r.settings[variable], r.listeners[l.Addr().String()] = l.Addr().String(), l
 		port = l.Addr().(*net.TCPAddr).Port
-		reserveIPv6(port)
+		reserveIPv6LoopbackPort(port)
 		return port, nil
 	}
 	var usual []int
@@ -103,10 +103,10 @@ func (r *runSession) openPorts(f runFlags, args []string) error {
 	return nil
 }
 
-// reserveIPv6 keeps other programs from listening on a port of weir at ::1, until weir ends. A server that takes
+// reserveIPv6LoopbackPort keeps other programs from listening on a port of weir at ::1, until weir ends. A server that takes
 // localhost for ::1 would get that port, and the requests of browsers with it. The socket does not listen, so
 // that clients go on to 127.0.0.1. It does nothing without IPv6, or if the port is taken there.
-func reserveIPv6(port int) {
+func reserveIPv6LoopbackPort(port int) {
 	if runtime.GOOS != "linux" { // BSD kernels may leave the clients of such a socket waiting
 		return
 	}

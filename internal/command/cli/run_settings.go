@@ -42,7 +42,7 @@ func withEnvPrefix(setting string) string {
 
 // checkConflict returns an error if a flag has given a setting another value than typed does.
 func (f *runFlags) checkConflict(typed, setting string, differs bool) error {
-	if flag := contract.RunFlags[setting]; differs && f.changed(strings.TrimPrefix(flag, "--")) {
+	if flag := contract.RunFlagBySetting[setting]; differs && f.changed(strings.TrimPrefix(flag, "--")) {
 		return fmt.Errorf("%s contradicts %s: leave out one of them", typed, flag)
 	}
 	return nil
@@ -100,10 +100,10 @@ func (f *runFlags) applyEnv(fn *stack.Function) error {
 
 // recordInheritedSettings notes the variables of weir's environment that look like settings, and that no flag sets.
 func (f *runFlags) recordInheritedSettings(environ []string) {
-	names, given := settingNames(), settings.Environ(f.env)
-	for _, name := range slices.Sorted(maps.Keys(settings.Environ(environ))) {
+	names, given := settingNames(), settings.ParseEnviron(f.env)
+	for _, name := range slices.Sorted(maps.Keys(settings.ParseEnviron(environ))) {
 		setting := names[name]
-		hasFlag := given[name] != "" || f.changed(strings.TrimPrefix(contract.RunFlags[setting], "--"))
+		hasFlag := given[name] != "" || f.changed(strings.TrimPrefix(contract.RunFlagBySetting[setting], "--"))
 		if setting != "" && !hasFlag {
 			flag := cmp.Or(reservedRunSettings[setting], contract.SettingName(setting))
 			f.notes = append(f.notes, fmt.Sprintf("only the command gets the variable %s; to set it for weir run, use %s", name, flag))
@@ -123,14 +123,14 @@ func (f *runFlags) applyLabels(fn *stack.Function) error {
 		fn.Labels[name] = value
 	}
 	for key, value := range fn.Annotations { // they would take precedence
-		if name := (function.Sources{Labels: fn.Labels}).Key(key); name != "" && key != "weir/function" {
+		if name := (function.SpecSources{Labels: fn.Labels}).EffectiveKey(key); name != "" && key != "weir/function" {
 			if err := f.checkConflict("--label "+name, key, fn.Labels[name] != value); err != nil {
 				return err
 			}
 			delete(fn.Annotations, key)
 		}
 	}
-	spec, _, invalid := function.Parse(function.Sources{Namespace: "default", Annotations: fn.Annotations, Labels: fn.Labels})
+	spec, _, invalid := function.Parse(function.SpecSources{Namespace: "default", Annotations: fn.Annotations, Labels: fn.Labels})
 	if len(invalid) > 0 {
 		return fmt.Errorf("--label %.100q: expected %s", invalid[0].Key+"="+invalid[0].Value, invalid[0].Expected)
 	}

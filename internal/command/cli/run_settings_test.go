@@ -13,14 +13,14 @@ import (
 
 func parseRun(t *testing.T, line string) (*runFlags, *stack.Function, error) {
 	t.Helper()
-	contract.UseFlags(true)
-	defer contract.UseFlags(false)
+	contract.UseFlagNamesInMessages(true)
+	defer contract.UseFlagNamesInMessages(false)
 	f, flags := new(runFlags), pflag.NewFlagSet("run", pflag.ContinueOnError)
-	f.define(flags)
+	f.register(flags)
 	if err := flags.Parse(strings.Fields(line)); err != nil {
 		t.Fatal(err)
 	}
-	fn, _, err := f.function([]string{"server"}, "/shop")
+	fn, _, err := f.toFunction([]string{"server"}, "/shop")
 	return f, fn, err
 }
 

@@ -24,7 +24,7 @@ For a lasting change, set the function's annotation weir/min, weir/max or weir/s
 		ValidArgsFunction: c.completeNames(1),
 	}
 	cmd.Flags().StringVar(&replicas, "replicas", "", "the `number` of replicas, in place of the second argument")
-	return c.command(cmd, func(cmd *cobra.Command, args []string) error {
+	return c.setUpCommand(cmd, func(cmd *cobra.Command, args []string) error {
 		const usage = "expected weir scale NAME REPLICAS, such as weir scale hello 3"
 		if replicas != "" {
 			args = append(args, replicas)
@@ -36,7 +36,7 @@ For a lasting change, set the function's annotation weir/min, weir/max or weir/s
 		if err != nil {
 			return usageError("%.32q is not a number of replicas: "+usage, args[1])
 		}
-		functions, err := c.functions(cmd, args[0])
+		functions, err := c.resolveFunctions(cmd, args[0])
 		if err != nil {
 			return err
 		}

@@ -16,7 +16,7 @@ import (
 	"github.com/weir-run/weir/internal/command/server"
 )
 
-// serverLaunch is the start of a server. withLog sets config and the log; a command sets the other fields and calls serve.
+// serverLaunch is the start of a server. runWithConfigAndLog sets config and the log; a command sets the other fields and calls serve.
 type serverLaunch struct {
 	server.Options
 	config *server.Config
@@ -28,12 +28,12 @@ type serverLaunch struct {
 	hangupStops bool
 }
 
-// withLog runs a command that has settings and logs to stderr. values replace variables of the environment.
+// runWithConfigAndLog runs a command that has settings and logs to stderr. values replace variables of the environment.
 // An error becomes the last line of the log.
-func withLog(o server.Options, values map[string]string, run func(*serverLaunch) error) error {
+func runWithConfigAndLog(o server.Options, values map[string]string, run func(*serverLaunch) error) error {
 	signal.Notify(make(chan os.Signal, 1), syscall.SIGPIPE) // otherwise a closed log pipe would stop the program
 	o.Output = logs.New(os.Stderr)
-	l, env := &serverLaunch{Options: o}, settings.Environ(os.Environ())
+	l, env := &serverLaunch{Options: o}, settings.ParseEnviron(os.Environ())
 	maps.Copy(env, values)
 	err := l.configure(env)
 	if err == nil {
@@ -58,10 +58,10 @@ func (l *serverLaunch) configure(env map[string]string) (err error) {
 	if l.config.LogFormat == "json" {
 		log = slog.New(slog.NewJSONHandler(l.Output, options))
 	}
-	log = slog.New(maskedLog{log.Handler()})
+	log = slog.New(secretMaskingHandler{log.Handler()})
 	l.Log = log
 	l.Output.OnDropped = func(lines uint64) { log.Warn("log lines dropped: nobody has read stderr", "lines", lines) }
-	for name, meant := range settings.Unknown(l.config, server.EnvPrefix, env) {
+	for name, meant := range settings.UnknownVariables(l.config, server.EnvPrefix, env) {
 		if isClientVariable(name) {
 			continue
 		}

@@ -14,8 +14,8 @@ import (
 	"github.com/weir-run/weir/internal/local"
 )
 
-// maxShownChanges is how many of the last changes of replicas are shown.
-const maxShownChanges = 5
+// maxShownScaleChanges is how many of the last changes of replicas are shown.
+const maxShownScaleChanges = 5
 
 func newStatusCommand() *cobra.Command {
 	var c connection
@@ -38,11 +38,11 @@ each replica, the settings that weir has rejected, and the last changes.`,
 		ValidArgsFunction: c.completeNames(1),
 	}
 	format.addTo(cmd)
-	return c.command(cmd, func(cmd *cobra.Command, args []string) error {
+	return c.setUpCommand(cmd, func(cmd *cobra.Command, args []string) error {
 		if len(args) > 1 {
 			return usageError("too many arguments: expected weir status [NAME]")
 		}
-		functions, err := c.functions(cmd, args...)
+		functions, err := c.resolveFunctions(cmd, args...)
 		if err != nil {
 			return err
 		}
@@ -66,7 +66,7 @@ each replica, the settings that weir has rejected, and the last changes.`,
 		case format.json:
 			return printJSON(out, documents, "  ")
 		case len(documents) == 0:
-			printNote(cmd, noFunctions)
+			printNote(cmd, noFunctionsAdvice)
 			return nil
 		default:
 			return statusTable(functions, states, len(c.clients) > 1).print(out)
@@ -115,7 +115,7 @@ func statusTable(functions []client.Function, states []*client.Description, seve
 		if severalInstances {
 			cells = append(cells, gateway)
 		}
-		t.row(append(cells, status)...)
+		t.addRow(append(cells, status)...)
 	}
 	row("NAME", "READY", "REQUESTS", "FAILED", "MEMORY", "GATEWAY", "STATUS")
 	for i, d := range states {
@@ -154,14 +154,14 @@ func failureRateText(d *client.Description) string {
 func mebibytes(bytes int64) int64 { return (bytes + 1<<20 - 1) >> 20 }
 
 // usedMemory returns one word, like the columns before it.
-func usedMemory(m function.Memory) string {
+func usedMemory(m function.MemoryStatus) string {
 	if m.UsedBytes == 0 {
 		return "-"
 	}
 	return fmt.Sprintf("%dMiB", mebibytes(m.UsedBytes))
 }
 
-func memoryDetails(m function.Memory) string {
+func memoryDetails(m function.MemoryStatus) string {
 	used := fmt.Sprintf("%d MiB in use", mebibytes(m.UsedBytes))
 	switch {
 	case m.NeedBytes > 0:
@@ -174,52 +174,52 @@ func memoryDetails(m function.Memory) string {
 
 func statusDetails(f client.Function, d *client.Description) *table {
 	t, e := new(table), &d.Autoscaling
-	t.row(f.Name + ": " + explainReplicas(d))
-	t.row()
+	t.addRow(f.Name + ": " + explainReplicas(d))
+	t.addRow()
 	for _, fact := range e.Facts {
-		t.field(fact.Label, fact.Text)
+		t.addField(fact.Label, fact.Text)
 	}
-	t.field("Problem", d.Missing)
-	t.field("Kept awake", e.KeptAwake)
-	t.field("Requests", requestCount(d))
+	t.addField("Problem", d.Missing)
+	t.addField("Kept awake", e.KeptAwake)
+	t.addField("Requests", requestCount(d))
 	if recent := e.Failures; recent.Requests > 0 {
 		text := fmt.Sprintf("%s (%d of %d) in the minute up to the last request, %s", failureRateText(d), recent.Failed, recent.Requests, relativeTime(recent.LastRequest))
 		if recent.Failed > 0 {
 			text += "; see weir logs " + f.Name
 		}
-		t.field("Failed", text)
+		t.addField("Failed", text)
 	}
-	t.field("Memory", memoryDetails(d.Memory))
+	t.addField("Memory", memoryDetails(d.Memory))
 	if w := e.MemoryWait; !w.At.IsZero() {
 		text := relativeTime(w.At)
 		if w.RequestBytes > 0 {
 			text += fmt.Sprintf("; a replica uses %d MiB when idle, and a request needs up to %d MiB", mebibytes(w.IdleBytes), mebibytes(w.RequestBytes))
 		}
-		t.field("Waited for memory", text)
+		t.addField("Waited for memory", text)
 	}
 	if n := d.Memory.EarlySleeps; n > 0 {
-		t.field("Slept early", pluralize(int(n), "time")+" to make room for others")
+		t.addField("Slept early", pluralize(int(n), "time")+" to make room for others")
 	}
 	if h := d.Hibernation; h.Wakes > 0 {
-		t.field("Wake-ups", fmt.Sprintf("%d from hibernation; the last took %.0fms", h.Wakes, 1000*h.LastWakeSeconds))
+		t.addField("Wake-ups", fmt.Sprintf("%d from hibernation; the last took %.0fms", h.Wakes, 1000*h.LastWakeSeconds))
 	}
-	addProgress(t, f.Name, d.Async.Calls)
+	addQueueProgressRows(t, f.Name, d.Async.Calls)
 	if e.Backlog > 0 && d.Async.Calls.Queued == 0 { // an older weir has only this number
-		t.field("Waiting calls", strconv.Itoa(e.Backlog))
+		t.addField("Waiting calls", strconv.Itoa(e.Backlog))
 	}
-	addRetries(t, d.Async.Retries)
-	t.field("URL", f.Client.URL+"/function/"+f.Name)
+	addRetryRows(t, d.Async.Retries)
+	t.addField("URL", f.Client.URL+"/function/"+f.Name)
 	if e.Why != explainReplicas(d) {
-		t.field("Details", e.Why)
+		t.addField("Details", e.Why)
 	}
 	section := func(title string, rows int) {
 		if rows > 0 {
-			t.row()
-			t.row(title + ":")
+			t.addRow()
+			t.addRow(title + ":")
 		}
 	}
-	t.row()
-	t.row(fmt.Sprintf("Replicas: %d of %d ready", d.AvailableReplicas, d.Replicas))
+	t.addRow()
+	t.addRow(fmt.Sprintf("Replicas: %d of %d ready", d.AvailableReplicas, d.Replicas))
 	for _, p := range d.Pods {
 		state := p.State
 		if p.Guarded {
@@ -227,21 +227,21 @@ func statusDetails(f client.Function, d *client.Description) *table {
 		} else if p.State == "started" && !p.Room {
 			state += ", full"
 		}
-		t.row("  "+p.Name, state, joinNonEmpty(": ", p.Reason, p.Message))
+		t.addRow("  "+p.Name, state, joinNonEmpty(": ", p.Reason, p.Message))
 		if p.LastExit != "" {
-			t.row("    last exit: " + cmp.Or(p.Exit, p.LastExit))
+			t.addRow("    last exit: " + cmp.Or(p.Exit, p.LastExit))
 		}
 		for _, line := range p.LastOutput {
-			t.row("      " + line)
+			t.addRow("      " + line)
 		}
 	}
 	section("Rejected settings", len(d.Faults))
 	for _, setting := range d.Faults {
-		t.row("  " + setting.String())
+		t.addRow("  " + setting.String())
 	}
 	section("Last changes", len(e.Changes))
-	for _, change := range e.Changes[:min(len(e.Changes), maxShownChanges)] {
-		t.row("  "+relativeTime(change.At), fmt.Sprintf("%d to %d", change.From, change.To), cmp.Or(change.Summary, change.Why))
+	for _, change := range e.Changes[:min(len(e.Changes), maxShownScaleChanges)] {
+		t.addRow("  "+relativeTime(change.At), fmt.Sprintf("%d to %d", change.From, change.To), cmp.Or(change.Summary, change.Why))
 	}
 	return t
 }

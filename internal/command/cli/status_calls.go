@@ -9,7 +9,7 @@ import (
 	"github.com/weir-run/weir/internal/scale/queue"
 )
 
-func addProgress(t *table, name string, p queue.Progress) {
+func addQueueProgressRows(t *table, name string, p queue.Progress) {
 	if p == (queue.Progress{}) {
 		return
 	}
@@ -17,12 +17,12 @@ func addProgress(t *table, name string, p queue.Progress) {
 	if p.Dead > 0 {
 		calls += "; see weir calls " + name + " --failed"
 	}
-	t.field("Async calls", calls)
+	t.addField("Async calls", calls)
 	if p.PerSecond > 0 {
-		t.field("Rate", strconv.FormatFloat(p.PerSecond, 'f', -1, 64)+" calls end per second")
+		t.addField("Rate", strconv.FormatFloat(p.PerSecond, 'f', -1, 64)+" calls end per second")
 	}
 	if p.SecondsLeft > 0 {
-		t.field("Time left", "about "+roughDuration(p.SecondsLeft))
+		t.addField("Time left", "about "+roughDuration(p.SecondsLeft))
 	}
 }
 
@@ -34,7 +34,7 @@ func roughDuration(seconds float64) string {
 	return fmt.Sprintf("%dh%dm", int64(seconds)/3600, int64(seconds)/60%60)
 }
 
-func waitingForRetry(calls int) string {
+func retryCountText(calls int) string {
 	if calls == 1 {
 		return "1 call waits for a retry"
 	}
@@ -47,19 +47,19 @@ func retriesHint(r api.RetryStatus) string {
 	case r.Waiting == 0:
 		return ""
 	case r.Slowed == "":
-		return waitingForRetry(r.Waiting)
+		return retryCountText(r.Waiting)
 	}
-	return fmt.Sprintf("%s (%s)", waitingForRetry(r.Waiting), r.Slowed)
+	return fmt.Sprintf("%s (%s)", retryCountText(r.Waiting), r.Slowed)
 }
 
-func addRetries(t *table, r api.RetryStatus) {
+func addRetryRows(t *table, r api.RetryStatus) {
 	if r.Waiting == 0 {
 		return
 	}
-	t.field("Retries", fmt.Sprintf("%s; %g start per second", waitingForRetry(r.Waiting), r.PerSecond))
-	t.field("Retries slowed", r.Why)
+	t.addField("Retries", fmt.Sprintf("%s; %g start per second", retryCountText(r.Waiting), r.PerSecond))
+	t.addField("Retries slowed", r.Why)
 	if !r.Until.IsZero() {
-		t.field("Stops waiting", relativeTime(r.Until)+"; then failing calls become dead letters")
+		t.addField("Stops waiting", relativeTime(r.Until)+"; then failing calls become dead letters")
 	}
-	t.field("What to do", r.Advice)
+	t.addField("What to do", r.Advice)
 }

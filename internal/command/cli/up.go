@@ -57,15 +57,15 @@ Asynchronous calls are stored in your home directory, and continue when you star
 			if os.Getenv("WEIR_LISTEN") == "" {
 				values["WEIR_LISTEN"], values["WEIR_DASHBOARD_LISTEN"] = "127.0.0.1:8080", cmp.Or(os.Getenv("WEIR_DASHBOARD_LISTEN"), "127.0.0.1:8083")
 			}
-			return withLog(o, values, func(l *serverLaunch) error { return l.up(file) })
+			return runWithConfigAndLog(o, values, func(l *serverLaunch) error { return l.buildAndServe(file) })
 		},
 	}
 	cmd.Flags().StringVarP(&file, "file", "f", "", "the stack `FILE` (default stack.yaml, stack.yml, or the only YAML file with functions)")
 	return cmd
 }
 
-// up builds and serves the functions of a stack file, and builds them again whenever their sources change.
-func (l *serverLaunch) up(file string) error {
+// buildAndServe builds and serves the functions of a stack file, and builds them again whenever their sources change.
+func (l *serverLaunch) buildAndServe(file string) error {
 	dir, err := buildDir(file)
 	if err != nil {
 		return err
@@ -75,7 +75,7 @@ func (l *serverLaunch) up(file string) error {
 		return fmt.Errorf("weir up may already be running for %s: %w", file, err)
 	}
 	defer unlock()
-	project, err := build.New(build.Config{Stack: file, Dir: dir, Output: l.Output, Weir: ownSource(l.Version, l.Commit)})
+	project, err := build.New(build.Config{Stack: file, Dir: dir, Output: l.Output, Weir: weirModuleSource(l.Version, l.Commit)})
 	if err != nil {
 		return err
 	}

@@ -37,19 +37,19 @@ runs, the idle time starts again.`,
 	cmd.Flags().BoolVar(&all, "all", false, "wake all functions that are not stopped, or those of the namespace")
 	cmd.Flags().BoolVar(&await, "wait", false, "wait until each function has a ready replica")
 	cmd.Flags().Var((*durationFlag)(&timeout), "timeout", "wait at most this `duration`; implies --wait")
-	return c.command(cmd, func(cmd *cobra.Command, args []string) error {
+	return c.setUpCommand(cmd, func(cmd *cobra.Command, args []string) error {
 		if all == (len(args) > 0) {
 			return usageError("expected weir wake NAME... or weir wake --all; weir status lists the names")
 		}
-		functions, err := c.functions(cmd, args...)
+		functions, err := c.resolveFunctions(cmd, args...)
 		if err != nil {
 			return err
 		}
 		var errs []error
-		var woken []wakeUp
+		var woken []wakeRequest
 		await = await || cmd.Flags().Changed("timeout")
 		for _, f := range functions {
-			w := wakeUp{Function: f, label: f.Name + instanceSuffix(f, functions), await: await}
+			w := wakeRequest{Function: f, label: f.Name + disambiguationSuffix(f, functions), await: await}
 			switch err := w.start(cmd.Context()); {
 			case err == nil:
 				woken = append(woken, w)
@@ -61,14 +61,14 @@ runs, the idle time starts again.`,
 		}
 		deadline := time.Now().Add(timeout)
 		for _, w := range woken {
-			errs = append(errs, w.report(cmd, deadline))
+			errs = append(errs, w.printReadiness(cmd, deadline))
 		}
 		return errors.Join(errs...)
 	})
 }
 
-// wakeUp is the start of one function.
-type wakeUp struct {
+// wakeRequest is the start of one function.
+type wakeRequest struct {
 	client.Function
 	label string
 	await bool
@@ -76,7 +76,7 @@ type wakeUp struct {
 	oldProblem string
 }
 
-func (w *wakeUp) start(ctx context.Context) error {
+func (w *wakeRequest) start(ctx context.Context) error {
 	if w.await {
 		d, err := w.Describe(ctx)
 		if err != nil {
@@ -87,8 +87,8 @@ func (w *wakeUp) start(ctx context.Context) error {
 	return w.Wake(ctx)
 }
 
-// report prints whether the function is ready. With await, it waits for that until the deadline.
-func (w *wakeUp) report(cmd *cobra.Command, deadline time.Time) error {
+// printReadiness prints whether the function is ready. With await, it waits for that until the deadline.
+func (w *wakeRequest) printReadiness(cmd *cobra.Command, deadline time.Time) error {
 	for {
 		d, err := w.Describe(cmd.Context())
 		switch {
@@ -103,7 +103,7 @@ func (w *wakeUp) report(cmd *cobra.Command, deadline time.Time) error {
 		case time.Now().After(deadline):
 			return fmt.Errorf("%s is not ready within --timeout: %s; see weir logs %s", w.label, cmp.Or(startProblem(d), explainReplicas(d)), w.Name)
 		}
-		if err := wait.For(cmd.Context(), readyPollInterval); err != nil {
+		if err := wait.Sleep(cmd.Context(), readyPollInterval); err != nil {
 			return err
 		}
 	}

@@ -15,8 +15,8 @@ import (
 const (
 	// pageSize is small enough that weir reads or resends a page within its timeout.
 	pageSize = 100
-	// searchTimeout is longer than weir searches its queue for an X-Call-Id.
-	searchTimeout = 11 * time.Minute
+	// callIDSearchTimeout is longer than weir searches its queue for an X-Call-Id.
+	callIDSearchTimeout = 11 * time.Minute
 )
 
 // Calls returns up to limit calls of the function that have not ended, oldest first.
@@ -57,8 +57,8 @@ func (c *Client) Call(ctx context.Context, id string) (call queue.Call, err erro
 	return call, err
 }
 
-// Request returns the beginning of a call's request, or nil if weir does not have it any more, or is too old to show it.
-func (c *Client) Request(ctx context.Context, id string) (request *queue.Request, err error) {
+// CallRequest returns the beginning of a call's request, or nil if weir does not have it any more, or is too old to show it.
+func (c *Client) CallRequest(ctx context.Context, id string) (request *queue.Request, err error) {
 	err = c.get(ctx, "/system/async-calls/"+url.PathEscape(id), &request)
 	if HasStatus(err, http.StatusNotFound) {
 		return nil, nil
@@ -68,25 +68,25 @@ func (c *Client) Request(ctx context.Context, id string) (request *queue.Request
 
 // Cancel cancels the call with this ID, or else the calls with this X-Call-Id.
 func (c *Client) Cancel(ctx context.Context, id string) error {
-	_, err := c.doWithin(ctx, searchTimeout, http.MethodDelete, "/async-call/"+url.PathEscape(id), nil, nil)
+	_, err := c.doWithin(ctx, callIDSearchTimeout, http.MethodDelete, "/async-call/"+url.PathEscape(id), nil, nil)
 	return err
 }
 
-// Retry queues a dead letter again, and returns the ID of the new call.
-func (c *Client) Retry(ctx context.Context, id string) (string, error) {
+// RetryDeadLetter queues a dead letter again, and returns the ID of the new call.
+func (c *Client) RetryDeadLetter(ctx context.Context, id string) (string, error) {
 	header, err := c.do(ctx, http.MethodPost, "/system/dead-letters/"+url.PathEscape(id), nil, nil)
 	return path.Base(header.Get("Location")), err
 }
 
-// Delete deletes a dead letter.
-func (c *Client) Delete(ctx context.Context, id string) error {
+// DeleteDeadLetter deletes a dead letter.
+func (c *Client) DeleteDeadLetter(ctx context.Context, id string) error {
 	_, err := c.do(ctx, http.MethodDelete, "/system/dead-letters/"+url.PathEscape(id), nil, nil)
 	return err
 }
 
-// RetryAll queues the dead letters of a function again, or with an empty name those of all functions. It counts
+// RetryDeadLetters queues the dead letters of a function again, or with an empty name those of all functions. It counts
 // them first, so that it ends although calls fail again meanwhile. failed has the reasons by ID.
-func (c *Client) RetryAll(ctx context.Context, name string) (resent int, failed map[string]string, err error) {
+func (c *Client) RetryDeadLetters(ctx context.Context, name string) (resent int, failed map[string]string, err error) {
 	const route = "/system/dead-letters"
 	var left int
 	for after := uint64(0); ; {

@@ -77,12 +77,12 @@ func New(u *url.URL, roots *x509.CertPool) *Client {
 func newClient(url string) *Client {
 	return &Client{URL: url, transport: &http.Transport{
 		DialContext: (&net.Dialer{Timeout: connectTimeout}).DialContext, TLSHandshakeTimeout: connectTimeout,
-		MaxIdleConnsPerHost: 2 * ParallelCalls, ExpectContinueTimeout: time.Second,
+		MaxIdleConnsPerHost: 2 * MaxParallelSubmits, ExpectContinueTimeout: time.Second,
 	}}
 }
 
-// errURL does not repeat the URL, which may contain a password.
-var errURL = errors.New("expected a URL such as http://localhost:8080 or https://weir.example.com")
+// errInvalidURL does not repeat the URL, which may contain a password.
+var errInvalidURL = errors.New("expected a URL such as http://localhost:8080 or https://weir.example.com")
 
 // ParseURL parses the address of weir. Without a scheme, it uses HTTP for this machine and HTTPS for others.
 func ParseURL(text string) (*url.URL, error) {
@@ -95,7 +95,7 @@ func ParseURL(text string) (*url.URL, error) {
 	}
 	u, err := url.Parse(text)
 	if err != nil || u.Scheme != "http" && u.Scheme != "https" || u.Hostname() == "" || u.RawQuery != "" || u.Fragment != "" {
-		return nil, errURL
+		return nil, errInvalidURL
 	}
 	if !hasScheme && IsLoopback(u) {
 		u.Scheme = "http"
@@ -110,9 +110,9 @@ func IsLoopback(u *url.URL) bool {
 	return strings.EqualFold(u.Hostname(), "localhost") || ip.IsLoopback()
 }
 
-// Identify checks that weir responds at the URL. It sends no password, so that a mistyped
+// VerifyServer checks that weir responds at the URL. It sends no password, so that a mistyped
 // address does not get it.
-func (c *Client) Identify(ctx context.Context) error {
+func (c *Client) VerifyServer(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
 	r, err := http.NewRequestWithContext(ctx, http.MethodGet, c.URL+"/system/info", nil)
@@ -201,7 +201,7 @@ func (c *Client) errorOf(response *http.Response) error {
 		return errors.New(text)
 	}
 	e := &Error{Status: response.StatusCode, Text: strings.TrimSpace(string(text))}
-	e.Code = cmp.Or(response.Header.Get(contract.HeaderError), legacyCode(e))
+	e.Code = cmp.Or(response.Header.Get(contract.HeaderError), legacyErrorCode(e))
 	return e
 }
 

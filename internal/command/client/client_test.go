@@ -44,7 +44,7 @@ func TestInstanceIsAtItsOwnAddressOnly(t *testing.T) {
 		{"127.0.0.1:8080", "localhost:8080/function/f", false}, {"127.0.0.1:8080", "http://f.localhost:8080", false}, {"192.0.2.1:8080", "localhost:8080", false},
 	} {
 		u, err := ParseURL(c.url)
-		if err != nil || (Instance{Listen: netip.MustParseAddrPort(c.listen)}).IsAt(u) != c.want {
+		if err != nil || (Instance{Listen: netip.MustParseAddrPort(c.listen)}).MatchesURL(u) != c.want {
 			t.Errorf("%+v: %v", c, err)
 		}
 	}
@@ -52,7 +52,7 @@ func TestInstanceIsAtItsOwnAddressOnly(t *testing.T) {
 
 func TestInstancesOfOtherNetworksAreIgnored(t *testing.T) {
 	dir := t.TempDir()
-	remove, err := Instance{Listen: netip.MustParseAddrPort("127.0.0.1:1")}.Record(dir)
+	remove, err := Instance{Listen: netip.MustParseAddrPort("127.0.0.1:1")}.Register(dir)
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -66,7 +66,7 @@ func TestSilentPortIsNotTLS(t *testing.T) {
 	defer silent.Close()
 	c := newClient("https://" + silent.Addr().String())
 	c.transport.TLSHandshakeTimeout = time.Millisecond
-	if err := c.Identify(t.Context()); err == nil || !strings.Contains(err.Error(), "does not respond with TLS") {
+	if err := c.VerifyServer(t.Context()); err == nil || !strings.Contains(err.Error(), "does not respond with TLS") {
 		t.Errorf("a port that does not answer the handshake gives %v, want the advice to use http://", err)
 	}
 }

@@ -37,7 +37,7 @@ type Description struct {
 	Missing           string
 	MissingReason     string
 	Hibernation       function.Hibernation
-	Memory            function.Memory
+	Memory            function.MemoryStatus
 	Async             api.AsyncStatus
 	Pods              []struct {
 		Name, State, Reason, Message string

@@ -18,9 +18,9 @@ import (
 )
 
 const (
-	recordPrefix = "instance-"
-	// maxRecordBytes is much more than a record needs for its path.
-	maxRecordBytes = 64 << 10
+	instanceFilePrefix = "instance-"
+	// maxInstanceFileSize is much more than a record needs for its path.
+	maxInstanceFileSize = 64 << 10
 )
 
 // Instance is what a weir on this machine records for the other commands of its user. The weir
@@ -44,24 +44,24 @@ func networkNamespaceID() string {
 	return strings.TrimSpace(string(boot)) + namespace
 }
 
-// Record writes the instance to a file in dir that only the user can read, until remove is called. It removes
+// Register writes the instance to a file in dir that only the user can read, until remove is called. It removes
 // the records of instances that were killed.
-func (i Instance) Record(dir string) (remove func(), err error) {
+func (i Instance) Register(dir string) (remove func(), err error) {
 	if err := os.MkdirAll(dir, 0o700); err != nil {
 		return nil, err
 	}
 	old, _ := instanceFiles(dir) // if dir cannot be read, the next steps fail too
 	for _, file := range old {
-		if _, err := readRecord(file); errors.Is(err, errInstanceEnded) {
+		if _, err := readInstanceFile(file); errors.Is(err, errInstanceEnded) {
 			_ = os.Remove(file)
 		}
 	}
-	f, err := os.CreateTemp(dir, "."+recordPrefix)
+	f, err := os.CreateTemp(dir, "."+instanceFilePrefix)
 	if err != nil {
 		return nil, err
 	}
 	i.Network = networkNamespaceID()
-	file := filepath.Join(dir, recordPrefix+rand.Text()+".json")
+	file := filepath.Join(dir, instanceFilePrefix+rand.Text()+".json")
 	// The file gets its name when it is locked and complete.
 	if err = errors.Join(unix.Flock(int(f.Fd()), unix.LOCK_EX|unix.LOCK_NB), json.NewEncoder(f).Encode(i)); err == nil {
 		err = os.Rename(f.Name(), file)
@@ -75,7 +75,7 @@ func (i Instance) Record(dir string) (remove func(), err error) {
 func instanceFiles(dir string) (files []string, err error) {
 	entries, err := os.ReadDir(dir)
 	for _, e := range entries {
-		if e.Type().IsRegular() && strings.HasPrefix(e.Name(), recordPrefix) && strings.HasSuffix(e.Name(), ".json") {
+		if e.Type().IsRegular() && strings.HasPrefix(e.Name(), instanceFilePrefix) && strings.HasSuffix(e.Name(), ".json") {
 			files = append(files, filepath.Join(dir, e.Name()))
 		}
 	}
@@ -84,7 +84,7 @@ func instanceFiles(dir string) (files []string, err error) {
 
 var errInstanceEnded = errors.New("the instance has ended")
 
-func readRecord(file string) (i Instance, err error) {
+func readInstanceFile(file string) (i Instance, err error) {
 	f, err := os.OpenFile(file, os.O_RDONLY|unix.O_NOFOLLOW|unix.O_NONBLOCK, 0)
 	if err != nil {
 		return i, err
@@ -96,7 +96,7 @@ func readRecord(file string) (i Instance, err error) {
 	case !errors.Is(err, unix.EWOULDBLOCK):
 		return i, err
 	}
-	err = json.NewDecoder(io.LimitReader(f, maxRecordBytes)).Decode(&i)
+	err = json.NewDecoder(io.LimitReader(f, maxInstanceFileSize)).Decode(&i)
 	return i, err
 }
 
@@ -110,7 +110,7 @@ func Instances(dirs ...string) (all []Instance, denied string) {
 			denied = dir
 		}
 		for _, file := range files {
-			if i, err := readRecord(file); err == nil && i.Network == here && i.Listen.IsValid() && !slices.Contains(all, i) {
+			if i, err := readInstanceFile(file); err == nil && i.Network == here && i.Listen.IsValid() && !slices.Contains(all, i) {
 				all = append(all, i)
 			}
 		}
@@ -136,8 +136,8 @@ func (i Instance) Client() *Client {
 	return c
 }
 
-// IsAt reports whether a result of ParseURL names the instance.
-func (i Instance) IsAt(u *url.URL) bool {
+// MatchesURL reports whether a result of ParseURL names the instance.
+func (i Instance) MatchesURL(u *url.URL) bool {
 	if u.Scheme != "http" || u.Path != "" || cmp.Or(u.Port(), "80") != strconv.Itoa(int(i.Listen.Port())) {
 		return false
 	}

@@ -11,8 +11,8 @@ import (
 
 // This file reads the texts of an older weir, which sends no error codes. Nothing else in this package reads texts.
 
-// legacyCode returns the code that a present weir would send with the error, or "".
-func legacyCode(e *Error) string {
+// legacyErrorCode returns the code that a present weir would send with the error, or "".
+func legacyErrorCode(e *Error) string {
 	switch {
 	case e.Status == http.StatusServiceUnavailable && strings.HasSuffix(e.Text, "stopped by its owner (weir/stopped)"):
 		return contract.ErrorStopped
@@ -24,8 +24,8 @@ func legacyCode(e *Error) string {
 	return ""
 }
 
-// legacyLogEnd returns the error that ends a log with this message, or "".
-func legacyLogEnd(m logs.Message) string {
+// legacyLogError returns the error that ends a log with this message, or "".
+func legacyLogError(m logs.Message) string {
 	if why, ends := strings.CutPrefix(m.Text, "weir: the log ends here: "); ends && m.Instance == "" {
 		return why
 	}

@@ -51,7 +51,7 @@ func (f Function) Logs(ctx context.Context, r logs.Request, yield func(logs.Mess
 		if json.Unmarshal(lines.Bytes(), &m) != nil {
 			return fmt.Errorf("the log of %s ends within a line: check the connection to %s, and repeat the command", f.Name, f.Client.URL)
 		}
-		if why := cmp.Or(m.Error, legacyLogEnd(m.Message)); why != "" {
+		if why := cmp.Or(m.Error, legacyLogError(m.Message)); why != "" {
 			return fmt.Errorf("the log of %s ends here: %s", f.Name, why)
 		}
 		if err := yield(m.Message); err != nil {

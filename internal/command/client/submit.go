@@ -14,8 +14,8 @@ import (
 )
 
 const (
-	// ParallelCalls is how many calls of Submit reuse their connections at once.
-	ParallelCalls        = 32
+	// MaxParallelSubmits is how many calls of Submit reuse their connections at once.
+	MaxParallelSubmits   = 32
 	HeaderIdempotencyKey = "Idempotency-Key"
 	// expectContinueSize is from which size a body waits for weir's consent. If weir rejected it while it is sent, the response
 	// could be lost with the connection.
@@ -59,8 +59,8 @@ func (c *Client) Results(ctx context.Context, function, callIDPrefix string, aft
 	return c.results(ctx, fmt.Sprintf("function=%s&callIdPrefix=%s&after=%d", url.QueryEscape(function), url.QueryEscape(callIDPrefix), after))
 }
 
-// LastResult returns the position after all calls that have ended so far.
-func (c *Client) LastResult(ctx context.Context, function string) (uint64, error) {
+// LastResultPosition returns the position after all calls that have ended so far.
+func (c *Client) LastResultPosition(ctx context.Context, function string) (uint64, error) {
 	page, err := c.results(ctx, "function="+url.QueryEscape(function))
 	return page.Next, err
 }

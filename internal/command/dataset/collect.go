@@ -17,59 +17,59 @@ const (
 	// The pause at the end of the feed doubles from minPollInterval to maxPollInterval while no result arrives.
 	minPollInterval = 50 * time.Millisecond
 	maxPollInterval = 400 * time.Millisecond
-	// searchInterval is after how long without a result calls are looked up by their IDs.
-	searchInterval = 30 * time.Second
-	// maxOpenCallsPerSearch is after how many calls that have not ended such a search stops. The run must wait for these anyway.
-	maxOpenCallsPerSearch = 20
+	// missingResultLookupInterval is after how long without a result calls are looked up by their IDs.
+	missingResultLookupInterval = 30 * time.Second
+	// maxUnfinishedPerLookup is after how many calls that have not ended such a search stops. The run must wait for these anyway.
+	maxUnfinishedPerLookup = 20
 )
 
-// collector writes the results of a Run.
-type collector struct {
+// resultCollector writes the results of a Run.
+type resultCollector struct {
 	*Run
 	// searchAt is when the next search is due.
 	searchAt time.Time
 }
 
 // followResults returns when the whole input has its results.
-func (c *collector) followResults(ctx context.Context) error {
+func (c *resultCollector) followResults(ctx context.Context) error {
 	for pause := minPollInterval; ; pause = min(2*pause, maxPollInterval) {
 		before := c.Progress().Done
-		if err := c.catchUp(ctx); err != nil {
+		if err := c.readNewResults(ctx); err != nil {
 			return err
 		}
 		if time.Now().After(c.searchAt) {
-			if err := c.lookUpMissing(ctx); err != nil {
+			if err := c.lookUpMissingResults(ctx); err != nil {
 				return err
 			}
-			c.searchAt = time.Now().Add(searchInterval)
+			c.searchAt = time.Now().Add(missingResultLookupInterval)
 		}
 		if c.isComplete() {
 			return nil
 		}
 		if c.Progress().Done > before {
-			pause, c.searchAt = minPollInterval, time.Now().Add(searchInterval)
+			pause, c.searchAt = minPollInterval, time.Now().Add(missingResultLookupInterval)
 		}
-		if err := wait.For(ctx, pause); err != nil {
+		if err := wait.Sleep(ctx, pause); err != nil {
 			return err
 		}
 	}
 }
 
-func (c *collector) isComplete() bool {
+func (c *resultCollector) isComplete() bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	return c.submitted && c.ledger.pending == 0
 }
 
-// catchUp reads the feed to its end. The first call of a new run only finds that end.
-func (c *collector) catchUp(ctx context.Context) error {
+// readNewResults reads the feed to its end. The first call of a new run only finds that end.
+func (c *resultCollector) readNewResults(ctx context.Context) error {
 	for {
 		var page queue.ResultPage
 		err := c.link.retry(ctx, func(weir *client.Client) (err error) {
 			if c.journal.hasPosition {
 				page, err = weir.Results(ctx, c.Function, c.callIDPrefix(), c.journal.position)
 			} else {
-				page.Next, err = weir.LastResult(ctx, c.Function)
+				page.Next, err = weir.LastResultPosition(ctx, c.Function)
 			}
 			return err
 		})
@@ -83,26 +83,26 @@ func (c *collector) catchUp(ctx context.Context) error {
 				}
 			}
 		}
-		if err := c.advance(page); err != nil || !page.More {
+		if err := c.advancePosition(page); err != nil || !page.More {
 			return err
 		}
 	}
 }
 
-// advance moves the position to the end of page. The journal grows only if the run does, because a later run may as well
+// advancePosition moves the position to the end of page. The journal grows only if the run does, because a later run may as well
 // read other calls' results again.
-func (c *collector) advance(page queue.ResultPage) error {
+func (c *resultCollector) advancePosition(page queue.ResultPage) error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if c.journal.hasPosition && len(page.Calls) == 0 {
 		c.journal.position = page.Next
 		return nil
 	}
-	return c.journal.addPosition(page.Next)
+	return c.journal.addResultPosition(page.Next)
 }
 
-// lookUpMissing looks up the oldest calls without a result. The feed lacks those whose results have expired.
-func (c *collector) lookUpMissing(ctx context.Context) error {
+// lookUpMissingResults looks up the oldest calls without a result. The feed lacks those whose results have expired.
+func (c *resultCollector) lookUpMissingResults(ctx context.Context) error {
 	var failure error
 	open := 0
 	err := c.journal.scan(func(a acceptedCall) bool {
@@ -116,18 +116,18 @@ func (c *collector) lookUpMissing(ctx context.Context) error {
 		})
 		switch {
 		case client.HasStatus(failure, http.StatusNotFound):
-			failure = c.writeResult(Result{Line: a.line, ID: a.id, State: expired, Reason: "weir does not have the call any more; it has probably run"})
+			failure = c.writeResult(Result{Line: a.line, ID: a.id, State: statusExpired, Reason: "weir does not have the call any more; it has probably run"})
 		case failure == nil && call.State.Ended():
 			failure = c.writeResult(resultOf(a.line, &call))
 		default:
 			open++
 		}
-		return failure == nil && open < maxOpenCallsPerSearch
+		return failure == nil && open < maxUnfinishedPerLookup
 	}, func(uint64) {})
 	return cmp.Or(failure, err)
 }
 
-func (c *collector) hasResult(line int) bool {
+func (c *resultCollector) hasResult(line int) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	return c.ledger.at(line).done

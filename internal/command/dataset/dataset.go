@@ -53,7 +53,7 @@ type Run struct {
 	mu        sync.Mutex // guards the fields below, and the writes to the files
 	journal   journal
 	results   *os.File // nil without ResultsFile
-	ledger    ledger
+	ledger    lineTracker
 	total     int
 	earlier   int
 	submitted bool // the whole input
@@ -74,15 +74,15 @@ func (r *Run) Progress() Progress {
 	return Progress{Total: r.total, Read: r.ledger.records, Done: r.ledger.done, Failed: r.ledger.failed, Earlier: r.earlier}
 }
 
-// Do returns when each record has its result. If ctx ends before, it waits only for the records that are on their way.
-func (r *Run) Do(ctx context.Context) (err error) {
+// Execute returns when each record has its result. If ctx ends before, it waits only for the records that are on their way.
+func (r *Run) Execute(ctx context.Context) (err error) {
 	defer func() { err = errors.Join(err, r.close()) }()
 	if err := r.prepare(); err != nil {
 		return err
 	}
-	c := collector{Run: r}
+	c := resultCollector{Run: r}
 	// An earlier run may have sent records without learning their IDs. Those with a result are not sent again.
-	if err := c.catchUp(ctx); err != nil {
+	if err := c.readNewResults(ctx); err != nil {
 		return err
 	}
 	group, ctx := errgroup.WithContext(ctx)
@@ -96,7 +96,7 @@ func (r *Run) Do(ctx context.Context) (err error) {
 func (r *Run) prepare() error {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if err := r.open(); err != nil {
+	if err := r.openFiles(); err != nil {
 		return err
 	}
 	r.earlier = r.ledger.done
@@ -112,13 +112,13 @@ func (r *Run) prepare() error {
 	if err != nil {
 		return err
 	}
-	for in, last := newInput(io.NewSectionReader(f, start, info.Size())), 0; ; r.total++ {
+	for in, last := newRecordReader(io.NewSectionReader(f, start, info.Size())), 0; ; r.total++ {
 		rec, err := in.next()
 		if err == io.EOF {
-			return r.ledger.compareEnd(last)
+			return r.ledger.checkNoneAcceptedAfter(last)
 		}
 		if err == nil {
-			err = r.ledger.compare(last, rec)
+			err = r.ledger.checkUnchanged(last, rec)
 		}
 		if err != nil {
 			return err
@@ -131,14 +131,14 @@ func (r *Run) prepare() error {
 func (r *Run) writeResult(result Result) error {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if !r.ledger.recordResult(result.Line, result.State == succeeded) {
+	if !r.ledger.recordResult(result.Line, result.State == statusSucceeded) {
 		return nil
 	}
 	switch {
-	case result.State == rejected:
+	case result.State == statusRejected:
 		r.Notef("line %d was not queued: %s", result.Line, result.Reason)
-	case result.State == expired:
-		r.warnOnce(expired, "the result of line %d has expired (WEIR_ASYNC_RESULT_TIME), and others may have too: look for the state %q", result.Line, expired)
+	case result.State == statusExpired:
+		r.warnOnce(statusExpired, "the result of line %d has expired (WEIR_ASYNC_RESULT_TIME), and others may have too: look for the state %q", result.Line, statusExpired)
 	case result.Cut:
 		r.warnOnce("cut", `the response to line %d has %d bytes, and was cut: raise WEIR_ASYNC_RESULT_SIZE. All such results have "cut":true`, result.Line, result.Size)
 	}

@@ -13,7 +13,7 @@ import (
 )
 
 func readAll(t *testing.T, from io.Reader) (all []string) {
-	for in := newInput(from); ; {
+	for in := newRecordReader(from); ; {
 		r, err := in.next()
 		if err == io.EOF {
 			return all
@@ -68,7 +68,7 @@ func TestFilesOfVersion1Open(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	if err := r.open(); err != nil {
+	if err := r.openFiles(); err != nil {
 		t.Fatal(err)
 	}
 	defer r.close()

@@ -11,15 +11,15 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// open opens the journal and the results, and reads what earlier runs have written.
-func (r *Run) open() (err error) {
+// openFiles opens the journal and the results, and reads what earlier runs have written.
+func (r *Run) openFiles() (err error) {
 	request := r.Function + r.Path
 	if r.ResultsFile == "" {
 		r.journal.file, err = os.CreateTemp("", "weir-calls-")
 		if err != nil {
 			return fmt.Errorf("%w: set TMPDIR, or use --results FILE", err)
 		}
-		return errors.Join(os.Remove(r.journal.file.Name()), r.journal.begin(request))
+		return errors.Join(os.Remove(r.journal.file.Name()), r.journal.reset(request))
 	}
 	info, err := os.Stat(r.ResultsFile)
 	isNew, journalName := errors.Is(err, fs.ErrNotExist), r.ResultsFile+journalSuffix
@@ -41,7 +41,7 @@ func (r *Run) open() (err error) {
 	}
 	// The results are created after the journal has begun, so a journal without them is that of a run that the user has discarded.
 	if isNew {
-		err = r.journal.begin(request)
+		err = r.journal.reset(request)
 	} else {
 		err = r.journal.load(request, &r.ledger)
 	}
@@ -66,7 +66,7 @@ func (r *Run) loadResults() error {
 		number++
 		damaged = json.Unmarshal(text, &result) != nil || result.Line < 1 || result.Line > math.MaxInt32
 		if !damaged {
-			r.ledger.recordResult(result.Line, result.State == succeeded)
+			r.ledger.recordResult(result.Line, result.State == statusSucceeded)
 		}
 		return !damaged
 	})

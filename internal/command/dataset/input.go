@@ -10,8 +10,8 @@ import (
 	"golang.org/x/text/transform"
 )
 
-// maxLine is more than any store accepts. Of a longer line, nothing is kept in memory.
-const maxLine = 64 << 20
+// maxLineSize is more than any store accepts. Of a longer line, nothing is kept in memory.
+const maxLineSize = 64 << 20
 
 // record is a line of the input that is not blank.
 type record struct {
@@ -23,30 +23,30 @@ type record struct {
 // checksum is never 0.
 func (r record) checksum() uint32 { return max(1, crc32.ChecksumIEEE(r.body)) }
 
-// input reads records. Lines end with LF, CRLF or CR. UTF-16 becomes UTF-8, and all other bytes stay as they are.
-type input struct {
+// recordReader reads records. Lines end with LF, CRLF or CR. UTF-16 becomes UTF-8, and all other bytes stay as they are.
+type recordReader struct {
 	from    *bufio.Reader
 	line    int
 	afterCR bool
 }
 
-func newInput(from io.Reader) *input {
+func newRecordReader(from io.Reader) *recordReader {
 	raw := bufio.NewReaderSize(from, 64<<10)
 	order := unicode.LittleEndian
 	switch start, _ := raw.Peek(2); { // next reports an error
 	case len(start) < 2:
-		return &input{from: raw}
+		return &recordReader{from: raw}
 	case start[0] == 0xff && start[1] == 0xfe, start[0] != 0 && start[1] == 0:
 	case start[0] == 0xfe && start[1] == 0xff, start[0] == 0 && start[1] != 0:
 		order = unicode.BigEndian
 	default:
-		return &input{from: raw}
+		return &recordReader{from: raw}
 	}
-	return &input{from: bufio.NewReaderSize(transform.NewReader(raw, unicode.UTF16(order, unicode.UseBOM).NewDecoder()), 64<<10)}
+	return &recordReader{from: bufio.NewReaderSize(transform.NewReader(raw, unicode.UTF16(order, unicode.UseBOM).NewDecoder()), 64<<10)}
 }
 
 // next returns io.EOF after the last record.
-func (in *input) next() (record, error) {
+func (in *recordReader) next() (record, error) {
 	for {
 		r, err := in.readLine()
 		r.body = bytes.TrimPrefix(r.body, []byte("\ufeff")) // in any line, because files get joined
@@ -63,7 +63,7 @@ func (in *input) next() (record, error) {
 }
 
 // readLine returns a line as soon as its end has arrived, because a pipe may pause after it.
-func (in *input) readLine() (r record, err error) {
+func (in *recordReader) readLine() (r record, err error) {
 	in.line++
 	r.line = in.line
 	for {
@@ -80,7 +80,7 @@ func (in *input) readLine() (r record, err error) {
 		if end >= 0 {
 			data, in.afterCR = data[:end], data[end] == '\r'
 		}
-		r.tooLong = r.tooLong || len(r.body)+len(data) > maxLine
+		r.tooLong = r.tooLong || len(r.body)+len(data) > maxLineSize
 		if r.tooLong {
 			r.body = nil
 		} else {

@@ -41,8 +41,8 @@ type journalHeader struct {
 	Request string `json:"request"`
 }
 
-// begin empties the journal for a new run.
-func (j *journal) begin(request string) error {
+// reset empties the journal for a new run.
+func (j *journal) reset(request string) error {
 	j.journalHeader = journalHeader{journalVersion, strings.ToLower(rand.Text()[:16]), rand.Text(), request}
 	if err := j.file.Truncate(0); err != nil {
 		return err
@@ -51,7 +51,7 @@ func (j *journal) begin(request string) error {
 }
 
 // load reads the journal of an earlier run into l.
-func (j *journal) load(request string, l *ledger) error {
+func (j *journal) load(request string, l *lineTracker) error {
 	if err := truncatePartialLine(j.file); err != nil {
 		return err
 	}
@@ -85,7 +85,7 @@ func (j *journal) addAccepted(c acceptedCall) error {
 	return err
 }
 
-func (j *journal) addPosition(position uint64) error {
+func (j *journal) addResultPosition(position uint64) error {
 	j.position, j.hasPosition = position, true
 	_, err := fmt.Fprintf(j.file, "r %d\n", position)
 	return err

@@ -5,36 +5,36 @@ import (
 	"slices"
 )
 
-// ledger has the state of each line, in eight bytes. It is not safe for concurrent use.
-type ledger struct {
+// lineTracker has the state of each line, in eight bytes. It is not safe for concurrent use.
+type lineTracker struct {
 	// pages are allocated as they are needed, so that nothing is copied while the input grows.
-	pages []*[pageSize]entry
+	pages []*[linesPerPage]lineState
 	// records is how many have been read in this run, and pending how many of these have no result.
 	records, pending int
 	// done and failed count results, also those of earlier runs.
 	done, failed int
 }
 
-const pageSize = 1 << 12
+const linesPerPage = 1 << 12
 
-type entry struct {
+type lineState struct {
 	checksum   uint32 // 0 until weir has accepted the line
 	read, done bool
 }
 
-func (l *ledger) at(line int) *entry {
-	page := line / pageSize
+func (l *lineTracker) at(line int) *lineState {
+	page := line / linesPerPage
 	if page >= len(l.pages) {
 		l.pages = slices.Grow(l.pages, page+1-len(l.pages))[:page+1]
 	}
 	if l.pages[page] == nil {
-		l.pages[page] = new([pageSize]entry)
+		l.pages[page] = new([linesPerPage]lineState)
 	}
-	return &l.pages[page][line%pageSize]
+	return &l.pages[page][line%linesPerPage]
 }
 
 // recordInput notes a record of the input, and reports whether it must be submitted.
-func (l *ledger) recordInput(r record) (isNew bool) {
+func (l *lineTracker) recordInput(r record) (isNew bool) {
 	e := l.at(r.line)
 	e.read = true
 	l.records++
@@ -45,7 +45,7 @@ func (l *ledger) recordInput(r record) (isNew bool) {
 }
 
 // recordResult notes a result, and reports whether it is the first of its line.
-func (l *ledger) recordResult(line int, succeeded bool) bool {
+func (l *lineTracker) recordResult(line int, succeeded bool) bool {
 	e := l.at(line)
 	if e.done {
 		return false
@@ -68,9 +68,9 @@ func (e inputChangedError) Error() string {
 	return fmt.Sprintf("the input has changed at line %d since the results were begun: restore it, or use another file for --results", e.line)
 }
 
-// compare checks r, which follows the record in the line previous, against what weir has accepted.
-func (l *ledger) compare(previous int, r record) error {
-	if err := l.compareBlank(previous+1, r.line); err != nil {
+// checkUnchanged checks r, which follows the record in the line previous, against what weir has accepted.
+func (l *lineTracker) checkUnchanged(previous int, r record) error {
+	if err := l.checkNoneAcceptedBetween(previous+1, r.line); err != nil {
 		return err
 	}
 	if sum := l.at(r.line).checksum; sum != 0 && sum != r.checksum() {
@@ -79,10 +79,12 @@ func (l *ledger) compare(previous int, r record) error {
 	return nil
 }
 
-// compareEnd checks that weir has accepted no line after the last one.
-func (l *ledger) compareEnd(last int) error { return l.compareBlank(last+1, len(l.pages)*pageSize) }
+// checkNoneAcceptedAfter checks that weir has accepted no line after the last one.
+func (l *lineTracker) checkNoneAcceptedAfter(last int) error {
+	return l.checkNoneAcceptedBetween(last+1, len(l.pages)*linesPerPage)
+}
 
-func (l *ledger) compareBlank(from, to int) error {
+func (l *lineTracker) checkNoneAcceptedBetween(from, to int) error {
 	for line := from; line < to; line++ {
 		if l.at(line).checksum != 0 {
 			return inputChangedError{line}

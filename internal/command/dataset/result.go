@@ -8,11 +8,11 @@ import (
 
 // The states of a Result, besides those of a call.
 const (
-	succeeded = string(queue.Succeeded)
-	// rejected: weir has not accepted the record.
-	rejected = "rejected"
-	// expired: the call has ended, but its result is not stored any more.
-	expired = "expired"
+	statusSucceeded = string(queue.StateSucceeded)
+	// statusRejected: weir has not accepted the record.
+	statusRejected = "rejected"
+	// statusExpired: the call has ended, but its result is not stored any more.
+	statusExpired = "expired"
 )
 
 // Result is one line of the output.

@@ -53,7 +53,7 @@ func (l *retryingClient) retry(ctx context.Context, do func(*client.Client) erro
 			return fmt.Errorf("giving up after %s: %w", unreachableTimeout, err)
 		}
 		l.recordFailure(err, pause > minRetryDelay)
-		if err := wait.For(ctx, pause); err != nil {
+		if err := wait.Sleep(ctx, pause); err != nil {
 			return err
 		}
 	}

@@ -20,8 +20,8 @@ import (
 const (
 	// maxInFlightBytes limits the records that are on their way, except that one is always allowed.
 	maxInFlightBytes = 8 << 20
-	// maxPending limits the records without a result. weir keeps a million results and keys, so it deletes none before it is collected.
-	maxPending = 200_000
+	// maxPendingRecords limits the records without a result. weir keeps a million results and keys, so it deletes none before it is collected.
+	maxPendingRecords = 200_000
 )
 
 // ReservedHeaders are set for each call, so Config.Header must not have them.
@@ -37,7 +37,7 @@ func (r *Run) submitAll(ctx context.Context) error {
 		defer close(records)
 		readErr <- r.readAll(ctx, records, memory)
 	}()
-	for range client.ParallelCalls {
+	for range client.MaxParallelSubmits {
 		senders.Go(func() error {
 			for {
 				select {
@@ -50,7 +50,7 @@ func (r *Run) submitAll(ctx context.Context) error {
 					if err := r.submit(ctx, rec); err != nil {
 						return err
 					}
-					memory.Release(rec.weight())
+					memory.Release(rec.semaphoreWeight())
 				}
 			}
 		})
@@ -67,11 +67,11 @@ func (r *Run) submitAll(ctx context.Context) error {
 	return nil
 }
 
-func (r record) weight() int64 { return min(int64(len(r.body)), maxInFlightBytes) }
+func (r record) semaphoreWeight() int64 { return min(int64(len(r.body)), maxInFlightBytes) }
 
 // readAll sends the new records of the input to a channel.
 func (r *Run) readAll(ctx context.Context, to chan<- record, memory *semaphore.Weighted) error {
-	for in, last := newInput(r.Input), 0; ; {
+	for in, last := newRecordReader(r.Input), 0; ; {
 		rec, err := in.next()
 		if err != nil && err != io.EOF {
 			return fmt.Errorf("read the input: %w", err)
@@ -84,12 +84,12 @@ func (r *Run) readAll(ctx context.Context, to chan<- record, memory *semaphore.W
 		if !isNew {
 			continue
 		}
-		for !r.NoWait && r.pending() > maxPending {
-			if err := wait.For(ctx, maxPollInterval); err != nil {
+		for !r.NoWait && r.pendingCount() > maxPendingRecords {
+			if err := wait.Sleep(ctx, maxPollInterval); err != nil {
 				return err
 			}
 		}
-		if err := memory.Acquire(ctx, rec.weight()); err != nil {
+		if err := memory.Acquire(ctx, rec.semaphoreWeight()); err != nil {
 			return err
 		}
 		select {
@@ -100,7 +100,7 @@ func (r *Run) readAll(ctx context.Context, to chan<- record, memory *semaphore.W
 	}
 }
 
-func (r *Run) pending() int {
+func (r *Run) pendingCount() int {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	return r.ledger.pending
@@ -111,9 +111,9 @@ func (r *Run) recordInput(last int, rec record, end bool) (isNew bool, err error
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if end {
-		return false, r.ledger.compareEnd(last)
+		return false, r.ledger.checkNoneAcceptedAfter(last)
 	}
-	if err := r.ledger.compare(last, rec); err != nil {
+	if err := r.ledger.checkUnchanged(last, rec); err != nil {
 		return false, err
 	}
 	return r.ledger.recordInput(rec), nil
@@ -121,7 +121,7 @@ func (r *Run) recordInput(last int, rec record, end bool) (isNew bool, err error
 
 func (r *Run) submit(ctx context.Context, rec record) error {
 	if rec.tooLong {
-		return r.writeResult(Result{Line: rec.line, State: rejected, Reason: fmt.Sprintf("it has more than %d bytes, which no WEIR_ASYNC_MAX_BODY allows", maxLine)})
+		return r.writeResult(Result{Line: rec.line, State: statusRejected, Reason: fmt.Sprintf("it has more than %d bytes, which no WEIR_ASYNC_MAX_BODY allows", maxLineSize)})
 	}
 	header := http.Header{"Content-Type": {"text/plain; charset=utf-8"}}
 	if (rec.body[0] == '{' || rec.body[0] == '[') && json.Valid(rec.body) {
@@ -139,7 +139,7 @@ func (r *Run) submit(ctx context.Context, rec record) error {
 		return err
 	})
 	if client.HasStatus(err, http.StatusRequestEntityTooLarge) {
-		return r.writeResult(Result{Line: rec.line, State: rejected, Status: http.StatusRequestEntityTooLarge, Reason: err.Error()})
+		return r.writeResult(Result{Line: rec.line, State: statusRejected, Status: http.StatusRequestEntityTooLarge, Reason: err.Error()})
 	} else if err != nil {
 		return err
 	}
@@ -148,7 +148,7 @@ func (r *Run) submit(ctx context.Context, rec record) error {
 	if err := r.journal.addAccepted(acceptedCall{rec.line, rec.checksum(), id}); err != nil || !r.NoWait || r.ResultsFile != "" {
 		return err
 	}
-	return r.Encode(r.Output, Result{Line: rec.line, ID: id, State: string(queue.Queued)})
+	return r.Encode(r.Output, Result{Line: rec.line, ID: id, State: string(queue.StateQueued)})
 }
 
 func (r *Run) callIDPrefix() string { return r.journal.Run + "-" }

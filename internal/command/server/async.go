@@ -27,14 +27,14 @@ const (
 	// dataDirRetryInterval is the time between two attempts to open WEIR_DATA_DIR, which somebody has to
 	// repair.
 	dataDirRetryInterval = 30 * time.Second
-	// soleInstanceTimeout is how long weir waits for another instance to stop before it opens
+	// otherInstanceStopTimeout is how long weir waits for another instance to stop before it opens
 	// WEIR_DATA_DIR: during an update the old pod may still run.
-	soleInstanceTimeout = time.Minute
+	otherInstanceStopTimeout = time.Minute
 )
 
 // newQueue returns the queue of asynchronous calls, whose store is not open yet.
-func (w *Server) newQueue() *queue.Lazy {
-	c := queue.LazyConfig{Setting: "WEIR_NATS_URL", Interval: reconnectInterval, Log: w.log}
+func (w *Server) newQueue() *queue.LazyQueue {
+	c := queue.LazyQueueConfig{Setting: "WEIR_NATS_URL", Interval: reconnectInterval, Log: w.log}
 	if w.config.usesEmbeddedNATS() {
 		c.Setting, c.Interval = cmp.Or(w.config.defaultStore, "WEIR_DATA_DIR="+w.config.DataDir), dataDirRetryInterval
 	}
@@ -48,7 +48,7 @@ func (w *Server) newQueue() *queue.Lazy {
 		}
 		return w.queueConfig(store), store, nil
 	}
-	return queue.NewLazy(c)
+	return queue.NewLazyQueue(c)
 }
 
 // runQueue processes calls until ctx is done.
@@ -65,7 +65,7 @@ func (w *Server) runQueue(ctx context.Context) error {
 // stores, they would not know each other's calls.
 func (w *Server) awaitSoleInstance(ctx context.Context) error {
 	logged := false
-	for deadline := time.Now().Add(soleInstanceTimeout); ; {
+	for deadline := time.Now().Add(otherInstanceStopTimeout); ; {
 		known, alone := w.cluster.IsSoleInstance()
 		switch {
 		case known && alone:
@@ -77,7 +77,7 @@ func (w *Server) awaitSoleInstance(ctx context.Context) error {
 			logged = true
 			w.log.Warn("another instance of weir is running; asynchronous calls are rejected until it has stopped", "peers", w.provider.Peers())
 		}
-		if wait.For(ctx, 100*time.Millisecond) != nil {
+		if wait.Sleep(ctx, 100*time.Millisecond) != nil {
 			return nil
 		}
 	}
@@ -90,15 +90,15 @@ func (w *Server) storeConfig() jetstream.Config {
 		Dir: cmp.Or(s.DataDir, s.defaultStore), Sync: s.NatsSync == "always", Listen: s.NatsListen,
 		URL: s.NatsURL, Domain: s.NatsDomain, Replicas: s.NatsReplicas, Credentials: s.NatsCredentials,
 		User: s.NatsUser, Password: s.NatsPassword, CA: s.NatsCa, Certificate: s.NatsCert, Key: s.NatsKey,
-		MaxData:  int(s.AsyncMaxBody+s.MaxHeader) + maxMessageDetails,
+		MaxData:  int(s.AsyncMaxBody+s.MaxHeader) + maxMessageOverhead,
 		MaxBytes: s.maxStoreBytes(), MaxLane: int64(s.AsyncMaxCalls), LetterBytes: s.maxStoreBytes() / 4,
 		Window: s.AsyncWindow,
 	}
 }
 
-// maxMessageDetails is the maximum size of a stored call without the request: the path, and the
+// maxMessageOverhead is the maximum size of a stored call without the request: the path, and the
 // details of a dead letter.
-const maxMessageDetails = 64 << 10
+const maxMessageOverhead = 64 << 10
 
 func (w *Server) queueConfig(store queue.Store) queue.Config {
 	s := w.config

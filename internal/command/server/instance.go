@@ -35,8 +35,8 @@ func InstanceDirs(dataDir string) (dirs []string) {
 	return dirs
 }
 
-// recordInstance lets the commands on this machine find weir, until ctx is done or remove is called.
-func (w *Server) recordInstance(ctx context.Context) (remove func()) {
+// registerInstance lets the commands on this machine find weir, until ctx is done or remove is called.
+func (w *Server) registerInstance(ctx context.Context) (remove func()) {
 	if w.token == "" {
 		return func() {}
 	}
@@ -46,7 +46,7 @@ func (w *Server) recordInstance(ctx context.Context) (remove func()) {
 	var removers []func()
 	var errs []error
 	for _, dir := range InstanceDirs(w.config.DataDir) {
-		if remove, err := instance.Record(dir); err != nil {
+		if remove, err := instance.Register(dir); err != nil {
 			errs = append(errs, err)
 		} else {
 			removers = append(removers, remove)

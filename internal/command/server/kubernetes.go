@@ -20,7 +20,7 @@ import (
 const namespaceFile = "/var/run/secrets/kubernetes.io/serviceaccount/namespace"
 
 func kubeBackend(s *Config, o Options) (backend, error) {
-	p, namespace, err := newKube(s, o)
+	p, namespace, err := newKubeProvider(s, o)
 	if err != nil {
 		return backend{}, err
 	}
@@ -30,8 +30,8 @@ func kubeBackend(s *Config, o Options) (backend, error) {
 	return backend{provider: p, cluster: p, namespace: namespace}, nil
 }
 
-// newKube also returns the namespace of functions that are called without one.
-func newKube(s *Config, o Options) (*kube.Provider, string, error) {
+// newKubeProvider also returns the namespace of functions that are called without one.
+func newKubeProvider(s *Config, o Options) (*kube.Provider, string, error) {
 	namespaces := splitList(s.Namespace)
 	first := ""
 	if len(namespaces) > 0 && namespaces[0] != "*" {
@@ -55,28 +55,28 @@ func newKube(s *Config, o Options) (*kube.Provider, string, error) {
 	return p, cmp.Or(first, own), err
 }
 
-// AfterUninstall runs DeleteCommand or StartCommand for a weir that was uninstalled.
-func AfterUninstall(command string, s *Config, o Options) error {
-	p, _, err := newKube(s, o)
+// RunUninstallHook runs DeleteSlicesCommand or StartFunctionsCommand for a weir that was uninstalled.
+func RunUninstallHook(command string, s *Config, o Options) error {
+	p, _, err := newKubeProvider(s, o)
 	if err != nil {
 		return err
 	}
-	ctx, cancel := context.WithTimeout(context.Background(), commandTimeout)
+	ctx, cancel := context.WithTimeout(context.Background(), kubeCommandTimeout)
 	defer cancel()
-	if command == StartCommand {
+	if command == StartFunctionsCommand {
 		return p.StartFunctions(ctx)
 	}
-	return p.DeleteSlices(ctx)
+	return p.DeleteEndpointSlices(ctx)
 }
 
 // usePasswordSecret takes the password from WEIR_BASIC_AUTH_SECRET, and keeps it there until
 // stop is called.
 func usePasswordSecret(s *Config, o Options) (stop func(), err error) {
-	p, _, err := newKube(s, o)
+	p, _, err := newKubeProvider(s, o)
 	if err != nil {
 		return nil, err
 	}
-	ctx, cancel := context.WithTimeout(context.Background(), commandTimeout)
+	ctx, cancel := context.WithTimeout(context.Background(), kubeCommandTimeout)
 	defer cancel()
 	s.BasicAuthPassword, err = p.Password(ctx, s.BasicAuthSecret, s.BasicAuthPassword)
 	if err != nil {
@@ -87,5 +87,5 @@ func usePasswordSecret(s *Config, o Options) (stop func(), err error) {
 	return stop, nil
 }
 
-// commandTimeout limits the work with the API server before weir serves requests, or instead of it.
-const commandTimeout = time.Minute
+// kubeCommandTimeout limits the work with the API server before weir serves requests, or instead of it.
+const kubeCommandTimeout = time.Minute

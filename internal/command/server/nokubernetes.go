@@ -9,7 +9,7 @@ var ErrNoKubernetes = errors.New("this program was built without Kubernetes: use
 
 func kubeBackend(*Config, Options) (backend, error) { return backend{}, ErrNoKubernetes }
 
-// AfterUninstall fails.
-func AfterUninstall(string, *Config, Options) error { return ErrNoKubernetes }
+// RunUninstallHook fails.
+func RunUninstallHook(string, *Config, Options) error { return ErrNoKubernetes }
 
 func usePasswordSecret(*Config, Options) (func(), error) { return nil, ErrNoKubernetes }

@@ -45,8 +45,8 @@ func (s *Config) checkPasswordSecret(report reportFunc) {
 	}
 }
 
-// logLogin logs how to log in with a generated password.
-func (w *Server) logLogin() {
+// logLoginHint logs how to log in with a generated password.
+func (w *Server) logLoginHint() {
 	if w.passwordFile == "" {
 		return
 	}
@@ -83,7 +83,7 @@ func StoredPassword(dir string) (file, password string, err error) {
 	if err = f.Chmod(0o600); err != nil {
 		return "", "", err
 	}
-	text, err := io.ReadAll(io.LimitReader(f, maxPassword))
+	text, err := io.ReadAll(io.LimitReader(f, maxPasswordSize))
 	password = strings.TrimSpace(string(text))
 	if err != nil || password != "" {
 		return file, password, err

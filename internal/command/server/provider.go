@@ -16,7 +16,7 @@ import (
 )
 
 // The commands that the chart uses when it is uninstalled.
-const DeleteCommand, StartCommand = "delete-endpointslices", "start-functions"
+const DeleteSlicesCommand, StartFunctionsCommand = "delete-endpointslices", "start-functions"
 
 // provider runs the functions.
 type provider interface {
@@ -27,36 +27,36 @@ type provider interface {
 	Run(ctx context.Context, f *fleet.Fleet) error
 }
 
-// cluster is a provider that several instances of weir can share, and that accepts deployments.
-type cluster interface {
+// clusterProvider is a provider that several instances of weir can share, and that accepts deployments.
+type clusterProvider interface {
 	api.Deployer
-	// Conflict returns why this weir does not serve a namespace, or "".
-	Conflict(namespace string) string
+	// WhyNotServed returns why this weir does not serve a namespace, or "".
+	WhyNotServed(namespace string) string
 	// InstanceRank returns the rank of this instance, from 0, and the number of instances in its release.
 	InstanceRank() (rank, instances int)
 	// IsSoleInstance reports whether the other instances are known, and whether there are none.
 	IsSoleInstance() (known, alone bool)
-	// AwaitRelease returns when the Services of functions no longer route to this instance.
-	AwaitRelease(ctx context.Context)
-	// PrepareZero is autoscaler.Config.PrepareZero.
-	PrepareZero(ctx context.Context, ref function.Ref) (time.Time, error)
+	// AwaitEndpointRemoval returns when the Services of functions no longer route to this instance.
+	AwaitEndpointRemoval(ctx context.Context)
+	// PrepareScaleToZero is autoscaler.Config.PrepareScaleToZero.
+	PrepareScaleToZero(ctx context.Context, ref function.Ref) (time.Time, error)
 	// CountRequestsWith sets the source of the number of requests that a function has had through this instance.
 	CountRequestsWith(func(function.Ref) uint64)
 	// IgnoredPeers returns the addresses whose traffic no observer counts.
 	IgnoredPeers() []netip.Prefix
-	// PodAt returns NAME.NAMESPACE of the pod with an address, or "".
-	PodAt(netip.Addr) string
+	// PodNameByIP returns NAME.NAMESPACE of the pod with an address, or "".
+	PodNameByIP(netip.Addr) string
 }
 
 // backend is a provider with its optional abilities. They are assigned where the provider is
 // created, not found by type assertion, so that the compiler notices a missing method.
 type backend struct {
 	provider  provider
-	logs      api.LogReader // nil if cluster reads them
-	cluster   cluster       // nil for the local provider
-	reload    func() error  // reads the stack file again; nil for Kubernetes
-	hurry     func()        // ends the wait for stopping replicas; nil for Kubernetes
-	namespace string        // of functions that are called without one
+	logs      api.LogReader   // nil if cluster reads them
+	cluster   clusterProvider // nil for the local provider
+	reload    func() error    // reads the stack file again; nil for Kubernetes
+	hurry     func()          // ends the wait for stopping replicas; nil for Kubernetes
+	namespace string          // of functions that are called without one
 }
 
 func (w *Server) newBackend() (backend, error) {

@@ -66,7 +66,7 @@ type Server struct {
 	routes     *api.API
 	autoscaler *autoscaler.Autoscaler
 	scraper    *scrape.Scraper
-	async      *queue.Lazy // nil if no store is configured
+	async      *queue.LazyQueue // nil if no store is configured
 	// passwordFile has the password if it was generated.
 	passwordFile string
 	// token logs in the commands on this machine. It is recorded in place of the user's password, and is
@@ -129,25 +129,25 @@ func New(s *Config, o Options) (_ *Server, err error) {
 		Fleet: w.fleet, Scaler: w.provider, Log: log, Namespace: w.namespace, AsyncMaxBody: s.AsyncMaxBody,
 		Version: o.Version, Commit: o.Commit, Orchestration: s.Provider,
 		User: s.BasicAuthUser, Password: s.BasicAuthPassword, Token: w.token, Logs: w.logs, Hosts: append(w.ownHosts(), s.Release),
-		Explain: w.explain, AsyncCORS: s.corsOriginsSet,
+		Explain: w.explainReplicas, AsyncCORS: s.corsOriginsSet,
 	}
 	if w.cluster != nil {
 		apiConfig.Deployer = w.cluster
-		apiConfig.Conflict = w.cluster.Conflict
-		w.cluster.CountRequestsWith(w.gateway.Dispatch().RequestCount)
+		apiConfig.Conflict = w.cluster.WhyNotServed
+		w.cluster.CountRequestsWith(w.gateway.Dispatchers().RequestCount)
 	}
 	autoscalerConfig := autoscaler.Config{Fleet: w.fleet, Provider: w.provider, Counters: w.scraper, Observers: w.scraper, Log: log}
 	if w.cluster != nil {
-		autoscalerConfig.IgnoredPeers, autoscalerConfig.PodAt = w.cluster.IgnoredPeers, w.cluster.PodAt
-		autoscalerConfig.PrepareZero = w.cluster.PrepareZero
+		autoscalerConfig.IgnoredPeers, autoscalerConfig.PodAt = w.cluster.IgnoredPeers, w.cluster.PodNameByIP
+		autoscalerConfig.PrepareZero = w.cluster.PrepareScaleToZero
 	}
 	if s.hasStore() {
 		w.async = w.newQueue()
-		apiConfig.Async = func(ctx context.Context) (api.Async, error) { return w.async.Queue(ctx) }
+		apiConfig.Async = func(ctx context.Context) (api.AsyncQueue, error) { return w.async.Queue(ctx) }
 		apiConfig.Retries, apiConfig.Progress = w.async.Retries, w.async.Progress
 		autoscalerConfig.Backlog = w.async.Backlog
 	}
-	autoscalerConfig.LocalDemand, autoscalerConfig.Wake = w.gateway.Dispatch().Report, w.gateway.Dispatch().Wake
+	autoscalerConfig.LocalDemand, autoscalerConfig.Wake = w.gateway.Dispatchers().Report, w.gateway.Dispatchers().Wake
 	w.autoscaler = autoscaler.New(autoscalerConfig)
 	routes := api.New(w.gateway, apiConfig)
 	w.routes, w.server = routes, w.newServer(routes)
@@ -160,7 +160,7 @@ func New(s *Config, o Options) (_ *Server, err error) {
 		collectors = append(collectors, w.async)
 	}
 	mux.Handle("GET /metrics", w.gateway.MetricsHandler(collectors...))
-	mux.Handle(contract.DemandPath, routes.DemandHandler())
+	mux.Handle(contract.DemandPath, routes.LoadReportHandler())
 	mux.HandleFunc("GET "+contract.ActivityPath, w.autoscaler.ServeActivities)
 	mux.HandleFunc("GET "+contract.ExplanationPath, w.autoscaler.ServeExplanation)
 	mux.HandleFunc("GET "+contract.PeerReadyPath, func(rw http.ResponseWriter, _ *http.Request) {
@@ -195,8 +195,8 @@ func (w *Server) newAdminServer(handler http.Handler) *http.Server {
 }
 
 const (
-	// maxStreams limits the concurrent requests of one HTTP/2 connection.
-	maxStreams = 250
+	// maxHTTP2Streams limits the concurrent requests of one HTTP/2 connection.
+	maxHTTP2Streams = 250
 	// streamWindowSize is how much of the body of such a request is received before a pod reads it.
 	streamWindowSize = 256 << 10
 )
@@ -210,7 +210,7 @@ func (w *Server) newServer(handler http.Handler) *httpserver.Server {
 		Logf:           func(format string, args ...any) { w.log.Warn(fmt.Sprintf(format, args...)) },
 	}
 	server.OnReject = gateway.SetErrorCode
-	server.EnableHTTP2(handler, maxStreams, streamWindowSize, slog.NewLogLogger(w.log.Handler(), slog.LevelWarn))
+	server.EnableHTTP2(handler, maxHTTP2Streams, streamWindowSize, slog.NewLogLogger(w.log.Handler(), slog.LevelWarn))
 	return server
 }
 
@@ -246,7 +246,7 @@ func ListenTCP(address string) (net.Listener, error) { return net.Listen("tcp", 
 // asynchronous calls, gateway, autoscaler, provider.
 func (w *Server) Run(drain, force context.Context) error {
 	defer w.scraper.Close()
-	defer w.recordInstance(drain)()
+	defer w.registerInstance(drain)()
 	if w.hurry != nil {
 		defer context.AfterFunc(force, w.hurry)()
 	}
@@ -289,7 +289,7 @@ func (w *Server) Run(drain, force context.Context) error {
 	}
 	w.log.Info("weir serves", "version", w.options.Version, "commit", w.options.Commit, "provider", w.config.Provider,
 		"listen", w.listener.Addr().String(), "metrics", w.metricsListener.Addr().String())
-	w.logLogin()
+	w.logLoginHint()
 
 	var err error
 	select {
@@ -320,9 +320,9 @@ func (w *Server) Run(drain, force context.Context) error {
 func (w *Server) drain(force context.Context) {
 	w.gateway.Drain()
 	if w.cluster != nil {
-		w.cluster.AwaitRelease(force)
+		w.cluster.AwaitEndpointRemoval(force)
 	}
-	if wait.For(force, w.config.DrainInterval) != nil {
+	if wait.Sleep(force, w.config.DrainInterval) != nil {
 		return
 	}
 	ctx, cancel := context.WithTimeout(force, w.config.ShutdownTimeout)
@@ -331,7 +331,7 @@ func (w *Server) drain(force context.Context) {
 	if w.async != nil {
 		calls.Go(func() {
 			if w.async.Drain(ctx) != nil {
-				w.logAborted(ctx, "asynchronous calls aborted: still running %s; they will run again")
+				w.logAbortedDrain(ctx, "asynchronous calls aborted: still running %s; they will run again")
 			}
 		})
 	}
@@ -340,17 +340,17 @@ func (w *Server) drain(force context.Context) {
 	err := w.server.Shutdown(ctx)
 	ports.Wait()
 	if err != nil {
-		w.logAborted(ctx, "requests aborted: still running %s")
+		w.logAbortedDrain(ctx, "requests aborted: still running %s")
 	}
 	calls.Wait() // asynchronous calls are also requests of the gateway
 	// The gateway also counts the requests that were just reported.
 	if w.gateway.Wait(ctx) != nil && err == nil {
-		w.logAborted(ctx, "upgraded connections closed: still open %s")
+		w.logAbortedDrain(ctx, "upgraded connections closed: still open %s")
 	}
 }
 
-// logAborted warns of work that drain has not waited for. The reason why ctx is done replaces %s.
-func (w *Server) logAborted(ctx context.Context, format string) {
+// logAbortedDrain warns of work that drain has not waited for. The reason why ctx is done replaces %s.
+func (w *Server) logAbortedDrain(ctx context.Context, format string) {
 	if errors.Is(ctx.Err(), context.Canceled) {
 		w.log.Warn(fmt.Sprintf(format, "at the second signal"))
 		return
@@ -383,7 +383,7 @@ func (w *Server) instanceRank() (rank, instances int) {
 	return 0, 1
 }
 
-// explain returns the autoscaler's explanation of a function's replicas.
-func (w *Server) explain(ref function.Ref) any {
+// explainReplicas returns the autoscaler's explanation of a function's replicas.
+func (w *Server) explainReplicas(ref function.Ref) any {
 	return w.autoscaler.Explain(ref)
 }

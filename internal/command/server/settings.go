@@ -85,8 +85,8 @@ type Config struct {
 	IgnorePeers          string `envconfig:"IGNORE_PEERS" desc:"IP addresses or ranges, separated by commas, whose connections every sidecar ignores."`
 	PrometheusNamespaces string `envconfig:"PROMETHEUS_NAMESPACES" desc:"Further namespaces, separated by commas, with Prometheus pods whose scrapes the sidecars ignore. weir needs permission to list and watch pods there."`
 
-	LogFormat string `envconfig:"LOG_FORMAT" oneof:"text,json" default:"text" desc:"The format of the log: text or json."`
-	LogLevel  level  `envconfig:"LOG_LEVEL" default:"info" desc:"The lowest level to log: debug, info, warn or error. debug logs every request."`
+	LogFormat string   `envconfig:"LOG_FORMAT" oneof:"text,json" default:"text" desc:"The format of the log: text or json."`
+	LogLevel  logLevel `envconfig:"LOG_LEVEL" default:"info" desc:"The lowest level to log: debug, info, warn or error. debug logs every request."`
 
 	// corsOriginsSet tells a * that the user has chosen from the default.
 	corsOriginsSet bool
@@ -94,12 +94,12 @@ type Config struct {
 	defaultStore string
 }
 
-// level is a slog.Level whose error describes the valid values.
-type level slog.Level
+// logLevel is a slog.Level whose error describes the valid values.
+type logLevel slog.Level
 
-func (l level) Level() slog.Level { return slog.Level(l) }
+func (l logLevel) Level() slog.Level { return slog.Level(l) }
 
-func (l *level) UnmarshalText(text []byte) error {
+func (l *logLevel) UnmarshalText(text []byte) error {
 	if (*slog.Level)(l).UnmarshalText(text) != nil {
 		return errors.New("one of debug, info, warn, error")
 	}

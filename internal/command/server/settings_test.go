@@ -204,7 +204,7 @@ func TestPasswordFile(t *testing.T) {
 }
 
 func TestUnknownSettings(t *testing.T) {
-	got := settings.Unknown(new(Config), EnvPrefix, settings.Environ([]string{
+	got := settings.UnknownVariables(new(Config), EnvPrefix, settings.ParseEnviron([]string{
 		"WEIR_LISTEN=:1", "WEIR_LISTNE=:1", "PATH=/", "WEIR_PORT=tcp://1.2.3.4:80", "WEIR_SERVICE_HOST=1", "WEIR_SERVICE_PORT_HTTP=80",
 		"WEIR_PORT_80_TCP=x", "WEIR_PORT_80_TCP_ADDR=x", "WEIR_METRICS_PORT_8082_TCP_PROTO=tcp", "WEIR_COLOUR=blue",
 	}))

@@ -49,8 +49,8 @@ func (w *Server) Synced() <-chan struct{} { return w.fleet.Synced() }
 // Namespace returns the namespace of functions that are called without one.
 func (w *Server) Namespace() string { return w.namespace }
 
-// pathName returns the name of a function in paths: without the namespace if that is the default.
-func (w *Server) pathName(ref function.Ref) string {
+// functionNameInPath returns the name of a function in paths: without the namespace if that is the default.
+func (w *Server) functionNameInPath(ref function.Ref) string {
 	if ref.Namespace == w.namespace {
 		return ref.Name
 	}
@@ -59,14 +59,14 @@ func (w *Server) pathName(ref function.Ref) string {
 
 // FunctionURL returns the URL of a function that works with every client: http://127.0.0.1:8080/function/NAME.
 func (w *Server) FunctionURL(ref function.Ref) string {
-	return w.GatewayURL() + "/function/" + w.pathName(ref)
+	return w.GatewayURL() + "/function/" + w.functionNameInPath(ref)
 }
 
 // AppURL returns the URL at which a function has all paths, as web apps expect: http://NAME.localhost:8080/.
 // It is "" if that name does not lead to the function. Safari and some resolvers do not know names below
 // localhost, so print FunctionURL too.
 func (w *Server) AppURL(ref function.Ref) string {
-	address, host := dialAddress(w.listener), w.routes.LocalHost(ref)
+	address, host := dialAddress(w.listener), w.routes.LocalhostName(ref)
 	if ip := address.Addr().String(); host == "" || ip != "127.0.0.1" && ip != "::1" {
 		return ""
 	}
@@ -96,7 +96,7 @@ func (w *Server) LogFunctionURLs(ctx context.Context) {
 		logged = current
 		slices.SortFunc(added, func(a, b function.Ref) int { return strings.Compare(a.String(), b.String()) })
 		for _, ref := range added {
-			attrs := []any{"name", w.pathName(ref), "url", w.FunctionURL(ref)}
+			attrs := []any{"name", w.functionNameInPath(ref), "url", w.FunctionURL(ref)}
 			if app := w.AppURL(ref); app != "" {
 				attrs = append(attrs, "browser", app)
 			}

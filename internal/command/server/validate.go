@@ -42,20 +42,20 @@ func (s *Config) validateNames(report reportFunc) {
 	namespaces := splitList(s.Namespace)
 	switch {
 	case s.Namespace == "":
-	case s.Provider == "local" && (len(namespaces) != 1 || !isLabel(namespaces[0])):
+	case s.Provider == "local" && (len(namespaces) != 1 || !isDNSLabel(namespaces[0])):
 		report("WEIR_NAMESPACE=%q: expected one namespace (lower case letters, digits and '-') for functions for which the stack file names none; with WEIR_PROVIDER=local, weir serves all namespaces in the stack file", s.Namespace)
-	case len(namespaces) == 0, slices.ContainsFunc(namespaces, func(name string) bool { return name != "*" && !isLabel(name) }):
+	case len(namespaces) == 0, slices.ContainsFunc(namespaces, func(name string) bool { return name != "*" && !isDNSLabel(name) }):
 		report("WEIR_NAMESPACE=%q: expected namespaces separated by commas, each of lower case letters, digits and '-', or *", s.Namespace)
 	}
 	if _, ok := function.ParseList(s.IgnorePeers, function.ParsePeer); !ok {
 		report("WEIR_IGNORE_PEERS=%q: expected up to %d IP addresses or ranges such as 10.1.0.0/16, separated by commas", s.IgnorePeers, function.MaxIgnoreListLength)
 	}
-	if slices.ContainsFunc(splitList(s.PrometheusNamespaces), func(name string) bool { return !isLabel(name) }) {
+	if slices.ContainsFunc(splitList(s.PrometheusNamespaces), func(name string) bool { return !isDNSLabel(name) }) {
 		report("WEIR_PROMETHEUS_NAMESPACES=%q: expected namespaces separated by commas, each of lower case letters, digits and '-'", s.PrometheusNamespaces)
 	}
 	// WEIR_RELEASE is the name of a Lease, the value of a label, and part of the
 	// names of streams, which may not contain dots.
-	if !isLabel(s.Release) {
+	if !isDNSLabel(s.Release) {
 		report("WEIR_RELEASE=%q: expected lower case letters, digits and '-', at most 63", s.Release)
 	}
 	if strings.Contains(s.BasicAuthUser, ":") {
@@ -63,7 +63,7 @@ func (s *Config) validateNames(report reportFunc) {
 	}
 }
 
-func isLabel(text string) bool {
+func isDNSLabel(text string) bool {
 	ref, err := function.ParseRef(text, "default")
 	return err == nil && ref.Name == text
 }
@@ -191,8 +191,8 @@ func readPasswordFile(report reportFunc, name string, password *string, file str
 	*password = text
 }
 
-// maxPassword protects against a path to a huge file.
-const maxPassword = 4096
+// maxPasswordSize protects against a path to a huge file.
+const maxPasswordSize = 4096
 
 // ReadPassword returns the password in a file, without the line breaks at its end.
 func ReadPassword(file string) (string, error) {
@@ -206,12 +206,12 @@ func ReadPassword(file string) (string, error) {
 
 // ReadPasswordFrom is ReadPassword for an open file.
 func ReadPasswordFrom(r io.Reader) (string, error) {
-	text, err := io.ReadAll(io.LimitReader(r, maxPassword+1))
+	text, err := io.ReadAll(io.LimitReader(r, maxPasswordSize+1))
 	switch {
 	case err != nil:
 		return "", err
-	case len(text) > maxPassword:
-		return "", fmt.Errorf("longer than %d bytes: expected a password", maxPassword)
+	case len(text) > maxPasswordSize:
+		return "", fmt.Errorf("longer than %d bytes: expected a password", maxPasswordSize)
 	}
 	password := strings.TrimRight(string(text), "\r\n")
 	if password == "" {

@@ -27,13 +27,13 @@ type otelEnv struct {
 
 func (e otelEnv) get(name string) string { return strings.TrimSpace(e.getenv(name)) }
 
-// ignore logs an invalid variable. It omits the value, which may contain a password.
-func (e otelEnv) ignore(name, expected string) {
+// warnInvalid logs an invalid variable. It omits the value, which may contain a password.
+func (e otelEnv) warnInvalid(name, expected string) {
 	e.log.Warn("ignoring an invalid value for tracing", "variable", name, "expected", expected)
 }
 
-// otlpName returns the name of a variable of the exporter. The one for traces has precedence over the general one.
-func (e otelEnv) otlpName(suffix string) string {
+// exporterVariableName returns the name of a variable of the exporter. The one for traces has precedence over the general one.
+func (e otelEnv) exporterVariableName(suffix string) string {
 	if name := "OTEL_EXPORTER_OTLP_TRACES_" + suffix; e.get(name) != "" {
 		return name
 	}
@@ -43,13 +43,13 @@ func (e otelEnv) otlpName(suffix string) string {
 func (e otelEnv) isTrue(name string) bool {
 	value := strings.ToLower(e.get(name))
 	if value != "" && value != "true" && value != "false" {
-		e.ignore(name, "true or false")
+		e.warnInvalid(name, "true or false")
 	}
 	return value == "true"
 }
 
-// names returns the items of a list that are among the known ones.
-func (e otelEnv) names(name string, known ...string) (found []string) {
+// knownListItems returns the items of a list that are among the known ones.
+func (e otelEnv) knownListItems(name string, known ...string) (found []string) {
 	for item := range strings.SplitSeq(strings.ToLower(e.get(name)), ",") {
 		item = strings.TrimSpace(item)
 		switch {
@@ -57,16 +57,16 @@ func (e otelEnv) names(name string, known ...string) (found []string) {
 		case slices.Contains(known, item):
 			found = append(found, item)
 		default:
-			e.ignore(name, "one of "+strings.Join(known, ", "))
+			e.warnInvalid(name, "one of "+strings.Join(known, ", "))
 		}
 	}
 	return found
 }
 
-func (e otelEnv) number(name string, fallback, least, most int) int {
+func (e otelEnv) intInRange(name string, fallback, least, most int) int {
 	n, err := strconv.Atoi(cmp.Or(e.get(name), strconv.Itoa(fallback)))
 	if err != nil || n < least || n > most {
-		e.ignore(name, fmt.Sprintf("a whole number from %d to %d", least, most))
+		e.warnInvalid(name, fmt.Sprintf("a whole number from %d to %d", least, most))
 		return fallback
 	}
 	return n
@@ -94,20 +94,20 @@ func (e otelEnv) collector() (c otlpCollector, ok bool) {
 	if e.isTrue("OTEL_SDK_DISABLED") {
 		return c, false
 	}
-	exporters := e.names("OTEL_TRACES_EXPORTER", "otlp", "none", "console", "logging", "zipkin", "otlp/stdout")
+	exporters := e.knownListItems("OTEL_TRACES_EXPORTER", "otlp", "none", "console", "logging", "zipkin", "otlp/stdout")
 	for _, name := range exporters {
 		if name != "otlp" && name != "none" {
 			e.log.Warn("weir does not have this exporter of traces: set OTEL_TRACES_EXPORTER to otlp or none", "exporter", name)
 		}
 	}
-	name := e.otlpName("ENDPOINT")
+	name := e.exporterVariableName("ENDPOINT")
 	endpoint := e.get(name)
 	if !slices.Contains(exporters, "otlp") && (len(exporters) > 0 || endpoint == "") {
 		return c, false
 	}
 	c.protocol = protocolProtobuf
 	for _, variable := range []string{"OTEL_EXPORTER_OTLP_PROTOCOL", "OTEL_EXPORTER_OTLP_TRACES_PROTOCOL"} {
-		if found := e.names(variable, protocolProtobuf, protocolJSON, protocolGRPC); len(found) > 0 {
+		if found := e.knownListItems(variable, protocolProtobuf, protocolJSON, protocolGRPC); len(found) > 0 {
 			c.protocol = found[0]
 		}
 	}
@@ -122,7 +122,7 @@ func (e otelEnv) collector() (c otlpCollector, ok bool) {
 	case isURL && err == nil && u.Host != "":
 		c.host, c.fromURL = u.Host, true
 	case !isURL && c.protocol == protocolGRPC && !strings.ContainsAny(endpoint, "@ "):
-		c.host, c.insecure = endpoint, e.isTrue(e.otlpName("INSECURE"))
+		c.host, c.insecure = endpoint, e.isTrue(e.exporterVariableName("INSECURE"))
 	default: // the default endpoint is certainly not what was meant
 		e.log.Warn("tracing is off, because the endpoint is invalid: use a URL such as http://collector:4318", "variable", name)
 		return otlpCollector{}, false
@@ -140,7 +140,7 @@ func (e otelEnv) resource() (all []attribute.KeyValue) {
 		case key != "" && found && err == nil && utf8.ValidString(value):
 			all = append(all, attribute.String(strings.TrimSpace(key), value))
 		case key != "" || found:
-			e.ignore("OTEL_RESOURCE_ATTRIBUTES", "NAME=VALUE with percent-encoding, separated by commas")
+			e.warnInvalid("OTEL_RESOURCE_ATTRIBUTES", "NAME=VALUE with percent-encoding, separated by commas")
 		}
 	}
 	if name := e.get("OTEL_SERVICE_NAME"); name != "" {
@@ -155,10 +155,10 @@ const maxQueuedSpans = 1 << 20
 // batchOptions returns the OTEL_BSP_ variables. The library would panic for a negative or huge size, and spin
 // without a delay.
 func (e otelEnv) batchOptions() []sdktrace.BatchSpanProcessorOption {
-	queue := e.number("OTEL_BSP_MAX_QUEUE_SIZE", sdktrace.DefaultMaxQueueSize, 1, maxQueuedSpans)
-	batch := e.number("OTEL_BSP_MAX_EXPORT_BATCH_SIZE", sdktrace.DefaultMaxExportBatchSize, 1, maxQueuedSpans)
-	delay := e.number("OTEL_BSP_SCHEDULE_DELAY", sdktrace.DefaultScheduleDelay, 0, math.MaxInt32)
-	timeout := e.number("OTEL_BSP_EXPORT_TIMEOUT", sdktrace.DefaultExportTimeout, 0, math.MaxInt32)
+	queue := e.intInRange("OTEL_BSP_MAX_QUEUE_SIZE", sdktrace.DefaultMaxQueueSize, 1, maxQueuedSpans)
+	batch := e.intInRange("OTEL_BSP_MAX_EXPORT_BATCH_SIZE", sdktrace.DefaultMaxExportBatchSize, 1, maxQueuedSpans)
+	delay := e.intInRange("OTEL_BSP_SCHEDULE_DELAY", sdktrace.DefaultScheduleDelay, 0, math.MaxInt32)
+	timeout := e.intInRange("OTEL_BSP_EXPORT_TIMEOUT", sdktrace.DefaultExportTimeout, 0, math.MaxInt32)
 	return []sdktrace.BatchSpanProcessorOption{
 		sdktrace.WithMaxQueueSize(queue), sdktrace.WithMaxExportBatchSize(min(batch, queue)),
 		sdktrace.WithBatchTimeout(time.Duration(max(1, delay)) * time.Millisecond),
@@ -168,7 +168,7 @@ func (e otelEnv) batchOptions() []sdktrace.BatchSpanProcessorOption {
 
 // propagator returns the formats of trace headers. Baggage needs none, because weir forwards it unchanged.
 func (e otelEnv) propagator() propagation.TextMapPropagator {
-	names := e.names("OTEL_PROPAGATORS", "tracecontext", "baggage", "b3", "b3multi", "none")
+	names := e.knownListItems("OTEL_PROPAGATORS", "tracecontext", "baggage", "b3", "b3multi", "none")
 	if len(names) == 0 {
 		return propagation.TraceContext{}
 	}

@@ -17,7 +17,7 @@ import (
 
 // puppet is a Python that runs one line at a time, and does nothing in between.
 type puppet struct {
-	Handler
+	WatchedHandler
 	t   *testing.T
 	in  io.Writer
 	out *bufio.Scanner
@@ -33,7 +33,7 @@ func startPuppet(t *testing.T, dir string) *puppet {
 		t.Skip("needs python3: ", err)
 	}
 	t.Cleanup(func() { cmd.Wait() })
-	return &puppet{t: t, in: in, out: bufio.NewScanner(out), Handler: Handler{
+	return &puppet{t: t, in: in, out: bufio.NewScanner(out), WatchedHandler: WatchedHandler{
 		Processes: func() []proctable.Process { return []proctable.Process{{PID: cmd.Process.Pid}} },
 		Dials:     func() (int64, int64) { return 0, 0 },
 		CheckTime: func() time.Duration { return 0 },
@@ -51,7 +51,7 @@ func (p *puppet) do(line string) (result string) {
 }
 
 func (p *puppet) pause() *WakeWatcher {
-	k := &WakeWatcher{Handler: p.Handler}
+	k := &WakeWatcher{WatchedHandler: p.WatchedHandler}
 	k.HasWaitingClient()
 	k.Watch()
 	p.t.Cleanup(k.Close)
@@ -61,11 +61,11 @@ func (p *puppet) pause() *WakeWatcher {
 // wantClient checks that staying awake and waking agree.
 func (p *puppet) wantClient(what string, want bool) {
 	p.t.Helper()
-	m := Meter{Handler: p.Handler}
+	m := Meter{WatchedHandler: p.WatchedHandler}
 	m.Begin()
 	defer m.End()
 	use, k := m.Measure(), p.pause()
-	if arrival, _ := k.checkArrivals(); (use.Kind == KindPort) != want || (k.reason+arrival != "") != want {
+	if arrival, _ := k.checkNewTraffic(); (use.Kind == BusyKindPort) != want || (k.reason+arrival != "") != want {
 		p.t.Errorf("%s: the handler stays awake for %q, and wakes for %q", what, use.Text, k.reason+arrival)
 	}
 }
@@ -84,7 +84,7 @@ func wantKnock(t *testing.T, k *WakeWatcher) {
 }
 
 func TestWhoIsAClient(t *testing.T) {
-	if err := new(sockdiag.Client).EachUnix(true, func(sockdiag.Unix) {}); err != nil {
+	if err := new(sockdiag.Client).EachUnix(true, func(sockdiag.UnixSocket) {}); err != nil {
 		t.Skip("needs unix_diag: ", err)
 	}
 	for name, c := range map[string]struct{ family, address string }{
@@ -110,9 +110,9 @@ func TestWhoIsAClient(t *testing.T) {
 			client.do("c.close()")
 			server.wantClient("an abandoned connection", false)
 
-			m := Meter{Handler: server.Handler}
+			m := Meter{WatchedHandler: server.WatchedHandler}
 			m.Begin()
-			for deadline := time.Now().Add(programtest.WaitTimeout); canUsePidfdGetfd() && m.Measure().Kind != KindPort; {
+			for deadline := time.Now().Add(programtest.WaitTimeout); canUsePidfdGetfd() && m.Measure().Kind != BusyKindPort; {
 				if time.Now().After(deadline) {
 					t.Fatal("short connections are not noticed")
 				}
@@ -127,7 +127,7 @@ func TestWhoIsAClient(t *testing.T) {
 			wantKnock(t, k)
 			server.wantClient("an abandoned connection in the queue", false)
 
-			k = &WakeWatcher{Handler: server.Handler}
+			k = &WakeWatcher{WatchedHandler: server.WatchedHandler}
 			k.HasWaitingClient()
 			client.do(connect + "; c.close()") // while the memory is being saved
 			k.Watch()
@@ -146,7 +146,7 @@ func TestLockThatFollowsOneFromTheStartIsNew(t *testing.T) {
 	locks := WatchLocks(p.Processes())
 	p.do("second = open('job', 'w'); first.close(); flock(second, LOCK_EX)")
 	locks.update(p.Processes())
-	if got := locks.busyReason(p.Processes()); got.Kind != KindLock {
+	if got := locks.busyReason(p.Processes()); got.Kind != BusyKindLock {
 		t.Errorf("got %+v", got)
 	}
 }
@@ -181,7 +181,7 @@ func TestWhatIsATransaction(t *testing.T) {
 			held.since = held.since.Add(-step.later)
 			locks.held[lock] = held
 		}
-		if got := locks.busyReason(p.Processes()); (got.Kind == KindLock) != step.want {
+		if got := locks.busyReason(p.Processes()); (got.Kind == BusyKindLock) != step.want {
 			t.Errorf("%s after %s: got %+v", step.later, step.line, got)
 		}
 	}
@@ -190,7 +190,7 @@ func TestWhatIsATransaction(t *testing.T) {
 	k := p.pause()
 	fmt.Fprintln(startPuppet(t, dir).in, "flock(open('pid'), LOCK_SH)")
 	programtest.WaitFor(t, "the other program waits", func() error {
-		if got := locks.busyReason(p.Processes()); got.Kind != KindLock {
+		if got := locks.busyReason(p.Processes()); got.Kind != BusyKindLock {
 			return fmt.Errorf("got %+v", got)
 		}
 		return nil

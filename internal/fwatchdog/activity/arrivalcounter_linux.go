@@ -44,17 +44,17 @@ func startArrivalCounter(owners *proctable.Sockets, listeners []socket) *arrival
 		runtime.LockOSThread()
 		defer runtime.UnlockOSThread()
 		thread <- unix.Gettid()
-		w.tripped <- w.wait()
+		w.tripped <- w.epollWait()
 	}()
 	w.thread = <-thread
-	w.sleeps = w.awaitSleep()
+	w.sleeps = w.awaitEpollWait()
 	return w
 }
 
 const stopEventID = 1
 
-// wait blocks the standard signals, because they would wake the thread too.
-func (w *arrivalCounter) wait() (tripped bool) {
+// epollWait blocks the standard signals, because they would wake the thread too.
+func (w *arrivalCounter) epollWait() (tripped bool) {
 	var event unix.EpollEvent
 	blocked := uint64(1<<31 - 1)
 	for {
@@ -66,9 +66,9 @@ func (w *arrivalCounter) wait() (tripped bool) {
 	}
 }
 
-// awaitSleep returns the thread's sleeps once it is in epoll_wait. On its way there, Go may put it to sleep too. Where
+// awaitEpollWait returns the thread's sleeps once it is in epoll_wait. On its way there, Go may put it to sleep too. Where
 // the kernel does not show the system call, any sleep must do.
-func (w *arrivalCounter) awaitSleep() uint64 {
+func (w *arrivalCounter) awaitEpollWait() uint64 {
 	const interval, limit = 20 * time.Microsecond, 5 * time.Second
 	for began := time.Now(); ; time.Sleep(interval) {
 		call, err := os.ReadFile(proctable.ProcPath(w.thread, "syscall"))
@@ -80,8 +80,8 @@ func (w *arrivalCounter) awaitSleep() uint64 {
 	}
 }
 
-// remove returns the number of arrivals, or less if some came at the same moment. w may be nil.
-func (w *arrivalCounter) remove() (arrivals int) {
+// stopAndCount returns the number of arrivals, or less if some came at the same moment. w may be nil.
+func (w *arrivalCounter) stopAndCount() (arrivals int) {
 	if w == nil {
 		return 0
 	}

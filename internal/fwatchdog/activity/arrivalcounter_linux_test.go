@@ -31,7 +31,7 @@ func TestEveryVisitorAndNothingElseTripsTheWire(t *testing.T) {
 		}
 		go runtime.GC()
 		_ = unix.Tgkill(os.Getpid(), w.thread, unix.SIGURG)
-		if tripped := w.remove() > 0; tripped != visited {
+		if tripped := w.stopAndCount() > 0; tripped != visited {
 			t.Fatalf("round %d: visited is %t, and tripped is %t", round, visited, tripped)
 		}
 	}

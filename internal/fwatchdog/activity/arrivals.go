@@ -17,44 +17,44 @@ type arrivalWatcher struct {
 	rings     int
 }
 
-type arrivals struct {
+type arrivalCount struct {
 	count int
 	at    listenAddress
 }
 
 // watch returns how many visitors the present listeners have had, and the first of those listeners. It goes on with new ones.
-func (b *arrivalWatcher) watch(h Handler, owners *proctable.Sockets, addresses []socket) (r arrivals) {
+func (b *arrivalWatcher) watch(h WatchedHandler, owners *proctable.Sockets, addresses []socket) (r arrivalCount) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	b.stopCounter(h)
 	if b.rings > 0 {
-		r = arrivals{b.rings, b.addresses[0].listenAddress}
+		r = arrivalCount{b.rings, b.addresses[0].listenAddress}
 	}
 	b.owners, b.addresses, b.rings = owners, addresses, 0
 	b.startCounter(h)
 	return r
 }
 
-// CheckingChanged must follow each change of Checking. Any goroutine may call it, also for nil.
-func (m *Meter) CheckingChanged() {
+// OnHealthCheckChanged must follow each change of Checking. Any goroutine may call it, also for nil.
+func (m *Meter) OnHealthCheckChanged() {
 	if m == nil {
 		return
 	}
 	m.watcher.mu.Lock()
 	defer m.watcher.mu.Unlock()
-	m.watcher.stopCounter(m.Handler)
-	m.watcher.startCounter(m.Handler)
+	m.watcher.stopCounter(m.WatchedHandler)
+	m.watcher.startCounter(m.WatchedHandler)
 }
 
-func (b *arrivalWatcher) startCounter(h Handler) {
+func (b *arrivalWatcher) startCounter(h WatchedHandler) {
 	if len(b.addresses) > 0 && !h.Checking() {
-		b.dials = h.ownUseCounts().dials
+		b.dials = h.watchdogTraffic().dials
 		b.counter = startArrivalCounter(b.owners, b.addresses)
 	}
 }
 
-func (b *arrivalWatcher) stopCounter(h Handler) {
-	if arrivals := b.counter.remove(); arrivals > 0 && b.dials == h.ownUseCounts().dials {
+func (b *arrivalWatcher) stopCounter(h WatchedHandler) {
+	if arrivals := b.counter.stopAndCount(); arrivals > 0 && b.dials == h.watchdogTraffic().dials {
 		b.rings += arrivals
 	}
 	b.counter = nil

@@ -37,7 +37,7 @@ func isServerPort(at netip.AddrPort, ephemeral portRange) bool {
 
 // readUDP adds the handler's UDP servers. The number of one of its TCP ports also marks a UDP server, as for HTTP/3.
 func (s *sockets) readUDP(kernel *sockdiag.Client) {
-	_ = kernel.EachUDP(func(u sockdiag.UDP) {
+	_ = kernel.EachUDP(func(u sockdiag.UDPSocket) {
 		twin := slices.ContainsFunc(s.listeners, func(l socket) bool { return l.port == u.Local.Port() })
 		if twin || isServerPort(u.Local, ephemeralPorts()) {
 			s.addDatagramSocket(listenAddress{port: u.Local.Port(), datagram: true}, u.Inode, u.Unread)
@@ -47,7 +47,7 @@ func (s *sockets) readUDP(kernel *sockdiag.Client) {
 
 // addDatagramSocket skips a hidden socket, which could not be watched.
 func (s *sockets) addDatagramSocket(at listenAddress, inode, unread uint32) {
-	if s.handler.Has(decimal(inode)) && !s.own.Has(decimal(inode)) {
+	if s.handler.Has(formatUint32(inode)) && !s.own.Has(formatUint32(inode)) {
 		s.mailboxes = append(s.mailboxes, socket{listenAddress: at, inode: inode, arrivals: int(unread)})
 	}
 }

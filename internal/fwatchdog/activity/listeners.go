@@ -7,7 +7,7 @@ import "github.com/weir-run/weir/internal/host/sockdiag"
 type KnownListeners struct{ known map[listenAddress]bool }
 
 // RecordListeners looks at the listeners now, in case they close before the first measurement.
-func (h Handler) RecordListeners() {
+func (h WatchedHandler) RecordListeners() {
 	_ = socketsOf(h.Processes(), h.Listeners).read(new(sockdiag.Client), false)
 }
 

@@ -17,8 +17,8 @@ const maxTransactionTime = 10 * time.Minute
 
 // The bytes that SQLite locks: in a database, and in the file NAME-shm of its WAL mode.
 const (
-	sqlitePending, sqliteReserved = 1 << 30, 1<<30 + 1
-	walWriter, walOpen            = 120, 128
+	sqlitePendingByte, sqliteReservedByte = 1 << 30, 1<<30 + 1
+	walWriteLockByte, walOpenLockByte     = 120, 128
 )
 
 // Locks follows the file locks of one start of a handler. Its methods also work for nil, which has none.
@@ -47,7 +47,7 @@ func (l *Locks) update(processes []proctable.Process) {
 // read gives the time since to the locks that are new.
 func (l *Locks) read(processes []proctable.Process, since time.Time) {
 	paths := proctable.HeldLocks(processes)
-	dropIdleWAL(paths)
+	dropIdleWALLocks(paths)
 	held := map[proctable.Lock]heldLock{}
 	for lock, path := range paths {
 		held[lock] = cmp.Or(l.held[lock], heldLock{path, since})
@@ -55,8 +55,8 @@ func (l *Locks) read(processes []proctable.Process, since time.Time) {
 	l.held = held
 }
 
-// dropIdleWAL removes the two shared locks of an open SQLite database in WAL mode, which are in nobody's way.
-func dropIdleWAL(paths map[proctable.Lock]string) {
+// dropIdleWALLocks removes the two shared locks of an open SQLite database in WAL mode, which are in nobody's way.
+func dropIdleWALLocks(paths map[proctable.Lock]string) {
 	databases := map[string]bool{}
 	for _, path := range paths {
 		if database, ok := strings.CutSuffix(path, "-shm"); ok {
@@ -64,7 +64,7 @@ func dropIdleWAL(paths map[proctable.Lock]string) {
 		}
 	}
 	maps.DeleteFunc(paths, func(lock proctable.Lock, path string) bool {
-		return !lock.Exclusive && (databases[path] || lock.First == walOpen && lock.Last == walOpen)
+		return !lock.Exclusive && (databases[path] || lock.First == walOpenLockByte && lock.Last == walOpenLockByte)
 	})
 }
 
@@ -72,11 +72,11 @@ func dropIdleWAL(paths map[proctable.Lock]string) {
 // lock on a database, which locking_mode=EXCLUSIVE keeps.
 func isSQLiteWrite(lock proctable.Lock) bool {
 	within := func(first, last int64) bool { return lock.First >= first && lock.Last <= last }
-	return lock.Exclusive && (within(sqlitePending, sqliteReserved) || within(walWriter, walOpen))
+	return lock.Exclusive && (within(sqlitePendingByte, sqliteReservedByte) || within(walWriteLockByte, walOpenLockByte))
 }
 
-// transactionFile returns the file of a transaction, or "".
-func (l *Locks) transactionFile() (path string) {
+// fileInTransaction returns the file of a transaction, or "".
+func (l *Locks) fileInTransaction() (path string) {
 	if l == nil {
 		return ""
 	}
@@ -104,11 +104,11 @@ func (l *Locks) contendedFile(processes []proctable.Process) (path string) {
 }
 
 func (l *Locks) busyReason(processes []proctable.Process) BusyReason {
-	if path := l.transactionFile(); path != "" {
-		return BusyReason{KindLock, fmt.Sprintf("it holds a lock on %q, and may be in a transaction", path)}
+	if path := l.fileInTransaction(); path != "" {
+		return BusyReason{BusyKindLock, fmt.Sprintf("it holds a lock on %q, and may be in a transaction", path)}
 	}
 	if path := l.contendedFile(processes); path != "" {
-		return BusyReason{KindLock, fmt.Sprintf("another program waits for its lock on %q", path)}
+		return BusyReason{BusyKindLock, fmt.Sprintf("another program waits for its lock on %q", path)}
 	}
 	return BusyReason{}
 }

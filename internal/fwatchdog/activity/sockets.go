@@ -102,18 +102,18 @@ func (s *sockets) read(kernel *sockdiag.Client, onlyListeners bool) error {
 	return err
 }
 
-func decimal(n uint32) string { return strconv.FormatUint(uint64(n), 10) }
+func formatUint32(n uint32) string { return strconv.FormatUint(uint64(n), 10) }
 
 // belongsToHandler leaves out what the handler has only inherited. A process with hidden descriptors may have any socket
 // that no other program is seen to have, if the socket belongs to the present or the first user of that process.
 func (s *sockets) belongsToHandler(inode, user uint32) bool {
 	switch {
-	case s.own.Has(decimal(inode)):
+	case s.own.Has(formatUint32(inode)):
 		return false
-	case s.handler.Has(decimal(inode)):
+	case s.handler.Has(formatUint32(inode)):
 		return true
-	case s.handler.HasHiddenDescriptors(decimal(user)), s.handler.HasAnyHiddenDescriptors() && int(user) == os.Geteuid():
-		return !s.others().Has(decimal(inode))
+	case s.handler.HasHiddenDescriptors(formatUint32(user)), s.handler.HasAnyHiddenDescriptors() && int(user) == os.Geteuid():
+		return !s.others().Has(formatUint32(inode))
 	}
 	return false
 }
@@ -122,11 +122,11 @@ func (s *sockets) peerKindOf(inode, user uint32) peerKind {
 	switch {
 	case inode == 0:
 		return peerClosed
-	case s.own.Has(decimal(inode)):
+	case s.own.Has(formatUint32(inode)):
 		return peerWatchdog
-	case s.handler.Has(decimal(inode)):
+	case s.handler.Has(formatUint32(inode)):
 		return peerHandler
-	case s.handler.HasHiddenDescriptors(decimal(user)) && int(user) != os.Geteuid():
+	case s.handler.HasHiddenDescriptors(formatUint32(user)) && int(user) != os.Geteuid():
 		return peerSameUser
 	}
 	return peerExternal
@@ -140,13 +140,13 @@ func (s *sockets) readTCP(kernel *sockdiag.Client, onlyListeners bool) error {
 			return a == to || a.Port() == to.Port() && a.Addr().IsUnspecified()
 		})
 	}
-	var incoming []sockdiag.TCP
+	var incoming []sockdiag.TCPSocket
 	callers := map[[2]netip.AddrPort]peerKind{}
-	err := kernel.EachTCP(onlyListeners, func(t *sockdiag.TCP) {
+	err := kernel.EachTCP(onlyListeners, func(t *sockdiag.TCPSocket) {
 		switch {
-		case t.State == sockdiag.Listen && s.belongsToHandler(t.Inode, t.User):
+		case t.State == sockdiag.StateListen && s.belongsToHandler(t.Inode, t.User):
 			addresses = append(addresses, t.Local)
-			s.listeners = append(s.listeners, listener(listenAddress{port: t.Local.Port()}, t.Inode, t.Unread, t.Unacked))
+			s.listeners = append(s.listeners, newListenerSocket(listenAddress{port: t.Local.Port()}, t.Inode, t.Unread, t.Unacked))
 		case t.Peer.Port() == 0:
 		case listenerAt(t.Local) >= 0, s.addresses.known[listenAddress{port: t.Local.Port()}] && s.peerKindOf(t.Inode, t.User) == peerHandler:
 			incoming = append(incoming, *t)
@@ -158,32 +158,32 @@ func (s *sockets) readTCP(kernel *sockdiag.Client, onlyListeners bool) error {
 		c := tcpConnection(&t)
 		caller, local := callers[[2]netip.AddrPort{t.Peer, t.Local}]
 		switch {
-		case t.State != sockdiag.Established && t.State != sockdiag.CloseWait && caller != peerHandler && caller != peerSameUser: // the handler has closed it
+		case t.State != sockdiag.StateEstablished && t.State != sockdiag.StateCloseWait && caller != peerHandler && caller != peerSameUser: // the handler has closed it
 		case local:
 			c.from = caller
-		case t.State == sockdiag.Established, c.recent && !t.Peer.Addr().IsLoopback(): // it may have closed only its half
+		case t.State == sockdiag.StateEstablished, c.recent && !t.Peer.Addr().IsLoopback(): // it may have closed only its half
 			c.from = peerExternal
 		}
 		s.connections = append(s.connections, c)
 		if c.inode == 0 && c.from == peerClosed && !c.spoken && t.Peer.Addr().IsLoopback() {
-			s.discountPortCheck(listenerAt(t.Local))
+			s.excludeTCPHealthCheck(listenerAt(t.Local))
 		}
 	}
 	return err
 }
 
-func listener(at listenAddress, inode, queued, backlog uint32) socket {
+func newListenerSocket(at listenAddress, inode, queued, backlog uint32) socket {
 	return socket{listenAddress: at, inode: inode, arrivals: int(queued), full: queued >= backlog}
 }
 
-// discountPortCheck takes a check of the port out of the arrivals of a listener, unless checks are about to lock clients out.
-func (s *sockets) discountPortCheck(listener int) {
+// excludeTCPHealthCheck takes a check of the port out of the arrivals of a listener, unless checks are about to lock clients out.
+func (s *sockets) excludeTCPHealthCheck(listener int) {
 	if l := &s.listeners[listener]; !l.full {
 		l.arrivals--
 	}
 }
 
-func tcpConnection(t *sockdiag.TCP) connection {
+func tcpConnection(t *sockdiag.TCPSocket) connection {
 	return connection{
 		socket:     socket{listenAddress: listenAddress{port: t.Local.Port()}, inode: t.Inode, arrivals: int(t.DataIn)},
 		id:         t.Cookie,
@@ -197,23 +197,23 @@ func tcpConnection(t *sockdiag.TCP) connection {
 }
 
 func (s *sockets) readUnix(kernel *sockdiag.Client, onlyListeners bool) {
-	var named []sockdiag.Unix
+	var named []sockdiag.UnixSocket
 	users := map[uint32]uint32{}
 	listening := map[string]bool{}
-	_ = kernel.EachUnix(onlyListeners, func(u sockdiag.Unix) {
+	_ = kernel.EachUnix(onlyListeners, func(u sockdiag.UnixSocket) {
 		users[u.Inode] = u.User
 		switch {
 		case u.Name == "":
 		case u.Datagram && u.Peer == 0:
 			s.addDatagramSocket(listenAddress{name: u.Name, datagram: true}, u.Inode, u.Unread)
-		case u.State != sockdiag.Close && s.belongsToHandler(u.Inode, u.User):
+		case u.State != sockdiag.StateClose && s.belongsToHandler(u.Inode, u.User):
 			named = append(named, u)
-			listening[u.Name] = listening[u.Name] || u.State == sockdiag.Listen
+			listening[u.Name] = listening[u.Name] || u.State == sockdiag.StateListen
 		}
 	})
 	add := func(end socket, peer uint32) {
 		from := s.peerKindOf(peer, users[peer])
-		if from == peerSameUser && s.others().HasHiddenDescriptors(decimal(users[peer])) { // the kernel does not tell whether it talks
+		if from == peerSameUser && s.others().HasHiddenDescriptors(formatUint32(users[peer])) { // the kernel does not tell whether it talks
 			from = peerExternal
 		}
 		s.connections = append(s.connections, connection{
@@ -223,8 +223,8 @@ func (s *sockets) readUnix(kernel *sockdiag.Client, onlyListeners bool) {
 	}
 	for _, u := range named {
 		at := listenAddress{name: u.Name}
-		if u.State == sockdiag.Listen {
-			s.listeners = append(s.listeners, listener(at, u.Inode, uint32(len(u.Queue)), u.Backlog))
+		if u.State == sockdiag.StateListen {
+			s.listeners = append(s.listeners, newListenerSocket(at, u.Inode, uint32(len(u.Queue)), u.Backlog))
 		} else if listening[u.Name] || s.addresses.known[at] {
 			add(socket{listenAddress: at, inode: u.Inode, arrivals: int(u.Unread)}, u.Peer)
 		}

@@ -10,4 +10,4 @@ type arrivalCounter struct{}
 
 func startArrivalCounter(*proctable.Sockets, []socket) *arrivalCounter { return nil }
 
-func (*arrivalCounter) remove() (arrivals int) { return 0 }
+func (*arrivalCounter) stopAndCount() (arrivals int) { return 0 }

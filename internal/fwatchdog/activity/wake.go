@@ -13,15 +13,15 @@ import (
 const (
 	// lockPollInterval is how often the machine's locks are read for a handler that holds a lock.
 	lockPollInterval = 5 * time.Second
-	// portCheckGrace is how long a health check may take to close its connection. It delays the wake-up for a client.
-	portCheckGrace = 20 * time.Millisecond
+	// tcpHealthCheckGrace is how long a health check may take to close its connection. It delays the wake-up for a client.
+	tcpHealthCheckGrace = 20 * time.Millisecond
 )
 
 // WakeWatcher finds those who wait for a handler whose processes do not run: whoever used it when the pause began, and
 // whoever arrives afterwards. Call HasWaitingClient before the pause, and Watch once it has begun. One goroutine at a time may
 // use it.
 type WakeWatcher struct {
-	Handler
+	WatchedHandler
 	// OnlyUnanswered means that a client which is merely connected does not end the pause.
 	OnlyUnanswered bool
 
@@ -77,13 +77,13 @@ func (k *WakeWatcher) waitingClientReason() (reason string) {
 		case c.isClient() && (c.unanswered || !k.OnlyUnanswered),
 			c.from == peerExternal && c.recent && !c.spoken, // it may wait for a greeting
 			queued[c.listenAddress] > k.abandoned[c.listenAddress]:
-			return c.arrivalReason()
+			return c.wakeReason()
 		}
 	}
 	return ""
 }
 
-func (d listenAddress) arrivalReason() string {
+func (d listenAddress) wakeReason() string {
 	if d.datagram {
 		return "a datagram to its " + d.String()
 	}
@@ -96,7 +96,7 @@ func (k *WakeWatcher) Watch() {
 	k.readSockets()
 	k.reason = k.waitingClientReason()
 	k.Locks.update(k.processes)
-	if path := k.Locks.transactionFile(); path != "" {
+	if path := k.Locks.fileInTransaction(); path != "" {
 		k.reason = fmt.Sprintf("its transaction on %q", path)
 	}
 	watched := append(k.sockets.externallyReachable(), k.mailboxes...)
@@ -151,10 +151,10 @@ func (k *WakeWatcher) Wait(done <-chan struct{}, tick <-chan time.Time) (reason 
 	for k.reason == "" && k.err == nil {
 		select {
 		case <-k.rings:
-			k.reason, k.err = k.checkArrivals()
+			k.reason, k.err = k.checkNewTraffic()
 		case <-tick:
 			if k.stop == nil {
-				k.reason, k.err = k.checkArrivals()
+				k.reason, k.err = k.checkNewTraffic()
 			}
 			k.reason = cmp.Or(k.reason, k.lockWaiterReason())
 			return k.reason, k.err
@@ -177,25 +177,25 @@ func (k *WakeWatcher) resetBaseline() {
 	k.Watch()
 }
 
-func (k *WakeWatcher) checkArrivals() (reason string, err error) {
+func (k *WakeWatcher) checkNewTraffic() (reason string, err error) {
 	err = k.sockets.read(&k.kernel, !k.connected)
-	if k.newArrivalReason() == "" {
+	if k.newTrafficReason() == "" {
 		return "", err
 	}
-	time.Sleep(portCheckGrace)
+	time.Sleep(tcpHealthCheckGrace)
 	err = k.sockets.read(&k.kernel, false)
-	return k.newArrivalReason(), err
+	return k.newTrafficReason(), err
 }
 
-// newArrivalReason returns the reason to wake if a socket has more arrivals than at the beginning.
-func (k *WakeWatcher) newArrivalReason() (reason string) {
+// newTrafficReason returns the reason to wake if a socket has more arrivals than at the beginning.
+func (k *WakeWatcher) newTrafficReason() (reason string) {
 	all := slices.Concat(k.sockets.listeners, k.sockets.mailboxes)
 	for _, c := range k.sockets.connections {
 		all = append(all, c.socket)
 	}
 	for _, s := range all {
 		if before, watched := k.arrivals[s.inode]; watched && s.arrivals > before {
-			return s.arrivalReason()
+			return s.wakeReason()
 		}
 	}
 	return ""

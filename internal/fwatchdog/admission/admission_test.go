@@ -21,7 +21,7 @@ type call struct {
 	leave  context.CancelFunc
 }
 
-func send(t *testing.T, c *Controller, class Class) *call {
+func send(t *testing.T, c *Controller, class RequestClass) *call {
 	ctx, leave := context.WithCancel(t.Context())
 	k := &call{Ticket: Ticket{Class: class, Arrival: time.Now()}, result: make(chan error, 1), leave: leave}
 	go func() {
@@ -48,9 +48,9 @@ func TestWaitsHaveTheirCauses(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		g := guard.New(guard.Config{})
 		c := New(Config{MaxInflight: 1, MaxQueue: 1}, g)
-		first, second := send(t, c, ClassLimited), send(t, c, ClassLimited)
+		first, second := send(t, c, ClassRegular), send(t, c, ClassRegular)
 		first.want(t, "")
-		send(t, c, ClassLimited).want(t, contract.RejectQueue)
+		send(t, c, ClassRegular).want(t, contract.RejectQueue)
 		time.Sleep(2 * time.Second)
 		g.Suspend(true)
 		c.Release(&first.Ticket)
@@ -71,8 +71,8 @@ func TestHeldRequestKeepsItsSlotUntilItGivesUp(t *testing.T) {
 		g := guard.New(guard.Config{})
 		c := New(Config{MaxInflight: 2}, g)
 		g.Suspend(true)
-		leaving, staying := send(t, c, ClassLimited), send(t, c, ClassLimited)
-		send(t, c, ClassLimited).want(t, contract.RejectInflight)
+		leaving, staying := send(t, c, ClassRegular), send(t, c, ClassRegular)
+		send(t, c, ClassRegular).want(t, contract.RejectInflight)
 		leaving.leave()
 		leaving.want(t, context.Canceled.Error())
 		staying.want(t, contract.RejectMemory)
@@ -86,7 +86,7 @@ func TestQueueTimeoutCoversSlotAndGuard(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		g := guard.New(guard.Config{})
 		c := New(Config{MaxInflight: 1, MaxQueue: 1, QueueTimeout: time.Minute}, g)
-		first, second := send(t, c, ClassLimited), send(t, c, ClassLimited)
+		first, second := send(t, c, ClassRegular), send(t, c, ClassRegular)
 		time.Sleep(20 * time.Second)
 		g.Suspend(true)
 		c.Release(&first.Ticket)
@@ -99,8 +99,8 @@ func TestQueueTimeoutCoversSlotAndGuard(t *testing.T) {
 func TestQueueIsBoundedAndInOrder(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := New(Config{MaxInflight: 1, MaxQueue: 3, QueueTimeout: time.Minute}, guard.New(guard.Config{}))
-		calls := []*call{send(t, c, ClassLimited), send(t, c, ClassLimited), send(t, c, ClassLimited), send(t, c, ClassLimited)}
-		send(t, c, ClassLimited).want(t, contract.RejectQueue)
+		calls := []*call{send(t, c, ClassRegular), send(t, c, ClassRegular), send(t, c, ClassRegular), send(t, c, ClassRegular)}
+		send(t, c, ClassRegular).want(t, contract.RejectQueue)
 		for _, k := range calls {
 			k.want(t, "")
 			c.Release(&k.Ticket)
@@ -122,7 +122,7 @@ func (w onWait) SetReadDeadline(time.Time) error {
 func TestWaiterThatLeavesAsItGetsASlotFreesIt(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := New(Config{MaxInflight: 1, MaxQueue: 1}, guard.New(guard.Config{}))
-		first := send(t, c, ClassLimited)
+		first := send(t, c, ClassRegular)
 		ctx, leave := context.WithCancel(t.Context())
 		rw := onWait{httptest.NewRecorder(), func() {
 			c.Release(&first.Ticket)
@@ -145,11 +145,11 @@ func TestRetryAfter(t *testing.T) {
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			c := New(Config{MaxInflight: 1, MaxQueue: k.queue}, guard.New(guard.Config{}))
-			first := send(t, c, ClassLimited)
+			first := send(t, c, ClassRegular)
 			time.Sleep(k.mean)
 			c.Release(&first.Ticket)
 			for range 1 + k.waiting {
-				send(t, c, ClassLimited)
+				send(t, c, ClassRegular)
 			}
 			if got := c.RetryAfter(); got != k.want {
 				t.Errorf("%+v: %d", k, got)

@@ -11,12 +11,12 @@ import (
 	"github.com/weir-run/weir/internal/base/light"
 )
 
-// Class says which slots a request uses.
-type Class int
+// RequestClass says which slots a request uses.
+type RequestClass int
 
 const (
-	// ClassLimited requests are the load: they share max_inflight.
-	ClassLimited Class = iota
+	// ClassRegular requests are the load: they share max_inflight.
+	ClassRegular RequestClass = iota
 	// A ClassProbe is a health check or scrape of the handler's own paths. It neither wakes the handler nor waits for the guard.
 	ClassProbe
 	// ClassLight requests use the handler, but are no load. Only the thresholds of the guard apply to them.
@@ -25,13 +25,13 @@ const (
 )
 
 const (
-	// maxProbes is enough for the kubelet, two scrapers and a load balancer in three zones.
-	maxProbes = 8
+	// maxConcurrentProbes is enough for the kubelet, two scrapers and a load balancer in three zones.
+	maxConcurrentProbes = 8
 	// maxProxiedProbes keeps slots free for the kubelet, whatever clients send through an Ingress.
-	maxProxiedProbes = maxProbes / 2
-	// minProbes may run even if resources are nearly used up: the kubelet would otherwise restart a
+	maxProxiedProbes = maxConcurrentProbes / 2
+	// minConcurrentProbes may run even if resources are nearly used up: the kubelet would otherwise restart a
 	// container that is only busy. Its liveness and readiness probes may coincide.
-	minProbes = 2
+	minConcurrentProbes = 2
 )
 
 // Classifier finds the class of a request.
@@ -43,14 +43,14 @@ type Classifier struct {
 }
 
 // Classify returns the class of r.
-func (k *Classifier) Classify(r *http.Request) Class {
+func (k *Classifier) Classify(r *http.Request) RequestClass {
 	if k.isProbe(r) {
 		return ClassProbe
 	}
 	if k.Light.Matches(r, r.RequestURI) {
 		return ClassLight
 	}
-	return ClassLimited
+	return ClassRegular
 }
 
 // isProbe leaves the decision to the gateway that r comes from, if any: it has counted all that it has not marked.
@@ -65,13 +65,13 @@ func (k *Classifier) isProbe(r *http.Request) bool {
 		slices.ContainsFunc(k.ProbeAgents, func(part string) bool { return strings.Contains(r.UserAgent(), part) })
 }
 
-// takeClassSlot gives t a slot of its class, or makes it ClassLimited. So a forged User-Agent gains few slots, and no class is worse
+// takeClassSlot gives t a slot of its class, or makes it ClassRegular. So a forged User-Agent gains few slots, and no class is worse
 // off than ordinary requests.
 func (c *Controller) takeClassSlot(t *Ticket) {
 	allowed := math.MaxInt
 	if t.Class == ClassProbe {
-		allowed = max(minProbes, c.guard.Gate.HowManyFit())
-		if t.request.Header[contract.HeaderPeer] != nil {
+		allowed = max(minConcurrentProbes, c.guard.Gate.RemainingCapacity())
+		if t.request.Header[contract.HeaderPeerAddress] != nil {
 			allowed = min(allowed-1, maxProxiedProbes)
 		}
 	}
@@ -81,7 +81,7 @@ func (c *Controller) takeClassSlot(t *Ticket) {
 	if t.Class == ClassProbe {
 		c.Handler.EndProbe()
 	}
-	t.Class = ClassLimited
+	t.Class = ClassRegular
 }
 
 // takeSlot takes a slot of t's class if fewer than allowed are taken. Except for a probe, a request with a slot keeps the handler awake.

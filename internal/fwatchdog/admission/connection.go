@@ -17,16 +17,16 @@ import (
 const (
 	// maxShortBodySize is the length of a body that always fits into the kernel's buffer.
 	maxShortBodySize = 64 << 10
-	// maxBuffered is how much of a longer body is received while its request waits.
-	maxBuffered = 1 << 20
-	// maxWaitingBytes limits the memory for longer bodies. It is enough for eight bodies of
+	// maxBufferedBodyBytes is how much of a longer body is received while its request waits.
+	maxBufferedBodyBytes = 1 << 20
+	// maxTotalBufferedBytes limits the memory for longer bodies. It is enough for eight bodies of
 	// 1 MB, in a container that may have only 64 MB.
-	maxWaitingBytes = 8 << 20
+	maxTotalBufferedBytes = 8 << 20
 )
 
 // awaitBody waits for the body of t, or for its first part.
 func (c *Controller) awaitBody(t *Ticket, rw http.ResponseWriter) error {
-	deadline, timeout := c.cfg.deadline(t, waitProgress{lacks: CauseSlot}, 0)
+	deadline, timeout := c.cfg.deadline(t, waitState{lacks: CauseSlot}, 0)
 	read, control := wait.Deadline(t.Arrival, c.cfg.ReadTimeout), http.NewResponseController(rw)
 	_ = control.SetReadDeadline(wait.Earlier(deadline, read))
 	err := httpserver.AwaitBody(rw)
@@ -60,14 +60,14 @@ type bodyBudget struct{ bytes atomic.Int64 }
 // buffer lets a long body arrive, because a disconnect can be detected only after the body, and returns the bytes that it has
 // counted. If there is not enough memory, a disconnect is detected when the request starts.
 func (b *bodyBudget) buffer(rw http.ResponseWriter, r *http.Request) (size int64) {
-	size = min(r.ContentLength, maxBuffered)
+	size = min(r.ContentLength, maxBufferedBodyBytes)
 	if size < 0 {
-		size = maxBuffered
+		size = maxBufferedBodyBytes
 	}
 	if size <= maxShortBodySize {
 		return 0
 	}
-	if b.bytes.Add(size) > maxWaitingBytes {
+	if b.bytes.Add(size) > maxTotalBufferedBytes {
 		b.bytes.Add(-size)
 		return 0
 	}

@@ -7,8 +7,8 @@ import (
 	"github.com/weir-run/weir/internal/base/contract"
 )
 
-// Timeout is a limit on waiting, with the name of its setting or header.
-type Timeout struct {
+// WaitTimeout is a limit on waiting, with the name of its setting or header.
+type WaitTimeout struct {
 	Name  string
 	Value time.Duration
 }
@@ -22,20 +22,20 @@ const (
 
 // deadline returns until when t may wait for what it lacks, or zero, and the limit that ends then. stalled is the part of
 // its wait in which the handler could not start. That part counts only towards the limits of the caller.
-func (c *Config) deadline(t *Ticket, p waitProgress, stalled time.Duration) (deadline time.Time, first Timeout) {
-	limit := func(from time.Time, timeout Timeout) {
+func (c *Config) deadline(t *Ticket, p waitState, stalled time.Duration) (deadline time.Time, first WaitTimeout) {
+	limit := func(from time.Time, timeout WaitTimeout) {
 		if end := from.Add(timeout.Value); timeout.Value > 0 && (deadline.IsZero() || end.Before(deadline)) {
 			deadline, first = end, timeout
 		}
 	}
-	queue := Timeout{"queue_timeout", c.QueueTimeout}
+	queue := WaitTimeout{"queue_timeout", c.QueueTimeout}
 	switch {
 	case p.lacks == CauseSlot:
 		limit(t.Arrival.Add(stalled), queue)
-		limit(t.Arrival, Timeout{contract.HeaderRequeue, headerDuration(t.request, contract.HeaderRequeue)})
+		limit(t.Arrival, WaitTimeout{contract.HeaderRequeue, headerDuration(t.request, contract.HeaderRequeue)})
 	case p.lacks != CauseStart:
 		limit(t.Arrival.Add(max(stalled, p.waited[CauseStart]+t.Waits.For(CauseStart))), queue)
-		limit(p.since.Add(-sumOfResources(p.waited)), Timeout{Value: c.guardWaitLimit(t.request)})
+		limit(p.since.Add(-sumResourceCauses(p.waited)), WaitTimeout{Value: c.guardWaitLimit(t.request)})
 	case t.Class == ClassProbe:
 		limit(p.since, c.ProbeStartTimeout)
 	case t.AsyncTime > 0:
@@ -43,8 +43,8 @@ func (c *Config) deadline(t *Ticket, p waitProgress, stalled time.Duration) (dea
 	default:
 		limit(p.since.Add(stalled), c.StartTimeout)
 	}
-	limit(t.Arrival, Timeout{contract.HeaderTimeout, t.Timeout})
-	limit(t.Arrival, Timeout{"WEIR_ASYNC_MAX_TIME", t.AsyncTime})
+	limit(t.Arrival, WaitTimeout{contract.HeaderTimeout, t.Timeout})
+	limit(t.Arrival, WaitTimeout{"WEIR_ASYNC_MAX_TIME", t.AsyncTime})
 	return deadline, first
 }
 

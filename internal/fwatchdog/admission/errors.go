@@ -22,7 +22,7 @@ func (r *Rejection) Error() string { return r.Text }
 var (
 	// ErrShuttingDown and ErrHandlerExited are the causes for Close.
 	ErrShuttingDown  = &Rejection{http.StatusServiceUnavailable, contract.RejectDraining, "shutting down; the request was not started"}
-	ErrHandlerExited = &Rejection{http.StatusBadGateway, contract.RejectHandler, "the handler exited before a slot was free"}
+	ErrHandlerExited = &Rejection{http.StatusBadGateway, contract.RejectHandlerDown, "the handler exited before a slot was free"}
 	// ErrAsleep is the error of a probe while the handler sleeps.
 	ErrAsleep = errors.New("the handler sleeps")
 
@@ -52,16 +52,16 @@ func tooManyStartWaitersError(n int) error {
 	return cannotWaitError(notListeningText+", and %d requests are waiting for it", n)
 }
 
-func shortageError(kind guard.Kind) error {
+func resourceShortageError(kind guard.ResourceKind) error {
 	return &Rejection{http.StatusServiceUnavailable, string(kind), "not enough " + kind.DisplayName() + " for another request" + retryLaterText}
 }
 
-func waitTimeoutError(lacks Cause, timeout Timeout) error {
+func waitTimeoutError(lacks WaitCause, timeout WaitTimeout) error {
 	switch lacks {
 	case CauseSlot:
 		return cannotWaitError("%s of %s exceeded before a slot was free"+retryLaterText, timeout.Name, timeout.Value)
 	case CauseStart:
 		return cannotWaitError(notListeningText+": %s of %s exceeded", timeout.Name, timeout.Value)
 	}
-	return shortageError(guard.Kind(lacks.String()))
+	return resourceShortageError(guard.ResourceKind(lacks.String()))
 }

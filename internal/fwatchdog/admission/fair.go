@@ -7,11 +7,11 @@ import (
 	"github.com/weir-run/weir/internal/base/waitlist"
 )
 
-// anonymousWarnThreshold is after how many requests without the header of fair_queue, and none with it, its name is probably wrong.
-const anonymousWarnThreshold = 20
+// missingHeaderWarnThreshold is after how many requests without the header of fair_queue, and none with it, its name is probably wrong.
+const missingHeaderWarnThreshold = 20
 
-// proxyWarnThreshold is how often the sender must change, while the client stays the same, before that is probably a proxy.
-const proxyWarnThreshold = 10
+// behindProxyWarnThreshold is how often the sender must change, while the client stays the same, before that is probably a proxy.
+const behindProxyWarnThreshold = 10
 
 // fairQueueDiagnostics has the signs that fair_queue has no effect.
 type fairQueueDiagnostics struct {
@@ -25,16 +25,16 @@ type fairQueueDiagnostics struct {
 
 func (t *Ticket) viaGateway() bool { return t.request.Header[contract.HeaderStartTime] != nil }
 
-// identifyClient sets the client of a ClassLimited request.
+// identifyClient sets the client of a ClassRegular request.
 func (c *Controller) identifyClient(t *Ticket) {
 	t.client = c.cfg.FairQueue.ClientOf(t.request, t.viaGateway())
 	c.detectProxyAddress(t)
 	switch f := &c.fairness; {
 	case f.identified.Load():
-	case t.client != waitlist.Anonymous:
+	case t.client != waitlist.AnonymousClient:
 		f.identified.Store(true)
-	case f.anonymous.Add(1) == anonymousWarnThreshold:
-		c.OnNoClients(anonymousWarnThreshold)
+	case f.anonymous.Add(1) == missingHeaderWarnThreshold:
+		c.OnNoClients(missingHeaderWarnThreshold)
 	}
 }
 
@@ -48,7 +48,7 @@ func (c *Controller) detectProxyAddress(t *Ticket) {
 	sameSender := f.sender.Swap(sender) == sender
 	if f.client.Swap(uint64(t.client)) != uint64(t.client) {
 		f.merged.Store(0)
-	} else if !sameSender && f.merged.Add(1) == proxyWarnThreshold && !f.reportedMerged.Swap(true) {
+	} else if !sameSender && f.merged.Add(1) == behindProxyWarnThreshold && !f.reportedMerged.Swap(true) {
 		c.OnOneClient()
 	}
 }

@@ -13,8 +13,8 @@ func TestIneffectiveFairQueueIsReportedOnce(t *testing.T) {
 		c := New(Config{MaxInflight: 1, FairQueue: "Misspelled"}, guard.New(guard.Config{}))
 		noClients, noQueue := 0, 0
 		c.OnNoClients, c.OnNoQueue = func(int) { noClients++ }, func() { noQueue++ }
-		for range 3 * anonymousWarnThreshold {
-			send(t, c, ClassLimited)
+		for range 3 * missingHeaderWarnThreshold {
+			send(t, c, ClassRegular)
 		}
 		if noClients != 1 || noQueue != 1 {
 			t.Errorf("%d reports of the header, %d of the queue", noClients, noQueue)
@@ -33,7 +33,7 @@ func TestProxyAsTheOnlyClientIsReported(t *testing.T) {
 	} {
 		controller, reports := New(Config{MaxInflight: 1, FairQueue: "X-Forwarded-For"}, guard.New(guard.Config{})), 0
 		controller.OnOneClient = func() { reports++ }
-		for i := range 10 * proxyWarnThreshold {
+		for i := range 10 * behindProxyWarnThreshold {
 			r := httptest.NewRequest("GET", "/", nil)
 			r.Header.Set("X-Forwarded-For", c.headers[i%len(c.headers)])
 			controller.identifyClient(&Ticket{request: r})

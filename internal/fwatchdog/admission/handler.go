@@ -13,19 +13,19 @@ type Handler interface {
 	// BeginProbe takes their place for a probe. If the handler sleeps, it returns false, and EndProbe does not follow.
 	BeginProbe() bool
 	EndProbe()
-	// Accepts reports which classes need not wait for a start.
-	Accepts() (limited, light, probes bool)
+	// AcceptedClasses reports which classes need not wait for a start.
+	AcceptedClasses() (limited, light, probes bool)
 	// CountRequest is the last step of an admission. Unless ok, the request waits for a start. The Job may be nil.
-	CountRequest(r *http.Request, light bool) (j Job, ok bool)
+	CountRequest(r *http.Request, light bool) (j CountedRequest, ok bool)
 	// RequestStart asks for a start. Once done is closed, result returns why the start has failed, or nil to ask again.
 	RequestStart() (done <-chan struct{}, result func() error)
 	// StalledTime returns the total time in which the handler could not start.
 	StalledTime() time.Duration
 }
 
-// A Job delays the handler's restart until End, or until MarkStream says that it will not end by itself. The type is an
+// A CountedRequest delays the handler's restart until End, or until MarkStream says that it will not end by itself. The type is an
 // alias, so that a Handler need not import this package.
-type Job = interface {
+type CountedRequest = interface {
 	MarkStream()
 	End(abandoned bool)
 }
@@ -33,11 +33,11 @@ type Job = interface {
 // alwaysReadyHandler is the Handler of the modes that have no process to wait for.
 type alwaysReadyHandler struct{}
 
-func (alwaysReadyHandler) BeginRequest(*http.Request)                    {}
-func (alwaysReadyHandler) EndRequest(*http.Request)                      {}
-func (alwaysReadyHandler) BeginProbe() bool                              { return true }
-func (alwaysReadyHandler) EndProbe()                                     {}
-func (alwaysReadyHandler) Accepts() (limited, light, probes bool)        { return true, true, true }
-func (alwaysReadyHandler) CountRequest(*http.Request, bool) (Job, bool)  { return nil, true }
-func (alwaysReadyHandler) RequestStart() (<-chan struct{}, func() error) { return nil, nil }
-func (alwaysReadyHandler) StalledTime() time.Duration                    { return 0 }
+func (alwaysReadyHandler) BeginRequest(*http.Request)                              {}
+func (alwaysReadyHandler) EndRequest(*http.Request)                                {}
+func (alwaysReadyHandler) BeginProbe() bool                                        { return true }
+func (alwaysReadyHandler) EndProbe()                                               {}
+func (alwaysReadyHandler) AcceptedClasses() (limited, light, probes bool)          { return true, true, true }
+func (alwaysReadyHandler) CountRequest(*http.Request, bool) (CountedRequest, bool) { return nil, true }
+func (alwaysReadyHandler) RequestStart() (<-chan struct{}, func() error)           { return nil, nil }
+func (alwaysReadyHandler) StalledTime() time.Duration                              { return 0 }

@@ -22,12 +22,12 @@ func neverStarting(cfg Config) *Controller {
 }
 
 func TestWaitForAStartHasItsOwnTimeouts(t *testing.T) {
-	for class, want := range map[Class]time.Duration{ClassLimited: time.Minute, ClassLight: time.Minute, ClassProbe: 5 * time.Second} {
+	for class, want := range map[RequestClass]time.Duration{ClassRegular: time.Minute, ClassLight: time.Minute, ClassProbe: 5 * time.Second} {
 		synctest.Test(t, func(t *testing.T) {
-			c := neverStarting(Config{QueueTimeout: time.Second, StartTimeout: Timeout{Value: time.Minute}, ProbeStartTimeout: Timeout{Value: 5 * time.Second}})
+			c := neverStarting(Config{QueueTimeout: time.Second, StartTimeout: WaitTimeout{Value: time.Minute}, ProbeStartTimeout: WaitTimeout{Value: 5 * time.Second}})
 			k := send(t, c, class)
 			k.want(t, contract.RejectQueue)
-			if s := c.Stats(); k.Waits.For(CauseStart) != want || s.WithSlot() != 0 || s.AnyWaiting {
+			if s := c.Stats(); k.Waits.For(CauseStart) != want || s.SlotsInUse() != 0 || s.AnyWaiting {
 				t.Errorf("class %d has waited %s, want %s: %+v", class, k.Waits.For(CauseStart), want, s)
 			}
 		})
@@ -37,13 +37,13 @@ func TestWaitForAStartHasItsOwnTimeouts(t *testing.T) {
 func TestWaitersForAStartAreBounded(t *testing.T) {
 	for maxInflight, bound := range map[int]int{0: 1000, 1200: 1200} {
 		synctest.Test(t, func(t *testing.T) {
-			c := neverStarting(Config{MaxInflight: maxInflight, StartTimeout: Timeout{Value: time.Minute}})
+			c := neverStarting(Config{MaxInflight: maxInflight, StartTimeout: WaitTimeout{Value: time.Minute}})
 			for range bound {
-				send(t, c, ClassLimited)
+				send(t, c, ClassRegular)
 			}
 			extra := send(t, c, ClassLight)
 			extra.want(t, contract.RejectQueue)
-			if s := c.Stats(); s.Waiting[CauseStart] != bound || s.WithSlot() != bound || extra.Waits.For(CauseStart) != 0 {
+			if s := c.Stats(); s.Waiting[CauseStart] != bound || s.SlotsInUse() != bound || extra.Waits.For(CauseStart) != 0 {
 				t.Errorf("max_inflight=%d: rejected after %s: %+v", maxInflight, extra.Waits.For(CauseStart), s)
 			}
 		})

@@ -13,7 +13,7 @@ import (
 // maxRetryAfter is the maximum of Retry-After in seconds. Longer estimates are not reliable.
 const maxRetryAfter = 5 * 60
 
-// latencyTracker learns from the durations of ClassLimited requests: for Retry-After, and for an automatic limit.
+// latencyTracker learns from the durations of ClassRegular requests: for Retry-After, and for an automatic limit.
 type latencyTracker struct {
 	// mean is an exponential moving average of the seconds of about 16 requests.
 	mean atomic.Uint64
@@ -45,7 +45,7 @@ func (p *latencyTracker) observeWait(d time.Duration) {
 }
 
 func (c *Controller) newAutoLimit() *limiter.AutoLimit {
-	a := limiter.NewAutoLimit(c.slots[ClassLimited], c.cfg.MaxInflight)
+	a := limiter.NewAutoLimit(c.slots[ClassRegular], c.cfg.MaxInflight)
 	a.GuardTripped = func() bool {
 		_, _, tripped := c.guard.Tripped()
 		return tripped

@@ -7,20 +7,20 @@ import (
 	"github.com/weir-run/weir/internal/base/waitlist"
 )
 
-// minStartWaiters is how many requests may always wait for the handler to start, even if max_inflight is lower. A small
+// minStartupQueueSize is how many requests may always wait for the handler to start, even if max_inflight is lower. A small
 // container can hold this many connections.
-const minStartWaiters = 1000
+const minStartupQueueSize = 1000
 
 // waiter is a request in the list.
 type waiter struct {
 	*Ticket
-	waitProgress
+	waitState
 	entry   *waitlist.Entry[*waiter]
 	changed chan struct{} // has a value after a change of progress
 }
 
-type waitProgress struct {
-	lacks  Cause // none once the request has left the list
+type waitState struct {
+	lacks  WaitCause // none once the request has left the list
 	err    error
 	since  time.Time                // when lacks last changed
 	waited [NumCauses]time.Duration // the waits that have ended by then
@@ -30,9 +30,9 @@ type waitProgress struct {
 type waitList struct {
 	// The requests in forSlot wait for a slot, and those in withSlot for the handler or the guard.
 	forSlot, withSlot waitlist.List[*waiter]
-	discipline        overload.Discipline
+	discipline        overload.AdaptiveLIFO
 	lastTicket        uint64
-	// count has the number of waiting requests for each cause, and load the number of ClassLimited ones.
+	// count has the number of waiting requests for each cause, and load the number of ClassRegular ones.
 	count, load [NumCauses]int
 	// seconds is the integral of load up to now.
 	seconds [NumCauses]float64
@@ -41,7 +41,7 @@ type waitList struct {
 
 func (l *waitList) init() { l.forSlot.Discipline, l.withSlot.Discipline = &l.discipline, &l.discipline }
 
-func (l *waitList) listFor(lacks Cause) *waitlist.List[*waiter] {
+func (l *waitList) listFor(lacks WaitCause) *waitlist.List[*waiter] {
 	if lacks == CauseSlot {
 		return &l.forSlot
 	}
@@ -49,7 +49,7 @@ func (l *waitList) listFor(lacks Cause) *waitlist.List[*waiter] {
 }
 
 // push puts w at the end of the part for what w lacks.
-func (l *waitList) push(w *waiter, lacks Cause) {
+func (l *waitList) push(w *waiter, lacks WaitCause) {
 	l.lastTicket++
 	client := waitlist.NoClient
 	if lacks == CauseSlot {
@@ -58,20 +58,20 @@ func (l *waitList) push(w *waiter, lacks Cause) {
 	w.entry = l.listFor(lacks).Add(w, client, l.lastTicket, w.Arrival)
 }
 
-func (l *waitList) add(t *Ticket, lacks Cause, now time.Time) *waiter {
-	l.integrate(now)
-	w := &waiter{Ticket: t, waitProgress: waitProgress{lacks: lacks, since: l.now}, changed: make(chan struct{}, 1)}
+func (l *waitList) add(t *Ticket, lacks WaitCause, now time.Time) *waiter {
+	l.accumulateWaitTime(now)
+	w := &waiter{Ticket: t, waitState: waitState{lacks: lacks, since: l.now}, changed: make(chan struct{}, 1)}
 	l.push(w, lacks)
 	l.addCount(w, lacks, 1)
 	return w
 }
 
 // update records what w lacks now. With none, w leaves the list with err.
-func (l *waitList) update(w *waiter, lacks Cause, err error, now time.Time) {
+func (l *waitList) update(w *waiter, lacks WaitCause, err error, now time.Time) {
 	if lacks == w.lacks {
 		return
 	}
-	l.integrate(now)
+	l.accumulateWaitTime(now)
 	l.addCount(w, w.lacks, -1)
 	if lacks == causeNone {
 		l.listFor(w.lacks).Remove(w.entry)
@@ -90,15 +90,15 @@ func (l *waitList) update(w *waiter, lacks Cause, err error, now time.Time) {
 	}
 }
 
-func (l *waitList) addCount(w *waiter, cause Cause, n int) {
+func (l *waitList) addCount(w *waiter, cause WaitCause, n int) {
 	l.count[cause] += n
-	if w.Class == ClassLimited {
+	if w.Class == ClassRegular {
 		l.load[cause] += n
 	}
 }
 
-// integrate never goes back: callers read the clock before they get the lock.
-func (l *waitList) integrate(now time.Time) {
+// accumulateWaitTime never goes back: callers read the clock before they get the lock.
+func (l *waitList) accumulateWaitTime(now time.Time) {
 	if now.After(l.now) {
 		for cause, n := range l.load {
 			l.seconds[cause] += float64(n) * now.Sub(l.now).Seconds()

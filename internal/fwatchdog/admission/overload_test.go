@@ -30,7 +30,7 @@ func testOverload(t *testing.T, streams bool) {
 				var clients sync.WaitGroup
 				n := int(factor * capacity)
 				for i := range n {
-					k, patient := send(t, c, ClassLimited), i%50 == 0
+					k, patient := send(t, c, ClassRegular), i%50 == 0
 					patience := 3*time.Second + spread*time.Duration(i*7%11)/10
 					if patient {
 						patience = time.Hour
@@ -59,7 +59,7 @@ func testOverload(t *testing.T, streams bool) {
 				}
 
 				time.Sleep(duration)
-				first, _, second, _ := send(t, c, ClassLimited), send(t, c, ClassLimited), send(t, c, ClassLimited), send(t, c, ClassLimited)
+				first, _, second, _ := send(t, c, ClassRegular), send(t, c, ClassRegular), send(t, c, ClassRegular), send(t, c, ClassRegular)
 				c.Release(&first.Ticket)
 				second.want(t, "")
 			})
@@ -71,8 +71,8 @@ func TestLightRequestsHaveTheirOwnSlots(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		g := guard.New(guard.Config{})
 		c := New(Config{MaxInflight: 1, MaxQueue: 1}, g)
-		send(t, c, ClassLimited)
-		send(t, c, ClassLimited)
+		send(t, c, ClassRegular)
+		send(t, c, ClassRegular)
 		g.Suspend(true)
 		held := send(t, c, ClassLight)
 		if len(held.result) > 0 {
@@ -99,7 +99,7 @@ func TestAutomaticLimitRisesBesideStreams(t *testing.T) {
 		go c.Run(t.Context())
 		var stream *call
 		for range streams {
-			stream = send(t, c, ClassLimited)
+			stream = send(t, c, ClassRegular)
 			stream.want(t, "")
 			c.MarkLongLived(&stream.Ticket)
 		}

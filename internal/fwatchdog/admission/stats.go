@@ -16,7 +16,7 @@ type Stats struct {
 	LastStart, LastUse time.Time
 	// Probes and Light requests have slots of their own.
 	Probes, Light int
-	// Waiting counts ClassLimited requests by what they lack. Those that lack anything but a slot have their slot.
+	// Waiting counts ClassRegular requests by what they lack. Those that lack anything but a slot have their slot.
 	Waiting [NumCauses]int
 	// AnyWaiting includes the other classes.
 	AnyWaiting bool
@@ -31,8 +31,8 @@ type Stats struct {
 func (c *Controller) Stats() Stats {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	c.waiting.integrate(time.Now())
-	s, light := c.slots[ClassLimited].Stats(), c.slots[ClassLight].Stats()
+	c.waiting.accumulateWaitTime(time.Now())
+	s, light := c.slots[ClassRegular].Stats(), c.slots[ClassLight].Stats()
 	lastUse := slices.MaxFunc([]time.Time{s.LastStart, light.LastStart}, time.Time.Compare)
 	return Stats{
 		Limit: c.Limit(), InFlight: s.Running, InFlightSeconds: s.RunningSeconds, LastStart: s.LastStart, Probes: c.slots[ClassProbe].Running(),
@@ -42,29 +42,29 @@ func (c *Controller) Stats() Stats {
 }
 
 // Limit returns the number of slots, or 0 if there is no limit.
-func (c *Controller) Limit() int { return c.slots[ClassLimited].Limit() }
+func (c *Controller) Limit() int { return c.slots[ClassRegular].Limit() }
 
 // Full reports whether no slot is free.
 func (s Stats) Full() bool { return s.Limit > 0 && s.InFlight >= s.Limit }
 
 // WaitingForGuard returns the number of requests that wait for the guard.
-func (s Stats) WaitingForGuard() int { return sumOfResources(s.Waiting) }
+func (s Stats) WaitingForGuard() int { return sumResourceCauses(s.Waiting) }
 
 // RunningOrWaiting returns the number of requests that run or wait, without probes.
 func (s Stats) RunningOrWaiting() int { return s.InFlight + s.Light + s.Waiting[CauseSlot] }
 
-// WithSlot returns the number of requests that have a slot of any class.
-func (s Stats) WithSlot() int { return s.InFlight + s.Light + s.Probes }
+// SlotsInUse returns the number of requests that have a slot of any class.
+func (s Stats) SlotsInUse() int { return s.InFlight + s.Light + s.Probes }
 
-// unreadyAfter is when a wait for the guard makes the pod unready.
-const unreadyAfter = time.Second
+// guardWaitUnreadyThreshold is when a wait for the guard makes the pod unready.
+const guardWaitUnreadyThreshold = time.Second
 
 // Ready returns 200 if another request would run, or with a queue, if at most ready_queue requests are waiting. The reason
 // of a 503 begins with the name of a resource, which gateways evaluate.
 func (c *Controller) Ready() (status int, reason string) {
-	c.guard.Refresh()
+	c.guard.SampleIfStale()
 	s := c.Stats()
-	switch reason := cmp.Or(c.guard.Gate.UnreadyReason(s.Full() && c.cfg.MaxQueue > 0), c.longGuardWait()); {
+	switch reason := cmp.Or(c.guard.Gate.UnreadyReason(s.Full() && c.cfg.MaxQueue > 0), c.guardUnreadyReason()); {
 	case reason != "":
 		return http.StatusServiceUnavailable, reason
 	case c.cfg.MaxQueue > 0 && s.Waiting[CauseSlot] > c.cfg.ReadyQueue:
@@ -75,12 +75,12 @@ func (c *Controller) Ready() (status int, reason string) {
 	return http.StatusOK, "ready"
 }
 
-// longGuardWait returns why the pod is not ready if a request has waited unreadyAfter for the guard, and otherwise "".
-func (c *Controller) longGuardWait() (reason string) {
+// guardUnreadyReason returns why the pod is not ready if a request has waited guardWaitUnreadyThreshold for the guard, and otherwise "".
+func (c *Controller) guardUnreadyReason() (reason string) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	for w := range c.waiting.withSlot.InOrder(time.Now()) {
-		if w.lacks != CauseStart && time.Since(w.since)+sumOfResources(w.waited) >= unreadyAfter {
+	for w := range c.waiting.withSlot.InServiceOrder(time.Now()) {
+		if w.lacks != CauseStart && time.Since(w.since)+sumResourceCauses(w.waited) >= guardWaitUnreadyThreshold {
 			return w.lacks.String() + ": requests are held back"
 		}
 	}

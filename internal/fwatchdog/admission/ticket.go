@@ -13,31 +13,31 @@ import (
 
 // A Ticket is the state of one request. The caller provides it, so that a request that does not wait allocates nothing.
 type Ticket struct {
-	// Class becomes ClassLimited in Admit if the slots of the class are taken.
-	Class Class
+	// Class becomes ClassRegular in Admit if the slots of the class are taken.
+	Class RequestClass
 	// Start is when the request was admitted.
 	Arrival, Start time.Time
 	// Timeout is the client's X-Timeout, and AsyncTime the limit of an asynchronous call. Admit sets them; 0 means none.
 	Timeout, AsyncTime time.Duration
 	// The caller sets these before Release: a time limit has ended the request, or the handler has failed it with 500 or more.
 	TimedOut, Failed bool
-	Waits            Waits
+	Waits            WaitTimes
 
 	lasting, abandoned bool
 
 	// While the request is in the list, Controller.mu guards these.
 	request *http.Request
-	body    *guard.Body
-	client  waitlist.Client
+	body    *guard.CountingBody
+	client  waitlist.ClientID
 	hasSlot bool
 	guard   *guard.Ticket
-	job     Job
+	job     CountedRequest
 }
 
 func (t *Ticket) begin(r *http.Request) {
-	t.request, t.Timeout, t.AsyncTime = r, headerDuration(r, contract.HeaderTimeout), headerDuration(r, contract.HeaderAsyncTime)
-	if r.ContentLength > 0 || r.ContentLength < 0 && !grpccall.Is(r) { // gRPC never tells a length, and limits its messages
-		t.body = guard.WatchBody(r)
+	t.request, t.Timeout, t.AsyncTime = r, headerDuration(r, contract.HeaderTimeout), headerDuration(r, contract.HeaderAsyncTimeout)
+	if r.ContentLength > 0 || r.ContentLength < 0 && !grpccall.IsGRPC(r) { // gRPC never tells a length, and limits its messages
+		t.body = guard.WrapLargeBody(r)
 	}
 }
 
@@ -56,7 +56,7 @@ func (t *Ticket) asksForStream() bool {
 	return proxy.IsUpgrade(r) || r.Method == http.MethodGet && r.Header.Get("Accept") == "text/event-stream"
 }
 
-func (t *Ticket) endJob() {
+func (t *Ticket) endCountedRequest() {
 	if t.job != nil {
 		t.job.End(t.abandoned)
 		t.job = nil

@@ -9,12 +9,12 @@ import (
 	"github.com/weir-run/weir/internal/fwatchdog/guard"
 )
 
-// Cause is what a request waits for.
-type Cause int
+// WaitCause is what a request waits for.
+type WaitCause int
 
 // The causes. Pause is the only one that Admit does not wait for: see package turns.
 const (
-	CauseSlot Cause = iota
+	CauseSlot WaitCause = iota
 	CauseStart
 	CauseMemory
 	CauseDescriptors
@@ -24,32 +24,34 @@ const (
 	// NumCauses is their number.
 	NumCauses
 
-	causeNone Cause = -1
+	causeNone WaitCause = -1
 )
 
 var causeNames = [NumCauses]string{
-	contract.WaitSlot, contract.WaitStart, contract.RejectMemory, contract.RejectFds, contract.RejectPids, contract.RejectDisk, contract.WaitPause,
+	contract.WaitCauseSlot, contract.WaitCauseStart, contract.RejectMemory, contract.RejectFds, contract.RejectPids, contract.RejectDisk, contract.WaitCausePause,
 }
 
 // String returns the name in logs, headers and labels.
-func (c Cause) String() string { return causeNames[c] }
+func (c WaitCause) String() string { return causeNames[c] }
 
 // causeOf returns none for "".
-func causeOf(kind guard.Kind) Cause { return Cause(slices.Index(causeNames[:], string(kind))) }
+func causeOf(kind guard.ResourceKind) WaitCause {
+	return WaitCause(slices.Index(causeNames[:], string(kind)))
+}
 
-// sumOfResources adds up the causes that come from the guard.
-func sumOfResources[T int | time.Duration](by [NumCauses]T) T {
+// sumResourceCauses adds up the causes that come from the guard.
+func sumResourceCauses[T int | time.Duration](by [NumCauses]T) T {
 	return by[CauseMemory] + by[CauseDescriptors] + by[CauseProcesses] + by[CauseDisk]
 }
 
-// Waits is how long a request has waited. It is safe for concurrent use, because a pause may end while the response begins.
-type Waits struct{ by [NumCauses]atomic.Int64 }
+// WaitTimes is how long a request has waited. It is safe for concurrent use, because a pause may end while the response begins.
+type WaitTimes struct{ by [NumCauses]atomic.Int64 }
 
 // For returns the wait for one cause.
-func (w *Waits) For(cause Cause) time.Duration { return time.Duration(w.by[cause].Load()) }
+func (w *WaitTimes) For(cause WaitCause) time.Duration { return time.Duration(w.by[cause].Load()) }
 
 // All iterates over the causes for which the request has waited.
-func (w *Waits) All(yield func(Cause, time.Duration) bool) {
+func (w *WaitTimes) All(yield func(WaitCause, time.Duration) bool) {
 	for cause := range NumCauses {
 		if d := w.For(cause); d > 0 && !yield(cause, d) {
 			return
@@ -58,7 +60,7 @@ func (w *Waits) All(yield func(Cause, time.Duration) bool) {
 }
 
 // AddWait records a wait of t. The caller uses AddWait for the waits that come after the admission.
-func (c *Controller) AddWait(t *Ticket, cause Cause, d time.Duration) {
+func (c *Controller) AddWait(t *Ticket, cause WaitCause, d time.Duration) {
 	t.Waits.by[cause].Add(int64(d))
 	if d > 0 && t.Class != ClassProbe {
 		c.OnWait(cause, d)
@@ -68,7 +70,7 @@ func (c *Controller) AddWait(t *Ticket, cause Cause, d time.Duration) {
 // recordWaits records the waits of a request that has left the list.
 func (c *Controller) recordWaits(w *waiter) {
 	for cause, d := range w.waited {
-		c.AddWait(w.Ticket, Cause(cause), d)
+		c.AddWait(w.Ticket, WaitCause(cause), d)
 	}
 	if d := w.waited[CauseSlot]; d > 0 && w.hasSlot {
 		c.OnSlot(d)

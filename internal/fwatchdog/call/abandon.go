@@ -41,13 +41,13 @@ type AbandonedTracker struct {
 // CountWithoutSlot returns how many requests are followed without a slot.
 func (f *AbandonedTracker) CountWithoutSlot() int { return int(f.slotless.Load()) }
 
-// limit returns how long a request is followed.
-func (f *AbandonedTracker) limit() time.Duration {
+// maxTrackingTime returns how long a request is followed.
+func (f *AbandonedTracker) maxTrackingTime() time.Duration {
 	return abandonedTimeoutFactor * min(f.Timeout, math.MaxInt64/abandonedTimeoutFactor)
 }
 
 // Track implements proxy.AbandonedTracker.
-func (f *AbandonedTracker) Track(rw http.ResponseWriter, r *http.Request, a *proxy.Abandoned) {
+func (f *AbandonedTracker) Track(rw http.ResponseWriter, r *http.Request, a *proxy.AbandonedRequest) {
 	c, ok := rw.(*Call)
 	if !ok || !c.hasInflightSlot() { // a readiness check is no Call
 		a.Drop()
@@ -57,7 +57,7 @@ func (f *AbandonedTracker) Track(rw http.ResponseWriter, r *http.Request, a *pro
 	ch, start := c.chain, c.Ticket.Start // c may be reused before the request ends
 	wait := func() { f.wait(ch, r, a, start) }
 	if f.KeepsSlot {
-		c.awaitAbandonedInSlot(wait, f.limit())
+		c.awaitAbandonedInSlot(wait, f.maxTrackingTime())
 		return
 	}
 	if f.slotless.Add(1) > maxAbandonedWithoutSlot {
@@ -65,7 +65,7 @@ func (f *AbandonedTracker) Track(rw http.ResponseWriter, r *http.Request, a *pro
 		a.Drop()
 		return
 	}
-	ended := ch.Admission.Detach(&c.Ticket)
+	ended := ch.Admission.DetachBackgroundWork(&c.Ticket)
 	go func() {
 		wait()
 		f.slotless.Add(-1)
@@ -80,7 +80,7 @@ func (c *Call) awaitAbandonedInSlot(wait func(), limit time.Duration) {
 		defer close(done)
 		wait()
 	}()
-	httpserver.WillBlock(c)
+	httpserver.MarkBlocking(c)
 	select {
 	case <-done:
 	case <-time.After(cancelGrace):
@@ -91,19 +91,19 @@ func (c *Call) awaitAbandonedInSlot(wait func(), limit time.Duration) {
 
 // wait waits for the end of a request that reached the handler at start. The cause of a is the limit that it has exceeded,
 // context.Canceled if its client has left, or a *requestbody.Error.
-func (f *AbandonedTracker) wait(ch *Chain, r *http.Request, a *proxy.Abandoned, start time.Time) {
+func (f *AbandonedTracker) wait(ch *Chain, r *http.Request, a *proxy.AbandonedRequest, start time.Time) {
 	// Clients of a hung handler may all leave before its time limit.
-	if timeout := ch.Timeouts.HandlerLimit(); timeout > 0 && !isFunctionTimeout(a.Cause) {
+	if timeout := ch.Timeouts.HandlerTimeout(); timeout > 0 && !isFunctionTimeout(a.Cause) {
 		overdue := time.AfterFunc(max(disconnectReactionWindow, timeout-time.Since(start)), ch.Unanswered.add)
 		defer overdue.Stop()
 	}
 	ch.Unanswered.open.Add(1)
 	defer ch.Unanswered.open.Add(-1)
-	abandoned, limit := time.Now(), f.limit()
+	abandoned, limit := time.Now(), f.maxTrackingTime()
 	switch how := a.Wait(limit); {
-	case how == proxy.Responded && time.Since(abandoned) > disconnectReactionWindow:
+	case how == proxy.OutcomeResponded && time.Since(abandoned) > disconnectReactionWindow:
 		ch.Unanswered.Reset()
-	case how == proxy.Overdue && f.KeepsSlot:
+	case how == proxy.OutcomeTimedOut && f.KeepsSlot:
 		f.Warnf("%.20s %.200s was abandoned %s ago (%v), and the handler has not answered: freeing its slot. If the work takes that long, raise exec_timeout",
 			r.Method, r.URL.EscapedPath(), limit, a.Cause)
 	}

@@ -28,7 +28,7 @@ type Call struct {
 
 	chain *Chain
 	clock *timeoutClock // nil unless the request is in the step invoke
-	progress
+	progressTracker
 
 	// fromHandler is true while the handler writes the response.
 	fromHandler bool
@@ -53,11 +53,11 @@ type Call struct {
 type Runner func(*Call) error
 
 // hasInflightSlot reports whether the request has a slot of max_inflight.
-func (c *Call) hasInflightSlot() bool { return c.Ticket.Class == admission.ClassLimited }
+func (c *Call) hasInflightSlot() bool { return c.Ticket.Class == admission.ClassRegular }
 
 // deadlines returns the deadlines for a Runner; zero means none. Only exec applies to event streams.
 func (c *Call) deadlines() (exec, write time.Time) {
-	if c.clock == nil { // see Chain.Check
+	if c.clock == nil { // see Chain.ServeReadinessCheck
 		deadline, _ := c.Request.Context().Deadline()
 		return deadline, deadline
 	}

@@ -12,14 +12,14 @@ import (
 // watchdog. The value is stored in c, which saves an allocation.
 //
 // If a proxy has already named a client, that header stays as it is: handlers count its entries
-// from the end, and prefer X-Forwarded-For to other headers. The address is then in HeaderPeer.
+// from the end, and prefer X-Forwarded-For to other headers. The address is then in HeaderPeerAddress.
 func (c *Call) addCallerAddress() {
 	h := c.Request.Header
 	name := contract.HeaderForwardedFor
 	if hasValue(h[name]) || hasValue(h["Forwarded"]) || hasValue(h["X-Real-Ip"]) {
-		name = contract.HeaderPeer
+		name = contract.HeaderPeerAddress
 	} else {
-		delete(h, contract.HeaderPeer)
+		delete(h, contract.HeaderPeerAddress)
 	}
 	address, _, _ := net.SplitHostPort(c.Request.RemoteAddr)
 	c.caller[0], _, _ = strings.Cut(address, "%") // without the zone of an IPv6 address

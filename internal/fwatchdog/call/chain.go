@@ -53,7 +53,7 @@ type Chain struct {
 	Responds func()
 
 	// The Chain counts these for the drain and the liveness probe.
-	Streams    Streams
+	Streams    StreamCounter
 	Unanswered ConsecutiveTimeouts
 	// Abandoned counts the requests that have timed out or lost their client, and still have a slot of max_inflight.
 	Abandoned atomic.Int64
@@ -88,7 +88,7 @@ func (ch *Chain) ServeHTTP(rw http.ResponseWriter, r *http.Request) {
 	c.addCallerAddress()
 	defer c.finish()
 	if ch.authenticated != nil {
-		httpserver.WillBlock(c) // the middleware computes for long, and its log is not buffered
+		httpserver.MarkBlocking(c) // the middleware computes for long, and its log is not buffered
 		ch.authenticated.ServeHTTP(c, r)
 	} else {
 		c.admit()
@@ -117,7 +117,7 @@ func (c *Call) finish() {
 		panic(http.ErrAbortHandler)
 	}
 	// The other modes give the request to a user's handler, or to goroutines that can outlive the request.
-	if ch.Mode == ModeProxy && httpserver.Recycle(c.ResponseWriter) {
+	if ch.Mode == ModeProxy && httpserver.AllowRequestReuse(c.ResponseWriter) {
 		*c = Call{}
 		ch.calls.Put(c)
 	}
@@ -125,7 +125,7 @@ func (c *Call) finish() {
 
 // admit passes the request to the handler, or fails before the handler has received any part of the request.
 func (c *Call) admit() {
-	defer c.release()
+	defer c.releaseSlot()
 	err := c.chain.Admission.Admit(&c.Ticket, c, c.Request)
 	for err == nil && c.invoke() {
 		err = c.chain.Admission.Readmit(&c.Ticket, c)
@@ -142,8 +142,8 @@ func (c *Call) admit() {
 	}
 }
 
-// release frees the slot as soon as the work of the request has ended.
-func (c *Call) release() {
+// releaseSlot frees the slot as soon as the work of the request has ended.
+func (c *Call) releaseSlot() {
 	c.Ticket.Failed = c.Status >= http.StatusInternalServerError && !c.rejected
 	if c.lingering == nil {
 		c.End = c.chain.Admission.Release(&c.Ticket)
@@ -184,7 +184,7 @@ func (c *Call) invoke() (repeat bool) {
 	return false
 }
 
-// Check gives r straight to the Runner, for a readiness check. Only the context of r limits its time.
-func (ch *Chain) Check(rw http.ResponseWriter, r *http.Request) error {
+// ServeReadinessCheck gives r straight to the Runner, for a readiness check. Only the context of r limits its time.
+func (ch *Chain) ServeReadinessCheck(rw http.ResponseWriter, r *http.Request) error {
 	return ch.Run(&Call{ResponseWriter: rw, Request: r, chain: ch})
 }

@@ -40,11 +40,11 @@ type clockState struct {
 	silence   error                   // not nil if silence has ended the request
 }
 
-var clocks = sync.Pool{New: func() any { return new(timeoutClock) }}
+var timeoutClockPool = sync.Pool{New: func() any { return new(timeoutClock) }}
 
 // startClock starts the clock of a request that has been admitted. Stop the clock when the Runner has returned.
 func (c *Call) startClock() {
-	c.clock = clocks.Get().(*timeoutClock)
+	c.clock = timeoutClockPool.Get().(*timeoutClock)
 	c.clock.start(c)
 }
 
@@ -58,15 +58,15 @@ func (c *timeoutClock) start(call *Call) {
 		asyncTime: call.Ticket.AsyncTime,
 	}
 	if c.asyncTime > 0 {
-		delete(r.Header, contract.HeaderAsyncTime)
+		delete(r.Header, contract.HeaderAsyncTimeout)
 	}
-	c.applyCallerLimits()
+	c.applyCallerDeadline()
 	if !c.exec.IsZero() && c.write.IsZero() {
 		c.setWriteDeadline()
 	}
 	c.watching = t.Silence.Value > 0 && c.asyncTime == 0
-	if (c.watching || call.chain.WatchUploads) && r.Body != nil && r.Body != http.NoBody && call.progress.body == nil {
-		call.progress.body, r.Body = r.Body, (*progressBody)(&call.progress)
+	if (c.watching || call.chain.WatchUploads) && r.Body != nil && r.Body != http.NoBody && call.progressTracker.body == nil {
+		call.progressTracker.body, r.Body = r.Body, (*progressBody)(&call.progressTracker)
 	}
 	if !c.watching {
 		return
@@ -74,9 +74,9 @@ func (c *timeoutClock) start(call *Call) {
 	if r.ProtoMajor > 1 {
 		var ctx context.Context
 		ctx, c.cancel = context.WithCancelCause(r.Context())
-		call.Request, c.grpc = r.WithContext(ctx), grpccall.Is(r)
+		call.Request, c.grpc = r.WithContext(ctx), grpccall.IsGRPC(r)
 	}
-	call.progressAt(start.Sub(progressEpoch))
+	call.recordProgressAt(start.Sub(progressEpoch))
 	if c.timerSet == 0 || c.timerSet > t.Silence.Value {
 		c.setTimer(t.Silence.Value)
 	}
@@ -99,10 +99,10 @@ func (c *timeoutClock) stop() {
 	c.call.clock, c.call.Request = nil, c.request
 	c.clockState = clockState{}
 	c.mu.Unlock()
-	clocks.Put(c)
+	timeoutClockPool.Put(c)
 }
 
-func (c *timeoutClock) asyncLimit() TimeLimit {
+func (c *timeoutClock) asyncTimeLimit() TimeLimit {
 	return TimeLimit{Name: "WEIR_ASYNC_MAX_TIME", Value: c.asyncTime}
 }
 
@@ -112,12 +112,12 @@ func (c *timeoutClock) callerDeadline() (time.Time, TimeLimit) {
 	t := &c.call.Ticket
 	l := TimeLimit{Name: contract.HeaderTimeout, Value: t.Timeout}
 	if c.asyncTime > 0 && (l.Value == 0 || c.asyncTime < l.Value) {
-		l = c.asyncLimit()
+		l = c.asyncTimeLimit()
 	}
 	return wait.Deadline(t.Arrival.Add(t.Waits.For(admission.CauseStart)), l.Value), l
 }
 
-func (c *timeoutClock) applyCallerLimits() {
+func (c *timeoutClock) applyCallerDeadline() {
 	if deadline, l := c.callerDeadline(); !deadline.IsZero() && (c.exec.IsZero() || deadline.Before(c.exec)) {
 		c.exec, c.execLimit = deadline, l
 	}
@@ -159,8 +159,8 @@ func (c *timeoutClock) resume() (exec, write time.Time, paused time.Duration) {
 		c.write = c.write.Add(paused)
 	}
 	c.setWriteDeadline()
-	c.call.Progress()
-	c.applyCallerLimits()
+	c.call.RecordProgress()
+	c.applyCallerDeadline()
 	return c.exec, c.write, paused
 }
 
@@ -173,7 +173,7 @@ func (c *timeoutClock) checkIdleTimeout() {
 	if !c.watching || c.silence != nil {
 		return
 	}
-	t, f := &c.call.chain.Timeouts, &c.call.progress
+	t, f := &c.call.chain.Timeouts, &c.call.progressTracker
 	l, reading := t.Silence, f.reading.Load() && !c.grpc
 	if reading {
 		l = t.UploadSilence
@@ -189,12 +189,12 @@ func (c *timeoutClock) checkIdleTimeout() {
 	}
 	c.silence = l
 	if reading {
-		c.silence = uploadError(l)
+		c.silence = newUploadTimeoutError(l)
 	}
 	if c.cancel != nil {
 		c.cancel(context.DeadlineExceeded)
 	} else {
-		httpserver.Expire(c.call)
+		httpserver.ExpireContext(c.call)
 	}
 	if f.uploading() {
 		_ = http.NewResponseController(c.call).SetReadDeadline(time.Unix(1, 0))
@@ -244,7 +244,7 @@ func (c *timeoutClock) timeoutCause(err error) error {
 	defer c.mu.Unlock()
 	deadline, l := c.deadline()
 	timedOut, canceled := errors.Is(err, context.DeadlineExceeded), errors.Is(err, context.Canceled)
-	stall := httpserver.Stalled(c.call)
+	stall := httpserver.ExceededStallTimeout(c.call)
 	switch {
 	case stall > 0 && (timedOut || canceled):
 		return TimeLimit{Name: "client_timeout", Value: stall}
@@ -253,7 +253,7 @@ func (c *timeoutClock) timeoutCause(err error) error {
 	case c.silence != nil:
 		return c.silence
 	case canceled && c.asyncTime > 0 && time.Since(c.call.Ticket.Arrival) > c.asyncTime-maxAsyncTimerSkew:
-		return c.asyncLimit()
+		return c.asyncTimeLimit()
 	}
 	return err
 }

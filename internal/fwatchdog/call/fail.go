@@ -22,7 +22,7 @@ import (
 // already begun, fail aborts the connection, so that the client can see that the
 // response is incomplete.
 func (c *Call) fail(err error) {
-	err = c.explainUpload(err)
+	err = c.annotateUploadTimeout(err)
 	shown := withSettingName(err)
 	status, body := errorResponse(shown, c.chain.Mode == ModeClassic)
 	c.Reason = shown.Error()
@@ -49,11 +49,11 @@ func (c *Call) fail(err error) {
 	// weir would hold a request that a failed wake-up has rejected, and its client would never learn the reason.
 	fromGateway := c.Request.Header[contract.HeaderStartTime] != nil
 	if errors.Is(err, handler.ErrWakeFailed) && !fromGateway || errors.Is(err, proxy.ErrUnreachable) {
-		c.reject(status, contract.RejectHandler, body)
+		c.reject(status, contract.RejectHandlerDown, body)
 		return
 	}
 	if errors.Is(err, handler.ErrInterrupted) || errors.Is(err, io.ErrUnexpectedEOF) || errors.Is(err, syscall.ECONNRESET) || errors.Is(err, syscall.EPIPE) {
-		c.Header().Set(contract.HeaderInterrupted, contract.RejectHandler)
+		c.Header().Set(contract.HeaderInterrupted, contract.RejectHandlerDown)
 	}
 	if status == http.StatusRequestTimeout || status == http.StatusGatewayTimeout {
 		c.Header().Set(contract.HeaderTimeoutExceeded, err.Error())
@@ -61,12 +61,12 @@ func (c *Call) fail(err error) {
 			c.Header().Set(contract.HeaderSlotHeld, c.holdLimit.String())
 		}
 	}
-	c.setDuration()
+	c.setDurationHeader()
 	Respond(c, status, body)
 }
 
-// setDuration sets the header with the time since the request has started, or else since it has arrived.
-func (c *Call) setDuration() {
+// setDurationHeader sets the header with the time since the request has started, or else since it has arrived.
+func (c *Call) setDurationHeader() {
 	seconds := time.Since(cmp.Or(c.Ticket.Start, c.Ticket.Arrival)).Seconds()
 	c.Header().Set(contract.HeaderDuration, strconv.FormatFloat(seconds, 'f', 6, 64))
 }
@@ -95,7 +95,7 @@ func errorResponse(err error, classic bool) (status int, body string) {
 		return http.StatusInternalServerError, exit.Text
 	case errors.Is(err, syscall.E2BIG): // headers become environment variables of the process
 		return http.StatusRequestHeaderFieldsTooLarge, err.Error() + "\n"
-	case errors.Is(err, proxy.ErrUnreachable), errors.Is(err, proxy.ErrBadResponse), errors.Is(err, fork.ErrResponseTooLarge), errors.Is(err, fork.ErrBadHead):
+	case errors.Is(err, proxy.ErrUnreachable), errors.Is(err, proxy.ErrBadResponse), errors.Is(err, fork.ErrResponseTooLarge), errors.Is(err, fork.ErrBadCGIHeader):
 		return http.StatusBadGateway, err.Error() + "\n"
 	case isAdmissionDenied(err):
 		return http.StatusServiceUnavailable, err.Error() + "\n"

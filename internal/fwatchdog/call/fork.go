@@ -16,15 +16,15 @@ import (
 // ErrProgramIsServer is for fork.Handler.Refuse.
 var ErrProgramIsServer = errors.New("the program is an HTTP server")
 
-// StartProcess returns the Runner of ModeFork and ModeClassic.
-func StartProcess(h *fork.Handler) Runner {
+// ForkRunner returns the Runner of ModeFork and ModeClassic.
+func ForkRunner(h *fork.Handler) Runner {
 	return func(c *Call) error {
 		err := h.Serve(c, c.Request, c.processDeadline(c.deadlines()))
 		if exit, ok := errors.AsType[*fork.ExitError](err); ok && exit.LongOutput != nil {
-			c.writeLongFailure(exit)
+			c.writeLargeErrorOutput(exit)
 			return nil
 		}
-		if errors.Is(err, ErrProgramIsServer) && c.clock != nil && c.ResponseStarted() && c.Request.Header.Get(contract.HeaderAsyncTime) == "" {
+		if errors.Is(err, ErrProgramIsServer) && c.clock != nil && c.ResponseStarted() && c.Request.Header.Get(contract.HeaderAsyncTimeout) == "" {
 			// The server's first lines have been sent with the status 200. The explanation follows them, and the
 			// response ends normally, because clients and proxies drop the end of an aborted one.
 			c.Reason = err.Error()
@@ -57,14 +57,14 @@ func (c *Call) SetPaused(paused bool) (deadline time.Time) {
 	return c.processDeadline(exec, write)
 }
 
-// writeLongFailure sends the response that fail sends for exit, without a copy of the output.
-func (c *Call) writeLongFailure(exit *fork.ExitError) {
+// writeLargeErrorOutput sends the response that fail sends for exit, without a copy of the output.
+func (c *Call) writeLargeErrorOutput(exit *fork.ExitError) {
 	defer exit.LongOutput.Close()
 	c.fromHandler, c.Reason = false, exit.Text
 	h := c.Header()
 	h["Content-Type"], h[contract.HeaderInternal] = textPlain, internalWatchdogHeader
 	h.Set("Content-Length", strconv.FormatInt(int64(len(exit.Text))+1+exit.LongOutput.Size(), 10))
-	c.setDuration()
+	c.setDurationHeader()
 	c.WriteHeader(http.StatusInternalServerError)
 	_, _ = fmt.Fprintln(c, exit.Text)
 	_, _ = exit.LongOutput.WriteTo(c)

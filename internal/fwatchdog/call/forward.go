@@ -9,8 +9,8 @@ import (
 	"github.com/weir-run/weir/internal/http/proxy"
 )
 
-// Forward returns the Runner of ModeProxy. p is the proxy of s.
-func Forward(s *handler.Supervisor, p *proxy.Proxy) Runner {
+// ProxyRunner returns the Runner of ModeProxy. p is the proxy of s.
+func ProxyRunner(s *handler.Supervisor, p *proxy.Proxy) Runner {
 	return func(c *Call) (err error) {
 		exec, write := c.deadlines()
 		switch {

@@ -11,25 +11,25 @@ import (
 // WithHTTP2 adapts next, which contains a Chain, to the requests that arrive with HTTP/2.
 func WithHTTP2(next http.Handler) http.Handler {
 	return http.HandlerFunc(func(rw http.ResponseWriter, r *http.Request) {
-		stream := &streamResponse{ResponseWriter: rw, grpc: grpccall.Is(r)}
+		stream := &http2ResponseWriter{ResponseWriter: rw, grpc: grpccall.IsGRPC(r)}
 		next.ServeHTTP(stream, r)
 		if stream.ownStatus != 0 {
-			grpccall.Respond(rw, r, stream.ownStatus, stream.ownText.String())
+			grpccall.WriteTrailersOnly(rw, r, stream.ownStatus, stream.ownText.String())
 		}
 	})
 }
 
-// streamResponse is the ResponseWriter of a request with HTTP/2. For a gRPC call, it holds back
+// http2ResponseWriter is the ResponseWriter of a request with HTTP/2. For a gRPC call, it holds back
 // an error response of the watchdog, which becomes a gRPC status. Log and metrics have the HTTP
 // status.
-type streamResponse struct {
+type http2ResponseWriter struct {
 	http.ResponseWriter
 	grpc      bool
 	ownStatus int
 	ownText   strings.Builder
 }
 
-func (s *streamResponse) WriteHeader(status int) {
+func (s *http2ResponseWriter) WriteHeader(status int) {
 	h := s.Header()
 	// net/http turns this header into GOAWAY. Clients repeat a call that crosses a GOAWAY only once, so a
 	// drain has a single one, when the port closes.
@@ -41,7 +41,7 @@ func (s *streamResponse) WriteHeader(status int) {
 	s.ResponseWriter.WriteHeader(status)
 }
 
-func (s *streamResponse) Write(p []byte) (int, error) {
+func (s *http2ResponseWriter) Write(p []byte) (int, error) {
 	if s.ownStatus != 0 {
 		return s.ownText.Write(p)
 	}
@@ -49,7 +49,7 @@ func (s *streamResponse) Write(p []byte) (int, error) {
 }
 
 // FlushError is for http.ResponseController.
-func (s *streamResponse) FlushError() error {
+func (s *http2ResponseWriter) FlushError() error {
 	if s.ownStatus != 0 {
 		return nil
 	}
@@ -57,14 +57,14 @@ func (s *streamResponse) FlushError() error {
 }
 
 // Unwrap makes http.ResponseController work.
-func (s *streamResponse) Unwrap() http.ResponseWriter { return s.ResponseWriter }
+func (s *http2ResponseWriter) Unwrap() http.ResponseWriter { return s.ResponseWriter }
 
 // interruptGRPC ends a gRPC call whose response is aborted with a status, and reports whether it
 // has. Clients would report a reset of the stream as INTERNAL, without the reason.
 func (c *Call) interruptGRPC() bool {
-	if !c.aborted || c.Status == contract.StatusClientClosed || !grpccall.Is(c.Request) {
+	if !c.aborted || c.Status == contract.StatusClientClosed || !grpccall.IsGRPC(c.Request) {
 		return false
 	}
-	grpccall.Interrupt(c, c.Status, c.Reason)
+	grpccall.WriteErrorTrailers(c, c.Status, c.Reason)
 	return true
 }

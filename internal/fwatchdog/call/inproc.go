@@ -37,7 +37,7 @@ func InProcessRunner(h http.Handler) Runner {
 		}
 		expire := func() {
 			if errors.Is(context.Cause(ctx), context.DeadlineExceeded) {
-				iw.expire()
+				iw.sendTimeoutResponse()
 			}
 		}
 		defer iw.detach()
@@ -48,8 +48,8 @@ func InProcessRunner(h http.Handler) Runner {
 	}
 }
 
-// ServeFiles returns the Runner for an http.FileServer. Only a write deadline can interrupt that handler.
-func ServeFiles(files http.Handler) Runner {
+// StaticFileRunner returns the Runner for an http.FileServer. Only a write deadline can interrupt that handler.
+func StaticFileRunner(files http.Handler) Runner {
 	return func(c *Call) error {
 		_ = http.NewResponseController(c).SetWriteDeadline(wait.Earlier(c.deadlines()))
 		files.ServeHTTP(c, c.Request)
@@ -128,9 +128,9 @@ func (i *inprocWriter) Hijack() (net.Conn, *bufio.ReadWriter, error) {
 	return conn, rw, err
 }
 
-// expire sends the timeout response. If the handler has already begun its response, the
+// sendTimeoutResponse sends the timeout response. If the handler has already begun its response, the
 // connection is aborted when the handler writes or returns.
-func (i *inprocWriter) expire() {
+func (i *inprocWriter) sendTimeoutResponse() {
 	i.mu.Lock()
 	defer i.mu.Unlock()
 	if i.detached || i.expired {

@@ -26,11 +26,11 @@ type Timeouts struct {
 	UploadSilence TimeLimit
 }
 
-// HandlerLimit returns the first limit that is set on a request in the handler, or 0.
-func (t *Timeouts) HandlerLimit() time.Duration { return cmp.Or(t.Exec, t.Write, t.Silence.Value) }
+// HandlerTimeout returns the first limit that is set on a request in the handler, or 0.
+func (t *Timeouts) HandlerTimeout() time.Duration { return cmp.Or(t.Exec, t.Write, t.Silence.Value) }
 
-// ServerWrite is the write timeout of a connection, which leaves time to report write_timeout.
-func (t *Timeouts) ServerWrite() time.Duration {
+// ServerWriteTimeout is the write timeout of a connection, which leaves time to report write_timeout.
+func (t *Timeouts) ServerWriteTimeout() time.Duration {
 	if t.Write == 0 {
 		return 0
 	}
@@ -61,7 +61,7 @@ func withSettingName(err error) error {
 		return e.withSettingName()
 	case *requestbody.Error:
 		if late, ok := e.Err.(uploadTimeoutError); ok {
-			return uploadError(TimeLimit(late).withSettingName())
+			return newUploadTimeoutError(TimeLimit(late).withSettingName())
 		}
 	}
 	return err
@@ -75,9 +75,9 @@ func (l TimeLimit) withSettingName() TimeLimit {
 	return l
 }
 
-// uploadError is the error of a request whose body has not arrived within l. It does not wrap l,
+// newUploadTimeoutError is the error of a request whose body has not arrived within l. It does not wrap l,
 // because the handler has not timed out.
-func uploadError(l TimeLimit) error {
+func newUploadTimeoutError(l TimeLimit) error {
 	return &requestbody.Error{Status: http.StatusRequestTimeout, Err: uploadTimeoutError(l)}
 }
 
@@ -85,17 +85,17 @@ type uploadTimeoutError TimeLimit
 
 func (l uploadTimeoutError) Error() string { return TimeLimit(l).Error() }
 
-// explainUpload adds the limit to the error of a body that has not arrived in time.
-func (c *Call) explainUpload(err error) error {
+// annotateUploadTimeout adds the limit to the error of a body that has not arrived in time.
+func (c *Call) annotateUploadTimeout(err error) error {
 	var request *requestbody.Error
 	if !errors.As(err, &request) || request.Status != http.StatusRequestTimeout {
 		return err
 	}
-	if stall := httpserver.Stalled(c); stall > 0 {
-		return uploadError(TimeLimit{Name: "client_timeout", Value: stall})
+	if stall := httpserver.ExceededStallTimeout(c); stall > 0 {
+		return newUploadTimeoutError(TimeLimit{Name: "client_timeout", Value: stall})
 	}
 	if read := c.chain.Timeouts.Read; read > 0 {
-		return uploadError(TimeLimit{Name: "read_timeout", Value: read})
+		return newUploadTimeoutError(TimeLimit{Name: "read_timeout", Value: read})
 	}
 	return err
 }

@@ -15,8 +15,8 @@ import (
 var (
 	textPlain                = []string{"text/plain"}
 	connectionClose          = []string{"close"}
-	internalWatchdogHeader   = []string{contract.InternalWatchdog}
-	internalMiddlewareHeader = []string{contract.InternalMiddleware}
+	internalWatchdogHeader   = []string{contract.InternalHeaderWatchdog}
+	internalMiddlewareHeader = []string{contract.InternalHeaderMiddleware}
 )
 
 // Respond writes a text that is marked as fwatchdog's own response.
@@ -38,7 +38,7 @@ func (c *Call) reject(status int, reason, body string) {
 	c.rejected = true
 	c.askToReconnect()
 	h := c.Header()
-	if reason == contract.RejectHandler {
+	if reason == contract.RejectHandlerDown {
 		h["Connection"] = connectionClose
 	}
 	h["Content-Type"] = textPlain
@@ -54,8 +54,8 @@ func (c *Call) reject(status int, reason, body string) {
 	_, _ = c.Write([]byte(body))
 }
 
-// asleepBody is a comment in Prometheus' text format, so a scrape succeeds without samples.
-const asleepBody = "# OK: fwatchdog answers for this handler while it sleeps\n"
+// asleepProbeBody is a comment in Prometheus' text format, so a scrape succeeds without samples.
+const asleepProbeBody = "# OK: fwatchdog answers for this handler while it sleeps\n"
 
 // respondToProbe responds in place of a sleeping handler, as weir does for a function at zero. The probe
 // fails if the handler cannot start.
@@ -72,10 +72,10 @@ func (c *Call) respondToProbe() {
 	h.Set(contract.HeaderHealthCheck, "asleep")
 	h.Set("Cache-Control", "no-store")
 	if c.Request.Method == http.MethodPost {
-		grpccall.Succeed(c, contract.GRPCServing)
+		grpccall.WriteOK(c, contract.GRPCServingResponse)
 		return
 	}
 	h.Set("Content-Type", "text/plain; version=0.0.4; charset=utf-8")
-	h.Set("Content-Length", strconv.Itoa(len(asleepBody)))
-	_, _ = io.WriteString(c, asleepBody) // fails only if the client disconnected
+	h.Set("Content-Length", strconv.Itoa(len(asleepProbeBody)))
+	_, _ = io.WriteString(c, asleepProbeBody) // fails only if the client disconnected
 }

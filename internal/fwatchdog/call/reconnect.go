@@ -9,9 +9,9 @@ import (
 
 const (
 	// A new connection costs several times as much as a rejection, and an overloaded pod has no CPU to
-	// spare. So after closeBurst connections, it closes one per closeInterval.
-	closeBurst    = 100
-	closeInterval = 20 * time.Millisecond
+	// spare. So after connCloseBurst connections, it closes one per connCloseInterval.
+	connCloseBurst    = 100
+	connCloseInterval = 20 * time.Millisecond
 )
 
 // askToReconnect makes the rejection of a request end its HTTP/1 connection. A Service balances connections, so the
@@ -38,12 +38,12 @@ type closeRateLimiter struct {
 	fullAt time.Time
 }
 
-// allow takes a token if there is one. The bucket holds closeBurst tokens, and gains one per closeInterval.
+// allow takes a token if there is one. The bucket holds connCloseBurst tokens, and gains one per connCloseInterval.
 func (l *closeRateLimiter) allow(now time.Time) bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	refill := max(0, l.fullAt.Sub(now)) + closeInterval
-	if refill > closeBurst*closeInterval {
+	refill := max(0, l.fullAt.Sub(now)) + connCloseInterval
+	if refill > connCloseBurst*connCloseInterval {
 		return false
 	}
 	l.fullAt = now.Add(refill)

@@ -37,7 +37,7 @@ func (c *Call) WriteHeader(status int) {
 		if c.clock != nil && status >= 200 {
 			c.clock.beginResponse(h)
 		}
-		c.Progress()
+		c.RecordProgress()
 	}
 	if status >= 100 && status < 200 && status != http.StatusSwitchingProtocols {
 		c.ResponseWriter.WriteHeader(status)

@@ -8,14 +8,14 @@ import (
 	"github.com/weir-run/weir/internal/http/grpccall"
 )
 
-// Streams counts the endless streams: responses that only the handler can end. A drain does not wait
+// StreamCounter counts the endless streams: responses that only the handler can end. A drain does not wait
 // for them before it sends SIGTERM. The proxy counts upgraded connections itself.
-type Streams struct{ all, http1 atomic.Int64 }
+type StreamCounter struct{ all, http1 atomic.Int64 }
 
-// Open returns the number of streams, and of those among them that have a connection of their own.
-func (s *Streams) Open() (all, http1 int) { return int(s.all.Load()), int(s.http1.Load()) }
+// Count returns the number of streams, and of those among them that have a connection of their own.
+func (s *StreamCounter) Count() (all, http1 int) { return int(s.all.Load()), int(s.http1.Load()) }
 
-func (s *Streams) add(r *http.Request, n int64) {
+func (s *StreamCounter) add(r *http.Request, n int64) {
 	s.all.Add(n)
 	if r.ProtoMajor == 1 {
 		s.http1.Add(n)
@@ -27,7 +27,7 @@ func (s *Streams) add(r *http.Request, n int64) {
 // answer of a language model, and may finish like any other response.
 func isEndlessStream(r *http.Request, response http.Header) bool {
 	types := response["Content-Type"]
-	return grpccall.IsEndless(r) || r.Method == http.MethodGet && len(types) > 0 && isEventStream(types[0])
+	return grpccall.IsEndlessStream(r) || r.Method == http.MethodGet && len(types) > 0 && isEventStream(types[0])
 }
 
 func isEventStream(contentType string) bool {

@@ -24,16 +24,16 @@ type buffer [64 << 10]byte
 
 var buffers = sync.Pool{New: func() any { return new(buffer) }}
 
-// bodyGrace is how long the end of a response waits for the rest of a request body that
+// bodyDrainTimeout is how long the end of a response waits for the rest of a request body that
 // the process did not read, so that the client can reuse the connection. After that the
 // server discards the rest, or closes the connection.
-const bodyGrace = 500 * time.Millisecond
+const bodyDrainTimeout = 500 * time.Millisecond
 
 // expiredDeadline is a deadline that interrupts reads and writes immediately.
 var expiredDeadline = time.Unix(1, 0)
 
 // call is a request and its process. Apart from the goroutine of Serve it has at most
-// three: watch, sendBody or sendInput, and logStderr.
+// three: watch, streamBodyToStdin or writeBufferedInput, and logStderr.
 type call struct {
 	h       *Handler
 	w       Response
@@ -49,14 +49,14 @@ type call struct {
 	job       *pause.Job // nil without Handler.Turns
 	// stdin is the end that is written to; nil if everything is written.
 	stdin          *os.File
-	stdout, stderr *output
-	goroutines     sync.WaitGroup // all except sendBody and logStderr
+	stdout, stderr *outputPipe
+	goroutines     sync.WaitGroup // all except streamBodyToStdin and logStderr
 	logging        sync.WaitGroup // logStderr
 	deadline       time.Time
-	leftovers      backgroundState
+	leftovers      backgroundOutputState
 	// over is closed, with mu locked, when the call has failed or the output is complete.
 	over     chan struct{}
-	bodyDone chan struct{} // closed when sendBody returns; nil without a body
+	bodyDone chan struct{} // closed when streamBodyToStdin returns; nil without a body
 
 	// responding is set before the first byte of the response is written. The goroutine
 	// of Serve reads it without mu, because only that changes it.
@@ -117,7 +117,7 @@ func (c *call) start(deadline time.Time, stderr stderrTarget) error {
 	c.deadline = deadline
 	spec := process.Spec{Path: c.h.Command[0], Args: c.h.Command[1:], Env: c.h.environ(c.r)}
 	if c.h.CGI {
-		spec.Env = c.h.appendCGI(spec.Env, c.r, c.length)
+		spec.Env = c.h.appendCGIEnv(spec.Env, c.r, c.length)
 	}
 	err := c.openPipes(&spec, stderr)
 	if err == nil {
@@ -147,7 +147,7 @@ func (c *call) openPipes(spec *process.Spec, stderr stderrTarget) (err error) {
 			return err
 		}
 	}
-	c.stdout, spec.Stdout, err = newOutput()
+	c.stdout, spec.Stdout, err = newOutputPipe()
 	if err != nil {
 		return err
 	}
@@ -155,7 +155,7 @@ func (c *call) openPipes(spec *process.Spec, stderr stderrTarget) (err error) {
 	case stderrToResponse:
 		spec.Stderr = spec.Stdout
 	case stderrToLog:
-		c.stderr, spec.Stderr, err = newOutput()
+		c.stderr, spec.Stderr, err = newOutputPipe()
 	}
 	return err
 }
@@ -192,24 +192,24 @@ func (c *call) fillStdin() error {
 
 func (c *call) startGoroutines(deadline time.Time) {
 	c.goroutines.Add(1)
-	go c.watch(deadline)
+	go c.watchDeadlineAndDisconnect(deadline)
 	if c.stderr != nil {
 		c.logging.Add(1)
 		go c.logStderr()
 	}
 	if len(c.input) > 0 || c.longInput != nil {
-		c.goroutines.Go(c.sendInput)
+		c.goroutines.Go(c.writeBufferedInput)
 	}
 	if c.body == nil {
 		return
 	}
 	httpserver.SendContinue(c.w) // the output of the process may be faster than the first read
 	c.bodyDone = make(chan struct{})
-	go c.sendBody()
+	go c.streamBodyToStdin()
 }
 
-// sendInput writes the buffered input. That fails if the process does not read it.
-func (c *call) sendInput() {
+// writeBufferedInput writes the buffered input. That fails if the process does not read it.
+func (c *call) writeBufferedInput() {
 	var err error
 	if c.longInput != nil {
 		defer c.longInput.Close()
@@ -229,8 +229,8 @@ func (c *call) sendInput() {
 
 const inspectProcessDelay = 5 * time.Second
 
-// watch stops the call at the deadline or when the client disconnects.
-func (c *call) watch(deadline time.Time) {
+// watchDeadlineAndDisconnect stops the call at the deadline or when the client disconnects.
+func (c *call) watchDeadlineAndDisconnect(deadline time.Time) {
 	defer c.goroutines.Done()
 	expired, paused := deadlineChannel(deadline), false
 	setPaused := func(now bool) {
@@ -254,11 +254,11 @@ func (c *call) watch(deadline time.Time) {
 		select {
 		case <-check:
 			reason = c.h.Refuse(c.child.Pid())
-		case <-c.job.Changed():
+		case <-c.job.PausedChanged():
 			setPaused(c.job.Paused())
 		case <-exited:
 			exited = nil
-			c.checkOutputSoon()
+			c.scheduleOutputIdleCheck()
 		case <-c.over:
 			return
 		case <-expired:
@@ -286,12 +286,12 @@ func deadlineChannel(deadline time.Time) <-chan time.Time {
 func (c *call) killIfRunning(reason error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if !c.isOver() {
+	if !c.isFinished() {
 		c.killLocked(reason)
 	}
 }
 
-func (c *call) isOver() bool {
+func (c *call) isFinished() bool {
 	select {
 	case <-c.over:
 		return true
@@ -317,18 +317,18 @@ func (c *call) killLocked(reason error) {
 	if c.responding {
 		_ = c.control.SetWriteDeadline(expiredDeadline) // interrupts a blocked write to the client
 	}
-	if !c.isOver() {
-		c.stdout.end()
+	if !c.isFinished() {
+		c.stdout.endAfterBufferedData()
 		c.child.Terminate()
 		c.job.MarkStopping()
 		close(c.over)
 	}
 }
 
-// sendBody sends the body to the process while it arrives, and reads it to the end even
+// streamBodyToStdin sends the body to the process while it arrives, and reads it to the end even
 // if the process does not. If the body is incomplete, the process is stopped, and its
 // input stays open: it would take the end of its input for the end of the body.
-func (c *call) sendBody() {
+func (c *call) streamBodyToStdin() {
 	defer close(c.bodyDone)
 	buf := buffers.Get().(*buffer)
 	defer buffers.Put(buf)
@@ -351,15 +351,15 @@ func (c *call) sendBody() {
 			return
 		}
 		if err != nil {
-			c.failBody(requestbody.ConvertReadError(c.r, err))
+			c.killForBodyError(requestbody.ConvertReadError(c.r, err))
 			return
 		}
 	}
 }
 
-// failBody kills the process because of an incomplete body. If it was killed before, the
+// killForBodyError kills the process because of an incomplete body. If it was killed before, the
 // error of the body can be the reason for that, see kill.
-func (c *call) failBody(reason error) {
+func (c *call) killForBodyError(reason error) {
 	c.mu.Lock()
 	killed := c.err != nil && !c.bodyAbandoned
 	c.mu.Unlock()
@@ -381,9 +381,9 @@ func (c *call) beginResponse() bool {
 // readOutput appends the whole output to out. The call fails if that exceeds limit bytes or the free memory.
 func (c *call) readOutput(out *requestbody.Buffer, limit int64) {
 	for {
-		n, err := out.Fill(c.read)
+		n, err := out.Fill(c.readStdout)
 		if n > 0 {
-			c.w.Progress()
+			c.w.RecordProgress()
 		}
 		if limit > 0 && out.Size() > limit {
 			c.kill(ErrResponseTooLarge)
@@ -406,13 +406,13 @@ func (c *call) finish() error {
 	case <-c.over:
 	}
 	c.mu.Lock()
-	if !c.isOver() {
+	if !c.isFinished() {
 		close(c.over)
 	}
 	if c.err == nil && c.job.Killed() {
 		c.err = ErrOutOfMemory
 	}
-	if c.err == nil && c.child.Interrupted() && !c.h.sendsEvents() {
+	if c.err == nil && c.child.Interrupted() && !c.h.servesEventStream() {
 		c.err = ErrInterrupted // the output may be incomplete, whatever the exit status is
 	}
 	c.mu.Unlock()
@@ -420,7 +420,7 @@ func (c *call) finish() error {
 		_ = c.stdin.SetWriteDeadline(expiredDeadline)
 	}
 	if c.bodyDone != nil {
-		c.finishBody()
+		c.stopBodyCopy()
 	}
 	c.goroutines.Wait()
 	c.cleanUp(c.err != nil)
@@ -433,9 +433,9 @@ func (c *call) finish() error {
 	return nil
 }
 
-// finishBody stops sendBody, which may be waiting for the client.
-func (c *call) finishBody() {
-	if !c.awaitBody() {
+// stopBodyCopy stops streamBodyToStdin, which may be waiting for the client.
+func (c *call) stopBodyCopy() {
+	if !c.awaitBodyCopy() {
 		c.mu.Lock()
 		c.bodyAbandoned = true
 		c.mu.Unlock()
@@ -444,16 +444,16 @@ func (c *call) finishBody() {
 	}
 }
 
-// awaitBody waits for sendBody, at most bodyGrace. If the process was killed because the
+// awaitBodyCopy waits for streamBodyToStdin, at most bodyDrainTimeout. If the process was killed because the
 // client seemed to have disconnected, it waits too, as the body may return the true
 // reason.
-func (c *call) awaitBody() bool {
+func (c *call) awaitBodyCopy() bool {
 	c.mu.Lock()
 	err := c.err
 	c.mu.Unlock()
 	grace := time.Duration(0)
 	if err == nil || errors.Is(err, context.Canceled) {
-		grace = bodyGrace
+		grace = bodyDrainTimeout
 	}
 	timer := time.NewTimer(grace)
 	defer timer.Stop()

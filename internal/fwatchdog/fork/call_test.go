@@ -380,14 +380,14 @@ func TestLoad(t *testing.T) {
 // process continues to write.
 func TestOutputEnd(t *testing.T) {
 	t.Parallel()
-	o, childEnd, err := newOutput()
+	o, childEnd, err := newOutputPipe()
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer o.Close()
 	defer childEnd.Close()
 	_, _ = childEnd.WriteString(strings.Repeat("x", 3000))
-	o.end()
+	o.endAfterBufferedData()
 	var got []byte
 	buf := make([]byte, 1000)
 	for {

@@ -12,9 +12,9 @@ import (
 	"strings"
 )
 
-// appendCGI adds the variables of RFC 3875, section 4.1, for a request whose body has that length. They never replace
+// appendCGIEnv adds the variables of RFC 3875, section 4.1, for a request whose body has that length. They never replace
 // one in env: so users can set SCRIPT_NAME, and no header changes a setting such as HTTP_PORT.
-func (h *Handler) appendCGI(env []string, r *http.Request, length int64) []string {
+func (h *Handler) appendCGIEnv(env []string, r *http.Request, length int64) []string {
 	env = slices.Clip(env)
 	add := func(name, value string) {
 		if !hasVariable(h.Environ, name) {

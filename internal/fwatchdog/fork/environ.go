@@ -44,7 +44,7 @@ func (h *Handler) environ(r *http.Request) []string {
 	}
 	env := make([]string, len(h.baseEnv), len(h.baseEnv)+len(h.headerEnv)+len(r.Header)+8)
 	copy(env, h.baseEnv)
-	env = h.appendRequest(env, r)
+	env = h.appendRequestEnv(env, r)
 	for _, kv := range h.headerEnv {
 		name, _, _ := strings.Cut(kv, "=")
 		if !hasVariable(env[len(h.baseEnv):], name) {
@@ -54,7 +54,7 @@ func (h *Handler) environ(r *http.Request) []string {
 	return env
 }
 
-func (h *Handler) appendRequest(env []string, r *http.Request) []string {
+func (h *Handler) appendRequestEnv(env []string, r *http.Request) []string {
 	env = appendVariable(env, envMethod, r.Method)
 	if r.URL.RawQuery != "" {
 		env = appendVariable(env, envQuery, r.URL.RawQuery)
@@ -72,12 +72,12 @@ func (h *Handler) appendRequest(env []string, r *http.Request) []string {
 			env = appendVariable(env, envHost, r.Host)
 		}
 	}
-	return h.appendHeaders(env, r.Header)
+	return h.appendHeaderEnv(env, r.Header)
 }
 
-// appendHeaders adds the headers sorted by name. If two names result in the same
+// appendHeaderEnv adds the headers sorted by name. If two names result in the same
 // variable, the one with "-" is used and not the one with "_".
-func (h *Handler) appendHeaders(env []string, header http.Header) []string {
+func (h *Handler) appendHeaderEnv(env []string, header http.Header) []string {
 	var array [32]string
 	names := array[:0]
 	for name := range header {

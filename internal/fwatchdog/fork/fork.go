@@ -62,8 +62,8 @@ func (e *ExitError) Error() string { return e.Text }
 // Response is the ResponseWriter of a request, which also learns what the processes of the request do.
 type Response interface {
 	http.ResponseWriter
-	// Progress is called when the process has written output that is buffered.
-	Progress()
+	// RecordProgress is called when the process has written output that is buffered.
+	RecordProgress()
 	// SetPaused is called at the start and the end of each pause, and returns the deadline that applies from then on.
 	SetPaused(paused bool) time.Time
 	// HoldSlotUntil is called if Serve returns while processes still run. done is closed when they have exited.
@@ -107,7 +107,7 @@ type Handler struct {
 	MaxBuffered int64
 	MaxBody     int64
 	// Memory holds the buffered bodies.
-	Memory requestbody.Memory
+	Memory requestbody.Allocator
 	// KillGrace is the time between SIGTERM and SIGKILL.
 	KillGrace time.Duration
 	// Turns, if set, may pause the processes.
@@ -147,7 +147,7 @@ type Handler struct {
 	// MarshalRequest changes the input to {"header":{…},"body":{"raw":BASE64}}.
 	MarshalRequest bool
 
-	quietTime time.Duration // 0 means defaultQuietTime
+	quietTime time.Duration // 0 means defaultOutputIdleTimeout
 	holdTime  time.Duration // 0 means defaultFirstOutputDelay
 	once      sync.Once
 	baseEnv   []string // variables in Environ that a request cannot replace
@@ -177,22 +177,22 @@ func (h *Handler) init() {
 // group has exited, or w.Linger was called.
 //
 // The error is context.DeadlineExceeded, context.Canceled, ErrInterrupted, ErrOutOfMemory, an *ExitError, a
-// *requestbody.Error, or wraps ErrNotStarted, ErrResponseTooLarge or ErrBadHead. If Serve has
+// *requestbody.Error, or wraps ErrNotStarted, ErrResponseTooLarge or ErrBadCGIHeader. If Serve has
 // already written to w, the response is incomplete, and the caller must abort it.
 func (h *Handler) Serve(w Response, r *http.Request, deadline time.Time) error {
 	h.once.Do(h.init)
 	switch h.Mode {
 	case Serializing:
-		return h.serialize(w, r, deadline)
+		return h.serveSerializing(w, r, deadline)
 	case Classic:
 		return h.serveClassic(w, r, deadline)
 	default:
-		return h.stream(w, r, deadline)
+		return h.serveStreaming(w, r, deadline)
 	}
 }
 
-// stream forwards the body and the output while they arrive.
-func (h *Handler) stream(w Response, r *http.Request, deadline time.Time) error {
+// serveStreaming forwards the body and the output while they arrive.
+func (h *Handler) serveStreaming(w Response, r *http.Request, deadline time.Time) error {
 	c := newCall(h, w, r)
 	if h.CGI && r.ContentLength < 0 { // programs such as php-cgi read nothing without CONTENT_LENGTH
 		body, err := h.readBody(w, r, deadline)
@@ -207,11 +207,11 @@ func (h *Handler) stream(w Response, r *http.Request, deadline time.Time) error 
 	if err := c.start(deadline, h.stderrTarget()); err != nil {
 		return err
 	}
-	return c.stream()
+	return c.streamOutput()
 }
 
-// serialize sends the output of a process that has succeeded.
-func (h *Handler) serialize(w Response, r *http.Request, deadline time.Time) error {
+// serveSerializing sends the output of a process that has succeeded.
+func (h *Handler) serveSerializing(w Response, r *http.Request, deadline time.Time) error {
 	started := time.Now()
 	body, err := h.readBody(w, r, deadline)
 	if err != nil {
@@ -311,7 +311,7 @@ func (h *Handler) printOutput(out *requestbody.Buffer, write func(piece []byte))
 		if end := bytes.LastIndexByte(piece, '\n'); end >= 0 {
 			piece = piece[:end+1]
 		}
-		h.Memory.Collect()
+		h.Memory.GCIfMemoryLow()
 		write(piece)
 		_, _ = src.Discard(len(piece))
 	}
@@ -322,7 +322,7 @@ func (h *Handler) classicError(err error, out *requestbody.Buffer) error {
 	if errors.Is(err, context.DeadlineExceeded) {
 		h.failures.Printf("Killing process: %s", strings.Join(mask.Command(h.Command), " "))
 	}
-	if errors.Is(err, ErrBadHead) {
+	if errors.Is(err, ErrBadCGIHeader) {
 		h.failures.Print(err)
 	}
 	if h.WriteDebug {
@@ -330,7 +330,7 @@ func (h *Handler) classicError(err error, out *requestbody.Buffer) error {
 		h.printOutput(out, func(piece []byte) { h.logger.Printf("Out=%s", piece) })
 	}
 	if exit, ok := errors.AsType[*ExitError](err); ok {
-		out.Detach() // its first part is reused
+		out.DetachInitialSpace() // its first part is reused
 		if content, ok := out.HeapContent(); ok {
 			exit.Output = content
 		} else {
@@ -355,8 +355,8 @@ func (h *Handler) printHeaders(direction string, header http.Header) {
 	_, _ = h.Debug.Write(b.Bytes())
 }
 
-// sendsEvents reports whether responses are event streams, which may end at any time.
-func (h *Handler) sendsEvents() bool {
+// servesEventStream reports whether responses are event streams, which may end at any time.
+func (h *Handler) servesEventStream() bool {
 	return h.Mode == Streaming && strings.HasPrefix(strings.ToLower(h.ContentType), "text/event-stream")
 }
 
@@ -372,13 +372,13 @@ func (h *Handler) run(w Response, r *http.Request, deadline time.Time, input, ou
 	err := c.finish()
 	var start []byte
 	if h.CGI {
-		start, _ = io.ReadAll(io.LimitReader(out.Peek(), maxHeadSize))
+		start, _ = io.ReadAll(io.LimitReader(out.Peek(), maxCGIHeaderSize))
 	}
 	head, headErr := h.parseHead(start)
-	if _, exited := errors.AsType[*ExitError](err); exited && headErr != nil && !errors.Is(headErr, errNoHead) {
+	if _, exited := errors.AsType[*ExitError](err); exited && headErr != nil && !errors.Is(headErr, errNoCGIHeader) {
 		return head, headErr
 	}
-	return head, cmp.Or(head.result(err), headErr)
+	return head, cmp.Or(head.filterExitError(err), headErr)
 }
 
 // readBody reads the whole body. The deadline also applies to a slow client.
@@ -416,14 +416,14 @@ func respond(w http.ResponseWriter, r *http.Request, h responseHead, out *reques
 	}
 	h.header[contract.HeaderDuration] = []string{strconv.FormatFloat(time.Since(started).Seconds(), 'f', 6, 64)}
 	h.send(w)
-	if _, err := out.WriteTo(h.body(w)); err != nil {
-		return writeError(err)
+	if _, err := out.WriteTo(h.bodyWriter(w)); err != nil {
+		return translateWriteError(err)
 	}
 	return nil
 }
 
-// writeError translates an error of writing to the client.
-func writeError(err error) error {
+// translateWriteError translates an error of writing to the client.
+func translateWriteError(err error) error {
 	var timeout interface{ Timeout() bool }
 	if errors.As(err, &timeout) && timeout.Timeout() {
 		return context.DeadlineExceeded

@@ -84,7 +84,7 @@ func TestStreamingFailureWithoutOutputHasStatus(t *testing.T) {
 
 func TestStreamingFailureAfterOutputAbortsResponse(t *testing.T) {
 	t.Parallel()
-	text := strings.Repeat("x", maxDelayedOutput)
+	text := strings.Repeat("x", maxDelayedOutputBytes)
 	for script, code := range map[string]int{"exit 1": 1, "kill -TERM $$": 128 + 15} {
 		s := serveShell(t, "printf "+text+"; "+script, holdLong)
 		s.wantAborted(text)

@@ -92,7 +92,7 @@ type wrappedWriter struct {
 	lingering chan<- (<-chan struct{}) // may be nil
 }
 
-func (w *wrappedWriter) Progress()                {}
+func (w *wrappedWriter) RecordProgress()          {}
 func (w *wrappedWriter) SetPaused(bool) time.Time { return time.Time{} }
 func (w *wrappedWriter) HoldSlotUntil(done <-chan struct{}) {
 	if w.lingering != nil {

@@ -14,13 +14,13 @@ import (
 	"github.com/weir-run/weir/internal/http/http1"
 )
 
-// ErrBadHead means that the output does not begin with the header block that Handler.CGI demands.
-var ErrBadHead = errors.New("cgi_response is on, but the output does not begin with a valid header block")
+// ErrBadCGIHeader means that the output does not begin with the header block that Handler.CGI demands.
+var ErrBadCGIHeader = errors.New("cgi_response is on, but the output does not begin with a valid header block")
 
-var errNoHead = fmt.Errorf("%w: it has ended before an empty line", ErrBadHead)
+var errNoCGIHeader = fmt.Errorf("%w: it has ended before an empty line", ErrBadCGIHeader)
 
-// maxHeadSize limits the header block. It is less than a buffer, and than the proxies before fwatchdog accept.
-const maxHeadSize = 32 << 10
+// maxCGIHeaderSize limits the header block. It is less than a buffer, and than the proxies before fwatchdog accept.
+const maxCGIHeaderSize = 32 << 10
 
 // responseHead is the status and the header of a response.
 type responseHead struct {
@@ -30,11 +30,11 @@ type responseHead struct {
 }
 
 // parseHead returns the head of a response that begins with output. Without Handler.CGI it is always the same. With it,
-// it is read as in RFC 3875, section 6, and the error is errNoHead while more output is needed.
+// it is read as in RFC 3875, section 6, and the error is errNoCGIHeader while more output is needed.
 func (h *Handler) parseHead(output []byte) (responseHead, error) {
 	result := responseHead{status: http.StatusOK, header: http.Header{}}
 	if h.CGI {
-		if err := result.parse(string(output[:min(len(output), maxHeadSize)])); err != nil {
+		if err := result.parse(string(output[:min(len(output), maxCGIHeaderSize)])); err != nil {
 			return responseHead{}, err
 		}
 	}
@@ -53,27 +53,27 @@ func (h *responseHead) parse(text string) error {
 			break
 		}
 		if line == "" {
-			return h.interpret()
+			return h.applyCGIFields()
 		}
 		name, value, ok := strings.Cut(line, ":")
 		if !ok || !http1.ValidName(name) || !http1.ValidValue(value) {
-			return fmt.Errorf("%w: expected \"Name: value\" or an empty line, but got %.60q", ErrBadHead, line)
+			return fmt.Errorf("%w: expected \"Name: value\" or an empty line, but got %.60q", ErrBadCGIHeader, line)
 		}
 		h.header.Add(name, http1.TrimSpace(value))
 	}
-	if len(text) == maxHeadSize {
-		return fmt.Errorf("%w: it has no empty line in its first %d KiB", ErrBadHead, maxHeadSize>>10)
+	if len(text) == maxCGIHeaderSize {
+		return fmt.Errorf("%w: it has no empty line in its first %d KiB", ErrBadCGIHeader, maxCGIHeaderSize>>10)
 	}
-	return errNoHead
+	return errNoCGIHeader
 }
 
-// interpret takes the status from the header, and removes the fields that a script may not set.
-func (h *responseHead) interpret() error {
+// applyCGIFields takes the status from the header, and removes the fields that a script may not set.
+func (h *responseHead) applyCGIFields() error {
 	if values := h.header["Status"]; values != nil {
 		code, _, _ := strings.Cut(values[len(values)-1], " ")
 		h.status, _ = strconv.Atoi(code)
 		if h.status < 200 || h.status > 599 {
-			return fmt.Errorf("%w: expected a Status from 200 to 599, but got %.60q", ErrBadHead, code)
+			return fmt.Errorf("%w: expected a Status from 200 to 599, but got %.60q", ErrBadCGIHeader, code)
 		}
 	} else if h.header.Get("Location") != "" {
 		h.status = http.StatusFound
@@ -100,8 +100,8 @@ func (h responseHead) hasBody() bool {
 	return h.status != http.StatusNoContent && h.status != http.StatusNotModified
 }
 
-// body returns where the rest of the output goes.
-func (h responseHead) body(w io.Writer) io.Writer {
+// bodyWriter returns where the rest of the output goes.
+func (h responseHead) bodyWriter(w io.Writer) io.Writer {
 	if h.hasBody() {
 		return w
 	}
@@ -110,9 +110,9 @@ func (h responseHead) body(w io.Writer) io.Writer {
 
 func (h responseHead) isError() bool { return h.status >= http.StatusBadRequest }
 
-// result returns the error of a call that has ended with err. A script that has reported its failure with its own
+// filterExitError returns the error of a call that has ended with err. A script that has reported its failure with its own
 // status may exit with any code, as php-cgi does.
-func (h responseHead) result(err error) error {
+func (h responseHead) filterExitError(err error) error {
 	if _, exited := errors.AsType[*ExitError](err); exited && h.isError() {
 		return nil
 	}

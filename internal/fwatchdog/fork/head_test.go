@@ -53,7 +53,7 @@ func TestCGIResponse(t *testing.T) {
 			`printf 'Status: 200\n\n'; exit 3`: "exit status 3",
 		} {
 			_, _, _ = s.post(strings.NewReader(script))
-			if err := s.result(); err == nil || !strings.Contains(err.Error(), want) || errors.Is(err, ErrBadHead) == strings.HasPrefix(want, "exit") {
+			if err := s.result(); err == nil || !strings.Contains(err.Error(), want) || errors.Is(err, ErrBadCGIHeader) == strings.HasPrefix(want, "exit") {
 				t.Errorf("%s: %v, want %s", script, err, want)
 			}
 		}

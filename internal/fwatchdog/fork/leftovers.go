@@ -9,33 +9,33 @@ import (
 )
 
 const (
-	// defaultQuietTime is how long the response waits for an idle background process that
+	// defaultOutputIdleTimeout is how long the response waits for an idle background process that
 	// has the output open. More output is likely from a shell, which is between two commands, and from a
-	// process that has paused before. They get busyQuietTimeFactor times as long.
-	defaultQuietTime    = time.Second
-	busyQuietTimeFactor = 3
-	// checksPerQuietTime is how often the output is checked for silence in that time.
-	checksPerQuietTime = 8
-	// minQuietTime applies if the deadline is near.
-	minQuietTime = 40 * time.Millisecond
+	// process that has paused before. They get busyOutputIdleFactor times as long.
+	defaultOutputIdleTimeout = time.Second
+	busyOutputIdleFactor     = 3
+	// checksPerOutputIdleTimeout is how often the output is checked for silence in that time.
+	checksPerOutputIdleTimeout = 8
+	// minOutputIdleTimeout applies if the deadline is near.
+	minOutputIdleTimeout = 40 * time.Millisecond
 	// exitWaitTimeout is how long Serve waits for processes that it stops. Most exit at once, and
 	// the client's next request should find their slot free.
 	exitWaitTimeout = 50 * time.Millisecond
 )
 
-// backgroundState is the state of a response whose process has exited, while others have its output open.
-type backgroundState struct {
+// backgroundOutputState is the state of a response whose process has exited, while others have its output open.
+type backgroundOutputState struct {
 	quietSince time.Time // zero after output has arrived
 	wrote      bool      // output has arrived after a silence
 	input      uint64    // what the filters had read at the last check
 	terminated time.Time // when the background processes got SIGTERM
 }
 
-// quietTime leaves enough time for a response before the deadline.
-func (c *call) quietTime(factor time.Duration) time.Duration {
-	quiet := factor * cmp.Or(c.h.quietTime, defaultQuietTime)
+// outputIdleTimeout leaves enough time for a response before the deadline.
+func (c *call) outputIdleTimeout(factor time.Duration) time.Duration {
+	quiet := factor * cmp.Or(c.h.quietTime, defaultOutputIdleTimeout)
 	if left := c.timeLeft(); left > 0 {
-		quiet = min(quiet, max(left, minQuietTime))
+		quiet = min(quiet, max(left, minOutputIdleTimeout))
 	}
 	return quiet
 }
@@ -48,12 +48,14 @@ func (c *call) timeLeft() time.Duration {
 	return max(time.Until(c.deadline), 1)
 }
 
-// checkOutputSoon makes read look at the processes that have the output open.
-func (c *call) checkOutputSoon() { c.stdout.setReadTimeout(c.quietTime(1) / checksPerQuietTime) }
+// scheduleOutputIdleCheck makes read look at the processes that have the output open.
+func (c *call) scheduleOutputIdleCheck() {
+	c.stdout.setReadTimeout(c.outputIdleTimeout(1) / checksPerOutputIdleTimeout)
+}
 
-// read reads the output until all processes have closed it, or only idle background processes
+// readStdout reads the output until all processes have closed it, or only idle background processes
 // have it open.
-func (c *call) read(p []byte) (int, error) {
+func (c *call) readStdout(p []byte) (int, error) {
 	for {
 		n, err := c.stdout.Read(p)
 		if !errors.Is(err, os.ErrDeadlineExceeded) {
@@ -62,10 +64,10 @@ func (c *call) read(p []byte) (int, error) {
 			}
 			return n, err
 		}
-		if c.stdout.available() == 0 {
+		if c.stdout.bufferedBytes() == 0 {
 			c.checkBackgroundProcesses(time.Now())
 		}
-		c.checkOutputSoon()
+		c.scheduleOutputIdleCheck()
 	}
 }
 
@@ -76,7 +78,7 @@ func (c *call) checkBackgroundProcesses(now time.Time) {
 		state.quietSince, state.input = now, l.Input
 	}
 	quiet := now.Sub(state.quietSince)
-	if quiet < c.quietTime(1) {
+	if quiet < c.outputIdleTimeout(1) {
 		return
 	}
 	switch {
@@ -84,18 +86,18 @@ func (c *call) checkBackgroundProcesses(now time.Time) {
 		if l.Background && now.Sub(state.terminated) >= c.h.KillGrace {
 			c.child.KillBackground()
 		}
-	case l.Busy, (l.Script || state.wrote) && quiet < c.quietTime(busyQuietTimeFactor), l.Filter && !l.Background:
+	case l.Busy, (l.Script || state.wrote) && quiet < c.outputIdleTimeout(busyOutputIdleFactor), l.Filter && !l.Background:
 	case l.Filter: // it waits for the end of its input, which a background process has open
-		c.logBackground(quiet)
+		c.logIdleBackgroundProcess(quiet)
 		state.terminated = now
 		c.child.TerminateBackground()
-	case c.stdout.available() == 0 && c.stdout.hasWriters():
-		c.logBackground(quiet)
-		c.stdout.end()
+	case c.stdout.bufferedBytes() == 0 && c.stdout.hasWriters():
+		c.logIdleBackgroundProcess(quiet)
+		c.stdout.endAfterBufferedData()
 	}
 }
 
-func (c *call) logBackground(quiet time.Duration) {
+func (c *call) logIdleBackgroundProcess(quiet time.Duration) {
 	if c.h.Logf != nil && c.leftovers.terminated.IsZero() {
 		c.h.Logf("the handler has exited, and a background process with its stdout has written nothing for %s: "+
 			"ending the response; wait for that process, or redirect its output", quiet.Round(time.Millisecond))
@@ -105,9 +107,9 @@ func (c *call) logBackground(quiet time.Duration) {
 // cleanUp stops the remaining processes and closes the pipes. If that takes longer than
 // exitWaitTimeout, it continues in the background.
 func (c *call) cleanUp(failed bool) {
-	if c.child.Gone() && (c.stderr == nil || !c.stderr.hasWriters()) && !(failed && c.stdout.hasWriters()) {
+	if c.child.GroupExited() && (c.stderr == nil || !c.stderr.hasWriters()) && !(failed && c.stdout.hasWriters()) {
 		c.job.Done()
-		c.finishLog()
+		c.flushStderrLog()
 		c.closePipes()
 		return
 	}
@@ -133,9 +135,9 @@ func (c *call) cleanUp(failed bool) {
 			go func() { <-c.child.Done(); _ = stdin.Close() }()
 		}
 		if failed && c.stdout.hasWriters() {
-			c.child.StopWriters(c.h.KillGrace)
+			c.child.StopDetachedWriters(c.h.KillGrace)
 		}
-		c.finishLog()
+		c.flushStderrLog()
 	}()
 	select {
 	case <-done:
@@ -144,10 +146,10 @@ func (c *call) cleanUp(failed bool) {
 	}
 }
 
-// finishLog waits until the standard error that was written so far is in the log.
-func (c *call) finishLog() {
+// flushStderrLog waits until the standard error that was written so far is in the log.
+func (c *call) flushStderrLog() {
 	if c.stderr != nil {
-		c.stderr.end()
+		c.stderr.endAfterBufferedData()
 		c.logging.Wait()
 	}
 }

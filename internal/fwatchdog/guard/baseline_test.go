@@ -30,7 +30,7 @@ func TestThresholdAboveRestingLevel(t *testing.T) {
 				source.set(c.before, 1000)
 				look(g, time.Second)
 				if ticket := enter(g); ticket != nil {
-					g.Gate.Leave(ticket, time.Now())
+					g.Gate.Release(ticket, time.Now())
 				}
 				source.set(c.after, 1000)
 				advance(time.Minute)

@@ -6,26 +6,26 @@ import (
 	"sync/atomic"
 )
 
-// A Body counts the bytes of a request while they are passed to the handler.
-type Body struct {
+// A CountingBody counts the bytes of a request while they are passed to the handler.
+type CountingBody struct {
 	io.ReadCloser
 	length                 int64
 	read                   atomic.Int64
 	awaitsClient, complete atomic.Bool
 }
 
-// WatchBody replaces the body of r with a Body if it is long, or may be. Otherwise it returns nil.
-func WatchBody(r *http.Request) *Body {
+// WrapLargeBody replaces the body of r with a Body if it is long, or may be. Otherwise it returns nil.
+func WrapLargeBody(r *http.Request) *CountingBody {
 	if r.ContentLength >= 0 && r.ContentLength < minLargeBodySize || r.Body == nil || r.Body == http.NoBody {
 		return nil
 	}
-	b := &Body{ReadCloser: r.Body, length: r.ContentLength}
+	b := &CountingBody{ReadCloser: r.Body, length: r.ContentLength}
 	r.Body = b
 	return b
 }
 
 // Read implements io.Reader.
-func (b *Body) Read(p []byte) (int, error) {
+func (b *CountingBody) Read(p []byte) (int, error) {
 	b.awaitsClient.Store(true)
 	n, err := b.ReadCloser.Read(p)
 	b.awaitsClient.Store(false)

@@ -13,7 +13,7 @@ const unlimited = 1<<31 - 1
 type capacity struct {
 	// running is how many requests may run, not counting streams. resource does not allow more.
 	running  int
-	resource Kind
+	resource ResourceKind
 	// waiting is the number of waiting requests that fwatchdog itself can hold.
 	waiting int
 

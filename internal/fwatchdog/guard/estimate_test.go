@@ -64,7 +64,7 @@ func newContainerModel(seed int) *containerModel {
 	m := &containerModel{path: always("/"),
 		base: 22 * mib, now: time.Unix(1000, 0), random: rand.New(rand.NewPCG(1, uint64(seed))),
 		size: always(50.0 * mib), duration: always(500 * time.Millisecond), pause: always(time.Duration(0)),
-		guard: New(Config{MaxMemory: threshold, Defaults: map[Kind]bool{Memory: true}}),
+		guard: New(Config{MaxMemory: threshold, Defaults: map[ResourceKind]bool{Memory: true}}),
 	}
 	m.guard.samplers[0].monitors[0].source, m.guard.Quiet = &m.memory, always(true)
 	return m
@@ -91,7 +91,7 @@ func (m *containerModel) run(clients int, d time.Duration) {
 	for end := m.now.Add(d); m.now.Before(end); m.now = m.now.Add(time.Millisecond) {
 		used := m.used()
 		if m.peak = max(m.peak, used); !m.now.Before(m.nextSample) {
-			load := gate.load()
+			load := gate.currentLoad()
 			m.memory.set(uint64(used), 256*mib)
 			m.guard.samplers[0].sample(m.now)
 			interval := min(m.guard.planNextSample(m.now, load), maxSampleAge)
@@ -102,7 +102,7 @@ func (m *containerModel) run(clients int, d time.Duration) {
 			if m.now.Before(r.end) {
 				return false
 			}
-			gate.Leave(r.ticket, m.now)
+			gate.Release(r.ticket, m.now)
 			m.finished++
 			m.clients = append(m.clients, m.now.Add(m.pause()))
 			return true
@@ -132,11 +132,11 @@ func (m *containerModel) decided(t *Ticket) bool {
 			m.body = t.Body.length
 		}
 		if m.endless {
-			t.MarkEndless()
+			t.MarkEndlessStream()
 		}
 		m.running = append(m.running, modelRequest{t, m.size(), m.now, m.now.Add(m.duration())})
 	case !mayWait || m.now.Sub(t.joined) > 30*time.Second:
-		m.guard.Gate.Leave(t, m.now)
+		m.guard.Gate.Release(t, m.now)
 		m.rejected++
 		m.clients = append(m.clients, m.now.Add(100*time.Millisecond))
 	default:
@@ -198,7 +198,7 @@ func TestEstimatePreventsOutOfMemory(t *testing.T) {
 		return func(m *containerModel) {
 			m.duration = always(delay + delay/2)
 			m.need = func(r *modelRequest, age time.Duration) float64 { return r.size * float64(age/delay) }
-			if delay > firstStableTime { // a cold server that waits that long looks like one that needs nothing
+			if delay > firstUsageSettleTime { // a cold server that waits that long looks like one that needs nothing
 				m.once(m.size(), m.duration())
 			}
 		}
@@ -220,7 +220,7 @@ func TestEstimatePreventsOutOfMemory(t *testing.T) {
 		"of different duration":                 {func(m *containerModel) { m.duration = m.between(time.Millisecond, time.Second) }, 2},
 		"bursts":                                {func(m *containerModel) { m.pause = always(10 * time.Second) }, 0.5},
 		"after a light request":                 {func(m *containerModel) { m.once(0, time.Second); m.size = always(100.0 * mib) }, 1.6},
-		"beside an event stream":                {func(m *containerModel) { m.open().MarkEndless() }, 3},
+		"beside an event stream":                {func(m *containerModel) { m.open().MarkEndlessStream() }, 3},
 		"beside a long poll":                    {func(m *containerModel) { m.open(); m.run(0, 5*time.Second) }, 2},
 		"event streams":                         {func(m *containerModel) { m.endless, m.duration = true, always(10*time.Second) }, 3},
 		"after another route":                   {func(m *containerModel) { m.browse(always("/list")); m.size = always(150.0 * mib) }, 0.9},
@@ -303,7 +303,7 @@ func TestEstimateServesLightRequests(t *testing.T) {
 			m.heap = func(float64) float64 { return min(216*mib, float64(m.started)*mib) }
 		},
 		"model loaded by the first request": model,
-		"model beside an event stream":      func(m *containerModel) { m.open().MarkEndless(); model(m) },
+		"model beside an event stream":      func(m *containerModel) { m.open().MarkEndlessStream(); model(m) },
 		"model beside a long poll":          func(m *containerModel) { m.open(); m.run(0, 2*time.Second); model(m) },
 		"after a heavy request":             func(m *containerModel) { m.once(150*mib, time.Second); m.duration = always(time.Second) },
 		"short, after a heavy request":      func(m *containerModel) { m.once(150*mib, time.Second) },
@@ -394,7 +394,7 @@ func TestGuardSaysWhatFits(t *testing.T) {
 	if log.with("idle 22 MiB, GET /api/con%0Avert/* needs 130 MiB, so 1 fits into 256 MiB") != 1 {
 		t.Error(log)
 	}
-	if idle, need := m.guard.Gate.MemoryNeeds(); math.Abs(idle-22*mib) > mib || math.Abs(need-130*mib) > mib {
+	if idle, need := m.guard.Gate.MemoryEstimates(); math.Abs(idle-22*mib) > mib || math.Abs(need-130*mib) > mib {
 		t.Errorf("idle %.0f, a request %.0f", idle, need)
 	}
 }

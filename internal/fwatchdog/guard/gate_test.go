@@ -28,7 +28,7 @@ func TestNoGuardRejectsForGood(t *testing.T) {
 				source.set(100, 1000)
 				c.source, c.threshold = source, threshold(t, "90%")
 				g, _ := runGuard(t, &c.resourceMonitor)
-				try(g, get("/events"), time.Now()).MarkEndless()
+				try(g, get("/events"), time.Now()).MarkEndlessStream()
 				source.set(c.used, 1000)
 				look(g, time.Second)
 				served := 0
@@ -38,7 +38,7 @@ func TestNoGuardRejectsForGood(t *testing.T) {
 						if served++; enter(g) != nil {
 							t.Fatal("two requests run above the threshold")
 						}
-						g.Gate.Leave(ticket, time.Now())
+						g.Gate.Release(ticket, time.Now())
 					}
 				}
 				if served != c.want {
@@ -61,8 +61,8 @@ func TestNoGuardRejectsForGood(t *testing.T) {
 func TestWaitingRequestsAreBounded(t *testing.T) {
 	g, now := New(Config{}), time.Now()
 	g.Suspend(true)
-	for i := range maxWaiting + 1 {
-		if lacks, mayWait := g.Gate.TryStart(g.Gate.NewTicket(get("/"), now), now); lacks != Memory || mayWait != (i < maxWaiting) {
+	for i := range maxWaitingRequests + 1 {
+		if lacks, mayWait := g.Gate.TryStart(g.Gate.NewTicket(get("/"), now), now); lacks != Memory || mayWait != (i < maxWaitingRequests) {
 			t.Fatalf("request %d lacks %q, and may wait: %t", i, lacks, mayWait)
 		}
 	}
@@ -91,7 +91,7 @@ func TestOpenStreamShutsOutNoPage(t *testing.T) {
 		"WebSocket at the page's path":  {subscribe("/"), get("/"), subscribe("/")},
 		"WebSocket below the same path": {subscribe("/a/b/c/socket"), get("/a/b/c/page"), subscribe("/a/b/c/socket")},
 	} {
-		for _, kind := range []Kind{Memory, Disk} {
+		for _, kind := range []ResourceKind{Memory, Disk} {
 			for _, routes := range []string{"own", "light", "beyond the table"} {
 				t.Run(name+"/"+string(kind)+"/"+routes, func(t *testing.T) {
 					synctest.Test(t, func(t *testing.T) {
@@ -108,7 +108,7 @@ func TestOpenStreamShutsOutNoPage(t *testing.T) {
 						stream.Light, page.Light, again.Light = routes == "light", routes == "light", routes == "light"
 						source.set(podMemory, podMemory)
 						look(g, time.Minute)
-						try(g, stream, time.Now()).MarkEndless()
+						try(g, stream, time.Now()).MarkEndlessStream()
 						look(g, time.Minute)
 
 						waiting := g.Gate.NewTicket(again, time.Now())
@@ -120,7 +120,7 @@ func TestOpenStreamShutsOutNoPage(t *testing.T) {
 							if ticket == nil {
 								t.Fatal("the page is shut out")
 							}
-							g.Gate.Leave(ticket, time.Now())
+							g.Gate.Release(ticket, time.Now())
 							look(g, trialRequestInterval)
 						}
 					})
@@ -138,7 +138,7 @@ func TestStreamsWithNamesInTheirPathsDoNotPileUp(t *testing.T) {
 			camera := func(name string) Request {
 				return Request{Method: "GET", Path: "/camera/" + name, Light: true, Stream: announced}
 			}
-			try(p.Guard, camera("door"), time.Now()).MarkEndless()
+			try(p.Guard, camera("door"), time.Now()).MarkEndlessStream()
 			p.change(func() { p.base = podMemory * 95 / 100 })
 			look(p.Guard, 10*time.Second)
 			if try(p.Guard, camera("garden"), time.Now()) != nil {

@@ -20,21 +20,21 @@ import (
 	"github.com/weir-run/weir/internal/host/resource"
 )
 
-// Kind is a kind of resource. Its text is a metric label and the reason of a
+// ResourceKind is a kind of resource. Its text is a metric label and the reason of a
 // rejection.
-type Kind string
+type ResourceKind string
 
 // The kinds of resources.
 const (
-	Memory          Kind = "memory"
-	FileDescriptors Kind = "fds"
-	Processes       Kind = "pids"
-	Disk            Kind = "disk"
+	Memory          ResourceKind = "memory"
+	FileDescriptors ResourceKind = "fds"
+	Processes       ResourceKind = "pids"
+	Disk            ResourceKind = "disk"
 )
 
 // DisplayName returns the name of the resource in messages.
-func (k Kind) DisplayName() string {
-	return map[Kind]string{Memory: "memory", FileDescriptors: "file descriptors", Processes: "processes", Disk: "disk space"}[k]
+func (k ResourceKind) DisplayName() string {
+	return map[ResourceKind]string{Memory: "memory", FileDescriptors: "file descriptors", Processes: "processes", Disk: "disk space"}[k]
 }
 
 // Config sets the thresholds. The zero Threshold turns the guard of a resource
@@ -44,7 +44,7 @@ type Config struct {
 	MaxMemory, MaxFileDescriptors, MaxProcesses resource.Threshold
 	// Defaults has the resources whose threshold the user has not set. Such a threshold rises if the handler needs most of
 	// the limit without requests, and rejects fewer requests.
-	Defaults map[Kind]bool
+	Defaults map[ResourceKind]bool
 	// DetectLeaks means that memory which stays in use after requests does not raise
 	// the threshold.
 	DetectLeaks bool
@@ -86,7 +86,7 @@ type Guard struct {
 	nearlyOut atomic.Bool  // see allowance
 	samplers  [2]*sampler  // of the processes, which estimates what requests need, and of the disk
 	sampleNow chan struct{}
-	schedule
+	samplingSchedule
 
 	mu      sync.Mutex
 	updated chan struct{} // closed after the next sample; nil when nobody waits for it
@@ -98,7 +98,7 @@ type Guard struct {
 // New returns a Guard. Before its first sample it allows any number of requests.
 func New(cfg Config) *Guard {
 	g := &Guard{sampleNow: make(chan struct{}, 1)}
-	g.Gate.allowed, g.Gate.estimate = allowAll, estimator{newRouteTable(), emptyReading}
+	g.Gate.allowed, g.Gate.estimate = allowAll, estimator{newRouteTable(), emptyUsageReading}
 	g.samplers = [2]*sampler{g.newProcessSampler(cfg), g.newDiskSampler(cfg)}
 	if runtime.GOOS != "linux" {
 		// Without /proc and cgroups, only the share of the machine's memory is known, which says nothing about requests.
@@ -128,20 +128,20 @@ func (g *Guard) newProcessSampler(cfg Config) *sampler {
 		}
 		return g.HandlerPID()
 	}
-	handlerFiles := resource.HandlerDescriptors(handler, func() bool { return g.Gate.load().noRequestsYet() })
+	handlerFiles := resource.HandlerDescriptorsSource(handler, func() bool { return g.Gate.currentLoad().noRequestsYet() })
 	memoryRest := baselineAlways
 	if cfg.DetectLeaks {
 		memoryRest = baselineBeforeRequests
 	}
 	return g.newSampler(cfg,
-		&resourceMonitor{kind: Memory, name: "memory", threshold: cfg.MaxMemory, source: resource.Memory(), perWaiter: 4 * minMemory,
-			rest: idleBaseline{policy: memoryRest}, neighbors: cgroupNeighbors{own: cfg.OwnMemory}},
-		&resourceMonitor{kind: FileDescriptors, name: "file descriptors of the watchdog", threshold: cfg.MaxFileDescriptors, source: resource.OwnDescriptors(), perWaiter: 2,
+		&resourceMonitor{kind: Memory, name: "memory", threshold: cfg.MaxMemory, source: resource.MemorySource(), perWaiter: 4 * minRequestMemory,
+			rest: idleBaseline{policy: memoryRest}, neighbors: sharedCgroupMemory{own: cfg.OwnMemory}},
+		&resourceMonitor{kind: FileDescriptors, name: "file descriptors of the watchdog", threshold: cfg.MaxFileDescriptors, source: resource.OwnDescriptorsSource(), perWaiter: 2,
 			// Later samples include the idle connections of clients.
 			rest: idleBaseline{policy: baselineAtStart}, perRequest: DescriptorsPerRequest},
 		&resourceMonitor{kind: FileDescriptors, name: "file descriptors of the handler", threshold: cfg.MaxFileDescriptors, source: handlerFiles,
 			rest: idleBaseline{policy: baselineBeforeRequests}, perRequest: handlerDescriptorsPerRequest},
-		&resourceMonitor{kind: Processes, name: "processes and threads", threshold: cfg.MaxProcesses, source: resource.Processes(),
+		&resourceMonitor{kind: Processes, name: "processes and threads", threshold: cfg.MaxProcesses, source: resource.ProcessesSource(),
 			rest: idleBaseline{policy: baselineBeforeRequests}},
 	)
 }
@@ -149,7 +149,7 @@ func (g *Guard) newProcessSampler(cfg Config) *sampler {
 // newDiskSampler watches the disk. It is separate because a network file system
 // may not respond.
 func (g *Guard) newDiskSampler(cfg Config) *sampler {
-	space, inodes := resource.Disk(cfg.DiskPath)
+	space, inodes := resource.DiskSources(cfg.DiskPath)
 	inodeThreshold := cfg.MinFreeDisk
 	if inodeThreshold.Absolute() {
 		inodeThreshold = resource.Threshold{} // a number of bytes does not apply to inodes
@@ -163,7 +163,7 @@ func (g *Guard) newDiskSampler(cfg Config) *sampler {
 		&resourceMonitor{kind: Disk, name: "inodes", threshold: inodeThreshold, free: true, source: inodes},
 		// If files are never deleted, single requests exceed the size, and the kubelet replaces the
 		// pod. Without single requests, the guard would reject requests for ever.
-		&resourceMonitor{kind: Disk, name: "disk_size", threshold: sizeThreshold, free: true, single: true, source: resource.Directory(cfg.DiskPath, cfg.DiskSize)},
+		&resourceMonitor{kind: Disk, name: "disk_size", threshold: sizeThreshold, free: true, single: true, source: resource.DirectorySource(cfg.DiskPath, cfg.DiskSize)},
 	)
 }
 
@@ -180,10 +180,10 @@ func (g *Guard) newSampler(cfg Config, all ...*resourceMonitor) *sampler {
 // Usage returns the share of each resource that is in use; for a disk, the share
 // that is not available. Resources that are not watched or cannot be read are
 // missing.
-func (g *Guard) Usage() map[Kind]float64 {
+func (g *Guard) Usage() map[ResourceKind]float64 {
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	usage := map[Kind]float64{}
+	usage := map[ResourceKind]float64{}
 	for _, s := range g.samplers {
 		for _, status := range s.statuses {
 			usage[status.kind] = max(usage[status.kind], status.usage)
@@ -194,7 +194,7 @@ func (g *Guard) Usage() map[Kind]float64 {
 
 // Tripped returns the resource whose guard has rejected requests for the longest
 // time, and since when. If there is none, ok is false.
-func (g *Guard) Tripped() (kind Kind, since time.Time, ok bool) {
+func (g *Guard) Tripped() (kind ResourceKind, since time.Time, ok bool) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	for _, s := range g.samplers {
@@ -240,13 +240,13 @@ type sampler struct {
 
 	// The results of the last sample, guarded by Guard.mu.
 	allowed  capacity
-	statuses []status
+	statuses []monitorStatus
 	urgent   bool // see urgentInterval
 }
 
-// status is the published state of a monitor.
-type status struct {
-	kind    Kind
+// monitorStatus is the published state of a monitor.
+type monitorStatus struct {
+	kind    ResourceKind
 	usage   float64
 	tripped time.Time // zero if the guard has not tripped
 }
@@ -254,26 +254,26 @@ type status struct {
 // sample reads all resources, and tells the Gate what they allow.
 func (s *sampler) sample(now time.Time) {
 	g, elapsed, urgent, nearing := s.guard, now.Sub(s.last), false, false
-	estimates, r := s == g.samplers[0] && runtime.GOOS == "linux", emptyReading
+	estimates, r := s == g.samplers[0] && runtime.GOOS == "linux", emptyUsageReading
 	g.Gate.reclassifyStreams(now)
-	o := g.Gate.load()
+	o := g.Gate.currentLoad()
 	s.last, r.at = now, now
 	// Reading all threads is expensive, and matters only while requests wait for the end of a step.
 	r.quiet = estimates && o.waiting > 0 && g.Quiet != nil && g.Gate.anyRoute((*route).unmeasured) && g.Quiet()
 	if estimates && g.WatchdogMemory != nil && g.Gate.anyRoute((*route).unmeasured) {
 		r.warmUp = min(float64(g.WatchdogMemory()), maxWarmUpBytes)
 	}
-	allowed, statuses := allowAll, make([]status, 0, len(s.monitors))
+	allowed, statuses := allowAll, make([]monitorStatus, 0, len(s.monitors))
 	for _, m := range s.monitors {
-		if !m.read(o, g) {
+		if !m.takeSample(o, g) {
 			continue
 		}
 		m.updateTrip(now, g)
 		allowed = allowed.intersect(m.allowedCapacity(o, now))
-		m.addTo(&r)
+		m.fillReading(&r)
 		urgent = urgent || m.reachesThresholdWithin(elapsed, urgentHorizonIntervals*busyInterval) || o.waiting > 0 && m.growth > 0
 		nearing = nearing || m.reachesThresholdWithin(elapsed, nearThresholdHorizon)
-		statuses = append(statuses, status{m.kind, m.usage, m.tripped})
+		statuses = append(statuses, monitorStatus{m.kind, m.usage, m.tripped})
 	}
 	g.mu.Lock()
 	s.allowed, s.statuses, s.urgent = allowed, statuses, urgent
@@ -287,13 +287,13 @@ func (s *sampler) sample(now time.Time) {
 	g.Gate.updateAndNotify(func() {
 		g.Gate.allowed = g.samplers[0].allowed.intersect(g.samplers[1].allowed)
 		if estimates {
-			r.used[memoryIndex] -= float64(o.waiting) * minMemory // their connections are no growth of the running requests
+			r.used[memoryIndex] -= float64(o.waiting) * minRequestMemory // their connections are no growth of the running requests
 			g.Gate.estimate.update(r)
 		}
 	})
 	g.mu.Unlock()
 	g.notifyChange()
-	if advice := g.Gate.advice(now); advice != "" {
+	if advice := g.Gate.memoryAdvice(now); advice != "" {
 		g.log("%s", advice)
 	}
 }

@@ -135,7 +135,7 @@ func get(path string) Request {
 func try(g *Guard, r Request, now time.Time) *Ticket {
 	t := g.Gate.NewTicket(r, now)
 	if lacks, _ := g.Gate.TryStart(t, now); lacks != "" {
-		g.Gate.Leave(t, now)
+		g.Gate.Release(t, now)
 		return nil
 	}
 	return t
@@ -162,7 +162,7 @@ const maxReaction = 250 * time.Millisecond
 
 func TestGuardTripsAndClears(t *testing.T) {
 	for _, c := range []struct {
-		kind Kind
+		kind ResourceKind
 		free bool
 		// used of 1000: well below, just below and at the threshold, and where the
 		// guard clears.
@@ -218,7 +218,7 @@ func TestGuardTripsAndClears(t *testing.T) {
 				if n := l.with("rejecting requests"); n != 1 {
 					t.Errorf("%d messages about trips within seconds:\n%s", n, l)
 				}
-				g.Gate.Leave(running, time.Now()) // the usage is then the handler's own
+				g.Gate.Release(running, time.Now()) // the usage is then the handler's own
 				advance(maxReaction)
 				wantMax(unlimited)
 			})

@@ -12,7 +12,7 @@ import (
 
 // resourceMonitor compares one resource with its threshold. It is used by one goroutine.
 type resourceMonitor struct {
-	kind       Kind
+	kind       ResourceKind
 	name       string // for the log
 	threshold  resource.Threshold
 	isDefault  bool // the user has not set the threshold
@@ -22,7 +22,7 @@ type resourceMonitor struct {
 	perWaiter  float64 // what is reserved for a waiting request
 	perRequest float64 // and for a running one, unless the estimator measures that
 	rest       idleBaseline
-	neighbors  cgroupNeighbors
+	neighbors  sharedCgroupMemory
 
 	// Results of the last sample.
 	samples   []resource.Sample
@@ -47,24 +47,24 @@ type resourceMonitor struct {
 }
 
 // A tripped guard clears after minTripTime at the earliest, when usage has
-// fallen to clearUsedFactor of the threshold or free space has risen to clearFreeFactor of
+// fallen to recoveryUsedFactor of the threshold or free space has risen to recoveryFreeFactor of
 // it. This prevents it from switching back and forth. A handler that rests above
 // that level never gets there: see isBackAtBaseline.
 const (
-	clearUsedFactor = 8.0 / 9
-	clearFreeFactor = 9.0 / 8
-	minTripTime     = time.Second
+	recoveryUsedFactor = 8.0 / 9
+	recoveryFreeFactor = 9.0 / 8
+	minTripTime        = time.Second
 )
 
 // logInterval is the shortest interval between messages about trips.
 const logInterval = 10 * time.Second
 
-// read takes a sample. It returns false if that is not possible. The resource then
+// takeSample takes a sample. It returns false if that is not possible. The resource then
 // does not limit requests.
-func (m *resourceMonitor) read(load requestLoad, g *Guard) bool {
+func (m *resourceMonitor) takeSample(load requestLoad, g *Guard) bool {
 	var err error
 	m.samples, err = m.source.Read(m.samples[:0])
-	after := g.Gate.load()
+	after := g.Gate.currentLoad()
 	m.idle = load.running == 0 && after.running == 0 && after.finished == load.finished
 	if err == nil {
 		m.rest.update(m.samples, load, m.idle)
@@ -109,7 +109,7 @@ func (m *resourceMonitor) measure() (known bool) {
 			}
 			free, threshold := limit-used, float64(resource.MinFree(m.threshold, s.Limit))
 			remaining = min(remaining, free-threshold)
-			cleared = cleared && free >= clearFreeFactor*threshold
+			cleared = cleared && free >= recoveryFreeFactor*threshold
 		} else {
 			n, ok := resource.MaxUsed(m.threshold, s.Limit)
 			if !ok {
@@ -120,7 +120,7 @@ func (m *resourceMonitor) measure() (known bool) {
 				m.raised = max(m.raised, threshold/limit)
 			}
 			remaining = min(remaining, threshold-used)
-			cleared = cleared && used <= clearUsedFactor*threshold
+			cleared = cleared && used <= recoveryUsedFactor*threshold
 		}
 		known = true
 	}
@@ -245,8 +245,8 @@ func (m *resourceMonitor) describe() string {
 	return fmt.Sprintf("%s of %s used", amount(highest.Used), amount(highest.Limit))
 }
 
-// addTo adds the last sample to r, if the need of this resource is estimated.
-func (m *resourceMonitor) addTo(r *reading) {
+// fillReading adds the last sample to r, if the need of this resource is estimated.
+func (m *resourceMonitor) fillReading(r *usageReading) {
 	if i := slices.Index(estimatedResources[:], m.kind); i >= 0 {
 		r.used[i], r.remaining[i] = m.neighbors.ownUsage(m.used, m.remaining), m.remaining
 	}

@@ -14,46 +14,46 @@ import (
 // adviceInterval is the shortest time between two messages about the need of requests.
 const adviceInterval = time.Minute
 
-// needRange are the smallest and the largest need of a request that a route has ever shown.
-type needRange struct{ smallest, largest float64 }
+// requestUsageRange are the smallest and the largest need of a request that a route has ever shown.
+type requestUsageRange struct{ smallest, largest float64 }
 
-func (x *needRange) add(need float64) {
+func (x *requestUsageRange) add(need float64) {
 	if x.smallest == 0 || need < x.smallest {
-		x.smallest = max(need, minMemory)
+		x.smallest = max(need, minRequestMemory)
 	}
 	x.largest = max(x.largest, need)
 }
 
-// largestNeed returns the most memory that a request of r has needed. Unlike route.need, it never falls.
-func (r *route) largestNeed() float64 {
-	return max(minMemory, r.seen.largest, r.uploads.perByte*r.uploads.longestEver)
+// peakRequestMemory returns the most memory that a request of r has needed. Unlike route.estimatedRequestUsage, it never falls.
+func (r *route) peakRequestMemory() float64 {
+	return max(minRequestMemory, r.seen.largest, r.uploads.perByte*r.uploads.longestEver)
 }
 
 // largestRoute returns the measured route with the largest need, or nil.
 func (e *estimator) largestRoute() (largest *route) {
 	for _, r := range e.all {
-		if r.proven > 0 && r != e.light && (largest == nil || r.largestNeed() > largest.largestNeed()) {
+		if r.proven > 0 && r != e.light && (largest == nil || r.peakRequestMemory() > largest.peakRequestMemory()) {
 			largest = r
 		}
 	}
 	return largest
 }
 
-// MemoryNeeds returns the bytes in use without requests, and the most that a request has needed. Both are 0 if they are unknown.
-func (g *Gate) MemoryNeeds() (idle, request float64) {
+// MemoryEstimates returns the bytes in use without requests, and the most that a request has needed. Both are 0 if they are unknown.
+func (g *Gate) MemoryEstimates() (idle, request float64) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	if math.IsInf(g.estimate.remaining[memoryIndex], 0) {
 		return 0, 0
 	}
 	if r := g.estimate.largestRoute(); r != nil {
-		request = r.largestNeed()
+		request = r.peakRequestMemory()
 	}
 	return math.Round(g.estimate.idleMemory()), math.Round(request)
 }
 
-// advice returns a line for the log if measured requests fill the memory while others wait, and otherwise "".
-func (g *Gate) advice(now time.Time) string {
+// memoryAdvice returns a line for the log if measured requests fill the memory while others wait, and otherwise "".
+func (g *Gate) memoryAdvice(now time.Time) string {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	e := &g.estimate
@@ -64,11 +64,11 @@ func (g *Gate) advice(now time.Time) string {
 		return ""
 	}
 	r := e.largestRoute()
-	if r == nil || !e.exceeds(memoryIndex, r.largestNeed(), noiseFraction) {
+	if r == nil || !e.exceedsThresholdShare(memoryIndex, r.peakRequestMemory(), usageNoiseFraction) {
 		return ""
 	}
 	g.advised = now
-	return "requests wait for memory: " + e.advise(r, g.firstIdle)
+	return "requests wait for memory: " + e.memoryAdvice(r, g.firstIdle)
 }
 
 // waitsForMemory reports whether a request waits because it does not fit, and not because others are being measured.
@@ -76,22 +76,22 @@ func (r *route) waitsForMemory() bool {
 	return r.tickets > r.running && r.refusal.full && r.refusal.kind == Memory || r.uploads.next != nil && r.uploads.basis > 0
 }
 
-// advise names a limit only if the largest need is known. It is not if the handler has kept much memory since it had
+// memoryAdvice names a limit only if the largest need is known. It is not if the handler has kept much memory since it had
 // firstIdle, because later requests then seem to need none. Nor is it if needs differ, because the largest request may
 // be yet to come, and those that run together show only their mean.
-func (e *estimator) advise(r *route, firstIdle float64) string {
+func (e *estimator) memoryAdvice(r *route, firstIdle float64) string {
 	const mib = 1 << 20
-	need, inflight, queue := r.largestNeed(), contract.SettingName("max_inflight"), contract.SettingName("max_queue")
+	need, inflight, queue := r.peakRequestMemory(), contract.SettingName("max_inflight"), contract.SettingName("max_queue")
 	text := fmt.Sprintf("idle %.0f MiB, %s %s needs %.0f MiB", e.idleMemory()/mib, r.method, r.name, need/mib)
 	basis := "That is the largest need so far"
 	if r.uploads.longestEver > 0 {
 		basis += ", with bodies of up to " + formatSize(r.uploads.longestEver)
 	}
-	n, verb := e.maxFitting(need), "fit"
+	n, verb := e.maxRequestsInMemory(need), "fit"
 	switch {
 	case n == 1:
 		verb = "fits"
-	case e.exceeds(memoryIndex, e.idleMemory()-firstIdle, largeFraction), r.seen.smallest < need*3/4:
+	case e.exceedsThresholdShare(memoryIndex, e.idleMemory()-firstIdle, largeUsageFraction), r.seen.smallest < need*3/4:
 		return fmt.Sprintf("%s. %s. But needs differ, or the handler keeps memory, so it is not known how many fit into %.0f MiB. "+
 			"Raise the memory limit, or measure: after a restart, send your largest request alone, and read the metric %s. Then set %s to what fits, and %s",
 			text, basis, e.memoryLimit/mib, contract.MetricRequestMemory, inflight, queue)

@@ -51,23 +51,23 @@ func TestRunningIncludesRequestsThatHaveJustFailed(t *testing.T) {
 	}
 	fail := func(ticket *Ticket) {
 		ticket.MarkFailed()
-		gate.Leave(ticket, now)
+		gate.Release(ticket, now)
 	}
 	fail(start("GET", "/earlier", 0))
 	now = now.Add(time.Minute)
-	gate.Leave(start("GET", "/served", 0), now)
+	gate.Release(start("GET", "/served", 0), now)
 	start("GET", "/a\nb", 0)
 	start("POST", "/photos/1", thumbnail)
 	fail(start("POST", "/photos/2", photo))
 	gate.NewTicket(Request{Method: "GET", Path: "/waits"}, now)
-	if n, text := gate.Running(now); n != 3 || text != "2 of POST /photos/* with 20 KiB to 3.0 MiB, 1 of GET /a%0Ab" {
+	if n, text := gate.DescribeRunningRoutes(now); n != 3 || text != "2 of POST /photos/* with 20 KiB to 3.0 MiB, 1 of GET /a%0Ab" {
 		t.Errorf("%d: %s", n, text)
 	}
 	var many []requestSummary
-	for range 2 * maxNamedRoutes {
+	for range 2 * maxRoutesInMessage {
 		many = append(many, requestSummary{route: &route{method: "GET"}})
 	}
-	if text := describeRequests(many); strings.Count(text, "GET") != maxNamedRoutes || !strings.HasSuffix(text, "and others") {
+	if text := describeRequests(many); strings.Count(text, "GET") != maxRoutesInMessage || !strings.HasSuffix(text, "and others") {
 		t.Error(text)
 	}
 }

@@ -19,7 +19,7 @@ func TestGrowthOfNeighborsIsNoNeedOfRequests(t *testing.T) {
 		own = ownAfter
 		memory.set(after, limit)
 		g.samplers[0].sample(now.Add(busyInterval))
-		if need := ticket.route.need(memoryIndex); math.Abs(need-float64(ownAfter-before)) > minMemory {
+		if need := ticket.route.estimatedRequestUsage(memoryIndex); math.Abs(need-float64(ownAfter-before)) > minRequestMemory {
 			t.Errorf("after the growth of a %s, a request needs %.0f bytes", name, need)
 		}
 	}

@@ -23,8 +23,8 @@ const (
 	maxExtension     = len(".html")
 )
 
-// nameOf does not allocate: the result refers to the memory of r.Path.
-func nameOf(r Request) routeName {
+// routeNameOf does not allocate: the result refers to the memory of r.Path.
+func routeNameOf(r Request) routeName {
 	if r.Method == http.MethodOptions { // a browser's preflight says nothing about the request that follows
 		return routeName{parts: [3]string{wildcardSegment}, preflight: true}
 	}
@@ -37,8 +37,8 @@ func nameOf(r Request) routeName {
 		case n == 0 && end <= maxSegmentLength && (part == "api" || len(part) == 2 && part[0] == 'v' && isDigit(part[1])):
 			name.prefix = r.Path[:end]
 			continue
-		case !isWord(strings.TrimSuffix(part, ".php")):
-			if ext := path.Ext(part); len(ext) <= maxExtension && isWord(strings.TrimPrefix(ext, ".")) {
+		case !isStaticSegment(strings.TrimSuffix(part, ".php")):
+			if ext := path.Ext(part); len(ext) <= maxExtension && isStaticSegment(strings.TrimPrefix(ext, ".")) {
 				name.extension = ext
 			}
 			part = wildcardSegment
@@ -51,8 +51,8 @@ func nameOf(r Request) routeName {
 	return name
 }
 
-// isWord allows one digit between other characters, as in html2pdf.
-func isWord(part string) bool {
+// isStaticSegment allows one digit between other characters, as in html2pdf.
+func isStaticSegment(part string) bool {
 	if len(part) > maxSegmentLength {
 		return false
 	}

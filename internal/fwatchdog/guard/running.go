@@ -18,10 +18,10 @@ const (
 	// failureRetention is how long a request that has failed still counts as running.
 	failureRetention = time.Second
 	// maxFailures limits the list if a handler fails all the time.
-	maxFailures    = 1000
-	maxNamedRoutes = 5
-	// maxNamedCalls is how many single requests a message names.
-	maxNamedCalls = 20
+	maxFailures        = 1000
+	maxRoutesInMessage = 5
+	// maxCallsInMessage is how many single requests a message names.
+	maxCallsInMessage = 20
 )
 
 // requestSummary is what the log says about a request.
@@ -50,36 +50,36 @@ func describeCall(r Request) string {
 	return fmt.Sprintf("%.20s %.100s call_id=%s", r.Method, path, id)
 }
 
-// failures are the last requests that have failed, the oldest first.
-type failures []requestSummary
+// recentFailures are the last requests that have failed, the oldest first.
+type recentFailures []requestSummary
 
-func (f *failures) add(t *Ticket, now time.Time) {
+func (f *recentFailures) add(t *Ticket, now time.Time) {
 	*f = append(*f, summarizeRequest(t, now))
 	for len(*f) > maxFailures || now.Sub((*f)[0].end) > failureRetention {
 		*f = (*f)[1:]
 	}
 }
 
-// Running returns how many requests run or have just failed, and their routes and bodies in words.
-func (g *Gate) Running(now time.Time) (n int, text string) {
+// DescribeRunningRoutes returns how many requests run or have just failed, and their routes and bodies in words.
+func (g *Gate) DescribeRunningRoutes(now time.Time) (n int, text string) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	all := g.requestSummaries(now)
 	return len(all), describeRequests(all)
 }
 
-// RunningCalls is Running with the method, path, call ID and age of single requests. Those that ended last come
+// DescribeRunningCalls is Running with the method, path, call ID and age of single requests. Those that ended last come
 // first, and the oldest of those that still run.
-func (g *Gate) RunningCalls(now time.Time) (n int, text string) {
+func (g *Gate) DescribeRunningCalls(now time.Time) (n int, text string) {
 	g.mu.Lock()
 	all := g.requestSummaries(now)
 	g.mu.Unlock()
 	slices.SortStableFunc(all, func(a, b requestSummary) int { return b.end.Compare(a.end) })
 	var parts []string
-	for _, b := range all[:min(len(all), maxNamedCalls)] {
+	for _, b := range all[:min(len(all), maxCallsInMessage)] {
 		parts = append(parts, fmt.Sprintf("%s for %s", b.call, b.end.Sub(b.start).Round(time.Millisecond)))
 	}
-	if len(all) > maxNamedCalls {
+	if len(all) > maxCallsInMessage {
 		parts = append(parts, "and others")
 	}
 	return len(all), strings.Join(parts, ", ")
@@ -108,7 +108,7 @@ func describeRequests(all []requestSummary) string {
 		lengths[b.route] = append(lengths[b.route], b.length)
 	}
 	var parts []string
-	for _, r := range routes[:min(len(routes), maxNamedRoutes)] {
+	for _, r := range routes[:min(len(routes), maxRoutesInMessage)] {
 		l := lengths[r]
 		part := fmt.Sprintf("%d of %s %s", len(l), r.method, r.name)
 		if shortest, longest := formatSize(max(0, l[len(l)-1])), formatSize(l[0]); l[0] > 0 && shortest == longest {
@@ -118,7 +118,7 @@ func describeRequests(all []requestSummary) string {
 		}
 		parts = append(parts, part)
 	}
-	if len(routes) > maxNamedRoutes {
+	if len(routes) > maxRoutesInMessage {
 		parts = append(parts, "and others")
 	}
 	return strings.Join(parts, ", ")

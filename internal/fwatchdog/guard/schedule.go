@@ -29,9 +29,9 @@ const (
 	// tripped, and after manyRequestsThreshold have ended between two samples.
 	maxSampleAge          = 200 * time.Millisecond
 	manyRequestsThreshold = 20
-	// steadyInterval applies when requests have ended before each of the last steadySamples.
-	steadyInterval = time.Second
-	steadySamples  = 5
+	// steadyInterval applies when requests have ended before each of the last minSteadySamples.
+	steadyInterval   = time.Second
+	minSteadySamples = 5
 	// idleInterval applies otherwise. These samples only serve the log.
 	idleInterval = 10 * time.Second
 )
@@ -39,8 +39,8 @@ const (
 // diskTimeout limits the wait for a sample of the disk. A network file system may not respond.
 const diskTimeout = 10 * time.Millisecond
 
-// schedule is the state of Run.
-type schedule struct {
+// samplingSchedule is the state of Run.
+type samplingSchedule struct {
 	last     time.Time     // of the last sample; written under Guard.mu
 	finished uint64        // requests until then
 	steady   int           // number of samples in a row before which requests have ended
@@ -61,7 +61,7 @@ func (g *Guard) Run(ctx context.Context) {
 		case <-ctx.Done():
 			return
 		case <-timer.C:
-			if !requested && g.interval.Load() == int64(idleInterval) && g.isHandlerAsleep(g.Gate.load()) {
+			if !requested && g.interval.Load() == int64(idleInterval) && g.isHandlerAsleep(g.Gate.currentLoad()) {
 				timer.Reset(idleInterval)
 				continue
 			}
@@ -73,7 +73,7 @@ func (g *Guard) Run(ctx context.Context) {
 			}
 		}
 		requested = false
-		now, load := time.Now(), g.Gate.load()
+		now, load := time.Now(), g.Gate.currentLoad()
 		g.sampleAll(now)
 		timer.Reset(g.planNextSample(now, load))
 		g.LoadChanged() // a request may have started meanwhile
@@ -111,7 +111,7 @@ func (g *Guard) sampleAll(now time.Time) {
 
 // mayHang reports whether a sample of the disk may take long. No sample may run during the call.
 func (s *sampler) mayHang() bool {
-	return slices.ContainsFunc(s.monitors, func(m *resourceMonitor) bool { return !resource.IsLocal(m.source) })
+	return slices.ContainsFunc(s.monitors, func(m *resourceMonitor) bool { return !resource.IsLocalDisk(m.source) })
 }
 
 // planNextSample returns the interval after a sample that began at now with load, and wakes those who wait for it.
@@ -132,11 +132,11 @@ func (g *Guard) planNextSample(now time.Time, load requestLoad) (interval time.D
 	case g.samplers[0].urgent || g.samplers[1].urgent:
 		interval = urgentInterval
 	case now.Sub(g.neared) < steadyInterval,
-		load.openRequests() > 0 && (tripped || load.waiting > 0 || g.Gate.anyRoute(g.Gate.estimate.needsWatching)):
+		load.openRequests() > 0 && (tripped || load.waiting > 0 || g.Gate.anyRoute(g.Gate.estimate.needsFrequentSampling)):
 		interval = busyInterval
 	case load.openRequests() > 0 || tripped || ended >= manyRequestsThreshold || load.waiting > 0 || g.Gate.anyRoute(g.Gate.estimate.isReleasingMemory):
 		interval = maxSampleAge
-	case g.steady >= steadySamples:
+	case g.steady >= minSteadySamples:
 		interval = steadyInterval
 	default:
 		interval = idleInterval
@@ -157,7 +157,7 @@ func (g *Guard) NeedsSample(now time.Time, toAdmit bool) bool {
 	if toAdmit && interval > 0 && g.nearlyOut.Load() {
 		return true
 	}
-	if interval <= maxSampleAge || toAdmit && interval == steadyInterval && g.Gate.load().openRequests() == 0 {
+	if interval <= maxSampleAge || toAdmit && interval == steadyInterval && g.Gate.currentLoad().openRequests() == 0 {
 		return false
 	}
 	g.mu.Lock()
@@ -174,7 +174,7 @@ func (g *Guard) LoadChanged() {
 	}
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	switch running := g.Gate.load().openRequests() > 0; {
+	switch running := g.Gate.currentLoad().openRequests() > 0; {
 	case running && !g.alarmed:
 		g.alarmed = true
 		g.SetAlarm(1 + rand.N(maxSampleAge))
@@ -225,8 +225,8 @@ func (g *Guard) SampleNow() {
 	_ = g.WaitForSample(ctx)
 }
 
-// Refresh waits for a new sample unless the last one is current.
-func (g *Guard) Refresh() {
+// SampleIfStale waits for a new sample unless the last one is current.
+func (g *Guard) SampleIfStale() {
 	if g.NeedsSample(time.Now(), false) {
 		g.SampleNow()
 	}

@@ -54,7 +54,7 @@ func (p *pod) start() bool {
 }
 
 func (p *pod) end() {
-	p.change(func() { p.Gate.Leave(p.running[0], time.Now()); p.running = p.running[1:] })
+	p.change(func() { p.Gate.Release(p.running[0], time.Now()); p.running = p.running[1:] })
 	p.LoadChanged()
 }
 

@@ -8,13 +8,13 @@ import (
 const (
 	// minLargeBodySize is the shortest body whose length says something about the need.
 	minLargeBodySize = 256 << 10
-	// defaultNeedPerBodyByte is the need for each byte of a route's first long bodies: enough to decode a JPEG.
-	defaultNeedPerBodyByte = 32
-	// A chunked body counts as assumedChunkedLength or more until it has ended, or has stayed short for shortBodyTime. That delays
-	// others for a moment, so after maxShortBodies short ones in a row, the next are taken for short until they prove long.
-	assumedChunkedLength = 4 << 20
-	shortBodyTime        = 20 * time.Millisecond
-	maxShortBodies       = 32
+	// defaultMemoryPerBodyByte is the need for each byte of a route's first long bodies: enough to decode a JPEG.
+	defaultMemoryPerBodyByte = 32
+	// A chunked body counts as assumedChunkedLength or more until it has ended, or has stayed short for shortBodyDetectionDelay. That delays
+	// others for a moment, so after maxConsecutiveShortBodies short ones in a row, the next are taken for short until they prove long.
+	assumedChunkedLength      = 4 << 20
+	shortBodyDetectionDelay   = 20 * time.Millisecond
+	maxConsecutiveShortBodies = 32
 	// A body is slow if its pace after uploadRateWindow shows that it will take longer than slowUploadTime.
 	uploadRateWindow = 250 * time.Millisecond
 	slowUploadTime   = 2 * time.Second
@@ -70,26 +70,26 @@ func (u *uploadTracker) reservedLength(t *Ticket) float64 {
 		return 0
 	case t.Length >= 0:
 		return float64(t.Length)
-	case receivedBytes(t) == 0 && (t.seemsShort || u.short > maxShortBodies):
+	case receivedBytes(t) == 0 && (t.seemsShort || u.short > maxConsecutiveShortBodies):
 		return 0
 	}
 	return max(receivedBytes(t), u.basis, assumedChunkedLength)
 }
 
-// outlasts reports whether a body of that length would be done long before t needs what it has reserved.
-func (u *uploadTracker) outlasts(t *Ticket, length float64) bool {
+// isMuchSlowerThan reports whether a body of that length would be done long before t needs what it has reserved.
+func (u *uploadTracker) isMuchSlowerThan(t *Ticket, length float64) bool {
 	rest := u.reservedLength(t)
 	if t.Length >= 0 {
 		rest -= receivedBytes(t)
 	}
-	return t.slow && !t.Body.complete.Load() && muchSmallerFactor*length < rest
+	return t.slow && !t.Body.complete.Load() && distinctSizeRatio*length < rest
 }
 
-// length returns the sum of what the running requests reserve for, except those that outlast a body of length own,
+// totalReservedLength returns the sum of what the running requests reserve for, except those that outlast a body of length own,
 // and the number of these.
-func (u *uploadTracker) length(own float64) (sum, outlasting float64) {
+func (u *uploadTracker) totalReservedLength(own float64) (sum, outlasting float64) {
 	for _, t := range u.running {
-		if u.outlasts(t, own) {
+		if u.isMuchSlowerThan(t, own) {
 			outlasting++
 		} else {
 			sum += u.reservedLength(t)
@@ -98,10 +98,10 @@ func (u *uploadTracker) length(own float64) (sum, outlasting float64) {
 	return sum, outlasting
 }
 
-// mustWaitBehindNext reports whether t must wait behind next. It need not if next waits for a body that outlasts t anyway.
-func (u *uploadTracker) mustWaitBehindNext(t *Ticket) bool {
+// mustWaitForEarlierUpload reports whether t must wait behind next. It need not if next waits for a body that outlasts t anyway.
+func (u *uploadTracker) mustWaitForEarlierUpload(t *Ticket) bool {
 	return u.next != nil && u.next != t && !slices.ContainsFunc(u.running, func(o *Ticket) bool {
-		return u.outlasts(o, u.reservedLength(t)) && !u.outlasts(o, u.reservedLength(u.next))
+		return u.isMuchSlowerThan(o, u.reservedLength(t)) && !u.isMuchSlowerThan(o, u.reservedLength(u.next))
 	})
 }
 
@@ -109,17 +109,17 @@ func (u *uploadTracker) mustWaitBehindNext(t *Ticket) bool {
 // holds held, and may take free in addition.
 func (u *uploadTracker) lacksMemory(t *Ticket, free, held float64) bool {
 	own, perByte := u.reservedLength(t), u.perByte
-	if own == 0 || u.mustWaitBehindNext(t) {
+	if own == 0 || u.mustWaitForEarlierUpload(t) {
 		return own > 0
 	}
 	// The growth may be the garbage of ended requests. But those that pass a slow body must not lift its reservation.
-	if u.ended == 0 || slices.ContainsFunc(u.running, func(o *Ticket) bool { return u.outlasts(o, 0) }) {
+	if u.ended == 0 || slices.ContainsFunc(u.running, func(o *Ticket) bool { return u.isMuchSlowerThan(o, 0) }) {
 		perByte = max(perByte, u.grownPerByte)
 	}
 	if u.basis == 0 {
-		perByte = max(perByte, defaultNeedPerBodyByte)
+		perByte = max(perByte, defaultMemoryPerBodyByte)
 	}
-	others, outlasting := u.length(own)
+	others, outlasting := u.totalReservedLength(own)
 	if outlasting == 0 { // so what is held is a part of what is reserved
 		free += held
 	}
@@ -134,8 +134,10 @@ func (u *uploadTracker) lacksMemory(t *Ticket, free, held float64) bool {
 	return true
 }
 
-// accountsForNeed reports whether the lengths of bodies account for much of the need of a request.
-func (u *uploadTracker) accountsForNeed(need float64) bool { return u.perByte*u.longestEver >= need/2 }
+// bodySizeExplainsUsage reports whether the lengths of bodies account for much of the need of a request.
+func (u *uploadTracker) bodySizeExplainsUsage(need float64) bool {
+	return u.perByte*u.longestEver >= need/2
+}
 
 // observe takes a sample, by which the route holds that much memory. The handler cannot keep a body that is longer
 // than threshold.
@@ -146,7 +148,7 @@ func (u *uploadTracker) observe(held, threshold float64, now time.Time) {
 		age := now.Sub(t.start)
 		t.slow = age >= uploadRateWindow && age.Seconds()*u.reservedLength(t) > slowUploadTime.Seconds()*float64(t.Body.read.Load())
 		if t.Body.awaitsClient.Load() {
-			t.seemsShort, t.exempt = t.seemsShort || age >= shortBodyTime, t.exempt || t.slow
+			t.seemsShort, t.exempt = t.seemsShort || age >= shortBodyDetectionDelay, t.exempt || t.slow
 		}
 		if age < uploadRateWindow || t.Body.complete.Load() || u.buffersWholeBody(t) {
 			continue
@@ -173,7 +175,7 @@ func (p *uploadProgress) isStreamed(n, held float64) bool {
 	if n < 2*p.mark {
 		return false
 	}
-	streams := p.mark > 0 && muchSmallerFactor*p.rise < n-p.mark
+	streams := p.mark > 0 && distinctSizeRatio*p.rise < n-p.mark
 	p.mark, p.low, p.rise = n, held, 0
 	return streams
 }
@@ -181,29 +183,29 @@ func (p *uploadProgress) isStreamed(n, held float64) bool {
 // buffersWholeBody reports whether the handler has needed memory for the whole of bodies about as long as t. It may take the beginning
 // of t without growing, into a free part of its heap or into a file.
 func (u *uploadTracker) buffersWholeBody(t *Ticket) bool {
-	return muchSmallerFactor*u.perByte >= 1 && u.reservedLength(t) <= muchSmallerFactor*u.basis
+	return distinctSizeRatio*u.perByte >= 1 && u.reservedLength(t) <= distinctSizeRatio*u.basis
 }
 
-// recordNeed records that a body has shown its need, while the route held that much. If a much longer body has needed no
+// recordMemoryPerByte records that a body has shown its need, while the route held that much. If a much longer body has needed no
 // more than the earlier ones, their need was fixed, such as a buffer.
-func (u *uploadTracker) recordNeed(t *Ticket, held float64) {
-	if n := receivedBytes(t); n > muchSmallerFactor*u.basis {
+func (u *uploadTracker) recordMemoryPerByte(t *Ticket, held float64) {
+	if n := receivedBytes(t); n > distinctSizeRatio*u.basis {
 		u.perByte, u.basis = min(u.perByte, max(u.perByte*u.basis, held)/n), n
 	}
 }
 
-// recordIdle records that the handler has come to rest.
-func (u *uploadTracker) recordIdle(held float64) {
+// recordHandlerIdle records that the handler has come to rest.
+func (u *uploadTracker) recordHandlerIdle(held float64) {
 	for _, t := range u.running {
 		if u.basis == 0 || t.Body.complete.Load() {
-			u.recordNeed(t, held)
+			u.recordMemoryPerByte(t, held)
 		}
 	}
 }
 
 // recordMemoryFreed records that memory has come back, and that held is left.
 func (u *uploadTracker) recordMemoryFreed(held float64) {
-	if muchSmallerFactor*u.longest >= u.basis {
+	if distinctSizeRatio*u.longest >= u.basis {
 		u.perByte = max(u.perByte, u.grownPerByte)
 	}
 	u.memoryGrowth = memoryGrowth{from: held}
@@ -231,9 +233,9 @@ func (u *uploadTracker) end(t *Ticket, held float64) {
 	if n == 0 {
 		return
 	}
-	u.recordNeed(t, held)
-	if muchSmallerFactor*held < n*u.perByte {
-		u.perByte *= needDecayFactor
+	u.recordMemoryPerByte(t, held)
+	if distinctSizeRatio*held < n*u.perByte {
+		u.perByte *= estimateDecayFactor
 	}
 	u.ended, u.longest, u.widest, u.short = u.ended+n, max(u.longest, n), max(u.widest, n), 0
 }

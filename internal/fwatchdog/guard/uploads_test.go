@@ -22,7 +22,7 @@ func (m *containerModel) withBody(r Request) Request {
 		r.Length = -1
 	}
 	if m.chunked || m.length >= minLargeBodySize {
-		r.Body = &Body{length: m.length}
+		r.Body = &CountingBody{length: m.length}
 	}
 	return r
 }
@@ -43,7 +43,7 @@ func (m *containerModel) receive(r modelRequest) {
 }
 
 // taken returns how much of a body the handler has read at that age.
-func (m *containerModel) taken(b *Body, age time.Duration) int64 {
+func (m *containerModel) taken(b *CountingBody, age time.Duration) int64 {
 	if m.bytesPerSecond == 0 {
 		return b.length
 	}
@@ -232,7 +232,7 @@ func TestUploadThatStopsWaitingBlocksNoLaterOne(t *testing.T) {
 	}
 	m.length = photo
 	later := gate.NewTicket(m.withBody(get(m.path())), m.now) // before Leave, so that it does not reuse the ticket
-	gate.Leave(left, m.now)
+	gate.Release(left, m.now)
 	if lacks, _ := gate.TryStart(later, m.now); lacks != "" {
 		t.Errorf("the later upload lacks %s", lacks)
 	}
@@ -285,14 +285,14 @@ func TestShorterUploadsStarveNoLongOne(t *testing.T) {
 }
 
 func TestWatchBody(t *testing.T) {
-	if r := httptest.NewRequest("POST", "/", strings.NewReader("short")); WatchBody(r) != nil {
+	if r := httptest.NewRequest("POST", "/", strings.NewReader("short")); WrapLargeBody(r) != nil {
 		t.Error("a short body is watched")
 	}
 	text := strings.Repeat("x", minLargeBodySize)
 	for _, length := range []int64{-1, minLargeBodySize} {
 		r := httptest.NewRequest("POST", "/", strings.NewReader(text))
 		r.ContentLength = length
-		b := WatchBody(r)
+		b := WrapLargeBody(r)
 		if got, _ := io.ReadAll(r.Body); string(got) != text || b.read.Load() != minLargeBodySize || !b.complete.Load() {
 			t.Errorf("length %d: got %d bytes, counted %d", length, len(got), b.read.Load())
 		}

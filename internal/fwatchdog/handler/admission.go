@@ -23,18 +23,18 @@ func (s *Supervisor) awaitAdmission(ctx context.Context) bool {
 	if s.cfg.AwaitAdmission == nil {
 		return true
 	}
-	s.stalls.run(true)
+	s.stalls.setRunning(true)
 	err := s.cfg.AwaitAdmission(ctx)
-	s.stalls.run(false)
+	s.stalls.setRunning(false)
 	if err != nil && ctx.Err() == nil {
-		s.fail(s.current(), err)
+		s.failStartAttempt(s.currentStartAttempt(), err)
 	}
 	return err == nil
 }
 
 // contextUntilRequest returns a context that also ends when a request waits for the handler.
 func (s *Supervisor) contextUntilRequest(ctx context.Context) (context.Context, context.CancelFunc) {
-	wanted, cancel := context.WithCancel(s.current().wanted)
+	wanted, cancel := context.WithCancel(s.currentStartAttempt().wanted)
 	stop := context.AfterFunc(ctx, cancel)
 	return wanted, func() {
 		stop()
@@ -61,12 +61,12 @@ func (s *Supervisor) awaitWake(ctx context.Context, image *hibernate.Image) (rea
 	aborted, cancel := s.contextUntilAbort()
 	defer cancel()
 	for pause := time.Duration(0); aborted.Err() == nil; pause = admissionRetryDelay {
-		s.setHibernatedPreemptResult(StillHibernates{})
-		_ = wait.For(s.current().wanted, pause)
+		s.setHibernatedPreemptResult(AlreadyHibernated{})
+		_ = wait.Sleep(s.currentStartAttempt().wanted, pause)
 		wanted, cancel := s.contextUntilRequest(ctx)
 		reason, err = s.awaitWakeReason(wanted, image)
 		cancel()
-		s.setHibernatedPreemptResult(InUse{"it wakes for " + reason})
+		s.setHibernatedPreemptResult(PreemptRefused{"it wakes for " + reason})
 		if s.awaitAdmission(aborted) {
 			return reason, err
 		}

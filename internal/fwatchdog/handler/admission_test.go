@@ -30,7 +30,7 @@ func withRig(t *testing.T, cfg Config, f func(*testing.T, *rig)) {
 	cfg.Reaper, cfg.Draining, cfg.OnEvent = process.NewReaper(false), func() bool { return false }, func(Event) {}
 	defer cfg.Reaper.Close()
 	synctest.Test(t, func(t *testing.T) {
-		limits := admission.Config{MaxInflight: 1, MaxQueue: 1, QueueTimeout: startTimeout, StartTimeout: admission.Timeout{Value: startTimeout}}
+		limits := admission.Config{MaxInflight: 1, MaxQueue: 1, QueueTimeout: startTimeout, StartTimeout: admission.WaitTimeout{Value: startTimeout}}
 		r := &rig{New(cfg), t, admission.New(limits, guard.New(guard.Config{})), make(chan struct{})}
 		r.admission.Handler = r.Supervisor
 		r.resetRequestCount()
@@ -47,14 +47,14 @@ func (r *rig) pass(states ...State) {
 	}
 }
 
-func (r *rig) isWanted() bool { return r.current().wanted.Err() != nil }
+func (r *rig) isWanted() bool { return r.currentStartAttempt().wanted.Err() != nil }
 
 type request struct {
 	admission.Ticket
 	result chan error
 }
 
-func (r *rig) request(class admission.Class) *request {
+func (r *rig) request(class admission.RequestClass) *request {
 	q := &request{admission.Ticket{Class: class, Arrival: time.Now()}, make(chan error, 1)}
 	go func() {
 		q.result <- r.admission.Admit(&q.Ticket, httptest.NewRecorder(), httptest.NewRequestWithContext(r.t.Context(), "GET", "/", nil))
@@ -82,7 +82,7 @@ func (r *rig) want(want error, requests ...*request) {
 
 func TestAllClassesWaitForTheFirstStart(t *testing.T) {
 	withRig(t, Config{}, func(t *testing.T, r *rig) {
-		all := []*request{r.request(admission.ClassLimited), r.request(admission.ClassLight), r.request(admission.ClassProbe)}
+		all := []*request{r.request(admission.ClassRegular), r.request(admission.ClassLight), r.request(admission.ClassProbe)}
 		time.Sleep(3 * time.Second)
 		r.want(errWaits, all...)
 		r.pass(Serving)
@@ -96,7 +96,7 @@ func TestAllClassesWaitForTheFirstStart(t *testing.T) {
 }
 
 func TestRequestsWakeTheHandlerAndProbesDoNot(t *testing.T) {
-	for _, class := range []admission.Class{admission.ClassLimited, admission.ClassLight} {
+	for _, class := range []admission.RequestClass{admission.ClassRegular, admission.ClassLight} {
 		withRig(t, Config{IdleTimeout: time.Minute}, func(t *testing.T, r *rig) {
 			r.pass(Serving, Stopping, Asleep)
 			r.want(admission.ErrAsleep, r.request(admission.ClassProbe))
@@ -125,9 +125,9 @@ func TestRequestsWakeTheHandlerAndProbesDoNot(t *testing.T) {
 func TestFailedWakeUpFailsOnlyTheRequestsThatWaitForIt(t *testing.T) {
 	withRig(t, Config{IdleTimeout: time.Minute}, func(t *testing.T, r *rig) {
 		r.pass(Serving, Stopping, Asleep)
-		first, light, queued := r.request(admission.ClassLimited), r.request(admission.ClassLight), r.request(admission.ClassLimited)
+		first, light, queued := r.request(admission.ClassRegular), r.request(admission.ClassLight), r.request(admission.ClassRegular)
 		r.pass(Waking, Stopping)
-		r.fail(r.current(), ErrWakeFailed)
+		r.failStartAttempt(r.currentStartAttempt(), ErrWakeFailed)
 		r.want(ErrWakeFailed, first, light)
 		if !r.isWanted() {
 			t.Error("the queued request does not ask for another start")
@@ -144,7 +144,7 @@ func TestStartTimeoutBeginsAfterTheWaitForRoom(t *testing.T) {
 	}}
 	withRig(t, cfg, func(t *testing.T, r *rig) {
 		r.pass(Serving, Stopping, Asleep)
-		q := r.request(admission.ClassLimited)
+		q := r.request(admission.ClassRegular)
 		r.awaitAdmission(t.Context())
 		r.pass(Waking)
 		if err := <-q.result; err == nil || time.Since(q.Arrival) != time.Hour+startTimeout {
@@ -156,7 +156,7 @@ func TestStartTimeoutBeginsAfterTheWaitForRoom(t *testing.T) {
 func TestLightRequestsPassUntilTheLastJobEnds(t *testing.T) {
 	withRig(t, Config{MaxRequests: 1}, func(t *testing.T, r *rig) {
 		r.pass(Serving)
-		last, next, early := r.request(admission.ClassLimited), r.request(admission.ClassLimited), r.request(admission.ClassLight)
+		last, next, early := r.request(admission.ClassRegular), r.request(admission.ClassRegular), r.request(admission.ClassLight)
 		r.want(nil, last, early, r.request(admission.ClassProbe))
 		r.admission.Release(&early.Ticket)
 		r.admission.Release(&last.Ticket)
@@ -173,8 +173,8 @@ func TestLightRequestsPassUntilTheLastJobEnds(t *testing.T) {
 func TestRestartDoesNotUseUpTimeouts(t *testing.T) {
 	withRig(t, Config{MaxRequests: 1}, func(t *testing.T, r *rig) {
 		r.pass(Serving)
-		r.admission.Release(&r.request(admission.ClassLimited).Ticket)
-		withSlot, queued := r.request(admission.ClassLimited), r.request(admission.ClassLimited)
+		r.admission.Release(&r.request(admission.ClassRegular).Ticket)
+		withSlot, queued := r.request(admission.ClassRegular), r.request(admission.ClassRegular)
 		<-r.finished
 		r.pass(Stopping)
 		time.Sleep(time.Hour)
@@ -188,14 +188,14 @@ func TestRestartDoesNotUseUpTimeouts(t *testing.T) {
 func TestRestartWaitsForDetachedWorkButNotForStreams(t *testing.T) {
 	withRig(t, Config{MaxRequests: 2}, func(t *testing.T, r *rig) {
 		r.pass(Serving)
-		stream, abandoned := r.request(admission.ClassLight), r.request(admission.ClassLimited)
+		stream, abandoned := r.request(admission.ClassLight), r.request(admission.ClassRegular)
 		r.admission.MarkLongLived(&stream.Ticket)
-		ended := r.admission.Detach(&abandoned.Ticket)
+		ended := r.admission.DetachBackgroundWork(&abandoned.Ticket)
 		r.admission.Release(&abandoned.Ticket)
-		r.admission.Release(&r.request(admission.ClassLimited).Ticket)
-		held := r.request(admission.ClassLimited)
+		r.admission.Release(&r.request(admission.ClassRegular).Ticket)
+		held := r.request(admission.ClassRegular)
 		r.want(errWaits, held)
-		time.Sleep(overdueAge + 2*finishPollInterval)
+		time.Sleep(overdueRequestAge + 2*finishPollInterval)
 		r.want(nil, held) // the restart is postponed
 		r.admission.Release(&held.Ticket)
 		ended()

@@ -28,18 +28,18 @@ const (
 	// daemonCheckInterval is the interval of checks whether a daemonized handler still
 	// runs. It is not a child of this process, which therefore is not notified.
 	daemonCheckInterval = time.Second
-	// outputTimeout limits the wait for the last output of a stopped handler. A process
+	// outputDrainTimeout limits the wait for the last output of a stopped handler. A process
 	// that has left the handler's process group may keep the pipe open.
-	outputTimeout = time.Second
+	outputDrainTimeout = time.Second
 	// maxExtraStopGrace limits how much longer a stop takes if the command has used up the grace, and leaves other processes.
 	maxExtraStopGrace = 5 * time.Second
 )
 
-// launch is one run of the command.
-type launch struct {
+// launchedProcess is one run of the command.
+type launchedProcess struct {
 	*process.Child
-	finder         *portFinder        // nil without Config.FindPort
-	scanner        *proctable.Scanner // nil without Config.NamedPort
+	finder         *portFinder                // nil without Config.FindPort
+	scanner        *proctable.ListenerScanner // nil without Config.NamedPort
 	output         sync.WaitGroup
 	stopForwarding func() // of signals
 }
@@ -47,7 +47,7 @@ type launch struct {
 // start starts the command, if there is one, and waits until the handler accepts connections.
 func (s *Supervisor) start(ctx context.Context, maxInterval time.Duration) error {
 	if len(s.cfg.Command) > 0 && s.launch == nil {
-		if err := s.neighbors.reserve(ctx); err != nil {
+		if err := s.neighbors.reserveAddress(ctx); err != nil {
 			return err
 		}
 		if err := s.startProcess(); err != nil {
@@ -71,7 +71,7 @@ func (s *Supervisor) start(ctx context.Context, maxInterval time.Duration) error
 			s.reportSlowStart(StartSlow{After: nextDelay, Err: err}, urls)
 			nextDelay *= 2
 		}
-		if err := wait.For(ctx, interval); err != nil {
+		if err := wait.Sleep(ctx, interval); err != nil {
 			return err
 		}
 		if err := s.exitedEarly(); err != nil {
@@ -88,7 +88,7 @@ var errNoPortChosen = errors.New("no port has been chosen")
 // findPort reports whether the handler's address is known.
 func (s *Supervisor) findPort(ctx context.Context) bool {
 	if s.cfg.NamedPort != 0 {
-		s.findNamedPort()
+		s.findConfiguredPortAddress()
 	}
 	return !s.cfg.FindPort || s.launch.finder.find(ctx)
 }
@@ -108,15 +108,15 @@ func (s *Supervisor) reportSlowStart(d StartSlow, urls []string) {
 }
 
 func (s *Supervisor) startProcess() (err error) {
-	l, environ := &launch{}, s.cfg.Environ
+	l, environ := &launchedProcess{}, s.cfg.Environ
 	var event CommandLaunched
 	if s.cfg.FindPort {
-		event.Port, environ, err = s.prepareFinder(l)
+		event.Port, environ, err = s.preparePortFinder(l)
 		if err != nil {
 			return err
 		}
 	} else if s.cfg.NamedPort != 0 {
-		l.scanner = proctable.NewScanner(0)
+		l.scanner = proctable.NewListenerScanner(0)
 	}
 	s.cfg.OnEvent(event)
 	childStdin, stdin, err1 := os.Pipe()
@@ -141,7 +141,7 @@ func (s *Supervisor) startProcess() (err error) {
 		closeFiles(stdin, stdout, stderr)
 		return err
 	}
-	s.launch, l.stopForwarding = l, s.cfg.Reaper.Forward(l.Child)
+	s.launch, l.stopForwarding = l, s.cfg.Reaper.ForwardSignals(l.Child)
 	s.pid.Store(int64(l.Pid()))
 	for stream, from := range map[string]*os.File{"stdout": stdout, "stderr": stderr} {
 		l.output.Go(func() {
@@ -179,7 +179,7 @@ func (s *Supervisor) childDone() <-chan struct{} {
 func (s *Supervisor) exitedEarly() error {
 	select {
 	case <-s.childDone():
-		if s.launch.Status().ExitCode() != 0 || !s.cfg.Reaper.Running() {
+		if s.launch.Status().ExitCode() != 0 || !s.cfg.Reaper.AnyRunning() {
 			return s.exitError()
 		}
 	default:
@@ -222,7 +222,7 @@ func (s *Supervisor) serve(ctx context.Context) error {
 	}
 	var daemonCheck, stuckCheck <-chan time.Time
 	if s.cfg.Stuck != nil {
-		stuckCheck = time.Tick(recheckInterval)
+		stuckCheck = time.Tick(idleRecheckInterval)
 	}
 	for child := s.childDone(); ; {
 		select {
@@ -248,7 +248,7 @@ func (s *Supervisor) serve(ctx context.Context) error {
 			}
 			child, daemonCheck = nil, time.Tick(daemonCheckInterval)
 		case <-daemonCheck:
-			if !s.cfg.Reaper.Running() {
+			if !s.cfg.Reaper.AnyRunning() {
 				return &ExitError{Code: 0, Text: "its background process has exited"}
 			}
 		}
@@ -278,7 +278,7 @@ func (s *Supervisor) stopProcesses(grace time.Duration) (status process.Status) 
 	go func() { l.output.Wait(); close(copied) }()
 	select {
 	case <-copied:
-	case <-time.After(outputTimeout):
+	case <-time.After(outputDrainTimeout):
 	}
 	return status
 }

@@ -18,8 +18,8 @@ import (
 // failed its trial: see failure.go.
 
 const (
-	// A process that exits closes its connections and its port in any order, within exitCloseWindow.
-	exitCloseWindow = 50 * time.Millisecond
+	// A process that exits closes its connections and its port in any order, within socketCloseWindowOnExit.
+	socketCloseWindowOnExit = 50 * time.Millisecond
 	// exitAfterCloseTimeout is how long a handler may take from closing its port to its exit. It exceeds daemonCheckInterval.
 	exitAfterCloseTimeout = 2 * time.Second
 )
@@ -71,7 +71,7 @@ func (s *Supervisor) classifyConnectionError(v *servingPeriod, rw Response, r *h
 		return err
 	}
 	if s.cfg.Restart {
-		httpserver.WillBlock(rw)
+		httpserver.MarkBlocking(rw)
 		s.awaitExit(r.Context(), v)
 	}
 	switch {
@@ -87,7 +87,7 @@ func (s *Supervisor) classifyConnectionError(v *servingPeriod, rw Response, r *h
 // awaitExit returns when v has ended, or the handler seems to live on. A request whose connection has failed keeps its
 // slot meanwhile, so that the queue does not run into a handler that is exiting.
 func (s *Supervisor) awaitExit(ctx context.Context, v *servingPeriod) {
-	if v.closedAt.Load() == nil && (v.endsBy(ctx, time.Now().Add(exitCloseWindow)) || s.cfg.Proxy.Check(ctx) == nil) {
+	if v.closedAt.Load() == nil && (v.endsBy(ctx, time.Now().Add(socketCloseWindowOnExit)) || s.cfg.Proxy.CheckListening(ctx) == nil) {
 		return
 	}
 	v.closedAt.CompareAndSwap(nil, new(time.Now()))
@@ -123,11 +123,11 @@ func (s *Supervisor) stopAfterFault(ctx context.Context, cause error) bool {
 	exit, exited := errors.AsType[*ExitError](cause)
 	restarts := !exited || !draining && s.mayRestart(exit)
 	ran := time.Since(s.since)
-	failed := exited && trial != nil && !draining && (!restarts || ran < loadingWindow) // a later exit is no failure to load
+	failed := exited && trial != nil && !draining && (!restarts || ran < appLoadingWindow) // a later exit is no failure to load
 	if exited {
-		s.cfg.OnEvent(Crash{Exit: exit, Restarts: restarts || failed})
+		s.cfg.OnEvent(CrashEvent{Exit: exit, Restarts: restarts || failed})
 	} else {
-		s.cfg.OnEvent(Stuck{})
+		s.cfg.OnEvent(StuckEvent{})
 	}
 	if failed {
 		s.history.crashed = restarts
@@ -138,14 +138,14 @@ func (s *Supervisor) stopAfterFault(ctx context.Context, cause error) bool {
 		return false
 	}
 	s.resumed.Store(nil)
-	s.restarts.run(true)
+	s.restarts.setRunning(true)
 	s.history.restartCause, s.history.crashed, s.history.pause = cause, true, 0
 	s.changeState(StateChange{To: Stopping, Cause: cause})
 	s.RequestStart()
 	if trial != nil {
-		s.fail(trial, cause)
+		s.failStartAttempt(trial, cause)
 	}
-	s.removeHandler(ctx, s.cfg.FaultGrace)
-	_ = wait.For(ctx, minRetryPause-ran) // for a handler that exits after each response; the caller checks ctx
+	s.stopAndCleanUp(ctx, s.cfg.FaultGrace)
+	_ = wait.Sleep(ctx, minWakeRetryDelay-ran) // for a handler that exits after each response; the caller checks ctx
 	return true
 }

@@ -26,7 +26,7 @@ func (s *Supervisor) checkOwnServer() error {
 // ownListeners returns the inodes of the handler's sockets at its address.
 func (s *Supervisor) ownListeners() (inodes []string) {
 	network, address := s.cfg.Proxy.Address()
-	for _, l := range proctable.Listening(s.launch.Pid(), s.cfg.OwnsProcess) {
+	for _, l := range proctable.ListenersOfTree(s.launch.Pid(), s.cfg.OwnsProcess) {
 		if listensAt(l, network, address) {
 			inodes = append(inodes, l.Inode)
 		}

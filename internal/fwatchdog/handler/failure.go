@@ -15,7 +15,7 @@ const (
 	minRetryDelay = time.Second
 	maxRetryDelay = 30 * time.Second
 	// A handler on trial has recovered when it has run for recoveryTimeFactor times as long as in its last failed trial,
-	// but at least for minRecoveryTime and at most for loadingWindow.
+	// but at least for minRecoveryTime and at most for appLoadingWindow.
 	recoveryTimeFactor = 2
 	minRecoveryTime    = 2 * time.Second
 )
@@ -38,14 +38,14 @@ func (s *Supervisor) recordFailure(cause error) {
 		h.retryDelay, h.failedTrial = 0, 0
 	}
 	h.retryDelay = min(max(2*h.retryDelay, minRetryDelay), maxRetryDelay)
-	if ran := time.Since(s.since); s.State() != Waking && ran < loadingWindow { // a later exit is no failure to load
+	if ran := time.Since(s.since); s.State() != Waking && ran < appLoadingWindow { // a later exit is no failure to load
 		h.failedTrial = ran
 	}
 }
 
 // awaitRecovery ends the failure of a handler that keeps running. ctx ends with the state Serving.
 func (s *Supervisor) awaitRecovery(ctx context.Context) {
-	if wait.For(ctx, min(max(recoveryTimeFactor*s.history.failedTrial, minRecoveryTime), loadingWindow)) == nil {
+	if wait.Sleep(ctx, min(max(recoveryTimeFactor*s.history.failedTrial, minRecoveryTime), appLoadingWindow)) == nil {
 		s.failure.Store(nil)
 	}
 }
@@ -58,7 +58,7 @@ func (s *Supervisor) awaitReasonToStart(ctx context.Context) {
 	}
 	for {
 		select {
-		case <-s.current().wanted.Done():
+		case <-s.currentStartAttempt().wanted.Done():
 		case <-ctx.Done():
 		case <-retry:
 			if s.cfg.Draining() {
@@ -71,7 +71,7 @@ func (s *Supervisor) awaitReasonToStart(ctx context.Context) {
 
 // awaitStartAdmission is awaitAdmission, and reports for how long no request waits for the admission.
 func (s *Supervisor) awaitStartAdmission(ctx context.Context) bool {
-	if wanted := s.current().wanted; wanted.Err() == nil && s.cfg.AwaitAdmission != nil {
+	if wanted := s.currentStartAttempt().wanted; wanted.Err() == nil && s.cfg.AwaitAdmission != nil {
 		s.cfg.OnEvent(BackgroundStart{})
 		defer s.cfg.OnEvent(BackgroundStartEnded{})
 		defer context.AfterFunc(wanted, func() { s.cfg.OnEvent(BackgroundStartEnded{}) })()

@@ -24,21 +24,21 @@ import (
 const (
 	// uncertainPortDelay is how long a port that may not be the handler's main port is passed over.
 	uncertainPortDelay = 3 * time.Second
-	// namedPortWait is how long other ports are passed over if the command names the one in PORT.
-	namedPortWait = 8 * time.Second
+	// envPortWaitTimeout is how long other ports are passed over if the command names the one in PORT.
+	envPortWaitTimeout = 8 * time.Second
 	// unacceptingPortDelay is how long after the start a port that accepts no connections is passed over. It may be that of a
 	// server that still loads, so this is less than the default of weir run's --start-timeout.
 	unacceptingPortDelay = 25 * time.Second
-	// identifyTimeout is how long the responses of new ports are awaited before the choice.
-	identifyTimeout = 100 * time.Millisecond
+	// portIdentifyTimeout is how long the responses of new ports are awaited before the choice.
+	portIdentifyTimeout = 100 * time.Millisecond
 	// portWatchDuration is how long after the choice a better port is still looked for.
 	portWatchDuration = 2 * time.Minute
 	// maxRescanInterval is the longest pause between scans after the choice.
 	maxRescanInterval = 5 * time.Second
-	// The pause after a scan is scanPauseFactor times as long as the scan, so that a slow start
+	// The pause after a scan is portScanPauseFactor times as long as the scan, so that a slow start
 	// costs little CPU, but at most maxScanPause.
-	scanPauseFactor = 10
-	maxScanPause    = 250 * time.Millisecond
+	portScanPauseFactor = 10
+	maxScanPause        = 250 * time.Millisecond
 	// maxPorts limits how many ports of the handler are examined.
 	maxPorts = 64
 	// frontProxyPort is where images have a proxy before their application, often with a password.
@@ -62,7 +62,7 @@ const (
 	portMetrics
 	portDebugger
 	portNotHTTP
-	portLoop // frontProxyPort, if it forwards to fwatchdog
+	portProxyLoop // frontProxyPort, if it forwards to fwatchdog
 )
 
 func (k portKind) String() string {
@@ -151,13 +151,13 @@ type portFinder struct {
 	front atomic.Pointer[frontProxy] // nil unless the chosen port is one; any goroutine may read it
 }
 
-// prepareFinder sets l.finder, and returns the handler's PORT and its environment. Call it before the handler starts.
-func (s *Supervisor) prepareFinder(l *launch) (port uint16, environ []string, err error) {
+// preparePortFinder sets l.finder, and returns the handler's PORT and its environment. Call it before the handler starts.
+func (s *Supervisor) preparePortFinder(l *launchedProcess) (port uint16, environ []string, err error) {
 	port, err = s.portForHandler()
 	if err != nil {
 		return 0, nil, fmt.Errorf("free port for the handler: %w", err)
 	}
-	scanner := proctable.NewScanner(port)
+	scanner := proctable.NewListenerScanner(port)
 	l.finder = &portFinder{
 		offered: port,
 		given:   cmp.Or(s.history.port, port), // to examine the port of the last start again could take seconds
@@ -187,8 +187,8 @@ func (f *portFinder) isEphemeral(port uint16) bool {
 	return activity.IsEphemeral(port) && !slices.Contains(wellKnownPorts, port) && !slices.Contains(f.stated, strconv.Itoa(int(port)))
 }
 
-// closed reports whether the chosen port has closed.
-func (f *portFinder) closed() bool {
+// chosenPortClosed reports whether the chosen port has closed.
+func (f *portFinder) chosenPortClosed() bool {
 	return f.chosen != nil && f.ports[f.chosen.address.Port()] != f.chosen
 }
 
@@ -196,7 +196,7 @@ func (f *portFinder) closed() bool {
 func (f *portFinder) find(ctx context.Context) bool {
 	if start := time.Now(); !start.Before(f.nextScan) {
 		f.update()
-		f.nextScan = time.Now().Add(min(scanPauseFactor*time.Since(start), maxScanPause))
+		f.nextScan = time.Now().Add(min(portScanPauseFactor*time.Since(start), maxScanPause))
 	}
 	if f.classifyPorts(ctx) {
 		f.update() // servers often open their ports one right after the other
@@ -217,7 +217,7 @@ func (f *portFinder) watch(ctx context.Context, refusals <-chan struct{}) {
 			return
 		case <-refusals:
 			f.watched = time.Now()
-		case <-time.After(min(age+minProbeInterval, max(maxScanPause, age/scanPauseFactor), maxRescanInterval)):
+		case <-time.After(min(age+minProbeInterval, max(maxScanPause, age/portScanPauseFactor), maxRescanInterval)):
 		}
 		if time.Since(f.watched) < portWatchDuration || f.chosen.random {
 			f.find(ctx)
@@ -286,7 +286,7 @@ func hasLoopback6() bool {
 // that respond later get their kind in a later call. Beside PORT, only wellKnownPorts are examined.
 func (f *portFinder) classifyPorts(ctx context.Context) (waited bool) {
 	for _, p := range f.ports {
-		undecided := f.chosen == nil || f.chosen.random && f.closed()
+		undecided := f.chosen == nil || f.chosen.random && f.chosenPortClosed()
 		due := p.examined.IsZero() && (p.kind != portReserved || undecided && time.Since(p.opened) >= uncertainPortDelay)
 		// A server may close connections while it starts.
 		wanted := undecided || f.chosen.random && f.chosen.isDescendantOf(p) && time.Since(p.opened) < portWatchDuration
@@ -297,7 +297,7 @@ func (f *portFinder) classifyPorts(ctx context.Context) (waited bool) {
 			go func(result chan<- portKind) { result <- identifyPort(ctx, p.address, f.dials) }(p.result)
 		}
 	}
-	deadline := time.Now().Add(identifyTimeout)
+	deadline := time.Now().Add(portIdentifyTimeout)
 	for _, p := range f.ports {
 		if p.result == nil || !waited && len(p.result) == 0 {
 			continue
@@ -326,14 +326,14 @@ func (f *portFinder) choose() {
 		if p.kind > portUnresponsive || p.kind >= portMaybeMetrics && time.Since(p.opened) < uncertainPortDelay {
 			continue
 		}
-		if p.kind != portFromEnv && (f.only || f.named && f.ports[f.given] == nil && time.Since(p.opened) < namedPortWait) {
+		if p.kind != portFromEnv && (f.only || f.named && f.ports[f.given] == nil && time.Since(p.opened) < envPortWaitTimeout) {
 			continue
 		}
 		if p.kind == portUnresponsive && f.chosen == nil && time.Since(f.began) < unacceptingPortDelay && hasBacklog(p.address.Port()) {
 			continue // a request would only wait behind that of identify, and miss a port that opens later
 		}
 		if f.chosen == nil || f.shouldSwitchTo(p) {
-			if f.closed() && !f.chosen.random {
+			if f.chosenPortClosed() && !f.chosen.random {
 				f.lost = cmp.Or(f.lost, f.chosen.address.Port())
 			}
 			f.chosen, f.logged, f.warned = p, -1, false
@@ -341,7 +341,7 @@ func (f *portFinder) choose() {
 			break
 		}
 	}
-	if f.chosen == nil || f.closed() {
+	if f.chosen == nil || f.chosenPortClosed() {
 		return
 	}
 	f.front.Store(newFrontProxy(f.chosen, f.ports[f.offered]))
@@ -351,7 +351,7 @@ func (f *portFinder) choose() {
 		f.report(PortChosen{f.chosen.address, f.describe(f.chosen.address.Port())})
 	}
 	for _, p := range all {
-		if !f.warned && p != f.chosen && (p.kind <= portHTTP2 || p.kind == portLoop) && p.kind != portRedirect && !p.isHelperOf(f.chosen) {
+		if !f.warned && p != f.chosen && (p.kind <= portHTTP2 || p.kind == portProxyLoop) && p.kind != portRedirect && !p.isHelperOf(f.chosen) {
 			f.warned = true
 			f.report(PortAmbiguous{f.chosen.address, p.address})
 		}
@@ -364,7 +364,7 @@ func (f *portFinder) recordSecondaryPorts() {
 		return port == f.chosen.address.Port() || f.ports[port] == nil && f.isEphemeral(port)
 	})
 	for port, p := range f.ports {
-		if !f.closed() && p != f.chosen && !slices.Contains(f.side, port) && (!p.random || !f.chosen.random || time.Since(p.opened) >= uncertainPortDelay) {
+		if !f.chosenPortClosed() && p != f.chosen && !slices.Contains(f.side, port) && (!p.random || !f.chosen.random || time.Since(p.opened) >= uncertainPortDelay) {
 			f.side = append(f.side, port)
 		}
 	}
@@ -377,7 +377,7 @@ func (f *portFinder) shouldSwitchTo(p *handlerPort) bool {
 	switch {
 	case side && f.chosen.isProxyFor(p), p.isHelperOf(f.chosen) && (side || p.isDescendantOf(f.chosen)):
 		return false
-	case f.closed() && !side && (f.chosen.kind != portFromEnv || p.kind == portFromEnv):
+	case f.chosenPortClosed() && !side && (f.chosen.kind != portFromEnv || p.kind == portFromEnv):
 		return true
 	}
 	return p.rank() < f.chosen.rank() || p.isProxyFor(f.chosen) || f.chosen.isHelperOf(p) ||
@@ -386,7 +386,7 @@ func (f *portFinder) shouldSwitchTo(p *handlerPort) bool {
 
 // hasBacklog reports whether connections to a port wait to be accepted. It is false where the kernel does not tell.
 func hasBacklog(port uint16) (found bool) {
-	_ = new(sockdiag.Client).EachTCP(true, func(l *sockdiag.TCP) { found = found || l.Local.Port() == port && l.Unread > 0 })
+	_ = new(sockdiag.Client).EachTCP(true, func(l *sockdiag.TCPSocket) { found = found || l.Local.Port() == port && l.Unread > 0 })
 	return found
 }
 

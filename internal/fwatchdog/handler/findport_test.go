@@ -58,7 +58,7 @@ func TestIdentify(t *testing.T) {
 
 func TestIdentifyRelay(t *testing.T) {
 	for header, want := range map[string]portKind{
-		"x-watchdog-max-inflight: 0":                     portLoop,
+		"x-watchdog-max-inflight: 0":                     portProxyLoop,
 		"Location: https://localhost/_/ready":            portRedirect,
 		"Location: http://localhost:3000/_/ready":        portRedirect,
 		"location: https://example.com":                  portRedirect,
@@ -68,7 +68,7 @@ func TestIdentifyRelay(t *testing.T) {
 		"Location: https://auth.example.com/?r=/_/ready": 0,
 		"WWW-Authenticate: Basic":                        0,
 	} {
-		if got, ok := identifyRelay([]byte("HTTP/1.1 302 Found\r\n" + header + "\r\n\r\n")); ok != (want != 0) || ok && got != want {
+		if got, ok := identifyRedirectOrLoop([]byte("HTTP/1.1 302 Found\r\n" + header + "\r\n\r\n")); ok != (want != 0) || ok && got != want {
 			t.Errorf("%s: kind %d (%t), want %d", header, got, ok, want)
 		}
 	}
@@ -149,7 +149,7 @@ func TestChooseBesideHelpers(t *testing.T) {
 		"front with hidden descriptors":  {{[]port{{frontProxyPort, portWellKnown, nil}, given}, 80, 80}},
 		"port 80 of the same process":    {{[]port{{frontProxyPort, portWellKnown, top}, given}, 30, 30}},
 		"port 80 that redirects":         {{[]port{{frontProxyPort, portRedirect, sibling}, given}, 30, 30}},
-		"port 80 that leads back":        {{[]port{{frontProxyPort, portLoop, sibling}}, 0, 0}, {[]port{{frontProxyPort, portLoop, sibling}, server}, 10, 10}},
+		"port 80 that leads back":        {{[]port{{frontProxyPort, portProxyLoop, sibling}}, 0, 0}, {[]port{{frontProxyPort, portProxyLoop, sibling}, server}, 10, 10}},
 		"port 80 only before the server": {{[]port{front}, 80, 80}, {[]port{given}, 30, 30}},
 	} {
 		synctest.Test(t, func(t *testing.T) {
@@ -226,7 +226,7 @@ func TestRestartOnARandomPortMayOverlap(t *testing.T) {
 			f.choose()
 		}
 		delete(f.ports, 100)
-		if f.choose(); f.closed() {
+		if f.choose(); f.chosenPortClosed() {
 			t.Error("the new port is not chosen")
 		}
 	})
@@ -234,7 +234,7 @@ func TestRestartOnARandomPortMayOverlap(t *testing.T) {
 
 func TestPortThatAcceptsNothingIsPassedOver(t *testing.T) {
 	t.Parallel()
-	if err := new(sockdiag.Client).EachTCP(true, func(*sockdiag.TCP) {}); err != nil {
+	if err := new(sockdiag.Client).EachTCP(true, func(*sockdiag.TCPSocket) {}); err != nil {
 		t.Skip("needs tcp_diag: ", err)
 	}
 	l, err := net.Listen("tcp", "127.0.0.1:0")

@@ -29,8 +29,8 @@ func newFrontProxy(chosen, application *handlerPort) *frontProxy {
 	return &frontProxy{pid: chosen.lineage[0], application: application.address.String()}
 }
 
-// divert is Proxy.Divert.
-func (s *Supervisor) divert(w http.ResponseWriter, r *http.Request) string {
+// frontProxyBypassAddress is Proxy.Divert.
+func (s *Supervisor) frontProxyBypassAddress(w http.ResponseWriter, r *http.Request) string {
 	var f *frontProxy
 	if finder := s.finder.Load(); finder != nil {
 		f = finder.front.Load()
@@ -48,7 +48,7 @@ func (s *Supervisor) divert(w http.ResponseWriter, r *http.Request) string {
 	if err != nil || other.Load() == inode {
 		return ""
 	}
-	httpserver.WillBlock(w)
+	httpserver.MarkBlocking(w)
 	// The proxy's workers share its listener, unlike other programs that a script has started before its exec.
 	listeners := proctable.TCPListeners(frontProxyPort)
 	workers := slices.DeleteFunc(proctable.Tree(f.pid), func(p proctable.Process) bool { return !p.Listens(listeners) })

@@ -17,25 +17,25 @@ func (s *Supervisor) hibernate(ctx context.Context) (serves bool) {
 	s.cfg.Proxy.Reset() // the handler would close these connections as soon as it wakes
 	wanted, cancel := s.contextUntilRequest(ctx)
 	defer cancel()
-	s.wakeWatcher = &activity.WakeWatcher{Handler: s.activityTarget(), OnlyUnanswered: !s.measuresActivity()}
+	s.wakeWatcher = &activity.WakeWatcher{WatchedHandler: s.watchedHandler(), OnlyUnanswered: !s.measuresActivity()}
 	for s.hasWaitingClient() && time.Since(s.since) < probeGrace {
-		if wait.For(wanted, minProbeInterval) != nil {
+		if wait.Sleep(wanted, minProbeInterval) != nil {
 			break
 		}
 	}
 	err := s.hibernateUntil(ctx, wanted)
-	needed := ctx.Err() != nil || s.current().wanted.Err() != nil
+	needed := ctx.Err() != nil || s.currentStartAttempt().wanted.Err() != nil
 	switch {
 	case err == errAborted:
-	case err == nil && s.current().wanted.Err() != nil:
-		err = s.cfg.Proxy.Check(ctx)
+	case err == nil && s.currentStartAttempt().wanted.Err() != nil:
+		err = s.cfg.Proxy.CheckListening(ctx)
 		if err == nil || ctx.Err() != nil {
 			s.unconfirmedStart.Store(newStartAttempt())
 			return true
 		}
 		err = ErrEndedAtWake // the request goes to a new process
 	case errors.Is(err, hibernate.ErrKilled):
-	case err == ErrHibernatedLong && !needed:
+	case err == ErrHibernateTimeout && !needed:
 	case err == nil, needed:
 		return true
 	default:
@@ -66,7 +66,7 @@ func (s *Supervisor) hibernateUntil(ctx, wanted context.Context) error {
 	defer s.wakeWatcher.Close()
 	took := time.Since(s.since)
 	s.changeState(StateChange{To: Hibernated})
-	s.reportAndResolvePreempt(Hibernation{Idle: s.idleFor, Freed: image.Bytes, Total: image.Total, Took: took})
+	s.reportAndResolvePreempt(HibernatedEvent{Idle: s.idleFor, Freed: image.Bytes, Total: image.Total, Took: took})
 	reason, cause := s.awaitWake(ctx, image)
 	if cause == errAborted {
 		_ = image.Wake() // only releases the killed processes
@@ -77,7 +77,7 @@ func (s *Supervisor) hibernateUntil(ctx, wanted context.Context) error {
 	if err := image.Wake(); err != nil {
 		return err
 	}
-	s.cfg.OnEvent(Resumption{Reason: reason, Took: time.Since(began)})
+	s.cfg.OnEvent(ResumedEvent{Reason: reason, Took: time.Since(began)})
 	return cause
 }
 

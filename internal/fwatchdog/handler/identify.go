@@ -18,8 +18,8 @@ import (
 )
 
 const (
-	// maxIdentifyBytes is how much of a response identify reads.
-	maxIdentifyBytes = 2 << 10
+	// maxPortIdentifyBytes is how much of a response identify reads.
+	maxPortIdentifyBytes = 2 << 10
 	// identifyBodyTimeout limits the wait for the rest of a response that has begun.
 	identifyBodyTimeout = 50 * time.Millisecond
 	// redisPort is the default of Redis, which logs an attack when it reads the word "Host:".
@@ -34,9 +34,9 @@ var (
 	metricsLinkPattern = regexp.MustCompile(`(?i)(href=["']?|\nlocation: *)[./]*metrics\b`)
 )
 
-// ListenerURLs returns the addresses of proctable.Listening in the form of upstream_url.
+// ListenerURLs returns the addresses of proctable.ListenersOfTree in the form of upstream_url.
 func ListenerURLs(root int, orphans bool) (urls []string) {
-	for _, l := range proctable.Listening(root, orphans) {
+	for _, l := range proctable.ListenersOfTree(root, orphans) {
 		if addr := l.Address.Addr().Unmap(); addr.IsUnspecified() {
 			urls = append(urls, "http://"+netip.AddrPortFrom(proctable.Loopback4, l.Address.Port()).String())
 		} else if addr.IsValid() {
@@ -58,11 +58,11 @@ func ServesApplication(ctx context.Context, address netip.AddrPort) bool {
 // applications do no work, and for / only if it gets metrics.
 func identifyPort(ctx context.Context, address netip.AddrPort, dials *proxy.DialCounter) portKind {
 	if address.Port() == frontProxyPort {
-		if kind, ok := identifyRelay(responseStart(ctx, address, contract.ReadyPath, dials)); ok {
+		if kind, ok := identifyRedirectOrLoop(fetchResponsePrefix(ctx, address, contract.ReadyPath, dials)); ok {
 			return kind
 		}
 	}
-	response := responseStart(ctx, address, "/metrics", dials)
+	response := fetchResponsePrefix(ctx, address, "/metrics", dials)
 	switch {
 	case isHTTP2Settings(response):
 		return portHTTP2
@@ -71,7 +71,7 @@ func identifyPort(ctx context.Context, address netip.AddrPort, dials *proxy.Dial
 	case bytes.Contains(response, []byte("WebSockets request was expected")): // node --inspect
 		return portDebugger
 	case isMetrics(response):
-		root := responseStart(ctx, address, "/", dials)
+		root := fetchResponsePrefix(ctx, address, "/", dials)
 		if isMetrics(root) {
 			return portMetrics
 		}
@@ -88,19 +88,19 @@ func identifyPort(ctx context.Context, address netip.AddrPort, dials *proxy.Dial
 	return portHTTP
 }
 
-// identifyRelay recognizes a port that only leads elsewhere by its response for contract.ReadyPath, which fwatchdog
+// identifyRedirectOrLoop recognizes a port that only leads elsewhere by its response for contract.ReadyPath, which fwatchdog
 // answers even before it has chosen a port.
-func identifyRelay(response []byte) (kind portKind, ok bool) {
+func identifyRedirectOrLoop(response []byte) (kind portKind, ok bool) {
 	if bytes.Contains(bytes.ToLower(response), []byte(strings.ToLower(contract.HeaderMaxInflight))) {
-		return portLoop, true
+		return portProxyLoop, true
 	}
 	to := redirectPattern.FindSubmatch(response)
 	return portRedirect, to != nil && string(to[1]) != "http://localhost"
 }
 
-// responseStart returns the first bytes that a server sends for a GET request. It waits for them
+// fetchResponsePrefix returns the first bytes that a server sends for a GET request. It waits for them
 // until ctx is done, because a server may listen long before it has loaded its application.
-func responseStart(ctx context.Context, address netip.AddrPort, path string, dials *proxy.DialCounter) []byte {
+func fetchResponsePrefix(ctx context.Context, address netip.AddrPort, path string, dials *proxy.DialCounter) []byte {
 	dials.Begun.Add(1)
 	c, err := new(net.Dialer).DialContext(ctx, "tcp", address.String())
 	dials.Ended.Add(1)
@@ -114,7 +114,7 @@ func responseStart(ctx context.Context, address netip.AddrPort, path string, dia
 		host = "Host:localhost" // valid too, but handwritten servers may expect the space
 	}
 	fmt.Fprintf(c, "GET %s HTTP/1.1\r\n%s\r\nUser-Agent: fwatchdog-port-check\r\nConnection: close\r\n\r\n", path, host)
-	response := make([]byte, maxIdentifyBytes)
+	response := make([]byte, maxPortIdentifyBytes)
 	first, _ := c.Read(response)
 	_ = c.SetReadDeadline(time.Now().Add(identifyBodyTimeout))
 	rest, _ := io.ReadFull(c, response[first:])

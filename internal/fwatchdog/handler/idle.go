@@ -52,15 +52,15 @@ func (w *idleWatcher) check(ctx context.Context) (pause time.Duration) {
 	}
 	if status, ok := s.probeReadyPath(ctx); !ok {
 		reason := fmt.Sprintf("its %s fails: status %d", contract.SettingName("ready_path"), status)
-		s.resolvePreempt(InUse{reason})
+		s.resolvePreempt(PreemptRefused{reason})
 		if left <= 0 {
 			w.stayAwake(ctx, SleepBlocked{Reason: "while " + reason})
 		}
-		return recheckInterval
+		return idleRecheckInterval
 	}
 	if s.cfg.Draining() {
-		s.resolvePreempt(InUse{"it is shutting down"})
-		return recheckInterval
+		s.resolvePreempt(PreemptRefused{"it is shutting down"})
+		return idleRecheckInterval
 	}
 	if first {
 		s.history.longest = time.Since(s.history.began)
@@ -68,15 +68,15 @@ func (w *idleWatcher) check(ctx context.Context) (pause time.Duration) {
 		return 0
 	}
 	if err := s.checkSignalPermission(); err != nil {
-		s.resolvePreempt(InUse{err.Error()})
+		s.resolvePreempt(PreemptRefused{err.Error()})
 		w.stayAwake(ctx, SleepBlocked{Reason: "because " + err.Error(), Error: true})
 		return maxActivityInterval
 	}
 	began := time.Now()
 	w.work.checkBeforeSleep(ctx)
 	switch use := w.work.lastBusyReason(); {
-	case use.Kind == activity.KindLock:
-		s.resolvePreempt(InUse{use.Text})
+	case use.Kind == activity.BusyKindLock:
+		s.resolvePreempt(PreemptRefused{use.Text})
 		return w.work.nextCheckDelay()
 	case asked:
 		w.preempt(ctx, began.Add(-contract.MinIdleBeforePreempt))
@@ -94,9 +94,9 @@ func (w *idleWatcher) preempt(ctx context.Context, unusedSince time.Time) {
 	switch {
 	case ctx.Err() != nil: // the next state has the answer
 	case s.usedSince(unusedSince):
-		s.resolvePreempt(InUse{cmp.Or(w.work.lastBusyReason().Text, "it has just been used")})
+		s.resolvePreempt(PreemptRefused{cmp.Or(w.work.lastBusyReason().Text, "it has just been used")})
 	default:
-		s.resolvePreempt(Unused{})
+		s.resolvePreempt(PreemptAllowed{})
 	}
 }
 
@@ -119,13 +119,15 @@ func (w *idleWatcher) stayAwake(ctx context.Context, e SleepBlocked) {
 	}
 }
 
-func (g *gate) usedSince(t time.Time) bool {
+func (g *requestGate) usedSince(t time.Time) bool {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	return g.usedSinceLocked(t)
 }
 
-func (g *gate) usedSinceLocked(t time.Time) bool { return len(g.requests) > 0 || g.idleSince.After(t) }
+func (g *requestGate) usedSinceLocked(t time.Time) bool {
+	return len(g.requests) > 0 || g.idleSince.After(t)
+}
 
 // stopServingIfIdle changes to Stopping or Pausing unless the handler has been used since t, and reports whether it has changed.
 func (s *Supervisor) stopServingIfIdle(t time.Time) bool {
@@ -134,7 +136,7 @@ func (s *Supervisor) stopServingIfIdle(t time.Time) bool {
 		to = Pausing
 	}
 	s.mu.Lock()
-	if s.State() == Finishing {
+	if s.State() == FinishingBeforeRestart {
 		s.idleSince = time.Now()
 	}
 	idle := !s.usedSinceLocked(t)
@@ -144,7 +146,7 @@ func (s *Supervisor) stopServingIfIdle(t time.Time) bool {
 	}
 	s.mu.Unlock()
 	if idle {
-		s.report(StateChange{From: Serving, To: to, Cause: ErrIdle})
+		s.reportStateChange(StateChange{From: Serving, To: to, Cause: ErrIdle})
 		s.resolvePreemptFromState()
 	}
 	return idle

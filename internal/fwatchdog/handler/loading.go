@@ -15,11 +15,11 @@ import (
 // 502 until the application behind it listens.
 
 const (
-	// loadingWindow is how long after a start a 503 may mean that. A handler that needs longer needs a ReadyPath.
-	loadingWindow = 30 * time.Second
-	// The pause before a request is repeated doubles from minLoadingPause to maxLoadingPause.
-	minLoadingPause = 10 * time.Millisecond
-	maxLoadingPause = 250 * time.Millisecond
+	// appLoadingWindow is how long after a start a 503 may mean that. A handler that needs longer needs a ReadyPath.
+	appLoadingWindow = 30 * time.Second
+	// The pause before a request is repeated doubles from minLoadingRetryDelay to maxLoadingRetryDelay.
+	minLoadingRetryDelay = 10 * time.Millisecond
+	maxLoadingRetryDelay = 250 * time.Millisecond
 )
 
 func isRepeatable(r *http.Request) bool {
@@ -36,7 +36,7 @@ func (s *Supervisor) usesFrontProxy() bool {
 func (s *Supervisor) serveWhileLoading(until *time.Time, rw Response, r *http.Request, exec, write time.Time) error {
 	repeatable := isRepeatable(r)
 	// The last attempt must have time to pass its 503 on.
-	last := wait.Earlier(*until, wait.Earlier(exec, write)).Add(-2 * maxLoadingPause)
+	last := wait.Earlier(*until, wait.Earlier(exec, write)).Add(-2 * maxLoadingRetryDelay)
 	began, waited := time.Now(), time.Duration(0)
 	accept := func(status int, _ proxy.ResponseHeader) bool {
 		loads := status == http.StatusServiceUnavailable || status == http.StatusBadGateway && s.usesFrontProxy()
@@ -49,12 +49,12 @@ func (s *Supervisor) serveWhileLoading(until *time.Time, rw Response, r *http.Re
 		}
 		return final
 	}
-	for pause := minLoadingPause; ; pause = min(2*pause, maxLoadingPause) {
-		if err := s.cfg.Proxy.ServeIf(rw, r, exec, write, accept); !errors.Is(err, proxy.ErrRejected) {
+	for pause := minLoadingRetryDelay; ; pause = min(2*pause, maxLoadingRetryDelay) {
+		if err := s.cfg.Proxy.ServeIfAccepted(rw, r, exec, write, accept); !errors.Is(err, proxy.ErrRejected) {
 			return err
 		}
-		rw.Progress() // the handler is not silent
-		if err := wait.For(r.Context(), pause); err != nil {
+		rw.RecordProgress() // the handler is not silent
+		if err := wait.Sleep(r.Context(), pause); err != nil {
 			return err
 		}
 		waited = time.Since(began)

@@ -24,7 +24,7 @@ func (s *Supervisor) watchLocks(ctx context.Context) {
 	inodes := s.ownListeners()
 	for began := time.Now(); hasPendingConnections(inodes) && time.Since(began) < workerLoadTime; {
 		s.cfg.Proxy.Reset() // a single worker would wait for a request on the connection of the probe
-		if wait.For(ctx, max(minProbeInterval, time.Since(began)/readyPathIntervalDivisor)) != nil {
+		if wait.Sleep(ctx, max(minProbeInterval, time.Since(began)/readyPathIntervalDivisor)) != nil {
 			break
 		}
 	}
@@ -35,7 +35,7 @@ func (s *Supervisor) watchLocks(ctx context.Context) {
 func hasPendingConnections(inodes []string) (found bool) {
 	note := func(inode uint32, queued bool) { found = found || queued && slices.Contains(inodes, fmt.Sprint(inode)) }
 	kernel := new(sockdiag.Client)
-	_ = kernel.EachTCP(true, func(l *sockdiag.TCP) { note(l.Inode, l.Unread > 0) })
-	_ = kernel.EachUnix(true, func(l sockdiag.Unix) { note(l.Inode, len(l.Queue) > 0) })
+	_ = kernel.EachTCP(true, func(l *sockdiag.TCPSocket) { note(l.Inode, l.Unread > 0) })
+	_ = kernel.EachUnix(true, func(l sockdiag.UnixSocket) { note(l.Inode, len(l.Queue) > 0) })
 	return found
 }

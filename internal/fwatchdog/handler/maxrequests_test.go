@@ -15,7 +15,7 @@ import (
 
 // client sends requests one after the other.
 type client struct {
-	class       admission.Class
+	class       admission.RequestClass
 	from        time.Duration
 	takes, rest time.Duration
 	once        bool
@@ -93,7 +93,7 @@ func TestSlowRequestsHoldOthersBriefly(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			restarts, waited, _ := simulate(t, 8, c.clients...)
-			if waited > overdueAge+contract.MinIdleBeforePreempt+s || c.restarts && restarts < 3 {
+			if waited > overdueRequestAge+contract.MinIdleBeforePreempt+s || c.restarts && restarts < 3 {
 				t.Errorf("%d restarts, and a request has waited for %s", restarts, waited)
 			}
 		})
@@ -114,14 +114,14 @@ func TestServerWithOnlySlowRequestsRestarts(t *testing.T) {
 func TestReconnectingStreamsDoNotUseUpTheNextProcess(t *testing.T) {
 	withRig(t, Config{MaxRequests: 1}, func(t *testing.T, r *rig) {
 		r.pass(Serving)
-		stream := r.request(admission.ClassLimited)
+		stream := r.request(admission.ClassRegular)
 		r.admission.MarkLongLived(&stream.Ticket)
 		<-r.finished
 		r.reportRestart()
 		r.admission.Release(&stream.Ticket)
 		r.resetRequestCount()
 		r.pass(Serving)
-		r.want(nil, r.request(admission.ClassLimited))
+		r.want(nil, r.request(admission.ClassRegular))
 		if state := r.State(); state != Serving {
 			t.Errorf("the state after the reconnect is %s", state)
 		}

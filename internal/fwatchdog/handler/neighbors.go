@@ -22,7 +22,7 @@ const (
 	addressConflictPollInterval = 200 * time.Millisecond
 )
 
-var errUnconfirmed = errors.New("the server at the handler's address may be another program")
+var errListenerUnconfirmed = errors.New("the server at the handler's address may be another program")
 
 // replicaIsolation keeps requests from the servers of other replicas on this machine. It is nil without Config.HasNeighbors.
 type replicaIsolation struct {
@@ -32,7 +32,7 @@ type replicaIsolation struct {
 	confirmed atomic.Bool
 	// fixed is the handler's address if a neighbor may want it too. A neighbor can replace a Unix socket, share a port
 	// through SO_REUSEPORT, or take it while the server restarts.
-	fixed atomic.Pointer[portlock.Watch]
+	fixed atomic.Pointer[portlock.ListenerVerifier]
 }
 
 // newReplicaIsolation also returns nil without a command: such a function is meant to use another's server.
@@ -45,8 +45,8 @@ func newReplicaIsolation(cfg *Config) *replicaIsolation {
 	return n
 }
 
-// reserve claims the handler's address before its start, if that is known. The error wraps portlock.ErrTaken.
-func (n *replicaIsolation) reserve(ctx context.Context) error {
+// reserveAddress claims the handler's address before its start, if that is known. The error wraps portlock.ErrTaken.
+func (n *replicaIsolation) reserveAddress(ctx context.Context) error {
 	if n == nil || n.cfg.FindPort && n.cfg.OnlyPort == 0 {
 		return nil
 	}
@@ -71,7 +71,7 @@ func (n *replicaIsolation) confirmOwnListener(ctx context.Context) error {
 		return nil
 	}
 	n.confirmed.Store(false)
-	if err := n.cfg.Proxy.Check(ctx); err != nil {
+	if err := n.cfg.Proxy.CheckListening(ctx); err != nil {
 		return fmt.Errorf("%w: %v", proxy.ErrUnreachable, err)
 	}
 	network, address := n.cfg.Proxy.Address()
@@ -79,30 +79,30 @@ func (n *replicaIsolation) confirmOwnListener(ctx context.Context) error {
 	if err := n.claim.Lock(resolved); err != nil {
 		return addressTakenError(address)
 	}
-	watch := &portlock.Watch{Address: resolved}
+	watch := &portlock.ListenerVerifier{Address: resolved}
 	_, waited, err := n.awaitAddressFree(ctx, watch)
 	if err != nil {
 		return err
 	}
 	if waited {
-		return errUnconfirmed // the handler itself may not listen yet
+		return errListenerUnconfirmed // the handler itself may not listen yet
 	}
-	if n.isFixed(address) {
+	if n.isFixedAddress(address) {
 		n.fixed.Store(watch)
 	}
 	n.confirmed.Store(true)
 	return nil
 }
 
-// isFixed is false for a port that weir has chosen for this replica alone.
-func (n *replicaIsolation) isFixed(address string) bool {
-	return n.cfg.OnlyPort != 0 || !strings.HasSuffix(address, ":"+settings.Environ(n.cfg.Environ)["PORT"])
+// isFixedAddress is false for a port that weir has chosen for this replica alone.
+func (n *replicaIsolation) isFixedAddress(address string) bool {
+	return n.cfg.OnlyPort != 0 || !strings.HasSuffix(address, ":"+settings.ParseEnviron(n.cfg.Environ)["PORT"])
 }
 
 // verifyListener is proxy.Proxy.Vet.
 func (n *replicaIsolation) verifyListener(ctx context.Context) (holds func() bool, err error) {
 	if !n.confirmed.Load() {
-		return nil, errUnconfirmed
+		return nil, errListenerUnconfirmed
 	}
 	if watch := n.fixed.Load(); watch != nil {
 		holds, _, err = n.awaitAddressFree(ctx, watch)
@@ -111,7 +111,7 @@ func (n *replicaIsolation) verifyListener(ctx context.Context) (holds func() boo
 }
 
 // awaitAddressFree is watch.Check that waits until no neighbor listens.
-func (n *replicaIsolation) awaitAddressFree(ctx context.Context, watch *portlock.Watch) (holds func() bool, waited bool, err error) {
+func (n *replicaIsolation) awaitAddressFree(ctx context.Context, watch *portlock.ListenerVerifier) (holds func() bool, waited bool, err error) {
 	for deadline := time.Now().Add(addressConflictTimeout); ; waited = true {
 		holds, err = watch.Check()
 		if err == nil {
@@ -121,7 +121,7 @@ func (n *replicaIsolation) awaitAddressFree(ctx context.Context, watch *portlock
 			_, address := n.cfg.Proxy.Address()
 			return nil, true, addressTakenError(address)
 		}
-		if err := wait.For(ctx, addressConflictPollInterval); err != nil {
+		if err := wait.Sleep(ctx, addressConflictPollInterval); err != nil {
 			return nil, true, err
 		}
 	}

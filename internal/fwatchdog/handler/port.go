@@ -14,7 +14,7 @@ import (
 
 // handlerPorts are above the ephemeral range of Linux (32768 to 60999). Below it are the ports that programs have by
 // default, and the handler may start such a program.
-var handlerPorts = portlock.NewPorts(62000, 65535, 1)
+var handlerPorts = portlock.NewPortPool(62000, 65535, 1)
 
 // portForHandler returns the value of PORT for the next start.
 func (s *Supervisor) portForHandler() (uint16, error) {
@@ -23,7 +23,7 @@ func (s *Supervisor) portForHandler() (uint16, error) {
 	if s.cfg.OnlyPort != 0 {
 		return s.cfg.OnlyPort, nil
 	}
-	given, err := strconv.ParseUint(settings.Environ(s.cfg.Environ)["PORT"], 10, 16)
+	given, err := strconv.ParseUint(settings.ParseEnviron(s.cfg.Environ)["PORT"], 10, 16)
 	if err == nil && given != 0 && !slices.Contains(s.ownPorts, int(given)) {
 		if port, err := tryPort(given); err == nil {
 			return port, nil
@@ -36,9 +36,9 @@ func (s *Supervisor) portForHandler() (uint16, error) {
 	return uint16(s.port.Number), nil
 }
 
-// findNamedPort sets the address at which the handler listens on Config.NamedPort, such as ::1 or that of the container.
+// findConfiguredPortAddress sets the address at which the handler listens on Config.NamedPort, such as ::1 or that of the container.
 // Until one is seen, it is 127.0.0.1: the listener may be hidden, or belong to a process that the command only controls.
-func (s *Supervisor) findNamedPort() {
+func (s *Supervisor) findConfiguredPortAddress() {
 	found := slices.DeleteFunc(s.launch.scanner.Scan(s.launch.Pid(), s.cfg.OwnsProcess), func(a netip.AddrPort) bool { return a.Port() != s.cfg.NamedPort })
 	address := netip.AddrPortFrom(proctable.Loopback4, s.cfg.NamedPort)
 	if len(found) > 0 {

@@ -24,7 +24,7 @@ func (s *Supervisor) IdleTimeout() time.Duration {
 	return cmp.Or(time.Duration(s.idleTime.Load()), s.cfg.IdleTimeout)
 }
 
-func (s *Supervisor) busyWithin() time.Duration {
+func (s *Supervisor) idleStopTimeout() time.Duration {
 	return cmp.Or(time.Duration(s.idleTime.Load()), s.cfg.BusyWithin)
 }
 
@@ -44,8 +44,8 @@ type preemptRequest struct {
 	standing Event
 }
 
-// Preempt checks the handler as if its idle time was contract.MinIdleBeforePreempt, and returns at once. The answer is InUse,
-// Unused, Hibernation, StillHibernates or HibernationRefused. All calls before an answer share that answer.
+// Preempt checks the handler as if its idle time was contract.MinIdleBeforePreempt, and returns at once. The answer is PreemptRefused,
+// Unused, Hibernation, AlreadyHibernated or HibernationRefused. All calls before an answer share that answer.
 func (s *Supervisor) Preempt() {
 	s.question.mu.Lock()
 	s.question.open = true
@@ -75,13 +75,13 @@ func (s *Supervisor) resolvePreemptFromState() {
 	case state.Paused():
 		s.resolvePreemptLocked(q.standing)
 	case state == Exited:
-		s.resolvePreemptLocked(Unused{})
-	case state == Finishing:
-		s.resolvePreemptLocked(InUse{"it is about to restart"})
-	case state == Starting, s.current().wanted.Err() != nil:
-		s.resolvePreemptLocked(InUse{"it is starting"})
+		s.resolvePreemptLocked(PreemptAllowed{})
+	case state == FinishingBeforeRestart:
+		s.resolvePreemptLocked(PreemptRefused{"it is about to restart"})
+	case state == Starting, s.currentStartAttempt().wanted.Err() != nil:
+		s.resolvePreemptLocked(PreemptRefused{"it is starting"})
 	default:
-		s.resolvePreemptLocked(Unused{})
+		s.resolvePreemptLocked(PreemptAllowed{})
 	}
 }
 

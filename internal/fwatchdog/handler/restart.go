@@ -26,9 +26,9 @@ const (
 )
 
 var (
-	errOverdue  = errors.New("a request takes long, and would hold all others")
-	errDraining = errors.New("fwatchdog is shutting down")
-	errDeferred = errors.New("other replicas restart")
+	errRequestOverdue  = errors.New("a request takes long, and would hold all others")
+	errDraining        = errors.New("fwatchdog is shutting down")
+	errRestartDeferred = errors.New("other replicas restart")
 )
 
 // watchRequestCount closes finished when a handler in the state Finishing may be stopped. No request can reach it by then.
@@ -40,7 +40,7 @@ func (s *Supervisor) watchRequestCount(ctx context.Context, work *activityWatche
 		case <-ctx.Done():
 			return
 		}
-		if s.State() != Finishing { // the signal was for an earlier process
+		if s.State() != FinishingBeforeRestart { // the signal was for an earlier process
 			continue
 		}
 		s.resolvePreemptFromState()
@@ -55,7 +55,7 @@ func (s *Supervisor) watchRequestCount(ctx context.Context, work *activityWatche
 			return
 		}
 		s.postponeRestart(err)
-		if !reported && err != errDraining && err != errDeferred {
+		if !reported && err != errDraining && err != errRestartDeferred {
 			reported = true
 			s.cfg.OnEvent(RestartPostponed{err})
 		}
@@ -68,17 +68,17 @@ func (s *Supervisor) awaitWorkFinished(ctx context.Context, work *activityWatche
 		return err
 	}
 	if !s.cfg.MeasureWork {
-		return s.awaitJobs(ctx, contract.MinIdleBeforePreempt)
+		return s.awaitRequestsFinished(ctx, contract.MinIdleBeforePreempt)
 	}
 	var deadline time.Time
 	for {
-		if err := s.awaitJobs(ctx, contract.MinIdleBeforePreempt-minIdleBeforeSleep); err != nil {
+		if err := s.awaitRequestsFinished(ctx, contract.MinIdleBeforePreempt-minIdleBeforeSleep); err != nil {
 			return err
 		}
 		deadline = wait.Earlier(deadline, time.Now().Add(restartBackgroundTimeout))
 		use := work.measure(ctx, minIdleBeforeSleep)
 		if use.Kind == "" {
-			return s.awaitJobs(ctx, contract.MinIdleBeforePreempt)
+			return s.awaitRequestsFinished(ctx, contract.MinIdleBeforePreempt)
 		}
 		if time.Now().After(deadline) {
 			return fmt.Errorf("%s (to restart it regardless, set %s=false)", use.Text, contract.SettingName("awake_while_busy"))
@@ -87,24 +87,24 @@ func (s *Supervisor) awaitWorkFinished(ctx context.Context, work *activityWatche
 	}
 }
 
-// awaitJobs returns nil when no job runs, and none has written for the time quiet.
-func (s *Supervisor) awaitJobs(ctx context.Context, quiet time.Duration) error {
+// awaitRequestsFinished returns nil when no job runs, and none has written for the time quiet.
+func (s *Supervisor) awaitRequestsFinished(ctx context.Context, quiet time.Duration) error {
 	for {
 		s.mu.Lock()
-		l, overdue, deferred := &s.jobs, s.hasOverdueJob(), s.defersRestart()
+		l, overdue, deferred := &s.jobs, s.hasOverdueRequest(), s.defersRestart()
 		done := len(l.running) == 0 && time.Since(l.lastWrite) >= quiet && (l.streams == 0 || time.Since(s.entered) >= restartStreamTimeout)
 		s.mu.Unlock()
 		switch {
 		case s.cfg.Draining():
 			return errDraining
 		case deferred:
-			return errDeferred
+			return errRestartDeferred
 		case overdue:
-			return errOverdue
+			return errRequestOverdue
 		case done:
 			return nil
 		}
-		if err := wait.For(ctx, finishPollInterval); err != nil {
+		if err := wait.Sleep(ctx, finishPollInterval); err != nil {
 			return err
 		}
 	}
@@ -118,8 +118,8 @@ func (s *Supervisor) admitLightRequests(ctx context.Context) {
 		s.jobs.lightPasses = passes
 	}
 	set(true)
-	s.fail(s.current(), nil) // the waiting requests ask again
-	_ = wait.For(ctx, finalMeasurePeriod)
+	s.failStartAttempt(s.currentStartAttempt(), nil) // the waiting requests ask again
+	_ = wait.Sleep(ctx, preSleepMeasurePeriod)
 	set(false)
 }
 
@@ -128,7 +128,7 @@ func (s *Supervisor) postponeRestart(cause error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.jobs.retry = time.Now().Add(max(minRestartRetryDelay, restartRetryFactor*time.Since(s.entered)))
-	if cause != errOverdue {
+	if cause != errRequestOverdue {
 		s.jobs.retryIdle = s.jobs.retry
 	}
 	s.setStateLocked(Serving)
@@ -147,7 +147,7 @@ func (s *Supervisor) stopForRestart(ctx context.Context) {
 func (s *Supervisor) reportRestart() {
 	s.mu.Lock()
 	s.jobs.cutStreams = s.jobs.streams
-	e := Restart{Requests: s.jobs.count, Streams: s.jobs.streams}
+	e := RestartEvent{Requests: s.jobs.count, Streams: s.jobs.streams}
 	s.mu.Unlock()
 	s.cfg.OnEvent(e)
 }

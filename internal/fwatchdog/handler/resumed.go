@@ -17,9 +17,9 @@ import (
 // heard from, and a reloader restarts the server for a file that has changed.
 
 const (
-	// That moment lasts for resumeChecks times resumeInterval. puma looks at its workers every five seconds.
-	resumeChecks   = 4
-	resumeInterval = 1500 * time.Millisecond
+	// That moment lasts for postResumeCheckCount times postResumeCheckInterval. puma looks at its workers every five seconds.
+	postResumeCheckCount    = 4
+	postResumeCheckInterval = 1500 * time.Millisecond
 	// relistenTimeout is how long a request that has broken then waits for the server to listen again.
 	relistenTimeout = 20 * time.Second
 	// maxResendAttempts limits how often it is sent, because it may be the cause.
@@ -32,8 +32,8 @@ var ErrRetryAfterRestart = errors.New("the handler is being started again")
 // watchAfterResume reports which of the processes end right after their hibernation.
 func (s *Supervisor) watchAfterResume(ctx context.Context, processes []proctable.Process) {
 	defer s.resumed.Store(nil)
-	for range resumeChecks {
-		if wait.For(ctx, resumeInterval) != nil && s.State() != Pausing || s.cfg.Draining() {
+	for range postResumeCheckCount {
+		if wait.Sleep(ctx, postResumeCheckInterval) != nil && s.State() != Pausing || s.cfg.Draining() {
 			return
 		}
 		var ended []string
@@ -56,20 +56,20 @@ func (s *Supervisor) watchAfterResume(ctx context.Context, processes []proctable
 
 // sendAfterResume is send for a request that may be repeated if it gets no response.
 func (s *Supervisor) sendAfterResume(rw Response, r *http.Request, exec, write time.Time) error {
-	last := wait.Earlier(time.Now().Add(relistenTimeout), wait.Earlier(exec, write)).Add(-2 * maxLoadingPause)
+	last := wait.Earlier(time.Now().Add(relistenTimeout), wait.Earlier(exec, write)).Add(-2 * maxLoadingRetryDelay)
 	breaks := 0
-	for pause := minLoadingPause; ; pause = min(2*pause, maxLoadingPause) {
-		err := s.send(rw, r, exec, write)
+	for pause := minLoadingRetryDelay; ; pause = min(2*pause, maxLoadingRetryDelay) {
+		err := s.proxyRequest(rw, r, exec, write)
 		if errors.Is(err, proxy.ErrBadResponse) {
 			breaks++
-			pause = maxLoadingPause // the port of a server that exits stays open for a moment
+			pause = maxLoadingRetryDelay // the port of a server that exits stays open for a moment
 		} else if !errors.Is(err, proxy.ErrUnreachable) {
 			return err
 		}
 		if rw.ResponseStarted() || breaks == maxResendAttempts || time.Now().After(last) {
 			return err
 		}
-		if wait.For(r.Context(), pause) != nil || s.cfg.Draining() {
+		if wait.Sleep(r.Context(), pause) != nil || s.cfg.Draining() {
 			return err
 		}
 		if s.BlocksRequests() {

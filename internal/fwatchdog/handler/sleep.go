@@ -28,14 +28,14 @@ const (
 	readyPathIntervalDivisor = 100
 	// probeGrace is how long the stop waits for health checks and scrapes that are in the handler.
 	probeGrace = time.Second
-	// recheckInterval is the interval of checks of a handler that may not sleep yet.
-	recheckInterval = 500 * time.Millisecond
-	// minBusyPause keeps a very short timeout from causing a busy loop during a long request.
-	minBusyPause = 10 * time.Millisecond
-	// The pause after a failed start doubles from minRetryPause to maxRetryPause. Requests wait through it,
+	// idleRecheckInterval is the interval of checks of a handler that may not sleep yet.
+	idleRecheckInterval = 500 * time.Millisecond
+	// minIdleCheckInterval keeps a very short timeout from causing a busy loop during a long request.
+	minIdleCheckInterval = 10 * time.Millisecond
+	// The pause after a failed start doubles from minWakeRetryDelay to maxWakeRetryDelay. Requests wait through it,
 	// so it stays far below their timeout.
-	minRetryPause = 250 * time.Millisecond
-	maxRetryPause = 4 * time.Second
+	minWakeRetryDelay = 250 * time.Millisecond
+	maxWakeRetryDelay = 4 * time.Second
 	// A start is given up when requests stop waiting for it, or after fallbackWakeTimeout if they never do, but
 	// not before startTimeoutFactor times the longest start so far.
 	fallbackWakeTimeout = 10 * time.Minute
@@ -72,7 +72,7 @@ func (s *Supervisor) probeReadyPath(ctx context.Context) (status int, ok bool) {
 }
 
 func (s *Supervisor) awaitProbes(ctx context.Context) {
-	for s.probeInProgress() && time.Since(s.since) < probeGrace && wait.For(ctx, time.Millisecond) == nil {
+	for s.probeInProgress() && time.Since(s.since) < probeGrace && wait.Sleep(ctx, time.Millisecond) == nil {
 	}
 }
 
@@ -87,11 +87,11 @@ func (s *Supervisor) stopGracefully(ctx context.Context) {
 	s.awaitProbes(ctx)
 	s.history.recordPorts(s.launch.finder)
 	s.history.pause, s.history.crashed = 0, false
-	s.removeHandler(ctx, s.cfg.IdleGrace)
+	s.stopAndCleanUp(ctx, s.cfg.IdleGrace)
 }
 
-// removeHandler stops the handler's processes, and removes what would be in the way of the next ones.
-func (s *Supervisor) removeHandler(ctx context.Context, grace time.Duration) {
+// stopAndCleanUp stops the handler's processes, and removes what would be in the way of the next ones.
+func (s *Supervisor) stopAndCleanUp(ctx context.Context, grace time.Duration) {
 	s.cfg.Proxy.Reset() // many servers wait for idle connections before they exit
 	s.stopProcesses(grace)
 	s.cfg.Proxy.Reset()
@@ -100,7 +100,7 @@ func (s *Supervisor) removeHandler(ctx context.Context, grace time.Duration) {
 	}
 	// Most servers leave their socket file behind, and cannot bind while it exists.
 	if network, path := s.cfg.Proxy.Address(); network == "unix" {
-		if info, err := os.Lstat(path); err == nil && info.Mode().Type() == fs.ModeSocket && errors.Is(s.cfg.Proxy.Check(ctx), syscall.ECONNREFUSED) {
+		if info, err := os.Lstat(path); err == nil && info.Mode().Type() == fs.ModeSocket && errors.Is(s.cfg.Proxy.CheckListening(ctx), syscall.ECONNREFUSED) {
 			_ = os.Remove(path) // if this fails, the handler reports it
 		}
 	}
@@ -119,7 +119,7 @@ func (s *Supervisor) wakeForRequests(ctx context.Context) error {
 		switch {
 		case s.State() == Stopping: // see stopForRestart and stopAfterFault
 			s.changeState(StateChange{To: Waking, Cause: s.history.restartCause})
-			s.stalls.run(true) // wake has a limit of its own
+			s.stalls.setRunning(true) // wake has a limit of its own
 		case s.awaitStartAdmission(ctx):
 			s.changeState(StateChange{To: Waking})
 		default:
@@ -142,31 +142,31 @@ func (s *Supervisor) wakeForRequests(ctx context.Context) error {
 		if !errors.Is(err, portlock.ErrTaken) {
 			err = fmt.Errorf("%v%s", err, s.blockedPortHint())
 		}
-		s.failWake(ctx, s.current(), err)
+		s.failWake(ctx, s.currentStartAttempt(), err)
 	}
 }
 
 // failWake fails the requests of a, and returns in the state Asleep when the next start may begin.
 func (s *Supervisor) failWake(ctx context.Context, a *startAttempt, cause error) {
-	s.history.pause = min(max(2*s.history.pause, minRetryPause), maxRetryPause)
+	s.history.pause = min(max(2*s.history.pause, minWakeRetryDelay), maxWakeRetryDelay)
 	cause = fmt.Errorf("%w: %v", ErrWakeFailed, cause)
 	s.recordFailure(cause)
 	s.changeState(StateChange{To: Stopping, Cause: cause, Pause: s.history.pause})
-	s.fail(a, cause)
+	s.failStartAttempt(a, cause)
 	if s.history.crashed {
-		s.removeHandler(ctx, s.cfg.FaultGrace)
+		s.stopAndCleanUp(ctx, s.cfg.FaultGrace)
 	} else {
-		s.removeHandler(ctx, s.cfg.IdleGrace)
+		s.stopAndCleanUp(ctx, s.cfg.IdleGrace)
 	}
 	s.changeState(StateChange{To: Asleep, Cause: cause})
-	_ = wait.For(ctx, s.history.pause) // the caller checks ctx
+	_ = wait.Sleep(ctx, s.history.pause) // the caller checks ctx
 }
 
 // blockedPortHint returns an addition to the reason of a failed start if no server can listen at the
 // handler's last address, and otherwise "".
 func (s *Supervisor) blockedPortHint() string {
 	network, address := s.cfg.Proxy.Address()
-	if network == "unix" || s.cfg.FindPort && s.history.port == 0 || s.cfg.Reaper.Running() {
+	if network == "unix" || s.cfg.FindPort && s.history.port == 0 || s.cfg.Reaper.AnyRunning() {
 		return "" // the port in PORT was free, or the handler itself may have the port
 	}
 	l, err := net.Listen(network, address)
@@ -202,7 +202,7 @@ func (s *Supervisor) awaitReadyPath(ctx context.Context) error {
 		if _, ok := s.probeReadyPath(ctx); ok {
 			return nil
 		}
-		if err := cmp.Or(s.exitedEarly(), wait.For(ctx, max(wakeProbeInterval, time.Since(s.since)/readyPathIntervalDivisor))); err != nil {
+		if err := cmp.Or(s.exitedEarly(), wait.Sleep(ctx, max(wakeProbeInterval, time.Since(s.since)/readyPathIntervalDivisor))); err != nil {
 			return err
 		}
 		s.findPort(ctx)
@@ -211,7 +211,7 @@ func (s *Supervisor) awaitReadyPath(ctx context.Context) error {
 
 // recordPorts remembers the choice of f, which may be nil, unless the server's port may be another one.
 func (h *startHistory) recordPorts(f *portFinder) {
-	if f == nil || f.closed() || f.chosen.random && slices.ContainsFunc(f.sorted(), func(p *handlerPort) bool { return p.kind == portUnresponsive || f.chosen.isDescendantOf(p) }) {
+	if f == nil || f.chosenPortClosed() || f.chosen.random && slices.ContainsFunc(f.sorted(), func(p *handlerPort) bool { return p.kind == portUnresponsive || f.chosen.isDescendantOf(p) }) {
 		return
 	}
 	h.fixed = !f.chosen.random

@@ -10,7 +10,7 @@ import (
 func (s *Supervisor) StalledTime() time.Duration { return s.stalls.total() }
 
 // Restarting reports whether requests wait because of Config.MaxRequests, a Crash, or a handler that is Stuck.
-func (s *Supervisor) Restarting() bool { return s != nil && s.restarts.runs() }
+func (s *Supervisor) Restarting() bool { return s != nil && s.restarts.isRunning() }
 
 // RestartTime returns the total time of Restarting.
 func (s *Supervisor) RestartTime() time.Duration { return s.restarts.total() }
@@ -22,7 +22,7 @@ type stopwatch struct {
 	since time.Time // zero while it does not run
 }
 
-func (w *stopwatch) run(on bool) {
+func (w *stopwatch) setRunning(on bool) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	w.past, w.since = w.totalLocked(), (time.Time{})
@@ -31,7 +31,7 @@ func (w *stopwatch) run(on bool) {
 	}
 }
 
-func (w *stopwatch) runs() bool {
+func (w *stopwatch) isRunning() bool {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	return !w.since.IsZero()

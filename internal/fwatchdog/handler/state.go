@@ -26,19 +26,19 @@ type State int32
 const (
 	Starting State = iota // the first start, until the handler accepts connections
 	Serving
-	Stopping   // its processes have been told to exit
-	Asleep     // no process runs; the next request starts one, or the retry after a failure
-	Waking     // a later start, until the handler is ready
-	Exited     // for good: requests fail
-	Hibernated // its processes are held without their memory, or on their way back
-	Pausing    // on its way to Hibernated, which may still be refused or called off
-	Finishing  // it completes its work before a restart; no StateChange reports the way here or back
+	Stopping               // its processes have been told to exit
+	Asleep                 // no process runs; the next request starts one, or the retry after a failure
+	Waking                 // a later start, until the handler is ready
+	Exited                 // for good: requests fail
+	Hibernated             // its processes are held without their memory, or on their way back
+	Pausing                // on its way to Hibernated, which may still be refused or called off
+	FinishingBeforeRestart // it completes its work before a restart; no StateChange reports the way here or back
 )
 
 func (s State) String() string {
 	return [...]string{
 		Starting: "starting", Serving: "serving", Stopping: "stopping", Asleep: "asleep", Waking: "waking",
-		Exited: "exited", Hibernated: "hibernated", Pausing: "pausing", Finishing: "finishing",
+		Exited: "exited", Hibernated: "hibernated", Pausing: "pausing", FinishingBeforeRestart: "finishing",
 	}[s]
 }
 
@@ -53,8 +53,8 @@ var (
 	ErrIdle = errors.New("idle")
 	// ErrMaxRequests is the cause of Stopping and Waking in a Restart.
 	ErrMaxRequests = errors.New("handler_max_requests reached")
-	// ErrHibernatedLong means that the handler has hibernated for Config.HibernateTimeout.
-	ErrHibernatedLong = errors.New("hibernated for long")
+	// ErrHibernateTimeout means that the handler has hibernated for Config.HibernateTimeout.
+	ErrHibernateTimeout = errors.New("hibernated for long")
 	// ErrEndedAtWake means that a hibernated handler has not survived what it found at its wake-up, such as a closed connection.
 	ErrEndedAtWake = errors.New("the handler has ended right after its hibernation")
 	// ErrWakeFailed is also the error of the requests that have waited for the start.
@@ -79,22 +79,22 @@ func (PortAmbiguous) event()        {}
 func (StartSlow) event()            {}
 func (NoPortChosen) event()         {}
 func (HandlerKilled) event()        {}
-func (Busy) event()                 {}
+func (BusyEvent) event()            {}
 func (SleepBlocked) event()         {}
-func (Hibernation) event()          {}
-func (Resumption) event()           {}
+func (HibernatedEvent) event()      {}
+func (ResumedEvent) event()         {}
 func (HibernationRefused) event()   {}
 func (ProcessesLost) event()        {}
-func (InUse) event()                {}
-func (Unused) event()               {}
-func (StillHibernates) event()      {}
-func (Restart) event()              {}
+func (PreemptRefused) event()       {}
+func (PreemptAllowed) event()       {}
+func (AlreadyHibernated) event()    {}
+func (RestartEvent) event()         {}
 func (RestartPostponed) event()     {}
 func (RestartDeferred) event()      {}
 func (RestartSlow) event()          {}
 func (OutOfMemory) event()          {}
-func (Crash) event()                {}
-func (Stuck) event()                {}
+func (CrashEvent) event()           {}
+func (StuckEvent) event()           {}
 func (BackgroundStart) event()      {}
 func (BackgroundStartEnded) event() {}
 
@@ -103,7 +103,7 @@ type StateChange struct {
 	From, To State
 	Took     time.Duration // the time in From
 	// Cause is ErrIdle or wraps ErrWakeFailed for Stopping and Asleep, and is the reason for Exited. From a pause,
-	// it may also be ErrHibernatedLong or ErrEndedAtWake, or wrap hibernate.ErrKilled. It is nil after Supervisor.Stop.
+	// it may also be ErrHibernateTimeout or ErrEndedAtWake, or wrap hibernate.ErrKilled. It is nil after Supervisor.Stop.
 	Cause error
 	Idle  time.Duration // with ErrIdle, for how long the handler has been idle
 	Pause time.Duration // the least time until the next start
@@ -136,8 +136,8 @@ type NoPortChosen struct{}
 // HandlerKilled reports that the stop signal has not ended the handler in time.
 type HandlerKilled struct{ Grace time.Duration }
 
-// Busy reports that the handler's Use has another kind, or has become Overdue. Use is zero when the work has ended.
-type Busy struct {
+// BusyEvent reports that the handler's Use has another kind, or has become Overdue. Use is zero when the work has ended.
+type BusyEvent struct {
 	activity.BusyReason
 	Since   time.Time // when a request last began or ended
 	Overdue bool      // Since was at least Config.BusyWithin ago
@@ -149,16 +149,16 @@ type SleepBlocked struct {
 	Error  bool // nothing but the user will change that
 }
 
-// Hibernation reports that the handler's memory has been freed.
-type Hibernation struct {
+// HibernatedEvent reports that the handler's memory has been freed.
+type HibernatedEvent struct {
 	Idle  time.Duration // before the hibernation
 	Freed int64         // bytes
 	Total int64         // the bytes that the handler had
 	Took  time.Duration
 }
 
-// Resumption reports that a hibernated handler runs again. Reason can follow "for".
-type Resumption struct {
+// ResumedEvent reports that a hibernated handler runs again. Reason can follow "for".
+type ResumedEvent struct {
 	Reason string
 	Took   time.Duration
 }
@@ -166,17 +166,17 @@ type Resumption struct {
 // ProcessesLost names processes that have ended right after a Resumption.
 type ProcessesLost struct{ Processes []string }
 
-// InUse answers Preempt: the handler stays. Reason can follow "because".
-type InUse struct{ Reason string }
+// PreemptRefused answers Preempt: the handler stays. Reason can follow "because".
+type PreemptRefused struct{ Reason string }
 
-// Unused answers Preempt: the handler may be stopped.
-type Unused struct{}
+// PreemptAllowed answers Preempt: the handler may be stopped.
+type PreemptAllowed struct{}
 
-// StillHibernates answers Preempt after a Hibernation.
-type StillHibernates struct{}
+// AlreadyHibernated answers Preempt after a Hibernation.
+type AlreadyHibernated struct{}
 
-// Restart precedes the restart of a handler that has received Requests. It ends the Streams.
-type Restart struct{ Requests, Streams int }
+// RestartEvent precedes the restart of a handler that has received Requests. It ends the Streams.
+type RestartEvent struct{ Requests, Streams int }
 
 // RestartPostponed reports the first time that a Restart has to wait. Reason can follow "because".
 type RestartPostponed struct{ Reason error }
@@ -187,14 +187,14 @@ type RestartDeferred struct{}
 // RestartSlow reports that a Restart has held requests for that long, and still waits for the handler's work.
 type RestartSlow struct{ For time.Duration }
 
-// Crash reports that a handler in the state Serving has exited by itself. It precedes the StateChange.
-type Crash struct {
+// CrashEvent reports that a handler in the state Serving has exited by itself. It precedes the StateChange.
+type CrashEvent struct {
 	Exit     *ExitError
 	Restarts bool // otherwise Exited follows
 }
 
-// Stuck precedes the restart of a handler for Config.Stuck.
-type Stuck struct{}
+// StuckEvent precedes the restart of a handler for Config.Stuck.
+type StuckEvent struct{}
 
 // OutOfMemory precedes the state Exited if the kernel has killed the handler for lack of memory.
 type OutOfMemory struct{}

@@ -142,5 +142,5 @@ func TestLastOutputIsCopiedBeforeTheEnd(t *testing.T) {
 type recorder struct{ *httptest.ResponseRecorder }
 
 func (r recorder) ResponseStarted() bool       { return r.Body.Len() > 0 }
-func (recorder) Progress()                     {}
+func (recorder) RecordProgress()               {}
 func (recorder) RecordStartWait(time.Duration) {}

@@ -12,7 +12,7 @@ import (
 
 // hasWaitingClient reports whether a connection would wake the handler at once.
 func (s *Supervisor) hasWaitingClient() bool {
-	return s.wakeWatcher.HasWaitingClient() || s.cfg.Proxy.Identifying()
+	return s.wakeWatcher.HasWaitingClient() || s.cfg.Proxy.IsIdentifyingServer()
 }
 
 // awaitWakeReason returns when a hibernated handler must run. After an error, it runs only to be stopped.
@@ -22,7 +22,7 @@ func (s *Supervisor) awaitWakeReason(wanted context.Context, image *hibernate.Im
 	for {
 		knock, err := s.wakeWatcher.Wait(wanted.Done(), tick.C)
 		switch {
-		case s.current().wanted.Err() != nil:
+		case s.currentStartAttempt().wanted.Err() != nil:
 			return "a request", nil
 		case wanted.Err() != nil || s.cfg.Draining():
 			return "the shutdown", nil
@@ -33,7 +33,7 @@ func (s *Supervisor) awaitWakeReason(wanted context.Context, image *hibernate.Im
 		case image.NeedsWake():
 			return "a signal", nil
 		case s.cfg.HibernateTimeout > 0 && time.Since(s.since) >= s.cfg.HibernateTimeout:
-			return "its stop", ErrHibernatedLong
+			return "its stop", ErrHibernateTimeout
 		}
 	}
 }

@@ -14,7 +14,7 @@ import (
 // DenyIOUring makes the kernel look like one without io_uring to this process and to all that it starts from now on.
 // It also sets no_new_privs, without which only root may do that. Neither can be undone. Call it before any Start.
 //
-// The filter covers this process too, because checkWorker refuses a thread with other filters than its own.
+// The filter covers this process too, because checkSyscallThread refuses a thread with other filters than its own.
 func DenyIOUring() error {
 	// The call has the same number for 32-bit programs, so the architecture need not be checked.
 	filter := []unix.SockFilter{

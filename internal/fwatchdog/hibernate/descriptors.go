@@ -14,8 +14,8 @@ import (
 	"github.com/weir-run/weir/internal/host/proctable"
 )
 
-// descriptors returns the links in /proc for the open files of the threads, which may each have their own.
-func descriptors(threads []int) (links []string, err error) {
+// descriptorLinks returns the links in /proc for the open files of the threads, which may each have their own.
+func descriptorLinks(threads []int) (links []string, err error) {
 	var last []os.DirEntry
 	for _, tid := range threads {
 		entries, err := os.ReadDir(proctable.ProcPath(tid, "fd"))
@@ -32,12 +32,12 @@ func descriptors(threads []int) (links []string, err error) {
 	return links, nil
 }
 
-// harmlessFiles are the kinds of files without a name that never refer to a process's memory. Others are
+// safeAnonInodes are the kinds of files without a name that never refer to a process's memory. Others are
 // io_uring, userfaultfd, KVM, perf events and the buffers of GPUs.
-var harmlessFiles = []string{"[eventpoll]", "[eventfd]", "[signalfd]", "[timerfd]", "[pidfd]", "[fanotify]", "inotify"}
+var safeAnonInodes = []string{"[eventpoll]", "[eventfd]", "[signalfd]", "[timerfd]", "[pidfd]", "[fanotify]", "inotify"}
 
-// harmlessDevices are the major numbers of /dev/null and its kin, and of terminals.
-var harmlessDevices = []uint32{1, 4, 5, 136}
+// safeDeviceMajors are the major numbers of /dev/null and its kin, and of terminals.
+var safeDeviceMajors = []uint32{1, 4, 5, 136}
 
 var errUnknownDescriptor = errors.New("has a descriptor that cannot be examined")
 
@@ -50,7 +50,7 @@ func checkDescriptor(link string) error {
 		return ErrIOUring
 	}
 	kind, unnamed := strings.CutPrefix(target, "anon_inode:")
-	if unnamed && !slices.Contains(harmlessFiles, kind) {
+	if unnamed && !slices.Contains(safeAnonInodes, kind) {
 		return fmt.Errorf("uses %s, with which the kernel can reach its memory", strings.Trim(kind, "[]"))
 	}
 	var file unix.Statx_t
@@ -59,7 +59,7 @@ func checkDescriptor(link string) error {
 	}
 	switch file.Mode & unix.S_IFMT {
 	case unix.S_IFCHR:
-		if !slices.Contains(harmlessDevices, file.Rdev_major) {
+		if !slices.Contains(safeDeviceMajors, file.Rdev_major) {
 			return fmt.Errorf("uses the device %q", target)
 		}
 	case unix.S_IFSOCK:

@@ -11,16 +11,16 @@ import (
 // With transparent huge pages, the kernel answers a write to one page by filling the whole block around it. So they
 // are off for a process until its scattered pages are back. Its full blocks come last, and can be huge pages again.
 
-// blockSize is the size of the largest transparent huge page: what one page of 8-byte entries maps.
-var blockSize = uint64(os.Getpagesize() / 8 * os.Getpagesize())
+// hugePageSize is the size of the largest transparent huge page: what one page of 8-byte entries maps.
+var hugePageSize = uint64(os.Getpagesize() / 8 * os.Getpagesize())
 
-// splitBlocks divides ranges into the full blocks that they contain, and the rest. Some results may be empty.
-func splitBlocks(ranges []pageRange) (blocks, scattered []pageRange) {
+// splitByHugePage divides ranges into the full blocks that they contain, and the rest. Some results may be empty.
+func splitByHugePage(ranges []pageRange) (blocks, scattered []pageRange) {
 	for _, r := range ranges {
-		from := min(-r.start%blockSize, r.size())
-		to := from + (r.size()-from)/blockSize*blockSize
-		blocks = append(blocks, r.part(from, to))
-		scattered = append(scattered, r.part(0, from), r.part(to, r.size()))
+		from := min(-r.start%hugePageSize, r.size())
+		to := from + (r.size()-from)/hugePageSize*hugePageSize
+		blocks = append(blocks, r.subrange(from, to))
+		scattered = append(scattered, r.subrange(0, from), r.subrange(to, r.size()))
 	}
 	return blocks, scattered
 }
@@ -57,6 +57,6 @@ func (p *process) resumeHugePages() error {
 	if p.hugePageSetting == nil {
 		return nil
 	}
-	_, err := p.worker.run(setHugePages(*p.hugePageSetting)) // if the kernel refuses, p still works with small pages
+	_, err := p.worker.runSyscalls(setHugePages(*p.hugePageSetting)) // if the kernel refuses, p still works with small pages
 	return err
 }

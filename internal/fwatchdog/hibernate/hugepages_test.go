@@ -21,11 +21,11 @@ const sparseBlocks = 32
 // runSparseSubject has a heap that may get huge pages. It fills three blocks, and uses one page of each other one.
 // Its checksum ends with its setting for huge pages.
 func runSparseSubject(setting string) {
-	heap, _ := unix.Mmap(-1, 0, sparseBlocks*int(blockSize), unix.PROT_READ|unix.PROT_WRITE, unix.MAP_PRIVATE|unix.MAP_ANON)
+	heap, _ := unix.Mmap(-1, 0, sparseBlocks*int(hugePageSize), unix.PROT_READ|unix.PROT_WRITE, unix.MAP_PRIVATE|unix.MAP_ANON)
 	unix.Madvise(heap, unix.MADV_NOHUGEPAGE)
 	var used []int
 	for at := 0; at < len(heap); at += os.Getpagesize() {
-		if at < 3*int(blockSize) || at%int(blockSize) == 0 {
+		if at < 3*int(hugePageSize) || at%int(hugePageSize) == 0 {
 			used = append(used, at)
 			heap[at] = byte(len(used))
 		}
@@ -48,7 +48,7 @@ func runSparseSubject(setting string) {
 
 func needHugePages(t *testing.T) {
 	mode, err := os.ReadFile("/sys/kernel/mm/transparent_hugepage/enabled")
-	if err != nil || strings.Contains(string(mode), "[never]") || blockSize != 2<<20 {
+	if err != nil || strings.Contains(string(mode), "[never]") || hugePageSize != 2<<20 {
 		t.Skip("no transparent huge pages of 2 MiB")
 	}
 }
@@ -64,7 +64,7 @@ func TestHugePagesDoNotEnlargeAProgram(t *testing.T) {
 				t.Fatal(err)
 			}
 			// khugepaged may fill eight blocks at any moment.
-			if after := first.Memory(); after > before+int64(sparseBlocks*blockSize*2/3) {
+			if after := first.Memory(); after > before+int64(sparseBlocks*hugePageSize*2/3) {
 				t.Errorf("it has grown from %d to %d MiB", before>>20, after>>20)
 			}
 			all.wantIntact(t)
@@ -93,10 +93,10 @@ func TestHugePageSettingOutlastsAFailure(t *testing.T) {
 
 func TestOnlyFullBlocksMayBecomeHugePages(t *testing.T) {
 	span := func(from, to uint64) pageRange {
-		return pageRange{start: from * blockSize / 4, end: to * blockSize / 4}
+		return pageRange{start: from * hugePageSize / 4, end: to * hugePageSize / 4}
 	}
 	empty := func(r pageRange) bool { return r.size() == 0 }
-	blocks, scattered := splitBlocks([]pageRange{span(1, 2), span(3, 7), span(8, 12), span(15, 25)})
+	blocks, scattered := splitByHugePage([]pageRange{span(1, 2), span(3, 7), span(8, 12), span(15, 25)})
 	if want := []pageRange{span(8, 12), span(16, 24)}; !slices.Equal(slices.DeleteFunc(blocks, empty), want) {
 		t.Errorf("the blocks are %v, want %v", blocks, want)
 	}

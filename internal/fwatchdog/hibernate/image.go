@@ -18,10 +18,10 @@ import (
 const (
 	// maxStopAttempts is how often processes are held again if they were caught at a bad moment.
 	maxStopAttempts = 10
-	// After a pause, processes get up to 1/catchUpDivisor of it to catch up, within these limits.
-	catchUpDivisor = 10
-	minCatchUp     = 50 * time.Millisecond
-	maxCatchUp     = time.Second
+	// After a pause, processes get up to 1/catchUpTimeDivisor of it to catch up, within these limits.
+	catchUpTimeDivisor = 10
+	minCatchUpTime     = 50 * time.Millisecond
+	maxCatchUpTime     = time.Second
 )
 
 var errProcessesChanged = errors.New("does not come to rest")
@@ -38,7 +38,7 @@ type Image struct {
 
 	tracer    tracer
 	processes []*process // children before their parents
-	store     store
+	store     pageStore
 	emptied   bool // memory may be missing
 	since     time.Time
 	wake      chan chan error
@@ -75,7 +75,7 @@ func (im *Image) NeedsWake() bool {
 			return false
 		}
 		s := proctable.ReadStatus(p.pid)
-		return s.Exited() || s.Signals("ShdPnd")&stopSignals != 0
+		return s.Exited() || s.SignalMask("ShdPnd")&stopSignals != 0
 	})
 }
 
@@ -99,7 +99,7 @@ func (im *Image) runTracer(ctx context.Context, dir string, list func() []int, r
 	result <- err
 	im.store.file.Remove()
 	if tid, ok := errors.AsType[threadStuckError](err); ok {
-		releaseStuck(int(tid))
+		detachWhenStopped(int(tid))
 	}
 }
 
@@ -167,10 +167,10 @@ func (im *Image) resume() error {
 	if !im.since.IsZero() {
 		pause = time.Since(im.since)
 	}
-	catchUp := min(max(pause/catchUpDivisor, minCatchUp), maxCatchUp)
+	catchUp := min(max(pause/catchUpTimeDivisor, minCatchUpTime), maxCatchUpTime)
 	deadline := time.Now().Add(catchUp)
 	for _, p := range im.processes {
-		p.shortenTimeouts(pause)
+		p.subtractPauseFromTimeouts(pause)
 		if err := p.reenterSyscall(); err != nil {
 			return err
 		}

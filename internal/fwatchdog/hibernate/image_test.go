@@ -122,7 +122,7 @@ func (all subjects) wantKilled(t *testing.T) {
 
 func diskDir(t *testing.T) string {
 	for _, dir := range []string{t.TempDir(), "/var/tmp"} {
-		if diskfile.Check(dir) == nil {
+		if diskfile.CheckDir(dir) == nil {
 			return dir
 		}
 	}

@@ -18,12 +18,12 @@ import (
 type process struct {
 	pid, parent int
 	mappings    []proctable.Mapping
-	workers     []*worker   // all threads
-	worker      *worker     // frees the pages
-	noRing      bool        // checkIOUring has found that out
-	timeouts    []uint64    // see shortenTimeouts
-	saved       []pageRange // what the file has
-	freed       []pageRange // the same, joined where nothing is between them
+	workers     []*syscallThread // all threads
+	worker      *syscallThread   // frees the pages
+	noRing      bool             // checkIOUring has found that out
+	timeouts    []uint64         // see subtractPauseFromTimeouts
+	saved       []pageRange      // what the file has
+	freed       []pageRange      // the same, joined where nothing is between them
 
 	getsHugePages   bool    // in a mapping with saved pages
 	hugePageSetting *uint64 // its own, if suspendHugePages has changed that
@@ -45,7 +45,7 @@ func inspectAll(ctx context.Context, t tracer) ([]*process, error) {
 	for _, p := range all {
 		kept := append(written, commandLineRange(p.pid)) // ps reads that
 		for _, m := range p.mappings {
-			if err := p.selectPages(ctx, m, kept); err != nil {
+			if err := p.selectPagesToSave(ctx, m, kept); err != nil {
 				return all, err // a worker may have been used
 			}
 		}
@@ -80,7 +80,7 @@ func (p *process) inspect(threads []int) (err error) {
 	if err != nil {
 		return fmt.Errorf("hides its mappings: %w", err)
 	}
-	links, err := descriptors(threads)
+	links, err := descriptorLinks(threads)
 	if err != nil {
 		return fmt.Errorf("hides its descriptors: %w", err)
 	}
@@ -95,7 +95,7 @@ func (p *process) inspect(threads []int) (err error) {
 	if s["VmLck"] != "0 kB" || s["VmPin"] != "0 kB" {
 		return cmp.Or(refusal, errors.New("has locked or pinned memory"))
 	}
-	err = p.chooseWorker(threads)
+	err = p.chooseSyscallThread(threads)
 	return cmp.Or(refusal, err)
 }
 
@@ -105,24 +105,24 @@ func checkMapping(m proctable.Mapping) error {
 		return errors.New("uses Linux AIO, with which the kernel can reach its memory")
 	case m.Name == ioUringName:
 		return ErrIOUring
-	case m.Has("um", "uw", "ui"):
+	case m.HasAnyFlag("um", "uw", "ui"):
 		return errors.New("uses userfaultfd")
-	case strings.HasPrefix(m.Name, "anon_inode:") || m.Has("io", "pf", "mm") && !strings.HasPrefix(m.Name, "[v"): // [vdso], [vvar]
+	case strings.HasPrefix(m.Name, "anon_inode:") || m.HasAnyFlag("io", "pf", "mm") && !strings.HasPrefix(m.Name, "[v"): // [vdso], [vvar]
 		return fmt.Errorf("maps the memory of a device or the kernel: %q", m.Name)
 	}
 	return nil
 }
 
-// selectPages adds to p.saved and p.freed the pages that p has written and shares with nobody, except those in kept.
-func (p *process) selectPages(ctx context.Context, m proctable.Mapping, kept []pageRange) error {
-	shared := m.Has("sh")
-	writable := m.Has("rd") && m.Has("wr")
-	mayHaveData := m.Written || m.Has("sh", "ht")
+// selectPagesToSave adds to p.saved and p.freed the pages that p has written and shares with nobody, except those in kept.
+func (p *process) selectPagesToSave(ctx context.Context, m proctable.Mapping, kept []pageRange) error {
+	shared := m.HasAnyFlag("sh")
+	writable := m.HasAnyFlag("rd") && m.HasAnyFlag("wr")
+	mayHaveData := m.Written || m.HasAnyFlag("sh", "ht")
 	if !writable || !mayHaveData || shared && m.OnDisk() { // nothing to free, and no io_uring
 		return nil
 	}
 	// Shared memory, huge pages, shadow stacks, and pages that are tagged, sealed or may be dropped are never freed.
-	fixed := m.Has("sh", "ms", "ht", "ss", "mt", "sl", "dp")
+	fixed := m.HasAnyFlag("sh", "ms", "ht", "ss", "mt", "sl", "dp")
 	joins := false // nothing that must stay has come since the last page that is freed
 	return eachPage(ctx, p.pid, m, func(page pageRange, state pageState) error {
 		stays := fixed || slices.ContainsFunc(kept, page.overlaps)

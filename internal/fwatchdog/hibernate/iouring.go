@@ -32,7 +32,7 @@ func isIOUringHeader(w *[8]uint32) bool {
 func (p *process) checkIOUring(page pageRange) error {
 	var words [8]uint32
 	buffer := (*[32]byte)(unsafe.Pointer(&words))[:]
-	if err := readMemory(p.pid, buffer, page.part(0, 32)); err != nil {
+	if err := readMemory(p.pid, buffer, page.subrange(0, 32)); err != nil {
 		return err
 	}
 	if !isIOUringHeader(&words) {
@@ -50,7 +50,7 @@ func (p *process) checkIOUring(page pageRange) error {
 		if w.unfit != nil {
 			return processError(p.pid, w.unfit)
 		}
-		answer, err := w.run(ioUringEnterCall)
+		answer, err := w.runSyscalls(ioUringEnterCall)
 		if err != nil {
 			return err
 		}

@@ -24,8 +24,8 @@ type pageRange struct {
 // size is in bytes.
 func (r pageRange) size() uint64 { return r.end - r.start }
 
-// part returns the range between two offsets in r.
-func (r pageRange) part(from, to uint64) pageRange {
+// subrange returns the range between two offsets in r.
+func (r pageRange) subrange(from, to uint64) pageRange {
 	return pageRange{r.start + from, r.start + to, r.code}
 }
 

@@ -22,8 +22,8 @@ const (
 	pageCOWOrSwapped                  // shared since a fork, in swap, on its way there, or a guard
 )
 
-// stateOf converts an entry of proc_pid_pagemap(5).
-func stateOf(entry uint64) pageState {
+// pageStateOf converts an entry of proc_pid_pagemap(5).
+func pageStateOf(entry uint64) pageState {
 	const (
 		present   = 1 << 63
 		swapped   = 1 << 62
@@ -50,7 +50,7 @@ func eachPage(ctx context.Context, pid int, m proctable.Mapping, do func(pageRan
 	defer pagemap.Close()
 	const entrySize = 8
 	size := uint64(os.Getpagesize())
-	code := m.Has("ex")
+	code := m.HasAnyFlag("ex")
 	buffer := make([]byte, min(32<<10, (m.End-m.Start)/size*entrySize))
 	for at := m.Start; at < m.End && ctx.Err() == nil; {
 		entries := buffer[:min(uint64(len(buffer)), (m.End-at)/size*entrySize)]
@@ -58,7 +58,7 @@ func eachPage(ctx context.Context, pid int, m proctable.Mapping, do func(pageRan
 			return err
 		}
 		for entry := range slices.Chunk(entries, entrySize) {
-			state := stateOf(binary.NativeEndian.Uint64(entry))
+			state := pageStateOf(binary.NativeEndian.Uint64(entry))
 			if err := do(pageRange{at, at + size, code}, state); err != nil {
 				return err
 			}

@@ -24,19 +24,19 @@ import (
 const (
 	// The file is written and read in chunks, by so many readers at once. Their buffers are all the memory that a
 	// wake-up needs beyond the processes' own. They are one huge page, into which virtual disks read three times as fast.
-	numReaders = 4
-	bufferSize = 2 << 20
-	chunkSize  = bufferSize/numReaders - 64<<10 // whole pages of any size, with room for a tag
-	tagSize    = 16
+	numChunkReaders = 4
+	bufferSize      = 2 << 20
+	chunkSize       = bufferSize/numChunkReaders - 64<<10 // whole pages of any size, with room for a tag
+	aeadTagSize     = 16
 )
 
-// store is the file. It has no name, and is encrypted with a key that only this process has: so the blocks that it
+// pageStore is the file. It has no name, and is encrypted with a key that only this process has: so the blocks that it
 // leaves on the disk tell nothing, and nobody can change it unnoticed.
-type store struct {
+type pageStore struct {
 	file   *diskfile.File
 	cipher cipher.AEAD
 	size   uint64
-	// Each chunk is in one of these; see splitBlocks.
+	// Each chunk is in one of these; see splitByHugePage.
 	scattered, blocks []*chunk
 }
 
@@ -44,10 +44,10 @@ type chunk struct {
 	pid          int
 	ranges       []pageRange
 	offset, size uint64
-	tag          [tagSize]byte
+	tag          [aeadTagSize]byte
 }
 
-func (s *store) open(dir string) (err error) {
+func (s *pageStore) open(dir string) (err error) {
 	s.file, err = diskfile.Create(dir)
 	if err != nil {
 		return err
@@ -62,9 +62,9 @@ func (s *store) open(dir string) (err error) {
 	return testHookStep("open")
 }
 
-func (s *store) planChunks(processes []*process) {
+func (s *pageStore) planChunks(processes []*process) {
 	for _, p := range processes {
-		blocks, scattered := splitBlocks(p.saved)
+		blocks, scattered := splitByHugePage(p.saved)
 		s.scattered = append(s.scattered, s.allocateChunks(p.pid, scattered)...)
 		s.blocks = append(s.blocks, s.allocateChunks(p.pid, blocks)...)
 		p.saved = nil
@@ -73,15 +73,15 @@ func (s *store) planChunks(processes []*process) {
 }
 
 // allocateChunks returns chunks for the ranges, at the end of the file.
-func (s *store) allocateChunks(pid int, ranges []pageRange) (chunks []*chunk) {
+func (s *pageStore) allocateChunks(pid int, ranges []pageRange) (chunks []*chunk) {
 	var c *chunk
 	for _, r := range ranges {
 		for r.size() > 0 {
-			if c == nil || c.size == chunkSize || !c.sameKind(pid, r) {
+			if c == nil || c.size == chunkSize || !c.sameRestoreTarget(pid, r) {
 				c = &chunk{pid: pid, offset: s.size}
 				chunks = append(chunks, c)
 			}
-			part := r.part(0, min(r.size(), chunkSize-c.size))
+			part := r.subrange(0, min(r.size(), chunkSize-c.size))
 			c.ranges = append(c.ranges, part)
 			c.size += part.size()
 			s.size += part.size()
@@ -91,15 +91,15 @@ func (s *store) allocateChunks(pid int, ranges []pageRange) (chunks []*chunk) {
 	return chunks
 }
 
-// sameKind reports whether r is written back to the same process as c, and in the same way.
-func (c *chunk) sameKind(pid int, r pageRange) bool {
+// sameRestoreTarget reports whether r is written back to the same process as c, and in the same way.
+func (c *chunk) sameRestoreTarget(pid int, r pageRange) bool {
 	return c.pid == pid && c.ranges[0].code == r.code
 }
 
 // save writes the pages of the processes, and returns their size.
-func (s *store) save(ctx context.Context, processes []*process) (int64, error) {
+func (s *pageStore) save(ctx context.Context, processes []*process) (int64, error) {
 	s.planChunks(processes)
-	if !s.file.Fits(s.size) {
+	if !s.file.HasSpaceFor(s.size) {
 		return 0, fmt.Errorf("the disk of the directory %q is too full", s.file.Dir)
 	}
 	all := slices.Concat(s.scattered, s.blocks)
@@ -110,7 +110,7 @@ func (s *store) save(ctx context.Context, processes []*process) (int64, error) {
 		stepErr := testHookStep("copy")
 		readErr := readMemory(c.pid, data, c.ranges...)
 		err := cmp.Or(canceled, stepErr, readErr)
-		if err == nil && !tried.sameKind(c.pid, c.ranges[0]) {
+		if err == nil && !tried.sameRestoreTarget(c.pid, c.ranges[0]) {
 			err = writeMemory(c.pid, data, c.ranges...) // or the way back would be tried too late
 			tried = c
 		}
@@ -123,9 +123,9 @@ func (s *store) save(ctx context.Context, processes []*process) (int64, error) {
 }
 
 // write encrypts data in place, and puts it into the file.
-func (s *store) write(c *chunk, data []byte) error {
+func (s *pageStore) write(c *chunk, data []byte) error {
 	sealed := s.cipher.Seal(data[:0], c.nonce(), data, nil)
-	c.tag = [tagSize]byte(sealed[c.size:])
+	c.tag = [aeadTagSize]byte(sealed[c.size:])
 	storeErr := s.file.Store(data, int64(c.offset))
 	stepErr := testHookStep("write")
 	if err := cmp.Or(storeErr, stepErr); err != nil {
@@ -135,7 +135,7 @@ func (s *store) write(c *chunk, data []byte) error {
 }
 
 // read fills data from the file, and decrypts it in place.
-func (s *store) read(c *chunk, data []byte) error {
+func (s *pageStore) read(c *chunk, data []byte) error {
 	loadErr := s.file.Load(data, int64(c.offset))
 	stepErr := testHookStep("read")
 	if err := cmp.Or(loadErr, stepErr); err != nil {
@@ -149,8 +149,8 @@ func (s *store) read(c *chunk, data []byte) error {
 }
 
 // restore writes the pages of some chunks back.
-func (s *store) restore(chunks []*chunk) error {
-	return eachChunk(chunks, numReaders, func(c *chunk, data []byte) error {
+func (s *pageStore) restore(chunks []*chunk) error {
+	return eachChunk(chunks, numChunkReaders, func(c *chunk, data []byte) error {
 		if err := s.read(c, data); err != nil {
 			return err
 		}
@@ -186,7 +186,7 @@ func eachChunk(chunks []*chunk, goroutines int, do func(c *chunk, data []byte) e
 	errs := make([]error, goroutines)
 	for g := range errs {
 		running.Go(func() {
-			own := buffer[g*bufferSize/numReaders:]
+			own := buffer[g*bufferSize/numChunkReaders:]
 			for {
 				i := next.Add(1) - 1
 				if errs[g] != nil || i >= int64(len(chunks)) {

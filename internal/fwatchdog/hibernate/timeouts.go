@@ -7,9 +7,9 @@ import (
 	"time"
 )
 
-// shortenTimeouts subtracts the pause from what is left of the timeouts of select and ppoll. All other timeouts count
+// subtractPauseFromTimeouts subtracts the pause from what is left of the timeouts of select and ppoll. All other timeouts count
 // it by themselves. For these, the kernel has stored the rest in the process, and would wait that long again.
-func (p *process) shortenTimeouts(pause time.Duration) {
+func (p *process) subtractPauseFromTimeouts(pause time.Duration) {
 	passed := uint64(pause / time.Second)
 	for _, at := range p.timeouts {
 		seconds, err := readWord(p.pid, at)

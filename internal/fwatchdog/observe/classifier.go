@@ -13,17 +13,17 @@ import (
 const (
 	// maxConnections limits the table of open connections to about 10 MB.
 	maxConnections = 65536
-	// maxMissedDumps is how many dumps may lack a connection before it is forgotten. Its event may be on the way,
+	// maxMissedSocketDumps is how many dumps may lack a connection before it is forgotten. Its event may be on the way,
 	// and a dump can skip a socket while others come and go.
-	maxMissedDumps = 4
+	maxMissedSocketDumps = 4
 	// maxTCPProbeTime is how long a TCP probe may stay connected on an overloaded node.
 	maxTCPProbeTime = 2 * time.Second
 	// maxProxiedProbes is how many probes can use one connection between two dumps.
 	maxProxiedProbes = 4
 	// maxResponseTime limits what is learned from one wait, which an unrelated message of the server may have ended.
 	maxResponseTime = time.Minute
-	// maxGreetingBytes is more than a server can send to a TCP probe before it hears from it: TCP's initial window.
-	maxGreetingBytes = 16 << 10
+	// maxServerGreetingBytes is more than a server can send to a TCP probe before it hears from it: TCP's initial window.
+	maxServerGreetingBytes = 16 << 10
 )
 
 // trafficClassifier decides which traffic is activity. It gets all times from its caller.
@@ -59,8 +59,8 @@ type peerActivity struct {
 	at    time.Time
 }
 
-// report has the values of the metrics.
-type report struct {
+// trafficReport has the values of the metrics.
+type trafficReport struct {
 	requests, inFlightSeconds float64
 	inFlight, idle            int
 	lastActive                time.Time
@@ -82,9 +82,9 @@ func (c *trafficClassifier) setRules(rules contract.ObserverRules, now time.Time
 		return
 	}
 	c.rules = rules
-	c.recordUnobserved(now, 0)
+	c.recordObservationGap(now, 0)
 	if !sameProbes {
-		c.probes.set(rules.Probes)
+		c.probes.setProbes(rules.Probes)
 	}
 	for cookie, conn := range c.connections {
 		if c.ignores(conn.endpoint) {
@@ -106,14 +106,14 @@ func (c *trafficClassifier) isHTTP(port uint16) bool {
 		slices.ContainsFunc(c.rules.Probes, func(p contract.ObserverProbe) bool { return p.Port == port && p.Kind != contract.ProbeTCP })
 }
 
-// recordUnobserved records a time that was not observed, with an estimate of its requests. It counts as activity.
-func (c *trafficClassifier) recordUnobserved(now time.Time, requests float64) {
+// recordObservationGap records a time that was not observed, with an estimate of its requests. It counts as activity.
+func (c *trafficClassifier) recordObservationGap(now time.Time, requests float64) {
 	c.lastActive, c.requests = max(c.lastActive, c.sinceStart(now)), c.requests+requests
 }
 
-func (c *trafficClassifier) count(e endpoint, at time.Duration, requests float64) {
+func (c *trafficClassifier) countRequests(e endpoint, at time.Duration, requests float64) {
 	c.lastActive, c.requests = max(c.lastActive, at), c.requests+requests
-	p := peerActivity{e, contract.PeerActive, c.start.Add(at)}
+	p := peerActivity{e, contract.PeerStateActive, c.start.Add(at)}
 	if i := slices.IndexFunc(c.recent, func(p peerActivity) bool { return p.endpoint == e }); i >= 0 {
 		if c.recent[i].at.After(p.at) {
 			return
@@ -125,15 +125,15 @@ func (c *trafficClassifier) count(e endpoint, at time.Duration, requests float64
 	c.recent = append(c.recent, p)
 }
 
-func (c *trafficClassifier) beginDump(now time.Time) {
+func (c *trafficClassifier) beginSocketDump(now time.Time) {
 	c.dump, c.overflow = c.dump+1, false
 	clear(c.held)
 	c.previousDump, c.dumped = c.dumped, c.sinceStart(now)
 }
 
-// observeOpen takes a socket of a dump.
-func (c *trafficClassifier) observeOpen(s *sockdiag.TCP, now time.Time) {
-	if s.State == sockdiag.Listen {
+// observeOpenSocket takes a socket of a dump.
+func (c *trafficClassifier) observeOpenSocket(s *sockdiag.TCPSocket, now time.Time) {
+	if s.State == sockdiag.StateListen {
 		c.addListener(s.Local.Port(), now)
 		return
 	}
@@ -145,26 +145,26 @@ func (c *trafficClassifier) observeOpen(s *sockdiag.TCP, now time.Time) {
 		}
 		if len(c.connections) >= maxConnections {
 			c.overflow = true
-			c.recordUnobserved(now, 0)
+			c.recordObservationGap(now, 0)
 			return
 		}
 		conn = &connection{endpoint: e, firstSeen: t - max(s.SinceIn, s.SinceOut)}
 		c.connections[s.Cookie] = conn
 	}
 	conn.dump = c.dump
-	conn.halfClosed = s.State == sockdiag.CloseWait
-	conn.finished = s.State != sockdiag.Established && s.State != sockdiag.CloseWait
+	conn.halfClosed = s.State == sockdiag.StateCloseWait
+	conn.finished = s.State != sockdiag.StateEstablished && s.State != sockdiag.StateCloseWait
 	switch {
 	case conn.probe:
 		return
 	case conn.counts:
 	case s.DataIn == 0:
 		// A TCP probe does not stay, whatever the server sends.
-		if s.DataOut == 0 || s.State != sockdiag.Established || t-conn.firstSeen < maxTCPProbeTime {
+		if s.DataOut == 0 || s.State != sockdiag.StateEstablished || t-conn.firstSeen < maxTCPProbeTime {
 			return
 		}
 	default:
-		v := newExchangeSample(s, t, conn.firstSeen)
+		v := newRequestSample(s, t, conn.firstSeen)
 		patience, places := c.probes.maxPendingTime(v)
 		conn.held = t < v.at+patience && c.held[conn.endpoint] < places
 		if conn.held {
@@ -172,7 +172,7 @@ func (c *trafficClassifier) observeOpen(s *sockdiag.TCP, now time.Time) {
 			return
 		}
 		// The kubelet has given up, but a slow application has not closed its side.
-		if patience > 0 && s.State != sockdiag.Established && c.probes.matchProbe(v) {
+		if patience > 0 && s.State != sockdiag.StateEstablished && c.probes.matchProbe(v) {
 			conn.probe = true
 			return
 		}
@@ -182,15 +182,15 @@ func (c *trafficClassifier) observeOpen(s *sockdiag.TCP, now time.Time) {
 
 // isProxiedProbe reports whether the new traffic d of a connection belongs to probes that a proxy in the pod has
 // passed on, or may still do so.
-func (c *trafficClassifier) isProxiedProbe(conn *connection, s *sockdiag.TCP, d sockdiag.Counters, t time.Duration) bool {
-	v := newExchangeSample(s, t, t-s.SinceIn)
+func (c *trafficClassifier) isProxiedProbe(conn *connection, s *sockdiag.TCPSocket, d sockdiag.Counters, t time.Duration) bool {
+	v := newRequestSample(s, t, t-s.SinceIn)
 	if !v.local || !conn.counts || d.DataIn == 0 || d.DataIn > maxProxiedProbes || conn.waitsUntil > t {
 		return false
 	}
 	v.kept, v.bytes = true, d.In/uint64(d.DataIn)
 	if d.DataOut < d.DataIn || s.SinceIn < s.SinceOut { // the response is still missing
 		patience, _ := c.probes.maxPendingTime(v)
-		return t < v.at+patience && s.State == sockdiag.Established
+		return t < v.at+patience && s.State == sockdiag.StateEstablished
 	}
 	all := true
 	for i := range d.DataIn {
@@ -207,7 +207,7 @@ func (c *trafficClassifier) isProxiedProbe(conn *connection, s *sockdiag.TCP, d 
 }
 
 // accountTraffic accounts for the new traffic of a connection that is not a probe.
-func (c *trafficClassifier) accountTraffic(conn *connection, s *sockdiag.TCP, t time.Duration, closed bool) {
+func (c *trafficClassifier) accountTraffic(conn *connection, s *sockdiag.TCPSocket, t time.Duration, closed bool) {
 	d := s.Minus(conn.judged)
 	if d.DataIn == 0 || d.In == 0 { // a FIN, or a retransmission
 		d.In, d.DataIn = 0, 0
@@ -216,7 +216,7 @@ func (c *trafficClassifier) accountTraffic(conn *connection, s *sockdiag.TCP, t 
 		conn.judged, conn.certain = s.Counters, conn.certain && (s.DataOut == 0 || s.Unread > 0)
 		return
 	}
-	if are, complete := conn.matchPings(d); complete {
+	if are, complete := conn.looksLikeHTTP2Pings(d); complete {
 		conn.markHTTP()
 		conn.judged, conn.pingSince = s.Counters, 0
 		return
@@ -229,12 +229,12 @@ func (c *trafficClassifier) accountTraffic(conn *connection, s *sockdiag.TCP, t 
 	if (!closed || t-conn.firstSeen >= maxProbeDuration) && c.isProxiedProbe(conn, s, d, t) {
 		return
 	}
-	requests := requestsIn(d)
+	requests := estimateRequestCount(d)
 	if !conn.counts {
 		requests = max(1, requests)
 	}
 	conn.active = t - min(s.SinceIn, s.SinceOut)
-	c.count(conn.endpoint, conn.active, requests)
+	c.countRequests(conn.endpoint, conn.active, requests)
 	waited, http := conn.waitsUntil > t, c.isHTTP(conn.port)
 	if waited && d.Out > maxHeartbeatBytes {
 		c.recordResponse(conn, t-s.SinceOut)
@@ -242,7 +242,7 @@ func (c *trafficClassifier) accountTraffic(conn *connection, s *sockdiag.TCP, t 
 	conn.waitsUntil = 0
 	if peerSentLast(s, d, waited, http) {
 		conn.recordPeerData(s, d, waited)
-		if http || onlyHandshake(s) {
+		if http || isOnlyHTTP2Handshake(s) {
 			conn.markHTTP()
 		}
 	}
@@ -256,27 +256,27 @@ func (c *trafficClassifier) recordResponse(conn *connection, t time.Duration) {
 	}
 }
 
-// isLoad reports whether a connection in flight is likely to occupy the application. After the first exchange, a
+// countsAsLoad reports whether a connection in flight is likely to occupy the application. After the first exchange, a
 // request looks like a message that gets no response, so it is load only for as long as responses usually take.
-func (c *trafficClassifier) isLoad(conn *connection, t time.Duration) bool {
+func (c *trafficClassifier) countsAsLoad(conn *connection, t time.Duration) bool {
 	return conn.waitsUntil > t && (conn.certain || conn.large && t-conn.asked < 2*c.responseTime)
 }
 
 func (c *trafficClassifier) addListener(port uint16, now time.Time) {
 	for _, inbound := range c.listeners.add(port, now) {
-		c.observeClosed(&inbound.TCP, inbound.at)
+		c.observeClosedSocket(&inbound.TCPSocket, inbound.at)
 	}
 }
 
-func (c *trafficClassifier) endDump(now time.Time) {
-	c.advance(now)
+func (c *trafficClassifier) endSocketDump(now time.Time) {
+	c.accumulateInFlightTime(now)
 	c.listeners.expire(now)
 	c.sampled = 0
 	t := c.sinceStart(now)
 	for cookie, conn := range c.connections {
-		if c.dump-conn.dump > maxMissedDumps {
+		if c.dump-conn.dump > maxMissedSocketDumps {
 			delete(c.connections, cookie)
-		} else if c.busyReason(conn, t) != "" && c.isLoad(conn, t) {
+		} else if c.busyReason(conn, t) != "" && c.countsAsLoad(conn, t) {
 			c.sampled++
 		}
 	}
@@ -288,23 +288,23 @@ func (c *trafficClassifier) busyReason(conn *connection, t time.Duration) string
 	case conn.dump != c.dump, conn.finished, conn.probe, conn.held, conn.halfClosed && t-conn.active > longResponseWait:
 		return ""
 	case conn.waitsUntil > t:
-		return contract.PeerWaiting
+		return contract.PeerStateWaiting
 	case !c.rules.BusyWhileConnected && !c.cfg.Rules.BusyWhileConnected, conn.halfClosed:
 		return ""
 	case conn.counts, t-conn.firstSeen >= maxTCPProbeTime:
-		return contract.PeerConnected
+		return contract.PeerStateConnected
 	}
 	return ""
 }
 
-// observeClosed takes a socket that the kernel has destroyed.
-func (c *trafficClassifier) observeClosed(s *sockdiag.TCP, now time.Time) {
+// observeClosedSocket takes a socket that the kernel has destroyed.
+func (c *trafficClassifier) observeClosedSocket(s *sockdiag.TCPSocket, now time.Time) {
 	t, e, conn := c.sinceStart(now), endpoint{s.Peer.Addr(), s.Local.Port()}, c.connections[s.Cookie]
 	switch {
 	case conn != nil:
 		delete(c.connections, s.Cookie)
 		if c.busyReason(conn, t) != "" {
-			c.count(e, t, 0)
+			c.countRequests(e, t, 0)
 		}
 	case e.peer.IsUnspecified():
 		if e.port != 0 {
@@ -319,7 +319,7 @@ func (c *trafficClassifier) observeClosed(s *sockdiag.TCP, now time.Time) {
 	default:
 		conn = &connection{endpoint: e, firstSeen: t - max(s.SinceIn, s.SinceOut)}
 	}
-	v := newExchangeSample(s, t, conn.firstSeen)
+	v := newRequestSample(s, t, conn.firstSeen)
 	switch {
 	case conn.probe:
 	case conn.counts && v.wiped:
@@ -330,7 +330,7 @@ func (c *trafficClassifier) observeClosed(s *sockdiag.TCP, now time.Time) {
 		if conn.waitsUntil > t {
 			c.recordResponse(conn, t-s.SinceOut)
 		}
-		c.count(e, v.end, 0)
+		c.countRequests(e, v.end, 0)
 	case conn.counts:
 		c.countedClosings++
 		if s.DataIn > 0 && t-v.at < maxProbeDuration {
@@ -341,28 +341,28 @@ func (c *trafficClassifier) observeClosed(s *sockdiag.TCP, now time.Time) {
 		c.probes.recordEmptyConnection(e.port, t)
 	case s.DataIn == 0 && !v.wiped, !c.probes.matchProbe(v):
 		c.countedClosings++
-		c.count(e, v.end, 1)
+		c.countRequests(e, v.end, 1)
 	}
 }
 
 // clientReadData reports whether a client that has sent no data has read the server's, and has closed normally, stayed or
 // taken much. A TCP probe resets the connection, or closes it before the data arrives, which is then not acknowledged.
-func clientReadData(s *sockdiag.TCP) bool {
-	return s.Out > 0 && (s.In == 1 && s.Acked >= s.Out || s.Acked > maxGreetingBytes || s.Acked > 1 && s.SinceIn-s.SinceAck >= maxTCPProbeTime/2 && s.DataOut > 2)
+func clientReadData(s *sockdiag.TCPSocket) bool {
+	return s.Out > 0 && (s.In == 1 && s.Acked >= s.Out || s.Acked > maxServerGreetingBytes || s.Acked > 1 && s.SinceIn-s.SinceAck >= maxTCPProbeTime/2 && s.DataOut > 2)
 }
 
-// advance lets time pass.
-func (c *trafficClassifier) advance(now time.Time) {
+// accumulateInFlightTime lets time pass.
+func (c *trafficClassifier) accumulateInFlightTime(now time.Time) {
 	if t := c.sinceStart(now); t > c.integrated {
 		c.inFlightSeconds += float64(c.sampled) * (t - c.integrated).Seconds()
 		c.integrated = t
 	}
 }
 
-func (c *trafficClassifier) report(now time.Time, withPeers bool) report {
-	c.advance(now)
+func (c *trafficClassifier) report(now time.Time, withPeers bool) trafficReport {
+	c.accumulateInFlightTime(now)
 	t := c.sinceStart(now)
-	r := report{requests: c.requests, inFlightSeconds: c.inFlightSeconds, lastActive: c.wallTime(c.lastActive, now), stale: c.overflow}
+	r := trafficReport{requests: c.requests, inFlightSeconds: c.inFlightSeconds, lastActive: c.wallTime(c.lastActive, now), stale: c.overflow}
 	add := func(p peerActivity) {
 		if withPeers && len(r.peers) < contract.MaxReportedPeers && !slices.ContainsFunc(r.peers, func(q peerActivity) bool { return q.endpoint == p.endpoint }) {
 			r.peers = append(r.peers, p)
@@ -371,7 +371,7 @@ func (c *trafficClassifier) report(now time.Time, withPeers bool) report {
 	for _, conn := range c.connections {
 		if state := c.busyReason(conn, t); state != "" {
 			r.inFlight++
-			if !c.isLoad(conn, t) {
+			if !c.countsAsLoad(conn, t) {
 				r.idle++
 			}
 			add(peerActivity{conn.endpoint, state, c.start.Add(max(conn.active, conn.firstSeen))})

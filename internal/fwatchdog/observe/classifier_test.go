@@ -80,7 +80,7 @@ func TestRulesAddToSettings(t *testing.T) {
 		t.Fatalf("ignored traffic counts: %+v", r)
 	}
 	w.connect(10*second, home, 80)
-	if r := w.run(20 * second); r.inFlight != 1 || len(r.peers) != 1 || r.peers[0].state != contract.PeerConnected || r.peers[0].peer != home {
+	if r := w.run(20 * second); r.inFlight != 1 || len(r.peers) != 1 || r.peers[0].state != contract.PeerStateConnected || r.peers[0].peer != home {
 		t.Fatalf("an open connection is not busy: %+v", r)
 	}
 	w.setRules(w.rules, epoch.Add(20*second))
@@ -95,14 +95,14 @@ func TestRulesAddToSettings(t *testing.T) {
 
 func TestTablesAreBounded(t *testing.T) {
 	w := probed(1, setups["one"], false, 0)
-	for i := range 3 * maxHistory {
+	for i := range 3 * maxSampleHistory {
 		w.request(time.Duration(i)*ms, 0, netip.AddrFrom4([4]byte{10, 1, byte(i >> 8), byte(i)}), 80, 50)
 	}
-	if r := w.run(10 * second); r.requests != 3*maxHistory || len(w.probes.history) > maxHistory || len(w.recent) != contract.MaxReportedPeers {
+	if r := w.run(10 * second); r.requests != 3*maxSampleHistory || len(w.probes.history) > maxSampleHistory || len(w.recent) != contract.MaxReportedPeers {
 		t.Errorf("%v requests, %d visits, %d peers", r.requests, len(w.probes.history), len(w.recent))
 	}
 	for cookie := range uint64(maxConnections + 1) {
-		w.observeOpen(&sockdiag.TCP{Cookie: cookie, State: sockdiag.Established, Local: netip.AddrPortFrom(pod, 80), Peer: netip.AddrPortFrom(other, 1)}, epoch.Add(w.now))
+		w.observeOpenSocket(&sockdiag.TCPSocket{Cookie: cookie, State: sockdiag.StateEstablished, Local: netip.AddrPortFrom(pod, 80), Peer: netip.AddrPortFrom(other, 1)}, epoch.Add(w.now))
 	}
 	if !w.run(w.now).stale || len(w.connections) != maxConnections {
 		t.Errorf("a table of %d connections is not stale", len(w.connections))

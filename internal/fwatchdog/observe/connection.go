@@ -49,23 +49,23 @@ const (
 	maxHeartbeatBytes = 64
 	// handshakeSegments are those that a socket has received when it is accepted.
 	handshakeSegments = 2
-	// http2Preface is the least that a client sends before a ping: the preface and an empty SETTINGS frame.
-	http2Preface = 24 + 9
+	// http2PrefaceSize is the least that a client sends before a ping: the preface and an empty SETTINGS frame.
+	http2PrefaceSize = 24 + 9
 )
 
 // usualHTTPPorts are HTTP without a rule that says so. The last one is gRPC's.
 var usualHTTPPorts = []uint16{80, 443, 8080, 8443, 50051}
 
-// recordOverheads are what TLS adds to a frame: nothing, TLS 1.3, and TLS 1.2 with AES-GCM or ChaCha20.
-var recordOverheads = []uint64{0, 22, 29, 21}
+// tlsRecordOverheads are what TLS adds to a frame: nothing, TLS 1.3, and TLS 1.2 with AES-GCM or ChaCha20.
+var tlsRecordOverheads = []uint64{0, 22, 29, 21}
 
-// matchPings reports whether the traffic d can be HTTP/2 pings, at most one from each side, and whether all have
+// looksLikeHTTP2Pings reports whether the traffic d can be HTTP/2 pings, at most one from each side, and whether all have
 // their acknowledgment.
-func (c *connection) matchPings(d sockdiag.Counters) (are, complete bool) {
-	if c.judged.In < http2Preface || c.judged.Out == 0 {
+func (c *connection) looksLikeHTTP2Pings(d sockdiag.Counters) (are, complete bool) {
+	if c.judged.In < http2PrefaceSize || c.judged.Out == 0 {
 		return false, false
 	}
-	for _, overhead := range recordOverheads {
+	for _, overhead := range tlsRecordOverheads {
 		size := 17 + overhead
 		if max(d.DataIn, d.DataOut) <= 2 && uint64(d.DataIn)*size == d.In && uint64(d.DataOut)*size == d.Out {
 			return true, d.In == d.Out
@@ -74,16 +74,16 @@ func (c *connection) matchPings(d sockdiag.Counters) (are, complete bool) {
 	return false, false
 }
 
-// onlyHandshake reports whether all traffic of a connection fits the start of HTTP/2 without TLS. Each side sends
+// isOnlyHTTP2Handshake reports whether all traffic of a connection fits the start of HTTP/2 without TLS. Each side sends
 // up to six settings, an acknowledgment, and perhaps a WINDOW_UPDATE.
-func onlyHandshake(s *sockdiag.TCP) bool {
+func isOnlyHTTP2Handshake(s *sockdiag.TCPSocket) bool {
 	settings := func(n uint64) bool { return n <= 6*6 && n%6 == 0 } // a difference below 0 is a large number
 	fits := func(n uint64) bool { return settings(n) || settings(n-13) }
-	return fits(s.In-http2Preface-9) && fits(s.Out-9-9)
+	return fits(s.In-http2PrefaceSize-9) && fits(s.Out-9-9)
 }
 
 // peerSentLast reports whether the new traffic d ends with data from the peer, or may do so.
-func peerSentLast(s *sockdiag.TCP, d sockdiag.Counters, waited, http bool) bool {
+func peerSentLast(s *sockdiag.TCPSocket, d sockdiag.Counters, waited, http bool) bool {
 	switch {
 	case d.DataIn == 0 || s.SinceIn > s.SinceOut:
 		return false
@@ -102,11 +102,11 @@ func peerSentLast(s *sockdiag.TCP, d sockdiag.Counters, waited, http bool) bool 
 }
 
 // httpResponseWaitLimit returns how long the peer's data in d is in flight without a response, if the protocol is HTTP.
-func httpResponseWaitLimit(s *sockdiag.TCP, d sockdiag.Counters, waited bool) time.Duration {
+func httpResponseWaitLimit(s *sockdiag.TCPSocket, d sockdiag.Counters, waited bool) time.Duration {
 	pause := s.SinceOut - s.SinceIn
 	prompt := pause <= autoReplyWindow+2*s.RTT
 	// SETTINGS acknowledgments have 9 bytes, WINDOW_UPDATE and RST_STREAM 13, and pings 17.
-	oneFrame := s.In-d.In >= http2Preface && d.DataIn == 1 && (slices.Contains(recordOverheads, d.In-9) || d.In == 13 || d.In == 13+22)
+	oneFrame := s.In-d.In >= http2PrefaceSize && d.DataIn == 1 && (slices.Contains(tlsRecordOverheads, d.In-9) || d.In == 13 || d.In == 13+22)
 	switch {
 	case s.DataOut == 0 || s.Unread > 0:
 		return forever
@@ -123,7 +123,7 @@ func httpResponseWaitLimit(s *sockdiag.TCP, d sockdiag.Counters, waited bool) ti
 }
 
 // recordPeerData records that the new traffic d ends with data from the peer. That waits until the server sends something.
-func (c *connection) recordPeerData(s *sockdiag.TCP, d sockdiag.Counters, waited bool) {
+func (c *connection) recordPeerData(s *sockdiag.TCPSocket, d sockdiag.Counters, waited bool) {
 	c.asked, c.waitsUntil, c.limit = c.active, forever, httpResponseWaitLimit(s, d, waited)
 	c.certain, c.large = s.DataOut == 0 || s.Unread > 0, d.In > maxHeartbeatBytes*uint64(d.DataIn)
 }
@@ -135,8 +135,8 @@ func (c *connection) markHTTP() {
 	}
 }
 
-// requestsIn estimates the requests in the traffic d. Each needs a segment in both directions, but only one
+// estimateRequestCount estimates the requests in the traffic d. Each needs a segment in both directions, but only one
 // of the two usually has several.
-func requestsIn(d sockdiag.Counters) float64 {
+func estimateRequestCount(d sockdiag.Counters) float64 {
 	return float64(min(d.DataIn, max(1, d.DataOut)))
 }

@@ -23,7 +23,7 @@ type listeners struct {
 }
 
 type closedConn struct {
-	sockdiag.TCP
+	sockdiag.TCPSocket
 	at time.Time
 }
 
@@ -46,10 +46,10 @@ func (l *listeners) has(port uint16) bool {
 	return ok
 }
 
-func (l *listeners) hasTooManyUnknown() bool { return len(l.unknown) >= maxUnknownPortConns }
+func (l *listeners) hasTooManyUnknownPortConns() bool { return len(l.unknown) >= maxUnknownPortConns }
 
-// discard forgets the connections on unknown ports. Call it after all listeners were added.
-func (l *listeners) discard() { l.unknown = l.unknown[:0] }
+// discardUnknownPortConns forgets the connections on unknown ports. Call it after all listeners were added.
+func (l *listeners) discardUnknownPortConns() { l.unknown = l.unknown[:0] }
 
 // expire is called after a dump.
 func (l *listeners) expire(now time.Time) {

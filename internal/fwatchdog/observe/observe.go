@@ -27,7 +27,7 @@ func Run(ctx context.Context, cfg Config, logf func(format string, args ...any))
 	if err != nil {
 		return fmt.Errorf("%w: set observe_port to a port that the pod does not use", err)
 	}
-	w := &watcher{open: openKernel, logf: logf, classifier: newClassifier(cfg, time.Now())}
+	w := &socketWatcher{open: openSocketMonitor, logf: logf, classifier: newClassifier(cfg, time.Now())}
 	w.connect(true)
 	proctable.ReleaseExecutablePages()
 	watching, stop := context.WithCancel(context.Background())

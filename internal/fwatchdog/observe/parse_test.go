@@ -13,16 +13,16 @@ import (
 )
 
 func FuzzClassify(f *testing.F) {
-	f.Add(uint8(sockdiag.Established), uint16(1), uint32(0), uint32(5), uint32(7), bytes.Repeat([]byte{1}, 32))
+	f.Add(uint8(sockdiag.StateEstablished), uint16(1), uint32(0), uint32(5), uint32(7), bytes.Repeat([]byte{1}, 32))
 	f.Fuzz(func(_ *testing.T, state uint8, peerPort uint16, unread, sinceIn, sinceOut uint32, counters []byte) {
-		s := &sockdiag.TCP{
+		s := &sockdiag.TCPSocket{
 			State: state, Local: netip.AddrPortFrom(pod, 80), Peer: netip.AddrPortFrom(other, peerPort),
 			Unread: unread, SinceIn: time.Duration(sinceIn) * ms, SinceOut: time.Duration(sinceOut) * ms,
 		}
 		_, _ = binary.Decode(counters, binary.NativeEndian, &s.Counters)
 		w := newWorld(1, contract.ObserverRules{})
-		w.observeOpen(s, epoch)
-		w.observeClosed(s, epoch)
+		w.observeOpenSocket(s, epoch)
+		w.observeClosedSocket(s, epoch)
 	})
 }
 

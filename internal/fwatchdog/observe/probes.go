@@ -24,35 +24,35 @@ import (
 //
 // find starts a probe's own series when an unexplained visit repeats one of a period ago, and chance is unlikely.
 // Trust is how long the series outlives its visits: each point is half a period past the due time. It starts at
-// maxConfidence and gains 1 with each visit. Two kinds of series may consist of somebody else's visits: that of an
+// maxProbeConfidence and gains 1 with each visit. Two kinds of series may consist of somebody else's visits: that of an
 // exec probe, which may make no connection and starts with 2, and one whose visits stray far from their due times
 // (steady is well below 0). These lose 2 for a late visit, and end at 0. find also replaces a series that is
-// overdue, or unsteady while a precise one exists. recordSurplus drops all series if one seems to block another.
+// overdue, or unsteady while a precise one exists. recordUnmatchedSample drops all series if one seems to block another.
 //
 // followups.go adds series for the connections that a probe causes, such as redirects. They are learned from
 // what comes right beside the probe's own visits (its beats) and not alone. A follow-up gains 1 for each beat that
 // it accompanies, and loses 2 for each that it misses and 3 for a late visit. It explains nothing until it has
-// maxConfidence, or earlyConfidence in the first beats, and it ends at 0 or with the probe's own series.
+// maxProbeConfidence, or earlyFollowUpConfidence in the first beats, and it ends at 0 or with the probe's own series.
 //
 // Known limit: beside an exec probe that makes no connection, a client in the pod with the same period passes for
 // the probe. probes_test.go simulates both errors, and must pass after every change to these rules.
 
 const (
-	// maxHistory limits the remembered visits. If they span less than a period, the pod is busy anyway.
-	maxHistory = 1024
+	// maxSampleHistory limits the remembered visits. If they span less than a period, the pod is busy anyway.
+	maxSampleHistory = 1024
 	// maxProbeDuration limits how long an open connection may pass for a slow probe, whatever its timeout.
 	maxProbeDuration = 30 * time.Second
-	// maxConfidence is how much regular visits can make up for late or missing ones, each of which costs 2.
-	maxConfidence = 8
+	// maxProbeConfidence is how much regular visits can make up for late or missing ones, each of which costs 2.
+	maxProbeConfidence = 8
 	// probeSizeTolerance is how much a probe's size varies with TLS or HTTP/2, whose last frames may not arrive.
 	probeSizeTolerance = 96
-	// maxSurplus is the surplus at which all series are learned again.
-	maxSurplus = 12
+	// maxUnmatchedSamples is the surplus at which all series are learned again.
+	maxUnmatchedSamples = 12
 )
 
-// exchangeSample is a connection that has received data and may be a probe, or one exchange on a connection that a
+// requestSample is a connection that has received data and may be a probe, or one exchange on a connection that a
 // proxy in the pod keeps open. Its times are on the classifier's clock.
-type exchangeSample struct {
+type requestSample struct {
 	endpoint
 	bytes   uint64
 	at, end time.Duration // of the request, and of the last data
@@ -72,12 +72,12 @@ type trafficRole uint8
 const (
 	roleClient trafficRole = iota
 	roleProbe
-	roleFollowUp
+	roleProbeFollowUp
 )
 
-func newExchangeSample(s *sockdiag.TCP, t, began time.Duration) exchangeSample {
+func newRequestSample(s *sockdiag.TCPSocket, t, began time.Duration) requestSample {
 	peer := s.Peer.Addr()
-	return exchangeSample{
+	return requestSample{
 		endpoint: endpoint{peer, s.Local.Port()}, bytes: s.In, at: began, end: t - min(s.SinceIn, s.SinceOut),
 		local: peer.IsLoopback() || peer == s.Local.Addr(), wiped: s.Aborted(),
 	}
@@ -86,7 +86,7 @@ func newExchangeSample(s *sockdiag.TCP, t, began time.Duration) exchangeSample {
 // probeMatcher tells the kubelet's probes from clients, which may have the same address, size and period.
 type probeMatcher struct {
 	all     []*probe
-	history []exchangeSample // in the order of their arrival
+	history []requestSample // in the order of their arrival
 	// surplus counts the unexplained visits that look like a probe's, while another probe has no series.
 	surplus int
 }
@@ -105,7 +105,7 @@ type probe struct {
 // probeSeries is a visit that recurs with a probe's period.
 type probeSeries struct {
 	probe *probe
-	last  exchangeSample
+	last  requestSample
 	// due is when the next visit is expected, and wasDue when the last one was.
 	due, wasDue time.Duration
 	// steady is the jitter minus four times the mean deviation of its visits.
@@ -115,8 +115,8 @@ type probeSeries struct {
 	active bool
 }
 
-// set replaces the probes. Those that stay the same keep what they have learned.
-func (ps *probeMatcher) set(all []contract.ObserverProbe) {
+// setProbes replaces the probes. Those that stay the same keep what they have learned.
+func (ps *probeMatcher) setProbes(all []contract.ObserverProbe) {
 	old := ps.all
 	ps.all = nil
 	for _, spec := range all {
@@ -135,14 +135,14 @@ func (ps *probeMatcher) set(all []contract.ObserverProbe) {
 }
 
 // sizeTolerance returns by how many bytes two visits of one series may differ.
-func (p *probe) sizeTolerance(a, b *exchangeSample) uint64 {
+func (p *probe) sizeTolerance(a, b *requestSample) uint64 {
 	if a.kept || b.kept || max(a.bytes, b.bytes) > probeSizeTolerance+32 && (p.Kind != contract.ProbeHTTP || a.local) {
 		return probeSizeTolerance
 	}
 	return 1 // the FIN
 }
 
-func (p *probe) isSimilar(a, b *exchangeSample) bool {
+func (p *probe) isSimilar(a, b *requestSample) bool {
 	return a.endpoint == b.endpoint && (a.wiped || b.wiped || max(a.bytes, b.bytes)-min(a.bytes, b.bytes) <= p.sizeTolerance(a, b))
 }
 
@@ -156,8 +156,8 @@ func (ps *probeMatcher) recordEmptyConnection(port uint16, t time.Duration) {
 	}
 }
 
-// isOpenAt reports whether the series has not yet had its visit for the period of t, and has not ended.
-func (s *probeSeries) isOpenAt(t time.Duration) bool {
+// expectsProbeAt reports whether the series has not yet had its visit for the period of t, and has not ended.
+func (s *probeSeries) expectsProbeAt(t time.Duration) bool {
 	return s.active && t >= s.due-s.earlyTolerance() && t < s.due+time.Duration(s.trust)*s.probe.period/2
 }
 
@@ -178,7 +178,7 @@ func (s *probeSeries) mismatchScore(t time.Duration) time.Duration {
 
 // recordMatch moves the series on by one period. The kubelet's ticker keeps its beat after a late probe, so the
 // series follows a delay slowly. But it never saves up a whole period, in which a client could hide.
-func (s *probeSeries) recordMatch(v exchangeSample) {
+func (s *probeSeries) recordMatch(v requestSample) {
 	p := s.probe
 	s.wasDue, s.steady = s.due, s.steady+(p.jitter-min(4*(v.at-s.due).Abs(), 2*p.jitter)-s.steady)/8
 	s.due = max(s.due+(v.at-s.due)/8, v.at-p.period/100*45) + p.period
@@ -200,10 +200,10 @@ func (ps *probeMatcher) series(yield func(*probeSeries) bool) {
 
 // maxPendingTime returns how long an open connection may still turn out to be a probe, counted from its beginning,
 // and how many connections of its endpoint can be one.
-func (ps *probeMatcher) maxPendingTime(v exchangeSample) (longest time.Duration, places int) {
+func (ps *probeMatcher) maxPendingTime(v requestSample) (longest time.Duration, places int) {
 	for s := range ps.series {
 		// A handshake may not be complete yet.
-		if s.isOpenAt(v.at) && (s.probe.isSimilar(&s.last, &v) || s.last.endpoint == v.endpoint && v.bytes < s.last.bytes && s.probe.Kind != contract.ProbeHTTP && !v.kept) {
+		if s.expectsProbeAt(v.at) && (s.probe.isSimilar(&s.last, &v) || s.last.endpoint == v.endpoint && v.bytes < s.last.bytes && s.probe.Kind != contract.ProbeHTTP && !v.kept) {
 			longest = max(longest, s.probe.timeout+time.Second)
 		}
 		if s.active && s.last.endpoint == v.endpoint {
@@ -214,18 +214,18 @@ func (ps *probeMatcher) maxPendingTime(v exchangeSample) (longest time.Duration,
 }
 
 // matchProbe reports whether a finished visit belongs to a probe.
-func (ps *probeMatcher) matchProbe(v exchangeSample) bool {
+func (ps *probeMatcher) matchProbe(v requestSample) bool {
 	if len(ps.all) == 0 {
 		return false
 	}
 	var best *probeSeries
 	for s := range ps.series {
-		if s.isOpenAt(v.at) && s.probe.isSimilar(&s.last, &v) && (best == nil || s.mismatchScore(v.at) < best.mismatchScore(v.at)) {
+		if s.expectsProbeAt(v.at) && s.probe.isSimilar(&s.last, &v) && (best == nil || s.mismatchScore(v.at) < best.mismatchScore(v.at)) {
 			best = s
 		}
 	}
 	if best == nil {
-		best = ps.swapSeries(&v)
+		best = ps.reassignSeries(&v)
 	}
 	switch {
 	case best == nil:
@@ -233,20 +233,20 @@ func (ps *probeMatcher) matchProbe(v exchangeSample) bool {
 		if v.probe != nil {
 			v.role = roleProbe
 		} else {
-			ps.recordSurplus(&v)
+			ps.recordUnmatchedSample(&v)
 		}
 	case best != &best.probe.own:
 		if v.at > best.due+best.probe.jitter { // more likely, there is one series too many
 			best.trust -= 3
 		}
 		best.recordMatch(v)
-		v.role = roleFollowUp
+		v.role = roleProbeFollowUp
 	default:
 		p := best.probe
 		if (p.Kind == contract.ProbeExec || best.steady < -p.jitter/2) && v.at > best.due+p.jitter {
 			best.trust -= 2
 		} else {
-			best.trust = min(best.trust+1, maxConfidence)
+			best.trust = min(best.trust+1, maxProbeConfidence)
 		}
 		if best.trust <= 0 { // the visits of a slower probe, or of a client beside a probe that makes no connection
 			p.own, p.companions = probeSeries{}, nil
@@ -257,22 +257,22 @@ func (ps *probeMatcher) matchProbe(v exchangeSample) bool {
 		p.beats++
 		v.role, v.probe = roleProbe, p
 	}
-	if len(ps.history) == maxHistory {
-		ps.history = slices.Delete(ps.history, 0, maxHistory/8)
+	if len(ps.history) == maxSampleHistory {
+		ps.history = slices.Delete(ps.history, 0, maxSampleHistory/8)
 	}
 	ps.history = append(ps.history, v)
 	return v.role != roleClient
 }
 
-// recordSurplus starts again if one probe seems to hold the visits of another, which then cannot find its series.
+// recordUnmatchedSample starts again if one probe seems to hold the visits of another, which then cannot find its series.
 // If the visits are a client's, the probes only count for some periods more.
-func (ps *probeMatcher) recordSurplus(v *exchangeSample) {
+func (ps *probeMatcher) recordUnmatchedSample(v *requestSample) {
 	if !slices.ContainsFunc(ps.all, func(p *probe) bool { return !p.own.active && v.at >= p.delay }) {
 		ps.surplus = 0
 	} else if slices.ContainsFunc(ps.all, func(p *probe) bool { return p.own.active && p.own.steady < 0 && p.isSimilar(&p.own.last, v) }) {
 		ps.surplus++
 	}
-	if ps.surplus < maxSurplus {
+	if ps.surplus < maxUnmatchedSamples {
 		return
 	}
 	ps.surplus = 0
@@ -284,15 +284,15 @@ func (ps *probeMatcher) recordSurplus(v *exchangeSample) {
 	}
 }
 
-// swapSeries returns a series that is free for v after another one has taken over its last visit, or nil. Probes
+// reassignSeries returns a series that is free for v after another one has taken over its last visit, or nil. Probes
 // that look alike and come at nearly the same time are easily mixed up.
-func (ps *probeMatcher) swapSeries(v *exchangeSample) *probeSeries {
+func (ps *probeMatcher) reassignSeries(v *requestSample) *probeSeries {
 	for s := range ps.series {
 		if !s.active || !s.probe.isSimilar(&s.last, v) || v.at < s.wasDue-s.earlyTolerance() || v.at >= s.due-s.earlyTolerance() {
 			continue
 		}
 		for other := range ps.series {
-			if other != s && other.isOpenAt(s.last.at) && other.probe.isSimilar(&other.last, &s.last) {
+			if other != s && other.expectsProbeAt(s.last.at) && other.probe.isSimilar(&other.last, &s.last) {
 				other.recordMatch(s.last)
 				s.due = s.wasDue
 				return s
@@ -303,12 +303,12 @@ func (ps *probeMatcher) swapSeries(v *exchangeSample) *probeSeries {
 }
 
 // learnSeries makes v the series of a probe that has none or misses its own, if visits like it came with its period.
-func (ps *probeMatcher) learnSeries(v exchangeSample) *probe {
+func (ps *probeMatcher) learnSeries(v requestSample) *probe {
 	var best *probe
 	var bestError time.Duration
 	for _, p := range ps.all {
 		exec := p.Kind == contract.ProbeExec
-		taken := p.own.active && v.at < p.own.due+p.jitter && !ps.tracksRedirect(p, &v)
+		taken := p.own.active && v.at < p.own.due+p.jitter && !ps.mistookRedirectForProbe(p, &v)
 		// An unsteady series may consist of another probe's visits. A precise one replaces it.
 		if taken && (exec || p.own.steady >= 0 || p.isSimilar(&p.own.last, &v)) {
 			continue
@@ -322,9 +322,9 @@ func (ps *probeMatcher) learnSeries(v exchangeSample) *probe {
 		if exec {
 			earlier++
 		}
-		off, ok := ps.recurs(p, &v, earlier)
-		if ok && ps.isFollowUp(p, &v) {
-			off, ok = ps.recurs(p, &v, earlier+2)
+		off, ok := ps.recursEachPeriod(p, &v, earlier)
+		if ok && ps.isProbeFollowUp(p, &v) {
+			off, ok = ps.recursEachPeriod(p, &v, earlier+2)
 		}
 		if ok && (!taken || off < p.jitter/4) && (best == nil || off < bestError) {
 			best, bestError = p, off
@@ -336,16 +336,16 @@ func (ps *probeMatcher) learnSeries(v exchangeSample) *probe {
 	for _, p := range ps.all {
 		p.beats = 1 // their follow-ups can only now be told from those of this probe
 	}
-	best.own, best.companions = probeSeries{probe: best, last: v, due: v.at + best.period, wasDue: v.at, trust: maxConfidence, active: true}, nil
+	best.own, best.companions = probeSeries{probe: best, last: v, due: v.at + best.period, wasDue: v.at, trust: maxProbeConfidence, active: true}, nil
 	if best.Kind == contract.ProbeExec {
 		best.own.trust = 2
 	}
 	return best
 }
 
-// recurs reports whether each of the last periods had an unexplained visit like v, and how far off the worst was.
+// recursEachPeriod reports whether each of the last periods had an unexplained visit like v, and how far off the worst was.
 // In a crowd of clients, that would be chance.
-func (ps *probeMatcher) recurs(p *probe, v *exchangeSample, periods int) (worst time.Duration, ok bool) {
+func (ps *probeMatcher) recursEachPeriod(p *probe, v *requestSample, periods int) (worst time.Duration, ok bool) {
 	for n := 1; n <= periods; n++ {
 		off, crowd := forever, 0
 		for i := range ps.history {
@@ -358,7 +358,7 @@ func (ps *probeMatcher) recurs(p *probe, v *exchangeSample, periods int) (worst 
 			}
 		}
 		worst = max(worst, off)
-		if worst > p.jitter || crowd > (1+maxFollowUps/2)*len(ps.all) {
+		if worst > p.jitter || crowd > (1+maxProbeFollowUps/2)*len(ps.all) {
 			return 0, false
 		}
 	}

@@ -16,9 +16,9 @@ func TestProbeLeavesTheSeriesOfAnother(t *testing.T) {
 	for seed := range uint64(600) {
 		random := rand.New(rand.NewPCG(seed, 0))
 		within := func(d time.Duration) time.Duration { return time.Duration(random.Int64N(int64(d))) }
-		var visits []exchangeSample
+		var visits []requestSample
 		add := func(bytes uint64, at time.Duration) {
-			visits = append(visits, exchangeSample{endpoint: endpoint{port: 8080}, bytes: bytes, at: at, end: at})
+			visits = append(visits, requestSample{endpoint: endpoint{port: 8080}, bytes: bytes, at: at, end: at})
 		}
 		for bytes, period := range []time.Duration{3 * time.Second, 5 * time.Second} {
 			for at := within(period); at < 3*time.Minute; at += period {
@@ -38,9 +38,9 @@ func TestProbeLeavesTheSeriesOfAnother(t *testing.T) {
 				}
 			}
 		}
-		slices.SortFunc(visits, func(a, b exchangeSample) int { return int(a.at - b.at) })
+		slices.SortFunc(visits, func(a, b requestSample) int { return int(a.at - b.at) })
 		var ps probeMatcher
-		ps.set([]contract.ObserverProbe{
+		ps.setProbes([]contract.ObserverProbe{
 			{Kind: contract.ProbeHTTP, Port: 8080, PeriodSeconds: 3, TimeoutSeconds: 3},
 			{Kind: contract.ProbeHTTP, Port: 8080, PeriodSeconds: 5, TimeoutSeconds: 3},
 		})

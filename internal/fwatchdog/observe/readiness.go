@@ -24,7 +24,7 @@ type listenerWait struct {
 }
 
 // ready reports whether the application listens, or need not. unprobed says that it may lack a readiness probe.
-func (w *watcher) ready(unprobed bool) bool {
+func (w *socketWatcher) ready(unprobed bool) bool {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	a, t := &w.awaiting, w.classifier.sinceStart(time.Now())
@@ -45,8 +45,8 @@ func (w *watcher) ready(unprobed bool) bool {
 
 // listens reports whether other pods can connect to a port, or with 0 to any but the observer's. It is true if
 // the kernel does not tell.
-func (w *watcher) listens(port uint16) (found bool) {
-	_, err := w.kernel.Dump(true, func(s *sockdiag.TCP) {
+func (w *socketWatcher) listens(port uint16) (found bool) {
+	_, err := w.kernel.Dump(true, func(s *sockdiag.TCPSocket) {
 		p := s.Local.Port()
 		found = found || !s.Local.Addr().IsLoopback() && (p == port || port == 0 && p != w.classifier.cfg.Port)
 	})

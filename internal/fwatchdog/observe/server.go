@@ -23,21 +23,21 @@ const (
 	idleTimeout    = time.Minute
 )
 
-func newServer(w *watcher, draining *atomic.Bool) *http.Server {
+func newServer(w *socketWatcher, draining *atomic.Bool) *http.Server {
 	mux := http.NewServeMux()
 	mux.HandleFunc("GET "+contract.HealthPath, func(rw http.ResponseWriter, _ *http.Request) { _, _ = rw.Write([]byte("OK")) })
 	mux.HandleFunc("GET "+contract.ReadyPath, func(rw http.ResponseWriter, req *http.Request) {
 		if draining.Load() {
 			http.Error(rw, "draining", http.StatusServiceUnavailable)
-		} else if !w.ready(req.URL.RawQuery == contract.ObserverAwaitQuery) {
+		} else if !w.ready(req.URL.RawQuery == contract.ObserverAwaitListenerQuery) {
 			http.Error(rw, "the application does not listen yet", http.StatusServiceUnavailable)
 		} else {
 			_, _ = rw.Write([]byte("OK"))
 		}
 	})
-	mux.Handle("GET /metrics", &metrics{watcher: w, draining: draining})
+	mux.Handle("GET /metrics", &metricsHandler{watcher: w, draining: draining})
 	return &http.Server{
-		Handler: mux, ConnState: new(connLimiter).track, MaxHeaderBytes: contract.MaxObserverRules + 4<<10,
+		Handler: mux, ConnState: new(connLimiter).track, MaxHeaderBytes: contract.MaxObserverRulesSize + 4<<10,
 		ReadTimeout: requestTimeout, WriteTimeout: requestTimeout, IdleTimeout: idleTimeout,
 	}
 }
@@ -73,9 +73,9 @@ func (c *connLimiter) track(conn net.Conn, state http.ConnState) {
 	c.all = slices.Delete(c.all, i, i+1)
 }
 
-// metrics serves Prometheus' text format. The client library would need more memory than all the rest.
-type metrics struct {
-	watcher  *watcher
+// metricsHandler serves Prometheus' text format. The client library would need more memory than all the rest.
+type metricsHandler struct {
+	watcher  *socketWatcher
 	draining *atomic.Bool
 	last     atomic.Pointer[parsedRules] // weir sends the same rules each second
 }
@@ -85,7 +85,7 @@ type parsedRules struct {
 	rules contract.ObserverRules
 }
 
-func (m *metrics) rules(header http.Header) (*contract.ObserverRules, error) {
+func (m *metricsHandler) rulesFromHeader(header http.Header) (*contract.ObserverRules, error) {
 	values := header.Values(contract.HeaderObserverRules)
 	if len(values) == 0 {
 		return nil, nil
@@ -104,14 +104,14 @@ func (m *metrics) rules(header http.Header) (*contract.ObserverRules, error) {
 	return &last.rules, nil
 }
 
-func (m *metrics) ServeHTTP(rw http.ResponseWriter, req *http.Request) {
-	rules, err := m.rules(req.Header)
+func (m *metricsHandler) ServeHTTP(rw http.ResponseWriter, req *http.Request) {
+	rules, err := m.rulesFromHeader(req.Header)
 	if err != nil {
 		http.Error(rw, fmt.Sprintf("the header %s is invalid: %v", contract.HeaderObserverRules, err), http.StatusBadRequest)
 		return
 	}
 	names := req.URL.Query()["name[]"]
-	r := m.watcher.read(rules, slices.Contains(names, contract.MetricObserverPeer))
+	r := m.watcher.currentReport(rules, slices.Contains(names, contract.MetricObserverPeerLastActive))
 
 	b := make([]byte, 0, 2<<10)
 	family := func(name, kind, help string) (add func(labels string, value float64)) {
@@ -129,15 +129,15 @@ func (m *metrics) ServeHTTP(rw http.ResponseWriter, req *http.Request) {
 	family(contract.MetricReady, "gauge", "1 until the pod stops.")("", flag[!m.draining.Load()])
 	family(contract.MetricRequests, "counter", "Estimated requests.")("", float64(int64(r.requests)))
 	family(contract.MetricInFlight, "gauge", "Connections that keep the pod.")("", float64(r.inFlight))
-	family(contract.MetricObserverIdle, "gauge", "Those of them that are no load.")("", float64(r.idle))
+	family(contract.MetricObserverIdleConnections, "gauge", "Those of them that are no load.")("", float64(r.idle))
 	family(contract.MetricInFlightSeconds, "counter", "Integral of those that are load.")("", r.inFlightSeconds)
 	family(contract.MetricLastStart, "gauge", "Time of the last activity.")("", seconds(r.lastActive))
-	add := family(contract.MetricObserverUnsure, "gauge", "1 while activity may be missed.")
-	add(`{reason="`+contract.UnsureUnsupported+`"}`, flag[r.unsupported])
-	add(`{reason="`+contract.UnsureLost+`"}`, flag[r.lost])
-	add(`{reason="`+contract.UnsureStale+`"}`, flag[r.stale])
+	add := family(contract.MetricObserverUnreliable, "gauge", "1 while activity may be missed.")
+	add(`{reason="`+contract.ObserverUnsupported+`"}`, flag[r.unsupported])
+	add(`{reason="`+contract.ObserverReportsLost+`"}`, flag[r.lost])
+	add(`{reason="`+contract.ObserverDataStale+`"}`, flag[r.stale])
 	if len(r.peers) > 0 {
-		add = family(contract.MetricObserverPeer, "gauge", "When a peer was last active.")
+		add = family(contract.MetricObserverPeerLastActive, "gauge", "When a peer was last active.")
 		for _, p := range r.peers {
 			add(fmt.Sprintf(`{peer="%s",port="%d",state="%s"}`, p.peer, p.port, p.state), seconds(p.at))
 		}

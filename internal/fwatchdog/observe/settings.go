@@ -24,7 +24,7 @@ type Config struct {
 
 // FromEnviron reads the settings from variables in the format of os.Environ. The error lists all invalid ones.
 func FromEnviron(environ []string) (Config, error) {
-	env, cfg := settings.Environ(environ), Config{Port: contract.ObserverPort}
+	env, cfg := settings.ParseEnviron(environ), Config{Port: contract.ObserverPort}
 	var invalid []error
 	read := func(name, expected string, parse func(string) bool) {
 		if v := settings.Lookup(env, name); v.Value != "" && !parse(v.Value) {
@@ -62,8 +62,8 @@ func FromEnviron(environ []string) (Config, error) {
 // parseRules reads the value of contract.HeaderObserverRules. It accepts unknown fields and drops probes of
 // unknown kinds, because weir may be newer than the sidecar.
 func parseRules(text string) (rules contract.ObserverRules, err error) {
-	if len(text) > contract.MaxObserverRules {
-		return rules, fmt.Errorf("it is longer than %d bytes", contract.MaxObserverRules)
+	if len(text) > contract.MaxObserverRulesSize {
+		return rules, fmt.Errorf("it is longer than %d bytes", contract.MaxObserverRulesSize)
 	}
 	if err := json.Unmarshal([]byte(text), &rules); err != nil {
 		return rules, err

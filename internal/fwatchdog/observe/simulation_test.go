@@ -38,7 +38,7 @@ type event struct {
 }
 
 type simulated struct {
-	sockdiag.TCP
+	sockdiag.TCPSocket
 	w               *world
 	lastIn, lastOut time.Duration
 }
@@ -60,18 +60,18 @@ func (w *world) upTo(d time.Duration) time.Duration {
 
 func (w *world) poll() {
 	now := epoch.Add(w.now)
-	w.beginDump(now)
+	w.beginSocketDump(now)
 	for _, port := range []uint16{80, 81, 9781} {
-		w.observeOpen(&sockdiag.TCP{State: sockdiag.Listen, Local: netip.AddrPortFrom(pod, port)}, now)
+		w.observeOpenSocket(&sockdiag.TCPSocket{State: sockdiag.StateListen, Local: netip.AddrPortFrom(pod, port)}, now)
 	}
 	for _, cookie := range slices.Sorted(maps.Keys(w.sockets)) {
-		w.observeOpen(w.sockets[cookie].report(), now)
+		w.observeOpenSocket(w.sockets[cookie].report(), now)
 	}
-	w.endDump(now)
+	w.endSocketDump(now)
 }
 
 // run plays the history up to end.
-func (w *world) run(end time.Duration) report {
+func (w *world) run(end time.Duration) trafficReport {
 	for {
 		if !w.sorted {
 			slices.SortStableFunc(w.events, func(a, b event) int { return cmp.Compare(a.at, b.at) })
@@ -96,17 +96,17 @@ func (w *world) run(end time.Duration) report {
 func (w *world) connect(at time.Duration, peer netip.Addr, port uint16) *simulated {
 	w.cookies++
 	s := &simulated{w: w, lastIn: at, lastOut: at}
-	s.TCP = sockdiag.TCP{Cookie: w.cookies, State: sockdiag.Established, Local: netip.AddrPortFrom(pod, port), Peer: netip.AddrPortFrom(peer, 40000)}
+	s.TCPSocket = sockdiag.TCPSocket{Cookie: w.cookies, State: sockdiag.StateEstablished, Local: netip.AddrPortFrom(pod, port), Peer: netip.AddrPortFrom(peer, 40000)}
 	s.AllIn = 1
 	w.at(at, func() { w.sockets[s.Cookie] = s })
 	return s
 }
 
-func (s *simulated) report() *sockdiag.TCP {
+func (s *simulated) report() *sockdiag.TCPSocket {
 	step := func(t time.Duration) time.Duration { return (s.w.now/(4*ms) - t/(4*ms)) * 4 * ms }
 	s.SinceIn, s.SinceOut = step(s.lastIn), step(s.lastOut)
 	s.SinceAck = min(s.SinceIn, s.SinceOut)
-	return &s.TCP
+	return &s.TCPSocket
 }
 
 func (s *simulated) receive(at time.Duration, bytes uint64) *simulated {
@@ -123,11 +123,11 @@ func (s *simulated) close(at time.Duration) {
 	s.w.at(at, func() {
 		delete(s.w.sockets, s.Cookie)
 		s.In += s.w.random.Uint64N(2) // the FIN does not always arrive
-		s.State = sockdiag.Close
+		s.State = sockdiag.StateClose
 		if s.report(); s.w.resets {
 			s.Peer, s.Counters, s.SinceIn = netip.AddrPortFrom(s.Peer.Addr(), 0), sockdiag.Counters{}, 0
 		}
-		s.w.observeClosed(&s.TCP, epoch.Add(at))
+		s.w.observeClosedSocket(&s.TCPSocket, epoch.Add(at))
 	})
 }
 

@@ -10,12 +10,12 @@ import (
 	"github.com/weir-run/weir/internal/host/sockdiag"
 )
 
-// kernel reports the TCP sockets of the network namespace. Only Wait may run at the same time as another method.
-type kernel interface {
+// socketMonitor reports the TCP sockets of the network namespace. Only Wait may run at the same time as another method.
+type socketMonitor interface {
 	// Dump visits the listeners and then the open connections, and returns the CPU time that this took.
-	Dump(onlyListeners bool, visit func(*sockdiag.TCP)) (cost time.Duration, err error)
-	// Closed visits the sockets that were closed since the last call. An error means that some are missing.
-	Closed(visit func(*sockdiag.TCP)) error
+	Dump(onlyListeners bool, visit func(*sockdiag.TCPSocket)) (cost time.Duration, err error)
+	// EachClosed visits the sockets that were closed since the last call. An error means that some are missing.
+	EachClosed(visit func(*sockdiag.TCPSocket)) error
 	// Wait returns when Closed has something to visit, or after limit.
 	Wait(limit time.Duration)
 	// Subscribe turns the reports of closed sockets on or off.
@@ -23,7 +23,7 @@ type kernel interface {
 	Close()
 }
 
-func openKernel() (kernel, error) {
+func openSocketMonitor() (socketMonitor, error) {
 	monitor, err := sockdiag.OpenMonitor()
 	if err != nil {
 		return nil, err
@@ -36,10 +36,10 @@ func openKernel() (kernel, error) {
 }
 
 const (
-	// The time between dumps follows their cost: they get 1/cheapCPUDivisor of a core between minInterval and
-	// usualInterval, and never more than 1/costlyCPUDivisor. A read of the metrics makes one early if that is cheap.
-	minInterval, usualInterval        = 1500 * time.Millisecond, 2 * time.Second
-	cheapCPUDivisor, costlyCPUDivisor = 1000, 50
+	// The time between dumps follows their cost: they get 1/targetCPUShareDivisor of a core between minDumpInterval and
+	// defaultDumpInterval, and never more than 1/maxCPUShareDivisor. A read of the metrics makes one early if that is cheap.
+	minDumpInterval, defaultDumpInterval      = 1500 * time.Millisecond, 2 * time.Second
+	targetCPUShareDivisor, maxCPUShareDivisor = 1000, 50
 	// maxDumpDelay is how late a dump may be before the numbers are stale.
 	maxDumpDelay = 5 * time.Second
 	// eventBatchDelay lets events gather, so that they do not each wake the observer.
@@ -48,21 +48,21 @@ const (
 	// maxRetryInterval is the longest time between attempts to open the kernel's interface.
 	maxRetryInterval = time.Minute
 
-	// Each event costs the node some microseconds. After floodCount connections that count within floodWindow,
-	// the pod is evidently busy, and the events are turned off for floodPauseTime.
-	floodCount, floodWindow = 100, 500 * time.Millisecond
-	floodPauseTime          = time.Second
+	// Each event costs the node some microseconds. After eventFloodThreshold connections that count within eventFloodWindow,
+	// the pod is evidently busy, and the events are turned off for eventFloodPause.
+	eventFloodThreshold, eventFloodWindow = 100, 500 * time.Millisecond
+	eventFloodPause                       = time.Second
 )
 
-// watcher feeds a classifier with the kernel's reports, and knows when they are incomplete.
+// socketWatcher feeds a classifier with the kernel's reports, and knows when they are incomplete.
 // Polling alone would miss short connections.
-type watcher struct {
-	open func() (kernel, error)
+type socketWatcher struct {
+	open func() (socketMonitor, error)
 	logf func(format string, args ...any)
 
 	mu         sync.Mutex
 	classifier *trafficClassifier
-	kernel     kernel // nil while it is unsupported
+	kernel     socketMonitor // nil while it is unsupported
 	cost       time.Duration
 	dumped     time.Time // the last attempt
 	dumpFailed bool
@@ -77,7 +77,7 @@ type watcher struct {
 }
 
 // connect tries to open the kernel's interface, and logs the first failure.
-func (w *watcher) connect(first bool) bool {
+func (w *socketWatcher) connect(first bool) bool {
 	k, err := w.open()
 	if err != nil {
 		if first {
@@ -92,13 +92,13 @@ func (w *watcher) connect(first bool) bool {
 		w.logf("connections can be observed now")
 	}
 	w.kernel, w.window = k, now
-	w.classifier.recordUnobserved(now, 0)
+	w.classifier.recordObservationGap(now, 0)
 	w.poll(now)
 	return true
 }
 
 // run follows the kernel until ctx is done. Call connect first.
-func (w *watcher) run(ctx context.Context) {
+func (w *socketWatcher) run(ctx context.Context) {
 	for delay := time.Second; w.kernel == nil; delay = min(2*delay, maxRetryInterval) {
 		select {
 		case <-ctx.Done():
@@ -111,7 +111,7 @@ func (w *watcher) run(ctx context.Context) {
 		w.mu.Lock()
 		w.update(time.Now(), w.interval())
 		// The random part keeps the dumps from falling into step with the clients.
-		next := w.dumped.Add(w.interval() + rand.N(minInterval/5))
+		next := w.dumped.Add(w.interval() + rand.N(minDumpInterval/5))
 		if !w.pausedUntil.IsZero() && w.pausedUntil.Before(next) {
 			next = w.pausedUntil
 		}
@@ -127,77 +127,77 @@ func (w *watcher) run(ctx context.Context) {
 	w.kernel = nil
 }
 
-func (w *watcher) interval() time.Duration {
-	return max(minInterval, min(usualInterval, w.cost*cheapCPUDivisor), w.cost*costlyCPUDivisor)
+func (w *socketWatcher) interval() time.Duration {
+	return max(minDumpInterval, min(defaultDumpInterval, w.cost*targetCPUShareDivisor), w.cost*maxCPUShareDivisor)
 }
 
 // update reads the events, and makes a dump if the last one is older than maxAge.
-func (w *watcher) update(now time.Time, maxAge time.Duration) {
+func (w *socketWatcher) update(now time.Time, maxAge time.Duration) {
 	c := w.classifier
-	if err := w.kernel.Closed(func(s *sockdiag.TCP) { c.observeClosed(s, now) }); err != nil && now.Sub(w.flooded) < floodWindow {
-		c.recordUnobserved(now, 0) // the flood goes on, so nothing is in doubt
+	if err := w.kernel.EachClosed(func(s *sockdiag.TCPSocket) { c.observeClosedSocket(s, now) }); err != nil && now.Sub(w.flooded) < eventFloodWindow {
+		c.recordObservationGap(now, 0) // the flood goes on, so nothing is in doubt
 	} else if err != nil {
 		w.recordLostEvents(now, err)
 	}
 	if now.Sub(w.dumped) >= maxAge {
 		w.poll(now)
-	} else if c.listeners.hasTooManyUnknown() {
-		if _, err := w.kernel.Dump(true, func(s *sockdiag.TCP) { c.observeOpen(s, now) }); err != nil {
+	} else if c.listeners.hasTooManyUnknownPortConns() {
+		if _, err := w.kernel.Dump(true, func(s *sockdiag.TCPSocket) { c.observeOpenSocket(s, now) }); err != nil {
 			w.recordLostEvents(now, err)
 		}
-		c.listeners.discard()
+		c.listeners.discardUnknownPortConns()
 	}
-	w.throttle(now)
-	c.advance(now)
+	w.throttleEvents(now)
+	c.accumulateInFlightTime(now)
 }
 
-func (w *watcher) recordLostEvents(now time.Time, err error) {
+func (w *socketWatcher) recordLostEvents(now time.Time, err error) {
 	if now.Sub(w.lostAt) > lostEventsTTL {
 		w.logf("reports of closed connections were lost, which counts as activity: %v. If this repeats, give the sidecar more CPU, or raise net.core.rmem_max on the node", err)
 	}
 	w.lostAt = now
-	w.classifier.recordUnobserved(now, 0)
+	w.classifier.recordObservationGap(now, 0)
 }
 
-func (w *watcher) poll(now time.Time) {
-	w.classifier.beginDump(now)
-	cost, err := w.kernel.Dump(false, func(s *sockdiag.TCP) { w.classifier.observeOpen(s, now) })
+func (w *socketWatcher) poll(now time.Time) {
+	w.classifier.beginSocketDump(now)
+	cost, err := w.kernel.Dump(false, func(s *sockdiag.TCPSocket) { w.classifier.observeOpenSocket(s, now) })
 	if err == nil {
-		w.classifier.endDump(now)
+		w.classifier.endSocketDump(now)
 	} else if !w.dumpFailed {
 		w.logf("cannot list the connections, so weir keeps this pod running until it works again: %v", err)
 	}
 	w.dumped, w.dumpFailed, w.cost = now, err != nil, (w.cost+cost)/2
 }
 
-// throttle turns the events off during a flood, and estimates what they would have reported.
-func (w *watcher) throttle(now time.Time) {
+// throttleEvents turns the events off during a flood, and estimates what they would have reported.
+func (w *socketWatcher) throttleEvents(now time.Time) {
 	closings, elapsed := w.classifier.countedClosings-w.windowClosed, now.Sub(w.window)
 	switch {
 	case !w.pausedUntil.IsZero():
-		w.classifier.recordUnobserved(now, w.rate*now.Sub(w.flooded).Seconds())
+		w.classifier.recordObservationGap(now, w.rate*now.Sub(w.flooded).Seconds())
 		w.flooded = now
 		if now.Before(w.pausedUntil) {
 			return
 		}
 		if err := w.kernel.Subscribe(true); err != nil {
 			w.recordLostEvents(now, err)
-			w.pausedUntil, w.rate = now.Add(floodPauseTime), 0
+			w.pausedUntil, w.rate = now.Add(eventFloodPause), 0
 			return
 		}
 		w.pausedUntil = time.Time{}
-	case elapsed > floodWindow:
-	case closings >= floodCount && elapsed >= 4*eventBatchDelay: // a shorter time says little about the rate
+	case elapsed > eventFloodWindow:
+	case closings >= eventFloodThreshold && elapsed >= 4*eventBatchDelay: // a shorter time says little about the rate
 		_ = w.kernel.Subscribe(false)
-		w.pausedUntil, w.flooded, w.rate = now.Add(floodPauseTime), now, float64(closings)/elapsed.Seconds()
+		w.pausedUntil, w.flooded, w.rate = now.Add(eventFloodPause), now, float64(closings)/elapsed.Seconds()
 	default:
 		return
 	}
 	w.window, w.windowClosed = now, w.classifier.countedClosings
 }
 
-// read applies rules, unless they are nil, and returns the present numbers.
-func (w *watcher) read(rules *contract.ObserverRules, withPeers bool) report {
+// currentReport applies rules, unless they are nil, and returns the present numbers.
+func (w *socketWatcher) currentReport(rules *contract.ObserverRules, withPeers bool) trafficReport {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	now := time.Now()
@@ -207,7 +207,7 @@ func (w *watcher) read(rules *contract.ObserverRules, withPeers bool) report {
 	}
 	late := now.Sub(w.dumped) > w.interval()+maxDumpDelay
 	if w.kernel != nil {
-		w.update(now, min(w.interval(), w.cost*cheapCPUDivisor/4))
+		w.update(now, min(w.interval(), w.cost*targetCPUShareDivisor/4))
 	}
 	r := w.classifier.report(now, withPeers)
 	r.unsupported = w.kernel == nil

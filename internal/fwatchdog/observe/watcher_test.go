@@ -21,7 +21,7 @@ type fakeKernel struct {
 	listener                   atomic.Pointer[netip.AddrPort] // instead of port 80
 }
 
-func (k *fakeKernel) Dump(_ bool, visit func(*sockdiag.TCP)) (time.Duration, error) {
+func (k *fakeKernel) Dump(_ bool, visit func(*sockdiag.TCPSocket)) (time.Duration, error) {
 	if k.broken.Load() {
 		return 0, errors.New("broken")
 	}
@@ -29,15 +29,15 @@ func (k *fakeKernel) Dump(_ bool, visit func(*sockdiag.TCP)) (time.Duration, err
 	if l := k.listener.Load(); l != nil {
 		local = *l
 	}
-	visit(&sockdiag.TCP{State: sockdiag.Listen, Local: local})
+	visit(&sockdiag.TCPSocket{State: sockdiag.StateListen, Local: local})
 	return 0, nil
 }
 
-func (k *fakeKernel) Closed(visit func(*sockdiag.TCP)) error {
+func (k *fakeKernel) EachClosed(visit func(*sockdiag.TCPSocket)) error {
 	for ; time.Since(k.read) >= ms; k.read = k.read.Add(ms) {
 		if k.flood.Load() && !k.off.Load() {
 			k.events.Add(1)
-			visit(&sockdiag.TCP{Local: netip.AddrPortFrom(pod, 80), Peer: netip.AddrPortFrom(other, 1), Counters: sockdiag.Counters{In: 50, DataIn: 1}})
+			visit(&sockdiag.TCPSocket{Local: netip.AddrPortFrom(pod, 80), Peer: netip.AddrPortFrom(other, 1), Counters: sockdiag.Counters{In: 50, DataIn: 1}})
 		}
 	}
 	return nil
@@ -47,9 +47,9 @@ func (k *fakeKernel) Wait(limit time.Duration) { time.Sleep(min(limit, ms)) }
 func (k *fakeKernel) Subscribe(on bool) error  { k.off.Store(!on); return nil }
 func (k *fakeKernel) Close()                   {}
 
-func watch(t *testing.T, k *fakeKernel) *watcher {
+func watch(t *testing.T, k *fakeKernel) *socketWatcher {
 	k.read = time.Now()
-	w := &watcher{logf: t.Logf, classifier: newClassifier(Config{Port: 9781}, time.Now()), open: func() (kernel, error) {
+	w := &socketWatcher{logf: t.Logf, classifier: newClassifier(Config{Port: 9781}, time.Now()), open: func() (socketMonitor, error) {
 		if k.absent.Load() {
 			return nil, errors.New("absent")
 		}
@@ -71,7 +71,7 @@ func TestUnsureUntilTheKernelWorks(t *testing.T) {
 			k.absent.Store(step.absent)
 			k.broken.Store(step.broken)
 			time.Sleep(10 * second)
-			if r := w.read(nil, false); r.unsupported != step.absent || r.stale != step.broken {
+			if r := w.currentReport(nil, false); r.unsupported != step.absent || r.stale != step.broken {
 				t.Errorf("%+v: %+v", step, r)
 			}
 		}
@@ -84,12 +84,12 @@ func TestFloodIsEstimated(t *testing.T) {
 		k.flood.Store(true)
 		w := watch(t, k)
 		time.Sleep(10 * second)
-		if r := w.read(nil, false); math.Abs(r.requests-10000) > 500 || k.events.Load() > 2000 || time.Since(r.lastActive) > 10*ms {
+		if r := w.currentReport(nil, false); math.Abs(r.requests-10000) > 500 || k.events.Load() > 2000 || time.Since(r.lastActive) > 10*ms {
 			t.Errorf("%v of 10000 requests from %d events, the last %v ago", r.requests, k.events.Load(), time.Since(r.lastActive))
 		}
 		k.flood.Store(false)
 		time.Sleep(10 * second)
-		if idle := time.Since(w.read(nil, false).lastActive); idle < 8*second || k.off.Load() {
+		if idle := time.Since(w.currentReport(nil, false).lastActive); idle < 8*second || k.off.Load() {
 			t.Errorf("10 s after the flood: idle for %v, events off: %v", idle, k.off.Load())
 		}
 	})
@@ -117,7 +117,7 @@ func TestWaitForTheListenerIsBounded(t *testing.T) {
 			k.absent.Store(c.absent)
 			k.listener.Store(&c.listener)
 			w := watch(t, k)
-			for w.read(c.rules, false); !w.ready(c.unprobed) && time.Since(start) <= listenTimeout; {
+			for w.currentReport(c.rules, false); !w.ready(c.unprobed) && time.Since(start) <= listenTimeout; {
 				time.Sleep(second)
 			}
 			if took := time.Since(start); took != c.want {

@@ -14,9 +14,9 @@ type AdmissionError string
 
 func (e AdmissionError) Error() string { return string(e) }
 
-// Admission gets the permission for a sleeping handler to take its memory: from weir, or after weir's end by taking turns
+// WakeAdmission gets the permission for a sleeping handler to take its memory: from weir, or after weir's end by taking turns
 // with its other replicas. WithDeadline also works for nil, which never waits.
-type Admission struct {
+type WakeAdmission struct {
 	asks    atomic.Bool
 	answers chan error
 	alone   chan struct{} // closed when weir has ended
@@ -26,19 +26,19 @@ type Admission struct {
 	waited  atomic.Pointer[time.Time] // the end of the last wait
 }
 
-// NewAdmission returns the Admission of the replica whose temporary directory is dir.
-func NewAdmission(dir string) *Admission {
-	return &Admission{answers: make(chan error, 1), alone: make(chan struct{}), turns: openWakeLock(dir)}
+// NewWakeAdmission returns the Admission of the replica whose temporary directory is dir.
+func NewWakeAdmission(dir string) *WakeAdmission {
+	return &WakeAdmission{answers: make(chan error, 1), alone: make(chan struct{}), turns: openWakeLock(dir)}
 }
 
 // MarkHibernatable makes the successor of a killed weir wait for this process, which may need the wakeLock.
-func (r *Admission) MarkHibernatable() { r.turns.register() }
+func (r *WakeAdmission) MarkHibernatable() { r.turns.holdSharedLock() }
 
 // RequireApproval applies contract.ControlRequireAdmission.
-func (r *Admission) RequireApproval() { r.asks.Store(true) }
+func (r *WakeAdmission) RequireApproval() { r.asks.Store(true) }
 
 // Resolve makes Await return err.
-func (r *Admission) Resolve(err error) {
+func (r *WakeAdmission) Resolve(err error) {
 	select {
 	case r.answers <- err:
 	default:
@@ -46,10 +46,10 @@ func (r *Admission) Resolve(err error) {
 }
 
 // ParentExited makes Await use the wakeLock. Call it once.
-func (r *Admission) ParentExited() { close(r.alone) }
+func (r *WakeAdmission) ParentExited() { close(r.alone) }
 
 // Await returns nil when the handler may run, and otherwise an AdmissionError or the error of ctx. One goroutine may use it.
-func (r *Admission) Await(ctx context.Context) error {
+func (r *WakeAdmission) Await(ctx context.Context) error {
 	select {
 	case <-r.alone:
 	default:
@@ -77,8 +77,8 @@ func (r *Admission) Await(ctx context.Context) error {
 	}
 }
 
-// sinceWait returns the time since Await has last waited, which is 0 while it does.
-func (r *Admission) sinceWait() time.Duration {
+// timeSinceLastWait returns the time since Await has last waited, which is 0 while it does.
+func (r *WakeAdmission) timeSinceLastWait() time.Duration {
 	if r.waiting.Load() {
 		return 0
 	}
@@ -90,7 +90,7 @@ func (r *Admission) sinceWait() time.Duration {
 
 // WithDeadline is context.WithDeadlineCause, except that the time from now to the deadline begins anew after each wait
 // for admission. A zero deadline is none. Only context.Cause tells why the result is done.
-func (r *Admission) WithDeadline(ctx context.Context, deadline time.Time, cause error) (context.Context, context.CancelFunc) {
+func (r *WakeAdmission) WithDeadline(ctx context.Context, deadline time.Time, cause error) (context.Context, context.CancelFunc) {
 	timeout := time.Until(deadline)
 	if deadline.IsZero() {
 		return ctx, func() {}
@@ -100,7 +100,7 @@ func (r *Admission) WithDeadline(ctx context.Context, deadline time.Time, cause 
 	}
 	ctx, cancel := context.WithCancelCause(ctx)
 	go func() {
-		for left := timeout; left > 0; left = timeout - r.sinceWait() {
+		for left := timeout; left > 0; left = timeout - r.timeSinceLastWait() {
 			select {
 			case <-time.After(max(left, time.Millisecond)):
 			case <-ctx.Done():

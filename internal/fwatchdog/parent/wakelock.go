@@ -24,8 +24,8 @@ func openDir(dir string) (fd int) {
 	return fd
 }
 
-// register makes the next weir wait for this process.
-func (t wakeLock) register() { _ = unix.Flock(t.own, unix.LOCK_SH|unix.LOCK_NB) }
+// holdSharedLock makes the next weir wait for this process.
+func (t wakeLock) holdSharedLock() { _ = unix.Flock(t.own, unix.LOCK_SH|unix.LOCK_NB) }
 
 // acquire returns when every other replica has ended or waits too.
 func (t wakeLock) acquire(ctx context.Context) error {

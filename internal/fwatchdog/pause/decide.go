@@ -29,10 +29,10 @@ type jobState struct {
 const (
 	// The largest request may wait for its client, or for a lock of a paused one. After stallTimeout, the others may
 	// use the memory that was kept free for it. After deadlockTimeout, they may also use half of the reserve. That is before
-	// the default timeout would end the largest. After maxStall, nothing is paused.
+	// the default timeout would end the largest. After maxStallTime, nothing is paused.
 	stallTimeout    = 3 * time.Second
 	deadlockTimeout = 20 * time.Second
-	maxStall        = time.Minute
+	maxStallTime    = time.Minute
 )
 
 // hasAmpleMemory reports whether so much memory is free that no request is paused, whatever it claims: a pause can break a
@@ -59,11 +59,11 @@ func (s memorySnapshot) expectedGrowth(r jobState, largest bool) int64 {
 	return r.size // it may be a small one
 }
 
-// decide returns which requests should be paused. The largest always runs, so that its memory becomes free. The others
+// chooseJobsToPause returns which requests should be paused. The largest always runs, so that its memory becomes free. The others
 // may grow if their claim fits after those of all larger ones.
-func (s memorySnapshot) decide(all []jobState) (pause []bool) {
+func (s memorySnapshot) chooseJobsToPause(all []jobState) (pause []bool) {
 	pause = make([]bool, len(all))
-	if len(all) < 2 || s.hasAmpleMemory() || s.stalled >= maxStall {
+	if len(all) < 2 || s.hasAmpleMemory() || s.stalled >= maxStallTime {
 		return pause
 	}
 	order := make([]int, len(all))

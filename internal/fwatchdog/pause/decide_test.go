@@ -26,7 +26,7 @@ func TestDecide(t *testing.T) {
 		"the largest does nothing":     {memorySnapshot{known: 500, stalled: stallTimeout}, []jobState{{size: 500}, waits(150), waits(140)}, []int{1}, -1},
 		"and only the reserve is free": {memorySnapshot{known: 600, stalled: stallTimeout}, []jobState{{size: 600}, waits(320)}, []int{1}, -1},
 		"possibly a deadlock":          {memorySnapshot{known: 600, stalled: deadlockTimeout}, []jobState{{size: 600}, waits(320)}, nil, -1},
-		"every pause ends":             {memorySnapshot{known: 600, stalled: maxStall}, []jobState{{size: 600}, waits(380)}, nil, -1},
+		"every pause ends":             {memorySnapshot{known: 600, stalled: maxStallTime}, []jobState{{size: 600}, waits(380)}, nil, -1},
 		"pausing is not enough":        {memorySnapshot{step: 9}, []jobState{waits(200), grows(770)}, []int{0}, 1},
 	} {
 		c.limit, c.free = 1000, 1000
@@ -34,7 +34,7 @@ func TestDecide(t *testing.T) {
 			c.free -= r.size
 		}
 		var paused []int
-		for i, pause := range c.decide(c.all) {
+		for i, pause := range c.chooseJobsToPause(c.all) {
 			if pause {
 				paused = append(paused, i)
 			}

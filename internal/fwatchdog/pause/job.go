@@ -29,8 +29,8 @@ type Job struct {
 	grownTo int64
 }
 
-// Changed receives a value when the result of Paused may have changed.
-func (j *Job) Changed() <-chan struct{} {
+// PausedChanged receives a value when the result of Paused may have changed.
+func (j *Job) PausedChanged() <-chan struct{} {
 	if j == nil {
 		return nil
 	}
@@ -78,9 +78,9 @@ func (j *Job) state(now time.Time) jobState {
 	}
 }
 
-// signalOthers sends sig to the processes that have left the child's group, as the command of timeout(1) does. Their IDs
+// signalOutsideGroup sends sig to the processes that have left the child's group, as the command of timeout(1) does. Their IDs
 // are current only right after findProcesses.
-func (j *Job) signalOthers(sig syscall.Signal, order iter.Seq2[int, proctable.Process]) {
+func (j *Job) signalOutsideGroup(sig syscall.Signal, order iter.Seq2[int, proctable.Process]) {
 	for _, p := range order {
 		if p.Group != j.child.Pid() {
 			_ = syscall.Kill(p.PID, sig) // fails if it has exited
@@ -92,12 +92,12 @@ func (j *Job) signalOthers(sig syscall.Signal, order iter.Seq2[int, proctable.Pr
 func (j *Job) pause() {
 	j.setPaused(true)
 	_ = j.child.Signal(syscall.SIGSTOP)
-	j.signalOthers(syscall.SIGSTOP, slices.All(j.processes))
+	j.signalOutsideGroup(syscall.SIGSTOP, slices.All(j.processes))
 }
 
 // resume continues children before their parents, so that a shell does not see a stopped command.
 func (j *Job) resume(now time.Time) {
-	j.signalOthers(syscall.SIGCONT, slices.Backward(j.processes))
+	j.signalOutsideGroup(syscall.SIGCONT, slices.Backward(j.processes))
 	_ = j.child.Signal(syscall.SIGCONT)
 	j.grown = now
 	j.setPaused(false)
@@ -115,5 +115,5 @@ func (j *Job) kill() {
 	j.ended.Store(true)
 	j.peak += j.peak / 2 // it needed more than it got
 	_ = j.child.Kill()
-	j.signalOthers(syscall.SIGKILL, slices.All(j.processes))
+	j.signalOutsideGroup(syscall.SIGKILL, slices.All(j.processes))
 }

@@ -26,8 +26,8 @@ func findProcesses(jobs []*Job) {
 	}
 }
 
-// measure updates the sizes of the jobs. used is all memory in use, and added is the part that was free without requests.
-func measure(jobs []*Job, used, added int64, now time.Time) {
+// measureJobMemory updates the sizes of the jobs. used is all memory in use, and added is the part that was free without requests.
+func measureJobMemory(jobs []*Job, used, added int64, now time.Time) {
 	findProcesses(jobs)
 	var mapped, written int64
 	for _, j := range jobs {

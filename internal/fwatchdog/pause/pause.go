@@ -117,16 +117,16 @@ func (s *Scheduler) Run(ctx context.Context) {
 const (
 	// maxAllocationRate is several times what one processor can allocate, in bytes per second.
 	maxAllocationRate = 8 << 30
-	// The interval between looks is at least minInterval. When the usage has not changed for quietTime, it is
-	// quietFactor times as long, and at least quietInterval.
-	quietTime     = 2500 * time.Millisecond
-	quietFactor   = 4
-	minInterval   = 2 * time.Millisecond
-	quietInterval = 20 * time.Millisecond
-	maxInterval   = 100 * time.Millisecond
+	// The interval between looks is at least minInterval. When the usage has not changed for stableUsageTime, it is
+	// stableIntervalFactor times as long, and at least minStableInterval.
+	stableUsageTime      = 2500 * time.Millisecond
+	stableIntervalFactor = 4
+	minInterval          = 2 * time.Millisecond
+	minStableInterval    = 20 * time.Millisecond
+	maxInterval          = 100 * time.Millisecond
 	// Measuring the jobs costs more than a look. It is done when the usage has changed by one of these parts of the limit.
-	measureSteps = 256
-	logInterval  = 10 * time.Second
+	remeasureLimitDivisor = 256
+	logInterval           = 10 * time.Second
 )
 
 // interval returns a time in which the requests cannot use up the free memory.
@@ -135,8 +135,8 @@ func (s *Scheduler) interval(now time.Time) time.Duration {
 		return maxInterval
 	}
 	shortest, seconds := minInterval, float64(s.free)/maxAllocationRate/float64(min(len(s.jobs), runtime.NumCPU()))
-	if now.Sub(s.changed) >= quietTime {
-		shortest, seconds = quietInterval, quietFactor*seconds
+	if now.Sub(s.changed) >= stableUsageTime {
+		shortest, seconds = minStableInterval, stableIntervalFactor*seconds
 	}
 	return max(shortest, time.Duration(min(seconds, maxInterval.Seconds())*float64(time.Second)))
 }
@@ -146,7 +146,7 @@ func (s *Scheduler) checkMemory() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	now, step := time.Now(), max(0, s.free-free)
-	changed := max(free-s.measuredFree, s.measuredFree-free) > limit/measureSteps
+	changed := max(free-s.measuredFree, s.measuredFree-free) > limit/remeasureLimitDivisor
 	s.free = free
 	if changed {
 		s.changed, s.measuredFree = now, free
@@ -166,7 +166,7 @@ func (s *Scheduler) checkMemory() {
 
 // schedule measures the jobs, and pauses, continues or ends them.
 func (s *Scheduler) schedule(at memorySnapshot, now time.Time) {
-	measure(s.jobs, at.limit-at.free, s.idleFree-at.free, now)
+	measureJobMemory(s.jobs, at.limit-at.free, s.idleFree-at.free, now)
 	at.known = slices.Max(s.peaks[:])
 	states := make([]jobState, len(s.jobs))
 	for i, j := range s.jobs {
@@ -177,7 +177,7 @@ func (s *Scheduler) schedule(at memorySnapshot, now time.Time) {
 	}
 	at.stalled = s.turn.stalledFor(s.jobs, s.stats.Paused > 0, now)
 	pauses := s.stats.Pauses
-	for i, pause := range at.decide(states) {
+	for i, pause := range at.chooseJobsToPause(states) {
 		s.setPaused(s.jobs[i], pause, now)
 		states[i].paused = pause
 	}

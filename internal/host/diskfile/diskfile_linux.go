@@ -21,8 +21,8 @@ type File struct {
 	direct bool // it bypasses the page cache
 }
 
-// Check returns the error that Create would.
-func Check(dir string) error {
+// CheckDir returns the error that Create would.
+func CheckDir(dir string) error {
 	f, err := Create(dir)
 	f.Remove()
 	return err
@@ -87,8 +87,8 @@ func (f *File) inMemory() bool {
 	return resident()
 }
 
-// Fits reports whether size more bytes leave 1 % of the file system free, as the default of min_disk does.
-func (f *File) Fits(size uint64) bool {
+// HasSpaceFor reports whether size more bytes leave 1 % of the file system free, as the default of min_disk does.
+func (f *File) HasSpaceFor(size uint64) bool {
 	var fs unix.Statfs_t
 	return unix.Fstatfs(int(f.Fd()), &fs) != nil || fs.Bavail >= size/uint64(max(fs.Bsize, 1))+fs.Blocks/100
 }

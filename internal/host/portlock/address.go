@@ -62,7 +62,7 @@ func Resolve(ctx context.Context, network, address string) (a Address) {
 	defer cancel()
 	ips, _ := net.DefaultResolver.LookupNetIP(ctx, "ip", host)
 	for _, ip := range ips {
-		ip = destination(ip.Unmap())
+		ip = loopbackIfUnspecified(ip.Unmap())
 		if isLocal(ip) {
 			a = append(a, endpoint{tcp: netip.AddrPortFrom(ip, uint16(port))})
 		}
@@ -70,8 +70,8 @@ func Resolve(ctx context.Context, network, address string) (a Address) {
 	return a
 }
 
-// destination returns where the kernel sends a connection to ip.
-func destination(ip netip.Addr) netip.Addr {
+// loopbackIfUnspecified returns where the kernel sends a connection to ip.
+func loopbackIfUnspecified(ip netip.Addr) netip.Addr {
 	switch ip {
 	case netip.IPv4Unspecified():
 		return proctable.Loopback4
@@ -101,8 +101,8 @@ func realPath(path string) string {
 	return filepath.Join(realPath(dir), filepath.Base(path))
 }
 
-// accepts reports whether a server listens at a.
-func (a Address) accepts(ctx context.Context) bool {
+// acceptsConnections reports whether a server listens at a.
+func (a Address) acceptsConnections(ctx context.Context) bool {
 	dialer := net.Dialer{Timeout: localDialTimeout}
 	return slices.ContainsFunc(a, func(e endpoint) bool {
 		network, address := "tcp", e.tcp.String()

@@ -47,7 +47,7 @@ func TestWatchNoticesAnotherServer(t *testing.T) {
 		for reusePort := range 2 {
 			port := ":" + strconv.Itoa(ownPorts(t, 1).first)
 			first := listen(t, host+port, reusePort)
-			w := &Watch{Address: Resolve(t.Context(), "tcp", "127.0.0.1"+port)}
+			w := &ListenerVerifier{Address: Resolve(t.Context(), "tcp", "127.0.0.1"+port)}
 			holds, err := w.Check()
 			if err != nil || !holds() || w.exclusive != (reusePort == 0) {
 				t.Fatalf("%s, SO_REUSEPORT=%d: %v, exclusive is %t", host+port, reusePort, err, w.exclusive)

@@ -31,8 +31,8 @@ type AddressLock struct {
 	outside bool // the server was there before
 }
 
-// Check returns ErrTaken if a replica has the address. It makes no connection, so it wakes nobody.
-func Check(a Address) error {
+// CheckAvailable returns ErrTaken if a replica has the address. It makes no connection, so it wakes nobody.
+func CheckAvailable(a Address) error {
 	if slices.ContainsFunc(a, isLocked) {
 		return ErrTaken
 	}
@@ -44,10 +44,10 @@ func Check(a Address) error {
 
 // Reserve is Lock for a server that is about to start.
 func (c *AddressLock) Reserve(ctx context.Context, a Address) error {
-	if err := Check(a); err != nil {
+	if err := CheckAvailable(a); err != nil {
 		return err
 	}
-	outside := a.accepts(ctx)
+	outside := a.acceptsConnections(ctx)
 	c.mu.Lock()
 	c.outside = outside
 	c.mu.Unlock()

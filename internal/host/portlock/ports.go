@@ -10,18 +10,18 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// Ports is a range of TCP ports to give to programs. Whoever listens on such a port counts as its program, because that
+// PortPool is a range of TCP ports to give to programs. Whoever listens on such a port counts as its program, because that
 // may be Docker's daemon. So nobody else may get it by chance: the range must lie outside of the ports that the kernel
 // chooses, and all processes that take ports from it lock them. It is safe for concurrent use.
-type Ports struct {
+type PortPool struct {
 	first, count int // of the blocks
 	size         int // of each
 	next         atomic.Uint32
 }
 
-// NewPorts returns the range from first to last, which is given out in blocks of consecutive ports.
-func NewPorts(first, last, block int) *Ports {
-	p := &Ports{first: first, count: (last - first + 1) / block, size: block}
+// NewPortPool returns the range from first to last, which is given out in blocks of consecutive ports.
+func NewPortPool(first, last, block int) *PortPool {
+	p := &PortPool{first: first, count: (last - first + 1) / block, size: block}
 	p.next.Store(uint32(rand.IntN(p.count)))
 	return p
 }
@@ -41,7 +41,7 @@ func (p Port) Release() {
 
 // Reserve returns the next block that is free. It takes one with closed connections only if no other is left, because
 // they block a server without SO_REUSEADDR.
-func (p *Ports) Reserve() (Port, error) {
+func (p *PortPool) Reserve() (Port, error) {
 	for try := range 2 * p.count {
 		index, reuse := int(p.next.Add(1))%p.count, try >= p.count
 		if reuse { // other goroutines move next too, and this pass must leave out none
@@ -61,7 +61,7 @@ func (p *Ports) Reserve() (Port, error) {
 	return Port{}, fmt.Errorf("no free port from %d to %d", p.first, p.first+p.count*p.size-1)
 }
 
-func (p *Ports) isFree(block int, reuse bool) bool {
+func (p *PortPool) isFree(block int, reuse bool) bool {
 	for i := range p.size {
 		if !canBind(block+i, reuse) {
 			return false

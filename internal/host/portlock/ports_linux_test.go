@@ -9,7 +9,7 @@ import (
 )
 
 // ownPorts returns a range that no other test uses, also in another process.
-func ownPorts(t *testing.T, count int) *Ports {
+func ownPorts(t *testing.T, count int) *PortPool {
 	t.Helper()
 	for first := 4100; first < 4900; first += 4 {
 		held, err := lock("weir-test-ports-" + strconv.Itoa(first))
@@ -18,14 +18,14 @@ func ownPorts(t *testing.T, count int) *Ports {
 		}
 		t.Cleanup(func() { held.Close() })
 		if canBind(first, false) && canBind(first+1, false) && canBind(first+2, false) && canBind(first+3, false) {
-			return NewPorts(first, first+count-1, 1)
+			return NewPortPool(first, first+count-1, 1)
 		}
 	}
 	t.Fatal("no free ports")
 	return nil
 }
 
-func reserve(t *testing.T, p *Ports) Port {
+func reserve(t *testing.T, p *PortPool) Port {
 	t.Helper()
 	port, err := p.Reserve()
 	if err != nil {
@@ -37,7 +37,7 @@ func reserve(t *testing.T, p *Ports) Port {
 
 func TestPortIsReservedBeforeItsServerListens(t *testing.T) {
 	one := ownPorts(t, 2)
-	other := NewPorts(one.first, one.first+1, 1) // as in another process
+	other := NewPortPool(one.first, one.first+1, 1) // as in another process
 	a, b := reserve(t, one), reserve(t, other)
 	if a.Number == b.Number {
 		t.Fatalf("both have got port %d", a.Number)
@@ -69,7 +69,7 @@ func TestPortOfAnotherProgramIsNotFree(t *testing.T) {
 func TestAllPortsOfABlockAreFree(t *testing.T) {
 	first := ownPorts(t, 4).first
 	listen(t, "127.0.0.1:"+strconv.Itoa(first+1), 0)
-	p := NewPorts(first, first+3, 2)
+	p := NewPortPool(first, first+3, 2)
 	p.next.Store(1) // the turn of the first block
 	if got := reserve(t, p).Number; got != first+2 {
 		t.Errorf("got the block at %d, and %d is in use", got, first+1)
@@ -103,7 +103,7 @@ func TestReservedPortIsFreeBesideForks(t *testing.T) {
 			}
 		})
 	}
-	p := NewPorts(6100, 7999, 1) // of programtest
+	p := NewPortPool(6100, 7999, 1) // of programtest
 	for range 300 {
 		listen(t, ":"+strconv.Itoa(reserve(t, p).Number), 0).Close()
 	}

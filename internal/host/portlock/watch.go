@@ -2,8 +2,8 @@ package portlock
 
 import "sync"
 
-// Watch checks who listens at an address, fast enough for each connection. It is safe for concurrent use.
-type Watch struct {
+// ListenerVerifier checks who listens at an address, fast enough for each connection. It is safe for concurrent use.
+type ListenerVerifier struct {
 	Address Address
 
 	mu      sync.Mutex
@@ -14,7 +14,7 @@ type Watch struct {
 
 // Check returns ErrTaken if a connection can reach a process of another replica. Call it before the connection is
 // opened, and holds afterwards: if that returns false, the server has changed. It reads processes only for a new server.
-func (w *Watch) Check() (holds func() bool, err error) {
+func (w *ListenerVerifier) Check() (holds func() bool, err error) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	a := w.Address

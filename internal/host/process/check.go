@@ -14,15 +14,15 @@ import (
 )
 
 const (
-	// headSize is how much of a file the kernel reads to find its format.
-	headSize = 256
+	// execHeaderSize is how much of a file the kernel reads to find its format.
+	execHeaderSize = 256
 	// maxInterpreters is how many scripts may be each other's interpreter, as in Linux.
 	maxInterpreters = 5
 )
 
-// Checker finds out whether a program can be started, without running it. It is not safe for
+// ExecChecker finds out whether a program can be started, without running it. It is not safe for
 // concurrent use.
-type Checker struct {
+type ExecChecker struct {
 	Reaper *Reaper
 	Spec   Spec
 
@@ -32,10 +32,10 @@ type Checker struct {
 
 // Check returns an error that wraps ErrNotFound or ErrNotExecutable if the program, its
 // interpreter or its dynamic loader cannot be executed. In case of doubt it returns nil.
-func (c *Checker) Check() error { return c.checkCommand(c.Spec.Path, 0) }
+func (c *ExecChecker) Check() error { return c.checkCommand(c.Spec.Path, 0) }
 
 // checkCommand checks a program that is searched in PATH.
-func (c *Checker) checkCommand(name string, depth int) error {
+func (c *ExecChecker) checkCommand(name string, depth int) error {
 	s := c.Spec
 	s.Path = name
 	path, err := s.findProgram()
@@ -45,8 +45,8 @@ func (c *Checker) checkCommand(name string, depth int) error {
 	return c.checkFile(path, depth)
 }
 
-func (c *Checker) checkFile(path string, depth int) error {
-	file := c.Spec.fromDir(path)
+func (c *ExecChecker) checkFile(path string, depth int) error {
+	file := c.Spec.resolvePath(path)
 	if err := checkExecutable(file); err != nil {
 		return permanentError(startError(c.Spec, path, err))
 	}
@@ -55,7 +55,7 @@ func (c *Checker) checkFile(path string, depth int) error {
 		return nil // a program need not be readable
 	}
 	defer f.Close()
-	head := make([]byte, headSize)
+	head := make([]byte, execHeaderSize)
 	n, err := f.ReadAt(head, 0)
 	if err != nil && err != io.EOF {
 		return nil
@@ -96,7 +96,7 @@ func permanentError(err error) error {
 }
 
 // checkInterpreter returns what is wrong with the text after #!, or "".
-func (c *Checker) checkInterpreter(line string, depth int) (problem string) {
+func (c *ExecChecker) checkInterpreter(line string, depth int) (problem string) {
 	words := strings.FieldsFunc(line, func(r rune) bool { return r == ' ' || r == '\t' })
 	if len(words) == 0 {
 		return "its #! line names no interpreter"
@@ -133,11 +133,11 @@ func (c *Checker) checkInterpreter(line string, depth int) (problem string) {
 }
 
 // hasPath reports whether PATH is set. Without it, the directories that env searches depend on its libc.
-func (c *Checker) hasPath() bool { return c.Spec.searchPath() != defaultPath }
+func (c *ExecChecker) hasPath() bool { return c.Spec.searchPath() != defaultPath }
 
 // tryExec returns the error of executing f. The process is traced, so it stops before its first
 // instruction, and is then killed. The result is reused until the file changes.
-func (c *Checker) tryExec(f *os.File) error {
+func (c *ExecChecker) tryExec(f *os.File) error {
 	info, err := f.Stat()
 	if err != nil {
 		return nil

@@ -42,7 +42,7 @@ func TestCheck(t *testing.T) {
 		}
 	}
 	check := func(name string) error {
-		c := Checker{Reaper: reaper, Spec: Spec{Path: name, Env: []string{"PATH=/usr/bin:/bin:" + dir}}}
+		c := ExecChecker{Reaper: reaper, Spec: Spec{Path: name, Env: []string{"PATH=/usr/bin:/bin:" + dir}}}
 		return c.Check()
 	}
 	for name, c := range tests {
@@ -63,7 +63,7 @@ func TestCheck(t *testing.T) {
 			t.Fatal(err)
 		}
 		defer f.Close()
-		if err := (&Checker{Reaper: reaper}).tryExec(f); err != nil {
+		if err := (&ExecChecker{Reaper: reaper}).tryExec(f); err != nil {
 			t.Error(err)
 		}
 	}

@@ -12,10 +12,12 @@ import (
 
 // Without CAP_KILL, even root may not signal the processes of another user. Nothing waits for such a process.
 
-// isDenied reports whether kill(2) may not signal target: a process, or all processes of a group.
-func isDenied(target int) bool { return errors.Is(doneError(syscall.Kill(target, 0)), syscall.EPERM) }
+// isSignalDenied reports whether kill(2) may not signal target: a process, or all processes of a group.
+func isSignalDenied(target int) bool {
+	return errors.Is(translateKillError(syscall.Kill(target, 0)), syscall.EPERM)
+}
 
-func deniedError(pid int) error {
+func signalDeniedError(pid int) error {
 	return fmt.Errorf("not permitted to signal the handler (process or group %d), which runs as another user, so it continues to run: "+
 		"add the capability CAP_KILL (--cap-add KILL), or run fwatchdog as that user", pid)
 }
@@ -24,14 +26,14 @@ func deniedError(pid int) error {
 func (c *Child) checkSignalPermission() error {
 	err := c.Signal(0)
 	if errors.Is(err, syscall.EPERM) {
-		return deniedError(c.pid)
+		return signalDeniedError(c.pid)
 	}
 	if err == nil {
-		for _, p := range proctable.SelectOwn(func(pid int) bool {
+		for _, p := range proctable.SelectOwnDescendants(func(pid int) bool {
 			group, err := syscall.Getpgid(pid)
-			return err == nil && group == c.pid && isDenied(pid)
+			return err == nil && group == c.pid && isSignalDenied(pid)
 		}) {
-			return deniedError(p.PID)
+			return signalDeniedError(p.PID)
 		}
 	}
 	return nil
@@ -45,23 +47,25 @@ func (r *Reaper) CheckSignalPermission() error {
 		}
 	}
 	for _, p := range r.daemons() {
-		if isDenied(p.PID) {
-			return deniedError(p.PID)
+		if isSignalDenied(p.PID) {
+			return signalDeniedError(p.PID)
 		}
 	}
 	return nil
 }
 
-// stoppable is Running for the processes that may be signaled.
-func (r *Reaper) stoppable() bool {
+// hasSignalableProcess is Running for the processes that may be signaled.
+func (r *Reaper) hasSignalableProcess() bool {
 	daemon := func() bool {
-		return slices.ContainsFunc(r.daemons(), func(p proctable.Process) bool { return !isDenied(p.PID) })
+		return slices.ContainsFunc(r.daemons(), func(p proctable.Process) bool { return !isSignalDenied(p.PID) })
 	}
 	return slices.ContainsFunc(r.liveChildren(), func(c *Child) bool { return !c.isUnsignalable() }) || daemon() || daemon()
 }
 
 // isUnsignalable reports whether the child's group has no process left that may be signaled.
-func (c *Child) isUnsignalable() bool { return c.Gone() || errors.Is(c.Signal(0), syscall.EPERM) }
+func (c *Child) isUnsignalable() bool {
+	return c.GroupExited() || errors.Is(c.Signal(0), syscall.EPERM)
+}
 
 // reportDenied passes err to OnDenied, unless it is nil.
 func (r *Reaper) reportDenied(sig os.Signal, err error) {
@@ -72,7 +76,7 @@ func (r *Reaper) reportDenied(sig os.Signal, err error) {
 
 // kill is kill(2) with a report.
 func (r *Reaper) kill(target int, sig syscall.Signal) {
-	if errors.Is(doneError(syscall.Kill(target, sig)), syscall.EPERM) {
-		r.reportDenied(sig, deniedError(max(target, -target)))
+	if errors.Is(translateKillError(syscall.Kill(target, sig)), syscall.EPERM) {
+		r.reportDenied(sig, signalDeniedError(max(target, -target)))
 	}
 }

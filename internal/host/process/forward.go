@@ -31,10 +31,10 @@ func HasTerminal() bool {
 	return err == nil
 }
 
-// Forward forwards HUP, USR1 and USR2, and WINCH if this process has a controlling
+// ForwardSignals forwards HUP, USR1 and USR2, and WINCH if this process has a controlling
 // terminal, to the server that the child is or has started, until stop is called. No signal
 // is sent after stop has returned.
-func (r *Reaper) Forward(c *Child) (stop func()) {
+func (r *Reaper) ForwardSignals(c *Child) (stop func()) {
 	forwarded := forwardedSignals()
 	ch := make(chan os.Signal, 4*len(forwarded)) // signal.Notify drops signals if it is full
 	signal.Notify(ch, forwarded...)
@@ -54,9 +54,9 @@ func (r *Reaper) Forward(c *Child) (stop func()) {
 	}
 }
 
-// CatchForwarded catches the signals that Forward forwards and drops them, until stop
+// DiscardForwardedSignals catches the signals that Forward forwards and drops them, until stop
 // is called: without a child they would terminate this process.
-func CatchForwarded() (stop func()) {
+func DiscardForwardedSignals() (stop func()) {
 	forwarded := forwardedSignals()
 	ch := make(chan os.Signal, 1)
 	signal.Notify(ch, forwarded...)

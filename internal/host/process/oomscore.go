@@ -38,8 +38,8 @@ func ChildOOMScore(own string) string {
 	return strconv.Itoa(min(score+oomPenalty, maxOOMScore))
 }
 
-// addForks changes the number of forks in progress.
-func (s *oomScore) addForks(n int) {
+// addPendingForks changes the number of forks in progress.
+func (s *oomScore) addPendingForks(n int) {
 	if s.file == nil {
 		return
 	}

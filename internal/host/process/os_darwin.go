@@ -19,14 +19,14 @@ func (r *Reaper) reapExited() {
 	r.reapEach()
 }
 
-// zombie is SZOMB of <sys/proc.h>.
-const zombie = 5
+// statusZombie is SZOMB of <sys/proc.h>.
+const statusZombie = 5
 
 // hasExited reports whether a child of this process has exited but was not reaped. waitid
 // cannot be used, because it also returns children that are stopped.
 func hasExited(pid int) bool {
 	info, err := unix.SysctlKinfoProc("kern.proc.pid", pid)
-	return err == nil && info.Proc.P_stat == zombie
+	return err == nil && info.Proc.P_stat == statusZombie
 }
 
 const (

@@ -68,8 +68,8 @@ type siginfo struct {
 	_    [128]byte
 }
 
-// codeTrapped is CLD_TRAPPED. The stops of threads that this process traces are reported although nobody asks for them.
-const codeTrapped = 4
+// cldTrapped is CLD_TRAPPED. The stops of threads that this process traces are reported although nobody asks for them.
+const cldTrapped = 4
 
 var errTraced = errors.New("a traced thread has stopped")
 
@@ -81,7 +81,7 @@ func findExited(idType, id int) (pid int, err error) {
 		var info siginfo
 		err := unix.Waitid(idType, id, (*unix.Siginfo)(unsafe.Pointer(&info)),
 			unix.WEXITED|unix.WNOWAIT|unix.WNOHANG, nil)
-		if err == nil && info.code == codeTrapped {
+		if err == nil && info.code == cldTrapped {
 			return 0, errTraced
 		}
 		if !errors.Is(err, syscall.EINTR) {

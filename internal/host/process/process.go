@@ -128,7 +128,7 @@ func (c *Child) Signal(sig syscall.Signal) error {
 		// The child has moved to another group.
 		err = syscall.Kill(c.pid, sig)
 	}
-	return doneError(err)
+	return translateKillError(err)
 }
 
 // signalLeaderOnly is Signal for the child without its group.
@@ -147,8 +147,8 @@ func (c *Child) signalLeaderOnly(sig syscall.Signal) error {
 // Kill sends SIGKILL to the child's group, like Signal.
 func (c *Child) Kill() error { return c.Signal(syscall.SIGKILL) }
 
-// doneError translates the errors that mean that the group has no processes.
-func doneError(err error) error {
+// translateKillError translates the errors that mean that the group has no processes.
+func translateKillError(err error) error {
 	if errors.Is(err, syscall.ESRCH) || errors.Is(err, errOnlyZombies) {
 		return os.ErrProcessDone
 	}
@@ -198,7 +198,7 @@ func (g *orphanedGroup) signal(sig syscall.Signal) error {
 	if errors.Is(err, syscall.ESRCH) {
 		g.byPid = false
 	}
-	return doneError(err)
+	return translateKillError(err)
 }
 
 // signalByPid does not signal the group if a process has the leader's pid, because

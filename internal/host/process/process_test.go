@@ -226,14 +226,14 @@ func TestForward(t *testing.T) {
 	c, out := startPiped(t, r, helperSpec("signals", "leader"))
 	lines := bufio.NewReader(out)
 	expect(t, lines, "leader ready", "grandchild ready")
-	stop := r.Forward(c)
+	stop := r.ForwardSignals(c)
 	for _, sig := range []syscall.Signal{syscall.SIGHUP, syscall.SIGUSR1, syscall.SIGUSR2} {
 		if err := syscall.Kill(os.Getpid(), sig); err != nil {
 			t.Fatal(err)
 		}
 		expect(t, lines, "leader "+unix.SignalName(sig), "grandchild "+unix.SignalName(sig))
 	}
-	defer CatchForwarded()()
+	defer DiscardForwardedSignals()()
 	stop()
 	if err := errors.Join(syscall.Kill(os.Getpid(), syscall.SIGUSR1), c.Signal(syscall.SIGTERM)); err != nil {
 		t.Fatal(err)

@@ -56,7 +56,7 @@ type Reaper struct {
 	null     *os.File
 	closed   bool
 	spared   []int  // the process groups of IgnoreExistingDaemons
-	mark     string // the markOf the processes that IgnoreExistingDaemons does not spare; "" for all
+	mark     string // the coredumpFilterMark the processes that IgnoreExistingDaemons does not spare; "" for all
 
 	terminating sync.Mutex
 	terminated  map[int]bool // the targets of kill(2) by which daemons have received SIGTERM
@@ -125,7 +125,7 @@ func (r *Reaper) cleanUp() (finished bool) {
 	defer r.mu.Unlock()
 	finished = r.closed
 	for pid := range r.children {
-		finished = finished && isDenied(pid)
+		finished = finished && isSignalDenied(pid)
 	}
 	r.orphaned = slices.DeleteFunc(r.orphaned, func(c *Child) bool {
 		if errors.Is(c.Signal(0), os.ErrProcessDone) {
@@ -189,13 +189,13 @@ func (r *Reaper) child(pid int) *Child {
 	return r.children[pid]
 }
 
-// unknownCode is the exit code if other code in this process has reaped the child.
-const unknownCode = 255
+// unknownExitCode is the exit code if other code in this process has reaped the child.
+const unknownExitCode = 255
 
 func statusOf(ws syscall.WaitStatus, err error) Status {
 	switch {
 	case err != nil:
-		return Status{Code: unknownCode}
+		return Status{Code: unknownExitCode}
 	case ws.Signaled():
 		return Status{Signal: ws.Signal(), Core: ws.CoreDump()}
 	default:

@@ -22,10 +22,10 @@ func (r *Reaper) liveChildren() []*Child {
 	return all
 }
 
-// Running reports whether a child, a process of its group or a daemon runs.
-func (r *Reaper) Running() bool {
+// AnyRunning reports whether a child, a process of its group or a daemon runs.
+func (r *Reaper) AnyRunning() bool {
 	// A process that forks and exits while /proc is read can hide its child once.
-	return slices.ContainsFunc(r.liveChildren(), func(c *Child) bool { return !c.Gone() }) ||
+	return slices.ContainsFunc(r.liveChildren(), func(c *Child) bool { return !c.GroupExited() }) ||
 		len(r.daemons()) > 0 || len(r.daemons()) > 0
 }
 
@@ -54,13 +54,13 @@ func (r *Reaper) Terminate() {
 // requestStop advances the stopRequest of each server, and reports whether all are over.
 func (r *Reaper) requestStop() (over bool) {
 	over = true
-	for _, c := range r.servers() {
-		over = c.request.advance(c, r.StopSignal()) && over
+	for _, c := range r.serverChildren() {
+		over = c.request.sendDueSignals(c, r.StopSignal()) && over
 	}
 	return over
 }
 
-func (r *Reaper) servers() []*Child {
+func (r *Reaper) serverChildren() []*Child {
 	return slices.DeleteFunc(r.liveChildren(), func(c *Child) bool { return !c.server })
 }
 
@@ -68,9 +68,9 @@ func (r *Reaper) servers() []*Child {
 // the grace of the remaining processes.
 func (r *Reaper) stopServers(grace, restGrace time.Duration, aborted func() bool) (left time.Duration, killed bool) {
 	deadline := time.Now().Add(grace)
-	for _, c := range r.servers() {
+	for _, c := range r.serverChildren() {
 		over := func() bool { return aborted() || r.requestStop() }
-		if !pollUntil(time.Until(deadline), c.done, over) && !pollUntil(c.request.extraTime(), c.done, over) {
+		if !pollUntil(time.Until(deadline), c.done, over) && !pollUntil(c.request.extraGrace(), c.done, over) {
 			killed = true
 			c.request.kill(c)
 		}
@@ -84,7 +84,7 @@ func (c *Child) Interrupted() bool { return c.interrupted.Load() }
 
 // terminateDaemons sends SIGTERM to the daemons that no other process will stop.
 // Call it repeatedly during a stop, because a process can lose its parent at any time.
-func (r *Reaper) terminateDaemons() { r.terminateGroups(r.unsupervised()) }
+func (r *Reaper) terminateDaemons() { r.terminateGroups(r.unsupervisedDaemons()) }
 
 // terminateGroups sends SIGTERM to the process groups of daemons. None gets it twice.
 func (r *Reaper) terminateGroups(daemons []proctable.Process) {
@@ -131,11 +131,11 @@ func (r *Reaper) Stop(grace, restGrace time.Duration, abort <-chan struct{}) (ki
 		}
 		killed = !pollUntil(grace, abort, func() bool {
 			r.terminateDaemons()
-			return aborted() || !r.stoppable()
+			return aborted() || !r.hasSignalableProcess()
 		})
 	}
 	r.killDaemons()
-	pollUntil(killTimeout, abort, func() bool { return aborted() || !r.stoppable() })
+	pollUntil(killTimeout, abort, func() bool { return aborted() || !r.hasSignalableProcess() })
 	for _, c := range r.liveChildren() {
 		_ = c.Kill() // fails if the group has exited
 	}

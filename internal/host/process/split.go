@@ -12,11 +12,11 @@ var (
 	errNUL       = errors.New("contains a NUL byte")
 )
 
-// Split splits a command into words like a POSIX shell, but expands nothing:
+// SplitCommand splits a command into words like a POSIX shell, but expands nothing:
 // variables, globs, ~, comments and operators are ordinary text. Words are separated by
 // blanks. In single quotes every character is literal. In double quotes a backslash
 // escapes $ ` " \ and newline, elsewhere any character.
-func Split(command string) ([]string, error) {
+func SplitCommand(command string) ([]string, error) {
 	var (
 		words  []string
 		word   strings.Builder

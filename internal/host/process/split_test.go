@@ -31,7 +31,7 @@ func TestSplit(t *testing.T) {
 		{"größe '日本' \xff", []string{"größe", "日本", "\xff"}},
 		{`a#b c='d e'`, []string{"a#b", "c=d e"}},
 	} {
-		got, err := Split(c.command)
+		got, err := SplitCommand(c.command)
 		if err != nil || !slices.Equal(got, c.words) {
 			t.Errorf("%q: %q, %v, want %q", c.command, got, err, c.words)
 		}
@@ -46,7 +46,7 @@ func TestSplit(t *testing.T) {
 		}
 	}
 	// Nothing is expanded, and operators are text.
-	got, err := Split(`$HOME * ~ a|b >c & ;#d $(x)`)
+	got, err := SplitCommand(`$HOME * ~ a|b >c & ;#d $(x)`)
 	if want := []string{"$HOME", "*", "~", "a|b", ">c", "&", ";#d", "$(x)"}; err != nil || !slices.Equal(got, want) {
 		t.Errorf("%q, %v", got, err)
 	}
@@ -64,7 +64,7 @@ func TestSplitErrors(t *testing.T) {
 		"\\\x00":        errNUL,
 		"\"\\\x00\"":    errNUL,
 	} {
-		if words, err := Split(command); !errors.Is(err, want) || words != nil {
+		if words, err := SplitCommand(command); !errors.Is(err, want) || words != nil {
 			t.Errorf("%q: %q, %v, want %v", command, words, err, want)
 		}
 	}
@@ -76,7 +76,7 @@ func FuzzSplit(f *testing.F) {
 		f.Add(seed)
 	}
 	f.Fuzz(func(t *testing.T, command string) {
-		words, err := Split(command)
+		words, err := SplitCommand(command)
 		if err != nil {
 			if words != nil {
 				t.Fatalf("%q with %v", words, err)
@@ -94,7 +94,7 @@ func FuzzSplit(f *testing.F) {
 				again = append(again, `"`+strings.NewReplacer(`\`, `\\`, `"`, `\"`, `$`, `\$`, "`", "\\`").Replace(w)+`"`)
 			}
 		}
-		got, err := Split(strings.Join(again, "\t "))
+		got, err := SplitCommand(strings.Join(again, "\t "))
 		if err != nil || !slices.Equal(got, words) {
 			t.Fatalf("%q: %q, then %q, %v", command, words, got, err)
 		}

@@ -70,8 +70,8 @@ func (r *Reaper) fork(c *Child, path string, s *Spec) error {
 		attr.Sys.Ctty = int(s.Terminal.Fd())
 	}
 	argv := append([]string{s.Path}, s.Args...)
-	r.oomScore.addForks(1)
-	defer r.oomScore.addForks(-1)
+	r.oomScore.addPendingForks(1)
+	defer r.oomScore.addPendingForks(-1)
 	pid, err := syscall.ForkExec(path, argv, &attr)
 	switch {
 	case s.Terminal == nil:
@@ -126,7 +126,7 @@ func (s *Spec) findProgram() (string, error) {
 			dir = "."
 		}
 		file := dir + "/" + s.Path
-		err := checkExecutable(s.fromDir(file))
+		err := checkExecutable(s.resolvePath(file))
 		if err == nil {
 			return file, nil
 		}
@@ -149,8 +149,8 @@ func (s *Spec) searchPath() string {
 	return defaultPath
 }
 
-// fromDir translates a path that is relative to the working directory of the child.
-func (s *Spec) fromDir(file string) string {
+// resolvePath translates a path that is relative to the working directory of the child.
+func (s *Spec) resolvePath(file string) string {
 	if s.Dir == "" || filepath.IsAbs(file) {
 		return file
 	}
@@ -170,7 +170,7 @@ func checkExecutable(file string) error {
 
 // startError finds out which of its possible causes an errno of ForkExec has.
 func startError(s Spec, path string, err error) error {
-	file := s.fromDir(path)
+	file := s.resolvePath(path)
 	switch {
 	case errors.Is(err, ErrClosed):
 		return err

@@ -14,11 +14,11 @@ import (
 // "exec > >(tee log)", or a descendant of one. It exits by itself at the end of its input,
 // and a signal would lose the output that it still has. Filters are therefore stopped last.
 
-// members returns the processes of the child's group, and others that write to its output,
+// groupAndOutputWriters returns the processes of the child's group, and others that write to its output,
 // directly or through a filter.
-func (c *Child) members() []proctable.Process {
+func (c *Child) groupAndOutputWriters() []proctable.Process {
 	hasGroup := c.Signal(0) == nil // otherwise the ID may be that of another group
-	found := proctable.SelectOwn(func(pid int) bool {
+	found := proctable.SelectOwnDescendants(func(pid int) bool {
 		if group, err := syscall.Getpgid(pid); hasGroup && err == nil && group == c.pid {
 			return true
 		}
@@ -34,12 +34,14 @@ func (c *Child) members() []proctable.Process {
 	if len(inputs) == 0 || c.server { // Reaper.Stop takes care of the daemons of a server
 		return found
 	}
-	return append(found, proctable.SelectOwn(func(pid int) bool { return proctable.PipeAt(pid, 1).In(inputs...) && !proctable.Contains(found, pid) })...)
+	return append(found, proctable.SelectOwnDescendants(func(pid int) bool {
+		return proctable.PipeAt(pid, 1).IsOneOf(inputs...) && !proctable.Contains(found, pid)
+	})...)
 }
 
-func (c *Child) writesOutput(pid int) bool { return proctable.PipeAt(pid, 1).In(c.pipes[1:]...) }
+func (c *Child) writesOutput(pid int) bool { return proctable.PipeAt(pid, 1).IsOneOf(c.pipes[1:]...) }
 
-func (c *Child) outputFilters(members []proctable.Process) []proctable.Process {
+func (c *Child) pipeFilterProcesses(members []proctable.Process) []proctable.Process {
 	found := proctable.WithDescendants(members, func(p proctable.Process) bool {
 		input := proctable.PipeAt(p.PID, 0)
 		return p.PID != c.pid && input != proctable.Pipe{} && input != c.pipes[0]
@@ -66,11 +68,11 @@ type RemainingProcesses struct {
 
 // RemainingProcesses examines the rest of the child's group, and the processes that write to its output.
 func (c *Child) RemainingProcesses() (l RemainingProcesses) {
-	members := c.members()
-	filters := c.outputFilters(members)
+	members := c.groupAndOutputWriters()
+	filters := c.pipeFilterProcesses(members)
 	for _, p := range members {
 		if proctable.Contains(filters, p.PID) {
-			l.Filter, l.Busy = true, l.Busy || p.Busy || proctable.PipeAt(p.PID, 0) != proctable.Pipe{} && p.HasInput()
+			l.Filter, l.Busy = true, l.Busy || p.Busy || proctable.PipeAt(p.PID, 0) != proctable.Pipe{} && p.HasPendingStdin()
 			l.Input += p.BytesRead()
 		} else {
 			l.Background, l.Busy, l.Script = true, l.Busy || p.Busy, l.Script || p.IsShell()
@@ -84,26 +86,28 @@ func (c *Child) RemainingProcesses() (l RemainingProcesses) {
 func (c *Child) Terminate() {
 	c.terminateOnce(func() {
 		if c.server {
-			c.terminateExcept(c.outputFilters)
+			c.terminateExcept(c.pipeFilterProcesses)
 			return
 		}
 		// The later commands of a pipeline are not spared: they would take the end of their
 		// input for a regular one.
 		redirected := slices.DeleteFunc([]proctable.Pipe{proctable.PipeAt(c.pid, 1), proctable.PipeAt(c.pid, 2)}, func(id proctable.Pipe) bool {
-			return id == proctable.Pipe{} || id.In(c.pipes[:]...)
+			return id == proctable.Pipe{} || id.IsOneOf(c.pipes[:]...)
 		})
 		if len(redirected) == 0 {
 			_ = c.Signal(syscall.SIGTERM) // fails if the group has exited
 			return
 		}
 		c.terminateExcept(func(members []proctable.Process) []proctable.Process {
-			return proctable.WithDescendants(members, func(p proctable.Process) bool { return proctable.PipeAt(p.PID, 0).In(redirected...) })
+			return proctable.WithDescendants(members, func(p proctable.Process) bool { return proctable.PipeAt(p.PID, 0).IsOneOf(redirected...) })
 		})
 	})
 }
 
 // TerminateBackground is Terminate for a child that has exited. It spares all filters.
-func (c *Child) TerminateBackground() { c.terminateOnce(func() { c.terminateExcept(c.outputFilters) }) }
+func (c *Child) TerminateBackground() {
+	c.terminateOnce(func() { c.terminateExcept(c.pipeFilterProcesses) })
+}
 
 func (c *Child) terminateOnce(send func()) {
 	c.terminate.Do(func() {
@@ -113,7 +117,7 @@ func (c *Child) terminateOnce(send func()) {
 }
 
 func (c *Child) terminateExcept(filters func(members []proctable.Process) []proctable.Process) {
-	c.spared = filters(c.members())
+	c.spared = filters(c.groupAndOutputWriters())
 	c.signalBackground(syscall.SIGTERM)
 }
 
@@ -128,16 +132,16 @@ func (c *Child) signalBackground(sig syscall.Signal) {
 		_ = c.Signal(sig)
 		return
 	}
-	_, others := c.remaining()
+	_, others := c.remainingFiltersAndOthers()
 	for _, p := range others {
 		_ = syscall.Kill(p.PID, sig)
 	}
 }
 
-// remaining returns the filters that were spared and still run, and the processes that they
+// remainingFiltersAndOthers returns the filters that were spared and still run, and the processes that they
 // may wait for.
-func (c *Child) remaining() (filters, others []proctable.Process) {
-	members := c.members()
+func (c *Child) remainingFiltersAndOthers() (filters, others []proctable.Process) {
+	members := c.groupAndOutputWriters()
 	filters = proctable.WithDescendants(members, func(p proctable.Process) bool { return proctable.Contains(c.spared, p.PID) })
 	return filters, slices.DeleteFunc(members, func(p proctable.Process) bool {
 		return proctable.Contains(filters, p.PID) || p.Group != c.pid && c.writesOutput(p.PID)
@@ -150,11 +154,11 @@ func (c *Child) remaining() (filters, others []proctable.Process) {
 func (c *Child) Stop(grace, filterTime time.Duration) (killed bool) {
 	c.Terminate()
 	if len(c.spared) > 0 {
-		killed = !pollUntil(grace, nil, func() bool { _, others := c.remaining(); return len(others) == 0 })
+		killed = !pollUntil(grace, nil, func() bool { _, others := c.remainingFiltersAndOthers(); return len(others) == 0 })
 		if killed {
 			c.KillBackground()
 		}
-		pollUntil(filterTime, nil, func() bool { filters, _ := c.remaining(); return len(filters) == 0 })
+		pollUntil(filterTime, nil, func() bool { filters, _ := c.remainingFiltersAndOthers(); return len(filters) == 0 })
 		_ = c.Signal(syscall.SIGTERM)
 	}
 	if !pollUntil(grace, c.done, c.isUnsignalable) {
@@ -163,28 +167,28 @@ func (c *Child) Stop(grace, filterTime time.Duration) (killed bool) {
 		pollUntil(killTimeout, c.done, c.isUnsignalable)
 	}
 	_ = c.Kill() // a child that has left its group, or a process that Gone has missed
-	if !isDenied(c.pid) {
+	if !isSignalDenied(c.pid) {
 		<-c.done
 	}
 	return killed
 }
 
-// StopWriters stops the processes that have left the child's group and still write to its output,
+// StopDetachedWriters stops the processes that have left the child's group and still write to its output,
 // such as the command of timeout(1). Call it after Stop.
-func (c *Child) StopWriters(grace time.Duration) {
+func (c *Child) StopDetachedWriters(grace time.Duration) {
 	for _, sig := range []syscall.Signal{syscall.SIGTERM, syscall.SIGKILL} {
-		for _, p := range c.members() {
+		for _, p := range c.groupAndOutputWriters() {
 			_ = syscall.Kill(p.PID, sig)
 		}
-		if pollUntil(grace, nil, func() bool { return len(c.members()) == 0 }) {
+		if pollUntil(grace, nil, func() bool { return len(c.groupAndOutputWriters()) == 0 }) {
 			return
 		}
 		grace = killTimeout
 	}
 }
 
-// Gone reports whether the child and all processes of its group have exited.
-func (c *Child) Gone() bool {
+// GroupExited reports whether the child and all processes of its group have exited.
+func (c *Child) GroupExited() bool {
 	if !c.exited() {
 		return false
 	}

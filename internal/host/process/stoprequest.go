@@ -9,15 +9,15 @@ import (
 	"github.com/weir-run/weir/internal/host/proctable"
 )
 
-// trapDelay is how long a shell's trap may wait for the foreground command, such as the "sleep 1" of a loop.
-const trapDelay = time.Second
+// shellTrapDelay is how long a shell's trap may wait for the foreground command, such as the "sleep 1" of a loop.
+const shellTrapDelay = time.Second
 
 // stopRequest is the first step of a server's stop: the command gets the stop signal alone, as it does from tini, and
 // stops its children in its own order.
 //
 // A shell does not pass the signal on to the command that it runs in the foreground: it dies, or its trap waits for the
 // end of that command. So a foreground command gets the signal too: when the server's command has exited, or after
-// trapDelay if its shell has a trap. Likewise, a process group gets SIGTERM when it loses its supervisor, such as the
+// shellTrapDelay if its shell has a trap. Likewise, a process group gets SIGTERM when it loses its supervisor, such as the
 // shell of su -c.
 type stopRequest struct {
 	mu         sync.Mutex
@@ -26,7 +26,7 @@ type stopRequest struct {
 	command    bool // it has received a signal that it does not ignore
 	foreground []foregroundCommand
 	supervised []proctable.Process // at the beginning
-	delayed    bool                // a foreground command has waited for trapDelay
+	delayed    bool                // a foreground command has waited for shellTrapDelay
 	ended      time.Time           // zero until the step is over
 }
 
@@ -36,8 +36,8 @@ type foregroundCommand struct {
 	signaled bool
 }
 
-// advance sends the signals that are due, each once, and reports whether the step is over. Call it repeatedly.
-func (s *stopRequest) advance(c *Child, sig syscall.Signal) (over bool) {
+// sendDueSignals sends the signals that are due, each once, and reports whether the step is over. Call it repeatedly.
+func (s *stopRequest) sendDueSignals(c *Child, sig syscall.Signal) (over bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if !s.ended.IsZero() {
@@ -46,16 +46,16 @@ func (s *stopRequest) advance(c *Child, sig syscall.Signal) (over bool) {
 	if s.began.IsZero() {
 		s.signal, s.began = sig, time.Now()
 		if !c.exited() {
-			s.foreground, s.supervised = s.findForeground(c), c.reaper.supervised()
+			s.foreground, s.supervised = s.findForeground(c), c.reaper.supervisedDaemons()
 			s.command = s.send(c, c.pid)
 		}
 	}
 	runs := s.command && !c.exited()
-	s.foreground = slices.DeleteFunc(s.foreground, func(f foregroundCommand) bool { return !c.hasMember(f.pid) })
+	s.foreground = slices.DeleteFunc(s.foreground, func(f foregroundCommand) bool { return !c.hasGroupMember(f.pid) })
 	over = !runs
 	for i := range s.foreground {
 		f := &s.foreground[i]
-		if !f.signaled && (!runs || f.trapped && time.Since(s.began) >= trapDelay) {
+		if !f.signaled && (!runs || f.trapped && time.Since(s.began) >= shellTrapDelay) {
 			f.signaled, s.delayed = s.send(c, f.pid), s.delayed || runs
 		}
 		over = over && !f.signaled
@@ -63,17 +63,17 @@ func (s *stopRequest) advance(c *Child, sig syscall.Signal) (over bool) {
 	if over {
 		s.ended = time.Now()
 	} else if len(s.supervised) > 0 {
-		c.reaper.terminateGroups(slices.DeleteFunc(c.reaper.unsupervised(), func(p proctable.Process) bool { return !proctable.Contains(s.supervised, p.PID) }))
+		c.reaper.terminateGroups(slices.DeleteFunc(c.reaper.unsupervisedDaemons(), func(p proctable.Process) bool { return !proctable.Contains(s.supervised, p.PID) }))
 	}
 	return over
 }
 
-// extraTime returns how much of its grace a foreground command has lost by waiting for a trap.
-func (s *stopRequest) extraTime() time.Duration {
+// extraGrace returns how much of its grace a foreground command has lost by waiting for a trap.
+func (s *stopRequest) extraGrace() time.Duration {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.delayed {
-		return trapDelay
+		return shellTrapDelay
 	}
 	return 0
 }
@@ -89,7 +89,7 @@ func (s *stopRequest) kill(c *Child) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	for _, f := range s.foreground {
-		if f.signaled && c.hasMember(f.pid) {
+		if f.signaled && c.hasGroupMember(f.pid) {
 			_ = syscall.Kill(f.pid, syscall.SIGKILL)
 		}
 	}
@@ -124,8 +124,8 @@ func (s *stopRequest) send(c *Child, pid int) bool {
 
 // findForeground returns the commands that the shells in the group of c wait for.
 func (s *stopRequest) findForeground(c *Child) (found []foregroundCommand) {
-	members := c.members()
-	filters := c.outputFilters(members)
+	members := c.groupAndOutputWriters()
+	filters := c.pipeFilterProcesses(members)
 	for _, shell := range members {
 		if shell.Group != c.pid || !shell.IsShell() || proctable.Contains(filters, shell.PID) {
 			continue
@@ -150,7 +150,7 @@ func ignoresSignal(pid int, sig syscall.Signal) bool {
 	if sig == syscall.SIGWINCH { // the only stop signal that is ignored by default
 		return !proctable.Process{PID: pid}.CatchesSignal(sig)
 	}
-	return proctable.ReadStatus(pid).Signals("SigIgn")&(1<<(sig-1)) != 0
+	return proctable.ReadStatus(pid).SignalMask("SigIgn")&(1<<(sig-1)) != 0
 }
 
 func (c *Child) exited() bool {
@@ -162,8 +162,8 @@ func (c *Child) exited() bool {
 	}
 }
 
-// hasMember reports whether pid runs in the child's group.
-func (c *Child) hasMember(pid int) bool {
+// hasGroupMember reports whether pid runs in the child's group.
+func (c *Child) hasGroupMember(pid int) bool {
 	group, err := syscall.Getpgid(pid)
 	return err == nil && group == c.pid && !proctable.ReadStatus(pid).Exited()
 }

@@ -15,17 +15,17 @@ import (
 
 // Processes returns the processes that Stop would end.
 func (r *Reaper) Processes() []proctable.Process {
-	return r.managedAmong(proctable.DescendantsOf(os.Getpid()))
+	return r.filterManaged(proctable.DescendantsOf(os.Getpid()))
 }
 
-// managedAmong returns those of all that are in the group of a child, the orphans that r reaps, and their descendants. The
+// filterManaged returns those of all that are in the group of a child, the orphans that r reaps, and their descendants. The
 // filters of this process's own output are left out.
-func (r *Reaper) managedAmong(all []proctable.Process) []proctable.Process {
+func (r *Reaper) filterManaged(all []proctable.Process) []proctable.Process {
 	self, output, children := os.Getpid(), []proctable.Pipe{proctable.OwnPipe(1), proctable.OwnPipe(2)}, r.liveChildren()
 	spared, mark := r.ignoredGroups()
 	return proctable.WithDescendants(all, func(p proctable.Process) bool {
 		return inGroup(p, children) || r.orphans && p.Parent == self && !slices.Contains(spared, p.Group) &&
-			(mark == "" || mark == markOf(strconv.Itoa(p.PID))) && !proctable.PipeAt(p.PID, 0).In(output...)
+			(mark == "" || mark == coredumpFilterMark(strconv.Itoa(p.PID))) && !proctable.PipeAt(p.PID, 0).IsOneOf(output...)
 	})
 }
 
@@ -39,13 +39,13 @@ func (r *Reaper) daemons() []proctable.Process {
 		return nil
 	}
 	children := r.liveChildren()
-	return slices.DeleteFunc(r.managedAmong(proctable.OwnDescendants()), func(p proctable.Process) bool { return inGroup(p, children) })
+	return slices.DeleteFunc(r.filterManaged(proctable.OwnDescendants()), func(p proctable.Process) bool { return inGroup(p, children) })
 }
 
-// unsupervised returns the daemons whose process group has no supervisor. A supervisor is the parent of a member,
+// unsupervisedDaemons returns the daemons whose process group has no supervisor. A supervisor is the parent of a member,
 // in another group: an init such as tini, or supervisord. It stops the group itself, in its own order.
 // A child of r that ignores SIGTERM is no supervisor, because it never learns of the stop.
-func (r *Reaper) unsupervised() []proctable.Process {
+func (r *Reaper) unsupervisedDaemons() []proctable.Process {
 	daemons, self := r.daemons(), os.Getpid()
 	groupOf, supervised := map[int]int{}, map[int]bool{}
 	for _, p := range daemons {
@@ -62,9 +62,9 @@ func (r *Reaper) unsupervised() []proctable.Process {
 	return slices.DeleteFunc(daemons, func(p proctable.Process) bool { return supervised[p.Group] })
 }
 
-// supervised returns the other daemons.
-func (r *Reaper) supervised() []proctable.Process {
-	unsupervised := r.unsupervised()
+// supervisedDaemons returns the other daemons.
+func (r *Reaper) supervisedDaemons() []proctable.Process {
+	unsupervised := r.unsupervisedDaemons()
 	return slices.DeleteFunc(r.daemons(), func(p proctable.Process) bool { return proctable.Contains(unsupervised, p.PID) })
 }
 
@@ -80,7 +80,7 @@ func (r *Reaper) IgnoreExistingDaemons() {
 	}
 	if filter, err := readDumpFilter("self"); os.Getpid() == 1 && err == nil &&
 		os.WriteFile("/proc/self/coredump_filter", fmt.Appendf(nil, "%#x", filter^coredumpFilterMarkBit), 0) == nil {
-		r.mark = markOf("self")
+		r.mark = coredumpFilterMark("self")
 	}
 }
 
@@ -89,7 +89,7 @@ func (r *Reaper) IgnoreExistingDaemons() {
 // change of the process's title, and everybody may read it.
 const coredumpFilterMarkBit = 1 << 7
 
-func markOf(pid string) string {
+func coredumpFilterMark(pid string) string {
 	filter, err := readDumpFilter(pid)
 	if err != nil {
 		return ""

@@ -133,7 +133,7 @@ func OpenSockets(all ...Process) *Sockets {
 			}
 			continue
 		}
-		for _, fd := range numberedFiles(ProcPath(p.PID, "fd")) {
+		for _, fd := range numericFileNames(ProcPath(p.PID, "fd")) {
 			target, _ := os.Readlink(ProcPath(p.PID, "fd/"+strconv.Itoa(fd)))
 			if inode, ok := strings.CutPrefix(target, "socket:["); ok {
 				s.inodes[strings.TrimSuffix(inode, "]")] = Descriptor{p.PID, fd}

@@ -6,9 +6,9 @@ import (
 	"slices"
 )
 
-// Listening returns the listeners of the process root, of its group and of their descendants. With orphans, all
+// ListenersOfTree returns the listeners of the process root, of its group and of their descendants. With orphans, all
 // descendants of this process count. Other containers of a pod do not, although they share its network.
-func Listening(root int, orphans bool) []Listener {
+func ListenersOfTree(root int, orphans bool) []Listener {
 	open, own := OpenSockets(processTree(root, orphans)...), OpenSockets(Process{PID: os.Getpid()})
 	return slices.DeleteFunc(Listeners(), func(l Listener) bool { return !open.has(l) || own.Has(l.Inode) })
 }
@@ -41,17 +41,17 @@ func processTree(root int, orphans bool) []Process {
 	return WithDescendants(OwnDescendants(), func(p Process) bool { return p.PID == root || p.Group == root || orphans && p.Parent == os.Getpid() })
 }
 
-// Scanner is a faster Listening for TCP. It examines processes only while there are sockets that were opened after
+// ListenerScanner is a faster Listening for TCP. It examines processes only while there are sockets that were opened after
 // it was created. A copy is a Scanner of its own.
-type Scanner struct {
+type ListenerScanner struct {
 	given uint16
 	old   map[string]bool // inodes of the sockets from before the server's start
 	own   map[string]bool // inodes of the sockets that are known to be the server's
 }
 
-// NewScanner must be called before the server starts. Whoever listens on the port given counts as the server.
-func NewScanner(given uint16) *Scanner {
-	s := &Scanner{given: given, old: map[string]bool{}}
+// NewListenerScanner must be called before the server starts. Whoever listens on the port given counts as the server.
+func NewListenerScanner(given uint16) *ListenerScanner {
+	s := &ListenerScanner{given: given, old: map[string]bool{}}
 	sockets, _ := tcpListeners(0)
 	for _, socket := range sockets {
 		s.old[socket.Inode] = true
@@ -60,7 +60,7 @@ func NewScanner(given uint16) *Scanner {
 }
 
 // Scan returns the addresses at which the server listens.
-func (s *Scanner) Scan(root int, orphans bool) (found []netip.AddrPort) {
+func (s *ListenerScanner) Scan(root int, orphans bool) (found []netip.AddrPort) {
 	sockets, err := tcpListeners(0)
 	if err != nil { // without /proc, only PORT can be used
 		return []netip.AddrPort{netip.AddrPortFrom(Loopback4, s.given)}

@@ -11,9 +11,9 @@ import (
 	"github.com/shirou/gopsutil/v3/process"
 )
 
-// Listening returns the TCP listeners of the process root and its descendants. Orphans cannot be found,
+// ListenersOfTree returns the TCP listeners of the process root and its descendants. Orphans cannot be found,
 // because they become children of init.
-func Listening(root int, _ bool) (found []Listener) {
+func ListenersOfTree(root int, _ bool) (found []Listener) {
 	var all []Process
 	running, _ := process.Processes()
 	for _, p := range running {
@@ -35,14 +35,14 @@ func Listening(root int, _ bool) (found []Listener) {
 // AncestorsByPort tells the processes of ports only on Linux.
 func AncestorsByPort(int, bool) map[uint16][]int { return nil }
 
-// Scanner is a faster Listening.
-type Scanner struct{ given uint16 }
+// ListenerScanner is a faster Listening.
+type ListenerScanner struct{ given uint16 }
 
-// NewScanner returns a Scanner for which whoever listens on the port given counts as the server.
-func NewScanner(given uint16) *Scanner { return &Scanner{given: given} }
+// NewListenerScanner returns a Scanner for which whoever listens on the port given counts as the server.
+func NewListenerScanner(given uint16) *ListenerScanner { return &ListenerScanner{given: given} }
 
 // Scan returns only the given port if that accepts connections: this takes microseconds, while lsof takes tenths of a second.
-func (s *Scanner) Scan(root int, orphans bool) (found []netip.AddrPort) {
+func (s *ListenerScanner) Scan(root int, orphans bool) (found []netip.AddrPort) {
 	for _, ip := range []netip.Addr{Loopback4, netip.IPv6Loopback()} {
 		address := netip.AddrPortFrom(ip, s.given)
 		if c, err := net.DialTimeout("tcp", address.String(), 100*time.Millisecond); err == nil {
@@ -50,7 +50,7 @@ func (s *Scanner) Scan(root int, orphans bool) (found []netip.AddrPort) {
 			return []netip.AddrPort{address}
 		}
 	}
-	for _, l := range Listening(root, orphans) {
+	for _, l := range ListenersOfTree(root, orphans) {
 		found = append(found, l.Address)
 	}
 	return found

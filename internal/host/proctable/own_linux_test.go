@@ -11,7 +11,7 @@ import (
 )
 
 func TestSubreaperReadsOnlyItsOwnProcesses(t *testing.T) {
-	if _, complete := walk(os.Getpid()); !complete || unix.Prctl(unix.PR_SET_CHILD_SUBREAPER, 1, 0, 0, 0) != nil {
+	if _, complete := walkDescendants(os.Getpid()); !complete || unix.Prctl(unix.PR_SET_CHILD_SUBREAPER, 1, 0, 0, 0) != nil {
 		t.Skip("this kernel does not list children")
 	}
 	defer unix.Prctl(unix.PR_SET_CHILD_SUBREAPER, 0, 0, 0, 0)

@@ -15,7 +15,7 @@ import (
 // programMappings are read once, because that costs more than to release them.
 var programMappings = sync.OnceValue(func() []Mapping {
 	smaps, _ := os.ReadFile("/proc/self/smaps")
-	return unchangedMappings(string(smaps))
+	return readOnlyProgramMappings(string(smaps))
 })
 
 // ReleaseExecutablePages unmaps the unchanged pages of this program's file, most of which are only needed for the
@@ -38,8 +38,8 @@ type Mapping struct {
 	flags       []string
 }
 
-// Has reports whether m has one of the VmFlags.
-func (m *Mapping) Has(flags ...string) bool {
+// HasAnyFlag reports whether m has one of the VmFlags.
+func (m *Mapping) HasAnyFlag(flags ...string) bool {
 	return slices.ContainsFunc(flags, func(flag string) bool { return slices.Contains(m.flags, flag) })
 }
 
@@ -79,10 +79,10 @@ func parseMappings(smaps string) (all []Mapping, err error) {
 	return all, nil
 }
 
-// unchangedMappings returns the private read-only mappings of files without modified pages. The dynamic linker
+// readOnlyProgramMappings returns the private read-only mappings of files without modified pages. The dynamic linker
 // modifies pages when it relocates constants. Only the first file counts, which is the program: other mappings
 // may be replaced at any time.
-func unchangedMappings(smaps string) []Mapping {
+func readOnlyProgramMappings(smaps string) []Mapping {
 	all, _ := parseMappings(smaps)
 	program := ""
 	return slices.DeleteFunc(all, func(m Mapping) bool {
@@ -91,8 +91,8 @@ func unchangedMappings(smaps string) []Mapping {
 	})
 }
 
-// MappedBytes returns how much of this process's resident memory belongs to files, or 0 if that is unknown.
-func MappedBytes() int {
+// ResidentFileBytes returns how much of this process's resident memory belongs to files, or 0 if that is unknown.
+func ResidentFileBytes() int {
 	var size, resident, shared int
 	statm, _ := os.ReadFile("/proc/self/statm")
 	_, _ = fmt.Sscan(string(statm), &size, &resident, &shared)

@@ -24,7 +24,7 @@ Anonymous:             0 kB
 
 func TestUnchangedMappings(t *testing.T) {
 	// Not relocated constants, data, or another file.
-	if got := unchangedMappings(smaps); len(got) != 1 || got[0].Start != 0x400000 || got[0].End != 0x861000 {
+	if got := readOnlyProgramMappings(smaps); len(got) != 1 || got[0].Start != 0x400000 || got[0].End != 0x861000 {
 		t.Errorf("%+v, want only the first", got)
 	}
 }
@@ -42,7 +42,7 @@ func FuzzUnchangedMappings(f *testing.F) {
 	f.Add(smaps)
 	f.Add("1-0 r--p 0 0 1 x\nAnonymous: 0 kB\n")
 	f.Fuzz(func(t *testing.T, text string) {
-		for _, m := range unchangedMappings(text) {
+		for _, m := range readOnlyProgramMappings(text) {
 			if m.Start >= m.End {
 				t.Errorf("%+v", m)
 			}

@@ -33,7 +33,7 @@ func Select(selected func(pid int) bool) []Process {
 	if !hasProc() {
 		return nil
 	}
-	return readSelected(numberedFiles("/proc"), selected)
+	return readSelected(numericFileNames("/proc"), selected)
 }
 
 func readSelected(pids []int, selected func(pid int) bool) (found []Process) {
@@ -69,8 +69,8 @@ func fileNames(dir string) []string {
 	return names
 }
 
-// numberedFiles returns the names in dir that are numbers.
-func numberedFiles(dir string) (numbers []int) {
+// numericFileNames returns the names in dir that are numbers.
+func numericFileNames(dir string) (numbers []int) {
 	for _, name := range fileNames(dir) {
 		if n, err := strconv.Atoi(name); err == nil {
 			numbers = append(numbers, n)
@@ -82,8 +82,8 @@ func numberedFiles(dir string) (numbers []int) {
 // ProcPath returns the path of a file in the directory of a process or thread.
 func ProcPath(pid int, name string) string { return "/proc/" + strconv.Itoa(pid) + "/" + name }
 
-// forkNoExec is the flag PF_FORKNOEXEC of Linux.
-const forkNoExec = 0x40
+// flagForkNoExec is the flag PF_FORKNOEXEC of Linux.
+const flagForkNoExec = 0x40
 
 // clockTick is the unit of times in /proc.
 const clockTick = 10 * time.Millisecond
@@ -100,7 +100,7 @@ func readProc(pid int) (Process, bool) {
 	p.Parent, _ = strconv.Atoi(fields[1])
 	p.Group, _ = strconv.Atoi(fields[2])
 	flags, _ := strconv.ParseUint(fields[6], 10, 64)
-	p.Forked = flags&forkNoExec != 0
+	p.Forked = flags&flagForkNoExec != 0
 	p.ChildFaults, _ = strconv.ParseUint(fields[8], 10, 64)
 	for _, field := range fields[11:15] {
 		ticks, _ := strconv.ParseInt(field, 10, 64)
@@ -171,11 +171,11 @@ func PipeAt(pid, fd int) Pipe {
 	return pipeOfStat(&st, unix.Stat(ProcPath(pid, "fd/"+strconv.Itoa(fd)), &st))
 }
 
-// In reports whether id is one of the pipes.
-func (id Pipe) In(pipes ...Pipe) bool { return id != Pipe{} && slices.Contains(pipes, id) }
+// IsOneOf reports whether id is one of the pipes.
+func (id Pipe) IsOneOf(pipes ...Pipe) bool { return id != Pipe{} && slices.Contains(pipes, id) }
 
-// HasInput reports whether the pipe at the standard input of p contains data.
-func (p Process) HasInput() bool {
+// HasPendingStdin reports whether the pipe at the standard input of p contains data.
+func (p Process) HasPendingStdin() bool {
 	fd, err := unix.Open(ProcPath(p.PID, "fd/0"), unix.O_RDONLY|unix.O_NONBLOCK|unix.O_CLOEXEC|unix.O_NOCTTY, 0)
 	if err != nil {
 		return false
@@ -189,13 +189,13 @@ func (p Process) HasInput() bool {
 // BytesRead returns how much p has read from all files, or 0 if the kernel does not tell.
 func (p Process) BytesRead() uint64 {
 	text, _ := os.ReadFile(ProcPath(p.PID, "io"))
-	return numberAfter(text, "rchar:")
+	return numberAfterKey(text, "rchar:")
 }
 
 // BytesWritten is BytesRead for writes. It includes the children that p has waited for.
 func (p Process) BytesWritten() uint64 {
 	text, _ := os.ReadFile(ProcPath(p.PID, "io"))
-	return numberAfter(text, "wchar:")
+	return numberAfterKey(text, "wchar:")
 }
 
 // Environ returns the environment with which p was started. A zero byte ends each variable.
@@ -206,24 +206,24 @@ func (p Process) Environ() []byte {
 
 // CatchesSignal reports whether p has a handler for sig.
 func (p Process) CatchesSignal(sig unix.Signal) bool {
-	return ReadStatus(p.PID).Signals("SigCgt")&(1<<(sig-1)) != 0
+	return ReadStatus(p.PID).SignalMask("SigCgt")&(1<<(sig-1)) != 0
 }
 
 // Memory returns the bytes that p has in memory, without mapped files of a disk.
 func (p Process) Memory() int64 {
 	text, _ := os.ReadFile(ProcPath(p.PID, "status"))
-	return memoryIn(text)
+	return parseResidentMemory(text)
 }
 
-func memoryIn(status []byte) int64 {
+func parseResidentMemory(status []byte) int64 {
 	if !bytes.Contains(status, []byte("\nRssAnon:")) { // gVisor has only the sum, which includes mapped files
-		return int64(numberAfter(status, "\nVmRSS:")) << 10
+		return int64(numberAfterKey(status, "\nVmRSS:")) << 10
 	}
-	return int64(numberAfter(status, "\nRssAnon:")+numberAfter(status, "\nRssShmem:")) << 10
+	return int64(numberAfterKey(status, "\nRssAnon:")+numberAfterKey(status, "\nRssShmem:")) << 10
 }
 
-// numberAfter returns 0 if text does not contain key.
-func numberAfter(text []byte, key string) (n uint64) {
+// numberAfterKey returns 0 if text does not contain key.
+func numberAfterKey(text []byte, key string) (n uint64) {
 	_, rest, _ := bytes.Cut(text, []byte(key))
 	for word := range bytes.FieldsSeq(rest) {
 		n, _ = strconv.ParseUint(string(word), 10, 64)

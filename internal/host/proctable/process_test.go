@@ -8,7 +8,7 @@ func TestMemoryIsSeenUnderGVisor(t *testing.T) {
 		"Name:\ta\nVmSize:\t20 kB\nVmRSS:\t9 kB\nVmData:\t4 kB\n":                   9 << 10,
 		"": 0,
 	} {
-		if got := memoryIn([]byte(status)); got != want {
+		if got := parseResidentMemory([]byte(status)); got != want {
 			t.Errorf("%q: got %d, want %d", status, got, want)
 		}
 	}

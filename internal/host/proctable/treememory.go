@@ -26,7 +26,7 @@ func MemoryOf(all []Process) (total int64) {
 		var share int64
 		if shares[p.PID] { // the kernel visits each page for this file
 			text, _ := os.ReadFile(ProcPath(p.PID, "smaps_rollup"))
-			share = int64(numberAfter(text, "\nPss_Anon:")+numberAfter(text, "\nPss_Shmem:")) << 10
+			share = int64(numberAfterKey(text, "\nPss_Anon:")+numberAfterKey(text, "\nPss_Shmem:")) << 10
 		}
 		total += cmp.Or(share, p.Memory())
 	}

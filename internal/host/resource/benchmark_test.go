@@ -32,7 +32,7 @@ func BenchmarkSample(b *testing.B) {
 		name   string
 		source Source
 	}{
-		{"memory", newMemory(root)}, {"pids", newPids(root)}, {"own", newOwnDescriptors(root)},
+		{"memory", newMemorySource(root)}, {"pids", newPidsSource(root)}, {"own", newOwnDescriptors(root)},
 		{"handler", handler}, {"bytes", bytes}, {"inodes", inodes},
 	}
 	b.Run("all", func(b *testing.B) {

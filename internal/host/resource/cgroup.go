@@ -23,15 +23,15 @@ type cgroup struct {
 	found resultTTL // of dirs
 }
 
-// maxLevels is the maximum number of nested cgroups that are read. Kubernetes
+// maxCgroupDepth is the maximum number of nested cgroups that are read. Kubernetes
 // creates five.
-const maxLevels = 32
+const maxCgroupDepth = 32
 
-// appendLevels appends the samples of the innermost cgroup that has the controller, and
+// appendHierarchySamples appends the samples of the innermost cgroup that has the controller, and
 // of those above it that have a limit. read reads one cgroup; own is true for the
 // innermost. If read returns fs.ErrNotExist, the cgroup does not have the
 // controller.
-func (c *cgroup) appendLevels(dst []Sample, read func(dir string, own bool) (Sample, error)) ([]Sample, error) {
+func (c *cgroup) appendHierarchySamples(dst []Sample, read func(dir string, own bool) (Sample, error)) ([]Sample, error) {
 	start := len(dst)
 	var missing error
 	for _, dir := range c.dirs {
@@ -55,7 +55,7 @@ func (c *cgroup) appendLevels(dst []Sample, read func(dir string, own bool) (Sam
 }
 
 // wrapMissingFile converts fs.ErrNotExist for a cgroup that has the controller, because
-// appendLevels skips a cgroup with this error.
+// appendHierarchySamples skips a cgroup with this error.
 func wrapMissingFile(err error) error {
 	if errors.Is(err, fs.ErrNotExist) {
 		return fmt.Errorf("incomplete cgroup: %v", err)
@@ -63,9 +63,9 @@ func wrapMissingFile(err error) error {
 	return err
 }
 
-// locateInterval is the number of reads after which the cgroup is located again,
+// readsPerCgroupLookup is the number of reads after which the cgroup is located again,
 // because the process may have been moved. Locating it takes as long as a read.
-const locateInterval = 10
+const readsPerCgroupLookup = 10
 
 // errNoController means that the kernel does not have the controller, or that it
 // is disabled.
@@ -76,8 +76,8 @@ func (c *cgroup) locate() error {
 	if len(c.dirs) > 0 && c.found.isValid() {
 		return nil
 	}
-	c.found = newResultTTL(locateInterval - 1)
-	text, err := c.text("proc/self/cgroup")
+	c.found = newResultTTL(readsPerCgroupLookup - 1)
+	text, err := c.readFile("proc/self/cgroup")
 	if err != nil {
 		c.reset()
 		return err
@@ -92,13 +92,13 @@ func (c *cgroup) locate() error {
 		return fmt.Errorf("proc/self/cgroup: no %s controller: %w", c.controller, errNoController)
 	}
 	large := fileReader{root: c.root} // with its own buffer, which is large and not needed later
-	text, err = large.text("proc/self/mountinfo")
+	text, err = large.readFile("proc/self/mountinfo")
 	if err != nil {
 		return err
 	}
 	dir, top := "", ""
 	for _, m := range parseMounts(text, c.controller, v2) {
-		found, ok := m.find(c, name)
+		found, ok := m.cgroupDir(c, name)
 		if ok && (dir == "" || levelsBetween(m.dir, found) >= levelsBetween(top, dir)) {
 			dir, top = found, m.dir
 		}
@@ -115,7 +115,7 @@ func (c *cgroup) reset() { c.dirs, c.own = nil, nil }
 // dirAndParents returns dir and its parents up to top.
 func dirAndParents(dir, top string) []string {
 	dirs := []string{dir}
-	for dir != top && dir != "." && len(dirs) < maxLevels {
+	for dir != top && dir != "." && len(dirs) < maxCgroupDepth {
 		dir = path.Dir(dir)
 		dirs = append(dirs, dir)
 	}
@@ -198,14 +198,14 @@ func unescape(text string) string {
 	return string(plain)
 }
 
-// find returns the directory of a cgroup in this mount, if it is there.
+// cgroupDir returns the directory of a cgroup in this mount, if it is there.
 //
 // Both paths are relative to the root of the cgroup namespace, and begin with /..
 // if they are outside it. They can therefore only be compared, not joined. Even if
 // the cgroup is not below the mounted one, the mount may show it at its top under
 // another name, for example through a bind mount. Our process is then listed
 // there.
-func (m mount) find(c *cgroup, name string) (dir string, ok bool) {
+func (m mount) cgroupDir(c *cgroup, name string) (dir string, ok bool) {
 	below, ok := strings.CutPrefix(name, m.root)
 	if ok && (below == "" || below[0] == '/' || strings.HasSuffix(m.root, "/")) {
 		dir = m.dir
@@ -223,12 +223,12 @@ func (m mount) find(c *cgroup, name string) (dir string, ok bool) {
 
 // contains reports whether our process is in the cgroup dir.
 func (c *cgroup) contains(dir string) bool {
-	text, err := c.text("proc/self/stat")
+	text, err := c.readFile("proc/self/stat")
 	if err != nil {
 		return false
 	}
 	pid, _, _ := strings.Cut(string(text), " ")
-	text, err = c.text(path.Join(dir, "cgroup.procs"))
+	text, err = c.readFile(path.Join(dir, "cgroup.procs"))
 	if err != nil || pid == "" {
 		return false
 	}
@@ -240,20 +240,20 @@ func (c *cgroup) contains(dir string) bool {
 	return false
 }
 
-// pids reads the pids cgroup, which counts processes and threads. The limit per user
+// pidsSource reads the pids cgroup, which counts processes and threads. The limit per user
 // (RLIMIT_NPROC) is ignored, because the kernel does not report its usage.
-type pids struct {
+type pidsSource struct {
 	cgroup
 	hostLimit uint64 // processes and threads that the machine can have; 0 until it is known
 }
 
-// newPids returns a source with a sample for each pids cgroup that limits this
+// newPidsSource returns a source with a sample for each pids cgroup that limits this
 // process. If there is none, the samples are our cgroup and the whole machine.
-func newPids(root fs.FS) Source {
-	return &pids{cgroup: cgroup{fileReader: fileReader{root: root}, controller: "pids"}}
+func newPidsSource(root fs.FS) Source {
+	return &pidsSource{cgroup: cgroup{fileReader: fileReader{root: root}, controller: "pids"}}
 }
 
-func (p *pids) Read(dst []Sample) ([]Sample, error) {
+func (p *pidsSource) Read(dst []Sample) ([]Sample, error) {
 	if p.hostLimit == 0 {
 		p.hostLimit = p.readHostLimit()
 	}
@@ -273,8 +273,8 @@ func (p *pids) Read(dst []Sample) ([]Sample, error) {
 	return p.readLevels(dst)
 }
 
-func (p *pids) readLevels(dst []Sample) ([]Sample, error) {
-	all, err := p.appendLevels(dst, p.readLevel)
+func (p *pidsSource) readLevels(dst []Sample) ([]Sample, error) {
+	all, err := p.appendHierarchySamples(dst, p.readLevel)
 	if errors.Is(err, fs.ErrNotExist) { // the root cgroup, which has no pids.max
 		return p.readHost(dst)
 	}
@@ -287,8 +287,8 @@ func (p *pids) readLevels(dst []Sample) ([]Sample, error) {
 	return all, nil
 }
 
-func (p *pids) readLevel(dir string, own bool) (s Sample, err error) {
-	s.Limit, err = p.limit(dir + "/pids.max")
+func (p *pidsSource) readLevel(dir string, own bool) (s Sample, err error) {
+	s.Limit, err = p.readLimit(dir + "/pids.max")
 	if err != nil {
 		return s, err
 	}
@@ -298,13 +298,13 @@ func (p *pids) readLevel(dir string, own bool) (s Sample, err error) {
 	if s.Limit == 0 && !own {
 		return s, nil
 	}
-	s.Used, err = p.number(dir + "/pids.current")
+	s.Used, err = p.readNumber(dir + "/pids.current")
 	return s, wrapMissingFile(err)
 }
 
 // readHost appends the processes and threads of the whole machine.
-func (p *pids) readHost(dst []Sample) ([]Sample, error) {
-	text, err := p.text("proc/loadavg")
+func (p *pidsSource) readHost(dst []Sample) ([]Sample, error) {
+	text, err := p.readFile("proc/loadavg")
 	if err != nil {
 		return dst, err
 	}
@@ -317,12 +317,12 @@ func (p *pids) readHost(dst []Sample) ([]Sample, error) {
 
 // readHostLimit returns how many processes and threads the machine can have, 0 if
 // that is unknown.
-func (p *pids) readHostLimit() uint64 {
-	ids, err := p.limit("proc/sys/kernel/pid_max")
+func (p *pidsSource) readHostLimit() uint64 {
+	ids, err := p.readLimit("proc/sys/kernel/pid_max")
 	if err != nil {
 		ids = 0
 	}
-	threads, err := p.limit("proc/sys/kernel/threads-max")
+	threads, err := p.readLimit("proc/sys/kernel/threads-max")
 	if err != nil || ids > 0 && ids < threads {
 		return ids
 	}

@@ -48,8 +48,8 @@ const (
 // machine is the last sample if no cgroup has a limit.
 var machine = Sample{100 * mib, 100*mib + hostAvailable}
 
-func memoryOf(root fs.FS) *memory {
-	m := newMemory(root).(*memory)
+func memoryOf(root fs.FS) *memorySource {
+	m := newMemorySource(root).(*memorySource)
 	m.host = func() (total, available uint64, err error) { return hostTotal, hostAvailable, nil }
 	m.share.measure = func() uint64 { return machine.Used }
 	return m
@@ -105,7 +105,7 @@ func TestRecordedCgroups(t *testing.T) {
 				name   string
 				source Source
 				want   []Sample
-			}{{"memory", memoryOf(root), c.memory}, {"pids", newPids(root), c.pids}} {
+			}{{"memory", memoryOf(root), c.memory}, {"pids", newPidsSource(root), c.pids}} {
 				// The second read uses what the first has found.
 				for range 2 {
 					before := []Sample{{1, 2}}
@@ -154,7 +154,7 @@ func TestMissingCgroupFiles(t *testing.T) {
 			continue
 		}
 		root := loadTree(t, c.name)
-		m, p := memoryOf(root), newPids(root)
+		m, p := memoryOf(root), newPidsSource(root)
 		m.Read(nil) // reads the size of the machine, which does not change
 		p.Read(nil)
 		for name, file := range root {
@@ -162,7 +162,7 @@ func TestMissingCgroupFiles(t *testing.T) {
 				if root[name] = invalid; invalid == nil {
 					delete(root, name)
 				}
-				for range locateInterval {
+				for range readsPerCgroupLookup {
 					for _, s := range []Source{m, p} {
 						samples, err := s.Read(nil)
 						if err == nil && len(samples) == 0 {
@@ -177,7 +177,7 @@ func TestMissingCgroupFiles(t *testing.T) {
 				}
 				root[name] = file
 			}
-			for range locateInterval {
+			for range readsPerCgroupLookup {
 				m.Read(nil)
 				p.Read(nil)
 			}
@@ -193,7 +193,7 @@ func TestMissingCgroupFiles(t *testing.T) {
 
 func TestChangedCgroupLimits(t *testing.T) {
 	root := loadTree(t, "v2-container-namespace")
-	m, p := memoryOf(root), newPids(root)
+	m, p := memoryOf(root), newPidsSource(root)
 	for _, limit := range []struct {
 		text string
 		want uint64
@@ -245,7 +245,7 @@ func TestMoveToAnotherCgroup(t *testing.T) {
 	m.Read(nil)
 	root["proc/self/cgroup"] = &fstest.MapFile{Data: []byte("0::/system.slice/app.slice\n")}
 	var got []Sample
-	for range locateInterval {
+	for range readsPerCgroupLookup {
 		got, _ = m.Read(nil)
 	}
 	if want := []Sample{{680 * mib, 800 * mib}}; !slices.Equal(got, want) {
@@ -257,7 +257,7 @@ func TestMoveToAnotherCgroup(t *testing.T) {
 // only one file of the cgroup is missing, read returns an error.
 func TestRemovedCgroup(t *testing.T) {
 	root := loadTree(t, "v2-nested")
-	m, p := memoryOf(root), newPids(root)
+	m, p := memoryOf(root), newPidsSource(root)
 	m.Read(nil)
 	p.Read(nil)
 	const own = "sys/fs/cgroup/system.slice/app.slice/app.service"
@@ -337,7 +337,7 @@ func TestFindInMount(t *testing.T) {
 		{"/", ".", "/b", "b"},
 		{"/", ".", "/", "."},
 	} {
-		got, ok := mount{root: h.root, dir: h.point}.find(&c, h.own)
+		got, ok := mount{root: h.root, dir: h.point}.cgroupDir(&c, h.own)
 		if !ok {
 			got = ""
 		}
@@ -365,15 +365,15 @@ func TestUnknownMachineSize(t *testing.T) {
 	}
 	files := loadTree(t, "v2-unlimited")
 	files["proc/sys/kernel/pid_max"] = &fstest.MapFile{Data: []byte("32768\n")}
-	if got, err := newPids(files).Read(nil); err != nil || got[1] != (Sample{hostTasks, 32768}) {
+	if got, err := newPidsSource(files).Read(nil); err != nil || got[1] != (Sample{hostTasks, 32768}) {
 		t.Errorf("small pid_max: %v, %v", got, err)
 	}
 	delete(files, "proc/sys/kernel/pid_max")
-	if got, err := newPids(files).Read(nil); err != nil || got[1] != (Sample{hostTasks, hostLimit}) {
+	if got, err := newPidsSource(files).Read(nil); err != nil || got[1] != (Sample{hostTasks, hostLimit}) {
 		t.Errorf("without pid_max: %v, %v", got, err)
 	}
 	delete(files, "proc/sys/kernel/threads-max")
-	if got, err := newPids(files).Read(nil); err != nil || got[1] != (Sample{hostTasks, 0}) {
+	if got, err := newPidsSource(files).Read(nil); err != nil || got[1] != (Sample{hostTasks, 0}) {
 		t.Errorf("without either: %v, %v", got, err)
 	}
 }
@@ -381,7 +381,7 @@ func TestUnknownMachineSize(t *testing.T) {
 // TestThisMachine reads the cgroups of the test.
 func TestThisMachine(t *testing.T) {
 	root := newHostFS()
-	for name, s := range map[string]Source{"memory": newMemory(root), "pids": newPids(root)} {
+	for name, s := range map[string]Source{"memory": newMemorySource(root), "pids": newPidsSource(root)} {
 		got, err := s.Read(nil)
 		if err != nil {
 			t.Logf("%s: %v", name, err) // there may be no such cgroup
@@ -560,7 +560,7 @@ func FuzzCgroup(f *testing.F) {
 			if err := c.locate(); (err == nil) != (len(c.dirs) > 0) {
 				t.Fatalf("%q, %v", c.dirs, err)
 			}
-			if len(c.dirs) > maxLevels {
+			if len(c.dirs) > maxCgroupDepth {
 				t.Fatalf("%d cgroups", len(c.dirs))
 			}
 			for i, dir := range c.dirs {
@@ -608,7 +608,7 @@ func FuzzCgroupFiles(f *testing.F) {
 				source Source
 				limit  uint64
 				count  int
-			}{{memoryOf(root), hostTotal, 2}, {newPids(root), hostLimit, 2}} {
+			}{{memoryOf(root), hostTotal, 2}, {newPidsSource(root), hostLimit, 2}} {
 				got, err := c.source.Read(nil)
 				if (err == nil) != (len(got) > 0) || len(got) > c.count {
 					t.Fatalf("%s: %v, %v", name, got, err)

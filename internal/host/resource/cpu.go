@@ -12,7 +12,7 @@ func CgroupCPU() func() (seconds float64, ok bool) { return cgroupCPU(newHostFS(
 
 func cgroupCPU(root fs.FS) func() (float64, bool) {
 	c := &cgroup{fileReader: fileReader{root: root}, controller: "cpuacct"}
-	if c.locate() != nil || c.isMachine() {
+	if c.locate() != nil || c.isHierarchyRoot() {
 		return nil
 	}
 	var mu sync.Mutex // for the buffer of c
@@ -20,10 +20,10 @@ func cgroupCPU(root fs.FS) func() (float64, bool) {
 		mu.Lock()
 		defer mu.Unlock()
 		if !c.v2 {
-			nanoseconds, err := c.number(c.dirs[0] + "/cpuacct.usage")
+			nanoseconds, err := c.readNumber(c.dirs[0] + "/cpuacct.usage")
 			return float64(nanoseconds) / 1e9, err == nil
 		}
-		stat, _ := c.text(c.dirs[0] + "/cpu.stat")
+		stat, _ := c.readFile(c.dirs[0] + "/cpu.stat")
 		microseconds, ok := statField(stat, "usage_usec")
 		return float64(microseconds) / 1e6, ok
 	}
@@ -33,11 +33,11 @@ func cgroupCPU(root fs.FS) func() (float64, bool) {
 	return read
 }
 
-// isMachine reports whether our cgroup is the root of its hierarchy. The path does
+// isHierarchyRoot reports whether our cgroup is the root of its hierarchy. The path does
 // not show this, because the root of a cgroup namespace is also named "/". In
 // version 1 only the root has a release_agent; in version 2 only the root lacks
 // cgroup.events.
-func (c *cgroup) isMachine() bool {
+func (c *cgroup) isHierarchyRoot() bool {
 	has := func(file string) bool {
 		_, err := fs.Stat(c.root, c.dirs[0]+"/"+file)
 		return err == nil

@@ -11,8 +11,8 @@ import (
 	"github.com/weir-run/weir/internal/host/proctable"
 )
 
-// descriptors counts the open file descriptors of processes.
-type descriptors struct {
+// descriptorCounter counts the open file descriptors of processes.
+type descriptorCounter struct {
 	fileReader
 	sizeChecked bool // whether sizeIsCount is known
 	sizeIsCount bool // the size of a /proc/PID/fd directory is the number of descriptors
@@ -37,9 +37,9 @@ const entriesPerRead = 500
 // count returns the number of descriptors of p. Since Linux 6.2 it is the size of
 // the directory. On older kernels the entries are counted, in a long directory
 // only once in several reads.
-func (d *descriptors) count(p *process) (uint64, error) {
+func (d *descriptorCounter) count(p *process) (uint64, error) {
 	if !d.sizeChecked {
-		d.sizeIsCount, d.sizeChecked = d.checkSize(), true
+		d.sizeIsCount, d.sizeChecked = d.dirSizeIsCount(), true
 	}
 	if d.sizeIsCount {
 		info, err := fs.Stat(d.root, p.fd)
@@ -56,9 +56,9 @@ func (d *descriptors) count(p *process) (uint64, error) {
 	return uint64(n), err
 }
 
-// checkSize reports whether the size of our own directory is the number of its
+// dirSizeIsCount reports whether the size of our own directory is the number of its
 // entries. Other goroutines may open and close descriptors in between.
-func (d *descriptors) checkSize() bool {
+func (d *descriptorCounter) dirSizeIsCount() bool {
 	const own = "proc/self/fd"
 	info, err := fs.Stat(d.root, own)
 	if err != nil || info.Size() <= 0 {
@@ -69,7 +69,7 @@ func (d *descriptors) checkSize() bool {
 	return err == nil && info.Size() >= int64(n)-tolerance && info.Size() <= int64(n)+tolerance
 }
 
-func (d *descriptors) openDir(name string) (fs.ReadDirFile, error) {
+func (d *descriptorCounter) openDir(name string) (fs.ReadDirFile, error) {
 	file, err := d.root.Open(name)
 	if err != nil {
 		return nil, err
@@ -83,7 +83,7 @@ func (d *descriptors) openDir(name string) (fs.ReadDirFile, error) {
 }
 
 // countEntries returns the number of entries of a directory.
-func (d *descriptors) countEntries(name string) (n int, err error) {
+func (d *descriptorCounter) countEntries(name string) (n int, err error) {
 	dir, err := d.openDir(name)
 	if err != nil {
 		return 0, err
@@ -102,8 +102,8 @@ func (d *descriptors) countEntries(name string) (n int, err error) {
 }
 
 // update stores the number of descriptors of p and its soft limit in p.last.
-func (d *descriptors) update(p *process) error {
-	text, err := d.text(p.limits)
+func (d *descriptorCounter) update(p *process) error {
+	text, err := d.readFile(p.limits)
 	if err != nil {
 		return err
 	}
@@ -141,12 +141,12 @@ func parseOpenFiles(text []byte) (uint64, bool) {
 
 // ownDescriptors are the descriptors of this process.
 type ownDescriptors struct {
-	descriptors
+	descriptorCounter
 	self *process
 }
 
 func newOwnDescriptors(root fs.FS) Source {
-	return &ownDescriptors{descriptors: descriptors{fileReader: fileReader{root: root}}, self: newProcess("self")}
+	return &ownDescriptors{descriptorCounter: descriptorCounter{fileReader: fileReader{root: root}}, self: newProcess("self")}
 }
 
 func (o *ownDescriptors) Read(dst []Sample) ([]Sample, error) {
@@ -160,7 +160,7 @@ func (o *ownDescriptors) Read(dst []Sample) ([]Sample, error) {
 // process has its own limit, so there is one sample: that of the process with the
 // highest usage.
 type handlerDescriptors struct {
-	descriptors
+	descriptorCounter
 	pid func() int
 	// starting reports whether the handler may still be starting workers. Each read then searches for
 	// processes, so that workers count for the resting level. It may be nil.
@@ -173,7 +173,7 @@ type handlerDescriptors struct {
 // newHandlerDescriptors returns a source for the process pid, which is 0 while
 // there is no handler.
 func newHandlerDescriptors(root fs.FS, pid func() int) Source {
-	return &handlerDescriptors{descriptors: descriptors{fileReader: fileReader{root: root}}, pid: pid}
+	return &handlerDescriptors{descriptorCounter: descriptorCounter{fileReader: fileReader{root: root}}, pid: pid}
 }
 
 const (

@@ -340,7 +340,7 @@ func TestOwnRealDescriptors(t *testing.T) {
 func TestSourcesCloseFiles(t *testing.T) {
 	root, pid := newHostFS(), os.Getpid()
 	bytes, inodes := newDisk(t.TempDir())
-	sources := []Source{newMemory(root), newPids(root), newOwnDescriptors(root), newHandlerDescriptors(root, func() int { return pid }), bytes, inodes}
+	sources := []Source{newMemorySource(root), newPidsSource(root), newOwnDescriptors(root), newHandlerDescriptors(root, func() int { return pid }), bytes, inodes}
 	for _, s := range sources {
 		s.Read(nil) // the first open file also opens the poller
 	}
@@ -355,9 +355,9 @@ func TestSourcesCloseFiles(t *testing.T) {
 			s.Read(nil)
 		}
 		f := fileReader{root: root}
-		f.text("proc/self/fd") // a directory
-		f.text("nowhere")
-		f.number("proc/self/stat")
+		f.readFile("proc/self/fd") // a directory
+		f.readFile("nowhere")
+		f.readNumber("proc/self/stat")
 	}
 	if after, err := count.Read(nil); err != nil || after[0].Used > before[0].Used {
 		t.Errorf("%v before, %v after, %v", before, after, err)

@@ -20,9 +20,9 @@ type directoryUsage struct {
 }
 
 const (
-	// maxEntries and maxDepth limit a walk. Further files are not counted.
-	maxEntries = 100_000
-	maxDepth   = 32
+	// maxWalkEntries and maxWalkDepth limit a walk. Further files are not counted.
+	maxWalkEntries = 100_000
+	maxWalkDepth   = 32
 	// walkDelayPerFile passes for each file before the next walk, so that many files cost about 1 % of a
 	// processor. A walk's duration would be a bad measure, because a busy machine may interrupt it.
 	walkDelayPerFile = 500 * time.Microsecond
@@ -30,12 +30,12 @@ const (
 
 func (d *directoryUsage) Read(dst []Sample) ([]Sample, error) {
 	if !time.Now().Before(d.next) {
-		entries := maxEntries
-		used, err := diskUsage(d.path+"/.", maxDepth, &entries) // path itself may be a link
+		entries := maxWalkEntries
+		used, err := diskUsage(d.path+"/.", maxWalkDepth, &entries) // path itself may be a link
 		if err != nil {
 			return dst, fmt.Errorf("size of the files: %w", err)
 		}
-		d.used, d.next = used, time.Now().Add(time.Duration(maxEntries-entries)*walkDelayPerFile)
+		d.used, d.next = used, time.Now().Add(time.Duration(maxWalkEntries-entries)*walkDelayPerFile)
 	}
 	return append(dst, Sample{Used: d.used, Limit: d.size}), nil
 }

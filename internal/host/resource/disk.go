@@ -13,7 +13,7 @@ import (
 type diskSpace struct {
 	path   string
 	inodes bool
-	local  bool // see IsLocal
+	local  bool // see IsLocalDisk
 }
 
 func newDisk(path string) (bytes, inodes Source) {
@@ -44,8 +44,8 @@ func (d *diskSpace) Read(dst []Sample) ([]Sample, error) {
 // localFileSystems are Linux's numbers for ext4, XFS, Btrfs, tmpfs and overlayfs, which know their free space without I/O.
 var localFileSystems = []uint32{0xef53, 0x58465342, 0x9123683e, 0x01021994, 0x794c7630}
 
-// IsLocal reports whether s comes from Disk, and its last Read has found a file system that answers at once.
-func IsLocal(s Source) bool {
+// IsLocalDisk reports whether s comes from Disk, and its last Read has found a file system that answers at once.
+func IsLocalDisk(s Source) bool {
 	d, ok := s.(*diskSpace)
 	return ok && d.local
 }

@@ -117,8 +117,8 @@ func TestOnlyKnownFileSystemsAreLocal(t *testing.T) {
 		t.Skip("/dev/shm is no tmpfs")
 	}
 	link := filepath.Join(t.TempDir(), "disk")
-	s, _ := Disk(link)
-	if IsLocal(s) || IsLocal(Directory("/dev/shm", 1)) {
+	s, _ := DiskSources(link)
+	if IsLocalDisk(s) || IsLocalDisk(DirectorySource("/dev/shm", 1)) {
 		t.Error("local before the first read")
 	}
 	for _, target := range []string{"/dev/shm", "/proc", "/dev/shm", "nowhere"} {
@@ -127,7 +127,7 @@ func TestOnlyKnownFileSystemsAreLocal(t *testing.T) {
 			t.Fatal(err)
 		}
 		_, _ = s.Read(nil)
-		if got := IsLocal(s); got != (target == "/dev/shm") {
+		if got := IsLocalDisk(s); got != (target == "/dev/shm") {
 			t.Errorf("%s: local is %t", target, got)
 		}
 	}

@@ -5,40 +5,40 @@ import (
 	"math"
 )
 
-// HardLimit measures how far this process is from an OOM kill. It needs Linux, and is used by one goroutine.
-type HardLimit struct {
-	memory      *memory
+// OOMHeadroom measures how far this process is from an OOM kill. It needs Linux, and is used by one goroutine.
+type OOMHeadroom struct {
+	memory      *memorySource
 	samples     []Sample
 	machineSwap func() uint64 // free bytes
 }
 
-// NewHardLimit ignores memory.high, at which the kernel kills nothing.
-func NewHardLimit() *HardLimit { return newHardLimit(newHostFS()) }
+// NewOOMHeadroom ignores memory.high, at which the kernel kills nothing.
+func NewOOMHeadroom() *OOMHeadroom { return newOOMHeadroom(newHostFS()) }
 
-func newHardLimit(root fs.FS) *HardLimit {
-	h := &HardLimit{memory: newMemory(root).(*memory), machineSwap: freeMachineSwap}
+func newOOMHeadroom(root fs.FS) *OOMHeadroom {
+	h := &OOMHeadroom{memory: newMemorySource(root).(*memorySource), machineSwap: freeMachineSwap}
 	h.memory.ignoreHigh = true
 	return h
 }
 
 // Free returns the bytes below the nearest limit, and that limit. They are math.MaxInt64 and 0 if they are unknown.
-func (h *HardLimit) Free() (free, limit int64) {
+func (h *OOMHeadroom) Free() (free, limit int64) {
 	h.samples, _ = h.memory.Read(h.samples[:0])
 	return NearestLimit(h.samples)
 }
 
 // FreeSwap returns how many bytes the kernel would move to swap space before it kills a process. Call it after Free.
-func (h *HardLimit) FreeSwap() int64 {
+func (h *OOMHeadroom) FreeSwap() int64 {
 	m, free := h.memory, h.machineSwap()
 	if free == 0 {
 		return 0
 	}
 	left := func(limitFile, usedFile string) uint64 {
-		limit, err := m.number(limitFile)
+		limit, err := m.readNumber(limitFile)
 		if err != nil { // "max", or swap is not accounted
 			return math.MaxUint64
 		}
-		used, _ := m.number(usedFile)
+		used, _ := m.readNumber(usedFile)
 		return limit - min(limit, used)
 	}
 	swappiness := "proc/sys/vm/swappiness"
@@ -56,7 +56,7 @@ func (h *HardLimit) FreeSwap() int64 {
 			free = min(free, both-min(both, left(name+"limit_in_bytes", name+"usage_in_bytes")))
 		}
 	}
-	if n, err := m.number(swappiness); err == nil && n == 0 {
+	if n, err := m.readNumber(swappiness); err == nil && n == 0 {
 		return 0
 	}
 	return int64(free)

@@ -22,7 +22,7 @@ func TestFreeSwap(t *testing.T) {
 		for file, text := range c.files {
 			root["c/memory."+file] = &fstest.MapFile{Data: []byte(text + "\n")}
 		}
-		h := newHardLimit(root)
+		h := newOOMHeadroom(root)
 		h.memory.dirs, h.memory.v2, h.machineSwap = []string{"c"}, c.v2, func() uint64 { return uint64(500) }
 		if got := h.FreeSwap(); got != c.want {
 			t.Errorf("%s: %d bytes, want %d", name, got, c.want)

@@ -3,14 +3,14 @@ package resource
 import "runtime"
 
 // Headroom measures how much memory further programs can get. It is used by one goroutine.
-type Headroom struct{ limit *HardLimit }
+type Headroom struct{ limit *OOMHeadroom }
 
 // NewHeadroom takes memory.high for a limit, because programs stall above it.
 func NewHeadroom() Headroom {
 	if runtime.GOOS != "linux" { // macOS swaps
 		return Headroom{}
 	}
-	limit := NewHardLimit()
+	limit := NewOOMHeadroom()
 	limit.memory.ignoreHigh, limit.memory.share.measure = false, nil
 	return Headroom{limit}
 }

@@ -122,7 +122,7 @@ func TestHelper(t *testing.T) {
 	}
 	fmt.Println("ready", child)
 	root := newHostFS()
-	sources := map[string]Source{"memory": newMemory(root), "pids": newPids(root)}
+	sources := map[string]Source{"memory": newMemorySource(root), "pids": newPidsSource(root)}
 	for in := bufio.NewScanner(os.Stdin); in.Scan(); {
 		var result helperResult
 		if n, err := strconv.Atoi(in.Text()); err == nil {

@@ -8,11 +8,11 @@ import (
 )
 
 // MemoryLimit returns the lowest limit on the memory of this process, or 0 if it is unknown.
-func MemoryLimit() int64 { return memoryLimit(newMemory(newHostFS())) }
+func MemoryLimit() int64 { return memoryLimit(newMemorySource(newHostFS())) }
 
 func memoryLimit(source Source) int64 {
 	var samples []Sample
-	if m, ok := source.(*memory); !ok {
+	if m, ok := source.(*memorySource); !ok {
 		samples, _ = source.Read(nil)
 	} else {
 		samples, _ = m.readCgroups(nil)
@@ -29,14 +29,14 @@ func memoryLimit(source Source) int64 {
 	return int64(min(lowest, math.MaxInt64))
 }
 
-// NewFreeMemory returns a function that measures how many bytes this process can still allocate, including caches
+// NewFreeMemoryFunc returns a function that measures how many bytes this process can still allocate, including caches
 // that the kernel would drop, and swap space.
 // The result is math.MaxInt64 if that is unknown. It must not be called concurrently.
-func NewFreeMemory() func() int64 {
+func NewFreeMemoryFunc() func() int64 {
 	if runtime.GOOS != "linux" { // macOS swaps
 		return func() int64 { return math.MaxInt64 }
 	}
-	limit := NewHardLimit()
+	limit := NewOOMHeadroom()
 	limit.memory.share.measure = nil
 	return func() int64 {
 		free, _ := limit.Free()
@@ -55,10 +55,10 @@ func NearestLimit(samples []Sample) (free, limit int64) {
 	return free, limit
 }
 
-// NewDescriptorCount returns a function that counts the descriptors of this process, 0 if that is impossible, and
+// NewDescriptorCountFunc returns a function that counts the descriptors of this process, 0 if that is impossible, and
 // says how many its limit and t allow. It must not be called concurrently.
-func NewDescriptorCount(t Threshold) func() (used, allowed int) {
-	own := descriptors{fileReader: fileReader{root: newHostFS()}}
+func NewDescriptorCountFunc(t Threshold) func() (used, allowed int) {
+	own := descriptorCounter{fileReader: fileReader{root: newHostFS()}}
 	dir := "dev/fd"
 	if runtime.GOOS == "linux" {
 		dir = "proc/self/fd"

@@ -8,7 +8,7 @@ import (
 
 func newMachineMemory(string) machineMemory { return readMachineMemory }
 
-// freeMachineSwap is 0, because HardLimit needs Linux.
+// freeMachineSwap is 0, because OOMHeadroom needs Linux.
 func freeMachineSwap() uint64 { return 0 }
 
 // readMachineMemory returns the kernel's measure, which memory_pressure prints too. It has steps of 1 %.

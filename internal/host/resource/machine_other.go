@@ -48,9 +48,9 @@ func newMachineMemory(proc string) machineMemory {
 		}
 		total, available = stat.Total, stat.Available
 		if !noZFS.isValid() {
-			text, err := f.text(arcstats)
+			text, err := f.readFile(arcstats)
 			if errors.Is(err, fs.ErrNotExist) {
-				noZFS = newResultTTL(locateInterval - 1)
+				noZFS = newResultTTL(readsPerCgroupLookup - 1)
 			}
 			available += zfsCache(text, total)
 		}

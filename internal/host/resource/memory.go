@@ -8,10 +8,10 @@ import (
 	"syscall"
 )
 
-// memory reads the memory cgroup. The usage does not include caches, which the kernel frees
+// memorySource reads the memory cgroup. The usage does not include caches, which the kernel frees
 // before it kills processes. The kubelet counts active file pages as used; by that measure, a
 // function that reads a file of 230 MB in 256 MiB would be rejected for most of the time.
-type memory struct {
+type memorySource struct {
 	cgroup
 	host       machineMemory
 	share      ownMemoryEstimate
@@ -22,17 +22,17 @@ type memory struct {
 	lowest     uint64 // limit of our cgroup and of all above it, visible or not; 0 if unknown
 }
 
-// newMemory returns a source with a sample for our memory cgroup, and for each one above it that has a limit. If none
+// newMemorySource returns a source with a sample for our memory cgroup, and for each one above it that has a limit. If none
 // has a limit, a last sample compares the memory of our processes with what they can get from the machine.
 // macOS has no cgroups, so its only sample is the whole machine.
-func newMemory(root fs.FS) Source {
+func newMemorySource(root fs.FS) Source {
 	if _, host := root.(hostFS); host && runtime.GOOS == "darwin" {
 		return newMachineMemory("/proc")
 	}
-	return &memory{cgroup: cgroup{fileReader: fileReader{root: root}, controller: "memory"}, host: newMachineMemory("/proc"), share: ownMemoryEstimate{measure: processMemory}}
+	return &memorySource{cgroup: cgroup{fileReader: fileReader{root: root}, controller: "memory"}, host: newMachineMemory("/proc"), share: ownMemoryEstimate{measure: processMemory}}
 }
 
-func (m *memory) Read(dst []Sample) ([]Sample, error) {
+func (m *memorySource) Read(dst []Sample) ([]Sample, error) {
 	all, err := m.readCgroups(dst)
 	if err != nil {
 		return dst, err
@@ -61,7 +61,7 @@ func (m *memory) Read(dst []Sample) ([]Sample, error) {
 }
 
 // readCgroups appends nothing if no memory cgroup is visible.
-func (m *memory) readCgroups(dst []Sample) ([]Sample, error) {
+func (m *memorySource) readCgroups(dst []Sample) ([]Sample, error) {
 	if m.hostTotal == 0 {
 		m.hostTotal, _, _ = m.host()
 	}
@@ -72,7 +72,7 @@ func (m *memory) readCgroups(dst []Sample) ([]Sample, error) {
 		if errors.Is(err, syscall.EMFILE) {
 			return dst, err
 		}
-		m.absent = newResultTTL(locateInterval - 1)
+		m.absent = newResultTTL(readsPerCgroupLookup - 1)
 		return dst, nil
 	}
 	all, err := m.readLevels(dst)
@@ -86,8 +86,8 @@ func (m *memory) readCgroups(dst []Sample) ([]Sample, error) {
 	return m.readLevels(dst)
 }
 
-func (m *memory) readLevels(dst []Sample) ([]Sample, error) {
-	all, err := m.appendLevels(dst, m.readLevel)
+func (m *memorySource) readLevels(dst []Sample) ([]Sample, error) {
+	all, err := m.appendHierarchySamples(dst, m.readLevel)
 	if errors.Is(err, fs.ErrNotExist) { // the root of version 2, or the controller is off
 		return dst, nil
 	}
@@ -108,23 +108,23 @@ func (m *memory) readLevels(dst []Sample) ([]Sample, error) {
 // The fields of memory.stat with caches: file pages, including mapped ones but not tmpfs and
 // locked pages, and in version 2 also entries of directories.
 var (
-	cachesV1 = []string{"total_inactive_file", "total_active_file"}
-	cachesV2 = []string{"inactive_file", "active_file", "slab_reclaimable"}
+	cacheStatKeysV1 = []string{"total_inactive_file", "total_active_file"}
+	cacheStatKeysV2 = []string{"inactive_file", "active_file", "slab_reclaimable"}
 )
 
-func (m *memory) readLevel(dir string, own bool) (s Sample, err error) {
-	usage, limit, caches := "/memory.usage_in_bytes", "/memory.limit_in_bytes", cachesV1
+func (m *memorySource) readLevel(dir string, own bool) (s Sample, err error) {
+	usage, limit, caches := "/memory.usage_in_bytes", "/memory.limit_in_bytes", cacheStatKeysV1
 	if m.v2 {
-		usage, limit, caches = "/memory.current", "/memory.max", cachesV2
+		usage, limit, caches = "/memory.current", "/memory.max", cacheStatKeysV2
 	}
-	s.Limit, err = m.limit(dir + limit)
+	s.Limit, err = m.readLimit(dir + limit)
 	if err != nil {
 		return s, err
 	}
 	if m.v2 && !m.ignoreHigh {
 		// Above memory.high, the kernel kills nothing, but slows the processes down until requests stall.
 		// If the file cannot be read, memory.max still applies.
-		if high, _ := m.limit(dir + "/memory.high"); high > 0 && (s.Limit == 0 || high < s.Limit) {
+		if high, _ := m.readLimit(dir + "/memory.high"); high > 0 && (s.Limit == 0 || high < s.Limit) {
 			s.Limit = high
 		}
 	}
@@ -132,11 +132,11 @@ func (m *memory) readLevel(dir string, own bool) (s Sample, err error) {
 	if s.Limit == 0 && !own {
 		return s, nil
 	}
-	s.Used, err = m.number(dir + usage)
+	s.Used, err = m.readNumber(dir + usage)
 	if err != nil {
 		return s, wrapMissingFile(err)
 	}
-	stat, err := m.text(dir + "/memory.stat")
+	stat, err := m.readFile(dir + "/memory.stat")
 	if errors.Is(err, fs.ErrNotExist) { // as in gVisor; caches then count as used
 		return s, nil
 	}
@@ -165,7 +165,7 @@ func (m *memory) readLevel(dir string, own bool) (s Sample, err error) {
 
 // effectiveLimit returns limit, or 0 if it has no effect because the machine does not
 // have more memory.
-func (m *memory) effectiveLimit(limit uint64) uint64 {
+func (m *memorySource) effectiveLimit(limit uint64) uint64 {
 	if limit >= noLimit || m.hostTotal > 0 && limit >= m.hostTotal {
 		return 0
 	}
@@ -175,7 +175,7 @@ func (m *memory) effectiveLimit(limit uint64) uint64 {
 // isRoot reports whether the topmost visible cgroup is the root of version 2. Only
 // the root has a memory.stat but no memory.current: its usage is that of the
 // machine.
-func (m *memory) isRoot() bool {
+func (m *memorySource) isRoot() bool {
 	if len(m.dirs) == 0 {
 		return false
 	}

@@ -33,7 +33,7 @@ func (k *OOMKills) TakeUnattributed(limit uint64) (taken, left uint64) {
 		file = "/memory.events"
 	}
 	for _, dir := range k.cgroup.dirs { // the innermost one that has the controller
-		if text, err := k.cgroup.text(dir + file); err == nil {
+		if text, err := k.cgroup.readFile(dir + file); err == nil {
 			total, _ := statField(text, "oom_kill")
 			left = total - min(total, k.claimed)
 			break

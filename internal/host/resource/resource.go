@@ -7,26 +7,26 @@
 // Files are not kept open between samples: that would halve the cost of a sample, but use the descriptors that are being measured.
 package resource
 
-// Memory measures the bytes of this process's cgroups, without caches. If they have no limit, the last sample is the
+// MemorySource measures the bytes of this process's cgroups, without caches. If they have no limit, the last sample is the
 // memory of this process and its descendants, and its limit is that plus the machine's available memory.
-func Memory() Source { return newMemory(newHostFS()) }
+func MemorySource() Source { return newMemorySource(newHostFS()) }
 
-// Processes counts the processes and threads of this process's cgroups.
-func Processes() Source { return newPids(newHostFS()) }
+// ProcessesSource counts the processes and threads of this process's cgroups.
+func ProcessesSource() Source { return newPidsSource(newHostFS()) }
 
-// OwnDescriptors counts the descriptors of this process.
-func OwnDescriptors() Source { return newOwnDescriptors(newHostFS()) }
+// OwnDescriptorsSource counts the descriptors of this process.
+func OwnDescriptorsSource() Source { return newOwnDescriptors(newHostFS()) }
 
-// HandlerDescriptors counts those of the process pid, or of its descendant that is nearest to its limit. pid returns 0
+// HandlerDescriptorsSource counts those of the process pid, or of its descendant that is nearest to its limit. pid returns 0
 // while there is no process. As long as starting returns true, each read searches for new descendants.
-func HandlerDescriptors(pid func() int, starting func() bool) Source {
+func HandlerDescriptorsSource(pid func() int, starting func() bool) Source {
 	h := newHandlerDescriptors(newHostFS(), pid).(*handlerDescriptors)
 	h.starting = starting
 	return h
 }
 
-// Disk measures the file system of path.
-func Disk(path string) (bytes, inodes Source) { return newDisk(path) }
+// DiskSources measures the file system of path.
+func DiskSources(path string) (bytes, inodes Source) { return newDisk(path) }
 
-// Directory compares the bytes of the files below path with size.
-func Directory(path string, size uint64) Source { return &directoryUsage{path: path, size: size} }
+// DirectorySource compares the bytes of the files below path with size.
+func DirectorySource(path string, size uint64) Source { return &directoryUsage{path: path, size: size} }

@@ -6,9 +6,9 @@ import (
 	"github.com/weir-run/weir/internal/host/proctable"
 )
 
-// Processes are measured again when usage has changed by more than minRemeasureStep, and by more than their memory
-// divided by remeasureSteps. Large processes take longer to measure.
-const minRemeasureStep, remeasureSteps = 4 << 20, 16
+// Processes are measured again when usage has changed by more than minRemeasureBytes, and by more than their memory
+// divided by remeasureDivisor. Large processes take longer to measure.
+const minRemeasureBytes, remeasureDivisor = 4 << 20, 16
 
 // ownMemoryEstimate tells our memory from that of other programs in the same cgroup or machine.
 type ownMemoryEstimate struct {
@@ -22,7 +22,7 @@ func (s *ownMemoryEstimate) ownPartOf(total, tolerance uint64) uint64 {
 	if s.measure == nil {
 		return total
 	}
-	if s.total == 0 || absDiff(total, s.total) > max(tolerance, minRemeasureStep, s.own/remeasureSteps) {
+	if s.total == 0 || absDiff(total, s.total) > max(tolerance, minRemeasureBytes, s.own/remeasureDivisor) {
 		s.own, s.total = s.measure(), total
 	}
 	return min(total, s.own+total-min(total, s.total))

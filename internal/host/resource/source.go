@@ -123,8 +123,8 @@ func (f *fileReader) open(name string) (io.ReadCloser, error) {
 	return f.root.Open(name)
 }
 
-// text returns the content of a file. It is valid until the next call.
-func (f *fileReader) text(name string) ([]byte, error) {
+// readFile returns the content of a file. It is valid until the next call.
+func (f *fileReader) readFile(name string) ([]byte, error) {
 	file, err := f.open(name)
 	if err != nil {
 		return nil, err
@@ -150,14 +150,14 @@ func (f *fileReader) text(name string) ([]byte, error) {
 	}
 }
 
-// number reads a file that contains one number.
-func (f *fileReader) number(name string) (uint64, error) { return f.parse(name, parseNumber) }
+// readNumber reads a file that contains one number.
+func (f *fileReader) readNumber(name string) (uint64, error) { return f.parse(name, parseNumber) }
 
-// limit reads a file that contains a limit. It returns 0 if there is no limit.
-func (f *fileReader) limit(name string) (uint64, error) { return f.parse(name, parseLimit) }
+// readLimit reads a file that contains a limit. It returns 0 if there is no limit.
+func (f *fileReader) readLimit(name string) (uint64, error) { return f.parse(name, parseLimit) }
 
 func (f *fileReader) parse(name string, parse func([]byte) (uint64, bool)) (uint64, error) {
-	text, err := f.text(name)
+	text, err := f.readFile(name)
 	if err != nil {
 		return 0, err
 	}

@@ -13,10 +13,10 @@ func TestMaxFile(t *testing.T) {
 		"long":    {Data: make([]byte, maxFileSize-1)},
 		"toolong": {Data: make([]byte, maxFileSize)},
 	}}
-	if text, err := f.text("long"); err != nil || len(text) != maxFileSize-1 {
+	if text, err := f.readFile("long"); err != nil || len(text) != maxFileSize-1 {
 		t.Errorf("%d bytes, %v", len(text), err)
 	}
-	if _, err := f.text("toolong"); err == nil {
+	if _, err := f.readFile("toolong"); err == nil {
 		t.Error("no error")
 	}
 }

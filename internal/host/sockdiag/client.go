@@ -14,14 +14,14 @@ const kernelTimeout = 2 * time.Second
 // Client lists sockets many times a second, for one goroutine at a time. Its zero value is ready.
 type Client struct {
 	buffer [32 << 10]byte // the kernel's largest datagram
-	socket TCP
+	socket TCPSocket
 }
 
 // EachTCP visits the listeners and then the open connections. A socket is valid during its visit.
-func (c *Client) EachTCP(onlyListeners bool, visit func(*TCP)) error {
-	states := uint32(1 << Listen) // the kernel reports listeners first
+func (c *Client) EachTCP(onlyListeners bool, visit func(*TCPSocket)) error {
+	states := uint32(1 << StateListen) // the kernel reports listeners first
 	if !onlyListeners {
-		states |= 1<<Established | 1<<FinWait1 | 1<<FinWait2 | 1<<CloseWait | 1<<LastAck | 1<<Closing
+		states |= 1<<StateEstablished | 1<<StateFinWait1 | 1<<StateFinWait2 | 1<<StateCloseWait | 1<<StateLastAck | 1<<StateClosing
 	}
 	q := tcpQuery(states, 0)
 	q.body[3], q.timeout = 1<<(attributeInfo-1), kernelTimeout
@@ -55,7 +55,7 @@ func TCPListeners(port uint16) ([]Listener, error) {
 		found = append(found, Listener{Address: m.local(), User: m.user(), Inode: m.inode()})
 		return nil
 	}
-	if err := tcpQuery(1<<Listen, port).run(make([]byte, 8<<10), add); err != nil {
+	if err := tcpQuery(1<<StateListen, port).run(make([]byte, 8<<10), add); err != nil {
 		return nil, err
 	}
 	return found, nil

@@ -12,8 +12,8 @@ import (
 
 const (
 	groupTCP4Destroy, groupTCP6Destroy = 1, 3
-	// eventBuffer is for about 800 events. The kernel grants at most net.core.rmem_max, often less than half of it.
-	eventBuffer = 512 << 10
+	// eventBufferSize is for about 800 events. The kernel grants at most net.core.rmem_max, often less than half of it.
+	eventBufferSize = 512 << 10
 	// maxEvents ends a read of events that arrive as fast as they are read.
 	maxEvents = 4096
 )
@@ -31,13 +31,13 @@ func OpenMonitor() (*Monitor, error) {
 	if err != nil {
 		return nil, fmt.Errorf("open sock_diag: %w", err)
 	}
-	_ = unix.SetsockoptInt(fd, unix.SOL_SOCKET, unix.SO_RCVBUF, eventBuffer)
+	_ = unix.SetsockoptInt(fd, unix.SOL_SOCKET, unix.SO_RCVBUF, eventBufferSize)
 	_ = unix.Bind(fd, &unix.SockaddrNetlink{Family: unix.AF_NETLINK}) // if this fails, no events arrive
 	return &Monitor{events: fd}, nil
 }
 
-// LimitTo makes Closed report only these local ports, because the other sockets of a busy machine would fill the buffer.
-func (m *Monitor) LimitTo(ports []uint16) error {
+// FilterPorts makes Closed report only these local ports, because the other sockets of a busy machine would fill the buffer.
+func (m *Monitor) FilterPorts(ports []uint16) error {
 	ports = ports[:min(len(ports), math.MaxUint8)]
 	filter := []unix.SockFilter{{Code: unix.BPF_LD | unix.BPF_H | unix.BPF_ABS, K: headerSize + 4}}
 	for i, port := range ports {
@@ -51,7 +51,7 @@ func (m *Monitor) LimitTo(ports []uint16) error {
 // causes an event. A sandbox, or a kernel without a module, may accept the requests and report nothing.
 func (m *Monitor) SelfTest() error {
 	found := false
-	if _, err := m.Dump(true, func(*TCP) { found = true }); err != nil {
+	if _, err := m.Dump(true, func(*TCPSocket) { found = true }); err != nil {
 		return fmt.Errorf("list sockets: %w", err)
 	} else if !found {
 		return errors.New("the kernel lists no sockets with byte counts, which needs Linux 4.19 and tcp_diag")
@@ -70,7 +70,7 @@ func (m *Monitor) SelfTest() error {
 			return errors.New("the kernel does not report closed sockets")
 		}
 		m.Wait(time.Until(end))
-		_ = m.Closed(func(*TCP) { found = true })
+		_ = m.EachClosed(func(*TCPSocket) { found = true })
 	}
 	return nil
 }
@@ -90,8 +90,8 @@ func (m *Monitor) Wait(limit time.Duration) {
 	_, _ = unix.Poll([]unix.PollFd{{Fd: int32(m.events), Events: unix.POLLIN}}, int(max(0, limit.Milliseconds()+1)))
 }
 
-// Closed visits the sockets that were closed since the last call. An error means that some are missing.
-func (m *Monitor) Closed(visit func(*TCP)) (lost error) {
+// EachClosed visits the sockets that were closed since the last call. An error means that some are missing.
+func (m *Monitor) EachClosed(visit func(*TCPSocket)) (lost error) {
 	for range maxEvents {
 		n, err := unix.Read(m.events, m.buffer[:])
 		if err == nil {
@@ -107,16 +107,16 @@ func (m *Monitor) Closed(visit func(*TCP)) (lost error) {
 }
 
 // Dump is EachTCP, and also returns the CPU time that it took.
-func (m *Monitor) Dump(onlyListeners bool, visit func(*TCP)) (cost time.Duration, err error) {
+func (m *Monitor) Dump(onlyListeners bool, visit func(*TCPSocket)) (cost time.Duration, err error) {
 	runtime.LockOSThread()
 	defer runtime.UnlockOSThread()
-	before := threadTime()
+	before := threadCPUTime()
 	err = m.EachTCP(onlyListeners, visit)
-	return threadTime() - before, err
+	return threadCPUTime() - before, err
 }
 
-// threadTime is the CPU time of this thread. Unlike the clock, it does not depend on the node's load.
-func threadTime() time.Duration {
+// threadCPUTime is the CPU time of this thread. Unlike the clock, it does not depend on the node's load.
+func threadCPUTime() time.Duration {
 	var t unix.Timespec
 	_ = unix.ClockGettime(unix.CLOCK_THREAD_CPUTIME_ID, &t)
 	return time.Duration(t.Nano())

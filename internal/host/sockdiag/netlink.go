@@ -60,8 +60,8 @@ func parseMessages(b []byte, visit func(report []byte) error) (done bool, err er
 	return false, nil
 }
 
-// attribute returns the value of the first attribute of a kind in b, or nil.
-func attribute(b []byte, kind uint16) ([]byte, error) {
+// findAttribute returns the value of the first attribute of a kind in b, or nil.
+func findAttribute(b []byte, kind uint16) ([]byte, error) {
 	for len(b) >= 4 {
 		size := int(nativeEndian.Uint16(b))
 		if size < 4 || size > len(b) {

@@ -6,8 +6,8 @@ import (
 	"time"
 )
 
-// TCP is the kernel's report of one TCP socket.
-type TCP struct {
+// TCPSocket is the kernel's report of one TCP socket.
+type TCPSocket struct {
 	Cookie      uint64 // unique while the kernel runs
 	Local, Peer netip.AddrPort
 	State       uint8
@@ -25,7 +25,7 @@ type TCP struct {
 
 // Aborted reports whether this side has ended the connection with SO_LINGER 0, or has failed to connect. Linux then
 // clears the peer's port, the counters and SinceIn (tcp_disconnect), so any data may have been exchanged.
-func (s *TCP) Aborted() bool { return s.Peer.Port() == 0 && !s.Peer.Addr().IsUnspecified() }
+func (s *TCPSocket) Aborted() bool { return s.Peer.Port() == 0 && !s.Peer.Addr().IsUnspecified() }
 
 // Counters are totals since a connection began.
 type Counters struct {
@@ -41,14 +41,14 @@ func (c Counters) Minus(old Counters) Counters {
 
 // The values of TCP.State, from Linux's tcp_states.h.
 const (
-	Established = 1
-	FinWait1    = 4
-	FinWait2    = 5
-	Close       = 7
-	CloseWait   = 8
-	LastAck     = 9
-	Listen      = 10
-	Closing     = 11
+	StateEstablished = 1
+	StateFinWait1    = 4
+	StateFinWait2    = 5
+	StateClose       = 7
+	StateCloseWait   = 8
+	StateLastAck     = 9
+	StateListen      = 10
+	StateClosing     = 11
 )
 
 // From Linux's socket.h and inet_diag.h.
@@ -57,15 +57,15 @@ const (
 	familyIPv6    = 10
 	attributeInfo = 2
 
-	diagSize = 72  // of inet_diag_msg
-	infoSize = 216 // of tcp_info up to tcpi_bytes_retrans, which Linux 4.19 has added
+	inetDiagMsgSize = 72  // of inet_diag_msg
+	tcpInfoSize     = 216 // of tcp_info up to tcpi_bytes_retrans, which Linux 4.19 has added
 )
 
 // inetReport is an inet_diag_msg with its attributes.
 type inetReport []byte
 
 func (m inetReport) valid() bool {
-	return len(m) >= diagSize && (m[0] == familyIPv4 || m[0] == familyIPv6)
+	return len(m) >= inetDiagMsgSize && (m[0] == familyIPv4 || m[0] == familyIPv6)
 }
 
 func (m inetReport) local() netip.AddrPort { return m.address(m[8:], m[4:]) }
@@ -83,18 +83,18 @@ func (m inetReport) address(ip, port []byte) netip.AddrPort {
 func unmap(a netip.AddrPort) netip.AddrPort { return netip.AddrPortFrom(a.Addr().Unmap(), a.Port()) }
 
 // parse fills s and calls visit with it. It skips a socket without tcp_info, which is what remains of a closed connection.
-func (s *TCP) parse(m inetReport, visit func(*TCP)) error {
+func (s *TCPSocket) parse(m inetReport, visit func(*TCPSocket)) error {
 	if !m.valid() {
 		return errMalformed
 	}
-	info, err := attribute(m[diagSize:], attributeInfo)
-	if err != nil || len(info) < infoSize {
+	info, err := findAttribute(m[inetDiagMsgSize:], attributeInfo)
+	if err != nil || len(info) < tcpInfoSize {
 		return err
 	}
 	u32 := func(at int) uint32 { return nativeEndian.Uint32(info[at:]) }
 	u64 := func(at int) uint64 { return nativeEndian.Uint64(info[at:]) }
 	ms := func(at int) time.Duration { return time.Duration(max(0, int32(u32(at)))) * time.Millisecond }
-	*s = TCP{
+	*s = TCPSocket{
 		Cookie: uint64(nativeEndian.Uint32(m[44:])) | uint64(nativeEndian.Uint32(m[48:]))<<32,
 		Local:  unmap(m.local()), Peer: unmap(m.peer()), State: m[1], Inode: m.inode(), User: m.user(),
 		Unread: nativeEndian.Uint32(m[56:]), Unacked: nativeEndian.Uint32(m[60:]), Acked: u64(120),

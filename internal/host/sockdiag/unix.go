@@ -5,8 +5,8 @@ import (
 	"syscall"
 )
 
-// Unix is the kernel's report of a Unix socket.
-type Unix struct {
+// UnixSocket is the kernel's report of a Unix socket.
+type UnixSocket struct {
 	Inode    uint32
 	State    uint8 // Listen, Established or Close
 	Datagram bool
@@ -23,8 +23,8 @@ type Unix struct {
 
 // From Linux's unix_diag.h.
 const (
-	familyUnix = 1
-	unixSize   = 16 // of unix_diag_msg
+	familyUnix      = 1
+	unixDiagMsgSize = 16 // of unix_diag_msg
 
 	attributeName, showName     = 0, 0x01
 	attributePeer, showPeer     = 2, 0x04
@@ -34,10 +34,10 @@ const (
 )
 
 // EachUnix visits the listeners and all other sockets. Both ends of a connection are in the client's network namespace.
-func (c *Client) EachUnix(onlyListeners bool, visit func(Unix)) error {
-	states := uint32(1 << Listen)
+func (c *Client) EachUnix(onlyListeners bool, visit func(UnixSocket)) error {
+	states := uint32(1 << StateListen)
 	if !onlyListeners {
-		states |= 1<<Established | 1<<Close
+		states |= 1<<StateEstablished | 1<<StateClose
 	}
 	body := [24]byte{familyUnix} // unix_diag_req
 	nativeEndian.PutUint32(body[4:], states)
@@ -46,39 +46,39 @@ func (c *Client) EachUnix(onlyListeners bool, visit func(Unix)) error {
 	return q.run(c.buffer[:], func(report []byte) error { return parseUnix(report, visit) })
 }
 
-func parseUnix(m []byte, visit func(Unix)) error {
-	if len(m) < unixSize || m[0] != familyUnix {
+func parseUnix(m []byte, visit func(UnixSocket)) error {
+	if len(m) < unixDiagMsgSize || m[0] != familyUnix {
 		return errMalformed
 	}
 	var values [attributeUser + 1][]byte
 	for kind := range values {
-		value, err := attribute(m[unixSize:], uint16(kind))
+		value, err := findAttribute(m[unixDiagMsgSize:], uint16(kind))
 		if err != nil {
 			return err
 		}
 		values[kind] = value
 	}
-	s := Unix{
-		Inode:    firstWord(m[4:]),
+	s := UnixSocket{
+		Inode:    firstUint32(m[4:]),
 		State:    m[2],
 		Datagram: m[1] == syscall.SOCK_DGRAM,
 		Name:     strings.ReplaceAll(strings.TrimSuffix(string(values[attributeName]), "\x00"), "\x00", "@"),
-		Peer:     firstWord(values[attributePeer]),
-		Unread:   firstWord(values[attributeUnread]),
-		User:     firstWord(values[attributeUser]),
+		Peer:     firstUint32(values[attributePeer]),
+		Unread:   firstUint32(values[attributeUnread]),
+		User:     firstUint32(values[attributeUser]),
 	}
 	if lengths := values[attributeUnread]; len(lengths) >= 8 {
-		s.Backlog = firstWord(lengths[4:])
+		s.Backlog = firstUint32(lengths[4:])
 	}
 	for queue := values[attributeQueue]; len(queue) >= 4; queue = queue[4:] {
-		s.Queue = append(s.Queue, firstWord(queue))
+		s.Queue = append(s.Queue, firstUint32(queue))
 	}
 	visit(s)
 	return nil
 }
 
-// firstWord returns 0 if b is too short.
-func firstWord(b []byte) uint32 {
+// firstUint32 returns 0 if b is too short.
+func firstUint32(b []byte) uint32 {
 	if len(b) < 4 {
 		return 0
 	}

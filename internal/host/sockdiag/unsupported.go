@@ -16,10 +16,10 @@ type Monitor struct{ Client }
 func OpenMonitor() (*Monitor, error) { return nil, errors.New("only Linux reports sockets") }
 
 // Dump fails.
-func (*Monitor) Dump(bool, func(*TCP)) (time.Duration, error) { return 0, errors.ErrUnsupported }
+func (*Monitor) Dump(bool, func(*TCPSocket)) (time.Duration, error) { return 0, errors.ErrUnsupported }
 
-// LimitTo fails.
-func (*Monitor) LimitTo([]uint16) error { return errors.ErrUnsupported }
+// FilterPorts fails.
+func (*Monitor) FilterPorts([]uint16) error { return errors.ErrUnsupported }
 
 // SelfTest fails.
 func (*Monitor) SelfTest() error { return errors.ErrUnsupported }
@@ -27,8 +27,8 @@ func (*Monitor) SelfTest() error { return errors.ErrUnsupported }
 // Subscribe fails.
 func (*Monitor) Subscribe(bool) error { return errors.ErrUnsupported }
 
-// Closed fails.
-func (*Monitor) Closed(func(*TCP)) error { return errors.ErrUnsupported }
+// EachClosed fails.
+func (*Monitor) EachClosed(func(*TCPSocket)) error { return errors.ErrUnsupported }
 
 // Wait does nothing.
 func (*Monitor) Wait(time.Duration) {}

@@ -24,14 +24,14 @@ const (
 	// maxPushbackSeconds limits the pushback, in seconds. A client waits for it within the call, and
 	// its next attempt may reach another pod.
 	maxPushbackSeconds = 5
-	// maxMessage limits the text of a status before it is encoded. Clients accept 8 KiB of headers.
-	maxMessage = 1 << 10
+	// maxStatusMessageSize limits the text of a status before it is encoded. Clients accept 8 KiB of headers.
+	maxStatusMessageSize = 1 << 10
 	// maxTimeoutValue is the largest number in HeaderTimeout.
 	maxTimeoutValue = 99_999_999
 )
 
-// Is reports whether r is a gRPC call. gRPC-Web is ordinary HTTP.
-func Is(r *http.Request) bool {
+// IsGRPC reports whether r is a gRPC call. gRPC-Web is ordinary HTTP.
+func IsGRPC(r *http.Request) bool {
 	if r.ProtoMajor != 2 {
 		return false
 	}
@@ -39,17 +39,17 @@ func Is(r *http.Request) bool {
 	return ok && (rest == "" || rest[0] == '+' || rest[0] == ';')
 }
 
-// IsEndless reports whether r is a call of a standard service that lasts as long as its client
+// IsEndlessStream reports whether r is a call of a standard service that lasts as long as its client
 // likes. A proxy cannot tell whether other calls will end.
-func IsEndless(r *http.Request) bool {
-	return Is(r) && (r.URL.Path == "/grpc.health.v1.Health/Watch" || strings.HasPrefix(r.URL.Path, "/grpc.reflection."))
+func IsEndlessStream(r *http.Request) bool {
+	return IsGRPC(r) && (r.URL.Path == "/grpc.health.v1.Health/Watch" || strings.HasPrefix(r.URL.Path, "/grpc.reflection."))
 }
 
-// Respond ends a call whose response has not begun with the gRPC status for an HTTP status. The
+// WriteTrailersOnly ends a call whose response has not begun with the gRPC status for an HTTP status. The
 // response is "trailers-only", which is the only kind that clients retry, so the caller must
 // neither write nor flush afterwards. A Retry-After in the header of w becomes the pushback,
 // unless that would take more than half of the time that the call has left. The client then uses its own backoff.
-func Respond(w http.ResponseWriter, r *http.Request, status int, message string) {
+func WriteTrailersOnly(w http.ResponseWriter, r *http.Request, status int, message string) {
 	h := w.Header()
 	h["Content-Type"], h["Content-Length"] = []string{"application/grpc"}, nil
 	if seconds, err := strconv.Atoi(h.Get("Retry-After")); err == nil {
@@ -63,16 +63,16 @@ func Respond(w http.ResponseWriter, r *http.Request, status int, message string)
 	w.WriteHeader(http.StatusOK)
 }
 
-// Succeed responds to a call with one message, which has its prefix already, and the status OK.
-func Succeed(w http.ResponseWriter, message string) {
+// WriteOK responds to a call with one message, which has its prefix already, and the status OK.
+func WriteOK(w http.ResponseWriter, message string) {
 	h := w.Header()
 	h["Content-Type"], h["Content-Length"] = []string{"application/grpc"}, nil
 	_, _ = w.Write([]byte(message)) // fails only if the client disconnected
 	h.Set(http.TrailerPrefix+headerStatus, "0")
 }
 
-// Interrupt ends a call whose response has begun with the gRPC status for an HTTP status.
-func Interrupt(w http.ResponseWriter, status int, message string) {
+// WriteErrorTrailers ends a call whose response has begun with the gRPC status for an HTTP status.
+func WriteErrorTrailers(w http.ResponseWriter, status int, message string) {
 	w.Header().Set(http.TrailerPrefix+headerStatus, codeForHTTPStatus(status))
 	w.Header().Set(http.TrailerPrefix+headerMessage, encodeMessage(message))
 }
@@ -96,7 +96,7 @@ func codeForHTTPStatus(status int) string {
 
 func encodeMessage(message string) string {
 	var b []byte
-	for _, c := range []byte(strings.TrimSpace(message[:min(len(message), maxMessage)])) {
+	for _, c := range []byte(strings.TrimSpace(message[:min(len(message), maxStatusMessageSize)])) {
 		if c < ' ' || c > '~' || c == '%' {
 			b = fmt.Appendf(b, "%%%02X", c)
 		} else {
@@ -125,27 +125,27 @@ func Deadline(r *http.Request) (deadline time.Time, ok bool) {
 }
 
 // The units of HeaderTimeout.
-const unitLetters = "numSMH"
+const timeoutUnitLetters = "numSMH"
 
-var units = [...]time.Duration{time.Nanosecond, time.Microsecond, time.Millisecond, time.Second, time.Minute, time.Hour}
+var timeoutUnits = [...]time.Duration{time.Nanosecond, time.Microsecond, time.Millisecond, time.Second, time.Minute, time.Hour}
 
 func parseTimeout(s string) (timeout time.Duration, ok bool) {
 	if s == "" {
 		return 0, false
 	}
-	unit := strings.IndexByte(unitLetters, s[len(s)-1])
+	unit := strings.IndexByte(timeoutUnitLetters, s[len(s)-1])
 	n, err := strconv.ParseUint(s[:len(s)-1], 10, 63)
-	if unit < 0 || err != nil || n > maxTimeoutValue || time.Duration(n) > math.MaxInt64/2/units[unit] {
+	if unit < 0 || err != nil || n > maxTimeoutValue || time.Duration(n) > math.MaxInt64/2/timeoutUnits[unit] {
 		return 0, false
 	}
-	return time.Duration(n) * units[unit], true
+	return time.Duration(n) * timeoutUnits[unit], true
 }
 
 // FormatTimeout returns the value of HeaderTimeout. It rounds up.
 func FormatTimeout(timeout time.Duration) string {
 	for i := 0; ; i++ {
-		if n := (max(timeout, 1)-1)/units[i] + 1; n <= maxTimeoutValue {
-			return strconv.FormatInt(int64(n), 10) + unitLetters[i:i+1]
+		if n := (max(timeout, 1)-1)/timeoutUnits[i] + 1; n <= maxTimeoutValue {
+			return strconv.FormatInt(int64(n), 10) + timeoutUnitLetters[i:i+1]
 		}
 	}
 }

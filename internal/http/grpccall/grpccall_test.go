@@ -15,10 +15,10 @@ func TestIs(t *testing.T) {
 		"application/grpc-web": false, "application/json": false, "": false,
 	} {
 		r := &http.Request{ProtoMajor: 2, Header: http.Header{"Content-Type": {contentType}}}
-		if Is(r) != want {
+		if IsGRPC(r) != want {
 			t.Errorf("%q: want %v", contentType, want)
 		}
-		if r.ProtoMajor = 1; Is(r) {
+		if r.ProtoMajor = 1; IsGRPC(r) {
 			t.Errorf("%q with HTTP/1.1 is a call", contentType)
 		}
 	}
@@ -55,7 +55,7 @@ func TestPushbackLeavesTimeForRetry(t *testing.T) {
 	} {
 		w := httptest.NewRecorder()
 		w.Header().Set("Retry-After", c.retryAfter)
-		Respond(w, WithDeadline(&http.Request{Header: http.Header{HeaderTimeout: {c.timeout}}}, time.Now()), http.StatusTooManyRequests, "full")
+		WriteTrailersOnly(w, WithDeadline(&http.Request{Header: http.Header{HeaderTimeout: {c.timeout}}}, time.Now()), http.StatusTooManyRequests, "full")
 		if got := w.Header().Get(headerPushback); got != c.want {
 			t.Errorf("%+v: got %q", c, got)
 		}

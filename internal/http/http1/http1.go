@@ -67,8 +67,8 @@ func HasToken(lists []string, token string) bool {
 // IsDigit reports whether c is a decimal digit.
 func IsDigit(c byte) bool { return '0' <= c && c <= '9' }
 
-// nameByte marks the bytes of a token (RFC 9110, 5.6.2).
-var nameByte = func() (t [256]bool) {
+// isTokenByte marks the bytes of a token (RFC 9110, 5.6.2).
+var isTokenByte = func() (t [256]bool) {
 	for c := range t {
 		t[c] = '0' <= c && c <= '9' || 'a' <= c && c <= 'z' || 'A' <= c && c <= 'Z'
 	}
@@ -81,7 +81,7 @@ var nameByte = func() (t [256]bool) {
 // ValidName reports whether s is a token, such as a method or the name of a header.
 func ValidName(s string) bool {
 	for i := range len(s) {
-		if !nameByte[s[i]] {
+		if !isTokenByte[s[i]] {
 			return false
 		}
 	}
@@ -89,10 +89,10 @@ func ValidName(s string) bool {
 }
 
 // ValidValue reports whether s can be the value of a header.
-func ValidValue(s string) bool { return valueLength(s) == len(s) }
+func ValidValue(s string) bool { return validValueLength(s) == len(s) }
 
-// valueLength returns the index of the first control character other than a tab, or len(s).
-func valueLength(s string) int {
+// validValueLength returns the index of the first control character other than a tab, or len(s).
+func validValueLength(s string) int {
 	const each, high = 0x0101010101010101, 0x8080808080808080
 	for i := 0; i < len(s); i++ {
 		// A subtraction sets the high bit of the first byte that is smaller than what is subtracted.
@@ -123,25 +123,25 @@ func TrimSpace(s string) string {
 	return s[start:end]
 }
 
-// The bits of nameClass. Shifted left by nextShift, they name the case that the next byte must not have
+// The bits of nameByteFlags. Shifted left by nextByteCaseShift, they name the case that the next byte must not have
 // in a canonical name.
 const (
-	lowerCase, upperCase = 1, 2
-	nextShift            = 4
+	lowerCaseBit, upperCaseBit = 1, 2
+	nextByteCaseShift          = 4
 )
 
-// nameClass is not 0 for the bytes of a token.
-var nameClass = func() (t [256]uint8) {
+// nameByteFlags is not 0 for the bytes of a token.
+var nameByteFlags = func() (t [256]uint8) {
 	for c := range t {
 		switch {
 		case c == '-':
-			t[c] = lowerCase << nextShift
+			t[c] = lowerCaseBit << nextByteCaseShift
 		case 'a' <= c && c <= 'z':
-			t[c] = lowerCase | upperCase<<nextShift
+			t[c] = lowerCaseBit | upperCaseBit<<nextByteCaseShift
 		case 'A' <= c && c <= 'Z':
-			t[c] = upperCase | upperCase<<nextShift
-		case nameByte[c]:
-			t[c] = upperCase << nextShift
+			t[c] = upperCaseBit | upperCaseBit<<nextByteCaseShift
+		case isTokenByte[c]:
+			t[c] = upperCaseBit << nextByteCaseShift
 		}
 	}
 	return t
@@ -171,10 +171,10 @@ func NextField(text string) (name, value, rest string, ok bool) {
 
 // scanField reads a field up to the first byte that it cannot contain. name is empty if there is no field.
 func scanField(text string) (name, value string, end int) {
-	i, previous, wrongCase := 0, nameClass['-'], uint8(0)
-	for ; i < len(text) && nameClass[text[i]] != 0; i++ {
-		class := nameClass[text[i]]
-		wrongCase, previous = wrongCase|class&(previous>>nextShift), class
+	i, previous, wrongCase := 0, nameByteFlags['-'], uint8(0)
+	for ; i < len(text) && nameByteFlags[text[i]] != 0; i++ {
+		class := nameByteFlags[text[i]]
+		wrongCase, previous = wrongCase|class&(previous>>nextByteCaseShift), class
 	}
 	if i == len(text) || text[i] != ':' {
 		return "", "", 0
@@ -183,21 +183,21 @@ func scanField(text string) (name, value string, end int) {
 	if wrongCase != 0 {
 		name = textproto.CanonicalMIMEHeaderKey(name)
 	}
-	end = i + 1 + valueLength(text[i+1:])
+	end = i + 1 + validValueLength(text[i+1:])
 	return name, TrimSpace(text[i+1 : end]), end
 }
 
 // ValidHost reports whether host contains only allowed bytes (RFC 3986, 3.2.2).
 func ValidHost(host string) bool {
 	for i := range len(host) {
-		if !hostByte[host[i]] {
+		if !isHostByte[host[i]] {
 			return false
 		}
 	}
 	return true
 }
 
-var hostByte = func() (t [256]bool) {
+var isHostByte = func() (t [256]bool) {
 	for c := byte('!'); c < 0x7f; c++ {
 		t[c] = strings.IndexByte("\"#/<>?@\\^`{|}", c) < 0
 	}

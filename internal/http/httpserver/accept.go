@@ -18,14 +18,14 @@ func (s *Server) accept(l net.Listener, t *socket.Task) error {
 		nc, err := l.Accept()
 		if err == nil {
 			retry = 0
-			s.start(nc)
+			s.startConn(nc)
 			s.Evictor.afterAccept(t, nil)
 			continue
 		}
-		t.WillBlock()
+		t.MarkBlocking()
 		switch {
 		case s.draining.Load():
-			s.acceptEstablished(l)
+			s.acceptBacklog(l)
 			return http.ErrServerClosed
 		case isTemporary(err): // for example too many open files
 			retry = min(max(2*retry, 5*time.Millisecond), time.Second)
@@ -59,9 +59,9 @@ func (s *Server) interruptAccept() {
 	_ = l.Close()
 }
 
-// acceptEstablished starts the connections that the kernel has established but Accept has not
+// acceptBacklog starts the connections that the kernel has established but Accept has not
 // returned. It does not wait for others. Closing the listener would reset them.
-func (s *Server) acceptEstablished(l net.Listener) {
+func (s *Server) acceptBacklog(l net.Listener) {
 	sc, ok := l.(syscall.Conn)
 	if !ok {
 		return
@@ -90,8 +90,8 @@ func (s *Server) acceptEstablished(l net.Listener) {
 			s.logf("connections not accepted during the shutdown: %v", acceptErr)
 			return
 		}
-		if conn, err := socket.Adopt(uintptr(fd)); err == nil {
-			s.start(conn)
+		if conn, err := socket.NetConnFromFD(uintptr(fd)); err == nil {
+			s.startConn(conn)
 		}
 	}
 }

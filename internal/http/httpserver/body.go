@@ -17,8 +17,8 @@ const (
 	// not begun gets Connection: close.
 	maxDiscardBytes = 256 << 10
 	maxTrailerBytes = 64 << 10
-	// awaitedBodySize is how much of a body AwaitBody waits for.
-	awaitedBodySize = 64 << 10
+	// maxAwaitedBodySize is how much of a body AwaitBody waits for.
+	maxAwaitedBodySize = 64 << 10
 )
 
 // body is the body of a request. It may be read while another goroutine writes the response.
@@ -61,7 +61,7 @@ func (b *body) read(p []byte) (n int, err error) {
 		return 0, b.err
 	}
 	b.sendContinue()
-	if !b.sized && (b.chunks != nil || b.left > awaitedBodySize) {
+	if !b.sized && (b.chunks != nil || b.left > maxAwaitedBodySize) {
 		b.sized = true
 		socket.LimitBuffers(b.conn.socket.Conn)
 	}
@@ -99,7 +99,7 @@ func (b *body) sendContinue() {
 // SendContinue asks for the body of the request that w responds to, as its first read would. It is for handlers that
 // may begin their response before that read. If w does not come from a Server, SendContinue does nothing.
 func SendContinue(w http.ResponseWriter) {
-	if r := unwrap(w); r != nil && r.body != nil {
+	if r := unwrapResponse(w); r != nil && r.body != nil {
 		r.body.mu.Lock()
 		defer r.body.mu.Unlock()
 		r.body.sendContinue()
@@ -156,8 +156,8 @@ func (b *body) Close() error {
 	return nil
 }
 
-// isShort reports whether discard will probably succeed.
-func (b *body) isShort() bool {
+// canDiscard reports whether discard will probably succeed.
+func (b *body) canDiscard() bool {
 	if !b.mu.TryLock() {
 		return false
 	}
@@ -165,8 +165,8 @@ func (b *body) isShort() bool {
 	return b.err == io.EOF || b.err == nil && !b.awaitsContinue && b.chunks == nil && b.left <= maxDiscardBytes
 }
 
-// stop ends the use of the body by the handler, and interrupts a read in progress.
-func (b *body) stop() {
+// stopReads ends the use of the body by the handler, and interrupts a read in progress.
+func (b *body) stopReads() {
 	if !b.mu.TryLock() {
 		_ = b.conn.SetReadDeadline(time.Unix(1, 0))
 		b.mu.Lock()
@@ -204,8 +204,8 @@ func (b *body) discard() bool {
 // os.ErrDeadlineExceeded, or io.ErrUnexpectedEOF if the client has sent less. If w does not come
 // from a Server, AwaitBody does nothing.
 func AwaitBody(w http.ResponseWriter) error {
-	if r := unwrap(w); r != nil && r.body != nil {
-		return r.body.await()
+	if r := unwrapResponse(w); r != nil && r.body != nil {
+		return r.body.awaitArrival()
 	}
 	return nil
 }
@@ -213,7 +213,7 @@ func AwaitBody(w http.ResponseWriter) error {
 // BodyReceived reports whether the request that w responds to has a body that can be read without waiting,
 // because it has arrived together with the header. Nobody may be reading it.
 func BodyReceived(w http.ResponseWriter) bool {
-	r := unwrap(w)
+	r := unwrapResponse(w)
 	return r != nil && r.body != nil && r.body.chunks == nil && !r.body.awaitsContinue && r.body.left <= int64(len(r.conn.input))
 }
 
@@ -221,14 +221,14 @@ func BodyReceived(w http.ResponseWriter) bool {
 // detect a disconnect only after it has received the complete body. Without BufferBody, its buffer
 // has space for 64 KiB.
 func BufferBody(w http.ResponseWriter, n int) {
-	if r := unwrap(w); r != nil && r.body != nil {
+	if r := unwrapResponse(w); r != nil && r.body != nil {
 		r.body.sized = true
-		growBuffer(r.conn.socket, n)
+		growReceiveBuffer(r.conn.socket, n)
 	}
 }
 
-// unwrap returns nil if w does not come from a Server.
-func unwrap(w http.ResponseWriter) *response {
+// unwrapResponse returns nil if w does not come from a Server.
+func unwrapResponse(w http.ResponseWriter) *response {
 	for {
 		switch v := w.(type) {
 		case *response:
@@ -241,14 +241,14 @@ func unwrap(w http.ResponseWriter) *response {
 	}
 }
 
-func (b *body) await() error {
+func (b *body) awaitArrival() error {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	missing := int(min(b.left, awaitedBodySize)) - len(b.conn.input)
+	missing := int(min(b.left, maxAwaitedBodySize)) - len(b.conn.input)
 	if b.chunks != nil || b.awaitsContinue || b.err != nil || missing <= 0 {
 		return nil
 	}
-	err := b.conn.await(missing)
+	err := b.conn.awaitBytes(missing)
 	if err == io.ErrUnexpectedEOF {
 		b.response.ctx.Disconnected()
 	}

@@ -70,7 +70,7 @@ func newConn(s *Server, nc net.Conn) (*conn, error) {
 	if err != nil {
 		return nil, err
 	}
-	return &conn{server: s, socket: sock, remote: nc.RemoteAddr().String(), opened: wait.Now()}, nil
+	return &conn{server: s, socket: sock, remote: nc.RemoteAddr().String(), opened: wait.MonotonicNow()}, nil
 }
 
 // Close ends the connection and the context of its request. It may be called at any time by any
@@ -188,8 +188,8 @@ func (c *conn) prepareRequest(w *response) error {
 	return nil
 }
 
-// beginHeader is called if the header of a request has not arrived completely.
-func (c *conn) beginHeader(start time.Time) {
+// enterHeaderState is called if the header of a request has not arrived completely.
+func (c *conn) enterHeaderState(start time.Time) {
 	c.mu.Lock()
 	c.state, c.readLimit = stateHeader, deadlineAfter(start, c.server.HeaderTimeout)
 	c.idleFrom = start.Sub(c.opened)
@@ -200,8 +200,8 @@ func (c *conn) beginHeader(start time.Time) {
 }
 
 // readHead reads and parses the header of a request that has begun to arrive at start.
-func (c *conn) readHead(h *head, start time.Time) error {
-	limit := c.server.maxHeader()
+func (c *conn) readHead(h *requestHead, start time.Time) error {
+	limit := c.server.maxHeaderBytes()
 	for searched := 0; ; {
 		if searched == 0 { // RFC 9112, section 2.2: ignore empty lines before the request line
 			for len(c.input) > 0 && (c.input[0] == '\r' || c.input[0] == '\n') {
@@ -216,17 +216,17 @@ func (c *conn) readHead(h *head, start time.Time) error {
 			return c.parseHead(h, n)
 		}
 		if searched == 0 {
-			c.beginHeader(start)
+			c.enterHeaderState(start)
 		}
 		searched = n
-		if err := c.extendInput(); err != nil {
+		if err := c.readMoreInput(); err != nil {
 			return err
 		}
 	}
 }
 
 // parseHead removes a complete header of n bytes from input, and parses it.
-func (c *conn) parseHead(h *head, n int) error {
+func (c *conn) parseHead(h *requestHead, n int) error {
 	text := string(c.input[:n])
 	c.input = c.input[n:]
 	if len(c.input) == 0 {
@@ -235,8 +235,8 @@ func (c *conn) parseHead(h *head, n int) error {
 	return h.parse(text)
 }
 
-// extendInput receives more data and appends it to input.
-func (c *conn) extendInput() error {
+// readMoreInput receives more data and appends it to input.
+func (c *conn) readMoreInput() error {
 	switch free := cap(c.input) - len(c.input); {
 	case free > 0:
 	case c.buffer == nil && c.input == nil:
@@ -247,13 +247,13 @@ func (c *conn) extendInput() error {
 	default:
 		size := 2 * max(cap(c.input), socket.BufferSize)
 		if !c.server.reservePendingBytes(size) {
-			return errTooManyHeaders
+			return errTooManyUnfinishedRequests
 		}
 		longer := append(make([]byte, 0, size), c.input...)
 		c.freeInput()
 		c.input, c.reserved = longer, size
 	}
-	n, err := c.receive(c.input[len(c.input):cap(c.input)])
+	n, err := c.readSocket(c.input[len(c.input):cap(c.input)])
 	c.input = c.input[:len(c.input)+n]
 	return err
 }
@@ -271,7 +271,7 @@ func (c *conn) freeInput() {
 // Read implements io.Reader for the body of a request.
 func (c *conn) Read(p []byte) (int, error) {
 	if len(c.input) == 0 {
-		return c.receive(p)
+		return c.readSocket(p)
 	}
 	n := copy(p, c.input)
 	c.input = c.input[n:]
@@ -289,9 +289,9 @@ func (c *conn) unread(data []byte) {
 	c.input = next
 }
 
-// receive reads from the socket until readLimit, or until nothing was received or written for
+// readSocket reads from the socket until readLimit, or until nothing was received or written for
 // StallTimeout.
-func (c *conn) receive(p []byte) (int, error) {
+func (c *conn) readSocket(p []byte) (int, error) {
 	if len(p) == 0 {
 		return 0, nil
 	}
@@ -316,8 +316,8 @@ func (c *conn) receive(p []byte) (int, error) {
 	}
 }
 
-// await waits until n bytes have arrived on the socket, as long as receive would.
-func (c *conn) await(n int) error {
+// awaitBytes waits until n bytes have arrived on the socket, as long as receive would.
+func (c *conn) awaitBytes(n int) error {
 	arrived := 0
 	if !c.used {
 		c.socket.QuickAck() // see socket.ListenHTTP
@@ -328,7 +328,7 @@ func (c *conn) await(n int) error {
 		}
 		before := arrived
 		var err error
-		arrived, err = await(c.socket, n)
+		arrived, err = awaitReadableBytes(c.socket, n)
 		if !isTimeout(err) {
 			return err
 		}
@@ -384,7 +384,7 @@ func (c *conn) rejectRequest(err error) {
 	} else if !errors.As(err, &e) {
 		return
 	}
-	w := &response{conn: c, head: head{minor: 1}, length: -1, close: true, header: http.Header{"Content-Type": {"text/plain; charset=utf-8"}}}
+	w := &response{conn: c, head: requestHead{minor: 1}, length: -1, close: true, header: http.Header{"Content-Type": {"text/plain; charset=utf-8"}}}
 	w.ctx = newRequestContext(c)
 	if c.server.OnReject != nil {
 		c.server.OnReject(w.header, e.status)
@@ -393,13 +393,13 @@ func (c *conn) rejectRequest(err error) {
 	_, _ = io.WriteString(w, e.text+"\n")
 	w.finish()
 	if !c.evicted.Load() {
-		c.linger()
+		c.lingerBeforeClose()
 	}
 }
 
-// linger lets the client read the response before the connection is closed.
-func (c *conn) linger() {
-	c.socket.Task().WillBlock() // a fast client would never make it wait
+// lingerBeforeClose lets the client read the response before the connection is closed.
+func (c *conn) lingerBeforeClose() {
+	c.socket.Task().MarkBlocking() // a fast client would never make it wait
 	c.closeWrite()
 	c.freeInput()
 	buffer := socket.NewBuffer()

@@ -26,8 +26,8 @@ func newRequestContext(c *conn) *requestContext {
 	return &requestContext{Context: context.Background(), conn: c}
 }
 
-// awaited reports whether somebody has called Done or AfterFunc.
-func (x *requestContext) awaited() bool {
+// hasWaiters reports whether somebody has called Done or AfterFunc.
+func (x *requestContext) hasWaiters() bool {
 	x.mu.Lock()
 	defer x.mu.Unlock()
 	return x.inner != nil
@@ -35,14 +35,16 @@ func (x *requestContext) awaited() bool {
 
 // Done implements context.Context. Most waits of a handler begin with it.
 func (x *requestContext) Done() <-chan struct{} {
-	x.conn.socket.Task().WillBlock()
-	return x.start().Done()
+	x.conn.socket.Task().MarkBlocking()
+	return x.cancelableContext().Done()
 }
 
 // AfterFunc lets package context propagate the end without a goroutine.
-func (x *requestContext) AfterFunc(f func()) func() bool { return context.AfterFunc(x.start(), f) }
+func (x *requestContext) AfterFunc(f func()) func() bool {
+	return context.AfterFunc(x.cancelableContext(), f)
+}
 
-func (x *requestContext) start() context.Context {
+func (x *requestContext) cancelableContext() context.Context {
 	x.mu.Lock()
 	defer x.mu.Unlock()
 	if x.inner != nil {
@@ -53,7 +55,7 @@ func (x *requestContext) start() context.Context {
 		x.cancel()
 		return x.inner
 	}
-	x.watched = x.conn.socket.Watch(x, false)
+	x.watched = x.conn.socket.WatchDisconnect(x, false)
 	return x.inner
 }
 
@@ -70,47 +72,47 @@ func (x *requestContext) Err() error {
 	return nil
 }
 
-// Disconnected implements socket.Watcher.
+// Disconnected implements socket.DisconnectWatcher.
 func (x *requestContext) Disconnected() {
 	x.mu.Lock()
 	defer x.mu.Unlock()
-	x.end()
+	x.cancelLocked()
 }
 
 // finish cancels the context because the request has ended.
 func (x *requestContext) finish() {
 	x.mu.Lock()
 	defer x.mu.Unlock()
-	x.stopWatching()
-	x.end()
+	x.unwatchConnLocked()
+	x.cancelLocked()
 }
 
-// unwatch is called when the connection is used for something else.
-func (x *requestContext) unwatch() {
+// unwatchConn is called when the connection is used for something else.
+func (x *requestContext) unwatchConn() {
 	x.mu.Lock()
 	defer x.mu.Unlock()
-	x.stopWatching()
+	x.unwatchConnLocked()
 }
 
-func (x *requestContext) stopWatching() {
+func (x *requestContext) unwatchConnLocked() {
 	if x.watched {
 		x.watched = false
-		x.conn.socket.Unwatch(x)
+		x.conn.socket.UnwatchDisconnect(x)
 	}
 }
 
-func (x *requestContext) end() {
+func (x *requestContext) cancelLocked() {
 	x.canceled = true
 	if x.cancel != nil {
 		x.cancel()
 	}
 }
 
-// Expire ends the context of the request that w responds to with context.DeadlineExceeded, unless
+// ExpireContext ends the context of the request that w responds to with context.DeadlineExceeded, unless
 // it has ended. The response can still be written. If w does not come from a Server, Expire does
 // nothing.
-func Expire(w http.ResponseWriter) {
-	r := unwrap(w)
+func ExpireContext(w http.ResponseWriter) {
+	r := unwrapResponse(w)
 	if r == nil {
 		return
 	}
@@ -118,14 +120,14 @@ func Expire(w http.ResponseWriter) {
 	defer r.ctx.mu.Unlock()
 	if !r.ctx.canceled {
 		r.ctx.expired = true
-		r.ctx.end()
+		r.ctx.cancelLocked()
 	}
 }
 
-// Disconnected reports whether the client of the request that w responds to has disconnected. The
+// ClientDisconnected reports whether the client of the request that w responds to has disconnected. The
 // context of the request is canceled soon after that. If w does not come from a Server,
 // Disconnected returns false.
-func Disconnected(w http.ResponseWriter) bool {
-	r := unwrap(w)
+func ClientDisconnected(w http.ResponseWriter) bool {
+	r := unwrapResponse(w)
 	return r != nil && r.conn.socket.ClosedByPeer()
 }

@@ -10,17 +10,17 @@ import (
 )
 
 const (
-	// minIdle is the time that every client has to begin its next request. The newest connections, up to a quarter
-	// of the reserve, have minIdleForNewest, so that a probe can be sent while requests use the other descriptors.
-	minIdle, minIdleForNewest = 50 * time.Millisecond, time.Second
+	// minIdleToEvict is the time that every client has to begin its next request. The newest connections, up to a quarter
+	// of the reserve, have minIdleToEvictNewest, so that a probe can be sent while requests use the other descriptors.
+	minIdleToEvict, minIdleToEvictNewest = 50 * time.Millisecond, time.Second
 	// evictTimeout limits the wait for connections to close.
 	evictTimeout = 250 * time.Millisecond
 )
 
-// Evictor closes idle connections when file descriptors run short, the longest idle first. A connection is idle
+// IdleConnEvictor closes idle connections when file descriptors run short, the longest idle first. A connection is idle
 // until the header of a request is complete. New connections and requests wait meanwhile, so that they cannot
 // outrun it. Set its fields before it is used.
-type Evictor struct {
+type IdleConnEvictor struct {
 	// Descriptors returns how many the process uses, and how many it may use. It is not called concurrently.
 	Descriptors func() (used, allowed int)
 	// Admitted returns the number of requests that need no more descriptors for now. Each of the others
@@ -51,7 +51,7 @@ type idleConn struct {
 }
 
 // afterAccept is called after each attempt to accept a connection. e and t may be nil.
-func (e *Evictor) afterAccept(t *socket.Task, err error) {
+func (e *IdleConnEvictor) afterAccept(t *socket.Task, err error) {
 	if e == nil {
 		return
 	}
@@ -64,21 +64,21 @@ func (e *Evictor) afterAccept(t *socket.Task, err error) {
 }
 
 // beginRequest must be followed by endRequest. e and t may be nil.
-func (e *Evictor) beginRequest(t *socket.Task) {
+func (e *IdleConnEvictor) beginRequest(t *socket.Task) {
 	if e != nil && e.requests.Add(1) > e.maxRequests.Load() {
 		e.freeDescriptors(t)
 	}
 }
 
-func (e *Evictor) endRequest() {
+func (e *IdleConnEvictor) endRequest() {
 	if e != nil {
 		e.requests.Add(-1)
 	}
 }
 
 // freeDescriptors frees a reserve of descriptors, and those for the requests that are not admitted yet.
-func (e *Evictor) freeDescriptors(t *socket.Task) {
-	t.WillBlock()
+func (e *IdleConnEvictor) freeDescriptors(t *socket.Task) {
+	t.MarkBlocking()
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	requests := int(e.requests.Load())
@@ -100,19 +100,19 @@ func (e *Evictor) freeDescriptors(t *socket.Task) {
 }
 
 // evict closes up to n connections, and reports whether there were any. It spares some of the newest.
-func (e *Evictor) evict(n, spared int) (evicted bool) {
+func (e *IdleConnEvictor) evict(n, spared int) (evicted bool) {
 	idle := e.standard.idle()
 	if s := e.server.Load(); s != nil {
 		idle = s.appendIdle(idle)
 	}
 	slices.SortFunc(idle, func(a, b idleConn) int { return a.since.Compare(b.since) })
-	for ; spared > 0 && len(idle) > 0 && time.Since(idle[len(idle)-1].since) < minIdleForNewest; spared-- {
+	for ; spared > 0 && len(idle) > 0 && time.Since(idle[len(idle)-1].since) < minIdleToEvictNewest; spared-- {
 		idle = idle[:len(idle)-1]
 	}
 	idle = idle[:min(n, len(idle))]
 	for start := time.Now(); len(idle) > 0 && time.Since(start) < evictTimeout; time.Sleep(time.Millisecond) {
 		idle = slices.DeleteFunc(idle, func(c idleConn) bool {
-			if time.Since(c.since) < minIdle {
+			if time.Since(c.since) < minIdleToEvict {
 				return false
 			}
 			done, closed := c.conn.evict(c.since)

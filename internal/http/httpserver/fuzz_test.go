@@ -45,11 +45,11 @@ func stricter(r *http.Request, head string, err error) string {
 	switch {
 	case e == errAmbiguousLength, r.ProtoMinor == 0 && strings.Contains(lower, "transfer-encoding"):
 		return "RFC 9112, section 6.1: the framing is ambiguous"
-	case e == errVersion && r.ProtoMinor > 1:
+	case e == errUnsupportedVersion && r.ProtoMinor > 1:
 		return "HTTP/1.1 and HTTP/1.0 are the only versions"
-	case e == errExpectation && r.Header.Get("Expect") != "":
+	case e == errUnsupportedExpect && r.Header.Get("Expect") != "":
 		return "net/http rejects it later"
-	case e == errTransferCoding && strings.Count(lower, "transfer-encoding") > 1:
+	case e == errUnsupportedTransferEncoding && strings.Count(lower, "transfer-encoding") > 1:
 		return "repeated Transfer-Encoding"
 	case strings.Contains(e.text, "Host") && strings.Count(lower, "\nhost:") != 1:
 		return "exactly one Host; http.ReadRequest does not count them, but net/http's server does"
@@ -86,7 +86,7 @@ func FuzzParse(f *testing.F) {
 		if !complete || b[0] == '\r' || b[0] == '\n' {
 			return
 		}
-		var h head
+		var h requestHead
 		err := h.parse(string(b[:n]))
 		want, otherErr := parseLikeNetHTTP(b)
 		switch {

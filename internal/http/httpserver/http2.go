@@ -36,7 +36,7 @@ func (s *Server) EnableHTTP2(handler http.Handler, maxStreams, window int, error
 			defer s.Evictor.endRequest()
 			s.serveStream(handler, w, r)
 		}),
-		Protocols: protocols, ErrorLog: errorLog, MaxHeaderBytes: s.maxHeader(),
+		Protocols: protocols, ErrorLog: errorLog, MaxHeaderBytes: s.maxHeaderBytes(),
 		ReadHeaderTimeout: s.HeaderTimeout, IdleTimeout: s.IdleTimeout,
 		HTTP2: &http.HTTP2Config{
 			MaxConcurrentStreams: maxStreams, MaxReadFrameSize: maxFrameSize, WriteByteTimeout: s.StallTimeout,
@@ -51,7 +51,7 @@ func (s *Server) EnableHTTP2(handler http.Handler, maxStreams, window int, error
 // shutdownHTTP2 sends GOAWAY on all connections of s.HTTP2, and waits until they are closed.
 func (s *Server) shutdownHTTP2(ctx context.Context) error {
 	for s.expectsHTTP2() {
-		if wait.For(ctx, http2HandoffPollInterval) != nil {
+		if wait.Sleep(ctx, http2HandoffPollInterval) != nil {
 			return context.Cause(ctx)
 		}
 	}
@@ -86,7 +86,7 @@ func (s *Server) expectsHTTP2() bool {
 func (c *conn) serveHTTP2() {
 	h2 := c.server.HTTP2
 	if h2 == nil {
-		c.rejectRequest(errVersion)
+		c.rejectRequest(errUnsupportedVersion)
 		return
 	}
 	data := append([]byte("PRI * HTTP/2.0\r\n\r\n"), c.input...)

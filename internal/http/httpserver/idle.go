@@ -9,7 +9,7 @@ import (
 
 // awaitRequest waits for the first byte of a request, and reports whether there is one.
 func (c *conn) awaitRequest(first bool) bool {
-	c.beginIdle(first)
+	c.enterIdleState(first)
 	err := c.setInput(c.socket.AwaitBuffer())
 	if isTimeout(err) {
 		// Data may have arrived at the same time.
@@ -31,20 +31,20 @@ func (c *conn) setInput(buffer *socket.Buffer, n int, err error) error {
 	return err
 }
 
-// beginIdle sets the deadline for the next request.
-func (c *conn) beginIdle(first bool) {
+// enterIdleState sets the deadline for the next request.
+func (c *conn) enterIdleState(first bool) {
 	c.freeInput()
 	timeout := c.server.IdleTimeout
 	if first && c.server.HeaderTimeout > 0 {
 		timeout = c.server.HeaderTimeout
 	}
-	now := wait.Now()
+	now := wait.MonotonicNow()
 	c.mu.Lock()
 	c.state, c.used = stateIdle, !first
 	if !first {
 		c.idleFrom = now.Sub(c.opened)
 	}
-	if earliest, latest := now.Add(timeout), now.Add(timeout+timeoutTolerance); timeout == 0 {
+	if earliest, latest := now.Add(timeout), now.Add(timeout+idleTimeoutSlack); timeout == 0 {
 		c.setReadDeadline(time.Time{})
 	} else if c.readSet.Before(earliest) || c.readSet.After(latest) {
 		c.setReadDeadline(latest)
@@ -77,7 +77,7 @@ func (c *conn) evict(since time.Time) (done, closed bool) {
 	if c.state >= stateServing || c.used && !c.opened.Add(c.idleFrom).Equal(since) {
 		return true, c.state == stateClosed
 	}
-	if time.Since(c.opened)-c.idleFrom >= minIdle && !c.socket.Readable() {
+	if time.Since(c.opened)-c.idleFrom >= minIdleToEvict && !c.socket.Readable() {
 		c.evicted.Store(true)
 		c.readLimit = time.Unix(1, 0)
 		c.setReadDeadline(c.readLimit)

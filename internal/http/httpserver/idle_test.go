@@ -151,7 +151,7 @@ func TestShutdownWithResetConnection(t *testing.T) {
 	gone.SetLinger(0)
 	gone.Close()
 	io.WriteString(waiting, "GET /waiting HTTP/1.0\r\n\r\n")
-	s.acceptEstablished(l)
+	s.acceptBacklog(l)
 	if got := readBody(t, bufio.NewReader(waiting)); !strings.Contains(got, "GET /waiting") {
 		t.Errorf("got %s", got)
 	}

@@ -494,7 +494,7 @@ func TestAwaitBody(t *testing.T) {
 	}
 	for _, size := range []int{1, 10_000, 60_000, 1_000_000} {
 		c := send(size, size/2)
-		if size <= awaitedBodySize {
+		if size <= maxAwaitedBodySize {
 			select {
 			case r := <-results:
 				t.Errorf("%d bytes: %v after half of the body", size, r)

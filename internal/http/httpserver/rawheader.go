@@ -12,7 +12,7 @@ type RawHeader struct {
 // UseRawHeader returns the RawHeader of the final response, which WriteHeader must start next. length is its
 // Content-Length, or -1. The result is nil if w does not come from a Server, or if its header has fields already.
 func UseRawHeader(w http.ResponseWriter, length int64) *RawHeader {
-	r := unwrap(w)
+	r := unwrapResponse(w)
 	if r == nil || len(r.header) > 0 || r.status != 0 {
 		return nil
 	}

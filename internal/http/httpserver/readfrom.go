@@ -45,7 +45,7 @@ func (w *response) writePipe(p *socket.Pipe) (int64, error) {
 	if err := w.beginWrite(n); err != nil {
 		return 0, err
 	}
-	w.next = socket.HintMore
+	w.next = socket.HintMoreWrites
 	err := w.flush(p.Prefix, false)
 	w.next = socket.HintUnknown
 	if err != nil {

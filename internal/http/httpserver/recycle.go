@@ -9,16 +9,16 @@ import (
 // maxRecycledFields keeps the maps of unusually long headers out of the pool.
 const maxRecycledFields = 64
 
-// Recycle lets the Server use the memory of the request that w responds to for another one. The
+// AllowRequestReuse lets the Server use the memory of the request that w responds to for another one. The
 // caller promises that nothing uses w, the http.Request, its URL or body, or the maps and slices of either header
 // after the handler has returned. Strings and the context stay valid.
 //
 // Recycle does nothing and returns false if w does not come from a Server, or if somebody has waited for
 // the context of the request. That may be a goroutine that still runs, such as one of net/http's client, so
 // the caller must not reuse its own memory either.
-func Recycle(w http.ResponseWriter) bool {
-	r := unwrap(w)
-	if r == nil || r.conn.hijacked || r.ctx.awaited() {
+func AllowRequestReuse(w http.ResponseWriter) bool {
+	r := unwrapResponse(w)
+	if r == nil || r.conn.hijacked || r.ctx.hasWaiters() {
 		return false
 	}
 	r.recyclable = true
@@ -31,7 +31,7 @@ func (c *conn) newResponse() *response {
 	if w == nil {
 		w = &response{header: make(http.Header, 8)}
 	}
-	w.conn, w.length, w.ctx, w.start = c, -1, newRequestContext(c), wait.Now()
+	w.conn, w.length, w.ctx, w.start = c, -1, newRequestContext(c), wait.MonotonicNow()
 	return w
 }
 
@@ -44,6 +44,6 @@ func (w *response) recycle() {
 	clear(in)
 	clear(values)
 	clear(out)
-	*w = response{head: head{header: in, values: values[:0]}, header: out, lines: RawHeader{text: w.lines.text[:0]}}
+	*w = response{head: requestHead{header: in, values: values[:0]}, header: out, lines: RawHeader{text: w.lines.text[:0]}}
 	server.recycled.Put(w)
 }

@@ -30,7 +30,7 @@ func TestRecycledRequestsStartEmpty(t *testing.T) {
 		seen[r] = true
 		mu.Unlock()
 		describe(w, r)
-		Recycle(w)
+		AllowRequestReuse(w)
 	})
 	requests := []string{
 		"GET /lines?a HTTP/1.1\r\nHost: a\r\nX: 1\r\nX: 2\r\nCookie: secret\r\n\r\n",
@@ -63,9 +63,9 @@ func TestKeptRequestsStayIntact(t *testing.T) {
 	_, addr := startServer(t, func(w http.ResponseWriter, r *http.Request) {
 		switch r.URL.Path {
 		case "/recycle":
-			Recycle(w)
+			AllowRequestReuse(w)
 		case "/await":
-			if r.Context().Done(); Recycle(w) {
+			if r.Context().Done(); AllowRequestReuse(w) {
 				t.Error("Recycle has succeeded although somebody waits for the context")
 			}
 			kept <- r

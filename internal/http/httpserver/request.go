@@ -20,17 +20,17 @@ func (e *statusError) Error() string { return e.text }
 func badRequest(text string) error { return &statusError{http.StatusBadRequest, text} }
 
 var (
-	errHeaderTooLarge  = &statusError{http.StatusRequestHeaderFieldsTooLarge, "request header too large"}
-	errTooManyHeaders  = &statusError{http.StatusServiceUnavailable, "too many unfinished requests"}
-	errReadTimeout     = &statusError{http.StatusRequestTimeout, "request header not received in time"}
-	errVersion         = &statusError{http.StatusHTTPVersionNotSupported, "this version of HTTP is not supported"}
-	errTransferCoding  = &statusError{http.StatusNotImplemented, "unsupported Transfer-Encoding"}
-	errExpectation     = &statusError{http.StatusExpectationFailed, "unsupported Expect"}
-	errAmbiguousLength = badRequest("both Content-Length and Transfer-Encoding")
+	errHeaderTooLarge              = &statusError{http.StatusRequestHeaderFieldsTooLarge, "request header too large"}
+	errTooManyUnfinishedRequests   = &statusError{http.StatusServiceUnavailable, "too many unfinished requests"}
+	errReadTimeout                 = &statusError{http.StatusRequestTimeout, "request header not received in time"}
+	errUnsupportedVersion          = &statusError{http.StatusHTTPVersionNotSupported, "this version of HTTP is not supported"}
+	errUnsupportedTransferEncoding = &statusError{http.StatusNotImplemented, "unsupported Transfer-Encoding"}
+	errUnsupportedExpect           = &statusError{http.StatusExpectationFailed, "unsupported Expect"}
+	errAmbiguousLength             = badRequest("both Content-Length and Transfer-Encoding")
 )
 
-// head is a parsed request line and header.
-type head struct {
+// requestHead is a parsed request line and header.
+type requestHead struct {
 	method, target string
 	minor          int // HTTP/1.minor
 	http2          bool
@@ -47,7 +47,7 @@ type head struct {
 
 // parse parses a request line and header, which end with an empty line, into h, which has no content.
 // Errors are of type *statusError.
-func (h *head) parse(text string) error {
+func (h *requestHead) parse(text string) error {
 	line, fields := http1.CutLine(text)
 	var version string
 	var ok1, ok2 bool
@@ -65,10 +65,10 @@ func (h *head) parse(text string) error {
 		if h.http2 {
 			return nil
 		}
-		return errVersion
+		return errUnsupportedVersion
 	default:
 		if len(version) == 8 && strings.HasPrefix(version, "HTTP/") && http1.IsDigit(version[5]) && version[6] == '.' && http1.IsDigit(version[7]) {
-			return errVersion
+			return errUnsupportedVersion
 		}
 		return badRequest("malformed HTTP version")
 	}
@@ -79,7 +79,7 @@ func (h *head) parse(text string) error {
 }
 
 // parseTarget accepts the forms of RFC 9112, section 3.2.
-func (h *head) parseTarget() error {
+func (h *requestHead) parseTarget() error {
 	var err error
 	if h.method == http.MethodConnect && !strings.HasPrefix(h.target, "/") {
 		h.url, err = url.ParseRequestURI("http://" + h.target)
@@ -124,7 +124,7 @@ func splitPlainTarget(target string) (path, query string, ok bool) {
 // maxFields limits the memory for many short header lines.
 const maxFields = 4096
 
-func (h *head) parseFields(fields string) error {
+func (h *requestHead) parseFields(fields string) error {
 	n := strings.Count(fields, "\n") - 1
 	if n > maxFields {
 		return errHeaderTooLarge
@@ -159,7 +159,7 @@ func (h *head) parseFields(fields string) error {
 			h.length = length
 		case "Transfer-Encoding":
 			if chunked || !strings.EqualFold(value, "chunked") {
-				return errTransferCoding
+				return errUnsupportedTransferEncoding
 			}
 			chunked = true
 			continue
@@ -168,7 +168,7 @@ func (h *head) parseFields(fields string) error {
 			h.keepAlive = h.keepAlive || http1.HasToken([]string{value}, "keep-alive")
 		case "Expect":
 			if value != "" && !strings.EqualFold(value, "100-continue") {
-				return errExpectation
+				return errUnsupportedExpect
 			}
 			h.expectContinue = h.minor > 0 && value != ""
 		}
@@ -211,7 +211,7 @@ func fieldError(line string) error {
 }
 
 // request returns the http.Request, without body and context.
-func (h *head) request(remoteAddr string) http.Request {
+func (h *requestHead) request(remoteAddr string) http.Request {
 	r := http.Request{
 		Method: h.method, URL: h.url, RequestURI: h.target, Proto: "HTTP/1.1", ProtoMajor: 1, ProtoMinor: h.minor,
 		Header: h.header, Body: http.NoBody, ContentLength: h.length, Host: h.host, RemoteAddr: remoteAddr, Close: h.close,
@@ -226,7 +226,7 @@ func (h *head) request(remoteAddr string) http.Request {
 }
 
 // announcedTrailers removes the header Trailer and returns its names as keys.
-func (h *head) announcedTrailers() (http.Header, error) {
+func (h *requestHead) announcedTrailers() (http.Header, error) {
 	lists := h.header["Trailer"]
 	if lists == nil || h.length >= 0 {
 		return nil, nil

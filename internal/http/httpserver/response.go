@@ -22,14 +22,14 @@ const bodyBufferSize = 4 << 10
 // sniffLength is how much of a body http.DetectContentType considers.
 const sniffLength = 512
 
-// output has the beginning of a response until it is sent in one write.
-type output struct{ head, body []byte }
+// outputBuffer has the beginning of a response until it is sent in one write.
+type outputBuffer struct{ head, body []byte }
 
-// maxPooledOutput is the largest buffer that is kept for other responses.
-const maxPooledOutput = 32 << 10
+// maxPooledOutputSize is the largest buffer that is kept for other responses.
+const maxPooledOutputSize = 32 << 10
 
-var outputs = sync.Pool{New: func() any {
-	return &output{head: make([]byte, 0, bodyBufferSize), body: make([]byte, 0, bodyBufferSize)}
+var outputBufferPool = sync.Pool{New: func() any {
+	return &outputBuffer{head: make([]byte, 0, bodyBufferSize), body: make([]byte, 0, bodyBufferSize)}
 }}
 
 // response is the http.ResponseWriter of a request. It also implements http.Hijacker,
@@ -38,11 +38,11 @@ type response struct {
 	conn       *conn
 	request    http.Request
 	ctx        *requestContext
-	body       *body     // of the request; nil if it has none
-	ownBody    body      // memory for body
-	head       head      // of the request
-	start      time.Time // when it began to arrive
-	recyclable bool      // see Recycle
+	body       *body       // of the request; nil if it has none
+	ownBody    body        // memory for body
+	head       requestHead // of the request
+	start      time.Time   // when it began to arrive
+	recyclable bool        // see Recycle
 
 	header   http.Header
 	lines    RawHeader
@@ -50,7 +50,7 @@ type response struct {
 	length   int64 // Content-Length, -1 if the handler has set none
 	written  int64 // bytes of the body that the handler has written
 	trailers []string
-	out      *output // nil before WriteHeader and after the end
+	out      *outputBuffer // nil before WriteHeader and after the end
 	headSent bool
 	chunked  bool
 	close    bool // the connection is closed after the response
@@ -84,7 +84,7 @@ func (w *response) WriteHeader(status int) {
 	w.mu.Lock()
 	w.status = status
 	w.mu.Unlock()
-	w.out = outputs.Get().(*output)
+	w.out = outputBufferPool.Get().(*outputBuffer)
 	w.out.head = w.appendHeader(append(w.appendStatus(w.out.head[:0], status), w.lines.text...))
 }
 
@@ -138,7 +138,7 @@ func (w *response) appendHeader(b []byte) []byte {
 	return b
 }
 
-var newlines = strings.NewReplacer("\r", " ", "\n", " ")
+var newlineReplacer = strings.NewReplacer("\r", " ", "\n", " ")
 
 func appendField(b []byte, name string, values []string) []byte {
 	if !http1.ValidName(name) {
@@ -148,7 +148,7 @@ func appendField(b []byte, name string, values []string) []byte {
 		b = append(b, name...)
 		b = append(b, ": "...)
 		if !http1.ValidValue(value) {
-			value = newlines.Replace(value)
+			value = newlineReplacer.Replace(value)
 		}
 		b = append(b, value...)
 		b = append(b, "\r\n"...)
@@ -162,19 +162,19 @@ func appendLength(b []byte, n int64) []byte {
 	return append(b, "\r\n"...)
 }
 
-// date is the value of the header Date for one second.
-type date struct {
+// cachedDate is the value of the header Date for one second.
+type cachedDate struct {
 	second int64
 	text   string
 }
 
-var lastDate atomic.Pointer[date]
+var lastDate atomic.Pointer[cachedDate]
 
 func currentDate() string {
 	now := time.Now()
 	d := lastDate.Load()
 	if d == nil || d.second != now.Unix() {
-		d = &date{now.Unix(), now.UTC().Format(http.TimeFormat)}
+		d = &cachedDate{now.Unix(), now.UTC().Format(http.TimeFormat)}
 		lastDate.Store(d)
 	}
 	return d.text
@@ -196,12 +196,12 @@ func (w *response) writeInformational(status int) {
 }
 
 // WriteWaitListener is notified by OnWriteWait.
-type WriteWaitListener interface{ WriteWaits() }
+type WriteWaitListener interface{ OnWriteBlocked() }
 
 // OnWriteWait makes w notify waiter whenever a write has to wait for the client, until it is called with
 // nil. It returns false if w does not come from a Server, or uses HTTP/2.
 func OnWriteWait(w http.ResponseWriter, waiter WriteWaitListener) bool {
-	r := unwrap(w)
+	r := unwrapResponse(w)
 	if r == nil {
 		return false
 	}
@@ -333,7 +333,7 @@ func (w *response) flush(p []byte, last bool) error {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	if last && w.close && w.body == nil {
-		w.next = socket.HintEnd
+		w.next = socket.HintLastWrite
 	}
 	switch {
 	case len(p) > 0 && len(end) > 0:
@@ -380,7 +380,7 @@ func (w *response) appendFraming(b, p []byte, last bool) []byte {
 		w.close = true // unless the connection is hijacked
 		return append(b, "\r\n"...)
 	}
-	if w.conn.server.draining.Load() || w.body != nil && last && !w.awaited && !w.body.isShort() {
+	if w.conn.server.draining.Load() || w.body != nil && last && !w.awaited && !w.body.canDiscard() {
 		w.close = true
 	}
 	switch { // the defaults of HTTP/1.1 and HTTP/1.0 differ
@@ -418,20 +418,20 @@ func (w *response) appendTrailer(b []byte) []byte {
 // EndResponse sends the rest of the response before the handler returns, which may go on reading the request.
 // wanted means that the client should go on sending it. With HTTP/2, EndResponse can only flush.
 func EndResponse(w http.ResponseWriter, wanted bool) {
-	r := unwrap(w)
+	r := unwrapResponse(w)
 	if r == nil {
 		_ = http.NewResponseController(w).Flush()
 		return
 	}
 	r.awaited = wanted
-	r.complete()
+	r.sendRemainder()
 	if r.resets {
 		r.conn.closeWrite()
 	}
 }
 
-// complete sends the rest of the response, unless it has ended.
-func (w *response) complete() {
+// sendRemainder sends the rest of the response, unless it has ended.
+func (w *response) sendRemainder() {
 	if w.ended {
 		return
 	}
@@ -439,7 +439,7 @@ func (w *response) complete() {
 	if w.flush(nil, true) == nil && w.resets {
 		w.conn.resetOnClose(false)
 	}
-	w.end()
+	w.markEnded()
 }
 
 // finish sends the rest of the response when the handler has returned, and reports whether the
@@ -449,7 +449,7 @@ func (w *response) finish() bool {
 	if w.conn.hijacked {
 		return false
 	}
-	w.complete()
+	w.sendRemainder()
 	if w.failed != nil {
 		return false
 	}
@@ -457,9 +457,9 @@ func (w *response) finish() bool {
 		return false // the client can see that the response is incomplete
 	}
 	if w.body != nil {
-		w.body.stop()
+		w.body.stopReads()
 		if w.close || !w.body.discard() {
-			w.conn.linger()
+			w.conn.lingerBeforeClose()
 			return false
 		}
 	}
@@ -470,18 +470,18 @@ func (w *response) finish() bool {
 func (w *response) abort() {
 	defer w.ctx.finish()
 	if !w.conn.hijacked {
-		w.end()
+		w.markEnded()
 		if w.body != nil {
-			w.body.stop()
+			w.body.stopReads()
 		}
 	}
 }
 
-func (w *response) end() {
+func (w *response) markEnded() {
 	w.ended = true
-	if w.out != nil && cap(w.out.head) <= maxPooledOutput {
+	if w.out != nil && cap(w.out.head) <= maxPooledOutputSize {
 		w.out.head, w.out.body = w.out.head[:0], w.out.body[:0]
-		outputs.Put(w.out)
+		outputBufferPool.Put(w.out)
 	}
 	w.out = nil
 }
@@ -525,10 +525,10 @@ func (w *response) Hijack() (net.Conn, *bufio.ReadWriter, error) {
 		}
 	}
 	if w.body != nil {
-		w.body.stop()
+		w.body.stopReads()
 	}
-	w.end()
-	w.ctx.unwatch()
+	w.markEnded()
+	w.ctx.unwatchConn()
 	c.hijacked = true
 	_ = c.socket.SetDeadline(time.Time{})
 	c.server.remove(c)

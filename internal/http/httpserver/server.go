@@ -37,9 +37,9 @@ const (
 	partialHeaderTimeout = 5 * time.Second
 	// healthCheckMaxIdle is longer than a health check keeps its connection without sending anything.
 	healthCheckMaxIdle = time.Second
-	// timeoutTolerance is how late an idle connection may be closed. Its deadline is not
+	// idleTimeoutSlack is how late an idle connection may be closed. Its deadline is not
 	// set anew for each request.
-	timeoutTolerance = time.Second
+	idleTimeoutSlack = time.Second
 )
 
 // Server serves the connections of one listener. Set its fields before Serve. A timeout of 0
@@ -80,7 +80,7 @@ type Server struct {
 	Divert func(net.Conn) (serve func())
 	// Evictor, if set, closes idle connections when descriptors run short. No other Server may have the same.
 	// Set it before EnableHTTP2.
-	Evictor *Evictor
+	Evictor *IdleConnEvictor
 	// Logf logs panics of the Handler and errors of the listener.
 	Logf func(format string, args ...any)
 
@@ -122,10 +122,10 @@ func (s *Server) Serve(l net.Listener) error {
 	if closed {
 		return http.ErrServerClosed
 	}
-	return socket.WithAcceptor(l, func(t *socket.Task) error { return s.accept(l, t) })
+	return socket.RunAcceptLoop(l, func(t *socket.Task) error { return s.accept(l, t) })
 }
 
-func (s *Server) start(nc net.Conn) {
+func (s *Server) startConn(nc net.Conn) {
 	c, err := newConn(s, nc)
 	if err != nil {
 		s.logf("connection closed: %v", err)
@@ -140,13 +140,13 @@ func (s *Server) start(nc net.Conn) {
 	}
 	s.conns[c] = struct{}{}
 	if s.Divert != nil {
-		go s.divert(c, nc)
+		go s.divertOrServe(c, nc)
 	} else {
-		c.socket.Go(c.serve)
+		c.socket.StartTask(c.serve)
 	}
 }
 
-func (s *Server) divert(c *conn, nc net.Conn) {
+func (s *Server) divertOrServe(c *conn, nc net.Conn) {
 	serve := s.Divert(nc)
 	if serve == nil {
 		c.serve()
@@ -260,7 +260,7 @@ func (s *Server) logf(format string, args ...any) {
 	}
 }
 
-func (s *Server) maxHeader() int {
+func (s *Server) maxHeaderBytes() int {
 	if s.MaxHeaderBytes > 0 {
 		return s.MaxHeaderBytes
 	}
@@ -273,7 +273,7 @@ func (s *Server) reservePendingBytes(n int) bool {
 	if limit == 0 {
 		limit = DefaultMaxPendingBytes
 	}
-	limit = max(limit, 8*int64(s.maxHeader()))
+	limit = max(limit, 8*int64(s.maxHeaderBytes()))
 	if s.pending.Add(int64(n)) > limit {
 		s.pending.Add(-int64(n))
 		return false

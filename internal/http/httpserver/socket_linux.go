@@ -18,10 +18,10 @@ func unsentBytes(fd uintptr) int {
 	return n
 }
 
-// await waits until the socket has n bytes to read, or as many as fit into its buffer, and
+// awaitReadableBytes waits until the socket has n bytes to read, or as many as fit into its buffer, and
 // returns how many it has. The error is that of the read deadline, or io.ErrUnexpectedEOF if the
 // peer will send nothing more.
-func await(s *socket.Conn, n int) (arrived int, err error) {
+func awaitReadableBytes(s *socket.Conn, n int) (arrived int, err error) {
 	limited := false // the kernel reports the socket as readable only if it has n bytes
 	events := int16(0)
 	err = s.Raw.Read(func(fd uintptr) bool {
@@ -47,8 +47,8 @@ func await(s *socket.Conn, n int) (arrived int, err error) {
 	return arrived, err
 }
 
-// growBuffer makes the kernel's buffer large enough for n bytes, and for what is sent with them.
-func growBuffer(s *socket.Conn, n int) {
+// growReceiveBuffer makes the kernel's buffer large enough for n bytes, and for what is sent with them.
+func growReceiveBuffer(s *socket.Conn, n int) {
 	_ = s.Raw.Control(func(fd uintptr) {
 		_ = unix.SetsockoptInt(int(fd), unix.SOL_SOCKET, unix.SO_BUF_LOCK, 0) // undoes socket.LimitBuffers, since Linux 5.14
 		// Setting this option enlarges the buffer, and resetting it does not reduce it.

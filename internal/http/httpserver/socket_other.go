@@ -6,7 +6,7 @@ import "github.com/weir-run/weir/internal/http/socket"
 
 func unsentBytes(uintptr) int { return -1 }
 
-// await does not wait on this operating system.
-func await(*socket.Conn, int) (arrived int, err error) { return 0, nil }
+// awaitReadableBytes does not wait on this operating system.
+func awaitReadableBytes(*socket.Conn, int) (arrived int, err error) { return 0, nil }
 
-func growBuffer(*socket.Conn, int) {}
+func growReceiveBuffer(*socket.Conn, int) {}

@@ -11,8 +11,8 @@ const (
 	// stallChecksPerTimeout is how often within StallTimeout a waiting read or write checks whether the client
 	// has made progress, which the kernel does not report. It is the precision of StallTimeout.
 	stallChecksPerTimeout = 16
-	// maxStallCheck is the longest time between two checks.
-	maxStallCheck = time.Second
+	// maxStallCheckInterval is the longest time between two checks.
+	maxStallCheckInterval = time.Second
 )
 
 // waitDeadline returns until when to wait for a client that has made no progress since start. ok
@@ -28,7 +28,7 @@ func (c *conn) waitDeadline(start, limit time.Time) (deadline time.Time, ok bool
 		c.exceededStall = true
 		return now, false
 	}
-	return wait.Earlier(limit, now.Add(min(stall/stallChecksPerTimeout, maxStallCheck))), true
+	return wait.Earlier(limit, now.Add(min(stall/stallChecksPerTimeout, maxStallCheckInterval))), true
 }
 
 // writeProgress is when a client has last accepted a part of its response.
@@ -37,8 +37,8 @@ type writeProgress struct {
 	unsent int // bytes in the kernel's buffer at the last check
 }
 
-// check is called after a write of n bytes was interrupted by its deadline.
-func (p *writeProgress) check(c *conn, n int64) {
+// update is called after a write of n bytes was interrupted by its deadline.
+func (p *writeProgress) update(c *conn, n int64) {
 	// The kernel may accept data long after the client has made space for it.
 	unsent := -1
 	_ = c.socket.Raw.Control(func(fd uintptr) { unsent = unsentBytes(fd) })
@@ -48,14 +48,14 @@ func (p *writeProgress) check(c *conn, n int64) {
 	p.unsent = unsent
 }
 
-// Stalled returns StallTimeout if the client of the request that w responds to has exceeded it,
+// ExceededStallTimeout returns StallTimeout if the client of the request that w responds to has exceeded it,
 // and 0 otherwise or if w does not come from a Server.
-func Stalled(w http.ResponseWriter) time.Duration {
+func ExceededStallTimeout(w http.ResponseWriter) time.Duration {
 	for {
 		switch v := w.(type) {
 		case *response:
 			return v.conn.exceededStallTimeout()
-		case *stream:
+		case *http2ResponseWriter:
 			return max(v.read.exceededStallTimeout(), v.write.exceededStallTimeout())
 		case interface{ Unwrap() http.ResponseWriter }:
 			w = v.Unwrap()
@@ -74,7 +74,7 @@ func (c *conn) exceededStallTimeout() time.Duration {
 	return c.server.StallTimeout
 }
 
-func (l *waitLimit) exceededStallTimeout() time.Duration {
+func (l *streamIOTimer) exceededStallTimeout() time.Duration {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if !l.stalled {
@@ -83,8 +83,8 @@ func (l *waitLimit) exceededStallTimeout() time.Duration {
 	return l.stall
 }
 
-// restart lets the current wait, if there is one, begin again.
-func (l *waitLimit) restart() {
+// restartWait lets the current wait, if there is one, begin again.
+func (l *streamIOTimer) restartWait() {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if !l.since.IsZero() {

@@ -9,15 +9,15 @@ import (
 	"github.com/weir-run/weir/internal/http/socket"
 )
 
-// Watch lets e close the idle connections of s too. It sets s.ConnState. s must serve the result instead of l.
-func (e *Evictor) Watch(s *http.Server, l net.Listener) net.Listener {
+// AttachTo lets e close the idle connections of s too. It sets s.ConnState. s must serve the result instead of l.
+func (e *IdleConnEvictor) AttachTo(s *http.Server, l net.Listener) net.Listener {
 	s.ConnState = e.standard.setState
 	return evictingListener{l, e}
 }
 
 type evictingListener struct {
 	net.Listener
-	evictor *Evictor
+	evictor *IdleConnEvictor
 }
 
 func (l evictingListener) Accept() (net.Conn, error) {

@@ -10,45 +10,45 @@ import (
 	"github.com/weir-run/weir/internal/http/grpccall"
 )
 
-// lateWriteTimeout is how long a write may take that begins after its deadline, such as that of an error
+// writeGraceAfterDeadline is how long a write may take that begins after its deadline, such as that of an error
 // message.
-const lateWriteTimeout = time.Second
+const writeGraceAfterDeadline = time.Second
 
 // serveStream calls handler for a request of HTTP/2, with the timeouts of s.
 func (s *Server) serveStream(handler http.Handler, w http.ResponseWriter, r *http.Request) {
 	now, control := time.Now(), http.NewResponseController(w)
-	st := &stream{
+	st := &http2ResponseWriter{
 		ResponseWriter: w,
-		read:           waitLimit{stall: s.StallTimeout, deadline: deadlineAfter(now, s.ReadTimeout), set: control.SetReadDeadline},
-		write:          waitLimit{stall: s.StallTimeout, deadline: deadlineAfter(now, s.WriteTimeout), set: control.SetWriteDeadline, least: lateWriteTimeout},
+		read:           streamIOTimer{stall: s.StallTimeout, deadline: deadlineAfter(now, s.ReadTimeout), set: control.SetReadDeadline},
+		write:          streamIOTimer{stall: s.StallTimeout, deadline: deadlineAfter(now, s.WriteTimeout), set: control.SetWriteDeadline, least: writeGraceAfterDeadline},
 	}
 	defer st.read.close()
 	defer st.write.close()
-	if grpccall.Is(r) {
+	if grpccall.IsGRPC(r) {
 		r = grpccall.WithDeadline(r, now)
 		st.read.stall = 0 // the client of a streaming call may have nothing to say
 	}
 	if r.ContentLength == 0 {
 		r.Body = http.NoBody
 	} else {
-		r.Body = streamBody{r.Body, &st.read}
+		r.Body = http2RequestBody{r.Body, &st.read}
 	}
 	handler.ServeHTTP(st, r)
 }
 
-// stream is the ResponseWriter of a request with HTTP/2. As with HTTP/1.1, its deadlines only
+// http2ResponseWriter is the ResponseWriter of a request with HTTP/2. As with HTTP/1.1, its deadlines only
 // interrupt reads and writes. Those of net/http would also end a request that waits in a queue.
-type stream struct {
+type http2ResponseWriter struct {
 	http.ResponseWriter
-	read, write waitLimit
+	read, write streamIOTimer
 }
 
 // Write writes a frame at a time, so that a slow client does not count as stalled.
-func (s *stream) Write(p []byte) (written int, err error) {
-	defer s.write.end()
+func (s *http2ResponseWriter) Write(p []byte) (written int, err error) {
+	defer s.write.endWait()
 	for {
-		s.read.restart() // a client that reads is not stalled
-		s.write.begin()
+		s.read.restartWait() // a client that reads is not stalled
+		s.write.beginWait()
 		n, err := s.ResponseWriter.Write(p[written:min(len(p), written+maxFrameSize)])
 		written += n
 		if err != nil || written == len(p) {
@@ -58,34 +58,34 @@ func (s *stream) Write(p []byte) (written int, err error) {
 }
 
 // FlushError is for http.ResponseController, Flush for http.Flusher.
-func (s *stream) FlushError() error {
-	s.write.begin()
-	defer s.write.end()
+func (s *http2ResponseWriter) FlushError() error {
+	s.write.beginWait()
+	defer s.write.endWait()
 	return http.NewResponseController(s.ResponseWriter).Flush()
 }
 
-func (s *stream) Flush() { _ = s.FlushError() }
+func (s *http2ResponseWriter) Flush() { _ = s.FlushError() }
 
 // SetReadDeadline and SetWriteDeadline are for http.ResponseController.
-func (s *stream) SetReadDeadline(t time.Time) error  { return s.read.setDeadline(t) }
-func (s *stream) SetWriteDeadline(t time.Time) error { return s.write.setDeadline(t) }
+func (s *http2ResponseWriter) SetReadDeadline(t time.Time) error  { return s.read.setDeadline(t) }
+func (s *http2ResponseWriter) SetWriteDeadline(t time.Time) error { return s.write.setDeadline(t) }
 
 // Unwrap makes http.ResponseController work.
-func (s *stream) Unwrap() http.ResponseWriter { return s.ResponseWriter }
+func (s *http2ResponseWriter) Unwrap() http.ResponseWriter { return s.ResponseWriter }
 
-type streamBody struct {
+type http2RequestBody struct {
 	io.ReadCloser
-	limit *waitLimit
+	limit *streamIOTimer
 }
 
-func (b streamBody) Read(p []byte) (int, error) {
-	b.limit.begin()
-	defer b.limit.end()
+func (b http2RequestBody) Read(p []byte) (int, error) {
+	b.limit.beginWait()
+	defer b.limit.endWait()
 	return b.ReadCloser.Read(p)
 }
 
-// waitLimit interrupts the reads or the writes of a stream. All methods are safe for concurrent use.
-type waitLimit struct {
+// streamIOTimer interrupts the reads or the writes of a stream. All methods are safe for concurrent use.
+type streamIOTimer struct {
 	stall time.Duration         // the longest wait; 0 means no limit
 	least time.Duration         // the shortest wait
 	set   func(time.Time) error // sets the deadline of net/http
@@ -98,14 +98,14 @@ type waitLimit struct {
 	closed   bool // the handler has returned, so set must not be called
 }
 
-func (l *waitLimit) begin() {
+func (l *streamIOTimer) beginWait() {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.since = time.Now()
-	l.apply()
+	l.interruptOrRearm()
 }
 
-func (l *waitLimit) end() {
+func (l *streamIOTimer) endWait() {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.since = time.Time{}
@@ -114,23 +114,23 @@ func (l *waitLimit) end() {
 	}
 }
 
-func (l *waitLimit) setDeadline(t time.Time) error {
+func (l *streamIOTimer) setDeadline(t time.Time) error {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.deadline = t
-	l.apply()
+	l.interruptOrRearm()
 	return nil
 }
 
-func (l *waitLimit) close() {
+func (l *streamIOTimer) close() {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.closed = true
 }
 
-// apply interrupts the current wait if its time is over, and otherwise sets the timer. The caller
+// interruptOrRearm interrupts the current wait if its time is over, and otherwise sets the timer. The caller
 // holds mu.
-func (l *waitLimit) apply() {
+func (l *streamIOTimer) interruptOrRearm() {
 	if l.closed || l.since.IsZero() {
 		return
 	}
@@ -152,7 +152,7 @@ func (l *waitLimit) apply() {
 		l.timer = time.AfterFunc(left, func() {
 			l.mu.Lock()
 			defer l.mu.Unlock()
-			l.apply()
+			l.interruptOrRearm()
 		})
 	}
 }

@@ -17,7 +17,7 @@ const smallWriteSize = 16 << 10
 // waiter may be nil.
 func (c *conn) write(data [][]byte, next socket.WriteHint, waiter WriteWaitListener) error {
 	c.writes.Add(1)
-	if (len(data) > 1 || len(data[0]) > smallWriteSize) && c.writeExpired() {
+	if (len(data) > 1 || len(data[0]) > smallWriteSize) && c.writeDeadlinePassed() {
 		return os.ErrDeadlineExceeded
 	}
 	n, err := c.socket.TryWriteAll(data, next)
@@ -35,25 +35,25 @@ func (c *conn) write(data [][]byte, next socket.WriteHint, waiter WriteWaitListe
 		return nil
 	}
 	if waiter != nil {
-		waiter.WriteWaits()
+		waiter.OnWriteBlocked()
 	}
-	return c.writeWaiting(rest)
+	return c.writeBlocking(rest)
 }
 
-func (c *conn) writeExpired() bool {
+func (c *conn) writeDeadlinePassed() bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	return !c.writeLimit.IsZero() && time.Until(c.writeLimit) <= 0
 }
 
-func (c *conn) writeWaiting(data net.Buffers) error {
-	defer c.endWait()
+func (c *conn) writeBlocking(data net.Buffers) error {
+	defer c.endWriteWait()
 	for progress := (writeProgress{at: time.Now()}); c.prepareWrite(progress.at); {
 		n, err := data.WriteTo(c.socket.Conn)
 		if !isTimeout(err) {
 			return err
 		}
-		progress.check(c, n)
+		progress.update(c, n)
 	}
 	return os.ErrDeadlineExceeded
 }
@@ -61,22 +61,22 @@ func (c *conn) writeWaiting(data net.Buffers) error {
 // writePipe is write for the content of a pipe.
 func (c *conn) writePipe(p *socket.Pipe, waiter WriteWaitListener) error {
 	c.writes.Add(1)
-	if c.writeExpired() {
+	if c.writeDeadlinePassed() {
 		return os.ErrDeadlineExceeded
 	}
 	if err := p.Drain(c.socket, false); err != socket.ErrWouldBlock && !isTimeout(err) {
 		return err
 	}
 	if waiter != nil {
-		waiter.WriteWaits()
+		waiter.OnWriteBlocked()
 	}
-	defer c.endWait()
+	defer c.endWriteWait()
 	for progress := (writeProgress{at: time.Now()}); c.prepareWrite(progress.at); {
 		before := p.Len()
 		if err := p.Drain(c.socket, true); !isTimeout(err) {
 			return err
 		}
-		progress.check(c, int64(before-p.Len()))
+		progress.update(c, int64(before-p.Len()))
 	}
 	return os.ErrDeadlineExceeded
 }
@@ -84,7 +84,7 @@ func (c *conn) writePipe(p *socket.Pipe, waiter WriteWaitListener) error {
 // writeFile writes n bytes of a file, which the kernel copies, and returns how many it has
 // written. It has the limits of write.
 func (c *conn) writeFile(file *os.File, n int64) (total int64, err error) {
-	defer c.endWait()
+	defer c.endWriteWait()
 	for progress := (writeProgress{at: time.Now()}); c.prepareWrite(progress.at); {
 		rest := &io.LimitedReader{R: file, N: n - total}
 		part, err := io.Copy(c.socket.Conn, rest)
@@ -98,7 +98,7 @@ func (c *conn) writeFile(file *os.File, n int64) (total int64, err error) {
 				return total, err
 			}
 		}
-		progress.check(c, part)
+		progress.update(c, part)
 	}
 	return total, os.ErrDeadlineExceeded
 }
@@ -114,7 +114,7 @@ func (c *conn) prepareWrite(start time.Time) bool {
 	return ok
 }
 
-func (c *conn) endWait() {
+func (c *conn) endWriteWait() {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.writeWaits = false

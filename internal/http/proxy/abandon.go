@@ -13,26 +13,26 @@ import (
 // AbandonedTracker takes over abandoned requests.
 type AbandonedTracker interface {
 	// Track is called by Serve, with its arguments.
-	Track(http.ResponseWriter, *http.Request, *Abandoned)
+	Track(http.ResponseWriter, *http.Request, *AbandonedRequest)
 }
 
 // AbandonOutcome is how an Abandoned request has ended.
 type AbandonOutcome uint8
 
 const (
-	// Responded means that the upstream has begun its final response, possibly because it saw the disconnect.
-	Responded AbandonOutcome = iota
-	// Closed means that the upstream has closed the connection without a valid response.
-	Closed
-	// Overdue means that the upstream has done neither within the limit of Wait.
-	Overdue
-	// Dropped means that this side has stopped following the request, so that its end is unknown.
-	Dropped
+	// OutcomeResponded means that the upstream has begun its final response, possibly because it saw the disconnect.
+	OutcomeResponded AbandonOutcome = iota
+	// OutcomeClosed means that the upstream has closed the connection without a valid response.
+	OutcomeClosed
+	// OutcomeTimedOut means that the upstream has done neither within the limit of Wait.
+	OutcomeTimedOut
+	// OutcomeDropped means that this side has stopped following the request, so that its end is unknown.
+	OutcomeDropped
 )
 
-// Abandoned is a request that the upstream has received and not answered, and whose client has left or timed out.
+// AbandonedRequest is a request that the upstream has received and not answered, and whose client has left or timed out.
 // Call Wait or Drop.
-type Abandoned struct {
+type AbandonedRequest struct {
 	// Cause is the error of Serve.
 	Cause error
 
@@ -44,24 +44,24 @@ type Abandoned struct {
 }
 
 // Wait waits for the end of the request, but no longer than limit. It discards the response.
-func (a *Abandoned) Wait(limit time.Duration) AbandonOutcome {
+func (a *AbandonedRequest) Wait(limit time.Duration) AbandonOutcome {
 	a.proxy.abandoned.Store(a, nil)
 	defer a.proxy.abandoned.Delete(a)
-	defer time.AfterFunc(limit, func() { a.end(Overdue) }).Stop()
+	defer time.AfterFunc(limit, func() { a.finishOnce(OutcomeTimedOut) }).Stop()
 	switch {
 	case a.answer == nil || a.proxy.pool.isClosed():
 		return a.Drop()
 	case a.answer() != nil:
-		return a.end(Closed)
+		return a.finishOnce(OutcomeClosed)
 	}
-	return a.end(Responded)
+	return a.finishOnce(OutcomeResponded)
 }
 
 // Drop closes the connection or stream of the request. It returns Dropped, unless the request has ended before.
-func (a *Abandoned) Drop() AbandonOutcome { return a.end(Dropped) }
+func (a *AbandonedRequest) Drop() AbandonOutcome { return a.finishOnce(OutcomeDropped) }
 
-// end returns the argument of its first call.
-func (a *Abandoned) end(e AbandonOutcome) AbandonOutcome {
+// finishOnce returns the argument of its first call.
+func (a *AbandonedRequest) finishOnce(e AbandonOutcome) AbandonOutcome {
 	a.once.Do(func() {
 		a.ending = e
 		a.hangUp()
@@ -71,7 +71,7 @@ func (a *Abandoned) end(e AbandonOutcome) AbandonOutcome {
 
 func (p *Proxy) dropAbandoned() {
 	for a := range p.abandoned.Range {
-		a.(*Abandoned).Drop()
+		a.(*AbandonedRequest).Drop()
 	}
 }
 
@@ -81,8 +81,8 @@ func (x *exchange) abandon(err error) {
 	if x.proxy.Follower == nil || x.conn == nil || x.conn.totalSent() == x.sentBefore || errors.Is(err, ErrBadResponse) {
 		return
 	}
-	x.conn.interrupt() // so that a late clientGone has no effect
-	if !x.sentAll() {
+	x.conn.interrupt() // so that a late onClientDisconnect has no effect
+	if !x.isRequestFullySent() {
 		x.conn.closeWrite() // even with HideDisconnect, because the upstream would wait for the rest
 	}
 	c := x.takeConn()
@@ -90,19 +90,19 @@ func (x *exchange) abandon(err error) {
 	_ = c.Conn.SetDeadline(time.Time{})
 	rest := &exchange{conn: c, in: x.in}
 	x.in = reader{}
-	x.proxy.Follower.Track(x.w, x.r, &Abandoned{Cause: err, proxy: x.proxy, answer: rest.skipToFinalHead, hangUp: func() { c.Close() }})
+	x.proxy.Follower.Track(x.w, x.r, &AbandonedRequest{Cause: err, proxy: x.proxy, answer: rest.skipInterimResponses, hangUp: func() { c.Close() }})
 }
 
-// sentAll reports whether the request was written to its end.
-func (x *exchange) sentAll() bool {
+// isRequestFullySent reports whether the request was written to its end.
+func (x *exchange) isRequestFullySent() bool {
 	if x.streamed {
 		return x.upload != nil && x.upload.complete
 	}
 	return x.conn.totalSent()-x.sentBefore == int64(len(x.out)+len(x.outBody))
 }
 
-// skipToFinalHead is awaitResponse for an exchange that has neither a client nor a deadline.
-func (x *exchange) skipToFinalHead() error {
+// skipInterimResponses is awaitResponse for an exchange that has neither a client nor a deadline.
+func (x *exchange) skipInterimResponses() error {
 	defer x.in.reset()
 	for {
 		if err := x.readHead(); err != nil || x.head.status >= 200 || x.head.status == http.StatusSwitchingProtocols {
@@ -122,7 +122,7 @@ func (x *exchange) roundTripHTTP2(out *http.Request) (response *http.Response, e
 	}
 	if err != nil && ctx.Err() != nil && p.Follower != nil {
 		// HTTP/2 can show a disconnect only by resetting the stream, and no answer follows that.
-		a := &Abandoned{Cause: x.classifyHTTP2(ctx, err), proxy: p, hangUp: func() {}}
+		a := &AbandonedRequest{Cause: x.classifyHTTP2Error(ctx, err), proxy: p, hangUp: func() {}}
 		if working != nil {
 			a.answer, a.hangUp = working.awaitResponse, working.reset
 		}

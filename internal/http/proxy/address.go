@@ -34,5 +34,5 @@ func (p *Proxy) SetAddress(address string) {
 		t.CloseIdleConnections() // the others end after http2IdleTimeout without streams
 	}
 	p.server.markUnreachable()
-	p.protocols.forget()
+	p.protocols.reset()
 }

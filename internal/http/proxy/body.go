@@ -20,7 +20,7 @@ const (
 )
 
 var (
-	errChunk = errors.New("malformed chunk")
+	errMalformedChunk = errors.New("malformed chunk")
 
 	copyBuffers = sync.Pool{New: func() any { return new([copyBufferSize]byte) }}
 )
@@ -32,7 +32,7 @@ func (x *exchange) copyBody() error {
 		return x.copyChunks()
 	case x.head.length >= 0:
 		if !x.head.streamed && x.head.length > readBufferSize {
-			return x.copyLong()
+			return x.copyLargeBody()
 		}
 		return x.copyContent(x.head.length, x.head.streamed)
 	}
@@ -48,9 +48,9 @@ func (x *exchange) copyBody() error {
 	return err
 }
 
-// ExpectInterruptions is called before the upstream is stopped while it responds. From then on,
+// MarkUpstreamStopping is called before the upstream is stopped while it responds. From then on,
 // a body that only the end of the connection delimits counts as incomplete, unless it is an event stream.
-func (p *Proxy) ExpectInterruptions() { p.interrupted.Store(true) }
+func (p *Proxy) MarkUpstreamStopping() { p.interrupted.Store(true) }
 
 // copyContent sends n bytes to the client, or everything until io.EOF if n is
 // negative. With flush, it flushes the response before each read that would wait.
@@ -67,7 +67,7 @@ func (x *exchange) copyContent(n int64, flush bool) error {
 			b = b[:n]
 		}
 		if x.traffic != nil {
-			x.traffic.Sent(false)
+			x.traffic.RecordData(false)
 		}
 		if _, err := x.w.Write(b); err != nil {
 			return clientError{err}
@@ -91,7 +91,7 @@ func (x *exchange) readMore(flush bool) error {
 	if x.in.large != nil {
 		x.watchUpstream()
 	}
-	return x.fill()
+	return x.fillReadBuffer()
 }
 
 // copyChunks sends the content of all chunks, and the trailers.
@@ -116,7 +116,7 @@ func (x *exchange) copyChunks() error {
 			return err
 		}
 		if len(line) > 0 {
-			return errChunk
+			return errMalformedChunk
 		}
 	}
 }
@@ -128,13 +128,13 @@ func (x *exchange) chunkLine() ([]byte, error) {
 		b := x.in.buffered()
 		if n := bytes.IndexByte(b, '\n'); n >= 0 {
 			if n == 0 || n > maxChunkLineLength || b[n-1] != '\r' || bytes.IndexByte(b[:n-1], '\r') >= 0 {
-				return nil, errChunk
+				return nil, errMalformedChunk
 			}
 			x.in.skip(n + 1)
 			return b[:n-1], nil
 		}
 		if len(b) > maxChunkLineLength {
-			return nil, errChunk
+			return nil, errMalformedChunk
 		}
 		if err := x.readMore(true); err != nil {
 			return nil, err
@@ -150,7 +150,7 @@ func chunkSize(line []byte) (int64, error) {
 	line = bytes.TrimRight(line, " \t")
 	// 15 digits cannot overflow.
 	if len(line) == 0 || len(line) > 15 {
-		return 0, errChunk
+		return 0, errMalformedChunk
 	}
 	var n int64
 	for _, c := range line {
@@ -162,7 +162,7 @@ func chunkSize(line []byte) (int64, error) {
 		case 'A' <= c && c <= 'F':
 			c -= 'A' - 10
 		default:
-			return 0, errChunk
+			return 0, errMalformedChunk
 		}
 		n = n<<4 | int64(c)
 	}
@@ -195,7 +195,7 @@ func (x *exchange) copyTrailers() error {
 		}
 		n, complete := http1.HeadEnd(b, from)
 		if x.in.heads+n > maxHeadSize {
-			return errHeadSize
+			return errHeaderTooLarge
 		}
 		if complete {
 			x.in.skip(n)
@@ -210,7 +210,7 @@ func (x *exchange) copyTrailers() error {
 
 func (x *exchange) writeTrailers(block string) error {
 	if strings.Count(block, "\n") != strings.Count(block, "\r\n") {
-		return errChunk // every line of a chunked body ends in CRLF
+		return errMalformedChunk // every line of a chunked body ends in CRLF
 	}
 	fields, err := parseFields(x.head.fields[:0], block)
 	if err != nil {

@@ -36,19 +36,19 @@ const (
 	// takes as long as parsing a response.
 	clientWatchDelay = 20 * time.Millisecond
 	// Under load, a request also waits for the others. That must not start the check for all of them.
-	delayPerExchange, maxWatchDelay = 50 * time.Microsecond, 70 * time.Millisecond
+	clientWatchDelayPerExchange, maxClientWatchDelay = 50 * time.Microsecond, 70 * time.Millisecond
 	// continueTimeout is how long the upstream may take to ask for a body that
 	// was announced with Expect: 100-continue. Then the body is sent anyway.
 	continueTimeout = time.Second
-	// rejectedReadTimeout limits the time to read a rejected response, because the
+	// rejectedResponseReadTimeout limits the time to read a rejected response, because the
 	// next attempt waits for it. The connection can be reused only if the response
 	// was read completely.
-	rejectedReadTimeout = time.Second
+	rejectedResponseReadTimeout = time.Second
 )
 
 var (
-	errTarget = errors.New("invalid request target, host or header")
-	errSwitch = errors.New("unexpected protocol switch")
+	errInvalidRequest    = errors.New("invalid request target, host or header")
+	errUnexpectedUpgrade = errors.New("unexpected protocol switch")
 	// ErrRejected means that the response was not accepted, and not forwarded.
 	ErrRejected = errors.New("response rejected")
 )
@@ -83,8 +83,8 @@ type exchange struct {
 	repeated bool
 	// stopWatching undoes watchClient; nil if it was not called.
 	stopWatching func() bool
-	watcher      *resetWatcher // nil before WriteWaits
-	transferErr  error         // why WriteWaits has interrupted the response
+	watcher      *resetWatcher // nil before OnWriteBlocked
+	transferErr  error         // why OnWriteBlocked has interrupted the response
 	awaitsWait   bool          // x is the httpserver.WriteWaitListener of w
 
 	out     []byte // head of the request, and a small body
@@ -116,7 +116,7 @@ func newExchange() *exchange {
 // the exchange to exchangePool.
 func (x *exchange) release() {
 	x.closeConn()
-	x.own.shared.finish()
+	x.own.shared.interruptClientRead()
 	x.in.reset()
 	if cap(x.out) > maxPooledBufferSize {
 		x.out = make([]byte, 0, 2<<10)
@@ -132,11 +132,11 @@ func (x *exchange) release() {
 	activeExchanges.Add(-1)
 }
 
-// chooseReuse decides whether the connection can be used after this request.
-func (x *exchange) chooseReuse() {
+// decideConnReuse decides whether the connection can be used after this request.
+func (x *exchange) decideConnReuse() {
 	x.epoch = x.proxy.server.epoch.Load()
 	x.single = x.request.Reuse == ReuseNever || !x.trustsServer() &&
-		(x.length != 0 || !Idempotent(x.r.Method) && !x.keptAlive()) && !x.proxy.server.readsBodies(x.length)
+		(x.length != 0 || !Idempotent(x.r.Method) && !x.serverKeepsAlive()) && !x.proxy.server.allowsReuseAfterBody(x.length)
 	if x.single && x.upgrade == "" && (!x.streamed || x.request.Reuse == ReuseNever || !x.proxy.closesEarly(x.ctx)) {
 		x.out = append(x.out, "Connection: close\r\n"...)
 	}
@@ -147,44 +147,44 @@ func (x *exchange) trustsServer() bool { return x.request.Watchdog || x.request.
 
 // begin prepares x for an attempt to send req to p.
 func (x *exchange) begin(p *Proxy, req *Request) {
-	x.proxy, x.request, x.w, x.r, x.ctx, x.start = p, req, req.w, req.r, req.r.Context(), wait.Now()
-	x.task = httpserver.Task(req.w)
+	x.proxy, x.request, x.w, x.r, x.ctx, x.start = p, req, req.w, req.r, req.r.Context(), wait.MonotonicNow()
+	x.task = httpserver.TaskOf(req.w)
 	x.head.fromWatchdog = req.Watchdog || req.MaybeWatchdog
 	if req.HeaderTimeout > 0 {
 		x.headerDeadline = x.start.Add(req.HeaderTimeout)
 	}
 }
 
-// attempt implements Request.SendTo. The stage is only valid with an error.
-func (x *exchange) attempt() (Stage, error) {
+// forwardHTTP1 implements Request.SendTo. The stage is only valid with an error.
+func (x *exchange) forwardHTTP1() (FailureStage, error) {
 	req := x.request
 	expect := !req.bodyRead && (expectsContinue(req.r) || req.length >= 0 && req != &x.own && !req.Plain)
 	expect = req.Watchdog || expect && !x.proxy.server.ignoresExpect()
 	if err := x.prepareAttempt(expect); err != nil {
-		return ClientFailed, err
+		return StageClientFailed, err
 	}
-	stage, err := x.attemptRoundTrip()
+	stage, err := x.roundTripWithRetry()
 	if err == nil && x.head.status == http.StatusExpectationFailed && x.upload == nil && x.expect && !expectsContinue(x.r) {
 		// The client has not sent the Expect header: repeat the request without it.
 		x.closeConn()
 		x.in.reset()
 		x.reused = false
 		if err := x.prepareAttempt(false); err != nil {
-			return ClientFailed, err
+			return StageClientFailed, err
 		}
-		stage, err = x.attemptRoundTrip()
+		stage, err = x.roundTripWithRetry()
 	}
 	if err == nil && x.head.status == http.StatusSwitchingProtocols {
 		if err = x.runTunnel(); err != nil {
-			stage = Sent
+			stage = StageSent
 		}
 		return stage, err
 	}
 	if err == nil && req.AcceptResponse != nil && !req.AcceptResponse(x.head.status, &x.head) {
-		return x.readRejected()
+		return x.readRejectedResponse()
 	}
 	if err == nil {
-		err = x.reserveResponse(x.head.length)
+		err = x.reserveResponseTransfer(x.head.length)
 	}
 	if err == nil {
 		x.clearHeaderDeadline()
@@ -192,7 +192,7 @@ func (x *exchange) attempt() (Stage, error) {
 			req.releaseBuffer()
 		}
 		err = x.writeResponse()
-		stage = Responding
+		stage = StageResponding
 	}
 	return x.finish(stage, err)
 }
@@ -204,21 +204,21 @@ func (x *exchange) prepareAttempt(expect bool) error {
 	req, r := x.request, x.r
 	path, ok := req.Path, true
 	if path == "" {
-		path, ok = target(r)
+		path, ok = requestTarget(r)
 	} else {
 		ok = validPath(path)
 	}
 	if !ok || !http1.ValidHost(r.Host) || !req.Header.valid() {
-		return &requestbody.Error{Status: http.StatusBadRequest, Err: errTarget}
+		return &requestbody.Error{Status: http.StatusBadRequest, Err: errInvalidRequest}
 	}
 	if !validTrailers(r.Trailer) {
-		return &requestbody.Error{Status: http.StatusBadRequest, Err: errTrailer}
+		return &requestbody.Error{Status: http.StatusBadRequest, Err: errMalformedTrailer}
 	}
 	x.length = req.length
 	x.upgrade = upgradeProtocols(r)
 	x.out = appendHeaders(x.proxy.appendRequestLine(x.out[:0], r, path), r, req.Header, x.upgrade)
 	x.streamed = !req.bodyRead || len(req.buffered) > req.maxBuffered()
-	x.chooseReuse()
+	x.decideConnReuse()
 	if x.length < 0 {
 		x.out = appendChunked(x.out, r)
 	} else {
@@ -261,21 +261,21 @@ func (x *exchange) appendBufferedBody() error {
 	var ok bool
 	x.out, ok = appendTrailers(append(x.out, "0\r\n"...), x.r.Trailer)
 	if !ok {
-		return &requestbody.Error{Status: http.StatusBadRequest, Err: errTrailer}
+		return &requestbody.Error{Status: http.StatusBadRequest, Err: errMalformedTrailer}
 	}
 	return nil
 }
 
-// attemptRoundTrip sends the request and reads the head of the final response.
+// roundTripWithRetry sends the request and reads the head of the final response.
 // If a reused connection breaks, it tries once more on a new one, provided that
 // the upstream has not received the request, or may receive it twice and has not
 // certainly received it. The stage is only valid with an error.
-func (x *exchange) attemptRoundTrip() (Stage, error) {
-	stage := NotSent
+func (x *exchange) roundTripWithRetry() (FailureStage, error) {
+	stage := StageNotSent
 	var sentErr error // of the attempt at stage Sent
 	for {
 		if err := x.connect(); err != nil {
-			if stage == Sent && errors.Is(err, ErrUnreachable) {
+			if stage == StageSent && errors.Is(err, ErrUnreachable) {
 				err = sentErr // ErrUnreachable would mean that nothing was received
 			}
 			return stage, err
@@ -285,14 +285,14 @@ func (x *exchange) attemptRoundTrip() (Stage, error) {
 			err = x.awaitResponse()
 		}
 		if err == nil {
-			return Sent, nil
+			return StageSent, nil
 		}
 		receipt := x.deliveryStatusOf(err)
 		err = x.classifyError(err)
 		if receipt != notReceived {
 			// The stage remains Sent even if the second connection is refused.
-			x.repeated = stage == Sent && receipt == wasReceived
-			stage, sentErr = Sent, err
+			x.repeated = stage == StageSent && receipt == wasReceived
+			stage, sentErr = StageSent, err
 		}
 		again := receipt == notReceived || receipt == maybeReceived && Idempotent(x.r.Method) && x.in.total == 0
 		if !again || !x.reused || x.upload != nil || !errors.Is(err, ErrBadResponse) {
@@ -327,7 +327,7 @@ func (x *exchange) deliveryStatusOf(err error) deliveryStatus {
 	if x.reused && !x.request.Watchdog && x.start.Sub(x.conn.idleSince) >= defaultIdleTimeout && x.isRetryable() {
 		return maybeReceived // at its idle timeout, a server may send a FIN without reading
 	}
-	acked, ok := x.conn.acked()
+	acked, ok := x.conn.ackedBytes()
 	switch {
 	case !ok:
 		return maybeReceived
@@ -338,29 +338,29 @@ func (x *exchange) deliveryStatusOf(err error) deliveryStatus {
 }
 
 // finish waits for the upload and determines the stage of an error.
-func (x *exchange) finish(stage Stage, err error) (Stage, error) {
+func (x *exchange) finish(stage FailureStage, err error) (FailureStage, error) {
 	err = x.finishUpload(err)
 	if err == nil {
 		x.returnConn()
 		return stage, nil
 	}
-	if stage == Sent {
+	if stage == StageSent {
 		x.abandon(err)
 	}
 	var request *requestbody.Error
-	if stage != Responding && (x.ctx.Err() != nil && errors.Is(err, context.Canceled) || errors.As(err, &request) || isTransferError(err)) {
-		stage = ClientFailed
+	if stage != StageResponding && (x.ctx.Err() != nil && errors.Is(err, context.Canceled) || errors.As(err, &request) || isTransferHookError(err)) {
+		stage = StageClientFailed
 	}
 	return stage, err
 }
 
-// readRejected reads the response that AcceptResponse did not accept into a
+// readRejectedResponse reads the response that AcceptResponse did not accept into a
 // Response, which becomes x.w.
-func (x *exchange) readRejected() (Stage, error) {
+func (x *exchange) readRejectedResponse() (FailureStage, error) {
 	if x.stopWatching == nil {
 		x.watchClient()
 	}
-	x.conn.SetDeadline(wait.Earlier(x.headerDeadline, time.Now().Add(rejectedReadTimeout)))
+	x.conn.SetDeadline(wait.Earlier(x.headerDeadline, time.Now().Add(rejectedResponseReadTimeout)))
 	header := http.Header{}
 	x.head.copyTo(header)
 	if !x.head.hasContentType {
@@ -374,11 +374,11 @@ func (x *exchange) readRejected() (Stage, error) {
 	resp.header = header
 	x.w = x.request.w // finishUpload may set a deadline on the client's connection
 	if err := x.finishUpload(ErrRejected); err != ErrRejected {
-		return ClientFailed, err
+		return StageClientFailed, err
 	}
 	x.returnConn()
 	x.w = resp
-	return Rejected, ErrRejected
+	return StageRejected, ErrRejected
 }
 
 // clearHeaderDeadline removes headerDeadline after the head has arrived.
@@ -403,8 +403,8 @@ func (x *exchange) connect() error {
 	x.reused = false
 	if x.request.Reuse == ReuseNever {
 		x.proxy.pool.closeIdle() // that of Probe
-	} else if first && (x.isRetryable() || x.keptAlive()) {
-		x.conn = x.proxy.pool.get(x.start, x.maxIdle(), !x.isShort(), x.task.Affinity())
+	} else if first && (x.isRetryable() || x.serverKeepsAlive()) {
+		x.conn = x.proxy.pool.get(x.start, x.maxIdle(), !x.requestFitsSendBuffer(), x.task.Affinity())
 		if x.conn != nil && x.single && x.streamed {
 			// A server may respond and close the connection without reading the upload. What it has held back
 			// for an acknowledgement is then lost. On a new connection, the kernel does not delay the first ones.
@@ -420,11 +420,11 @@ func (x *exchange) connect() error {
 		}
 		x.conn = c
 	}
-	x.conn.useIn(x.task)
+	x.conn.bindToTask(x.task)
 	x.conn.responding.Store(false)
 	x.in.src, x.sentBefore = x.conn, x.conn.totalSent()
-	if x.isShort() {
-		x.conn.setCoarseDeadline(x.start, min(clientWatchDelay+time.Duration(activeExchanges.Load())*delayPerExchange, maxWatchDelay), deadline)
+	if x.requestFitsSendBuffer() {
+		x.conn.setCoarseDeadline(x.start, min(clientWatchDelay+time.Duration(activeExchanges.Load())*clientWatchDelayPerExchange, maxClientWatchDelay), deadline)
 	} else {
 		x.watchClient()
 	}
@@ -442,23 +442,23 @@ func (x *exchange) maxIdle() time.Duration {
 	return x.proxy.pool.idleTimeout()
 }
 
-// keptAlive reports whether the server keeps idle connections open. Otherwise it might
+// serverKeepsAlive reports whether the server keeps idle connections open. Otherwise it might
 // close one while it gets a request that cannot be repeated.
-func (x *exchange) keptAlive() bool {
+func (x *exchange) serverKeepsAlive() bool {
 	return x.trustsServer() || x.proxy.server.keepsAlive.Load()
 }
 
 // watchClient sets the real deadlines. From then on, the client's disconnect ends the reads and writes.
 func (x *exchange) watchClient() {
-	if !x.reused && !x.isRetryable() && !x.keptAlive() {
+	if !x.reused && !x.isRetryable() && !x.serverKeepsAlive() {
 		// A server with a single thread may be waiting for a request on an idle connection.
 		x.proxy.pool.closeIdle()
 	}
 	x.conn.SetDeadline(x.deadline())
-	if ctx, ok := x.ctx.(interface{ AfterFunc(func()) func() bool }); ok { // package context would call Done; see httpserver.WillBlock
-		x.stopWatching = ctx.AfterFunc(x.conn.clientGone)
+	if ctx, ok := x.ctx.(interface{ AfterFunc(func()) func() bool }); ok { // package context would call Done; see httpserver.MarkBlocking
+		x.stopWatching = ctx.AfterFunc(x.conn.onClientDisconnect)
 	} else {
-		x.stopWatching = context.AfterFunc(x.ctx, x.conn.clientGone)
+		x.stopWatching = context.AfterFunc(x.ctx, x.conn.onClientDisconnect)
 	}
 }
 
@@ -477,9 +477,9 @@ func (x *exchange) deadline() time.Time {
 	return wait.Earlier(wait.Earlier(x.execDeadline, x.writeDeadline), x.headerDeadline)
 }
 
-// isShort reports whether the request fits into the kernel's buffer, so that sending it does not
+// requestFitsSendBuffer reports whether the request fits into the kernel's buffer, so that sending it does not
 // have to wait.
-func (x *exchange) isShort() bool {
+func (x *exchange) requestFitsSendBuffer() bool {
 	return !x.streamed && len(x.outBody) == 0 && len(x.out) <= smallWriteSize
 }
 
@@ -488,7 +488,7 @@ func (x *exchange) isShort() bool {
 func (x *exchange) send() (err error) {
 	x.conn.endRequest()
 	switch {
-	case x.reused && x.isShort():
+	case x.reused && x.requestFitsSendBuffer():
 		x.conn.WriteBeforeNextRead(x.out) // written by the first read
 	case len(x.outBody) > 0:
 		err = x.conn.writeBoth(x.out, x.outBody)
@@ -538,7 +538,7 @@ func (x *exchange) awaitResponse() error {
 		switch {
 		case x.head.status == http.StatusSwitchingProtocols:
 			if x.head.upgrade == "" || !http1.HasToken([]string{x.upgrade}, x.head.upgrade) {
-				return errSwitch
+				return errUnexpectedUpgrade
 			}
 			return nil
 		case x.head.status >= 200:
@@ -551,7 +551,7 @@ func (x *exchange) awaitResponse() error {
 			}
 			return nil
 		}
-		x.writeInterim()
+		x.writeInterimResponse()
 	}
 }
 
@@ -576,7 +576,7 @@ func (x *exchange) readHead() error {
 		b := x.in.buffered()
 		n, complete := http1.HeadEnd(b, from)
 		if x.in.heads+n > maxHeadSize {
-			return errHeadSize
+			return errHeaderTooLarge
 		}
 		if complete {
 			x.in.heads += n
@@ -584,14 +584,14 @@ func (x *exchange) readHead() error {
 			return x.head.parse(string(b[:n]))
 		}
 		from = max(0, n-3) // a part of the empty line may have arrived
-		if err := x.fill(); err != nil {
+		if err := x.fillReadBuffer(); err != nil {
 			return err
 		}
 	}
 }
 
-// fill reads from the upstream once.
-func (x *exchange) fill() error {
+// fillReadBuffer reads from the upstream once.
+func (x *exchange) fillReadBuffer() error {
 	x.conn.AckBeforeWait = x.in.total > 0
 	err := x.in.fill()
 	if x.watchClientOnTimeout(err) {
@@ -614,7 +614,7 @@ func (x *exchange) returnConn() {
 	p, c := x.proxy, x.conn
 	x.conn = nil
 	if (x.single || !x.reused) && !x.request.Watchdog && x.request.Reuse != ReuseNever {
-		x.responded()
+		x.updateServerIdentity()
 	}
 	switch {
 	case x.single || !x.head.keepAlive:
@@ -623,14 +623,14 @@ func (x *exchange) returnConn() {
 		p.closeAfterUpstream(c)
 	case x.length != 0 && !x.trustsServer() && x.epoch != p.server.epoch.Load():
 		c.Close() // the server may have been replaced by one that does not read bodies
-	case x.length < 0 && !x.trustsServer() && !p.server.readsBodies(c.totalSent()-x.sentBefore):
+	case x.length < 0 && !x.trustsServer() && !p.server.allowsReuseAfterBody(c.totalSent()-x.sentBefore):
 		p.server.markSeen()
 		c.Close()
-	case !x.request.Watchdog && !x.staysOpen(c):
+	case !x.request.Watchdog && !x.serverKeepsConnOpen(c):
 		c.Close()
 	default:
 		c.BindToTask(nil)
-		p.pool.put(c, wait.Now())
+		p.pool.put(c, wait.MonotonicNow())
 	}
 }
 
@@ -644,7 +644,7 @@ func (x *exchange) closeConn() {
 func (x *exchange) takeConn() *conn {
 	x.unwatchUpstream()
 	if x.ctx.Err() == nil {
-		x.proxy.server.forget()
+		x.proxy.server.invalidateIdentity()
 	} else {
 		x.proxy.server.markSeen()
 	}
@@ -668,7 +668,7 @@ func (x *exchange) classifyError(err error) error {
 	var client clientError
 	var request *requestbody.Error
 	switch {
-	case errors.As(err, &request), errors.Is(err, context.Canceled), isTransferError(err):
+	case errors.As(err, &request), errors.Is(err, context.Canceled), isTransferHookError(err):
 		return err
 	case x.transferErr != nil:
 		return x.transferErr

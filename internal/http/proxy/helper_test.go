@@ -264,7 +264,7 @@ func newGateway(t testing.TB, serve func(*Request) error) *gateway {
 		var attempt *AttemptError
 		switch {
 		case err == nil:
-		case errors.As(err, &attempt) && attempt.Stage == Responding:
+		case errors.As(err, &attempt) && attempt.Stage == StageResponding:
 			panic(http.ErrAbortHandler)
 		default:
 			http.Error(w, err.Error(), http.StatusBadGateway)
@@ -287,7 +287,7 @@ func (g *gateway) wait(t testing.TB) error {
 
 // wantAttempt checks the stage and the cause of an error. If cause is nil, any cause is
 // accepted.
-func wantAttempt(t testing.TB, what string, err error, stage Stage, cause error) *AttemptError {
+func wantAttempt(t testing.TB, what string, err error, stage FailureStage, cause error) *AttemptError {
 	t.Helper()
 	var attempt *AttemptError
 	if !errors.As(err, &attempt) || attempt.Stage != stage || cause != nil && !errors.Is(err, cause) {

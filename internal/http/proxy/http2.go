@@ -19,11 +19,11 @@ import (
 )
 
 const (
-	// frameSize is the largest frame that an upstream may send, and the size of the buffers of
+	// maxHTTP2FrameSize is the largest frame that an upstream may send, and the size of the buffers of
 	// a stream.
-	frameSize = 16 << 10
-	// responseWindow is how much of a response is received before the client reads it.
-	responseWindow = 256 << 10
+	maxHTTP2FrameSize = 16 << 10
+	// http2ReceiveWindow is how much of a response is received before the client reads it.
+	http2ReceiveWindow = 256 << 10
 	// maxBufferedHTTP2 is Request.MaxBuffered for HTTP/2. It is more than can be sent to a
 	// fwatchdog before it admits or rejects the request.
 	maxBufferedHTTP2 = 2 * contract.StreamWindowSize
@@ -41,7 +41,7 @@ func (p *Proxy) transport() *http.Transport {
 	protocols.SetUnencryptedHTTP2(true)
 	t := &http.Transport{
 		Protocols: protocols, DisableCompression: true, IdleConnTimeout: http2IdleTimeout, MaxResponseHeaderBytes: maxHeadSize,
-		HTTP2: &http.HTTP2Config{MaxReadFrameSize: frameSize, MaxReceiveBufferPerStream: responseWindow},
+		HTTP2: &http.HTTP2Config{MaxReadFrameSize: maxHTTP2FrameSize, MaxReceiveBufferPerStream: http2ReceiveWindow},
 		DialContext: func(ctx context.Context, _, _ string) (net.Conn, error) {
 			c, err := p.dial(ctx, time.Time{})
 			if err != nil {
@@ -62,48 +62,48 @@ func (p *Proxy) closeIdleHTTP2() {
 	}
 }
 
-// attemptAny is attempt with the version of HTTP that suits the client and the upstream.
-func (x *exchange) attemptAny() (Stage, error) {
+// forward is attempt with the version of HTTP that suits the client and the upstream.
+func (x *exchange) forward() (FailureStage, error) {
 	req := x.request
 	if req.HTTP2 && x.proxy.usesHTTP2(x.r) {
-		return x.attemptHTTP2()
+		return x.forwardHTTP2()
 	}
-	stage, err := x.attempt()
+	stage, err := x.forwardHTTP1()
 	if only := &x.proxy.protocols.onlyHTTP2; err == nil && req.HTTP2 && only.result() == supportUnknown {
-		only.known.Store(int32(unsupported))
+		only.known.Store(int32(protocolUnsupported))
 	}
-	if err != nil && stage == Sent && req.HTTP2 && x.proxy.refusesHTTP1(x.ctx, err) && x.upload == nil {
+	if err != nil && stage == StageSent && req.HTTP2 && x.proxy.refusesHTTP1(x.ctx, err) && x.upload == nil {
 		x.closeConn()
-		return x.attemptHTTP2()
+		return x.forwardHTTP2()
 	}
 	return stage, err
 }
 
-// attemptHTTP2 is attempt with HTTP/2.
-func (x *exchange) attemptHTTP2() (stage Stage, err error) {
-	x.task.WillBlock()
+// forwardHTTP2 is attempt with HTTP/2.
+func (x *exchange) forwardHTTP2() (stage FailureStage, err error) {
+	x.task.MarkBlocking()
 	if err := x.ctx.Err(); err != nil {
-		return ClientFailed, err
+		return StageClientFailed, err
 	}
 	ctx, cancel := context.WithCancelCause(context.WithoutCancel(x.ctx))
 	defer cancel(nil)
 	client := x.ctx // x may be reused when the function runs
 	stopWatching := context.AfterFunc(client, func() { cancel(context.Cause(client)) })
 	defer stopWatching()
-	out, err := x.requestHTTP2(ctx)
+	out, err := x.newHTTP2Request(ctx)
 	if err != nil {
-		return ClientFailed, err
+		return StageClientFailed, err
 	}
-	limit := &streamLimit{cancel: cancel}
+	limit := &streamDeadline{cancel: cancel}
 	limit.set(x.deadline())
 	defer limit.set(time.Time{})
-	stage = Sent
+	stage = StageSent
 	response, err := x.roundTripHTTP2(out)
 	if err == nil {
-		stage, err = x.responseHTTP2(response, limit)
-		if shared := x.request.shared; err == nil && shared != nil && !grpccall.Is(x.r) {
-			stopWatching() // see conn.clientGone
-			x.awaitUploadEnd(shared.sent(), shared.progressCount)
+		stage, err = x.writeHTTP2Response(response, limit)
+		if shared := x.request.shared; err == nil && shared != nil && !grpccall.IsGRPC(x.r) {
+			stopWatching() // see conn.onClientDisconnect
+			x.awaitUploadEnd(shared.attemptDone(), shared.progressCount)
 		}
 		_ = response.Body.Close()
 	}
@@ -118,27 +118,27 @@ func (x *exchange) attemptHTTP2() (stage Stage, err error) {
 		return stage, err
 	}
 	if errors.Is(err, ErrUnreachable) {
-		return NotSent, err
+		return StageNotSent, err
 	}
 	if bodyErr == nil {
-		err = x.classifyHTTP2(ctx, err)
+		err = x.classifyHTTP2Error(ctx, err)
 	} else {
 		err = bodyErr
 	}
-	if stage != Responding && (bodyErr != nil || errors.Is(err, context.Canceled)) {
-		stage = ClientFailed
+	if stage != StageResponding && (bodyErr != nil || errors.Is(err, context.Canceled)) {
+		stage = StageClientFailed
 	}
 	return stage, err
 }
 
-// streamLimit cancels a stream at a deadline that can change.
-type streamLimit struct {
+// streamDeadline cancels a stream at a deadline that can change.
+type streamDeadline struct {
 	cancel context.CancelCauseFunc
 	timer  *time.Timer
 }
 
 // set replaces the deadline. Zero means no deadline.
-func (l *streamLimit) set(deadline time.Time) {
+func (l *streamDeadline) set(deadline time.Time) {
 	if l.timer != nil {
 		l.timer.Stop()
 	}
@@ -147,8 +147,8 @@ func (l *streamLimit) set(deadline time.Time) {
 	}
 }
 
-// classifyHTTP2 is classifyError for a stream with the context ctx.
-func (x *exchange) classifyHTTP2(ctx context.Context, err error) error {
+// classifyHTTP2Error is classifyError for a stream with the context ctx.
+func (x *exchange) classifyHTTP2Error(ctx context.Context, err error) error {
 	if cause := context.Cause(ctx); errors.Is(cause, context.DeadlineExceeded) {
 		return cause
 	}
@@ -159,15 +159,15 @@ func (x *exchange) classifyHTTP2(ctx context.Context, err error) error {
 	return x.classifyError(err)
 }
 
-// requestHTTP2 returns the request for the upstream.
-func (x *exchange) requestHTTP2(ctx context.Context) (*http.Request, error) {
+// newHTTP2Request returns the request for the upstream.
+func (x *exchange) newHTTP2Request(ctx context.Context) (*http.Request, error) {
 	req, r := x.request, x.r
 	path, ok := req.Path, true
 	if path == "" {
-		path, ok = target(r)
+		path, ok = requestTarget(r)
 	}
 	if !ok || !validPath(path) || !http1.ValidHost(r.Host) || !req.Header.valid() || !validTrailers(r.Trailer) {
-		return nil, &requestbody.Error{Status: http.StatusBadRequest, Err: errTarget}
+		return nil, &requestbody.Error{Status: http.StatusBadRequest, Err: errInvalidRequest}
 	}
 	host := cmp.Or(r.Host, x.proxy.host)
 	path = x.proxy.base + path
@@ -176,15 +176,15 @@ func (x *exchange) requestHTTP2(ctx context.Context) (*http.Request, error) {
 	}
 	out := (&http.Request{
 		Method: r.Method, URL: &url.URL{Scheme: "http", Host: "upstream", Opaque: path}, Host: host,
-		Header: x.headerHTTP2(), ContentLength: req.length, Trailer: r.Trailer,
+		Header: x.http2RequestHeader(), ContentLength: req.length, Trailer: r.Trailer,
 	}).WithContext(ctx)
 	if req.length == 0 {
 		return out, nil
 	}
 	if req.shared == nil {
-		req.shared = &sharedBody{request: req, total: int64(len(req.buffered))}
+		req.shared = &replayableBody{request: req, total: int64(len(req.buffered))}
 		if !req.bodyRead {
-			req.shared.buf = make([]byte, frameSize)
+			req.shared.buf = make([]byte, maxHTTP2FrameSize)
 		}
 		req.MaxBuffered = max(req.MaxBuffered, maxBufferedHTTP2)
 		// The read that ends the body writes the trailers, which a second attempt would read.
@@ -196,8 +196,8 @@ func (x *exchange) requestHTTP2(ctx context.Context) (*http.Request, error) {
 	return out, err
 }
 
-// headerHTTP2 returns the headers that appendHeaders sends with HTTP/1.1.
-func (x *exchange) headerHTTP2() http.Header {
+// http2RequestHeader returns the headers that appendHeaders sends with HTTP/1.1.
+func (x *exchange) http2RequestHeader() http.Header {
 	r := x.r
 	h := make(http.Header, len(r.Header)+len(x.request.Header)+1)
 	h["User-Agent"] = nil // so that net/http does not add its own
@@ -223,30 +223,30 @@ func (x *exchange) headerHTTP2() http.Header {
 	return h
 }
 
-// responseHTTP2 sends the response to the client, unless AcceptResponse rejects it.
-func (x *exchange) responseHTTP2(response *http.Response, limit *streamLimit) (Stage, error) {
+// writeHTTP2Response sends the response to the client, unless AcceptResponse rejects it.
+func (x *exchange) writeHTTP2Response(response *http.Response, limit *streamDeadline) (FailureStage, error) {
 	req, head := x.request, &x.head
 	*head = responseHead{status: response.StatusCode, fields: head.fields[:0], fromWatchdog: head.fromWatchdog}
 	for name, values := range response.Header {
 		for _, value := range values {
-			head.fields = append(head.fields, field{name, value})
+			head.fields = append(head.fields, headerField{name, value})
 		}
 	}
 	contentType := response.Header.Get("Content-Type")
 	head.eventStream = isMediaType(contentType, "text/event-stream")
 	if head.status < 200 || head.status > 999 {
-		return Sent, errStatusLine
+		return StageSent, errMalformedStatusLine
 	}
 	if req.AcceptResponse != nil && !req.AcceptResponse(head.status, head) {
 		rejected := &Response{Status: head.status, header: http.Header{}}
 		head.copyTo(rejected.header)
-		limit.set(time.Now().Add(rejectedReadTimeout))
+		limit.set(time.Now().Add(rejectedResponseReadTimeout))
 		_, _ = io.Copy(rejected, response.Body)
 		x.w = rejected
-		return Rejected, ErrRejected
+		return StageRejected, ErrRejected
 	}
-	if err := x.reserveResponse(response.ContentLength); err != nil {
-		return ClientFailed, err
+	if err := x.reserveResponseTransfer(response.ContentLength); err != nil {
+		return StageClientFailed, err
 	}
 	if req.shared != nil {
 		req.shared.markLastAttempt()
@@ -254,7 +254,7 @@ func (x *exchange) responseHTTP2(response *http.Response, limit *streamLimit) (S
 	h := x.w.Header()
 	head.copyTo(h)
 	omit := []string{"Content-Type"} // what net/http would add
-	if grpccall.Is(x.r) {
+	if grpccall.IsGRPC(x.r) {
 		omit = []string{"Content-Type", "Content-Length", "Date"}
 	}
 	for _, name := range omit {
@@ -265,21 +265,21 @@ func (x *exchange) responseHTTP2(response *http.Response, limit *streamLimit) (S
 	x.modifyHeader(h)
 	x.headerDeadline = time.Time{}
 	if head.eventStream {
-		x.beginLongLived()
+		x.reportLongLived()
 		x.writeDeadline = time.Time{}
 		_ = http.NewResponseController(x.w).SetWriteDeadline(x.execDeadline)
 	}
 	limit.set(x.deadline())
 	x.w.WriteHeader(head.status)
 	if head.hasNoBody(x.r.Method) {
-		return Responding, nil
+		return StageResponding, nil
 	}
-	return Responding, x.copyHTTP2(response)
+	return StageResponding, x.copyHTTP2Body(response)
 }
 
-// copyHTTP2 sends the body and the trailers. A response that consists only of a header, as errors
+// copyHTTP2Body sends the body and the trailers. A response that consists only of a header, as errors
 // of gRPC do, has the length 0 and is not flushed, so that it remains one frame.
-func (x *exchange) copyHTTP2(response *http.Response) error {
+func (x *exchange) copyHTTP2Body(response *http.Response) error {
 	streamed := response.ContentLength < 0 || response.ContentLength > 0 && x.head.eventStream
 	control := http.NewResponseController(x.w)
 	flush := func() error {
@@ -297,14 +297,14 @@ func (x *exchange) copyHTTP2(response *http.Response) error {
 		n, err := response.Body.Read(buf)
 		if n > 0 {
 			if x.traffic != nil {
-				x.traffic.Sent(false)
+				x.traffic.RecordData(false)
 			}
 			start := time.Now()
 			if _, err := x.w.Write(buf[:n]); err != nil {
 				return clientError{err}
 			}
 			if response.ContentLength < 0 && time.Since(start) > slowWriteThreshold {
-				if err := x.request.reserve(MaxTransferBufferSize); err != nil {
+				if err := x.request.reserveTransfer(MaxTransferBufferSize); err != nil {
 					return err
 				}
 			}

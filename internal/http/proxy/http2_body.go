@@ -11,12 +11,12 @@ import (
 	"github.com/weir-run/weir/internal/http/requestbody"
 )
 
-// sharedBody is the body of a Request for its attempts with HTTP/2. A gRPC client may wait for a
+// replayableBody is the body of a Request for its attempts with HTTP/2. A gRPC client may wait for a
 // response before it sends more, so an attempt can end during a read from the client. That read
 // continues, and the next attempt gets its result.
 //
 // During an attempt, mu also protects the fields of the Request that describe its body.
-type sharedBody struct {
+type replayableBody struct {
 	request *Request
 
 	mu      sync.Mutex
@@ -29,7 +29,7 @@ type sharedBody struct {
 }
 
 // open returns the body from its beginning, and closes that of the previous attempt.
-func (s *sharedBody) open() (io.ReadCloser, error) {
+func (s *replayableBody) open() (io.ReadCloser, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.current != nil {
@@ -43,7 +43,7 @@ func (s *sharedBody) open() (io.ReadCloser, error) {
 }
 
 // endAttempt closes the body of the current attempt. It returns the error of the client's body.
-func (s *sharedBody) endAttempt() error {
+func (s *replayableBody) endAttempt() error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.current.close()
@@ -58,29 +58,29 @@ func (s *sharedBody) endAttempt() error {
 }
 
 // markLastAttempt releases the buffer as soon as the current attempt has sent it.
-func (s *sharedBody) markLastAttempt() {
+func (s *replayableBody) markLastAttempt() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.request.bodyLost = true
-	s.current.releaseSent()
+	s.current.releaseBufferIfSent()
 }
 
-// sent returns a channel that is closed when the current attempt needs the body no longer.
-func (s *sharedBody) sent() <-chan struct{} {
+// attemptDone returns a channel that is closed when the current attempt needs the body no longer.
+func (s *replayableBody) attemptDone() <-chan struct{} {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return s.current.closed
 }
 
 // progressCount returns a number that grows while the body is being sent.
-func (s *sharedBody) progressCount() int64 {
+func (s *replayableBody) progressCount() int64 {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return int64(s.current.off)
 }
 
-// finish interrupts the read from the client, which must not outlast the handler. s may be nil.
-func (s *sharedBody) finish() {
+// interruptClientRead interrupts the read from the client, which must not outlast the handler. s may be nil.
+func (s *replayableBody) interruptClientRead() {
 	if s == nil {
 		return
 	}
@@ -88,24 +88,24 @@ func (s *sharedBody) finish() {
 	pending := s.pending
 	s.mu.Unlock()
 	if pending != nil && http.NewResponseController(s.request.w).SetReadDeadline(time.Unix(1, 0)) == nil {
-		httpserver.WillBlock(s.request.w)
+		httpserver.MarkBlocking(s.request.w)
 		<-pending
 	}
 }
 
 // Read returns what no attempt has received yet. It is for a later attempt with HTTP/1.1.
-func (s *sharedBody) Read(p []byte) (int, error) {
+func (s *replayableBody) Read(p []byte) (int, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return s.read(p, nil)
 }
 
 // read waits for data of the client until closed is closed. The caller holds mu.
-func (s *sharedBody) read(p []byte, closed <-chan struct{}) (int, error) {
+func (s *replayableBody) read(p []byte, closed <-chan struct{}) (int, error) {
 	for len(s.rest) == 0 && s.err == nil {
 		if s.pending == nil {
 			s.pending = make(chan struct{})
-			go s.receive()
+			go s.readFromClient()
 		}
 		pending := s.pending
 		s.mu.Unlock()
@@ -126,7 +126,7 @@ func (s *sharedBody) read(p []byte, closed <-chan struct{}) (int, error) {
 	return n, s.err
 }
 
-func (s *sharedBody) receive() {
+func (s *replayableBody) readFromClient() {
 	n, err := s.request.r.Body.Read(s.buf)
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -141,7 +141,7 @@ func (s *sharedBody) receive() {
 
 // attemptBody is the body of one attempt: first the buffered part, then the rest from the client.
 type attemptBody struct {
-	shared *sharedBody
+	shared *replayableBody
 	off    int
 	closed chan struct{}
 }
@@ -157,7 +157,7 @@ func (b *attemptBody) Read(p []byte) (int, error) {
 	case b.off < len(req.buffered):
 		n := copy(p, req.buffered[b.off:])
 		b.off += n
-		b.releaseSent()
+		b.releaseBufferIfSent()
 		return n, nil
 	case req.bodyRead:
 		return 0, io.EOF
@@ -171,7 +171,7 @@ func (b *attemptBody) Read(p []byte) (int, error) {
 	return n, err
 }
 
-func (b *attemptBody) releaseSent() {
+func (b *attemptBody) releaseBufferIfSent() {
 	if req := b.shared.request; req.bodyLost && b.off >= len(req.buffered) {
 		req.releaseBuffer()
 	}

@@ -128,10 +128,10 @@ func TestRealServers(t *testing.T) {
 			name, _, _ := strings.Cut(s.name, ",")
 			var response string
 			programtest.Eventually(t, "a response to identifyRequest", func() bool {
-				response, _ = p.sendRawRequest(false, identifyRequest+identifyRequestTail)
+				response, _ = p.sendRawRequest(false, serverProbeRequest+serverProbeRequestTail)
 				return response != ""
 			})
-			known := recognize(response)
+			known := matchKnownServer(response)
 			if known == nil || known.name != name {
 				t.Fatalf("recognized as %v: %q", known, response)
 			}

@@ -5,10 +5,10 @@ import "io"
 // minSpliceSize is the shortest rest of a body for which a pipe is cheaper than a copy.
 const minSpliceSize = 32 << 10
 
-// copyLong sends a long body of known length to the client. What has arrived already goes through a
+// copyLargeBody sends a long body of known length to the client. What has arrived already goes through a
 // pipe, or is added to the buffer, so that it is sent together with what is buffered. Both may lose an
 // error of the connection, but the next read then shows that the body is incomplete.
-func (x *exchange) copyLong() error {
+func (x *exchange) copyLargeBody() error {
 	x.watchUpstream()
 	to, _ := x.w.(io.ReaderFrom)
 	left := x.head.length

@@ -20,17 +20,17 @@ const (
 )
 
 var (
-	errStatusLine = errors.New("no HTTP/1.x status line")
-	errField      = errors.New("malformed header")
-	errHeadSize   = errors.New("header too large")
-	errLength     = errors.New("ambiguous length")
-	errTrailer    = errors.New("malformed trailer")
+	errMalformedStatusLine = errors.New("no HTTP/1.x status line")
+	errMalformedHeader     = errors.New("malformed header")
+	errHeaderTooLarge      = errors.New("header too large")
+	errAmbiguousLength     = errors.New("ambiguous length")
+	errMalformedTrailer    = errors.New("malformed trailer")
 )
 
 // isMalformedResponse reports whether the upstream's response cannot be parsed. Another attempt
 // would not change that.
 func isMalformedResponse(err error) bool {
-	for _, target := range []error{errStatusLine, errField, errHeadSize, errLength, errSwitch} {
+	for _, target := range []error{errMalformedStatusLine, errMalformedHeader, errHeaderTooLarge, errAmbiguousLength, errUnexpectedUpgrade} {
 		if errors.Is(err, target) {
 			return true
 		}
@@ -40,10 +40,10 @@ func isMalformedResponse(err error) bool {
 
 // Heads of requests.
 
-// target returns the request target without any change, or the path and query of an
+// requestTarget returns the request target without any change, or the path and query of an
 // absolute URI. ok is false for targets that an origin server does not have: those
 // of CONNECT, and URIs such as mailto:x.
-func target(r *http.Request) (target string, ok bool) {
+func requestTarget(r *http.Request) (target string, ok bool) {
 	uri := r.RequestURI
 	switch {
 	case r.Method == http.MethodConnect:
@@ -111,7 +111,7 @@ func (p *Proxy) appendRequestLine(b []byte, r *http.Request, target string) []by
 // appendHeaders appends the headers that are forwarded, without those that frame
 // the body and without the empty line. Headers in replace replace those of the
 // client.
-func appendHeaders(b []byte, r *http.Request, replace Fields, upgrade string) []byte {
+func appendHeaders(b []byte, r *http.Request, replace HeaderOverrides, upgrade string) []byte {
 	connection := r.Header["Connection"]
 	for name, values := range r.Header {
 		if name == "Te" && http1.HasToken(values, "trailers") {
@@ -208,7 +208,7 @@ func upgradeProtocols(r *http.Request) string {
 	for _, list := range r.Header["Upgrade"] {
 		for protocol := range strings.SplitSeq(list, ",") {
 			protocol = strings.Trim(protocol, " \t")
-			if protocol != "" && !carriesHTTP(protocol) {
+			if protocol != "" && !isHTTPOrTLSProtocol(protocol) {
 				protocols = append(protocols, protocol)
 			}
 		}
@@ -216,9 +216,9 @@ func upgradeProtocols(r *http.Request) string {
 	return strings.Join(protocols, ", ")
 }
 
-// carriesHTTP reports whether a protocol is a version of HTTP (h2c, HTTP/2.0, SPDY/3.1),
+// isHTTPOrTLSProtocol reports whether a protocol is a version of HTTP (h2c, HTTP/2.0, SPDY/3.1),
 // or HTTP with encryption (TLS/1.0).
-func carriesHTTP(protocol string) bool {
+func isHTTPOrTLSProtocol(protocol string) bool {
 	protocol = strings.ToLower(protocol)
 	for _, prefix := range []string{"h2", "h3", "http", "spdy", "tls"} {
 		if strings.HasPrefix(protocol, prefix) {
@@ -255,7 +255,7 @@ func Idempotent(method string) bool {
 // responseHead is the parsed head of a response. It is reused: parse resets it.
 type responseHead struct {
 	status         int
-	fields         []field
+	fields         []headerField
 	connection     []string // values of Connection
 	trailers       []string // values of Trailer
 	upgrade        string   // value of Upgrade
@@ -318,7 +318,7 @@ func (h *responseHead) parse(head string) error {
 		}
 	}
 	if !validCoding || !validLength && !h.chunked {
-		return errLength
+		return errAmbiguousLength
 	}
 	if minor == '0' {
 		h.keepAlive = http1.HasToken(h.connection, "keep-alive")
@@ -335,14 +335,14 @@ func (h *responseHead) parse(head string) error {
 func (h *responseHead) parseStatusLine(line string) (minor byte, err error) {
 	const prefix = "HTTP/1."
 	if len(line) < len(prefix)+2 || line[:len(prefix)] != prefix || line[8] != ' ' || !http1.IsDigit(line[7]) {
-		return 0, errStatusLine
+		return 0, errMalformedStatusLine
 	}
 	code := strings.TrimLeft(line[9:], " ")
 	if len(code) < 3 || !http1.IsDigit(code[0]) || !http1.IsDigit(code[1]) || !http1.IsDigit(code[2]) || code[0] == '0' {
-		return 0, errStatusLine
+		return 0, errMalformedStatusLine
 	}
 	if len(code) > 3 && code[3] != ' ' || !http1.ValidValue(code) {
-		return 0, errStatusLine
+		return 0, errMalformedStatusLine
 	}
 	h.status = int(code[0]-'0')*100 + int(code[1]-'0')*10 + int(code[2]-'0')
 	return line[7], nil
@@ -353,7 +353,7 @@ var lineUnfolder = strings.NewReplacer("\r\n ", " ", "\r\n\t", " ", "\n ", " ", 
 
 // parseFields parses the header lines of block, up to its empty line, into fields, which is
 // empty. It removes spaces before a colon and joins folded lines (RFC 9112, 5.1 and 5.2).
-func parseFields(fields []field, block string) ([]field, error) {
+func parseFields(fields []headerField, block string) ([]headerField, error) {
 	for rest := block; ; {
 		name, value, next, ok := http1.NextField(rest)
 		if !ok {
@@ -371,13 +371,13 @@ func parseFields(fields []field, block string) ([]field, error) {
 			}
 		}
 		if len(fields) == maxFields {
-			return fields, errHeadSize
+			return fields, errHeaderTooLarge
 		}
 		if !ok {
-			return fields, errField
+			return fields, errMalformedHeader
 		}
 		rest = next
-		fields = append(fields, field{name, value})
+		fields = append(fields, headerField{name, value})
 	}
 }
 
@@ -419,8 +419,8 @@ func (h *responseHead) Get(name string) string {
 	return ""
 }
 
-// Unfiltered implements ResponseHeader.
-func (h *responseHead) Unfiltered(name string) string {
+// GetUnfiltered implements ResponseHeader.
+func (h *responseHead) GetUnfiltered(name string) string {
 	for _, f := range h.fields {
 		if f.name == name {
 			return f.value

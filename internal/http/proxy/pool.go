@@ -11,9 +11,9 @@ import (
 // maxIdleConnsSearched is how many idle connections a request considers.
 const maxIdleConnsSearched = 64
 
-// pool contains the idle connections. The most recently used one is taken first, so
+// idleConnPool contains the idle connections. The most recently used one is taken first, so
 // that connections that were only needed for a burst expire.
-type pool struct {
+type idleConnPool struct {
 	proxy *Proxy // for IdleTimeout and MaxIdle
 
 	mu          sync.Mutex
@@ -25,7 +25,7 @@ type pool struct {
 
 // get returns a connection that has been idle for less than maxIdle, or nil. If check is true, it
 // skips connections that the upstream has closed. It prefers one at place.
-func (p *pool) get(now time.Time, maxIdle time.Duration, check bool, place socket.LoopAffinity) *conn {
+func (p *idleConnPool) get(now time.Time, maxIdle time.Duration, check bool, place socket.LoopAffinity) *conn {
 	for {
 		p.mu.Lock()
 		last := len(p.idle) - 1
@@ -51,7 +51,7 @@ func (p *pool) get(now time.Time, maxIdle time.Duration, check bool, place socke
 		// data that does not belong to a request.
 		old := now.Sub(c.idleSince) >= maxIdle
 		if (check || old) && c.Readable() {
-			p.proxy.server.forget()
+			p.proxy.server.invalidateIdentity()
 		} else if !old {
 			return c
 		}
@@ -62,7 +62,7 @@ func (p *pool) get(now time.Time, maxIdle time.Duration, check bool, place socke
 	}
 }
 
-func (p *pool) put(c *conn, now time.Time) {
+func (p *idleConnPool) put(c *conn, now time.Time) {
 	c.idleSince, c.place = now, c.Affinity()
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -85,7 +85,7 @@ func (p *pool) put(c *conn, now time.Time) {
 	}
 }
 
-func (p *pool) idleTimeout() time.Duration {
+func (p *idleConnPool) idleTimeout() time.Duration {
 	if p.proxy.IdleTimeout > 0 {
 		return p.proxy.IdleTimeout
 	}
@@ -95,13 +95,13 @@ func (p *pool) idleTimeout() time.Duration {
 	return defaultIdleTimeout
 }
 
-func (p *pool) empty() bool {
+func (p *idleConnPool) empty() bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	return len(p.idle) == 0
 }
 
-func (p *pool) isClosed() bool {
+func (p *idleConnPool) isClosed() bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	return p.closed
@@ -109,7 +109,7 @@ func (p *pool) isClosed() bool {
 
 // closeExpired closes connections that have been idle for too long. It is called by the
 // timer, which is active while there are idle connections.
-func (p *pool) closeExpired() {
+func (p *idleConnPool) closeExpired() {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	now := time.Now()
@@ -122,14 +122,14 @@ func (p *pool) closeExpired() {
 	clear(p.idle[len(p.idle):cap(p.idle)])
 	p.timerActive = len(p.idle) > 0
 	if n > 0 && !p.timerActive {
-		p.proxy.server.forget()
+		p.proxy.server.invalidateIdentity()
 	}
 	if p.timerActive {
 		p.timer.Reset(p.idleTimeout() - now.Sub(p.idle[0].idleSince))
 	}
 }
 
-func (p *pool) closeIdle() {
+func (p *idleConnPool) closeIdle() {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	for _, c := range p.idle {
@@ -138,7 +138,7 @@ func (p *pool) closeIdle() {
 	p.idle = nil
 }
 
-func (p *pool) close() {
+func (p *idleConnPool) close() {
 	p.closeIdle()
 	p.mu.Lock()
 	defer p.mu.Unlock()

@@ -13,8 +13,8 @@ import (
 )
 
 const (
-	// protocolTimeout is how long an upstream may take to show which protocol it speaks.
-	protocolTimeout = 2 * time.Second
+	// protocolProbeTimeout is how long an upstream may take to show which protocol it speaks.
+	protocolProbeTimeout = 2 * time.Second
 	// http2Preface is the beginning of a connection, with empty SETTINGS.
 	http2Preface = "PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n\x00\x00\x00\x04\x00\x00\x00\x00\x00"
 )
@@ -24,8 +24,8 @@ type protocolSupport int32
 
 const (
 	supportUnknown protocolSupport = iota
-	supported
-	unsupported
+	protocolSupported
+	protocolUnsupported
 )
 
 // protocolProbe is asked on a connection of its own until there is an answer. Concurrent requests
@@ -63,11 +63,11 @@ func (q *protocolProbe) run(ctx context.Context, ask func() protocolSupport) pro
 	return q.result()
 }
 
-// protocols is what was learned about the upstream's HTTP.
-type protocols struct{ http2, onlyHTTP2, closesEarly protocolProbe }
+// protocolProbes is what was learned about the upstream's HTTP.
+type protocolProbes struct{ http2, onlyHTTP2, closesEarly protocolProbe }
 
-// forget is called when another server may have replaced the known one.
-func (p *protocols) forget() {
+// reset is called when another server may have replaced the known one.
+func (p *protocolProbes) reset() {
 	p.http2.known.Store(int32(supportUnknown))
 	p.onlyHTTP2.known.Store(int32(supportUnknown))
 	p.closesEarly.known.Store(int32(supportUnknown))
@@ -76,51 +76,51 @@ func (p *protocols) forget() {
 // usesHTTP2 reports whether r is sent with HTTP/2: if the upstream speaks nothing else, or if both
 // it and the client speak HTTP/2. gRPC needs HTTP/2, so a call also uses it in case of doubt.
 func (p *Proxy) usesHTTP2(r *http.Request) bool {
-	if p.protocols.onlyHTTP2.result() == supported {
+	if p.protocols.onlyHTTP2.result() == protocolSupported {
 		return true
 	}
 	if r.ProtoMajor != 2 {
 		return false
 	}
 	a := p.protocols.http2.run(r.Context(), p.probeHTTP2)
-	return a == supported || a == supportUnknown && grpccall.Is(r)
+	return a == protocolSupported || a == supportUnknown && grpccall.IsGRPC(r)
 }
 
 // refusesHTTP1 reports whether a request with HTTP/1.1 has failed with err because the upstream
 // speaks only HTTP/2. Then no handler has received it.
 func (p *Proxy) refusesHTTP1(ctx context.Context, err error) bool {
-	return errors.Is(err, ErrBadResponse) && p.protocols.onlyHTTP2.run(ctx, p.probeOnlyHTTP2) == supported
+	return errors.Is(err, ErrBadResponse) && p.protocols.onlyHTTP2.run(ctx, p.probeOnlyHTTP2) == protocolSupported
 }
 
 // probeHTTP2 sends the preface. Servers of HTTP/2 respond with their SETTINGS, and others with an error.
 func (p *Proxy) probeHTTP2() protocolSupport {
-	response, _ := p.firstBytes(http2Preface)
+	response, _ := p.fetchResponsePrefix(http2Preface)
 	switch {
 	case len(response) == 0:
 		return supportUnknown
-	case isSettings(response):
-		return supported
+	case isSettingsFrame(response):
+		return protocolSupported
 	}
-	return unsupported
+	return protocolUnsupported
 }
 
-// probeOnlyHTTP2 first sends identifyRequest, which servers of HTTP/1.1 reject with a status and
+// probeOnlyHTTP2 first sends serverProbeRequest, which servers of HTTP/1.1 reject with a status and
 // without calling a handler.
 func (p *Proxy) probeOnlyHTTP2() protocolSupport {
-	response, err := p.firstBytes(identifyRequest)
+	response, err := p.fetchResponsePrefix(serverProbeRequest)
 	switch {
-	case len(response) > 0 && !isSettings(response):
-		return unsupported
+	case len(response) > 0 && !isSettingsFrame(response):
+		return protocolUnsupported
 	case errors.Is(err, ErrUnreachable), isTimeout(err):
 		return supportUnknown
 	}
 	return p.probeHTTP2()
 }
 
-// firstBytes sends request on a new connection, and returns as much of the response as the
+// fetchResponsePrefix sends request on a new connection, and returns as much of the response as the
 // header of a frame has.
-func (p *Proxy) firstBytes(request string) ([]byte, error) {
-	deadline := time.Now().Add(protocolTimeout)
+func (p *Proxy) fetchResponsePrefix(request string) ([]byte, error) {
+	deadline := time.Now().Add(protocolProbeTimeout)
 	c, err := p.dial(context.Background(), deadline)
 	if err != nil {
 		return nil, err
@@ -133,5 +133,5 @@ func (p *Proxy) firstBytes(request string) ([]byte, error) {
 	return header[:n], err
 }
 
-// isSettings reports whether b is the header of a SETTINGS frame.
-func isSettings(b []byte) bool { return len(b) == 9 && b[0] == 0 && b[3] == 4 }
+// isSettingsFrame reports whether b is the header of a SETTINGS frame.
+func isSettingsFrame(b []byte) bool { return len(b) == 9 && b[0] == 0 && b[3] == 4 }

@@ -58,12 +58,12 @@ var (
 	ErrBadResponse = errors.New("upstream sent no valid response")
 )
 
-// Reuse says when a connection to the upstream is used for another request.
-type Reuse uint8
+// ReusePolicy says when a connection to the upstream is used for another request.
+type ReusePolicy uint8
 
 const (
 	// ReuseAuto reuses it after a request with a body only if the server is known to read bodies.
-	ReuseAuto Reuse = iota
+	ReuseAuto ReusePolicy = iota
 	// ReuseAlways trusts the server to read bodies and to announce when it closes a connection.
 	ReuseAlways
 	// ReuseNever opens a connection for each request.
@@ -78,14 +78,14 @@ type Proxy struct {
 	// This does not apply to gRPC calls.
 	BufferBody bool
 	// Memory holds these bodies.
-	Memory requestbody.Memory
+	Memory requestbody.Allocator
 	// HTTP2 lets Serve use HTTP/2 without TLS: for requests that arrived with HTTP/2 if the
 	// upstream speaks it, and for all requests if it speaks nothing else.
 	HTTP2 bool
 	// MaxBody limits the request bodies of Serve, in bytes; 0 means no limit.
 	MaxBody int64
 	// Reuse applies to Serve.
-	Reuse Reuse
+	Reuse ReusePolicy
 	// OnConnect, if set, is called for each new connection that can carry requests.
 	OnConnect func()
 	// Vet, if set, must allow each new connection before it is opened. If it returns holds, that is asked afterwards,
@@ -123,14 +123,14 @@ type Proxy struct {
 	host             string                 // Host header of requests that have none
 	base             string                 // prefix of every path: empty, or a path without a trailing slash
 
-	pool      pool
+	pool      idleConnPool
 	tunnels   openTunnels
 	server    serverInfo
 	abandoned sync.Map // its keys are the *Abandoned in Wait
 
-	interrupted atomic.Bool // see ExpectInterruptions
+	interrupted atomic.Bool // see MarkUpstreamStopping
 
-	protocols protocols
+	protocols protocolProbes
 	http2     atomic.Pointer[http.Transport] // nil until it is used
 }
 
@@ -182,11 +182,11 @@ func New(upstream string) (*Proxy, error) {
 // caller must abort the connection. If the client has not sent its complete body,
 // Serve has already set Connection: close in the header of w.
 func (p *Proxy) Serve(w http.ResponseWriter, r *http.Request, exec, write time.Time) error {
-	return p.ServeIf(w, r, exec, write, nil)
+	return p.ServeIfAccepted(w, r, exec, write, nil)
 }
 
-// ServeIf is Serve with Request.AcceptResponse. After ErrRejected, a request without a body can be served again.
-func (p *Proxy) ServeIf(w http.ResponseWriter, r *http.Request, exec, write time.Time, accept func(int, ResponseHeader) bool) error {
+// ServeIfAccepted is Serve with Request.AcceptResponse. After ErrRejected, a request without a body can be served again.
+func (p *Proxy) ServeIfAccepted(w http.ResponseWriter, r *http.Request, exec, write time.Time, accept func(int, ResponseHeader) bool) error {
 	x := newExchange()
 	defer x.release()
 	req := &x.own
@@ -198,18 +198,18 @@ func (p *Proxy) ServeIf(w http.ResponseWriter, r *http.Request, exec, write time
 			req.Reuse, req.HTTP2 = ReuseNever, false
 		}
 	}
-	if p.BufferBody && hasBody(r) && !grpccall.Is(r) {
+	if p.BufferBody && hasBody(r) && !grpccall.IsGRPC(r) {
 		body := p.Memory.NewBuffer(nil)
 		defer body.Close()
 		if err := req.readAll(body); err != nil {
 			return err
 		}
-	} else if err := req.readOnce(); err != nil {
+	} else if err := req.bufferBodyForOneAttempt(); err != nil {
 		return err
 	}
 	x.begin(p, req)
 	x.execDeadline, x.writeDeadline = exec, write
-	_, err := x.attemptAny()
+	_, err := x.forward()
 	if p.KeepUnsent && errors.Is(err, ErrUnreachable) && req.rewindBody(p.BufferBody) {
 		return unsentError{err}
 	}
@@ -231,13 +231,13 @@ func (p *Proxy) Probe(ctx context.Context) error {
 	return c.Close()
 }
 
-// checkTimeout is how long Check waits. A local upstream responds much earlier.
-const checkTimeout = 200 * time.Millisecond
+// listenCheckTimeout is how long Check waits. A local upstream responds much earlier.
+const listenCheckTimeout = 200 * time.Millisecond
 
-// Check opens a connection to the upstream and closes it. It returns an error if that is
+// CheckListening opens a connection to the upstream and closes it. It returns an error if that is
 // refused, but not if it takes long, because then the upstream may only be busy.
-func (p *Proxy) Check(ctx context.Context) error {
-	d := net.Dialer{Timeout: checkTimeout}
+func (p *Proxy) CheckListening(ctx context.Context) error {
+	d := net.Dialer{Timeout: listenCheckTimeout}
 	network, address := p.Address()
 	c, err := d.DialContext(ctx, network, address)
 	var timeout net.Error
@@ -250,8 +250,8 @@ func (p *Proxy) Check(ctx context.Context) error {
 	return err
 }
 
-// Upgraded returns the number of upgraded connections.
-func (p *Proxy) Upgraded() int { return p.tunnels.count() }
+// UpgradedConnCount returns the number of upgraded connections.
+func (p *Proxy) UpgradedConnCount() int { return p.tunnels.count() }
 
 // StopReuse closes the idle connections. From then on, connections are closed after
 // each request. Running requests and upgraded connections continue.
@@ -304,7 +304,7 @@ func (p *Proxy) dialAt(ctx context.Context, address string, deadline time.Time) 
 	if ctx.Err() == nil {
 		p.server.markUnreachable()
 	}
-	p.protocols.forget()
+	p.protocols.reset()
 	if ctx.Err() != nil {
 		return nil, ctx.Err()
 	}
@@ -404,8 +404,8 @@ func (c *conn) setDeadline(set func(net.Conn, time.Time) error, t time.Time) err
 	return set(c.Conn.Conn, t)
 }
 
-// useIn is BindToTask, which may remove the deadlines.
-func (c *conn) useIn(t *socket.Task) {
+// bindToTask is BindToTask, which may remove the deadlines.
+func (c *conn) bindToTask(t *socket.Task) {
 	if c.place != t.Affinity() {
 		c.shortWait = time.Time{}
 	}
@@ -437,9 +437,9 @@ func (c *conn) writeBoth(a, b []byte) error {
 	return err
 }
 
-// acked returns how many of the written bytes the upstream's kernel has
+// ackedBytes returns how many of the written bytes the upstream's kernel has
 // acknowledged. ok is false if this kernel does not report it.
-func (c *conn) acked() (n int64, ok bool) {
+func (c *conn) ackedBytes() (n int64, ok bool) {
 	_ = c.Raw.Control(func(fd uintptr) { n, ok = bytesAcked(int(fd)) })
 	return n, ok
 }
@@ -475,9 +475,9 @@ func (c *conn) closeWrite() {
 	}
 }
 
-// clientGone is called by any goroutine when the client has disconnected. If that was after the end of the
+// onClientDisconnect is called by any goroutine when the client has disconnected. If that was after the end of the
 // response, the part of the body that it has sent before must still reach the upstream.
-func (c *conn) clientGone() {
+func (c *conn) onClientDisconnect() {
 	if c.responding.Load() {
 		_ = c.Conn.SetReadDeadline(time.Unix(1, 0))
 	} else {

@@ -126,7 +126,7 @@ func TestDialTimeout(t *testing.T) {
 	g := newGateway(t, sendTo(p))
 	send(t, g.Server, postX)
 	err = g.wait(t)
-	wantAttempt(t, "queue full", err, NotSent, ErrUnreachable)
+	wantAttempt(t, "queue full", err, StageNotSent, ErrUnreachable)
 	var timeout net.Error
 	if !errors.As(err, &timeout) || !timeout.Timeout() {
 		t.Errorf("%v is not a timeout", err)

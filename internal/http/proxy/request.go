@@ -54,10 +54,10 @@ type Request struct {
 	Path string
 	// Header replaces headers of the client. Host and the headers that frame the body cannot be
 	// replaced.
-	Header Fields
+	Header HeaderOverrides
 	// ResponseFields replace headers of the response. They must be valid and have values, and must
 	// describe neither the length nor the connection.
-	ResponseFields Fields
+	ResponseFields HeaderOverrides
 	// MaxBuffered limits how many bytes of the body are buffered; 0 is
 	// DefaultMaxBuffered.
 	MaxBuffered int
@@ -66,7 +66,7 @@ type Request struct {
 	// OnBuffer is called before the buffer for the body grows by delta bytes, and
 	// after it shrinks (delta is negative). An error prevents the growth. An upload
 	// that has begun continues, but the body cannot be sent again. Otherwise
-	// BufferBody or SendTo returns the error at stage ClientFailed. OnBuffer may be
+	// BufferBody or SendTo returns the error at stage StageClientFailed. OnBuffer may be
 	// called by another goroutine than the handler's, but not concurrently. It may
 	// be nil.
 	OnBuffer func(delta int) error
@@ -95,7 +95,7 @@ type Request struct {
 	// other upstreams get the body after a second.
 	Watchdog bool
 	// Reuse says whether the connection is used for other requests.
-	Reuse Reuse
+	Reuse ReusePolicy
 	// MaybeWatchdog means that the next upstream may be a fwatchdog. Only its headers
 	// are treated as with Watchdog.
 	MaybeWatchdog bool
@@ -124,52 +124,52 @@ type Request struct {
 	bodyLost bool
 	// reading is true while an upload may read the client's body.
 	reading atomic.Bool
-	shared  *sharedBody // nil before an attempt with HTTP/2
+	shared  *replayableBody // nil before an attempt with HTTP/2
 }
 
 // ResponseHeader is the header of a response.
 type ResponseHeader interface {
 	// Get returns the first value of the header with that canonical name.
 	Get(name string) string
-	// Unfiltered is Get, but also returns headers that are not forwarded.
-	Unfiltered(name string) string
+	// GetUnfiltered is Get, but also returns headers that are not forwarded.
+	GetUnfiltered(name string) string
 }
 
-// Stage is the point at which an attempt failed. It determines whether another
+// FailureStage is the point at which an attempt failed. It determines whether another
 // attempt is allowed.
-type Stage uint8
+type FailureStage uint8
 
 const (
-	// NotSent means that the upstream has not received any part of the request: the
+	// StageNotSent means that the upstream has not received any part of the request: the
 	// connection was refused, timed out, or was closed before the request was
 	// written. The request can be sent to another upstream, with any method.
-	NotSent Stage = iota
-	// Rejected means that AcceptResponse returned false for the response, which is
+	StageNotSent FailureStage = iota
+	// StageRejected means that AcceptResponse returned false for the response, which is
 	// in AttemptError.Response.
-	Rejected
-	// Sent means that the upstream may have received a part of the request or all of
+	StageRejected
+	// StageSent means that the upstream may have received a part of the request or all of
 	// it, and that there is no response: the connection failed, HeaderTimeout was
 	// exceeded, or the response is not valid HTTP. Only an idempotent request may be
 	// sent again.
-	Sent
-	// Responding means that the client has received a part of the response. Its
+	StageSent
+	// StageResponding means that the client has received a part of the response. Its
 	// connection must be aborted, so that the response does not look complete. The
 	// error is context.Canceled if the client has disconnected.
-	Responding
-	// ClientFailed means that the upstream is not the cause, and that another
+	StageResponding
+	// StageClientFailed means that the upstream is not the cause, and that another
 	// upstream would not help. The error is context.Canceled if the client has
 	// disconnected, a *requestbody.Error with the status to respond with if its
 	// request is too large, too slow or malformed, or the error of Request.OnBuffer or OnTransfer.
-	ClientFailed
+	StageClientFailed
 )
 
-func (s Stage) String() string {
+func (s FailureStage) String() string {
 	return [...]string{"not sent", "rejected", "sent, no response", "response interrupted", "client failed"}[s]
 }
 
 // AttemptError is the error of a failed attempt to send a Request.
 type AttemptError struct {
-	Stage Stage
+	Stage FailureStage
 	// Final means that a further attempt is useless: more of the body was read than
 	// is buffered, or the response was not valid HTTP.
 	Final bool
@@ -192,9 +192,9 @@ func (e *AttemptError) Error() string {
 
 func (e *AttemptError) Unwrap() error { return e.Err }
 
-// NoLocalResources reports whether the attempt failed because this process or machine
+// IsLocalResourceExhaustion reports whether the attempt failed because this process or machine
 // had no descriptor, port or memory left for a connection. The upstream may work.
-func (e *AttemptError) NoLocalResources() bool {
+func (e *AttemptError) IsLocalResourceExhaustion() bool {
 	for _, target := range []error{syscall.EMFILE, syscall.ENFILE, syscall.EADDRNOTAVAIL, syscall.ENOBUFS, syscall.ENOMEM} {
 		if errors.Is(e.Err, target) {
 			return true
@@ -213,7 +213,7 @@ func NewRequest(w http.ResponseWriter, r *http.Request) *Request {
 // may use the previous request any more.
 func (req *Request) Reset(w http.ResponseWriter, r *http.Request) {
 	*req = Request{
-		w: w, r: r, Header: req.Header.cleared(), ResponseFields: req.ResponseFields.cleared(), spare: req.spare,
+		w: w, r: r, Header: req.Header.emptiedForReuse(), ResponseFields: req.ResponseFields.emptiedForReuse(), spare: req.spare,
 		OnBuffer: req.OnBuffer, AcceptResponse: req.AcceptResponse, ModifyResponse: req.ModifyResponse, Inspects: req.Inspects,
 		OnLongLived: req.OnLongLived, OnTransfer: req.OnTransfer,
 	}
@@ -224,14 +224,14 @@ func (req *Request) Reset(w http.ResponseWriter, r *http.Request) {
 // length, or for which the client expects 100 Continue.
 //
 // SendTo calls BufferBody. Call it earlier if the request waits before SendTo. Only
-// the first call has an effect. The error is an *AttemptError at stage ClientFailed.
+// the first call has an effect. The error is an *AttemptError at stage StageClientFailed.
 func (req *Request) BufferBody(deadline time.Time) error {
 	if !req.prepared {
 		req.prepared = true
 		req.bodyErr = req.bufferBody(deadline)
 	}
 	if req.bodyErr != nil {
-		return &AttemptError{Stage: ClientFailed, Final: true, Err: req.bodyErr}
+		return &AttemptError{Stage: StageClientFailed, Final: true, Err: req.bodyErr}
 	}
 	return nil
 }
@@ -269,15 +269,15 @@ func (req *Request) bufferBody(deadline time.Time) error {
 	return nil
 }
 
-// readOnce is BufferBody for a single attempt: what is not read now is not buffered
+// bufferBodyForOneAttempt is BufferBody for a single attempt: what is not read now is not buffered
 // later.
-func (req *Request) readOnce() error {
+func (req *Request) bufferBodyForOneAttempt() error {
 	err := req.bufferBody(time.Time{})
 	req.bodyLost = !req.bodyRead
 	return err
 }
 
-// readAll is readOnce for a body of any length. A long one is then sent as if it came from the client, so that its
+// readAll is bufferBodyForOneAttempt for a body of any length. A long one is then sent as if it came from the client, so that its
 // memory becomes free while the upstream receives it.
 func (req *Request) readAll(body *requestbody.Buffer) error {
 	if err := body.ReadRequest(req.r, req.MaxBody); err != nil {
@@ -306,17 +306,17 @@ func (req *Request) SendTo(p *Proxy) error {
 		return err
 	}
 	if req.bodyLost {
-		return &AttemptError{Stage: ClientFailed, Final: true, Err: errBodyNotBuffered}
+		return &AttemptError{Stage: StageClientFailed, Final: true, Err: errBodyNotBuffered}
 	}
 	x := newExchange()
 	defer x.release()
 	x.begin(p, req)
-	stage, err := x.attemptAny()
+	stage, err := x.forward()
 	if err == nil {
 		return nil
 	}
 	e := &AttemptError{Stage: stage, Err: err, Final: req.bodyLost || isMalformedResponse(err), Repeated: x.repeated}
-	if stage == Rejected {
+	if stage == StageRejected {
 		e.Response = x.w.(*Response)
 	}
 	return e
@@ -324,7 +324,7 @@ func (req *Request) SendTo(p *Proxy) error {
 
 // Close releases the buffer.
 func (req *Request) Close() {
-	req.shared.finish()
+	req.shared.interruptClientRead()
 	req.releaseBuffer()
 }
 
@@ -340,7 +340,7 @@ func (req *Request) growBuffer(size int) error {
 	if size <= cap(req.buffered) {
 		return nil
 	}
-	if err := req.reportBuffer(size - cap(req.buffered)); err != nil {
+	if err := req.reportBufferChange(size - cap(req.buffered)); err != nil {
 		return err
 	}
 	if req.buffered == nil && size <= firstReadSize {
@@ -356,7 +356,7 @@ func (req *Request) growBuffer(size int) error {
 	return nil
 }
 
-func (req *Request) reportBuffer(delta int) error {
+func (req *Request) reportBufferChange(delta int) error {
 	if req.OnBuffer != nil && delta != 0 {
 		if err := req.OnBuffer(delta); err != nil {
 			return err
@@ -369,7 +369,7 @@ func (req *Request) reportBuffer(delta int) error {
 func (req *Request) releaseBuffer() {
 	if req.buffered != nil {
 		req.buffered = nil
-		_ = req.reportBuffer(-req.reported)
+		_ = req.reportBufferChange(-req.reported)
 	}
 }
 
@@ -424,7 +424,7 @@ func (b *bodyReader) Read(p []byte) (int, error) {
 	n, err := body.Read(p)
 	b.off += n
 	if b.off > maxInlineBody {
-		err = cmp.Or(req.reserve(cmp.Or(max(req.length, 0), MaxTransferBufferSize)), err)
+		err = cmp.Or(req.reserveTransfer(cmp.Or(max(req.length, 0), MaxTransferBufferSize)), err)
 	}
 	req.bufferUpload(p[:n])
 	req.bodyRead = err == io.EOF

@@ -47,7 +47,7 @@ func testBodyIsSentAgain(t *testing.T, n int, chunked, watchdog bool) {
 	g := newGateway(t, func(req *Request) error {
 		req.Watchdog = watchdog
 		req.OnBuffer = func(n int) error { buffered += n; return nil }
-		attempt := wantAttempt(t, name, req.SendTo(first), Sent, ErrBadResponse)
+		attempt := wantAttempt(t, name, req.SendTo(first), StageSent, ErrBadResponse)
 		if attempt.Final != (n > DefaultMaxBuffered) {
 			t.Errorf("%s: final=%v", name, attempt.Final)
 		}
@@ -55,7 +55,7 @@ func testBodyIsSentAgain(t *testing.T, n int, chunked, watchdog bool) {
 			t.Errorf("%s: %d bytes were reported to OnBuffer", name, buffered)
 		}
 		if attempt.Final {
-			wantAttempt(t, name, req.SendTo(second), ClientFailed, errBodyNotBuffered)
+			wantAttempt(t, name, req.SendTo(second), StageClientFailed, errBodyNotBuffered)
 			return attempt
 		}
 		return req.SendTo(second)
@@ -96,7 +96,7 @@ func TestLongBodyWaitsForAdmission(t *testing.T) {
 			g := newGateway(t, func(req *Request) error {
 				req.AcceptResponse, req.Watchdog = notRejected, true
 				req.OnBuffer = func(n int) error { buffered += n; return nil }
-				wantAttempt(t, "full", req.SendTo(full), Rejected, nil)
+				wantAttempt(t, "full", req.SendTo(full), StageRejected, nil)
 				if buffered != 0 || received.Load() != 0 {
 					t.Errorf("%d bytes buffered, %d received", buffered, received.Load())
 				}
@@ -222,7 +222,7 @@ func TestUploadWithoutBuffer(t *testing.T) {
 	})
 	const chunked = "POST / HTTP/1.1\r\nHost: h\r\nTransfer-Encoding: chunked\r\n\r\n5\r\nhello\r\n0\r\n\r\n"
 	send(t, g.Server, chunked)
-	if attempt := wantAttempt(t, "breaks", g.wait(t), Sent, nil); !attempt.Final {
+	if attempt := wantAttempt(t, "breaks", g.wait(t), StageSent, nil); !attempt.Final {
 		t.Error("the request could be sent again without its body")
 	}
 	upstream = works

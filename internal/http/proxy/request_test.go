@@ -24,28 +24,28 @@ func TestStages(t *testing.T) {
 	sends := func(response string) string { return rawUpstream(t, respondOnce(response)) }
 	for _, c := range []struct {
 		name, upstream string
-		stage          Stage
+		stage          FailureStage
 		cause          error
 		final          bool
 	}{
-		{"refuses connections", unusedURL(t), NotSent, ErrUnreachable, false},
-		{"closed after reading", sends(""), Sent, ErrBadResponse, false},
-		{"half a head", sends("HTTP/1.1 200 OK\r\nContent-"), Sent, ErrBadResponse, false},
-		{"an interim response only", sends("HTTP/1.1 100 Continue\r\n\r\n"), Sent, ErrBadResponse, false},
-		{"not HTTP", sends("SSH-2.0-x\r\n\r\n"), Sent, ErrBadResponse, true},
-		{"ambiguous", sends("HTTP/1.1 200 OK\r\nContent-Length: 1\r\nContent-Length: 2\r\n\r\nok"), Sent, ErrBadResponse, true},
-		{"interrupted in the body", sends("HTTP/1.1 200 OK\r\nContent-Length: 5\r\n\r\nok"), Responding, ErrBadResponse, false},
-		{"interrupted after the head", sends("HTTP/1.1 200 OK\r\nContent-Length: 5\r\n\r\n"), Responding, ErrBadResponse, false},
-		{"interrupted in a chunk", sends("HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n5\r\nok"), Responding, ErrBadResponse, false},
+		{"refuses connections", unusedURL(t), StageNotSent, ErrUnreachable, false},
+		{"closed after reading", sends(""), StageSent, ErrBadResponse, false},
+		{"half a head", sends("HTTP/1.1 200 OK\r\nContent-"), StageSent, ErrBadResponse, false},
+		{"an interim response only", sends("HTTP/1.1 100 Continue\r\n\r\n"), StageSent, ErrBadResponse, false},
+		{"not HTTP", sends("SSH-2.0-x\r\n\r\n"), StageSent, ErrBadResponse, true},
+		{"ambiguous", sends("HTTP/1.1 200 OK\r\nContent-Length: 1\r\nContent-Length: 2\r\n\r\nok"), StageSent, ErrBadResponse, true},
+		{"interrupted in the body", sends("HTTP/1.1 200 OK\r\nContent-Length: 5\r\n\r\nok"), StageResponding, ErrBadResponse, false},
+		{"interrupted after the head", sends("HTTP/1.1 200 OK\r\nContent-Length: 5\r\n\r\n"), StageResponding, ErrBadResponse, false},
+		{"interrupted in a chunk", sends("HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n5\r\nok"), StageResponding, ErrBadResponse, false},
 	} {
 		g := newGateway(t, sendTo(newProxy(t, c.upstream)))
 		for _, request := range []string{getX, postX} {
 			res, _, err := exchangeRaw(t, g.Server, request)
 			attempt := wantAttempt(t, c.name, g.wait(t), c.stage, c.cause)
-			if attempt.Final != c.final || attempt.NoLocalResources() || attempt.Response != nil {
+			if attempt.Final != c.final || attempt.IsLocalResourceExhaustion() || attempt.Response != nil {
 				t.Errorf("%s: %+v", c.name, attempt)
 			}
-			if (c.stage == Responding) == (err == nil) {
+			if (c.stage == StageResponding) == (err == nil) {
 				t.Errorf("%s: the client got %v, %v", c.name, status(res), err)
 			}
 		}
@@ -55,8 +55,8 @@ func TestStages(t *testing.T) {
 func TestNoLocalResources(t *testing.T) {
 	t.Parallel()
 	for cause, want := range map[error]bool{syscall.EMFILE: true, syscall.EADDRNOTAVAIL: true, syscall.ECONNREFUSED: false} {
-		e := &AttemptError{Stage: NotSent, Err: fmt.Errorf("%w: %w", ErrUnreachable, &net.OpError{Op: "dial", Err: cause})}
-		if got := e.NoLocalResources(); got != want {
+		e := &AttemptError{Stage: StageNotSent, Err: fmt.Errorf("%w: %w", ErrUnreachable, &net.OpError{Op: "dial", Err: cause})}
+		if got := e.IsLocalResourceExhaustion(); got != want {
 			t.Errorf("%v: %v, want %v", e, got, want)
 		}
 	}
@@ -83,14 +83,14 @@ func TestHeaderTimeout(t *testing.T) {
 				programtest.WithGrowingTimeout(t, func(d time.Duration) bool {
 					req.HeaderTimeout = d
 					err = req.SendTo(silent)
-					return !errors.As(err, &attempt) || attempt.Stage != NotSent
+					return !errors.As(err, &attempt) || attempt.Stage != StageNotSent
 				})
-				wantAttempt(t, "silent", err, Sent, context.DeadlineExceeded)
+				wantAttempt(t, "silent", err, StageSent, context.DeadlineExceeded)
 				programtest.WithGrowingTimeout(t, func(d time.Duration) bool {
 					req.HeaderTimeout = d
 					timeout.Store(int64(d))
 					err = req.SendTo(slow)
-					return !errors.As(err, &attempt) || attempt.Stage == Responding
+					return !errors.As(err, &attempt) || attempt.Stage == StageResponding
 				})
 				return err
 			})
@@ -149,7 +149,7 @@ func TestClientFailed(t *testing.T) {
 				conn.Close()
 			}
 			err := g.wait(t)
-			wantAttempt(t, c.name, err, ClientFailed, c.cause)
+			wantAttempt(t, c.name, err, StageClientFailed, c.cause)
 			var request *requestbody.Error
 			if c.status > 0 && (!errors.As(err, &request) || request.Status != c.status) {
 				t.Errorf("%v, want status %d", err, c.status)
@@ -171,7 +171,7 @@ func TestStageWhenClientDisconnects(t *testing.T) {
 	conn := send(t, g.Server, postX)
 	start <- ""
 	conn.Close()
-	wantAttempt(t, "before the response", g.wait(t), ClientFailed, context.Canceled)
+	wantAttempt(t, "before the response", g.wait(t), StageClientFailed, context.Canceled)
 
 	conn = send(t, g.Server, postX)
 	start <- "HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n2\r\nhe\r\n"
@@ -179,7 +179,7 @@ func TestStageWhenClientDisconnects(t *testing.T) {
 		t.Fatal(err)
 	}
 	conn.Close()
-	wantAttempt(t, "during the response", g.wait(t), Responding, context.Canceled)
+	wantAttempt(t, "during the response", g.wait(t), StageResponding, context.Canceled)
 }
 
 // rejection is the response of a fwatchdog whose queue is full.
@@ -221,7 +221,7 @@ func TestRejected(t *testing.T) {
 	g := newGateway(t, func(req *Request) error {
 		req.AcceptResponse, req.Watchdog = notRejected, true
 		for range 3 {
-			attempt := wantAttempt(t, "full", req.SendTo(full), Rejected, nil)
+			attempt := wantAttempt(t, "full", req.SendTo(full), StageRejected, nil)
 			resp := attempt.Response
 			if resp.Status != 503 || resp.Header().Get("Retry-After") != "7" || resp.Header().Get("X-Watchdog-Reject") != "queue" || string(resp.Body) != "full\n" || attempt.Final {
 				t.Errorf("%+v", resp)
@@ -232,7 +232,7 @@ func TestRejected(t *testing.T) {
 		}
 		if req.r.Header.Get("Give-Up") != "" {
 			req.ModifyResponse = func(status int, h http.Header) { h.Set("X-Modified", fmt.Sprint(status)) }
-			req.WriteResponse(wantAttempt(t, "full", req.SendTo(full), Rejected, nil).Response)
+			req.WriteResponse(wantAttempt(t, "full", req.SendTo(full), StageRejected, nil).Response)
 			return nil
 		}
 		return req.SendTo(free)
@@ -278,7 +278,7 @@ func TestLongRejectedResponse(t *testing.T) {
 				return req.SendTo(p)
 			})
 			send(t, g.Server, getX)
-			if resp := wantAttempt(t, name, g.wait(t), Rejected, nil).Response; len(resp.Body) == 0 || len(resp.Body) > maxRejectedBody {
+			if resp := wantAttempt(t, name, g.wait(t), StageRejected, nil).Response; len(resp.Body) == 0 || len(resp.Body) > maxRejectedBody {
 				t.Errorf("a body of %d bytes", len(resp.Body))
 			}
 			if !p.pool.empty() {
@@ -333,7 +333,7 @@ func TestPathAndHeader(t *testing.T) {
 	}))
 	g := newGateway(t, func(req *Request) error {
 		req.Path = "/x%2Fy?z=1&;"
-		req.Header = Fields{{"X-Forwarded-For", "1.2.3.4"}, {"X-Removed", ""}, {"X-Two", "a"}, {"Content-Length", "9"},
+		req.Header = HeaderOverrides{{"X-Forwarded-For", "1.2.3.4"}, {"X-Removed", ""}, {"X-Two", "a"}, {"Content-Length", "9"},
 			{"Transfer-Encoding", "chunked"}, {"Host", "evil"}, {"Expect", "100-continue"}}
 		req.Header.Set("X-Two", "b")
 		return req.SendTo(p)

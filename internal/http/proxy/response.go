@@ -13,9 +13,9 @@ import (
 	"github.com/weir-run/weir/internal/http/socket"
 )
 
-// writeInterim forwards a 1xx response, unless the client uses HTTP/1.0, which does
+// writeInterimResponse forwards a 1xx response, unless the client uses HTTP/1.0, which does
 // not have them. 100 Continue is not forwarded, because the server sends it itself.
-func (x *exchange) writeInterim() {
+func (x *exchange) writeInterimResponse() {
 	if x.head.status == http.StatusContinue || !x.r.ProtoAtLeast(1, 1) {
 		return
 	}
@@ -36,7 +36,7 @@ func (x *exchange) writeResponse() error {
 		x.modifyHeader(h)
 	}
 	if x.head.eventStream {
-		x.beginLongLived()
+		x.reportLongLived()
 		if x.stopWatching == nil {
 			x.watchClient()
 		}
@@ -124,7 +124,7 @@ type resetWatcher struct {
 	control *http.ResponseController // nil after the exchange
 }
 
-// Disconnected implements socket.Watcher.
+// Disconnected implements socket.DisconnectWatcher.
 func (w *resetWatcher) Disconnected() {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -143,20 +143,20 @@ func (x *exchange) watchUpstream() {
 	if x.watcher == nil && !x.awaitsWait {
 		x.awaitsWait = httpserver.OnWriteWait(x.w, x)
 		if !x.awaitsWait {
-			x.WriteWaits()
+			x.OnWriteBlocked()
 		}
 	}
 }
 
-// WriteWaits implements httpserver.WriteWaitListener. Until then, the next read notices a reset.
-func (x *exchange) WriteWaits() {
+// OnWriteBlocked implements httpserver.WriteWaitListener. Until then, the next read notices a reset.
+func (x *exchange) OnWriteBlocked() {
 	if x.watcher == nil {
 		x.watcher = &resetWatcher{control: http.NewResponseController(x.w)}
-		x.conn.Watch(x.watcher, true)
+		x.conn.WatchDisconnect(x.watcher, true)
 		if x.head.length >= 0 {
 			return
 		}
-		x.transferErr = x.request.reserve(MaxTransferBufferSize)
+		x.transferErr = x.request.reserveTransfer(MaxTransferBufferSize)
 		if x.transferErr != nil {
 			x.conn.abort()
 			x.watcher.Disconnected()
@@ -170,7 +170,7 @@ func (x *exchange) unwatchUpstream() {
 		httpserver.OnWriteWait(x.w, nil)
 	}
 	if w := x.watcher; w != nil {
-		x.conn.Unwatch(w)
+		x.conn.UnwatchDisconnect(w)
 		w.mu.Lock()
 		w.control = nil
 		w.mu.Unlock()

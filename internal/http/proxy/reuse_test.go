@@ -331,7 +331,7 @@ func TestRetryAfterReset(t *testing.T) {
 		g := newGateway(t, sendTo(p))
 		send(t, g.Server, c.request)
 		if err := g.wait(t); c.served == 0 {
-			wantAttempt(t, c.request, err, Sent, ErrBadResponse)
+			wantAttempt(t, c.request, err, StageSent, ErrBadResponse)
 		} else if err != nil {
 			t.Errorf("%q: %v", c.request, err)
 		}
@@ -349,12 +349,12 @@ func TestUpstreamGoneAtRetry(t *testing.T) {
 			method   string
 			received bool
 			cause    error
-			stage    Stage
+			stage    FailureStage
 		}{
-			{"GET", false, ErrUnreachable, NotSent},
-			{"GET", true, ErrBadResponse, Sent},
-			{"DELETE", false, ErrUnreachable, NotSent},
-			{"DELETE", true, ErrBadResponse, Sent},
+			{"GET", false, ErrUnreachable, StageNotSent},
+			{"GET", true, ErrBadResponse, StageSent},
+			{"DELETE", false, ErrUnreachable, StageNotSent},
+			{"DELETE", true, ErrBadResponse, StageSent},
 		} {
 			l := programtest.Listen(t)
 			f := newProxyServer(t, via, newProxy(t, "http://"+l.Addr().String()))
@@ -428,7 +428,7 @@ func TestServerWithShortIdleTimeout(t *testing.T) {
 				}
 				if res.StatusCode != 200 {
 					sent.Add(1)
-					if !strings.HasPrefix(body, Sent.String()) {
+					if !strings.HasPrefix(body, StageSent.String()) {
 						t.Errorf("request %s: %s", id, body)
 					}
 				}

@@ -17,27 +17,27 @@ import (
 // Other servers stop reading the connection, so that the next request hangs.
 //
 // A proxy cannot see what a handler has read: the kernel acknowledges the body, not the
-// handler. The server is therefore recognized by its response to identifyRequest; see
+// handler. The server is therefore recognized by its response to serverProbeRequest; see
 // knownServers. The headers of ordinary responses can only speak against a server, because a
 // handler that forwards the response of another server also forwards Server and Keep-Alive.
 // A request without Host is no alternative, because some servers call a handler for it.
 
 const (
-	// identifyAfterConns is the number of new connections, without a pause, after which the server
+	// connsBeforeServerProbe is the number of new connections, without a pause, after which the server
 	// is identified. Reuse saves little if there are fewer requests.
-	identifyAfterConns = 8
-	// Most servers log identifyRequest. After it was sent identifyBurst times within
-	// identifyPeriod, reidentifyAfterConns replaces identifyAfterConns.
-	identifyBurst        = 3
-	identifyPeriod       = time.Minute
-	reidentifyAfterConns = 128
-	identifyTimeout      = time.Second
+	connsBeforeServerProbe = 8
+	// Most servers log serverProbeRequest. After it was sent serverProbeBurst times within
+	// serverProbeBurstWindow, connsBeforeThrottledProbe replaces connsBeforeServerProbe.
+	serverProbeBurst          = 3
+	serverProbeBurstWindow    = time.Minute
+	connsBeforeThrottledProbe = 128
+	serverProbeTimeout        = time.Second
 	// unknownServerBackoff is how long a server that was not recognized is not asked again.
 	unknownServerBackoff = 10 * time.Minute
 	// busyServerBackoff is the same for one that has not responded, and may only be busy.
 	busyServerBackoff = 10 * time.Second
-	// fragmentPause is the time between knownServer.fragments.
-	fragmentPause = 2 * time.Millisecond
+	// probeFragmentDelay is the time between knownServer.fragments.
+	probeFragmentDelay = 2 * time.Millisecond
 	// keepAliveCheckTime is how long the first connection to a recognized server must stay open.
 	keepAliveCheckTime = 10 * time.Millisecond
 	// closeDetectionDelay is how long an unsteady server may take to close a connection after a response.
@@ -50,12 +50,12 @@ const (
 	maxIgnoredExpects = 2
 )
 
-// identifyRequest is no valid request line, so a server rejects it before any handler is
+// serverProbeRequest is no valid request line, so a server rejects it before any handler is
 // called. The space makes h11 do so without waiting for the rest of the head.
-const identifyRequest = " weir identifies this server\r\n"
+const serverProbeRequest = " weir identifies this server\r\n"
 
-// identifyRequestTail completes the head with an invalid header, because waitress 2 accepts any request line.
-const identifyRequestTail = "invalid header\r\n\r\n"
+// serverProbeRequestTail completes the head with an invalid header, because waitress 2 accepts any request line.
+const serverProbeRequestTail = "invalid header\r\n\r\n"
 
 // serverSignature is what the ordinary responses of a server have in common.
 type serverSignature struct {
@@ -82,7 +82,7 @@ type serverInfo struct {
 	silent atomic.Int32
 
 	mu          sync.Mutex
-	opened      int       // new connections since the last pause or identifyRequest
+	opened      int       // new connections since the last pause or serverProbeRequest
 	lastOpened  time.Time // the end of the response on the last of them
 	asking      bool      // identify is running
 	asked       int       // how often it was started since periodStart
@@ -98,24 +98,24 @@ type serverIdentity struct {
 	signature serverSignature
 }
 
-// known returns the identity of the server, or nil.
-func (s *serverInfo) known() *serverIdentity {
+// currentIdentity returns the identity of the server, or nil.
+func (s *serverInfo) currentIdentity() *serverIdentity {
 	if id := s.identity.Load(); id != nil && id.epoch == s.epoch.Load() {
 		return id
 	}
 	return nil
 }
 
-// forget is called when the server has closed a connection without announcing it, and
+// invalidateIdentity is called when the server has closed a connection without announcing it, and
 // when no connection is left that shows that the server is still the same.
-func (s *serverInfo) forget() {
+func (s *serverInfo) invalidateIdentity() {
 	s.epoch.Add(1)
 	s.keepsAlive.Store(false)
 }
 
 // markUnreachable is called when the server does not accept a connection.
 func (s *serverInfo) markUnreachable() {
-	s.forget()
+	s.invalidateIdentity()
 	s.silent.Store(0)
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -133,7 +133,7 @@ func (s *serverInfo) suspendIdentification(sig serverSignature, d time.Duration)
 // nginx closes it after 1,000 requests. The server counts as the same if the next connection
 // follows immediately (connected) and has the same signature (responded).
 func (s *serverInfo) markSeen() {
-	if s.known() != nil {
+	if s.currentIdentity() != nil {
 		now := time.Now()
 		s.lastSeen.Store(&now)
 	}
@@ -142,33 +142,33 @@ func (s *serverInfo) markSeen() {
 // countConnection is called for each new connection.
 func (s *serverInfo) countConnection() {
 	if last := s.lastSeen.Load(); last != nil && time.Since(*last) > defaultIdleTimeout && s.lastSeen.CompareAndSwap(last, nil) {
-		s.forget()
+		s.invalidateIdentity()
 	}
 }
 
-// readsBodies reports whether a connection can be reused after a request with a body of
+// allowsReuseAfterBody reports whether a connection can be reused after a request with a body of
 // that length. -1 is an unknown length.
-func (s *serverInfo) readsBodies(length int64) bool {
-	id := s.known()
-	return id != nil && (id.maxBody == anyLength || length <= id.maxBody && (length >= 0 || id.shortChunked))
+func (s *serverInfo) allowsReuseAfterBody(length int64) bool {
+	id := s.currentIdentity()
+	return id != nil && (id.maxBody == unlimitedBodyLength || length <= id.maxBody && (length >= 0 || id.shortChunked))
 }
 
 // hasLongKeepAlive reports whether idle connections are kept for longKeepAliveIdleTimeout.
 func (s *serverInfo) hasLongKeepAlive() bool {
-	id := s.known()
+	id := s.currentIdentity()
 	return id != nil && id.patient
 }
 
 func (s *serverInfo) ignoresExpect() bool { return s.silent.Load() >= maxIgnoredExpects }
 
-// responded is called after the response on a connection that is new or not reused. It notices a
+// updateServerIdentity is called after the response on a connection that is new or not reused. It notices a
 // replaced server, and has an unknown one identified if that can save connections.
-func (x *exchange) responded() {
+func (x *exchange) updateServerIdentity() {
 	s := &x.proxy.server
 	sig := serverSignature{name: x.head.Get("Server"), dated: x.head.Get("Date") != ""}
-	if id := s.known(); id != nil {
+	if id := s.currentIdentity(); id != nil {
 		if id.signature != sig {
-			s.forget()
+			s.invalidateIdentity()
 		}
 		return
 	}
@@ -178,7 +178,7 @@ func (x *exchange) responded() {
 	}
 	if s.shouldIdentify(sig, x.start, time.Now()) {
 		sig.name = strings.Clone(sig.name)
-		go x.proxy.identify(sig)
+		go x.proxy.identifyServer(sig)
 	}
 }
 
@@ -195,10 +195,10 @@ func (s *serverInfo) shouldIdentify(sig serverSignature, start, end time.Time) b
 	}
 	s.opened++
 	s.lastOpened = end
-	if end.Sub(s.periodStart) > identifyPeriod {
+	if end.Sub(s.periodStart) > serverProbeBurstWindow {
 		s.asked, s.periodStart = 0, end
 	}
-	if s.opened < identifyAfterConns || s.asked >= identifyBurst && s.opened < reidentifyAfterConns {
+	if s.opened < connsBeforeServerProbe || s.asked >= serverProbeBurst && s.opened < connsBeforeThrottledProbe {
 		return false
 	}
 	s.opened, s.asking = 0, true
@@ -209,41 +209,41 @@ func (s *serverInfo) shouldIdentify(sig serverSignature, start, end time.Time) b
 // closesEarly returns that property of the server. It asks only once, so the answer is too weak for sharing
 // a connection between clients.
 func (p *Proxy) closesEarly(ctx context.Context) bool {
-	if id := p.server.known(); id != nil {
+	if id := p.server.currentIdentity(); id != nil {
 		return id.closesEarly
 	}
 	return p.protocols.closesEarly.run(ctx, func() protocolSupport {
-		switch known, err := p.recognize(false); {
+		switch known, err := p.probeServerType(false); {
 		case known != nil && known.closesEarly:
-			return supported
+			return protocolSupported
 		case errors.Is(err, ErrUnreachable):
 			return supportUnknown
 		}
-		return unsupported
-	}) == supported
+		return protocolUnsupported
+	}) == protocolSupported
 }
 
-// recognize sends identifyRequest on a connection of its own. dated is that of the server's signature.
-func (p *Proxy) recognize(dated bool) (*knownServer, error) {
+// probeServerType sends serverProbeRequest on a connection of its own. dated is that of the server's signature.
+func (p *Proxy) probeServerType(dated bool) (*knownServer, error) {
 	// waitress parses only complete heads. A server that is written by hand might call its
 	// handler for one, so it gets the end of the connection instead.
-	request := identifyRequest
+	request := serverProbeRequest
 	if dated {
-		request += identifyRequestTail
+		request += serverProbeRequestTail
 	}
 	response, err := p.sendRawRequest(!dated, request)
-	known := recognize(response)
+	known := matchKnownServer(response)
 	if known != nil && known.fragments != nil {
 		response, err = p.sendRawRequest(false, known.fragments...)
-		if recognize(response) != known {
+		if matchKnownServer(response) != known {
 			return nil, err
 		}
 	}
 	return known, err
 }
 
-// identify stores what recognize finds.
-func (p *Proxy) identify(sig serverSignature) {
+// identifyServer stores what recognize finds.
+func (p *Proxy) identifyServer(sig serverSignature) {
 	s := &p.server
 	defer func() {
 		s.mu.Lock()
@@ -252,7 +252,7 @@ func (p *Proxy) identify(sig serverSignature) {
 	}()
 	s.lastSeen.Store(nil) // nothing is known that it could put in doubt
 	epoch := s.epoch.Load()
-	known, err := p.recognize(sig.dated)
+	known, err := p.probeServerType(sig.dated)
 	if known != nil {
 		s.unsteady.Store(known.unsteady)
 		s.identity.Store(&serverIdentity{known, epoch, sig})
@@ -264,8 +264,8 @@ func (p *Proxy) identify(sig serverSignature) {
 	}
 }
 
-// Identifying reports whether p is asking the server what it is, on connections of its own.
-func (p *Proxy) Identifying() bool {
+// IsIdentifyingServer reports whether p is asking the server what it is, on connections of its own.
+func (p *Proxy) IsIdentifyingServer() bool {
 	p.server.mu.Lock()
 	defer p.server.mu.Unlock()
 	return p.server.asking
@@ -274,14 +274,14 @@ func (p *Proxy) Identifying() bool {
 // sendRawRequest sends the parts of a request on a new connection, and returns the response. That is empty
 // if it begins before the last part. The error says why there was none.
 func (p *Proxy) sendRawRequest(closeWrite bool, parts ...string) (string, error) {
-	deadline := time.Now().Add(identifyTimeout)
+	deadline := time.Now().Add(serverProbeTimeout)
 	c, err := p.dial(context.Background(), deadline)
 	if err != nil {
 		return "", err
 	}
 	defer c.Close()
 	for i, part := range parts {
-		if i > 0 && !c.staysIdleFor(fragmentPause) {
+		if i > 0 && !c.staysIdleFor(probeFragmentDelay) {
 			return "", nil
 		}
 		c.SetDeadline(deadline)
@@ -304,11 +304,11 @@ func (c *conn) staysIdleFor(d time.Duration) bool {
 	return isTimeout(err)
 }
 
-// staysOpen reports whether a recognized server keeps the connection open after this response.
+// serverKeepsConnOpen reports whether a recognized server keeps the connection open after this response.
 // With an idle timeout of 0, some close it without announcing it.
-func (x *exchange) staysOpen(c *conn) bool {
+func (x *exchange) serverKeepsConnOpen(c *conn) bool {
 	s := &x.proxy.server
-	id := s.known()
+	id := s.currentIdentity()
 	if id != nil && id.closesAfterError && x.head.status == http.StatusInternalServerError {
 		s.markSeen()
 		return false
@@ -317,7 +317,7 @@ func (x *exchange) staysOpen(c *conn) bool {
 		return true
 	}
 	if !c.staysIdleFor(keepAliveCheckTime) {
-		s.forget()
+		s.invalidateIdentity()
 		s.suspendIdentification(id.signature, unknownServerBackoff)
 		return false
 	}

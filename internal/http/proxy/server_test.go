@@ -25,7 +25,7 @@ func (p *Proxy) assumeGo() {
 	p.server.keepsAlive.Store(true)
 }
 
-func (p *Proxy) identified() bool { return p.server.readsBodies(1) }
+func (p *Proxy) identified() bool { return p.server.allowsReuseAfterBody(1) }
 
 // ignoreBodies responds to each request with its path and does not read its body, which it
 // then parses as the next request, like Python's http.server.
@@ -156,7 +156,7 @@ s.serve_forever()`, false},
 			sent := 0
 			for range 3 {
 				checkPaths(t, f, 40)
-				f.p.identify(serverSignature{dated: c.known})
+				f.p.identifyServer(serverSignature{dated: c.known})
 				sent += 40
 			}
 			if f.p.identified() != c.known {
@@ -184,7 +184,7 @@ s.set_inheritable(True)
 print(s.getsockname()[1], flush=True)
 os.execlp('gunicorn', 'gunicorn', '--log-level', 'error', '--threads', '4', '-b', 'fd://%d' % s.fileno(), 'wsgiref.simple_server:demo_app')`))
 	programtest.Eventually(t, "gunicorn is identified", func() bool {
-		p.identify(serverSignature{dated: true})
+		p.identifyServer(serverSignature{dated: true})
 		return p.identified()
 	})
 }
@@ -423,19 +423,19 @@ func TestKnownServerWithoutKeepAlive(t *testing.T) {
 	programtest.Eventually(t, "the connection is closed", c.Readable)
 	p.assumeGo()
 	p.server.keepsAlive.Store(false)
-	if x := (&exchange{proxy: p}); x.staysOpen(c) || p.server.keepsAlive.Load() || p.identified() {
+	if x := (&exchange{proxy: p}); x.serverKeepsConnOpen(c) || p.server.keepsAlive.Load() || p.identified() {
 		t.Error("the server is still trusted")
 	}
-	for range identifyAfterConns {
+	for range connsBeforeServerProbe {
 		if now := time.Now(); p.server.shouldIdentify(serverSignature{}, now, now) {
 			t.Error("the server is identified again")
 		}
 	}
 }
 
-// Rare requests cause no identifyRequest, and a server that is forgotten all the time gets few.
+// Rare requests cause no serverProbeRequest, and a server that is forgotten all the time gets few.
 func TestIdentifyIsRare(t *testing.T) {
-	for gap, want := range map[time.Duration]int{time.Second: 0, time.Millisecond: identifyBurst + 7} {
+	for gap, want := range map[time.Duration]int{time.Second: 0, time.Millisecond: serverProbeBurst + 7} {
 		var s serverInfo
 		now, asked := time.Now(), 0
 		for range 1000 {
@@ -455,8 +455,8 @@ func FuzzMatches(f *testing.F) {
 	f.Add("*aa*a", "aa")
 	f.Fuzz(func(t *testing.T, pattern, s string) {
 		re, err := regexp.Compile(`(?s)^` + strings.ReplaceAll(regexp.QuoteMeta(pattern), `\*`, `.*`) + `$`)
-		if err == nil && utf8.ValidString(s) && matches(pattern, s) != re.MatchString(s) {
-			t.Errorf("matches(%q, %q) = %v", pattern, s, matches(pattern, s))
+		if err == nil && utf8.ValidString(s) && matchesWildcard(pattern, s) != re.MatchString(s) {
+			t.Errorf("matches(%q, %q) = %v", pattern, s, matchesWildcard(pattern, s))
 		}
 	})
 }

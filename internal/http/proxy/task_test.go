@@ -21,7 +21,7 @@ func TestDeadlineAfterGoroutine(t *testing.T) {
 	p.addIdle(t).setCoarseDeadline(time.Now(), time.Second, time.Time{})
 	result := make(chan error, 1)
 	front := httpservertest.Start(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		result <- p.Serve(w, r, time.Now().Add(3*maxWatchDelay), time.Time{})
+		result <- p.Serve(w, r, time.Now().Add(3*maxClientWatchDelay), time.Time{})
 	}))
 	defer front.Close()
 	client := http.Client{Timeout: programtest.WaitTimeout, Transport: &http.Transport{DisableKeepAlives: true}}

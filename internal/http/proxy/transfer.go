@@ -12,31 +12,31 @@ const (
 	slowWriteThreshold = 100 * time.Millisecond
 )
 
-// transferError is an error of Request.OnTransfer.
-type transferError struct{ error }
+// transferHookError is an error of Request.OnTransfer.
+type transferHookError struct{ error }
 
-func (e transferError) Unwrap() error { return e.error }
+func (e transferHookError) Unwrap() error { return e.error }
 
-func isTransferError(err error) bool {
-	_, ok := errors.AsType[transferError](err)
+func isTransferHookError(err error) bool {
+	_, ok := errors.AsType[transferHookError](err)
 	return ok
 }
 
-// reserve calls OnTransfer for a body of that length, unless it is short.
-func (req *Request) reserve(length int64) error {
+// reserveTransfer calls OnTransfer for a body of that length, unless it is short.
+func (req *Request) reserveTransfer(length int64) error {
 	if req.OnTransfer == nil || length <= maxInlineBody {
 		return nil
 	}
 	if err := req.OnTransfer(min(length, MaxTransferBufferSize)); err != nil {
-		return transferError{err}
+		return transferHookError{err}
 	}
 	return nil
 }
 
-// reserveResponse is reserve for the response whose head has arrived.
-func (x *exchange) reserveResponse(length int64) error {
+// reserveResponseTransfer is reserve for the response whose head has arrived.
+func (x *exchange) reserveResponseTransfer(length int64) error {
 	if x.head.hasNoBody(x.r.Method) {
 		return nil
 	}
-	return x.request.reserve(length)
+	return x.request.reserveTransfer(length)
 }

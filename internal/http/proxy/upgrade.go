@@ -21,16 +21,16 @@ type tunnel struct {
 
 // TrafficObserver is told what the two sides of a tunnel or an event stream do, before the other side can know.
 type TrafficObserver interface {
-	Sent(byClient bool)
-	// Closed means that this side sends nothing more.
-	Closed(byClient bool)
+	RecordData(byClient bool)
+	// RecordHalfClose means that this side sends nothing more.
+	RecordHalfClose(byClient bool)
 }
 
 // IsUpgrade reports whether the upstream may make a tunnel of r.
 func IsUpgrade(r *http.Request) bool { return upgradeProtocols(r) != "" }
 
-// beginLongLived calls Request.OnLongLived.
-func (x *exchange) beginLongLived() {
+// reportLongLived calls Request.OnLongLived.
+func (x *exchange) reportLongLived() {
 	if x.request.OnLongLived != nil {
 		x.traffic = x.request.OnLongLived()
 	}
@@ -51,7 +51,7 @@ func (x *exchange) runTunnel() error {
 	defer client.Close()
 	client.SetDeadline(time.Time{})
 	x.conn.SetDeadline(time.Time{})
-	x.beginLongLived()
+	x.reportLongLived()
 	t := &tunnel{client, x.conn.Detach(), x.traffic}
 	defer t.upstream.Close()
 	if !x.proxy.tunnels.add(t) {
@@ -64,7 +64,7 @@ func (x *exchange) runTunnel() error {
 	io.ReadFull(rw.Reader, toUpstream)
 	x.in.reset() // releases the buffers, because a tunnel may stay open for days
 	if t.traffic != nil {
-		t.traffic.Sent(len(toUpstream) > 0)
+		t.traffic.RecordData(len(toUpstream) > 0)
 	}
 	if _, err := client.Write(toClient); err != nil {
 		return nil
@@ -134,7 +134,7 @@ func (t *tunnel) copyData(dst, src net.Conn) error {
 		n, err := src.Read(buf)
 		if n > 0 {
 			if t.traffic != nil {
-				t.traffic.Sent(src == t.client)
+				t.traffic.RecordData(src == t.client)
 			}
 			if _, err := dst.Write(buf[:n]); err != nil {
 				return err
@@ -143,7 +143,7 @@ func (t *tunnel) copyData(dst, src net.Conn) error {
 		switch {
 		case err == io.EOF:
 			if t.traffic != nil {
-				t.traffic.Closed(src == t.client)
+				t.traffic.RecordHalfClose(src == t.client)
 			}
 			return nil
 		case err != nil:

@@ -119,7 +119,7 @@ func (u *upload) writeEnd() error {
 	if u.length < 0 {
 		end, ok := appendTrailers([]byte("0\r\n"), u.r.Trailer)
 		if !ok {
-			return errTrailer
+			return errMalformedTrailer
 		}
 		if _, err := u.c.Write(end); err != nil {
 			return nil
@@ -136,7 +136,7 @@ func (x *exchange) finishUpload(err error) error {
 	if u == nil {
 		return err
 	}
-	x.task.WillBlock()
+	x.task.MarkBlocking()
 	if err == nil {
 		x.awaitUploadEnd(u.done, u.moves.Load)
 	} else {

@@ -79,7 +79,7 @@ func sendToFirst(req *Request, pods ...*pod) (err error) {
 	for _, p := range pods {
 		err = req.SendTo(p.Proxy)
 		var attempt *AttemptError
-		if !errors.As(err, &attempt) || attempt.Stage != Rejected && attempt.Stage != NotSent {
+		if !errors.As(err, &attempt) || attempt.Stage != StageRejected && attempt.Stage != StageNotSent {
 			return err
 		}
 	}
@@ -146,7 +146,7 @@ func TestWatchdogRejects(t *testing.T) {
 			}
 			// If no other pod is left, the rejected response can be forwarded.
 			g := newGateway(t, func(req *Request) error {
-				resp := wantAttempt(t, "full", sendToFirst(req, full), Rejected, nil).Response
+				resp := wantAttempt(t, "full", sendToFirst(req, full), StageRejected, nil).Response
 				if h := resp.Header(); h.Get(contract.HeaderReject) != c.reason || h.Get("Retry-After") == "" || len(resp.Body) == 0 {
 					t.Errorf("rejected with %v %q, want %s", h, resp.Body, c.reason)
 				}
@@ -258,11 +258,11 @@ func TestWatchdogKilled(t *testing.T) {
 				return nil
 			case !errors.As(err, &attempt):
 				return err
-			case attempt.Stage == Sent && errors.Is(err, ErrBadResponse):
+			case attempt.Stage == StageSent && errors.Is(err, ErrBadResponse):
 				sent.Add(1)
-			case attempt.Stage == Responding:
+			case attempt.Stage == StageResponding:
 				return err
-			case attempt.Stage == NotSent:
+			case attempt.Stage == StageNotSent:
 				notSent.Add(1)
 				notSentIDs.Store(id, true)
 			default:

@@ -22,7 +22,7 @@ var copyBuffers = sync.Pool{New: func() any { return new([maxHeapBodySize]byte) 
 //
 // A Buffer must be closed. Only Read and Close may be called concurrently.
 type Buffer struct {
-	memory   *Memory
+	memory   *Allocator
 	expected int64 // length of the body, if that is positive
 	size     int64 // bytes written
 
@@ -34,10 +34,10 @@ type Buffer struct {
 }
 
 // NewBuffer returns an empty Buffer, which first uses the capacity of space. That may be nil.
-func (m *Memory) NewBuffer(space []byte) *Buffer { return &Buffer{memory: m, head: space[:0]} }
+func (m *Allocator) NewBuffer(space []byte) *Buffer { return &Buffer{memory: m, head: space[:0]} }
 
-// Detach ends the use of the space that NewBuffer was given.
-func (b *Buffer) Detach() { b.head = bytes.Clone(b.head) }
+// DetachInitialSpace ends the use of the space that NewBuffer was given.
+func (b *Buffer) DetachInitialSpace() { b.head = bytes.Clone(b.head) }
 
 // Size returns the number of bytes that were written.
 func (b *Buffer) Size() int64 { return b.size }
@@ -47,12 +47,12 @@ func (b *Buffer) HeapContent() (content []byte, ok bool) { return b.head, len(b.
 
 // Fill appends the bytes of one call of read. The error is that of read, or a *MemoryError, which empties b.
 func (b *Buffer) Fill(read func([]byte) (int, error)) (int, error) {
-	if last := *b.last(); len(last) == cap(last) {
+	if last := *b.lastBlock(); len(last) == cap(last) {
 		if err := b.grow(); err != nil {
 			return 0, err
 		}
 	}
-	last := b.last()
+	last := b.lastBlock()
 	n, err := read((*last)[len(*last):cap(*last)])
 	n = max(n, 0)
 	*last = (*last)[:len(*last)+n]
@@ -60,7 +60,7 @@ func (b *Buffer) Fill(read func([]byte) (int, error)) (int, error) {
 	return n, err
 }
 
-func (b *Buffer) last() *[]byte {
+func (b *Buffer) lastBlock() *[]byte {
 	if len(b.blocks) == 0 {
 		return &b.head
 	}
@@ -73,13 +73,13 @@ func (b *Buffer) grow() error {
 		more = min(max(more, maxHeapBodySize), b.expected-b.size)
 	}
 	if len(b.blocks) > 0 {
-		evictFromRSS(*b.last())
+		evictFromRSS(*b.lastBlock())
 	} else if max(b.size+1, b.expected) <= maxHeapBodySize {
 		b.head = slices.Grow(b.head, int(min(more, maxHeapBodySize-b.size)))
 		return nil
 	}
 	var err *MemoryError
-	b.blocks, err = b.memory.extend(b.blocks, int(more))
+	b.blocks, err = b.memory.appendBlock(b.blocks, int(more))
 	if err != nil {
 		err.Size = max(b.size, b.expected)
 		b.head, b.size = nil, 0

@@ -14,7 +14,7 @@ func TestBufferKeepsContent(t *testing.T) {
 		want := make([]byte, size)
 		rand.Read(want)
 		for _, length := range []int{size, -1} {
-			var m Memory
+			var m Allocator
 			b, r := m.NewBuffer(nil), httptest.NewRequest("POST", "/", bytes.NewReader(want))
 			r.ContentLength = int64(length)
 			if err := b.ReadRequest(r, int64(size)); err != nil {
@@ -30,7 +30,7 @@ func TestBufferKeepsContent(t *testing.T) {
 }
 
 func TestBuffersShareMemory(t *testing.T) {
-	var m Memory
+	var m Allocator
 	m.Free = func() int64 { return 8<<20 - m.held }
 	read := func(size, want int) *Buffer {
 		t.Helper()

@@ -32,8 +32,8 @@ func (e *MemoryError) Error() string {
 // for starting the handler.
 const minHeadroom, maxHeadroom = 1 << 20, 12 << 20
 
-// Memory gives Buffers their blocks while enough memory is free. It is safe for concurrent use.
-type Memory struct {
+// Allocator gives Buffers their blocks while enough memory is free. It is safe for concurrent use.
+type Allocator struct {
 	// Free returns how many bytes this process can still allocate. It is not called concurrently. nil means no limit.
 	Free func() int64
 
@@ -44,7 +44,7 @@ type Memory struct {
 }
 
 // fits reports whether Buffers may hold that many more bytes. The caller holds mu.
-func (m *Memory) fits(more int64) bool {
+func (m *Allocator) fits(more int64) bool {
 	if m.Free == nil || more <= m.allowed {
 		return true
 	}
@@ -58,9 +58,9 @@ func (m *Memory) fits(more int64) bool {
 	return more <= room
 }
 
-// Collect frees the garbage of the heap if half of the spare memory is gone. Call it often while you produce much
+// GCIfMemoryLow frees the garbage of the heap if half of the spare memory is gone. Call it often while you produce much
 // garbage beside a long body: the runtime does not know how little memory is left.
-func (m *Memory) Collect() {
+func (m *Allocator) GCIfMemoryLow() {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	if m.Free != nil && m.Free() < maxHeadroom/2 {
@@ -68,9 +68,9 @@ func (m *Memory) Collect() {
 	}
 }
 
-// check returns a *MemoryError if size bytes would not fit even after all Buffers were closed. It reserves
+// checkFits returns a *MemoryError if size bytes would not fit even after all Buffers were closed. It reserves
 // nothing, because a client could otherwise take the memory without sending a body.
-func (m *Memory) check(size int64) error {
+func (m *Allocator) checkFits(size int64) error {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	if size > m.held && !m.fits(size-m.held) {
@@ -79,9 +79,9 @@ func (m *Memory) check(size int64) error {
 	return nil
 }
 
-// extend appends an empty block to blocks. If that does not fit, it frees all of them before another Buffer can
+// appendBlock appends an empty block to blocks. If that does not fit, it frees all of them before another Buffer can
 // fail for the same reason.
-func (m *Memory) extend(blocks [][]byte, size int) ([][]byte, *MemoryError) {
+func (m *Allocator) appendBlock(blocks [][]byte, size int) ([][]byte, *MemoryError) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	if m.fits(int64(size)) {
@@ -98,13 +98,13 @@ func (m *Memory) extend(blocks [][]byte, size int) ([][]byte, *MemoryError) {
 	return nil, &MemoryError{Crowded: m.held > 0}
 }
 
-func (m *Memory) free(blocks [][]byte) {
+func (m *Allocator) free(blocks [][]byte) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	m.freeLocked(blocks)
 }
 
-func (m *Memory) freeLocked(blocks [][]byte) {
+func (m *Allocator) freeLocked(blocks [][]byte) {
 	for _, block := range blocks {
 		m.held -= int64(cap(block))
 		_ = unix.Munmap(block[:cap(block)])

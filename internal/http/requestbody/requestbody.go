@@ -73,7 +73,7 @@ func ReadAll(r *http.Request, maxSize int64) ([]byte, error) {
 	}
 	var body []byte
 	var err error
-	if n := r.ContentLength; n > 0 && n <= maxPreallocated {
+	if n := r.ContentLength; n > 0 && n <= maxPreallocatedSize {
 		body = make([]byte, n)
 		_, err = io.ReadFull(src, body)
 	} else {
@@ -94,7 +94,7 @@ func (b *Buffer) ReadRequest(r *http.Request, maxSize int64) (err error) {
 	if maxSize > 0 && b.expected > maxSize {
 		err = ErrTooLarge
 	} else if b.expected > maxHeapBodySize {
-		err = b.memory.check(b.expected)
+		err = b.memory.checkFits(b.expected)
 	}
 	for err == nil {
 		_, err = b.Fill(r.Body.Read)
@@ -110,7 +110,7 @@ func (b *Buffer) ReadRequest(r *http.Request, maxSize int64) (err error) {
 	return ConvertReadError(r, err)
 }
 
-// maxPreallocated is the largest Content-Length for which ReadAll allocates the
+// maxPreallocatedSize is the largest Content-Length for which ReadAll allocates the
 // complete buffer in advance. With a higher value, a client could make it allocate
 // much memory without sending a body.
-const maxPreallocated = 1 << 20
+const maxPreallocatedSize = 1 << 20

@@ -31,7 +31,7 @@ func LimitBuffers(c net.Conn) {
 		return
 	}
 	_ = raw.Control(func(fd uintptr) {
-		limitUnsent(fd)
+		limitUnsentBytes(fd)
 		info, err := unix.GetsockoptTCPInfo(int(fd), unix.IPPROTO_TCP, unix.TCP_INFO)
 		if err == nil && time.Duration(info.Min_rtt)*time.Microsecond < lowRTTThreshold {
 			_ = unix.SetsockoptInt(int(fd), unix.SOL_SOCKET, unix.SO_RCVBUF, lowRTTReceiveBuffer)
@@ -39,6 +39,6 @@ func LimitBuffers(c net.Conn) {
 	})
 }
 
-func limitUnsent(fd uintptr) {
+func limitUnsentBytes(fd uintptr) {
 	_ = unix.SetsockoptInt(int(fd), unix.IPPROTO_TCP, unix.TCP_NOTSENT_LOWAT, maxUnsentBytes)
 }

@@ -39,19 +39,19 @@ func (l *listener) countConnection() {
 	}
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	l.setDeferring(!l.interrupted)
+	l.setDeferAccept(!l.interrupted)
 	if l.calm != nil {
 		l.calm.Stop()
 	}
 	l.calm = time.AfterFunc(floodCooldown, func() {
 		l.mu.Lock()
 		defer l.mu.Unlock()
-		l.setDeferring(false)
+		l.setDeferAccept(false)
 	})
 }
 
-// setDeferring is called with mu held.
-func (l *listener) setDeferring(on bool) {
+// setDeferAccept is called with mu held.
+func (l *listener) setDeferAccept(on bool) {
 	if l.deferring == on {
 		return
 	}
@@ -60,7 +60,7 @@ func (l *listener) setDeferring(on bool) {
 	if !on {
 		seconds, l.until = 0, time.Now()
 	}
-	_ = (*streamRaw)(l.stream).Control(func(fd uintptr) { _ = unix.SetsockoptInt(int(fd), unix.IPPROTO_TCP, unix.TCP_DEFER_ACCEPT, seconds) })
+	_ = (*eventLoopRawConn)(l.stream).Control(func(fd uintptr) { _ = unix.SetsockoptInt(int(fd), unix.IPPROTO_TCP, unix.TCP_DEFER_ACCEPT, seconds) })
 }
 
 // Interrupt makes Accept fail as soon as all deferred connections have had grace to send their requests.
@@ -68,7 +68,7 @@ func (l *listener) Interrupt(grace time.Duration) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.interrupted = true
-	l.setDeferring(false)
+	l.setDeferAccept(false)
 	deadline := time.Unix(1, 0)
 	if !l.until.IsZero() {
 		deadline = l.until.Add(grace)

@@ -17,7 +17,7 @@ import (
 
 // ListenHTTP is net.Listen for a TCP server whose clients speak first. Its connections cost a third of
 // the system calls, but are no *net.TCPConn before Conn.Detach, and net/http's server does not
-// understand their timeouts. Serve them with Conn.Go. Only one goroutine may call Accept.
+// understand their timeouts. Serve them with Conn.StartTask. Only one goroutine may call Accept.
 //
 // The kernel lets the response acknowledge the first request too. So a server that waits for the rest
 // of that request must call Conn.QuickAck or set Conn.AckBeforeWait.
@@ -39,23 +39,23 @@ func ListenHTTP(address string) (net.Listener, error) {
 		return nil, &net.OpError{Op: "listen", Net: "tcp", Addr: standard.Addr(), Err: err}
 	}
 	setInheritedOptions(fd)
-	l := &listener{stream: newStream(fd, loops[0], nil), addr: standard.Addr(), loops: loops}
+	l := &listener{stream: newEventLoopConn(fd, loops[0], nil), addr: standard.Addr(), loops: loops}
 	l.onReadable = l.tryAccept
 	return l, nil
 }
 
-// acceptorExtraBudget lets one task accept enough connections for all loops, also while its own has long rounds.
-const acceptorExtraBudget = (maxLoops - 1) * maxOpsBeforeYield
+// acceptorExtraOpsBeforeYield lets one task accept enough connections for all loops, also while its own has long rounds.
+const acceptorExtraOpsBeforeYield = (maxLoops - 1) * maxOpsBeforeYield
 
-// WithAcceptor calls accept, the only caller of Accept, and waits for it. If l comes from ListenHTTP, accept runs as
+// RunAcceptLoop calls accept, the only caller of Accept, and waits for it. If l comes from ListenHTTP, accept runs as
 // a task, so that a loop under load gets its connections without another thread. Otherwise its argument is nil.
-func WithAcceptor(l net.Listener, accept func(*Task) error) error {
+func RunAcceptLoop(l net.Listener, accept func(*Task) error) error {
 	own, ok := l.(*listener)
 	if !ok {
 		return accept(nil)
 	}
 	result := make(chan error, 1)
-	t := &Task{loop: own.stream.loop, bonus: acceptorExtraBudget}
+	t := &Task{loop: own.stream.loop, bonus: acceptorExtraOpsBeforeYield}
 	t.main = func() { result <- accept(t) }
 	own.stream.task, own.stream.reader = t, t
 	t.loop.wake(t)
@@ -64,7 +64,7 @@ func WithAcceptor(l net.Listener, accept func(*Task) error) error {
 
 // setInheritedOptions sets once what package net sets for each connection, and what ListenHTTP needs.
 func setInheritedOptions(fd uintptr) {
-	limitUnsent(fd)
+	limitUnsentBytes(fd)
 	_ = unix.SetsockoptInt(int(fd), unix.SOL_SOCKET, unix.SO_KEEPALIVE, 1)
 	for option, value := range map[int]int{unix.TCP_KEEPIDLE: 15, unix.TCP_KEEPINTVL: 15, unix.TCP_KEEPCNT: 9, unix.TCP_NODELAY: 1, unix.TCP_QUICKACK: 0} {
 		_ = unix.SetsockoptInt(int(fd), unix.IPPROTO_TCP, option, value)
@@ -72,7 +72,7 @@ func setInheritedOptions(fd uintptr) {
 }
 
 type listener struct {
-	stream *stream
+	stream *eventLoopConn
 	addr   net.Addr
 	deferAcceptState
 
@@ -104,7 +104,7 @@ func (l *listener) Accept() (net.Conn, error) {
 		return nil, &net.OpError{Op: "accept", Net: "tcp", Addr: l.addr, Err: err}
 	}
 	l.countConnection()
-	s := newStream(l.client, l.leastUsedLoop(), &peerAddress{addressOf(&l.from)})
+	s := newEventLoopConn(l.client, l.leastUsedLoop(), &peerAddress{addressOf(&l.from)})
 	s.accepted = true
 	s.loop.clients.Add(1)
 	return s, nil

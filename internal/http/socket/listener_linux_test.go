@@ -104,7 +104,7 @@ func TestCloseInterruptsAccepted(t *testing.T) {
 
 func TestFinalWrite(t *testing.T) {
 	c, client := accept(t, "127.0.0.1:0", "127.0.0.1")
-	if n, err := c.TryWriteAll([][]byte{[]byte("a"), []byte("bc"), []byte("d")}, socket.HintEnd); n != 4 || err != nil {
+	if n, err := c.TryWriteAll([][]byte{[]byte("a"), []byte("bc"), []byte("d")}, socket.HintLastWrite); n != 4 || err != nil {
 		t.Fatal(n, err)
 	}
 	if got, err := io.ReadAll(client); string(got) != "abcd" || err != nil {
@@ -138,7 +138,7 @@ func TestAcceptor(t *testing.T) {
 		defer c.Close()
 	}
 	accepted := 0
-	err = socket.WithAcceptor(l, func(task *socket.Task) error {
+	err = socket.RunAcceptLoop(l, func(task *socket.Task) error {
 		if task == nil {
 			t.Error("the acceptor is no task")
 		}

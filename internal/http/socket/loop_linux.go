@@ -21,9 +21,9 @@ const (
 	maxNewRequestsPerRound = 8
 	// pollResultTTL is how long the result of a poll replaces the check of an idle connection.
 	pollResultTTL = 200 * time.Microsecond
-	// A task that runs for stallTime has probably blocked. If that happens twice within stallRepeatWindow, others
+	// A task that runs for taskStallThreshold has probably blocked. If that happens twice within stallRepeatWindow, others
 	// probably block too, so the loop runs each task in a separate goroutine for the next stallRepeatWindow.
-	stallTime, stallRepeatWindow = 25 * time.Millisecond, 500 * time.Millisecond
+	taskStallThreshold, stallRepeatWindow = 25 * time.Millisecond, 500 * time.Millisecond
 )
 
 // eventLoop waits for the sockets of its tasks, and runs one task after the other, like a worker of nginx. One
@@ -48,7 +48,7 @@ type eventLoop struct {
 	runsBefore atomic.Uint64
 
 	mu      sync.Mutex
-	streams []*stream // by file descriptor; may have nil
+	streams []*eventLoopConn // by file descriptor; may have nil
 	woken   []*Task
 	polling bool // a task that is added to woken must interrupt the poll
 
@@ -102,7 +102,7 @@ func newEventLoop(mayBeBusy bool) (_ *eventLoop, err error) {
 	l := &eventLoop{recent: pollResultTTL, poller: poller{mayBeBusy: mayBeBusy}}
 	l.supervisor = time.AfterFunc(time.Hour, l.takeOverIfStalled)
 	l.supervisor.Stop()
-	l.alarm, err = wait.NewAlarm(l.onAlarm)
+	l.alarm, err = wait.NewAlarm(l.startPostponedTimers)
 	if err != nil {
 		return nil, err
 	}
@@ -130,7 +130,7 @@ func (l *eventLoop) run() {
 		l.runs.Add(1)
 		l.running.Store(t)
 		if !l.supervised.Load() {
-			l.startSupervision()
+			l.startStallDetection()
 		}
 		awaited := t.run()
 		driving = l.running.CompareAndSwap(t, nil)
@@ -149,13 +149,13 @@ func (l *eventLoop) collectRunnable() {
 	}
 	var asleep time.Time
 	if l.sinceSleep > 0 {
-		asleep = wait.Now()
+		asleep = wait.MonotonicNow()
 	}
 	l.mu.Unlock()
 
 	events := l.poll(mayWait)
 
-	var streams [maxEvents]*stream
+	var streams [maxEpollEvents]*eventLoopConn
 	l.mu.Lock()
 	if l.sinceSleep > 0 && time.Since(asleep) >= quietSleepThreshold {
 		l.sinceSleep = 0
@@ -175,15 +175,15 @@ func (l *eventLoop) collectRunnable() {
 		}
 	}
 	n := min(len(l.arrivals), maxNewRequestsPerRound)
-	if n > 0 && len(events) < maxEvents {
-		now := wait.Now()
+	if n > 0 && len(events) < maxEpollEvents {
+		now := wait.MonotonicNow()
 		for _, t := range l.arrivals[:n] {
 			t.polled = now
 		}
 	}
-	l.round = slices.Insert(l.round, 0, l.arrivals[:n]...) // first, while the poll is recent; see stream.knownEmpty
+	l.round = slices.Insert(l.round, 0, l.arrivals[:n]...) // first, while the poll is recent; see stream.hasNothingToRead
 	l.arrivals = slices.Delete(l.arrivals, 0, n)
-	l.addWork(len(l.round), n)
+	l.recordLoad(len(l.round), n)
 	if !l.cautiousTill.IsZero() && deadlinePassed(l.cautiousTill) {
 		l.cautiousTill = time.Time{}
 	}
@@ -203,44 +203,44 @@ func (l *eventLoop) wake(t *Task) {
 
 // takeOverIfStalled takes over the loop if the same task has run since its last call.
 func (l *eventLoop) takeOverIfStalled() {
-	l.supervised.Store(false) // first, so that a task that starts from now on calls startSupervision
+	l.supervised.Store(false) // first, so that a task that starts from now on calls startStallDetection
 	t, runs := l.running.Load(), l.runs.Load()
 	switch progress := l.runsBefore.Swap(runs) != runs; {
 	case !progress && t != nil && l.running.CompareAndSwap(t, nil):
-		now := wait.Now()
+		now := wait.MonotonicNow()
 		if now.Sub(l.lastStall) < stallRepeatWindow {
 			l.cautiousTill = now.Add(stallRepeatWindow)
 		}
 		l.lastStall = now
 		l.run()
 	case progress || t != nil: // the loop would wake a thread by setting the timer
-		l.setSupervisor()
+		l.armStallTimer()
 	}
 }
 
-func (l *eventLoop) setSupervisor() {
+func (l *eventLoop) armStallTimer() {
 	if !l.supervised.Swap(true) {
-		l.supervisor.Reset(stallTime)
+		l.supervisor.Reset(taskStallThreshold)
 	}
 }
 
-// watch changes the events of s that the loop reports from before to after. Either may be 0.
-func (l *eventLoop) watch(s *stream, before, after uint32) error {
+// changeWatchedEvents changes the events of s that the loop reports from before to after. Either may be 0.
+func (l *eventLoop) changeWatchedEvents(s *eventLoopConn, before, after uint32) error {
 	operation := unix.EPOLL_CTL_MOD
 	if before == 0 {
 		operation = unix.EPOLL_CTL_ADD
 		l.mu.Lock()
-		l.streams = append(l.streams, make([]*stream, max(0, int(s.fd)+1-len(l.streams)))...)
+		l.streams = append(l.streams, make([]*eventLoopConn, max(0, int(s.fd)+1-len(l.streams)))...)
 		l.streams[s.fd] = s
 		l.mu.Unlock()
 	} else if after == 0 {
 		operation = unix.EPOLL_CTL_DEL
 	}
-	return l.control(operation, int(s.fd), after)
+	return l.epollCtl(operation, int(s.fd), after)
 }
 
-// forget is called before the descriptor of s is closed, which also removes it from the poller.
-func (l *eventLoop) forget(s *stream) {
+// removeStream is called before the descriptor of s is closed, which also removes it from the poller.
+func (l *eventLoop) removeStream(s *eventLoopConn) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.streams[s.fd] = nil

@@ -54,7 +54,7 @@ func pair(t *testing.T, l *eventLoop) (*Conn, *net.TCPConn) {
 // startEcho starts a task that sends back what it receives.
 func startEcho(t *testing.T, l *eventLoop) net.Conn {
 	c, peer := pair(t, l)
-	c.Go(func() {
+	c.StartTask(func() {
 		for {
 			b, n, err := c.AwaitBuffer()
 			if err != nil {
@@ -110,7 +110,7 @@ func TestTaskThatKeepsTheLoop(t *testing.T) {
 		supervisor bool
 		keep       func(c *Conn, release <-chan struct{})
 	}{
-		"announces that it blocks": {false, func(c *Conn, release <-chan struct{}) { c.Task().WillBlock(); <-release }},
+		"announces that it blocks": {false, func(c *Conn, release <-chan struct{}) { c.Task().MarkBlocking(); <-release }},
 		"blocks":                   {true, func(_ *Conn, release <-chan struct{}) { <-release }},
 		"waits like a goroutine":   {false, func(c *Conn, _ <-chan struct{}) { c.Read(make([]byte, 1)) }},
 		"never has to wait": {false, func(c *Conn, release <-chan struct{}) {
@@ -123,14 +123,14 @@ func TestTaskThatKeepsTheLoop(t *testing.T) {
 			l := testLoop(t, test.supervisor)
 			c, peer := pair(t, l)
 			started, release, result := make(chan struct{}), make(chan struct{}, 1), make(chan error)
-			c.Go(func() {
+			c.StartTask(func() {
 				close(started)
 				test.keep(c, release)
 				_, _, err := c.AwaitBuffer()
 				for err == nil {
 					_, _, err = c.AwaitBuffer()
 				}
-				c.Task().WillBlock()
+				c.Task().MarkBlocking()
 				result <- err
 			})
 			receive(t, started)
@@ -182,7 +182,7 @@ func TestEndOfWaitOfTask(t *testing.T) {
 			c, peer := pair(t, testLoop(t, false))
 			c.SetReadDeadline(time.Now().Add(time.Hour))
 			result := make(chan error, 1)
-			c.Go(func() { _, _, err := c.AwaitBuffer(); result <- err })
+			c.StartTask(func() { _, _, err := c.AwaitBuffer(); result <- err })
 			awaitParked(t, c)
 			test.end(c, peer)
 			if err := receive(t, result); !errors.Is(err, test.want) {
@@ -206,7 +206,7 @@ func TestShortReadLeavesSomething(t *testing.T) {
 			l := testLoop(t, false)
 			c, peer := pair(t, l)
 			result := make(chan string, 1)
-			c.Go(func() {
+			c.StartTask(func() {
 				got := ""
 				for b, n, err := c.AwaitBuffer(); err == nil; b, n, err = c.AwaitBuffer() {
 					got += string(b[:n])
@@ -269,7 +269,7 @@ func TestConnectionChangesItsPlace(t *testing.T) {
 	ping(t, detached)
 	for _, l := range []*eventLoop{first, second} {
 		l.mu.Lock()
-		if slices.ContainsFunc(l.streams, func(s *stream) bool { return s != nil }) {
+		if slices.ContainsFunc(l.streams, func(s *eventLoopConn) bool { return s != nil }) {
 			t.Error("a loop still has the connection")
 		}
 		l.mu.Unlock()
@@ -307,7 +307,7 @@ func TestMoreRequestsThanARound(t *testing.T) {
 		t.Fatal(err)
 	}
 	var clients []net.Conn
-	for range maxEvents + maxNewRequestsPerRound + 1 {
+	for range maxEpollEvents + maxNewRequestsPerRound + 1 {
 		clients = append(clients, startEcho(t, l))
 		ping(t, clients[len(clients)-1])
 	}
@@ -346,7 +346,7 @@ func TestLeastUsedLoop(t *testing.T) {
 			t.Fatal(err)
 		}
 		defer c.Close()
-		if c.(*stream).loop != own[step.loop] {
+		if c.(*eventLoopConn).loop != own[step.loop] {
 			t.Errorf("client %d is not in loop %d", i, step.loop)
 		}
 		if !step.stays {

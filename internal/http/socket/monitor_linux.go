@@ -8,8 +8,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// monitor is one epoll instance for all connections, for which one goroutine waits.
-type monitor struct {
+// disconnectMonitor is one epoll instance for all connections, for which one goroutine waits.
+type disconnectMonitor struct {
 	file *os.File // the epoll instance
 	raw  syscall.RawConn
 
@@ -21,18 +21,18 @@ type monitor struct {
 // watchedConn is a watched connection. Its number distinguishes it from another connection that had the
 // same descriptor.
 type watchedConn struct {
-	Watcher
+	DisconnectWatcher
 	number int32
 }
 
-// startMonitor returns nil if the process has no file descriptor left. Then nothing is watched.
-var startMonitor = sync.OnceValue(func() *monitor {
+// startDisconnectMonitor returns nil if the process has no file descriptor left. Then nothing is watched.
+var startDisconnectMonitor = sync.OnceValue(func() *disconnectMonitor {
 	fd, err := unix.EpollCreate1(unix.EPOLL_CLOEXEC)
 	if err != nil {
 		return nil
 	}
 	_ = unix.SetNonblock(fd, true) // lets Go's own poller wait for it
-	m := &monitor{file: os.NewFile(uintptr(fd), "epoll"), watchers: map[int32]watchedConn{}}
+	m := &disconnectMonitor{file: os.NewFile(uintptr(fd), "epoll"), watchers: map[int32]watchedConn{}}
 	m.raw, err = m.file.SyscallConn()
 	if err != nil {
 		return nil
@@ -41,18 +41,18 @@ var startMonitor = sync.OnceValue(func() *monitor {
 	return m
 })
 
-// StartGoroutines starts the goroutines of this package, which never end. They otherwise start when they are
+// StartBackgroundGoroutines starts the goroutines of this package, which never end. They otherwise start when they are
 // needed, which tests that count goroutines do not expect.
-func StartGoroutines() {
-	startMonitor()
+func StartBackgroundGoroutines() {
+	startDisconnectMonitor()
 	_, _ = startLoops() // ListenHTTP tries again
 }
 
-// Watch calls w.Disconnected when the peer has closed the connection or, if only resets count, when
+// WatchDisconnect calls w.Disconnected when the peer has closed the connection or, if only resets count, when
 // it has reset it. It reports whether Unwatch must be called. A connection can be watched once at a
 // time.
-func (s *Conn) Watch(w Watcher, onlyResets bool) bool {
-	m := startMonitor()
+func (s *Conn) WatchDisconnect(w DisconnectWatcher, onlyResets bool) bool {
+	m := startDisconnectMonitor()
 	if m == nil {
 		return false
 	}
@@ -72,13 +72,13 @@ func (s *Conn) Watch(w Watcher, onlyResets bool) bool {
 	return added
 }
 
-// Unwatch ends Watch.
-func (s *Conn) Unwatch(w Watcher) {
-	m := startMonitor()
+// UnwatchDisconnect ends Watch.
+func (s *Conn) UnwatchDisconnect(w DisconnectWatcher) {
+	m := startDisconnectMonitor()
 	err := s.Raw.Control(func(fd uintptr) {
 		m.mu.Lock()
 		defer m.mu.Unlock()
-		if m.watchers[int32(fd)].Watcher == w {
+		if m.watchers[int32(fd)].DisconnectWatcher == w {
 			delete(m.watchers, int32(fd))
 			_ = m.control(unix.EPOLL_CTL_DEL, fd, nil)
 		}
@@ -91,13 +91,13 @@ func (s *Conn) Unwatch(w Watcher) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	for fd, other := range m.watchers {
-		if other.Watcher == w {
+		if other.DisconnectWatcher == w {
 			delete(m.watchers, fd)
 		}
 	}
 }
 
-func (m *monitor) control(op int, fd uintptr, event *unix.EpollEvent) error {
+func (m *disconnectMonitor) control(op int, fd uintptr, event *unix.EpollEvent) error {
 	var err error
 	if e := m.raw.Control(func(epoll uintptr) { err = unix.EpollCtl(int(epoll), op, int(fd), event) }); e != nil {
 		return e
@@ -105,7 +105,7 @@ func (m *monitor) control(op int, fd uintptr, event *unix.EpollEvent) error {
 	return err
 }
 
-func (m *monitor) run() {
+func (m *disconnectMonitor) run() {
 	events := make([]unix.EpollEvent, 64)
 	for {
 		n := 0
@@ -120,7 +120,7 @@ func (m *monitor) run() {
 			m.mu.Lock()
 			w := m.watchers[event.Fd]
 			m.mu.Unlock()
-			if w.Watcher != nil && w.number == event.Pad {
+			if w.DisconnectWatcher != nil && w.number == event.Pad {
 				w.Disconnected()
 			}
 		}

@@ -8,49 +8,49 @@ import (
 	"time"
 )
 
-// checkInterval is how long it takes at most to detect a disconnect.
-const checkInterval = 100 * time.Millisecond
+// disconnectCheckInterval is how long it takes at most to detect a disconnect.
+const disconnectCheckInterval = 100 * time.Millisecond
 
-// monitor checks all connections regularly. A disconnect is detected only after all data was read.
-var monitor struct {
+// disconnectMonitor checks all connections regularly. A disconnect is detected only after all data was read.
+var disconnectMonitor struct {
 	mu       sync.Mutex
-	watchers map[Watcher]*Conn
+	watchers map[DisconnectWatcher]*Conn
 	running  bool
 }
 
-// StartGoroutines does nothing: there is none.
-func StartGoroutines() {}
+// StartBackgroundGoroutines does nothing: there is none.
+func StartBackgroundGoroutines() {}
 
-// Watch calls w.Disconnected when the peer has closed the connection. It reports whether Unwatch
+// WatchDisconnect calls w.Disconnected when the peer has closed the connection. It reports whether Unwatch
 // must be called. Resets are not reported separately, and not if onlyResets is true.
-func (s *Conn) Watch(w Watcher, onlyResets bool) bool {
+func (s *Conn) WatchDisconnect(w DisconnectWatcher, onlyResets bool) bool {
 	if onlyResets {
 		return false
 	}
-	m := &monitor
+	m := &disconnectMonitor
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	if m.watchers == nil {
-		m.watchers = map[Watcher]*Conn{}
+		m.watchers = map[DisconnectWatcher]*Conn{}
 	}
 	m.watchers[w] = s
 	if !m.running {
 		m.running = true
-		time.AfterFunc(checkInterval, checkAll)
+		time.AfterFunc(disconnectCheckInterval, checkDisconnects)
 	}
 	return true
 }
 
-// Unwatch ends Watch.
-func (s *Conn) Unwatch(w Watcher) {
-	monitor.mu.Lock()
-	defer monitor.mu.Unlock()
-	delete(monitor.watchers, w)
+// UnwatchDisconnect ends Watch.
+func (s *Conn) UnwatchDisconnect(w DisconnectWatcher) {
+	disconnectMonitor.mu.Lock()
+	defer disconnectMonitor.mu.Unlock()
+	delete(disconnectMonitor.watchers, w)
 }
 
-func checkAll() {
-	m := &monitor
-	var gone []Watcher
+func checkDisconnects() {
+	m := &disconnectMonitor
+	var gone []DisconnectWatcher
 	m.mu.Lock()
 	for w, conn := range m.watchers {
 		if conn.ClosedByPeer() {
@@ -60,7 +60,7 @@ func checkAll() {
 	}
 	m.running = len(m.watchers) > 0
 	if m.running {
-		time.AfterFunc(checkInterval, checkAll)
+		time.AfterFunc(disconnectCheckInterval, checkDisconnects)
 	}
 	m.mu.Unlock()
 	for _, w := range gone {

@@ -7,8 +7,8 @@ import "net"
 // ListenHTTP is net.Listen for TCP.
 func ListenHTTP(address string) (net.Listener, error) { return net.Listen("tcp", address) }
 
-// WithAcceptor calls accept with nil.
-func WithAcceptor(_ net.Listener, accept func(*Task) error) error { return accept(nil) }
+// RunAcceptLoop calls accept with nil.
+func RunAcceptLoop(_ net.Listener, accept func(*Task) error) error { return accept(nil) }
 
 // quickAck does nothing: only Linux has TCP_QUICKACK.
 func quickAck(uintptr) {}
@@ -16,4 +16,4 @@ func quickAck(uintptr) {}
 // LimitBuffers does nothing: only Linux counts buffers as the memory of a container.
 func LimitBuffers(net.Conn) {}
 
-func limitUnsent(uintptr) {}
+func limitUnsentBytes(uintptr) {}

@@ -132,7 +132,7 @@ func (p *Pipe) Read(b []byte) (n int, err error) {
 func (p *Pipe) Drain(s *Conn, wait bool) (err error) {
 	p.wait = wait
 	if p.task != nil && p.task == s.Task() {
-		err = s.stream.out.do(p.onDrain, p.task)
+		err = s.stream.out.retryUntilDone(p.onDrain, p.task)
 	} else {
 		err = s.Raw.Write(p.onDrain)
 	}

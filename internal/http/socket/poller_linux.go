@@ -14,7 +14,7 @@ import (
 )
 
 const (
-	maxEvents = 128
+	maxEpollEvents = 128
 	// A poller is busy once busyTaskThreshold tasks have run within busyWindow, and until they take twice as long.
 	busyTaskThreshold, busyWindow = 32, 10 * time.Millisecond
 	// Before a busy poller sleeps, it lets other threads run, at most maxYields times. Each takes about a microsecond
@@ -22,7 +22,7 @@ const (
 	maxYields, yieldsPerRequest = 64, 2
 	// A thread that computes for long keeps the processor after a yield, while an event would have interrupted
 	// it. Then there are no yields for a while.
-	longYield, yieldPause = 2 * time.Millisecond, 50 * time.Millisecond
+	slowYieldThreshold, slowYieldBackoff = 2 * time.Millisecond, 50 * time.Millisecond
 )
 
 // poller is an epoll instance. Normally it waits like any goroutine, through Go's poller. Under load that would
@@ -41,7 +41,7 @@ type poller struct {
 	raw        syscall.RawConn
 	onReadable func(uintptr) bool
 
-	events [maxEvents]unix.EpollEvent
+	events [maxEpollEvents]unix.EpollEvent
 	n      int
 }
 
@@ -54,8 +54,8 @@ func (p *poller) open() (err error) {
 	if err != nil {
 		return errors.Join(err, unix.Close(p.epoll))
 	}
-	p.onReadable = func(uintptr) bool { return p.collect(0) }
-	if err = errors.Join(unix.SetNonblock(p.epoll, true), p.control(unix.EPOLL_CTL_ADD, p.wakeup, unix.EPOLLIN)); err == nil {
+	p.onReadable = func(uintptr) bool { return p.epollWait(0) }
+	if err = errors.Join(unix.SetNonblock(p.epoll, true), p.epollCtl(unix.EPOLL_CTL_ADD, p.wakeup, unix.EPOLLIN)); err == nil {
 		err = p.useRuntimePoller()
 	}
 	if err != nil {
@@ -64,8 +64,8 @@ func (p *poller) open() (err error) {
 	return nil
 }
 
-// control calls epoll_ctl. Events are reported once, when they occur. Any goroutine may call it.
-func (p *poller) control(operation, fd int, events uint32) error {
+// epollCtl calls epoll_ctl. Events are reported once, when they occur. Any goroutine may call it.
+func (p *poller) epollCtl(operation, fd int, events uint32) error {
 	event := unix.EpollEvent{Events: events | unix.EPOLLET, Fd: int32(fd)}
 	return os.NewSyscallError("epoll_ctl", unix.EpollCtl(p.epoll, operation, fd, &event))
 }
@@ -76,15 +76,15 @@ func (p *poller) interrupt() {
 	_, _, _ = syscall.RawSyscall(unix.SYS_WRITE, uintptr(p.wakeup), uintptr(unsafe.Pointer(&one)), unsafe.Sizeof(one))
 }
 
-// addWork is called with the number of tasks that will run, and how many of them have got a new request.
-func (p *poller) addWork(tasks, requests int) {
+// recordLoad is called with the number of tasks that will run, and how many of them have got a new request.
+func (p *poller) recordLoad(tasks, requests int) {
 	p.yields = min(p.yields+yieldsPerRequest*requests, maxYields)
 	p.work += tasks
 	if p.work < busyTaskThreshold || !p.mayBeBusy {
 		return
 	}
 	before := p.counted
-	p.work, p.counted = 0, wait.Now()
+	p.work, p.counted = 0, wait.MonotonicNow()
 	if p.file != nil && p.counted.Sub(before) < busyWindow {
 		_ = p.file.Close()
 		p.file = nil
@@ -96,40 +96,40 @@ func (p *poller) addWork(tasks, requests int) {
 func (p *poller) poll(mayWait bool) []unix.EpollEvent {
 	switch {
 	case !mayWait:
-		p.collect(0)
+		p.epollWait(0)
 	case p.file != nil:
 		_ = p.raw.Read(p.onReadable) // fails only if the file is closed or has a deadline
 	default:
-		p.waitBusy()
+		p.busyWait()
 	}
 	return p.events[:p.n]
 }
 
-// waitBusy waits for a short time.
-func (p *poller) waitBusy() {
+// busyWait waits for a short time.
+func (p *poller) busyWait() {
 	switch {
-	case p.yields > 0 && (p.collect(0) || p.yield()):
+	case p.yields > 0 && (p.epollWait(0) || p.yield()):
 	case time.Since(p.counted) < 2*busyWindow || p.useRuntimePoller() != nil:
-		p.collect(busyWindow)
+		p.epollWait(busyWindow)
 	default:
-		p.collect(0)
+		p.epollWait(0)
 	}
 }
 
 // yield lets other threads run, and reports whether there are events afterwards. Under load, these are likely
 // to follow at once, from programs that need this processor. That is cheaper than being woken up.
 func (p *poller) yield() bool {
-	start := wait.Now()
+	start := wait.MonotonicNow()
 	if start.Before(p.noYieldUntil) {
 		return false
 	}
 	for p.yields > 0 && p.n == 0 {
 		p.yields--
 		_, _, _ = syscall.RawSyscall(unix.SYS_SCHED_YIELD, 0, 0, 0)
-		p.collect(0)
+		p.epollWait(0)
 	}
-	if time.Since(start) > longYield {
-		p.noYieldUntil = start.Add(yieldPause)
+	if time.Since(start) > slowYieldThreshold {
+		p.noYieldUntil = start.Add(slowYieldBackoff)
 	}
 	return p.n > 0
 }
@@ -149,10 +149,10 @@ func (p *poller) useRuntimePoller() error {
 	return nil
 }
 
-// collect reports whether there are events. It does not tell Go's scheduler that it waits. When that needs the
+// epollWait reports whether there are events. It does not tell Go's scheduler that it waits. When that needs the
 // processor, its signal ends the call.
-func (p *poller) collect(timeout time.Duration) bool {
-	n, _, _ := syscall.RawSyscall6(unix.SYS_EPOLL_PWAIT, uintptr(p.epoll), uintptr(unsafe.Pointer(&p.events)), maxEvents,
+func (p *poller) epollWait(timeout time.Duration) bool {
+	n, _, _ := syscall.RawSyscall6(unix.SYS_EPOLL_PWAIT, uintptr(p.epoll), uintptr(unsafe.Pointer(&p.events)), maxEpollEvents,
 		uintptr(timeout.Milliseconds()), 0, 0)
 	p.n = max(0, int(n))
 	return p.n > 0

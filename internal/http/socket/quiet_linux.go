@@ -8,23 +8,23 @@ import (
 )
 
 // At a few requests per second, Go's timers would cost more than the requests: see wait.Alarm. A quiet loop
-// therefore sets an alarm for stallTime when it wakes up, and stops it when its work is done. It starts the
+// therefore sets an alarm for taskStallThreshold when it wakes up, and stops it when its work is done. It starts the
 // supervisor and the timers of deadlines only if the alarm rings.
 
 // A loop is quiet after a sleep of quietSleepThreshold, for as many tasks as one request needs.
 const quietSleepThreshold, quietTaskCount = 5 * time.Millisecond, 8
 
-// startSupervision is called before a task runs while the supervisor is not set.
-func (l *eventLoop) startSupervision() {
+// startStallDetection is called before a task runs while the supervisor is not set.
+func (l *eventLoop) startStallDetection() {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.sinceSleep++
 	if l.sinceSleep <= quietTaskCount {
-		l.setAlarm(stallTime)
+		l.setAlarm(taskStallThreshold)
 		return
 	}
 	l.sinceSleep = 0
-	l.setSupervisor()
+	l.armStallTimer()
 	// An ordinary system call wakes the runtime's monitor thread, which lets others run if the loop never waits.
 	_, _ = unix.Poll(nil, 0)
 }
@@ -37,8 +37,8 @@ func (l *eventLoop) setAlarm(d time.Duration) {
 	}
 }
 
-// onAlarm starts the timers that the alarm has replaced.
-func (l *eventLoop) onAlarm() {
+// startPostponedTimers starts the timers that the alarm has replaced.
+func (l *eventLoop) startPostponedTimers() {
 	l.mu.Lock()
 	postponed := l.postponed
 	l.postponed = nil
@@ -49,14 +49,14 @@ func (l *eventLoop) onAlarm() {
 	}
 	if l.running.Load() != nil {
 		l.runsBefore.Store(l.runs.Load())
-		l.setSupervisor()
+		l.armStallTimer()
 	}
 }
 
 // postponeTimer is armTimer without setting a timer. It returns false unless the alarm will ring before the deadline.
 func (d *ioDirection) postponeTimer() bool {
 	l := d.stream.loop
-	if l.supervised.Load() || time.Until(d.deadline) <= stallTime {
+	if l.supervised.Load() || time.Until(d.deadline) <= taskStallThreshold {
 		return false
 	}
 	l.mu.Lock()
@@ -68,8 +68,8 @@ func (d *ioDirection) postponeTimer() bool {
 	return d.armed
 }
 
-// endPostponement is called at the end of a wait whose timer was postponed.
-func (d *ioDirection) endPostponement() {
+// cancelPostponedTimer is called at the end of a wait whose timer was postponed.
+func (d *ioDirection) cancelPostponedTimer() {
 	l := d.stream.loop
 	l.mu.Lock()
 	defer l.mu.Unlock()

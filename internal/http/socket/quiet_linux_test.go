@@ -16,7 +16,7 @@ func quietExchange(t *testing.T, timeout time.Duration) (l *eventLoop, c *Conn, 
 		l = testLoop(t, true)
 		own, other := pair(t, l)
 		done := make(chan error, 1)
-		own.Go(func() {
+		own.StartTask(func() {
 			own.SetReadDeadline(time.Now().Add(timeout))
 			_, _, err := own.AwaitBuffer()
 			done <- err
@@ -55,7 +55,7 @@ func TestQuietLoopSetsNoTimer(t *testing.T) {
 }
 
 func TestPostponedDeadlineEndsWait(t *testing.T) {
-	_, _, _, result := quietExchange(t, 2*stallTime)
+	_, _, _, result := quietExchange(t, 2*taskStallThreshold)
 	if err := receive(t, result); !errors.Is(err, os.ErrDeadlineExceeded) {
 		t.Errorf("got %v", err)
 	}
@@ -63,7 +63,7 @@ func TestPostponedDeadlineEndsWait(t *testing.T) {
 
 // A deadline applies to all later waits, also if the first one has needed no timer.
 func TestPostponedDeadlineEndsLaterWait(t *testing.T) {
-	_, c, peer, result := quietExchange(t, 4*stallTime)
+	_, c, peer, result := quietExchange(t, 4*taskStallThreshold)
 	io.WriteString(peer, "x")
 	receive(t, result)
 	go func() { _, err := io.Copy(io.Discard, c); result <- err }()
@@ -74,12 +74,12 @@ func TestPostponedDeadlineEndsLaterWait(t *testing.T) {
 
 // A quiet loop leaves a timer alone that expires before the deadline.
 func TestDeadlineMovesAfterItsTimerWasSet(t *testing.T) {
-	for name, deadlines := range map[string][2]time.Duration{"earlier": {time.Hour, 2 * stallTime}, "later": {8 * stallTime, 10 * stallTime}} {
+	for name, deadlines := range map[string][2]time.Duration{"earlier": {time.Hour, 2 * taskStallThreshold}, "later": {8 * taskStallThreshold, 10 * taskStallThreshold}} {
 		t.Run(name, func(t *testing.T) {
 			c, peer := pair(t, testLoop(t, true))
 			result := make(chan error, 1)
 			var deadline time.Time
-			c.Go(func() {
+			c.StartTask(func() {
 				var err error
 				for _, d := range deadlines {
 					deadline = time.Now().Add(d)

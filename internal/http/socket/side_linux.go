@@ -10,7 +10,7 @@ import (
 
 // ioDirection is the reading or the writing side of a stream, whose mutex guards it.
 type ioDirection struct {
-	stream *stream
+	stream *eventLoopConn
 	parked *Task
 	events uint32 // of epoll, for this side
 
@@ -34,16 +34,16 @@ const (
 	writeEvents = unix.EPOLLOUT
 )
 
-// do calls attempt until it returns true, and waits for an event in between. t is the task that calls do, or nil
+// retryUntilDone calls attempt until it returns true, and waits for an event in between. t is the task that calls do, or nil
 // if that is unknown. attempt must not block.
-func (d *ioDirection) do(attempt func(fd uintptr) bool, t *Task) (err error) {
+func (d *ioDirection) retryUntilDone(attempt func(fd uintptr) bool, t *Task) (err error) {
 	s := d.stream
 	s.mu.Lock()
 	if t != nil {
 		t.turn++
 		if t.turn > maxOpsBeforeYield+t.bonus {
 			d.ready = true
-			d.pause(t)
+			d.suspendTask(t)
 		}
 	}
 	if d.waitsFirst && d.drained && !s.irregular {
@@ -77,9 +77,9 @@ func (d *ioDirection) err() error {
 // wait returns when d is ready, or with an error.
 func (d *ioDirection) wait(t *Task) error {
 	s := d.stream
-	for !d.done() {
+	for !d.isWaitOver() {
 		if s.watched&d.events == 0 {
-			if err := s.loop.watch(s, s.watched, s.watched|d.events); err != nil {
+			if err := s.loop.changeWatchedEvents(s, s.watched, s.watched|d.events); err != nil {
 				return err
 			}
 			s.watched |= d.events
@@ -92,23 +92,23 @@ func (d *ioDirection) wait(t *Task) error {
 		}
 		d.waiting = true
 		if t != nil {
-			d.pause(t)
+			d.suspendTask(t)
 		} else {
-			s.task.WillBlock()
+			s.task.MarkBlocking()
 			s.changed.Wait()
 		}
 		d.waiting = false
 	}
 	if d.postponed {
-		d.endPostponement()
+		d.cancelPostponedTimer()
 	}
 	return d.err()
 }
 
-// done reports whether a wait is over.
-func (d *ioDirection) done() bool { return d.ready || d.expired || d.stream.closed }
+// isWaitOver reports whether a wait is over.
+func (d *ioDirection) isWaitOver() bool { return d.ready || d.expired || d.stream.closed }
 
-func (d *ioDirection) pause(t *Task) {
+func (d *ioDirection) suspendTask(t *Task) {
 	d.stream.mu.Unlock()
 	t.yield(d)
 	d.stream.mu.Lock()
@@ -121,7 +121,7 @@ func (d *ioDirection) park(t *Task) {
 	}
 	d.stream.mu.Lock()
 	d.parked = t
-	if d.done() {
+	if d.isWaitOver() {
 		d.wake(nil)
 	}
 	d.stream.mu.Unlock()

@@ -37,7 +37,7 @@ var (
 type Conn struct {
 	net.Conn
 	Raw    syscall.RawConn
-	stream *stream // the same as Conn, or nil
+	stream *eventLoopConn // the same as Conn, or nil
 	// IsReadable reports whether a read would return immediately. Tests may replace it.
 	IsReadable func(fd uintptr) bool
 
@@ -48,8 +48,8 @@ type Conn struct {
 	// The arguments and results of onRead and onWrite, which are fields so that a call does
 	// not allocate.
 	in       []byte
-	lender   BufferLender // has the memory if in is nil
-	received pooledLender // the lender of ReadBuffer
+	lender   BufferLender       // has the memory if in is nil
+	received pooledBufferLender // the lender of ReadBuffer
 	read     int
 	readErr  error
 	readWait bool
@@ -78,9 +78,9 @@ func New(c net.Conn) (*Conn, error) {
 		return nil, err
 	}
 	s := &Conn{Conn: c, Raw: raw, IsReadable: readable}
-	s.stream, _ = c.(*stream)
+	s.stream, _ = c.(*eventLoopConn)
 	if s.stream == nil {
-		_ = raw.Control(limitUnsent)
+		_ = raw.Control(limitUnsentBytes)
 	}
 	s.onRead, s.onWrite = s.tryRead, s.tryWrite
 	return s, nil
@@ -90,7 +90,7 @@ func New(c net.Conn) (*Conn, error) {
 // all changes of the socket since before the first call.
 func (s *Conn) tryRead(fd uintptr) bool {
 	if len(s.request) > 0 {
-		if s.requestSent == 0 && !s.stream.knownEmpty() && s.IsReadable(fd) {
+		if s.requestSent == 0 && !s.stream.hasNothingToRead() && s.IsReadable(fd) {
 			s.readErr = ErrStale
 			return true
 		}
@@ -99,7 +99,7 @@ func (s *Conn) tryRead(fd uintptr) bool {
 			s.requestSent += n
 		}
 		if s.requestSent < len(s.request) && (err == nil || err == syscall.EAGAIN) {
-			s.readErr = errPartial
+			s.readErr = errPartialWrite
 			return true
 		}
 		// After an error, there may still be a response.
@@ -126,7 +126,7 @@ func (s *Conn) tryRead(fd uintptr) bool {
 	return !s.readWait
 }
 
-var errPartial = errors.New("the request was written partially")
+var errPartialWrite = errors.New("the request was written partially")
 
 // WriteBeforeNextRead lets the next Read write p before it waits for the response, which saves a system call.
 // Read returns ErrStale, and does not write anything, if the connection has data to read already.
@@ -152,8 +152,8 @@ func (s *Conn) readInto(p []byte, wait bool) (int, error) {
 			err = s.Raw.Read(s.onRead)
 		}
 		s.in = nil
-		if err != nil || s.readErr != errPartial {
-			return s.result(err)
+		if err != nil || s.readErr != errPartialWrite {
+			return s.readResult(err)
 		}
 		n, err := s.Conn.Write(s.request[s.requestSent:])
 		s.requestSent += n
@@ -179,15 +179,15 @@ func (s *Conn) ReadWithLazyBuffer(from BufferLender) (int, error) {
 	return n, err
 }
 
-// pooledLender lends a Buffer.
-type pooledLender struct{ buffer *Buffer }
+// pooledBufferLender lends a Buffer.
+type pooledBufferLender struct{ buffer *Buffer }
 
-func (b *pooledLender) LendBuffer() []byte {
+func (b *pooledBufferLender) LendBuffer() []byte {
 	b.buffer = NewBuffer()
 	return b.buffer[:]
 }
 
-func (b *pooledLender) ReturnBuffer() {
+func (b *pooledBufferLender) ReturnBuffer() {
 	b.buffer.Free()
 	b.buffer = nil
 }
@@ -205,7 +205,7 @@ func (s *Conn) ReadBuffer(wait bool) (*Buffer, int, error) {
 	return b, n, err
 }
 
-func (s *Conn) result(err error) (int, error) {
+func (s *Conn) readResult(err error) (int, error) {
 	switch {
 	case err != nil: // the deadline has passed, or the connection is closed
 		return 0, err
@@ -227,7 +227,7 @@ func (s *Conn) tryWrite(fd uintptr) bool {
 		return true
 	}
 	s.written, s.writeErr = writeAll(fd, &s.out, s.next != HintUnknown)
-	if s.next == HintEnd && s.written == len(s.out[0])+len(s.out[1])+len(s.out[2]) {
+	if s.next == HintLastWrite && s.written == len(s.out[0])+len(s.out[1])+len(s.out[2]) {
 		closeWrite(fd)
 	}
 	return true
@@ -254,9 +254,9 @@ type WriteHint uint8
 
 // The values of WriteHint.
 const (
-	HintUnknown WriteHint = iota
-	HintMore              // another write, at once
-	HintEnd               // nothing: if the write is complete, it closes this side of the connection
+	HintUnknown    WriteHint = iota
+	HintMoreWrites           // another write, at once
+	HintLastWrite            // nothing: if the write is complete, it closes this side of the connection
 )
 
 // TryWriteAll is TryWrite for one to three pieces that are not empty.
@@ -293,12 +293,12 @@ func (s *Conn) Readable() bool {
 // QuickAck makes the kernel acknowledge immediately what it has received.
 func (s *Conn) QuickAck() { _ = s.Raw.Control(quickAck) }
 
-// Watcher is notified by Conn.Watch. The call must not block.
-type Watcher interface{ Disconnected() }
+// DisconnectWatcher is notified by Conn.WatchDisconnect. The call must not block.
+type DisconnectWatcher interface{ Disconnected() }
 
-// Adopt returns a connection of package net for a socket, and closes fd. It fails if the peer has reset the
+// NetConnFromFD returns a connection of package net for a socket, and closes fd. It fails if the peer has reset the
 // connection: then the kernel no longer tells its address, and servers cannot do without one.
-func Adopt(fd uintptr) (net.Conn, error) {
+func NetConnFromFD(fd uintptr) (net.Conn, error) {
 	file := os.NewFile(fd, "connection")
 	defer file.Close()
 	conn, err := net.FileConn(file)

@@ -24,7 +24,7 @@ func startRelay(t *testing.T) *relay {
 	r.conn, r.client = pair(t, r.loop)
 	r.upstream, r.server = pair(t, nil)
 	r.upstream.IsReadable = func(fd uintptr) bool { r.checks++; return readable(fd) }
-	r.conn.Go(func() {
+	r.conn.StartTask(func() {
 		for {
 			b, n, err := r.conn.AwaitBuffer()
 			if err != nil {
@@ -117,7 +117,7 @@ func TestRequestOnStaleConnection(t *testing.T) {
 		},
 		"data while the request blocks": func(r *relay) {
 			r.before <- func() {
-				r.conn.Task().WillBlock()
+				r.conn.Task().MarkBlocking()
 				r.Cleanup(r.holdLoop())
 				r.stray()
 			}
@@ -145,9 +145,9 @@ func TestStaleBehindOtherEvents(t *testing.T) {
 	r := startRelay(t)
 	r.exchange(r.respond)
 	var others []net.Conn
-	for range maxEvents {
+	for range maxEpollEvents {
 		c, peer := pair(t, r.loop)
-		c.Go(func() { c.AwaitBuffer() })
+		c.StartTask(func() { c.AwaitBuffer() })
 		awaitParked(t, c)
 		others = append(others, peer)
 	}

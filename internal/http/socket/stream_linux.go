@@ -12,10 +12,10 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// stream is a socket that waits in a loop instead of Go's poller. The loop gets it only when an operation has
+// eventLoopConn is a socket that waits in a loop instead of Go's poller. The loop gets it only when an operation has
 // to wait, which a connection for a single request often does not. One goroutine may read and another one write
 // at the same time.
-type stream struct {
+type eventLoopConn struct {
 	// task uses the stream, but may share it with other goroutines. reader is the same while only that task reads.
 	// Either may be nil.
 	task, reader *Task
@@ -33,8 +33,8 @@ type stream struct {
 	accepted bool // counts as a client of its loop, which never changes
 }
 
-func newStream(fd uintptr, l *eventLoop, peer net.Addr) *stream {
-	s := &stream{fd: fd, loop: l, peer: peer}
+func newEventLoopConn(fd uintptr, l *eventLoop, peer net.Addr) *eventLoopConn {
+	s := &eventLoopConn{fd: fd, loop: l, peer: peer}
 	s.in, s.out, s.changed.L = ioDirection{stream: s, events: readEvents}, ioDirection{stream: s, events: writeEvents}, &s.mu
 	return s
 }
@@ -54,9 +54,9 @@ func (s *Conn) moveToEventLoop(l *eventLoop) bool {
 	if err != nil {
 		return false
 	}
-	s.stream = newStream(fd, l, s.RemoteAddr())
+	s.stream = newEventLoopConn(fd, l, s.RemoteAddr())
 	_ = s.Close()
-	s.Conn, s.Raw = s.stream, (*streamRaw)(s.stream)
+	s.Conn, s.Raw = s.stream, (*eventLoopRawConn)(s.stream)
 	return true
 }
 
@@ -68,13 +68,13 @@ func (s *Conn) Detach() net.Conn {
 	if st == nil {
 		return s.Conn
 	}
-	st.task.WillBlock()
+	st.task.MarkBlocking()
 	st.reader = nil
 	fd, err := dupDescriptor(s.Raw)
 	if err != nil {
 		return st
 	}
-	standard, err := Adopt(fd)
+	standard, err := NetConnFromFD(fd)
 	if err != nil {
 		return st
 	}
@@ -84,18 +84,18 @@ func (s *Conn) Detach() net.Conn {
 }
 
 // moveTo takes s out of its loop. l gets it when it next waits.
-func (s *stream) moveTo(l *eventLoop) {
+func (s *eventLoopConn) moveTo(l *eventLoop) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.watched != 0 && !s.closed {
-		_ = s.loop.watch(s, s.watched, 0)
-		s.loop.forget(s)
+		_ = s.loop.changeWatchedEvents(s, s.watched, 0)
+		s.loop.removeStream(s)
 	}
 	s.loop, s.watched = l, 0
 }
 
 // notify is called by a loop with events of epoll. They may be those of an earlier user of the descriptor.
-func (s *stream) notify(events uint32, from *eventLoop) {
+func (s *eventLoopConn) notify(events uint32, from *eventLoop) {
 	s.mu.Lock()
 	if events&^(unix.EPOLLIN|unix.EPOLLOUT) != 0 {
 		s.irregular = true
@@ -111,25 +111,25 @@ func (s *stream) notify(events uint32, from *eventLoop) {
 	s.mu.Unlock()
 }
 
-func (s *stream) read(f func(fd uintptr) bool) error  { return s.in.do(f, s.reader) }
-func (s *stream) write(f func(fd uintptr) bool) error { return s.out.do(f, nil) }
+func (s *eventLoopConn) read(f func(fd uintptr) bool) error  { return s.in.retryUntilDone(f, s.reader) }
+func (s *eventLoopConn) write(f func(fd uintptr) bool) error { return s.out.retryUntilDone(f, nil) }
 
 // recordRead is called during a read. s may be nil.
-func (s *stream) recordRead(short bool) {
+func (s *eventLoopConn) recordRead(short bool) {
 	if s != nil {
 		s.in.drained = short
 	}
 }
 
-// knownEmpty is called during a read. It reports whether the loop has just found nothing to read, in the poll that has
+// hasNothingToRead is called during a read. It reports whether the loop has just found nothing to read, in the poll that has
 // started the reader's request. s may be nil.
-func (s *stream) knownEmpty() bool {
+func (s *eventLoopConn) hasNothingToRead() bool {
 	return s != nil && s.reader != nil && s.in.unchanged && s.watched&readEvents != 0 && !s.irregular &&
 		s.loop.running.Load() == s.reader && !s.reader.polled.IsZero() && time.Since(s.reader.polled) < s.loop.recent
 }
 
 // Close implements net.Conn.
-func (s *stream) Close() error {
+func (s *eventLoopConn) Close() error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.closed {
@@ -140,7 +140,7 @@ func (s *stream) Close() error {
 		s.loop.clients.Add(-1)
 	}
 	if s.watched != 0 {
-		s.loop.forget(s)
+		s.loop.removeStream(s)
 	}
 	_, _, _ = syscall.RawSyscall(unix.SYS_CLOSE, s.fd, 0, 0) // does not block: SO_LINGER has no time
 	for _, d := range [...]*ioDirection{&s.in, &s.out} {
@@ -151,11 +151,11 @@ func (s *stream) Close() error {
 }
 
 // Read implements net.Conn.
-func (s *stream) Read(b []byte) (n int, err error) {
+func (s *eventLoopConn) Read(b []byte) (n int, err error) {
 	if len(b) == 0 {
 		return 0, nil
 	}
-	switch failed := s.in.do(func(fd uintptr) bool { n, err = read(fd, b); return err != syscall.EAGAIN }, nil); {
+	switch failed := s.in.retryUntilDone(func(fd uintptr) bool { n, err = read(fd, b); return err != syscall.EAGAIN }, nil); {
 	case failed != nil:
 		return 0, failed
 	case err != nil:
@@ -167,10 +167,10 @@ func (s *stream) Read(b []byte) (n int, err error) {
 }
 
 // Write implements net.Conn.
-func (s *stream) Write(b []byte) (total int, err error) {
+func (s *eventLoopConn) Write(b []byte) (total int, err error) {
 	for total < len(b) {
 		var n int
-		if failed := s.out.do(func(fd uintptr) bool { n, err = write(fd, b[total:]); return err != syscall.EAGAIN }, nil); failed != nil {
+		if failed := s.out.retryUntilDone(func(fd uintptr) bool { n, err = write(fd, b[total:]); return err != syscall.EAGAIN }, nil); failed != nil {
 			return total, failed
 		}
 		if err != nil {
@@ -182,23 +182,23 @@ func (s *stream) Write(b []byte) (total int, err error) {
 }
 
 // SetReadDeadline implements net.Conn.
-func (s *stream) SetReadDeadline(t time.Time) error { return s.in.setDeadline(t) }
+func (s *eventLoopConn) SetReadDeadline(t time.Time) error { return s.in.setDeadline(t) }
 
 // SetWriteDeadline implements net.Conn.
-func (s *stream) SetWriteDeadline(t time.Time) error { return s.out.setDeadline(t) }
+func (s *eventLoopConn) SetWriteDeadline(t time.Time) error { return s.out.setDeadline(t) }
 
 // SetDeadline implements net.Conn.
-func (s *stream) SetDeadline(t time.Time) error {
+func (s *eventLoopConn) SetDeadline(t time.Time) error {
 	return errors.Join(s.SetReadDeadline(t), s.SetWriteDeadline(t))
 }
 
 // RemoteAddr implements net.Conn.
-func (s *stream) RemoteAddr() net.Addr { return s.peer }
+func (s *eventLoopConn) RemoteAddr() net.Addr { return s.peer }
 
 // LocalAddr implements net.Conn, for TCP.
-func (s *stream) LocalAddr() net.Addr {
+func (s *eventLoopConn) LocalAddr() net.Addr {
 	local := &net.TCPAddr{}
-	_ = (*streamRaw)(s).Control(func(fd uintptr) {
+	_ = (*eventLoopRawConn)(s).Control(func(fd uintptr) {
 		switch address, _ := unix.Getsockname(int(fd)); address := address.(type) {
 		case *unix.SockaddrInet4:
 			local.IP, local.Port = address.Addr[:], address.Port
@@ -210,22 +210,22 @@ func (s *stream) LocalAddr() net.Addr {
 }
 
 // CloseWrite is like that of net.TCPConn.
-func (s *stream) CloseWrite() error { return (*streamRaw)(s).Control(closeWrite) }
+func (s *eventLoopConn) CloseWrite() error { return (*eventLoopRawConn)(s).Control(closeWrite) }
 
 // SetLinger is like that of net.TCPConn for 0 seconds, with which Close resets the connection, and for -1.
-func (s *stream) SetLinger(seconds int) error {
-	return (*streamRaw)(s).Control(func(fd uintptr) {
+func (s *eventLoopConn) SetLinger(seconds int) error {
+	return (*eventLoopRawConn)(s).Control(func(fd uintptr) {
 		_ = unix.SetsockoptLinger(int(fd), unix.SOL_SOCKET, unix.SO_LINGER, &unix.Linger{Onoff: int32(seconds + 1)})
 	})
 }
 
 // SyscallConn implements syscall.Conn.
-func (s *stream) SyscallConn() (syscall.RawConn, error) { return (*streamRaw)(s), nil }
+func (s *eventLoopConn) SyscallConn() (syscall.RawConn, error) { return (*eventLoopRawConn)(s), nil }
 
-// streamRaw implements syscall.RawConn. The functions must neither block nor use the stream.
-type streamRaw stream
+// eventLoopRawConn implements syscall.RawConn. The functions must neither block nor use the stream.
+type eventLoopRawConn eventLoopConn
 
-func (r *streamRaw) Control(f func(fd uintptr)) error {
+func (r *eventLoopRawConn) Control(f func(fd uintptr)) error {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if r.closed {
@@ -235,5 +235,5 @@ func (r *streamRaw) Control(f func(fd uintptr)) error {
 	return nil
 }
 
-func (r *streamRaw) Read(f func(fd uintptr) bool) error  { return (*stream)(r).read(f) }
-func (r *streamRaw) Write(f func(fd uintptr) bool) error { return (*stream)(r).write(f) }
+func (r *eventLoopRawConn) Read(f func(fd uintptr) bool) error  { return (*eventLoopConn)(r).read(f) }
+func (r *eventLoopRawConn) Write(f func(fd uintptr) bool) error { return (*eventLoopConn)(r).write(f) }

@@ -9,7 +9,7 @@ import (
 // waits for sockets without Go's scheduler. While it runs, the other tasks of its loop do not.
 //
 // A task may do all that a goroutine may, except keep its thread locked. Before it waits for anything but
-// a socket, it should call WillBlock. Otherwise its loop stands still meanwhile, each time for up to twice stallTime.
+// a socket, it should call MarkBlocking. Otherwise its loop stands still meanwhile, each time for up to twice taskStallThreshold.
 type Task struct {
 	loop   *eventLoop
 	main   func()
@@ -24,9 +24,9 @@ type Task struct {
 // maxOpsBeforeYield is the number of operations after which a task that never has to wait lets the others run.
 const maxOpsBeforeYield = 8
 
-// Go calls f in a new goroutine, which is the Task of s if s comes from ListenHTTP. Call it at most once,
+// StartTask calls f in a new goroutine, which is the Task of s if s comes from ListenHTTP. Call it at most once,
 // before s is used.
-func (s *Conn) Go(f func()) {
+func (s *Conn) StartTask(f func()) {
 	if s.stream == nil {
 		go f()
 		return
@@ -44,9 +44,9 @@ func (s *Conn) Task() *Task {
 	return s.stream.task
 }
 
-// WillBlock lets the loop continue without t, until t next waits for a socket. Any goroutine may call it,
+// MarkBlocking lets the loop continue without t, until t next waits for a socket. Any goroutine may call it,
 // and t may be nil.
-func (t *Task) WillBlock() {
+func (t *Task) MarkBlocking() {
 	if t != nil && t.loop.running.CompareAndSwap(t, nil) {
 		go t.loop.run()
 	}
@@ -82,7 +82,7 @@ func growStack(i int) byte {
 // No other goroutine may use s during the call. If s changes its LoopAffinity, it may lose its deadlines.
 func (s *Conn) BindToTask(t *Task) {
 	if s.stream == nil && (t == nil || !s.moveToEventLoop(t.loop)) {
-		t.WillBlock()
+		t.MarkBlocking()
 		return
 	}
 	s.stream.task, s.stream.reader = t, t

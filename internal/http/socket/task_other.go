@@ -7,25 +7,25 @@ import "net"
 // Task is always nil: only Linux has loops.
 type Task struct{}
 
-// stream is always nil too.
-type stream struct{ net.Conn }
+// eventLoopConn is always nil too.
+type eventLoopConn struct{ net.Conn }
 
-func (*stream) read(func(uintptr) bool) error  { return net.ErrClosed }
-func (*stream) write(func(uintptr) bool) error { return net.ErrClosed }
-func (*stream) recordRead(bool)                {}
-func (*stream) knownEmpty() bool               { return false }
+func (*eventLoopConn) read(func(uintptr) bool) error  { return net.ErrClosed }
+func (*eventLoopConn) write(func(uintptr) bool) error { return net.ErrClosed }
+func (*eventLoopConn) recordRead(bool)                {}
+func (*eventLoopConn) hasNothingToRead() bool         { return false }
 
 // ReserveProcessors does nothing.
 func ReserveProcessors(bool) {}
 
-// Go calls f in a new goroutine.
-func (*Conn) Go(f func()) { go f() }
+// StartTask calls f in a new goroutine.
+func (*Conn) StartTask(f func()) { go f() }
 
 // Task returns nil.
 func (*Conn) Task() *Task { return nil }
 
-// WillBlock does nothing.
-func (*Task) WillBlock() {}
+// MarkBlocking does nothing.
+func (*Task) MarkBlocking() {}
 
 // BindToTask does nothing.
 func (*Conn) BindToTask(*Task) {}

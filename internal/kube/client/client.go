@@ -34,7 +34,7 @@ const (
 	// Events and deletion costs may be late.
 	backgroundQPS, backgroundBurst = 50, 100
 	// EndpointSlices are written when an instance of weir starts or stops, all within seconds.
-	sliceQPS, sliceBurst = 200, 200
+	endpointSliceQPS, endpointSliceBurst = 200, 200
 )
 
 const (
@@ -84,10 +84,10 @@ func Connect(ctx context.Context, cfg Config, errs *ErrorLog) *API {
 	for {
 		a, err := New(cfg)
 		if err == nil {
-			errs.resolve("configuration", "Kubernetes client configured")
+			errs.recordSuccess("configuration", "Kubernetes client configured")
 			return a
 		}
-		errs.Fail("configuration", 0, "no access to Kubernetes configured; retrying", err)
+		errs.RecordFailure("configuration", 0, "no access to Kubernetes configured; retrying", err)
 		if !pause.Wait(ctx) {
 			return nil
 		}
@@ -122,7 +122,7 @@ func New(config Config) (*API, error) {
 	a.Leases, errs[3] = coordinationclient.NewForConfigAndClient(reads, client)
 	a.Scaling, errs[4] = appsclient.NewForConfigAndClient(scaling, client)
 	a.Background, errs[5] = coreclient.NewForConfigAndClient(background, client)
-	a.EndpointSlices, errs[6] = discoveryclient.NewForConfigAndClient(limited(sliceQPS, sliceBurst), client)
+	a.EndpointSlices, errs[6] = discoveryclient.NewForConfigAndClient(limited(endpointSliceQPS, endpointSliceBurst), client)
 	a.Networking, errs[7] = networkingclient.NewForConfigAndClient(reads, client)
 	return a, errors.Join(errs[:]...)
 }

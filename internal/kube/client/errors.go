@@ -62,8 +62,8 @@ func UserErrorf(kind error, format string, args ...any) error {
 	return &userError{kind, fmt.Sprintf(format, args...)}
 }
 
-// WrapDeploy translates an error of a request that needs the chart's value deploy.enabled.
-func (c APIRequest) WrapDeploy(err error) error {
+// WrapDeployError translates an error of a request that needs the chart's value deploy.enabled.
+func (c APIRequest) WrapDeployError(err error) error {
 	switch {
 	case apierrors.IsForbidden(err) && strings.Contains(err.Error(), " cannot "): // the others are quotas and the like
 		return UserErrorf(function.ErrForbidden, "weir may not %s: set the value deploy.enabled=true of weir's chart: %v", c, err)
@@ -88,18 +88,18 @@ func (c APIRequest) remedy() string {
 type ErrorLog struct {
 	log      *slog.Logger
 	mu       sync.Mutex
-	problems map[string]*problem
+	problems map[string]*failureState
 }
 
-type problem struct {
+type failureState struct {
 	since    time.Time // the first failure since the last success
 	logged   bool
 	loggedAt time.Time
 }
 
 const (
-	// apiServerKey is the problem that the API server cannot be reached.
-	apiServerKey = "api server"
+	// apiServerUnreachableKey is the problem that the API server cannot be reached.
+	apiServerUnreachableKey = "api server"
 	// relogInterval is the minimum time between two log lines about a problem
 	// that comes and goes.
 	relogInterval = time.Minute
@@ -111,7 +111,7 @@ const (
 
 // NewErrorLog returns an ErrorLog that writes to log.
 func NewErrorLog(log *slog.Logger) *ErrorLog {
-	return &ErrorLog{log: log, problems: map[string]*problem{}}
+	return &ErrorLog{log: log, problems: map[string]*failureState{}}
 }
 
 // Observe records the outcome of a request. It returns true if weir lacks the
@@ -125,27 +125,27 @@ func (l *ErrorLog) Observe(call APIRequest, err error) (denied bool) {
 		apierrors.IsResourceExpired(err) || apierrors.IsGone(err)
 	isDenied := !isResponse && (apierrors.IsForbidden(err) || apierrors.IsUnauthorized(err) || apierrors.IsNotFound(err))
 	if !isResponse && !isDenied {
-		l.Fail(apiServerKey, 0, "API server unavailable; functions keep their last known state", call.Wrap(err))
+		l.RecordFailure(apiServerUnreachableKey, 0, "API server unavailable; functions keep their last known state", call.Wrap(err))
 		return false
 	}
-	l.resolve(apiServerKey, "API server available again")
+	l.recordSuccess(apiServerUnreachableKey, "API server available again")
 	if isDenied {
-		return l.Fail(call.String(), ForbiddenGracePeriod, "permission denied by the API server; continuing without it", call.Wrap(err))
+		return l.RecordFailure(call.String(), ForbiddenGracePeriod, "permission denied by the API server; continuing without it", call.Wrap(err))
 	}
 	if err == nil {
-		l.resolve(call.String(), "permission granted: "+call.String())
+		l.recordSuccess(call.String(), "permission granted: "+call.String())
 	}
 	return false
 }
 
-// Fail records a failure, and logs it after it has lasted for delay. It returns whether it has
+// RecordFailure records a failure, and logs it after it has lasted for delay. It returns whether it has
 // lasted that long.
-func (l *ErrorLog) Fail(key string, delay time.Duration, message string, err error) bool {
+func (l *ErrorLog) RecordFailure(key string, delay time.Duration, message string, err error) bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	p, now := l.problems[key], time.Now()
 	if p == nil {
-		p = &problem{}
+		p = &failureState{}
 		l.problems[key] = p
 	}
 	if p.since.IsZero() {
@@ -159,8 +159,8 @@ func (l *ErrorLog) Fail(key string, delay time.Duration, message string, err err
 	return persistent
 }
 
-// resolve records a success, and logs it if the failure was logged.
-func (l *ErrorLog) resolve(key, message string) {
+// recordSuccess records a success, and logs it if the failure was logged.
+func (l *ErrorLog) recordSuccess(key, message string) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	p := l.problems[key]

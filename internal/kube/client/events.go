@@ -15,11 +15,11 @@ import (
 )
 
 // The API server rejects longer texts.
-const maxReason, maxMessage, maxInstance = 128, 1024, 128
+const maxEventReasonLength, maxEventMessageLength, maxEventInstanceLength = 128, 1024, 128
 
-// Events sends Events with client-go's recorder. It merges repeated Events, and limits those of
+// EventSender sends Events with client-go's recorder. It merges repeated Events, and limits those of
 // one object: 25 at once, then one every 5 minutes.
-type Events struct {
+type EventSender struct {
 	recorder atomic.Pointer[eventrecord.EventRecorderLogger] // nil before the first connection
 	errors   *ErrorLog
 }
@@ -33,19 +33,19 @@ type ObjectRef struct {
 // LeaseKind is the kind of a Lease. Events about other kinds are for the API group apps.
 const LeaseKind = "Lease"
 
-// NewEvents returns a sender that drops all Events until it is started.
-func NewEvents(errors *ErrorLog) *Events { return &Events{errors: errors} }
+// NewEventSender returns a sender that drops all Events until it is started.
+func NewEventSender(errors *ErrorLog) *EventSender { return &EventSender{errors: errors} }
 
 // Start sends Events from now on, until ctx is done. identity names this instance.
-func (e *Events) Start(ctx context.Context, client coreclient.EventsGetter, identity string) {
+func (e *EventSender) Start(ctx context.Context, client coreclient.EventsGetter, identity string) {
 	broadcaster := eventrecord.NewBroadcaster(eventrecord.WithContext(ctx))
 	broadcaster.StartRecordingToSink(eventSink{&coreclient.EventSinkImpl{Interface: client.Events(AllNamespaces)}, e.errors})
-	recorder := broadcaster.NewRecorder(runtime.NewScheme(), corev1.EventSource{Component: "weir", Host: truncate(identity, maxInstance)})
+	recorder := broadcaster.NewRecorder(runtime.NewScheme(), corev1.EventSource{Component: "weir", Host: truncate(identity, maxEventInstanceLength)})
 	e.recorder.Store(&recorder)
 }
 
 // Send never blocks.
-func (e *Events) Send(ref ObjectRef, ev function.Event) {
+func (e *EventSender) Send(ref ObjectRef, ev function.Event) {
 	recorder := e.recorder.Load()
 	if recorder == nil {
 		return
@@ -58,7 +58,7 @@ func (e *Events) Send(ref ObjectRef, ev function.Event) {
 		version = "coordination.k8s.io/v1"
 	}
 	about := &corev1.ObjectReference{APIVersion: version, Kind: ref.Kind, Name: ref.Name, Namespace: ref.Namespace, UID: ref.UID}
-	(*recorder).Event(about, severity, truncate(ev.Reason, maxReason), truncate(ev.Message, maxMessage))
+	(*recorder).Event(about, severity, truncate(ev.Reason, maxEventReasonLength), truncate(ev.Message, maxEventMessageLength))
 }
 
 // eventSink logs missing permissions.

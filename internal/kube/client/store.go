@@ -70,8 +70,8 @@ func (s Store[T]) Retain(listed map[types.NamespacedName]bool) {
 	}
 }
 
-// LockedKeys returns a function that reads the names in a map while it holds mu.
-func LockedKeys[V any](mu *sync.Mutex, objects map[types.NamespacedName]V) func() []types.NamespacedName {
+// LockedKeysFunc returns a function that reads the names in a map while it holds mu.
+func LockedKeysFunc[V any](mu *sync.Mutex, objects map[types.NamespacedName]V) func() []types.NamespacedName {
 	return func() []types.NamespacedName {
 		mu.Lock()
 		defer mu.Unlock()

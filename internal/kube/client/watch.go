@@ -24,8 +24,8 @@ const (
 	watchRetryTime = time.Minute
 )
 
-// Watcher is what all watches share.
-type Watcher struct {
+// WatchConfig is what all watches share.
+type WatchConfig struct {
 	Errors *ErrorLog
 	// WasRead reports whether weir has read the objects that it needs in a scope. Until then, a denial may be for
 	// the whole namespace.
@@ -39,7 +39,7 @@ type Watcher struct {
 // wait for up to a minute, and in some cases forever.
 type Watch struct {
 	resource, namespace string
-	watcher             Watcher
+	watcher             WatchConfig
 	example             any
 	store               cache.ReflectorStore
 	listPage            cache.ListWithContextFunc
@@ -61,7 +61,7 @@ type listWatcher[L any] interface {
 }
 
 // NewWatch returns the watch that fills s from a client of its scope. The items of L have the type T.
-func NewWatch[T any, L objectList](w Watcher, client listWatcher[L], s Store[T]) *Watch {
+func NewWatch[T any, L objectList](w WatchConfig, client listWatcher[L], s Store[T]) *Watch {
 	if s.EmptyIfDenied {
 		s.OnDenied = func() { s.Retain(nil) }
 	}

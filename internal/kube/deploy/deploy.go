@@ -90,13 +90,13 @@ func (dp *Deployer) Deploy(ctx context.Context, d *openfaas.FunctionDeployment, 
 	err = createService(collecting, a, d)
 	dp.reportWarnings(ctx, saved, "Kubernetes warns: ", warnings.All())
 	dp.reportWarnings(ctx, saved, "it has a likely mistake: ", manifest.Warnings(d))
-	dp.awaitChange(ctx, saved)
+	dp.awaitWatchUpdate(ctx, saved)
 	return err
 }
 
-// awaitChange waits until the watch has reported the change of a known function, so that the
+// awaitWatchUpdate waits until the watch has reported the change of a known function, so that the
 // client's next request does not get the old one. The change is saved even if that takes too long.
-func (dp *Deployer) awaitChange(ctx context.Context, saved *appsv1.Deployment) {
+func (dp *Deployer) awaitWatchUpdate(ctx context.Context, saved *appsv1.Deployment) {
 	_ = wait.PollUntilContextTimeout(ctx, 5*time.Millisecond, watchSyncTimeout, true, func(context.Context) (bool, error) {
 		return dp.cfg.HasSeen(function.Ref{Name: saved.Name, Namespace: saved.Namespace}, saved.ResourceVersion), nil
 	})
@@ -104,7 +104,7 @@ func (dp *Deployer) awaitChange(ctx context.Context, saved *appsv1.Deployment) {
 
 func (dp *Deployer) createDeployment(ctx context.Context, a *client.API, d *openfaas.FunctionDeployment, pullSecrets []string) (*appsv1.Deployment, error) {
 	ref := function.Ref{Name: d.Service, Namespace: d.Namespace}
-	if _, err := dp.deployment(ctx, a, ref); err == nil {
+	if _, err := dp.getManagedDeployment(ctx, a, ref); err == nil {
 		return nil, client.UserErrorf(function.ErrConflict, "function %s exists already: update it instead", ref)
 	} else if !errors.Is(err, function.ErrNotFound) {
 		return nil, err
@@ -114,20 +114,20 @@ func (dp *Deployer) createDeployment(ctx context.Context, a *client.API, d *open
 		return nil, err
 	}
 	dp.setPullPolicy(config)
-	if err := fitPodSecurity(ctx, a, config, d.Service); err != nil {
+	if err := adaptToPodSecurity(ctx, a, config, d.Service); err != nil {
 		return nil, err
 	}
 	saved, err := applyDeployment(ctx, a, config)
 	if apierrors.IsNotFound(err) {
 		return nil, client.UserErrorf(function.ErrInvalid, "namespace %s does not exist", ref.Namespace)
 	}
-	return saved, client.APIRequest{Verb: "create", Resource: "deployments.apps", Namespace: ref.Namespace}.WrapDeploy(err)
+	return saved, client.APIRequest{Verb: "create", Resource: "deployments.apps", Namespace: ref.Namespace}.WrapDeployError(err)
 }
 
 func (dp *Deployer) changeDeployment(ctx context.Context, a *client.API, d *openfaas.FunctionDeployment, pullSecrets []string) (saved *appsv1.Deployment, err error) {
 	ref := function.Ref{Name: d.Service, Namespace: d.Namespace}
 	err = clientretry.RetryOnConflict(conflictBackoff, func() error {
-		live, err := dp.deployment(ctx, a, ref)
+		live, err := dp.getManagedDeployment(ctx, a, ref)
 		if err != nil {
 			return err
 		}
@@ -149,13 +149,13 @@ func (dp *Deployer) changeDeployment(ctx context.Context, a *client.API, d *open
 			// The image may have changed under the same name: start new pods.
 			config.Spec.Template.WithAnnotations(map[string]string{RestartedAtAnnotation: time.Now().UTC().Format(time.RFC3339Nano)})
 		}
-		if err := fitPodSecurity(ctx, a, config, container); err != nil {
+		if err := adaptToPodSecurity(ctx, a, config, container); err != nil {
 			return err
 		}
 		// With the UID, a Deployment that was deleted meanwhile is not created again.
 		config.WithUID(live.UID).WithResourceVersion(live.ResourceVersion)
 		saved, err = applyDeployment(ctx, a, config)
-		return client.APIRequest{Verb: "patch", Resource: "deployments.apps", Namespace: ref.Namespace}.WrapDeploy(err)
+		return client.APIRequest{Verb: "patch", Resource: "deployments.apps", Namespace: ref.Namespace}.WrapDeployError(err)
 	})
 	return saved, err
 }
@@ -174,8 +174,8 @@ func applyDeployment(ctx context.Context, a *client.API, config *apps.Deployment
 	return a.Apps.Deployments(*config.Namespace).Apply(ctx, config, metav1.ApplyOptions{FieldManager: client.FieldManager, Force: true})
 }
 
-// deployment returns the Deployment of a function if weir may change it.
-func (dp *Deployer) deployment(ctx context.Context, a *client.API, ref function.Ref) (*appsv1.Deployment, error) {
+// getManagedDeployment returns the Deployment of a function if weir may change it.
+func (dp *Deployer) getManagedDeployment(ctx context.Context, a *client.API, ref function.Ref) (*appsv1.Deployment, error) {
 	live, err := a.Apps.Deployments(ref.Namespace).Get(ctx, ref.Name, metav1.GetOptions{})
 	if apierrors.IsNotFound(err) {
 		if dp.cfg.IsStatefulSet(ref) {
@@ -184,7 +184,7 @@ func (dp *Deployer) deployment(ctx context.Context, a *client.API, ref function.
 		return nil, fmt.Errorf("%w: %s", function.ErrNotFound, ref)
 	}
 	if err != nil {
-		return nil, client.APIRequest{Verb: "get", Resource: "deployments.apps", Namespace: ref.Namespace}.WrapDeploy(err)
+		return nil, client.APIRequest{Verb: "get", Resource: "deployments.apps", Namespace: ref.Namespace}.WrapDeployError(err)
 	}
 	if _, openFaaS := live.Labels[manifest.FunctionLabel]; !openFaaS && !isManaged(live) {
 		return nil, errNotManaged("Deployment", ref)
@@ -237,7 +237,7 @@ func takeFieldOwnership(ctx context.Context, a *client.API, live *appsv1.Deploym
 		return nil, err
 	}
 	changed, err := a.Apps.Deployments(live.Namespace).Patch(ctx, live.Name, types.JSONPatchType, patch, metav1.PatchOptions{FieldManager: client.FieldManager})
-	return changed, client.APIRequest{Verb: "patch", Resource: "deployments.apps", Namespace: live.Namespace}.WrapDeploy(err)
+	return changed, client.APIRequest{Verb: "patch", Resource: "deployments.apps", Namespace: live.Namespace}.WrapDeployError(err)
 }
 
 func setsFunctionLabel(entry metav1.ManagedFieldsEntry) bool {
@@ -258,10 +258,10 @@ func createService(ctx context.Context, a *client.API, d *openfaas.FunctionDeplo
 	services := a.Core.Services(d.Namespace)
 	_, err := services.Get(ctx, d.Service, metav1.GetOptions{})
 	if !apierrors.IsNotFound(err) {
-		return client.APIRequest{Verb: "get", Resource: "services", Namespace: d.Namespace}.WrapDeploy(err)
+		return client.APIRequest{Verb: "get", Resource: "services", Namespace: d.Namespace}.WrapDeployError(err)
 	}
 	_, err = services.Apply(ctx, manifest.Service(d), metav1.ApplyOptions{FieldManager: client.FieldManager, Force: true})
-	return client.APIRequest{Verb: "create", Resource: "services", Namespace: d.Namespace}.WrapDeploy(err)
+	return client.APIRequest{Verb: "create", Resource: "services", Namespace: d.Namespace}.WrapDeployError(err)
 }
 
 // Remove deletes the Deployment of a function, and its Service if weir has created it.
@@ -272,12 +272,12 @@ func (dp *Deployer) Remove(ctx context.Context, ref function.Ref) error {
 	}
 	ctx, cancel := context.WithTimeout(ctx, deployTimeout)
 	defer cancel()
-	live, err := dp.deployment(ctx, a, ref)
+	live, err := dp.getManagedDeployment(ctx, a, ref)
 	if err != nil {
 		return err
 	}
 	if err := a.Apps.Deployments(ref.Namespace).Delete(ctx, ref.Name, deleteOptions(live)); err != nil && !apierrors.IsNotFound(err) {
-		return client.APIRequest{Verb: "delete", Resource: "deployments.apps", Namespace: ref.Namespace}.WrapDeploy(err)
+		return client.APIRequest{Verb: "delete", Resource: "deployments.apps", Namespace: ref.Namespace}.WrapDeployError(err)
 	}
 	return removeService(ctx, a, ref)
 }
@@ -289,10 +289,10 @@ func removeService(ctx context.Context, a *client.API, ref function.Ref) error {
 		return nil
 	}
 	if err != nil {
-		return client.APIRequest{Verb: "get", Resource: "services", Namespace: ref.Namespace}.WrapDeploy(err)
+		return client.APIRequest{Verb: "get", Resource: "services", Namespace: ref.Namespace}.WrapDeployError(err)
 	}
 	if err := services.Delete(ctx, ref.Name, deleteOptions(live)); !apierrors.IsNotFound(err) {
-		return client.APIRequest{Verb: "delete", Resource: "services", Namespace: ref.Namespace}.WrapDeploy(err)
+		return client.APIRequest{Verb: "delete", Resource: "services", Namespace: ref.Namespace}.WrapDeployError(err)
 	}
 	return nil
 }
@@ -313,7 +313,7 @@ func findPullSecrets(ctx context.Context, a *client.API, d *openfaas.FunctionDep
 			return nil, client.UserErrorf(function.ErrInvalid, "secret %s does not exist in namespace %s: create it first, for example with faas-cli secret create %s", name, d.Namespace, name)
 		}
 		if err != nil {
-			return nil, client.APIRequest{Verb: "get", Resource: "secrets", Namespace: d.Namespace}.WrapDeploy(err)
+			return nil, client.APIRequest{Verb: "get", Resource: "secrets", Namespace: d.Namespace}.WrapDeployError(err)
 		}
 		if secret.Type == corev1.SecretTypeDockerConfigJson {
 			found = append(found, name)

@@ -15,12 +15,12 @@ import (
 	"github.com/weir-run/weir/internal/kube/manifest"
 )
 
-// fitPodSecurity restricts the function in config if Pod Security would refuse its pods otherwise,
+// adaptToPodSecurity restricts the function in config if Pod Security would refuse its pods otherwise,
 // and returns an error if that does not help. Elsewhere the image keeps its user and capabilities.
 //
 // It asks with a dry run of a pod. The labels of the namespace do not show the cluster's defaults
 // and exemptions, or what OpenShift adds to a pod, and a warning does not show what is enforced.
-func fitPodSecurity(ctx context.Context, a *client.API, config *apps.DeploymentApplyConfiguration, container string) error {
+func adaptToPodSecurity(ctx context.Context, a *client.API, config *apps.DeploymentApplyConfiguration, container string) error {
 	ctx, _ = function.CollectWarnings(ctx) // discarded: they are not about the final version
 	pod, refusal := dryRunPod(ctx, a, config)
 	if refusal == nil {

@@ -28,7 +28,7 @@ func (dp *Deployer) Secrets(ctx context.Context, namespace string) ([]openfaas.S
 	defer cancel()
 	list, err := a.Core.Secrets(namespace).List(ctx, metav1.ListOptions{LabelSelector: manifest.ManagedByLabel + "=" + manifest.ManagedBy})
 	if err != nil {
-		return nil, client.APIRequest{Verb: "list", Resource: "secrets", Namespace: namespace}.WrapDeploy(err)
+		return nil, client.APIRequest{Verb: "list", Resource: "secrets", Namespace: namespace}.WrapDeployError(err)
 	}
 	all := make([]openfaas.Secret, len(list.Items))
 	for i, secret := range list.Items {
@@ -67,7 +67,7 @@ func (dp *Deployer) SaveSecret(ctx context.Context, s *openfaas.Secret, update b
 	if apierrors.IsAlreadyExists(err) {
 		return client.UserErrorf(function.ErrConflict, "secret %s exists already in namespace %s", s.Name, s.Namespace)
 	}
-	return client.APIRequest{Verb: "create", Resource: "secrets", Namespace: s.Namespace}.WrapDeploy(err)
+	return client.APIRequest{Verb: "create", Resource: "secrets", Namespace: s.Namespace}.WrapDeployError(err)
 }
 
 // isBinary reports whether a file is not text. faas-cli sends a file in both fields, but it trims value,
@@ -84,7 +84,7 @@ func updateSecret(ctx context.Context, a *client.API, namespace, name string, va
 		}
 		live.Data = values
 		_, err = a.Core.Secrets(namespace).Update(ctx, live, metav1.UpdateOptions{FieldManager: client.FieldManager})
-		return client.APIRequest{Verb: "update", Resource: "secrets", Namespace: namespace}.WrapDeploy(err)
+		return client.APIRequest{Verb: "update", Resource: "secrets", Namespace: namespace}.WrapDeployError(err)
 	})
 }
 
@@ -104,7 +104,7 @@ func (dp *Deployer) RemoveSecret(ctx context.Context, namespace, name string) er
 	if apierrors.IsNotFound(err) {
 		return nil
 	}
-	return client.APIRequest{Verb: "delete", Resource: "secrets", Namespace: namespace}.WrapDeploy(err)
+	return client.APIRequest{Verb: "delete", Resource: "secrets", Namespace: namespace}.WrapDeployError(err)
 }
 
 // managedSecret returns a secret if weir has created it.
@@ -117,7 +117,7 @@ func managedSecret(ctx context.Context, a *client.API, namespace, name string) (
 		return nil, client.UserErrorf(function.ErrNotFound, "no secret %s in namespace %s", name, namespace)
 	}
 	if err != nil {
-		return nil, client.APIRequest{Verb: "get", Resource: "secrets", Namespace: namespace}.WrapDeploy(err)
+		return nil, client.APIRequest{Verb: "get", Resource: "secrets", Namespace: namespace}.WrapDeployError(err)
 	}
 	if !isManaged(live) {
 		return nil, client.UserErrorf(function.ErrConflict, "secret %s was not created by weir, so weir does not change or delete it: use kubectl -n %s edit or delete secret %s", name, namespace, name)

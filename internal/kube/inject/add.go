@@ -10,30 +10,30 @@ import (
 )
 
 const (
-	keyFunction  = "weir/function"
-	keyZero      = "weir/zero"
-	keyService   = "weir/service"
-	keyMin       = "weir/min"
-	keyMax       = "weir/max"
-	keyZeroAfter = "weir/zero-after"
-	keyBusy      = "weir/busy-while-connected"
+	keyFunction           = "weir/function"
+	keyScaleToZero        = "weir/zero"
+	keyService            = "weir/service"
+	keyMin                = "weir/min"
+	keyMax                = "weir/max"
+	keyZeroAfter          = "weir/zero-after"
+	keyBusyWhileConnected = "weir/busy-while-connected"
 )
 
 // withInjection returns the workload with the sidecar, the hooks and the annotations.
 func (w *workload) withInjection() *node {
 	w.handled++
 	old := w.node.get(containersPath...)
-	containers, repaired := w.withHooks(old.items)
+	containers, repaired := w.withPreStopHooks(old.items)
 	if i := slices.IndexFunc(containers, isSidecar); i >= 0 {
 		if w.Image != "" {
-			containers[i] = containers[i].with(image(w.Image), "image")
+			containers[i] = containers[i].withValueAt(imageNode(w.Image), "image")
 		}
-		containers[i] = w.withDrain(w.withResources(containers[i]))
+		containers[i] = w.withImmediateExitIfNeeded(w.withResources(containers[i]))
 	} else {
-		containers = append(containers, w.withDrain(w.withResources(w.sidecar(cmp.Or(w.Image, DefaultImage(w.Version))))))
+		containers = append(containers, w.withImmediateExitIfNeeded(w.withResources(w.sidecarContainer(cmp.Or(w.Image, DefaultImage(w.Version))))))
 		w.record.Sidecar = true
 	}
-	result := w.node.with(old.withItems(containers), containersPath...).with(w.addAnnotations(), annotationsPath...)
+	result := w.node.withValueAt(old.withItems(containers), containersPath...).withValueAt(w.addAnnotations(), annotationsPath...)
 	if repaired {
 		return w.prepareForApply(result)
 	}
@@ -52,7 +52,7 @@ func (w *workload) addAnnotations() *node {
 			w.recordOriginal(key, old)
 		}
 		w.record.Annotations[key] = value
-		annotations = annotations.with(quoted(value), key)
+		annotations = annotations.withValueAt(quotedStringNode(value), key)
 	}
 	// Later runs keep the defaults of the first, because weir has changed the replicas since.
 	if !w.injected() {
@@ -60,36 +60,36 @@ func (w *workload) addAnnotations() *node {
 		w.setDefaults(set)
 	}
 	set(keyZeroAfter, w.ZeroAfter)
-	set(keyBusy, w.BusyWhileConnected)
-	return annotations.with(quoted(w.record.String()), keyRecord)
+	set(keyBusyWhileConnected, w.BusyWhileConnected)
+	return annotations.withValueAt(quotedStringNode(w.record.String()), keyInjectionRecord)
 }
 
 // setDefaults sets the annotations for which the user has not chosen a value.
 func (w *workload) setDefaults(set func(key, value string)) {
-	src := sources(w.node)
+	src := labelsAndAnnotations(w.node)
 	if _, isFunction, _ := function.Parse(src); !isFunction {
 		set(keyFunction, "true")
 		src.Annotations[keyFunction] = "true"
 	}
 	spec, _, _ := function.Parse(src)
 	// In SlimFaas, the minimum says whether a function is scaled to zero.
-	if src.Key(keyZero) == "" && !strings.HasPrefix(src.Key(keyMin), "SlimFaas/") {
-		set(keyZero, "true")
+	if src.EffectiveKey(keyScaleToZero) == "" && !strings.HasPrefix(src.EffectiveKey(keyMin), "SlimFaas/") {
+		set(keyScaleToZero, "true")
 	}
-	if src.Key(keyService) == "" {
+	if src.EffectiveKey(keyService) == "" {
 		set(keyService, "auto")
 	}
-	if src.Key(keyBusy) == "" && w.hasSessions() {
-		set(keyBusy, "true")
+	if src.EffectiveKey(keyBusyWhileConnected) == "" && w.hasLongLivedConnections() {
+		set(keyBusyWhileConnected, "true")
 	}
 	replicas := min(w.node.get("spec", "replicas").int(), function.MaxReplicas)
-	if src.Key(keyMax) != "" {
+	if src.EffectiveKey(keyMax) != "" {
 		replicas = min(replicas, spec.Max)
 	}
-	if src.Key(keyMin) == "" && replicas > 1 {
+	if src.EffectiveKey(keyMin) == "" && replicas > 1 {
 		set(keyMin, strconv.Itoa(replicas))
 	}
-	if src.Key(keyMax) == "" && w.mayHoldData() {
+	if src.EffectiveKey(keyMax) == "" && w.mayHoldData() {
 		set(keyMax, strconv.Itoa(max(replicas, spec.Min, spec.AtStart, 1)))
 	}
 }

@@ -10,14 +10,14 @@ import (
 // than its anchor is therefore replaced by a copy, which stays after --remove.
 
 // changeAlias gives an alias the value want.
-func (e *editor) changeAlias(old, want *node) {
+func (e *textEditor) changeAlias(old, want *node) {
 	if !equal(cmp.Or(e.changed[old.target], old), want) {
-		e.replaceText(old.start, old.end, e.inline(want))
+		e.replaceText(old.start, old.end, e.renderInline(want))
 	}
 }
 
 // protectFromAnchorChanges protects a value from the changes to the anchors before it.
-func (e *editor) protectFromAnchorChanges(n *node) {
+func (e *textEditor) protectFromAnchorChanges(n *node) {
 	if n.target != nil {
 		e.changeAlias(n, n)
 		return
@@ -36,15 +36,15 @@ func (e *editor) protectFromAnchorChanges(n *node) {
 
 // protectMergeKey is protectFromAnchorChanges for the merge key of a mapping that turns from old into want. An alias can stay if
 // the mapping does not inherit the fields that have changed.
-func (e *editor) protectMergeKey(merged, old, want *node) {
+func (e *textEditor) protectMergeKey(merged, old, want *node) {
 	now := e.changed[merged.target]
 	leaks := func(f field) bool {
-		if own := find(old.written, f.name); own != nil { // for kubectl, a merge key overrides the fields before it
+		if own := findField(old.written, f.name); own != nil { // for kubectl, a merge key overrides the fields before it
 			return own.start < merged.start && merged.get(f.name) == nil
 		}
 		return old.get(f.name) == want.get(f.name) && !equal(merged.get(f.name), now.get(f.name))
 	}
-	if merged.kind == list && merged.target == nil {
+	if merged.kind == kindList && merged.target == nil {
 		for _, item := range merged.items {
 			e.protectMergeKey(item, old, want)
 		}
@@ -53,14 +53,14 @@ func (e *editor) protectMergeKey(merged, old, want *node) {
 	}
 }
 
-// unwrap undoes what earlier releases wrote instead of a copy: they moved an anchor or alias, indented by two
+// undoLegacyMergeWrapper undoes what earlier releases wrote instead of a copy: they moved an anchor or alias, indented by two
 // more spaces, into the merge key of a new mapping with the changed fields. old is a mapping that only keeps
 // its first field. unwrap reports whether that is such a merge key.
-func (e *editor) unwrap(old, key *node) bool {
+func (e *textEditor) undoLegacyMergeWrapper(old, key *node) bool {
 	first := old.written[0]
 	merged := first.value
 	switch {
-	case first.name != mergeKey || old.start != old.open || merged.kind != mapping || e.source[first.key.start:merged.start] != "<<: ":
+	case first.name != mergeKey || old.start != old.open || merged.kind != kindMapping || e.source[first.key.start:merged.start] != "<<: ":
 		return false
 	case old.flow && (merged.anchor != "" || merged.target != nil):
 		e.replaceText(old.start, merged.start, "")

@@ -14,7 +14,7 @@ type manifestSet struct {
 	// allServices has those with a selector.
 	allServices, policies []*node
 	index                 objectIndex
-	verdicts              map[*node]kubespec.Verdict // of allServices
+	verdicts              map[*node]kubespec.ServiceVerdict // of allServices
 }
 
 type workloadLabels struct {
@@ -24,9 +24,9 @@ type workloadLabels struct {
 
 // These are kinds in the index, beside those of Kubernetes.
 const (
-	serviceByName     = "Service by name"
-	bindingByAccount  = "binding by service account"
-	calledByAPIServer = "Service that the API server calls"
+	indexServiceByName     = "Service by name"
+	indexBindingByAccount  = "binding by service account"
+	indexCalledByAPIServer = "Service that the API server calls"
 )
 
 func (b *manifestSet) add(kind string, o *node) {
@@ -37,7 +37,7 @@ func (b *manifestSet) add(kind string, o *node) {
 	}
 	switch kind {
 	case "Service":
-		addReference(serviceByName, o.get("metadata"))
+		addReference(indexServiceByName, o.get("metadata"))
 		// Other Services, such as those of Knative, say nothing about pods.
 		if len(o.get("spec", "selector").entries()) > 0 {
 			b.allServices = append(b.allServices, o)
@@ -54,30 +54,30 @@ func (b *manifestSet) add(kind string, o *node) {
 	case "RoleBinding", "ClusterRoleBinding":
 		for _, subject := range o.get("subjects").list() {
 			if subject.get("kind").String() == "ServiceAccount" && subject.get("name").String() != "default" {
-				addReference(bindingByAccount, subject)
+				addReference(indexBindingByAccount, subject)
 			}
 		}
 	case "ValidatingWebhookConfiguration", "MutatingWebhookConfiguration":
 		for _, webhook := range o.get("webhooks").list() {
-			addReference(calledByAPIServer, webhook.get("clientConfig", "service"))
+			addReference(indexCalledByAPIServer, webhook.get("clientConfig", "service"))
 		}
 	case "CustomResourceDefinition":
-		addReference(calledByAPIServer, o.get("spec", "conversion", "webhook", "clientConfig", "service"))
+		addReference(indexCalledByAPIServer, o.get("spec", "conversion", "webhook", "clientConfig", "service"))
 	case "APIService":
-		addReference(calledByAPIServer, o.get("spec", "service"))
+		addReference(indexCalledByAPIServer, o.get("spec", "service"))
 	}
 }
 
-// complete does what needs all workloads: it files the objects with selectors, and checks the Services.
-func (b *manifestSet) complete() {
-	counts := termCounts{}
+// finishIndexing does what needs all workloads: it files the objects with selectors, and checks the Services.
+func (b *manifestSet) finishIndexing() {
+	counts := labelTermCounts{}
 	for _, w := range b.workloads {
-		for _, term := range labelTerms(w.labels) {
+		for _, term := range labelIndexTerms(w.labels) {
 			counts[term]++
 		}
 	}
 	file := func(kind string, o, labels, expressions *node) {
-		for _, term := range counts.selectorTerms(labels, expressions) {
+		for _, term := range counts.mostSelectiveTerms(labels, expressions) {
 			b.index.add(kind, namespaceOf(o), term, o)
 		}
 	}
@@ -127,7 +127,7 @@ func selects(selector, labels *node) bool {
 
 // permissions returns the rules of the roles that are bound to the workload's own service account.
 func (w *workload) permissions() (rules []*node) {
-	for _, binding := range w.relatedObjects(bindingByAccount, w.pod().get("serviceAccountName").String()) {
+	for _, binding := range w.relatedObjects(indexBindingByAccount, w.podSpec().get("serviceAccountName").String()) {
 		for _, role := range w.relatedObjects(binding.get("roleRef", "kind").String(), binding.get("roleRef", "name").String()) {
 			rules = append(rules, role.get("rules").list()...)
 		}

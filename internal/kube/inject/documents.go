@@ -13,8 +13,8 @@ import (
 const (
 	byteOrderMark = "\uFEFF"
 	// These limit the time and memory for input that is much denser than manifests are.
-	maxDocuments = 50_000
-	maxValues    = 2_000_000
+	maxDocuments         = 50_000
+	maxValuesPerDocument = 2_000_000
 )
 
 // document is a YAML document or a JSON object at an offset of a file.
@@ -28,7 +28,7 @@ func (d document) parse() (*node, error) {
 	if d.json {
 		return parseJSON(d.text)
 	}
-	if err := checkText(d.text); err != nil {
+	if err := checkUTF8(d.text); err != nil {
 		return nil, err
 	}
 	return parseYAML(d.text)
@@ -42,8 +42,8 @@ func (d document) clearlyHasNoWorkload() bool {
 	return len(kinds) > 0 && !slices.ContainsFunc(kinds, func(match []string) bool { return isWorkload(match[1]) || strings.HasSuffix(match[1], "List") })
 }
 
-// checkText rejects what is not text in UTF-8.
-func checkText(source string) error {
+// checkUTF8 rejects what is not text in UTF-8.
+func checkUTF8(source string) error {
 	if strings.HasPrefix(source, "\xff\xfe") || strings.HasPrefix(source, "\xfe\xff") {
 		return errorAt(0, "the input is UTF-16 or UTF-32: save it as UTF-8")
 	}
@@ -60,8 +60,8 @@ func checkText(source string) error {
 	return nil
 }
 
-// split divides a file at the markers --- and ..., and between JSON objects.
-func split(source string) ([]document, error) {
+// splitDocuments divides a file at the markers --- and ..., and between JSON objects.
+func splitDocuments(source string) ([]document, error) {
 	var documents []document
 	start, offset := 0, 0
 	begun, hasContent := false, false // a document also begins with ---
@@ -78,7 +78,7 @@ func split(source string) ([]document, error) {
 		start, begun, hasContent = offset, false, false
 	}
 	for line := range strings.Lines(source) {
-		if begun && isMarker(line, "---") {
+		if begun && isDocumentMarker(line, "---") {
 			cut()
 		}
 		if !hasContent && strings.HasPrefix(line, byteOrderMark) { // of a file that was appended
@@ -86,21 +86,21 @@ func split(source string) ([]document, error) {
 			start, begun = offset, false
 		}
 		offset += len(line)
-		if isMarker(line, "...") {
+		if isDocumentMarker(line, "...") {
 			if !begun { // nothing to end: the library would reject it
 				start = offset
 			}
 			cut()
 		} else if !strings.HasPrefix(line, "%") && skipSpace(line, 0) < len(line) {
 			begun = true
-			hasContent = hasContent || !isMarker(line, "---") || skipSpace(line, len("---")) < len(line)
+			hasContent = hasContent || !isDocumentMarker(line, "---") || skipSpace(line, len("---")) < len(line)
 		}
 	}
 	cut()
 	return documents, err
 }
 
-func isMarker(line, marker string) bool {
+func isDocumentMarker(line, marker string) bool {
 	rest, found := strings.CutPrefix(line, marker)
 	return found && (rest == "" || strings.IndexByte(" \t\r\n", rest[0]) >= 0)
 }
@@ -111,11 +111,11 @@ func splitJSON(d document) ([]document, error) {
 	for _, separator := range []string{",", ": ", "- ", "[", "{"} {
 		values += strings.Count(d.text, separator)
 	}
-	if values+strings.Count(d.text, "\n") > maxValues {
-		return nil, errorAt(d.offset, "the document has more than %d lines and values: split it", maxValues)
+	if values+strings.Count(d.text, "\n") > maxValuesPerDocument {
+		return nil, errorAt(d.offset, "the document has more than %d lines and values: split it", maxValuesPerDocument)
 	}
 	first := skipSpace(d.text, 0)
-	if isMarker(d.text[first:], "---") {
+	if isDocumentMarker(d.text[first:], "---") {
 		first = skipSpace(d.text, first+len("---"))
 	}
 	if !strings.HasPrefix(d.text[first:], "{") {

@@ -6,8 +6,8 @@ import (
 	"strings"
 )
 
-// editor finds the changes to the text of a document that give it another value.
-type editor struct {
+// textEditor finds the changes to the text of a document that give it another value.
+type textEditor struct {
 	renderStyle
 	source string
 	edits  []edit
@@ -20,12 +20,12 @@ type edit struct {
 	text       string
 }
 
-// rewrite returns the text of d, whose value is old, with the value want. It parses the result, and fails
+// rewriteDocument returns the text of d, whose value is old, with the value want. It parses the result, and fails
 // unless that has exactly this value.
-func rewrite(d document, old, want *node, newline string) (string, error) {
-	e := editor{source: d.text, changed: map[*node]*node{}}
+func rewriteDocument(d document, old, want *node, newline string) (string, error) {
+	e := textEditor{source: d.text, changed: map[*node]*node{}}
 	e.renderStyle = renderStyle{json: old.flow && d.text[old.written[0].key.start] == '"', step: "  "}
-	e.change(old, want, nil, old.flow)
+	e.changeValue(old, want, nil, old.flow)
 	result := document{text: applyEdits(d.text, e.edits, newline), json: d.json}
 	if got, err := result.parse(); err != nil || !equal(got, want) {
 		return "", errorAt(old.start, "cannot edit this object without changing something else: write it without anchors, merge keys, tags and explicit keys (?)")
@@ -46,23 +46,23 @@ func applyEdits(source string, edits []edit, newline string) string {
 	return b.String() + source[done:]
 }
 
-func (e *editor) replaceText(start, end int, text string) {
+func (e *textEditor) replaceText(start, end int, text string) {
 	e.edits = append(e.edits, edit{start, end, text})
 }
 
 // indent returns spaces up to the column of an offset.
-func (e *editor) indent(offset int) string {
+func (e *textEditor) indent(offset int) string {
 	return strings.Repeat(" ", offset-lineStart(e.source, offset))
 }
 
 // leadingSpace returns the space before an offset, if nothing else precedes it on its line.
-func (e *editor) leadingSpace(offset int) (string, bool) {
+func (e *textEditor) leadingSpace(offset int) (string, bool) {
 	before := strings.TrimRight(e.source[:offset], " \t")
 	return e.source[len(before):offset], strings.HasSuffix(before, "\n")
 }
 
-// change edits old, which is the value of key, or an item if that is nil.
-func (e *editor) change(old, want, key *node, inFlow bool) {
+// changeValue edits old, which is the value of key, or an item if that is nil.
+func (e *textEditor) changeValue(old, want, key *node, inFlow bool) {
 	if old == want {
 		e.protectFromAnchorChanges(old)
 		return
@@ -74,18 +74,18 @@ func (e *editor) change(old, want, key *node, inFlow bool) {
 	case old.target != nil:
 		e.changeAlias(old, want)
 	case want.from != old || want.kind != old.kind || !old.flow && !isBlock(want):
-		e.replace(old, want, key, inFlow)
-	case old.kind == mapping:
+		e.replaceValue(old, want, key, inFlow)
+	case old.kind == kindMapping:
 		e.changeMapping(old, want, key)
 	default:
 		e.changeList(old, want, key)
 	}
 }
 
-// replace writes a value anew.
-func (e *editor) replace(old, want, key *node, inFlow bool) {
-	line := e.inline(want)
-	if want.kind == null && want.spelling == "" && !e.json {
+// replaceValue writes a value anew.
+func (e *textEditor) replaceValue(old, want, key *node, inFlow bool) {
+	line := e.renderInline(want)
+	if want.kind == kindNull && want.spelling == "" && !e.json {
 		line = ""
 	}
 	switch empty := old.start == old.end; {
@@ -93,7 +93,7 @@ func (e *editor) replace(old, want, key *node, inFlow bool) {
 		e.replaceText(old.start, old.end, line)
 	case empty && isBlock(want):
 		end := lineEnd(e.source, old.end)
-		e.replaceText(end, end, e.block(want, e.indent(key.start)+e.step))
+		e.replaceText(end, end, e.renderBlock(want, e.indent(key.start)+e.step))
 	case empty:
 		e.replaceText(old.start, old.end, " "+line)
 	default:
@@ -103,62 +103,62 @@ func (e *editor) replace(old, want, key *node, inFlow bool) {
 	}
 }
 
-// entry is the text of a field or an item.
-type entry struct {
+// entrySpan is the text of a field or an item.
+type entrySpan struct {
 	start, end int
 	deleted    bool
 }
 
-func (e *editor) changeMapping(old, want, key *node) {
+func (e *textEditor) changeMapping(old, want, key *node) {
 	if key != nil && len(old.written) > 0 {
 		outer, keyIsFirst := e.leadingSpace(key.start)
 		if inner, first := e.leadingSpace(old.written[0].key.start); first && keyIsFirst && len(inner) > len(outer) {
 			e.step = inner[len(outer):]
 		}
 	}
-	wanted, had, written := byName(want.fields), byName(old.fields), byName(old.written)
-	var entries []entry
+	wanted, had, written := fieldsByName(want.fields), fieldsByName(old.fields), fieldsByName(old.written)
+	var entries []entrySpan
 	kept := 0
 	for _, f := range old.written {
 		value := wanted[f.name]
 		// A field that only overrode a merge key is not needed any more.
-		deleted := f.name != mergeKey && (value == nil || value != f.value && equal(value, find(old.inherited, f.name)))
+		deleted := f.name != mergeKey && (value == nil || value != f.value && equal(value, findField(old.inherited, f.name)))
 		if !deleted {
 			kept++
 			if value != nil {
-				e.change(f.value, value, f.key, old.flow)
+				e.changeValue(f.value, value, f.key, old.flow)
 			} else {
 				e.protectMergeKey(f.value, old, want)
 			}
 		}
-		entries = append(entries, entry{f.key.start, f.value.end, deleted})
+		entries = append(entries, entrySpan{f.key.start, f.value.end, deleted})
 	}
-	added := &node{kind: mapping}
+	added := &node{kind: kindMapping}
 	for _, f := range want.fields {
 		if written[f.name] == nil && f.value != had[f.name] {
 			added.fields = append(added.fields, f)
 		}
 	}
-	if kept == 1 && !isBlock(added) && e.unwrap(old, key) {
+	if kept == 1 && !isBlock(added) && e.undoLegacyMergeWrapper(old, key) {
 		return
 	}
 	e.changeEntries(old, entries, added)
 }
 
 // changeList deletes and changes items, and adds items at the end.
-func (e *editor) changeList(old, want, key *node) {
-	var entries []entry
+func (e *textEditor) changeList(old, want, key *node) {
+	var entries []entrySpan
 	rest, dash := want.items, old.open
 	for _, item := range old.items {
-		deleted := len(rest) == 0 || rest[0].origin() != item
+		deleted := len(rest) == 0 || rest[0].parsedOriginal() != item
 		if !deleted {
-			e.change(item, rest[0], nil, old.flow)
+			e.changeValue(item, rest[0], nil, old.flow)
 			rest = rest[1:]
 		}
 		if old.flow {
 			dash = item.start
 		}
-		entries = append(entries, entry{dash, item.end, deleted})
+		entries = append(entries, entrySpan{dash, item.end, deleted})
 		dash = skipSpace(e.source, item.end)
 	}
 	if key != nil && !old.flow {
@@ -168,7 +168,7 @@ func (e *editor) changeList(old, want, key *node) {
 }
 
 // changeEntries deletes entries of a collection, and appends those of added.
-func (e *editor) changeEntries(old *node, entries []entry, added *node) {
+func (e *textEditor) changeEntries(old *node, entries []entrySpan, added *node) {
 	if old.flow {
 		e.changeFlowEntries(old, entries, added)
 		return
@@ -185,11 +185,11 @@ func (e *editor) changeEntries(old *node, entries []entry, added *node) {
 	}
 	if isBlock(added) {
 		end := lineEnd(e.source, old.end)
-		e.replaceText(end, end, e.block(added, e.indent(entries[0].start)))
+		e.replaceText(end, end, e.renderBlock(added, e.indent(entries[0].start)))
 	}
 }
 
-func (e *editor) changeFlowEntries(old *node, entries []entry, added *node) {
+func (e *textEditor) changeFlowEntries(old *node, entries []entrySpan, added *node) {
 	kept := false
 	for i, x := range entries {
 		switch {
@@ -212,13 +212,13 @@ func (e *editor) changeFlowEntries(old *node, entries []entry, added *node) {
 		at = last.end
 		margin, ownLines = e.leadingSpace(last.start)
 	}
-	separator, render := ", ", e.inline
+	separator, render := ", ", e.renderInline
 	if ownLines {
-		separator, render = ",\n"+margin, func(n *node) string { return e.indented(n, margin) }
+		separator, render = ",\n"+margin, func(n *node) string { return e.renderFlow(n, margin) }
 	}
 	var parts []string
 	for _, f := range added.fields {
-		parts = append(parts, e.key(f)+": "+render(f.value))
+		parts = append(parts, e.renderKey(f)+": "+render(f.value))
 	}
 	for _, item := range added.items {
 		parts = append(parts, render(item))

@@ -23,10 +23,10 @@ func (w *workload) partialObjectReason() string {
 	switch {
 	case hasKey(w.node, "$patch"):
 		return "it has the key $patch"
-	case w.node.get("spec", "selector").absent():
+	case w.node.get("spec", "selector").isMissingOrNull():
 		return "it has no spec.selector"
-	case w.node.get(containersPath...).absent() ||
-		slices.ContainsFunc(w.appContainers(), func(c *node) bool { return c.kind == mapping && c.get("image").absent() }):
+	case w.node.get(containersPath...).isMissingOrNull() ||
+		slices.ContainsFunc(w.appContainers(), func(c *node) bool { return c.kind == kindMapping && c.get("image").isMissingOrNull() }):
 		return "it lacks the image of a container"
 	}
 	return ""
@@ -39,15 +39,15 @@ func hasKey(n *node, key string) bool {
 
 // whyIneligible returns why the workload must not get the sidecar, or "".
 func (w *workload) whyIneligible() string {
-	pod, src := w.pod(), sources(w.node)
+	pod, src := w.podSpec(), labelsAndAnnotations(w.node)
 	_, isFunction, _ := function.Parse(src)
 	switch {
-	case booleans[pod.get("hostNetwork").String()]:
+	case yamlBooleans[pod.get("hostNetwork").String()]:
 		return "with hostNetwork, the sidecar would count all connections of the node"
 	case needsWindows(pod):
 		return "its pods run on Windows, and the sidecar needs Linux"
-	case !isFunction && src.Key(keyFunction) != "":
-		return src.Key(keyFunction) + " says that it is not a function"
+	case !isFunction && src.EffectiveKey(keyFunction) != "":
+		return src.EffectiveKey(keyFunction) + " says that it is not a function"
 	case src.TemplateLabels["app.kubernetes.io/name"] == "weir":
 		return "it is weir itself"
 	case slices.ContainsFunc(pod.get("initContainers").list(), isSidecar):
@@ -67,7 +67,7 @@ func needsWindows(pod *node) bool {
 	terms := pod.get("affinity", "nodeAffinity", "requiredDuringSchedulingIgnoredDuringExecution", "nodeSelectorTerms").list()
 	allowsOthers := func(term *node) bool {
 		return !slices.ContainsFunc(term.get("matchExpressions").list(), func(e *node) bool {
-			return e.get("key").String() == label && e.get("operator").String() == "In" && equal(e.get("values"), listOf(plainString(windows)))
+			return e.get("key").String() == label && e.get("operator").String() == "In" && equal(e.get("values"), listOf(plainStringNode(windows)))
 		})
 	}
 	return pod.get("os", "name").String() == windows || pod.get("nodeSelector", label).String() == windows ||
@@ -76,10 +76,10 @@ func needsWindows(pod *node) bool {
 
 // zeroBlocker returns what scaling to zero would do to the workload, and why, or "".
 func (w *workload) zeroBlocker() string {
-	src := sources(w.node)
+	src := labelsAndAnnotations(w.node)
 	src.Annotations[keyFunction] = "true"
 	spec, _, _ := function.Parse(src)
-	if src.Key(keyZero) != "" && !spec.ScaleToZero {
+	if src.EffectiveKey(keyScaleToZero) != "" && !spec.ScaleToZero {
 		return ""
 	}
 	if reason := w.whyDataIsLost(); reason != "" {
@@ -88,19 +88,19 @@ func (w *workload) zeroBlocker() string {
 	if spec.GatewayOnly || spec.Schedule != nil {
 		return ""
 	}
-	return w.wakeProblem()
+	return w.whyMayNotWake()
 }
 
 // isRequestedByUser reports whether the user has asked for this workload in particular.
 func (w *workload) isRequestedByUser() bool {
-	return len(w.workloads) == 1 || len(w.Only) > 0 || w.injected() || sources(w.node).Key(keyZero) != ""
+	return len(w.workloads) == 1 || len(w.Only) > 0 || w.injected() || labelsAndAnnotations(w.node).EffectiveKey(keyScaleToZero) != ""
 }
 
 // warnOfRisks warns of what endangers a workload that has the sidecar.
 func (w *workload) warnOfRisks() {
-	src := sources(w.node)
+	src := labelsAndAnnotations(w.node)
 	if spec, _, _ := function.Parse(src); !spec.ScaleToZero {
-		w.warn("will not be scaled to zero, because of its own labels or annotations: set %s to \"true\"", keyZero)
+		w.warn("will not be scaled to zero, because of its own labels or annotations: set %s to \"true\"", keyScaleToZero)
 	} else {
 		w.stopping = append(w.stopping, w.name)
 		if gap := w.serviceBlocker(spec.Service); gap != "" {
@@ -108,20 +108,20 @@ func (w *workload) warnOfRisks() {
 		}
 		w.warnOfEphemeralData()
 		w.warnOfProbeDelay()
-		if w.hasSessions() && src.Key(keyBusy) == "" {
+		if w.hasLongLivedConnections() && src.EffectiveKey(keyBusyWhileConnected) == "" {
 			w.warn("may be stopped under the idle connections of its clients: add --busy-while-connected")
 		}
 	}
 	// An object from a cluster always has the field.
-	if !w.node.get("spec", "replicas").absent() && w.node.get("metadata", "resourceVersion").absent() {
+	if !w.node.get("spec", "replicas").isMissingOrNull() && w.node.get("metadata", "resourceVersion").isMissingOrNull() {
 		w.withReplicas = append(w.withReplicas, w.name)
 	}
-	if class := w.pod().get("runtimeClassName").String(); sandboxRuntimePattern.MatchString(class) {
+	if class := w.podSpec().get("runtimeClassName").String(); sandboxRuntimePattern.MatchString(class) {
 		w.warn("has the runtimeClassName %.80q: in such a sandbox the sidecar may see no connections, and then weir keeps the pods running", class)
 	}
-	w.warnOfTwoWriters()
+	w.warnOfConcurrentWriters()
 	sidecar := filter(w.node.get(containersPath...).list(), isSidecar)[0]
-	w.warnOfPolicies(sidecar)
+	w.warnOfNetworkPolicies(sidecar)
 	w.warnOfLimitRanges(sidecar)
 	w.warnOfHPAUtilization(sidecar)
 }
@@ -133,8 +133,8 @@ func (w *workload) warnOfProbeDelay() {
 	for _, c := range w.longRunningContainers() {
 		for _, name := range []string{"startupProbe", "readinessProbe"} {
 			probe := c.get(name)
-			byWeir := !probe.get("httpGet").absent() && probe.get("httpGet", "host").String() == "" &&
-				probe.get("successThreshold").int() <= 1 && len(w.pod().get("readinessGates").list()) == 0
+			byWeir := !probe.get("httpGet").isMissingOrNull() && probe.get("httpGet", "host").String() == "" &&
+				probe.get("successThreshold").int() <= 1 && len(w.podSpec().get("readinessGates").list()) == 0
 			if delay := probe.get("initialDelaySeconds").int(); delay > longest && !byWeir {
 				longest, container, kind = delay, c.get("name").String(), name
 			}
@@ -146,10 +146,10 @@ func (w *workload) warnOfProbeDelay() {
 	}
 }
 
-// warnOfPolicies warns if NetworkPolicies isolate the pods, and none lets weir read the sidecar.
-func (w *workload) warnOfPolicies(sidecar *node) {
+// warnOfNetworkPolicies warns if NetworkPolicies isolate the pods, and none lets weir read the sidecar.
+func (w *workload) warnOfNetworkPolicies(sidecar *node) {
 	ports := filterByName(sidecar.get("ports").list(), contract.ObserverName)
-	policies := filter(w.relatedObjects("NetworkPolicy", labelTerms(w.podLabels())...), func(p *node) bool {
+	policies := filter(w.relatedObjects("NetworkPolicy", labelIndexTerms(w.podLabels())...), func(p *node) bool {
 		types := p.get("spec", "policyTypes").strings()
 		return strings.HasPrefix(p.get("apiVersion").String()+"networking.k8s.io/", "networking.k8s.io/") &&
 			selects(p.get("spec", "podSelector"), w.podLabels()) && (len(types) == 0 || slices.Contains(types, "Ingress"))
@@ -160,12 +160,12 @@ func (w *workload) warnOfPolicies(sidecar *node) {
 	port := ports[0].get("containerPort").int()
 	hasPort := func(p *node) bool {
 		first := p.get("port")
-		return isTCP(p) && (first.absent() || first.String() == contract.ObserverName || first.int() == port || first.int() < port && port <= p.get("endPort").int())
+		return isTCP(p) && (first.isMissingOrNull() || first.String() == contract.ObserverName || first.int() == port || first.int() < port && port <= p.get("endPort").int())
 	}
 	// Of weir, only this label is known, and neither its namespace nor its addresses.
 	mayBeWeir := func(peer *node) bool {
 		pods := peer.get("podSelector")
-		return selects(pods, mapOf("app.kubernetes.io/name", plainString("weir"))) || strings.Contains(renderStyle{}.inline(pods), "weir")
+		return selects(pods, mapOf("app.kubernetes.io/name", plainStringNode("weir"))) || strings.Contains(renderStyle{}.renderInline(pods), "weir")
 	}
 	allows := func(list *node, match func(*node) bool) bool {
 		return len(list.list()) == 0 || slices.ContainsFunc(list.items, match)

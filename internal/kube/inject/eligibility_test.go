@@ -58,7 +58,7 @@ func annotationsOf(t *testing.T, stream string) map[string]any {
 
 func TestRollingUpdateOfDatabase(t *testing.T) {
 	output, warnings := must(t, Options{}, mounting(claim, "/pg", postgres)+app("front", "", http))
-	if strings.Count(output, keyRecord) != 2 || !regexp.MustCompile(`^[^\n]*"x" starts a new pod beside the old one.*Recreate.*$`).MatchString(warnings) {
+	if strings.Count(output, keyInjectionRecord) != 2 || !regexp.MustCompile(`^[^\n]*"x" starts a new pod beside the old one.*Recreate.*$`).MatchString(warnings) {
 		t.Errorf("want both injected, and one warning: %s", warnings)
 	}
 }
@@ -127,13 +127,13 @@ func TestLeftOut(t *testing.T) {
 			}
 			output, warnings := roundTrip(t, Options{}, bundle)
 			if c.reason == "" {
-				if warnings != "" || strings.Count(output, keyRecord) != 2 {
+				if warnings != "" || strings.Count(output, keyInjectionRecord) != 2 {
 					t.Errorf("want both injected without a warning: %s", warnings)
 				}
 				return
 			}
 			line := regexp.MustCompile(`^a.yaml: line 2: \w+ "x" is left out: .*` + c.reason + `.*--only$`)
-			if !line.MatchString(warnings) || !strings.HasPrefix(output, c.input) || !strings.Contains(output, keyRecord) {
+			if !line.MatchString(warnings) || !strings.HasPrefix(output, c.input) || !strings.Contains(output, keyInjectionRecord) {
 				t.Errorf("want only front injected, and one line with %q: %s", c.reason, warnings)
 			}
 			forced, _ := must(t, Options{Only: []string{"x"}}, bundle)
@@ -142,7 +142,7 @@ func TestLeftOut(t *testing.T) {
 				input string
 			}{"alone": {nil, c.input}, "in --only": {[]string{"x"}, bundle}, "injected before": {nil, forced}} {
 				output, warnings := must(t, Options{Only: run.only}, run.input)
-				if annotationsOf(t, output)[keyZero] != "true" || !regexp.MustCompile(`"x" is injected, but .*`+c.reason).MatchString(warnings) {
+				if annotationsOf(t, output)[keyScaleToZero] != "true" || !regexp.MustCompile(`"x" is injected, but .*`+c.reason).MatchString(warnings) {
 					t.Errorf("%s: want it injected with the warning: %s", how, warnings)
 				}
 			}
@@ -220,10 +220,10 @@ func TestDatabasesAreBusyWhileConnected(t *testing.T) {
 		"proxy in a pod": {app("x", "", proxy+"}, {name: web, image: a, "+http), "", nil},
 		"web":            {app("x", "", http), "", nil},
 		"flag":           {database, "false", "false"},
-		"own label":      {strings.Replace(database, "{labels: {", "{labels: {"+keyBusy+": 'false', ", 1), "", nil},
+		"own label":      {strings.Replace(database, "{labels: {", "{labels: {"+keyBusyWhileConnected+": 'false', ", 1), "", nil},
 	} {
 		output, warnings := roundTrip(t, Options{BusyWhileConnected: c.flag}, c.input)
-		if got := annotationsOf(t, output)[keyBusy]; got != c.want || warnings != "" {
+		if got := annotationsOf(t, output)[keyBusyWhileConnected]; got != c.want || warnings != "" {
 			t.Errorf("%s: got %v, want %v; warnings %q", name, got, c.want, warnings)
 		}
 	}
@@ -300,7 +300,7 @@ func TestLimitRange(t *testing.T) {
 	} {
 		input := app("x", "", http+", resources: {requests: {memory: 256Mi}, limits: {memory: 512Mi}}") + object("LimitRange", "l", "spec: {limits: [{"+c.limits+"}]}")
 		o, want := Options{CPU: c.cpu, Memory: c.memory}, ""
-		for _, r := range resources {
+		for _, r := range sidecarResources {
 			if a := o.resourceAmounts(r); a.Limit != "" {
 				want += fmt.Sprintf(" --sidecar-%[1]s-request=%s --sidecar-%[1]s-limit=%[3]s", r.name, a.Request, a.Limit)
 			}

@@ -155,14 +155,14 @@ func TestSizeLimit(t *testing.T) {
 	}
 	for want, input := range map[string]string{
 		"line 50001: the file has more":                   strings.Repeat("---\n", maxDocuments+1),
-		"line 1: the document has more":                   "a: [" + strings.Repeat("a,", maxValues) + "]",
-		"line 2: invalid YAML, here or further down: map": "a: b\nc: d: e\n#" + strings.Repeat("a", spelling.MaxSearchedYAML),
+		"line 1: the document has more":                   "a: [" + strings.Repeat("a,", maxValuesPerDocument) + "]",
+		"line 2: invalid YAML, here or further down: map": "a: b\nc: d: e\n#" + strings.Repeat("a", spelling.MaxYAMLSizeToLocateError),
 	} {
 		if _, _, err := runOn(Options{}, input); err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("error %v, want %s", err, want)
 		}
 	}
-	half := strings.Repeat("#", MaxInput/2+1)
+	half := strings.Repeat("#", MaxInputSize/2+1)
 	if _, _, err := runOn(Options{}, half, half); err == nil || !strings.HasPrefix(err.Error(), "b.yaml: the input is larger") {
 		t.Errorf("two files: %v", err)
 	}
@@ -193,7 +193,7 @@ func FuzzRun(f *testing.F) {
 			if again, _ := must(t, Options{}, output); again != output {
 				t.Errorf("a second run changes\n%s\nto\n%s", output, again)
 			}
-		case err == nil && !strings.Contains(input, keyRecord):
+		case err == nil && !strings.Contains(input, keyInjectionRecord):
 			roundTrip(t, Options{}, input)
 		}
 	})

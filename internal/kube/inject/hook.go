@@ -16,20 +16,20 @@ import (
 // preStopSleepSeconds is how long the application keeps serving after the sidecar has stopped being ready.
 const preStopSleepSeconds = 5
 
-// withHooks returns the containers with the hooks that they should have. repaired is true if it took one away.
-func (w *workload) withHooks(old []*node) (containers []*node, repaired bool) {
+// withPreStopHooks returns the containers with the hooks that they should have. repaired is true if it took one away.
+func (w *workload) withPreStopHooks(old []*node) (containers []*node, repaired bool) {
 	containers = slices.Clone(old)
-	if !w.hasOneWriter() {
-		seconds := w.hookSeconds()
+	if !w.needsSingleWriter() {
+		seconds := w.preStopSeconds()
 		for i, c := range old {
 			if !isSidecar(c) {
-				containers[i] = w.addHook(c, seconds)
+				containers[i] = w.addPreStopHook(c, seconds)
 			}
 		}
 		return containers, false
 	}
 	for i, c := range old {
-		containers[i] = w.removeHook(c)
+		containers[i] = w.removePreStopHook(c)
 		if preStopSleepOf(containers[i].get("lifecycle", "preStop")) > 0 {
 			w.warn("keeps the preStop hook of the container %.80q, whose sleep lets it write beside the pod that replaces it: "+
 				"remove the sleep, unless two pods can share the data", c.get("name"))
@@ -42,23 +42,23 @@ func (w *workload) withHooks(old []*node) (containers []*node, repaired bool) {
 	return containers, repaired
 }
 
-// withDrain makes the sidecar exit at once if an init container writes, because Kubernetes stops that only after it.
-func (w *workload) withDrain(sidecar *node) *node {
+// withImmediateExitIfNeeded makes the sidecar exit at once if an init container writes, because Kubernetes stops that only after it.
+func (w *workload) withImmediateExitIfNeeded(sidecar *node) *node {
 	env := sidecar.get("env").list()
 	if !slices.ContainsFunc(w.nativeSidecars(), w.writesSharedVolume) || len(filterByName(env, contract.ObserverDrainVariable)) > 0 {
 		return sidecar
 	}
-	off := mapOf("name", plainString(contract.ObserverDrainVariable), "value", quoted("false"))
-	return sidecar.with(listOf(append(slices.Clone(env), off)...), "env")
+	off := mapOf("name", plainStringNode(contract.ObserverDrainVariable), "value", quotedStringNode("false"))
+	return sidecar.withValueAt(listOf(append(slices.Clone(env), off)...), "env")
 }
 
-// removeHook returns a container without the hook that the record lists, and takes that out of the record.
+// removePreStopHook returns a container without the hook that the record lists, and takes that out of the record.
 // A hook that the user has changed stays.
-func (w *workload) removeHook(c *node) *node {
+func (w *workload) removePreStopHook(c *node) *node {
 	name := c.get("name").String()
 	if seconds, ours := w.record.PreStop[name]; ours && equal(c.get("lifecycle", "preStop"), preStopHook(seconds)) {
-		lifecycle := c.get("lifecycle").with(w.restore(name+".preStop", nil), "preStop")
-		c = c.with(w.restore(name+".lifecycle", lifecycle), "lifecycle")
+		lifecycle := c.get("lifecycle").withValueAt(w.originalValue(name+".preStop", nil), "preStop")
+		c = c.withValueAt(w.originalValue(name+".lifecycle", lifecycle), "lifecycle")
 	}
 	delete(w.record.PreStop, name)
 	delete(w.record.Replaced, name+".preStop")
@@ -66,12 +66,12 @@ func (w *workload) removeHook(c *node) *node {
 	return c
 }
 
-func preStopHook(seconds int) *node { return mapOf("sleep", mapOf("seconds", integer(seconds))) }
+func preStopHook(seconds int) *node { return mapOf("sleep", mapOf("seconds", intNode(seconds))) }
 
-// hookSeconds returns how long the hooks sleep. The API server rejects a sleep that is longer than the grace
+// preStopSeconds returns how long the hooks sleep. The API server rejects a sleep that is longer than the grace
 // period, and the application needs some of that.
-func (w *workload) hookSeconds() int {
-	grace, set := w.pod().get("terminationGracePeriodSeconds").wholeNumber()
+func (w *workload) preStopSeconds() int {
+	grace, set := w.podSpec().get("terminationGracePeriodSeconds").wholeNumber()
 	if !set || grace >= 2*preStopSleepSeconds {
 		return preStopSleepSeconds
 	}
@@ -83,8 +83,8 @@ func (w *workload) hookSeconds() int {
 	return preStopSleepSeconds
 }
 
-// addHook returns a container of the application with a preStop hook.
-func (w *workload) addHook(c *node, seconds int) *node {
+// addPreStopHook returns a container of the application with a preStop hook.
+func (w *workload) addPreStopHook(c *node, seconds int) *node {
 	name, existing := c.get("name").String(), c.get("lifecycle", "preStop")
 	if len(existing.entries()) > 0 {
 		if _, ours := w.record.PreStop[name]; !ours && preStopSleepOf(existing) < preStopSleepSeconds {
@@ -99,7 +99,7 @@ func (w *workload) addHook(c *node, seconds int) *node {
 	w.record.PreStop[name] = seconds
 	w.recordOriginal(name+".lifecycle", c.get("lifecycle"))
 	w.recordOriginal(name+".preStop", existing)
-	return c.with(preStopHook(seconds), "lifecycle", "preStop")
+	return c.withValueAt(preStopHook(seconds), "lifecycle", "preStop")
 }
 
 var sleepCommand = regexp.MustCompile(`^(?:\S*sh -\w*c\s+)?(?:\S*/)?sleep (\d+)`)

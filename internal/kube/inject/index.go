@@ -32,8 +32,8 @@ func (x objectIndex) find(kind, namespace string, terms ...string) (found []*nod
 	return found
 }
 
-// labelTerms returns the terms of all selectors that may match these labels.
-func labelTerms(labels *node) []string {
+// labelIndexTerms returns the terms of all selectors that may match these labels.
+func labelIndexTerms(labels *node) []string {
 	terms := []string{""}
 	for _, f := range labels.entries() {
 		terms = append(terms, f.name+"?", f.name+"="+f.value.String())
@@ -41,12 +41,12 @@ func labelTerms(labels *node) []string {
 	return terms
 }
 
-// termCounts has the number of workloads with each of the labelTerms.
-type termCounts map[string]int
+// labelTermCounts has the number of workloads with each of the labelIndexTerms.
+type labelTermCounts map[string]int
 
-// selectorTerms returns the terms of the requirement that the fewest workloads meet. Whatever the selector matches
+// mostSelectiveTerms returns the terms of the requirement that the fewest workloads meet. Whatever the selector matches
 // has one of them.
-func (c termCounts) selectorTerms(labels, expressions *node) []string {
+func (c labelTermCounts) mostSelectiveTerms(labels, expressions *node) []string {
 	requirements := [][]string{{""}}
 	for _, f := range labels.entries() {
 		requirements = append(requirements, []string{f.name + "=" + f.value.String()})
@@ -66,7 +66,7 @@ func (c termCounts) selectorTerms(labels, expressions *node) []string {
 	return slices.MinFunc(requirements, func(a, b []string) int { return c.sum(a) - c.sum(b) })
 }
 
-func (c termCounts) sum(terms []string) (n int) {
+func (c labelTermCounts) sum(terms []string) (n int) {
 	for _, term := range terms {
 		n += c[term]
 	}

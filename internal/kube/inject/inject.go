@@ -14,8 +14,8 @@ import (
 	"github.com/weir-run/weir/internal/base/function"
 )
 
-// MaxInput is the size in bytes that all inputs together may have.
-const MaxInput = 16 << 20
+// MaxInputSize is the size in bytes that all inputs together may have.
+const MaxInputSize = 16 << 20
 
 // chartVersion is the appVersion of chart/Chart.yaml.
 const chartVersion = "0.1.0"
@@ -55,7 +55,7 @@ func (o Options) check() error {
 	if o.Remove && (o.Image+o.ZeroAfter+o.BusyWhileConnected != "" || cmp.Or(o.CPU, o.Memory) != ResourceAmounts{}) {
 		return errors.New("--remove cannot be combined with --image, --zero-after, --busy-while-connected or the resources of the sidecar")
 	}
-	for _, r := range resources {
+	for _, r := range sidecarResources {
 		if err := r.check(o.resourceAmounts(r)); err != nil {
 			return err
 		}
@@ -63,7 +63,7 @@ func (o Options) check() error {
 	if o.Image != "" && !imageReference.MatchString(o.Image) {
 		return fmt.Errorf("--image is %q, expected an image such as %s", o.Image, DefaultImage(o.Version))
 	}
-	_, _, invalid := function.Parse(function.Sources{Annotations: map[string]string{keyFunction: "true", keyZeroAfter: o.ZeroAfter}})
+	_, _, invalid := function.Parse(function.SpecSources{Annotations: map[string]string{keyFunction: "true", keyZeroAfter: o.ZeroAfter}})
 	if len(invalid) > 0 {
 		return fmt.Errorf("--zero-after is %q, expected %s", o.ZeroAfter, invalid[0].Expected)
 	}
@@ -118,12 +118,12 @@ func Run(inputs []Input, o Options) (output string, report Report, err error) {
 	}
 	// The first pass only fills the bundle, because what matters to a workload may come after it.
 	survey := &injector{surveying: true, manifestSet: manifestSet{index: objectIndex{}}}
-	if _, err := survey.files(inputs, sources); err != nil {
+	if _, err := survey.processFiles(inputs, sources); err != nil {
 		return "", Report{}, err
 	}
-	survey.complete()
+	survey.finishIndexing()
 	r := &injector{Options: o, manifestSet: survey.manifestSet, seen: map[string]bool{}}
-	results, err := r.files(inputs, sources)
+	results, err := r.processFiles(inputs, sources)
 	if err != nil {
 		return "", Report{}, err
 	}
@@ -139,12 +139,12 @@ func Run(inputs []Input, o Options) (output string, report Report, err error) {
 	default:
 		r.warnings = append(r.warnings, "nothing was injected: the input has no Deployment or StatefulSet that can get the sidecar")
 	}
-	return join(results), Report{r.warnings, r.notes()}, nil
+	return joinFiles(results), Report{r.warnings, r.notes()}, nil
 }
 
 func readAll(inputs []Input) ([]string, error) {
 	var sources []string
-	left := int64(MaxInput)
+	left := int64(MaxInputSize)
 	for _, input := range inputs {
 		file, err := input.Open()
 		if err != nil {
@@ -158,22 +158,22 @@ func readAll(inputs []Input) ([]string, error) {
 		}
 		left -= n
 		if left < 0 {
-			return nil, fmt.Errorf("%s: the input is larger than the limit of %d MiB: split it", input.Name, MaxInput>>20)
+			return nil, fmt.Errorf("%s: the input is larger than the limit of %d MiB: split it", input.Name, MaxInputSize>>20)
 		}
 		sources = append(sources, b.String())
 	}
 	return sources, nil
 }
 
-// join makes one stream of several valid files: JSON if all are JSON, else YAML.
-func join(files []string) string {
+// joinFiles makes one stream of several valid files: JSON if all are JSON, else YAML.
+func joinFiles(files []string) string {
 	if len(files) == 1 {
 		return files[0]
 	}
 	var parts []string
 	allJSON := true
 	for _, file := range files {
-		documents, _ := split(file)
+		documents, _ := splitDocuments(file)
 		if len(documents) == 0 {
 			continue
 		}
@@ -188,7 +188,7 @@ func join(files []string) string {
 		}
 		allJSON = allJSON && documents[0].json && len(markers) == len(documents)-1 && strings.TrimSpace(file[:documents[0].offset]) == ""
 		file = strings.TrimSuffix(applyEdits(file, markers, "\n"), "\n") + "\n"
-		if !isMarker(file[skipSpace(file, 0):], "---") && (len(parts) > 0 || documents[0].json) {
+		if !isDocumentMarker(file[skipSpace(file, 0):], "---") && (len(parts) > 0 || documents[0].json) {
 			file = "---\n" + file
 		}
 		parts = append(parts, file)
@@ -214,7 +214,7 @@ type injector struct {
 	name, source  string // of the current file
 	line, counted int    // the line at the offset counted
 	document      document
-	// adopted are the objects of the document that are also printed unchanged, see needsAdoption.
+	// adopted are the objects of the document that are also printed unchanged, see needsKubectlAdoption.
 	adopted []*node
 }
 
@@ -230,11 +230,11 @@ func (r *injector) position(offset int) string {
 	return fmt.Sprintf("%s: line %d", r.name, r.line)
 }
 
-// files returns the new text of each input.
-func (r *injector) files(inputs []Input, sources []string) (results []string, err error) {
+// processFiles returns the new text of each input.
+func (r *injector) processFiles(inputs []Input, sources []string) (results []string, err error) {
 	for i, source := range sources {
 		r.name, r.source, r.line, r.counted = inputs[i].Name, strings.TrimPrefix(source, byteOrderMark), 1, 0
-		result, err := r.file()
+		result, err := r.processFile()
 		if p, ok := errors.AsType[*offsetError](err); ok {
 			err = fmt.Errorf("%s: %w", r.position(p.offset), err)
 		}
@@ -254,7 +254,7 @@ func (r *injector) warnAt(offset int, format string, args ...any) {
 	r.warnings = append(r.warnings, r.position(r.document.offset+offset)+": "+fmt.Sprintf(format, args...))
 }
 
-func (r *injector) file() (string, error) {
+func (r *injector) processFile() (string, error) {
 	newline := "\n"
 	if strings.HasSuffix(r.source[:lineEnd(r.source, 0)], "\r\n") {
 		newline = "\r\n"
@@ -264,13 +264,13 @@ func (r *injector) file() (string, error) {
 	if !strings.HasSuffix(source, "\n") {
 		source, missing = source+newline, newline
 	}
-	documents, err := split(source)
+	documents, err := splitDocuments(source)
 	if err != nil {
 		return "", err
 	}
 	var edits []edit
 	for _, d := range documents {
-		result, err := r.edit(d, newline)
+		result, err := r.processDocument(d, newline)
 		if p, ok := errors.AsType[*offsetError](err); ok {
 			p.offset += d.offset
 		}
@@ -282,26 +282,26 @@ func (r *injector) file() (string, error) {
 	return strings.TrimSuffix(applyEdits(source, edits, "\n"), missing), nil
 }
 
-// edit returns the new text of a document.
-func (r *injector) edit(d document, newline string) (string, error) {
+// processDocument returns the new text of a document.
+func (r *injector) processDocument(d document, newline string) (string, error) {
 	r.document, r.adopted = d, nil
 	old, err := d.parse()
 	if p, ok := errors.AsType[*offsetError](err); ok && d.clearlyHasNoWorkload() {
 		r.warnAt(p.offset, "the object is unchanged, and was not read: %v", err)
 		return d.text, nil
 	}
-	if err != nil || old.absent() {
+	if err != nil || old.isMissingOrNull() {
 		return d.text, err
 	}
 	isOperation := func(n *node) bool { return n.get("op") != nil } // of a JSON patch
-	if old.kind != mapping && (old.kind != list || len(filter(old.items, isOperation)) < len(old.items)) {
+	if old.kind != kindMapping && (old.kind != kindList || len(filter(old.items, isOperation)) < len(old.items)) {
 		return "", errorAt(old.start, "found %s, expected a Kubernetes object with apiVersion and kind", old.kind)
 	}
-	want, err := r.object(old, "", "")
+	want, err := r.processObject(old, "", "")
 	if err != nil || want == old {
 		return d.text, err
 	}
-	result, err := rewrite(d, old, want, newline)
+	result, err := rewriteDocument(d, old, want, newline)
 	return strings.ReplaceAll(adoptionManifests(r.adopted, d), "\n", newline) + result, err
 }
 
@@ -309,26 +309,26 @@ func isWorkload(kind string) bool {
 	return kind == function.KindDeployment || kind == function.KindStatefulSet
 }
 
-// object returns the new value of an object. The items of a typed list may lack apiVersion and kind.
-func (r *injector) object(o *node, apiVersion, kind string) (*node, error) {
+// processObject returns the new value of an object. The items of a typed list may lack apiVersion and kind.
+func (r *injector) processObject(o *node, apiVersion, kind string) (*node, error) {
 	apiVersion, kind = cmp.Or(o.get("apiVersion").String(), apiVersion), cmp.Or(o.get("kind").String(), kind)
 	itemKind, isList := strings.CutSuffix(kind, "List")
 	switch {
 	case isList && (itemKind == "" && apiVersion == "v1" || apiVersion == "apps/v1"):
-		if err := expect(o, list, "items"); err != nil {
+		if err := checkKindAtPath(o, kindList, "items"); err != nil {
 			return nil, err
 		}
 		items := slices.Clone(o.get("items").list())
 		for i, item := range items {
 			var err error
-			items[i], err = r.object(item, strings.TrimPrefix(apiVersion, "v1"), itemKind)
+			items[i], err = r.processObject(item, strings.TrimPrefix(apiVersion, "v1"), itemKind)
 			if err != nil {
 				return nil, err
 			}
 		}
-		return o.with(o.get("items").withItems(items), "items"), nil
+		return o.withValueAt(o.get("items").withItems(items), "items"), nil
 	case isWorkload(kind):
-		return (&workload{injector: r, node: o, kind: kind, name: nameOf(o)}).change(apiVersion)
+		return (&workload{injector: r, node: o, kind: kind, name: nameOf(o)}).injectOrRemove(apiVersion)
 	case r.surveying:
 		r.manifestSet.add(kind, o)
 	case apiVersion == "apps/v1" && !slices.Contains([]string{"DaemonSet", "ReplicaSet", "ControllerRevision"}, kind):
@@ -337,8 +337,8 @@ func (r *injector) object(o *node, apiVersion, kind string) (*node, error) {
 	return o, nil
 }
 
-// change returns the new value of a workload. One that stays as it is need not be valid.
-func (w *workload) change(apiVersion string) (*node, error) {
+// injectOrRemove returns the new value of a workload. One that stays as it is need not be valid.
+func (w *workload) injectOrRemove(apiVersion string) (*node, error) {
 	patch := w.partialObjectReason()
 	switch group, _, _ := strings.Cut(apiVersion, "/"); {
 	case apiVersion == "" && patch == "":
@@ -358,7 +358,7 @@ func (w *workload) change(apiVersion string) (*node, error) {
 	switch reason := w.whyIneligible(); {
 	case len(w.Only) > 0 && !slices.Contains(w.Only, w.name):
 	case w.Remove:
-		return w.remove()
+		return w.removeInjection()
 	case patch != "":
 		w.warn("is unchanged: %s, so it is taken for a patch", patch)
 	case reason != "":
@@ -376,7 +376,7 @@ func (w *workload) inject() (*node, error) {
 		w.warn("is left out: %s; to inject it anyway, name it in --only", harm)
 		return w.node, nil
 	}
-	if err := w.check(); err != nil {
+	if err := w.checkEditable(); err != nil {
 		return nil, err
 	}
 	if harm != "" {

@@ -384,7 +384,7 @@ func TestAnnotations(t *testing.T) {
 				t.Errorf("got %s, want %s", got, c.want)
 			}
 			wantWarning(t, warnings, c.warning)
-			if _, isFunction, invalid := function.Parse(function.Sources{Annotations: d.Annotations, Labels: d.Labels}); !isFunction || len(invalid) > 0 {
+			if _, isFunction, invalid := function.Parse(function.SpecSources{Annotations: d.Annotations, Labels: d.Labels}); !isFunction || len(invalid) > 0 {
 				t.Errorf("function: %v, invalid: %v", isFunction, invalid)
 			}
 		})
@@ -491,7 +491,7 @@ func TestLaterRuns(t *testing.T) {
 	}
 	second, _ := must(t, Options{ZeroAfter: "5m"}, first)
 	third, _ := must(t, Options{Image: "example.test/b:2", ZeroAfter: "90", BusyWhileConnected: "true"}, second)
-	if d, sidecar := decode(t, third); sidecar.Image != "example.test/b:2" || d.Annotations[keyZeroAfter] != "90" || d.Annotations[keyBusy] != "true" {
+	if d, sidecar := decode(t, third); sidecar.Image != "example.test/b:2" || d.Annotations[keyZeroAfter] != "90" || d.Annotations[keyBusyWhileConnected] != "true" {
 		t.Errorf("the flags do not apply:\n%s", third)
 	}
 	if back, _ := must(t, Options{Remove: true}, third); back != input {

@@ -25,16 +25,16 @@ func readJSON(decoder *json.Decoder, source string, depth int) (*node, error) {
 	var n *node
 	switch token := token.(type) {
 	case string:
-		n = quoted(token)
+		n = quotedStringNode(token)
 	case json.Number:
-		n = &node{kind: number, value: string(token), plain: true}
+		n = &node{kind: kindNumber, value: string(token), plain: true}
 	case bool:
 		n = boolNode(token)
 	case nil:
-		n = &node{kind: null}
+		n = &node{kind: kindNull}
 	case json.Delim:
 		var children []*node
-		n = &node{kind: list, flow: true, flaw: tooDeepError(start, depth)}
+		n = &node{kind: kindList, flow: true, flaw: tooDeepError(start, depth)}
 		for decoder.More() {
 			child, err := readJSON(decoder, source, depth+1)
 			if err != nil {

@@ -5,22 +5,22 @@ import (
 	"slices"
 )
 
-// kind is the type of a node, as messages name it.
-type kind string
+// nodeKind is the type of a node, as messages name it.
+type nodeKind string
 
 const (
-	null    kind = "null"
-	text    kind = "a string"
-	number  kind = "a number"
-	boolean kind = "true or false"
-	mapping kind = "a mapping"
-	list    kind = "a list"
+	kindNull    nodeKind = "null"
+	kindString  nodeKind = "a string"
+	kindNumber  nodeKind = "a number"
+	kindBool    nodeKind = "true or false"
+	kindMapping nodeKind = "a mapping"
+	kindList    nodeKind = "a list"
 )
 
 // node is a value of YAML or JSON. It is never modified: a change makes a copy, which shares what is
 // unchanged. A nil node is a missing value.
 type node struct {
-	kind   kind
+	kind   nodeKind
 	value  string  // of a scalar
 	plain  bool    // the scalar needs no quotes
 	items  []*node // of a list
@@ -51,7 +51,7 @@ type field struct {
 
 const mergeKey = "<<"
 
-func find(fields []field, name string) *node {
+func findField(fields []field, name string) *node {
 	for _, f := range fields {
 		if f.name == name {
 			return f.value
@@ -66,15 +66,15 @@ func (n *node) get(path ...string) *node {
 		if n == nil {
 			break
 		}
-		n = find(n.fields, name)
+		n = findField(n.fields, name)
 	}
 	return n
 }
 
-func (n *node) absent() bool { return n == nil || n.kind == null }
+func (n *node) isMissingOrNull() bool { return n == nil || n.kind == kindNull }
 
 func (n *node) String() string {
-	if n.absent() {
+	if n.isMissingOrNull() {
 		return ""
 	}
 	return n.value
@@ -102,21 +102,21 @@ func (n *node) entries() []field {
 	return n.fields
 }
 
-// origin returns the parsed node that n is, or is a copy of.
-func (n *node) origin() *node {
+// parsedOriginal returns the parsed node that n is, or is a copy of.
+func (n *node) parsedOriginal() *node {
 	if n != nil && n.from != nil {
 		return n.from
 	}
 	return n
 }
 
-// with returns the mapping with a value at a path of keys, or without the last key if value is nil.
-func (n *node) with(value *node, path ...string) *node {
+// withValueAt returns the mapping with a value at a path of keys, or without the last key if value is nil.
+func (n *node) withValueAt(value *node, path ...string) *node {
 	name := path[0]
 	if len(path) > 1 {
-		value = n.get(name).with(value, path[1:]...)
+		value = n.get(name).withValueAt(value, path[1:]...)
 	}
-	if old := n.get(name); old == value || old != nil && value != nil && old.kind == text && equal(old, value) {
+	if old := n.get(name); old == value || old != nil && value != nil && old.kind == kindString && equal(old, value) {
 		return n
 	}
 	fields := slices.Clone(n.entries())
@@ -128,7 +128,7 @@ func (n *node) with(value *node, path ...string) *node {
 	default:
 		fields[i].value = value
 	}
-	return &node{kind: mapping, fields: fields, from: n.origin()}
+	return &node{kind: kindMapping, fields: fields, from: n.parsedOriginal()}
 }
 
 // withItems returns the list with other items.
@@ -136,7 +136,7 @@ func (n *node) withItems(items []*node) *node {
 	if slices.Equal(n.list(), items) {
 		return n
 	}
-	return &node{kind: list, items: items, from: n.origin()}
+	return &node{kind: kindList, items: items, from: n.parsedOriginal()}
 }
 
 // equal compares values, whatever their spelling and the order of their keys.
@@ -152,7 +152,7 @@ func equal(a, b *node) bool {
 		other := b.fields[i].value
 		if b.fields[i].name != f.name {
 			if others == nil {
-				others = byName(b.fields)
+				others = fieldsByName(b.fields)
 			}
 			other = others[f.name]
 		}
@@ -163,7 +163,7 @@ func equal(a, b *node) bool {
 	return slices.EqualFunc(a.items, b.items, equal)
 }
 
-func byName(fields []field) map[string]*node {
+func fieldsByName(fields []field) map[string]*node {
 	m := make(map[string]*node, len(fields))
 	for _, f := range fields {
 		m[f.name] = f.value
@@ -171,20 +171,20 @@ func byName(fields []field) map[string]*node {
 	return m
 }
 
-func quoted(s string) *node { return &node{kind: text, value: s} }
+func quotedStringNode(s string) *node { return &node{kind: kindString, value: s} }
 
-// plainString returns a string that YAML cannot mistake for another type.
-func plainString(s string) *node { return &node{kind: text, value: s, plain: true} }
+// plainStringNode returns a string that YAML cannot mistake for another type.
+func plainStringNode(s string) *node { return &node{kind: kindString, value: s, plain: true} }
 
-func integer(i int) *node { return &node{kind: number, value: fmt.Sprint(i), plain: true} }
+func intNode(i int) *node { return &node{kind: kindNumber, value: fmt.Sprint(i), plain: true} }
 
-func boolNode(b bool) *node { return &node{kind: boolean, value: fmt.Sprint(b), plain: true} }
+func boolNode(b bool) *node { return &node{kind: kindBool, value: fmt.Sprint(b), plain: true} }
 
-func listOf(items ...*node) *node { return &node{kind: list, items: items} }
+func listOf(items ...*node) *node { return &node{kind: kindList, items: items} }
 
 // mapOf takes names and nodes in turn. It leaves out nil nodes.
 func mapOf(pairs ...any) *node {
-	n := &node{kind: mapping}
+	n := &node{kind: kindMapping}
 	for pair := range slices.Chunk(pairs, 2) {
 		if value := pair[1].(*node); value != nil {
 			n.fields = append(n.fields, field{name: pair[0].(string), value: value})

@@ -5,8 +5,8 @@ import (
 	"strings"
 )
 
-// keyRecord is the annotation with the record. weir would report a key that begins with weir/ as unknown.
-const keyRecord = "inject.weir/added"
+// keyInjectionRecord is the annotation with the record. weir would report a key that begins with weir/ as unknown.
+const keyInjectionRecord = "inject.weir/added"
 
 // injectionRecord is what was added to a workload. Later versions must be able to read it.
 type injectionRecord struct {
@@ -19,13 +19,15 @@ type injectionRecord struct {
 	Replaced map[string]string `json:"replaced,omitempty"`
 }
 
-func (w *workload) recordNode() *node { return w.node.get(annotationsPath...).get(keyRecord) }
+func (w *workload) injectionRecordNode() *node {
+	return w.node.get(annotationsPath...).get(keyInjectionRecord)
+}
 
-func (w *workload) injected() bool { return w.recordNode().String() != "" }
+func (w *workload) injected() bool { return w.injectionRecordNode().String() != "" }
 
-func (w *workload) readRecord() error {
-	if n := w.recordNode(); w.injected() && json.Unmarshal([]byte(n.value), &w.record) != nil {
-		return errorAt(n.start, "the annotation %s is not what weir inject wrote: restore or delete it", keyRecord)
+func (w *workload) readInjectionRecord() error {
+	if n := w.injectionRecordNode(); w.injected() && json.Unmarshal([]byte(n.value), &w.record) != nil {
+		return errorAt(n.start, "the annotation %s is not what weir inject wrote: restore or delete it", keyInjectionRecord)
 	}
 	if w.record.PreStop == nil {
 		w.record.PreStop = map[string]int{}
@@ -49,16 +51,16 @@ func (w *workload) recordOriginal(name string, old *node) {
 	if old == nil || isBlock(old) {
 		return
 	}
-	spelling := renderStyle{}.inline(old)
-	if written := w.document.text[old.start:old.end]; old.kind != mapping && equal(parseScalar(written), old) {
+	spelling := renderStyle{}.renderInline(old)
+	if written := w.document.text[old.start:old.end]; old.kind != kindMapping && equal(parseScalar(written), old) {
 		spelling = written
 	}
 	w.record.Replaced[name] = spelling
 }
 
-// restore returns what a value was before it was added or filled: nil if it was missing.
+// originalValue returns what a value was before it was added or filled: nil if it was missing.
 // A mapping that still has fields stays.
-func (w *workload) restore(name string, now *node) *node {
+func (w *workload) originalValue(name string, now *node) *node {
 	spelling, found := w.record.Replaced[name]
 	switch {
 	case now != nil && (isBlock(now) || spelling == "{}"):
@@ -78,7 +80,7 @@ func parseScalar(spelling string) *node {
 	}
 	parsed, _ := parseYAML("value: " + spelling + "\n")
 	n := parsed.get("value")
-	if n == nil || n.kind != text && n.kind != null || n.end-n.start != len(spelling) {
+	if n == nil || n.kind != kindString && n.kind != kindNull || n.end-n.start != len(spelling) {
 		return nil
 	}
 	return &node{kind: n.kind, value: n.value, spelling: spelling}

@@ -10,17 +10,17 @@ import (
 
 const keyLastApplied = "kubectl.kubernetes.io/last-applied-configuration"
 
-// remove returns the workload without what its record lists. Hooks and annotations that the user has
+// removeInjection returns the workload without what its record lists. Hooks and annotations that the user has
 // changed since are the user's, and stay.
-func (w *workload) remove() (*node, error) {
+func (w *workload) removeInjection() (*node, error) {
 	if w.injected() {
-		if err := w.check(); err != nil {
+		if err := w.checkEditable(); err != nil {
 			return nil, err
 		}
 	}
 	old := w.node.get(containersPath...)
 	if !w.record.Sidecar && slices.ContainsFunc(old.list(), isSidecar) {
-		w.warn("keeps its container %s, because the annotation %s does not say that weir inject added it: delete it yourself", contract.ObserverName, keyRecord)
+		w.warn("keeps its container %s, because the annotation %s does not say that weir inject added it: delete it yourself", contract.ObserverName, keyInjectionRecord)
 	}
 	if !w.injected() {
 		return w.node, nil
@@ -29,16 +29,16 @@ func (w *workload) remove() (*node, error) {
 	var containers []*node
 	for _, c := range old.items {
 		if !isSidecar(c) || !w.record.Sidecar {
-			containers = append(containers, w.removeHook(c))
+			containers = append(containers, w.removePreStopHook(c))
 		}
 	}
-	annotations := w.node.get(annotationsPath...).with(nil, keyRecord)
+	annotations := w.node.get(annotationsPath...).withValueAt(nil, keyInjectionRecord)
 	for _, key := range slices.Sorted(maps.Keys(w.record.Annotations)) {
 		if annotations.get(key).String() == w.record.Annotations[key] {
-			annotations = annotations.with(w.restore(key, nil), key)
+			annotations = annotations.withValueAt(w.originalValue(key, nil), key)
 		}
 	}
-	result := w.node.with(old.withItems(containers), containersPath...).with(w.restore("annotations", annotations), annotationsPath...)
+	result := w.node.withValueAt(old.withItems(containers), containersPath...).withValueAt(w.originalValue("annotations", annotations), annotationsPath...)
 	if replicas, set := w.node.get("spec", "replicas").wholeNumber(); set && replicas == 0 {
 		w.warn("has 0 replicas: weir gives them back if it has scaled it to zero and still runs; otherwise use kubectl scale")
 	}
@@ -47,23 +47,23 @@ func (w *workload) remove() (*node, error) {
 
 // prepareForApply prepares a result that lacks parts of the workload for kubectl apply.
 func (w *workload) prepareForApply(result *node) *node {
-	if w.needsAdoption() {
+	if w.needsKubectlAdoption() {
 		w.warn("is printed twice, first unchanged, because kubectl apply only removes what it has applied before")
 		w.adopted = append(w.adopted, w.node)
-		result = result.with(nil, "metadata", "resourceVersion") // applying the first copy changes it
+		result = result.withValueAt(nil, "metadata", "resourceVersion") // applying the first copy changes it
 	}
 	return result
 }
 
-// needsAdoption reports whether the workload comes from a cluster in which kubectl apply did not add the sidecar,
+// needsKubectlAdoption reports whether the workload comes from a cluster in which kubectl apply did not add the sidecar,
 // as after kubectl create or helm install. kubectl apply would then keep all that is missing in its input.
-func (w *workload) needsAdoption() bool {
+func (w *workload) needsKubectlAdoption() bool {
 	// The API server sets this field. Without it, the cluster has never had the sidecar.
 	stored := slices.ContainsFunc(w.node.get(containersPath...).items, func(c *node) bool {
-		return isSidecar(c) && !c.get("terminationMessagePath").absent()
+		return isSidecar(c) && !c.get("terminationMessagePath").isMissingOrNull()
 	})
 	applied, _ := parseJSON(w.node.get(annotationsPath...).get(keyLastApplied).String())
-	return stored && !w.node.get("metadata", "resourceVersion").absent() && !equal(applied.get(annotationsPath...).get(keyRecord), w.recordNode())
+	return stored && !w.node.get("metadata", "resourceVersion").isMissingOrNull() && !equal(applied.get(annotationsPath...).get(keyInjectionRecord), w.injectionRecordNode())
 }
 
 // adoptionManifests returns the text of objects, to be put before the document d.
@@ -72,12 +72,12 @@ func adoptionManifests(objects []*node, d document) string {
 	s := renderStyle{json: d.json, step: "  "}
 	for _, o := range objects {
 		if d.json {
-			b.WriteString(s.indented(o, "") + "\n")
+			b.WriteString(s.renderFlow(o, "") + "\n")
 		} else {
-			b.WriteString("---\n# Unchanged, so that kubectl apply can remove what the next copy lacks.\n" + s.block(o, ""))
+			b.WriteString("---\n# Unchanged, so that kubectl apply can remove what the next copy lacks.\n" + s.renderBlock(o, ""))
 		}
 	}
-	if len(objects) > 0 && !d.json && !isMarker(d.text[skipSpace(d.text, 0):], "---") {
+	if len(objects) > 0 && !d.json && !isDocumentMarker(d.text[skipSpace(d.text, 0):], "---") {
 		b.WriteString("---\n")
 	}
 	return b.String()

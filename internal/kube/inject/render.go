@@ -17,30 +17,30 @@ type renderStyle struct {
 }
 
 var (
-	// safePlain matches scalars that stay the same without quotes, also inside brackets.
-	safePlain = regexp.MustCompile(`^[-+]?[\w./]([\w./@+-]|:[\w/])*$`)
-	safeKey   = regexp.MustCompile(`^[a-zA-Z][\w./-]*$`)
+	// safePlainScalarPattern matches scalars that stay the same without quotes, also inside brackets.
+	safePlainScalarPattern = regexp.MustCompile(`^[-+]?[\w./]([\w./@+-]|:[\w/])*$`)
+	safePlainKeyPattern    = regexp.MustCompile(`^[a-zA-Z][\w./-]*$`)
 )
 
-// inline returns a value on one line.
-func (s renderStyle) inline(n *node) string {
+// renderInline returns a value on one line.
+func (s renderStyle) renderInline(n *node) string {
 	var parts []string
 	switch {
-	case n.kind == list:
+	case n.kind == kindList:
 		for _, item := range n.items {
-			parts = append(parts, s.inline(item))
+			parts = append(parts, s.renderInline(item))
 		}
 		return "[" + strings.Join(parts, ", ") + "]"
-	case n.kind == mapping:
+	case n.kind == kindMapping:
 		for _, f := range n.fields {
-			parts = append(parts, s.key(f)+": "+s.inline(f.value))
+			parts = append(parts, s.renderKey(f)+": "+s.renderInline(f.value))
 		}
 		return "{" + strings.Join(parts, ", ") + "}"
 	case n.spelling != "" && (!s.json || json.Valid([]byte(n.spelling))):
 		return n.spelling
-	case n.kind == null:
+	case n.kind == kindNull:
 		return "null"
-	case n.kind != text, n.plain && !s.json && safePlain.MatchString(n.value):
+	case n.kind != kindString, n.plain && !s.json && safePlainScalarPattern.MatchString(n.value):
 		return n.value
 	case !s.json && strings.Contains(n.value, `"`) && !strings.ContainsFunc(n.value, needsEscape):
 		return "'" + strings.ReplaceAll(n.value, "'", "''") + "'"
@@ -48,10 +48,10 @@ func (s renderStyle) inline(n *node) string {
 	return quote(n.value)
 }
 
-func (s renderStyle) key(f field) string {
-	_, isBoolean := booleans[f.name]
-	typed := f.key != nil && (f.key.kind == boolean || f.key.kind == number) // in quotes, on or 010 would be another key
-	if !s.json && (typed || safeKey.MatchString(f.name) && !isBoolean && !strings.EqualFold(f.name, "null")) {
+func (s renderStyle) renderKey(f field) string {
+	_, isBoolean := yamlBooleans[f.name]
+	typed := f.key != nil && (f.key.kind == kindBool || f.key.kind == kindNumber) // in quotes, on or 010 would be another key
+	if !s.json && (typed || safePlainKeyPattern.MatchString(f.name) && !isBoolean && !strings.EqualFold(f.name, "null")) {
 		return f.name
 	}
 	return quote(f.name)
@@ -77,9 +77,9 @@ func quote(s string) string {
 	return `"` + b.String() + `"`
 }
 
-// indented returns a value in brackets. JSON has a line for each entry.
-func (s renderStyle) indented(n *node, indent string) string {
-	line := s.inline(n)
+// renderFlow returns a value in brackets. JSON has a line for each entry.
+func (s renderStyle) renderFlow(n *node, indent string) string {
+	line := s.renderInline(n)
 	var b bytes.Buffer
 	if !s.json || json.Indent(&b, []byte(line), indent, s.step) != nil {
 		return line
@@ -89,25 +89,25 @@ func (s renderStyle) indented(n *node, indent string) string {
 
 func isBlock(n *node) bool { return len(n.fields)+len(n.items) > 0 }
 
-// block returns the lines of a mapping or list that is not empty.
-func (s renderStyle) block(n *node, indent string) string {
+// renderBlock returns the lines of a mapping or list that is not empty.
+func (s renderStyle) renderBlock(n *node, indent string) string {
 	var b strings.Builder
 	for _, f := range n.fields {
-		b.WriteString(indent + s.key(f) + ":")
+		b.WriteString(indent + s.renderKey(f) + ":")
 		switch {
 		case !isBlock(f.value):
-			b.WriteString(" " + s.inline(f.value) + "\n")
-		case f.value.kind == list:
-			b.WriteString("\n" + s.block(f.value, indent+s.listStep))
+			b.WriteString(" " + s.renderInline(f.value) + "\n")
+		case f.value.kind == kindList:
+			b.WriteString("\n" + s.renderBlock(f.value, indent+s.listStep))
 		default:
-			b.WriteString("\n" + s.block(f.value, indent+s.step))
+			b.WriteString("\n" + s.renderBlock(f.value, indent+s.step))
 		}
 	}
 	for _, item := range n.items {
 		if isBlock(item) {
-			b.WriteString(indent + "- " + s.block(item, indent+"  ")[len(indent)+2:])
+			b.WriteString(indent + "- " + s.renderBlock(item, indent+"  ")[len(indent)+2:])
 		} else {
-			b.WriteString(indent + "- " + s.inline(item) + "\n")
+			b.WriteString(indent + "- " + s.renderInline(item) + "\n")
 		}
 	}
 	return b.String()

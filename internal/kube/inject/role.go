@@ -35,7 +35,7 @@ var (
 	// dbProxyImagePattern matches programs that have the port of a database, but not its data.
 	dbProxyImagePattern = regexp.MustCompile(`proxy|bouncer|pgpool|pgcat|router|envoy|tunnel|socat|exporter`)
 
-	controllerFlag = regexp.MustCompile(`(^|\s)--?((enable-)?leader-elect|election-id)`)
+	leaderElectionFlagPattern = regexp.MustCompile(`(^|\s)--?((enable-)?leader-elect|election-id)`)
 	// discoveryResources are the resources that ordinary servers watch for their settings and their peers.
 	discoveryResources = []string{"configmaps", "secrets", "pods", "services", "endpoints", "endpointslices"}
 )
@@ -55,7 +55,7 @@ func imageName(c *node) string {
 }
 
 func isTCP(port *node) bool {
-	return port.get("protocol").absent() || port.get("protocol").String() == "TCP"
+	return port.get("protocol").isMissingOrNull() || port.get("protocol").String() == "TCP"
 }
 
 // clientPorts returns the TCP ports of a container, without those for metrics, health checks and the API server.
@@ -74,21 +74,21 @@ func hasDatabasePort(c *node) bool {
 	})
 }
 
-// databases returns the containers that are databases or brokers.
-func (w *workload) databases() []*node {
+// databaseContainers returns the containers that are databases or brokers.
+func (w *workload) databaseContainers() []*node {
 	all := w.longRunningContainers()
 	return filter(all, func(c *node) bool {
 		// A further container with a command and without ports only uses the tools of the image, as for a backup.
-		tool := c != all[0] && !c.get("command").absent() && len(clientPorts(c)) == 0
+		tool := c != all[0] && !c.get("command").isMissingOrNull() && len(clientPorts(c)) == 0
 		return databaseImagePattern.MatchString(imageName(c)) && !tool || hasDatabasePort(c) && !dbProxyImagePattern.MatchString(imageName(c))
 	})
 }
 
-// hasSessions reports whether clients keep connections to the workload that must not be cut while they are idle.
+// hasLongLivedConnections reports whether clients keep connections to the workload that must not be cut while they are idle.
 // A proxy for a database has such clients too, unless it is only a sidecar.
-func (w *workload) hasSessions() bool {
+func (w *workload) hasLongLivedConnections() bool {
 	others := filter(w.longRunningContainers(), func(c *node) bool { return !hasDatabasePort(c) && len(clientPorts(c)) > 0 })
-	return len(w.databases()) > 0 || len(others) == 0 && slices.ContainsFunc(w.appContainers()[:1], hasDatabasePort)
+	return len(w.databaseContainers()) > 0 || len(others) == 0 && slices.ContainsFunc(w.appContainers()[:1], hasDatabasePort)
 }
 
 // servesHTTP looks for signs of HTTP or gRPC. The exporter beside another server is none.
@@ -99,20 +99,22 @@ func servesHTTP(c *node) bool {
 	}
 	return slices.ContainsFunc(ports, func(port *node) bool {
 		return httpPortName.MatchString(port.get("name").String()) || slices.Contains(httpPorts, port.get("containerPort").int())
-	}) || slices.ContainsFunc(probes, func(probe string) bool { return !c.get(probe, "httpGet").absent() || !c.get(probe, "grpc").absent() })
+	}) || slices.ContainsFunc(probeFields, func(probe string) bool {
+		return !c.get(probe, "httpGet").isMissingOrNull() || !c.get(probe, "grpc").isMissingOrNull()
+	})
 }
 
-// wakeProblem says why connections may not start the workload again when it has work, or returns "".
-func (w *workload) wakeProblem() string {
+// whyMayNotWake says why connections may not start the workload again when it has work, or returns "".
+func (w *workload) whyMayNotWake() string {
 	const never = "nothing would wake it at zero, because "
-	services, isDatabase := w.services(), len(w.databases()) > 0
+	services, isDatabase := w.services(), len(w.databaseContainers()) > 0
 	withAddress := filter(services, func(s *node) bool { return s.get("spec", "clusterIP").String() != "None" })
 	// Exporters have the ports from 9001 on. A server often has its metrics on its main port.
 	scraped := w.node.get("spec", "template", "metadata", "annotations", "prometheus.io/port").int()
 	forClients := func(port *node) bool {
 		return port.get("containerPort").int() != scraped || scraped <= 9000 || httpPortName.MatchString(port.get("name").String())
 	}
-	switch controller := w.controllerEvidence(); {
+	switch controller := w.whyLooksLikeController(); {
 	case !isDatabase && controller != "":
 		return "its work would stop at zero, because " + controller
 	case len(w.allServices) == 0: // its Service may be elsewhere, and declaring ports is optional
@@ -123,14 +125,14 @@ func (w *workload) wakeProblem() string {
 		return never + "no Service in the input selects its pods"
 	case len(withAddress) == 0:
 		return never + fmt.Sprintf("its Services are headless, such as %.253q, and weir gets no connections to those", nameOf(services[0]))
-	case !slices.ContainsFunc(withAddress, w.isForClients):
+	case !slices.ContainsFunc(withAddress, w.hasClientPort):
 		return never + fmt.Sprintf("its Services have no TCP port, or only ports for metrics and health checks, such as %.253q", nameOf(withAddress[0]))
 	}
 	return ""
 }
 
-// isForClients reports whether a Service has a port for the clients of the workload.
-func (w *workload) isForClients(service *node) bool {
+// hasClientPort reports whether a Service has a port for the clients of the workload.
+func (w *workload) hasClientPort(service *node) bool {
 	if name := nameOf(service); name != w.name && strings.HasSuffix(name, "-metrics") {
 		return false
 	}
@@ -148,18 +150,18 @@ func (w *workload) isForClients(service *node) bool {
 	})
 }
 
-// controllerEvidence returns the sign that the workload has work without clients, whatever ports it has, or "".
-func (w *workload) controllerEvidence() string {
+// whyLooksLikeController returns the sign that the workload has work without clients, whatever ports it has, or "".
+func (w *workload) whyLooksLikeController() string {
 	if component := w.podLabels().get("app.kubernetes.io/component").String(); slices.Contains([]string{"controller", "operator", "worker"}, component) {
 		return "its labels call it the " + component
 	}
 	for _, c := range w.appContainers() {
-		if flag := controllerFlag.FindString(strings.Join(slices.Concat(c.get("command").strings(), c.get("args").strings()), " ")); flag != "" {
+		if flag := leaderElectionFlagPattern.FindString(strings.Join(slices.Concat(c.get("command").strings(), c.get("args").strings()), " ")); flag != "" {
 			return "it has the flag " + strings.TrimSpace(flag) + " of Kubernetes controllers"
 		}
 	}
 	for _, service := range w.services() {
-		if len(w.relatedObjects(calledByAPIServer, nameOf(service))) > 0 {
+		if len(w.relatedObjects(indexCalledByAPIServer, nameOf(service))) > 0 {
 			return "it is a webhook or an extension of the API server, which does not wait for a start"
 		}
 	}

@@ -8,22 +8,22 @@ import (
 // Which Services lead to a workload, and whether weir can use them.
 
 func (b *manifestSet) servicesOf(namespace string, podLabels *node) []*node {
-	return filter(b.index.find("Service", namespace, labelTerms(podLabels)...), func(s *node) bool { return hasLabels(podLabels, s.get("spec", "selector")) })
+	return filter(b.index.find("Service", namespace, labelIndexTerms(podLabels)...), func(s *node) bool { return hasLabels(podLabels, s.get("spec", "selector")) })
 }
 
 // services returns the Services that select the workload's pods.
 func (w *workload) services() []*node { return w.servicesOf(namespaceOf(w.node), w.podLabels()) }
 
-func checkService(s *node) kubespec.Verdict {
+func checkService(s *node) kubespec.ServiceVerdict {
 	spec := s.get("spec")
 	facts := kubespec.Service{
 		Name: nameOf(s), Type: spec.get("type").String(), ClusterIP: spec.get("clusterIP").String(),
 		InternalTrafficPolicy: spec.get("internalTrafficPolicy").String(), ExternalTrafficPolicy: spec.get("externalTrafficPolicy").String(),
-		HasSelector: len(spec.get("selector").entries()) > 0, PublishNotReadyAddresses: booleans[spec.get("publishNotReadyAddresses").String()],
-		Annotations: sources(s).Annotations, LoadBalancerClass: spec.get("loadBalancerClass").String(),
+		HasSelector: len(spec.get("selector").entries()) > 0, PublishNotReadyAddresses: yamlBooleans[spec.get("publishNotReadyAddresses").String()],
+		Annotations: labelsAndAnnotations(s).Annotations, LoadBalancerClass: spec.get("loadBalancerClass").String(),
 	}
-	if allocate := spec.get("allocateLoadBalancerNodePorts"); !allocate.absent() {
-		facts.WithoutNodePorts = !booleans[allocate.String()]
+	if allocate := spec.get("allocateLoadBalancerNodePorts"); !allocate.isMissingOrNull() {
+		facts.WithoutNodePorts = !yamlBooleans[allocate.String()]
 	}
 	for _, p := range spec.get("ports").list() {
 		facts.Ports = append(facts.Ports, kubespec.Port{Number: p.get("port").int(), Protocol: p.get("protocol").String()})
@@ -43,7 +43,7 @@ func (b *manifestSet) checkServices() {
 			}
 		}
 	}
-	b.verdicts = map[*node]kubespec.Verdict{}
+	b.verdicts = map[*node]kubespec.ServiceVerdict{}
 	for _, s := range b.allServices {
 		b.verdicts[s] = checkService(s).WithSelectedWorkloads(selected[s])
 	}
@@ -52,13 +52,13 @@ func (b *manifestSet) checkServices() {
 // serviceBlocker returns why the Services would make weir keep the workload running, and what to do, or "".
 // setting is that of weir/service.
 func (w *workload) serviceBlocker(setting string) string {
-	var verdicts []kubespec.Verdict
+	var verdicts []kubespec.ServiceVerdict
 	for _, s := range w.services() {
 		if setting == function.AutoService || setting == nameOf(s) {
 			verdicts = append(verdicts, w.verdicts[s])
 		}
 	}
-	for _, s := range w.relatedObjects(serviceByName, setting) {
+	for _, s := range w.relatedObjects(indexServiceByName, setting) {
 		if v := checkService(s); v.Problem != "" { // it may have no selector
 			verdicts = append(verdicts, v)
 		}

@@ -46,12 +46,12 @@ func TestNoClaimWithoutServices(t *testing.T) {
 func TestServicesAreFoundWithoutSearch(t *testing.T) {
 	b := manifestSet{index: objectIndex{}}
 	for i := range 100 {
-		labels := mapOf("release", plainString("shop"), "app", plainString(fmt.Sprint("app", i)))
+		labels := mapOf("release", plainStringNode("shop"), "app", plainStringNode(fmt.Sprint("app", i)))
 		b.workloads = append(b.workloads, workloadLabels{labels: labels})
 		b.add("Service", mapOf("spec", mapOf("selector", labels)))
 	}
-	b.complete()
-	if found := b.index.find("Service", "", labelTerms(b.workloads[0].labels)...); len(found) != 1 {
+	b.finishIndexing()
+	if found := b.index.find("Service", "", labelIndexTerms(b.workloads[0].labels)...); len(found) != 1 {
 		t.Errorf("%d candidates, want 1", len(found))
 	}
 }

@@ -21,13 +21,13 @@ var (
 	nonDataPathPattern = regexp.MustCompile(`backup|dump|initdb|^/(etc|var/log)/`)
 )
 
-// sourceOf returns the source of a volume. The default is an emptyDir.
-func sourceOf(v *node) kubespec.Volume {
+// volumeSourceOf returns the source of a volume. The default is an emptyDir.
+func volumeSourceOf(v *node) kubespec.Volume {
 	for _, f := range v.entries() {
-		if s := f.value; f.name != "name" && f.name != "emptyDir" && !s.absent() {
+		if s := f.value; f.name != "name" && f.name != "emptyDir" && !s.isMissingOrNull() {
 			return kubespec.Volume{
 				Kind: f.name, Path: s.get("path").String(), Type: s.get("type").String(), Driver: s.get("driver").String(),
-				ReadOnly: booleans[s.get("readOnly").String()],
+				ReadOnly: yamlBooleans[s.get("readOnly").String()],
 			}
 		}
 	}
@@ -39,17 +39,17 @@ func filterByName(all []*node, name string) []*node {
 }
 
 func writableMounts(c *node) []*node {
-	return filter(slices.Concat(c.get("volumeMounts").list(), c.get("volumeDevices").list()), func(m *node) bool { return !booleans[m.get("readOnly").String()] })
+	return filter(slices.Concat(c.get("volumeMounts").list(), c.get("volumeDevices").list()), func(m *node) bool { return !yamlBooleans[m.get("readOnly").String()] })
 }
 
-// mounts returns the mounts that a container can write to, of volumes with one of these lifetimes.
-func (w *workload) mounts(c *node, want ...kubespec.Lifetime) []*node {
+// writableMountsWithLifetime returns the mounts that a container can write to, of volumes with one of these lifetimes.
+func (w *workload) writableMountsWithLifetime(c *node, want ...kubespec.VolumeLifetime) []*node {
 	return filter(writableMounts(c), func(m *node) bool {
-		name, has := m.get("name").String(), kubespec.NoData
+		name, has := m.get("name").String(), kubespec.NoDataLifetime
 		if slices.ContainsFunc(w.node.get("spec", "volumeClaimTemplates").list(), func(t *node) bool { return nameOf(t) == name }) {
-			has = kubespec.Persistent
-		} else if volumes := filterByName(w.pod().get("volumes").list(), name); len(volumes) > 0 {
-			has = sourceOf(volumes[0]).Lifetime()
+			has = kubespec.PersistentLifetime
+		} else if volumes := filterByName(w.podSpec().get("volumes").list(), name); len(volumes) > 0 {
+			has = volumeSourceOf(volumes[0]).Lifetime()
 		}
 		return slices.Contains(want, has)
 	})
@@ -60,10 +60,10 @@ func mountPath(mount *node) string { return path.Clean(mount.get("mountPath").St
 // ephemeralData returns the mounts of a container that may have data and end with the pod. certain is true if
 // the name of one says that it has data.
 func (w *workload) ephemeralData(c *node) (mounts []*node, certain bool) {
-	mounts = filter(w.mounts(c, kubespec.PodLifetime, kubespec.Unknown), func(m *node) bool {
+	mounts = filter(w.writableMountsWithLifetime(c, kubespec.PodLifetime, kubespec.UnknownLifetime), func(m *node) bool {
 		dir, volumeName := mountPath(m), m.get("name").String()
 		if strings.HasPrefix(dir, "/.") || // the dotfiles of a user without a home
-			slices.ContainsFunc(w.mounts(c, kubespec.Persistent), func(l *node) bool { return strings.HasPrefix(mountPath(l), dir+"/") }) {
+			slices.ContainsFunc(w.writableMountsWithLifetime(c, kubespec.PersistentLifetime), func(l *node) bool { return strings.HasPrefix(mountPath(l), dir+"/") }) {
 			return false
 		}
 		// The innermost name that says something decides: /data/cache is a cache.
@@ -76,7 +76,7 @@ func (w *workload) ephemeralData(c *node) (mounts []*node, certain bool) {
 			}
 		}
 		// What an init container fills is there again after each start.
-		return strings.HasPrefix(dir, "/var/lib/") || !slices.ContainsFunc(w.pod().get("initContainers").list(), func(init *node) bool {
+		return strings.HasPrefix(dir, "/var/lib/") || !slices.ContainsFunc(w.podSpec().get("initContainers").list(), func(init *node) bool {
 			return init != c && len(filterByName(init.get("volumeMounts").list(), volumeName)) > 0
 		})
 	})
@@ -88,9 +88,9 @@ func (w *workload) whyDataIsLost() string {
 	if w.node.get("spec", "persistentVolumeClaimRetentionPolicy", "whenScaled").String() == "Delete" && len(w.node.get("spec", "volumeClaimTemplates").list()) > 0 {
 		return "persistentVolumeClaimRetentionPolicy.whenScaled is Delete, which deletes its volumes, so weir keeps it running"
 	}
-	for _, c := range w.databases() {
+	for _, c := range w.databaseContainers() {
 		_, fleeting := w.ephemeralData(c)
-		if fleeting || !slices.ContainsFunc(w.mounts(c, kubespec.Persistent), func(m *node) bool { return !nonDataPathPattern.MatchString(mountPath(m)) }) {
+		if fleeting || !slices.ContainsFunc(w.writableMountsWithLifetime(c, kubespec.PersistentLifetime), func(m *node) bool { return !nonDataPathPattern.MatchString(mountPath(m)) }) {
 			return fmt.Sprintf("the container %.80q is a database or broker without a lasting volume", c.get("name"))
 		}
 	}
@@ -118,19 +118,19 @@ func (w *workload) warnOfEphemeralData() {
 // templates of a StatefulSet do not count: Kubernetes never runs two pods with the same name.
 func (w *workload) writesSharedVolume(c *node) bool {
 	mounts := writableMounts(c)
-	return slices.ContainsFunc(w.pod().get("volumes").list(), func(v *node) bool {
-		return len(filterByName(mounts, v.get("name").String())) > 0 && sourceOf(v).SharesWrites()
+	return slices.ContainsFunc(w.podSpec().get("volumes").list(), func(v *node) bool {
+		return len(filterByName(mounts, v.get("name").String())) > 0 && volumeSourceOf(v).MayHaveConcurrentWriters()
 	})
 }
 
-// hasOneWriter reports whether a pod must not run beside its replacement.
-func (w *workload) hasOneWriter() bool {
+// needsSingleWriter reports whether a pod must not run beside its replacement.
+func (w *workload) needsSingleWriter() bool {
 	return w.usesRecreateStrategy() || slices.ContainsFunc(w.allContainers(), w.writesSharedVolume)
 }
 
-// warnOfTwoWriters warns of what runs two pods on one volume.
-func (w *workload) warnOfTwoWriters() {
-	if w.kind == function.KindDeployment && !w.usesRecreateStrategy() && w.hasOneWriter() {
+// warnOfConcurrentWriters warns of what runs two pods on one volume.
+func (w *workload) warnOfConcurrentWriters() {
+	if w.kind == function.KindDeployment && !w.usesRecreateStrategy() && w.needsSingleWriter() {
 		w.warn("starts a new pod beside the old one at each update, including this one, and two servers can corrupt the files that they share: " +
 			"set spec.strategy to {type: Recreate} first")
 	}
@@ -143,10 +143,10 @@ func (w *workload) usesRecreateStrategy() bool {
 // mayHoldData reports whether more replicas could split the application's data.
 func (w *workload) mayHoldData() bool {
 	return w.kind == function.KindStatefulSet || w.usesRecreateStrategy() ||
-		slices.ContainsFunc(w.pod().get("volumes").list(), func(v *node) bool {
-			s := sourceOf(v)
-			return s.Lifetime() != kubespec.NoData && s.Kind != "emptyDir"
+		slices.ContainsFunc(w.podSpec().get("volumes").list(), func(v *node) bool {
+			s := volumeSourceOf(v)
+			return s.Lifetime() != kubespec.NoDataLifetime && s.Kind != "emptyDir"
 		}) ||
 		slices.ContainsFunc(w.longRunningContainers(), func(c *node) bool { mounts, _ := w.ephemeralData(c); return len(mounts) > 0 }) ||
-		w.hasSessions() || !slices.ContainsFunc(w.longRunningContainers(), servesHTTP)
+		w.hasLongLivedConnections() || !slices.ContainsFunc(w.longRunningContainers(), servesHTTP)
 }

@@ -24,7 +24,7 @@ var (
 	containersPath  = []string{"spec", "template", "spec", "containers"}
 )
 
-func (w *workload) pod() *node { return w.node.get("spec", "template", "spec") }
+func (w *workload) podSpec() *node { return w.node.get("spec", "template", "spec") }
 
 func isSidecar(container *node) bool { return container.get("name").String() == contract.ObserverName }
 
@@ -35,7 +35,7 @@ func (w *workload) appContainers() []*node {
 
 // allContainers also returns the init containers.
 func (w *workload) allContainers() []*node {
-	return slices.Concat(w.appContainers(), w.pod().get("initContainers").list())
+	return slices.Concat(w.appContainers(), w.podSpec().get("initContainers").list())
 }
 
 // longRunningContainers returns the containers that run as long as the pod, except for the sidecar.
@@ -44,15 +44,15 @@ func (w *workload) longRunningContainers() []*node {
 }
 
 func (w *workload) nativeSidecars() []*node {
-	return filter(w.pod().get("initContainers").list(), func(c *node) bool { return c.get("restartPolicy").String() == "Always" })
+	return filter(w.podSpec().get("initContainers").list(), func(c *node) bool { return c.get("restartPolicy").String() == "Always" })
 }
 
 func (w *workload) warn(format string, args ...any) {
-	w.warnAt(w.node.origin().start, "%s %.253q %s", w.kind, w.name, fmt.Sprintf(format, args...))
+	w.warnAt(w.node.parsedOriginal().start, "%s %.253q %s", w.kind, w.name, fmt.Sprintf(format, args...))
 }
 
-// sources returns the labels and annotations of an object.
-func sources(o *node) function.Sources {
+// labelsAndAnnotations returns the labels and annotations of an object.
+func labelsAndAnnotations(o *node) function.SpecSources {
 	read := func(path ...string) map[string]string {
 		m := map[string]string{}
 		for _, f := range o.get(path...).entries() {
@@ -60,7 +60,7 @@ func sources(o *node) function.Sources {
 		}
 		return m
 	}
-	return function.Sources{
+	return function.SpecSources{
 		Namespace:   cmp.Or(o.get("metadata", "namespace").String(), "default"),
 		Annotations: read(annotationsPath...), Labels: read("metadata", "labels"),
 		TemplateAnnotations: read("spec", "template", "metadata", "annotations"), TemplateLabels: read("spec", "template", "metadata", "labels"),
@@ -87,51 +87,53 @@ func (n *node) int() int {
 // expectedFieldTypes are the types of the fields that this package reads. [] is every item, and * every value.
 var expectedFieldTypes = []struct {
 	path string
-	kind kind
+	kind nodeKind
 }{
-	{"metadata.name", text},
-	{"metadata.annotations.*", text},
-	{"metadata.labels.*", text},
-	{"spec.replicas", number},
-	{"spec.template.metadata.annotations.*", text},
-	{"spec.template.metadata.labels.*", text},
-	{"spec.template.spec.hostNetwork", boolean},
-	{"spec.template.spec.terminationGracePeriodSeconds", number},
-	{"spec.template.spec.securityContext.runAsUser", number},
-	{"spec.template.spec.volumes.[]", mapping},
-	{"spec.template.spec.initContainers.[].ports.[].containerPort", number},
-	{"spec.template.spec.containers.[].name", text},
-	{"spec.template.spec.containers.[].image", text},
-	{"spec.template.spec.containers.[].ports.[].containerPort", number},
-	{"spec.template.spec.containers.[].lifecycle.preStop", mapping},
+	{"metadata.name", kindString},
+	{"metadata.annotations.*", kindString},
+	{"metadata.labels.*", kindString},
+	{"spec.replicas", kindNumber},
+	{"spec.template.metadata.annotations.*", kindString},
+	{"spec.template.metadata.labels.*", kindString},
+	{"spec.template.spec.hostNetwork", kindBool},
+	{"spec.template.spec.terminationGracePeriodSeconds", kindNumber},
+	{"spec.template.spec.securityContext.runAsUser", kindNumber},
+	{"spec.template.spec.volumes.[]", kindMapping},
+	{"spec.template.spec.initContainers.[].ports.[].containerPort", kindNumber},
+	{"spec.template.spec.containers.[].name", kindString},
+	{"spec.template.spec.containers.[].image", kindString},
+	{"spec.template.spec.containers.[].ports.[].containerPort", kindNumber},
+	{"spec.template.spec.containers.[].lifecycle.preStop", kindMapping},
 }
 
-// expect checks the type of the values at a path, and of those on the way. Each may be missing or null.
-func expect(n *node, want kind, path ...string) error { return expectAt(n, want, "", path) }
+// checkKindAtPath checks the type of the values at a path, and of those on the way. Each may be missing or null.
+func checkKindAtPath(n *node, want nodeKind, path ...string) error {
+	return checkKindRecursive(n, want, "", path)
+}
 
-func expectAt(n *node, want kind, name string, path []string) error {
-	if n.absent() {
+func checkKindRecursive(n *node, want nodeKind, name string, path []string) error {
+	if n.isMissingOrNull() {
 		return nil
 	}
 	here := want
 	if len(path) > 0 {
-		here = mapping
+		here = kindMapping
 		if path[0] == "[]" {
-			here = list
+			here = kindList
 		}
 	}
 	switch _, whole := n.wholeNumber(); {
-	case n.kind != here && here == text && n.kind != mapping && n.kind != list:
+	case n.kind != here && here == kindString && n.kind != kindMapping && n.kind != kindList:
 		return errorAt(n.start, "%s is %.80s, expected a string: put it in quotes", name, n.value)
 	case n.kind != here:
 		return errorAt(n.start, "%s is %s, expected %s", name, n.kind, here)
-	case here == number && (!whole || strings.HasPrefix(n.value, "-")):
+	case here == kindNumber && (!whole || strings.HasPrefix(n.value, "-")):
 		return errorAt(n.start, "%s is %.80s, expected a whole number that is not negative", name, n.value)
 	case len(path) == 0:
 		return nil
 	}
 	for i, item := range n.items {
-		if err := expectAt(item, want, fmt.Sprintf("%s[%d]", name, i), path[1:]); err != nil {
+		if err := checkKindRecursive(item, want, fmt.Sprintf("%s[%d]", name, i), path[1:]); err != nil {
 			return err
 		}
 	}
@@ -139,20 +141,20 @@ func expectAt(n *node, want kind, name string, path []string) error {
 		if path[0] != "*" && path[0] != f.name {
 			continue
 		}
-		if err := expectAt(f.value, want, strings.TrimPrefix(name+"."+renderStyle{}.key(f), "."), path[1:]); err != nil {
+		if err := checkKindRecursive(f.value, want, strings.TrimPrefix(name+"."+renderStyle{}.renderKey(f), "."), path[1:]); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-// check rejects a workload that cannot be edited, and reads its record.
-func (w *workload) check() error {
+// checkEditable rejects a workload that cannot be edited, and reads its record.
+func (w *workload) checkEditable() error {
 	if w.node.flaw != nil {
 		return w.node.flaw
 	}
 	for _, s := range expectedFieldTypes {
-		if err := expect(w.node, s.kind, strings.Split(s.path, ".")...); err != nil {
+		if err := checkKindAtPath(w.node, s.kind, strings.Split(s.path, ".")...); err != nil {
 			return err
 		}
 	}
@@ -164,7 +166,7 @@ func (w *workload) check() error {
 		return errorAt(cmp.Or(containers, w.node).start, "%s %.253q has no containers in spec.template.spec.containers", w.kind, w.name)
 	}
 	names := map[string]bool{}
-	for _, c := range slices.Concat(containers.items, w.pod().get("initContainers").list()) {
+	for _, c := range slices.Concat(containers.items, w.podSpec().get("initContainers").list()) {
 		name := c.get("name").String()
 		if name == "" {
 			return errorAt(c.start, "a container has no name")
@@ -174,5 +176,5 @@ func (w *workload) check() error {
 		}
 		names[name] = true
 	}
-	return w.readRecord()
+	return w.readInjectionRecord()
 }

@@ -62,7 +62,7 @@ func locateSyntaxError(source string) error {
 	for range line - 1 {
 		offset = lineEnd(source, offset)
 	}
-	if len(source) > spelling.MaxSearchedYAML {
+	if len(source) > spelling.MaxYAMLSizeToLocateError {
 		return errorAt(offset, "invalid YAML, here or further down: %s", message)
 	}
 	if templateAction.MatchString(source[:lineEnd(source, offset)]) {
@@ -97,7 +97,7 @@ func (r *yamlReader) seek(y *yaml.Node) int {
 func (r *yamlReader) read(y *yaml.Node, depth int) *node {
 	start := r.seek(y)
 	if y.Kind == yaml.AliasNode {
-		return r.alias(y, start)
+		return r.resolveAlias(y, start)
 	}
 	n := &node{start: start, open: start, end: start, anchor: y.Anchor, size: 1 + len(y.Value), flaw: tooDeepError(start, depth)}
 	if y.Anchor != "" || y.Style&yaml.TaggedStyle != 0 || y.Value != "" {
@@ -113,15 +113,15 @@ func (r *yamlReader) read(y *yaml.Node, depth int) *node {
 	}
 	switch y.Kind {
 	case yaml.ScalarNode:
-		r.scalar(n, y)
+		r.readScalar(n, y)
 	case yaml.SequenceNode:
-		n.kind, n.items = list, children
+		n.kind, n.items = kindList, children
 	default:
 		n.setFields(children)
 	}
 	n.flow = y.Style&yaml.FlowStyle != 0
 	if n.flow {
-		r.closeBracket(n, children)
+		r.findFlowEnd(n, children)
 	}
 	if y.Anchor != "" {
 		r.anchors[y] = n
@@ -136,9 +136,9 @@ func tooDeepError(offset, depth int) error {
 	return errorAt(offset, "values are nested more than %d levels deep", maxDepth)
 }
 
-// alias returns the value of an alias, or null with a flaw.
-func (r *yamlReader) alias(y *yaml.Node, start int) *node {
-	n := node{kind: null}
+// resolveAlias returns the value of an alias, or null with a flaw.
+func (r *yamlReader) resolveAlias(y *yaml.Node, start int) *node {
+	n := node{kind: kindNull}
 	switch target := r.anchors[y.Alias]; {
 	case target == nil:
 		n.flaw = errorAt(start, "the alias *%s is inside its own anchor", y.Value)
@@ -153,8 +153,8 @@ func (r *yamlReader) alias(y *yaml.Node, start int) *node {
 	return &n
 }
 
-// closeBracket finds the end of a flow collection. The pair in [a: b] is a mapping without brackets.
-func (r *yamlReader) closeBracket(n *node, children []*node) {
+// findFlowEnd finds the end of a flow collection. The pair in [a: b] is a mapping without brackets.
+func (r *yamlReader) findFlowEnd(n *node, children []*node) {
 	if len(children) == 0 {
 		n.end = n.open + 1
 	} else if children[0].start <= n.open || r.source[n.open] == '?' {
@@ -167,22 +167,22 @@ func (r *yamlReader) closeBracket(n *node, children []*node) {
 	}
 }
 
-// booleans are those of YAML 1.1, which Kubernetes reads.
-var booleans = map[string]bool{
+// yamlBooleans are those of YAML 1.1, which Kubernetes reads.
+var yamlBooleans = map[string]bool{
 	"true": true, "True": true, "TRUE": true, "yes": true, "Yes": true, "YES": true, "y": true, "Y": true, "on": true, "On": true, "ON": true,
 	"false": false, "False": false, "FALSE": false, "no": false, "No": false, "NO": false, "n": false, "N": false, "off": false, "Off": false, "OFF": false,
 }
 
-func (r *yamlReader) scalar(n *node, y *yaml.Node) {
-	n.kind, n.value, n.plain = text, y.Value, y.Style == 0
-	_, isBoolean := booleans[y.Value]
+func (r *yamlReader) readScalar(n *node, y *yaml.Node) {
+	n.kind, n.value, n.plain = kindString, y.Value, y.Style == 0
+	_, isBoolean := yamlBooleans[y.Value]
 	switch {
 	case y.Tag == "!!null":
-		n.kind = null
+		n.kind = kindNull
 	case y.Tag == "!!int" || y.Tag == "!!float":
-		n.kind = number
+		n.kind = kindNumber
 	case y.Tag == "!!bool" || n.plain && isBoolean:
-		n.kind = boolean
+		n.kind = kindBool
 	}
 	switch {
 	case y.Style&(yaml.SingleQuotedStyle|yaml.DoubleQuotedStyle) != 0:
@@ -203,7 +203,7 @@ func (r *yamlReader) scalar(n *node, y *yaml.Node) {
 
 // setFields makes n a mapping of keys and values in turn. Of a repeated key the last one counts, as for kubectl and Helm.
 func (n *node) setFields(children []*node) {
-	n.kind = mapping
+	n.kind = kindMapping
 	last := map[string]*node{}
 	for pair := range slices.Chunk(children, 2) {
 		last[pair[0].value] = pair[0]
@@ -212,9 +212,9 @@ func (n *node) setFields(children []*node) {
 		key, value := pair[0], pair[1]
 		merges := key.value == mergeKey && key.plain
 		switch {
-		case key.kind == mapping:
+		case key.kind == kindMapping:
 			n.flaw = cmp.Or(n.flaw, errorAt(key.start, "a key is a mapping; "+templateAdvice))
-		case key.kind == list:
+		case key.kind == kindList:
 			n.flaw = cmp.Or(n.flaw, errorAt(key.start, "a key is a list, expected a string"))
 		case last[key.value] != key && !merges:
 			if key.value == "apiVersion" {
@@ -229,12 +229,12 @@ func (n *node) setFields(children []*node) {
 			continue
 		}
 		merged := value.items
-		if value.kind != list {
+		if value.kind != kindList {
 			merged = []*node{value}
 		}
 		var inherited []field
 		for _, m := range merged {
-			if m.kind != mapping {
+			if m.kind != kindMapping {
 				n.flaw = cmp.Or(n.flaw, errorAt(m.start, "the value of << is %s, expected a mapping", m.kind))
 			}
 			inherited = append(inherited, m.fields...)

@@ -11,14 +11,14 @@ import (
 
 const (
 	// ALBTargetKey is an annotation of Services and Ingresses.
-	ALBTargetKey = "alb.ingress.kubernetes.io/target-type"
-	nlbTargetKey = "service.beta.kubernetes.io/aws-load-balancer-nlb-target-type"
-	nlbTypeKey   = "service.beta.kubernetes.io/aws-load-balancer-type"
-	negKey       = "cloud.google.com/neg"
+	ALBTargetKey     = "alb.ingress.kubernetes.io/target-type"
+	nlbTargetKey     = "service.beta.kubernetes.io/aws-load-balancer-nlb-target-type"
+	nlbTypeKey       = "service.beta.kubernetes.io/aws-load-balancer-type"
+	gkeNEGAnnotation = "cloud.google.com/neg"
 
-	// AWSAdvice is the remedy for the target type ip.
-	AWSAdvice = "use the target type instance"
-	negAdvice = "set " + negKey + ` to {"ingress":false} and use a NodePort`
+	// AWSTargetTypeAdvice is the remedy for the target type ip.
+	AWSTargetTypeAdvice = "use the target type instance"
+	gkeNEGAdvice        = "set " + gkeNEGAnnotation + ` to {"ingress":false} and use a NodePort`
 )
 
 // LoadBalancerBlocker returns Verdict.ZeroBlocker for a sign of such a load balancer.
@@ -38,15 +38,15 @@ func (s Service) loadBalancerBlocker() function.ZeroBlocker {
 		Ingress bool           `json:"ingress"`
 		Ports   map[string]any `json:"exposed_ports"`
 	}
-	_ = json.Unmarshal([]byte(s.Annotations[negKey]), &neg) // GKE creates no NEG for an invalid value
+	_ = json.Unmarshal([]byte(s.Annotations[gkeNEGAnnotation]), &neg) // GKE creates no NEG for an invalid value
 	class := s.LoadBalancerClass
 	switch target := s.Annotations[nlbTargetKey]; {
 	// GKE sets ingress on ordinary Services too, and also writes the status for groups of nodes.
-	case neg.Ingress && s.Annotations[negKey+"-status"] != "", len(neg.Ports) > 0:
-		return has("a network endpoint group of GKE ("+negKey+")", negAdvice)
+	case neg.Ingress && s.Annotations[gkeNEGAnnotation+"-status"] != "", len(neg.Ports) > 0:
+		return has("a network endpoint group of GKE ("+gkeNEGAnnotation+")", gkeNEGAdvice)
 	case target == "ip", s.Annotations[nlbTypeKey] == "nlb-ip", s.Annotations[ALBTargetKey] == "ip",
 		target == "" && (class == "eks.amazonaws.com/nlb" || class == "service.k8s.aws/nlb" && s.WithoutNodePorts):
-		return has("the target type ip of AWS", AWSAdvice)
+		return has("the target type ip of AWS", AWSTargetTypeAdvice)
 	}
 	return function.ZeroBlocker{}
 }

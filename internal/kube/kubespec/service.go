@@ -35,8 +35,8 @@ func (p Port) IsTCP() bool { return p.Protocol == "" || p.Protocol == "TCP" }
 // HasNodePorts reports whether clients outside the cluster can reach the Service.
 func (s Service) HasNodePorts() bool { return s.Type == "NodePort" || s.Type == "LoadBalancer" }
 
-// Verdict says what weir can do with a Service.
-type Verdict struct {
+// ServiceVerdict says what weir can do with a Service.
+type ServiceVerdict struct {
 	// Problem is why weir cannot accept its connections, or "".
 	Problem string
 	// ZeroBlocker is why some of its callers would fail at zero.
@@ -48,9 +48,9 @@ type Verdict struct {
 }
 
 // Check returns the verdict on a Service that selects one workload.
-func (s Service) Check() Verdict {
+func (s Service) Check() ServiceVerdict {
 	headless := s.ClusterIP == "None"
-	v := Verdict{ZeroBlocker: s.loadBalancerBlocker(), name: s.Name, forDiscovery: headless}
+	v := ServiceVerdict{ZeroBlocker: s.loadBalancerBlocker(), name: s.Name, forDiscovery: headless}
 	if s.PublishNotReadyAddresses {
 		v.ZeroBlocker = function.ZeroBlocker{
 			Cause:  fmt.Sprintf("the Service %s has publishNotReadyAddresses, so its callers are sent to pods that start or stop, and are refused", s.Name),
@@ -82,13 +82,13 @@ func (s Service) Check() Verdict {
 	return v
 }
 
-func (v *Verdict) reject(reason string) {
+func (v *ServiceVerdict) reject(reason string) {
 	v.Problem = cmp.Or(v.Problem, fmt.Sprintf("weir cannot accept connections to the Service %s: %s", v.name, reason))
 	v.ZeroBlocker = function.ZeroBlocker{Cause: v.Problem, Remedy: "if its callers need not start the function, set weir/service to none or to the name of another Service"}
 }
 
 // WithSelectedWorkloads returns the verdict if the Service selects the pods of the workloads with these names.
-func (v Verdict) WithSelectedWorkloads(workloads []string) Verdict {
+func (v ServiceVerdict) WithSelectedWorkloads(workloads []string) ServiceVerdict {
 	const mostNames = 5
 	if len(workloads) > 1 {
 		names := slices.Sorted(slices.Values(workloads))
@@ -103,8 +103,8 @@ func (v Verdict) WithSelectedWorkloads(workloads []string) Verdict {
 
 // CombineVerdicts takes the verdicts on all Services of a function. It returns why none is usable, and why the function
 // must not go to zero. Each may be zero.
-func CombineVerdicts(all []Verdict) (problem string, zeroBlocker function.ZeroBlocker) {
-	if len(all) > 0 && !slices.ContainsFunc(all, func(v Verdict) bool { return v.Problem == "" }) {
+func CombineVerdicts(all []ServiceVerdict) (problem string, zeroBlocker function.ZeroBlocker) {
+	if len(all) > 0 && !slices.ContainsFunc(all, func(v ServiceVerdict) bool { return v.Problem == "" }) {
 		return all[0].Problem, all[0].ZeroBlocker
 	}
 	for _, v := range all {

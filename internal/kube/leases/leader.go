@@ -60,7 +60,7 @@ func (e *Election) Run(ctx context.Context, api coordinationclient.LeasesGetter)
 		elector, err := leaderelection.NewLeaderElector(leaderelection.LeaderElectionConfig{
 			Lock: &leaseLock{election: e, LeaseLock: &resourcelock.LeaseLock{
 				LeaseMeta:  metav1.ObjectMeta{Namespace: e.cfg.Namespace, Name: e.cfg.Lease},
-				Client:     putLeasesGetter{api},
+				Client:     createByPutLeasesGetter{api},
 				LockConfig: resourcelock.ResourceLockConfig{Identity: e.cfg.Identity},
 			}},
 			Name:          e.cfg.Lease,
@@ -90,21 +90,21 @@ func (e *Election) Run(ctx context.Context, api coordinationclient.LeasesGetter)
 	}
 }
 
-// putLeasesGetter creates Leases with PUT. RBAC can limit that to one name, because the name is part
+// createByPutLeasesGetter creates Leases with PUT. RBAC can limit that to one name, because the name is part
 // of the URL. A POST would need the permission to create any Lease of the namespace.
-type putLeasesGetter struct {
+type createByPutLeasesGetter struct {
 	coordinationclient.LeasesGetter
 }
 
-func (n putLeasesGetter) Leases(namespace string) coordinationclient.LeaseInterface {
-	return putLeaseClient{n.LeasesGetter.Leases(namespace)}
+func (n createByPutLeasesGetter) Leases(namespace string) coordinationclient.LeaseInterface {
+	return createByPutLeaseClient{n.LeasesGetter.Leases(namespace)}
 }
 
-type putLeaseClient struct {
+type createByPutLeaseClient struct {
 	coordinationclient.LeaseInterface
 }
 
-func (p putLeaseClient) Create(ctx context.Context, lease *coordinationv1.Lease, _ metav1.CreateOptions) (*coordinationv1.Lease, error) {
+func (p createByPutLeaseClient) Create(ctx context.Context, lease *coordinationv1.Lease, _ metav1.CreateOptions) (*coordinationv1.Lease, error) {
 	return p.Update(ctx, lease, metav1.UpdateOptions{})
 }
 
@@ -118,7 +118,7 @@ func (l *leaseLock) Get(ctx context.Context) (*resourcelock.LeaderElectionRecord
 	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
 	record, raw, err := l.LeaseLock.Get(ctx)
-	l.observe("get", err)
+	l.recordAPIResult("get", err)
 	return record, raw, err
 }
 
@@ -135,13 +135,13 @@ func (l *leaseLock) write(ctx context.Context, verb string, r resourcelock.Leade
 	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
 	err := write(ctx, r)
-	l.observe(verb, err)
+	l.recordAPIResult(verb, err)
 	if err == nil && r.HolderIdentity == l.Identity() {
 		l.election.renewed.Store(&start)
 	}
 	return err
 }
 
-func (l *leaseLock) observe(verb string, err error) {
-	l.election.cfg.Errors.Observe(client.APIRequest{Verb: verb, Resource: Resource, Namespace: l.election.cfg.Namespace}, err)
+func (l *leaseLock) recordAPIResult(verb string, err error) {
+	l.election.cfg.Errors.Observe(client.APIRequest{Verb: verb, Resource: RBACResource, Namespace: l.election.cfg.Namespace}, err)
 }

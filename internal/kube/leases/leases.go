@@ -8,8 +8,8 @@ import (
 	"github.com/weir-run/weir/internal/kube/client"
 )
 
-// Resource is the name of Leases in RBAC rules.
-const Resource = "leases.coordination.k8s.io"
+// RBACResource is the name of Leases in RBAC rules.
+const RBACResource = "leases.coordination.k8s.io"
 
 // Config names an installation of weir and this instance of it.
 type Config struct {

@@ -34,9 +34,9 @@ const (
 	// the clocks of two nodes differ.
 	leaseExpiry = 2 * time.Minute
 
-	componentLabel                    = "app.kubernetes.io/component"
-	forOneNamespace, forAllNamespaces = "functions", "all-functions"
-	namespaceLeaseSelector            = "app.kubernetes.io/name=weir," + componentLabel + " in (" + forOneNamespace + "," + forAllNamespaces + ")"
+	componentLabel                                = "app.kubernetes.io/component"
+	componentOneNamespace, componentAllNamespaces = "functions", "all-functions"
+	namespaceLeaseSelector                        = "app.kubernetes.io/name=weir," + componentLabel + " in (" + componentOneNamespace + "," + componentAllNamespaces + ")"
 )
 
 // namespaceLeaseName returns the name of an installation's Leases. Unlike the name of a release, it has a dot.
@@ -44,8 +44,8 @@ func namespaceLeaseName(namespace, lease string) string {
 	return "functions." + namespace + "." + lease
 }
 
-// Namespaces has the Leases of all installations of weir in the watched namespaces.
-type Namespaces struct {
+// NamespaceOwnership has the Leases of all installations of weir in the watched namespaces.
+type NamespaceOwnership struct {
 	cfg    Config
 	name   string // of this installation's Leases
 	scopes []string
@@ -76,9 +76,9 @@ type namespaceLease struct {
 	missed int       // the renewals since then
 }
 
-// NewNamespaces returns the Leases for these scopes. The caller sets the callbacks before Run.
-func NewNamespaces(cfg Config, scopes []string) *Namespaces {
-	return &Namespaces{
+// NewNamespaceOwnership returns the Leases for these scopes. The caller sets the callbacks before Run.
+func NewNamespaceOwnership(cfg Config, scopes []string) *NamespaceOwnership {
+	return &NamespaceOwnership{
 		cfg: cfg, name: namespaceLeaseName(cfg.Namespace, cfg.Lease), scopes: scopes, listed: make(chan struct{}, 1),
 		all: map[types.NamespacedName]*namespaceLease{}, complete: map[string]bool{}, denied: map[string]bool{}, held: map[string]bool{}, reported: map[string]string{}, sent: map[string]bool{},
 	}
@@ -99,8 +99,10 @@ func (c *namespaceLease) acquireTime() time.Time {
 	return time.Unix(math.MaxInt32, 0)
 }
 
-// forAll reports whether the Lease is for all namespaces.
-func (c *namespaceLease) forAll() bool { return c.lease.Labels[componentLabel] == forAllNamespaces }
+// coversAllNamespaces reports whether the Lease is for all namespaces.
+func (c *namespaceLease) coversAllNamespaces() bool {
+	return c.lease.Labels[componentLabel] == componentAllNamespaces
+}
 
 // holder names the installation as NAMESPACE/RELEASE.
 func (c *namespaceLease) holder() string {
@@ -110,8 +112,8 @@ func (c *namespaceLease) holder() string {
 
 // comparePrecedence orders Leases by precedence.
 func comparePrecedence(a, b *namespaceLease) int {
-	if a.forAll() != b.forAll() {
-		if b.forAll() {
+	if a.coversAllNamespaces() != b.coversAllNamespaces() {
+		if b.coversAllNamespaces() {
 			return -1
 		}
 		return 1
@@ -120,37 +122,37 @@ func comparePrecedence(a, b *namespaceLease) int {
 }
 
 // ownLeaseName returns the name of this installation's Lease for a scope.
-func (c *Namespaces) ownLeaseName(scope string) types.NamespacedName {
+func (c *NamespaceOwnership) ownLeaseName(scope string) types.NamespacedName {
 	return types.NamespacedName{Namespace: cmp.Or(scope, c.cfg.Namespace), Name: c.name}
 }
 
 // ScopeOf returns the scope that a namespace belongs to.
-func (c *Namespaces) ScopeOf(namespace string) string {
+func (c *NamespaceOwnership) ScopeOf(namespace string) string {
 	if slices.Contains(c.scopes, namespace) {
 		return namespace
 	}
 	return client.AllNamespaces
 }
 
-// decided is IsDecided for a caller with the lock.
-func (c *Namespaces) decided(scope string) bool {
+// isOwnerKnownLocked is IsOwnerKnown for a caller with the lock.
+func (c *NamespaceOwnership) isOwnerKnownLocked(scope string) bool {
 	return c.denied[scope] || c.complete[scope] && c.held[scope]
 }
 
-// IsDecided reports whether it is known who serves the namespaces of a scope.
-func (c *Namespaces) IsDecided(scope string) bool {
+// IsOwnerKnown reports whether it is known who serves the namespaces of a scope.
+func (c *NamespaceOwnership) IsOwnerKnown(scope string) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	return c.decided(scope)
+	return c.isOwnerKnownLocked(scope)
 }
 
-// unexpired returns the Leases for a namespace that have not expired, by precedence. The caller
+// unexpiredLeases returns the Leases for a namespace that have not expired, by precedence. The caller
 // holds the lock.
-func (c *Namespaces) unexpired(namespace string) (all []*namespaceLease) {
+func (c *NamespaceOwnership) unexpiredLeases(namespace string) (all []*namespaceLease) {
 	scope := c.ScopeOf(namespace)
 	for name, it := range c.all {
 		own := name == c.ownLeaseName(scope)
-		applies := name.Namespace == namespace && !it.forAll() || scope == client.AllNamespaces && it.forAll()
+		applies := name.Namespace == namespace && !it.coversAllNamespaces() || scope == client.AllNamespaces && it.coversAllNamespaces()
 		if own || applies && name.Name != c.name && it.missed < maxMissedRenewals {
 			all = append(all, it)
 		}
@@ -160,23 +162,23 @@ func (c *Namespaces) unexpired(namespace string) (all []*namespaceLease) {
 }
 
 // Serves reports whether this installation serves a namespace.
-func (c *Namespaces) Serves(namespace string) bool {
+func (c *NamespaceOwnership) Serves(namespace string) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	all := c.unexpired(namespace)
-	return c.decided(c.ScopeOf(namespace)) && (len(all) == 0 || all[0].lease.Name == c.name)
+	all := c.unexpiredLeases(namespace)
+	return c.isOwnerKnownLocked(c.ScopeOf(namespace)) && (len(all) == 0 || all[0].lease.Name == c.name)
 }
 
 // Conflict returns why this weir does not serve a namespace, or "".
-func (c *Namespaces) Conflict(namespace string) string {
+func (c *NamespaceOwnership) Conflict(namespace string) string {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	return c.conflictLocked(namespace)
 }
 
-func (c *Namespaces) conflictLocked(namespace string) string {
-	all := c.unexpired(namespace)
-	if !c.decided(c.ScopeOf(namespace)) || len(all) == 0 || all[0].lease.Name == c.name {
+func (c *NamespaceOwnership) conflictLocked(namespace string) string {
+	all := c.unexpiredLeases(namespace)
+	if !c.isOwnerKnownLocked(c.ScopeOf(namespace)) || len(all) == 0 || all[0].lease.Name == c.name {
 		return ""
 	}
 	return fmt.Sprintf("namespace %s is served by another installation of weir, %s. This one, %s/%s, leaves it alone: uninstall one of them, or give them different namespaces",
@@ -184,7 +186,7 @@ func (c *Namespaces) conflictLocked(namespace string) string {
 }
 
 // Put stores a Lease that the watch has reported, or that weir has written.
-func (c *Namespaces) Put(lease *coordinationv1.Lease) {
+func (c *NamespaceOwnership) Put(lease *coordinationv1.Lease) {
 	c.mu.Lock()
 	name := client.NameOf(lease)
 	before := c.all[name]
@@ -206,7 +208,7 @@ func (c *Namespaces) Put(lease *coordinationv1.Lease) {
 }
 
 // remove keeps this installation's own Leases: while weir is uninstalled, it finishes its requests.
-func (c *Namespaces) remove(name types.NamespacedName) {
+func (c *NamespaceOwnership) remove(name types.NamespacedName) {
 	c.mu.Lock()
 	if it := c.all[name]; it != nil && name.Name == c.name {
 		again := it.lease.DeepCopy()
@@ -220,7 +222,7 @@ func (c *Namespaces) remove(name types.NamespacedName) {
 }
 
 // markListed is called after a complete list of a scope.
-func (c *Namespaces) markListed(scope string) {
+func (c *NamespaceOwnership) markListed(scope string) {
 	c.mu.Lock()
 	c.complete[scope] = true
 	c.mu.Unlock()
@@ -232,7 +234,7 @@ func (c *Namespaces) markListed(scope string) {
 }
 
 // markForbidden is called if weir lacks a permission for the Leases of a scope, or if its namespace is deleted.
-func (c *Namespaces) markForbidden(scope string) {
+func (c *NamespaceOwnership) markForbidden(scope string) {
 	c.mu.Lock()
 	c.denied[scope] = true
 	c.mu.Unlock()
@@ -240,7 +242,7 @@ func (c *Namespaces) markForbidden(scope string) {
 }
 
 // Run renews the Leases of this installation until ctx is done.
-func (c *Namespaces) Run(ctx context.Context, api coordinationclient.LeasesGetter) {
+func (c *NamespaceOwnership) Run(ctx context.Context, api coordinationclient.LeasesGetter) {
 	ticker := time.NewTicker(renewInterval)
 	defer ticker.Stop()
 	for intervalPassed := false; ; {
@@ -264,7 +266,7 @@ func (c *Namespaces) Run(ctx context.Context, api coordinationclient.LeasesGette
 // Renew renews the Lease for a scope, unless another instance of this installation has just done it.
 // If an interval has passed, it counts the missing renewals of others, but not while the API
 // server is unavailable, because they cannot renew either.
-func (c *Namespaces) Renew(ctx context.Context, api coordinationclient.LeasesGetter, scope string, intervalPassed bool) {
+func (c *NamespaceOwnership) Renew(ctx context.Context, api coordinationclient.LeasesGetter, scope string, intervalPassed bool) {
 	c.mu.Lock()
 	name := c.ownLeaseName(scope)
 	own, complete, held, denied := c.all[name], c.complete[scope], c.held[scope], c.denied[scope]
@@ -275,7 +277,7 @@ func (c *Namespaces) Renew(ctx context.Context, api coordinationclient.LeasesGet
 	if own == nil || time.Since(own.seen) > renewInterval/2 || !held {
 		ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 		defer cancel()
-		// Update also creates the Lease: see putLeasesGetter.
+		// Update also creates the Lease: see createByPutLeasesGetter.
 		written, err := api.Leases(name.Namespace).Update(ctx, c.renewedLease(scope, own), metav1.UpdateOptions{})
 		if err == nil && denied { // its watch may not be back yet
 			c.Put(written)
@@ -288,7 +290,7 @@ func (c *Namespaces) Renew(ctx context.Context, api coordinationclient.LeasesGet
 			err = nil // another instance of this installation has renewed or created it
 		}
 		deleted := apierrors.IsNotFound(err) || apierrors.HasStatusCause(err, corev1.NamespaceTerminatingCause) // the namespace
-		if c.cfg.Errors.Observe(client.APIRequest{Verb: verb, Resource: Resource, Namespace: name.Namespace}, err) || deleted {
+		if c.cfg.Errors.Observe(client.APIRequest{Verb: verb, Resource: RBACResource, Namespace: name.Namespace}, err) || deleted {
 			c.markForbidden(scope)
 		}
 		if err != nil && !apierrors.IsForbidden(err) {
@@ -312,14 +314,14 @@ func (c *Namespaces) Renew(ctx context.Context, api coordinationclient.LeasesGet
 
 // renewedLease returns the Lease to write. An expired Lease gets a new time of acquisition, so that it
 // does not take the namespace from an installation that has served it meanwhile.
-func (c *Namespaces) renewedLease(scope string, own *namespaceLease) *coordinationv1.Lease {
+func (c *NamespaceOwnership) renewedLease(scope string, own *namespaceLease) *coordinationv1.Lease {
 	lease := &coordinationv1.Lease{ObjectMeta: metav1.ObjectMeta{Name: c.name, Namespace: c.ownLeaseName(scope).Namespace}}
 	if own != nil {
 		lease = own.lease.DeepCopy()
 	}
-	component := forOneNamespace
+	component := componentOneNamespace
 	if scope == client.AllNamespaces {
-		component = forAllNamespaces
+		component = componentAllNamespaces
 	}
 	if lease.Labels == nil {
 		lease.Labels = map[string]string{}
@@ -334,15 +336,15 @@ func (c *Namespaces) renewedLease(scope string, own *namespaceLease) *coordinati
 }
 
 // reportConflicts logs conflicts with other installations, and sends an Event about this installation's Lease.
-func (c *Namespaces) reportConflicts() {
+func (c *NamespaceOwnership) reportConflicts() {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	for _, scope := range c.scopes {
-		if !c.decided(scope) {
+		if !c.isOwnerKnownLocked(scope) {
 			continue
 		}
 		text := c.conflictLocked(scope)
-		for _, it := range c.unexpired(scope) {
+		for _, it := range c.unexpiredLeases(scope) {
 			if text == "" && it.lease.Name != c.name {
 				text = fmt.Sprintf("another installation of weir, %s, is also configured for namespace %s, and leaves it alone", it.holder(), cmp.Or(scope, "*"))
 			}
@@ -360,14 +362,14 @@ func (c *Namespaces) reportConflicts() {
 			c.sent[scope] = c.SendEvent(ref, function.Event{Warning: true, Reason: "SeveralWeirs", Message: text})
 		}
 	}
-	c.reportOthers()
+	c.logUnservedNamespaces()
 }
 
-// reportOthers logs which namespaces an installation for all of them does not serve.
-func (c *Namespaces) reportOthers() {
+// logUnservedNamespaces logs which namespaces an installation for all of them does not serve.
+func (c *NamespaceOwnership) logUnservedNamespaces() {
 	for name, it := range c.all {
 		text := c.conflictLocked(name.Namespace)
-		if it.forAll() || c.ScopeOf(name.Namespace) != client.AllNamespaces || text == c.reported[name.Namespace] {
+		if it.coversAllNamespaces() || c.ScopeOf(name.Namespace) != client.AllNamespaces || text == c.reported[name.Namespace] {
 			continue
 		}
 		c.reported[name.Namespace] = text
@@ -378,12 +380,12 @@ func (c *Namespaces) reportOthers() {
 }
 
 // Store receives the Leases of a scope. wasRead reports whether weir has been able to read other objects in it.
-func (c *Namespaces) Store(scope string, wasRead func(scope string) bool) client.Store[coordinationv1.Lease] {
+func (c *NamespaceOwnership) Store(scope string, wasRead func(scope string) bool) client.Store[coordinationv1.Lease] {
 	return client.Store[coordinationv1.Lease]{
-		Resource: Resource, Scope: scope, Labels: namespaceLeaseSelector,
+		Resource: RBACResource, Scope: scope, Labels: namespaceLeaseSelector,
 		Read:     func(l *coordinationv1.Lease) func() { return func() { c.Put(l) } },
 		Remove:   c.remove,
-		Stored:   client.LockedKeys(&c.mu, c.all),
+		Stored:   client.LockedKeysFunc(&c.mu, c.all),
 		OnListed: func() { c.markListed(scope) },
 		OnDenied: func() { c.markForbidden(scope) },
 		OnStale: func(stale bool) {
@@ -394,8 +396,8 @@ func (c *Namespaces) Store(scope string, wasRead func(scope string) bool) client
 	}
 }
 
-// NextRenewal returns this installation's Lease for a scope, renewed. It returns nil if weir may not write it.
-func (c *Namespaces) NextRenewal(scope string) *coordinationv1.Lease {
+// RenewedOwnLease returns this installation's Lease for a scope, renewed. It returns nil if weir may not write it.
+func (c *NamespaceOwnership) RenewedOwnLease(scope string) *coordinationv1.Lease {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	own := c.all[c.ownLeaseName(scope)]

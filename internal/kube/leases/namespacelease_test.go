@@ -27,16 +27,16 @@ func TestPrecedenceOfClaims(t *testing.T) {
 		others []*coordinationv1.Lease
 		want   bool
 	}{
-		{"alone", "fn", lease("fn", "a.weir", forOneNamespace, 1, 1), nil, true},
-		{"older", "fn", lease("fn", "a.weir", forOneNamespace, 9, 1), []*coordinationv1.Lease{lease("fn", "b.weir", forOneNamespace, 5, 1)}, true},
-		{"younger", "fn", lease("fn", "a.weir", forOneNamespace, 3, 1), []*coordinationv1.Lease{lease("fn", "b.weir", forOneNamespace, 5, 1)}, false},
-		{"the other is long gone", "fn", lease("fn", "a.weir", forOneNamespace, 3, 1), []*coordinationv1.Lease{lease("fn", "b.weir", forOneNamespace, time.Hour, time.Hour)}, true},
-		{"the other has never run", "fn", lease("fn", "a.weir", forOneNamespace, 3, 1), []*coordinationv1.Lease{{ObjectMeta: metav1.ObjectMeta{Namespace: "fn", Name: "functions.b.weir"}}}, true},
-		{"all, but the other is configured for this one", client.AllNamespaces, lease("a", "a.weir", forAllNamespaces, 9, 1), []*coordinationv1.Lease{lease("fn", "b.weir", forOneNamespace, 5, 1)}, false},
-		{"all, and the other is configured for another one", client.AllNamespaces, lease("a", "a.weir", forAllNamespaces, 9, 1), []*coordinationv1.Lease{lease("x", "b.weir", forOneNamespace, 50, 1)}, true},
-		{"two for all", client.AllNamespaces, lease("a", "a.weir", forAllNamespaces, 3, 1), []*coordinationv1.Lease{lease("b", "b.weir", forAllNamespaces, 5, 1)}, false},
+		{"alone", "fn", lease("fn", "a.weir", componentOneNamespace, 1, 1), nil, true},
+		{"older", "fn", lease("fn", "a.weir", componentOneNamespace, 9, 1), []*coordinationv1.Lease{lease("fn", "b.weir", componentOneNamespace, 5, 1)}, true},
+		{"younger", "fn", lease("fn", "a.weir", componentOneNamespace, 3, 1), []*coordinationv1.Lease{lease("fn", "b.weir", componentOneNamespace, 5, 1)}, false},
+		{"the other is long gone", "fn", lease("fn", "a.weir", componentOneNamespace, 3, 1), []*coordinationv1.Lease{lease("fn", "b.weir", componentOneNamespace, time.Hour, time.Hour)}, true},
+		{"the other has never run", "fn", lease("fn", "a.weir", componentOneNamespace, 3, 1), []*coordinationv1.Lease{{ObjectMeta: metav1.ObjectMeta{Namespace: "fn", Name: "functions.b.weir"}}}, true},
+		{"all, but the other is configured for this one", client.AllNamespaces, lease("a", "a.weir", componentAllNamespaces, 9, 1), []*coordinationv1.Lease{lease("fn", "b.weir", componentOneNamespace, 5, 1)}, false},
+		{"all, and the other is configured for another one", client.AllNamespaces, lease("a", "a.weir", componentAllNamespaces, 9, 1), []*coordinationv1.Lease{lease("x", "b.weir", componentOneNamespace, 50, 1)}, true},
+		{"two for all", client.AllNamespaces, lease("a", "a.weir", componentAllNamespaces, 3, 1), []*coordinationv1.Lease{lease("b", "b.weir", componentAllNamespaces, 5, 1)}, false},
 	} {
-		l := NewNamespaces(Config{Namespace: "a", Lease: "weir"}, []string{c.scope})
+		l := NewNamespaceOwnership(Config{Namespace: "a", Lease: "weir"}, []string{c.scope})
 		l.OnChange = func() {}
 		names := map[types.NamespacedName]bool{client.NameOf(c.own): true}
 		for _, other := range c.others {
@@ -56,7 +56,7 @@ func TestPrecedenceOfClaims(t *testing.T) {
 
 // The chart creates the Lease. It does not count until weir has written it.
 func TestLeaseOfTheChart(t *testing.T) {
-	l := NewNamespaces(Config{Namespace: "fn", Lease: "weir"}, []string{"fn"})
+	l := NewNamespaceOwnership(Config{Namespace: "fn", Lease: "weir"}, []string{"fn"})
 	l.OnChange = func() {}
 	lease := &coordinationv1.Lease{ObjectMeta: metav1.ObjectMeta{Namespace: "fn", Name: "functions.fn.weir", ResourceVersion: "1"}}
 	l.Put(lease)

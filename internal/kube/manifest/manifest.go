@@ -43,10 +43,10 @@ const (
 	// cannot fill the node's disk.
 	tmpSize = "1Gi"
 
-	port = 8080
+	functionPort = 8080
 	// minGracePeriod is enough for the default timeouts of fwatchdog and of-watchdog.
-	minGracePeriod = 60 * time.Second
-	defaultTimeout = 30 * time.Second
+	minGracePeriod      = 60 * time.Second
+	defaultWriteTimeout = 30 * time.Second
 )
 
 // Deployment returns the Deployment of a new function. pullSecrets are those of d.Secrets that
@@ -65,7 +65,7 @@ func Deployment(d *types.FunctionDeployment, pullSecrets []string) (*apps.Deploy
 	if d.Namespace == "" {
 		config.Namespace = nil
 	}
-	derivedFieldsOf(nil, nil, "").set(config.Spec.Template.Spec, &config.Spec.Template.Spec.Containers[0], derivedFields{})
+	derivedFieldsOf(nil, nil, "").applyChanged(config.Spec.Template.Spec, &config.Spec.Template.Spec.Containers[0], derivedFields{})
 	UpdateDeployment(config, d.Service, d, pullSecrets)
 	return config, nil
 }
@@ -75,7 +75,7 @@ func defaultContainer(name string) *core.ContainerApplyConfiguration {
 		return core.Probe().WithHTTPGet(core.HTTPGetAction().WithPort(intstr.FromString("http"))).WithTimeoutSeconds(probeTimeout)
 	}
 	return core.Container().WithName(name).
-		WithPorts(core.ContainerPort().WithName("http").WithContainerPort(port).WithProtocol(corev1.ProtocolTCP)).
+		WithPorts(core.ContainerPort().WithName("http").WithContainerPort(functionPort).WithProtocol(corev1.ProtocolTCP)).
 		WithSecurityContext(core.SecurityContext().WithAllowPrivilegeEscalation(false)).
 		WithReadinessProbe(probe().WithPeriodSeconds(readinessPeriod).WithFailureThreshold(readinessFailures)).
 		WithLivenessProbe(probe().WithPeriodSeconds(livenessPeriod))
@@ -86,11 +86,11 @@ func defaultContainer(name string) *core.ContainerApplyConfiguration {
 func UpdateDeployment(config *apps.DeploymentApplyConfiguration, containerName string, d *types.FunctionDeployment, pullSecrets []string) {
 	pod, c := podOf(config), containerOf(config, containerName)
 	env := environment(d)
-	last := derivedFieldsOf(config.Annotations, valuesOf(c.Env), deref(c.Image))
+	last := derivedFieldsOf(config.Annotations, envToMap(c.Env), deref(c.Image))
 	if deref(deref(deref(c.ReadinessProbe).HTTPGet).Path) == defaultProbePath {
 		last.readyPath = defaultProbePath // also if an older weir did not follow the health path
 	}
-	derivedFieldsOf(deref(d.Annotations), env, d.Image).set(pod, c, last)
+	derivedFieldsOf(deref(d.Annotations), env, d.Image).applyChanged(pod, c, last)
 	applyProbeAnnotations(c, deref(d.Annotations), config.Annotations)
 
 	all := maps.Clone(deref(d.Labels))
@@ -98,14 +98,14 @@ func UpdateDeployment(config *apps.DeploymentApplyConfiguration, containerName s
 		all = map[string]string{}
 	}
 	all[FunctionLabel], all[ManagedByLabel] = d.Service, ManagedBy
-	config.Labels, config.Annotations = all, withRequested(d)
+	config.Labels, config.Annotations = all, annotationsWithOriginalRequest(d)
 	template := config.Spec.Template
 	template.Labels, template.Annotations = maps.Clone(all), maps.Clone(deref(d.Annotations))
 	if selector := config.Spec.Selector; selector != nil {
 		maps.Copy(template.Labels, selector.MatchLabels)
 	}
 
-	c.Image, c.Env = &d.Image, variables(env)
+	c.Image, c.Env = &d.Image, toEnvVars(env)
 	c.Resources = core.ResourceRequirements()
 	if limits := resources(d.Limits); limits != nil {
 		c.Resources.WithLimits(limits)
@@ -171,8 +171,8 @@ func derivedFieldsOf(annotations, env map[string]string, image string) derivedFi
 	return d
 }
 
-// set sets the fields that differ from those that followed from the last request.
-func (d derivedFields) set(pod *core.PodSpecApplyConfiguration, c *core.ContainerApplyConfiguration, last derivedFields) {
+// applyChanged sets the fields that differ from those that followed from the last request.
+func (d derivedFields) applyChanged(pod *core.PodSpecApplyConfiguration, c *core.ContainerApplyConfiguration, last derivedFields) {
 	if d.gracePeriod != last.gracePeriod {
 		pod.WithTerminationGracePeriodSeconds(d.gracePeriod)
 	}
@@ -180,15 +180,15 @@ func (d derivedFields) set(pod *core.PodSpecApplyConfiguration, c *core.Containe
 		c.WithImagePullPolicy(d.pullPolicy)
 	}
 	if d.readyPath != last.readyPath {
-		setPath(c.ReadinessProbe, d.readyPath)
+		setProbePath(c.ReadinessProbe, d.readyPath)
 	}
 	if d.healthPath != last.healthPath {
-		setPath(c.LivenessProbe, d.healthPath)
+		setProbePath(c.LivenessProbe, d.healthPath)
 	}
 }
 
-// setPath does nothing if somebody has replaced the probe by one of another kind.
-func setPath(probe *core.ProbeApplyConfiguration, path string) {
+// setProbePath does nothing if somebody has replaced the probe by one of another kind.
+func setProbePath(probe *core.ProbeApplyConfiguration, path string) {
 	if probe != nil && probe.HTTPGet != nil {
 		probe.HTTPGet.WithPath(path)
 	}
@@ -206,7 +206,7 @@ func gracePeriod(env map[string]string) int64 {
 		}
 		return defaultValue
 	}
-	write := timeout("write_timeout", defaultTimeout)
+	write := timeout("write_timeout", defaultWriteTimeout)
 	longest := max(write, timeout("exec_timeout", 0), timeout("read_timeout", 0), timeout("shutdown_timeout", 0))
 	grace := timeout("healthcheck_interval", write) + longest
 	if drain := DrainTimesOf(env); drain != nil { // fwatchdog has further settings, such as kill_grace
@@ -232,9 +232,9 @@ func environment(d *types.FunctionDeployment) map[string]string {
 	return env
 }
 
-// variables returns env as a list. A manifest without a namespace can be applied to any, which
+// toEnvVars returns env as a list. A manifest without a namespace can be applied to any, which
 // the pod then finds out itself.
-func variables(env map[string]string) []core.EnvVarApplyConfiguration {
+func toEnvVars(env map[string]string) []core.EnvVarApplyConfiguration {
 	var all []core.EnvVarApplyConfiguration
 	for _, name := range slices.Sorted(maps.Keys(env)) {
 		all = append(all, *core.EnvVar().WithName(name).WithValue(env[name]))
@@ -246,7 +246,7 @@ func variables(env map[string]string) []core.EnvVarApplyConfiguration {
 	return all
 }
 
-func valuesOf(env []core.EnvVarApplyConfiguration) map[string]string {
+func envToMap(env []core.EnvVarApplyConfiguration) map[string]string {
 	values := map[string]string{}
 	for _, e := range env {
 		values[deref(e.Name)] = deref(e.Value)
@@ -328,7 +328,7 @@ func Service(d *types.FunctionDeployment) *core.ServiceApplyConfiguration {
 	service := core.Service(d.Service, d.Namespace).
 		WithLabels(map[string]string{FunctionLabel: d.Service, ManagedByLabel: ManagedBy}).
 		WithSpec(core.ServiceSpec().WithSelector(map[string]string{FunctionLabel: d.Service}).
-			WithPorts(core.ServicePort().WithName("http").WithPort(port).WithProtocol(corev1.ProtocolTCP).WithTargetPort(intstr.FromString("http"))))
+			WithPorts(core.ServicePort().WithName("http").WithPort(functionPort).WithProtocol(corev1.ProtocolTCP).WithTargetPort(intstr.FromString("http"))))
 	if d.Namespace == "" {
 		service.Namespace = nil
 	}

@@ -12,8 +12,8 @@ import (
 	"github.com/weir-run/weir/internal/base/function"
 )
 
-// requestedKey is the annotation of a Deployment that has a requested as JSON, unless it is empty.
-const requestedKey = "weir.run/requested"
+// originalRequestAnnotation is the annotation of a Deployment that has a requested as JSON, unless it is empty.
+const originalRequestAnnotation = "weir.run/requested"
 
 // originalRequest is the part of a request that cannot be told from its Deployment. faas-cli diff
 // compares texts, so weir must report a function in the words of the request.
@@ -26,13 +26,13 @@ type originalRequest struct {
 }
 
 var (
-	ownLabels    = []string{FunctionLabel, ManagedByLabel}
-	ownVariables = []string{NameVariable, NamespaceVariable, DiskSizeVariable, "fprocess"}
+	managedLabels  = []string{FunctionLabel, ManagedByLabel}
+	managedEnvVars = []string{NameVariable, NamespaceVariable, DiskSizeVariable, "fprocess"}
 )
 
-// withRequested returns the annotations of the Deployment for d.
-func withRequested(d *types.FunctionDeployment) map[string]string {
-	r := originalRequest{Amounts: map[string]string{}, Labels: keysIn(deref(d.Labels), ownLabels), Env: keysIn(d.EnvVars, ownVariables)}
+// annotationsWithOriginalRequest returns the annotations of the Deployment for d.
+func annotationsWithOriginalRequest(d *types.FunctionDeployment) map[string]string {
+	r := originalRequest{Amounts: map[string]string{}, Labels: presentKeys(deref(d.Labels), managedLabels), Env: presentKeys(d.EnvVars, managedEnvVars)}
 	for kind, amounts := range map[string]types.FunctionResources{"limits": deref(d.Limits), "requests": deref(d.Requests)} {
 		for name, text := range map[string]string{".cpu": amounts.CPU, ".memory": amounts.Memory} {
 			if canonicalQuantity(text) != text {
@@ -42,14 +42,14 @@ func withRequested(d *types.FunctionDeployment) map[string]string {
 	}
 	annotations := map[string]string{}
 	maps.Copy(annotations, deref(d.Annotations))
-	delete(annotations, requestedKey)
+	delete(annotations, originalRequestAnnotation)
 	if text, _ := json.Marshal(r); string(text) != "{}" { // strings cause no error
-		annotations[requestedKey] = string(text)
+		annotations[originalRequestAnnotation] = string(text)
 	}
 	return annotations
 }
 
-func keysIn(m map[string]string, keys []string) []string {
+func presentKeys(m map[string]string, keys []string) []string {
 	return slices.DeleteFunc(slices.Clone(keys), func(key string) bool { _, has := m[key]; return !has })
 }
 
@@ -63,16 +63,16 @@ func canonicalQuantity(amount string) string {
 	return q.String()
 }
 
-// AsRequested changes the description of a function that weir has deployed to the words of its
+// RestoreOriginalRequest changes the description of a function that weir has deployed to the words of its
 // request. What somebody has changed since then remains visible. c is the function's container.
-func AsRequested(info *function.Info, pod *corev1.PodSpec, c *corev1.Container) {
+func RestoreOriginalRequest(info *function.OpenFaaSInfo, pod *corev1.PodSpec, c *corev1.Container) {
 	if _, named := info.Labels[FunctionLabel]; !named || info.Labels[ManagedByLabel] != ManagedBy {
 		return
 	}
 	var r originalRequest
-	_ = json.Unmarshal([]byte(info.Annotations[requestedKey]), &r) // without it, the Deployment's words are used
-	delete(info.Annotations, requestedKey)
-	for _, key := range ownLabels {
+	_ = json.Unmarshal([]byte(info.Annotations[originalRequestAnnotation]), &r) // without it, the Deployment's words are used
+	delete(info.Annotations, originalRequestAnnotation)
+	for _, key := range managedLabels {
 		if !slices.Contains(r.Labels, key) {
 			delete(info.Labels, key)
 		}

@@ -19,8 +19,8 @@ import (
 // crashes itself, it is usually back before there is a new leader.
 const (
 	// dialTimeout allows for one lost packet.
-	dialTimeout   = 2 * time.Second
-	checkInterval = 100 * time.Millisecond
+	dialTimeout         = 2 * time.Second
+	healthCheckInterval = 100 * time.Millisecond
 )
 
 // keepAlive ends a connection after 3 seconds without a response.
@@ -29,9 +29,9 @@ var keepAlive = net.KeepAliveConfig{Enable: true, Idle: time.Second, Interval: t
 // CheckHealth checks the other instances until ctx is done.
 func (p *Set) CheckHealth(ctx context.Context) {
 	running := map[string]context.CancelFunc{} // by address
-	for wait.For(ctx, checkInterval) == nil {
+	for wait.Sleep(ctx, healthCheckInterval) == nil {
 		current := map[string]bool{}
-		for _, ip := range p.candidates() {
+		for _, ip := range p.servingCandidates() {
 			current[ip] = true
 			if running[ip] == nil {
 				ctx, cancel := context.WithCancel(ctx)
@@ -58,7 +58,7 @@ func (p *Set) checkInstance(ctx context.Context, ip string) {
 			p.setUnreachable(ip, err != nil && known)
 		}
 		if err != nil {
-			_ = wait.For(ctx, checkInterval)
+			_ = wait.Sleep(ctx, healthCheckInterval)
 			continue
 		}
 		stop := context.AfterFunc(ctx, func() { _ = conn.Close() })

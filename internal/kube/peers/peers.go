@@ -18,9 +18,9 @@ import (
 	"github.com/weir-run/weir/internal/kube/pods"
 )
 
-// stopGrace is how long after its grace period a deleted pod is still treated as running. If its node
+// deletedPodGrace is how long after its grace period a deleted pod is still treated as running. If its node
 // is lost, the pod is never removed, and IsNodeUnreachable misses it if it was not ready at that time.
-const stopGrace = 30 * time.Second
+const deletedPodGrace = 30 * time.Second
 
 // Config says how to find the instances.
 type Config struct {
@@ -66,23 +66,23 @@ func New(cfg Config) *Set {
 	return &Set{cfg: cfg, running: map[string]peer{}, unreachable: map[string]bool{}}
 }
 
-// IsListed reports whether all peers are known. Until then this instance must not scale
+// HasSynced reports whether all peers are known. Until then this instance must not scale
 // anything down.
-func (p *Set) IsListed() bool {
+func (p *Set) HasSynced() bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	return p.complete || p.cfg.Selector == ""
 }
 
-// others returns the names and addresses of the peers. Peers that are not ready
+// otherInstances returns the names and addresses of the peers. Peers that are not ready
 // are included, because they may have requests. Those on unreachable nodes are taken for dead, unless
 // Kubernetes says the same of this instance, which is alive.
-func (p *Set) others() map[string]string {
+func (p *Set) otherInstances() map[string]string {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	all := map[string]string{}
 	for name, peer := range p.running {
-		dead := peer.nodeUnreachable && !p.running[p.cfg.Identity].nodeUnreachable || !peer.stopBy.IsZero() && time.Since(peer.stopBy) >= stopGrace
+		dead := peer.nodeUnreachable && !p.running[p.cfg.Identity].nodeUnreachable || !peer.stopBy.IsZero() && time.Since(peer.stopBy) >= deletedPodGrace
 		if name != p.cfg.Identity && !dead {
 			all[name] = peer.address
 		}
@@ -93,7 +93,7 @@ func (p *Set) others() map[string]string {
 // Addresses returns host:port of the metrics of each other instance, sorted.
 func (p *Set) Addresses() []string {
 	var all []string
-	for _, address := range p.others() {
+	for _, address := range p.otherInstances() {
 		all = append(all, address)
 	}
 	slices.Sort(all)
@@ -102,7 +102,7 @@ func (p *Set) Addresses() []string {
 
 // InstanceRank returns the number of instances, and the rank of this one among them by name, from 0.
 func (p *Set) InstanceRank() (rank, instances int) {
-	others := p.others()
+	others := p.otherInstances()
 	for name := range others {
 		if name < p.cfg.Identity {
 			rank++
@@ -123,7 +123,7 @@ func (p *Set) parse(pod *corev1.Pod) (parsed peer, ok bool) {
 	for _, ip := range pod.Status.PodIPs {
 		parsed.ips = append(parsed.ips, ip.IP)
 	}
-	parsed.ready, parsed.nodeUnreachable, parsed.podAddresses = pods.IsReady(pod), pods.IsNodeUnreachable(pod), pods.OwnAddresses(pod)
+	parsed.ready, parsed.nodeUnreachable, parsed.podAddresses = pods.IsReady(pod), pods.IsNodeUnreachable(pod), pods.ExclusiveAddresses(pod)
 	return parsed, true
 }
 
@@ -203,8 +203,8 @@ func (p *Set) ServingAddresses() map[discoveryv1.AddressType][]string {
 	return all
 }
 
-// candidates returns the addresses of the other instances that should accept connections of Services.
-func (p *Set) candidates() (all []string) {
+// servingCandidates returns the addresses of the other instances that should accept connections of Services.
+func (p *Set) servingCandidates() (all []string) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	for name, peer := range p.running {

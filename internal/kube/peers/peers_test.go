@@ -18,7 +18,7 @@ func TestPeers(t *testing.T) {
 		change(p)
 		return p
 	}
-	soon, past := metav1.NewTime(time.Now().Add(time.Minute)), metav1.NewTime(time.Now().Add(-2*stopGrace))
+	soon, past := metav1.NewTime(time.Now().Add(time.Minute)), metav1.NewTime(time.Now().Add(-2*deletedPodGrace))
 	for _, c := range []struct {
 		name string
 		pod  *corev1.Pod
@@ -35,7 +35,7 @@ func TestPeers(t *testing.T) {
 		{"should have stopped", pod("b", func(p *corev1.Pod) { p.DeletionTimestamp = &past }), false},
 	} {
 		all := New(Config{Identity: "a", Selector: "x=y", Port: 8082})
-		if all.IsListed() {
+		if all.HasSynced() {
 			t.Fatal("listed before the first list")
 		}
 		put := func(pod *corev1.Pod) { it, up := all.parse(pod); all.put(pod.Name, it, up) }
@@ -47,7 +47,7 @@ func TestPeers(t *testing.T) {
 		}
 		all.Store().Retain(map[types.NamespacedName]bool{{Namespace: "", Name: "a"}: true, {Namespace: "", Name: "b"}: true})
 		got := all.Addresses()
-		if (len(got) == 1 && got[0] == "198.51.100.7:8082") != c.want || !all.IsListed() {
+		if (len(got) == 1 && got[0] == "198.51.100.7:8082") != c.want || !all.HasSynced() {
 			t.Errorf("%s: peers %v, expected %t", c.name, got, c.want)
 		}
 		shares := func(identity string) (rank, instances int) {

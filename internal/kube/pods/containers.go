@@ -49,7 +49,7 @@ func ContainersOf(annotations map[string]string, ordinary, init []corev1.Contain
 			name: unique.Make(c.Name), ports: portsOf(c), native: native, maxInflight: maxInflight(c.Env),
 			isDefault:   c.Name != "" && c.Name == annotations[defaultContainerKey],
 			hasProbe:    c.ReadinessProbe != nil || c.StartupProbe != nil,
-			hasSettings: hasSettings(c),
+			hasSettings: hasFunctionEnvVars(c),
 		})
 	}
 	for i := range ordinary {
@@ -65,7 +65,7 @@ func ContainersOf(annotations map[string]string, ordinary, init []corev1.Contain
 	return all
 }
 
-func hasSettings(c *corev1.Container) bool {
+func hasFunctionEnvVars(c *corev1.Container) bool {
 	return slices.ContainsFunc(c.Env, func(e corev1.EnvVar) bool {
 		return e.Name == "fprocess" || e.Name == "max_inflight" || e.Name == manifest.NameVariable
 	})
@@ -73,11 +73,11 @@ func hasSettings(c *corev1.Container) bool {
 
 // Kubernetes does not mark ordinary containers as sidecars, so their names are the last resort.
 var (
-	// proxyWords are in the names of sidecars that may receive the function's requests.
-	proxyWords = []string{"proxy", "sidecar", "envoy", "nginx"}
-	// helperWords are in the names of sidecars that do not: meshes intercept connections to the
+	// proxySidecarNames are in the names of sidecars that may receive the function's requests.
+	proxySidecarNames = []string{"proxy", "sidecar", "envoy", "nginx"}
+	// helperSidecarNames are in the names of sidecars that do not: meshes intercept connections to the
 	// function's own port, and the others collect logs, metrics or secrets.
-	helperWords = []string{"linkerd", "istio", "kuma", "daprd", "cloudsql", "exporter", "fluent", "fluentd", "fluentbit",
+	helperSidecarNames = []string{"linkerd", "istio", "kuma", "daprd", "cloudsql", "exporter", "fluent", "fluentd", "fluentbit",
 		"filebeat", "promtail", "vector", "otel", "vault", "log", "logs", "logger"}
 )
 
@@ -91,8 +91,10 @@ func hasWord(name string, words []string) bool {
 	return false
 }
 
-func (c *container) isHelper() bool  { return hasWord(c.name.Value(), helperWords) }
-func (c *container) isSidecar() bool { return c.isHelper() || hasWord(c.name.Value(), proxyWords) }
+func (c *container) isHelperSidecar() bool { return hasWord(c.name.Value(), helperSidecarNames) }
+func (c *container) isSidecar() bool {
+	return c.isHelperSidecar() || hasWord(c.name.Value(), proxySidecarNames)
+}
 
 // find returns the index of the first ordinary container that passes the earliest test, or else 0. It
 // returns -1 if there is no container.
@@ -109,7 +111,7 @@ func (all Containers) find(tests ...func(*container) bool) int {
 
 // defaultIndex returns the index of the default container, or else of the one that is first in the template.
 // Others may have been injected before it.
-func (all Containers) defaultIndex(r *PortRule) int {
+func (all Containers) defaultIndex(r *PortSelectionRule) int {
 	return all.find(
 		func(c *container) bool { return c.isDefault },
 		func(c *container) bool { return c.name.Value() == r.firstContainer },
@@ -118,7 +120,7 @@ func (all Containers) defaultIndex(r *PortRule) int {
 
 // appIndex returns the index of the function's own container. port is the function's port, or 0
 // while it is not known.
-func (all Containers) appIndex(r *PortRule, port int) int {
+func (all Containers) appIndex(r *PortSelectionRule, port int) int {
 	first := all.defaultIndex(r)
 	return all.find(
 		func(c *container) bool { return c.isDefault },
@@ -143,8 +145,8 @@ func FunctionContainer(annotations map[string]string, ordinary []corev1.Containe
 	return i
 }
 
-// readStates adds the state of each container. It returns why the first one that fails does not run.
-func (all Containers) readStates(status *corev1.PodStatus) (failure WaitingReason) {
+// readContainerStatuses adds the state of each container. It returns why the first one that fails does not run.
+func (all Containers) readContainerStatuses(status *corev1.PodStatus) (failure WaitingReason) {
 	for i := range all {
 		c := &all[i]
 		c.failure = podFailure(status, c.name.Value())
@@ -179,9 +181,9 @@ func maxInflight(env []corev1.EnvVar) (limit int) {
 	return max(0, limit)
 }
 
-// variables returns the environment of a container. A value that comes from elsewhere, such as a
+// envMap returns the environment of a container. A value that comes from elsewhere, such as a
 // ConfigMap, is the reference $(NAME), which is no valid number or duration.
-func variables(c *corev1.Container) map[string]string {
+func envMap(c *corev1.Container) map[string]string {
 	env := make(map[string]string, len(c.Env))
 	for _, e := range c.Env {
 		env[e.Name] = e.Value

@@ -42,7 +42,7 @@ func observerPort(spec *corev1.PodSpec) int {
 		return 0
 	}
 	c := &spec.Containers[i]
-	if port, ok := function.ParsePort(envsettings.Lookup(variables(c), contract.ObserverPortVariable).Value); ok {
+	if port, ok := function.ParsePort(envsettings.Lookup(envMap(c), contract.ObserverPortVariable).Value); ok {
 		return int(port)
 	}
 	for _, p := range c.Ports {
@@ -54,17 +54,17 @@ func observerPort(spec *corev1.PodSpec) int {
 }
 
 // observerOf returns nil for a pod without an observer.
-func observerOf(p *corev1.Pod) *function.Observer {
+func observerOf(p *corev1.Pod) *function.ObserverSidecar {
 	port := observerPort(&p.Spec)
 	if port == 0 {
 		return nil
 	}
-	o := &function.Observer{Port: port, HostNetwork: p.Spec.HostNetwork, BesideWatchdog: slices.ContainsFunc(p.Spec.Containers, mayBeWatchdog)}
+	o := &function.ObserverSidecar{Port: port, HostNetwork: p.Spec.HostNetwork, BesideWatchdog: slices.ContainsFunc(p.Spec.Containers, mayBeWatchdog)}
 	containers := slices.DeleteFunc(longRunningContainers(&p.Spec), isObserver)
 	originals := probesBeforeIstio(containers)
 	if probe := p.Spec.Containers[slices.IndexFunc(p.Spec.Containers, isObserver)].ReadinessProbe; probe != nil && probe.HTTPGet != nil {
 		get := cmp.Or(originals[probe.HTTPGet.Path].HTTPGet, probe.HTTPGet)
-		o.Awaits = strings.HasSuffix(get.Path, "?"+contract.ObserverAwaitQuery)
+		o.Awaits = strings.HasSuffix(get.Path, "?"+contract.ObserverAwaitListenerQuery)
 	}
 	for i := range containers {
 		c := &containers[i]
@@ -177,6 +177,6 @@ func MetricsPort(template *corev1.PodTemplateSpec, spec *function.Spec) int {
 
 // mayBeWatchdog reports whether a container has settings or probes of fwatchdog.
 func mayBeWatchdog(c corev1.Container) bool {
-	return !isObserver(c) && (hasSettings(&c) || slices.ContainsFunc([]*corev1.Probe{c.ReadinessProbe, c.LivenessProbe},
+	return !isObserver(c) && (hasFunctionEnvVars(&c) || slices.ContainsFunc([]*corev1.Probe{c.ReadinessProbe, c.LivenessProbe},
 		func(probe *corev1.Probe) bool { return probe != nil && isWatchdogProbe(probe.HTTPGet) }))
 }

@@ -41,18 +41,18 @@ func TestObserverOf(t *testing.T) {
 
 func TestObserverPorts(t *testing.T) {
 	const probe = "readinessProbe: {exec: {command: [x]}}"
-	service := func(name string, port int) PortRule {
-		return PortRule{Targets: []ServicePort{{Name: name, Target: intstr.FromInt(port), Undeclared: name == ""}}}
+	service := func(name string, port int) PortSelectionRule {
+		return PortSelectionRule{Targets: []ServicePort{{Name: name, Target: intstr.FromInt(port), Undeclared: name == ""}}}
 	}
 	for _, tc := range []struct {
 		name, containers string
-		rule             PortRule
+		rule             PortSelectionRule
 		want             string // the port to wait for, and the HTTP ports
 	}{
 		{name: "a worker", containers: "{name: a}", want: "0 []"},
 		{name: "declared", containers: "{name: a, ports: [{name: grpc-api, containerPort: 90}]}", want: "90 [90]"},
 		{name: "with a probe", containers: "{name: a, ports: [{containerPort: 90}], " + probe + "}", want: "0 []"},
-		{name: "a setting", containers: "{name: a}", rule: PortRule{fixed: 91}, want: "91 []"},
+		{name: "a setting", containers: "{name: a}", rule: PortSelectionRule{fixed: 91}, want: "91 []"},
 		{name: "a Service", containers: "{name: a}", rule: service("", 92), want: "92 []"},
 		{name: "a Service for HTTP", containers: "{name: a}", rule: service("http", 92), want: "92 [92]"},
 		{name: "only the exporter has a probe", containers: "{name: a}, {name: exporter, ports: [{name: metrics, containerPort: 9113}], " + probe + "}",

@@ -51,7 +51,7 @@ type Pod struct {
 	// failure is why one of the containers does not run.
 	failure WaitingReason
 	// rule is the one that port and container follow from.
-	rule *PortRule
+	rule *PortSelectionRule
 	port int // unless the function's settings have another
 	// container is the name of the function's container.
 	container unique.Handle[string]
@@ -70,12 +70,12 @@ func Read(p *corev1.Pod) Pod {
 	if grace := p.Spec.TerminationGracePeriodSeconds; grace != nil {
 		parsed.Info.GracePeriod = time.Duration(min(*grace, math.MaxInt32)) * time.Second
 	}
-	parsed.Info.PreStop, parsed.Info.MayStopEarly = terminationOf(&p.Spec)
+	parsed.Info.PreStop, parsed.Info.MayStopEarly = terminationSettings(&p.Spec)
 	parsed.Info.Pending = p.Status.Phase == corev1.PodPending
-	parsed.Info.Ready, parsed.Info.Checks, parsed.Info.Observer = IsReady(p), pendingChecks(p), observerOf(p)
+	parsed.Info.Ready, parsed.Info.Checks, parsed.Info.Observer = IsReady(p), pendingProbeChecks(p), observerOf(p)
 	parsed.wasReady = parsed.Info.Ready
 	parsed.containers = ContainersOf(p.Annotations, p.Spec.Containers, p.Spec.InitContainers)
-	parsed.failure = parsed.containers.readStates(&p.Status)
+	parsed.failure = parsed.containers.readContainerStatuses(&p.Status)
 	parsed.ApplyPortRule(emptyPortRule)
 	return parsed
 }
@@ -84,7 +84,7 @@ func Read(p *corev1.Pod) Pod {
 func (p *Pod) Container() string { return p.container.Value() }
 
 // ApplyPortRule sets the port and container, and all that follows from them.
-func (p *Pod) ApplyPortRule(r *PortRule) {
+func (p *Pod) ApplyPortRule(r *PortSelectionRule) {
 	if p.rule == r {
 		return
 	}
@@ -152,9 +152,9 @@ func hasLoadBalancerGate(p *corev1.Pod) bool {
 	})
 }
 
-// OwnAddresses returns the addresses that only this pod has. A pod in the network of its node shares them with
+// ExclusiveAddresses returns the addresses that only this pod has. A pod in the network of its node shares them with
 // the kubelet and with callers of NodePorts.
-func OwnAddresses(pod *corev1.Pod) (all []netip.Prefix) {
+func ExclusiveAddresses(pod *corev1.Pod) (all []netip.Prefix) {
 	for _, ip := range pod.Status.PodIPs {
 		if address, ok := function.ParsePeer(ip.IP); ok && !pod.Spec.HostNetwork {
 			all = append(all, address)

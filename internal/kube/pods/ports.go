@@ -13,9 +13,9 @@ import (
 	"github.com/weir-run/weir/internal/kube/kubespec"
 )
 
-// PortRule is what a workload contributes to the choice of port and container in each of its pods.
+// PortSelectionRule is what a workload contributes to the choice of port and container in each of its pods.
 // It is never modified, only replaced.
-type PortRule struct {
+type PortSelectionRule struct {
 	workload, firstContainer string
 	// fixed is the setting weir/port, or 0.
 	fixed int
@@ -26,12 +26,12 @@ type PortRule struct {
 }
 
 // emptyPortRule applies to a pod until it belongs to a function.
-var emptyPortRule = &PortRule{}
+var emptyPortRule = &PortSelectionRule{}
 
-// NewPortRule returns the rule of a workload, without targets. port is the setting weir/port, or 0.
-func NewPortRule(workload string, port int, info *function.Info, template Containers) PortRule {
+// NewPortSelectionRule returns the rule of a workload, without targets. port is the setting weir/port, or 0.
+func NewPortSelectionRule(workload string, port int, info *function.OpenFaaSInfo, template Containers) PortSelectionRule {
 	const slimFaasKey = "SlimFaas/Function"
-	r := PortRule{workload: workload, fixed: port}
+	r := PortSelectionRule{workload: workload, fixed: port}
 	r.SlimFaas = strings.EqualFold(cmp.Or(info.Annotations[slimFaasKey], info.Labels[slimFaasKey]), "true")
 	if len(template) > 0 {
 		r.firstContainer = template[0].name.Value()
@@ -118,7 +118,7 @@ func IsMainPort(name string) bool {
 
 // Port returns the function's port: the setting, else the targetPort of a Service, else the one that
 // the containers suggest.
-func (all Containers) Port(r *PortRule) int {
+func (all Containers) Port(r *PortSelectionRule) int {
 	if r.fixed != 0 {
 		return r.fixed
 	}
@@ -147,18 +147,18 @@ func (all Containers) Port(r *PortRule) int {
 	return int(cmp.Or(chosen, suggested))
 }
 
-func (r *PortRule) isMainTarget(p containerPort) bool {
+func (r *PortSelectionRule) isMainTarget(p containerPort) bool {
 	return slices.ContainsFunc(r.Targets, func(t ServicePort) bool { return IsMainPort(t.Name) && p.matches(t.Target) })
 }
 
 // suggestedPort returns the port named http, else the only port of the first or the function's own
 // container, else the first port for SlimFaas, else 8080.
-func (all Containers) suggestedPort(r *PortRule) int32 {
+func (all Containers) suggestedPort(r *PortSelectionRule) int32 {
 	if len(all) == 0 {
 		return defaultPort
 	}
 	first, application := &all[all.defaultIndex(r)], &all[all.appIndex(r, 0)]
-	if first.isHelper() && len(application.declared()) > 0 {
+	if first.isHelperSidecar() && len(application.declaredPorts()) > 0 {
 		first = application
 	}
 	http := intstr.FromString("http")
@@ -166,12 +166,12 @@ func (all Containers) suggestedPort(r *PortRule) int32 {
 		return p.number
 	}
 	for i := range all {
-		if p, found := all[i : i+1].lookUpPort(http); found >= 0 && !(all[i].native && all[i].isHelper()) {
+		if p, found := all[i : i+1].lookUpPort(http); found >= 0 && !(all[i].native && all[i].isHelperSidecar()) {
 			return p.number
 		}
 	}
 	for _, c := range []*container{first, application} {
-		ports := c.declared()
+		ports := c.declaredPorts()
 		if len(ports) == 1 {
 			return ports[0].number
 		}
@@ -180,7 +180,7 @@ func (all Containers) suggestedPort(r *PortRule) int32 {
 		}
 	}
 	if _, i := all.lookUpPort(intstr.FromInt32(defaultPort)); i < 0 && r.SlimFaas {
-		for _, p := range slices.Concat(first.declared(), application.declared()) {
+		for _, p := range slices.Concat(first.declaredPorts(), application.declaredPorts()) {
 			if !IsAuxiliaryPort(p.name) {
 				return p.number
 			}
@@ -189,7 +189,7 @@ func (all Containers) suggestedPort(r *PortRule) int32 {
 	return defaultPort
 }
 
-func (c *container) declared() []containerPort {
+func (c *container) declaredPorts() []containerPort {
 	if i := slices.IndexFunc(c.ports, func(p containerPort) bool { return !p.declared }); i >= 0 {
 		return c.ports[:i]
 	}
@@ -198,7 +198,7 @@ func (c *container) declared() []containerPort {
 
 // PortWarning returns a text if only the default speaks for the function's port, while its container
 // has another one.
-func (all Containers) PortWarning(r *PortRule, metricsPort int) string {
+func (all Containers) PortWarning(r *PortSelectionRule, metricsPort int) string {
 	fallback := intstr.FromInt32(defaultPort)
 	if len(all) == 0 || r.fixed != 0 || all.Port(r) != defaultPort {
 		return ""

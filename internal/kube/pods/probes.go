@@ -15,15 +15,15 @@ import (
 	"github.com/weir-run/weir/internal/base/function"
 )
 
-// pendingChecks returns the startup and readiness probes of a pod's containers, including sidecars, that
+// pendingProbeChecks returns the startup and readiness probes of a pod's containers, including sidecars, that
 // the kubelet has not seen pass. It returns nil if there are none. The observer does not count, so a pod that
 // waits only for it has sufficient checks without any pending one.
-func pendingChecks(p *corev1.Pod) *function.Checks {
+func pendingProbeChecks(p *corev1.Pod) *function.ReadinessChecks {
 	if IsReady(p) {
 		return nil
 	}
 	observerUnready := waitsForObserver(p)
-	checks := function.Checks{Sufficient: len(p.Spec.ReadinessGates) == 0 || observerUnready}
+	checks := function.ReadinessChecks{Sufficient: len(p.Spec.ReadinessGates) == 0 || observerUnready}
 	containers := slices.DeleteFunc(longRunningContainers(&p.Spec), isObserver)
 	statuses := slices.Concat(p.Status.InitContainerStatuses, p.Status.ContainerStatuses)
 	originals, observed := probesBeforeIstio(containers), observerPort(&p.Spec) != 0
@@ -40,9 +40,9 @@ func pendingChecks(p *corev1.Pod) *function.Checks {
 			checks.Sufficient = false
 		}
 		if status.Started == nil || !*status.Started {
-			addCheck(&checks, "startupProbe", c.StartupProbe, c, originals, observed)
+			addProbeCheck(&checks, "startupProbe", c.StartupProbe, c, originals, observed)
 		}
-		addCheck(&checks, "readinessProbe", c.ReadinessProbe, c, originals, observed)
+		addProbeCheck(&checks, "readinessProbe", c.ReadinessProbe, c, originals, observed)
 	}
 	if len(checks.Pending) == 0 && checks.Awaited == "" && !(observerUnready && checks.Sufficient) {
 		return nil
@@ -50,8 +50,8 @@ func pendingChecks(p *corev1.Pod) *function.Checks {
 	return &checks
 }
 
-// addCheck adds a probe of container c, which may be nil.
-func addCheck(checks *function.Checks, field string, probe *corev1.Probe, c *corev1.Container, originals map[string]corev1.ProbeHandler, observed bool) {
+// addProbeCheck adds a probe of container c, which may be nil.
+func addProbeCheck(checks *function.ReadinessChecks, field string, probe *corev1.Probe, c *corev1.Container, originals map[string]corev1.ProbeHandler, observed bool) {
 	if probe == nil {
 		return
 	}
@@ -62,7 +62,7 @@ func addCheck(checks *function.Checks, field string, probe *corev1.Probe, c *cor
 		checks.Sufficient = false
 		return
 	}
-	check, ok := checkOf(probe, c)
+	check, ok := checkFromProbe(probe, c)
 	check.Name, check.NeedsWatchdog = "the "+field+" of container "+c.Name, own
 	if !ok {
 		checks.Awaited, checks.Sufficient = cmp.Or(checks.Awaited, check.Name), false
@@ -74,9 +74,9 @@ func addCheck(checks *function.Checks, field string, probe *corev1.Probe, c *cor
 	checks.Pending = append(checks.Pending, check)
 }
 
-// checkOf returns false for a probe that is left to the kubelet: exec, gRPC, one of another host or an
+// checkFromProbe returns false for a probe that is left to the kubelet: exec, gRPC, one of another host or an
 // unknown port, and one that must pass several times.
-func checkOf(probe *corev1.Probe, c *corev1.Container) (check function.Check, ok bool) {
+func checkFromProbe(probe *corev1.Probe, c *corev1.Container) (check function.ReadinessCheck, ok bool) {
 	check.Timeout = time.Duration(max(probe.TimeoutSeconds, 1)) * time.Second
 	switch get, tcp := probe.HTTPGet, probe.TCPSocket; {
 	case get != nil && get.Host == "":

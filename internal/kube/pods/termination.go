@@ -12,9 +12,9 @@ import (
 
 var sleepOnlyPattern = regexp.MustCompile(`^(?:\S*sh -c )?(?:\S*/)?sleep (\d{1,9})s?$`)
 
-// terminationOf returns PreStop and MayStopEarly of a function.Pod. Ordinary containers get SIGTERM
+// terminationSettings returns PreStop and MayStopEarly of a function.Pod. Ordinary containers get SIGTERM
 // together, so a proxy among them may end before the application. Native sidecars get it afterwards.
-func terminationOf(spec *corev1.PodSpec) (preStop time.Duration, mayStopEarly bool) {
+func terminationSettings(spec *corev1.PodSpec) (preStop time.Duration, mayStopEarly bool) {
 	if len(spec.Containers) != 1 {
 		return 0, true
 	}

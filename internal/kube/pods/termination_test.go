@@ -24,7 +24,7 @@ func TestOnlyASleepIsAHarmlessHook(t *testing.T) {
 		{&corev1.LifecycleHandler{HTTPGet: &corev1.HTTPGetAction{Path: "/quit"}}, 0, true},
 	} {
 		spec := corev1.PodSpec{Containers: []corev1.Container{{Lifecycle: &corev1.Lifecycle{PreStop: test.hook}}}}
-		if sleep, early := terminationOf(&spec); sleep != test.sleep || early != test.early {
+		if sleep, early := terminationSettings(&spec); sleep != test.sleep || early != test.early {
 			t.Errorf("%v: sleeps %s, may stop early %v", test.hook, sleep, early)
 		}
 	}

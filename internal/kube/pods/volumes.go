@@ -17,12 +17,12 @@ func WritesSharedVolume(pod *corev1.PodSpec) bool {
 		return slices.ContainsFunc(containers, func(c corev1.Container) bool {
 			return slices.ContainsFunc(c.VolumeMounts, func(m corev1.VolumeMount) bool { return m.Name == v.Name && !m.ReadOnly }) ||
 				slices.ContainsFunc(c.VolumeDevices, func(d corev1.VolumeDevice) bool { return d.Name == v.Name })
-		}) && sourceOf(&v.VolumeSource).SharesWrites()
+		}) && volumeSourceOf(&v.VolumeSource).MayHaveConcurrentWriters()
 	})
 }
 
-// sourceOf reads a source in the form that it has in a manifest, so that it needs no list of the kinds.
-func sourceOf(v *corev1.VolumeSource) kubespec.Volume {
+// volumeSourceOf reads a source in the form that it has in a manifest, so that it needs no list of the kinds.
+func volumeSourceOf(v *corev1.VolumeSource) kubespec.Volume {
 	var byKind map[string]kubespec.Volume
 	encoded, _ := json.Marshal(v) // neither can fail for this type
 	_ = json.Unmarshal(encoded, &byKind)

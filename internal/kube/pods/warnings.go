@@ -13,20 +13,20 @@ import (
 // endpointPropagationDelay is how long the nodes need to notice that a pod is no longer ready.
 const endpointPropagationDelay = 2 * time.Second
 
-// drainOf returns the function's container, and how long a fwatchdog in it takes to stop, or nil if that is not known.
-func drainOf(template *corev1.PodTemplateSpec) (*corev1.Container, *manifest.DrainTimes) {
+// drainTimesOf returns the function's container, and how long a fwatchdog in it takes to stop, or nil if that is not known.
+func drainTimesOf(template *corev1.PodTemplateSpec) (*corev1.Container, *manifest.DrainTimes) {
 	i := FunctionContainer(template.Annotations, template.Spec.Containers)
 	if i < 0 {
 		return nil, nil
 	}
 	c := &template.Spec.Containers[i]
-	return c, manifest.DrainTimesOf(variables(c))
+	return c, manifest.DrainTimesOf(envMap(c))
 }
 
-// GraceWarning returns a text if a fwatchdog with these settings may drain for
+// GracePeriodWarning returns a text if a fwatchdog with these settings may drain for
 // longer than the pod's terminationGracePeriodSeconds.
-func GraceWarning(template *corev1.PodTemplateSpec) string {
-	_, drain := drainOf(template)
+func GracePeriodWarning(template *corev1.PodTemplateSpec) string {
+	_, drain := drainTimesOf(template)
 	grace := corev1.DefaultTerminationGracePeriodSeconds * time.Second
 	if seconds := template.Spec.TerminationGracePeriodSeconds; seconds != nil {
 		grace = time.Duration(*seconds) * time.Second
@@ -43,7 +43,7 @@ func GraceWarning(template *corev1.PodTemplateSpec) string {
 // failed. Connections to the Service that arrive in between are refused. It returns "" if a setting is
 // not known.
 func ProbeWarning(template *corev1.PodTemplateSpec) string {
-	c, drain := drainOf(template)
+	c, drain := drainTimesOf(template)
 	if drain == nil {
 		return ""
 	}
@@ -73,13 +73,13 @@ func PreStopWarning(template *corev1.PodTemplateSpec) string {
 		"These fail when the function is scaled down. Add lifecycle.preStop.sleep.seconds: 5, as weir inject does.", c.Name)
 }
 
-const lateStopText = "The workload has one writer, but %s. After an eviction or deletion, the old pod then runs beside its replacement, which can lose data. %s"
+const singleWriterOverlapWarning = "The workload has one writer, but %s. After an eviction or deletion, the old pod then runs beside its replacement, which can lose data. %s"
 
-// SleepWarning returns a text if a container beside the observer sleeps before it stops. It is for one writer.
-func SleepWarning(pod *corev1.PodSpec) string {
+// PreStopSleepWarning returns a text if a container beside the observer sleeps before it stops. It is for one writer.
+func PreStopSleepWarning(pod *corev1.PodSpec) string {
 	for _, c := range pod.Containers {
 		if l := c.Lifecycle; l != nil && l.PreStop != nil && l.PreStop.Sleep != nil && l.PreStop.Sleep.Seconds > 0 && observerPort(pod) != 0 {
-			return fmt.Sprintf(lateStopText, "the container "+c.Name+" has a preStop sleep",
+			return fmt.Sprintf(singleWriterOverlapWarning, "the container "+c.Name+" has a preStop sleep",
 				"Run weir inject on it again, which removes the sleep that it has added. Remove a sleep of your own by hand.")
 		}
 	}
@@ -88,8 +88,8 @@ func SleepWarning(pod *corev1.PodSpec) string {
 
 // DrainWarning returns a text if a fwatchdog with these settings waits before it stops its handler. It is for one writer.
 func DrainWarning(template *corev1.PodTemplateSpec) string {
-	if _, drain := drainOf(template); drain != nil && drain.Interval > 0 {
-		return fmt.Sprintf(lateStopText, fmt.Sprintf("fwatchdog keeps serving for %v after it is told to stop", drain.Interval),
+	if _, drain := drainTimesOf(template); drain != nil && drain.Interval > 0 {
+		return fmt.Sprintf(singleWriterOverlapWarning, fmt.Sprintf("fwatchdog keeps serving for %v after it is told to stop", drain.Interval),
 			"Set healthcheck_interval to 0, unless two pods can share the data.")
 	}
 	return ""

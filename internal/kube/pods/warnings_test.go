@@ -33,11 +33,11 @@ func TestShortGrace(t *testing.T) {
 		{"from elsewhere", nil, []corev1.EnvVar{{Name: "shutdown_timeout", ValueFrom: &corev1.EnvVarSource{}}}, ""},
 	} {
 		template := &corev1.PodTemplateSpec{Spec: corev1.PodSpec{TerminationGracePeriodSeconds: c.grace, Containers: []corev1.Container{{Env: c.env}}}}
-		if got := GraceWarning(template); (got == "") != (c.want == "") || !strings.Contains(got, c.want) {
+		if got := GracePeriodWarning(template); (got == "") != (c.want == "") || !strings.Contains(got, c.want) {
 			t.Errorf("%s: %q, expected %q", c.name, got, c.want)
 		}
 	}
-	if got := GraceWarning(&corev1.PodTemplateSpec{}); got != "" {
+	if got := GracePeriodWarning(&corev1.PodTemplateSpec{}); got != "" {
 		t.Errorf("without containers: %q", got)
 	}
 }

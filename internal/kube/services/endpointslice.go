@@ -22,7 +22,7 @@ type endpointSlice struct {
 	addresses []string // sorted
 	ports     []endpointPort
 	condition endpointCondition
-	pin       string // the value of pinKey
+	pin       string // the value of readyPinAnnotation
 	version   string
 	// conditionSince and pinnedAt are when this instance first saw the condition and the pin.
 	conditionSince, pinnedAt time.Time
@@ -42,7 +42,7 @@ func sliceName(service string, family discoveryv1.AddressType) string {
 func readSlice(s *discoveryv1.EndpointSlice) *endpointSlice {
 	read := &endpointSlice{
 		name: client.NameOf(s), service: s.Labels[discoveryv1.LabelServiceName], family: s.AddressType, version: s.ResourceVersion,
-		condition: readCondition(s.Endpoints), pin: s.Annotations[pinKey],
+		condition: readCondition(s.Endpoints), pin: s.Annotations[readyPinAnnotation],
 	}
 	for _, owner := range s.OwnerReferences {
 		read.owner = owner.UID
@@ -58,7 +58,7 @@ func readSlice(s *discoveryv1.EndpointSlice) *endpointSlice {
 	return read
 }
 
-func (s *endpointSlice) object() *discoveryv1.EndpointSlice {
+func (s *endpointSlice) toAPIObject() *discoveryv1.EndpointSlice {
 	object := &discoveryv1.EndpointSlice{
 		ObjectMeta: metav1.ObjectMeta{
 			Name: s.name.Name, Namespace: s.name.Namespace, ResourceVersion: s.version,
@@ -70,7 +70,7 @@ func (s *endpointSlice) object() *discoveryv1.EndpointSlice {
 		AddressType: s.family,
 	}
 	if s.pin != "" {
-		object.Annotations = map[string]string{pinKey: s.pin}
+		object.Annotations = map[string]string{readyPinAnnotation: s.pin}
 	}
 	for _, address := range s.addresses {
 		object.Endpoints = append(object.Endpoints, discoveryv1.Endpoint{Addresses: []string{address}, Conditions: s.condition.conditions()})

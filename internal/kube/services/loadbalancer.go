@@ -49,7 +49,7 @@ func (s *Reconciler) ingressBlockers() map[types.NamespacedName]function.ZeroBlo
 	for _, name := range slices.SortedFunc(maps.Keys(s.ingresses), compareNames) {
 		for _, backend := range s.ingresses[name].services {
 			if svc := s.services[name.Namespace][backend]; svc != nil && !svc.instanceTargets && (s.ingresses[name].explicit || !svc.external) {
-				blockers[svc.Name] = kubespec.LoadBalancerBlocker("the Ingress "+name.Name+" has the target type ip of AWS", kubespec.AWSAdvice)
+				blockers[svc.Name] = kubespec.LoadBalancerBlocker("the Ingress "+name.Name+" has the target type ip of AWS", kubespec.AWSTargetTypeAdvice)
 			}
 		}
 	}
@@ -65,7 +65,7 @@ func (s *Reconciler) IngressStore(scope string) client.Store[networkingv1.Ingres
 			return func() { s.putIngress(name, parsed) }
 		},
 		Remove:   func(name types.NamespacedName) { s.putIngress(name, albIngress{}) },
-		Stored:   client.LockedKeys(&s.mu, s.ingresses),
+		Stored:   client.LockedKeysFunc(&s.mu, s.ingresses),
 		OnListed: s.Trigger,
 	}
 }

@@ -24,7 +24,7 @@ import (
 // overlap by ProxyPropagationDelay in both directions. This is optional, because it needs a leader and two writes per cycle.
 //
 // Any instance may be asked to remove the last pod. It pins the slices: it lists weir as ready, and
-// sets pinKey to a new value. The leader leaves them ready for pinDuration after it has seen that value. So a
+// sets readyPinAnnotation to a new value. The leader leaves them ready for readyPinDuration after it has seen that value. So a
 // pin needs no common clock, outlasts a change of leader, and ends by itself if the pod stays.
 
 const (
@@ -32,13 +32,13 @@ const (
 	// ingress-nginx does so every 3.3 s, and its workers need another second.
 	ProxyPropagationDelay = 5 * time.Second
 
-	pinKey      = "weir/hold"
-	pinDuration = 2 * ProxyPropagationDelay
-	// pinMargin is the part of a pin that must be left for the write of the replicas.
-	pinMargin = 2 * time.Second
+	readyPinAnnotation = "weir/hold"
+	readyPinDuration   = 2 * ProxyPropagationDelay
+	// minReadyPinRemaining is the part of a pin that must be left for the write of the replicas.
+	minReadyPinRemaining = 2 * time.Second
 
 	// The pause between two checks for a ready endpoint grows from the first value to the second.
-	minEndpointPause, maxEndpointPause = 250 * time.Millisecond, 10 * time.Second
+	minEndpointCheckInterval, maxEndpointCheckInterval = 250 * time.Millisecond, 10 * time.Second
 )
 
 var errNoInstance = errors.New("no instance of weir is ready")
@@ -49,7 +49,7 @@ type endpointCondition int
 const (
 	conditionTerminating endpointCondition = iota // but serving; also a slice without endpoints
 	conditionReady
-	conditionEdited // by somebody else
+	conditionEditedExternally // by somebody else
 )
 
 func (l endpointCondition) conditions() discoveryv1.EndpointConditions {
@@ -67,11 +67,11 @@ func readCondition(endpoints []discoveryv1.Endpoint) endpointCondition {
 			return l
 		}
 	}
-	return conditionEdited
+	return conditionEditedExternally
 }
 
-// setTimes sets the times of a slice that replaces old, which may be nil.
-func (s *endpointSlice) setTimes(old *endpointSlice) {
+// setTimestamps sets the times of a slice that replaces old, which may be nil.
+func (s *endpointSlice) setTimestamps(old *endpointSlice) {
 	now := time.Now()
 	s.conditionSince, s.pinnedAt = now, now
 	if old == nil {
@@ -85,12 +85,12 @@ func (s *endpointSlice) setTimes(old *endpointSlice) {
 	}
 }
 
-// pinTimeLeft returns how long the pin on a slice lasts. It is not positive if there is none.
-func (s *endpointSlice) pinTimeLeft() time.Duration {
+// readyPinRemaining returns how long the pin on a slice lasts. It is not positive if there is none.
+func (s *endpointSlice) readyPinRemaining() time.Duration {
 	if s == nil || s.pin == "" {
 		return 0
 	}
-	return pinDuration - time.Since(s.pinnedAt)
+	return readyPinDuration - time.Since(s.pinnedAt)
 }
 
 // ReadyAtZero is the part of a function's state that decides how its slices list weir.
@@ -100,8 +100,8 @@ type ReadyAtZero struct {
 	Needed bool
 }
 
-// handover is the leader's record of a slice that lists weir as ready until the pods have taken over.
-type handover struct {
+// handoverToPods is the leader's record of a slice that lists weir as ready until the pods have taken over.
+type handoverToPods struct {
 	// endpointAt is when the Service was found to have a ready pod as an endpoint, or zero.
 	endpointAt time.Time
 	// nextCheck and pause pace the checks for that.
@@ -109,17 +109,17 @@ type handover struct {
 	pause     time.Duration
 }
 
-// readySlices are the slices of a function with weir/ready-at-zero that should list weir.
-type readySlices struct {
+// readyAtZeroSlices are the slices of a function with weir/ready-at-zero that should list weir.
+type readyAtZeroSlices struct {
 	// used: weir accepts connections to a Service of the function. Then names is only empty if no instance of
 	// weir has an address for it.
 	used  bool
 	names []types.NamespacedName
 }
 
-func (u *reconciliation) readySlicesOf(fn *Workload, services []*Service) (r readySlices) {
+func (u *reconciliation) readyAtZeroSlicesOf(fn *Workload, services []*Service) (r readyAtZeroSlices) {
 	for _, svc := range services {
-		if !slices.ContainsFunc(svc.Ports, func(p pods.ServicePort) bool { return fn.accepts(fn.targetPort(p)) }) {
+		if !slices.ContainsFunc(svc.Ports, func(p pods.ServicePort) bool { return fn.isProxiedPort(fn.targetPort(p)) }) {
 			continue
 		}
 		r.used = true
@@ -136,9 +136,9 @@ func (u *reconciliation) readySlicesOf(fn *Workload, services []*Service) (r rea
 func (u *reconciliation) chooseCondition(fn *Workload, slice, old *endpointSlice) {
 	h, wasReady := u.handovers[slice.name], old != nil && old.condition == conditionReady
 	if fn.AtZero.Needed || h == nil && wasReady {
-		h = &handover{}
+		h = &handoverToPods{}
 	}
-	left := old.pinTimeLeft()
+	left := old.readyPinRemaining()
 	ready := left > 0
 	switch {
 	case h == nil:
@@ -147,7 +147,7 @@ func (u *reconciliation) chooseCondition(fn *Workload, slice, old *endpointSlice
 	case h.endpointAt.IsZero():
 		ready = true
 		if !time.Now().Before(h.nextCheck) {
-			h.pause = min(max(2*h.pause, minEndpointPause), maxEndpointPause)
+			h.pause = min(max(2*h.pause, minEndpointCheckInterval), maxEndpointCheckInterval)
 			h.nextCheck = time.Now().Add(h.pause)
 			u.writes = append(u.writes, sliceWrite{slice: slice, check: h, switchesCondition: true})
 		}
@@ -178,9 +178,9 @@ func (u *reconciliation) requeueIn(d time.Duration) {
 	}
 }
 
-// checkEndpoints notes in h if the Service of a slice has a ready endpoint other than weir. A ready pod is not
+// checkPodEndpointsReady notes in h if the Service of a slice has a ready endpoint other than weir. A ready pod is not
 // enough: Kubernetes may list it much later. After an error, weir stays ready until the next check.
-func (s *Reconciler) checkEndpoints(ctx context.Context, api discoveryclient.EndpointSlicesGetter, slice *endpointSlice, h *handover) {
+func (s *Reconciler) checkPodEndpointsReady(ctx context.Context, api discoveryclient.EndpointSlicesGetter, slice *endpointSlice, h *handoverToPods) {
 	list, err := api.EndpointSlices(slice.name.Namespace).List(ctx, metav1.ListOptions{
 		LabelSelector: discoveryv1.LabelServiceName + "=" + slice.service + "," + discoveryv1.LabelManagedBy + "!=" + managedByWeir,
 	})
@@ -200,13 +200,13 @@ func (s *Reconciler) checkEndpoints(ctx context.Context, api discoveryclient.End
 	}
 }
 
-// PrepareZero lists weir as ready in the slices of a function with weir/ready-at-zero, and returns the time from
+// PrepareScaleToZero lists weir as ready in the slices of a function with weir/ready-at-zero, and returns the time from
 // which its last pod may be removed. If that is in the future, the caller must ask again then.
-func (s *Reconciler) PrepareZero(ctx context.Context, api discoveryclient.EndpointSlicesGetter, ref function.Ref) (from time.Time, err error) {
+func (s *Reconciler) PrepareScaleToZero(ctx context.Context, api discoveryclient.EndpointSlicesGetter, ref function.Ref) (from time.Time, err error) {
 	for retries := client.NewConflictRetries(); ; {
-		from, err = s.pinReady(ctx, api, ref)
+		from, err = s.pinEndpointsReady(ctx, api, ref)
 		// After a conflict, the watch reports the new version.
-		if !apierrors.IsConflict(err) || !retries.Allow() || wait.For(ctx, reconcileInterval) != nil {
+		if !apierrors.IsConflict(err) || !retries.Allow() || wait.Sleep(ctx, reconcileInterval) != nil {
 			break
 		}
 	}
@@ -216,8 +216,8 @@ func (s *Reconciler) PrepareZero(ctx context.Context, api discoveryclient.Endpoi
 	return from, nil
 }
 
-// pinReady pins the slices of a function, and returns when the proxies know all of them.
-func (s *Reconciler) pinReady(ctx context.Context, api discoveryclient.EndpointSlicesGetter, ref function.Ref) (from time.Time, err error) {
+// pinEndpointsReady pins the slices of a function, and returns when the proxies know all of them.
+func (s *Reconciler) pinEndpointsReady(ctx context.Context, api discoveryclient.EndpointSlicesGetter, ref function.Ref) (from time.Time, err error) {
 	s.mu.Lock()
 	all, found := s.readySlices[ref]
 	s.mu.Unlock()
@@ -230,14 +230,14 @@ func (s *Reconciler) pinReady(ctx context.Context, api discoveryclient.EndpointS
 		return from, errNoInstance
 	}
 	for _, name := range all.names {
-		slice := s.slice(name)
-		if slice != nil && len(slice.addresses) > 0 && (slice.condition != conditionReady || slice.pinTimeLeft() < pinMargin) {
+		slice := s.cachedSlice(name)
+		if slice != nil && len(slice.addresses) > 0 && (slice.condition != conditionReady || slice.readyPinRemaining() < minReadyPinRemaining) {
 			pinned := *slice
 			pinned.condition, pinned.pin = conditionReady, time.Now().UTC().Format(time.RFC3339Nano)
 			if err := s.writeOne(ctx, api, sliceWrite{slice: &pinned}); err != nil {
 				return from, client.APIRequest{Verb: "update", Resource: SliceResource, Namespace: name.Namespace}.Wrap(err)
 			}
-			slice = s.slice(name)
+			slice = s.cachedSlice(name)
 		}
 		if slice == nil || slice.condition != conditionReady {
 			return from, fmt.Errorf("the EndpointSlice %s is missing or empty; the log of weir's leader says why", name.Name)
@@ -249,8 +249,8 @@ func (s *Reconciler) pinReady(ctx context.Context, api discoveryclient.EndpointS
 	return from, nil
 }
 
-// slice returns the last known state of an EndpointSlice, or nil.
-func (s *Reconciler) slice(name types.NamespacedName) *endpointSlice {
+// cachedSlice returns the last known state of an EndpointSlice, or nil.
+func (s *Reconciler) cachedSlice(name types.NamespacedName) *endpointSlice {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return s.slices[name]

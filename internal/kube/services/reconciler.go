@@ -29,11 +29,11 @@ const (
 	SliceSelector = discoveryv1.LabelManagedBy + "=" + managedByWeir
 	// reconcileInterval is the minimum time between two comparisons of all EndpointSlices.
 	reconcileInterval = 50 * time.Millisecond
-	// sliceBatch is how many EndpointSlices are written before the next comparison, by sliceWriters
+	// sliceWriteBatchSize is how many EndpointSlices are written before the next comparison, by parallelSliceWriters
 	// at once.
-	sliceBatch, sliceWriters = 100, 8
-	// releaseTimeout limits how long an instance that stops waits for the leader to remove it.
-	releaseTimeout = 30 * time.Second
+	sliceWriteBatchSize, parallelSliceWriters = 100, 8
+	// endpointRemovalTimeout limits how long an instance that stops waits for the leader to remove it.
+	endpointRemovalTimeout = 30 * time.Second
 )
 
 // Workloads has the workloads that Services may select, and receives the results. The Reconciler may hold its
@@ -42,8 +42,8 @@ type Workloads interface {
 	// ServiceNamespaces returns the workloads of the namespaces that weir serves, and the scopes in which
 	// everything was listed. byDefault is the setting of functions without one.
 	ServiceNamespaces(byDefault string) (scopes []string, all []Namespace)
-	// SetServices publishes the results for all functions in the given scopes.
-	SetServices(scopes []string, results map[function.Ref]Result)
+	// SetServiceResults publishes the results for all functions in the given scopes.
+	SetServiceResults(scopes []string, results map[function.Ref]Result)
 	// IsServed reports whether the Services of a namespace are known, and weir serves it.
 	IsServed(namespace string) bool
 	// IsReadyAtZero reports whether a function has the setting weir/ready-at-zero.
@@ -80,8 +80,8 @@ type Reconciler struct {
 	released map[int]time.Time
 	// For functions with weir/ready-at-zero: the slices that should list weir, the leader's handovers, and
 	// the timer of the next update.
-	readySlices map[function.Ref]readySlices
-	handovers   map[types.NamespacedName]*handover
+	readySlices map[function.Ref]readyAtZeroSlices
+	handovers   map[types.NamespacedName]*handoverToPods
 	timer       *time.Timer
 }
 
@@ -148,7 +148,7 @@ func (s *Reconciler) putSlice(read *endpointSlice) {
 	if old != nil && client.IsNewerVersion(old.version, read.version) {
 		return
 	}
-	read.setTimes(old)
+	read.setTimestamps(old)
 	s.slices[read.name] = read
 	if old == nil || !old.sameContent(read) {
 		s.Trigger()
@@ -178,12 +178,12 @@ func (s *Reconciler) Run(ctx context.Context, api discoveryclient.EndpointSlices
 		case <-s.changed:
 		}
 		writes := slices.DeleteFunc(s.reconcile(), retries.shouldDelay)
-		if len(writes) > sliceBatch {
-			writes = writes[:sliceBatch]
+		if len(writes) > sliceWriteBatchSize {
+			writes = writes[:sliceWriteBatchSize]
 			s.Trigger()
 		}
 		retries.recordErrors(writes, s.write(ctx, api, writes), s.Trigger)
-		if wait.For(ctx, reconcileInterval) != nil {
+		if wait.Sleep(ctx, reconcileInterval) != nil {
 			return
 		}
 	}
@@ -194,7 +194,7 @@ type sliceWrite struct {
 	slice  *endpointSlice
 	remove bool
 	// check: nothing is written, but the endpoints of the Service are checked for this handover.
-	check *handover
+	check *handoverToPods
 	// urgent: the function has no ready pod, so its callers need the endpoints now.
 	urgent bool
 	// switchesCondition: it belongs to a switch of weir/ready-at-zero.
@@ -206,34 +206,34 @@ type sliceWrite struct {
 func (s *Reconciler) reconcile() (writes []sliceWrite) {
 	u := reconciliation{
 		Reconciler: s, leader: s.cfg.IsLeader(), addresses: s.cfg.Addresses(), wanted: map[types.NamespacedName]bool{},
-		nextHandovers: map[types.NamespacedName]*handover{},
+		nextHandovers: map[types.NamespacedName]*handoverToPods{},
 	}
 	scopes, namespaces := s.cfg.Workloads.ServiceNamespaces(s.byDefault)
 	results := map[function.Ref]Result{}
 	s.mu.Lock()
 	u.ports, u.used = s.knownPorts()
-	s.readySlices = map[function.Ref]readySlices{}
+	s.readySlices = map[function.Ref]readyAtZeroSlices{}
 	ingressBlockers := s.ingressBlockers()
 	for _, ns := range namespaces {
 		for _, fn := range ns.Workloads {
 			if fn.AtZero.Enabled && (fn.Setting == "" || fn.Setting == function.NoService) {
 				ref := function.Ref{Name: fn.Name, Namespace: ns.Name}
-				results[ref], s.readySlices[ref] = Result{ReadyAtZeroUnused: true}, readySlices{}
+				results[ref], s.readySlices[ref] = Result{ReadyAtZeroUnused: true}, readyAtZeroSlices{}
 			}
 		}
 		for fn, chosen := range chooseServices(s.services[ns.Name], ns.Workloads) {
 			awaited := fn.Recent && len(chosen.services) == 0 && chosen.problem == ""
 			if awaited {
-				time.AfterFunc(CreationGrace, s.Trigger)
+				time.AfterFunc(MissingServiceGracePeriod, s.Trigger)
 			}
 			result := Result{Problem: chosen.problem, ZeroBlocker: chosen.zeroBlocker, Wanted: true}
 			ref := function.Ref{Name: fn.Name, Namespace: ns.Name}
 			if fn.AtZero.Enabled {
-				s.readySlices[ref] = u.readySlicesOf(fn, chosen.services)
+				s.readySlices[ref] = u.readyAtZeroSlicesOf(fn, chosen.services)
 				result.ReadyAtZeroUnused = !s.readySlices[ref].used && !awaited
 			}
 			for _, svc := range chosen.services {
-				result.Ports = append(result.Ports, u.add(fn, svc)...)
+				result.Ports = append(result.Ports, u.reconcileService(fn, svc)...)
 				result.ZeroBlocker = cmp.Or(result.ZeroBlocker, ingressBlockers[svc.Name])
 			}
 			slices.SortFunc(result.Ports, func(a, b function.ServicePort) int { return cmp.Compare(a.Listen, b.Listen) })
@@ -253,7 +253,7 @@ func (s *Reconciler) reconcile() (writes []sliceWrite) {
 		s.timer = time.AfterFunc(u.requeueAfter, s.Trigger)
 	}
 	s.mu.Unlock()
-	s.cfg.Workloads.SetServices(scopes, results)
+	s.cfg.Workloads.SetServiceResults(scopes, results)
 	slices.SortFunc(u.writes, compareWrites)
 	return u.writes
 }
@@ -269,17 +269,17 @@ type reconciliation struct {
 	wanted map[types.NamespacedName]bool // the EndpointSlices that should exist
 	writes []sliceWrite
 	// nextHandovers are those that go on. repeat is when they need the next update, or 0.
-	nextHandovers map[types.NamespacedName]*handover
+	nextHandovers map[types.NamespacedName]*handoverToPods
 	requeueAfter  time.Duration
 }
 
-// add returns the ports of one Service of a function, and adds its EndpointSlices that differ from the
+// reconcileService returns the ports of one Service of a function, and adds its EndpointSlices that differ from the
 // present ones. A port without an assignment is left out until the leader has assigned one.
-func (u *reconciliation) add(fn *Workload, svc *Service) (ports []function.ServicePort) {
+func (u *reconciliation) reconcileService(fn *Workload, svc *Service) (ports []function.ServicePort) {
 	var endpointPorts []endpointPort
 	for _, p := range svc.Ports {
 		target := fn.targetPort(p)
-		if !fn.accepts(target) {
+		if !fn.isProxiedPort(target) {
 			continue
 		}
 		key := portKey{svc.Name.Namespace, svc.Name.Name, p.Name}
@@ -389,7 +389,7 @@ func (s *Reconciler) assignPort(key portKey, used map[int]portKey) int {
 func (s *Reconciler) write(ctx context.Context, api discoveryclient.EndpointSlicesGetter, writes []sliceWrite) []error {
 	errs := make([]error, len(writes))
 	var all errgroup.Group
-	all.SetLimit(sliceWriters)
+	all.SetLimit(parallelSliceWriters)
 	for i, w := range writes {
 		all.Go(func() error {
 			errs[i] = s.writeOne(ctx, api, w)
@@ -409,7 +409,7 @@ func (s *Reconciler) writeOne(ctx context.Context, api discoveryclient.EndpointS
 	var err error
 	switch {
 	case w.check != nil:
-		s.checkEndpoints(ctx, api, w.slice, w.check)
+		s.checkPodEndpointsReady(ctx, api, w.slice, w.check)
 		return nil
 	case w.remove:
 		call.Verb = "delete"
@@ -420,9 +420,9 @@ func (s *Reconciler) writeOne(ctx context.Context, api discoveryclient.EndpointS
 		}
 	case w.slice.version == "":
 		call.Verb = "create"
-		written, err = slice.Create(ctx, w.slice.object(), metav1.CreateOptions{FieldManager: client.FieldManager})
+		written, err = slice.Create(ctx, w.slice.toAPIObject(), metav1.CreateOptions{FieldManager: client.FieldManager})
 	default:
-		written, err = slice.Update(ctx, w.slice.object(), metav1.UpdateOptions{FieldManager: client.FieldManager})
+		written, err = slice.Update(ctx, w.slice.toAPIObject(), metav1.UpdateOptions{FieldManager: client.FieldManager})
 	}
 	s.cfg.Errors.Observe(call, err)
 	switch {
@@ -432,18 +432,18 @@ func (s *Reconciler) writeOne(ctx context.Context, api discoveryclient.EndpointS
 		s.deleteSlice(name)
 		return nil
 	case apierrors.IsAlreadyExists(err):
-		s.cfg.Errors.Fail("slice "+name.Namespace+"/"+name.Name, client.ForbiddenGracePeriod, "EndpointSlice not created: another one has this name; delete it, and weir will create its own", call.Wrap(err))
+		s.cfg.Errors.RecordFailure("slice "+name.Namespace+"/"+name.Name, client.ForbiddenGracePeriod, "EndpointSlice not created: another one has this name; delete it, and weir will create its own", call.Wrap(err))
 	}
 	return err
 }
 
-// AwaitRelease returns when no EndpointSlice has one of the addresses of this instance, or after releaseTimeout.
-func (s *Reconciler) AwaitRelease(ctx context.Context, own []string) {
-	ctx, cancel := context.WithTimeout(ctx, releaseTimeout)
+// AwaitEndpointRemoval returns when no EndpointSlice has one of the addresses of this instance, or after endpointRemovalTimeout.
+func (s *Reconciler) AwaitEndpointRemoval(ctx context.Context, own []string) {
+	ctx, cancel := context.WithTimeout(ctx, endpointRemovalTimeout)
 	defer cancel()
 	for s.hasEndpoint(own) {
-		if wait.For(ctx, reconcileInterval) != nil {
-			s.cfg.Log.Warn("weir stops, but Services still have it as an endpoint: the leader has not updated their EndpointSlices", "waited", releaseTimeout)
+		if wait.Sleep(ctx, reconcileInterval) != nil {
+			s.cfg.Log.Warn("weir stops, but Services still have it as an endpoint: the leader has not updated their EndpointSlices", "waited", endpointRemovalTimeout)
 			return
 		}
 	}
@@ -470,7 +470,7 @@ func (s *Reconciler) SliceStore(scope string, onListed func()) client.Store[disc
 			return func() { s.putSlice(parsed) }
 		},
 		Remove: s.deleteSlice,
-		Stored: client.LockedKeys(&s.mu, s.slices),
+		Stored: client.LockedKeysFunc(&s.mu, s.slices),
 		OnListed: func() {
 			onListed()
 			s.Trigger()

@@ -45,7 +45,7 @@ type Service struct {
 	Selector map[string]string
 	families []discoveryv1.AddressType
 	Ports    []pods.ServicePort
-	verdict  kubespec.Verdict
+	verdict  kubespec.ServiceVerdict
 	// external: it has node ports. instanceTargets: it tells AWS's Ingresses to use them.
 	external, instanceTargets bool
 }
@@ -75,7 +75,7 @@ func Read(s *corev1.Service) *Service {
 		if target == (intstr.IntOrString{}) {
 			target = intstr.FromInt32(p.Port)
 		}
-		read.Ports = append(read.Ports, pods.ServicePort{Name: p.Name, Target: target, TCP: !isHTTP(&p), Undeclared: isUndeclared(&p)})
+		read.Ports = append(read.Ports, pods.ServicePort{Name: p.Name, Target: target, TCP: !isHTTP(&p), Undeclared: isHTTPGuessed(&p)})
 	}
 	read.external, read.verdict = facts.HasNodePorts(), facts.Check()
 	return read
@@ -92,8 +92,8 @@ func isHTTP(p *corev1.ServicePort) bool {
 	return !slices.Contains([]string{"https", "tls", "tcp"}, word)
 }
 
-// isUndeclared reports whether isHTTP is only a guess.
-func isUndeclared(p *corev1.ServicePort) bool {
+// isHTTPGuessed reports whether isHTTP is only a guess.
+func isHTTPGuessed(p *corev1.ServicePort) bool {
 	word, _, _ := strings.Cut(p.Name, "-")
 	return p.AppProtocol == nil && p.Port != 80 && isHTTP(p) && !slices.Contains(kubespec.PlainHTTPPorts, word)
 }
@@ -152,7 +152,7 @@ func chooseServices(all map[string]*Service, workloads []*Workload) map[*Workloa
 	if len(found) == 0 {
 		return found
 	}
-	index, verdicts := newWorkloadIndex(workloads), map[*Workload][]kubespec.Verdict{}
+	index, verdicts := newWorkloadIndex(workloads), map[*Workload][]kubespec.ServiceVerdict{}
 	for _, name := range slices.Sorted(maps.Keys(all)) {
 		s := all[name]
 		selected := index.selectedBy(s.Selector)

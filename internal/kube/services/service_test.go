@@ -102,7 +102,7 @@ func TestUndeclaredProtocol(t *testing.T) {
 		false: {{Port: 80}, {Name: "grpc-api"}, {Name: "tcp-redis"}, {Name: "api", AppProtocol: &http}},
 	} {
 		for _, p := range ports {
-			if isUndeclared(&p) != want {
+			if isHTTPGuessed(&p) != want {
 				t.Errorf("%+v: undeclared %t", p, !want)
 			}
 		}

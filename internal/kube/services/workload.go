@@ -38,9 +38,9 @@ func (t *PodTemplate) targetPort(p pods.ServicePort) int {
 	return p.Target.IntValue()
 }
 
-// accepts reports whether weir accepts connections to a port. It does not for fwatchdog's metrics: a
+// isProxiedPort reports whether weir accepts connections to a port. It does not for fwatchdog's metrics: a
 // Prometheus that reads them would start the function.
-func (t *PodTemplate) accepts(target int) bool {
+func (t *PodTemplate) isProxiedPort(target int) bool {
 	return target != 0 && (target != t.metricsPort || target == t.Port)
 }
 
@@ -58,8 +58,8 @@ type Workload struct {
 	Recent bool
 }
 
-// CreationGrace is how long after the creation of a function a missing Service is not reported.
-const CreationGrace = 20 * time.Second
+// MissingServiceGracePeriod is how long after the creation of a function a missing Service is not reported.
+const MissingServiceGracePeriod = 20 * time.Second
 
 // Namespace has the workloads of a namespace that Services may select.
 type Namespace struct {

@@ -31,11 +31,11 @@ func TestScrapeOfWeirsMetricsDoesNotWake(t *testing.T) {
 	for _, containers := range []string{app + ", " + podtest.Observer, podtest.Observer + ", " + app} {
 		template := read(containers)
 		template.Port = 80
-		if !template.accepts(8081) || template.accepts(9781) {
+		if !template.isProxiedPort(8081) || template.isProxiedPort(9781) {
 			t.Errorf("the port of metrics is %d", template.metricsPort)
 		}
 	}
-	if template := read("{name: a, env: [{name: fprocess, value: cat}]}, " + podtest.Observer); template.accepts(8081) {
+	if template := read("{name: a, env: [{name: fprocess, value: cat}]}, " + podtest.Observer); template.isProxiedPort(8081) {
 		t.Error("a scrape of fwatchdog would wake the function")
 	}
 }

@@ -29,7 +29,7 @@ type Config struct {
 	// Output receives errors and progress, each line after the name of the function.
 	Output io.Writer
 	// Weir is the source of this program.
-	Weir Source
+	Weir WeirModuleSource
 }
 
 // Project is a stack file with its handlers and templates.
@@ -52,8 +52,8 @@ type builtFunction struct {
 	builds []string
 }
 
-// buildPattern matches the directories of builds in the directory of a function.
-const buildPattern = "build-*"
+// buildDirPattern matches the directories of builds in the directory of a function.
+const buildDirPattern = "build-*"
 
 // keptBuilds is the number of builds of a function that are kept. An old build is in use until a new
 // one is ready, which may take several changes.
@@ -69,7 +69,7 @@ func New(cfg Config) (*Project, error) {
 	if info, err := os.Stat(path); err == nil && !info.Mode().IsRegular() {
 		return nil, fmt.Errorf("%s is a directory, a pipe or a device: expected a stack file that weir can watch for changes", cfg.Stack)
 	}
-	old, _ := filepath.Glob(filepath.Join(cfg.Dir, "*", buildPattern))
+	old, _ := filepath.Glob(filepath.Join(cfg.Dir, "*", buildDirPattern))
 	for _, dir := range old {
 		if err := os.RemoveAll(dir); err != nil {
 			return nil, err
@@ -95,17 +95,17 @@ func (p *Project) Load() (*stack.File, error) {
 func (p *Project) Build(ctx context.Context) error {
 	file, err := p.readStack()
 	if err != nil {
-		p.sum = p.sourcesSum(p.reader.LastSum())
+		p.sum = p.withSourceChecksums(p.reader.LastReadChecksum())
 		return err
 	}
 	p.read = file
-	p.sum = p.sourcesSum(p.reader.LastSum())
+	p.sum = p.withSourceChecksums(p.reader.LastReadChecksum())
 	var building sync.WaitGroup
 	built := map[string]*builtFunction{}
 	for _, e := range file.Functions {
 		f := cmp.Or(p.functions[e.Name], &builtFunction{})
 		built[e.Name] = f
-		sum := p.functionSum(e, file.Copy)
+		sum := p.functionChecksum(e, file.Copy)
 		if sum == f.sum {
 			continue
 		}
@@ -169,7 +169,7 @@ func (p *Project) buildFunction(ctx context.Context, name string, e *stack.Funct
 	if err := os.MkdirAll(parent, 0o700); err != nil {
 		return err
 	}
-	dir, err := os.MkdirTemp(parent, buildPattern)
+	dir, err := os.MkdirTemp(parent, buildDirPattern)
 	if err != nil {
 		return err
 	}
@@ -199,7 +199,7 @@ type builder struct {
 }
 
 func (b *builder) build(ctx context.Context, extra []string) error {
-	fprocess, err := b.assembleContext(extra)
+	fprocess, err := b.assembleBuildContext(extra)
 	if err != nil {
 		return err
 	}
@@ -207,7 +207,7 @@ func (b *builder) build(ctx context.Context, extra []string) error {
 	if err != nil {
 		return err
 	}
-	b.env, err = image.settings(b.dir)
+	b.env, err = image.processEnv(b.dir)
 	if err != nil {
 		return err
 	}
@@ -220,13 +220,13 @@ func (b *builder) build(ctx context.Context, extra []string) error {
 		b.env["fprocess"] = fprocess
 	}
 	b.env["prefix_logs"] = cmp.Or(b.env["prefix_logs"], "false") // weir adds the name of the function
-	if err := b.separateInproc(ctx); err != nil {
+	if err := b.convertInprocToHTTP(ctx); err != nil {
 		return err
 	}
 	if err := b.configureServerPort(); err != nil {
 		return err
 	}
-	if err := b.install(ctx); err != nil {
+	if err := b.installAndCompile(ctx); err != nil {
 		return err
 	}
 	if b.entry.Fprocess != "" { // it also overrides the other names of the setting

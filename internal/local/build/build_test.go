@@ -108,8 +108,8 @@ func TestVirtualEnvironmentIsSkipped(t *testing.T) {
 		t.Errorf("%s\n%s", stack, output)
 	}
 	p, f := &Project{sources: sources}, &stack.Function{Lang: "dockerfile", Handler: "hello"}
-	before := p.functionSum(f, nil)
-	if write(t, sources, "hello/env/lib/package.py", ""); p.functionSum(f, nil) != before {
+	before := p.functionChecksum(f, nil)
+	if write(t, sources, "hello/env/lib/package.py", ""); p.functionChecksum(f, nil) != before {
 		t.Error("a new package in the virtual environment causes a build")
 	}
 }
@@ -144,7 +144,7 @@ CMD ["./fwatchdog"]
 	if err != nil {
 		t.Fatal(err)
 	}
-	if _, err := i.settings(dir); err != nil {
+	if _, err := i.processEnv(dir); err != nil {
 		t.Fatal(err)
 	}
 	for _, path := range []string{"static/file", "public/static/file"} {
@@ -211,7 +211,7 @@ CMD ["fwatchdog"]
 	if err != nil {
 		t.Fatal(err)
 	}
-	env, err := i.settings("/build")
+	env, err := i.processEnv("/build")
 	want := map[string]string{"one": "1", "two": "a b", "level": "high", "files": "/build/public"}
 	if err != nil || !maps.Equal(env, want) {
 		t.Errorf("%v %v, want %v", env, err, want)

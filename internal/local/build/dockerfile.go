@@ -18,8 +18,8 @@ import (
 	"github.com/weir-run/weir/internal/base/mask"
 )
 
-// image has the settings of a stage of a Dockerfile. RUN instructions are not executed.
-type image struct {
+// stageConfig has the settings of a stage of a Dockerfile. RUN instructions are not executed.
+type stageConfig struct {
 	env     map[string]string
 	workdir string
 	command []string // ENTRYPOINT and CMD
@@ -30,7 +30,7 @@ type image struct {
 type copyInstruction struct{ from, to string }
 
 // readDockerfile returns the last stage of a Dockerfile.
-func readDockerfile(file string, args map[string]string) (*image, error) {
+func readDockerfile(file string, args map[string]string) (*stageConfig, error) {
 	text, err := os.ReadFile(file)
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil, errors.New("the template has no Dockerfile, which contains the settings of fwatchdog")
@@ -45,17 +45,17 @@ func readDockerfile(file string, args map[string]string) (*image, error) {
 	if err != nil {
 		return nil, fmt.Errorf("the Dockerfile: %w", err)
 	}
-	d := &dockerfile{lex: shell.NewLex(parsed.EscapeToken), args: args, globals: map[string]string{}, stages: map[string]*image{}}
+	d := &dockerfile{lex: shell.NewLex(parsed.EscapeToken), args: args, globals: map[string]string{}, stages: map[string]*stageConfig{}}
 	for _, arg := range globals {
 		d.addArgs(d.globals, &arg)
 	}
-	last := new(image)
+	last := new(stageConfig)
 	for _, stage := range stages {
 		base, err := d.expand(stage.BaseName, d.globals)
 		if err != nil {
 			return nil, fmt.Errorf("the Dockerfile: %w", err)
 		}
-		last, err = d.stage(d.stages[strings.ToLower(base)], stage)
+		last, err = d.evalStage(d.stages[strings.ToLower(base)], stage)
 		if err != nil {
 			return nil, fmt.Errorf("the Dockerfile: %w", err)
 		}
@@ -72,9 +72,9 @@ func readDockerfile(file string, args map[string]string) (*image, error) {
 
 type dockerfile struct {
 	lex     *shell.Lex
-	args    map[string]string // build arguments of the user
-	globals map[string]string // ARG before the first FROM
-	stages  map[string]*image // by name
+	args    map[string]string       // build arguments of the user
+	globals map[string]string       // ARG before the first FROM
+	stages  map[string]*stageConfig // by name
 }
 
 func (d *dockerfile) expand(word string, variables map[string]string) (string, error) {
@@ -100,10 +100,10 @@ func (d *dockerfile) addArgs(variables map[string]string, c *instructions.ArgCom
 	}
 }
 
-func (d *dockerfile) stage(base *image, s instructions.Stage) (*image, error) {
-	i := &image{env: map[string]string{}, workdir: "/"}
+func (d *dockerfile) evalStage(base *stageConfig, s instructions.Stage) (*stageConfig, error) {
+	i := &stageConfig{env: map[string]string{}, workdir: "/"}
 	if base != nil {
-		i = &image{env: maps.Clone(base.env), workdir: base.workdir, command: base.command, copies: slices.Clone(base.copies)}
+		i = &stageConfig{env: maps.Clone(base.env), workdir: base.workdir, command: base.command, copies: slices.Clone(base.copies)}
 	}
 	args := map[string]string{}
 	var entrypoint []string
@@ -123,7 +123,7 @@ func (d *dockerfile) stage(base *image, s instructions.Stage) (*image, error) {
 				i.env[variable.Key] = variable.Value
 			}
 		case *instructions.WorkdirCommand:
-			i.workdir = i.path(c.Path)
+			i.workdir = i.absPath(c.Path)
 		case *instructions.CopyCommand:
 			if len(c.SourcePaths) != 1 {
 				continue
@@ -132,7 +132,7 @@ func (d *dockerfile) stage(base *image, s instructions.Stage) (*image, error) {
 			if from := d.stages[strings.ToLower(c.From)]; from != nil { // it has the build context in its working directory
 				source = strings.TrimPrefix(source, from.workdir+"/")
 			}
-			i.copies = append(i.copies, copyInstruction{source, i.path(c.DestPath)})
+			i.copies = append(i.copies, copyInstruction{source, i.absPath(c.DestPath)})
 		case *instructions.EntrypointCommand:
 			entrypoint, i.command = c.CmdLine, c.CmdLine
 		case *instructions.CmdCommand:
@@ -142,25 +142,25 @@ func (d *dockerfile) stage(base *image, s instructions.Stage) (*image, error) {
 	return i, nil
 }
 
-func (i *image) path(p string) string {
+func (i *stageConfig) absPath(p string) string {
 	if path.IsAbs(p) {
 		return path.Clean(p)
 	}
 	return path.Join(i.workdir, p)
 }
 
-// imageVariables describe the file system of the image, not the function.
-var imageVariables = []string{"PATH", "HOME", "USER", "PYTHONPATH", "GOPATH", "NODE_PATH"}
+// imageOnlyEnvVars describe the file system of the image, not the function.
+var imageOnlyEnvVars = []string{"PATH", "HOME", "USER", "PYTHONPATH", "GOPATH", "NODE_PATH"}
 
-// settings returns the environment of the image for a process in dir, which replaces the working
+// processEnv returns the environment of the image for a process in dir, which replaces the working
 // directory of the image.
-func (i *image) settings(dir string) (map[string]string, error) {
+func (i *stageConfig) processEnv(dir string) (map[string]string, error) {
 	if !slices.ContainsFunc(i.command, func(word string) bool { return strings.Contains(word, "fwatchdog") }) {
 		return nil, fmt.Errorf("the Dockerfile: the command of the image is %q: expected fwatchdog", mask.Command(i.command))
 	}
 	env := map[string]string{}
 	for name, value := range i.env {
-		if slices.Contains(imageVariables, name) {
+		if slices.Contains(imageOnlyEnvVars, name) {
 			continue
 		}
 		if i.workdir != "/" {
@@ -169,15 +169,15 @@ func (i *image) settings(dir string) (map[string]string, error) {
 		env[name] = value
 	}
 	for _, c := range i.copies {
-		if err := i.link(c, dir); err != nil {
+		if err := i.linkCopiedDir(c, dir); err != nil {
 			return nil, err
 		}
 	}
 	return env, nil
 }
 
-// link makes a directory available under the name to which the Dockerfile copies it.
-func (i *image) link(c copyInstruction, dir string) error {
+// linkCopiedDir makes a directory available under the name to which the Dockerfile copies it.
+func (i *stageConfig) linkCopiedDir(c copyInstruction, dir string) error {
 	to, inside := strings.CutPrefix(c.to, strings.TrimSuffix(i.workdir, "/")+"/")
 	from := filepath.Join(dir, filepath.Clean("/"+c.from))
 	info, err := os.Stat(from)

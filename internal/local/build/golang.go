@@ -8,8 +8,8 @@ import (
 	"regexp"
 )
 
-// goBuilder is the program with which weir's own templates build a handler, also in their Dockerfiles.
-const goBuilder = "buildhandler.go"
+// goBuildHelperFile is the program with which weir's own templates build a handler, also in their Dockerfiles.
+const goBuildHelperFile = "buildhandler.go"
 
 var goModule = regexp.MustCompile(`(?m)^module\s+"?([^\s"]+)`)
 
@@ -38,8 +38,8 @@ func (b *builder) addHandlerModule(ctx context.Context) error {
 }
 
 func (b *builder) buildGo(ctx context.Context, program string) error {
-	if b.hasTemplateFile(goBuilder) {
-		warning, err := b.output(ctx, b.dir, "go", "run", goBuilder, program)
+	if b.hasTemplateFile(goBuildHelperFile) {
+		warning, err := b.runForOutput(ctx, b.dir, "go", "run", goBuildHelperFile, program)
 		if warning != "" {
 			b.project.print(b.name, warning)
 		}

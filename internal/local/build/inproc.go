@@ -11,17 +11,17 @@ import (
 	"github.com/weir-run/weir/internal/base/buildinfo"
 )
 
-// Source is where builds get weir's Go module for the handlers that import it.
-type Source struct {
+// WeirModuleSource is where builds get weir's Go module for the handlers that import it.
+type WeirModuleSource struct {
 	// Checkout is the directory of the module, if weir runs from one.
 	Checkout string
 	// Version is for the go command, and is used without a Checkout.
 	Version string
 }
 
-// separateInproc makes a build of golang-inproc one of golang-http, which calls the same Handle. The
+// convertInprocToHTTP makes a build of golang-inproc one of golang-http, which calls the same Handle. The
 // template links the watchdog into the handler, but each local replica has a fwatchdog already.
-func (b *builder) separateInproc(ctx context.Context) error {
+func (b *builder) convertInprocToHTTP(ctx context.Context) error {
 	main := filepath.Join(b.dir, "main.go")
 	own, _ := os.ReadFile(main)
 	inproc, err := fs.ReadFile(BuiltInTemplates(), "golang-inproc/main.go")
@@ -34,12 +34,12 @@ func (b *builder) separateInproc(ctx context.Context) error {
 	// configureServerPort replaces the port.
 	b.env["mode"], b.env["fprocess"], b.env["upstream_url"] = "http", "./handler", "http://127.0.0.1:8082"
 	b.env["handler_restart"] = cmp.Or(b.env["handler_restart"], "true")
-	return b.requireWeir(ctx)
+	return b.setWeirModuleVersion(ctx)
 }
 
-// requireWeir replaces the version of weir in the template's go.mod with that of this program. If the
+// setWeirModuleVersion replaces the version of weir in the template's go.mod with that of this program. If the
 // handler does not import weir, the requirement goes away, and the build needs no download.
-func (b *builder) requireWeir(ctx context.Context) error {
+func (b *builder) setWeirModuleVersion(ctx context.Context) error {
 	goMod, err := os.ReadFile(filepath.Join(b.dir, "go.mod"))
 	if err != nil || bytes.Contains(goMod, []byte(buildinfo.Module+" =>")) { // the project has its own source
 		return err

@@ -16,8 +16,8 @@ import (
 	"time"
 )
 
-// install installs the dependencies of the template and of the handler, and compiles Go code.
-func (b *builder) install(ctx context.Context) error {
+// installAndCompile installs the dependencies of the template and of the handler, and compiles Go code.
+func (b *builder) installAndCompile(ctx context.Context) error {
 	fprocess := cmp.Or(b.env["fprocess"], b.env["function_process"])
 	program, _, _ := strings.Cut(strings.TrimSpace(fprocess), " ")
 	switch {
@@ -54,24 +54,24 @@ func (b *builder) checkProgram(program string) error {
 			return nil
 		}
 	}
-	return notInstalled(program)
+	return notInstalledError(program)
 }
 
-func notInstalled(program string) error {
+func notInstalledError(program string) error {
 	return fmt.Errorf("%s is not installed or not in PATH: install it, then save a file of the function", program)
 }
 
 // run runs a program in dir. The error contains its output.
 func (b *builder) run(ctx context.Context, dir, program string, args ...string) error {
-	_, err := b.output(ctx, dir, program, args...)
+	_, err := b.runForOutput(ctx, dir, program, args...)
 	return err
 }
 
-// output is like run, but also returns the output of a program that succeeds.
-func (b *builder) output(ctx context.Context, dir, program string, args ...string) (string, error) {
+// runForOutput is like run, but also returns the output of a program that succeeds.
+func (b *builder) runForOutput(ctx context.Context, dir, program string, args ...string) (string, error) {
 	path, err := exec.LookPath(program)
 	if err != nil {
-		return "", notInstalled(program)
+		return "", notInstalledError(program)
 	}
 	cmd := exec.CommandContext(ctx, path, args...)
 	cmd.Dir, cmd.WaitDelay = dir, time.Second
@@ -87,9 +87,9 @@ func (b *builder) output(ctx context.Context, dir, program string, args ...strin
 // completeMarkerFile is a file that exists in a directory of dependencies after all were installed.
 const completeMarkerFile = ".complete"
 
-// dependencies returns a directory for dependencies that depends on the content of the given files.
+// cachedDependencyDir returns a directory for dependencies that depends on the content of the given files.
 // Builds with the same content share it. install fills it the first time.
-func (b *builder) dependencies(kind string, content []byte, install func(dir string) error) (string, error) {
+func (b *builder) cachedDependencyDir(kind string, content []byte, install func(dir string) error) (string, error) {
 	dir := filepath.Join(b.project.cfg.Dir, b.name, fmt.Sprintf("%s-%.8x", kind, sha256.Sum256(content)))
 	if _, err := os.Stat(filepath.Join(dir, completeMarkerFile)); err == nil {
 		return dir, nil
@@ -108,7 +108,7 @@ func (b *builder) dependencies(kind string, content []byte, install func(dir str
 func (b *builder) installPython(ctx context.Context) error {
 	python, err := exec.LookPath("python3")
 	if err != nil {
-		return notInstalled("python3")
+		return notInstalledError("python3")
 	}
 	real, err := filepath.EvalSymlinks(python) // such as python3.13: another version needs its own packages
 	if err != nil {
@@ -126,7 +126,7 @@ func (b *builder) installPython(ctx context.Context) error {
 			content = append(append(content, 0), text...)
 		}
 	}
-	venv, err := b.dependencies("python", content, func(venv string) error {
+	venv, err := b.cachedDependencyDir("python", content, func(venv string) error {
 		if len(withPackages) == 0 {
 			return b.run(ctx, b.dir, python, "-m", "venv", "--without-pip", venv)
 		}
@@ -185,7 +185,7 @@ func (b *builder) installPackages(ctx context.Context, dir string) error {
 	if _, err := os.Lstat(modules); err == nil || len(manifest.Dependencies) == 0 {
 		return nil // the handler has the same directory as the template, or needs no packages
 	}
-	packages, err := b.dependencies("node", content, func(packages string) error {
+	packages, err := b.cachedDependencyDir("node", content, func(packages string) error {
 		b.project.print(b.name, "installing Node packages")
 		for name, text := range files {
 			if err := os.WriteFile(filepath.Join(packages, name), text, 0o600); err != nil {

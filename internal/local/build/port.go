@@ -13,10 +13,10 @@ import (
 	"github.com/weir-run/weir/internal/host/portlock"
 )
 
-// fixedPorts are for servers that listen on a fixed port. They are above those of the local provider, and below
+// fixedPortPool are for servers that listen on a fixed port. They are above those of the local provider, and below
 // those that Linux uses for outgoing connections. Each build gets another, so that the old and the new one can run at
 // the same time.
-var fixedPorts = portlock.NewPorts(30000, 32699, 1)
+var fixedPortPool = portlock.NewPortPool(30000, 32699, 1)
 
 // maxSourceSize is the maximum size of a template's file that may contain the port of the server.
 const maxSourceSize = 1 << 20
@@ -55,7 +55,7 @@ func (b *builder) configureServerPort() error {
 	if len(fixed) == 0 {
 		return nil
 	}
-	reserved, err := fixedPorts.Reserve()
+	reserved, err := fixedPortPool.Reserve()
 	if err != nil {
 		return err
 	}

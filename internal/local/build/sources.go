@@ -22,9 +22,9 @@ import (
 // defaultHandlerFolder is where a template expects the handler.
 const defaultHandlerFolder = "function"
 
-// assembleContext copies the template and then the handler to the build directory, as faas-cli does. It
+// assembleBuildContext copies the template and then the handler to the build directory, as faas-cli does. It
 // returns the fprocess of template.yml.
-func (b *builder) assembleContext(extra []string) (fprocess string, err error) {
+func (b *builder) assembleBuildContext(extra []string) (fprocess string, err error) {
 	// Paths in a Root cannot leave it, not even through symbolic links.
 	root, err := os.OpenRoot(b.project.sources)
 	if err != nil {
@@ -142,9 +142,9 @@ func copyFile(from io.Reader, to string, mode fs.FileMode) error {
 	return errors.Join(err, f.Close())
 }
 
-// functionSum returns a checksum of a function's settings, and of the names, sizes and modification
+// functionChecksum returns a checksum of a function's settings, and of the names, sizes and modification
 // times of its sources.
-func (p *Project) functionSum(e *stack.Function, extra []string) string {
+func (p *Project) functionChecksum(e *stack.Function, extra []string) string {
 	hash := sha256.New()
 	settings := *e
 	settings.Position, settings.Keys = stack.Position{}, nil
@@ -175,15 +175,15 @@ func (p *Project) functionSum(e *stack.Function, extra []string) string {
 	return string(hash.Sum(nil))
 }
 
-// sourcesSum adds the checksums of the sources of all functions to that of the stack file.
-func (p *Project) sourcesSum(sum string) string {
+// withSourceChecksums adds the checksums of the sources of all functions to that of the stack file.
+func (p *Project) withSourceChecksums(sum string) string {
 	if p.read == nil {
 		return sum
 	}
 	hash := sha256.New()
 	for _, e := range p.read.Functions {
 		if needsBuild(e) {
-			fmt.Fprint(hash, p.functionSum(e, p.read.Copy))
+			fmt.Fprint(hash, p.functionChecksum(e, p.read.Copy))
 		}
 	}
 	return sum + string(hash.Sum(nil))
@@ -207,8 +207,8 @@ func (p *Project) Watch(ctx context.Context, reload func()) {
 			return
 		case <-ticker.C:
 		}
-		sum, shortened := p.reader.Sum()
-		sum = p.sourcesSum(sum)
+		sum, shortened := p.reader.CurrentChecksum()
+		sum = p.withSourceChecksums(sum)
 		if sum != last { // editors may still be writing
 			last, since = sum, time.Now()
 			continue

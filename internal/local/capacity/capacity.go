@@ -29,15 +29,15 @@ type Snapshot struct {
 type Phase int
 
 const (
-	Absent   Phase = iota // the replica has no process
-	Asleep                // the program hibernates, or fwatchdog has stopped it
-	Starting              // it starts or wakes
-	Running
-	Leaving // it stops, or is being preempted
+	PhaseNoProcess Phase = iota // the replica has no process
+	PhaseAsleep                 // the program hibernates, or fwatchdog has stopped it
+	PhaseStarting               // it starts or wakes
+	PhaseRunning
+	PhaseStopping // it stops, or is being preempted
 )
 
 // Awake reports whether the program has its memory.
-func (p Phase) Awake() bool { return p >= Starting }
+func (p Phase) Awake() bool { return p >= PhaseStarting }
 
 // Replica is a replica that has a process, or waits for one.
 type Replica struct {
@@ -86,11 +86,11 @@ type Replica struct {
 type Shortage int
 
 const (
-	Memory Shortage = iota
-	ReplicaQuota
-	GroupLock
-	Disk
-	Retry // the end of Replica.Failed
+	ShortageMemory Shortage = iota
+	ShortageReplicaQuota
+	ShortageGroupLock
+	ShortageDisk
+	ShortageRetryBackoff // the end of Replica.Failed
 )
 
 // Action is the kind of a Step.
@@ -98,26 +98,26 @@ type Action int
 
 // Each replica in the queue gets exactly one of these.
 const (
-	Admit      Action = iota
-	Overcommit        // admit it although it may not fit
-	Wait              // it stays in the queue
-	Refuse            // its requests fail
-	Replace           // it waits, and the replica that it replaces stops first
+	ActionAdmit      Action = iota
+	ActionOvercommit        // admit it although it may not fit
+	ActionWait              // it stays in the queue
+	ActionRefuse            // its requests fail
+	ActionReplace           // it waits, and the replica that it replaces stops first
 )
 
 // These apply to all replicas of a function.
 const (
-	Preempt      Action = iota + Replace + 1 // sleep, unless fwatchdog finds it in use
-	Drain                                    // hold new requests back, and stop after the running ones and the quiet time
-	Stop                                     // stop a sleeper
-	HoldRequests                             // hold new requests back, so that it gets its quiet time
+	ActionPreempt      Action = iota + ActionReplace + 1 // sleep, unless fwatchdog finds it in use
+	ActionDrain                                          // hold new requests back, and stop after the running ones and the quiet time
+	ActionStop                                           // stop a sleeper
+	ActionHoldRequests                                   // hold new requests back, so that it gets its quiet time
 )
 
 // Step is one thing to do. Replica and For are indexes of Snapshot.Replicas.
 type Step struct {
 	Action  Action
 	Replica int
-	// For is the replica that gains from the step. For one that waits for the GroupLock, it is the one that holds it.
+	// For is the replica that gains from the step. For one that waits for the ShortageGroupLock, it is the one that holds it.
 	For      int
 	Shortage Shortage
 }
@@ -128,18 +128,18 @@ const (
 	backfillDelay = 5 * time.Second
 	// overcommitAfter limits the wait of a replica that may fit although busy functions leave it too little.
 	overcommitAfter = 30 * time.Second
-	// minLockTime is how long a busy member of a group keeps the lock while another one waits. Frequent short requests
+	// minGroupLockTime is how long a busy member of a group keeps the lock while another one waits. Frequent short requests
 	// keep a function's memory or share of the replica quota for as long.
-	minLockTime = 10 * time.Second
+	minGroupLockTime = 10 * time.Second
 	// A fifth of the memory stays free for requests and for the programs' code. Without half of that,
 	// fwatchdog's guard holds requests back.
-	reserveDivisor = 5
+	memoryReserveDivisor = 5
 	// A program that has never run gets an eighth of the memory, but at most maxSizeGuess.
 	sizeGuessDivisor, maxSizeGuess = 8, 128 << 20
-	// Such programs may all be far larger, so as many grow at a time as can get firstStartSize each, but at least one.
-	// One that is ready, and steady for steadyTime, lets the next one start. Before it is ready, that takes backfillDelay:
+	// Such programs may all be far larger, so as many grow at a time as can get firstStartMemory each, but at least one.
+	// One that is ready, and steady for steadyMemoryTime, lets the next one start. Before it is ready, that takes backfillDelay:
 	// a launcher script stays small for a while.
-	firstStartSize, steadyTime = 512 << 20, 500 * time.Millisecond
+	firstStartMemory, steadyMemoryTime = 512 << 20, 500 * time.Millisecond
 	// Sleepers may keep a third of the memory when it is short.
 	sleeperMemoryDivisor = 3
 )

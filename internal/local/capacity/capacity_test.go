@@ -15,19 +15,19 @@ const mib = 1 << 20
 // a replica runs, is idle and has weir/zero. The first one is idle for longest.
 func replicas(text string) (all []Replica) {
 	for i, item := range strings.Split(text, ", ") {
-		r := Replica{Phase: Running, Age: time.Hour, Preemptible: true, Idle: time.Hour - time.Duration(i), WaitTimeout: 2 * time.Minute}
+		r := Replica{Phase: PhaseRunning, Age: time.Hour, Preemptible: true, Idle: time.Hour - time.Duration(i), WaitTimeout: 2 * time.Minute}
 		_, _ = fmt.Sscan(item, &r.Function, &r.Peak)
 		r.Peak *= mib
 		r.Used, r.Least = r.Peak, r.Peak
 		options := map[string]func(){
-			"waits":     func() { r.Phase, r.Used, r.Waits, r.InUse = Absent, 0, true, true },
-			"sleeps":    func() { r.Phase, r.Used, r.Stored, r.Disk = Asleep, r.Peak/2, r.Peak/2, 1 },
-			"starts":    func() { r.Phase, r.Used, r.AwaitsFirstRequest, r.Grows, r.InUse = Starting, 0, true, true, true },
+			"waits":     func() { r.Phase, r.Used, r.Waits, r.InUse = PhaseNoProcess, 0, true, true },
+			"sleeps":    func() { r.Phase, r.Used, r.Stored, r.Disk = PhaseAsleep, r.Peak/2, r.Peak/2, 1 },
+			"starts":    func() { r.Phase, r.Used, r.AwaitsFirstRequest, r.Grows, r.InUse = PhaseStarting, 0, true, true, true },
 			"ready":     func() { r.AwaitsFirstRequest, r.Grows, r.InUse = true, true, true },
 			"young":     func() { r.Age = time.Second },
 			"steady":    func() { r.Steady = time.Second },
 			"stuck":     func() { r.Age, r.Steady = 6*time.Second, 6*time.Second },
-			"leaves":    func() { r.Phase, r.Age = Leaving, 0 },
+			"leaves":    func() { r.Phase, r.Age = PhaseStopping, 0 },
 			"stops":     func() { r.Stopping = true },
 			"busy":      func() { r.InUse = true },
 			"just-used": func() { r.JustUsed = true },
@@ -203,21 +203,21 @@ func brokenRule(s Snapshot) string {
 	}
 	for _, step := range Decide(s) {
 		r := s.Replicas[step.Replica]
-		if step.Action < Preempt {
+		if step.Action < ActionPreempt {
 			answers[step.Replica]++
 		}
 		switch step.Action {
-		case Admit, Overcommit:
+		case ActionAdmit, ActionOvercommit:
 			count(r)
 			if !r.Stopping && (awake > s.MaxAwake || r.Group != "" && members > 1) {
 				return "too many run"
 			}
-		case Refuse:
-			if r.Stopping || r.Extra || !r.Preemptible && step.Shortage == Memory {
+		case ActionRefuse:
+			if r.Stopping || r.Extra || !r.Preemptible && step.Shortage == ShortageMemory {
 				return "a replica is refused that must wait or run"
 			}
-		case Preempt, Stop, HoldRequests:
-			if r.JustUsed && step.Action == Preempt || r.InUse || r.Needed || r.AwaitsFirstRequest || !r.Preemptible && step.Shortage != GroupLock {
+		case ActionPreempt, ActionStop, ActionHoldRequests:
+			if r.JustUsed && step.Action == ActionPreempt || r.InUse || r.Needed || r.AwaitsFirstRequest || !r.Preemptible && step.Shortage != ShortageGroupLock {
 				return "a function is preempted that must stay"
 			}
 			if s.Replicas[step.For].Extra {
@@ -248,11 +248,11 @@ func TestBurstIsServedWithinTheLimit(t *testing.T) {
 			}
 			for _, step := range Decide(s) {
 				switch r := &all[step.Replica]; step.Action {
-				case Admit:
-					r.Phase, r.Age, r.Waits, r.Grows = Starting, 0, false, true
-				case Preempt:
-					r.Phase, r.Age = Leaving, 0
-				case Refuse, Overcommit:
+				case ActionAdmit:
+					r.Phase, r.Age, r.Waits, r.Grows = PhaseStarting, 0, false, true
+				case ActionPreempt:
+					r.Phase, r.Age = PhaseStopping, 0
+				case ActionRefuse, ActionOvercommit:
 					t.Fatalf("%+v", step)
 				}
 			}
@@ -261,12 +261,12 @@ func TestBurstIsServedWithinTheLimit(t *testing.T) {
 				r.Age += time.Second
 				switch {
 				case random.IntN(4) > 0:
-				case r.Phase == Starting:
-					r.Phase, r.Age, r.Used = Running, 0, r.Peak
-				case r.Phase == Running:
+				case r.Phase == PhaseStarting:
+					r.Phase, r.Age, r.Used = PhaseRunning, 0, r.Peak
+				case r.Phase == PhaseRunning:
 					r.InUse, r.Grows = false, false
-				case r.Phase == Leaving:
-					r.Phase, r.Used = Absent, 0
+				case r.Phase == PhaseStopping:
+					r.Phase, r.Used = PhaseNoProcess, 0
 				}
 			}
 		}

@@ -10,7 +10,7 @@ import (
 // plan is a decision in progress. Its replicas are copies, which show the effects of the steps so far.
 type plan struct {
 	Snapshot
-	all   []*entry // the longest idle one first
+	all   []*replicaEntry // the longest idle one first
 	steps []Step
 	// total is the memory that the replicas can have together, and reserve the part of it that stays free.
 	total, reserve int64
@@ -18,43 +18,43 @@ type plan struct {
 	// stop of a sleeper may depend on it.
 	unseen int64
 	// claims are the replicas for which memory is being freed. Later ones do not get that memory.
-	claims []*entry
+	claims []*replicaEntry
 	// quotaClaimed counts the replicas that wait although they are within the replica quota, or will be.
 	quotaClaimed int
 	// next has the first replica in the queue for each group.
-	next map[string]*entry
+	next map[string]*replicaEntry
 }
 
-type entry struct {
+type replicaEntry struct {
 	Replica
 	index int
 }
 
 // Decide returns what to do now. It does not modify s.
 func Decide(s Snapshot) []Step {
-	p := &plan{Snapshot: s, total: s.Free, next: map[string]*entry{}}
+	p := &plan{Snapshot: s, total: s.Free, next: map[string]*replicaEntry{}}
 	for i, r := range s.Replicas {
-		p.all = append(p.all, &entry{r, i})
+		p.all = append(p.all, &replicaEntry{r, i})
 		p.total += r.Used
 	}
-	p.reserve = p.total / reserveDivisor
-	p.unseen = sum(p.filter(func(r *entry) bool { return r.Grows && r.Age < backfillDelay && !r.isSteady() }), p.expectedGrowth)
-	queue := p.filter(func(r *entry) bool { return r.Waits })
-	slices.SortStableFunc(queue, func(a, b *entry) int { return cmp.Compare(a.queuePriority(), b.queuePriority()) })
-	slices.SortStableFunc(p.all, func(a, b *entry) int { return cmp.Compare(b.Idle, a.Idle) })
+	p.reserve = p.total / memoryReserveDivisor
+	p.unseen = sum(p.filter(func(r *replicaEntry) bool { return r.Grows && r.Age < backfillDelay && !r.hasSteadyMemory() }), p.expectedGrowth)
+	queue := p.filter(func(r *replicaEntry) bool { return r.Waits })
+	slices.SortStableFunc(queue, func(a, b *replicaEntry) int { return cmp.Compare(a.queuePriority(), b.queuePriority()) })
+	slices.SortStableFunc(p.all, func(a, b *replicaEntry) int { return cmp.Compare(b.Idle, a.Idle) })
 	for _, w := range queue {
-		p.planQueued(w)
+		p.planQueuedReplica(w)
 	}
 	if s.Measured {
 		p.preemptForGrowth()
-		p.limitSleepers()
-		p.freeDisks()
+		p.limitSleeperMemory()
+		p.freeDiskSpace()
 	}
 	return p.steps
 }
 
 // queuePriority puts those first on which the memory of others depends.
-func (r *entry) queuePriority() int {
+func (r *replicaEntry) queuePriority() int {
 	switch {
 	case r.Extra:
 		return 4
@@ -68,18 +68,18 @@ func (r *entry) queuePriority() int {
 	return 3
 }
 
-// planQueued adds the steps for one replica in the queue.
-func (p *plan) planQueued(w *entry) {
+// planQueuedReplica adds the steps for one replica in the queue.
+func (p *plan) planQueuedReplica(w *replicaEntry) {
 	if p.waitsForBackoff(w) || !p.hasGroupLock(w) || !p.isWithinQuota(w) {
 		return
 	}
-	action := p.findMemory(w)
-	if (action == Admit || action == Overcommit) && p.tooManyFirstStarts(w) {
-		action = Wait
+	action := p.planMemoryFor(w)
+	if (action == ActionAdmit || action == ActionOvercommit) && p.tooManyFirstStarts(w) {
+		action = ActionWait
 	}
-	p.add(action, w, w, Memory)
-	if action == Admit || action == Overcommit {
-		w.Phase, w.Age, w.Steady, w.Waits = Starting, 0, 0, false
+	p.addStep(action, w, w, ShortageMemory)
+	if action == ActionAdmit || action == ActionOvercommit {
+		w.Phase, w.Age, w.Steady, w.Waits = PhaseStarting, 0, 0, false
 		w.AwaitsFirstRequest, w.Grows, w.InUse = true, true, true
 	} else if slices.Contains(p.claims, w) && !w.Stopping {
 		p.quotaClaimed++
@@ -87,16 +87,16 @@ func (p *plan) planQueued(w *entry) {
 }
 
 // hasGroupLock reports whether the group of w lets it run. Otherwise it adds the steps for w.
-func (p *plan) hasGroupLock(w *entry) bool {
+func (p *plan) hasGroupLock(w *replicaEntry) bool {
 	if w.Group == "" || w.Stopping {
 		return true
 	}
 	if w.Replaces {
-		p.add(Replace, w, w, GroupLock)
+		p.addStep(ActionReplace, w, w, ShortageGroupLock)
 		return false
 	}
 	if first := p.next[w.Group]; first != nil && first.Function != w.Function {
-		p.add(Wait, w, first, GroupLock)
+		p.addStep(ActionWait, w, first, ShortageGroupLock)
 		return false
 	}
 	p.next[w.Group] = w
@@ -104,97 +104,101 @@ func (p *plan) hasGroupLock(w *entry) bool {
 	if len(holders) == 0 {
 		return true
 	}
-	action := Wait
+	action := ActionWait
 	for _, r := range holders {
-		switch lockTime := max(minLockTime, r.StartTime); {
+		switch lockTime := max(minGroupLockTime, r.StartTime); {
 		case w.Extra, r.Stopping:
 		case w.Stalled >= lockTime && r.failsToStart():
-			p.add(Drain, r, w, GroupLock)
-		case r.Phase == Starting:
+			p.addStep(ActionDrain, r, w, ShortageGroupLock)
+		case r.Phase == PhaseStarting:
 		case w.Stalled >= lockTime+contract.MinIdleBeforePreempt+w.WaitTimeout:
-			action = Refuse
+			action = ActionRefuse
 		case w.Stalled >= lockTime && !r.AwaitsFirstRequest:
-			p.add(Drain, r, w, GroupLock)
-		case r.unused():
-			p.preempt(r, w, GroupLock)
+			p.addStep(ActionDrain, r, w, ShortageGroupLock)
+		case r.isIdle():
+			p.preempt(r, w, ShortageGroupLock)
 		}
 	}
-	p.add(action, w, holders[0], GroupLock)
+	p.addStep(action, w, holders[0], ShortageGroupLock)
 	return false
 }
 
-func (p *plan) groupLockHolders(w *entry) []*entry {
-	return p.filter(func(r *entry) bool {
+func (p *plan) groupLockHolders(w *replicaEntry) []*replicaEntry {
+	return p.filter(func(r *replicaEntry) bool {
 		return w.Group != "" && r.Group == w.Group && (r.Function != w.Function || r.Stopping) && (r.Phase.Awake() || r.Stored > 0)
 	})
 }
 
-func (p *plan) quotaHolders() []*entry {
-	return p.filter(func(r *entry) bool { return r.Phase.Awake() && !r.Stopping })
+func (p *plan) quotaHolders() []*replicaEntry {
+	return p.filter(func(r *replicaEntry) bool { return r.Phase.Awake() && !r.Stopping })
 }
 
 // isWithinQuota reports whether one more replica may be awake. Otherwise it adds the steps for w.
-func (p *plan) isWithinQuota(w *entry) bool {
+func (p *plan) isWithinQuota(w *replicaEntry) bool {
 	holders := p.quotaHolders()
 	missing := len(holders) + p.quotaClaimed + 1 - p.MaxAwake
 	if missing <= 0 || w.Stopping || w.Replaces {
 		return true
 	}
-	leaving := func() int { return len(p.filter(func(r *entry) bool { return r.Phase == Leaving && !r.Stopping })) }
+	leaving := func() int {
+		return len(p.filter(func(r *replicaEntry) bool { return r.Phase == PhaseStopping && !r.Stopping }))
+	}
 	for _, r := range holders {
 		if !w.Extra && r.canBePreempted() && leaving() < missing {
-			p.preempt(r, w, ReplicaQuota)
+			p.preempt(r, w, ShortageReplicaQuota)
 		}
 	}
-	action := Wait
-	if !w.Extra && (p.isStarved(w) || w.Stalled >= w.WaitTimeout && len(p.claims) == 0 && !slices.ContainsFunc(holders, (*entry).isInTransition)) {
-		action = Refuse
+	action := ActionWait
+	if !w.Extra && (p.isStarved(w) || w.Stalled >= w.WaitTimeout && len(p.claims) == 0 && !slices.ContainsFunc(holders, (*replicaEntry).isInTransition)) {
+		action = ActionRefuse
 	}
 	p.quotaClaimed++
-	p.add(action, w, w, ReplicaQuota)
+	p.addStep(action, w, w, ShortageReplicaQuota)
 	return false
 }
 
 // isStarved reports whether w waits in vain for functions that seem idle, but decline again and again.
-func (p *plan) isStarved(w *entry) bool {
-	startsOrStops := func(r *entry) bool { return r.Phase == Starting || r.Stopping && r.Phase.Awake() }
+func (p *plan) isStarved(w *replicaEntry) bool {
+	startsOrStops := func(r *replicaEntry) bool { return r.Phase == PhaseStarting || r.Stopping && r.Phase.Awake() }
 	return w.Stalled >= w.WaitTimeout+overcommitAfter && !slices.ContainsFunc(p.all, startsOrStops)
 }
 
 // preempt asks the function of r to sleep for w. If that is too early, the plan still counts on it.
-func (p *plan) preempt(r, w *entry, shortage Shortage) {
+func (p *plan) preempt(r, w *replicaEntry, shortage Shortage) {
 	switch {
 	case !r.JustUsed:
-		p.add(Preempt, r, w, shortage)
-	case shortage != GroupLock && w.Waits && w.Stalled >= minLockTime:
-		p.add(HoldRequests, r, w, shortage)
+		p.addStep(ActionPreempt, r, w, shortage)
+	case shortage != ShortageGroupLock && w.Waits && w.Stalled >= minGroupLockTime:
+		p.addStep(ActionHoldRequests, r, w, shortage)
 	}
 	for _, other := range p.all {
-		if other.Function == r.Function && other.Phase == Running {
-			other.Phase, other.Age = Leaving, 0
+		if other.Function == r.Function && other.Phase == PhaseRunning {
+			other.Phase, other.Age = PhaseStopping, 0
 		}
 	}
 }
 
-func (r *entry) unused() bool {
-	return r.Phase == Running && !r.InUse && !r.Needed && !r.AwaitsFirstRequest
+func (r *replicaEntry) isIdle() bool {
+	return r.Phase == PhaseRunning && !r.InUse && !r.Needed && !r.AwaitsFirstRequest
 }
 
 // failsToStart reports whether the requests for which r was started have given up.
-func (r *entry) failsToStart() bool {
+func (r *replicaEntry) failsToStart() bool {
 	return r.AwaitsFirstRequest && r.StartTime == 0 && r.Age >= r.WaitTimeout
 }
 
-func (r *entry) canBePreempted() bool { return r.Preemptible && r.unused() }
+func (r *replicaEntry) canBePreempted() bool { return r.Preemptible && r.isIdle() }
 
 // isInTransition reports whether r is in a phase that ends by itself.
-func (r *entry) isInTransition() bool { return r.Phase == Starting || r.Phase == Leaving }
+func (r *replicaEntry) isInTransition() bool {
+	return r.Phase == PhaseStarting || r.Phase == PhaseStopping
+}
 
-func (p *plan) add(action Action, r, other *entry, shortage Shortage) {
+func (p *plan) addStep(action Action, r, other *replicaEntry, shortage Shortage) {
 	p.steps = append(p.steps, Step{action, r.index, other.index, shortage})
 }
 
-func (p *plan) filter(selected func(*entry) bool) (found []*entry) {
+func (p *plan) filter(selected func(*replicaEntry) bool) (found []*replicaEntry) {
 	for _, r := range p.all {
 		if selected(r) {
 			found = append(found, r)

@@ -14,13 +14,13 @@ type variable struct {
 	at          Position
 }
 
-// environmentFile returns the variables of the file that is item of the list with the path key.
-func (p *parser) environmentFile(key string, item entry) []variable {
+// readEnvironmentFile returns the variables of the file that is item of the list with the path key.
+func (p *parser) readEnvironmentFile(key string, item entry) []variable {
 	path := p.findEnvironmentFile(key, item)
 	variables, known := p.environmentFiles[path]
 	if !known {
 		data, err := readFile(path)
-		p.file.sources[path] = decode(data)
+		p.file.sources[path] = decodeText(data)
 		switch {
 		case errors.Is(err, fs.ErrNotExist) && !p.Cluster: // such files are often not in Git
 			p.warn(item.line, "%s: %s does not exist, so the function runs without its variables", quoteForMessage(key), quoteForMessage(path))
@@ -29,7 +29,7 @@ func (p *parser) environmentFile(key string, item entry) []variable {
 		default:
 			p.countExpansion(len(data))
 			p.path, p.inEnvironmentFile = path, true
-			variables = p.variables(p.file.sources[path])
+			variables = p.parseEnvironmentFile(p.file.sources[path])
 			p.path, p.inEnvironmentFile = p.file.Path, false
 		}
 		p.environmentFiles[path] = variables
@@ -44,7 +44,7 @@ func (p *parser) environmentFile(key string, item entry) []variable {
 
 // findEnvironmentFile looks next to the stack file, and in the working directory as faas-cli does.
 func (p *parser) findEnvironmentFile(key string, item entry) string {
-	path := p.nextToStack(item.key)
+	path := p.resolveStackRelativePath(item.key)
 	here, err := os.Stat(item.key)
 	if err != nil {
 		return path
@@ -61,15 +61,15 @@ func (p *parser) findEnvironmentFile(key string, item entry) string {
 }
 
 var (
-	// dotenvStart matches a file that begins with NAME=VALUE.
-	dotenvStart = regexp.MustCompile(`^(\s*#.*\n)*\s*(export[ \t]+)?[\w.-]+[ \t]*=`)
+	// dotenvStartPattern matches a file that begins with NAME=VALUE.
+	dotenvStartPattern = regexp.MustCompile(`^(\s*#.*\n)*\s*(export[ \t]+)?[\w.-]+[ \t]*=`)
 	// In dotenvLine, # begins a comment only after a space, which may follow the = of an empty value.
 	dotenvLine = regexp.MustCompile(`^(?:export\s+)?([\w.-]+)\s*=(?:\s*(?:"([^"\\]*)"|'([^']*)'|([^"'\s].*?)))??(?:\s+#.*)?$`)
 )
 
-// variables reads the text of an environment file: YAML with the key environment, or NAME=VALUE.
-func (p *parser) variables(text string) (variables []variable) {
-	if dotenvStart.MatchString(text) {
+// parseEnvironmentFile reads the text of an environment file: YAML with the key environment, or NAME=VALUE.
+func (p *parser) parseEnvironmentFile(text string) (variables []variable) {
+	if dotenvStartPattern.MatchString(text) {
 		for i, line := range strings.Split(text, "\n") {
 			line = strings.TrimSpace(line)
 			if match := dotenvLine.FindStringSubmatch(line); match != nil {
@@ -80,17 +80,17 @@ func (p *parser) variables(text string) (variables []variable) {
 		}
 		return variables
 	}
-	root := p.document(text)
+	root := p.parseDocument(text)
 	if root == nil {
 		return nil
 	}
-	if root.Value != "" { // wrongKind would print it, and it may be a secret
+	if root.Value != "" { // reportWrongKind would print it, and it may be a secret
 		p.fail(root.Line, "expected environment: with the variables below it, or NAME=VALUE on each line")
 		return nil
 	}
-	for _, field := range p.fields(entry{value: root}, "environment") {
-		for _, pair := range p.pairs(field) {
-			variables = append(variables, variable{pair.key, p.text(pair), Position{p.path, pair.line}})
+	for _, field := range p.knownFields(entry{value: root}, "environment") {
+		for _, pair := range p.keyValuePairs(field) {
+			variables = append(variables, variable{pair.key, p.scalarText(pair), Position{p.path, pair.line}})
 		}
 	}
 	return variables

@@ -13,7 +13,7 @@ import (
 
 // Limits for what aliases and variables can make of a small file.
 const (
-	maxExpanded        = 64 << 20 // bytes of text, with entryOverheadBytes for each entry
+	maxExpandedBytes   = 64 << 20 // bytes of text, with entryOverheadBytes for each entry
 	entryOverheadBytes = 100
 	maxMerges          = 64 // levels of <<
 )
@@ -26,7 +26,7 @@ type entry struct {
 	value *yaml.Node // never an alias
 }
 
-func resolve(n *yaml.Node) *yaml.Node {
+func resolveAlias(n *yaml.Node) *yaml.Node {
 	if n.Kind == yaml.AliasNode {
 		return n.Alias
 	}
@@ -37,17 +37,17 @@ func isNull(n *yaml.Node) bool { return n.Kind == yaml.ScalarNode && n.ShortTag(
 
 // child returns an entry below e.
 func (e entry) child(key string, line int, value *yaml.Node) entry {
-	return entry{key, strings.TrimPrefix(e.path+"."+key, "."), line, resolve(value)}
+	return entry{key, strings.TrimPrefix(e.path+"."+key, "."), line, resolveAlias(value)}
 }
 
-// countExpansion counts an entry of a size, and reports whether the file is still within maxExpanded.
+// countExpansion counts an entry of a size, and reports whether the file is still within maxExpandedBytes.
 func (p *parser) countExpansion(size int) bool {
 	p.expanded += entryOverheadBytes + size
-	return p.expanded <= maxExpanded
+	return p.expanded <= maxExpandedBytes
 }
 
-// wrongKind reports a value that is not what its key needs.
-func (p *parser) wrongKind(e entry, expected string) {
+// reportWrongKind reports a value that is not what its key needs.
+func (p *parser) reportWrongKind(e entry, expected string) {
 	found := "a list"
 	switch e.value.Kind {
 	case yaml.MappingNode:
@@ -61,27 +61,27 @@ func (p *parser) wrongKind(e entry, expected string) {
 	p.fail(cmp.Or(e.line, e.value.Line), "%s: expected %s, but found %s", quoteForMessage(cmp.Or(e.path, "the file")), expected, found)
 }
 
-// mapping returns the entries of a mapping, with those that << merges into it.
-func (p *parser) mapping(e entry, expected string) []entry {
-	return p.merged(e, expected, 0)
+// mappingEntries returns the entries of a mapping, with those that << merges into it.
+func (p *parser) mappingEntries(e entry, expected string) []entry {
+	return p.mergedEntries(e, expected, 0)
 }
 
-func (p *parser) merged(e entry, expected string, depth int) (entries []entry) {
+func (p *parser) mergedEntries(e entry, expected string, depth int) (entries []entry) {
 	if depth > maxMerges {
-		p.expanded = maxExpanded + 1
+		p.expanded = maxExpandedBytes + 1
 	}
 	if !p.countExpansion(0) {
 		return nil
 	}
 	if e.value.Kind != yaml.MappingNode {
-		if e.value.Kind != yaml.ScalarNode || p.text(e) != "" {
-			p.wrongKind(e, expected)
+		if e.value.Kind != yaml.ScalarNode || p.scalarText(e) != "" {
+			p.reportWrongKind(e, expected)
 		}
 		return nil
 	}
 	var merges []*yaml.Node
 	for pair := range slices.Chunk(e.value.Content, 2) {
-		key, value := resolve(pair[0]), resolve(pair[1])
+		key, value := resolveAlias(pair[0]), resolveAlias(pair[1])
 		switch {
 		case !p.countExpansion(len(e.path) + len(key.Value)):
 			return nil
@@ -92,7 +92,7 @@ func (p *parser) merged(e entry, expected string, depth int) (entries []entry) {
 		case key.Kind != yaml.ScalarNode:
 			p.fail(key.Line, "%s: expected a name as the key; put quotes around a value that begins with { or [", quoteForMessage(e.path))
 		default:
-			child := e.child(p.expand(key.Value, e.child(key.Value, key.Line, key)), key.Line, value)
+			child := e.child(p.expandVariables(key.Value, e.child(key.Value, key.Line, key)), key.Line, value)
 			if i := strings.IndexFunc(child.key, isInvisible); i >= 0 {
 				p.fail(key.Line, "the key %s has %s", quoteForMessage(child.key), describeFirstRune(child.key[i:]))
 				continue
@@ -114,7 +114,7 @@ func (p *parser) merged(e entry, expected string, depth int) (entries []entry) {
 		has[own.key] = true
 	}
 	for _, n := range merges {
-		for _, other := range p.merged(entry{e.key, e.path, n.Line, resolve(n)}, expected, depth+1) {
+		for _, other := range p.mergedEntries(entry{e.key, e.path, n.Line, resolveAlias(n)}, expected, depth+1) {
 			if p.countExpansion(0) && !has[other.key] {
 				has[other.key] = true
 				entries = append(entries, other)
@@ -144,15 +144,15 @@ func (p *parser) withoutRepeats(entries []entry) (unique []entry) {
 	return unique
 }
 
-// text returns a single value as it is typed, with its variables replaced.
-func (p *parser) text(e entry) string {
+// scalarText returns a single value as it is typed, with its variables replaced.
+func (p *parser) scalarText(e entry) string {
 	n := e.value
 	if n.Kind != yaml.ScalarNode {
 		expected := "a single value"
 		if n.Style&yaml.FlowStyle != 0 {
 			expected += " (in quotes, if it begins with { or [)"
 		}
-		p.wrongKind(e, expected)
+		p.reportWrongKind(e, expected)
 		return ""
 	}
 	// The word is not shown, because it may be a password.
@@ -173,11 +173,11 @@ func (p *parser) text(e entry) string {
 		p.checkValue(e.line, e.path, value)
 		value = quotedDefault.ReplaceAllString(value, "$1$2$3}")
 	}
-	return p.expand(value, e)
+	return p.expandVariables(value, e)
 }
 
-// items returns the elements of a list. A single value counts as a list with one element.
-func (p *parser) items(e entry) (items []entry) {
+// listItems returns the elements of a list. A single value counts as a list with one element.
+func (p *parser) listItems(e entry) (items []entry) {
 	if e.value.Kind != yaml.SequenceNode {
 		return []entry{e}
 	}
@@ -185,15 +185,15 @@ func (p *parser) items(e entry) (items []entry) {
 		if !p.countExpansion(0) {
 			return nil
 		}
-		items = append(items, entry{e.key, e.path, n.Line, resolve(n)})
+		items = append(items, entry{e.key, e.path, n.Line, resolveAlias(n)})
 	}
 	return items
 }
 
-// list returns the values of a list that are not empty, and passes each to record.
-func (p *parser) list(e entry, record func(entry)) (values []string) {
-	for _, item := range p.items(e) {
-		if value := p.text(item); value != "" {
+// stringList returns the values of a list that are not empty, and passes each to record.
+func (p *parser) stringList(e entry, record func(entry)) (values []string) {
+	for _, item := range p.listItems(e) {
+		if value := p.scalarText(item); value != "" {
 			values = append(values, value)
 			record(item.child(value, item.line, item.value))
 		}
@@ -201,17 +201,17 @@ func (p *parser) list(e entry, record func(entry)) (values []string) {
 	return values
 }
 
-// pairs returns the entries of a mapping, or of a list as in Compose (NAME=VALUE) or Kubernetes.
-func (p *parser) pairs(e entry) (entries []entry) {
+// keyValuePairs returns the entries of a mapping, or of a list as in Compose (NAME=VALUE) or Kubernetes.
+func (p *parser) keyValuePairs(e entry) (entries []entry) {
 	const expected = "NAME: VALUE on each line, or a list of NAME=VALUE"
 	if e.value.Kind != yaml.SequenceNode {
-		return p.mapping(e, expected)
+		return p.mappingEntries(e, expected)
 	}
-	for _, item := range p.items(e) {
+	for _, item := range p.listItems(e) {
 		if item.value.Kind == yaml.ScalarNode && !isNull(item.value) {
 			name, value, found := strings.Cut(item.value.Value, "=")
 			if !found && (e.key != "environment" || !variableName.MatchString(name)) {
-				p.wrongKind(item, "NAME=VALUE")
+				p.reportWrongKind(item, "NAME=VALUE")
 				continue
 			} else if !found {
 				value = "${" + name + "}"
@@ -220,11 +220,11 @@ func (p *parser) pairs(e entry) (entries []entry) {
 			entries = append(entries, e.child(strings.TrimSpace(name), item.line, &yaml.Node{Kind: yaml.ScalarNode, Tag: "!!str", Value: value}))
 			continue
 		}
-		fields := p.mapping(item, expected)
+		fields := p.mappingEntries(item, expected)
 		name := slices.IndexFunc(fields, func(f entry) bool { return f.key == "name" })
 		switch {
 		case name >= 0 && len(fields) == 2 && fields[1-name].key == "value":
-			entries = append(entries, e.child(p.text(fields[name]), item.line, fields[1-name].value))
+			entries = append(entries, e.child(p.scalarText(fields[name]), item.line, fields[1-name].value))
 		case len(fields) == 1 && strings.Contains(fields[0].key, "="):
 			p.fail(item.line, `%s: put quotes around an element that contains ": "`, quoteForMessage(e.path))
 		default:
@@ -234,8 +234,8 @@ func (p *parser) pairs(e entry) (entries []entry) {
 	return p.withoutRepeats(entries)
 }
 
-// unknownKey returns the message for a key that is not one of known.
-func unknownKey(e entry, known []string) string {
+// unknownKeyMessage returns the message for a key that is not one of known.
+func unknownKeyMessage(e entry, known []string) string {
 	message := quoteForMessage(e.path) + ": unknown key; "
 	if meant := spelling.Suggest(e.key, known); meant != "" {
 		return message + "did you mean " + meant + "?"
@@ -249,11 +249,11 @@ func unknownKey(e entry, known []string) string {
 	return message + "expected one of " + strings.Join(known, ", ")
 }
 
-// fields returns the entries of a mapping that have one of the known keys, and warns of the others.
-func (p *parser) fields(e entry, known ...string) []entry {
-	return slices.DeleteFunc(p.mapping(e, "the keys "+strings.Join(known, ", ")), func(field entry) bool {
+// knownFields returns the entries of a mapping that have one of the known keys, and warns of the others.
+func (p *parser) knownFields(e entry, known ...string) []entry {
+	return slices.DeleteFunc(p.mappingEntries(e, "the keys "+strings.Join(known, ", ")), func(field entry) bool {
 		if !slices.Contains(known, field.key) && !strings.HasPrefix(field.key, "x-") {
-			p.warn(field.line, "%s", unknownKey(field, known))
+			p.warn(field.line, "%s", unknownKeyMessage(field, known))
 		}
 		return !slices.Contains(known, field.key)
 	})

@@ -28,12 +28,12 @@ type Options struct {
 
 var (
 	topKeys = []string{"functions", "provider", "version", "configuration"}
-	// localKeys only have an effect on this machine, and clusterKeys only on a cluster.
-	localKeys    = []string{"url", "directory"}
-	clusterKeys  = []string{"limits", "requests", "constraints", "readonly_root_filesystem"}
-	functionKeys = slices.Concat(
-		[]string{"fprocess", "environment", "environment_file", "labels", "annotations", "namespace"}, localKeys,
-		[]string{"lang", "handler", "image", "build_args", "secrets"}, clusterKeys,
+	// localOnlyKeys only have an effect on this machine, and clusterOnlyKeys only on a cluster.
+	localOnlyKeys   = []string{"url", "directory"}
+	clusterOnlyKeys = []string{"limits", "requests", "constraints", "readonly_root_filesystem"}
+	functionKeys    = slices.Concat(
+		[]string{"fprocess", "environment", "environment_file", "labels", "annotations", "namespace"}, localOnlyKeys,
+		[]string{"lang", "handler", "image", "build_args", "secrets"}, clusterOnlyKeys,
 		[]string{"registry_auth", "skip_build", "build_options", "build_secrets", "build_platforms", "platforms", "copy", "publish"},
 	)
 )
@@ -61,20 +61,20 @@ type parser struct {
 // Parse reads the content of the stack file with a path. The error lists all mistakes, one on each
 // line. If there are any, the File has what could be read, or is nil.
 func Parse(data []byte, path string, o Options) (*File, error) {
-	if len(data) > MaxSize {
+	if len(data) > MaxFileSize {
 		return nil, fmt.Errorf("%s: %w", path, errTooLarge)
 	}
-	text := decode(data)
+	text := decodeText(data)
 	p := &parser{Options: o, path: path, environmentFiles: map[string][]variable{}, templateSources: map[string]string{}}
 	p.file = &File{Path: path, sources: map[string]string{path: text}}
-	if root := p.document(text); root != nil {
+	if root := p.parseDocument(text); root != nil {
 		p.parseRoot(root)
 		if len(p.errs) > 0 {
-			p.explainCharacters(text, false)
+			p.reportSuspiciousCharacter(text, false)
 		}
 	}
-	if p.expanded > maxExpanded {
-		return nil, fmt.Errorf("%s: an alias contains itself, or aliases and variables expand to more than %d MiB", path, maxExpanded>>20)
+	if p.expanded > maxExpandedBytes {
+		return nil, fmt.Errorf("%s: an alias contains itself, or aliases and variables expand to more than %d MiB", path, maxExpandedBytes>>20)
 	}
 	if len(p.errs) > 0 {
 		return p.file, errors.New(strings.Join(p.errs, "\n"))
@@ -82,8 +82,8 @@ func Parse(data []byte, path string, o Options) (*File, error) {
 	return p.file, nil
 }
 
-// add adds a message to a list, unless it is already there: aliases repeat their mistakes.
-func (p *parser) add(list *[]string, line int, format string, args ...any) {
+// addMessage adds a message to a list, unless it is already there: aliases repeat their mistakes.
+func (p *parser) addMessage(list *[]string, line int, format string, args ...any) {
 	if len(*list) == maxMessages {
 		*list = append(*list, p.file.Path+": further messages are left out")
 	} else if len(*list) < maxMessages {
@@ -94,7 +94,7 @@ func (p *parser) add(list *[]string, line int, format string, args ...any) {
 }
 
 func (p *parser) warn(line int, format string, args ...any) {
-	p.add(&p.file.Warnings, line, format, args...)
+	p.addMessage(&p.file.Warnings, line, format, args...)
 }
 
 func (p *parser) fail(line int, format string, args ...any) {
@@ -102,48 +102,48 @@ func (p *parser) fail(line int, format string, args ...any) {
 		p.warn(line, format, args...)
 		return
 	}
-	p.add(&p.errs, line, format, args...)
+	p.addMessage(&p.errs, line, format, args...)
 }
 
-// unknown reports an unknown key of the file or of a function. Extensions (x-…) are allowed.
-func (p *parser) unknown(e entry, known []string) {
+// reportUnknownKey reports an unknown key of the file or of a function. Extensions (x-…) are allowed.
+func (p *parser) reportUnknownKey(e entry, known []string) {
 	switch {
 	case strings.HasPrefix(e.key, "x-"):
 	case p.Cluster:
-		p.warn(e.line, "%s", unknownKey(e, known))
+		p.warn(e.line, "%s", unknownKeyMessage(e, known))
 	default:
-		p.fail(e.line, "%s", unknownKey(e, known))
+		p.fail(e.line, "%s", unknownKeyMessage(e, known))
 	}
 }
 
 func (p *parser) parseRoot(root *yaml.Node) {
 	hasFunctions := false
-	for _, e := range p.mapping(entry{value: root}, "functions: with the functions below it") {
+	for _, e := range p.mappingEntries(entry{value: root}, "functions: with the functions below it") {
 		p.unused = e.key != "functions" && slices.Contains(topKeys, e.key)
 		switch e.key {
 		case "functions":
 			hasFunctions, p.file.unfinished = true, isNull(e.value)
 			e.path = ""
 			if e.value.Kind != yaml.MappingNode && !isNull(e.value) {
-				p.wrongKind(entry{e.key, e.key, e.line, e.value}, "NAME: for each function, with its keys below it")
+				p.reportWrongKind(entry{e.key, e.key, e.line, e.value}, "NAME: for each function, with its keys below it")
 				continue
 			}
-			for _, f := range p.mapping(e, "functions") {
+			for _, f := range p.mappingEntries(e, "functions") {
 				if p.Select == nil || p.Select(f.key) {
-					p.function(f)
+					p.parseFunction(f)
 				}
 			}
 		case "version":
-			if version := p.text(e); !slices.Contains([]string{"", "1", "1.0"}, version) {
+			if version := p.scalarText(e); !slices.Contains([]string{"", "1", "1.0"}, version) {
 				p.warn(e.line, "version %s is unknown: the file is read as version 1.0", quoteForMessage(version))
 			}
 		case "provider":
-			p.provider(e)
+			p.parseProvider(e)
 		case "configuration":
-			p.configuration(e)
+			p.parseConfiguration(e)
 		default:
 			if e.value.Anchor == "" { // otherwise it is there for its aliases
-				p.unknown(e, topKeys)
+				p.reportUnknownKey(e, topKeys)
 			}
 		}
 	}
@@ -156,88 +156,88 @@ func (p *parser) parseRoot(root *yaml.Node) {
 	}
 }
 
-func (p *parser) provider(e entry) {
-	for _, field := range p.fields(e, "name", "gateway", "network") {
-		if name := p.text(field); field.key == "name" && !slices.Contains([]string{"", "openfaas", "faas", "weir"}, name) {
+func (p *parser) parseProvider(e entry) {
+	for _, field := range p.knownFields(e, "name", "gateway", "network") {
+		if name := p.scalarText(field); field.key == "name" && !slices.Contains([]string{"", "openfaas", "faas", "weir"}, name) {
 			p.warn(field.line, "provider.name is %s: the file is read as one for openfaas", quoteForMessage(name))
 		}
 	}
 }
 
-func (p *parser) configuration(e entry) {
-	for _, field := range p.fields(e, "templates", "copy") {
+func (p *parser) parseConfiguration(e entry) {
+	for _, field := range p.knownFields(e, "templates", "copy") {
 		if field.key == "copy" {
-			p.file.Copy = p.list(field, func(entry) {})
+			p.file.Copy = p.stringList(field, func(entry) {})
 			continue
 		}
-		for _, template := range p.items(field) {
+		for _, template := range p.listItems(field) {
 			values := map[string]string{}
-			for _, field := range p.fields(template, "name", "source") {
-				values[field.key] = p.text(field)
+			for _, field := range p.knownFields(template, "name", "source") {
+				values[field.key] = p.scalarText(field)
 			}
-			p.templateSources[values["name"]] = cmp.Or(values["source"], TemplateStore)
+			p.templateSources[values["name"]] = cmp.Or(values["source"], DefaultTemplateSource)
 		}
 	}
 }
 
-func (p *parser) function(e entry) {
+func (p *parser) parseFunction(e entry) {
 	f := &Function{Name: e.key, Position: Position{p.path, e.line}, Keys: map[string]Position{}}
 	record := func(child entry) { f.Keys[strings.TrimPrefix(child.path, e.path+".")] = Position{p.path, child.line} }
 	texts := func(pairs []entry) map[string]string {
 		values := make(map[string]string, len(pairs))
 		for _, pair := range pairs {
 			record(pair)
-			values[pair.key] = p.text(pair)
+			values[pair.key] = p.scalarText(pair)
 		}
 		return values
 	}
 	var command *entry
 	var environment []entry
 	var fromFiles []variable
-	for _, field := range p.mapping(e, "the keys of a function, such as fprocess: COMMAND") {
+	for _, field := range p.mappingEntries(e, "the keys of a function, such as fprocess: COMMAND") {
 		record(field)
-		p.unused = p.isUnused(field)
+		p.unused = p.isIgnoredKey(field)
 		switch field.key {
 		case "fprocess":
 			command = &field
 		case "environment":
-			environment = p.pairs(field)
+			environment = p.keyValuePairs(field)
 		case "environment_file":
-			p.list(field, func(item entry) { fromFiles = append(fromFiles, p.environmentFile(field.path, item)...) })
+			p.stringList(field, func(item entry) { fromFiles = append(fromFiles, p.readEnvironmentFile(field.path, item)...) })
 		case "labels":
-			f.Labels = texts(p.pairs(field))
+			f.Labels = texts(p.keyValuePairs(field))
 		case "annotations":
-			f.Annotations = texts(p.pairs(field))
+			f.Annotations = texts(p.keyValuePairs(field))
 		case "build_args":
-			f.BuildArgs = texts(p.pairs(field))
+			f.BuildArgs = texts(p.keyValuePairs(field))
 		case "namespace":
-			f.Namespace = p.text(field)
+			f.Namespace = p.scalarText(field)
 		case "url":
-			f.URL = p.text(field)
+			f.URL = p.scalarText(field)
 		case "directory":
-			f.Directory = p.text(field)
+			f.Directory = p.scalarText(field)
 		case "lang":
-			f.Lang = p.text(field)
+			f.Lang = p.scalarText(field)
 			if strings.EqualFold(f.Lang, "dockerfile") { // as in faas-cli
 				f.Lang = "dockerfile"
 			}
 		case "handler":
-			f.Handler = p.text(field)
+			f.Handler = p.scalarText(field)
 		case "image":
-			f.Image = p.text(field)
+			f.Image = p.scalarText(field)
 		case "secrets":
-			f.Secrets = p.list(field, record)
+			f.Secrets = p.stringList(field, record)
 		case "constraints":
-			f.Constraints = p.list(field, record)
+			f.Constraints = p.stringList(field, record)
 		case "limits":
-			f.Limits = p.resources(field, record)
+			f.Limits = p.parseResources(field, record)
 		case "requests":
-			f.Requests = p.resources(field, record)
+			f.Requests = p.parseResources(field, record)
 		case "readonly_root_filesystem":
-			f.ReadOnlyRootFilesystem = p.boolean(field)
+			f.ReadOnlyRootFilesystem = p.parseBool(field)
 		default:
 			if !slices.Contains(functionKeys, field.key) {
-				p.unknown(field, functionKeys)
+				p.reportUnknownKey(field, functionKeys)
 			}
 		}
 	}
@@ -258,8 +258,8 @@ func (p *parser) function(e entry) {
 		f.Environment[v.name], f.Keys["environment."+v.name] = v.value, v.at
 	}
 	if command != nil {
-		f.Fprocess = p.text(*command)
-		if p.Cluster && strings.Contains(f.Fprocess, "$PORT") && !scriptStart.MatchString(f.Fprocess) {
+		f.Fprocess = p.scalarText(*command)
+		if p.Cluster && strings.Contains(f.Fprocess, "$PORT") && !inlineScriptPattern.MatchString(f.Fprocess) {
 			p.warn(command.line, "%s: weir replaces $PORT only on this machine: for a cluster, write ${PORT:-5000} and set upstream_url to that port", quoteForMessage(command.path))
 		}
 	}
@@ -268,15 +268,15 @@ func (p *parser) function(e entry) {
 	p.file.Functions = append(p.file.Functions, f)
 }
 
-// isUnused reports whether a key of a function has no effect here. It adds a note if the user may
+// isIgnoredKey reports whether a key of a function has no effect here. It adds a note if the user may
 // expect one.
-func (p *parser) isUnused(e entry) bool {
+func (p *parser) isIgnoredKey(e entry) bool {
 	switch {
-	case p.Cluster && slices.Contains(localKeys, e.key):
-		p.add(&p.file.Notes, e.line, "%s has no effect on a cluster", quoteForMessage(e.path))
+	case p.Cluster && slices.Contains(localOnlyKeys, e.key):
+		p.addMessage(&p.file.Notes, e.line, "%s has no effect on a cluster", quoteForMessage(e.path))
 	case !p.Cluster && (e.key == "requests" || e.key == "secrets"): // a function can run without them, so a mistake is only a warning
-	case !p.Cluster && slices.Contains(clusterKeys, e.key):
-		p.add(&p.file.Notes, e.line, "%s has no effect on local functions", quoteForMessage(e.path))
+	case !p.Cluster && slices.Contains(clusterOnlyKeys, e.key):
+		p.addMessage(&p.file.Notes, e.line, "%s has no effect on local functions", quoteForMessage(e.path))
 	case p.Cluster:
 		return e.key == "handler" || e.key == "build_args"
 	default:
@@ -285,12 +285,12 @@ func (p *parser) isUnused(e entry) bool {
 	return true
 }
 
-// resources reads limits or requests.
-func (p *parser) resources(e entry, record func(entry)) *Resources {
+// parseResources reads limits or requests.
+func (p *parser) parseResources(e entry, record func(entry)) *Resources {
 	r := &Resources{}
-	for _, field := range p.fields(e, "memory", "cpu") {
+	for _, field := range p.knownFields(e, "memory", "cpu") {
 		record(field)
-		amount := p.text(field)
+		amount := p.scalarText(field)
 		var mistake *quantity.ValidationError
 		if field.key == "memory" {
 			r.Memory, mistake = amount, quantity.CheckMemory(amount, e.key == "limits")
@@ -306,8 +306,8 @@ func (p *parser) resources(e entry, record func(entry)) *Resources {
 	return r
 }
 
-func (p *parser) boolean(e entry) bool {
-	text := p.text(e)
+func (p *parser) parseBool(e entry) bool {
+	text := p.scalarText(e)
 	value, ok := spelling.ParseBool(text)
 	if !ok && text != "" {
 		p.fail(e.line, "%s: expected true or false, but found %s", quoteForMessage(e.path), quoteForMessage(text))
@@ -318,7 +318,7 @@ func (p *parser) boolean(e entry) bool {
 // setDirectory makes the working directory absolute.
 func (p *parser) setDirectory(f *Function) {
 	given := f.Directory
-	dir, err := filepath.Abs(p.nextToStack(cmp.Or(given, ".")))
+	dir, err := filepath.Abs(p.resolveStackRelativePath(cmp.Or(given, ".")))
 	if err != nil {
 		p.fail(f.PositionOf("directory").Line, "%s.directory: %v", quoteForMessage(f.Name), err)
 	} else if info, err := os.Stat(dir); given != "" && !p.Cluster && (err != nil || !info.IsDir()) {
@@ -327,8 +327,8 @@ func (p *parser) setDirectory(f *Function) {
 	f.Directory = dir
 }
 
-// nextToStack resolves a path that is relative to the directory of the stack file.
-func (p *parser) nextToStack(path string) string {
+// resolveStackRelativePath resolves a path that is relative to the directory of the stack file.
+func (p *parser) resolveStackRelativePath(path string) string {
 	if filepath.IsAbs(path) || strings.Contains(p.file.Path, "://") {
 		return path
 	}

@@ -14,14 +14,14 @@ import (
 	"time"
 )
 
-// MaxSize is the maximum size of a stack file or an environment file, in bytes.
-const MaxSize = 1 << 20
+// MaxFileSize is the maximum size of a stack file or an environment file, in bytes.
+const MaxFileSize = 1 << 20
 
-// A pipe must have a writer within writerTimeout, and must end within pipeTimeout.
+// A pipe must have a writer within pipeWriterTimeout, and must end within pipeTimeout.
 const (
-	writerTimeout = 2 * time.Second
-	pipeTimeout   = 30 * time.Second
-	pipeInterval  = 20 * time.Millisecond
+	pipeWriterTimeout = 2 * time.Second
+	pipeTimeout       = 30 * time.Second
+	pipePollInterval  = 20 * time.Millisecond
 )
 
 var errTooLarge = errors.New("larger than 1 MiB, the limit for stack files and environment files")
@@ -50,27 +50,27 @@ func readFile(path string) ([]byte, error) {
 	_ = f.SetReadDeadline(start.Add(pipeTimeout)) // only pipes support it
 	var data []byte
 	for {
-		more, err := io.ReadAll(io.LimitReader(f, int64(MaxSize+1-len(data))))
+		more, err := io.ReadAll(io.LimitReader(f, int64(MaxFileSize+1-len(data))))
 		data = append(data, more...)
 		switch waited := time.Since(start); {
-		case len(data) > MaxSize:
+		case len(data) > MaxFileSize:
 			return nil, fmt.Errorf("%s: %w", path, errTooLarge)
 		case err == nil && (len(data) > 0 || info == nil || info.Mode().IsRegular()):
 			return data, nil
-		case err == nil && waited > writerTimeout:
+		case err == nil && waited > pipeWriterTimeout:
 			return nil, fmt.Errorf("%s is a pipe to which nothing is written: expected a file", path)
 		case err != nil && waited >= pipeTimeout:
 			return nil, fmt.Errorf("%s is a pipe that has not ended after %s: write its content to a file first", path, pipeTimeout)
 		case err != nil && !errors.Is(err, syscall.EAGAIN): // macOS does not wait for named pipes
 			return nil, err
 		}
-		time.Sleep(pipeInterval)
+		time.Sleep(pipePollInterval)
 	}
 }
 
-// readRegular returns the content of a regular file, or nil. It never waits.
-func readRegular(path string) []byte {
-	if info, err := os.Stat(path); err != nil || !info.Mode().IsRegular() || info.Size() > MaxSize {
+// readRegularFile returns the content of a regular file, or nil. It never waits.
+func readRegularFile(path string) []byte {
+	if info, err := os.Stat(path); err != nil || !info.Mode().IsRegular() || info.Size() > MaxFileSize {
 		return nil
 	}
 	data, _ := readFile(path)
@@ -99,7 +99,7 @@ func Find(dir string) (string, error) {
 			continue
 		}
 		path := filepath.Join(dir, entry.Name())
-		data := readRegular(path)
+		data := readRegularFile(path)
 		hasFunctions := false
 		_, _ = Parse(data, path, Options{Select: func(string) bool { hasFunctions = true; return false }})
 		if hasFunctions {

@@ -11,7 +11,7 @@ import (
 	"strings"
 )
 
-var errWriting = errors.New("seems to be incomplete: a program is still writing it")
+var errStillBeingWritten = errors.New("seems to be incomplete: a program is still writing it")
 
 // Reader reads the same stack file again and again. It refuses a version that looks like a part of
 // a file, because a program is still writing it or has failed to. It is not safe for concurrent use.
@@ -27,7 +27,7 @@ type Reader struct {
 
 // Read is like the function Read.
 func (r *Reader) Read() (*File, error) {
-	r.read, r.writing = map[string]string{r.Path: decode(readRegular(r.Path))}, false
+	r.read, r.writing = map[string]string{r.Path: decodeText(readRegularFile(r.Path))}, false
 	file, err := Read(r.Path, r.Options)
 	if file != nil {
 		r.read = file.sources
@@ -37,7 +37,7 @@ func (r *Reader) Read() (*File, error) {
 	}
 	if r.last != nil {
 		if err := file.checkComplete(r.last); err != nil {
-			r.writing = errors.Is(err, errWriting)
+			r.writing = errors.Is(err, errStillBeingWritten)
 			return nil, err
 		}
 	}
@@ -45,19 +45,19 @@ func (r *Reader) Read() (*File, error) {
 	return file, nil
 }
 
-// LastSum returns a checksum of what Read has read last: the stack file and its environment files.
-func (r *Reader) LastSum() string { return checksum(r.read, r.writing) }
+// LastReadChecksum returns a checksum of what Read has read last: the stack file and its environment files.
+func (r *Reader) LastReadChecksum() string { return checksum(r.read, r.writing) }
 
-// Sum returns the checksum of the same files as they are now. shortened is true if one of them has
+// CurrentChecksum returns the checksum of the same files as they are now. shortened is true if one of them has
 // only the first lines of its last version: either the user has deleted the others, or they are
 // still to come.
-func (r *Reader) Sum() (sum string, shortened bool) {
+func (r *Reader) CurrentChecksum() (sum string, shortened bool) {
 	now, writing := maps.Clone(r.read), false
 	for path := range now {
 		if info, err := os.Stat(path); err == nil && info.Mode()&fs.ModeNamedPipe != 0 {
 			continue // it would take the content away from Read
 		}
-		now[path] = decode(readRegular(path))
+		now[path] = decodeText(readRegularFile(path))
 		writing = writing || r.writing && isBeingWritten(path)
 		if r.last != nil && strings.TrimSpace(now[path]) != "" {
 			rest, isStart := strings.CutPrefix(r.last.sources[path], now[path])
@@ -90,7 +90,7 @@ func (f *File) checkComplete(last *File) error {
 		case strings.TrimSpace(text) == "":
 			return fmt.Errorf("%s is empty or missing. To remove its variables, remove it from environment_file", path)
 		case lost && isBeingWritten(path):
-			return fmt.Errorf("%s %w", path, errWriting)
+			return fmt.Errorf("%s %w", path, errStillBeingWritten)
 		case lost && strings.HasPrefix(old, text) && strings.HasSuffix(strings.TrimSpace(text), ":"):
 			return at.Errorf("the file seems to be cut off after this key. If it is complete, remove the key")
 		case strings.TrimSpace(lastLine) == "" || strings.ContainsAny(text[len(text)-1:], `}]"'`) || strings.Contains("\n"+old+"\n", "\n"+lastLine+"\n"):

@@ -35,7 +35,7 @@ func TestCutFile(t *testing.T) {
 	for n := range len(whole) - 1 {
 		r := newReader(t, whole)
 		write(t, r.Path, whole[:n])
-		_, shortened := r.Sum()
+		_, shortened := r.CurrentChecksum()
 		_, err := r.Read()
 		text := strings.TrimRight(whole[:n], " \n")
 		if complete := strings.HasPrefix(whole, text+"\n") && !strings.HasSuffix(text, ":"); (err == nil) != complete || complete && !shortened {
@@ -82,16 +82,16 @@ func TestFileThatIsBeingWritten(t *testing.T) {
 	if _, err := f.WriteString("functions:\n  first: {fprocess: cat}\n"); err != nil {
 		t.Fatal(err)
 	}
-	if _, err := r.Read(); !errors.Is(err, errWriting) {
+	if _, err := r.Read(); !errors.Is(err, errStillBeingWritten) {
 		t.Errorf("while the file is open: got %v", err)
 	}
-	if sum, _ := r.Sum(); sum != r.LastSum() {
+	if sum, _ := r.CurrentChecksum(); sum != r.LastReadChecksum() {
 		t.Error("the checksum changes while the file is open")
 	}
 	if err := f.Close(); err != nil {
 		t.Fatal(err)
 	}
-	if sum, _ := r.Sum(); sum == r.LastSum() {
+	if sum, _ := r.CurrentChecksum(); sum == r.LastReadChecksum() {
 		t.Error("the checksum stays when the file is closed")
 	}
 	if _, err := r.Read(); err != nil {
@@ -106,10 +106,10 @@ func TestChangesOfEnvironmentFile(t *testing.T) {
 		ok   bool
 	}{{"environment:\n  a: one\n", true}, {"", false}, {"environment:\n", false}, {"environment:\n  a: on", false}, {"environment: {}\n", true}} {
 		write(t, filepath.Join(filepath.Dir(r.Path), "env.yml"), c.text)
-		sum, _ := r.Sum()
-		before := r.LastSum()
-		if _, err := r.Read(); (err == nil) != c.ok || sum == before || sum != r.LastSum() {
-			t.Errorf("%q: got %v, changed %t, read %t", c.text, err, sum != before, sum == r.LastSum())
+		sum, _ := r.CurrentChecksum()
+		before := r.LastReadChecksum()
+		if _, err := r.Read(); (err == nil) != c.ok || sum == before || sum != r.LastReadChecksum() {
+			t.Errorf("%q: got %v, changed %t, read %t", c.text, err, sum != before, sum == r.LastReadChecksum())
 		}
 	}
 }

@@ -23,17 +23,17 @@ func (p *parser) setSecretFiles(f *Function) {
 	}
 	key := quoteForMessage(f.Name) + ".secrets"
 	if f.URL != "" {
-		p.add(&p.file.Notes, f.PositionOf("secrets").Line, "%s is not used, for the function runs elsewhere", key)
+		p.addMessage(&p.file.Notes, f.PositionOf("secrets").Line, "%s is not used, for the function runs elsewhere", key)
 		return
 	}
-	p.add(&p.file.Notes, f.PositionOf("secrets").Line, "%s: on this machine, the handler must read them from $%s, not from /var/openfaas/secrets", key, SecretsVariable)
+	p.addMessage(&p.file.Notes, f.PositionOf("secrets").Line, "%s: on this machine, the handler must read them from $%s, not from /var/openfaas/secrets", key, SecretsVariable)
 	for _, name := range slices.Compact(slices.Sorted(slices.Values(f.Secrets))) {
 		line := f.PositionOf("secrets", name).Line
 		if name != filepath.Base(name) || !filepath.IsLocal(name) || name == "." {
 			p.warn(line, "%s: %s is not the name of a file, so the function does not get it: use the name of a file in %s", key, quoteForMessage(name), SecretsDir)
 			continue
 		}
-		path := p.nextToStack(filepath.Join(SecretsDir, name))
+		path := p.resolveStackRelativePath(filepath.Join(SecretsDir, name))
 		err := checkSecret(path)
 		if err != nil {
 			p.warn(line, "%s: %s: %v, so the function runs without this secret: write its value to that file", key, quoteForMessage(path), err)

@@ -54,7 +54,7 @@ type Function struct {
 	Lang      string
 	Handler   string
 	BuildArgs map[string]string
-	// TemplateSource is set if configuration.templates lists Lang: a repository, or TemplateStore.
+	// TemplateSource is set if configuration.templates lists Lang: a repository, or DefaultTemplateSource.
 	TemplateSource string
 	// BuildPort is true if the build has chosen the fixed port of the server. The next build has another one.
 	BuildPort bool
@@ -71,8 +71,8 @@ type Function struct {
 	Keys map[string]Position
 }
 
-// TemplateStore is the source of a template that is listed without one: the store of OpenFaaS.
-const TemplateStore = "store"
+// DefaultTemplateSource is the source of a template that is listed without one: the store of OpenFaaS.
+const DefaultTemplateSource = "store"
 
 // Resources are the limits or requests of a container.
 type Resources struct {

@@ -300,7 +300,7 @@ func FuzzParse(f *testing.F) {
 	f.Add("functions:\n  \"\\e\":\n    labels: ${SET//a/b}\n    secrets: [\"${\\e}\"]\n", false)
 	f.Fuzz(func(t *testing.T, text string, cluster bool) {
 		p := &parser{file: &File{}, inEnvironmentFile: true}
-		p.variables(decode([]byte(text)))
+		p.parseEnvironmentFile(decodeText([]byte(text)))
 		if strings.Contains(text, "environment_file") {
 			return // it would read any file
 		}

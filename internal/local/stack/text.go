@@ -19,9 +19,9 @@ import (
 
 var lineEnds = strings.NewReplacer("\r\n", "\n", "\r", "\n")
 
-// decode returns the text of a file in UTF-8 or UTF-16, without a byte order mark and with \n as
+// decodeText returns the text of a file in UTF-8 or UTF-16, without a byte order mark and with \n as
 // the end of lines.
-func decode(data []byte) string {
+func decodeText(data []byte) string {
 	var order binary.ByteOrder
 	switch {
 	case len(data) < 2:
@@ -41,8 +41,8 @@ func decode(data []byte) string {
 	return lineEnds.Replace(strings.TrimLeft(text, "\ufeff"))
 }
 
-// document returns the top node of the current file. It is nil after an error.
-func (p *parser) document(text string) *yaml.Node {
+// parseDocument returns the top node of the current file. It is nil after an error.
+func (p *parser) parseDocument(text string) *yaml.Node {
 	parsed := text
 	root, more, err := firstDocument(parsed)
 	if err != nil && strings.Contains(text, "${") {
@@ -56,7 +56,7 @@ func (p *parser) document(text string) *yaml.Node {
 	if err != nil {
 		line, message := spelling.LocateYAMLError(parsed, func(text string) error { _, _, err := firstDocument(text); return err })
 		// A character far before the error may be harmless, in a block of text.
-		if cause := p.explainCharacters(text, true); cause > 0 && cause >= line-1 {
+		if cause := p.reportSuspiciousCharacter(text, true); cause > 0 && cause >= line-1 {
 			return nil
 		}
 		content := strings.Split(parsed, "\n")[line-1]
@@ -72,8 +72,8 @@ func (p *parser) document(text string) *yaml.Node {
 var (
 	// reservedIndicatorPattern matches a line whose value begins with a character that YAML reserves.
 	reservedIndicatorPattern = regexp.MustCompile("^\\s*(?:-|[^\\s:]+:)\\s+([*&!@%`|>])")
-	// partlyQuoted matches a line whose value goes on after its closing quote.
-	partlyQuoted = regexp.MustCompile(`^\s*(?:-|[^\s:]+:)\s+(?:"[^"\\]*"|'[^']*')\s*[^\s#,\]}']`)
+	// partlyQuotedPattern matches a line whose value goes on after its closing quote.
+	partlyQuotedPattern = regexp.MustCompile(`^\s*(?:-|[^\s:]+:)\s+(?:"[^"\\]*"|'[^']*')\s*[^\s#,\]}']`)
 )
 
 // yamlAdvice says what to do about an error of the library in a line, or returns "".
@@ -82,7 +82,7 @@ func yamlAdvice(message, line string) string {
 	switch {
 	case strings.Contains(message, "escape") || strings.Contains(message, "hexdecimal"):
 		return `use single quotes around a value that contains \`
-	case partlyQuoted.MatchString(line):
+	case partlyQuotedPattern.MatchString(line):
 		return "put the whole value in quotes, of another kind than those in it"
 	case strings.HasPrefix(message, "mapping values are not allowed"), strings.HasPrefix(message, "did not find expected key"):
 		return `check the indentation of this line and the one before, and put quotes around values that contain ": "`
@@ -140,16 +140,16 @@ func describeFirstRune(text string) string {
 	return ""
 }
 
-// lineStart matches a line up to the first character of its value.
-var lineStart = regexp.MustCompile(`^[ \t]*(- +)?([\w./-]+:? *)?.?`)
+// valueStartPattern matches a line up to the first character of its value.
+var valueStartPattern = regexp.MustCompile(`^[ \t]*(- +)?([\w./-]+:? *)?.?`)
 
-// explainCharacters reports the first line with a character that is the likely cause of errors. It
+// reportSuspiciousCharacter reports the first line with a character that is the likely cause of errors. It
 // returns its number, or 0. Some characters are only a cause if the text is invalid YAML.
-func (p *parser) explainCharacters(text string, invalid bool) (number int) {
+func (p *parser) reportSuspiciousCharacter(text string, invalid bool) (number int) {
 	for i, line := range strings.Split(text, "\n") {
 		content := strings.TrimLeft(line, " \t")
 		isControl := func(r rune) bool { return unicode.IsControl(r) && r != '\t' && r != '\u0085' }
-		switch problem := describeFirstRune(lineStart.FindString(line)); {
+		switch problem := describeFirstRune(valueStartPattern.FindString(line)); {
 		case !utf8.ValidString(line):
 			p.fail(i+1, "the text is not in UTF-8: save the file as UTF-8")
 		case strings.ContainsFunc(line, isControl):

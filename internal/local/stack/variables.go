@@ -9,34 +9,34 @@ import (
 	"go.yaml.in/yaml/v3"
 )
 
-// maxNested limits the variables inside of one variable, such as ${A:-${B}}.
-const maxNested = 8
+// maxNestedVariables limits the variables inside of one variable, such as ${A:-${B}}.
+const maxNestedVariables = 8
 
 var (
 	variableName = regexp.MustCompile(`^\w+$`)
 	// variableParts matches the name of a variable and the operator after it.
 	variableParts = regexp.MustCompile(`^\$\{#?(\w*)(:[-=?+]|=)?`)
-	// replaceAll matches the operator that can multiply the size of a value.
-	replaceAll = regexp.MustCompile(`\$\{[^{}/:]+//`)
+	// replaceAllOperatorPattern matches the operator that can multiply the size of a value.
+	replaceAllOperatorPattern = regexp.MustCompile(`\$\{[^{}/:]+//`)
 	// quotedDefault matches a value such as ${A:-"b"}. In faas-cli these quotes are those of YAML.
 	quotedDefault = regexp.MustCompile(`^(\$\{\w+:[-=])(?:"([^"]*)"|'([^']*)')\}$`)
-	// scriptStart matches a command up to a script that it contains, such as sh -c. The option must be
+	// inlineScriptPattern matches a command up to a script that it contains, such as sh -c. The option must be
 	// the interpreter's own: that of python3 app.py -c FILE is not.
-	scriptStart = regexp.MustCompile(strings.Join([]string{
-		interpreter(`[a-z]{0,2}sh`, `[-+][a-z]*[oO]`, `-[a-z]*c[a-z]*`),
-		interpreter(`python[\d.]*`, `-[WX]`, `-[a-zA-Z]*c`),
-		interpreter(`node`, `-[rC]`, `-e|-p|-pe|--eval|--print`),
-		interpreter(`perl|ruby`, `-[CEIr]`, `-\w*[eE]`),
-		interpreter(`php`, `-[cd]`, `-r`),
+	inlineScriptPattern = regexp.MustCompile(strings.Join([]string{
+		interpreterPattern(`[a-z]{0,2}sh`, `[-+][a-z]*[oO]`, `-[a-z]*c[a-z]*`),
+		interpreterPattern(`python[\d.]*`, `-[WX]`, `-[a-zA-Z]*c`),
+		interpreterPattern(`node`, `-[rC]`, `-e|-p|-pe|--eval|--print`),
+		interpreterPattern(`perl|ruby`, `-[CEIr]`, `-\w*[eE]`),
+		interpreterPattern(`php`, `-[cd]`, `-r`),
 	}, "|"))
-	// assignment matches where a script sets variables.
-	assignment = regexp.MustCompile(`\b(\w+)=|\b(?:for|read|const|let|var|my)\b([\w \t$(-]*)`)
-	word       = regexp.MustCompile(`\w+`)
+	// assignmentPattern matches where a script sets variables.
+	assignmentPattern = regexp.MustCompile(`\b(\w+)=|\b(?:for|read|const|let|var|my)\b([\w \t$(-]*)`)
+	wordPattern       = regexp.MustCompile(`\w+`)
 )
 
-// interpreter returns a pattern for a program with its options, up to the one for a script. Long
+// interpreterPattern returns a pattern for a program with its options, up to the one for a script. Long
 // options and those that match withValue may have a value in the next word.
-func interpreter(program, withValue, script string) string {
+func interpreterPattern(program, withValue, script string) string {
 	return `(?:^|[^\w.])(?:` + program + `)["']?\s+(?:(?:` + withValue + `|--[\w-]+)\s+\S+\s+|["']?[-+]\S+\s+)*?["']?(?:` + script + `)["']?\s`
 }
 
@@ -49,7 +49,7 @@ func isCommand(path string) bool {
 // variableEnd returns the length of the ${…} with which text begins, or 0 if it is not closed.
 func variableEnd(text string) int {
 	depth, nested := 0, 0
-	for i := 0; i < len(text) && nested <= maxNested; i++ {
+	for i := 0; i < len(text) && nested <= maxNestedVariables; i++ {
 		if strings.HasPrefix(text[i:], "${") {
 			depth++
 			nested++
@@ -63,17 +63,17 @@ func variableEnd(text string) int {
 	return 0
 }
 
-// expand replaces the variables in the text of e. What it inserts is not read again.
-func (p *parser) expand(text string, e entry) string {
+// expandVariables replaces the variables in the text of e. What it inserts is not read again.
+func (p *parser) expandVariables(text string, e entry) string {
 	if p.inEnvironmentFile || !strings.Contains(text, "$") { // faas-cli does not replace them there
 		return text
 	}
 	script := len(text)
 	assigned := map[string]bool{}
-	if start := scriptStart.FindStringIndex(text); start != nil && isCommand(e.path) {
+	if start := inlineScriptPattern.FindStringIndex(text); start != nil && isCommand(e.path) {
 		script = start[1]
-		for _, match := range assignment.FindAllStringSubmatch(text, -1) {
-			for _, name := range word.FindAllString(match[1]+match[2], -1) {
+		for _, match := range assignmentPattern.FindAllStringSubmatch(text, -1) {
+			for _, name := range wordPattern.FindAllString(match[1]+match[2], -1) {
 				assigned[name] = true
 			}
 		}
@@ -94,8 +94,8 @@ func (p *parser) expand(text string, e entry) string {
 		case strings.HasPrefix(rest, "${") && variableEnd(rest) > 0:
 			length = variableEnd(rest)
 			value := rest[:length]
-			if i < script || !p.isForScript(value, assigned) {
-				value = p.evaluate(value, e)
+			if i < script || !p.isScriptVariable(value, assigned) {
+				value = p.evaluateVariable(value, e)
 			}
 			if !p.countExpansion(len(value)) {
 				return ""
@@ -109,12 +109,12 @@ func (p *parser) expand(text string, e entry) string {
 	return out.String()
 }
 
-// isForScript reports whether a variable in a script is left to the script's interpreter: weir has no
+// isScriptVariable reports whether a variable in a script is left to the script's interpreter: weir has no
 // value for it, or the handler has its own.
-func (p *parser) isForScript(variable string, assigned map[string]bool) bool {
+func (p *parser) isScriptVariable(variable string, assigned map[string]bool) bool {
 	parts := variableParts.FindStringSubmatch(variable)
 	name, operator := parts[1], parts[2]
-	_, isSet := p.lookup(name)
+	_, isSet := p.lookupVariable(name)
 	switch {
 	case p.Cluster && isSet: // as in faas-cli
 		return false
@@ -126,7 +126,7 @@ func (p *parser) isForScript(variable string, assigned map[string]bool) bool {
 	return !isSet && (operator != ":-" || strings.Count(variable, "$") > 1 && !p.Cluster)
 }
 
-func (p *parser) lookup(name string) (string, bool) {
+func (p *parser) lookupVariable(name string) (string, bool) {
 	if name == "PORT" && !p.Cluster {
 		return "${PORT}", true // each replica has its own
 	}
@@ -136,12 +136,12 @@ func (p *parser) lookup(name string) (string, bool) {
 	return p.LookupEnv(name)
 }
 
-// evaluate returns the value of one ${…}.
-func (p *parser) evaluate(variable string, e entry) string {
+// evaluateVariable returns the value of one ${…}.
+func (p *parser) evaluateVariable(variable string, e entry) string {
 	parts := variableParts.FindStringSubmatch(variable)
 	name, operator := parts[1], parts[2]
 	value, ok := p.substitute(variable)
-	switch _, isSet := p.lookup(name); {
+	switch _, isSet := p.lookupVariable(name); {
 	case p.unused:
 	case !ok:
 		p.warn(e.line, "%s: %s stays as it is: expected a variable such as ${NAME} or ${NAME:-default}", quoteForMessage(e.path), quoteForMessage(variable))
@@ -160,11 +160,11 @@ func (p *parser) substitute(variable string) (value string, ok bool) {
 			value, ok = variable, false
 		}
 	}()
-	if len(replaceAll.FindAllString(variable, 2)) > 1 {
+	if len(replaceAllOperatorPattern.FindAllString(variable, 2)) > 1 {
 		return variable, false
 	}
 	value, err := envsubst.Eval(variable, func(name string) string {
-		value, _ := p.lookup(name)
+		value, _ := p.lookupVariable(name)
 		return value
 	})
 	if err != nil {
@@ -173,8 +173,8 @@ func (p *parser) substitute(variable string) (value string, ok bool) {
 	return value, true
 }
 
-// maskBase is the start of the private characters that stand for ASCII in a masked variable.
-const maskBase = 0xf0000
+// maskRuneBase is the start of the private characters that stand for ASCII in a masked variable.
+const maskRuneBase = 0xf0000
 
 // maskVariables hides the characters of variables that have a meaning in YAML.
 func maskVariables(text string) string {
@@ -189,7 +189,7 @@ func maskVariables(text string) string {
 			out.WriteString(line[:start])
 			out.WriteString(strings.Map(func(r rune) rune {
 				if strings.ContainsRune("{}[],:#?", r) {
-					return maskBase + r
+					return maskRuneBase + r
 				}
 				return r
 			}, line[start:end]))
@@ -202,8 +202,8 @@ func maskVariables(text string) string {
 
 func unmaskVariables(n *yaml.Node) {
 	n.Value = strings.Map(func(r rune) rune {
-		if r >= maskBase && r < maskBase+128 {
-			return r - maskBase
+		if r >= maskRuneBase && r < maskRuneBase+128 {
+			return r - maskRuneBase
 		}
 		return r
 	}, n.Value)

@@ -39,15 +39,15 @@ type Activity struct {
 	// ReplicaProblem describes the most urgent fault of replicas that have started, with its remedy.
 	ReplicaProblem string `json:"replicaProblem,omitempty"`
 	// Facts are the figures behind Summary, only for the function that was asked for.
-	Facts []policy.Fact `json:"facts,omitempty"`
+	Facts []policy.SummaryRow `json:"facts,omitempty"`
 	// Samples has one element for each second, oldest first. Changes, newest first, includes those
 	// that the autoscaler has not made. Both are set only for the function that was asked for.
-	Samples []Sample `json:"samples,omitempty"`
-	Changes []Change `json:"changes,omitempty"`
+	Samples []ActivitySample `json:"samples,omitempty"`
+	Changes []ReplicaChange  `json:"changes,omitempty"`
 }
 
-// Sample is the state of a function in one second.
-type Sample struct {
+// ActivitySample is the state of a function in one second.
+type ActivitySample struct {
 	Running  float32 `json:"running"`
 	Waiting  float32 `json:"waiting"`
 	Rejected int32   `json:"rejected"`
@@ -60,19 +60,19 @@ type activityLog struct {
 	// samples has an element only for seconds in which something changed, so that idle functions need
 	// little memory.
 	samples []timedSample
-	changes []Change
+	changes []ReplicaChange
 	// expected is the number of replicas after the last known change.
 	expected int
 }
 
 type timedSample struct {
 	second int64 // Unix time
-	Sample
+	ActivitySample
 }
 
 // observe records an evaluation. rejected counts requests since the previous one.
 func (l *activityLog) observe(now time.Time, d *policy.Demand, rejected float64) {
-	s := timedSample{now.Unix(), Sample{float32(d.Running + d.ObservedRunning), float32(d.Waiting + d.Queued), int32(rejected), int32(d.Replicas), float32(d.HeldInPods())}}
+	s := timedSample{now.Unix(), ActivitySample{float32(d.Running + d.ObservedRunning), float32(d.Waiting + d.Queued), int32(rejected), int32(d.Replicas), float32(d.WaitingInPods())}}
 	if len(l.samples) == 0 {
 		s.Rejected = 0 // those before the first evaluation may be old
 		l.samples, l.expected = []timedSample{s}, d.Replicas
@@ -84,13 +84,13 @@ func (l *activityLog) observe(now time.Time, d *policy.Demand, rejected float64)
 		if last.Replicas == 0 && now.Sub(d.LastWake) < writeTimeout {
 			why = "scaled from zero on request"
 		}
-		l.addChange(Change{At: now, From: int(last.Replicas), To: d.Replicas, Summary: why, Why: why})
+		l.addChange(ReplicaChange{At: now, From: int(last.Replicas), To: d.Replicas, Summary: why, Why: why})
 	}
 	switch {
 	case s.second <= last.second:
 		s.Rejected += last.Rejected
-		last.Sample = s.Sample
-	case s.Sample != last.Sample || s.Rejected > 0:
+		last.ActivitySample = s.ActivitySample
+	case s.ActivitySample != last.ActivitySample || s.Rejected > 0:
 		l.samples = append(l.samples, s)
 	}
 	for len(l.samples) > 1 && l.samples[1].second <= s.second-activityRetentionSeconds {
@@ -98,8 +98,8 @@ func (l *activityLog) observe(now time.Time, d *policy.Demand, rejected float64)
 	}
 }
 
-func (l *activityLog) addChange(c Change) {
-	l.changes, l.expected = slices.Concat([]Change{c}, l.changes[:min(len(l.changes), maxHistory-1)]), c.To
+func (l *activityLog) addChange(c ReplicaChange) {
+	l.changes, l.expected = slices.Concat([]ReplicaChange{c}, l.changes[:min(len(l.changes), maxChangeHistory-1)]), c.To
 }
 
 func (l *activityLog) read(now time.Time, details bool) (a Activity) {
@@ -115,7 +115,7 @@ func (l *activityLog) read(now time.Time, details bool) (a Activity) {
 			end = min(end, l.samples[i+1].second)
 		}
 		for ; details && s.second < end; s.second, s.Rejected = s.second+1, 0 {
-			a.Samples = append(a.Samples, s.Sample)
+			a.Samples = append(a.Samples, s.ActivitySample)
 		}
 	}
 	if details {

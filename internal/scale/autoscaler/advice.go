@@ -13,7 +13,7 @@ func (c *demandCollector) adviseOnMaxReplicas(d policy.Decision) {
 	warn := func(reason, message string) {
 		c.a.cfg.Provider.Event(c.fn.Ref, function.Event{Warning: true, Reason: reason, Message: message})
 	}
-	if c.fn.MaxAdvice != "" && !c.t.maxReported && d.Started > 0 && d.Max == 1 && d.PresentReplicas() > 1 {
+	if c.fn.MaxAdvice != "" && !c.t.maxReported && d.Started > 0 && d.Max == 1 && d.ReplicasForCurrentLoad() > 1 {
 		c.t.maxReported = true
 		warn("MaxReached", c.fn.MaxAdvice)
 	}
@@ -26,6 +26,6 @@ func (c *demandCollector) adviseOnMaxReplicas(d policy.Decision) {
 	}
 	if last.After(c.t.workReportedAt) && c.now.Sub(last) >= d.IdleAfter {
 		c.t.workReportedAt = c.now
-		warn("KeptAwake", fmt.Sprintf("no new request for %s, but the program is busy. %s", d.IdleAfter, c.awakeReasons().workSentence(d)))
+		warn("KeptAwake", fmt.Sprintf("no new request for %s, but the program is busy. %s", d.IdleAfter, c.awakeReasons().explainBusy(d)))
 	}
 }

@@ -32,7 +32,7 @@ type cluster struct {
 	mu      sync.Mutex
 	pods    map[string]*scrape.Counters // by name; nil if the pod cannot be read
 	reads   map[string]int
-	report  fleet.Report
+	report  fleet.DemandReport
 	writes  []string // "1>2"
 	events  []function.Event
 	busy    []map[string]int                                              // arguments of ProtectPods
@@ -40,7 +40,7 @@ type cluster struct {
 	backlog func(function.Ref) int
 	version int
 	// change, if set, changes what the provider knows of a pod. It returns the pod's status, or nil for the usual one.
-	change func(*function.Pod) *fleet.Status
+	change func(*function.Pod) *fleet.PodStatus
 	// waitingSince, if set, is since when the requests of report have waited.
 	waitingSince time.Time
 	leading      atomic.Bool
@@ -61,7 +61,7 @@ func (c *cluster) setReplicas(replicas int) {
 	c.version++
 	fn := c.fn
 	fn.Replicas, fn.Version = replicas, fmt.Sprint(c.version)
-	statuses := make([]*fleet.Status, replicas)
+	statuses := make([]*fleet.PodStatus, replicas)
 	for i := range replicas {
 		name := fmt.Sprintf("f-%d", i)
 		if _, ok := c.pods[name]; !ok {
@@ -75,7 +75,7 @@ func (c *cluster) setReplicas(replicas int) {
 	c.mu.Unlock()
 	c.fleet.Put(&fn)
 	for i, p := range c.entry().Pods() {
-		p.Update(*cmp.Or(statuses[i], &fleet.Status{State: fleet.Started, Kind: fleet.KindWatchdog, HasFreeSlot: true, MaxInflight: 10}))
+		p.Update(*cmp.Or(statuses[i], &fleet.PodStatus{State: fleet.PodStarted, Kind: fleet.KindWatchdog, HasFreeSlot: true, MaxInflight: 10}))
 	}
 }
 
@@ -96,7 +96,7 @@ func (c *cluster) run(body func(a *Autoscaler)) {
 	}
 }
 
-func (c *cluster) localDemand() fleet.Report {
+func (c *cluster) localDemand() fleet.DemandReport {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	r := c.report
@@ -189,7 +189,7 @@ func (c *cluster) setLoad(inFlight float64) {
 }
 
 func capacitySpec() function.Spec {
-	return function.Spec{Min: 1, Max: 20, Type: function.Capacity, Target: 5, Proportion: 1, ZeroAfter: time.Minute}
+	return function.Spec{Min: 1, Max: 20, Type: function.ScaleTypeCapacity, Target: 5, Proportion: 1, ZeroAfter: time.Minute}
 }
 
 func zeroSpec() function.Spec {
@@ -268,15 +268,15 @@ func TestAutoscalerScalesToZeroWhenIdle(t *testing.T) {
 func TestPodsWithoutFwatchdogAreNotScaledToZero(t *testing.T) {
 	for name, row := range map[string]struct {
 		change   func(*function.Function)
-		status   fleet.Status
+		status   fleet.PodStatus
 		replicas int
 	}{
-		"Deployment":       {func(*function.Function) {}, fleet.Status{State: fleet.Started, Kind: fleet.KindNoWatchdog, HasFreeSlot: true}, 1},
-		"StatefulSet":      {func(f *function.Function) { f.Kind = function.KindStatefulSet }, fleet.Status{State: fleet.Started, Kind: fleet.KindNoWatchdog, HasFreeSlot: true}, 1},
-		"unreachable":      {func(*function.Function) {}, fleet.Status{}, 1},
-		"all through weir": {func(f *function.Function) { f.Spec.GatewayOnly = true }, fleet.Status{State: fleet.Started, Kind: fleet.KindNoWatchdog, HasFreeSlot: true}, 0},
-		"process":          {func(f *function.Function) { f.Kind = function.KindProcess }, fleet.Status{State: fleet.Started, Kind: fleet.KindNoWatchdog, HasFreeSlot: true}, 0},
-		"with a fwatchdog": {func(*function.Function) {}, fleet.Status{State: fleet.Started, Kind: fleet.KindWatchdog, HasFreeSlot: true}, 0},
+		"Deployment":       {func(*function.Function) {}, fleet.PodStatus{State: fleet.PodStarted, Kind: fleet.KindNoWatchdog, HasFreeSlot: true}, 1},
+		"StatefulSet":      {func(f *function.Function) { f.Kind = function.KindStatefulSet }, fleet.PodStatus{State: fleet.PodStarted, Kind: fleet.KindNoWatchdog, HasFreeSlot: true}, 1},
+		"unreachable":      {func(*function.Function) {}, fleet.PodStatus{}, 1},
+		"all through weir": {func(f *function.Function) { f.Spec.GatewayOnly = true }, fleet.PodStatus{State: fleet.PodStarted, Kind: fleet.KindNoWatchdog, HasFreeSlot: true}, 0},
+		"process":          {func(f *function.Function) { f.Kind = function.KindProcess }, fleet.PodStatus{State: fleet.PodStarted, Kind: fleet.KindNoWatchdog, HasFreeSlot: true}, 0},
+		"with a fwatchdog": {func(*function.Function) {}, fleet.PodStatus{State: fleet.PodStarted, Kind: fleet.KindWatchdog, HasFreeSlot: true}, 0},
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
@@ -311,7 +311,7 @@ func TestPodThatLacksResources(t *testing.T) {
 			c.pods["f-0"].InFlight = 0
 			c.report.Functions = []fleet.Demand{{Function: c.fn.Ref.String(), Waiting: 4}}
 			c.mu.Unlock()
-			c.entry().Pods()[0].Update(fleet.Status{State: fleet.Started, Kind: fleet.KindWatchdog, LacksResources: true, MaxInflight: 100})
+			c.entry().Pods()[0].Update(fleet.PodStatus{State: fleet.PodStarted, Kind: fleet.KindWatchdog, LacksResources: true, MaxInflight: 100})
 			wait(30 * time.Second)
 			if c.written() != "" {
 				t.Errorf("wrote %s: %s", c.written(), explain(a, c).Why)
@@ -329,7 +329,7 @@ func TestAutoscalerKeepsReplicasIfAPodCannotBeRead(t *testing.T) {
 			if c.written() != "" {
 				t.Errorf("wrote %s", c.written())
 			}
-			if e := explain(a, c); e.Reason != policy.ReasonUnknown && e.Reason != policy.ReasonIncomplete {
+			if e := explain(a, c); e.Reason != policy.ReasonPodMetricsMissing && e.Reason != policy.ReasonNotAllPodsRead {
 				t.Errorf("%+v", e)
 			}
 		})
@@ -459,7 +459,7 @@ func TestAutoscalerDoesNotReadWatchdogsAtURLs(t *testing.T) {
 		fn.Kind, fn.Fixed, fn.Replicas = function.KindURL, true, 1
 		fn.Pods = []function.Pod{{Name: "f-0", UID: "f-0", Addr: "198.51.100.1:80", Ready: true, Created: time.Now()}}
 		c.fleet.Put(&fn)
-		c.entry().Pods()[0].Update(fleet.Status{State: fleet.Started, Kind: fleet.KindWatchdog, HasFreeSlot: true, MaxInflight: 10})
+		c.entry().Pods()[0].Update(fleet.PodStatus{State: fleet.PodStarted, Kind: fleet.KindWatchdog, HasFreeSlot: true, MaxInflight: 10})
 		c.run(func(*Autoscaler) {
 			wait(5 * time.Second)
 			c.mu.Lock()
@@ -494,10 +494,10 @@ func TestBacklogAddsReplicas(t *testing.T) {
 		"capacity":            {func(*function.Spec) {}, 40, 8},
 		"capacity, up to max": {func(*function.Spec) {}, 1_000_000, 20},
 		"async-concurrency":   {func(s *function.Spec) { s.AsyncConcurrency = 15 }, 1_000_000, 3},
-		"queue":               {func(s *function.Spec) { s.Type = function.Queue }, 40, 8},
-		"queue, proportion":   {func(s *function.Spec) { s.Type, s.Proportion = function.Queue, 0.5 }, 40, 16},
-		"rps":                 {func(s *function.Spec) { s.Type = function.RPS }, 40, 4},
-		"cpu":                 {func(s *function.Spec) { s.Type = function.CPU }, 40, 4},
+		"queue":               {func(s *function.Spec) { s.Type = function.ScaleTypeQueue }, 40, 8},
+		"queue, proportion":   {func(s *function.Spec) { s.Type, s.Proportion = function.ScaleTypeQueue, 0.5 }, 40, 16},
+		"rps":                 {func(s *function.Spec) { s.Type = function.ScaleTypeRPS }, 40, 4},
+		"cpu":                 {func(s *function.Spec) { s.Type = function.ScaleTypeCPU }, 40, 4},
 		"empty":               {func(*function.Spec) {}, 0, 1},
 		"negative":            {func(*function.Spec) {}, -40, 1},
 	} {
@@ -628,10 +628,10 @@ func TestBacklogWakes(t *testing.T) {
 		want   string
 	}{
 		"capacity":          {func(*function.Spec) {}, "0>8"},
-		"queue":             {func(s *function.Spec) { s.Type = function.Queue }, "0>8"},
-		"rps":               {func(s *function.Spec) { s.Type = function.RPS }, "0>1"},
+		"queue":             {func(s *function.Spec) { s.Type = function.ScaleTypeQueue }, "0>8"},
+		"rps":               {func(s *function.Spec) { s.Type = function.ScaleTypeRPS }, "0>1"},
 		"async-concurrency": {func(s *function.Spec) { s.AsyncConcurrency = 1 }, "0>1"},
-		"at-start":          {func(s *function.Spec) { s.Type, s.AtStart = function.CPU, 3 }, "0>3"},
+		"at-start":          {func(s *function.Spec) { s.Type, s.AtStart = function.ScaleTypeCPU, 3 }, "0>3"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
@@ -648,7 +648,7 @@ func TestBacklogWakes(t *testing.T) {
 						t.Fatalf("not the leader, but wrote %s", c.written())
 					}
 					c.leading.Store(true)
-					wait(time.Second + policy.LostWakeTimeout)
+					wait(time.Second + policy.FallbackWakeDelay)
 					first, _, _ := strings.Cut(c.written(), " ")
 					if first != row.want {
 						t.Errorf("wrote %q, want %s first", c.written(), row.want)

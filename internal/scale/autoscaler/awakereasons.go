@@ -72,11 +72,11 @@ func (a *Autoscaler) explainAwake(w awakeReasons, d policy.Decision, now time.Ti
 	case d.Dependents.AnyAwake():
 		return "It is " + d.Dependents.Describe() + " (" + contract.SettingName("weir/depends-on") + ").", peers
 	case d.BusyReason != "":
-		return w.workSentence(d) + ".", peers
+		return w.explainBusy(d) + ".", peers
 	case d.Reason == policy.ReasonZeroBlocked:
 		return "It is idle, but " + d.Explain() + ".", peers
-	case peer.State != "" && peer.State != contract.PeerActive:
-		return peerSentence(peer, now), peers
+	case peer.State != "" && peer.State != contract.PeerStateActive:
+		return explainActivePeer(peer, now), peers
 	case w.connections > 0:
 		return fmt.Sprintf("Connections through weir wait for a response, or are open with "+contract.SettingName("weir/busy-while-connected")+": %d.", w.connections), peers
 	case w.open > 0:
@@ -84,7 +84,7 @@ func (a *Autoscaler) explainAwake(w awakeReasons, d policy.Decision, now time.Ti
 	case d.Backlog > 0:
 		return fmt.Sprintf("Async calls are ready to run: %d.", d.Backlog), peers
 	case peer.At.After(latest(since, w.last)):
-		return peerSentence(peer, now), peers
+		return explainActivePeer(peer, now), peers
 	case w.busy:
 		return "Requests are running in its replicas.", peers
 	case w.last.After(since):
@@ -94,11 +94,11 @@ func (a *Autoscaler) explainAwake(w awakeReasons, d policy.Decision, now time.Ti
 	return "", peers
 }
 
-func (w awakeReasons) workSentence(d policy.Decision) string {
+func (w awakeReasons) explainBusy(d policy.Decision) string {
 	return strings.TrimSuffix("It keeps running because "+d.BusyReason+". "+w.workAdvice, ". ")
 }
 
-func peerSentence(p scrape.ActivePeer, now time.Time) string {
+func explainActivePeer(p scrape.ActivePeer, now time.Time) string {
 	who, where := p.Peer.String(), fmt.Sprintf("port %d of pod %s", p.Port, p.Pod)
 	if p.PeerPod != "" {
 		who += " (pod " + p.PeerPod + ")"
@@ -108,9 +108,9 @@ func peerSentence(p scrape.ActivePeer, now time.Time) string {
 		who += " (another container, kubectl port-forward, or any client of a service mesh)"
 	}
 	switch p.State {
-	case contract.PeerWaiting:
+	case contract.PeerStateWaiting:
 		return fmt.Sprintf("%s waits for a response from %s. %s.", who, where, advice)
-	case contract.PeerConnected:
+	case contract.PeerStateConnected:
 		return fmt.Sprintf("%s has an open connection to %s. %s, or remove "+contract.SettingName("weir/busy-while-connected")+".", who, where, advice)
 	}
 	return fmt.Sprintf("%s used %s %s ago. %s.", who, where, format.RoundToSeconds(max(0, now.Sub(p.At))), advice)

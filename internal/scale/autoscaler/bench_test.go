@@ -45,7 +45,7 @@ type fakeProvider struct {
 	writes int // changes of replicas so far
 }
 
-var started = fleet.Status{State: fleet.Started, Kind: fleet.KindWatchdog, HasFreeSlot: true, MaxInflight: 5}
+var started = fleet.PodStatus{State: fleet.PodStarted, Kind: fleet.KindWatchdog, HasFreeSlot: true, MaxInflight: 5}
 
 // put publishes fn with the given number of started pods.
 func (p *fakeProvider) put(fn function.Function, replicas int) {
@@ -110,7 +110,7 @@ func newTestWeir(b *testing.B, functions, podsEach int, prober *fleet.Prober) *t
 		fn := function.Function{
 			Ref: function.Ref{Name: fmt.Sprintf("function-%d", i), Namespace: "ns"}, Kind: function.KindDeployment, Created: time.Now().Add(-time.Hour),
 			// With 2 requests in each of 5 pods, the autoscaler keeps 5 replicas.
-			Spec: function.Spec{Min: 1, Max: 20, Type: function.Capacity, Target: 2, Proportion: 1.1, ScaleToZero: true, ZeroAfter: time.Minute},
+			Spec: function.Spec{Min: 1, Max: 20, Type: function.ScaleTypeCapacity, Target: 2, Proportion: 1.1, ScaleToZero: true, ZeroAfter: time.Minute},
 		}
 		w.refs = append(w.refs, fn.Ref)
 		w.provider.put(fn, podsEach)
@@ -134,7 +134,7 @@ func newTestWeir(b *testing.B, functions, podsEach int, prober *fleet.Prober) *t
 }
 
 func (w *testWeir) newScaler() *Autoscaler {
-	return New(Config{Fleet: w.fleet, Provider: w.provider, Counters: constantLoad{}, LocalDemand: w.gateway.Dispatch().Report, Log: slog.New(slog.DiscardHandler)})
+	return New(Config{Fleet: w.fleet, Provider: w.provider, Counters: constantLoad{}, LocalDemand: w.gateway.Dispatchers().Report, Log: slog.New(slog.DiscardHandler)})
 }
 
 // constantLoad reports 2 requests in flight in every pod, at any time.
@@ -226,7 +226,7 @@ func BenchmarkTick(b *testing.B) {
 func (w *testWeir) readAsPeer(b *testing.B) {
 	b.Helper()
 	mux := http.NewServeMux()
-	mux.Handle(contract.DemandPath, w.api.DemandHandler())
+	mux.Handle(contract.DemandPath, w.api.LoadReportHandler())
 	server := httptest.NewServer(mux)
 	defer server.Close()
 	read := func() float64 {
@@ -293,7 +293,7 @@ func (w *testWeir) wakeRepeatedly(b *testing.B) (took []float64) {
 	go func() { stopped <- scaler.Run(ctx) }()
 	defer func() { stop(); <-stopped }()
 	handler := w.api
-	for begin := time.Now(); time.Since(begin) < 2*Tick+Tick/5; {
+	for begin := time.Now(); time.Since(begin) < 2*TickInterval+TickInterval/5; {
 		if err := w.provider.Scale(ctx, ref, 0, ""); err != nil {
 			b.Fatal(err)
 		}
@@ -318,7 +318,7 @@ func BenchmarkScrape(b *testing.B) {
 	for i := range functions {
 		fn := &function.Function{
 			Ref: function.Ref{Name: fmt.Sprintf("function-%d", i), Namespace: "ns"}, Kind: function.KindDeployment,
-			Spec:     function.Spec{Min: podsEach, Max: 20, Type: function.Capacity, Target: 4, Proportion: 1},
+			Spec:     function.Spec{Min: podsEach, Max: 20, Type: function.ScaleTypeCapacity, Target: 4, Proportion: 1},
 			Replicas: podsEach, Version: "1", Created: time.Now().Add(-time.Hour),
 		}
 		for j := range podsEach {
@@ -335,7 +335,7 @@ func BenchmarkScrape(b *testing.B) {
 	scraper := scrape.New()
 	defer scraper.Close()
 	a := New(Config{Fleet: f, Provider: &fakeProvider{fleet: f}, Counters: scraper, Log: slog.New(slog.DiscardHandler),
-		LocalDemand: func() fleet.Report { return fleet.Report{Gateway: "own", Now: time.Now()} }})
+		LocalDemand: func() fleet.DemandReport { return fleet.DemandReport{Gateway: "own", Now: time.Now()} }})
 	ctx, stop := context.WithCancel(b.Context())
 	defer stop()
 	defer a.startWorkers(ctx)()

@@ -30,12 +30,12 @@ func withCapacityReason(usual policy.Summary, fn *function.Function, started int
 	case m.Waiting != "" && fn.Replicas > 0 && started == 0:
 		return policy.Summary{Headline: "waiting to start, because " + m.Waiting}
 	case m.Waiting != "":
-		usual.PromoteHeadline("a replica waits, because " + m.Waiting)
+		usual.OverrideHeadline("a replica waits, because " + m.Waiting)
 	case fn.Spec.Stopped:
-	case fn.Reason == function.OutOfMemory && fn.Replicas == 0:
+	case fn.Reason == function.ReasonOutOfMemory && fn.Replicas == 0:
 		return policy.Summary{Headline: fn.Message}
 	case m.SleptFor != "" && hibernates:
-		usual.PromoteHeadline(preemptionText(m))
+		usual.OverrideHeadline(preemptionText(m))
 	case m.SleptFor != "" && fn.Replicas == 0:
 		return policy.Summary{Headline: preemptionText(m)}
 	}
@@ -51,12 +51,14 @@ func withOOMKill(m policy.Summary, kill function.OOMKill, now time.Time) policy.
 	return m
 }
 
-func preemptionText(m function.Memory) string { return "slept early to make room for " + m.SleptFor }
+func preemptionText(m function.MemoryStatus) string {
+	return "slept early to make room for " + m.SleptFor
+}
 
 // observePreemption records a change that observe would take for a user's.
 func (l *activityLog) observePreemption(now time.Time, fn *function.Function) {
 	if fn.Memory.SleptFor != "" && fn.Replicas == 0 && l.expected > 0 {
 		why := preemptionText(fn.Memory)
-		l.addChange(Change{At: now, From: l.expected, Summary: why, Why: why})
+		l.addChange(ReplicaChange{At: now, From: l.expected, Summary: why, Why: why})
 	}
 }

@@ -9,14 +9,14 @@ import (
 )
 
 func TestSummaryWithRoom(t *testing.T) {
-	slept, waits := function.Memory{SleptFor: "b"}, function.Memory{SleptFor: "b", Waiting: "WHY"}
+	slept, waits := function.MemoryStatus{SleptFor: "b"}, function.MemoryStatus{SleptFor: "b", Waiting: "WHY"}
 	for _, c := range []struct {
-		memory                        function.Memory
+		memory                        function.MemoryStatus
 		replicas, started, hibernated int
 		want                          string
 	}{
-		{function.Memory{}, 0, 0, 0, "USUAL"},
-		{function.Memory{EarlySleeps: 1}, 1, 1, 1, "USUAL"},
+		{function.MemoryStatus{}, 0, 0, 0, "USUAL"},
+		{function.MemoryStatus{EarlySleeps: 1}, 1, 1, 1, "USUAL"},
 		{slept, 0, 0, 0, "slept early to make room for b"},
 		{slept, 1, 1, 1, "slept early to make room for b | Scaling: USUAL"},
 		{slept, 1, 0, 0, "USUAL"},
@@ -29,7 +29,7 @@ func TestSummaryWithRoom(t *testing.T) {
 			t.Errorf("%+v: got %q", c, got)
 		}
 	}
-	if got := oneLine(withCapacityReason(policy.Summary{Headline: "USUAL"}, &function.Function{Reason: function.OutOfMemory, Message: "KILLED"}, 0)); got != "KILLED" {
+	if got := oneLine(withCapacityReason(policy.Summary{Headline: "USUAL"}, &function.Function{Reason: function.ReasonOutOfMemory, Message: "KILLED"}, 0)); got != "KILLED" {
 		t.Errorf("after an OOM kill: got %q", got)
 	}
 }
@@ -59,7 +59,7 @@ func TestEarlyStopIsNoChangeByAUser(t *testing.T) {
 	var l activityLog
 	l.observe(time.Unix(0, 0), &policy.Demand{Replicas: 1}, 0)
 	for _, now := range []time.Time{time.Unix(1, 0), time.Unix(2, 0)} {
-		l.observePreemption(now, &function.Function{Memory: function.Memory{SleptFor: "b"}})
+		l.observePreemption(now, &function.Function{Memory: function.MemoryStatus{SleptFor: "b"}})
 		l.observe(now, &policy.Demand{}, 0)
 	}
 	if len(l.changes) != 1 || l.changes[0].Summary != "slept early to make room for b" {

@@ -17,9 +17,9 @@ const (
 	// minMeanSpanSeconds is the shortest time for which a mean is calculated, in seconds. For a
 	// shorter one the present value is more accurate.
 	minMeanSpanSeconds = 0.02
-	// startTolerance is how much LastStart may differ between two readings of the
+	// timestampTolerance is how much LastStart may differ between two readings of the
 	// same start, because it is transmitted as a float.
-	startTolerance = time.Millisecond
+	timestampTolerance = time.Millisecond
 )
 
 // demandCollector computes the Demand of one function for one evaluation. The load is
@@ -38,7 +38,7 @@ type demandCollector struct {
 	triggered  bool // the evaluation is between ticks
 
 	observers    observerLoad
-	failedScrape *reading    // of a started pod whose metrics could not be read, or nil
+	failedScrape *podReading // of a started pod whose metrics could not be read, or nil
 	progress     podProgress // since the last evaluation
 
 	demand   policy.Demand
@@ -54,23 +54,23 @@ type demandCollector struct {
 func (c *demandCollector) collect(ctx context.Context, all bool) {
 	c.demand = policy.Demand{
 		Replicas: c.fn.Replicas, PeersRead: c.peersRead, ExternallyScaled: c.fn.ExternallyScaled, Fixed: c.fn.Fixed, NeverScaled: c.fn.NeverScaled,
-		Created: c.fn.Created, LastEnd: c.t.lastEnd, Backlog: float64(c.a.backlog(c.fn.Ref)), Failing: c.fn.Failure() != "", Dependents: c.dependents,
+		Created: c.fn.Created, LastEnd: c.t.lastEnd, Backlog: float64(c.a.backlog(c.fn.Ref)), Failing: c.fn.StartFailure() != "", Dependents: c.dependents,
 		StartTime: c.t.starts.typical,
 	}
 	c.inFlight, c.rejected = make(map[string]int, len(c.pods)), 0
 	c.progress, c.hasLight, c.failedScrape = podProgress{}, map[string]bool{}, nil
 	watchdogs, others := c.classifyPods()
-	c.addGateways()
-	c.addForwarded(others)
-	c.addCounters(ctx, watchdogs, all)
-	c.addObservers()
+	c.addGatewayDemand()
+	c.addForwardedRequests(others)
+	c.addWatchdogLoad(ctx, watchdogs, all)
+	c.addObserverLoadToDemand()
 	d := &c.demand
 	d.ZeroBlocker = zeroBlocker(c.fn, c.pods)
 	d.ZeroBlocked = d.ZeroBlocker.Blocks()
 	limits, limited := 0, 0
 	lacking, running := 0, 0 // pods that lack resources, and the requests that run in them
 	for _, p := range c.pods {
-		if p.State() == fleet.Started {
+		if p.State() == fleet.PodStarted {
 			d.Started++
 		}
 		for _, g := range c.gateways {
@@ -78,17 +78,17 @@ func (c *demandCollector) collect(ctx context.Context, all bool) {
 				p.LearnLimit(reported.Limit)
 			}
 		}
-		if n := p.Limit(); n > 0 {
+		if n := p.ConcurrencyLimit(); n > 0 {
 			limits, limited = limits+n, limited+1
 		}
-		if p.Status().LacksResources && p.State() == fleet.Started {
+		if p.Status().LacksResources && p.State() == fleet.PodStarted {
 			lacking, running = lacking+1, running+c.inFlight[p.Info().Name]-int(c.read[p.Info().UID].Held)
 		}
-		if work := p.Info().BusyReason; work != "" && p.State() != fleet.Stopping {
+		if work := p.Info().BusyReason; work != "" && p.State() != fleet.PodStopping {
 			d.Working, d.BusyReason = d.Working+1, work
 		}
 		busy := c.inFlight[p.Info().Name] > 0 || c.hasLight[p.Info().Name] || c.read[p.Info().UID].Light > 0
-		if busy && p.State() != fleet.Stopping {
+		if busy && p.State() != fleet.PodStopping {
 			d.Busy = append(d.Busy, p.Info().Name)
 			if !d.UnreadyBusy && c.fn.Kind == function.KindDeployment && !p.Info().Ready {
 				d.DrainAdvice = drainAdvice(p.Info(), c.read[p.Info().UID].Counters)
@@ -96,7 +96,7 @@ func (c *demandCollector) collect(ctx context.Context, all bool) {
 			}
 		}
 	}
-	c.countLost()
+	c.countLostPods()
 	c.sick = unhealthyPods(c.pods, c.gateways, d.Replicas-d.Lost)
 	d.Sick, d.FixedOrder = len(c.sick), c.fn.Kind == function.KindStatefulSet
 	if c.fn.Hibernation.Keeps && d.Started > 0 {
@@ -107,7 +107,7 @@ func (c *demandCollector) collect(ctx context.Context, all bool) {
 	}
 	switch perPod := max(1, running/max(1, lacking)); {
 	case d.Started == 0:
-		c.t.saturation = saturation{}
+		c.t.saturation = saturationDetector{}
 	case lacking == d.Started && c.t.saturation.observe(c.now, perPod):
 		d.SaturatedAt = perPod
 	}
@@ -122,7 +122,7 @@ func (c *demandCollector) classifyPods() (watchdogs []*fleet.Pod, others map[str
 	for _, p := range c.pods {
 		info, status := p.Info(), p.Status()
 		switch {
-		case p.State() == fleet.Stopping:
+		case p.State() == fleet.PodStopping:
 		case info.Observer != nil, isOnUnreachableNode(p):
 			others[info.UID] = true
 		case status.Kind == fleet.KindWatchdog && info.MetricsAddr != "":
@@ -156,8 +156,8 @@ func (span readingInterval) mean(total, before float64, present int) float64 {
 	return (total - before) / float64(span)
 }
 
-// addGateways adds the requests that wait at the gateways.
-func (c *demandCollector) addGateways() {
+// addGatewayDemand adds the requests that wait at the gateways.
+func (c *demandCollector) addGatewayDemand() {
 	d := &c.demand
 	for _, g := range c.gateways {
 		last, span := c.lastReading(g)
@@ -184,8 +184,8 @@ func (c *demandCollector) addGateways() {
 	}
 }
 
-// addForwarded adds the requests that the gateways sent to the pods with these UIDs.
-func (c *demandCollector) addForwarded(uids map[string]bool) {
+// addForwardedRequests adds the requests that the gateways sent to the pods with these UIDs.
+func (c *demandCollector) addForwardedRequests(uids map[string]bool) {
 	if len(uids) == 0 {
 		return
 	}
@@ -213,8 +213,8 @@ func (c *demandCollector) addForwarded(uids map[string]bool) {
 // ScrapeError is the error in the warning about a pod whose metrics cannot be read.
 type ScrapeError struct{ error }
 
-// addCounters adds the load that the watchdogs counted.
-func (c *demandCollector) addCounters(ctx context.Context, watchdogs []*fleet.Pod, all bool) {
+// addWatchdogLoad adds the load that the watchdogs counted.
+func (c *demandCollector) addWatchdogLoad(ctx context.Context, watchdogs []*fleet.Pod, all bool) {
 	d := &c.demand
 	d.Complete, d.LoadKnown = true, len(watchdogs) == 0
 	var grouped [numStrata][]*fleet.Pod
@@ -222,7 +222,7 @@ func (c *demandCollector) addCounters(ctx context.Context, watchdogs []*fleet.Po
 		g := stratumOf(p, c.now)
 		grouped[g] = append(grouped[g], p)
 	}
-	all = all || len(watchdogs) <= maxUnsettled && len(grouped[stratumSettled]) < len(watchdogs)
+	all = all || len(watchdogs) <= maxUnsettledPodsWithoutSampling && len(grouped[stratumSettled]) < len(watchdogs)
 	var total loadRates
 	for _, pods := range grouped {
 		picked := pods
@@ -239,7 +239,7 @@ func (c *demandCollector) addCounters(ctx context.Context, watchdogs []*fleet.Po
 		c.useGatewayLoad(watchdogs)
 	}
 	d.LastEnd = latest(d.LastEnd, c.t.lastEnd)
-	d.Service = c.t.service.after(c.progress).duration()
+	d.Service = c.t.service.withProgress(c.progress).duration()
 	d.Running += total.running
 	d.Held += total.held
 	d.Queued += total.queued
@@ -251,21 +251,21 @@ func (c *demandCollector) addCounters(ctx context.Context, watchdogs []*fleet.Po
 // readRates reads the pods, and returns the load and the number of those that responded.
 func (c *demandCollector) readRates(ctx context.Context, picked []*fleet.Pod) (sum loadRates, read int) {
 	d := &c.demand
-	for _, r := range c.readings(ctx, picked) {
+	for _, r := range c.readPodsCached(ctx, picked) {
 		if r.err != nil {
 			d.UnreadPods++
-			if r.pod.State() == fleet.Started {
+			if r.pod.State() == fleet.PodStarted {
 				c.failedScrape = new(r)
 			}
 			c.a.warn("pod "+c.fn.String(), "cannot read the metrics of a pod; its function is not scaled down until they can be read", ScrapeError{r.err})
 			continue
 		}
 		read++
-		if last, known := c.t.pods[r.pod.Info().UID]; known && r.counters.LastStart.Sub(last.LastStart).Abs() < startTolerance {
+		if last, known := c.t.pods[r.pod.Info().UID]; known && r.counters.LastStart.Sub(last.LastStart).Abs() < timestampTolerance {
 			r.counters.LastStart = last.LastStart
 		}
 		r.counters.asleep = r.pod.Info().Asleep && r.counters.InFlight+r.counters.Queued+r.counters.Light == 0
-		sum.add(c.rates(&r), 1)
+		sum.add(c.ratesSinceLastReading(&r), 1)
 		c.read[r.pod.Info().UID] = r.counters
 		name := r.pod.Info().Name
 		open := int(math.Ceil(r.counters.InFlight + r.counters.Queued))
@@ -292,7 +292,7 @@ func (c *demandCollector) saveReadings() {
 		}
 	}
 	c.t.pods = pods
-	c.t.service = c.t.service.after(c.progress)
+	c.t.service = c.t.service.withProgress(c.progress)
 	c.t.starts.observe(c.now, c.pods, c.fn.Memory.WaitingReason != "")
 	c.t.gateways = nil
 	if len(c.gateways) > 0 {
@@ -325,22 +325,22 @@ func (r *loadRates) add(s loadRates, scale float64) {
 	r.cpu += s.cpu * scale
 }
 
-// rates compares a reading with the previous one. If there is none, or if the
-// counters went back, it returns firstRates. It sets r.counters.unclaimed and r.counters.restart.
-func (c *demandCollector) rates(r *reading) loadRates {
+// ratesSinceLastReading compares a reading with the previous one. If there is none, or if the
+// counters went back, it returns ratesForFirstReading. It sets r.counters.unclaimed and r.counters.restart.
+func (c *demandCollector) ratesSinceLastReading(r *podReading) loadRates {
 	uid, name := r.pod.Info().UID, r.pod.Info().Name
 	last, known := c.t.pods[uid]
 	now := r.counters.Counters
 	span := now.At.Sub(last.At).Seconds()
 	if !known || now.InFlightSeconds < last.InFlightSeconds || now.Requests < last.Requests || now.Rejected < last.Rejected {
-		return c.firstRates(now)
+		return c.ratesForFirstReading(now)
 	}
 	rejected := now.Rejected - last.Rejected
 	finished := max(0, now.Requests-last.Requests-rejected)
 	if finished > 0 || now.LightEnded > last.LightEnded {
 		c.t.lastEnd = latest(c.t.lastEnd, now.At)
 	}
-	restart, restarted := last.restart.after(last.Counters, now, finished)
+	restart, restarted := last.restart.withReading(last.Counters, now, finished)
 	r.counters.restart = restart
 	if !restarted {
 		c.progress.add(podProgress{seconds: now.InFlightSeconds - last.InFlightSeconds, finished: finished, running: now.InFlight})
@@ -353,7 +353,7 @@ func (c *demandCollector) rates(r *reading) loadRates {
 	if span < minMeanSpanSeconds || last.asleep {
 		present := loadRates{running: now.InFlight, held: now.Held, queued: now.Queued}
 		if restarted {
-			return restart.limit(present, 0)
+			return restart.capLoad(present, 0)
 		}
 		return present
 	}
@@ -374,15 +374,15 @@ func (c *demandCollector) rates(r *reading) loadRates {
 		cpu:      max(0, now.CPUSeconds-last.CPUSeconds) / span * 1000,
 	}
 	if restarted {
-		return restart.limit(measured, c.t.service.duration())
+		return restart.capLoad(measured, c.t.service.duration())
 	}
 	r.counters.restart.usual = measured
 	return measured
 }
 
-// firstRates returns the present numbers of requests, but no more than the pod's totals allow as means since
+// ratesForFirstReading returns the present numbers of requests, but no more than the pod's totals allow as means since
 // the last evaluation. Until a new pod got its requests, they were counted at a gateway or in other pods.
-func (c *demandCollector) firstRates(now scrape.Counters) loadRates {
+func (c *demandCollector) ratesForFirstReading(now scrape.Counters) loadRates {
 	span := c.now.Sub(c.t.state.EvaluatedAt()).Seconds()
 	if c.t.state.EvaluatedAt().IsZero() || span < minMeanSpanSeconds {
 		return loadRates{running: now.InFlight, held: now.Held, queued: now.Queued}
@@ -412,32 +412,32 @@ func (c *demandCollector) rejectedFromGateways(name, uid string) (n float64) {
 // podCounters are a pod's Counters, with what the collector passes on to the next reading.
 type podCounters struct {
 	scrape.Counters
-	restart restartState
+	restart restartLoadFilter
 	asleep  bool // the pod slept, and had no requests
 	// unclaimed is how many of Rejected do not count yet, because a gateway may still report them.
 	unclaimed float64
 }
 
-// reading is one pod's counters, or the error of reading them.
-type reading struct {
+// podReading is one pod's counters, or the error of reading them.
+type podReading struct {
 	pod      *fleet.Pod
 	counters podCounters
 	err      error
 }
 
-// readings returns the readings of the pods. It reads only those that were not read in
+// readPodsCached returns the readings of the pods. It reads only those that were not read in
 // this evaluation yet, and a pod that sleeps only once, until it gets a request.
-func (c *demandCollector) readings(ctx context.Context, pods []*fleet.Pod) []reading {
+func (c *demandCollector) readPodsCached(ctx context.Context, pods []*fleet.Pod) []podReading {
 	if c.read == nil {
-		c.read = make(map[string]podCounters, min(len(c.pods), sampleMax))
+		c.read = make(map[string]podCounters, min(len(c.pods), maxSampleSize))
 	}
-	var done []reading
+	var done []podReading
 	var missing []*fleet.Pod
 	for _, p := range pods {
 		if counters, ok := c.read[p.Info().UID]; ok {
-			done = append(done, reading{pod: p, counters: counters})
+			done = append(done, podReading{pod: p, counters: counters})
 		} else if last := c.t.pods[p.Info().UID]; last.asleep && p.Info().Asleep && c.inFlight[p.Info().Name] == 0 && !c.hasLight[p.Info().Name] {
-			done = append(done, reading{pod: p, counters: last})
+			done = append(done, podReading{pod: p, counters: last})
 		} else {
 			missing = append(missing, p)
 		}
@@ -451,8 +451,8 @@ func (c *demandCollector) readings(ctx context.Context, pods []*fleet.Pod) []rea
 // maxConcurrentScrapes limits how many pods of one function are read concurrently.
 const maxConcurrentScrapes = 16
 
-func (a *Autoscaler) readPods(ctx context.Context, pods []*fleet.Pod) []reading {
-	readings := make([]reading, len(pods))
+func (a *Autoscaler) readPods(ctx context.Context, pods []*fleet.Pod) []podReading {
+	readings := make([]podReading, len(pods))
 	if len(pods) == 1 {
 		readings[0].pod = pods[0]
 		readings[0].counters.Counters, readings[0].err = a.cfg.Counters.Read(ctx, pods[0])

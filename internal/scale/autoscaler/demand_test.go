@@ -17,8 +17,8 @@ import (
 func (c *cluster) measurer() func(gateway fleet.Demand) policy.Demand {
 	a := New(Config{Fleet: c.fleet, Counters: c, Log: slog.New(slog.DiscardHandler)})
 	return func(gateway fleet.Demand) policy.Demand {
-		time.Sleep(Tick)
-		m := demandCollector{a: a, t: a.track(c.fn.Ref), fn: c.entry().Function(), pods: c.entry().Pods(), now: time.Now(),
+		time.Sleep(TickInterval)
+		m := demandCollector{a: a, t: a.ensureTracked(c.fn.Ref), fn: c.entry().Function(), pods: c.entry().Pods(), now: time.Now(),
 			gateways: []gatewayDemand{{"own", time.Now(), &gateway}}}
 		m.collect(c.t.Context(), false)
 		m.collect(c.t.Context(), false) // as after Decision.ReadAll
@@ -28,10 +28,10 @@ func (c *cluster) measurer() func(gateway fleet.Demand) policy.Demand {
 }
 
 func TestLongRequestsCountWithTheirDuration(t *testing.T) {
-	for _, kind := range []fleet.Kind{fleet.KindWatchdog, fleet.KindNoWatchdog} {
+	for _, kind := range []fleet.PodKind{fleet.KindWatchdog, fleet.KindNoWatchdog} {
 		synctest.Test(t, func(t *testing.T) {
 			c := newCluster(t, capacitySpec(), 1)
-			c.entry().Pods()[0].Update(fleet.Status{State: fleet.Started, Kind: kind})
+			c.entry().Pods()[0].Update(fleet.PodStatus{State: fleet.PodStarted, Kind: kind})
 			measure, sent := c.measurer(), fleet.PodDemand{UID: "f-0"}
 			// run keeps a number of requests running, and returns the duration that is measured then.
 			run := func(running, seconds int) (service float64) {
@@ -62,7 +62,7 @@ func TestLongRequestsCountWithTheirDuration(t *testing.T) {
 }
 
 func TestServingPodsDoNotStandForOthers(t *testing.T) {
-	for _, state := range []fleet.State{fleet.Starting, fleet.Started} {
+	for _, state := range []fleet.PodState{fleet.PodStarting, fleet.PodStarted} {
 		synctest.Test(t, func(t *testing.T) {
 			c := newCluster(t, capacitySpec(), 100)
 			c.setLoad(2)
@@ -73,9 +73,9 @@ func TestServingPodsDoNotStandForOthers(t *testing.T) {
 			fn.Pods = slices.Concat(old, fn.Pods[100:])
 			c.fleet.Put(&fn)
 			for _, p := range c.entry().Pods()[100:] {
-				p.Update(fleet.Status{State: state, Kind: fleet.KindWatchdog})
+				p.Update(fleet.PodStatus{State: state, Kind: fleet.KindWatchdog})
 			}
-			if d := c.measurer()(fleet.Demand{}); math.Round(d.Running) != 200 || len(c.reads) > 2*sampleMax {
+			if d := c.measurer()(fleet.Demand{}); math.Round(d.Running) != 200 || len(c.reads) > 2*maxSampleSize {
 				t.Errorf("with 900 new pods that are %s: %g of 200 requests in %d readings", state, d.Running, len(c.reads))
 			}
 		})
@@ -96,11 +96,11 @@ func TestStartTimeIsThatOfNewPods(t *testing.T) {
 				fn.Pods = []function.Pod{{Name: step.pod, UID: step.pod, Created: time.Now()}}
 				c.fleet.Put(&fn)
 			}
-			c.entry().Pods()[0].Update(fleet.Status{State: fleet.Starting})
+			c.entry().Pods()[0].Update(fleet.PodStatus{State: fleet.PodStarting})
 			for range step.takes {
 				measure(fleet.Demand{})
 			}
-			c.entry().Pods()[0].Update(fleet.Status{State: fleet.Started})
+			c.entry().Pods()[0].Update(fleet.PodStatus{State: fleet.PodStarted})
 			measure(fleet.Demand{})
 			if got := measure(fleet.Demand{}).StartTime; got != time.Duration(step.want)*time.Second {
 				t.Errorf("%+v: %s", step, got)
@@ -120,7 +120,7 @@ func TestWaitingForRoomIsNoStartTime(t *testing.T) {
 			c.fleet.Put(&fn)
 			measure(fleet.Demand{})
 		}
-		c.entry().Pods()[0].Update(fleet.Status{State: fleet.Started})
+		c.entry().Pods()[0].Update(fleet.PodStatus{State: fleet.PodStarted})
 		measure(fleet.Demand{})
 		if got := measure(fleet.Demand{}).StartTime; got != 5*time.Second {
 			t.Errorf("got %s, want 5s", got)
@@ -169,15 +169,15 @@ func TestOnlyDirectRejectionsCount(t *testing.T) {
 			a := New(Config{Fleet: c.fleet, Provider: c, Counters: c, LocalDemand: c.localDemand, Log: slog.New(slog.DiscardHandler)})
 			counted := 0
 			for i, s := range slices.Concat([]step{{tick: true}}, row.steps) {
-				time.Sleep(Tick / 2)
+				time.Sleep(TickInterval / 2)
 				c.pods["f-0"].Requests, c.pods["f-0"].Rejected = float64(s.rejected), float64(s.rejected)
 				if s.tick && row.hasPeer {
-					a.reports = []fleet.Report{{Gateway: "peer", Now: time.Now(), Functions: []fleet.Demand{
+					a.reports = []fleet.DemandReport{{Gateway: "peer", Now: time.Now(), Functions: []fleet.Demand{
 						{Function: "f.ns", Pods: map[string]fleet.PodDemand{"f-0": {UID: "f-0", Rejected: s.peer}}},
 					}}}
 				}
-				a.Step(t.Context(), c.entry(), s.tick)
-				total := int(a.track(c.fn.Ref).activity.read(time.Now(), true).Rejected)
+				a.EvaluateAndWait(t.Context(), c.entry(), s.tick)
+				total := int(a.ensureTracked(c.fn.Ref).activity.read(time.Now(), true).Rejected)
 				if got := total - counted; got != s.want {
 					t.Errorf("%s, step %d: %d rejections count, want %d", name, i, got, s.want)
 				}
@@ -201,10 +201,10 @@ func TestRejectionsOfAnUnreadPodAreSpread(t *testing.T) {
 				c.pods["f-0"] = nil
 			}
 			// Four requests of a second run, and one is rejected.
-			if d := a.Step(t.Context(), c.entry(), true); d.Load > 5.5 {
+			if d := a.EvaluateAndWait(t.Context(), c.entry(), true); d.Load > 5.5 {
 				t.Errorf("second %d: load %g, want about 5", i, d.Load)
 			}
-			time.Sleep(Tick)
+			time.Sleep(TickInterval)
 			pod.Requests, pod.Rejected = pod.Requests+5, pod.Rejected+1
 		}
 	})
@@ -216,18 +216,18 @@ func TestRequestsThatMoveToANewPodCountOnce(t *testing.T) {
 		a := New(Config{Fleet: c.fleet, Provider: c, Counters: c, LocalDemand: c.localDemand, Log: slog.New(slog.DiscardHandler)})
 		expect := func(when string) {
 			t.Helper()
-			if d := a.Step(t.Context(), c.entry(), true); math.Abs(d.Load-4) > 1e-6 {
+			if d := a.EvaluateAndWait(t.Context(), c.entry(), true); math.Abs(d.Load-4) > 1e-6 {
 				t.Errorf("%s: the load of 4 clients is %g", when, d.Load)
 			}
 		}
 		c.setLoad(4)
 		expect("in the first evaluation")
-		time.Sleep(Tick * 3 / 4)
+		time.Sleep(TickInterval * 3 / 4)
 		c.setReplicas(2)
 		c.setLoad(2)
-		time.Sleep(Tick / 4)
+		time.Sleep(TickInterval / 4)
 		expect("at the first reading of the new pod")
-		time.Sleep(Tick)
+		time.Sleep(TickInterval)
 		expect("at its second reading")
 	})
 }

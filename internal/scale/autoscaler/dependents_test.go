@@ -49,7 +49,7 @@ func TestDependencyRunsWhileItsDependentIsAwake(t *testing.T) {
 						t.Errorf("wrote %q: %s; want %q: %s", c.written(), got, tc.writes, tc.summary)
 					}
 					c.putDependent(function.Function{})
-					if wait(Tick); c.replicas() != 0 {
+					if wait(TickInterval); c.replicas() != 0 {
 						t.Errorf("after the end of its dependent: %s", explain(a, c).Summary)
 					}
 				})

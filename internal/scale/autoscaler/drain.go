@@ -17,10 +17,10 @@ const stayReadyAdvice = "keep full pods ready with max_queue and ready_queue"
 
 // drainRemedies has the remedy for each Counters.DrainRisk.
 var drainRemedies = map[string]string{
-	contract.DrainRiskStreams:   "it has open streams or WebSockets, so " + stayReadyAdvice,
-	contract.DrainRiskUnlimited: "set exec_timeout above 0 and a longer terminationGracePeriodSeconds, or " + stayReadyAdvice,
-	contract.DrainRiskTooShort:  "raise shutdown_timeout to exec_timeout",
-	contract.DrainRiskWaiting:   "it can go when no request waits in it",
+	contract.DrainRiskStreams:              "it has open streams or WebSockets, so " + stayReadyAdvice,
+	contract.DrainRiskNoExecTimeout:        "set exec_timeout above 0 and a longer terminationGracePeriodSeconds, or " + stayReadyAdvice,
+	contract.DrainRiskShortShutdownTimeout: "raise shutdown_timeout to exec_timeout",
+	contract.DrainRiskWaiting:              "it can go when no request waits in it",
 }
 
 // drainAdvice returns "" if the pod would finish its requests after its deletion, and otherwise the remedy.

@@ -50,7 +50,7 @@ func TestFullPodMayGoIfItsRequestsFinish(t *testing.T) {
 }
 
 func TestPendingPodHasNoLoad(t *testing.T) {
-	for _, observer := range []*function.Observer{nil, {}} {
+	for _, observer := range []*function.ObserverSidecar{nil, {}} {
 		for pending, unread := range map[bool]int{true: 0, false: 1} {
 			c := newCluster(t, capacitySpec(), 1)
 			fn := *c.entry().Function()
@@ -58,7 +58,7 @@ func TestPendingPodHasNoLoad(t *testing.T) {
 			fn.Pods = []function.Pod{{Name: "new", UID: "new", Created: time.Now(), Pending: pending, Observer: observer}}
 			c.fleet.Put(&fn)
 			a := New(Config{Fleet: c.fleet, Counters: c})
-			m := demandCollector{a: a, t: a.track(fn.Ref), fn: &fn, pods: c.entry().Pods(), now: time.Now()}
+			m := demandCollector{a: a, t: a.ensureTracked(fn.Ref), fn: &fn, pods: c.entry().Pods(), now: time.Now()}
 			m.readObservers(t.Context())
 			if m.collect(t.Context(), true); m.demand.UnreadPods != unread {
 				t.Errorf("pending %v, observer %v: %d unread pods", pending, observer, m.demand.UnreadPods)

@@ -15,8 +15,8 @@ import (
 	"github.com/weir-run/weir/internal/scale/autoscaler/scrape"
 )
 
-// Change is a change of replicas that was made.
-type Change struct {
+// ReplicaChange is a change of replicas that was made.
+type ReplicaChange struct {
 	At     time.Time     `json:"at"`
 	From   int           `json:"from"`
 	To     int           `json:"to"`
@@ -35,7 +35,7 @@ type Explanation struct {
 	// Summary is the result and its one cause, such as "needs 2 replicas, but the maximum is 1". It is never empty.
 	Summary string `json:"summary"`
 	// Facts are the figures behind Summary.
-	Facts []policy.Fact `json:"facts,omitempty"`
+	Facts []policy.SummaryRow `json:"facts,omitempty"`
 	// Reason and Why are those of the last Decision, even if it changed nothing.
 	Reason      policy.Reason      `json:"reason,omitempty"`
 	Why         string             `json:"why,omitempty"`
@@ -60,9 +60,9 @@ type Explanation struct {
 	StartSeconds float64 `json:"startSeconds,omitempty"`
 	// The function is scaled to zero when IdleSeconds reaches ZeroAfterSeconds,
 	// unless that is 0.
-	IdleSeconds      float64  `json:"idleSeconds"`
-	ZeroAfterSeconds float64  `json:"zeroAfterSeconds,omitempty"`
-	Changes          []Change `json:"changes"`
+	IdleSeconds      float64         `json:"idleSeconds"`
+	ZeroAfterSeconds float64         `json:"zeroAfterSeconds,omitempty"`
+	Changes          []ReplicaChange `json:"changes"`
 	// KeptAwake says what keeps the function from being scaled to zero, and how to ignore it. ActivePeers
 	// are the busy or most recent clients that its observers have seen.
 	KeptAwake   string              `json:"keptAwake,omitempty"`
@@ -81,7 +81,7 @@ func (a *Autoscaler) Explain(ref function.Ref) any {
 		e.Leading, e.Summary = false, cmp.Or(e.Summary, e.Why, policy.Decision{}.Summary(policy.SummaryContext{}).Headline) // an older leader sends none
 		return e
 	}
-	e := Explanation{Why: "the load and the last decision are unknown because no leader responds; try again in a few seconds", Changes: []Change{}}
+	e := Explanation{Why: "the load and the last decision are unknown because no leader responds; try again in a few seconds", Changes: []ReplicaChange{}}
 	e.Summary = "the last decision is unknown because no leader responds"
 	if entry := a.cfg.Fleet.Get(ref); entry != nil {
 		e.Replicas, e.Started = entry.Function().Replicas, entry.StartedPods()
@@ -117,7 +117,7 @@ func (a *Autoscaler) ownExplanation(ref function.Ref) Explanation {
 	a.mu.Lock()
 	t := a.functions[ref]
 	a.mu.Unlock()
-	e := Explanation{Leading: a.cfg.Provider.IsLeader(), Summary: policy.Decision{}.Summary(policy.SummaryContext{}).Headline, Changes: []Change{}}
+	e := Explanation{Leading: a.cfg.Provider.IsLeader(), Summary: policy.Decision{}.Summary(policy.SummaryContext{}).Headline, Changes: []ReplicaChange{}}
 	if t == nil {
 		return e
 	}

@@ -30,7 +30,7 @@ func TestExplainAsksTheLeader(t *testing.T) {
 	}
 	leader, leaderAddr := instance(c)
 	leader.functions[c.fn.Ref] = &trackedFunction{
-		last: policy.Decision{Reason: policy.ReasonNoData, Load: 7, Replicas: 3}, history: []Change{{From: 1, To: 3}},
+		last: policy.Decision{Reason: policy.ReasonNoData, Load: 7, Replicas: 3}, history: []ReplicaChange{{From: 1, To: 3}},
 	}
 	_, otherAddr := instance(withPeers{})
 

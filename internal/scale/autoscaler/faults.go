@@ -18,15 +18,15 @@ const (
 	crashRetention = time.Hour
 	// maxCrashes limits how many are remembered.
 	maxCrashes = 1000
-	// heldSlotsDelay is how long abandoned requests must hold slots of a pod, because many end soon after their client has left.
-	heldSlotsDelay = 10 * time.Second
+	// abandonedSlotsReportDelay is how long abandoned requests must hold slots of a pod, because many end soon after their client has left.
+	abandonedSlotsReportDelay = 10 * time.Second
 )
 
-// faults are what a summary tells about crashes and held slots.
-type faults struct {
+// faultSummary are what a summary tells about crashes and held slots.
+type faultSummary struct {
 	crashes   int
 	lastCrash crash
-	held      heldSlots
+	held      abandonedSlots
 }
 
 type crash struct {
@@ -35,8 +35,8 @@ type crash struct {
 	inPlace   bool // fwatchdog has started the handler again
 }
 
-// heldSlots are those of one pod that abandoned requests hold.
-type heldSlots struct {
+// abandonedSlots are those of one pod that abandoned requests hold.
+type abandonedSlots struct {
 	pod       string
 	held, all int
 }
@@ -50,7 +50,7 @@ type faultLog struct {
 }
 
 // update takes the function, and the counters of its pods by UID: those of this evaluation, and the ones before.
-func (l *faultLog) update(now time.Time, fn *function.Function, read, before map[string]podCounters) (f faults) {
+func (l *faultLog) update(now time.Time, fn *function.Function, read, before map[string]podCounters) (f faultSummary) {
 	counted, heldSince := l.counted, l.heldSince
 	l.counted, l.heldSince = nil, nil
 	for i := range fn.Pods {
@@ -59,7 +59,7 @@ func (l *faultLog) update(now time.Time, fn *function.Function, read, before map
 			if c != counted[p.Name] {
 				l.add(max(1, c.Count-counted[p.Name].Count), crash{at: c.At, pod: p.Name, exit: c.Exit})
 			}
-			l.counted = withEntry(l.counted, p.Name, c)
+			l.counted = setMapEntry(l.counted, p.Name, c)
 		}
 		counters := read[p.UID]
 		if last, known := before[p.UID]; (known || now.Sub(p.Created) < policy.StableWindow) && counters.Crashes > last.Crashes {
@@ -70,9 +70,9 @@ func (l *faultLog) update(now time.Time, fn *function.Function, read, before map
 			if !known {
 				since = now
 			}
-			l.heldSince = withEntry(l.heldSince, p.UID, since)
-			if now.Sub(since) >= heldSlotsDelay && held > f.held.held {
-				f.held = heldSlots{p.Name, held, counters.MaxInflight}
+			l.heldSince = setMapEntry(l.heldSince, p.UID, since)
+			if now.Sub(since) >= abandonedSlotsReportDelay && held > f.held.held {
+				f.held = abandonedSlots{p.Name, held, counters.MaxInflight}
 			}
 		}
 	}
@@ -81,8 +81,8 @@ func (l *faultLog) update(now time.Time, fn *function.Function, read, before map
 	return f
 }
 
-// withEntry returns m, which may be nil, with one more entry.
-func withEntry[V any](m map[string]V, key string, value V) map[string]V {
+// setMapEntry returns m, which may be nil, with one more entry.
+func setMapEntry[V any](m map[string]V, key string, value V) map[string]V {
 	if m == nil {
 		m = map[string]V{}
 	}
@@ -108,12 +108,12 @@ func (c crash) String() string {
 		c.pod, at, c.exit, remedy, contract.SettingName("handler_restart=true"))
 }
 
-func (h heldSlots) String() string {
+func (h abandonedSlots) String() string {
 	return fmt.Sprintf("%d of the %d slots of %s are held by requests that have timed out or lost their client. If they are only slow, raise %s or the timeout of the client; if they hang, set %s.",
 		h.held, h.all, h.pod, contract.SettingName("exec_timeout"), contract.SettingName("stuck_timeout"))
 }
 
-func (f faults) heldSlotsProblem() []replicaProblem {
+func (f faultSummary) abandonedSlotsProblem() []replicaProblem {
 	if f.held.held == 0 {
 		return nil
 	}
@@ -121,7 +121,7 @@ func (f faults) heldSlotsProblem() []replicaProblem {
 }
 
 // crashProblem is only for the log and the Event. A crash is over, so it does not lead the summary.
-func (f faults) crashProblem(now time.Time) []replicaProblem {
+func (f faultSummary) crashProblem(now time.Time) []replicaProblem {
 	if f.crashes == 0 || now.Sub(f.lastCrash.at) >= policy.StableWindow { // an older one has been reported
 		return nil
 	}
@@ -129,7 +129,7 @@ func (f faults) crashProblem(now time.Time) []replicaProblem {
 }
 
 // addCrashes adds the recent crashes to a summary.
-func (f faults) addCrashes(m policy.Summary) policy.Summary {
+func (f faultSummary) addCrashes(m policy.Summary) policy.Summary {
 	if f.crashes > 0 {
 		m.Headline += fmt.Sprintf("; %d %s in the last hour", f.crashes, format.Plural(f.crashes, "crash", "crashes"))
 		m.Add("Last crash", f.lastCrash.String())

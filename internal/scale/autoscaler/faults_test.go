@@ -35,7 +35,7 @@ func TestFaultsAreShownWithTheirRemedy(t *testing.T) {
 		now, read := start.Add(time.Duration(step.seconds)*time.Second), map[string]podCounters{"uid": {Counters: step.counters}}
 		f := log.update(now, &function.Function{Pods: []function.Pod{{Name: "p", UID: "uid", Crashes: step.crashes}}}, read, before)
 		before = read
-		m, events := f.addCrashes(withProblems(policy.Summary{}, f.heldSlotsProblem())), append(f.heldSlotsProblem(), f.crashProblem(now)...)
+		m, events := f.addCrashes(withProblems(policy.Summary{}, f.abandonedSlotsProblem())), append(f.abandonedSlotsProblem(), f.crashProblem(now)...)
 		if m.Headline != step.headline || !strings.Contains(oneLine(m), step.fact) || len(events) != step.events {
 			t.Errorf("after %d s: %s; Events: %v", step.seconds, oneLine(m), events)
 		}

@@ -9,9 +9,9 @@ import (
 // A pod holds a request that has a slot until there are resources for it, and the handler is awake. For scaling,
 // the request runs. For a reader, it waits.
 
-// minMemoryWait is the mean number of requests that a pod must hold for memory before that is reported. The
+// minRequestsWaitingForMemory is the mean number of requests that a pod must hold for memory before that is reported. The
 // short holds while a guard measures a route stay below it.
-const minMemoryWait = 0.5
+const minRequestsWaitingForMemory = 0.5
 
 // MemoryWait describes when a pod last held requests because of its memory.
 type MemoryWait struct {
@@ -35,8 +35,8 @@ func meanWaitingForMemory(last, now scrape.Counters) float64 {
 func (c *demandCollector) memoryWait(previous MemoryWait) (w MemoryWait) {
 	for uid, now := range c.read {
 		last, known := c.t.pods[uid]
-		span := max(Tick, now.At.Sub(last.At)).Seconds()
-		if known && now.MemorySeconds-last.MemorySeconds >= minMemoryWait*span && now.RequestBytes >= w.RequestBytes {
+		span := max(TickInterval, now.At.Sub(last.At)).Seconds()
+		if known && now.MemorySeconds-last.MemorySeconds >= minRequestsWaitingForMemory*span && now.RequestBytes >= w.RequestBytes {
 			w = MemoryWait{c.now, now.IdleBytes, now.RequestBytes}
 		}
 	}

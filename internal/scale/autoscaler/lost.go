@@ -8,7 +8,7 @@ import (
 
 // isOnUnreachableNode reports whether neither the provider nor weir hears from a pod. One that serves is not lost.
 func isOnUnreachableNode(p *fleet.Pod) bool {
-	return p.Info().UnreachableNode != "" && p.State() == fleet.Starting
+	return p.Info().UnreachableNode != "" && p.State() == fleet.PodStarting
 }
 
 // unreachableNodes returns the names of the nodes with lost pods, sorted.
@@ -22,9 +22,9 @@ func unreachableNodes(pods []*fleet.Pod) (nodes []string) {
 	return slices.Compact(nodes)
 }
 
-// countLost sets Demand.Lost. The lost pods of an exclusive function count as unread instead, because a reduction
+// countLostPods sets Demand.Lost. The lost pods of an exclusive function count as unread instead, because a reduction
 // might delete the working ones. If it has none of those, its requests wait for the lost pods, and are no load.
-func (c *demandCollector) countLost() {
+func (c *demandCollector) countLostPods() {
 	d, lost, responded := &c.demand, 0, false
 	for _, p := range c.pods {
 		if isOnUnreachableNode(p) {

@@ -13,10 +13,10 @@ import (
 )
 
 // loseNode makes the pod f-0 unreachable. mark is what the provider knows of it.
-func (c *cluster) loseNode(status fleet.Status, mark func(*function.Pod)) {
+func (c *cluster) loseNode(status fleet.PodStatus, mark func(*function.Pod)) {
 	c.mu.Lock()
 	c.pods["f-0"] = nil
-	c.change = func(p *function.Pod) *fleet.Status {
+	c.change = func(p *function.Pod) *fleet.PodStatus {
 		if p.Name != "f-0" {
 			return nil
 		}
@@ -41,7 +41,7 @@ func (c *cluster) setWaiting(n int) {
 	c.waitingSince = time.Now()
 }
 
-var unreachable = fleet.Status{Kind: fleet.KindWatchdog}
+var unreachable = fleet.PodStatus{Kind: fleet.KindWatchdog}
 
 func onSilentNode(p *function.Pod) { p.Ready, p.UnreachableNode = false, "node3" }
 
@@ -50,15 +50,15 @@ func TestLostPodIsReplaced(t *testing.T) {
 	same := func(*function.Function) {}
 	for name, row := range map[string]struct {
 		change           func(*function.Function)
-		status           fleet.Status
+		status           fleet.PodStatus
 		mark             func(*function.Pod)
 		waiting          int
 		written, summary string
 	}{
 		"running":        {same, unreachable, onSilentNode, 0, "1>2", extra},
-		"pending":        {same, fleet.Status{}, func(p *function.Pod) { onSilentNode(p); p.Pending = true }, 1, "1>2", extra},
+		"pending":        {same, fleet.PodStatus{}, func(p *function.Pod) { onSilentNode(p); p.Pending = true }, 1, "1>2", extra},
 		"only unready":   {same, unreachable, func(p *function.Pod) { p.Ready = false }, 0, "", "keeps 1 replica"},
-		"still serves":   {same, fleet.Status{State: fleet.Started, Kind: fleet.KindWatchdog}, onSilentNode, 0, "", "keeps 1 replica"},
+		"still serves":   {same, fleet.PodStatus{State: fleet.PodStarted, Kind: fleet.KindWatchdog}, onSilentNode, 0, "", "keeps 1 replica"},
 		"at its maximum": {func(f *function.Function) { f.Spec.Max = 1 }, unreachable, onSilentNode, 50, "", none + "the maximum is 1"},
 		"exclusive":      {func(f *function.Function) { f.Exclusive = true }, unreachable, onSilentNode, 50, "", none + "the old one"},
 		"not yet marked": {func(f *function.Function) { f.Exclusive = true }, unreachable, func(*function.Pod) {}, 50, "", "keeps 1 replica"},
@@ -71,7 +71,7 @@ func TestLostPodIsReplaced(t *testing.T) {
 				c.loseNode(row.status, row.mark)
 				c.setWaiting(row.waiting)
 				c.run(func(a *Autoscaler) {
-					for _, after := range []time.Duration{2 * Tick, 5 * time.Minute} {
+					for _, after := range []time.Duration{2 * TickInterval, 5 * time.Minute} {
 						wait(after)
 						if got := explain(a, c).Summary; c.written() != row.written || !strings.HasPrefix(got, row.summary) {
 							t.Fatalf("after %s: wrote %q: %s", after, c.written(), got)
@@ -90,12 +90,12 @@ func TestExtraPodGoesWhenTheNodeReturns(t *testing.T) {
 		c.run(func(*Autoscaler) {
 			for range 3 {
 				c.loseNode(unreachable, onSilentNode)
-				wait(3 * Tick)
+				wait(3 * TickInterval)
 				c.mu.Lock()
 				c.pods["f-1"].InFlight = 1
 				c.mu.Unlock()
 				c.healNode()
-				wait(3 * Tick)
+				wait(3 * TickInterval)
 			}
 		})
 		if c.written() != "1>2 2>1 1>2 2>1 1>2 2>1" || c.busy[0]["f-1"] != 1 {
@@ -108,14 +108,14 @@ func TestScalingDownBesideALostPod(t *testing.T) {
 	exclusive := func(f *function.Function) { f.Exclusive = true }
 	for name, row := range map[string]struct {
 		change     func(*function.Function)
-		status     fleet.Status
+		status     fleet.PodStatus
 		from, want int
 	}{
 		"one working pod stays": {func(f *function.Function) { f.Spec.ScaleToZero = false }, unreachable, 4, 2},
 		"idle":                  {func(*function.Function) {}, unreachable, 1, 0},
 		"idle at its maximum":   {func(f *function.Function) { f.Spec.Max = 1 }, unreachable, 1, 0},
-		"may lack a fwatchdog":  {func(f *function.Function) { f.Spec.Max = 1 }, fleet.Status{}, 1, 1},
-		"exclusive":             {exclusive, fleet.Status{Kind: fleet.KindNoWatchdog}, 2, 2},
+		"may lack a fwatchdog":  {func(f *function.Function) { f.Spec.Max = 1 }, fleet.PodStatus{}, 1, 1},
+		"exclusive":             {exclusive, fleet.PodStatus{Kind: fleet.KindNoWatchdog}, 2, 2},
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {

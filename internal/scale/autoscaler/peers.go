@@ -29,9 +29,9 @@ const (
 	fullReportInterval = time.Minute
 )
 
-// peers reads the demand at the gateways of the other instances of weir. If a peer cannot be
+// peerReader reads the demand at the gateways of the other instances of weir. If a peer cannot be
 // read, its last report remains valid: its requests are probably still running.
-type peers struct {
+type peerReader struct {
 	client http.Client
 	last   map[string]peerReport // by address; used by the goroutine of Run only
 }
@@ -39,13 +39,13 @@ type peers struct {
 // peerReport is the last known report of one peer. A report that read has returned is
 // not modified.
 type peerReport struct {
-	report   fleet.Report
+	report   fleet.DemandReport
 	index    map[string]int // position in report.Functions by name; built on demand
 	lastFull time.Time      // time of the last full report
 }
 
-func newPeers() *peers {
-	return &peers{
+func newPeerReader() *peerReader {
+	return &peerReader{
 		client: http.Client{
 			Timeout: peerTimeout,
 			Transport: &http.Transport{
@@ -63,7 +63,7 @@ func newPeers() *peers {
 // read reads all addresses concurrently. If one fails, complete is false and
 // reports contains its last report, if any. Peers that are no longer among the
 // addresses are forgotten.
-func (p *peers) read(ctx context.Context, addresses []string) (reports []fleet.Report, complete bool, err error) {
+func (p *peerReader) read(ctx context.Context, addresses []string) (reports []fleet.DemandReport, complete bool, err error) {
 	type result struct {
 		peerReport
 		err error
@@ -99,7 +99,7 @@ func (p *peers) read(ctx context.Context, addresses []string) (reports []fleet.R
 }
 
 // update requests the changes since the last report, or a full report.
-func (p *peers) update(ctx context.Context, address string, last peerReport) (peerReport, error) {
+func (p *peerReader) update(ctx context.Context, address string, last peerReport) (peerReport, error) {
 	requested := time.Now()
 	query := url.Values{}
 	if last.report.Revision > 0 && requested.Sub(last.lastFull) < fullReportInterval {
@@ -120,7 +120,7 @@ func (p *peers) update(ctx context.Context, address string, last peerReport) (pe
 
 // apply returns the report with the changes. Functions that are not in changes keep
 // their last demand.
-func (r peerReport) apply(changes fleet.Report) peerReport {
+func (r peerReport) apply(changes fleet.DemandReport) peerReport {
 	functions := slices.Clone(r.report.Functions)
 	if r.index == nil {
 		r.index = make(map[string]int, len(functions))
@@ -141,7 +141,7 @@ func (r peerReport) apply(changes fleet.Report) peerReport {
 	return r
 }
 
-func (p *peers) get(ctx context.Context, address, query string) (report fleet.Report, err error) {
+func (p *peerReader) get(ctx context.Context, address, query string) (report fleet.DemandReport, err error) {
 	err = p.getJSON(ctx, address, contract.DemandPath, query, &report)
 	if err == nil && report.Gateway == "" {
 		err = errors.New("the response does not name a gateway")
@@ -153,7 +153,7 @@ func (p *peers) get(ctx context.Context, address, query string) (report fleet.Re
 }
 
 // getJSON decodes the response of a peer into v. It is safe for concurrent use.
-func (p *peers) getJSON(ctx context.Context, address, path, query string, v any) error {
+func (p *peerReader) getJSON(ctx context.Context, address, path, query string, v any) error {
 	u := url.URL{Scheme: "http", Host: address, Path: path, RawQuery: query}
 	req, err := http.NewRequestWithContext(ctx, http.MethodGet, u.String(), nil)
 	if err != nil {
@@ -170,4 +170,4 @@ func (p *peers) getJSON(ctx context.Context, address, path, query string, v any)
 	return json.NewDecoder(io.LimitReader(resp.Body, maxPeerBody)).Decode(v)
 }
 
-func (p *peers) close() { p.client.CloseIdleConnections() }
+func (p *peerReader) close() { p.client.CloseIdleConnections() }

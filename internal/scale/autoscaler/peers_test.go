@@ -23,11 +23,11 @@ func TestPeersThatFail(t *testing.T) {
 			http.Error(w, "broken", http.StatusInternalServerError)
 			return
 		}
-		_ = json.NewEncoder(w).Encode(fleet.Report{Gateway: "a", Functions: []fleet.Demand{{Function: "f.ns", Running: 7}}})
+		_ = json.NewEncoder(w).Encode(fleet.DemandReport{Gateway: "a", Functions: []fleet.Demand{{Function: "f.ns", Running: 7}}})
 	}))
 	defer server.Close()
 	address := strings.TrimPrefix(server.URL, "http://")
-	p := newPeers()
+	p := newPeerReader()
 	defer p.close()
 	expect := func(what string, addresses []string, running int, isComplete bool) {
 		t.Helper()
@@ -55,7 +55,7 @@ func TestPeersThatFail(t *testing.T) {
 
 // Changes are applied to the last report without modifying it, until a peer restarts.
 func TestPeersReportChanges(t *testing.T) {
-	var next atomic.Pointer[fleet.Report]
+	var next atomic.Pointer[fleet.DemandReport]
 	var requested atomic.Pointer[string]
 	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		requested.Store(&r.URL.RawQuery)
@@ -63,14 +63,14 @@ func TestPeersReportChanges(t *testing.T) {
 	}))
 	defer server.Close()
 	address := strings.TrimPrefix(server.URL, "http://")
-	p := newPeers()
+	p := newPeerReader()
 	defer p.close()
-	report := func(gateway string, revision, since int64, functions ...fleet.Demand) fleet.Report {
-		return fleet.Report{Gateway: gateway, Revision: revision, Since: since, Functions: functions}
+	report := func(gateway string, revision, since int64, functions ...fleet.Demand) fleet.DemandReport {
+		return fleet.DemandReport{Gateway: gateway, Revision: revision, Since: since, Functions: functions}
 	}
 	demand := func(name string, running int) fleet.Demand { return fleet.Demand{Function: name, Running: running} }
-	var before []fleet.Report
-	expect := func(what string, response fleet.Report, query string, isComplete bool, want ...fleet.Demand) {
+	var before []fleet.DemandReport
+	expect := func(what string, response fleet.DemandReport, query string, isComplete bool, want ...fleet.Demand) {
 		t.Helper()
 		next.Store(&response)
 		copies := slices.Clone(before)

@@ -2,10 +2,10 @@ package autoscaler
 
 import "context"
 
-// preparedForZero reports whether a function's last pod may be removed now. If callers need time to
+// prepareScaleToZero reports whether a function's last pod may be removed now. If callers need time to
 // learn another way to the function, only a decision made after that time counts, so any request in
 // between keeps the pod. The next evaluation asks again.
-func (a *Autoscaler) preparedForZero(ctx context.Context, c change) bool {
+func (a *Autoscaler) prepareScaleToZero(ctx context.Context, c pendingScale) bool {
 	if !c.fn.Spec.ReadyAtZero || a.cfg.PrepareZero == nil {
 		return true
 	}

@@ -42,9 +42,9 @@ func TestLastPodStaysUntilZeroIsPrepared(t *testing.T) {
 					}
 					cluster.leading.Store(true)
 					for i := 0; from.Load() == nil && cluster.written() == "" && i < 100; i++ {
-						wait(Tick)
+						wait(TickInterval)
 					}
-					wait(delay - Tick/2)
+					wait(delay - TickInterval/2)
 					if got := cluster.written(); got != c.during {
 						t.Errorf("writes during the delay: %q, want %q", got, c.during)
 					}
@@ -53,7 +53,7 @@ func TestLastPodStaysUntilZeroIsPrepared(t *testing.T) {
 						cluster.pods["f-0"].LastStart = time.Now()
 						cluster.mu.Unlock()
 					}
-					wait(2 * Tick)
+					wait(2 * TickInterval)
 					if got := cluster.written(); got != c.after {
 						t.Errorf("writes after the delay: %q, want %q", got, c.after)
 					}

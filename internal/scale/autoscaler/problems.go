@@ -22,7 +22,7 @@ type replicaProblem struct {
 // withProblems adds the problems to a summary. The most urgent is the first.
 func withProblems(m policy.Summary, problems []replicaProblem) policy.Summary {
 	if len(problems) > 0 {
-		m.PromoteHeadline(problems[0].headline)
+		m.OverrideHeadline(problems[0].headline)
 	}
 	for _, p := range problems {
 		m.Add(p.label, p.text)

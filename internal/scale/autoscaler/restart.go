@@ -13,15 +13,15 @@ import (
 // loads its application behind an open port.
 const maxRestartCatchUp = 15 * time.Second
 
-// restartState is what one reading of a pod passes on to the next.
-type restartState struct {
+// restartLoadFilter is what one reading of a pod passes on to the next.
+type restartLoadFilter struct {
 	usual   loadRates // the last load that no restart has affected
 	backlog float64   // how many requests have yet to finish until the pod has caught up
 	seen    time.Time // the last reading that included a pause
 }
 
-// after returns the state at the reading now, and whether a restart has affected the time since the reading last.
-func (s restartState) after(last, now scrape.Counters, finished float64) (_ restartState, affected bool) {
+// withReading returns the state at the reading now, and whether a restart has affected the time since the reading last.
+func (s restartLoadFilter) withReading(last, now scrape.Counters, finished float64) (_ restartLoadFilter, affected bool) {
 	if now.RestartSeconds > last.RestartSeconds {
 		s.backlog, s.seen = now.InFlight+now.Queued, now.At
 		return s, true
@@ -31,9 +31,9 @@ func (s restartState) after(last, now scrape.Counters, finished float64) (_ rest
 	return s, affected
 }
 
-// limit returns the measured load without the effect of a restart. More requests per second still raise it, by
+// capLoad returns the measured load without the effect of a restart. More requests per second still raise it, by
 // their usual duration.
-func (s restartState) limit(measured loadRates, service time.Duration) loadRates {
+func (s restartLoadFilter) capLoad(measured loadRates, service time.Duration) loadRates {
 	measured.running = min(measured.running, max(s.usual.running, measured.started*service.Seconds()))
 	measured.queued = min(measured.queued, s.usual.queued)
 	measured.rejected = min(measured.rejected, s.usual.rejected)

@@ -24,8 +24,8 @@ func TestRestartIsNoLoad(t *testing.T) {
 		{scrape.Counters{Requests: 100, InFlightSeconds: 91, RestartSeconds: 1}, 30}, // real load
 	} {
 		step.At = time.Unix(int64(i+1), 0)
-		r := reading{pod: f.Get(fn.Ref).Pods()[0], counters: podCounters{Counters: step.Counters}}
-		if got := c.rates(&r).running; got != step.want {
+		r := podReading{pod: f.Get(fn.Ref).Pods()[0], counters: podCounters{Counters: step.Counters}}
+		if got := c.ratesSinceLastReading(&r).running; got != step.want {
 			t.Errorf("reading %d: %v requests run, want %v", i, got, step.want)
 		}
 		c.t.pods["a"] = r.counters

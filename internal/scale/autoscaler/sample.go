@@ -9,32 +9,32 @@ import (
 )
 
 const (
-	maxUnsampled = 3 // up to this many pods all are read
-	sampleMax    = 16
-	// maxUnsettled is up to how many pods all are read while some are not settled, because their load is uneven then.
-	maxUnsettled = 64
+	maxPodsWithoutSampling = 3 // up to this many pods all are read
+	maxSampleSize          = 16
+	// maxUnsettledPodsWithoutSampling is up to how many pods all are read while some are not settled, because their load is uneven then.
+	maxUnsettledPodsWithoutSampling = 64
 	// sampleRotationPeriod is how long the same pods are sampled: their counters give a mean
 	// only from one reading to the next.
 	sampleRotationPeriod = policy.StableWindow
 )
 
-// A stratum has pods whose load is alike. A pod that was read stands only for others of its stratum.
-type stratum int
+// A samplingStratum has pods whose load is alike. A pod that was read stands only for others of its stratum.
+type samplingStratum int
 
 const (
-	stratumSettled  stratum = iota
-	stratumNew              // clients with open connections have not found it yet
-	stratumStarved          // it lacks a resource, and admits few requests
-	stratumStarting         // it serves nothing
+	stratumSettled        samplingStratum = iota
+	stratumNew                            // clients with open connections have not found it yet
+	stratumLacksResources                 // it lacks a resource, and admits few requests
+	stratumStarting                       // it serves nothing
 	numStrata
 )
 
-func stratumOf(p *fleet.Pod, now time.Time) stratum {
+func stratumOf(p *fleet.Pod, now time.Time) samplingStratum {
 	switch status := p.Status(); {
-	case status.State != fleet.Started:
+	case status.State != fleet.PodStarted:
 		return stratumStarting
 	case status.LacksResources:
-		return stratumStarved
+		return stratumLacksResources
 	case now.Sub(p.Info().Created) < policy.StableWindow:
 		return stratumNew
 	}
@@ -43,11 +43,11 @@ func stratumOf(p *fleet.Pod, now time.Time) stratum {
 
 // sampleSize is large enough for an error of 5 % at 95 % confidence.
 func sampleSize(pods int) int {
-	if pods <= maxUnsampled {
+	if pods <= maxPodsWithoutSampling {
 		return pods
 	}
 	n := float64(pods)
-	return min(sampleMax, int(math.Ceil(n*15.37/(n+14.37))))
+	return min(maxSampleSize, int(math.Ceil(n*15.37/(n+14.37))))
 }
 
 // samplePods picks the pods to read. They are spread evenly over the list, because gateways fill pods with few slots

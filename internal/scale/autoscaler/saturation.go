@@ -10,14 +10,14 @@ import (
 // how much one needs.
 const saturationDelay = 4 * time.Second
 
-// saturation tells pods that are full from those that are still learning how many requests fit.
-type saturation struct {
+// saturationDetector tells pods that are full from those that are still learning how many requests fit.
+type saturationDetector struct {
 	highest    int       // requests per pod, while all pods lacked resources
 	rose, seen time.Time // when highest was set, and when all pods last lacked resources
 }
 
 // observe takes the requests per pod while all pods lack resources, and reports whether no more will fit.
-func (f *saturation) observe(now time.Time, running int) bool {
+func (f *saturationDetector) observe(now time.Time, running int) bool {
 	if running > f.highest || now.Sub(f.seen) > policy.StableWindow {
 		f.highest, f.rose = running, now
 	}

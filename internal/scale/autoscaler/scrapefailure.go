@@ -24,7 +24,7 @@ func (c *demandCollector) useGatewayLoad(watchdogs []*fleet.Pod) {
 	for _, p := range watchdogs {
 		uids[p.Info().UID] = true
 	}
-	c.addForwarded(uids)
+	c.addForwardedRequests(uids)
 	d.LoadKnown = true
 }
 

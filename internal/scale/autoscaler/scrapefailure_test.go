@@ -12,16 +12,16 @@ import (
 )
 
 func TestWaitingRequestsAreLoadWithoutMetrics(t *testing.T) {
-	serves := fleet.Status{State: fleet.Started, Kind: fleet.KindWatchdog, MaxInflight: 10}
+	serves := fleet.PodStatus{State: fleet.PodStarted, Kind: fleet.KindWatchdog, MaxInflight: 10}
 	for name, row := range map[string]struct {
-		status    fleet.Status
+		status    fleet.PodStatus
 		exclusive bool
 		within    time.Duration
 		events    int
 	}{
-		"blocked port":            {serves, false, 2 * Tick, 1},
-		"blocked port, exclusive": {serves, true, scrapeFailureDelay + 2*Tick, 1},
-		"dead pod":                {unreachable, false, 2 * Tick, 0},
+		"blocked port":            {serves, false, 2 * TickInterval, 1},
+		"blocked port, exclusive": {serves, true, scrapeFailureDelay + 2*TickInterval, 1},
+		"dead pod":                {unreachable, false, 2 * TickInterval, 0},
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {

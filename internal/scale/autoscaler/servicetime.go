@@ -24,15 +24,15 @@ func (p *podProgress) add(q podProgress) {
 	p.running += q.running
 }
 
-// serviceTime measures how long a request takes in a pod. Pods report only the time of all requests together, and a
+// serviceTimeEstimate measures how long a request takes in a pod. Pods report only the time of all requests together, and a
 // request may last for many evaluations. So that time is collected, and each request takes its share when it finishes.
-type serviceTime struct {
+type serviceTimeEstimate struct {
 	collected, running float64 // the seconds of the requests that still run, and their number
 	mean, weight       float64 // the seconds of one finished request, and how many that stands for
 }
 
-// after returns the serviceTime that includes p.
-func (s serviceTime) after(p podProgress) serviceTime {
+// withProgress returns the serviceTimeEstimate that includes p.
+func (s serviceTimeEstimate) withProgress(p podProgress) serviceTimeEstimate {
 	if p.finished > s.running {
 		// Requests begin and end between two readings, so a much older one, such as a stream, says nothing about them.
 		s.collected = min(s.collected, p.seconds)
@@ -53,7 +53,7 @@ func (s serviceTime) after(p podProgress) serviceTime {
 
 // duration is the mean of the recent requests, or the mean age of the running ones if they have already taken
 // longer. It is 0 until a request has finished.
-func (s serviceTime) duration() time.Duration {
+func (s serviceTimeEstimate) duration() time.Duration {
 	if s.weight == 0 {
 		return 0
 	}

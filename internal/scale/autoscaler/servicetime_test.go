@@ -33,7 +33,7 @@ func TestReplicasFollowTheDurationOfRequests(t *testing.T) {
 							c.report.Functions = []fleet.Demand{{Function: c.fn.Ref.String(), Waiting: 60, WaitingSeconds: float64(60 * (i + 1))}}
 							c.mu.Unlock()
 						}
-						wait(Tick)
+						wait(TickInterval)
 					}
 					if c.replicas() != want {
 						t.Errorf("async %t, %s each: %d replicas, want %d: wrote %s", async, takes, c.replicas(), want, c.written())
@@ -46,11 +46,11 @@ func TestReplicasFollowTheDurationOfRequests(t *testing.T) {
 
 func TestOpenStreamDoesNotLengthenShortRequests(t *testing.T) {
 	for _, age := range []int{40, 4000} {
-		s := serviceTime{}.after(podProgress{seconds: 0.5, finished: 5})
+		s := serviceTimeEstimate{}.withProgress(podProgress{seconds: 0.5, finished: 5})
 		for range age {
-			s = s.after(podProgress{seconds: 1, running: 1})
+			s = s.withProgress(podProgress{seconds: 1, running: 1})
 		}
-		if got := s.after(podProgress{seconds: 3, finished: 20, running: 3}).duration(); got > 300*time.Millisecond {
+		if got := s.withProgress(podProgress{seconds: 3, finished: 20, running: 3}).duration(); got > 300*time.Millisecond {
 			t.Errorf("beside a stream of %d s, requests of 0.1 s take %s", age, got)
 		}
 	}

@@ -18,19 +18,19 @@ import (
 
 const (
 	// A problem of an observer is reported after problemReportDelay, because it starts a moment after the application,
-	// or after creationDelay while its image may be pulled. It is reported again after problemReportInterval, before
+	// or after startingObserverReportDelay while its image may be pulled. It is reported again after problemReportInterval, before
 	// Kubernetes deletes the Event.
-	problemReportDelay    = 10 * time.Second
-	creationDelay         = 2 * time.Minute
-	problemReportInterval = 30 * time.Minute
+	problemReportDelay          = 10 * time.Second
+	startingObserverReportDelay = 2 * time.Minute
+	problemReportInterval       = 30 * time.Minute
 )
 
-// unsureTexts say why an observer is unsure, and what to do.
-var unsureTexts = map[string]string{
-	contract.UnsureUnsupported: "the kernel or the container runtime does not report sockets (sock_diag). " +
+// unreliableObserverTexts say why an observer is unsure, and what to do.
+var unreliableObserverTexts = map[string]string{
+	contract.ObserverUnsupported: "the kernel or the container runtime does not report sockets (sock_diag). " +
 		"Run the pod on a node and with a runtime that do, or add fwatchdog to the image instead",
-	contract.UnsureLost:  "the kernel has dropped reports of closed connections. If this lasts, give the sidecar more CPU",
-	contract.UnsureStale: "it cannot read the pod's sockets in time. If this lasts, give the sidecar more CPU and memory",
+	contract.ObserverReportsLost: "the kernel has dropped reports of closed connections. If this lasts, give the sidecar more CPU",
+	contract.ObserverDataStale:   "it cannot read the pod's sockets in time. If this lasts, give the sidecar more CPU and memory",
 }
 
 // observedPod is what the autoscaler remembers of a pod with an observer.
@@ -61,7 +61,7 @@ type observerLoad struct {
 func (c *demandCollector) readObservers(ctx context.Context) {
 	var pods []*fleet.Pod
 	for _, p := range c.pods {
-		if p.Info().Observer != nil && p.State() != fleet.Stopping {
+		if p.Info().Observer != nil && p.State() != fleet.PodStopping {
 			pods = append(pods, p)
 		}
 	}
@@ -94,7 +94,7 @@ func (c *demandCollector) readObservers(ctx context.Context) {
 		name := p.Info().Name
 		pod := before[name]
 		if errs[i] == nil {
-			c.addObserved(name, pod.last, readings[i])
+			c.addObserverReading(name, pod.last, readings[i])
 			pod.last = readings[i]
 		}
 		pod.unknownSince = c.checkObserver(p, pod, errs[i])
@@ -102,11 +102,11 @@ func (c *demandCollector) readObservers(ctx context.Context) {
 	}
 }
 
-// addObserved compares a reading with the last one, which may be zero.
-func (c *demandCollector) addObserved(name string, last, now scrape.ObserverMetrics) {
+// addObserverReading compares a reading with the last one, which may be zero.
+func (c *demandCollector) addObserverReading(name string, last, now scrape.ObserverMetrics) {
 	// Any change of the time is activity, so the node's clock does not matter. A new observer reports its own
 	// start, and one that was unsure may have missed something.
-	if now.LastActive.Sub(last.LastActive).Abs() >= startTolerance || last.Unsure != "" && now.Unsure == "" {
+	if now.LastActive.Sub(last.LastActive).Abs() >= timestampTolerance || last.Unsure != "" && now.Unsure == "" {
 		c.t.lastEnd = latest(c.t.lastEnd, now.At)
 	}
 	load := &c.observers
@@ -134,7 +134,7 @@ func (c *demandCollector) checkObserver(p *fleet.Pod, pod observedPod, err error
 	if err == nil && pod.last.Unsure == "" || err != nil && isOnUnreachableNode(p) {
 		return time.Time{}
 	}
-	if err != nil && !info.Ready && !info.Observer.ApplicationRuns && p.State() != fleet.Started {
+	if err != nil && !info.Ready && !info.Observer.ApplicationRuns && p.State() != fleet.PodStarted {
 		// Like any pod that runs but does not respond, it has zero-after to start.
 		if !info.Pending && c.now.Sub(info.Created) < c.fn.Spec.ZeroAfter {
 			c.observers.unknown++
@@ -147,15 +147,15 @@ func (c *demandCollector) checkObserver(p *fleet.Pod, pod observedPod, err error
 	}
 	delay := problemReportDelay
 	if info.Observer.Starting {
-		delay = creationDelay
+		delay = startingObserverReportDelay
 	}
 	if c.observers.problem.reason == "" && c.now.Sub(pod.unknownSince) >= delay {
-		c.observers.problem = problemOf(info, pod.last.Unsure, err)
+		c.observers.problem = newObserverProblem(info, pod.last.Unsure, err)
 	}
 	return pod.unknownSince
 }
 
-func problemOf(info *function.Pod, unsure string, err error) observerProblem {
+func newObserverProblem(info *function.Pod, unsure string, err error) observerProblem {
 	problem := func(reason, format string, args ...any) observerProblem {
 		return observerProblem{reason, fmt.Sprintf("The function is not scaled down, because the sidecar %s of pod %s %s.",
 			contract.ObserverName, info.Name, fmt.Sprintf(format, args...))}
@@ -163,10 +163,10 @@ func problemOf(info *function.Pod, unsure string, err error) observerProblem {
 	switch o := info.Observer; {
 	case o.HostNetwork:
 		return problem("ObserverUnsure", "cannot tell the pod's traffic from the node's. Remove hostNetwork")
-	case err == nil && unsure == scrape.UnsureOther:
+	case err == nil && unsure == scrape.UnreliableReasonOther:
 		return problem("ObserverUnsure", "may miss traffic. See its log")
 	case err == nil:
-		return problem("ObserverUnsure", "may miss traffic: %s", unsureTexts[unsure])
+		return problem("ObserverUnsure", "may miss traffic: %s", unreliableObserverTexts[unsure])
 	case o.Starting:
 		return problem("ObserverUnavailable", "has not started. See kubectl describe pod")
 	case o.Failure != "":
@@ -179,8 +179,8 @@ func problemOf(info *function.Pod, unsure string, err error) observerProblem {
 		"If a NetworkPolicy selects the pod, allow this port from the pods of weir", info.Observer.Port, err)
 }
 
-// addObservers adds the result of readObservers to the demand.
-func (c *demandCollector) addObservers() {
+// addObserverLoadToDemand adds the result of readObservers to the demand.
+func (c *demandCollector) addObserverLoadToDemand() {
 	d, load := &c.demand, &c.observers
 	d.ObservedRunning, d.ObservedRate = load.running, load.rate
 	d.UnreadPods += load.unknown

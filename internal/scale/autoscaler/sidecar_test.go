@@ -46,7 +46,7 @@ func (c *observedCluster) resize(replicas int) {
 	fn.Replicas = replicas
 	for i := range replicas {
 		name := fmt.Sprint("f-", i)
-		fn.Pods = append(fn.Pods, function.Pod{Name: name, UID: name, Addr: name, Ready: true, Created: c.fn.Created, Observer: &function.Observer{Port: 9781}})
+		fn.Pods = append(fn.Pods, function.Pod{Name: name, UID: name, Addr: name, Ready: true, Created: c.fn.Created, Observer: &function.ObserverSidecar{Port: 9781}})
 		if c.pod != nil {
 			c.pod(&fn.Pods[i])
 		}
@@ -54,7 +54,7 @@ func (c *observedCluster) resize(replicas int) {
 	c.fleet.Put(&fn)
 	for _, p := range c.entry().Pods() {
 		if p.Info().Ready {
-			p.Update(fleet.Status{State: fleet.Started, Kind: fleet.KindNoWatchdog, HasFreeSlot: true})
+			p.Update(fleet.PodStatus{State: fleet.PodStarted, Kind: fleet.KindNoWatchdog, HasFreeSlot: true})
 		}
 	}
 }
@@ -112,7 +112,7 @@ func TestObservedIdleTime(t *testing.T) {
 		"a clock that is late":  func(o *scrape.ObserverMetrics) error { o.LastActive = o.At.Add(-time.Hour); return nil },
 		"a clock that is early": func(o *scrape.ObserverMetrics) error { o.LastActive = o.At.Add(time.Hour); return nil },
 		"a silent request":      func(o *scrape.ObserverMetrics) error { o.InFlight = 1; return nil },
-		"lost reports":          func(o *scrape.ObserverMetrics) error { o.Unsure = contract.UnsureLost; return nil },
+		"lost reports":          func(o *scrape.ObserverMetrics) error { o.Unsure = contract.ObserverReportsLost; return nil },
 		"a restart":             func(o *scrape.ObserverMetrics) error { return errors.New("connection refused") },
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -156,7 +156,7 @@ func TestEstimatesDoNotKeepAwake(t *testing.T) {
 }
 
 func TestObservedLoad(t *testing.T) {
-	for _, by := range []function.ScaleType{function.Capacity, function.RPS} {
+	for _, by := range []function.ScaleType{function.ScaleTypeCapacity, function.ScaleTypeRPS} {
 		spec := capacitySpec()
 		spec.Type = by
 		testObserved(t, spec, 1, func(t *testing.T, c *observedCluster) {
@@ -168,10 +168,10 @@ func TestObservedLoad(t *testing.T) {
 				}
 				return nil
 			})
-			wait(Tick / 2)
+			wait(TickInterval / 2)
 			for i := range uint64(150) {
 				c.setGateway(fleet.Demand{Running: 7, Pods: map[string]fleet.PodDemand{"f-0": {UID: "f-0", Running: 7, Attempts: 7 * i, RunningSeconds: float64(7 * i)}}})
-				wait(Tick)
+				wait(TickInterval)
 			}
 			c.expect(0, 4)
 			c.setGateway(fleet.Demand{})
@@ -200,7 +200,7 @@ func TestIdleConnectionsAddNoReplicas(t *testing.T) {
 					return nil
 				})
 				for range 300 {
-					if wait(Tick); c.replicas() != 1 {
+					if wait(TickInterval); c.replicas() != 1 {
 						t.Fatalf("%s, ready %v: %d replicas", name, ready, c.replicas())
 					}
 				}
@@ -227,18 +227,18 @@ func TestObservedLoadWithHPA(t *testing.T) {
 func TestObserverProblems(t *testing.T) {
 	refused := errors.New("connection refused")
 	for name, row := range map[string]struct {
-		observer function.Observer
+		observer function.ObserverSidecar
 		unsure   string
 		err      error
 		want     string
 	}{
-		"unsupported":     {unsure: contract.UnsureUnsupported, want: "ObserverUnsure: *sock_diag"},
-		"a new reason":    {unsure: scrape.UnsureOther, want: "ObserverUnsure: *its log"},
-		"hostNetwork":     {observer: function.Observer{HostNetwork: true}, want: "ObserverUnsure: *hostNetwork"},
+		"unsupported":     {unsure: contract.ObserverUnsupported, want: "ObserverUnsure: *sock_diag"},
+		"a new reason":    {unsure: scrape.UnreliableReasonOther, want: "ObserverUnsure: *its log"},
+		"hostNetwork":     {observer: function.ObserverSidecar{HostNetwork: true}, want: "ObserverUnsure: *hostNetwork"},
 		"blocked":         {err: refused, want: "ObserverUnavailable: *NetworkPolicy"},
 		"another program": {err: scrape.ErrNotObserver, want: "ObserverUnavailable: *does not use this port"},
-		"no image":        {observer: function.Observer{Failure: "ErrImagePull"}, err: refused, want: "ObserverUnavailable: *ErrImagePull"},
-		"being created":   {observer: function.Observer{Starting: true}, err: refused, want: "ObserverUnavailable: *not started"},
+		"no image":        {observer: function.ObserverSidecar{Failure: "ErrImagePull"}, err: refused, want: "ObserverUnavailable: *ErrImagePull"},
+		"being created":   {observer: function.ObserverSidecar{Starting: true}, err: refused, want: "ObserverUnavailable: *not started"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			testObserved(t, zeroSpec(), 3, func(t *testing.T, c *observedCluster) {
@@ -314,7 +314,7 @@ func TestKeptAwake(t *testing.T) {
 	testObserved(t, zeroSpec(), 2, func(t *testing.T, c *observedCluster) {
 		says := func(parts ...string) Explanation {
 			t.Helper()
-			wait(2 * Tick)
+			wait(2 * TickInterval)
 			e := explain(c.Autoscaler, c.cluster)
 			for _, part := range parts {
 				if !strings.Contains(e.KeptAwake, part) {
@@ -327,7 +327,7 @@ func TestKeptAwake(t *testing.T) {
 			start := time.Now()
 			c.set(func(pod string, o *scrape.ObserverMetrics) error {
 				for i := range contract.MaxReportedPeers {
-					o.Peers = append(o.Peers, scrape.ActivePeer{Peer: netip.MustParseAddr("192.0.2.2"), Port: 80, State: contract.PeerActive, At: start.Add(-time.Duration(i+1) * time.Second)})
+					o.Peers = append(o.Peers, scrape.ActivePeer{Peer: netip.MustParseAddr("192.0.2.2"), Port: 80, State: contract.PeerStateActive, At: start.Add(-time.Duration(i+1) * time.Second)})
 				}
 				if pod == "f-1" {
 					o.Peers[4] = scrape.ActivePeer{Peer: netip.MustParseAddr("192.0.2.1"), Port: 6379, State: state, At: start}
@@ -338,7 +338,7 @@ func TestKeptAwake(t *testing.T) {
 		if e := says(); e.KeptAwake != "" || e.ActivePeers != nil {
 			t.Errorf("idle: %+v", e)
 		}
-		peers(contract.PeerActive)
+		peers(contract.PeerStateActive)
 		e := says("192.0.2.1 (pod client.ns) used port 6379 of pod f-1 2s ago", "192.0.2.1 to weir/ignore-peers", "6379 to weir/ignore-ports")
 		if len(e.ActivePeers) != contract.MaxReportedPeers || e.ActivePeers[0].PeerPod != "client.ns" || strings.Contains(e.Why, "192.0.2") {
 			t.Errorf("%+v", e)
@@ -347,9 +347,9 @@ func TestKeptAwake(t *testing.T) {
 		says("through weir was 2s ago")
 		c.setGateway(fleet.Demand{Running: 3})
 		says("through weir are open: 3")
-		peers(contract.PeerWaiting)
+		peers(contract.PeerStateWaiting)
 		says("waits for a response")
-		peers(contract.PeerConnected)
+		peers(contract.PeerStateConnected)
 		says("remove weir/busy-while-connected")
 	})
 }

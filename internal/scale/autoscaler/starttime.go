@@ -30,16 +30,16 @@ func (s *startTimes) observe(now time.Time, pods []*fleet.Pod, unschedulable boo
 		s.newest = latest(s.newest, info.Created)
 		seen, isNew := pending[info.Name]
 		if info.Created.After(known) {
-			seen, isNew = now, s.observed || state == fleet.Starting
+			seen, isNew = now, s.observed || state == fleet.PodStarting
 		}
 		if seen.IsZero() {
 			seen = now
 		}
 		switch {
 		case !isNew || info.Failure != "" || info.UnreachableNode != "":
-		case state == fleet.Started:
+		case state == fleet.PodStarted:
 			s.add(now.Sub(seen))
-		case state == fleet.Starting:
+		case state == fleet.PodStarting:
 			if s.pending == nil {
 				s.pending = map[string]time.Time{}
 			}

@@ -10,7 +10,7 @@ import (
 // summaryContext adds the faults of replicas, which the policy does not know.
 type summaryContext struct {
 	policy.SummaryContext
-	faults   faults
+	faults   faultSummary
 	problems []replicaProblem
 }
 
@@ -20,7 +20,7 @@ func (a *Autoscaler) summaryContextOf(ev evaluation, fn *function.Function, d *p
 		s.OldPod, s.OldProcess = "", fn.AwaitedPod
 	}
 	if d.Started < d.Replicas {
-		s.Failure, s.StartReason, s.Crashed = fn.Failure(), ev.entry.StartReason(), fn.HasCrashed()
+		s.Failure, s.StartReason, s.Crashed = fn.StartFailure(), ev.entry.StartReason(), fn.HasCrashed()
 	}
 	last := latest(d.LastStart, d.LastEnd)
 	for _, g := range ev.gateways {
@@ -41,7 +41,7 @@ func (a *Autoscaler) scalingSummary(ref function.Ref, d policy.Decision, s polic
 		d.Started = max(d.Started, entry.StartedPods()) // the reader sees the present number beside it
 		switch now, h := fn.Replicas, fn.Hibernation; {
 		case now > 0 && now == h.Replicas:
-			return policy.Summary{Headline: "hibernating until the next request", Facts: []policy.Fact{{Label: "Memory freed", Text: contract.FormatFreedMemory(h.FreedBytes, h.TotalBytes)}}}
+			return policy.Summary{Headline: "hibernating until the next request", Facts: []policy.SummaryRow{{Label: "Memory freed", Text: contract.FormatFreedMemory(h.FreedBytes, h.TotalBytes)}}}
 		case h.StopReason != "" && (now == d.From || now == d.Replicas):
 			m := d.Summary(s)
 			m.Add("Last sleep", "stopped instead of hibernating, because "+h.StopReason)

@@ -37,7 +37,7 @@ func TestSummaryOfARunningAutoscaler(t *testing.T) {
 				c.report.Functions = []fleet.Demand{d}
 			}
 			expect("no decision yet; the first one follows in a second")
-			wait(Tick)
+			wait(TickInterval)
 			c.setReplicas(1)
 			expect("1 replica, just woken")
 			wait(10 * time.Second)
@@ -49,7 +49,7 @@ func TestSummaryOfARunningAutoscaler(t *testing.T) {
 			wait(20 * time.Second)
 			expect("scales to zero in 40s unless it is used")
 			report(fleet.Demand{Waiting: 1, WaitingSeconds: 1, LastStart: time.Now(), Awaits: "db.ns"})
-			wait(Tick)
+			wait(TickInterval)
 			expect("requests wait for the dependency db.ns to start")
 			if got := a.ownActivities("")["f.ns"].Summary; got != explain(a, c).Summary {
 				t.Errorf("the dashboard gets %q", got)

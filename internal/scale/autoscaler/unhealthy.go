@@ -27,7 +27,7 @@ func unhealthyPods(pods []*fleet.Pod, gateways []gatewayDemand, replicas int) (n
 				sick, success = latest(sick, reported.LastSick), latest(success, reported.LastSuccess)
 			}
 		}
-		if sick.After(success) && p.State() == fleet.Started {
+		if sick.After(success) && p.State() == fleet.PodStarted {
 			names = append(names, p.Info().Name)
 		}
 	}
@@ -36,19 +36,19 @@ func unhealthyPods(pods []*fleet.Pod, gateways []gatewayDemand, replicas int) (n
 }
 
 // deletionOrder is the argument of Provider.ProtectPods.
-func (c change) deletionOrder() map[string]int {
+func (c pendingScale) deletionOrder() map[string]int {
 	order := make(map[string]int, len(c.decision.BusyPods))
 	for _, name := range c.decision.BusyPods {
 		order[name] = c.inFlight[name]
 	}
 	for _, name := range c.sick {
-		order[name] = function.StopFirst
+		order[name] = function.DeletionCostStopFirst
 	}
 	return order
 }
 
 // markUnhealthy tells the provider which pods are unhealthy, for reductions by a user or another autoscaler.
-func (a *Autoscaler) markUnhealthy(ctx context.Context, c change) {
+func (a *Autoscaler) markUnhealthy(ctx context.Context, c pendingScale) {
 	ref := c.fn.Ref
 	if err := a.cfg.Provider.ProtectPods(ctx, ref, c.deletionOrder()); err != nil && ctx.Err() == nil {
 		a.warn(ref.String()+" sick", "cannot mark the avoided replicas, so scaling down may remove working ones first", fmt.Errorf("%s: %w", ref, err))

@@ -39,21 +39,21 @@ func TestSickPodIsNoCapacityAndIsNamed(t *testing.T) {
 		c.setSick("f-1")
 		wait(5 * time.Minute)
 		e := explain(a, c)
-		remedy := func(f policy.Fact) bool {
+		remedy := func(f policy.SummaryRow) bool {
 			return f.Label == "Avoided" && strings.Contains(f.Text, "kubectl logs -n ns f-1")
 		}
-		if c.written() != "3>4" || e.Changes[0].Reason != policy.ReasonAvoided || e.Summary != "avoids f-1, which only fails" || !slices.ContainsFunc(e.Facts, remedy) {
+		if c.written() != "3>4" || e.Changes[0].Reason != policy.ReasonUnhealthyPod || e.Summary != "avoids f-1, which only fails" || !slices.ContainsFunc(e.Facts, remedy) {
 			t.Fatalf("wrote %q: %+v", c.written(), e)
 		}
 		if got := a.ownActivities("")["f.ns"].ReplicaProblem; !strings.Contains(got, "f-1") {
 			t.Errorf("the dashboard gets %q", got)
 		}
 		c.setSick()
-		wait(3 * Tick)
+		wait(3 * TickInterval)
 		c.mu.Lock()
 		defer c.mu.Unlock()
 		events := slices.DeleteFunc(c.events, func(e function.Event) bool { return e.Reason != "ReplicaAvoided" })
-		if len(events) != 1 || c.replicas() != 3 || c.busy[0]["f-1"] != function.StopFirst || len(c.busy[len(c.busy)-1]) > 0 {
+		if len(events) != 1 || c.replicas() != 3 || c.busy[0]["f-1"] != function.DeletionCostStopFirst || len(c.busy[len(c.busy)-1]) > 0 {
 			t.Errorf("%d replicas, protected %v, Events %+v", c.replicas(), c.busy, events)
 		}
 	})
@@ -78,7 +78,7 @@ func TestSickPodGoesWhenFewerAreNeeded(t *testing.T) {
 			c.fn.Spec.Min = 1
 			c.setReplicas(2)
 			wait(2 * time.Minute)
-			if c.written() != want || c.busy[strings.Count(want, ">")]["f-0"] != function.StopFirst {
+			if c.written() != want || c.busy[strings.Count(want, ">")]["f-0"] != function.DeletionCostStopFirst {
 				t.Errorf("%s: wrote %q, and protected %v", kind, c.written(), c.busy)
 			}
 		})
@@ -108,10 +108,10 @@ func TestLatestNewsOfAnyGatewaySaysWhetherAPodIsSick(t *testing.T) {
 func TestExtraReplicaForASickPodObeysALowerMaximum(t *testing.T) {
 	testMinimum(t, 2, 3, function.KindDeployment, func(t *testing.T, c *cluster, _ *Autoscaler) {
 		c.setSick("f-0")
-		wait(3 * Tick)
+		wait(3 * TickInterval)
 		c.fn.Spec.Max = 2
 		c.setReplicas(c.replicas())
-		wait(3 * Tick)
+		wait(3 * TickInterval)
 		if c.written() != "2>3 3>2" {
 			t.Errorf("wrote %q", c.written())
 		}

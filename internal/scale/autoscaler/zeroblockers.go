@@ -28,14 +28,14 @@ func zeroBlocker(fn *function.Function, pods []*fleet.Pod) function.ZeroBlocker 
 	// An observer counts the traffic of all TCP ports.
 	observed := fn.Observed || slices.ContainsFunc(pods, func(p *fleet.Pod) bool { return p.Info().Observer != nil })
 	if observed {
-		pods = slices.DeleteFunc(slices.Clone(pods), func(p *fleet.Pod) bool { return p.Info().Observer != nil || p.State() == fleet.Stopping })
+		pods = slices.DeleteFunc(slices.Clone(pods), func(p *fleet.Pod) bool { return p.Info().Observer != nil || p.State() == fleet.PodStopping })
 		if len(pods) == 0 {
 			return function.ZeroBlocker{}
 		}
 	}
 	withoutWatchdog := slices.ContainsFunc(pods, func(p *fleet.Pod) bool {
 		kind := p.Status().Kind
-		return p.State() != fleet.Stopping && (kind == fleet.KindNoWatchdog || kind == fleet.KindUnknown && p.Info().Ready)
+		return p.State() != fleet.PodStopping && (kind == fleet.KindNoWatchdog || kind == fleet.KindUnknown && p.Info().Ready)
 	})
 	// Callers of the function's own Service bypass weir while a pod is ready, whatever GatewayOnly says.
 	ownService := len(fn.ServicePorts) > 0 || fn.Spec.Service != "" && fn.Spec.Service != function.NoService

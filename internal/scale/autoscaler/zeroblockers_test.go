@@ -14,13 +14,13 @@ import (
 // all its requests. weir/gateway-only does not change that, and no Event recommends it.
 func TestOwnServiceAndZero(t *testing.T) {
 	one, two := []function.ServicePort{{Listen: 10000}}, []function.ServicePort{{Listen: 10000}, {Listen: 10001, Target: 9000}}
-	plain := fleet.Status{State: fleet.Started, Kind: fleet.KindNoWatchdog, HasFreeSlot: true}
-	watchdog := fleet.Status{State: fleet.Started, Kind: fleet.KindWatchdog, HasFreeSlot: true}
+	plain := fleet.PodStatus{State: fleet.PodStarted, Kind: fleet.KindNoWatchdog, HasFreeSlot: true}
+	watchdog := fleet.PodStatus{State: fleet.PodStarted, Kind: fleet.KindWatchdog, HasFreeSlot: true}
 	for name, row := range map[string]struct {
 		setting, keep string
 		ports         []function.ServicePort
 		gatewayOnly   bool
-		status        fleet.Status
+		status        fleet.PodStatus
 		want          string // in the Event, or "" if the function is scaled to zero
 	}{
 		"no fwatchdog":               {setting: "auto", ports: one, status: plain, want: "no fwatchdog"},

@@ -12,33 +12,33 @@ import (
 // asyncQuota returns how many asynchronous calls this gateway may have in a pod at
 // once. The shares of all gateways add up to the pod's limit.
 func (c *selectionCriteria) asyncQuota(p *endpoint) int {
-	limit := p.pod.Limit()
+	limit := p.pod.ConcurrencyLimit()
 	switch most := c.spec.AsyncPerReplica; {
 	case most > 0 && (limit <= 0 || most < limit):
 		limit = most
 	case limit <= 0:
-		limit = c.defaultLimit()
+		limit = c.defaultAsyncLimit()
 	}
-	return c.exactQuota(p, limit)
+	return c.gatewayQuota(p, limit)
 }
 
-// exactQuota returns this gateway's share of a pod's limit.
-func (c *selectionCriteria) exactQuota(p *endpoint, limit int) int {
+// gatewayQuota returns this gateway's share of a pod's limit.
+func (c *selectionCriteria) gatewayQuota(p *endpoint, limit int) int {
 	return fleet.InstanceQuota(limit, c.rank, c.gateways, p.pod.Info().UID)
 }
 
-// defaultLimit returns how many asynchronous calls a pod without a limit gets at
+// defaultAsyncLimit returns how many asynchronous calls a pod without a limit gets at
 // once: the function's target, if that is a number of requests at once.
-func (c *selectionCriteria) defaultLimit() int {
-	if c.spec.Type == function.RPS || c.spec.Type == function.CPU {
-		return function.DefaultTarget
+func (c *selectionCriteria) defaultAsyncLimit() int {
+	if c.spec.Type == function.ScaleTypeRPS || c.spec.Type == function.ScaleTypeCPU {
+		return function.DefaultRequestTarget
 	}
-	return max(1, int(math.Ceil(c.spec.TargetFor(0))))
+	return max(1, int(math.Ceil(c.spec.TargetPerReplica(0))))
 }
 
 // HasAsyncQuota reports whether this gateway may send asynchronous calls to the function.
 func (r *Registry) HasAsyncQuota(e *fleet.Entry) bool {
-	d := r.For(e)
+	d := r.DispatcherFor(e)
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	d.endpoints.update(e)
@@ -54,7 +54,7 @@ func (ps *endpoints) hasAsyncQuota(e *fleet.Entry, now time.Time) bool {
 		return fleet.InstanceQuota(1, c.rank, c.gateways, e.Function().Ref.String()) == 1
 	}
 	return slices.ContainsFunc(ps.all, func(p *endpoint) bool {
-		return p.pod.State() == fleet.Started && !p.pod.IsDeprioritized() && !outlierDetector(ps.all).isAwaitingTrial(p, now) && c.asyncQuota(p) > 0
+		return p.pod.State() == fleet.PodStarted && !p.pod.IsDeprioritized() && !outlierDetector(ps.all).isAwaitingTrial(p, now) && c.asyncQuota(p) > 0
 	})
 }
 

@@ -47,7 +47,7 @@ func TestExactShares(t *testing.T) {
 func TestOwnShares(t *testing.T) {
 	const pods = 4
 	for name, c := range map[string]struct {
-		status fleet.Status
+		status fleet.PodStatus
 		change func(*function.Function)
 		slots  int // of each pod
 	}{
@@ -56,12 +56,12 @@ func TestOwnShares(t *testing.T) {
 		"the pod's queue does not count": {fleettest.WatchdogStatus(5, 100), nil, 5},
 		"lacks resources":                {fleettest.NoResourcesStatus, nil, 0},
 		"no watchdog":                    {fleettest.NoWatchdogStatus, func(f *function.Function) { f.Spec.Concurrency = 3 }, 3},
-		"no watchdog, no limit":          {fleettest.NoWatchdogStatus, nil, function.DefaultTarget},
+		"no watchdog, no limit":          {fleettest.NoWatchdogStatus, nil, function.DefaultRequestTarget},
 		"no limit":                       {fleettest.WatchdogStatus(0, 0), func(f *function.Function) { f.Spec.Target = 7.5 }, 8},
-		"no limit, CPU target": {fleettest.WatchdogStatus(0, 0), func(f *function.Function) { f.Spec.Type, f.Spec.Target = function.CPU, 900 },
-			function.DefaultTarget},
-		"starting": {fleet.Status{Kind: fleet.KindWatchdog, MaxInflight: 5}, nil, 0},
-		"stopping": {fleet.Status{State: fleet.Stopping, Kind: fleet.KindWatchdog, MaxInflight: 5, HasFreeSlot: true}, nil, 0},
+		"no limit, CPU target": {fleettest.WatchdogStatus(0, 0), func(f *function.Function) { f.Spec.Type, f.Spec.Target = function.ScaleTypeCPU, 900 },
+			function.DefaultRequestTarget},
+		"starting": {fleet.PodStatus{Kind: fleet.KindWatchdog, MaxInflight: 5}, nil, 0},
+		"stopping": {fleet.PodStatus{State: fleet.PodStopping, Kind: fleet.KindWatchdog, MaxInflight: 5, HasFreeSlot: true}, nil, 0},
 	} {
 		t.Run(name, func(t *testing.T) {
 			f := fleet.New(fleet.Config{})
@@ -75,7 +75,7 @@ func TestOwnShares(t *testing.T) {
 				reg, _, _ := newRegistry(t, func(cfg *Config) {
 					cfg.Fleet, cfg.Share = f, func() (int, int) { return rank, 2 }
 				})
-				d := reg.For(e)
+				d := reg.DispatcherFor(e)
 				for {
 					w := Waiter{Kind: KindAsyncCall}
 					if err := d.Admit(&w, true); err != nil {
@@ -102,7 +102,7 @@ func TestPlaced(t *testing.T) {
 		fn := fleettest.NewFunction("a", 2, 2)
 		fn.Spec.Max = 2
 		e := fleettest.Put(f, fn, fleettest.WatchdogStatus(3, 2))
-		d := reg.For(e)
+		d := reg.DispatcherFor(e)
 		var placed []bool
 		newAsyncRequest := func() *testRequest {
 			return &testRequest{d: d, Waiter: Waiter{Kind: KindAsyncCall, OnPlaced: func(yes bool) { placed = append(placed, yes) }}}
@@ -157,7 +157,7 @@ func TestHandBack(t *testing.T) {
 		reg, f, _ := newRegistry(t, func(c *Config) { c.Share = func() (int, int) { return 0, gateways } })
 		fn := fleettest.NewFunction("a", 1, 0)
 		f.Put(fn)
-		d := reg.For(f.Get(fn.Ref))
+		d := reg.DispatcherFor(f.Get(fn.Ref))
 		acquire := func() chan error {
 			got := make(chan error, 1)
 			r := &testRequest{d: d, Waiter: Waiter{Kind: KindAsyncCall}}
@@ -190,7 +190,7 @@ func TestHandBack(t *testing.T) {
 			time.Sleep(10 * time.Second)
 			select {
 			case err := <-got:
-				if gateways == 1 || errorReason(err) != string(ReasonShare) {
+				if gateways == 1 || errorReason(err) != string(ReasonNoAsyncQuota) {
 					t.Errorf("%d gateways: %v", gateways, err)
 				}
 			default:
@@ -217,7 +217,7 @@ func TestNoShare(t *testing.T) {
 			reg, f, _ := newRegistry(t, func(c *Config) { c.Share = func() (int, int) { return rank, 2 } })
 			fn := fleettest.NewFunction("a", 1, 0)
 			f.Put(fn)
-			r := &testRequest{d: reg.For(f.Get(fn.Ref)), Waiter: Waiter{Kind: KindAsyncCall}}
+			r := &testRequest{d: reg.DispatcherFor(f.Get(fn.Ref)), Waiter: Waiter{Kind: KindAsyncCall}}
 			got := make(chan error, 1)
 			start := time.Now()
 			go func() { got <- r.acquire(t.Context()) }()

@@ -52,7 +52,7 @@ func (d *Dispatcher) SpendRetry() bool {
 func (d *Dispatcher) ReserveBuffer(delta int) error {
 	if n := d.buffered.Add(int64(delta)); delta > 0 && n > d.registry.cfg.HoldBytes {
 		d.buffered.Add(-int64(delta))
-		return functionError(d.ref, ReasonHoldBytes, "the bodies of waiting requests exceed %d bytes", d.registry.cfg.HoldBytes)
+		return functionError(d.ref, ReasonBodyBufferFull, "the bodies of waiting requests exceed %d bytes", d.registry.cfg.HoldBytes)
 	}
 	return nil
 }

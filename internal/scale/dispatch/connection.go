@@ -11,10 +11,10 @@ import (
 // observer. The client may have gone, and some servers never close their side.
 const halfClosedTimeout = 10 * time.Minute
 
-// Connection is a lasting connection to a pod with an observer, such as a WebSocket. The observer ignores
+// LongLivedConnection is a lasting connection to a pod with an observer, such as a WebSocket. The observer ignores
 // weir's addresses, so its rules are applied here: data is activity, and the connection keeps the pod while
 // its client waits for a response. A Connection has no slot and is no load, because its client may only seem to wait.
-type Connection struct {
+type LongLivedConnection struct {
 	endpoint *endpoint
 
 	mu                      sync.Mutex // guards the fields below
@@ -23,18 +23,18 @@ type Connection struct {
 	clientClosed, podClosed bool
 }
 
-// ExpectConnection is called for a waiting request that is expected to become a Connection. All such requests count as one
+// ExpectLongLived is called for a waiting request that is expected to become a Connection. All such requests count as one
 // waiting request: they start a pod, but do not show how many are needed.
-func (d *Dispatcher) ExpectConnection(w *Waiter) {
+func (d *Dispatcher) ExpectLongLived(w *Waiter) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	w.willConnect = true
 	d.startWaiting(w, time.Now())
 }
 
-// Connect exchanges the slot of a request for a Connection, which Release ends. It returns nil, and the request
+// ConvertToLongLived exchanges the slot of a request for a Connection, which Release ends. It returns nil, and the request
 // keeps its slot, unless it is a client's and the pod has an observer.
-func (d *Dispatcher) Connect(w *Waiter) *Connection {
+func (d *Dispatcher) ConvertToLongLived(w *Waiter) *LongLivedConnection {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	now := time.Now()
@@ -42,35 +42,35 @@ func (d *Dispatcher) Connect(w *Waiter) *Connection {
 	if w.pod.Info().Observer == nil || !w.isClient() {
 		return nil
 	}
-	c := &Connection{endpoint: w.endpoint, active: now}
+	c := &LongLivedConnection{endpoint: w.endpoint, active: now}
 	d.releaseLocked(w, ResultHandled, now)
 	w.connection, d.counts.connections[c] = c, struct{}{}
 	return c
 }
 
 // disconnect ends a Connection. The end counts as activity only if the connection has kept the pod running.
-func (c *requestCounts) disconnect(conn *Connection, e *fleet.Entry, now time.Time) {
-	active, _ := conn.state(e, now)
+func (c *requestCounts) disconnect(conn *LongLivedConnection, e *fleet.Entry, now time.Time) {
+	active, _ := conn.lastActivity(e, now)
 	c.lastEnd, c.lastDisconnect = latest(c.lastEnd, active), now
 	delete(c.connections, conn)
 }
 
-// Sent records data from one side.
-func (c *Connection) Sent(byClient bool) {
+// RecordData records data from one side.
+func (c *LongLivedConnection) RecordData(byClient bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.active, c.clientSentLast = time.Now(), byClient
 }
 
-// Closed records that one side sends nothing more.
-func (c *Connection) Closed(byClient bool) {
+// RecordHalfClose records that one side sends nothing more.
+func (c *LongLivedConnection) RecordHalfClose(byClient bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.clientClosed, c.podClosed = c.clientClosed || byClient, c.podClosed || !byClient
 }
 
-// state returns the last activity, which is now if the connection keeps its pod.
-func (c *Connection) state(e *fleet.Entry, now time.Time) (active time.Time, keeps bool) {
+// lastActivity returns the last activity, which is now if the connection keeps its pod.
+func (c *LongLivedConnection) lastActivity(e *fleet.Entry, now time.Time) (active time.Time, keeps bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	keeps = c.clientSentLast || e.Function().Spec.BusyWhileConnected
@@ -86,7 +86,7 @@ func (c *Connection) state(e *fleet.Entry, now time.Time) (active time.Time, kee
 // addConnections adds the Connections to a demand that has its pods.
 func (c *requestCounts) addConnections(demand *fleet.Demand, e *fleet.Entry, now time.Time) {
 	for conn := range c.connections {
-		active, keeps := conn.state(e, now)
+		active, keeps := conn.lastActivity(e, now)
 		demand.LastEnd = latest(demand.LastEnd, active)
 		if keeps {
 			name := conn.endpoint.pod.Info().Name

@@ -21,12 +21,12 @@ func TestConnectionInReportOfChanges(t *testing.T) {
 		}
 		defer r.Close()
 		fn := fleettest.NewFunction("f", 1, 1)
-		fn.Pods[0].Observer = &function.Observer{}
-		d, w := r.For(fleettest.Put(f, fn, fleettest.NoWatchdogStatus)), &Waiter{}
+		fn.Pods[0].Observer = &function.ObserverSidecar{}
+		d, w := r.DispatcherFor(fleettest.Put(f, fn, fleettest.NoWatchdogStatus)), &Waiter{}
 		if err := d.Admit(w, true); err != nil {
 			t.Fatal(err)
 		}
-		c := d.Connect(w)
+		c := d.ConvertToLongLived(w)
 		expect := func(when string, after time.Duration, change func(), running int) {
 			t.Helper()
 			time.Sleep(after)
@@ -36,9 +36,9 @@ func TestConnectionInReportOfChanges(t *testing.T) {
 				t.Errorf("%s: %+v; want %d running", when, got, running)
 			}
 		}
-		expect("query", time.Hour, func() { c.Sent(true) }, 1)
+		expect("query", time.Hour, func() { c.RecordData(true) }, 1)
 		expect("a day later", 24*time.Hour, func() {}, 1)
-		expect("last query", 0, func() { c.Sent(true); c.Closed(true) }, 1)
+		expect("last query", 0, func() { c.RecordData(true); c.RecordHalfClose(true) }, 1)
 		expect("half closed for long", halfClosedTimeout, func() {}, 0)
 		expect("closed", time.Hour, func() { d.Release(w, ResultHandled) }, 0)
 	})

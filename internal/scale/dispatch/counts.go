@@ -10,16 +10,16 @@ import (
 type requestState int
 
 const (
-	uncounted requestState = iota
-	waitsForSlot
-	waitsAsLight   // expected to need no slot
-	waitsToConnect // expected to become a Connection
-	runsInSlot
-	runsAsLight
+	stateUncounted requestState = iota
+	stateWaitingForSlot
+	stateWaitingSlotless  // expected to need no slot
+	stateWaitingLongLived // expected to become a Connection
+	stateRunningInSlot
+	stateRunningSlotless
 )
 
-func (s requestState) waits() bool {
-	return s == waitsForSlot || s == waitsAsLight || s == waitsToConnect
+func (s requestState) isWaiting() bool {
+	return s == stateWaitingForSlot || s == stateWaitingSlotless || s == stateWaitingLongLived
 }
 
 // requestCounts has the numbers of one function's requests. The dispatcher's lock guards it.
@@ -32,7 +32,7 @@ type requestCounts struct {
 		total            uint64 // of listed requests
 		running, waiting int
 	}
-	connections map[*Connection]struct{}
+	connections map[*LongLivedConnection]struct{}
 	connecting  int // requests that wait to become Connections; together they add 1 to waiting
 
 	requests                           uint64 // total, without health checks
@@ -49,20 +49,20 @@ func (c *requestCounts) setState(w *Waiter, to requestState, now time.Time) {
 
 func (c *requestCounts) add(w *Waiter, n int, now time.Time) {
 	switch {
-	case w.state == uncounted:
-	case w.Kind == KindHealthCheck && w.state.waits():
+	case w.state == stateUncounted:
+	case w.Kind == KindHealthCheck && w.state.isWaiting():
 		c.monitors.waiting += n
 	case w.Kind == KindHealthCheck:
 		c.monitors.running += n
-	case w.state == runsInSlot:
+	case w.state == stateRunningInSlot:
 		c.running.add(n, now)
-	case w.state == runsAsLight:
+	case w.state == stateRunningSlotless:
 		c.light.running += n
-	case w.state == waitsForSlot:
+	case w.state == stateWaitingForSlot:
 		c.waiting.add(n, now)
-	case w.state == waitsAsLight:
+	case w.state == stateWaitingSlotless:
 		c.light.waiting += n
-	case w.state == waitsToConnect:
+	case w.state == stateWaitingLongLived:
 		c.waiting.add(min(1, c.connecting+n)-min(1, c.connecting), now)
 		c.connecting += n
 	}
@@ -73,16 +73,18 @@ func (c *requestCounts) waitingRequests() int {
 	return c.waiting.n + c.light.waiting + max(0, c.connecting-1)
 }
 
-// waitingTotal returns how many requests wait, including health checks.
-func (c *requestCounts) waitingTotal() int { return c.waitingRequests() + c.monitors.waiting }
+// waitingWithHealthChecks returns how many requests wait, including health checks.
+func (c *requestCounts) waitingWithHealthChecks() int {
+	return c.waitingRequests() + c.monitors.waiting
+}
 
 // inProgress returns the number of requests and Connections, without health checks.
 func (c *requestCounts) inProgress() int {
 	return c.running.n + c.light.running + c.waitingRequests() + len(c.connections)
 }
 
-// addLight shows the listed requests as one open request, unless others keep the function awake.
-func (c *requestCounts) addLight(demand *fleet.Demand) {
+// addLightRequests shows the listed requests as one open request, unless others keep the function awake.
+func (c *requestCounts) addLightRequests(demand *fleet.Demand) {
 	demand.Light = c.light.total
 	switch {
 	case demand.Running > 0:

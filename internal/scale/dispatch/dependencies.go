@@ -14,9 +14,9 @@ import (
 // time anew. The autoscaler keeps them running for as long as the function is awake.
 const keepAwakeInterval = time.Second
 
-// dependencies knows whether the functions that one function depends on have started. The dispatcher's
+// dependencyTracker knows whether the functions that one function depends on have started. The dispatcher's
 // lock guards it.
-type dependencies struct {
+type dependencyTracker struct {
 	ref     function.Ref // of the dependent function
 	fleet   *fleet.Fleet
 	ignores func(from, to function.Ref) bool
@@ -33,10 +33,10 @@ type dependencies struct {
 }
 
 // reset is called when the function has no started pod.
-func (s *dependencies) reset() { s.allStarted, s.pending, s.changed = false, function.Ref{}, nil }
+func (s *dependencyTracker) reset() { s.allStarted, s.pending, s.changed = false, function.Ref{}, nil }
 
-// of returns the dependencies that exist and are not ignored. It needs no lock.
-func (s *dependencies) of(e *fleet.Entry) (all []*fleet.Entry) {
+// list returns the dependencies that exist and are not ignored. It needs no lock.
+func (s *dependencyTracker) list(e *fleet.Entry) (all []*fleet.Entry) {
 	for _, ref := range e.Function().Spec.DependsOn {
 		if other := s.fleet.Get(ref); other != nil && !s.ignores(s.ref, ref) {
 			all = append(all, other)
@@ -46,7 +46,7 @@ func (s *dependencies) of(e *fleet.Entry) (all []*fleet.Entry) {
 }
 
 // ready reports whether all dependencies of the function have started.
-func (s *dependencies) ready(e *fleet.Entry) bool {
+func (s *dependencyTracker) ready(e *fleet.Entry) bool {
 	if fn := e.Function(); fn.Replicas > 0 && fn.Hibernation.Replicas == fn.Replicas {
 		s.allStarted = false // the dependencies may have stopped since the function began to hibernate
 	}
@@ -74,19 +74,19 @@ func (s *dependencies) ready(e *fleet.Entry) bool {
 }
 
 // hasWaiters reports whether requests wait for a dependency.
-func (s *dependencies) hasWaiters() bool { return s.pending != (function.Ref{}) }
+func (s *dependencyTracker) hasWaiters() bool { return s.pending != (function.Ref{}) }
 
-// awaited returns the dependencies, until all have started.
-func (s *dependencies) awaited(e *fleet.Entry) []*fleet.Entry {
+// listUnlessAllStarted returns the dependencies, until all have started.
+func (s *dependencyTracker) listUnlessAllStarted(e *fleet.Entry) []*fleet.Entry {
 	if s.allStarted {
 		return nil
 	}
-	return s.of(e)
+	return s.list(e)
 }
 
 // firstFailing returns the first dependency that cannot start, and why. failure is "" if there is none.
-func (s *dependencies) firstFailing(e *fleet.Entry) (ref function.Ref, failure string) {
-	for _, other := range s.of(e) {
+func (s *dependencyTracker) firstFailing(e *fleet.Entry) (ref function.Ref, failure string) {
+	for _, other := range s.list(e) {
 		if failure := failureOf(other); failure != "" {
 			return other.Function().Ref, failure
 		}
@@ -122,7 +122,7 @@ func (d *Dispatcher) shouldWakeDependencies(e *fleet.Entry, now time.Time) bool 
 // functions that start with any other. The caller must not hold the lock of a
 // dispatcher.
 func (r *Registry) wakeDependencies(d *Dispatcher, e *fleet.Entry, now time.Time) {
-	for _, dependency := range d.dependencies.of(e) {
+	for _, dependency := range d.dependencies.list(e) {
 		r.wakeDependency(dependency, d, now)
 	}
 	if any := r.startWithAny.Load(); any != nil {
@@ -135,7 +135,7 @@ func (r *Registry) wakeDependencies(d *Dispatcher, e *fleet.Entry, now time.Time
 // wakeDependency wakes one dependency of a function, and its dependencies in
 // turn.
 func (r *Registry) wakeDependency(e *fleet.Entry, dependent *Dispatcher, now time.Time) {
-	d := r.For(e)
+	d := r.DispatcherFor(e)
 	if d == dependent {
 		return
 	}
@@ -150,19 +150,19 @@ func (r *Registry) ignoresDependency(from, to function.Ref) bool {
 	if ignored == nil || len(*ignored) == 0 {
 		return false
 	}
-	_, found := (*ignored)[function.Edge{From: from, To: to}]
+	_, found := (*ignored)[function.DependencyEdge{From: from, To: to}]
 	return found
 }
 
 // updateIgnoredDependencies sets r.ignored, and reports new entries to the log
 // and to the owners of the functions. Only Run calls it.
 func (r *Registry) updateIgnoredDependencies() {
-	var before map[function.Edge]function.InvalidSetting
+	var before map[function.DependencyEdge]function.InvalidSetting
 	if p := r.ignored.Load(); p != nil {
 		before = *p
 	}
 	ignored := r.cfg.Fleet.Dependencies().Ignored
-	for _, s := range sortedSettings(ignored, func(e function.Edge) bool { return before[e] != ignored[e] }) {
+	for _, s := range sortedSettings(ignored, func(e function.DependencyEdge) bool { return before[e] != ignored[e] }) {
 		r.cfg.Log.Warn("dependency ignored", slog.String("object", s.Object),
 			slog.String("key", s.Key), slog.String("value", s.Value), slog.String("expected", s.Expected))
 	}
@@ -176,12 +176,12 @@ func (r *Registry) updateIgnoredDependencies() {
 
 // IgnoredDependencies returns the dependencies of a function that are neither woken nor waited for.
 func (r *Registry) IgnoredDependencies(ref function.Ref) []function.InvalidSetting {
-	return sortedSettings(r.cfg.Fleet.Dependencies().Ignored, func(e function.Edge) bool { return e.From == ref })
+	return sortedSettings(r.cfg.Fleet.Dependencies().Ignored, func(e function.DependencyEdge) bool { return e.From == ref })
 }
 
 // sortedSettings returns the settings of the edges that include accepts, sorted
 // by their text.
-func sortedSettings(settings map[function.Edge]function.InvalidSetting, include func(function.Edge) bool) []function.InvalidSetting {
+func sortedSettings(settings map[function.DependencyEdge]function.InvalidSetting, include func(function.DependencyEdge) bool) []function.InvalidSetting {
 	var all []function.InvalidSetting
 	for edge, s := range settings {
 		if include(edge) {

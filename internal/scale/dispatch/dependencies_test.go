@@ -47,10 +47,10 @@ func TestDependencies(t *testing.T) {
 		if got := wokenNames(p); !slices.Contains(got, "a") || !slices.Contains(got, "db") || a.StartedPods() != 1 {
 			t.Errorf("after ten seconds: woke %v, %d pods started", got, a.StartedPods())
 		}
-		if got := reg.For(a).demand(time.Now()).Awaits; got != fleettest.RefOf("queue").String() {
+		if got := reg.DispatcherFor(a).demand(time.Now()).Awaits; got != fleettest.RefOf("queue").String() {
 			t.Errorf("the report says that requests wait for %q", got)
 		}
-		if got := reg.For(f.Get(fleettest.RefOf("queue"))).demand(time.Now()).NeededBy; got != a.Function().Ref.String() {
+		if got := reg.DispatcherFor(f.Get(fleettest.RefOf("queue"))).demand(time.Now()).NeededBy; got != a.Function().Ref.String() {
 			t.Errorf("the report says that the dependency is needed by %q", got)
 		}
 		mustSendAtOnce(t, reg, a, 10, 0) // later requests wait too
@@ -76,7 +76,7 @@ func TestDependencies(t *testing.T) {
 		if got := wokenNames(p); !slices.Equal(got, []string{"db"}) {
 			t.Errorf("woke %v", got)
 		}
-		if got := reg.For(db).demand(time.Now()).LastWake; !got.Equal(start) {
+		if got := reg.DispatcherFor(db).demand(time.Now()).LastWake; !got.Equal(start) {
 			t.Errorf("the request does not keep the dependency awake: LastWake is %v, want %v", got, start)
 		}
 		time.Sleep(2 * time.Hour)
@@ -209,7 +209,7 @@ func TestStartWithAny(t *testing.T) {
 		time.Sleep(time.Minute)
 		start := time.Now()
 		mustSendAtOnce(t, reg, f.Get(fleettest.RefOf("f7")), 1, 0)
-		if got := reg.For(f.Get(fleettest.RefOf("f48"))).demand(start).LastWake; !got.Equal(start) {
+		if got := reg.DispatcherFor(f.Get(fleettest.RefOf("f48"))).demand(start).LastWake; !got.Equal(start) {
 			t.Errorf("a request does not keep the others awake: LastWake is %v, want %v", got, start)
 		}
 		stop()
@@ -232,7 +232,7 @@ func TestWakeWithoutRequest(t *testing.T) {
 		if got, want := wokenNames(p), []string{"a", "db"}; !slices.Equal(got, want) {
 			t.Errorf("woke %v, want %v", got, want)
 		}
-		if d := reg.For(a).demand(time.Now()); d.LastWake.IsZero() || d.Requests != 0 {
+		if d := reg.DispatcherFor(a).demand(time.Now()); d.LastWake.IsZero() || d.Requests != 0 {
 			t.Errorf("%+v", d)
 		}
 	})

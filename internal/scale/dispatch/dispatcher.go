@@ -38,10 +38,10 @@ type Dispatcher struct {
 	outcomes fleet.FailureLog
 
 	mu           sync.Mutex // guards the fields below
-	queues       queues
+	queues       waitQueues
 	counts       requestCounts
 	endpoints    endpoints
-	dependencies dependencies
+	dependencies dependencyTracker
 	waker        waker
 	policy       waitPolicy
 	retryBudget  retryBudget
@@ -50,25 +50,25 @@ type Dispatcher struct {
 	recheck chan struct{}
 }
 
-// Result is what an attempt showed about its pod.
-type Result int
+// AttemptResult is what an attempt showed about its pod.
+type AttemptResult int
 
 const (
-	ResultNotSent     Result = iota // the request was not sent
-	ResultHandled                   // the handler received the request
-	ResultRejected                  // the pod was full; the handler received nothing
-	ResultDraining                  // the pod rejected the request because it is stopping
-	ResultUnreachable               // the pod's address accepts no connections
-	ResultBroken                    // the handler received the request, and the connection broke
-	ResultAtLimit                   // ResultRejected by a pod that does not report when it has a free slot again
-	ResultRestarting                // the pod rejected the request because its handler restarts, or has failed to
+	ResultNotSent          AttemptResult = iota // the request was not sent
+	ResultHandled                               // the handler received the request
+	ResultRejected                              // the pod was full; the handler received nothing
+	ResultDraining                              // the pod rejected the request because it is stopping
+	ResultUnreachable                           // the pod's address accepts no connections
+	ResultConnectionBroken                      // the handler received the request, and the connection broke
+	ResultAtLimit                               // ResultRejected by a pod that does not report when it has a free slot again
+	ResultRestarting                            // the pod rejected the request because its handler restarts, or has failed to
 )
 
 func newDispatcher(r *Registry, e *fleet.Entry) *Dispatcher {
 	d := &Dispatcher{registry: r, ref: e.Function().Ref, name: e.Function().Ref.String(), recheck: make(chan struct{}, 1)}
-	d.counts.connections = map[*Connection]struct{}{}
+	d.counts.connections = map[*LongLivedConnection]struct{}{}
 	d.queues.init(&d.counts.running)
-	d.dependencies = dependencies{ref: d.ref, fleet: r.cfg.Fleet, ignores: r.ignoresDependency}
+	d.dependencies = dependencyTracker{ref: d.ref, fleet: r.cfg.Fleet, ignores: r.ignoresDependency}
 	d.endpoints = endpoints{share: r.cfg.Share, dependencies: &d.dependencies}
 	d.waker = waker{ref: d.ref, ctx: r.ctx, provider: r.cfg.Provider, log: r.cfg.Log, metrics: &r.metrics.wakeMetrics,
 		mu: &d.mu, waiting: d.counts.waitingRequests, onFinish: d.recheckIfQueued}
@@ -115,11 +115,11 @@ func (d *Dispatcher) startRequest(w *Waiter, ready bool) (time.Time, error) {
 // assignOrMarkWaiting gives a new request a slot, or counts it as waiting. The caller holds the lock.
 func (d *Dispatcher) assignOrMarkWaiting(w *Waiter, e *fleet.Entry, ready bool, now time.Time) error {
 	w.ticket, w.arrived, w.hold = d.queues.nextTicket(), now, d.policy.holdTime(e)
-	w.listed, w.client = w.matchesList(e.LightRequests()), w.clientBy(e.FairQueue())
+	w.listed, w.client = w.matchesLightList(e.LightRequests()), w.fairQueueClient(e.FairQueueKey())
 	if w.listed && w.Kind != KindHealthCheck {
 		d.counts.light.total++
 	}
-	p := d.selectFor(w, e, now)
+	p := d.endpointForNewRequest(w, e, now)
 	if ready && p != nil {
 		d.assign(w, p, now)
 		return nil
@@ -127,8 +127,8 @@ func (d *Dispatcher) assignOrMarkWaiting(w *Waiter, e *fleet.Entry, ready bool, 
 	// A queue full of jobs does not keep out a light request whose body is still to be read.
 	exempt := w.listed && w.Kind != KindHealthCheck && p != nil && d.counts.light.waiting < light.MaxConcurrent
 	// A request without its body displaces none, because it does not yet count for its client.
-	if !exempt && d.counts.waitingTotal() >= d.registry.cfg.HoldRequests && !d.overflowOldest(e, now) && !(ready && d.evictForFairness(w, now)) {
-		return functionError(d.ref, ReasonHoldRequests, "too many requests are waiting already (%d)", d.counts.waitingTotal())
+	if !exempt && d.counts.waitingWithHealthChecks() >= d.registry.cfg.HoldRequests && !d.overflowOldestToPodQueue(e, now) && !(ready && d.evictForFairness(w, now)) {
+		return functionError(d.ref, ReasonTooManyWaiting, "too many requests are waiting already (%d)", d.counts.waitingWithHealthChecks())
 	}
 	w.coldStart = !d.endpoints.anyStarted
 	d.startWaiting(w, now)
@@ -138,42 +138,42 @@ func (d *Dispatcher) assignOrMarkWaiting(w *Waiter, e *fleet.Entry, ready bool, 
 // startWaiting counts a request as waiting, or updates how a waiting one is counted.
 func (d *Dispatcher) startWaiting(w *Waiter, now time.Time) {
 	switch {
-	case w.listed && !d.endpoints.noPodAcceptsLight(w, d.entry.Load(), now):
-		d.counts.setState(w, waitsAsLight, now)
+	case w.listed && !d.endpoints.noPodAcceptsLightRequest(w, d.entry.Load(), now):
+		d.counts.setState(w, stateWaitingSlotless, now)
 	case w.willConnect:
-		d.counts.setState(w, waitsToConnect, now)
+		d.counts.setState(w, stateWaitingLongLived, now)
 	default:
-		d.counts.setState(w, waitsForSlot, now)
+		d.counts.setState(w, stateWaitingForSlot, now)
 	}
 }
 
-// selectFor returns the endpoint for a request that is not queued, or nil if it must wait.
-func (d *Dispatcher) selectFor(w *Waiter, e *fleet.Entry, now time.Time) *endpoint {
+// endpointForNewRequest returns the endpoint for a request that is not queued, or nil if it must wait.
+func (d *Dispatcher) endpointForNewRequest(w *Waiter, e *fleet.Entry, now time.Time) *endpoint {
 	if w.listed && d.endpoints.firstServing(e, d.queues.classOf(w)) != nil {
-		if p, _ := d.endpoints.lightEndpoint(w, e, now); p != nil {
+		if p, _ := d.endpoints.chooseForLightRequest(w, e, now); p != nil {
 			return p
 		}
 	}
 	if !d.queues.isNext(w, d.dependencies.hasWaiters()) {
 		return nil
 	}
-	return d.chooseFor(w, e, now)
+	return d.endpointWithSlotFor(w, e, now)
 }
 
-// chooseFor returns an endpoint with a slot that w may take, or nil.
-func (d *Dispatcher) chooseFor(w *Waiter, e *fleet.Entry, now time.Time) *endpoint {
+// endpointWithSlotFor returns an endpoint with a slot that w may take, or nil.
+func (d *Dispatcher) endpointWithSlotFor(w *Waiter, e *fleet.Entry, now time.Time) *endpoint {
 	class := d.queues.classOf(w)
 	p := d.endpoints.choose(e, now, class)
 	if p != nil && w.avoids(p) {
-		p = d.endpoints.chooseOther(w, e, now)
+		p = d.endpoints.chooseOtherPod(w, e, now)
 	}
 	if !d.endpoints.health.mayHaveFailing {
 		return p
 	}
 	if p == nil {
-		return d.endpoints.chooseTrial(w, e, now, class, wouldWait)
+		return d.endpoints.chooseEjectedForTrial(w, e, now, class, urgencyWouldWait)
 	}
-	return cmp.Or(d.endpoints.chooseTrial(w, e, now, class, hasOtherSlot), p)
+	return cmp.Or(d.endpoints.chooseEjectedForTrial(w, e, now, class, urgencyHasOtherSlot), p)
 }
 
 // Wait blocks until the request has a slot. A request that a pod rejected keeps
@@ -194,7 +194,7 @@ func (d *Dispatcher) Wait(ctx context.Context, w *Waiter) error {
 		case <-w.ready:
 			return w.err
 		case <-impatient:
-			d.leaveIfStarting(w)
+			d.dequeueIfStarting(w)
 		case <-ctx.Done():
 			d.Cancel(w)
 			return ctx.Err()
@@ -208,10 +208,10 @@ func (d *Dispatcher) enqueue(w *Waiter) (queued bool) {
 	defer d.mu.Unlock()
 	now := time.Now()
 	e := d.entry.Load()
-	d.classifyQueue(e, now)
-	w.listed, w.client = w.matchesList(d.queues.lightList), w.clientBy(d.queues.fairQueue)
+	d.reclassifyQueuedRequests(e, now)
+	w.listed, w.client = w.matchesLightList(d.queues.lightList), w.fairQueueClient(d.queues.fairQueue)
 	if !e.Deleted() {
-		if p := d.selectFor(w, e, now); p != nil {
+		if p := d.endpointForNewRequest(w, e, now); p != nil {
 			d.assign(w, p, now)
 			return false
 		}
@@ -220,7 +220,7 @@ func (d *Dispatcher) enqueue(w *Waiter) (queued bool) {
 		w.err = errNoOtherPod
 		return false
 	}
-	if !w.state.waits() {
+	if !w.state.isWaiting() {
 		d.startWaiting(w, now)
 	}
 	w.err = nil
@@ -229,7 +229,7 @@ func (d *Dispatcher) enqueue(w *Waiter) (queued bool) {
 	switch {
 	case !d.watching:
 		d.watching = true
-		go d.watch()
+		go d.runQueueLoop()
 		if d.endpoints.anyStarted && d.registry.cfg.Trigger != nil && w.Kind != KindHealthCheck {
 			d.registry.cfg.Trigger(d.ref)
 		}
@@ -251,15 +251,15 @@ func (d *Dispatcher) Cancel(w *Waiter) {
 			d.logOverload()
 		}
 		d.dequeue(w, now)
-	case w.state.waits():
-		d.counts.setState(w, uncounted, now)
+	case w.state.isWaiting():
+		d.counts.setState(w, stateUncounted, now)
 	case w.endpoint != nil:
 		d.releaseLocked(w, ResultNotSent, now)
 	}
 }
 
 // Release gives the slot back, or ends the Connection that has replaced it. It must be called once for each assigned slot.
-func (d *Dispatcher) Release(w *Waiter, result Result) {
+func (d *Dispatcher) Release(w *Waiter, result AttemptResult) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	if w.connection != nil {
@@ -269,18 +269,18 @@ func (d *Dispatcher) Release(w *Waiter, result Result) {
 	d.releaseLocked(w, result, time.Now())
 }
 
-func (d *Dispatcher) releaseLocked(w *Waiter, result Result, now time.Time) {
-	p, hadSlot := w.endpoint, w.state == runsInSlot
+func (d *Dispatcher) releaseLocked(w *Waiter, result AttemptResult, now time.Time) {
+	p, hadSlot := w.endpoint, w.state == stateRunningInSlot
 	w.endpoint = nil
-	if w.Kind != KindHealthCheck && (result == ResultHandled || result == ResultBroken) {
+	if w.Kind != KindHealthCheck && (result == ResultHandled || result == ResultConnectionBroken) {
 		p.handled++
 		d.counts.lastHandled = now
 	}
 	d.recordOutcome(w, p, now)
 	p.release(w, result, now)
-	d.counts.setState(w, uncounted, now)
+	d.counts.setState(w, stateUncounted, now)
 	if !hadSlot {
-		d.assignLight(d.entry.Load(), now)
+		d.assignLightRequests(d.entry.Load(), now)
 		return
 	}
 	if d.queues.slotReleased(w, result, now) {
@@ -289,10 +289,10 @@ func (d *Dispatcher) releaseLocked(w *Waiter, result Result, now time.Time) {
 	if p.removed {
 		return
 	}
-	if d.endpoints.offerSlot(p, result, d.queues.clientsQueuedFor(now), now) {
+	if d.endpoints.offerSlotToOtherGateways(p, result, d.queues.clientsQueuedFor(now), now) {
 		d.triggerRecheck()
 	}
-	d.assignFreed(p, now)
+	d.assignFreedSlots(p, now)
 }
 
 func (d *Dispatcher) logOverload() {
@@ -314,12 +314,12 @@ func (d *Dispatcher) CountFinished(rejected bool) {
 func (d *Dispatcher) assign(w *Waiter, p *endpoint, now time.Time) {
 	w.endpoint, w.pod, w.to, w.err = p, p.pod, p.destination(w.Port, &d.connections), nil
 	w.assigned = now
-	if w.listed && d.endpoints.isLightIn(w, p, now) {
-		d.counts.setState(w, runsAsLight, now)
-		p.count(w, 1, now)
+	if w.listed && d.endpoints.needsNoSlot(w, p, now) {
+		d.counts.setState(w, stateRunningSlotless, now)
+		p.addInFlight(w, 1, now)
 		return
 	}
-	d.counts.setState(w, runsInSlot, now)
+	d.counts.setState(w, stateRunningInSlot, now)
 	p.addRequest(w, now)
 	w.trial = outlierDetector(d.endpoints.all).isEjected(p)
 	if w.trial {
@@ -338,8 +338,8 @@ func (d *Dispatcher) assignQueued(w *Waiter, p *endpoint, now time.Time) {
 	w.ready <- struct{}{}
 }
 
-// assignFreed assigns the free slots of an endpoint to queued requests.
-func (d *Dispatcher) assignFreed(p *endpoint, now time.Time) {
+// assignFreedSlots assigns the free slots of an endpoint to queued requests.
+func (d *Dispatcher) assignFreedSlots(p *endpoint, now time.Time) {
 	e := d.entry.Load()
 	if d.queues.len() == 0 || e.Deleted() || e.Function().Paused {
 		return
@@ -352,7 +352,7 @@ func (d *Dispatcher) assignFreed(p *endpoint, now time.Time) {
 	c := d.endpoints.criteria(e, now)
 	freeFor := func(class slotClass) bool {
 		c.class = class
-		return d.endpoints.availability(p, &c) != unavailable
+		return d.endpoints.availability(p, &c) != slotUnavailable
 	}
 	for w := d.queues.next(p, freeFor, now); w != nil; w = d.queues.next(p, freeFor, now) {
 		d.assignQueued(w, p, now)
@@ -369,15 +369,15 @@ func (d *Dispatcher) failQueued(w *Waiter, err error, now time.Time) {
 
 func (d *Dispatcher) dequeue(w *Waiter, now time.Time) {
 	d.queues.remove(w, now)
-	d.counts.setState(w, uncounted, now)
+	d.counts.setState(w, stateUncounted, now)
 	if d.queues.len() == 0 && d.watching {
 		d.triggerRecheck()
 	}
 }
 
-// refresh updates the list of pods, and reports whether the dispatcher can be
+// refreshEndpoints updates the list of pods, and reports whether the dispatcher can be
 // removed.
-func (d *Dispatcher) refresh() (unused bool) {
+func (d *Dispatcher) refreshEndpoints() (unused bool) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	e := d.entry.Load()
@@ -392,6 +392,6 @@ func (d *Dispatcher) close() {
 	defer d.mu.Unlock()
 	d.triggerRecheck()
 	for _, p := range d.endpoints.all {
-		p.stopReuse()
+		p.stopConnectionReuse()
 	}
 }

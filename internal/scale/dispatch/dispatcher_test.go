@@ -21,7 +21,7 @@ import (
 func TestQueueOrder(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		reg, f, _ := newRegistry(t, nil)
-		d := reg.For(fleettest.Put(f, fleettest.NewFunction("a", 1, 1), fleettest.WatchdogStatus(1, 0)))
+		d := reg.DispatcherFor(fleettest.Put(f, fleettest.NewFunction("a", 1, 1), fleettest.WatchdogStatus(1, 0)))
 		first := acquireNow(t, d)
 		var order []int
 		for i := range 100 {
@@ -51,7 +51,7 @@ func TestRejectedRequestKeepsPosition(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		reg, f, _ := newRegistry(t, nil)
 		e := fleettest.Put(f, fleettest.NewFunction("a", 1, 1), fleettest.WatchdogStatus(2, 0))
-		d := reg.For(e)
+		d := reg.DispatcherFor(e)
 		one, two := acquireNow(t, d), acquireNow(t, d)
 		var order []string
 		wait := func(name string, r *testRequest, acquire func(context.Context) error) {
@@ -92,7 +92,7 @@ func TestRejectedRequestKeepsPosition(t *testing.T) {
 func newBusyDispatcher(t *testing.T) (d *Dispatcher, e *fleet.Entry, first *testRequest) {
 	reg, f, _ := newRegistry(t, nil)
 	e = fleettest.Put(f, fleettest.NewFunction("a", 1, 1), fleettest.WatchdogStatus(1, 0))
-	d = reg.For(e)
+	d = reg.DispatcherFor(e)
 	first = acquireNow(t, d)
 	d.watching = true
 	return d, e, first
@@ -164,7 +164,7 @@ func TestWaitEnds(t *testing.T) {
 	// busy returns a dispatcher whose only slot is in use.
 	busy := func(t *testing.T, change func(*Config)) (*Registry, *fleet.Fleet, *Dispatcher, *testRequest) {
 		reg, f, _ := newRegistry(t, change)
-		d := reg.For(fleettest.Put(f, fleettest.NewFunction("a", 1, 1), fleettest.WatchdogStatus(1, 0)))
+		d := reg.DispatcherFor(fleettest.Put(f, fleettest.NewFunction("a", 1, 1), fleettest.WatchdogStatus(1, 0)))
 		return reg, f, d, acquireNow(t, d)
 	}
 	t.Run("too many requests", func(t *testing.T) {
@@ -229,12 +229,12 @@ func TestWaitEnds(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			reg, f, p := newRegistry(t, nil)
 			e := fleettest.Put(f, fleettest.NewFunction("a", 2, 2), fleettest.NoResourcesStatus)
-			err := (&testRequest{d: reg.For(e)}).acquire(t.Context())
+			err := (&testRequest{d: reg.DispatcherFor(e)}).acquire(t.Context())
 			if errorReason(err) != "full" || !strings.Contains(err.Error(), "2 started") || p.WakeCount() != 0 {
 				t.Errorf("%v, %d wakes", err, p.WakeCount())
 			}
 			time.AfterFunc(time.Second, func() { e.Pods()[1].Update(fleettest.WatchdogStatus(10, 0)) })
-			r := &testRequest{d: reg.For(e)}
+			r := &testRequest{d: reg.DispatcherFor(e)}
 			if err := r.run(t.Context()); err != nil || r.pod.Info().Name != "a-1" {
 				t.Errorf("once one has resources: %v at %v", err, r.pod)
 			}
@@ -305,7 +305,7 @@ func TestTrigger(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var triggered []function.Ref
 		reg, f, _ := newRegistry(t, func(c *Config) { c.Trigger = func(ref function.Ref) { triggered = append(triggered, ref) } })
-		d := reg.For(fleettest.Put(f, fleettest.NewFunction("a", 1, 1), fleettest.WatchdogStatus(1, 0)))
+		d := reg.DispatcherFor(fleettest.Put(f, fleettest.NewFunction("a", 1, 1), fleettest.WatchdogStatus(1, 0)))
 		first := acquireNow(t, d)
 		for range 10 {
 			go func() { _ = (&testRequest{d: d}).run(t.Context()) }()
@@ -314,7 +314,7 @@ func TestTrigger(t *testing.T) {
 		first.release(ResultHandled)
 		ctx, leave := context.WithCancel(t.Context())
 		f.Put(fleettest.NewFunction("starting", 1, 0))
-		go func() { _ = (&testRequest{d: reg.For(f.Get(fleettest.RefOf("starting")))}).acquire(ctx) }()
+		go func() { _ = (&testRequest{d: reg.DispatcherFor(f.Get(fleettest.RefOf("starting")))}).acquire(ctx) }()
 		synctest.Wait()
 		leave()
 		synctest.Wait()
@@ -329,11 +329,11 @@ func TestTrigger(t *testing.T) {
 func TestRecreatedFunction(t *testing.T) {
 	reg, f, _ := newRegistry(t, nil)
 	fn := fleettest.NewFunction("a", 1, 1)
-	d := reg.For(fleettest.Put(f, fn, fleettest.WatchdogStatus(2, 0)))
+	d := reg.DispatcherFor(fleettest.Put(f, fn, fleettest.WatchdogStatus(2, 0)))
 	first := acquireNow(t, d)
 	f.Delete(fn.Ref)
 	reg.updateDispatchers()
-	if reg.For(fleettest.Put(f, fn, fleettest.WatchdogStatus(2, 0))) != d {
+	if reg.DispatcherFor(fleettest.Put(f, fn, fleettest.WatchdogStatus(2, 0))) != d {
 		t.Fatal("the function has a new dispatcher")
 	}
 	acquireNow(t, d).release(ResultHandled)
@@ -377,7 +377,7 @@ func (rt *randomTest) request(r *rand.Rand) {
 		sleep(200 * time.Millisecond)
 		result := ResultHandled
 		if attempt < 3 && r.IntN(4) == 0 {
-			result = []Result{ResultRejected, ResultRejected, ResultUnreachable, ResultDraining, ResultBroken, ResultNotSent}[r.IntN(6)]
+			result = []AttemptResult{ResultRejected, ResultRejected, ResultUnreachable, ResultDraining, ResultConnectionBroken, ResultNotSent}[r.IntN(6)]
 		}
 		rt.add(req, -1)
 		req.release(result)
@@ -457,7 +457,7 @@ func TestRandomRequests(t *testing.T) {
 				reg, f, _ := newRegistry(t, func(c *Config) { c.Share = func() (int, int) { return rank, gateways } })
 				fn := fleettest.NewFunction("a", 3, 3)
 				rt := &randomTest{t: t, fleet: f, fn: fn, limit: 1 + r.IntN(6), running: map[string]int{}, async: map[string]int{}}
-				rt.d = reg.For(fleettest.Put(f, fn, fleettest.WatchdogStatus(rt.limit, 0)))
+				rt.d = reg.DispatcherFor(fleettest.Put(f, fn, fleettest.WatchdogStatus(rt.limit, 0)))
 				for range requests {
 					go rt.request(rand.New(rand.NewPCG(r.Uint64(), 1)))
 				}

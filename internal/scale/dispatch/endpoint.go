@@ -30,7 +30,7 @@ const (
 // The dispatcher's lock guards it.
 type endpoints struct {
 	share        func() (rank, gateways int) // Config.Share
-	dependencies *dependencies               // requests get no pod until these have started
+	dependencies *dependencyTracker          // requests get no pod until these have started
 
 	pods []*fleet.Pod // the list that all was built from
 	all  []*endpoint
@@ -60,7 +60,7 @@ type endpoint struct {
 	handled, rejected uint64        // attempts
 
 	light  lightRequests
-	offer  slotOffer
+	offer  gatewaySlotOffer
 	health podHealth
 
 	// After a rejection the pod is limited: to base requests while it is full, to one
@@ -174,8 +174,8 @@ func (p *endpoint) destination(port int, connections *atomic.Uint64) *Destinatio
 	return p.others[port]
 }
 
-// stopReuse closes the connections to the pod, those with a request once it has finished.
-func (p *endpoint) stopReuse() {
+// stopConnectionReuse closes the connections to the pod, those with a request once it has finished.
+func (p *endpoint) stopConnectionReuse() {
 	if p.main != nil {
 		p.main.Proxy.StopReuse()
 	}
@@ -189,7 +189,7 @@ func (p *endpoint) stopReuse() {
 // closeConnections closes the connections to a removed pod, those with a request
 // once it has finished.
 func (p *endpoint) closeConnections() {
-	p.stopReuse()
+	p.stopConnectionReuse()
 	if p.load() == 0 {
 		p.main, p.others = nil, nil
 	}
@@ -197,12 +197,12 @@ func (p *endpoint) closeConnections() {
 
 // recordResult updates the endpoint after an attempt. The caller holds the lock, so
 // that goroutines that MarkFull notifies see the new limit.
-func (p *endpoint) recordResult(result Result, now time.Time) {
+func (p *endpoint) recordResult(result AttemptResult, now time.Time) {
 	switch result {
 	case ResultHandled:
 		p.rejections, p.atLimit = 0, false
 		p.pod.RecheckIfFull()
-	case ResultBroken:
+	case ResultConnectionBroken:
 		if p.pod.Status().Kind == fleet.KindWatchdog {
 			p.pod.MarkUnreachable()
 		}
@@ -236,15 +236,15 @@ func (p *endpoint) addRequest(w *Waiter, now time.Time) {
 		p.base = p.load() + 1
 		p.postponeAttempt(now)
 	}
-	p.count(w, 1, now)
+	p.addInFlight(w, 1, now)
 }
 
-// count counts a request that starts (1) or ends (-1).
-func (p *endpoint) count(w *Waiter, n int, now time.Time) {
+// addInFlight counts a request that starts (1) or ends (-1).
+func (p *endpoint) addInFlight(w *Waiter, n int, now time.Time) {
 	switch {
-	case w.state == runsAsLight && w.Kind == KindHealthCheck:
+	case w.state == stateRunningSlotless && w.Kind == KindHealthCheck:
 		p.light.monitors += n
-	case w.state == runsAsLight:
+	case w.state == stateRunningSlotless:
 		p.light.running += n
 		p.running.add(0, now) // so that reports include the pod
 	case w.Kind == KindHealthCheck:
@@ -258,9 +258,9 @@ func (p *endpoint) count(w *Waiter, n int, now time.Time) {
 }
 
 // release ends an attempt in the pod.
-func (p *endpoint) release(w *Waiter, result Result, now time.Time) {
-	p.count(w, -1, now)
-	isLight := w.state == runsAsLight
+func (p *endpoint) release(w *Waiter, result AttemptResult, now time.Time) {
+	p.addInFlight(w, -1, now)
+	isLight := w.state == stateRunningSlotless
 	if isLight && (result == ResultRejected || result == ResultAtLimit) {
 		p.light.pausedUntil = now.Add(lightRejectionBackoff)
 	}

@@ -33,7 +33,7 @@ func TestPick(t *testing.T) {
 		reg, f, _ := newRegistry(t, nil)
 		fn := fleettest.NewFunction("a", 2, 2)
 		fn.Spec.Max = 2
-		d := reg.For(fleettest.Put(f, fn, fleettest.WatchdogStatus(2, 1)))
+		d := reg.DispatcherFor(fleettest.Put(f, fn, fleettest.WatchdogStatus(2, 1)))
 		got := acquire(t, d, 6)
 		// The queues of the pods are used last.
 		if want := []string{"a-0", "a-0", "a-1", "a-1", "a-0", "a-1"}; !slices.Equal(got, want) {
@@ -45,7 +45,7 @@ func TestPick(t *testing.T) {
 		reg, f, _ := newRegistry(t, nil)
 		e := fleettest.Put(f, fleettest.NewFunction("a", 3, 3), fleettest.WatchdogStatus(5, 0))
 		e.Pods()[1].Update(fleettest.WatchdogStatus(4, 0))
-		got := acquire(t, reg.For(e), 14)
+		got := acquire(t, reg.DispatcherFor(e), 14)
 		count := map[string]int{}
 		for _, name := range got {
 			count[name]++
@@ -53,11 +53,11 @@ func TestPick(t *testing.T) {
 		if want := []string{"a-0", "a-1", "a-2", "a-0"}; !slices.Equal(got[:4], want) || count["a-0"] != 5 || count["a-1"] != 4 || count["a-2"] != 5 {
 			t.Errorf("got %v", got)
 		}
-		checkFull(t, reg.For(e))
+		checkFull(t, reg.DispatcherFor(e))
 	})
 	t.Run("one of two gateways: its share of each pod, then all other slots", func(t *testing.T) {
 		reg, f, _ := newRegistry(t, func(c *Config) { c.Share = func() (int, int) { return 0, 2 } })
-		d := reg.For(fleettest.Put(f, fleettest.NewFunction("a", 2, 2), fleettest.WatchdogStatus(3, 0)))
+		d := reg.DispatcherFor(fleettest.Put(f, fleettest.NewFunction("a", 2, 2), fleettest.WatchdogStatus(3, 0)))
 		if got, want := acquire(t, d, 6), []string{"a-0", "a-0", "a-1", "a-1", "a-0", "a-1"}; !slices.Equal(got, want) {
 			t.Errorf("got %v, want %v", got, want)
 		}
@@ -67,7 +67,7 @@ func TestPick(t *testing.T) {
 		reg, f, _ := newRegistry(t, nil)
 		fn := fleettest.NewFunction("a", 2, 2)
 		fn.Spec.Concurrency = 3
-		d := reg.For(fleettest.Put(f, fn, fleettest.NoWatchdogStatus))
+		d := reg.DispatcherFor(fleettest.Put(f, fn, fleettest.NoWatchdogStatus))
 		if got, want := acquire(t, d, 6), []string{"a-0", "a-0", "a-0", "a-1", "a-1", "a-1"}; !slices.Equal(got, want) {
 			t.Errorf("got %v, want %v", got, want)
 		}
@@ -82,7 +82,7 @@ func TestPick(t *testing.T) {
 			requests := 0
 			for rank := range 2 {
 				reg, _, _ := newRegistry(t, func(c *Config) { c.Fleet, c.Share = f, func() (int, int) { return rank, 2 } })
-				d := reg.For(e)
+				d := reg.DispatcherFor(e)
 				for range 10 {
 					w := &Waiter{}
 					if err := d.Admit(w, true); err != nil {
@@ -102,7 +102,7 @@ func TestPick(t *testing.T) {
 	})
 	t.Run("no limit: the less loaded of two", func(t *testing.T) {
 		reg, f, _ := newRegistry(t, nil)
-		d := reg.For(fleettest.Put(f, fleettest.NewFunction("a", 10, 10), fleettest.NoWatchdogStatus))
+		d := reg.DispatcherFor(fleettest.Put(f, fleettest.NewFunction("a", 10, 10), fleettest.NoWatchdogStatus))
 		count := map[string]int{}
 		for _, name := range acquire(t, d, 1000) {
 			count[name]++
@@ -119,17 +119,17 @@ func TestPick(t *testing.T) {
 		status := fleettest.WatchdogStatus(2, 0)
 		status.HasFreeSlot = false
 		e.Pods()[0].Update(status)
-		if got, want := acquire(t, reg.For(e), 3), []string{"a-1", "a-1", "a-0"}; !slices.Equal(got, want) {
+		if got, want := acquire(t, reg.DispatcherFor(e), 3), []string{"a-1", "a-1", "a-0"}; !slices.Equal(got, want) {
 			t.Errorf("got %v, want %v", got, want)
 		}
 	})
 	t.Run("only started pods with resources", func(t *testing.T) {
 		reg, f, _ := newRegistry(t, nil)
 		e := fleettest.Put(f, fleettest.NewFunction("a", 4, 4), fleettest.WatchdogStatus(9, 0))
-		e.Pods()[0].Update(fleet.Status{State: fleet.Starting})
+		e.Pods()[0].Update(fleet.PodStatus{State: fleet.PodStarting})
 		e.Pods()[1].MarkStopping()
 		e.Pods()[2].Update(fleettest.NoResourcesStatus)
-		if got, want := acquire(t, reg.For(e), 2), []string{"a-3", "a-3"}; !slices.Equal(got, want) {
+		if got, want := acquire(t, reg.DispatcherFor(e), 2), []string{"a-3", "a-3"}; !slices.Equal(got, want) {
 			t.Errorf("got %v, want %v", got, want)
 		}
 	})
@@ -137,11 +137,11 @@ func TestPick(t *testing.T) {
 
 // TestRecordResult: a failed attempt changes the pod's state in the fleet.
 func TestRecordResult(t *testing.T) {
-	for result, want := range map[Result]fleet.State{ResultNotSent: fleet.Started, ResultHandled: fleet.Started, ResultRejected: fleet.Started,
-		ResultDraining: fleet.Stopping, ResultUnreachable: fleet.Starting, ResultBroken: fleet.Starting} {
+	for result, want := range map[AttemptResult]fleet.PodState{ResultNotSent: fleet.PodStarted, ResultHandled: fleet.PodStarted, ResultRejected: fleet.PodStarted,
+		ResultDraining: fleet.PodStopping, ResultUnreachable: fleet.PodStarting, ResultConnectionBroken: fleet.PodStarting} {
 		reg, f, _ := newRegistry(t, nil)
 		e := fleettest.Put(f, fleettest.NewFunction("a", 1, 1), fleettest.WatchdogStatus(5, 0))
-		d := reg.For(e)
+		d := reg.DispatcherFor(e)
 		acquireNow(t, d).release(result)
 		p := e.Pods()[0]
 		if p.State() != want || p.Status().HasFreeSlot != (result == ResultNotSent || result == ResultHandled) {
@@ -152,8 +152,8 @@ func TestRecordResult(t *testing.T) {
 	// Without fwatchdog, a handler may close a connection and continue to run.
 	reg, f, _ := newRegistry(t, nil)
 	e := fleettest.Put(f, fleettest.NewFunction("a", 1, 1), fleettest.NoWatchdogStatus)
-	acquireNow(t, reg.For(e)).release(ResultBroken)
-	if got := e.Pods()[0].State(); got != fleet.Started {
+	acquireNow(t, reg.DispatcherFor(e)).release(ResultConnectionBroken)
+	if got := e.Pods()[0].State(); got != fleet.PodStarted {
 		t.Errorf("pod without fwatchdog: %v", got)
 	}
 }
@@ -164,7 +164,7 @@ func TestRamp(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		reg, f, _ := newRegistry(t, nil)
 		e := fleettest.Put(f, fleettest.NewFunction("a", 1, 1), fleettest.WatchdogStatus(100, 0))
-		d := reg.For(e)
+		d := reg.DispatcherFor(e)
 		acquireNow(t, d).release(ResultRejected)
 		var sent atomic.Int64
 		for range 50 {
@@ -210,7 +210,7 @@ func TestRamp(t *testing.T) {
 func TestFullRetry(t *testing.T) {
 	for _, c := range []struct {
 		name     string
-		result   Result
+		result   AttemptResult
 		min, max int64 // attempts in ten seconds
 	}{
 		{"rejected", ResultRejected, 10, 18}, // after 50, 100, 200, 400, 800, 800 … ms
@@ -219,7 +219,7 @@ func TestFullRetry(t *testing.T) {
 		t.Run(c.name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				reg, f, _ := newRegistry(t, nil)
-				d := reg.For(fleettest.Put(f, fleettest.NewFunction("a", 1, 1), fleettest.WatchdogStatus(100, 0)))
+				d := reg.DispatcherFor(fleettest.Put(f, fleettest.NewFunction("a", 1, 1), fleettest.WatchdogStatus(100, 0)))
 				acquireNow(t, d).release(ResultRejected)
 				ctx, leave := context.WithCancel(t.Context())
 				var attempts atomic.Int64

@@ -15,17 +15,17 @@ type Reason string
 
 // Reasons of an Error.
 const (
-	ReasonStopping     Reason = "stopping"      // the Registry was closed
-	ReasonGone         Reason = "gone"          // the function was deleted
-	ReasonStopped      Reason = "stopped"       // its owner has stopped the function or a dependency
-	ReasonHoldRequests Reason = "hold_requests" // too many requests wait
-	ReasonHoldBytes    Reason = "hold_bytes"    // their bodies need too much memory
-	ReasonNotWoken     Reason = "not_woken"     // the provider did not add a replica in time
-	ReasonNotStarted   Reason = "not_started"   // no pod started in time, or none can
-	ReasonDependency   Reason = "dependency"    // a dependency did not start in time, or cannot
-	ReasonFull         Reason = "full"          // no slot became free in time
-	ReasonCapacity     Reason = "room"          // other functions have the memory, the replicas or the turn
-	ReasonShare        Reason = "share"         // another gateway should send the asynchronous call
+	ReasonShuttingDown         Reason = "stopping"      // the Registry was closed
+	ReasonDeleted              Reason = "gone"          // the function was deleted
+	ReasonStopped              Reason = "stopped"       // its owner has stopped the function or a dependency
+	ReasonTooManyWaiting       Reason = "hold_requests" // too many requests wait
+	ReasonBodyBufferFull       Reason = "hold_bytes"    // their bodies need too much memory
+	ReasonNotWoken             Reason = "not_woken"     // the provider did not add a replica in time
+	ReasonNotStarted           Reason = "not_started"   // no pod started in time, or none can
+	ReasonDependencyNotStarted Reason = "dependency"    // a dependency did not start in time, or cannot
+	ReasonNoFreeSlot           Reason = "full"          // no slot became free in time
+	ReasonNoCapacity           Reason = "room"          // other functions have the memory, the replicas or the turn
+	ReasonNoAsyncQuota         Reason = "share"         // another gateway should send the asynchronous call
 )
 
 // Error is why a request got no slot. Clients may see its text.
@@ -40,10 +40,10 @@ func functionError(ref function.Ref, reason Reason, format string, args ...any) 
 	return &Error{Reason: reason, Text: "function " + ref.String() + ": " + fmt.Sprintf(format, args...)}
 }
 
-var errShuttingDown = &Error{Reason: ReasonStopping, Text: "weir is shutting down; send the request again"}
+var errShuttingDown = &Error{Reason: ReasonShuttingDown, Text: "weir is shutting down; send the request again"}
 
 func deletedError(ref function.Ref) *Error {
-	return &Error{Reason: ReasonGone, Text: "function " + ref.String() + " was deleted while the request was waiting"}
+	return &Error{Reason: ReasonDeleted, Text: "function " + ref.String() + " was deleted while the request was waiting"}
 }
 
 // StoppedError is the error of a request to a function that its owner has stopped.
@@ -62,7 +62,7 @@ func triedPortText(e *fleet.Entry) string {
 }
 
 // providerErrors are the kinds of errors that have different remedies.
-var providerErrors = []error{function.ErrForbidden, function.ErrUnavailable, function.ErrNotFound, function.ErrConflict, function.ErrNoCapacity, function.ErrNotScalable, function.ErrOldPods}
+var providerErrors = []error{function.ErrForbidden, function.ErrUnavailable, function.ErrNotFound, function.ErrConflict, function.ErrNoCapacity, function.ErrNotScalable, function.ErrOldPodsRunning}
 
 func sameProviderError(a, b error) bool {
 	if a == nil || b == nil {
@@ -89,7 +89,7 @@ func remedy(err error) string {
 		return "weir keeps trying; stop other functions or lower their max"
 	case errors.Is(err, function.ErrNotScalable):
 		return "start it where it runs"
-	case errors.Is(err, function.ErrOldPods):
+	case errors.Is(err, function.ErrOldPodsRunning):
 		return "it starts afterwards; if that takes too long, find out why the pod does not stop"
 	}
 	return "weir keeps trying; see its log"

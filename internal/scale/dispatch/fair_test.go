@@ -12,19 +12,19 @@ func TestFairQueueAppliesToQueuedRequests(t *testing.T) {
 		reg, f, _ := newRegistry(t, func(c *Config) { c.HoldRequests = 4 })
 		status := fleettest.WatchdogStatus(1, 0)
 		e := fleettest.Put(f, fleettest.NewFunction("a", 1, 1), status)
-		d := reg.For(e)
+		d := reg.DispatcherFor(e)
 		var batch []*testRequest
 		for range 5 {
 			batch = append(batch, arrive(t, d, "batch"))
 		}
-		if err := d.Admit(&Waiter{Request: withMethod("person")}, true); errorReason(err) != string(ReasonHoldRequests) {
+		if err := d.Admit(&Waiter{Request: withMethod("person")}, true); errorReason(err) != string(ReasonTooManyWaiting) {
 			t.Fatalf("without fair_queue: %v", err)
 		}
 		status.FairQueue = "address"
 		e.Pods()[0].Update(status)
 		synctest.Wait()
 		person := arrive(t, d, "person")
-		if errorReason(batch[4].err) != string(ReasonHoldRequests) {
+		if errorReason(batch[4].err) != string(ReasonTooManyWaiting) {
 			t.Fatalf("the newest request of the batch: %v", batch[4].err)
 		}
 		for i, r := range []*testRequest{batch[0], batch[1], person, batch[2], batch[3]} {

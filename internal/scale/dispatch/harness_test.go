@@ -39,7 +39,7 @@ type testRequest struct {
 	Waiter
 }
 
-func callIf(async bool) Kind {
+func callIf(async bool) RequestKind {
 	if async {
 		return KindAsyncCall
 	}
@@ -54,7 +54,7 @@ func (r *testRequest) acquire(ctx context.Context) error {
 	return r.d.Wait(ctx, &r.Waiter)
 }
 
-func (r *testRequest) release(result Result) { r.d.Release(&r.Waiter, result) }
+func (r *testRequest) release(result AttemptResult) { r.d.Release(&r.Waiter, result) }
 
 // run waits for a slot and releases it.
 func (r *testRequest) run(ctx context.Context) error {

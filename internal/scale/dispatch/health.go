@@ -21,17 +21,17 @@ const (
 )
 
 const (
-	// A pod is failing if its last historyLength outcomes were all failures, and working if at most toleratedFailures were.
-	historyLength, toleratedFailures = 10, 2
-	allFailedMask                    = 1<<historyLength - 1
+	// A pod is failing if its last outcomeHistoryLength outcomes were all failures, and working if at most toleratedFailures were.
+	outcomeHistoryLength, toleratedFailures = 10, 2
+	allFailedMask                           = 1<<outcomeHistoryLength - 1
 	// While slow requests fill the other pods, a healthy pod may get only requests that would fail anywhere. So trials follow
-	// each other closely until the others have served successesUntilBackoff requests. Then the pause doubles with each that fails.
-	successesUntilBackoff        = 5
+	// each other closely until the others have served successesUntilTrialBackoff requests. Then the pause doubles with each that fails.
+	successesUntilTrialBackoff   = 5
 	unconfirmedFailurePause      = 50 * time.Millisecond
 	minTrialPause, maxTrialPause = time.Second, 30 * time.Second
-	// They also follow closely while the others are stalled: all are full, and have taken no request for stallFactor times
+	// They also follow closely while the others are stalled: all are full, and have taken no request for stallLatencyFactor times
 	// as long as one usually takes, but at least for minTrialPause.
-	stallFactor = 2
+	stallLatencyFactor = 2
 	// A pod is unhealthy after failedTrialsUntilUnhealthy failed trials, between which the others have served. A burst of bad requests can make
 	// any pod fail for a moment, which is worth neither a warning nor a replica.
 	failedTrialsUntilUnhealthy = 3
@@ -44,7 +44,7 @@ type podHealth struct {
 	streak      failureStreak // valid while the pod is failing
 }
 
-// failureStreak is a series of at least historyLength failures. Its positions are values of the counters in healthTotals.
+// failureStreak is a series of at least outcomeHistoryLength failures. Its positions are values of the counters in healthTotals.
 type failureStreak struct {
 	number                             uint64
 	successesAtStart, successesAtTrial uint64
@@ -66,7 +66,7 @@ type healthTotals struct {
 
 func (h *podHealth) failing() bool { return h.history == allFailedMask }
 
-func (h *podHealth) working() bool { return bits.OnesCount16(h.history) <= toleratedFailures }
+func (h *podHealth) mostlySucceeds() bool { return bits.OnesCount16(h.history) <= toleratedFailures }
 
 func (h *podHealth) unhealthy() bool {
 	return h.failing() && h.streak.confirmations >= failedTrialsUntilUnhealthy
@@ -100,7 +100,7 @@ func (h *podHealth) addFailure(all *healthTotals, isTrial bool, now time.Time) {
 }
 
 func (s *failureStreak) isConfirmed(all *healthTotals) bool {
-	return all.successes-s.successesAtStart >= successesUntilBackoff
+	return all.successes-s.successesAtStart >= successesUntilTrialBackoff
 }
 
 func (s *failureStreak) postponeTrial(all *healthTotals, now time.Time) {
@@ -111,8 +111,8 @@ func (s *failureStreak) postponeTrial(all *healthTotals, now time.Time) {
 	s.successesAtTrial, s.lastTrial, s.nextTrial = all.successes, now, now.Add(pause)
 }
 
-// nextTrialFor returns when a request that has arrived at that time, and finds the other pods full, may be a trial.
-func (s *failureStreak) nextTrialFor(all *healthTotals, arrived time.Time) time.Time {
-	stalled := latest(all.lastStart, arrived).Add(max(minTrialPause, stallFactor*all.usualTime))
+// earliestTrialTime returns when a request that has arrived at that time, and finds the other pods full, may be a trial.
+func (s *failureStreak) earliestTrialTime(all *healthTotals, arrived time.Time) time.Time {
+	stalled := latest(all.lastStart, arrived).Add(max(minTrialPause, stallLatencyFactor*all.usualTime))
 	return wait.Earlier(s.nextTrial, latest(stalled, s.lastTrial.Add(unconfirmedFailurePause)))
 }

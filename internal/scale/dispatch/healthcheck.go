@@ -53,9 +53,9 @@ func (d *Dispatcher) AtZero() bool {
 	return atZero(e) && d.policy.errorWithoutPod(e, time.Now()) == ErrAtZero
 }
 
-// AwaitZero is AtZero for a health check that has found no working pod. It waits briefly, because the provider may
+// AwaitScaleToZero is AtZero for a health check that has found no working pod. It waits briefly, because the provider may
 // not have reported the scaling to zero yet.
-func (d *Dispatcher) AwaitZero(ctx context.Context) bool {
+func (d *Dispatcher) AwaitScaleToZero(ctx context.Context) bool {
 	ctx, cancel := context.WithTimeout(ctx, scaleToZeroLag)
 	defer cancel()
 	for {

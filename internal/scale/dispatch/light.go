@@ -21,65 +21,65 @@ type lightRequests struct {
 	pausedUntil       time.Time
 }
 
-func (r *lightRequests) taken() int { return r.running + r.monitors }
+func (r *lightRequests) inFlight() int { return r.running + r.monitors }
 
-func (w *Waiter) matchesList(list *light.List) bool {
-	return list != nil && w.Request != nil && w.Kind != KindAsyncCall && w.Port == 0 && w.Request.IsIn(*list)
+func (w *Waiter) matchesLightList(list *light.List) bool {
+	return list != nil && w.Request != nil && w.Kind != KindAsyncCall && w.Port == 0 && w.Request.MatchesLightList(*list)
 }
 
-// acceptsLight reports whether the pod takes one more of the requests on its list.
-func (p *endpoint) acceptsLight(gateways int, now time.Time) bool {
+// acceptsLightRequest reports whether the pod takes one more of the requests on its list.
+func (p *endpoint) acceptsLightRequest(gateways int, now time.Time) bool {
 	r := &p.light
 	if text := p.pod.Status().Light; text != r.text {
 		r.text = text
 		r.list, _ = light.Parse(text) // an invalid one selects nothing
 	}
-	return len(r.list) > 0 && p.pod.State() == fleet.Started && !p.pod.IsDeprioritized() && !now.Before(r.pausedUntil) &&
-		r.taken() < perGatewayLimit(light.MaxConcurrent, gateways)
+	return len(r.list) > 0 && p.pod.State() == fleet.PodStarted && !p.pod.IsDeprioritized() && !now.Before(r.pausedUntil) &&
+		r.inFlight() < perGatewayLimit(light.MaxConcurrent, gateways)
 }
 
-// lightEndpoint returns where w would be light, or nil. anyAccepts is false if the result is nil for
+// chooseForLightRequest returns where w would be light, or nil. anyAccepts is false if the result is nil for
 // all requests.
-func (ps *endpoints) lightEndpoint(w *Waiter, e *fleet.Entry, now time.Time) (best *endpoint, anyAccepts bool) {
+func (ps *endpoints) chooseForLightRequest(w *Waiter, e *fleet.Entry, now time.Time) (best *endpoint, anyAccepts bool) {
 	ps.update(e)
 	_, gateways := ps.gatewayRank()
 	for _, p := range ps.all {
-		if !p.acceptsLight(gateways, now) || outlierDetector(ps.all).isEjected(p) {
+		if !p.acceptsLightRequest(gateways, now) || outlierDetector(ps.all).isEjected(p) {
 			continue
 		}
 		anyAccepts = true
-		if w.matchesList(&p.light.list) && !w.avoids(p) && (best == nil || p.isBetterForLight(best)) {
+		if w.matchesLightList(&p.light.list) && !w.avoids(p) && (best == nil || p.isBetterForLightRequest(best)) {
 			best = p
 		}
 	}
 	return best, anyAccepts
 }
 
-// isBetterForLight compares p with an earlier endpoint. A pod that lacks the resources for a job may have enough for a
+// isBetterForLightRequest compares p with an earlier endpoint. A pod that lacks the resources for a job may have enough for a
 // light request. Small pods are filled in order, as with slots.
-func (p *endpoint) isBetterForLight(earlier *endpoint) bool {
+func (p *endpoint) isBetterForLightRequest(earlier *endpoint) bool {
 	s := earlier.pod.Status()
 	if s.LacksResources != p.pod.Status().LacksResources {
 		return s.LacksResources
 	}
-	return (s.MaxInflight == 0 || s.MaxInflight > binPackingLimit) && p.light.taken() < earlier.light.taken()
+	return (s.MaxInflight == 0 || s.MaxInflight > binPackingLimit) && p.light.inFlight() < earlier.light.inFlight()
 }
 
-// isLightIn reports whether a listed request needs no slot of the endpoint.
-func (ps *endpoints) isLightIn(w *Waiter, p *endpoint, now time.Time) bool {
+// needsNoSlot reports whether a listed request needs no slot of the endpoint.
+func (ps *endpoints) needsNoSlot(w *Waiter, p *endpoint, now time.Time) bool {
 	_, gateways := ps.gatewayRank()
-	return p.acceptsLight(gateways, now) && w.matchesList(&p.light.list)
+	return p.acceptsLightRequest(gateways, now) && w.matchesLightList(&p.light.list)
 }
 
-// noPodAcceptsLight reports whether pods have started, but none takes a listed request as a light one.
-func (ps *endpoints) noPodAcceptsLight(w *Waiter, e *fleet.Entry, now time.Time) bool {
-	p, _ := ps.lightEndpoint(w, e, now)
+// noPodAcceptsLightRequest reports whether pods have started, but none takes a listed request as a light one.
+func (ps *endpoints) noPodAcceptsLightRequest(w *Waiter, e *fleet.Entry, now time.Time) bool {
+	p, _ := ps.chooseForLightRequest(w, e, now)
 	return p == nil && e.StartedPods() > 0
 }
 
-// classifyQueue applies new values of light_requests and fair_queue to the queued requests.
-func (d *Dispatcher) classifyQueue(e *fleet.Entry, now time.Time) {
-	d.queues.setFairQueue(e.FairQueue())
+// reclassifyQueuedRequests applies new values of light_requests and fair_queue to the queued requests.
+func (d *Dispatcher) reclassifyQueuedRequests(e *fleet.Entry, now time.Time) {
+	d.queues.setFairQueue(e.FairQueueKey())
 	if d.queues.setLightList(e.LightRequests()) {
 		for w := range d.queues.clients.All {
 			d.startWaiting(w, now)
@@ -87,9 +87,9 @@ func (d *Dispatcher) classifyQueue(e *fleet.Entry, now time.Time) {
 	}
 }
 
-// assignLight assigns the queued requests that a pod accepts as light.
-func (d *Dispatcher) assignLight(e *fleet.Entry, now time.Time) {
-	d.classifyQueue(e, now)
+// assignLightRequests assigns the queued requests that a pod accepts as light.
+func (d *Dispatcher) assignLightRequests(e *fleet.Entry, now time.Time) {
+	d.reclassifyQueuedRequests(e, now)
 	if d.queues.listed == 0 || e.Deleted() || d.policy.checkStopped(e) != nil || d.endpoints.firstServing(e, classClient) == nil {
 		return
 	}
@@ -100,7 +100,7 @@ func (d *Dispatcher) assignLight(e *fleet.Entry, now time.Time) {
 		if !w.listed || d.policy.timeLeft(w, e, now) <= 0 {
 			continue
 		}
-		p, anyAccepts := d.endpoints.lightEndpoint(w, e, now)
+		p, anyAccepts := d.endpoints.chooseForLightRequest(w, e, now)
 		if !anyAccepts {
 			return
 		}

@@ -12,7 +12,7 @@ import (
 	"github.com/weir-run/weir/test/support/fleettest"
 )
 
-func oneSlotWith(list string) fleet.Status {
+func oneSlotWith(list string) fleet.PodStatus {
 	s := fleettest.WatchdogStatus(1, 0)
 	s.Light = list
 	return s
@@ -20,10 +20,12 @@ func oneSlotWith(list string) fleet.Status {
 
 type withMethod string
 
-func (m withMethod) IsIn(l light.List) bool { return l.Matches(&http.Request{Method: string(m)}, "/") }
+func (m withMethod) MatchesLightList(l light.List) bool {
+	return l.Matches(&http.Request{Method: string(m)}, "/")
+}
 
-// Client takes the method for the name of the client.
-func (m withMethod) Client(k waitlist.Key) waitlist.Client {
+// FairQueueClient takes the method for the name of the client.
+func (m withMethod) FairQueueClient(k waitlist.FairQueueKey) waitlist.ClientID {
 	return k.ClientOf(&http.Request{RemoteAddr: string(m)}, false)
 }
 
@@ -46,8 +48,8 @@ func wantLoad(t *testing.T, d *Dispatcher, running, waiting int) {
 func TestLightPassesJobs(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		reg, f, _ := newRegistry(t, nil)
-		e := fleettest.Put(f, fleettest.NewFunction("a", 1, 1), fleet.Status{})
-		d := reg.For(e)
+		e := fleettest.Put(f, fleettest.NewFunction("a", 1, 1), fleet.PodStatus{})
+		d := reg.DispatcherFor(e)
 		arrive(t, d, "POST")
 		arrive(t, d, "POST")
 		early := arrive(t, d, "GET") // before the list is known
@@ -76,7 +78,7 @@ func TestLightInRollout(t *testing.T) {
 		e := fleettest.Put(f, fleettest.NewFunction("a", 2, 2), oneSlotWith("PUT"))
 		e.Pods()[1].Update(oneSlotWith("GET"))
 		for i, method := range []string{"PUT", "GET", "PUT", "GET"} {
-			if r := arrive(t, reg.For(e), method); r.state != runsAsLight || r.Pod() != e.Pods()[i%2] {
+			if r := arrive(t, reg.DispatcherFor(e), method); r.state != stateRunningSlotless || r.Pod() != e.Pods()[i%2] {
 				t.Errorf("%s is not light in the pod that lists it", method)
 			}
 		}
@@ -86,7 +88,7 @@ func TestLightInRollout(t *testing.T) {
 func TestLightWakesWithoutLoad(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		reg, f, provider := newRegistry(t, nil)
-		d := reg.For(fleettest.Put(f, fleettest.NewFunction("a", 1, 1), oneSlotWith("GET")))
+		d := reg.DispatcherFor(fleettest.Put(f, fleettest.NewFunction("a", 1, 1), oneSlotWith("GET")))
 		f.Put(fleettest.NewFunction("a", 0, 0))
 		for range 5 {
 			arrive(t, d, "GET")

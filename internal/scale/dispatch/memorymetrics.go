@@ -7,7 +7,7 @@ import (
 	"github.com/weir-run/weir/internal/scale/fleet"
 )
 
-// memoryMetrics exports function.Memory. A function has at most one series of each metric.
+// memoryMetrics exports function.MemoryStatus. A function has at most one series of each metric.
 type memoryMetrics struct {
 	fleet                                      *fleet.Fleet
 	used, need, earlySleeps, sleptFor, waiting *prometheus.Desc
@@ -43,7 +43,7 @@ func (m *memoryMetrics) Collect(ch chan<- prometheus.Metric) {
 	}
 }
 
-func (m *memoryMetrics) collectFunction(ch chan<- prometheus.Metric, name string, memory function.Memory) {
+func (m *memoryMetrics) collectFunction(ch chan<- prometheus.Metric, name string, memory function.MemoryStatus) {
 	ch <- prometheus.MustNewConstMetric(m.used, prometheus.GaugeValue, float64(memory.UsedBytes), name)
 	ch <- prometheus.MustNewConstMetric(m.need, prometheus.GaugeValue, float64(memory.NeedBytes), name)
 	ch <- prometheus.MustNewConstMetric(m.earlySleeps, prometheus.CounterValue, float64(memory.EarlySleeps), name)

@@ -11,20 +11,20 @@ import (
 // full pod offers a slot from time to time, by leaving it free.
 const (
 	// slotOfferDuration is enough for a gateway with waiting requests to probe the pod and send one.
-	slotOfferDuration = 2 * fleet.AwaitedProbeInterval
+	slotOfferDuration = 2 * fleet.SlotWaitProbeInterval
 	// slotOfferInterval limits the cost of offers that nobody takes to 5 % of one slot.
 	slotOfferInterval = 20 * slotOfferDuration
 )
 
-// slotOffer is the state of the offers in one pod.
-type slotOffer struct {
+// gatewaySlotOffer is the state of the offers in one pod.
+type gatewaySlotOffer struct {
 	keep      int // the most requests that the pod may have before end
 	end, next time.Time
 }
 
-// offerSlot makes way for other gateways after an attempt has released its slot, and reports whether an offer begins.
+// offerSlotToOtherGateways makes way for other gateways after an attempt has released its slot, and reports whether an offer begins.
 // queuedFor is how long this gateway has had queued clients.
-func (ps *endpoints) offerSlot(p *endpoint, result Result, queuedFor time.Duration, now time.Time) bool {
+func (ps *endpoints) offerSlotToOtherGateways(p *endpoint, result AttemptResult, queuedFor time.Duration, now time.Time) bool {
 	status, o := p.pod.Status(), &p.offer
 	had, places := p.load()+1, status.MaxInflight+max(0, status.MaxQueue)
 	if full := had >= places || p.limited || !status.HasFreeSlot; !full || status.MaxInflight <= 0 {
@@ -46,7 +46,7 @@ func (ps *endpoints) offerSlot(p *endpoint, result Result, queuedFor time.Durati
 	case result == ResultRejected && p.load()*gateways <= places:
 		o.next = now.Add(slotOfferInterval) // a slot that it wins is not offered again at once
 	case result == ResultHandled && !now.Before(o.next) && (had > share || takesTurns):
-		*o = slotOffer{keep: p.load(), end: now.Add(slotOfferDuration), next: now.Add(slotOfferInterval)}
+		*o = gatewaySlotOffer{keep: p.load(), end: now.Add(slotOfferDuration), next: now.Add(slotOfferInterval)}
 		return true
 	}
 	return false

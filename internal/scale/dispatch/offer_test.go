@@ -22,7 +22,7 @@ type contender struct {
 }
 
 func (c *contender) probe(ctx context.Context) {
-	for p := c.d.entry.Load().Pods()[0]; ctx.Err() == nil; time.Sleep(fleet.AwaitedProbeInterval*4/5 + rand.N(fleet.AwaitedProbeInterval*2/5)) {
+	for p := c.d.entry.Load().Pods()[0]; ctx.Err() == nil; time.Sleep(fleet.SlotWaitProbeInterval*4/5 + rand.N(fleet.SlotWaitProbeInterval*2/5)) {
 		if len(c.slots) < cap(c.slots) {
 			p.Update(fleettest.WatchdogStatus(cap(c.slots), 0))
 		}
@@ -60,7 +60,7 @@ func TestOverloadStarvesNoGateway(t *testing.T) {
 					var running sync.WaitGroup
 					for rank := range all {
 						reg, f, _ := newRegistry(t, func(cfg *Config) { cfg.Share = func() (int, int) { return rank, c.gateways } })
-						g := &contender{d: reg.For(fleettest.Put(f, fleettest.NewFunction("a", 1, 1), fleettest.WatchdogStatus(c.slots, 0))), slots: slots}
+						g := &contender{d: reg.DispatcherFor(fleettest.Put(f, fleettest.NewFunction("a", 1, 1), fleettest.WatchdogStatus(c.slots, 0))), slots: slots}
 						all[rank] = g
 						running.Go(func() { g.probe(ctx) })
 						for range 3 * c.slots {

@@ -21,11 +21,11 @@ func TestStartAfterOldPods(t *testing.T) {
 		want  int
 	}{
 		"wake":  {func(_ *testing.T, r *Registry, e *fleet.Entry) { r.Wake(e) }, 1},
-		"scale": {func(_ *testing.T, r *Registry, e *fleet.Entry) { r.ScaleLater(e, 3) }, 3},
+		"scale": {func(_ *testing.T, r *Registry, e *fleet.Entry) { r.ScaleAfterOldPodsExit(e, 3) }, 3},
 		"scale, and back to zero": {func(_ *testing.T, r *Registry, e *fleet.Entry) {
-			r.ScaleLater(e, 3)
+			r.ScaleAfterOldPodsExit(e, 3)
 			time.Sleep(time.Second)
-			r.ScaleLater(e, 0)
+			r.ScaleAfterOldPodsExit(e, 0)
 		}, 0},
 		"a request that times out": {func(t *testing.T, r *Registry, e *fleet.Entry) {
 			errs := sendAtOnce(t.Context(), r, e, 1, 0)
@@ -40,7 +40,7 @@ func TestStartAfterOldPods(t *testing.T) {
 				c, end := newFakeCluster(f, p, 0), time.Now().Add(stopTime)
 				p.OnWake = func(ctx context.Context, ref function.Ref, replicas int) error {
 					if time.Now().Before(end) {
-						return fmt.Errorf("%w: a-0", function.ErrOldPods)
+						return fmt.Errorf("%w: a-0", function.ErrOldPodsRunning)
 					}
 					return c.wake(ctx, ref, replicas)
 				}
@@ -52,7 +52,7 @@ func TestStartAfterOldPods(t *testing.T) {
 				if got := f.Get(fn.Ref).Function().Replicas; got != row.want {
 					t.Errorf("%d replicas, want %d", got, row.want)
 				}
-				if reg.For(f.Get(fn.Ref)).waker.active {
+				if reg.DispatcherFor(f.Get(fn.Ref)).waker.active {
 					t.Error("scaleUp still runs")
 				}
 			})

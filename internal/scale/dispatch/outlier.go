@@ -18,25 +18,25 @@ type outlierDetector []*endpoint
 // isEjected reports whether p gets only trials. Each serving pod that works makes up for one failing pod, so neither the
 // last pod nor more than half are avoided. If the requests are the cause, the others get them, and cease to work.
 func (t outlierDetector) isEjected(p *endpoint) bool {
-	return p.health.failing() && t.hasMajorityWithout(p, isServing)
+	return p.health.failing() && t.hasWorkingMajority(p, isServing)
 }
 
 // reportsUnhealthy is isEjected for an unhealthy pod, except that it stays true while the working pods restart.
 func (t outlierDetector) reportsUnhealthy(p *endpoint) bool {
-	return p.health.unhealthy() && t.hasMajorityWithout(p, func(pod *fleet.Pod) bool { return pod.State() != fleet.Stopping })
+	return p.health.unhealthy() && t.hasWorkingMajority(p, func(pod *fleet.Pod) bool { return pod.State() != fleet.PodStopping })
 }
 
 func isServing(p *fleet.Pod) bool {
-	return p.State() == fleet.Started && p.Status().Condition <= fleet.ConditionNormal
+	return p.State() == fleet.PodStarted && p.Status().Condition <= fleet.ConditionNormal
 }
 
-// hasMajorityWithout reports whether the working pods outnumber those that have been failing for longer than p.
-func (t outlierDetector) hasMajorityWithout(p *endpoint, counts func(*fleet.Pod) bool) bool {
+// hasWorkingMajority reports whether the working pods outnumber those that have been failing for longer than p.
+func (t outlierDetector) hasWorkingMajority(p *endpoint, counts func(*fleet.Pod) bool) bool {
 	surplus := 0
 	for _, other := range t {
 		switch h := &other.health; {
 		case !counts(other.pod):
-		case h.working():
+		case h.mostlySucceeds():
 			surplus++
 		case h.failing() && h.streak.number < p.health.streak.number:
 			surplus--
@@ -59,14 +59,14 @@ func (t outlierDetector) leavesNoPodFor(w *Waiter) bool {
 type trialUrgency int
 
 const (
-	hasOtherSlot trialUrgency = iota
-	wouldWait
-	wouldFail
+	urgencyHasOtherSlot trialUrgency = iota
+	urgencyWouldWait
+	urgencyWouldFail
 )
 
-// chooseTrial returns an avoided endpoint that is to get w, or nil.
-func (ps *endpoints) chooseTrial(w *Waiter, e *fleet.Entry, now time.Time, class slotClass, need trialUrgency) *endpoint {
-	if class == classHealthCheck || w.retrying && need == hasOtherSlot || ps.firstServing(e, class) == nil {
+// chooseEjectedForTrial returns an avoided endpoint that is to get w, or nil.
+func (ps *endpoints) chooseEjectedForTrial(w *Waiter, e *fleet.Entry, now time.Time, class slotClass, need trialUrgency) *endpoint {
+	if class == classHealthCheck || w.retrying && need == urgencyHasOtherSlot || ps.firstServing(e, class) == nil {
 		return nil
 	}
 	t, c := outlierDetector(ps.all), ps.criteria(e, now)
@@ -78,11 +78,11 @@ func (ps *endpoints) chooseTrial(w *Waiter, e *fleet.Entry, now time.Time, class
 		}
 		s := &p.health.streak
 		next := s.nextTrial
-		if need == wouldWait {
-			next = s.nextTrialFor(&ps.health, w.arrived)
+		if need == urgencyWouldWait {
+			next = s.earliestTrialTime(&ps.health, w.arrived)
 		}
-		due := !now.Before(next) && (need == wouldWait || ps.health.successes-s.successesAtTrial >= successesPerTrial)
-		if (due || need == wouldFail || t.leavesNoPodFor(w)) && ps.availability(p, &c) != unavailable {
+		due := !now.Before(next) && (need == urgencyWouldWait || ps.health.successes-s.successesAtTrial >= successesPerTrial)
+		if (due || need == urgencyWouldFail || t.leavesNoPodFor(w)) && ps.availability(p, &c) != slotUnavailable {
 			return p
 		}
 		if pause := next.Sub(now); pause > 0 {
@@ -98,7 +98,7 @@ func (d *Dispatcher) tryEjectedPod(w *Waiter, e *fleet.Entry, now time.Time) boo
 	if !d.endpoints.health.mayHaveFailing || !w.isClient() || w.overflowed {
 		return false
 	}
-	p := d.endpoints.chooseTrial(w, e, now, classClient, wouldFail)
+	p := d.endpoints.chooseEjectedForTrial(w, e, now, classClient, urgencyWouldFail)
 	if p == nil {
 		return false
 	}
@@ -112,7 +112,7 @@ func (d *Dispatcher) recordOutcome(w *Waiter, p *endpoint, now time.Time) {
 	outcome, h := w.Outcome, &p.health
 	w.Outcome = OutcomeUnknown
 	switch {
-	case w.state != runsInSlot || w.Kind == KindHealthCheck:
+	case w.state != stateRunningInSlot || w.Kind == KindHealthCheck:
 	case outcome == OutcomeFailure:
 		h.addFailure(&d.endpoints.health, w.trial, now)
 		if d.endpoints.health.mayHaveFailing {
@@ -135,7 +135,7 @@ func (d *Dispatcher) unhealthyPods() (n int) {
 	defer d.mu.Unlock()
 	d.endpoints.update(d.entry.Load())
 	for _, p := range d.endpoints.all {
-		if p.pod.State() == fleet.Started && outlierDetector(d.endpoints.all).reportsUnhealthy(p) {
+		if p.pod.State() == fleet.PodStarted && outlierDetector(d.endpoints.all).reportsUnhealthy(p) {
 			n++
 		}
 	}

@@ -23,7 +23,7 @@ func testWard(t *testing.T, pods int, failing []string, body func(*testing.T, *w
 	synctest.Test(t, func(t *testing.T) {
 		reg, f, _ := newRegistry(t, func(c *Config) { c.HoldTime = 10 * time.Second })
 		e := fleettest.Put(f, fleettest.NewFunction("f", pods, pods), fleettest.WatchdogStatus(1, 0))
-		body(t, &ward{t, reg.For(e), e, f, failing})
+		body(t, &ward{t, reg.DispatcherFor(e), e, f, failing})
 	})
 }
 
@@ -48,7 +48,7 @@ func (w *ward) send(n int, pause time.Duration) (failed int) {
 }
 
 // await returns a request once it has a slot, and how long that took.
-func (w *ward) await(kind Kind) (*testRequest, time.Duration) {
+func (w *ward) await(kind RequestKind) (*testRequest, time.Duration) {
 	w.t.Helper()
 	r, start := &testRequest{d: w.d, Waiter: Waiter{Kind: kind}}, time.Now()
 	if err := r.acquire(w.t.Context()); err != nil {
@@ -60,7 +60,7 @@ func (w *ward) await(kind Kind) (*testRequest, time.Duration) {
 func TestFailingPodGetsOnlyTrials(t *testing.T) {
 	testWard(t, 2, []string{"f-0"}, func(t *testing.T, w *ward) {
 		// In 100 s, the trials are at 0.2, 1, 3, 7, 15, 31, 61 and 91 s.
-		if failed := w.send(10_000, 10*time.Millisecond); failed != historyLength+8 {
+		if failed := w.send(10_000, 10*time.Millisecond); failed != outcomeHistoryLength+8 {
 			t.Errorf("%d requests have failed", failed)
 		}
 		if pods := w.d.demand(time.Now()).Pods; w.d.unhealthyPods() != 1 || pods["f-0"].LastSick.IsZero() || !pods["f-1"].LastSick.IsZero() {
@@ -79,7 +79,7 @@ func TestFailingPodGetsOnlyTrials(t *testing.T) {
 
 func TestRareRequestsAreNotAllTrials(t *testing.T) {
 	testWard(t, 2, []string{"f-0"}, func(t *testing.T, w *ward) {
-		w.send(historyLength, time.Minute)
+		w.send(outcomeHistoryLength, time.Minute)
 		if failed := w.send(110, time.Minute); failed != 10 {
 			t.Errorf("%d of 110 requests have failed", failed)
 		}
@@ -91,14 +91,14 @@ func TestNeitherTheLastPodNorMoreThanHalfAreAvoided(t *testing.T) {
 		testWard(t, row.pods, []string{"f-0", "f-1", "f-2", "f-3"}[:row.failing], func(t *testing.T, w *ward) {
 			w.send(1, 0)
 			for _, p := range w.d.endpoints.all[:row.failing] {
-				for range historyLength {
+				for range outcomeHistoryLength {
 					p.health.addFailure(&w.d.endpoints.health, false, time.Now())
 				}
 			}
 			for range row.pods - row.avoided {
 				acquireNow(t, w.d)
 			}
-			if p := w.d.chooseFor(&Waiter{}, w.e, time.Now()); p != nil {
+			if p := w.d.endpointWithSlotFor(&Waiter{}, w.e, time.Now()); p != nil {
 				t.Errorf("%+v: %s is not avoided", row, p.pod.Info().Name)
 			}
 		})
@@ -114,7 +114,7 @@ func TestRequestsThatFailEverywhereMakeNoPodSick(t *testing.T) {
 				}
 			}
 			acquireNow(t, w.d)
-			w.send(historyLength, 0) // the last pod gets its first requests
+			w.send(outcomeHistoryLength, 0) // the last pod gets its first requests
 			acquireNow(t, w.d)
 			acquireNow(t, w.d)
 		})
@@ -123,7 +123,7 @@ func TestRequestsThatFailEverywhereMakeNoPodSick(t *testing.T) {
 
 func TestBadRequestsBesideAFullPodDelayNoOthers(t *testing.T) {
 	testWard(t, 2, []string{"f-1"}, func(t *testing.T, w *ward) {
-		w.send(historyLength, 0)
+		w.send(outcomeHistoryLength, 0)
 		acquireNow(t, w.d) // a long job fills f-0, so f-1 gets all the bad requests
 		for range 100 {
 			r, took := w.await(KindClient)
@@ -136,7 +136,7 @@ func TestBadRequestsBesideAFullPodDelayNoOthers(t *testing.T) {
 
 func TestLongJobElsewhereDoesNotKeepRequestsFromAnAvoidedPod(t *testing.T) {
 	testWard(t, 2, []string{"f-0"}, func(t *testing.T, w *ward) {
-		w.send(historyLength+successesUntilBackoff+1, 0)
+		w.send(outcomeHistoryLength+successesUntilTrialBackoff+1, 0)
 		acquireNow(t, w.d) // a long job fills f-1, so f-0 gets all the bad requests
 		for range 20 {
 			r, took := w.await(KindClient)
@@ -148,9 +148,9 @@ func TestLongJobElsewhereDoesNotKeepRequestsFromAnAvoidedPod(t *testing.T) {
 }
 
 func TestWaitingRequestsDoNotStarveBesideAnAvoidedPod(t *testing.T) {
-	status := func(s fleet.Status) func(*ward) { return func(w *ward) { w.e.Pods()[1].Update(s) } }
+	status := func(s fleet.PodStatus) func(*ward) { return func(w *ward) { w.e.Pods()[1].Update(s) } }
 	for name, row := range map[string]struct {
-		kind   Kind
+		kind   RequestKind
 		change func(*ward) // happens to the working pod, which is full, after a second
 		within time.Duration
 	}{
@@ -158,7 +158,7 @@ func TestWaitingRequestsDoNotStarveBesideAnAvoidedPod(t *testing.T) {
 		"full, until a trial":          {KindAsyncCall, func(*ward) {}, maxTrialPause},
 		"drains":                       {KindClient, func(w *ward) { w.e.Pods()[1].MarkStopping() }, time.Second},
 		"unreachable":                  {KindAsyncCall, func(w *ward) { w.e.Pods()[1].MarkUnreachable() }, time.Second},
-		"cannot restart":               {KindClient, status(fleet.Status{State: fleet.Started, Kind: fleet.KindWatchdog, Condition: fleet.ConditionFailed}), time.Second},
+		"cannot restart":               {KindClient, status(fleet.PodStatus{State: fleet.PodStarted, Kind: fleet.KindWatchdog, Condition: fleet.ConditionFailed}), time.Second},
 		"vanishes":                     {KindClient, func(w *ward) { w.fleet.Put(fleettest.NewFunction("f", 1, 1)) }, time.Second},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -177,7 +177,7 @@ func TestWaitingRequestsDoNotStarveBesideAnAvoidedPod(t *testing.T) {
 
 func TestRetryDoesNotWaitIfOnlyAnAvoidedPodIsLeft(t *testing.T) {
 	testWard(t, 2, []string{"f-0"}, func(t *testing.T, w *ward) {
-		w.send(historyLength, 0)
+		w.send(outcomeHistoryLength, 0)
 		r, start := acquireNow(t, w.d), time.Now()
 		r.release(ResultHandled)
 		if !w.d.WaitForOtherPod(t.Context(), &r.Waiter) || r.pod.Info().Name != "f-0" || time.Since(start) > 0 {
@@ -193,7 +193,7 @@ func TestMonitorIsNoTrialAndNoSuccess(t *testing.T) {
 			t.Error("the monitor counts as served")
 		}
 		w.failing = []string{"f-0"}
-		w.send(historyLength+successesPerTrial, 0)
+		w.send(outcomeHistoryLength+successesPerTrial, 0)
 		time.Sleep(time.Minute)
 		if r, _ := w.await(KindHealthCheck); r.pod.Info().Name != "f-1" {
 			t.Error("the monitor has gone to the avoided pod")

@@ -26,7 +26,7 @@ func testOverload(t *testing.T, streams bool) {
 		t.Run(fmt.Sprint(factor), func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				reg, f, _ := newRegistry(t, nil)
-				d := reg.For(fleettest.Put(f, fleettest.NewFunction("a", 1, 1), fleettest.WatchdogStatus(slots, 0)))
+				d := reg.DispatcherFor(fleettest.Put(f, fleettest.NewFunction("a", 1, 1), fleettest.WatchdogStatus(slots, 0)))
 				var served atomic.Int64
 				end := time.Now().Add(length)
 				send := func(async bool, patience time.Duration) bool {
@@ -36,7 +36,7 @@ func testOverload(t *testing.T, streams bool) {
 					if r.acquire(ctx) != nil {
 						return false
 					}
-					if r.Abandoned = wait.For(ctx, job) != nil; !r.Abandoned && time.Now().Before(end) {
+					if r.Abandoned = wait.Sleep(ctx, job) != nil; !r.Abandoned && time.Now().Before(end) {
 						served.Add(1)
 					}
 					r.release(ResultHandled)

@@ -45,8 +45,8 @@ func (d *Dispatcher) overflowToPodQueue(w *Waiter, e *fleet.Entry, now time.Time
 	return true
 }
 
-// overflowOldest applies overflow to the oldest request, so that one more can wait. It reports whether a request has moved.
-func (d *Dispatcher) overflowOldest(e *fleet.Entry, now time.Time) bool {
+// overflowOldestToPodQueue applies overflow to the oldest request, so that one more can wait. It reports whether a request has moved.
+func (d *Dispatcher) overflowOldestToPodQueue(e *fleet.Entry, now time.Time) bool {
 	for w := range d.queues.clients.All {
 		if w.Kind != KindHealthCheck && !w.overflowed && !w.retrying {
 			return d.overflowToPodQueue(w, e, now)
@@ -59,7 +59,7 @@ func (d *Dispatcher) overflowOldest(e *fleet.Entry, now time.Time) bool {
 // resources, because its queue also waits for resources.
 func (ps *endpoints) shortestQueue(c *selectionCriteria) (best *endpoint) {
 	for _, p := range ps.all {
-		if p.pod.State() != fleet.Started || p.pod.Status().MaxQueue == 0 || p.monitors > 0 || p.pod.IsDeprioritized() || outlierDetector(ps.all).isEjected(p) {
+		if p.pod.State() != fleet.PodStarted || p.pod.Status().MaxQueue == 0 || p.monitors > 0 || p.pod.IsDeprioritized() || outlierDetector(ps.all).isEjected(p) {
 			continue
 		}
 		_, accepted := c.limits(p)
@@ -80,22 +80,22 @@ func (w *Waiter) HasOtherPod() bool { return w.Port == 0 && !w.overflowed && w.p
 
 // Direct clients or other gateways may have taken a slot that seems free. Then the pod rejects the request, and weir requeues it.
 const (
-	// minQueueTime is not 0, because a pod may free a slot a moment after its response has arrived.
-	minQueueTime = 20 * time.Millisecond
+	// minPodQueueTime is not 0, because a pod may free a slot a moment after its response has arrived.
+	minPodQueueTime = 20 * time.Millisecond
 	// maxRequeueAge is enough for a quick new pod. An older request stays in a queue: the slots may never be left free.
 	maxRequeueAge = 4 * time.Second
 	// requeuePenaltyTime is how long after its pause a pod that has rejected a request for requeueing is the last choice.
 	requeuePenaltyTime = time.Second
 )
 
-// QueueTime returns how long a client's request should wait in a pod that is to reject it for requeueing, or 0 for no limit. The time
+// MaxPodQueueTime returns how long a client's request should wait in a pod that is to reject it for requeueing, or 0 for no limit. The time
 // grows with the request's age, so that the request is soon served by a queue that moves.
-func (w *Waiter) QueueTime() time.Duration {
+func (w *Waiter) MaxPodQueueTime() time.Duration {
 	age := time.Since(w.arrived)
 	if !w.isClient() || age >= min(maxRequeueAge, w.hold/2) {
 		return 0
 	}
-	return max(minQueueTime, age/2)
+	return max(minPodQueueTime, age/2)
 }
 
 // limitRefreshInterval is how often max_inflight=auto can change a pod's limit.

@@ -45,7 +45,7 @@ func TestPodQueuesAreUsedWhenNoPodCanCome(t *testing.T) {
 				reg, f, _ := newRegistry(t, func(cfg *Config) { cfg.Share = func() (int, int) { return 0, c.gateways } })
 				fn := fleettest.NewFunction("a", 1, 1)
 				c.change(fn)
-				d := reg.For(fleettest.Put(f, fn, fleettest.WatchdogStatus(2, 8)))
+				d := reg.DispatcherFor(fleettest.Put(f, fn, fleettest.WatchdogStatus(2, 8)))
 				sendBurst(t, d, 12)
 				wantPlaces(t, d, c.inPods, 12-c.inPods)
 			})
@@ -60,7 +60,7 @@ func TestNewPodsGetWaitingRequests(t *testing.T) {
 		fn.Spec.Max = 3
 		f.Put(fn)
 		e := f.Get(fn.Ref)
-		d := reg.For(e)
+		d := reg.DispatcherFor(e)
 		sendBurst(t, d, 9)
 		for i, inPods := range []int{1, 2, 9} {
 			e.Pods()[i].Update(status)
@@ -77,7 +77,7 @@ func TestNewPodsGetWaitingRequests(t *testing.T) {
 func TestPodQueueTakesRequestsAtTheHoldTimeout(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		reg, f, _ := newRegistry(t, func(c *Config) { c.HoldTime = time.Second })
-		d := reg.For(fleettest.Put(f, fleettest.NewFunction("a", 1, 1), fleettest.WatchdogStatus(1, 3)))
+		d := reg.DispatcherFor(fleettest.Put(f, fleettest.NewFunction("a", 1, 1), fleettest.WatchdogStatus(1, 3)))
 		all := sendBurst(t, d, 5)
 		wantPlaces(t, d, 1, 4)
 		time.Sleep(time.Second)
@@ -86,7 +86,7 @@ func TestPodQueueTakesRequestsAtTheHoldTimeout(t *testing.T) {
 			t.Error("only a request that can still wait in the gateway should be handed back")
 		}
 		all[1].release(ResultRejected)
-		if err := d.Wait(t.Context(), &all[1].Waiter); errorReason(err) != string(ReasonFull) {
+		if err := d.Wait(t.Context(), &all[1].Waiter); errorReason(err) != string(ReasonNoFreeSlot) {
 			t.Errorf("after the pod's queue_timeout: %v", err)
 		}
 	})
@@ -95,7 +95,7 @@ func TestPodQueueTakesRequestsAtTheHoldTimeout(t *testing.T) {
 func TestPodQueueTakesRequestsBeyondHoldRequests(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		reg, f, _ := newRegistry(t, func(c *Config) { c.HoldRequests = 2 })
-		d := reg.For(fleettest.Put(f, fleettest.NewFunction("a", 1, 1), fleettest.WatchdogStatus(1, 3)))
+		d := reg.DispatcherFor(fleettest.Put(f, fleettest.NewFunction("a", 1, 1), fleettest.WatchdogStatus(1, 3)))
 		all := sendBurst(t, d, 7)
 		wantPlaces(t, d, 4, 2)
 		for i, r := range all {
@@ -108,14 +108,14 @@ func TestPodQueueTakesRequestsBeyondHoldRequests(t *testing.T) {
 
 func TestQueueTimeGrowsWithTheAge(t *testing.T) {
 	for _, c := range []struct{ hold, age, want time.Duration }{
-		{time.Minute, 0, minQueueTime},
+		{time.Minute, 0, minPodQueueTime},
 		{time.Minute, 2 * time.Second, time.Second},
 		{time.Minute, maxRequeueAge, 0},
 		{2 * time.Second, time.Second, 0},
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			w := Waiter{hold: c.hold, arrived: time.Now().Add(-c.age)}
-			if got := w.QueueTime(); got != c.want {
+			if got := w.MaxPodQueueTime(); got != c.want {
 				t.Errorf("%+v: got %s", c, got)
 			}
 		})
@@ -126,9 +126,9 @@ func TestHandedBackRequestReachesTheIdlePod(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		reg, f, _ := newRegistry(t, nil)
 		e := fleettest.Put(f, fleettest.NewFunction("a", 8, 8), fleettest.WatchdogStatus(1, 3))
-		r := acquireNow(t, reg.For(e))
+		r := acquireNow(t, reg.DispatcherFor(e))
 		for range 7 {
-			time.Sleep(r.QueueTime())
+			time.Sleep(r.MaxPodQueueTime())
 			r.release(ResultAtLimit)
 			if err := r.d.Wait(t.Context(), &r.Waiter); err != nil {
 				t.Fatal(err)

@@ -9,9 +9,9 @@ import (
 )
 
 // Clients get a free slot before asynchronous calls, because a client waits for its response. So that
-// calls also run under constant load, one in asyncSlotDivisor slots goes to a call, as long as calls have less
+// calls also run under constant load, one in slotsPerAsyncSlot slots goes to a call, as long as calls have less
 // than that part of the busy slots. Without the second condition, long calls would collect all slots.
-const asyncSlotDivisor = 10
+const slotsPerAsyncSlot = 10
 
 // slotClass says which slots a request may take.
 type slotClass int
@@ -21,22 +21,22 @@ const (
 	classClient slotClass = iota
 	// classAsyncCall takes a slot only while the pod has fewer requests than this gateway's own share.
 	classAsyncCall
-	// classDueAsyncCall is a call whose turn has come. It takes what a client would, since clients may keep a
+	// classPrioritizedAsyncCall is a call whose turn has come. It takes what a client would, since clients may keep a
 	// pod's queue filled, but calls together never exceed this gateway's own share.
-	classDueAsyncCall
+	classPrioritizedAsyncCall
 	// classHealthCheck takes any slot, but does not wait in a pod, or for dependencies.
 	classHealthCheck
 )
 
-// queues holds the requests of one function that wait for a slot, and decides which list is next. It chooses no pods.
+// waitQueues holds the requests of one function that wait for a slot, and decides which list is next. It chooses no pods.
 // Both lists stay in order of arrival even under overload, so that requests time out at their heads. The dispatcher's
 // lock guards it.
-type queues struct {
+type waitQueues struct {
 	running *inFlightMeter // the function's busy slots; only read
 
 	clients, calls waitlist.List[*Waiter] // clients includes health checks
-	order          overload.Discipline    // of clients
-	fairQueue      waitlist.Key           // by which the queued clients were identified
+	order          overload.AdaptiveLIFO  // of clients
+	fairQueue      waitlist.FairQueueKey  // by which the queued clients were identified
 	lastTicket     uint64
 	clientsSince   time.Time // when clients was last empty
 	clock          waitClock
@@ -48,13 +48,13 @@ type queues struct {
 	listed    int
 }
 
-func (q *queues) init(running *inFlightMeter) {
-	q.running, q.clients.Discipline, q.calls.Discipline = running, &q.order, new(overload.Discipline)
+func (q *waitQueues) init(running *inFlightMeter) {
+	q.running, q.clients.Discipline, q.calls.Discipline = running, &q.order, new(overload.AdaptiveLIFO)
 }
 
-func (q *queues) len() int { return q.clients.Len() + q.calls.Len() }
+func (q *waitQueues) len() int { return q.clients.Len() + q.calls.Len() }
 
-func (q *queues) listOf(w *Waiter) *waitlist.List[*Waiter] {
+func (q *waitQueues) listOf(w *Waiter) *waitlist.List[*Waiter] {
 	if w.Kind == KindAsyncCall {
 		return &q.calls
 	}
@@ -62,13 +62,13 @@ func (q *queues) listOf(w *Waiter) *waitlist.List[*Waiter] {
 }
 
 // nextTicket returns the position of a new request in the order of arrival.
-func (q *queues) nextTicket() uint64 {
+func (q *waitQueues) nextTicket() uint64 {
 	q.lastTicket++
 	return q.lastTicket
 }
 
 // add queues a request, and reports whether it is one of heads. cause applies only if no request is queued yet.
-func (q *queues) add(w *Waiter, cause waitCause, now time.Time) (isHead bool) {
+func (q *waitQueues) add(w *Waiter, cause waitCause, now time.Time) (isHead bool) {
 	if q.len() == 0 {
 		q.clock = waitClock{cause: cause, since: now}
 	}
@@ -78,7 +78,7 @@ func (q *queues) add(w *Waiter, cause waitCause, now time.Time) (isHead bool) {
 	if w.listed {
 		q.listed++
 	}
-	q.clock.addTo(w, -1, now)
+	q.clock.addToWaitTimes(w, -1, now)
 	w.entry = q.listOf(w).Add(w, w.client, w.ticket, w.arrived)
 	for head := range q.heads {
 		if head == w {
@@ -88,23 +88,23 @@ func (q *queues) add(w *Waiter, cause waitCause, now time.Time) (isHead bool) {
 	return false
 }
 
-func (q *queues) remove(w *Waiter, now time.Time) {
+func (q *waitQueues) remove(w *Waiter, now time.Time) {
 	if w.listed {
 		q.listed--
 	}
-	q.clock.addTo(w, 1, now)
+	q.clock.addToWaitTimes(w, 1, now)
 	q.listOf(w).Remove(w.entry)
 	w.entry = nil
 }
 
 // setLightList marks the queued requests that match a list, and reports whether the list is new.
-func (q *queues) setLightList(list *light.List) (changed bool) {
+func (q *waitQueues) setLightList(list *light.List) (changed bool) {
 	if list == q.lightList {
 		return false
 	}
 	q.lightList, q.listed = list, 0
 	for w := range q.clients.All {
-		w.listed = w.matchesList(list)
+		w.listed = w.matchesLightList(list)
 		if w.listed {
 			q.listed++
 		}
@@ -113,32 +113,32 @@ func (q *queues) setLightList(list *light.List) (changed bool) {
 }
 
 // clientsQueuedFor returns how long the clients' list has not been empty.
-func (q *queues) clientsQueuedFor(now time.Time) time.Duration {
+func (q *waitQueues) clientsQueuedFor(now time.Time) time.Duration {
 	if q.clients.Len() == 0 {
 		return 0
 	}
 	return now.Sub(q.clientsSince)
 }
 
-func (q *queues) classOf(w *Waiter) slotClass {
+func (q *waitQueues) classOf(w *Waiter) slotClass {
 	switch {
 	case w.Kind == KindHealthCheck:
 		return classHealthCheck
 	case w.isClient():
 		return classClient
 	case q.isAsyncCallDue():
-		return classDueAsyncCall
+		return classPrioritizedAsyncCall
 	}
 	return classAsyncCall
 }
 
 // isAsyncCallDue reports whether the next slot belongs to an asynchronous call.
-func (q *queues) isAsyncCallDue() bool {
-	return q.overtaken >= asyncSlotDivisor-1 && q.runningCalls <= q.running.n/asyncSlotDivisor
+func (q *waitQueues) isAsyncCallDue() bool {
+	return q.overtaken >= slotsPerAsyncSlot-1 && q.runningCalls <= q.running.n/slotsPerAsyncSlot
 }
 
 // isNext reports whether no queued request comes before w. A health check passes requests that wait for a dependency.
-func (q *queues) isNext(w *Waiter, awaitsDependency bool) bool {
+func (q *waitQueues) isNext(w *Waiter, awaitsDependency bool) bool {
 	if w.Kind == KindHealthCheck && awaitsDependency {
 		return true
 	}
@@ -147,7 +147,7 @@ func (q *queues) isNext(w *Waiter, awaitsDependency bool) bool {
 
 // heads yields the oldest request of each list, in the order in which the lists get slots. A retry cannot use every
 // slot, so the request behind a retry is a head too.
-func (q *queues) heads(yield func(*Waiter) bool) {
+func (q *waitQueues) heads(yield func(*Waiter) bool) {
 	call := q.calls.Oldest()
 	if call != nil && q.isAsyncCallDue() {
 		if !yield(call) {
@@ -168,8 +168,8 @@ func (q *queues) heads(yield func(*Waiter) bool) {
 	}
 }
 
-// nextWaiter returns who gets the slot in p that was found for one of heads.
-func (q *queues) nextWaiter(head *Waiter, p *endpoint, now time.Time) *Waiter {
+// fairWaiterFor returns who gets the slot in p that was found for one of heads.
+func (q *waitQueues) fairWaiterFor(head *Waiter, p *endpoint, now time.Time) *Waiter {
 	if !head.isClient() {
 		return head
 	}
@@ -177,18 +177,18 @@ func (q *queues) nextWaiter(head *Waiter, p *endpoint, now time.Time) *Waiter {
 }
 
 // next returns who gets a slot in p that is free for some classes, or nil if no queued request may take it.
-func (q *queues) next(p *endpoint, freeFor func(slotClass) bool, now time.Time) *Waiter {
+func (q *waitQueues) next(p *endpoint, freeFor func(slotClass) bool, now time.Time) *Waiter {
 	for w := range q.heads {
 		if !w.avoids(p) && freeFor(q.classOf(w)) {
-			return q.nextWaiter(w, p, now)
+			return q.fairWaiterFor(w, p, now)
 		}
 	}
 	return nil
 }
 
 // slotTaken counts a request that gets a slot, whether or not it was queued.
-func (q *queues) slotTaken(w *Waiter) {
-	q.clients.Started(w.client)
+func (q *waitQueues) slotTaken(w *Waiter) {
+	q.clients.RecordStart(w.client)
 	switch {
 	case w.Kind == KindAsyncCall:
 		q.runningCalls++
@@ -199,8 +199,8 @@ func (q *queues) slotTaken(w *Waiter) {
 }
 
 // slotReleased records whether a slot was of use to its client. It reports whether overload.LIFOLogMessage is to be logged.
-func (q *queues) slotReleased(w *Waiter, result Result, now time.Time) (overloaded bool) {
-	q.clients.Ended(w.client)
+func (q *waitQueues) slotReleased(w *Waiter, result AttemptResult, now time.Time) (overloaded bool) {
+	q.clients.RecordEnd(w.client)
 	switch {
 	case w.Kind == KindAsyncCall:
 		q.runningCalls--
@@ -215,13 +215,13 @@ func (q *queues) slotReleased(w *Waiter, result Result, now time.Time) (overload
 }
 
 // recordCanceled records that a queued request has given up. It reports whether overload.LIFOLogMessage is to be logged.
-func (q *queues) recordCanceled(w *Waiter, now time.Time) (overloaded bool) {
+func (q *waitQueues) recordCanceled(w *Waiter, now time.Time) (overloaded bool) {
 	return w.isClient() && q.order.RecordLeftQueue(now, w.arrived)
 }
 
 // recordFailed records that err has ended the wait of a queued request.
-func (q *queues) recordFailed(w *Waiter, err error, now time.Time) {
-	if e, ok := err.(*Error); ok && e.Reason == ReasonFull && w.isClient() {
+func (q *waitQueues) recordFailed(w *Waiter, err error, now time.Time) {
+	if e, ok := err.(*Error); ok && e.Reason == ReasonNoFreeSlot && w.isClient() {
 		q.order.RecordTimeout(now, w.arrived)
 	}
 }

@@ -21,7 +21,7 @@ func TestClientsGoFirst(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			reg, f, _ := newRegistry(t, nil)
 			e := fleettest.Put(f, fleettest.NewFunction("a", 1, 1), fleettest.WatchdogStatus(1, 0))
-			d := reg.For(e)
+			d := reg.DispatcherFor(e)
 			first := acquireNow(t, d)
 			var order []string
 			for _, name := range []string{"call 1", "call 2", "call 3", "client 1", "client 2"} {
@@ -54,12 +54,12 @@ func TestClientsGoFirst(t *testing.T) {
 // calls makes progress, and clients keep about nine tenths of the throughput that they have without it.
 func TestBacklogUnderClientLoad(t *testing.T) {
 	const clients, clientTime, duration = 60, 100 * time.Millisecond, 100 * time.Second
-	run := func(t *testing.T, status fleet.Status, gateways, backlog int, callTime time.Duration) (requests, calls int64) {
+	run := func(t *testing.T, status fleet.PodStatus, gateways, backlog int, callTime time.Duration) (requests, calls int64) {
 		synctest.Test(t, func(t *testing.T) {
 			reg, f, _ := newRegistry(t, func(c *Config) { c.Share = func() (int, int) { return 0, gateways } })
 			fn := fleettest.NewFunction("a", 1, 1)
 			fn.Spec.Max = 1
-			d := reg.For(fleettest.Put(f, fn, status))
+			d := reg.DispatcherFor(fleettest.Put(f, fn, status))
 			ctx, stop := context.WithTimeout(t.Context(), duration)
 			defer stop()
 			var all sync.WaitGroup
@@ -88,7 +88,7 @@ func TestBacklogUnderClientLoad(t *testing.T) {
 		})
 		return requests, calls
 	}
-	for name, status := range map[string]fleet.Status{
+	for name, status := range map[string]fleet.PodStatus{
 		"limit":           fleettest.WatchdogStatus(20, 0),
 		"limit and queue": fleettest.WatchdogStatus(20, 10),
 		"no limit":        fleettest.WatchdogStatus(0, 0),
@@ -114,7 +114,7 @@ func TestBacklogUnderClientLoad(t *testing.T) {
 func TestBacklogWithOneSlot(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		reg, f, _ := newRegistry(t, nil)
-		d := reg.For(fleettest.Put(f, fleettest.NewFunction("a", 1, 1), fleettest.WatchdogStatus(1, 0)))
+		d := reg.DispatcherFor(fleettest.Put(f, fleettest.NewFunction("a", 1, 1), fleettest.WatchdogStatus(1, 0)))
 		first := acquireNow(t, d)
 		order := ""
 		for _, kind := range "AAA" + "cccccccccccccccccccc" {

@@ -54,9 +54,9 @@ type Config struct {
 
 // Defaults of Config.
 const (
-	DefaultHoldRequests = 10_000
-	DefaultHoldBytes    = 256 << 20
-	DefaultHoldTime     = 2 * time.Minute
+	DefaultMaxWaitingRequests = 10_000
+	DefaultMaxBufferedBytes   = 256 << 20
+	DefaultMaxWaitTime        = 2 * time.Minute
 )
 
 // Registry has the dispatchers of all functions. It is safe for concurrent use.
@@ -78,14 +78,14 @@ type Registry struct {
 	mu          sync.RWMutex
 	dispatchers map[function.Ref]*Dispatcher
 	// removed has the time at which a dispatcher was removed, for
-	// removedRetention.
+	// removedDispatcherTTL.
 	removed map[function.Ref]time.Time
 
 	// startWithAny lists the functions that are woken by a request to any
 	// other. It is nil until Run has read the fleet.
 	startWithAny atomic.Pointer[[]*fleet.Entry]
 	// ignored are the dependencies that are not waited for, with the reason.
-	ignored atomic.Pointer[map[function.Edge]function.InvalidSetting]
+	ignored atomic.Pointer[map[function.DependencyEdge]function.InvalidSetting]
 }
 
 // New returns a Registry. Run must be running while it has requests. forget is called, possibly
@@ -95,13 +95,13 @@ func New(cfg Config, forget func(function.Ref)) (*Registry, error) {
 		return nil, errors.New("dispatch: Config needs Fleet, Provider and Log")
 	}
 	if cfg.HoldRequests <= 0 {
-		cfg.HoldRequests = DefaultHoldRequests
+		cfg.HoldRequests = DefaultMaxWaitingRequests
 	}
 	if cfg.HoldBytes <= 0 {
-		cfg.HoldBytes = DefaultHoldBytes
+		cfg.HoldBytes = DefaultMaxBufferedBytes
 	}
 	if cfg.HoldTime <= 0 {
-		cfg.HoldTime = DefaultHoldTime
+		cfg.HoldTime = DefaultMaxWaitTime
 	}
 	if cfg.Share == nil {
 		cfg.Share = func() (int, int) { return 0, 1 }
@@ -115,17 +115,17 @@ func New(cfg Config, forget func(function.Ref)) (*Registry, error) {
 	return r, nil
 }
 
-// HoldLimits returns how many requests of a function may wait, and for how long.
-func (r *Registry) HoldLimits() (requests int, timeout time.Duration) {
+// WaitLimits returns how many requests of a function may wait, and for how long.
+func (r *Registry) WaitLimits() (requests int, timeout time.Duration) {
 	return r.cfg.HoldRequests, r.cfg.HoldTime
 }
 
 // Context returns a context that Close cancels.
 func (r *Registry) Context() context.Context { return r.ctx }
 
-// For returns the dispatcher of a function, which it creates if
+// DispatcherFor returns the dispatcher of a function, which it creates if
 // necessary.
-func (r *Registry) For(e *fleet.Entry) *Dispatcher {
+func (r *Registry) DispatcherFor(e *fleet.Entry) *Dispatcher {
 	ref := e.Function().Ref
 	r.mu.RLock()
 	d := r.dispatchers[ref]
@@ -191,7 +191,7 @@ func (r *Registry) updateDispatchers() {
 	r.startWithAny.Store(&startWithAny)
 	r.updateIgnoredDependencies()
 	for _, d := range r.allDispatchers() {
-		if d.refresh() {
+		if d.refreshEndpoints() {
 			r.removeDispatcher(d)
 		}
 	}
@@ -201,11 +201,11 @@ func (r *Registry) updateDispatchers() {
 func (r *Registry) removeDispatcher(d *Dispatcher) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if d.refresh() {
+	if d.refreshEndpoints() {
 		delete(r.dispatchers, d.ref)
 		r.metrics.forget(d.ref)
 		now := time.Now()
-		maps.DeleteFunc(r.removed, func(_ function.Ref, at time.Time) bool { return now.Sub(at) > removedRetention })
+		maps.DeleteFunc(r.removed, func(_ function.Ref, at time.Time) bool { return now.Sub(at) > removedDispatcherTTL })
 		r.removed[d.ref] = now
 		d.close()
 	}

@@ -54,16 +54,16 @@ func (r *Registry) RequestCount(ref function.Ref) uint64 {
 // request reads the clock and may then wait for the dispatcher's lock.
 const reportOverlap = 5 * time.Second
 
-// removedRetention is how long removed dispatchers are remembered. It is longer
+// removedDispatcherTTL is how long removed dispatchers are remembered. It is longer
 // than the period that a report of changes can cover.
-const removedRetention = 2 * time.Minute
+const removedDispatcherTTL = 2 * time.Minute
 
 // Report returns the gateway's present load, for the autoscaler.
-func (r *Registry) Report() fleet.Report { return r.report(0) }
+func (r *Registry) Report() fleet.DemandReport { return r.report(0) }
 
 // ReportChanges returns what may have changed since an earlier report, given by its Gateway and Revision. If
 // that is not a report of this Registry, it returns everything.
-func (r *Registry) ReportChanges(gateway string, revision int64) fleet.Report {
+func (r *Registry) ReportChanges(gateway string, revision int64) fleet.DemandReport {
 	if gateway != r.id {
 		revision = 0
 	}
@@ -73,14 +73,14 @@ func (r *Registry) ReportChanges(gateway string, revision int64) fleet.Report {
 // report returns the functions whose load may have changed since the report with
 // the given revision, or all if since is 0. A revision is the time since the gateway
 // started, in nanoseconds of the monotonic clock.
-func (r *Registry) report(since int64) fleet.Report {
+func (r *Registry) report(since int64) fleet.DemandReport {
 	now := time.Now()
 	revision := max(1, int64(now.Sub(r.started)))
 	if since < 0 || since > revision {
 		since = 0
 	}
 	from := r.started.Add(time.Duration(since) - reportOverlap)
-	report := fleet.Report{Gateway: r.id, Now: now, Revision: revision, Since: since, Functions: []fleet.Demand{}}
+	report := fleet.DemandReport{Gateway: r.id, Now: now, Revision: revision, Since: since, Functions: []fleet.Demand{}}
 	if since > 0 {
 		// Without these entries the reader would keep the last load of deleted
 		// functions. If one was created again, a second entry follows, which is used.
@@ -157,6 +157,6 @@ func (d *Dispatcher) demand(now time.Time) fleet.Demand {
 		demand.Pods[info.Name] = sent
 	}
 	d.counts.addConnections(&demand, d.entry.Load(), now)
-	d.counts.addLight(&demand)
+	d.counts.addLightRequests(&demand)
 	return demand
 }

@@ -19,7 +19,7 @@ func TestReport(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		reg, f, _ := newRegistry(t, nil)
 		fn := fleettest.NewFunction("a", 1, 1)
-		d := reg.For(fleettest.Put(f, fn, fleettest.WatchdogStatus(2, 0)))
+		d := reg.DispatcherFor(fleettest.Put(f, fn, fleettest.WatchdogStatus(2, 0)))
 		start := time.Now()
 		for i := range 5 {
 			go func() {
@@ -73,7 +73,7 @@ func TestReport(t *testing.T) {
 // TestReportOfPods: rejected attempts count separately, removed pods not at all.
 func TestReportOfPods(t *testing.T) {
 	reg, f, _ := newRegistry(t, nil)
-	d := reg.For(fleettest.Put(f, fleettest.NewFunction("a", 2, 2), fleettest.WatchdogStatus(2, 0)))
+	d := reg.DispatcherFor(fleettest.Put(f, fleettest.NewFunction("a", 2, 2), fleettest.WatchdogStatus(2, 0)))
 	acquireNow(t, d).release(ResultRejected)
 	acquireNow(t, d).release(ResultHandled)
 	pods := d.demand(time.Now()).Pods
@@ -93,11 +93,11 @@ func TestReportOfChanges(t *testing.T) {
 		reg, f, _ := newRegistry(t, nil)
 		send := func(name string) {
 			t.Helper()
-			d := reg.For(f.Get(fleettest.RefOf(name)))
+			d := reg.DispatcherFor(f.Get(fleettest.RefOf(name)))
 			acquireNow(t, d).release(ResultHandled)
 			d.CountFinished(false)
 		}
-		expect := func(what string, earlier fleet.Report, want string, since int64) fleet.Report {
+		expect := func(what string, earlier fleet.DemandReport, want string, since int64) fleet.DemandReport {
 			t.Helper()
 			r := reg.ReportChanges(earlier.Gateway, earlier.Revision)
 			var names []string
@@ -115,14 +115,14 @@ func TestReportOfChanges(t *testing.T) {
 			send(name)
 		}
 		f.Put(fleettest.NewFunction("e", 0, 0))
-		first := expect("everything", fleet.Report{}, "abcd", 0)
+		first := expect("everything", fleet.DemandReport{}, "abcd", 0)
 		expect("at once", first, "abcd", first.Revision) // within reportOverlap
 		time.Sleep(2 * reportOverlap)
 		second := expect("later", first, "abcd", first.Revision)
 		expect("no change", second, "", second.Revision)
 		time.Sleep(time.Minute)
 		send("b")
-		running := acquireNow(t, reg.For(f.Get(fleettest.RefOf("c"))))
+		running := acquireNow(t, reg.DispatcherFor(f.Get(fleettest.RefOf("c"))))
 		reg.Wake(f.Get(fleettest.RefOf("e")))
 		third := expect("a finished and a running request, and a wake", second, "bce", second.Revision)
 		time.Sleep(time.Hour)
@@ -132,7 +132,7 @@ func TestReportOfChanges(t *testing.T) {
 		time.Sleep(time.Second)
 		expect("it has finished", fourth, "c", fourth.Revision)
 		time.Sleep(time.Hour)
-		for what, earlier := range map[string]fleet.Report{
+		for what, earlier := range map[string]fleet.DemandReport{
 			"of another gateway":  {Revision: fourth.Revision, Gateway: "other"},
 			"without a gateway":   {Revision: fourth.Revision},
 			"a future revision":   {Revision: 1 << 62, Gateway: reg.id},
@@ -150,7 +150,7 @@ func TestReportOfDeletedFunction(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			reg, f, _ := newRegistry(t, nil)
 			fn := fleettest.NewFunction("a", 1, 1)
-			d := reg.For(fleettest.Put(f, fn, fleettest.WatchdogStatus(2, 0)))
+			d := reg.DispatcherFor(fleettest.Put(f, fn, fleettest.WatchdogStatus(2, 0)))
 			running := acquireNow(t, d)
 			first := reg.report(0)
 			if got := first.Functions[0]; got.Running != 1 {
@@ -162,7 +162,7 @@ func TestReportOfDeletedFunction(t *testing.T) {
 			d.CountFinished(false)
 			reg.removeDispatcher(d)
 			if recreated {
-				acquireNow(t, reg.For(fleettest.Put(f, fn, fleettest.WatchdogStatus(2, 0))))
+				acquireNow(t, reg.DispatcherFor(fleettest.Put(f, fn, fleettest.WatchdogStatus(2, 0))))
 			}
 			time.Sleep(2 * reportOverlap)
 			all := reg.report(first.Revision).Functions
@@ -172,14 +172,14 @@ func TestReportOfDeletedFunction(t *testing.T) {
 			if last := all[len(all)-1]; last.Function != "a.ns" || (last.Running == 1) != recreated || !last.LastEnd.IsZero() {
 				t.Errorf("%+v", last)
 			}
-			time.Sleep(2 * removedRetention)
+			time.Sleep(2 * removedDispatcherTTL)
 			revision := reg.report(0).Revision
 			time.Sleep(time.Second)
 			if all := reg.report(revision).Functions; len(all) > 0 && !recreated {
 				t.Errorf("after removedRetention: %+v", all)
 			}
 			other := fleettest.NewFunction("b", 1, 1)
-			d = reg.For(fleettest.Put(f, other, fleettest.WatchdogStatus(2, 0)))
+			d = reg.DispatcherFor(fleettest.Put(f, other, fleettest.WatchdogStatus(2, 0)))
 			f.Delete(other.Ref)
 			reg.removeDispatcher(d)
 			if len(reg.removed) != 1 {

@@ -22,7 +22,7 @@ func (r *testRequest) retry(t *testing.T) <-chan bool {
 func TestRetryKeepsItsPlace(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		reg, f, _ := newRegistry(t, nil)
-		d := reg.For(fleettest.Put(f, fleettest.NewFunction("a", 2, 2), fleettest.WatchdogStatus(1, 0)))
+		d := reg.DispatcherFor(fleettest.Put(f, fleettest.NewFunction("a", 2, 2), fleettest.WatchdogStatus(1, 0)))
 		broken, other := acquireNow(t, d), acquireNow(t, d)
 		result := broken.retry(t)
 		first, second := arrive(t, d, "GET"), arrive(t, d, "GET")
@@ -35,7 +35,7 @@ func TestRetryKeepsItsPlace(t *testing.T) {
 		if !<-result || broken.Pod() != other.Pod() || second.HasSlot() {
 			t.Fatal("a later request has got the slot")
 		}
-		if waits := maps.Collect(broken.Waits); waits[contract.WaitSlot] != time.Second {
+		if waits := maps.Collect(broken.WaitTimesByCause); waits[contract.WaitCauseSlot] != time.Second {
 			t.Errorf("waits: %v", waits)
 		}
 	})
@@ -45,7 +45,7 @@ func TestRetryEnds(t *testing.T) {
 	for pods, want := range map[int]time.Duration{1: 0, 2: time.Minute} {
 		synctest.Test(t, func(t *testing.T) {
 			reg, f, _ := newRegistry(t, func(c *Config) { c.HoldTime = time.Minute })
-			d := reg.For(fleettest.Put(f, fleettest.NewFunction("a", pods, pods), fleettest.WatchdogStatus(1, 5)))
+			d := reg.DispatcherFor(fleettest.Put(f, fleettest.NewFunction("a", pods, pods), fleettest.WatchdogStatus(1, 5)))
 			broken, start := acquireNow(t, d), time.Now()
 			for range pods - 1 {
 				acquireNow(t, d)

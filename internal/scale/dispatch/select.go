@@ -41,13 +41,13 @@ func (ps *endpoints) criteria(e *fleet.Entry, now time.Time) selectionCriteria {
 func (c *selectionCriteria) limits(p *endpoint) (running, accepted int) {
 	status := p.pod.Status()
 	if status.Kind != fleet.KindWatchdog {
-		limit := p.pod.Limit()
+		limit := p.pod.ConcurrencyLimit()
 		if limit <= 0 {
 			return 0, 0
 		}
 		// A rejection by most other programs looks like a response, so the shares must not
 		// exceed its limit, unless there are more gateways than slots.
-		running = max(1, c.exactQuota(p, limit))
+		running = max(1, c.gatewayQuota(p, limit))
 		return running, running
 	}
 	if status.MaxInflight <= 0 {
@@ -68,46 +68,46 @@ func perGatewayLimit(limit, gateways int) int {
 type availability int
 
 const (
-	unavailable availability = iota
-	wouldQueue               // the request would wait in the pod, or the pod reports that it is full
-	beyondQuota              // the request would run at once, unless other gateways use their shares
-	available                // the request would run at once
+	slotUnavailable availability = iota
+	slotInPodQueue               // the request would wait in the pod, or the pod reports that it is full
+	slotBeyondQuota              // the request would run at once, unless other gateways use their shares
+	slotAvailable                // the request would run at once
 )
 
 func (ps *endpoints) availability(p *endpoint, c *selectionCriteria) availability {
-	if p.pod.State() != fleet.Started {
-		return unavailable
+	if p.pod.State() != fleet.PodStarted {
+		return slotUnavailable
 	}
 	status, n := p.pod.Status(), p.load()
 	if status.LacksResources || p.pod.IsDeprioritized() || !c.trial && outlierDetector(ps.all).isEjected(p) {
-		return unavailable
+		return slotUnavailable
 	}
 	limit := ps.limitOf(p, status.HasFreeSlot, c.now)
-	if c.class == classAsyncCall || c.class == classDueAsyncCall {
+	if c.class == classAsyncCall || c.class == classPrioritizedAsyncCall {
 		switch share := c.asyncQuota(p); {
 		case n < min(limit, share):
-			return available
+			return slotAvailable
 		case c.class == classAsyncCall || p.calls >= share:
-			return unavailable
+			return slotUnavailable
 		}
 	}
 	running, accepted := c.limits(p)
 	if c.class == classHealthCheck || p.monitors > 0 {
-		accepted = min(accepted, p.pod.Limit()) // fwatchdog has extra slots for health checks, so its queue would not keep the limit
+		accepted = min(accepted, p.pod.ConcurrencyLimit()) // fwatchdog has extra slots for health checks, so its queue would not keep the limit
 	}
 	switch {
 	case n >= limit, accepted > 0 && n >= accepted:
-		return unavailable
+		return slotUnavailable
 	case status.MaxQueue > 0 && running > 0 && n >= status.MaxInflight && c.avoidsPodQueues():
-		return unavailable // beyond the whole limit, because other gateways may not use their shares
+		return slotUnavailable // beyond the whole limit, because other gateways may not use their shares
 	case !status.HasFreeSlot, running > 0 && n >= max(running, status.MaxInflight):
-		return wouldQueue
+		return slotInPodQueue
 	case status.MaxQueue > 0 && p.atLimit && c.now.Sub(p.nextAttempt) < requeuePenaltyTime:
-		return wouldQueue
+		return slotInPodQueue
 	case running > 0 && n >= running:
-		return beyondQuota
+		return slotBeyondQuota
 	}
-	return available
+	return slotAvailable
 }
 
 // limitOf returns the pod's limitAfterRejection, or that of its offer. It reduces recheckAfter to the time
@@ -155,11 +155,11 @@ func (ps *endpoints) choose(e *fleet.Entry, now time.Time, class slotClass) *end
 	return ps.firstFree(&c, ps.next%len(ps.all))
 }
 
-// chooseOther returns the least loaded endpoint with a free slot, other than the last pod of w, or nil.
-func (ps *endpoints) chooseOther(w *Waiter, e *fleet.Entry, now time.Time) (best *endpoint) {
+// chooseOtherPod returns the least loaded endpoint with a free slot, other than the last pod of w, or nil.
+func (ps *endpoints) chooseOtherPod(w *Waiter, e *fleet.Entry, now time.Time) (best *endpoint) {
 	c := ps.criteria(e, now)
 	for _, p := range ps.all {
-		free := keyOf(p.pod) != keyOf(w.pod) && ps.availability(p, &c) != unavailable
+		free := keyOf(p.pod) != keyOf(w.pod) && ps.availability(p, &c) != slotUnavailable
 		if free && (best == nil || p.load() < best.load()) {
 			best = p
 		}
@@ -188,7 +188,7 @@ func (ps *endpoints) firstServing(e *fleet.Entry, class slotClass) *endpoint {
 // firstStarted returns the first started endpoint, or nil.
 func (ps *endpoints) firstStarted() *endpoint {
 	for _, p := range ps.all {
-		if p.pod.State() == fleet.Started {
+		if p.pod.State() == fleet.PodStarted {
 			return p
 		}
 	}
@@ -208,10 +208,10 @@ func (ps *endpoints) lessLoadedOfTwo(c *selectionCriteria) *endpoint {
 	if q.load() < p.load() {
 		p, q = q, p
 	}
-	if ps.availability(p, c) == available {
+	if ps.availability(p, c) == slotAvailable {
 		return p
 	}
-	if ps.availability(q, c) == available {
+	if ps.availability(q, c) == slotAvailable {
 		return q
 	}
 	return nil
@@ -221,7 +221,7 @@ func (ps *endpoints) lessLoadedOfTwo(c *selectionCriteria) *endpoint {
 // there is none, it returns the least loaded of those with the best availability, or nil.
 func (ps *endpoints) firstFree(c *selectionCriteria, start int) *endpoint {
 	var fallback *endpoint
-	best := unavailable
+	best := slotUnavailable
 	for i := range ps.all {
 		at := start + i
 		if at >= len(ps.all) {
@@ -229,10 +229,10 @@ func (ps *endpoints) firstFree(c *selectionCriteria, start int) *endpoint {
 		}
 		p := ps.all[at]
 		switch a := ps.availability(p, c); a {
-		case available:
+		case slotAvailable:
 			ps.next = at + 1
 			return p
-		case beyondQuota, wouldQueue:
+		case slotBeyondQuota, slotInPodQueue:
 			if a > best || a == best && p.load() < fallback.load() {
 				fallback, best = p, a
 			}

@@ -18,20 +18,20 @@ func TestNumberParallelRequestPerPod(t *testing.T) {
 			if perPod != "" {
 				annotations["SlimFaas/NumberParallelRequestPerPod"] = perPod
 			}
-			fn.Spec, _, _ = function.Parse(function.Sources{Annotations: annotations})
+			fn.Spec, _, _ = function.Parse(function.SpecSources{Annotations: annotations})
 			fl.Put(fn)
 			e := fl.Get(fn.Ref)
 			e.Pods()[0].Update(fleettest.NoWatchdogStatus)
 			got := 0
 			for range requests {
 				w := &Waiter{Kind: callIf(async)}
-				if err := r.For(e).Admit(w, true); err != nil {
+				if err := r.DispatcherFor(e).Admit(w, true); err != nil {
 					t.Fatal(err)
 				}
 				if w.HasSlot() {
 					got++
 				}
-				defer r.For(e).Cancel(w)
+				defer r.DispatcherFor(e).Cancel(w)
 			}
 			if got != want {
 				t.Errorf("annotation %q, async %t: %d requests have a slot, want %d", perPod, async, got, want)

@@ -13,9 +13,9 @@ var ErrStarting = errors.New("the function is starting")
 // startingPageDelay is how long a request of KindBrowserPage waits for a start. Browsers see no page during quick starts.
 const startingPageDelay = 1500 * time.Millisecond
 
-// leaveIfStarting ends the wait of a request for the first pod or a dependency, but not a wait for a slot.
+// dequeueIfStarting ends the wait of a request for the first pod or a dependency, but not a wait for a slot.
 // The start goes on without the request.
-func (d *Dispatcher) leaveIfStarting(w *Waiter) {
+func (d *Dispatcher) dequeueIfStarting(w *Waiter) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	if w.isQueued() && (!isRunning(d.entry.Load()) || d.dependencies.hasWaiters()) {
@@ -54,7 +54,7 @@ func (d *Dispatcher) StartStatus() StartStatus {
 	if d.dependencies.hasWaiters() {
 		return StartStatus{Dependency: d.dependencies.pending}
 	}
-	if atZero(e) && d.waker.err != nil && !errors.Is(d.waker.err, function.ErrOldPods) {
+	if atZero(e) && d.waker.err != nil && !errors.Is(d.waker.err, function.ErrOldPodsRunning) {
 		s.NotWoken = publicReason(d.waker.err)
 	}
 	for _, p := range e.Function().Pods {

@@ -8,12 +8,12 @@ import (
 	"github.com/weir-run/weir/internal/scale/fleet"
 )
 
-// Kind says which rules apply to a request. It does not change after Admit.
-type Kind int
+// RequestKind says which rules apply to a request. It does not change after Admit.
+type RequestKind int
 
 const (
 	// KindClient is the ordinary request of a client.
-	KindClient Kind = iota
+	KindClient RequestKind = iota
 	// KindBrowserPage is KindClient, except that Wait returns ErrStarting if the function still starts after startingPageDelay.
 	KindBrowserPage
 	// KindHealthCheck is a health check or scrape. It takes a slot, but is no demand, wakes nothing, and waits for no start.
@@ -28,11 +28,11 @@ const (
 type Waiter struct {
 	// These are set before Admit.
 
-	Kind Kind
+	Kind RequestKind
 	// Request says whether it matches a list of light requests, and who has sent it. It may be nil.
 	Request interface {
-		IsIn(light.List) bool
-		Client(waitlist.Key) waitlist.Client
+		MatchesLightList(light.List) bool
+		FairQueueClient(waitlist.FairQueueKey) waitlist.ClientID
 	}
 	// Port is the port of the pod that the request is for, 0 for the function's own port.
 	Port int
@@ -64,16 +64,16 @@ type Waiter struct {
 	// overflowed: the request went to a pod's queue or an avoided pod, because the gateway could not hold it any longer.
 	overflowed bool
 	// client does not change while the request has a slot; see fair.go.
-	client waitlist.Client
+	client waitlist.ClientID
 	// trial: the request has got its present or last slot in an avoided pod.
 	trial bool
 	// retrying: the request is in WaitForOtherPod.
 	retrying bool
 	// listed: the request matches the light_requests of a pod; see light.go.
 	listed bool
-	// willConnect is set by ExpectConnection, connection by Connect.
+	// willConnect is set by ExpectLongLived, connection by Connect.
 	willConnect bool
-	connection  *Connection
+	connection  *LongLivedConnection
 
 	state requestState             // set by counts.setState
 	entry *waitlist.Entry[*Waiter] // nil unless the request is queued

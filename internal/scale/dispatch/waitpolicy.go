@@ -18,7 +18,7 @@ const restartGrace = 15 * time.Second
 type waitPolicy struct {
 	ref          function.Ref
 	defaultHold  time.Duration
-	dependencies *dependencies
+	dependencies *dependencyTracker
 	waker        *waker
 }
 
@@ -35,7 +35,7 @@ func (p *waitPolicy) timeLeft(w *Waiter, e *fleet.Entry, now time.Time) time.Dur
 
 // holdTimeLeft returns the rest of a hold time that has begun at start, or at Function.HoldFrom if that is later.
 func (p *waitPolicy) holdTimeLeft(e *fleet.Entry, start, now time.Time) time.Duration {
-	for _, other := range p.dependencies.awaited(e) {
+	for _, other := range p.dependencies.listUnlessAllStarted(e) {
 		start = latest(start, other.Function().HoldFrom)
 	}
 	return p.holdTime(e) - min(now.Sub(start), now.Sub(e.Function().HoldFrom))
@@ -56,9 +56,9 @@ func (p *waitPolicy) timeoutError(e *fleet.Entry, anyStarted bool) error {
 		}
 		return functionError(p.ref, ReasonNotStarted, "no replica started within %s (%d of %d exist)%s", hold, len(e.Pods()), fn.Replicas, why)
 	case p.dependencies.hasWaiters():
-		return functionError(p.ref, ReasonDependency, "its dependency %s did not start within %s", p.dependencies.pending, hold)
+		return functionError(p.ref, ReasonDependencyNotStarted, "its dependency %s did not start within %s", p.dependencies.pending, hold)
 	}
-	return functionError(p.ref, ReasonFull, "no free slot in its replicas (%d started) within %s", e.StartedPods(), hold)
+	return functionError(p.ref, ReasonNoFreeSlot, "no free slot in its replicas (%d started) within %s", e.StartedPods(), hold)
 }
 
 // checkStopped returns an error if the owner has stopped the function, or a dependency that it needs to start.
@@ -66,11 +66,11 @@ func (p *waitPolicy) checkStopped(e *fleet.Entry) error {
 	if e.Function().Spec.Stopped {
 		return StoppedError(p.ref)
 	}
-	return p.stoppedAmong(p.dependencies.awaited(e))
+	return p.checkDependenciesStopped(p.dependencies.listUnlessAllStarted(e))
 }
 
-// stoppedAmong returns an error if one of the dependencies is stopped.
-func (p *waitPolicy) stoppedAmong(dependencies []*fleet.Entry) error {
+// checkDependenciesStopped returns an error if one of the dependencies is stopped.
+func (p *waitPolicy) checkDependenciesStopped(dependencies []*fleet.Entry) error {
 	for _, other := range dependencies {
 		if fn := other.Function(); fn.Spec.Stopped {
 			return functionError(p.ref, ReasonStopped, "its dependency %s was stopped by its owner (weir/stopped)", fn.Ref)
@@ -83,11 +83,11 @@ func (p *waitPolicy) stoppedAmong(dependencies []*fleet.Entry) error {
 // that it needs to start, gets no capacity from the local provider, keeps crashing or has no image.
 func (p *waitPolicy) checkFailing(e *fleet.Entry, lastHandled, now time.Time) error {
 	if text := e.Function().Unschedulable; text != "" {
-		return functionError(p.ref, ReasonCapacity, "%s", text)
+		return functionError(p.ref, ReasonNoCapacity, "%s", text)
 	}
-	for _, other := range p.dependencies.awaited(e) {
+	for _, other := range p.dependencies.listUnlessAllStarted(e) {
 		if fn := other.Function(); fn.Unschedulable != "" {
-			return functionError(p.ref, ReasonCapacity, "its dependency %s: %s", fn.Ref, fn.Unschedulable)
+			return functionError(p.ref, ReasonNoCapacity, "its dependency %s: %s", fn.Ref, fn.Unschedulable)
 		}
 	}
 	if p.dependencies.allStarted || now.Sub(lastHandled) < restartGrace {
@@ -104,14 +104,14 @@ func (p *waitPolicy) startFailure(e *fleet.Entry) error {
 		return functionError(p.ref, ReasonNotStarted, "it cannot start: %s; see /system/function/%s", failure, p.ref)
 	}
 	if ref, failure := p.dependencies.firstFailing(e); failure != "" {
-		return functionError(p.ref, ReasonDependency, "its dependency %s cannot start: %s; see /system/function/%s", ref, failure, ref)
+		return functionError(p.ref, ReasonDependencyNotStarted, "its dependency %s cannot start: %s; see /system/function/%s", ref, failure, ref)
 	}
 	return nil
 }
 
-// failureOf is Function.Failure, unless a pod has started: probes may find that before the provider.
+// failureOf is Function.StartFailure, unless a pod has started: probes may find that before the provider.
 func failureOf(e *fleet.Entry) string {
-	if failure := e.Function().Failure(); failure != "" && e.StartedPods() == 0 {
+	if failure := e.Function().StartFailure(); failure != "" && e.StartedPods() == 0 {
 		return failure
 	}
 	return ""
@@ -127,7 +127,7 @@ func (p *waitPolicy) errorWithoutPod(e *fleet.Entry, now time.Time) error {
 	case fn.Spec.Stopped:
 		return StoppedError(p.ref)
 	}
-	if err := cmp.Or(p.stoppedAmong(p.dependencies.of(e)), p.startFailure(e)); err != nil {
+	if err := cmp.Or(p.checkDependenciesStopped(p.dependencies.list(e)), p.startFailure(e)); err != nil {
 		return err
 	}
 	switch {
@@ -146,7 +146,7 @@ func (p *waitPolicy) errorWithoutPod(e *fleet.Entry, now time.Time) error {
 func (p *waitPolicy) mayStart(e *fleet.Entry, now time.Time) bool {
 	normal := e.Function().Reason == ""
 	for _, pod := range e.Pods() {
-		if pod.State() == fleet.Stopping {
+		if pod.State() == fleet.PodStopping {
 			continue
 		}
 		if info := pod.Info(); info.LastExit == "" && (info.Created.IsZero() || p.holdTimeLeft(e, info.Created, now) > 0) {

@@ -33,7 +33,7 @@ func expectRejected(t *testing.T, d *Dispatcher, after time.Duration, text strin
 func TestFailingFunction(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		reg, f, _ := newRegistry(t, nil)
-		d := reg.For(fleettest.Put(f, withFailures("a", ""), fleet.Status{}))
+		d := reg.DispatcherFor(fleettest.Put(f, withFailures("a", ""), fleet.PodStatus{}))
 		call := make(chan error, 1)
 		go func() { call <- (&testRequest{d: d, Waiter: Waiter{Kind: KindAsyncCall}}).run(t.Context()) }()
 		time.AfterFunc(5*time.Second, func() { f.Put(withFailures("a", "ErrImagePull")) })
@@ -65,7 +65,7 @@ func TestFailureThatHoldsRequests(t *testing.T) {
 				reg, f, _ := newRegistry(t, nil)
 				fn := withFailures("a", "CrashLoopBackOff")
 				change(fn)
-				expectRejected(t, reg.For(fleettest.Put(f, fn, fleet.Status{})), DefaultHoldTime, "no replica started")
+				expectRejected(t, reg.DispatcherFor(fleettest.Put(f, fn, fleet.PodStatus{})), DefaultMaxWaitTime, "no replica started")
 			})
 		})
 	}
@@ -75,9 +75,9 @@ func TestFailureThatHoldsRequests(t *testing.T) {
 func TestFailureAfterServing(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		reg, f, _ := newRegistry(t, nil)
-		d := reg.For(fleettest.Put(f, withFailures("a", ""), fleettest.WatchdogStatus(0, 0)))
-		acquireNow(t, d).release(ResultBroken)
-		fleettest.Put(f, withFailures("a", "CrashLoopBackOff"), fleet.Status{})
+		d := reg.DispatcherFor(fleettest.Put(f, withFailures("a", ""), fleettest.WatchdogStatus(0, 0)))
+		acquireNow(t, d).release(ResultConnectionBroken)
+		fleettest.Put(f, withFailures("a", "CrashLoopBackOff"), fleet.PodStatus{})
 		expectRejected(t, d, 15*time.Second, "CrashLoopBackOff")
 	})
 }
@@ -88,7 +88,7 @@ func TestFailingDependency(t *testing.T) {
 		f.Put(withFailures("db", "ErrImagePull"))
 		fn := withFailures("a", "")
 		fn.Spec.DependsOn = []function.Ref{fleettest.RefOf("db")}
-		expectRejected(t, reg.For(fleettest.Put(f, fn, fleet.Status{})), 0, "its dependency db.ns cannot start: ErrImagePull")
+		expectRejected(t, reg.DispatcherFor(fleettest.Put(f, fn, fleet.PodStatus{})), 0, "its dependency db.ns cannot start: ErrImagePull")
 	})
 }
 
@@ -98,13 +98,13 @@ func TestHoldTimeoutOfFunction(t *testing.T) {
 		put := func(hold time.Duration) *fleet.Entry {
 			fn := withFailures("a", "")
 			fn.Spec.HoldTimeout = hold
-			return fleettest.Put(f, fn, fleet.Status{})
+			return fleettest.Put(f, fn, fleet.PodStatus{})
 		}
-		expectRejected(t, reg.For(put(3*time.Second)), 3*time.Second, "within 3s")
-		expectRejected(t, reg.For(put(10*time.Minute)), 10*time.Minute, "within 10m0s")
+		expectRejected(t, reg.DispatcherFor(put(3*time.Second)), 3*time.Second, "within 3s")
+		expectRejected(t, reg.DispatcherFor(put(10*time.Minute)), 10*time.Minute, "within 10m0s")
 		// A change applies to waiting requests too, or they would delay those behind them.
 		time.AfterFunc(time.Second, func() { put(5 * time.Second) })
-		expectRejected(t, reg.For(put(time.Hour)), 5*time.Second, "within 5s")
+		expectRejected(t, reg.DispatcherFor(put(time.Hour)), 5*time.Second, "within 5s")
 	})
 }
 
@@ -113,6 +113,6 @@ func TestHoldTimeBeginsAfterOldReplica(t *testing.T) {
 		reg, f, _ := newRegistry(t, nil)
 		fn := withFailures("a", "")
 		fn.Spec.HoldTimeout, fn.HoldFrom = 3*time.Second, time.Now().Add(5*time.Minute)
-		expectRejected(t, reg.For(fleettest.Put(f, fn, fleet.Status{})), 5*time.Minute+3*time.Second, "within 3s")
+		expectRejected(t, reg.DispatcherFor(fleettest.Put(f, fn, fleet.PodStatus{})), 5*time.Minute+3*time.Second, "within 3s")
 	})
 }

@@ -20,7 +20,7 @@ const (
 )
 
 var waitCauseNames = [numWaitCauses]string{
-	waitForCapacity: contract.RejectNoCapacity, waitForStart: contract.WaitStart, waitForDependency: "dependency", waitForResources: "resources", waitForSlot: contract.WaitSlot,
+	waitForCapacity: contract.RejectNoCapacity, waitForStart: contract.WaitCauseStart, waitForDependency: "dependency", waitForResources: "resources", waitForSlot: contract.WaitCauseSlot,
 }
 
 // waitClock sums up how long each cause has applied. All queued requests have the same cause at one time, so
@@ -36,8 +36,8 @@ func (c *waitClock) set(cause waitCause, now time.Time) {
 	c.cause, c.since = cause, now
 }
 
-// addTo adds the present reading to a request's waits: with the sign -1 when it is queued, and 1 when it leaves.
-func (c *waitClock) addTo(w *Waiter, sign time.Duration, now time.Time) {
+// addToWaitTimes adds the present reading to a request's waits: with the sign -1 when it is queued, and 1 when it leaves.
+func (c *waitClock) addToWaitTimes(w *Waiter, sign time.Duration, now time.Time) {
 	c.set(c.cause, now)
 	for cause, total := range c.totals {
 		w.waits[cause] += sign * total
@@ -54,7 +54,7 @@ func causeOfWait(e *fleet.Entry, awaitsDependency bool) waitCause {
 		cause = waitForCapacity
 	}
 	for _, p := range e.Pods() {
-		if p.State() == fleet.Started {
+		if p.State() == fleet.PodStarted {
 			if !p.Status().LacksResources {
 				return waitForSlot
 			}
@@ -72,15 +72,15 @@ func (w *Waiter) AddRejectedAttempt(reason string, d time.Duration) {
 	switch reason {
 	case contract.RejectQueue:
 		w.waits[waitForSlot] += d
-	case contract.RejectHandler, contract.RejectRestart:
+	case contract.RejectHandlerDown, contract.RejectRestart:
 		w.waits[waitForStart] += d
 	case contract.RejectMemory, contract.RejectFds, contract.RejectPids, contract.RejectDisk:
 		w.waits[waitForResources] += d
 	}
 }
 
-// Waits yields how long the request has waited for each cause, over all of its attempts.
-func (w *Waiter) Waits(yield func(cause string, d time.Duration) bool) {
+// WaitTimesByCause yields how long the request has waited for each cause, over all of its attempts.
+func (w *Waiter) WaitTimesByCause(yield func(cause string, d time.Duration) bool) {
 	for cause, d := range w.waits {
 		if d > 0 && !yield(waitCauseNames[cause], d) {
 			return
@@ -88,8 +88,8 @@ func (w *Waiter) Waits(yield func(cause string, d time.Duration) bool) {
 	}
 }
 
-// Waited returns the sum of Waits.
-func (w *Waiter) Waited() (sum time.Duration) {
+// TotalWaitTime returns the sum of Waits.
+func (w *Waiter) TotalWaitTime() (sum time.Duration) {
 	for _, d := range w.waits {
 		sum += d
 	}

@@ -22,10 +22,10 @@ const (
 	// writes itself.
 	wakeRetryDelay    = 100 * time.Millisecond
 	maxWakeRetryDelay = time.Second
-	// replicasTimeout is how long requested replicas may take to appear in the
+	// replicasAppearTimeout is how long requested replicas may take to appear in the
 	// fleet before they are requested again, which changes nothing if the
 	// provider has them already.
-	replicasTimeout = time.Second
+	replicasAppearTimeout = time.Second
 	// wakeRetryWindow is how long a failed wake is repeated if no request waits
 	// for it.
 	wakeRetryWindow = 10 * time.Second
@@ -71,15 +71,15 @@ type waker struct {
 // at once.
 func (r *Registry) Wake(e *fleet.Entry) {
 	now := time.Now()
-	d := r.For(e)
+	d := r.DispatcherFor(e)
 	d.waker.keepAwake(e, function.Ref{}, now)
 	r.wakeDependencies(d, e, now)
 }
 
-// ScaleLater scales a function from zero as soon as its old pods have ended, and returns at once.
+// ScaleAfterOldPodsExit scales a function from zero as soon as its old pods have ended, and returns at once.
 // With 0 replicas it ends such a start, unless requests wait for it.
-func (r *Registry) ScaleLater(e *fleet.Entry, replicas int) {
-	d := r.For(e)
+func (r *Registry) ScaleAfterOldPodsExit(e *fleet.Entry, replicas int) {
+	d := r.DispatcherFor(e)
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	if replicas > 0 {
@@ -137,8 +137,8 @@ func (s *waker) scaleUp(e *fleet.Entry) {
 		s.recordWake(err, replicas)
 		pause := retry
 		if err == nil {
-			pause = replicasTimeout
-		} else if errors.Is(err, function.ErrOldPods) {
+			pause = replicasAppearTimeout
+		} else if errors.Is(err, function.ErrOldPodsRunning) {
 			pause = oldPodsPollInterval
 		}
 		if s.awaitReplicas(e, pause) {
@@ -158,7 +158,7 @@ func (s *waker) recordWake(err error, replicas int) {
 	if err != nil {
 		s.loggedErr = err
 	}
-	if errors.Is(err, function.ErrOldPods) { // the start is still wanted, however long the old pods take
+	if errors.Is(err, function.ErrOldPodsRunning) { // the start is still wanted, however long the old pods take
 		s.wantedUntil = now.Add(wakeRetryWindow)
 	}
 	duration := now.Sub(s.start)
@@ -172,9 +172,9 @@ func (s *waker) recordWake(err error, replicas int) {
 		s.metrics.wakes.WithLabelValues(s.ref.String(), "done").Inc()
 		s.metrics.wakeScale.Observe(duration.Seconds())
 		log.Info("woken", "replicas", replicas, "after", duration)
-		s.provider.Event(s.ref, function.Event{Reason: function.Woken,
+		s.provider.Event(s.ref, function.Event{Reason: function.ReasonWoken,
 			Message: fmt.Sprintf("scaled from zero: %d replicas requested", replicas)})
-	case errors.Is(err, function.ErrOldPods):
+	case errors.Is(err, function.ErrOldPodsRunning):
 		if changed {
 			log.Info("function starts when its old pods have ended", "cause", err)
 			s.provider.Event(s.ref, function.Event{Reason: "WaitingForOldPods", Message: fmt.Sprintf(
@@ -218,8 +218,8 @@ func (s *waker) finishWake(e *fleet.Entry, timedOut bool) (finished bool) {
 	defer s.mu.Unlock()
 	unneeded := s.waiting() == 0 && (s.canceled || time.Now().After(s.wantedUntil))
 	// With podStarted, the function had replicas and may be at zero again.
-	// After ErrOldPods, the fleet may still show the replicas of the old pods.
-	started := (s.podStarted || e.Function().Replicas > 0) && !errors.Is(s.err, function.ErrOldPods)
+	// After ErrOldPodsRunning, the fleet may still show the replicas of the old pods.
+	started := (s.podStarted || e.Function().Replicas > 0) && !errors.Is(s.err, function.ErrOldPodsRunning)
 	finished = started || e.Function().Spec.Stopped || e.Deleted() || s.ctx.Err() != nil || timedOut && unneeded
 	if finished {
 		s.active = false

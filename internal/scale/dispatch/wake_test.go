@@ -57,7 +57,7 @@ func sendAtOnce(ctx context.Context, reg *Registry, e *fleet.Entry, n int, durat
 	var all sync.WaitGroup
 	for range n {
 		all.Go(func() {
-			r := &testRequest{d: reg.For(e)}
+			r := &testRequest{d: reg.DispatcherFor(e)}
 			err := r.d.Admit(&r.Waiter, true)
 			if err == nil && r.endpoint == nil {
 				err = r.d.Wait(ctx, &r.Waiter)
@@ -107,8 +107,8 @@ func TestWakeOnce(t *testing.T) {
 			t.Errorf("scaled %v", scales)
 		}
 		synctest.Wait()
-		checkIdle(t, reg.For(e))
-		if reg.For(e).waker.active {
+		checkIdle(t, reg.DispatcherFor(e))
+		if reg.DispatcherFor(e).waker.active {
 			t.Error("scaleUp still runs")
 		}
 	})
@@ -118,7 +118,7 @@ func TestNoWake(t *testing.T) {
 	t.Run("replicas were requested already", func(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			reg, f, p := newRegistry(t, nil)
-			e := fleettest.Put(f, fleettest.NewFunction("a", 1, 0), fleet.Status{})
+			e := fleettest.Put(f, fleettest.NewFunction("a", 1, 0), fleet.PodStatus{})
 			time.AfterFunc(time.Minute, func() { fleettest.Put(f, fleettest.NewFunction("a", 1, 1), fleettest.WatchdogStatus(1, 0)) })
 			mustSendAtOnce(t, reg, e, 10, 0)
 			if got := p.WakeCount(); got != 0 {
@@ -150,7 +150,7 @@ func TestWakeContinuesWithoutClient(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		reg, f, p := newRegistry(t, nil)
 		c := newFakeCluster(f, p, time.Second)
-		e := fleettest.Put(f, fleettest.NewFunction("a", 0, 0), fleet.Status{})
+		e := fleettest.Put(f, fleettest.NewFunction("a", 0, 0), fleet.PodStatus{})
 		p.OnWake = func(ctx context.Context, ref function.Ref, n int) error {
 			select {
 			case <-time.After(time.Second):
@@ -185,7 +185,7 @@ func TestWakeRetry(t *testing.T) {
 				}
 				return c.wake(ctx, ref, n)
 			}
-			mustSendAtOnce(t, reg, fleettest.Put(f, fleettest.NewFunction("a", 0, 0), fleet.Status{}), 100, 0)
+			mustSendAtOnce(t, reg, fleettest.Put(f, fleettest.NewFunction("a", 0, 0), fleet.PodStatus{}), 100, 0)
 			if late := time.Since(end); late > time.Second {
 				t.Errorf("outage of %v: woken %v after its end", outage, late)
 			}
@@ -214,10 +214,10 @@ func TestWakeError(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				reg, f, p := newRegistry(t, nil)
 				p.OnWake = func(context.Context, function.Ref, int) error { return c.err }
-				e := fleettest.Put(f, fleettest.NewFunction("a", 0, 0), fleet.Status{})
+				e := fleettest.Put(f, fleettest.NewFunction("a", 0, 0), fleet.PodStatus{})
 				start := time.Now()
 				errs := sendAtOnce(t.Context(), reg, e, 3, 0)
-				if waited := time.Since(start); waited != DefaultHoldTime {
+				if waited := time.Since(start); waited != DefaultMaxWaitTime {
 					t.Errorf("waited %v", waited)
 				}
 				for _, err := range errs {
@@ -252,7 +252,7 @@ func TestScaledToZeroWhileWaiting(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		reg, f, p := newRegistry(t, nil)
 		c := newFakeCluster(f, p, 10*time.Second)
-		e := fleettest.Put(f, fleettest.NewFunction("a", 0, 0), fleet.Status{})
+		e := fleettest.Put(f, fleettest.NewFunction("a", 0, 0), fleet.PodStatus{})
 		time.AfterFunc(5*time.Second, func() { c.scaleToZero(e.Function().Ref) })
 		start := time.Now()
 		mustSendAtOnce(t, reg, e, 10, 0)
@@ -277,7 +277,7 @@ func TestRequestedReplicasDoNotAppear(t *testing.T) {
 			}
 			return c.wake(ctx, ref, n)
 		}
-		mustSendAtOnce(t, reg, fleettest.Put(f, fleettest.NewFunction("a", 0, 0), fleet.Status{}), 10, 0)
+		mustSendAtOnce(t, reg, fleettest.Put(f, fleettest.NewFunction("a", 0, 0), fleet.PodStatus{}), 10, 0)
 		if got := p.WakeCount(); got != 3 {
 			t.Errorf("%d wakes", got)
 		}
@@ -292,14 +292,14 @@ func TestScaledToZeroDuringWake(t *testing.T) {
 		c := newFakeCluster(f, p, time.Millisecond) // so that the requests wait
 		p.OnWake = func(ctx context.Context, ref function.Ref, n int) error {
 			err := c.wake(ctx, ref, n)
-			time.Sleep(replicasTimeout / 10)
+			time.Sleep(replicasAppearTimeout / 10)
 			return err
 		}
-		e := fleettest.Put(f, fleettest.NewFunction("a", 0, 0), fleet.Status{})
+		e := fleettest.Put(f, fleettest.NewFunction("a", 0, 0), fleet.PodStatus{})
 		for round := range 3 {
 			start := time.Now()
 			mustSendAtOnce(t, reg, e, 10, 0)
-			if took := time.Since(start); took >= replicasTimeout {
+			if took := time.Since(start); took >= replicasAppearTimeout {
 				t.Errorf("round %d took %v", round, took)
 			}
 			c.scaleToZero(e.Function().Ref)
@@ -316,7 +316,7 @@ func TestStartTimeIsThatOfAWaitingRequest(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		reg, f, p := newRegistry(t, nil)
 		c := newFakeCluster(f, p, 2*time.Second)
-		e := fleettest.Put(f, fleettest.NewFunction("a", 0, 0), fleet.Status{})
+		e := fleettest.Put(f, fleettest.NewFunction("a", 0, 0), fleet.PodStatus{})
 		reg.Wake(e)
 		time.Sleep(time.Hour)
 		mustSendAtOnce(t, reg, e, 20, time.Second)
@@ -353,7 +353,7 @@ func BenchmarkWake(b *testing.B) {
 			var total time.Duration
 			for i := range b.N {
 				name := fmt.Sprintf("f%d", i%functions)
-				d := reg.For(f.Get(fleettest.RefOf(name)))
+				d := reg.DispatcherFor(f.Get(fleettest.RefOf(name)))
 				for active := true; active; { // the previous wake
 					d.mu.Lock()
 					active = d.waker.active

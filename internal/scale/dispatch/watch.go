@@ -11,18 +11,18 @@ import (
 // pods, is not signaled.
 const recheckInterval = time.Second
 
-// watch assigns slots until no request is queued.
-func (d *Dispatcher) watch() {
+// runQueueLoop assigns slots until no request is queued.
+func (d *Dispatcher) runQueueLoop() {
 	timer := time.NewTimer(recheckInterval)
 	defer timer.Stop()
 	awaited := d.entry.Load()
-	done := awaited.AwaitSlot()
+	done := awaited.RegisterSlotWaiter()
 	defer func() { done() }()
 	for {
 		e := d.entry.Load()
 		if e != awaited {
 			done()
-			awaited, done = e, e.AwaitSlot()
+			awaited, done = e, e.RegisterSlotWaiter()
 		}
 		changed := e.Changed()
 		next, dependencyChanged, more := d.serveQueue(e)
@@ -51,7 +51,7 @@ func (d *Dispatcher) serveQueue(e *fleet.Entry) (next time.Duration, dependencyC
 	defer d.mu.Unlock()
 	now := time.Now()
 	d.releaseHealthChecksAtZero(e, now)
-	d.assignLight(e, now)
+	d.assignLightRequests(e, now)
 	for d.serveNext(e, now) {
 	}
 	if d.queues.len() == 0 {
@@ -77,16 +77,16 @@ func (d *Dispatcher) serveQueue(e *fleet.Entry) (next time.Duration, dependencyC
 // serveNext ends the wait of one request, in the order of the queues. It returns false if all must go on waiting.
 func (d *Dispatcher) serveNext(e *fleet.Entry, now time.Time) bool {
 	for w := range d.queues.heads {
-		if d.serveFirst(w, e, now) {
+		if d.assignOrFailHead(w, e, now) {
 			return true
 		}
 	}
 	return false
 }
 
-// serveFirst ends the wait of the first request of a queue if there is a free
+// assignOrFailHead ends the wait of the first request of a queue if there is a free
 // slot, or if it is pointless to wait any longer.
-func (d *Dispatcher) serveFirst(w *Waiter, e *fleet.Entry, now time.Time) (done bool) {
+func (d *Dispatcher) assignOrFailHead(w *Waiter, e *fleet.Entry, now time.Time) (done bool) {
 	switch {
 	case d.registry.ctx.Err() != nil:
 		d.failQueued(w, errShuttingDown, now)
@@ -97,17 +97,17 @@ func (d *Dispatcher) serveFirst(w *Waiter, e *fleet.Entry, now time.Time) (done 
 			d.failQueued(w, err, now)
 			return true
 		}
-		p := d.chooseFor(w, e, now)
+		p := d.endpointWithSlotFor(w, e, now)
 		d.recordColdStart(w, e, now)
 		switch {
 		case p != nil:
-			d.assignQueued(d.queues.nextWaiter(w, p, now), p, now)
+			d.assignQueued(d.queues.fairWaiterFor(w, p, now), p, now)
 		case w.lacksOtherPod(e):
 			d.failQueued(w, errNoOtherPod, now)
 		case w.Kind == KindHealthCheck && !isRunning(e):
 			d.failQueued(w, d.policy.errorWithoutPod(e, now), now)
 		case d.endpoints.mustRequeue(w, e, now):
-			d.failQueued(w, functionError(d.ref, ReasonShare, "other instances of weir may have free slots in its replicas"), now)
+			d.failQueued(w, functionError(d.ref, ReasonNoAsyncQuota, "other instances of weir may have free slots in its replicas"), now)
 		case w.Kind == KindAsyncCall && w.pod == nil && e.StartedPods() > 0:
 			return false // no pod has rejected the call, so the hold timeout does not apply
 		case d.policy.timeLeft(w, e, now) <= 0:

@@ -39,7 +39,7 @@ func cpuTime(b *testing.B) time.Duration {
 func BenchmarkIdleFleet(b *testing.B) {
 	const functions, podsEach = 10_000, 5
 	pr := &Prober{probe: func(context.Context, *probeRequest) probeResult {
-		return probeResult{outcome: responded, response: readyResponse{status: 200, watchdog: true, maxInflight: 4}}
+		return probeResult{outcome: outcomeResponded, response: readyResponse{status: 200, watchdog: true, maxInflight: 4}}
 	}}
 	all := make([]*function.Function, functions)
 	before := memoryInUse()

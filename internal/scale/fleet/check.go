@@ -26,10 +26,10 @@ const (
 )
 
 // runCheck makes a check as the kubelet would. It connects only to the check's port at ip.
-func runCheck(ctx context.Context, ip string, c function.Check) error {
+func runCheck(ctx context.Context, ip string, c function.ReadinessCheck) error {
 	addr := net.JoinHostPort(ip, strconv.Itoa(c.Port))
 	dialer := dialer
-	dialer.Timeout = urgentTimeout // this may be the first connection to the pod
+	dialer.Timeout = urgentProbeTimeout // this may be the first connection to the pod
 	dial := func(context.Context, string, string) (net.Conn, error) { return dialer.DialContext(ctx, "tcp", addr) }
 	if c.Scheme == "" {
 		conn, err := dial(ctx, "", "")
@@ -63,7 +63,7 @@ func runCheck(ctx context.Context, ip string, c function.Check) error {
 	return err
 }
 
-func checkRequest(addr string, c function.Check) *http.Request {
+func checkRequest(addr string, c function.ReadinessCheck) *http.Request {
 	target := &url.URL{Scheme: c.Scheme, Host: addr, Path: c.Path}
 	if u, err := url.Parse(c.Path); err == nil {
 		target.Path, target.RawPath, target.RawQuery = u.Path, u.RawPath, u.RawQuery

@@ -13,7 +13,7 @@ import (
 // The server speaks no HTTP, so that it gets no probes while its node reports on it.
 func TestPodOnASilentNodeIsUsedWhileItAcceptsConnections(t *testing.T) {
 	t.Parallel()
-	for name, observer := range map[string]*function.Observer{"plain": nil, "observed": {}} {
+	for name, observer := range map[string]*function.ObserverSidecar{"plain": nil, "observed": {}} {
 		t.Run(name, func(t *testing.T) {
 			listener, err := net.Listen("tcp", "127.0.0.1:0")
 			if err != nil {
@@ -30,7 +30,7 @@ func TestPodOnASilentNodeIsUsedWhileItAcceptsConnections(t *testing.T) {
 			info := function.Pod{Name: "a", UID: "1", Addr: listener.Addr().String(), Ready: true, Observer: observer}
 			f.Put(functionOf(refOf(1), info))
 			p := f.Get(refOf(1)).Pods()[0]
-			started := func() bool { return p.State() == Started }
+			started := func() bool { return p.State() == PodStarted }
 			programtest.Eventually(t, "the pod has started", started)
 
 			info.Ready, info.UnreachableNode = false, "node"

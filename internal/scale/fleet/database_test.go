@@ -18,7 +18,7 @@ func awaitNoMoreProbes(t *testing.T, p *Pod) {
 	programtest.Eventually(t, "no more probes", func() bool {
 		pr.mu.Lock()
 		defer pr.mu.Unlock()
-		return p.probe.phase == unscheduled || p.probe.phase == waiting && time.Until(p.probe.nextAt) > 30*time.Second
+		return p.probe.phase == phaseUnscheduled || p.probe.phase == phaseWaiting && time.Until(p.probe.nextAt) > 30*time.Second
 	})
 }
 
@@ -44,14 +44,14 @@ func TestConnectionsToDatabase(t *testing.T) {
 	postgres := func(c net.Conn) { _, _ = c.Read(make([]byte, 4)); _ = c.Close() }
 	for name, tc := range map[string]struct {
 		server   func(net.Conn)
-		observer *function.Observer
+		observer *function.ObserverSidecar
 		probe    string
 		most     int64
 	}{
-		"sidecar, exec probe":     {mysql, &function.Observer{}, "exec", 0},
-		"sidecar, TCP probe":      {mysql, &function.Observer{}, "TCP", 1},
-		"sidecar, no probe":       {mysql, &function.Observer{AwaitPort: 3306}, "", 1},
-		"sidecar that has waited": {mysql, &function.Observer{AwaitPort: 3306, Awaits: true}, "passed", 0},
+		"sidecar, exec probe":     {mysql, &function.ObserverSidecar{}, "exec", 0},
+		"sidecar, TCP probe":      {mysql, &function.ObserverSidecar{}, "TCP", 1},
+		"sidecar, no probe":       {mysql, &function.ObserverSidecar{AwaitPort: 3306}, "", 1},
+		"sidecar that has waited": {mysql, &function.ObserverSidecar{AwaitPort: 3306, Awaits: true}, "passed", 0},
 		"MySQL, exec probe":       {mysql, nil, "exec", 2},
 		"MySQL, TCP probe":        {mysql, nil, "TCP", 2},
 		"PostgreSQL, exec probe":  {postgres, nil, "exec", 4},
@@ -62,14 +62,14 @@ func TestConnectionsToDatabase(t *testing.T) {
 			var connections atomic.Int64
 			addr := listen(t, func(c net.Conn) { connections.Add(1); tc.server(c) })
 			f := runFleet(t, &Prober{Interval: 5 * time.Millisecond, RecheckInterval: 10 * time.Millisecond})
-			pod := function.Pod{Name: "a", UID: "1", Addr: addr, Observer: tc.observer, Checks: &function.Checks{Sufficient: true}}
+			pod := function.Pod{Name: "a", UID: "1", Addr: addr, Observer: tc.observer, Checks: &function.ReadinessChecks{Sufficient: true}}
 			switch port, _ := net.ResolveTCPAddr("tcp", addr); tc.probe {
 			case "exec":
-				pod.Checks = &function.Checks{Awaited: "an exec probe"}
+				pod.Checks = &function.ReadinessChecks{Awaited: "an exec probe"}
 			case "passed":
 				pod.Ready, pod.Checks = true, nil
 			case "TCP":
-				pod.Checks.Pending = []function.Check{{Port: port.Port, Timeout: programtest.WaitTimeout}}
+				pod.Checks.Pending = []function.ReadinessCheck{{Port: port.Port, Timeout: programtest.WaitTimeout}}
 			}
 			f.Put(functionOf(refOf(1), pod))
 			e := f.Get(refOf(1))
@@ -77,7 +77,7 @@ func TestConnectionsToDatabase(t *testing.T) {
 			if tc.probe == "exec" || pod.Ready {
 				awaitNoMoreProbes(t, p)
 			} else {
-				waitFor(t, e, "started before the kubelet knows", func() bool { return p.State() == Started })
+				waitFor(t, e, "started before the kubelet knows", func() bool { return p.State() == PodStarted })
 				p.mu.Lock()
 				p.checks.passedAt = p.checks.passedAt.Add(-checkInterval) // the checks are due again
 				p.mu.Unlock()
@@ -85,7 +85,7 @@ func TestConnectionsToDatabase(t *testing.T) {
 			}
 			pod.Ready, pod.Checks = true, nil
 			f.Put(functionOf(refOf(1), pod))
-			waitFor(t, e, "started", func() bool { return p.State() == Started })
+			waitFor(t, e, "started", func() bool { return p.State() == PodStarted })
 			awaitNoMoreProbes(t, p)
 			if n := connections.Load(); n > tc.most {
 				t.Errorf("%d connections, want at most %d", n, tc.most)
@@ -98,7 +98,7 @@ func TestConnectionsToDatabase(t *testing.T) {
 func TestReadyPodWithoutProbeMustListen(t *testing.T) {
 	t.Parallel()
 	f := runFleet(t, &Prober{})
-	f.Put(functionOf(refOf(1), function.Pod{Name: "a", UID: "1", Addr: programtest.FreeAddr(t), Observer: &function.Observer{AwaitPort: 3306}, Ready: true}))
+	f.Put(functionOf(refOf(1), function.Pod{Name: "a", UID: "1", Addr: programtest.FreeAddr(t), Observer: &function.ObserverSidecar{AwaitPort: 3306}, Ready: true}))
 	programtest.Eventually(t, "a reason", func() bool { return f.Get(refOf(1)).Pods()[0].UnreachableReason() != "" })
 }
 
@@ -107,10 +107,10 @@ func TestReadyPodWithSidecarIsStarted(t *testing.T) {
 	t.Parallel()
 	addr := programtest.FreeAddr(t)
 	f := runFleet(t, &Prober{})
-	f.Put(functionOf(refOf(1), function.Pod{Name: "a", UID: "1", Addr: addr, Observer: &function.Observer{}, Ready: true}))
+	f.Put(functionOf(refOf(1), function.Pod{Name: "a", UID: "1", Addr: addr, Observer: &function.ObserverSidecar{}, Ready: true}))
 	e := f.Get(refOf(1))
 	p := e.Pods()[0]
-	waitFor(t, e, "started without a port", func() bool { return p.State() == Started })
+	waitFor(t, e, "started without a port", func() bool { return p.State() == PodStarted })
 
 	p.MarkUnreachable()
 	programtest.Eventually(t, "a reason", func() bool { return p.UnreachableReason() != "" })
@@ -119,6 +119,6 @@ func TestReadyPodWithSidecarIsStarted(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer l.Close()
-	waitFor(t, e, "started again", func() bool { return p.State() == Started })
+	waitFor(t, e, "started again", func() bool { return p.State() == PodStarted })
 	awaitNoMoreProbes(t, p)
 }

@@ -2,9 +2,9 @@ package fleet
 
 import "time"
 
-// Report is the demand at one gateway. The leader reads it from every instance. Totals count
+// DemandReport is the demand at one gateway. The leader reads it from every instance. Totals count
 // from the start of the gateway.
-type Report struct {
+type DemandReport struct {
 	// Gateway identifies one run of a gateway: it differs after a restart.
 	Gateway string    `json:"gateway"`
 	Now     time.Time `json:"now"`

@@ -12,7 +12,7 @@ type Dependencies struct {
 	// Dependents has the functions that depend on a function directly, sorted by name. It has no cycles.
 	Dependents map[function.Ref][]*Entry
 	// Ignored are the dependencies that close a cycle, or whose function does not exist.
-	Ignored map[function.Edge]function.InvalidSetting
+	Ignored map[function.DependencyEdge]function.InvalidSetting
 }
 
 // Dependencies is empty until the Fleet is synced. It is computed again only after a function was added or
@@ -44,7 +44,7 @@ func (f *Fleet) findDependencies() Dependencies {
 	for _, e := range dependents {
 		from := e.Function().Ref
 		for _, to := range specs[from].DependsOn {
-			if _, ignored := d.Ignored[function.Edge{From: from, To: to}]; !ignored {
+			if _, ignored := d.Ignored[function.DependencyEdge{From: from, To: to}]; !ignored {
 				d.Dependents[to] = append(d.Dependents[to], e)
 			}
 		}

@@ -10,16 +10,16 @@ import (
 // fairQueueState is what is known about the fair_queue of a function.
 type fairQueueState struct {
 	mu  sync.Mutex // serializes changes
-	key atomic.Pointer[waitlist.Key]
+	key atomic.Pointer[waitlist.FairQueueKey]
 }
 
-// FairQueue returns the fair_queue of the first pod that has one. Without pods, it returns the value of the last pods,
+// FairQueueKey returns the fair_queue of the first pod that has one. Without pods, it returns the value of the last pods,
 // or before the first pod the value in the function's variables.
-func (e *Entry) FairQueue() waitlist.Key {
+func (e *Entry) FairQueueKey() waitlist.FairQueueKey {
 	if key := e.fair.key.Load(); key != nil {
 		return *key
 	}
-	return waitlist.Off
+	return waitlist.KeyOff
 }
 
 // updateFairQueue is called when the values of the pods may have changed.
@@ -28,7 +28,7 @@ func (e *Entry) updateFairQueue() {
 	defer e.fair.mu.Unlock()
 	text, known := "", false
 	for _, p := range e.Pods() {
-		if s := p.Status(); s.Kind != KindUnknown && s.State != Stopping && text == "" {
+		if s := p.Status(); s.Kind != KindUnknown && s.State != PodStopping && text == "" {
 			text, known = s.FairQueue, true
 		}
 	}

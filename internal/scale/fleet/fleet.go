@@ -148,7 +148,7 @@ func (f *Fleet) Changed() <-chan struct{} { return f.changed.next() }
 
 // Entry is one function for as long as it exists.
 type Entry struct {
-	awaiting atomic.Int32 // callers of AwaitSlot
+	awaiting atomic.Int32 // callers of RegisterSlotWaiter
 
 	fleet   *Fleet
 	fn      atomic.Pointer[function.Function]
@@ -178,7 +178,7 @@ func (e *Entry) Deleted() bool { return e.deleted.Load() }
 func (e *Entry) StartedPods() int {
 	n := 0
 	for _, p := range e.Pods() {
-		if p.State() == Started {
+		if p.State() == PodStarted {
 			n++
 		}
 	}
@@ -194,7 +194,7 @@ func (e *Entry) StartReason() string {
 		}
 	}
 	for _, p := range e.Pods() {
-		if p.State() == Starting {
+		if p.State() == PodStarting {
 			add(p.Info().Reason)
 		}
 	}
@@ -206,8 +206,8 @@ func (e *Entry) StartReason() string {
 // or their status. Call it before reading, or a change may be missed.
 func (e *Entry) Changed() <-chan struct{} { return e.changed.next() }
 
-// AwaitSlot has the function's full pods probed often, until done is called.
-func (e *Entry) AwaitSlot() (done func()) {
+// RegisterSlotWaiter has the function's full pods probed often, until done is called.
+func (e *Entry) RegisterSlotWaiter() (done func()) {
 	if e.awaiting.Add(1) == 1 {
 		for _, p := range e.Pods() {
 			p.RecheckIfFull()
@@ -216,8 +216,8 @@ func (e *Entry) AwaitSlot() (done func()) {
 	return func() { e.awaiting.Add(-1) }
 }
 
-// SlotAwaited reports whether a caller of AwaitSlot still waits.
-func (e *Entry) SlotAwaited() bool { return e.awaiting.Load() > 0 }
+// HasSlotWaiters reports whether a caller of RegisterSlotWaiter still waits.
+func (e *Entry) HasSlotWaiters() bool { return e.awaiting.Load() > 0 }
 
 func (e *Entry) broadcast() {
 	e.changed.send()
@@ -294,39 +294,39 @@ func (b *broadcast) send() {
 	}
 }
 
-// State is what a pod can be used for.
-type State uint8
+// PodState is what a pod can be used for.
+type PodState uint8
 
 const (
-	// Starting: the pod has no address yet, does not respond, or its application is not ready.
-	Starting State = iota
-	// Started: its handler serves, though it may be full.
-	Started
-	// Stopping: the pod is draining or was deleted. It never changes back.
-	Stopping
+	// PodStarting: the pod has no address yet, does not respond, or its application is not ready.
+	PodStarting PodState = iota
+	// PodStarted: its handler serves, though it may be full.
+	PodStarted
+	// PodStopping: the pod is draining or was deleted. It never changes back.
+	PodStopping
 )
 
-func (s State) String() string {
+func (s PodState) String() string {
 	return [...]string{"starting", "started", "stopping"}[s]
 }
 
-// Kind is the kind of program at a pod's address.
-type Kind uint8
+// PodKind is the kind of program at a pod's address.
+type PodKind uint8
 
 const (
-	KindUnknown    Kind = iota // it has not responded yet
-	KindWatchdog               // fwatchdog, which reports its limits and whether it is ready
-	KindNoWatchdog             // any other program
+	KindUnknown    PodKind = iota // it has not responded yet
+	KindWatchdog                  // fwatchdog, which reports its limits and whether it is ready
+	KindNoWatchdog                // any other program
 )
 
-func (k Kind) String() string {
+func (k PodKind) String() string {
 	return [...]string{"unknown", "watchdog", "plain"}[k]
 }
 
-// Status is the state that probes and requests have found.
-type Status struct {
-	State State
-	Kind  Kind
+// PodStatus is the state that probes and requests have found.
+type PodStatus struct {
+	State PodState
+	Kind  PodKind
 	// Assumed: Kind is KindNoWatchdog only because the pod does not respond to probes. It may have
 	// a fwatchdog that lacks CPU. Or the pod shows signs of fwatchdog, but gets no HTTP probes because it has an observer.
 	Assumed bool
@@ -337,10 +337,10 @@ type Status struct {
 	// changes.
 	LacksResources bool
 	// MaxInflight and MaxQueue are the limits that a watchdog reports; 0 means no limit
-	// and no queue. For a pod without fwatchdog they are 0; see Pod.Limit.
+	// and no queue. For a pod without fwatchdog they are 0; see Pod.ConcurrencyLimit.
 	MaxInflight, MaxQueue int
 	// Condition is that of a watchdog's handler.
-	Condition Condition
+	Condition HandlerCondition
 	// Light is the light_requests that a watchdog reports.
 	Light string
 	// FairQueue is the fair_queue that a watchdog reports.
@@ -352,10 +352,10 @@ type Status struct {
 type Pod struct {
 	entry  *Entry
 	info   atomic.Pointer[function.Pod]
-	status atomic.Pointer[Status]
-	mu     sync.Mutex // serializes changes of status
-	checks checkState // guarded by mu
-	probe  probeState // guarded by Prober.mu
+	status atomic.Pointer[PodStatus]
+	mu     sync.Mutex          // serializes changes of status
+	checks readinessCheckState // guarded by mu
+	probe  probeState          // guarded by Prober.mu
 
 	learnedLimit   atomic.Int64
 	likeOfWatchdog atomic.Bool
@@ -364,7 +364,7 @@ type Pod struct {
 	unreachable atomic.Bool
 }
 
-var unknownStatus Status
+var unknownStatus PodStatus
 
 func newPod(e *Entry, info *function.Pod) *Pod {
 	p := &Pod{entry: e}
@@ -380,18 +380,18 @@ func (p *Pod) Entry() *Entry { return p.entry }
 func (p *Pod) Info() *function.Pod { return p.info.Load() }
 
 // Status returns the state that probes and requests have found. It is read-only.
-func (p *Pod) Status() *Status { return p.status.Load() }
+func (p *Pod) Status() *PodStatus { return p.status.Load() }
 
 // State returns Stopping if the provider reports it, and otherwise the state in Status.
-func (p *Pod) State() State {
+func (p *Pod) State() PodState {
 	if p.info.Load().Stopping {
-		return Stopping
+		return PodStopping
 	}
 	return p.status.Load().State
 }
 
-// Limit returns how many requests the pod runs at once, 0 if that is unknown or unlimited.
-func (p *Pod) Limit() int {
+// ConcurrencyLimit returns how many requests the pod runs at once, 0 if that is unknown or unlimited.
+func (p *Pod) ConcurrencyLimit() int {
 	if s := p.Status(); s.Kind == KindWatchdog {
 		return s.MaxInflight
 	}
@@ -421,23 +421,23 @@ func (p *Pod) LearnedLimit() int { return int(p.learnedLimit.Load()) }
 // UnreachableReason returns why a Starting pod cannot be connected to or which of its checks fails, or "".
 func (p *Pod) UnreachableReason() string {
 	pr := p.entry.fleet.cfg.Probe
-	if pr == nil || p.State() != Starting {
+	if pr == nil || p.State() != PodStarting {
 		return ""
 	}
 	pr.mu.Lock()
 	defer pr.mu.Unlock()
 	if p.probe.connectError == nil {
-		return p.checkProblem()
+		return p.readinessProblem()
 	}
 	return p.probe.connectError.Error()
 }
 
 // Update sets the status. A pod that is Stopping keeps that state.
-func (p *Pod) Update(s Status) { p.updateStatus(func(old *Status) { *old = s }) }
+func (p *Pod) Update(s PodStatus) { p.updateStatus(func(old *PodStatus) { *old = s }) }
 
 // MarkFull is called when the pod has rejected a request because it was full. It gets no
 // requests until a probe finds a free slot.
-func (p *Pod) MarkFull() { p.updateStatusAndProbe(func(s *Status) { s.HasFreeSlot = false }) }
+func (p *Pod) MarkFull() { p.updateStatusAndProbe(func(s *PodStatus) { s.HasFreeSlot = false }) }
 
 // Recheck schedules a probe, because the status may be out of date.
 func (p *Pod) Recheck() { p.probeSoon() }
@@ -453,40 +453,40 @@ func (p *Pod) RecheckIfFull() {
 // Starting until a probe succeeds.
 func (p *Pod) MarkUnreachable() {
 	p.unreachable.Store(true)
-	p.updateStatusAndProbe(func(s *Status) { *s = unreachableStatus(*s) })
+	p.updateStatusAndProbe(func(s *PodStatus) { *s = unreachableStatus(*s) })
 }
 
 // MarkStopping is called when the pod has rejected a request because it is draining.
 func (p *Pod) MarkStopping() {
-	p.updateStatusAndProbe(func(s *Status) {
+	p.updateStatusAndProbe(func(s *PodStatus) {
 		setStopping(s)
-		p.expectRestart(s)
+		p.markStartingIfPermanent(s)
 	})
 }
 
-// expectRestart turns a permanent pod that drains into a starting one, so that probes find its next process.
-func (p *Pod) expectRestart(s *Status) {
-	if s.State == Stopping && p.Info().Permanent {
-		s.State = Starting
+// markStartingIfPermanent turns a permanent pod that drains into a starting one, so that probes find its next process.
+func (p *Pod) markStartingIfPermanent(s *PodStatus) {
+	if s.State == PodStopping && p.Info().Permanent {
+		s.State = PodStarting
 	}
 }
 
-func setStopping(s *Status) { s.HasFreeSlot, s.LacksResources, s.State = false, false, Stopping }
+func setStopping(s *PodStatus) { s.HasFreeSlot, s.LacksResources, s.State = false, false, PodStopping }
 
 // updateStatusAndProbe applies what a request has found, and schedules a probe to verify it.
-func (p *Pod) updateStatusAndProbe(change func(*Status)) {
+func (p *Pod) updateStatusAndProbe(change func(*PodStatus)) {
 	p.updateStatus(change)
 	p.probeSoon()
 }
 
 // updateStatus modifies the status and broadcasts, if there is a difference.
-func (p *Pod) updateStatus(change func(*Status)) {
+func (p *Pod) updateStatus(change func(*PodStatus)) {
 	p.mu.Lock()
 	old := p.status.Load()
 	s := *old
 	change(&s)
-	if old.State == Stopping {
-		s.State = Stopping
+	if old.State == PodStopping {
+		s.State = PodStopping
 	}
 	changed := *old != s
 	if changed {
@@ -513,11 +513,11 @@ func (p *Pod) probeSoon() {
 // setInfo stores newer information from the provider.
 func (p *Pod) setInfo(info *function.Pod) {
 	old, checksChanged := p.Info(), false
-	p.updateStatus(func(s *Status) {
+	p.updateStatus(func(s *PodStatus) {
 		checksChanged = p.replaceInfo(info)
 		// Without a Prober only Update changes the status.
 		if p.entry.fleet.cfg.Probe != nil && (checksChanged || old.Ready != info.Ready) {
-			p.requireReady(s)
+			p.markUnreachableIfNotReady(s)
 		}
 	})
 	if checksChanged || old.Ready != info.Ready || old.Stopping != info.Stopping || old.Asleep && !info.Asleep {

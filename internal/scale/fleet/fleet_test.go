@@ -73,12 +73,12 @@ func TestPutAndDelete(t *testing.T) {
 				}
 				key := keyOf(p.Info())
 				now[key] = p
-				if old := k.pods[key]; old != nil && old != p || old == nil && p.State() != Starting {
+				if old := k.pods[key]; old != nil && old != p || old == nil && p.State() != PodStarting {
 					t.Fatalf("step %d: pod %v was replaced, or is %v", step, key, p.State())
 				}
 			}
 			for key, p := range k.pods {
-				if now[key] == nil && p.State() != Stopping {
+				if now[key] == nil && p.State() != PodStopping {
 					t.Fatalf("step %d: the removed pod %v is %v", step, key, p.State())
 				}
 			}
@@ -105,7 +105,7 @@ func TestPutAndDelete(t *testing.T) {
 			t.Fatal("a deleted function is not marked, or has pods")
 		}
 		for _, p := range k.pods {
-			if p.State() != Stopping {
+			if p.State() != PodStopping {
 				t.Fatal("a pod of a deleted function is not stopping")
 			}
 		}
@@ -132,15 +132,15 @@ func TestRestartedPodIsANewPod(t *testing.T) {
 	info := podOf(1)
 	f.Put(functionOf(refOf(1), info))
 	old := f.Get(refOf(1)).Pods()[0]
-	old.Update(Status{State: Started, Kind: KindWatchdog, HasFreeSlot: true, MaxInflight: 3})
+	old.Update(PodStatus{State: PodStarted, Kind: KindWatchdog, HasFreeSlot: true, MaxInflight: 3})
 	info.UID = "restarted"
 	f.Put(functionOf(refOf(1), info))
 	p := f.Get(refOf(1)).Pods()[0]
-	if p == old || p.State() != Starting || *p.Status() != (Status{}) || old.State() != Stopping {
+	if p == old || p.State() != PodStarting || *p.Status() != (PodStatus{}) || old.State() != PodStopping {
 		t.Errorf("the same: %t, %v, %+v; the old one is %v", p == old, p.State(), *p.Status(), old.State())
 	}
-	old.Update(Status{State: Started, HasFreeSlot: true})
-	if old.State() != Stopping || old.Status().State != Stopping {
+	old.Update(PodStatus{State: PodStarted, HasFreeSlot: true})
+	if old.State() != PodStopping || old.Status().State != PodStopping {
 		t.Error("a stopping pod has started")
 	}
 }
@@ -151,7 +151,7 @@ func TestProviderStopsPod(t *testing.T) {
 	f.Put(functionOf(refOf(1), podOf(1)))
 	e := f.Get(refOf(1))
 	p := e.Pods()[0]
-	p.Update(Status{State: Started, HasFreeSlot: true})
+	p.Update(PodStatus{State: PodStarted, HasFreeSlot: true})
 	if e.StartedPods() != 1 {
 		t.Fatal("not started")
 	}
@@ -160,7 +160,7 @@ func TestProviderStopsPod(t *testing.T) {
 	info.Stopping = true
 	f.Put(functionOf(refOf(1), info))
 	<-changed
-	if e.StartedPods() != 0 || p.State() != Stopping || e.Pods()[0] != p {
+	if e.StartedPods() != 0 || p.State() != PodStopping || e.Pods()[0] != p {
 		t.Errorf("%d started, %v, the same: %t", e.StartedPods(), p.State(), e.Pods()[0] == p)
 	}
 }
@@ -198,7 +198,7 @@ func TestChangedMissesNothing(t *testing.T) {
 		}
 		writers.Go(func() {
 			for i := range 10 {
-				p.Update(Status{State: Started, MaxInflight: i})
+				p.Update(PodStatus{State: PodStarted, MaxInflight: i})
 			}
 		})
 		writers.Go(func() {
@@ -221,13 +221,13 @@ func TestConcurrentUse(t *testing.T) {
 	pr := &Prober{Interval: time.Millisecond, RecheckInterval: time.Millisecond, probe: func(context.Context, *probeRequest) probeResult {
 		switch rand.IntN(4) {
 		case 0:
-			return probeResult{outcome: unreachable}
+			return probeResult{outcome: outcomeUnreachable}
 		case 1:
-			return probeResult{outcome: noResponse, timeout: true}
+			return probeResult{outcome: outcomeNoResponse, timeout: true}
 		case 2:
-			return probeResult{outcome: responded, response: readyResponse{status: 200, watchdog: true}}
+			return probeResult{outcome: outcomeResponded, response: readyResponse{status: 200, watchdog: true}}
 		}
-		return probeResult{outcome: responded, response: readyResponse{status: 429, watchdog: true}}
+		return probeResult{outcome: outcomeResponded, response: readyResponse{status: 429, watchdog: true}}
 	}}
 	f := New(Config{Probe: pr})
 	ctx, cancel := context.WithCancel(t.Context())
@@ -253,7 +253,7 @@ func TestConcurrentUse(t *testing.T) {
 					f.Put(functionOf(ref, pods...))
 				default:
 					for _, p := range e.Pods() {
-						[]func(){p.MarkFull, p.MarkUnreachable, p.MarkStopping, func() { p.Update(Status{State: Started}) }}[rand.IntN(4)]()
+						[]func(){p.MarkFull, p.MarkUnreachable, p.MarkStopping, func() { p.Update(PodStatus{State: PodStarted}) }}[rand.IntN(4)]()
 						_ = p.State()
 					}
 					_, _ = e.StartedPods(), slices.Collect(f.All())
@@ -276,7 +276,7 @@ func TestConcurrentUse(t *testing.T) {
 	if err := <-ran; err != nil {
 		t.Error(err)
 	}
-	if n := pr.active(); n != 0 {
+	if n := pr.activeProbes(); n != 0 {
 		t.Errorf("%d probes after Run", n)
 	}
 }

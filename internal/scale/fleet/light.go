@@ -24,7 +24,7 @@ func (e *Entry) updateLightRequests() {
 	defer e.light.mu.Unlock()
 	var texts []string
 	for _, p := range e.Pods() {
-		if s := p.Status(); s.Kind != KindUnknown && s.State != Stopping && !slices.Contains(texts, s.Light) {
+		if s := p.Status(); s.Kind != KindUnknown && s.State != PodStopping && !slices.Contains(texts, s.Light) {
 			texts = append(texts, s.Light)
 		}
 	}

@@ -17,21 +17,21 @@ func TestObservedPodGetsNoConnections(t *testing.T) {
 	var connections atomic.Int64
 	addr := listen(t, func(net.Conn) { connections.Add(1) })
 	f := runFleet(t, &Prober{RecheckInterval: 10 * time.Millisecond})
-	put := func(ready bool, checks *function.Checks) {
-		f.Put(functionOf(refOf(1), function.Pod{Name: "a", UID: "1", Addr: addr, Observer: &function.Observer{}, Ready: ready, Checks: checks}))
+	put := func(ready bool, checks *function.ReadinessChecks) {
+		f.Put(functionOf(refOf(1), function.Pod{Name: "a", UID: "1", Addr: addr, Observer: &function.ObserverSidecar{}, Ready: ready, Checks: checks}))
 	}
-	put(false, &function.Checks{Awaited: "an exec probe"})
+	put(false, &function.ReadinessChecks{Awaited: "an exec probe"})
 	e := f.Get(refOf(1))
 	p := e.Pods()[0]
 	waitFor(t, e, "a probe", func() bool { return p.Status().Kind == KindNoWatchdog })
-	if p.State() != Starting {
+	if p.State() != PodStarting {
 		t.Fatal("started before its exec probe has passed")
 	}
-	put(false, &function.Checks{Sufficient: true})
-	waitFor(t, e, "started without its observer", func() bool { return p.State() == Started })
+	put(false, &function.ReadinessChecks{Sufficient: true})
+	waitFor(t, e, "started without its observer", func() bool { return p.State() == PodStarted })
 	put(true, nil)
-	put(false, &function.Checks{Sufficient: true})
-	if p.State() != Started {
+	put(false, &function.ReadinessChecks{Sufficient: true})
+	if p.State() != PodStarted {
 		t.Error("out of service because its observer has crashed")
 	}
 	put(true, nil)
@@ -57,8 +57,8 @@ func TestObserverBesideWatchdog(t *testing.T) {
 	check.Port = own.Port
 	f := runFleet(t, &Prober{})
 	f.Put(functionOf(refOf(1), function.Pod{
-		Name: "a", UID: "1", Addr: addr, Observer: &function.Observer{BesideWatchdog: true},
-		Checks: &function.Checks{Pending: []function.Check{check}, Sufficient: true},
+		Name: "a", UID: "1", Addr: addr, Observer: &function.ObserverSidecar{BesideWatchdog: true},
+		Checks: &function.ReadinessChecks{Pending: []function.ReadinessCheck{check}, Sufficient: true},
 	}))
 	e := f.Get(refOf(1))
 	waitFor(t, e, "started before the kubelet knows", func() bool { return e.StartedPods() == 1 })

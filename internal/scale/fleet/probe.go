@@ -43,13 +43,13 @@ type probeRequest struct {
 type probeOutcome uint8
 
 const (
-	localError  probeOutcome = iota // this machine lacks resources for a probe
-	unreachable                     // no connection
-	noResponse                      // connected, but no complete response
-	connected                       // connected; the probe ends here, because connectOnly is set
-	notHTTP                         // the response is not HTTP
-	responded
-	skipped // checksOnly is set
+	outcomeLocalError  probeOutcome = iota // this machine lacks resources for a probe
+	outcomeUnreachable                     // no connection
+	outcomeNoResponse                      // outcomeConnected, but no complete response
+	outcomeConnected                       // connected; the probe ends here, because connectOnly is set
+	outcomeNotHTTP                         // the response is not HTTP
+	outcomeResponded
+	outcomeSkipped // checksOnly is set
 )
 
 // probeResult is the result of a probe.
@@ -58,7 +58,7 @@ type probeResult struct {
 	response readyResponse // if responded
 	timeout  bool
 	conn     *probeConn // to be used by the next probe, or nil
-	err      error      // if localError or unreachable
+	err      error      // if outcomeLocalError or unreachable
 	// failures counts consecutive probes that timed out or got no response, including
 	// this one.
 	failures uint8
@@ -74,7 +74,7 @@ type readyResponse struct {
 	// likeOfWatchdog: of-watchdog responds without a body, or passes on a response of its handler with a duration.
 	likeOfWatchdog   bool
 	light, fairQueue string
-	condition        Condition
+	condition        HandlerCondition
 }
 
 // badGateway reports whether the status is one that a proxy in front of the pod, such as a service
@@ -104,14 +104,14 @@ func isLocalError(err error) bool {
 // opens a new one.
 func probePod(ctx context.Context, r *probeRequest) probeResult {
 	if r.checksOnly {
-		return probeResult{outcome: skipped, conn: r.conn}
+		return probeResult{outcome: outcomeSkipped, conn: r.conn}
 	}
 	ctx, cancel := context.WithTimeout(ctx, r.timeout)
 	defer cancel()
 	if r.conn != nil {
 		if r.connectOnly {
 			_ = r.conn.Close()
-		} else if out := r.conn.get(ctx, r); out.outcome == responded || out.timeout {
+		} else if out := r.conn.get(ctx, r); out.outcome == outcomeResponded || out.timeout {
 			return out
 		}
 	}
@@ -120,11 +120,11 @@ func probePod(ctx context.Context, r *probeRequest) probeResult {
 		if isLocalError(err) {
 			return probeResult{err: err}
 		}
-		return probeResult{outcome: unreachable, err: err, timeout: ctx.Err() != nil || isTimeout(err)}
+		return probeResult{outcome: outcomeUnreachable, err: err, timeout: ctx.Err() != nil || isTimeout(err)}
 	}
 	if r.connectOnly {
 		_ = conn.Close()
-		return probeResult{outcome: connected}
+		return probeResult{outcome: outcomeConnected}
 	}
 	return (&probeConn{Conn: conn}).get(ctx, r)
 }
@@ -136,7 +136,7 @@ func (c *probeConn) get(ctx context.Context, r *probeRequest) (out probeResult) 
 	}
 	// If ctx ends before the deadline, abort.
 	stop := context.AfterFunc(ctx, func() { _ = c.SetDeadline(time.Unix(1, 0)) })
-	out.outcome = noResponse
+	out.outcome = outcomeNoResponse
 	reusable := false
 	defer func() {
 		if stop() && reusable {
@@ -155,9 +155,9 @@ func (c *probeConn) get(ctx context.Context, r *probeRequest) (out probeResult) 
 		out.response, reusable, err = readResponse(c.in, source)
 		switch {
 		case err == nil:
-			out.outcome = responded
+			out.outcome = outcomeResponded
 		case errors.Is(err, errNotHTTP):
-			out.outcome, err = notHTTP, nil
+			out.outcome, err = outcomeNotHTTP, nil
 		}
 	}
 	out.timeout = err != nil && isTimeout(err)
@@ -284,18 +284,18 @@ func parseLimit(s string) (int, bool) {
 }
 
 const (
-	// maxFailures is how many consecutive probes of a started pod must fail before it
+	// maxProbeFailures is how many consecutive probes of a started pod must fail before it
 	// counts as not started. A single one may fail because the pod had no CPU.
-	maxFailures = 2
+	maxProbeFailures = 2
 	// assumeNoWatchdogAfter is the number of probes without a response after which a ready pod
 	// is assumed to have no fwatchdog.
 	assumeNoWatchdogAfter = 3
 )
 
-// statusAfter returns a pod's status after a probe. ready is Pod.ready for a pod without fwatchdog.
-func statusAfter(old Status, ready bool, r probeResult) Status {
+// statusAfterProbe returns a pod's status after a probe. ready is Pod.ready for a pod without fwatchdog.
+func statusAfterProbe(old PodStatus, ready bool, r probeResult) PodStatus {
 	switch r.outcome {
-	case responded:
+	case outcomeResponded:
 		if r.response.watchdog {
 			return watchdogStatus(r.response)
 		}
@@ -303,38 +303,38 @@ func statusAfter(old Status, ready bool, r probeResult) Status {
 			return unreachableStatus(old)
 		}
 		return noWatchdogStatus(ready)
-	case notHTTP, connected:
+	case outcomeNotHTTP, outcomeConnected:
 		return noWatchdogStatus(ready)
-	case skipped:
+	case outcomeSkipped:
 		s := noWatchdogStatus(ready)
 		s.Assumed = old.Assumed
 		return s
-	case noResponse:
+	case outcomeNoResponse:
 		if old.Kind == KindNoWatchdog || old.Kind == KindUnknown && ready && r.failures >= assumeNoWatchdogAfter {
 			s := noWatchdogStatus(ready)
 			s.Assumed = true
 			return s
 		}
 	}
-	if old.State == Started && r.failures > 0 && r.failures < maxFailures && (old.Kind == KindWatchdog || ready) {
+	if old.State == PodStarted && r.failures > 0 && r.failures < maxProbeFailures && (old.Kind == KindWatchdog || ready) {
 		return old
 	}
 	return unreachableStatus(old)
 }
 
-func watchdogStatus(r readyResponse) Status {
-	s := Status{Kind: KindWatchdog, MaxInflight: r.maxInflight, MaxQueue: r.maxQueue, Light: r.light, FairQueue: r.fairQueue, Condition: r.condition}
+func watchdogStatus(r readyResponse) PodStatus {
+	s := PodStatus{Kind: KindWatchdog, MaxInflight: r.maxInflight, MaxQueue: r.maxQueue, Light: r.light, FairQueue: r.fairQueue, Condition: r.condition}
 	switch {
 	case r.status >= 200 && r.status < 300: // a ready_path may respond with any 2xx
-		s.State, s.HasFreeSlot = Started, true
+		s.State, s.HasFreeSlot = PodStarted, true
 	case r.status == http.StatusTooManyRequests:
-		s.State = Started
+		s.State = PodStarted
 	case r.status == http.StatusServiceUnavailable && r.body == contract.RejectDraining:
-		s.State = Stopping
+		s.State = PodStopping
 	case r.status == http.StatusServiceUnavailable && lacksResource(r.body):
-		s.State, s.LacksResources = Started, true
+		s.State, s.LacksResources = PodStarted, true
 	case r.status == http.StatusServiceUnavailable && r.condition == ConditionFailed:
-		s.State, s.HasFreeSlot = Started, true
+		s.State, s.HasFreeSlot = PodStarted, true
 	}
 	return s
 }
@@ -352,16 +352,16 @@ func lacksResource(body string) bool {
 }
 
 // noWatchdogStatus is the status of a reachable pod without fwatchdog.
-func noWatchdogStatus(ready bool) Status {
-	s := Status{Kind: KindNoWatchdog}
+func noWatchdogStatus(ready bool) PodStatus {
+	s := PodStatus{Kind: KindNoWatchdog}
 	if ready {
-		s.State, s.HasFreeSlot = Started, true
+		s.State, s.HasFreeSlot = PodStarted, true
 	}
 	return s
 }
 
 // unreachableStatus is the status of an unreachable pod. Its kind and limits remain known.
-func unreachableStatus(s Status) Status {
-	s.State, s.HasFreeSlot, s.LacksResources = Starting, false, false
+func unreachableStatus(s PodStatus) PodStatus {
+	s.State, s.HasFreeSlot, s.LacksResources = PodStarting, false, false
 	return s
 }

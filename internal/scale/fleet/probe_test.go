@@ -73,20 +73,20 @@ func TestProbe(t *testing.T) {
 		addr string
 		want probeResult
 	}{
-		{"refused", programtest.FreeAddr(t), probeResult{outcome: unreachable}},
-		{"invalid address", "nonsense", probeResult{outcome: unreachable}},
-		{"no response", listen(t, hang), probeResult{outcome: noResponse, timeout: true}},
-		{"closed", listen(t, func(net.Conn) {}), probeResult{outcome: noResponse}},
-		{"closed within the header", listen(t, func(c net.Conn) { _, _ = io.WriteString(c, "HTTP/1.1 200 O") }), probeResult{outcome: noResponse}},
+		{"refused", programtest.FreeAddr(t), probeResult{outcome: outcomeUnreachable}},
+		{"invalid address", "nonsense", probeResult{outcome: outcomeUnreachable}},
+		{"no response", listen(t, hang), probeResult{outcome: outcomeNoResponse, timeout: true}},
+		{"closed", listen(t, func(net.Conn) {}), probeResult{outcome: outcomeNoResponse}},
+		{"closed within the header", listen(t, func(c net.Conn) { _, _ = io.WriteString(c, "HTTP/1.1 200 O") }), probeResult{outcome: outcomeNoResponse}},
 		{"closed within a watchdog's body", listen(t, func(c net.Conn) {
 			_, _ = io.WriteString(c, "HTTP/1.1 200 OK\r\nContent-Length: 5\r\n"+limitHeaders+"\r\nre")
-		}), probeResult{outcome: noResponse}},
-		{"timeout within the header", listen(t, respond("HTTP/1.1 200 OK\r\nX-Watchdog-Max")), probeResult{outcome: noResponse, timeout: true}},
+		}), probeResult{outcome: outcomeNoResponse}},
+		{"timeout within the header", listen(t, respond("HTTP/1.1 200 OK\r\nX-Watchdog-Max")), probeResult{outcome: outcomeNoResponse, timeout: true}},
 		{"incomplete body of another program", listen(t, respond("HTTP/1.1 200 OK\r\nContent-Length: 5\r\n\r\n")),
-			probeResult{outcome: responded, response: readyResponse{status: 200}}},
-		{"not HTTP", listen(t, respond("SSH-2.0-OpenSSH_9.9\r\n")), probeResult{outcome: notHTTP}},
-		{"not HTTP, no line break", listen(t, respond("\x00\x00\x12\x04")), probeResult{outcome: notHTTP}},
-		{"invalid status line", listen(t, respond("HTTP/1.1 OK\r\n\r\n")), probeResult{outcome: notHTTP}},
+			probeResult{outcome: outcomeResponded, response: readyResponse{status: 200}}},
+		{"not HTTP", listen(t, respond("SSH-2.0-OpenSSH_9.9\r\n")), probeResult{outcome: outcomeNotHTTP}},
+		{"not HTTP, no line break", listen(t, respond("\x00\x00\x12\x04")), probeResult{outcome: outcomeNotHTTP}},
+		{"invalid status line", listen(t, respond("HTTP/1.1 OK\r\n\r\n")), probeResult{outcome: outcomeNotHTTP}},
 		{"endless header", listen(t, func(c net.Conn) {
 			_, _ = io.WriteString(c, "HTTP/1.1 200 OK\r\n")
 			for line := strings.Repeat("X-A: b\r\n", 100); ; {
@@ -94,18 +94,18 @@ func TestProbe(t *testing.T) {
 					return
 				}
 			}
-		}), probeResult{outcome: notHTTP}},
-		{"TLS", secure.Listener.Addr().String(), probeResult{outcome: responded, response: readyResponse{status: 400}}},
+		}), probeResult{outcome: outcomeNotHTTP}},
+		{"TLS", secure.Listener.Addr().String(), probeResult{outcome: outcomeResponded, response: readyResponse{status: 400}}},
 		{"not found", listen(t, respond("HTTP/1.1 404 Not Found\r\nContent-Length: 0\r\n\r\n")),
-			probeResult{outcome: responded, response: readyResponse{status: 404}}},
-		{"HTTP/1.0", listen(t, respond("HTTP/1.0 200 OK\r\n\r\n")), probeResult{outcome: responded, response: readyResponse{status: 200}}},
-		{"101", listen(t, respond("HTTP/1.1 101 Switching Protocols\r\nUpgrade: x\r\n\r\n")), probeResult{outcome: notHTTP}},
+			probeResult{outcome: outcomeResponded, response: readyResponse{status: 404}}},
+		{"HTTP/1.0", listen(t, respond("HTTP/1.0 200 OK\r\n\r\n")), probeResult{outcome: outcomeResponded, response: readyResponse{status: 200}}},
+		{"101", listen(t, respond("HTTP/1.1 101 Switching Protocols\r\nUpgrade: x\r\n\r\n")), probeResult{outcome: outcomeNotHTTP}},
 		{"watchdog", listen(t, respond("HTTP/1.1 429 Too Many Requests\r\nContent-Length: 5\r\n"+limitHeaders+"\r\nfull\n")),
-			probeResult{outcome: responded, response: readyResponse{429, true, 7, 3, "full", false, "", "", ConditionUnreported}}},
+			probeResult{outcome: outcomeResponded, response: readyResponse{429, true, 7, 3, "full", false, "", "", ConditionUnreported}}},
 		{"interim response", listen(t, respond("HTTP/1.1 103 Early Hints\r\n\r\nHTTP/1.1 200 OK\r\nContent-Length: 0\r\n"+limitHeaders+"\r\n")),
-			probeResult{outcome: responded, response: readyResponse{200, true, 7, 3, "", false, "", "", ConditionUnreported}}},
+			probeResult{outcome: outcomeResponded, response: readyResponse{200, true, 7, 3, "", false, "", "", ConditionUnreported}}},
 		{"long body of a watchdog", listen(t, respond("HTTP/1.1 503 x\r\nContent-Length: 100000\r\n"+limitHeaders+"\r\n"+strings.Repeat("a", 100000))),
-			probeResult{outcome: responded, response: readyResponse{503, true, 7, 3, strings.Repeat("a", maxProbeBody), false, "", "", ConditionUnreported}}},
+			probeResult{outcome: outcomeResponded, response: readyResponse{503, true, 7, 3, strings.Repeat("a", maxProbeBody), false, "", "", ConditionUnreported}}},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			t.Parallel()
@@ -124,14 +124,14 @@ func TestProbe(t *testing.T) {
 				_ = out.conn.Close()
 				out.conn = nil
 			}
-			if (out.outcome == unreachable) != (out.err != nil) {
+			if (out.outcome == outcomeUnreachable) != (out.err != nil) {
 				t.Errorf("outcome %d with error %v", out.outcome, out.err)
 			}
 			out.err = nil
 			if out != c.want {
 				t.Errorf("%+v\nexpected %+v", out, c.want)
 			}
-			if out := probePod(canceled, r); out.conn != nil || out.outcome == responded {
+			if out := probePod(canceled, r); out.conn != nil || out.outcome == outcomeResponded {
 				t.Errorf("canceled context: %+v", out)
 			}
 		})
@@ -154,7 +154,7 @@ func TestProbeWithoutFileDescriptors(t *testing.T) {
 	if err := syscall.Setrlimit(syscall.RLIMIT_NOFILE, &old); err != nil {
 		t.Fatal(err)
 	}
-	if out.outcome != localError || !errors.Is(out.err, syscall.EMFILE) {
+	if out.outcome != outcomeLocalError || !errors.Is(out.err, syscall.EMFILE) {
 		t.Errorf("%+v, expected a local error", out)
 	}
 }
@@ -216,7 +216,7 @@ func TestProbeReusesConnection(t *testing.T) {
 	probe := func(n, wantConns int32) {
 		t.Helper()
 		out := probePod(t.Context(), r)
-		if out.outcome != responded || out.response.status != 302 || out.response.body != fmt.Sprintf("response %d", n) || requests.Load() != n || conns.Load() != wantConns {
+		if out.outcome != outcomeResponded || out.response.status != 302 || out.response.body != fmt.Sprintf("response %d", n) || requests.Load() != n || conns.Load() != wantConns {
 			t.Fatalf("%+v after %d requests on %d connections, expected response %d on %d", out, requests.Load(), conns.Load(), n, wantConns)
 		}
 		r.conn = out.conn
@@ -232,39 +232,39 @@ func TestProbeReusesConnection(t *testing.T) {
 		t.Error("the connection was kept without keepAlive")
 	}
 	r.connectOnly = true
-	if out := probePod(t.Context(), r); out != (probeResult{outcome: connected}) || requests.Load() != 5 {
+	if out := probePod(t.Context(), r); out != (probeResult{outcome: outcomeConnected}) || requests.Load() != 5 {
 		t.Errorf("connectOnly: %+v after %d requests, expected 5", out, requests.Load())
 	}
 }
 
 func TestStatusAfter(t *testing.T) {
-	starting := Status{Kind: KindWatchdog, MaxInflight: 4, MaxQueue: 2}
-	started := Status{State: Started, Kind: KindWatchdog, HasFreeSlot: true, MaxInflight: 4, MaxQueue: 2}
+	starting := PodStatus{Kind: KindWatchdog, MaxInflight: 4, MaxQueue: 2}
+	started := PodStatus{State: PodStarted, Kind: KindWatchdog, HasFreeSlot: true, MaxInflight: 4, MaxQueue: 2}
 	full, stopping := started, starting
-	full.HasFreeSlot, stopping.State = false, Stopping
+	full.HasFreeSlot, stopping.State = false, PodStopping
 	lacking := full
 	lacking.LacksResources = true
-	noWatchdog, noWatchdogStarted := Status{Kind: KindNoWatchdog}, Status{Kind: KindNoWatchdog, State: Started, HasFreeSlot: true}
+	noWatchdog, noWatchdogStarted := PodStatus{Kind: KindNoWatchdog}, PodStatus{Kind: KindNoWatchdog, State: PodStarted, HasFreeSlot: true}
 	other := func(status int) probeResult {
-		return probeResult{outcome: responded, response: readyResponse{status: status}}
+		return probeResult{outcome: outcomeResponded, response: readyResponse{status: status}}
 	}
-	timeout1 := probeResult{outcome: unreachable, timeout: true, failures: 1}
-	timeout2 := probeResult{outcome: unreachable, timeout: true, failures: 2}
+	timeout1 := probeResult{outcome: outcomeUnreachable, timeout: true, failures: 1}
+	timeout2 := probeResult{outcome: outcomeUnreachable, timeout: true, failures: 2}
 	assumedStarted := noWatchdogStarted
 	assumedStarted.Assumed = true
 	for i, c := range []struct {
-		old    Status
+		old    PodStatus
 		ready  bool
 		result probeResult
-		want   Status
+		want   PodStatus
 	}{
-		{Status{}, false, response(200, "ready"), started},
-		{Status{}, false, response(204, ""), started},
-		{Status{}, false, response(503, "starting"), starting},
-		{Status{}, true, response(429, "max_inflight reached"), full},
+		{PodStatus{}, false, response(200, "ready"), started},
+		{PodStatus{}, false, response(204, ""), started},
+		{PodStatus{}, false, response(503, "starting"), starting},
+		{PodStatus{}, true, response(429, "max_inflight reached"), full},
 		{started, true, response(429, "3 requests wait, ready_queue is 2"), full},
 		{started, true, response(503, "memory: past its mark"), lacking},
-		{Status{}, false, response(503, "memory: too little is known yet of what a request takes"), lacking},
+		{PodStatus{}, false, response(503, "memory: too little is known yet of what a request takes"), lacking},
 		{starting, false, response(503, "pids: too little left for one more request"), lacking},
 		{started, true, response(503, "fds: past its mark"), lacking},
 		{started, true, response(503, "disk: past its mark"), lacking},
@@ -280,38 +280,38 @@ func TestStatusAfter(t *testing.T) {
 		{started, true, response(500, "ready_path answered 500"), starting},
 		{started, true, response(503, "dead"), starting},
 		{started, true, response(503, "draining"), stopping},
-		{Status{}, false, response(503, "draining"), stopping},
-		{starting, false, probeResult{outcome: unreachable}, starting},
-		{started, true, probeResult{outcome: unreachable}, starting},
+		{PodStatus{}, false, response(503, "draining"), stopping},
+		{starting, false, probeResult{outcome: outcomeUnreachable}, starting},
+		{started, true, probeResult{outcome: outcomeUnreachable}, starting},
 		{started, true, timeout1, started},
 		{full, true, timeout1, full},
 		{started, true, timeout2, starting},
-		{started, true, probeResult{outcome: noResponse, failures: 1}, started},
-		{started, true, probeResult{outcome: noResponse, failures: 2}, starting},
-		{started, true, probeResult{outcome: noResponse, failures: 200}, starting},
+		{started, true, probeResult{outcome: outcomeNoResponse, failures: 1}, started},
+		{started, true, probeResult{outcome: outcomeNoResponse, failures: 2}, starting},
+		{started, true, probeResult{outcome: outcomeNoResponse, failures: 200}, starting},
 		{started, true, other(503), starting}, // from a sidecar
 		{started, true, other(404), noWatchdogStarted},
-		{Status{}, false, other(404), noWatchdog},
-		{Status{}, true, other(200), noWatchdogStarted},
-		{Status{}, false, other(503), Status{}},
-		{Status{}, true, other(503), noWatchdogStarted},
-		{Status{}, true, probeResult{outcome: notHTTP}, noWatchdogStarted},
-		{Status{}, false, probeResult{outcome: notHTTP}, noWatchdog},
-		{Status{}, true, probeResult{outcome: noResponse, failures: 2}, Status{}},
-		{Status{}, true, probeResult{outcome: noResponse, failures: 3}, assumedStarted},
-		{Status{}, false, probeResult{outcome: noResponse, failures: 3}, Status{}},
-		{noWatchdog, true, probeResult{outcome: connected}, noWatchdogStarted},
-		{noWatchdog, false, probeResult{outcome: connected}, noWatchdog},
-		{noWatchdogStarted, false, probeResult{outcome: connected}, noWatchdog},
-		{noWatchdogStarted, true, probeResult{outcome: unreachable}, noWatchdog},
+		{PodStatus{}, false, other(404), noWatchdog},
+		{PodStatus{}, true, other(200), noWatchdogStarted},
+		{PodStatus{}, false, other(503), PodStatus{}},
+		{PodStatus{}, true, other(503), noWatchdogStarted},
+		{PodStatus{}, true, probeResult{outcome: outcomeNotHTTP}, noWatchdogStarted},
+		{PodStatus{}, false, probeResult{outcome: outcomeNotHTTP}, noWatchdog},
+		{PodStatus{}, true, probeResult{outcome: outcomeNoResponse, failures: 2}, PodStatus{}},
+		{PodStatus{}, true, probeResult{outcome: outcomeNoResponse, failures: 3}, assumedStarted},
+		{PodStatus{}, false, probeResult{outcome: outcomeNoResponse, failures: 3}, PodStatus{}},
+		{noWatchdog, true, probeResult{outcome: outcomeConnected}, noWatchdogStarted},
+		{noWatchdog, false, probeResult{outcome: outcomeConnected}, noWatchdog},
+		{noWatchdogStarted, false, probeResult{outcome: outcomeConnected}, noWatchdog},
+		{noWatchdogStarted, true, probeResult{outcome: outcomeUnreachable}, noWatchdog},
 		{noWatchdogStarted, true, timeout1, noWatchdogStarted},
 		{noWatchdogStarted, false, timeout1, noWatchdog},
-		{noWatchdogStarted, true, probeResult{outcome: noResponse, failures: 9}, assumedStarted},
+		{noWatchdogStarted, true, probeResult{outcome: outcomeNoResponse, failures: 9}, assumedStarted},
 		{noWatchdogStarted, true, other(503), noWatchdogStarted},
-		{assumedStarted, true, probeResult{outcome: unreachable}, Status{Kind: KindNoWatchdog, Assumed: true}},
+		{assumedStarted, true, probeResult{outcome: outcomeUnreachable}, PodStatus{Kind: KindNoWatchdog, Assumed: true}},
 		{assumedStarted, true, response(200, "ready"), started},
 	} {
-		if got := statusAfter(c.old, c.ready, c.result); got != c.want {
+		if got := statusAfterProbe(c.old, c.ready, c.result); got != c.want {
 			t.Errorf("%d: %+v, ready %t, %+v: got %+v, want %+v", i, c.old, c.ready, c.result, got, c.want)
 		}
 	}
@@ -337,13 +337,13 @@ func FuzzResponse(f *testing.F) {
 		if !r.watchdog && (r.maxInflight != 0 || r.maxQueue != 0 || reusable) {
 			t.Fatalf("not a watchdog: %+v, reusable %t", r, reusable)
 		}
-		out := probeResult{outcome: responded, response: r}
+		out := probeResult{outcome: outcomeResponded, response: r}
 		if err != nil {
-			out = probeResult{outcome: noResponse, failures: n}
+			out = probeResult{outcome: outcomeNoResponse, failures: n}
 		}
-		old := Status{State: State(n % 2), Kind: Kind(n % 3), HasFreeSlot: n%2 == 1 && n&8 != 0}
-		s := statusAfter(old, ready, out)
-		if s.HasFreeSlot && s.State != Started || s.LacksResources && (s.HasFreeSlot || s.State != Started || s.Kind != KindWatchdog) || s.Assumed && s.Kind != KindNoWatchdog || s.Kind == KindNoWatchdog && s.State == Started && !ready && s != old {
+		old := PodStatus{State: PodState(n % 2), Kind: PodKind(n % 3), HasFreeSlot: n%2 == 1 && n&8 != 0}
+		s := statusAfterProbe(old, ready, out)
+		if s.HasFreeSlot && s.State != PodStarted || s.LacksResources && (s.HasFreeSlot || s.State != PodStarted || s.Kind != KindWatchdog) || s.Assumed && s.Kind != KindNoWatchdog || s.Kind == KindNoWatchdog && s.State == PodStarted && !ready && s != old {
 			t.Fatalf("%+v, ready %t, %+v: %+v", old, ready, out, s)
 		}
 	})

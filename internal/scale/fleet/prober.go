@@ -15,43 +15,43 @@ import (
 
 // Defaults of a Prober.
 const (
-	// DefaultInterval is short compared with the start of any container.
-	DefaultInterval = 25 * time.Millisecond
+	// DefaultProbeInterval is short compared with the start of any container.
+	DefaultProbeInterval = 25 * time.Millisecond
 	// DefaultRecheckInterval is how long it takes to notice that a pod is full or dead if
 	// no request finds out.
 	DefaultRecheckInterval = 5 * time.Second
-	// DefaultTimeout is long enough for a pod that has no CPU for a moment.
-	DefaultTimeout = 2 * time.Second
-	// DefaultMaxConcurrent limits the file descriptors and goroutines of probes.
-	DefaultMaxConcurrent = 512
+	// DefaultProbeTimeout is long enough for a pod that has no CPU for a moment.
+	DefaultProbeTimeout = 2 * time.Second
+	// DefaultMaxConcurrentProbes limits the file descriptors and goroutines of probes.
+	DefaultMaxConcurrentProbes = 512
 )
 
-// AwaitedProbeInterval is the pause between two probes of a full pod while requests wait. Only a probe shows
+// SlotWaitProbeInterval is the pause between two probes of a full pod while requests wait. Only a probe shows
 // that another gateway or a direct client has released a slot.
-const AwaitedProbeInterval = 50 * time.Millisecond
+const SlotWaitProbeInterval = 50 * time.Millisecond
 
 const (
-	// firstInterval is the first pause, because a pod often serves a few milliseconds after
+	// firstProbeInterval is the first pause, because a pod often serves a few milliseconds after
 	// it got its address. After about 15 probes the pause has grown to Interval.
-	firstInterval = 5 * time.Millisecond
-	// urgentPeriod is how long a pod that does not start is in the class urgent.
-	urgentPeriod = 10 * time.Second
-	// urgentTimeout is short because the first SYN to a new address may be lost, and the
+	firstProbeInterval = 5 * time.Millisecond
+	// urgentProbePeriod is how long a pod that does not start is in the class urgent.
+	urgentProbePeriod = 10 * time.Second
+	// urgentProbeTimeout is short because the first SYN to a new address may be lost, and the
 	// kernel repeats it only after a second. It no longer applies once a fwatchdog has responded.
-	urgentTimeout = 500 * time.Millisecond
-	// A full pod is probed after firstFullInterval, then less and less often until the
-	// pause is fullInterval, or AwaitedProbeInterval.
-	firstFullInterval = 10 * time.Millisecond
-	fullInterval      = time.Second
-	// After resourceProbeAttempts probes a pod that lacks a resource is probed less often,
+	urgentProbeTimeout = 500 * time.Millisecond
+	// A full pod is probed after minFullPodProbeInterval, then less and less often until the
+	// pause is maxFullPodProbeInterval, or SlotWaitProbeInterval.
+	minFullPodProbeInterval = 10 * time.Millisecond
+	maxFullPodProbeInterval = time.Second
+	// After maxFastProbesOnShortage probes a pod that lacks a resource is probed less often,
 	// because the shortage may never end.
-	resourceProbeAttempts = 200
+	maxFastProbesOnShortage = 200
 	// minProbePause is the minimum pause between two probes of a pod, even if many requests fail.
 	minProbePause = 10 * time.Millisecond
-	// assumedRecheckInterval is how often a pod that is only assumed to have no fwatchdog is probed: it may be a
+	// noWatchdogRecheckInterval is how often a pod that is only assumed to have no fwatchdog is probed: it may be a
 	// watchdog. The pause doubles while it hangs up, as PostgreSQL does, which logs each probe.
-	assumedRecheckInterval = time.Minute
-	maxBackoffDoublings    = 10
+	noWatchdogRecheckInterval = time.Minute
+	maxBackoffDoublings       = 10
 	// maxDiscardedResults is how many consecutive results are discarded because a request found
 	// something else during the probe.
 	maxDiscardedResults = 2
@@ -66,9 +66,9 @@ type Prober struct {
 	// shorter. It grows to ten times this within 10 s, and to forty times within a minute.
 	Interval time.Duration
 	// RecheckInterval is the mean pause between two probes of a pod with a free slot. It is longer
-	// if there are more than a thousand such pods (healthyRate).
+	// if there are more than a thousand such pods (healthyPodProbesPerSecond).
 	RecheckInterval time.Duration
-	// Timeout limits one probe. For a new pod it is at most urgentTimeout.
+	// Timeout limits one probe. For a new pod it is at most urgentProbeTimeout.
 	Timeout time.Duration
 	// MaxConcurrent limits the concurrent probes.
 	MaxConcurrent int
@@ -106,20 +106,20 @@ type probeState struct {
 	lag time.Duration
 }
 
-// awaitedPause is AwaitedProbeInterval, or longer for a pod that responds slowly: it lacks CPU, which probes take from its requests.
-func (s *probeState) awaitedPause() time.Duration {
-	return min(max(AwaitedProbeInterval, s.lag), fullInterval)
+// slotWaitInterval is SlotWaitProbeInterval, or longer for a pod that responds slowly: it lacks CPU, which probes take from its requests.
+func (s *probeState) slotWaitInterval() time.Duration {
+	return min(max(SlotWaitProbeInterval, s.lag), maxFullPodProbeInterval)
 }
 
 // probePhase is where a pod is between two probes.
 type probePhase uint8
 
 const (
-	unscheduled probePhase = iota // not probed until something changes
-	waiting                       // until nextAt
-	due                           // waits for a slot
-	probing
-	removed
+	phaseUnscheduled probePhase = iota // not probed until something changes
+	phaseWaiting                       // until nextAt
+	phaseDue                           // waits for a slot
+	phaseProbing
+	phaseRemoved
 )
 
 // probeClass is the reason why a pod is probed. Each class has its own slots and its own rate, so
@@ -130,22 +130,22 @@ const (
 	// classUrgent pods are new or became unreachable, and respond quickly. Those with the fewest
 	// attempts are probed first, so that new pods do not wait for pods that crash repeatedly.
 	classUrgent probeClass = iota
-	// classSlow pods have not started within urgentPeriod, or their probes time out.
-	classSlow
-	classFull
-	classHealthy // started, with a free slot
+	// classSlowPod pods have not started within urgentProbePeriod, or their probes time out.
+	classSlowPod
+	classFullPod
+	classHealthyPod // started, with a free slot
 	numClasses
 )
 
 // Rates are probes per second. A probe takes about 100 µs of CPU, including the pod's part.
 // Without a limit, probes of many full pods would use a whole core.
 const (
-	urgentRate  = 10_000
-	slowRate    = 1000
-	fullRate    = 2000
-	healthyRate = 200
-	// 1/burstDivisor of a second's probes may start at once.
-	burstDivisor = 20
+	urgentProbesPerSecond     = 10_000
+	slowPodProbesPerSecond    = 1000
+	fullPodProbesPerSecond    = 2000
+	healthyPodProbesPerSecond = 200
+	// 1/probeBurstDivisor of a second's probes may start at once.
+	probeBurstDivisor = 20
 )
 
 // probeQueue has the pods of one class.
@@ -164,13 +164,13 @@ func newProbeQueue(c probeClass, maxConcurrent int) probeQueue {
 	q := probeQueue{slots: max(1, maxConcurrent/8)}
 	switch c {
 	case classUrgent:
-		q.slots, q.rate = max(1, maxConcurrent/2), urgentRate
-	case classSlow:
-		q.slots, q.rate = max(1, maxConcurrent/4), slowRate
-	case classFull:
-		q.rate = fullRate
-	case classHealthy:
-		q.rate = healthyRate
+		q.slots, q.rate = max(1, maxConcurrent/2), urgentProbesPerSecond
+	case classSlowPod:
+		q.slots, q.rate = max(1, maxConcurrent/4), slowPodProbesPerSecond
+	case classFullPod:
+		q.rate = fullPodProbesPerSecond
+	case classHealthyPod:
+		q.rate = healthyPodProbesPerSecond
 	}
 	q.waiting.less = func(a, b *probeState) bool { return a.nextAt.Before(b.nextAt) }
 	q.due.less = func(a, b *probeState) bool {
@@ -214,10 +214,10 @@ func (pr *Prober) init() {
 	if pr.Log == nil {
 		pr.Log = slog.New(slog.DiscardHandler)
 	}
-	pr.Interval = orDefault(pr.Interval, DefaultInterval)
+	pr.Interval = orDefault(pr.Interval, DefaultProbeInterval)
 	pr.RecheckInterval = orDefault(pr.RecheckInterval, DefaultRecheckInterval)
-	pr.Timeout = orDefault(pr.Timeout, DefaultTimeout)
-	pr.MaxConcurrent = orDefault(pr.MaxConcurrent, DefaultMaxConcurrent)
+	pr.Timeout = orDefault(pr.Timeout, DefaultProbeTimeout)
+	pr.MaxConcurrent = orDefault(pr.MaxConcurrent, DefaultMaxConcurrentProbes)
 	if pr.probe == nil {
 		pr.probe = probePod
 	}
@@ -254,10 +254,10 @@ func (pr *Prober) probeSoon(p *Pod) {
 	defer pr.mu.Unlock()
 	pr.init()
 	s := &p.probe
-	if pr.stopped || s.phase == removed || p.Info().Addr == "" {
+	if pr.stopped || s.phase == phaseRemoved || p.Info().Addr == "" {
 		return
 	}
-	if s.phase == probing {
+	if s.phase == phaseProbing {
 		s.repeat = true
 		return
 	}
@@ -266,9 +266,9 @@ func (pr *Prober) probeSoon(p *Pod) {
 	now := time.Now()
 	pr.schedule(p, now)
 	switch {
-	case s.class != classFull:
+	case s.class != classFullPod:
 		pr.rescheduleEarlier(p, now)
-	case before.class == classFull && before.phase != unscheduled:
+	case before.class == classFullPod && before.phase != phaseUnscheduled:
 		// The pod has just reported that it is full. Further rejections must not postpone the
 		// next probe.
 		pr.rescheduleEarlier(p, before.nextAt)
@@ -280,7 +280,7 @@ func (pr *Prober) recheckIfFull(p *Pod) {
 	pr.mu.Lock()
 	defer pr.mu.Unlock()
 	s := &p.probe
-	if t := s.lastAt.Add(s.awaitedPause()); s.class == classFull && t.Before(s.nextAt) {
+	if t := s.lastAt.Add(s.slotWaitInterval()); s.class == classFullPod && t.Before(s.nextAt) {
 		pr.rescheduleEarlier(p, t)
 		pr.wakeScheduler()
 	}
@@ -289,7 +289,7 @@ func (pr *Prober) recheckIfFull(p *Pod) {
 // rescheduleEarlier moves a pod's next probe forward to t, but keeps minProbePause. pr.mu is locked.
 func (pr *Prober) rescheduleEarlier(p *Pod, t time.Time) {
 	s := &p.probe
-	if s.phase != waiting {
+	if s.phase != phaseWaiting {
 		return
 	}
 	if earliest := s.lastAt.Add(minProbePause); t.Before(earliest) {
@@ -306,9 +306,9 @@ func (pr *Prober) remove(p *Pod) {
 	pr.mu.Lock()
 	defer pr.mu.Unlock()
 	pr.init()
-	active := p.probe.phase == probing
+	active := p.probe.phase == phaseProbing
 	pr.unschedule(p)
-	p.probe.phase = removed
+	p.probe.phase = phaseRemoved
 	if !active { // otherwise the connection is closed after the probe
 		pr.closeConn(p)
 	}
@@ -329,10 +329,10 @@ func (pr *Prober) startDue(ctx context.Context, now time.Time) time.Duration {
 		q := &pr.queues[c]
 		for q.waiting.Len() > 0 && !q.waiting.pods[0].probe.nextAt.After(now) {
 			p := q.waiting.remove(0)
-			p.probe.phase = due
+			p.probe.phase = phaseDue
 			q.due.push(p)
 		}
-		burst := q.rate / burstDivisor
+		burst := q.rate / probeBurstDivisor
 		q.tokens = min(burst, q.tokens+q.rate*now.Sub(q.filledAt).Seconds())
 		q.filledAt = now
 		for q.due.Len() > 0 && q.active < q.slots && q.tokens >= 1 {
@@ -353,7 +353,7 @@ func (pr *Prober) startDue(ctx context.Context, now time.Time) time.Duration {
 func (pr *Prober) start(ctx context.Context, p *Pod, now time.Time) {
 	s := &p.probe
 	pr.queues[s.class].active++
-	s.phase, s.repeat, s.lastAt = probing, false, now
+	s.phase, s.repeat, s.lastAt = phaseProbing, false, now
 	s.attempts++
 	if s.conn != nil {
 		pr.idleConns--
@@ -361,21 +361,21 @@ func (pr *Prober) start(ctx context.Context, p *Pod, now time.Time) {
 	r := &probeRequest{
 		addr:        p.Info().Addr,
 		conn:        s.conn,
-		connectOnly: p.connectOnly(),
+		connectOnly: p.isTCPProbeOnly(),
 		checksOnly:  !p.needsConnection(),
-		keepAlive:   (s.class == classUrgent || s.class == classFull) && pr.idleConns+pr.active() < pr.MaxConcurrent,
+		keepAlive:   (s.class == classUrgent || s.class == classFullPod) && pr.idleConns+pr.activeProbes() < pr.MaxConcurrent,
 		timeout:     pr.Timeout,
 	}
 	s.conn = nil
-	if p.Status().Kind != KindWatchdog && !s.notStartedSince.IsZero() && now.Sub(s.notStartedSince) < urgentPeriod {
-		r.timeout = min(r.timeout, urgentTimeout)
+	if p.Status().Kind != KindWatchdog && !s.notStartedSince.IsZero() && now.Sub(s.notStartedSince) < urgentProbePeriod {
+		r.timeout = min(r.timeout, urgentProbeTimeout)
 	}
 	pr.probes.Go(func() { pr.runProbe(ctx, p, r) })
 }
 
-// connectOnly reports whether a pod must not get an HTTP probe. An application beside an observer may be
+// isTCPProbeOnly reports whether a pod must not get an HTTP probe. An application beside an observer may be
 // a database, which would log it as an attack.
-func (p *Pod) connectOnly() bool {
+func (p *Pod) isTCPProbeOnly() bool {
 	return p.Info().Observer != nil || p.Status().Kind == KindNoWatchdog && !p.Status().Assumed
 }
 
@@ -389,12 +389,12 @@ func (p *Pod) needsConnection() bool {
 	}
 	if o := info.Observer; o != nil {
 		unverified := o.AwaitPort != 0 && !(info.Ready && o.Awaits) // no probe shows that the application listens
-		return status.State != Started && (unverified || p.unreachable.Load())
+		return status.State != PodStarted && (unverified || p.unreachable.Load())
 	}
-	return status.State != Started || status.Kind != KindNoWatchdog || p.probe.spokeHTTP || status.Assumed && info.Checks == nil
+	return status.State != PodStarted || status.Kind != KindNoWatchdog || p.probe.spokeHTTP || status.Assumed && info.Checks == nil
 }
 
-func (pr *Prober) active() int {
+func (pr *Prober) activeProbes() int {
 	n := 0
 	for c := range pr.queues {
 		n += pr.queues[c].active
@@ -405,12 +405,12 @@ func (pr *Prober) active() int {
 // runProbe makes one probe and schedules the next one.
 func (pr *Prober) runProbe(ctx context.Context, p *Pod, r *probeRequest) {
 	out := pr.probe(ctx, r)
-	if pr.check(ctx, p, out) && out.response.badGateway() {
+	if pr.runReadinessChecks(ctx, p, out) && out.response.badGateway() {
 		// The application may have started since, and may be a fwatchdog.
 		r.conn = out.conn
 		out = pr.probe(ctx, r)
 	}
-	if out.outcome == localError && ctx.Err() == nil {
+	if out.outcome == outcomeLocalError && ctx.Err() == nil {
 		pr.warn(out.err)
 	}
 	if ctx.Err() == nil && pr.acceptResult(p, &out) {
@@ -421,7 +421,7 @@ func (pr *Prober) runProbe(ctx context.Context, p *Pod, r *probeRequest) {
 	s := &p.probe
 	pr.queues[s.class].active--
 	s.lag -= s.lag / 8
-	if out.outcome == noResponse && s.class == classFull || out.response.status == http.StatusTooManyRequests {
+	if out.outcome == outcomeNoResponse && s.class == classFullPod || out.response.status == http.StatusTooManyRequests {
 		s.lag = max(s.lag, time.Since(s.lastAt)) // other probes may also wait for the handler's ready_path
 	}
 	s.conn = out.conn
@@ -429,11 +429,11 @@ func (pr *Prober) runProbe(ctx context.Context, p *Pod, r *probeRequest) {
 		pr.idleConns++
 	}
 	defer pr.wakeScheduler()
-	if s.phase == removed || ctx.Err() != nil {
+	if s.phase == phaseRemoved || ctx.Err() != nil {
 		pr.closeConn(p)
 		return
 	}
-	s.phase = unscheduled
+	s.phase = phaseUnscheduled
 	pr.schedule(p, time.Now())
 	if s.repeat {
 		pr.rescheduleEarlier(p, s.lastAt)
@@ -465,22 +465,22 @@ func (pr *Prober) acceptResult(p *Pod, out *probeResult) bool {
 		return false
 	}
 	s.discarded = 0
-	if out.outcome == localError {
+	if out.outcome == outcomeLocalError {
 		return false
 	}
-	if out.timeout || out.outcome == noResponse {
+	if out.timeout || out.outcome == outcomeNoResponse {
 		s.failures = min(s.failures, 254) + 1
 	} else {
 		s.failures = 0
 	}
 	out.failures = s.failures
-	s.spokeHTTP = s.spokeHTTP || out.outcome == responded
-	if out.outcome == connected {
+	s.spokeHTTP = s.spokeHTTP || out.outcome == outcomeResponded
+	if out.outcome == outcomeConnected {
 		p.unreachable.Store(false)
 	}
-	if out.outcome == noResponse && !out.timeout {
+	if out.outcome == outcomeNoResponse && !out.timeout {
 		s.hangUps++
-	} else if out.outcome != skipped {
+	} else if out.outcome != outcomeSkipped {
 		s.hangUps = 0
 	}
 	return true
@@ -491,16 +491,16 @@ func (pr *Prober) updateStatus(p *Pod, out probeResult) {
 		p.likeOfWatchdog.Store(true)
 	}
 	old := *p.Status()
-	if out.outcome == noResponse && p.entry.Function().Kind == function.KindProcess {
+	if out.outcome == outcomeNoResponse && p.entry.Function().Kind == function.KindProcess {
 		old.Kind = KindWatchdog // a local replica always has a fwatchdog, so it only lacks CPU
 	}
-	p.updateStatus(func(s *Status) {
-		*s = statusAfter(old, p.ready(KindNoWatchdog), out)
-		p.expectRestart(s)
+	p.updateStatus(func(s *PodStatus) {
+		*s = statusAfterProbe(old, p.ready(KindNoWatchdog), out)
+		p.markStartingIfPermanent(s)
 		if o := p.Info().Observer; o != nil {
 			s.Assumed = o.BesideWatchdog && s.Kind == KindNoWatchdog
 		}
-		p.requireReady(s)
+		p.markUnreachableIfNotReady(s)
 	})
 	pr.mu.Lock()
 	p.probe.connectError = out.err
@@ -515,7 +515,7 @@ func (pr *Prober) updateStatus(p *Pod, out probeResult) {
 func (pr *Prober) schedule(p *Pod, now time.Time) {
 	s := &p.probe
 	pr.unschedule(p)
-	if p.State() == Started {
+	if p.State() == PodStarted {
 		s.notStartedSince = time.Time{}
 	} else if s.notStartedSince.IsZero() {
 		s.notStartedSince = now
@@ -525,12 +525,12 @@ func (pr *Prober) schedule(p *Pod, now time.Time) {
 		s.attempts = 0
 	}
 	// A connection is kept only if the next probe comes soon.
-	if !needed || c == classHealthy || c == classSlow {
+	if !needed || c == classHealthyPod || c == classSlowPod {
 		pr.closeConn(p)
 	}
 	s.class = c
 	if needed {
-		s.nextAt, s.phase = now.Add(jitter(pause)), waiting
+		s.nextAt, s.phase = now.Add(jitter(pause)), phaseWaiting
 		pr.queues[c].waiting.push(p)
 	}
 }
@@ -539,14 +539,14 @@ func (pr *Prober) schedule(p *Pod, now time.Time) {
 func (pr *Prober) unschedule(p *Pod) {
 	s := &p.probe
 	switch s.phase {
-	case waiting:
+	case phaseWaiting:
 		pr.queues[s.class].waiting.remove(s.index)
-	case due:
+	case phaseDue:
 		pr.queues[s.class].due.remove(s.index)
 	default:
 		return
 	}
-	s.phase = unscheduled
+	s.phase = phaseUnscheduled
 }
 
 // nextProbe returns the class of a pod and the pause before its next probe. needed is false if
@@ -554,43 +554,43 @@ func (pr *Prober) unschedule(p *Pod) {
 func (pr *Prober) nextProbe(p *Pod, now time.Time) (c probeClass, pause time.Duration, needed bool) {
 	s, status, state := &p.probe, p.Status(), p.State()
 	info := p.Info()
-	noWatchdogNotReady := status.Kind == KindNoWatchdog && !info.Ready && !wasReadyOnUnreachableNode(info) && !checksSuffice(info)
-	fullPause := min(max(firstFullInterval<<min(s.attempts, 8), s.lag), fullInterval)
+	noWatchdogNotReady := status.Kind == KindNoWatchdog && !info.Ready && !wasReadyOnUnreachableNode(info) && !ownChecksDecideReadiness(info)
+	fullPause := min(max(minFullPodProbeInterval<<min(s.attempts, 8), s.lag), maxFullPodProbeInterval)
 	switch {
-	case state == Stopping, noWatchdogNotReady && state == Starting:
-		return classHealthy, 0, false
+	case state == PodStopping, noWatchdogNotReady && state == PodStarting:
+		return classHealthyPod, 0, false
 	case s.hangUps > 0 && status.Kind == KindUnknown && info.Checks != nil && info.Checks.Awaited != "":
-		return classHealthy, 0, false // the pod does not speak HTTP, and cannot start before the provider reports a change
-	case state == Started && info.Checks == nil && !p.needsConnection():
-		return classHealthy, 0, false
-	case state == Started && status.Condition == ConditionRestarting && s.failures == 0 && p.entry.SlotAwaited():
-		return classFull, min(fullPause, s.awaitedPause()), true
-	case state == Started && status.Condition > ConditionNormal && s.failures == 0:
-		return classFull, fullPause, true
-	case state == Started && status.HasFreeSlot && info.Asleep:
-		return classHealthy, 0, false
+		return classHealthyPod, 0, false // the pod does not speak HTTP, and cannot start before the provider reports a change
+	case state == PodStarted && info.Checks == nil && !p.needsConnection():
+		return classHealthyPod, 0, false
+	case state == PodStarted && status.Condition == ConditionRestarting && s.failures == 0 && p.entry.HasSlotWaiters():
+		return classFullPod, min(fullPause, s.slotWaitInterval()), true
+	case state == PodStarted && status.Condition > ConditionNormal && s.failures == 0:
+		return classFullPod, fullPause, true
+	case state == PodStarted && status.HasFreeSlot && info.Asleep:
+		return classHealthyPod, 0, false
 	case noWatchdogNotReady: // the provider's information changed during the probe
 		return classUrgent, 0, true
-	case state == Started && status.HasFreeSlot && s.failures == 0 && info.Checks != nil:
-		return classHealthy, min(pr.RecheckInterval, checkInterval), true
-	case state == Started && status.Assumed && info.Checks == nil && !wasReadyOnUnreachableNode(info):
+	case state == PodStarted && status.HasFreeSlot && s.failures == 0 && info.Checks != nil:
+		return classHealthyPod, min(pr.RecheckInterval, checkInterval), true
+	case state == PodStarted && status.Assumed && info.Checks == nil && !wasReadyOnUnreachableNode(info):
 		doublings := min(max(0, s.hangUps-assumeNoWatchdogAfter), maxBackoffDoublings)
-		return classHealthy, max(pr.RecheckInterval, assumedRecheckInterval<<doublings), true
-	case state == Started && s.failures > 0:
-		return classSlow, 10 * pr.Interval, true
-	case state == Started && status.HasFreeSlot:
-		return classHealthy, pr.RecheckInterval, true
-	case state == Started && !p.entry.SlotAwaited():
-		return classFull, fullPause, true
-	case state == Started && status.LacksResources && s.attempts > resourceProbeAttempts:
-		return classFull, 10 * pr.Interval, true
-	case state == Started:
-		return classFull, min(fullPause, s.awaitedPause()), true
+		return classHealthyPod, max(pr.RecheckInterval, noWatchdogRecheckInterval<<doublings), true
+	case state == PodStarted && s.failures > 0:
+		return classSlowPod, 10 * pr.Interval, true
+	case state == PodStarted && status.HasFreeSlot:
+		return classHealthyPod, pr.RecheckInterval, true
+	case state == PodStarted && !p.entry.HasSlotWaiters():
+		return classFullPod, fullPause, true
+	case state == PodStarted && status.LacksResources && s.attempts > maxFastProbesOnShortage:
+		return classFullPod, 10 * pr.Interval, true
+	case state == PodStarted:
+		return classFullPod, min(fullPause, s.slotWaitInterval()), true
 	}
 	age := now.Sub(s.notStartedSince)
 	// A probe that times out occupies a slot until then, which must not delay urgent pods.
-	if age >= urgentPeriod || s.failures > 0 || p.checksTimeOut() {
-		return classSlow, pr.probeInterval(age), true
+	if age >= urgentProbePeriod || s.failures > 0 || p.lastChecksTimedOut() {
+		return classSlowPod, pr.probeInterval(age), true
 	}
 	return classUrgent, pr.probeInterval(age), true
 }
@@ -599,8 +599,8 @@ func (pr *Prober) nextProbe(p *Pod, now time.Time) (c probeClass, pause time.Dur
 // age. It is a fraction of age, within limits: with the default Interval, it grows from 5
 // to 25 ms in the first 200 ms, to 250 ms within 10 s, and to 1 s within a minute.
 func (pr *Prober) probeInterval(age time.Duration) time.Duration {
-	if age < urgentPeriod {
-		short := min(max(firstInterval, age/8), pr.Interval)
+	if age < urgentProbePeriod {
+		short := min(max(firstProbeInterval, age/8), pr.Interval)
 		return min(max(short, age/40), 10*pr.Interval)
 	}
 	return min(max(10*pr.Interval, age/60), 40*pr.Interval)

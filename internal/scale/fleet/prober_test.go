@@ -46,7 +46,7 @@ func (f *fakePods) probe(ctx context.Context, r *probeRequest) probeResult {
 	}()
 	out, after := f.respond(r.addr, n)
 	if after > r.timeout {
-		out, after = probeResult{outcome: noResponse, timeout: true}, r.timeout
+		out, after = probeResult{outcome: outcomeNoResponse, timeout: true}, r.timeout
 	}
 	select {
 	case <-ctx.Done():
@@ -66,7 +66,7 @@ const addr1 = "10.0.0.1:8080"
 
 // response is that of a watchdog's /_/ready.
 func response(status int, body string) probeResult {
-	return probeResult{outcome: responded, response: readyResponse{status: status, watchdog: true, maxInflight: 4, maxQueue: 2, body: body}}
+	return probeResult{outcome: outcomeResponded, response: readyResponse{status: status, watchdog: true, maxInflight: 4, maxQueue: 2, body: body}}
 }
 
 // testProber runs a Fleet with fakePods in a synctest bubble. respond returns the result of
@@ -119,7 +119,7 @@ func waitNotStarted(e *Entry) {
 }
 
 func TestProbesOfPodThatDoesNotStart(t *testing.T) {
-	testProber(t, func(string, int) (probeResult, time.Duration) { return probeResult{outcome: unreachable}, 0 }, func(f *Fleet, pods *fakePods) {
+	testProber(t, func(string, int) (probeResult, time.Duration) { return probeResult{outcome: outcomeUnreachable}, 0 }, func(f *Fleet, pods *fakePods) {
 		f.Put(functionOf(refOf(1), podOf(1)))
 		time.Sleep(5 * time.Minute)
 		times := pods.times(addr1)
@@ -147,7 +147,7 @@ func TestProbesOfStartedPod(t *testing.T) {
 		case n < 22:
 			return response(200, "ready"), time.Millisecond
 		}
-		return probeResult{outcome: unreachable}, 0
+		return probeResult{outcome: outcomeUnreachable}, 0
 	}, func(f *Fleet, pods *fakePods) {
 		f.Put(functionOf(refOf(1), podOf(1)))
 		e := f.Get(refOf(1))
@@ -156,7 +156,7 @@ func TestProbesOfStartedPod(t *testing.T) {
 		if n := len(pods.times(addr1)); n != 11 {
 			t.Errorf("started after probe %d, expected 11", n)
 		}
-		if s := *e.Pods()[0].Status(); s != (Status{State: Started, Kind: KindWatchdog, HasFreeSlot: true, MaxInflight: 4, MaxQueue: 2}) {
+		if s := *e.Pods()[0].Status(); s != (PodStatus{State: PodStarted, Kind: KindWatchdog, HasFreeSlot: true, MaxInflight: 4, MaxQueue: 2}) {
 			t.Errorf("%+v", s)
 		}
 		waitNotStarted(e)
@@ -184,10 +184,10 @@ func TestProbesOfFullPod(t *testing.T) {
 		if n := len(pods.times(addr1)); n != 1 {
 			t.Fatalf("%d probes of a started pod in its first second", n)
 		}
-		defer p.Entry().AwaitSlot()()
+		defer p.Entry().RegisterSlotWaiter()()
 		begin := time.Since(pods.begin)
 		p.MarkFull()
-		if p.Status().HasFreeSlot || p.State() != Started {
+		if p.Status().HasFreeSlot || p.State() != PodStarted {
 			t.Fatal("after MarkFull it has a free slot, or is not started")
 		}
 		for !p.Status().HasFreeSlot {
@@ -216,8 +216,8 @@ func TestFullPodIsProbedOftenOnlyWhileRequestsWait(t *testing.T) {
 		for range 5 {
 			within(t, "in 10 s while nobody waits", probesIn(10*time.Second), 8, 15)
 			before := len(pods.times(addr1))
-			done := f.Get(refOf(1)).AwaitSlot()
-			time.Sleep(AwaitedProbeInterval + 1)
+			done := f.Get(refOf(1)).RegisterSlotWaiter()
+			time.Sleep(SlotWaitProbeInterval + 1)
 			within(t, "when a request begins to wait", len(pods.times(addr1))-before, 1, 2)
 			within(t, "in a second of waiting", probesIn(time.Second), 16, 26)
 			done()
@@ -235,7 +235,7 @@ func TestProbesLeaveScarceCPUToRequests(t *testing.T) {
 		return response(429, ""), time.Millisecond
 	}, func(f *Fleet, pods *fakePods) {
 		f.Put(functionOf(refOf(1), podOf(1)))
-		defer f.Get(refOf(1)).AwaitSlot()()
+		defer f.Get(refOf(1)).RegisterSlotWaiter()()
 		time.Sleep(time.Minute)
 		within(t, "in a minute of waiting", len(pods.times(addr1)), 40, 120)
 		recovered.Store(true)
@@ -262,7 +262,7 @@ func TestProbesOfPodWithoutResources(t *testing.T) {
 		return response(503, "disk: past its mark"), time.Millisecond
 	}, func(f *Fleet, pods *fakePods) {
 		f.Put(functionOf(refOf(1), podOf(1)))
-		defer f.Get(refOf(1)).AwaitSlot()()
+		defer f.Get(refOf(1)).RegisterSlotWaiter()()
 		time.Sleep(time.Minute)
 		times := pods.times(addr1)
 		within(t, "in the first five seconds", countBetween(times, 0, 5*time.Second), 85, 125)
@@ -300,11 +300,11 @@ func TestOutdatedResultsAreDiscarded(t *testing.T) {
 		p := f.Get(refOf(1)).Pods()[0]
 		p.MarkUnreachable()
 		time.Sleep(60 * time.Millisecond)
-		if p.State() != Starting {
+		if p.State() != PodStarting {
 			t.Error("started by a probe from before MarkUnreachable")
 		}
 		time.Sleep(100 * time.Millisecond)
-		if p.State() != Started {
+		if p.State() != PodStarted {
 			t.Error("not started by a probe from after MarkUnreachable")
 		}
 		// Endless rejections do not hide the results forever.
@@ -343,11 +343,11 @@ func TestPodsWithoutWatchdog(t *testing.T) {
 	testProber(t, func(_ string, n int) (probeResult, time.Duration) {
 		switch {
 		case closed.Load():
-			return probeResult{outcome: unreachable}, 0
+			return probeResult{outcome: outcomeUnreachable}, 0
 		case n == 0:
-			return probeResult{outcome: responded, response: readyResponse{status: 404}}, time.Millisecond
+			return probeResult{outcome: outcomeResponded, response: readyResponse{status: 404}}, time.Millisecond
 		}
-		return probeResult{outcome: connected}, 0
+		return probeResult{outcome: outcomeConnected}, 0
 	}, func(f *Fleet, pods *fakePods) {
 		setReady := func(ready bool) {
 			info := podOf(1)
@@ -357,7 +357,7 @@ func TestPodsWithoutWatchdog(t *testing.T) {
 		setReady(false)
 		time.Sleep(time.Minute)
 		p := f.Get(refOf(1)).Pods()[0]
-		if s := *p.Status(); s != (Status{Kind: KindNoWatchdog}) {
+		if s := *p.Status(); s != (PodStatus{Kind: KindNoWatchdog}) {
 			t.Fatalf("not ready: %+v", s)
 		}
 		if n := len(pods.times(addr1)); n != 1 {
@@ -365,23 +365,23 @@ func TestPodsWithoutWatchdog(t *testing.T) {
 		}
 		setReady(true)
 		time.Sleep(100 * time.Millisecond)
-		if s := *p.Status(); s != (Status{Kind: KindNoWatchdog, State: Started, HasFreeSlot: true}) {
+		if s := *p.Status(); s != (PodStatus{Kind: KindNoWatchdog, State: PodStarted, HasFreeSlot: true}) {
 			t.Errorf("ready: %+v", s)
 		}
 		setReady(false)
-		if p.State() != Starting || p.Status().HasFreeSlot {
+		if p.State() != PodStarting || p.Status().HasFreeSlot {
 			t.Error("started, but not ready")
 		}
 		setReady(true)
 		time.Sleep(100 * time.Millisecond)
 		closed.Store(true)
 		time.Sleep(10 * time.Second)
-		if p.State() != Starting {
+		if p.State() != PodStarting {
 			t.Error("started, but its port is closed")
 		}
 		closed.Store(false)
 		time.Sleep(2 * time.Second)
-		if p.State() != Started {
+		if p.State() != PodStarted {
 			t.Error("not started, but its port is open")
 		}
 	})
@@ -399,12 +399,12 @@ func TestPodWithoutResponse(t *testing.T) {
 		f.Put(functionOf(refOf(1), podOf(1)))
 		p := f.Get(refOf(1)).Pods()[0]
 		time.Sleep(20 * time.Second)
-		if s := p.Status(); s.Kind != KindNoWatchdog || s.State != Started {
+		if s := p.Status(); s.Kind != KindNoWatchdog || s.State != PodStarted {
 			t.Fatalf("%+v", *s)
 		}
 		within(t, "probes until then", len(pods.times(addr1)), 3, 4)
 		time.Sleep(10 * time.Minute)
-		if s := p.Status(); s.Kind != KindWatchdog || s.State != Started {
+		if s := p.Status(); s.Kind != KindWatchdog || s.State != PodStarted {
 			t.Errorf("after the first response: %+v", *s)
 		}
 	})
@@ -436,7 +436,7 @@ func TestStoppingPodsAreNotProbed(t *testing.T) {
 		f.Put(functionOf(refOf(1), podOf(1), two, three, four))
 		time.Sleep(time.Second)
 		all := f.Get(refOf(1)).Pods()
-		if all[0].State() != Stopping {
+		if all[0].State() != PodStopping {
 			t.Error("a draining pod is not stopping")
 		}
 		all[2].MarkStopping()
@@ -463,11 +463,11 @@ func TestPodIsReplacedDuringProbe(t *testing.T) {
 		next.UID = "next"
 		f.Put(functionOf(refOf(1), next))
 		time.Sleep(75 * time.Millisecond) // the first probe has ended
-		if old.State() != Stopping || e.StartedPods() != 0 {
+		if old.State() != PodStopping || e.StartedPods() != 0 {
 			t.Errorf("the old pod is %v, and %d are started", old.State(), e.StartedPods())
 		}
 		time.Sleep(time.Second)
-		if old.State() != Stopping || e.StartedPods() != 1 || len(pods.times(addr1)) != 2 {
+		if old.State() != PodStopping || e.StartedPods() != 1 || len(pods.times(addr1)) != 2 {
 			t.Errorf("the old pod is %v, %d are started, after %d probes", old.State(), e.StartedPods(), len(pods.times(addr1)))
 		}
 	})
@@ -483,12 +483,12 @@ func TestLocalErrorsDoNotChangeStatus(t *testing.T) {
 		f.Put(functionOf(refOf(1), podOf(1)))
 		time.Sleep(time.Minute)
 		p := f.Get(refOf(1)).Pods()[0]
-		if p.State() != Started || !p.Status().HasFreeSlot {
+		if p.State() != PodStarted || !p.Status().HasFreeSlot {
 			t.Errorf("%+v", *p.Status())
 		}
 		p.MarkUnreachable()
 		time.Sleep(time.Second)
-		if p.State() != Starting {
+		if p.State() != PodStarting {
 			t.Errorf("%v without a response since MarkUnreachable", p.State())
 		}
 	})
@@ -502,13 +502,13 @@ func TestNewPodAmongMany(t *testing.T) {
 		case "timeout":
 			return probeResult{}, time.Hour
 		case "refused":
-			return probeResult{outcome: unreachable}, time.Millisecond
+			return probeResult{outcome: outcomeUnreachable}, time.Millisecond
 		case "full":
 			return response(429, ""), 5 * time.Millisecond
 		}
 		return response(200, "ready"), time.Millisecond
 	}, func(f *Fleet, pods *fakePods) {
-		// A pod leaves the class urgent after its first timeout. Within urgentPeriod, the slots of
+		// A pod leaves the class urgent after its first timeout. Within urgentProbePeriod, the slots of
 		// that class are enough for 5,120 timeouts; with more, a new pod waits for them.
 		for i := range programtest.Rounds(1500, 5000, 14_000) {
 			info := podOf(i)
@@ -529,8 +529,8 @@ func TestNewPodAmongMany(t *testing.T) {
 		}
 		pods.mu.Lock()
 		defer pods.mu.Unlock()
-		if pods.most > DefaultMaxConcurrent {
-			t.Errorf("%d concurrent probes, expected at most %d", pods.most, DefaultMaxConcurrent)
+		if pods.most > DefaultMaxConcurrentProbes {
+			t.Errorf("%d concurrent probes, expected at most %d", pods.most, DefaultMaxConcurrentProbes)
 		}
 	})
 }
@@ -539,7 +539,7 @@ func TestNewPodAmongMany(t *testing.T) {
 func TestNewPodAmongManyNewPods(t *testing.T) {
 	testProber(t, func(addr string, n int) (probeResult, time.Duration) {
 		if addr == "refused" {
-			return probeResult{outcome: unreachable}, time.Millisecond
+			return probeResult{outcome: outcomeUnreachable}, time.Millisecond
 		}
 		return response(200, "ready"), time.Millisecond
 	}, func(f *Fleet, pods *fakePods) {
@@ -588,7 +588,7 @@ func TestRecheckRate(t *testing.T) {
 func TestProbesDuringRunOnly(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		pods := &fakePods{begin: time.Now(), probes: map[string][]time.Duration{}, respond: func(string, int) (probeResult, time.Duration) {
-			return probeResult{outcome: unreachable}, 0
+			return probeResult{outcome: outcomeUnreachable}, 0
 		}}
 		f := New(Config{Probe: &Prober{probe: pods.probe}})
 		f.Put(functionOf(refOf(1), podOf(1)))
@@ -617,7 +617,7 @@ func TestUnreachableReason(t *testing.T) {
 	refused := syscall.ECONNREFUSED
 	testProber(t, func(_ string, n int) (probeResult, time.Duration) {
 		if n < 5 {
-			return probeResult{outcome: unreachable, err: refused}, time.Millisecond
+			return probeResult{outcome: outcomeUnreachable, err: refused}, time.Millisecond
 		}
 		return response(200, ""), 0
 	}, func(f *Fleet, pods *fakePods) {
@@ -631,7 +631,7 @@ func TestUnreachableReason(t *testing.T) {
 			t.Errorf("after a failed probe: %q", got)
 		}
 		time.Sleep(time.Minute)
-		if got := p.UnreachableReason(); got != "" || p.State() != Started {
+		if got := p.UnreachableReason(); got != "" || p.State() != PodStarted {
 			t.Errorf("after a successful probe: %q, %s", got, p.State())
 		}
 	})
@@ -729,8 +729,8 @@ func TestProbesReleaseResources(t *testing.T) {
 			return true
 		})
 	}
-	if n := openFiles(t) - files; n > 2*2*DefaultMaxConcurrent+50 { // this process has both ends
-		t.Errorf("%d open files while all start, expected two for each of %d probes and as many idle connections", n, DefaultMaxConcurrent)
+	if n := openFiles(t) - files; n > 2*2*DefaultMaxConcurrentProbes+50 { // this process has both ends
+		t.Errorf("%d open files while all start, expected two for each of %d probes and as many idle connections", n, DefaultMaxConcurrentProbes)
 	}
 	starting.Store(false)
 	for i := range functions {
@@ -738,7 +738,7 @@ func TestProbesReleaseResources(t *testing.T) {
 		waitFor(t, e, "all started", func() bool { return e.StartedPods() == number/functions })
 	}
 	// Run, and rechecks in progress.
-	settle("started", goroutines+1+healthyRate/2, files+healthyRate/2)
+	settle("started", goroutines+1+healthyPodProbesPerSecond/2, files+healthyPodProbesPerSecond/2)
 	for i := range functions {
 		f.Delete(refOf(i))
 	}

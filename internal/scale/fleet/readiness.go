@@ -16,8 +16,8 @@ import (
 // checkInterval is how often checks that have passed are repeated, until the provider agrees.
 const checkInterval = time.Second
 
-// checkState is the result of a pod's pending checks. Pod.mu guards it.
-type checkState struct {
+// readinessCheckState is the result of a pod's pending checks. Pod.mu guards it.
+type readinessCheckState struct {
 	passedAt time.Time // zero unless they pass
 	err      error     // why they do not pass
 	timeouts int       // consecutive
@@ -26,12 +26,12 @@ type checkState struct {
 }
 
 // ready reports whether the application is ready in a pod of this kind. p.mu is locked.
-func (p *Pod) ready(kind Kind) bool {
+func (p *Pod) ready(kind PodKind) bool {
 	info, passed := p.Info(), !p.checks.passedAt.IsZero()
 	if kind == KindWatchdog {
 		return info.Checks == nil || passed && info.Checks.Awaited == ""
 	}
-	return info.Ready || wasReadyOnUnreachableNode(info) || checksSuffice(info) && (passed || len(info.Checks.Pending) == 0)
+	return info.Ready || wasReadyOnUnreachableNode(info) || ownChecksDecideReadiness(info) && (passed || len(info.Checks.Pending) == 0)
 }
 
 // wasReadyOnUnreachableNode reports whether a pod was ready when its node became unreachable. Only probes can tell whether it still serves.
@@ -39,13 +39,15 @@ func wasReadyOnUnreachableNode(info *function.Pod) bool {
 	return info.UnreachableNode != "" && !info.Pending && info.Checks == nil
 }
 
-// checksSuffice reports whether a pod without fwatchdog can be ready before the provider says so.
-func checksSuffice(info *function.Pod) bool { return info.Checks != nil && info.Checks.Sufficient }
+// ownChecksDecideReadiness reports whether a pod without fwatchdog can be ready before the provider says so.
+func ownChecksDecideReadiness(info *function.Pod) bool {
+	return info.Checks != nil && info.Checks.Sufficient
+}
 
-// requireReady takes a pod whose application is not ready out of service. One with ConditionFailed stays, so that clients learn
+// markUnreachableIfNotReady takes a pod whose application is not ready out of service. One with ConditionFailed stays, so that clients learn
 // the reason. p.mu is locked.
-func (p *Pod) requireReady(s *Status) {
-	if s.State == Started && s.Condition != ConditionFailed && !p.ready(s.Kind) {
+func (p *Pod) markUnreachableIfNotReady(s *PodStatus) {
+	if s.State == PodStarted && s.Condition != ConditionFailed && !p.ready(s.Kind) {
 		*s = unreachableStatus(*s)
 	}
 }
@@ -53,7 +55,7 @@ func (p *Pod) requireReady(s *Status) {
 // replaceInfo stores info, and reports whether it has other checks. Their result remains valid if none
 // was added. p.mu is locked.
 func (p *Pod) replaceInfo(info *function.Pod) (checksChanged bool) {
-	var before, after function.Checks
+	var before, after function.ReadinessChecks
 	if old := p.info.Swap(info); old.Checks != nil {
 		before = *old.Checks
 	}
@@ -66,31 +68,31 @@ func (p *Pod) replaceInfo(info *function.Pod) (checksChanged bool) {
 	if p.checks.cancel != nil {
 		p.checks.cancel()
 	}
-	added := slices.ContainsFunc(after.Pending, func(c function.Check) bool { return !slices.Contains(before.Pending, c) })
+	added := slices.ContainsFunc(after.Pending, func(c function.ReadinessCheck) bool { return !slices.Contains(before.Pending, c) })
 	if added || len(after.Pending) == 0 {
-		p.checks = checkState{}
+		p.checks = readinessCheckState{}
 	}
 	return true
 }
 
 // needsChecks reports whether a pod's state depends on its checks after the probe out.
-func needsChecks(checks *function.Checks, out probeResult) bool {
+func needsChecks(checks *function.ReadinessChecks, out probeResult) bool {
 	switch {
-	case checks == nil || checks.Awaited != "" || out.outcome == localError || out.outcome == unreachable:
+	case checks == nil || checks.Awaited != "" || out.outcome == outcomeLocalError || out.outcome == outcomeUnreachable:
 		return false
 	case out.response.watchdog:
-		return watchdogStatus(out.response).State == Started
+		return watchdogStatus(out.response).State == PodStarted
 	case out.response.badGateway(): // the sidecar of a service mesh may pass any TCP check
-		return checks.Sufficient && slices.ContainsFunc(checks.Pending, func(c function.Check) bool { return c.Scheme != "" })
+		return checks.Sufficient && slices.ContainsFunc(checks.Pending, func(c function.ReadinessCheck) bool { return c.Scheme != "" })
 	}
 	return checks.Sufficient
 }
 
-// check makes a pod's pending checks if they are needed and due. It reports whether they have begun to pass.
-func (pr *Prober) check(ctx context.Context, p *Pod, out probeResult) bool {
+// runReadinessChecks makes a pod's pending checks if they are needed and due. It reports whether they have begun to pass.
+func (pr *Prober) runReadinessChecks(ctx context.Context, p *Pod, out probeResult) bool {
 	p.mu.Lock()
 	info, s := p.Info(), &p.checks
-	if !needsChecks(info.Checks, out) || p.Status().State == Started && time.Since(s.passedAt) < checkInterval/2 {
+	if !needsChecks(info.Checks, out) || p.Status().State == PodStarted && time.Since(s.passedAt) < checkInterval/2 {
 		p.mu.Unlock()
 		return false
 	}
@@ -98,8 +100,8 @@ func (pr *Prober) check(ctx context.Context, p *Pod, out probeResult) bool {
 	defer cancel()
 	s.cancel = cancel
 	pending := info.Checks.Pending
-	if !s.passedAt.IsZero() && (out.outcome == skipped || out.outcome == noResponse) { // a TCP check is a connection without a login, too
-		pending = slices.DeleteFunc(slices.Clone(pending), func(c function.Check) bool { return c.Scheme == "" })
+	if !s.passedAt.IsZero() && (out.outcome == outcomeSkipped || out.outcome == outcomeNoResponse) { // a TCP check is a connection without a login, too
+		pending = slices.DeleteFunc(slices.Clone(pending), func(c function.ReadinessCheck) bool { return c.Scheme == "" })
 	}
 	p.mu.Unlock()
 
@@ -113,11 +115,11 @@ func (pr *Prober) check(ctx context.Context, p *Pod, out probeResult) bool {
 	passedBefore := !s.passedAt.IsZero()
 	switch {
 	case err == nil:
-		*s = checkState{passedAt: time.Now()}
+		*s = readinessCheckState{passedAt: time.Now()}
 		return !passedBefore
 	case isTimeout(err):
 		s.timeouts++
-		if passedBefore && s.timeouts < maxFailures {
+		if passedBefore && s.timeouts < maxProbeFailures {
 			return false
 		}
 	default:
@@ -128,7 +130,7 @@ func (pr *Prober) check(ctx context.Context, p *Pod, out probeResult) bool {
 }
 
 // runChecks returns the first failure. limit applies to all checks together.
-func runChecks(ctx context.Context, addr string, checks []function.Check, limit time.Duration) error {
+func runChecks(ctx context.Context, addr string, checks []function.ReadinessCheck, limit time.Duration) error {
 	ctx, cancel := context.WithTimeout(ctx, limit)
 	defer cancel()
 	ip, _, _ := net.SplitHostPort(addr) // if it is invalid, the checks fail
@@ -143,15 +145,15 @@ func runChecks(ctx context.Context, addr string, checks []function.Check, limit 
 	return nil
 }
 
-// checksTimeOut reports whether the last checks ended with a timeout.
-func (p *Pod) checksTimeOut() bool {
+// lastChecksTimedOut reports whether the last checks ended with a timeout.
+func (p *Pod) lastChecksTimedOut() bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	return p.checks.timeouts > 0
 }
 
-// checkProblem returns which check keeps the pod from starting, or "".
-func (p *Pod) checkProblem() string {
+// readinessProblem returns which check keeps the pod from starting, or "".
+func (p *Pod) readinessProblem() string {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	switch checks := p.Info().Checks; {

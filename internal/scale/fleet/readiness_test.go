@@ -15,9 +15,9 @@ import (
 	"github.com/weir-run/weir/test/support/programtest"
 )
 
-func checkAt(s *httptest.Server, path string) function.Check {
+func checkAt(s *httptest.Server, path string) function.ReadinessCheck {
 	scheme, _, _ := strings.Cut(s.URL, ":")
-	return function.Check{Name: "the check", Scheme: scheme, Port: s.Listener.Addr().(*net.TCPAddr).Port, Path: path, Timeout: time.Minute}
+	return function.ReadinessCheck{Name: "the check", Scheme: scheme, Port: s.Listener.Addr().(*net.TCPAddr).Port, Path: path, Timeout: time.Minute}
 }
 
 // application is a server whose check at /healthz passes while ready is set.
@@ -43,7 +43,7 @@ func startApplication(t *testing.T) *application {
 
 func TestApplicationsOwnCheck(t *testing.T) {
 	t.Parallel()
-	for _, kind := range []Kind{KindWatchdog, KindNoWatchdog} {
+	for _, kind := range []PodKind{KindWatchdog, KindNoWatchdog} {
 		t.Run(kind.String(), func(t *testing.T) {
 			t.Parallel()
 			app := startApplication(t)
@@ -56,49 +56,51 @@ func TestApplicationsOwnCheck(t *testing.T) {
 				check.Port = addr.Port
 			}
 			f := runFleet(t, &Prober{RecheckInterval: 50 * time.Millisecond})
-			put := func(ready bool, checks *function.Checks) {
+			put := func(ready bool, checks *function.ReadinessChecks) {
 				info.Ready, info.Checks = ready, checks
 				f.Put(functionOf(refOf(1), info))
 			}
-			pending := func() *function.Checks { return &function.Checks{Pending: []function.Check{check}, Sufficient: true} }
+			pending := func() *function.ReadinessChecks {
+				return &function.ReadinessChecks{Pending: []function.ReadinessCheck{check}, Sufficient: true}
+			}
 			put(false, pending())
 			e := f.Get(refOf(1))
 			p := e.Pods()[0]
-			expect := func(what string, want State) {
+			expect := func(what string, want PodState) {
 				t.Helper()
 				if p.State() != want {
 					t.Fatalf("%s: the pod is %v", what, p.State())
 				}
 			}
-			started := func() bool { return p.State() == Started }
+			started := func() bool { return p.State() == PodStarted }
 			waitFor(t, e, "a decision", func() bool {
 				return started() || app.checks.Load() > 2 && p.UnreachableReason() == "the check fails: status 503"
 			})
-			expect("the check fails", Starting)
+			expect("the check fails", PodStarting)
 
 			app.ready.Store(true)
 			waitFor(t, e, "started before the provider knows", func() bool { return started() && p.Status().Kind == kind })
 			put(false, pending())
-			expect("the provider repeats itself", Started)
+			expect("the provider repeats itself", PodStarted)
 			app.ready.Store(false)
 			waitFor(t, e, "unready again, though the provider never saw it ready", func() bool { return !started() })
 
 			put(true, nil)
 			waitFor(t, e, "the provider's word is enough", started)
 			put(false, pending())
-			expect("unready later", Starting)
+			expect("unready later", PodStarting)
 			app.ready.Store(true)
 			waitFor(t, e, "recovered", started)
 
-			put(false, &function.Checks{Pending: []function.Check{check}, Awaited: "the exec probe"})
-			expect("a check that weir cannot make", Starting)
+			put(false, &function.ReadinessChecks{Pending: []function.ReadinessCheck{check}, Awaited: "the exec probe"})
+			expect("a check that weir cannot make", PodStarting)
 			if got := p.UnreachableReason(); got != "the exec probe has not passed" {
 				t.Errorf("reason %q", got)
 			}
 			put(true, nil)
 			waitFor(t, e, "the provider has made it", started)
 			put(false, nil) // the kubelet finds /_/ready failing
-			expect("only fwatchdog's own probe fails", map[Kind]State{KindWatchdog: Started, KindNoWatchdog: Starting}[kind])
+			expect("only fwatchdog's own probe fails", map[PodKind]PodState{KindWatchdog: PodStarted, KindNoWatchdog: PodStarting}[kind])
 		})
 	}
 }
@@ -118,7 +120,7 @@ func TestProviderEndsHangingCheck(t *testing.T) {
 	f := runFleet(t, &Prober{Timeout: time.Hour})
 	check := checkAt(s, "/hang")
 	check.Timeout = time.Hour
-	info := function.Pod{Name: "a", UID: "1", Addr: s.Listener.Addr().String(), Checks: &function.Checks{Pending: []function.Check{check}}}
+	info := function.Pod{Name: "a", UID: "1", Addr: s.Listener.Addr().String(), Checks: &function.ReadinessChecks{Pending: []function.ReadinessCheck{check}}}
 	f.Put(functionOf(refOf(1), info))
 	e := f.Get(refOf(1))
 	waitFor(t, e, "the check", checking.Load)
@@ -177,11 +179,11 @@ func TestRunCheck(t *testing.T) {
 	if err := runCheck(ctx, "127.0.0.1", checkAt(plain, "/hang")); !isTimeout(err) {
 		t.Errorf("no response: %v", err)
 	}
-	if err := runCheck(t.Context(), "127.0.0.1", function.Check{Port: checkAt(plain, "").Port}); err != nil {
+	if err := runCheck(t.Context(), "127.0.0.1", function.ReadinessCheck{Port: checkAt(plain, "").Port}); err != nil {
 		t.Errorf("an open port: %v", err)
 	}
 	closed, _ := net.ResolveTCPAddr("tcp", programtest.FreeAddr(t))
-	if runCheck(t.Context(), "127.0.0.1", function.Check{Port: closed.Port}) == nil {
+	if runCheck(t.Context(), "127.0.0.1", function.ReadinessCheck{Port: closed.Port}) == nil {
 		t.Error("a closed port passes")
 	}
 }

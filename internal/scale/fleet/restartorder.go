@@ -9,7 +9,7 @@ func (p *Pod) ShouldDeferRestart() bool {
 	}
 	started, ahead, passed := 0, 0, false
 	for _, other := range p.entry.Pods() {
-		if other.State() != Started {
+		if other.State() != PodStarted {
 			continue
 		}
 		started++

@@ -85,12 +85,12 @@ func TestWatchdogLifecycle(t *testing.T) {
 	w := startWatchdog(t, info.Addr, "mode=http", "upstream_url=http://"+handler, "http_port="+handlerPort,
 		fmt.Sprintf("fprocess=sh -c 'until [ -e %s ]; do sleep 0.02; done; exec %s'", start, programtest.Build(t, "testdata/handlers/hello")),
 		"max_inflight=1", "max_queue=0", "exec_timeout=60s", "write_timeout=60s", "healthcheck_interval=20s")
-	waitFor(t, e, "a watchdog whose handler starts", func() bool { return p.Status().Kind == KindWatchdog && p.State() == Starting })
+	waitFor(t, e, "a watchdog whose handler starts", func() bool { return p.Status().Kind == KindWatchdog && p.State() == PodStarting })
 	if err := os.WriteFile(start, nil, 0o600); err != nil {
 		t.Fatal(err)
 	}
 	waitFor(t, e, "started, with a free slot", func() bool {
-		return *p.Status() == Status{State: Started, Kind: KindWatchdog, HasFreeSlot: true, MaxInflight: 1}
+		return *p.Status() == PodStatus{State: PodStarted, Kind: KindWatchdog, HasFreeSlot: true, MaxInflight: 1}
 	})
 
 	ctx, cancel := context.WithCancel(t.Context())
@@ -103,14 +103,14 @@ func TestWatchdogLifecycle(t *testing.T) {
 		}
 		done <- err
 	}()
-	waitFor(t, e, "full while its slot is taken", func() bool { return p.State() == Started && !p.Status().HasFreeSlot })
+	waitFor(t, e, "full while its slot is taken", func() bool { return p.State() == PodStarted && !p.Status().HasFreeSlot })
 	p.MarkFull()
 	cancel()
 	<-done
 	waitFor(t, e, "a free slot after the request", func() bool { return p.Status().HasFreeSlot })
 
 	w.Signal(syscall.SIGTERM)
-	waitFor(t, e, "stopping while it drains", func() bool { return p.State() == Stopping })
+	waitFor(t, e, "stopping while it drains", func() bool { return p.State() == PodStopping })
 	w.Kill()
 
 	info.UID = "2"
@@ -118,13 +118,13 @@ func TestWatchdogLifecycle(t *testing.T) {
 	next := e.Pods()[0]
 	w = startWatchdog(t, info.Addr, "fprocess=cat", "max_inflight=3", "max_queue=5")
 	waitFor(t, e, "the next process started", func() bool {
-		return *next.Status() == Status{State: Started, Kind: KindWatchdog, HasFreeSlot: true, MaxInflight: 3, MaxQueue: 5}
+		return *next.Status() == PodStatus{State: PodStarted, Kind: KindWatchdog, HasFreeSlot: true, MaxInflight: 3, MaxQueue: 5}
 	})
 	w.Kill()
-	waitFor(t, e, "not started after a kill", func() bool { return next.State() == Starting })
+	waitFor(t, e, "not started after a kill", func() bool { return next.State() == PodStarting })
 	startWatchdog(t, info.Addr, "fprocess=cat", "max_inflight=4")
-	waitFor(t, e, "started again", func() bool { return next.State() == Started && next.Status().MaxInflight == 4 })
-	if p.State() != Stopping {
+	waitFor(t, e, "started again", func() bool { return next.State() == PodStarted && next.Status().MaxInflight == 4 })
+	if p.State() != PodStopping {
 		t.Error("the first pod is no longer stopping")
 	}
 }
@@ -137,13 +137,13 @@ func TestPermanentPodReturnsAfterADrain(t *testing.T) {
 	f.Put(functionOf(refOf(1), info))
 	e := f.Get(refOf(1))
 	p := e.Pods()[0]
-	waitFor(t, e, "started", func() bool { return p.State() == Started })
+	waitFor(t, e, "started", func() bool { return p.State() == PodStarted })
 	w.Signal(syscall.SIGTERM)
-	waitFor(t, e, "unused while it drains", func() bool { return p.State() != Started })
+	waitFor(t, e, "unused while it drains", func() bool { return p.State() != PodStarted })
 	p.MarkStopping()
 	w.Kill()
 	startWatchdog(t, info.Addr, "fprocess=cat")
-	waitFor(t, e, "started again", func() bool { return p.State() == Started })
+	waitFor(t, e, "started again", func() bool { return p.State() == PodStarted })
 }
 
 // A watchdog that rejects requests because of a resource counts as started.
@@ -158,7 +158,7 @@ func TestWatchdogWithoutResources(t *testing.T) {
 			e := f.Get(refOf(1))
 			p := e.Pods()[0]
 			waitFor(t, e, "started without resources", func() bool {
-				return *p.Status() == Status{State: Started, Kind: KindWatchdog, LacksResources: true, MaxInflight: 3}
+				return *p.Status() == PodStatus{State: PodStarted, Kind: KindWatchdog, LacksResources: true, MaxInflight: 3}
 			})
 			if e.StartedPods() != 1 {
 				t.Errorf("%d started", e.StartedPods())
@@ -193,15 +193,17 @@ func TestServerWithoutWatchdogGetsOneRequest(t *testing.T) {
 	f.Put(functionOf(refOf(1), info))
 	e := f.Get(refOf(1))
 	p := e.Pods()[0]
-	waitFor(t, e, "no fwatchdog, not started", func() bool { return *p.Status() == Status{Kind: KindNoWatchdog} })
+	waitFor(t, e, "no fwatchdog, not started", func() bool { return *p.Status() == PodStatus{Kind: KindNoWatchdog} })
 	info.Ready = true
 	f.Put(functionOf(refOf(1), info))
-	waitFor(t, e, "started after the provider says ready", func() bool { return *p.Status() == Status{Kind: KindNoWatchdog, State: Started, HasFreeSlot: true} })
+	waitFor(t, e, "started after the provider says ready", func() bool {
+		return *p.Status() == PodStatus{Kind: KindNoWatchdog, State: PodStarted, HasFreeSlot: true}
+	})
 	waitFor(t, e, "rechecked", func() bool { return conns.Load() >= 5 })
 	p.MarkUnreachable()
-	waitFor(t, e, "started again", func() bool { return p.State() == Started })
+	waitFor(t, e, "started again", func() bool { return p.State() == PodStarted })
 	server.Close()
-	waitFor(t, e, "not started after its port was closed", func() bool { return p.State() == Starting })
+	waitFor(t, e, "not started after its port was closed", func() bool { return p.State() == PodStarting })
 	if n := requests.Load(); n != 1 {
 		t.Errorf("%d HTTP requests, expected 1", n)
 	}
@@ -229,7 +231,7 @@ func TestOtherPrograms(t *testing.T) {
 	e := f.Get(refOf(1))
 	waitFor(t, e, "all started, the first one a watchdog, the others not", func() bool {
 		for i, p := range e.Pods() {
-			if s := p.Status(); s.State != Started || (s.Kind == KindWatchdog) != (i == 0) || (s.Kind == KindNoWatchdog) != (i != 0) {
+			if s := p.Status(); s.State != PodStarted || (s.Kind == KindWatchdog) != (i == 0) || (s.Kind == KindNoWatchdog) != (i != 0) {
 				return false
 			}
 		}

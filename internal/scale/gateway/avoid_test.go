@@ -64,7 +64,7 @@ func TestWhichResponsesMakeAPodAvoided(t *testing.T) {
 
 func TestRejectionIsNoFailureOfThePod(t *testing.T) {
 	t.Parallel()
-	rejection := &proxy.AttemptError{Stage: proxy.Rejected}
+	rejection := &proxy.AttemptError{Stage: proxy.StageRejected}
 	for _, reason := range []string{contract.RejectInflight, contract.RejectQueue, contract.RejectNoCapacity, contract.RejectRestart, contract.RejectDraining} {
 		inv := &invocation{rejectReason: reason}
 		if got := inv.attemptOutcome(inv.resultOf(rejection), rejection); got != dispatch.OutcomeUnknown {

@@ -49,7 +49,7 @@ func (f *portFixture) startPod() {
 	running := f.fn
 	running.Replicas, running.Pods = 1, []function.Pod{{Name: "f-0", UID: "f-0", Addr: f.pod.Addr().String(), Ready: true}}
 	if f.fn.Observed {
-		running.Pods[0].Observer = &function.Observer{}
+		running.Pods[0].Observer = &function.ObserverSidecar{}
 	}
 	fleettest.Put(f.fleet, &running, fleettest.NoWatchdogStatus)
 }

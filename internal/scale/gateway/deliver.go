@@ -14,15 +14,15 @@ import (
 	"github.com/weir-run/weir/internal/scale/queue"
 )
 
-var _ queue.Pods = (*Gateway)(nil)
+var _ queue.Deliverer = (*Gateway)(nil)
 
 // reasonCanceled is the Reason of a queue.Response if the request's context was canceled.
 const reasonCanceled = "cancelled"
 
-// HasAsyncQuota implements queue.Pods.
+// HasAsyncQuota implements queue.Deliverer.
 func (g *Gateway) HasAsyncQuota(e *fleet.Entry) bool { return g.dispatch.HasAsyncQuota(e) }
 
-// Deliver implements queue.Pods. It sends an asynchronous call to the function
+// Deliver implements queue.Deliverer. It sends an asynchronous call to the function
 // like a client's request, but uses only this gateway's own share of the pods.
 // At most limit bytes of the response body are returned. If the context of r is
 // canceled, the connection to the pod is closed.
@@ -42,12 +42,12 @@ func (g *Gateway) Deliver(e *fleet.Entry, r *http.Request, limit int64, setHasSl
 	if at := r.Header.Get(contract.HeaderStartTime); at != "" {
 		inv.startTime = at
 	}
-	complete := g.serveRecovering(inv)
-	exceeded := takeDeadline(rec.sent, inv.attemptTime)
+	complete := g.serveWithRecover(inv)
+	exceeded := consumeDeadlineHeader(rec.sent, inv.attemptTime)
 	a := queue.Response{
 		Began: true, Status: rec.status, Header: rec.sent, Body: rec.body, Size: rec.size,
 		Refused: inv.podWasFull, Took: inv.attemptTime,
-		Requeue: inv.errorResponse != nil && inv.errorResponse.Reason == string(dispatch.ReasonShare),
+		Requeue: inv.errorResponse != nil && inv.errorResponse.Reason == string(dispatch.ReasonNoAsyncQuota),
 	}
 	if complete && inv.errorResponse == nil && !inv.rejectionForwarded {
 		return a
@@ -59,7 +59,7 @@ func (g *Gateway) Deliver(e *fleet.Entry, r *http.Request, limit int64, setHasSl
 	case a.Began:
 		a.Reason = reasonConnectionLost
 	case inv.rejectionForwarded:
-		a.Reason = knownReason(inv.rejectReason)
+		a.Reason = rejectReasonLabel(inv.rejectReason)
 	case inv.errorResponse != nil:
 		a.Reason = inv.errorResponse.Reason
 	default:
@@ -82,9 +82,9 @@ func (g *Gateway) Deliver(e *fleet.Entry, r *http.Request, limit int64, setHasSl
 	return a
 }
 
-// serveRecovering serves the request and reports whether the response is
+// serveWithRecover serves the request and reports whether the response is
 // complete. It recovers from panics, as an http.Server does for requests of clients.
-func (g *Gateway) serveRecovering(inv *invocation) (complete bool) {
+func (g *Gateway) serveWithRecover(inv *invocation) (complete bool) {
 	defer func() {
 		switch p := recover(); p {
 		case nil, http.ErrAbortHandler:
@@ -102,9 +102,9 @@ func (g *Gateway) serveRecovering(inv *invocation) (complete bool) {
 // attempt.
 func mayHaveReachedHandler(err *proxy.AttemptError) bool {
 	switch err.Stage {
-	case proxy.Sent, proxy.Responding:
+	case proxy.StageSent, proxy.StageResponding:
 		return true
-	case proxy.ClientFailed:
+	case proxy.StageClientFailed:
 		return errors.Is(err.Err, context.Canceled)
 	}
 	return false

@@ -150,7 +150,7 @@ func TestDeliverAfterRejection(t *testing.T) {
 			release := s.occupy(one.pod)
 			defer release()
 			if assumed {
-				e.Pods()[0].Update(fleet.Status{State: fleet.Started, Kind: fleet.KindNoWatchdog, Assumed: true, HasFreeSlot: true})
+				e.Pods()[0].Update(fleet.PodStatus{State: fleet.PodStarted, Kind: fleet.KindNoWatchdog, Assumed: true, HasFreeSlot: true})
 			}
 			answers := make(chan queue.Response, 1)
 			go func() { answers <- s.g.Deliver(e, asyncRequest(t.Context(), "POST", "/request", "x"), 99, nil) }()

@@ -21,7 +21,7 @@ var statusCodes = map[int]string{
 	http.StatusMethodNotAllowed:            "method",
 	http.StatusRequestTimeout:              "header",
 	http.StatusConflict:                    "conflict",
-	http.StatusRequestEntityTooLarge:       reasonBody,
+	http.StatusRequestEntityTooLarge:       reasonBadBody,
 	http.StatusRequestHeaderFieldsTooLarge: "header",
 	http.StatusNotImplemented:              "unsupported",
 	http.StatusServiceUnavailable:          "unavailable",

@@ -40,9 +40,9 @@ const (
 
 // Reasons of errors in addition to those of package dispatch.
 const (
-	reasonBody           = "body"      // the request body is too large, or cannot be read
-	reasonResources      = "resources" // weir has no memory, file descriptors or ports left
-	reasonPort           = "port"      // the pods do not open the port of a Service
+	reasonBadBody        = "body"      // the request body is too large, or cannot be read
+	reasonOutOfResources = "resources" // weir has no memory, file descriptors or ports left
+	reasonPortNotOpen    = "port"      // the pods do not open the port of a Service
 	reasonConnectionLost = "cut"       // a handler may have received the request, but there is no complete response
 	reasonOther          = "other"     // weir failed; see its log
 )
@@ -50,22 +50,22 @@ const (
 // responsesByReason has the status and Retry-After for each reason. A body that cannot be read has the status of
 // its error, and a connection that timed out has 504.
 var responsesByReason = map[dispatch.Reason]struct{ status, retryAfter int }{
-	dispatch.ReasonStopping:     {http.StatusServiceUnavailable, retryAfterFullSeconds},
-	dispatch.ReasonGone:         {http.StatusNotFound, 0},
-	dispatch.ReasonStopped:      {http.StatusServiceUnavailable, 0},
-	dispatch.ReasonHoldRequests: {http.StatusServiceUnavailable, retryAfterFullSeconds},
-	dispatch.ReasonHoldBytes:    {http.StatusServiceUnavailable, retryAfterFullSeconds},
-	dispatch.ReasonNotWoken:     {http.StatusServiceUnavailable, retryAfterStartSeconds},
-	dispatch.ReasonNotStarted:   {http.StatusServiceUnavailable, retryAfterStartSeconds},
-	dispatch.ReasonDependency:   {http.StatusServiceUnavailable, retryAfterStartSeconds},
-	dispatch.ReasonCapacity:     {http.StatusServiceUnavailable, retryAfterStartSeconds},
-	dispatch.ReasonFull:         {http.StatusServiceUnavailable, retryAfterFullSeconds},
-	dispatch.ReasonShare:        {http.StatusServiceUnavailable, retryAfterFullSeconds},
-	reasonBody:                  {http.StatusRequestEntityTooLarge, 0},
-	reasonResources:             {http.StatusServiceUnavailable, retryAfterStartSeconds},
-	reasonPort:                  {http.StatusBadGateway, 0},
-	reasonConnectionLost:        {http.StatusBadGateway, 0},
-	reasonOther:                 {http.StatusBadGateway, 0},
+	dispatch.ReasonShuttingDown:         {http.StatusServiceUnavailable, retryAfterFullSeconds},
+	dispatch.ReasonDeleted:              {http.StatusNotFound, 0},
+	dispatch.ReasonStopped:              {http.StatusServiceUnavailable, 0},
+	dispatch.ReasonTooManyWaiting:       {http.StatusServiceUnavailable, retryAfterFullSeconds},
+	dispatch.ReasonBodyBufferFull:       {http.StatusServiceUnavailable, retryAfterFullSeconds},
+	dispatch.ReasonNotWoken:             {http.StatusServiceUnavailable, retryAfterStartSeconds},
+	dispatch.ReasonNotStarted:           {http.StatusServiceUnavailable, retryAfterStartSeconds},
+	dispatch.ReasonDependencyNotStarted: {http.StatusServiceUnavailable, retryAfterStartSeconds},
+	dispatch.ReasonNoCapacity:           {http.StatusServiceUnavailable, retryAfterStartSeconds},
+	dispatch.ReasonNoFreeSlot:           {http.StatusServiceUnavailable, retryAfterFullSeconds},
+	dispatch.ReasonNoAsyncQuota:         {http.StatusServiceUnavailable, retryAfterFullSeconds},
+	reasonBadBody:                       {http.StatusRequestEntityTooLarge, 0},
+	reasonOutOfResources:                {http.StatusServiceUnavailable, retryAfterStartSeconds},
+	reasonPortNotOpen:                   {http.StatusBadGateway, 0},
+	reasonConnectionLost:                {http.StatusBadGateway, 0},
+	reasonOther:                         {http.StatusBadGateway, 0},
 }
 
 func newError(reason dispatch.Reason, format string, args ...any) *ErrorResponse {
@@ -73,9 +73,9 @@ func newError(reason dispatch.Reason, format string, args ...any) *ErrorResponse
 	return &ErrorResponse{Status: r.status, Reason: string(reason), Text: fmt.Sprintf(format, args...), RetryAfter: r.retryAfter}
 }
 
-// ResponseFor returns the response for an error of the gateway, of a dispatcher, or of reading the body of the
+// ErrorResponseFor returns the response for an error of the gateway, of a dispatcher, or of reading the body of the
 // request that w responds to. It returns nil for other errors.
-func ResponseFor(w http.ResponseWriter, err error) *ErrorResponse {
+func ErrorResponseFor(w http.ResponseWriter, err error) *ErrorResponse {
 	if own, ok := errors.AsType[*ErrorResponse](err); ok {
 		return own
 	}
@@ -90,20 +90,20 @@ func ResponseFor(w http.ResponseWriter, err error) *ErrorResponse {
 	if exceeded := describeClientTimeout(w); exceeded != "" {
 		text = "request body: " + exceeded
 	}
-	e := newError(reasonBody, "%s: %s", http.StatusText(body.Status), text)
+	e := newError(reasonBadBody, "%s: %s", http.StatusText(body.Status), text)
 	e.Status = body.Status
 	return e
 }
 
 // fail ends the request with the response for an error.
 func (inv *invocation) fail(err error) {
-	switch e := ResponseFor(inv.w, err); {
+	switch e := ErrorResponseFor(inv.w, err); {
 	case inv.hasSubstituteResponse(err) && inv.isHealthCheck():
 		inv.respondToHealthCheck(err)
 	case inv.hasSubstituteResponse(err):
 		inv.writeStartingPage()
 	case errors.Is(err, requestbody.ErrTooLarge):
-		inv.writeError(newError(reasonBody, "the request body exceeds %d bytes (WEIR_MAX_BODY)", inv.g.cfg.MaxBody))
+		inv.writeError(newError(reasonBadBody, "the request body exceeds %d bytes (WEIR_MAX_BODY)", inv.g.cfg.MaxBody))
 	case e != nil:
 		inv.writeError(e)
 	case errors.Is(err, context.Canceled), inv.r.Context().Err() != nil:
@@ -117,7 +117,7 @@ func (inv *invocation) fail(err error) {
 // hasSubstituteResponse reports whether an error leads to the response for a health check or to the starting page.
 func (inv *invocation) hasSubstituteResponse(err error) bool {
 	if e, ok := errors.AsType[*dispatch.Error](err); ok && inv.waiter.Kind == dispatch.KindBrowserPage {
-		return e.Reason == dispatch.ReasonNotWoken || e.Reason == dispatch.ReasonNotStarted || e.Reason == dispatch.ReasonDependency
+		return e.Reason == dispatch.ReasonNotWoken || e.Reason == dispatch.ReasonNotStarted || e.Reason == dispatch.ReasonDependencyNotStarted
 	}
 	return errors.Is(err, dispatch.ErrAtZero) || errors.Is(err, dispatch.ErrStarting)
 }
@@ -141,8 +141,8 @@ func (inv *invocation) writeError(e *ErrorResponse) {
 	h := inv.w.Header()
 	inv.setResponseHeaders(h)
 	e.setHeaders(h)
-	if grpccall.Is(inv.r) {
-		grpccall.Respond(inv.w, inv.r, e.Status, e.Text)
+	if grpccall.IsGRPC(inv.r) {
+		grpccall.WriteTrailersOnly(inv.w, inv.r, e.Status, e.Text)
 		return
 	}
 	http.Error(inv.w, e.Text, e.Status)

@@ -15,7 +15,7 @@ func TestResponses(t *testing.T) {
 		"stopping": {503, 1}, "gone": {404, 0}, "stopped": {503, 0}, "hold_requests": {503, 1}, "hold_bytes": {503, 1},
 		"not_woken": {503, 5}, "not_started": {503, 5}, "dependency": {503, 5}, "full": {503, 1}, "share": {503, 1}, "room": {503, 5},
 	} {
-		got := ResponseFor(nil, fmt.Errorf("wrapped: %w", &dispatch.Error{Reason: reason, Text: "100% text"}))
+		got := ErrorResponseFor(nil, fmt.Errorf("wrapped: %w", &dispatch.Error{Reason: reason, Text: "100% text"}))
 		if *got != (ErrorResponse{Status: want[0], Reason: string(reason), Text: "100% text", RetryAfter: want[1]}) {
 			t.Errorf("%s: %+v", reason, got)
 		}

@@ -34,7 +34,7 @@ type invocation struct {
 	callID, startTime string // values of X-Call-Id and X-Start-Time
 	start             time.Time
 
-	prefix Prefix
+	prefix PathPrefix
 
 	// viaService: the client has connected to the function's own Service.
 	viaService bool
@@ -53,7 +53,7 @@ type invocation struct {
 	unanswered bool
 	// lasting: the request has become a lasting connection, which its client may end at any time.
 	lasting bool
-	// briefWait: the last pod was asked to reject the request for requeueing after its QueueTime.
+	// briefWait: the last pod was asked to reject the request for requeueing after its MaxPodQueueTime.
 	briefWait bool
 	// interrupted: the last pod's fwatchdog reported that the handler exited while it
 	// handled the request, which can be sent to another pod.
@@ -83,7 +83,7 @@ type invocation struct {
 // Serve forwards a request to a function and writes the response. path is the raw path and query that the
 // function gets; it may be empty. Health checks, and preflights for a function with Spec.CORS, are answered
 // here. Serve panics with http.ErrAbortHandler to close the client's connection before the response is complete.
-func (g *Gateway) Serve(w http.ResponseWriter, r *http.Request, e *fleet.Entry, prefix Prefix, path string) {
+func (g *Gateway) Serve(w http.ResponseWriter, r *http.Request, e *fleet.Entry, prefix PathPrefix, path string) {
 	switch {
 	case ServeHealthCheck(w, r, e, path):
 	case e.Function().Spec.CORS && IsPreflight(r):
@@ -94,15 +94,15 @@ func (g *Gateway) Serve(w http.ResponseWriter, r *http.Request, e *fleet.Entry, 
 		inv := g.newInvocation(w, r, e, withLeadingSlash(path))
 		inv.prefix = prefix
 		inv.serve()
-		if httpserver.Recycle(w) {
+		if httpserver.AllowRequestReuse(w) {
 			inv.recycle()
 		}
 	}
 }
 
 func (g *Gateway) newInvocation(w http.ResponseWriter, r *http.Request, e *fleet.Entry, path string) *invocation {
-	inv := invocations.Get().(*invocation)
-	inv.g, inv.dispatcher, inv.entry, inv.w, inv.r, inv.start = g, g.dispatch.For(e), e, w, r, time.Now()
+	inv := invocationPool.Get().(*invocation)
+	inv.g, inv.dispatcher, inv.entry, inv.w, inv.r, inv.start = g, g.dispatch.DispatcherFor(e), e, w, r, time.Now()
 	inv.startTime = strconv.FormatInt(inv.start.UnixNano(), 10)
 	inv.request.Reset(w, r)
 	inv.request.Path, inv.request.MaxBody = path, g.cfg.MaxBody
@@ -142,11 +142,15 @@ func (inv *invocation) isAsync() bool { return inv.waiter.Kind == dispatch.KindA
 
 func (inv *invocation) isHealthCheck() bool { return inv.waiter.Kind == dispatch.KindHealthCheck }
 
-// IsIn is for dispatch.Waiter.Request.
-func (inv *invocation) IsIn(list light.List) bool { return list.Matches(inv.r, inv.request.Path) }
+// MatchesLightList is for dispatch.Waiter.Request.
+func (inv *invocation) MatchesLightList(list light.List) bool {
+	return list.Matches(inv.r, inv.request.Path)
+}
 
-// Client is for dispatch.Waiter.Request.
-func (inv *invocation) Client(key waitlist.Key) waitlist.Client { return key.ClientOf(inv.r, false) }
+// FairQueueClient is for dispatch.Waiter.Request.
+func (inv *invocation) FairQueueClient(key waitlist.FairQueueKey) waitlist.ClientID {
+	return key.ClientOf(inv.r, false)
+}
 
 // awaitEndpoint waits for the first endpoint. The request counts when its body has arrived,
 // and a body that fits into memory is read before it gets a slot. So a slow client neither
@@ -168,7 +172,7 @@ func (inv *invocation) awaitEndpoint() error {
 		return err
 	}
 	if inv.entry.Function().Observed && !inv.isAsync() && (proxy.IsUpgrade(inv.r) || isEventSource(inv.r)) {
-		d.ExpectConnection(&inv.waiter)
+		d.ExpectLongLived(&inv.waiter)
 	}
 	if err := inv.request.BufferBody(inv.waiter.Deadline()); err != nil {
 		d.Cancel(&inv.waiter)
@@ -188,7 +192,7 @@ func (inv *invocation) waitForSlot() error {
 }
 
 // forward sends the request to one endpoint after the other, until one responds
-// or tryAgain gives up.
+// or handleFailedAttempt gives up.
 func (inv *invocation) forward() {
 	for {
 		if inv.waiter.Destination() == nil { // the pod has no valid address
@@ -200,7 +204,7 @@ func (inv *invocation) forward() {
 			continue
 		}
 		inv.prepareAttempt()
-		err := inv.attempt()
+		err := inv.sendAttempt()
 		if err == nil {
 			if inv.status == 0 {
 				inv.status = http.StatusSwitchingProtocols
@@ -212,7 +216,7 @@ func (inv *invocation) forward() {
 			inv.fail(err)
 			return
 		}
-		if !inv.tryAgain(failed) {
+		if !inv.handleFailedAttempt(failed) {
 			return
 		}
 	}
@@ -227,18 +231,18 @@ func (inv *invocation) prepareAttempt() {
 		inv.setRequestHeaders()
 	}
 	inv.setAsyncTimeoutHeader()
-	inv.markHealthCheck()
-	inv.markRequeue()
-	inv.markHasOtherPod()
-	inv.markDeferRestart()
+	inv.setHealthCheckHeader()
+	inv.setRequeueHeader()
+	inv.setHasOtherPodHeader()
+	inv.setDeferRestartHeader()
 	if inv.attempts > 0 {
 		inv.request.Header.Set(contract.HeaderAttempt, strconv.Itoa(inv.attempts+1))
 	}
 }
 
-// attempt sends the request to the endpoint. The slot is released in a defer,
+// sendAttempt sends the request to the endpoint. The slot is released in a defer,
 // because a ResponseWriter may panic.
-func (inv *invocation) attempt() (err error) {
+func (inv *invocation) sendAttempt() (err error) {
 	result := dispatch.ResultHandled
 	if inv.isAsync() {
 		start := time.Now()
@@ -259,7 +263,7 @@ func (inv *invocation) attempt() (err error) {
 	inv.maybeHandled = false
 	if failed, ok := errors.AsType[*proxy.AttemptError](err); ok {
 		result, inv.maybeHandled = inv.resultOf(failed), mayHaveReachedHandler(failed)
-		if failed.Stage == proxy.NotSent {
+		if failed.Stage == proxy.StageNotSent {
 			inv.attempts--
 		}
 	}
@@ -269,16 +273,16 @@ func (inv *invocation) attempt() (err error) {
 }
 
 // resultOf returns what a failed attempt shows about the pod.
-func (inv *invocation) resultOf(err *proxy.AttemptError) dispatch.Result {
+func (inv *invocation) resultOf(err *proxy.AttemptError) dispatch.AttemptResult {
 	switch err.Stage {
-	case proxy.NotSent:
-		if err.NoLocalResources() || inv.waiter.Port != 0 { // the function's own port may be open
+	case proxy.StageNotSent:
+		if err.IsLocalResourceExhaustion() || inv.waiter.Port != 0 { // the function's own port may be open
 			return dispatch.ResultNotSent
 		}
 		return dispatch.ResultUnreachable
-	case proxy.Rejected:
+	case proxy.StageRejected:
 		if inv.interrupted {
-			return dispatch.ResultBroken
+			return dispatch.ResultConnectionBroken
 		}
 		if inv.byLimiter || inv.briefWait && inv.rejectReason == contract.RejectQueue { // probes would not show that the pod is full
 			return dispatch.ResultAtLimit
@@ -290,17 +294,17 @@ func (inv *invocation) resultOf(err *proxy.AttemptError) dispatch.Result {
 			return dispatch.ResultRestarting
 		case contract.RejectDraining:
 			return dispatch.ResultDraining
-		case contract.RejectHandler:
+		case contract.RejectHandlerDown:
 			return dispatch.ResultUnreachable
 		}
 		return dispatch.ResultRejected
-	case proxy.Sent:
-		return dispatch.ResultBroken
-	case proxy.Responding:
+	case proxy.StageSent:
+		return dispatch.ResultConnectionBroken
+	case proxy.StageResponding:
 		if errors.Is(err.Err, context.Canceled) {
 			return dispatch.ResultHandled
 		}
-		return dispatch.ResultBroken
+		return dispatch.ResultConnectionBroken
 	}
 	return dispatch.ResultHandled
 }
@@ -333,8 +337,8 @@ func isEventSource(r *http.Request) bool {
 	return r.Method == http.MethodGet && r.Header.Get("Accept") == "text/event-stream"
 }
 
-// onLongLived is Request.OnLongLived.
-func (inv *invocation) onLongLived() proxy.TrafficObserver {
+// trackLongLivedConnection is Request.OnLongLived.
+func (inv *invocation) trackLongLivedConnection() proxy.TrafficObserver {
 	if !proxy.IsUpgrade(inv.r) && !isEventSource(inv.r) {
 		return nil
 	}
@@ -342,9 +346,9 @@ func (inv *invocation) onLongLived() proxy.TrafficObserver {
 	return openConnection(inv.dispatcher, &inv.waiter)
 }
 
-// openConnection is Dispatcher.Connect for package proxy.
+// openConnection is Dispatcher.ConvertToLongLived for package proxy.
 func openConnection(d *dispatch.Dispatcher, w *dispatch.Waiter) proxy.TrafficObserver {
-	if c := d.Connect(w); c != nil {
+	if c := d.ConvertToLongLived(w); c != nil {
 		return c
 	}
 	return nil
@@ -361,7 +365,7 @@ func (inv *invocation) inspectsHeader(status int, name string) bool {
 
 // modifyResponse is called before the head of a response goes to the client.
 func (inv *invocation) modifyResponse(status int, h http.Header) {
-	inv.status = countedStatus(status, h)
+	inv.status = statusForMetrics(status, h)
 	delete(h, contract.HeaderError) // a function may pass on the response to a request of its own
 	if inv.rejectionForwarded && inv.rejectReason == contract.RejectNoCapacity {
 		h.Set(contract.HeaderError, contract.RejectNoCapacity)

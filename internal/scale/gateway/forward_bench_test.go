@@ -117,7 +117,7 @@ func BenchmarkWarm(b *testing.B) {
 		handler http.Handler
 	}{
 		{"gateway", http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-			g.Serve(w, r, e, Prefix{Path: "/function/f"}, r.RequestURI)
+			g.Serve(w, r, e, PathPrefix{Path: "/function/f"}, r.RequestURI)
 		})},
 		{"ReverseProxy", bare()},
 		{"ReverseProxy-querying", http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {

@@ -48,7 +48,7 @@ type Gateway struct {
 	metrics    *metrics
 	errorLog   errorLog
 	draining   atomic.Bool
-	bodyMemory bodyMemory
+	bodyMemory bodyMemoryBudget
 	// servicePorts is nil before NewServicePorts.
 	servicePorts *ServicePorts
 }
@@ -58,7 +58,7 @@ func New(cfg Config) (*Gateway, error) {
 	if cfg.Propagator == nil {
 		cfg.Propagator = propagation.TraceContext{}
 	}
-	g := &Gateway{cfg: cfg, bodyMemory: bodyMemory{limit: bodyMemoryLimit(cfg.MemoryLimit)}}
+	g := &Gateway{cfg: cfg, bodyMemory: bodyMemoryBudget{limit: bodyMemoryLimit(cfg.MemoryLimit)}}
 	var err error
 	g.dispatch, err = dispatch.New(cfg.Config, g.forget)
 	if err != nil {
@@ -68,8 +68,8 @@ func New(cfg Config) (*Gateway, error) {
 	return g, nil
 }
 
-// Dispatch returns the dispatchers that the gateway uses.
-func (g *Gateway) Dispatch() *dispatch.Registry { return g.dispatch }
+// Dispatchers returns the dispatchers that the gateway uses.
+func (g *Gateway) Dispatchers() *dispatch.Registry { return g.dispatch }
 
 // forget drops what is known about a deleted function.
 func (g *Gateway) forget(ref function.Ref) {

@@ -206,14 +206,14 @@ func (s *serverFixture) awaitStarted(e *fleet.Entry) {
 }
 
 func (s *serverFixture) dispatcher(name string) *dispatch.Dispatcher {
-	return s.g.dispatch.For(s.fleet.Get(fleettest.RefOf(name)))
+	return s.g.dispatch.DispatcherFor(s.fleet.Get(fleettest.RefOf(name)))
 }
 
 // functionRoute serves /function/NAME/…, as package api does.
 func functionRoute(g *Gateway) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		name, path, _ := strings.Cut(strings.TrimPrefix(r.RequestURI, "/function/"), "/")
-		g.Serve(w, r, g.cfg.Fleet.Get(fleettest.RefOf(name)), Prefix{}, "/"+path)
+		g.Serve(w, r, g.cfg.Fleet.Get(fleettest.RefOf(name)), PathPrefix{}, "/"+path)
 	})
 }
 

@@ -74,7 +74,7 @@ func forwardedFor(r *http.Request) string {
 	return before + ", " + peer
 }
 
-var closeValue = []string{"close"}
+var connectionCloseValue = []string{"close"}
 
 // setResponseHeaders is for responses of the gateway itself.
 func (inv *invocation) setResponseHeaders(h http.Header) {
@@ -91,6 +91,6 @@ func (inv *invocation) setClientHeaders(h http.Header) {
 	// During a shutdown, the client might otherwise send its next request while the server closes
 	// the connection. A client of the function's Service reaches a pod with its next connection.
 	if inv.status != http.StatusSwitchingProtocols && (inv.g.Draining() || inv.viaService && hasReadyPod(inv.entry)) {
-		h["Connection"] = closeValue
+		h["Connection"] = connectionCloseValue
 	}
 }

@@ -36,7 +36,7 @@ func writeHealth(w http.ResponseWriter, r *http.Request, e *fleet.Entry, path st
 	}
 	started, hasFreeSlot := 0, false
 	for _, p := range e.Pods() {
-		if p.State() == fleet.Started && p.Status().Condition != fleet.ConditionFailed {
+		if p.State() == fleet.PodStarted && p.Status().Condition != fleet.ConditionFailed {
 			started++
 			hasFreeSlot = hasFreeSlot || p.Status().HasFreeSlot
 		}
@@ -45,7 +45,7 @@ func writeHealth(w http.ResponseWriter, r *http.Request, e *fleet.Entry, path st
 	case hasFreeSlot:
 		WriteText(w, http.StatusOK, "OK")
 	case started > 0:
-		WriteError(w, &ErrorResponse{Status: http.StatusTooManyRequests, Reason: string(dispatch.ReasonFull), Text: "all pods of " + e.Function().String() + " are full; a request would wait"})
+		WriteError(w, &ErrorResponse{Status: http.StatusTooManyRequests, Reason: string(dispatch.ReasonNoFreeSlot), Text: "all pods of " + e.Function().String() + " are full; a request would wait"})
 	default:
 		WriteError(w, &ErrorResponse{Status: http.StatusServiceUnavailable, Reason: string(dispatch.ReasonNotStarted), Text: "no pod of " + e.Function().String() + " is running; a request would start one and wait"})
 	}

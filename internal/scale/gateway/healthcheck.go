@@ -53,9 +53,9 @@ func exemptsProbes(fn *function.Function) bool {
 	return on || !valid
 }
 
-// markHealthCheck tells a fwatchdog not to count a health check. In all other cases it removes that header, so that
+// setHealthCheckHeader tells a fwatchdog not to count a health check. In all other cases it removes that header, so that
 // both programs count the same requests.
-func (inv *invocation) markHealthCheck() {
+func (inv *invocation) setHealthCheckHeader() {
 	switch {
 	case inv.isHealthCheck() && (inv.request.Watchdog || inv.request.MaybeWatchdog):
 		inv.request.Header.Set(contract.HeaderHealthCheck, "1")
@@ -66,8 +66,8 @@ func (inv *invocation) markHealthCheck() {
 
 // hitStoppingPod reports whether a health check has failed only because the function was just being scaled to zero.
 func (inv *invocation) hitStoppingPod(e *ErrorResponse) bool {
-	lost := e.Reason == reasonConnectionLost || e.Reason == string(dispatch.ReasonNotStarted) && inv.entry.Function().Failure() == ""
-	return lost && inv.dispatcher.AwaitZero(inv.r.Context())
+	lost := e.Reason == reasonConnectionLost || e.Reason == string(dispatch.ReasonNotStarted) && inv.entry.Function().StartFailure() == ""
+	return lost && inv.dispatcher.AwaitScaleToZero(inv.r.Context())
 }
 
 // respondToHealthCheck responds in place of a function. state is dispatch.ErrAtZero or dispatch.ErrStarting.
@@ -81,7 +81,7 @@ func (inv *invocation) respondToHealthCheck(state error) {
 		h.Set(contract.HeaderHealthCheck, "starting")
 	}
 	if inv.r.Method == http.MethodPost {
-		grpccall.Succeed(inv.w, contract.GRPCServing)
+		grpccall.WriteOK(inv.w, contract.GRPCServingResponse)
 		return
 	}
 	h.Set("Content-Type", healthCheckContentType)

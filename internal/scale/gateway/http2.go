@@ -11,19 +11,19 @@ import (
 // fwatchdog gets only gRPC calls in this way. HTTP/1.1 is faster, and fwatchdog translates it for
 // a handler that needs HTTP/2.
 func (inv *invocation) mayUseHTTP2() bool {
-	return inv.r.ProtoMajor == 2 && !inv.isAsync() && (!inv.request.Watchdog || grpccall.Is(inv.r))
+	return inv.r.ProtoMajor == 2 && !inv.isAsync() && (!inv.request.Watchdog || grpccall.IsGRPC(inv.r))
 }
 
-// countedStatus returns the status of a response for log and metrics. fwatchdog rejects a gRPC
+// statusForMetrics returns the status of a response for log and metrics. fwatchdog rejects a gRPC
 // call with the status 200, which counts like its rejection of another request.
-func countedStatus(status int, h http.Header) int {
+func statusForMetrics(status int, h http.Header) int {
 	reason := h[contract.HeaderReject]
 	switch {
 	case status != http.StatusOK || len(reason) == 0:
 		return status
 	case reason[0] == contract.RejectInflight:
 		return http.StatusTooManyRequests
-	case reason[0] == contract.RejectHandler:
+	case reason[0] == contract.RejectHandlerDown:
 		return http.StatusBadGateway
 	}
 	return http.StatusServiceUnavailable

@@ -116,9 +116,9 @@ func TestRejectedHTTP2RequestIsSentAgain(t *testing.T) {
 					return
 				}
 				w.Header().Set(contract.HeaderReject, contract.RejectInflight)
-				if grpccall.Is(r) {
+				if grpccall.IsGRPC(r) {
 					time.Sleep(20 * time.Millisecond) // as in a queue: weir sends as much as it may
-					grpccall.Respond(w, r, http.StatusTooManyRequests, "full")
+					grpccall.WriteTrailersOnly(w, r, http.StatusTooManyRequests, "full")
 				} else {
 					w.WriteHeader(http.StatusTooManyRequests)
 				}
@@ -167,7 +167,7 @@ func TestRejectedHTTP2RequestIsSentAgain(t *testing.T) {
 					p.Update(fleettest.WatchdogStatus(10, 0))
 				}
 			}
-			programtest.Eventually(t, "the buffers are released", func() bool { return g.dispatch.For(e).Load().Buffered == 0 })
+			programtest.Eventually(t, "the buffers are released", func() bool { return g.dispatch.DispatcherFor(e).Load().Buffered == 0 })
 		})
 	}
 }

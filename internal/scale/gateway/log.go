@@ -52,7 +52,7 @@ const errorLogInterval = 30 * time.Second
 // a shutdown is the cause, with the number of such errors since the last line.
 func (g *Gateway) RecordError(ref function.Ref, e *ErrorResponse) {
 	g.metrics.errors.WithLabelValues(ref.String(), e.Reason).Inc()
-	if e.Status != http.StatusServiceUnavailable || e.Reason == string(dispatch.ReasonStopping) {
+	if e.Status != http.StatusServiceUnavailable || e.Reason == string(dispatch.ReasonShuttingDown) {
 		return
 	}
 	if n := g.errorLog.add(ref, time.Now()); n > 0 {

@@ -6,24 +6,24 @@ import (
 	"github.com/weir-run/weir/internal/http/proxy"
 )
 
-// reservedMemory is the part of the memory limit that long bodies never get.
-const reservedMemory = 32 << 20
+// nonBodyMemoryReserve is the part of the memory limit that long bodies never get.
+const nonBodyMemoryReserve = 32 << 20
 
-// bodyMemory counts the memory that long bodies may take in buffers. Measuring the memory would be too late for a burst.
+// bodyMemoryBudget counts the memory that long bodies may take in buffers. Measuring the memory would be too late for a burst.
 // The count is an upper bound, and the rest of weir uses the memory that the bodies do not need.
-type bodyMemory struct {
+type bodyMemoryBudget struct {
 	limit int64 // 0 means no limit
 	used  atomic.Int64
 }
 
 // bodyMemoryLimit returns bodyMemory.limit for the memory limit of the process.
-func bodyMemoryLimit(limit int64) int64 { return max(limit-reservedMemory, limit/2) }
+func bodyMemoryLimit(limit int64) int64 { return max(limit-nonBodyMemoryReserve, limit/2) }
 
 // full reports whether new requests are rejected. The last quarter is for running requests.
-func (t *bodyMemory) full() bool { return t.limit > 0 && t.used.Load() >= t.limit/4*3 }
+func (t *bodyMemoryBudget) full() bool { return t.limit > 0 && t.used.Load() >= t.limit/4*3 }
 
 func errNoMemory() *ErrorResponse {
-	return newError(reasonResources, "weir has no memory left for further requests, because of long uploads and downloads; try again later, or raise its memory limit")
+	return newError(reasonOutOfResources, "weir has no memory left for further requests, because of long uploads and downloads; try again later, or raise its memory limit")
 }
 
 // reserveMemory is Request.OnTransfer. A request counts with the largest size that it has reported.

@@ -14,9 +14,9 @@ import (
 	"github.com/weir-run/weir/internal/base/function"
 )
 
-// unknownName is the function_name of requests to functions that do not exist.
+// unknownFunctionName is the function_name of requests to functions that do not exist.
 // It has no dot, so no function can have it.
-const unknownName = "unknown"
+const unknownFunctionName = "unknown"
 
 // metrics collects the gateway's metrics, and those of its dispatchers. A request to an unknown function creates no
 // series, and those of a function disappear when it is deleted.
@@ -136,9 +136,9 @@ func (m *metrics) add(name string, code int) statusSeries {
 	return s
 }
 
-// CountUnknown counts a request to a function that does not exist.
-func (g *Gateway) CountUnknown(code int) {
-	g.metrics.invocations.WithLabelValues(unknownName, codeLabel(code)).Inc()
+// CountUnknownFunction counts a request to a function that does not exist.
+func (g *Gateway) CountUnknownFunction(code int) {
+	g.metrics.invocations.WithLabelValues(unknownFunctionName, codeLabel(code)).Inc()
 }
 
 // codeLabel returns "other" for codes without a status text, so that a handler cannot
@@ -150,12 +150,12 @@ func codeLabel(code int) string {
 	return strconv.Itoa(code)
 }
 
-// knownReason returns the metric label for a fwatchdog's reason. Unknown reasons
+// rejectReasonLabel returns the metric label for a fwatchdog's reason. Unknown reasons
 // share one label.
-func knownReason(reason string) string {
+func rejectReasonLabel(reason string) string {
 	switch reason {
 	case contract.RejectInflight, contract.RejectQueue, contract.RejectDraining, contract.RejectNoCapacity,
-		contract.RejectHandler, contract.RejectRestart, contract.RejectMemory, contract.RejectFds, contract.RejectPids, contract.RejectDisk:
+		contract.RejectHandlerDown, contract.RejectRestart, contract.RejectMemory, contract.RejectFds, contract.RejectPids, contract.RejectDisk:
 		return reason
 	}
 	return "other"

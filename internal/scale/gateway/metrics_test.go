@@ -73,7 +73,7 @@ func TestMetrics(t *testing.T) {
 	g, f, _ := newGateway(t, nil)
 	fn := fleettest.NewFunction("a", 3, 2)
 	fn.Spec.Min = 2
-	d := g.dispatch.For(fleettest.Put(f, fn, fleettest.WatchdogStatus(1, 0)))
+	d := g.dispatch.DispatcherFor(fleettest.Put(f, fn, fleettest.WatchdogStatus(1, 0)))
 	admit := func() *dispatch.Waiter {
 		w := new(dispatch.Waiter)
 		if err := d.Admit(w, true); err != nil {
@@ -93,8 +93,8 @@ func TestMetrics(t *testing.T) {
 		admit()
 	}
 	g.metrics.retries.WithLabelValues(d.Name(), "cut").Inc()
-	g.CountUnknown(404)
-	g.CountUnknown(404)
+	g.CountUnknownFunction(404)
+	g.CountUnknownFunction(404)
 
 	checkMetrics(t, gather(t, g), map[string]float64{
 		`gateway_function_invocation_total{code="200",function_name="a.ns"}`:    2,

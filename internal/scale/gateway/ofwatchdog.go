@@ -15,10 +15,10 @@ import (
 // No handler has received such a request, so it can be sent again. Every other 429 is a response.
 
 const (
-	// limiterText is the body, up to the limit and a newline.
-	limiterText = "Concurrent request limit exceeded. Max concurrent requests: "
+	// limiterRejectionPrefix is the body, up to the limit and a newline.
+	limiterRejectionPrefix = "Concurrent request limit exceeded. Max concurrent requests: "
 	// maxLimiterBody allows for the digits of any limit.
-	maxLimiterBody = len(limiterText) + 21
+	maxLimiterBody = len(limiterRejectionPrefix) + 21
 )
 
 // isLimiterHeader reports whether a 429 has the header of the limiter. A handler may pass on the rejection
@@ -26,23 +26,23 @@ const (
 // fwatchdog a reason to its rejections.
 func isLimiterHeader(h proxy.ResponseHeader) bool {
 	length, err := strconv.Atoi(h.Get("Content-Length"))
-	return err == nil && length > len(limiterText) && length <= maxLimiterBody &&
-		h.Unfiltered(contract.HeaderInternal) == contract.InternalMiddleware &&
-		h.Unfiltered(contract.HeaderDuration) == "" && h.Unfiltered(contract.HeaderReject) == ""
+	return err == nil && length > len(limiterRejectionPrefix) && length <= maxLimiterBody &&
+		h.GetUnfiltered(contract.HeaderInternal) == contract.InternalHeaderMiddleware &&
+		h.GetUnfiltered(contract.HeaderDuration) == "" && h.GetUnfiltered(contract.HeaderReject) == ""
 }
 
 // checkLimiterResponse reads the pod's limit from a response with the limiter's header, and returns the
 // error of the attempt. If the body is not the limiter's, the client gets the response, and the error is nil.
 func (inv *invocation) checkLimiterResponse(err error) error {
 	failed, ok := errors.AsType[*proxy.AttemptError](err)
-	if !ok || failed.Stage != proxy.Rejected || inv.r.Method == http.MethodHead {
+	if !ok || failed.Stage != proxy.StageRejected || inv.r.Method == http.MethodHead {
 		return err
 	}
 	body := string(failed.Response.Body)
 	if length, _ := strconv.Atoi(failed.Response.Header().Get("Content-Length")); len(body) != length {
-		return &proxy.AttemptError{Stage: proxy.Sent, Final: failed.Final, Repeated: failed.Repeated, Err: io.ErrUnexpectedEOF}
+		return &proxy.AttemptError{Stage: proxy.StageSent, Final: failed.Final, Repeated: failed.Repeated, Err: io.ErrUnexpectedEOF}
 	}
-	number, hasText := strings.CutPrefix(body, limiterText)
+	number, hasText := strings.CutPrefix(body, limiterRejectionPrefix)
 	limit, invalid := strconv.Atoi(strings.TrimSuffix(number, "\n"))
 	if !hasText || invalid != nil || limit < 1 {
 		inv.request.WriteResponse(failed.Response)

@@ -81,7 +81,7 @@ func TestRequestThatOfWatchdogRejectsIsHeld(t *testing.T) {
 			programtest.Eventually(t, "the other requests are queued", func() bool {
 				return finished.Load() > 0 || s.dispatcher(name).Load().Queued == requests-maxInflight && o.handled.Load() == maxInflight
 			})
-			if limit := o.entry.Pods()[0].Limit(); limit != maxInflight {
+			if limit := o.entry.Pods()[0].ConcurrencyLimit(); limit != maxInflight {
 				t.Errorf("the pod's limit is %d, want %d", limit, maxInflight)
 			}
 			o.release()
@@ -127,11 +127,11 @@ func TestOwn429OfAnApplicationReachesTheClient(t *testing.T) {
 	for name, c := range map[string]struct{ internal, header, body string }{
 		"own":        {"", "Retry-After", "slow down"},
 		"same-text":  {"", "Retry-After", text},
-		"other-text": {contract.InternalMiddleware, "Retry-After", strings.ToUpper(text)},
-		"long":       {contract.InternalMiddleware, "Retry-After", strings.Repeat(text, 1000)},
+		"other-text": {contract.InternalHeaderMiddleware, "Retry-After", strings.ToUpper(text)},
+		"long":       {contract.InternalHeaderMiddleware, "Retry-After", strings.Repeat(text, 1000)},
 		// The handler has called another function, and passes on its response.
-		"relayed":           {contract.InternalMiddleware, contract.HeaderDuration, text},
-		"relayed-fwatchdog": {contract.InternalMiddleware, contract.HeaderReject, text},
+		"relayed":           {contract.InternalHeaderMiddleware, contract.HeaderDuration, text},
+		"relayed-fwatchdog": {contract.InternalHeaderMiddleware, contract.HeaderReject, text},
 	} {
 		var handled atomic.Int32
 		mux := http.NewServeMux()
@@ -151,8 +151,8 @@ func TestOwn429OfAnApplicationReachesTheClient(t *testing.T) {
 		if a := s.g.Deliver(e, httptest.NewRequest(http.MethodPost, "/work", nil), 100, nil); !a.Began || a.Reason != "" || a.Status != http.StatusTooManyRequests {
 			t.Errorf("%s: the call has %+v", name, a)
 		}
-		if handled.Load() != 2 || e.Pods()[0].Limit() != 0 {
-			t.Errorf("%s: the handler ran %d times, and has the limit %d", name, handled.Load(), e.Pods()[0].Limit())
+		if handled.Load() != 2 || e.Pods()[0].ConcurrencyLimit() != 0 {
+			t.Errorf("%s: the handler ran %d times, and has the limit %d", name, handled.Load(), e.Pods()[0].ConcurrencyLimit())
 		}
 	}
 }

@@ -34,7 +34,7 @@ func (inv *invocation) hasFailed() bool {
 	if inv.status == contract.StatusClientClosed && inv.isAsync() {
 		return errors.Is(context.Cause(inv.r.Context()), context.DeadlineExceeded)
 	}
-	if inv.status == http.StatusOK && grpccall.Is(inv.r) {
+	if inv.status == http.StatusOK && grpccall.IsGRPC(inv.r) {
 		return isGRPCFailure(inv.w.Header())
 	}
 	return inv.status >= http.StatusInternalServerError || inv.rejectionForwarded || inv.unanswered
@@ -42,12 +42,12 @@ func (inv *invocation) hasFailed() bool {
 
 // attemptOutcome returns what an attempt says about the health of its pod. A rejection says nothing, and neither does a
 // client that leaves before the response. A lasting connection has counted when it began.
-func (inv *invocation) attemptOutcome(result dispatch.Result, err error) dispatch.Outcome {
+func (inv *invocation) attemptOutcome(result dispatch.AttemptResult, err error) dispatch.Outcome {
 	switch {
 	case inv.lasting:
 	case err != nil && inv.isAsync() && errors.Is(context.Cause(inv.r.Context()), context.DeadlineExceeded):
 		return dispatch.OutcomeFailure
-	case result == dispatch.ResultBroken && !inv.waiter.Abandoned:
+	case result == dispatch.ResultConnectionBroken && !inv.waiter.Abandoned:
 		return dispatch.OutcomeFailure
 	case result == dispatch.ResultHandled && inv.status != 0:
 		return outcomeOf(inv.hasFailed())

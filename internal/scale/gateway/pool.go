@@ -6,13 +6,13 @@ import (
 	"github.com/weir-run/weir/internal/http/proxy"
 )
 
-// invocations keeps the memory of requests that have ended.
-var invocations = sync.Pool{New: func() any {
+// invocationPool keeps the memory of requests that have ended.
+var invocationPool = sync.Pool{New: func() any {
 	inv := new(invocation)
 	inv.request = proxy.NewRequest(nil, nil)
 	inv.request.AcceptResponse, inv.request.ModifyResponse, inv.request.Inspects = inv.acceptResponse, inv.modifyResponse, inv.inspectsHeader
 	inv.request.OnBuffer = func(delta int) error { return inv.dispatcher.ReserveBuffer(delta) }
-	inv.request.OnLongLived, inv.request.OnTransfer = inv.onLongLived, inv.reserveMemory
+	inv.request.OnLongLived, inv.request.OnTransfer = inv.trackLongLivedConnection, inv.reserveMemory
 	return inv
 }}
 
@@ -20,5 +20,5 @@ var invocations = sync.Pool{New: func() any {
 func (inv *invocation) recycle() {
 	inv.request.Reset(nil, nil)
 	*inv = invocation{request: inv.request}
-	invocations.Put(inv)
+	invocationPool.Put(inv)
 }

@@ -5,11 +5,11 @@ import (
 	"strings"
 )
 
-// Prefix is the part of a request's path that names the function. It is zero if the Host names the function.
+// PathPrefix is the part of a request's path that names the function. It is zero if the Host names the function.
 //
 // Most web apps ignore X-Forwarded-Prefix, so weir keeps a browser below the prefix itself. It does not
 // behind a proxy, where the browser may see other paths than weir.
-type Prefix struct {
+type PathPrefix struct {
 	// Path is /function/NAME.
 	Path string
 	// HasRoute reports whether weir serves a path and query itself, or by a function. It is required with Path.
@@ -18,7 +18,7 @@ type Prefix struct {
 
 // isBrowserNavigation reports whether a browser navigates to a path below the prefix, without a proxy. Unlike
 // isNavigation it includes forms, and an Accept alone is not enough: API clients may send any.
-func (p Prefix) isBrowserNavigation(r *http.Request) bool {
+func (p PathPrefix) isBrowserNavigation(r *http.Request) bool {
 	if p.Path == "" {
 		return false
 	}
@@ -30,12 +30,12 @@ func (p Prefix) isBrowserNavigation(r *http.Request) bool {
 
 // lacksSlash reports whether a browser asks for the page /function/NAME, whose relative links would
 // lead to /function/. path is as for Serve.
-func (p Prefix) lacksSlash(r *http.Request, path string) bool {
+func (p PathPrefix) lacksSlash(r *http.Request, path string) bool {
 	return !strings.HasPrefix(path, "/") && r.Method == http.MethodGet && p.isBrowserNavigation(r)
 }
 
 // fixRedirect adds the prefix to a function's redirect that would lead a browser to weir's 404.
-func (p Prefix) fixRedirect(r *http.Request, status int, h http.Header) {
+func (p PathPrefix) fixRedirect(r *http.Request, status int, h http.Header) {
 	if status/100 != 3 || !p.isBrowserNavigation(r) {
 		return
 	}

@@ -14,11 +14,11 @@ import (
 )
 
 const (
-	// detectTimeout is how long a client has to begin an HTTP request or end a health check. A client that
+	// protocolDetectTimeout is how long a client has to begin an HTTP request or end a health check. A client that
 	// waits for the server to speak first is delayed by this time. A slower HTTP client is still served, over TCP.
-	detectTimeout = 250 * time.Millisecond
-	// detectBytes is how much of a request line is looked at.
-	detectBytes = 512
+	protocolDetectTimeout = 250 * time.Millisecond
+	// protocolDetectBytes is how much of a request line is looked at.
+	protocolDetectBytes = 512
 )
 
 // errClientGone is the result of a connection that was reset, or has ended without data.
@@ -36,7 +36,7 @@ type protocolDetectingServer struct {
 // balancer's health check, is not forwarded either, because it must start no pod.
 func newProtocolDetectingServer(server *httpserver.Server, tcp *tcpServer, size int, isHTTP func(head []byte) (yes, known bool)) protocolDetectingServer {
 	server.Divert = func(conn net.Conn) (serve func()) {
-		_ = conn.SetReadDeadline(time.Now().Add(detectTimeout))
+		_ = conn.SetReadDeadline(time.Now().Add(protocolDetectTimeout))
 		defer conn.SetReadDeadline(time.Time{})
 		var yes, known bool
 		err := peek(conn, size, func(head []byte) bool {
@@ -91,7 +91,7 @@ func peek(conn net.Conn, size int, enough func(head []byte) bool) error {
 // known is false if the answer depends on the next bytes.
 func beginsHTTPRequest(head []byte) (isHTTP, known bool) {
 	line, _, complete := bytes.Cut(head, []byte("\n"))
-	final := complete || len(head) >= detectBytes
+	final := complete || len(head) >= protocolDetectBytes
 	method, rest, _ := bytes.Cut(line, []byte(" "))
 	switch {
 	case len(method) == 0 || bytes.ContainsFunc(method, func(r rune) bool { return (r < 'A' || r > 'Z') && r != '-' }):

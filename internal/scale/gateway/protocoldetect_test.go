@@ -16,10 +16,10 @@ import (
 
 func FuzzBeginsRequest(f *testing.F) {
 	for head, want := range map[string]string{
-		"GET / HTTP/1.1\r\nHost: x\r\n":            "true true",
-		"M-SEARCH * HTTP/1.0\n":                    "true true",
-		"PRI * HTTP/2.0\r\n\r\nSM":                 "true true",
-		"GET /" + strings.Repeat("a", detectBytes): "true true",
+		"GET / HTTP/1.1\r\nHost: x\r\n":                    "true true",
+		"M-SEARCH * HTTP/1.0\n":                            "true true",
+		"PRI * HTTP/2.0\r\n\r\nSM":                         "true true",
+		"GET /" + strings.Repeat("a", protocolDetectBytes): "true true",
 		"GE":                                   "false false",
 		"GET /a HT":                            "false false",
 		"GET /key\r\n":                         "false true", // Redis
@@ -39,7 +39,7 @@ func FuzzBeginsRequest(f *testing.F) {
 	}
 	// The result must not depend on how the bytes are split into packets.
 	f.Fuzz(func(t *testing.T, head []byte) {
-		head = head[:min(len(head), detectBytes)]
+		head = head[:min(len(head), protocolDetectBytes)]
 		whole, _ := beginsHTTPRequest(head)
 		for n := 1; n < len(head); n++ {
 			if isHTTP, known := beginsHTTPRequest(head[:n]); known && isHTTP != whole {

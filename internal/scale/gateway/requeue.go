@@ -7,12 +7,12 @@ import (
 	"github.com/weir-run/weir/internal/scale/fleet"
 )
 
-// markRequeue tells a fwatchdog with a queue whether weir would rather keep the request for another pod.
-func (inv *invocation) markRequeue() {
+// setRequeueHeader tells a fwatchdog with a queue whether weir would rather keep the request for another pod.
+func (inv *invocation) setRequeueHeader() {
 	wanted := inv.dispatcher.WantsRequeue(&inv.waiter)
 	var limit time.Duration
 	if wanted && inv.buffersWholeBody() {
-		limit = inv.waiter.QueueTime()
+		limit = inv.waiter.MaxPodQueueTime()
 	}
 	inv.briefWait = limit > 0
 	switch {
@@ -25,8 +25,8 @@ func (inv *invocation) markRequeue() {
 	}
 }
 
-// markHasOtherPod tells a fwatchdog whether another pod can take the request while the handler restarts.
-func (inv *invocation) markHasOtherPod() {
+// setHasOtherPodHeader tells a fwatchdog whether another pod can take the request while the handler restarts.
+func (inv *invocation) setHasOtherPodHeader() {
 	switch {
 	case inv.waiter.HasOtherPod() && inv.buffersWholeBody():
 		inv.request.Header.Set(contract.HeaderHasOtherPod, "true")
@@ -35,8 +35,8 @@ func (inv *invocation) markHasOtherPod() {
 	}
 }
 
-// markDeferRestart tells a fwatchdog whether its restart should wait for those of other pods.
-func (inv *invocation) markDeferRestart() {
+// setDeferRestartHeader tells a fwatchdog whether its restart should wait for those of other pods.
+func (inv *invocation) setDeferRestartHeader() {
 	switch {
 	case inv.waiter.Pod().ShouldDeferRestart():
 		inv.request.Header.Set(contract.HeaderDeferRestart, "true")

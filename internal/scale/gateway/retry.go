@@ -15,17 +15,17 @@ import (
 
 var errNoOtherSlot = errors.New("no other replica is free")
 
-// tryAgain decides whether a request is sent again after a failed attempt, and
+// handleFailedAttempt decides whether a request is sent again after a failed attempt, and
 // waits for the next endpoint if so. Otherwise it ends the request.
-func (inv *invocation) tryAgain(failed *proxy.AttemptError) bool {
-	if inv.isHealthCheck() && (failed.Stage == proxy.NotSent || failed.Stage == proxy.Rejected || failed.Stage == proxy.Sent) && inv.dispatcher.AtZero() {
+func (inv *invocation) handleFailedAttempt(failed *proxy.AttemptError) bool {
+	if inv.isHealthCheck() && (failed.Stage == proxy.StageNotSent || failed.Stage == proxy.StageRejected || failed.Stage == proxy.StageSent) && inv.dispatcher.AtZero() {
 		inv.respondToHealthCheck(dispatch.ErrAtZero)
 		return false
 	}
 	switch failed.Stage {
-	case proxy.NotSent:
-		if failed.NoLocalResources() {
-			inv.fail(newError(reasonResources, "weir has no file descriptors or ports left"))
+	case proxy.StageNotSent:
+		if failed.IsLocalResourceExhaustion() {
+			inv.fail(newError(reasonOutOfResources, "weir has no file descriptors or ports left"))
 			return false
 		}
 		if failed.Final {
@@ -43,7 +43,7 @@ func (inv *invocation) tryAgain(failed *proxy.AttemptError) bool {
 			return false
 		}
 		return true
-	case proxy.Rejected:
+	case proxy.StageRejected:
 		if inv.interrupted {
 			if !failed.Final && inv.dispatcher.SpendRetry() && inv.switchPod() {
 				return true
@@ -51,7 +51,7 @@ func (inv *invocation) tryAgain(failed *proxy.AttemptError) bool {
 			inv.request.WriteResponse(failed.Response)
 			return false
 		}
-		inv.g.metrics.podRejections.WithLabelValues(inv.dispatcher.Name(), knownReason(inv.rejectReason)).Inc()
+		inv.g.metrics.podRejections.WithLabelValues(inv.dispatcher.Name(), rejectReasonLabel(inv.rejectReason)).Inc()
 		if s := failed.Response.Status; s == http.StatusTooManyRequests || s == http.StatusServiceUnavailable {
 			inv.podWasFull = true
 		}
@@ -65,7 +65,7 @@ func (inv *invocation) tryAgain(failed *proxy.AttemptError) bool {
 		case err == nil:
 			inv.waiter.AddRejectedAttempt(inv.rejectReason, inPod) // a forwarded rejection reports this wait itself
 			return true
-		case inv.rejectReason == contract.RejectHandler, inv.hasSubstituteResponse(err):
+		case inv.rejectReason == contract.RejectHandlerDown, inv.hasSubstituteResponse(err):
 			// That pod no longer exists, so its response does not help the client.
 			// The error says why no other pod accepted the request.
 			inv.waiter.AddRejectedAttempt(inv.rejectReason, inPod)
@@ -74,17 +74,17 @@ func (inv *invocation) tryAgain(failed *proxy.AttemptError) bool {
 			inv.forwardRejection(failed)
 		}
 		return false
-	case proxy.Sent:
-		return inv.retry(failed)
-	case proxy.Responding:
+	case proxy.StageSent:
+		return inv.retryIfIdempotent(failed)
+	case proxy.StageResponding:
 		if errors.Is(failed.Err, context.Canceled) {
 			inv.status = contract.StatusClientClosed
 		} else {
-			inv.countAsBroken(failed)
+			inv.recordIncompleteResponse(failed)
 		}
-		if inv.status != contract.StatusClientClosed && grpccall.Is(inv.r) {
+		if inv.status != contract.StatusClientClosed && grpccall.IsGRPC(inv.r) {
 			inv.w.Header().Set(http.TrailerPrefix+contract.HeaderError, reasonConnectionLost)
-			grpccall.Interrupt(inv.w, brokenStatus(failed), fmt.Sprintf("function %s: the connection to the replica broke during the response", inv.dispatcher.Name()))
+			grpccall.WriteErrorTrailers(inv.w, incompleteResponseStatus(failed), fmt.Sprintf("function %s: the connection to the replica broke during the response", inv.dispatcher.Name()))
 			return false
 		}
 		// Half a response must not look complete.
@@ -120,10 +120,10 @@ func (inv *invocation) forwardRejection(failed *proxy.AttemptError) {
 	inv.request.WriteResponse(failed.Response)
 }
 
-// retry sends a request once more after an attempt that a handler may have received, if
+// retryIfIdempotent sends a request once more after an attempt that a handler may have received, if
 // the request is idempotent, there is another pod, and the function's retry budget allows.
 // Otherwise it ends the request and returns false.
-func (inv *invocation) retry(failed *proxy.AttemptError) bool {
+func (inv *invocation) retryIfIdempotent(failed *proxy.AttemptError) bool {
 	reason := ""
 	switch {
 	case inv.isAsync():
@@ -142,23 +142,23 @@ func (inv *invocation) retry(failed *proxy.AttemptError) bool {
 		return true
 	}
 	e := newError(reasonConnectionLost, "function %s: the connection to the replica broke before the response; %s", inv.dispatcher.Name(), reason)
-	e.Status = brokenStatus(failed)
+	e.Status = incompleteResponseStatus(failed)
 	inv.writeError(e)
 	return false
 }
 
-// countAsBroken replaces the status that the client has received by that of the failure, for the metrics,
+// recordIncompleteResponse replaces the status that the client has received by that of the failure, for the metrics,
 // the log and the trace.
-func (inv *invocation) countAsBroken(failed *proxy.AttemptError) {
+func (inv *invocation) recordIncompleteResponse(failed *proxy.AttemptError) {
 	inv.broken = fmt.Errorf("the response with status %d broke before its end: %w", inv.status, failed.Err)
-	inv.status = brokenStatus(failed)
-	if e := ResponseFor(inv.w, failed); e != nil { // the request body is the cause
+	inv.status = incompleteResponseStatus(failed)
+	if e := ErrorResponseFor(inv.w, failed); e != nil { // the request body is the cause
 		inv.status = e.Status
 	}
 }
 
-// brokenStatus is the status for an attempt that got no complete response.
-func brokenStatus(failed *proxy.AttemptError) int {
+// incompleteResponseStatus is the status for an attempt that got no complete response.
+func incompleteResponseStatus(failed *proxy.AttemptError) int {
 	if errors.Is(failed.Err, context.DeadlineExceeded) {
 		return http.StatusGatewayTimeout
 	}
@@ -167,12 +167,12 @@ func brokenStatus(failed *proxy.AttemptError) int {
 
 // switchPod waits for a free slot in another pod than the last one, and reports whether it got one.
 func (inv *invocation) switchPod() bool {
-	start, waited := time.Now(), inv.waiter.Waited()
+	start, waited := time.Now(), inv.waiter.TotalWaitTime()
 	var err error
 	if !inv.dispatcher.WaitForOtherPod(inv.r.Context(), &inv.waiter) {
 		err = errNoOtherSlot
 	}
-	if inv.waiter.Waited() > waited {
+	if inv.waiter.TotalWaitTime() > waited {
 		inv.traceWait(start, err)
 	}
 	if err != nil {

@@ -15,8 +15,8 @@ import (
 // Prometheus scrapes every endpoint of a Service, and weir is one of the endpoints. If weir forwarded these scrapes,
 // each instance would add a copy of a pod's series.
 
-// scrapeBytes is enough for the head of a scrape with a long token.
-const scrapeBytes = 8 << 10
+// scrapeDetectBytes is enough for the head of a scrape with a long token.
+const scrapeDetectBytes = 8 << 10
 
 // isEndpointScrape reports whether r is a scrape that names weir's own address, and not that of the Service.
 // The Host alone does not tell: a proxy that reads endpoints may put it into the requests of clients.
@@ -26,7 +26,7 @@ func (h *serviceHandler) isEndpointScrape(r *http.Request) bool {
 		return false
 	}
 	accept := r.Header.Get("Accept")
-	if r.Header[contract.HeaderScrape] == nil && !strings.HasPrefix(r.UserAgent(), "Prometheus/") &&
+	if r.Header[contract.HeaderScrapeTimeout] == nil && !strings.HasPrefix(r.UserAgent(), "Prometheus/") &&
 		!strings.Contains(accept, "openmetrics-text") && !strings.Contains(accept, "version=0.0.4") {
 		return false
 	}
@@ -44,7 +44,7 @@ func (h *serviceHandler) beginsEndpointScrape(head []byte) (yes, known bool) {
 		return false, known
 	}
 	if !bytes.Contains(head, []byte("\n\r\n")) {
-		return false, len(head) == scrapeBytes
+		return false, len(head) == scrapeDetectBytes
 	}
 	r, err := http.ReadRequest(bufio.NewReader(bytes.NewReader(head)))
 	return err == nil && h.isEndpointScrape(r), true

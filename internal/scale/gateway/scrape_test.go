@@ -15,7 +15,7 @@ var portKinds = map[string]function.ServicePort{"HTTP": {}, "detected": {Detect:
 
 func TestScrapeOfOwnEndpoint(t *testing.T) {
 	t.Parallel()
-	const prometheus = contract.HeaderScrape + ": 10\r\nUser-Agent: anything\r\n"
+	const prometheus = contract.HeaderScrapeTimeout + ": 10\r\nUser-Agent: anything\r\n"
 	for name, port := range portKinds {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()

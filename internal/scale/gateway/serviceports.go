@@ -88,7 +88,7 @@ func (s *ServicePorts) Run(ctx context.Context) error {
 		case <-ctx.Done():
 			return nil
 		}
-		if wait.For(ctx, portUpdateInterval) != nil {
+		if wait.Sleep(ctx, portUpdateInterval) != nil {
 			return nil
 		}
 	}
@@ -139,9 +139,9 @@ func (s *ServicePorts) listen(p openPort) bool {
 	delete(s.failed, p.Listen)
 	switch h := (&serviceHandler{g: s.g, ref: p.ref, port: p.Target, hostSuffix: ":" + strconv.Itoa(p.Listen)}); {
 	case p.TCP:
-		p.server = newProtocolDetectingServer(s.newServer(h), newTCPServer(s.g, p.ref, p.Target), scrapeBytes, h.beginsEndpointScrape)
+		p.server = newProtocolDetectingServer(s.newServer(h), newTCPServer(s.g, p.ref, p.Target), scrapeDetectBytes, h.beginsEndpointScrape)
 	case p.Detect:
-		p.server = newProtocolDetectingServer(s.newServer(h), newTCPServer(s.g, p.ref, p.Target), detectBytes, beginsHTTPRequest)
+		p.server = newProtocolDetectingServer(s.newServer(h), newTCPServer(s.g, p.ref, p.Target), protocolDetectBytes, beginsHTTPRequest)
 	default:
 		server := s.newServer(h)
 		server.OnNotHTTP = h.reportNotHTTP
@@ -225,7 +225,7 @@ func (h *serviceHandler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	}
 	e := h.g.cfg.Fleet.Get(h.ref)
 	if e == nil {
-		WriteError(w, &ErrorResponse{Status: http.StatusServiceUnavailable, Reason: string(dispatch.ReasonGone), Text: "function " + h.ref.String() + " was deleted"})
+		WriteError(w, &ErrorResponse{Status: http.StatusServiceUnavailable, Reason: string(dispatch.ReasonDeleted), Text: "function " + h.ref.String() + " was deleted"})
 		return
 	}
 	if h.isEndpointScrape(r) {
@@ -255,7 +255,7 @@ func hasReadyPod(e *fleet.Entry) bool {
 // pod may open later.
 func awaitPort(ctx context.Context, w *dispatch.Waiter) error {
 	if time.Now().After(w.Deadline()) {
-		return newError(reasonPort, "the function's pods accept no connections to port %d", w.Port)
+		return newError(reasonPortNotOpen, "the function's pods accept no connections to port %d", w.Port)
 	}
 	select {
 	case <-ctx.Done():

@@ -87,10 +87,10 @@ func TestWaitingRequestGetsSlotOfOthers(t *testing.T) {
 				}
 			})
 			e := s.fleet.Get(s.dispatcher("a").Ref())
-			programtest.Eventually(t, "the pod is probed often", e.SlotAwaited)
+			programtest.Eventually(t, "the pod is probed often", e.HasSlotWaiters)
 			release()
 			waiting.Wait()
-			programtest.Eventually(t, "the pod is probed rarely", func() bool { return !e.SlotAwaited() })
+			programtest.Eventually(t, "the pod is probed rarely", func() bool { return !e.HasSlotWaiters() })
 		})
 	}
 }

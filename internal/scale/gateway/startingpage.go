@@ -45,11 +45,11 @@ var startingPage = template.Must(template.New("").Parse(`<!DOCTYPE html>
 </html>
 `))
 
-var startingPageCSP = "default-src 'none'; style-src " + hashSource(startingStyle) + "; script-src " + hashSource(startingScript) +
+var startingPageCSP = "default-src 'none'; style-src " + cspHashSource(startingStyle) + "; script-src " + cspHashSource(startingScript) +
 	"; img-src data:; base-uri 'none'; form-action 'none'"
 
-// hashSource returns what allows an inline style or script in a Content-Security-Policy.
-func hashSource(text string) string {
+// cspHashSource returns what allows an inline style or script in a Content-Security-Policy.
+func cspHashSource(text string) string {
 	sum := sha256.Sum256([]byte(text))
 	return "'sha256-" + base64.StdEncoding.EncodeToString(sum[:]) + "'"
 }

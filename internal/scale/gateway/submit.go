@@ -14,9 +14,9 @@ import (
 // bodyTimeout limits reading the body of an asynchronous call.
 const bodyTimeout = time.Minute
 
-// ReadCall reads a request to a function, and returns it as an asynchronous call that is to be stored. prefix is
+// ReadAsyncCall reads a request to a function, and returns it as an asynchronous call that is to be stored. prefix is
 // /function/NAME, and path is as for Serve. limit is the size of the largest body; a Content-Length must not exceed it.
-func (g *Gateway) ReadCall(w http.ResponseWriter, r *http.Request, e *fleet.Entry, prefix, path string, limit int64) (*queue.Message, error) {
+func (g *Gateway) ReadAsyncCall(w http.ResponseWriter, r *http.Request, e *fleet.Entry, prefix, path string, limit int64) (*queue.Message, error) {
 	body, err := g.readBody(w, r, e, limit)
 	if err != nil {
 		return nil, err
@@ -35,7 +35,7 @@ func (g *Gateway) readBody(w http.ResponseWriter, r *http.Request, e *fleet.Entr
 	if r.ContentLength >= 0 {
 		size = int(r.ContentLength)
 	}
-	d := g.dispatch.For(e)
+	d := g.dispatch.DispatcherFor(e)
 	if err := d.ReserveBuffer(size); err != nil {
 		return nil, err
 	}

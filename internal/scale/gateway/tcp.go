@@ -63,7 +63,7 @@ func (s *tcpServer) forward(client net.Conn) error {
 	if e == nil {
 		return function.ErrNotFound
 	}
-	d, w, start := s.g.dispatch.For(e), dispatch.Waiter{Port: s.port}, time.Now()
+	d, w, start := s.g.dispatch.DispatcherFor(e), dispatch.Waiter{Port: s.port}, time.Now()
 	status := http.StatusServiceUnavailable
 	defer func() {
 		s.g.metrics.observe(d.Name(), status, time.Since(start))
@@ -76,7 +76,7 @@ func (s *tcpServer) forward(client net.Conn) error {
 		return err
 	}
 	if !w.HasSlot() && e.Function().Observed {
-		d.ExpectConnection(&w)
+		d.ExpectLongLived(&w)
 	}
 	ctx, stopWatching := watchClient(s.g.dispatch.Context(), client)
 	upstream, err := dialPod(ctx, d, &w)

@@ -16,15 +16,15 @@ func (inv *invocation) setAsyncTimeoutHeader() {
 	h, limit := &inv.request.Header, inv.g.cfg.AsyncMaxTime
 	switch {
 	case inv.isAsync() && limit > 0 && (inv.request.Watchdog || inv.request.MaybeWatchdog):
-		h.Set(contract.HeaderAsyncTime, limit.String())
-	case inv.isAsync() || inv.r.Header[contract.HeaderAsyncTime] != nil:
-		h.Set(contract.HeaderAsyncTime, "")
+		h.Set(contract.HeaderAsyncTimeout, limit.String())
+	case inv.isAsync() || inv.r.Header[contract.HeaderAsyncTimeout] != nil:
+		h.Set(contract.HeaderAsyncTimeout, "")
 	}
 }
 
-// takeDeadline removes contract.HeaderDeadline from the header of a response. If the attempt
+// consumeDeadlineHeader removes contract.HeaderDeadline from the header of a response. If the attempt
 // took so long that this deadline has passed, it returns the description of its limit.
-func takeDeadline(h http.Header, took time.Duration) (exceeded string) {
+func consumeDeadlineHeader(h http.Header, took time.Duration) (exceeded string) {
 	after, limit, _ := strings.Cut(h.Get(contract.HeaderDeadline), " ")
 	h.Del(contract.HeaderDeadline)
 	if d, err := time.ParseDuration(after); err != nil || took < d {
@@ -35,7 +35,7 @@ func takeDeadline(h http.Header, took time.Duration) (exceeded string) {
 
 // describeClientTimeout describes WEIR_CLIENT_TIMEOUT if the client of w has exceeded it, else it returns "".
 func describeClientTimeout(w http.ResponseWriter) string {
-	if d := httpserver.Stalled(w); d > 0 {
+	if d := httpserver.ExceededStallTimeout(w); d > 0 {
 		return fmt.Sprintf("WEIR_CLIENT_TIMEOUT of %s exceeded", d)
 	}
 	return ""

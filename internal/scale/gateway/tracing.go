@@ -118,9 +118,9 @@ func (inv *invocation) traceAttempt() (end func(error)) {
 	}
 	return func(err error) {
 		status := inv.status
-		if failed, ok := errors.AsType[*proxy.AttemptError](err); ok && failed.Stage == proxy.Rejected {
+		if failed, ok := errors.AsType[*proxy.AttemptError](err); ok && failed.Stage == proxy.StageRejected {
 			status = failed.Response.Status
-			span.SetAttributes(attribute.String("weir.rejected", knownReason(inv.rejectReason)))
+			span.SetAttributes(attribute.String("weir.rejected", rejectReasonLabel(inv.rejectReason)))
 		}
 		endSpan(span, status, err)
 	}

@@ -15,7 +15,7 @@ var waitBuckets = []float64{.005, .025, .1, .25, .5, 1, 2.5, 5, 10, 20, 30, 60, 
 
 // addServerTiming adds the waits to the header of a response, beside the pod's entries.
 func (inv *invocation) addServerTiming(h http.Header) {
-	for cause, d := range inv.waiter.Waits {
+	for cause, d := range inv.waiter.WaitTimesByCause {
 		h[contract.HeaderServerTiming] = append(slices.Clip(h[contract.HeaderServerTiming]), contract.ServerTiming("weir", cause, d))
 	}
 }
@@ -23,7 +23,7 @@ func (inv *invocation) addServerTiming(h http.Header) {
 // waitsAttr returns the waits for the log. Without waits the attribute is empty, and is not logged.
 func (inv *invocation) waitsAttr() slog.Attr {
 	var seconds []slog.Attr
-	for cause, d := range inv.waiter.Waits {
+	for cause, d := range inv.waiter.WaitTimesByCause {
 		seconds = append(seconds, slog.Float64(cause, float64(d.Microseconds())/1e6))
 	}
 	return slog.GroupAttrs("wait_seconds", seconds...)
@@ -33,7 +33,7 @@ func (inv *invocation) observeWaits() {
 	if inv.isHealthCheck() {
 		return
 	}
-	for cause, d := range inv.waiter.Waits {
+	for cause, d := range inv.waiter.WaitTimesByCause {
 		inv.g.metrics.waits.WithLabelValues(inv.dispatcher.Name(), cause).Observe(d.Seconds())
 	}
 }

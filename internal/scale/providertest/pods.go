@@ -43,7 +43,7 @@ func podsStartAndStop(e *env) {
 		if !p.Info().Stopping {
 			e.t.Errorf("%s was removed without being marked as stopping", p.Info().Name)
 		}
-		if p.State() != fleet.Stopping {
+		if p.State() != fleet.PodStopping {
 			e.t.Errorf("%s was removed, but its state is %v", p.Info().Name, p.State())
 		}
 	}
@@ -166,7 +166,7 @@ func replaceSettings(e *env) {
 		if len(fn.InvalidSettings) != 0 {
 			return fmt.Sprint(fn.InvalidSettings)
 		}
-		return diff("max", fn.Spec.Max, function.DefaultMax)
+		return diff("max", fn.Spec.Max, function.DefaultMaxReplicas)
 	})
 	if got := w.waitPods(ref, 1)[0]; got != pod {
 		e.t.Error("the pod was replaced after a change of the function's settings")
@@ -208,7 +208,7 @@ func remove(e *env) {
 		e.t.Errorf("deleted function: Deleted %t, %d pods", entry.Deleted(), len(entry.Pods()))
 	}
 	for _, p := range pods {
-		if p.State() != fleet.Stopping {
+		if p.State() != fleet.PodStopping {
 			e.t.Errorf("a pod of a deleted function is %v", p.State())
 		}
 	}
@@ -253,7 +253,7 @@ func markedPodStopsFirst(e *env) {
 	oldest := w.waitPods(ref, 1)[0]
 	w.scale(ref, 2)
 	w.waitPods(ref, 2)
-	if err := w.ProtectPods(e.t.Context(), ref, map[string]int{oldest.Info().Name: function.StopFirst}); err != nil {
+	if err := w.ProtectPods(e.t.Context(), ref, map[string]int{oldest.Info().Name: function.DeletionCostStopFirst}); err != nil {
 		e.t.Fatalf("ProtectPods: %v", err)
 	}
 	w.scale(ref, 1)

@@ -29,7 +29,7 @@ import (
 //     empty and differs from Function.Version, it returns function.ErrConflict. Starting
 //     and stopping pods do not change the version.
 //   - ProtectPods takes the number of requests of each pod by name. It replaces the
-//     values of the last call, and ignores unknown pods. A pod with function.StopFirst stops before idle ones.
+//     values of the last call, and ignores unknown pods. A pod with function.DeletionCostStopFirst stops before idle ones.
 //   - Wake, Scale and ProtectPods return function.ErrNotFound for an unknown function.
 //     Wake and Scale return function.ErrNotScalable for one with a URL.
 //   - Event never blocks.

@@ -141,8 +141,8 @@ func invalidSettings(e *env) {
 	if f := fn.InvalidSettings[0]; f.Key != "weir/max" || f.Value != "many" || f.Expected == "" || !strings.Contains(f.Object, "bad") {
 		e.t.Errorf("invalid setting: got %+v, want object, key, value and what is valid", f)
 	}
-	if fn.Spec.Max != function.DefaultMax || fn.Spec.ZeroAfter != 90*time.Second {
-		e.t.Errorf("with an invalid max: max %d, zero-after %v; want the default %d and 90s", fn.Spec.Max, fn.Spec.ZeroAfter, function.DefaultMax)
+	if fn.Spec.Max != function.DefaultMaxReplicas || fn.Spec.ZeroAfter != 90*time.Second {
+		e.t.Errorf("with an invalid max: max %d, zero-after %v; want the default %d and 90s", fn.Spec.Max, fn.Spec.ZeroAfter, function.DefaultMaxReplicas)
 	}
 	if fn := w.entry(good).Function(); len(fn.InvalidSettings) != 0 || fn.Spec.Max != 3 {
 		e.t.Errorf("the other function has max %d and invalid settings %v", fn.Spec.Max, fn.InvalidSettings)

@@ -6,15 +6,15 @@ import (
 )
 
 // While calls wait for a slot, the outcomes of those that have run are stored together: after batchDelay, or when
-// there are maxBatch. That saves a quarter of the CPU time per call (bench -only async).
+// there are maxOutcomeBatchSize. That saves a quarter of the CPU time per call (bench -only async).
 // But a crash repeats the calls that wait here.
 const (
-	batchDelay = 10 * time.Millisecond
-	maxBatch   = maxPendingOutcomes / 4
+	batchDelay          = 10 * time.Millisecond
+	maxOutcomeBatchSize = maxPendingOutcomes / 4
 )
 
-// batch has jobs that have returned from the gateway, and whose outcomes wait to be stored.
-type batch struct {
+// outcomeBatch has jobs that have returned from the gateway, and whose outcomes wait to be stored.
+type outcomeBatch struct {
 	jobs []*job
 	due  time.Time
 }
@@ -25,14 +25,14 @@ func (w *worker) addToBatch(j *job, now time.Time) {
 		w.batch.due = now.Add(batchDelay)
 	}
 	w.batch.jobs = append(w.batch.jobs, j)
-	if len(w.batch.jobs) == maxBatch {
+	if len(w.batch.jobs) == maxOutcomeBatchSize {
 		w.storeBatch()
 	}
 }
 
 func (w *worker) storeBatch() {
 	jobs := w.batch.jobs
-	w.batch = batch{}
+	w.batch = outcomeBatch{}
 	w.q.goroutines.Go(func() { w.storeOutcomes(jobs) })
 }
 
@@ -41,7 +41,7 @@ func (w *worker) storeBatch() {
 func (w *worker) storeOutcomes(jobs []*job) {
 	var plain []*job
 	for _, j := range jobs {
-		if j.outcome.action == complete && j.m.Callback == "" && !j.isAbandoned() && !j.isCancelled() {
+		if j.outcome.action == actionComplete && j.m.Callback == "" && !j.isAlreadyEnded() && !j.isCancelled() {
 			plain = append(plain, j)
 		} else {
 			w.storeOutcomeSeparately(j)
@@ -56,7 +56,7 @@ func (w *worker) storeOutcomes(jobs []*job) {
 	acknowledged := w.q.ackAll(plain)
 	finish := func(j *job) {
 		if acknowledged || j.ack() {
-			w.q.metrics.ended(j.m.Function, &j.outcome.rec.Call)
+			w.q.metrics.countEndedCall(j.m.Function, &j.outcome.rec.Call)
 		}
 		j.release()
 		w.settled <- time.Time{}
@@ -74,7 +74,7 @@ func (w *worker) storeOutcomes(jobs []*job) {
 func (w *worker) storeOutcomeSeparately(j *job) {
 	w.q.goroutines.Go(func() {
 		if j.isCancelled() && j.outcome.rec.Reason != reasonCancelled {
-			j.persist("record", j.saveProgress) // abandons the job if another instance has stored the cancellation
+			j.retryStoreWrite("record", j.saveProgress) // abandons the job if another instance has stored the cancellation
 		}
 		w.settled <- j.storeOutcome(*j.outcome)
 	})
@@ -89,7 +89,7 @@ func (q *Queue) saveAll(jobs []*job) bool {
 		j.setRecord(&rec)
 		records[i] = Record{j.id, rec.encode()}
 	}
-	return q.tryOnce(func(ctx context.Context) error { return q.cfg.Store.SaveAll(ctx, records, q.cfg.ResultTTL) })
+	return q.tryBatchWrite(func(ctx context.Context) error { return q.cfg.Store.SaveAll(ctx, records, q.cfg.ResultTTL) })
 }
 
 // ackAll reports whether it has acknowledged all jobs.
@@ -98,10 +98,10 @@ func (q *Queue) ackAll(jobs []*job) bool {
 	for i, j := range jobs {
 		deliveries[i] = j.currentDelivery()
 	}
-	return q.tryOnce(func(ctx context.Context) error { return q.cfg.Store.AckAll(ctx, deliveries) })
+	return q.tryBatchWrite(func(ctx context.Context) error { return q.cfg.Store.AckAll(ctx, deliveries) })
 }
 
-func (q *Queue) tryOnce(write func(context.Context) error) bool {
+func (q *Queue) tryBatchWrite(write func(context.Context) error) bool {
 	ctx, cancel := context.WithTimeout(q.writeCtx, storeTimeout)
 	defer cancel()
 	err := write(ctx)

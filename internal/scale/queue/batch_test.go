@@ -45,7 +45,7 @@ func (weir *instance) checkResults(ids []queue.ID) {
 	weir.env.t.Helper()
 	weir.env.waitFor("the queue is empty", time.Minute, func() bool { return weir.env.memory.Items() == 0 })
 	for _, id := range ids {
-		if call := weir.checkCall(id, queue.Succeeded, 1, ""); call.Result == nil || string(call.Result.Body) != call.CallID {
+		if call := weir.checkCall(id, queue.StateSucceeded, 1, ""); call.Result == nil || string(call.Result.Body) != call.CallID {
 			weir.env.t.Fatalf("call %s has the result %+v", call.CallID, call.Result)
 		}
 	}
@@ -184,9 +184,9 @@ func TestBatchDoesNotWaitForLongCalls(t *testing.T) {
 	runTest(t, queuetest.Config{}, func(env *testEnv) {
 		weir := env.start(0, nil)
 		first := env.respondToFirst(weir)
-		weir.checkCall(first, queue.Running, 0, "")
+		weir.checkCall(first, queue.StateRunning, 0, "")
 		time.Sleep(11 * time.Millisecond)
-		weir.checkCall(first, queue.Succeeded, 1, "")
+		weir.checkCall(first, queue.StateSucceeded, 1, "")
 	})
 }
 
@@ -199,7 +199,7 @@ func TestCancelOfACallInABatch(t *testing.T) {
 			if _, err := weir.Cancel(context.Background(), first); !errors.Is(err, queue.ErrEnded) {
 				t.Errorf("got %v, want ErrEnded", err)
 			}
-			weir.checkCall(first, queue.Succeeded, 1, "")
+			weir.checkCall(first, queue.StateSucceeded, 1, "")
 		})
 	})
 	t.Run("by another instance", func(t *testing.T) {
@@ -215,7 +215,7 @@ func TestCancelOfACallInABatch(t *testing.T) {
 				t.Fatal(err)
 			}
 			time.Sleep(time.Second)
-			weir.checkCall(first, queue.Failed, 0, "cancelled")
+			weir.checkCall(first, queue.StateFailed, 0, "cancelled")
 		})
 	})
 }
@@ -231,15 +231,15 @@ func TestBatchKeepsAnEarlierOutcome(t *testing.T) {
 		}
 		env.waitFor("the first calls run", time.Minute, func() bool { return len(env.runs(fn)) == 4 })
 		for _, id := range ids {
-			if weir.getCall(id).State == queue.Running {
+			if weir.getCall(id).State == queue.StateRunning {
 				_ = weir.store.Save(context.Background(), id, []byte(`{"v":1,"state":"succeeded","attempts":7}`), 0)
 				ended = append(ended, id)
 			}
 		}
-		env.setLatency(500 * time.Millisecond) // saveRunning starts after a second, and finds the record after the response
+		env.setLatency(500 * time.Millisecond) // saveRunningState starts after a second, and finds the record after the response
 		env.waitFor("the queue is empty", time.Minute, func() bool { return env.memory.Items() == 0 })
 		for _, id := range ended[:4] {
-			weir.checkCall(id, queue.Succeeded, 7, "")
+			weir.checkCall(id, queue.StateSucceeded, 7, "")
 		}
 	})
 }

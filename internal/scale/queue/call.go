@@ -36,20 +36,20 @@ type State string
 
 // States of a call. The last three are final.
 const (
-	Queued    State = "queued"
-	Running   State = "running"
-	Retrying  State = "retrying"
-	Succeeded State = "succeeded"
-	// Failed: the function responded with a status that is neither 2xx nor retried, and the
+	StateQueued    State = "queued"
+	StateRunning   State = "running"
+	StateRetrying  State = "retrying"
+	StateSucceeded State = "succeeded"
+	// StateFailed: the function responded with a status that is neither 2xx nor retried, and the
 	// call is a dead letter; or the call was canceled. Reason says which.
-	Failed State = "failed"
-	// Dead: there was no success before the last attempt or the maximum age. The call is a dead
+	StateFailed State = "failed"
+	// StateDead: there was no success before the last attempt or the maximum age. The call is a dead
 	// letter.
-	Dead State = "dead"
+	StateDead State = "dead"
 )
 
 // Ended reports whether the state is final.
-func (s State) Ended() bool { return s == Succeeded || s == Failed || s == Dead }
+func (s State) Ended() bool { return s == StateSucceeded || s == StateFailed || s == StateDead }
 
 // Call is the state of a call, as GET /async-call/ID returns it. Zero times are unknown.
 type Call struct {

@@ -37,7 +37,7 @@ type CallbackConfig struct {
 	// Retry has the limits for retries after 408, 429, 5xx, and if there was no response. Codes is
 	// ignored. The default is 10 attempts within half an hour, with waits from 5 seconds to 10
 	// minutes.
-	Retry function.Retry
+	Retry function.RetryPolicy
 	// MaxAge is how long after the end of its call a callback is tried. The default is 24 hours.
 	MaxAge time.Duration
 	// RootCAs verify the certificates of receivers. The default is those of the system.
@@ -49,9 +49,9 @@ type CallbackConfig struct {
 // maxCallbackDepth limits chains of callbacks to weir's own functions, which might never end.
 const maxCallbackDepth = 16
 
-// callbacks sends the results of calls to their callback URLs. A callback is an item of the queue like a
+// callbackSender sends the results of calls to their callback URLs. A callback is an item of the queue like a
 // call, with the same leases and rules for retries. It is sent at least once.
-type callbacks struct {
+type callbackSender struct {
 	q     *Queue
 	cfg   CallbackConfig
 	guard *addressGuard
@@ -62,7 +62,7 @@ type callbacks struct {
 	metrics callbackMetrics
 }
 
-func newCallbacks(cfg CallbackConfig, q *Queue) (*callbacks, error) {
+func newCallbackSender(cfg CallbackConfig, q *Queue) (*callbackSender, error) {
 	cfg.Timeout = cmp.Or(max(0, cfg.Timeout), 30*time.Second)
 	cfg.MaxAge = cmp.Or(max(0, cfg.MaxAge), 24*time.Hour)
 	cfg.Retry.Attempts = cmp.Or(cfg.Retry.Attempts, 10)
@@ -74,14 +74,14 @@ func newCallbacks(cfg CallbackConfig, q *Queue) (*callbacks, error) {
 	for code := 500; code < 600; code++ {
 		cfg.Retry.Codes = append(cfg.Retry.Codes, code)
 	}
-	c := &callbacks{q: q, cfg: cfg, submit: q.Submit, metrics: newCallbackMetrics()}
+	c := &callbackSender{q: q, cfg: cfg, submit: q.Submit, metrics: newCallbackMetrics()}
 	var err error
 	c.guard, err = newAddressGuard(cfg.Allow)
 	if err != nil {
 		return nil, err
 	}
 	c.guard.denyPrivate = cfg.DenyPrivate
-	c.own, err = ownHosts(cfg.Own)
+	c.own, err = parseOwnHosts(cfg.Own)
 	if err != nil {
 		return nil, err
 	}
@@ -90,16 +90,16 @@ func newCallbacks(cfg CallbackConfig, q *Queue) (*callbacks, error) {
 }
 
 // bodyLimit returns how much of the body of the response to m its callback has.
-func (c *callbacks) bodyLimit(m *Message) int64 {
+func (c *callbackSender) bodyLimit(m *Message) int64 {
 	if m.Callback == "" {
 		return 0
 	}
 	return max(c.cfg.MaxBody, 0)
 }
 
-// put queues the callback of an ended call, if it has a callback URL. a is its last response or
+// enqueue queues the callback of an ended call, if it has a callback URL. a is its last response or
 // nil. A second put for the same call within the store's window does nothing. cut is that of Callback.
-func (c *callbacks) put(ctx context.Context, m *Message, id ID, state *Call, a *Response) (cut string, err error) {
+func (c *callbackSender) enqueue(ctx context.Context, m *Message, id ID, state *Call, a *Response) (cut string, err error) {
 	if m.Callback == "" {
 		return "", nil
 	}
@@ -120,10 +120,10 @@ func (c *callbacks) put(ctx context.Context, m *Message, id ID, state *Call, a *
 		r.ended = time.Now()
 	}
 	store := c.q.cfg.Store
-	if _, _, err := store.Put(ctx, CallbackLane, r.encodeWithin(store.MaxData()), callbackKey(id)); err != nil {
+	if _, _, err := store.Put(ctx, CallbackLane, r.encodeWithin(store.MaxItemSize()), callbackKey(id)); err != nil {
 		return "", fmt.Errorf("callback of item %d: %w", id.Seq, err)
 	}
-	c.q.wake(CallbackLane, true)
+	c.q.wakeWorker(CallbackLane, true)
 	cut = r.explainTruncation(c.bodyLimit(m))
 	if cut != "" {
 		c.q.cfg.Log.Warn("callback is incomplete", "call_id", loggedCallID(state.CallID), "function", state.Function, "reason", cut)
@@ -133,23 +133,23 @@ func (c *callbacks) put(ctx context.Context, m *Message, id ID, state *Call, a *
 
 func callbackKey(id ID) string { return "callback-" + id.String() }
 
-// callbackRecord is the ID of the record of a call's callback.
-func callbackRecord(id ID) ID {
+// callbackRecordID is the ID of the record of a call's callback.
+func callbackRecordID(id ID) ID {
 	return ID{hashToNonce(append([]byte("callback\x00"), id.Nonce[:]...)), id.Seq}
 }
 
 // state returns the state of the callback of an ended call. url is shown as its receiver.
-func (c *callbacks) state(ctx context.Context, id ID, url string) (*Callback, error) {
-	rec, err := c.q.load(ctx, callbackRecord(id))
+func (c *callbackSender) state(ctx context.Context, id ID, url string) (*Callback, error) {
+	rec, err := c.q.loadRecord(ctx, callbackRecordID(id))
 	if err != nil {
 		return nil, fmt.Errorf("callback of item %d: %w", id.Seq, err)
 	}
 	if rec == nil {
-		return &Callback{URL: url, State: Queued}, nil
+		return &Callback{URL: url, State: StateQueued}, nil
 	}
 	state := rec.State
-	if state == Dead {
-		state = Failed
+	if state == StateDead {
+		state = StateFailed
 	}
 	return &Callback{URL: url, State: state, Code: rec.Code, Attempts: rec.Attempts, Next: rec.Next, Reason: rec.Reason, Call: rec.Became}, nil
 }
@@ -183,6 +183,6 @@ func newCallbackMetrics() callbackMetrics {
 	return m
 }
 
-func (c *callbacks) collectors() []prometheus.Collector {
+func (c *callbackSender) collectors() []prometheus.Collector {
 	return []prometheus.Collector{c.metrics.tries, c.metrics.ends, c.metrics.inflight, c.metrics.seconds}
 }

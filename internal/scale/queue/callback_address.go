@@ -97,11 +97,11 @@ func (g *addressGuard) check(addr netip.Addr) error {
 	if g.allows(addr) {
 		return nil
 	}
-	if err := g.refused(addr); err != nil {
+	if err := g.checkDenylist(addr); err != nil {
 		return err
 	}
 	if inner, ok := embeddedIPv4(addr); ok && !g.allows(inner) {
-		if err := g.refused(inner); err != nil {
+		if err := g.checkDenylist(inner); err != nil {
 			return fmt.Errorf("%w (as %s)", err, addr)
 		}
 	}
@@ -117,7 +117,7 @@ func (g *addressGuard) allows(addr netip.Addr) bool {
 	return false
 }
 
-func (g *addressGuard) refused(addr netip.Addr) error {
+func (g *addressGuard) checkDenylist(addr netip.Addr) error {
 	for _, r := range refusedNets {
 		if r.net.Contains(addr) {
 			return refusedError(addr.String(), r.why)

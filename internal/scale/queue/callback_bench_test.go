@@ -40,7 +40,7 @@ func BenchmarkCallback(b *testing.B) {
 			for i := range b.N {
 				m := &queue.Message{Function: function.Ref{Name: "f", Namespace: "fn"}, Callback: urls[i%hosts]}
 				id := queue.ID{Nonce: queue.Nonce{byte(i), byte(i >> 8), byte(i >> 16), byte(i >> 24)}, Seq: uint64(i) + 1}
-				if err := c.Put(context.Background(), m, id, &queue.Call{State: queue.Succeeded, Code: 200, Ended: time.Now()}, answer); err != nil {
+				if err := c.Put(context.Background(), m, id, &queue.Call{State: queue.StateSucceeded, Code: 200, Ended: time.Now()}, answer); err != nil {
 					b.Fatal(err)
 				}
 			}

@@ -49,10 +49,10 @@ func NewCallbackSender(cfg CallbackConfig, parts CallbackParts) (*CallbackSender
 	return &CallbackSender{q}, nil
 }
 
-func (s *CallbackSender) Check(url string) error { return s.callbacks.check(url) }
+func (s *CallbackSender) Check(url string) error { return s.callbacks.checkURL(url) }
 
 func (s *CallbackSender) Put(ctx context.Context, m *Message, id ID, state *Call, a *Response) error {
-	_, err := s.callbacks.put(ctx, m, id, state, a)
+	_, err := s.callbacks.enqueue(ctx, m, id, state, a)
 	return err
 }
 
@@ -82,6 +82,6 @@ func (s *CallbackSender) Collectors() []prometheus.Collector { return s.callback
 const (
 	HeaderDepth        = headerDepth
 	MaxCallbackDepth   = maxCallbackDepth
-	MaxPerReceiver     = maxPerReceiver
-	MaxCallbacksAtOnce = maxCallbacks
+	MaxPerReceiver     = maxCallbacksPerReceiver
+	MaxCallbacksAtOnce = maxConcurrentCallbacks
 )

@@ -178,7 +178,7 @@ func (s *senderTest) putCallback(n int, url string) queue.ID {
 	s.t.Helper()
 	id := callID(n)
 	m := &queue.Message{Function: function.Ref{Name: "figlet", Namespace: "fn"}, CallID: fmt.Sprintf("trace-%d", n), Callback: url}
-	state := &queue.Call{State: queue.Succeeded, Code: 200, Attempts: 3, MaxAttempts: 10, Ended: time.Now()}
+	state := &queue.Call{State: queue.StateSucceeded, Code: 200, Attempts: 3, MaxAttempts: 10, Ended: time.Now()}
 	answer := &queue.Response{Began: true, Status: 200, Header: http.Header{"Content-Type": {"text/plain"}}, Body: []byte("result"), Size: 6, Took: 1500 * time.Millisecond}
 	if err := s.Put(context.Background(), m, id, state, answer); err != nil {
 		s.t.Fatal(err)

@@ -63,7 +63,7 @@ func TestCallbackToOwnFunctionBecomesACall(t *testing.T) {
 			defer drain()
 			id := s.putCallback(1, "http://WEIR.apps:8080"+path)
 			synctest.Wait()
-			if len(own.submitted()) != 0 || s.callbackState(id).State != queue.Queued {
+			if len(own.submitted()) != 0 || s.callbackState(id).State != queue.StateQueued {
 				t.Errorf("queue full: got %d calls, %+v, want 0, queued", len(own.submitted()), s.callbackState(id))
 			}
 			time.Sleep(time.Minute)
@@ -80,7 +80,7 @@ func TestCallbackToOwnFunctionBecomesACall(t *testing.T) {
 					t.Errorf("%s: got %q, want %q", name, got, want)
 				}
 			}
-			if got := s.callbackState(id); got.State != queue.Succeeded || got.Code != 202 || got.Attempts != 1 || got.Call != (queue.ID{Nonce: queue.Nonce{0xff}, Seq: 1001}).String() {
+			if got := s.callbackState(id); got.State != queue.StateSucceeded || got.Code != 202 || got.Attempts != 1 || got.Call != (queue.ID{Nonce: queue.Nonce{0xff}, Seq: 1001}).String() {
 				t.Errorf("got callback %+v", got)
 			}
 		})
@@ -104,7 +104,7 @@ func TestCallbackToOwnFunctionBecomesOneCallAfterKill(t *testing.T) {
 		drain, _ := runSender(s.newSender())
 		defer drain()
 		time.Sleep(time.Minute)
-		if got := s.callbackState(id); got.State != queue.Succeeded || len(own.submitted()) != 1 || s.memory.Items() != 0 {
+		if got := s.callbackState(id); got.State != queue.StateSucceeded || len(own.submitted()) != 1 || s.memory.Items() != 0 {
 			t.Errorf("got %+v, %d calls, %d items, want succeeded, 1, 0", got, len(own.submitted()), s.memory.Items())
 		}
 	})
@@ -124,7 +124,7 @@ func TestCallbackChainIsLimited(t *testing.T) {
 			calls++
 			id = callID(calls)
 			answer := &queue.Response{Status: 200, Header: http.Header{"X-Callback-Url": {self}, http.CanonicalHeaderKey(queue.HeaderDepth): {"0"}}}
-			if err := s.Put(context.Background(), m, id, &queue.Call{State: queue.Succeeded, Code: 200, Ended: time.Now()}, answer); err != nil {
+			if err := s.Put(context.Background(), m, id, &queue.Call{State: queue.StateSucceeded, Code: 200, Ended: time.Now()}, answer); err != nil {
 				t.Fatal(err)
 			}
 			synctest.Wait()
@@ -136,7 +136,7 @@ func TestCallbackChainIsLimited(t *testing.T) {
 		if calls != queue.MaxCallbackDepth+1 {
 			t.Errorf("got a chain of %d calls", calls)
 		}
-		if got := s.callbackState(id); got.State != queue.Failed || got.Attempts != 0 || !strings.Contains(got.Reason, fmt.Sprint(queue.MaxCallbackDepth)) {
+		if got := s.callbackState(id); got.State != queue.StateFailed || got.Attempts != 0 || !strings.Contains(got.Reason, fmt.Sprint(queue.MaxCallbackDepth)) {
 			t.Errorf("got callback %+v", got)
 		}
 	})
@@ -152,15 +152,15 @@ func TestCallbackURLOfResponseIsChecked(t *testing.T) {
 		for i, path := range []string{"/async-function/sink", "/function/sink"} {
 			id := callID(i)
 			m := &queue.Message{Function: function.Ref{Name: "f", Namespace: "fn"}, Callback: "http://weir.apps:8080" + path}
-			if err := s.Put(context.Background(), m, id, &queue.Call{State: queue.Succeeded, Code: 200, Ended: time.Now()}, answer); err != nil {
+			if err := s.Put(context.Background(), m, id, &queue.Call{State: queue.StateSucceeded, Code: 200, Ended: time.Now()}, answer); err != nil {
 				t.Fatal(err)
 			}
 			synctest.Wait()
 			got := s.callbackState(id)
-			if i == 0 && (got.State != queue.Failed || got.Code != 400 || !strings.Contains(got.Reason, "169.254.169.254") || len(own.submitted()) != 0) {
+			if i == 0 && (got.State != queue.StateFailed || got.Code != 400 || !strings.Contains(got.Reason, "169.254.169.254") || len(own.submitted()) != 0) {
 				t.Errorf("%s: got %+v, %d calls", path, got, len(own.submitted()))
 			}
-			if i == 1 && (got.State != queue.Succeeded || len(own.submitted()) != 1 || own.submitted()[0].Callback != "") {
+			if i == 1 && (got.State != queue.StateSucceeded || len(own.submitted()) != 1 || own.submitted()[0].Callback != "") {
 				t.Errorf("%s: got %+v, %d calls", path, got, len(own.submitted()))
 			}
 		}
@@ -174,7 +174,7 @@ func TestCallbackToOwnFunctionTooLarge(t *testing.T) {
 		defer drain()
 		id := s.putCallback(1, "http://weir.apps:8080/function/sink")
 		synctest.Wait()
-		if got := s.callbackState(id); got.State != queue.Failed || got.Code != 413 || s.memory.Items() != 0 {
+		if got := s.callbackState(id); got.State != queue.StateFailed || got.Code != 413 || s.memory.Items() != 0 {
 			t.Errorf("got %+v, %d items, want failed with 413, 0", got, s.memory.Items())
 		}
 	})
@@ -190,7 +190,7 @@ func TestCallbackURLIsCheckedAgainBeforeSending(t *testing.T) {
 		other := s.putCallback(2, "http://weir.apps:8080/system/functions")
 		synctest.Wait()
 		for _, id := range []queue.ID{id, other} {
-			if got := s.callbackState(id); got.State != queue.Failed || got.Attempts != 0 || got.Reason == "" {
+			if got := s.callbackState(id); got.State != queue.StateFailed || got.Attempts != 0 || got.Reason == "" {
 				t.Errorf("got callback %+v", got)
 			}
 		}

@@ -16,7 +16,7 @@ func failedResult() *callbackResult {
 	return &callbackResult{
 		call:   ID{Nonce: Nonce{1, 2, 3}, Seq: 77},
 		m:      &Message{Function: function.Ref{Name: "figlet", Namespace: "fn"}, CallID: "trace-1", Callback: "https://receiver.example/hook?x=1"},
-		state:  &Call{State: Failed, Reason: "it answered 418", Attempts: 3, MaxAttempts: 10},
+		state:  &Call{State: StateFailed, Reason: "it answered 418", Attempts: 3, MaxAttempts: 10},
 		status: 418, header: http.Header{"Content-Type": {"text/plain"}, "X-Many": {"b", "a", "", "\xe9t\xe9"}, "X-Weir-State": {"forged"}},
 		body: []byte("a \x00 body"), size: 8, took: 1234567 * time.Microsecond, ended: time.Unix(1763700000, 123).UTC(),
 	}

@@ -23,12 +23,12 @@ func TestCallbackHasTheResponse(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := newSenderTest(t, queue.CallbackConfig{MaxBody: 10}, queuetest.Config{}, func(*http.Request, int) (*http.Response, error) { return response(202) })
 		m := &queue.Message{Function: function.Ref{Name: "figlet", Namespace: "fn"}, CallID: "trace-1", Callback: hook, Header: http.Header{queue.HeaderDepth: {"3"}}}
-		state := &queue.Call{State: queue.Dead, Reason: "attempts\r\n", Code: 503, Attempts: 4, MaxAttempts: 4, Ended: time.Now()}
+		state := &queue.Call{State: queue.StateDead, Reason: "attempts\r\n", Code: 503, Attempts: 4, MaxAttempts: 4, Ended: time.Now()}
 		answer := &queue.Response{Began: true, Status: 503, Body: []byte("a long result"), Size: 5000, Took: 1500 * time.Millisecond, Header: http.Header{
 			"Content-Type": {"a/b"}, "X-Own": {"1", "2"}, "Connection": {"X-Hop"}, "X-Hop": {"1"}, "Content-Length": {"5000"},
 			"X-Function-Name": {"forged"}, "X-Weir-State": {"forged"}, "X-Call-Id": {"forged"}, "X-Watchdog-Reject": {"inflight"}}}
 		id := callID(1)
-		if got := s.callbackState(id); got.State != queue.Queued {
+		if got := s.callbackState(id); got.State != queue.StateQueued {
 			t.Errorf("before it is sent: got %+v, want queued", got)
 		}
 		for range 2 { // the second Put for the same call does nothing
@@ -58,7 +58,7 @@ func TestCallbackHasTheResponse(t *testing.T) {
 		if len(got.header) != len(want) {
 			t.Errorf("got header %v, want %v", got.header, want)
 		}
-		if got := s.callbackState(id); got != (queue.Callback{URL: "http://receiver.example/hook", State: queue.Succeeded, Code: 202, Attempts: 1}) || s.memory.Items() != 0 {
+		if got := s.callbackState(id); got != (queue.Callback{URL: "http://receiver.example/hook", State: queue.StateSucceeded, Code: 202, Attempts: 1}) || s.memory.Items() != 0 {
 			t.Errorf("got %+v, %d items", got, s.memory.Items())
 		}
 	})
@@ -70,10 +70,10 @@ func TestCallbackOfAnExpiredCallHas504(t *testing.T) {
 		drain, _ := runSender(s.CallbackSender)
 		defer drain()
 		m := &queue.Message{Function: function.Ref{Name: "f", Namespace: "fn"}, Callback: hook}
-		if err := s.Put(context.Background(), m, callID(1), &queue.Call{State: queue.Dead, Reason: "expired"}, nil); err != nil {
+		if err := s.Put(context.Background(), m, callID(1), &queue.Call{State: queue.StateDead, Reason: "expired"}, nil); err != nil {
 			t.Fatal(err)
 		}
-		if err := s.Put(context.Background(), &queue.Message{}, callID(2), &queue.Call{State: queue.Dead}, nil); err != nil || s.memory.Items() > 1 {
+		if err := s.Put(context.Background(), &queue.Message{}, callID(2), &queue.Call{State: queue.StateDead}, nil); err != nil || s.memory.Items() > 1 {
 			t.Errorf("call without callback URL: got %v, %d items, want at most 1", err, s.memory.Items())
 		}
 		synctest.Wait()
@@ -100,13 +100,13 @@ func TestCallbackRetries(t *testing.T) {
 			func(*http.Request) (*http.Response, error) { return response(503, "Retry-After", "soon") },
 			func(*http.Request) (*http.Response, error) { return response(204) },
 		}
-		s := newSenderTest(t, queue.CallbackConfig{Retry: function.Retry{Attempts: 10, MinWait: 10 * time.Second, MaxWait: 100 * time.Second, Jitter: function.NoJitter}},
+		s := newSenderTest(t, queue.CallbackConfig{Retry: function.RetryPolicy{Attempts: 10, MinWait: 10 * time.Second, MaxWait: 100 * time.Second, Jitter: function.NoJitter}},
 			queuetest.Config{}, func(r *http.Request, nth int) (*http.Response, error) { return answers[nth-1](r) })
 		drain, _ := runSender(s.CallbackSender)
 		defer drain()
 		id := s.putCallback(1, hook)
 		time.Sleep(5 * time.Second)
-		if got := s.callbackState(id); got.State != queue.Retrying || got.Attempts != 1 || got.Code != 0 || !strings.Contains(got.Reason, "connection refused") || !got.Next.Equal(began.Add(10*time.Second)) {
+		if got := s.callbackState(id); got.State != queue.StateRetrying || got.Attempts != 1 || got.Code != 0 || !strings.Contains(got.Reason, "connection refused") || !got.Next.Equal(began.Add(10*time.Second)) {
 			t.Errorf("after the first attempt: got %+v", got)
 		}
 		time.Sleep(time.Hour)
@@ -117,7 +117,7 @@ func TestCallbackRetries(t *testing.T) {
 		if got := s.network.times(); !slices.Equal(got, want) {
 			t.Errorf("got requests at %v, want %v", got, want)
 		}
-		if got := s.callbackState(id); got != (queue.Callback{URL: "http://receiver.example/hook", State: queue.Succeeded, Code: 204, Attempts: 9}) || s.memory.Items() != 0 {
+		if got := s.callbackState(id); got != (queue.Callback{URL: "http://receiver.example/hook", State: queue.StateSucceeded, Code: 204, Attempts: 9}) || s.memory.Items() != 0 {
 			t.Errorf("got %+v, %d items", got, s.memory.Items())
 		}
 	})
@@ -137,7 +137,7 @@ func TestDefaultWaitsBetweenCallbackRetries(t *testing.T) {
 		if got := s.network.times(); !slices.Equal(got, want) {
 			t.Errorf("got requests at %v, want %v", got, want)
 		}
-		if got := s.callbackState(id); got.State != queue.Failed || got.Attempts != 10 || got.Code != 502 || got.Reason != "attempts: the receiver answered 502" || !got.Next.IsZero() || s.memory.Items() != 0 {
+		if got := s.callbackState(id); got.State != queue.StateFailed || got.Attempts != 10 || got.Code != 502 || got.Reason != "attempts: the receiver answered 502" || !got.Next.IsZero() || s.memory.Items() != 0 {
 			t.Errorf("got %+v, %d items", got, s.memory.Items())
 		}
 		if !strings.Contains(s.log.String(), "callback given up") || strings.Contains(s.log.String(), "k=v") {
@@ -156,7 +156,7 @@ func TestCallbackIsNotRetried(t *testing.T) {
 			defer drain()
 			id := s.putCallback(1, hook)
 			time.Sleep(time.Hour)
-			if got := s.callbackState(id); got.State != queue.Failed || got.Code != code || got.Attempts != 1 || got.Reason != fmt.Sprintf("status: the receiver answered %d", code) || s.network.sent() != 1 || s.memory.Items() != 0 {
+			if got := s.callbackState(id); got.State != queue.StateFailed || got.Code != code || got.Attempts != 1 || got.Reason != fmt.Sprintf("status: the receiver answered %d", code) || s.network.sent() != 1 || s.memory.Items() != 0 {
 				t.Errorf("%d: got %+v, %d requests, %d items, want failed, 1, 0", code, got, s.network.sent(), s.memory.Items())
 			}
 		})
@@ -172,11 +172,11 @@ func TestCallbackExpires(t *testing.T) {
 		defer drain()
 		id := s.putCallback(1, hook)
 		time.Sleep(59 * time.Minute)
-		if got := s.callbackState(id); got.State != queue.Retrying {
+		if got := s.callbackState(id); got.State != queue.StateRetrying {
 			t.Errorf("before MaxAge: got %+v, want retrying", got)
 		}
 		time.Sleep(2 * time.Minute)
-		if got := s.callbackState(id); got.State != queue.Failed || got.Attempts > 2 || s.memory.Items() != 0 {
+		if got := s.callbackState(id); got.State != queue.StateFailed || got.Attempts > 2 || s.memory.Items() != 0 {
 			t.Errorf("after MaxAge: got %+v, %d items, want failed, 0", got, s.memory.Items())
 		}
 	})
@@ -185,7 +185,7 @@ func TestCallbackExpires(t *testing.T) {
 func TestCallbackAttemptsSurviveKills(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var killed atomic.Bool
-		s := newSenderTest(t, queue.CallbackConfig{Retry: function.Retry{Attempts: 5, MinWait: 10 * time.Second, MaxWait: 10 * time.Second, Jitter: function.NoJitter}},
+		s := newSenderTest(t, queue.CallbackConfig{Retry: function.RetryPolicy{Attempts: 5, MinWait: 10 * time.Second, MaxWait: 10 * time.Second, Jitter: function.NoJitter}},
 			queuetest.Config{FailBefore: func(string, queue.Lane) error {
 				if killed.Load() {
 					return queue.ErrUnavailable // a killed instance cannot write
@@ -200,7 +200,7 @@ func TestCallbackAttemptsSurviveKills(t *testing.T) {
 			kill()
 			killed.Store(false)
 		}
-		if got := s.callbackState(id); got.State != queue.Failed || got.Attempts != 5 || s.network.sent() != 5 {
+		if got := s.callbackState(id); got.State != queue.StateFailed || got.Attempts != 5 || s.network.sent() != 5 {
 			t.Errorf("got %+v, %d requests, want failed, 5", got, s.network.sent())
 		}
 		at := s.network.times()
@@ -237,7 +237,7 @@ func TestCallbackRetrySurvivesKillOfTheStore(t *testing.T) {
 		drain, _ = runSender(s.newSender())
 		defer drain()
 		time.Sleep(time.Hour)
-		if got := s.callbackState(id); got.State != queue.Succeeded || got.Attempts != 2 || !slices.Equal(s.network.times(), []time.Duration{0, 600 * time.Second}) {
+		if got := s.callbackState(id); got.State != queue.StateSucceeded || got.Attempts != 2 || !slices.Equal(s.network.times(), []time.Duration{0, 600 * time.Second}) {
 			t.Errorf("got %+v, requests at %v, want succeeded, 0 s and 600 s", got, s.network.times())
 		}
 	})
@@ -266,7 +266,7 @@ func TestDeliveredCallbackIsNotSentAgainAfterStoreErrors(t *testing.T) {
 					defer drain()
 					id := s.putCallback(1, hook)
 					time.Sleep(5 * time.Minute)
-					if got := s.callbackState(id); got.State != queue.Succeeded || s.network.sent() != 1 || s.memory.Items() != 0 {
+					if got := s.callbackState(id); got.State != queue.StateSucceeded || s.network.sent() != 1 || s.memory.Items() != 0 {
 						t.Errorf("%s: %s, %v: got %+v, %d requests, %d items, want succeeded, 1, 0", name, method, with, got, s.network.sent(), s.memory.Items())
 					}
 				})
@@ -286,7 +286,7 @@ func TestInterruptedCallbackIsNoAttempt(t *testing.T) {
 		drain, _ := runSender(s.newSender())
 		defer drain()
 		synctest.Wait()
-		if got := s.callbackState(id); got.State != queue.Succeeded || got.Attempts != 1 || s.network.sent() != 2 {
+		if got := s.callbackState(id); got.State != queue.StateSucceeded || got.Attempts != 1 || s.network.sent() != 2 {
 			t.Errorf("got %+v, %d requests, want succeeded after 1 attempt, 2", got, s.network.sent())
 		}
 	})

@@ -16,7 +16,7 @@ const reasonRefused = "refused"
 
 // sendCallback sends the callback once, and decides what happens to it.
 func (j *job) sendCallback() decision {
-	if r, ok := j.prepare(); !ok {
+	if r, ok := j.loadRecordBeforeRun(); !ok {
 		return r
 	}
 	c := j.q.callbacks
@@ -29,23 +29,23 @@ func (j *job) sendCallback() decision {
 	return r
 }
 
-func (c *callbacks) deliver(j *job, rec *record) decision {
+func (c *callbackSender) deliver(j *job, rec *record) decision {
 	m := j.m
 	rec.MaxAttempts = c.cfg.Retry.Attempts
 	switch {
 	case j.receiverErr != nil: // it was accepted with other settings, or by another instance
-		return rec.refuse(j.receiverErr.Error())
+		return rec.failCallback(j.receiverErr.Error())
 	case callbackDepthOf(m.Header) > maxCallbackDepth:
-		return rec.refuse(fmt.Sprintf("%d callbacks have led to one another: this chain seems to have no end", callbackDepthOf(m.Header)-1))
+		return rec.failCallback(fmt.Sprintf("%d callbacks have led to one another: this chain seems to have no end", callbackDepthOf(m.Header)-1))
 	case j.receiver.own:
 		return c.submitCall(j, rec)
 	}
 	status, header, err := c.post(j.q.runCtx, j.receiver, m)
 	switch {
 	case err != nil && j.q.runCtx.Err() != nil: // weir stops, so that this was no attempt
-		return decision{action: requeue}
+		return decision{action: actionRequeue}
 	case errors.Is(err, errRefused): // nothing was sent
-		return rec.refuse(errorWithoutURL(err))
+		return rec.failCallback(errorWithoutURL(err))
 	}
 	a := Response{Began: true, Status: status, Header: header}
 	if err != nil {
@@ -53,27 +53,27 @@ func (c *callbacks) deliver(j *job, rec *record) decision {
 	}
 	c.metrics.tries.WithLabelValues(statusClass(status)).Inc()
 	r := decide(rec, a, c.cfg.Retry, decisionInput{time.Now(), j.expiry(), j.q.random, 0, "the receiver"})
-	if r.action == retryLater {
+	if r.action == actionRetryLater {
 		c.q.cfg.Log.Info("callback will be sent again", "call_id", loggedCallID(rec.CallID), "function", rec.Function,
 			"receiver", j.receiver.key, "code", rec.Code, "reason", rec.Reason, "attempts", rec.Attempts, "wait", r.delay)
 	}
 	return r
 }
 
-// refuse ends a callback that cannot be sent.
-func (r *record) refuse(why string) decision {
-	r.State, r.Reason, r.Next, r.Ended = Failed, withCause(reasonRefused, truncateReason(why)), time.Time{}, time.Now()
-	return decision{action: complete, rec: r}
+// failCallback ends a callback that cannot be sent.
+func (r *record) failCallback(why string) decision {
+	r.State, r.Reason, r.Next, r.Ended = StateFailed, withCause(reasonRefused, truncateReason(why)), time.Time{}, time.Now()
+	return decision{action: actionComplete, rec: r}
 }
 
 // submitCall submits a callback to one of weir's own functions as a call.
-func (c *callbacks) submitCall(j *job, rec *record) decision {
+func (c *callbackSender) submitCall(j *job, rec *record) decision {
 	m := callbackAsCall(j.m, j.receiver, time.Now())
 	if m.Callback != "" {
-		if err := c.check(m.Callback); err != nil {
+		if err := c.checkURL(m.Callback); err != nil {
 			rec.Attempts++
 			rec.Code = http.StatusBadRequest
-			return rec.refuse(contract.HeaderCallbackURL + " of the response: " + err.Error())
+			return rec.failCallback(contract.HeaderCallbackURL + " of the response: " + err.Error())
 		}
 	}
 	ctx, cancel := context.WithTimeout(j.q.runCtx, storeTimeout)
@@ -83,20 +83,20 @@ func (c *callbacks) submitCall(j *job, rec *record) decision {
 	case errors.Is(err, ErrTooLarge):
 		rec.Attempts++
 		rec.Code = http.StatusRequestEntityTooLarge
-		return rec.refuse(err.Error())
+		return rec.failCallback(err.Error())
 	case err != nil:
 		c.q.cfg.Log.Warn("callback not queued as a call yet", "call_id", loggedCallID(rec.CallID), "function", m.Function.String(), "error", err)
-		return decision{action: requeue, delay: maxStoreWait}
+		return decision{action: actionRequeue, delay: maxStoreRetryDelay}
 	}
 	rec.Attempts++
-	rec.State, rec.Code, rec.Reason, rec.Next, rec.Ended = Succeeded, http.StatusAccepted, "", time.Time{}, time.Now()
+	rec.State, rec.Code, rec.Reason, rec.Next, rec.Ended = StateSucceeded, http.StatusAccepted, "", time.Time{}, time.Now()
 	rec.Became = id.String()
-	return decision{action: complete, rec: rec}
+	return decision{action: actionComplete, rec: rec}
 }
 
-// end stores the outcome, and removes the callback from the queue. There is no dead letter: the result is
+// saveAndAck stores the outcome, and removes the callback from the queue. There is no dead letter: the result is
 // kept with the call.
-func (c *callbacks) end(j *job, rec *record) {
+func (c *callbackSender) saveAndAck(j *job, rec *record) {
 	if !j.saveResult(rec) || !j.ack() {
 		return
 	}
@@ -105,14 +105,14 @@ func (c *callbacks) end(j *job, rec *record) {
 	switch {
 	case rec.Became != "":
 		result = "called"
-	case rec.State == Succeeded:
+	case rec.State == StateSucceeded:
 		result = "delivered"
-	case reason == reasonStatus:
+	case reason == reasonNonRetryableStatus:
 		result = "rejected"
 	}
 	c.metrics.ends.WithLabelValues(result).Inc()
 	c.metrics.seconds.Observe(time.Since(j.m.Accepted).Seconds())
-	if rec.State != Succeeded {
+	if rec.State != StateSucceeded {
 		c.q.cfg.Log.Warn("callback given up", "call_id", loggedCallID(rec.CallID), "function", rec.Function,
 			"receiver", j.receiver.key, "code", rec.Code, "reason", rec.Reason, "attempts", rec.Attempts)
 	}

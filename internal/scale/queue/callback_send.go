@@ -54,7 +54,7 @@ const (
 )
 
 // transport returns a client for HTTP/1.1 that connects only to allowed addresses.
-func (c *callbacks) transport() *http.Transport {
+func (c *callbackSender) transport() *http.Transport {
 	return &http.Transport{
 		DialContext:            c.dial,
 		TLSClientConfig:        &tls.Config{RootCAs: c.cfg.RootCAs, MinVersion: tls.VersionTLS12},
@@ -62,7 +62,7 @@ func (c *callbacks) transport() *http.Transport {
 		TLSHandshakeTimeout:    c.cfg.Timeout,
 		MaxResponseHeaderBytes: maxResponseHeader,
 		MaxIdleConns:           maxIdleConnections,
-		MaxIdleConnsPerHost:    maxPerReceiver,
+		MaxIdleConnsPerHost:    maxCallbacksPerReceiver,
 		IdleConnTimeout:        idleConnTimeout,
 		DisableCompression:     true,
 	}
@@ -70,7 +70,7 @@ func (c *callbacks) transport() *http.Transport {
 
 // dial checks the address after the DNS lookup, so that a name cannot change its address between
 // the check and the connection.
-func (c *callbacks) dial(ctx context.Context, network, address string) (net.Conn, error) {
+func (c *callbackSender) dial(ctx context.Context, network, address string) (net.Conn, error) {
 	host, _, err := net.SplitHostPort(address)
 	if err != nil {
 		return nil, err
@@ -104,7 +104,7 @@ func (c *callbacks) dial(ctx context.Context, network, address string) (net.Conn
 }
 
 // post sends the callback once, and returns the response of the receiver.
-func (c *callbacks) post(ctx context.Context, to *receiver, m *Message) (int, http.Header, error) {
+func (c *callbackSender) post(ctx context.Context, to *callbackReceiver, m *Message) (int, http.Header, error) {
 	ctx, cancel := context.WithTimeout(ctx, c.cfg.Timeout)
 	defer cancel()
 	req, err := http.NewRequestWithContext(ctx, http.MethodPost, to.url.String(), bytes.NewReader(m.Body))
@@ -134,7 +134,7 @@ func callbackDepthOf(h http.Header) int {
 }
 
 // callbackAsCall returns a callback as a call of weir's own function.
-func callbackAsCall(callback *Message, to *receiver, now time.Time) *Message {
+func callbackAsCall(callback *Message, to *callbackReceiver, now time.Time) *Message {
 	m := &Message{
 		Function: to.ref, Method: http.MethodPost, Path: to.path, Host: to.url.Host,
 		Header: callback.Header, Body: callback.Body, CallID: callback.CallID, Accepted: now,
@@ -158,13 +158,13 @@ func errorWithoutURL(err error) string {
 	return truncateReason(err.Error())
 }
 
-// maxReason limits the texts of responses and errors in the state of a call.
-const maxReason = 256
+// maxReasonLength limits the texts of responses and errors in the state of a call.
+const maxReasonLength = 256
 
 func truncateReason(text string) string {
 	text = strings.ToValidUTF8(strings.Map(controlToSpace, text), "�")
-	if len(text) > maxReason {
-		text = strings.ToValidUTF8(text[:maxReason], "") + "…"
+	if len(text) > maxReasonLength {
+		text = strings.ToValidUTF8(text[:maxReasonLength], "") + "…"
 	}
 	return text
 }

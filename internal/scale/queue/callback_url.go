@@ -17,12 +17,12 @@ const maxCallbackURL = 2048
 
 // Paths for callbacks to weir's own functions, as in the gateway.
 const (
-	ownCallPath  = "/function/"
-	ownAsyncPath = "/async-function/"
+	syncPathPrefix  = "/function/"
+	asyncPathPrefix = "/async-function/"
 )
 
-// receiver is the destination of a callback: url, or the function ref if own is true.
-type receiver struct {
+// callbackReceiver is the destination of a callback: url, or the function ref if own is true.
+type callbackReceiver struct {
 	url *url.URL
 	// key identifies the receiver: HOST:PORT, or the name of the function.
 	key string
@@ -34,23 +34,23 @@ type receiver struct {
 	path string
 }
 
-// parse returns the destination of a callback URL. The error does not repeat the text.
-func (c *callbacks) parse(text string) (*receiver, error) {
+// parseReceiver returns the destination of a callback URL. The error does not repeat the text.
+func (c *callbackSender) parseReceiver(text string) (*callbackReceiver, error) {
 	u, err := parseCallback(text)
 	if err != nil {
 		return nil, err
 	}
-	r := &receiver{url: u, key: net.JoinHostPort(canonicalHost(u.Hostname()), portOf(u))}
+	r := &callbackReceiver{url: u, key: net.JoinHostPort(canonicalHost(u.Hostname()), portOf(u))}
 	if c.own[canonicalHost(u.Hostname())] || c.own[r.key] {
-		return r, r.parseOwn(c.cfg.Namespace)
+		return r, r.parseFunctionPath(c.cfg.Namespace)
 	}
 	return r, nil
 }
 
-// check validates a callback URL of a new call, including addresses in it. Names are resolved when
+// checkURL validates a callback URL of a new call, including addresses in it. Names are resolved when
 // the callback is sent.
-func (c *callbacks) check(text string) error {
-	r, err := c.parse(text)
+func (c *callbackSender) checkURL(text string) error {
+	r, err := c.parseReceiver(text)
 	if err != nil {
 		return err
 	}
@@ -152,16 +152,16 @@ func portOf(u *url.URL) string {
 	return "80"
 }
 
-// parseOwn parses the path of a callback to weir itself.
-func (r *receiver) parseOwn(namespace string) error {
+// parseFunctionPath parses the path of a callback to weir itself.
+func (r *callbackReceiver) parseFunctionPath(namespace string) error {
 	target := r.url.RequestURI()
-	rest, ok := strings.CutPrefix(target, ownAsyncPath)
+	rest, ok := strings.CutPrefix(target, asyncPathPrefix)
 	r.async = ok
 	if !ok {
-		rest, ok = strings.CutPrefix(target, ownCallPath)
+		rest, ok = strings.CutPrefix(target, syncPathPrefix)
 	}
 	if !ok {
-		return fmt.Errorf("the URL is weir's own; expected the path %sNAME or %sNAME", ownCallPath, ownAsyncPath)
+		return fmt.Errorf("the URL is weir's own; expected the path %sNAME or %sNAME", syncPathPrefix, asyncPathPrefix)
 	}
 	end := strings.IndexAny(rest, "/?")
 	if end < 0 {
@@ -179,8 +179,8 @@ func (r *receiver) parseOwn(namespace string) error {
 	return nil
 }
 
-// ownHosts parses hosts with an optional port.
-func ownHosts(texts []string) (map[string]bool, error) {
+// parseOwnHosts parses hosts with an optional port.
+func parseOwnHosts(texts []string) (map[string]bool, error) {
 	own := map[string]bool{}
 	for _, text := range texts {
 		host, port := text, ""
@@ -205,7 +205,7 @@ func ownHosts(texts []string) (map[string]bool, error) {
 
 // CheckCallback returns an error that explains what is wrong with an X-Callback-Url. Its host is
 // resolved when the callback is sent.
-func (q *Queue) CheckCallback(url string) error { return q.callbacks.check(url) }
+func (q *Queue) CheckCallback(url string) error { return q.callbacks.checkURL(url) }
 
 // CheckAllowedHosts validates CallbackConfig.Allow.
 func CheckAllowedHosts(allow []string) error {
@@ -215,6 +215,6 @@ func CheckAllowedHosts(allow []string) error {
 
 // CheckOwnHosts validates CallbackConfig.Own.
 func CheckOwnHosts(own []string) error {
-	_, err := ownHosts(own)
+	_, err := parseOwnHosts(own)
 	return err
 }

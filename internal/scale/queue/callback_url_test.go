@@ -11,9 +11,9 @@ import (
 	"github.com/weir-run/weir/internal/base/function"
 )
 
-func newTestCallbacks(t testing.TB, cfg CallbackConfig) *callbacks {
+func newTestCallbacks(t testing.TB, cfg CallbackConfig) *callbackSender {
 	t.Helper()
-	c, err := newCallbacks(cfg, &Queue{cfg: Config{Log: slog.New(slog.DiscardHandler)}})
+	c, err := newCallbackSender(cfg, &Queue{cfg: Config{Log: slog.New(slog.DiscardHandler)}})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -139,7 +139,7 @@ func TestCheckCallback(t *testing.T) {
 		{"http://weir/function/F", "expected NAME"},
 		{"http://weir/function/../system/functions", "expected NAME"},
 	} {
-		err := c.check(row.url)
+		err := c.checkURL(row.url)
 		switch {
 		case row.want == "" && err != nil:
 			t.Errorf("%s: %v", row.url, err)
@@ -173,7 +173,7 @@ func TestDenyPrivate(t *testing.T) {
 		}
 	}
 	for url, want := range map[string]bool{"http://10.1.2.3/": false, "http://weir/function/f": true, "http://receiver.apps/": true} {
-		if err := c.check(url); (err == nil) != want {
+		if err := c.checkURL(url); (err == nil) != want {
 			t.Errorf("%s: got %v, want allowed: %t", url, err, want)
 		}
 	}
@@ -194,13 +194,13 @@ func TestWithoutSecrets(t *testing.T) {
 
 func TestParseOwnCallback(t *testing.T) {
 	c := newTestCallbacks(t, CallbackConfig{Own: []string{"weir"}, Namespace: "apps"})
-	for url, want := range map[string]receiver{
+	for url, want := range map[string]callbackReceiver{
 		"http://weir/function/f":                    {ref: function.Ref{Name: "f", Namespace: "apps"}, path: "/"},
 		"http://weir/function/f/":                   {ref: function.Ref{Name: "f", Namespace: "apps"}, path: "/"},
 		"http://weir/function/f?x=%2F":              {ref: function.Ref{Name: "f", Namespace: "apps"}, path: "/?x=%2F"},
 		"http://weir:1/async-function/f.o/a%2Fb//?": {ref: function.Ref{Name: "f", Namespace: "o"}, path: "/a%2Fb//?", async: true},
 	} {
-		got, err := c.parse(url)
+		got, err := c.parseReceiver(url)
 		if err != nil {
 			t.Errorf("%s: %v", url, err)
 		} else if !got.own || got.ref != want.ref || got.path != want.path || got.async != want.async || got.key != want.ref.String() {
@@ -214,7 +214,7 @@ func TestInvalidCallbackConfig(t *testing.T) {
 		{Allow: []string{"10.0.0.0/33"}}, {Allow: []string{"http://x/"}}, {Allow: []string{""}}, {Allow: []string{"*"}}, {Allow: []string{"fe80::1%eth0"}},
 		{Own: []string{"http://weir"}}, {Own: []string{"weir:x"}}, {Own: []string{"weir:0"}}, {Own: []string{""}}, {Own: []string{"127.1"}},
 	} {
-		_, err := newCallbacks(cfg, &Queue{})
+		_, err := newCallbackSender(cfg, &Queue{})
 		if err == nil || !strings.Contains(err.Error(), "expected") {
 			t.Errorf("%+v: got %v", cfg, err)
 		}
@@ -243,7 +243,7 @@ func FuzzCheckCallback(f *testing.F) {
 	}
 	c := newTestCallbacks(f, CallbackConfig{Own: []string{"weir"}, Namespace: "fn"})
 	f.Fuzz(func(t *testing.T, url string) {
-		r, err := c.parse(url)
+		r, err := c.parseReceiver(url)
 		if err != nil {
 			if len(err.Error()) > 1000 {
 				t.Errorf("got an error of %d bytes, want at most 1000", len(err.Error()))
@@ -253,7 +253,7 @@ func FuzzCheckCallback(f *testing.F) {
 		if r.url.User != nil || r.url.Hostname() == "" || r.url.Scheme != "http" && r.url.Scheme != "https" {
 			t.Errorf("%q: got URL %+v", url, r.url)
 		}
-		again, err := c.parse(r.url.String())
+		again, err := c.parseReceiver(r.url.String())
 		if err != nil || again.key != r.key || again.own != r.own || again.path != r.path {
 			t.Errorf("%q: got %+v, but %q: got %+v, %v", url, r, r.url, again, err)
 		}

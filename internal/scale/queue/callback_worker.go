@@ -2,16 +2,16 @@ package queue
 
 import "time"
 
-// At most maxCallbacks callbacks are sent at once, and maxPerReceiver to one receiver, which may be slow.
+// At most maxConcurrentCallbacks callbacks are sent at once, and maxCallbacksPerReceiver to one receiver, which may be slow.
 const (
-	maxCallbacks   = 128
-	maxPerReceiver = 8
+	maxConcurrentCallbacks  = 128
+	maxCallbacksPerReceiver = 8
 	// maxWaitingPerReceiver is how many more are fetched for a busy receiver, so that the next one starts when
 	// another has ended.
 	maxWaitingPerReceiver = 8
-	// maxCallbackBytes limits the memory for callbacks, not counting the last callbackBatch.
-	maxCallbackBytes = 64 << 20
-	callbackBatch    = 16
+	// maxCallbackBytes limits the memory for callbacks, not counting the last callbackFetchSize.
+	maxCallbackBytes  = 64 << 20
+	callbackFetchSize = 16
 	// Further callbacks to a busy receiver are delayed by minReceiverDelay to maxReceiverDelay.
 	minReceiverDelay = 100 * time.Millisecond
 	maxReceiverDelay = 5 * time.Minute
@@ -30,7 +30,7 @@ func (r *receiverLoad) delay(now time.Time, longest time.Duration, random float6
 	if soonest := now.Add(max(took, minReceiverDelay)); r.nextSlot.Before(soonest) {
 		r.nextSlot = soonest
 	}
-	r.nextSlot = r.nextSlot.Add(took / maxPerReceiver)
+	r.nextSlot = r.nextSlot.Add(took / maxCallbacksPerReceiver)
 	if r.nextSlot.Sub(now) >= maxReceiverDelay {
 		r.nextSlot = now.Add(maxReceiverDelay)
 		return maxReceiverDelay/2 + time.Duration(random*float64(maxReceiverDelay/2))
@@ -54,7 +54,7 @@ func (w *worker) startCallbacks(now time.Time) {
 	for _, j := range w.prefetched {
 		key := j.receiver.key
 		switch {
-		case running[key] < maxPerReceiver && len(w.running) < maxCallbacks && w.settling < maxPendingOutcomes:
+		case running[key] < maxCallbacksPerReceiver && len(w.running) < maxConcurrentCallbacks && w.settling < maxPendingOutcomes:
 			running[key]++
 			j.started = now
 			w.launch(nil, j)
@@ -64,7 +64,7 @@ func (w *worker) startCallbacks(now time.Time) {
 			continue
 		default:
 			delay := w.loadOf(key).delay(now, longest[key], w.q.random())
-			w.finish(j, func() decision { return decision{action: requeue, delay: delay} })
+			w.finishWithoutRun(j, func() decision { return decision{action: actionRequeue, delay: delay} })
 		}
 		w.prefetchedBytes -= len(j.m.Body)
 	}
@@ -79,8 +79,8 @@ func (w *worker) loadOf(key string) *receiverLoad {
 	return w.loads[key]
 }
 
-// wantedCallbacks returns how many callbacks may be fetched.
-func (w *worker) wantedCallbacks() int {
+// callbackFetchCount returns how many callbacks may be fetched.
+func (w *worker) callbackFetchCount() int {
 	bytes := w.prefetchedBytes
 	for j := range w.running {
 		bytes += len(j.m.Body)
@@ -88,5 +88,5 @@ func (w *worker) wantedCallbacks() int {
 	if bytes >= maxCallbackBytes {
 		return 0
 	}
-	return min(maxCallbacks-len(w.running), callbackBatch)
+	return min(maxConcurrentCallbacks-len(w.running), callbackFetchSize)
 }

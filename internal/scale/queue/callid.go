@@ -38,9 +38,9 @@ func (q *Queue) CancelByCallID(ctx context.Context, callID string) (Call, error)
 const (
 	// indexTTL is how long an index stays in memory after its last use.
 	indexTTL = 10 * time.Minute
-	// maxIndexed is the number of entries, of at most 16 bytes, at which an index is built again without the
+	// maxIndexEntries is the number of entries, of at most 16 bytes, at which an index is built again without the
 	// calls that have left the store.
-	maxIndexed = 1 << 22
+	maxIndexEntries = 1 << 22
 )
 
 // callIDIndex finds calls by their X-Call-Id. A stored index would double the writes of every call, so this one
@@ -77,7 +77,7 @@ func (x *callIDIndex) find(ctx context.Context, callID string) (ids []ID, ended 
 	case <-ctx.Done():
 		return nil, false, fmt.Errorf("%w: %w", ErrUnavailable, ctx.Err())
 	}
-	if len(s.queued)+len(s.ended) > maxIndexed {
+	if len(s.queued)+len(s.ended) > maxIndexEntries {
 		*s = indexState{}
 	}
 	if err := x.addItems(ctx, s); err != nil {
@@ -117,7 +117,7 @@ func (x *callIDIndex) release(s *indexState) {
 
 func (x *callIDIndex) addItems(ctx context.Context, s *indexState) error {
 	for {
-		it, err := x.store.Oldest(ctx, "", s.lastItem)
+		it, err := x.store.OldestItem(ctx, "", s.lastItem)
 		if errors.Is(err, ErrNotFound) {
 			return nil
 		} else if err != nil {

@@ -17,13 +17,13 @@ import (
 func (weir *instance) checkCancel(id queue.ID) {
 	weir.env.t.Helper()
 	call, err := weir.Cancel(ctx, id)
-	if err != nil || call.State != queue.Failed || call.Reason != "cancelled" || call.ID != id.String() {
+	if err != nil || call.State != queue.StateFailed || call.Reason != "cancelled" || call.ID != id.String() {
 		weir.env.t.Errorf("Cancel: got %s (%s), %v, want failed (cancelled)", call.State, call.Reason, err)
 	}
 	if _, err := weir.Cancel(ctx, id); !errors.Is(err, queue.ErrEnded) {
 		weir.env.t.Errorf("second Cancel: got %v, want ErrEnded", err)
 	}
-	if call := weir.getCall(id); call.State != queue.Failed || call.Reason != "cancelled" || call.Ended.IsZero() {
+	if call := weir.getCall(id); call.State != queue.StateFailed || call.Reason != "cancelled" || call.Ended.IsZero() {
 		weir.env.t.Errorf("after Cancel: got %s (%s), want failed (cancelled)", call.State, call.Reason)
 	}
 }
@@ -97,7 +97,7 @@ func TestCancel(t *testing.T) {
 					t.Errorf("got %d runs, stopped %v, want %d runs, stopped", runs, stopped, c.runs)
 				}
 				for _, weir := range weirs {
-					weir.checkCall(id, queue.Failed, failedAttempts(c.code, c.runs), "cancelled")
+					weir.checkCall(id, queue.StateFailed, failedAttempts(c.code, c.runs), "cancelled")
 				}
 				if env.memory.Items() > 0 && c.limit > 0 {
 					t.Errorf("got %d queued calls, want 0", env.memory.Items())
@@ -123,7 +123,7 @@ func TestCancelFreesThePodImmediately(t *testing.T) {
 		time.Sleep(5 * time.Second)
 		weir.checkCancel(id)
 		synctest.Wait()
-		weir.checkCall(next, queue.Running, 0, "")
+		weir.checkCall(next, queue.StateRunning, 0, "")
 	})
 }
 
@@ -144,7 +144,7 @@ func TestCancelWithoutNotification(t *testing.T) {
 				t.Error("the canceled call is still running")
 			}
 		})
-		weirs[rank].checkCall(id, queue.Failed, 0, "cancelled")
+		weirs[rank].checkCall(id, queue.StateFailed, 0, "cancelled")
 	})
 }
 
@@ -165,7 +165,7 @@ func TestCallCanceledDuringFetchNeverRuns(t *testing.T) {
 		if n := len(env.runs(fn)); n != 0 {
 			t.Errorf("got %d runs, want 0", n)
 		}
-		weir.checkCall(id, queue.Failed, 0, "cancelled")
+		weir.checkCall(id, queue.StateFailed, 0, "cancelled")
 	})
 }
 
@@ -182,7 +182,7 @@ func TestCanceledCallIsNotRetriedWithoutNotification(t *testing.T) {
 		env.failStore("Notify", "", -1)
 		weirs[1-env.runs(fn)[0].rank].checkCancel(id)
 		time.Sleep(time.Minute)
-		weirs[0].checkCall(id, queue.Failed, 0, "cancelled")
+		weirs[0].checkCall(id, queue.StateFailed, 0, "cancelled")
 		if n := len(env.runs(fn)); n != 1 {
 			t.Errorf("got %d runs, want 1", n)
 		}
@@ -229,7 +229,7 @@ func TestCancelOfEndedAndUnknownCalls(t *testing.T) {
 		time.Sleep(500 * time.Millisecond)
 		env.setLatency(100 * time.Millisecond)
 		time.Sleep(550 * time.Millisecond) // its outcome is being stored
-		if call, err := weir.Cancel(ctx, id); !errors.Is(err, queue.ErrEnded) || call.State != queue.Succeeded {
+		if call, err := weir.Cancel(ctx, id); !errors.Is(err, queue.ErrEnded) || call.State != queue.StateSucceeded {
 			t.Errorf("Cancel of an ended call: got %s, %v, want succeeded, ErrEnded", call.State, err)
 		}
 		env.setLatency(0)
@@ -248,12 +248,12 @@ func TestCancelOfEndedAndUnknownCalls(t *testing.T) {
 func TestCancelAfterFailedCancel(t *testing.T) {
 	runTest(t, queuetest.Config{}, func(env *testEnv) {
 		env.putFunction(fn, 1, func(s *function.Spec) {
-			s.Retry = function.Retry{Attempts: 3, Codes: []int{500}, MinWait: time.Hour, MaxWait: time.Hour}
+			s.Retry = function.RetryPolicy{Attempts: 3, Codes: []int{500}, MinWait: time.Hour, MaxWait: time.Hour}
 		}).respond = func(*http.Request) queue.Response { return queue.Response{Began: true, Status: 500} }
 		weir := env.start(0, nil)
 		id := weir.submit(fn, nil)
 		time.Sleep(time.Minute)
-		weir.checkCall(id, queue.Retrying, 1, "the function answered 500")
+		weir.checkCall(id, queue.StateRetrying, 1, "the function answered 500")
 		env.failStore("Save", "", -1)
 		limited, cancel := context.WithTimeout(ctx, time.Second)
 		defer cancel()
@@ -278,7 +278,7 @@ func TestCancelWhileCallStarts(t *testing.T) {
 			now := time.Now()
 			switch {
 			case errors.Is(err, queue.ErrEnded):
-				if call.State != queue.Succeeded {
+				if call.State != queue.StateSucceeded {
 					t.Errorf("got ended call %s, want succeeded", call.State)
 				}
 			case err != nil:
@@ -290,7 +290,7 @@ func TestCancelWhileCallStarts(t *testing.T) {
 						t.Errorf("call %d started after it was canceled", i)
 					}
 				}
-				weir.checkCall(id, queue.Failed, 0, "cancelled")
+				weir.checkCall(id, queue.StateFailed, 0, "cancelled")
 			}
 		}
 	})
@@ -405,7 +405,7 @@ func TestLargestCallFitsInDeadLetters(t *testing.T) {
 		weir := env.start(0, nil)
 		id := weir.submit(fn, func(m *queue.Message) { m.Body = make([]byte, 55<<10) })
 		synctest.Wait()
-		weir.checkCall(id, queue.Dead, 1, "attempts: the function answered 500")
+		weir.checkCall(id, queue.StateDead, 1, "attempts: the function answered 500")
 		if d, err := weir.DeadLetter(ctx, id); err != nil || len(d.Body) != 55<<10 {
 			t.Errorf("got dead letter with %d bytes, %v", len(d.Body), err)
 		}

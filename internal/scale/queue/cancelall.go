@@ -54,9 +54,9 @@ type CanceledPage struct {
 const (
 	// cancelPageTimeout is how long one CancelAll goes on, well within the timeouts of clients and proxies.
 	cancelPageTimeout = 2 * time.Second
-	// A group of calls is read, and then canceled, by cancelWorkers goroutines. Each reads cancelStride numbers.
-	cancelWorkers = 32
-	cancelStride  = 32
+	// A group of calls is read, and then canceled, by cancelWorkers goroutines. Each reads seqsPerCancelWorker numbers.
+	cancelWorkers       = 32
+	seqsPerCancelWorker = 32
 	// Calls above largeCallSize bytes are read by one goroutine, because each keeps a block of the store in memory.
 	largeCallSize = 16 << 10
 	// cancelFetchPause is how long no calls of a lane are fetched after a group. It bridges the time until the next page,
@@ -70,7 +70,7 @@ const (
 func (q *Queue) CancelAll(ctx context.Context, ref function.Ref, after, through uint64) (page CanceledPage, err error) {
 	lane := LaneOf(ref)
 	for start := time.Now(); time.Since(start) < cancelPageTimeout; {
-		group, err := q.readGroup(ctx, lane, after, through)
+		group, err := q.readCallGroup(ctx, lane, after, through)
 		if err != nil {
 			return page, err
 		}
@@ -102,9 +102,9 @@ type callWithRecord struct {
 	rec *record
 }
 
-// readGroup reads the next calls with numbers above after and up to through.
-func (q *Queue) readGroup(ctx context.Context, lane Lane, after, through uint64) (callGroup, error) {
-	first, err := q.cfg.Store.Oldest(ctx, lane, after)
+// readCallGroup reads the next calls with numbers above after and up to through.
+func (q *Queue) readCallGroup(ctx context.Context, lane Lane, after, through uint64) (callGroup, error) {
+	first, err := q.cfg.Store.OldestItem(ctx, lane, after)
 	if errors.Is(err, ErrNotFound) || err == nil && first.Seq > through {
 		return callGroup{last: after, isLast: true}, nil
 	} else if err != nil {
@@ -117,8 +117,8 @@ func (q *Queue) readGroup(ctx context.Context, lane Lane, after, through uint64)
 	end := first.Seq - 1
 	var readers sync.WaitGroup
 	for i := range parts {
-		from, to := end, min(end+cancelStride, through)
-		readers.Go(func() { parts[i], errs[i] = q.readRange(ctx, lane, from, to) })
+		from, to := end, min(end+seqsPerCancelWorker, through)
+		readers.Go(func() { parts[i], errs[i] = q.readCallRange(ctx, lane, from, to) })
 		end = to
 	}
 	readers.Wait()
@@ -130,9 +130,9 @@ func (q *Queue) readGroup(ctx context.Context, lane Lane, after, through uint64)
 	return all, cmp.Or(errs...)
 }
 
-func (q *Queue) readRange(ctx context.Context, lane Lane, after, through uint64) (g callGroup, err error) {
+func (q *Queue) readCallRange(ctx context.Context, lane Lane, after, through uint64) (g callGroup, err error) {
 	for after < through {
-		it, err := q.cfg.Store.Oldest(ctx, lane, after)
+		it, err := q.cfg.Store.OldestItem(ctx, lane, after)
 		if errors.Is(err, ErrNotFound) || err == nil && it.Seq > through {
 			break
 		} else if err != nil {
@@ -159,7 +159,7 @@ func (q *Queue) cancelGroup(ctx context.Context, ref function.Ref, g callGroup) 
 	defer cancel()
 	var count atomic.Int64
 	err := eachCall(g.calls, func(c callWithRecord) error {
-		call, err := q.cancelMarked(ctx, ref, c.id, c.rec)
+		call, err := q.storeCancellation(ctx, ref, c.id, c.rec)
 		if err == nil && call.Reason == reasonCancelled {
 			count.Add(1)
 		}
@@ -173,7 +173,7 @@ func (q *Queue) cancelGroup(ctx context.Context, ref function.Ref, g callGroup) 
 		removed, err = q.cfg.Store.RemoveOldest(ctx, LaneOf(ref), g.calls[0].id.Seq, g.calls[len(g.calls)-1].id.Seq)
 	}
 	if err == nil && !removed {
-		err = eachCall(g.calls, func(c callWithRecord) error { return q.removeEnded(ctx, c.id) })
+		err = eachCall(g.calls, func(c callWithRecord) error { return q.removeEndedCall(ctx, c.id) })
 	}
 	return int(count.Load()), err
 }
@@ -193,9 +193,9 @@ func eachCall(calls []callWithRecord, do func(callWithRecord) error) error {
 	return cmp.Or(errs...)
 }
 
-// cancelMarked stores the last record of a call that cannot start any more, and returns how it has ended.
-func (q *Queue) cancelMarked(ctx context.Context, ref function.Ref, id ID, rec *record) (Call, error) {
-	if j := q.job(id); j != nil {
+// storeCancellation stores the last record of a call that cannot start any more, and returns how it has ended.
+func (q *Queue) storeCancellation(ctx context.Context, ref function.Ref, id ID, rec *record) (Call, error) {
+	if j := q.findJob(id); j != nil {
 		select {
 		case <-j.done:
 		case <-ctx.Done():
@@ -209,7 +209,7 @@ func (q *Queue) cancelMarked(ctx context.Context, ref function.Ref, id ID, rec *
 	var stored *record
 	var unreadable error
 	done := rec.asCancelled()
-	err := q.cfg.Store.SaveUnless(ctx, id, done.encode(), q.cfg.ResultTTL, func(data []byte) bool {
+	err := q.cfg.Store.SaveUnlessEnded(ctx, id, done.encode(), q.cfg.ResultTTL, func(data []byte) bool {
 		stored, unreadable = decodeRecord(data)
 		return unreadable == nil || errors.Is(unreadable, ErrNewerFormat)
 	})
@@ -226,12 +226,12 @@ func (q *Queue) cancelMarked(ctx context.Context, ref function.Ref, id ID, rec *
 	if err != nil {
 		return Call{}, err
 	}
-	q.metrics.ended(ref, &done.Call)
+	q.metrics.countEndedCall(ref, &done.Call)
 	return done.Call, nil
 }
 
-// removeEnded removes a call whose outcome is stored, unless another instance was faster.
-func (q *Queue) removeEnded(ctx context.Context, id ID) error {
+// removeEndedCall removes a call whose outcome is stored, unless another instance was faster.
+func (q *Queue) removeEndedCall(ctx context.Context, id ID) error {
 	if err := q.cfg.Store.Remove(ctx, id.Seq); !errors.Is(err, ErrNotFound) {
 		return err
 	}
@@ -287,9 +287,9 @@ func (q *Queue) applyCancelRange(m cancelRange) {
 	// The newest go first. They wait, and would take the slots of those that run.
 	slices.SortFunc(stopped, func(a, b *job) int { return cmp.Compare(b.id.Seq, a.id.Seq) })
 	for _, j := range stopped {
-		j.stop()
+		j.cancelCall()
 	}
-	q.wake(m.Lane, false)
+	q.wakeWorker(m.Lane, false)
 }
 
 // isBeingCancelled reports whether CancelAll works on a lane.

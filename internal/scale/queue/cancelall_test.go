@@ -50,12 +50,12 @@ func TestCancelAllStopsAllInstances(t *testing.T) {
 		env.setLatency(0)
 		time.Sleep(time.Minute)
 		for _, id := range ids {
-			if call := a.getCall(id); call.State != queue.Failed || call.Reason != "cancelled" {
+			if call := a.getCall(id); call.State != queue.StateFailed || call.Reason != "cancelled" {
 				t.Fatalf("%+v", call)
 			}
 		}
-		a.checkCall(later, queue.Running, 0, "")
-		a.checkCall(spared, queue.Queued, 0, "")
+		a.checkCall(later, queue.StateRunning, 0, "")
+		a.checkCall(spared, queue.StateQueued, 0, "")
 		// Each of the four slots that one instance frees may go to a call of the other, before that gets the notification.
 		if runs, items := len(env.runs(fn)), env.memory.Items(); runs < 5 || runs > 5+4 || items != 2 {
 			t.Errorf("%d calls have started, and %d are left", runs, items)
@@ -77,7 +77,7 @@ func TestCancelAllKeepsAttemptsAndSurvivesAnError(t *testing.T) {
 			if n := weir.cancelAll(id.Seq); n != 1 || env.memory.Items() != 0 {
 				t.Errorf("after %s has failed: %d canceled, %d left", method, n, env.memory.Items())
 			}
-			weir.checkCall(id, queue.Failed, 1, "cancelled")
+			weir.checkCall(id, queue.StateFailed, 1, "cancelled")
 		})
 	}
 }

@@ -61,11 +61,11 @@ const (
 // Queue processes the asynchronous calls of a Store. It is safe for concurrent use.
 type Queue struct {
 	cfg     Config
-	pods    Pods
+	pods    Deliverer
 	metrics *metrics
 	// random returns values in [0,1).
 	random    func() float64
-	callbacks *callbacks
+	callbacks *callbackSender
 	secret    atomic.Pointer[[32]byte] // of the store
 	callIDs   *callIDIndex
 	overview  clusterActivity
@@ -118,14 +118,14 @@ func New(cfg Config) (*Queue, error) {
 		cfg: cfg, random: rand.Float64, callIDs: newCallIDIndex(cfg.Store),
 		workers: map[Lane]*worker{}, jobs: map[ID]*job{}, ready: map[Lane]int{}, notifiedAt: map[Lane]time.Time{},
 		cancelled: map[ID]time.Time{}, marks: map[Lane]cancelRange{}, sweepAt: map[Lane]time.Time{}, sweeping: map[Lane]bool{}, pacers: map[function.Ref]*retryPacer{},
-		overview: clusterActivity{instance: rand.Uint64(), others: map[uint64]activityReport{}, retries: map[Lane]Retries{}, progress: map[Lane]Progress{}, rates: map[Lane]*completionRate{}},
+		overview: clusterActivity{instance: rand.Uint64(), others: map[uint64]activityReport{}, retries: map[Lane]RetryStats{}, progress: map[Lane]Progress{}, rates: map[Lane]*completionRate{}},
 	}
 	q.ended = sync.NewCond(&q.mu)
 	q.fetchCtx, q.cancelFetch = context.WithCancel(context.Background())
 	q.runCtx, q.interrupt = context.WithCancel(context.Background())
 	q.writeCtx, q.stopWriting = context.WithCancel(context.Background())
 	var err error
-	q.callbacks, err = newCallbacks(cfg.Callbacks, q)
+	q.callbacks, err = newCallbackSender(cfg.Callbacks, q)
 	if err != nil {
 		return nil, fmt.Errorf("callbacks: %w", err)
 	}

@@ -28,7 +28,7 @@ func (a *Response) crashed() bool {
 }
 
 // waitAfterCrashOrHang returns the least wait after the last attempt of rec, which has had the response a.
-func waitAfterCrashOrHang(rec *record, a *Response, rules *function.Retry, random func() float64) time.Duration {
+func waitAfterCrashOrHang(rec *record, a *Response, rules *function.RetryPolicy, random func() float64) time.Duration {
 	// The attempt keeps its slot for that long. If the call hangs each time, it uses a falling share of one slot.
 	if held, _ := time.ParseDuration(a.Header.Get(contract.HeaderSlotHeld)); held > 0 {
 		return max(held, min(min(held, maxRetryAfter)*time.Duration(rec.Attempts), maxRetryAfter))
@@ -37,5 +37,5 @@ func waitAfterCrashOrHang(rec *record, a *Response, rules *function.Retry, rando
 		return 0
 	}
 	wait := time.Duration(min(float64(rules.MinWait)*math.Pow(crashBackoffFactor, float64(min(rec.Crashes-1, 32))), float64(maxCrashWait)))
-	return wait - fraction(wait/2, random()) // so that the calls of one crash do not meet again
+	return wait - jitterDelay(wait/2, random()) // so that the calls of one crash do not meet again
 }

@@ -14,7 +14,7 @@ import (
 
 func TestCallThatHarmsItsReplicaIsRetriedLater(t *testing.T) {
 	lost := queue.Response{Began: true, Status: 502, Reason: "connection_lost"}
-	interrupted := queue.Response{Status: 502, Header: http.Header{contract.HeaderInterrupted: {contract.RejectHandler}}}
+	interrupted := queue.Response{Status: 502, Header: http.Header{contract.HeaderInterrupted: {contract.RejectHandlerDown}}}
 	held := func(d string) queue.Response {
 		return queue.Response{Status: 504, Header: http.Header{contract.HeaderSlotHeld: {d}}}
 	}
@@ -46,7 +46,7 @@ func TestCallThatHarmsItsReplicaIsRetriedLater(t *testing.T) {
 					time.Sleep(minute)
 				}
 				runs := env.runs(fn)
-				if call := weir.getCall(id); call.State != queue.Dead || len(runs) < c.attempts || strings.Contains(call.Reason, "the handler crashed") != c.crash {
+				if call := weir.getCall(id); call.State != queue.StateDead || len(runs) < c.attempts || strings.Contains(call.Reason, "the handler crashed") != c.crash {
 					t.Fatalf("it is %s after %d attempts: %s", call.State, len(runs), call.Reason)
 				}
 				for i, want := range c.waits {

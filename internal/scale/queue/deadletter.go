@@ -59,7 +59,7 @@ func (j *job) addDeadLetter(rec *record) bool {
 	message := j.currentDelivery().Item().Data
 	kept := *rec
 	letter := encodeDeadLetter(&kept, message)
-	if most := j.q.cfg.Store.MaxData(); len(letter) > most {
+	if most := j.q.cfg.Store.MaxItemSize(); len(letter) > most {
 		if kept.Result != nil {
 			kept.Result = &Result{ContentType: kept.Result.ContentType, Size: kept.Result.Size}
 			letter = encodeDeadLetter(&kept, message)
@@ -68,7 +68,7 @@ func (j *job) addDeadLetter(rec *record) bool {
 			letter = encodeDeadLetter(&kept, message[:max(0, len(message)-over)])
 		}
 	}
-	return j.persist("dead letter", func(ctx context.Context) error {
+	return j.retryStoreWrite("dead letter", func(ctx context.Context) error {
 		return j.q.cfg.Store.AddDeadLetter(ctx, j.lane, j.id, letter)
 	})
 }
@@ -112,7 +112,7 @@ func decodeDeadLetter(letter *StoredDeadLetter) (d DeadLetter, m *Message) {
 	rec, data, err := splitDeadLetter(letter.Data)
 	if err != nil {
 		ref, _ := RefOf(letter.Lane)
-		d.Call = Call{ID: letter.ID.String(), Function: ref.String(), State: Dead, Reason: withCause(reasonUndecodable, err.Error())}
+		d.Call = Call{ID: letter.ID.String(), Function: ref.String(), State: StateDead, Reason: withCause(reasonUndecodable, err.Error())}
 		d.Body, d.BodySize = letter.Data, len(letter.Data)
 		return d, nil
 	}

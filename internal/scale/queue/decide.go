@@ -15,34 +15,34 @@ import (
 
 // Reasons of calls that have failed or are dead.
 const (
-	reasonCancelled   = "cancelled"
-	reasonStatus      = "status" // neither 2xx nor retried
-	reasonAttempts    = "attempts"
-	reasonExpired     = "expired"
-	reasonUndecodable = "undecodable"
+	reasonCancelled          = "cancelled"
+	reasonNonRetryableStatus = "status" // neither 2xx nor retried
+	reasonAttemptsExhausted  = "attempts"
+	reasonExpired            = "expired"
+	reasonUndecodable        = "undecodable"
 )
 
-// action is what happens to a job.
-type action int
+// jobAction is what happens to a job.
+type jobAction int
 
 const (
-	// acknowledge: everything is stored already.
-	acknowledge action = iota
-	// requeue: nothing has changed; deliver it again after delay.
-	requeue
-	// hold: like requeue, but the pacer may recall it.
-	hold
-	// retryLater: store its record, and deliver it again after delay.
-	retryLater
-	// complete: store its record and its callback, and acknowledge it.
-	complete
-	// deadLetter: like complete, and add it to the dead letters.
-	deadLetter
+	// actionAck: everything is stored already.
+	actionAck jobAction = iota
+	// actionRequeue: nothing has changed; deliver it again after delay.
+	actionRequeue
+	// actionHoldForPacer: like requeue, but the pacer may recall it.
+	actionHoldForPacer
+	// actionRetryLater: store its record, and deliver it again after delay.
+	actionRetryLater
+	// actionComplete: store its record and its callback, and acknowledge it.
+	actionComplete
+	// actionDeadLetter: like complete, and add it to the dead letters.
+	actionDeadLetter
 )
 
 // decision has what happens to a job, and its new record.
 type decision struct {
-	action action
+	action jobAction
 	delay  time.Duration
 	stage  retryStage // of hold
 	rec    *record
@@ -51,14 +51,14 @@ type decision struct {
 }
 
 func (j *job) cancelledDecision() decision {
-	return decision{action: complete, rec: j.record().asCancelled()}
+	return decision{action: actionComplete, rec: j.record().asCancelled()}
 }
 
 func (j *job) expiredDecision() decision {
 	rec := *j.record()
-	rec.State, rec.Next, rec.Ended = Dead, time.Time{}, time.Now()
+	rec.State, rec.Next, rec.Ended = StateDead, time.Time{}, time.Now()
 	rec.Reason = withCause(reasonExpired, rec.Reason)
-	return decision{action: deadLetter, rec: &rec}
+	return decision{action: actionDeadLetter, rec: &rec}
 }
 
 // withCause returns a reason with its cause.
@@ -74,9 +74,9 @@ func (j *job) undecodableDecision(err error) decision {
 		return j.leaveToNewerInstance(err)
 	}
 	rec := *j.record()
-	rec.State, rec.Reason, rec.Next, rec.Ended = Dead, withCause(reasonUndecodable, err.Error()), time.Time{}, time.Now()
+	rec.State, rec.Reason, rec.Next, rec.Ended = StateDead, withCause(reasonUndecodable, err.Error()), time.Time{}, time.Now()
 	rec.Undecodable = true
-	return decision{action: deadLetter, rec: &rec}
+	return decision{action: actionDeadLetter, rec: &rec}
 }
 
 // decide returns what happens to a call after its request to a pod. cut is the error of the
@@ -93,12 +93,12 @@ func (j *job) decide(e *fleet.Entry, a Response, cut error, cancelled bool) deci
 		case j.q.runCtx.Err() != nil:
 			// weir is stopping. An interrupted call was no attempt.
 			rec.State, rec.Started = rec.waitingState(), time.Time{}
-			return decision{action: retryLater, rec: &rec}
+			return decision{action: actionRetryLater, rec: &rec}
 		}
 	}
 	rules := &e.Function().Spec.Retry
 	r := decide(&rec, a, *rules, decisionInput{now, j.expiry(), j.q.random, int(j.worker.refusedCount.Load()), "the function"})
-	if cancelled && r.action == retryLater {
+	if cancelled && r.action == actionRetryLater {
 		j.setRecord(r.rec)
 		return j.cancelledDecision()
 	}
@@ -106,7 +106,7 @@ func (j *job) decide(e *fleet.Entry, a Response, cut error, cancelled bool) deci
 		rec.Crashes++
 		rec.Reason += "; " + reasonCrash
 	}
-	if r.action == retryLater && a.Began {
+	if r.action == actionRetryLater && a.Began {
 		// The last attempt comes before the expiry.
 		if wait := min(waitAfterCrashOrHang(&rec, &a, rules, j.q.random), j.expiry().Sub(now)-lastAttemptMargin); wait > r.delay {
 			r.delay, rec.Next = wait, now.Add(wait)
@@ -121,9 +121,9 @@ const lastAttemptMargin = time.Minute
 // waitingState returns the state of a call that has not ended and is not running.
 func (r *record) waitingState() State {
 	if r.Attempts > 0 {
-		return Retrying
+		return StateRetrying
 	}
-	return Queued
+	return StateQueued
 }
 
 // decisionInput has the input of a decision. expiry is until when the call may wait. random returns values in
@@ -136,7 +136,7 @@ type decisionInput struct {
 }
 
 // decide returns what happens to a call after a response. It changes rec.
-func decide(rec *record, a Response, rules function.Retry, at decisionInput) decision {
+func decide(rec *record, a Response, rules function.RetryPolicy, at decisionInput) decision {
 	if !a.Began {
 		rec.State = rec.waitingState()
 		rec.Refusals++
@@ -144,7 +144,7 @@ func decide(rec *record, a Response, rules function.Retry, at decisionInput) dec
 		// The call is delivered again at its expiry, and becomes a dead letter.
 		delay := min(rejectionBackoff(max(rec.Refusals, at.refusals), at.random), max(0, at.expiry.Sub(at.now)))
 		rec.Next = at.now.Add(delay)
-		return decision{action: retryLater, delay: delay, rec: rec}
+		return decision{action: actionRetryLater, delay: delay, rec: rec}
 	}
 	rec.Refusals = 0
 	rec.Attempts++
@@ -157,16 +157,16 @@ func decide(rec *record, a Response, rules function.Retry, at decisionInput) dec
 	} else if limit := a.Header.Get(contract.HeaderTimeoutExceeded); limit != "" {
 		why = truncateReason(withCause(why, limit))
 	}
-	r := decision{action: complete, rec: rec, response: &a}
+	r := decision{action: actionComplete, rec: rec, response: &a}
 	switch {
 	case !isRetried(&rules, &a) && a.Status/100 == 2:
-		rec.State = Succeeded
+		rec.State = StateSucceeded
 		return r
 	case !isRetried(&rules, &a):
-		r.action, rec.State, rec.Reason = deadLetter, Failed, withCause(reasonStatus, why)
+		r.action, rec.State, rec.Reason = actionDeadLetter, StateFailed, withCause(reasonNonRetryableStatus, why)
 		return r
 	case rec.Attempts >= rec.MaxAttempts:
-		return r.dead(withCause(reasonAttempts, why))
+		return r.asDeadLetter(withCause(reasonAttemptsExhausted, why))
 	}
 	delay, asked := retryAfter(&rules, a.Status, a.Header, at.now)
 	if !asked || at.now.Add(delay).After(at.expiry) { // Retry-After must not end the retries
@@ -174,15 +174,15 @@ func decide(rec *record, a Response, rules function.Retry, at decisionInput) dec
 	}
 	rec.Next = at.now.Add(delay)
 	if rec.Next.After(at.expiry) {
-		return r.dead(withCause(reasonExpired, why))
+		return r.asDeadLetter(withCause(reasonExpired, why))
 	}
-	rec.State, rec.Reason = Retrying, why
-	return decision{action: retryLater, delay: delay, rec: rec, response: &a}
+	rec.State, rec.Reason = StateRetrying, why
+	return decision{action: actionRetryLater, delay: delay, rec: rec, response: &a}
 }
 
-func (r decision) dead(reason string) decision {
-	r.action = deadLetter
-	r.rec.State, r.rec.Reason, r.rec.Next = Dead, reason, time.Time{}
+func (r decision) asDeadLetter(reason string) decision {
+	r.action = actionDeadLetter
+	r.rec.State, r.rec.Reason, r.rec.Next = StateDead, reason, time.Time{}
 	return r
 }
 
@@ -196,13 +196,13 @@ func rejectionReasonOf(a Response) string {
 
 // gatewayErrorReason returns the reason and the text of weir's own response.
 func gatewayErrorReason(a Response) string {
-	said := string(a.Body[:min(len(a.Body), maxReason)])
+	said := string(a.Body[:min(len(a.Body), maxReasonLength)])
 	return truncateReason(withCause(a.Reason, strings.TrimSpace(said)))
 }
 
 // rejectionRetry has the waits of calls that no handler has started. Half of the wait is random, so that they
 // are not all delivered at once.
-var rejectionRetry = function.Retry{MinWait: time.Second, MaxWait: 30 * time.Second, Jitter: function.EqualJitter}
+var rejectionRetry = function.RetryPolicy{MinWait: time.Second, MaxWait: 30 * time.Second, Jitter: function.EqualJitter}
 
 func rejectionBackoff(n int, random func() float64) time.Duration {
 	return backOff(&rejectionRetry, n, random)

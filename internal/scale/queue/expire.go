@@ -10,16 +10,16 @@ import (
 )
 
 const (
-	// sweepBatch is how many calls are fetched at once.
-	sweepBatch = 16
+	// sweepBatchSize is how many calls are fetched at once.
+	sweepBatchSize = 16
 	// sweepRetryWait is the wait if the oldest call has expired but is running or delayed.
 	sweepRetryWait = 30 * time.Second
 )
 
-// sweepIfDue looks for expired calls, which may wait for a function that does not exist or is full
+// sweepExpiredIfDue looks for expired calls, which may wait for a function that does not exist or is full
 // all the time. Nothing is fetched unless the oldest call has expired, and the store does not
 // deliver calls that are running.
-func (q *Queue) sweepIfDue(lane Lane, ref function.Ref) {
+func (q *Queue) sweepExpiredIfDue(lane Lane, ref function.Ref) {
 	now := time.Now()
 	if rank, instances := q.instanceRank(); fleet.InstanceQuota(1, rank, instances, ref.String()) == 0 {
 		return
@@ -31,7 +31,7 @@ func (q *Queue) sweepIfDue(lane Lane, ref function.Ref) {
 	}
 	q.sweeping[lane] = true
 	q.goroutines.Go(func() {
-		at := q.sweep(lane)
+		at := q.sweepExpired(lane)
 		q.mu.Lock()
 		defer q.mu.Unlock()
 		delete(q.sweeping, lane)
@@ -39,11 +39,11 @@ func (q *Queue) sweepIfDue(lane Lane, ref function.Ref) {
 	})
 }
 
-// sweep moves expired calls to the dead letters, and returns when to look again.
-func (q *Queue) sweep(lane Lane) time.Time {
+// sweepExpired moves expired calls to the dead letters, and returns when to look again.
+func (q *Queue) sweepExpired(lane Lane) time.Time {
 	for {
 		ctx, cancel := context.WithTimeout(q.runCtx, storeTimeout)
-		oldest, err := q.cfg.Store.Oldest(ctx, lane, 0)
+		oldest, err := q.cfg.Store.OldestItem(ctx, lane, 0)
 		cancel()
 		now := time.Now()
 		switch expires := oldest.Stored.Add(q.cfg.MaxAge); {
@@ -54,17 +54,17 @@ func (q *Queue) sweep(lane Lane) time.Time {
 		case now.Before(expires):
 			return expires
 		}
-		if q.isDraining() || !q.sweepOnce(lane) {
+		if q.isDraining() || !q.sweepExpiredBatch(lane) {
 			return now.Add(sweepRetryWait)
 		}
 	}
 }
 
-// sweepOnce fetches up to sweepBatch calls, and reports whether one had expired.
-func (q *Queue) sweepOnce(lane Lane) (expired bool) {
+// sweepExpiredBatch fetches up to sweepBatchSize calls, and reports whether one had expired.
+func (q *Queue) sweepExpiredBatch(lane Lane) (expired bool) {
 	ctx, cancel := context.WithTimeout(q.runCtx, storeTimeout)
 	defer cancel()
-	got, err := q.cfg.Store.Fetch(ctx, lane, sweepBatch, 0)
+	got, err := q.cfg.Store.Fetch(ctx, lane, sweepBatchSize, 0)
 	if err != nil {
 		q.cfg.Log.Warn("expired asynchronous calls cannot be fetched from the store, and stay queued until they can", "lane", string(lane), "error", err)
 	}
@@ -79,7 +79,7 @@ func (q *Queue) sweepOnce(lane Lane) (expired bool) {
 		default:
 			r = j.decideWithoutRun()
 		}
-		expired = expired || r.action == deadLetter
+		expired = expired || r.action == actionDeadLetter
 		j.storeOutcome(r)
 	}
 	return expired

@@ -28,18 +28,18 @@ const (
 	// rateLimitFailureRatio is the share of failures from which there may be a rate limit. Shares that differ by less than similarRatioTolerance are the same.
 	rateLimitFailureRatio = 1.0 / 8
 	similarRatioTolerance = 1.0 / 4
-	// Attempts with one number usually succeed if they have had usualSuccessRatio of about the last successHistoryLength successes.
-	usualSuccessRatio    = 1.0 / 8
+	// Attempts with one number usually succeed if they have had minUsualSuccessShare of about the last successHistoryLength successes.
+	minUsualSuccessShare = 1.0 / 8
 	successHistoryLength = 32
 	// A failed retry speaks for an Outage only if fewer than mostlyFailingRatio of its number had failed before.
 	mostlyFailingRatio = 1.0 / 2
-	// recoverableRatio needs first attempts that have minFirstAttemptRatio of the throughput. priorSuccesses keeps a few retries from deciding it.
+	// recoverableRatio needs first attempts that have minFirstAttemptRatio of the throughput. smoothingSuccesses keeps a few retries from deciding it.
 	minFirstAttemptRatio = 1.0 / 6
-	priorSuccesses       = 2.0
+	smoothingSuccesses   = 2.0
 	// maxOutageFactor is the longest Outage, in multiples of weir/retry-max-wait.
 	maxOutageFactor = 10
-	// decaySuccessIntervals is the time constant of the shares of failures, in spans.
-	decaySuccessIntervals = 8
+	// failureDecayIntervals is the time constant of the shares of failures, in spans.
+	failureDecayIntervals = 8
 )
 
 // failureDetector finds a FailureMode in the results of a function's attempts. It compares attempts with the same number, because
@@ -96,22 +96,22 @@ func decayWeight(age, memory time.Duration) float64 {
 func (o *failureDetector) successInterval() time.Duration { return max(time.Second, 2*o.callTime) }
 
 // window is how long a successful retry and the highest throughput are remembered.
-func (o *failureDetector) window(rules *function.Retry) time.Duration {
-	return max(rules.MaxWait, decaySuccessIntervals*o.successInterval())
+func (o *failureDetector) window(rules *function.RetryPolicy) time.Duration {
+	return max(rules.MaxWait, failureDecayIntervals*o.successInterval())
 }
 
-func (o *failureDetector) statsFor(earlier int) *attemptStats {
+func (o *failureDetector) statsForAttempt(earlier int) *attemptStats {
 	return &o.attempts[min(earlier, len(o.attempts)-1)]
 }
 
 // recordSuccess counts the success of a call that has had earlier attempts.
-func (o *failureDetector) recordSuccess(now time.Time, rules *function.Retry, earlier int, took time.Duration) {
+func (o *failureDetector) recordSuccess(now time.Time, rules *function.RetryPolicy, earlier int, took time.Duration) {
 	if o.callTime == 0 {
 		o.callTime = took
 	}
 	o.callTime += (took - o.callTime) / 8
-	t := o.statsFor(earlier)
-	t.add(now, decaySuccessIntervals*o.successInterval(), 0)
+	t := o.statsForAttempt(earlier)
+	t.add(now, failureDecayIntervals*o.successInterval(), 0)
 	t.lastSuccess, t.reliable, o.lastSuccess = now, t.failureRatio() < mostlyFailingRatio, now
 	o.firstWorks = o.firstWorks || earlier == 0
 	if start := now.Add(-took); start.After(o.goodStart) {
@@ -132,13 +132,13 @@ func (o *failureDetector) recordSuccess(now time.Time, rules *function.Retry, ea
 }
 
 // recordFailure counts a failure that is retried if the call has attempts left.
-func (o *failureDetector) recordFailure(now time.Time, rules *function.Retry, earlier, status int, took time.Duration) {
+func (o *failureDetector) recordFailure(now time.Time, rules *function.RetryPolicy, earlier, status int, took time.Duration) {
 	o.lastStatus = status
-	t, trouble := o.statsFor(earlier), o.failureMode(now, rules)
+	t, trouble := o.statsForAttempt(earlier), o.failureMode(now, rules)
 	if earlier > 0 && trouble == Outage {
 		return // it says nothing about the time after the outage
 	}
-	t.add(now, decaySuccessIntervals*o.successInterval(), 1)
+	t.add(now, failureDecayIntervals*o.successInterval(), 1)
 	if earlier > 0 {
 		o.goodRetries, o.lastBadRetry = 0, now
 	} else if !o.firstWorks {
@@ -157,20 +157,20 @@ func (o *failureDetector) checkOutage(now time.Time) {
 	}
 }
 
-// adoptOutage takes over an Outage that another instance, or this one before a restart, has seen.
-func (o *failureDetector) adoptOutage(since time.Time, status int) {
+// adoptReportedOutage takes over an Outage that another instance, or this one before a restart, has seen.
+func (o *failureDetector) adoptReportedOutage(since time.Time, status int) {
 	if since.After(o.lastSuccess) && since.After(o.outageSince) {
 		o.outageSince, o.lastStatus, o.firstWorks = since, status, true
 	}
 }
 
 // maxOutageDuration returns how long an Outage may last. Then the function counts as broken, and its calls must end.
-func maxOutageDuration(rules *function.Retry) time.Duration {
+func maxOutageDuration(rules *function.RetryPolicy) time.Duration {
 	return time.Duration(min(rules.Attempts, maxOutageFactor)) * rules.MaxWait
 }
 
-func (o *failureDetector) failureMode(now time.Time, rules *function.Retry) FailureMode {
-	if o.requiresPolling() {
+func (o *failureDetector) failureMode(now time.Time, rules *function.RetryPolicy) FailureMode {
+	if o.firstAttemptsAlwaysFail() {
 		return noFailureMode
 	}
 	if !o.outageSince.IsZero() && now.Sub(o.lastSuccess) > o.successInterval() {
@@ -184,25 +184,25 @@ func (o *failureDetector) failureMode(now time.Time, rules *function.Retry) Fail
 	}
 	for i := 1; i < len(o.attempts); i++ {
 		t := &o.attempts[i]
-		if o.usuallySucceeds(t) && now.Sub(t.lastSuccess) < o.window(rules) && t.failureRatio() > rateLimitFailureRatio && o.failsLikeFirst(now, rules, t) {
+		if o.usuallySucceeds(t) && now.Sub(t.lastSuccess) < o.window(rules) && t.failureRatio() > rateLimitFailureRatio && o.failsLikeFirstAttempts(now, rules, t) {
 			return RateLimited
 		}
 	}
 	return noFailureMode
 }
 
-// requiresPolling reports whether the function seems to let every caller poll, or has never worked.
-func (o *failureDetector) requiresPolling() bool {
+// firstAttemptsAlwaysFail reports whether the function seems to let every caller poll, or has never worked.
+func (o *failureDetector) firstAttemptsAlwaysFail() bool {
 	return !o.firstWorks && o.firstFailures >= minConsecutiveResults
 }
 
 func (o *failureDetector) usuallySucceeds(t *attemptStats) bool {
-	return t.successes > usualSuccessRatio*o.successes
+	return t.successes > minUsualSuccessShare*o.successes
 }
 
-// failsLikeFirst reports whether the retries of t fail as often as first attempts, or there are too few of those to tell.
+// failsLikeFirstAttempts reports whether the retries of t fail as often as first attempts, or there are too few of those to tell.
 // The first attempts of a batch have met the limit at full speed, so once they are over, retries may fail less often.
-func (o *failureDetector) failsLikeFirst(now time.Time, rules *function.Retry, t *attemptStats) bool {
+func (o *failureDetector) failsLikeFirstAttempts(now time.Time, rules *function.RetryPolicy, t *attemptStats) bool {
 	first := &o.attempts[0]
 	age, more := now.Sub(first.updated), t.failureRatio()-first.failureRatio()
 	return first.all < successHistoryLength || age >= o.window(rules) || more < similarRatioTolerance && (more > -similarRatioTolerance || age > o.successInterval())
@@ -210,13 +210,13 @@ func (o *failureDetector) failsLikeFirst(now time.Time, rules *function.Retry, t
 
 // recoverableRatio estimates which share of the retries in a stage belongs to calls that can succeed: bad records gather in the
 // later attempts, and then these succeed less often than first attempts do at the same time. Without those, it is 1.
-func (o *failureDetector) recoverableRatio(now time.Time, rules *function.Retry, s retryStage) float64 {
-	first, memory := &o.attempts[0], decaySuccessIntervals*o.successInterval()
+func (o *failureDetector) recoverableRatio(now time.Time, rules *function.RetryPolicy, s retryStage) float64 {
+	first, memory := &o.attempts[0], failureDecayIntervals*o.successInterval()
 	// A trickle of first attempts, such as another tenant's, says nothing about the many calls that wait.
 	if now.Sub(first.lastSuccess) > memory || first.all-first.failed < minFirstAttemptRatio*o.throughput.perSecond()*memory.Seconds() {
 		return 1
 	}
-	got, expected := priorSuccesses, priorSuccesses
+	got, expected := smoothingSuccesses, smoothingSuccesses
 	for i := 1; i < len(o.attempts); i++ {
 		if t := &o.attempts[i]; stageOf(i, rules) == s {
 			kept := decayWeight(now.Sub(t.updated), memory)
@@ -226,8 +226,10 @@ func (o *failureDetector) recoverableRatio(now time.Time, rules *function.Retry,
 	return min(1, got/expected)
 }
 
-// limitedRate returns how many retries may start in a second while RateLimited.
-func (o *failureDetector) limitedRate() float64 { return retriesPerSuccess * o.throughput.perSecond() }
+// rateLimitedRetriesPerSecond returns how many retries may start in a second while RateLimited.
+func (o *failureDetector) rateLimitedRetriesPerSecond() float64 {
+	return retriesPerSuccess * o.throughput.perSecond()
+}
 
 // peakRate is the highest recent number of events per second. With an average, failures that no pace avoids would
 // lower the pace, and with it the average, again and again. Time passes for it only with events, so it outlasts an Outage.

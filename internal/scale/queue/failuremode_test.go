@@ -8,7 +8,7 @@ import (
 	"github.com/weir-run/weir/internal/base/function"
 )
 
-var tenAttempts = &function.Retry{Attempts: 10, MinWait: 10 * time.Second, MaxWait: 2 * time.Minute}
+var tenAttempts = &function.RetryPolicy{Attempts: 10, MinWait: 10 * time.Second, MaxWait: 2 * time.Minute}
 
 func TestTrouble(t *testing.T) {
 	// In a pattern, a digit is an attempt with that number that fails, and a letter from a on one that succeeds.
@@ -59,7 +59,7 @@ func TestTrouble(t *testing.T) {
 func TestRetryAfterWith503IsNoTrouble(t *testing.T) {
 	for status, isOutage := range map[int]bool{503: false, 429: true} {
 		var p retryPacer
-		rules, now := &function.Retry{Attempts: 10, Codes: []int{status}, MaxWait: time.Minute}, time.Now()
+		rules, now := &function.RetryPolicy{Attempts: 10, Codes: []int{status}, MaxWait: time.Minute}, time.Now()
 		p.recordAttempt(now, rules, 0, &Response{Status: 200}, 0)
 		for range minConsecutiveResults {
 			p.recordAttempt(now.Add(time.Second), rules, 0, &Response{Status: status, Header: http.Header{"Retry-After": {"1"}}}, 0)
@@ -73,7 +73,7 @@ func TestRetryAfterWith503IsNoTrouble(t *testing.T) {
 func TestHeldCallReturnsBeforeItExpires(t *testing.T) {
 	var p retryPacer
 	now := time.Now()
-	p.adoptOutage(now, 503)
+	p.adoptReportedOutage(now, 503)
 	if delay := p.admit(now, tenAttempts, 9, now.Add(time.Minute)); delay <= 0 || delay >= time.Minute {
 		t.Errorf("it is held for %v, and expires in a minute", delay)
 	}

@@ -19,8 +19,8 @@ var ErrNewerFormat = errors.New("a newer version of weir has stored it")
 const (
 	// newerFormatDelay is the delay of an item that only a newer instance can process.
 	newerFormatDelay = 5 * time.Second
-	// newerLogInterval is the minimum time between two log lines about such items.
-	newerLogInterval = time.Minute
+	// newerFormatLogInterval is the minimum time between two log lines about such items.
+	newerFormatLogInterval = time.Minute
 )
 
 // decodeItem returns the call or callback of an item in any format up to Format.
@@ -60,7 +60,7 @@ func newerFormatError(what string, version int) error {
 
 // encodeCall returns a call in a format that all instances with this store can read.
 func (q *Queue) encodeCall(m *Message) []byte {
-	if q.cfg.Store.SharedFormat() == 1 && m.lane() != CallbackLane {
+	if q.cfg.Store.CommonFormatVersion() == 1 && m.lane() != CallbackLane {
 		return encodeCallV1(m)
 	}
 	return m.Encode()
@@ -70,7 +70,7 @@ func (q *Queue) encodeCall(m *Message) []byte {
 func (j *job) leaveToNewerInstance(err error) decision {
 	q := j.q
 	q.mu.Lock()
-	log := time.Since(q.newerLoggedAt) >= newerLogInterval
+	log := time.Since(q.newerLoggedAt) >= newerFormatLogInterval
 	if log {
 		q.newerLoggedAt = time.Now()
 	}
@@ -79,5 +79,5 @@ func (j *job) leaveToNewerInstance(err error) decision {
 		q.cfg.Log.Warn("asynchronous calls of a newer version of weir stay in the queue; update this instance to run them",
 			"lane", string(j.lane), "item", j.id.Seq, "error", err)
 	}
-	return decision{action: requeue, delay: newerFormatDelay}
+	return decision{action: actionRequeue, delay: newerFormatDelay}
 }

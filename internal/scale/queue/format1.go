@@ -19,7 +19,7 @@ import (
 
 // Flags of a call.
 const (
-	flagKeyedV1 = 1 << iota
+	flagIdempotencyKeyV1 = 1 << iota
 	flagResentV1
 )
 
@@ -41,7 +41,7 @@ func decodeCallV1(data []byte, seq uint64) (*Message, error) {
 	m.Accepted = time.Unix(head.signed(), int64(head.number())).UTC()
 	m.Nonce = head.nonce()
 	flags := head.number()
-	m.Keyed = flags&flagKeyedV1 != 0
+	m.Keyed = flags&flagIdempotencyKeyV1 != 0
 	if flags&flagResentV1 != 0 {
 		m.Resent = head.id()
 	}
@@ -58,7 +58,7 @@ func decodeCallV1(data []byte, seq uint64) (*Message, error) {
 		m.CallID = ID{m.Nonce, seq}.String()
 	}
 	delete(m.Header, contract.HeaderCallbackURL) // it may contain a secret, which is not for the function
-	delete(m.Header, lineLength)
+	delete(m.Header, metadataContentLength)
 	return m, nil
 }
 

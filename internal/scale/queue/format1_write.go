@@ -27,7 +27,7 @@ func encodeCallV1(call *Message) []byte {
 	head = append(head, m.Nonce[:]...)
 	var flags byte
 	if m.Keyed {
-		flags = flagKeyedV1
+		flags = flagIdempotencyKeyV1
 	}
 	if m.Resent == (ID{}) {
 		head = append(head, flags)

@@ -91,7 +91,7 @@ func TestCallsAreStoredInTheSharedFormat(t *testing.T) {
 		}
 		env.putFunction(fn, 1, nil)
 		time.Sleep(2 * time.Second)
-		if call := weir.checkCall(id, queue.Succeeded, 1, ""); call.CallID != id.CallID() {
+		if call := weir.checkCall(id, queue.StateSucceeded, 1, ""); call.CallID != id.CallID() {
 			t.Errorf("the call has the X-Call-Id %s, its 202 had %s", call.CallID, id.CallID())
 		}
 	})
@@ -127,7 +127,7 @@ func TestFailingFetchIsLogged(t *testing.T) {
 			weir, log := env.startLogging()
 			id := weir.submit(fn, nil)
 			time.Sleep(30 * time.Second)
-			weir.checkCall(id, queue.Succeeded, 1, "")
+			weir.checkCall(id, queue.StateSucceeded, 1, "")
 			if text := log.String(); strings.Count(text, "level=ERROR") != want || strings.Count(text, "fetched again") != want {
 				t.Errorf("%d failures:\n%s", failures, text)
 			}

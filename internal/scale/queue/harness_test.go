@@ -98,7 +98,7 @@ func (env *testEnv) failStore(method string, lane queue.Lane, n int) {
 // putFunction creates or changes a function whose pods run up to limit calls at once.
 func (env *testEnv) putFunction(ref function.Ref, limit int, change func(*function.Spec)) *fakeFunction {
 	spec := fleettest.DefaultSpec()
-	spec.Retry = function.Retry{Attempts: 3, Codes: []int{429, 500, 503}, MinWait: time.Second, MaxWait: 3 * time.Second, Jitter: function.NoJitter}
+	spec.Retry = function.RetryPolicy{Attempts: 3, Codes: []int{429, 500, 503}, MinWait: time.Second, MaxWait: 3 * time.Second, Jitter: function.NoJitter}
 	if change != nil {
 		change(&spec)
 	}
@@ -484,11 +484,11 @@ func (s *killableStore) AckAll(ctx context.Context, deliveries []queue.Delivery)
 	return s.Store.AckAll(ctx, deliveries)
 }
 
-func (s *killableStore) SaveUnless(ctx context.Context, id queue.ID, data []byte, keep time.Duration, ended func([]byte) bool) error {
+func (s *killableStore) SaveUnlessEnded(ctx context.Context, id queue.ID, data []byte, keep time.Duration, ended func([]byte) bool) error {
 	if err := s.checkAlive(); err != nil {
 		return err
 	}
-	return s.Store.SaveUnless(ctx, id, data, keep, ended)
+	return s.Store.SaveUnlessEnded(ctx, id, data, keep, ended)
 }
 
 func (s *killableStore) AddDeadLetter(ctx context.Context, lane queue.Lane, id queue.ID, data []byte) error {

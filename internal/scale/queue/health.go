@@ -2,8 +2,8 @@ package queue
 
 import "github.com/prometheus/client_golang/prometheus"
 
-// Health is the condition of a store.
-type Health struct {
+// StoreHealth is the condition of a store.
+type StoreHealth struct {
 	// Unavailable is true if the store has not been usable for some seconds.
 	Unavailable bool
 	// Losses counts how often each stream has lost its data since the store was opened.
@@ -11,14 +11,14 @@ type Health struct {
 }
 
 // HealthReporter is a Store that knows its condition.
-type HealthReporter interface{ Health() Health }
+type HealthReporter interface{ Health() StoreHealth }
 
 var (
 	storeUp     = prometheus.NewDesc("weir_async_store_up", "1 if the store of asynchronous calls is open and this instance reaches it, else 0.", nil, nil)
 	storeLosses = prometheus.NewDesc("weir_async_store_losses_total", "Times that this instance has found the data of a stream lost.", []string{"stream"}, nil)
 )
 
-func (h Health) collect(to chan<- prometheus.Metric) {
+func (h StoreHealth) collect(to chan<- prometheus.Metric) {
 	up := 1.0
 	if h.Unavailable {
 		up = 0

@@ -14,9 +14,9 @@ import (
 	"github.com/weir-run/weir/internal/scale/fleet"
 )
 
-// saveRunningDelay is how long a call runs before its record says so. Other instances show a shorter call as
+// saveRunningStateDelay is how long a call runs before its record says so. Other instances show a shorter call as
 // queued.
-const saveRunningDelay = time.Second
+const saveRunningStateDelay = time.Second
 
 // job is a call or callback that the store has delivered to this instance, until it is acknowledged
 // or requeued.
@@ -27,7 +27,7 @@ type job struct {
 	m           *Message
 	deliveredAt time.Time
 	// A callback has a receiver, or else receiverErr. started is when it was sent.
-	receiver    *receiver
+	receiver    *callbackReceiver
 	receiverErr error
 	started     time.Time
 	// worker is nil if the call must not run. waited is true if the call could not start immediately. Both are
@@ -58,7 +58,7 @@ type job struct {
 	// hasSlot is true while the call has a slot in a pod. withdrawn is set if it was taken back from
 	// the gateway before it had one.
 	hasSlot, withdrawn bool
-	saveTimer          *time.Timer // calls saveRunning
+	saveTimer          *time.Timer // calls saveRunningState
 	// hasEnded is true if the record says that the call has ended. Then the record must not change.
 	hasEnded bool
 	cancel   context.CancelCauseFunc // cancels the delivery to a pod
@@ -90,8 +90,8 @@ func (j *job) isCancelled() bool {
 	return j.cancelled
 }
 
-// stop cancels the call and its request to a pod.
-func (j *job) stop() {
+// cancelCall cancels the call and its request to a pod.
+func (j *job) cancelCall() {
 	j.mu.Lock()
 	defer j.mu.Unlock()
 	j.cancelled = true
@@ -110,8 +110,8 @@ func (j *job) setHasSlot(hasSlot bool) {
 	j.updateWaitingCount(hasSlot)
 	rec := *j.rec
 	if hasSlot {
-		rec.State, rec.Started = Running, time.Now()
-		j.saveTimer = time.AfterFunc(saveRunningDelay, j.saveRunning)
+		rec.State, rec.Started = StateRunning, time.Now()
+		j.saveTimer = time.AfterFunc(saveRunningStateDelay, j.saveRunningState)
 		j.timer.Reset(j.q.cfg.MaxRun)
 	} else {
 		rec.State, rec.Started = rec.waitingState(), time.Time{}
@@ -145,8 +145,8 @@ func (j *job) updateWaitingCount(hasSlot bool) {
 	}
 }
 
-// leaveGateway is called when the gateway has finished with the call.
-func (j *job) leaveGateway() {
+// stopCountingAsWaiting is called when the gateway has finished with the call.
+func (j *job) stopCountingAsWaiting() {
 	j.mu.Lock()
 	defer j.mu.Unlock()
 	if !j.hasSlot {
@@ -154,8 +154,8 @@ func (j *job) leaveGateway() {
 	}
 }
 
-// withdraw takes a call back from the gateway if it has no slot.
-func (j *job) withdraw() {
+// withdrawFromGateway takes a call back from the gateway if it has no slot.
+func (j *job) withdrawFromGateway() {
 	j.mu.Lock()
 	defer j.mu.Unlock()
 	if !j.hasSlot && j.cancel != nil {
@@ -164,9 +164,9 @@ func (j *job) withdraw() {
 	}
 }
 
-// abandon stops a call that has already ended, here or in another instance. The store may deliver such a call
+// abortAsAlreadyEnded stops a call that has already ended, here or in another instance. The store may deliver such a call
 // again after a crash.
-func (j *job) abandon() {
+func (j *job) abortAsAlreadyEnded() {
 	j.mu.Lock()
 	defer j.mu.Unlock()
 	j.hasEnded = true
@@ -175,7 +175,7 @@ func (j *job) abandon() {
 	}
 }
 
-func (j *job) isAbandoned() bool {
+func (j *job) isAlreadyEnded() bool {
 	j.mu.Lock()
 	defer j.mu.Unlock()
 	return j.hasEnded
@@ -194,17 +194,17 @@ func (j *job) isCallback() bool { return j.m.ResultOf != (ID{}) }
 // recordID returns the ID of the record of the call or callback.
 func (j *job) recordID() ID {
 	if j.isCallback() {
-		return callbackRecord(j.m.ResultOf)
+		return callbackRecordID(j.m.ResultOf)
 	}
 	return j.id
 }
 
 // deliver sends the call to a pod, unless it has ended or expired.
 func (j *job) deliver(e *fleet.Entry) decision {
-	r, ok := j.prepare()
+	r, ok := j.loadRecordBeforeRun()
 	pacer, rules, earlier := j.worker.pacer, &e.Function().Spec.Retry, j.record().Attempts
 	if since := j.record().OutageSince; !since.IsZero() {
-		pacer.adoptOutage(since, j.record().Code)
+		pacer.adoptReportedOutage(since, j.record().Code)
 	}
 	if !ok {
 		return r
@@ -212,7 +212,7 @@ func (j *job) deliver(e *fleet.Entry) decision {
 	if earlier > 0 {
 		if delay := pacer.admit(time.Now(), rules, earlier, j.expiry()); delay > 0 {
 			j.paced = true
-			return decision{action: hold, delay: delay, stage: stageOf(earlier, rules)}
+			return decision{action: actionHoldForPacer, delay: delay, stage: stageOf(earlier, rules)}
 		}
 	}
 	ctx, cancel := context.WithCancelCause(j.q.runCtx)
@@ -245,9 +245,9 @@ func (j *job) deliver(e *fleet.Entry) decision {
 	withdrawn := j.withdrawn
 	j.mu.Unlock()
 	if (withdrawn || a.Requeue) && !cancelled && !a.Began {
-		return decision{action: requeue}
+		return decision{action: actionRequeue}
 	}
-	name := j.q.metrics.of(j.m.Function)
+	name := j.q.metrics.ensureSeries(j.m.Function)
 	j.q.metrics.deliveries.WithLabelValues(name).Inc()
 	if a.Refused {
 		j.q.metrics.refused.WithLabelValues(name).Inc()
@@ -257,37 +257,37 @@ func (j *job) deliver(e *fleet.Entry) decision {
 		if earlier > 0 {
 			j.q.metrics.retries.WithLabelValues(name).Inc()
 		}
-		if since := pacer.recordAttempt(time.Now(), rules, earlier, r.response, j.took); r.action == retryLater {
+		if since := pacer.recordAttempt(time.Now(), rules, earlier, r.response, j.took); r.action == actionRetryLater {
 			r.rec.OutageSince = since
 		}
 	}
-	j.refused = !a.Began && r.action == retryLater && j.q.runCtx.Err() == nil && r.rec.Refusals == 1
+	j.refused = !a.Began && r.action == actionRetryLater && j.q.runCtx.Err() == nil && r.rec.Refusals == 1
 	j.delay = r.delay
 	return r
 }
 
 // decideWithoutRun decides what happens to a call that must not run here.
 func (j *job) decideWithoutRun() decision {
-	if r, ok := j.prepare(); !ok {
+	if r, ok := j.loadRecordBeforeRun(); !ok {
 		return r
 	}
-	return decision{action: requeue}
+	return decision{action: actionRequeue}
 }
 
-// prepare reads the record of the call if there may be one. ok is false if the call must not run now.
-func (j *job) prepare() (r decision, ok bool) {
+// loadRecordBeforeRun reads the record of the call if there may be one. ok is false if the call must not run now.
+func (j *job) loadRecordBeforeRun() (r decision, ok bool) {
 	_, instances := j.q.instanceRank()
 	redelivered := j.currentDelivery().DeliveryCount() > 1
 	// Another instance may have canceled the call while it waited here.
 	if redelivered || j.waited && instances > 1 || j.isCallback() {
 		j.readRecord = true
-		rec, err := j.q.load(j.q.runCtx, j.recordID())
+		rec, err := j.q.loadRecord(j.q.runCtx, j.recordID())
 		switch {
 		case errors.Is(err, ErrNewerFormat):
 			return j.leaveToNewerInstance(err), false
 		case err != nil:
 			// Without the record it is not known whether the call has ended.
-			return decision{action: requeue, delay: loadRetryWait}, false
+			return decision{action: actionRequeue, delay: loadRetryWait}, false
 		case rec != nil:
 			if rec.ID == "" { // the record of a callback in format 1
 				known := j.record()
@@ -299,14 +299,14 @@ func (j *job) prepare() (r decision, ok bool) {
 	rec, now := j.record(), time.Now()
 	switch {
 	case rec.State.Ended():
-		return decision{action: acknowledge}, false
+		return decision{action: actionAck}, false
 	case j.isCancelled():
 		return j.cancelledDecision(), false
 	case !now.Before(j.expiry()):
 		return j.expiredDecision(), false
 	case rec.Next.After(now):
 		// The instance that delayed the call was killed before the store knew the delay.
-		return decision{action: requeue, delay: rec.Next.Sub(now)}, false
+		return decision{action: actionRequeue, delay: rec.Next.Sub(now)}, false
 	}
 	return r, true
 }
@@ -317,7 +317,7 @@ const loadRetryWait = time.Second
 // bodyLimit returns how much of the body of the response is needed. Bodies of weir's own responses
 // become reasons.
 func (j *job) bodyLimit() int64 {
-	return max(j.q.cfg.ResultSize, j.q.callbacks.bodyLimit(j.m), maxReason)
+	return max(j.q.cfg.ResultSize, j.q.callbacks.bodyLimit(j.m), maxReasonLength)
 }
 
 // request returns the request for a pod.
@@ -343,9 +343,9 @@ func (j *job) request(ctx context.Context, rec *record) (*http.Request, error) {
 	return r, nil
 }
 
-// saveRunning writes the record of a call that runs for a while, so that other instances know. It
+// saveRunningState writes the record of a call that runs for a while, so that other instances know. It
 // also notices that another one has canceled the call.
-func (j *job) saveRunning() {
+func (j *job) saveRunningState() {
 	select {
 	case <-j.saveToken:
 		defer func() { j.saveToken <- struct{}{} }()
@@ -359,15 +359,15 @@ func (j *job) saveRunning() {
 	}
 }
 
-// stopSaveRunning returns when the record of the running call cannot be written any more.
-func (j *job) stopSaveRunning() {
+// stopSavingRunningState returns when the record of the running call cannot be written any more.
+func (j *job) stopSavingRunningState() {
 	if !j.savingStopped {
 		<-j.saveToken
 	}
 }
 
-// tryStopSaveRunning is like stopSaveRunning, but returns false instead of waiting.
-func (j *job) tryStopSaveRunning() bool {
+// tryStopSavingRunningState is like stopSavingRunningState, but returns false instead of waiting.
+func (j *job) tryStopSavingRunningState() bool {
 	select {
 	case <-j.saveToken:
 		j.savingStopped = true
@@ -395,9 +395,9 @@ func (q *Queue) newJob(d Delivery) (j *job, unreadable error) {
 		j.m, j.id = m, ID{m.Nonce, it.Seq}
 		j.rec = newRecord(j.id, m)
 		if j.isCallback() {
-			j.receiver, j.receiverErr = q.callbacks.parse(m.Path)
+			j.receiver, j.receiverErr = q.callbacks.parseReceiver(m.Path)
 			if j.receiverErr != nil {
-				j.receiver = &receiver{}
+				j.receiver = &callbackReceiver{}
 			}
 		}
 	}

@@ -18,8 +18,8 @@ import (
 // firstOpenTimeout is how long operations wait for the first attempt to open the store.
 const firstOpenTimeout = 5 * time.Second
 
-// LazyConfig configures a Lazy.
-type LazyConfig struct {
+// LazyQueueConfig configures a Lazy.
+type LazyQueueConfig struct {
 	// Open opens the store. It returns the configuration of the queue, and what closes the store.
 	Open func(context.Context) (Config, io.Closer, error)
 	// Interval is the time between two attempts.
@@ -29,10 +29,10 @@ type LazyConfig struct {
 	Log     *slog.Logger
 }
 
-// Lazy is a Queue whose store opens in the background, because NATS servers may start later than
+// LazyQueue is a Queue whose store opens in the background, because NATS servers may start later than
 // weir, and a damaged store must not stop synchronous requests.
-type Lazy struct {
-	cfg   LazyConfig
+type LazyQueue struct {
+	cfg   LazyQueueConfig
 	queue atomic.Pointer[Queue] // nil until the store is open
 	// openErr is the last error of opening the store.
 	openErr atomic.Pointer[error]
@@ -40,11 +40,13 @@ type Lazy struct {
 	tried chan struct{}
 }
 
-// NewLazy returns a queue that Run opens.
-func NewLazy(cfg LazyConfig) *Lazy { return &Lazy{cfg: cfg, tried: make(chan struct{})} }
+// NewLazyQueue returns a queue that Run opens.
+func NewLazyQueue(cfg LazyQueueConfig) *LazyQueue {
+	return &LazyQueue{cfg: cfg, tried: make(chan struct{})}
+}
 
 // Run opens the store and processes calls until ctx is done.
-func (l *Lazy) Run(ctx context.Context, pods Pods) error {
+func (l *LazyQueue) Run(ctx context.Context, pods Deliverer) error {
 	endFirstTry := sync.OnceFunc(func() { close(l.tried) })
 	log, logged := l.cfg.Log, ""
 	config, store, err := l.cfg.Open(ctx)
@@ -58,7 +60,7 @@ func (l *Lazy) Run(ctx context.Context, pods Pods) error {
 			logged = text
 			log.Error("store of asynchronous calls not opened: they are rejected; all other requests are served", "setting", l.cfg.Setting, "error", err, "next_attempt", l.cfg.Interval)
 		}
-		if wait.For(ctx, l.cfg.Interval) != nil {
+		if wait.Sleep(ctx, l.cfg.Interval) != nil {
 			return nil
 		}
 	}
@@ -81,7 +83,7 @@ func (l *Lazy) Run(ctx context.Context, pods Pods) error {
 
 // Queue returns the queue, or an error that wraps ErrNotOpen and says why. After the start it waits for the
 // first attempt to open the store.
-func (l *Lazy) Queue(ctx context.Context) (*Queue, error) {
+func (l *LazyQueue) Queue(ctx context.Context) (*Queue, error) {
 	if q := l.queue.Load(); q != nil {
 		return q, nil
 	}
@@ -100,7 +102,7 @@ func (l *Lazy) Queue(ctx context.Context) (*Queue, error) {
 }
 
 // Drain is Queue.Drain if the store is open.
-func (l *Lazy) Drain(ctx context.Context) error {
+func (l *LazyQueue) Drain(ctx context.Context) error {
 	if q := l.queue.Load(); q != nil {
 		return q.Drain(ctx)
 	}
@@ -108,7 +110,7 @@ func (l *Lazy) Drain(ctx context.Context) error {
 }
 
 // Backlog is Queue.Backlog if the store is open.
-func (l *Lazy) Backlog(ref function.Ref) int {
+func (l *LazyQueue) Backlog(ref function.Ref) int {
 	if q := l.queue.Load(); q != nil {
 		return q.Backlog(ref)
 	}
@@ -116,15 +118,15 @@ func (l *Lazy) Backlog(ref function.Ref) int {
 }
 
 // Retries is Queue.Retries if the store is open.
-func (l *Lazy) Retries(ref function.Ref) Retries {
+func (l *LazyQueue) Retries(ref function.Ref) RetryStats {
 	if q := l.queue.Load(); q != nil {
 		return q.Retries(ref)
 	}
-	return Retries{}
+	return RetryStats{}
 }
 
 // Progress is Queue.Progress if the store is open.
-func (l *Lazy) Progress(ref function.Ref) Progress {
+func (l *LazyQueue) Progress(ref function.Ref) Progress {
 	if q := l.queue.Load(); q != nil {
 		return q.Progress(ref)
 	}
@@ -132,13 +134,13 @@ func (l *Lazy) Progress(ref function.Ref) Progress {
 }
 
 // Describe sends nothing: the queue's metrics are unknown until it is open.
-func (*Lazy) Describe(chan<- *prometheus.Desc) {}
+func (*LazyQueue) Describe(chan<- *prometheus.Desc) {}
 
 // Collect collects the queue's metrics.
-func (l *Lazy) Collect(to chan<- prometheus.Metric) {
+func (l *LazyQueue) Collect(to chan<- prometheus.Metric) {
 	q := l.queue.Load()
 	if q == nil {
-		Health{Unavailable: true}.collect(to)
+		StoreHealth{Unavailable: true}.collect(to)
 		return
 	}
 	if store, ok := q.cfg.Store.(HealthReporter); ok {

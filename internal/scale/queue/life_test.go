@@ -134,8 +134,8 @@ func TestCallbackIsSentAfterTheCallHasEnded(t *testing.T) {
 			t.Errorf("got callback %s %q with header %v", r.RequestURI, body, r.Header)
 		}
 		time.Sleep(2 * time.Second)
-		call := weir.checkCall(id, queue.Dead, 2, "attempts: the function answered 500")
-		if call.Callback == nil || call.Callback.State != queue.Succeeded {
+		call := weir.checkCall(id, queue.StateDead, 2, "attempts: the function answered 500")
+		if call.Callback == nil || call.Callback.State != queue.StateSucceeded {
 			t.Errorf("got callback state %+v, want succeeded", call.Callback)
 		}
 		if n := len(env.runs(fn)); n != 2 {
@@ -147,7 +147,7 @@ func TestCallbackIsSentAfterTheCallHasEnded(t *testing.T) {
 		}
 		// The state of the callback is deleted before the dead letter.
 		time.Sleep(2 * queue.DefaultResultTTL)
-		if call := weir.getCall(id); call.State != queue.Dead || call.Callback != nil {
+		if call := weir.getCall(id); call.State != queue.StateDead || call.Callback != nil {
 			t.Errorf("after ResultKeep: got %s with callback %+v, want dead without callback", call.State, call.Callback)
 		}
 	})
@@ -161,7 +161,7 @@ func TestNegativeResultSizeStoresNoBody(t *testing.T) {
 		weir := env.start(0, func(c *queue.Config) { c.ResultSize = -1 })
 		id := weir.submit(fn, nil)
 		time.Sleep(time.Second)
-		if call := weir.checkCall(id, queue.Succeeded, 1, ""); call.Result == nil || len(call.Result.Body) != 0 || call.Result.Size != 10 {
+		if call := weir.checkCall(id, queue.StateSucceeded, 1, ""); call.Result == nil || len(call.Result.Body) != 0 || call.Result.Size != 10 {
 			t.Errorf("got result %+v, want only its size 10", call.Result)
 		}
 	})
@@ -292,6 +292,6 @@ func TestLateRecord(t *testing.T) {
 		env.waitFor("the call has ended", 5*time.Minute, func() bool { return second.getCall(id).State.Ended() })
 		first.store.setKilled(false)
 		time.Sleep(time.Minute)
-		second.checkCall(id, queue.Succeeded, 1, "")
+		second.checkCall(id, queue.StateSucceeded, 1, "")
 	})
 }

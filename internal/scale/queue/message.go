@@ -29,16 +29,16 @@ import (
 //
 // A callback is stored in the same way, with the URL of its receiver as the path.
 const (
-	lineFunction   = "Weir-Function"
-	lineAccepted   = "Weir-Accepted"
-	lineNonce      = "Weir-Nonce"
-	lineCallID     = "Weir-Call-Id"
-	lineCallback   = "Weir-Callback"
-	lineIdempotent = "Weir-Idempotent"
-	lineResent     = "Weir-Resent"
-	lineResultOf   = "Weir-Result-Of"
-	lineHost       = "Host"
-	lineLength     = "Content-Length"
+	metadataFunction      = "Weir-Function"
+	metadataAccepted      = "Weir-Accepted"
+	metadataNonce         = "Weir-Nonce"
+	metadataCallID        = "Weir-Call-Id"
+	metadataCallback      = "Weir-Callback"
+	metadataIdempotent    = "Weir-Idempotent"
+	metadataResent        = "Weir-Resent"
+	metadataResultOf      = "Weir-Result-Of"
+	metadataHost          = "Host"
+	metadataContentLength = "Content-Length"
 )
 
 // metadataLines returns the lines before Content-Length. Those without a value are not stored.
@@ -54,9 +54,9 @@ func (m *Message) metadataLines() [9][2]string {
 		resultOf = m.ResultOf.String()
 	}
 	return [...][2]string{
-		{lineFunction, m.Function.String()}, {lineAccepted, m.Accepted.UTC().Format(time.RFC3339Nano)}, {lineNonce, m.Nonce.String()},
-		{lineCallID, m.CallID}, {lineCallback, m.Callback}, {lineIdempotent, idempotent}, {lineResent, resent}, {lineResultOf, resultOf},
-		{lineHost, m.Host},
+		{metadataFunction, m.Function.String()}, {metadataAccepted, m.Accepted.UTC().Format(time.RFC3339Nano)}, {metadataNonce, m.Nonce.String()},
+		{metadataCallID, m.CallID}, {metadataCallback, m.Callback}, {metadataIdempotent, idempotent}, {metadataResent, resent}, {metadataResultOf, resultOf},
+		{metadataHost, m.Host},
 	}
 }
 
@@ -82,9 +82,9 @@ func (m *Message) Encode() []byte {
 			b = appendLine(b, line[0], line[1])
 		}
 	}
-	b = appendLine(b, lineLength, strconv.Itoa(len(m.Body)))
+	b = appendLine(b, metadataContentLength, strconv.Itoa(len(m.Body)))
 	for _, name := range names {
-		if name == lineLength || !http1.ValidName(name) {
+		if name == metadataContentLength || !http1.ValidName(name) {
 			continue
 		}
 		for _, value := range m.Header[name] {
@@ -143,7 +143,7 @@ func decode(data []byte) (*Message, error) {
 			return nil, fmt.Errorf("the line %.64q has no value", line)
 		case length >= 0:
 			m.Header[name] = append(m.Header[name], value)
-		case name == lineLength:
+		case name == metadataContentLength:
 			length, ok = http1.ParseLength(value)
 			if !ok {
 				return nil, fmt.Errorf("%s: %.64q", name, value)
@@ -155,36 +155,36 @@ func decode(data []byte) (*Message, error) {
 		}
 	}
 	if length != int64(len(data)-n) {
-		return nil, fmt.Errorf("the body has %d bytes, but %s is %d", len(data)-n, lineLength, length)
+		return nil, fmt.Errorf("the body has %d bytes, but %s is %d", len(data)-n, metadataContentLength, length)
 	}
 	if length > 0 {
 		m.Body = slices.Clip(data[n:])
 	}
 	if m.Function == (function.Ref{}) {
-		return nil, fmt.Errorf("%s is missing", lineFunction)
+		return nil, fmt.Errorf("%s is missing", metadataFunction)
 	}
 	return m, nil
 }
 
 func (m *Message) setMetadata(name, value string) (err error) {
 	switch name {
-	case lineFunction:
+	case metadataFunction:
 		m.Function, err = function.ParseRef(value, "")
-	case lineAccepted:
+	case metadataAccepted:
 		m.Accepted, err = time.Parse(time.RFC3339Nano, value)
-	case lineNonce:
+	case metadataNonce:
 		m.Nonce, err = parseNonce(value)
-	case lineCallID:
+	case metadataCallID:
 		m.CallID = value
-	case lineCallback:
+	case metadataCallback:
 		m.Callback = value
-	case lineIdempotent:
+	case metadataIdempotent:
 		m.Keyed = true
-	case lineResent:
+	case metadataResent:
 		m.Resent, err = ParseID(value)
-	case lineResultOf:
+	case metadataResultOf:
 		m.ResultOf, err = ParseID(value)
-	case lineHost:
+	case metadataHost:
 		m.Host = value
 	default:
 		err = errors.New("unknown")

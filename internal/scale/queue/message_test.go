@@ -117,7 +117,7 @@ func FuzzDecode(f *testing.F) {
 			return
 		}
 		for name := range m.Header { // dropped by Encode
-			if name == lineLength || !http1.ValidName(name) {
+			if name == metadataContentLength || !http1.ValidName(name) {
 				delete(m.Header, name)
 			}
 		}

@@ -53,32 +53,32 @@ func newMetrics(q *Queue) *metrics {
 	}
 }
 
-// of returns the name of a function, and creates all its series: a rate needs a value before the
+// ensureSeries returns the name of a function, and creates all its series: a rate needs a value before the
 // first increase.
-func (m *metrics) of(ref function.Ref) string {
+func (m *metrics) ensureSeries(ref function.Ref) string {
 	name := ref.String()
 	if _, known := m.known.LoadOrStore(ref, true); !known {
 		for _, c := range []*prometheus.CounterVec{m.submitted, m.deliveries, m.refused, m.retries} {
 			c.WithLabelValues(name)
 		}
-		for _, state := range []State{Succeeded, Failed, Dead} {
+		for _, state := range []State{StateSucceeded, StateFailed, StateDead} {
 			m.processed.WithLabelValues(name, string(state))
 		}
-		for _, reason := range []string{reasonStatus, reasonAttempts, reasonExpired, reasonUndecodable} {
+		for _, reason := range []string{reasonNonRetryableStatus, reasonAttemptsExhausted, reasonExpired, reasonUndecodable} {
 			m.dead.WithLabelValues(name, reason)
 		}
 	}
 	return name
 }
 
-// ended counts a call that has ended.
-func (m *metrics) ended(ref function.Ref, call *Call) {
-	name := m.of(ref)
+// countEndedCall counts a call that has ended.
+func (m *metrics) countEndedCall(ref function.Ref, call *Call) {
+	name := m.ensureSeries(ref)
 	m.processed.WithLabelValues(name, string(call.State)).Inc()
 	if call.Reason != reasonCancelled {
 		m.q.overview.countEnded(LaneOf(ref))
 	}
-	if call.State != Succeeded && call.Reason != reasonCancelled {
+	if call.State != StateSucceeded && call.Reason != reasonCancelled {
 		reason, _, _ := strings.Cut(call.Reason, ":")
 		m.dead.WithLabelValues(name, reason).Inc()
 	}
@@ -111,7 +111,7 @@ func (m *metrics) Collect(ch chan<- prometheus.Metric) {
 	workers := maps.Clone(m.q.workers)
 	for lane := range m.q.ready {
 		if ref, ok := RefOf(lane); ok {
-			m.of(ref)
+			m.ensureSeries(ref)
 		}
 	}
 	m.q.mu.Unlock()

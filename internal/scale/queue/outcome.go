@@ -11,8 +11,8 @@ import (
 // Waits between attempts to write to a store that does not respond. The outcome of a call must be
 // stored before the call is removed.
 const (
-	minStoreWait = 100 * time.Millisecond
-	maxStoreWait = 5 * time.Second
+	minStoreRetryDelay = 100 * time.Millisecond
+	maxStoreRetryDelay = 5 * time.Second
 	// storeTimeout limits one call of the store.
 	storeTimeout = 10 * time.Second
 )
@@ -21,27 +21,27 @@ const (
 // call again. later is the time of the next delivery, if the call was delayed.
 func (j *job) storeOutcome(r decision) (later time.Time) {
 	defer j.release()
-	j.stopSaveRunning()
-	if j.isAbandoned() {
-		r = decision{action: acknowledge}
+	j.stopSavingRunningState()
+	if j.isAlreadyEnded() {
+		r = decision{action: actionAck}
 	}
 	switch r.action {
-	case acknowledge:
+	case actionAck:
 		j.ack()
-	case requeue:
+	case actionRequeue:
 		return j.retry(r.delay)
-	case hold:
+	case actionHoldForPacer:
 		if due := j.retry(r.delay); !due.IsZero() {
 			j.worker.pacer.hold(time.Now(), j.currentDelivery().Receipt(), due, r.stage)
 		}
-	case retryLater:
+	case actionRetryLater:
 		j.setRecord(r.rec)
-		if saved := j.persist("record", j.saveProgress); j.isAbandoned() {
+		if saved := j.retryStoreWrite("record", j.saveProgress); j.isAlreadyEnded() {
 			j.ack()
 		} else if saved {
 			return j.retry(r.delay)
 		}
-	case complete, deadLetter:
+	case actionComplete, actionDeadLetter:
 		j.complete(r)
 	}
 	return time.Time{}
@@ -51,25 +51,25 @@ func (j *job) storeOutcome(r decision) (later time.Time) {
 // complete.
 func (j *job) complete(r decision) {
 	if j.isCallback() {
-		j.q.callbacks.end(j, r.rec)
+		j.q.callbacks.saveAndAck(j, r.rec)
 		return
 	}
 	r.rec.Result = j.q.result(r.response)
 	if r.rec.Reason != reasonCancelled && j.m.Callback != "" && !r.rec.Undecodable {
-		r.rec.Callback = &Callback{URL: withoutSecrets(j.m.Callback), State: Queued}
+		r.rec.Callback = &Callback{URL: withoutSecrets(j.m.Callback), State: StateQueued}
 	}
-	if r.action == deadLetter && !j.addDeadLetter(r.rec) {
+	if r.action == actionDeadLetter && !j.addDeadLetter(r.rec) {
 		return
 	}
-	if r.rec.Callback != nil && !j.persist("callback", func(ctx context.Context) (err error) {
-		r.rec.Callback.Reason, err = j.q.callbacks.put(ctx, j.m, j.id, &r.rec.Call, r.response)
+	if r.rec.Callback != nil && !j.retryStoreWrite("callback", func(ctx context.Context) (err error) {
+		r.rec.Callback.Reason, err = j.q.callbacks.enqueue(ctx, j.m, j.id, &r.rec.Call, r.response)
 		return err
 	}) {
 		return
 	}
 	if j.saveResult(r.rec) && j.ack() {
-		j.q.metrics.ended(j.m.Function, &r.rec.Call)
-		if r.action == deadLetter {
+		j.q.metrics.countEndedCall(j.m.Function, &r.rec.Call)
+		if r.action == actionDeadLetter {
 			j.q.cfg.Log.Warn("asynchronous call given up", "function", r.rec.Function, "call_id", loggedCallID(r.rec.CallID), "item", j.id.Seq, "reason", r.rec.Reason, "attempts", r.rec.Attempts, "code", r.rec.Code)
 		}
 	}
@@ -87,7 +87,7 @@ func (q *Queue) result(a *Response) *Result {
 // saveResult stores the last record of a call, without the body of the response if it is too large.
 func (j *job) saveResult(rec *record) bool {
 	j.setRecord(rec)
-	return j.persist("record", func(ctx context.Context) error {
+	return j.retryStoreWrite("record", func(ctx context.Context) error {
 		err := j.q.cfg.Store.Save(ctx, j.recordID(), rec.encode(), j.q.cfg.ResultTTL)
 		if errors.Is(err, ErrTooLarge) && rec.Result != nil && rec.Result.Body != nil {
 			smaller := *rec
@@ -99,7 +99,7 @@ func (j *job) saveResult(rec *record) bool {
 }
 
 func (j *job) ack() bool {
-	return j.persist("acknowledgement", func(ctx context.Context) error { return j.currentDelivery().Ack(ctx) })
+	return j.retryStoreWrite("acknowledgement", func(ctx context.Context) error { return j.currentDelivery().Ack(ctx) })
 }
 
 // retry makes the store deliver the call again after delay. The job ends first, because the next delivery may
@@ -107,10 +107,10 @@ func (j *job) ack() bool {
 // affect the next delivery.
 func (j *job) retry(delay time.Duration) (later time.Time) {
 	j.release()
-	ctx, cancel := context.WithTimeout(j.q.writeCtx, j.q.cfg.Store.Lease()/2)
+	ctx, cancel := context.WithTimeout(j.q.writeCtx, j.q.cfg.Store.LeaseDuration()/2)
 	defer cancel()
 	at := time.Now().Add(delay)
-	if j.persistFor(ctx, "handing back", func(ctx context.Context) error { return j.currentDelivery().Retry(ctx, delay) }) {
+	if j.retryStoreWriteUntil(ctx, "handing back", func(ctx context.Context) error { return j.currentDelivery().Retry(ctx, delay) }) {
 		return at
 	}
 	return time.Time{}
@@ -120,7 +120,7 @@ func (j *job) retry(delay time.Duration) (later time.Time) {
 // the call meanwhile, its result stays, and the job is abandoned. A record in a newer format stays too.
 func (j *job) saveProgress(ctx context.Context) error {
 	newer := false
-	err := j.q.cfg.Store.SaveUnless(ctx, j.recordID(), j.record().encode(), j.q.pendingRecordTTL(), func(stored []byte) bool {
+	err := j.q.cfg.Store.SaveUnlessEnded(ctx, j.recordID(), j.record().encode(), j.q.pendingRecordTTL(), func(stored []byte) bool {
 		rec, err := decodeRecord(stored)
 		newer = errors.Is(err, ErrNewerFormat)
 		return newer || err == nil && rec.State.Ended()
@@ -129,19 +129,19 @@ func (j *job) saveProgress(ctx context.Context) error {
 		return err
 	}
 	if !newer {
-		j.abandon()
+		j.abortAsAlreadyEnded()
 	}
 	return nil
 }
 
-// persist repeats a call of the store until it succeeds or the Queue has ended. The lease is
+// retryStoreWrite repeats a call of the store until it succeeds or the Queue has ended. The lease is
 // extended meanwhile.
-func (j *job) persist(what string, do func(context.Context) error) bool {
-	return j.persistFor(j.q.writeCtx, what, do)
+func (j *job) retryStoreWrite(what string, do func(context.Context) error) bool {
+	return j.retryStoreWriteUntil(j.q.writeCtx, what, do)
 }
 
-func (j *job) persistFor(limit context.Context, what string, do func(context.Context) error) bool {
-	for pause := minStoreWait; ; pause = min(2*pause, maxStoreWait) {
+func (j *job) retryStoreWriteUntil(limit context.Context, what string, do func(context.Context) error) bool {
+	for pause := minStoreRetryDelay; ; pause = min(2*pause, maxStoreRetryDelay) {
 		ctx, cancel := context.WithTimeout(limit, storeTimeout)
 		err := do(ctx)
 		cancel()
@@ -152,15 +152,15 @@ func (j *job) persistFor(limit context.Context, what string, do func(context.Con
 			j.q.cfg.Log.Warn("the outcome of an asynchronous call was not stored, so it will run again", "call_id", loggedCallID(j.record().CallID), "what", what, "error", err)
 			return false
 		}
-		if pause == minStoreWait {
+		if pause == minStoreRetryDelay {
 			j.q.cfg.Log.Warn("the outcome of an asynchronous call is not stored yet; trying again", "call_id", loggedCallID(j.record().CallID), "what", what, "error", err)
 		}
-		_ = wait.For(limit, pause)
+		_ = wait.Sleep(limit, pause)
 	}
 }
 
-// load returns the record of a call, or nil if there is none.
-func (q *Queue) load(ctx context.Context, id ID) (*record, error) {
+// loadRecord returns the record of a call, or nil if there is none.
+func (q *Queue) loadRecord(ctx context.Context, id ID) (*record, error) {
 	ctx, cancel := context.WithTimeout(ctx, storeTimeout)
 	defer cancel()
 	data, err := q.cfg.Store.Load(ctx, id)

@@ -37,21 +37,21 @@ func seconds(all ...float64) (at []time.Duration) {
 func TestRetries(t *testing.T) {
 	for name, c := range map[string]struct {
 		codes    []int
-		rules    func(*function.Retry)
+		rules    func(*function.RetryPolicy)
 		at       []time.Duration
 		state    queue.State
 		reason   string
 		attempts int
 	}{
-		"no retry":                 {[]int{200}, nil, seconds(0), queue.Succeeded, "", 1},
-		"redirect is not retried":  {[]int{302}, nil, seconds(0), queue.Failed, "status: the function answered 302", 1},
-		"code that is not retried": {[]int{404}, nil, seconds(0), queue.Failed, "status: the function answered 404", 1},
-		"second succeeds":          {[]int{500, 200}, nil, seconds(0, 1), queue.Succeeded, "", 2},
-		"third succeeds":           {[]int{500, 503, 200}, nil, seconds(0, 1, 3), queue.Succeeded, "", 3},
-		"second is not retried":    {[]int{500, 400}, nil, seconds(0, 1), queue.Failed, "status: the function answered 400", 2},
-		"all attempts fail":        {[]int{500}, nil, seconds(0, 1, 3), queue.Dead, "attempts: the function answered 500", 3},
-		"wait is limited":          {[]int{500}, func(r *function.Retry) { r.Attempts = 6 }, seconds(0, 1, 3, 6, 9, 12), queue.Dead, "attempts: the function answered 500", 6},
-		"one attempt":              {[]int{500}, func(r *function.Retry) { r.Attempts = 1 }, seconds(0), queue.Dead, "attempts: the function answered 500", 1},
+		"no retry":                 {[]int{200}, nil, seconds(0), queue.StateSucceeded, "", 1},
+		"redirect is not retried":  {[]int{302}, nil, seconds(0), queue.StateFailed, "status: the function answered 302", 1},
+		"code that is not retried": {[]int{404}, nil, seconds(0), queue.StateFailed, "status: the function answered 404", 1},
+		"second succeeds":          {[]int{500, 200}, nil, seconds(0, 1), queue.StateSucceeded, "", 2},
+		"third succeeds":           {[]int{500, 503, 200}, nil, seconds(0, 1, 3), queue.StateSucceeded, "", 3},
+		"second is not retried":    {[]int{500, 400}, nil, seconds(0, 1), queue.StateFailed, "status: the function answered 400", 2},
+		"all attempts fail":        {[]int{500}, nil, seconds(0, 1, 3), queue.StateDead, "attempts: the function answered 500", 3},
+		"wait is limited":          {[]int{500}, func(r *function.RetryPolicy) { r.Attempts = 6 }, seconds(0, 1, 3, 6, 9, 12), queue.StateDead, "attempts: the function answered 500", 6},
+		"one attempt":              {[]int{500}, func(r *function.RetryPolicy) { r.Attempts = 1 }, seconds(0), queue.StateDead, "attempts: the function answered 500", 1},
 	} {
 		t.Run(name, func(t *testing.T) {
 			runTest(t, queuetest.Config{}, func(env *testEnv) {
@@ -79,7 +79,7 @@ func TestRetries(t *testing.T) {
 					t.Error("the call is still queued")
 				}
 				letters, err := weir.DeadLetters(ctx, fn, 0, 10)
-				if err != nil || (len(letters) == 1) != (c.state != queue.Succeeded) {
+				if err != nil || (len(letters) == 1) != (c.state != queue.StateSucceeded) {
 					t.Errorf("got %d dead letters, %v", len(letters), err)
 				}
 			})
@@ -94,12 +94,12 @@ func TestCallShowsNextRetry(t *testing.T) {
 		start := time.Now()
 		id := weir.submit(fn, nil)
 		time.Sleep(500 * time.Millisecond)
-		call := weir.checkCall(id, queue.Retrying, 1, "the function answered 503")
+		call := weir.checkCall(id, queue.StateRetrying, 1, "the function answered 503")
 		if call.Code != 503 || !call.Next.Equal(start.Add(time.Second)) || call.MaxAttempts != 3 || !call.Ended.Equal(start) {
 			t.Errorf("got call %+v", call)
 		}
 		time.Sleep(time.Second)
-		if call := weir.checkCall(id, queue.Succeeded, 2, ""); call.Code != 200 || !call.Next.IsZero() {
+		if call := weir.checkCall(id, queue.StateSucceeded, 2, ""); call.Code != 200 || !call.Next.IsZero() {
 			t.Errorf("got call %+v", call)
 		}
 	})
@@ -113,7 +113,7 @@ func TestRetryUsesCurrentSettingsOfTheFunction(t *testing.T) {
 		time.Sleep(500 * time.Millisecond)
 		env.putFunction(fn, 1, func(s *function.Spec) { s.Retry.Attempts = 2 })
 		time.Sleep(time.Second)
-		weir.checkCall(id, queue.Dead, 2, "attempts: the function answered 500")
+		weir.checkCall(id, queue.StateDead, 2, "attempts: the function answered 500")
 	})
 }
 
@@ -128,13 +128,13 @@ func TestRetryAfter(t *testing.T) {
 		start := time.Now()
 		id := weir.submit(fn, nil)
 		time.Sleep(6 * time.Second)
-		weir.checkCall(id, queue.Retrying, 1, "the function answered 429")
+		weir.checkCall(id, queue.StateRetrying, 1, "the function answered 429")
 		after.Store("31536000")
 		time.Sleep(2 * time.Second)
 		// The call would expire before that, so Retry-After is ignored.
-		weir.checkCall(id, queue.Retrying, 2, "the function answered 429")
+		weir.checkCall(id, queue.StateRetrying, 2, "the function answered 429")
 		time.Sleep(2 * time.Second)
-		weir.checkCall(id, queue.Dead, 3, "attempts: the function answered 429")
+		weir.checkCall(id, queue.StateDead, 3, "attempts: the function answered 429")
 		if got := env.runTimes(fn, start); !slices.Equal(got, seconds(0, 7, 9)) {
 			t.Errorf("got runs at %v, want 0 s, 7 s, 9 s", got)
 		}
@@ -155,9 +155,9 @@ func TestRetrySurvivesKill(t *testing.T) {
 		env.failStore("Retry", "", 0)
 		next := env.start(0, nil)
 		time.Sleep(30 * time.Second)
-		next.checkCall(id, queue.Retrying, 1, "the function answered 500")
+		next.checkCall(id, queue.StateRetrying, 1, "the function answered 500")
 		time.Sleep(2 * time.Minute)
-		next.checkCall(id, queue.Dead, 3, "attempts: the function answered 500")
+		next.checkCall(id, queue.StateDead, 3, "attempts: the function answered 500")
 		if got := env.runTimes(fn, start); !slices.Equal(got, seconds(0, 40, 80)) {
 			t.Errorf("got runs at %v, want 0 s, 40 s, 80 s", got)
 		}
@@ -172,13 +172,13 @@ func TestRefusalIsNoAttempt(t *testing.T) {
 		start := time.Now()
 		id := weir.submit(fn, nil)
 		time.Sleep(time.Minute)
-		call := weir.checkCall(id, queue.Queued, 0, "provider unavailable")
+		call := weir.checkCall(id, queue.StateQueued, 0, "provider unavailable")
 		if wait := time.Until(call.Next); wait <= 0 || wait > 30*time.Second {
 			t.Errorf("got next delivery in %v, want at most 30s", wait)
 		}
 		env.pods.update(fn, func(f *fakeFunction) { f.refuseReason = "" })
 		time.Sleep(31 * time.Second)
-		weir.checkCall(id, queue.Succeeded, 1, "")
+		weir.checkCall(id, queue.StateSucceeded, 1, "")
 		if at := env.runTimes(fn, start); len(at) != 1 {
 			t.Errorf("got runs at %v, want one", at)
 		}
@@ -258,11 +258,11 @@ func TestWaitingCallExpires(t *testing.T) {
 				}
 				for _, id := range ids {
 					call := weir.getCall(id)
-					if reason, _, _ := strings.Cut(call.Reason, ":"); call.State != queue.Dead || reason != "expired" || call.Attempts != 0 {
+					if reason, _, _ := strings.Cut(call.Reason, ":"); call.State != queue.StateDead || reason != "expired" || call.Attempts != 0 {
 						t.Errorf("got %s (%s) after %d attempts, want dead (expired) after 0", call.State, call.Reason, call.Attempts)
 					}
 				}
-				if call := weir.getCall(late); call.State != queue.Queued && call.State != queue.Running {
+				if call := weir.getCall(late); call.State != queue.StateQueued && call.State != queue.StateRunning {
 					t.Errorf("newer call: got %s, want queued or running", call.State)
 				}
 				if len(env.runs(fn)) > 0 {
@@ -281,7 +281,7 @@ func TestRunningCallDoesNotExpire(t *testing.T) {
 		time.Sleep(time.Second)
 		env.fleet.Delete(fn)
 		time.Sleep(time.Hour)
-		weir.checkCall(id, queue.Succeeded, 1, "")
+		weir.checkCall(id, queue.StateSucceeded, 1, "")
 	})
 }
 
@@ -291,7 +291,7 @@ func TestMaxRunInterruptsCall(t *testing.T) {
 		weir := env.start(0, func(c *queue.Config) { c.MaxRun = time.Minute })
 		id := weir.submit(fn, nil)
 		time.Sleep(3 * time.Minute)
-		if call := weir.checkCall(id, queue.Dead, 2, "attempts: it ran for longer than 1m0s (WEIR_ASYNC_MAX_TIME)"); call.Code != 504 {
+		if call := weir.checkCall(id, queue.StateDead, 2, "attempts: it ran for longer than 1m0s (WEIR_ASYNC_MAX_TIME)"); call.Code != 504 {
 			t.Errorf("got code %d, want 504", call.Code)
 		}
 	})
@@ -306,11 +306,11 @@ func TestWaitingIsNotRunning(t *testing.T) {
 		time.Sleep(3 * time.Hour)
 		expired := 0
 		for _, id := range ids { // they may run in any order
-			if weir.getCall(id).State == queue.Dead {
-				weir.checkCall(id, queue.Dead, 0, "expired")
+			if weir.getCall(id).State == queue.StateDead {
+				weir.checkCall(id, queue.StateDead, 0, "expired")
 				expired++
 			} else {
-				weir.checkCall(id, queue.Succeeded, 1, "")
+				weir.checkCall(id, queue.StateSucceeded, 1, "")
 			}
 		}
 		if expired != 1 {
@@ -331,9 +331,9 @@ func TestInterruptedResponseIsAnAttempt(t *testing.T) {
 		weir := env.start(0, nil)
 		id := weir.submit(fn, nil)
 		time.Sleep(500 * time.Millisecond)
-		weir.checkCall(id, queue.Retrying, 1, "cut: connection reset; the handler crashed or closed the connection")
+		weir.checkCall(id, queue.StateRetrying, 1, "cut: connection reset; the handler crashed or closed the connection")
 		time.Sleep(time.Second)
-		weir.checkCall(id, queue.Succeeded, 2, "")
+		weir.checkCall(id, queue.StateSucceeded, 2, "")
 	})
 }
 
@@ -346,11 +346,11 @@ func TestWaitingCallShowsReasonOfRefusal(t *testing.T) {
 		id := weir.submit(fn, nil)
 		time.Sleep(500 * time.Millisecond)
 		call := weir.getCall(id)
-		if call.State != queue.Queued || !strings.HasPrefix(call.Reason, "not_started: no replica has started: xxx") || len(call.Reason) > 300 {
+		if call.State != queue.StateQueued || !strings.HasPrefix(call.Reason, "not_started: no replica has started: xxx") || len(call.Reason) > 300 {
 			t.Errorf("got %s (%s), want queued (not_started)", call.State, call.Reason)
 		}
 		time.Sleep(2 * time.Minute)
-		if call := weir.getCall(id); call.State != queue.Dead || !strings.HasPrefix(call.Reason, "expired: not_started: no replica") || call.Attempts != 0 {
+		if call := weir.getCall(id); call.State != queue.StateDead || !strings.HasPrefix(call.Reason, "expired: not_started: no replica") || call.Attempts != 0 {
 			t.Errorf("got %s (%s) after %d attempts, want dead (expired) after 0", call.State, call.Reason, call.Attempts)
 		}
 	})
@@ -369,7 +369,7 @@ func TestUndecodableItemBecomesDeadLetter(t *testing.T) {
 				}
 				id := weir.submit(fn, nil)
 				time.Sleep(2 * time.Second)
-				weir.checkCall(id, queue.Succeeded, 1, "")
+				weir.checkCall(id, queue.StateSucceeded, 1, "")
 				letters, err := weir.DeadLetters(ctx, function.Ref{}, 0, 10)
 				if err != nil || len(letters) != 1 || !strings.HasPrefix(letters[0].Reason, "undecodable: ") || letters[0].Function != "fn.ns" || letters[0].BodySize != len(data) {
 					t.Fatalf("got dead letters %+v, %v", letters, err)
@@ -412,7 +412,7 @@ func TestDeadLetters(t *testing.T) {
 				t.Fatal(err)
 			}
 			for _, d := range letters {
-				if d.Header != nil || d.Body != nil || d.BodySize != 8 || d.Result == nil || d.Result.Body != nil || d.State != queue.Dead || d.Path != "/x?y" {
+				if d.Header != nil || d.Body != nil || d.BodySize != 8 || d.Result == nil || d.Result.Body != nil || d.State != queue.StateDead || d.Path != "/x?y" {
 					t.Errorf("got dead letter %+v in a list", d)
 				}
 				got, last = append(got, d.ID), d.Number
@@ -448,7 +448,7 @@ func TestDeadLetters(t *testing.T) {
 			}
 		}
 		time.Sleep(2 * queue.DefaultResultTTL)
-		weir.checkCall(ids[0], queue.Dead, 1, "attempts: the function answered 500")
+		weir.checkCall(ids[0], queue.StateDead, 1, "attempts: the function answered 500")
 		if _, err := weir.Cancel(ctx, ids[0]); !errors.Is(err, queue.ErrEnded) {
 			t.Errorf("Cancel: got %v, want ErrEnded", err)
 		}
@@ -462,7 +462,7 @@ func TestResend(t *testing.T) {
 		weir := env.start(0, nil)
 		id := weir.submit(fn, func(m *queue.Message) { m.Body = []byte("the body") })
 		time.Sleep(26 * time.Hour)
-		weir.checkCall(id, queue.Dead, 1, "attempts: the function answered 500")
+		weir.checkCall(id, queue.StateDead, 1, "attempts: the function answered 500")
 		// The dead letter is deleted after the new call is stored.
 		env.failStore("Put", "", 1)
 		if _, err := weir.Resend(ctx, id); !errors.Is(err, queue.ErrUnavailable) {
@@ -474,7 +474,7 @@ func TestResend(t *testing.T) {
 			t.Fatal(err)
 		}
 		synctest.Wait()
-		call := weir.checkCall(again, queue.Succeeded, 1, "")
+		call := weir.checkCall(again, queue.StateSucceeded, 1, "")
 		if call.Resent != id.String() || call.CallID != id.CallID() || again == id {
 			t.Errorf("got new call %+v", call)
 		}
@@ -562,7 +562,7 @@ func TestEndedCallDoesNotRunAgain(t *testing.T) {
 		env.failStore("Ack", "", 0)
 		next := env.start(0, nil)
 		time.Sleep(20 * time.Second)
-		next.checkCall(id, queue.Succeeded, 1, "")
+		next.checkCall(id, queue.StateSucceeded, 1, "")
 		if got := len(env.runs(fn)); got != 1 || env.memory.Items() != 0 {
 			t.Errorf("got %d runs, %d items, want 1, 0", got, env.memory.Items())
 		}
@@ -586,7 +586,7 @@ func TestSecondRunDoesNotChangeOutcome(t *testing.T) {
 				f.respond = respondAfter(duration)
 				next := env.start(0, nil)
 				time.Sleep(time.Minute)
-				next.checkCall(id, queue.Succeeded, 1, "")
+				next.checkCall(id, queue.StateSucceeded, 1, "")
 				if got := len(env.runs(fn)); got != 2 || env.memory.Items() != 0 {
 					t.Errorf("got %d runs, %d items, want 2, 0", got, env.memory.Items())
 				}
@@ -605,7 +605,7 @@ func TestCallsOfAKilledInstanceRunAgain(t *testing.T) {
 		next := env.start(0, nil)
 		time.Sleep(3 * time.Minute)
 		for _, id := range ids {
-			next.checkCall(id, queue.Succeeded, 1, "")
+			next.checkCall(id, queue.StateSucceeded, 1, "")
 		}
 	})
 }

@@ -11,8 +11,8 @@ import (
 	"github.com/weir-run/weir/internal/base/function"
 )
 
-// Retries describes the calls of a function that wait for a retry, in all instances. It is up to two seconds old.
-type Retries struct {
+// RetryStats describes the calls of a function that wait for a retry, in all instances. It is up to two seconds old.
+type RetryStats struct {
 	// Waiting counts the calls that wait for the time of their next delivery, or are held.
 	Waiting int `json:"waiting"`
 	// PerSecond is how many retries have started in a second, on average over the last few.
@@ -26,7 +26,7 @@ type Retries struct {
 
 // laneActivity is what one instance does with the calls of a lane. Retries.Waiting is not set.
 type laneActivity struct {
-	Retries
+	RetryStats
 	// Jobs are the calls that it has fetched and not returned. Held are those of its pacer.
 	Jobs int `json:"jobs,omitempty"`
 	Held int `json:"held,omitempty"`
@@ -55,7 +55,7 @@ type clusterActivity struct {
 
 	mu      sync.Mutex
 	others  map[uint64]activityReport
-	retries map[Lane]Retries
+	retries map[Lane]RetryStats
 	// progress has no dead letters, because lanes without items have them too.
 	progress map[Lane]Progress
 	dead     map[Lane]int
@@ -101,12 +101,12 @@ func (o *clusterActivity) update(backlogs map[Lane]Backlog, own map[Lane]laneAct
 			sum.Waiting = max(min(sum.Held, b.Items), b.Delivered-sum.Jobs)
 		}
 		sum.PerSecond = math.Round(100*sum.PerSecond) / 100
-		o.retries[lane], o.progress[lane] = sum.Retries, progressOf(b.Items, sum)
+		o.retries[lane], o.progress[lane] = sum.RetryStats, progressOf(b.Items, sum)
 	}
 }
 
 // Retries describes the calls of a function that wait for a retry.
-func (q *Queue) Retries(ref function.Ref) Retries {
+func (q *Queue) Retries(ref function.Ref) RetryStats {
 	q.overview.mu.Lock()
 	defer q.overview.mu.Unlock()
 	return q.overview.retries[LaneOf(ref)]
@@ -123,8 +123,8 @@ func (q *Queue) jobsByLane() map[Lane]int {
 	return counts
 }
 
-// runningIn counts the jobs of this instance that have a slot in a pod.
-func (q *Queue) runningIn(lane Lane) int {
+// runningCount counts the jobs of this instance that have a slot in a pod.
+func (q *Queue) runningCount(lane Lane) int {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	if w := q.workers[lane]; w != nil {
@@ -139,8 +139,8 @@ func (q *Queue) updateClusterActivity(backlogs map[Lane]Backlog, jobsBefore map[
 	for lane := range backlogs {
 		ref, _ := RefOf(lane)
 		if e := q.cfg.Fleet.Get(ref); e != nil {
-			a := laneActivity{Jobs: max(jobsBefore[lane], jobs[lane]), Running: q.runningIn(lane), EndedPerSecond: q.overview.measureRate(lane)}
-			q.pacerOf(ref).describe(time.Now(), &e.Function().Spec.Retry, &a)
+			a := laneActivity{Jobs: max(jobsBefore[lane], jobs[lane]), Running: q.runningCount(lane), EndedPerSecond: q.overview.measureRate(lane)}
+			q.pacerOf(ref).fillActivity(time.Now(), &e.Function().Spec.Retry, &a)
 			own[lane] = a
 		}
 	}
@@ -152,8 +152,8 @@ func (q *Queue) updateClusterActivity(backlogs map[Lane]Backlog, jobsBefore map[
 	}
 }
 
-// explainHold adds to the reason of a call whose retry is overdue. The result is only shown, and never stored.
-func (r Retries) explainHold(reason string) string {
+// explainDelay adds to the reason of a call whose retry is overdue. The result is only shown, and never stored.
+func (r RetryStats) explainDelay(reason string) string {
 	switch r.Slowed {
 	case RateLimited:
 		return fmt.Sprintf("%s; it waits for its turn, because many calls fail and retries are slowed to %g a second", reason, r.PerSecond)

@@ -13,21 +13,21 @@ import (
 )
 
 const (
-	// probeInterval is the time between two retries in an Outage, unless few calls are held.
-	probeInterval = time.Second
+	// outageProbeInterval is the time between two retries in an Outage, unless few calls are held.
+	outageProbeInterval = time.Second
 	// lateStageTokenCost is how many starts a call beyond the early stage counts for while RateLimited. It exceeds retriesPerSuccess, so
 	// that these calls stay below the limit.
 	lateStageTokenCost = 1.5
-	// burstTime is for how long unused starts are saved up.
-	burstTime = 250 * time.Millisecond
+	// retryBurstWindow is for how long unused starts are saved up.
+	retryBurstWindow = 250 * time.Millisecond
 	// Held calls are recalled every minRedeliverInterval to maxRedeliverInterval, depending on the rate.
 	minRedeliverInterval = 20 * time.Millisecond
 	maxRedeliverInterval = 100 * time.Millisecond
 	// redeliverMargin keeps a call from being recalled when the store may already have delivered it again.
 	redeliverMargin = time.Second
-	// The log reports a FailureMode when calls have been held for logDelay, and at most once in logInterval.
-	logDelay    = time.Second
-	logInterval = time.Minute
+	// The log reports a FailureMode when calls have been held for failureModeLogDelay, and at most once in failureModeLogInterval.
+	failureModeLogDelay    = time.Second
+	failureModeLogInterval = time.Minute
 	// rateTimeConstant is the time constant of the rate that users see.
 	rateTimeConstant = 5 * time.Second
 )
@@ -36,20 +36,20 @@ const (
 type retryStage int
 
 const (
-	earlyStage retryStage = iota // up to half
-	lateStage
-	lastStage // all but one, which is not risked in an Outage
-	numStages
+	retryStageEarly retryStage = iota // up to half
+	retryStageLate
+	retryStageLast // all but one, which is not risked in an Outage
+	numRetryStages
 )
 
-func stageOf(attempts int, rules *function.Retry) retryStage {
+func stageOf(attempts int, rules *function.RetryPolicy) retryStage {
 	switch {
 	case attempts <= rules.Attempts/2:
-		return earlyStage
+		return retryStageEarly
 	case attempts < rules.Attempts-1:
-		return lateStage
+		return retryStageLate
 	}
-	return lastStage
+	return retryStageLast
 }
 
 // retryPacer slows down the retries of one function while it has a FailureMode. While RateLimited, they start a little faster than
@@ -63,7 +63,7 @@ type retryPacer struct {
 	mu       sync.Mutex
 	outcomes failureDetector
 	// held has the held calls by stage. The newest is recalled first, so that in an Outage one call makes several attempts.
-	held      [numStages][]heldCall
+	held      [numRetryStages][]heldCall
 	heldSince time.Time // zero while none is held
 	// starts limits the retries that start, and recalls those that are recalled. Not every retry was recalled, and
 	// another instance may get one that was.
@@ -92,7 +92,7 @@ type tokenBucket struct {
 }
 
 func (a *tokenBucket) take(now time.Time, perSecond, cost float64) bool {
-	a.tokens = min(a.tokens+perSecond*now.Sub(a.updated).Seconds(), max(lateStageTokenCost, perSecond*burstTime.Seconds()))
+	a.tokens = min(a.tokens+perSecond*now.Sub(a.updated).Seconds(), max(lateStageTokenCost, perSecond*retryBurstWindow.Seconds()))
 	a.updated = now
 	if a.tokens < cost {
 		return false
@@ -102,7 +102,7 @@ func (a *tokenBucket) take(now time.Time, perSecond, cost float64) bool {
 }
 
 // recordAttempt adds the result of an attempt of a call that has had earlier ones. It returns the beginning of an Outage, or zero.
-func (p *retryPacer) recordAttempt(now time.Time, rules *function.Retry, earlier int, a *Response, took time.Duration) (outageSince time.Time) {
+func (p *retryPacer) recordAttempt(now time.Time, rules *function.RetryPolicy, earlier int, a *Response, took time.Duration) (outageSince time.Time) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	switch {
@@ -112,7 +112,7 @@ func (p *retryPacer) recordAttempt(now time.Time, rules *function.Retry, earlier
 	case a.Status/100 == 2:
 		p.outcomes.recordSuccess(now, rules, earlier, took)
 	}
-	if p.outcomes.requiresPolling() {
+	if p.outcomes.firstAttemptsAlwaysFail() {
 		return time.Time{}
 	}
 	return p.outcomes.outageSince
@@ -132,30 +132,30 @@ func (p *retryPacer) forgetHeld() {
 	if p.logged != noFailureMode {
 		p.log.Info("no asynchronous call waits for a retry any more")
 	}
-	p.held, p.heldSince, p.logged = [numStages][]heldCall{}, time.Time{}, noFailureMode
+	p.held, p.heldSince, p.logged = [numRetryStages][]heldCall{}, time.Time{}, noFailureMode
 }
 
-func (p *retryPacer) adoptOutage(since time.Time, status int) {
+func (p *retryPacer) adoptReportedOutage(since time.Time, status int) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	p.outcomes.adoptOutage(since, status)
+	p.outcomes.adoptReportedOutage(since, status)
 }
 
 // rate returns how many retries may start in a second. In a long Outage, few calls must make their attempts last.
 func (p *retryPacer) rate(now time.Time, trouble FailureMode) float64 {
 	if trouble == RateLimited {
-		return p.outcomes.limitedRate()
+		return p.outcomes.rateLimitedRetriesPerSecond()
 	}
 	age := now.Sub(p.outcomes.outageSince)
-	return 1 / max(probeInterval, age/time.Duration(1+len(p.held[p.nextStage()]))).Seconds()
+	return 1 / max(outageProbeInterval, age/time.Duration(1+len(p.held[p.nextStage()]))).Seconds()
 }
 
 // allows takes the start of one call from a, if it is that call's turn.
-func (p *retryPacer) allows(a *tokenBucket, now time.Time, rules *function.Retry, trouble FailureMode, s retryStage) bool {
+func (p *retryPacer) allows(a *tokenBucket, now time.Time, rules *function.RetryPolicy, trouble FailureMode, s retryStage) bool {
 	cost := 1.0
 	if trouble == RateLimited {
 		cost = p.outcomes.recoverableRatio(now, rules, s) // or bad records would use up the starts of the good ones
-		if s != earlyStage {
+		if s != retryStageEarly {
 			cost *= lateStageTokenCost
 		}
 	}
@@ -163,14 +163,14 @@ func (p *retryPacer) allows(a *tokenBucket, now time.Time, rules *function.Retry
 	// Until a retry has succeeded, one call goes on with its attempts, because the function may only let its callers poll.
 	// Otherwise it keeps them, because it may meet a rate limit after the Outage.
 	if trouble == Outage {
-		isTurn = s != lastStage && (isTurn || !p.outcomes.retryWorks)
+		isTurn = s != retryStageLast && (isTurn || !p.outcomes.retryWorks)
 	}
 	return isTurn && a.take(now, p.rate(now, trouble), cost)
 }
 
-// nextStage returns the earliest stage that has held calls, or lastStage.
+// nextStage returns the earliest stage that has held calls, or retryStageLast.
 func (p *retryPacer) nextStage() (s retryStage) {
-	for s < lastStage && len(p.held[s]) == 0 {
+	for s < retryStageLast && len(p.held[s]) == 0 {
 		s++
 	}
 	return s
@@ -178,7 +178,7 @@ func (p *retryPacer) nextStage() (s retryStage) {
 
 // admit returns 0 if the retry of a call that has had some attempts may start. Otherwise it returns the delay with
 // which the call is held. That grows with the FailureMode's age, and ends in time for an attempt before the call's expiry.
-func (p *retryPacer) admit(now time.Time, rules *function.Retry, attempts int, expiry time.Time) (delay time.Duration) {
+func (p *retryPacer) admit(now time.Time, rules *function.RetryPolicy, attempts int, expiry time.Time) (delay time.Duration) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if trouble := p.outcomes.failureMode(now, rules); trouble != noFailureMode && !p.allows(&p.starts, now, rules, trouble, stageOf(attempts, rules)) {
@@ -215,32 +215,32 @@ func (p *retryPacer) hold(now time.Time, receipt Receipt, due time.Time, s retry
 }
 
 // releaseHeld returns the held calls whose turn it is, and when to ask again, which is zero if there is nothing to wait for.
-func (p *retryPacer) releaseHeld(now time.Time, rules *function.Retry) (receipts []Receipt, again time.Time) {
+func (p *retryPacer) releaseHeld(now time.Time, rules *function.RetryPolicy) (receipts []Receipt, again time.Time) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if p.heldSince.IsZero() && p.logged == noFailureMode {
 		return nil, time.Time{}
 	}
-	for s := range numStages {
-		p.held[s] = withoutDue(p.held[s], now)
+	for s := range numRetryStages {
+		p.held[s] = dropDueCalls(p.held[s], now)
 	}
 	trouble, interval := p.outcomes.failureMode(now, rules), maxRedeliverInterval
 	if trouble != noFailureMode {
 		p.released = 0
 		for p.heldCount() > 0 && p.allows(&p.recalls, now, rules, trouble, p.nextStage()) {
-			receipts = p.appendNewest(receipts, now)
+			receipts = p.popHeldInto(receipts, now)
 		}
 		interval = min(max(time.Duration(float64(time.Second)/p.rate(now, trouble)), minRedeliverInterval), interval)
 	} else if now.Sub(p.releasedAt) >= interval {
 		// The batches double, so that few calls lose an attempt if the FailureMode is not over.
 		p.released, p.releasedAt = min(max(1, 2*p.released), p.heldCount()), now
 		for range p.released {
-			receipts = p.appendNewest(receipts, now)
+			receipts = p.popHeldInto(receipts, now)
 		}
 	}
 	p.logChange(now, rules, trouble)
 	if p.heldCount() == 0 {
-		p.held, p.heldSince = [numStages][]heldCall{}, time.Time{}
+		p.held, p.heldSince = [numRetryStages][]heldCall{}, time.Time{}
 	}
 	return receipts, now.Add(interval)
 }
@@ -250,18 +250,18 @@ func (p *retryPacer) releaseAllHeld(now time.Time) (receipts []Receipt) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	for p.heldCount() > 0 {
-		receipts = p.appendNewest(receipts, now)
+		receipts = p.popHeldInto(receipts, now)
 	}
-	p.held, p.heldSince = [numStages][]heldCall{}, time.Time{}
+	p.held, p.heldSince = [numRetryStages][]heldCall{}, time.Time{}
 	return receipts
 }
 
 func (p *retryPacer) heldCount() int {
-	return len(p.held[earlyStage]) + len(p.held[lateStage]) + len(p.held[lastStage])
+	return len(p.held[retryStageEarly]) + len(p.held[retryStageLate]) + len(p.held[retryStageLast])
 }
 
-// appendNewest takes the next held call. There must be one.
-func (p *retryPacer) appendNewest(receipts []Receipt, now time.Time) []Receipt {
+// popHeldInto takes the next held call. There must be one.
+func (p *retryPacer) popHeldInto(receipts []Receipt, now time.Time) []Receipt {
 	from := &p.held[p.nextStage()]
 	last := len(*from) - 1
 	c := (*from)[last]
@@ -274,8 +274,8 @@ func (p *retryPacer) appendNewest(receipts []Receipt, now time.Time) []Receipt {
 
 func (c heldCall) isDue(now time.Time) bool { return c.due <= now.Add(redeliverMargin).Unix() }
 
-// withoutDue drops the oldest calls if they return by themselves.
-func withoutDue(calls []heldCall, now time.Time) []heldCall {
+// dropDueCalls drops the oldest calls if they return by themselves.
+func dropDueCalls(calls []heldCall, now time.Time) []heldCall {
 	for len(calls) > 0 && calls[0].isDue(now) {
 		calls[0], calls = heldCall{}, calls[1:]
 	}
@@ -283,7 +283,7 @@ func withoutDue(calls []heldCall, now time.Time) []heldCall {
 }
 
 // logChange reports the beginning and the end of a FailureMode that holds calls.
-func (p *retryPacer) logChange(now time.Time, rules *function.Retry, trouble FailureMode) {
+func (p *retryPacer) logChange(now time.Time, rules *function.RetryPolicy, trouble FailureMode) {
 	o := &p.outcomes
 	if trouble == noFailureMode && p.logged != noFailureMode && p.heldCount() == 0 {
 		p.logged = noFailureMode
@@ -294,21 +294,21 @@ func (p *retryPacer) logChange(now time.Time, rules *function.Retry, trouble Fai
 				"last_status", o.lastStatus, "waited", now.Sub(o.outageSince).Round(time.Second))
 		}
 	}
-	if trouble == noFailureMode || trouble == p.logged || p.heldCount() == 0 || now.Sub(p.heldSince) < logDelay || now.Sub(p.loggedAt) < logInterval {
+	if trouble == noFailureMode || trouble == p.logged || p.heldCount() == 0 || now.Sub(p.heldSince) < failureModeLogDelay || now.Sub(p.loggedAt) < failureModeLogInterval {
 		return
 	}
 	p.logged, p.loggedAt = trouble, now
 	if trouble == RateLimited {
 		p.log.Warn("many asynchronous calls fail, so their retries are slowed down; waiting uses no attempt. If something behind the function has a limit, set "+contract.SettingName("weir/async-concurrency"),
-			"last_status", o.lastStatus, "retries_per_second", math.Round(10*o.limitedRate())/10)
+			"last_status", o.lastStatus, "retries_per_second", math.Round(10*o.rateLimitedRetriesPerSecond())/10)
 	} else {
 		p.log.Warn("all asynchronous calls fail, so their retries are slowed down until one succeeds; waiting uses no attempt. To wait for longer, raise "+contract.SettingName("weir/retry-max-wait"),
 			"last_status", o.lastStatus, "longest_wait", maxOutageDuration(rules))
 	}
 }
 
-// describe fills in what the pacer knows.
-func (p *retryPacer) describe(now time.Time, rules *function.Retry, a *laneActivity) {
+// fillActivity fills in what the pacer knows.
+func (p *retryPacer) fillActivity(now time.Time, rules *function.RetryPolicy, a *laneActivity) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	a.Held, a.Delays = p.heldCount(), p.heldCount() > 0 || p.lastDue.After(now)

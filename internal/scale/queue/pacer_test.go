@@ -100,7 +100,7 @@ type datasetRun struct {
 
 func defaultRetries(attempts int) func(*function.Spec) {
 	return func(s *function.Spec) {
-		s.Retry = function.Retry{Attempts: attempts, Codes: []int{503}, MinWait: 10 * time.Second, MaxWait: 2 * time.Minute, Jitter: function.FullJitter}
+		s.Retry = function.RetryPolicy{Attempts: attempts, Codes: []int{503}, MinWait: 10 * time.Second, MaxWait: 2 * time.Minute, Jitter: function.FullJitter}
 	}
 }
 
@@ -270,7 +270,7 @@ func TestHeldRetriesCostLittleAndAreVisible(t *testing.T) {
 
 		first := r.weirs[0].submit(fn, func(m *queue.Message) { m.Path = "/0" })
 		time.Sleep(100 * time.Millisecond)
-		r.weirs[0].checkCall(first, queue.Retrying, 1, "the function answered 503")
+		r.weirs[0].checkCall(first, queue.StateRetrying, 1, "the function answered 503")
 		if _, err := r.weirs[0].Cancel(env.t.Context(), first); err != nil {
 			t.Error(err)
 		}
@@ -288,7 +288,7 @@ func TestHeldRetriesCostLittleAndAreVisible(t *testing.T) {
 			}
 		}
 		time.Sleep(2 * second)
-		if got := r.weirs[0].Retries(fn); got != (queue.Retries{}) {
+		if got := r.weirs[0].Retries(fn); got != (queue.RetryStats{}) {
 			t.Errorf("at the end: %+v", got)
 		}
 	})

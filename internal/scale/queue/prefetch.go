@@ -17,8 +17,8 @@ const (
 	// maxPrefetch and maxPrefetchBytes limit the calls that are fetched in advance.
 	maxPrefetch      = 64
 	maxPrefetchBytes = 4 << 20
-	// maxInTransit limits the calls that make up for a slow store.
-	maxInTransit = 128
+	// maxCallsInTransit limits the calls that make up for a slow store.
+	maxCallsInTransit = 128
 )
 
 // prefetcher calculates how many calls of a function the gateway gets, and how many are fetched. Only the

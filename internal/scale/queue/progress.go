@@ -104,11 +104,11 @@ func (o *clusterActivity) measureRate(lane Lane) float64 {
 	return o.rates[lane].measure(time.Now())
 }
 
-// After it has counted the dead letters, an instance waits countPauseFactor times as long as that has taken, but at most
-// maxCountPause. That limits the load while very many of them are being changed.
+// After it has counted the dead letters, an instance waits deadLetterCountPauseFactor times as long as that has taken, but at most
+// maxDeadLetterCountPause. That limits the load while very many of them are being changed.
 const (
-	countPauseFactor = 20
-	maxCountPause    = 30 * time.Second
+	deadLetterCountPauseFactor = 20
+	maxDeadLetterCountPause    = 30 * time.Second
 )
 
 // countDeadLetters keeps the numbers of dead letters up to date.
@@ -121,9 +121,9 @@ func (q *Queue) countDeadLetters(ctx context.Context) {
 			q.overview.mu.Lock()
 			q.overview.dead = dead
 			q.overview.mu.Unlock()
-			pause = min(max(pause, countPauseFactor*time.Since(start)), maxCountPause)
+			pause = min(max(pause, deadLetterCountPauseFactor*time.Since(start)), maxDeadLetterCountPause)
 		}
-		if wait.For(ctx, pause) != nil {
+		if wait.Sleep(ctx, pause) != nil {
 			return
 		}
 	}

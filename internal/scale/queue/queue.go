@@ -48,9 +48,9 @@ type Store interface {
 	// RemoveOldest removes the items of a lane with numbers from first to last at once. It does nothing, and returns
 	// false, if the lane has older items, or if the store can only Remove each of them.
 	RemoveOldest(ctx context.Context, lane Lane, first, last uint64) (removed bool, err error)
-	// Oldest returns the oldest item of a lane, or of all lanes if lane is empty, with a sequence number
+	// OldestItem returns the oldest item of a lane, or of all lanes if lane is empty, with a sequence number
 	// above after. It may have been delivered.
-	Oldest(ctx context.Context, lane Lane, after uint64) (Item, error)
+	OldestItem(ctx context.Context, lane Lane, after uint64) (Item, error)
 	// Fetch delivers up to n items of a lane, oldest first. It waits at most wait for the first
 	// one. Fewer items, or none, are not an error. Each item is delivered to one instance. An item
 	// whose lease ends without Ack, Retry or Extend is delivered again.
@@ -69,18 +69,18 @@ type Store interface {
 	// SaveAll is like Save for each record, but cheaper. It need not repeat a failed request. After an error, some of
 	// the records may be saved.
 	SaveAll(ctx context.Context, records []Record, keep time.Duration) error
-	// SaveUnless is like Save, but returns ErrEnded instead of replacing a record for which ended is
+	// SaveUnlessEnded is like Save, but returns ErrEnded instead of replacing a record for which ended is
 	// true. The check and the write are atomic.
-	SaveUnless(ctx context.Context, id ID, record []byte, keep time.Duration, ended func(stored []byte) bool) error
+	SaveUnlessEnded(ctx context.Context, id ID, record []byte, keep time.Duration, ended func(stored []byte) bool) error
 	// Load returns the record of a call.
 	Load(ctx context.Context, id ID) ([]byte, error)
-	// Find returns the ID of a call that has a record, by its nonce.
-	Find(ctx context.Context, nonce Nonce) (ID, error)
+	// FindByNonce returns the ID of a call that has a record, by its nonce.
+	FindByNonce(ctx context.Context, nonce Nonce) (ID, error)
 	// OldestRecord returns the oldest record with a number above after. Each Save gives its record a
 	// higher number than all before.
 	OldestRecord(ctx context.Context, after uint64) (number uint64, record Record, err error)
-	// LastRecord returns the number of the last Save, or 0.
-	LastRecord(ctx context.Context) (uint64, error)
+	// LastRecordSequence returns the number of the last Save, or 0.
+	LastRecordSequence(ctx context.Context) (uint64, error)
 
 	// AddDeadLetter stores a dead letter until it is deleted. A second one of the same call is
 	// ignored.
@@ -108,12 +108,12 @@ type Store interface {
 
 	// Secret returns random bytes that are the same for all instances and never change.
 	Secret(ctx context.Context) ([32]byte, error)
-	// SharedFormat returns the highest format that all instances which may use the store can read.
-	SharedFormat() int
-	// MaxData returns the maximum size for Put, in bytes.
-	MaxData() int
-	// Lease returns how long a delivered item may go without Extend.
-	Lease() time.Duration
+	// CommonFormatVersion returns the highest format that all instances which may use the store can read.
+	CommonFormatVersion() int
+	// MaxItemSize returns the maximum size for Put, in bytes.
+	MaxItemSize() int
+	// LeaseDuration returns how long a delivered item may go without Extend.
+	LeaseDuration() time.Duration
 }
 
 // Lane is a queue within a Store: that of a function's calls, or that of callbacks.
@@ -181,8 +181,8 @@ type StoredDeadLetter struct {
 	Data []byte
 }
 
-// Pods delivers calls to functions. It is implemented by the gateway.
-type Pods interface {
+// Deliverer delivers calls to functions. It is implemented by the gateway.
+type Deliverer interface {
 	// HasAsyncQuota reports whether any slot of the function's pods belongs to this instance. While no
 	// pod has started, one instance has a share, and its first call wakes the function.
 	HasAsyncQuota(e *fleet.Entry) bool

@@ -65,13 +65,13 @@ func decodeRecord(data []byte) (*record, error) {
 // asCancelled returns the last record of a call that is canceled now.
 func (r *record) asCancelled() *record {
 	done := *r
-	done.State, done.Reason, done.Next, done.Ended = Failed, reasonCancelled, time.Time{}, time.Now()
+	done.State, done.Reason, done.Next, done.Ended = StateFailed, reasonCancelled, time.Time{}, time.Now()
 	return &done
 }
 
 // newRecord returns the record of a queued call.
 func newRecord(id ID, m *Message) *record {
-	r := &record{Call: Call{ID: id.String(), CallID: m.CallID, Function: m.Function.String(), State: Queued, Accepted: m.Accepted}}
+	r := &record{Call: Call{ID: id.String(), CallID: m.CallID, Function: m.Function.String(), State: StateQueued, Accepted: m.Accepted}}
 	if r.CallID == "" {
 		r.CallID = id.CallID()
 	}

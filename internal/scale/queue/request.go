@@ -21,7 +21,7 @@ type Request struct {
 // Request returns the request of a call that has not ended, or of a dead letter. Others are not stored, and the
 // error is ErrNotFound.
 func (q *Queue) Request(ctx context.Context, id ID) (Request, error) {
-	m, err := q.queued(ctx, id)
+	m, err := q.queuedMessage(ctx, id)
 	if err != nil {
 		return Request{}, err
 	}

@@ -13,9 +13,9 @@ import (
 )
 
 const (
-	// parallelReads runs of records are read at once. Their length grows up to maxRunLength while the records are small.
-	parallelReads = 32
-	maxRunLength  = 16
+	// parallelReads runs of records are read at once. Their length grows up to maxRecordsPerReader while the records are small.
+	parallelReads       = 32
+	maxRecordsPerReader = 16
 	// A page of results ends after this many bytes, or after this time.
 	maxPageBytes = 2 << 20
 	maxPageTime  = 500 * time.Millisecond
@@ -29,13 +29,15 @@ type ResultPage struct {
 	More bool   `json:"more,omitempty"`
 }
 
-// LastResult returns the position after all calls that have ended so far.
-func (q *Queue) LastResult(ctx context.Context) (uint64, error) { return q.cfg.Store.LastRecord(ctx) }
+// LastResultPosition returns the position after all calls that have ended so far.
+func (q *Queue) LastResultPosition(ctx context.Context) (uint64, error) {
+	return q.cfg.Store.LastRecordSequence(ctx)
+}
 
 // Results returns the calls of a function that have ended after a position, in that order, if their X-Call-Id has a
 // prefix and their results are still stored. A call may be returned twice.
 func (q *Queue) Results(ctx context.Context, ref function.Ref, callIDPrefix string, after uint64) (ResultPage, error) {
-	last, err := q.LastResult(ctx)
+	last, err := q.LastResultPosition(ctx)
 	if err != nil {
 		return ResultPage{}, err
 	}
@@ -66,7 +68,7 @@ func (q *Queue) Results(ctx context.Context, ref function.Ref, callIDPrefix stri
 		}
 		page.Next = next
 		if read < maxPageBytes/2 {
-			length = min(2*length, maxRunLength)
+			length = min(2*length, maxRecordsPerReader)
 		}
 	}
 	return page, nil

@@ -26,7 +26,7 @@ func TestResultsHaveOnlyTheEndedCallsThatWereAskedFor(t *testing.T) {
 			return weir.submit(ref, func(m *queue.Message) { m.CallID, m.Callback = callID, callback })
 		}
 		submit(fn, "run-before", "")
-		start, _ := weir.LastResult(env.t.Context())
+		start, _ := weir.LastResultPosition(env.t.Context())
 		submit(fn, "another-run", "")
 		submit(other, "run-elsewhere", "")
 		submit(fn, "run-slow", "")

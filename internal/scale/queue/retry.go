@@ -12,19 +12,19 @@ import (
 
 // isRetried reports whether a call is tried again after this response, if there are attempts left.
 // It is if the function has not responded, because the result is unknown.
-func isRetried(rules *function.Retry, a *Response) bool {
+func isRetried(rules *function.RetryPolicy, a *Response) bool {
 	return a.Reason != "" || slices.Contains(rules.Codes, a.Status)
 }
 
 // backOff returns the wait before the n-th retry, starting with 1: MinWait × 2^(n-1), at most
 // MaxWait, with jitter. random returns values in [0,1).
-func backOff(rules *function.Retry, n int, random func() float64) time.Duration {
+func backOff(rules *function.RetryPolicy, n int, random func() float64) time.Duration {
 	wait := exponentialDelay(rules.MinWait, rules.MaxWait, n)
 	switch rules.Jitter {
 	case function.FullJitter:
-		return fraction(wait, random())
+		return jitterDelay(wait, random())
 	case function.EqualJitter:
-		return wait - fraction(wait/2, random())
+		return wait - jitterDelay(wait/2, random())
 	}
 	return wait
 }
@@ -42,8 +42,8 @@ func exponentialDelay(least, most time.Duration, n int) time.Duration {
 	return least << shift
 }
 
-// fraction returns wait × random.
-func fraction(wait time.Duration, random float64) time.Duration {
+// jitterDelay returns wait × random.
+func jitterDelay(wait time.Duration, random float64) time.Duration {
 	switch {
 	case random >= 1:
 		return wait
@@ -58,7 +58,7 @@ const maxRetryAfter = time.Hour
 
 // retryAfter returns the wait that a response asks for instead of backOff: the Retry-After of a 429
 // or 503, in seconds or as a date, between MinWait and maxRetryAfter.
-func retryAfter(rules *function.Retry, status int, header http.Header, now time.Time) (wait time.Duration, asked bool) {
+func retryAfter(rules *function.RetryPolicy, status int, header http.Header, now time.Time) (wait time.Duration, asked bool) {
 	if status != http.StatusTooManyRequests && status != http.StatusServiceUnavailable {
 		return 0, false
 	}

@@ -11,7 +11,7 @@ import (
 )
 
 func TestIsRetried(t *testing.T) {
-	rules := function.Retry{Codes: []int{408, 429, 503}}
+	rules := function.RetryPolicy{Codes: []int{408, 429, 503}}
 	for _, row := range []struct {
 		answer Response
 		want   bool
@@ -33,7 +33,7 @@ func TestIsRetried(t *testing.T) {
 			t.Errorf("%+v: got %t, want %t", row.answer, got, row.want)
 		}
 	}
-	if isRetried(&function.Retry{}, &Response{Began: true, Status: 500}) {
+	if isRetried(&function.RetryPolicy{}, &Response{Began: true, Status: 500}) {
 		t.Error("no retried codes: got true, want false")
 	}
 }
@@ -42,11 +42,11 @@ func constant(r float64) func() float64 { return func() float64 { return r } }
 
 func TestBackOff(t *testing.T) {
 	const s = time.Second
-	long := function.Retry{MinWait: 10 * s, MaxWait: 120 * s, Jitter: function.NoJitter}
-	with := func(j function.Jitter) function.Retry { r := long; r.Jitter = j; return r }
-	short := function.Retry{MinWait: 2 * s, MaxWait: 8 * s, Jitter: function.NoJitter}
+	long := function.RetryPolicy{MinWait: 10 * s, MaxWait: 120 * s, Jitter: function.NoJitter}
+	with := func(j function.Jitter) function.RetryPolicy { r := long; r.Jitter = j; return r }
+	short := function.RetryPolicy{MinWait: 2 * s, MaxWait: 8 * s, Jitter: function.NoJitter}
 	for _, row := range []struct {
-		rules  function.Retry
+		rules  function.RetryPolicy
 		n      int
 		random float64
 		want   time.Duration
@@ -78,15 +78,15 @@ func TestBackOff(t *testing.T) {
 		{with(""), 2, 0.5, 20 * s},
 
 		// Without MinWait there is no wait.
-		{function.Retry{MaxWait: s}, 1, 0.5, 0},
-		{function.Retry{MaxWait: s}, 100, 0.5, 0},
+		{function.RetryPolicy{MaxWait: s}, 1, 0.5, 0},
+		{function.RetryPolicy{MaxWait: s}, 100, 0.5, 0},
 		// MaxWait is the maximum, and nothing overflows.
-		{function.Retry{MinWait: 5 * s, MaxWait: 3 * s}, 1, 0.5, 3 * s},
-		{function.Retry{MinWait: 1, MaxWait: math.MaxInt64}, 63, 0.5, 1 << 62},
-		{function.Retry{MinWait: 1, MaxWait: math.MaxInt64}, 64, 0.5, math.MaxInt64},
-		{function.Retry{MinWait: 3, MaxWait: math.MaxInt64}, 63, 0.5, math.MaxInt64},
-		{function.Retry{MinWait: math.MaxInt64, MaxWait: math.MaxInt64}, 2, 0.5, math.MaxInt64},
-		{function.Retry{MinWait: -s, MaxWait: -s}, 2, 0.5, 0},
+		{function.RetryPolicy{MinWait: 5 * s, MaxWait: 3 * s}, 1, 0.5, 3 * s},
+		{function.RetryPolicy{MinWait: 1, MaxWait: math.MaxInt64}, 63, 0.5, 1 << 62},
+		{function.RetryPolicy{MinWait: 1, MaxWait: math.MaxInt64}, 64, 0.5, math.MaxInt64},
+		{function.RetryPolicy{MinWait: 3, MaxWait: math.MaxInt64}, 63, 0.5, math.MaxInt64},
+		{function.RetryPolicy{MinWait: math.MaxInt64, MaxWait: math.MaxInt64}, 2, 0.5, math.MaxInt64},
+		{function.RetryPolicy{MinWait: -s, MaxWait: -s}, 2, 0.5, 0},
 		// Invalid random numbers.
 		{with(function.FullJitter), 1, 2, 10 * s},
 		{with(function.FullJitter), 1, -1, 0},
@@ -103,7 +103,7 @@ func TestBackOff(t *testing.T) {
 func TestBackOffWithRandomSettings(t *testing.T) {
 	r := rand.New(rand.NewPCG(1, 5))
 	for range 20_000 {
-		rules := function.Retry{MinWait: time.Duration(r.Int64() >> r.IntN(63)), Jitter: function.NoJitter}
+		rules := function.RetryPolicy{MinWait: time.Duration(r.Int64() >> r.IntN(63)), Jitter: function.NoJitter}
 		rules.MaxWait = rules.MinWait + time.Duration(r.Int64N(math.MaxInt64-int64(rules.MinWait))>>r.IntN(63))
 		n := 1 + r.IntN(1<<r.IntN(20))
 		whole, next := backOff(&rules, n, r.Float64), backOff(&rules, n+1, r.Float64)
@@ -125,7 +125,7 @@ func TestBackOffWithRandomSettings(t *testing.T) {
 func TestJitterIsEvenlyDistributed(t *testing.T) {
 	r := rand.New(rand.NewPCG(2, 5))
 	for jitter, least := range map[function.Jitter]float64{function.FullJitter: 0, function.EqualJitter: 0.5} {
-		rules := function.Retry{MinWait: time.Hour, MaxWait: time.Hour, Jitter: jitter}
+		rules := function.RetryPolicy{MinWait: time.Hour, MaxWait: time.Hour, Jitter: jitter}
 		const times = 10_000
 		var tenths [10]int
 		sum := 0.0
@@ -192,7 +192,7 @@ func TestRetryAfter(t *testing.T) {
 		{429, "2026-04-10T09:47:00Z", 0, false},
 		{429, "Fri, 10 Apr 2026 09:47:00 +0200", 0, false},
 	} {
-		rules := function.Retry{MinWait: min, MaxWait: 2 * time.Minute}
+		rules := function.RetryPolicy{MinWait: min, MaxWait: 2 * time.Minute}
 		h := http.Header{}
 		if row.text != "" {
 			h.Set("Retry-After", row.text)
@@ -203,10 +203,10 @@ func TestRetryAfter(t *testing.T) {
 	}
 	// Only the first header counts.
 	several := http.Header{"Retry-After": {"40", "50"}}
-	if got, asked := retryAfter(&function.Retry{}, 429, several, now); got != 40*time.Second || !asked {
+	if got, asked := retryAfter(&function.RetryPolicy{}, 429, several, now); got != 40*time.Second || !asked {
 		t.Errorf("%v: got %v, %t, want 40s, true", several, got, asked)
 	}
-	if got, asked := retryAfter(&function.Retry{}, 503, nil, now); got != 0 || asked {
+	if got, asked := retryAfter(&function.RetryPolicy{}, 503, nil, now); got != 0 || asked {
 		t.Errorf("no header: got %v, %t, want 0, false", got, asked)
 	}
 }
@@ -216,7 +216,7 @@ func FuzzRetryAfter(f *testing.F) {
 		f.Add(text, int64(1775814390), int64(time.Second))
 	}
 	f.Fuzz(func(t *testing.T, text string, now, least int64) {
-		rules := function.Retry{MinWait: min(max(0, time.Duration(least)), function.MaxRetryWait)}
+		rules := function.RetryPolicy{MinWait: min(max(0, time.Duration(least)), function.MaxRetryWait)}
 		got, asked := retryAfter(&rules, 429, http.Header{"Retry-After": {text}}, time.Unix(now%(1<<40), 0))
 		if asked && (got < rules.MinWait || got > maxRetryAfter) || !asked && got != 0 {
 			t.Errorf("%q: got %v, %t", text, got, asked)

@@ -12,7 +12,7 @@ import (
 
 // Run processes calls until ctx ends. Then it interrupts running calls, and requeues them for
 // another instance or the next start. Call Drain before to avoid that. Run can be called once.
-func (q *Queue) Run(ctx context.Context, pods Pods) error {
+func (q *Queue) Run(ctx context.Context, pods Deliverer) error {
 	q.mu.Lock()
 	if q.running {
 		q.mu.Unlock()
@@ -116,10 +116,10 @@ func (q *Queue) readBacklogs(ctx context.Context) error {
 	q.mu.Unlock()
 	for lane, b := range all {
 		if b.Items > b.Delivered && q.canDeliver(lane) {
-			q.wake(lane, true)
+			q.wakeWorker(lane, true)
 		}
 		if ref, ok := RefOf(lane); ok {
-			q.sweepIfDue(lane, ref)
+			q.sweepExpiredIfDue(lane, ref)
 		}
 	}
 	return nil
@@ -143,7 +143,7 @@ func (q *Queue) removeOldState(all map[Lane]Backlog) {
 }
 
 func (q *Queue) extendLeases(ctx context.Context) {
-	ticker := time.NewTicker(q.cfg.Store.Lease() / 3)
+	ticker := time.NewTicker(q.cfg.Store.LeaseDuration() / 3)
 	defer ticker.Stop()
 	for {
 		select {
@@ -196,7 +196,7 @@ func (q *Queue) handleNotification(message string) {
 	switch message[0] {
 	case notifyBacklog:
 		if q.canDeliver(Lane(about)) {
-			q.wake(Lane(about), true)
+			q.wakeWorker(Lane(about), true)
 		}
 	case notifyCancel:
 		if id, err := ParseID(about); err == nil {
@@ -218,8 +218,8 @@ func (q *Queue) canDeliver(lane Lane) bool {
 	return ok && q.cfg.Fleet.Get(ref) != nil
 }
 
-// wake starts or wakes the worker of a lane. newItems means that the store may have more items.
-func (q *Queue) wake(lane Lane, newItems bool) {
+// wakeWorker starts or wakes the worker of a lane. newItems means that the store may have more items.
+func (q *Queue) wakeWorker(lane Lane, newItems bool) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	w := q.workers[lane]

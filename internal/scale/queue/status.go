@@ -13,20 +13,20 @@ import (
 // Call returns the state of a call, or ErrNotFound if there was none, or its result is not stored
 // any more.
 func (q *Queue) Call(ctx context.Context, id ID) (Call, error) {
-	if j := q.job(id); j != nil {
+	if j := q.findJob(id); j != nil {
 		// A call that waits here counts as queued.
-		if rec := j.record(); rec.State == Running {
+		if rec := j.record(); rec.State == StateRunning {
 			return rec.Call, nil
 		}
 	}
-	rec, err := q.find(ctx, id)
+	rec, err := q.findRecord(ctx, id)
 	if err != nil {
 		return Call{}, err
 	}
-	if ref, _ := function.ParseRef(rec.Function, ""); rec.State == Queued && q.cannotFetch(LaneOf(ref)) {
+	if ref, _ := function.ParseRef(rec.Function, ""); rec.State == StateQueued && q.cannotFetch(LaneOf(ref)) {
 		rec.Reason = reasonCannotFetch
-	} else if rec.State == Retrying && rec.Next.Before(time.Now()) {
-		rec.Reason = q.Retries(ref).explainHold(rec.Reason)
+	} else if rec.State == StateRetrying && rec.Next.Before(time.Now()) {
+		rec.Reason = q.Retries(ref).explainDelay(rec.Reason)
 	}
 	if rec.Callback != nil {
 		state, err := q.callbacks.state(ctx, id, withoutSecrets(rec.Callback.URL))
@@ -34,11 +34,11 @@ func (q *Queue) Call(ctx context.Context, id ID) (Call, error) {
 			return Call{}, err
 		}
 		state.Cut = rec.Callback.Reason
-		if state.Attempts == 0 && state.State == Queued && time.Since(rec.Ended) > q.cfg.ResultTTL {
+		if state.Attempts == 0 && state.State == StateQueued && time.Since(rec.Ended) > q.cfg.ResultTTL {
 			// A dead letter is stored for longer than the state of its callback.
 			state = nil
 		}
-		if state != nil && state.State == Queued && q.cannotFetch(CallbackLane) {
+		if state != nil && state.State == StateQueued && q.cannotFetch(CallbackLane) {
 			state.Reason = reasonCannotFetch
 		}
 		rec.Callback = state
@@ -72,7 +72,7 @@ type CallPage struct {
 func (q *Queue) Calls(ctx context.Context, ref function.Ref, after uint64, n int) (CallPage, error) {
 	page := CallPage{Calls: []Call{}}
 	for read := 0; ; read++ {
-		it, err := q.cfg.Store.Oldest(ctx, LaneOf(ref), after)
+		it, err := q.cfg.Store.OldestItem(ctx, LaneOf(ref), after)
 		switch {
 		case errors.Is(err, ErrNotFound):
 			return page, nil
@@ -97,21 +97,21 @@ func (q *Queue) Calls(ctx context.Context, ref function.Ref, after uint64, n int
 	}
 }
 
-// job returns the job of a call, or nil if this instance does not process it.
-func (q *Queue) job(id ID) *job {
+// findJob returns the job of a call, or nil if this instance does not process it.
+func (q *Queue) findJob(id ID) *job {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	return q.jobs[id]
 }
 
-// find returns the record of a call. A call leaves the queue after its record was written, so the
+// findRecord returns the record of a call. A call leaves the queue after its record was written, so the
 // record is read again if the queue does not have the call.
-func (q *Queue) find(ctx context.Context, id ID) (*record, error) {
-	rec, err := q.load(ctx, id)
+func (q *Queue) findRecord(ctx context.Context, id ID) (*record, error) {
+	rec, err := q.loadRecord(ctx, id)
 	if err != nil || rec != nil && rec.State.Ended() {
 		return rec, err
 	}
-	m, err := q.queued(ctx, id)
+	m, err := q.queuedMessage(ctx, id)
 	switch {
 	case err != nil:
 		return nil, err
@@ -124,7 +124,7 @@ func (q *Queue) find(ctx context.Context, id ID) (*record, error) {
 		}
 		return rec, nil
 	}
-	rec, err = q.load(ctx, id)
+	rec, err = q.loadRecord(ctx, id)
 	if err != nil || rec != nil {
 		if rec != nil && !rec.State.Ended() {
 			rec.Reason = reasonMissing
@@ -139,8 +139,8 @@ func (q *Queue) find(ctx context.Context, id ID) (*record, error) {
 	return rec, err
 }
 
-// queued returns the message of a call in the queue, or nil.
-func (q *Queue) queued(ctx context.Context, id ID) (*Message, error) {
+// queuedMessage returns the message of a call in the queue, or nil.
+func (q *Queue) queuedMessage(ctx context.Context, id ID) (*Message, error) {
 	it, err := q.cfg.Store.Get(ctx, id.Seq)
 	if errors.Is(err, ErrNotFound) {
 		return nil, nil
@@ -165,33 +165,33 @@ func (q *Queue) queued(ctx context.Context, id ID) (*Message, error) {
 // cancelledTTL is how long a canceled call is remembered, because the store may be delivering it.
 const cancelledTTL = time.Minute
 
-// maxCancelled limits the number of remembered calls.
-const maxCancelled = 100_000
+// maxRememberedCancellations limits the number of remembered calls.
+const maxRememberedCancellations = 100_000
 
 // Waits between attempts to find a call that is moving from one instance to another.
 const (
-	cancelPause = 50 * time.Millisecond
-	cancelTries = 40
+	cancelRetryDelay = 50 * time.Millisecond
+	cancelTries      = 40
 )
 
 // Cancel ends a call: a waiting one never runs, and the request of a running one is canceled. The
 // error is ErrEnded if it had ended before.
 func (q *Queue) Cancel(ctx context.Context, id ID) (Call, error) {
 	for tries := 0; ; tries++ {
-		j := q.job(id)
+		j := q.findJob(id)
 		if j == nil {
 			call, again, err := q.cancelQueued(ctx, id, tries == cancelTries)
 			if !again {
 				return call, err
 			}
 			// Another instance has received the call, or is storing its outcome.
-			if tries > 0 && wait.For(ctx, cancelPause) != nil || tries > cancelTries {
+			if tries > 0 && wait.Sleep(ctx, cancelRetryDelay) != nil || tries > cancelTries {
 				return Call{}, fmt.Errorf("%w: another instance is changing the call", ErrUnavailable)
 			}
 			continue
 		}
-		j.stop()
-		q.wake(j.lane, false)
+		j.cancelCall()
+		q.wakeWorker(j.lane, false)
 		select {
 		case <-j.done:
 		case <-ctx.Done():
@@ -211,7 +211,7 @@ func (q *Queue) Cancel(ctx context.Context, id ID) (Call, error) {
 // called again. An outcome is stored before its call is removed. So if the last try finds neither,
 // an earlier Cancel has removed the call, and failed.
 func (q *Queue) cancelQueued(ctx context.Context, id ID, last bool) (call Call, again bool, err error) {
-	rec, err := q.find(ctx, id)
+	rec, err := q.findRecord(ctx, id)
 	if err != nil {
 		return Call{}, false, err
 	}
@@ -224,7 +224,7 @@ func (q *Queue) cancelQueued(ctx context.Context, id ID, last bool) (call Call, 
 	}
 	// From now on the call does not start here when the store delivers it.
 	q.rememberCancelled(id)
-	if q.job(id) != nil {
+	if q.findJob(id) != nil {
 		return Call{}, true, nil
 	}
 	switch err := q.cfg.Store.Remove(ctx, id.Seq); {
@@ -233,7 +233,7 @@ func (q *Queue) cancelQueued(ctx context.Context, id ID, last bool) (call Call, 
 	case err != nil && !errors.Is(err, ErrNotFound):
 		return Call{}, false, err
 	}
-	if now, err := q.load(ctx, id); err != nil {
+	if now, err := q.loadRecord(ctx, id); err != nil {
 		return Call{}, false, err
 	} else if now != nil && now.State.Ended() {
 		return now.Call, false, ErrEnded
@@ -246,7 +246,7 @@ func (q *Queue) cancelQueued(ctx context.Context, id ID, last bool) (call Call, 
 		if err == nil {
 			break
 		}
-		if wait.For(ctx, cancelPause) != nil {
+		if wait.Sleep(ctx, cancelRetryDelay) != nil {
 			return Call{}, false, err
 		}
 	}
@@ -255,7 +255,7 @@ func (q *Queue) cancelQueued(ctx context.Context, id ID, last bool) (call Call, 
 		_ = q.cfg.Store.Notify(append([]byte{notifyCancel}, id.String()...))
 	}
 	ref, _ := function.ParseRef(done.Function, "")
-	q.metrics.ended(ref, &done.Call)
+	q.metrics.countEndedCall(ref, &done.Call)
 	return done.Call, false, nil
 }
 
@@ -263,7 +263,7 @@ func (q *Queue) cancelQueued(ctx context.Context, id ID, last bool) (call Call, 
 func (q *Queue) rememberCancelled(id ID) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	if len(q.cancelled) < maxCancelled {
+	if len(q.cancelled) < maxRememberedCancellations {
 		q.cancelled[id] = time.Now()
 	}
 }
@@ -271,8 +271,8 @@ func (q *Queue) rememberCancelled(id ID) {
 // cancelLocally is called when another instance has canceled a call.
 func (q *Queue) cancelLocally(id ID) {
 	q.rememberCancelled(id)
-	if j := q.job(id); j != nil {
-		j.stop()
-		q.wake(j.lane, false)
+	if j := q.findJob(id); j != nil {
+		j.cancelCall()
+		q.wakeWorker(j.lane, false)
 	}
 }

@@ -35,7 +35,7 @@ func (q *Queue) Submit(ctx context.Context, m *Message, key string) (id ID, dupl
 	}
 	// The key has its own record, because that of the call may already have the outcome.
 	known := idempotencyRecordNonce(m.Nonce)
-	switch found, err := q.cfg.Store.Find(ctx, known); {
+	switch found, err := q.cfg.Store.FindByNonce(ctx, known); {
 	case err == nil:
 		return ID{m.Nonce, found.Seq}, true, nil
 	case !errors.Is(err, ErrNotFound):
@@ -54,27 +54,27 @@ func (q *Queue) Submit(ctx context.Context, m *Message, key string) (id ID, dupl
 // put stores a message, and wakes the instances.
 func (q *Queue) put(ctx context.Context, m *Message, key string) (ID, bool, error) {
 	data := q.encodeCall(m)
-	if most := q.cfg.Store.MaxData() - deadLetterOverhead; len(data) > most {
+	if most := q.cfg.Store.MaxItemSize() - deadLetterOverhead; len(data) > most {
 		return ID{}, false, fmt.Errorf("%w: it has %d bytes with its headers, the maximum is %d", ErrTooLarge, len(data), most)
 	}
 	lane := m.lane()
-	q.addReady(lane, 1) // before Put, because a fetch subtracts the call
+	q.adjustReadyCount(lane, 1) // before Put, because a fetch subtracts the call
 	seq, duplicate, err := q.cfg.Store.Put(ctx, lane, data, key)
 	if err != nil || duplicate {
-		q.addReady(lane, -1)
+		q.adjustReadyCount(lane, -1)
 	}
 	if err != nil {
 		return ID{}, false, err
 	}
 	if !duplicate {
-		q.metrics.submitted.WithLabelValues(q.metrics.of(m.Function)).Inc()
+		q.metrics.submitted.WithLabelValues(q.metrics.ensureSeries(m.Function)).Inc()
 		q.notifyNewItem(lane)
 	}
 	return ID{m.Nonce, seq}, duplicate, nil
 }
 
-// addReady changes the number of calls that are ready in a lane.
-func (q *Queue) addReady(lane Lane, by int) {
+// adjustReadyCount changes the number of calls that are ready in a lane.
+func (q *Queue) adjustReadyCount(lane Lane, by int) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	if n := q.ready[lane] + by; n > 0 {
@@ -95,7 +95,7 @@ func (q *Queue) notifyNewItem(lane Lane) {
 	}
 	q.mu.Unlock()
 	if q.canDeliver(lane) {
-		q.wake(lane, true)
+		q.wakeWorker(lane, true)
 	}
 	if notify {
 		// The others read the backlogs once a second anyway.

@@ -36,4 +36,4 @@ func (p *throughput) addCall(now time.Time) {
 }
 
 // callsInTransit returns how many calls must be on their way from the store so that the throughput can rise.
-func (p *throughput) callsInTransit() int { return min(int(2*p.recent), maxInTransit) }
+func (p *throughput) callsInTransit() int { return min(int(2*p.recent), maxCallsInTransit) }

@@ -17,12 +17,12 @@ func TestCallThatCannotBeFetchedSaysSo(t *testing.T) {
 		weir := env.start(0, nil)
 		id := weir.submit(fn, nil)
 		time.Sleep(5 * time.Second)
-		if call := weir.getCall(id); call.State != queue.Queued || !strings.Contains(call.Reason, "cannot be fetched") {
+		if call := weir.getCall(id); call.State != queue.StateQueued || !strings.Contains(call.Reason, "cannot be fetched") {
 			t.Errorf("got call %s (%s), want it queued with the reason", call.State, call.Reason)
 		}
 		env.failStore("Fetch", "", 0)
 		time.Sleep(5 * time.Second)
-		weir.checkCall(id, queue.Succeeded, 1, "")
+		weir.checkCall(id, queue.StateSucceeded, 1, "")
 	})
 }
 

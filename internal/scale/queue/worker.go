@@ -25,9 +25,9 @@ const (
 	// maxPendingOutcomes limits the number of calls whose outcomes are being written, in case the store is
 	// slow.
 	maxPendingOutcomes = 256
-	// maxDelayed limits the number of delayed calls whose time is known here. The others start up to a second
+	// maxTrackedDueTimes limits the number of delayed calls whose time is known here. The others start up to a second
 	// late.
-	maxDelayed = 4096
+	maxTrackedDueTimes = 4096
 )
 
 // worker processes the items of one lane: it delivers the calls of a function to its pods, or sends the
@@ -63,7 +63,7 @@ type worker struct {
 	prefetched      []*job
 	prefetchedBytes int
 	settling        int // includes batch
-	batch           batch
+	batch           outcomeBatch
 	delayed         dueTimes
 	// refusedInRow counts consecutive refused calls. After two, no call starts before pausedUntil. lastStart is
 	// when a handler last started one.
@@ -106,18 +106,18 @@ func (w *worker) run() {
 		}
 		open := w.q.canDeliver(w.lane) && !w.q.isDraining()
 		if open && w.lane == CallbackLane {
-			w.checkDelayedDue(now)
+			w.popDueTimes(now)
 			w.startCallbacks(now)
 			w.fetch(0, now)
 		} else if open && e != nil {
-			w.checkDelayedDue(now)
+			w.popDueTimes(now)
 			var receipts []Receipt
 			receipts, w.recallAt = w.pacer.releaseHeld(now, &e.Function().Spec.Retry)
 			w.redeliverHeld(receipts)
 			w.fetch(w.startCalls(e, now), now)
 		} else {
 			for j := range w.running {
-				j.withdraw()
+				j.withdrawFromGateway()
 			}
 			w.requeue(w.prefetched)
 			w.prefetched, w.prefetchedBytes, w.delayed = nil, 0, nil
@@ -129,7 +129,7 @@ func (w *worker) run() {
 			w.storeBatch()
 		}
 		w.updateCounts()
-		if w.idle(open) && w.tryEnd() {
+		if w.idle(open) && w.tryExit() {
 			return
 		}
 		timer.Reset(w.nextWait(now))
@@ -140,26 +140,26 @@ func (w *worker) run() {
 		case <-w.newItems:
 			w.mayHaveMore = true
 		case got := <-w.fetched:
-			w.itemsFetched(got)
+			w.onItemsFetched(got)
 		case j := <-w.returned:
-			w.jobReturned(j)
+			w.onJobReturned(j)
 		case at := <-w.settled:
-			w.outcomeStored(at)
+			w.onOutcomeStored(at)
 		case <-draining:
 			draining = nil
 		}
-		w.receiveReturned()
+		w.drainReturnedJobs()
 	}
 }
 
-// receiveReturned receives all other jobs that have returned.
-func (w *worker) receiveReturned() {
+// drainReturnedJobs receives all other jobs that have returned.
+func (w *worker) drainReturnedJobs() {
 	for {
 		select {
 		case j := <-w.returned:
-			w.jobReturned(j)
+			w.onJobReturned(j)
 		case at := <-w.settled:
-			w.outcomeStored(at)
+			w.onOutcomeStored(at)
 		default:
 			return
 		}
@@ -174,8 +174,8 @@ func (w *worker) idle(open bool) bool {
 	return !open || !w.mayHaveMore && len(w.delayed) == 0 && w.recallAt.IsZero()
 }
 
-// tryEnd ends the worker, unless there are new items.
-func (w *worker) tryEnd() bool {
+// tryExit ends the worker, unless there are new items.
+func (w *worker) tryExit() bool {
 	w.q.mu.Lock()
 	defer w.q.mu.Unlock()
 	if len(w.newItems) > 0 && !w.q.isDraining() && w.q.canDeliver(w.lane) {
@@ -210,8 +210,8 @@ func (w *worker) nextWait(now time.Time) time.Duration {
 	return wait
 }
 
-// checkDelayedDue sets mayHaveMore if delayed calls are due.
-func (w *worker) checkDelayedDue(now time.Time) {
+// popDueTimes sets mayHaveMore if delayed calls are due.
+func (w *worker) popDueTimes(now time.Time) {
 	for len(w.delayed) > 0 && !w.delayed[0].After(now) {
 		heap.Pop(&w.delayed)
 		w.mayHaveMore = true
@@ -226,7 +226,7 @@ func (w *worker) redeliverHeld(receipts []Receipt) {
 	if err := w.q.cfg.Store.RedeliverNow(w.lane, receipts); err != nil {
 		w.q.cfg.Log.Debug("held retries were not recalled, and start later", "function", w.ref.String(), "error", err)
 	}
-	w.q.addReady(w.lane, len(receipts))
+	w.q.adjustReadyCount(w.lane, len(receipts))
 	w.mayHaveMore = true
 }
 
@@ -239,7 +239,7 @@ func (w *worker) startCalls(e *fleet.Entry, now time.Time) (credit int) {
 	for _, j := range w.prefetched {
 		switch {
 		case j.isCancelled() || !now.Before(j.expiry()):
-			w.finish(j, j.decideWithoutRun)
+			w.finishWithoutRun(j, j.decideWithoutRun)
 		case credit > 0 && w.settling < maxPendingOutcomes && !w.pausedUntil.After(now):
 			w.launch(e, j)
 			credit--
@@ -274,8 +274,8 @@ func (w *worker) launch(e *fleet.Entry, j *job) {
 		} else {
 			r = j.deliver(e)
 		}
-		j.leaveGateway()
-		if j.began && !j.isCallback() && w.waiting.Load() > 0 && j.tryStopSaveRunning() {
+		j.stopCountingAsWaiting()
+		if j.began && !j.isCallback() && w.waiting.Load() > 0 && j.tryStopSavingRunningState() {
 			j.outcome = &r
 		}
 		w.returned <- j
@@ -285,20 +285,20 @@ func (w *worker) launch(e *fleet.Entry, j *job) {
 	})
 }
 
-// finish stores the outcome of a call without running it.
-func (w *worker) finish(j *job, rule func() decision) {
+// finishWithoutRun stores the outcome of a call without running it.
+func (w *worker) finishWithoutRun(j *job, rule func() decision) {
 	w.settling++
 	w.q.goroutines.Go(func() { w.settled <- j.storeOutcome(rule()) })
 }
 
 func (w *worker) requeue(all []*job) {
 	for _, j := range all {
-		w.finish(j, func() decision { return decision{action: requeue} })
+		w.finishWithoutRun(j, func() decision { return decision{action: actionRequeue} })
 	}
 }
 
-// jobReturned is called when a job has returned from the gateway.
-func (w *worker) jobReturned(j *job) {
+// onJobReturned is called when a job has returned from the gateway.
+func (w *worker) onJobReturned(j *job) {
 	delete(w.running, j)
 	w.settling++
 	now := time.Now()
@@ -332,13 +332,13 @@ func (w *worker) jobReturned(j *job) {
 	w.refusedCount.Store(int64(w.refusedInRow))
 }
 
-// outcomeStored is called when the outcome of a job is stored. later is the time of its next delivery.
-func (w *worker) outcomeStored(later time.Time) {
+// onOutcomeStored is called when the outcome of a job is stored. later is the time of its next delivery.
+func (w *worker) onOutcomeStored(later time.Time) {
 	w.settling--
 	if !later.IsZero() && w.pacer != nil {
 		w.pacer.recordDelayed(later)
 	}
-	if !later.IsZero() && len(w.delayed) < maxDelayed {
+	if !later.IsZero() && len(w.delayed) < maxTrackedDueTimes {
 		heap.Push(&w.delayed, later)
 	}
 }
@@ -350,7 +350,7 @@ func (w *worker) fetch(credit int, now time.Time) {
 	}
 	n := 0
 	if w.lane == CallbackLane {
-		n = w.wantedCallbacks()
+		n = w.callbackFetchCount()
 	} else {
 		n = w.fetchCount(credit, len(w.prefetched), w.prefetchedBytes)
 	}
@@ -367,8 +367,8 @@ func (w *worker) fetch(credit int, now time.Time) {
 	})
 }
 
-// itemsFetched is called with the response of the store.
-func (w *worker) itemsFetched(f fetchResult) {
+// onItemsFetched is called with the response of the store.
+func (w *worker) onItemsFetched(f fetchResult) {
 	w.fetching = false
 	if f.err != nil {
 		w.fetchAfter = time.Now().Add(fetchRetryWait)
@@ -391,7 +391,7 @@ func (w *worker) itemsFetched(f fetchResult) {
 	for _, d := range f.got {
 		w.addItem(d)
 	}
-	w.q.addReady(w.lane, -len(f.got))
+	w.q.adjustReadyCount(w.lane, -len(f.got))
 }
 
 func (w *worker) addItem(d Delivery) {
@@ -399,7 +399,7 @@ func (w *worker) addItem(d Delivery) {
 	switch {
 	case j == nil:
 	case unreadable != nil:
-		w.finish(j, func() decision { return j.undecodableDecision(unreadable) })
+		w.finishWithoutRun(j, func() decision { return j.undecodableDecision(unreadable) })
 	default:
 		w.addSize(len(d.Item().Data))
 		w.prefetched = append(w.prefetched, j)

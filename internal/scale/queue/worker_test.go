@@ -35,7 +35,7 @@ func TestThirtyCallsFiveAtOnce(t *testing.T) {
 			}
 		})
 		for _, id := range ids {
-			weir.checkCall(id, queue.Succeeded, 1, "")
+			weir.checkCall(id, queue.StateSucceeded, 1, "")
 		}
 	})
 }
@@ -180,7 +180,7 @@ func TestFunctionsDoNotBlockEachOther(t *testing.T) {
 		start := time.Now()
 		id := weir.submit(quick, nil)
 		synctest.Wait()
-		weir.checkCall(id, queue.Succeeded, 1, "")
+		weir.checkCall(id, queue.StateSucceeded, 1, "")
 		if took := time.Since(start); took != 0 {
 			t.Errorf("got %v, want no delay", took)
 		}
@@ -197,7 +197,7 @@ func TestCallStartsImmediately(t *testing.T) {
 			time.Sleep(time.Duration(i) * 377 * time.Millisecond)
 			id := weirs[i%2].submit(fn, nil)
 			synctest.Wait()
-			if got := weirs[0].getCall(id).State; got != queue.Succeeded {
+			if got := weirs[0].getCall(id).State; got != queue.StateSucceeded {
 				t.Errorf("call %d: got %s, want succeeded immediately", i, got)
 			}
 		}
@@ -212,12 +212,12 @@ func TestLongCallIsNotDeliveredTwice(t *testing.T) {
 		id := weir.submit(fn, nil)
 		time.Sleep(2 * time.Second)
 		for _, weir := range []*instance{weir, other} {
-			if got := weir.getCall(id).State; got != queue.Running {
+			if got := weir.getCall(id).State; got != queue.StateRunning {
 				t.Errorf("got %s, want running", got)
 			}
 		}
 		time.Sleep(10 * time.Minute)
-		weir.checkCall(id, queue.Succeeded, 1, "")
+		weir.checkCall(id, queue.StateSucceeded, 1, "")
 		if n := len(env.runs(fn)); n != 1 {
 			t.Errorf("got %d runs, want 1", n)
 		}
@@ -285,7 +285,7 @@ func TestDrain(t *testing.T) {
 		next := env.start(0, nil)
 		time.Sleep(10100 * time.Millisecond)
 		for _, id := range ids {
-			next.checkCall(id, queue.Succeeded, 1, "")
+			next.checkCall(id, queue.StateSucceeded, 1, "")
 		}
 		if n := len(env.runs(fn)); n != 6 {
 			t.Errorf("got %d runs, want 6", n)
@@ -299,7 +299,7 @@ func TestDrainWithoutCallsIgnoresItsContext(t *testing.T) {
 		weir := env.start(0, nil)
 		id := weir.submit(fn, nil)
 		time.Sleep(time.Minute)
-		weir.checkCall(id, queue.Succeeded, 1, "")
+		weir.checkCall(id, queue.StateSucceeded, 1, "")
 		canceled, cancel := context.WithCancel(context.Background())
 		cancel()
 		if err := weir.Drain(canceled); err != nil {
@@ -324,14 +324,14 @@ func TestDrainInterruptsCallsAtItsDeadline(t *testing.T) {
 		next := env.start(0, nil)
 		synctest.Wait()
 		for _, id := range ids {
-			if call := next.getCall(id); call.State != queue.Running || call.Attempts != 0 {
+			if call := next.getCall(id); call.State != queue.StateRunning || call.Attempts != 0 {
 				t.Errorf("got %s after %d attempts, want running after 0", call.State, call.Attempts)
 			}
 		}
 		time.Sleep(time.Minute)
 		synctest.Wait()
 		for _, id := range ids {
-			next.checkCall(id, queue.Succeeded, 1, "")
+			next.checkCall(id, queue.StateSucceeded, 1, "")
 		}
 	})
 }
@@ -370,7 +370,7 @@ func TestPodGetsTheRequestOfTheClient(t *testing.T) {
 			t.Errorf("X-Start-Time: got %s", got)
 		}
 		synctest.Wait()
-		call := weir.checkCall(id, queue.Succeeded, 1, "")
+		call := weir.checkCall(id, queue.StateSucceeded, 1, "")
 		if call.CallID != "trace-7" || call.Code != 201 || call.ID != id.String() || call.Function != "fn.ns" || !call.Accepted.Equal(accepted) ||
 			call.Result == nil || string(call.Result.Body) != "hello" || call.Result.ContentType != "text/x" || call.Result.Size != 5 {
 			t.Errorf("got call %+v with result %+v", call, call.Result)
@@ -390,7 +390,7 @@ func TestResultBodyIsTruncated(t *testing.T) {
 		weir := env.start(0, func(c *queue.Config) { c.ResultSize = 4 })
 		id := weir.submit(fn, nil)
 		synctest.Wait()
-		if r := weir.checkCall(id, queue.Succeeded, 1, "").Result; string(r.Body) != "0123" || r.Size != 10 || !r.Cut {
+		if r := weir.checkCall(id, queue.StateSucceeded, 1, "").Result; string(r.Body) != "0123" || r.Size != 10 || !r.Cut {
 			t.Errorf("got result %+v, want 4 of 10 bytes, marked as cut", r)
 		}
 	})

@@ -96,7 +96,7 @@ func NewFunction(name string, replicas, pods int) *function.Function {
 func RefOf(name string) function.Ref { return function.Ref{Name: name, Namespace: "ns"} }
 
 // Put adds a function to the fleet and sets the status of all its pods.
-func Put(f *fleet.Fleet, fn *function.Function, status fleet.Status) *fleet.Entry {
+func Put(f *fleet.Fleet, fn *function.Function, status fleet.PodStatus) *fleet.Entry {
 	f.Put(fn)
 	e := f.Get(fn.Ref)
 	for _, p := range e.Pods() {
@@ -106,13 +106,13 @@ func Put(f *fleet.Fleet, fn *function.Function, status fleet.Status) *fleet.Entr
 }
 
 // WatchdogStatus is the status of a started fwatchdog with room.
-func WatchdogStatus(maxInflight, maxQueue int) fleet.Status {
-	return fleet.Status{State: fleet.Started, Kind: fleet.KindWatchdog, HasFreeSlot: true, MaxInflight: maxInflight, MaxQueue: maxQueue}
+func WatchdogStatus(maxInflight, maxQueue int) fleet.PodStatus {
+	return fleet.PodStatus{State: fleet.PodStarted, Kind: fleet.KindWatchdog, HasFreeSlot: true, MaxInflight: maxInflight, MaxQueue: maxQueue}
 }
 
 var (
 	// NoWatchdogStatus is the status of a started pod without fwatchdog.
-	NoWatchdogStatus = fleet.Status{State: fleet.Started, Kind: fleet.KindNoWatchdog, HasFreeSlot: true}
+	NoWatchdogStatus = fleet.PodStatus{State: fleet.PodStarted, Kind: fleet.KindNoWatchdog, HasFreeSlot: true}
 	// NoResourcesStatus is the status of a fwatchdog that lacks memory, for example.
-	NoResourcesStatus = fleet.Status{State: fleet.Started, Kind: fleet.KindWatchdog, LacksResources: true, MaxInflight: 10}
+	NoResourcesStatus = fleet.PodStatus{State: fleet.PodStarted, Kind: fleet.KindWatchdog, LacksResources: true, MaxInflight: 10}
 )

@@ -55,7 +55,7 @@ func inUse() resources {
 	c := make(chan os.Signal, 1)
 	signal.Notify(c, syscall.SIGWINCH)
 	signal.Stop(c)
-	socket.StartGoroutines() // these stay, too
+	socket.StartBackgroundGoroutines() // these stay, too
 	return resources{runtime.NumGoroutine(), Descriptors(), children()}
 }
 

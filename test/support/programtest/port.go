@@ -9,7 +9,7 @@ import (
 )
 
 // Neither outgoing connections nor weir's replicas, builds and Services use these ports.
-var ports = portlock.NewPorts(6100, 7999, 1)
+var ports = portlock.NewPortPool(6100, 7999, 1)
 
 // FreePort returns a TCP port that no program uses. No other call returns it until the test ends,
 // even in other processes.

@@ -36,7 +36,7 @@ func CompareLoaders[T any](t *testing.T, prefix string) {
 					t.Setenv(namePrefix+strings.ToUpper(s.Names[0]), value)
 				}
 				before := os.Environ()
-				env := settings.Environ(before)
+				env := settings.ParseEnviron(before)
 				settings.Load(&direct, prefix, true, env)
 				settings.LoadFromProcessEnv(&own, prefix, true, env)
 				if !reflect.DeepEqual(direct, own) {

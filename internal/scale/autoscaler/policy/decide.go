@@ -15,9 +15,9 @@ import (
 	"github.com/weir-run/weir/internal/base/function"
 )
 
-// Tick is the time between two evaluations of a function. It gives the panic
+// TickInterval is the time between two evaluations of a function. It gives the panic
 // window six points.
-const Tick = time.Second
+const TickInterval = time.Second
 
 // These constants are the defaults of Knative's autoscaler (pkg/autoscaler/config
 // and pkg/autoscaler/scaling in knative/serving).
@@ -42,10 +42,10 @@ const (
 	// maxLoad and maxDesiredReplicas are more than any function has, and prevent overflows.
 	maxLoad            = 1e12
 	maxDesiredReplicas = 1 << 30
-	// LostWakeTimeout is how long a function at zero may have requests before
+	// FallbackWakeDelay is how long a function at zero may have requests before
 	// Decide wakes it. Normally the gateway that has the requests does so
 	// immediately, and a second write would only conflict with its write.
-	LostWakeTimeout = 2 * time.Second
+	FallbackWakeDelay = 2 * time.Second
 )
 
 // Reason is the reason of a Decision.
@@ -53,14 +53,14 @@ type Reason string
 
 // Reasons for a change of replicas.
 const (
-	ReasonLoad     Reason = "load"      // the load of the stable window needs it
-	ReasonPanic    Reason = "panic"     // the load has risen fast; that of the panic window needs it
-	ReasonBounds   Reason = "bounds"    // replicas were below min or above max
-	ReasonIdle     Reason = "idle"      // scaled to zero, or to the minimum if it hibernates
-	ReasonWake     Reason = "wake"      // requests or a dependent need a function at zero, and no gateway woke it
-	ReasonSchedule Reason = "schedule"  // a wake-up time of the schedule
-	ReasonLostNode Reason = "lost-node" // an extra replica for one on a lost node is added, or removed again
-	ReasonAvoided  Reason = "avoided"   // the same for an avoided replica
+	ReasonLoad          Reason = "load"      // the load of the stable window needs it
+	ReasonPanic         Reason = "panic"     // the load has risen fast; that of the panic window needs it
+	ReasonReplicaBounds Reason = "bounds"    // replicas were below min or above max
+	ReasonIdle          Reason = "idle"      // scaled to zero, or to the minimum if it hibernates
+	ReasonWake          Reason = "wake"      // requests or a dependent need a function at zero, and no gateway woke it
+	ReasonSchedule      Reason = "schedule"  // a wake-up time of the schedule
+	ReasonLostNode      Reason = "lost-node" // an extra replica for one on a lost node is added, or removed again
+	ReasonUnhealthyPod  Reason = "avoided"   // the same for an avoided replica
 )
 
 // Reasons for no change.
@@ -69,24 +69,24 @@ const (
 	ReasonAtZero           Reason = "asleep"     // scaled to zero, without requests
 	ReasonNoData           Reason = "no-data"    // the metrics of no pod are available
 	ReasonExternallyScaled Reason = "autoscaled" // Demand.ExternallyScaled
-	ReasonFixed            Reason = "fixed"      // Demand.Fixed
+	ReasonFixedReplicas    Reason = "fixed"      // Demand.Fixed
 	ReasonStopped          Reason = "stopped"    // Spec.Stopped; the replicas change if there are any
 
 	// The function is idle as far as weir knows; Demand.ZeroBlocked.
 	ReasonZeroBlocked Reason = "direct-requests"
 
 	// Fewer replicas are wanted, but
-	ReasonIncomplete Reason = "incomplete" // not every pod was read
-	ReasonUnknown    Reason = "unknown"    // the metrics of a pod are not available
-	ReasonPeers      Reason = "peers"      // another instance of weir did not respond
-	ReasonUnready    Reason = "unready"    // Demand.UnreadyBusy
+	ReasonNotAllPodsRead    Reason = "incomplete" // not every pod was read
+	ReasonPodMetricsMissing Reason = "unknown"    // the metrics of a pod are not available
+	ReasonPeerUnreachable   Reason = "peers"      // another instance of weir did not respond
+	ReasonUnready           Reason = "unready"    // Demand.UnreadyBusy
 )
 
 // The first eight of allReasons change replicas.
 var allReasons = []Reason{
-	ReasonLoad, ReasonPanic, ReasonBounds, ReasonIdle, ReasonWake, ReasonSchedule, ReasonLostNode, ReasonAvoided,
-	ReasonSteady, ReasonAtZero, ReasonNoData, ReasonExternallyScaled, ReasonFixed, ReasonStopped, ReasonZeroBlocked,
-	ReasonIncomplete, ReasonUnknown, ReasonPeers, ReasonUnready,
+	ReasonLoad, ReasonPanic, ReasonReplicaBounds, ReasonIdle, ReasonWake, ReasonSchedule, ReasonLostNode, ReasonUnhealthyPod,
+	ReasonSteady, ReasonAtZero, ReasonNoData, ReasonExternallyScaled, ReasonFixedReplicas, ReasonStopped, ReasonZeroBlocked,
+	ReasonNotAllPodsRead, ReasonPodMetricsMissing, ReasonPeerUnreachable, ReasonUnready,
 }
 
 // Decision is how many replicas a function should have, and the numbers that led
@@ -150,10 +150,10 @@ type State struct {
 	at   time.Duration // the same moment on the State's clock
 
 	replicas     int // at the last evaluation
-	load         window
-	extra        window // Decision.Extra
+	load         loadWindow
+	extra        loadWindow // Decision.Extra
 	down         maxWindow
-	inUse        maxWindow // see keepReserve
+	inUse        maxWindow // see retainRecentlyUsedReplicas
 	idle         idleTracker
 	firstPod     firstPodState
 	replacements replacementReplicas
@@ -187,18 +187,18 @@ func (s *State) EvaluatedAt() time.Time { return s.tick }
 // the system's clock is set.
 func Decide(now time.Time, spec *function.Spec, all *Demand, s State) (Decision, State) {
 	d := new(*all)
-	d.Replicas = s.replacements.subtract(all)
-	elapsed := s.advance(now, d)
-	load, target := d.load(spec), max(minTarget, sanitize(spec.TargetFor(d.MaxInflight)*spec.Proportion))
+	d.Replicas = s.replacements.subtractFromCurrent(all)
+	elapsed := s.advanceClock(now, d)
+	load, target := d.load(spec), max(minTarget, sanitizeLoad(spec.TargetPerReplica(d.MaxInflight)*spec.Proportion))
 	extra := max(0, d.occupiedPods(spec)-load/target)
 	if d.LoadKnown {
 		s.load, s.extra = s.load.record(s.at, load), s.extra.record(s.at, extra)
 	}
-	s.idle = s.idle.observe(observation{now: now, at: s.at, elapsed: elapsed, demand: d})
+	s.idle = s.idle.observe(timedDemand{now: now, at: s.at, elapsed: elapsed, demand: d})
 	s.observeFirstPod(d)
 
 	out := Decision{
-		From: all.Replicas, Started: max(0, d.Started), UnreadPods: d.UnreadPods, Backlog: int(sanitize(d.Backlog)),
+		From: all.Replicas, Started: max(0, d.Started), UnreadPods: d.UnreadPods, Backlog: int(sanitizeLoad(d.Backlog)),
 		Type: spec.Type, Load: load, Target: target, StartTime: d.StartTime,
 		Stable: s.load.mean(s.at, StableWindow), Panic: s.load.mean(s.at, PanicWindow),
 		Extra: extra, ExtraStable: s.extra.mean(s.at, StableWindow), ExtraPanic: s.extra.mean(s.at, PanicWindow),
@@ -207,17 +207,17 @@ func Decide(now time.Time, spec *function.Spec, all *Demand, s State) (Decision,
 	}
 	if spec.ScaleToZero {
 		out.IdleAfter = cmp.Or(d.HibernateAfter, spec.Schedule.IdleTimeout(now, spec.ZeroAfter))
-		if d.starting() {
+		if d.awaitsFirstPod() {
 			out.IdleAfter = max(out.IdleAfter, startTimeout)
 		}
 		out.Idle, out.BusyReason = s.idleFor(now, spec), d.BusyReason
 		if at, ok := spec.Schedule.LastWake(now); ok {
-			out.trace.idleSinceSchedule = now.Sub(at)-out.Idle <= 2*Tick // the wake-up itself is activity, too
+			out.trace.idleSinceSchedule = now.Sub(at)-out.Idle <= 2*TickInterval // the wake-up itself is activity, too
 		}
 	}
 	switch {
 	case d.Fixed:
-		out.Wanted, out.Reason = d.Replicas, ReasonFixed
+		out.Wanted, out.Reason = d.Replicas, ReasonFixedReplicas
 	case spec.Stopped:
 		s.stopped, s.scheduleDue, out.Reason = true, false, ReasonStopped
 		return out, s
@@ -226,7 +226,7 @@ func Decide(now time.Time, spec *function.Spec, all *Demand, s State) (Decision,
 	default:
 		out.Wanted, out.Reason = s.decideWhileRunning(now, spec, d, &out)
 	}
-	s.replacements.add(all, d.Replicas, &out)
+	s.replacements.addToWanted(all, d.Replicas, &out)
 	s.finalizeReplicas(spec, all, &out)
 	return out, s
 }
@@ -245,13 +245,15 @@ func (d *Decision) stableReplicas() int {
 
 func (d *Decision) panicReplicas() int { return replicasFor(d.Panic+d.ExtraPanic*d.Target, d.Target) }
 
-// PresentReplicas is how many replicas the present load needs, regardless of the windows and the limits.
-func (d *Decision) PresentReplicas() int { return replicasFor(d.Load+d.Extra*d.Target, d.Target) }
+// ReplicasForCurrentLoad is how many replicas the present load needs, regardless of the windows and the limits.
+func (d *Decision) ReplicasForCurrentLoad() int {
+	return replicasFor(d.Load+d.Extra*d.Target, d.Target)
+}
 
-// advance moves the State's clock by the time since the last evaluation, and
+// advanceClock moves the State's clock by the time since the last evaluation, and
 // returns that time; it is 0 if the caller's clock went back. After a change of
 // leader and after a wake-up, panic mode keeps the present replicas for a while.
-func (s *State) advance(now time.Time, d *Demand) time.Duration {
+func (s *State) advanceClock(now time.Time, d *Demand) time.Duration {
 	first := s.tick.IsZero()
 	var elapsed time.Duration
 	if !first {
@@ -280,8 +282,8 @@ func (s *State) decideWhileRunning(now time.Time, spec *function.Spec, d *Demand
 	idle := spec.ScaleToZero && s.idle.known && !d.active() && out.Idle >= out.IdleAfter
 	if d.HibernateAfter > 0 {
 		if idle && d.Replicas > out.Min { // and forget the load, as at zero
-			s.releaseReplicas()
-			s.load, s.extra = window{}, window{}
+			s.resetStabilization()
+			s.load, s.extra = loadWindow{}, loadWindow{}
 			return out.Min, ReasonIdle
 		}
 		return s.replicasForDemand(spec, d, out)
@@ -297,8 +299,8 @@ func (s *State) decideWhileRunning(now time.Time, spec *function.Spec, d *Demand
 	return wanted, reason
 }
 
-// releaseReplicas ends everything that keeps replicas for an earlier load.
-func (s *State) releaseReplicas() {
+// resetStabilization ends everything that keeps replicas for an earlier load.
+func (s *State) resetStabilization() {
 	s.inPanicMode = false
 	s.down, s.inUse = maxWindow{}, maxWindow{}
 }
@@ -309,13 +311,13 @@ func (s *State) replicasForDemand(spec *function.Spec, d *Demand, out *Decision)
 		return d.Replicas, ReasonExternallyScaled
 	}
 	if !d.LoadKnown && d.Replicas < out.Min {
-		return out.Min, ReasonBounds
+		return out.Min, ReasonReplicaBounds
 	}
 	if !d.LoadKnown {
 		return d.Replicas, ReasonNoData
 	}
 	wanted := s.replicasForLoad(d.Replicas, out)
-	wanted = s.keepReserve(spec, d, out, wanted)
+	wanted = s.retainRecentlyUsedReplicas(spec, d, out, wanted)
 	if spec.DownWindow > 0 {
 		s.down = s.down.record(s.at, min(max(wanted, out.Min), out.Max), spec.DownWindow)
 		if s.down.max() > wanted {
@@ -339,7 +341,7 @@ func (s *State) replicasForDemand(spec *function.Spec, d *Demand, out *Decision)
 	case bounded == d.Replicas:
 		return bounded, ReasonSteady
 	case d.Replicas > out.Max || d.Replicas < out.Min && wanted <= out.Min:
-		return bounded, ReasonBounds
+		return bounded, ReasonReplicaBounds
 	case s.inPanicMode && bounded > d.Replicas:
 		return bounded, ReasonPanic
 	}
@@ -373,15 +375,15 @@ func (s *State) replicasForLoad(replicas int, out *Decision) int {
 // zero until a request, an async call or a dependent needs it, even if its owner scaled it down and
 // scale-to-zero is off. Requests that still run in stopping pods do not count.
 func (s *State) decideAtZero(now time.Time, spec *function.Spec, d *Demand, out *Decision) (int, Reason) {
-	s.releaseReplicas()
+	s.resetStabilization()
 	if waits := d.Waiting > 0 || d.Backlog > 0; !waits {
-		s.requested, s.load, s.extra = false, window{}, window{}
+		s.requested, s.load, s.extra = false, loadWindow{}, loadWindow{}
 	} else if !s.requested {
 		s.requested, s.requestedAt = true, s.at
 	}
 	replicas := max(spec.WakeReplicas(), out.Min)
 	switch {
-	case s.requested && s.at-s.requestedAt >= LostWakeTimeout:
+	case s.requested && s.at-s.requestedAt >= FallbackWakeDelay:
 		if !d.ExternallyScaled {
 			replicas = min(max(replicas, min(out.panicReplicas(), maxScaleUpRate)), out.Max)
 		}
@@ -390,8 +392,8 @@ func (s *State) decideAtZero(now time.Time, spec *function.Spec, d *Demand, out 
 		s.scheduleDue = true
 		return replicas, ReasonSchedule
 	case (d.NeverScaled || s.stopped) && !spec.ScaleToZero:
-		return out.Min, ReasonBounds
-	case d.Dependents.Wakes && now.Sub(d.LastWake).Abs() >= LostWakeTimeout:
+		return out.Min, ReasonReplicaBounds
+	case d.Dependents.Wakes && now.Sub(d.LastWake).Abs() >= FallbackWakeDelay:
 		return replicas, ReasonWake
 	}
 	return 0, ReasonAtZero
@@ -411,17 +413,17 @@ func (s *State) finalizeReplicas(spec *function.Spec, d *Demand, out *Decision) 
 	out.Replicas = out.Wanted
 	reduction := out.Wanted < d.Replicas
 	out.ReadAll = !d.Complete && d.UnreadPods == 0 &&
-		(reduction || spec.ScaleToZero && d.Replicas > 0 && !d.Fixed && (!s.idle.known || s.idle.needsAllPods(d)))
+		(reduction || spec.ScaleToZero && d.Replicas > 0 && !d.Fixed && (!s.idle.known || s.idle.mustReadAllPods(d)))
 	if !reduction {
 		return
 	}
 	switch {
 	case d.UnreadPods > 0:
-		out.Reason = ReasonUnknown
+		out.Reason = ReasonPodMetricsMissing
 	case !d.Complete:
-		out.Reason = ReasonIncomplete
+		out.Reason = ReasonNotAllPodsRead
 	case !d.PeersRead:
-		out.Reason = ReasonPeers
+		out.Reason = ReasonPeerUnreachable
 	case d.UnreadyBusy:
 		out.Reason, out.DrainAdvice = ReasonUnready, d.DrainAdvice
 	default:

@@ -31,7 +31,7 @@ func randomSpec(r source) *function.Spec {
 	s := &function.Spec{
 		Min: 1 + r.IntN(4), AtStart: r.IntN(6), ScaleToZero: r.IntN(3) > 0,
 		ZeroAfter:  time.Duration(1+r.IntN(200)) * time.Second,
-		Type:       []function.ScaleType{function.Capacity, function.RPS, function.CPU, function.Queue}[r.IntN(4)],
+		Type:       []function.ScaleType{function.ScaleTypeCapacity, function.ScaleTypeRPS, function.ScaleTypeCPU, function.ScaleTypeQueue}[r.IntN(4)],
 		Target:     float64(r.IntN(20)),
 		Proportion: float64(1+r.IntN(10)) / 10,
 	}

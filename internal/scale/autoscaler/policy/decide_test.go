@@ -14,7 +14,7 @@ var noon = time.Date(2026, 3, 4, 12, 0, 0, 0, time.UTC)
 
 // target10 is a Spec with target 10 and proportion 1.
 func target10() *function.Spec {
-	return &function.Spec{Min: 1, Max: 20, Type: function.Capacity, Target: 10, Proportion: 1, ZeroAfter: 15 * time.Minute}
+	return &function.Spec{Min: 1, Max: 20, Type: function.ScaleTypeCapacity, Target: 10, Proportion: 1, ZeroAfter: 15 * time.Minute}
 }
 
 // simulation calls Decide for one function over time. Requested replicas start
@@ -120,36 +120,42 @@ func TestReplicasForLoad(t *testing.T) {
 		{"backlog of short calls, async-concurrency", 10, 5, 1, func(s *function.Spec, d *Demand) {
 			d.Backlog, d.Service, s.AsyncConcurrency = 600, time.Second, 5
 		}, 3},
-		{"rps and backlog", 0, 50, 1, func(s *function.Spec, d *Demand) { s.Type = function.RPS; d.Rate, d.Backlog = 100, 900 }, 18},
+		{"rps and backlog", 0, 50, 1, func(s *function.Spec, d *Demand) { s.Type = function.ScaleTypeRPS; d.Rate, d.Backlog = 100, 900 }, 18},
 		{"rps, waiting for full pods", 2, 50, 0.9, func(s *function.Spec, d *Demand) {
-			s.Type = function.RPS
+			s.Type = function.ScaleTypeRPS
 			d.Rate, d.MaxInflight, d.Waiting, d.Service = 2, 2, 60, time.Second
 		}, 6},
-		{"rps, full pods without fwatchdog", 10, 50, 0.9, func(s *function.Spec, d *Demand) { s.Type, s.Concurrency, d.Rate = function.RPS, 2, 10 }, 5},
-		{"rps, queued in pods", 4, 50, 0.9, func(s *function.Spec, d *Demand) { s.Type = function.RPS; d.MaxInflight, d.Queued = 4, 6 }, 3},
-		{"rps, rejected by full pods", 4, 50, 0.9, func(s *function.Spec, d *Demand) { s.Type = function.RPS; d.MaxInflight, d.Rejected = 4, 9 }, 2},
-		{"rps, long requests without a limit", 900, 50, 0.9, func(s *function.Spec, d *Demand) { s.Type = function.RPS; d.Rate, d.Waiting = 20, 0.1 }, 1},
-		{"rps, pods that lack memory", 3, 50, 0.9, func(s *function.Spec, d *Demand) { s.Type = function.RPS; d.SaturatedAt, d.Waiting = 3, 9 }, 4},
+		{"rps, full pods without fwatchdog", 10, 50, 0.9, func(s *function.Spec, d *Demand) { s.Type, s.Concurrency, d.Rate = function.ScaleTypeRPS, 2, 10 }, 5},
+		{"rps, queued in pods", 4, 50, 0.9, func(s *function.Spec, d *Demand) { s.Type = function.ScaleTypeRPS; d.MaxInflight, d.Queued = 4, 6 }, 3},
+		{"rps, rejected by full pods", 4, 50, 0.9, func(s *function.Spec, d *Demand) { s.Type = function.ScaleTypeRPS; d.MaxInflight, d.Rejected = 4, 9 }, 2},
+		{"rps, long requests without a limit", 900, 50, 0.9, func(s *function.Spec, d *Demand) { s.Type = function.ScaleTypeRPS; d.Rate, d.Waiting = 20, 0.1 }, 1},
+		{"rps, pods that lack memory", 3, 50, 0.9, func(s *function.Spec, d *Demand) { s.Type = function.ScaleTypeRPS; d.SaturatedAt, d.Waiting = 3, 9 }, 4},
 		{"target above the limit of the pods", 2, 50, 1, func(_ *function.Spec, d *Demand) { d.MaxInflight, d.Waiting = 2, 8 }, 5},
-		{"cpu, waiting for full pods", 2, 500, 0.9, func(s *function.Spec, d *Demand) { s.Type = function.CPU; d.CPU, d.MaxInflight, d.Waiting = 5, 2, 8 }, 5},
+		{"cpu, waiting for full pods", 2, 500, 0.9, func(s *function.Spec, d *Demand) {
+			s.Type = function.ScaleTypeCPU
+			d.CPU, d.MaxInflight, d.Waiting = 5, 2, 8
+		}, 5},
 		{"cpu and backlog", 2, 500, 0.9, func(s *function.Spec, d *Demand) {
-			s.Type = function.CPU
+			s.Type = function.ScaleTypeCPU
 			d.CPU, d.MaxInflight, d.Backlog, d.Service = 5, 2, 30, time.Second
 		}, 4},
 		{"queue counts every call", 10, 5, 1, func(s *function.Spec, d *Demand) {
-			s.Type = function.Queue
+			s.Type = function.ScaleTypeQueue
 			d.Backlog, d.Service = 60, time.Second
 		}, 14},
 		{"queue, async-concurrency", 10, 5, 1, func(s *function.Spec, d *Demand) {
-			s.Type, s.AsyncConcurrency = function.Queue, 10
+			s.Type, s.AsyncConcurrency = function.ScaleTypeQueue, 10
 			d.Backlog = 1000
 		}, 4},
-		{"queue ignores rejected", 10, 5, 1, func(s *function.Spec, d *Demand) { s.Type = function.Queue; d.Backlog, d.Rejected = 20, 10 }, 6},
-		{"queue, limit of the pods", 5, 0, 1, func(s *function.Spec, d *Demand) { s.Type = function.Queue; d.Backlog, d.MaxInflight = 20, 5 }, 5},
-		{"rps", 0, 50, 0.9, func(s *function.Spec, d *Demand) { s.Type = function.RPS; d.Rate, d.Running, d.Rejected = 100, 99, 99 }, 3},
-		{"rps, default target", 0, 0, 1, func(s *function.Spec, d *Demand) { s.Type = function.RPS; d.Rate = 151 }, 4},
-		{"cpu", 0, 500, 0.9, func(s *function.Spec, d *Demand) { s.Type = function.CPU; d.CPU = 1000 }, 3},
-		{"cpu, default target", 0, 0, 1, func(s *function.Spec, d *Demand) { s.Type = function.CPU; d.CPU = 1000 }, 2},
+		{"queue ignores rejected", 10, 5, 1, func(s *function.Spec, d *Demand) { s.Type = function.ScaleTypeQueue; d.Backlog, d.Rejected = 20, 10 }, 6},
+		{"queue, limit of the pods", 5, 0, 1, func(s *function.Spec, d *Demand) { s.Type = function.ScaleTypeQueue; d.Backlog, d.MaxInflight = 20, 5 }, 5},
+		{"rps", 0, 50, 0.9, func(s *function.Spec, d *Demand) {
+			s.Type = function.ScaleTypeRPS
+			d.Rate, d.Running, d.Rejected = 100, 99, 99
+		}, 3},
+		{"rps, default target", 0, 0, 1, func(s *function.Spec, d *Demand) { s.Type = function.ScaleTypeRPS; d.Rate = 151 }, 4},
+		{"cpu", 0, 500, 0.9, func(s *function.Spec, d *Demand) { s.Type = function.ScaleTypeCPU; d.CPU = 1000 }, 3},
+		{"cpu, default target", 0, 0, 1, func(s *function.Spec, d *Demand) { s.Type = function.ScaleTypeCPU; d.CPU = 1000 }, 2},
 		{"NaN", math.NaN(), 5, 1, nil, 1},
 		{"infinite", math.Inf(1), 5, 1, nil, 1},
 		{"negative", -5, 5, 1, func(_ *function.Spec, d *Demand) { d.Rejected, d.Waiting = -3, 10 }, 2},
@@ -319,7 +325,7 @@ func TestNoData(t *testing.T) {
 	s.want(5, ReasonSteady)
 	s.d.LoadKnown, s.spec.Min = false, 6
 	s.step(time.Second)
-	s.want(6, ReasonBounds)
+	s.want(6, ReasonReplicaBounds)
 }
 
 // TestMaxStep: one decision at most halves the started pods, or multiplies them by
@@ -376,7 +382,7 @@ func TestDownWindow(t *testing.T) {
 	s.d.Running = 10
 	spec.Max = 4
 	s.step(time.Second)
-	s.want(4, ReasonBounds)
+	s.want(4, ReasonReplicaBounds)
 	spec.DownWindow = 0
 	s.run(2 * time.Minute)
 	s.want(1, ReasonSteady)
@@ -398,7 +404,7 @@ func TestMinAndMax(t *testing.T) {
 	for replicas, want := range map[int]int{1: 2, 9: 4} {
 		s.d.Replicas, s.d.Started = replicas, replicas
 		s.decide(time.Second)
-		s.want(want, ReasonBounds)
+		s.want(want, ReasonReplicaBounds)
 	}
 }
 
@@ -407,10 +413,10 @@ func TestScalingDownRequiresAllData(t *testing.T) {
 		reason Reason
 		change func(*Demand)
 	}{
-		{ReasonIncomplete, func(d *Demand) { d.Complete = false }},
-		{ReasonUnknown, func(d *Demand) { d.UnreadPods = 2 }},
-		{ReasonUnknown, func(d *Demand) { d.UnreadPods, d.Complete = 1, false }}, // reading all pods would not help
-		{ReasonPeers, func(d *Demand) { d.PeersRead = false }},
+		{ReasonNotAllPodsRead, func(d *Demand) { d.Complete = false }},
+		{ReasonPodMetricsMissing, func(d *Demand) { d.UnreadPods = 2 }},
+		{ReasonPodMetricsMissing, func(d *Demand) { d.UnreadPods, d.Complete = 1, false }}, // reading all pods would not help
+		{ReasonPeerUnreachable, func(d *Demand) { d.PeersRead = false }},
 		{ReasonUnready, func(d *Demand) { d.UnreadyBusy = true }},
 	} {
 		t.Run(string(c.reason), func(t *testing.T) {
@@ -430,7 +436,7 @@ func TestScalingDownRequiresAllData(t *testing.T) {
 			c.change(&s.d)
 			s.decide(time.Second)
 			s.want(8, c.reason)
-			if s.last.Wanted != 4 || s.last.BusyPods != nil || s.last.ReadAll != (c.reason == ReasonIncomplete) {
+			if s.last.Wanted != 4 || s.last.BusyPods != nil || s.last.ReadAll != (c.reason == ReasonNotAllPodsRead) {
 				t.Errorf("%+v", s.last)
 			}
 			// Scaling up does not require all data.
@@ -482,7 +488,7 @@ func TestExternallyScaledAndFixed(t *testing.T) {
 	s.run(2 * time.Minute)
 	s.want(0, ReasonAtZero)
 	s.d.Waiting = 1000
-	s.run(LostWakeTimeout)
+	s.run(FallbackWakeDelay)
 	s.want(0, ReasonAtZero)
 	s.step(time.Second)
 	s.want(1, ReasonWake)
@@ -490,10 +496,10 @@ func TestExternallyScaledAndFixed(t *testing.T) {
 	s = newSimulation(t, spec, 1)
 	s.d.Fixed, s.d.Running = true, 1e6
 	s.run(time.Minute)
-	s.want(1, ReasonFixed)
+	s.want(1, ReasonFixedReplicas)
 	s.d.Running = 0
 	s.run(time.Hour)
-	s.want(1, ReasonFixed)
+	s.want(1, ReasonFixedReplicas)
 }
 
 // TestSystemClockChanges: the windows do not change if somebody sets the system's clock.
@@ -518,7 +524,7 @@ func TestSystemClockChanges(t *testing.T) {
 func TestWhy(t *testing.T) {
 	seen := map[Reason]bool{}
 	for _, r := range allReasons {
-		d := Decision{Reason: r, Type: function.Capacity, From: 3, Wanted: 2, Load: 12.5, Stable: 11, Panic: 12, Target: 5, Started: 3, Min: 1, Max: 20, UnreadPods: 1, IdleAfter: time.Minute}
+		d := Decision{Reason: r, Type: function.ScaleTypeCapacity, From: 3, Wanted: 2, Load: 12.5, Stable: 11, Panic: 12, Target: 5, Started: 3, Min: 1, Max: 20, UnreadPods: 1, IdleAfter: time.Minute}
 		why := d.Explain()
 		if seen[r] || r == "" || why == "" || strings.Contains(why, "%!") || strings.ContainsAny(string(r), " _\n") {
 			t.Errorf("%q: %s", r, why)
@@ -735,7 +741,7 @@ func TestMinEqualsMaxScalesToZero(t *testing.T) {
 	s.d.Running = 0
 	s.timeToZero(time.Hour)
 	s.d.Waiting = 1
-	s.run(LostWakeTimeout + time.Second)
+	s.run(FallbackWakeDelay + time.Second)
 	s.want(4, ReasonWake)
 }
 
@@ -774,19 +780,19 @@ func TestLostWake(t *testing.T) {
 	s := newSimulation(t, zeroAfter10m(), 0)
 	s.run(time.Hour)
 	s.d.Waiting = 35
-	s.run(LostWakeTimeout)
+	s.run(FallbackWakeDelay)
 	s.want(0, ReasonAtZero)
 	s.d.Waiting = 0
 	s.step(time.Second)
 	s.d.Waiting = 35
-	s.run(LostWakeTimeout)
+	s.run(FallbackWakeDelay)
 	s.want(0, ReasonAtZero)
 	s.step(time.Second)
 	s.want(4, ReasonWake)
 
 	s = newSimulation(t, zeroAfter10m(), 0)
 	s.d.LoadKnown, s.d.Waiting = false, 3
-	s.run(LostWakeTimeout + time.Second)
+	s.run(FallbackWakeDelay + time.Second)
 	s.want(1, ReasonWake)
 }
 
@@ -809,13 +815,13 @@ func TestStoppedByHand(t *testing.T) {
 	s.run(10 * time.Minute)
 	s.want(0, ReasonAtZero)
 	s.d.Backlog = 1
-	s.run(LostWakeTimeout + time.Second)
+	s.run(FallbackWakeDelay + time.Second)
 	s.want(2, ReasonWake)
 
 	s = newSimulation(t, spec, 0)
 	s.d.NeverScaled = true
 	s.decide(0)
-	s.want(2, ReasonBounds)
+	s.want(2, ReasonReplicaBounds)
 }
 
 // TestDirectRequests: if pods may get requests that weir cannot count, an idle function is
@@ -858,7 +864,7 @@ func TestStopped(t *testing.T) {
 			s.d = Demand{LoadKnown: true, Complete: true, PeersRead: true}
 			s.spec.Stopped = false
 			s.decide(time.Second)
-			s.want(2, ReasonBounds)
+			s.want(2, ReasonReplicaBounds)
 			s.spec.ScaleToZero = true
 			s.decide(time.Second)
 			s.want(0, ReasonAtZero)

@@ -48,7 +48,7 @@ type Demand struct {
 	// NeverScaled: nobody has requested replicas yet, so a function at zero was not
 	// stopped by its owner.
 	NeverScaled bool
-	// Failing: no pod is expected to start; see function.Function.Failure. It is also set if all replicas are lost.
+	// Failing: no pod is expected to start; see function.Function.StartFailure. It is also set if all replicas are lost.
 	Failing bool
 	// MaxInflight is the limit of one pod, 0 if unknown.
 	MaxInflight int
@@ -105,8 +105,8 @@ type Demand struct {
 	Dependents Dependents
 }
 
-// sanitize returns v, or 0 if v is not a valid amount.
-func sanitize(v float64) float64 {
+// sanitizeLoad returns v, or 0 if v is not a valid amount.
+func sanitizeLoad(v float64) float64 {
 	if v > 0 && !math.IsInf(v, 1) {
 		return min(v, maxLoad)
 	}
@@ -119,27 +119,27 @@ func (d *Demand) load(spec *function.Spec) float64 {
 		return 0
 	}
 	switch spec.Type {
-	case function.RPS:
-		return sanitize(d.Rate) + sanitize(d.ObservedRate)
-	case function.CPU:
-		return sanitize(d.CPU)
-	case function.Queue:
+	case function.ScaleTypeRPS:
+		return sanitizeLoad(d.Rate) + sanitizeLoad(d.ObservedRate)
+	case function.ScaleTypeCPU:
+		return sanitizeLoad(d.CPU)
+	case function.ScaleTypeQueue:
 		// Running calls have left the backlog but still need capacity.
-		return sanitize(d.Running) + sanitize(d.ObservedRunning) + d.waiting(spec, 0)
+		return sanitizeLoad(d.Running) + sanitizeLoad(d.ObservedRunning) + d.totalWaitingLoad(spec, 0)
 	}
-	return d.runningAndRejected() + d.waiting(spec, d.Service)
+	return d.runningAndRejected() + d.totalWaitingLoad(spec, d.Service)
 }
 
 // runningAndRejected is limited to twice the running requests, even if a client repeats
 // rejected ones endlessly.
 func (d *Demand) runningAndRejected() float64 {
-	return sanitize(d.Running) + sanitize(d.ObservedRunning) + min(sanitize(d.Rejected), sanitize(d.Running))
+	return sanitizeLoad(d.Running) + sanitizeLoad(d.ObservedRunning) + min(sanitizeLoad(d.Rejected), sanitizeLoad(d.Running))
 }
 
-// waiting is the load of all requests and async calls that wait. service is that of an async
+// totalWaitingLoad is the load of all requests and async calls that wait. service is that of an async
 // call, or 0 to count every call.
-func (d *Demand) waiting(spec *function.Spec, service time.Duration) float64 {
-	return sanitize(d.Queued) + d.waitingLoad() + d.backlogLoad(spec, service)
+func (d *Demand) totalWaitingLoad(spec *function.Spec, service time.Duration) float64 {
+	return sanitizeLoad(d.Queued) + d.gatewayWaitingLoad() + d.backlogLoad(spec, service)
 }
 
 // occupiedPods is how many pods the running and waiting requests fill. It is the least that a
@@ -149,30 +149,30 @@ func (d *Demand) occupiedPods(spec *function.Spec) float64 {
 	if !d.LoadKnown {
 		return 0
 	}
-	waiting, slots := d.waiting(spec, d.Service), cmp.Or(d.MaxInflight, spec.Concurrency)
+	waiting, slots := d.totalWaitingLoad(spec, d.Service), cmp.Or(d.MaxInflight, spec.Concurrency)
 	if d.SaturatedAt > 0 && (slots <= 0 || d.SaturatedAt < slots) {
 		slots = d.SaturatedAt
 	}
 	if slots <= 0 {
-		return waiting / function.DefaultTarget
+		return waiting / function.DefaultRequestTarget
 	}
 	return (d.runningAndRejected() + waiting) / float64(slots)
 }
 
-// waitingLoad is the load of the requests that wait at the gateways. Their number shows
+// gatewayWaitingLoad is the load of the requests that wait at the gateways. Their number shows
 // for how long there were too few pods, not how many more are needed. So it is at most
 // the higher one of two numbers: the concurrency of new requests, and the concurrency
 // that finishes all waiting requests within a panic window. While no pod has started,
 // every open request counts, except light ones.
-func (d *Demand) waitingLoad() float64 {
-	waiting, service := sanitize(d.Waiting), d.Service.Seconds()
+func (d *Demand) gatewayWaitingLoad() float64 {
+	waiting, service := sanitizeLoad(d.Waiting), d.Service.Seconds()
 	if d.Started <= 0 {
 		return max(waiting, float64(d.Open-d.OpenLight))
 	}
 	if service <= 0 {
 		return waiting
 	}
-	return min(waiting, max(sanitize(d.Arrivals)*service, waiting*service/PanicWindow.Seconds()))
+	return min(waiting, max(sanitizeLoad(d.Arrivals)*service, waiting*service/PanicWindow.Seconds()))
 }
 
 // backlogLoad is the load of the async calls that are ready to run: the concurrency that
@@ -180,7 +180,7 @@ func (d *Demand) waitingLoad() float64 {
 // the work is done. If the duration of a call is 0, each of them counts. Calls beyond
 // AsyncConcurrency cannot run and do not count.
 func (d *Demand) backlogLoad(spec *function.Spec, service time.Duration) float64 {
-	n := sanitize(d.Backlog)
+	n := sanitizeLoad(d.Backlog)
 	if service > 0 {
 		n = min(n, n*service.Seconds()/PanicWindow.Seconds())
 	}
@@ -196,5 +196,5 @@ func (d *Demand) active() bool {
 		(d.Running > 0 || d.Rejected > 0 || d.Queued > 0 || d.Waiting > 0 || d.Rate > 0)
 }
 
-// HeldInPods is the part of Running that waits.
-func (d *Demand) HeldInPods() float64 { return min(sanitize(d.Held), sanitize(d.Running)) }
+// WaitingInPods is the part of Running that waits.
+func (d *Demand) WaitingInPods() float64 { return min(sanitizeLoad(d.Held), sanitizeLoad(d.Running)) }

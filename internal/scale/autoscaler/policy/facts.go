@@ -2,8 +2,8 @@ package policy
 
 import "slices"
 
-// Fact is a labelled row below a summary. Both parts are for people, and their words may change.
-type Fact struct {
+// SummaryRow is a labelled row below a summary. Both parts are for people, and their words may change.
+type SummaryRow struct {
 	Label string `json:"label"`
 	Text  string `json:"text"`
 }
@@ -11,22 +11,22 @@ type Fact struct {
 // Summary is the state of a function. The headline has the result and its one cause; all else is a fact.
 type Summary struct {
 	Headline string
-	Facts    []Fact
+	Facts    []SummaryRow
 }
 
 // Add appends a fact, unless text is empty.
 func (m *Summary) Add(label, text string) {
 	if text != "" {
-		m.Facts = append(m.Facts, Fact{label, text})
+		m.Facts = append(m.Facts, SummaryRow{label, text})
 	}
 }
 
-// PromoteHeadline sets a more urgent headline. The previous one moves to the first fact.
-func (m *Summary) PromoteHeadline(headline string) {
+// OverrideHeadline sets a more urgent headline. The previous one moves to the first fact.
+func (m *Summary) OverrideHeadline(headline string) {
 	if len(m.Facts) > 0 && m.Facts[0].Label == "Scaling" {
 		m.Facts[0].Text += "; " + m.Headline // labels are unique
 	} else {
-		m.Facts = slices.Insert(m.Facts, 0, Fact{"Scaling", m.Headline})
+		m.Facts = slices.Insert(m.Facts, 0, SummaryRow{"Scaling", m.Headline})
 	}
 	m.Headline = headline
 }

@@ -27,15 +27,15 @@ type idleTracker struct {
 // infiniteIdleTime is longer than any function is idle, and sums of it do not overflow.
 const infiniteIdleTime = time.Duration(math.MaxInt64 / 4)
 
-// observation is a Demand with its time on both clocks.
-type observation struct {
+// timedDemand is a Demand with its time on both clocks.
+type timedDemand struct {
 	now     time.Time
 	at      time.Duration
 	elapsed time.Duration // since the last evaluation
 	demand  *Demand
 }
 
-func (i idleTracker) observe(o observation) idleTracker {
+func (i idleTracker) observe(o timedDemand) idleTracker {
 	d := o.demand
 	maxAge := o.elapsed
 	if !i.initialized {
@@ -43,9 +43,9 @@ func (i idleTracker) observe(o observation) idleTracker {
 		i.since = o.at - timeSince(o.now, d.Created, maxAge)
 	}
 	i.since = max(i.since,
-		o.activity(i.start, d.LastStart, maxAge),
-		o.activity(i.end, d.LastEnd, maxAge),
-		o.activity(i.wake, d.LastWake, maxAge))
+		o.activityTime(i.start, d.LastStart, maxAge),
+		o.activityTime(i.end, d.LastEnd, maxAge),
+		o.activityTime(i.wake, d.LastWake, maxAge))
 	if d.Complete && d.UnreadPods == 0 {
 		i.start, i.allReadAt = d.LastStart, o.at
 	} else if d.LastStart.After(i.start) {
@@ -62,14 +62,14 @@ func (i idleTracker) observe(o observation) idleTracker {
 	return i
 }
 
-// needsAllPods reports whether all pods must be read because a sample shows no
+// mustReadAllPods reports whether all pods must be read because a sample shows no
 // requests, and the others were not read since the last activity. Their older
 // requests would otherwise look new when they are read before scaling to zero.
-func (i idleTracker) needsAllPods(d *Demand) bool { return !d.active() && i.allReadAt < i.since }
+func (i idleTracker) mustReadAllPods(d *Demand) bool { return !d.active() && i.allReadAt < i.since }
 
-// activity returns the time of the request that has changed a timestamp, on the State's
+// activityTime returns the time of the request that has changed a timestamp, on the State's
 // clock. If the timestamp has not changed, it returns a time very long ago.
-func (o observation) activity(before, after time.Time, maxAge time.Duration) time.Duration {
+func (o timedDemand) activityTime(before, after time.Time, maxAge time.Duration) time.Duration {
 	if !after.After(before) {
 		return -infiniteIdleTime
 	}

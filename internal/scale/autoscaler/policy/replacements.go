@@ -20,8 +20,8 @@ type replacementReplicas struct {
 	forSick  unhealthyReplacements
 }
 
-// subtract returns the replicas that are there for the load. A function that has only lost pods is not at zero.
-func (s *replacementReplicas) subtract(d *Demand) int {
+// subtractFromCurrent returns the replicas that are there for the load. A function that has only lost pods is not at zero.
+func (s *replacementReplicas) subtractFromCurrent(d *Demand) int {
 	s.replicas = max(d.Lost+d.Sick, min(s.replicas, d.Replicas-s.needed))
 	if d.ExternallyScaled || d.Fixed || d.Replicas <= 0 {
 		s.replicas = 0
@@ -32,15 +32,15 @@ func (s *replacementReplicas) subtract(d *Demand) int {
 	return max(1, d.Replicas-s.replicas)
 }
 
-// add raises out.Wanted by the lost and unhealthy pods, up to the maximum. forLoad is the result of subtract.
-func (s *replacementReplicas) add(d *Demand, forLoad int, out *Decision) {
+// addToWanted raises out.Wanted by the lost and unhealthy pods, up to the maximum. forLoad is the result of subtract.
+func (s *replacementReplicas) addToWanted(d *Demand, forLoad int, out *Decision) {
 	s.needed = out.Wanted
 	extra := d.Lost + s.forSick.count(d, s.needed)
 	switch {
 	case d.Lost > 0:
 		s.reason = ReasonLostNode
 	case d.Sick > 0:
-		s.reason = ReasonAvoided
+		s.reason = ReasonUnhealthyPod
 	}
 	if s.replicas == 0 || s.needed == 0 {
 		return

@@ -8,19 +8,19 @@ import (
 )
 
 const (
-	// reserveTimeFactor: a replica that was in use stays for this many times as long as it would take to come back. On
+	// retentionStartTimeFactor: a replica that was in use stays for this many times as long as it would take to come back. On
 	// recorded traffic, less lets more requests wait at the same cost, and more gains nothing.
-	reserveTimeFactor = 4
-	// maxReserveTime limits what starts cost that were slow by accident, such as in a full cluster.
-	maxReserveTime = 15 * time.Minute
+	retentionStartTimeFactor = 4
+	// maxReplicaRetentionTime limits what starts cost that were slow by accident, such as in a full cluster.
+	maxReplicaRetentionTime = 15 * time.Minute
 )
 
-// reserveTime is how long a replica stays after it was last in use. An owner who has set a down-window has decided that.
-func reserveTime(spec *function.Spec, d *Demand) time.Duration {
+// replicaRetentionTime is how long a replica stays after it was last in use. An owner who has set a down-window has decided that.
+func replicaRetentionTime(spec *function.Spec, d *Demand) time.Duration {
 	if spec.DownWindow > 0 || spec.DownWindowOff || d.StartTime <= 0 {
 		return 0
 	}
-	return reserveTimeFactor * min(d.StartTime.Round(time.Second), maxReserveTime/reserveTimeFactor)
+	return retentionStartTimeFactor * min(d.StartTime.Round(time.Second), maxReplicaRetentionTime/retentionStartTimeFactor)
 }
 
 // replicasInUse is how many of the replicas the present load needs. Waiting requests are left out: the replicas that
@@ -32,9 +32,9 @@ func (d *Demand) replicasInUse(spec *function.Spec, target float64) int {
 	return min(replicasFor(needed, 1), d.Replicas)
 }
 
-// keepReserve raises wanted to the replicas that were in use within the reserveTime. It never adds a replica.
-func (s *State) keepReserve(spec *function.Spec, d *Demand, out *Decision, wanted int) int {
-	span := reserveTime(spec, d)
+// retainRecentlyUsedReplicas raises wanted to the replicas that were in use within the replicaRetentionTime. It never adds a replica.
+func (s *State) retainRecentlyUsedReplicas(spec *function.Spec, d *Demand, out *Decision, wanted int) int {
+	span := replicaRetentionTime(spec, d)
 	if span == 0 {
 		s.inUse = maxWindow{}
 		return wanted
@@ -48,7 +48,7 @@ func (s *State) keepReserve(spec *function.Spec, d *Demand, out *Decision, wante
 	return kept
 }
 
-// reserveText explains the replicas that keepReserve has kept.
-func (d Decision) reserveText() string {
+// retentionText explains the replicas that retainRecentlyUsedReplicas has kept.
+func (d Decision) retentionText() string {
 	return "because they were in use in the last " + format.Duration(d.trace.reserve) + ", and a new one takes " + format.Duration(d.StartTime) + " to start"
 }

@@ -16,8 +16,8 @@ func TestSlowReplicasStayLonger(t *testing.T) {
 		"unknown start":   {0, nil, StableWindow / 5},
 		"quick start":     {time.Second, nil, StableWindow / 5},
 		"slow start":      {time.Minute, nil, 4 * time.Minute},
-		"very slow start": {time.Hour, nil, maxReserveTime},
-		"rps":             {time.Minute, func(s *function.Spec) { s.Type = function.RPS }, 4 * time.Minute},
+		"very slow start": {time.Hour, nil, maxReplicaRetentionTime},
+		"rps":             {time.Minute, func(s *function.Spec) { s.Type = function.ScaleTypeRPS }, 4 * time.Minute},
 		"down-window":     {time.Minute, func(s *function.Spec) { s.DownWindow = 30 * time.Second }, StableWindow/5 + 30*time.Second},
 		"down-window off": {time.Minute, func(s *function.Spec) { s.DownWindowOff = true }, StableWindow / 5},
 		"zero-after":      {time.Minute, func(s *function.Spec) { s.ScaleToZero, s.ZeroAfter = true, 90*time.Second }, 90 * time.Second},
@@ -33,7 +33,7 @@ func TestSlowReplicasStayLonger(t *testing.T) {
 		began := s.now
 		for s.step(time.Second).Replicas == 5 && s.now.Sub(began) < time.Hour {
 		}
-		if got := s.now.Sub(began); (got - c.stays).Abs() > Tick {
+		if got := s.now.Sub(began); (got - c.stays).Abs() > TickInterval {
 			t.Errorf("%s: all replicas stayed for %s, expected %s", name, got, c.stays)
 		}
 	}

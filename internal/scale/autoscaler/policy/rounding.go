@@ -28,8 +28,8 @@ func roundForDisplay(load, target float64, decimals int) (float64, float64) {
 	return load, target
 }
 
-// roundPart rounds a part of a load, to zero only if it is negligible.
-func roundPart(v float64) float64 {
+// roundLoadComponent rounds a part of a load, to zero only if it is negligible.
+func roundLoadComponent(v float64) float64 {
 	if v < negligibleLoad {
 		return 0
 	}
@@ -47,9 +47,9 @@ func formatNumber(v float64) string { return strconv.FormatFloat(round(v, maxDec
 // formatLoad is a load with its unit. state follows a number of concurrent requests.
 func formatLoad(v float64, t function.ScaleType, state string) string {
 	switch t {
-	case function.CPU:
+	case function.ScaleTypeCPU:
 		return formatNumber(v) + " milli-CPU in use"
-	case function.RPS:
+	case function.ScaleTypeRPS:
 		state = "per second"
 	}
 	return formatNumber(v) + format.Plural(v, " request ", " requests ") + state

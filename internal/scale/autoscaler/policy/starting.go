@@ -6,9 +6,9 @@ import "time"
 // to zero, unless zero-after is longer. It is enough for a new node, a large image and a model.
 const startTimeout = time.Hour
 
-// starting reports whether the function waits for its first pod. With ZeroBlocked it keeps its
+// awaitsFirstPod reports whether the function waits for its first pod. With ZeroBlocked it keeps its
 // pods anyway, and its owner is told so after zero-after.
-func (d *Demand) starting() bool {
+func (d *Demand) awaitsFirstPod() bool {
 	return d.Replicas > 0 && d.Started <= 0 && !d.Failing && !d.ZeroBlocked
 }
 

@@ -24,7 +24,7 @@ func (d Decision) Summary(s SummaryContext) Summary {
 	}
 	m := d.runningSummary(s)
 	m.Add("Remedy", d.remedy())
-	d.addDelays(&m, s)
+	d.addStartDelays(&m, s)
 	return m
 }
 
@@ -36,7 +36,7 @@ func (d Decision) headlineWithoutLoad(s SummaryContext) string {
 	switch d.Reason {
 	case "":
 		return "no decision yet; the first one follows in a second"
-	case ReasonFixed:
+	case ReasonFixedReplicas:
 		return "runs outside of weir, which does not scale it"
 	case ReasonStopped:
 		return "stopped by its owner (" + contract.SettingName("weir/stopped") + ")"
@@ -79,7 +79,7 @@ func (d Decision) runningSummary(s SummaryContext) (m Summary) {
 	case d.Reason == ReasonExternallyScaled:
 		m.Headline = count + ", set by another autoscaler"
 		m.Add("Next", d.scaleToZeroCountdown())
-	case d.Reason == ReasonNoData, d.Reason == ReasonUnknown && !d.trace.loadKnown:
+	case d.Reason == ReasonNoData, d.Reason == ReasonPodMetricsMissing && !d.trace.loadKnown:
 		m.Headline = d.surplusHeadline() + " because no replica reports its load"
 	case !d.trace.loadKnown:
 		m.Headline = count + ", the minimum"
@@ -87,16 +87,16 @@ func (d Decision) runningSummary(s SummaryContext) (m Summary) {
 	case d.trace.sick > 0 && d.trace.extra > 0:
 		m = d.unhealthySummary()
 	default:
-		return d.boundedSummary(s)
+		return d.summaryWithConstraints(s)
 	}
 	if s.WaitsForMemory {
-		m.PromoteHeadline(memoryHeadline)
+		m.OverrideHeadline(memoryHeadline)
 	}
 	return m
 }
 
-// boundedSummary leads with whatever makes the replicas differ from those that the load needs.
-func (d Decision) boundedSummary(s SummaryContext) Summary {
+// summaryWithConstraints leads with whatever makes the replicas differ from those that the load needs.
+func (d Decision) summaryWithConstraints(s SummaryContext) Summary {
 	m, needed := d.loadSummary(s)
 	count, needs, next := format.Replicas(d.Replicas), "needs "+format.Replicas(needed), d.scaleToZeroCountdown()
 	if s.WaitsForMemory {
@@ -122,7 +122,7 @@ func (d Decision) boundedSummary(s SummaryContext) Summary {
 	}
 	m.Add("Next", next)
 	if s.WaitsForMemory && needed <= d.Replicas {
-		m.PromoteHeadline(memoryHeadline)
+		m.OverrideHeadline(memoryHeadline)
 	}
 	return m
 }
@@ -136,7 +136,7 @@ func (d Decision) loadSummary(s SummaryContext) (m Summary, needed int) {
 		load, extra, needed = d.Panic, d.ExtraPanic, d.panicReplicas()
 		window = fmt.Sprintf("%g seconds", PanicWindow.Seconds())
 	}
-	now := d.PresentReplicas()
+	now := d.ReplicasForCurrentLoad()
 	present := now == needed || max(now, needed) <= d.Min
 	if present {
 		load, extra, needed = d.Load, d.Extra, now
@@ -153,7 +153,7 @@ func (d Decision) loadSummary(s SummaryContext) (m Summary, needed int) {
 	total := formatLoad(shown, d.Type, "at once")
 	if present {
 		m.Headline = format.Replicas(needed) + " for " + total
-		m.Add("Load", d.presentLoad(shown))
+		m.Add("Load", d.currentLoadText(shown))
 	} else {
 		m.Headline = format.Replicas(needed) + " for the load of the last " + window
 		m.Add("Load", "on average "+total+" in the last "+window)
@@ -167,16 +167,16 @@ func (d Decision) loadSummary(s SummaryContext) (m Summary, needed int) {
 	return m, needed
 }
 
-// presentLoad describes the present load, rounded to shown, with its parts.
-func (d Decision) presentLoad(shown float64) string {
+// currentLoadText describes the present load, rounded to shown, with its parts.
+func (d Decision) currentLoadText(shown float64) string {
 	b := d.trace
 	switch onlyRunning := b.waiting < negligibleLoad && !b.rejected; {
-	case d.Type == function.RPS, d.Type == function.CPU, onlyRunning && shown == math.Trunc(shown):
+	case d.Type == function.ScaleTypeRPS, d.Type == function.ScaleTypeCPU, onlyRunning && shown == math.Trunc(shown):
 		return formatLoad(shown, d.Type, "running")
 	case onlyRunning:
 		return "on average " + formatLoad(shown, d.Type, "running")
 	}
-	running, waiting := roundPart(b.running), roundPart(b.waiting)
+	running, waiting := roundLoadComponent(b.running), roundLoadComponent(b.waiting)
 	parts := []string{formatLoad(running, d.Type, "running")}
 	switch {
 	case running == 0:
@@ -210,9 +210,9 @@ func (d Decision) idleCause(s SummaryContext) string {
 		return "needed by " + s.NeededBy + " " + format.Duration(d.Idle) + " ago"
 	case d.scaleToZeroCountdown() != "":
 		return "no requests for " + format.Duration(d.Idle)
-	case d.Type == function.CPU:
+	case d.Type == function.ScaleTypeCPU:
 		return "no CPU in use"
-	case d.Type == function.RPS:
+	case d.Type == function.ScaleTypeRPS:
 		return "no new requests"
 	}
 	return "no requests running"
@@ -221,7 +221,7 @@ func (d Decision) idleCause(s SummaryContext) string {
 // scaleToZeroCountdown says when an idle function is scaled to zero. It is empty between two requests of a busy one.
 func (d Decision) scaleToZeroCountdown() string {
 	idle := format.RoundToSeconds(d.Idle)
-	if idle < 2*Tick || idle >= d.IdleAfter || d.Started == 0 || d.trace.zeroBlocked || d.Dependents.AnyAwake() {
+	if idle < 2*TickInterval || idle >= d.IdleAfter || d.Started == 0 || d.trace.zeroBlocked || d.Dependents.AnyAwake() {
 		return ""
 	}
 	if d.Hibernates {
@@ -248,23 +248,23 @@ func (d Decision) surplusReason() string {
 	case b.downWindow > 0:
 		return "because they were needed in the last " + format.Duration(b.downWindow) + " (" + contract.SettingName("weir/down-window") + ")"
 	case b.reserve > 0:
-		return d.reserveText()
+		return d.retentionText()
 	case b.halved:
 		return "because one step removes at most half"
 	case d.scaleToZeroCountdown() != "" && d.IdleAfter-d.Idle < b.panicLeft:
 		return "in case the load rises"
 	default:
-		return "for another " + format.Duration(max(Tick, b.panicLeft)) + " in case the load rises"
+		return "for another " + format.Duration(max(TickInterval, b.panicLeft)) + " in case the load rises"
 	}
 }
 
 func (d Decision) scaleDownBlocker() string {
 	switch d.Reason {
-	case ReasonUnknown:
+	case ReasonPodMetricsMissing:
 		return "the load of " + format.Replicas(d.UnreadPods) + " is unknown"
-	case ReasonIncomplete:
+	case ReasonNotAllPodsRead:
 		return "weir has not read the load of every replica yet"
-	case ReasonPeers:
+	case ReasonPeerUnreachable:
 		return "another instance of weir does not respond"
 	case ReasonUnready:
 		return "scaling down could cut off a request"
@@ -283,20 +283,20 @@ func (d Decision) remedy() string {
 	return ""
 }
 
-// addDelays names the replicas and the dependency that have not started. Only a normal start is no headline.
-func (d Decision) addDelays(m *Summary, s SummaryContext) {
+// addStartDelays names the replicas and the dependency that have not started. Only a normal start is no headline.
+func (d Decision) addStartDelays(m *Summary, s SummaryContext) {
 	switch missing := min(d.From, d.Replicas) - d.Started; {
 	case missing <= 0:
 	case s.OldProcess != "":
-		m.PromoteHeadline("requests wait until the old replica " + s.OldProcess + " has stopped")
+		m.OverrideHeadline("requests wait until the old replica " + s.OldProcess + " has stopped")
 	case s.StartReason != "" && s.Crashed:
-		m.PromoteHeadline(format.Replicas(missing) + format.Plural(missing, " waits", " wait") + " for a restart after a crash (" + s.StartReason + ")")
+		m.OverrideHeadline(format.Replicas(missing) + format.Plural(missing, " waits", " wait") + " for a restart after a crash (" + s.StartReason + ")")
 	case s.StartReason != "":
-		m.PromoteHeadline(format.Replicas(missing) + format.Plural(missing, " has", " have") + " not started (" + s.StartReason + ")")
+		m.OverrideHeadline(format.Replicas(missing) + format.Plural(missing, " has", " have") + " not started (" + s.StartReason + ")")
 	default:
 		m.Add("Starting", format.Replicas(missing))
 	}
 	if s.AwaitedDependency != "" {
-		m.PromoteHeadline("requests wait for the dependency " + s.AwaitedDependency + " to start")
+		m.OverrideHeadline("requests wait for the dependency " + s.AwaitedDependency + " to start")
 	}
 }

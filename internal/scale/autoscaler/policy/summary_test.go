@@ -49,17 +49,17 @@ func TestSummary(t *testing.T) {
 			running(20)(s)
 		}},
 		{want: "3 replicas for 25 requests at once | Load: 20 requests running and some rejected count as 25 | Target: 9 per replica", play: func(s *simulation) { s.d.Rejected = 5; running(20)(s) }},
-		{want: "3 replicas for 23 requests per second | Load: 23 requests per second | Target: 9 per replica", play: func(s *simulation) { s.spec.Type, s.d.Rate = function.RPS, 23; s.run(settle) }},
+		{want: "3 replicas for 23 requests per second | Load: 23 requests per second | Target: 9 per replica", play: func(s *simulation) { s.spec.Type, s.d.Rate = function.ScaleTypeRPS, 23; s.run(settle) }},
 		{want: "3 replicas to fit all running and waiting requests | Load: 1 request per second | Target: 9 per replica | Capacity: running and waiting requests fill 2.5 replicas", play: func(s *simulation) {
-			s.spec.Type, s.d.Rate, s.d.MaxInflight = function.RPS, 1, 2
+			s.spec.Type, s.d.Rate, s.d.MaxInflight = function.ScaleTypeRPS, 1, 2
 			running(5)(s)
 		}},
 		{want: "3 replicas for 1000 milli-CPU in use | Load: 1000 milli-CPU in use | Target: 450 per replica", play: func(s *simulation) {
-			s.spec.Type, s.spec.Target, s.d.CPU = function.CPU, 500, 1000
+			s.spec.Type, s.spec.Target, s.d.CPU = function.ScaleTypeCPU, 500, 1000
 			s.run(settle)
 		}},
 		{want: "3 replicas for 23 requests at once | Load: 5 requests running and 18 waiting | Target: 9 per replica", play: func(s *simulation) {
-			s.spec.Type, s.d.Backlog = function.Queue, 18
+			s.spec.Type, s.d.Backlog = function.ScaleTypeQueue, 18
 			running(5)(s)
 		}},
 		{want: "4 replicas for the load of the last minute | Load: on average 31 requests at once in the last minute | Target: 9 per replica", play: func(s *simulation) { drop(s, 20*time.Second) }},

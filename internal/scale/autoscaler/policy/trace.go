@@ -19,7 +19,7 @@ type decisionTrace struct {
 	// downWindow is set if it keeps replicas, halved if maxScaleDownRate does, working if their work does.
 	downWindow      time.Duration
 	halved, working bool
-	// reserve is the reserveTime if it keeps replicas.
+	// reserve is the replicaRetentionTime if it keeps replicas.
 	reserve time.Duration
 	// idleSinceSchedule: the last activity was a wake-up time of the schedule.
 	idleSinceSchedule bool
@@ -30,13 +30,13 @@ type decisionTrace struct {
 func newTrace(spec *function.Spec, d *Demand) decisionTrace {
 	b := decisionTrace{
 		loadKnown: d.LoadKnown, zeroBlocked: d.ZeroBlocked, lost: d.Lost, sick: d.Sick,
-		running:  sanitize(d.Running) + sanitize(d.ObservedRunning),
-		waiting:  sanitize(d.Queued) + sanitize(d.Waiting) + sanitize(d.Backlog),
-		rejected: spec.Type != function.Queue && min(sanitize(d.Rejected), sanitize(d.Running)) > 0,
+		running:  sanitizeLoad(d.Running) + sanitizeLoad(d.ObservedRunning),
+		waiting:  sanitizeLoad(d.Queued) + sanitizeLoad(d.Waiting) + sanitizeLoad(d.Backlog),
+		rejected: spec.Type != function.ScaleTypeQueue && min(sanitizeLoad(d.Rejected), sanitizeLoad(d.Running)) > 0,
 	}
 	if d.Started <= 0 {
-		b.waiting = sanitize(d.Queued) + d.waitingLoad() + sanitize(d.Backlog)
+		b.waiting = sanitizeLoad(d.Queued) + d.gatewayWaitingLoad() + sanitizeLoad(d.Backlog)
 	}
-	b.running, b.waiting = b.running-d.HeldInPods(), b.waiting+d.HeldInPods()
+	b.running, b.waiting = b.running-d.WaitingInPods(), b.waiting+d.WaitingInPods()
 	return b
 }

@@ -27,22 +27,22 @@ func (d Decision) Explain() string {
 		if d.Dependents.Wakes {
 			return d.Dependents.Describe()
 		}
-		return fmt.Sprintf("requests have waited for %s without any replica: %s", LostWakeTimeout, d.numbersText())
+		return fmt.Sprintf("requests have waited for %s without any replica: %s", FallbackWakeDelay, d.calculationText())
 	case ReasonSchedule:
 		return "wake-up time of the schedule"
 	case ReasonLostNode:
 		if d.Replicas < d.From {
-			return "the replica on a lost node is back or was deleted, so the extra one goes: " + d.numbersText()
+			return "the replica on a lost node is back or was deleted, so the extra one goes: " + d.calculationText()
 		}
-		return "replicas on a lost node do not count: " + d.numbersText()
-	case ReasonAvoided:
+		return "replicas on a lost node do not count: " + d.calculationText()
+	case ReasonUnhealthyPod:
 		if d.Replicas < d.From {
-			return "no extra replica is needed for an avoided one: " + d.numbersText()
+			return "no extra replica is needed for an avoided one: " + d.calculationText()
 		}
-		return "avoided replicas do not count: " + d.numbersText()
+		return "avoided replicas do not count: " + d.calculationText()
 	case ReasonAtZero:
 		return "scaled to zero; no requests"
-	case ReasonFixed:
+	case ReasonFixedReplicas:
 		return "the function runs outside of weir; its replicas cannot be changed"
 	case ReasonZeroBlocked:
 		return "not scaled to zero: " + cmp.Or(d.ZeroBlocker, NoWatchdogBlocker).String()
@@ -52,34 +52,34 @@ func (d Decision) Explain() string {
 		return "another autoscaler sets the replicas; weir only scales to and from zero"
 	case ReasonNoData:
 		return fmt.Sprintf("%d replicas have started, but the metrics of none are available%s", d.Started, d.backlogText())
-	case ReasonBounds:
+	case ReasonReplicaBounds:
 		if d.From == 0 {
 			return fmt.Sprintf("started because scale-to-zero is off ("+contract.SettingName("weir/zero")+" is not set): min %d, max %d", d.Min, d.Max)
 		}
 		return fmt.Sprintf("%d replicas, outside of min %d and max %d", d.From, d.Min, d.Max)
-	case ReasonIncomplete:
+	case ReasonNotAllPodsRead:
 		return d.notReducedText("the metrics of some replicas have not been fetched")
-	case ReasonUnknown:
+	case ReasonPodMetricsMissing:
 		return d.notReducedText(fmt.Sprintf("replicas without available metrics: %d", d.UnreadPods))
-	case ReasonPeers:
+	case ReasonPeerUnreachable:
 		return d.notReducedText("another instance of weir did not respond")
 	case ReasonUnready:
 		return d.notReducedText("a replica that is not ready would be deleted first, and might not finish its requests; " + d.DrainAdvice)
 	}
-	return d.numbersText()
+	return d.calculationText()
 }
 
 func (d Decision) notReducedText(cause string) string {
 	if d.Wanted == 0 {
 		return fmt.Sprintf("no requests for %s, but not scaled to zero: %s", format.RoundToSeconds(d.Idle), cause)
 	}
-	return fmt.Sprintf("not scaled down to %d: %s; %s", d.Wanted, cause, d.numbersText())
+	return fmt.Sprintf("not scaled down to %d: %s; %s", d.Wanted, cause, d.calculationText())
 }
 
-func (d Decision) numbersText() string {
+func (d Decision) calculationText() string {
 	panicMode, extra, reserve := "", "", ""
 	if d.trace.reserve > 0 {
-		reserve = "; replicas stay " + d.reserveText()
+		reserve = "; replicas stay " + d.retentionText()
 	}
 	if d.InPanicMode {
 		panicMode = ", panic mode"
@@ -103,11 +103,11 @@ func (d Decision) backlogText() string {
 // loadUnit is the unit of a load.
 func loadUnit(t function.ScaleType) string {
 	switch t {
-	case function.RPS:
+	case function.ScaleTypeRPS:
 		return "requests per second"
-	case function.CPU:
+	case function.ScaleTypeCPU:
 		return "milli-CPU"
-	case function.Queue:
+	case function.ScaleTypeQueue:
 		return "requests and async calls"
 	}
 	return "concurrent requests"

@@ -8,18 +8,18 @@ import (
 // A window has one bucket per second. The number of buckets is enough for the longest
 // window and a part of one more second, rounded up to a power of two.
 const (
-	resolution = time.Second
-	numBuckets = 64
-	bucketMask = numBuckets - 1
+	bucketWidth = time.Second
+	numBuckets  = 64
+	bucketMask  = numBuckets - 1
 )
 
 // firstReadingSpan is the time that the first reading is recorded for. It is a present value,
 // not a mean, so it should have almost no weight after the second reading.
 const firstReadingSpan = time.Millisecond
 
-// window remembers a load for StableWindow. It can be copied: sums is never modified
+// loadWindow remembers a load for StableWindow. It can be copied: sums is never modified
 // after it was stored. A window without load allocates nothing.
-type window struct {
+type loadWindow struct {
 	// sums holds load × seconds per bucket; nil if all are 0.
 	sums *[numBuckets]float64
 	// from and at are the begin and end of the recorded time.
@@ -28,9 +28,9 @@ type window struct {
 }
 
 // record adds the mean load between the last record and at.
-func (w window) record(at time.Duration, load float64) window {
+func (w loadWindow) record(at time.Duration, load float64) loadWindow {
 	if !w.filled {
-		w = window{from: at - firstReadingSpan, at: at - firstReadingSpan, filled: true}
+		w = loadWindow{from: at - firstReadingSpan, at: at - firstReadingSpan, filled: true}
 	}
 	if at <= w.at {
 		return w
@@ -49,7 +49,7 @@ func (w window) record(at time.Duration, load float64) window {
 		first = last - numBuckets + 1
 	}
 	for b := first; b <= last; b++ {
-		begin, end := time.Duration(b)*resolution, time.Duration(b+1)*resolution
+		begin, end := time.Duration(b)*bucketWidth, time.Duration(b+1)*bucketWidth
 		if begin >= w.at {
 			sums[b&bucketMask] = 0
 		}
@@ -65,8 +65,8 @@ func (w window) record(at time.Duration, load float64) window {
 
 // bucketAt is floor(at / resolution).
 func bucketAt(at time.Duration) int64 {
-	b := int64(at / resolution)
-	if at%resolution < 0 {
+	b := int64(at / bucketWidth)
+	if at%bucketWidth < 0 {
 		b--
 	}
 	return b
@@ -74,22 +74,22 @@ func bucketAt(at time.Duration) int64 {
 
 // mean returns the mean load over the last span, or over the recorded part of it. at must
 // not be before the last record.
-func (w window) mean(at, span time.Duration) float64 {
+func (w loadWindow) mean(at, span time.Duration) float64 {
 	begin := max(at-span, w.from, at-StableWindow)
 	if w.sums == nil || begin >= w.at {
 		return 0
 	}
 	var sum float64
 	for b := bucketAt(begin); b <= bucketAt(w.at); b++ {
-		sum += w.sums[b&bucketMask] * w.shareSince(b, begin)
+		sum += w.sums[b&bucketMask] * w.bucketFractionSince(b, begin)
 	}
 	return sum / (w.at - begin).Seconds()
 }
 
-// shareSince is the share of a bucket's recorded time that is at begin or later.
-func (w window) shareSince(b int64, begin time.Duration) float64 {
-	start := max(time.Duration(b)*resolution, w.from)
-	end := min(time.Duration(b+1)*resolution, w.at)
+// bucketFractionSince is the share of a bucket's recorded time that is at begin or later.
+func (w loadWindow) bucketFractionSince(b int64, begin time.Duration) float64 {
+	start := max(time.Duration(b)*bucketWidth, w.from)
+	end := min(time.Duration(b+1)*bucketWidth, w.at)
 	if begin <= start {
 		return 1
 	}

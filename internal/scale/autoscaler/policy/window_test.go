@@ -21,7 +21,7 @@ func TestWindowMean(t *testing.T) {
 			load     float64
 		}
 		var parts []part
-		var w window
+		var w loadWindow
 		at := time.Duration(r.IntN(100)) * time.Second
 		start := at
 		for range 300 {
@@ -64,7 +64,7 @@ func TestWindowMean(t *testing.T) {
 // TestWindowWithoutLoad: a window uses no memory if there was no load, or if the load is
 // older than the window.
 func TestWindowWithoutLoad(t *testing.T) {
-	var w window
+	var w loadWindow
 	for at := range 100 {
 		if w = w.record(time.Duration(at)*time.Second, 0); w.sums != nil {
 			t.Fatal("memory is used without load")

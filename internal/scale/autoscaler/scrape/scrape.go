@@ -64,7 +64,7 @@ type Counters struct {
 }
 
 // drainRisks are the causes of contract.MetricDrainRisk. Of those that apply, the first is reported.
-var drainRisks = []string{contract.DrainRiskStreams, contract.DrainRiskUnlimited, contract.DrainRiskTooShort, contract.DrainRiskWaiting}
+var drainRisks = []string{contract.DrainRiskStreams, contract.DrainRiskNoExecTimeout, contract.DrainRiskShortShutdownTimeout, contract.DrainRiskWaiting}
 
 // Scraper reads the counters of pods that run fwatchdog.
 type Scraper struct {
@@ -75,9 +75,9 @@ type Scraper struct {
 var metricFamilies = []string{
 	contract.MetricInFlight, contract.MetricInFlightSeconds, contract.MetricQueueDepth, contract.MetricQueueSeconds,
 	contract.MetricRequests, contract.MetricRejected, contract.MetricCPUSeconds, contract.MetricMaxInflight,
-	contract.MetricLastStart, contract.MetricReady, contract.MetricHeld, contract.MetricHeldSeconds,
+	contract.MetricLastStart, contract.MetricReady, contract.MetricRequestsHeld, contract.MetricHeldSeconds,
 	contract.MetricIdleMemory, contract.MetricRequestMemory, contract.MetricLightRequests, contract.MetricLightInFlight,
-	contract.MetricDrainSeconds, contract.MetricDrainRisk, contract.MetricRestartSeconds, contract.MetricAbandoned, contract.MetricCrashes,
+	contract.MetricDrainSeconds, contract.MetricDrainRisk, contract.MetricRestartSeconds, contract.MetricAbandonedRequests, contract.MetricCrashes,
 }
 
 var scrapeQuery = url.Values{"name[]": metricFamilies}.Encode()
@@ -153,12 +153,12 @@ func ParseCounters(r io.Reader) (Counters, error) {
 		InFlight: sum(contract.MetricInFlight, nil), InFlightSeconds: sum(contract.MetricInFlightSeconds, nil),
 		Queued: sum(contract.MetricQueueDepth, nil), QueuedSeconds: sum(contract.MetricQueueSeconds, nil),
 		Requests: sum(contract.MetricRequests, nil), Rejected: sum(contract.MetricRejected, countsAsDemand),
-		CPUSeconds: sum(contract.MetricCPUSeconds, nil), Held: sum(contract.MetricHeld, nil),
-		HeldSeconds: sum(contract.MetricHeldSeconds, nil), MemorySeconds: sum(contract.MetricHeldSeconds, isMemory),
+		CPUSeconds: sum(contract.MetricCPUSeconds, nil), Held: sum(contract.MetricRequestsHeld, nil),
+		HeldSeconds: sum(contract.MetricHeldSeconds, nil), MemorySeconds: sum(contract.MetricHeldSeconds, isMemoryCause),
 		IdleBytes: int64(sum(contract.MetricIdleMemory, nil)), RequestBytes: int64(sum(contract.MetricRequestMemory, nil)),
 		Light: sum(contract.MetricLightInFlight, nil), LightEnded: sum(contract.MetricLightRequests, nil),
 		RestartSeconds: sum(contract.MetricRestartSeconds, nil),
-		Abandoned:      sum(contract.MetricAbandoned, nil), Crashes: sum(contract.MetricCrashes, nil),
+		Abandoned:      sum(contract.MetricAbandonedRequests, nil), Crashes: sum(contract.MetricCrashes, nil),
 		// If the limit is automatic this is its present value, not its maximum:
 		// the load that the pod is known to handle.
 		MaxInflight: int(min(sum(contract.MetricMaxInflight, nil), 1e9)),
@@ -180,7 +180,7 @@ func ParseCounters(r io.Reader) (Counters, error) {
 	return c, nil
 }
 
-func isMemory(cause string) bool { return cause == contract.RejectMemory }
+func isMemoryCause(cause string) bool { return cause == contract.RejectMemory }
 
 func isServerError(code string) bool { return strings.HasPrefix(code, "5") }
 
@@ -190,5 +190,5 @@ func rejectsWithServerError(reason string) bool { return reason != contract.Reje
 // rejected for this reason. Requests that a pod rejects because it or its handler
 // stops are sent to another pod.
 func countsAsDemand(reason string) bool {
-	return reason != contract.RejectDraining && reason != contract.RejectHandler && reason != contract.RejectRestart
+	return reason != contract.RejectDraining && reason != contract.RejectHandlerDown && reason != contract.RejectRestart
 }

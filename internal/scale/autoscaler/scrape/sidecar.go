@@ -30,10 +30,10 @@ const (
 	maxObservedValue = 1e15
 )
 
-// UnsureOther stands for the reasons that this version does not know.
-const UnsureOther = "other"
+// UnreliableReasonOther stands for the reasons that this version does not know.
+const UnreliableReasonOther = "other"
 
-var unsureReasons = []string{contract.UnsureUnsupported, contract.UnsureLost, contract.UnsureStale}
+var unreliableReasons = []string{contract.ObserverUnsupported, contract.ObserverReportsLost, contract.ObserverDataStale}
 
 // ErrNotObserver means that another program has responded. It has no details, because they would be text from an untrusted program.
 var ErrNotObserver = errors.New("the response is not that of fwatchdog observe")
@@ -54,7 +54,7 @@ type ObserverMetrics struct {
 }
 
 // peerStates are the states of an ActivePeer. Those that keep a pod busy are last.
-var peerStates = []string{contract.PeerActive, contract.PeerConnected, contract.PeerWaiting}
+var peerStates = []string{contract.PeerStateActive, contract.PeerStateConnected, contract.PeerStateWaiting}
 
 // ActivePeer is a client whose traffic an observer has counted.
 type ActivePeer struct {
@@ -76,13 +76,13 @@ func ComparePeers(a, b ActivePeer) int {
 
 // ObserverRules returns the rules for a pod. The text is the same for the same lists in any order, because
 // every change counts as activity. What exceeds a limit is left out, and so counts as activity.
-func ObserverRules(o *function.Observer, spec *function.Spec, ignoredPeers []netip.Prefix) string {
+func ObserverRules(o *function.ObserverSidecar, spec *function.Spec, ignoredPeers []netip.Prefix) string {
 	rules := contract.ObserverRules{
-		Probes:             firstOf(o.Probes, contract.MaxObserverProbes),
-		IgnorePeers:        firstOf(slices.Concat(spec.IgnorePeers, ignoredPeers), contract.MaxObserverPeers),
-		IgnorePorts:        firstOf(slices.Concat(o.MeshPorts, spec.IgnorePorts), contract.MaxObserverPorts),
+		Probes:             firstN(o.Probes, contract.MaxObserverProbes),
+		IgnorePeers:        firstN(slices.Concat(spec.IgnorePeers, ignoredPeers), contract.MaxObserverPeers),
+		IgnorePorts:        firstN(slices.Concat(o.MeshPorts, spec.IgnorePorts), contract.MaxObserverPorts),
 		BusyWhileConnected: spec.BusyWhileConnected,
-		HTTPPorts:          firstOf(o.HTTPPorts, contract.MaxObserverPorts),
+		HTTPPorts:          firstN(o.HTTPPorts, contract.MaxObserverPorts),
 		AwaitPort:          o.AwaitPort,
 	}
 	slices.SortFunc(rules.IgnorePeers, netip.Prefix.Compare)
@@ -92,11 +92,11 @@ func ObserverRules(o *function.Observer, spec *function.Spec, ignoredPeers []net
 	return string(text)
 }
 
-func firstOf[T any](all []T, n int) []T { return all[:min(len(all), n)] }
+func firstN[T any](all []T, n int) []T { return all[:min(len(all), n)] }
 
 var observerQuery = url.Values{"name[]": {
 	contract.MetricInFlight, contract.MetricInFlightSeconds, contract.MetricRequests, contract.MetricLastStart,
-	contract.MetricObserverUnsure, contract.MetricObserverPeer, contract.MetricObserverIdle,
+	contract.MetricObserverUnreliable, contract.MetricObserverPeerLastActive, contract.MetricObserverIdleConnections,
 }}.Encode()
 
 // ReadObserver reads the observer of a pod. rules is the result of ObserverRules. Its errors contain no text from the pod.
@@ -119,7 +119,7 @@ func (s *Scraper) ReadObserver(ctx context.Context, pod *fleet.Pod, rules string
 		return ObserverMetrics{}, fmt.Errorf("%w: status %d", ErrNotObserver, resp.StatusCode)
 	}
 	// A response that is cut off is an error: it may lack the line that says that the pod is busy.
-	o, err := parseObserved(http.MaxBytesReader(nil, resp.Body, maxObserverBody), at)
+	o, err := parseObserverMetrics(http.MaxBytesReader(nil, resp.Body, maxObserverBody), at)
 	if err != nil {
 		return ObserverMetrics{}, observerError(err)
 	}
@@ -141,14 +141,14 @@ func observerError(err error) error {
 	return ErrNotObserver
 }
 
-// parseObserved reads Prometheus' text format. A missing or impossible value is an error, because 0 means idle.
-func parseObserved(r io.Reader, at time.Time) (ObserverMetrics, error) {
+// parseObserverMetrics reads Prometheus' text format. A missing or impossible value is an error, because 0 means idle.
+func parseObserverMetrics(r io.Reader, at time.Time) (ObserverMetrics, error) {
 	parser := expfmt.NewTextParser(model.LegacyValidation)
 	found, err := parser.TextToMetricFamilies(r)
 	if err != nil {
 		return ObserverMetrics{}, err
 	}
-	valid := found[contract.MetricObserverUnsure] != nil && found[contract.MetricInFlight] != nil
+	valid := found[contract.MetricObserverUnreliable] != nil && found[contract.MetricInFlight] != nil
 	each := func(name string, use func(value float64, labels map[string]string)) {
 		for _, m := range found[name].GetMetric() {
 			labels := map[string]string{}
@@ -168,16 +168,16 @@ func parseObserved(r io.Reader, at time.Time) (ObserverMetrics, error) {
 		At: at, InFlight: min(sum(contract.MetricInFlight), function.MaxConcurrency), InFlightSeconds: sum(contract.MetricInFlightSeconds),
 		Requests: sum(contract.MetricRequests), LastActive: unixTime(sum(contract.MetricLastStart)),
 	}
-	o.Idle, o.CountsIdle = min(sum(contract.MetricObserverIdle), o.InFlight), found[contract.MetricObserverIdle] == nil
-	each(contract.MetricObserverUnsure, func(value float64, labels map[string]string) {
-		if value > 0 && !slices.Contains(unsureReasons, o.Unsure) {
+	o.Idle, o.CountsIdle = min(sum(contract.MetricObserverIdleConnections), o.InFlight), found[contract.MetricObserverIdleConnections] == nil
+	each(contract.MetricObserverUnreliable, func(value float64, labels map[string]string) {
+		if value > 0 && !slices.Contains(unreliableReasons, o.Unsure) {
 			o.Unsure = labels["reason"]
-			if !slices.Contains(unsureReasons, o.Unsure) {
-				o.Unsure = UnsureOther
+			if !slices.Contains(unreliableReasons, o.Unsure) {
+				o.Unsure = UnreliableReasonOther
 			}
 		}
 	})
-	each(contract.MetricObserverPeer, func(value float64, labels map[string]string) {
+	each(contract.MetricObserverPeerLastActive, func(value float64, labels map[string]string) {
 		peer, ok := parsePeer(labels, unixTime(value), at)
 		listed := slices.ContainsFunc(o.Peers, func(p ActivePeer) bool { return p.Peer == peer.Peer && p.Port == peer.Port })
 		if ok && !listed && len(o.Peers) < contract.MaxReportedPeers {

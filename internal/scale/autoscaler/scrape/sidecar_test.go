@@ -20,16 +20,16 @@ import (
 	"github.com/weir-run/weir/internal/scale/fleet"
 )
 
-const idleObserver = contract.MetricInFlight + " 0\n" + contract.MetricLastStart + " 1000\n" + contract.MetricObserverUnsure + `{reason="lost"} 0` + "\n"
+const idleObserver = contract.MetricInFlight + " 0\n" + contract.MetricLastStart + " 1000\n" + contract.MetricObserverUnreliable + `{reason="lost"} 0` + "\n"
 
 func peerLine(peer, port, state string) string {
-	return fmt.Sprintf("%s{peer=%q,port=%q,state=%q} 1000\n", contract.MetricObserverPeer, peer, port, state)
+	return fmt.Sprintf("%s{peer=%q,port=%q,state=%q} 1000\n", contract.MetricObserverPeerLastActive, peer, port, state)
 }
 
 // readObserverAt reads the observer at a port of this machine.
 func readObserverAt(t *testing.T, port int, rules string) (ObserverMetrics, error) {
 	f, ref := fleet.New(fleet.Config{}), function.Ref{Name: "f", Namespace: "ns"}
-	f.Put(&function.Function{Ref: ref, Pods: []function.Pod{{Addr: "127.0.0.1:1", Observer: &function.Observer{Port: port}}}})
+	f.Put(&function.Function{Ref: ref, Pods: []function.Pod{{Addr: "127.0.0.1:1", Observer: &function.ObserverSidecar{Port: port}}}})
 	s := New()
 	defer s.Close()
 	return s.ReadObserver(t.Context(), f.Get(ref).Pods()[0], rules)
@@ -37,7 +37,7 @@ func readObserverAt(t *testing.T, port int, rules string) (ObserverMetrics, erro
 
 // largestRules returns rules for more than the contract allows.
 func largestRules() string {
-	o, spec := &function.Observer{}, &function.Spec{IgnorePeers: []netip.Prefix{netip.MustParsePrefix("192.0.2.0/24")}, BusyWhileConnected: true}
+	o, spec := &function.ObserverSidecar{}, &function.Spec{IgnorePeers: []netip.Prefix{netip.MustParsePrefix("192.0.2.0/24")}, BusyWhileConnected: true}
 	var ignored []netip.Prefix
 	for i := range 1000 {
 		o.Probes = append(o.Probes, contract.ObserverProbe{Kind: contract.ProbeHTTPS, Port: 65535, PeriodSeconds: math.MaxInt32, TimeoutSeconds: math.MaxInt32, DelaySeconds: math.MaxInt32})
@@ -49,7 +49,7 @@ func largestRules() string {
 
 func TestObserverRules(t *testing.T) {
 	a, b := netip.MustParsePrefix("192.0.2.1/32"), netip.MustParsePrefix("fd00::/64")
-	o := &function.Observer{MeshPorts: []uint16{4143}, Probes: []contract.ObserverProbe{{Kind: contract.ProbeExec, PeriodSeconds: 5, TimeoutSeconds: 1}}}
+	o := &function.ObserverSidecar{MeshPorts: []uint16{4143}, Probes: []contract.ObserverProbe{{Kind: contract.ProbeExec, PeriodSeconds: 5, TimeoutSeconds: 1}}}
 	spec := &function.Spec{IgnorePeers: []netip.Prefix{b}, IgnorePorts: []uint16{4143, 90}, BusyWhileConnected: true}
 	const want = `{"probes":[{"kind":"exec","periodSeconds":5,"timeoutSeconds":1}],"ignorePeers":["192.0.2.1/32","fd00::/64"],"ignorePorts":[90,4143],"busyWhileConnected":true}`
 	for _, ignored := range [][]netip.Prefix{{a}, {a, b}, {b, a, a}} {
@@ -59,7 +59,7 @@ func TestObserverRules(t *testing.T) {
 	}
 	var r contract.ObserverRules
 	text := largestRules()
-	if err := json.Unmarshal([]byte(text), &r); err != nil || len(text) > contract.MaxObserverRules || len(r.Probes) != contract.MaxObserverProbes ||
+	if err := json.Unmarshal([]byte(text), &r); err != nil || len(text) > contract.MaxObserverRulesSize || len(r.Probes) != contract.MaxObserverProbes ||
 		len(r.IgnorePeers) != contract.MaxObserverPeers || len(r.IgnorePorts) != contract.MaxObserverPorts || !r.IgnorePeers[0].Addr().Is4() {
 		t.Errorf("%d bytes, %d probes, %d peers, %d ports: %v", len(text), len(r.Probes), len(r.IgnorePeers), len(r.IgnorePorts), err)
 	}
@@ -81,7 +81,7 @@ func TestReadObserver(t *testing.T) {
 	for name, body := range map[string]string{
 		"empty":           "",
 		"HTML":            "<script>\n",
-		"fwatchdog":       strings.Replace(idleObserver, contract.MetricObserverUnsure, contract.MetricReady, 1),
+		"fwatchdog":       strings.Replace(idleObserver, contract.MetricObserverUnreliable, contract.MetricReady, 1),
 		"no time":         strings.Replace(idleObserver, " 1000", " 0", 1),
 		"NaN":             strings.Replace(idleObserver, " 0", " NaN", 1),
 		"negative":        strings.Replace(idleObserver, " 0", " -1", 1),
@@ -95,14 +95,14 @@ func TestReadObserver(t *testing.T) {
 	if _, err := read(http.StatusNotFound, idleObserver); !errors.Is(err, ErrNotObserver) {
 		t.Errorf("404: %v", err)
 	}
-	body := idleObserver + contract.MetricObserverUnsure + `{reason="<b>"} 1` + "\n" +
+	body := idleObserver + contract.MetricObserverUnreliable + `{reason="<b>"} 1` + "\n" +
 		peerLine("<b>", "80", "active") + peerLine("192.0.2.1", "65536", "active") + peerLine("192.0.2.1", "80", "<b>") +
 		peerLine("fe80::1%<b>", "80", "waiting") + peerLine("fe80::1", "80", "active")
 	for port := range 20 {
 		body += peerLine("::ffff:192.0.2.1", fmt.Sprint(port), "active")
 	}
 	o, err := read(http.StatusOK, body)
-	if err != nil || o.Unsure != UnsureOther || len(o.Peers) != contract.MaxReportedPeers ||
+	if err != nil || o.Unsure != UnreliableReasonOther || len(o.Peers) != contract.MaxReportedPeers ||
 		fmt.Sprint(o.Peers[0].Peer, o.Peers[1].Peer, o.Peers[1].Port) != "fe80::1 192.0.2.1 1" {
 		t.Errorf("%+v, %v", o, err)
 	}
@@ -111,7 +111,7 @@ func TestReadObserver(t *testing.T) {
 func FuzzParseObserved(f *testing.F) {
 	f.Add(idleObserver + peerLine("fe80::1%eth0", "80", "active"))
 	f.Fuzz(func(t *testing.T, text string) {
-		o, err := parseObserved(strings.NewReader(text), time.Now())
+		o, err := parseObserverMetrics(strings.NewReader(text), time.Now())
 		if err != nil {
 			return
 		}

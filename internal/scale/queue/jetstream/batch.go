@@ -73,7 +73,7 @@ func (s *Store) requestAll(ctx context.Context, messages []*nats.Msg, check func
 		return err
 	}
 	defer func() { _ = subscription.Unsubscribe() }() // fails only if the connection is closed
-	_, err = attempt(ctx, s, func(ctx context.Context) (any, error) {
+	_, err = attemptWithTimeout(ctx, s, func(ctx context.Context) (any, error) {
 		for i, msg := range messages {
 			msg.Reply = inbox + strconv.Itoa(i)
 			open[msg.Reply] = true

@@ -73,7 +73,7 @@ func (l *loadedBlocks) load(ctx context.Context, seq uint64) error {
 		if now.After(deadline) {
 			return fmt.Errorf("item %d: %w: too many calls of a long queue are read at once; try again", seq, queue.ErrUnavailable)
 		}
-		if wait.For(ctx, retryInterval) != nil {
+		if wait.Sleep(ctx, retryInterval) != nil {
 			return fmt.Errorf("item %d: %w: %w", seq, queue.ErrUnavailable, ctx.Err())
 		}
 	}

@@ -26,8 +26,8 @@ const (
 	recordHeaderSize = 4 + 8 + 8 + 2
 	checksumSize     = 8
 	headersFlag      = 1 << 31
-	// maxRecord is more than the size of any record.
-	maxRecord = 64 << 20
+	// maxRecordSize is more than the size of any record.
+	maxRecordSize = 64 << 20
 )
 
 // checkBlocks checks all streams of a directory. It returns the incomplete records, which are only
@@ -129,7 +129,7 @@ func parseRecord(data []byte) (n, body, subject int) {
 	if length&headersFlag != 0 {
 		body += 4
 	}
-	if n > maxRecord || n > len(data) || body > n-checksumSize {
+	if n > maxRecordSize || n > len(data) || body > n-checksumSize {
 		return 0, 0, 0
 	}
 	return n, body, subject

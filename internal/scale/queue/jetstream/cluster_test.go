@@ -32,20 +32,20 @@ func TestItemsAfterEndOfRequest(t *testing.T) {
 		items    int
 		end      pullStatus
 	}{
-		"items after a complete batch": {[]*nats.Msg{item(1), end("409", "Batch Completed", "0"), item(2), item(3)}, 3, tryLater},
-		"items after a timeout":        {[]*nats.Msg{end("408", "Request Timeout", "1"), item(1), item(2)}, 2, noItems},
-		"item after MaxBytes":          {[]*nats.Msg{end("409", "Message Size Exceeds MaxBytes", "2"), item(1)}, 1, itemTooLarge},
-		"no items":                     {[]*nats.Msg{end("408", "Request Timeout", "3")}, 0, noItems},
-		"unknown rest":                 {[]*nats.Msg{item(1), end("404", "No Messages", "")}, 1, noItems},
-		"invalid rest":                 {[]*nats.Msg{item(1), end("408", "Request Timeout", "-7")}, 1, noItems},
-		"missing item":                 {[]*nats.Msg{end("409", "Batch Completed", "0"), item(1)}, 1, noResponse},
+		"items after a complete batch": {[]*nats.Msg{item(1), end("409", "Batch Completed", "0"), item(2), item(3)}, 3, pullTryLater},
+		"items after a timeout":        {[]*nats.Msg{end("408", "Request Timeout", "1"), item(1), item(2)}, 2, pullNoItems},
+		"item after MaxBytes":          {[]*nats.Msg{end("409", "Message Size Exceeds MaxBytes", "2"), item(1)}, 1, pullItemTooLarge},
+		"no items":                     {[]*nats.Msg{end("408", "Request Timeout", "3")}, 0, pullNoItems},
+		"unknown rest":                 {[]*nats.Msg{item(1), end("404", "No Messages", "")}, 1, pullNoItems},
+		"invalid rest":                 {[]*nats.Msg{item(1), end("408", "Request Timeout", "-7")}, 1, pullNoItems},
+		"missing item":                 {[]*nats.Msg{end("409", "Batch Completed", "0"), item(1)}, 1, pullNoResponse},
 	} {
 		t.Run(name, func(t *testing.T) {
 			messages := make(chan *nats.Msg, len(c.messages))
 			for _, msg := range c.messages {
 				messages <- msg
 			}
-			items, end, err := s.collect(t.Context(), messages, pullRequest{Batch: 3})
+			items, end, err := s.receivePulledItems(t.Context(), messages, pullRequest{Batch: 3})
 			if err != nil || len(items) != c.items || end != c.end {
 				t.Errorf("got %d items, status %d, %v; want %d items, status %d", len(items), end, err, c.items, c.end)
 			}

@@ -21,9 +21,9 @@ const (
 	dialTimeout = 2 * time.Second
 	// reconnectWait is the time between attempts to reconnect.
 	reconnectWait = 250 * time.Millisecond
-	// pingInterval and maxPings detect a server that disappears without closing the connection.
-	pingInterval = 5 * time.Second
-	maxPings     = 2
+	// pingInterval and maxPingsOutstanding detect a server that disappears without closing the connection.
+	pingInterval        = 5 * time.Second
+	maxPingsOutstanding = 2
 )
 
 // minVersion is the first version of nats-server that supports a time to live for each message.
@@ -61,7 +61,7 @@ func (s *Store) options() ([]nats.Option, error) {
 	options := []nats.Option{
 		nats.Name("weir " + c.Name),
 		nats.Timeout(dialTimeout), nats.MaxReconnects(-1), nats.ReconnectWait(reconnectWait),
-		nats.ReconnectJitter(reconnectWait, reconnectWait), nats.PingInterval(pingInterval), nats.MaxPingsOutstanding(maxPings),
+		nats.ReconnectJitter(reconnectWait, reconnectWait), nats.PingInterval(pingInterval), nats.MaxPingsOutstanding(maxPingsOutstanding),
 		nats.IgnoreAuthErrorAbort(), // the permissions may be restored
 		nats.ReconnectBufSize(-1),   // return an error instead of buffering
 		nats.DisconnectErrHandler(func(_ *nats.Conn, err error) {
@@ -181,7 +181,7 @@ func (s *Store) checkServer(ctx context.Context) error {
 	}
 	ctx, cancel := withTimeout(ctx)
 	defer cancel()
-	_, err := attempt(ctx, s, s.js.AccountInfo) // a server without peers may be silent, and the next Open may get another
+	_, err := attemptWithTimeout(ctx, s, s.js.AccountInfo) // a server without peers may be silent, and the next Open may get another
 	if errors.Is(err, jetstream.ErrJetStreamNotEnabled) || errors.Is(err, nats.ErrNoResponders) && s.server == nil {
 		return errNoJetStream
 	}

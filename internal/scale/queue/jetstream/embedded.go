@@ -28,8 +28,8 @@ const (
 	startTimeout = 2 * time.Minute
 	// watchInterval is the time between two checks whether the server can write.
 	watchInterval = 500 * time.Millisecond
-	// noLimit disables the server's own limit. The streams and Reserve have limits.
-	noLimit = 1 << 60
+	// unlimitedServerStorage disables the server's own limit. The streams and Reserve have limits.
+	unlimitedServerStorage = 1 << 60
 	// syncInterval is how often data is written to the disk if Sync is false.
 	syncInterval = 10 * time.Second
 
@@ -54,7 +54,7 @@ func startEmbedded(ctx context.Context, cfg Config) (*embeddedServer, error) {
 	if err := os.MkdirAll(cfg.Dir, 0o700); err != nil {
 		return nil, err
 	}
-	if err := updateDirectory(cfg.Dir, e.streamDir(cfg.queueName())); err != nil {
+	if err := migrateDirectory(cfg.Dir, e.streamDir(cfg.queueName())); err != nil {
 		return nil, err
 	}
 	markerPath := filepath.Join(cfg.Dir, inUseFile)
@@ -70,9 +70,9 @@ func startEmbedded(ctx context.Context, cfg Config) (*embeddedServer, error) {
 	}
 	e.options = server.Options{
 		ServerName: cfg.Name, DontListen: true, NoSigs: true, NoLog: true,
-		JetStream: true, StoreDir: cfg.Dir, JetStreamMaxStore: noLimit, JetStreamMaxMemory: 1 << 20,
+		JetStream: true, StoreDir: cfg.Dir, JetStreamMaxStore: unlimitedServerStorage, JetStreamMaxMemory: 1 << 20,
 		SyncAlways: cfg.Sync, SyncInterval: syncInterval,
-		MaxPayload: int32(min(cfg.MaxData+maxHeaders, 1<<30)),
+		MaxPayload: int32(min(cfg.MaxData+maxHeaderSize, 1<<30)),
 		// The only client is this process. The server must not disconnect it for being slow.
 		MaxPending: 1 << 32, WriteDeadline: time.Minute,
 		Username: cfg.User, Password: cfg.Password,
@@ -176,12 +176,12 @@ func (e *embeddedServer) InProcessConn() (net.Conn, error) {
 	return srv.InProcessConn()
 }
 
-// createdFile lists the streams that were created in the directory.
-const createdFile = "weir-streams"
+// createdStreamsFile lists the streams that were created in the directory.
+const createdStreamsFile = "weir-streams"
 
 // markCreated records that a stream was created.
 func (e *embeddedServer) markCreated(stream string) error {
-	path := filepath.Join(e.cfg.Dir, createdFile)
+	path := filepath.Join(e.cfg.Dir, createdStreamsFile)
 	created, err := os.ReadFile(path)
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return err
@@ -197,7 +197,7 @@ func (e *embeddedServer) markCreated(stream string) error {
 func (e *embeddedServer) checkNewStream(stream string) error {
 	path := e.streamDir(stream)
 	if _, err := os.Stat(path); errors.Is(err, fs.ErrNotExist) {
-		file := filepath.Join(e.cfg.Dir, createdFile)
+		file := filepath.Join(e.cfg.Dir, createdStreamsFile)
 		created, err := os.ReadFile(file)
 		if err == nil && slices.Contains(strings.Fields(string(created)), stream) {
 			return fmt.Errorf("%s is missing: restore it from a backup, or delete %s to start with an empty store", path, file)
@@ -242,7 +242,7 @@ func (e *embeddedServer) checkSpace(n int64) error {
 // watch restarts the server after a write error, for example because the disk was full, as soon as
 // there is space. Until then the server does not respond.
 func (e *embeddedServer) watch(ctx context.Context) {
-	for wait.For(ctx, watchInterval) == nil {
+	for wait.Sleep(ctx, watchInterval) == nil {
 		if !e.hasFailed() {
 			continue
 		}
@@ -250,7 +250,7 @@ func (e *embeddedServer) watch(ctx context.Context) {
 		e.stop()
 		for e.checkSpace(0) != nil || e.start(ctx) != nil {
 			e.stop()
-			if wait.For(ctx, watchInterval) != nil {
+			if wait.Sleep(ctx, watchInterval) != nil {
 				return
 			}
 		}

@@ -16,23 +16,23 @@ import (
 
 // JetStream's error codes that have no name in the client library.
 const (
-	codeResources          jetstream.ErrorCode = 10023
-	codeMemory             jetstream.ErrorCode = 10028
-	codeNotFound           jetstream.ErrorCode = 10037
-	codeStorage            jetstream.ErrorCode = 10047
-	codeTooLarge           jetstream.ErrorCode = 10054
-	codeNoPeers            jetstream.ErrorCode = 10005
-	codeAccountResources   jetstream.ErrorCode = 10002
-	codeReplicas           jetstream.ErrorCode = 10074
-	codeNotStored          jetstream.ErrorCode = 10077
-	codeMaxConsumers       jetstream.ErrorCode = 10026
-	codeMaxStreams         jetstream.ErrorCode = 10027
-	codeInvalidStream      jetstream.ErrorCode = 10052
-	codeMaxStreamBytes     jetstream.ErrorCode = 10122
-	codeNoTier             jetstream.ErrorCode = 10120
-	codeIDConflict         jetstream.ErrorCode = 10158
-	codeWrongSequence      jetstream.ErrorCode = 10071
-	codeWrongSequenceConst jetstream.ErrorCode = 10164
+	codeInsufficientResources jetstream.ErrorCode = 10023
+	codeInsufficientMemory    jetstream.ErrorCode = 10028
+	codeNotFound              jetstream.ErrorCode = 10037
+	codeInsufficientStorage   jetstream.ErrorCode = 10047
+	codeTooLarge              jetstream.ErrorCode = 10054
+	codeNoPeers               jetstream.ErrorCode = 10005
+	codeAccountLimitExceeded  jetstream.ErrorCode = 10002
+	codeReplicasNotSupported  jetstream.ErrorCode = 10074
+	codeNotStored             jetstream.ErrorCode = 10077
+	codeMaxConsumers          jetstream.ErrorCode = 10026
+	codeMaxStreams            jetstream.ErrorCode = 10027
+	codeInvalidStream         jetstream.ErrorCode = 10052
+	codeMaxStreamBytes        jetstream.ErrorCode = 10122
+	codeNoTier                jetstream.ErrorCode = 10120
+	codeIDConflict            jetstream.ErrorCode = 10158
+	codeWrongSequence         jetstream.ErrorCode = 10071
+	codeWrongSequenceConst    jetstream.ErrorCode = 10164
 )
 
 // missingItemPattern matches the errors of a deletion, of which the client library keeps only the text.
@@ -75,7 +75,7 @@ func apiErrorKind(api *jetstream.APIError) error {
 	switch api.ErrorCode {
 	case codeNotFound:
 		return queue.ErrNotFound
-	case codeResources, codeMemory, codeStorage, codeAccountResources:
+	case codeInsufficientResources, codeInsufficientMemory, codeInsufficientStorage, codeAccountLimitExceeded:
 		return queue.ErrFull
 	case codeTooLarge:
 		return queue.ErrTooLarge

@@ -19,7 +19,7 @@ func TestErrorsAndLogHaveNoID(t *testing.T) {
 	waitFor(t, "the denial is logged", func() bool { return strings.Contains(log.String(), "weir.r.") })
 	cancel()
 	_, err := s.Load(ctx, id)
-	err = errors.Join(err, <-saved, s.SaveUnless(ctx, id, nil, 0, nil), s.AddDeadLetter(ctx, lane, id, nil), s.DeleteDeadLetter(ctx, id))
+	err = errors.Join(err, <-saved, s.SaveUnlessEnded(ctx, id, nil, 0, nil), s.AddDeadLetter(ctx, lane, id, nil), s.DeleteDeadLetter(ctx, id))
 	if secret := id.Nonce.String(); strings.Contains(log.String(), secret) || strings.Contains(err.Error(), secret) {
 		t.Errorf("the ID is in the log or in: %v", err)
 	}

@@ -16,18 +16,18 @@ import (
 )
 
 const (
-	// pullWait is the maximum time that one request waits at the server. It limits the delay after
+	// maxPullWait is the maximum time that one request waits at the server. It limits the delay after
 	// a server was killed.
-	pullWait = 5 * time.Second
+	maxPullWait = 5 * time.Second
 	// pullGrace is the additional time for the response.
 	pullGrace = time.Second
-	// pullBytes is the maximum size of one response, which is in memory twice. A single item may be
+	// maxPullBytes is the maximum size of one response, which is in memory twice. A single item may be
 	// larger.
-	pullBytes = 16 << 20
-	// slowPullBytes replaces pullBytes for slowPullPeriod after a response was late. On a slow connection, the rest of a
+	maxPullBytes = 16 << 20
+	// slowLinkPullBytes replaces pullBytes for slowLinkPeriod after a response was late. On a slow connection, the rest of a
 	// large response would make the next one late too.
-	slowPullBytes  = 1 << 20
-	slowPullPeriod = time.Minute
+	slowLinkPullBytes = 1 << 20
+	slowLinkPeriod    = time.Minute
 	// unlimitedBytes is more than the size of any item.
 	unlimitedBytes = 1 << 30
 	// clockTolerance is the tolerance for the server's clock and timers.
@@ -46,7 +46,7 @@ func (s *Store) Fetch(ctx context.Context, lane queue.Lane, n int, timeout time.
 	bytes := s.pullBytes()
 	for recreated := false; ; {
 		start := time.Now()
-		items, status, err := s.pull(ctx, lane, newPullRequest(n, bytes, min(deadline.Sub(start), pullWait)))
+		items, status, err := s.pull(ctx, lane, newPullRequest(n, bytes, min(deadline.Sub(start), maxPullWait)))
 		switch {
 		case len(items) > 0:
 			return items, nil
@@ -59,25 +59,25 @@ func (s *Store) Fetch(ctx context.Context, lane queue.Lane, n int, timeout time.
 			s.lanes.get(lane).ready.Store(false)
 			recreated = true
 			continue
-		case status == itemTooLarge && bytes < unlimitedBytes:
+		case status == pullItemTooLarge && bytes < unlimitedBytes:
 			n, bytes = 1, unlimitedBytes
 			continue
 		case err != nil:
 			return nil, wrapError("fetch from "+string(lane), err)
-		case status == noConsumer:
+		case status == pullNoConsumer:
 			// Another instance has deleted the idle consumer, this server of the cluster does not know the
 			// new consumer yet, or the server does not respond.
 			s.lanes.get(lane).ready.Store(false)
 			if recreated && time.Until(deadline) <= 0 {
 				return nil, fmt.Errorf("fetch from %s: %w: the server does not respond", lane, queue.ErrUnavailable)
-			} else if recreated && wait.For(ctx, retryInterval) != nil {
+			} else if recreated && wait.Sleep(ctx, retryInterval) != nil {
 				return nil, nil
 			}
 			recreated = true
 			continue
-		case status == noItems: // other instances have fetched the expired items
+		case status == pullNoItems: // other instances have fetched the expired items
 			s.lanes.get(lane).leases.removeExpired(start.Add(-clockTolerance))
-		case status == tryLater && wait.For(ctx, min(retryInterval, max(time.Until(deadline), 0))) != nil:
+		case status == pullTryLater && wait.Sleep(ctx, min(retryInterval, max(time.Until(deadline), 0))) != nil:
 			return nil, nil
 		}
 		recreated = false
@@ -101,9 +101,9 @@ func newPullRequest(n, bytes int, wait time.Duration) pullRequest {
 
 func (s *Store) pullBytes() int {
 	if time.Now().Unix() < s.slowUntil.Load() {
-		return slowPullBytes
+		return slowLinkPullBytes
 	}
-	return pullBytes
+	return maxPullBytes
 }
 
 var errRefused = errors.New("the NATS server refuses to deliver")
@@ -114,42 +114,42 @@ func (s *Store) pull(ctx context.Context, lane queue.Lane, request pullRequest) 
 	state.RLock()
 	defer state.RUnlock()
 	if err := s.ensureLane(ctx, lane, state); err != nil {
-		return nil, noResponse, err
+		return nil, pullNoResponse, err
 	}
 	if err := s.checkReconnect(ctx); err != nil {
-		return nil, noResponse, err
+		return nil, pullNoResponse, err
 	}
 	if most := int(state.maxBatch.Load()); most > 0 {
 		request.Batch = min(request.Batch, most)
 	}
 	data, err := json.Marshal(request)
 	if err != nil {
-		return nil, noResponse, err
+		return nil, pullNoResponse, err
 	}
 	// There must be space for all items and the final response.
 	messages := make(chan *nats.Msg, request.Batch+2)
 	inbox := s.conn.NewInbox()
 	subscription, err := s.conn.ChanSubscribe(inbox, messages)
 	if err != nil {
-		return nil, noResponse, err
+		return nil, pullNoResponse, err
 	}
 	subject := s.apiPrefix() + "CONSUMER.MSG.NEXT." + s.queueName() + "." + consumerName(lane)
 	if err := s.conn.PublishRequest(subject, inbox, data); err != nil {
 		subscription.Unsubscribe()
-		return nil, noResponse, err
+		return nil, pullNoResponse, err
 	}
-	items, status, err := s.collect(ctx, messages, request)
-	if status == noResponse && len(items) < request.Batch {
-		go s.returnLateItems(subscription, messages)
+	items, status, err := s.receivePulledItems(ctx, messages, request)
+	if status == pullNoResponse && len(items) < request.Batch {
+		go s.requeueLateItems(subscription, messages)
 	} else {
 		subscription.Unsubscribe()
 	}
 	return items, status, err
 }
 
-// returnLateItems ends a request to which the server may still respond. It returns items that
+// requeueLateItems ends a request to which the server may still respond. It returns items that
 // arrive late. Otherwise they would be delayed until their lease ends.
-func (s *Store) returnLateItems(subscription *nats.Subscription, messages <-chan *nats.Msg) {
+func (s *Store) requeueLateItems(subscription *nats.Subscription, messages <-chan *nats.Msg) {
 	closed := subscription.StatusChanged(nats.SubscriptionClosed)
 	if subscription.Drain() != nil {
 		return // the connection is closed
@@ -171,10 +171,10 @@ func (s *Store) returnLateItems(subscription *nats.Subscription, messages <-chan
 	}
 }
 
-// collect receives items until the server has ended the request and all items have arrived. In a
+// receivePulledItems receives items until the server has ended the request and all items have arrived. In a
 // cluster, items can arrive after the end of the request. That is why the pull is our own: the client's Fetch drops such
 // items, which then stay undelivered until their lease ends.
-func (s *Store) collect(ctx context.Context, messages <-chan *nats.Msg, request pullRequest) (items []queue.Delivery, status pullStatus, err error) {
+func (s *Store) receivePulledItems(ctx context.Context, messages <-chan *nats.Msg, request pullRequest) (items []queue.Delivery, status pullStatus, err error) {
 	timer := time.NewTimer(request.Expires + pullGrace)
 	defer timer.Stop()
 	var transferred chan struct{} // not nil when the response is late
@@ -183,7 +183,7 @@ func (s *Store) collect(ctx context.Context, messages <-chan *nats.Msg, request 
 		case msg := <-messages:
 			if msg.Reply == "" {
 				status, want = parseStatus(msg), itemsSent(msg, request.Batch, len(items))
-				if status == refused {
+				if status == pullRefused {
 					return items, status, fmt.Errorf("%w: %s %s", errRefused, msg.Header.Get("Status"), msg.Header.Get("Description"))
 				}
 				continue
@@ -195,25 +195,25 @@ func (s *Store) collect(ctx context.Context, messages <-chan *nats.Msg, request 
 			}
 			items = append(items, d)
 			if transferred != nil {
-				return items, noResponse, nil
+				return items, pullNoResponse, nil
 			}
 		case <-ctx.Done():
 			for _, d := range items {
 				d.(*delivery).release()
 			}
-			return nil, noResponse, ctx.Err()
+			return nil, pullNoResponse, ctx.Err()
 		case <-timer.C:
-			s.slowUntil.Store(time.Now().Add(slowPullPeriod).Unix())
+			s.slowUntil.Store(time.Now().Add(slowLinkPeriod).Unix())
 			if len(items) > 0 {
-				return items, noResponse, nil
+				return items, pullNoResponse, nil
 			}
 			// A large item may be on its way. If it was returned, it would be late the next time too.
 			done := make(chan struct{})
 			transferred = done
-			go func() { s.awaitTransfers(ctx); close(done) }()
+			go func() { s.flushConnection(ctx); close(done) }()
 		case <-transferred:
 			if len(messages) == 0 {
-				return nil, noResponse, nil
+				return nil, pullNoResponse, nil
 			}
 		}
 	}
@@ -234,40 +234,40 @@ func itemsSent(msg *nats.Msg, batch, received int) int {
 type pullStatus int
 
 const (
-	noResponse   pullStatus = iota // the server did not respond
-	noItems                        // the lane has no items to deliver
-	tryLater                       // other requests are first, or the cluster elects a leader
-	itemTooLarge                   // the next item is larger than MaxBytes
-	noConsumer                     // the consumer does not exist
-	refused                        // the request is not allowed, and will not be later
+	pullNoResponse   pullStatus = iota // the server did not respond
+	pullNoItems                        // the lane has no items to deliver
+	pullTryLater                       // other requests are first, or the cluster elects a leader
+	pullItemTooLarge                   // the next item is larger than MaxBytes
+	pullNoConsumer                     // the consumer does not exist
+	pullRefused                        // the request is not allowed, and will not be later
 )
 
 func parseStatus(msg *nats.Msg) pullStatus {
 	description := msg.Header.Get("Description")
 	switch msg.Header.Get("Status") {
 	case "404":
-		return noItems
+		return pullNoItems
 	case "408":
 		if description == "Requests Pending" {
-			return tryLater
+			return pullTryLater
 		}
-		return noItems
+		return pullNoItems
 	case "400":
-		return refused
+		return pullRefused
 	case "409":
 		switch {
 		case strings.HasPrefix(description, "Exceeded MaxRequest"), strings.Contains(description, "push based"):
-			return refused
+			return pullRefused
 		case strings.Contains(description, "Deleted"):
-			return noConsumer
+			return pullNoConsumer
 		case strings.Contains(description, "MaxBytes"):
-			return itemTooLarge
+			return pullItemTooLarge
 		}
-		return tryLater
+		return pullTryLater
 	case "503":
-		return noConsumer
+		return pullNoConsumer
 	}
-	return tryLater
+	return pullTryLater
 }
 
 // delivery implements queue.Delivery.
@@ -313,7 +313,7 @@ func (d *delivery) DeliveryCount() int { return d.times }
 //  2. It treats these items as acknowledged.
 //  3. When it becomes the leader of the stream, it deletes them (checkStateForInterestStream).
 //
-// With limits they remain, and redeliverForgotten finds them. The price is one more request for each call,
+// With limits they remain, and redeliverSkippedItems finds them. The price is one more request for each call,
 // after its slot is free again. A single external server pays it too, because the number of replicas can
 // change, and the policy cannot. The embedded server has no replicas, and uses a work queue.
 func (d *delivery) Ack(ctx context.Context) error {

@@ -49,9 +49,9 @@ func checkFormat(what, format string) error {
 		what, format, queue.FormatVersion, queue.ErrNewerFormat)
 }
 
-// updateDirectory prepares the directory for the embedded server, unless it has a newer format. Each step can be
+// migrateDirectory prepares the directory for the embedded server, unless it has a newer format. Each step can be
 // interrupted and repeated.
-func updateDirectory(dir, queueDir string) error {
+func migrateDirectory(dir, queueDir string) error {
 	path := filepath.Join(dir, formatFile)
 	stored, err := os.ReadFile(path)
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {

@@ -41,8 +41,8 @@ func removeFileConsumers(queueDir string) error {
 	return nil
 }
 
-// SharedFormat implements queue.Store. Instances of format 1 may run until their stream is replaced.
-func (s *Store) SharedFormat() int {
+// CommonFormatVersion implements queue.Store. Instances of format 1 may run until their stream is replaced.
+func (s *Store) CommonFormatVersion() int {
 	if s.oldQueue.Load() {
 		return 1
 	}
@@ -73,16 +73,16 @@ type migrationLock struct {
 
 func (s *Store) migrationSubject() string { return s.cfg.Name + ".m.replacement" }
 
-// closedSubject is the only subject of the old stream while it is being replaced, so that it accepts no calls.
-func (s *Store) closedSubject() string { return s.cfg.Name + ".replacing" }
+// closedStreamSubject is the only subject of the old stream while it is being replaced, so that it accepts no calls.
+func (s *Store) closedStreamSubject() string { return s.cfg.Name + ".replacing" }
 
 // isLegacyQueue reports whether a stream is the queue of format 1, open or closed.
 func (s *Store) isLegacyQueue(current jetstream.StreamConfig) bool {
 	old := s.queueConfig()
 	old.Retention = jetstream.WorkQueuePolicy
 	closed := old
-	closed.Subjects = []string{s.closedSubject()}
-	return current.Name == old.Name && (isSameKind(current, old) || isSameKind(current, closed))
+	closed.Subjects = []string{s.closedStreamSubject()}
+	return current.Name == old.Name && (isCompatibleStream(current, old) || isCompatibleStream(current, closed))
 }
 
 // streamMigrator replaces the old stream. Only one goroutine uses it.
@@ -101,7 +101,7 @@ func (s *Store) openLegacyQueue(ctx context.Context) (jetstream.Stream, error) {
 	ctx, cancel := context.WithTimeout(ctx, 3*lockTTL)
 	defer cancel()
 	stream, err := r.update(ctx, false)
-	for errors.Is(err, errLocked) && wait.For(ctx, retryInterval) == nil {
+	for errors.Is(err, errLocked) && wait.Sleep(ctx, retryInterval) == nil {
 		stream, err = r.update(ctx, false)
 	}
 	if stream != nil {
@@ -116,7 +116,7 @@ func (s *Store) openLegacyQueue(ctx context.Context) (jetstream.Stream, error) {
 func (s *Store) migrateLegacyQueue(ctx context.Context) {
 	r := &streamMigrator{Store: s}
 	var nextAttempt time.Time
-	for pause := lockTTL; s.oldQueue.Load() && wait.For(ctx, migrationCheckInterval) == nil; {
+	for pause := lockTTL; s.oldQueue.Load() && wait.Sleep(ctx, migrationCheckInterval) == nil; {
 		attempt := time.Now().After(nextAttempt)
 		switch stream, err := r.update(ctx, attempt); {
 		case err == nil:
@@ -240,18 +240,18 @@ func (r *streamMigrator) isUnused(ctx context.Context, stream jetstream.Stream) 
 // first. Then the caller must restore the subjects.
 func (r *streamMigrator) closeQueue(ctx context.Context, stream jetstream.Stream) (lastSeq uint64, unused bool, err error) {
 	closed := stream.CachedInfo().Config
-	closed.Subjects = []string{r.closedSubject()}
+	closed.Subjects = []string{r.closedStreamSubject()}
 	if _, err := r.js.UpdateStream(ctx, closed); err != nil {
 		return 0, false, err
 	}
 	// When this message is stored, so are all items that the stream has received before.
-	ack, err := r.publishRetrying(ctx, &nats.Msg{Subject: r.closedSubject()})
+	ack, err := r.publishRetrying(ctx, &nats.Msg{Subject: r.closedStreamSubject()})
 	if err == nil {
 		lastSeq = ack.Sequence
 		unused, err = r.isUnused(ctx, stream)
 	}
 	if err == nil && !unused || errorKind(err) == queue.ErrFull {
-		err = stream.Purge(ctx, jetstream.WithPurgeSubject(r.closedSubject()))
+		err = stream.Purge(ctx, jetstream.WithPurgeSubject(r.closedStreamSubject()))
 	}
 	return lastSeq, unused, err
 }

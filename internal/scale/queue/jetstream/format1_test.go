@@ -52,7 +52,7 @@ func queueInfo(t testing.TB, s *Store) (info *jetstream.StreamInfo) {
 func waitReplaced(t testing.TB, stores ...*Store) {
 	t.Helper()
 	for _, s := range stores {
-		programtest.Eventually(t, "the old queue is replaced", func() bool { return s.SharedFormat() == queue.FormatVersion })
+		programtest.Eventually(t, "the old queue is replaced", func() bool { return s.CommonFormatVersion() == queue.FormatVersion })
 		if config := queueInfo(t, s).Config; config.Retention != jetstream.LimitsPolicy || config.Subjects[0] != s.subject(">") {
 			t.Fatalf("the new queue has the settings %+v", config)
 		}
@@ -86,7 +86,7 @@ func TestOldQueueIsUsedUntilItIsEmpty(t *testing.T) {
 			createOldQueue(t, cfg)
 			s, other := openAt(t, cfg), openAt(t, cfg)
 			last := put(t, s, lane, "new")
-			if stream, err := (&streamMigrator{Store: s}).update(t.Context(), true); stream == nil || s.SharedFormat() != 1 {
+			if stream, err := (&streamMigrator{Store: s}).update(t.Context(), true); stream == nil || s.CommonFormatVersion() != 1 {
 				t.Fatalf("the old queue has items, but is not used: %v", err)
 			}
 			var all []queue.Delivery

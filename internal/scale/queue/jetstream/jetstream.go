@@ -89,16 +89,16 @@ type Config struct {
 }
 
 const (
-	defaultName            = "weir"
-	defaultMaxData         = 8<<20 - maxHeaders // above 8 MiB, NATS logs a warning
-	defaultBytes           = 16 << 30
-	defaultExternalBytes   = 4 << 30
-	defaultMaxLaneItems    = 1_000_000
-	defaultRecordBytes     = 1 << 30
-	defaultDeadLetterBytes = 1 << 30
-	defaultMaxRecords      = 1_000_000
-	defaultDuplicateWindow = 2 * time.Minute
-	defaultLease           = 15 * time.Second
+	defaultName                  = "weir"
+	defaultMaxItemSize           = 8<<20 - maxHeaderSize // above 8 MiB, NATS logs a warning
+	defaultMaxQueueBytes         = 16 << 30
+	defaultMaxExternalQueueBytes = 4 << 30
+	defaultMaxLaneItems          = 1_000_000
+	defaultMaxRecordBytes        = 1 << 30
+	defaultMaxDeadLetterBytes    = 1 << 30
+	defaultMaxRecords            = 1_000_000
+	defaultDuplicateWindow       = 2 * time.Minute
+	defaultLease                 = 15 * time.Second
 )
 
 // callTimeout limits each request to the server. A cluster elects a new leader in less time.
@@ -107,8 +107,8 @@ const callTimeout = 10 * time.Second
 // attemptTimeout limits one attempt of a request that can be repeated.
 const attemptTimeout = 3 * time.Second
 
-// maxHeaders is the maximum size of an item's subject and headers.
-const maxHeaders = 1 << 10
+// maxHeaderSize is the maximum size of an item's subject and headers.
+const maxHeaderSize = 1 << 10
 
 var validName = regexp.MustCompile(`^[A-Za-z0-9_-]{1,64}$`)
 
@@ -134,15 +134,15 @@ func (c *Config) applyDefaults() error {
 	if c.Dir != "" {
 		c.Replicas = 1
 	}
-	setDefault(&c.MaxData, defaultMaxData)
+	setDefault(&c.MaxData, defaultMaxItemSize)
 	if c.URL != "" {
-		setDefault(&c.MaxBytes, defaultExternalBytes)
+		setDefault(&c.MaxBytes, defaultMaxExternalQueueBytes)
 	}
-	setDefault(&c.MaxBytes, defaultBytes)
+	setDefault(&c.MaxBytes, defaultMaxQueueBytes)
 	setDefault(&c.MaxLane, defaultMaxLaneItems)
-	setDefault(&c.RecordBytes, defaultRecordBytes)
+	setDefault(&c.RecordBytes, defaultMaxRecordBytes)
 	setDefault(&c.MaxRecords, defaultMaxRecords)
-	setDefault(&c.LetterBytes, defaultDeadLetterBytes)
+	setDefault(&c.LetterBytes, defaultMaxDeadLetterBytes)
 	setDefault(&c.Window, defaultDuplicateWindow)
 	setDefault(&c.Lease, defaultLease)
 	return nil
@@ -178,16 +178,16 @@ type Store struct {
 	oldQueue atomic.Bool
 	// maxWindow is the server's limit of the duplicate window, if Config.Window is above it.
 	maxWindow atomic.Int64
-	// slowUntil is the time, in Unix seconds, until which Fetch asks for at most slowPullBytes.
+	// slowUntil is the time, in Unix seconds, until which Fetch asks for at most slowLinkPullBytes.
 	slowUntil atomic.Int64
 	// secret is kept in case the server loses it.
 	secret atomic.Pointer[[32]byte]
 	// suspected is signaled if a stream may be lost.
 	suspected chan struct{}
-	search    consumerSearch
+	search    consumerListThrottle
 
 	lanes           lanes
-	redelivery      redelivery
+	redelivery      redeliveryDetector
 	letterCount     deadLetterCounts
 	loaded          loadedBlocks
 	notifications   chan []byte
@@ -238,7 +238,7 @@ func (s *Store) open(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	s.checkPayload()
+	s.checkMaxPayload()
 	s.redelivery.lastSeq, s.redelivery.connection = s.queue.CachedInfo().State.LastSeq, s.reconnectCount()
 	if err := s.subscribe(); err != nil {
 		return wrapError("subscribe to notifications", err)
@@ -249,7 +249,7 @@ func (s *Store) open(ctx context.Context) error {
 	s.creating = false
 	s.quorumAt.Store(new(time.Now()))
 	for _, stream := range []jetstream.Stream{s.queue, s.records, s.letters, s.meta} {
-		s.observeAtStart(stream.CachedInfo())
+		s.observeStreamAtStart(stream.CachedInfo())
 	}
 	background, stop := context.WithCancel(context.Background())
 	s.stop = stop
@@ -279,10 +279,10 @@ func (s *Store) Close() error {
 	return nil
 }
 
-// Lease implements queue.Store.
-func (s *Store) Lease() time.Duration { return s.cfg.Lease }
+// LeaseDuration implements queue.Store.
+func (s *Store) LeaseDuration() time.Duration { return s.cfg.Lease }
 
-// MaxData implements queue.Store.
-func (s *Store) MaxData() int {
-	return min(s.cfg.MaxData, max(int(s.conn.MaxPayload())-maxHeaders, 0))
+// MaxItemSize implements queue.Store.
+func (s *Store) MaxItemSize() int {
+	return min(s.cfg.MaxData, max(int(s.conn.MaxPayload())-maxHeaderSize, 0))
 }

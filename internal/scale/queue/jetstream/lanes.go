@@ -39,7 +39,7 @@ type laneState struct {
 	ackSubject atomic.Pointer[string]
 	// maxBatch is the server's limit of items in one request, or 0.
 	maxBatch atomic.Int64
-	// forgotten is an item that the server does not seem to deliver, see redeliverForgotten.
+	// forgotten is an item that the server does not seem to deliver, see redeliverSkippedItems.
 	forgotten atomic.Uint64
 }
 
@@ -108,12 +108,12 @@ func (s *Store) Backlogs(ctx context.Context) (map[queue.Lane]queue.Backlog, err
 	if err != nil {
 		return nil, wrapError("count the lanes", err)
 	}
-	s.observe(before, info)
+	s.observeStream(before, info)
 	all := make(map[queue.Lane]queue.Backlog, len(info.State.Subjects))
 	for subject, n := range info.State.Subjects {
 		all[s.laneOf(subject)] = queue.Backlog{Items: int(n)}
 	}
-	s.lanes.clearEmpty(all)
+	s.lanes.clearLeasesOfEmptyLanes(all)
 	var unclear []queue.Lane
 	var incomplete []*jetstream.ConsumerInfo
 	count := func(c *jetstream.ConsumerInfo) {
@@ -136,7 +136,7 @@ func (s *Store) Backlogs(ctx context.Context) (map[queue.Lane]queue.Backlog, err
 	case len(all) == 0:
 		return all, nil
 	case len(all)*consumerListCostFactor < info.State.Consumers:
-		err = s.eachConsumerOf(ctx, all, count)
+		err = s.eachLaneConsumer(ctx, all, count)
 	default:
 		err = s.eachConsumer(ctx, count)
 	}
@@ -144,7 +144,7 @@ func (s *Store) Backlogs(ctx context.Context) (map[queue.Lane]queue.Backlog, err
 		err = s.subtractExpired(ctx, unclear, all)
 	}
 	if err == nil {
-		err = s.redeliverForgotten(ctx, incomplete)
+		err = s.redeliverSkippedItems(ctx, incomplete)
 	}
 	if err != nil {
 		return nil, wrapError("count what is delivered", err)
@@ -160,7 +160,7 @@ func (s *Store) subtractExpired(ctx context.Context, lanes []queue.Lane, all map
 		if err != nil {
 			return err
 		}
-		if b := all[lane]; status == itemTooLarge && b.Delivered > 0 {
+		if b := all[lane]; status == pullItemTooLarge && b.Delivered > 0 {
 			b.Delivered--
 			all[lane] = b
 		}
@@ -168,11 +168,11 @@ func (s *Store) subtractExpired(ctx context.Context, lanes []queue.Lane, all map
 	return nil
 }
 
-// redeliverForgotten finds items that are stored, but will not be delivered, because their consumer treats
+// redeliverSkippedItems finds items that are stored, but will not be delivered, because their consumer treats
 // them as acknowledged. That happens rarely, after a server was killed. consumers know fewer items than their
 // lanes have. A new consumer delivers all items. An item may also have been stored or removed at this moment,
 // so it counts as forgotten only if the next call finds it again.
-func (s *Store) redeliverForgotten(ctx context.Context, consumers []*jetstream.ConsumerInfo) error {
+func (s *Store) redeliverSkippedItems(ctx context.Context, consumers []*jetstream.ConsumerInfo) error {
 	for _, c := range consumers {
 		lane := s.laneOf(c.Config.FilterSubject)
 		oldest, err := s.getMsg(ctx, s.queue, 1, jetstream.WithGetMsgSubject(s.subject(lane)))
@@ -199,8 +199,8 @@ func (s *Store) redeliverForgotten(ctx context.Context, consumers []*jetstream.C
 	return nil
 }
 
-// clearEmpty removes the leases of empty lanes.
-func (l *lanes) clearEmpty(backlogs map[queue.Lane]queue.Backlog) {
+// clearLeasesOfEmptyLanes removes the leases of empty lanes.
+func (l *lanes) clearLeasesOfEmptyLanes(backlogs map[queue.Lane]queue.Backlog) {
 	l.Lock()
 	defer l.Unlock()
 	for lane, state := range l.known {
@@ -213,7 +213,7 @@ func (l *lanes) clearEmpty(backlogs map[queue.Lane]queue.Backlog) {
 // consumerListCostFactor: listing this many consumers takes as long as a request for a single one.
 const consumerListCostFactor = 64
 
-func (s *Store) eachConsumerOf(ctx context.Context, all map[queue.Lane]queue.Backlog, do func(*jetstream.ConsumerInfo)) error {
+func (s *Store) eachLaneConsumer(ctx context.Context, all map[queue.Lane]queue.Backlog, do func(*jetstream.ConsumerInfo)) error {
 	for lane := range all {
 		c, err := s.queue.Consumer(ctx, consumerName(lane))
 		if errors.Is(err, jetstream.ErrConsumerNotFound) {
@@ -237,7 +237,7 @@ func (s *Store) eachConsumer(ctx context.Context, do func(*jetstream.ConsumerInf
 // cleanUpConsumers regularly deletes the consumers of unused lanes.
 func (s *Store) cleanUpConsumers(ctx context.Context) {
 	empty := map[queue.Lane]time.Time{}
-	for wait.For(ctx, cleanupInterval) == nil {
+	for wait.Sleep(ctx, cleanupInterval) == nil {
 		if err := s.deleteIdleConsumers(ctx, time.Now(), empty); err != nil && ctx.Err() == nil {
 			s.log.Warn("unused consumers not deleted", "error", err)
 		}

@@ -46,11 +46,11 @@ func (s *Store) duplicateWindow() time.Duration {
 	return s.cfg.Window
 }
 
-// checkPayload logs a warning if the server does not accept items of the configured size.
-func (s *Store) checkPayload() {
-	if s.MaxData() < s.cfg.MaxData {
+// checkMaxPayload logs a warning if the server does not accept items of the configured size.
+func (s *Store) checkMaxPayload() {
+	if s.MaxItemSize() < s.cfg.MaxData {
 		s.log.Warn("the largest asynchronous calls do not fit into a NATS message, and get 413; raise max_payload on the servers, or lower WEIR_ASYNC_MAX_BODY",
-			"max_payload", s.conn.MaxPayload(), "needed", s.cfg.MaxData+maxHeaders)
+			"max_payload", s.conn.MaxPayload(), "needed", s.cfg.MaxData+maxHeaderSize)
 	}
 }
 
@@ -61,8 +61,8 @@ const (
 	consumerFreeInterval = time.Second
 )
 
-// consumerSearch keeps many waiting lanes from listing the consumers all the time.
-type consumerSearch struct {
+// consumerListThrottle keeps many waiting lanes from listing the consumers all the time.
+type consumerListThrottle struct {
 	sync.Mutex
 	next time.Time
 }

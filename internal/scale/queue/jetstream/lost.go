@@ -21,11 +21,11 @@ const (
 	// at least every maxStreamCheckInterval.
 	minStreamCheckInterval = time.Second
 	maxStreamCheckInterval = 10 * time.Second
-	// seqGap is more than the number of messages that a stream gets between two checks.
-	seqGap = 10_000_000
-	// usedKey is in the metadata of a single copy in a cluster once it has had a message. All servers store the
+	// seqGapAfterLoss is more than the number of messages that a stream gets between two checks.
+	seqGapAfterLoss = 10_000_000
+	// streamUsedMetadataKey is in the metadata of a single copy in a cluster once it has had a message. All servers store the
 	// metadata, so it reveals a loss that happens while no instance runs.
-	usedKey = "weir.used"
+	streamUsedMetadataKey = "weir.used"
 )
 
 // checkStreamsIfMissing has the streams checked soon if err may mean that one is missing.
@@ -41,7 +41,7 @@ func (s *Store) checkStreamsIfMissing(err error) {
 // watchStreams creates lost streams again.
 func (s *Store) watchStreams(ctx context.Context) {
 	failed := map[string]bool{}
-	for wait.For(ctx, minStreamCheckInterval) == nil {
+	for wait.Sleep(ctx, minStreamCheckInterval) == nil {
 		select {
 		case <-s.suspected:
 		case <-time.After(maxStreamCheckInterval - minStreamCheckInterval):
@@ -68,9 +68,9 @@ func (s *Store) watchStreams(ctx context.Context) {
 func (s *Store) restoreStream(ctx context.Context, want jetstream.StreamConfig) error {
 	check, cancel := context.WithTimeout(ctx, attemptTimeout)
 	defer cancel()
-	stream, err := s.inspect(check, want.Name)
+	stream, err := s.lookUpStream(check, want.Name)
 	if errors.Is(err, jetstream.ErrStreamNotFound) {
-		want.FirstSeq = s.known[want.Name].position().lastSeq + seqGap
+		want.FirstSeq = s.known[want.Name].position().lastSeq + seqGapAfterLoss
 		stream, err = s.ensureStream(ctx, want, true)
 		if err != nil {
 			s.lowerDuplicateWindow(err)
@@ -78,28 +78,28 @@ func (s *Store) restoreStream(ctx context.Context, want jetstream.StreamConfig) 
 		}
 	}
 	// Each of these may change the settings, which the next one would undo.
-	if err == nil && hasQuorum(stream.CachedInfo()) && !s.addReplicas(check, stream.CachedInfo()) && !s.markUsed(check, stream.CachedInfo()) {
+	if err == nil && hasQuorum(stream.CachedInfo()) && !s.addReplicas(check, stream.CachedInfo()) && !s.markStreamUsed(check, stream.CachedInfo()) {
 		_, _ = s.clearFirstSeq(check, stream) // in case that failed when the stream was created
 	}
 	return nil
 }
 
-// markUsed updates usedKey, and reports whether that was necessary.
-func (s *Store) markUsed(ctx context.Context, info *jetstream.StreamInfo) bool {
+// markStreamUsed updates streamUsedMetadataKey, and reports whether that was necessary.
+func (s *Store) markStreamUsed(ctx context.Context, info *jetstream.StreamInfo) bool {
 	used := info.State.LastSeq > 0
-	if !inCluster(info) || info.Config.Replicas > 1 || used == (info.Config.Metadata[usedKey] != "") {
+	if !inCluster(info) || info.Config.Replicas > 1 || used == (info.Config.Metadata[streamUsedMetadataKey] != "") {
 		return false
 	}
-	_, _ = s.js.UpdateStream(ctx, withMetadataKey(info.Config, usedKey, used)) // the next check repeats it
+	_, _ = s.js.UpdateStream(ctx, withMetadataKey(info.Config, streamUsedMetadataKey, used)) // the next check repeats it
 	return true
 }
 
-func (s *Store) observeAtStart(info *jetstream.StreamInfo) {
+func (s *Store) observeStreamAtStart(info *jetstream.StreamInfo) {
 	before := s.known[info.Config.Name].position()
-	if info.Config.Metadata[usedKey] != "" {
+	if info.Config.Metadata[streamUsedMetadataKey] != "" {
 		before.lastSeq = 1
 	}
-	s.observe(before, info)
+	s.observeStream(before, info)
 }
 
 func (s *Store) logLoss(stream string) {

@@ -33,7 +33,7 @@ func (s *Store) RemoveOldest(ctx context.Context, lane queue.Lane, first, last u
 	if s.server == nil {
 		return false, nil
 	}
-	switch oldest, err := s.Oldest(ctx, lane, 0); {
+	switch oldest, err := s.OldestItem(ctx, lane, 0); {
 	case errors.Is(err, queue.ErrNotFound):
 		return true, nil
 	case err != nil || oldest.Seq < first:

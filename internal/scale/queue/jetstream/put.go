@@ -25,8 +25,8 @@ func (s *Store) Put(ctx context.Context, lane queue.Lane, data []byte, key strin
 	if err := checkLane(lane); err != nil {
 		return 0, false, err
 	}
-	if len(data) > s.MaxData() {
-		return 0, false, fmt.Errorf("%s: %w: %d bytes, the maximum is %d", action, queue.ErrTooLarge, len(data), s.MaxData())
+	if len(data) > s.MaxItemSize() {
+		return 0, false, fmt.Errorf("%s: %w: %d bytes, the maximum is %d", action, queue.ErrTooLarge, len(data), s.MaxItemSize())
 	}
 	if s.server != nil {
 		if err := s.server.checkSpace(int64(len(data))); err != nil {
@@ -96,11 +96,11 @@ func (s *Store) Get(ctx context.Context, seq uint64) (queue.Item, error) {
 	if err != nil {
 		return queue.Item{}, wrapError(fmt.Sprintf("item %d", seq), err)
 	}
-	return s.item(msg), nil
+	return s.toItem(msg), nil
 }
 
-// Oldest implements queue.Store.
-func (s *Store) Oldest(ctx context.Context, lane queue.Lane, after uint64) (queue.Item, error) {
+// OldestItem implements queue.Store.
+func (s *Store) OldestItem(ctx context.Context, lane queue.Lane, after uint64) (queue.Item, error) {
 	if lane == "" {
 		lane = ">"
 	} else if err := checkLane(lane); err != nil {
@@ -110,7 +110,7 @@ func (s *Store) Oldest(ctx context.Context, lane queue.Lane, after uint64) (queu
 	if err != nil {
 		return queue.Item{}, wrapError("oldest of "+string(lane), err)
 	}
-	return s.item(msg), nil
+	return s.toItem(msg), nil
 }
 
 // Remove implements queue.Store.
@@ -134,7 +134,7 @@ func (s *Store) getMsg(ctx context.Context, stream jetstream.Stream, seq uint64,
 	return retry(ctx, s, func(ctx context.Context) (*jetstream.RawStreamMsg, error) { return stream.GetMsg(ctx, seq, opts...) })
 }
 
-func (s *Store) item(msg *jetstream.RawStreamMsg) queue.Item {
+func (s *Store) toItem(msg *jetstream.RawStreamMsg) queue.Item {
 	return queue.Item{Lane: s.laneOf(msg.Subject), Seq: msg.Sequence, Data: msg.Data, Stored: msg.Time, Format: itemFormat(msg.Header)}
 }
 

@@ -42,13 +42,13 @@ func (s *Store) sinceQuorum() time.Duration { return time.Since(*s.quorumAt.Load
 // watchQuorum tries one server after the other while the queue has no quorum.
 func (s *Store) watchQuorum(ctx context.Context) {
 	logged := false
-	for wait.For(ctx, quorumCheckInterval) == nil {
+	for wait.Sleep(ctx, quorumCheckInterval) == nil {
 		if s.sinceQuorum() < quorumCheckInterval {
 			logged = false
 			continue
 		}
 		connection := s.reconnectCount()
-		_, err := attempt(ctx, s, func(ctx context.Context) (jetstream.Stream, error) { return s.inspect(ctx, s.queueName()) })
+		_, err := attemptWithTimeout(ctx, s, func(ctx context.Context) (jetstream.Stream, error) { return s.lookUpStream(ctx, s.queueName()) })
 		if s.sinceQuorum() < switchServerAfter || errors.Is(err, jetstream.ErrStreamNotFound) || ctx.Err() != nil {
 			continue
 		}

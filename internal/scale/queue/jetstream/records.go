@@ -36,8 +36,8 @@ func (s *Store) Save(ctx context.Context, id queue.ID, record []byte, keep time.
 	return wrapError("save record of "+itemName(id), err)
 }
 
-// SaveUnless implements queue.Store. Its first write expects that there is no record yet.
-func (s *Store) SaveUnless(ctx context.Context, id queue.ID, record []byte, keep time.Duration, ended func([]byte) bool) error {
+// SaveUnlessEnded implements queue.Store. Its first write expects that there is no record yet.
+func (s *Store) SaveUnlessEnded(ctx context.Context, id queue.ID, record []byte, keep time.Duration, ended func([]byte) bool) error {
 	msg := s.recordMessage(id, record, keep)
 	for expected := uint64(0); ; {
 		msg.Header.Set(jetstream.ExpectedLastSubjSeqHeader, strconv.FormatUint(expected, 10))
@@ -53,7 +53,7 @@ func (s *Store) SaveUnless(ctx context.Context, id queue.ID, record []byte, keep
 			return wrapError("save record of "+itemName(id), err)
 		default: // the record has expired, or the cluster is still replicating another write
 			expected = 0
-			_ = wait.For(ctx, retryInterval)
+			_ = wait.Sleep(ctx, retryInterval)
 		}
 	}
 }
@@ -67,8 +67,8 @@ func (s *Store) Load(ctx context.Context, id queue.ID) ([]byte, error) {
 	return msg.Data, nil
 }
 
-// Find implements queue.Store. If there are several records, it returns the last one.
-func (s *Store) Find(ctx context.Context, nonce queue.Nonce) (queue.ID, error) {
+// FindByNonce implements queue.Store. If there are several records, it returns the last one.
+func (s *Store) FindByNonce(ctx context.Context, nonce queue.Nonce) (queue.ID, error) {
 	msg, err := s.lastMessage(ctx, s.records, s.cfg.Name+".r."+nonce.String()+".*")
 	if err != nil {
 		return queue.ID{}, wrapError("record by nonce", err)
@@ -91,8 +91,8 @@ func (s *Store) OldestRecord(ctx context.Context, after uint64) (uint64, queue.R
 	return msg.Sequence, queue.Record{ID: id, Data: msg.Data}, nil
 }
 
-// LastRecord implements queue.Store.
-func (s *Store) LastRecord(ctx context.Context) (uint64, error) {
+// LastRecordSequence implements queue.Store.
+func (s *Store) LastRecordSequence(ctx context.Context) (uint64, error) {
 	stream, err := retry(ctx, s, func(ctx context.Context) (jetstream.Stream, error) { return s.js.Stream(ctx, s.cfg.Name+"-records") })
 	if err != nil {
 		return 0, wrapError("last record", err)

@@ -7,7 +7,7 @@ import (
 	"github.com/nats-io/nats.go/jetstream"
 )
 
-// redelivery finds items that the server may have delivered before without remembering it. The
+// redeliveryDetector finds items that the server may have delivered before without remembering it. The
 // server saves its deliveries ten times a second, so a killed server loses the latest ones. After
 // each reconnection the server may have been killed. The queue checks the record of a redelivered
 // item; otherwise a call that has ended would run again.
@@ -15,7 +15,7 @@ import (
 // After a restart of the embedded server all items are delivered again at once, because nobody can be working
 // on them. A delayed item then arrives early, and the queue delays it again. Shortening the leases instead
 // would also change the times of delayed items, which could then wait for minutes.
-type redelivery struct {
+type redeliveryDetector struct {
 	mu      sync.Mutex
 	lastSeq uint64 // items up to this one may have been delivered
 	// connection is the connection for which lastSeq is valid.

@@ -26,7 +26,7 @@ func (s *Store) publishOnce(ctx context.Context, msg *nats.Msg) (*jetstream.PubA
 	id := msg.Header.Get(jetstream.MsgIDHeader)
 	for n := 1; hasCode(err, codeIDConflict); {
 		settled := s.isNATS211() && s.awaitEarlierPublishes(ctx, msg.Subject)
-		if !settled && wait.For(ctx, retryInterval) != nil {
+		if !settled && wait.Sleep(ctx, retryInterval) != nil {
 			break
 		}
 		ack, err = s.publishRetrying(ctx, msg)

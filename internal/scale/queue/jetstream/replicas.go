@@ -16,18 +16,18 @@ import (
 const (
 	// defaultReplicas is the smallest number with which one server may fail.
 	defaultReplicas = 3
-	// growReplicasKey is in the metadata of a stream that got fewer replicas because the servers allowed no more.
-	growReplicasKey = "weir.grow"
-	// peersWait is how long a new store waits for a third server, and peersInterval how often it asks. Servers that
+	// underReplicatedMetadataKey is in the metadata of a stream that got fewer replicas because the servers allowed no more.
+	underReplicatedMetadataKey = "weir.grow"
+	// peersWaitTimeout is how long a new store waits for a third server, and peersPollInterval how often it asks. Servers that
 	// start together need a moment to find each other, and NATS 2.14 may for a while forget a replica that was added later.
-	peersWait     = 5 * time.Second
-	peersInterval = 250 * time.Millisecond
+	peersWaitTimeout  = 5 * time.Second
+	peersPollInterval = 250 * time.Millisecond
 )
 
 // withReplicas returns config with n replicas, which weir has chosen.
 func withReplicas(config jetstream.StreamConfig, n int) jetstream.StreamConfig {
 	config.Replicas = n
-	return withMetadataKey(config, growReplicasKey, n < defaultReplicas)
+	return withMetadataKey(config, underReplicatedMetadataKey, n < defaultReplicas)
 }
 
 func withMetadataKey(config jetstream.StreamConfig, key string, set bool) jetstream.StreamConfig {
@@ -44,7 +44,7 @@ func withMetadataKey(config jetstream.StreamConfig, key string, set bool) jetstr
 func tooManyReplicas(err error) bool {
 	if api, ok := errors.AsType[*jetstream.APIError](err); ok {
 		switch api.ErrorCode {
-		case codeReplicas, codeNoPeers, codeNoTier, codeStorage, codeResources, codeAccountResources, codeMaxStreams, codeMaxStreamBytes:
+		case codeReplicasNotSupported, codeNoPeers, codeNoTier, codeInsufficientStorage, codeInsufficientResources, codeAccountLimitExceeded, codeMaxStreams, codeMaxStreamBytes:
 			return true
 		}
 	}
@@ -77,9 +77,9 @@ func (s *Store) waitForPeers(ctx context.Context, err error) bool {
 		return false
 	}
 	if s.peersDue.IsZero() {
-		s.peersDue = time.Now().Add(peersWait)
+		s.peersDue = time.Now().Add(peersWaitTimeout)
 	}
-	return time.Now().Before(s.peersDue) && wait.For(ctx, peersInterval) == nil
+	return time.Now().Before(s.peersDue) && wait.Sleep(ctx, peersPollInterval) == nil
 }
 
 // reduceReplicas reduces the streams of a store that is being created to one replica, because they may have reserved the
@@ -99,7 +99,7 @@ func (s *Store) reduceReplicas(ctx context.Context) (changed bool) {
 
 // addReplicas adds the replicas that a stream could not get at first, and reports whether it has.
 func (s *Store) addReplicas(ctx context.Context, info *jetstream.StreamInfo) bool {
-	if s.cfg.Replicas > 0 || info.Config.Metadata[growReplicasKey] == "" || !inCluster(info) {
+	if s.cfg.Replicas > 0 || info.Config.Metadata[underReplicatedMetadataKey] == "" || !inCluster(info) {
 		return false
 	}
 	for n := defaultReplicas; n > info.Config.Replicas; n-- {

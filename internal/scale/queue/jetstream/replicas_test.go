@@ -67,9 +67,9 @@ func TestReplicasWithoutSetting(t *testing.T) {
 		openAt(t, Config{URL: url, Name: "other", Replicas: 1}).Close() // the cluster has a leader
 		began, opened := time.Now(), make(chan *Store)
 		go func() { defer close(opened); opened <- openAt(t, Config{URL: url}) }()
-		time.Sleep(peersWait / 5)
+		time.Sleep(peersWaitTimeout / 5)
 		start(2)
-		if s := <-opened; s != nil && s.queue.CachedInfo().Config.Replicas < 3 && time.Since(began) < peersWait {
+		if s := <-opened; s != nil && s.queue.CachedInfo().Config.Replicas < 3 && time.Since(began) < peersWaitTimeout {
 			t.Errorf("the queue has %d replicas after %v", s.queue.CachedInfo().Config.Replicas, time.Since(began))
 		}
 	})
@@ -99,7 +99,7 @@ func TestLossOfOnlyCopyIsNoticed(t *testing.T) {
 			return false
 		}
 		leader = info.Cluster.Leader
-		return !s.markUsed(t.Context(), info)
+		return !s.markStreamUsed(t.Context(), info)
 	})
 	s.stop() // only Put can notice the loss
 	s.running.Wait()

@@ -16,28 +16,28 @@ func retry[T any](ctx context.Context, s *Store, do func(context.Context) (T, er
 	ctx, cancel := withTimeout(ctx)
 	defer cancel()
 	for {
-		response, err := attempt(ctx, s, do)
+		response, err := attemptWithTimeout(ctx, s, do)
 		if err == nil {
 			return response, nil
 		}
 		s.checkStreamsIfMissing(err)
 		moved := errors.Is(err, nats.ErrConnectionClosed) && !s.conn.IsClosed() // by watchQuorum
-		if !isRetryable(err) && !moved || wait.For(ctx, retryInterval) != nil {
+		if !isRetryable(err) && !moved || wait.Sleep(ctx, retryInterval) != nil {
 			return response, err
 		}
 	}
 }
 
-// attempt gives up after attemptTimeout, unless the request or its response is still being transferred. Another
+// attemptWithTimeout gives up after attemptTimeout, unless the request or its response is still being transferred. Another
 // attempt would have to wait for that, and then take as long.
-func attempt[T any](parent context.Context, s *Store, do func(context.Context) (T, error)) (T, error) {
+func attemptWithTimeout[T any](parent context.Context, s *Store, do func(context.Context) (T, error)) (T, error) {
 	ctx, cancel := context.WithCancel(parent)
 	defer cancel()
 	timer := time.AfterFunc(attemptTimeout, func() {
 		start := time.Now()
-		s.awaitTransfers(ctx)
+		s.flushConnection(ctx)
 		// If the request was slow, the server has only just received it.
-		_ = wait.For(ctx, min(time.Since(start), attemptTimeout)+retryInterval)
+		_ = wait.Sleep(ctx, min(time.Since(start), attemptTimeout)+retryInterval)
 		cancel()
 	})
 	defer timer.Stop()
@@ -48,9 +48,9 @@ func attempt[T any](parent context.Context, s *Store, do func(context.Context) (
 	return response, err
 }
 
-// awaitTransfers returns when all that weir and the server have sent so far has arrived, or the connection is
+// flushConnection returns when all that weir and the server have sent so far has arrived, or the connection is
 // lost. It sends a ping, which cannot overtake anything.
-func (s *Store) awaitTransfers(ctx context.Context) {
+func (s *Store) flushConnection(ctx context.Context) {
 	ctx, cancel := withTimeout(ctx)
 	defer cancel()
 	if s.conn.IsConnected() {

@@ -72,9 +72,9 @@ func TestSlowLargeItemIsRead(t *testing.T) {
 func TestItemAboveLoweredLimitIsFetched(t *testing.T) {
 	t.Parallel()
 	server := startNATS(t, "max_payload: 20MB")
-	s := openAt(t, Config{URL: server.URL, MaxData: 2 * pullBytes})
+	s := openAt(t, Config{URL: server.URL, MaxData: 2 * maxPullBytes})
 	programtest.WaitFor(t, "the item is stored", func() error { // a busy machine may need more than callTimeout
-		_, _, err := s.Put(t.Context(), lane, make([]byte, pullBytes+1), "once")
+		_, _, err := s.Put(t.Context(), lane, make([]byte, maxPullBytes+1), "once")
 		return err
 	})
 	if got := fetch(t, openAt(t, Config{URL: server.URL}), lane, 4); len(got) != 1 {

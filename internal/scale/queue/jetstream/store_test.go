@@ -132,11 +132,11 @@ func TestPutGetFetchAck(t *testing.T) {
 	if _, err := s.Get(t.Context(), first); !errors.Is(err, queue.ErrNotFound) {
 		t.Fatalf("get of an acknowledged item: got %v, want ErrNotFound", err)
 	}
-	if oldest, err := s.Oldest(t.Context(), lane, 0); err != nil || string(oldest.Data) != "two" {
+	if oldest, err := s.OldestItem(t.Context(), lane, 0); err != nil || string(oldest.Data) != "two" {
 		t.Fatalf("oldest: got %+v, %v, want the second item", oldest, err)
 	}
 	ack(t, all[1])
-	if _, err := s.Oldest(t.Context(), lane, 0); !errors.Is(err, queue.ErrNotFound) {
+	if _, err := s.OldestItem(t.Context(), lane, 0); !errors.Is(err, queue.ErrNotFound) {
 		t.Fatalf("oldest of an empty lane: got %v, want ErrNotFound", err)
 	}
 	checkBacklog(t, s, queue.Backlog{})
@@ -193,7 +193,7 @@ func TestLeaseEndsWithoutExtend(t *testing.T) {
 	ctx, stop := context.WithCancel(t.Context())
 	defer stop()
 	go func() {
-		for wait.For(ctx, 200*time.Millisecond) == nil {
+		for wait.Sleep(ctx, 200*time.Millisecond) == nil {
 			items[0].Extend()
 		}
 	}()
@@ -303,7 +303,7 @@ func TestRecords(t *testing.T) {
 	if _, err := s.Load(ctx, id); !errors.Is(err, queue.ErrNotFound) {
 		t.Fatal(err)
 	}
-	if _, err := s.Find(ctx, id.Nonce); !errors.Is(err, queue.ErrNotFound) {
+	if _, err := s.FindByNonce(ctx, id.Nonce); !errors.Is(err, queue.ErrNotFound) {
 		t.Fatal(err)
 	}
 	for _, text := range []string{"first", "second"} {
@@ -314,7 +314,7 @@ func TestRecords(t *testing.T) {
 			t.Fatalf("got record %q, %v, want %q", got, err, text)
 		}
 	}
-	if found, err := s.Find(ctx, id.Nonce); found != id || err != nil {
+	if found, err := s.FindByNonce(ctx, id.Nonce); found != id || err != nil {
 		t.Fatal(found, err)
 	}
 	short := newID(7)

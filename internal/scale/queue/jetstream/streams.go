@@ -115,7 +115,7 @@ func (s *Store) checkStreams(ctx context.Context, all []jetstream.StreamConfig) 
 		if err := checkFormat("stream "+want.Name, current.Metadata[formatKey]); err != nil {
 			return nil, err
 		}
-		if !isSameKind(current, want) && !s.isLegacyQueue(current) {
+		if !isCompatibleStream(current, want) && !s.isLegacyQueue(current) {
 			return nil, fmt.Errorf("stream %s was not created by weir (retention %s, storage %s, subjects %s), and is left unchanged: give weir's streams another prefix with WEIR_NATS_PREFIX",
 				want.Name, current.Retention, current.Storage, current.Subjects)
 		}
@@ -175,8 +175,8 @@ func (s *Store) clearFirstSeq(ctx context.Context, stream jetstream.Stream) (jet
 	return s.js.UpdateStream(ctx, config)
 }
 
-// isSameKind reports whether a stream has the wanted subject, and the settings that cannot be changed.
-func isSameKind(current, want jetstream.StreamConfig) bool {
+// isCompatibleStream reports whether a stream has the wanted subject, and the settings that cannot be changed.
+func isCompatibleStream(current, want jetstream.StreamConfig) bool {
 	return current.Retention == want.Retention && current.Storage == want.Storage && slices.Contains(current.Subjects, want.Subjects[0])
 }
 
@@ -194,7 +194,7 @@ func mergeConfig(current, want jetstream.StreamConfig) (jetstream.StreamConfig, 
 	maps.Copy(merged.Metadata, want.Metadata)
 	if want.Replicas > 0 {
 		merged.Replicas = want.Replicas
-		delete(merged.Metadata, growReplicasKey)
+		delete(merged.Metadata, underReplicatedMetadataKey)
 	}
 	if want.Duplicates > 0 {
 		merged.Duplicates = want.Duplicates
@@ -230,7 +230,7 @@ func (s *Store) explainError(action string, err error) error {
 			return fmt.Errorf("%s in %s cannot be used (%s): %w: restore the directory from a backup, or move it away to start with an empty queue", action, s.cfg.Dir, s.server.log.text(), err)
 		}
 		switch api.ErrorCode {
-		case codeReplicas:
+		case codeReplicasNotSupported:
 			return fmt.Errorf("%s: the NATS server is not part of a cluster and cannot store %d replicas: use 1, or the URLs of a cluster", action, s.cfg.Replicas)
 		case codeNoPeers:
 			return fmt.Errorf("%s: %w: the NATS cluster does not have enough servers with space for %d replicas (%s)", action, queue.ErrUnavailable, max(s.cfg.Replicas, 1), api.Description)
@@ -238,7 +238,7 @@ func (s *Store) explainError(action string, err error) error {
 			return fmt.Errorf("%s: the NATS account allows no more streams, and weir needs four: raise its max_streams", action)
 		case codeInvalidStream:
 			return fmt.Errorf("%s: the NATS server rejects its settings: %w", action, err)
-		case codeStorage, codeAccountResources, codeResources, codeMaxStreamBytes:
+		case codeInsufficientStorage, codeAccountLimitExceeded, codeInsufficientResources, codeMaxStreamBytes:
 			return fmt.Errorf("%s: the NATS server does not have the space that weir reserves (%s): reduce the limits of the store (WEIR_ASYNC_MAX_STORE), or raise the server's (max_file_store) or the account's (max_file, disk_max_stream_bytes)", action, api.Description)
 		case jetstream.JSErrCodeJetStreamNotEnabled, jetstream.JSErrCodeJetStreamNotEnabledForAccount:
 			return fmt.Errorf("%s: %w", action, errNoJetStream)

@@ -54,18 +54,18 @@ func (k *knownStream) countLoss() {
 	k.at.losses++
 }
 
-// inspect looks up a stream, and observes it.
-func (s *Store) inspect(ctx context.Context, name string) (jetstream.Stream, error) {
+// lookUpStream looks up a stream, and observes it.
+func (s *Store) lookUpStream(ctx context.Context, name string) (jetstream.Stream, error) {
 	before := s.known[name].position()
 	stream, err := s.js.Stream(ctx, name)
 	if err == nil {
-		s.observe(before, stream.CachedInfo())
+		s.observeStream(before, stream.CachedInfo())
 	}
 	return stream, err
 }
 
-// observe learns from the description of a stream. before is its position before the request.
-func (s *Store) observe(before streamPosition, info *jetstream.StreamInfo) {
+// observeStream learns from the description of a stream. before is its position before the request.
+func (s *Store) observeStream(before streamPosition, info *jetstream.StreamInfo) {
 	if s.server != nil {
 		return
 	}
@@ -86,8 +86,8 @@ func (s *Store) observe(before streamPosition, info *jetstream.StreamInfo) {
 }
 
 // Health implements queue.HealthReporter.
-func (s *Store) Health() queue.Health {
-	h := queue.Health{Unavailable: s.server == nil && s.sinceQuorum() > switchServerAfter, Losses: map[string]int{}}
+func (s *Store) Health() queue.StoreHealth {
+	h := queue.StoreHealth{Unavailable: s.server == nil && s.sinceQuorum() > switchServerAfter, Losses: map[string]int{}}
 	for name, known := range s.known {
 		h.Losses[strings.TrimPrefix(name, s.cfg.Name+"-")] = known.position().losses
 	}

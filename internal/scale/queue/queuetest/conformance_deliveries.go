@@ -63,7 +63,7 @@ func ack(c *storeTest) {
 	_, err := c.Get(c.ctx, seq)
 	c.wantError("Get after Ack", err, queue.ErrNotFound)
 	c.wantError("Remove after Ack", c.Remove(c.ctx, seq), queue.ErrNotFound)
-	c.wantNothing("after Ack", laneA, c.Lease()+500*time.Millisecond)
+	c.wantNothing("after Ack", laneA, c.LeaseDuration()+500*time.Millisecond)
 }
 
 func recall(c *storeTest) {
@@ -110,7 +110,7 @@ func retry(c *storeTest) {
 	c.put(laneA, "second")
 	d := c.fetch(laneA, 1)[0]
 	start := time.Now()
-	delay := c.Lease() + time.Second // longer than the lease
+	delay := c.LeaseDuration() + time.Second // longer than the lease
 	c.noError("Retry", d.Retry(c.ctx, delay))
 	if other := c.fetch(laneA, 1)[0]; string(other.Item().Data) != "second" {
 		c.Errorf("next item: got %q", other.Item().Data)
@@ -138,7 +138,7 @@ func retryWithoutDelay(c *storeTest) {
 		if d.DeliveryCount() != times {
 			c.Errorf("got an item delivered %d times, want %d", d.DeliveryCount(), times)
 		}
-		if took := time.Since(start); took >= c.Lease() {
+		if took := time.Since(start); took >= c.LeaseDuration() {
 			c.Errorf("got it again after %v, want no delay", took)
 		}
 		c.noError("Retry", d.Retry(c.ctx, 0))
@@ -150,8 +150,8 @@ func lease(c *storeTest) {
 	start := time.Now()
 	d := c.fetch(laneA, 1)[0]
 	again := c.fetch(laneA, 1)[0]
-	if took := time.Since(start); took < c.Lease()*9/10 {
-		c.Errorf("got it again after %v, want the lease %v", took, c.Lease())
+	if took := time.Since(start); took < c.LeaseDuration()*9/10 {
+		c.Errorf("got it again after %v, want the lease %v", took, c.LeaseDuration())
 	}
 	if again.DeliveryCount() != 2 || again.Item().Seq != d.Item().Seq {
 		c.Errorf("got number %d, delivered %d times, want the same item, twice", again.Item().Seq, again.DeliveryCount())
@@ -163,8 +163,8 @@ func lease(c *storeTest) {
 func extend(c *storeTest) {
 	c.put(laneA, "x")
 	d := c.fetch(laneA, 1)[0]
-	for start := time.Now(); time.Since(start) < 2*c.Lease(); {
-		c.wantNothing("after Extend", laneA, c.Lease()/3)
+	for start := time.Now(); time.Since(start) < 2*c.LeaseDuration(); {
+		c.wantNothing("after Extend", laneA, c.LeaseDuration()/3)
 		c.noError("Extend", d.Extend())
 	}
 	c.noError("Ack", d.Ack(c.ctx))
@@ -177,7 +177,7 @@ func removedIsNotDelivered(c *storeTest) {
 	// Both may fail, but must not deliver the item again.
 	_ = d.Extend()
 	_ = d.Retry(c.ctx, 0)
-	c.wantNothing("after Remove", laneA, c.Lease()+500*time.Millisecond)
+	c.wantNothing("after Remove", laneA, c.LeaseDuration()+500*time.Millisecond)
 	if err := d.Ack(c.ctx); err != nil && !errors.Is(err, queue.ErrNotFound) {
 		c.Errorf("Ack: %v", err)
 	}
@@ -188,18 +188,18 @@ func removedIsNotDelivered(c *storeTest) {
 }
 
 func oldest(c *storeTest) {
-	_, err := c.Oldest(c.ctx, laneA, 0)
+	_, err := c.OldestItem(c.ctx, laneA, 0)
 	c.wantError("Oldest of an empty lane", err, queue.ErrNotFound)
 	other := c.put(laneB, "b")
 	first, second := c.put(laneA, "1"), c.put(laneA, "2")
 	for after, want := range map[uint64]uint64{0: other, other: first} {
-		if it, err := c.Oldest(c.ctx, "", after); err != nil || it.Seq != want || it.Format != queue.FormatVersion {
+		if it, err := c.OldestItem(c.ctx, "", after); err != nil || it.Seq != want || it.Format != queue.FormatVersion {
 			c.Errorf("item of any lane after %d: got number %d in format %d, %v, want %d", after, it.Seq, it.Format, err, want)
 		}
 	}
 	check := func(seq uint64) {
 		c.Helper()
-		it, err := c.Oldest(c.ctx, laneA, 0)
+		it, err := c.OldestItem(c.ctx, laneA, 0)
 		if err != nil || it.Seq != seq || it.Lane != laneA {
 			c.Errorf("oldest item: got number %d, %v, want %d", it.Seq, err, seq)
 		}
@@ -207,10 +207,10 @@ func oldest(c *storeTest) {
 	check(first)
 	d := c.fetch(laneA, 1)[0]
 	check(first)
-	if it, err := c.Oldest(c.ctx, laneA, first); err != nil || it.Seq != second {
+	if it, err := c.OldestItem(c.ctx, laneA, first); err != nil || it.Seq != second {
 		c.Errorf("item after the first: got number %d, %v, want %d", it.Seq, err, second)
 	}
-	_, err = c.Oldest(c.ctx, laneA, second)
+	_, err = c.OldestItem(c.ctx, laneA, second)
 	c.wantError("Oldest after the last item", err, queue.ErrNotFound)
 	c.noError("Ack", d.Ack(c.ctx))
 	check(second)

@@ -15,7 +15,7 @@ func saveAndLoad(c *storeTest) {
 	one, two := id(1, 7), id(2, 8)
 	_, err := c.Load(c.ctx, one)
 	c.wantError("Load without a record", err, queue.ErrNotFound)
-	_, err = c.Find(c.ctx, one.Nonce)
+	_, err = c.FindByNonce(c.ctx, one.Nonce)
 	c.wantError("Find without a record", err, queue.ErrNotFound)
 	c.noError("Save", c.Save(c.ctx, one, []byte("1"), time.Hour))
 	c.noError("Save", c.Save(c.ctx, two, []byte("2"), 0))
@@ -24,7 +24,7 @@ func saveAndLoad(c *storeTest) {
 		if data, err := c.Load(c.ctx, id); err != nil || string(data) != want {
 			c.Errorf("record: got %q, %v, want %q", data, err, want)
 		}
-		if found, err := c.Find(c.ctx, id.Nonce); err != nil || found != id {
+		if found, err := c.FindByNonce(c.ctx, id.Nonce); err != nil || found != id {
 			c.Errorf("Find: got %v, %v, want %v", found, err, id)
 		}
 	}
@@ -36,7 +36,7 @@ func saveAndLoad(c *storeTest) {
 			c.Errorf("OldestRecord: got %q of %v, %v, want %q", found.Data, found.ID, err, want)
 		}
 	}
-	if last, err := c.LastRecord(c.ctx); err != nil || last != after {
+	if last, err := c.LastRecordSequence(c.ctx); err != nil || last != after {
 		c.Errorf("LastRecord: got %d, %v, want %d", last, err, after)
 	}
 	_, _, err = c.OldestRecord(c.ctx, after)
@@ -67,7 +67,7 @@ func saveAll(c *storeTest) {
 func saveUnless(c *storeTest) {
 	call := id(1, 7)
 	save := func(text string) error {
-		return c.SaveUnless(c.ctx, call, []byte(text), time.Hour, func(stored []byte) bool { return string(stored) == "ended" })
+		return c.SaveUnlessEnded(c.ctx, call, []byte(text), time.Hour, func(stored []byte) bool { return string(stored) == "ended" })
 	}
 	wantRecord := func(want string) {
 		if data, err := c.Load(c.ctx, call); err != nil || string(data) != want {
@@ -98,7 +98,7 @@ func recordExpiry(c *storeTest) {
 		_, err := c.Load(c.ctx, id(1, 1))
 		return errors.Is(err, queue.ErrNotFound)
 	})
-	_, err := c.Find(c.ctx, id(1, 1).Nonce)
+	_, err := c.FindByNonce(c.ctx, id(1, 1).Nonce)
 	c.wantError("Find", err, queue.ErrNotFound)
 	// This record expires after the time of the replaced ones.
 	c.noError("Save", c.Save(c.ctx, id(4, 4), []byte("4"), time.Second))
@@ -194,13 +194,13 @@ func notifications(c *storeTest) {
 }
 
 func sizes(c *storeTest) {
-	if c.MaxData() < 1<<16 || c.Lease() <= 0 {
-		c.Fatalf("got MaxData %d, Lease %v", c.MaxData(), c.Lease())
+	if c.MaxItemSize() < 1<<16 || c.LeaseDuration() <= 0 {
+		c.Fatalf("got MaxData %d, Lease %v", c.MaxItemSize(), c.LeaseDuration())
 	}
-	if c.MaxData() > 64<<20 {
+	if c.MaxItemSize() > 64<<20 {
 		c.Skip("MaxData is too large for this test")
 	}
-	data := make([]byte, c.MaxData()+1)
+	data := make([]byte, c.MaxItemSize()+1)
 	for i := range data {
 		data[i] = byte(i * 7)
 	}

@@ -72,8 +72,8 @@ func (s *Store) RemoveOldest(ctx context.Context, name queue.Lane, first, last u
 	return removed, err
 }
 
-// Oldest implements queue.Store.
-func (s *Store) Oldest(ctx context.Context, name queue.Lane, after uint64) (found queue.Item, err error) {
+// OldestItem implements queue.Store.
+func (s *Store) OldestItem(ctx context.Context, name queue.Lane, after uint64) (found queue.Item, err error) {
 	err = s.m.call(ctx, "Oldest", name, func() error {
 		for seq := after + 1; seq <= s.m.seq; seq++ {
 			if it := s.m.items[seq]; it != nil && (name == "" || it.Lane == name) {
@@ -165,8 +165,8 @@ func (s *Store) SaveAll(ctx context.Context, records []queue.Record, keep time.D
 	})
 }
 
-// SaveUnless implements queue.Store. Injected failures see it as Save.
-func (s *Store) SaveUnless(ctx context.Context, id queue.ID, data []byte, keep time.Duration, ended func([]byte) bool) error {
+// SaveUnlessEnded implements queue.Store. Injected failures see it as Save.
+func (s *Store) SaveUnlessEnded(ctx context.Context, id queue.ID, data []byte, keep time.Duration, ended func([]byte) bool) error {
 	return s.m.call(ctx, "Save", "", func() error {
 		if stored, err := s.m.record(id.Nonce); err == nil && stored.id == id && ended(stored.data) {
 			return queue.ErrEnded
@@ -215,8 +215,8 @@ func (s *Store) Load(ctx context.Context, id queue.ID) (data []byte, err error) 
 	return data, nil
 }
 
-// Find implements queue.Store.
-func (s *Store) Find(ctx context.Context, nonce queue.Nonce) (id queue.ID, err error) {
+// FindByNonce implements queue.Store.
+func (s *Store) FindByNonce(ctx context.Context, nonce queue.Nonce) (id queue.ID, err error) {
 	err = s.m.call(ctx, "Find", "", func() error {
 		r, err := s.m.record(nonce)
 		if err == nil {
@@ -243,8 +243,8 @@ func (s *Store) OldestRecord(ctx context.Context, after uint64) (number uint64, 
 	return number, found, err
 }
 
-// LastRecord implements queue.Store.
-func (s *Store) LastRecord(ctx context.Context) (number uint64, err error) {
+// LastRecordSequence implements queue.Store.
+func (s *Store) LastRecordSequence(ctx context.Context) (number uint64, err error) {
 	err = s.m.call(ctx, "LastRecord", "", func() error {
 		number = s.m.lastRecord
 		return nil
@@ -371,11 +371,11 @@ func (s *Store) Secret(ctx context.Context) (secret [32]byte, err error) {
 	return secret, err
 }
 
-// SharedFormat implements queue.Store.
-func (s *Store) SharedFormat() int { return s.m.cfg.SharedFormat }
+// CommonFormatVersion implements queue.Store.
+func (s *Store) CommonFormatVersion() int { return s.m.cfg.SharedFormat }
 
-// MaxData implements queue.Store.
-func (s *Store) MaxData() int { return s.m.cfg.MaxData }
+// MaxItemSize implements queue.Store.
+func (s *Store) MaxItemSize() int { return s.m.cfg.MaxData }
 
-// Lease implements queue.Store.
-func (s *Store) Lease() time.Duration { return s.m.cfg.Lease }
+// LeaseDuration implements queue.Store.
+func (s *Store) LeaseDuration() time.Duration { return s.m.cfg.Lease }
