@@ -147,12 +147,12 @@ func (a *AutoLimit) Run(ctx context.Context) {
 		s := a.takeSample()
 		s.seconds, s.running = now.Sub(last).Seconds(), running-lastRunning
 		last, lastRunning = now, running
-		a.apply(a.decide(s))
+		a.apply(a.decideLimit(s))
 	}
 }
 
-// decide keeps lasting connections out of the search, which would wait for their end.
-func (a *AutoLimit) decide(s sample) limitDecision {
+// decideLimit keeps lasting connections out of the search, which would wait for their end.
+func (a *AutoLimit) decideLimit(s sample) limitDecision {
 	lasting, unused := 0, 0
 	if a.Lasting != nil {
 		lasting = a.Lasting()
@@ -191,7 +191,7 @@ func (a *AutoLimit) apply(d limitDecision) {
 	a.l.Resize(d.limit)
 	a.notify(Change{
 		From: from, To: d.limit, Cause: d.cause,
-		InFlight: d.seen.inFlight(),
+		InFlight: d.seen.meanInFlight(),
 		Duration: time.Duration(d.seen.slotSecondsPerResponse() * float64(time.Second)),
 	})
 }
@@ -224,8 +224,8 @@ func (s sample) halved() sample {
 	return sample{s.seconds / 2, s.running / 2, s.ended / 2, s.full / 2, s.timedOut / 2, s.duration / 2, s.durationSq / 2}
 }
 
-// inFlight is the mean number of running requests.
-func (s sample) inFlight() float64 {
+// meanInFlight is the mean number of running requests.
+func (s sample) meanInFlight() float64 {
 	if s.seconds <= 0 {
 		return 0
 	}
@@ -233,7 +233,7 @@ func (s sample) inFlight() float64 {
 }
 
 // slotSecondsPerResponse is the slot time in seconds per successful response. By Little's law,
-// inFlight ÷ cost is the rate of successful responses.
+// meanInFlight ÷ cost is the rate of successful responses.
 //
 // It is calculated from the mean duration of the ended requests, not from their
 // rate, which is less stable: ten requests of 5 s may all end within the same tenth
@@ -407,14 +407,14 @@ func (c *limitSearch) tick(s sample, guardTripped bool) limitDecision {
 	case guardTripped:
 		return c.reduceForGuard()
 	case c.trial > c.limit && c.trialReducesThroughput():
-		return c.revert(c.current, 2)
+		return c.revertTrial(c.current, 2)
 	case c.settle > 0 && c.current.seconds < max(c.settle, c.current.slotHoldTime()):
 		return c.keepLimit() // longer than settle if the trial makes the handler slower
 	case c.settle > 0:
 		c.settle, c.current = 0, sample{}
 		return c.keepLimit()
 	case !c.current.isCompleteWindow(c.maxSlotTurnovers()):
-		if c.trial == 0 && c.current.seconds >= windowMinSeconds && c.current.full == 0 && c.current.inFlight() < float64(c.limit)/2 {
+		if c.trial == 0 && c.current.seconds >= windowMinSeconds && c.current.full == 0 && c.current.meanInFlight() < float64(c.limit)/2 {
 			c.current = sample{} // little load: do not mix it with the load that follows
 		}
 		return c.keepLimit()
@@ -446,14 +446,14 @@ func (c *limitSearch) keepLimit() limitDecision {
 func (c *limitSearch) reduceForGuard() limitDecision {
 	c.higher.interval, c.higher.due, c.higher.factor = maxWindowsBetweenHigherTrials, maxWindowsBetweenHigherTrials, minTrialFactor
 	if c.trial != 0 {
-		return c.revert(c.current, 2)
+		return c.revertTrial(c.current, 2)
 	}
 	if c.current.seconds < windowMinSeconds {
 		return c.keepLimit()
 	}
 	window := c.current
 	c.current, c.settle, c.baseline = sample{}, 0, sample{}
-	if window.inFlight() >= float64(c.limit)/2 {
+	if window.meanInFlight() >= float64(c.limit)/2 {
 		c.limit = max(1, int(guardDecreaseFactor*float64(c.limit)))
 	}
 	return limitDecision{c.limit, CauseGuard, window}
@@ -470,7 +470,7 @@ func (c *limitSearch) nextTrial(window sample) limitDecision {
 	c.higher.due--
 	c.lower.due--
 	tryHigher := c.higher.due < 0 && window.full > 0 && c.limit < c.highest
-	busy := window.full > 0 && window.inFlight() >= float64(c.limit)/2
+	busy := window.full > 0 && window.meanInFlight() >= float64(c.limit)/2
 	tryLower := c.lower.due < 0 && (busy || c.slower) && c.limit > 1
 	switch {
 	case tryLower && (c.lowerFirst || !tryHigher):
@@ -508,7 +508,7 @@ func (c *limitSearch) nextLowerLimit(window sample) int {
 	if window.timedOut > window.ended/2 {
 		factor = maxDecreaseFactor
 	}
-	from := min(float64(c.limit), math.Ceil(window.inFlight()))
+	from := min(float64(c.limit), math.Ceil(window.meanInFlight()))
 	return max(1, min(c.limit-1, int(math.Round(from/factor))))
 }
 
@@ -530,7 +530,7 @@ func (c *limitSearch) evaluateTrial(window sample) limitDecision {
 		// high when durations differ widely, and a limit that is too high does
 		// little harm then.
 		case costIncrease > (1-minThroughputGain)*increase+uncertainty/2:
-			return c.revert(window, 2)
+			return c.revertTrial(window, 2)
 		case costIncrease < idealGainTolerance*increase:
 			c.lower.interval, c.lower.due = maxWindowsBetweenLowerTrials, maxWindowsBetweenLowerTrials
 		default:
@@ -540,7 +540,7 @@ func (c *limitSearch) evaluateTrial(window sample) limitDecision {
 	} else {
 		increase, costIncrease := compareSamples(window, c.baseline)
 		if costIncrease <= (1-minThroughputGain)*increase+uncertainty {
-			return c.revert(window, 4)
+			return c.revertTrial(window, 4)
 		}
 		c.lower.factor, c.lower.due = min(c.lower.factor*math.Sqrt(c.lower.factor), maxDecreaseFactor), 0
 	}
@@ -550,9 +550,9 @@ func (c *limitSearch) evaluateTrial(window sample) limitDecision {
 	return c.nextTrial(window)
 }
 
-// revert ends a failed trial. The interval until the next trial in the same
+// revertTrial ends a failed trial. The interval until the next trial in the same
 // direction is multiplied by delay.
-func (c *limitSearch) revert(seen sample, delay int) limitDecision {
+func (c *limitSearch) revertTrial(seen sample, delay int) limitDecision {
 	t, maxInterval := &c.higher, maxWindowsBetweenHigherTrials
 	c.lowerFirst = true
 	if c.trial < c.limit {
@@ -583,6 +583,6 @@ func compareSamples(low, high sample) (increase, costIncrease float64) {
 	if low.running <= 0 || low.slotSecondsPerResponse() <= 0 {
 		return minConcurrencyIncrease, 0 // nothing was measured
 	}
-	increase = math.Log(high.inFlight() / low.inFlight())
+	increase = math.Log(high.meanInFlight() / low.meanInFlight())
 	return max(increase, minConcurrencyIncrease), math.Log(high.slotSecondsPerResponse() / low.slotSecondsPerResponse())
 }

@@ -20,12 +20,12 @@ import (
 // enough for slow DNS, but shorter than the time limit of common startup probes.
 const issuerTimeout = 10 * time.Second
 
-// authenticate returns a handler that checks the token of each request before it calls
+// newJWTAuthHandler returns a handler that checks the token of each request before it calls
 // next. It responds with 401 if there is no valid token, and with 403 if the token is
 // for another function. authenticate fetches the issuer's keys, and returns an error if
 // that takes longer than timeout. faas-middleware has no timeout for this, so its
 // goroutine then remains until the connection is closed.
-func authenticate(timeout time.Duration, cfg Config, next http.Handler) (http.Handler, error) {
+func newJWTAuthHandler(timeout time.Duration, cfg Config, next http.Handler) (http.Handler, error) {
 	type result struct {
 		handler http.Handler
 		err     error
@@ -37,7 +37,7 @@ func authenticate(timeout time.Duration, cfg Config, next http.Handler) (http.Ha
 			Namespace:      cfg.FunctionNamespace,
 			LocalAuthority: cfg.JWTAuthLocal,
 			Debug:          cfg.JWTAuthDebug,
-		}, checkClaims(cfg, next))
+		}, newClaimsCheckHandler(cfg, next))
 		results <- result{h, err}
 	}()
 
@@ -54,11 +54,11 @@ func authenticate(timeout time.Duration, cfg Config, next http.Handler) (http.Ha
 	}
 }
 
-// checkClaims checks the claims of a token whose signature faas-middleware has
+// newClaimsCheckHandler checks the claims of a token whose signature faas-middleware has
 // verified. faas-middleware v1.2.5 accepts tokens that never expire, and permissions
 // and audiences that match only a part of the function's name: a token for dev:pay opens
-// dev:payroll. checkClaims is needed only until a release of faas-middleware checks both.
-func checkClaims(cfg Config, next http.Handler) http.Handler {
+// dev:payroll. newClaimsCheckHandler is needed only until a release of faas-middleware checks both.
+func newClaimsCheckHandler(cfg Config, next http.Handler) http.Handler {
 	function := cfg.FunctionNamespace + ":" + cfg.FunctionName
 	return http.HandlerFunc(func(rw http.ResponseWriter, r *http.Request) {
 		var claims auth.FunctionClaims
@@ -73,22 +73,22 @@ func checkClaims(cfg Config, next http.Handler) http.Handler {
 		header := rw.Header()
 		if err != nil {
 			header["Www-Authenticate"] = []string{"Bearer realm=function"}
-			call.Respond(rw, http.StatusUnauthorized, fmt.Sprintf("invalid token: %v\n", err))
+			call.RespondAsWatchdog(rw, http.StatusUnauthorized, fmt.Sprintf("invalid token: %v\n", err))
 			return
 		}
-		matches := func(pattern string) bool { return matchName(pattern, function) }
+		matches := func(pattern string) bool { return matchesWildcard(pattern, function) }
 		granted := claims.Authentication
 		if !slices.ContainsFunc(granted.Permissions, matches) ||
 			len(granted.Audience) > 0 && !slices.ContainsFunc(granted.Audience, matches) {
-			call.Respond(rw, http.StatusForbidden, "the token does not permit calls of "+function+"\n")
+			call.RespondAsWatchdog(rw, http.StatusForbidden, "the token does not permit calls of "+function+"\n")
 			return
 		}
 		next.ServeHTTP(rw, r)
 	})
 }
 
-// matchName reports whether the pattern matches the whole name. * matches any text.
-func matchName(pattern, name string) bool {
+// matchesWildcard reports whether the pattern matches the whole name. * matches any text.
+func matchesWildcard(pattern, name string) bool {
 	expression := strings.ReplaceAll(regexp.QuoteMeta(pattern), `\*`, ".*")
 	ok, err := regexp.MatchString("^"+expression+"$", name)
 	return ok && err == nil

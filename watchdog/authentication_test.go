@@ -201,8 +201,8 @@ func TestAuthenticate(t *testing.T) {
 				if c.want == 401 && !strings.HasPrefix(resp.Header.Get("WWW-Authenticate"), "Bearer ") {
 					t.Errorf("%s: WWW-Authenticate %q", path, resp.Header.Get("WWW-Authenticate"))
 				}
-				if c.want != 200 && resp.Header.Get(contract.HeaderInternal) == "" {
-					t.Errorf("%s: no %s", path, contract.HeaderInternal)
+				if c.want != 200 && resp.Header.Get(contract.HeaderInternalResponse) == "" {
+					t.Errorf("%s: no %s", path, contract.HeaderInternalResponse)
 				}
 			}
 		})
@@ -222,7 +222,7 @@ func TestAuthenticateWithInvalidIssuer(t *testing.T) {
 		"aborted":  func(http.ResponseWriter) { panic(http.ErrAbortHandler) },
 	} {
 		respond.Store(h)
-		_, err := authenticate(issuerTimeout, Config{JWTAuthLocal: true, FunctionName: "f", FunctionNamespace: "n"}, http.NotFoundHandler())
+		_, err := newJWTAuthHandler(issuerTimeout, Config{JWTAuthLocal: true, FunctionName: "f", FunctionNamespace: "n"}, http.NotFoundHandler())
 		if err == nil || !strings.Contains(err.Error(), "jwt_auth") {
 			t.Errorf("%s: %v", name, err)
 		}
@@ -237,7 +237,7 @@ func TestAuthenticateWithSilentIssuer(t *testing.T) {
 		panic(http.ErrAbortHandler)
 	}))
 	before := runtime.NumGoroutine()
-	_, err := authenticate(50*time.Millisecond, Config{JWTAuthLocal: true}, http.NotFoundHandler())
+	_, err := newJWTAuthHandler(50*time.Millisecond, Config{JWTAuthLocal: true}, http.NotFoundHandler())
 	if err == nil || !strings.Contains(err.Error(), "no response within 50ms") {
 		t.Errorf("got %v", err)
 	}

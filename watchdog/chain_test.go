@@ -59,12 +59,12 @@ func TestHandlerCannotSetWatchdogHeaders(t *testing.T) {
 	t.Parallel()
 	w := startInproc(t, func(w http.ResponseWriter, r *http.Request) {
 		w.Header().Set(contract.HeaderReject, "memory")
-		w.Header().Set(contract.HeaderInternal, "of-watchdog")
+		w.Header().Set(contract.HeaderInternalResponse, "of-watchdog")
 		w.Header().Set("Retry-After", "7")
 		w.WriteHeader(http.StatusServiceUnavailable)
 	})
 	resp, _ := get(t, w.url)
-	if resp.Header.Get(contract.HeaderReject) != "" || resp.Header.Get(contract.HeaderInternal) != "" {
+	if resp.Header.Get(contract.HeaderReject) != "" || resp.Header.Get(contract.HeaderInternalResponse) != "" {
 		t.Errorf("the client received them: %v", resp.Header)
 	}
 	if resp.Header.Get("Retry-After") != "7" {

@@ -79,7 +79,7 @@ type Config struct {
 	DenyIOUring         bool          `envconfig:"deny_io_uring" default:"false" modes:"http" desc:"Make io_uring unavailable to fwatchdog and the handler, so that Node 22 and 24 can hibernate outside a container. This also sets no_new_privs, so programs such as sudo gain no privileges."`
 	// unset has the timeouts that were not set. One counts as set when a program assigns another
 	// value to its field.
-	unset defaultTimeouts `ignored:"true"`
+	unset defaultedTimeouts `ignored:"true"`
 
 	// MaxInflight is the maximum number of requests in flight; 0 or less means no
 	// limit, values above limiter.MaxLimit mean limiter.MaxLimit. With AutoInflight

@@ -21,7 +21,7 @@ func (c *Config) restartsWhenStuck() bool {
 }
 
 func (w *Watchdog) onCrash(c handler.CrashEvent) {
-	n, requests := w.runningRequests()
+	n, requests := w.describeRunningRequests()
 	next := ""
 	switch {
 	case c.Restarts && w.cfg.restartsOnCrash():
@@ -36,13 +36,13 @@ func (w *Watchdog) onCrash(c handler.CrashEvent) {
 }
 
 func (w *Watchdog) onHandlerStuck() {
-	_, requests := w.runningRequests()
+	_, requests := w.describeRunningRequests()
 	w.log.logFailure(fmt.Sprintf("the handler is stuck, because requests have only timed out for %s (%s): starting it again. If they need longer, raise %s. %s",
 		w.cfg.StuckTimeout, contract.SettingName("stuck_timeout"), contract.SettingName("exec_timeout"), requests))
 }
 
-// runningRequests returns the number of requests that may have caused a fault, and a sentence that lists them.
-func (w *Watchdog) runningRequests() (n int, sentence string) {
+// describeRunningRequests returns the number of requests that may have caused a fault, and a sentence that lists them.
+func (w *Watchdog) describeRunningRequests() (n int, sentence string) {
 	n, list := w.resources.Gate.DescribeRunningCalls(time.Now())
 	return n, runningRequestsText(n, list)
 }

@@ -187,7 +187,7 @@ func (w *Watchdog) failRequests() {
 
 // shutdownServer returns a channel that is closed when all requests have their responses, or
 // when ctx is done. Upgraded connections do not count.
-func (w *Watchdog) shutdownServer(ctx context.Context) <-chan struct{} {
+func (w *Watchdog) shutdownServer(ctx context.Context) (responsesDone <-chan struct{}) {
 	done := make(chan struct{})
 	go func() {
 		defer close(done)
@@ -198,7 +198,7 @@ func (w *Watchdog) shutdownServer(ctx context.Context) <-chan struct{} {
 
 // awaitSlotsReleased returns a channel that is closed when all slots are free, or when ctx is done.
 // An upgraded connection has a slot.
-func (w *Watchdog) awaitSlotsReleased(ctx context.Context) <-chan struct{} {
+func (w *Watchdog) awaitSlotsReleased(ctx context.Context) (released <-chan struct{}) {
 	done := make(chan struct{})
 	go func() {
 		defer close(done)

@@ -215,7 +215,7 @@ func (w *Watchdog) onStateChange(c handler.StateChange) {
 		} else {
 			w.log.printf("the handler sleeps until the next request; it took %s to stop", took)
 		}
-	case c.To == handler.Waking && w.supervisor.Failure() != nil:
+	case c.To == handler.Waking && w.supervisor.StartFailure() != nil:
 		w.log.printf("trying again to start the handler")
 	case c.To == handler.Waking && c.Cause == nil:
 		w.log.printf("a request is waiting: waking the handler")

@@ -170,7 +170,7 @@ func TestProbesNeedAToken(t *testing.T) {
 	var metrics string
 	programtest.Eventually(t, "the probe is counted", func() bool {
 		_, metrics = get(t, w.metrics)
-		return strings.Contains(metrics, contract.MetricProbes+`{code="401"} 1`)
+		return strings.Contains(metrics, contract.MetricProbeRequests+`{code="401"} 1`)
 	})
 	if strings.Contains(metrics, contract.MetricRequests+"{") {
 		t.Error("the probe counts as activity")

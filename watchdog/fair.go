@@ -7,14 +7,14 @@ import (
 )
 
 func (c *Config) fairQueueKey() waitlist.FairQueueKey {
-	key, _ := waitlist.ParseKey(c.FairQueue) // see checkFairQueue
+	key, _ := waitlist.ParseFairQueueKey(c.FairQueue) // see checkFairQueue
 	return key
 }
 
 func (c *Config) checkFairQueue(report reportFunc) {
-	if key, err := waitlist.ParseKey(c.FairQueue); err != nil {
+	if key, err := waitlist.ParseFairQueueKey(c.FairQueue); err != nil {
 		report("fair_queue", c.FairQueue, err.Error())
-	} else if key != waitlist.KeyOff && c.MaxInflight <= 0 {
+	} else if key != waitlist.FairQueueOff && c.MaxInflight <= 0 {
 		report("fair_queue", c.FairQueue, contract.SettingName("max_inflight")+" to be set too, because without a limit no request waits")
 	}
 }

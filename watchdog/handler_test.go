@@ -25,7 +25,7 @@ func TestInprocTimeoutDoesNotWaitForTheHandler(t *testing.T) {
 		late.Store(fmt.Sprint(err))
 	}, "exec_timeout=50ms", "max_inflight=1")
 	resp, body := get(t, w.url)
-	if resp.StatusCode != http.StatusGatewayTimeout || resp.Header.Get(contract.HeaderInternal) != contract.InternalHeaderWatchdog {
+	if resp.StatusCode != http.StatusGatewayTimeout || resp.Header.Get(contract.HeaderInternalResponse) != contract.InternalHeaderWatchdog {
 		t.Errorf("%d %q %v", resp.StatusCode, body, resp.Header)
 	}
 	if resp, _ := get(t, w.url); resp.StatusCode != http.StatusTooManyRequests {

@@ -57,7 +57,7 @@ func Probe(environ []string, stderr io.Writer) int {
 }
 
 // requestHealthCheck returns the headerHealthCheck of the watchdog with this environment, or "" if none responds.
-func requestHealthCheck(environ []string) string {
+func requestHealthCheck(environ []string) (headerValue string) {
 	var v envSettings
 	settings.Load(&v, envPrefix, true, settings.ParseEnviron(environ)) // other settings need not be valid
 	conn, err := net.DialTimeout("tcp", net.JoinHostPort(v.ListenAddress, strconv.Itoa(v.Port)), healthCheckTimeout)
@@ -82,7 +82,7 @@ func (l *lockFile) setHealthCheckHeader(rw http.ResponseWriter, r *http.Request)
 }
 
 // awaitFirstReady requests ready_path until it has succeeded or ctx is done, because nobody else may.
-func (p *probes) awaitFirstReady(ctx context.Context) {
+func (p *probeEndpoints) awaitFirstReady(ctx context.Context) {
 	for p.cfg.ReadyPath != "" && wait.Sleep(ctx, readinessPollInterval) == nil && !p.lock.ready.Load() {
 		if p.health.State() == health.Serving && p.programProblem.Load() == nil {
 			p.checkUnlessAsleep(ctx, p.readyPath.status)

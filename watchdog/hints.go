@@ -13,7 +13,7 @@ const modeHintInterval = 10 * time.Second
 
 // newWrongModeDetector returns a function that examines the process of a request that takes long. If it
 // listens on a port, it is probably an HTTP server, which needs mode=http. This is logged once.
-func newWrongModeDetector(log *logger) func(pid int) {
+func newWrongModeDetector(log *logger) (inspectProcess func(pid int)) {
 	var mu sync.Mutex
 	var last time.Time
 	logged := false

@@ -129,13 +129,13 @@ func (l *lockFile) setReady() {
 }
 
 // failure returns why Probe must fail, or "".
-func (l *lockFile) failure() string {
+func (l *lockFile) failure() (unhealthyReason string) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	return l.failureLocked()
 }
 
-func (l *lockFile) failureLocked() string {
+func (l *lockFile) failureLocked() (unhealthyReason string) {
 	switch {
 	case l.closed:
 		return "fwatchdog is shutting down"

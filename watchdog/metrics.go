@@ -80,10 +80,10 @@ var metricFamilies = []metricFamily{
 	{contract.MetricQueueRatio, "gauge", "", "Waiting requests divided by watchdog_max_inflight; 0 without a limit."},
 	{contract.MetricQueueWait, "histogram", "", "Seconds that requests waited for their slot. Requests that did not wait, or got no slot, are not included."},
 	{contract.MetricRejected, "counter", "reason", "Requests that were rejected before the handler received them."},
-	{contract.MetricProbes, "counter", "code", "Responses to health checks and scrapes of the handler. The other metrics of requests do not include them."},
+	{contract.MetricProbeRequests, "counter", "code", "Responses to health checks and scrapes of the handler. The other metrics of requests do not include them."},
 	{contract.MetricLightRequests, "counter", "code", "Responses to `light_requests`. The other counts of requests do not include them."},
 	{contract.MetricLightInFlight, "gauge", "", "Light requests in progress."},
-	{contract.MetricConnections, "counter", "", "New connections to the handler; only in mode http."},
+	{contract.MetricUpstreamConnections, "counter", "", "New connections to the handler; only in mode http."},
 	{contract.MetricResourceUsage, "gauge", "resource", "Usage divided by limit, for `memory`, `fds` (watchdog or handler, whichever is higher), `pids` and `disk` (bytes or inodes, whichever is higher). Absent if it is unknown or the threshold is off."},
 	{contract.MetricRequestsHeld, "gauge", "", "Requests in flight that a resource guard has not let start yet."},
 	{contract.MetricHeldSeconds, "counter", "cause", "Total time in which requests in flight have waited for the handler's `start`, `memory`, `fds`, `pids` or `disk`. Its rate is their mean number."},
@@ -132,7 +132,7 @@ func newMetrics(g gaugeSources) *metrics {
 		light: prometheus.NewCounterVec(prometheus.CounterOpts{
 			Name: contract.MetricLightRequests, Help: metricHelp(contract.MetricLightRequests)}, []string{"code"}),
 		probes: prometheus.NewCounterVec(prometheus.CounterOpts{
-			Name: contract.MetricProbes, Help: metricHelp(contract.MetricProbes)}, []string{"code"}),
+			Name: contract.MetricProbeRequests, Help: metricHelp(contract.MetricProbeRequests)}, []string{"code"}),
 	}
 	for _, reason := range []string{
 		contract.RejectInflight, contract.RejectQueue, contract.RejectDraining,
@@ -205,15 +205,15 @@ func (m *metrics) setBusyGauge(kind string) {
 	}
 }
 
-// countConnections adds the counter of connections to the handler, and returns what increments it.
-func (m *metrics) countConnections() func() {
-	c := prometheus.NewCounter(prometheus.CounterOpts{Name: contract.MetricConnections, Help: metricHelp(contract.MetricConnections)})
+// registerConnectionCounter adds the counter of connections to the handler, and returns what increments it.
+func (m *metrics) registerConnectionCounter() (increment func()) {
+	c := prometheus.NewCounter(prometheus.CounterOpts{Name: contract.MetricUpstreamConnections, Help: metricHelp(contract.MetricUpstreamConnections)})
 	m.registry.MustRegister(c)
 	return c.Inc
 }
 
-// observe counts a request.
-func (m *metrics) observe(method string, code int, duration time.Duration) {
+// observeRequest counts a request.
+func (m *metrics) observeRequest(method string, code int, duration time.Duration) {
 	s := m.seriesFor(method, code)
 	s.count.Inc()
 	s.duration.Observe(duration.Seconds())
@@ -335,13 +335,13 @@ func (c *gaugeCollector) Collect(out chan<- prometheus.Metric) {
 	}
 }
 
-// cpuSeconds returns the source of watchdog_cpu_seconds_total. For PID 1 this is the
+// newCPUSecondsFunc returns the source of watchdog_cpu_seconds_total. For PID 1 this is the
 // cgroup of the container, if it has one. Any other process shares its cgroup with unrelated
 // processes. It therefore returns the sum of its own CPU time and that of its exited children
 // and of the handler.
-func cpuSeconds(handlerPID func() int) func() (float64, bool) {
+func newCPUSecondsFunc(handlerPID func() int) (readSeconds func() (float64, bool)) {
 	if os.Getpid() == 1 {
-		if read := resource.CgroupCPU(); read != nil {
+		if read := resource.NewCgroupCPUFunc(); read != nil {
 			return read
 		}
 	}

@@ -68,8 +68,8 @@ func TestMetricsMatchTheTable(t *testing.T) {
 func TestClientsCannotCreateTimeSeries(t *testing.T) {
 	m := newMetrics(gaugeSources{})
 	for i := range 1000 {
-		m.observe(fmt.Sprintf("M%d", i), 200, time.Millisecond)
-		m.observe("GET", 700+i%2, time.Millisecond)
+		m.observeRequest(fmt.Sprintf("M%d", i), 200, time.Millisecond)
+		m.observeRequest("GET", 700+i%2, time.Millisecond)
 	}
 	if m.requests.DeleteLabelValues("200", "m1") {
 		t.Error("an unknown method is a label value")

@@ -85,9 +85,9 @@ func (o *logOutput) droppedLines() uint64 {
 	return o.stdout.Dropped() + o.stderr.Dropped()
 }
 
-// copy copies the handler's output to the log until all processes have
+// copyHandlerOutput copies the handler's output to the log until all processes have
 // closed the pipe.
-func (o *logOutput) copy(stream string, from *os.File) {
+func (o *logOutput) copyHandlerOutput(stream string, from *os.File) {
 	to := o.stdout
 	if stream == "stderr" {
 		to = o.stderr

@@ -18,8 +18,8 @@ import (
 	"github.com/weir-run/weir/internal/http/httpserver"
 )
 
-// probes decides the responses of /_/ready and /_/health. stuck.go has the latter.
-type probes struct {
+// probeEndpoints decides the responses of /_/ready and /_/health. stuck.go has the latter.
+type probeEndpoints struct {
 	cfg        *Config
 	health     *health.Health
 	admission  *admission.Controller
@@ -33,15 +33,15 @@ type probes struct {
 	programProblem atomic.Pointer[string]
 }
 
-func (w *Watchdog) newProbes() *probes {
-	return &probes{
+func (w *Watchdog) newProbes() *probeEndpoints {
+	return &probeEndpoints{
 		cfg: &w.cfg, health: w.health, admission: w.admission, resources: w.resources, unanswered: &w.chain.Unanswered, lock: &w.lock, log: w.log,
 		readyPath: &readyPathCheck{path: w.cfg.ReadyPath, run: w.chain.ServeReadinessCheck, timeout: w.cfg.readyPathTimeout(), onReady: w.lock.setReady},
 	}
 }
 
 // readyHandler serves /_/ready. It adds the limits that gateways need.
-func (p *probes) readyHandler() http.Handler {
+func (p *probeEndpoints) readyHandler() http.Handler {
 	ready, light := p.health.Ready(p.ready), p.cfg.classifier().Light.String()
 	fairQueue := string(p.cfg.fairQueueKey())
 	return http.HandlerFunc(func(rw http.ResponseWriter, r *http.Request) {
@@ -62,7 +62,7 @@ func (p *probes) readyHandler() http.Handler {
 }
 
 // ready returns the response of /_/ready while the watchdog serves.
-func (p *probes) ready(r *http.Request) (status int, reason string) {
+func (p *probeEndpoints) ready(r *http.Request) (status int, reason string) {
 	if p.supervisor != nil && p.supervisor.State() == handler.Starting {
 		// The handler listens, but requests still wait for the sample of its idle memory.
 		started, _ := p.supervisor.RequestStart()
@@ -81,7 +81,7 @@ func (p *probes) ready(r *http.Request) (status int, reason string) {
 }
 
 // checkUnlessAsleep returns the result of a readiness check of the handler. A handler that sleeps is ready.
-func (p *probes) checkUnlessAsleep(ctx context.Context, check func(context.Context) (int, string)) (status int, reason string) {
+func (p *probeEndpoints) checkUnlessAsleep(ctx context.Context, check func(context.Context) (int, string)) (status int, reason string) {
 	if p.supervisor.BeginProbe() {
 		defer p.supervisor.EndProbe()
 		status, reason = check(ctx)
@@ -93,7 +93,7 @@ func (p *probes) checkUnlessAsleep(ctx context.Context, check func(context.Conte
 }
 
 // checkHandler returns 503 if the handler of mode http accepts no connections.
-func (p *probes) checkHandler(ctx context.Context) (status int, reason string) {
+func (p *probeEndpoints) checkHandler(ctx context.Context) (status int, reason string) {
 	if p.supervisor != nil {
 		if err := p.supervisor.CheckConnection(ctx); err != nil {
 			return http.StatusServiceUnavailable, "the handler accepts no connections: " + err.Error()
@@ -104,11 +104,11 @@ func (p *probes) checkHandler(ctx context.Context) (status int, reason string) {
 
 // checkCapacity returns 200 if another request would run, or with a queue, if at most
 // ready_queue requests are waiting.
-func (p *probes) checkCapacity() (status int, reason string) {
+func (p *probeEndpoints) checkCapacity() (status int, reason string) {
 	if reason := p.programProblem.Load(); reason != nil {
 		return http.StatusServiceUnavailable, *reason
 	}
-	if err := p.supervisor.Failure(); err != nil {
+	if err := p.supervisor.StartFailure(); err != nil {
 		return http.StatusServiceUnavailable, err.Error()
 	}
 	return p.admission.Ready()
@@ -129,7 +129,7 @@ const (
 // logReadiness logs when the watchdog becomes not ready and ready again, even if
 // nobody sends probes, until ctx is done. It ignores the function's ready_path.
 // While it is ready, it checks that after each measurement, which needs no timer.
-func (p *probes) logReadiness(ctx context.Context) {
+func (p *probeEndpoints) logReadiness(ctx context.Context) {
 	l := newReadinessLog(p.log.logf)
 	for ctx.Err() == nil {
 		sampled := p.resources.NextSample()

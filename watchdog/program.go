@@ -15,7 +15,7 @@ const programCheckInterval = 2 * time.Second
 
 // monitorProgram writes the lock file. In the modes with a process for each request, it makes
 // readiness and exec probes fail while the program cannot be started, until stop is called.
-func (p *probes) monitorProgram(reaper *process.Reaper) (stop func()) {
+func (p *probeEndpoints) monitorProgram(reaper *process.Reaper) (stop func()) {
 	if !p.cfg.forksPerRequest() {
 		p.lock.update(nil)
 		return func() {}
@@ -47,7 +47,7 @@ func (p *probes) monitorProgram(reaper *process.Reaper) (stop func()) {
 }
 
 // setProgramError records why the program cannot be started, or with nil that it can.
-func (p *probes) setProgramError(err error) {
+func (p *probeEndpoints) setProgramError(err error) {
 	if err == nil {
 		p.lock.update(nil)
 		p.programProblem.Store(nil)

@@ -653,7 +653,7 @@ func TestWriteTimeoutExcludesTheQueue(t *testing.T) {
 		timeout *= 10
 		b := startReserved(t, func(w http.ResponseWriter, r *http.Request) { _, _ = w.Write(long) }, "write_timeout="+timeout.String())
 		c := b.enqueue(1, "GET / HTTP/1.1\r\nHost: x\r\n\r\n")
-		time.Sleep(timeout + call.WriteGrace) // it began before the request was in the queue
+		time.Sleep(timeout + call.TimeoutResponseGrace) // it began before the request was in the queue
 		b.release()
 		var n int64
 		resp, err := http.ReadResponse(c.in, nil)
@@ -668,7 +668,7 @@ func TestWriteTimeoutExcludesTheQueue(t *testing.T) {
 // A request that has waited longer than write_timeout still gets its rejection.
 func TestRejectionAfterWriteTimeout(t *testing.T) {
 	t.Parallel()
-	b := startReserved(t, echo, "write_timeout=10ms", "queue_timeout="+(call.WriteGrace+200*time.Millisecond).String())
+	b := startReserved(t, echo, "write_timeout=10ms", "queue_timeout="+(call.TimeoutResponseGrace+200*time.Millisecond).String())
 	b.send(post("", "5byte")).want(503, "")
 }
 

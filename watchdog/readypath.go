@@ -27,7 +27,7 @@ type readyPathCheck struct {
 	updated time.Time
 }
 
-func (c *readyPathCheck) status(ctx context.Context) (int, string) {
+func (c *readyPathCheck) status(ctx context.Context) (httpStatus int, reason string) {
 	c.mu.Lock()
 	if c.pending == nil && (c.updated.IsZero() || time.Since(c.updated) > readyPathTTL) {
 		c.pending = make(chan struct{})
@@ -48,7 +48,7 @@ func (c *readyPathCheck) status(ctx context.Context) (int, string) {
 }
 
 // freshStatus is status without the reuse of an earlier response.
-func (c *readyPathCheck) freshStatus(ctx context.Context) int {
+func (c *readyPathCheck) freshStatus(ctx context.Context) (httpStatus int) {
 	c.mu.Lock()
 	c.updated = time.Time{}
 	c.mu.Unlock()

@@ -182,7 +182,7 @@ func loadConfig(command, environ []string, env map[string]string, defaultMode Mo
 	}
 	cfg.FunctionName = env["OPENFAAS_NAME"]
 	if cfg.JWTAuth {
-		cfg.FunctionNamespace = namespace(env, namespaceFile)
+		cfg.FunctionNamespace = functionNamespace(env, namespaceFile)
 	}
 	invalid = cfg.checkSettings(used, invalid, defaultMode)
 	return cfg, invalid
@@ -296,7 +296,7 @@ var watchdogSpecificSettings = []string{"fprocess", "upstream_url", "exec_timeou
 
 // misspelledSettings returns the variables that are probably meant as settings, but are
 // none, with the name of the most similar setting or "".
-func misspelledSettings(environ []string) map[string]string {
+func misspelledSettings(environ []string) (suggestionByName map[string]string) {
 	var names []string
 	for _, s := range settings.List(new(envSettings)) {
 		names = append(names, s.Names...)
@@ -317,9 +317,9 @@ func misspelledSettings(environ []string) map[string]string {
 // namespaceFile is where Kubernetes writes the namespace of a pod.
 const namespaceFile = "/var/run/secrets/kubernetes.io/serviceaccount/namespace"
 
-// namespace returns the function's namespace from the environment, else from file,
+// functionNamespace returns the function's namespace from the environment, else from file,
 // else "".
-func namespace(env map[string]string, file string) string {
+func functionNamespace(env map[string]string, file string) string {
 	if ns := env["OPENFAAS_NAMESPACE"]; ns != "" {
 		return ns
 	}

@@ -376,7 +376,7 @@ func TestNamespace(t *testing.T) {
 		{map[string]string{"OPENFAAS_NAMESPACE": ""}, file, "from-file"},
 		{nil, file + ".none", ""},
 	} {
-		if got := namespace(c.env, c.file); got != c.want {
+		if got := functionNamespace(c.env, c.file); got != c.want {
 			t.Errorf("%v: %q", c.env, got)
 		}
 	}

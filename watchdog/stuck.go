@@ -9,7 +9,7 @@ import (
 )
 
 // liveHandler serves /_/health.
-func (p *probes) liveHandler() http.Handler {
+func (p *probeEndpoints) liveHandler() http.Handler {
 	live := p.health.Live(p.stuckReason)
 	return http.HandlerFunc(func(rw http.ResponseWriter, r *http.Request) {
 		p.lock.setHealthCheckHeader(rw, r)
@@ -21,7 +21,7 @@ func (p *probes) liveHandler() http.Handler {
 }
 
 // stuckReason returns why /_/health fails, or "" if it does not.
-func (p *probes) stuckReason() string {
+func (p *probeEndpoints) stuckReason() string {
 	timeout := p.cfg.StuckTimeout
 	if timeout <= 0 {
 		return ""
@@ -38,7 +38,7 @@ func (p *probes) stuckReason() string {
 }
 
 // allRequestsTimedOutFor reports whether requests have only timed out for that long.
-func (p *probes) allRequestsTimedOutFor(timeout time.Duration) bool {
+func (p *probeEndpoints) allRequestsTimedOutFor(timeout time.Duration) bool {
 	n, first, last := p.unanswered.Count()
 	// One timeout may be the fault of its request, unless no other can get a slot.
 	s := p.admission.Stats()

@@ -63,9 +63,9 @@ func (w *Watchdog) Wake() {
 }
 
 // handlerCondition returns the value of contract.HeaderHandlerCondition.
-func handlerCondition(s *handler.Supervisor) string {
+func handlerCondition(s *handler.Supervisor) (headerValue string) {
 	switch {
-	case s.Failure() != nil:
+	case s.StartFailure() != nil:
 		return contract.HandlerFailed
 	case s.Restarting():
 		return contract.HandlerRestarting
@@ -91,7 +91,7 @@ func (w *Watchdog) httpRunner() (_ call.Runner, err error) {
 	if p.BufferBody {
 		p.MaxBody = c.maxBufferedBodySize()
 	}
-	p.Reuse, p.OnConnect, p.HTTP2 = reuseModes[c.Reuse], w.metrics.countConnections(), httpserver.HasHTTP2
+	p.Reuse, p.OnConnect, p.HTTP2 = reuseModes[c.Reuse], w.metrics.registerConnectionCounter(), httpserver.HasHTTP2
 	p.HideDisconnect, p.Memory.Free = c.HideDisconnect, c.newFreeMemoryFunc()
 	p.Follower = &call.AbandonedTracker{Timeout: cmp.Or(w.timeouts.Exec, c.WriteTimeout), KeepsSlot: c.MaxInflight > 0, Warnf: w.log.warnf}
 	only, _ := strconv.ParseUint(c.serverPort, 10, 16)
@@ -100,7 +100,7 @@ func (w *Watchdog) httpRunner() (_ call.Runner, err error) {
 		IdleTimeout: c.HandlerIdleTimeout, WakeTimeout: cmp.Or(w.timeouts.Exec, w.timeouts.Silence.Value), IdleGrace: c.idleKillGrace(), Abort: w.kill, HibernateTimeout: c.HibernateTimeout,
 		BusyWithin: cmp.Or(c.HandlerIdleTimeout, c.parentIdleTime), MeasureWork: c.AwakeWhileBusy, OnDemand: c.HandlerIdleTimeout > 0 || c.replica,
 		MaxRequests: c.HandlerMaxRequests, JobTimeout: w.timeouts.HandlerTimeout(),
-		Reaper: w.reaper, Proxy: p, CopyOutput: w.logOutput.copy, OnEvent: w.onEvent, Logf: w.log.printf,
+		Reaper: w.reaper, Proxy: p, CopyOutput: w.logOutput.copyHandlerOutput, OnEvent: w.onEvent, Logf: w.log.printf,
 		Draining: func() bool { return w.health.State() >= health.Draining },
 	}
 	if w.parentAdmission != nil {
@@ -133,7 +133,7 @@ func (w *Watchdog) httpRunner() (_ call.Runner, err error) {
 	w.admission.Handler = w.supervisor
 	if c.mayRestartHandler() {
 		w.metrics.registerSleepMetrics(w.supervisor.IsAsleep, w.supervisor.RestartTime)
-		w.admission.HandsBack, w.chain.Failure = w.shouldRejectDuringRestart, w.supervisor.Failure
+		w.admission.HandsBack, w.chain.Failure = w.shouldRejectDuringRestart, w.supervisor.StartFailure
 	}
 	if cfg.Restart {
 		w.metrics.registerCrashMetrics()

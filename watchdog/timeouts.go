@@ -10,29 +10,29 @@ import (
 // This file decides which timeouts apply; docs/reference/fwatchdog.md states the rule. Package call applies
 // them to a request.
 
-// defaultTimeout is the value that a timeout got because it was not set.
-type defaultTimeout struct {
+// defaultedTimeout is the value that a timeout got because it was not set.
+type defaultedTimeout struct {
 	value time.Duration
 	valid bool
 }
 
 // matches reports whether a field with the value d still has its default: neither a variable nor the
 // program has set it.
-func (v defaultTimeout) matches(d time.Duration) bool { return v.valid && v.value == d }
+func (v defaultedTimeout) matches(d time.Duration) bool { return v.valid && v.value == d }
 
-// defaultTimeouts are the timeouts that FromEnv or DefaultConfig has given their defaults.
-type defaultTimeouts struct{ read, write, exec, client, queue, shutdown, kill defaultTimeout }
+// defaultedTimeouts are the timeouts that FromEnv or DefaultConfig has given their defaults.
+type defaultedTimeouts struct{ read, write, exec, client, queue, shutdown, kill defaultedTimeout }
 
 // recordDefaultTimeouts is called when all fields of c have their values or defaults.
 func (c *Config) recordDefaultTimeouts(unset func(name string) bool) {
-	c.unset = defaultTimeouts{
-		read:     defaultTimeout{c.ReadTimeout, unset("read_timeout")},
-		write:    defaultTimeout{c.WriteTimeout, unset("write_timeout")},
-		exec:     defaultTimeout{c.ExecTimeout, unset("exec_timeout")},
-		client:   defaultTimeout{c.ClientTimeout, unset("client_timeout")},
-		queue:    defaultTimeout{c.QueueTimeout, unset("queue_timeout")},
-		shutdown: defaultTimeout{c.ShutdownTimeout, unset("shutdown_timeout")},
-		kill:     defaultTimeout{c.KillGrace, unset("kill_grace")},
+	c.unset = defaultedTimeouts{
+		read:     defaultedTimeout{c.ReadTimeout, unset("read_timeout")},
+		write:    defaultedTimeout{c.WriteTimeout, unset("write_timeout")},
+		exec:     defaultedTimeout{c.ExecTimeout, unset("exec_timeout")},
+		client:   defaultedTimeout{c.ClientTimeout, unset("client_timeout")},
+		queue:    defaultedTimeout{c.QueueTimeout, unset("queue_timeout")},
+		shutdown: defaultedTimeout{c.ShutdownTimeout, unset("shutdown_timeout")},
+		kill:     defaultedTimeout{c.KillGrace, unset("kill_grace")},
 	}
 	c.extendDefaultTimeouts()
 }

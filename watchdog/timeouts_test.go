@@ -91,7 +91,7 @@ func startPaced(t *testing.T, mode Mode, d time.Duration, env ...string) *instan
 		t.Fatal(err)
 	}
 	cfg.Handler = http.HandlerFunc(paced)
-	for field, unset := range map[*time.Duration]*defaultTimeout{
+	for field, unset := range map[*time.Duration]*defaultedTimeout{
 		&cfg.ReadTimeout: &cfg.unset.read, &cfg.WriteTimeout: &cfg.unset.write, &cfg.ExecTimeout: &cfg.unset.exec,
 	} {
 		if unset.valid && *field > 0 {

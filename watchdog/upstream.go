@@ -63,7 +63,7 @@ func (w *Watchdog) checkUpstreamIsNotSelf() error {
 	port, _ := strconv.Atoi(cmp.Or(u.Port(), "80"))
 	for setting, l := range map[string]net.Listener{"port": w.listener, "metrics_port": w.metricsListener} {
 		own := l.Addr().(*net.TCPAddr).AddrPort()
-		if int(own.Port()) == port && slices.ContainsFunc(resolveHost(u.Hostname()), func(to netip.Addr) bool { return listenerAccepts(own.Addr(), to) }) {
+		if int(own.Port()) == port && slices.ContainsFunc(resolveHost(u.Hostname()), func(to netip.Addr) bool { return listenerCoversAddress(own.Addr(), to) }) {
 			return settings.NewError("upstream_url", w.cfg.UpstreamURL, fmt.Sprintf(
 				"a port other than the watchdog's own (%s=%d), because it would send requests to itself; move the handler, or change %[1]s", setting, port))
 		}
@@ -82,8 +82,8 @@ func resolveHost(host string) []netip.Addr {
 	return addrs
 }
 
-// listenerAccepts reports whether a listener at the address own gets the connections to the address to.
-func listenerAccepts(own, to netip.Addr) bool {
+// listenerCoversAddress reports whether a listener at the address own gets the connections to the address to.
+func listenerCoversAddress(own, to netip.Addr) bool {
 	own, to = own.Unmap().WithZone(""), to.Unmap().WithZone("")
 	switch {
 	case to.IsUnspecified(): // means this machine; Go tries both families for ::

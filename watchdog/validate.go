@@ -114,7 +114,7 @@ func (c *Config) checkMode(report reportFunc) {
 const maxSocketPath = 107
 
 // checkUpstream returns "" if UpstreamURL is valid, else the expected form.
-func (c *Config) checkUpstream() string {
+func (c *Config) checkUpstream() (expectedForm string) {
 	const form = "http://host:port, with or without a base path, or unix:///path.sock"
 	u, err := url.Parse(c.UpstreamURL)
 	if err != nil || u.User != nil || u.RawQuery != "" || u.Fragment != "" || u.Opaque != "" {

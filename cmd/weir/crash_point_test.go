@@ -134,7 +134,7 @@ func (s *crashingStore) Save(ctx context.Context, id queue.ID, record []byte, ke
 	return s.Store.Save(ctx, id, record, keep)
 }
 
-func (s *crashingStore) SaveAll(ctx context.Context, records []queue.Record, keep time.Duration) error {
+func (s *crashingStore) SaveAll(ctx context.Context, records []queue.EncodedRecord, keep time.Duration) error {
 	s.reach("before save")
 	defer s.reach("after save")
 	return s.Store.SaveAll(ctx, records, keep)

@@ -125,8 +125,8 @@ func (cfg Config) serveOverview(w http.ResponseWriter, r *http.Request) {
 	}
 	for e := range cfg.Fleet.All() {
 		fn := e.Function()
-		row := functionRow{Name: fn.Ref.String(), Replicas: fn.Replicas, Ready: e.StartedPods(), Max: fn.Spec.Max, Fixed: fn.Fixed,
-			Problem: e.StartReason(), Memory: fn.Memory, Async: cfg.API.AsyncStatus(fn.Ref)}
+		row := functionRow{Name: fn.Ref.String(), Replicas: fn.Replicas, Ready: e.StartedPodCount(), Max: fn.Spec.Max, Fixed: fn.Fixed,
+			Problem: e.NotStartedReason(), Memory: fn.Memory, Async: cfg.API.AsyncStatus(fn.Ref)}
 		if row.Problem == "" && fn.OOMKill.IsRecent(time.Now()) {
 			row.Problem = fn.OOMKill.String()
 		}

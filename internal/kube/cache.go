@@ -241,7 +241,7 @@ func (c *objectCache) putWorkload(parsed parsedObject) {
 		w = nil
 	}
 	if w != nil {
-		c.detectDrift(ns, w, parsed.workload)
+		c.detectReplicaDrift(ns, w, parsed.workload)
 	}
 	if w == nil {
 		w = parsed.workload

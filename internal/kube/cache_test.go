@@ -205,7 +205,7 @@ func TestPodsOfOverlappingSelectors(t *testing.T) {
 	} {
 		v.putPod(readPod(livePod("ns", name, name, hashed, owner)))
 	}
-	v.putReplicaSet(types.NamespacedName{Namespace: "ns", Name: "old-77"}, workloadKey{kindDeployments, "a"}, true)
+	v.putReplicaSetOwner(types.NamespacedName{Namespace: "ns", Name: "old-77"}, workloadKey{kindDeployments, "a"}, true)
 	for name, want := range map[string][]string{"a": {"adopted", "of-a"}, "b": {"of-b"}, "s": {"of-s"}} {
 		if got := podNames(f, function.Ref{Name: name, Namespace: "ns"}); !slices.Equal(got, want) {
 			t.Errorf("pods of %s: %v, expected %v", name, got, want)
@@ -364,8 +364,8 @@ func (m *model) compare(f *fleet.Fleet) string {
 			return fmt.Sprintf("%s is unknown", ref)
 		}
 		fn := e.Function()
-		if fn.Kind != w.kind || fn.Version != versionOf(w.uid, w.generation) || fn.Spec.Port != w.config.spec.Port {
-			return fmt.Sprintf("%s is a %s of version %s, expected %s %s", ref, fn.Kind, fn.Version, w.kind, versionOf(w.uid, w.generation))
+		if fn.Kind != w.kind || fn.Version != specVersionOf(w.uid, w.generation) || fn.Spec.Port != w.config.spec.Port {
+			return fmt.Sprintf("%s is a %s of version %s, expected %s %s", ref, fn.Kind, fn.Version, w.kind, specVersionOf(w.uid, w.generation))
 		}
 		var want []string
 		for taker, names := range pods {

@@ -54,8 +54,8 @@ type replicaDrift struct {
 	last, reported  time.Time
 }
 
-// add records a change of replicas that no autoscaler made, and returns whether an Event is due.
-func (s *replicaDrift) add(writer replicasWriter, replicas int, now time.Time) bool {
+// recordChange records a change of replicas that no autoscaler made, and returns whether an Event is due.
+func (s *replicaDrift) recordChange(writer replicasWriter, replicas int, now time.Time) (eventDue bool) {
 	if writer != s.writer || replicas != s.replicas || now.Sub(s.last) > driftWindow {
 		s.writer, s.replicas, s.count = writer, replicas, 0
 	}
@@ -78,15 +78,15 @@ func (s *replicaDrift) warning() warning {
 		s.writer.manager, s.replicas, advice)}
 }
 
-// detectDrift reports a writer that keeps undoing the scaling of w. latest is the next state of w.
-func (c *objectCache) detectDrift(ns *namespaceCache, w, latest *workload) {
+// detectReplicaDrift reports a writer that keeps undoing the scaling of w. latest is the next state of w.
+func (c *objectCache) detectReplicaDrift(ns *namespaceCache, w, latest *workload) {
 	by := latest.replicasWriter
 	isHPA := by.scaled && (by.manager == hpaManager || ns.hpaCount[keyOf(w.objectRef())] > 0)
 	if latest.replicas == w.replicas || by.manager == "" || by.manager == client.FieldManager || isHPA || !c.synced(ns.name) {
 		return
 	}
 	now := time.Now()
-	if !w.drift.add(by, latest.replicas, now) {
+	if !w.drift.recordChange(by, latest.replicas, now) {
 		return
 	}
 	if n := w.drift.warning(); c.sendEvent(w.objectRef(), n.event()) {

@@ -126,11 +126,11 @@ func New(cfg Config) (*Provider, error) {
 	p.election = leases.NewElection(installation)
 	p.peers = peers.New(peers.Config{Namespace: cfg.Namespace, Selector: cfg.Peers, Identity: cfg.Identity, Port: cfg.PeerPort})
 	p.prometheus.pods = map[types.NamespacedName][]netip.Prefix{}
-	p.cache = newObjectCache(cfg.Log, scopes, p.sendLeaderEvent)
+	p.cache = newObjectCache(cfg.Log, scopes, p.sendEventIfLeader)
 	p.watcher = client.WatchConfig{Errors: p.errors, WasRead: p.cache.hasListedWorkloadsAndPods, OnUnreadable: p.cache.markUnreadable}
 	p.election.OnElected = p.cache.sendPendingWarnings
 	p.namespaceLeases = leases.NewNamespaceOwnership(installation, scopes)
-	p.namespaceLeases.OnChange, p.namespaceLeases.SendEvent = func() { p.cache.refreshServedNamespaces(p.namespaceLeases.IsOwnerKnown) }, p.sendLeaderEvent
+	p.namespaceLeases.OnChange, p.namespaceLeases.SendEvent = func() { p.cache.refreshServedNamespaces(p.namespaceLeases.IsOwnerKnown) }, p.sendEventIfLeader
 	p.cache.serves, p.namespaceLeases.OnFailure = p.namespaceLeases.Serves, p.cache.markUnreadable
 	p.Deployer = p.newDeployer()
 	p.recordsMu = map[string]*sync.Mutex{}
@@ -241,9 +241,9 @@ func (p *Provider) Event(ref function.Ref, e function.Event) {
 	}
 }
 
-// sendLeaderEvent sends an Event if this instance is the leader, and returns whether it
+// sendEventIfLeader sends an Event if this instance is the leader, and returns whether it
 // is. It is for Events that otherwise every instance would send.
-func (p *Provider) sendLeaderEvent(ref client.ObjectRef, e function.Event) bool {
+func (p *Provider) sendEventIfLeader(ref client.ObjectRef, e function.Event) (sent bool) {
 	if !p.election.IsLeader() {
 		return false
 	}

@@ -81,7 +81,7 @@ func (c *objectCache) logPods(r logs.Request) ([]logPod, error) {
 	var all []logPod
 	for _, pod := range w.pods {
 		if r.Instance == "" || r.Instance == pod.Info.Name {
-			all = append(all, logPod{pod.Info.Name, pod.Container(), pod.Info.Created})
+			all = append(all, logPod{pod.Info.Name, pod.ContainerName(), pod.Info.Created})
 		}
 	}
 	slices.SortFunc(all, func(a, b logPod) int { return a.created.Compare(b.created) })

@@ -31,8 +31,8 @@ func TestObserverIsNotTheFunction(t *testing.T) {
 		_, p := readPod(pod)
 		p.ApplyPortRule(parsed.workload.rule)
 		addr := p.WithAddresses(&function.Spec{}).Addr
-		if image := parsed.workload.config.info.Image; p.Container() != "nginx" || addr != "198.51.100.1:8081" || image != "nginx" {
-			t.Errorf("container %s, address %s, image %s", p.Container(), addr, image)
+		if image := parsed.workload.config.info.Image; p.ContainerName() != "nginx" || addr != "198.51.100.1:8081" || image != "nginx" {
+			t.Errorf("container %s, address %s, image %s", p.ContainerName(), addr, image)
 		}
 	}
 }
@@ -66,7 +66,7 @@ func TestObserverNotices(t *testing.T) {
 		v.putWorkload(readDeployment(d))
 		// An old pod with fwatchdog must not cause GraceTooShort or ProbeTooSlow for this template.
 		v.putPod(readPod(livePod("ns", "old", "1", app, workloadKey{})))
-		f.Get(ref).Pods()[0].Update(fleet.PodStatus{Kind: fleet.KindWatchdog})
+		f.Get(ref).Pods()[0].SetStatus(fleet.PodStatus{Kind: fleet.KindWatchdog})
 		v.SetServiceResults([]string{"ns"}, map[function.Ref]services.Result{ref: {Ports: []function.ServicePort{{Listen: 10000}}}})
 		if got := strings.Join(owner.all, ", "); got != tc.want {
 			t.Errorf("%+v: %q", tc, got)
@@ -83,7 +83,7 @@ func TestWatchdogOfOneWriterMustNotWait(t *testing.T) {
 		d.Spec.Strategy.Type, d.Spec.Template.Spec = appsv1.RecreateDeploymentStrategyType, podtest.FromYAML(t, "containers: [{name: a, env: ["+env+"]}]", "").Spec
 		v.putWorkload(readDeployment(d))
 		v.putPod(readPod(livePod("ns", "p", "1", app, workloadKey{})))
-		f.Get(ref).Pods()[0].Update(fleet.PodStatus{Kind: fleet.KindWatchdog})
+		f.Get(ref).Pods()[0].SetStatus(fleet.PodStatus{Kind: fleet.KindWatchdog})
 		v.SetServiceResults([]string{"ns"}, map[function.Ref]services.Result{ref: {Ports: []function.ServicePort{{Listen: 10000}}}})
 		if got := strings.Join(owner.all, ", "); strings.Contains(got, "WriterStopsLate") != want || strings.Contains(got, "ProbeTooSlow") {
 			t.Errorf("%s: %q", env, got)

@@ -17,14 +17,14 @@ import (
 // nodes. So weir leaves a workload at zero until its old pods have ended, if they must not overlap with new ones.
 
 // podBlockingStart returns Function.AwaitedPod.
-func (w *workload) podBlockingStart() string {
+func (w *workload) podBlockingStart() (podName string) {
 	if !w.oneWriter || w.replicas > 0 || len(w.pods) == 0 {
 		return ""
 	}
 	return w.pods[0].Info.Name
 }
 
-func (c *objectCache) podBlockingStart(ref function.Ref) string {
+func (c *objectCache) podBlockingStart(ref function.Ref) (podName string) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if w := c.servedWorkload(ref); w != nil {

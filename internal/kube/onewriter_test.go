@@ -69,7 +69,7 @@ func TestNoStartBesideOldPod(t *testing.T) {
 			eventually(t, "the old pod in the status", func() bool {
 				meta, seen := p.get(t, "f")
 				fn := second.function(t, ref)
-				return seen && fn.Version == versionOf(meta.UID, meta.Generation) && fn.AwaitedPod != ""
+				return seen && fn.Version == specVersionOf(meta.UID, meta.Generation) && fn.AwaitedPod != ""
 			})
 			refused("Scale with a version", second.Scale(t.Context(), ref, 1, second.function(t, ref).Version))
 

@@ -59,16 +59,16 @@ func (ns *namespaceCache) workloadOf(p *pod) *workload {
 	return nil
 }
 
-// putReplicaSet stores the owner of a ReplicaSet if its name is misleading, and else forgets it.
-func (c *objectCache) putReplicaSet(name types.NamespacedName, owner workloadKey, misleading bool) {
+// putReplicaSetOwner stores the owner of a ReplicaSet if its name is misleading, and else forgets it.
+func (c *objectCache) putReplicaSetOwner(name types.NamespacedName, owner workloadKey, misleading bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	ns := c.namespace(name.Namespace)
-	c.setReplicaSet(ns, name.Name, owner, misleading)
+	c.setReplicaSetOwner(ns, name.Name, owner, misleading)
 	c.dropIfEmpty(ns)
 }
 
-func (c *objectCache) setReplicaSet(ns *namespaceCache, name string, owner workloadKey, misleading bool) {
+func (c *objectCache) setReplicaSetOwner(ns *namespaceCache, name string, owner workloadKey, misleading bool) {
 	if old, stored := ns.replicaSetOwners[name]; stored == misleading && (!stored || old == owner) {
 		return
 	}
@@ -93,10 +93,10 @@ func replicaSetStore(c *objectCache, scope string) client.Store[appsv1.ReplicaSe
 		Read: func(o *appsv1.ReplicaSet) func() {
 			name, owner := client.NameOf(o), controllerOf(o)
 			misleading := owner != deploymentOfReplicaSet(o.Name, o.Spec.Template.Labels[appsv1.DefaultDeploymentUniqueLabelKey])
-			return func() { c.putReplicaSet(name, owner, misleading) }
+			return func() { c.putReplicaSetOwner(name, owner, misleading) }
 		},
-		Remove:   func(name types.NamespacedName) { c.putReplicaSet(name, workloadKey{}, false) },
-		Stored:   c.storedNames(scope, func(ns *namespaceCache) iter.Seq[string] { return maps.Keys(ns.replicaSetOwners) }),
+		Remove:   func(name types.NamespacedName) { c.putReplicaSetOwner(name, workloadKey{}, false) },
+		Stored:   c.storedNamesFunc(scope, func(ns *namespaceCache) iter.Seq[string] { return maps.Keys(ns.replicaSetOwners) }),
 		OnListed: func() { c.lockAndMarkListed(scope, kindReplicaSets) },
 	}
 }

@@ -60,7 +60,7 @@ func (p *Provider) ReconcilePassword(ctx context.Context, secret, password strin
 }
 
 // ensurePassword stores a password unless the Secret has one, and returns the one that it has then.
-func (p *Provider) ensurePassword(ctx context.Context, a *client.API, name, password string) (string, error) {
+func (p *Provider) ensurePassword(ctx context.Context, a *client.API, name, password string) (effective string, _ error) {
 	ctx, cancel := context.WithTimeout(ctx, client.WriteTimeout)
 	defer cancel()
 	secrets := a.Core.Secrets(p.cfg.Namespace)

@@ -131,8 +131,8 @@ func TestPortAndContainer(t *testing.T) {
 			annotations = map[string]string{"SlimFaas/Function": "true"}
 		}
 		got, kept := publishedPod(t, annotations, template, running, corev1.PodStatus{}, c.service)
-		if got.Addr != "198.51.100.1:"+c.port || kept.Container() != "app" {
-			t.Errorf("%s: %s in %s, expected port %s in app", c.name, got.Addr, kept.Container(), c.port)
+		if got.Addr != "198.51.100.1:"+c.port || kept.ContainerName() != "app" {
+			t.Errorf("%s: %s in %s, expected port %s in app", c.name, got.Addr, kept.ContainerName(), c.port)
 		}
 	}
 }

@@ -76,7 +76,7 @@ func (p *Provider) editScaleRecords(ctx context.Context, a *client.API, scope st
 // that an earlier weir has scaled to zero.
 func (c *objectCache) initialScaleRecords(scope string) scaleRecords {
 	all := scaleRecords{}
-	for _, w := range c.snapshot(scope) {
+	for _, w := range c.workloadStates(scope) {
 		if w.replicas == 0 && w.spec != nil && w.spec.ScaleToZero {
 			all[w.recordKey()] = scaleRecord{Replicas: w.spec.Min, Generation: w.generation}
 		}

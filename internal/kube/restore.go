@@ -24,8 +24,8 @@ type workloadState struct {
 	hasService, lacksService bool
 }
 
-// snapshot returns the workloads of a scope.
-func (c *objectCache) snapshot(scope string) (all []workloadState) {
+// workloadStates returns the workloads of a scope.
+func (c *objectCache) workloadStates(scope string) (all []workloadState) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	for _, ns := range c.namespacesOf(scope) {
@@ -67,7 +67,7 @@ func (p *Provider) reconcileScaleRecords(ctx context.Context, a *client.API, sco
 			continue
 		}
 		workloads, called, leader := map[string]workloadState{}, []string{}, p.IsLeader()
-		for _, w := range p.cache.snapshot(scope) {
+		for _, w := range p.cache.workloadStates(scope) {
 			workloads[w.recordKey()] = w
 			switch {
 			case w.hasService:

@@ -78,7 +78,7 @@ func (p *Provider) Scale(ctx context.Context, ref function.Ref, replicas int, ve
 		}
 	}
 	return p.updateReplicas(ctx, t, replicas, func(t scaleTarget) (bool, error) {
-		if version != "" && versionOf(t.uid, t.generation) != version {
+		if version != "" && specVersionOf(t.uid, t.generation) != version {
 			return false, fmt.Errorf("scale %s: %w since version %s", ref, function.ErrConflict, version)
 		}
 		return version == "" || t.replicas != replicas, nil
@@ -95,7 +95,7 @@ func (p *Provider) updateReplicas(ctx context.Context, t scaleTarget, replicas i
 		if !errors.Is(err, function.ErrConflict) || !retries.Allow() {
 			return err
 		}
-		t, err = p.getTarget(ctx, t)
+		t, err = p.fetchScaleTarget(ctx, t)
 		if err != nil {
 			return err
 		}
@@ -146,8 +146,8 @@ func (p *Provider) writeScale(ctx context.Context, t scaleTarget, replicas int) 
 	return nil
 }
 
-// getTarget asks the API server, not the cache.
-func (p *Provider) getTarget(ctx context.Context, t scaleTarget) (scaleTarget, error) {
+// fetchScaleTarget asks the API server, not the cache.
+func (p *Provider) fetchScaleTarget(ctx context.Context, t scaleTarget) (scaleTarget, error) {
 	a := p.api.Load()
 	ctx, cancel := context.WithTimeout(ctx, client.WriteTimeout)
 	defer cancel()

@@ -203,7 +203,7 @@ func TestVersionHoldsAfterARead(t *testing.T) {
 	version := l.function(t, ref).Version
 	l.stop() // its watch stays behind
 	p.touchStatus(t, kindDeployments, ref)
-	_, err = l.getTarget(t.Context(), stale)
+	_, err = l.fetchScaleTarget(t.Context(), stale)
 	must(t, err)
 	must(t, l.Scale(t.Context(), ref, 2, version))
 }

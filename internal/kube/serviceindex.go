@@ -156,7 +156,7 @@ func (c *objectCache) indexService(ns *namespaceCache, s *services.Service) {
 
 // serviceStore finds the functions' ports, and also passes the Services to r unless that is nil.
 func serviceStore(c *objectCache, scope string, r *services.Reconciler) client.Store[corev1.Service] {
-	indexed := c.storedNames(scope, func(ns *namespaceCache) iter.Seq[string] { return maps.Keys(ns.serviceIndex.byName) })
+	indexed := c.storedNamesFunc(scope, func(ns *namespaceCache) iter.Seq[string] { return maps.Keys(ns.serviceIndex.byName) })
 	return client.Store[corev1.Service]{
 		Resource: "services", Scope: scope, EmptyIfDenied: true,
 		Read: func(o *corev1.Service) func() {

@@ -96,7 +96,7 @@ func (c *objectCache) ServiceNamespaces(byDefault string) (scopes []string, all 
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	for name, s := range c.scopes {
-		if s.listed() {
+		if s.isListedForServices() {
 			scopes = append(scopes, name)
 		}
 	}
@@ -111,7 +111,7 @@ func (c *objectCache) ServiceNamespaces(byDefault string) (scopes []string, all 
 			if w := ns.workloads[key]; w != nil && !hidden {
 				fn.Setting, fn.Explicit = cmp.Or(w.config.spec.Service, byDefault), w.config.spec.Service != ""
 				ns.updatePortRule(w)
-				fn.Port = w.config.containers.Port(w.rule)
+				fn.Port = w.config.containers.FunctionPort(w.rule)
 				fn.Recent = time.Since(w.created) < services.MissingServiceGracePeriod
 				fn.Ready, fn.AtZero = w.hasReadyPod(), w.readyAtZero()
 			}
@@ -122,13 +122,13 @@ func (c *objectCache) ServiceNamespaces(byDefault string) (scopes []string, all 
 	return scopes, all
 }
 
-// listed reports whether everything that the Services depend on was listed.
-func (s *watchScope) listed() bool {
+// isListedForServices reports whether everything that the Services depend on was listed.
+func (s *watchScope) isListedForServices() bool {
 	return len(s.unlisted) == 0 || len(s.unlisted) == 1 && s.unlisted[servicePortsResource]
 }
 
 func (c *objectCache) managesServicesIn(namespace string) bool {
-	return c.scopeOf(namespace).listed() && (c.serves == nil || c.serves(namespace))
+	return c.scopeOf(namespace).isListedForServices() && (c.serves == nil || c.serves(namespace))
 }
 
 // IsServed reports whether the Services of a namespace are known, and weir serves it. The namespace may

@@ -28,7 +28,7 @@ func (p *Provider) StartFunctions(ctx context.Context) error {
 	seen := map[function.Ref]bool{} // a Deployment hides a StatefulSet of the same name
 	var waiting []*workload         // for their old pods
 	start := func(w *workload) {
-		replicas := w.config.spec.WakeReplicas()
+		replicas := w.config.spec.ReplicasOnWake()
 		switch err := p.updateReplicas(ctx, w.scaleTarget, replicas, isAtZero); {
 		case err == nil:
 			p.cfg.Log.Info("function started", "function", w.ref.String(), "replicas", replicas)
@@ -83,7 +83,7 @@ func (p *Provider) StartFunctions(ctx context.Context) error {
 		w := waiting[0]
 		waiting = waiting[1:]
 		_ = wait.Sleep(ctx, uninstallPollInterval) // start reports that ctx is done
-		if t, err := p.getTarget(ctx, w.scaleTarget); err == nil {
+		if t, err := p.fetchScaleTarget(ctx, w.scaleTarget); err == nil {
 			w.scaleTarget = t
 		} else if errors.Is(err, function.ErrNotFound) {
 			continue

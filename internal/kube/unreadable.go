@@ -75,9 +75,9 @@ func (c *objectCache) setStale(scope, kind string, stale bool) {
 }
 
 // staleWatchBlocker blocks if weir would not see the next start of a function.
-func (c *objectCache) staleWatchBlocker(w *workload) function.ZeroBlocker {
+func (c *objectCache) staleWatchBlocker(w *workload) function.ScaleToZeroBlocker {
 	if s := c.scopeOf(w.ref.Namespace); s.stale[kindPods] || s.stale[w.kind] {
-		return function.ZeroBlocker{Cause: "weir cannot read its namespace, so it could not start it again", Remedy: unreadableAdvice}
+		return function.ScaleToZeroBlocker{Cause: "weir cannot read its namespace, so it could not start it again", Remedy: unreadableAdvice}
 	}
-	return function.ZeroBlocker{}
+	return function.ScaleToZeroBlocker{}
 }

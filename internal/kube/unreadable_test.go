@@ -86,7 +86,7 @@ func TestStartWithUnreadableNamespace(t *testing.T) {
 	g := newGuestSetup(t)
 	g.revoke()
 	eventually(t, "a denial", func() bool {
-		_, err := g.weir.getTarget(t.Context(), scaleTarget{ref: g.other.ref("web")})
+		_, err := g.weir.fetchScaleTarget(t.Context(), scaleTarget{ref: g.other.ref("web")})
 		return errors.Is(err, function.ErrForbidden)
 	})
 	g.weir.stop()

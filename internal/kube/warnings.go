@@ -64,7 +64,7 @@ func (c *objectCache) serviceProblem(w *workload) string {
 	return w.services.Problem
 }
 
-var servicesForbiddenBlocker = function.ZeroBlocker{Cause: "weir is not allowed to write EndpointSlices", Remedy: "set services.enabled in the values of its chart"}
+var servicesForbiddenBlocker = function.ScaleToZeroBlocker{Cause: "weir is not allowed to write EndpointSlices", Remedy: "set services.enabled in the values of its chart"}
 
 // lacksServicePermission reports whether a function asks for its Service, which weir may not use.
 func (c *objectCache) lacksServicePermission(w *workload) bool {
@@ -193,7 +193,7 @@ func (w *workload) updateStartWarning() {
 		}
 	}
 	for _, p := range w.pods {
-		if why := (pods.WaitingReason{Reason: p.Info.Reason, Message: p.Info.Message}); !p.Info.Ready && !p.Info.Stopping && !why.IsNormal() && !p.RestartsAfterCrash() {
+		if why := (pods.WaitingReason{Reason: p.Info.Reason, Message: p.Info.Message}); !p.Info.Ready && !p.Info.Stopping && !why.IsNormalStartup() && !p.RestartsAfterCrash() {
 			stage := "container"
 			if !p.Scheduled {
 				stage = "scheduling"

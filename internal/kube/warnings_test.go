@@ -117,7 +117,7 @@ func TestShortGraceNotice(t *testing.T) {
 	}
 	for _, kind := range []fleet.PodKind{fleet.KindNoWatchdog, fleet.KindWatchdog, fleet.KindWatchdog} {
 		put(false)
-		f.Get(function.Ref{Name: "f", Namespace: "ns"}).Pods()[0].Update(fleet.PodStatus{State: fleet.PodStarted, Kind: kind})
+		f.Get(function.Ref{Name: "f", Namespace: "ns"}).Pods()[0].SetStatus(fleet.PodStatus{State: fleet.PodStarted, Kind: kind})
 		before := len(owner.all)
 		put(true)
 		if kind == fleet.KindNoWatchdog && len(owner.all) != before {

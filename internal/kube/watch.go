@@ -41,8 +41,8 @@ func (p *Provider) watches(a *client.API) []*client.Watch {
 	return all
 }
 
-// storedNames returns a function that lists the names of a scope. keys returns those of one namespace.
-func (c *objectCache) storedNames(scope string, keys func(*namespaceCache) iter.Seq[string]) func() []types.NamespacedName {
+// storedNamesFunc returns a function that lists the names of a scope. keys returns those of one namespace.
+func (c *objectCache) storedNamesFunc(scope string, keys func(*namespaceCache) iter.Seq[string]) func() []types.NamespacedName {
 	return func() (all []types.NamespacedName) {
 		c.mu.Lock()
 		defer c.mu.Unlock()
@@ -64,7 +64,7 @@ func workloadStore[T any](c *objectCache, scope, resource, kind string, parse fu
 			return func() { c.putWorkload(parsed) }
 		},
 		Remove:   func(name types.NamespacedName) { c.deleteWorkload(kind, name) },
-		Stored:   c.storedNames(scope, func(ns *namespaceCache) iter.Seq[string] { return ns.workloadNames(kind) }),
+		Stored:   c.storedNamesFunc(scope, func(ns *namespaceCache) iter.Seq[string] { return ns.workloadNames(kind) }),
 		OnListed: func() { c.lockAndMarkListed(scope, kind) },
 		OnStale:  func(stale bool) { c.setStale(scope, kind, stale) },
 	}
@@ -86,7 +86,7 @@ func podStore(c *objectCache, scope string, s *prometheusPods) client.Store[core
 			s.put(name, nil)
 			c.deletePod(name)
 		},
-		Stored:   c.storedNames(scope, func(ns *namespaceCache) iter.Seq[string] { return maps.Keys(ns.pods) }),
+		Stored:   c.storedNamesFunc(scope, func(ns *namespaceCache) iter.Seq[string] { return maps.Keys(ns.pods) }),
 		OnListed: func() { c.lockAndMarkListed(scope, kindPods) },
 		OnStale:  func(stale bool) { c.setStale(scope, kindPods, stale) },
 	}
@@ -104,7 +104,7 @@ func hpaStore(c *objectCache, scope string) client.Store[autoscalingv2.Horizonta
 			}
 		},
 		Remove:   func(name types.NamespacedName) { c.putHPA(name, workloadKey{}) },
-		Stored:   c.storedNames(scope, func(ns *namespaceCache) iter.Seq[string] { return maps.Keys(ns.hpas) }),
+		Stored:   c.storedNamesFunc(scope, func(ns *namespaceCache) iter.Seq[string] { return maps.Keys(ns.hpas) }),
 		OnListed: func() { c.lockAndMarkListed(scope, kindHPAs) },
 	}
 }

@@ -188,7 +188,7 @@ func (w *workload) update(latest *workload) (selectorChanged bool) {
 func (w *workload) toFunction(hasHPA bool) *function.Function {
 	fn := &function.Function{
 		Ref: w.ref, Kind: w.kind, Spec: w.config.spec, InvalidSettings: w.config.invalid,
-		Replicas: w.replicas, Version: versionOf(w.uid, w.generation), ExternallyScaled: hasHPA,
+		Replicas: w.replicas, Version: specVersionOf(w.uid, w.generation), ExternallyScaled: hasHPA,
 		Created: w.created, Info: w.config.info, Reason: w.creationFailure.Reason, Message: w.creationFailure.Message,
 		ServicePorts: w.services.Ports, Observed: w.config.hasObserver, AwaitedPod: w.podBlockingStart(),
 		Exclusive: w.oneWriter || w.kind == kindStatefulSets,
@@ -210,9 +210,9 @@ func sameState(a, b *function.Function) bool {
 		a.AwaitedPod == b.AwaitedPod && a.Reason == b.Reason && a.Message == b.Message && slices.Equal(a.Pods, b.Pods) && slices.Equal(a.ServicePorts, b.ServicePorts)
 }
 
-// versionOf returns a version of the object's spec. The resource version would
+// specVersionOf returns a version of the object's spec. The resource version would
 // change with every pod that starts.
-func versionOf(uid types.UID, generation int64) string {
+func specVersionOf(uid types.UID, generation int64) string {
 	return string(uid) + "/" + strconv.FormatInt(generation, 10)
 }
 
@@ -240,7 +240,7 @@ func infoOf(meta *metav1.ObjectMeta, template *corev1.PodTemplateSpec) function.
 	for _, key := range slices.Sorted(maps.Keys(template.Spec.NodeSelector)) {
 		info.Constraints = append(info.Constraints, key+"="+template.Spec.NodeSelector[key])
 	}
-	i := pods.FunctionContainer(template.Annotations, template.Spec.Containers)
+	i := pods.FunctionContainerIndex(template.Annotations, template.Spec.Containers)
 	if i < 0 {
 		return info
 	}

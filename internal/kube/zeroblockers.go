@@ -13,11 +13,11 @@ import (
 )
 
 var (
-	noServiceBlocker = function.ZeroBlocker{
+	noServiceBlocker = function.ScaleToZeroBlocker{
 		Cause:  "no Service for requests selects its pods and it has never been called through the gateway, so nothing might start it again",
 		Remedy: "add a Service, or, if all its callers use the gateway, call it once or set weir/service to none",
 	}
-	volumeLossBlocker = function.ZeroBlocker{
+	volumeLossBlocker = function.ScaleToZeroBlocker{
 		Cause:  "Kubernetes would delete its volumes with its pods",
 		Remedy: "set persistentVolumeClaimRetentionPolicy.whenScaled to Retain",
 	}
@@ -30,7 +30,7 @@ func deletesPVCs(s *appsv1.StatefulSet) bool {
 }
 
 // scaleToZeroBlocker returns why a function must not be scaled to zero.
-func (c *objectCache) scaleToZeroBlocker(w *workload) function.ZeroBlocker {
+func (c *objectCache) scaleToZeroBlocker(w *workload) function.ScaleToZeroBlocker {
 	if w.config.deletesPVCs {
 		return volumeLossBlocker
 	}
@@ -72,20 +72,20 @@ func (c *objectCache) zeroBlockerWarnings(w *workload) (all []warning) {
 }
 
 // serviceBlocker returns why callers of the function's own Services would fail at zero.
-func (c *objectCache) serviceBlocker(w *workload) function.ZeroBlocker {
+func (c *objectCache) serviceBlocker(w *workload) function.ScaleToZeroBlocker {
 	if c.lacksServicePermission(w) {
-		return function.ZeroBlocker{Cause: servicesForbiddenBlocker.Cause, Remedy: servicesForbiddenBlocker.Remedy + ", or remove weir/service"}
+		return function.ScaleToZeroBlocker{Cause: servicesForbiddenBlocker.Cause, Remedy: servicesForbiddenBlocker.Remedy + ", or remove weir/service"}
 	}
 	return cmp.Or(w.services.ZeroBlocker, w.readinessGateBlocker())
 }
 
 // hpaConflict describes an HPA that scales the function to zero. Such an HPA only starts a workload that
 // it has stopped itself (KEP-2021), so weir would disable it by scaling to zero.
-func (w *workload) hpaConflict() function.ZeroBlocker {
+func (w *workload) hpaConflict() function.ScaleToZeroBlocker {
 	if w.zeroHPA == "" {
-		return function.ZeroBlocker{}
+		return function.ScaleToZeroBlocker{}
 	}
-	return function.ZeroBlocker{
+	return function.ScaleToZeroBlocker{
 		Cause:  fmt.Sprintf("the HorizontalPodAutoscaler %s has minReplicas: 0, so it may remove the last pod while requests run or wait", w.zeroHPA),
 		Remedy: "set minReplicas to 1, and let weir scale to zero (weir/zero)",
 	}
@@ -112,7 +112,7 @@ func (ns *namespaceCache) setHPAScalesToZero(name string, zero bool) {
 }
 
 // scaleToZeroHPAOf returns the name of an HPA that scales a workload to zero, or "".
-func (ns *namespaceCache) scaleToZeroHPAOf(key workloadKey) string {
+func (ns *namespaceCache) scaleToZeroHPAOf(key workloadKey) (hpaName string) {
 	for _, name := range ns.zeroHPAs {
 		if ns.hpas[name] == key {
 			return name
@@ -122,30 +122,30 @@ func (ns *namespaceCache) scaleToZeroHPAOf(key workloadKey) string {
 }
 
 // readinessGateBlocker returns why a load balancer that has put its readiness gate on the pods would fail at zero.
-func (w *workload) readinessGateBlocker() function.ZeroBlocker {
+func (w *workload) readinessGateBlocker() function.ScaleToZeroBlocker {
 	if w.services.Wanted && slices.ContainsFunc(w.pods, func(p *pod) bool { return p.LoadBalanced }) {
 		return kubespec.LoadBalancerBlocker("its pods have the readiness gate of AWS's target type ip or of GKE's network endpoint groups", "use nodes as its targets")
 	}
-	return function.ZeroBlocker{}
+	return function.ScaleToZeroBlocker{}
 }
 
 // startBlocker blocks if something would prevent the next start of a running function.
-func (w *workload) startBlocker() function.ZeroBlocker {
+func (w *workload) startBlocker() function.ScaleToZeroBlocker {
 	if w.replicas == 0 {
-		return function.ZeroBlocker{}
+		return function.ScaleToZeroBlocker{}
 	}
 	if w.creationFailure.Reason != "" && w.hasReadyPod() {
-		return function.ZeroBlocker{
+		return function.ScaleToZeroBlocker{
 			Cause:  "Kubernetes refuses to create its pods, so it might not start again",
 			Remedy: "correct the cause that the Event NotStarted names",
 		}
 	}
 	// weir waits for the old pods of one writer. A StatefulSet waits itself, because it reuses their names.
 	if !w.oneWriter && w.kind != kindStatefulSets {
-		return function.ZeroBlocker{}
+		return function.ScaleToZeroBlocker{}
 	}
-	waitsFor := func(p *pod, state string) function.ZeroBlocker {
-		return function.ZeroBlocker{
+	waitsFor := func(p *pod, state string) function.ScaleToZeroBlocker {
+		return function.ScaleToZeroBlocker{
 			Cause:  fmt.Sprintf("its next start would wait for the pod %s, %s", p.Info.Name, state),
 			Remedy: "if that lasts, check the pod's node and finalizers, and delete it with --force only if its processes have ended",
 		}
@@ -158,12 +158,12 @@ func (w *workload) startBlocker() function.ZeroBlocker {
 			return waitsFor(p, "whose node does not report on it")
 		}
 	}
-	return function.ZeroBlocker{}
+	return function.ScaleToZeroBlocker{}
 }
 
 // At zero, Kubernetes drops the old pods of a rollout and reports it as successful. The next start would have
 // only the new version, which may not work.
-var incompleteRolloutBlocker = function.ZeroBlocker{
+var incompleteRolloutBlocker = function.ScaleToZeroBlocker{
 	Cause:  "its rollout is incomplete, and only the new version would start from zero",
 	Remedy: "this ends with the rollout, so if that is stuck, see kubectl rollout status, and fix it or roll it back",
 }
@@ -184,9 +184,9 @@ func isStatefulSetRollingOut(s *appsv1.StatefulSet, replicas int) bool {
 }
 
 // rolloutBlocker returns incompleteRolloutBlocker if it applies. A change that the controller has not seen may be a rollout.
-func (w *workload) rolloutBlocker() function.ZeroBlocker {
+func (w *workload) rolloutBlocker() function.ScaleToZeroBlocker {
 	if w.replicas > 0 && (w.rollingOut || !w.generationObserved) {
 		return incompleteRolloutBlocker
 	}
-	return function.ZeroBlocker{}
+	return function.ScaleToZeroBlocker{}
 }

@@ -90,7 +90,7 @@ func (r *stackDefinitions) readProcessSettings(d *functionDefinition, e *stack.F
 		} else if strings.HasPrefix(upstream, "unix:") {
 			d.port.socket = upstream
 		} else {
-			d.port.fixed = localPort(upstream)
+			d.port.fixed = localPortOfURL(upstream)
 		}
 		if d.port.fixed != 0 && !e.BuildPort && e.Annotations["weir/max"] != "1" {
 			r.notes = append(r.notes, fmt.Sprintf("%s: upstream_url %.100q has a fixed port, so the function runs as one replica: for more, let the handler listen on $PORT", name, upstream))

@@ -13,9 +13,9 @@ import (
 // The gateway holds requests until the dependencies of their function have started. A direct client goes around it, so
 // a sleeper that is admitted waits for them too. The caller holds the Provider's mu.
 
-// resumeAfterDependencies lets a sleeper run. After its hold timeout, it runs without them, as it would
+// resumeSleeperAfterDependencies lets a sleeper run. After its hold timeout, it runs without them, as it would
 // without weir. During the shutdown, none is started.
-func (s *memoryReservation) resumeAfterDependencies(now time.Time) {
+func (s *memoryReservation) resumeSleeperAfterDependencies(now time.Time) {
 	w := s.replica.workload
 	missing, isMissing := w.missingDependency()
 	if !isMissing || s.replica.isStopRequested() || !w.provider.running || now.Sub(s.admitted) >= s.requestHoldTimeout() {
@@ -31,12 +31,12 @@ func (s *memoryReservation) resumeAfterDependencies(now time.Time) {
 }
 
 // missingDependency returns a dependency that has yet to start.
-func (w *workload) missingDependency() (function.Ref, bool) {
+func (w *workload) missingDependency() (_ function.Ref, found bool) {
 	isThis := func(e *fleet.Entry) bool { return e.Function().Ref == w.def.ref }
 	for _, ref := range w.def.spec.DependsOn {
 		e := w.provider.fleet.Get(ref)
 		ignored := !slices.ContainsFunc(w.provider.fleet.Dependencies().Dependents[ref], isThis)
-		if e != nil && !ignored && !e.Function().Spec.Stopped && e.StartedPods() == 0 {
+		if e != nil && !ignored && !e.Function().Spec.Stopped && e.StartedPodCount() == 0 {
 			return ref, true
 		}
 	}
@@ -46,12 +46,12 @@ func (w *workload) missingDependency() (function.Ref, bool) {
 // hasWaitingDependent reports whether a sleeper waits for w in order to wake.
 func (w *workload) hasWaitingDependent() bool {
 	return slices.ContainsFunc(w.provider.scheduler.reservations, func(s *memoryReservation) bool {
-		return s.admission.awaitsDependency() && slices.Contains(s.replica.workload.withDependencies(), w)
+		return s.admission.awaitsDependency() && slices.Contains(s.replica.workload.selfAndDependencies(), w)
 	})
 }
 
-// withDependencies returns w and all functions that run while it does.
-func (w *workload) withDependencies() []*workload {
+// selfAndDependencies returns w and all functions that run while it does.
+func (w *workload) selfAndDependencies() []*workload {
 	return reachable(w, w.provider.functions, func(w *workload) []function.Ref { return w.def.spec.DependsOn })
 }
 
@@ -94,7 +94,7 @@ func (s *memoryReservation) dependencyMemory() (bytes int64) {
 		return 0
 	}
 	var lingering []*workload
-	all := s.replica.workload.withDependencies()
+	all := s.replica.workload.selfAndDependencies()
 	for _, r := range s.scheduler.provider.retired {
 		if slices.Contains(r.stopsAfter, s.replica) {
 			lingering = append(lingering, r.workload)

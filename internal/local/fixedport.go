@@ -30,7 +30,7 @@ type serverPort struct {
 	collides bool
 }
 
-func (s *serverPort) allowsOneReplica() bool { return s.fixed != 0 || s.collides }
+func (s *serverPort) allowsOnlyOneReplica() bool { return s.fixed != 0 || s.collides }
 
 func (s *serverPort) sameAddress(other *serverPort) bool {
 	return s.fixed != 0 && s.fixed == other.fixed || s.socket != "" && s.socket == other.socket
@@ -41,11 +41,11 @@ func (s *serverPort) conflictsWith(other *serverPort) bool {
 	if s.fixed != 0 && other.fixed != 0 {
 		return s.fixed == other.fixed
 	}
-	return s.collides || (s.allowsOneReplica() || s.unknown) && (other.allowsOneReplica() || other.unknown)
+	return s.collides || (s.allowsOnlyOneReplica() || s.unknown) && (other.allowsOnlyOneReplica() || other.unknown)
 }
 
-// localPort returns the port of a URL on this machine, or 0.
-func localPort(text string) int {
+// localPortOfURL returns the port of a URL on this machine, or 0.
+func localPortOfURL(text string) int {
 	u, err := url.Parse(text)
 	if err != nil || u.Scheme != "http" {
 		return 0
@@ -90,7 +90,7 @@ func (w *workload) stopPortConflicts() {
 			w.stop(r)
 		}
 	}
-	w.startMissing()
+	w.startMissingReplicas()
 }
 
 // setServerPort records where the server of a replica listens: on a fixed port, or with 0 on its PORT.
@@ -151,13 +151,13 @@ func (w *workload) stopAllExcept(r *replica, why string) {
 // A handler that needs the port exits by then. One that does not is meant to use that program.
 const upstreamPortInUseDelay = 5 * time.Second
 
-// checkUpstream keeps requests from another program that listens at a fixed upstream_url. It returns
+// checkUpstreamPortFree keeps requests from another program that listens at a fixed upstream_url. It returns
 // how long the replica must get no requests. A Command is not started at all.
-func (r *replica) checkUpstream() (delay time.Duration, err error) {
+func (r *replica) checkUpstreamPortFree() (delay time.Duration, err error) {
 	if err := r.checkAddressConflict(); err != nil {
 		return 0, err
 	}
-	port := cmp.Or(r.workload.provider.cfg.Command.serverPort(), localPort(lookupSetting(r.def.environment, "http_upstream_url", "upstream_url")))
+	port := cmp.Or(r.workload.provider.cfg.Command.serverPort(), localPortOfURL(lookupSetting(r.def.environment, "http_upstream_url", "upstream_url")))
 	switch {
 	case !r.def.server || port == 0 || !PortInUse(port):
 		return 0, nil

@@ -12,7 +12,7 @@ func (r *stackDefinitions) checkGroupConflicts() {
 	}
 	for _, d := range r.functions {
 		members := map[string]*functionDefinition{}
-		for _, needed := range d.withDependencies(byRef) {
+		for _, needed := range d.selfAndDependencies(byRef) {
 			group := needed.spec.Group
 			if other := members[group]; other != nil && group != "" {
 				r.addError(d.source.Position, "%s: weir/depends-on needs %s and %s at the same time, but they take turns in the weir/group %s: remove one of them from the group",
@@ -24,7 +24,7 @@ func (r *stackDefinitions) checkGroupConflicts() {
 	}
 }
 
-// withDependencies returns d and all functions that run while it does.
-func (d *functionDefinition) withDependencies(byRef map[function.Ref]*functionDefinition) []*functionDefinition {
+// selfAndDependencies returns d and all functions that run while it does.
+func (d *functionDefinition) selfAndDependencies(byRef map[function.Ref]*functionDefinition) []*functionDefinition {
 	return reachable(d, byRef, func(d *functionDefinition) []function.Ref { return d.spec.DependsOn })
 }

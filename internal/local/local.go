@@ -126,16 +126,16 @@ func New(cfg Config) (*Provider, error) {
 		functions: map[function.Ref]*workload{}, first: s,
 		done: make(chan struct{}), forceStop: make(chan struct{}),
 	}
-	p.cfg.Uses = func() map[function.Ref]autoscaler.Usage { return p.withPendingStops(cfg.Uses()) }
+	p.cfg.Uses = func() map[function.Ref]autoscaler.Usage { return p.usageWithPendingStops(cfg.Uses()) }
 	p.changed.L = &p.mu
 	p.scheduler, p.sizes = newScheduler(p), openPeakMemoryCache(cfg.CacheDir, cfg.Stack)
 	for _, d := range s.functions {
-		p.add(d)
+		p.addWorkload(d)
 	}
 	return p, nil
 }
 
-func (p *Provider) add(d *functionDefinition) *workload {
+func (p *Provider) addWorkload(d *functionDefinition) *workload {
 	if port := p.cfg.Command.serverPort(); port != 0 {
 		*d.port = serverPort{fixed: port}
 	}
@@ -219,8 +219,8 @@ func (p *Provider) Event(ref function.Ref, e function.Event) {
 	p.cfg.Log.Log(context.Background(), level, e.Message, "function", ref.String(), "event", e.Reason)
 }
 
-// find returns a function. The caller holds mu.
-func (p *Provider) find(ref function.Ref) (*workload, error) {
+// findWorkload returns a function. The caller holds mu.
+func (p *Provider) findWorkload(ref function.Ref) (*workload, error) {
 	w := p.functions[ref]
 	if w == nil {
 		return nil, fmt.Errorf("%s: %w in %s", ref, function.ErrNotFound, p.cfg.Stack)
@@ -232,7 +232,7 @@ func (p *Provider) find(ref function.Ref) (*workload, error) {
 func (p *Provider) Wake(_ context.Context, ref function.Ref, replicas int) error {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	w, err := p.find(ref)
+	w, err := p.findWorkload(ref)
 	switch {
 	case err != nil:
 		return err
@@ -250,7 +250,7 @@ func (p *Provider) Wake(_ context.Context, ref function.Ref, replicas int) error
 func (p *Provider) Scale(_ context.Context, ref function.Ref, replicas int, version string) error {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	w, err := p.find(ref)
+	w, err := p.findWorkload(ref)
 	switch {
 	case err != nil:
 		return err
@@ -294,7 +294,7 @@ func (p *Provider) scale(w *workload, n int) error {
 func (p *Provider) ProtectPods(_ context.Context, ref function.Ref, busy map[string]int) error {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	w, err := p.find(ref)
+	w, err := p.findWorkload(ref)
 	if err != nil {
 		return err
 	}

@@ -22,7 +22,7 @@ const (
 // Logs implements api.LogReader. It has the last lines of all replicas, also of those that have ended.
 func (p *Provider) Logs(ctx context.Context, r logs.Request, yield func(logs.Message) error) error {
 	p.mu.Lock()
-	w, err := p.find(function.Ref{Name: r.Name, Namespace: r.Namespace})
+	w, err := p.findWorkload(function.Ref{Name: r.Name, Namespace: r.Namespace})
 	p.mu.Unlock()
 	if err != nil {
 		return err

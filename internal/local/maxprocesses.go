@@ -11,7 +11,7 @@ import (
 
 // maxReplicas returns how many replicas Scale may request.
 func (w *workload) maxReplicas() int {
-	if w.def.port.allowsOneReplica() {
+	if w.def.port.allowsOnlyOneReplica() {
 		return 1
 	}
 	return w.def.spec.Max
@@ -22,7 +22,7 @@ func (w *workload) spec() function.Spec {
 	spec := w.def.spec
 	spec.Max = w.maxReplicas()
 	if w.provider.cfg.Command.isSingleReplica() {
-		spec.Max = min(spec.Max, max(spec.WakeReplicas(), w.want))
+		spec.Max = min(spec.Max, max(spec.ReplicasOnWake(), w.want))
 	}
 	spec.Min, spec.AtStart = min(spec.Min, spec.Max), min(spec.AtStart, spec.Max)
 	return spec
@@ -53,7 +53,7 @@ func (r *replica) blockingReplica() (found *replica) {
 		}
 	}
 	for _, other := range started {
-		if (free <= 0 && same(other) || r.mayNeedPortOf(other) || r.startsAfter(other)) && (found == nil || other.isStopRequested()) {
+		if (free <= 0 && same(other) || r.mayNeedPortOf(other) || r.mustStartAfter(other)) && (found == nil || other.isStopRequested()) {
 			found = other
 		}
 	}
@@ -76,7 +76,7 @@ func (w *workload) blockingReplica() (found *replica) {
 
 // awaitProcessSlot waits until the replica may start a process, and returns false if it is stopped before.
 // Call releaseProcessSlot when all processes have ended.
-func (r *replica) awaitProcessSlot() bool {
+func (r *replica) awaitProcessSlot() (acquired bool) {
 	p := r.workload.provider
 	p.mu.Lock()
 	defer p.mu.Unlock()

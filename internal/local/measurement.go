@@ -19,10 +19,10 @@ type memoryMeasurement struct {
 	busy bool
 }
 
-// take needs no lock.
-func (m *memoryMeasurement) take() {
+// measure needs no lock.
+func (m *memoryMeasurement) measure() {
 	tree := proctable.Tree(m.pid)
-	m.bytes = proctable.MemoryOf(tree)
+	m.bytes = proctable.TotalMemoryBytes(tree)
 	for _, p := range tree {
 		if p.PID != m.pid {
 			m.cpu += p.CPU

@@ -58,7 +58,7 @@ type memoryStatus struct {
 	queued bool
 }
 
-func (m *memoryState) declinePreemption() { m.preemption, m.declinedAt = nil, time.Now() }
+func (m *memoryState) recordDeclinedPreemption() { m.preemption, m.declinedAt = nil, time.Now() }
 
 // recordUsage needs a use that is newer than paused. Only such a count of requests is final.
 func (m *memoryState) recordUsage(use autoscaler.Usage, now time.Time) {
@@ -196,7 +196,7 @@ func (w *workload) memoryStatus() memoryStatus {
 		}
 		if !w.hasProcess() {
 			status.unschedulable = cmp.Or(status.unschedulable, s.refusal)
-			status.queued = status.queued || s.waiting != "" && !s.isAboveMinimum()
+			status.queued = status.queued || s.waiting != "" && !s.isAboveMinReplicas()
 		}
 	}
 	return status

@@ -15,7 +15,7 @@ const orphanStopTimeout = 2 * time.Minute
 
 // awaitOrphanedSleepers waits while the sleepers of the killed weir with the directory dir save their data one after another; see
 // contract.EnvReplica. It returns false if abort is closed first.
-func awaitOrphanedSleepers(dir string, log *slog.Logger, abort <-chan struct{}) bool {
+func awaitOrphanedSleepers(dir string, log *slog.Logger, abort <-chan struct{}) (finished bool) {
 	left := countSavingReplicas(dir)
 	if left > 0 {
 		log.Info("waiting for the programs of a killed weir, which wake from hibernation one by one to save their data", "programs", left)

@@ -57,7 +57,7 @@ func (s *watchdogSession) copyLine(line string) (text string) {
 
 // takeAnnouncedFailure reports whether an event has announced a message. Printing the event itself would put it before
 // the output that explains it.
-func (s *watchdogSession) takeAnnouncedFailure(message string) bool {
+func (s *watchdogSession) takeAnnouncedFailure(message string) (wasAnnounced bool) {
 	s.readPendingEvents()
 	i := slices.Index(s.failures, message)
 	if i >= 0 {

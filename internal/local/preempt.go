@@ -37,8 +37,8 @@ type preemption struct {
 	agreed bool
 }
 
-// apply takes the steps. Their indexes refer to reservations.
-func (k *scheduler) apply(steps []capacity.Step, reservations []*memoryReservation, free int64, now time.Time) {
+// applyStepsInBatch takes the steps. Their indexes refer to reservations.
+func (k *scheduler) applyStepsInBatch(steps []capacity.Step, reservations []*memoryReservation, free int64, now time.Time) {
 	k.provider.batchStops(func() { k.applyEachStep(steps, reservations, free, now) })
 }
 
@@ -51,7 +51,7 @@ func (k *scheduler) applyEachStep(steps []capacity.Step, reservations []*memoryR
 			step.Action = capacity.ActionWait
 		}
 		admits := step.Action == capacity.ActionOvercommit || step.Action == capacity.ActionAdmit
-		if admits && s.deferForShutdown(free) || step.Action == capacity.ActionOvercommit && k.provider.stopDependenciesEarlyFor(s) {
+		if admits && s.requeueStoppingSleeper(free) || step.Action == capacity.ActionOvercommit && k.provider.stopDependenciesEarlyFor(s) {
 			return // the other steps assume that s wakes now
 		}
 		switch step.Action {
@@ -115,7 +115,7 @@ func (k *scheduler) admit(s *memoryReservation, now time.Time) {
 	}
 	s.noteQueueMoved(now)
 	if s.acceptsControlMessages() {
-		s.resumeAfterDependencies(now)
+		s.resumeSleeperAfterDependencies(now)
 	}
 	k.provider.changed.Broadcast()
 }
@@ -233,7 +233,7 @@ func (k *scheduler) advancePreemption(w *workload, use autoscaler.Usage, now tim
 	switch {
 	case !answered && now.Sub(pending.at) < preemptTimeout:
 	case !answered, hibernates, use.HasOpenRequests(), use.Last.After(pending.at), len(use.NeededBy) > 0:
-		w.memory.declinePreemption()
+		w.memory.recordDeclinedPreemption()
 	case !w.memory.paused:
 		pending.agreed = true
 		k.notify()

@@ -42,7 +42,7 @@ func (s *watchdogSession) startProcess(path, dir string, env []string) (*watchdo
 	defer childEnd.Close()
 	cmd := exec.Command(path)
 	cmd.Dir, cmd.ExtraFiles = dir, []*os.File{childEnd} // descriptor 3
-	cmd.Env = append(env, contract.EnvParentPipe+"=3")
+	cmd.Env = append(env, contract.EnvParentPipeFD+"=3")
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setsid: true} // without signals from weir's terminal
 	stdout, stdoutErr := cmd.StdoutPipe()
 	stderr, stderrErr := cmd.StderrPipe()

@@ -19,11 +19,11 @@ func (p *Provider) Reload() error {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.logMessages(s)
-	p.batchStops(func() { p.apply(s) })
+	p.batchStops(func() { p.applyStackDefinitions(s) })
 	return nil
 }
 
-func (p *Provider) apply(s *stackDefinitions) {
+func (p *Provider) applyStackDefinitions(s *stackDefinitions) {
 	var changed []*workload
 	known := map[function.Ref]bool{}
 	for _, d := range s.functions {
@@ -37,40 +37,40 @@ func (p *Provider) apply(s *stackDefinitions) {
 			continue
 		}
 		if w != nil {
-			p.remove(w)
+			p.removeWorkload(w)
 		}
-		w = p.add(d)
+		w = p.addWorkload(d)
 		p.reportInvalidSettings(w)
 		w.publish()
 	}
 	for ref, w := range p.functions {
 		if !known[ref] {
-			p.remove(w)
+			p.removeWorkload(w)
 		}
 	}
 	for _, w := range changed {
-		w.stopBeforeDependencies()
+		w.stopReplicasLosingDependency()
 	}
 	for _, w := range changed {
 		w.publish() // what its replicas wait for is known only now
 	}
 }
 
-// stopBeforeDependencies stops the old replicas that are about to lose a dependency. If they served until the new ones
+// stopReplicasLosingDependency stops the old replicas that are about to lose a dependency. If they served until the new ones
 // are ready, they could not save to it.
-func (w *workload) stopBeforeDependencies() {
+func (w *workload) stopReplicasLosingDependency() {
 	for _, r := range slices.Clone(w.active) {
 		isLost := func(other *replica) bool {
 			return r.dependsOn(other) && other.isStopPending() && other.hasProcess() && !other.workload.hasProcess()
 		}
 		if !r.def.sameProcess(w.def) && slices.ContainsFunc(w.provider.retired, isLost) {
 			w.stop(r)
-			w.startMissing()
+			w.startMissingReplicas()
 		}
 	}
 }
 
-func (p *Provider) remove(w *workload) {
+func (p *Provider) removeWorkload(w *workload) {
 	w.stopAll()
 	delete(p.functions, w.def.ref)
 	if p.fleet != nil {

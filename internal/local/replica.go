@@ -181,7 +181,7 @@ func nextRestartDelay(delay, runTime time.Duration) time.Duration {
 // runProcess runs one process. It returns its exit status as an error.
 func (r *replica) runProcess() error {
 	p := r.workload.provider
-	delay, err := r.checkUpstream()
+	delay, err := r.checkUpstreamPortFree()
 	if err != nil {
 		return err
 	}
@@ -312,7 +312,7 @@ func (r *replica) pod() function.Pod {
 		if r.mayNeedPortOf(other) {
 			pod.Reason, pod.Message = "WaitingForPort", "it may need the same port as "+other.name
 		}
-		if r.startsAfter(other) {
+		if r.mustStartAfter(other) {
 			pod.Reason, pod.Message = "WaitingForOldReplica", "it starts when "+other.name+" and its stopping dependents have ended"
 		}
 		if !other.isStopRequested() {

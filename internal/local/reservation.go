@@ -64,7 +64,7 @@ type memoryReservation struct {
 
 // awaitAdmission waits until r may start a process, and returns false if it is stopped before. In both cases, call release
 // afterwards. It takes the lock itself.
-func (k *scheduler) awaitAdmission(r *replica) bool {
+func (k *scheduler) awaitAdmission(r *replica) (admitted bool) {
 	s := &memoryReservation{scheduler: k, replica: r, disk: r.def.hibernationDisk(k.provider.tempDir)}
 	k.provider.mu.Lock()
 	defer k.provider.mu.Unlock()
@@ -185,7 +185,7 @@ func (k *scheduler) onEvent(process *watchdogSession, e contract.Event) {
 		s.answer = preemptAnsweredUnused
 		k.notify()
 	case contract.EventInUse:
-		s.replica.workload.memory.declinePreemption()
+		s.replica.workload.memory.recordDeclinedPreemption()
 		k.notify()
 	case contract.EventOutOfMemory:
 		s.onOOMKill()
@@ -197,7 +197,7 @@ func (s *memoryReservation) markAsleep() {
 		return
 	}
 	s.recordStartFailure()
-	s.endStart()
+	s.endWarmup()
 	s.used, s.handler = 0, handlerAsleepOrWaking
 	s.setPhase(capacity.PhaseAsleep)
 	if w := s.replica.workload; w.memory.preemption != nil && !w.isAwake() && s.answer == preemptUnanswered {
@@ -262,12 +262,12 @@ func (s *memoryReservation) updateStartState(use autoscaler.Usage, now time.Time
 		graceFrom = s.since
 	}
 	unwanted := !use.HasOpenRequests() && (!s.replica.workload.isPreemptible() || now.Sub(graceFrom) >= firstRequestGrace)
-	if s.phase == capacity.PhaseRunning && (served || unwanted || ready && s.isAboveMinimum()) {
-		s.endStart()
+	if s.phase == capacity.PhaseRunning && (served || unwanted || ready && s.isAboveMinReplicas()) {
+		s.endWarmup()
 	}
 }
 
-func (s *memoryReservation) endStart() {
+func (s *memoryReservation) endWarmup() {
 	s.start, s.measured = warmupDone, time.Time{}
 	if s.overcommittedFree > 0 {
 		own, _ := os.ReadFile("/proc/self/oom_score_adj")
@@ -277,8 +277,8 @@ func (s *memoryReservation) endStart() {
 	}
 }
 
-// isAboveMinimum is false for a sleeper, because only a new start adds a replica.
-func (s *memoryReservation) isAboveMinimum() bool {
+// isAboveMinReplicas is false for a sleeper, because only a new start adds a replica.
+func (s *memoryReservation) isAboveMinReplicas() bool {
 	before := 0
 	for _, other := range s.replica.workload.active {
 		if other == s.replica {
@@ -292,7 +292,7 @@ func (s *memoryReservation) isAboveMinimum() bool {
 }
 
 func (s *memoryReservation) isStartOptional(use autoscaler.Usage) bool {
-	return s.wakeCause == wakeToRetry || s.isAboveMinimum() || s.isSpeculative(use)
+	return s.wakeCause == wakeToRetry || s.isAboveMinReplicas() || s.isSpeculative(use)
 }
 
 // isSpeculative reports whether s is a start that nobody has asked for since the function last ran: after a crash, or of a

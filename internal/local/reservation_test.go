@@ -56,7 +56,7 @@ func simulate(t *testing.T, test func(*testing.T, *simulation)) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		p.fleet, p.running, p.scheduler.headroom = fleet.New(fleet.Config{Log: p.cfg.Log}), true, resource.Headroom{}
+		p.fleet, p.running, p.scheduler.headroom = fleet.New(fleet.Config{Log: p.cfg.Log}), true, resource.MemoryHeadroom{}
 		for _, w := range p.functions {
 			w.publish()
 		}
@@ -142,7 +142,7 @@ func (s *simulatedReplica) report(kinds ...string) {
 
 func (s *simulatedReplica) becomeReady() {
 	s.sim.setPorts(s.replica, &validationPorts)
-	s.sim.fleet.Get(s.replica.def.ref).Pods()[0].Update(fleet.PodStatus{State: fleet.PodStarted})
+	s.sim.fleet.Get(s.replica.def.ref).Pods()[0].SetStatus(fleet.PodStatus{State: fleet.PodStarted})
 }
 
 // holdRequest lets a request wait at the gateway until serveRequest.

@@ -25,7 +25,7 @@ const (
 // steps of capacity.Decide. The Provider's mu protects it, and the caller of its methods holds that, unless they say otherwise.
 type scheduler struct {
 	provider *Provider
-	headroom resource.Headroom
+	headroom resource.MemoryHeadroom
 	kills    *resource.OOMKills
 	// reservations are in the order in which they have last joined the queue.
 	reservations []*memoryReservation
@@ -35,7 +35,7 @@ type scheduler struct {
 }
 
 func newScheduler(p *Provider) *scheduler {
-	return &scheduler{provider: p, headroom: resource.NewHeadroom(), kills: resource.NewOOMKills(), wake: make(chan struct{}, 1)}
+	return &scheduler{provider: p, headroom: resource.NewMemoryHeadroom(), kills: resource.NewOOMKills(), wake: make(chan struct{}, 1)}
 }
 
 // notify causes a round. It needs no lock.
@@ -68,7 +68,7 @@ func (k *scheduler) run(done <-chan struct{}) {
 }
 
 // scheduleOnce returns the time until the next one, or 0. It takes the lock itself, but not while it measures processes.
-func (k *scheduler) scheduleOnce() time.Duration {
+func (k *scheduler) scheduleOnce() (untilNextRound time.Duration) {
 	uses := k.provider.cfg.Uses()
 	k.provider.mu.Lock()
 	k.uses = uses
@@ -76,7 +76,7 @@ func (k *scheduler) scheduleOnce() time.Duration {
 	k.provider.mu.Unlock()
 
 	for _, m := range due {
-		m.take()
+		m.measure()
 	}
 
 	k.provider.mu.Lock()
@@ -89,7 +89,7 @@ func (k *scheduler) scheduleOnce() time.Duration {
 		k.cancelUnwantedStart(s, now)
 	}
 	reservations, snapshot := slices.Clone(k.reservations), k.snapshot(now)
-	k.apply(capacity.Decide(snapshot), reservations, snapshot.Free, now)
+	k.applyStepsInBatch(capacity.Decide(snapshot), reservations, snapshot.Free, now)
 	for _, w := range k.provider.functions {
 		w.publishMemory()
 	}
@@ -102,7 +102,7 @@ func (k *scheduler) updateReservations(now time.Time) (due []*memoryMeasurement)
 	for _, s := range k.reservations {
 		use := k.uses[s.replica.def.ref]
 		if s.admission.awaitsDependency() {
-			s.resumeAfterDependencies(now)
+			s.resumeSleeperAfterDependencies(now)
 		}
 		if s.admission.isQueued() && s.isStartOptional(use) { // its wait timeout begins when somebody needs it
 			s.queueMoved = now
@@ -120,7 +120,7 @@ func (k *scheduler) updateReservations(now time.Time) (due []*memoryMeasurement)
 func (k *scheduler) nextRoundIn() time.Duration {
 	awake, anyPreemptible := 0, false
 	for _, s := range k.reservations {
-		isNeeded := s.admission.isQueued() && !s.isAboveMinimum() && s.wakeCause == wakeOnDemand
+		isNeeded := s.admission.isQueued() && !s.isAboveMinReplicas() && s.wakeCause == wakeOnDemand
 		if isNeeded || s.start.isMemoryGrowing() || s.admission.awaitsDependency() || s.replica.workload.memory.preemption != nil {
 			return busyScheduleInterval
 		}

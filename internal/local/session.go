@@ -24,7 +24,7 @@ type watchdogSession struct {
 	r       *replica
 	process *os.Process
 	events  syscall.RawConn
-	// trusted is when the replica may get requests, and publish fires when it does: see checkUpstream.
+	// trusted is when the replica may get requests, and publish fires when it does: see checkUpstreamPortFree.
 	trusted time.Time
 	publish *time.Timer
 

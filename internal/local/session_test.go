@@ -42,7 +42,7 @@ func (s *fixture) wrapFwatchdog(commands string) {
 // waitServing waits until the Fleet has found n replicas ready.
 func (s *fixture) waitServing(n int) []function.Pod {
 	s.t.Helper()
-	programtest.Eventually(s.t, fmt.Sprint(n, " replicas serve"), func() bool { return s.fleet.Get(ref("f")).StartedPods() == n })
+	programtest.Eventually(s.t, fmt.Sprint(n, " replicas serve"), func() bool { return s.fleet.Get(ref("f")).StartedPodCount() == n })
 	return s.function().Pods
 }
 

@@ -92,7 +92,7 @@ func (r *stackDefinitions) addFunction(e *stack.Function, namespace string) {
 	case e.Fprocess != "":
 		r.addError(e.Position, "%s: both url and fprocess: expected url for what runs elsewhere, else fprocess", name)
 	default:
-		d.addr = hostPort(e.URL)
+		d.addr = hostPortOfURL(e.URL)
 		if d.addr == "" {
 			r.addError(e.PositionOf("url"), "%s: url=%.100q: expected http://HOST or http://HOST:PORT, with a port from 1 to 65535", name, mask.Secrets(e.URL))
 		}
@@ -104,8 +104,8 @@ func (r *stackDefinitions) addFunction(e *stack.Function, namespace string) {
 	r.functions = append(r.functions, d)
 }
 
-// hostPort returns the HOST:PORT of a url, or "" if it is invalid.
-func hostPort(text string) string {
+// hostPortOfURL returns the HOST:PORT of a url, or "" if it is invalid.
+func hostPortOfURL(text string) string {
 	u, err := url.Parse(text)
 	port := 80
 	if err == nil && u.Port() != "" {

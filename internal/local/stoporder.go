@@ -44,13 +44,13 @@ func (r *replica) dependsOn(other *replica) bool { return slices.Contains(r.need
 // orderStopAfter lets r wait for other if that is a dependent. The wait is limited: each dependent is killed after its grace,
 // later ones do not count, and neither does one that closes a cycle, as it can after a reload has reversed a dependency.
 func (r *replica) orderStopAfter(other *replica) {
-	if r.isStopPending() && other.dependsOn(r) && !other.created.After(r.retired) && !slices.Contains(other.withDependentsStoppingFirst(), r) {
+	if r.isStopPending() && other.dependsOn(r) && !other.created.After(r.retired) && !slices.Contains(other.selfAndDependentsStoppingFirst(), r) {
 		r.stopsAfter, r.hadDependents = append(r.stopsAfter, other), true
 	}
 }
 
-// withDependentsStoppingFirst returns r, and all replicas that end before it gets its signal.
-func (r *replica) withDependentsStoppingFirst() []*replica {
+// selfAndDependentsStoppingFirst returns r, and all replicas that end before it gets its signal.
+func (r *replica) selfAndDependentsStoppingFirst() []*replica {
 	all := []*replica{r}
 	for i := 0; i < len(all); i++ {
 		for _, other := range all[i].stopsAfter {
@@ -64,7 +64,7 @@ func (r *replica) withDependentsStoppingFirst() []*replica {
 
 // maxStopDuration returns how long a retired replica may take to end.
 func (r *replica) maxStopDuration() (total time.Duration) {
-	for _, other := range r.withDependentsStoppingFirst() {
+	for _, other := range r.selfAndDependentsStoppingFirst() {
 		total += other.def.grace
 	}
 	return total
@@ -111,16 +111,16 @@ func (r *replica) hasStoppingDependent() bool {
 	return slices.ContainsFunc(r.workload.provider.retired, func(other *replica) bool { return other.dependsOn(r) })
 }
 
-// startsAfter reports whether r must not start beside old, the last replica of a function, which has had to linger. A
+// mustStartAfter reports whether r must not start beside old, the last replica of a function, which has had to linger. A
 // successor may need its GPU, and a new dependent would connect to a database that is about to stop. That is the lesser
 // harm if old's dependents need r in order to end.
-func (r *replica) startsAfter(old *replica) bool {
+func (r *replica) mustStartAfter(old *replica) bool {
 	return old.hadDependents && !old.workload.hasProcess() && (r.def.ref == old.def.ref || r.dependsOn(old) && !r.hasStoppingDependent())
 }
 
-// withPendingStops adds the dependents of lingering replicas to uses, because the gateway forgets what a reload has
+// usageWithPendingStops adds the dependents of lingering replicas to uses, because the gateway forgets what a reload has
 // removed. It takes the lock itself.
-func (p *Provider) withPendingStops(uses map[function.Ref]autoscaler.Usage) map[function.Ref]autoscaler.Usage {
+func (p *Provider) usageWithPendingStops(uses map[function.Ref]autoscaler.Usage) map[function.Ref]autoscaler.Usage {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if !slices.ContainsFunc(p.retired, (*replica).isStopPending) {
@@ -150,7 +150,7 @@ func (s *memoryReservation) awaitsPendingStop() bool {
 // stopDependenciesEarlyFor is the exception to the rule. A stopping sleeper that cannot fit would be killed before it saves
 // anything, so a replica that lingers only for sleepers stops first, if possible a dependency of this one. It returns
 // true if one does.
-func (p *Provider) stopDependenciesEarlyFor(s *memoryReservation) bool {
+func (p *Provider) stopDependenciesEarlyFor(s *memoryReservation) (anyStopped bool) {
 	if free, swap, _ := s.scheduler.headroom.Read(); !s.replica.stopping || s.stored <= free+swap {
 		return false
 	}
@@ -168,9 +168,9 @@ func (p *Provider) stopDependenciesEarlyFor(s *memoryReservation) bool {
 	return found != nil
 }
 
-// deferForShutdown moves a stopping sleeper to the end of the queue if it hardly fits with its dependencies, while those
+// requeueStoppingSleeper moves a stopping sleeper to the end of the queue if it hardly fits with its dependencies, while those
 // of another one are awake. That one frees their memory when it ends. It returns true if s has to wait.
-func (s *memoryReservation) deferForShutdown(free int64) bool {
+func (s *memoryReservation) requeueStoppingSleeper(free int64) (mustWait bool) {
 	if need := s.dependencyMemory(); !s.replica.stopping || need == 0 || s.stored+need <= free/2 {
 		return false
 	}

@@ -65,8 +65,8 @@ func (w *workload) bumpVersion() {
 	w.provider.changed.Broadcast() // the maximum may have risen
 }
 
-// startMissing replaces replicas that were stopped.
-func (w *workload) startMissing() {
+// startMissingReplicas replaces replicas that were stopped.
+func (w *workload) startMissingReplicas() {
 	for len(w.active) < w.want {
 		w.startReplica()
 		w.publish()
@@ -137,7 +137,7 @@ func (w *workload) replaceOutdatedReplicas() (done bool) {
 			return false
 		}
 		w.stopOneOf(old)
-		w.startMissing()
+		w.startMissingReplicas()
 	}
 }
 

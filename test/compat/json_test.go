@@ -16,7 +16,7 @@ var documents = []struct{ name, pkg, typeName string }{
 	{"dead-letters", "internal/command/api", "deadLetterList"},
 	{"dead-letters-resent", "internal/command/api", "resendResult"},
 	{"dead-letters-deleted", "internal/command/api", "deleteDeadLettersResult"},
-	{"call-request", "internal/scale/queue", "Request"},
+	{"call-request", "internal/scale/queue", "RequestPreview"},
 	{"backlog", "internal/scale/queue", "BacklogSnapshot"},
 	{"calls-canceled", "internal/scale/queue", "CanceledPage"},
 	{"function", "internal/command/api", "functionDescription"},

@@ -27,7 +27,7 @@ type parentEnd struct {
 
 // replicaSettings leave the handler awake until it is told to sleep.
 func replicaSettings(env ...string) []string {
-	return append([]string{contract.EnvParentPipe + "=3", contract.EnvReplica + "=true", contract.EnvIdleTime + "=1h"}, env...)
+	return append([]string{contract.EnvParentPipeFD + "=3", contract.EnvReplica + "=true", contract.EnvIdleTime + "=1h"}, env...)
 }
 
 func connectParent(t *testing.T, cmd *exec.Cmd) *parentEnd {

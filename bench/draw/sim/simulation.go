@@ -111,7 +111,7 @@ func (s *simulation) arrive(r request) {
 	case s.replicas == 0:
 		s.lastWake = s.clock()
 		s.result.wakes++
-		s.scale(s.result.spec.WakeReplicas())
+		s.scale(s.result.spec.ReplicasOnWake())
 	case len(s.waiting) == 1 && s.readyPods() > 0:
 		s.scaler.trigger()
 	}

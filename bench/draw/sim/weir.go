@@ -63,9 +63,9 @@ func (w *weir) updateFleet() {
 	for _, known := range w.fleet.Get(ref).Pods() {
 		switch p := w.pods[known.Info().Name]; {
 		case p.started:
-			known.Update(fleet.PodStatus{Kind: fleet.KindWatchdog, MaxInflight: s.maxInflight, State: fleet.PodStarted, HasFreeSlot: true})
+			known.SetStatus(fleet.PodStatus{Kind: fleet.KindWatchdog, MaxInflight: s.maxInflight, State: fleet.PodStarted, HasFreeSlot: true})
 		case p.responds:
-			known.Update(fleet.PodStatus{Kind: fleet.KindWatchdog, MaxInflight: s.maxInflight, State: fleet.PodStarting})
+			known.SetStatus(fleet.PodStatus{Kind: fleet.KindWatchdog, MaxInflight: s.maxInflight, State: fleet.PodStarting})
 		}
 	}
 }

@@ -18,14 +18,14 @@ const commitLength = 12
 
 // VersionAndCommit returns the version and commit that the linker has set, or else those that Go has recorded.
 // `go install` of a tag records no commit.
-func VersionAndCommit(version, commit string) (string, string) {
+func VersionAndCommit(version, commit string) (buildVersion, buildCommit string) {
 	if info, ok := debug.ReadBuildInfo(); ok && (version == noVersion || commit == noCommit) {
 		return fillFromBuildInfo(version, commit, info)
 	}
 	return version, commit
 }
 
-func fillFromBuildInfo(version, commit string, info *debug.BuildInfo) (string, string) {
+func fillFromBuildInfo(version, commit string, info *debug.BuildInfo) (buildVersion, buildCommit string) {
 	if version == noVersion && strings.HasPrefix(info.Main.Version, "v") {
 		version = info.Main.Version
 	}
@@ -43,8 +43,8 @@ func fillFromBuildInfo(version, commit string, info *debug.BuildInfo) (string, s
 	return version, commit
 }
 
-// ModuleQuery returns what follows the @ when the go command is to fetch the source of a build.
-func ModuleQuery(version, commit string) string {
+// ModuleVersionQuery returns what follows the @ when the go command is to fetch the source of a build.
+func ModuleVersionQuery(version, commit string) string {
 	version = strings.TrimSuffix(strings.TrimSuffix(version, "+dirty"), "-dirty")
 	// Versions that end in g and the commit, as those of git describe do, look like tags but are none.
 	if regexp.MustCompile(`^v?\d+\.\d+\.\d+(-[\w.-]+)?$`).MatchString(version) && !strings.HasSuffix(version, "g"+commit) {
@@ -58,5 +58,5 @@ func ModuleQuery(version, commit string) string {
 
 // InstallCommand returns the command that installs weir and fwatchdog of the same version as a build.
 func InstallCommand(version, commit string) string {
-	return "go install " + Module + "/cmd/...@" + ModuleQuery(version, commit)
+	return "go install " + Module + "/cmd/...@" + ModuleVersionQuery(version, commit)
 }

@@ -8,8 +8,8 @@ const HeaderError = "X-Weir-Error"
 
 // The values of HeaderError that the command line acts on.
 const (
-	ErrorStopped      = "stopped"        // the function's owner has stopped it
-	ErrorNoQueue      = "no_queue"       // weir has no store for asynchronous calls
-	ErrorQueueFull    = "queue_full"     // the store has no room for the call
-	ErrorNoDeadLetter = "no_dead_letter" // the call is not a dead letter
+	ErrorFunctionStopped = "stopped"        // the function's owner has stopped it
+	ErrorNoQueue         = "no_queue"       // weir has no store for asynchronous calls
+	ErrorQueueFull       = "queue_full"     // the store has no room for the call
+	ErrorNoDeadLetter    = "no_dead_letter" // the call is not a dead letter
 )

@@ -14,26 +14,26 @@ const (
 	ReadyPath  = "/_/ready"
 )
 
-// DemandPath is served on the metrics port. The instances of weir read each other's demand
+// PeerDemandReportPath is served on the metrics port. The instances of weir read each other's demand
 // from it, as a fleet.DemandReport in JSON.
-const DemandPath = "/demand"
+const PeerDemandReportPath = "/demand"
 
-// ActivityPath is served on the metrics port. Other instances of weir read the leader's load and scaling
+// LeaderActivityPath is served on the metrics port. Other instances of weir read the leader's load and scaling
 // decisions from it, for their dashboards.
-const ActivityPath = "/activity"
+const LeaderActivityPath = "/activity"
 
-// ExplanationPath is served on the metrics port. Other instances of weir read the leader's last decision
+// LeaderExplanationPath is served on the metrics port. Other instances of weir read the leader's last decision
 // about one function from it.
-const ExplanationPath = "/explanation"
+const LeaderExplanationPath = "/explanation"
 
 // PeerReadyPath is also served on the metrics port. The response has the status 204 if this replica of weir
 // accepts connections to the Services of functions.
 const PeerReadyPath = "/readyz"
 
-// EnvParentPipe is the environment variable with which weir starts a fwatchdog on its own machine: the
+// EnvParentPipeFD is the environment variable with which weir starts a fwatchdog on its own machine: the
 // number of a descriptor. fwatchdog stops when its other end is closed, and writes each Event to it.
 // Each byte that it reads wakes the handler. weir writes them only for handler_sleep=hibernate.
-const EnvParentPipe = "WEIR_PARENT_PIPE"
+const EnvParentPipeFD = "WEIR_PARENT_PIPE"
 
 // Headers, in canonical form.
 const (
@@ -43,8 +43,8 @@ const (
 	// HeaderInterrupted marks the 502 for a handler that exited, or closed the connection,
 	// while it handled the request. An idempotent request can be sent to another pod.
 	HeaderInterrupted = "X-Watchdog-Interrupted"
-	// HeaderInternal marks a response of the watchdog, not of the handler.
-	HeaderInternal = "X-Openfaas-Internal"
+	// HeaderInternalResponse marks a response of the watchdog, not of the handler.
+	HeaderInternalResponse = "X-Openfaas-Internal"
 	// HeaderDuration is how long the handler took, in seconds, formatted with %f.
 	HeaderDuration = "X-Duration-Seconds"
 	// HeaderTimeout is a time limit of the client, as a Go duration.
@@ -72,9 +72,9 @@ const (
 	HeaderForwardedFor = "X-Forwarded-For"
 	// HeaderPeerAddress is the address from which the watchdog received a request that already named a client.
 	HeaderPeerAddress = "X-Watchdog-Peer"
-	// HeaderAttempt is the number of the attempt. It is only set if a pod may already
+	// HeaderAttemptNumber is the number of the attempt. It is only set if a pod may already
 	// have received the request in an earlier attempt.
-	HeaderAttempt = "X-Weir-Try"
+	HeaderAttemptNumber = "X-Weir-Try"
 	// HeaderMaxInflight and HeaderMaxQueue are set by /_/ready.
 	HeaderMaxInflight = "X-Watchdog-Max-Inflight"
 	HeaderMaxQueue    = "X-Watchdog-Max-Queue"
@@ -125,7 +125,7 @@ func FormatCallID(b [16]byte) string {
 	return string(s[:])
 }
 
-// Values of HeaderInternal.
+// Values of HeaderInternalResponse.
 const (
 	InternalHeaderWatchdog   = "of-watchdog"
 	InternalHeaderMiddleware = "faas-middleware"
@@ -174,8 +174,8 @@ const (
 	MetricRejected            = "watchdog_rejected_total"
 	MetricLightRequests       = "watchdog_light_requests_total"
 	MetricLightInFlight       = "watchdog_light_requests_in_flight"
-	MetricProbes              = "watchdog_probe_requests_total"
-	MetricConnections         = "watchdog_upstream_connections_total"
+	MetricProbeRequests       = "watchdog_probe_requests_total"
+	MetricUpstreamConnections = "watchdog_upstream_connections_total"
 	MetricResourceUsage       = "watchdog_resource_usage_ratio"
 	MetricRequestsHeld        = "watchdog_requests_held"
 	MetricHeldSeconds         = "watchdog_held_seconds_total"

@@ -6,7 +6,7 @@ import "time"
 // save it a moment later. It also precedes a hibernation, which may end in a stop.
 const MinIdleBeforePreempt = 3 * time.Second
 
-// ControlMessage is what weir tells the fwatchdog of a local replica, as one line of JSON on the socket of EnvParentPipe. weir
+// ControlMessage is what weir tells the fwatchdog of a local replica, as one line of JSON on the socket of EnvParentPipeFD. weir
 // sends them only after EventAcceptsControl, because an older fwatchdog takes every byte for a wake-up. A zero byte
 // between them still wakes the handler. fwatchdog ignores unknown kinds and fields.
 type ControlMessage struct {

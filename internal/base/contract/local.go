@@ -18,7 +18,7 @@ const (
 )
 
 // Event is what the fwatchdog of a local replica tells weir. It writes each as one line of JSON to the descriptor
-// of EnvParentPipe, which is a socket, and which every version keeps from the handler. It ignores errors, because an
+// of EnvParentPipeFD, which is a socket, and which every version keeps from the handler. It ignores errors, because an
 // older weir passes the reading end of a pipe. weir ignores unknown kinds and fields.
 type Event struct {
 	Kind string `json:"kind"`

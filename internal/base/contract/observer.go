@@ -6,11 +6,11 @@ import "net/netip"
 const (
 	// ObserverName is the name of its container, by which weir recognizes it, and of its port.
 	ObserverName = "weir-observer"
-	// ObserverPort is its default port, and ObserverPortVariable the setting for another one.
-	ObserverPort         = 9781
-	ObserverPortVariable = "observe_port"
-	// ObserverDrainVariable is the setting that, if false, makes it exit at once when its pod stops.
-	ObserverDrainVariable = "observe_drain"
+	// ObserverPort is its default port, and ObserverPortSetting the setting for another one.
+	ObserverPort        = 9781
+	ObserverPortSetting = "observe_port"
+	// ObserverDrainSetting is the setting that, if false, makes it exit at once when its pod stops.
+	ObserverDrainSetting = "observe_drain"
 	// ObserverAwaitListenerQuery, as the query of ReadyPath, says that a container of the pod has no readiness probe.
 	// The observer is then not ready before the application listens.
 	ObserverAwaitListenerQuery = "await=listener"

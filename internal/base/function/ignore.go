@@ -10,17 +10,17 @@ import (
 // MaxIgnoreListLength limits each list of paths, peers or ports whose traffic does not count.
 const MaxIgnoreListLength = 64
 
-func (p *parser) readIgnorePaths(v rawValue) string {
+func (p *parser) readIgnorePaths(v rawValue) (expected string) {
 	return readList(&p.IgnorePaths, v, "paths that begin with /, without a query or *", func(path string) (string, bool) {
 		return path, path[0] == '/' && !strings.ContainsAny(path, "?* \t\n")
 	})
 }
 
-func (p *parser) readIgnorePeers(v rawValue) string {
+func (p *parser) readIgnorePeers(v rawValue) (expected string) {
 	return readList(&p.IgnorePeers, v, "IP addresses or ranges such as 10.1.0.0/16", ParsePeer)
 }
 
-func (p *parser) readIgnorePorts(v rawValue) string {
+func (p *parser) readIgnorePorts(v rawValue) (expected string) {
 	return readList(&p.IgnorePorts, v, "port numbers", ParsePort)
 }
 

@@ -2,7 +2,7 @@ package function
 
 // EffectiveKey returns the key, of any system, that gives the workload a value for one of weir's keys, such as
 // weir/min. It returns "" if there is none.
-func (s SpecSources) EffectiveKey(weirKey string) string {
+func (s SpecSources) EffectiveKey(weirKey string) (sourceKey string) {
 	keys := perLabelSystem{weirKey}
 	if weirKey == functionMarkerKeys[systemWeir] {
 		keys = functionMarkerKeys

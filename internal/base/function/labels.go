@@ -20,7 +20,7 @@ const labelValueRule = "at most 63 letters, digits, '-', '_' and '.', with a let
 // CheckLabel returns an error that says what to do if Kubernetes would reject a label.
 func CheckLabel(key, text string) error {
 	if !isQualifiedName(key) {
-		return keyError("label", key)
+		return invalidKeyError("label", key)
 	}
 	if text == "" || isLabelValue(text) {
 		return nil
@@ -40,12 +40,12 @@ func CheckLabel(key, text string) error {
 // CheckAnnotationKey is CheckLabel for the key of an annotation.
 func CheckAnnotationKey(key string) error {
 	if !isQualifiedName(strings.ToLower(key)) {
-		return keyError("annotation", key)
+		return invalidKeyError("annotation", key)
 	}
 	return nil
 }
 
-func keyError(kind, key string) error {
+func invalidKeyError(kind, key string) error {
 	advice := "rename it"
 	if cause := spelling.DescribeInvisibleRune(key); cause != "" {
 		advice = cause

@@ -308,14 +308,18 @@ func truncate(s string) string {
 // The functions below read one value each. They return what they expected, or "" if the value is
 // valid.
 
-func (p *parser) readMinReplicas(v rawValue) string { return readInt(&p.Min, v, 0, MaxReplicas) }
-func (p *parser) readReplicasAtStart(v rawValue) string {
+func (p *parser) readMinReplicas(v rawValue) (expected string) {
+	return readInt(&p.Min, v, 0, MaxReplicas)
+}
+func (p *parser) readReplicasAtStart(v rawValue) (expected string) {
 	return readInt(&p.AtStart, v, 0, MaxReplicas)
 }
-func (p *parser) readPort(v rawValue) string        { return readInt(&p.Port, v, 1, 65535) }
-func (p *parser) readMetricsPort(v rawValue) string { return readInt(&p.MetricsPort, v, 1, 65535) }
+func (p *parser) readPort(v rawValue) (expected string) { return readInt(&p.Port, v, 1, 65535) }
+func (p *parser) readMetricsPort(v rawValue) (expected string) {
+	return readInt(&p.MetricsPort, v, 1, 65535)
+}
 
-func (p *parser) readMaxReplicas(v rawValue) string {
+func (p *parser) readMaxReplicas(v rawValue) (expected string) {
 	if v.by == systemSlimFaas && v.key != "" {
 		return p.readSlimFaasScale(v)
 	}
@@ -323,7 +327,7 @@ func (p *parser) readMaxReplicas(v rawValue) string {
 }
 
 // readSlimFaasScale reads SlimFaas/Scale. Without triggers SlimFaas does not scale by load.
-func (p *parser) readSlimFaasScale(v rawValue) string {
+func (p *parser) readSlimFaasScale(v rawValue) (expected string) {
 	scale := struct {
 		ReplicaMax *int
 		Triggers   []json.RawMessage
@@ -343,15 +347,15 @@ func (p *parser) readSlimFaasScale(v rawValue) string {
 	return ""
 }
 
-func (p *parser) readConcurrency(v rawValue) string {
+func (p *parser) readConcurrency(v rawValue) (expected string) {
 	return readInt(&p.Concurrency, v, 0, MaxConcurrency)
 }
 
-func (p *parser) readAsyncConcurrency(v rawValue) string {
+func (p *parser) readAsyncConcurrency(v rawValue) (expected string) {
 	return readInt(&p.AsyncConcurrency, v, minConcurrency(v), MaxConcurrency)
 }
 
-func (p *parser) readAsyncPerReplica(v rawValue) string {
+func (p *parser) readAsyncPerReplica(v rawValue) (expected string) {
 	return readInt(&p.AsyncPerReplica, v, minConcurrency(v), MaxConcurrency)
 }
 
@@ -363,7 +367,7 @@ func minConcurrency(v rawValue) int {
 	return 0
 }
 
-func readInt(to *int, v rawValue, least, most int) string {
+func readInt(to *int, v rawValue, least, most int) (expected string) {
 	n, err := strconv.Atoi(v.text)
 	if err != nil || n < least || n > most {
 		return fmt.Sprintf("a whole number from %d to %d", least, most)
@@ -372,7 +376,7 @@ func readInt(to *int, v rawValue, least, most int) string {
 	return ""
 }
 
-func (p *parser) readService(v rawValue) string {
+func (p *parser) readService(v rawValue) (expected string) {
 	if !isDNSLabel(v.text) {
 		return "auto, none, or the name of a Service"
 	}
@@ -380,7 +384,7 @@ func (p *parser) readService(v rawValue) string {
 	return ""
 }
 
-func (p *parser) readGroup(v rawValue) string {
+func (p *parser) readGroup(v rawValue) (expected string) {
 	if p.src.Kind != KindProcess {
 		return "no group: only the programs of a stack file on one machine can take turns"
 	}
@@ -391,7 +395,7 @@ func (p *parser) readGroup(v rawValue) string {
 	return ""
 }
 
-func (p *parser) readScaleType(v rawValue) string {
+func (p *parser) readScaleType(v rawValue) (expected string) {
 	t := ScaleType(strings.ToLower(v.text))
 	if !slices.Contains([]ScaleType{ScaleTypeCapacity, ScaleTypeRPS, ScaleTypeCPU, ScaleTypeQueue}, t) {
 		return "one of capacity, rps, cpu, queue"
@@ -400,7 +404,7 @@ func (p *parser) readScaleType(v rawValue) string {
 	return ""
 }
 
-func (p *parser) readTarget(v rawValue) string {
+func (p *parser) readTarget(v rawValue) (expectation string) {
 	if v.by == systemSlimFaas {
 		n := 0
 		expected := readInt(&n, v, 1, MaxConcurrency)
@@ -424,7 +428,7 @@ func (p *parser) readTarget(v rawValue) string {
 	return fmt.Sprintf("a number of more than 0 and at most %d", MaxTarget)
 }
 
-func (p *parser) readTargetUtilization(v rawValue) string {
+func (p *parser) readTargetUtilization(v rawValue) (expected string) {
 	f, ok := spelling.ParseFraction(v.text)
 	if !ok || f < MinTargetUtilization || f > 1 {
 		return "a number from 0.01 to 1, or a percentage such as 70%"
@@ -433,17 +437,19 @@ func (p *parser) readTargetUtilization(v rawValue) string {
 	return ""
 }
 
-func (p *parser) readScaleToZero(v rawValue) string  { return readBool(&p.zero, v) }
-func (p *parser) readGatewayOnly(v rawValue) string  { return readBool(&p.GatewayOnly, v) }
-func (p *parser) readStopped(v rawValue) string      { return readBool(&p.Stopped, v) }
-func (p *parser) readStartWithAny(v rawValue) string { return readBool(&p.StartWithAny, v) }
-func (p *parser) readCORS(v rawValue) string         { return readBool(&p.CORS, v) }
-func (p *parser) readReadyAtZero(v rawValue) string  { return readBool(&p.ReadyAtZero, v) }
-func (p *parser) readStartingPage(v rawValue) string { return readBool(&p.StartingPage, v) }
+func (p *parser) readScaleToZero(v rawValue) (expected string)  { return readBool(&p.zero, v) }
+func (p *parser) readGatewayOnly(v rawValue) (expected string)  { return readBool(&p.GatewayOnly, v) }
+func (p *parser) readStopped(v rawValue) (expected string)      { return readBool(&p.Stopped, v) }
+func (p *parser) readStartWithAny(v rawValue) (expected string) { return readBool(&p.StartWithAny, v) }
+func (p *parser) readCORS(v rawValue) (expected string)         { return readBool(&p.CORS, v) }
+func (p *parser) readReadyAtZero(v rawValue) (expected string)  { return readBool(&p.ReadyAtZero, v) }
+func (p *parser) readStartingPage(v rawValue) (expected string) { return readBool(&p.StartingPage, v) }
 
-func (p *parser) readBusyWhileConnected(v rawValue) string { return readBool(&p.BusyWhileConnected, v) }
+func (p *parser) readBusyWhileConnected(v rawValue) (expected string) {
+	return readBool(&p.BusyWhileConnected, v)
+}
 
-func (p *parser) readUpstreamReuse(v rawValue) string {
+func (p *parser) readUpstreamReuse(v rawValue) (expected string) {
 	on, ok := spelling.ParseBool(v.text)
 	if !ok && !strings.EqualFold(v.text, "auto") {
 		return "auto, on or off"
@@ -452,7 +458,7 @@ func (p *parser) readUpstreamReuse(v rawValue) string {
 	return ""
 }
 
-func readBool(to *bool, v rawValue) string {
+func readBool(to *bool, v rawValue) (expected string) {
 	b, ok := spelling.ParseBool(v.text)
 	if !ok {
 		return expectedBool
@@ -461,7 +467,7 @@ func readBool(to *bool, v rawValue) string {
 	return ""
 }
 
-func (p *parser) readZeroAfter(v rawValue) string {
+func (p *parser) readZeroAfter(v rawValue) (expected string) {
 	t, ok := spelling.ParseDuration(v.text)
 	if v.by == systemSlimFaas {
 		if !ok || t < 0 || t > MaxIdleTimeout {
@@ -476,7 +482,7 @@ func (p *parser) readZeroAfter(v rawValue) string {
 	return ""
 }
 
-func (p *parser) readHoldTimeout(v rawValue) string {
+func (p *parser) readHoldTimeout(v rawValue) (expected string) {
 	t, ok := spelling.ParseDuration(v.text)
 	if !ok || t < time.Millisecond || t > MaxHoldTimeout {
 		return expectedDuration + ", from 1ms to 1h"
@@ -485,7 +491,7 @@ func (p *parser) readHoldTimeout(v rawValue) string {
 	return ""
 }
 
-func (p *parser) readScaleDownWindow(v rawValue) string {
+func (p *parser) readScaleDownWindow(v rawValue) (expected string) {
 	if on, ok := spelling.ParseBool(v.text); ok && !on {
 		p.DownWindow, p.DownWindowOff = 0, true
 		return ""
@@ -498,7 +504,7 @@ func (p *parser) readScaleDownWindow(v rawValue) string {
 	return ""
 }
 
-func (p *parser) readRetryAttempts(v rawValue) string {
+func (p *parser) readRetryAttempts(v rawValue) (expectation string) {
 	least := 1
 	if v.by == systemOpenFaaS {
 		least = 0 // users of OpenFaaS write it to disable retries
@@ -511,7 +517,7 @@ func (p *parser) readRetryAttempts(v rawValue) string {
 }
 
 // readRetryCodes rejects the whole list if one code is invalid.
-func (p *parser) readRetryCodes(v rawValue) string {
+func (p *parser) readRetryCodes(v rawValue) (expectation string) {
 	const expected = "status codes from 300 to 599, separated by commas, such as 429,500,503"
 	var codes []int
 	for text := range strings.SplitSeq(v.text, ",") {
@@ -533,10 +539,14 @@ func (p *parser) readRetryCodes(v rawValue) string {
 	return ""
 }
 
-func (p *parser) readRetryMinWait(v rawValue) string { return readRetryWait(&p.Retry.MinWait, v) }
-func (p *parser) readRetryMaxWait(v rawValue) string { return readRetryWait(&p.Retry.MaxWait, v) }
+func (p *parser) readRetryMinWait(v rawValue) (expected string) {
+	return readRetryWait(&p.Retry.MinWait, v)
+}
+func (p *parser) readRetryMaxWait(v rawValue) (expected string) {
+	return readRetryWait(&p.Retry.MaxWait, v)
+}
 
-func readRetryWait(to *time.Duration, v rawValue) string {
+func readRetryWait(to *time.Duration, v rawValue) (expected string) {
 	t, ok := spelling.ParseDuration(v.text)
 	if !ok || t < 0 || t > MaxRetryWait {
 		return expectedDuration + ", from 0 to 24h"
@@ -545,7 +555,7 @@ func readRetryWait(to *time.Duration, v rawValue) string {
 	return ""
 }
 
-func (p *parser) readRetryJitter(v rawValue) string {
+func (p *parser) readRetryJitter(v rawValue) (expected string) {
 	j := Jitter(strings.ToLower(v.text))
 	if on, ok := spelling.ParseBool(v.text); ok && !on || j == "exponential" {
 		j = NoJitter
@@ -558,7 +568,7 @@ func (p *parser) readRetryJitter(v rawValue) string {
 }
 
 // readDependsOn reports invalid names, and uses the others.
-func (p *parser) readDependsOn(v rawValue) string {
+func (p *parser) readDependsOn(v rawValue) (expectation string) {
 	names := strings.Split(v.text, ",")
 	if strings.HasPrefix(v.text, "[") {
 		names = nil
@@ -592,7 +602,7 @@ func (p *parser) readDependsOn(v rawValue) string {
 	return ""
 }
 
-func (p *parser) readSchedule(v rawValue) string {
+func (p *parser) readSchedule(v rawValue) (expected string) {
 	zone := "UTC"
 	if v.by == systemSlimFaas {
 		zone = "GB" // the default of SlimFaas

@@ -543,8 +543,8 @@ func checkSpec(s *Spec) error {
 		return fmt.Errorf("min %d, max %d", s.Min, s.Max)
 	case s.AtStart < 0 || s.AtStart > s.Max:
 		return fmt.Errorf("at start %d of %d", s.AtStart, s.Max)
-	case s.WakeReplicas() < 1 || s.WakeReplicas() > s.Max:
-		return fmt.Errorf("wake %d of %d", s.WakeReplicas(), s.Max)
+	case s.ReplicasOnWake() < 1 || s.ReplicasOnWake() > s.Max:
+		return fmt.Errorf("wake %d of %d", s.ReplicasOnWake(), s.Max)
 	case !(s.Proportion >= MinTargetUtilization && s.Proportion <= 1):
 		return fmt.Errorf("proportion %g", s.Proportion)
 	case !(s.Target >= 0 && s.Target <= MaxTarget) || !(s.TargetPerReplica(0) > 0) || !(s.TargetPerReplica(3) > 0):

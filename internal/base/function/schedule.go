@@ -52,8 +52,8 @@ func (s *Schedule) IdleTimeout(now time.Time, fallback time.Duration) time.Durat
 	return timeout
 }
 
-// LastWake returns the last wake-up time that is not after now, or false if there are none.
-func (s *Schedule) LastWake(now time.Time) (time.Time, bool) {
+// LastWakeTime returns the last wake-up time that is not after now, or false if there are none.
+func (s *Schedule) LastWakeTime(now time.Time) (time.Time, bool) {
 	if s == nil || len(s.WakeUp) == 0 {
 		return time.Time{}, false
 	}

@@ -108,7 +108,7 @@ func TestScheduleWake(t *testing.T) {
 			"2011-12-29T08:00:00-10:00", "2011-12-31T08:00:00+14:00",
 		},
 	} {
-		last, ok1 := row.s.LastWake(at(t, row.now))
+		last, ok1 := row.s.LastWakeTime(at(t, row.now))
 		next, ok2 := row.s.NextWake(at(t, row.now))
 		if !ok1 || !last.Equal(at(t, row.last)) {
 			t.Errorf("%s: last %v %t, want %s", name, last, ok1, row.last)
@@ -118,7 +118,7 @@ func TestScheduleWake(t *testing.T) {
 		}
 	}
 	for _, s := range []*Schedule{nil, schedule(t, `{}`)} {
-		if last, ok := s.LastWake(time.Now()); ok {
+		if last, ok := s.LastWakeTime(time.Now()); ok {
 			t.Errorf("no wake-up times, but LastWake is %v", last)
 		}
 		if next, ok := s.NextWake(time.Now()); ok {
@@ -139,10 +139,10 @@ func TestScheduleWakesOnceADay(t *testing.T) {
 				if gap < 22*time.Hour || gap > 26*time.Hour {
 					t.Fatalf("%s %s: %v is followed by %v", zone, text, now.In(s.Location), next.In(s.Location))
 				}
-				if last, _ := s.LastWake(next); !last.Equal(next) {
+				if last, _ := s.LastWakeTime(next); !last.Equal(next) {
 					t.Fatalf("%s %s: LastWake(%v) is %v", zone, text, next, last)
 				}
-				if last, _ := s.LastWake(next.Add(-1)); last.After(now) {
+				if last, _ := s.LastWakeTime(next.Add(-1)); last.After(now) {
 					t.Fatalf("%s %s: %v is between %v and %v", zone, text, last, now, next)
 				}
 				now = next
@@ -168,7 +168,7 @@ func FuzzSchedule(f *testing.F) {
 		if idle := s.IdleTimeout(now, time.Hour); idle < MinIdleTimeout || idle > MaxIdleTimeout {
 			t.Errorf("idle timeout %v", idle)
 		}
-		last, ok1 := s.LastWake(now)
+		last, ok1 := s.LastWakeTime(now)
 		next, ok2 := s.NextWake(now)
 		if ok1 != ok2 || ok1 != (len(s.WakeUp) > 0) {
 			t.Errorf("last %t, next %t of %v", ok1, ok2, s.WakeUp)

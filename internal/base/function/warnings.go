@@ -30,7 +30,7 @@ func WarningsOf(ctx context.Context) *Warnings {
 }
 
 // Add adds a text if it is new and the limit allows it, and reports whether it did.
-func (w *Warnings) Add(text string) bool {
+func (w *Warnings) Add(text string) (added bool) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	if len(w.texts) >= maxWarnings || slices.Contains(w.texts, text) {

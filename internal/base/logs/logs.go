@@ -154,7 +154,7 @@ func (w *Writer) Shrink() {
 
 // awaitSpace returns true when the buffer has space for n bytes, and false if the sink
 // is stalled. The caller holds mu.
-func (w *Writer) awaitSpace(n int) bool {
+func (w *Writer) awaitSpace(n int) (hasSpace bool) {
 	for len(w.buffer)+n > maxBufferSize {
 		if w.writing && time.Since(w.since) >= w.stallTimeout {
 			return false

@@ -12,7 +12,7 @@ const placeholder = "…"
 
 // Secrets returns text without the passwords of URLs, the IDs of results, and credentials after Bearer, and the values of
 // flags, query parameters, JSON fields and variables whose names suggest a secret. It needs linear time, and allocates only if it finds one.
-func Secrets(text string) string {
+func Secrets(text string) (maskedText string) {
 	var masked []byte
 	done := 0 // masked has replaced text[:done]
 	for i := 0; i < len(text); i++ {
@@ -42,7 +42,7 @@ func Secrets(text string) string {
 }
 
 // Command applies Secrets to a copy of the arguments. It knows where a value ends, even one with spaces.
-func Command(args []string) []string {
+func Command(args []string) (maskedArgs []string) {
 	masked := slices.Clone(args)
 	for i, arg := range args {
 		name, value, _ := strings.Cut(arg, "=")
@@ -185,8 +185,8 @@ func findSecretJSONField(text string, i int) (from, to int) {
 	return from, min(to, len(text))
 }
 
-// schemesWithAt look like a user, as in npm:left-pad@1.3.0.
-var schemesWithAt = []string{"acct", "jsr", "mailto", "npm", "sip", "xmpp"}
+// schemesResemblingUsers look like a user, as in npm:left-pad@1.3.0.
+var schemesResemblingUsers = []string{"acct", "jsr", "mailto", "npm", "sip", "xmpp"}
 
 // findDSNPassword finds the password in USER:PASSWORD@ without a scheme by the @ at text[i], as in the addresses of MySQL.
 func findDSNPassword(text string, i int) (from, to int) {
@@ -198,7 +198,7 @@ func findDSNPassword(text string, i int) (from, to int) {
 	}
 	user, password, _ := strings.Cut(word, ":")
 	isImage := strings.HasPrefix(text[i:], "@sha256:")
-	if user == "" || '0' <= user[0] && user[0] <= '9' || slices.Contains(schemesWithAt, user) || scanBackWhile(user, len(user), isNameByte) > 0 || strings.HasPrefix(password, "//") || isImage {
+	if user == "" || '0' <= user[0] && user[0] <= '9' || slices.Contains(schemesResemblingUsers, user) || scanBackWhile(user, len(user), isNameByte) > 0 || strings.HasPrefix(password, "//") || isImage {
 		return 0, 0
 	}
 	rest := text[i:min(len(text), i+maxLength)] // the password may contain @

@@ -23,7 +23,7 @@ const minMemoryBytes = 1 << 20
 
 // CheckMemory checks an amount of memory, which is a limit or a request. It returns nil if there is no mistake.
 func CheckMemory(text string, limit bool) *ValidationError {
-	number, unit, valid := splitKubernetes(text)
+	number, unit, valid := splitKubernetesQuantity(text)
 	switch {
 	case text == "":
 		return nil
@@ -40,7 +40,7 @@ func CheckMemory(text string, limit bool) *ValidationError {
 // CheckCPU is CheckMemory for an amount of CPU.
 func CheckCPU(text string) *ValidationError {
 	const expected = "expected a number of cores such as 0.5, or thousandths of a core such as 500m"
-	_, unit, valid := splitKubernetes(text)
+	_, unit, valid := splitKubernetesQuantity(text)
 	if text == "" || valid && !strings.HasPrefix(unit, "M") {
 		return nil
 	}
@@ -93,8 +93,8 @@ func splitDigitsAndUnit(text string) (digits, unit string) {
 	return digits, strings.TrimSpace(unit)
 }
 
-// splitKubernetes splits a quantity of Kubernetes that is not negative.
-func splitKubernetes(text string) (number float64, unit string, valid bool) {
+// splitKubernetesQuantity splits a quantity of Kubernetes that is not negative.
+func splitKubernetesQuantity(text string) (number float64, unit string, valid bool) {
 	end := strings.LastIndexAny(text, "0123456789.") + 1
 	digits, unit := text[:end], text[end:]
 	number, ok := spelling.ParseNumber(digits)

@@ -22,7 +22,7 @@ func LoadFromProcessEnv(spec any, prefix string, lowerCase bool, env map[string]
 	defer environLock.Unlock()
 	corrections := map[string]string{}
 	used, invalid = resolveValues(spec, prefix, lowerCase, env, func(s Setting, text string) {
-		if found, ok := s.foundByEnvconfig(prefix); !ok || found != text {
+		if found, ok := s.envconfigValue(prefix); !ok || found != text {
 			corrections[prefix+"_"+strings.ToUpper(s.Names[0])] = text
 		}
 	})
@@ -36,8 +36,8 @@ func LoadFromProcessEnv(spec any, prefix string, lowerCase bool, env map[string]
 	return used, invalid
 }
 
-// foundByEnvconfig returns the text that envconfig finds for the setting without help.
-func (s *Setting) foundByEnvconfig(prefix string) (text string, ok bool) {
+// envconfigValue returns the text that envconfig finds for the setting without help.
+func (s *Setting) envconfigValue(prefix string) (text string, ok bool) {
 	name := strings.ToUpper(s.Names[0])
 	for _, variable := range []string{prefix + "_" + name, name} {
 		if text, ok := os.LookupEnv(variable); ok {

@@ -284,7 +284,7 @@ func ParseDuration(text string) (time.Duration, error) {
 
 // UnknownVariables returns the variables with the prefix that are not settings, with the setting
 // that was probably meant or "".
-func UnknownVariables(spec any, prefix string, env map[string]string) map[string]string {
+func UnknownVariables(spec any, prefix string, env map[string]string) (suggestionByName map[string]string) {
 	var known []string
 	for _, s := range List(spec) {
 		for _, name := range s.Names {

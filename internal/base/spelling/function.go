@@ -2,9 +2,9 @@ package spelling
 
 import "strings"
 
-// SuggestFunction returns the names of functions that a user may have meant: those that name is the beginning
+// SuggestFunctionNames returns the names of functions that a user may have meant: those that name is the beginning
 // of, or else those with the fewest typing errors. Names are short, so one error is always allowed.
-func SuggestFunction(name string, known []string) (meant []string) {
+func SuggestFunctionNames(name string, known []string) (meant []string) {
 	name = strings.ToLower(name)
 	least := 1 + min(1, len(name)/6)
 	short, _, _ := strings.Cut(name, ".")

@@ -44,7 +44,7 @@ func (h *clientHeap) Pop() any {
 	return a
 }
 
-func (l *List[T]) stateOf(c ClientID) *clientState {
+func (l *List[T]) ensureClientState(c ClientID) *clientState {
 	if l.clients == nil {
 		l.clients = map[ClientID]*clientState{}
 	}
@@ -65,7 +65,7 @@ func (l *List[T]) addToClient(e *Entry[T], c ClientID) {
 	if c == NoClient {
 		return
 	}
-	a := l.stateOf(c)
+	a := l.ensureClientState(c)
 	e.state, e.inClient = a, insert(&a.waiting, e)
 	if a.waiting.Len() == 1 {
 		a.inRotation = l.turns.PushBack(a)
@@ -108,7 +108,7 @@ func (l *List[T]) ReassignClients(clientOf func(T) ClientID) {
 // RecordStart records that a request has got a slot, whether or not the request has waited. Ended must follow.
 func (l *List[T]) RecordStart(c ClientID) {
 	if c != NoClient {
-		l.stateOf(c).running++
+		l.ensureClientState(c).running++
 	}
 }
 

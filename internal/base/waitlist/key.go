@@ -16,8 +16,8 @@ import (
 type FairQueueKey string
 
 const (
-	KeyOff     FairQueueKey = ""
-	KeyAddress FairQueueKey = "address"
+	FairQueueOff       FairQueueKey = ""
+	FairQueueByAddress FairQueueKey = "address"
 )
 
 // ClientID identifies the sender of requests. It is a hash with a random seed, so it has a fixed size and reveals no secret.
@@ -43,23 +43,23 @@ var (
 		"Proxy-Authorization", "Traceparent", contract.HeaderCallID, contract.HeaderStartTime, contract.HeaderPeerAddress,
 	}
 
-	seed = maphash.MakeSeed()
+	clientHashSeed = maphash.MakeSeed()
 )
 
-// ParseKey reads fair_queue. With an error, which says what was expected, the Key is Off.
-func ParseKey(text string) (FairQueueKey, error) {
+// ParseFairQueueKey reads fair_queue. With an error, which says what was expected, the Key is Off.
+func ParseFairQueueKey(text string) (FairQueueKey, error) {
 	text = strings.TrimSpace(text)
 	_, isBool := spelling.ParseBool(text)
 	name := http.CanonicalHeaderKey(text)
 	switch {
 	case text == "":
-		return KeyOff, nil
-	case strings.EqualFold(text, string(KeyAddress)):
-		return KeyAddress, nil
+		return FairQueueOff, nil
+	case strings.EqualFold(text, string(FairQueueByAddress)):
+		return FairQueueByAddress, nil
 	case isBool, name == "None", len(text) > maxKeyLength, strings.ContainsFunc(text, isInvalidInName):
-		return KeyOff, errInvalidKey
+		return FairQueueOff, errInvalidKey
 	case slices.Contains(unstableHeaders, name):
-		return KeyOff, errUnstableHeader
+		return FairQueueOff, errUnstableHeader
 	}
 	return FairQueueKey(name), nil
 }
@@ -74,7 +74,7 @@ func isInvalidInName(c rune) bool {
 // Of X-Forwarded-For, only the entry of the nearest proxy counts, because a client can write all earlier entries.
 func (k FairQueueKey) ClientOf(r *http.Request, viaGateway bool) ClientID {
 	switch {
-	case k == KeyOff:
+	case k == FairQueueOff:
 		return NoClient
 	case k.IsAddress():
 		return hashClientName(k.clientAddress(r, viaGateway))
@@ -83,7 +83,9 @@ func (k FairQueueKey) ClientOf(r *http.Request, viaGateway bool) ClientID {
 }
 
 // IsAddress reports whether k identifies clients by their address.
-func (k FairQueueKey) IsAddress() bool { return k == KeyAddress || k == contract.HeaderForwardedFor }
+func (k FairQueueKey) IsAddress() bool {
+	return k == FairQueueByAddress || k == contract.HeaderForwardedFor
+}
 
 // ForwardedClient returns whom the first entry of X-Forwarded-For names. Anybody can write that, so it must decide no turn.
 func ForwardedClient(r *http.Request) ClientID {
@@ -95,7 +97,7 @@ func hashClientName(name string) ClientID {
 	if name == "" {
 		return AnonymousClient
 	}
-	return max(AnonymousClient+1, ClientID(maphash.String(seed, name)))
+	return max(AnonymousClient+1, ClientID(maphash.String(clientHashSeed, name)))
 }
 
 func (k FairQueueKey) clientAddress(r *http.Request, viaGateway bool) string {
@@ -103,7 +105,7 @@ func (k FairQueueKey) clientAddress(r *http.Request, viaGateway bool) string {
 	if viaGateway {
 		proxied, caller = cutLast(proxied)
 	}
-	if _, last := cutLast(proxied); k != KeyAddress && last != "" {
+	if _, last := cutLast(proxied); k != FairQueueByAddress && last != "" {
 		caller = last
 	}
 	return withoutPort(caller)

@@ -140,12 +140,12 @@ func TestGatewayAndPodSeeTheSameClient(t *testing.T) {
 		key                          FairQueueKey
 		peer, forwarded, inPod, want string
 	}{
-		{KeyAddress, "192.0.2.1:5", "", "192.0.2.1", "192.0.2.1"},
-		{KeyAddress, "[2001:db8::1]:5", "forged", "forged, 2001:db8::1", "2001:db8::1"},
+		{FairQueueByAddress, "192.0.2.1:5", "", "192.0.2.1", "192.0.2.1"},
+		{FairQueueByAddress, "[2001:db8::1]:5", "forged", "forged, 2001:db8::1", "2001:db8::1"},
 		{"X-Forwarded-For", "192.0.2.1:5", "", "192.0.2.1", "192.0.2.1"},
 		{"X-Forwarded-For", "192.0.2.1:5", "forged, 192.0.2.2:7", "forged, 192.0.2.2:7, 192.0.2.1", "192.0.2.2"},
 	} {
-		want := client(KeyAddress, c.want, "", false)
+		want := client(FairQueueByAddress, c.want, "", false)
 		if want <= AnonymousClient || client(c.key, c.peer, c.forwarded, false) != want || client(c.key, "10.0.0.1:9", c.inPod, true) != want {
 			t.Errorf("%+v", c)
 		}
@@ -154,16 +154,16 @@ func TestGatewayAndPodSeeTheSameClient(t *testing.T) {
 
 func FuzzParseKey(f *testing.F) {
 	for text, want := range map[string]FairQueueKey{
-		"": KeyOff, " Address ": KeyAddress, "x-api-key": "X-Api-Key", "true": KeyOff, "off": KeyOff, "a b": KeyOff, "a,b": KeyOff, "host": KeyOff, "X-Call-Id": KeyOff,
+		"": FairQueueOff, " Address ": FairQueueByAddress, "x-api-key": "X-Api-Key", "true": FairQueueOff, "off": FairQueueOff, "a b": FairQueueOff, "a,b": FairQueueOff, "host": FairQueueOff, "X-Call-Id": FairQueueOff,
 	} {
-		if key, err := ParseKey(text); key != want || (err != nil) != (want == KeyOff && text != "") {
+		if key, err := ParseFairQueueKey(text); key != want || (err != nil) != (want == FairQueueOff && text != "") {
 			f.Errorf("%q: %q, %v", text, key, err)
 		}
 		f.Add(text)
 	}
 	f.Fuzz(func(t *testing.T, text string) {
-		key, _ := ParseKey(text)
-		if again, err := ParseKey(string(key)); again != key || err != nil {
+		key, _ := ParseFairQueueKey(text)
+		if again, err := ParseFairQueueKey(string(key)); again != key || err != nil {
 			t.Errorf("the gateway reads %q as %q: %v", key, again, err)
 		}
 		key.ClientOf(&http.Request{RemoteAddr: text, Header: http.Header{"X-Forwarded-For": {text}}}, len(text)%2 == 0)

@@ -118,10 +118,10 @@ func (a *API) invoke(w http.ResponseWriter, r *request) {
 // wake scales a function from zero without a request to it.
 func (a *API) wake(w http.ResponseWriter, r *request) {
 	if fn := r.entry.Function(); fn.Spec.Stopped {
-		gateway.WriteError(w, &gateway.ErrorResponse{Status: http.StatusServiceUnavailable, Reason: contract.ErrorStopped, Text: dispatch.StoppedError(fn.Ref).Text})
+		gateway.WriteError(w, &gateway.ErrorResponse{Status: http.StatusServiceUnavailable, Reason: contract.ErrorFunctionStopped, Text: dispatch.StoppedError(fn.Ref).Text})
 		return
 	}
-	running := r.entry.StartedPods() > 0
+	running := r.entry.StartedPodCount() > 0
 	a.gateway.Dispatchers().Wake(r.entry) // restarts the idle time of a running function
 	switch {
 	case r.Method == http.MethodPost: // as SlimFaas does
@@ -135,7 +135,7 @@ func (a *API) wake(w http.ResponseWriter, r *request) {
 
 // wakeAll is wake for all functions that are not stopped.
 func (a *API) wakeAll(w http.ResponseWriter, _ *request) {
-	if !a.synced() {
+	if !a.isFleetSynced() {
 		writeNotSyncedError(w)
 		return
 	}

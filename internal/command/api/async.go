@@ -19,8 +19,8 @@ type AsyncQueue interface {
 	CheckCallback(url string) error
 	CallbackFunction(url string) (ref function.Ref, own bool)
 	Submit(ctx context.Context, m *queue.Message, key string) (id queue.ID, duplicate bool, err error)
-	Call(ctx context.Context, id queue.ID) (queue.Call, error)
-	Request(ctx context.Context, id queue.ID) (queue.Request, error)
+	LookUpCall(ctx context.Context, id queue.ID) (queue.Call, error)
+	RequestPreview(ctx context.Context, id queue.ID) (queue.RequestPreview, error)
 	Cancel(ctx context.Context, id queue.ID) (queue.Call, error)
 	CancelByCallID(ctx context.Context, callID string) (queue.Call, error)
 	Calls(ctx context.Context, ref function.Ref, after uint64, n int) (queue.CallPage, error)
@@ -28,7 +28,7 @@ type AsyncQueue interface {
 	Results(ctx context.Context, ref function.Ref, callIDPrefix string, after uint64) (queue.ResultPage, error)
 	DeadLetters(ctx context.Context, ref function.Ref, after uint64, n int) ([]queue.DeadLetter, error)
 	DeadLetter(ctx context.Context, id queue.ID) (queue.DeadLetter, error)
-	Resend(ctx context.Context, id queue.ID) (queue.ID, error)
+	ResendDeadLetter(ctx context.Context, id queue.ID) (queue.ID, error)
 	DeleteDeadLetter(ctx context.Context, id queue.ID) error
 	Backlog
 }
@@ -66,15 +66,15 @@ func withQueue(handle func(*API, context.Context, AsyncQueue, http.ResponseWrite
 		defer cancel()
 		q, err := a.cfg.Async(ctx)
 		if err != nil {
-			gateway.WriteError(w, a.lookupError(err))
+			gateway.WriteError(w, a.lookupErrorResponse(err))
 			return
 		}
 		handle(a, ctx, q, w, r)
 	}
 }
 
-// withCallID is withQueue for paths with the ID of a call.
-func withCallID(handle func(*API, context.Context, AsyncQueue, http.ResponseWriter, *request, queue.ID)) handlerFunc {
+// withQueueAndCallID is withQueue for paths with the ID of a call.
+func withQueueAndCallID(handle func(*API, context.Context, AsyncQueue, http.ResponseWriter, *request, queue.ID)) handlerFunc {
 	return withQueue(func(a *API, ctx context.Context, q AsyncQueue, w http.ResponseWriter, r *request) {
 		id, err := queue.ParseID(r.name)
 		if err != nil {
@@ -86,7 +86,7 @@ func withCallID(handle func(*API, context.Context, AsyncQueue, http.ResponseWrit
 }
 
 func (a *API) showCall(ctx context.Context, q AsyncQueue, w http.ResponseWriter, r *request, id queue.ID) {
-	call, err := q.Call(ctx, id)
+	call, err := q.LookUpCall(ctx, id)
 	// Errors show nothing of a function, and a page that polls needs to read them.
 	if err == nil && !a.allowsCORS(r.Request, call.Function) {
 		gateway.RemoveCORSHeaders(w.Header())
@@ -95,7 +95,7 @@ func (a *API) showCall(ctx context.Context, q AsyncQueue, w http.ResponseWriter,
 }
 
 func (a *API) showRequest(ctx context.Context, q AsyncQueue, w http.ResponseWriter, _ *request, id queue.ID) {
-	request, err := q.Request(ctx, id)
+	request, err := q.RequestPreview(ctx, id)
 	if errors.Is(err, queue.ErrNotFound) {
 		gateway.WriteText(w, http.StatusNotFound, "no such request: weir keeps it only until the call ends, or with its dead letter")
 		return
@@ -105,7 +105,7 @@ func (a *API) showRequest(ctx context.Context, q AsyncQueue, w http.ResponseWrit
 
 func (a *API) writeResult(w http.ResponseWriter, v any, err error) {
 	if err != nil {
-		gateway.WriteError(w, a.lookupError(err))
+		gateway.WriteError(w, a.lookupErrorResponse(err))
 		return
 	}
 	writeJSON(w, v)
@@ -192,10 +192,10 @@ func (a *API) resendDeadLetters(ctx context.Context, q AsyncQueue, letters []que
 	for _, letter := range letters {
 		id, err := queue.ParseID(letter.ID)
 		if err == nil {
-			_, err = q.Resend(ctx, id)
+			_, err = q.ResendDeadLetter(ctx, id)
 		}
 		if err != nil {
-			page.Failed[letter.ID] = a.lookupError(err).Text
+			page.Failed[letter.ID] = a.lookupErrorResponse(err).Text
 			continue
 		}
 		page.Resent++
@@ -238,7 +238,7 @@ func (a *API) serveDeadLetter(ctx context.Context, q AsyncQueue, w http.Response
 	var err error
 	switch r.Method {
 	case http.MethodPost:
-		resent, err = q.Resend(ctx, id)
+		resent, err = q.ResendDeadLetter(ctx, id)
 	case http.MethodDelete:
 		err = q.DeleteDeadLetter(ctx, id)
 	default:
@@ -248,7 +248,7 @@ func (a *API) serveDeadLetter(ctx context.Context, q AsyncQueue, w http.Response
 	case errors.Is(err, queue.ErrNotFound):
 		gateway.WriteError(w, errNoDeadLetter)
 	case err != nil:
-		gateway.WriteError(w, a.lookupError(err))
+		gateway.WriteError(w, a.lookupErrorResponse(err))
 	case r.Method == http.MethodPost:
 		w.Header().Set("Location", asyncCallPath+resent.String())
 		w.WriteHeader(http.StatusAccepted)

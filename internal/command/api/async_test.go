@@ -59,8 +59,8 @@ func (a *fakeAsync) fail(err error) {
 	a.err = err
 }
 
-func (a *fakeAsync) Request(_ context.Context, id queue.ID) (queue.Request, error) {
-	return queue.Request{}, a.record("Request %s", id)
+func (a *fakeAsync) RequestPreview(_ context.Context, id queue.ID) (queue.RequestPreview, error) {
+	return queue.RequestPreview{}, a.record("Request %s", id)
 }
 
 func (a *fakeAsync) Submit(_ context.Context, m *queue.Message, key string) (queue.ID, bool, error) {
@@ -89,7 +89,7 @@ func (a *fakeAsync) takeMessage(t *testing.T) *queue.Message {
 	return messages[0]
 }
 
-func (a *fakeAsync) Call(_ context.Context, id queue.ID) (queue.Call, error) {
+func (a *fakeAsync) LookUpCall(_ context.Context, id queue.ID) (queue.Call, error) {
 	return queue.Call{ID: id.String(), State: queue.StateRunning}, a.record("status %s", id)
 }
 
@@ -114,7 +114,7 @@ func (*fakeAsync) Calls(context.Context, function.Ref, uint64, int) (queue.CallP
 	return queue.CallPage{}, nil
 }
 
-func (a *fakeAsync) Resend(_ context.Context, id queue.ID) (queue.ID, error) {
+func (a *fakeAsync) ResendDeadLetter(_ context.Context, id queue.ID) (queue.ID, error) {
 	if id == undecodableID {
 		return queue.ID{}, queue.ErrUndecodable
 	}
@@ -258,7 +258,7 @@ func TestInvalidSubmit(t *testing.T) {
 			t.Errorf("%q: %d", body, rec.Code)
 		}
 	}
-	if load := a.Dispatchers().DispatcherFor(a.fleet.Get(function.Ref{Name: "echo", Namespace: "fn"})).Load(); load != (dispatch.Load{}) {
+	if load := a.Dispatchers().DispatcherFor(a.fleet.Get(function.Ref{Name: "echo", Namespace: "fn"})).Load(); load != (dispatch.FunctionLoad{}) {
 		t.Errorf("the calls have left %+v", load)
 	}
 }

@@ -41,7 +41,7 @@ func (a *API) RequireAuth(next http.Handler) http.Handler {
 
 // authorize reports whether a request is allowed. If not, it writes a response
 // that says what to do.
-func (a *authenticator) authorize(w http.ResponseWriter, r *http.Request) bool {
+func (a *authenticator) authorize(w http.ResponseWriter, r *http.Request) (allowed bool) {
 	if !a.validCredentials(r) {
 		w.Header().Set("WWW-Authenticate", `Basic realm="weir"`)
 		gateway.WriteText(w, http.StatusUnauthorized, "send weir's user and password (curl -u, faas-cli login): those of WEIR_BASIC_AUTH_USER and WEIR_BASIC_AUTH_PASSWORD, those in the chart's Secret (see helm get notes), or the password in the file that weir's log names")

@@ -11,7 +11,7 @@ import (
 // redirectToReferer handles an absolute link, such as /static/site.css, of a page below /function/NAME. Call
 // it for a target without a route. It returns false if the request does not come from such a page, or comes
 // through a proxy, where the browser may see other paths than weir.
-func (a *API) redirectToReferer(w http.ResponseWriter, r *http.Request, target string) bool {
+func (a *API) redirectToReferer(w http.ResponseWriter, r *http.Request, target string) (redirected bool) {
 	page, ok := strings.CutPrefix(r.Referer(), "http://"+r.Host+functionPath)
 	if !ok || gateway.FromProxy(r) {
 		return false

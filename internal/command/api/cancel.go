@@ -44,7 +44,7 @@ func (a *API) nameMayBeCallID(r *request) bool {
 // because the fleet is not synced.
 func (a *API) nameMayBeFunction(r *request) bool {
 	ref, err := function.ParseRef(r.name, a.cfg.Namespace)
-	return err == nil && (!a.awaitSync(r.Request) || a.findFunction(ref) != nil)
+	return err == nil && (!a.awaitFleetSync(r.Request) || a.findFunction(ref) != nil)
 }
 
 // cancelCall cancels the call with the ID r.name, or else all calls with this X-Call-Id.

@@ -19,11 +19,11 @@ func (a *API) LoadReportHandler() http.Handler {
 			return
 		}
 		q := r.URL.Query()
-		revision, err := strconv.ParseInt(q.Get(fleet.QuerySince), 10, 64)
+		revision, err := strconv.ParseInt(q.Get(fleet.DemandQuerySince), 10, 64)
 		if err != nil {
 			revision = 0
 		}
 		w.Header().Set("Content-Type", "application/json")
-		_ = json.NewEncoder(w).Encode(a.gateway.Dispatchers().ReportChanges(q.Get(fleet.QueryGateway), revision)) // fails only if the client disconnected
+		_ = json.NewEncoder(w).Encode(a.gateway.Dispatchers().ReportChanges(q.Get(fleet.DemandQueryGateway), revision)) // fails only if the client disconnected
 	})
 }

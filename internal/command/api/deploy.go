@@ -40,7 +40,7 @@ func (a *API) deployFunction(w http.ResponseWriter, r *request) {
 	if !readJSON(w, r, maxDeployBody, &d, `{"service":"NAME","image":"IMAGE"}`) {
 		return
 	}
-	ref, err := function.ParseRef(d.Service, a.namespace(r, d.Namespace))
+	ref, err := function.ParseRef(d.Service, a.requestNamespace(r, d.Namespace))
 	if err != nil {
 		gateway.WriteText(w, http.StatusBadRequest, err.Error())
 		return
@@ -75,7 +75,7 @@ func (a *API) deleteFunction(w http.ResponseWriter, r *request) {
 	if !readJSON(w, r, maxDeployBody, &d, `{"functionName":"NAME"}`) {
 		return
 	}
-	ref, err := function.ParseRef(d.FunctionName, a.namespace(r, d.Namespace))
+	ref, err := function.ParseRef(d.FunctionName, a.requestNamespace(r, d.Namespace))
 	if err != nil {
 		gateway.WriteText(w, http.StatusBadRequest, err.Error())
 		return
@@ -108,7 +108,7 @@ func (a *API) awaitFleetUpdate(ctx context.Context, hasChange func() bool) {
 }
 
 func (a *API) listSecrets(w http.ResponseWriter, r *request) {
-	namespace := a.namespace(r, "")
+	namespace := a.requestNamespace(r, "")
 	if !checkNamespace(w, namespace) {
 		return
 	}
@@ -131,7 +131,7 @@ func (a *API) changeSecret(w http.ResponseWriter, r *request) {
 	if !readJSON(w, r, maxDeployBody, &s, `{"name":"NAME","value":"VALUE"}`) {
 		return
 	}
-	s.Namespace = a.namespace(r, s.Namespace)
+	s.Namespace = a.requestNamespace(r, s.Namespace)
 	if !checkNamespace(w, s.Namespace) {
 		return
 	}

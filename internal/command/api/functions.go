@@ -104,18 +104,18 @@ func (a *API) functionStatus(e *fleet.Entry) functionStatus {
 		Limits: info.Limits, Requests: info.Requests, ReadOnly: info.ReadOnly,
 		InvocationCount:   float64(a.gateway.Dispatchers().RequestCount(fn.Ref)),
 		Replicas:          uint64(max(0, fn.Replicas)),
-		AvailableReplicas: uint64(e.StartedPods()),
+		AvailableReplicas: uint64(e.StartedPodCount()),
 		CreatedAt:         fn.Created,
 	}
 }
 
 // listFunctions lists the functions of one namespace.
 func (a *API) listFunctions(w http.ResponseWriter, r *request) {
-	namespace := a.namespace(r, "")
+	namespace := a.requestNamespace(r, "")
 	if !checkNamespace(w, namespace) {
 		return
 	}
-	if !a.synced() {
+	if !a.isFleetSynced() {
 		writeNotSyncedError(w)
 		return
 	}
@@ -160,7 +160,7 @@ func notStartedReason(e *fleet.Entry) string {
 		return "stopped by its owner (weir/stopped)"
 	case fn.Replicas == 0 && !fn.Fixed:
 		return "scaled to zero; a request starts it"
-	case e.StartedPods() >= fn.Replicas:
+	case e.StartedPodCount() >= fn.Replicas:
 		return ""
 	}
 	var all []string
@@ -182,7 +182,7 @@ func notStartedReason(e *fleet.Entry) string {
 }
 
 func (a *API) listNamespaces(w http.ResponseWriter, _ *request) {
-	if !a.synced() {
+	if !a.isFleetSynced() {
 		writeNotSyncedError(w)
 		return
 	}
@@ -222,7 +222,7 @@ func (a *API) scaleFunction(w http.ResponseWriter, r *request) {
 		return
 	}
 	// faas-cli sends the namespace in the body.
-	if a.resolveFunction(w, r, a.namespace(r, body.Namespace)) != 0 {
+	if a.resolveFunctionOrWriteError(w, r, a.requestNamespace(r, body.Namespace)) != 0 {
 		return
 	}
 	fn := r.entry.Function()
@@ -235,7 +235,7 @@ func (a *API) scaleFunction(w http.ResponseWriter, r *request) {
 		return
 	}
 	if fn.Spec.Stopped && *body.Replicas > 0 {
-		gateway.WriteError(w, &gateway.ErrorResponse{Status: http.StatusConflict, Reason: contract.ErrorStopped, Text: dispatch.StoppedError(fn.Ref).Text})
+		gateway.WriteError(w, &gateway.ErrorResponse{Status: http.StatusConflict, Reason: contract.ErrorFunctionStopped, Text: dispatch.StoppedError(fn.Ref).Text})
 		return
 	}
 	replicas := int(*body.Replicas)

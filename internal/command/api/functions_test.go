@@ -114,8 +114,8 @@ func TestPodStatuses(t *testing.T) {
 	fn.Pods[0].Reason, fn.Pods[0].LastExit = "BackOff", "2026-05-04T03:02:01Z: exit status 3"
 	a.fleet.Put(fn)
 	pods := a.fleet.Get(fn.Ref).Pods()
-	pods[1].Update(fleettest.WatchdogStatus(4, 2))
-	pods[2].Update(fleettest.NoResourcesStatus)
+	pods[1].SetStatus(fleettest.WatchdogStatus(4, 2))
+	pods[2].SetStatus(fleettest.NoResourcesStatus)
 	pods[3].MarkStopping()
 	rec := a.request("GET", "/system/function/looping", "", withPassword)
 	var got struct{ Pods []map[string]any }

@@ -24,7 +24,7 @@ func writeJSON(w http.ResponseWriter, v any) {
 
 // readJSON decodes the body into v. If it cannot, it writes an error with an example of the
 // expected body, and returns false. The error contains no values, which may be secret.
-func readJSON(w http.ResponseWriter, r *request, limit int64, v any, example string) bool {
+func readJSON(w http.ResponseWriter, r *request, limit int64, v any, example string) (decoded bool) {
 	err := json.NewDecoder(http.MaxBytesReader(w, r.Body, limit)).Decode(v)
 	var tooLarge *http.MaxBytesError
 	var wrongType *json.UnmarshalTypeError

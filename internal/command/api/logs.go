@@ -43,7 +43,7 @@ func (a *API) showLogs(w http.ResponseWriter, r *request) {
 		return
 	}
 	r.name = query.Name
-	if a.resolveFunction(w, r, a.namespace(r, "")) != 0 {
+	if a.resolveFunctionOrWriteError(w, r, a.requestNamespace(r, "")) != 0 {
 		return
 	}
 	if !a.logSlots.acquire(w) {

@@ -63,8 +63,8 @@ func (a *API) functionByHost(r *http.Request, target string) *fleet.Entry {
 // handleBeforeFleetSync handles requests that cannot be routed yet: until the fleet is
 // synced, any Host in the form of a function's name may turn out to be one. It
 // returns false if the request can be routed.
-func (a *API) handleBeforeFleetSync(w http.ResponseWriter, r *http.Request, target string) bool {
-	if a.synced() {
+func (a *API) handleBeforeFleetSync(w http.ResponseWriter, r *http.Request, target string) (handled bool) {
+	if a.isFleetSynced() {
 		return false
 	}
 	ref, ok := a.functionRefFromHost(r, target)
@@ -77,7 +77,7 @@ func (a *API) handleBeforeFleetSync(w http.ResponseWriter, r *http.Request, targ
 	if path, _, _ := strings.Cut(target, "?"); path == "/healthz" {
 		return false
 	}
-	if a.awaitSync(r) {
+	if a.awaitFleetSync(r) {
 		a.ServeHTTP(w, r)
 		return true
 	}
@@ -89,10 +89,10 @@ func (a *API) handleBeforeFleetSync(w http.ResponseWriter, r *http.Request, targ
 // takes longer, the provider is probably unavailable.
 const fleetSyncTimeout = 10 * time.Second
 
-// awaitSync waits until the fleet is synced, and reports whether it is. After a
+// awaitFleetSync waits until the fleet is synced, and reports whether it is. After a
 // restart, weir may get requests before its readiness is checked again.
-func (a *API) awaitSync(r *http.Request) bool {
-	if a.synced() {
+func (a *API) awaitFleetSync(r *http.Request) (isSynced bool) {
+	if a.isFleetSynced() {
 		return true
 	}
 	limit, timeout := a.gateway.Dispatchers().WaitLimits()
@@ -108,12 +108,12 @@ func (a *API) awaitSync(r *http.Request) bool {
 	case <-r.Context().Done():
 	case <-a.closed.Done():
 	}
-	return a.synced()
+	return a.isFleetSynced()
 }
 
-// synced reports whether all existing functions are known. Before that, an
+// isFleetSynced reports whether all existing functions are known. Before that, an
 // unknown name does not mean 404.
-func (a *API) synced() bool { return a.cfg.Fleet.IsSynced() }
+func (a *API) isFleetSynced() bool { return a.cfg.Fleet.IsSynced() }
 
 func writeNotSyncedError(w http.ResponseWriter) {
 	w.Header().Set("Retry-After", "1")
@@ -124,7 +124,7 @@ func writeNotSyncedError(w http.ResponseWriter) {
 // ignores the query, which belongs to the function.
 func withFunction(handle handlerFunc) handlerFunc {
 	return func(a *API, w http.ResponseWriter, r *request) {
-		status := a.resolveFunction(w, r, a.cfg.Namespace)
+		status := a.resolveFunctionOrWriteError(w, r, a.cfg.Namespace)
 		switch status {
 		case 0:
 			handle(a, w, r)
@@ -138,7 +138,7 @@ func withFunction(handle handlerFunc) handlerFunc {
 // handle. The query may contain its namespace.
 func withNamespacedFunction(handle handlerFunc) handlerFunc {
 	return func(a *API, w http.ResponseWriter, r *request) {
-		if a.resolveFunction(w, r, a.namespace(r, "")) == 0 {
+		if a.resolveFunctionOrWriteError(w, r, a.requestNamespace(r, "")) == 0 {
 			handle(a, w, r)
 		}
 	}
@@ -159,16 +159,16 @@ func (a *API) findFunction(ref function.Ref) *fleet.Entry {
 // findFunctionAfterSync is find, but waits for the fleet to be synced if the function is not known yet.
 func (a *API) findFunctionAfterSync(r *http.Request, ref function.Ref) *fleet.Entry {
 	e := a.findFunction(ref)
-	if e == nil && a.awaitSync(r) {
+	if e == nil && a.awaitFleetSync(r) {
 		e = a.findFunction(ref)
 	}
 	return e
 }
 
-// resolveFunction sets r.entry to the function r.name. namespace applies if the name has
+// resolveFunctionOrWriteError sets r.entry to the function r.name. namespace applies if the name has
 // none. If there is no such function, lookup writes an error and returns its
 // status, otherwise 0.
-func (a *API) resolveFunction(w http.ResponseWriter, r *request, namespace string) int {
+func (a *API) resolveFunctionOrWriteError(w http.ResponseWriter, r *request, namespace string) (errorStatus int) {
 	ref, err := function.ParseRef(r.name, namespace)
 	if err != nil {
 		gateway.WriteText(w, http.StatusBadRequest, err.Error())
@@ -178,7 +178,7 @@ func (a *API) resolveFunction(w http.ResponseWriter, r *request, namespace strin
 	switch {
 	case r.entry != nil:
 		return 0
-	case !a.synced():
+	case !a.isFleetSynced():
 		writeNotSyncedError(w)
 		return http.StatusServiceUnavailable
 	}
@@ -190,13 +190,13 @@ func (a *API) resolveFunction(w http.ResponseWriter, r *request, namespace strin
 	return http.StatusNotFound
 }
 
-// namespace returns the namespace of the query, of the body, or the default.
-func (a *API) namespace(r *request, body string) string {
+// requestNamespace returns the namespace of the query, of the body, or the default.
+func (a *API) requestNamespace(r *request, body string) string {
 	return cmp.Or(r.URL.Query().Get("namespace"), body, a.cfg.Namespace)
 }
 
 // checkNamespace writes an error and returns false if a namespace is invalid.
-func checkNamespace(w http.ResponseWriter, namespace string) bool {
+func checkNamespace(w http.ResponseWriter, namespace string) (valid bool) {
 	if _, err := function.ParseRef("x", namespace); err != nil {
 		gateway.WriteText(w, http.StatusBadRequest, fmt.Sprintf("invalid namespace: %.64q", namespace))
 		return false

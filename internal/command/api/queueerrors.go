@@ -13,10 +13,10 @@ import (
 
 var errNoDeadLetter = &gateway.ErrorResponse{Status: http.StatusNotFound, Reason: contract.ErrorNoDeadLetter, Text: "no such dead letter: it was sent again or deleted, or the call did not fail; GET /async-call/ID shows the state of a call"}
 
-// queueError returns the response for an error of the queue. Clients do not get the
+// queueErrorResponse returns the response for an error of the queue. Clients do not get the
 // text of the error, because it may contain host names. If the store is unavailable,
-// the response is that for a call that may not have been stored; see lookupError.
-func (a *API) queueError(err error) *gateway.ErrorResponse {
+// the response is that for a call that may not have been stored; see lookupErrorResponse.
+func (a *API) queueErrorResponse(err error) *gateway.ErrorResponse {
 	switch {
 	case errors.Is(err, queue.ErrNotFound):
 		return &gateway.ErrorResponse{Status: http.StatusNotFound, Reason: "not_found", Text: "no such call; results expire (WEIR_ASYNC_RESULT_TIME)"}
@@ -25,25 +25,25 @@ func (a *API) queueError(err error) *gateway.ErrorResponse {
 	case errors.Is(err, queue.ErrTooLarge):
 		return &gateway.ErrorResponse{Status: http.StatusRequestEntityTooLarge, Reason: "body", Text: "the call with its headers is too large for the store of asynchronous calls; with WEIR_NATS_URL, raise max_payload on the NATS servers"}
 	case errors.Is(err, queue.ErrFull):
-		return storeError(contract.ErrorQueueFull, "the call was not accepted because the queue is full (WEIR_ASYNC_MAX_CALLS for each function, WEIR_ASYNC_MAX_STORE, or the disk); try again later")
+		return storeUnavailableResponse(contract.ErrorQueueFull, "the call was not accepted because the queue is full (WEIR_ASYNC_MAX_CALLS for each function, WEIR_ASYNC_MAX_STORE, or the disk); try again later")
 	case errors.Is(err, queue.ErrNewerFormat) && !errors.Is(err, queue.ErrNotOpen):
-		return storeError("queue_away", "a newer version of weir has stored the call, and this instance cannot read it; try again when all instances are updated")
+		return storeUnavailableResponse("queue_away", "a newer version of weir has stored the call, and this instance cannot read it; try again when all instances are updated")
 	case errors.Is(err, queue.ErrUndecodable):
 		return &gateway.ErrorResponse{Status: http.StatusConflict, Reason: "undecodable", Text: "the dead letter cannot be decoded; GET shows it, DELETE deletes it"}
 	case errors.Is(err, function.ErrNotFound):
 		return &gateway.ErrorResponse{Status: http.StatusNotFound, Reason: "not_found", Text: "the function of the dead letter does not exist; deploy the function or delete the dead letter"}
 	case errors.Is(err, queue.ErrNotOpen):
-		return storeError("queue_away", "the call was not accepted because the store of asynchronous calls is not open yet (see weir's log); try again later")
+		return storeUnavailableResponse("queue_away", "the call was not accepted because the store of asynchronous calls is not open yet (see weir's log); try again later")
 	case errors.Is(err, queue.ErrUnavailable), errors.Is(err, context.DeadlineExceeded):
-		return storeError("queue_away", "the store of asynchronous calls does not respond and may or may not have the call; try again later, with an Idempotency-Key to avoid duplicates")
+		return storeUnavailableResponse("queue_away", "the store of asynchronous calls does not respond and may or may not have the call; try again later, with an Idempotency-Key to avoid duplicates")
 	}
 	a.cfg.Log.Error("operation on the async queue failed", "error", err)
 	return &gateway.ErrorResponse{Status: http.StatusInternalServerError, Reason: "other", Text: "the operation failed; see weir's log"}
 }
 
-// lookupError is queueError for requests about an existing call, which clients can
+// lookupErrorResponse is queueErrorResponse for requests about an existing call, which clients can
 // safely repeat.
-func (a *API) lookupError(err error) *gateway.ErrorResponse {
+func (a *API) lookupErrorResponse(err error) *gateway.ErrorResponse {
 	var text string
 	switch {
 	case errors.Is(err, queue.ErrNotOpen):
@@ -51,12 +51,12 @@ func (a *API) lookupError(err error) *gateway.ErrorResponse {
 	case errors.Is(err, queue.ErrUnavailable), errors.Is(err, context.DeadlineExceeded):
 		text = "the store of asynchronous calls does not respond; try again later"
 	default:
-		return a.queueError(err)
+		return a.queueErrorResponse(err)
 	}
-	return storeError("queue_away", text)
+	return storeUnavailableResponse("queue_away", text)
 }
 
-// storeError is the response if the store is full or unavailable.
-func storeError(reason, text string) *gateway.ErrorResponse {
+// storeUnavailableResponse is the response if the store is full or unavailable.
+func storeUnavailableResponse(reason, text string) *gateway.ErrorResponse {
 	return &gateway.ErrorResponse{Status: http.StatusServiceUnavailable, Reason: reason, Text: text, RetryAfter: storeRetryAfterSeconds}
 }

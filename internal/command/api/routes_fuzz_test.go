@@ -43,7 +43,7 @@ func FuzzHandler(f *testing.F) {
 		Ref: ref, Spec: fleettest.DefaultSpec(), Replicas: 1,
 		Pods: []function.Pod{{Name: "p", UID: "p", Addr: pod.Listener.Addr().String(), Ready: true}},
 	})
-	a.fleet.Get(ref).Pods()[0].Update(fleet.PodStatus{State: fleet.PodStarted, Kind: fleet.KindNoWatchdog, HasFreeSlot: true})
+	a.fleet.Get(ref).Pods()[0].SetStatus(fleet.PodStatus{State: fleet.PodStarted, Kind: fleet.KindNoWatchdog, HasFreeSlot: true})
 
 	for _, line := range []string{
 		"GET /function/echo/a%2Fb//c?x HTTP/1.1\r\nHost: x\r\n",

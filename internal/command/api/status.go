@@ -28,14 +28,14 @@ type functionReadiness struct {
 }
 
 func readinessOf(e *fleet.Entry) readiness {
-	r := readiness{Ready: e.StartedPods(), Requested: e.Function().Replicas}
+	r := readiness{Ready: e.StartedPodCount(), Requested: e.Function().Replicas}
 	if r.Ready < r.Requested {
-		r.Reason = e.StartReason()
+		r.Reason = e.NotStartedReason()
 	}
 	return r
 }
 
-func (a *API) statusOf(e *fleet.Entry) functionReadiness {
+func (a *API) functionReadinessOf(e *fleet.Entry) functionReadiness {
 	fn, ready := e.Function(), readinessOf(e)
 	name := fn.Name
 	if fn.Namespace != a.cfg.Namespace {
@@ -44,10 +44,12 @@ func (a *API) statusOf(e *fleet.Entry) functionReadiness {
 	return functionReadiness{ready, ready.Requested, fn.Kind, "Public", name}
 }
 
-func (a *API) serveStatus(w http.ResponseWriter, r *request) { writeJSON(w, a.statusOf(r.entry)) }
+func (a *API) serveStatus(w http.ResponseWriter, r *request) {
+	writeJSON(w, a.functionReadinessOf(r.entry))
+}
 
 func (a *API) serveAllStatuses(w http.ResponseWriter, _ *request) {
-	if !a.synced() {
+	if !a.isFleetSynced() {
 		writeNotSyncedError(w)
 		return
 	}
@@ -58,7 +60,7 @@ func (a *API) serveAllStatuses(w http.ResponseWriter, _ *request) {
 func (a *API) readinessOfAll() []functionReadiness {
 	all := make([]functionReadiness, 0, a.cfg.Fleet.Len())
 	for e := range a.cfg.Fleet.All() {
-		all = append(all, a.statusOf(e))
+		all = append(all, a.functionReadinessOf(e))
 	}
 	slices.SortFunc(all, func(a, b functionReadiness) int { return cmp.Compare(a.Name, b.Name) })
 	return all

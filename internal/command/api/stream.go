@@ -46,7 +46,7 @@ type statusFeed struct {
 type streamSlots chan struct{}
 
 // acquire writes an error and returns false if too many streams are open.
-func (s streamSlots) acquire(w http.ResponseWriter) bool {
+func (s streamSlots) acquire(w http.ResponseWriter) (acquired bool) {
 	select {
 	case s <- struct{}{}:
 		return true
@@ -62,7 +62,7 @@ func (s streamSlots) release() { <-s }
 // serveStatusStream writes the state of all functions as server-sent events: one at once,
 // and one after each change.
 func (a *API) serveStatusStream(w http.ResponseWriter, r *request) {
-	if !a.synced() {
+	if !a.isFleetSynced() {
 		writeNotSyncedError(w)
 		return
 	}
@@ -78,19 +78,19 @@ func (a *API) serveStatusStream(w http.ResponseWriter, r *request) {
 	if r.Method == http.MethodHead {
 		return
 	}
-	a.feed.write(r.Context(), newEventWriter(w))
+	a.feed.streamEvents(r.Context(), newEventWriter(w))
 }
 
-// write writes events until ctx is canceled, the gateway drains or closes, or
+// streamEvents writes events until ctx is canceled, the gateway drains or closes, or
 // the client stops reading.
-func (f *statusFeed) write(ctx context.Context, to eventWriter) {
+func (f *statusFeed) streamEvents(ctx context.Context, to eventWriter) {
 	defer to.clearDeadline()
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	defer context.AfterFunc(f.api.closed, cancel)()
 	var last []byte
 	for {
-		event, changed := f.current()
+		event, changed := f.currentEvent()
 		if !bytes.Equal(event, last) {
 			if to.send(event) != nil {
 				return
@@ -106,7 +106,7 @@ func (f *statusFeed) write(ctx context.Context, to eventWriter) {
 // awaitChange waits until changed is closed, and writes comments to keep the
 // connection alive. It returns false if the stream must end. When the gateway
 // drains, clients reconnect to another one.
-func (f *statusFeed) awaitChange(ctx context.Context, to eventWriter, changed <-chan struct{}) bool {
+func (f *statusFeed) awaitChange(ctx context.Context, to eventWriter, changed <-chan struct{}) (keepOpen bool) {
 	ticker := time.NewTicker(drainCheckInterval)
 	defer ticker.Stop()
 	silent := time.Duration(0)
@@ -132,9 +132,9 @@ func (f *statusFeed) awaitChange(ctx context.Context, to eventWriter, changed <-
 	}
 }
 
-// current returns the current event, at most minEventInterval old, and a channel
+// currentEvent returns the current event, at most minEventInterval old, and a channel
 // that is closed when it is out of date.
-func (f *statusFeed) current() (event []byte, changed <-chan struct{}) {
+func (f *statusFeed) currentEvent() (event []byte, changed <-chan struct{}) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	changed = f.api.cfg.Fleet.Changed()

@@ -155,9 +155,9 @@ func TestStatusEventIsShared(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		a, f := newAPI(t, nil)
 		feed := &a.feed
-		first, changed := feed.current()
+		first, changed := feed.currentEvent()
 		f.Put(fleettest.NewFunction("a", 1, 0))
-		second, sameChanged := feed.current()
+		second, sameChanged := feed.currentEvent()
 		if &second[0] != &first[0] || sameChanged != changed {
 			t.Error("a new event was created within streamInterval")
 		}
@@ -167,7 +167,7 @@ func TestStatusEventIsShared(t *testing.T) {
 			t.Error("the channel of an old event is not closed")
 		}
 		time.Sleep(minEventInterval)
-		if event, _ := feed.current(); !strings.Contains(string(event), `"numberRequested":1`) {
+		if event, _ := feed.currentEvent(); !strings.Contains(string(event), `"numberRequested":1`) {
 			t.Errorf("after streamInterval: %s", event)
 		}
 	})

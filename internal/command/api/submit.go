@@ -129,7 +129,7 @@ func (a *API) writeSubmitError(w http.ResponseWriter, r *request, err error) {
 	case r.Context().Err() != nil:
 		panic(http.ErrAbortHandler) // the client disconnected
 	default:
-		response, cause = a.queueError(err), ": "+err.Error()
+		response, cause = a.queueErrorResponse(err), ": "+err.Error()
 	}
 	logged := *response
 	logged.Text += cause

@@ -48,7 +48,7 @@ A call that has failed (a dead letter) is kept for "weir calls retry". Calls tha
 are not listed, but "weir calls show ID" finds them until their result expires, by default after an hour.`,
 		Example:           "  weir calls list\n  weir calls list wc --failed -o json",
 		Args:              cobra.ArbitraryArgs,
-		ValidArgsFunction: c.completeNames(1),
+		ValidArgsFunction: c.completeFunctionNames(1),
 	}
 	cmd.Flags().BoolVar(&onlyFailed, "failed", false, "list only the calls that have failed")
 	cmd.Flags().IntVar(&limit, "limit", 100, "list at most this `number` of open calls, and of failed ones, for each function")
@@ -63,7 +63,7 @@ are not listed, but "weir calls show ID" finds them until their result expires, 
 			return usageError("--limit %d: expected 1 to %d", limit, maxCallsLimit)
 		}
 		if len(args) == 1 {
-			if _, err := queue.ParseID(callID(args[0])); err == nil {
+			if _, err := queue.ParseID(callIDFromArg(args[0])); err == nil {
 				return c.showCall(cmd, args[0], format, false)
 			}
 		}
@@ -190,8 +190,8 @@ func startedAttempts(call queue.Call) int {
 	return call.Attempts
 }
 
-// callID returns the ID in an argument, which may also be the Location of a call, or its URL.
-func callID(arg string) string {
+// callIDFromArg returns the ID in an argument, which may also be the Location of a call, or its URL.
+func callIDFromArg(arg string) string {
 	if _, id, ok := strings.Cut(arg, "/async-call/"); ok {
 		arg = id
 	}
@@ -204,7 +204,7 @@ func checkIDs(cmd *cobra.Command, args []string) error {
 		return usageError("expected %s ID; weir calls lists the IDs", cmd.CommandPath())
 	}
 	for _, arg := range args {
-		if _, err := queue.ParseID(callID(arg)); err != nil {
+		if _, err := queue.ParseID(callIDFromArg(arg)); err != nil {
 			return usageError("%.64q: %w, or from weir calls", arg, err)
 		}
 	}

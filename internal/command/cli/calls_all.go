@@ -25,7 +25,7 @@ func (f *bulkFlags) addTo(cmd *cobra.Command, c *connection, usage string) {
 		if !f.all {
 			return nil, cobra.ShellCompDirectiveNoFileComp
 		}
-		return c.completeNames(1)(cmd, args, prefix)
+		return c.completeFunctionNames(1)(cmd, args, prefix)
 	}
 }
 

@@ -29,7 +29,7 @@ with a new ID. "weir calls --failed" lists them.`,
 			if !all {
 				return nil, cobra.ShellCompDirectiveNoFileComp
 			}
-			return c.completeNames(len(args)+1)(cmd, args, prefix)
+			return c.completeFunctionNames(len(args)+1)(cmd, args, prefix)
 		},
 	}
 	cmd.Flags().BoolVar(&all, "all", false, "retry all failed calls; the arguments may name functions")
@@ -131,13 +131,13 @@ func newDeleteCallCommand() *cobra.Command {
 }
 
 // applyToCalls changes each call and prints what has happened to it. An error does not stop the others.
-func (c *connection) applyToCalls(cmd *cobra.Command, args []string, change func(context.Context, *client.Client, string) (outcome string, err error)) error {
+func (c *connection) applyToCalls(cmd *cobra.Command, args []string, change func(_ context.Context, _ *client.Client, idOfCall string) (outcome string, err error)) error {
 	if err := c.connect(cmd); err != nil {
 		return err
 	}
 	var errs []error
 	for _, arg := range args {
-		id := callID(arg)
+		id := callIDFromArg(arg)
 		err := c.tryInstancesForCall(func(weir *client.Client) error {
 			outcome, err := change(cmd.Context(), weir, id)
 			if err != nil {

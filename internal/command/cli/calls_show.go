@@ -47,7 +47,7 @@ Until the call ends, and while it is kept as a failed call, the path and the sta
 
 type showCallOutput struct {
 	queue.Call
-	Request *queue.Request `json:"request,omitempty"`
+	Request *queue.RequestPreview `json:"request,omitempty"`
 }
 
 func (c *connection) showCall(cmd *cobra.Command, arg string, format outputFormat, onlyResult bool) error {
@@ -55,13 +55,13 @@ func (c *connection) showCall(cmd *cobra.Command, arg string, format outputForma
 		return err
 	}
 	var call queue.Call
-	var request *queue.Request
+	var request *queue.RequestPreview
 	err := c.tryInstancesForCall(func(weir *client.Client) (err error) {
-		call, err = weir.Call(cmd.Context(), callID(arg))
+		call, err = weir.Call(cmd.Context(), callIDFromArg(arg))
 		if err != nil || onlyResult || call.State == queue.StateSucceeded {
 			return err
 		}
-		request, err = weir.CallRequest(cmd.Context(), callID(arg))
+		request, err = weir.CallRequest(cmd.Context(), callIDFromArg(arg))
 		if err != nil {
 			printNote(cmd, "the request is not shown: %v", err)
 		}
@@ -120,7 +120,7 @@ func printResult(to io.Writer, call queue.Call) error {
 }
 
 // requestBody returns the start of a body for one line of a table, which escapes its control characters.
-func requestBody(r *queue.Request) string {
+func requestBody(r *queue.RequestPreview) string {
 	text := strings.TrimSuffix(string(r.Body), "\n")
 	switch {
 	case !isText(&queue.Result{Body: r.Body, Size: int64(r.Size)}):
@@ -132,7 +132,7 @@ func requestBody(r *queue.Request) string {
 }
 
 // callDetails describes a call. request may be nil.
-func callDetails(call queue.Call, request *queue.Request) *table {
+func callDetails(call queue.Call, request *queue.RequestPreview) *table {
 	t := new(table)
 	t.addField("ID", call.ID)
 	t.addField("X-Call-Id", call.CallID)

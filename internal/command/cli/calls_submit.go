@@ -46,7 +46,7 @@ With --results, the same command goes on where it was interrupted. Without it, t
 			if len(args) == 1 {
 				return nil, cobra.ShellCompDirectiveDefault
 			}
-			return c.completeNames(1)(cmd, args, prefix)
+			return c.completeFunctionNames(1)(cmd, args, prefix)
 		},
 	}
 	flags := cmd.Flags()
@@ -124,7 +124,7 @@ func submit(cmd *cobra.Command, f client.Function, cfg dataset.Config) error {
 		screen.notef("reading one record for each line from the terminal; end them with Ctrl-D")
 		screen.terminal = false
 	}
-	cfg.Function, cfg.Weir, cfg.Notef, cfg.Output = f.Ref.String(), instanceFinder(f.Client), screen.notef, screen.wrapWriter(cmd.OutOrStdout())
+	cfg.Function, cfg.Weir, cfg.Notef, cfg.Output = f.Ref.String(), restartedInstanceFinder(f.Client), screen.notef, screen.barClearingWriter(cmd.OutOrStdout())
 	cfg.Encode = func(to io.Writer, r dataset.Result) error { return printJSON(to, r, "") }
 	run := dataset.New(cfg)
 	stopShowing := screen.show(run.Progress)
@@ -160,8 +160,8 @@ func resumeAdvice(f client.Function, cfg dataset.Config) string {
 	return fmt.Sprintf(`The queued calls still run. %s; "weir calls cancel --all %s" stops all calls of the function`, next, f.Name)
 }
 
-// instanceFinder returns a function that finds a local weir again after its restart. It must not be called concurrently.
-func instanceFinder(weir *client.Client) func() *client.Client {
+// restartedInstanceFinder returns a function that finds a local weir again after its restart. It must not be called concurrently.
+func restartedInstanceFinder(weir *client.Client) func() *client.Client {
 	return func() *client.Client {
 		if weir.Dir == "" {
 			return weir

@@ -16,7 +16,7 @@ import (
 )
 
 // Main runs the command that args name, and returns the exit code. The commands that start a server add to o.
-func Main(args []string, o server.Options) int {
+func Main(args []string, o server.Options) (exitCode int) {
 	socket.ReserveProcessors(os.Getenv("GOMAXPROCS") != "")
 	root := newRootCommand(o)
 	root.SetArgs(normalizeFlagDashes(root, args))
@@ -81,8 +81,8 @@ environment variables: "weir help settings" lists them.`,
 		newInjectCommand(o.Version),
 		newGenerateCommand(),
 	)
-	root.AddCommand(newVersionCommand(versionLine), newSettingsTopic(), newUninstallCommand(server.DeleteSlicesCommand, o), newUninstallCommand(server.StartFunctionsCommand, o))
-	rejectUnknownTopics(root)
+	root.AddCommand(newVersionCommand(versionLine), newSettingsHelpTopic(), newUninstallCommand(server.DeleteSlicesCommand, o), newUninstallCommand(server.StartFunctionsCommand, o))
+	rejectUnknownHelpTopics(root)
 	return root
 }
 

@@ -140,15 +140,15 @@ func (c *connection) password(cmd *cobra.Command, hasURL bool) (string, error) {
 		}
 		return password, nil
 	case c.passwordFile != "":
-		return passwordFrom("", c.passwordFile)
+		return passwordOrFileContent("", c.passwordFile)
 	case hasURL:
-		return passwordFrom(os.Getenv(passwordVariable), os.Getenv(passwordFileVariable))
+		return passwordOrFileContent(os.Getenv(passwordVariable), os.Getenv(passwordFileVariable))
 	}
 	return "", nil
 }
 
-// passwordFrom returns password, or else the content of file, if one is named.
-func passwordFrom(password, file string) (string, error) {
+// passwordOrFileContent returns password, or else the content of file, if one is named.
+func passwordOrFileContent(password, file string) (string, error) {
 	if password != "" || file == "" {
 		return password, nil
 	}
@@ -172,7 +172,7 @@ func (c *connection) connectRemote(cmd *cobra.Command, u *url.URL, user, passwor
 	user, password = cmp.Or(user, u.User.Username()), cmp.Or(password, inURL)
 	if password == "" && client.IsLoopback(u) { // the server's own settings, as with kubectl exec
 		user = cmp.Or(user, os.Getenv("WEIR_BASIC_AUTH_USER"))
-		password, err = passwordFrom(os.Getenv("WEIR_BASIC_AUTH_PASSWORD"), os.Getenv("WEIR_BASIC_AUTH_PASSWORD_FILE"))
+		password, err = passwordOrFileContent(os.Getenv("WEIR_BASIC_AUTH_PASSWORD"), os.Getenv("WEIR_BASIC_AUTH_PASSWORD_FILE"))
 		if err != nil {
 			return err
 		}

@@ -50,7 +50,7 @@ Warnings, such as for misspelt keys and invalid labels, go to stderr.`,
 			if len(args) > 0 {
 				return fmt.Errorf("generate: unexpected argument %q: use -f for the stack file", args[0])
 			}
-			return o.print()
+			return o.printManifests()
 		},
 	}
 	flags := cmd.Flags()
@@ -64,18 +64,18 @@ Warnings, such as for misspelt keys and invalid labels, go to stderr.`,
 	return cmd
 }
 
-// print prints the objects, or nothing if there is an error.
-func (o generateOptions) print() error {
+// printManifests prints the objects, or nothing if there is an error.
+func (o generateOptions) printManifests() error {
 	var out bytes.Buffer
-	if err := o.write(&out, os.Stderr); err != nil {
+	if err := o.writeManifests(&out, os.Stderr); err != nil {
 		return fmt.Errorf("generate: %w", err)
 	}
 	_, err := os.Stdout.Write(out.Bytes())
 	return err
 }
 
-// write writes the objects of all functions, or returns the errors of all functions.
-func (o generateOptions) write(out, warnings io.Writer) error {
+// writeManifests writes the objects of all functions, or returns the errors of all functions.
+func (o generateOptions) writeManifests(out, warnings io.Writer) error {
 	file, err := o.readStackFile()
 	if file != nil {
 		for _, warning := range slices.Concat(file.Warnings, file.Notes) {
@@ -122,7 +122,7 @@ func (o generateOptions) readStackFile() (*stack.File, error) {
 	options := stack.Options{Cluster: true, LookupEnv: os.LookupEnv, Select: selected.MatchString}
 	if u, err := url.Parse(o.file); err == nil && (u.Scheme == "http" || u.Scheme == "https") {
 		name := u.Scheme + "://" + u.Host + u.EscapedPath() // without a password or token
-		text, err := download(o.file)
+		text, err := downloadStackFile(o.file)
 		if err != nil {
 			return nil, fmt.Errorf("stack file %s: %w", name, err)
 		}
@@ -142,8 +142,8 @@ func (o generateOptions) readStackFile() (*stack.File, error) {
 // downloadTimeout is that of faas-cli.
 const downloadTimeout = 2 * time.Minute
 
-// download returns a stack file, or enough of it to see that it is too large.
-func download(address string) ([]byte, error) {
+// downloadStackFile returns a stack file, or enough of it to see that it is too large.
+func downloadStackFile(address string) ([]byte, error) {
 	client := &http.Client{Timeout: downloadTimeout, Transport: &http.Transport{Proxy: http.ProxyFromEnvironment}}
 	response, err := client.Get(address)
 	if err != nil {
@@ -157,7 +157,7 @@ func download(address string) ([]byte, error) {
 }
 
 func (o generateOptions) writeFunction(out io.Writer, f *stack.Function) error {
-	d, err := o.deployment(f)
+	d, err := o.deployRequest(f)
 	if err != nil {
 		return f.PositionOf("lang").Errorf("function %.100q: %w", f.Name, err)
 	}
@@ -203,8 +203,8 @@ func withErrorPositions(f *stack.Function, err error) error {
 	return errors.Join(errs...)
 }
 
-// deployment returns the request that faas-cli deploy sends for a function.
-func (o generateOptions) deployment(f *stack.Function) (*types.FunctionDeployment, error) {
+// deployRequest returns the request that faas-cli deploy sends for a function.
+func (o generateOptions) deployRequest(f *stack.Function) (*types.FunctionDeployment, error) {
 	d := &types.FunctionDeployment{
 		Service: f.Name, Namespace: cmp.Or(o.namespace, f.Namespace),
 		Image: withDefaultTag(f.Image), EnvProcess: f.Fprocess, EnvVars: f.Environment,
@@ -221,7 +221,7 @@ func (o generateOptions) deployment(f *stack.Function) (*types.FunctionDeploymen
 
 // templateFprocess returns the fprocess of a function's template. The template is in the working
 // directory as for faas-cli, or next to the stack file as for weir up.
-func templateFprocess(f *stack.Function) (string, error) {
+func templateFprocess(f *stack.Function) (commandLine string, _ error) {
 	path := filepath.Join("template", f.Lang, "template.yml")
 	text, err := os.ReadFile(path)
 	if other := filepath.Join(filepath.Dir(f.Position.File), path); errors.Is(err, fs.ErrNotExist) && !strings.Contains(f.Position.File, "://") {

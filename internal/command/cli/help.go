@@ -10,9 +10,9 @@ import (
 	"github.com/weir-run/weir/internal/command/server"
 )
 
-// rejectUnknownTopics makes a mistyped argument of help or completion an error. cobra would print
+// rejectUnknownHelpTopics makes a mistyped argument of help or completion an error. cobra would print
 // other help, with exit code 0.
-func rejectUnknownTopics(root *cobra.Command) {
+func rejectUnknownHelpTopics(root *cobra.Command) {
 	root.InitDefaultHelpCmd()
 	root.InitDefaultCompletionCmd()
 	for _, cmd := range root.Commands() {
@@ -31,8 +31,8 @@ func rejectUnknownTopics(root *cobra.Command) {
 	}
 }
 
-// newSettingsTopic returns weir help settings.
-func newSettingsTopic() *cobra.Command {
+// newSettingsHelpTopic returns weir help settings.
+func newSettingsHelpTopic() *cobra.Command {
 	cmd := &cobra.Command{Use: "settings", Short: "The environment variables of weir"}
 	cmd.SetHelpFunc(func(cmd *cobra.Command, _ []string) {
 		var text strings.Builder

@@ -30,7 +30,7 @@ func executableDirs() []string {
 
 // findFwatchdog returns the path of fwatchdog: from the setting if there is one, else beside weir, else
 // in PATH.
-func findFwatchdog(setting, version, commit string) (string, error) {
+func findFwatchdog(setting, version, commit string) (executable string, _ error) {
 	if setting != "" {
 		path, err := exec.LookPath(setting)
 		if err != nil {
@@ -55,7 +55,7 @@ func findFwatchdog(setting, version, commit string) (string, error) {
 // weirModuleSource returns where the source of this program is: in the checkout that it runs from, which is
 // its directory or the one above, or else in its version of the module.
 func weirModuleSource(version, commit string) build.WeirModuleSource {
-	source := build.WeirModuleSource{Version: buildinfo.ModuleQuery(version, commit)}
+	source := build.WeirModuleSource{Version: buildinfo.ModuleVersionQuery(version, commit)}
 	for _, dir := range executableDirs() {
 		for _, dir := range []string{dir, filepath.Dir(dir)} {
 			if text, _ := os.ReadFile(filepath.Join(dir, "go.mod")); bytes.HasPrefix(text, []byte("module "+buildinfo.Module+"\n")) {

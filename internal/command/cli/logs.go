@@ -39,7 +39,7 @@ goes on while the function is at zero, and shows new replicas too; Ctrl-C ends i
   weir logs hello --tail 20
   weir logs shop.team --since 10m --timestamps`,
 		Args:              cobra.ArbitraryArgs,
-		ValidArgsFunction: c.completeNames(math.MaxInt),
+		ValidArgsFunction: c.completeFunctionNames(math.MaxInt),
 	}
 	flags := cmd.Flags()
 	flags.BoolVarP(&request.Follow, "follow", "f", false, "keep printing new lines")

@@ -39,7 +39,7 @@ func (c *connection) allFunctions(cmd *cobra.Command) ([]client.Function, error)
 		switch {
 		case errs[i] == nil:
 			responding = append(responding, weir)
-		case !slices.Contains(errs, nil) || workDirRank(weir) > 0:
+		case !slices.Contains(errs, nil) || workDirCloseness(weir) > 0:
 			return nil, errs[i]
 		default:
 			printNote(cmd, "the functions of one instance are missing: %v", errs[i])
@@ -49,9 +49,9 @@ func (c *connection) allFunctions(cmd *cobra.Command) ([]client.Function, error)
 	return slices.Concat(lists...), nil
 }
 
-// workDirRank is 0 unless a local instance was started in the working directory or above it. It is higher
+// workDirCloseness is 0 unless a local instance was started in the working directory or above it. It is higher
 // for closer directories.
-func workDirRank(weir *client.Client) int {
+func workDirCloseness(weir *client.Client) int {
 	if dir, _ := os.Getwd(); len(weir.Dir) > 1 && strings.HasPrefix(dir+"/", weir.Dir+"/") {
 		return len(weir.Dir)
 	}
@@ -101,8 +101,10 @@ func (c *connection) findFunction(all []client.Function, name string) (client.Fu
 	if len(found) == 0 {
 		return client.Function{}, unknownFunctionError(all, name)
 	}
-	slices.SortStableFunc(found, func(a, b client.Function) int { return cmp.Compare(workDirRank(b.Client), workDirRank(a.Client)) })
-	if len(found) == 1 || workDirRank(found[0].Client) > workDirRank(found[1].Client) {
+	slices.SortStableFunc(found, func(a, b client.Function) int {
+		return cmp.Compare(workDirCloseness(b.Client), workDirCloseness(a.Client))
+	})
+	if len(found) == 1 || workDirCloseness(found[0].Client) > workDirCloseness(found[1].Client) {
 		return found[0], nil
 	}
 	text := fmt.Sprintf("several instances of weir have a function %s: select one with", name)
@@ -123,7 +125,7 @@ func disambiguationSuffix(f client.Function, all []client.Function) string {
 func unknownFunctionError(all []client.Function, name string) error {
 	names := sortedUniqueValues(all, func(f client.Function) string { return f.Name })
 	advice := "weir has " + joinTruncated(names)
-	if meant := spelling.SuggestFunction(name, names); len(meant) > 0 {
+	if meant := spelling.SuggestFunctionNames(name, names); len(meant) > 0 {
 		advice = "did you mean " + strings.Join(meant[:min(len(meant), 3)], " or ") + "?"
 	} else if len(names) == 0 {
 		advice = noFunctionsAdvice
@@ -154,8 +156,8 @@ func joinTruncated(names []string) string {
 	return strings.Join(names, ", ")
 }
 
-// completeNames completes the first n arguments with names of functions.
-func (c *connection) completeNames(n int) cobra.CompletionFunc {
+// completeFunctionNames completes the first n arguments with names of functions.
+func (c *connection) completeFunctionNames(n int) cobra.CompletionFunc {
 	return func(cmd *cobra.Command, args []string, prefix string) ([]string, cobra.ShellCompDirective) {
 		if len(args) >= n {
 			return nil, cobra.ShellCompDirectiveNoFileComp

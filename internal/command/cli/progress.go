@@ -43,8 +43,8 @@ type writerFunc func([]byte) (int, error)
 
 func (f writerFunc) Write(p []byte) (int, error) { return f(p) }
 
-// wrapWriter returns a writer that clears the bar first if to shares the terminal with it.
-func (s *progressScreen) wrapWriter(to io.Writer) io.Writer {
+// barClearingWriter returns a writer that clears the bar first if to shares the terminal with it.
+func (s *progressScreen) barClearingWriter(to io.Writer) io.Writer {
 	if to != s.to && !isTerminal(to) {
 		return to
 	}
@@ -59,7 +59,7 @@ func (s *progressScreen) wrapWriter(to io.Writer) io.Writer {
 }
 
 func (s *progressScreen) notef(format string, args ...any) {
-	_ = printLine(s.wrapWriter(s.to), "weir: "+format, args...) // there is no other place to report it
+	_ = printLine(s.barClearingWriter(s.to), "weir: "+format, args...) // there is no other place to report it
 }
 
 // show displays the progress until stop is called.
@@ -87,7 +87,7 @@ func (s *progressScreen) show(read func() dataset.Progress) (stop func()) {
 	return func() {
 		close(done)
 		showing.Wait()
-		_, _ = s.wrapWriter(s.to).Write(nil)
+		_, _ = s.barClearingWriter(s.to).Write(nil)
 	}
 }
 

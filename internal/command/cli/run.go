@@ -145,7 +145,7 @@ func (f *runFlags) prepareRun(args []string, stdout io.Writer) (*runSession, err
 	if err := r.openPorts(*f, args); err != nil {
 		return nil, err
 	}
-	return r, r.chooseFiles(*f)
+	return r, r.choosePasswordFileAndStoreDir(*f)
 }
 
 // serve runs weir with the command as its only function.
@@ -153,13 +153,13 @@ func (r *runSession) serve(l *serverLaunch) error {
 	if brief := (briefLog{out: l.Output}); !r.verbose {
 		l.Log, l.stopping, r.command.Brief = slog.New(brief), brief.printStopping, brief.printEvent
 	}
-	l.Listeners, l.Local, l.hangupStops = r.listeners, r.configure, true
+	l.Listeners, l.Local, l.hangupStops = r.listeners, r.configureLocalProvider, true
 	l.started = func(ctx context.Context, w *server.Server) { r.printURLs(ctx, w, l.config.BasicAuthUser) }
 	return l.serve()
 }
 
-// configure makes the local provider run the command.
-func (r *runSession) configure(c *local.Config) {
+// configureLocalProvider makes the local provider run the command.
+func (r *runSession) configureLocalProvider(c *local.Config) {
 	c.Command = &r.command
 	c.Load = func() (*stack.File, error) { return &stack.File{Functions: []*stack.Function{r.function.Clone()}}, nil }
 }
@@ -173,10 +173,10 @@ func (r *runSession) printURLs(ctx context.Context, w *server.Server, user strin
 	}
 	ref := function.Ref{Name: r.function.Name, Namespace: w.Namespace()}
 	verb, idle := "stops", cmp.Or(r.function.Annotations["weir/zero-after"], r.spec.ZeroAfter.String())
-	if w.Hibernates(ref) {
+	if w.IsHibernationEnabled(ref) {
 		verb, idle = "hibernates", cmp.Or(r.function.Environment["handler_idle_timeout"], idle)
 	}
-	text := fmt.Sprintf("%s starts with the first request, and %s after %s without one. Ctrl-C stops weir.\n\n", ref.Name, verb, withDefaultUnit(idle))
+	text := fmt.Sprintf("%s starts with the first request, and %s after %s without one. Ctrl-C stops weir.\n\n", ref.Name, verb, withSecondsIfUnitless(idle))
 	if !r.spec.ScaleToZero {
 		text = ref.Name + " runs until Ctrl-C stops weir.\n\n"
 	}
@@ -201,8 +201,8 @@ func (r *runSession) printURLs(ctx context.Context, w *server.Server, user strin
 	fmt.Fprintln(r.stdout, text)
 }
 
-// withDefaultUnit returns a duration as the user has typed it, but a plain number as seconds.
-func withDefaultUnit(duration string) string {
+// withSecondsIfUnitless returns a duration as the user has typed it, but a plain number as seconds.
+func withSecondsIfUnitless(duration string) string {
 	if _, err := strconv.ParseFloat(duration, 64); err == nil {
 		return duration + "s"
 	}

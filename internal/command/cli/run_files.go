@@ -12,9 +12,9 @@ import (
 // maxRunsPerDir limits how often the same command can be served from one directory at the same time.
 const maxRunsPerDir = 100
 
-// chooseFiles adds the password file and the directory for asynchronous calls to the settings, unless the user has
+// choosePasswordFileAndStoreDir adds the password file and the directory for asynchronous calls to the settings, unless the user has
 // set them.
-func (r *runSession) chooseFiles(f runFlags) (err error) {
+func (r *runSession) choosePasswordFileAndStoreDir(f runFlags) (err error) {
 	r.passwordFile = os.Getenv("WEIR_BASIC_AUTH_PASSWORD_FILE")
 	if r.passwordFile == "" && os.Getenv("WEIR_BASIC_AUTH_PASSWORD") == "" {
 		// The one of weir up, so that the user has one password for all dashboards.

@@ -90,7 +90,7 @@ func (f *runFlags) toFunction(args []string, dir string) (_ *stack.Function, sta
 		fn.Environment["light_requests"] = f.lightRequests
 	}
 	if f.fairQueue != "" {
-		_, invalid := waitlist.ParseKey(f.fairQueue)
+		_, invalid := waitlist.ParseFairQueueKey(f.fairQueue)
 		check(invalid == nil, "fair-queue", f.fairQueue, fmt.Sprint(invalid))
 		fn.Environment["fair_queue"] = f.fairQueue
 	}
@@ -136,7 +136,7 @@ func (f *runFlags) toFunction(args []string, dir string) (_ *stack.Function, sta
 	case len(args) == 0:
 		return nil, 0, errors.New("no command: expected weir run -- COMMAND, such as weir run -- python3 -m http.server")
 	default:
-		fn.Name = cmp.Or(f.name, defaultName(args[0], dir, mode == "http"))
+		fn.Name = cmp.Or(f.name, defaultFunctionName(args[0], dir, mode == "http"))
 	}
 	return fn, startTimeout, cmp.Or(err, f.applyLabels(fn))
 }
@@ -151,8 +151,8 @@ func (f *runFlags) isSingleReplica(fn *stack.Function) bool {
 // genericProgramPattern matches programs whose name says nothing about the application.
 var genericProgramPattern = regexp.MustCompile(`^(python|node|ruby|php|perl|java|sh|bash|env|go|deno|bun|npm|npx|uv|flask|uvicorn|gunicorn|manage|main|index|start|run)[0-9.]*$`)
 
-// defaultName returns the name of the program if it is the user's own or a filter, and else that of the directory.
-func defaultName(program, dir string, server bool) string {
+// defaultFunctionName returns the name of the program if it is the user's own or a filter, and else that of the directory.
+func defaultFunctionName(program, dir string, server bool) string {
 	name := filepath.Base(program)
 	name = strings.TrimSuffix(name, filepath.Ext(name))
 	if genericProgramPattern.MatchString(name) || server && !strings.Contains(program, "/") {

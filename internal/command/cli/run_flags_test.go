@@ -8,11 +8,11 @@ import (
 
 func TestDefaultName(t *testing.T) {
 	for program, want := range map[string]string{"flask": "my-shop", ".venv/bin/python3.12": "my-shop", "./manage.py": "my-shop", "./bin/Web_API": "web-api", "./ü": "app"} {
-		if got := defaultName(program, "/home/me/My Shop", true); got != want {
+		if got := defaultFunctionName(program, "/home/me/My Shop", true); got != want {
 			t.Errorf("%s: got %q, want %q", program, got, want)
 		}
 	}
-	if got := defaultName("wc", "/home/me", false); got != "wc" {
+	if got := defaultFunctionName("wc", "/home/me", false); got != "wc" {
 		t.Errorf("got %q", got)
 	}
 }
@@ -20,7 +20,7 @@ func TestDefaultName(t *testing.T) {
 func FuzzDefaultName(f *testing.F) {
 	f.Add("./-a.b", "/")
 	f.Fuzz(func(t *testing.T, program, dir string) {
-		name := defaultName(program, dir, true)
+		name := defaultFunctionName(program, dir, true)
 		if ref, err := function.ParseRef(name, "default"); err != nil || ref.Name != name {
 			t.Errorf("%q: %v", name, err)
 		}

@@ -21,7 +21,7 @@ For a lasting change, set the function's annotation weir/min, weir/max or weir/s
 		Example: `  weir scale hello 3
   weir scale shop -n team --replicas 0`,
 		Args:              cobra.ArbitraryArgs,
-		ValidArgsFunction: c.completeNames(1),
+		ValidArgsFunction: c.completeFunctionNames(1),
 	}
 	cmd.Flags().StringVar(&replicas, "replicas", "", "the `number` of replicas, in place of the second argument")
 	return c.setUpCommand(cmd, func(cmd *cobra.Command, args []string) error {

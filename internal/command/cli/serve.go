@@ -35,7 +35,7 @@ func runWithConfigAndLog(o server.Options, values map[string]string, run func(*s
 	o.Output = logs.New(os.Stderr)
 	l, env := &serverLaunch{Options: o}, settings.ParseEnviron(os.Environ())
 	maps.Copy(env, values)
-	err := l.configure(env)
+	err := l.loadConfigAndLogger(env)
 	if err == nil {
 		err = run(l)
 	}
@@ -47,8 +47,8 @@ func runWithConfigAndLog(o server.Options, values map[string]string, run func(*s
 	return err
 }
 
-// configure reads the settings, and creates the logger that they describe.
-func (l *serverLaunch) configure(env map[string]string) (err error) {
+// loadConfigAndLogger reads the settings, and creates the logger that they describe.
+func (l *serverLaunch) loadConfigAndLogger(env map[string]string) (err error) {
 	l.config, err = server.ReadConfig(env)
 	if err != nil {
 		return fmt.Errorf("invalid settings:\n%w", err)

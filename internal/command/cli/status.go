@@ -35,7 +35,7 @@ each replica, the settings that weir has rejected, and the last changes.`,
   weir status -n team -o json
   weir status --url https://weir.example.com --password-file secret.txt`,
 		Args:              cobra.ArbitraryArgs,
-		ValidArgsFunction: c.completeNames(1),
+		ValidArgsFunction: c.completeFunctionNames(1),
 	}
 	format.addTo(cmd)
 	return c.setUpCommand(cmd, func(cmd *cobra.Command, args []string) error {
@@ -76,7 +76,7 @@ each replica, the settings that weir has rejected, and the last changes.`,
 
 // statusDocument returns the API's description with the address of its weir, and with the counts that the API
 // omits if they are 0.
-func statusDocument(f client.Function, d *client.Description) map[string]json.RawMessage {
+func statusDocument(f client.Function, d *client.Description) (jsonFields map[string]json.RawMessage) {
 	for key, value := range map[string]any{"gateway": f.Client.URL, "replicas": d.Replicas, "availableReplicas": d.AvailableReplicas, "invocationCount": d.InvocationCount} {
 		d.JSON[key], _ = json.Marshal(value) // a text or a number
 	}

@@ -32,7 +32,7 @@ runs, the idle time starts again.`,
   weir wake shop.team --wait && ./smoke-test
   weir wake --all`,
 		Args:              cobra.ArbitraryArgs,
-		ValidArgsFunction: c.completeNames(math.MaxInt),
+		ValidArgsFunction: c.completeFunctionNames(math.MaxInt),
 	}
 	cmd.Flags().BoolVar(&all, "all", false, "wake all functions that are not stopped, or those of the namespace")
 	cmd.Flags().BoolVar(&await, "wait", false, "wait until each function has a ready replica")
@@ -53,7 +53,7 @@ runs, the idle time starts again.`,
 			switch err := w.start(cmd.Context()); {
 			case err == nil:
 				woken = append(woken, w)
-			case all && client.HasCode(err, contract.ErrorStopped):
+			case all && client.HasCode(err, contract.ErrorFunctionStopped):
 				printNote(cmd, "%v", err)
 			default:
 				errs = append(errs, err)

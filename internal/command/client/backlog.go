@@ -35,7 +35,7 @@ func (f Function) CancelAll(ctx context.Context, e queue.BacklogSnapshot) (total
 }
 
 // DeleteDeadLetters deletes the dead letters of a BacklogSnapshot, and returns how many.
-func (f Function) DeleteDeadLetters(ctx context.Context, e queue.BacklogSnapshot) (int, error) {
+func (f Function) DeleteDeadLetters(ctx context.Context, e queue.BacklogSnapshot) (deleted int, _ error) {
 	var result struct{ Deleted int }
 	path := fmt.Sprintf("/system/dead-letters?function=%s&through=%d", url.QueryEscape(f.Name), e.LastDeadLetter)
 	_, err := f.Client.do(ctx, http.MethodDelete, path, nil, &result)

@@ -58,7 +58,7 @@ func (c *Client) Call(ctx context.Context, id string) (call queue.Call, err erro
 }
 
 // CallRequest returns the beginning of a call's request, or nil if weir does not have it any more, or is too old to show it.
-func (c *Client) CallRequest(ctx context.Context, id string) (request *queue.Request, err error) {
+func (c *Client) CallRequest(ctx context.Context, id string) (request *queue.RequestPreview, err error) {
 	err = c.get(ctx, "/system/async-calls/"+url.PathEscape(id), &request)
 	if HasStatus(err, http.StatusNotFound) {
 		return nil, nil
@@ -73,7 +73,7 @@ func (c *Client) Cancel(ctx context.Context, id string) error {
 }
 
 // RetryDeadLetter queues a dead letter again, and returns the ID of the new call.
-func (c *Client) RetryDeadLetter(ctx context.Context, id string) (string, error) {
+func (c *Client) RetryDeadLetter(ctx context.Context, id string) (newID string, _ error) {
 	header, err := c.do(ctx, http.MethodPost, "/system/dead-letters/"+url.PathEscape(id), nil, nil)
 	return path.Base(header.Get("Location")), err
 }

@@ -50,7 +50,7 @@ func HasStatus(err error, status int) bool {
 	return ok && e.Status == status
 }
 
-// HasCode reports whether err is an Error with the code, such as contract.ErrorStopped.
+// HasCode reports whether err is an Error with the code, such as contract.ErrorFunctionStopped.
 func HasCode(err error, code string) bool {
 	e, ok := errors.AsType[*Error](err)
 	return ok && e.Code == code
@@ -209,11 +209,11 @@ func (c *Client) errorOf(response *http.Response) error {
 const PasswordAdvice = "its password is that of WEIR_BASIC_AUTH_PASSWORD, that in the chart's Secret (see helm get notes), or that in the file that its log names"
 
 // do sends a request, and decodes the JSON of the response into result, unless that is nil.
-func (c *Client) do(ctx context.Context, method, path string, body, result any) (http.Header, error) {
+func (c *Client) do(ctx context.Context, method, path string, body, result any) (responseHeader http.Header, _ error) {
 	return c.doWithin(ctx, requestTimeout, method, path, body, result)
 }
 
-func (c *Client) doWithin(ctx context.Context, timeout time.Duration, method, path string, body, result any) (http.Header, error) {
+func (c *Client) doWithin(ctx context.Context, timeout time.Duration, method, path string, body, result any) (responseHeader http.Header, _ error) {
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
 	response, err := c.send(ctx, method, path, body)

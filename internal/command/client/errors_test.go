@@ -31,10 +31,10 @@ func TestErrorCodeDoesNotDependOnText(t *testing.T) {
 		status           int
 		code, text, want string
 	}{
-		{503, "stopped", "other words", contract.ErrorStopped},
+		{503, "stopped", "other words", contract.ErrorFunctionStopped},
 		{503, "queue_away", "weir has no queue at the moment", "queue_away"},
 		// An older weir sends no code.
-		{503, "", "function f.default: it was stopped by its owner (weir/stopped)", contract.ErrorStopped},
+		{503, "", "function f.default: it was stopped by its owner (weir/stopped)", contract.ErrorFunctionStopped},
 		{503, "", "weir has no queue for asynchronous calls, because neither WEIR_DATA_DIR nor WEIR_NATS_URL is set", contract.ErrorNoQueue},
 		{404, "", "no such dead letter: it was sent again or deleted, or the call did not fail", contract.ErrorNoDeadLetter},
 		{404, "", `no such call: "no such dead letter"`, ""},

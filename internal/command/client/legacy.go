@@ -15,7 +15,7 @@ import (
 func legacyErrorCode(e *Error) string {
 	switch {
 	case e.Status == http.StatusServiceUnavailable && strings.HasSuffix(e.Text, "stopped by its owner (weir/stopped)"):
-		return contract.ErrorStopped
+		return contract.ErrorFunctionStopped
 	case e.Status == http.StatusServiceUnavailable && strings.HasPrefix(e.Text, "weir has no queue"):
 		return contract.ErrorNoQueue
 	case e.Status == http.StatusNotFound && strings.HasPrefix(e.Text, "no such dead letter"):

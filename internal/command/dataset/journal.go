@@ -92,7 +92,7 @@ func (j *journal) addResultPosition(position uint64) error {
 }
 
 // scan reads the journal from its beginning, until onAccepted returns false. Others may add to it meanwhile.
-func (j *journal) scan(onAccepted func(acceptedCall) bool, onPosition func(uint64)) error {
+func (j *journal) scan(onAccepted func(acceptedCall) bool, onPosition func(resultPosition uint64)) error {
 	return eachLine(j.file, func(text []byte) bool {
 		switch f := strings.Fields(string(text)); {
 		case len(f) == 4 && f[0] == "a":

@@ -45,7 +45,7 @@ func (l *lineTracker) recordInput(r record) (isNew bool) {
 }
 
 // recordResult notes a result, and reports whether it is the first of its line.
-func (l *lineTracker) recordResult(line int, succeeded bool) bool {
+func (l *lineTracker) recordResult(line int, succeeded bool) (isFirst bool) {
 	e := l.at(line)
 	if e.done {
 		return false

@@ -31,7 +31,7 @@ func kubeBackend(s *Config, o Options) (backend, error) {
 }
 
 // newKubeProvider also returns the namespace of functions that are called without one.
-func newKubeProvider(s *Config, o Options) (*kube.Provider, string, error) {
+func newKubeProvider(s *Config, o Options) (_ *kube.Provider, defaultNamespace string, _ error) {
 	namespaces := splitList(s.Namespace)
 	first := ""
 	if len(namespaces) > 0 && namespaces[0] != "*" {

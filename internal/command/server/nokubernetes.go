@@ -10,6 +10,6 @@ var ErrNoKubernetes = errors.New("this program was built without Kubernetes: use
 func kubeBackend(*Config, Options) (backend, error) { return backend{}, ErrNoKubernetes }
 
 // RunUninstallHook fails.
-func RunUninstallHook(string, *Config, Options) error { return ErrNoKubernetes }
+func RunUninstallHook(command string, s *Config, o Options) error { return ErrNoKubernetes }
 
-func usePasswordSecret(*Config, Options) (func(), error) { return nil, ErrNoKubernetes }
+func usePasswordSecret(*Config, Options) (stop func(), _ error) { return nil, ErrNoKubernetes }

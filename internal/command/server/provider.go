@@ -81,8 +81,8 @@ func (w *Server) newBackend() (backend, error) {
 	return backend{provider: p, logs: p, reload: p.Reload, hurry: p.ForceStop, namespace: namespace}, nil
 }
 
-// Hibernates reports whether the idle handlers of a function hibernate.
-func (w *Server) Hibernates(ref function.Ref) bool {
+// IsHibernationEnabled reports whether the idle handlers of a function hibernate.
+func (w *Server) IsHibernationEnabled(ref function.Ref) bool {
 	e := w.fleet.Get(ref)
 	return e != nil && e.Function().Hibernation.After > 0
 }

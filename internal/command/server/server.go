@@ -160,9 +160,9 @@ func New(s *Config, o Options) (_ *Server, err error) {
 		collectors = append(collectors, w.async)
 	}
 	mux.Handle("GET /metrics", w.gateway.MetricsHandler(collectors...))
-	mux.Handle(contract.DemandPath, routes.LoadReportHandler())
-	mux.HandleFunc("GET "+contract.ActivityPath, w.autoscaler.ServeActivities)
-	mux.HandleFunc("GET "+contract.ExplanationPath, w.autoscaler.ServeExplanation)
+	mux.Handle(contract.PeerDemandReportPath, routes.LoadReportHandler())
+	mux.HandleFunc("GET "+contract.LeaderActivityPath, w.autoscaler.ServeActivities)
+	mux.HandleFunc("GET "+contract.LeaderExplanationPath, w.autoscaler.ServeExplanation)
 	mux.HandleFunc("GET "+contract.PeerReadyPath, func(rw http.ResponseWriter, _ *http.Request) {
 		if w.gateway.Ready() {
 			rw.WriteHeader(http.StatusNoContent)
@@ -344,7 +344,7 @@ func (w *Server) drain(force context.Context) {
 	}
 	calls.Wait() // asynchronous calls are also requests of the gateway
 	// The gateway also counts the requests that were just reported.
-	if w.gateway.Wait(ctx) != nil && err == nil {
+	if w.gateway.WaitUntilIdle(ctx) != nil && err == nil {
 		w.logAbortedDrain(ctx, "upgraded connections closed: still open %s")
 	}
 }

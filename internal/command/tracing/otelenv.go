@@ -130,9 +130,9 @@ func (e otelEnv) collector() (c otlpCollector, ok bool) {
 	return c, true
 }
 
-// resource returns the attributes of the service. Later ones replace earlier ones. The library adds the valid
+// resourceAttributes returns the attributes of the service. Later ones replace earlier ones. The library adds the valid
 // items of OTEL_RESOURCE_ATTRIBUTES by itself, but would not let them replace weir's defaults.
-func (e otelEnv) resource() (all []attribute.KeyValue) {
+func (e otelEnv) resourceAttributes() (all []attribute.KeyValue) {
 	for item := range strings.SplitSeq(e.get("OTEL_RESOURCE_ATTRIBUTES"), ",") {
 		key, encoded, found := strings.Cut(strings.TrimSpace(item), "=")
 		value, err := url.PathUnescape(strings.TrimSpace(encoded))

@@ -47,7 +47,7 @@ func Start(log *slog.Logger, version string) (_ Tracing, stop func()) {
 	}
 	host, _ := os.Hostname()
 	service := resource.NewSchemaless(append([]attribute.KeyValue{attribute.String("host.name", host),
-		attribute.String("service.name", "weir"), attribute.String("service.version", version)}, env.resource()...)...)
+		attribute.String("service.name", "weir"), attribute.String("service.version", version)}, env.resourceAttributes()...)...)
 	provider := sdktrace.NewTracerProvider(sdktrace.WithBatcher(exporter, env.batchOptions()...), sdktrace.WithResource(service))
 	log.Info("exporting traces", "collector", to.host, "protocol", to.protocol)
 	return Tracing{provider.Tracer("github.com/weir-run/weir"), env.propagator()}, func() {
@@ -86,7 +86,7 @@ func newExporter(ctx context.Context, to otlpCollector) (sdktrace.SpanExporter, 
 func logOpenTelemetry(log *slog.Logger) {
 	warnings := &rate.Sometimes{Interval: time.Minute}
 	otel.SetErrorHandler(otel.ErrorHandlerFunc(func(err error) {
-		if errors.Is(err, resource.ErrPartialResource) { // see otelEnv.resource
+		if errors.Is(err, resource.ErrPartialResource) { // see otelEnv.resourceAttributes
 			return
 		}
 		warnings.Do(func() {

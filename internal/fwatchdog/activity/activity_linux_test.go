@@ -62,8 +62,8 @@ func (p *puppet) pause() *WakeWatcher {
 func (p *puppet) wantClient(what string, want bool) {
 	p.t.Helper()
 	m := Meter{WatchedHandler: p.WatchedHandler}
-	m.Begin()
-	defer m.End()
+	m.BeginPeriod()
+	defer m.EndPeriod()
 	use, k := m.Measure(), p.pause()
 	if arrival, _ := k.checkNewTraffic(); (use.Kind == BusyKindPort) != want || (k.reason+arrival != "") != want {
 		p.t.Errorf("%s: the handler stays awake for %q, and wakes for %q", what, use.Text, k.reason+arrival)
@@ -111,7 +111,7 @@ func TestWhoIsAClient(t *testing.T) {
 			server.wantClient("an abandoned connection", false)
 
 			m := Meter{WatchedHandler: server.WatchedHandler}
-			m.Begin()
+			m.BeginPeriod()
 			for deadline := time.Now().Add(programtest.WaitTimeout); canUsePidfdGetfd() && m.Measure().Kind != BusyKindPort; {
 				if time.Now().After(deadline) {
 					t.Fatal("short connections are not noticed")
@@ -120,7 +120,7 @@ func TestWhoIsAClient(t *testing.T) {
 				client.do(connect + "; c.recv(1); c.close()")
 				server.out.Scan()
 			}
-			m.End()
+			m.EndPeriod()
 
 			k := server.pause()
 			client.do(connect + "; c.close()")

@@ -68,7 +68,7 @@ func (w *arrivalCounter) epollWait() (tripped bool) {
 
 // awaitEpollWait returns the thread's sleeps once it is in epoll_wait. On its way there, Go may put it to sleep too. Where
 // the kernel does not show the system call, any sleep must do.
-func (w *arrivalCounter) awaitEpollWait() uint64 {
+func (w *arrivalCounter) awaitEpollWait() (threadSleeps uint64) {
 	const interval, limit = 20 * time.Microsecond, 5 * time.Second
 	for began := time.Now(); ; time.Sleep(interval) {
 		call, err := os.ReadFile(proctable.ProcPath(w.thread, "syscall"))

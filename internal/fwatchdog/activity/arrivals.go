@@ -22,8 +22,8 @@ type arrivalCount struct {
 	at    listenAddress
 }
 
-// watch returns how many visitors the present listeners have had, and the first of those listeners. It goes on with new ones.
-func (b *arrivalWatcher) watch(h WatchedHandler, owners *proctable.Sockets, addresses []socket) (r arrivalCount) {
+// takeCountAndRewatch returns how many visitors the present listeners have had, and the first of those listeners. It goes on with new ones.
+func (b *arrivalWatcher) takeCountAndRewatch(h WatchedHandler, owners *proctable.Sockets, addresses []socket) (r arrivalCount) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	b.stopCounter(h)

@@ -81,11 +81,11 @@ type sockets struct {
 func socketsOf(processes []proctable.Process, addresses *KnownListeners) *sockets {
 	return &sockets{
 		addresses: addresses,
-		handler:   proctable.OpenSockets(processes...),
-		own:       proctable.OpenSockets(proctable.Process{PID: os.Getpid()}),
+		handler:   proctable.SocketsOf(processes...),
+		own:       proctable.SocketsOf(proctable.Process{PID: os.Getpid()}),
 		others: sync.OnceValue(func() *proctable.Sockets {
 			others := proctable.Select(func(pid int) bool { return !proctable.Contains(processes, pid) })
-			return proctable.OpenSockets(others...)
+			return proctable.SocketsOf(others...)
 		}),
 	}
 }

@@ -59,7 +59,7 @@ func (k *WakeWatcher) readSockets() {
 }
 
 // queuedConnections counts the connections with a message that the handler has not accepted.
-func (s *sockets) queuedConnections() map[listenAddress]int {
+func (s *sockets) queuedConnections() (countByListener map[listenAddress]int) {
 	count := map[listenAddress]int{}
 	for _, c := range s.connections {
 		if c.inode == 0 && c.asked && c.from != peerHandler {

@@ -52,13 +52,13 @@ func TestWaitsHaveTheirCauses(t *testing.T) {
 		first.want(t, "")
 		send(t, c, ClassRegular).want(t, contract.RejectQueue)
 		time.Sleep(2 * time.Second)
-		g.Suspend(true)
+		g.SetSuspended(true)
 		c.Release(&first.Ticket)
 		time.Sleep(3 * time.Second)
 		if s := c.Stats(); s.InFlight != 1 || s.WaitingForGuard() != 1 || s.WaitingSeconds != [NumCauses]float64{CauseSlot: 2, CauseMemory: 3} {
 			t.Errorf("%+v", s)
 		}
-		g.Suspend(false)
+		g.SetSuspended(false)
 		second.want(t, "")
 		if got := fmt.Sprint(maps.Collect(first.Waits.All), maps.Collect(second.Waits.All)); got != "map[] map[slot:2s memory:3s]" {
 			t.Error(got)
@@ -70,7 +70,7 @@ func TestHeldRequestKeepsItsSlotUntilItGivesUp(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		g := guard.New(guard.Config{})
 		c := New(Config{MaxInflight: 2}, g)
-		g.Suspend(true)
+		g.SetSuspended(true)
 		leaving, staying := send(t, c, ClassRegular), send(t, c, ClassRegular)
 		send(t, c, ClassRegular).want(t, contract.RejectInflight)
 		leaving.leave()
@@ -88,7 +88,7 @@ func TestQueueTimeoutCoversSlotAndGuard(t *testing.T) {
 		c := New(Config{MaxInflight: 1, MaxQueue: 1, QueueTimeout: time.Minute}, g)
 		first, second := send(t, c, ClassRegular), send(t, c, ClassRegular)
 		time.Sleep(20 * time.Second)
-		g.Suspend(true)
+		g.SetSuspended(true)
 		c.Release(&first.Ticket)
 		if second.want(t, contract.RejectMemory); time.Since(second.Arrival) != time.Minute {
 			t.Errorf("rejected after %s", time.Since(second.Arrival))
@@ -151,7 +151,7 @@ func TestRetryAfter(t *testing.T) {
 			for range 1 + k.waiting {
 				send(t, c, ClassRegular)
 			}
-			if got := c.RetryAfter(); got != k.want {
+			if got := c.RetryAfterSeconds(); got != k.want {
 				t.Errorf("%+v: %d", k, got)
 			}
 		})

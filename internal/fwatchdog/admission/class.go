@@ -85,7 +85,7 @@ func (c *Controller) takeClassSlot(t *Ticket) {
 }
 
 // takeSlot takes a slot of t's class if fewer than allowed are taken. Except for a probe, a request with a slot keeps the handler awake.
-func (c *Controller) takeSlot(t *Ticket, now time.Time, allowed int) bool {
+func (c *Controller) takeSlot(t *Ticket, now time.Time, allowed int) (taken bool) {
 	t.hasSlot = c.slots[t.Class].TryAt(now, allowed) == nil
 	if t.hasSlot && t.Class != ClassProbe {
 		c.Handler.BeginRequest(t.request)

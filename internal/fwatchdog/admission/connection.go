@@ -26,7 +26,7 @@ const (
 
 // awaitBody waits for the body of t, or for its first part.
 func (c *Controller) awaitBody(t *Ticket, rw http.ResponseWriter) error {
-	deadline, timeout := c.cfg.deadline(t, waitState{lacks: CauseSlot}, 0)
+	deadline, timeout := c.cfg.waitDeadline(t, waitState{lacks: CauseSlot}, 0)
 	read, control := wait.Deadline(t.Arrival, c.cfg.ReadTimeout), http.NewResponseController(rw)
 	_ = control.SetReadDeadline(wait.Earlier(deadline, read))
 	err := httpserver.AwaitBody(rw)
@@ -42,7 +42,7 @@ func (c *Controller) awaitBody(t *Ticket, rw http.ResponseWriter) error {
 
 // suspendTimeouts suspends the timeouts of the server until resume is called.
 func (c *Controller) suspendTimeouts(rw http.ResponseWriter, r *http.Request) (resume func()) {
-	control, size := http.NewResponseController(rw), c.bodies.buffer(rw, r)
+	control, size := http.NewResponseController(rw), c.bodies.bufferLargeBody(rw, r)
 	setTimeouts := func(read, write time.Duration) {
 		_ = control.SetReadDeadline(wait.Deadline(time.Now(), read))
 		_ = control.SetWriteDeadline(wait.Deadline(time.Now(), write))
@@ -57,9 +57,9 @@ func (c *Controller) suspendTimeouts(rw http.ResponseWriter, r *http.Request) (r
 // bodyBudget counts the bytes of the long bodies of waiting requests.
 type bodyBudget struct{ bytes atomic.Int64 }
 
-// buffer lets a long body arrive, because a disconnect can be detected only after the body, and returns the bytes that it has
+// bufferLargeBody lets a long body arrive, because a disconnect can be detected only after the body, and returns the bytes that it has
 // counted. If there is not enough memory, a disconnect is detected when the request starts.
-func (b *bodyBudget) buffer(rw http.ResponseWriter, r *http.Request) (size int64) {
+func (b *bodyBudget) bufferLargeBody(rw http.ResponseWriter, r *http.Request) (size int64) {
 	size = min(r.ContentLength, maxBufferedBodyBytes)
 	if size < 0 {
 		size = maxBufferedBodyBytes

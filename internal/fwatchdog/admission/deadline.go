@@ -20,9 +20,9 @@ const (
 	maxGatewayGuardWait = 5 * time.Second
 )
 
-// deadline returns until when t may wait for what it lacks, or zero, and the limit that ends then. stalled is the part of
+// waitDeadline returns until when t may wait for what it lacks, or zero, and the limit that ends then. stalled is the part of
 // its wait in which the handler could not start. That part counts only towards the limits of the caller.
-func (c *Config) deadline(t *Ticket, p waitState, stalled time.Duration) (deadline time.Time, first WaitTimeout) {
+func (c *Config) waitDeadline(t *Ticket, p waitState, stalled time.Duration) (deadline time.Time, first WaitTimeout) {
 	limit := func(from time.Time, timeout WaitTimeout) {
 		if end := from.Add(timeout.Value); timeout.Value > 0 && (deadline.IsZero() || end.Before(deadline)) {
 			deadline, first = end, timeout

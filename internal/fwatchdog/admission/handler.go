@@ -33,11 +33,13 @@ type CountedRequest = interface {
 // alwaysReadyHandler is the Handler of the modes that have no process to wait for.
 type alwaysReadyHandler struct{}
 
-func (alwaysReadyHandler) BeginRequest(*http.Request)                              {}
-func (alwaysReadyHandler) EndRequest(*http.Request)                                {}
-func (alwaysReadyHandler) BeginProbe() bool                                        { return true }
-func (alwaysReadyHandler) EndProbe()                                               {}
-func (alwaysReadyHandler) AcceptedClasses() (limited, light, probes bool)          { return true, true, true }
-func (alwaysReadyHandler) CountRequest(*http.Request, bool) (CountedRequest, bool) { return nil, true }
-func (alwaysReadyHandler) RequestStart() (<-chan struct{}, func() error)           { return nil, nil }
-func (alwaysReadyHandler) StalledTime() time.Duration                              { return 0 }
+func (alwaysReadyHandler) BeginRequest(*http.Request)                     {}
+func (alwaysReadyHandler) EndRequest(*http.Request)                       {}
+func (alwaysReadyHandler) BeginProbe() (allowed bool)                     { return true }
+func (alwaysReadyHandler) EndProbe()                                      {}
+func (alwaysReadyHandler) AcceptedClasses() (limited, light, probes bool) { return true, true, true }
+func (alwaysReadyHandler) CountRequest(r *http.Request, light bool) (_ CountedRequest, admitted bool) {
+	return nil, true
+}
+func (alwaysReadyHandler) RequestStart() (done <-chan struct{}, result func() error) { return nil, nil }
+func (alwaysReadyHandler) StalledTime() time.Duration                                { return 0 }

@@ -10,8 +10,8 @@ import (
 	"github.com/weir-run/weir/limiter"
 )
 
-// maxRetryAfter is the maximum of Retry-After in seconds. Longer estimates are not reliable.
-const maxRetryAfter = 5 * 60
+// maxRetryAfterSeconds is the maximum of Retry-After in seconds. Longer estimates are not reliable.
+const maxRetryAfterSeconds = 5 * 60
 
 // latencyTracker learns from the durations of ClassRegular requests: for Retry-After, and for an automatic limit.
 type latencyTracker struct {
@@ -64,21 +64,21 @@ func (c *Controller) newAutoLimit() *limiter.AutoLimit {
 	return a
 }
 
-// Run adjusts an automatic limit until ctx ends. For a fixed one, it returns at once.
-func (c *Controller) Run(ctx context.Context) {
+// RunAutoLimit adjusts an automatic limit until ctx ends. For a fixed one, it returns at once.
+func (c *Controller) RunAutoLimit(ctx context.Context) {
 	if c.pace.auto != nil {
 		c.pace.auto.Run(ctx)
 	}
 }
 
-// RetryAfter estimates when a slot will be free, in seconds from 1 to maxRetryAfter: the mean duration of a request, or with
+// RetryAfterSeconds estimates when a slot will be free, in seconds from 1 to maxRetryAfterSeconds: the mean duration of a request, or with
 // a queue the time that a new request would wait.
-func (c *Controller) RetryAfter() int {
+func (c *Controller) RetryAfterSeconds() int {
 	seconds := math.Float64frombits(c.pace.mean.Load())
 	if c.cfg.MaxQueue > 0 {
 		if s := c.Stats(); s.Limit > 0 {
 			seconds *= float64(s.Waiting[CauseSlot]+1) / float64(max(1, s.Limit-int(c.pace.lasting.Load())))
 		}
 	}
-	return int(math.Ceil(min(max(1, seconds), maxRetryAfter)))
+	return int(math.Ceil(min(max(1, seconds), maxRetryAfterSeconds)))
 }

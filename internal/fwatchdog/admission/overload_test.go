@@ -73,12 +73,12 @@ func TestLightRequestsHaveTheirOwnSlots(t *testing.T) {
 		c := New(Config{MaxInflight: 1, MaxQueue: 1}, g)
 		send(t, c, ClassRegular)
 		send(t, c, ClassRegular)
-		g.Suspend(true)
+		g.SetSuspended(true)
 		held := send(t, c, ClassLight)
 		if len(held.result) > 0 {
 			t.Error("a light request ignores the guard")
 		}
-		g.Suspend(false)
+		g.SetSuspended(false)
 		held.want(t, "")
 		for range light.MaxConcurrent - 1 {
 			send(t, c, ClassLight).want(t, "")
@@ -86,8 +86,8 @@ func TestLightRequestsHaveTheirOwnSlots(t *testing.T) {
 		send(t, c, ClassLight).want(t, contract.RejectQueue)
 		time.Sleep(time.Minute)
 		c.Release(&held.Ticket)
-		if s := c.Stats(); s.InFlight != 1 || s.Light != light.MaxConcurrent-1 || c.RetryAfter() != 1 {
-			t.Errorf("%+v, Retry-After %d", s, c.RetryAfter())
+		if s := c.Stats(); s.InFlight != 1 || s.Light != light.MaxConcurrent-1 || c.RetryAfterSeconds() != 1 {
+			t.Errorf("%+v, Retry-After %d", s, c.RetryAfterSeconds())
 		}
 	})
 }
@@ -96,7 +96,7 @@ func TestAutomaticLimitRisesBesideStreams(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const streams, clients = 6, 20
 		c := New(Config{MaxInflight: 200, MaxQueue: 100, Auto: true, QueueTimeout: time.Minute}, guard.New(guard.Config{}))
-		go c.Run(t.Context())
+		go c.RunAutoLimit(t.Context())
 		var stream *call
 		for range streams {
 			stream = send(t, c, ClassRegular)
@@ -116,8 +116,8 @@ func TestAutomaticLimitRisesBesideStreams(t *testing.T) {
 		}
 		all.Wait()
 		time.Sleep(time.Hour)
-		if c.Release(&stream.Ticket); c.Limit() < streams+clients*3/4 || c.RetryAfter() != 1 {
-			t.Errorf("limit %d, Retry-After %d", c.Limit(), c.RetryAfter())
+		if c.Release(&stream.Ticket); c.Limit() < streams+clients*3/4 || c.RetryAfterSeconds() != 1 {
+			t.Errorf("limit %d, Retry-After %d", c.Limit(), c.RetryAfterSeconds())
 		}
 	})
 }

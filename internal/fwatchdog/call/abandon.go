@@ -55,7 +55,7 @@ func (f *AbandonedTracker) Track(rw http.ResponseWriter, r *http.Request, a *pro
 	}
 	r, a.Cause = r.Clone(context.Background()), c.clock.timeoutCause(a.Cause)
 	ch, start := c.chain, c.Ticket.Start // c may be reused before the request ends
-	wait := func() { f.wait(ch, r, a, start) }
+	wait := func() { f.awaitRequestEnd(ch, r, a, start) }
 	if f.KeepsSlot {
 		c.awaitAbandonedInSlot(wait, f.maxTrackingTime())
 		return
@@ -89,9 +89,9 @@ func (c *Call) awaitAbandonedInSlot(wait func(), limit time.Duration) {
 	}
 }
 
-// wait waits for the end of a request that reached the handler at start. The cause of a is the limit that it has exceeded,
+// awaitRequestEnd waits for the end of a request that reached the handler at start. The cause of a is the limit that it has exceeded,
 // context.Canceled if its client has left, or a *requestbody.Error.
-func (f *AbandonedTracker) wait(ch *Chain, r *http.Request, a *proxy.AbandonedRequest, start time.Time) {
+func (f *AbandonedTracker) awaitRequestEnd(ch *Chain, r *http.Request, a *proxy.AbandonedRequest, start time.Time) {
 	// Clients of a hung handler may all leave before its time limit.
 	if timeout := ch.Timeouts.HandlerTimeout(); timeout > 0 && !isFunctionTimeout(a.Cause) {
 		overdue := time.AfterFunc(max(disconnectReactionWindow, timeout-time.Since(start)), ch.Unanswered.add)

@@ -1,7 +1,7 @@
 // Package call takes a request through fwatchdog. A Call is one request, and a Chain has its steps:
 //
 //	observe       classifies the request, adds the caller's address, recovers panics, and reports the end
-//	authenticate  the middleware of Chain.Authenticate, if there is one
+//	authenticate  the middleware of Chain.SetAuthMiddleware, if there is one
 //	admit         lets package admission decide when the request starts
 //	invoke        starts the clock, and calls the Runner of the mode
 //	fail          converts each error of the last two steps into a response

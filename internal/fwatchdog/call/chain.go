@@ -59,12 +59,12 @@ type Chain struct {
 	Abandoned atomic.Int64
 
 	authenticated http.Handler     // nil without Authenticate
-	closes        closeRateLimiter // of askToReconnect
+	closes        closeRateLimiter // of askClientToReconnect
 	calls         sync.Pool        // in mode Proxy
 }
 
-// Authenticate puts a middleware before the admission. The middleware must pass its ResponseWriter on unchanged.
-func (ch *Chain) Authenticate(middleware func(next http.Handler) (http.Handler, error)) (err error) {
+// SetAuthMiddleware puts a middleware before the admission. The middleware must pass its ResponseWriter on unchanged.
+func (ch *Chain) SetAuthMiddleware(middleware func(next http.Handler) (http.Handler, error)) (err error) {
 	ch.authenticated, err = middleware(http.HandlerFunc(func(rw http.ResponseWriter, r *http.Request) {
 		c := rw.(*Call)
 		c.Request, c.Ticket.Arrival = r, time.Now() // the middleware may have fetched keys
@@ -113,7 +113,7 @@ func (c *Call) finish() {
 		c.End = time.Now()
 	}
 	ch.Done(c)
-	if panicked != nil && !c.interruptGRPC() {
+	if panicked != nil && !c.endAbortedGRPCCall() {
 		panic(http.ErrAbortHandler)
 	}
 	// The other modes give the request to a user's handler, or to goroutines that can outlive the request.

@@ -131,12 +131,12 @@ func (c *timeoutClock) setWriteDeadline() {
 		deadline = c.exec
 	}
 	if !deadline.IsZero() {
-		_ = http.NewResponseController(c.call).SetWriteDeadline(deadline.Add(WriteGrace))
+		_ = http.NewResponseController(c.call).SetWriteDeadline(deadline.Add(TimeoutResponseGrace))
 	}
 }
 
 // pause stops the limits of the function while the request is paused. It returns the deadline that the caller has set, or zero.
-func (c *timeoutClock) pause() time.Time {
+func (c *timeoutClock) pause() (deadlineOfCaller time.Time) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.frozen = time.Now()

@@ -62,7 +62,7 @@ func (c *Call) fail(err error) {
 		}
 	}
 	c.setDurationHeader()
-	Respond(c, status, body)
+	RespondAsWatchdog(c, status, body)
 }
 
 // setDurationHeader sets the header with the time since the request has started, or else since it has arrived.

@@ -28,7 +28,7 @@ func ForkRunner(h *fork.Handler) Runner {
 			// The server's first lines have been sent with the status 200. The explanation follows them, and the
 			// response ends normally, because clients and proxies drop the end of an aborted one.
 			c.Reason = err.Error()
-			_ = http.NewResponseController(c).SetWriteDeadline(time.Now().Add(WriteGrace))
+			_ = http.NewResponseController(c).SetWriteDeadline(time.Now().Add(TimeoutResponseGrace))
 			_, err = fmt.Fprintf(c, "\n%v\n", err)
 		}
 		return err
@@ -62,7 +62,7 @@ func (c *Call) writeLargeErrorOutput(exit *fork.ExitError) {
 	defer exit.LongOutput.Close()
 	c.fromHandler, c.Reason = false, exit.Text
 	h := c.Header()
-	h["Content-Type"], h[contract.HeaderInternal] = textPlain, internalWatchdogHeader
+	h["Content-Type"], h[contract.HeaderInternalResponse] = textPlain, internalWatchdogHeader
 	h.Set("Content-Length", strconv.FormatInt(int64(len(exit.Text))+1+exit.LongOutput.Size(), 10))
 	c.setDurationHeader()
 	c.WriteHeader(http.StatusInternalServerError)

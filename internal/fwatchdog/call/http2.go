@@ -34,7 +34,7 @@ func (s *http2ResponseWriter) WriteHeader(status int) {
 	// net/http turns this header into GOAWAY. Clients repeat a call that crosses a GOAWAY only once, so a
 	// drain has a single one, when the port closes.
 	delete(h, "Connection")
-	if s.grpc && status >= http.StatusBadRequest && h[contract.HeaderInternal] != nil {
+	if s.grpc && status >= http.StatusBadRequest && h[contract.HeaderInternalResponse] != nil {
 		s.ownStatus = status
 		return
 	}
@@ -59,9 +59,9 @@ func (s *http2ResponseWriter) FlushError() error {
 // Unwrap makes http.ResponseController work.
 func (s *http2ResponseWriter) Unwrap() http.ResponseWriter { return s.ResponseWriter }
 
-// interruptGRPC ends a gRPC call whose response is aborted with a status, and reports whether it
+// endAbortedGRPCCall ends a gRPC call whose response is aborted with a status, and reports whether it
 // has. Clients would report a reset of the stream as INTERNAL, without the reason.
-func (c *Call) interruptGRPC() bool {
+func (c *Call) endAbortedGRPCCall() (interrupted bool) {
 	if !c.aborted || c.Status == contract.StatusClientClosed || !grpccall.IsGRPC(c.Request) {
 		return false
 	}

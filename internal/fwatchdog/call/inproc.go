@@ -156,7 +156,7 @@ func (i *inprocWriter) sendTimeoutResponse() {
 	}
 	i.call.Header().Set(contract.HeaderTimeoutExceeded, err.Error())
 	i.call.fromHandler = false
-	Respond(i.call, status, err.Error()+"\n")
+	RespondAsWatchdog(i.call, status, err.Error()+"\n")
 	_ = http.NewResponseController(i.call).Flush()
 }
 

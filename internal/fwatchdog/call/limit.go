@@ -13,8 +13,8 @@ import (
 	"github.com/weir-run/weir/internal/http/requestbody"
 )
 
-// WriteGrace is the extra time to write the response that reports a timeout.
-const WriteGrace = time.Second
+// TimeoutResponseGrace is the extra time to write the response that reports a timeout.
+const TimeoutResponseGrace = time.Second
 
 // Timeouts are the time limits of all requests. 0 means no limit.
 type Timeouts struct {
@@ -34,7 +34,7 @@ func (t *Timeouts) ServerWriteTimeout() time.Duration {
 	if t.Write == 0 {
 		return 0
 	}
-	return t.Write + WriteGrace
+	return t.Write + TimeoutResponseGrace
 }
 
 // TimeLimit is a time limit. As an error, it means that this limit has ended a request.

@@ -19,11 +19,11 @@ var (
 	internalMiddlewareHeader = []string{contract.InternalHeaderMiddleware}
 )
 
-// Respond writes a text that is marked as fwatchdog's own response.
-func Respond(w http.ResponseWriter, status int, body string) {
+// RespondAsWatchdog writes a text that is marked as fwatchdog's own response.
+func RespondAsWatchdog(w http.ResponseWriter, status int, body string) {
 	h := w.Header()
 	h["Content-Type"] = textPlain
-	h[contract.HeaderInternal] = internalWatchdogHeader
+	h[contract.HeaderInternalResponse] = internalWatchdogHeader
 	h["Content-Length"] = []string{strconv.Itoa(len(body))}
 	h.Del("Content-Encoding")
 	w.WriteHeader(status)
@@ -36,18 +36,18 @@ func (c *Call) reject(status int, reason, body string) {
 		c.chain.Rejected(reason)
 	}
 	c.rejected = true
-	c.askToReconnect()
+	c.askClientToReconnect()
 	h := c.Header()
 	if reason == contract.RejectHandlerDown {
 		h["Connection"] = connectionClose
 	}
 	h["Content-Type"] = textPlain
-	h["Retry-After"] = []string{strconv.Itoa(c.chain.Admission.RetryAfter())}
+	h["Retry-After"] = []string{strconv.Itoa(c.chain.Admission.RetryAfterSeconds())}
 	h[contract.HeaderReject] = []string{reason}
 	if status == http.StatusTooManyRequests {
-		h[contract.HeaderInternal] = internalMiddlewareHeader
+		h[contract.HeaderInternalResponse] = internalMiddlewareHeader
 	} else {
-		h[contract.HeaderInternal] = internalWatchdogHeader
+		h[contract.HeaderInternalResponse] = internalWatchdogHeader
 	}
 	h["Content-Length"] = []string{strconv.Itoa(len(body))}
 	c.WriteHeader(status)
@@ -63,12 +63,12 @@ func (c *Call) respondToProbe() {
 	c.fromHandler = false
 	if c.chain.Failure != nil {
 		if err := c.chain.Failure(); err != nil {
-			Respond(c, http.StatusServiceUnavailable, err.Error()+"\n")
+			RespondAsWatchdog(c, http.StatusServiceUnavailable, err.Error()+"\n")
 			return
 		}
 	}
 	h := c.Header()
-	h[contract.HeaderInternal] = internalWatchdogHeader
+	h[contract.HeaderInternalResponse] = internalWatchdogHeader
 	h.Set(contract.HeaderHealthCheck, "asleep")
 	h.Set("Cache-Control", "no-store")
 	if c.Request.Method == http.MethodPost {

@@ -14,9 +14,9 @@ const (
 	connCloseInterval = 20 * time.Millisecond
 )
 
-// askToReconnect makes the rejection of a request end its HTTP/1 connection. A Service balances connections, so the
+// askClientToReconnect makes the rejection of a request end its HTTP/1 connection. A Service balances connections, so the
 // client would otherwise stay with this pod while others are idle.
-func (c *Call) askToReconnect() {
+func (c *Call) askClientToReconnect() {
 	r := c.Request
 	if r.ProtoMajor != 1 {
 		return // a GOAWAY would fail other requests on the connection

@@ -29,7 +29,7 @@ func (c *Call) WriteHeader(status int) {
 	if c.fromHandler {
 		delete(h, contract.HeaderReject)
 		delete(h, contract.HeaderInterrupted)
-		delete(h, contract.HeaderInternal)
+		delete(h, contract.HeaderInternalResponse)
 		delete(h, contract.HeaderTimeoutExceeded)
 		delete(h, contract.HeaderSlotHeld)
 		delete(h, contract.HeaderDeadline)

@@ -130,7 +130,7 @@ func (c *call) start(deadline time.Time, stderr stderrTarget) error {
 	}
 	if err != nil {
 		c.closePipes()
-		return startError(err)
+		return wrapStartError(err)
 	}
 	c.job = c.h.Turns.Add(c.child)
 	c.startGoroutines(deadline)
@@ -371,7 +371,7 @@ func (c *call) killForBodyError(reason error) {
 }
 
 // beginResponse returns false if the process is being killed.
-func (c *call) beginResponse() bool {
+func (c *call) beginResponse() (allowed bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.responding = c.err == nil
@@ -447,7 +447,7 @@ func (c *call) stopBodyCopy() {
 // awaitBodyCopy waits for streamBodyToStdin, at most bodyDrainTimeout. If the process was killed because the
 // client seemed to have disconnected, it waits too, as the body may return the true
 // reason.
-func (c *call) awaitBodyCopy() bool {
+func (c *call) awaitBodyCopy() (finished bool) {
 	c.mu.Lock()
 	err := c.err
 	c.mu.Unlock()

@@ -454,7 +454,7 @@ func TestExitErrorCopiesOutput(t *testing.T) {
 	out := h.Memory.NewBuffer(space)
 	_, _ = out.Fill(strings.NewReader("this").Read)
 	var exit *ExitError
-	err := h.classicError(&ExitError{Text: "exit status 1", Code: 1}, out)
+	err := h.reportClassicError(&ExitError{Text: "exit status 1", Code: 1}, out)
 	copy(space, "next")
 	if !errors.As(err, &exit) || string(exit.Output) != "this" {
 		t.Errorf("%v, output %q", err, exit.Output)

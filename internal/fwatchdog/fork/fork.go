@@ -221,7 +221,7 @@ func (h *Handler) serveSerializing(w Response, r *http.Request, deadline time.Ti
 	defer buffers.Put(buf)
 	out := h.Memory.NewBuffer(buf[:])
 	defer out.Close()
-	head, err := h.run(w, r, deadline, body, out, h.stderrTarget())
+	head, err := h.runProcess(w, r, deadline, body, out, h.stderrTarget())
 	if err != nil {
 		return err
 	}
@@ -260,9 +260,9 @@ func (h *Handler) serveClassic(w Response, r *http.Request, deadline time.Time) 
 	buf := buffers.Get().(*buffer)
 	defer buffers.Put(buf)
 	out := h.Memory.NewBuffer(buf[:])
-	head, err := h.run(w, r, deadline, input, out, stderr)
+	head, err := h.runProcess(w, r, deadline, input, out, stderr)
 	if err != nil {
-		return h.classicError(err, out)
+		return h.reportClassicError(err, out)
 	}
 	defer out.Close()
 	if h.WriteDebug {
@@ -317,8 +317,8 @@ func (h *Handler) printOutput(out *requestbody.Buffer, write func(piece []byte))
 	}
 }
 
-// classicError logs an error. It adds the output to an ExitError, or closes it.
-func (h *Handler) classicError(err error, out *requestbody.Buffer) error {
+// reportClassicError logs an error. It adds the output to an ExitError, or closes it.
+func (h *Handler) reportClassicError(err error, out *requestbody.Buffer) error {
 	if errors.Is(err, context.DeadlineExceeded) {
 		h.failures.Printf("Killing process: %s", strings.Join(mask.Command(h.Command), " "))
 	}
@@ -360,8 +360,8 @@ func (h *Handler) servesEventStream() bool {
 	return h.Mode == Streaming && strings.HasPrefix(strings.ToLower(h.ContentType), "text/event-stream")
 }
 
-// run runs a process and closes input. out has its output even if an error is returned.
-func (h *Handler) run(w Response, r *http.Request, deadline time.Time, input, out *requestbody.Buffer, stderr stderrTarget) (responseHead, error) {
+// runProcess runs a process and closes input. out has its output even if an error is returned.
+func (h *Handler) runProcess(w Response, r *http.Request, deadline time.Time, input, out *requestbody.Buffer, stderr stderrTarget) (responseHead, error) {
 	defer input.Close()
 	c := newCall(h, w, r)
 	c.setInput(input)
@@ -431,7 +431,7 @@ func translateWriteError(err error) error {
 	return context.Canceled
 }
 
-func startError(err error) error {
+func wrapStartError(err error) error {
 	if errors.Is(err, syscall.E2BIG) {
 		return fmt.Errorf("%w: the request headers are too large for the environment of a process: %w", ErrNotStarted, err)
 	}

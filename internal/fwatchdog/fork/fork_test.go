@@ -346,7 +346,7 @@ func TestNotStarted(t *testing.T) {
 		if err := s.result(); !errors.Is(err, ErrNotStarted) {
 			t.Errorf("Serve: %v", err)
 		}
-		if err := startError(syscall.EAGAIN); !errors.Is(err, ErrNotStarted) || !errors.Is(err, syscall.EAGAIN) {
+		if err := wrapStartError(syscall.EAGAIN); !errors.Is(err, ErrNotStarted) || !errors.Is(err, syscall.EAGAIN) {
 			t.Errorf("EAGAIN: %v", err)
 		}
 	})

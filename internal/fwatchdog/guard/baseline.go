@@ -48,7 +48,7 @@ func (r *idleBaseline) update(samples []resource.Sample, load requestLoad, idle 
 
 // raiseThreshold returns the threshold for sample i: threshold, or more if that leaves too
 // little above the idle baseline.
-func (r *idleBaseline) raiseThreshold(threshold float64, i int, limit float64) float64 {
+func (r *idleBaseline) raiseThreshold(threshold float64, i int, limit float64) (raised float64) {
 	if i >= len(r.samples) {
 		return threshold
 	}

@@ -60,7 +60,7 @@ func TestNoGuardRejectsForGood(t *testing.T) {
 
 func TestWaitingRequestsAreBounded(t *testing.T) {
 	g, now := New(Config{}), time.Now()
-	g.Suspend(true)
+	g.SetSuspended(true)
 	for i := range maxWaitingRequests + 1 {
 		if lacks, mayWait := g.Gate.TryStart(g.Gate.NewTicket(get("/"), now), now); lacks != Memory || mayWait != (i < maxWaitingRequests) {
 			t.Fatalf("request %d lacks %q, and may wait: %t", i, lacks, mayWait)

@@ -180,7 +180,7 @@ func (g *Guard) newSampler(cfg Config, all ...*resourceMonitor) *sampler {
 // Usage returns the share of each resource that is in use; for a disk, the share
 // that is not available. Resources that are not watched or cannot be read are
 // missing.
-func (g *Guard) Usage() map[ResourceKind]float64 {
+func (g *Guard) Usage() (usedShare map[ResourceKind]float64) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	usage := map[ResourceKind]float64{}
@@ -214,8 +214,8 @@ func (g *Guard) LastConcurrentAt() time.Time {
 	return g.crowded
 }
 
-// Suspend lets no request start while others are paused for lack of memory.
-func (g *Guard) Suspend(on bool) {
+// SetSuspended lets no request start while others are paused for lack of memory.
+func (g *Guard) SetSuspended(on bool) {
 	g.Gate.updateAndNotify(func() { g.Gate.suspended = on })
 	g.notifyChange()
 }

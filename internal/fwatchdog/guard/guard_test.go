@@ -360,7 +360,7 @@ func TestGuardWithUnresponsiveDisk(t *testing.T) {
 		}
 		advance(time.Second + maxSampleAge/2)
 		start := time.Now()
-		if err := g.WaitForSample(t.Context()); err != nil || time.Since(start) >= diskTimeout {
+		if err := g.WaitForSample(t.Context()); err != nil || time.Since(start) >= diskSampleTimeout {
 			t.Errorf("a further sample took %s: %v", time.Since(start), err)
 		}
 	})

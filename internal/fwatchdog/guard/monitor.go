@@ -61,7 +61,7 @@ const logInterval = 10 * time.Second
 
 // takeSample takes a sample. It returns false if that is not possible. The resource then
 // does not limit requests.
-func (m *resourceMonitor) takeSample(load requestLoad, g *Guard) bool {
+func (m *resourceMonitor) takeSample(load requestLoad, g *Guard) (sampled bool) {
 	var err error
 	m.samples, err = m.source.Read(m.samples[:0])
 	after := g.Gate.currentLoad()
@@ -69,7 +69,7 @@ func (m *resourceMonitor) takeSample(load requestLoad, g *Guard) bool {
 	if err == nil {
 		m.rest.update(m.samples, load, m.idle)
 	}
-	known := err == nil && m.measure()
+	known := err == nil && m.compareWithThreshold()
 	switch {
 	case known && m.failureLogged:
 		m.failureLogged = false
@@ -93,9 +93,9 @@ func (m *resourceMonitor) relevantSamples() []resource.Sample {
 	return m.samples
 }
 
-// measure compares the samples with the threshold. It returns false if there is
+// compareWithThreshold compares the samples with the threshold. It returns false if there is
 // no sample for which both a limit and a threshold are known.
-func (m *resourceMonitor) measure() (known bool) {
+func (m *resourceMonitor) compareWithThreshold() (known bool) {
 	usage, remaining, cleared := 0.0, math.Inf(1), true
 	m.raised = 0
 	for i, s := range m.relevantSamples() {
@@ -228,7 +228,7 @@ func (m *resourceMonitor) describeThreshold() string {
 func (m *resourceMonitor) describe() string {
 	highest := m.samples[0]
 	for _, s := range m.relevantSamples() {
-		if s.Limit > 0 && (highest.Limit == 0 || s.Usage() > highest.Usage()) {
+		if s.Limit > 0 && (highest.Limit == 0 || s.UsedFraction() > highest.UsedFraction()) {
 			highest = s
 		}
 	}

@@ -25,7 +25,7 @@ func (x *requestUsageRange) add(need float64) {
 }
 
 // peakRequestMemory returns the most memory that a request of r has needed. Unlike route.estimatedRequestUsage, it never falls.
-func (r *route) peakRequestMemory() float64 {
+func (r *route) peakRequestMemory() (bytes float64) {
 	return max(minRequestMemory, r.seen.largest, r.uploads.perByte*r.uploads.longestEver)
 }
 

@@ -36,8 +36,8 @@ const (
 	idleInterval = 10 * time.Second
 )
 
-// diskTimeout limits the wait for a sample of the disk. A network file system may not respond.
-const diskTimeout = 10 * time.Millisecond
+// diskSampleTimeout limits the wait for a sample of the disk. A network file system may not respond.
+const diskSampleTimeout = 10 * time.Millisecond
 
 // samplingSchedule is the state of Run.
 type samplingSchedule struct {
@@ -105,7 +105,7 @@ func (g *Guard) sampleAll(now time.Time) {
 	processes.sample(now)
 	select {
 	case <-done:
-	case <-time.After(diskTimeout):
+	case <-time.After(diskSampleTimeout):
 	}
 }
 
@@ -193,7 +193,7 @@ func (g *Guard) RequestSample() {
 }
 
 // NextSample returns a channel that is closed after the next sample.
-func (g *Guard) NextSample() <-chan struct{} {
+func (g *Guard) NextSample() (sampled <-chan struct{}) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	if g.updated == nil {

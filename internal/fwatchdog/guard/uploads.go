@@ -154,7 +154,7 @@ func (u *uploadTracker) observe(held, threshold float64, now time.Time) {
 			continue
 		}
 		t.exempt = t.exempt || t.slow && float64(t.Length) > threshold
-		if t.isStreamed(receivedBytes(t), held) {
+		if t.detectStreaming(receivedBytes(t), held) {
 			t.exempt = t.exempt || t.slow
 			u.grownPerByte = 0 // the growth was fixed, such as a buffer
 		}
@@ -167,9 +167,9 @@ func (u *uploadTracker) observe(held, threshold float64, now time.Time) {
 	}
 }
 
-// isStreamed takes a sample, by which n bytes have arrived. It reports whether n has just doubled, while the route has grown
+// detectStreaming takes a sample, by which n bytes have arrived. It reports whether n has just doubled, while the route has grown
 // by much less. Fewer bytes would prove nothing: they may only have gone into the buffer of a socket or pipe.
-func (p *uploadProgress) isStreamed(n, held float64) bool {
+func (p *uploadProgress) detectStreaming(n, held float64) bool {
 	p.low = min(p.low, held)
 	p.rise = max(p.rise, held-p.low)
 	if n < 2*p.mark {
@@ -223,8 +223,8 @@ func (u *uploadTracker) add(t *Ticket) {
 	}
 }
 
-// end ends a request, during which the route has held that much.
-func (u *uploadTracker) end(t *Ticket, held float64) {
+// endRequest ends a request, during which the route has held that much.
+func (u *uploadTracker) endRequest(t *Ticket, held float64) {
 	if t.Body == nil {
 		return
 	}

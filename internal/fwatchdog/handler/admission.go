@@ -16,10 +16,10 @@ import (
 // otherwise ask without a break.
 const admissionRetryDelay = time.Second
 
-var errAborted = errors.New("killed while it waited for room")
+var errAbortedAwaitingAdmission = errors.New("killed while it waited for room")
 
 // awaitAdmission reports whether the handler may run. If not, the requests that wait for it have failed.
-func (s *Supervisor) awaitAdmission(ctx context.Context) bool {
+func (s *Supervisor) awaitAdmission(ctx context.Context) (admitted bool) {
 	if s.cfg.AwaitAdmission == nil {
 		return true
 	}
@@ -56,7 +56,7 @@ func (s *Supervisor) contextUntilAbort() (context.Context, context.CancelFunc) {
 }
 
 // awaitWake is awaitWakeReason, followed by the wait for admission. That wait outlasts ctx, because a handler must run to
-// save its data. After errAborted, its processes have been killed.
+// save its data. After errAbortedAwaitingAdmission, its processes have been killed.
 func (s *Supervisor) awaitWake(ctx context.Context, image *hibernate.Image) (reason string, err error) {
 	aborted, cancel := s.contextUntilAbort()
 	defer cancel()
@@ -74,5 +74,5 @@ func (s *Supervisor) awaitWake(ctx context.Context, image *hibernate.Image) (rea
 	for _, p := range s.cfg.Reaper.Processes() {
 		_ = syscall.Kill(p.PID, syscall.SIGKILL)
 	}
-	return "", errAborted
+	return "", errAbortedAwaitingAdmission
 }

@@ -63,7 +63,7 @@ func (s *Supervisor) start(ctx context.Context, maxInterval time.Duration) error
 		}
 		err := errNoPortChosen
 		if s.findPort(ctx) {
-			if err = s.probe(ctx); err == nil || errors.Is(err, portlock.ErrTaken) {
+			if err = s.probeOwnListener(ctx); err == nil || errors.Is(err, portlock.ErrTaken) {
 				return err
 			}
 		}
@@ -74,7 +74,7 @@ func (s *Supervisor) start(ctx context.Context, maxInterval time.Duration) error
 		if err := wait.Sleep(ctx, interval); err != nil {
 			return err
 		}
-		if err := s.exitedEarly(); err != nil {
+		if err := s.earlyExitError(); err != nil {
 			if (s.cfg.FindPort || s.cfg.NamedPort != 0) && s.launch.Status().ExitCode() != 0 {
 				s.cfg.OnEvent(NoPortChosen{})
 			}
@@ -86,16 +86,16 @@ func (s *Supervisor) start(ctx context.Context, maxInterval time.Duration) error
 var errNoPortChosen = errors.New("no port has been chosen")
 
 // findPort reports whether the handler's address is known.
-func (s *Supervisor) findPort(ctx context.Context) bool {
+func (s *Supervisor) findPort(ctx context.Context) (known bool) {
 	if s.cfg.NamedPort != 0 {
 		s.findConfiguredPortAddress()
 	}
-	return !s.cfg.FindPort || s.launch.finder.find(ctx)
+	return !s.cfg.FindPort || s.launch.finder.updateChoice(ctx)
 }
 
 func (s *Supervisor) reportSlowStart(d StartSlow, urls []string) {
 	if s.cfg.FindPort {
-		d.Unusable = s.launch.finder.describe(0)
+		d.Unusable = s.launch.finder.describePorts(0)
 	}
 	for _, url := range urls {
 		if strings.HasPrefix(url, "unix:") {
@@ -174,9 +174,9 @@ func (s *Supervisor) childDone() <-chan struct{} {
 	return s.launch.Done()
 }
 
-// exitedEarly returns an error if the child has exited, unless it has succeeded and left a process in the background,
+// earlyExitError returns an error if the child has exited, unless it has succeeded and left a process in the background,
 // which may be the server.
-func (s *Supervisor) exitedEarly() error {
+func (s *Supervisor) earlyExitError() error {
 	select {
 	case <-s.childDone():
 		if s.launch.Status().ExitCode() != 0 || !s.cfg.Reaper.AnyRunning() {
@@ -213,8 +213,8 @@ func (s *Supervisor) serve(ctx context.Context) error {
 	if processes := s.resumed.Load(); processes != nil {
 		helpers.Go(func() { s.watchAfterResume(ctx, *processes) })
 	}
-	if s.Failure() != nil {
-		helpers.Go(func() { s.awaitRecovery(ctx) })
+	if s.StartFailure() != nil {
+		helpers.Go(func() { s.clearFailureWhenStable(ctx) })
 	}
 	finished := make(chan struct{})
 	if s.cfg.MaxRequests > 0 {
@@ -241,7 +241,7 @@ func (s *Supervisor) serve(ctx context.Context) error {
 			watch.again <- struct{}{}
 		case <-child:
 			if s.pid.Swap(0) != 0 { // otherwise the exit is known from before a hibernation
-				if s.exitedEarly() != nil || s.cfg.Proxy.Probe(ctx) != nil {
+				if s.earlyExitError() != nil || s.cfg.Proxy.Probe(ctx) != nil {
 					return s.exitError()
 				}
 				s.cfg.Logf("the handler exited with code 0, but a process that it started accepts connections: continuing with that process")

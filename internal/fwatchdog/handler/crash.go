@@ -44,8 +44,8 @@ func newServingPeriod() *servingPeriod {
 	return &servingPeriod{ended: ended, end: end}
 }
 
-// endsBy reports whether the service has ended at the deadline, or when ctx is done.
-func (v *servingPeriod) endsBy(ctx context.Context, deadline time.Time) bool {
+// awaitEnd reports whether the service has ended at the deadline, or when ctx is done.
+func (v *servingPeriod) awaitEnd(ctx context.Context, deadline time.Time) bool {
 	select {
 	case <-v.ended.Done():
 	case <-ctx.Done():
@@ -87,12 +87,12 @@ func (s *Supervisor) classifyConnectionError(v *servingPeriod, rw Response, r *h
 // awaitExit returns when v has ended, or the handler seems to live on. A request whose connection has failed keeps its
 // slot meanwhile, so that the queue does not run into a handler that is exiting.
 func (s *Supervisor) awaitExit(ctx context.Context, v *servingPeriod) {
-	if v.closedAt.Load() == nil && (v.endsBy(ctx, time.Now().Add(socketCloseWindowOnExit)) || s.cfg.Proxy.CheckListening(ctx) == nil) {
+	if v.closedAt.Load() == nil && (v.awaitEnd(ctx, time.Now().Add(socketCloseWindowOnExit)) || s.cfg.Proxy.CheckListening(ctx) == nil) {
 		return
 	}
 	v.closedAt.CompareAndSwap(nil, new(time.Now()))
 	if closed := v.closedAt.Load(); closed != nil {
-		v.endsBy(ctx, closed.Add(exitAfterCloseTimeout))
+		v.awaitEnd(ctx, closed.Add(exitAfterCloseTimeout))
 	}
 }
 
@@ -115,7 +115,7 @@ func (s *Supervisor) mayRestart(exit *ExitError) bool {
 }
 
 // stopAfterFault removes a handler for which serve has returned cause, and reports whether it is to start again.
-func (s *Supervisor) stopAfterFault(ctx context.Context, cause error) bool {
+func (s *Supervisor) stopAfterFault(ctx context.Context, cause error) (shouldRestart bool) {
 	if ctx.Err() != nil {
 		return false
 	}

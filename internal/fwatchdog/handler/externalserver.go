@@ -10,9 +10,9 @@ import (
 	"github.com/weir-run/weir/internal/host/proctable"
 )
 
-// checkOwnServer returns an error if the command only controls a server that runs elsewhere. Hibernation would free
+// checkServerIsDescendant returns an error if the command only controls a server that runs elsewhere. Hibernation would free
 // nothing of that server, whereas a stop does: the command passes SIGTERM on.
-func (s *Supervisor) checkOwnServer() error {
+func (s *Supervisor) checkServerIsDescendant() error {
 	if runtime.GOOS != "linux" { // hibernate.Start has the better reason
 		return nil
 	}

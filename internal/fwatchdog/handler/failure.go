@@ -20,8 +20,8 @@ const (
 	minRecoveryTime    = 2 * time.Second
 )
 
-// Failure returns the error of the last start until the handler has recovered, and otherwise nil.
-func (s *Supervisor) Failure() error {
+// StartFailure returns the error of the last start until the handler has recovered, and otherwise nil.
+func (s *Supervisor) StartFailure() error {
 	if s == nil {
 		return nil
 	}
@@ -43,8 +43,8 @@ func (s *Supervisor) recordFailure(cause error) {
 	}
 }
 
-// awaitRecovery ends the failure of a handler that keeps running. ctx ends with the state Serving.
-func (s *Supervisor) awaitRecovery(ctx context.Context) {
+// clearFailureWhenStable ends the failure of a handler that keeps running. ctx ends with the state Serving.
+func (s *Supervisor) clearFailureWhenStable(ctx context.Context) {
 	if wait.Sleep(ctx, min(max(recoveryTimeFactor*s.history.failedTrial, minRecoveryTime), appLoadingWindow)) == nil {
 		s.failure.Store(nil)
 	}
@@ -53,7 +53,7 @@ func (s *Supervisor) awaitRecovery(ctx context.Context) {
 // awaitReasonToStart returns when a request waits for the handler, when a failed start is to be repeated, or when ctx is done.
 func (s *Supervisor) awaitReasonToStart(ctx context.Context) {
 	var retry <-chan time.Time
-	if s.Failure() != nil {
+	if s.StartFailure() != nil {
 		retry = time.Tick(s.history.retryDelay)
 	}
 	for {
@@ -70,7 +70,7 @@ func (s *Supervisor) awaitReasonToStart(ctx context.Context) {
 }
 
 // awaitStartAdmission is awaitAdmission, and reports for how long no request waits for the admission.
-func (s *Supervisor) awaitStartAdmission(ctx context.Context) bool {
+func (s *Supervisor) awaitStartAdmission(ctx context.Context) (admitted bool) {
 	if wanted := s.currentStartAttempt().wanted; wanted.Err() == nil && s.cfg.AwaitAdmission != nil {
 		s.cfg.OnEvent(BackgroundStart{})
 		defer s.cfg.OnEvent(BackgroundStartEnded{})

@@ -192,8 +192,8 @@ func (f *portFinder) chosenPortClosed() bool {
 	return f.chosen != nil && f.ports[f.chosen.address.Port()] != f.chosen
 }
 
-// find updates the choice, and reports whether there is one.
-func (f *portFinder) find(ctx context.Context) bool {
+// updateChoice updates the choice, and reports whether there is one.
+func (f *portFinder) updateChoice(ctx context.Context) (found bool) {
 	if start := time.Now(); !start.Before(f.nextScan) {
 		f.update()
 		f.nextScan = time.Now().Add(min(portScanPauseFactor*time.Since(start), maxScanPause))
@@ -220,7 +220,7 @@ func (f *portFinder) watch(ctx context.Context, refusals <-chan struct{}) {
 		case <-time.After(min(age+minProbeInterval, max(maxScanPause, age/portScanPauseFactor), maxRescanInterval)):
 		}
 		if time.Since(f.watched) < portWatchDuration || f.chosen.random {
-			f.find(ctx)
+			f.updateChoice(ctx)
 		} else if f.chosen.kind != portFromEnv {
 			f.update()
 			f.recordSecondaryPorts() // one that is first seen after the chosen port has closed would pass for its successor
@@ -313,7 +313,7 @@ func (f *portFinder) classifyPorts(ctx context.Context) (waited bool) {
 
 // choose uses the best port. It changes an earlier choice only as replaces says.
 func (f *portFinder) choose() {
-	all := f.sorted()
+	all := f.portsBestFirst()
 	for _, p := range all {
 		if p.kind == portUnresponsive && len(all) > 1 && time.Since(p.opened) < portWatchDuration && hasBacklog(p.address.Port()) {
 			p.loading = time.Now()
@@ -348,7 +348,7 @@ func (f *portFinder) choose() {
 	f.recordSecondaryPorts()
 	if len(f.ports) > f.logged {
 		f.logged = len(f.ports)
-		f.report(PortChosen{f.chosen.address, f.describe(f.chosen.address.Port())})
+		f.report(PortChosen{f.chosen.address, f.describePorts(f.chosen.address.Port())})
 	}
 	for _, p := range all {
 		if !f.warned && p != f.chosen && (p.kind <= portHTTP2 || p.kind == portProxyLoop) && p.kind != portRedirect && !p.isHelperOf(f.chosen) {
@@ -390,17 +390,17 @@ func hasBacklog(port uint16) (found bool) {
 	return found
 }
 
-// sorted returns the open ports, the best first.
-func (f *portFinder) sorted() []*handlerPort {
+// portsBestFirst returns the open ports, the best first.
+func (f *portFinder) portsBestFirst() []*handlerPort {
 	return slices.SortedFunc(maps.Values(f.ports), func(a, b *handlerPort) int {
 		return cmp.Or(cmp.Compare(a.rank(), b.rank()), cmp.Compare(a.address.Port(), b.address.Port()))
 	})
 }
 
-// describe lists the open ports for the log, without the port except.
-func (f *portFinder) describe(except uint16) string {
+// describePorts lists the open ports for the log, without the port except.
+func (f *portFinder) describePorts(except uint16) string {
 	var all []string
-	for _, p := range f.sorted() {
+	for _, p := range f.portsBestFirst() {
 		switch {
 		case p.address.Port() == except:
 		case p.kind == portUnresponsive && p.examined.IsZero():

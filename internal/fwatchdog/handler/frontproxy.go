@@ -53,7 +53,7 @@ func (s *Supervisor) frontProxyBypassAddress(w http.ResponseWriter, r *http.Requ
 	listeners := proctable.TCPListeners(frontProxyPort)
 	workers := slices.DeleteFunc(proctable.Tree(f.pid), func(p proctable.Process) bool { return !p.Listens(listeners) })
 	// Workers that have changed their user hide their descriptors, so that only the user tells.
-	if open := proctable.OpenSockets(workers...); open.Has(strconv.Itoa(int(inode))) || open.HasHiddenDescriptors(strconv.Itoa(int(user))) {
+	if open := proctable.SocketsOf(workers...); open.Has(strconv.Itoa(int(inode))) || open.HasHiddenDescriptors(strconv.Itoa(int(user))) {
 		return f.application
 	}
 	other.Store(inode)

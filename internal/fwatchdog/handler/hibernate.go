@@ -26,7 +26,7 @@ func (s *Supervisor) hibernate(ctx context.Context) (serves bool) {
 	err := s.hibernateUntil(ctx, wanted)
 	needed := ctx.Err() != nil || s.currentStartAttempt().wanted.Err() != nil
 	switch {
-	case err == errAborted:
+	case err == errAbortedAwaitingAdmission:
 	case err == nil && s.currentStartAttempt().wanted.Err() != nil:
 		err = s.cfg.Proxy.CheckListening(ctx)
 		if err == nil || ctx.Err() != nil {
@@ -52,7 +52,7 @@ func (s *Supervisor) hibernateUntil(ctx, wanted context.Context) error {
 	if !s.cfg.OwnsProcess {
 		return errors.New("the Go program that runs it has not set OwnsProcess")
 	}
-	if err := s.checkOwnServer(); err != nil {
+	if err := s.checkServerIsDescendant(); err != nil {
 		return err
 	}
 	image, err := hibernate.Start(wanted, s.cfg.HibernateDir, s.pids)
@@ -68,7 +68,7 @@ func (s *Supervisor) hibernateUntil(ctx, wanted context.Context) error {
 	s.changeState(StateChange{To: Hibernated})
 	s.reportAndResolvePreempt(HibernatedEvent{Idle: s.idleFor, Freed: image.Bytes, Total: image.Total, Took: took})
 	reason, cause := s.awaitWake(ctx, image)
-	if cause == errAborted {
+	if cause == errAbortedAwaitingAdmission {
 		_ = image.Wake() // only releases the killed processes
 		return cause
 	}

@@ -130,7 +130,7 @@ func (g *requestGate) usedSinceLocked(t time.Time) bool {
 }
 
 // stopServingIfIdle changes to Stopping or Pausing unless the handler has been used since t, and reports whether it has changed.
-func (s *Supervisor) stopServingIfIdle(t time.Time) bool {
+func (s *Supervisor) stopServingIfIdle(t time.Time) (stopped bool) {
 	to := Stopping
 	if s.cfg.HibernateDir != "" {
 		to = Pausing

@@ -127,7 +127,7 @@ func (j *countedRequest) End(abandoned bool) {
 }
 
 // remove reports whether j was among the running jobs.
-func (l *countedRequests) remove(j *countedRequest) bool {
+func (l *countedRequests) remove(j *countedRequest) (wasRunning bool) {
 	_, found := l.running[j]
 	delete(l.running, j)
 	if found && !j.light {

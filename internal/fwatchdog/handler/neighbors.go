@@ -136,8 +136,8 @@ func (n *replicaIsolation) release() {
 	}
 }
 
-// probe returns nil if the handler itself accepts connections.
-func (s *Supervisor) probe(ctx context.Context) error {
+// probeOwnListener returns nil if the handler itself accepts connections.
+func (s *Supervisor) probeOwnListener(ctx context.Context) error {
 	if err := s.neighbors.confirmOwnListener(ctx); err != nil {
 		return err
 	}

@@ -48,7 +48,7 @@ func (s *Supervisor) findConfiguredPortAddress() {
 }
 
 // tryPort returns port if a server can listen there. For 0, the kernel chooses one.
-func tryPort(port uint64) (uint16, error) {
+func tryPort(port uint64) (freePort uint16, _ error) {
 	l, err := net.Listen("tcp", fmt.Sprint(":", port))
 	if err != nil {
 		return 0, err

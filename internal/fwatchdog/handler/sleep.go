@@ -202,7 +202,7 @@ func (s *Supervisor) awaitReadyPath(ctx context.Context) error {
 		if _, ok := s.probeReadyPath(ctx); ok {
 			return nil
 		}
-		if err := cmp.Or(s.exitedEarly(), wait.Sleep(ctx, max(wakeProbeInterval, time.Since(s.since)/readyPathIntervalDivisor))); err != nil {
+		if err := cmp.Or(s.earlyExitError(), wait.Sleep(ctx, max(wakeProbeInterval, time.Since(s.since)/readyPathIntervalDivisor))); err != nil {
 			return err
 		}
 		s.findPort(ctx)
@@ -211,7 +211,7 @@ func (s *Supervisor) awaitReadyPath(ctx context.Context) error {
 
 // recordPorts remembers the choice of f, which may be nil, unless the server's port may be another one.
 func (h *startHistory) recordPorts(f *portFinder) {
-	if f == nil || f.chosenPortClosed() || f.chosen.random && slices.ContainsFunc(f.sorted(), func(p *handlerPort) bool { return p.kind == portUnresponsive || f.chosen.isDescendantOf(p) }) {
+	if f == nil || f.chosenPortClosed() || f.chosen.random && slices.ContainsFunc(f.portsBestFirst(), func(p *handlerPort) bool { return p.kind == portUnresponsive || f.chosen.isDescendantOf(p) }) {
 		return
 	}
 	h.fixed = !f.chosen.random

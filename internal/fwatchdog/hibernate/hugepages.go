@@ -28,7 +28,7 @@ func splitByHugePage(ranges []pageRange) (blocks, scattered []pageRange) {
 // hugePagesOff is a setting of PR_GET_THP_DISABLE. The other bits of a setting are flags, which make exceptions.
 const hugePagesOff = 1
 
-func setHugePages(setting uint64) syscallArgs {
+func hugePagesPrctlArgs(setting uint64) syscallArgs {
 	return syscallArgs{unix.SYS_PRCTL, unix.PR_SET_THP_DISABLE, setting & hugePagesOff, setting &^ hugePagesOff}
 }
 
@@ -45,7 +45,7 @@ func (p *process) suspendHugePages() error {
 	if own == hugePagesOff { // through a process that has the same memory, and will also restore the setting
 		return nil
 	}
-	if err := p.runSyscalls(purpose, setHugePages(hugePagesOff)); err != nil {
+	if err := p.runSyscalls(purpose, hugePagesPrctlArgs(hugePagesOff)); err != nil {
 		return err
 	}
 	p.hugePageSetting = &own
@@ -57,6 +57,6 @@ func (p *process) resumeHugePages() error {
 	if p.hugePageSetting == nil {
 		return nil
 	}
-	_, err := p.worker.runSyscalls(setHugePages(*p.hugePageSetting)) // if the kernel refuses, p still works with small pages
+	_, err := p.worker.runSyscalls(hugePagesPrctlArgs(*p.hugePageSetting)) // if the kernel refuses, p still works with small pages
 	return err
 }

@@ -59,12 +59,12 @@ func TestHugePagesDoNotEnlargeAProgram(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			all := startSubjects(t, "SPARSE="+setting)
 			first := proctable.Process{PID: all[0].Pid()}
-			before := first.Memory()
+			before := first.MemoryBytes()
 			if err := cycle(t.Context(), diskDir(t), all); err != nil {
 				t.Fatal(err)
 			}
 			// khugepaged may fill eight blocks at any moment.
-			if after := first.Memory(); after > before+int64(sparseBlocks*hugePageSize*2/3) {
+			if after := first.MemoryBytes(); after > before+int64(sparseBlocks*hugePageSize*2/3) {
 				t.Errorf("it has grown from %d to %d MiB", before>>20, after>>20)
 			}
 			all.wantIntact(t)

@@ -174,10 +174,10 @@ func (im *Image) resume() error {
 		if err := p.reenterSyscall(); err != nil {
 			return err
 		}
-		im.tracer.release(p.pid, deadline)
+		im.tracer.detachProcess(p.pid, deadline)
 	}
 	for _, pid := range im.tracer.pids() {
-		im.tracer.release(pid, deadline)
+		im.tracer.detachProcess(pid, deadline)
 	}
 	return nil
 }

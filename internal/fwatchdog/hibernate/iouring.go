@@ -16,8 +16,8 @@ const ioUringName = "anon_inode:[io_uring]"
 
 // An io_uring can be in a program's own memory and without a descriptor, so that nothing in /proc shows it.
 
-// ioUringEnterCall does nothing to a thread's first registered io_uring. It returns EINVAL if the thread has never used one.
-var ioUringEnterCall = syscallArgs{unix.SYS_IO_URING_ENTER, 0, 0, 0, 1 << 4}
+// ioUringProbeArgs does nothing to a thread's first registered io_uring. It returns EINVAL if the thread has never used one.
+var ioUringProbeArgs = syscallArgs{unix.SYS_IO_URING_ENTER, 0, 0, 0, 1 << 4}
 
 // isIOUringHeader reports whether w could be the start of the kernel's struct io_rings, which begins a page.
 func isIOUringHeader(w *[8]uint32) bool {
@@ -39,7 +39,7 @@ func (p *process) checkIOUring(page pageRange) error {
 		return nil
 	}
 	p.noRing = true
-	answer, err := hostprocess.TrySyscall([5]uint64(ioUringEnterCall[:]))
+	answer, err := hostprocess.TrySyscall([5]uint64(ioUringProbeArgs[:]))
 	if err != nil {
 		return fmt.Errorf("no process can be started to test io_uring: %w", err)
 	}
@@ -50,7 +50,7 @@ func (p *process) checkIOUring(page pageRange) error {
 		if w.unfit != nil {
 			return processError(p.pid, w.unfit)
 		}
-		answer, err := w.runSyscalls(ioUringEnterCall)
+		answer, err := w.runSyscalls(ioUringProbeArgs)
 		if err != nil {
 			return err
 		}

@@ -8,9 +8,9 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// poll reports whether done has returned true before the deadline, which may be zero. It is for conditions that are
+// pollUntil reports whether done has returned true before the deadline, which may be zero. It is for conditions that are
 // likely to hold within microseconds: the pauses grow with the time.
-func poll(deadline time.Time, done func() bool) bool {
+func pollUntil(deadline time.Time, done func() bool) (succeeded bool) {
 	began := time.Now()
 	for !done() {
 		if !deadline.IsZero() && time.Now().After(deadline) {

@@ -97,7 +97,7 @@ func (c *chunk) sameRestoreTarget(pid int, r pageRange) bool {
 }
 
 // save writes the pages of the processes, and returns their size.
-func (s *pageStore) save(ctx context.Context, processes []*process) (int64, error) {
+func (s *pageStore) save(ctx context.Context, processes []*process) (savedBytes int64, _ error) {
 	s.planChunks(processes)
 	if !s.file.HasSpaceFor(s.size) {
 		return 0, fmt.Errorf("the disk of the directory %q is too full", s.file.Dir)

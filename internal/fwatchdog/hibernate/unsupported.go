@@ -13,7 +13,7 @@ var errUnsupported = errors.New("that needs Linux on amd64 or arm64")
 type Image struct{ Bytes, Total int64 }
 
 // Start fails on this system.
-func Start(context.Context, string, func() []int) (*Image, error) {
+func Start(ctx context.Context, dir string, listPIDs func() []int) (*Image, error) {
 	return nil, errUnsupported
 }
 

@@ -85,7 +85,7 @@ func (ps *probeMatcher) learnFollowUps(p *probe, now time.Duration) {
 				continue
 			}
 			missing = slices.Delete(missing, i, i+1)
-		} else if wanted && len(p.companions) < maxProbeFollowUps && !ps.seenWithoutProbe(p, v, now) {
+		} else if wanted && len(p.companions) < maxProbeFollowUps && !ps.similarSeenWithoutProbe(p, v, now) {
 			s = &probeSeries{probe: p}
 			p.companions = append(p.companions, s)
 		} else {
@@ -121,9 +121,9 @@ func (ps *probeMatcher) isNearProbe(v *requestSample) bool {
 	return slices.ContainsFunc(ps.history, func(beat requestSample) bool { return beat.probe != nil && beat.probe.mayHaveCaused(&beat, v) })
 }
 
-// seenWithoutProbe reports whether a visit like v came far from every probe since the previous visit of p. It is
+// similarSeenWithoutProbe reports whether a visit like v came far from every probe since the previous visit of p. It is
 // then a client's, and only by chance beside the probe. The last moments are left out: their probe may still run.
-func (ps *probeMatcher) seenWithoutProbe(p *probe, v *requestSample, now time.Duration) bool {
+func (ps *probeMatcher) similarSeenWithoutProbe(p *probe, v *requestSample, now time.Duration) bool {
 	for i := range ps.history {
 		h := &ps.history[i]
 		if h.role == roleClient && h.at > p.own.last.end && h.end < now-min(p.timeout, p.period/2) && p.isSimilar(h, v) && !ps.isNearProbe(h) {

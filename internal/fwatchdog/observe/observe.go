@@ -28,7 +28,7 @@ func Run(ctx context.Context, cfg Config, logf func(format string, args ...any))
 		return fmt.Errorf("%w: set observe_port to a port that the pod does not use", err)
 	}
 	w := &socketWatcher{open: openSocketMonitor, logf: logf, classifier: newClassifier(cfg, time.Now())}
-	w.connect(true)
+	w.openMonitor(true)
 	proctable.ReleaseExecutablePages()
 	watching, stop := context.WithCancel(context.Background())
 	defer stop()

@@ -185,7 +185,7 @@ func (s *probeSeries) recordMatch(v requestSample) {
 	s.last = v
 }
 
-func (ps *probeMatcher) series(yield func(*probeSeries) bool) {
+func (ps *probeMatcher) eachSeries(yield func(*probeSeries) bool) {
 	for _, p := range ps.all {
 		if !yield(&p.own) {
 			return
@@ -201,7 +201,7 @@ func (ps *probeMatcher) series(yield func(*probeSeries) bool) {
 // maxPendingTime returns how long an open connection may still turn out to be a probe, counted from its beginning,
 // and how many connections of its endpoint can be one.
 func (ps *probeMatcher) maxPendingTime(v requestSample) (longest time.Duration, places int) {
-	for s := range ps.series {
+	for s := range ps.eachSeries {
 		// A handshake may not be complete yet.
 		if s.expectsProbeAt(v.at) && (s.probe.isSimilar(&s.last, &v) || s.last.endpoint == v.endpoint && v.bytes < s.last.bytes && s.probe.Kind != contract.ProbeHTTP && !v.kept) {
 			longest = max(longest, s.probe.timeout+time.Second)
@@ -214,12 +214,12 @@ func (ps *probeMatcher) maxPendingTime(v requestSample) (longest time.Duration, 
 }
 
 // matchProbe reports whether a finished visit belongs to a probe.
-func (ps *probeMatcher) matchProbe(v requestSample) bool {
+func (ps *probeMatcher) matchProbe(v requestSample) (isProbe bool) {
 	if len(ps.all) == 0 {
 		return false
 	}
 	var best *probeSeries
-	for s := range ps.series {
+	for s := range ps.eachSeries {
 		if s.expectsProbeAt(v.at) && s.probe.isSimilar(&s.last, &v) && (best == nil || s.mismatchScore(v.at) < best.mismatchScore(v.at)) {
 			best = s
 		}
@@ -287,11 +287,11 @@ func (ps *probeMatcher) recordUnmatchedSample(v *requestSample) {
 // reassignSeries returns a series that is free for v after another one has taken over its last visit, or nil. Probes
 // that look alike and come at nearly the same time are easily mixed up.
 func (ps *probeMatcher) reassignSeries(v *requestSample) *probeSeries {
-	for s := range ps.series {
+	for s := range ps.eachSeries {
 		if !s.active || !s.probe.isSimilar(&s.last, v) || v.at < s.wasDue-s.earlyTolerance() || v.at >= s.due-s.earlyTolerance() {
 			continue
 		}
-		for other := range ps.series {
+		for other := range ps.eachSeries {
 			if other != s && other.expectsProbeAt(s.last.at) && other.probe.isSimilar(&other.last, &s.last) {
 				other.recordMatch(s.last)
 				s.due = s.wasDue

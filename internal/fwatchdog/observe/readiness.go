@@ -23,8 +23,8 @@ type listenerWait struct {
 	over bool   // for good
 }
 
-// ready reports whether the application listens, or need not. unprobed says that it may lack a readiness probe.
-func (w *socketWatcher) ready(unprobed bool) bool {
+// isApplicationReady reports whether the application listens, or need not. unprobed says that it may lack a readiness probe.
+func (w *socketWatcher) isApplicationReady(unprobed bool) bool {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	a, t := &w.awaiting, w.classifier.sinceStart(time.Now())
@@ -33,8 +33,8 @@ func (w *socketWatcher) ready(unprobed bool) bool {
 		return true
 	case !a.told:
 		// The rules may still come, and name a port without a listener.
-		return t >= noRulesTimeout || t >= rulesTimeout && w.listens(0)
-	case a.port == 0 || w.listens(a.port):
+		return t >= noRulesTimeout || t >= rulesTimeout && w.hasReachableListener(0)
+	case a.port == 0 || w.hasReachableListener(a.port):
 		a.over = true
 	case t >= listenTimeout:
 		w.logf("nothing listens on port %d after %v, so the pod is reported as ready without it. Correct the port, or give the application a readiness probe", a.port, listenTimeout)
@@ -43,9 +43,9 @@ func (w *socketWatcher) ready(unprobed bool) bool {
 	return a.over
 }
 
-// listens reports whether other pods can connect to a port, or with 0 to any but the observer's. It is true if
+// hasReachableListener reports whether other pods can connect to a port, or with 0 to any but the observer's. It is true if
 // the kernel does not tell.
-func (w *socketWatcher) listens(port uint16) (found bool) {
+func (w *socketWatcher) hasReachableListener(port uint16) (found bool) {
 	_, err := w.kernel.Dump(true, func(s *sockdiag.TCPSocket) {
 		p := s.Local.Port()
 		found = found || !s.Local.Addr().IsLoopback() && (p == port || port == 0 && p != w.classifier.cfg.Port)

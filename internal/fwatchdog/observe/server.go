@@ -29,7 +29,7 @@ func newServer(w *socketWatcher, draining *atomic.Bool) *http.Server {
 	mux.HandleFunc("GET "+contract.ReadyPath, func(rw http.ResponseWriter, req *http.Request) {
 		if draining.Load() {
 			http.Error(rw, "draining", http.StatusServiceUnavailable)
-		} else if !w.ready(req.URL.RawQuery == contract.ObserverAwaitListenerQuery) {
+		} else if !w.isApplicationReady(req.URL.RawQuery == contract.ObserverAwaitListenerQuery) {
 			http.Error(rw, "the application does not listen yet", http.StatusServiceUnavailable)
 		} else {
 			_, _ = rw.Write([]byte("OK"))

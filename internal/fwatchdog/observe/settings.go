@@ -34,7 +34,7 @@ func FromEnviron(environ []string) (Config, error) {
 	list := func(items string) string {
 		return fmt.Sprintf("up to %d %s, separated by commas", function.MaxIgnoreListLength, items)
 	}
-	read(contract.ObserverPortVariable, "a port from 1 to 65535", func(text string) (ok bool) {
+	read(contract.ObserverPortSetting, "a port from 1 to 65535", func(text string) (ok bool) {
 		cfg.Port, ok = function.ParsePort(text)
 		return ok
 	})
@@ -51,7 +51,7 @@ func FromEnviron(environ []string) (Config, error) {
 		cfg.Rules.BusyWhileConnected = on
 		return ok
 	})
-	read(contract.ObserverDrainVariable, "true or false", func(text string) bool {
+	read(contract.ObserverDrainSetting, "true or false", func(text string) bool {
 		on, ok := spelling.ParseBool(text)
 		cfg.SkipDrain = ok && !on
 		return ok

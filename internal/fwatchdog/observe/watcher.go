@@ -76,8 +76,8 @@ type socketWatcher struct {
 	rate         float64   // closings per second before the pause
 }
 
-// connect tries to open the kernel's interface, and logs the first failure.
-func (w *socketWatcher) connect(first bool) bool {
+// openMonitor tries to open the kernel's interface, and logs the first failure.
+func (w *socketWatcher) openMonitor(first bool) (connected bool) {
 	k, err := w.open()
 	if err != nil {
 		if first {
@@ -93,7 +93,7 @@ func (w *socketWatcher) connect(first bool) bool {
 	}
 	w.kernel, w.window = k, now
 	w.classifier.recordObservationGap(now, 0)
-	w.poll(now)
+	w.dumpSockets(now)
 	return true
 }
 
@@ -104,7 +104,7 @@ func (w *socketWatcher) run(ctx context.Context) {
 		case <-ctx.Done():
 			return
 		case <-time.After(delay):
-			w.connect(false)
+			w.openMonitor(false)
 		}
 	}
 	for ctx.Err() == nil {
@@ -140,7 +140,7 @@ func (w *socketWatcher) update(now time.Time, maxAge time.Duration) {
 		w.recordLostEvents(now, err)
 	}
 	if now.Sub(w.dumped) >= maxAge {
-		w.poll(now)
+		w.dumpSockets(now)
 	} else if c.listeners.hasTooManyUnknownPortConns() {
 		if _, err := w.kernel.Dump(true, func(s *sockdiag.TCPSocket) { c.observeOpenSocket(s, now) }); err != nil {
 			w.recordLostEvents(now, err)
@@ -159,7 +159,7 @@ func (w *socketWatcher) recordLostEvents(now time.Time, err error) {
 	w.classifier.recordObservationGap(now, 0)
 }
 
-func (w *socketWatcher) poll(now time.Time) {
+func (w *socketWatcher) dumpSockets(now time.Time) {
 	w.classifier.beginSocketDump(now)
 	cost, err := w.kernel.Dump(false, func(s *sockdiag.TCPSocket) { w.classifier.observeOpenSocket(s, now) })
 	if err == nil {

@@ -55,7 +55,7 @@ func watch(t *testing.T, k *fakeKernel) *socketWatcher {
 		}
 		return k, nil
 	}}
-	w.connect(true)
+	w.openMonitor(true)
 	done := make(chan struct{})
 	go func() { defer close(done); w.run(t.Context()) }()
 	t.Cleanup(func() { <-done })
@@ -117,7 +117,7 @@ func TestWaitForTheListenerIsBounded(t *testing.T) {
 			k.absent.Store(c.absent)
 			k.listener.Store(&c.listener)
 			w := watch(t, k)
-			for w.currentReport(c.rules, false); !w.ready(c.unprobed) && time.Since(start) <= listenTimeout; {
+			for w.currentReport(c.rules, false); !w.isApplicationReady(c.unprobed) && time.Since(start) <= listenTimeout; {
 				time.Sleep(second)
 			}
 			if took := time.Since(start); took != c.want {

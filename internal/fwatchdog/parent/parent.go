@@ -1,4 +1,4 @@
-// Package parent is the connection of a local replica to the weir that has started it; see contract.EnvParentPipe.
+// Package parent is the connection of a local replica to the weir that has started it; see contract.EnvParentPipeFD.
 package parent
 
 import (
@@ -18,11 +18,11 @@ var parentOutbox *outbox
 // Connect takes the connection, if there is one. Call it before anything is started, so that no child process inherits
 // the descriptor or the variable.
 func Connect() {
-	fd, _ := strconv.Atoi(os.Getenv(contract.EnvParentPipe))
+	fd, _ := strconv.Atoi(os.Getenv(contract.EnvParentPipeFD))
 	if fd <= 0 {
 		return
 	}
-	_ = os.Unsetenv(contract.EnvParentPipe)
+	_ = os.Unsetenv(contract.EnvParentPipeFD)
 	unix.CloseOnExec(fd)
 	parentOutbox = newOutbox(fd)
 }

@@ -49,7 +49,7 @@ func (s memorySnapshot) exceedsKnownSizes(r jobState) bool {
 }
 
 // expectedGrowth returns how much a request is expected to grow.
-func (s memorySnapshot) expectedGrowth(r jobState, largest bool) int64 {
+func (s memorySnapshot) expectedGrowth(r jobState, largest bool) (bytes int64) {
 	switch {
 	case s.exceedsKnownSizes(r):
 		return 2 * r.size
@@ -98,8 +98,8 @@ func (s memorySnapshot) chooseJobsToPause(all []jobState) (pause []bool) {
 	return pause
 }
 
-// chooseVictim returns the request that must end because pausing is not enough, or -1. It is the largest one that runs and grows.
-func (s memorySnapshot) chooseVictim(all []jobState) int {
+// chooseJobToKill returns the request that must end because pausing is not enough, or -1. It is the largest one that runs and grows.
+func (s memorySnapshot) chooseJobToKill(all []jobState) (jobIndex int) {
 	victim := -1
 	if len(all) < 2 || s.step <= 0 || s.free-min(s.step, s.reservedBytes()/2) > s.reservedBytes()/3 {
 		return victim

@@ -39,7 +39,7 @@ func TestDecide(t *testing.T) {
 				paused = append(paused, i)
 			}
 		}
-		if victim := c.memorySnapshot.chooseVictim(c.all); !slices.Equal(paused, c.paused) || victim != c.victim {
+		if victim := c.memorySnapshot.chooseJobToKill(c.all); !slices.Equal(paused, c.paused) || victim != c.victim {
 			t.Errorf("%s: pauses %v and ends %d, want %v and %d", name, paused, victim, c.paused, c.victim)
 		}
 	}

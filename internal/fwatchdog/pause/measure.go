@@ -33,7 +33,7 @@ func measureJobMemory(jobs []*Job, used, added int64, now time.Time) {
 	for _, j := range jobs {
 		j.mapped, j.written, j.cpu = 0, 0, 0
 		for _, p := range j.processes {
-			j.mapped += p.Memory()
+			j.mapped += p.MemoryBytes()
 			j.written += int64(p.BytesWritten())
 			j.cpu += p.CPU
 		}

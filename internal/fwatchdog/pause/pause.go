@@ -186,7 +186,7 @@ func (s *Scheduler) schedule(at memorySnapshot, now time.Time) {
 		s.Logf("memory: %d of %d MiB are free, and requests still grow: pausing %d of %d until memory returns. To avoid that, raise the memory limit or lower max_inflight",
 			at.free>>20, at.limit>>20, s.stats.Paused, len(s.jobs))
 	}
-	if i := at.chooseVictim(states); i >= 0 && s.stats.Pauses == pauses && !slices.ContainsFunc(s.jobs, (*Job).Killed) && s.memory.FreeSwap() < at.reservedBytes() {
+	if i := at.chooseJobToKill(states); i >= 0 && s.stats.Pauses == pauses && !slices.ContainsFunc(s.jobs, (*Job).Killed) && s.memory.FreeSwap() < at.reservedBytes() {
 		s.jobs[i].kill()
 		s.stats.Ended++
 		s.Logf("memory: only %d of %d MiB are free: ending a request that uses %d MiB, so that the others can finish. Raise the memory limit, or lower max_inflight",

@@ -33,18 +33,18 @@ func (s visibleFiles) Open(name string) (http.File, error) {
 	if first, rest, _ := strings.Cut(name, "/"); first == ".well-known" {
 		visible = rest
 	}
-	if slices.ContainsFunc(strings.Split(visible, "/"), hidden) {
+	if slices.ContainsFunc(strings.Split(visible, "/"), isDotfile) {
 		return nil, fs.ErrNotExist
 	}
 	root, err := os.OpenRoot(s.dir)
 	if err != nil {
-		return nil, openError(err)
+		return nil, translateOpenError(err)
 	}
 	defer root.Close()
 	name = filepath.FromSlash(path.Join(".", name))
 	f, err := root.Open(name)
 	if err != nil {
-		return nil, openError(err)
+		return nil, translateOpenError(err)
 	}
 	info, err := f.Stat()
 	if err == nil && !info.IsDir() {
@@ -58,16 +58,16 @@ func (s visibleFiles) Open(name string) (http.File, error) {
 	}
 	if err != nil {
 		f.Close()
-		return nil, openError(err)
+		return nil, translateOpenError(err)
 	}
 	return visibleDir{f}, nil
 }
 
-func hidden(name string) bool { return strings.HasPrefix(name, ".") }
+func isDotfile(name string) bool { return strings.HasPrefix(name, ".") }
 
-// openError returns fs.ErrNotExist, unless access is denied or the system has a problem.
+// translateOpenError returns fs.ErrNotExist, unless access is denied or the system has a problem.
 // The error for a path that leaves the directory has no errno.
-func openError(err error) error {
+func translateOpenError(err error) error {
 	var errno syscall.Errno
 	if !errors.As(err, &errno) || errno == syscall.ENOTDIR || errno == syscall.ELOOP || errno == syscall.ENAMETOOLONG {
 		return fs.ErrNotExist
@@ -80,5 +80,5 @@ type visibleDir struct{ http.File }
 
 func (d visibleDir) Readdir(n int) ([]fs.FileInfo, error) {
 	all, err := d.File.Readdir(n)
-	return slices.DeleteFunc(all, func(f fs.FileInfo) bool { return hidden(f.Name()) }), err
+	return slices.DeleteFunc(all, func(f fs.FileInfo) bool { return isDotfile(f.Name()) }), err
 }

@@ -4,4 +4,4 @@
 package diskfile
 
 // CheckDir accepts every directory, because this system makes no such files.
-func CheckDir(string) error { return nil }
+func CheckDir(dir string) error { return nil }

@@ -31,7 +31,7 @@ func (a Address) listenerFingerprint(find func(netip.AddrPort) []string) string 
 }
 
 // firstListener is a faster tcpListeners for an address that is not joinable.
-func firstListener(to netip.AddrPort) []string {
+func firstListener(to netip.AddrPort) (inodes []string) {
 	if inode, err := sockdiag.ListenerAt(to); err == nil {
 		return []string{fmt.Sprint(inode)}
 	}
@@ -83,14 +83,14 @@ func otherReplicaOwnsAny(inodes []string) bool {
 	self := proctable.Process{PID: os.Getpid()}
 	if isReplica(self) { // its own sockets, the usual case, need no look at the whole machine
 		own := proctable.WithDescendants(proctable.DescendantsOf(self.PID), func(p proctable.Process) bool { return p.Parent == self.PID })
-		inodes = slices.DeleteFunc(inodes, proctable.OpenSockets(own...).Has)
+		inodes = slices.DeleteFunc(inodes, proctable.SocketsOf(own...).Has)
 	}
 	if len(inodes) == 0 {
 		return false
 	}
 	others := slices.DeleteFunc(proctable.All(), func(p proctable.Process) bool { return p.PID == self.PID })
 	neighbors := proctable.WithDescendants(others, isReplica)
-	return slices.ContainsFunc(inodes, proctable.OpenSockets(neighbors...).Has)
+	return slices.ContainsFunc(inodes, proctable.SocketsOf(neighbors...).Has)
 }
 
 // isReplica reports whether p is a fwatchdog that a weir has started. Its handler may overwrite its own environment.

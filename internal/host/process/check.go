@@ -48,7 +48,7 @@ func (c *ExecChecker) checkCommand(name string, depth int) error {
 func (c *ExecChecker) checkFile(path string, depth int) error {
 	file := c.Spec.resolvePath(path)
 	if err := checkExecutable(file); err != nil {
-		return permanentError(startError(c.Spec, path, err))
+		return keepPermanentError(startError(c.Spec, path, err))
 	}
 	f, err := os.Open(file)
 	if err != nil {
@@ -84,11 +84,11 @@ func (c *ExecChecker) checkFile(path string, depth int) error {
 	case errors.Is(err, syscall.ENOEXEC):
 		return fmt.Errorf("%s: %w: %w (neither a program for %s nor a script that begins with #!)", path, ErrNotExecutable, err, runtime.GOARCH)
 	}
-	return permanentError(startError(c.Spec, path, err))
+	return keepPermanentError(startError(c.Spec, path, err))
 }
 
-// permanentError returns err if it is about the program, and nil if it is about a lack of resources.
-func permanentError(err error) error {
+// keepPermanentError returns err if it is about the program, and nil if it is about a lack of resources.
+func keepPermanentError(err error) error {
 	if errors.Is(err, ErrNotFound) || errors.Is(err, ErrNotExecutable) {
 		return err
 	}
@@ -114,7 +114,7 @@ func (c *ExecChecker) checkInterpreter(line string, depth int) (problem string) 
 			words[1] = strings.Join(words[1:], " ") // Linux passes the rest of the line as one argument
 		}
 		// Options, variables and quotes can change what env runs.
-		if len(words) > 1 && !strings.HasPrefix(words[1], "-") && !strings.ContainsAny(words[1], `=$"'\`) && c.hasPath() {
+		if len(words) > 1 && !strings.HasPrefix(words[1], "-") && !strings.ContainsAny(words[1], `=$"'\`) && c.hasPathVariable() {
 			name = words[1]
 			err = c.checkCommand(name, depth+1)
 		}
@@ -132,8 +132,8 @@ func (c *ExecChecker) checkInterpreter(line string, depth int) (problem string) 
 	return "its interpreter " + err.Error()
 }
 
-// hasPath reports whether PATH is set. Without it, the directories that env searches depend on its libc.
-func (c *ExecChecker) hasPath() bool { return c.Spec.searchPath() != defaultPath }
+// hasPathVariable reports whether PATH is set. Without it, the directories that env searches depend on its libc.
+func (c *ExecChecker) hasPathVariable() bool { return c.Spec.searchPath() != defaultPath }
 
 // tryExec returns the error of executing f. The process is traced, so it stops before its first
 // instruction, and is then killed. The result is reused until the file changes.

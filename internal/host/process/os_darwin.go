@@ -36,6 +36,6 @@ const (
 	errBadFormat = syscall.EBADMACHO
 )
 
-func openPidfd(int) (int, error) { return -1, syscall.ENOSYS }
+func openPidfd(pid int) (fd int, err error) { return -1, syscall.ENOSYS }
 
-func signalPidfdGroup(int, syscall.Signal) error { return syscall.ENOSYS }
+func signalPidfdGroup(fd int, sig syscall.Signal) error { return syscall.ENOSYS }

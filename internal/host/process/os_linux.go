@@ -26,7 +26,7 @@ func (r *Reaper) reapExited() {
 	for {
 		pid, err := findExited(unix.P_ALL, 0)
 		if err == errTraced {
-			time.AfterFunc(time.Millisecond, r.wakeUp) // that thread hides all others until its tracer has seen it
+			time.AfterFunc(time.Millisecond, r.wakeLoop) // that thread hides all others until its tracer has seen it
 		}
 		if err != nil || pid == 0 {
 			return

@@ -80,7 +80,7 @@ func NewReaper(orphans bool) *Reaper {
 		terminated: make(map[int]bool),
 	}
 	signal.Notify(r.wake, syscall.SIGCHLD)
-	r.wakeUp() // for children that have exited before
+	r.wakeLoop() // for children that have exited before
 	go r.loop()
 	return r
 }
@@ -96,11 +96,11 @@ func (r *Reaper) Close() {
 	for _, c := range r.liveChildren() {
 		_ = c.Kill() // fails if the group has exited
 	}
-	r.wakeUp()
+	r.wakeLoop()
 	<-r.done
 }
 
-func (r *Reaper) wakeUp() {
+func (r *Reaper) wakeLoop() {
 	select {
 	case r.wake <- syscall.SIGCHLD:
 	default: // the loop is going to run already

@@ -41,7 +41,7 @@ func (r *Reaper) StopSignal() syscall.Signal {
 // exited, the groups of all children and the daemons get SIGTERM. Call Terminate repeatedly during a stop: it sends
 // the signals that have become due, and none twice.
 func (r *Reaper) Terminate() {
-	if !r.requestStop() {
+	if !r.advanceStopRequests() {
 		return
 	}
 	for _, c := range r.liveChildren() {
@@ -51,8 +51,8 @@ func (r *Reaper) Terminate() {
 	r.terminateDaemons()
 }
 
-// requestStop advances the stopRequest of each server, and reports whether all are over.
-func (r *Reaper) requestStop() (over bool) {
+// advanceStopRequests advances the stopRequest of each server, and reports whether all are over.
+func (r *Reaper) advanceStopRequests() (over bool) {
 	over = true
 	for _, c := range r.serverChildren() {
 		over = c.request.sendDueSignals(c, r.StopSignal()) && over
@@ -69,7 +69,7 @@ func (r *Reaper) serverChildren() []*Child {
 func (r *Reaper) stopServers(grace, restGrace time.Duration, aborted func() bool) (left time.Duration, killed bool) {
 	deadline := time.Now().Add(grace)
 	for _, c := range r.serverChildren() {
-		over := func() bool { return aborted() || r.requestStop() }
+		over := func() bool { return aborted() || r.advanceStopRequests() }
 		if !pollUntil(time.Until(deadline), c.done, over) && !pollUntil(c.request.extraGrace(), c.done, over) {
 			killed = true
 			c.request.kill(c)

@@ -66,7 +66,7 @@ func SplitCommand(command string) ([]string, error) {
 
 // readQuoted appends the text up to the closing quote to word. It returns the number of
 // bytes read from s, including the quote.
-func readQuoted(word *strings.Builder, s string, quote byte) (int, error) {
+func readQuoted(word *strings.Builder, s string, quote byte) (consumed int, err error) {
 	for i := 0; i < len(s); i++ {
 		switch c := s[i]; {
 		case c == quote:

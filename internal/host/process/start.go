@@ -186,7 +186,7 @@ func startError(s Spec, path string, err error) error {
 	switch {
 	case errors.Is(err, syscall.ENOENT):
 		if _, serr := os.Stat(file); serr == nil {
-			return fmt.Errorf("%s: %w: %s", path, ErrNotExecutable, missingInterpreter(file))
+			return fmt.Errorf("%s: %w: %s", path, ErrNotExecutable, describeMissingInterpreter(file))
 		}
 		return fmt.Errorf("%s: %w", path, ErrNotFound)
 	case errors.Is(err, syscall.ENOTDIR), errors.Is(err, syscall.ELOOP), errors.Is(err, syscall.ENAMETOOLONG):
@@ -203,9 +203,9 @@ func startError(s Spec, path string, err error) error {
 	return fmt.Errorf("%s: %w", path, err)
 }
 
-// missingInterpreter explains why exec returned ENOENT for a file that exists: the
+// describeMissingInterpreter explains why exec returned ENOENT for a file that exists: the
 // interpreter of a script or the loader of a binary is missing.
-func missingInterpreter(file string) string {
+func describeMissingInterpreter(file string) string {
 	const binary = "its dynamic loader is missing (built for another libc?)"
 	f, err := os.Open(file)
 	if err != nil {

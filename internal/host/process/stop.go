@@ -216,7 +216,7 @@ const (
 )
 
 // pollUntil polls until done returns true, at most for limit. It also polls when wake is closed.
-func pollUntil(limit time.Duration, wake <-chan struct{}, done func() bool) bool {
+func pollUntil(limit time.Duration, wake <-chan struct{}, done func() bool) (succeeded bool) {
 	deadline := time.Now().Add(limit)
 	for interval := minPollInterval; !done(); interval = min(2*interval, maxPollInterval) {
 		left := time.Until(deadline)

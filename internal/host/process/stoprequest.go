@@ -47,7 +47,7 @@ func (s *stopRequest) sendDueSignals(c *Child, sig syscall.Signal) (over bool) {
 		s.signal, s.began = sig, time.Now()
 		if !c.exited() {
 			s.foreground, s.supervised = s.findForeground(c), c.reaper.supervisedDaemons()
-			s.command = s.send(c, c.pid)
+			s.command = s.sendSignal(c, c.pid)
 		}
 	}
 	runs := s.command && !c.exited()
@@ -56,7 +56,7 @@ func (s *stopRequest) sendDueSignals(c *Child, sig syscall.Signal) (over bool) {
 	for i := range s.foreground {
 		f := &s.foreground[i]
 		if !f.signaled && (!runs || f.trapped && time.Since(s.began) >= shellTrapDelay) {
-			f.signaled, s.delayed = s.send(c, f.pid), s.delayed || runs
+			f.signaled, s.delayed = s.sendSignal(c, f.pid), s.delayed || runs
 		}
 		over = over && !f.signaled
 	}
@@ -110,8 +110,8 @@ func (s *stopRequest) signalFor(pid int) syscall.Signal {
 	return 0
 }
 
-// send reports whether pid has received a signal. The next step reports a process that may not be signaled.
-func (s *stopRequest) send(c *Child, pid int) bool {
+// sendSignal reports whether pid has received a signal. The next step reports a process that may not be signaled.
+func (s *stopRequest) sendSignal(c *Child, pid int) (signaled bool) {
 	switch sig := s.signalFor(pid); {
 	case sig == 0:
 		return false

@@ -10,7 +10,7 @@ import (
 // call's error number, or EPERM if a seccomp filter has killed the copy for it.
 //
 //go:norace
-func TrySyscall(c [5]uint64) (syscall.Errno, error) {
+func TrySyscall(c [5]uint64) (callErrno syscall.Errno, _ error) {
 	// The copy sends no signal at its end, and so the Reaper does not see it. It must call nothing that needs Go's runtime.
 	pid, _, errno := syscall.RawSyscall6(unix.SYS_CLONE, 0, 0, 0, 0, 0, 0)
 	if errno != 0 {

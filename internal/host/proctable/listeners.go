@@ -123,8 +123,8 @@ func (s *Sockets) HasAnyHiddenDescriptors() bool { return len(s.hiddenUsers) > 0
 // Descriptor returns one for the socket with this inode, or zero.
 func (s *Sockets) Descriptor(inode string) Descriptor { return s.inodes[inode] }
 
-// OpenSockets returns the sockets that the processes have open now.
-func OpenSockets(all ...Process) *Sockets {
+// SocketsOf returns the sockets that the processes have open now.
+func SocketsOf(all ...Process) *Sockets {
 	s := &Sockets{map[string]Descriptor{}, map[string]bool{}}
 	for _, p := range all {
 		if _, err := os.Readlink(ProcPath(p.PID, "cwd")); errors.Is(err, fs.ErrPermission) { // protected like the descriptors
@@ -146,7 +146,7 @@ func OpenSockets(all ...Process) *Sockets {
 // Listens reports whether p has one of the listeners. If its descriptors cannot be
 // read, it has usually changed its user, which servers do and shells do not.
 func (p Process) Listens(listeners []Listener) bool {
-	open := OpenSockets(p)
+	open := SocketsOf(p)
 	if len(open.hiddenUsers) > 0 {
 		return !p.IsShell()
 	}

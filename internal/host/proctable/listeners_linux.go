@@ -9,13 +9,13 @@ import (
 // ListenersOfTree returns the listeners of the process root, of its group and of their descendants. With orphans, all
 // descendants of this process count. Other containers of a pod do not, although they share its network.
 func ListenersOfTree(root int, orphans bool) []Listener {
-	open, own := OpenSockets(processTree(root, orphans)...), OpenSockets(Process{PID: os.Getpid()})
+	open, own := SocketsOf(processTree(root, orphans)...), SocketsOf(Process{PID: os.Getpid()})
 	return slices.DeleteFunc(Listeners(), func(l Listener) bool { return !open.has(l) || own.Has(l.Inode) })
 }
 
 // AncestorsByPort returns, for each TCP port of Listening, the ID of its process followed by those of the ancestors up to
 // root. Of processes that share a port, the highest counts. Ports of processes with hidden descriptors are missing.
-func AncestorsByPort(root int, orphans bool) map[uint16][]int {
+func AncestorsByPort(root int, orphans bool) (pidsByPort map[uint16][]int) {
 	all, listeners := processTree(root, orphans), TCPListeners(0)
 	parents := map[int]int{}
 	for _, p := range all {
@@ -27,7 +27,7 @@ func AncestorsByPort(root int, orphans bool) map[uint16][]int {
 		for pid := p.PID; parents[pid] != 0 && !slices.Contains(lineage, pid); pid = parents[pid] {
 			lineage = append(lineage, pid)
 		}
-		open := OpenSockets(p)
+		open := SocketsOf(p)
 		for _, l := range listeners {
 			if port := l.Address.Port(); open.Has(l.Inode) && (found[port] == nil || len(lineage) < len(found[port])) {
 				found[port] = lineage
@@ -73,7 +73,7 @@ func (s *ListenerScanner) Scan(root int, orphans bool) (found []netip.AddrPort) 
 		}
 		if !s.own[socket.Inode] && socket.Address.Port() != s.given {
 			if open == nil {
-				open = OpenSockets(processTree(root, orphans)...)
+				open = SocketsOf(processTree(root, orphans)...)
 			}
 			if !open.has(socket) {
 				continue

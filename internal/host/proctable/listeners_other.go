@@ -33,7 +33,7 @@ func ListenersOfTree(root int, _ bool) (found []Listener) {
 }
 
 // AncestorsByPort tells the processes of ports only on Linux.
-func AncestorsByPort(int, bool) map[uint16][]int { return nil }
+func AncestorsByPort(root int, orphans bool) (pidsByPort map[uint16][]int) { return nil }
 
 // ListenerScanner is a faster Listening.
 type ListenerScanner struct{ given uint16 }

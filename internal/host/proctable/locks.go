@@ -17,7 +17,7 @@ type Lock struct {
 }
 
 // HeldLocks returns the locks of the processes, each with the path of its file.
-func HeldLocks(all []Process) map[Lock]string {
+func HeldLocks(all []Process) (pathByLock map[Lock]string) {
 	held := map[Lock]string{}
 	for _, p := range all {
 		for _, fd := range fileNames(ProcPath(p.PID, "fd")) {

@@ -209,8 +209,8 @@ func (p Process) CatchesSignal(sig unix.Signal) bool {
 	return ReadStatus(p.PID).SignalMask("SigCgt")&(1<<(sig-1)) != 0
 }
 
-// Memory returns the bytes that p has in memory, without mapped files of a disk.
-func (p Process) Memory() int64 {
+// MemoryBytes returns the bytes that p has in memory, without mapped files of a disk.
+func (p Process) MemoryBytes() int64 {
 	text, _ := os.ReadFile(ProcPath(p.PID, "status"))
 	return parseResidentMemory(text)
 }

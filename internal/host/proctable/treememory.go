@@ -14,8 +14,8 @@ func Tree(pid int) []Process {
 	return append(WithDescendants(DescendantsOf(pid), func(p Process) bool { return p.Parent == pid }), root)
 }
 
-// MemoryOf is the sum of Process.Memory, except that pages count once if a process shares them with its forks.
-func MemoryOf(all []Process) (total int64) {
+// TotalMemoryBytes is the sum of Process.MemoryBytes, except that pages count once if a process shares them with its forks.
+func TotalMemoryBytes(all []Process) (total int64) {
 	shares := map[int]bool{}
 	for _, p := range all {
 		if p.Forked {
@@ -28,7 +28,7 @@ func MemoryOf(all []Process) (total int64) {
 			text, _ := os.ReadFile(ProcPath(p.PID, "smaps_rollup"))
 			share = int64(numberAfterKey(text, "\nPss_Anon:")+numberAfterKey(text, "\nPss_Shmem:")) << 10
 		}
-		total += cmp.Or(share, p.Memory())
+		total += cmp.Or(share, p.MemoryBytes())
 	}
 	return total
 }

@@ -308,7 +308,7 @@ func (p *pidsSource) readHost(dst []Sample) ([]Sample, error) {
 	if err != nil {
 		return dst, err
 	}
-	tasks, ok := parseTasks(text)
+	tasks, ok := parseLoadavgTaskCount(text)
 	if !ok {
 		return dst, fmt.Errorf("proc/loadavg: %w", errFormat)
 	}
@@ -329,8 +329,8 @@ func (p *pidsSource) readHostLimit() uint64 {
 	return threads
 }
 
-// parseTasks returns the number of tasks in /proc/loadavg, "… 1/93 10598".
-func parseTasks(text []byte) (uint64, bool) {
+// parseLoadavgTaskCount returns the number of tasks in /proc/loadavg, "… 1/93 10598".
+func parseLoadavgTaskCount(text []byte) (uint64, bool) {
 	fields := strings.Fields(string(bytes.TrimSuffix(text, []byte("\n"))))
 	if len(fields) != 5 {
 		return 0, false

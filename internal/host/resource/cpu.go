@@ -5,12 +5,12 @@ import (
 	"sync"
 )
 
-// CgroupCPU returns a function that reads the CPU seconds of the cgroup of this
+// NewCgroupCPUFunc returns a function that reads the CPU seconds of the cgroup of this
 // process, and is safe for concurrent use. It returns nil if that cgroup cannot be
 // read, or if it is the root, which counts the whole machine.
-func CgroupCPU() func() (seconds float64, ok bool) { return cgroupCPU(newHostFS()) }
+func NewCgroupCPUFunc() func() (seconds float64, ok bool) { return newCgroupCPUFunc(newHostFS()) }
 
-func cgroupCPU(root fs.FS) func() (float64, bool) {
+func newCgroupCPUFunc(root fs.FS) (readSeconds func() (float64, bool)) {
 	c := &cgroup{fileReader: fileReader{root: root}, controller: "cpuacct"}
 	if c.locate() != nil || c.isHierarchyRoot() {
 		return nil

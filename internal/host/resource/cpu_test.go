@@ -29,7 +29,7 @@ func TestCPUIsThatOfOwnCgroup(t *testing.T) {
 		for file, text := range c.files {
 			root["cg/"+file] = &fstest.MapFile{Data: []byte(text)}
 		}
-		if read := cgroupCPU(root); (read == nil) != (c.want == 0) {
+		if read := newCgroupCPUFunc(root); (read == nil) != (c.want == 0) {
 			t.Errorf("%s: readable: %v", name, read != nil)
 		} else if read != nil {
 			if got, ok := read(); !ok || got != c.want {

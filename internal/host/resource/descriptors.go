@@ -110,7 +110,7 @@ func (d *descriptorCounter) update(p *process) error {
 	if len(text) == 0 { // a zombie
 		return fmt.Errorf("%s: %w", p.limits, fs.ErrNotExist)
 	}
-	limit, ok := parseOpenFiles(text)
+	limit, ok := parseOpenFilesLimit(text)
 	if !ok {
 		return fmt.Errorf("%s: %w", p.limits, errFormat)
 	}
@@ -122,8 +122,8 @@ func (d *descriptorCounter) update(p *process) error {
 	return nil
 }
 
-// parseOpenFiles returns the soft limit in /proc/PID/limits.
-func parseOpenFiles(text []byte) (uint64, bool) {
+// parseOpenFilesLimit returns the soft limit in /proc/PID/limits.
+func parseOpenFilesLimit(text []byte) (uint64, bool) {
 	for line := range bytes.Lines(text) {
 		if rest, ok := bytes.CutPrefix(line, []byte("Max open files ")); ok {
 			fields := bytes.Fields(rest)
@@ -204,14 +204,14 @@ func (h *handlerDescriptors) Read(dst []Sample) ([]Sample, error) {
 	} else if err != nil {
 		return dst, err
 	}
-	if highest := h.highestUsage(); highest != h.processes[0] {
+	if highest := h.processWithHighestUsage(); highest != h.processes[0] {
 		h.updateDescendant(highest)
 	}
 	for range min(descendantsPerRead, len(h.processes)-1) {
 		h.next = h.next%(len(h.processes)-1) + 1
 		h.updateDescendant(h.processes[h.next])
 	}
-	return append(dst, h.highestUsage().last), nil
+	return append(dst, h.processWithHighestUsage().last), nil
 }
 
 // updateDescendant updates p. If that fails, the process has probably exited.
@@ -221,11 +221,11 @@ func (h *handlerDescriptors) updateDescendant(p *process) {
 	}
 }
 
-// highestUsage returns the process with the highest usage.
-func (h *handlerDescriptors) highestUsage() *process {
+// processWithHighestUsage returns the process with the highest usage.
+func (h *handlerDescriptors) processWithHighestUsage() *process {
 	highest := h.processes[0]
 	for _, p := range h.processes[1:] {
-		if p.last.Usage() > highest.last.Usage() {
+		if p.last.UsedFraction() > highest.last.UsedFraction() {
 			highest = p
 		}
 	}

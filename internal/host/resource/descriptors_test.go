@@ -369,10 +369,10 @@ func FuzzProcessFiles(f *testing.F) {
 	f.Add([]byte(limitsText("unlimited")), []byte("1 2 3 / 4"))
 	f.Add([]byte("Max open files 1 1"), []byte(""))
 	f.Fuzz(func(t *testing.T, limits, loadavg []byte) {
-		if n, ok := parseOpenFiles(limits); n >= noLimit || !ok && n != 0 {
+		if n, ok := parseOpenFilesLimit(limits); n >= noLimit || !ok && n != 0 {
 			t.Fatalf("%q: %d, %v", limits, n, ok)
 		}
-		if n, ok := parseTasks(loadavg); !ok && n != 0 {
+		if n, ok := parseLoadavgTaskCount(loadavg); !ok && n != 0 {
 			t.Fatalf("%q: %d", loadavg, n)
 		}
 	})

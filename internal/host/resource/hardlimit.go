@@ -16,7 +16,7 @@ type OOMHeadroom struct {
 func NewOOMHeadroom() *OOMHeadroom { return newOOMHeadroom(newHostFS()) }
 
 func newOOMHeadroom(root fs.FS) *OOMHeadroom {
-	h := &OOMHeadroom{memory: newMemorySource(root).(*memorySource), machineSwap: freeMachineSwap}
+	h := &OOMHeadroom{memory: newMemorySource(root).(*memorySource), machineSwap: freeMachineSwapBytes}
 	h.memory.ignoreHigh = true
 	return h
 }
@@ -28,7 +28,7 @@ func (h *OOMHeadroom) Free() (free, limit int64) {
 }
 
 // FreeSwap returns how many bytes the kernel would move to swap space before it kills a process. Call it after Free.
-func (h *OOMHeadroom) FreeSwap() int64 {
+func (h *OOMHeadroom) FreeSwap() (freeBytes int64) {
 	m, free := h.memory, h.machineSwap()
 	if free == 0 {
 		return 0

@@ -2,21 +2,21 @@ package resource
 
 import "runtime"
 
-// Headroom measures how much memory further programs can get. It is used by one goroutine.
-type Headroom struct{ limit *OOMHeadroom }
+// MemoryHeadroom measures how much memory further programs can get. It is used by one goroutine.
+type MemoryHeadroom struct{ limit *OOMHeadroom }
 
-// NewHeadroom takes memory.high for a limit, because programs stall above it.
-func NewHeadroom() Headroom {
+// NewMemoryHeadroom takes memory.high for a limit, because programs stall above it.
+func NewMemoryHeadroom() MemoryHeadroom {
 	if runtime.GOOS != "linux" { // macOS swaps
-		return Headroom{}
+		return MemoryHeadroom{}
 	}
 	limit := NewOOMHeadroom()
 	limit.memory.ignoreHigh, limit.memory.share.measure = false, nil
-	return Headroom{limit}
+	return MemoryHeadroom{limit}
 }
 
 // Read returns the bytes that both the cgroups of this process and the machine have free, and the usable swap space.
-func (h Headroom) Read() (free, swap int64, known bool) {
+func (h MemoryHeadroom) Read() (free, swap int64, known bool) {
 	if h.limit == nil {
 		return 0, 0, false
 	}

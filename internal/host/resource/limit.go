@@ -8,15 +8,15 @@ import (
 )
 
 // MemoryLimit returns the lowest limit on the memory of this process, or 0 if it is unknown.
-func MemoryLimit() int64 { return memoryLimit(newMemorySource(newHostFS())) }
+func MemoryLimit() (bytes int64) { return memoryLimit(newMemorySource(newHostFS())) }
 
-func memoryLimit(source Source) int64 {
+func memoryLimit(source Source) (bytes int64) {
 	var samples []Sample
 	if m, ok := source.(*memorySource); !ok {
 		samples, _ = source.Read(nil)
 	} else {
 		samples, _ = m.readCgroups(nil)
-		if len(samples) > 0 || m.isRoot() {
+		if len(samples) > 0 || m.topCgroupIsV2Root() {
 			samples = append(samples, Sample{Limit: m.hostTotal}) // not what is available at this moment
 		}
 	}
@@ -32,7 +32,7 @@ func memoryLimit(source Source) int64 {
 // NewFreeMemoryFunc returns a function that measures how many bytes this process can still allocate, including caches
 // that the kernel would drop, and swap space.
 // The result is math.MaxInt64 if that is unknown. It must not be called concurrently.
-func NewFreeMemoryFunc() func() int64 {
+func NewFreeMemoryFunc() (freeBytes func() int64) {
 	if runtime.GOOS != "linux" { // macOS swaps
 		return func() int64 { return math.MaxInt64 }
 	}

@@ -6,10 +6,10 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-func newMachineMemory(string) machineMemory { return readMachineMemory }
+func newMachineMemory(proc string) machineMemory { return readMachineMemory }
 
-// freeMachineSwap is 0, because OOMHeadroom needs Linux.
-func freeMachineSwap() uint64 { return 0 }
+// freeMachineSwapBytes is 0, because OOMHeadroom needs Linux.
+func freeMachineSwapBytes() uint64 { return 0 }
 
 // readMachineMemory returns the kernel's measure, which memory_pressure prints too. It has steps of 1 %.
 // gopsutil starts vm_stat for each sample if cgo is off. It also counts active caches and memory that

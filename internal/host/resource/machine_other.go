@@ -28,8 +28,8 @@ func readMeminfo(proc string) (*mem.VirtualMemoryStat, error) {
 	return stat, nil
 }
 
-// freeMachineSwap returns the free bytes of swap space, or 0 if they are unknown.
-func freeMachineSwap() uint64 {
+// freeMachineSwapBytes returns the free bytes of swap space, or 0 if they are unknown.
+func freeMachineSwapBytes() uint64 {
 	stat, err := readMeminfo("/proc")
 	if err != nil {
 		return 0
@@ -52,15 +52,15 @@ func newMachineMemory(proc string) machineMemory {
 			if errors.Is(err, fs.ErrNotExist) {
 				noZFS = newResultTTL(readsPerCgroupLookup - 1)
 			}
-			available += zfsCache(text, total)
+			available += zfsReclaimableBytes(text, total)
 		}
 		return total, min(total, available), nil
 	}
 }
 
-// zfsCache returns the bytes that ZFS frees on demand, which MemAvailable leaves out. In LXC, total is the limit of
+// zfsReclaimableBytes returns the bytes that ZFS frees on demand, which MemAvailable leaves out. In LXC, total is the limit of
 // the container, while the cache is the host's and frees nothing below that limit.
-func zfsCache(arcstats []byte, total uint64) uint64 {
+func zfsReclaimableBytes(arcstats []byte, total uint64) uint64 {
 	if arcstat(arcstats, "memory_all_bytes") > total+total/100 {
 		return 0
 	}

@@ -29,7 +29,7 @@ func newMemorySource(root fs.FS) Source {
 	if _, host := root.(hostFS); host && runtime.GOOS == "darwin" {
 		return newMachineMemory("/proc")
 	}
-	return &memorySource{cgroup: cgroup{fileReader: fileReader{root: root}, controller: "memory"}, host: newMachineMemory("/proc"), share: ownMemoryEstimate{measure: processMemory}}
+	return &memorySource{cgroup: cgroup{fileReader: fileReader{root: root}, controller: "memory"}, host: newMachineMemory("/proc"), share: ownMemoryEstimate{measure: ownProcessTreeBytes}}
 }
 
 func (m *memorySource) Read(dst []Sample) ([]Sample, error) {
@@ -172,10 +172,10 @@ func (m *memorySource) effectiveLimit(limit uint64) uint64 {
 	return limit
 }
 
-// isRoot reports whether the topmost visible cgroup is the root of version 2. Only
+// topCgroupIsV2Root reports whether the topmost visible cgroup is the root of version 2. Only
 // the root has a memory.stat but no memory.current: its usage is that of the
 // machine.
-func (m *memorySource) isRoot() bool {
+func (m *memorySource) topCgroupIsV2Root() bool {
 	if len(m.dirs) == 0 {
 		return false
 	}

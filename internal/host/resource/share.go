@@ -28,7 +28,9 @@ func (s *ownMemoryEstimate) ownPartOf(total, tolerance uint64) uint64 {
 	return min(total, s.own+total-min(total, s.total))
 }
 
-// processMemory returns the bytes of this process and its descendants.
-func processMemory() uint64 { return uint64(proctable.MemoryOf(proctable.Tree(os.Getpid()))) }
+// ownProcessTreeBytes returns the bytes of this process and its descendants.
+func ownProcessTreeBytes() uint64 {
+	return uint64(proctable.TotalMemoryBytes(proctable.Tree(os.Getpid())))
+}
 
 func absDiff(a, b uint64) uint64 { return max(a, b) - min(a, b) }

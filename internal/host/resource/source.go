@@ -25,8 +25,8 @@ var (
 // be higher than Limit if the limit was lowered.
 type Sample struct{ Used, Limit uint64 }
 
-// Usage is Used ÷ Limit, 0 without a limit.
-func (s Sample) Usage() float64 {
+// UsedFraction is Used ÷ Limit, 0 without a limit.
+func (s Sample) UsedFraction() float64 {
 	if s.Limit == 0 {
 		return 0
 	}

@@ -122,7 +122,7 @@ func (b *body) readTrailer() error {
 		}
 		line, _ := http1.CutLine(string(text))
 		if line == "" {
-			b.unreadBuffered()
+			b.returnExcessToConn()
 			return io.EOF
 		}
 		name, value, ok := http1.CutField(line)
@@ -140,8 +140,8 @@ func (b *body) readTrailer() error {
 	}
 }
 
-// unreadBuffered gives the beginning of the next request back to the connection.
-func (b *body) unreadBuffered() {
+// returnExcessToConn gives the beginning of the next request back to the connection.
+func (b *body) returnExcessToConn() {
 	if n := b.chunked.Buffered(); n > 0 {
 		next, _ := b.chunked.Peek(n)
 		b.conn.unread(next)
@@ -175,10 +175,10 @@ func (b *body) stopReads() {
 	b.mu.Unlock()
 }
 
-// discard reads the rest of the body, and reports whether the connection can be used for
+// discardRest reads the rest of the body, and reports whether the connection can be used for
 // another request. Call stop first. Only the time is limited, not the size: the response did not
 // announce the end of the connection, so the client may have sent its next request already.
-func (b *body) discard() bool {
+func (b *body) discardRest() (reusable bool) {
 	if b.awaitsContinue {
 		return false
 	}

@@ -306,7 +306,7 @@ func (c *conn) readSocket(p []byte) (int, error) {
 		if now := c.writes.Load(); start.IsZero() || now != writes { // a client that reads is not stalled
 			start, writes = time.Now(), now
 		}
-		if !c.prepareRead(start) {
+		if !c.armReadDeadline(start) {
 			return 0, os.ErrDeadlineExceeded
 		}
 		n, err = c.socket.Read(p)
@@ -323,7 +323,7 @@ func (c *conn) awaitBytes(n int) error {
 		c.socket.QuickAck() // see socket.ListenHTTP
 	}
 	for start := time.Now(); ; {
-		if !c.prepareRead(start) {
+		if !c.armReadDeadline(start) {
 			return os.ErrDeadlineExceeded
 		}
 		before := arrived
@@ -338,9 +338,9 @@ func (c *conn) awaitBytes(n int) error {
 	}
 }
 
-// prepareRead sets the deadline for a client that has sent nothing since start, and reports
+// armReadDeadline sets the deadline for a client that has sent nothing since start, and reports
 // whether it is in the future.
-func (c *conn) prepareRead(start time.Time) bool {
+func (c *conn) armReadDeadline(start time.Time) (mayWait bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	deadline, ok := c.waitDeadline(start, c.readLimit)

@@ -40,7 +40,7 @@ func (x *requestContext) Done() <-chan struct{} {
 }
 
 // AfterFunc lets package context propagate the end without a goroutine.
-func (x *requestContext) AfterFunc(f func()) func() bool {
+func (x *requestContext) AfterFunc(f func()) (stop func() bool) {
 	return context.AfterFunc(x.cancelableContext(), f)
 }
 

@@ -101,9 +101,9 @@ func (e *IdleConnEvictor) freeDescriptors(t *socket.Task) {
 
 // evict closes up to n connections, and reports whether there were any. It spares some of the newest.
 func (e *IdleConnEvictor) evict(n, spared int) (evicted bool) {
-	idle := e.standard.idle()
+	idle := e.standard.idleConns()
 	if s := e.server.Load(); s != nil {
-		idle = s.appendIdle(idle)
+		idle = s.appendIdleConns(idle)
 	}
 	slices.SortFunc(idle, func(a, b idleConn) int { return a.since.Compare(b.since) })
 	for ; spared > 0 && len(idle) > 0 && time.Since(idle[len(idle)-1].since) < minIdleToEvictNewest; spared-- {

@@ -8,15 +8,15 @@ import (
 )
 
 // awaitRequest waits for the first byte of a request, and reports whether there is one.
-func (c *conn) awaitRequest(first bool) bool {
+func (c *conn) awaitRequest(first bool) (hasRequest bool) {
 	c.enterIdleState(first)
-	err := c.setInput(c.socket.AwaitBuffer())
+	err := c.setInputFromRead(c.socket.AwaitDataInPooledBuffer())
 	if isTimeout(err) {
 		// Data may have arrived at the same time.
 		c.mu.Lock()
 		c.setReadDeadline(time.Time{})
 		c.mu.Unlock()
-		err = c.setInput(c.socket.ReadBuffer(false))
+		err = c.setInputFromRead(c.socket.ReadIntoPooledBuffer(false))
 	}
 	if err != nil && first && c.server.OnNotHTTP != nil && time.Since(c.opened) >= healthCheckMaxIdle {
 		c.server.OnNotHTTP()
@@ -24,7 +24,7 @@ func (c *conn) awaitRequest(first bool) bool {
 	return err == nil
 }
 
-func (c *conn) setInput(buffer *socket.Buffer, n int, err error) error {
+func (c *conn) setInputFromRead(buffer *socket.Buffer, n int, err error) error {
 	if err == nil {
 		c.buffer, c.input = buffer, buffer[:n]
 	}
@@ -55,8 +55,8 @@ func (c *conn) enterIdleState(first bool) {
 	}
 }
 
-// appendIdle appends the connections that wait for a request, or for the rest of its header.
-func (s *Server) appendIdle(idle []idleConn) []idleConn {
+// appendIdleConns appends the connections that wait for a request, or for the rest of its header.
+func (s *Server) appendIdleConns(idle []idleConn) []idleConn {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	for c := range s.conns {

@@ -16,7 +16,7 @@ const maxRecycledFields = 64
 // Recycle does nothing and returns false if w does not come from a Server, or if somebody has waited for
 // the context of the request. That may be a goroutine that still runs, such as one of net/http's client, so
 // the caller must not reuse its own memory either.
-func AllowRequestReuse(w http.ResponseWriter) bool {
+func AllowRequestReuse(w http.ResponseWriter) (allowed bool) {
 	r := unwrapResponse(w)
 	if r == nil || r.conn.hijacked || r.ctx.hasWaiters() {
 		return false

@@ -62,7 +62,7 @@ type response struct {
 	// mu is held while something is written, because a body that is read in another goroutine
 	// may cause a 100 Continue.
 	mu     sync.Mutex
-	onWait WriteWaitListener // see OnWriteWait
+	onWait WriteWaitListener // see SetWriteWaitListener
 	next   socket.WriteHint  // after the current write
 }
 
@@ -195,12 +195,12 @@ func (w *response) writeInformational(status int) {
 	w.send(append(b, "\r\n"...))
 }
 
-// WriteWaitListener is notified by OnWriteWait.
+// WriteWaitListener is notified by SetWriteWaitListener.
 type WriteWaitListener interface{ OnWriteBlocked() }
 
-// OnWriteWait makes w notify waiter whenever a write has to wait for the client, until it is called with
+// SetWriteWaitListener makes w notify waiter whenever a write has to wait for the client, until it is called with
 // nil. It returns false if w does not come from a Server, or uses HTTP/2.
-func OnWriteWait(w http.ResponseWriter, waiter WriteWaitListener) bool {
+func SetWriteWaitListener(w http.ResponseWriter, waiter WriteWaitListener) (supported bool) {
 	r := unwrapResponse(w)
 	if r == nil {
 		return false
@@ -444,7 +444,7 @@ func (w *response) sendRemainder() {
 
 // finish sends the rest of the response when the handler has returned, and reports whether the
 // connection can receive another request.
-func (w *response) finish() bool {
+func (w *response) finish() (reusable bool) {
 	defer w.ctx.finish()
 	if w.conn.hijacked {
 		return false
@@ -458,7 +458,7 @@ func (w *response) finish() bool {
 	}
 	if w.body != nil {
 		w.body.stopReads()
-		if w.close || !w.body.discard() {
+		if w.close || !w.body.discardRest() {
 			w.conn.lingerBeforeClose()
 			return false
 		}

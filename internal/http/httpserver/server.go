@@ -268,7 +268,7 @@ func (s *Server) maxHeaderBytes() int {
 }
 
 // reservePendingBytes takes n bytes of MaxPendingBytes, and reports whether they were free.
-func (s *Server) reservePendingBytes(n int) bool {
+func (s *Server) reservePendingBytes(n int) (reserved bool) {
 	limit := s.MaxPendingBytes
 	if limit == 0 {
 		limit = DefaultMaxPendingBytes

@@ -48,7 +48,7 @@ func (s *netHTTPConns) setState(c net.Conn, state http.ConnState) {
 	}
 }
 
-func (s *netHTTPConns) idle() (idle []idleConn) {
+func (s *netHTTPConns) idleConns() (idle []idleConn) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	for c, since := range s.since {

@@ -48,7 +48,7 @@ func (c *conn) writeDeadlinePassed() bool {
 
 func (c *conn) writeBlocking(data net.Buffers) error {
 	defer c.endWriteWait()
-	for progress := (writeProgress{at: time.Now()}); c.prepareWrite(progress.at); {
+	for progress := (writeProgress{at: time.Now()}); c.armWriteDeadline(progress.at); {
 		n, err := data.WriteTo(c.socket.Conn)
 		if !isTimeout(err) {
 			return err
@@ -71,7 +71,7 @@ func (c *conn) writePipe(p *socket.Pipe, waiter WriteWaitListener) error {
 		waiter.OnWriteBlocked()
 	}
 	defer c.endWriteWait()
-	for progress := (writeProgress{at: time.Now()}); c.prepareWrite(progress.at); {
+	for progress := (writeProgress{at: time.Now()}); c.armWriteDeadline(progress.at); {
 		before := p.Len()
 		if err := p.Drain(c.socket, true); !isTimeout(err) {
 			return err
@@ -85,7 +85,7 @@ func (c *conn) writePipe(p *socket.Pipe, waiter WriteWaitListener) error {
 // written. It has the limits of write.
 func (c *conn) writeFile(file *os.File, n int64) (total int64, err error) {
 	defer c.endWriteWait()
-	for progress := (writeProgress{at: time.Now()}); c.prepareWrite(progress.at); {
+	for progress := (writeProgress{at: time.Now()}); c.armWriteDeadline(progress.at); {
 		rest := &io.LimitedReader{R: file, N: n - total}
 		part, err := io.Copy(c.socket.Conn, rest)
 		total += part
@@ -103,9 +103,9 @@ func (c *conn) writeFile(file *os.File, n int64) (total int64, err error) {
 	return total, os.ErrDeadlineExceeded
 }
 
-// prepareWrite sets the deadline for a client that has received nothing since start, and
+// armWriteDeadline sets the deadline for a client that has received nothing since start, and
 // reports whether it is in the future.
-func (c *conn) prepareWrite(start time.Time) bool {
+func (c *conn) armWriteDeadline(start time.Time) (mayWait bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.writeWaits = true

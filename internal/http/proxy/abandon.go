@@ -185,7 +185,7 @@ func roundTripDetached(t *http.Transport, out *http.Request) (*http.Response, *d
 }
 
 // awaitSent reports whether all of the request is sent. net/http says so only after the upstream has got it.
-func (s *detachedStream) awaitSent() bool {
+func (s *detachedStream) awaitSent() (fullySent bool) {
 	const patience = 250 * time.Millisecond
 	select {
 	case <-s.wrote:

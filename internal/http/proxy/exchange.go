@@ -135,15 +135,17 @@ func (x *exchange) release() {
 // decideConnReuse decides whether the connection can be used after this request.
 func (x *exchange) decideConnReuse() {
 	x.epoch = x.proxy.server.epoch.Load()
-	x.single = x.request.Reuse == ReuseNever || !x.trustsServer() &&
+	x.single = x.request.Reuse == ReuseNever || !x.skipsServerIdentification() &&
 		(x.length != 0 || !Idempotent(x.r.Method) && !x.serverKeepsAlive()) && !x.proxy.server.allowsReuseAfterBody(x.length)
-	if x.single && x.upgrade == "" && (!x.streamed || x.request.Reuse == ReuseNever || !x.proxy.closesEarly(x.ctx)) {
+	if x.single && x.upgrade == "" && (!x.streamed || x.request.Reuse == ReuseNever || !x.proxy.serverClosesBeforeBodyIsRead(x.ctx)) {
 		x.out = append(x.out, "Connection: close\r\n"...)
 	}
 }
 
-// trustsServer reports whether the server need not be identified.
-func (x *exchange) trustsServer() bool { return x.request.Watchdog || x.request.Reuse == ReuseAlways }
+// skipsServerIdentification reports whether the server need not be identified.
+func (x *exchange) skipsServerIdentification() bool {
+	return x.request.Watchdog || x.request.Reuse == ReuseAlways
+}
 
 // begin prepares x for an attempt to send req to p.
 func (x *exchange) begin(p *Proxy, req *Request) {
@@ -445,7 +447,7 @@ func (x *exchange) maxIdle() time.Duration {
 // serverKeepsAlive reports whether the server keeps idle connections open. Otherwise it might
 // close one while it gets a request that cannot be repeated.
 func (x *exchange) serverKeepsAlive() bool {
-	return x.trustsServer() || x.proxy.server.keepsAlive.Load()
+	return x.skipsServerIdentification() || x.proxy.server.keepsAlive.Load()
 }
 
 // watchClient sets the real deadlines. From then on, the client's disconnect ends the reads and writes.
@@ -464,7 +466,7 @@ func (x *exchange) watchClient() {
 
 // watchClientOnTimeout reports whether err was caused only by clientWatchDelay. If so, it
 // calls watchClient, and the caller must repeat the operation that failed.
-func (x *exchange) watchClientOnTimeout(err error) bool {
+func (x *exchange) watchClientOnTimeout(err error) (retry bool) {
 	if x.stopWatching != nil || !isTimeout(err) {
 		return false
 	}
@@ -519,7 +521,7 @@ func (x *exchange) awaitResponse() error {
 	}
 	for {
 		err := x.readHead()
-		timedOut := waiting && x.continueTimedOut(err)
+		timedOut := waiting && x.isExpectContinueTimeout(err)
 		if timedOut {
 			x.proxy.server.silent.Add(1)
 		} else if err == nil && x.head.status == http.StatusContinue {
@@ -560,8 +562,8 @@ func (x *exchange) isRetryable() bool {
 	return x.in.total == 0 && !x.streamed && Idempotent(x.r.Method)
 }
 
-// continueTimedOut reports whether err was caused only by continueTimeout.
-func (x *exchange) continueTimedOut(err error) bool {
+// isExpectContinueTimeout reports whether err was caused only by continueTimeout.
+func (x *exchange) isExpectContinueTimeout(err error) bool {
 	if !errors.Is(err, os.ErrDeadlineExceeded) || x.conn.interrupted.Load() {
 		return false
 	}
@@ -620,10 +622,10 @@ func (x *exchange) returnConn() {
 	case x.single || !x.head.keepAlive:
 		p.server.markSeen()
 		c.BindToTask(nil)
-		p.closeAfterUpstream(c)
-	case x.length != 0 && !x.trustsServer() && x.epoch != p.server.epoch.Load():
+		p.closeAfterUpstreamCloses(c)
+	case x.length != 0 && !x.skipsServerIdentification() && x.epoch != p.server.epoch.Load():
 		c.Close() // the server may have been replaced by one that does not read bodies
-	case x.length < 0 && !x.trustsServer() && !p.server.allowsReuseAfterBody(c.totalSent()-x.sentBefore):
+	case x.length < 0 && !x.skipsServerIdentification() && !p.server.allowsReuseAfterBody(c.totalSent()-x.sentBefore):
 		p.server.markSeen()
 		c.Close()
 	case !x.request.Watchdog && !x.serverKeepsConnOpen(c):

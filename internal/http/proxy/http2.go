@@ -72,7 +72,7 @@ func (x *exchange) forward() (FailureStage, error) {
 	if only := &x.proxy.protocols.onlyHTTP2; err == nil && req.HTTP2 && only.result() == supportUnknown {
 		only.known.Store(int32(protocolUnsupported))
 	}
-	if err != nil && stage == StageSent && req.HTTP2 && x.proxy.refusesHTTP1(x.ctx, err) && x.upload == nil {
+	if err != nil && stage == StageSent && req.HTTP2 && x.proxy.failedBecauseHTTP2Only(x.ctx, err) && x.upload == nil {
 		x.closeConn()
 		return x.forwardHTTP2()
 	}
@@ -304,7 +304,7 @@ func (x *exchange) copyHTTP2Body(response *http.Response) error {
 				return clientError{err}
 			}
 			if response.ContentLength < 0 && time.Since(start) > slowWriteThreshold {
-				if err := x.request.reserveTransfer(MaxTransferBufferSize); err != nil {
+				if err := x.request.reserveTransferBuffer(MaxTransferBufferSize); err != nil {
 					return err
 				}
 			}

@@ -41,7 +41,7 @@ func (x *exchange) copyLargeBody() error {
 
 // splice sends what is buffered and what has arrived since, up to left bytes. It returns 0 if it has
 // sent nothing.
-func (x *exchange) splice(to io.ReaderFrom, left int64) (int64, error) {
+func (x *exchange) splice(to io.ReaderFrom, left int64) (sent int64, _ error) {
 	buffered := x.in.buffered()
 	left -= int64(len(buffered))
 	if left < minSpliceSize {

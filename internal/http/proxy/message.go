@@ -292,7 +292,7 @@ func (h *responseHead) parse(head string) error {
 			n, ok := http1.ParseLength(f.value)
 			if !ok {
 				// A list of equal values is valid (RFC 9110, 8.6).
-				n, ok = parseLengths(f.value)
+				n, ok = parseContentLengthList(f.value)
 				h.fields[i].value = strconv.FormatInt(n, 10)
 			}
 			validLength = validLength && ok && (h.length < 0 || h.length == n)
@@ -381,8 +381,8 @@ func parseFields(fields []headerField, block string) ([]headerField, error) {
 	}
 }
 
-// parseLengths parses a list of equal lengths.
-func parseLengths(list string) (int64, bool) {
+// parseContentLengthList parses a list of equal lengths.
+func parseContentLengthList(list string) (length int64, consistent bool) {
 	first, _, _ := strings.Cut(list, ",")
 	n, ok := http1.ParseLength(strings.Trim(first, " \t"))
 	for item := range strings.SplitSeq(list, ",") {
@@ -403,7 +403,7 @@ func (h *responseHead) isDroppedHeader(name string) bool {
 	switch name {
 	case "Content-Length":
 		return h.chunked // which overrides it (RFC 9112, 6.3)
-	case contract.HeaderReject, contract.HeaderInterrupted, contract.HeaderInternal, contract.HeaderTimeoutExceeded, contract.HeaderSlotHeld, contract.HeaderDeadline:
+	case contract.HeaderReject, contract.HeaderInterrupted, contract.HeaderInternalResponse, contract.HeaderTimeoutExceeded, contract.HeaderSlotHeld, contract.HeaderDeadline:
 		return !h.fromWatchdog
 	}
 	return http1.HopByHop(name) || h.namesFields && http1.HasToken(h.connection, name)

@@ -8,6 +8,6 @@ import "time"
 // detected by keep-alive probes only, and requests that may
 // not be repeated fail if the server closes a reused connection at the same moment.
 
-func setUserTimeout(int, time.Duration) {}
+func setUserTimeout(fd int, timeout time.Duration) {}
 
-func bytesAcked(int) (n int64, ok bool) { return 0, false }
+func bytesAcked(fd int) (n int64, ok bool) { return 0, false }

@@ -39,7 +39,7 @@ type protocolProbe struct {
 
 func (q *protocolProbe) result() protocolSupport { return protocolSupport(q.known.Load()) }
 
-func (q *protocolProbe) run(ctx context.Context, ask func() protocolSupport) protocolSupport {
+func (q *protocolProbe) cachedResultOrProbe(ctx context.Context, ask func() protocolSupport) protocolSupport {
 	if a := q.result(); a != supportUnknown {
 		return a
 	}
@@ -82,14 +82,14 @@ func (p *Proxy) usesHTTP2(r *http.Request) bool {
 	if r.ProtoMajor != 2 {
 		return false
 	}
-	a := p.protocols.http2.run(r.Context(), p.probeHTTP2)
+	a := p.protocols.http2.cachedResultOrProbe(r.Context(), p.probeHTTP2)
 	return a == protocolSupported || a == supportUnknown && grpccall.IsGRPC(r)
 }
 
-// refusesHTTP1 reports whether a request with HTTP/1.1 has failed with err because the upstream
+// failedBecauseHTTP2Only reports whether a request with HTTP/1.1 has failed with err because the upstream
 // speaks only HTTP/2. Then no handler has received it.
-func (p *Proxy) refusesHTTP1(ctx context.Context, err error) bool {
-	return errors.Is(err, ErrBadResponse) && p.protocols.onlyHTTP2.run(ctx, p.probeOnlyHTTP2) == protocolSupported
+func (p *Proxy) failedBecauseHTTP2Only(ctx context.Context, err error) bool {
+	return errors.Is(err, ErrBadResponse) && p.protocols.onlyHTTP2.cachedResultOrProbe(ctx, p.probeOnlyHTTP2) == protocolSupported
 }
 
 // probeHTTP2 sends the preface. Servers of HTTP/2 respond with their SETTINGS, and others with an error.

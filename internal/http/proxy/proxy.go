@@ -186,7 +186,7 @@ func (p *Proxy) Serve(w http.ResponseWriter, r *http.Request, exec, write time.T
 }
 
 // ServeIfAccepted is Serve with Request.AcceptResponse. After ErrRejected, a request without a body can be served again.
-func (p *Proxy) ServeIfAccepted(w http.ResponseWriter, r *http.Request, exec, write time.Time, accept func(int, ResponseHeader) bool) error {
+func (p *Proxy) ServeIfAccepted(w http.ResponseWriter, r *http.Request, exec, write time.Time, accept func(status int, header ResponseHeader) bool) error {
 	x := newExchange()
 	defer x.release()
 	req := &x.own

@@ -424,7 +424,7 @@ func (b *bodyReader) Read(p []byte) (int, error) {
 	n, err := body.Read(p)
 	b.off += n
 	if b.off > maxInlineBody {
-		err = cmp.Or(req.reserveTransfer(cmp.Or(max(req.length, 0), MaxTransferBufferSize)), err)
+		err = cmp.Or(req.reserveTransferBuffer(cmp.Or(max(req.length, 0), MaxTransferBufferSize)), err)
 	}
 	req.bufferUpload(p[:n])
 	req.bodyRead = err == io.EOF

@@ -71,7 +71,7 @@ func (x *exchange) writeResponse() error {
 
 // passRawHeader gives the header to the server as lines, except for the fields that the caller inspects, and
 // reports whether that was possible. The caller of Serve inspects those of event streams.
-func (x *exchange) passRawHeader(h http.Header) bool {
+func (x *exchange) passRawHeader(h http.Header) (passed bool) {
 	req, head, own := x.request, &x.head, x.request == &x.own
 	if head.eventStream || !own && req.Inspects == nil {
 		return false
@@ -141,7 +141,7 @@ func (x *exchange) watchUpstream() {
 		socket.LimitBuffers(x.conn.Conn.Conn)
 	}
 	if x.watcher == nil && !x.awaitsWait {
-		x.awaitsWait = httpserver.OnWriteWait(x.w, x)
+		x.awaitsWait = httpserver.SetWriteWaitListener(x.w, x)
 		if !x.awaitsWait {
 			x.OnWriteBlocked()
 		}
@@ -156,7 +156,7 @@ func (x *exchange) OnWriteBlocked() {
 		if x.head.length >= 0 {
 			return
 		}
-		x.transferErr = x.request.reserveTransfer(MaxTransferBufferSize)
+		x.transferErr = x.request.reserveTransferBuffer(MaxTransferBufferSize)
 		if x.transferErr != nil {
 			x.conn.abort()
 			x.watcher.Disconnected()
@@ -167,7 +167,7 @@ func (x *exchange) OnWriteBlocked() {
 func (x *exchange) unwatchUpstream() {
 	if x.awaitsWait {
 		x.awaitsWait = false
-		httpserver.OnWriteWait(x.w, nil)
+		httpserver.SetWriteWaitListener(x.w, nil)
 	}
 	if w := x.watcher; w != nil {
 		x.conn.UnwatchDisconnect(w)

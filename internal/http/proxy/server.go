@@ -206,13 +206,13 @@ func (s *serverInfo) shouldIdentify(sig serverSignature, start, end time.Time) b
 	return true
 }
 
-// closesEarly returns that property of the server. It asks only once, so the answer is too weak for sharing
+// serverClosesBeforeBodyIsRead returns that property of the server. It asks only once, so the answer is too weak for sharing
 // a connection between clients.
-func (p *Proxy) closesEarly(ctx context.Context) bool {
+func (p *Proxy) serverClosesBeforeBodyIsRead(ctx context.Context) bool {
 	if id := p.server.currentIdentity(); id != nil {
 		return id.closesEarly
 	}
-	return p.protocols.closesEarly.run(ctx, func() protocolSupport {
+	return p.protocols.closesEarly.cachedResultOrProbe(ctx, func() protocolSupport {
 		switch known, err := p.probeServerType(false); {
 		case known != nil && known.closesEarly:
 			return protocolSupported
@@ -273,7 +273,7 @@ func (p *Proxy) IsIdentifyingServer() bool {
 
 // sendRawRequest sends the parts of a request on a new connection, and returns the response. That is empty
 // if it begins before the last part. The error says why there was none.
-func (p *Proxy) sendRawRequest(closeWrite bool, parts ...string) (string, error) {
+func (p *Proxy) sendRawRequest(closeWrite bool, parts ...string) (rawResponse string, _ error) {
 	deadline := time.Now().Add(serverProbeTimeout)
 	c, err := p.dial(context.Background(), deadline)
 	if err != nil {
@@ -325,10 +325,10 @@ func (x *exchange) serverKeepsConnOpen(c *conn) bool {
 	return true
 }
 
-// closeAfterUpstream closes a connection after the upstream has closed it. The side that closes first
+// closeAfterUpstreamCloses closes a connection after the upstream has closed it. The side that closes first
 // cannot use the port for a minute, and this side would run out of ports at 500 requests per
 // second to another machine. A reset would avoid the wait, but a handler may still be reading.
-func (p *Proxy) closeAfterUpstream(c *conn) {
+func (p *Proxy) closeAfterUpstreamCloses(c *conn) {
 	if c.Readable() {
 		c.Close()
 		return

@@ -22,8 +22,8 @@ func isTransferHookError(err error) bool {
 	return ok
 }
 
-// reserveTransfer calls OnTransfer for a body of that length, unless it is short.
-func (req *Request) reserveTransfer(length int64) error {
+// reserveTransferBuffer calls OnTransfer for a body of that length, unless it is short.
+func (req *Request) reserveTransferBuffer(length int64) error {
 	if req.OnTransfer == nil || length <= maxInlineBody {
 		return nil
 	}
@@ -38,5 +38,5 @@ func (x *exchange) reserveResponseTransfer(length int64) error {
 	if x.head.hasNoBody(x.r.Method) {
 		return nil
 	}
-	return x.request.reserveTransfer(length)
+	return x.request.reserveTransferBuffer(length)
 }

@@ -19,7 +19,7 @@ func IsUnsent(err error) bool {
 
 // rewindBody undoes the reading of the body after ErrUnreachable, and reports whether that was possible. buffers is
 // Proxy.BufferBody.
-func (req *Request) rewindBody(buffers bool) bool {
+func (req *Request) rewindBody(buffers bool) (rewound bool) {
 	switch {
 	case req.length == 0:
 		return true

@@ -162,7 +162,7 @@ type openTunnels struct {
 }
 
 // add registers t. It returns false after close.
-func (ts *openTunnels) add(t *tunnel) bool {
+func (ts *openTunnels) add(t *tunnel) (added bool) {
 	ts.mu.Lock()
 	defer ts.mu.Unlock()
 	if ts.closed {

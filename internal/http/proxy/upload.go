@@ -95,7 +95,7 @@ func (u *upload) copy() error {
 
 // write sends the n bytes of buf that follow chunkHeaderSize in one system call, as a
 // chunk if the length of the body is unknown. It reports whether that succeeded.
-func (u *upload) write(buf *[copyBufferSize]byte, n int) bool {
+func (u *upload) write(buf *[copyBufferSize]byte, n int) (ok bool) {
 	if u.canceled.Load() {
 		return false
 	}

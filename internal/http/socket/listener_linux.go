@@ -116,7 +116,7 @@ func (l *listener) leastUsedLoop() *eventLoop {
 	return slices.MinFunc(l.loops, func(a, b *eventLoop) int { return cmp.Compare(a.clients.Load(), b.clients.Load()) })
 }
 
-func (l *listener) tryAccept(fd uintptr) bool {
+func (l *listener) tryAccept(fd uintptr) (done bool) {
 	for {
 		size := uint32(unix.SizeofSockaddrAny)
 		l.client, _, l.errno = syscall.RawSyscall6(unix.SYS_ACCEPT4, fd, uintptr(unsafe.Pointer(&l.from)),

@@ -124,7 +124,7 @@ func (l *eventLoop) run() {
 		l.round[l.next] = nil
 		l.next++
 		if !l.cautiousTill.IsZero() {
-			go func() { t.run().park(t) }()
+			go func() { t.runUntilBlocked().park(t) }()
 			continue
 		}
 		l.runs.Add(1)
@@ -132,7 +132,7 @@ func (l *eventLoop) run() {
 		if !l.supervised.Load() {
 			l.startStallDetection()
 		}
-		awaited := t.run()
+		awaited := t.runUntilBlocked()
 		driving = l.running.CompareAndSwap(t, nil)
 		awaited.park(t)
 	}

@@ -56,7 +56,7 @@ func startEcho(t *testing.T, l *eventLoop) net.Conn {
 	c, peer := pair(t, l)
 	c.StartTask(func() {
 		for {
-			b, n, err := c.AwaitBuffer()
+			b, n, err := c.AwaitDataInPooledBuffer()
 			if err != nil {
 				return
 			}
@@ -126,9 +126,9 @@ func TestTaskThatKeepsTheLoop(t *testing.T) {
 			c.StartTask(func() {
 				close(started)
 				test.keep(c, release)
-				_, _, err := c.AwaitBuffer()
+				_, _, err := c.AwaitDataInPooledBuffer()
 				for err == nil {
-					_, _, err = c.AwaitBuffer()
+					_, _, err = c.AwaitDataInPooledBuffer()
 				}
 				c.Task().MarkBlocking()
 				result <- err
@@ -182,7 +182,7 @@ func TestEndOfWaitOfTask(t *testing.T) {
 			c, peer := pair(t, testLoop(t, false))
 			c.SetReadDeadline(time.Now().Add(time.Hour))
 			result := make(chan error, 1)
-			c.StartTask(func() { _, _, err := c.AwaitBuffer(); result <- err })
+			c.StartTask(func() { _, _, err := c.AwaitDataInPooledBuffer(); result <- err })
 			awaitParked(t, c)
 			test.end(c, peer)
 			if err := receive(t, result); !errors.Is(err, test.want) {
@@ -208,7 +208,7 @@ func TestShortReadLeavesSomething(t *testing.T) {
 			result := make(chan string, 1)
 			c.StartTask(func() {
 				got := ""
-				for b, n, err := c.AwaitBuffer(); err == nil; b, n, err = c.AwaitBuffer() {
+				for b, n, err := c.AwaitDataInPooledBuffer(); err == nil; b, n, err = c.AwaitDataInPooledBuffer() {
 					got += string(b[:n])
 				}
 				result <- got

@@ -51,7 +51,7 @@ func StartBackgroundGoroutines() {
 // WatchDisconnect calls w.Disconnected when the peer has closed the connection or, if only resets count, when
 // it has reset it. It reports whether Unwatch must be called. A connection can be watched once at a
 // time.
-func (s *Conn) WatchDisconnect(w DisconnectWatcher, onlyResets bool) bool {
+func (s *Conn) WatchDisconnect(w DisconnectWatcher, onlyResets bool) (watching bool) {
 	m := startDisconnectMonitor()
 	if m == nil {
 		return false

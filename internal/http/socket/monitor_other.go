@@ -23,7 +23,7 @@ func StartBackgroundGoroutines() {}
 
 // WatchDisconnect calls w.Disconnected when the peer has closed the connection. It reports whether Unwatch
 // must be called. Resets are not reported separately, and not if onlyResets is true.
-func (s *Conn) WatchDisconnect(w DisconnectWatcher, onlyResets bool) bool {
+func (s *Conn) WatchDisconnect(w DisconnectWatcher, onlyResets bool) (watching bool) {
 	if onlyResets {
 		return false
 	}

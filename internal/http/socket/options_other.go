@@ -11,9 +11,9 @@ func ListenHTTP(address string) (net.Listener, error) { return net.Listen("tcp",
 func RunAcceptLoop(_ net.Listener, accept func(*Task) error) error { return accept(nil) }
 
 // quickAck does nothing: only Linux has TCP_QUICKACK.
-func quickAck(uintptr) {}
+func quickAck(fd uintptr) {}
 
 // LimitBuffers does nothing: only Linux counts buffers as the memory of a container.
 func LimitBuffers(net.Conn) {}
 
-func limitUnsentBytes(uintptr) {}
+func limitUnsentBytes(fd uintptr) {}

@@ -72,7 +72,7 @@ func takePipe() *Pipe {
 		return nil
 	}
 	_, _ = unix.FcntlInt(uintptr(p.ends[0]), unix.F_SETPIPE_SZ, pipeSize) // a smaller one works too
-	p.onFill, p.onDrain = p.fill, p.drain
+	p.onFill, p.onDrain = p.tryFill, p.tryDrain
 	pipes.open++
 	return p
 }
@@ -145,12 +145,12 @@ func (p *Pipe) Drain(s *Conn, wait bool) (err error) {
 	return os.NewSyscallError("splice", p.errno)
 }
 
-func (p *Pipe) fill(fd uintptr) bool {
+func (p *Pipe) tryFill(fd uintptr) (done bool) {
 	p.length, _ = splice(fd, uintptr(p.ends[1]), p.limit)
 	return true
 }
 
-func (p *Pipe) drain(fd uintptr) bool {
+func (p *Pipe) tryDrain(fd uintptr) (done bool) {
 	for p.length > 0 {
 		var n int
 		n, p.errno = splice(uintptr(p.ends[0]), fd, p.length)
@@ -162,7 +162,7 @@ func (p *Pipe) drain(fd uintptr) bool {
 	return true
 }
 
-func splice(from, to uintptr, limit int) (int, syscall.Errno) {
+func splice(from, to uintptr, limit int) (moved int, _ syscall.Errno) {
 	for {
 		n, _, errno := syscall.RawSyscall6(unix.SYS_SPLICE, from, 0, to, 0, uintptr(limit), unix.SPLICE_F_NONBLOCK)
 		if errno == 0 {

@@ -11,7 +11,7 @@ type Pipe struct {
 }
 
 // FillPipe returns nil.
-func (*Conn) FillPipe(int64) *Pipe { return nil }
+func (*Conn) FillPipe(limit int64) *Pipe { return nil }
 
 // Free does nothing.
 func (*Pipe) Free() {}
@@ -20,4 +20,4 @@ func (*Pipe) Free() {}
 func (*Pipe) Len() int { return 0 }
 
 // Drain does nothing.
-func (*Pipe) Drain(*Conn, bool) error { return nil }
+func (*Pipe) Drain(s *Conn, wait bool) error { return nil }

@@ -118,7 +118,7 @@ func (p *poller) busyWait() {
 
 // yield lets other threads run, and reports whether there are events afterwards. Under load, these are likely
 // to follow at once, from programs that need this processor. That is cheaper than being woken up.
-func (p *poller) yield() bool {
+func (p *poller) yield() (hasEvents bool) {
 	start := wait.MonotonicNow()
 	if start.Before(p.noYieldUntil) {
 		return false
@@ -151,7 +151,7 @@ func (p *poller) useRuntimePoller() error {
 
 // epollWait reports whether there are events. It does not tell Go's scheduler that it waits. When that needs the
 // processor, its signal ends the call.
-func (p *poller) epollWait(timeout time.Duration) bool {
+func (p *poller) epollWait(timeout time.Duration) (hasEvents bool) {
 	n, _, _ := syscall.RawSyscall6(unix.SYS_EPOLL_PWAIT, uintptr(p.epoll), uintptr(unsafe.Pointer(&p.events)), maxEpollEvents,
 		uintptr(timeout.Milliseconds()), 0, 0)
 	p.n = max(0, int(n))

@@ -54,7 +54,7 @@ func (l *eventLoop) startPostponedTimers() {
 }
 
 // postponeTimer is armTimer without setting a timer. It returns false unless the alarm will ring before the deadline.
-func (d *ioDirection) postponeTimer() bool {
+func (d *ioDirection) postponeTimer() (wasPostponed bool) {
 	l := d.stream.loop
 	if l.supervised.Load() || time.Until(d.deadline) <= taskStallThreshold {
 		return false

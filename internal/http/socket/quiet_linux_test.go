@@ -18,7 +18,7 @@ func quietExchange(t *testing.T, timeout time.Duration) (l *eventLoop, c *Conn, 
 		done := make(chan error, 1)
 		own.StartTask(func() {
 			own.SetReadDeadline(time.Now().Add(timeout))
-			_, _, err := own.AwaitBuffer()
+			_, _, err := own.AwaitDataInPooledBuffer()
 			done <- err
 		})
 		c, peer, result = own, other, done
@@ -84,10 +84,10 @@ func TestDeadlineMovesAfterItsTimerWasSet(t *testing.T) {
 				for _, d := range deadlines {
 					deadline = time.Now().Add(d)
 					c.SetReadDeadline(deadline)
-					_, _, err = c.AwaitBuffer()
+					_, _, err = c.AwaitDataInPooledBuffer()
 				}
 				for err == nil { // a busy machine has delayed the byte
-					_, _, err = c.AwaitBuffer()
+					_, _, err = c.AwaitDataInPooledBuffer()
 				}
 				result <- err
 			})

@@ -49,7 +49,7 @@ type Conn struct {
 	// not allocate.
 	in       []byte
 	lender   BufferLender       // has the memory if in is nil
-	received pooledBufferLender // the lender of ReadBuffer
+	received pooledBufferLender // the lender of ReadIntoPooledBuffer
 	read     int
 	readErr  error
 	readWait bool
@@ -88,7 +88,7 @@ func New(c net.Conn) (*Conn, error) {
 
 // tryRead returns false if it has to be called again when the socket is readable. Go remembers
 // all changes of the socket since before the first call.
-func (s *Conn) tryRead(fd uintptr) bool {
+func (s *Conn) tryRead(fd uintptr) (done bool) {
 	if len(s.request) > 0 {
 		if s.requestSent == 0 && !s.stream.hasNothingToRead() && s.IsReadable(fd) {
 			s.readErr = ErrStale
@@ -153,7 +153,7 @@ func (s *Conn) readInto(p []byte, wait bool) (int, error) {
 		}
 		s.in = nil
 		if err != nil || s.readErr != errPartialWrite {
-			return s.readResult(err)
+			return s.lastReadResult(err)
 		}
 		n, err := s.Conn.Write(s.request[s.requestSent:])
 		s.requestSent += n
@@ -192,9 +192,9 @@ func (b *pooledBufferLender) ReturnBuffer() {
 	b.buffer = nil
 }
 
-// ReadBuffer is like Read or, if wait is false, like TryRead, but takes a Buffer only when there
+// ReadIntoPooledBuffer is like Read or, if wait is false, like TryRead, but takes a Buffer only when there
 // is data.
-func (s *Conn) ReadBuffer(wait bool) (*Buffer, int, error) {
+func (s *Conn) ReadIntoPooledBuffer(wait bool) (_ *Buffer, length int, _ error) {
 	s.lender = &s.received
 	n, err := s.readInto(nil, wait)
 	if err != nil && s.received.buffer != nil {
@@ -205,7 +205,7 @@ func (s *Conn) ReadBuffer(wait bool) (*Buffer, int, error) {
 	return b, n, err
 }
 
-func (s *Conn) readResult(err error) (int, error) {
+func (s *Conn) lastReadResult(err error) (int, error) {
 	switch {
 	case err != nil: // the deadline has passed, or the connection is closed
 		return 0, err
@@ -221,7 +221,7 @@ func (s *Conn) readResult(err error) (int, error) {
 	return s.read, nil
 }
 
-func (s *Conn) tryWrite(fd uintptr) bool {
+func (s *Conn) tryWrite(fd uintptr) (done bool) {
 	if len(s.out[1]) == 0 && s.next == HintUnknown {
 		s.written, s.writeErr = write(fd, s.out[0])
 		return true

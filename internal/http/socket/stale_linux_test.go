@@ -26,7 +26,7 @@ func startRelay(t *testing.T) *relay {
 	r.upstream.IsReadable = func(fd uintptr) bool { r.checks++; return readable(fd) }
 	r.conn.StartTask(func() {
 		for {
-			b, n, err := r.conn.AwaitBuffer()
+			b, n, err := r.conn.AwaitDataInPooledBuffer()
 			if err != nil {
 				return
 			}
@@ -147,7 +147,7 @@ func TestStaleBehindOtherEvents(t *testing.T) {
 	var others []net.Conn
 	for range maxEpollEvents {
 		c, peer := pair(t, r.loop)
-		c.StartTask(func() { c.AwaitBuffer() })
+		c.StartTask(func() { c.AwaitDataInPooledBuffer() })
 		awaitParked(t, c)
 		others = append(others, peer)
 	}

@@ -49,7 +49,7 @@ func dupDescriptor(raw syscall.RawConn) (uintptr, error) {
 }
 
 // moveToEventLoop takes the connection from Go's poller. That fails if no file descriptor is left.
-func (s *Conn) moveToEventLoop(l *eventLoop) bool {
+func (s *Conn) moveToEventLoop(l *eventLoop) (moved bool) {
 	fd, err := dupDescriptor(s.Raw)
 	if err != nil {
 		return false

@@ -52,9 +52,9 @@ func (t *Task) MarkBlocking() {
 	}
 }
 
-// run runs t until it waits or ends. Afterwards, t must be parked at the result unless that is nil. The task
+// runUntilBlocked runs t until it waits or ends. Afterwards, t must be parked at the result unless that is nil. The task
 // cannot do that itself, because it could then be resumed before it has paused.
-func (t *Task) run() *ioDirection {
+func (t *Task) runUntilBlocked() (waitsOn *ioDirection) {
 	if t.resume == nil { // not in Go, whose caller may have locked its thread
 		t.resume, _ = iter.Pull(func(yield func(*ioDirection) bool) {
 			t.yield = yield
@@ -110,15 +110,15 @@ func (s *Conn) Affinity() LoopAffinity {
 	return LoopAffinity{s.stream.loop}
 }
 
-// AwaitBuffer is ReadBuffer(true) for the goroutine of Go, when data is unlikely to have arrived yet. No other
+// AwaitDataInPooledBuffer is ReadIntoPooledBuffer(true) for the goroutine of Go, when data is unlikely to have arrived yet. No other
 // goroutine may use s.
-func (s *Conn) AwaitBuffer() (*Buffer, int, error) {
+func (s *Conn) AwaitDataInPooledBuffer() (_ *Buffer, length int, _ error) {
 	st := s.stream
 	if st == nil {
-		return s.ReadBuffer(true)
+		return s.ReadIntoPooledBuffer(true)
 	}
 	st.reader, st.in.waitsFirst = st.task, true
-	b, n, err := s.ReadBuffer(true)
+	b, n, err := s.ReadIntoPooledBuffer(true)
 	st.reader, st.in.waitsFirst = nil, false
 	return b, n, err
 }

@@ -10,13 +10,13 @@ type Task struct{}
 // eventLoopConn is always nil too.
 type eventLoopConn struct{ net.Conn }
 
-func (*eventLoopConn) read(func(uintptr) bool) error  { return net.ErrClosed }
-func (*eventLoopConn) write(func(uintptr) bool) error { return net.ErrClosed }
-func (*eventLoopConn) recordRead(bool)                {}
-func (*eventLoopConn) hasNothingToRead() bool         { return false }
+func (*eventLoopConn) read(attempt func(fd uintptr) bool) error  { return net.ErrClosed }
+func (*eventLoopConn) write(attempt func(fd uintptr) bool) error { return net.ErrClosed }
+func (*eventLoopConn) recordRead(short bool)                     {}
+func (*eventLoopConn) hasNothingToRead() bool                    { return false }
 
 // ReserveProcessors does nothing.
-func ReserveProcessors(bool) {}
+func ReserveProcessors(setByUser bool) {}
 
 // StartTask calls f in a new goroutine.
 func (*Conn) StartTask(f func()) { go f() }
@@ -39,8 +39,10 @@ func (*Task) Affinity() LoopAffinity { return LoopAffinity{} }
 // Affinity returns the only one.
 func (*Conn) Affinity() LoopAffinity { return LoopAffinity{} }
 
-// AwaitBuffer is ReadBuffer(true).
-func (s *Conn) AwaitBuffer() (*Buffer, int, error) { return s.ReadBuffer(true) }
+// AwaitDataInPooledBuffer is ReadIntoPooledBuffer(true).
+func (s *Conn) AwaitDataInPooledBuffer() (_ *Buffer, length int, _ error) {
+	return s.ReadIntoPooledBuffer(true)
+}
 
 // Detach returns the connection for others to use. s must not be used afterwards.
 func (s *Conn) Detach() net.Conn { return s.Conn }

@@ -13,7 +13,7 @@ import (
 type Backoff struct{ last time.Duration }
 
 // Wait returns false if ctx is done first.
-func (b *Backoff) Wait(ctx context.Context) bool { return wait.Sleep(ctx, b.Next()) == nil }
+func (b *Backoff) Wait(ctx context.Context) (elapsed bool) { return wait.Sleep(ctx, b.Next()) == nil }
 
 // Next returns the length of the next pause.
 func (b *Backoff) Next() time.Duration {

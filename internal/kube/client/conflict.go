@@ -23,7 +23,7 @@ type ConflictRetries struct {
 func NewConflictRetries() *ConflictRetries { return &ConflictRetries{start: time.Now()} }
 
 // Allow is called after a conflict, and reports whether to try again.
-func (r *ConflictRetries) Allow() bool {
+func (r *ConflictRetries) Allow() (retry bool) {
 	if time.Since(r.start) > ConflictTimeout {
 		r.late++
 	}

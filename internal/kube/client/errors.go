@@ -140,7 +140,7 @@ func (l *ErrorLog) Observe(call APIRequest, err error) (denied bool) {
 
 // RecordFailure records a failure, and logs it after it has lasted for delay. It returns whether it has
 // lasted that long.
-func (l *ErrorLog) RecordFailure(key string, delay time.Duration, message string, err error) bool {
+func (l *ErrorLog) RecordFailure(key string, delay time.Duration, message string, err error) (outlastedDelay bool) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	p, now := l.problems[key], time.Now()

@@ -140,7 +140,7 @@ func (dp *Deployer) changeDeployment(ctx context.Context, a *client.API, d *open
 			return fmt.Errorf("read which fields of %s weir has set: %w", ref, err)
 		}
 		container := d.Service
-		if i := pods.FunctionContainer(live.Spec.Template.Annotations, live.Spec.Template.Spec.Containers); i >= 0 {
+		if i := pods.FunctionContainerIndex(live.Spec.Template.Annotations, live.Spec.Template.Spec.Containers); i >= 0 {
 			container = live.Spec.Template.Spec.Containers[i].Name
 		}
 		manifest.UpdateDeployment(config, container, d, pullSecrets)

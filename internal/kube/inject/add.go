@@ -35,7 +35,7 @@ func (w *workload) withInjection() *node {
 	}
 	result := w.node.withValueAt(old.withItems(containers), containersPath...).withValueAt(w.addAnnotations(), annotationsPath...)
 	if repaired {
-		return w.prepareForApply(result)
+		return w.prepareForKubectlApply(result)
 	}
 	return result
 }

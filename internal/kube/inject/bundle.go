@@ -116,8 +116,8 @@ func hasLabels(labels, wanted *node) bool {
 	})
 }
 
-// selects evaluates a label selector. An empty one selects everything.
-func selects(selector, labels *node) bool {
+// selectorMatches evaluates a label selector. An empty one selects everything.
+func selectorMatches(selector, labels *node) bool {
 	return hasLabels(labels, selector.get("matchLabels")) && !slices.ContainsFunc(selector.get("matchExpressions").list(), func(e *node) bool {
 		label, operator := labels.get(e.get("key").String()), e.get("operator").String()
 		found := label != nil && (strings.Contains(operator, "Exist") || slices.Contains(e.get("values").strings(), label.String()))

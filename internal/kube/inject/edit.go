@@ -50,13 +50,13 @@ func (e *textEditor) replaceText(start, end int, text string) {
 	e.edits = append(e.edits, edit{start, end, text})
 }
 
-// indent returns spaces up to the column of an offset.
-func (e *textEditor) indent(offset int) string {
+// spacesToColumnOf returns spaces up to the column of an offset.
+func (e *textEditor) spacesToColumnOf(offset int) string {
 	return strings.Repeat(" ", offset-lineStart(e.source, offset))
 }
 
 // leadingSpace returns the space before an offset, if nothing else precedes it on its line.
-func (e *textEditor) leadingSpace(offset int) (string, bool) {
+func (e *textEditor) leadingSpace(offset int) (space string, startsLine bool) {
 	before := strings.TrimRight(e.source[:offset], " \t")
 	return e.source[len(before):offset], strings.HasSuffix(before, "\n")
 }
@@ -93,7 +93,7 @@ func (e *textEditor) replaceValue(old, want, key *node, inFlow bool) {
 		e.replaceText(old.start, old.end, line)
 	case empty && isBlock(want):
 		end := lineEnd(e.source, old.end)
-		e.replaceText(end, end, e.renderBlock(want, e.indent(key.start)+e.step))
+		e.replaceText(end, end, e.renderBlock(want, e.spacesToColumnOf(key.start)+e.step))
 	case empty:
 		e.replaceText(old.start, old.end, " "+line)
 	default:
@@ -162,7 +162,7 @@ func (e *textEditor) changeList(old, want, key *node) {
 		dash = skipSpace(e.source, item.end)
 	}
 	if key != nil && !old.flow {
-		e.listStep = strings.TrimPrefix(e.indent(old.open), e.indent(key.start))
+		e.listStep = strings.TrimPrefix(e.spacesToColumnOf(old.open), e.spacesToColumnOf(key.start))
 	}
 	e.changeEntries(old, entries, listOf(rest...))
 }
@@ -185,7 +185,7 @@ func (e *textEditor) changeEntries(old *node, entries []entrySpan, added *node) 
 	}
 	if isBlock(added) {
 		end := lineEnd(e.source, old.end)
-		e.replaceText(end, end, e.renderBlock(added, e.indent(entries[0].start)))
+		e.replaceText(end, end, e.renderBlock(added, e.spacesToColumnOf(entries[0].start)))
 	}
 }
 

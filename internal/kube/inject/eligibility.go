@@ -74,8 +74,8 @@ func needsWindows(pod *node) bool {
 		pod.get("nodeSelector", "beta."+label).String() == windows || len(terms) > 0 && !slices.ContainsFunc(terms, allowsOthers)
 }
 
-// zeroBlocker returns what scaling to zero would do to the workload, and why, or "".
-func (w *workload) zeroBlocker() string {
+// scaleToZeroRisk returns what scaling to zero would do to the workload, and why, or "".
+func (w *workload) scaleToZeroRisk() (why string) {
 	src := labelsAndAnnotations(w.node)
 	src.Annotations[keyFunction] = "true"
 	spec, _, _ := function.Parse(src)
@@ -152,7 +152,7 @@ func (w *workload) warnOfNetworkPolicies(sidecar *node) {
 	policies := filter(w.relatedObjects("NetworkPolicy", labelIndexTerms(w.podLabels())...), func(p *node) bool {
 		types := p.get("spec", "policyTypes").strings()
 		return strings.HasPrefix(p.get("apiVersion").String()+"networking.k8s.io/", "networking.k8s.io/") &&
-			selects(p.get("spec", "podSelector"), w.podLabels()) && (len(types) == 0 || slices.Contains(types, "Ingress"))
+			selectorMatches(p.get("spec", "podSelector"), w.podLabels()) && (len(types) == 0 || slices.Contains(types, "Ingress"))
 	})
 	if len(policies) == 0 || len(ports) == 0 {
 		return
@@ -165,7 +165,7 @@ func (w *workload) warnOfNetworkPolicies(sidecar *node) {
 	// Of weir, only this label is known, and neither its namespace nor its addresses.
 	mayBeWeir := func(peer *node) bool {
 		pods := peer.get("podSelector")
-		return selects(pods, mapOf("app.kubernetes.io/name", plainStringNode("weir"))) || strings.Contains(renderStyle{}.renderInline(pods), "weir")
+		return selectorMatches(pods, mapOf("app.kubernetes.io/name", plainStringNode("weir"))) || strings.Contains(renderStyle{}.renderInline(pods), "weir")
 	}
 	allows := func(list *node, match func(*node) bool) bool {
 		return len(list.list()) == 0 || slices.ContainsFunc(list.items, match)

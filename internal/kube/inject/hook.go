@@ -45,10 +45,10 @@ func (w *workload) withPreStopHooks(old []*node) (containers []*node, repaired b
 // withImmediateExitIfNeeded makes the sidecar exit at once if an init container writes, because Kubernetes stops that only after it.
 func (w *workload) withImmediateExitIfNeeded(sidecar *node) *node {
 	env := sidecar.get("env").list()
-	if !slices.ContainsFunc(w.nativeSidecars(), w.writesSharedVolume) || len(filterByName(env, contract.ObserverDrainVariable)) > 0 {
+	if !slices.ContainsFunc(w.nativeSidecars(), w.writesSharedVolume) || len(filterByName(env, contract.ObserverDrainSetting)) > 0 {
 		return sidecar
 	}
-	off := mapOf("name", plainStringNode(contract.ObserverDrainVariable), "value", quotedStringNode("false"))
+	off := mapOf("name", plainStringNode(contract.ObserverDrainSetting), "value", quotedStringNode("false"))
 	return sidecar.withValueAt(listOf(append(slices.Clone(env), off)...), "env")
 }
 
@@ -105,7 +105,7 @@ func (w *workload) addPreStopHook(c *node, seconds int) *node {
 var sleepCommand = regexp.MustCompile(`^(?:\S*sh -\w*c\s+)?(?:\S*/)?sleep (\d+)`)
 
 // preStopSleepOf returns how many seconds a hook evidently waits before it does anything else.
-func preStopSleepOf(preStop *node) int {
+func preStopSleepOf(preStop *node) (sleepSeconds int) {
 	seconds, _ := preStop.get("sleep", "seconds").wholeNumber()
 	if match := sleepCommand.FindStringSubmatch(strings.Join(preStop.get("exec", "command").strings(), " ")); match != nil {
 		seconds, _ = strconv.Atoi(match[1])

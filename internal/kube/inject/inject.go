@@ -85,16 +85,16 @@ type Report struct {
 
 func (r *injector) notes() (notes []string) {
 	if len(r.withReplicas) > 0 {
-		notes = append(notes, "remove spec.replicas from "+nameList(r.withReplicas)+", and set "+keyMin+" if you need more than one pod: "+
+		notes = append(notes, "remove spec.replicas from "+formatNameList(r.withReplicas)+", and set "+keyMin+" if you need more than one pod: "+
 			"applying the field undoes weir's scaling, and with Helm 4 an upgrade or rollback fails with a conflict unless it has --force-conflicts")
 	}
 	if len(r.stopping) > 0 {
-		notes = append(notes, "timers and the work on queues stop at zero, and manifests do not show them: make sure that none are needed in "+nameList(r.stopping))
+		notes = append(notes, "timers and the work on queues stop at zero, and manifests do not show them: make sure that none are needed in "+formatNameList(r.stopping))
 	}
 	return notes
 }
 
-func nameList(workloads []string) string {
+func formatNameList(workloads []string) string {
 	const mostNames = 20
 	var names []string
 	for _, name := range workloads[:min(len(workloads), mostNames)] {
@@ -254,7 +254,7 @@ func (r *injector) warnAt(offset int, format string, args ...any) {
 	r.warnings = append(r.warnings, r.position(r.document.offset+offset)+": "+fmt.Sprintf(format, args...))
 }
 
-func (r *injector) processFile() (string, error) {
+func (r *injector) processFile() (newText string, _ error) {
 	newline := "\n"
 	if strings.HasSuffix(r.source[:lineEnd(r.source, 0)], "\r\n") {
 		newline = "\r\n"
@@ -283,7 +283,7 @@ func (r *injector) processFile() (string, error) {
 }
 
 // processDocument returns the new text of a document.
-func (r *injector) processDocument(d document, newline string) (string, error) {
+func (r *injector) processDocument(d document, newline string) (newText string, _ error) {
 	r.document, r.adopted = d, nil
 	old, err := d.parse()
 	if p, ok := errors.AsType[*offsetError](err); ok && d.clearlyHasNoWorkload() {
@@ -371,7 +371,7 @@ func (w *workload) injectOrRemove(apiVersion string) (*node, error) {
 
 // inject returns the workload with the sidecar, unless that would harm it and the user has not chosen it.
 func (w *workload) inject() (*node, error) {
-	harm := w.zeroBlocker()
+	harm := w.scaleToZeroRisk()
 	if harm != "" && !w.isRequestedByUser() && len(w.appContainers()) > 0 {
 		w.warn("is left out: %s; to inject it anyway, name it in --only", harm)
 		return w.node, nil

@@ -42,11 +42,11 @@ func (w *workload) removeInjection() (*node, error) {
 	if replicas, set := w.node.get("spec", "replicas").wholeNumber(); set && replicas == 0 {
 		w.warn("has 0 replicas: weir gives them back if it has scaled it to zero and still runs; otherwise use kubectl scale")
 	}
-	return w.prepareForApply(result), nil
+	return w.prepareForKubectlApply(result), nil
 }
 
-// prepareForApply prepares a result that lacks parts of the workload for kubectl apply.
-func (w *workload) prepareForApply(result *node) *node {
+// prepareForKubectlApply prepares a result that lacks parts of the workload for kubectl apply.
+func (w *workload) prepareForKubectlApply(result *node) *node {
 	if w.needsKubectlAdoption() {
 		w.warn("is printed twice, first unchanged, because kubectl apply only removes what it has applied before")
 		w.adopted = append(w.adopted, w.node)

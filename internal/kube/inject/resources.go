@@ -221,7 +221,7 @@ func (w *workload) warnOfHPAUtilization(sidecar *node) {
 }
 
 // hpaTargetUtilization returns the utilization of whole pods at which the spec of an HPA aims, or 0.
-func (r sidecarResource) hpaTargetUtilization(spec *node) int {
+func (r sidecarResource) hpaTargetUtilization(spec *node) (percent int) {
 	metrics := spec.get("metrics").list()
 	if len(metrics) == 0 && r.name == "cpu" {
 		return cmp.Or(spec.get("targetCPUUtilizationPercentage").int(), defaultHPAUtilization)

@@ -51,7 +51,7 @@ func (b *manifestSet) checkServices() {
 
 // serviceBlocker returns why the Services would make weir keep the workload running, and what to do, or "".
 // setting is that of weir/service.
-func (w *workload) serviceBlocker(setting string) string {
+func (w *workload) serviceBlocker(setting string) (why string) {
 	var verdicts []kubespec.ServiceVerdict
 	for _, s := range w.services() {
 		if setting == function.AutoService || setting == nameOf(s) {

@@ -24,7 +24,7 @@ func (w *workload) sidecarContainer(reference string) *node {
 	port := w.freePort()
 	var env, user *node
 	if port != contract.ObserverPort {
-		env = listOf(mapOf("name", plainStringNode(contract.ObserverPortVariable), "value", quotedStringNode(strconv.Itoa(port))))
+		env = listOf(mapOf("name", plainStringNode(contract.ObserverPortSetting), "value", quotedStringNode(strconv.Itoa(port))))
 	}
 	// Otherwise the user is that of the pod, of the image, or the one that OpenShift assigns.
 	if id, set := w.podSpec().get("securityContext", "runAsUser").wholeNumber(); set && id == 0 {

@@ -57,9 +57,9 @@ func (w *workload) writableMountsWithLifetime(c *node, want ...kubespec.VolumeLi
 
 func mountPath(mount *node) string { return path.Clean(mount.get("mountPath").String()) }
 
-// ephemeralData returns the mounts of a container that may have data and end with the pod. certain is true if
+// ephemeralDataMounts returns the mounts of a container that may have data and end with the pod. certain is true if
 // the name of one says that it has data.
-func (w *workload) ephemeralData(c *node) (mounts []*node, certain bool) {
+func (w *workload) ephemeralDataMounts(c *node) (mounts []*node, certain bool) {
 	mounts = filter(w.writableMountsWithLifetime(c, kubespec.PodLifetime, kubespec.UnknownLifetime), func(m *node) bool {
 		dir, volumeName := mountPath(m), m.get("name").String()
 		if strings.HasPrefix(dir, "/.") || // the dotfiles of a user without a home
@@ -89,7 +89,7 @@ func (w *workload) whyDataIsLost() string {
 		return "persistentVolumeClaimRetentionPolicy.whenScaled is Delete, which deletes its volumes, so weir keeps it running"
 	}
 	for _, c := range w.databaseContainers() {
-		_, fleeting := w.ephemeralData(c)
+		_, fleeting := w.ephemeralDataMounts(c)
 		if fleeting || !slices.ContainsFunc(w.writableMountsWithLifetime(c, kubespec.PersistentLifetime), func(m *node) bool { return !nonDataPathPattern.MatchString(mountPath(m)) }) {
 			return fmt.Sprintf("the container %.80q is a database or broker without a lasting volume", c.get("name"))
 		}
@@ -101,7 +101,7 @@ func (w *workload) whyDataIsLost() string {
 func (w *workload) warnOfEphemeralData() {
 	var dirs []string
 	for _, c := range w.longRunningContainers() {
-		mounts, _ := w.ephemeralData(c)
+		mounts, _ := w.ephemeralDataMounts(c)
 		for _, m := range mounts {
 			if dir := fmt.Sprintf("%.200q", mountPath(m)); !slices.Contains(dirs, dir) {
 				dirs = append(dirs, dir)
@@ -147,6 +147,6 @@ func (w *workload) mayHoldData() bool {
 			s := volumeSourceOf(v)
 			return s.Lifetime() != kubespec.NoDataLifetime && s.Kind != "emptyDir"
 		}) ||
-		slices.ContainsFunc(w.longRunningContainers(), func(c *node) bool { mounts, _ := w.ephemeralData(c); return len(mounts) > 0 }) ||
+		slices.ContainsFunc(w.longRunningContainers(), func(c *node) bool { mounts, _ := w.ephemeralDataMounts(c); return len(mounts) > 0 }) ||
 		w.hasLongLivedConnections() || !slices.ContainsFunc(w.longRunningContainers(), servesHTTP)
 }

@@ -68,7 +68,7 @@ func labelsAndAnnotations(o *node) function.SpecSources {
 }
 
 // wholeNumber returns the value of a number, in any spelling of YAML 1.1.
-func (n *node) wholeNumber() (int, bool) {
+func (n *node) wholeNumber() (value int, ok bool) {
 	if i, err := strconv.ParseInt(n.String(), 0, 64); err == nil {
 		return int(i), true
 	}

@@ -82,7 +82,7 @@ type yamlReader struct {
 }
 
 // seek returns the offset of a node. Nodes come in the order of the text.
-func (r *yamlReader) seek(y *yaml.Node) int {
+func (r *yamlReader) seek(y *yaml.Node) (byteOffset int) {
 	for r.offset < len(r.source) && (r.line < y.Line || r.line == y.Line && r.column < y.Column) {
 		c, width := utf8.DecodeRuneInString(r.source[r.offset:])
 		r.offset += width
@@ -250,7 +250,7 @@ func (n *node) setFields(children []*node) {
 }
 
 // skipSpace returns the offset of the next character that is neither space nor in a comment.
-func skipSpace(s string, i int) int {
+func skipSpace(s string, i int) (next int) {
 	for {
 		i = len(s) - len(strings.TrimLeft(s[i:], spaces))
 		if i == len(s) || s[i] != '#' {
@@ -260,7 +260,7 @@ func skipSpace(s string, i int) int {
 	}
 }
 
-func skipQuoted(s string, open int) int {
+func skipQuoted(s string, open int) (end int) {
 	for i := open + 1; i < len(s); i++ {
 		switch {
 		case s[open] == '"' && s[i] == '\\', s[open] == '\'' && strings.HasPrefix(s[i:], "''"):
@@ -273,7 +273,7 @@ func skipQuoted(s string, open int) int {
 }
 
 // skipValue returns the end of a scalar without escapes, whose text differs from its value only in space.
-func skipValue(s string, i int, value string) int {
+func skipValue(s string, i int, value string) (end int) {
 	for _, c := range value {
 		if !strings.ContainsRune(spaces, c) {
 			i = min(i+max(0, strings.IndexRune(s[i:], c))+utf8.RuneLen(c), len(s))
@@ -282,10 +282,10 @@ func skipValue(s string, i int, value string) int {
 	return i
 }
 
-func lineStart(s string, i int) int { return strings.LastIndexByte(s[:i], '\n') + 1 }
+func lineStart(s string, i int) (offset int) { return strings.LastIndexByte(s[:i], '\n') + 1 }
 
 // lineEnd returns the offset after the next line break.
-func lineEnd(s string, i int) int {
+func lineEnd(s string, i int) (offset int) {
 	if n := strings.IndexByte(s[min(i, len(s)):], '\n'); n >= 0 {
 		return i + n + 1
 	}

@@ -22,16 +22,16 @@ const (
 )
 
 // LoadBalancerBlocker returns Verdict.ZeroBlocker for a sign of such a load balancer.
-func LoadBalancerBlocker(sign, advice string) function.ZeroBlocker {
-	return function.ZeroBlocker{
+func LoadBalancerBlocker(sign, advice string) function.ScaleToZeroBlocker {
+	return function.ScaleToZeroBlocker{
 		Cause:  sign + ", so a load balancer sends its callers directly to pods and cannot start it from zero",
 		Remedy: advice + ", or let the load balancer call an Ingress controller or weir's gateway",
 	}
 }
 
 // loadBalancerBlocker returns Verdict.ZeroBlocker for a Service that says itself that it has such a load balancer.
-func (s Service) loadBalancerBlocker() function.ZeroBlocker {
-	has := func(what, advice string) function.ZeroBlocker {
+func (s Service) loadBalancerBlocker() function.ScaleToZeroBlocker {
+	has := func(what, advice string) function.ScaleToZeroBlocker {
 		return LoadBalancerBlocker("the Service "+s.Name+" has "+what, advice)
 	}
 	var neg struct {
@@ -48,5 +48,5 @@ func (s Service) loadBalancerBlocker() function.ZeroBlocker {
 		target == "" && (class == "eks.amazonaws.com/nlb" || class == "service.k8s.aws/nlb" && s.WithoutNodePorts):
 		return has("the target type ip of AWS", AWSTargetTypeAdvice)
 	}
-	return function.ZeroBlocker{}
+	return function.ScaleToZeroBlocker{}
 }

@@ -40,7 +40,7 @@ type ServiceVerdict struct {
 	// Problem is why weir cannot accept its connections, or "".
 	Problem string
 	// ZeroBlocker is why some of its callers would fail at zero.
-	ZeroBlocker function.ZeroBlocker
+	ZeroBlocker function.ScaleToZeroBlocker
 
 	name string
 	// forDiscovery: it is headless or shared. Beside a usable Service, it is for finding pods, not for calling them.
@@ -52,14 +52,14 @@ func (s Service) Check() ServiceVerdict {
 	headless := s.ClusterIP == "None"
 	v := ServiceVerdict{ZeroBlocker: s.loadBalancerBlocker(), name: s.Name, forDiscovery: headless}
 	if s.PublishNotReadyAddresses {
-		v.ZeroBlocker = function.ZeroBlocker{
+		v.ZeroBlocker = function.ScaleToZeroBlocker{
 			Cause:  fmt.Sprintf("the Service %s has publishNotReadyAddresses, so its callers are sent to pods that start or stop, and are refused", s.Name),
 			Remedy: "remove that field",
 		}
 	}
 	for _, p := range s.Ports {
 		if !p.IsTCP() {
-			v.ZeroBlocker = function.ZeroBlocker{
+			v.ZeroBlocker = function.ScaleToZeroBlocker{
 				Cause:  fmt.Sprintf("the Service %s has the port %d/%s, whose traffic weir cannot count and which starts no pod", s.Name, p.Number, p.Protocol),
 				Remedy: "if that port is not needed at zero, move it to another Service, and set weir/service to the name of the first",
 			}
@@ -84,7 +84,7 @@ func (s Service) Check() ServiceVerdict {
 
 func (v *ServiceVerdict) reject(reason string) {
 	v.Problem = cmp.Or(v.Problem, fmt.Sprintf("weir cannot accept connections to the Service %s: %s", v.name, reason))
-	v.ZeroBlocker = function.ZeroBlocker{Cause: v.Problem, Remedy: "if its callers need not start the function, set weir/service to none or to the name of another Service"}
+	v.ZeroBlocker = function.ScaleToZeroBlocker{Cause: v.Problem, Remedy: "if its callers need not start the function, set weir/service to none or to the name of another Service"}
 }
 
 // WithSelectedWorkloads returns the verdict if the Service selects the pods of the workloads with these names.
@@ -103,7 +103,7 @@ func (v ServiceVerdict) WithSelectedWorkloads(workloads []string) ServiceVerdict
 
 // CombineVerdicts takes the verdicts on all Services of a function. It returns why none is usable, and why the function
 // must not go to zero. Each may be zero.
-func CombineVerdicts(all []ServiceVerdict) (problem string, zeroBlocker function.ZeroBlocker) {
+func CombineVerdicts(all []ServiceVerdict) (problem string, zeroBlocker function.ScaleToZeroBlocker) {
 	if len(all) > 0 && !slices.ContainsFunc(all, func(v ServiceVerdict) bool { return v.Problem == "" }) {
 		return all[0].Problem, all[0].ZeroBlocker
 	}

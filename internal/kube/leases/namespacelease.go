@@ -170,13 +170,13 @@ func (c *NamespaceOwnership) Serves(namespace string) bool {
 }
 
 // Conflict returns why this weir does not serve a namespace, or "".
-func (c *NamespaceOwnership) Conflict(namespace string) string {
+func (c *NamespaceOwnership) Conflict(namespace string) (reason string) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	return c.conflictLocked(namespace)
 }
 
-func (c *NamespaceOwnership) conflictLocked(namespace string) string {
+func (c *NamespaceOwnership) conflictLocked(namespace string) (reason string) {
 	all := c.unexpiredLeases(namespace)
 	if !c.isOwnerKnownLocked(c.ScopeOf(namespace)) || len(all) == 0 || all[0].lease.Name == c.name {
 		return ""

@@ -17,7 +17,7 @@ func TestGracePeriodCoversBothWatchdogs(t *testing.T) {
 		"WATCHDOG_WRITE_TIMEOUT=2m":        130,
 		"write_timeout=2m kill_grace=soon": 240,
 	} {
-		if got := gracePeriod(settings.ParseEnviron(strings.Fields(env))); got != want {
+		if got := terminationGracePeriod(settings.ParseEnviron(strings.Fields(env))); got != want {
 			t.Errorf("with %q the grace period is %d s, want %d s", env, got, want)
 		}
 	}

@@ -162,7 +162,7 @@ type derivedFields struct {
 }
 
 func derivedFieldsOf(annotations, env map[string]string, image string) derivedFields {
-	d := derivedFields{gracePeriod: gracePeriod(env), pullPolicy: corev1.PullAlways}
+	d := derivedFields{gracePeriod: terminationGracePeriod(env), pullPolicy: corev1.PullAlways}
 	d.healthPath = cmp.Or(annotations[healthPathKey], defaultProbePath)
 	d.readyPath = cmp.Or(annotations[readyPathKey], d.healthPath)
 	if HasDigest(image) {
@@ -197,9 +197,9 @@ func setProbePath(probe *core.ProbeApplyConfiguration, path string) {
 // HasDigest reports whether the image always has the same content.
 func HasDigest(image string) bool { return strings.Contains(image, "@") }
 
-// gracePeriod returns the seconds that fwatchdog and of-watchdog need at most to finish their
+// terminationGracePeriod returns the seconds that fwatchdog and of-watchdog need at most to finish their
 // requests: a pause of healthcheck_interval, then the longest request.
-func gracePeriod(env map[string]string) int64 {
+func terminationGracePeriod(env map[string]string) (graceSeconds int64) {
 	timeout := func(name string, defaultValue time.Duration) time.Duration {
 		if d, err := settings.ParseDuration(env[name]); err == nil {
 			return d

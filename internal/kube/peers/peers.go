@@ -133,7 +133,7 @@ func hasRunningContainer(pod *corev1.Pod) bool {
 		func(c corev1.ContainerStatus) bool { return c.State.Running != nil })
 }
 
-func (p *Set) put(name string, parsed peer, ok bool) {
+func (p *Set) putOrRemove(name string, parsed peer, ok bool) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if ok {
@@ -247,7 +247,7 @@ func (p *Set) Store() client.Store[corev1.Pod] {
 		Read: func(pod *corev1.Pod) func() {
 			name := pod.Name
 			parsed, ok := p.parse(pod)
-			return func() { p.put(name, parsed, ok) }
+			return func() { p.putOrRemove(name, parsed, ok) }
 		},
 		Remove:   func(name types.NamespacedName) { p.remove(name.Name) },
 		Stored:   p.names,

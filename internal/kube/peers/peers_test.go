@@ -38,7 +38,7 @@ func TestPeers(t *testing.T) {
 		if all.HasSynced() {
 			t.Fatal("listed before the first list")
 		}
-		put := func(pod *corev1.Pod) { it, up := all.parse(pod); all.put(pod.Name, it, up) }
+		put := func(pod *corev1.Pod) { it, up := all.parse(pod); all.putOrRemove(pod.Name, it, up) }
 		put(pod("b", func(*corev1.Pod) {}))
 		put(c.pod)
 		all.remove("c")
@@ -84,7 +84,7 @@ func TestSilentInstanceKeepsItsPeers(t *testing.T) {
 		podtest.SetRunning(pod, "198.51.100.7")
 		podtest.LoseNode(pod)
 		parsed, ok := all.parse(pod)
-		all.put(name, parsed, ok)
+		all.putOrRemove(name, parsed, ok)
 	}
 	if _, instances := all.InstanceRank(); instances != 2 {
 		t.Errorf("%d instances", instances)

@@ -98,7 +98,7 @@ func (c *container) isSidecar() bool {
 
 // find returns the index of the first ordinary container that passes the earliest test, or else 0. It
 // returns -1 if there is no container.
-func (all Containers) find(tests ...func(*container) bool) int {
+func (all Containers) find(tests ...func(*container) bool) (index int) {
 	for _, test := range tests {
 		for i := range all {
 			if !all[i].native && test(&all[i]) {
@@ -118,9 +118,9 @@ func (all Containers) defaultIndex(r *PortSelectionRule) int {
 	)
 }
 
-// appIndex returns the index of the function's own container. port is the function's port, or 0
+// functionContainerIndex returns the index of the function's own container. port is the function's port, or 0
 // while it is not known.
-func (all Containers) appIndex(r *PortSelectionRule, port int) int {
+func (all Containers) functionContainerIndex(r *PortSelectionRule, port int) int {
 	first := all.defaultIndex(r)
 	return all.find(
 		func(c *container) bool { return c.isDefault },
@@ -134,11 +134,11 @@ func (all Containers) appIndex(r *PortSelectionRule, port int) int {
 	)
 }
 
-// FunctionContainer returns the index of the function's container in a template, as far as that
+// FunctionContainerIndex returns the index of the function's container in a template, as far as that
 // follows without its settings and Services. It returns -1 if there is none.
-func FunctionContainer(annotations map[string]string, ordinary []corev1.Container) int {
+func FunctionContainerIndex(annotations map[string]string, ordinary []corev1.Container) (index int) {
 	all := ContainersOf(annotations, ordinary, nil)
-	i := all.appIndex(emptyPortRule, all.Port(emptyPortRule))
+	i := all.functionContainerIndex(emptyPortRule, all.FunctionPort(emptyPortRule))
 	if observer := slices.IndexFunc(ordinary, isObserver); observer >= 0 && observer <= i {
 		i++
 	}
@@ -162,7 +162,7 @@ func (all Containers) readContainerStatuses(status *corev1.PodStatus) (failure W
 				continue
 			}
 			c.ready, c.restarts, c.oomKilled, c.lastCrash = s.Ready, int(s.RestartCount), oomKillTime(s), lastCrashOf(s)
-			if w := s.State.Waiting; w != nil && failure.Reason == "" && !(WaitingReason{Reason: w.Reason}).IsNormal() {
+			if w := s.State.Waiting; w != nil && failure.Reason == "" && !(WaitingReason{Reason: w.Reason}).IsNormalStartup() {
 				failure = WaitingReason{w.Reason, "container " + s.Name + ": " + w.Message}
 			}
 		}

@@ -42,7 +42,7 @@ func observerPort(spec *corev1.PodSpec) int {
 		return 0
 	}
 	c := &spec.Containers[i]
-	if port, ok := function.ParsePort(envsettings.Lookup(envMap(c), contract.ObserverPortVariable).Value); ok {
+	if port, ok := function.ParsePort(envsettings.Lookup(envMap(c), contract.ObserverPortSetting).Value); ok {
 		return int(port)
 	}
 	for _, p := range c.Ports {
@@ -83,7 +83,7 @@ func observerOf(p *corev1.Pod) *function.ObserverSidecar {
 			o.ApplicationRuns = o.ApplicationRuns || s.State.Running != nil
 		} else if s.State.Running == nil {
 			why, lastExit := waitingReasonOf(&p.Status, s.Name)
-			o.Starting = why.IsNormal()
+			o.Starting = why.IsNormalStartup()
 			if !o.Starting {
 				o.Failure = why.Text(lastExit)
 			}
@@ -123,7 +123,7 @@ func (p *Pod) setObserverPorts() {
 }
 
 // observerProbe returns false if probe is nil, or does not connect to the pod.
-func observerProbe(probe *corev1.Probe, c *corev1.Container, originals map[string]corev1.ProbeHandler) (contract.ObserverProbe, bool) {
+func observerProbe(probe *corev1.Probe, c *corev1.Container, originals map[string]corev1.ProbeHandler) (_ contract.ObserverProbe, ok bool) {
 	if probe == nil {
 		return contract.ObserverProbe{}, false
 	}

@@ -80,16 +80,16 @@ func Read(p *corev1.Pod) Pod {
 	return parsed
 }
 
-// Container returns the name of the function's container.
-func (p *Pod) Container() string { return p.container.Value() }
+// ContainerName returns the name of the function's container.
+func (p *Pod) ContainerName() (name string) { return p.container.Value() }
 
 // ApplyPortRule sets the port and container, and all that follows from them.
 func (p *Pod) ApplyPortRule(r *PortSelectionRule) {
 	if p.rule == r {
 		return
 	}
-	p.rule, p.port = r, p.containers.Port(r)
-	i := p.containers.appIndex(r, p.port)
+	p.rule, p.port = r, p.containers.FunctionPort(r)
+	i := p.containers.functionContainerIndex(r, p.port)
 	if i < 0 {
 		return
 	}
@@ -110,7 +110,7 @@ func (p *Pod) ApplyPortRule(r *PortSelectionRule) {
 		p.Info.UID += "/" + strconv.Itoa(restarts)
 	}
 	why := c.waiting
-	if why.IsNormal() && p.failure.Reason != "" && !p.Info.Ready {
+	if why.IsNormalStartup() && p.failure.Reason != "" && !p.Info.Ready {
 		why = p.failure
 	}
 	p.Info.Reason, p.Info.Message, p.Info.LastExit = why.Reason, why.Message, c.lastExit

@@ -116,9 +116,9 @@ func IsMainPort(name string) bool {
 	return word == "" || word == "http" || word == "web"
 }
 
-// Port returns the function's port: the setting, else the targetPort of a Service, else the one that
+// FunctionPort returns the function's port: the setting, else the targetPort of a Service, else the one that
 // the containers suggest.
-func (all Containers) Port(r *PortSelectionRule) int {
+func (all Containers) FunctionPort(r *PortSelectionRule) int {
 	if r.fixed != 0 {
 		return r.fixed
 	}
@@ -157,7 +157,7 @@ func (all Containers) suggestedPort(r *PortSelectionRule) int32 {
 	if len(all) == 0 {
 		return defaultPort
 	}
-	first, application := &all[all.defaultIndex(r)], &all[all.appIndex(r, 0)]
+	first, application := &all[all.defaultIndex(r)], &all[all.functionContainerIndex(r, 0)]
 	if first.isHelperSidecar() && len(application.declaredPorts()) > 0 {
 		first = application
 	}
@@ -200,13 +200,13 @@ func (c *container) declaredPorts() []containerPort {
 // has another one.
 func (all Containers) PortWarning(r *PortSelectionRule, metricsPort int) string {
 	fallback := intstr.FromInt32(defaultPort)
-	if len(all) == 0 || r.fixed != 0 || all.Port(r) != defaultPort {
+	if len(all) == 0 || r.fixed != 0 || all.FunctionPort(r) != defaultPort {
 		return ""
 	}
 	if _, i := all.lookUpPort(fallback); i >= 0 || slices.ContainsFunc(r.Targets, func(t ServicePort) bool { return t.Target == fallback }) {
 		return ""
 	}
-	c := &all[all.appIndex(r, defaultPort)]
+	c := &all[all.functionContainerIndex(r, defaultPort)]
 	for _, p := range c.ports {
 		if !IsAuxiliaryPort(p.name) && int(p.number) != metricsPort {
 			return fmt.Sprintf("weir sends requests to the default port %d, but the container %s has other ports, such as %d. "+

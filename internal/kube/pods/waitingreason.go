@@ -11,8 +11,8 @@ import (
 // explanation. It is empty if there is none.
 type WaitingReason struct{ Reason, Message string }
 
-// IsNormal reports whether every pod that starts has this reason.
-func (c WaitingReason) IsNormal() bool {
+// IsNormalStartup reports whether every pod that starts has this reason.
+func (c WaitingReason) IsNormalStartup() bool {
 	return c.Reason == "" || c.Reason == "ContainerCreating" || c.Reason == "PodInitializing"
 }
 
@@ -44,7 +44,7 @@ func waitingReasonOf(status *corev1.PodStatus, container string) (why WaitingRea
 		return why, lastExit
 	}
 	for _, c := range status.InitContainerStatuses {
-		if w := c.State.Waiting; w != nil && !(WaitingReason{Reason: w.Reason}).IsNormal() {
+		if w := c.State.Waiting; w != nil && !(WaitingReason{Reason: w.Reason}).IsNormalStartup() {
 			return WaitingReason{w.Reason, strings.TrimSuffix("init container "+c.Name+": "+w.Message, ": ")}, lastExit
 		}
 		if end := c.State.Terminated; end != nil && !isCompleted(&c) {

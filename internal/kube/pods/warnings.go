@@ -15,7 +15,7 @@ const endpointPropagationDelay = 2 * time.Second
 
 // drainTimesOf returns the function's container, and how long a fwatchdog in it takes to stop, or nil if that is not known.
 func drainTimesOf(template *corev1.PodTemplateSpec) (*corev1.Container, *manifest.DrainTimes) {
-	i := FunctionContainer(template.Annotations, template.Spec.Containers)
+	i := FunctionContainerIndex(template.Annotations, template.Spec.Containers)
 	if i < 0 {
 		return nil, nil
 	}
@@ -61,7 +61,7 @@ func ProbeWarning(template *corev1.PodTemplateSpec) string {
 
 // PreStopWarning returns a text if the application of an observed pod may stop while it is still an endpoint.
 func PreStopWarning(template *corev1.PodTemplateSpec) string {
-	i := FunctionContainer(template.Annotations, template.Spec.Containers)
+	i := FunctionContainerIndex(template.Annotations, template.Spec.Containers)
 	if i < 0 || observerPort(&template.Spec) == 0 {
 		return ""
 	}

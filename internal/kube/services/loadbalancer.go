@@ -44,8 +44,8 @@ func readIngress(i *networkingv1.Ingress) (read albIngress) {
 }
 
 // ingressBlockers returns the reasons against zero of the Services behind Ingresses with ip targets. The caller holds the lock.
-func (s *Reconciler) ingressBlockers() map[types.NamespacedName]function.ZeroBlocker {
-	blockers := map[types.NamespacedName]function.ZeroBlocker{}
+func (s *Reconciler) ingressBlockers() map[types.NamespacedName]function.ScaleToZeroBlocker {
+	blockers := map[types.NamespacedName]function.ScaleToZeroBlocker{}
 	for _, name := range slices.SortedFunc(maps.Keys(s.ingresses), compareNames) {
 		for _, backend := range s.ingresses[name].services {
 			if svc := s.services[name.Namespace][backend]; svc != nil && !svc.instanceTargets && (s.ingresses[name].explicit || !svc.external) {

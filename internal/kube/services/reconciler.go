@@ -365,7 +365,7 @@ func (s *Reconciler) knownPorts() (ports map[portKey]int, used map[int]portKey) 
 }
 
 // assignPort returns a free port, or 0 if there is none. The caller holds the lock.
-func (s *Reconciler) assignPort(key portKey, used map[int]portKey) int {
+func (s *Reconciler) assignPort(key portKey, used map[int]portKey) (portOrZero int) {
 	const count = lastServicePort - firstServicePort + 1
 	for i, start := 0, rand.N(count); i < count; i++ {
 		port := firstServicePort + (start+i)%count

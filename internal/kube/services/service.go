@@ -138,7 +138,7 @@ type matchedServices struct {
 	services []*Service
 	problem  string
 	// zeroBlocker is why callers of a Service would fail while the function is at zero.
-	zeroBlocker function.ZeroBlocker
+	zeroBlocker function.ScaleToZeroBlocker
 }
 
 // chooseServices returns the Services of each function that has the setting.

@@ -71,7 +71,7 @@ type Namespace struct {
 type Result struct {
 	Wanted            bool // weir looks for Services of the function
 	Ports             []function.ServicePort
-	Problem           string               // why it accepts no connections to them, or ""
-	ZeroBlocker       function.ZeroBlocker // why callers of a Service would fail while the function is at zero
-	ReadyAtZeroUnused bool                 // weir/ready-at-zero is set, but there is no Service for it
+	Problem           string                      // why it accepts no connections to them, or ""
+	ZeroBlocker       function.ScaleToZeroBlocker // why callers of a Service would fail while the function is at zero
+	ReadyAtZeroUnused bool                        // weir/ready-at-zero is set, but there is no Service for it
 }

@@ -112,8 +112,8 @@ func (p *Project) Build(ctx context.Context) error {
 		f.sum = sum
 		building.Go(func() {
 			if err := p.buildFunction(ctx, e.Name, e.Clone(), file.Copy, f); err != nil {
-				p.print(e.Name, "not built: "+err.Error())
-				p.print(e.Name, "it is defined in "+e.Position.String())
+				p.printPrefixed(e.Name, "not built: "+err.Error())
+				p.printPrefixed(e.Name, "it is defined in "+e.Position.String())
 			}
 		})
 	}
@@ -150,8 +150,8 @@ func (p *Project) readStack() (*stack.File, error) {
 
 func needsBuild(e *stack.Function) bool { return e.Lang != "" && e.Handler != "" }
 
-// print writes a message with the name of the function before each line.
-func (p *Project) print(name, message string) {
+// printPrefixed writes a message with the name of the function before each line.
+func (p *Project) printPrefixed(name, message string) {
 	var text strings.Builder
 	for line := range strings.SplitSeq(strings.TrimSpace(message), "\n") {
 		fmt.Fprintf(&text, "%s | %s\n", name, line)

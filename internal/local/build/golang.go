@@ -41,7 +41,7 @@ func (b *builder) buildGo(ctx context.Context, program string) error {
 	if b.hasTemplateFile(goBuildHelperFile) {
 		warning, err := b.runForOutput(ctx, b.dir, "go", "run", goBuildHelperFile, program)
 		if warning != "" {
-			b.project.print(b.name, warning)
+			b.project.printPrefixed(b.name, warning)
 		}
 		return err
 	}

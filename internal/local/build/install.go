@@ -68,7 +68,7 @@ func (b *builder) run(ctx context.Context, dir, program string, args ...string) 
 }
 
 // runForOutput is like run, but also returns the output of a program that succeeds.
-func (b *builder) runForOutput(ctx context.Context, dir, program string, args ...string) (string, error) {
+func (b *builder) runForOutput(ctx context.Context, dir, program string, args ...string) (combinedOutput string, _ error) {
 	path, err := exec.LookPath(program)
 	if err != nil {
 		return "", notInstalledError(program)
@@ -89,7 +89,7 @@ const completeMarkerFile = ".complete"
 
 // cachedDependencyDir returns a directory for dependencies that depends on the content of the given files.
 // Builds with the same content share it. install fills it the first time.
-func (b *builder) cachedDependencyDir(kind string, content []byte, install func(dir string) error) (string, error) {
+func (b *builder) cachedDependencyDir(kind string, content []byte, install func(dir string) error) (cacheDir string, _ error) {
 	dir := filepath.Join(b.project.cfg.Dir, b.name, fmt.Sprintf("%s-%.8x", kind, sha256.Sum256(content)))
 	if _, err := os.Stat(filepath.Join(dir, completeMarkerFile)); err == nil {
 		return dir, nil
@@ -130,7 +130,7 @@ func (b *builder) installPython(ctx context.Context) error {
 		if len(withPackages) == 0 {
 			return b.run(ctx, b.dir, python, "-m", "venv", "--without-pip", venv)
 		}
-		b.project.print(b.name, "installing Python packages")
+		b.project.printPrefixed(b.name, "installing Python packages")
 		if err := b.run(ctx, b.dir, python, "-m", "venv", venv); err != nil {
 			return err
 		}
@@ -186,7 +186,7 @@ func (b *builder) installPackages(ctx context.Context, dir string) error {
 		return nil // the handler has the same directory as the template, or needs no packages
 	}
 	packages, err := b.cachedDependencyDir("node", content, func(packages string) error {
-		b.project.print(b.name, "installing Node packages")
+		b.project.printPrefixed(b.name, "installing Node packages")
 		for name, text := range files {
 			if err := os.WriteFile(filepath.Join(packages, name), text, 0o600); err != nil {
 				return err

@@ -217,7 +217,7 @@ func (p *Project) Watch(ctx context.Context, reload func()) {
 			continue
 		}
 		if err := p.Build(ctx); err != nil {
-			p.print("weir up", "the last version stays in use: "+err.Error())
+			p.printPrefixed("weir up", "the last version stays in use: "+err.Error())
 		} else if ctx.Err() == nil {
 			reload()
 		}

@@ -39,7 +39,7 @@ func (b *builder) findTemplate(root *os.Root, dir string) (settings []byte, copy
 		note += "; if the handler is written for OpenFaaS's, run `faas-cli template store pull " + lang + "`"
 	}
 	if _, noted := b.project.noted.LoadOrStore(b.name+" "+lang, true); !noted {
-		b.project.print(b.name, note)
+		b.project.printPrefixed(b.name, note)
 	}
 	if err := checkHandlerFile(root, lang, b.entry.Handler); err != nil {
 		return nil, nil, err

@@ -70,7 +70,7 @@ func (r *replicaEntry) queuePriority() int {
 
 // planQueuedReplica adds the steps for one replica in the queue.
 func (p *plan) planQueuedReplica(w *replicaEntry) {
-	if p.waitsForBackoff(w) || !p.hasGroupLock(w) || !p.isWithinQuota(w) {
+	if p.holdBackIfInBackoff(w) || !p.hasGroupLock(w) || !p.checkQuotaOrPlanSteps(w) {
 		return
 	}
 	action := p.planMemoryFor(w)
@@ -108,7 +108,7 @@ func (p *plan) hasGroupLock(w *replicaEntry) bool {
 	for _, r := range holders {
 		switch lockTime := max(minGroupLockTime, r.StartTime); {
 		case w.Extra, r.Stopping:
-		case w.Stalled >= lockTime && r.failsToStart():
+		case w.Stalled >= lockTime && r.hasStartTimedOut():
 			p.addStep(ActionDrain, r, w, ShortageGroupLock)
 		case r.Phase == PhaseStarting:
 		case w.Stalled >= lockTime+contract.MinIdleBeforePreempt+w.WaitTimeout:
@@ -133,8 +133,8 @@ func (p *plan) quotaHolders() []*replicaEntry {
 	return p.filter(func(r *replicaEntry) bool { return r.Phase.Awake() && !r.Stopping })
 }
 
-// isWithinQuota reports whether one more replica may be awake. Otherwise it adds the steps for w.
-func (p *plan) isWithinQuota(w *replicaEntry) bool {
+// checkQuotaOrPlanSteps reports whether one more replica may be awake. Otherwise it adds the steps for w.
+func (p *plan) checkQuotaOrPlanSteps(w *replicaEntry) bool {
 	holders := p.quotaHolders()
 	missing := len(holders) + p.quotaClaimed + 1 - p.MaxAwake
 	if missing <= 0 || w.Stopping || w.Replaces {
@@ -182,8 +182,8 @@ func (r *replicaEntry) isIdle() bool {
 	return r.Phase == PhaseRunning && !r.InUse && !r.Needed && !r.AwaitsFirstRequest
 }
 
-// failsToStart reports whether the requests for which r was started have given up.
-func (r *replicaEntry) failsToStart() bool {
+// hasStartTimedOut reports whether the requests for which r was started have given up.
+func (r *replicaEntry) hasStartTimedOut() bool {
 	return r.AwaitsFirstRequest && r.StartTime == 0 && r.Age >= r.WaitTimeout
 }
 

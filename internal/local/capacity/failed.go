@@ -18,8 +18,8 @@ func (p *plan) othersCouldFreeMemory(w *replicaEntry) bool {
 	return slices.ContainsFunc(p.all, func(r *replicaEntry) bool { return r.Function != w.Function && r.Preemptible && r.Used > 0 })
 }
 
-// waitsForBackoff reports whether w has to wait because of its failure, and then adds its step.
-func (p *plan) waitsForBackoff(w *replicaEntry) bool {
+// holdBackIfInBackoff reports whether w has to wait because of its failure, and then adds its step.
+func (p *plan) holdBackIfInBackoff(w *replicaEntry) bool {
 	if !w.Failed || w.Extra || w.Replaces || !p.requiresPreemption(w) {
 		return false
 	}

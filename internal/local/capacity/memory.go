@@ -111,8 +111,8 @@ func (p *plan) memoryWithDependencies(w *replicaEntry) int64 {
 	return p.memoryNeeded(w) + w.Dependencies
 }
 
-// cannotFit reports whether w does not fit even with more memory, and other functions are the cause.
-func (p *plan) cannotFit(w *replicaEntry, more int64) bool {
+// cannotFitBesideOthers reports whether w does not fit even with more memory, and other functions are the cause.
+func (p *plan) cannotFitBesideOthers(w *replicaEntry, more int64) bool {
 	available := p.Free + w.Used + more
 	for _, r := range p.all {
 		if r.Phase == PhaseStopping || r.Phase.Awake() && r.Preemptible && (!r.InUse || r.Age < backfillDelay) {
@@ -142,7 +142,7 @@ func (p *plan) planMemoryFor(w *replicaEntry) Action {
 		return ActionAdmit
 	case w.Extra:
 		return ActionWait
-	case w.Failed && p.othersCouldFreeMemory(w): // waitsForBackoff has found that it may fit
+	case w.Failed && p.othersCouldFreeMemory(w): // holdBackIfInBackoff has found that it may fit
 		return p.admitOrOvercommit(w, b)
 	case p.isStarved(w) && w.Preemptible && !w.Stopping && w.Least > p.Free+p.Swap+w.Used:
 		return ActionRefuse
@@ -170,8 +170,8 @@ func (p *plan) planMemoryWhenShort(w *replicaEntry, b memoryBudget) Action {
 		return ActionWait
 	case slices.ContainsFunc(p.all, func(r *replicaEntry) bool { return r.isInTransition() && r.Age >= backfillDelay }):
 		return ActionWait
-	case !p.cannotFit(w, 0):
-	case !p.cannotFit(w, p.unseen):
+	case !p.cannotFitBesideOthers(w, 0):
+	case !p.cannotFitBesideOthers(w, p.unseen):
 		return ActionWait
 	case mayImprove && w.Stalled < w.WaitTimeout:
 		return ActionWait

@@ -33,8 +33,8 @@ func (p *plan) stoppableSleepers(b memoryBudget) []*replicaEntry {
 	})
 }
 
-// stopOldest stops sleepers for w, until those that stop have the missing size together.
-func (p *plan) stopOldest(sleepers []*replicaEntry, missing int64, size func(*replicaEntry) int64, w *replicaEntry, shortage Shortage) {
+// stopOldestSleepers stops sleepers for w, until those that stop have the missing size together.
+func (p *plan) stopOldestSleepers(sleepers []*replicaEntry, missing int64, size func(*replicaEntry) int64, w *replicaEntry, shortage Shortage) {
 	for _, r := range sleepers {
 		if r.Stopping {
 			missing -= size(r)
@@ -50,7 +50,7 @@ func (p *plan) stopOldest(sleepers []*replicaEntry, missing int64, size func(*re
 }
 
 // stopSleepersFor stops sleepers if w fits only without them, and reports whether it has to wait for that.
-func (p *plan) stopSleepersFor(w *replicaEntry, b memoryBudget) bool {
+func (p *plan) stopSleepersFor(w *replicaEntry, b memoryBudget) (mustWait bool) {
 	missing := p.memoryShortfall(w, b)
 	if missing <= 0 {
 		return false
@@ -59,7 +59,7 @@ func (p *plan) stopSleepersFor(w *replicaEntry, b memoryBudget) bool {
 	if len(sleepers) == 0 || p.expectedGrowth(w) > b.ever+p.Swap+sum(sleepers, usedBytes) {
 		return false
 	}
-	p.stopOldest(sleepers, missing-p.unseen, usedBytes, w, ShortageMemory)
+	p.stopOldestSleepers(sleepers, missing-p.unseen, usedBytes, w, ShortageMemory)
 	return true
 }
 
@@ -74,14 +74,14 @@ func (p *plan) limitSleeperMemory() {
 }
 
 // stopSurplusSleepers stops sleepers for w while all together have more than their share, and reports whether any stop.
-func (p *plan) stopSurplusSleepers(w *replicaEntry) bool {
+func (p *plan) stopSurplusSleepers(w *replicaEntry) (anyStopped bool) {
 	all := p.filter(func(r *replicaEntry) bool { return r.Phase == PhaseAsleep })
 	surplus := sum(all, usedBytes) - (p.total+p.unseen)/sleeperMemoryDivisor
 	if surplus <= 0 {
 		return false
 	}
 	sleepers := p.stoppableSleepers(p.memoryBudget())
-	p.stopOldest(sleepers, surplus, usedBytes, w, ShortageMemory)
+	p.stopOldestSleepers(sleepers, surplus, usedBytes, w, ShortageMemory)
 	return len(sleepers) > 0
 }
 
@@ -100,7 +100,7 @@ func (p *plan) freeDiskSpace() {
 		}
 		sleepers := slices.DeleteFunc(p.stoppableSleepers(p.memoryBudget()), func(r *replicaEntry) bool { return r.Disk != disk || r.Stored == 0 })
 		if missing <= sum(sleepers, storedBytes) {
-			p.stopOldest(sleepers, missing, storedBytes, largest, ShortageDisk)
+			p.stopOldestSleepers(sleepers, missing, storedBytes, largest, ShortageDisk)
 		}
 	}
 }

@@ -43,7 +43,7 @@ func (p *parser) readEnvironmentFile(key string, item entry) []variable {
 }
 
 // findEnvironmentFile looks next to the stack file, and in the working directory as faas-cli does.
-func (p *parser) findEnvironmentFile(key string, item entry) string {
+func (p *parser) findEnvironmentFile(key string, item entry) (foundPath string) {
 	path := p.resolveStackRelativePath(item.key)
 	here, err := os.Stat(item.key)
 	if err != nil {

@@ -41,7 +41,7 @@ func (e entry) child(key string, line int, value *yaml.Node) entry {
 }
 
 // countExpansion counts an entry of a size, and reports whether the file is still within maxExpandedBytes.
-func (p *parser) countExpansion(size int) bool {
+func (p *parser) countExpansion(size int) (withinLimit bool) {
 	p.expanded += entryOverheadBytes + size
 	return p.expanded <= maxExpandedBytes
 }

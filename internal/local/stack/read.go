@@ -83,7 +83,7 @@ var ErrNoFile = errors.New("no stack file in this directory")
 var functionsLine = regexp.MustCompile(`(?m)^functions:`)
 
 // Find returns the stack file in dir: stack.yaml, stack.yml, or the only YAML file with functions.
-func Find(dir string) (string, error) {
+func Find(dir string) (stackFile string, _ error) {
 	for _, name := range []string{"stack.yaml", "stack.yml"} {
 		if _, err := os.Stat(filepath.Join(dir, name)); err == nil {
 			return filepath.Join(dir, name), nil

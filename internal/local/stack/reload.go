@@ -36,7 +36,7 @@ func (r *Reader) Read() (*File, error) {
 		return file, err
 	}
 	if r.last != nil {
-		if err := file.checkComplete(r.last); err != nil {
+		if err := file.checkNotTruncated(r.last); err != nil {
 			r.writing = errors.Is(err, errStillBeingWritten)
 			return nil, err
 		}
@@ -73,8 +73,8 @@ func checksum(texts map[string]string, writing bool) string {
 	return string(hash.Sum(nil))
 }
 
-// checkComplete returns an error if the stack file or an environment file seems to be cut off.
-func (f *File) checkComplete(last *File) error {
+// checkNotTruncated returns an error if the stack file or an environment file seems to be cut off.
+func (f *File) checkNotTruncated(last *File) error {
 	if f.unfinished && len(last.Functions) > 0 {
 		return fmt.Errorf("%s seems to be cut off: nothing follows functions:. To remove all functions, write functions: {}", f.Path)
 	}

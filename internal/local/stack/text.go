@@ -60,7 +60,7 @@ func (p *parser) parseDocument(text string) *yaml.Node {
 			return nil
 		}
 		content := strings.Split(parsed, "\n")[line-1]
-		p.fail(line, "invalid YAML: %s", spelling.WithCause(fmt.Sprintf("%.300s", message), yamlAdvice(message, content)))
+		p.fail(line, "invalid YAML: %s", spelling.WithCause(fmt.Sprintf("%.300s", message), yamlErrorAdvice(message, content)))
 		return nil
 	}
 	if more {
@@ -76,8 +76,8 @@ var (
 	partlyQuotedPattern = regexp.MustCompile(`^\s*(?:-|[^\s:]+:)\s+(?:"[^"\\]*"|'[^']*')\s*[^\s#,\]}']`)
 )
 
-// yamlAdvice says what to do about an error of the library in a line, or returns "".
-func yamlAdvice(message, line string) string {
+// yamlErrorAdvice says what to do about an error of the library in a line, or returns "".
+func yamlErrorAdvice(message, line string) string {
 	special := reservedIndicatorPattern.FindStringSubmatch(line)
 	switch {
 	case strings.Contains(message, "escape") || strings.Contains(message, "hexdecimal"):
@@ -178,7 +178,7 @@ func (p *parser) checkValue(line int, path, value string) {
 		p.warn(line, "%s: the value begins with %s", quoteForMessage(path), describeRune(first))
 	case isInvisible(last):
 		p.warn(line, "%s: the value ends with %s", quoteForMessage(path), describeRune(last))
-	case isCommand(path) && describeFirstRune(value) != "":
+	case isCommandKey(path) && describeFirstRune(value) != "":
 		p.warn(line, "%s: the command has %s", quoteForMessage(path), describeFirstRune(value))
 	}
 }

@@ -40,14 +40,14 @@ func interpreterPattern(program, withValue, script string) string {
 	return `(?:^|[^\w.])(?:` + program + `)["']?\s+(?:(?:` + withValue + `|--[\w-]+)\s+\S+\s+|["']?[-+]\S+\s+)*?["']?(?:` + script + `)["']?\s`
 }
 
-// isCommand reports whether the key with this path has the command of a handler.
-func isCommand(path string) bool {
+// isCommandKey reports whether the key with this path has the command of a handler.
+func isCommandKey(path string) bool {
 	path = strings.ToLower(path)
 	return strings.HasSuffix(path, "fprocess") || strings.HasSuffix(path, "function_process")
 }
 
-// variableEnd returns the length of the ${…} with which text begins, or 0 if it is not closed.
-func variableEnd(text string) int {
+// leadingVariableLength returns the length of the ${…} with which text begins, or 0 if it is not closed.
+func leadingVariableLength(text string) int {
 	depth, nested := 0, 0
 	for i := 0; i < len(text) && nested <= maxNestedVariables; i++ {
 		if strings.HasPrefix(text[i:], "${") {
@@ -70,7 +70,7 @@ func (p *parser) expandVariables(text string, e entry) string {
 	}
 	script := len(text)
 	assigned := map[string]bool{}
-	if start := inlineScriptPattern.FindStringIndex(text); start != nil && isCommand(e.path) {
+	if start := inlineScriptPattern.FindStringIndex(text); start != nil && isCommandKey(e.path) {
 		script = start[1]
 		for _, match := range assignmentPattern.FindAllStringSubmatch(text, -1) {
 			for _, name := range wordPattern.FindAllString(match[1]+match[2], -1) {
@@ -91,8 +91,8 @@ func (p *parser) expandVariables(text string, e entry) string {
 			}
 			out.WriteString("$$")
 			length = 2
-		case strings.HasPrefix(rest, "${") && variableEnd(rest) > 0:
-			length = variableEnd(rest)
+		case strings.HasPrefix(rest, "${") && leadingVariableLength(rest) > 0:
+			length = leadingVariableLength(rest)
 			value := rest[:length]
 			if i < script || !p.isScriptVariable(value, assigned) {
 				value = p.evaluateVariable(value, e)
@@ -182,10 +182,10 @@ func maskVariables(text string) string {
 	for line := range strings.Lines(text) {
 		for {
 			start := strings.Index(line, "${")
-			if start < 0 || variableEnd(line[start:]) == 0 {
+			if start < 0 || leadingVariableLength(line[start:]) == 0 {
 				break
 			}
-			end := start + variableEnd(line[start:])
+			end := start + leadingVariableLength(line[start:])
 			out.WriteString(line[:start])
 			out.WriteString(strings.Map(func(r rune) rune {
 				if strings.ContainsRune("{}[],:#?", r) {

@@ -3,4 +3,4 @@
 package stack
 
 // isBeingWritten reports whether a process is known to have a file open for writing.
-func isBeingWritten(string) bool { return false }
+func isBeingWritten(path string) bool { return false }

@@ -102,7 +102,7 @@ func (l *activityLog) addChange(c ReplicaChange) {
 	l.changes, l.expected = slices.Concat([]ReplicaChange{c}, l.changes[:min(len(l.changes), maxChangeHistory-1)]), c.To
 }
 
-func (l *activityLog) read(now time.Time, details bool) (a Activity) {
+func (l *activityLog) snapshot(now time.Time, details bool) (a Activity) {
 	first := now.Unix() - activityRetentionSeconds + 1
 	for i, s := range l.samples {
 		a.Running, a.Waiting, a.Held = s.Running, s.Waiting, s.Held
@@ -133,7 +133,7 @@ func (a *Autoscaler) Activities(ctx context.Context, details string) (map[string
 	err := errors.New("no leader is elected")
 	for _, address := range a.cfg.Provider.Peers() {
 		var all map[string]Activity
-		failure := a.peers.getJSON(ctx, address, contract.ActivityPath, url.Values{"details": {details}}.Encode(), &all)
+		failure := a.peers.getJSON(ctx, address, contract.LeaderActivityPath, url.Values{"details": {details}}.Encode(), &all)
 		if failure != nil {
 			err = fmt.Errorf("the instance of weir at %s does not respond: %w", address, failure)
 		} else if all != nil {
@@ -162,7 +162,7 @@ func (a *Autoscaler) ownActivities(details string) map[string]Activity {
 	for _, t := range functions {
 		name := t.ref.String()
 		t.mu.Lock()
-		activity, decision, sc := t.activity.read(now, name == details), t.last, t.summaryContext
+		activity, decision, sc := t.activity.snapshot(now, name == details), t.last, t.summaryContext
 		activity.Failures, activity.MemoryWait = t.failures, t.memoryWait
 		t.mu.Unlock()
 		if decision.Reason != "" {

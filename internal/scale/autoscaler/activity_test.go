@@ -21,7 +21,7 @@ func TestActivityLog(t *testing.T) {
 	l.observe(at(5), &policy.Demand{Replicas: 3}, 0)
 	l.observe(at(6), &policy.Demand{Replicas: 2}, 0)
 
-	a := l.read(at(6), true)
+	a := l.snapshot(at(6), true)
 	want := []ActivitySample{{}, {}, {2, 5, 7, 1, 0}, {2, 5, 0, 1, 0}, {Replicas: 1}, {Replicas: 3}, {Replicas: 2}}
 	if !slices.Equal(a.Samples, want) || a.Rejected != 7 {
 		t.Errorf("samples %v with %d rejected, want %v with 7", a.Samples, a.Rejected, want)
@@ -33,7 +33,7 @@ func TestActivityLog(t *testing.T) {
 	for second := range int64(1000) {
 		l.observe(at(7+second), &policy.Demand{Replicas: 2}, 0)
 	}
-	if a := l.read(at(1006), true); len(l.samples) != 1 || len(a.Samples) != activityRetentionSeconds || a.Rejected != 0 {
+	if a := l.snapshot(at(1006), true); len(l.samples) != 1 || len(a.Samples) != activityRetentionSeconds || a.Rejected != 0 {
 		t.Errorf("idle: %d samples stored, %d returned, %d rejected", len(l.samples), len(a.Samples), a.Rejected)
 	}
 }

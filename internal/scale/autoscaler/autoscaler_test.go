@@ -75,7 +75,7 @@ func (c *cluster) setReplicas(replicas int) {
 	c.mu.Unlock()
 	c.fleet.Put(&fn)
 	for i, p := range c.entry().Pods() {
-		p.Update(*cmp.Or(statuses[i], &fleet.PodStatus{State: fleet.PodStarted, Kind: fleet.KindWatchdog, HasFreeSlot: true, MaxInflight: 10}))
+		p.SetStatus(*cmp.Or(statuses[i], &fleet.PodStatus{State: fleet.PodStarted, Kind: fleet.KindWatchdog, HasFreeSlot: true, MaxInflight: 10}))
 	}
 }
 
@@ -283,7 +283,7 @@ func TestPodsWithoutFwatchdogAreNotScaledToZero(t *testing.T) {
 				c := newCluster(t, zeroSpec(), 1)
 				row.change(&c.fn)
 				c.setReplicas(1)
-				c.entry().Pods()[0].Update(row.status)
+				c.entry().Pods()[0].SetStatus(row.status)
 				c.run(func(a *Autoscaler) {
 					wait(5 * time.Minute)
 					if c.replicas() != row.replicas {
@@ -311,7 +311,7 @@ func TestPodThatLacksResources(t *testing.T) {
 			c.pods["f-0"].InFlight = 0
 			c.report.Functions = []fleet.Demand{{Function: c.fn.Ref.String(), Waiting: 4}}
 			c.mu.Unlock()
-			c.entry().Pods()[0].Update(fleet.PodStatus{State: fleet.PodStarted, Kind: fleet.KindWatchdog, LacksResources: true, MaxInflight: 100})
+			c.entry().Pods()[0].SetStatus(fleet.PodStatus{State: fleet.PodStarted, Kind: fleet.KindWatchdog, LacksResources: true, MaxInflight: 100})
 			wait(30 * time.Second)
 			if c.written() != "" {
 				t.Errorf("wrote %s: %s", c.written(), explain(a, c).Why)
@@ -459,7 +459,7 @@ func TestAutoscalerDoesNotReadWatchdogsAtURLs(t *testing.T) {
 		fn.Kind, fn.Fixed, fn.Replicas = function.KindURL, true, 1
 		fn.Pods = []function.Pod{{Name: "f-0", UID: "f-0", Addr: "198.51.100.1:80", Ready: true, Created: time.Now()}}
 		c.fleet.Put(&fn)
-		c.entry().Pods()[0].Update(fleet.PodStatus{State: fleet.PodStarted, Kind: fleet.KindWatchdog, HasFreeSlot: true, MaxInflight: 10})
+		c.entry().Pods()[0].SetStatus(fleet.PodStatus{State: fleet.PodStarted, Kind: fleet.KindWatchdog, HasFreeSlot: true, MaxInflight: 10})
 		c.run(func(*Autoscaler) {
 			wait(5 * time.Second)
 			c.mu.Lock()

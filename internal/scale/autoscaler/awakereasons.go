@@ -50,7 +50,7 @@ func (c *demandCollector) awakeReasons() awakeReasons {
 
 // explainAwake returns a sentence on what keeps a function awake, and its peers. The sentence is empty if
 // the function is at zero or is never scaled to zero. It must be called without a lock, which PodAt may take.
-func (a *Autoscaler) explainAwake(w awakeReasons, d policy.Decision, now time.Time) (string, []scrape.ActivePeer) {
+func (a *Autoscaler) explainAwake(w awakeReasons, d policy.Decision, now time.Time) (sentence string, activePeers []scrape.ActivePeer) {
 	peers := slices.Clone(w.peers)
 	for i := range peers {
 		if a.cfg.PodAt != nil {

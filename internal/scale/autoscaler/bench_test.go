@@ -58,7 +58,7 @@ func (p *fakeProvider) put(fn function.Function, replicas int) {
 	}
 	p.fleet.Put(&fn)
 	for _, pod := range p.fleet.Get(fn.Ref).Pods() {
-		pod.Update(started)
+		pod.SetStatus(started)
 	}
 }
 
@@ -226,7 +226,7 @@ func BenchmarkTick(b *testing.B) {
 func (w *testWeir) readAsPeer(b *testing.B) {
 	b.Helper()
 	mux := http.NewServeMux()
-	mux.Handle(contract.DemandPath, w.api.LoadReportHandler())
+	mux.Handle(contract.PeerDemandReportPath, w.api.LoadReportHandler())
 	server := httptest.NewServer(mux)
 	defer server.Close()
 	read := func() float64 {
@@ -328,7 +328,7 @@ func BenchmarkScrape(b *testing.B) {
 		}
 		f.Put(fn)
 		for _, p := range f.Get(fn.Ref).Pods() {
-			p.Update(started)
+			p.SetStatus(started)
 		}
 	}
 	f.MarkSynced()

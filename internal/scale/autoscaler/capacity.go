@@ -15,7 +15,7 @@ func (a *Autoscaler) currentSummary(ref function.Ref, d policy.Decision, s summa
 	usual := withProblems(a.scalingSummary(ref, d, s.SummaryContext), s.problems)
 	if entry := a.cfg.Fleet.Get(ref); entry != nil {
 		fn := entry.Function()
-		return s.faults.addCrashes(withOOMKill(withCapacityReason(usual, fn, entry.StartedPods()), fn.OOMKill, time.Now()))
+		return s.faults.addCrashes(withOOMKill(withCapacityReason(usual, fn, entry.StartedPodCount()), fn.OOMKill, time.Now()))
 	}
 	return usual
 }

@@ -65,7 +65,7 @@ func (c *demandCollector) collect(ctx context.Context, all bool) {
 	c.addWatchdogLoad(ctx, watchdogs, all)
 	c.addObserverLoadToDemand()
 	d := &c.demand
-	d.ZeroBlocker = zeroBlocker(c.fn, c.pods)
+	d.ZeroBlocker = findScaleToZeroBlocker(c.fn, c.pods)
 	d.ZeroBlocked = d.ZeroBlocker.Blocks()
 	limits, limited := 0, 0
 	lacking, running := 0, 0 // pods that lack resources, and the requests that run in them
@@ -75,7 +75,7 @@ func (c *demandCollector) collect(ctx context.Context, all bool) {
 		}
 		for _, g := range c.gateways {
 			if reported := g.demand.Pods[p.Info().Name]; reported.UID == p.Info().UID && p.LearnedLimit() == 0 {
-				p.LearnLimit(reported.Limit)
+				p.RecordLearnedLimit(reported.Limit)
 			}
 		}
 		if n := p.ConcurrencyLimit(); n > 0 {
@@ -148,8 +148,8 @@ func (c *demandCollector) lastReading(g gatewayDemand) (fleet.Demand, readingInt
 	return last.demand, 0
 }
 
-// mean returns the mean number of requests between two totals of their seconds, or else the present number.
-func (span readingInterval) mean(total, before float64, present int) float64 {
+// meanRequests returns the mean number of requests between two totals of their seconds, or else the present number.
+func (span readingInterval) meanRequests(total, before float64, present int) float64 {
 	if span == 0 || total < before {
 		return float64(present)
 	}
@@ -166,7 +166,7 @@ func (c *demandCollector) addGatewayDemand() {
 			waiting = 0
 			d.OpenLight++
 		}
-		d.Waiting += span.mean(g.demand.WaitingSeconds, last.WaitingSeconds, waiting)
+		d.Waiting += span.meanRequests(g.demand.WaitingSeconds, last.WaitingSeconds, waiting)
 		if span > 0 && g.demand.Requests >= last.Requests {
 			d.Arrivals += max(0, float64(g.demand.Requests-last.Requests)-float64(g.demand.Light)+float64(last.Light)) / float64(span)
 		}
@@ -200,7 +200,7 @@ func (c *demandCollector) addForwardedRequests(uids map[string]bool) {
 			if before.UID != p.UID {
 				before = fleet.PodDemand{}
 			}
-			d.Running += span.mean(p.RunningSeconds, before.RunningSeconds, p.Running)
+			d.Running += span.meanRequests(p.RunningSeconds, before.RunningSeconds, p.Running)
 			if span > 0 && p.Attempts >= before.Attempts {
 				d.Rate += float64(p.Attempts-before.Attempts) / float64(span)
 			}
@@ -230,7 +230,7 @@ func (c *demandCollector) addWatchdogLoad(ctx context.Context, watchdogs []*flee
 			picked = samplePods(pods, c.now)
 		}
 		d.Complete = d.Complete && len(picked) == len(pods)
-		if sum, read := c.readRates(ctx, picked); read > 0 {
+		if sum, read := c.readLoadRates(ctx, picked); read > 0 {
 			total.add(sum, float64(len(pods))/float64(read))
 			d.LoadKnown = true
 		}
@@ -248,8 +248,8 @@ func (c *demandCollector) addWatchdogLoad(ctx context.Context, watchdogs []*flee
 	d.CPU += total.cpu
 }
 
-// readRates reads the pods, and returns the load and the number of those that responded.
-func (c *demandCollector) readRates(ctx context.Context, picked []*fleet.Pod) (sum loadRates, read int) {
+// readLoadRates reads the pods, and returns the load and the number of those that responded.
+func (c *demandCollector) readLoadRates(ctx context.Context, picked []*fleet.Pod) (sum loadRates, read int) {
 	d := &c.demand
 	for _, r := range c.readPodsCached(ctx, picked) {
 		if r.err != nil {
@@ -257,7 +257,7 @@ func (c *demandCollector) readRates(ctx context.Context, picked []*fleet.Pod) (s
 			if r.pod.State() == fleet.PodStarted {
 				c.failedScrape = new(r)
 			}
-			c.a.warn("pod "+c.fn.String(), "cannot read the metrics of a pod; its function is not scaled down until they can be read", ScrapeError{r.err})
+			c.a.warnRateLimited("pod "+c.fn.String(), "cannot read the metrics of a pod; its function is not scaled down until they can be read", ScrapeError{r.err})
 			continue
 		}
 		read++

@@ -31,7 +31,7 @@ func TestLongRequestsCountWithTheirDuration(t *testing.T) {
 	for _, kind := range []fleet.PodKind{fleet.KindWatchdog, fleet.KindNoWatchdog} {
 		synctest.Test(t, func(t *testing.T) {
 			c := newCluster(t, capacitySpec(), 1)
-			c.entry().Pods()[0].Update(fleet.PodStatus{State: fleet.PodStarted, Kind: kind})
+			c.entry().Pods()[0].SetStatus(fleet.PodStatus{State: fleet.PodStarted, Kind: kind})
 			measure, sent := c.measurer(), fleet.PodDemand{UID: "f-0"}
 			// run keeps a number of requests running, and returns the duration that is measured then.
 			run := func(running, seconds int) (service float64) {
@@ -73,7 +73,7 @@ func TestServingPodsDoNotStandForOthers(t *testing.T) {
 			fn.Pods = slices.Concat(old, fn.Pods[100:])
 			c.fleet.Put(&fn)
 			for _, p := range c.entry().Pods()[100:] {
-				p.Update(fleet.PodStatus{State: state, Kind: fleet.KindWatchdog})
+				p.SetStatus(fleet.PodStatus{State: state, Kind: fleet.KindWatchdog})
 			}
 			if d := c.measurer()(fleet.Demand{}); math.Round(d.Running) != 200 || len(c.reads) > 2*maxSampleSize {
 				t.Errorf("with 900 new pods that are %s: %g of 200 requests in %d readings", state, d.Running, len(c.reads))
@@ -96,11 +96,11 @@ func TestStartTimeIsThatOfNewPods(t *testing.T) {
 				fn.Pods = []function.Pod{{Name: step.pod, UID: step.pod, Created: time.Now()}}
 				c.fleet.Put(&fn)
 			}
-			c.entry().Pods()[0].Update(fleet.PodStatus{State: fleet.PodStarting})
+			c.entry().Pods()[0].SetStatus(fleet.PodStatus{State: fleet.PodStarting})
 			for range step.takes {
 				measure(fleet.Demand{})
 			}
-			c.entry().Pods()[0].Update(fleet.PodStatus{State: fleet.PodStarted})
+			c.entry().Pods()[0].SetStatus(fleet.PodStatus{State: fleet.PodStarted})
 			measure(fleet.Demand{})
 			if got := measure(fleet.Demand{}).StartTime; got != time.Duration(step.want)*time.Second {
 				t.Errorf("%+v: %s", step, got)
@@ -120,7 +120,7 @@ func TestWaitingForRoomIsNoStartTime(t *testing.T) {
 			c.fleet.Put(&fn)
 			measure(fleet.Demand{})
 		}
-		c.entry().Pods()[0].Update(fleet.PodStatus{State: fleet.PodStarted})
+		c.entry().Pods()[0].SetStatus(fleet.PodStatus{State: fleet.PodStarted})
 		measure(fleet.Demand{})
 		if got := measure(fleet.Demand{}).StartTime; got != 5*time.Second {
 			t.Errorf("got %s, want 5s", got)
@@ -177,7 +177,7 @@ func TestOnlyDirectRejectionsCount(t *testing.T) {
 					}}}
 				}
 				a.EvaluateAndWait(t.Context(), c.entry(), s.tick)
-				total := int(a.ensureTracked(c.fn.Ref).activity.read(time.Now(), true).Rejected)
+				total := int(a.ensureTracked(c.fn.Ref).activity.snapshot(time.Now(), true).Rejected)
 				if got := total - counted; got != s.want {
 					t.Errorf("%s, step %d: %d rejections count, want %d", name, i, got, s.want)
 				}

@@ -84,7 +84,7 @@ func (a *Autoscaler) Explain(ref function.Ref) any {
 	e := Explanation{Why: "the load and the last decision are unknown because no leader responds; try again in a few seconds", Changes: []ReplicaChange{}}
 	e.Summary = "the last decision is unknown because no leader responds"
 	if entry := a.cfg.Fleet.Get(ref); entry != nil {
-		e.Replicas, e.Started = entry.Function().Replicas, entry.StartedPods()
+		e.Replicas, e.Started = entry.Function().Replicas, entry.StartedPodCount()
 	}
 	return e
 }
@@ -99,7 +99,7 @@ func (a *Autoscaler) leadersExplanation(ref function.Ref) (Explanation, bool) {
 	for _, address := range addresses {
 		go func() {
 			var e Explanation
-			if a.peers.getJSON(ctx, address, contract.ExplanationPath, query, &e) != nil {
+			if a.peers.getJSON(ctx, address, contract.LeaderExplanationPath, query, &e) != nil {
 				e.Leading = false
 			}
 			responses <- e

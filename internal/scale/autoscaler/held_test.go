@@ -21,9 +21,9 @@ func TestHeldRequestsAddReplicas(t *testing.T) {
 		c.run(func(a *Autoscaler) {
 			for range 10 {
 				for _, p := range c.entry().Pods()[1:] {
-					p.Update(fleet.PodStatus{State: fleet.PodStarting, Kind: fleet.KindWatchdog})
+					p.SetStatus(fleet.PodStatus{State: fleet.PodStarting, Kind: fleet.KindWatchdog})
 				}
-				c.entry().Pods()[0].Update(fleet.PodStatus{State: fleet.PodStarted, Kind: fleet.KindWatchdog, LacksResources: true, MaxInflight: 100})
+				c.entry().Pods()[0].SetStatus(fleet.PodStatus{State: fleet.PodStarted, Kind: fleet.KindWatchdog, LacksResources: true, MaxInflight: 100})
 				wait(time.Second)
 			}
 			if c.replicas() < 4 {
@@ -41,7 +41,7 @@ func TestFirstStepsOfTheGuardsAddNoReplicas(t *testing.T) {
 		c := newCluster(t, spec, 1)
 		c.setLoad(30)
 		c.run(func(a *Autoscaler) {
-			c.entry().Pods()[0].Update(fleet.PodStatus{State: fleet.PodStarted, Kind: fleet.KindWatchdog, LacksResources: true, MaxInflight: 100})
+			c.entry().Pods()[0].SetStatus(fleet.PodStatus{State: fleet.PodStarted, Kind: fleet.KindWatchdog, LacksResources: true, MaxInflight: 100})
 			for _, running := range []float64{1, 2, 6, 30} {
 				c.mu.Lock()
 				c.pods["f-0"].Held = 30 - running

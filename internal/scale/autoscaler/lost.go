@@ -38,7 +38,7 @@ func (c *demandCollector) countLostPods() {
 		d.LoadKnown = d.LoadKnown && d.Started > 0
 	default:
 		d.Lost = min(lost, d.Replicas)
-		// Only a pod that has responded shows zeroBlocker whether zero is safe.
+		// Only a pod that has responded shows findScaleToZeroBlocker whether zero is safe.
 		d.Failing = d.Failing || d.Lost == d.Replicas && responded
 	}
 }

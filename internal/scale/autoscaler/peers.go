@@ -74,7 +74,7 @@ func (p *peerReader) read(ctx context.Context, addresses []string) (reports []fl
 	all.SetLimit(maxConcurrentPeers)
 	for i, address := range addresses {
 		all.Go(func() error {
-			results[i].peerReport, results[i].err = p.update(ctx, address, p.last[address])
+			results[i].peerReport, results[i].err = p.fetchReport(ctx, address, p.last[address])
 			return nil
 		})
 	}
@@ -98,13 +98,13 @@ func (p *peerReader) read(ctx context.Context, addresses []string) (reports []fl
 	return reports, complete, err
 }
 
-// update requests the changes since the last report, or a full report.
-func (p *peerReader) update(ctx context.Context, address string, last peerReport) (peerReport, error) {
+// fetchReport requests the changes since the last report, or a full report.
+func (p *peerReader) fetchReport(ctx context.Context, address string, last peerReport) (peerReport, error) {
 	requested := time.Now()
 	query := url.Values{}
 	if last.report.Revision > 0 && requested.Sub(last.lastFull) < fullReportInterval {
-		query.Set(fleet.QuerySince, strconv.FormatInt(last.report.Revision, 10))
-		query.Set(fleet.QueryGateway, last.report.Gateway)
+		query.Set(fleet.DemandQuerySince, strconv.FormatInt(last.report.Revision, 10))
+		query.Set(fleet.DemandQueryGateway, last.report.Gateway)
 	}
 	report, err := p.get(ctx, address, query.Encode())
 	switch {
@@ -142,7 +142,7 @@ func (r peerReport) apply(changes fleet.DemandReport) peerReport {
 }
 
 func (p *peerReader) get(ctx context.Context, address, query string) (report fleet.DemandReport, err error) {
-	err = p.getJSON(ctx, address, contract.DemandPath, query, &report)
+	err = p.getJSON(ctx, address, contract.PeerDemandReportPath, query, &report)
 	if err == nil && report.Gateway == "" {
 		err = errors.New("the response does not name a gateway")
 	}

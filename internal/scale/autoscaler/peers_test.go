@@ -19,7 +19,7 @@ import (
 func TestPeersThatFail(t *testing.T) {
 	var broken atomic.Bool
 	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		if r.URL.Path != contract.DemandPath || broken.Load() {
+		if r.URL.Path != contract.PeerDemandReportPath || broken.Load() {
 			http.Error(w, "broken", http.StatusInternalServerError)
 			return
 		}

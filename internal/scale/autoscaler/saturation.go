@@ -17,7 +17,7 @@ type saturationDetector struct {
 }
 
 // observe takes the requests per pod while all pods lack resources, and reports whether no more will fit.
-func (f *saturationDetector) observe(now time.Time, running int) bool {
+func (f *saturationDetector) observe(now time.Time, running int) (saturated bool) {
 	if running > f.highest || now.Sub(f.seen) > policy.StableWindow {
 		f.highest, f.rose = running, now
 	}

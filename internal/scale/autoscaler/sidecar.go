@@ -83,7 +83,7 @@ func (c *demandCollector) readObservers(ctx context.Context) {
 			continue
 		}
 		all.Go(func() error {
-			readings[i], errs[i] = c.a.cfg.Observers.ReadObserver(ctx, p, scrape.ObserverRules(p.Info().Observer, &c.fn.Spec, ignored))
+			readings[i], errs[i] = c.a.cfg.Observers.ReadObserver(ctx, p, scrape.EncodeObserverRules(p.Info().Observer, &c.fn.Spec, ignored))
 			return nil
 		})
 	}
@@ -129,7 +129,7 @@ func (c *demandCollector) addObserverReading(name string, last, now scrape.Obser
 }
 
 // checkObserver counts a pod whose activity is unknown, and returns its new unknownSince.
-func (c *demandCollector) checkObserver(p *fleet.Pod, pod observedPod, err error) time.Time {
+func (c *demandCollector) checkObserver(p *fleet.Pod, pod observedPod, err error) (newUnknownSince time.Time) {
 	info := p.Info()
 	if err == nil && pod.last.Unsure == "" || err != nil && isOnUnreachableNode(p) {
 		return time.Time{}

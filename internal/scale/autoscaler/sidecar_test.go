@@ -54,7 +54,7 @@ func (c *observedCluster) resize(replicas int) {
 	c.fleet.Put(&fn)
 	for _, p := range c.entry().Pods() {
 		if p.Info().Ready {
-			p.Update(fleet.PodStatus{State: fleet.PodStarted, Kind: fleet.KindNoWatchdog, HasFreeSlot: true})
+			p.SetStatus(fleet.PodStatus{State: fleet.PodStarted, Kind: fleet.KindNoWatchdog, HasFreeSlot: true})
 		}
 	}
 }

@@ -20,7 +20,7 @@ func (a *Autoscaler) summaryContextOf(ev evaluation, fn *function.Function, d *p
 		s.OldPod, s.OldProcess = "", fn.AwaitedPod
 	}
 	if d.Started < d.Replicas {
-		s.Failure, s.StartReason, s.Crashed = fn.StartFailure(), ev.entry.StartReason(), fn.HasCrashed()
+		s.Failure, s.StartReason, s.Crashed = fn.StartFailure(), ev.entry.NotStartedReason(), fn.HasCrashed()
 	}
 	last := latest(d.LastStart, d.LastEnd)
 	for _, g := range ev.gateways {
@@ -38,7 +38,7 @@ func (a *Autoscaler) summaryContextOf(ev evaluation, fn *function.Function, d *p
 func (a *Autoscaler) scalingSummary(ref function.Ref, d policy.Decision, s policy.SummaryContext) policy.Summary {
 	if entry := a.cfg.Fleet.Get(ref); entry != nil && d.Reason != "" {
 		fn := entry.Function()
-		d.Started = max(d.Started, entry.StartedPods()) // the reader sees the present number beside it
+		d.Started = max(d.Started, entry.StartedPodCount()) // the reader sees the present number beside it
 		switch now, h := fn.Replicas, fn.Hibernation; {
 		case now > 0 && now == h.Replicas:
 			return policy.Summary{Headline: "hibernating until the next request", Facts: []policy.SummaryRow{{Label: "Memory freed", Text: contract.FormatFreedMemory(h.FreedBytes, h.TotalBytes)}}}

@@ -35,8 +35,8 @@ func unhealthyPods(pods []*fleet.Pod, gateways []gatewayDemand, replicas int) (n
 	return names[:min(len(names), max(0, replicas/2))]
 }
 
-// deletionOrder is the argument of Provider.ProtectPods.
-func (c pendingScale) deletionOrder() map[string]int {
+// deletionCosts is the argument of Provider.ProtectPods.
+func (c pendingScale) deletionCosts() (costByPod map[string]int) {
 	order := make(map[string]int, len(c.decision.BusyPods))
 	for _, name := range c.decision.BusyPods {
 		order[name] = c.inFlight[name]
@@ -50,8 +50,8 @@ func (c pendingScale) deletionOrder() map[string]int {
 // markUnhealthy tells the provider which pods are unhealthy, for reductions by a user or another autoscaler.
 func (a *Autoscaler) markUnhealthy(ctx context.Context, c pendingScale) {
 	ref := c.fn.Ref
-	if err := a.cfg.Provider.ProtectPods(ctx, ref, c.deletionOrder()); err != nil && ctx.Err() == nil {
-		a.warn(ref.String()+" sick", "cannot mark the avoided replicas, so scaling down may remove working ones first", fmt.Errorf("%s: %w", ref, err))
+	if err := a.cfg.Provider.ProtectPods(ctx, ref, c.deletionCosts()); err != nil && ctx.Err() == nil {
+		a.warnRateLimited(ref.String()+" sick", "cannot mark the avoided replicas, so scaling down may remove working ones first", fmt.Errorf("%s: %w", ref, err))
 	}
 }
 

@@ -10,18 +10,18 @@ import (
 )
 
 var (
-	uncountedServiceBlocker = function.ZeroBlocker{
+	uncountedServiceBlocker = function.ScaleToZeroBlocker{
 		Cause:  "its pods have no fwatchdog, so weir cannot count the requests that they get from their Service (weir/service)",
 		Remedy: "add the sidecar that counts them with weir inject, or add fwatchdog to the image",
 	}
-	oldPodsBlocker = function.ZeroBlocker{
+	oldPodsBlocker = function.ScaleToZeroBlocker{
 		Cause:  "older pods without the sidecar still run, whose requests weir cannot count",
 		Remedy: "this ends with the rollout",
 	}
 )
 
-// zeroBlocker returns why a function that looks idle must not be scaled to zero.
-func zeroBlocker(fn *function.Function, pods []*fleet.Pod) function.ZeroBlocker {
+// findScaleToZeroBlocker returns why a function that looks idle must not be scaled to zero.
+func findScaleToZeroBlocker(fn *function.Function, pods []*fleet.Pod) function.ScaleToZeroBlocker {
 	if fn.ZeroBlocker.Blocks() || fn.Kind != function.KindDeployment && fn.Kind != function.KindStatefulSet {
 		return fn.ZeroBlocker
 	}
@@ -30,7 +30,7 @@ func zeroBlocker(fn *function.Function, pods []*fleet.Pod) function.ZeroBlocker 
 	if observed {
 		pods = slices.DeleteFunc(slices.Clone(pods), func(p *fleet.Pod) bool { return p.Info().Observer != nil || p.State() == fleet.PodStopping })
 		if len(pods) == 0 {
-			return function.ZeroBlocker{}
+			return function.ScaleToZeroBlocker{}
 		}
 	}
 	withoutWatchdog := slices.ContainsFunc(pods, func(p *fleet.Pod) bool {
@@ -49,11 +49,11 @@ func zeroBlocker(fn *function.Function, pods []*fleet.Pod) function.ZeroBlocker 
 	}
 	for _, p := range fn.ServicePorts {
 		if p.Target != 0 { // fwatchdog counts the requests to one port
-			return function.ZeroBlocker{
+			return function.ScaleToZeroBlocker{
 				Cause:  fmt.Sprintf("its Service (weir/service) also leads to port %d of the pods, whose requests fwatchdog does not count", p.Target),
 				Remedy: "if that port is not needed at zero, move it to another Service, and set weir/service to the name of the first",
 			}
 		}
 	}
-	return function.ZeroBlocker{}
+	return function.ScaleToZeroBlocker{}
 }

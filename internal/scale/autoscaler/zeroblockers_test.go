@@ -38,7 +38,7 @@ func TestOwnServiceAndZero(t *testing.T) {
 				c := newCluster(t, zeroSpec(), 1)
 				c.fn.Spec.Service, c.fn.Spec.GatewayOnly, c.fn.ServicePorts, c.fn.ZeroBlocker.Cause = row.setting, row.gatewayOnly, row.ports, row.keep
 				c.setReplicas(1)
-				c.entry().Pods()[0].Update(row.status)
+				c.entry().Pods()[0].SetStatus(row.status)
 				c.run(func(*Autoscaler) { wait(5 * time.Minute) })
 				if kept := c.replicas() > 0; kept != (row.want != "") || len(c.events) != 1 {
 					t.Fatalf("%d replicas, events %+v", c.replicas(), c.events)

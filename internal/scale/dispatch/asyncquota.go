@@ -50,7 +50,7 @@ func (ps *endpoints) hasAsyncQuota(e *fleet.Entry, now time.Time) bool {
 	switch {
 	case c.gateways == 1:
 		return true
-	case e.StartedPods() == 0:
+	case e.StartedPodCount() == 0:
 		return fleet.InstanceQuota(1, c.rank, c.gateways, e.Function().Ref.String()) == 1
 	}
 	return slices.ContainsFunc(ps.all, func(p *endpoint) bool {
@@ -65,6 +65,6 @@ const maxAsyncQuotaWait = time.Second
 // mustRequeue reports whether another gateway may be able to send the call w earlier.
 func (ps *endpoints) mustRequeue(w *Waiter, e *fleet.Entry, now time.Time) bool {
 	_, gateways := ps.gatewayRank()
-	return w.Kind == KindAsyncCall && gateways > 1 && e.StartedPods() > 0 &&
+	return w.Kind == KindAsyncCall && gateways > 1 && e.StartedPodCount() > 0 &&
 		(w.arrived.Add(maxAsyncQuotaWait).Before(now) || !ps.hasAsyncQuota(e, now))
 }

@@ -35,8 +35,8 @@ func (b *retryBudget) refill(now time.Time) {
 	b.updated = now
 }
 
-// SpendRetry reports whether a request may be retried. If so, it reduces the budget.
-func (d *Dispatcher) SpendRetry() bool {
+// TrySpendRetryBudget reports whether a request may be retried. If so, it reduces the budget.
+func (d *Dispatcher) TrySpendRetryBudget() bool {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	d.retryBudget.refill(time.Now())
@@ -47,9 +47,9 @@ func (d *Dispatcher) SpendRetry() bool {
 	return true
 }
 
-// ReserveBuffer changes the number of buffered bytes by delta. It returns an
+// ReserveBufferBytes changes the number of buffered bytes by delta. It returns an
 // error, and changes nothing, if they would exceed HoldBytes.
-func (d *Dispatcher) ReserveBuffer(delta int) error {
+func (d *Dispatcher) ReserveBufferBytes(delta int) error {
 	if n := d.buffered.Add(int64(delta)); delta > 0 && n > d.registry.cfg.HoldBytes {
 		d.buffered.Add(-int64(delta))
 		return functionError(d.ref, ReasonBodyBufferFull, "the bodies of waiting requests exceed %d bytes", d.registry.cfg.HoldBytes)

@@ -62,7 +62,7 @@ func (s *dependencyTracker) ready(e *fleet.Entry) bool {
 		case dependency != nil:
 			// Taken before the pods are read, so that no change is missed.
 			changed = dependency.Changed()
-			if dependency.StartedPods() > 0 {
+			if dependency.StartedPodCount() > 0 {
 				continue
 			}
 		}
@@ -87,7 +87,7 @@ func (s *dependencyTracker) listUnlessAllStarted(e *fleet.Entry) []*fleet.Entry 
 // firstFailing returns the first dependency that cannot start, and why. failure is "" if there is none.
 func (s *dependencyTracker) firstFailing(e *fleet.Entry) (ref function.Ref, failure string) {
 	for _, other := range s.list(e) {
-		if failure := failureOf(other); failure != "" {
+		if failure := startFailureOf(other); failure != "" {
 			return other.Function().Ref, failure
 		}
 	}

@@ -44,8 +44,8 @@ func TestDependencies(t *testing.T) {
 		first := make(chan []error)
 		go func() { first <- sendAtOnce(t.Context(), reg, a, 10, 0) }()
 		time.Sleep(10 * time.Second)
-		if got := wokenNames(p); !slices.Contains(got, "a") || !slices.Contains(got, "db") || a.StartedPods() != 1 {
-			t.Errorf("after ten seconds: woke %v, %d pods started", got, a.StartedPods())
+		if got := wokenNames(p); !slices.Contains(got, "a") || !slices.Contains(got, "db") || a.StartedPodCount() != 1 {
+			t.Errorf("after ten seconds: woke %v, %d pods started", got, a.StartedPodCount())
 		}
 		if got := reg.DispatcherFor(a).demand(time.Now()).Awaits; got != fleettest.RefOf("queue").String() {
 			t.Errorf("the report says that requests wait for %q", got)
@@ -138,7 +138,7 @@ func TestHibernatingFunctionWaitsForItsDependency(t *testing.T) {
 		hibernating.Hibernation.Replicas = 1
 		f.Put(&hibernating)
 		c.scaleToZero(db.Function().Ref)
-		if mustSendAtOnce(t, reg, a, 1, 0); db.StartedPods() == 0 {
+		if mustSendAtOnce(t, reg, a, 1, 0); db.StartedPodCount() == 0 {
 			t.Error("the request did not wait for the dependency")
 		}
 		time.Sleep(time.Minute)

@@ -97,7 +97,7 @@ func (d *Dispatcher) Admit(w *Waiter, ready bool) error {
 }
 
 // startRequest also returns the time.
-func (d *Dispatcher) startRequest(w *Waiter, ready bool) (time.Time, error) {
+func (d *Dispatcher) startRequest(w *Waiter, ready bool) (arrivedAt time.Time, _ error) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	now := time.Now()
@@ -114,7 +114,7 @@ func (d *Dispatcher) startRequest(w *Waiter, ready bool) (time.Time, error) {
 
 // assignOrMarkWaiting gives a new request a slot, or counts it as waiting. The caller holds the lock.
 func (d *Dispatcher) assignOrMarkWaiting(w *Waiter, e *fleet.Entry, ready bool, now time.Time) error {
-	w.ticket, w.arrived, w.hold = d.queues.nextTicket(), now, d.policy.holdTime(e)
+	w.ticket, w.arrived, w.hold = d.queues.nextTicket(), now, d.policy.holdTimeout(e)
 	w.listed, w.client = w.matchesLightList(e.LightRequests()), w.fairQueueClient(e.FairQueueKey())
 	if w.listed && w.Kind != KindHealthCheck {
 		d.counts.light.total++
@@ -164,7 +164,7 @@ func (d *Dispatcher) endpointForNewRequest(w *Waiter, e *fleet.Entry, now time.T
 func (d *Dispatcher) endpointWithSlotFor(w *Waiter, e *fleet.Entry, now time.Time) *endpoint {
 	class := d.queues.classOf(w)
 	p := d.endpoints.choose(e, now, class)
-	if p != nil && w.avoids(p) {
+	if p != nil && w.isRetryAwayFrom(p) {
 		p = d.endpoints.chooseOtherPod(w, e, now)
 	}
 	if !d.endpoints.health.mayHaveFailing {
@@ -283,7 +283,7 @@ func (d *Dispatcher) releaseLocked(w *Waiter, result AttemptResult, now time.Tim
 		d.assignLightRequests(d.entry.Load(), now)
 		return
 	}
-	if d.queues.slotReleased(w, result, now) {
+	if d.queues.recordSlotReleased(w, result, now) {
 		d.logOverload()
 	}
 	if p.removed {
@@ -327,7 +327,7 @@ func (d *Dispatcher) assign(w *Waiter, p *endpoint, now time.Time) {
 	} else {
 		d.endpoints.health.lastStart = now
 	}
-	d.queues.slotTaken(w)
+	d.queues.recordSlotTaken(w)
 	w.notifyHasSlot(true)
 }
 
@@ -354,7 +354,7 @@ func (d *Dispatcher) assignFreedSlots(p *endpoint, now time.Time) {
 		c.class = class
 		return d.endpoints.availability(p, &c) != slotUnavailable
 	}
-	for w := d.queues.next(p, freeFor, now); w != nil; w = d.queues.next(p, freeFor, now) {
+	for w := d.queues.nextWaiterFor(p, freeFor, now); w != nil; w = d.queues.nextWaiterFor(p, freeFor, now) {
 		d.assignQueued(w, p, now)
 	}
 }

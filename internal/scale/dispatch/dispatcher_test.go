@@ -77,7 +77,7 @@ func TestRejectedRequestKeepsPosition(t *testing.T) {
 			t.Fatalf("%v were sent to a full pod", order)
 		}
 		checkQueues(t, d)
-		e.Pods()[0].Update(fleettest.WatchdogStatus(2, 0))
+		e.Pods()[0].SetStatus(fleettest.WatchdogStatus(2, 0))
 		time.Sleep(time.Second)
 		synctest.Wait()
 		if want := []string{"one", "two", "three"}; !slices.Equal(order, want) {
@@ -138,7 +138,7 @@ func TestNewRequestDoesNotOvertake(t *testing.T) {
 	if err := d.Admit(&two, false); err != nil || two.endpoint != nil { // its body is being read
 		t.Fatal("got a slot")
 	}
-	e.Pods()[0].Update(fleettest.WatchdogStatus(3, 0))
+	e.Pods()[0].SetStatus(fleettest.WatchdogStatus(3, 0))
 	if err := d.Admit(&three, true); err != nil || three.endpoint != nil {
 		t.Error("the third request got a slot before the first")
 	}
@@ -233,7 +233,7 @@ func TestWaitEnds(t *testing.T) {
 			if errorReason(err) != "full" || !strings.Contains(err.Error(), "2 started") || p.WakeCount() != 0 {
 				t.Errorf("%v, %d wakes", err, p.WakeCount())
 			}
-			time.AfterFunc(time.Second, func() { e.Pods()[1].Update(fleettest.WatchdogStatus(10, 0)) })
+			time.AfterFunc(time.Second, func() { e.Pods()[1].SetStatus(fleettest.WatchdogStatus(10, 0)) })
 			r := &testRequest{d: reg.DispatcherFor(e)}
 			if err := r.run(t.Context()); err != nil || r.pod.Info().Name != "a-1" {
 				t.Errorf("once one has resources: %v at %v", err, r.pod)
@@ -386,7 +386,7 @@ func (rt *randomTest) request(r *rand.Rand) {
 		}
 		go func() { // as the prober does
 			time.Sleep(25 * time.Millisecond)
-			pod.Update(fleettest.WatchdogStatus(rt.limit, 0))
+			pod.SetStatus(fleettest.WatchdogStatus(rt.limit, 0))
 		}()
 		err = rt.d.Wait(ctx, &req.Waiter)
 	}
@@ -441,7 +441,7 @@ func (rt *randomTest) changePods(r *rand.Rand, round int) {
 		delay := time.Duration(r.Int64N(int64(100 * time.Millisecond)))
 		go func() {
 			time.Sleep(delay)
-			p.Update(fleettest.WatchdogStatus(rt.limit, 0))
+			p.SetStatus(fleettest.WatchdogStatus(rt.limit, 0))
 		}()
 	}
 }

@@ -274,7 +274,7 @@ func (p *endpoint) release(w *Waiter, result AttemptResult, now time.Time) {
 
 // limitAfterRejection returns how many requests the pod may have at once after it
 // rejected one. hasFreeSlot is what the pod reports.
-func (p *endpoint) limitAfterRejection(hasFreeSlot bool, now time.Time) int {
+func (p *endpoint) limitAfterRejection(hasFreeSlot bool, now time.Time) (maxInFlight int) {
 	if !p.limited {
 		return math.MaxInt
 	}

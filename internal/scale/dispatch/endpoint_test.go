@@ -44,7 +44,7 @@ func TestPick(t *testing.T) {
 	t.Run("higher limit: in turn, without full pods", func(t *testing.T) {
 		reg, f, _ := newRegistry(t, nil)
 		e := fleettest.Put(f, fleettest.NewFunction("a", 3, 3), fleettest.WatchdogStatus(5, 0))
-		e.Pods()[1].Update(fleettest.WatchdogStatus(4, 0))
+		e.Pods()[1].SetStatus(fleettest.WatchdogStatus(4, 0))
 		got := acquire(t, reg.DispatcherFor(e), 14)
 		count := map[string]int{}
 		for _, name := range got {
@@ -118,7 +118,7 @@ func TestPick(t *testing.T) {
 		e := fleettest.Put(f, fleettest.NewFunction("a", 2, 2), fleettest.WatchdogStatus(2, 0))
 		status := fleettest.WatchdogStatus(2, 0)
 		status.HasFreeSlot = false
-		e.Pods()[0].Update(status)
+		e.Pods()[0].SetStatus(status)
 		if got, want := acquire(t, reg.DispatcherFor(e), 3), []string{"a-1", "a-1", "a-0"}; !slices.Equal(got, want) {
 			t.Errorf("got %v, want %v", got, want)
 		}
@@ -126,9 +126,9 @@ func TestPick(t *testing.T) {
 	t.Run("only started pods with resources", func(t *testing.T) {
 		reg, f, _ := newRegistry(t, nil)
 		e := fleettest.Put(f, fleettest.NewFunction("a", 4, 4), fleettest.WatchdogStatus(9, 0))
-		e.Pods()[0].Update(fleet.PodStatus{State: fleet.PodStarting})
+		e.Pods()[0].SetStatus(fleet.PodStatus{State: fleet.PodStarting})
 		e.Pods()[1].MarkStopping()
-		e.Pods()[2].Update(fleettest.NoResourcesStatus)
+		e.Pods()[2].SetStatus(fleettest.NoResourcesStatus)
 		if got, want := acquire(t, reg.DispatcherFor(e), 2), []string{"a-3", "a-3"}; !slices.Equal(got, want) {
 			t.Errorf("got %v, want %v", got, want)
 		}
@@ -182,7 +182,7 @@ func TestRamp(t *testing.T) {
 		if got := sent.Load(); got != 0 {
 			t.Fatalf("a full pod gets %d requests", got)
 		}
-		e.Pods()[0].Update(fleettest.WatchdogStatus(100, 0))
+		e.Pods()[0].SetStatus(fleettest.WatchdogStatus(100, 0))
 		synctest.Wait()
 		if got := sent.Load(); got != 1 {
 			t.Errorf("the pod gets %d requests at once, want 1", got)

@@ -8,7 +8,7 @@ import (
 
 // fairQueueClient returns whose turn a request takes under a value of fair_queue. Health checks and asynchronous calls take no turns.
 func (w *Waiter) fairQueueClient(key waitlist.FairQueueKey) waitlist.ClientID {
-	if key == waitlist.KeyOff || w.Request == nil || !w.isClient() {
+	if key == waitlist.FairQueueOff || w.Request == nil || !w.isClient() {
 		return waitlist.NoClient
 	}
 	return w.Request.FairQueueClient(key)
@@ -27,7 +27,7 @@ func (q *waitQueues) setFairQueue(key waitlist.FairQueueKey) {
 }
 
 // evictForFairness rejects a request of another client, so that w can wait. It reports whether a request was rejected.
-func (d *Dispatcher) evictForFairness(w *Waiter, now time.Time) bool {
+func (d *Dispatcher) evictForFairness(w *Waiter, now time.Time) (evicted bool) {
 	surplus := d.queues.clients.EvictionCandidate(w.client)
 	if surplus != nil {
 		d.failQueued(surplus, functionError(d.ref, ReasonTooManyWaiting, "too many requests are waiting already (%d), and this client has most", d.counts.waitingWithHealthChecks()), now)

@@ -21,7 +21,7 @@ func TestFairQueueAppliesToQueuedRequests(t *testing.T) {
 			t.Fatalf("without fair_queue: %v", err)
 		}
 		status.FairQueue = "address"
-		e.Pods()[0].Update(status)
+		e.Pods()[0].SetStatus(status)
 		synctest.Wait()
 		person := arrive(t, d, "person")
 		if errorReason(batch[4].err) != string(ReasonTooManyWaiting) {

@@ -20,7 +20,7 @@ func atZero(e *fleet.Entry) bool {
 }
 
 // isRunning reports whether the function has a started pod that is not about to stop.
-func isRunning(e *fleet.Entry) bool { return !atZero(e) && e.StartedPods() > 0 }
+func isRunning(e *fleet.Entry) bool { return !atZero(e) && e.StartedPodCount() > 0 }
 
 func (d *Dispatcher) admitHealthCheck(w *Waiter, ready bool) error {
 	d.mu.Lock()
@@ -55,7 +55,7 @@ func (d *Dispatcher) AtZero() bool {
 
 // AwaitScaleToZero is AtZero for a health check that has found no working pod. It waits briefly, because the provider may
 // not have reported the scaling to zero yet.
-func (d *Dispatcher) AwaitScaleToZero(ctx context.Context) bool {
+func (d *Dispatcher) AwaitScaleToZero(ctx context.Context) (isAtZero bool) {
 	ctx, cancel := context.WithTimeout(ctx, scaleToZeroLag)
 	defer cancel()
 	for {

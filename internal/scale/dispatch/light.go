@@ -48,7 +48,7 @@ func (ps *endpoints) chooseForLightRequest(w *Waiter, e *fleet.Entry, now time.T
 			continue
 		}
 		anyAccepts = true
-		if w.matchesLightList(&p.light.list) && !w.avoids(p) && (best == nil || p.isBetterForLightRequest(best)) {
+		if w.matchesLightList(&p.light.list) && !w.isRetryAwayFrom(p) && (best == nil || p.isBetterForLightRequest(best)) {
 			best = p
 		}
 	}
@@ -74,7 +74,7 @@ func (ps *endpoints) needsNoSlot(w *Waiter, p *endpoint, now time.Time) bool {
 // noPodAcceptsLightRequest reports whether pods have started, but none takes a listed request as a light one.
 func (ps *endpoints) noPodAcceptsLightRequest(w *Waiter, e *fleet.Entry, now time.Time) bool {
 	p, _ := ps.chooseForLightRequest(w, e, now)
-	return p == nil && e.StartedPods() > 0
+	return p == nil && e.StartedPodCount() > 0
 }
 
 // reclassifyQueuedRequests applies new values of light_requests and fair_queue to the queued requests.

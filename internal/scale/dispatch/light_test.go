@@ -53,7 +53,7 @@ func TestLightPassesJobs(t *testing.T) {
 		arrive(t, d, "POST")
 		arrive(t, d, "POST")
 		early := arrive(t, d, "GET") // before the list is known
-		e.Pods()[0].Update(oneSlotWith("GET"))
+		e.Pods()[0].SetStatus(oneSlotWith("GET"))
 		wantLoad(t, d, 2, 1)
 
 		e.Pods()[0].MarkFull()
@@ -76,7 +76,7 @@ func TestLightInRollout(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		reg, f, _ := newRegistry(t, nil)
 		e := fleettest.Put(f, fleettest.NewFunction("a", 2, 2), oneSlotWith("PUT"))
-		e.Pods()[1].Update(oneSlotWith("GET"))
+		e.Pods()[1].SetStatus(oneSlotWith("GET"))
 		for i, method := range []string{"PUT", "GET", "PUT", "GET"} {
 			if r := arrive(t, reg.DispatcherFor(e), method); r.state != stateRunningSlotless || r.Pod() != e.Pods()[i%2] {
 				t.Errorf("%s is not light in the pod that lists it", method)

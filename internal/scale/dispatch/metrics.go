@@ -101,7 +101,7 @@ func (m *metrics) forget(ref function.Ref) {
 func (m *metrics) collectFunction(ch chan<- prometheus.Metric, e *fleet.Entry) {
 	fn := e.Function()
 	name := fn.Ref.String()
-	for desc, value := range map[*prometheus.Desc]int{m.replicas: fn.Replicas, m.readyPods: e.StartedPods(), m.minReplicas: fn.Spec.Min} {
+	for desc, value := range map[*prometheus.Desc]int{m.replicas: fn.Replicas, m.readyPods: e.StartedPodCount(), m.minReplicas: fn.Spec.Min} {
 		ch <- prometheus.MustNewConstMetric(desc, prometheus.GaugeValue, float64(value), name)
 	}
 	if h := fn.Hibernation; h.After > 0 {
@@ -116,5 +116,5 @@ func (m *metrics) collectDispatcher(ch chan<- prometheus.Metric, d *Dispatcher) 
 	ch <- prometheus.MustNewConstMetric(m.connections, prometheus.CounterValue, float64(d.connections.Load()), d.name)
 	ch <- prometheus.MustNewConstMetric(m.inflight, prometheus.GaugeValue, float64(load.Running+load.Waiting), d.name)
 	ch <- prometheus.MustNewConstMetric(m.waiting, prometheus.GaugeValue, float64(load.Waiting), d.name)
-	ch <- prometheus.MustNewConstMetric(m.avoided, prometheus.GaugeValue, float64(d.unhealthyPods()), d.name)
+	ch <- prometheus.MustNewConstMetric(m.avoided, prometheus.GaugeValue, float64(d.countUnhealthyPods()), d.name)
 }

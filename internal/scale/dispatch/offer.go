@@ -24,7 +24,7 @@ type gatewaySlotOffer struct {
 
 // offerSlotToOtherGateways makes way for other gateways after an attempt has released its slot, and reports whether an offer begins.
 // queuedFor is how long this gateway has had queued clients.
-func (ps *endpoints) offerSlotToOtherGateways(p *endpoint, result AttemptResult, queuedFor time.Duration, now time.Time) bool {
+func (ps *endpoints) offerSlotToOtherGateways(p *endpoint, result AttemptResult, queuedFor time.Duration, now time.Time) (offerBegun bool) {
 	status, o := p.pod.Status(), &p.offer
 	had, places := p.load()+1, status.MaxInflight+max(0, status.MaxQueue)
 	if full := had >= places || p.limited || !status.HasFreeSlot; !full || status.MaxInflight <= 0 {

@@ -24,7 +24,7 @@ type contender struct {
 func (c *contender) probe(ctx context.Context) {
 	for p := c.d.entry.Load().Pods()[0]; ctx.Err() == nil; time.Sleep(fleet.SlotWaitProbeInterval*4/5 + rand.N(fleet.SlotWaitProbeInterval*2/5)) {
 		if len(c.slots) < cap(c.slots) {
-			p.Update(fleettest.WatchdogStatus(cap(c.slots), 0))
+			p.SetStatus(fleettest.WatchdogStatus(cap(c.slots), 0))
 		}
 	}
 }

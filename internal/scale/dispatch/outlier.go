@@ -52,7 +52,7 @@ func (t outlierDetector) isAwaitingTrial(p *endpoint, now time.Time) bool {
 
 // leavesNoPodFor reports whether w is a retry, and each pod that could take it is avoided.
 func (t outlierDetector) leavesNoPodFor(w *Waiter) bool {
-	return w.retrying && !slices.ContainsFunc(t, func(p *endpoint) bool { return isServing(p.pod) && !w.avoids(p) && !t.isEjected(p) })
+	return w.retrying && !slices.ContainsFunc(t, func(p *endpoint) bool { return isServing(p.pod) && !w.isRetryAwayFrom(p) && !t.isEjected(p) })
 }
 
 // trialUrgency is how much a request depends on an avoided pod.
@@ -73,7 +73,7 @@ func (ps *endpoints) chooseEjectedForTrial(w *Waiter, e *fleet.Entry, now time.T
 	c.class, c.trial = class, true
 	ps.health.mayHaveFailing = slices.ContainsFunc(ps.all, func(p *endpoint) bool { return p.health.failing() })
 	for _, p := range ps.all {
-		if !t.isEjected(p) || w.avoids(p) {
+		if !t.isEjected(p) || w.isRetryAwayFrom(p) {
 			continue
 		}
 		s := &p.health.streak
@@ -94,7 +94,7 @@ func (ps *endpoints) chooseEjectedForTrial(w *Waiter, e *fleet.Entry, now time.T
 
 // tryEjectedPod gives a client's request whose wait has expired to an avoided pod, which may work again. It reports whether
 // the request has moved. As with overflow, it moves only once.
-func (d *Dispatcher) tryEjectedPod(w *Waiter, e *fleet.Entry, now time.Time) bool {
+func (d *Dispatcher) tryEjectedPod(w *Waiter, e *fleet.Entry, now time.Time) (assigned bool) {
 	if !d.endpoints.health.mayHaveFailing || !w.isClient() || w.overflowed {
 		return false
 	}
@@ -129,8 +129,8 @@ func (d *Dispatcher) recordOutcome(w *Waiter, p *endpoint, now time.Time) {
 	}
 }
 
-// unhealthyPods counts the pods that this gateway reports as unhealthy.
-func (d *Dispatcher) unhealthyPods() (n int) {
+// countUnhealthyPods counts the pods that this gateway reports as unhealthy.
+func (d *Dispatcher) countUnhealthyPods() (n int) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	d.endpoints.update(d.entry.Load())

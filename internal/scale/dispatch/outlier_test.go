@@ -63,15 +63,15 @@ func TestFailingPodGetsOnlyTrials(t *testing.T) {
 		if failed := w.send(10_000, 10*time.Millisecond); failed != outcomeHistoryLength+8 {
 			t.Errorf("%d requests have failed", failed)
 		}
-		if pods := w.d.demand(time.Now()).Pods; w.d.unhealthyPods() != 1 || pods["f-0"].LastSick.IsZero() || !pods["f-1"].LastSick.IsZero() {
-			t.Errorf("%d pods are sick: %+v", w.d.unhealthyPods(), pods)
+		if pods := w.d.demand(time.Now()).Pods; w.d.countUnhealthyPods() != 1 || pods["f-0"].LastSick.IsZero() || !pods["f-1"].LastSick.IsZero() {
+			t.Errorf("%d pods are sick: %+v", w.d.countUnhealthyPods(), pods)
 		}
 		if w.e.Pods()[0].HasServed() || !w.e.Pods()[1].HasServed() {
 			t.Error("only f-1 has served")
 		}
 		w.failing = nil
 		w.send(30, time.Second)
-		if r := acquireNow(t, w.d); r.pod.Info().Name != "f-0" || r.trial || w.d.unhealthyPods() != 0 {
+		if r := acquireNow(t, w.d); r.pod.Info().Name != "f-0" || r.trial || w.d.countUnhealthyPods() != 0 {
 			t.Error("the pod is still avoided after a success")
 		}
 	})
@@ -109,7 +109,7 @@ func TestRequestsThatFailEverywhereMakeNoPodSick(t *testing.T) {
 	for _, pause := range []time.Duration{0, 100 * time.Millisecond, time.Minute} {
 		testWard(t, 3, []string{"f-0", "f-1", "f-2"}, func(t *testing.T, w *ward) {
 			for i := range 200 {
-				if w.send(1, pause); w.d.unhealthyPods() > 0 {
+				if w.send(1, pause); w.d.countUnhealthyPods() > 0 {
 					t.Fatalf("with pauses of %s, a pod is sick after %d requests", pause, i+1)
 				}
 			}
@@ -127,8 +127,8 @@ func TestBadRequestsBesideAFullPodDelayNoOthers(t *testing.T) {
 		acquireNow(t, w.d) // a long job fills f-0, so f-1 gets all the bad requests
 		for range 100 {
 			r, took := w.await(KindClient)
-			if w.answer(r); took > unconfirmedFailurePause || w.d.unhealthyPods() > 0 {
-				t.Fatalf("a request has waited for %s, and %d pods are sick", took, w.d.unhealthyPods())
+			if w.answer(r); took > unconfirmedFailurePause || w.d.countUnhealthyPods() > 0 {
+				t.Fatalf("a request has waited for %s, and %d pods are sick", took, w.d.countUnhealthyPods())
 			}
 		}
 	})
@@ -140,15 +140,15 @@ func TestLongJobElsewhereDoesNotKeepRequestsFromAnAvoidedPod(t *testing.T) {
 		acquireNow(t, w.d) // a long job fills f-1, so f-0 gets all the bad requests
 		for range 20 {
 			r, took := w.await(KindClient)
-			if w.answer(r); took > minTrialPause || w.d.unhealthyPods() > 0 {
-				t.Fatalf("a request has waited for %s, and %d pods are sick", took, w.d.unhealthyPods())
+			if w.answer(r); took > minTrialPause || w.d.countUnhealthyPods() > 0 {
+				t.Fatalf("a request has waited for %s, and %d pods are sick", took, w.d.countUnhealthyPods())
 			}
 		}
 	})
 }
 
 func TestWaitingRequestsDoNotStarveBesideAnAvoidedPod(t *testing.T) {
-	status := func(s fleet.PodStatus) func(*ward) { return func(w *ward) { w.e.Pods()[1].Update(s) } }
+	status := func(s fleet.PodStatus) func(*ward) { return func(w *ward) { w.e.Pods()[1].SetStatus(s) } }
 	for name, row := range map[string]struct {
 		kind   RequestKind
 		change func(*ward) // happens to the working pod, which is full, after a second

@@ -17,7 +17,7 @@ func canScaleUp(e *fleet.Entry) bool {
 		return false
 	}
 	most := max(fn.Spec.Max, fn.Replicas)
-	return len(e.Pods()) < most || e.StartedPods() < most
+	return len(e.Pods()) < most || e.StartedPodCount() < most
 }
 
 // avoidsPodQueues is canScaleUp, but counts the pods at most once for each choice.
@@ -30,7 +30,7 @@ func (c *selectionCriteria) avoidsPodQueues() bool {
 
 // overflowToPodQueue moves a client's queued request to the shortest queue of a pod, and reports whether the request has moved.
 // A request moves only once, so that the wait ends if the pod rejects the request. A retry stays, because it avoids a pod.
-func (d *Dispatcher) overflowToPodQueue(w *Waiter, e *fleet.Entry, now time.Time) bool {
+func (d *Dispatcher) overflowToPodQueue(w *Waiter, e *fleet.Entry, now time.Time) (moved bool) {
 	if !w.isClient() || w.overflowed || w.retrying || !canScaleUp(e) {
 		return false
 	}
@@ -46,7 +46,7 @@ func (d *Dispatcher) overflowToPodQueue(w *Waiter, e *fleet.Entry, now time.Time
 }
 
 // overflowOldestToPodQueue applies overflow to the oldest request, so that one more can wait. It reports whether a request has moved.
-func (d *Dispatcher) overflowOldestToPodQueue(e *fleet.Entry, now time.Time) bool {
+func (d *Dispatcher) overflowOldestToPodQueue(e *fleet.Entry, now time.Time) (moved bool) {
 	for w := range d.queues.clients.All {
 		if w.Kind != KindHealthCheck && !w.overflowed && !w.retrying {
 			return d.overflowToPodQueue(w, e, now)
@@ -70,8 +70,8 @@ func (ps *endpoints) shortestQueue(c *selectionCriteria) (best *endpoint) {
 	return best
 }
 
-// WantsRequeue reports whether the pod of w should reject the request for requeueing if the guards hold it for long, although the pod has a queue.
-func (d *Dispatcher) WantsRequeue(w *Waiter) bool {
+// WantsPodToRejectForRequeue reports whether the pod of w should reject the request for requeueing if the guards hold it for long, although the pod has a queue.
+func (d *Dispatcher) WantsPodToRejectForRequeue(w *Waiter) bool {
 	return w.pod.Status().MaxQueue > 0 && !w.overflowed && canScaleUp(d.entry.Load())
 }
 

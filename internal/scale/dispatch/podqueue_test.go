@@ -63,7 +63,7 @@ func TestNewPodsGetWaitingRequests(t *testing.T) {
 		d := reg.DispatcherFor(e)
 		sendBurst(t, d, 9)
 		for i, inPods := range []int{1, 2, 9} {
-			e.Pods()[i].Update(status)
+			e.Pods()[i].SetStatus(status)
 			wantPlaces(t, d, inPods, 9-inPods)
 		}
 		for name, pod := range d.demand(time.Now()).Pods {
@@ -82,7 +82,7 @@ func TestPodQueueTakesRequestsAtTheHoldTimeout(t *testing.T) {
 		wantPlaces(t, d, 1, 4)
 		time.Sleep(time.Second)
 		wantPlaces(t, d, 4, 0)
-		if !d.WantsRequeue(&all[0].Waiter) || d.WantsRequeue(&all[1].Waiter) {
+		if !d.WantsPodToRejectForRequeue(&all[0].Waiter) || d.WantsPodToRejectForRequeue(&all[1].Waiter) {
 			t.Error("only a request that can still wait in the gateway should be handed back")
 		}
 		all[1].release(ResultRejected)

@@ -173,21 +173,21 @@ func (q *waitQueues) fairWaiterFor(head *Waiter, p *endpoint, now time.Time) *Wa
 	if !head.isClient() {
 		return head
 	}
-	return q.clients.Next(now, func(w *Waiter) bool { return w.isClient() && !w.avoids(p) })
+	return q.clients.Next(now, func(w *Waiter) bool { return w.isClient() && !w.isRetryAwayFrom(p) })
 }
 
-// next returns who gets a slot in p that is free for some classes, or nil if no queued request may take it.
-func (q *waitQueues) next(p *endpoint, freeFor func(slotClass) bool, now time.Time) *Waiter {
+// nextWaiterFor returns who gets a slot in p that is free for some classes, or nil if no queued request may take it.
+func (q *waitQueues) nextWaiterFor(p *endpoint, freeFor func(slotClass) bool, now time.Time) *Waiter {
 	for w := range q.heads {
-		if !w.avoids(p) && freeFor(q.classOf(w)) {
+		if !w.isRetryAwayFrom(p) && freeFor(q.classOf(w)) {
 			return q.fairWaiterFor(w, p, now)
 		}
 	}
 	return nil
 }
 
-// slotTaken counts a request that gets a slot, whether or not it was queued.
-func (q *waitQueues) slotTaken(w *Waiter) {
+// recordSlotTaken counts a request that gets a slot, whether or not it was queued.
+func (q *waitQueues) recordSlotTaken(w *Waiter) {
 	q.clients.RecordStart(w.client)
 	switch {
 	case w.Kind == KindAsyncCall:
@@ -198,8 +198,8 @@ func (q *waitQueues) slotTaken(w *Waiter) {
 	}
 }
 
-// slotReleased records whether a slot was of use to its client. It reports whether overload.LIFOLogMessage is to be logged.
-func (q *waitQueues) slotReleased(w *Waiter, result AttemptResult, now time.Time) (overloaded bool) {
+// recordSlotReleased records whether a slot was of use to its client. It reports whether overload.LIFOLogMessage is to be logged.
+func (q *waitQueues) recordSlotReleased(w *Waiter, result AttemptResult, now time.Time) (overloaded bool) {
 	q.clients.RecordEnd(w.client)
 	switch {
 	case w.Kind == KindAsyncCall:

@@ -39,7 +39,7 @@ func TestClientsGoFirst(t *testing.T) {
 			if released {
 				first.release(ResultHandled)
 			} else {
-				e.Pods()[0].Update(fleettest.WatchdogStatus(2, 0))
+				e.Pods()[0].SetStatus(fleettest.WatchdogStatus(2, 0))
 				defer first.release(ResultHandled)
 			}
 			synctest.Wait()

@@ -211,8 +211,8 @@ func (r *Registry) removeDispatcher(d *Dispatcher) {
 	}
 }
 
-// InProgress returns the number of requests that wait for a pod or run in one.
-func (r *Registry) InProgress() (n int) {
+// RequestsInProgress returns the number of requests that wait for a pod or run in one.
+func (r *Registry) RequestsInProgress() (n int) {
 	for _, d := range r.allDispatchers() {
 		load := d.Load()
 		n += load.Running + load.Waiting + load.Monitors + load.Connections

@@ -7,8 +7,8 @@ import (
 	"github.com/weir-run/weir/internal/scale/fleet"
 )
 
-// Load is the present load of one function.
-type Load struct {
+// FunctionLoad is the present load of one function.
+type FunctionLoad struct {
 	Requests uint64 // so far
 	// Running requests are at a pod. Waiting ones are Queued, or their body is being read.
 	Running, Waiting, Queued int
@@ -21,10 +21,10 @@ type Load struct {
 }
 
 // Load returns the function's present load.
-func (d *Dispatcher) Load() Load {
+func (d *Dispatcher) Load() FunctionLoad {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	return Load{Requests: d.counts.requests, Running: d.counts.running.n + d.counts.light.running, Waiting: d.counts.waitingRequests(), Queued: d.queues.len(),
+	return FunctionLoad{Requests: d.counts.requests, Running: d.counts.running.n + d.counts.light.running, Waiting: d.counts.waitingRequests(), Queued: d.queues.len(),
 		Monitors: d.counts.monitors.running + d.counts.monitors.waiting, Connections: len(d.counts.connections), Buffered: d.buffered.Load()}
 }
 
@@ -59,7 +59,7 @@ const reportOverlap = 5 * time.Second
 const removedDispatcherTTL = 2 * time.Minute
 
 // Report returns the gateway's present load, for the autoscaler.
-func (r *Registry) Report() fleet.DemandReport { return r.report(0) }
+func (r *Registry) Report() fleet.DemandReport { return r.demandReportSince(0) }
 
 // ReportChanges returns what may have changed since an earlier report, given by its Gateway and Revision. If
 // that is not a report of this Registry, it returns everything.
@@ -67,13 +67,13 @@ func (r *Registry) ReportChanges(gateway string, revision int64) fleet.DemandRep
 	if gateway != r.id {
 		revision = 0
 	}
-	return r.report(revision)
+	return r.demandReportSince(revision)
 }
 
-// report returns the functions whose load may have changed since the report with
+// demandReportSince returns the functions whose load may have changed since the report with
 // the given revision, or all if since is 0. A revision is the time since the gateway
 // started, in nanoseconds of the monotonic clock.
-func (r *Registry) report(since int64) fleet.DemandReport {
+func (r *Registry) demandReportSince(since int64) fleet.DemandReport {
 	now := time.Now()
 	revision := max(1, int64(now.Sub(r.started)))
 	if since < 0 || since > revision {

@@ -152,7 +152,7 @@ func TestReportOfDeletedFunction(t *testing.T) {
 			fn := fleettest.NewFunction("a", 1, 1)
 			d := reg.DispatcherFor(fleettest.Put(f, fn, fleettest.WatchdogStatus(2, 0)))
 			running := acquireNow(t, d)
-			first := reg.report(0)
+			first := reg.demandReportSince(0)
 			if got := first.Functions[0]; got.Running != 1 {
 				t.Fatalf("%+v", got)
 			}
@@ -165,7 +165,7 @@ func TestReportOfDeletedFunction(t *testing.T) {
 				acquireNow(t, reg.DispatcherFor(fleettest.Put(f, fn, fleettest.WatchdogStatus(2, 0))))
 			}
 			time.Sleep(2 * reportOverlap)
-			all := reg.report(first.Revision).Functions
+			all := reg.demandReportSince(first.Revision).Functions
 			if len(all) == 0 {
 				t.Fatal("the report does not mention the function")
 			}
@@ -173,9 +173,9 @@ func TestReportOfDeletedFunction(t *testing.T) {
 				t.Errorf("%+v", last)
 			}
 			time.Sleep(2 * removedDispatcherTTL)
-			revision := reg.report(0).Revision
+			revision := reg.demandReportSince(0).Revision
 			time.Sleep(time.Second)
-			if all := reg.report(revision).Functions; len(all) > 0 && !recreated {
+			if all := reg.demandReportSince(revision).Functions; len(all) > 0 && !recreated {
 				t.Errorf("after removedRetention: %+v", all)
 			}
 			other := fleettest.NewFunction("b", 1, 1)

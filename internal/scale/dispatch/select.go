@@ -82,7 +82,7 @@ func (ps *endpoints) availability(p *endpoint, c *selectionCriteria) availabilit
 	if status.LacksResources || p.pod.IsDeprioritized() || !c.trial && outlierDetector(ps.all).isEjected(p) {
 		return slotUnavailable
 	}
-	limit := ps.limitOf(p, status.HasFreeSlot, c.now)
+	limit := ps.currentLimitOf(p, status.HasFreeSlot, c.now)
 	if c.class == classAsyncCall || c.class == classPrioritizedAsyncCall {
 		switch share := c.asyncQuota(p); {
 		case n < min(limit, share):
@@ -110,9 +110,9 @@ func (ps *endpoints) availability(p *endpoint, c *selectionCriteria) availabilit
 	return slotAvailable
 }
 
-// limitOf returns the pod's limitAfterRejection, or that of its offer. It reduces recheckAfter to the time
+// currentLimitOf returns the pod's limitAfterRejection, or that of its offer. It reduces recheckAfter to the time
 // after which the limit may rise.
-func (ps *endpoints) limitOf(p *endpoint, hasFreeSlot bool, now time.Time) int {
+func (ps *endpoints) currentLimitOf(p *endpoint, hasFreeSlot bool, now time.Time) (maxInFlight int) {
 	limit := p.limitAfterRejection(hasFreeSlot, now)
 	switch {
 	case p.limited && !p.full:

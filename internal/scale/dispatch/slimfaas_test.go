@@ -21,7 +21,7 @@ func TestNumberParallelRequestPerPod(t *testing.T) {
 			fn.Spec, _, _ = function.Parse(function.SpecSources{Annotations: annotations})
 			fl.Put(fn)
 			e := fl.Get(fn.Ref)
-			e.Pods()[0].Update(fleettest.NoWatchdogStatus)
+			e.Pods()[0].SetStatus(fleettest.NoWatchdogStatus)
 			got := 0
 			for range requests {
 				w := &Waiter{Kind: callIf(async)}

@@ -44,7 +44,7 @@ func (d *Dispatcher) StartStatus() StartStatus {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	e := d.entry.Load()
-	s := StartStatus{Failure: failureOf(e), Reason: e.StartReason()}
+	s := StartStatus{Failure: startFailureOf(e), Reason: e.NotStartedReason()}
 	if s.Failure != "" {
 		return s
 	}

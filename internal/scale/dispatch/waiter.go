@@ -85,8 +85,8 @@ func (w *Waiter) isClient() bool { return w.Kind == KindClient || w.Kind == Kind
 
 func (w *Waiter) isQueued() bool { return w.entry != nil }
 
-// avoids reports whether the request is a retry, and its last attempt was in p.
-func (w *Waiter) avoids(p *endpoint) bool { return w.retrying && keyOf(p.pod) == keyOf(w.pod) }
+// isRetryAwayFrom reports whether the request is a retry, and its last attempt was in p.
+func (w *Waiter) isRetryAwayFrom(p *endpoint) bool { return w.retrying && keyOf(p.pod) == keyOf(w.pod) }
 
 func (w *Waiter) notifyHasSlot(placed bool) {
 	if w.OnPlaced != nil {
@@ -97,8 +97,8 @@ func (w *Waiter) notifyHasSlot(placed bool) {
 // HasSlot reports whether the request has a slot, which it must release.
 func (w *Waiter) HasSlot() bool { return w.endpoint != nil }
 
-// Connected reports whether the request has become a Connection.
-func (w *Waiter) Connected() bool { return w.connection != nil }
+// IsLongLived reports whether the request has become a Connection.
+func (w *Waiter) IsLongLived() bool { return w.connection != nil }
 
 // Pod returns the pod of the request's present or last slot.
 func (w *Waiter) Pod() *fleet.Pod { return w.pod }

@@ -9,9 +9,9 @@ import (
 	"github.com/weir-run/weir/internal/scale/fleet"
 )
 
-// restartGrace is how long requests still wait for a failing function after it has handled one. If
+// failingFunctionGracePeriod is how long requests still wait for a failing function after it has handled one. If
 // only some requests crash it, it serves the others after a restart, which Kubernetes delays by 10 s.
-const restartGrace = 15 * time.Second
+const failingFunctionGracePeriod = 15 * time.Second
 
 // waitPolicy decides how long the requests of one function may wait, and returns the error if waiting is pointless.
 // It changes nothing. Its callers hold the dispatcher's lock.
@@ -22,8 +22,8 @@ type waitPolicy struct {
 	waker        *waker
 }
 
-// holdTime returns how long the function's requests wait for a slot.
-func (p *waitPolicy) holdTime(e *fleet.Entry) time.Duration {
+// holdTimeout returns how long the function's requests wait for a slot.
+func (p *waitPolicy) holdTimeout(e *fleet.Entry) time.Duration {
 	return cmp.Or(e.Function().Spec.HoldTimeout, p.defaultHold)
 }
 
@@ -38,12 +38,12 @@ func (p *waitPolicy) holdTimeLeft(e *fleet.Entry, start, now time.Time) time.Dur
 	for _, other := range p.dependencies.listUnlessAllStarted(e) {
 		start = latest(start, other.Function().HoldFrom)
 	}
-	return p.holdTime(e) - min(now.Sub(start), now.Sub(e.Function().HoldFrom))
+	return p.holdTimeout(e) - min(now.Sub(start), now.Sub(e.Function().HoldFrom))
 }
 
 // timeoutError returns why a request got no slot within the hold time.
 func (p *waitPolicy) timeoutError(e *fleet.Entry, anyStarted bool) error {
-	fn, hold := e.Function(), p.holdTime(e)
+	fn, hold := e.Function(), p.holdTimeout(e)
 	switch err := p.waker.err; {
 	case fn.Replicas == 0 && !fn.Fixed && err != nil:
 		return functionError(p.ref, ReasonNotWoken, "not scaled from zero within %s: %s; %s", hold, publicReason(err), remedy(err))
@@ -51,14 +51,14 @@ func (p *waitPolicy) timeoutError(e *fleet.Entry, anyStarted bool) error {
 		return functionError(p.ref, ReasonNotStarted, "no response from its address within %s; see /system/function/%s", hold, p.ref)
 	case !anyStarted:
 		why := triedPortText(e) + "; see the log of the replicas"
-		if reason := e.StartReason(); reason != "" {
+		if reason := e.NotStartedReason(); reason != "" {
 			why = fmt.Sprintf(": %s; see /system/function/%s", reason, p.ref)
 		}
 		return functionError(p.ref, ReasonNotStarted, "no replica started within %s (%d of %d exist)%s", hold, len(e.Pods()), fn.Replicas, why)
 	case p.dependencies.hasWaiters():
 		return functionError(p.ref, ReasonDependencyNotStarted, "its dependency %s did not start within %s", p.dependencies.pending, hold)
 	}
-	return functionError(p.ref, ReasonNoFreeSlot, "no free slot in its replicas (%d started) within %s", e.StartedPods(), hold)
+	return functionError(p.ref, ReasonNoFreeSlot, "no free slot in its replicas (%d started) within %s", e.StartedPodCount(), hold)
 }
 
 // checkStopped returns an error if the owner has stopped the function, or a dependency that it needs to start.
@@ -90,7 +90,7 @@ func (p *waitPolicy) checkFailing(e *fleet.Entry, lastHandled, now time.Time) er
 			return functionError(p.ref, ReasonNoCapacity, "its dependency %s: %s", fn.Ref, fn.Unschedulable)
 		}
 	}
-	if p.dependencies.allStarted || now.Sub(lastHandled) < restartGrace {
+	if p.dependencies.allStarted || now.Sub(lastHandled) < failingFunctionGracePeriod {
 		return nil
 	}
 	return p.startFailure(e)
@@ -98,7 +98,7 @@ func (p *waitPolicy) checkFailing(e *fleet.Entry, lastHandled, now time.Time) er
 
 // startFailure returns an error if the function, or one that it depends on, cannot start.
 func (p *waitPolicy) startFailure(e *fleet.Entry) error {
-	if failure := failureOf(e); failure != "" && e.Function().HasCrashed() {
+	if failure := startFailureOf(e); failure != "" && e.Function().HasCrashed() {
 		return functionError(p.ref, ReasonNotStarted, "it has crashed, and waits for its restart: %s; see /system/function/%s", failure, p.ref)
 	} else if failure != "" {
 		return functionError(p.ref, ReasonNotStarted, "it cannot start: %s; see /system/function/%s", failure, p.ref)
@@ -109,9 +109,9 @@ func (p *waitPolicy) startFailure(e *fleet.Entry) error {
 	return nil
 }
 
-// failureOf is Function.StartFailure, unless a pod has started: probes may find that before the provider.
-func failureOf(e *fleet.Entry) string {
-	if failure := e.Function().StartFailure(); failure != "" && e.StartedPods() == 0 {
+// startFailureOf is Function.StartFailure, unless a pod has started: probes may find that before the provider.
+func startFailureOf(e *fleet.Entry) string {
+	if failure := e.Function().StartFailure(); failure != "" && e.StartedPodCount() == 0 {
 		return failure
 	}
 	return ""
@@ -136,7 +136,7 @@ func (p *waitPolicy) errorWithoutPod(e *fleet.Entry, now time.Time) error {
 	case atZero(e):
 		return ErrAtZero
 	case fn.Fixed || !p.mayStart(e, now):
-		return functionError(p.ref, ReasonNotStarted, "%s; see /system/function/%s", cmp.Or(e.StartReason(), "no replica is ready"), p.ref)
+		return functionError(p.ref, ReasonNotStarted, "%s; see /system/function/%s", cmp.Or(e.NotStartedReason(), "no replica is ready"), p.ref)
 	}
 	return ErrStarting
 }

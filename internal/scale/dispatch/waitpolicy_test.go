@@ -42,7 +42,7 @@ func TestFailingFunction(t *testing.T) {
 
 		// A rollout adds a pod that works.
 		f.Put(withFailures("a", "ErrImagePull", ""))
-		time.AfterFunc(time.Minute, func() { d.entry.Load().Pods()[1].Update(fleettest.WatchdogStatus(0, 0)) })
+		time.AfterFunc(time.Minute, func() { d.entry.Load().Pods()[1].SetStatus(fleettest.WatchdogStatus(0, 0)) })
 		if err := (&testRequest{d: d}).run(t.Context()); err != nil {
 			t.Errorf("after the fix: %v", err)
 		}

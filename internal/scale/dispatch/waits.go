@@ -31,14 +31,14 @@ type waitClock struct {
 	totals [numWaitCauses]time.Duration
 }
 
-func (c *waitClock) set(cause waitCause, now time.Time) {
+func (c *waitClock) switchCause(cause waitCause, now time.Time) {
 	c.totals[c.cause] += now.Sub(c.since)
 	c.cause, c.since = cause, now
 }
 
 // addToWaitTimes adds the present reading to a request's waits: with the sign -1 when it is queued, and 1 when it leaves.
 func (c *waitClock) addToWaitTimes(w *Waiter, sign time.Duration, now time.Time) {
-	c.set(c.cause, now)
+	c.switchCause(c.cause, now)
 	for cause, total := range c.totals {
 		w.waits[cause] += sign * total
 	}

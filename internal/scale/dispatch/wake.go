@@ -92,7 +92,7 @@ func (r *Registry) ScaleAfterOldPodsExit(e *fleet.Entry, replicas int) {
 // keepAwake has the same effect on the function's replicas as a request.
 func (s *waker) keepAwake(e *fleet.Entry, neededBy function.Ref, now time.Time) {
 	if fn := e.Function(); fn.Hibernation.After > 0 && fn.Replicas > 0 {
-		_ = s.provider.Wake(s.ctx, s.ref, fn.Spec.WakeReplicas()) // only the local provider hibernates, and its Wake does not wait
+		_ = s.provider.Wake(s.ctx, s.ref, fn.Spec.ReplicasOnWake()) // only the local provider hibernates, and its Wake does not wait
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -129,7 +129,7 @@ func (s *waker) scaleUp(e *fleet.Entry) {
 	retry := wakeRetryDelay
 	for {
 		s.mu.Lock()
-		replicas := cmp.Or(s.replicas, e.Function().Spec.WakeReplicas())
+		replicas := cmp.Or(s.replicas, e.Function().Spec.ReplicasOnWake())
 		s.mu.Unlock()
 		ctx, cancel := context.WithTimeout(s.ctx, wakeTimeout)
 		err := s.provider.Wake(ctx, s.ref, replicas)
@@ -237,9 +237,9 @@ func (s *waker) observePodStarted(now time.Time) {
 	}
 }
 
-// RecordResponse is called when a pod responds to a request. It records how long a wake took until the first
+// RecordColdStartResponse is called when a pod responds to a request. It records how long a wake took until the first
 // response to a request that waited for it.
-func (d *Dispatcher) RecordResponse(w *Waiter) {
+func (d *Dispatcher) RecordColdStartResponse(w *Waiter) {
 	if !w.coldStart {
 		return
 	}

@@ -38,7 +38,7 @@ func (c *fakeCluster) wake(_ context.Context, ref function.Ref, replicas int) er
 	go func() {
 		time.Sleep(c.startTime)
 		for _, p := range c.fleet.Get(ref).Pods() {
-			p.Update(fleettest.WatchdogStatus(10, 0))
+			p.SetStatus(fleettest.WatchdogStatus(10, 0))
 		}
 	}()
 	return nil

@@ -58,7 +58,7 @@ func (d *Dispatcher) serveQueue(e *fleet.Entry) (next time.Duration, dependencyC
 		d.watching = false
 		return 0, nil, false
 	}
-	d.queues.clock.set(causeOfWait(e, d.dependencies.hasWaiters()), now)
+	d.queues.clock.switchCause(causeOfWait(e, d.dependencies.hasWaiters()), now)
 	if d.counts.waitingRequests() > 0 { // not only health checks
 		d.waker.startWake(e, now)
 	}
@@ -75,7 +75,7 @@ func (d *Dispatcher) serveQueue(e *fleet.Entry) (next time.Duration, dependencyC
 }
 
 // serveNext ends the wait of one request, in the order of the queues. It returns false if all must go on waiting.
-func (d *Dispatcher) serveNext(e *fleet.Entry, now time.Time) bool {
+func (d *Dispatcher) serveNext(e *fleet.Entry, now time.Time) (endedOneWait bool) {
 	for w := range d.queues.heads {
 		if d.assignOrFailHead(w, e, now) {
 			return true
@@ -108,7 +108,7 @@ func (d *Dispatcher) assignOrFailHead(w *Waiter, e *fleet.Entry, now time.Time) 
 			d.failQueued(w, d.policy.errorWithoutPod(e, now), now)
 		case d.endpoints.mustRequeue(w, e, now):
 			d.failQueued(w, functionError(d.ref, ReasonNoAsyncQuota, "other instances of weir may have free slots in its replicas"), now)
-		case w.Kind == KindAsyncCall && w.pod == nil && e.StartedPods() > 0:
+		case w.Kind == KindAsyncCall && w.pod == nil && e.StartedPodCount() > 0:
 			return false // no pod has rejected the call, so the hold timeout does not apply
 		case d.policy.timeLeft(w, e, now) <= 0:
 			if !d.overflowToPodQueue(w, e, now) && !d.tryEjectedPod(w, e, now) {

@@ -58,7 +58,7 @@ func BenchmarkIdleFleet(b *testing.B) {
 		f.Put(fn)
 	}
 	for e := range f.All() {
-		waitFor(b, e, "started", func() bool { return e.StartedPods() == podsEach })
+		waitFor(b, e, "started", func() bool { return e.StartedPodCount() == podsEach })
 	}
 	b.Logf("all %d pods started after %v and %v of CPU", functions*podsEach, time.Since(begin), cpuTime(b)-cpu)
 	time.Sleep(DefaultRecheckInterval * 3 / 2) // until rechecks are spread evenly
@@ -103,8 +103,8 @@ func timeToStarted(b *testing.B, earliest, latest time.Duration) {
 			w.Header().Set("X-Watchdog-Max-Inflight", "1")
 		})}
 		go func() { _ = server.Serve(l) }()
-		for changed := e.Changed(); e.StartedPods() == 0; changed = e.Changed() {
-			if e.StartedPods() == 0 {
+		for changed := e.Changed(); e.StartedPodCount() == 0; changed = e.Changed() {
+			if e.StartedPodCount() == 0 {
 				<-changed
 			}
 		}
@@ -162,6 +162,6 @@ func BenchmarkStartedPods(b *testing.B) {
 	f.Put(functionOf(refOf(1), podOf(1), podOf(2), podOf(3), podOf(4), podOf(5)))
 	e := f.Get(refOf(1))
 	for b.Loop() {
-		_ = e.StartedPods()
+		_ = e.StartedPodCount()
 	}
 }

@@ -25,8 +25,8 @@ const (
 	maxCheckHeader    = 64 << 10
 )
 
-// runCheck makes a check as the kubelet would. It connects only to the check's port at ip.
-func runCheck(ctx context.Context, ip string, c function.ReadinessCheck) error {
+// runReadinessCheck makes a check as the kubelet would. It connects only to the check's port at ip.
+func runReadinessCheck(ctx context.Context, ip string, c function.ReadinessCheck) error {
 	addr := net.JoinHostPort(ip, strconv.Itoa(c.Port))
 	dialer := dialer
 	dialer.Timeout = urgentProbeTimeout // this may be the first connection to the pod
@@ -47,8 +47,8 @@ func runCheck(ctx context.Context, ip string, c function.ReadinessCheck) error {
 		transport.TLSHandshakeTimeout = max(time.Until(deadline), time.Millisecond)
 	}
 	defer transport.CloseIdleConnections()
-	client := http.Client{Transport: transport, CheckRedirect: checkRedirect}
-	res, err := client.Do(checkRequest(addr, c).WithContext(ctx))
+	client := http.Client{Transport: transport, CheckRedirect: readinessRedirectPolicy}
+	res, err := client.Do(newReadinessRequest(addr, c).WithContext(ctx))
 	if err != nil {
 		return errors.Unwrap(err) // without the URL, whose query may be secret
 	}
@@ -63,7 +63,7 @@ func runCheck(ctx context.Context, ip string, c function.ReadinessCheck) error {
 	return err
 }
 
-func checkRequest(addr string, c function.ReadinessCheck) *http.Request {
+func newReadinessRequest(addr string, c function.ReadinessCheck) *http.Request {
 	target := &url.URL{Scheme: c.Scheme, Host: addr, Path: c.Path}
 	if u, err := url.Parse(c.Path); err == nil {
 		target.Path, target.RawPath, target.RawQuery = u.Path, u.RawPath, u.RawQuery
@@ -87,9 +87,9 @@ func checkRequest(addr string, c function.ReadinessCheck) *http.Request {
 	return &http.Request{Method: http.MethodGet, URL: target, Header: header, Host: header.Get("Host")}
 }
 
-// checkRedirect follows redirects within the port. A redirect to another host passes, as for the kubelet. The
+// readinessRedirectPolicy follows redirects within the port. A redirect to another host passes, as for the kubelet. The
 // kubelet would follow a redirect to another port, so such a check is left to the kubelet.
-func checkRedirect(next *http.Request, via []*http.Request) error {
+func readinessRedirectPolicy(next *http.Request, via []*http.Request) error {
 	switch first := via[0].URL; {
 	case next.URL.Hostname() != first.Hostname():
 		return http.ErrUseLastResponse

@@ -79,7 +79,7 @@ func TestConnectionsToDatabase(t *testing.T) {
 			} else {
 				waitFor(t, e, "started before the kubelet knows", func() bool { return p.State() == PodStarted })
 				p.mu.Lock()
-				p.checks.passedAt = p.checks.passedAt.Add(-checkInterval) // the checks are due again
+				p.checks.passedAt = p.checks.passedAt.Add(-readinessRecheckInterval) // the checks are due again
 				p.mu.Unlock()
 				awaitProbes(t, p, 5)
 			}

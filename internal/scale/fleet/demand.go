@@ -21,8 +21,8 @@ type DemandReport struct {
 // The query parameters of a request for changes are the Revision and the Gateway of an
 // earlier Report. A gateway that does not know them returns a complete Report.
 const (
-	QuerySince   = "since"
-	QueryGateway = "gateway"
+	DemandQuerySince   = "since"
+	DemandQueryGateway = "gateway"
 )
 
 // Demand is the demand for one function at one gateway.

@@ -19,7 +19,7 @@ func (e *Entry) FairQueueKey() waitlist.FairQueueKey {
 	if key := e.fair.key.Load(); key != nil {
 		return *key
 	}
-	return waitlist.KeyOff
+	return waitlist.FairQueueOff
 }
 
 // updateFairQueue is called when the values of the pods may have changed.
@@ -38,6 +38,6 @@ func (e *Entry) updateFairQueue() {
 }
 
 func (s *fairQueueState) set(text string) {
-	key, _ := waitlist.ParseKey(text) // an invalid one is Off
+	key, _ := waitlist.ParseFairQueueKey(text) // an invalid one is Off
 	s.key.Store(&key)
 }

@@ -26,7 +26,7 @@ import (
 type Config struct {
 	Log *slog.Logger
 	// Probe determines the status of pods. If it is nil, as in tests and simulations, the
-	// Fleet opens no connections, and Pod.Update sets the status.
+	// Fleet opens no connections, and Pod.SetStatus sets the status.
 	Probe *Prober
 }
 
@@ -174,8 +174,8 @@ func (e *Entry) Pods() []*Pod {
 // Deleted reports whether the function was deleted.
 func (e *Entry) Deleted() bool { return e.deleted.Load() }
 
-// StartedPods counts the pods in state Started.
-func (e *Entry) StartedPods() int {
+// StartedPodCount counts the pods in state Started.
+func (e *Entry) StartedPodCount() int {
 	n := 0
 	for _, p := range e.Pods() {
 		if p.State() == PodStarted {
@@ -185,8 +185,8 @@ func (e *Entry) StartedPods() int {
 	return n
 }
 
-// StartReason returns the provider's reasons why pods have not started, such as ErrImagePull.
-func (e *Entry) StartReason() string {
+// NotStartedReason returns the provider's reasons why pods have not started, such as ErrImagePull.
+func (e *Entry) NotStartedReason() string {
 	var reasons []string
 	add := func(reason string) {
 		if reason != "" && !slices.Contains(reasons, reason) {
@@ -402,9 +402,9 @@ func (p *Pod) ConcurrencyLimit() int {
 	return limit
 }
 
-// LearnLimit records the limit that a pod without fwatchdog has named when it rejected a request. It
+// RecordLearnedLimit records the limit that a pod without fwatchdog has named when it rejected a request. It
 // replaces the one in Info. An impossible limit is ignored.
-func (p *Pod) LearnLimit(limit int) {
+func (p *Pod) RecordLearnedLimit(limit int) {
 	if limit > 0 && limit <= function.MaxConcurrency {
 		p.learnedLimit.Store(int64(limit))
 	}
@@ -415,7 +415,7 @@ func (p *Pod) MayHaveLimiter() bool {
 	return p.likeOfWatchdog.Load() || p.LearnedLimit() > 0 || p.Info().MaxInflight > 0
 }
 
-// LearnedLimit returns the limit of LearnLimit, or 0.
+// LearnedLimit returns the limit of RecordLearnedLimit, or 0.
 func (p *Pod) LearnedLimit() int { return int(p.learnedLimit.Load()) }
 
 // UnreachableReason returns why a Starting pod cannot be connected to or which of its checks fails, or "".
@@ -432,8 +432,8 @@ func (p *Pod) UnreachableReason() string {
 	return p.probe.connectError.Error()
 }
 
-// Update sets the status. A pod that is Stopping keeps that state.
-func (p *Pod) Update(s PodStatus) { p.updateStatus(func(old *PodStatus) { *old = s }) }
+// SetStatus sets the status. A pod that is Stopping keeps that state.
+func (p *Pod) SetStatus(s PodStatus) { p.updateStatus(func(old *PodStatus) { *old = s }) }
 
 // MarkFull is called when the pod has rejected a request because it was full. It gets no
 // requests until a probe finds a free slot.

@@ -132,14 +132,14 @@ func TestRestartedPodIsANewPod(t *testing.T) {
 	info := podOf(1)
 	f.Put(functionOf(refOf(1), info))
 	old := f.Get(refOf(1)).Pods()[0]
-	old.Update(PodStatus{State: PodStarted, Kind: KindWatchdog, HasFreeSlot: true, MaxInflight: 3})
+	old.SetStatus(PodStatus{State: PodStarted, Kind: KindWatchdog, HasFreeSlot: true, MaxInflight: 3})
 	info.UID = "restarted"
 	f.Put(functionOf(refOf(1), info))
 	p := f.Get(refOf(1)).Pods()[0]
 	if p == old || p.State() != PodStarting || *p.Status() != (PodStatus{}) || old.State() != PodStopping {
 		t.Errorf("the same: %t, %v, %+v; the old one is %v", p == old, p.State(), *p.Status(), old.State())
 	}
-	old.Update(PodStatus{State: PodStarted, HasFreeSlot: true})
+	old.SetStatus(PodStatus{State: PodStarted, HasFreeSlot: true})
 	if old.State() != PodStopping || old.Status().State != PodStopping {
 		t.Error("a stopping pod has started")
 	}
@@ -151,8 +151,8 @@ func TestProviderStopsPod(t *testing.T) {
 	f.Put(functionOf(refOf(1), podOf(1)))
 	e := f.Get(refOf(1))
 	p := e.Pods()[0]
-	p.Update(PodStatus{State: PodStarted, HasFreeSlot: true})
-	if e.StartedPods() != 1 {
+	p.SetStatus(PodStatus{State: PodStarted, HasFreeSlot: true})
+	if e.StartedPodCount() != 1 {
 		t.Fatal("not started")
 	}
 	changed := e.Changed()
@@ -160,8 +160,8 @@ func TestProviderStopsPod(t *testing.T) {
 	info.Stopping = true
 	f.Put(functionOf(refOf(1), info))
 	<-changed
-	if e.StartedPods() != 0 || p.State() != PodStopping || e.Pods()[0] != p {
-		t.Errorf("%d started, %v, the same: %t", e.StartedPods(), p.State(), e.Pods()[0] == p)
+	if e.StartedPodCount() != 0 || p.State() != PodStopping || e.Pods()[0] != p {
+		t.Errorf("%d started, %v, the same: %t", e.StartedPodCount(), p.State(), e.Pods()[0] == p)
 	}
 }
 
@@ -198,7 +198,7 @@ func TestChangedMissesNothing(t *testing.T) {
 		}
 		writers.Go(func() {
 			for i := range 10 {
-				p.Update(PodStatus{State: PodStarted, MaxInflight: i})
+				p.SetStatus(PodStatus{State: PodStarted, MaxInflight: i})
 			}
 		})
 		writers.Go(func() {
@@ -253,10 +253,10 @@ func TestConcurrentUse(t *testing.T) {
 					f.Put(functionOf(ref, pods...))
 				default:
 					for _, p := range e.Pods() {
-						[]func(){p.MarkFull, p.MarkUnreachable, p.MarkStopping, func() { p.Update(PodStatus{State: PodStarted}) }}[rand.IntN(4)]()
+						[]func(){p.MarkFull, p.MarkUnreachable, p.MarkStopping, func() { p.SetStatus(PodStatus{State: PodStarted}) }}[rand.IntN(4)]()
 						_ = p.State()
 					}
-					_, _ = e.StartedPods(), slices.Collect(f.All())
+					_, _ = e.StartedPodCount(), slices.Collect(f.All())
 				}
 			}
 		})

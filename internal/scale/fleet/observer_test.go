@@ -48,7 +48,7 @@ func TestObserverBesideWatchdog(t *testing.T) {
 	// of-watchdog passes such a check too early.
 	check := checkAt(app.Server, contract.ReadyPath)
 	check.NeedsWatchdog = true
-	if runCheck(t.Context(), "127.0.0.1", check) == nil {
+	if runReadinessCheck(t.Context(), "127.0.0.1", check) == nil {
 		t.Error("another program passes the check")
 	}
 	addr := programtest.FreeAddr(t)
@@ -61,7 +61,7 @@ func TestObserverBesideWatchdog(t *testing.T) {
 		Checks: &function.ReadinessChecks{Pending: []function.ReadinessCheck{check}, Sufficient: true},
 	}))
 	e := f.Get(refOf(1))
-	waitFor(t, e, "started before the kubelet knows", func() bool { return e.StartedPods() == 1 })
+	waitFor(t, e, "started before the kubelet knows", func() bool { return e.StartedPodCount() == 1 })
 	if s := e.Pods()[0].Status(); s.Kind != KindNoWatchdog || !s.Assumed {
 		t.Errorf("the gateway would not retry what fwatchdog rejects: %+v", s)
 	}

@@ -292,7 +292,7 @@ const (
 	assumeNoWatchdogAfter = 3
 )
 
-// statusAfterProbe returns a pod's status after a probe. ready is Pod.ready for a pod without fwatchdog.
+// statusAfterProbe returns a pod's status after a probe. ready is Pod.isAppReady for a pod without fwatchdog.
 func statusAfterProbe(old PodStatus, ready bool, r probeResult) PodStatus {
 	switch r.outcome {
 	case outcomeResponded:

@@ -191,7 +191,7 @@ func (pr *Prober) run(ctx context.Context) error {
 	pr.mu.Unlock()
 	for {
 		pr.mu.Lock()
-		wait := pr.startDue(ctx, time.Now())
+		wait := pr.startDueProbes(ctx, time.Now())
 		pr.mu.Unlock()
 		timer.Reset(wait)
 		select {
@@ -321,9 +321,9 @@ func (pr *Prober) wakeScheduler() {
 	}
 }
 
-// startDue starts the probes that are due, as far as slots and rates allow, and returns the
+// startDueProbes starts the probes that are due, as far as slots and rates allow, and returns the
 // time until the next one. pr.mu is locked.
-func (pr *Prober) startDue(ctx context.Context, now time.Time) time.Duration {
+func (pr *Prober) startDueProbes(ctx context.Context, now time.Time) (untilNextDue time.Duration) {
 	next := time.Hour
 	for c := range pr.queues {
 		q := &pr.queues[c]
@@ -456,7 +456,7 @@ func (pr *Prober) warn(err error) {
 
 // acceptResult counts failures, and reports whether the result is valid. The result is invalid if a
 // request has changed the pod's status during the probe, because that change is more recent.
-func (pr *Prober) acceptResult(p *Pod, out *probeResult) bool {
+func (pr *Prober) acceptResult(p *Pod, out *probeResult) (valid bool) {
 	pr.mu.Lock()
 	defer pr.mu.Unlock()
 	s := &p.probe
@@ -495,7 +495,7 @@ func (pr *Prober) updateStatus(p *Pod, out probeResult) {
 		old.Kind = KindWatchdog // a local replica always has a fwatchdog, so it only lacks CPU
 	}
 	p.updateStatus(func(s *PodStatus) {
-		*s = statusAfterProbe(old, p.ready(KindNoWatchdog), out)
+		*s = statusAfterProbe(old, p.isAppReady(KindNoWatchdog), out)
 		p.markStartingIfPermanent(s)
 		if o := p.Info().Observer; o != nil {
 			s.Assumed = o.BesideWatchdog && s.Kind == KindNoWatchdog
@@ -572,7 +572,7 @@ func (pr *Prober) nextProbe(p *Pod, now time.Time) (c probeClass, pause time.Dur
 	case noWatchdogNotReady: // the provider's information changed during the probe
 		return classUrgent, 0, true
 	case state == PodStarted && status.HasFreeSlot && s.failures == 0 && info.Checks != nil:
-		return classHealthyPod, min(pr.RecheckInterval, checkInterval), true
+		return classHealthyPod, min(pr.RecheckInterval, readinessRecheckInterval), true
 	case state == PodStarted && status.Assumed && info.Checks == nil && !wasReadyOnUnreachableNode(info):
 		doublings := min(max(0, s.hangUps-assumeNoWatchdogAfter), maxBackoffDoublings)
 		return classHealthyPod, max(pr.RecheckInterval, noWatchdogRecheckInterval<<doublings), true

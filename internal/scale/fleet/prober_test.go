@@ -107,13 +107,13 @@ func countBetween(times []time.Duration, from, to time.Duration) int {
 }
 
 func waitStarted(e *Entry) {
-	for e.StartedPods() == 0 {
+	for e.StartedPodCount() == 0 {
 		<-e.Changed()
 	}
 }
 
 func waitNotStarted(e *Entry) {
-	for e.StartedPods() != 0 {
+	for e.StartedPodCount() != 0 {
 		<-e.Changed()
 	}
 }
@@ -463,12 +463,12 @@ func TestPodIsReplacedDuringProbe(t *testing.T) {
 		next.UID = "next"
 		f.Put(functionOf(refOf(1), next))
 		time.Sleep(75 * time.Millisecond) // the first probe has ended
-		if old.State() != PodStopping || e.StartedPods() != 0 {
-			t.Errorf("the old pod is %v, and %d are started", old.State(), e.StartedPods())
+		if old.State() != PodStopping || e.StartedPodCount() != 0 {
+			t.Errorf("the old pod is %v, and %d are started", old.State(), e.StartedPodCount())
 		}
 		time.Sleep(time.Second)
-		if old.State() != PodStopping || e.StartedPods() != 1 || len(pods.times(addr1)) != 2 {
-			t.Errorf("the old pod is %v, %d are started, after %d probes", old.State(), e.StartedPods(), len(pods.times(addr1)))
+		if old.State() != PodStopping || e.StartedPodCount() != 1 || len(pods.times(addr1)) != 2 {
+			t.Errorf("the old pod is %v, %d are started, after %d probes", old.State(), e.StartedPodCount(), len(pods.times(addr1)))
 		}
 	})
 }
@@ -735,7 +735,7 @@ func TestProbesReleaseResources(t *testing.T) {
 	starting.Store(false)
 	for i := range functions {
 		e := f.Get(refOf(i))
-		waitFor(t, e, "all started", func() bool { return e.StartedPods() == number/functions })
+		waitFor(t, e, "all started", func() bool { return e.StartedPodCount() == number/functions })
 	}
 	// Run, and rechecks in progress.
 	settle("started", goroutines+1+healthyPodProbesPerSecond/2, files+healthyPodProbesPerSecond/2)

@@ -13,8 +13,8 @@ import (
 // A pod gets requests only while the application's own checks pass. As long as the provider has not seen
 // the checks pass, the Prober runs them itself, because the kubelet runs them only every few seconds.
 
-// checkInterval is how often checks that have passed are repeated, until the provider agrees.
-const checkInterval = time.Second
+// readinessRecheckInterval is how often checks that have passed are repeated, until the provider agrees.
+const readinessRecheckInterval = time.Second
 
 // readinessCheckState is the result of a pod's pending checks. Pod.mu guards it.
 type readinessCheckState struct {
@@ -25,8 +25,8 @@ type readinessCheckState struct {
 	cancel context.CancelFunc
 }
 
-// ready reports whether the application is ready in a pod of this kind. p.mu is locked.
-func (p *Pod) ready(kind PodKind) bool {
+// isAppReady reports whether the application is ready in a pod of this kind. p.mu is locked.
+func (p *Pod) isAppReady(kind PodKind) bool {
 	info, passed := p.Info(), !p.checks.passedAt.IsZero()
 	if kind == KindWatchdog {
 		return info.Checks == nil || passed && info.Checks.Awaited == ""
@@ -47,7 +47,7 @@ func ownChecksDecideReadiness(info *function.Pod) bool {
 // markUnreachableIfNotReady takes a pod whose application is not ready out of service. One with ConditionFailed stays, so that clients learn
 // the reason. p.mu is locked.
 func (p *Pod) markUnreachableIfNotReady(s *PodStatus) {
-	if s.State == PodStarted && s.Condition != ConditionFailed && !p.ready(s.Kind) {
+	if s.State == PodStarted && s.Condition != ConditionFailed && !p.isAppReady(s.Kind) {
 		*s = unreachableStatus(*s)
 	}
 }
@@ -89,10 +89,10 @@ func needsChecks(checks *function.ReadinessChecks, out probeResult) bool {
 }
 
 // runReadinessChecks makes a pod's pending checks if they are needed and due. It reports whether they have begun to pass.
-func (pr *Prober) runReadinessChecks(ctx context.Context, p *Pod, out probeResult) bool {
+func (pr *Prober) runReadinessChecks(ctx context.Context, p *Pod, out probeResult) (newlyPassing bool) {
 	p.mu.Lock()
 	info, s := p.Info(), &p.checks
-	if !needsChecks(info.Checks, out) || p.Status().State == PodStarted && time.Since(s.passedAt) < checkInterval/2 {
+	if !needsChecks(info.Checks, out) || p.Status().State == PodStarted && time.Since(s.passedAt) < readinessRecheckInterval/2 {
 		p.mu.Unlock()
 		return false
 	}
@@ -136,7 +136,7 @@ func runChecks(ctx context.Context, addr string, checks []function.ReadinessChec
 	ip, _, _ := net.SplitHostPort(addr) // if it is invalid, the checks fail
 	for _, c := range checks {
 		ctx, cancel := context.WithTimeout(ctx, c.Timeout)
-		err := runCheck(ctx, ip, c)
+		err := runReadinessCheck(ctx, ip, c)
 		cancel()
 		if err != nil {
 			return fmt.Errorf("%s fails: %.200w", c.Name, err)

@@ -126,7 +126,7 @@ func TestProviderEndsHangingCheck(t *testing.T) {
 	waitFor(t, e, "the check", checking.Load)
 	info.Ready, info.Checks = true, nil
 	f.Put(functionOf(refOf(1), info))
-	waitFor(t, e, "started", func() bool { return e.StartedPods() == 1 })
+	waitFor(t, e, "started", func() bool { return e.StartedPodCount() == 1 })
 }
 
 func TestRunCheck(t *testing.T) {
@@ -169,21 +169,21 @@ func TestRunCheck(t *testing.T) {
 			if path == "/headers" {
 				c.Header = "Host: app.test\nuser-agent: mine\nAccept: \nX-A: 1:2\nX-A: 3\n"
 			}
-			if err := runCheck(t.Context(), "127.0.0.1", c); (err == nil) != want {
+			if err := runReadinessCheck(t.Context(), "127.0.0.1", c); (err == nil) != want {
 				t.Errorf("%s %s: %v", c.Scheme, path, err)
 			}
 		}
 	}
 	ctx, cancel := context.WithTimeout(t.Context(), 20*time.Millisecond)
 	defer cancel()
-	if err := runCheck(ctx, "127.0.0.1", checkAt(plain, "/hang")); !isTimeout(err) {
+	if err := runReadinessCheck(ctx, "127.0.0.1", checkAt(plain, "/hang")); !isTimeout(err) {
 		t.Errorf("no response: %v", err)
 	}
-	if err := runCheck(t.Context(), "127.0.0.1", function.ReadinessCheck{Port: checkAt(plain, "").Port}); err != nil {
+	if err := runReadinessCheck(t.Context(), "127.0.0.1", function.ReadinessCheck{Port: checkAt(plain, "").Port}); err != nil {
 		t.Errorf("an open port: %v", err)
 	}
 	closed, _ := net.ResolveTCPAddr("tcp", programtest.FreeAddr(t))
-	if runCheck(t.Context(), "127.0.0.1", function.ReadinessCheck{Port: closed.Port}) == nil {
+	if runReadinessCheck(t.Context(), "127.0.0.1", function.ReadinessCheck{Port: closed.Port}) == nil {
 		t.Error("a closed port passes")
 	}
 }

@@ -160,8 +160,8 @@ func TestWatchdogWithoutResources(t *testing.T) {
 			waitFor(t, e, "started without resources", func() bool {
 				return *p.Status() == PodStatus{State: PodStarted, Kind: KindWatchdog, LacksResources: true, MaxInflight: 3}
 			})
-			if e.StartedPods() != 1 {
-				t.Errorf("%d started", e.StartedPods())
+			if e.StartedPodCount() != 1 {
+				t.Errorf("%d started", e.StartedPodCount())
 			}
 			p.MarkUnreachable()
 			waitFor(t, e, "started without resources again", func() bool { return p.Status().LacksResources })

@@ -187,7 +187,7 @@ func TestIdleConnectionsAreNoLoad(t *testing.T) {
 			if active.Before(sent) {
 				t.Error("data of the pod is no activity")
 			}
-			if n := f.g.dispatch.InProgress(); n != len(clients) {
+			if n := f.g.dispatch.RequestsInProgress(); n != len(clients) {
 				t.Errorf("weir would wait for %d connections when it stops", n)
 			}
 			for i := range clients {

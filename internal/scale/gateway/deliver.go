@@ -34,7 +34,7 @@ func (g *Gateway) HasAsyncQuota(e *fleet.Entry) bool { return g.dispatch.HasAsyn
 //
 // setHasSlot is called with true when the call has got a slot, before it is sent, and with
 // false when it waits for one again, because the pod has rejected it.
-func (g *Gateway) Deliver(e *fleet.Entry, r *http.Request, limit int64, setHasSlot func(bool)) queue.Response {
+func (g *Gateway) Deliver(e *fleet.Entry, r *http.Request, limit int64, setHasSlot func(hasSlot bool)) queue.Response {
 	rec := &responseRecorder{limit: limit, header: http.Header{}}
 	inv := g.newInvocation(rec, r, e, r.RequestURI)
 	inv.waiter.Kind, inv.waiter.OnPlaced = dispatch.KindAsyncCall, setHasSlot

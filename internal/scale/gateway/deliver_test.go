@@ -150,7 +150,7 @@ func TestDeliverAfterRejection(t *testing.T) {
 			release := s.occupy(one.pod)
 			defer release()
 			if assumed {
-				e.Pods()[0].Update(fleet.PodStatus{State: fleet.PodStarted, Kind: fleet.KindNoWatchdog, Assumed: true, HasFreeSlot: true})
+				e.Pods()[0].SetStatus(fleet.PodStatus{State: fleet.PodStarted, Kind: fleet.KindNoWatchdog, Assumed: true, HasFreeSlot: true})
 			}
 			answers := make(chan queue.Response, 1)
 			go func() { answers <- s.g.Deliver(e, asyncRequest(t.Context(), "POST", "/request", "x"), 99, nil) }()
@@ -234,7 +234,7 @@ func TestDeliverBrokenConnection(t *testing.T) {
 	asleep := s.put("asleep", 0)
 	ctx, cancel = context.WithCancel(t.Context())
 	go func() { answers <- s.g.Deliver(asleep, asyncRequest(ctx, "POST", "/wait", "x"), 99, nil) }()
-	programtest.Eventually(t, "the call waits", func() bool { return s.g.dispatch.InProgress() == 1 })
+	programtest.Eventually(t, "the call waits", func() bool { return s.g.dispatch.RequestsInProgress() == 1 })
 	cancel()
 	if a := <-answers; a.Began || a.Status != 499 || a.Reason != "cancelled" {
 		t.Errorf("canceled while waiting: %s", describe(a))

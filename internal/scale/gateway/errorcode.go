@@ -9,8 +9,8 @@ import (
 
 // Codes of errors that are no reasons of weir_refusals_total.
 const (
-	codeStarting = "starting" // the starting page
-	codeRejected = "rejected" // the last pod has rejected the request, and weir tries no other
+	errorCodeStarting = "starting" // the starting page
+	errorCodeRejected = "rejected" // the last pod has rejected the request, and weir tries no other
 )
 
 // statusCodes has the codes of errors whose status says enough.

@@ -88,7 +88,7 @@ func (g *Gateway) Serve(w http.ResponseWriter, r *http.Request, e *fleet.Entry, 
 	case ServeHealthCheck(w, r, e, path):
 	case e.Function().Spec.CORS && IsPreflight(r):
 		g.WritePreflight(w, r)
-	case prefix.lacksSlash(r, path) && !isHealthCheck(r, withLeadingSlash(path), e.Function()):
+	case prefix.needsTrailingSlash(r, path) && !isHealthCheck(r, withLeadingSlash(path), e.Function()):
 		WriteRedirect(w, prefix.Path+withLeadingSlash(path))
 	default:
 		inv := g.newInvocation(w, r, e, withLeadingSlash(path))
@@ -157,7 +157,7 @@ func (inv *invocation) FairQueueClient(key waitlist.FairQueueKey) waitlist.Clien
 // occupies a slot nor scales the function up.
 func (inv *invocation) awaitEndpoint() error {
 	if inv.g.bodyMemory.full() && !inv.isAsync() {
-		return errNoMemory()
+		return noMemoryError()
 	}
 	if err := httpserver.AwaitBody(inv.w); err != nil {
 		return requestbody.ConvertReadError(inv.r, err)
@@ -197,7 +197,7 @@ func (inv *invocation) forward() {
 	for {
 		if inv.waiter.Destination() == nil { // the pod has no valid address
 			inv.dispatcher.Release(&inv.waiter, dispatch.ResultUnreachable)
-			if err := inv.nextEndpoint(causeUnreachable); err != nil {
+			if err := inv.awaitRetryEndpoint(causeUnreachable); err != nil {
 				inv.fail(err)
 				return
 			}
@@ -236,7 +236,7 @@ func (inv *invocation) prepareAttempt() {
 	inv.setHasOtherPodHeader()
 	inv.setDeferRestartHeader()
 	if inv.attempts > 0 {
-		inv.request.Header.Set(contract.HeaderAttempt, strconv.Itoa(inv.attempts+1))
+		inv.request.Header.Set(contract.HeaderAttemptNumber, strconv.Itoa(inv.attempts+1))
 	}
 }
 
@@ -311,8 +311,8 @@ func (inv *invocation) resultOf(err *proxy.AttemptError) dispatch.AttemptResult 
 
 // acceptResponse returns false for the response of a fwatchdog or of-watchdog that rejected the
 // request. The client does not get such a response.
-func (inv *invocation) acceptResponse(status int, h proxy.ResponseHeader) bool {
-	inv.dispatcher.RecordResponse(&inv.waiter)
+func (inv *invocation) acceptResponse(status int, h proxy.ResponseHeader) (forwardToClient bool) {
+	inv.dispatcher.RecordColdStartResponse(&inv.waiter)
 	if inv.isHealthCheck() && status >= http.StatusInternalServerError && inv.dispatcher.AtZero() {
 		inv.rejectReason, inv.interrupted = contract.RejectDraining, false // a program may fail its checks while it stops
 		return false
@@ -324,7 +324,7 @@ func (inv *invocation) acceptResponse(status int, h proxy.ResponseHeader) bool {
 	if !inv.request.Watchdog && !inv.request.MaybeWatchdog {
 		return true
 	}
-	if pod := inv.waiter.Pod(); status == http.StatusBadGateway && pod.Status().Condition == fleet.ConditionNormal && h.Get(contract.HeaderInternal) != "" {
+	if pod := inv.waiter.Pod(); status == http.StatusBadGateway && pod.Status().Condition == fleet.ConditionNormal && h.Get(contract.HeaderInternalResponse) != "" {
 		pod.Recheck() // the handler may have failed to start
 	}
 	inv.rejectReason = h.Get(contract.HeaderReject)
@@ -343,19 +343,19 @@ func (inv *invocation) trackLongLivedConnection() proxy.TrafficObserver {
 		return nil
 	}
 	inv.lasting, inv.waiter.Outcome = true, outcomeOf(inv.status >= http.StatusInternalServerError)
-	return openConnection(inv.dispatcher, &inv.waiter)
+	return convertToLongLived(inv.dispatcher, &inv.waiter)
 }
 
-// openConnection is Dispatcher.ConvertToLongLived for package proxy.
-func openConnection(d *dispatch.Dispatcher, w *dispatch.Waiter) proxy.TrafficObserver {
+// convertToLongLived is Dispatcher.ConvertToLongLived for package proxy.
+func convertToLongLived(d *dispatch.Dispatcher, w *dispatch.Waiter) proxy.TrafficObserver {
 	if c := d.ConvertToLongLived(w); c != nil {
 		return c
 	}
 	return nil
 }
 
-// inspectsHeader reports whether modifyResponse reads or replaces a header.
-func (inv *invocation) inspectsHeader(status int, name string) bool {
+// inspectsResponseHeader reports whether modifyResponse reads or replaces a header.
+func (inv *invocation) inspectsResponseHeader(status int, name string) bool {
 	switch name {
 	case contract.HeaderReject, contract.HeaderError, headerAllowOrigin, headerExposeHeaders:
 		return true
@@ -370,7 +370,7 @@ func (inv *invocation) modifyResponse(status int, h http.Header) {
 	if inv.rejectionForwarded && inv.rejectReason == contract.RejectNoCapacity {
 		h.Set(contract.HeaderError, contract.RejectNoCapacity)
 	} else if inv.rejectionForwarded {
-		h.Set(contract.HeaderError, codeRejected)
+		h.Set(contract.HeaderError, errorCodeRejected)
 	}
 	inv.prefix.fixRedirect(inv.r, status, h)
 	inv.setClientHeaders(h)
@@ -392,7 +392,7 @@ func (inv *invocation) finish() {
 	case inv.standIn:
 		inv.g.metrics.startingPages.WithLabelValues(inv.dispatcher.Name()).Inc()
 		inv.dispatcher.CountFinished(false)
-	case inv.waiter.Connected():
+	case inv.waiter.IsLongLived():
 		inv.g.metrics.observe(inv.dispatcher.Name(), status, duration)
 	default:
 		inv.g.metrics.observe(inv.dispatcher.Name(), status, duration)

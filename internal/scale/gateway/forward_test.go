@@ -382,8 +382,8 @@ func TestUnreachablePod(t *testing.T) {
 	s := newServerFixture(t, nil)
 	dead := function.Pod{Name: "dead", UID: "dead", Addr: programtest.FreeAddr(t), Ready: true}
 	e := s.put("f", 2, dead, noWatchdogPod(t, "p", functionHandler()))
-	programtest.Eventually(t, "one pod has started", func() bool { return e.StartedPods() == 1 })
-	e.Pods()[0].Update(fleettest.NoWatchdogStatus) // as if it had just died
+	programtest.Eventually(t, "one pod has started", func() bool { return e.StartedPodCount() == 1 })
+	e.Pods()[0].SetStatus(fleettest.NoWatchdogStatus) // as if it had just died
 	for range 20 {
 		if res := s.mustSend("POST", "/f/echo", strings.NewReader("hello")); res.code != 200 || res.body != "hello" {
 			t.Errorf("%+v", res)
@@ -412,7 +412,7 @@ func TestDrainClosesConnections(t *testing.T) {
 		t.Error("before draining, the connection is closed")
 	}
 	running := s.dial("POST /function/f/echo HTTP/1.1\r\nHost: x\r\nContent-Length: 100000\r\n\r\n" + strings.Repeat("x", 99_999))
-	programtest.Eventually(t, "a request is in progress", func() bool { return s.g.dispatch.InProgress() == 1 })
+	programtest.Eventually(t, "a request is in progress", func() bool { return s.g.dispatch.RequestsInProgress() == 1 })
 	s.g.Drain()
 	fmt.Fprint(running, "x")
 	if res := read(bufio.NewReader(running)); res.StatusCode != 200 {

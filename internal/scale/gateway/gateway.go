@@ -91,13 +91,13 @@ func (g *Gateway) Drain() { g.draining.Store(true) }
 // Draining reports whether Drain was called.
 func (g *Gateway) Draining() bool { return g.draining.Load() }
 
-// Wait returns nil once no request is in progress, or else the error of ctx. It
+// WaitUntilIdle returns nil once no request is in progress, or else the error of ctx. It
 // includes upgraded connections, for which http.Server.Shutdown does not wait.
-func (g *Gateway) Wait(ctx context.Context) error {
+func (g *Gateway) WaitUntilIdle(ctx context.Context) error {
 	ticker := time.NewTicker(20 * time.Millisecond)
 	defer ticker.Stop()
 	for {
-		if g.dispatch.InProgress() == 0 {
+		if g.dispatch.RequestsInProgress() == 0 {
 			return nil
 		}
 		select {

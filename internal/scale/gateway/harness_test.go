@@ -202,7 +202,7 @@ func (s *serverFixture) start(name string, pods ...function.Pod) *fleet.Entry {
 
 func (s *serverFixture) awaitStarted(e *fleet.Entry) {
 	s.t.Helper()
-	programtest.Eventually(s.t, "all pods have started", func() bool { return e.StartedPods() == len(e.Pods()) })
+	programtest.Eventually(s.t, "all pods have started", func() bool { return e.StartedPodCount() == len(e.Pods()) })
 }
 
 func (s *serverFixture) dispatcher(name string) *dispatch.Dispatcher {
@@ -238,7 +238,7 @@ func (s *serverFixture) awaitIdle(name string) {
 	s.t.Helper()
 	programtest.Eventually(s.t, name+" has no requests", func() bool {
 		load := s.dispatcher(name).Load()
-		return load == dispatch.Load{Requests: load.Requests}
+		return load == dispatch.FunctionLoad{Requests: load.Requests}
 	})
 	for pod, d := range s.demand(name).Pods {
 		if d.Running != 0 {

@@ -54,8 +54,8 @@ func (inv *invocation) setRequestHeaders() {
 	if clients := forwardedFor(inv.r); clients != "" { // empty for callbacks that weir sends to one of its functions
 		h.Set(contract.HeaderForwardedFor, clients)
 	}
-	if given[contract.HeaderAttempt] != nil {
-		h.Set(contract.HeaderAttempt, "")
+	if given[contract.HeaderAttemptNumber] != nil {
+		h.Set(contract.HeaderAttemptNumber, "")
 	}
 }
 

@@ -12,7 +12,7 @@ import (
 
 // ServeHealthCheck responds to a health or readiness check of a function as a whole, from the known
 // state of its pods. It does not wake the function. If target is no such check, it returns false.
-func ServeHealthCheck(w http.ResponseWriter, r *http.Request, e *fleet.Entry, target string) bool {
+func ServeHealthCheck(w http.ResponseWriter, r *http.Request, e *fleet.Entry, target string) (handled bool) {
 	path := healthCheckPath(target)
 	if path != "" {
 		writeHealth(w, r, e, path)
@@ -31,7 +31,7 @@ func writeHealth(w http.ResponseWriter, r *http.Request, e *fleet.Entry, path st
 		return
 	}
 	if fn := e.Function(); fn.Spec.Stopped {
-		WriteError(w, &ErrorResponse{Status: http.StatusServiceUnavailable, Reason: contract.ErrorStopped, Text: dispatch.StoppedError(fn.Ref).Text})
+		WriteError(w, &ErrorResponse{Status: http.StatusServiceUnavailable, Reason: contract.ErrorFunctionStopped, Text: dispatch.StoppedError(fn.Ref).Text})
 		return
 	}
 	started, hasFreeSlot := 0, false

@@ -167,7 +167,7 @@ func TestMonitorsAreNoLoadForFwatchdog(t *testing.T) {
 	e := s.putWith("f", 1, func(fn *function.Function) {
 		fn.Pods, fn.Spec.IgnorePaths, fn.Spec.DependsOn = []function.Pod{w.pod}, []string{"/request"}, []function.Ref{fleettest.RefOf("db")}
 	})
-	programtest.Eventually(t, "the pod has started", func() bool { return e.StartedPods() == 1 })
+	programtest.Eventually(t, "the pod has started", func() bool { return e.StartedPodCount() == 1 })
 	if r := s.mustSend("GET", "/f/request", nil); r.code != 200 || !strings.Contains(r.body, `"URI":"/request"`) || strings.Contains(r.body, "X-Weir-Monitor") {
 		t.Fatalf("%+v", r)
 	}
@@ -198,7 +198,7 @@ func TestForgedMonitorsKeepTheLimits(t *testing.T) {
 	s.start("f", startWatchdog(t, "w", "max_inflight=1", "max_queue=5").pod)
 	const request = "GET /function/f/sleep?for=1h HTTP/1.1\r\nHost: weir\r\nUser-Agent: kube-probe/1\r\n\r\n"
 	running := s.dial(request)
-	programtest.Eventually(t, "a monitor runs", func() bool { return s.g.dispatch.InProgress() == 1 })
+	programtest.Eventually(t, "a monitor runs", func() bool { return s.g.dispatch.RequestsInProgress() == 1 })
 	first, second := s.sendMonitor("/f/echo"), s.sendMonitor("/f/echo")
 	s.awaitQueued("f", 2)
 	if r := <-s.sendMonitor("/f/echo"); r.code != 503 || !strings.Contains(r.body, "too many requests") {

@@ -164,7 +164,7 @@ func TestRejectedHTTP2RequestIsSentAgain(t *testing.T) {
 					t.Errorf("%q, %v, header %v", rest, err, response.Header)
 				}
 				for _, p := range e.Pods() { // in place of probes
-					p.Update(fleettest.WatchdogStatus(10, 0))
+					p.SetStatus(fleettest.WatchdogStatus(10, 0))
 				}
 			}
 			programtest.Eventually(t, "the buffers are released", func() bool { return g.dispatch.DispatcherFor(e).Load().Buffered == 0 })

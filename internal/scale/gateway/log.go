@@ -72,7 +72,7 @@ type unloggedErrors struct {
 }
 
 // add counts an error. If a log line is due, it returns the number of errors since the last one, otherwise 0.
-func (l *errorLog) add(ref function.Ref, now time.Time) int {
+func (l *errorLog) add(ref function.Ref, now time.Time) (countToLog int) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if l.functions == nil {

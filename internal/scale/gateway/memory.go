@@ -22,7 +22,7 @@ func bodyMemoryLimit(limit int64) int64 { return max(limit-nonBodyMemoryReserve,
 // full reports whether new requests are rejected. The last quarter is for running requests.
 func (t *bodyMemoryBudget) full() bool { return t.limit > 0 && t.used.Load() >= t.limit/4*3 }
 
-func errNoMemory() *ErrorResponse {
+func noMemoryError() *ErrorResponse {
 	return newError(reasonOutOfResources, "weir has no memory left for further requests, because of long uploads and downloads; try again later, or raise its memory limit")
 }
 
@@ -35,7 +35,7 @@ func (inv *invocation) reserveMemory(size int64) error {
 	for held := inv.reserved.Load(); size > held; held = inv.reserved.Load() {
 		if inv.reserved.CompareAndSwap(held, size) && t.used.Add(size-held) > t.limit && t.limit > 0 {
 			if proxy.Idempotent(inv.r.Method) {
-				return errNoMemory()
+				return noMemoryError()
 			}
 			return newError(reasonConnectionLost, "function %s may have handled the request, but weir has no memory left for its long body; raise weir's memory limit", inv.dispatcher.Name())
 		}

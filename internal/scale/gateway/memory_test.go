@@ -73,7 +73,7 @@ func TestLongBodiesAreLimited(t *testing.T) {
 			}
 			arrived.Wait()
 			programtest.Eventually(t, "only what fits runs, and new requests are rejected", func() bool {
-				if n := s.g.dispatch.InProgress(); n > fitting || n < fitting*3/4 {
+				if n := s.g.dispatch.RequestsInProgress(); n > fitting || n < fitting*3/4 {
 					return false
 				}
 				code, text := status()

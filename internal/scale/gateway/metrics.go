@@ -105,17 +105,17 @@ func (m *metrics) forget(ref function.Ref) {
 // observe counts a finished request.
 func (m *metrics) observe(name string, code int, duration time.Duration) {
 	m.mu.RLock()
-	s, ok := m.find(name, code)
+	s, ok := m.findSeries(name, code)
 	m.mu.RUnlock()
 	if !ok {
-		s = m.add(name, code)
+		s = m.addSeries(name, code)
 	}
 	s.count.Inc()
 	s.seconds.Observe(duration.Seconds())
 }
 
-// find returns series that add has created. The caller holds mu.
-func (m *metrics) find(name string, code int) (statusSeries, bool) {
+// findSeries returns series that add has created. The caller holds mu.
+func (m *metrics) findSeries(name string, code int) (statusSeries, bool) {
 	for _, s := range m.finished[name] {
 		if s.code == code {
 			return s, true
@@ -124,10 +124,10 @@ func (m *metrics) find(name string, code int) (statusSeries, bool) {
 	return statusSeries{}, false
 }
 
-func (m *metrics) add(name string, code int) statusSeries {
+func (m *metrics) addSeries(name string, code int) statusSeries {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	s, ok := m.find(name, code)
+	s, ok := m.findSeries(name, code)
 	if !ok {
 		label := codeLabel(code)
 		s = statusSeries{code, m.invocations.WithLabelValues(name, label), m.seconds.WithLabelValues(name, label)}

@@ -27,7 +27,7 @@ const (
 func isLimiterHeader(h proxy.ResponseHeader) bool {
 	length, err := strconv.Atoi(h.Get("Content-Length"))
 	return err == nil && length > len(limiterRejectionPrefix) && length <= maxLimiterBody &&
-		h.GetUnfiltered(contract.HeaderInternal) == contract.InternalHeaderMiddleware &&
+		h.GetUnfiltered(contract.HeaderInternalResponse) == contract.InternalHeaderMiddleware &&
 		h.GetUnfiltered(contract.HeaderDuration) == "" && h.GetUnfiltered(contract.HeaderReject) == ""
 }
 
@@ -48,6 +48,6 @@ func (inv *invocation) checkLimiterResponse(err error) error {
 		inv.request.WriteResponse(failed.Response)
 		return nil
 	}
-	inv.waiter.Pod().LearnLimit(limit)
+	inv.waiter.Pod().RecordLearnedLimit(limit)
 	return err
 }

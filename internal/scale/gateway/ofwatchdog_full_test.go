@@ -139,7 +139,7 @@ func TestOwn429OfAnApplicationReachesTheClient(t *testing.T) {
 		mux.HandleFunc("/work", func(w http.ResponseWriter, _ *http.Request) {
 			handled.Add(1)
 			w.Header().Set("Content-Type", "text/plain")
-			w.Header().Set(contract.HeaderInternal, c.internal)
+			w.Header().Set(contract.HeaderInternalResponse, c.internal)
 			w.Header().Set(c.header, "1")
 			w.WriteHeader(http.StatusTooManyRequests)
 			fmt.Fprint(w, c.body)

@@ -10,8 +10,8 @@ import (
 var invocationPool = sync.Pool{New: func() any {
 	inv := new(invocation)
 	inv.request = proxy.NewRequest(nil, nil)
-	inv.request.AcceptResponse, inv.request.ModifyResponse, inv.request.Inspects = inv.acceptResponse, inv.modifyResponse, inv.inspectsHeader
-	inv.request.OnBuffer = func(delta int) error { return inv.dispatcher.ReserveBuffer(delta) }
+	inv.request.AcceptResponse, inv.request.ModifyResponse, inv.request.Inspects = inv.acceptResponse, inv.modifyResponse, inv.inspectsResponseHeader
+	inv.request.OnBuffer = func(delta int) error { return inv.dispatcher.ReserveBufferBytes(delta) }
 	inv.request.OnLongLived, inv.request.OnTransfer = inv.trackLongLivedConnection, inv.reserveMemory
 	return inv
 }}

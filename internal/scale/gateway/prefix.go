@@ -28,9 +28,9 @@ func (p PathPrefix) isBrowserNavigation(r *http.Request) bool {
 	return r.Header["Upgrade-Insecure-Requests"] != nil && acceptsHTML(r.Header["Accept"]) && !FromProxy(r)
 }
 
-// lacksSlash reports whether a browser asks for the page /function/NAME, whose relative links would
+// needsTrailingSlash reports whether a browser asks for the page /function/NAME, whose relative links would
 // lead to /function/. path is as for Serve.
-func (p PathPrefix) lacksSlash(r *http.Request, path string) bool {
+func (p PathPrefix) needsTrailingSlash(r *http.Request, path string) bool {
 	return !strings.HasPrefix(path, "/") && r.Method == http.MethodGet && p.isBrowserNavigation(r)
 }
 

@@ -43,7 +43,7 @@ func newProtocolDetectingServer(server *httpserver.Server, tcp *tcpServer, size 
 			yes, known = isHTTP(head)
 			return known
 		})
-		if !yes && err != errClientGone && tcp.add(conn) {
+		if !yes && err != errClientGone && tcp.trackConn(conn) {
 			return func() { tcp.serve(conn) }
 		}
 		return nil

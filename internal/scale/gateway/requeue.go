@@ -9,7 +9,7 @@ import (
 
 // setRequeueHeader tells a fwatchdog with a queue whether weir would rather keep the request for another pod.
 func (inv *invocation) setRequeueHeader() {
-	wanted := inv.dispatcher.WantsRequeue(&inv.waiter)
+	wanted := inv.dispatcher.WantsPodToRejectForRequeue(&inv.waiter)
 	var limit time.Duration
 	if wanted && inv.buffersWholeBody() {
 		limit = inv.waiter.MaxPodQueueTime()

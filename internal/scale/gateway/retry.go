@@ -17,7 +17,7 @@ var errNoOtherSlot = errors.New("no other replica is free")
 
 // handleFailedAttempt decides whether a request is sent again after a failed attempt, and
 // waits for the next endpoint if so. Otherwise it ends the request.
-func (inv *invocation) handleFailedAttempt(failed *proxy.AttemptError) bool {
+func (inv *invocation) handleFailedAttempt(failed *proxy.AttemptError) (sendAgain bool) {
 	if inv.isHealthCheck() && (failed.Stage == proxy.StageNotSent || failed.Stage == proxy.StageRejected || failed.Stage == proxy.StageSent) && inv.dispatcher.AtZero() {
 		inv.respondToHealthCheck(dispatch.ErrAtZero)
 		return false
@@ -38,14 +38,14 @@ func (inv *invocation) handleFailedAttempt(failed *proxy.AttemptError) bool {
 				return false
 			}
 		}
-		if err := inv.nextEndpoint(causeUnreachable); err != nil {
+		if err := inv.awaitRetryEndpoint(causeUnreachable); err != nil {
 			inv.fail(err)
 			return false
 		}
 		return true
 	case proxy.StageRejected:
 		if inv.interrupted {
-			if !failed.Final && inv.dispatcher.SpendRetry() && inv.switchPod() {
+			if !failed.Final && inv.dispatcher.TrySpendRetryBudget() && inv.switchPod() {
 				return true
 			}
 			inv.request.WriteResponse(failed.Response)
@@ -60,7 +60,7 @@ func (inv *invocation) handleFailedAttempt(failed *proxy.AttemptError) bool {
 			return false
 		}
 		inPod := inv.waiter.AttemptTime()
-		err := inv.nextEndpoint(causeRejected)
+		err := inv.awaitRetryEndpoint(causeRejected)
 		switch {
 		case err == nil:
 			inv.waiter.AddRejectedAttempt(inv.rejectReason, inPod) // a forwarded rejection reports this wait itself
@@ -101,8 +101,8 @@ const (
 	causeConnectionLost = "cut"
 )
 
-// nextEndpoint waits for another endpoint after a failed attempt.
-func (inv *invocation) nextEndpoint(cause string) error {
+// awaitRetryEndpoint waits for another endpoint after a failed attempt.
+func (inv *invocation) awaitRetryEndpoint(cause string) error {
 	if err := inv.waitForSlot(); err != nil {
 		return err
 	}
@@ -123,7 +123,7 @@ func (inv *invocation) forwardRejection(failed *proxy.AttemptError) {
 // retryIfIdempotent sends a request once more after an attempt that a handler may have received, if
 // the request is idempotent, there is another pod, and the function's retry budget allows.
 // Otherwise it ends the request and returns false.
-func (inv *invocation) retryIfIdempotent(failed *proxy.AttemptError) bool {
+func (inv *invocation) retryIfIdempotent(failed *proxy.AttemptError) (sendAgain bool) {
 	reason := ""
 	switch {
 	case inv.isAsync():
@@ -134,7 +134,7 @@ func (inv *invocation) retryIfIdempotent(failed *proxy.AttemptError) bool {
 		reason = "a " + inv.r.Method + " is not retried, because it may have had an effect"
 	case inv.retried || failed.Repeated:
 		reason = "2 attempts failed" // the request may be the cause
-	case !inv.dispatcher.SpendRetry():
+	case !inv.dispatcher.TrySpendRetryBudget():
 		reason = "too many requests are being retried already"
 	case !inv.switchPod():
 		reason = errNoOtherSlot.Error()
@@ -166,7 +166,7 @@ func incompleteResponseStatus(failed *proxy.AttemptError) int {
 }
 
 // switchPod waits for a free slot in another pod than the last one, and reports whether it got one.
-func (inv *invocation) switchPod() bool {
+func (inv *invocation) switchPod() (gotSlot bool) {
 	start, waited := time.Now(), inv.waiter.TotalWaitTime()
 	var err error
 	if !inv.dispatcher.WaitForOtherPod(inv.r.Context(), &inv.waiter) {

@@ -75,7 +75,7 @@ func (s *ServicePorts) Run(ctx context.Context) error {
 	for {
 		changed := s.g.cfg.Fleet.Changed()
 		var retry <-chan time.Time
-		if !s.update() {
+		if !s.syncListeners() {
 			retry = time.After(portRetryInterval)
 		}
 		if s.complete.Load() {
@@ -94,8 +94,8 @@ func (s *ServicePorts) Run(ctx context.Context) error {
 	}
 }
 
-// update opens and closes ports. It returns false if one could not be opened.
-func (s *ServicePorts) update() (ok bool) {
+// syncListeners opens and closes ports. It returns false if one could not be opened.
+func (s *ServicePorts) syncListeners() (ok bool) {
 	synced := s.g.cfg.Fleet.IsSynced()
 	wanted := map[int]openPort{}
 	for e := range s.g.cfg.Fleet.All() {
@@ -127,7 +127,7 @@ func (s *ServicePorts) update() (ok bool) {
 	return ok
 }
 
-func (s *ServicePorts) listen(p openPort) bool {
+func (s *ServicePorts) listen(p openPort) (listening bool) {
 	l, err := net.Listen("tcp", ":"+strconv.Itoa(p.Listen))
 	if err != nil {
 		if !s.failed[p.Listen] {
@@ -164,8 +164,8 @@ func (p *openPort) stop() {
 	_ = p.server.Close()
 }
 
-// close closes the ports to new connections, so that Run opens none again, and returns their servers.
-func (s *ServicePorts) close() []portServer {
+// stopAccepting closes the ports to new connections, so that Run opens none again, and returns their servers.
+func (s *ServicePorts) stopAccepting() []portServer {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.closed = true
@@ -180,7 +180,7 @@ func (s *ServicePorts) close() []portServer {
 func (s *ServicePorts) Shutdown(ctx context.Context) error {
 	var all sync.WaitGroup
 	var failed atomic.Pointer[error]
-	for _, server := range s.close() {
+	for _, server := range s.stopAccepting() {
 		all.Go(func() {
 			if err := server.Shutdown(ctx); err != nil {
 				failed.Store(&err)
@@ -196,7 +196,7 @@ func (s *ServicePorts) Shutdown(ctx context.Context) error {
 
 // Close closes all ports and their connections.
 func (s *ServicePorts) Close() error {
-	for _, server := range s.close() {
+	for _, server := range s.stopAccepting() {
 		_ = server.Close()
 	}
 	return nil

@@ -98,7 +98,7 @@ func (inv *invocation) writeStartingPage() {
 		Title, Why, Reason string
 		Reload             int
 	}{name + " is starting", explainStart(start), start.Reason, startingReloadSeconds}
-	code := codeStarting
+	code := errorCodeStarting
 	if start.Failure != "" {
 		code = string(dispatch.ReasonNotStarted)
 		page.Title, page.Reason, page.Reload = name+" cannot start", start.Failure, retryAfterStartSeconds

@@ -40,7 +40,7 @@ func TestStartingPage(t *testing.T) {
 				fn.Spec.DependsOn = []function.Ref{fleettest.RefOf("db")}
 			}
 		})
-		programtest.Eventually(t, "the pod has started", func() bool { return !c.pod.Ready || e.StartedPods() == 1 })
+		programtest.Eventually(t, "the pod has started", func() bool { return !c.pod.Ready || e.StartedPodCount() == 1 })
 		all.Go(func() {
 			r, err := s.send("GET", "/"+name+"/", nil, fromBrowser...)
 			if err != nil || r.code != 503 || r.header.Get("Retry-After") == "" || r.header.Get("Cache-Control") != "no-store" ||
@@ -93,7 +93,7 @@ func TestNoStartingPage(t *testing.T) {
 	s.put("without", 0)
 	request("GET /function/without/", html)
 	full := s.putWith("full", 1, withPage(startWatchdog(t, "w", "max_inflight=1").pod))
-	programtest.Eventually(t, "the pod has started", func() bool { return full.StartedPods() == 1 })
+	programtest.Eventually(t, "the pod has started", func() bool { return full.StartedPodCount() == 1 })
 	request("GET /function/full/sleep?for=1h", html)
 	request("GET /function/full/sleep?for=1h", html)
 	queued := map[string]int{"f": len(others) + 1, "without": 1, "full": 1}

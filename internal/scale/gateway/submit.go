@@ -36,10 +36,10 @@ func (g *Gateway) readBody(w http.ResponseWriter, r *http.Request, e *fleet.Entr
 		size = int(r.ContentLength)
 	}
 	d := g.dispatch.DispatcherFor(e)
-	if err := d.ReserveBuffer(size); err != nil {
+	if err := d.ReserveBufferBytes(size); err != nil {
 		return nil, err
 	}
-	defer func() { _ = d.ReserveBuffer(-size) }()
+	defer func() { _ = d.ReserveBufferBytes(-size) }()
 	control := http.NewResponseController(w)
 	_ = control.SetReadDeadline(time.Now().Add(bodyTimeout))
 	body, err := requestbody.ReadAll(r, limit)

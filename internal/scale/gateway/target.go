@@ -11,7 +11,7 @@ import (
 func RequestTarget(w http.ResponseWriter, r *http.Request) (target string, ok bool) {
 	target, ok = rawTarget(r)
 	if !ok {
-		WriteText(w, http.StatusBadRequest, targetError(r))
+		WriteText(w, http.StatusBadRequest, explainInvalidTarget(r))
 	}
 	return target, ok
 }
@@ -39,8 +39,8 @@ func rawTarget(r *http.Request) (target string, ok bool) {
 	return withLeadingSlash(after[end:]), true
 }
 
-// targetError explains why rawTarget failed.
-func targetError(r *http.Request) string {
+// explainInvalidTarget explains why rawTarget failed.
+func explainInvalidTarget(r *http.Request) string {
 	sent := fmt.Sprintf("%.16s %.128q: ", r.Method, r.RequestURI)
 	if r.Method == http.MethodConnect {
 		return sent + "weir is not a proxy; send the request itself to /function/NAME, and remove weir from the client's proxy settings"

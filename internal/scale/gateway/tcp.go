@@ -32,7 +32,7 @@ func newTCPServer(g *Gateway, ref function.Ref, port int) *tcpServer {
 	return &tcpServer{g: g, ref: ref, port: port, conns: map[net.Conn]struct{}{}}
 }
 
-func (s *tcpServer) add(conn net.Conn) bool {
+func (s *tcpServer) trackConn(conn net.Conn) (accepted bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.closed {
@@ -68,7 +68,7 @@ func (s *tcpServer) forward(client net.Conn) error {
 	defer func() {
 		s.g.metrics.observe(d.Name(), status, time.Since(start))
 		d.CountOutcome(time.Now(), status == http.StatusServiceUnavailable)
-		if !w.Connected() {
+		if !w.IsLongLived() {
 			d.CountFinished(false)
 		}
 	}()
@@ -89,7 +89,7 @@ func (s *tcpServer) forward(client net.Conn) error {
 	}
 	defer upstream.Close()
 	status = http.StatusSwitchingProtocols // as for upgraded connections
-	proxy.Tunnel(client, upstream, openConnection(d, &w))
+	proxy.Tunnel(client, upstream, convertToLongLived(d, &w))
 	d.Release(&w, dispatch.ResultHandled)
 	return nil
 }

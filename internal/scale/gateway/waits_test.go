@@ -61,7 +61,7 @@ func TestWaitInAPodThatRejectsShows(t *testing.T) {
 	second := first
 	second.Name, second.UID = "q", "q"
 	for _, p := range s.put("f", 2, first, second).Pods() {
-		p.Update(fleet.PodStatus{State: fleet.PodStarted, Kind: fleet.KindWatchdog, HasFreeSlot: true})
+		p.SetStatus(fleet.PodStatus{State: fleet.PodStarted, Kind: fleet.KindWatchdog, HasFreeSlot: true})
 	}
 	if res := s.mustSend("GET", "/f/", nil); res.code != 200 || !strings.HasPrefix(res.header.Get("Server-Timing"), "weir-resources;") {
 		t.Errorf("%+v", res)

@@ -47,7 +47,7 @@ func (w *worker) storeOutcomes(jobs []*job) {
 			w.storeOutcomeSeparately(j)
 		}
 	}
-	if len(plain) < 2 || !w.q.saveAll(plain) {
+	if len(plain) < 2 || !w.q.saveAllRecords(plain) {
 		for _, j := range plain {
 			w.storeOutcomeSeparately(j)
 		}
@@ -80,20 +80,20 @@ func (w *worker) storeOutcomeSeparately(j *job) {
 	})
 }
 
-// saveAll reports whether it has stored the last records of all jobs.
-func (q *Queue) saveAll(jobs []*job) bool {
-	records := make([]Record, len(jobs))
+// saveAllRecords reports whether it has stored the last records of all jobs.
+func (q *Queue) saveAllRecords(jobs []*job) (saved bool) {
+	records := make([]EncodedRecord, len(jobs))
 	for i, j := range jobs {
 		rec := *j.outcome.rec // a copy, because others read it after setRecord, and settle may change the original
-		rec.Result = q.result(j.outcome.response)
+		rec.Result = q.resultToStore(j.outcome.response)
 		j.setRecord(&rec)
-		records[i] = Record{j.id, rec.encode()}
+		records[i] = EncodedRecord{j.id, rec.encode()}
 	}
 	return q.tryBatchWrite(func(ctx context.Context) error { return q.cfg.Store.SaveAll(ctx, records, q.cfg.ResultTTL) })
 }
 
 // ackAll reports whether it has acknowledged all jobs.
-func (q *Queue) ackAll(jobs []*job) bool {
+func (q *Queue) ackAll(jobs []*job) (acked bool) {
 	deliveries := make([]Delivery, len(jobs))
 	for i, j := range jobs {
 		deliveries[i] = j.currentDelivery()
@@ -101,7 +101,7 @@ func (q *Queue) ackAll(jobs []*job) bool {
 	return q.tryBatchWrite(func(ctx context.Context) error { return q.cfg.Store.AckAll(ctx, deliveries) })
 }
 
-func (q *Queue) tryBatchWrite(write func(context.Context) error) bool {
+func (q *Queue) tryBatchWrite(write func(context.Context) error) (succeeded bool) {
 	ctx, cancel := context.WithTimeout(q.writeCtx, storeTimeout)
 	defer cancel()
 	err := write(ctx)

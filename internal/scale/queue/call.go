@@ -69,10 +69,10 @@ type Call struct {
 	Ended       time.Time `json:"ended,omitzero"`   // the last attempt
 	Next        time.Time `json:"next,omitzero"`    // the next attempt
 	// Seconds is the duration of the last attempt.
-	Seconds  float64   `json:"seconds,omitempty"`
-	Result   *Result   `json:"result,omitempty"`
-	Callback *Callback `json:"callback,omitempty"`
-	Resent   string    `json:"resent,omitempty"` // Message.Resent
+	Seconds  float64         `json:"seconds,omitempty"`
+	Result   *Result         `json:"result,omitempty"`
+	Callback *CallbackStatus `json:"callback,omitempty"`
+	Resent   string          `json:"resent,omitempty"` // Message.Resent
 }
 
 // Result is the stored part of the last response.
@@ -85,8 +85,8 @@ type Result struct {
 	Cut bool `json:"cut,omitempty"`
 }
 
-// Callback is the state of a callback.
-type Callback struct {
+// CallbackStatus is the state of a callback.
+type CallbackStatus struct {
 	URL      string    `json:"url"` // without its query
 	State    State     `json:"state"`
 	Code     int       `json:"code,omitempty"`

@@ -138,20 +138,20 @@ func callbackRecordID(id ID) ID {
 	return ID{hashToNonce(append([]byte("callback\x00"), id.Nonce[:]...)), id.Seq}
 }
 
-// state returns the state of the callback of an ended call. url is shown as its receiver.
-func (c *callbackSender) state(ctx context.Context, id ID, url string) (*Callback, error) {
+// loadStatus returns the state of the callback of an ended call. url is shown as its receiver.
+func (c *callbackSender) loadStatus(ctx context.Context, id ID, url string) (*CallbackStatus, error) {
 	rec, err := c.q.loadRecord(ctx, callbackRecordID(id))
 	if err != nil {
 		return nil, fmt.Errorf("callback of item %d: %w", id.Seq, err)
 	}
 	if rec == nil {
-		return &Callback{URL: url, State: StateQueued}, nil
+		return &CallbackStatus{URL: url, State: StateQueued}, nil
 	}
 	state := rec.State
 	if state == StateDead {
 		state = StateFailed
 	}
-	return &Callback{URL: url, State: state, Code: rec.Code, Attempts: rec.Attempts, Next: rec.Next, Reason: rec.Reason, Call: rec.Became}, nil
+	return &CallbackStatus{URL: url, State: state, Code: rec.Code, Attempts: rec.Attempts, Next: rec.Next, Reason: rec.Reason, Call: rec.Became}, nil
 }
 
 // callbackMetrics have no label for the receiver, because clients could create any number of

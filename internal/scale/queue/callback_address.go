@@ -58,9 +58,9 @@ var privateNets = []netip.Prefix{
 
 // IPv6 networks that translate to the IPv4 address in their addresses.
 var (
-	nat64          = netip.MustParsePrefix("64:ff9b::/96")    // RFC 6052: the last four bytes
-	ipv4Translated = netip.MustParsePrefix("::ffff:0:0:0/96") // RFC 2765: the same
-	sixTo4         = netip.MustParsePrefix("2002::/16")       // RFC 3056: those after the prefix
+	nat64Prefix          = netip.MustParsePrefix("64:ff9b::/96")    // RFC 6052: the last four bytes
+	ipv4TranslatedPrefix = netip.MustParsePrefix("::ffff:0:0:0/96") // RFC 2765: the same
+	sixTo4Prefix         = netip.MustParsePrefix("2002::/16")       // RFC 3056: those after the prefix
 )
 
 // newAddressGuard parses hosts, addresses and networks.
@@ -153,9 +153,9 @@ func embeddedIPv4(addr netip.Addr) (netip.Addr, bool) {
 	}
 	b := addr.As16()
 	switch {
-	case nat64.Contains(addr), ipv4Translated.Contains(addr):
+	case nat64Prefix.Contains(addr), ipv4TranslatedPrefix.Contains(addr):
 		return netip.AddrFrom4([4]byte(b[12:])), true
-	case sixTo4.Contains(addr):
+	case sixTo4Prefix.Contains(addr):
 		return netip.AddrFrom4([4]byte(b[2:6])), true
 	}
 	return netip.Addr{}, false

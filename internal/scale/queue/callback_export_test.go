@@ -73,14 +73,14 @@ func (s *CallbackSender) Run(ctx, abort context.Context) {
 	<-ended
 }
 
-func (s *CallbackSender) State(ctx context.Context, id ID, url string) (*Callback, error) {
-	return s.callbacks.state(ctx, id, url)
+func (s *CallbackSender) State(ctx context.Context, id ID, url string) (*CallbackStatus, error) {
+	return s.callbacks.loadStatus(ctx, id, url)
 }
 
 func (s *CallbackSender) Collectors() []prometheus.Collector { return s.callbacks.collectors() }
 
 const (
-	HeaderDepth        = headerDepth
+	HeaderDepth        = headerCallbackDepth
 	MaxCallbackDepth   = maxCallbackDepth
 	MaxPerReceiver     = maxCallbacksPerReceiver
 	MaxCallbacksAtOnce = maxConcurrentCallbacks

@@ -186,7 +186,7 @@ func (s *senderTest) putCallback(n int, url string) queue.ID {
 	return id
 }
 
-func (s *senderTest) callbackState(id queue.ID) queue.Callback {
+func (s *senderTest) callbackState(id queue.ID) queue.CallbackStatus {
 	s.t.Helper()
 	state, err := s.State(context.Background(), id, "http://receiver.example/hook")
 	if err != nil {

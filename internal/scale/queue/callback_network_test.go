@@ -47,7 +47,7 @@ func newNetworkTest(t *testing.T, cfg queue.CallbackConfig) *senderTest {
 }
 
 // waitForEnd waits until a callback has ended.
-func (s *senderTest) waitForEnd(id queue.ID) queue.Callback {
+func (s *senderTest) waitForEnd(id queue.ID) queue.CallbackStatus {
 	s.t.Helper()
 	for end := time.Now().Add(time.Minute); time.Now().Before(end); time.Sleep(2 * time.Millisecond) {
 		if got := s.callbackState(id); got.State.Ended() {
@@ -55,7 +55,7 @@ func (s *senderTest) waitForEnd(id queue.ID) queue.Callback {
 		}
 	}
 	s.t.Fatalf("got callback %+v, want it to have ended", s.callbackState(id))
-	return queue.Callback{}
+	return queue.CallbackStatus{}
 }
 
 func startServer(t *testing.T, h http.HandlerFunc) *httptest.Server {

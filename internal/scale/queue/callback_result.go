@@ -76,7 +76,7 @@ func (r *callbackResult) requestHeader() http.Header {
 	if r.headerCut {
 		h.Add(headerTruncated, "header")
 	}
-	h.Set(headerDepth, strconv.Itoa(callbackDepthOf(r.m.Header)+1))
+	h.Set(headerCallbackDepth, strconv.Itoa(callbackDepthOf(r.m.Header)+1))
 	return h
 }
 
@@ -122,7 +122,7 @@ func resultHeader(h http.Header) (kept http.Header, cut bool) {
 func isReservedHeader(name string) bool {
 	name = http.CanonicalHeaderKey(name)
 	switch name {
-	case "Expect", "Host", "Content-Length", contract.HeaderReject, contract.HeaderInterrupted, contract.HeaderInternal:
+	case "Expect", "Host", "Content-Length", contract.HeaderReject, contract.HeaderInterrupted, contract.HeaderInternalResponse:
 		return true
 	}
 	return http1.HopByHop(name)

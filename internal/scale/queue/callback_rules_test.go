@@ -58,7 +58,7 @@ func TestCallbackHasTheResponse(t *testing.T) {
 		if len(got.header) != len(want) {
 			t.Errorf("got header %v, want %v", got.header, want)
 		}
-		if got := s.callbackState(id); got != (queue.Callback{URL: "http://receiver.example/hook", State: queue.StateSucceeded, Code: 202, Attempts: 1}) || s.memory.Items() != 0 {
+		if got := s.callbackState(id); got != (queue.CallbackStatus{URL: "http://receiver.example/hook", State: queue.StateSucceeded, Code: 202, Attempts: 1}) || s.memory.Items() != 0 {
 			t.Errorf("got %+v, %d items", got, s.memory.Items())
 		}
 	})
@@ -117,7 +117,7 @@ func TestCallbackRetries(t *testing.T) {
 		if got := s.network.times(); !slices.Equal(got, want) {
 			t.Errorf("got requests at %v, want %v", got, want)
 		}
-		if got := s.callbackState(id); got != (queue.Callback{URL: "http://receiver.example/hook", State: queue.StateSucceeded, Code: 204, Attempts: 9}) || s.memory.Items() != 0 {
+		if got := s.callbackState(id); got != (queue.CallbackStatus{URL: "http://receiver.example/hook", State: queue.StateSucceeded, Code: 204, Attempts: 9}) || s.memory.Items() != 0 {
 			t.Errorf("got %+v, %d items", got, s.memory.Items())
 		}
 	})

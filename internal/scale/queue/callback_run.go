@@ -15,7 +15,7 @@ import (
 const reasonRefused = "refused"
 
 // sendCallback sends the callback once, and decides what happens to it.
-func (j *job) sendCallback() decision {
+func (j *job) sendCallback() jobDecision {
 	if r, ok := j.loadRecordBeforeRun(); !ok {
 		return r
 	}
@@ -29,7 +29,7 @@ func (j *job) sendCallback() decision {
 	return r
 }
 
-func (c *callbackSender) deliver(j *job, rec *record) decision {
+func (c *callbackSender) deliver(j *job, rec *record) jobDecision {
 	m := j.m
 	rec.MaxAttempts = c.cfg.Retry.Attempts
 	switch {
@@ -43,7 +43,7 @@ func (c *callbackSender) deliver(j *job, rec *record) decision {
 	status, header, err := c.post(j.q.runCtx, j.receiver, m)
 	switch {
 	case err != nil && j.q.runCtx.Err() != nil: // weir stops, so that this was no attempt
-		return decision{action: actionRequeue}
+		return jobDecision{action: actionRequeue}
 	case errors.Is(err, errRefused): // nothing was sent
 		return rec.failCallback(errorWithoutURL(err))
 	}
@@ -61,13 +61,13 @@ func (c *callbackSender) deliver(j *job, rec *record) decision {
 }
 
 // failCallback ends a callback that cannot be sent.
-func (r *record) failCallback(why string) decision {
+func (r *record) failCallback(why string) jobDecision {
 	r.State, r.Reason, r.Next, r.Ended = StateFailed, withCause(reasonRefused, truncateReason(why)), time.Time{}, time.Now()
-	return decision{action: actionComplete, rec: r}
+	return jobDecision{action: actionComplete, rec: r}
 }
 
 // submitCall submits a callback to one of weir's own functions as a call.
-func (c *callbackSender) submitCall(j *job, rec *record) decision {
+func (c *callbackSender) submitCall(j *job, rec *record) jobDecision {
 	m := callbackAsCall(j.m, j.receiver, time.Now())
 	if m.Callback != "" {
 		if err := c.checkURL(m.Callback); err != nil {
@@ -86,12 +86,12 @@ func (c *callbackSender) submitCall(j *job, rec *record) decision {
 		return rec.failCallback(err.Error())
 	case err != nil:
 		c.q.cfg.Log.Warn("callback not queued as a call yet", "call_id", loggedCallID(rec.CallID), "function", m.Function.String(), "error", err)
-		return decision{action: actionRequeue, delay: maxStoreRetryDelay}
+		return jobDecision{action: actionRequeue, delay: maxStoreRetryDelay}
 	}
 	rec.Attempts++
 	rec.State, rec.Code, rec.Reason, rec.Next, rec.Ended = StateSucceeded, http.StatusAccepted, "", time.Time{}, time.Now()
 	rec.Became = id.String()
-	return decision{action: actionComplete, rec: rec}
+	return jobDecision{action: actionComplete, rec: rec}
 }
 
 // saveAndAck stores the outcome, and removes the callback from the queue. There is no dead letter: the result is

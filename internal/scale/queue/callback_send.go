@@ -35,8 +35,8 @@ const (
 	// the complete body.
 	headerTruncated = "X-Weir-Cut"
 	headerBodySize  = "X-Weir-Body-Size"
-	// headerDepth counts callbacks that have led to one another.
-	headerDepth = "X-Weir-Callbacks"
+	// headerCallbackDepth counts callbacks that have led to one another.
+	headerCallbackDepth = "X-Weir-Callbacks"
 )
 
 // Limits for the response of a receiver. Only its status and Retry-After are used; the body is read
@@ -104,7 +104,7 @@ func (c *callbackSender) dial(ctx context.Context, network, address string) (net
 }
 
 // post sends the callback once, and returns the response of the receiver.
-func (c *callbackSender) post(ctx context.Context, to *callbackReceiver, m *Message) (int, http.Header, error) {
+func (c *callbackSender) post(ctx context.Context, to *callbackReceiver, m *Message) (statusCode int, responseHeader http.Header, postErr error) {
 	ctx, cancel := context.WithTimeout(ctx, c.cfg.Timeout)
 	defer cancel()
 	req, err := http.NewRequestWithContext(ctx, http.MethodPost, to.url.String(), bytes.NewReader(m.Body))
@@ -126,7 +126,7 @@ func (c *callbackSender) post(ctx context.Context, to *callbackReceiver, m *Mess
 
 // callbackDepthOf returns how many callbacks have led to a call.
 func callbackDepthOf(h http.Header) int {
-	n, err := strconv.ParseUint(h.Get(headerDepth), 10, 31)
+	n, err := strconv.ParseUint(h.Get(headerCallbackDepth), 10, 31)
 	if err != nil {
 		return 0
 	}

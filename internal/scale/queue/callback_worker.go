@@ -23,9 +23,9 @@ type receiverLoad struct {
 	nextSlot time.Time     // when the next delayed one can start
 }
 
-// delay returns the delay for one more callback. longest is the time since the start of the oldest running
+// reserveNextDelay returns the delay for one more callback. longest is the time since the start of the oldest running
 // one. random is in [0,1).
-func (r *receiverLoad) delay(now time.Time, longest time.Duration, random float64) time.Duration {
+func (r *receiverLoad) reserveNextDelay(now time.Time, longest time.Duration, random float64) time.Duration {
 	took := max(r.meanTime, longest, time.Millisecond)
 	if soonest := now.Add(max(took, minReceiverDelay)); r.nextSlot.Before(soonest) {
 		r.nextSlot = soonest
@@ -57,14 +57,14 @@ func (w *worker) startCallbacks(now time.Time) {
 		case running[key] < maxCallbacksPerReceiver && len(w.running) < maxConcurrentCallbacks && w.settling < maxPendingOutcomes:
 			running[key]++
 			j.started = now
-			w.launch(nil, j)
+			w.launchJob(nil, j)
 		case waiting[key] < maxWaitingPerReceiver:
 			waiting[key]++
 			kept = append(kept, j)
 			continue
 		default:
-			delay := w.loadOf(key).delay(now, longest[key], w.q.random())
-			w.finishWithoutRun(j, func() decision { return decision{action: actionRequeue, delay: delay} })
+			delay := w.loadOf(key).reserveNextDelay(now, longest[key], w.q.random())
+			w.finishWithoutRun(j, func() jobDecision { return jobDecision{action: actionRequeue, delay: delay} })
 		}
 		w.prefetchedBytes -= len(j.m.Body)
 	}

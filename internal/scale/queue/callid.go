@@ -36,8 +36,8 @@ func (q *Queue) CancelByCallID(ctx context.Context, callID string) (Call, error)
 }
 
 const (
-	// indexTTL is how long an index stays in memory after its last use.
-	indexTTL = 10 * time.Minute
+	// callIDIndexTTL is how long an index stays in memory after its last use.
+	callIDIndexTTL = 10 * time.Minute
 	// maxIndexEntries is the number of entries, of at most 16 bytes, at which an index is built again without the
 	// calls that have left the store.
 	maxIndexEntries = 1 << 22
@@ -108,7 +108,7 @@ func (x *callIDIndex) release(s *indexState) {
 	if x.drop != nil {
 		x.drop.Stop()
 	}
-	x.drop = time.AfterFunc(indexTTL, func() {
+	x.drop = time.AfterFunc(callIDIndexTTL, func() {
 		<-x.state
 		x.state <- &indexState{}
 	})
@@ -146,7 +146,7 @@ func (x *callIDIndex) addRecords(ctx context.Context, s *indexState) error {
 }
 
 // callIDOf returns the ID and the X-Call-Id of an item, or "" if it is not a call.
-func callIDOf(it Item) (ID, string) {
+func callIDOf(it Item) (itemID ID, callID string) {
 	m, err := decodeItem(it)
 	if err != nil || it.Lane == CallbackLane {
 		return ID{}, ""

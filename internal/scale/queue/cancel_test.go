@@ -237,7 +237,7 @@ func TestCancelOfEndedAndUnknownCalls(t *testing.T) {
 			if _, err := weir.Cancel(ctx, id); !errors.Is(err, queue.ErrNotFound) {
 				t.Errorf("Cancel of an unknown call: got %v, want ErrNotFound", err)
 			}
-			if _, err := weir.Call(ctx, id); !errors.Is(err, queue.ErrNotFound) {
+			if _, err := weir.LookUpCall(ctx, id); !errors.Is(err, queue.ErrNotFound) {
 				t.Errorf("Call of an unknown call: got %v, want ErrNotFound", err)
 			}
 		}

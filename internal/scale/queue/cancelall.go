@@ -38,7 +38,7 @@ func (q *Queue) BacklogSnapshot(ctx context.Context, ref function.Ref) (e Backlo
 }
 
 // DeleteDeadLetters deletes the dead letters of a function with numbers up to through, and returns how many.
-func (q *Queue) DeleteDeadLetters(ctx context.Context, ref function.Ref, through uint64) (int, error) {
+func (q *Queue) DeleteDeadLetters(ctx context.Context, ref function.Ref, through uint64) (deleted int, err error) {
 	return q.cfg.Store.DeleteDeadLetters(ctx, LaneOf(ref), through)
 }
 
@@ -151,7 +151,7 @@ func (q *Queue) readCallRange(ctx context.Context, lane Lane, after, through uin
 
 // cancelGroup cancels calls that were announced, and counts those that had not ended otherwise. The records are written
 // before the calls are removed, so that a crash leaves no call without one. It goes on if the client leaves.
-func (q *Queue) cancelGroup(ctx context.Context, ref function.Ref, g callGroup) (int, error) {
+func (q *Queue) cancelGroup(ctx context.Context, ref function.Ref, g callGroup) (numCancelled int, _ error) {
 	if len(g.calls) == 0 {
 		return 0, nil
 	}

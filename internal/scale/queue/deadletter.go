@@ -39,9 +39,9 @@ func encodeDeadLetter(rec *record, message []byte) []byte {
 	return append(append(rec.encode(), '\n'), message...)
 }
 
-func splitDeadLetter(data []byte) (*record, []byte, error) {
+func splitDeadLetter(data []byte) (_ *record, encodedMessage []byte, _ error) {
 	head, message, ok := bytes.Cut(data, []byte{'\n'})
-	if version := binaryVersion(data); version > 1 {
+	if version := binaryFormatVersion(data); version > 1 {
 		return nil, nil, newerFormatError("dead letter", version)
 	} else if version == 1 {
 		head, message, ok = splitDeadLetterV1(data)
@@ -55,7 +55,7 @@ func splitDeadLetter(data []byte) (*record, []byte, error) {
 
 // addDeadLetter stores the call as a dead letter. If it is too large, the body of the response is
 // omitted, or a part of a message that cannot be read.
-func (j *job) addDeadLetter(rec *record) bool {
+func (j *job) addDeadLetter(rec *record) (stored bool) {
 	message := j.currentDelivery().Item().Data
 	kept := *rec
 	letter := encodeDeadLetter(&kept, message)
@@ -129,10 +129,10 @@ func decodeDeadLetter(letter *StoredDeadLetter) (d DeadLetter, m *Message) {
 	return d, m
 }
 
-// Resend sends a dead letter again as a new call, and deletes the dead letter when the call is
+// ResendDeadLetter sends a dead letter again as a new call, and deletes the dead letter when the call is
 // stored. Repeated within the store's window, it creates only one call. The errors also wrap
 // ErrUndecodable, and function.ErrNotFound if the function does not exist.
-func (q *Queue) Resend(ctx context.Context, id ID) (ID, error) {
+func (q *Queue) ResendDeadLetter(ctx context.Context, id ID) (newCallID ID, resendErr error) {
 	letter, err := q.cfg.Store.LoadDeadLetter(ctx, id)
 	if err != nil {
 		return ID{}, err
@@ -149,7 +149,7 @@ func (q *Queue) Resend(ctx context.Context, id ID) (ID, error) {
 	if again.CallID == "" {
 		again.CallID = ID{Nonce: m.Nonce}.CallID()
 	}
-	again.Nonce, err = q.nonce(ctx, "resend", id.String())
+	again.Nonce, err = q.deriveNonce(ctx, "resend", id.String())
 	if err != nil {
 		return ID{}, err
 	}

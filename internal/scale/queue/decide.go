@@ -40,8 +40,8 @@ const (
 	actionDeadLetter
 )
 
-// decision has what happens to a job, and its new record.
-type decision struct {
+// jobDecision has what happens to a job, and its new record.
+type jobDecision struct {
 	action jobAction
 	delay  time.Duration
 	stage  retryStage // of hold
@@ -50,15 +50,15 @@ type decision struct {
 	response *Response
 }
 
-func (j *job) cancelledDecision() decision {
-	return decision{action: actionComplete, rec: j.record().asCancelled()}
+func (j *job) cancelledDecision() jobDecision {
+	return jobDecision{action: actionComplete, rec: j.record().asCancelled()}
 }
 
-func (j *job) expiredDecision() decision {
+func (j *job) expiredDecision() jobDecision {
 	rec := *j.record()
 	rec.State, rec.Next, rec.Ended = StateDead, time.Time{}, time.Now()
 	rec.Reason = withCause(reasonExpired, rec.Reason)
-	return decision{action: actionDeadLetter, rec: &rec}
+	return jobDecision{action: actionDeadLetter, rec: &rec}
 }
 
 // withCause returns a reason with its cause.
@@ -69,19 +69,19 @@ func withCause(reason, why string) string {
 	return reason + ": " + why
 }
 
-func (j *job) undecodableDecision(err error) decision {
+func (j *job) undecodableDecision(err error) jobDecision {
 	if errors.Is(err, ErrNewerFormat) {
 		return j.leaveToNewerInstance(err)
 	}
 	rec := *j.record()
 	rec.State, rec.Reason, rec.Next, rec.Ended = StateDead, withCause(reasonUndecodable, err.Error()), time.Time{}, time.Now()
 	rec.Undecodable = true
-	return decision{action: actionDeadLetter, rec: &rec}
+	return jobDecision{action: actionDeadLetter, rec: &rec}
 }
 
 // decide returns what happens to a call after its request to a pod. cut is the error of the
 // request's context.
-func (j *job) decide(e *fleet.Entry, a Response, cut error, cancelled bool) decision {
+func (j *job) decide(e *fleet.Entry, a Response, cut error, cancelled bool) jobDecision {
 	rec := *j.record()
 	now := time.Now()
 	if cut != nil && a.Reason != "" {
@@ -93,7 +93,7 @@ func (j *job) decide(e *fleet.Entry, a Response, cut error, cancelled bool) deci
 		case j.q.runCtx.Err() != nil:
 			// weir is stopping. An interrupted call was no attempt.
 			rec.State, rec.Started = rec.waitingState(), time.Time{}
-			return decision{action: actionRetryLater, rec: &rec}
+			return jobDecision{action: actionRetryLater, rec: &rec}
 		}
 	}
 	rules := &e.Function().Spec.Retry
@@ -136,7 +136,7 @@ type decisionInput struct {
 }
 
 // decide returns what happens to a call after a response. It changes rec.
-func decide(rec *record, a Response, rules function.RetryPolicy, at decisionInput) decision {
+func decide(rec *record, a Response, rules function.RetryPolicy, at decisionInput) jobDecision {
 	if !a.Began {
 		rec.State = rec.waitingState()
 		rec.Refusals++
@@ -144,7 +144,7 @@ func decide(rec *record, a Response, rules function.RetryPolicy, at decisionInpu
 		// The call is delivered again at its expiry, and becomes a dead letter.
 		delay := min(rejectionBackoff(max(rec.Refusals, at.refusals), at.random), max(0, at.expiry.Sub(at.now)))
 		rec.Next = at.now.Add(delay)
-		return decision{action: actionRetryLater, delay: delay, rec: rec}
+		return jobDecision{action: actionRetryLater, delay: delay, rec: rec}
 	}
 	rec.Refusals = 0
 	rec.Attempts++
@@ -157,7 +157,7 @@ func decide(rec *record, a Response, rules function.RetryPolicy, at decisionInpu
 	} else if limit := a.Header.Get(contract.HeaderTimeoutExceeded); limit != "" {
 		why = truncateReason(withCause(why, limit))
 	}
-	r := decision{action: actionComplete, rec: rec, response: &a}
+	r := jobDecision{action: actionComplete, rec: rec, response: &a}
 	switch {
 	case !isRetried(&rules, &a) && a.Status/100 == 2:
 		rec.State = StateSucceeded
@@ -177,10 +177,10 @@ func decide(rec *record, a Response, rules function.RetryPolicy, at decisionInpu
 		return r.asDeadLetter(withCause(reasonExpired, why))
 	}
 	rec.State, rec.Reason = StateRetrying, why
-	return decision{action: actionRetryLater, delay: delay, rec: rec, response: &a}
+	return jobDecision{action: actionRetryLater, delay: delay, rec: rec, response: &a}
 }
 
-func (r decision) asDeadLetter(reason string) decision {
+func (r jobDecision) asDeadLetter(reason string) jobDecision {
 	r.action = actionDeadLetter
 	r.rec.State, r.rec.Reason, r.rec.Next = StateDead, reason, time.Time{}
 	return r

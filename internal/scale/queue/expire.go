@@ -40,7 +40,7 @@ func (q *Queue) sweepExpiredIfDue(lane Lane, ref function.Ref) {
 }
 
 // sweepExpired moves expired calls to the dead letters, and returns when to look again.
-func (q *Queue) sweepExpired(lane Lane) time.Time {
+func (q *Queue) sweepExpired(lane Lane) (nextSweep time.Time) {
 	for {
 		ctx, cancel := context.WithTimeout(q.runCtx, storeTimeout)
 		oldest, err := q.cfg.Store.OldestItem(ctx, lane, 0)
@@ -70,7 +70,7 @@ func (q *Queue) sweepExpiredBatch(lane Lane) (expired bool) {
 	}
 	for _, d := range got {
 		j, unreadable := q.newJob(d)
-		var r decision
+		var r jobDecision
 		switch {
 		case j == nil:
 			continue

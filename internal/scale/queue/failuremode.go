@@ -95,8 +95,8 @@ func decayWeight(age, memory time.Duration) float64 {
 // successInterval is a time in which a function that works has a success.
 func (o *failureDetector) successInterval() time.Duration { return max(time.Second, 2*o.callTime) }
 
-// window is how long a successful retry and the highest throughput are remembered.
-func (o *failureDetector) window(rules *function.RetryPolicy) time.Duration {
+// historyWindow is how long a successful retry and the highest throughput are remembered.
+func (o *failureDetector) historyWindow(rules *function.RetryPolicy) time.Duration {
 	return max(rules.MaxWait, failureDecayIntervals*o.successInterval())
 }
 
@@ -119,7 +119,7 @@ func (o *failureDetector) recordSuccess(now time.Time, rules *function.RetryPoli
 	}
 	o.outageSince = time.Time{}
 	o.checkOutage(now)
-	o.throughput.add(now, o.successInterval(), o.window(rules))
+	o.throughput.add(now, o.successInterval(), o.historyWindow(rules))
 	if earlier > 0 {
 		o.goodRetries++
 		o.retryWorks = true
@@ -184,7 +184,7 @@ func (o *failureDetector) failureMode(now time.Time, rules *function.RetryPolicy
 	}
 	for i := 1; i < len(o.attempts); i++ {
 		t := &o.attempts[i]
-		if o.usuallySucceeds(t) && now.Sub(t.lastSuccess) < o.window(rules) && t.failureRatio() > rateLimitFailureRatio && o.failsLikeFirstAttempts(now, rules, t) {
+		if o.usuallySucceeds(t) && now.Sub(t.lastSuccess) < o.historyWindow(rules) && t.failureRatio() > rateLimitFailureRatio && o.failsLikeFirstAttempts(now, rules, t) {
 			return RateLimited
 		}
 	}
@@ -205,7 +205,7 @@ func (o *failureDetector) usuallySucceeds(t *attemptStats) bool {
 func (o *failureDetector) failsLikeFirstAttempts(now time.Time, rules *function.RetryPolicy, t *attemptStats) bool {
 	first := &o.attempts[0]
 	age, more := now.Sub(first.updated), t.failureRatio()-first.failureRatio()
-	return first.all < successHistoryLength || age >= o.window(rules) || more < similarRatioTolerance && (more > -similarRatioTolerance || age > o.successInterval())
+	return first.all < successHistoryLength || age >= o.historyWindow(rules) || more < similarRatioTolerance && (more > -similarRatioTolerance || age > o.successInterval())
 }
 
 // recoverableRatio estimates which share of the retries in a stage belongs to calls that can succeed: bad records gather in the

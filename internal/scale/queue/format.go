@@ -25,7 +25,7 @@ const (
 
 // decodeItem returns the call or callback of an item in any format up to Format.
 func decodeItem(it Item) (m *Message, err error) {
-	switch version := binaryVersion(it.Data); {
+	switch version := binaryFormatVersion(it.Data); {
 	case it.Format > FormatVersion || version > 1:
 		return nil, newerFormatError("message", max(it.Format, version))
 	case version == 1 && it.Lane == CallbackLane:
@@ -46,8 +46,8 @@ func decodeItem(it Item) (m *Message, err error) {
 	return m, nil
 }
 
-// binaryVersion returns the version of binary data, which is its first byte, or 0 for text.
-func binaryVersion(data []byte) int {
+// binaryFormatVersion returns the version of binary data, which is its first byte, or 0 for text.
+func binaryFormatVersion(data []byte) int {
 	if len(data) == 0 || data[0] >= ' ' {
 		return 0
 	}
@@ -67,7 +67,7 @@ func (q *Queue) encodeCall(m *Message) []byte {
 }
 
 // leaveToNewerInstance returns the decision for a call whose message or record has a newer format.
-func (j *job) leaveToNewerInstance(err error) decision {
+func (j *job) leaveToNewerInstance(err error) jobDecision {
 	q := j.q
 	q.mu.Lock()
 	log := time.Since(q.newerLoggedAt) >= newerFormatLogInterval
@@ -79,5 +79,5 @@ func (j *job) leaveToNewerInstance(err error) decision {
 		q.cfg.Log.Warn("asynchronous calls of a newer version of weir stay in the queue; update this instance to run them",
 			"lane", string(j.lane), "item", j.id.Seq, "error", err)
 	}
-	return decision{action: actionRequeue, delay: newerFormatDelay}
+	return jobDecision{action: actionRequeue, delay: newerFormatDelay}
 }

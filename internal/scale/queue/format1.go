@@ -81,7 +81,7 @@ func decodeCallbackV1(data []byte) (*Message, error) {
 	state.State, state.Reason = State(r.text()), r.text()
 	res.status, res.size, res.took = int(r.number()), int64(r.number()), time.Duration(r.number())
 	state.Attempts, state.MaxAttempts = int(r.number()), int(r.number())
-	call.Header = http.Header{headerDepth: {strconv.FormatUint(r.number()-1, 10)}}
+	call.Header = http.Header{headerCallbackDepth: {strconv.FormatUint(r.number()-1, 10)}}
 	res.ended = time.Unix(0, r.signed()).UTC()
 	lines := r.number()
 	res.headerCut = lines%2 == 1
@@ -120,7 +120,7 @@ func splitDeadLetterV1(data []byte) (rec, message []byte, ok bool) {
 // decodeCallbackStateV1 reads the record of a callback, which is a Callback in JSON without a version. The
 // records of calls are the same in formats 1 and 2.
 func decodeCallbackStateV1(data []byte) (*record, error) {
-	var c Callback
+	var c CallbackStatus
 	if err := json.Unmarshal(data, &c); err != nil || c.State == "" {
 		return nil, errors.New("record of a call: it has no version")
 	}

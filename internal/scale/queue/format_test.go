@@ -72,7 +72,7 @@ func TestNewerDeadLetterIsLeftUnchanged(t *testing.T) {
 			env.putFunction(fn, 1, nil)
 			weir, id := env.start(0, nil), queue.ID{Seq: 1}
 			_ = env.memory.Store().AddDeadLetter(ctx, queue.LaneOf(fn), id, []byte(data))
-			if _, err := weir.Resend(ctx, id); err == nil {
+			if _, err := weir.ResendDeadLetter(ctx, id); err == nil {
 				t.Errorf("%q was sent again", data)
 			}
 			if d, err := weir.DeadLetter(ctx, id); err != nil || string(d.Body) != data || !strings.Contains(d.Reason, "newer version") {
@@ -109,7 +109,7 @@ func TestCallThatAnotherVersionCouldNotReadCanBeSentAgain(t *testing.T) {
 		env.setLatency(time.Millisecond) // the callback expires before its host is looked up
 		weir := env.start(0, func(c *queue.Config) { c.Callbacks.MaxAge = time.Nanosecond })
 		_ = env.memory.Store().AddDeadLetter(ctx, queue.LaneOf(ref), id, append([]byte(`{"v":1,"state":"dead","undecodable":true}`+"\n"), message...))
-		if _, err := weir.Resend(ctx, id); err != nil {
+		if _, err := weir.ResendDeadLetter(ctx, id); err != nil {
 			t.Fatal(err)
 		}
 		time.Sleep(2 * time.Second)

@@ -181,7 +181,7 @@ func (weir *instance) submit(ref function.Ref, change func(*queue.Message)) queu
 
 func (weir *instance) getCall(id queue.ID) queue.Call {
 	weir.env.t.Helper()
-	call, err := weir.Call(context.Background(), id)
+	call, err := weir.LookUpCall(context.Background(), id)
 	if err != nil {
 		weir.env.t.Fatalf("Call(%s): %v", id, err)
 	}
@@ -470,7 +470,7 @@ func (s *killableStore) Save(ctx context.Context, id queue.ID, data []byte, keep
 	return s.Store.Save(ctx, id, data, keep)
 }
 
-func (s *killableStore) SaveAll(ctx context.Context, records []queue.Record, keep time.Duration) error {
+func (s *killableStore) SaveAll(ctx context.Context, records []queue.EncodedRecord, keep time.Duration) error {
 	if err := s.checkAlive(); err != nil {
 		return err
 	}

@@ -14,8 +14,8 @@ type StoreHealth struct {
 type HealthReporter interface{ Health() StoreHealth }
 
 var (
-	storeUp     = prometheus.NewDesc("weir_async_store_up", "1 if the store of asynchronous calls is open and this instance reaches it, else 0.", nil, nil)
-	storeLosses = prometheus.NewDesc("weir_async_store_losses_total", "Times that this instance has found the data of a stream lost.", []string{"stream"}, nil)
+	storeUpDesc     = prometheus.NewDesc("weir_async_store_up", "1 if the store of asynchronous calls is open and this instance reaches it, else 0.", nil, nil)
+	storeLossesDesc = prometheus.NewDesc("weir_async_store_losses_total", "Times that this instance has found the data of a stream lost.", []string{"stream"}, nil)
 )
 
 func (h StoreHealth) collect(to chan<- prometheus.Metric) {
@@ -23,8 +23,8 @@ func (h StoreHealth) collect(to chan<- prometheus.Metric) {
 	if h.Unavailable {
 		up = 0
 	}
-	to <- prometheus.MustNewConstMetric(storeUp, prometheus.GaugeValue, up)
+	to <- prometheus.MustNewConstMetric(storeUpDesc, prometheus.GaugeValue, up)
 	for stream, n := range h.Losses {
-		to <- prometheus.MustNewConstMetric(storeLosses, prometheus.CounterValue, float64(n), stream)
+		to <- prometheus.MustNewConstMetric(storeLossesDesc, prometheus.CounterValue, float64(n), stream)
 	}
 }

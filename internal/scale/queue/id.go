@@ -40,14 +40,14 @@ func loggedCallID(callID string) string {
 
 func (n Nonce) String() string { return nonceEncoding.EncodeToString(n[:]) }
 
-var errID = errors.New("expected the ID of a call from the Location header of its 202")
+var errInvalidID = errors.New("expected the ID of a call from the Location header of its 202")
 
 func parseNonce(text string) (n Nonce, err error) {
 	if len(text) != nonceEncoding.EncodedLen(len(n)) {
-		return n, errID
+		return n, errInvalidID
 	}
 	if _, err := nonceEncoding.Decode(n[:], []byte(text)); err != nil {
-		return n, errID
+		return n, errInvalidID
 	}
 	return n, nil
 }
@@ -63,7 +63,7 @@ func ParseID(text string) (ID, error) {
 	}
 	id.Seq, err = strconv.ParseUint(seq, 36, 64)
 	if err != nil || id.Seq == 0 || id.String() != text {
-		return ID{}, errID
+		return ID{}, errInvalidID
 	}
 	return id, nil
 }

@@ -43,7 +43,7 @@ type job struct {
 	paced          bool // the pacer has not admitted it
 	took, delay    time.Duration
 	// outcome is set before the worker gets the job back, if it is to be stored in a batch.
-	outcome *decision
+	outcome *jobDecision
 	// done is closed when this instance has finished with the call.
 	done chan struct{}
 
@@ -62,7 +62,7 @@ type job struct {
 	// hasEnded is true if the record says that the call has ended. Then the record must not change.
 	hasEnded bool
 	cancel   context.CancelCauseFunc // cancels the delivery to a pod
-	timer    *time.Timer             // calls timeOut
+	timer    *time.Timer             // calls cancelOnTimeout
 	rec      *record                 // immutable; it is only replaced
 }
 
@@ -121,8 +121,8 @@ func (j *job) setHasSlot(hasSlot bool) {
 	j.rec = &rec
 }
 
-// timeOut is called when the call has run for MaxRun, or has expired while it waited for a slot.
-func (j *job) timeOut() {
+// cancelOnTimeout is called when the call has run for MaxRun, or has expired while it waited for a slot.
+func (j *job) cancelOnTimeout() {
 	j.mu.Lock()
 	defer j.mu.Unlock()
 	if j.cancel != nil {
@@ -200,7 +200,7 @@ func (j *job) recordID() ID {
 }
 
 // deliver sends the call to a pod, unless it has ended or expired.
-func (j *job) deliver(e *fleet.Entry) decision {
+func (j *job) deliver(e *fleet.Entry) jobDecision {
 	r, ok := j.loadRecordBeforeRun()
 	pacer, rules, earlier := j.worker.pacer, &e.Function().Spec.Retry, j.record().Attempts
 	if since := j.record().OutageSince; !since.IsZero() {
@@ -210,16 +210,16 @@ func (j *job) deliver(e *fleet.Entry) decision {
 		return r
 	}
 	if earlier > 0 {
-		if delay := pacer.admit(time.Now(), rules, earlier, j.expiry()); delay > 0 {
+		if delay := pacer.admitOrDelay(time.Now(), rules, earlier, j.expiry()); delay > 0 {
 			j.paced = true
-			return decision{action: actionHoldForPacer, delay: delay, stage: stageOf(earlier, rules)}
+			return jobDecision{action: actionHoldForPacer, delay: delay, stage: stageOf(earlier, rules)}
 		}
 	}
 	ctx, cancel := context.WithCancelCause(j.q.runCtx)
 	defer cancel(nil)
 	j.mu.Lock()
 	j.cancel = cancel
-	j.timer = time.AfterFunc(time.Until(j.expiry()), j.timeOut)
+	j.timer = time.AfterFunc(time.Until(j.expiry()), j.cancelOnTimeout)
 	defer j.timer.Stop()
 	rec := *j.rec
 	rec.State, rec.Started, rec.Next, rec.Reason = rec.waitingState(), time.Time{}, time.Time{}, ""
@@ -245,7 +245,7 @@ func (j *job) deliver(e *fleet.Entry) decision {
 	withdrawn := j.withdrawn
 	j.mu.Unlock()
 	if (withdrawn || a.Requeue) && !cancelled && !a.Began {
-		return decision{action: actionRequeue}
+		return jobDecision{action: actionRequeue}
 	}
 	name := j.q.metrics.ensureSeries(j.m.Function)
 	j.q.metrics.deliveries.WithLabelValues(name).Inc()
@@ -267,15 +267,15 @@ func (j *job) deliver(e *fleet.Entry) decision {
 }
 
 // decideWithoutRun decides what happens to a call that must not run here.
-func (j *job) decideWithoutRun() decision {
+func (j *job) decideWithoutRun() jobDecision {
 	if r, ok := j.loadRecordBeforeRun(); !ok {
 		return r
 	}
-	return decision{action: actionRequeue}
+	return jobDecision{action: actionRequeue}
 }
 
 // loadRecordBeforeRun reads the record of the call if there may be one. ok is false if the call must not run now.
-func (j *job) loadRecordBeforeRun() (r decision, ok bool) {
+func (j *job) loadRecordBeforeRun() (r jobDecision, ok bool) {
 	_, instances := j.q.instanceRank()
 	redelivered := j.currentDelivery().DeliveryCount() > 1
 	// Another instance may have canceled the call while it waited here.
@@ -287,7 +287,7 @@ func (j *job) loadRecordBeforeRun() (r decision, ok bool) {
 			return j.leaveToNewerInstance(err), false
 		case err != nil:
 			// Without the record it is not known whether the call has ended.
-			return decision{action: actionRequeue, delay: loadRetryWait}, false
+			return jobDecision{action: actionRequeue, delay: loadRetryWait}, false
 		case rec != nil:
 			if rec.ID == "" { // the record of a callback in format 1
 				known := j.record()
@@ -299,14 +299,14 @@ func (j *job) loadRecordBeforeRun() (r decision, ok bool) {
 	rec, now := j.record(), time.Now()
 	switch {
 	case rec.State.Ended():
-		return decision{action: actionAck}, false
+		return jobDecision{action: actionAck}, false
 	case j.isCancelled():
 		return j.cancelledDecision(), false
 	case !now.Before(j.expiry()):
 		return j.expiredDecision(), false
 	case rec.Next.After(now):
 		// The instance that delayed the call was killed before the store knew the delay.
-		return decision{action: actionRequeue, delay: rec.Next.Sub(now)}, false
+		return jobDecision{action: actionRequeue, delay: rec.Next.Sub(now)}, false
 	}
 	return r, true
 }
@@ -367,7 +367,7 @@ func (j *job) stopSavingRunningState() {
 }
 
 // tryStopSavingRunningState is like stopSavingRunningState, but returns false instead of waiting.
-func (j *job) tryStopSavingRunningState() bool {
+func (j *job) tryStopSavingRunningState() (stopped bool) {
 	select {
 	case <-j.saveToken:
 		j.savingStopped = true

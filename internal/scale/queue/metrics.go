@@ -55,7 +55,7 @@ func newMetrics(q *Queue) *metrics {
 
 // ensureSeries returns the name of a function, and creates all its series: a rate needs a value before the
 // first increase.
-func (m *metrics) ensureSeries(ref function.Ref) string {
+func (m *metrics) ensureSeries(ref function.Ref) (functionLabel string) {
 	name := ref.String()
 	if _, known := m.known.LoadOrStore(ref, true); !known {
 		for _, c := range []*prometheus.CounterVec{m.submitted, m.deliveries, m.refused, m.retries} {

@@ -19,19 +19,19 @@ const (
 
 // storeOutcome stores the outcome of a decision. It gives up only if the Queue has ended. Then the store delivers the
 // call again. later is the time of the next delivery, if the call was delayed.
-func (j *job) storeOutcome(r decision) (later time.Time) {
+func (j *job) storeOutcome(r jobDecision) (later time.Time) {
 	defer j.release()
 	j.stopSavingRunningState()
 	if j.isAlreadyEnded() {
-		r = decision{action: actionAck}
+		r = jobDecision{action: actionAck}
 	}
 	switch r.action {
 	case actionAck:
 		j.ack()
 	case actionRequeue:
-		return j.retry(r.delay)
+		return j.redeliverAfter(r.delay)
 	case actionHoldForPacer:
-		if due := j.retry(r.delay); !due.IsZero() {
+		if due := j.redeliverAfter(r.delay); !due.IsZero() {
 			j.worker.pacer.hold(time.Now(), j.currentDelivery().Receipt(), due, r.stage)
 		}
 	case actionRetryLater:
@@ -39,7 +39,7 @@ func (j *job) storeOutcome(r decision) (later time.Time) {
 		if saved := j.retryStoreWrite("record", j.saveProgress); j.isAlreadyEnded() {
 			j.ack()
 		} else if saved {
-			return j.retry(r.delay)
+			return j.redeliverAfter(r.delay)
 		}
 	case actionComplete, actionDeadLetter:
 		j.complete(r)
@@ -49,14 +49,14 @@ func (j *job) storeOutcome(r decision) (later time.Time) {
 
 // complete stores the outcome of a call. The record is written last, because it says that the rest is
 // complete.
-func (j *job) complete(r decision) {
+func (j *job) complete(r jobDecision) {
 	if j.isCallback() {
 		j.q.callbacks.saveAndAck(j, r.rec)
 		return
 	}
-	r.rec.Result = j.q.result(r.response)
+	r.rec.Result = j.q.resultToStore(r.response)
 	if r.rec.Reason != reasonCancelled && j.m.Callback != "" && !r.rec.Undecodable {
-		r.rec.Callback = &Callback{URL: withoutSecrets(j.m.Callback), State: StateQueued}
+		r.rec.Callback = &CallbackStatus{URL: withoutSecrets(j.m.Callback), State: StateQueued}
 	}
 	if r.action == actionDeadLetter && !j.addDeadLetter(r.rec) {
 		return
@@ -75,8 +75,8 @@ func (j *job) complete(r decision) {
 	}
 }
 
-// result returns the part of the response that is stored.
-func (q *Queue) result(a *Response) *Result {
+// resultToStore returns the part of the response that is stored.
+func (q *Queue) resultToStore(a *Response) *Result {
 	if a == nil || a.Status == 0 {
 		return nil
 	}
@@ -85,7 +85,7 @@ func (q *Queue) result(a *Response) *Result {
 }
 
 // saveResult stores the last record of a call, without the body of the response if it is too large.
-func (j *job) saveResult(rec *record) bool {
+func (j *job) saveResult(rec *record) (saved bool) {
 	j.setRecord(rec)
 	return j.retryStoreWrite("record", func(ctx context.Context) error {
 		err := j.q.cfg.Store.Save(ctx, j.recordID(), rec.encode(), j.q.cfg.ResultTTL)
@@ -98,14 +98,14 @@ func (j *job) saveResult(rec *record) bool {
 	})
 }
 
-func (j *job) ack() bool {
+func (j *job) ack() (acked bool) {
 	return j.retryStoreWrite("acknowledgement", func(ctx context.Context) error { return j.currentDelivery().Ack(ctx) })
 }
 
-// retry makes the store deliver the call again after delay. The job ends first, because the next delivery may
+// redeliverAfter makes the store deliver the call again after delay. The job ends first, because the next delivery may
 // start immediately. If the store does not respond, retry gives up before the lease ends: a late Retry would
 // affect the next delivery.
-func (j *job) retry(delay time.Duration) (later time.Time) {
+func (j *job) redeliverAfter(delay time.Duration) (later time.Time) {
 	j.release()
 	ctx, cancel := context.WithTimeout(j.q.writeCtx, j.q.cfg.Store.LeaseDuration()/2)
 	defer cancel()
@@ -136,11 +136,11 @@ func (j *job) saveProgress(ctx context.Context) error {
 
 // retryStoreWrite repeats a call of the store until it succeeds or the Queue has ended. The lease is
 // extended meanwhile.
-func (j *job) retryStoreWrite(what string, do func(context.Context) error) bool {
+func (j *job) retryStoreWrite(what string, do func(context.Context) error) (succeeded bool) {
 	return j.retryStoreWriteUntil(j.q.writeCtx, what, do)
 }
 
-func (j *job) retryStoreWriteUntil(limit context.Context, what string, do func(context.Context) error) bool {
+func (j *job) retryStoreWriteUntil(limit context.Context, what string, do func(context.Context) error) (succeeded bool) {
 	for pause := minStoreRetryDelay; ; pause = min(2*pause, maxStoreRetryDelay) {
 		ctx, cancel := context.WithTimeout(limit, storeTimeout)
 		err := do(ctx)

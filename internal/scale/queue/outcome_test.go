@@ -379,7 +379,7 @@ func TestUndecodableItemBecomesDeadLetter(t *testing.T) {
 				if err != nil || string(d.Body) != string(data) {
 					t.Errorf("got dead letter %+v, %v", d, err)
 				}
-				if _, err := weir.Resend(ctx, dead); !errors.Is(err, queue.ErrUndecodable) {
+				if _, err := weir.ResendDeadLetter(ctx, dead); !errors.Is(err, queue.ErrUndecodable) {
 					t.Errorf("Resend: got %v, want ErrUndecodable", err)
 				}
 				if env.memory.Items() != 0 {
@@ -443,7 +443,7 @@ func TestDeadLetters(t *testing.T) {
 			if err := weir.DeleteDeadLetter(ctx, id); !errors.Is(err, queue.ErrNotFound) {
 				t.Errorf("Drop: got %v, want ErrNotFound", err)
 			}
-			if _, err := weir.Resend(ctx, id); !errors.Is(err, queue.ErrNotFound) {
+			if _, err := weir.ResendDeadLetter(ctx, id); !errors.Is(err, queue.ErrNotFound) {
 				t.Errorf("Resend: got %v, want ErrNotFound", err)
 			}
 		}
@@ -465,11 +465,11 @@ func TestResend(t *testing.T) {
 		weir.checkCall(id, queue.StateDead, 1, "attempts: the function answered 500")
 		// The dead letter is deleted after the new call is stored.
 		env.failStore("Put", "", 1)
-		if _, err := weir.Resend(ctx, id); !errors.Is(err, queue.ErrUnavailable) {
+		if _, err := weir.ResendDeadLetter(ctx, id); !errors.Is(err, queue.ErrUnavailable) {
 			t.Errorf("store unavailable: got %v, want ErrUnavailable", err)
 		}
 		env.failStore("DeleteDeadLetter", "", 1)
-		again, err := weir.Resend(ctx, id)
+		again, err := weir.ResendDeadLetter(ctx, id)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -479,7 +479,7 @@ func TestResend(t *testing.T) {
 			t.Errorf("got new call %+v", call)
 		}
 		// The dead letter was not deleted. A second Resend creates no second call.
-		if twice, err := weir.Resend(ctx, id); err != nil || twice != again {
+		if twice, err := weir.ResendDeadLetter(ctx, id); err != nil || twice != again {
 			t.Errorf("second Resend: got %s, %v, want %s", twice, err, again)
 		}
 		if _, err := weir.DeadLetter(ctx, id); !errors.Is(err, queue.ErrNotFound) {
@@ -492,7 +492,7 @@ func TestResend(t *testing.T) {
 		last := weir.submit(fn, nil)
 		synctest.Wait()
 		env.fleet.Delete(fn)
-		if _, err := weir.Resend(ctx, last); !errors.Is(err, function.ErrNotFound) {
+		if _, err := weir.ResendDeadLetter(ctx, last); !errors.Is(err, function.ErrNotFound) {
 			t.Errorf("Resend to a deleted function: got %v, want ErrNotFound", err)
 		}
 	})

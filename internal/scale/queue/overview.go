@@ -46,8 +46,8 @@ type activityReport struct {
 	received time.Time
 }
 
-// reportTTL is how long the report of an instance counts.
-const reportTTL = 3 * pollInterval
+// activityReportTTL is how long the report of an instance counts.
+const activityReportTTL = 3 * pollInterval
 
 // clusterActivity adds up the activity of all instances. The store knows only how many calls are running or delayed.
 type clusterActivity struct {
@@ -82,7 +82,7 @@ func (q *Queue) receiveReport(text string) {
 func (o *clusterActivity) update(backlogs map[Lane]Backlog, own map[Lane]laneActivity) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
-	maps.DeleteFunc(o.others, func(_ uint64, r activityReport) bool { return time.Since(r.received) > reportTTL })
+	maps.DeleteFunc(o.others, func(_ uint64, r activityReport) bool { return time.Since(r.received) > activityReportTTL })
 	maps.DeleteFunc(o.rates, func(lane Lane, _ *completionRate) bool { return backlogs[lane].Items == 0 })
 	clear(o.retries)
 	clear(o.progress)

@@ -141,8 +141,8 @@ func (p *retryPacer) adoptReportedOutage(since time.Time, status int) {
 	p.outcomes.adoptReportedOutage(since, status)
 }
 
-// rate returns how many retries may start in a second. In a long Outage, few calls must make their attempts last.
-func (p *retryPacer) rate(now time.Time, trouble FailureMode) float64 {
+// retriesPerSecond returns how many retries may start in a second. In a long Outage, few calls must make their attempts last.
+func (p *retryPacer) retriesPerSecond(now time.Time, trouble FailureMode) float64 {
 	if trouble == RateLimited {
 		return p.outcomes.rateLimitedRetriesPerSecond()
 	}
@@ -150,8 +150,8 @@ func (p *retryPacer) rate(now time.Time, trouble FailureMode) float64 {
 	return 1 / max(outageProbeInterval, age/time.Duration(1+len(p.held[p.nextStage()]))).Seconds()
 }
 
-// allows takes the start of one call from a, if it is that call's turn.
-func (p *retryPacer) allows(a *tokenBucket, now time.Time, rules *function.RetryPolicy, trouble FailureMode, s retryStage) bool {
+// tryStartRetry takes the start of one call from a, if it is that call's turn.
+func (p *retryPacer) tryStartRetry(a *tokenBucket, now time.Time, rules *function.RetryPolicy, trouble FailureMode, s retryStage) bool {
 	cost := 1.0
 	if trouble == RateLimited {
 		cost = p.outcomes.recoverableRatio(now, rules, s) // or bad records would use up the starts of the good ones
@@ -165,7 +165,7 @@ func (p *retryPacer) allows(a *tokenBucket, now time.Time, rules *function.Retry
 	if trouble == Outage {
 		isTurn = s != retryStageLast && (isTurn || !p.outcomes.retryWorks)
 	}
-	return isTurn && a.take(now, p.rate(now, trouble), cost)
+	return isTurn && a.take(now, p.retriesPerSecond(now, trouble), cost)
 }
 
 // nextStage returns the earliest stage that has held calls, or retryStageLast.
@@ -176,12 +176,12 @@ func (p *retryPacer) nextStage() (s retryStage) {
 	return s
 }
 
-// admit returns 0 if the retry of a call that has had some attempts may start. Otherwise it returns the delay with
+// admitOrDelay returns 0 if the retry of a call that has had some attempts may start. Otherwise it returns the delay with
 // which the call is held. That grows with the FailureMode's age, and ends in time for an attempt before the call's expiry.
-func (p *retryPacer) admit(now time.Time, rules *function.RetryPolicy, attempts int, expiry time.Time) (delay time.Duration) {
+func (p *retryPacer) admitOrDelay(now time.Time, rules *function.RetryPolicy, attempts int, expiry time.Time) (delay time.Duration) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if trouble := p.outcomes.failureMode(now, rules); trouble != noFailureMode && !p.allows(&p.starts, now, rules, trouble, stageOf(attempts, rules)) {
+	if trouble := p.outcomes.failureMode(now, rules); trouble != noFailureMode && !p.tryStartRetry(&p.starts, now, rules, trouble, stageOf(attempts, rules)) {
 		delay = rules.MaxWait
 		if !p.heldSince.IsZero() {
 			delay = max(delay, min(now.Sub(p.heldSince), maxOutageDuration(rules)/2))
@@ -227,10 +227,10 @@ func (p *retryPacer) releaseHeld(now time.Time, rules *function.RetryPolicy) (re
 	trouble, interval := p.outcomes.failureMode(now, rules), maxRedeliverInterval
 	if trouble != noFailureMode {
 		p.released = 0
-		for p.heldCount() > 0 && p.allows(&p.recalls, now, rules, trouble, p.nextStage()) {
+		for p.heldCount() > 0 && p.tryStartRetry(&p.recalls, now, rules, trouble, p.nextStage()) {
 			receipts = p.popHeldInto(receipts, now)
 		}
-		interval = min(max(time.Duration(float64(time.Second)/p.rate(now, trouble)), minRedeliverInterval), interval)
+		interval = min(max(time.Duration(float64(time.Second)/p.retriesPerSecond(now, trouble)), minRedeliverInterval), interval)
 	} else if now.Sub(p.releasedAt) >= interval {
 		// The batches double, so that few calls lose an attempt if the FailureMode is not over.
 		p.released, p.releasedAt = min(max(1, 2*p.released), p.heldCount()), now

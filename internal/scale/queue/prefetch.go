@@ -35,10 +35,10 @@ type prefetcher struct {
 	readsRecords bool
 }
 
-// credit returns how many more calls the gateway may get. The queue counts no slots, because its count would lag behind
+// gatewayCredit returns how many more calls the gateway may get. The queue counts no slots, because its count would lag behind
 // the dispatcher's. One call waits in the gateway, plus one for every two that run. More would fill few additional slots,
 // and inflate the load that the autoscaler sees.
-func (f *prefetcher) credit(q *Queue, e *fleet.Entry) int {
+func (f *prefetcher) gatewayCredit(q *Queue, e *fleet.Entry) (moreCalls int) {
 	spec := &e.Function().Spec
 	rank, instances := q.instanceRank()
 	if spec.Stopped || !q.pods.HasAsyncQuota(e) {

@@ -70,8 +70,8 @@ type completionSample struct {
 	ended int
 }
 
-// measure returns the calls per second.
-func (r *completionRate) measure(now time.Time) float64 {
+// callsPerSecond returns the calls per second.
+func (r *completionRate) callsPerSecond(now time.Time) float64 {
 	if len(r.samples) == 0 || r.samples[len(r.samples)-1].ended != r.ended {
 		r.samples = append(r.samples, completionSample{now, r.ended})
 	}
@@ -95,13 +95,13 @@ func (o *clusterActivity) countEnded(lane Lane) {
 }
 
 // measureRate returns how many calls of a lane this instance ends in a second.
-func (o *clusterActivity) measureRate(lane Lane) float64 {
+func (o *clusterActivity) measureRate(lane Lane) (endedPerSecond float64) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	if o.rates[lane] == nil {
 		o.rates[lane] = &completionRate{}
 	}
-	return o.rates[lane].measure(time.Now())
+	return o.rates[lane].callsPerSecond(time.Now())
 }
 
 // After it has counted the dead letters, an instance waits deadLetterCountPauseFactor times as long as that has taken, but at most

@@ -68,7 +68,7 @@ type Store interface {
 	Save(ctx context.Context, id ID, record []byte, keep time.Duration) error
 	// SaveAll is like Save for each record, but cheaper. It need not repeat a failed request. After an error, some of
 	// the records may be saved.
-	SaveAll(ctx context.Context, records []Record, keep time.Duration) error
+	SaveAll(ctx context.Context, records []EncodedRecord, keep time.Duration) error
 	// SaveUnlessEnded is like Save, but returns ErrEnded instead of replacing a record for which ended is
 	// true. The check and the write are atomic.
 	SaveUnlessEnded(ctx context.Context, id ID, record []byte, keep time.Duration, ended func(stored []byte) bool) error
@@ -78,7 +78,7 @@ type Store interface {
 	FindByNonce(ctx context.Context, nonce Nonce) (ID, error)
 	// OldestRecord returns the oldest record with a number above after. Each Save gives its record a
 	// higher number than all before.
-	OldestRecord(ctx context.Context, after uint64) (number uint64, record Record, err error)
+	OldestRecord(ctx context.Context, after uint64) (number uint64, record EncodedRecord, err error)
 	// LastRecordSequence returns the number of the last Save, or 0.
 	LastRecordSequence(ctx context.Context) (uint64, error)
 
@@ -163,8 +163,8 @@ type Delivery interface {
 // Receipt identifies a delivery without keeping the item's data in memory. Only the Store knows what Number means.
 type Receipt struct{ Seq, Number uint64 }
 
-// Record is the encoded record of a call.
-type Record struct {
+// EncodedRecord is the encoded record of a call.
+type EncodedRecord struct {
 	ID   ID
 	Data []byte
 }

@@ -76,9 +76,9 @@ func (q *Queue) Results(ctx context.Context, ref function.Ref, callIDPrefix stri
 
 // readRecords returns the records with the next parallelReads × length numbers after a position, but none beyond last, and
 // the position after them. One request to the store at a time would be slower than calls end.
-func (q *Queue) readRecords(ctx context.Context, after, last, length uint64) (records []Record, next uint64, err error) {
+func (q *Queue) readRecords(ctx context.Context, after, last, length uint64) (records []EncodedRecord, next uint64, err error) {
 	var runs [parallelReads]struct {
-		records []Record
+		records []EncodedRecord
 		next    uint64
 		err     error
 	}

@@ -63,7 +63,7 @@ func retryAfter(rules *function.RetryPolicy, status int, header http.Header, now
 		return 0, false
 	}
 	text := strings.TrimSpace(header.Get("Retry-After"))
-	wait, asked = delaySeconds(text)
+	wait, asked = parseDelaySeconds(text)
 	if !asked {
 		at, err := http.ParseTime(text)
 		if err != nil {
@@ -74,8 +74,8 @@ func retryAfter(rules *function.RetryPolicy, status int, header http.Header, now
 	return max(wait, rules.MinWait, 0), true
 }
 
-// delaySeconds parses delay-seconds (RFC 9110): any number of digits.
-func delaySeconds(text string) (time.Duration, bool) {
+// parseDelaySeconds parses delay-seconds (RFC 9110): any number of digits.
+func parseDelaySeconds(text string) (time.Duration, bool) {
 	if text == "" || strings.Trim(text, "0123456789") != "" {
 		return 0, false
 	}

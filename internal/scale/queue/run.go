@@ -21,7 +21,7 @@ func (q *Queue) Run(ctx context.Context, pods Deliverer) error {
 	q.running, q.pods = true, pods
 	q.mu.Unlock()
 
-	for _, part := range []func(context.Context){q.poll, q.readNotifications, q.extendLeases, q.countDeadLetters} {
+	for _, part := range []func(context.Context){q.pollBacklogs, q.readNotifications, q.extendLeases, q.countDeadLetters} {
 		q.goroutines.Go(func() { part(ctx) })
 	}
 	<-ctx.Done()
@@ -40,17 +40,17 @@ func (q *Queue) Drain(ctx context.Context) error {
 	defer context.AfterFunc(ctx, q.stop)()
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	if q.idle() {
+	if q.isIdle() {
 		return nil // nothing is interrupted, even if ctx has ended
 	}
-	for !q.idle() {
+	for !q.isIdle() {
 		q.ended.Wait()
 	}
 	return ctx.Err()
 }
 
-// idle reports whether no worker and no job is left. The caller holds mu.
-func (q *Queue) idle() bool { return len(q.workers) == 0 && len(q.jobs) == 0 }
+// isIdle reports whether no worker and no job is left. The caller holds mu.
+func (q *Queue) isIdle() bool { return len(q.workers) == 0 && len(q.jobs) == 0 }
 
 // stopFetching holds mu, so that no worker starts after it has returned.
 func (q *Queue) stopFetching() {
@@ -69,8 +69,8 @@ func (q *Queue) stop() {
 	q.interrupt()
 }
 
-// poll reads the backlogs of all lanes regularly, because notifications can be lost.
-func (q *Queue) poll(ctx context.Context) {
+// pollBacklogs reads the backlogs of all lanes regularly, because notifications can be lost.
+func (q *Queue) pollBacklogs(ctx context.Context) {
 	ticker := time.NewTicker(pollInterval)
 	defer ticker.Stop()
 	failing := false
@@ -138,8 +138,8 @@ func (q *Queue) removeOldState(all map[Lane]Backlog) {
 	})
 	maps.DeleteFunc(q.notifiedAt, func(_ Lane, at time.Time) bool { return time.Since(at) > notifyInterval })
 	maps.DeleteFunc(q.sweepAt, func(lane Lane, _ time.Time) bool { return all[lane].Items == 0 })
-	maps.DeleteFunc(q.cancelled, func(_ ID, at time.Time) bool { return time.Since(at) > cancelledTTL })
-	maps.DeleteFunc(q.marks, func(_ Lane, m cancelRange) bool { return time.Since(m.at) > cancelledTTL })
+	maps.DeleteFunc(q.cancelled, func(_ ID, at time.Time) bool { return time.Since(at) > cancellationMemoryTTL })
+	maps.DeleteFunc(q.marks, func(_ Lane, m cancelRange) bool { return time.Since(m.at) > cancellationMemoryTTL })
 }
 
 func (q *Queue) extendLeases(ctx context.Context) {

@@ -10,9 +10,9 @@ import (
 	"github.com/weir-run/weir/internal/base/wait"
 )
 
-// Call returns the state of a call, or ErrNotFound if there was none, or its result is not stored
+// LookUpCall returns the state of a call, or ErrNotFound if there was none, or its result is not stored
 // any more.
-func (q *Queue) Call(ctx context.Context, id ID) (Call, error) {
+func (q *Queue) LookUpCall(ctx context.Context, id ID) (Call, error) {
 	if j := q.findJob(id); j != nil {
 		// A call that waits here counts as queued.
 		if rec := j.record(); rec.State == StateRunning {
@@ -29,7 +29,7 @@ func (q *Queue) Call(ctx context.Context, id ID) (Call, error) {
 		rec.Reason = q.Retries(ref).explainDelay(rec.Reason)
 	}
 	if rec.Callback != nil {
-		state, err := q.callbacks.state(ctx, id, withoutSecrets(rec.Callback.URL))
+		state, err := q.callbacks.loadStatus(ctx, id, withoutSecrets(rec.Callback.URL))
 		if err != nil {
 			return Call{}, err
 		}
@@ -87,7 +87,7 @@ func (q *Queue) Calls(ctx context.Context, ref function.Ref, after uint64, n int
 		if err != nil {
 			continue // it will become a dead letter, or is for a newer instance
 		}
-		switch call, err := q.Call(ctx, ID{m.Nonce, it.Seq}); {
+		switch call, err := q.LookUpCall(ctx, ID{m.Nonce, it.Seq}); {
 		case err == nil && !call.State.Ended():
 			call.Result = nil
 			page.Calls = append(page.Calls, call)
@@ -162,8 +162,8 @@ func (q *Queue) queuedMessage(ctx context.Context, id ID) (*Message, error) {
 	return m, nil
 }
 
-// cancelledTTL is how long a canceled call is remembered, because the store may be delivering it.
-const cancelledTTL = time.Minute
+// cancellationMemoryTTL is how long a canceled call is remembered, because the store may be delivering it.
+const cancellationMemoryTTL = time.Minute
 
 // maxRememberedCancellations limits the number of remembered calls.
 const maxRememberedCancellations = 100_000
@@ -198,7 +198,7 @@ func (q *Queue) Cancel(ctx context.Context, id ID) (Call, error) {
 			return Call{}, fmt.Errorf("%w: the call was canceled, but has not ended yet: %w", ErrUnavailable, ctx.Err())
 		}
 		if rec := j.record(); rec.State.Ended() {
-			call, err := q.Call(ctx, id)
+			call, err := q.LookUpCall(ctx, id)
 			if err == nil && rec.Reason != reasonCancelled {
 				err = ErrEnded
 			}
@@ -216,7 +216,7 @@ func (q *Queue) cancelQueued(ctx context.Context, id ID, last bool) (call Call, 
 		return Call{}, false, err
 	}
 	if rec.State.Ended() {
-		call, err = q.Call(ctx, id)
+		call, err = q.LookUpCall(ctx, id)
 		if err == nil {
 			err = ErrEnded
 		}

@@ -29,7 +29,7 @@ func (q *Queue) Submit(ctx context.Context, m *Message, key string) (id ID, dupl
 	}
 	lane := LaneOf(m.Function)
 	m.Keyed = true
-	m.Nonce, err = q.nonce(ctx, string(lane), key)
+	m.Nonce, err = q.deriveNonce(ctx, string(lane), key)
 	if err != nil {
 		return ID{}, false, err
 	}
@@ -52,7 +52,7 @@ func (q *Queue) Submit(ctx context.Context, m *Message, key string) (id ID, dupl
 }
 
 // put stores a message, and wakes the instances.
-func (q *Queue) put(ctx context.Context, m *Message, key string) (ID, bool, error) {
+func (q *Queue) put(ctx context.Context, m *Message, key string) (_ ID, isDuplicate bool, _ error) {
 	data := q.encodeCall(m)
 	if most := q.cfg.Store.MaxItemSize() - deadLetterOverhead; len(data) > most {
 		return ID{}, false, fmt.Errorf("%w: it has %d bytes with its headers, the maximum is %d", ErrTooLarge, len(data), most)
@@ -103,9 +103,9 @@ func (q *Queue) notifyNewItem(lane Lane) {
 	}
 }
 
-// nonce returns a value that depends only on the arguments, and cannot be guessed without the
+// deriveNonce returns a value that depends only on the arguments, and cannot be guessed without the
 // store's secret.
-func (q *Queue) nonce(ctx context.Context, lane, text string) (n Nonce, err error) {
+func (q *Queue) deriveNonce(ctx context.Context, lane, text string) (n Nonce, err error) {
 	secret := q.secret.Load()
 	if secret == nil {
 		s, err := q.cfg.Store.Secret(ctx)

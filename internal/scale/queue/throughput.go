@@ -23,15 +23,15 @@ func (p *throughput) addRoundTrip(took time.Duration) {
 	p.roundTrip += (took - p.roundTrip) / 4
 }
 
-// advance lets earlier calls fade.
-func (p *throughput) advance(now time.Time) {
+// decay lets earlier calls fade.
+func (p *throughput) decay(now time.Time) {
 	p.recent *= math.Exp(-float64(now.Sub(p.at)) / float64(max(2*p.roundTrip, 1)))
 	p.at = now
 }
 
 // addCall counts a call that has ended.
 func (p *throughput) addCall(now time.Time) {
-	p.advance(now)
+	p.decay(now)
 	p.recent++
 }
 

@@ -13,8 +13,8 @@ import (
 const (
 	// quotaCheckInterval is how often a worker checks its share of the pods, which depends on the number of instances.
 	quotaCheckInterval = time.Second
-	// fetchWait is how long the store may wait for an item.
-	fetchWait = time.Second
+	// fetchLongPollTimeout is how long the store may wait for an item.
+	fetchLongPollTimeout = time.Second
 	// fetchRetryWait is the wait after an error of the store.
 	fetchRetryWait = time.Second
 	// maxUnloggedFailures is how many fetches in a row may fail without an error in the log.
@@ -108,13 +108,13 @@ func (w *worker) run() {
 		if open && w.lane == CallbackLane {
 			w.popDueTimes(now)
 			w.startCallbacks(now)
-			w.fetch(0, now)
+			w.fetchMoreItems(0, now)
 		} else if open && e != nil {
 			w.popDueTimes(now)
 			var receipts []Receipt
 			receipts, w.recallAt = w.pacer.releaseHeld(now, &e.Function().Spec.Retry)
 			w.redeliverHeld(receipts)
-			w.fetch(w.startCalls(e, now), now)
+			w.fetchMoreItems(w.startCalls(e, now), now)
 		} else {
 			for j := range w.running {
 				j.withdrawFromGateway()
@@ -129,7 +129,7 @@ func (w *worker) run() {
 			w.storeBatch()
 		}
 		w.updateCounts()
-		if w.idle(open) && w.tryExit() {
+		if w.isIdle(open) && w.tryExit() {
 			return
 		}
 		timer.Reset(w.nextWait(now))
@@ -166,8 +166,8 @@ func (w *worker) drainReturnedJobs() {
 	}
 }
 
-// idle reports whether the worker has nothing to do.
-func (w *worker) idle(open bool) bool {
+// isIdle reports whether the worker has nothing to do.
+func (w *worker) isIdle(open bool) bool {
 	if w.fetching || w.settling > 0 || len(w.running) > 0 || len(w.prefetched) > 0 {
 		return false
 	}
@@ -175,7 +175,7 @@ func (w *worker) idle(open bool) bool {
 }
 
 // tryExit ends the worker, unless there are new items.
-func (w *worker) tryExit() bool {
+func (w *worker) tryExit() (exited bool) {
 	w.q.mu.Lock()
 	defer w.q.mu.Unlock()
 	if len(w.newItems) > 0 && !w.q.isDraining() && w.q.canDeliver(w.lane) {
@@ -232,8 +232,8 @@ func (w *worker) redeliverHeld(receipts []Receipt) {
 
 // startCalls gives calls to the gateway, and returns how many more it may get.
 func (w *worker) startCalls(e *fleet.Entry, now time.Time) (credit int) {
-	w.throughput.advance(now)
-	credit = w.credit(w.q, e)
+	w.throughput.decay(now)
+	credit = w.gatewayCredit(w.q, e)
 	kept := w.prefetched[:0]
 	var old []*job
 	for _, j := range w.prefetched {
@@ -241,7 +241,7 @@ func (w *worker) startCalls(e *fleet.Entry, now time.Time) (credit int) {
 		case j.isCancelled() || !now.Before(j.expiry()):
 			w.finishWithoutRun(j, j.decideWithoutRun)
 		case credit > 0 && w.settling < maxPendingOutcomes && !w.pausedUntil.After(now):
-			w.launch(e, j)
+			w.launchJob(e, j)
 			credit--
 		case now.Sub(j.deliveredAt) >= maxPrefetchWait:
 			old = append(old, j)
@@ -262,13 +262,13 @@ func (w *worker) startCalls(e *fleet.Entry, now time.Time) (credit int) {
 	return credit
 }
 
-// launch processes a call in its own goroutine.
-func (w *worker) launch(e *fleet.Entry, j *job) {
+// launchJob processes a call in its own goroutine.
+func (w *worker) launchJob(e *fleet.Entry, j *job) {
 	w.running[j] = struct{}{}
 	w.waiting.Add(1)
 	j.worker, j.launched = w, time.Now()
 	w.q.goroutines.Go(func() {
-		var r decision
+		var r jobDecision
 		if j.isCallback() {
 			r = j.sendCallback()
 		} else {
@@ -286,14 +286,14 @@ func (w *worker) launch(e *fleet.Entry, j *job) {
 }
 
 // finishWithoutRun stores the outcome of a call without running it.
-func (w *worker) finishWithoutRun(j *job, rule func() decision) {
+func (w *worker) finishWithoutRun(j *job, rule func() jobDecision) {
 	w.settling++
 	w.q.goroutines.Go(func() { w.settled <- j.storeOutcome(rule()) })
 }
 
 func (w *worker) requeue(all []*job) {
 	for _, j := range all {
-		w.finishWithoutRun(j, func() decision { return decision{action: actionRequeue} })
+		w.finishWithoutRun(j, func() jobDecision { return jobDecision{action: actionRequeue} })
 	}
 }
 
@@ -343,8 +343,8 @@ func (w *worker) onOutcomeStored(later time.Time) {
 	}
 }
 
-// fetch gets more items from the store. credit is how many more calls the gateway may get.
-func (w *worker) fetch(credit int, now time.Time) {
+// fetchMoreItems gets more items from the store. credit is how many more calls the gateway may get.
+func (w *worker) fetchMoreItems(credit int, now time.Time) {
 	if !w.mayHaveMore || w.fetching || w.fetchAfter.After(now) || w.pausedUntil.After(now) || w.settling >= maxPendingOutcomes {
 		return
 	}
@@ -359,10 +359,10 @@ func (w *worker) fetch(credit int, now time.Time) {
 	}
 	w.fetching = true
 	w.q.goroutines.Go(func() {
-		ctx, cancel := context.WithTimeout(w.q.runCtx, fetchWait+storeTimeout)
+		ctx, cancel := context.WithTimeout(w.q.runCtx, fetchLongPollTimeout+storeTimeout)
 		defer cancel()
 		start := time.Now()
-		got, err := w.q.cfg.Store.Fetch(ctx, w.lane, n, fetchWait)
+		got, err := w.q.cfg.Store.Fetch(ctx, w.lane, n, fetchLongPollTimeout)
 		w.fetched <- fetchResult{got, err, time.Since(start)}
 	})
 }
@@ -399,7 +399,7 @@ func (w *worker) addItem(d Delivery) {
 	switch {
 	case j == nil:
 	case unreadable != nil:
-		w.finishWithoutRun(j, func() decision { return j.undecodableDecision(unreadable) })
+		w.finishWithoutRun(j, func() jobDecision { return j.undecodableDecision(unreadable) })
 	default:
 		w.addSize(len(d.Item().Data))
 		w.prefetched = append(w.prefetched, j)

@@ -376,7 +376,7 @@ func TestPodGetsTheRequestOfTheClient(t *testing.T) {
 			t.Errorf("got call %+v with result %+v", call, call.Result)
 		}
 		time.Sleep(queue.DefaultResultTTL)
-		if _, err := weir.Call(context.Background(), id); !errors.Is(err, queue.ErrNotFound) {
+		if _, err := weir.LookUpCall(context.Background(), id); !errors.Is(err, queue.ErrNotFound) {
 			t.Errorf("after ResultKeep: got %v, want ErrNotFound", err)
 		}
 	})

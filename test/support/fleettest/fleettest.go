@@ -100,7 +100,7 @@ func Put(f *fleet.Fleet, fn *function.Function, status fleet.PodStatus) *fleet.E
 	f.Put(fn)
 	e := f.Get(fn.Ref)
 	for _, p := range e.Pods() {
-		p.Update(status)
+		p.SetStatus(status)
 	}
 	return e
 }

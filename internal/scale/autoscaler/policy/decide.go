@@ -130,7 +130,7 @@ type Decision struct {
 	Dependents Dependents
 	Hibernates bool
 	// ZeroBlocker is that of the Demand, with ReasonZeroBlocked.
-	ZeroBlocker function.ZeroBlocker
+	ZeroBlocker function.ScaleToZeroBlocker
 	// BusyReason is that of the Demand, if it prevents scaling down or to zero.
 	BusyReason string
 
@@ -211,7 +211,7 @@ func Decide(now time.Time, spec *function.Spec, all *Demand, s State) (Decision,
 			out.IdleAfter = max(out.IdleAfter, startTimeout)
 		}
 		out.Idle, out.BusyReason = s.idleFor(now, spec), d.BusyReason
-		if at, ok := spec.Schedule.LastWake(now); ok {
+		if at, ok := spec.Schedule.LastWakeTime(now); ok {
 			out.trace.idleSinceSchedule = now.Sub(at)-out.Idle <= 2*TickInterval // the wake-up itself is activity, too
 		}
 	}
@@ -253,7 +253,7 @@ func (d *Decision) ReplicasForCurrentLoad() int {
 // advanceClock moves the State's clock by the time since the last evaluation, and
 // returns that time; it is 0 if the caller's clock went back. After a change of
 // leader and after a wake-up, panic mode keeps the present replicas for a while.
-func (s *State) advanceClock(now time.Time, d *Demand) time.Duration {
+func (s *State) advanceClock(now time.Time, d *Demand) (sinceLastEvaluation time.Duration) {
 	first := s.tick.IsZero()
 	var elapsed time.Duration
 	if !first {
@@ -276,7 +276,7 @@ func (s *State) advanceClock(now time.Time, d *Demand) time.Duration {
 }
 
 // decideWhileRunning returns how many replicas a function with replicas should have.
-func (s *State) decideWhileRunning(now time.Time, spec *function.Spec, d *Demand, out *Decision) (int, Reason) {
+func (s *State) decideWhileRunning(now time.Time, spec *function.Spec, d *Demand, out *Decision) (desiredReplicas int, _ Reason) {
 	s.requested, s.stopped, s.scheduleDue = false, false, false
 	s.scheduled = now.Round(0)
 	idle := spec.ScaleToZero && s.idle.known && !d.active() && out.Idle >= out.IdleAfter
@@ -306,7 +306,7 @@ func (s *State) resetStabilization() {
 }
 
 // replicasForDemand returns how many replicas a function needs that is not scaled to zero.
-func (s *State) replicasForDemand(spec *function.Spec, d *Demand, out *Decision) (int, Reason) {
+func (s *State) replicasForDemand(spec *function.Spec, d *Demand, out *Decision) (desiredReplicas int, _ Reason) {
 	if d.ExternallyScaled {
 		return d.Replicas, ReasonExternallyScaled
 	}
@@ -374,21 +374,21 @@ func (s *State) replicasForLoad(replicas int, out *Decision) int {
 // decideAtZero returns how many replicas a function without replicas should have. It stays at
 // zero until a request, an async call or a dependent needs it, even if its owner scaled it down and
 // scale-to-zero is off. Requests that still run in stopping pods do not count.
-func (s *State) decideAtZero(now time.Time, spec *function.Spec, d *Demand, out *Decision) (int, Reason) {
+func (s *State) decideAtZero(now time.Time, spec *function.Spec, d *Demand, out *Decision) (desiredReplicas int, _ Reason) {
 	s.resetStabilization()
 	if waits := d.Waiting > 0 || d.Backlog > 0; !waits {
 		s.requested, s.load, s.extra = false, loadWindow{}, loadWindow{}
 	} else if !s.requested {
 		s.requested, s.requestedAt = true, s.at
 	}
-	replicas := max(spec.WakeReplicas(), out.Min)
+	replicas := max(spec.ReplicasOnWake(), out.Min)
 	switch {
 	case s.requested && s.at-s.requestedAt >= FallbackWakeDelay:
 		if !d.ExternallyScaled {
 			replicas = min(max(replicas, min(out.panicReplicas(), maxScaleUpRate)), out.Max)
 		}
 		return replicas, ReasonWake
-	case s.scheduleDue || s.WakeScheduled(now, spec):
+	case s.scheduleDue || s.IsScheduledWakeDue(now, spec):
 		s.scheduleDue = true
 		return replicas, ReasonSchedule
 	case (d.NeverScaled || s.stopped) && !spec.ScaleToZero:
@@ -399,11 +399,11 @@ func (s *State) decideAtZero(now time.Time, spec *function.Spec, d *Demand, out 
 	return 0, ReasonAtZero
 }
 
-// WakeScheduled reports whether a wake-up time has passed since the function last
+// IsScheduledWakeDue reports whether a wake-up time has passed since the function last
 // had replicas. It ignores one that is so long ago that an idle function would be scaled to
 // zero again.
-func (s *State) WakeScheduled(now time.Time, spec *function.Spec) bool {
-	at, ok := spec.Schedule.LastWake(now)
+func (s *State) IsScheduledWakeDue(now time.Time, spec *function.Spec) bool {
+	at, ok := spec.Schedule.LastWakeTime(now)
 	return ok && at.After(s.scheduled) && now.Sub(at) < spec.Schedule.IdleTimeout(now, spec.ZeroAfter)
 }
 

@@ -42,7 +42,7 @@ type Demand struct {
 	// ZeroBlocked: the function may have work that neither its pods nor weir count, or that
 	// could not wake it. ZeroBlocker explains it.
 	ZeroBlocked bool
-	ZeroBlocker function.ZeroBlocker
+	ZeroBlocker function.ScaleToZeroBlocker
 	// Fixed: the replicas cannot be changed.
 	Fixed bool
 	// NeverScaled: nobody has requested replicas yet, so a function at zero was not

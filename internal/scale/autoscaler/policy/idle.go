@@ -69,7 +69,7 @@ func (i idleTracker) mustReadAllPods(d *Demand) bool { return !d.active() && i.a
 
 // activityTime returns the time of the request that has changed a timestamp, on the State's
 // clock. If the timestamp has not changed, it returns a time very long ago.
-func (o timedDemand) activityTime(before, after time.Time, maxAge time.Duration) time.Duration {
+func (o timedDemand) activityTime(before, after time.Time, maxAge time.Duration) (onStateClock time.Duration) {
 	if !after.After(before) {
 		return -infiniteIdleTime
 	}
@@ -85,7 +85,7 @@ func timeSince(now, t time.Time, maxAge time.Duration) time.Duration {
 // activity.
 func (s *State) idleFor(now time.Time, spec *function.Spec) time.Duration {
 	idle := s.at - s.idle.since
-	if at, ok := spec.Schedule.LastWake(now); ok {
+	if at, ok := spec.Schedule.LastWakeTime(now); ok {
 		idle = min(idle, now.Sub(at))
 	}
 	return max(0, idle)

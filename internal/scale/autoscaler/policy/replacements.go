@@ -21,7 +21,7 @@ type replacementReplicas struct {
 }
 
 // subtractFromCurrent returns the replicas that are there for the load. A function that has only lost pods is not at zero.
-func (s *replacementReplicas) subtractFromCurrent(d *Demand) int {
+func (s *replacementReplicas) subtractFromCurrent(d *Demand) (servingLoad int) {
 	s.replicas = max(d.Lost+d.Sick, min(s.replicas, d.Replicas-s.needed))
 	if d.ExternallyScaled || d.Fixed || d.Replicas <= 0 {
 		s.replicas = 0
@@ -35,7 +35,7 @@ func (s *replacementReplicas) subtractFromCurrent(d *Demand) int {
 // addToWanted raises out.Wanted by the lost and unhealthy pods, up to the maximum. forLoad is the result of subtract.
 func (s *replacementReplicas) addToWanted(d *Demand, forLoad int, out *Decision) {
 	s.needed = out.Wanted
-	extra := d.Lost + s.forSick.count(d, s.needed)
+	extra := d.Lost + s.forSick.extraReplicas(d, s.needed)
 	switch {
 	case d.Lost > 0:
 		s.reason = ReasonLostNode
@@ -62,8 +62,8 @@ type unhealthyReplacements struct {
 	needed int
 }
 
-// count returns the extra replicas, if the load needs this many.
-func (s *unhealthyReplacements) count(d *Demand, needed int) int {
+// extraReplicas returns the extra replicas, if the load needs this many.
+func (s *unhealthyReplacements) extraReplicas(d *Demand, needed int) int {
 	switch {
 	case d.Sick == 0:
 		s.needed = 0

@@ -33,7 +33,7 @@ func (d *Demand) replicasInUse(spec *function.Spec, target float64) int {
 }
 
 // retainRecentlyUsedReplicas raises wanted to the replicas that were in use within the replicaRetentionTime. It never adds a replica.
-func (s *State) retainRecentlyUsedReplicas(spec *function.Spec, d *Demand, out *Decision, wanted int) int {
+func (s *State) retainRecentlyUsedReplicas(spec *function.Spec, d *Demand, out *Decision, wanted int) (desiredReplicas int) {
 	span := replicaRetentionTime(spec, d)
 	if span == 0 {
 		s.inUse = maxWindow{}

@@ -17,7 +17,7 @@ const (
 
 // roundForDisplay rounds a load and a target to the fewest decimals with which a reader who divides them gets
 // the same replicas. The load gets at least the given decimals, and the target at least three.
-func roundForDisplay(load, target float64, decimals int) (float64, float64) {
+func roundForDisplay(load, target float64, decimals int) (roundedLoad, roundedTarget float64) {
 	for ; decimals <= maxDecimals; decimals++ {
 		l, t := round(load, decimals), round(target, max(3, decimals))
 		// 0.6 is not shown as 1.

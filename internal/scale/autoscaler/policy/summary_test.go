@@ -101,7 +101,7 @@ func TestSummary(t *testing.T) {
 		}},
 		{want: "keeps 1 replica because its Service bypasses weir | Load: no requests for 6m | Remedy: route it through weir", play: func(s *simulation) {
 			sleepy(s)
-			s.d.ZeroBlocked, s.d.ZeroBlocker = true, function.ZeroBlocker{Cause: "its Service bypasses weir", Remedy: "route it through weir"}
+			s.d.ZeroBlocked, s.d.ZeroBlocker = true, function.ScaleToZeroBlocker{Cause: "its Service bypasses weir", Remedy: "route it through weir"}
 			s.run(6 * time.Minute)
 		}},
 		{want: "scales to zero in 3m 40s unless it is used | Load: needed by shop.ns 1m 20s ago", SummaryContext: SummaryContext{NeededBy: "shop.ns"},

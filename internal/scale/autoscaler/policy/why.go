@@ -10,7 +10,7 @@ import (
 )
 
 // NoWatchdogBlocker is the ZeroBlocker of pods without fwatchdog, and that of a Demand that names none.
-var NoWatchdogBlocker = function.ZeroBlocker{
+var NoWatchdogBlocker = function.ScaleToZeroBlocker{
 	Cause:  "its pods have no fwatchdog, and may get requests directly from their Service, which weir cannot count",
 	Remedy: "add the sidecar that counts them with weir inject, or, if all requests come through weir, set the annotation weir/gateway-only to true",
 }

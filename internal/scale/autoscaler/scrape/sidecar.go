@@ -74,9 +74,9 @@ func ComparePeers(a, b ActivePeer) int {
 	return cmp.Or(slices.Index(peerStates, b.State)-slices.Index(peerStates, a.State), b.At.Compare(a.At))
 }
 
-// ObserverRules returns the rules for a pod. The text is the same for the same lists in any order, because
+// EncodeObserverRules returns the rules for a pod. The text is the same for the same lists in any order, because
 // every change counts as activity. What exceeds a limit is left out, and so counts as activity.
-func ObserverRules(o *function.ObserverSidecar, spec *function.Spec, ignoredPeers []netip.Prefix) string {
+func EncodeObserverRules(o *function.ObserverSidecar, spec *function.Spec, ignoredPeers []netip.Prefix) string {
 	rules := contract.ObserverRules{
 		Probes:             firstN(o.Probes, contract.MaxObserverProbes),
 		IgnorePeers:        firstN(slices.Concat(spec.IgnorePeers, ignoredPeers), contract.MaxObserverPeers),
@@ -99,7 +99,7 @@ var observerQuery = url.Values{"name[]": {
 	contract.MetricObserverUnreliable, contract.MetricObserverPeerLastActive, contract.MetricObserverIdleConnections,
 }}.Encode()
 
-// ReadObserver reads the observer of a pod. rules is the result of ObserverRules. Its errors contain no text from the pod.
+// ReadObserver reads the observer of a pod. rules is the result of EncodeObserverRules. Its errors contain no text from the pod.
 func (s *Scraper) ReadObserver(ctx context.Context, pod *fleet.Pod, rules string) (ObserverMetrics, error) {
 	info := pod.Info()
 	ip, _, _ := net.SplitHostPort(info.Addr)

@@ -65,13 +65,13 @@ func TestRealObserver(t *testing.T) {
 	must(err)
 	defer served.Close()
 	spec := &function.Spec{BusyWhileConnected: true}
-	await("a busy peer", ObserverRules(&function.ObserverSidecar{}, spec, nil), func(o ObserverMetrics) bool {
+	await("a busy peer", EncodeObserverRules(&function.ObserverSidecar{}, spec, nil), func(o ObserverMetrics) bool {
 		return o.InFlight == 1 && !o.CountsIdle && slices.ContainsFunc(o.Peers, func(p ActivePeer) bool {
 			return p.Peer == client && p.Port == 6379 && p.State != contract.PeerStateActive
 		})
 	})
 	var last ObserverMetrics
-	await("no activity if the peer is ignored", ObserverRules(&function.ObserverSidecar{}, spec, []netip.Prefix{netip.PrefixFrom(client, 32)}), func(o ObserverMetrics) bool {
+	await("no activity if the peer is ignored", EncodeObserverRules(&function.ObserverSidecar{}, spec, []netip.Prefix{netip.PrefixFrom(client, 32)}), func(o ObserverMetrics) bool {
 		defer func() { last = o }()
 		return o.InFlight == 0 && o.Unsure == "" && o.LastActive.Equal(last.LastActive)
 	})

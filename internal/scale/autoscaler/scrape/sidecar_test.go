@@ -44,7 +44,7 @@ func largestRules() string {
 		o.MeshPorts, o.HTTPPorts, o.AwaitPort = append(o.MeshPorts, uint16(60000+i)), append(o.HTTPPorts, uint16(50000+i)), 65535
 		ignored = append(ignored, netip.MustParsePrefix(fmt.Sprintf("fd00:ffff:ffff:ffff:ffff:ffff:ffff:%x/128", 0xf000+i)))
 	}
-	return ObserverRules(o, spec, ignored)
+	return EncodeObserverRules(o, spec, ignored)
 }
 
 func TestObserverRules(t *testing.T) {
@@ -53,7 +53,7 @@ func TestObserverRules(t *testing.T) {
 	spec := &function.Spec{IgnorePeers: []netip.Prefix{b}, IgnorePorts: []uint16{4143, 90}, BusyWhileConnected: true}
 	const want = `{"probes":[{"kind":"exec","periodSeconds":5,"timeoutSeconds":1}],"ignorePeers":["192.0.2.1/32","fd00::/64"],"ignorePorts":[90,4143],"busyWhileConnected":true}`
 	for _, ignored := range [][]netip.Prefix{{a}, {a, b}, {b, a, a}} {
-		if got := ObserverRules(o, spec, ignored); got != want || spec.IgnorePorts[0] != 4143 {
+		if got := EncodeObserverRules(o, spec, ignored); got != want || spec.IgnorePorts[0] != 4143 {
 			t.Errorf("%v: %s", ignored, got)
 		}
 	}

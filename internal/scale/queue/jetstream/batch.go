@@ -16,7 +16,7 @@ import (
 )
 
 // SaveAll implements queue.Store.
-func (s *Store) SaveAll(ctx context.Context, records []queue.Record, keep time.Duration) error {
+func (s *Store) SaveAll(ctx context.Context, records []queue.EncodedRecord, keep time.Duration) error {
 	messages := make([]*nats.Msg, len(records))
 	for i, r := range records {
 		messages[i] = s.recordMessage(r.ID, r.Data, keep)

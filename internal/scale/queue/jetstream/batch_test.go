@@ -14,7 +14,7 @@ import (
 // SaveAll must report each failure, because the calls are removed afterwards.
 func TestSaveAllFails(t *testing.T) {
 	t.Parallel()
-	records := []queue.Record{{ID: newID(1), Data: []byte("a")}, {ID: newID(2), Data: make([]byte, 2000)}, {ID: newID(3), Data: []byte("c")}}
+	records := []queue.EncodedRecord{{ID: newID(1), Data: []byte("a")}, {ID: newID(2), Data: make([]byte, 2000)}, {ID: newID(3), Data: []byte("c")}}
 	for name, c := range map[string]struct {
 		prepare func(t *testing.T, s *Store) error
 		want    error

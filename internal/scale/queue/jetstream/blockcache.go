@@ -79,7 +79,7 @@ func (l *loadedBlocks) load(ctx context.Context, seq uint64) error {
 	}
 }
 
-func (l *loadedBlocks) unloadOne(ctx context.Context) bool {
+func (l *loadedBlocks) unloadOne(ctx context.Context) (unloaded bool) {
 	for i, b := range l.blocks {
 		if l.unload(ctx, b.firstSeq) {
 			l.blocks = slices.Delete(l.blocks, i, i+1)
@@ -120,7 +120,7 @@ func (l *loadedBlocks) scan(now time.Time) {
 	for _, n := range blockNumbers(entries) {
 		firstSeq, known := l.firstSeqs[n]
 		if !known {
-			firstSeq, known = firstSeqOf(filepath.Join(l.dir, strconv.Itoa(n)+".blk"))
+			firstSeq, known = firstSeqInFile(filepath.Join(l.dir, strconv.Itoa(n)+".blk"))
 		}
 		if known {
 			firstSeqs[n], l.sorted = firstSeq, append(l.sorted, firstSeq)
@@ -130,8 +130,8 @@ func (l *loadedBlocks) scan(now time.Time) {
 	slices.Sort(l.sorted)
 }
 
-// firstSeqOf returns the first sequence number in a file.
-func firstSeqOf(path string) (uint64, bool) {
+// firstSeqInFile returns the first sequence number in a file.
+func firstSeqInFile(path string) (uint64, bool) {
 	file, err := os.Open(path)
 	if err != nil {
 		return 0, false
@@ -152,7 +152,7 @@ func firstSeqOf(path string) (uint64, bool) {
 }
 
 // unloadBlock makes the server unload a block.
-func (s *Store) unloadBlock(ctx context.Context, firstSeq uint64) bool {
+func (s *Store) unloadBlock(ctx context.Context, firstSeq uint64) (unloaded bool) {
 	if s.readBackwards(ctx, firstSeq) {
 		return true
 	}
@@ -160,7 +160,7 @@ func (s *Store) unloadBlock(ctx context.Context, firstSeq uint64) bool {
 	return err == nil && s.readBackwards(ctx, msg.Sequence)
 }
 
-func (s *Store) readBackwards(ctx context.Context, firstSeq uint64) bool {
+func (s *Store) readBackwards(ctx context.Context, firstSeq uint64) (foundFirst bool) {
 	_, _ = s.queue.GetMsg(ctx, firstSeq+1) // the item may be deleted
 	_, err := s.queue.GetMsg(ctx, firstSeq)
 	return err == nil

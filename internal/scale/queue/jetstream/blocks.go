@@ -30,15 +30,15 @@ const (
 	maxRecordSize = 64 << 20
 )
 
-// checkBlocks checks all streams of a directory. It returns the incomplete records, which are only
+// checkBlockFiles checks all streams of a directory. It returns the incomplete records, which are only
 // allowed after a server was killed.
-func checkBlocks(dir string, killed bool) (incomplete []string, err error) {
+func checkBlockFiles(dir string, killed bool) (incomplete []string, err error) {
 	streams, err := filepath.Glob(filepath.Join(dir, "jetstream", "$G", "streams", "*"))
 	if err != nil {
 		return nil, err
 	}
 	for _, stream := range streams {
-		record, err := checkStream(stream, killed)
+		record, err := checkStreamFiles(stream, killed)
 		if err != nil {
 			return nil, fmt.Errorf("%w: the server would delete the calls after this position; restore the directory from a backup, or move the file away to continue without its calls", err)
 		}
@@ -49,7 +49,7 @@ func checkBlocks(dir string, killed bool) (incomplete []string, err error) {
 	return incomplete, nil
 }
 
-func checkStream(stream string, killed bool) (incomplete string, err error) {
+func checkStreamFiles(stream string, killed bool) (incomplete string, err error) {
 	entries, err := os.ReadDir(filepath.Join(stream, "msgs"))
 	if os.IsNotExist(err) {
 		return "", nil
@@ -67,7 +67,7 @@ func checkStream(stream string, killed bool) (incomplete string, err error) {
 			continue // a user has enabled compression
 		}
 		key := sha256.Sum256(fmt.Appendf(nil, "%s-%d", filepath.Base(stream), n))
-		valid := validLength(data, key)
+		valid := validPrefixLength(data, key)
 		if valid == len(data) {
 			continue
 		}
@@ -91,8 +91,8 @@ func blockNumbers(entries []fs.DirEntry) (numbers []int) {
 	return numbers
 }
 
-// validLength returns the length of the valid records at the beginning of data.
-func validLength(data []byte, key [32]byte) int {
+// validPrefixLength returns the length of the valid records at the beginning of data.
+func validPrefixLength(data []byte, key [32]byte) int {
 	hash, err := highwayhash.New64(key[:])
 	if err != nil {
 		return 0
@@ -139,5 +139,5 @@ func parseRecord(data []byte) (n, body, subject int) {
 // killed server leaves nothing after an incomplete record.
 func hasRecordAfter(data []byte, start int, key [32]byte) bool {
 	n, _, _ := parseRecord(data[start:])
-	return n > 0 && start+n < len(data) && validLength(data[start+n:], key) > 0
+	return n > 0 && start+n < len(data) && validPrefixLength(data[start+n:], key) > 0
 }

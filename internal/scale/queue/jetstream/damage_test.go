@@ -52,14 +52,14 @@ func TestDamagedDirectory(t *testing.T) {
 		{"a flipped bit", func(t *testing.T, msgs, _, _ string) { flipByte(t, msgs+"/1.blk", 4<<20) }, "1.blk is damaged", 0},
 		{"a flipped bit in the last file", func(t *testing.T, msgs, _, _ string) { flipByte(t, msgs+"/2.blk", 1000) }, "2.blk is damaged", 0},
 		{"a flipped bit in the last file of a killed server", func(t *testing.T, msgs, _, dir string) {
-			os.WriteFile(filepath.Join(dir, inUseFile), nil, 0o600)
+			os.WriteFile(filepath.Join(dir, inUseMarkerFile), nil, 0o600)
 			flipByte(t, msgs+"/2.blk", 1000)
 		}, "2.blk is damaged", 0},
 		{"a damaged length", func(t *testing.T, msgs, _, _ string) { flipByte(t, msgs+"/1.blk", 2) }, "1.blk is damaged", 0},
 		{"a short file", func(t *testing.T, msgs, _, _ string) { os.Truncate(msgs+"/1.blk", 4<<20) }, "1.blk is damaged", 0},
 		{"a short last file", func(t *testing.T, msgs, _, _ string) { os.Truncate(msgs+"/2.blk", fileSize(t, msgs+"/2.blk")-5) }, "2.blk is damaged", 0},
 		{"a short last file of a killed server", func(t *testing.T, msgs, _, dir string) {
-			os.WriteFile(filepath.Join(dir, inUseFile), nil, 0o600)
+			os.WriteFile(filepath.Join(dir, inUseMarkerFile), nil, 0o600)
 			os.Truncate(msgs+"/2.blk", fileSize(t, msgs+"/2.blk")-5)
 		}, "", 1},
 		{"a damaged description of the stream", func(t *testing.T, _, stream, _ string) { flipByte(t, stream+"/meta.inf", 20) }, "cannot be read", 0},

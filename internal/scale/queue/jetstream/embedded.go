@@ -26,8 +26,8 @@ import (
 const (
 	// startTimeout limits the start of the server, which needs some seconds to read several GiB.
 	startTimeout = 2 * time.Minute
-	// watchInterval is the time between two checks whether the server can write.
-	watchInterval = 500 * time.Millisecond
+	// writeFailureCheckInterval is the time between two checks whether the server can write.
+	writeFailureCheckInterval = 500 * time.Millisecond
 	// unlimitedServerStorage disables the server's own limit. The streams and Reserve have limits.
 	unlimitedServerStorage = 1 << 60
 	// syncInterval is how often data is written to the disk if Sync is false.
@@ -57,11 +57,11 @@ func startEmbedded(ctx context.Context, cfg Config) (*embeddedServer, error) {
 	if err := migrateDirectory(cfg.Dir, e.streamDir(cfg.queueName())); err != nil {
 		return nil, err
 	}
-	markerPath := filepath.Join(cfg.Dir, inUseFile)
+	markerPath := filepath.Join(cfg.Dir, inUseMarkerFile)
 	if _, err := os.Stat(markerPath); err == nil {
 		e.killed = true
 	}
-	incomplete, err := checkBlocks(cfg.Dir, e.killed)
+	incomplete, err := checkBlockFiles(cfg.Dir, e.killed)
 	if err != nil {
 		return nil, err
 	}
@@ -135,7 +135,7 @@ func (e *embeddedServer) start(ctx context.Context) error {
 	e.mu.Lock()
 	e.running = srv
 	e.mu.Unlock()
-	if !srv.ReadyForConnections(callTimeout) {
+	if !srv.ReadyForConnections(serverRequestTimeout) {
 		return fmt.Errorf("the server did not start: %s", e.log.text())
 	}
 	if !srv.JetStreamEnabled() {
@@ -144,14 +144,14 @@ func (e *embeddedServer) start(ctx context.Context) error {
 	return nil
 }
 
-// inUseFile exists while a server uses the directory. If it exists before a start, the previous server
+// inUseMarkerFile exists while a server uses the directory. If it exists before a start, the previous server
 // was killed.
-const inUseFile = "weir-store-in-use"
+const inUseMarkerFile = "weir-store-in-use"
 
-// close stops the server and removes the inUseFile.
+// close stops the server and removes the inUseMarkerFile.
 func (e *embeddedServer) close() {
 	e.stop()
-	os.Remove(filepath.Join(e.cfg.Dir, inUseFile))
+	os.Remove(filepath.Join(e.cfg.Dir, inUseMarkerFile))
 }
 
 func (e *embeddedServer) stop() {
@@ -239,10 +239,10 @@ func (e *embeddedServer) checkSpace(n int64) error {
 	return fmt.Errorf("%w: %s has %d bytes free, of which %d are reserved for calls that are queued already", queue.ErrFull, e.cfg.Dir, free, reserve)
 }
 
-// watch restarts the server after a write error, for example because the disk was full, as soon as
+// restartAfterWriteFailures restarts the server after a write error, for example because the disk was full, as soon as
 // there is space. Until then the server does not respond.
-func (e *embeddedServer) watch(ctx context.Context) {
-	for wait.Sleep(ctx, watchInterval) == nil {
+func (e *embeddedServer) restartAfterWriteFailures(ctx context.Context) {
+	for wait.Sleep(ctx, writeFailureCheckInterval) == nil {
 		if !e.hasFailed() {
 			continue
 		}
@@ -250,7 +250,7 @@ func (e *embeddedServer) watch(ctx context.Context) {
 		e.stop()
 		for e.checkSpace(0) != nil || e.start(ctx) != nil {
 			e.stop()
-			if wait.Sleep(ctx, watchInterval) != nil {
+			if wait.Sleep(ctx, writeFailureCheckInterval) != nil {
 				return
 			}
 		}

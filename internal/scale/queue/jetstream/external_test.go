@@ -512,7 +512,7 @@ func TestWronglyAcknowledged(t *testing.T) {
 		}
 		programtest.Eventually(t, "the item is delivered", fetchNext)
 	}
-	if err := s.request(ctx, all[0].(*delivery).msg.Reply, []byte("+ACK")); err != nil {
+	if err := s.requestRetrying(ctx, all[0].(*delivery).msg.Reply, []byte("+ACK")); err != nil {
 		t.Fatal(err)
 	}
 	if _, err := s.Get(ctx, all[0].Item().Seq); err != nil {

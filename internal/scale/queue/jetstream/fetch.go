@@ -24,7 +24,7 @@ const (
 	// maxPullBytes is the maximum size of one response, which is in memory twice. A single item may be
 	// larger.
 	maxPullBytes = 16 << 20
-	// slowLinkPullBytes replaces pullBytes for slowLinkPeriod after a response was late. On a slow connection, the rest of a
+	// slowLinkPullBytes replaces pullByteLimit for slowLinkPeriod after a response was late. On a slow connection, the rest of a
 	// large response would make the next one late too.
 	slowLinkPullBytes = 1 << 20
 	slowLinkPeriod    = time.Minute
@@ -43,7 +43,7 @@ func (s *Store) Fetch(ctx context.Context, lane queue.Lane, n int, timeout time.
 		return nil, nil
 	}
 	deadline := time.Now().Add(timeout)
-	bytes := s.pullBytes()
+	bytes := s.pullByteLimit()
 	for recreated := false; ; {
 		start := time.Now()
 		items, status, err := s.pull(ctx, lane, newPullRequest(n, bytes, min(deadline.Sub(start), maxPullWait)))
@@ -99,7 +99,7 @@ func newPullRequest(n, bytes int, wait time.Duration) pullRequest {
 	return pullRequest{Batch: n, MaxBytes: bytes, NoWait: true, Expires: max(wait, 0)}
 }
 
-func (s *Store) pullBytes() int {
+func (s *Store) pullByteLimit() int {
 	if time.Now().Unix() < s.slowUntil.Load() {
 		return slowLinkPullBytes
 	}
@@ -116,7 +116,7 @@ func (s *Store) pull(ctx context.Context, lane queue.Lane, request pullRequest) 
 	if err := s.ensureLane(ctx, lane, state); err != nil {
 		return nil, pullNoResponse, err
 	}
-	if err := s.checkReconnect(ctx); err != nil {
+	if err := s.updateLastSeqAfterReconnect(ctx); err != nil {
 		return nil, pullNoResponse, err
 	}
 	if most := int(state.maxBatch.Load()); most > 0 {
@@ -154,7 +154,7 @@ func (s *Store) requeueLateItems(subscription *nats.Subscription, messages <-cha
 	if subscription.Drain() != nil {
 		return // the connection is closed
 	}
-	timer := time.NewTimer(callTimeout)
+	timer := time.NewTimer(serverRequestTimeout)
 	defer timer.Stop()
 	for {
 		select {
@@ -318,7 +318,7 @@ func (d *delivery) DeliveryCount() int { return d.times }
 // change, and the policy cannot. The embedded server has no replicas, and uses a work queue.
 func (d *delivery) Ack(ctx context.Context) error {
 	if d.store.server != nil {
-		if err := d.store.request(ctx, d.msg.Reply, []byte("+ACK")); err != nil {
+		if err := d.store.requestRetrying(ctx, d.msg.Reply, []byte("+ACK")); err != nil {
 			return wrapError(fmt.Sprintf("acknowledge item %d", d.item.Seq), err)
 		}
 	} else {
@@ -344,7 +344,7 @@ func (d *delivery) Retry(ctx context.Context, delay time.Duration) error {
 	if delay > 0 {
 		body = fmt.Sprintf(`-NAK {"delay":%d}`, delay.Nanoseconds())
 	}
-	err := d.store.request(ctx, d.msg.Reply, []byte(body))
+	err := d.store.requestRetrying(ctx, d.msg.Reply, []byte(body))
 	if err == nil {
 		d.leases.extend(d.item.Seq, time.Now().Add(max(delay, 0)))
 	}

@@ -18,9 +18,9 @@ import (
 const (
 	// formatHeader is a header of each item.
 	formatHeader = "Weir-Format"
-	// formatKey is in the metadata of streams on external servers.
-	formatKey = "weir.format"
-	// formatFile is in the directory of the embedded server. Its streams have no formatKey: a server that is
+	// formatMetadataKey is in the metadata of streams on external servers.
+	formatMetadataKey = "weir.format"
+	// formatFile is in the directory of the embedded server. Its streams have no formatMetadataKey: a server that is
 	// killed while it changes the settings of a stream cannot read the stream again.
 	formatFile = "weir-format"
 )

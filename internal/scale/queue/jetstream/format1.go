@@ -52,10 +52,10 @@ func (s *Store) CommonFormatVersion() int {
 const (
 	// migrationCheckInterval is the time between two checks whether the old stream is empty.
 	migrationCheckInterval = time.Second
-	// lockTTL is how long an instance that was killed while it replaced the stream keeps others from going on.
+	// migrationLockTTL is how long an instance that was killed while it replaced the stream keeps others from going on.
 	// An instance uses its lock for half of this time, so that its requests arrive in time.
-	lockTTL = 2 * attemptTimeout
-	// maxMigrationPause limits the time between failed attempts, each of which delays new calls by up to lockTTL.
+	migrationLockTTL = 2 * attemptTimeout
+	// maxMigrationPause limits the time between failed attempts, each of which delays new calls by up to migrationLockTTL.
 	maxMigrationPause = time.Hour
 )
 
@@ -98,11 +98,11 @@ type streamMigrator struct {
 // It returns nil in all other cases.
 func (s *Store) openLegacyQueue(ctx context.Context) (jetstream.Stream, error) {
 	r := &streamMigrator{Store: s}
-	ctx, cancel := context.WithTimeout(ctx, 3*lockTTL)
+	ctx, cancel := context.WithTimeout(ctx, 3*migrationLockTTL)
 	defer cancel()
-	stream, err := r.update(ctx, false)
+	stream, err := r.migrate(ctx, false)
 	for errors.Is(err, errLocked) && wait.Sleep(ctx, retryInterval) == nil {
-		stream, err = r.update(ctx, false)
+		stream, err = r.migrate(ctx, false)
 	}
 	if stream != nil {
 		s.oldQueue.Store(true)
@@ -116,9 +116,9 @@ func (s *Store) openLegacyQueue(ctx context.Context) (jetstream.Stream, error) {
 func (s *Store) migrateLegacyQueue(ctx context.Context) {
 	r := &streamMigrator{Store: s}
 	var nextAttempt time.Time
-	for pause := lockTTL; s.oldQueue.Load() && wait.Sleep(ctx, migrationCheckInterval) == nil; {
+	for pause := migrationLockTTL; s.oldQueue.Load() && wait.Sleep(ctx, migrationCheckInterval) == nil; {
 		attempt := time.Now().After(nextAttempt)
-		switch stream, err := r.update(ctx, attempt); {
+		switch stream, err := r.migrate(ctx, attempt); {
 		case err == nil:
 			s.oldQueue.Store(stream != nil)
 		case attempt && r.Locked && !errors.Is(err, errLocked) && ctx.Err() == nil:
@@ -129,24 +129,24 @@ func (s *Store) migrateLegacyQueue(ctx context.Context) {
 	}
 }
 
-// update gives the old stream weir's settings, or with mayDelete replaces it if it is unused. It also completes an
+// migrate gives the old stream weir's settings, or with mayDelete replaces it if it is unused. It also completes an
 // interrupted replacement. It returns the old stream if that is still there.
 //
 // All changes need the lock, because NATS cannot delete a stream on a condition: one instance could delete the
 // stream that another one has just created, or opened for calls again.
-func (r *streamMigrator) update(ctx context.Context, mayDelete bool) (jetstream.Stream, error) {
-	ctx, cancel := context.WithTimeout(ctx, lockTTL/2)
+func (r *streamMigrator) migrate(ctx context.Context, mayDelete bool) (remainingOldStream jetstream.Stream, migrateErr error) {
+	ctx, cancel := context.WithTimeout(ctx, migrationLockTTL/2)
 	defer cancel()
 	stream, err := r.findQueue(ctx)
 	if err == nil {
-		err = r.load(ctx)
+		err = r.loadLock(ctx)
 	}
 	switch {
 	case err != nil:
 		return nil, err
 	case stream == nil && r.Stream == nil && !r.Locked:
 		return nil, nil
-	case r.Locked && time.Since(r.seen) < lockTTL:
+	case r.Locked && time.Since(r.seen) < migrationLockTTL:
 		return nil, errLocked
 	}
 	if stream != nil && mayDelete {
@@ -160,13 +160,13 @@ func (r *streamMigrator) update(ctx context.Context, mayDelete bool) (jetstream.
 			return stream, nil
 		}
 	}
-	if err := r.save(ctx, migrationLock{Locked: true, Stream: r.Stream}); err != nil {
+	if err := r.saveLock(ctx, migrationLock{Locked: true, Stream: r.Stream}); err != nil {
 		return nil, err
 	}
 	// After an error the lock stays, because a request may still be on its way.
-	stream, err = r.updateLocked(ctx, mayDelete)
+	stream, err = r.migrateLocked(ctx, mayDelete)
 	if err == nil {
-		err = r.save(ctx, migrationLock{})
+		err = r.saveLock(ctx, migrationLock{})
 	}
 	if err != nil {
 		return nil, err
@@ -174,7 +174,7 @@ func (r *streamMigrator) update(ctx context.Context, mayDelete bool) (jetstream.
 	return stream, nil
 }
 
-func (r *streamMigrator) updateLocked(ctx context.Context, mayDelete bool) (jetstream.Stream, error) {
+func (r *streamMigrator) migrateLocked(ctx context.Context, mayDelete bool) (jetstream.Stream, error) {
 	stream, err := r.findQueue(ctx)
 	if err != nil {
 		return nil, err
@@ -193,7 +193,7 @@ func (r *streamMigrator) updateLocked(ctx context.Context, mayDelete bool) (jets
 		}
 		// Sequence numbers are a part of IDs, and must not be used again.
 		config.Retention, config.FirstSeq = jetstream.LimitsPolicy, lastSeq+1
-		if err := r.save(ctx, migrationLock{Locked: true, Stream: &config}); err != nil {
+		if err := r.saveLock(ctx, migrationLock{Locked: true, Stream: &config}); err != nil {
 			return nil, err
 		}
 		if err := r.js.DeleteStream(ctx, config.Name); err != nil {
@@ -256,7 +256,7 @@ func (r *streamMigrator) closeQueue(ctx context.Context, stream jetstream.Stream
 	return lastSeq, unused, err
 }
 
-func (r *streamMigrator) load(ctx context.Context) error {
+func (r *streamMigrator) loadLock(ctx context.Context) error {
 	msg, err := r.meta.GetLastMsgForSubject(ctx, r.migrationSubject())
 	if errors.Is(err, jetstream.ErrMsgNotFound) {
 		msg = &jetstream.RawStreamMsg{Data: []byte("{}")}
@@ -270,8 +270,8 @@ func (r *streamMigrator) load(ctx context.Context) error {
 	return json.Unmarshal(msg.Data, &r.migrationLock)
 }
 
-// save returns errLocked if another instance has saved a replacement since load.
-func (r *streamMigrator) save(ctx context.Context, next migrationLock) error {
+// saveLock returns errLocked if another instance has saved a replacement since load.
+func (r *streamMigrator) saveLock(ctx context.Context, next migrationLock) error {
 	data, err := json.Marshal(next)
 	if err != nil {
 		return err

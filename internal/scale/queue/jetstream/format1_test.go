@@ -86,7 +86,7 @@ func TestOldQueueIsUsedUntilItIsEmpty(t *testing.T) {
 			createOldQueue(t, cfg)
 			s, other := openAt(t, cfg), openAt(t, cfg)
 			last := put(t, s, lane, "new")
-			if stream, err := (&streamMigrator{Store: s}).update(t.Context(), true); stream == nil || s.CommonFormatVersion() != 1 {
+			if stream, err := (&streamMigrator{Store: s}).migrate(t.Context(), true); stream == nil || s.CommonFormatVersion() != 1 {
 				t.Fatalf("the old queue has items, but is not used: %v", err)
 			}
 			var all []queue.Delivery
@@ -123,7 +123,7 @@ func TestOldQueueStaysWhileAnOldInstanceRuns(t *testing.T) {
 		info, err := c.Info(t.Context())
 		return err == nil && info.NumWaiting > 0
 	})
-	if stream, err := (&streamMigrator{Store: s}).update(t.Context(), true); stream == nil {
+	if stream, err := (&streamMigrator{Store: s}).migrate(t.Context(), true); stream == nil {
 		t.Errorf("the old queue is gone: %v", err)
 	}
 }
@@ -151,7 +151,7 @@ func atEachStep(t *testing.T, test func(t *testing.T, s *Store) (interfere, chec
 					RequestSent:      func(string, []byte) { count() },
 					ResponseReceived: func(string, []byte, nats.Header) { count() },
 				}))
-				_, _ = (&streamMigrator{Store: s}).update(t.Context(), true)
+				_, _ = (&streamMigrator{Store: s}).migrate(t.Context(), true)
 				if steps > replaceSteps {
 					t.Errorf("a replacement has %d steps: raise replaceSteps", steps)
 				}
@@ -204,7 +204,7 @@ func TestTwoInstancesReplaceOnce(t *testing.T) {
 		other := &Store{cfg: s.cfg, log: s.log, conn: s.conn, js: s.js, meta: s.meta}
 		var stored *jetstream.PubAck
 		interfere = func() {
-			_, _ = (&streamMigrator{Store: other}).update(t.Context(), true)
+			_, _ = (&streamMigrator{Store: other}).migrate(t.Context(), true)
 			stored, _ = other.js.Publish(t.Context(), s.subject(lane), []byte("x"), jetstream.WithRetryAttempts(0))
 		}
 		return interfere, func() {

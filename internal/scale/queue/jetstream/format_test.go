@@ -57,11 +57,11 @@ func TestNewerStreamsAreLeftUnchanged(t *testing.T) {
 	cfg.LetterBytes, cfg.MaxBytes = 1<<20, 1<<20
 	for _, stream := range []jetstream.Stream{s.queue, s.records, s.letters, s.meta} {
 		config := stream.CachedInfo().Config
-		if config.Metadata[formatKey] != formatText {
+		if config.Metadata[formatMetadataKey] != formatText {
 			t.Errorf("%s has the metadata %v", config.Name, config.Metadata)
 		}
 		for _, format := range []string{"99", formatText} {
-			config.Metadata[formatKey] = format
+			config.Metadata[formatMetadataKey] = format
 			if _, err := s.js.UpdateStream(t.Context(), config); err != nil {
 				t.Fatal(err)
 			}

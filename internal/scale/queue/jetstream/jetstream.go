@@ -101,8 +101,8 @@ const (
 	defaultLease                 = 15 * time.Second
 )
 
-// callTimeout limits each request to the server. A cluster elects a new leader in less time.
-const callTimeout = 10 * time.Second
+// serverRequestTimeout limits each request to the server. A cluster elects a new leader in less time.
+const serverRequestTimeout = 10 * time.Second
 
 // attemptTimeout limits one attempt of a request that can be repeated.
 const attemptTimeout = 3 * time.Second
@@ -255,7 +255,7 @@ func (s *Store) open(ctx context.Context) error {
 	s.stop = stop
 	s.running.Go(func() { s.cleanUpConsumers(background) })
 	if s.server != nil {
-		s.running.Go(func() { s.server.watch(background) })
+		s.running.Go(func() { s.server.restartAfterWriteFailures(background) })
 	} else {
 		s.running.Go(func() { s.watchStreams(background) })
 		s.running.Go(func() { s.watchQuorum(background) })

@@ -20,7 +20,7 @@ import (
 var duplicateWindowErrorPattern = regexp.MustCompile(`duplicates window can not be larger th[ae]n server limit of ([0-9a-zµ.]+)`)
 
 // lowerDuplicateWindow reports whether err is about the server's limit of the duplicate window, and then uses that limit.
-func (s *Store) lowerDuplicateWindow(err error) bool {
+func (s *Store) lowerDuplicateWindow(err error) (lowered bool) {
 	if err == nil {
 		return false
 	}
@@ -80,7 +80,7 @@ func (s *Store) createConsumer(ctx context.Context, lane queue.Lane) (jetstream.
 	if !hasCode(err, codeMaxConsumers) {
 		return c, err
 	}
-	if freeErr := s.freeConsumers(ctx); freeErr != nil {
+	if freeErr := s.deleteSomeIdleConsumers(ctx); freeErr != nil {
 		err = errors.Join(err, freeErr)
 	} else {
 		c, err = retry(ctx, s, create)
@@ -91,8 +91,8 @@ func (s *Store) createConsumer(ctx context.Context, lane queue.Lane) (jetstream.
 	return nil, fmt.Errorf("NATS allows no more consumers, so these calls wait until another function has none; weir needs one for each function with queued calls, and one for callbacks: raise max_consumers of the account or of the stream %s: %w", s.queueName(), err)
 }
 
-// freeConsumers deletes some consumers of empty lanes.
-func (s *Store) freeConsumers(ctx context.Context) error {
+// deleteSomeIdleConsumers deletes some consumers of empty lanes.
+func (s *Store) deleteSomeIdleConsumers(ctx context.Context) error {
 	s.search.Lock()
 	defer s.search.Unlock()
 	if time.Now().Before(s.search.next) {

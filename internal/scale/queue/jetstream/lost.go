@@ -85,7 +85,7 @@ func (s *Store) restoreStream(ctx context.Context, want jetstream.StreamConfig) 
 }
 
 // markStreamUsed updates streamUsedMetadataKey, and reports whether that was necessary.
-func (s *Store) markStreamUsed(ctx context.Context, info *jetstream.StreamInfo) bool {
+func (s *Store) markStreamUsed(ctx context.Context, info *jetstream.StreamInfo) (updateNeeded bool) {
 	used := info.State.LastSeq > 0
 	if !inCluster(info) || info.Config.Replicas > 1 || used == (info.Config.Metadata[streamUsedMetadataKey] != "") {
 		return false

@@ -29,7 +29,7 @@ func (s *Store) LastSequences(ctx context.Context) (item, letter uint64, err err
 
 // RemoveOldest implements queue.Store. It does nothing on external servers: a purge also moves the lane's consumer, and
 // a cluster can lose items when that goes wrong; see delivery.Ack.
-func (s *Store) RemoveOldest(ctx context.Context, lane queue.Lane, first, last uint64) (bool, error) {
+func (s *Store) RemoveOldest(ctx context.Context, lane queue.Lane, first, last uint64) (removed bool, removeErr error) {
 	if s.server == nil {
 		return false, nil
 	}
@@ -44,7 +44,7 @@ func (s *Store) RemoveOldest(ctx context.Context, lane queue.Lane, first, last u
 }
 
 // DeleteDeadLetters implements queue.Store.
-func (s *Store) DeleteDeadLetters(ctx context.Context, lane queue.Lane, through uint64) (int, error) {
+func (s *Store) DeleteDeadLetters(ctx context.Context, lane queue.Lane, through uint64) (deleted int, _ error) {
 	if err := checkLane(lane); err != nil {
 		return 0, err
 	}
@@ -54,7 +54,7 @@ func (s *Store) DeleteDeadLetters(ctx context.Context, lane queue.Lane, through 
 
 // purge deletes the messages of a subject with numbers up to through. It sends the request itself, because the client
 // library drops the count, and only once, because a repetition would count nothing.
-func (s *Store) purge(ctx context.Context, stream, subject string, through uint64) (int, error) {
+func (s *Store) purge(ctx context.Context, stream, subject string, through uint64) (deleted int, purgeErr error) {
 	if through == 0 { // for some versions of NATS, a sequence below 2 means all
 		return 0, nil
 	}

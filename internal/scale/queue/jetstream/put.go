@@ -20,7 +20,7 @@ const retryInterval = 100 * time.Millisecond
 
 // Put implements queue.Store. With external servers it retries until ctx ends. A message ID
 // prevents duplicates.
-func (s *Store) Put(ctx context.Context, lane queue.Lane, data []byte, key string) (uint64, bool, error) {
+func (s *Store) Put(ctx context.Context, lane queue.Lane, data []byte, key string) (seq uint64, duplicate bool, _ error) {
 	action := "put into " + string(lane)
 	if err := checkLane(lane); err != nil {
 		return 0, false, err
@@ -45,7 +45,7 @@ func (s *Store) Put(ctx context.Context, lane queue.Lane, data []byte, key strin
 	if err != nil {
 		return 0, false, wrapError(action, err)
 	}
-	if s.server == nil && !ack.Duplicate && s.knownQueue.advance(before, ack.Sequence, 1) {
+	if s.server == nil && !ack.Duplicate && s.knownQueue.recordLastSeq(before, ack.Sequence, 1) {
 		s.logLoss(s.queueName())
 	}
 	return ack.Sequence, ack.Duplicate && key != "", nil
@@ -74,8 +74,8 @@ func (s *Store) publishRetrying(ctx context.Context, msg *nats.Msg) (*jetstream.
 	})
 }
 
-// request sends a request, and retries until there is a response.
-func (s *Store) request(ctx context.Context, subject string, data []byte) error {
+// requestRetrying sends a request, and retries until there is a response.
+func (s *Store) requestRetrying(ctx context.Context, subject string, data []byte) error {
 	_, err := retry(ctx, s, func(ctx context.Context) (*nats.Msg, error) { return s.conn.RequestWithContext(ctx, subject, data) })
 	return err
 }

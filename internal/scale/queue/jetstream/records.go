@@ -59,7 +59,7 @@ func (s *Store) SaveUnlessEnded(ctx context.Context, id queue.ID, record []byte,
 }
 
 // Load implements queue.Store.
-func (s *Store) Load(ctx context.Context, id queue.ID) ([]byte, error) {
+func (s *Store) Load(ctx context.Context, id queue.ID) (encodedRecord []byte, _ error) {
 	msg, err := s.lastMessage(ctx, s.records, s.recordSubject(id))
 	if err != nil {
 		return nil, wrapError("record of "+itemName(id), err)
@@ -82,13 +82,13 @@ func (s *Store) FindByNonce(ctx context.Context, nonce queue.Nonce) (queue.ID, e
 }
 
 // OldestRecord implements queue.Store.
-func (s *Store) OldestRecord(ctx context.Context, after uint64) (uint64, queue.Record, error) {
+func (s *Store) OldestRecord(ctx context.Context, after uint64) (recordSeq uint64, found queue.EncodedRecord, readErr error) {
 	msg, err := s.getMsg(ctx, s.records, after+1, jetstream.WithGetMsgSubject(">")) // with a narrower pattern, the server searches all subjects
 	if err != nil {
-		return 0, queue.Record{}, wrapError("oldest record", err)
+		return 0, queue.EncodedRecord{}, wrapError("oldest record", err)
 	}
 	id, _ := queue.ParseID(strings.Replace(strings.TrimPrefix(msg.Subject, s.cfg.Name+".r."), ".", "-", 1)) // zero if weir has not stored it
-	return msg.Sequence, queue.Record{ID: id, Data: msg.Data}, nil
+	return msg.Sequence, queue.EncodedRecord{ID: id, Data: msg.Data}, nil
 }
 
 // LastRecordSequence implements queue.Store.
@@ -233,7 +233,7 @@ func (s *Store) subscribe() error {
 	if _, err := s.conn.Subscribe(s.cfg.Name+".news", s.receiveNotification); err != nil {
 		return err
 	}
-	return s.conn.FlushTimeout(callTimeout)
+	return s.conn.FlushTimeout(serverRequestTimeout)
 }
 
 func (s *Store) receiveNotification(msg *nats.Msg) {

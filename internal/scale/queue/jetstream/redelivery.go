@@ -25,8 +25,8 @@ type redeliveryDetector struct {
 // reconnectCount returns the number of reconnections, which identifies the connection.
 func (s *Store) reconnectCount() uint64 { return s.conn.Stats().Reconnects }
 
-// checkReconnect updates lastSeq after a reconnection.
-func (s *Store) checkReconnect(ctx context.Context) error {
+// updateLastSeqAfterReconnect updates lastSeq after a reconnection.
+func (s *Store) updateLastSeqAfterReconnect(ctx context.Context) error {
 	r, connection := &s.redelivery, s.reconnectCount()
 	r.mu.Lock()
 	known := r.connection == connection

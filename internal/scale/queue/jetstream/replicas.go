@@ -72,7 +72,7 @@ func (s *Store) createStream(ctx context.Context, want jetstream.StreamConfig) (
 }
 
 // waitForPeers pauses if a store that is being created lacks servers, and reports whether to ask again.
-func (s *Store) waitForPeers(ctx context.Context, err error) bool {
+func (s *Store) waitForPeers(ctx context.Context, err error) (tryAgain bool) {
 	if api, ok := errors.AsType[*jetstream.APIError](err); !ok || api.ErrorCode != codeNoPeers || !s.creating {
 		return false
 	}
@@ -98,7 +98,7 @@ func (s *Store) reduceReplicas(ctx context.Context) (changed bool) {
 }
 
 // addReplicas adds the replicas that a stream could not get at first, and reports whether it has.
-func (s *Store) addReplicas(ctx context.Context, info *jetstream.StreamInfo) bool {
+func (s *Store) addReplicas(ctx context.Context, info *jetstream.StreamInfo) (added bool) {
 	if s.cfg.Replicas > 0 || info.Config.Metadata[underReplicatedMetadataKey] == "" || !inCluster(info) {
 		return false
 	}

@@ -58,7 +58,7 @@ func (s *Store) flushConnection(ctx context.Context) {
 	}
 }
 
-// withTimeout returns a context with callTimeout.
+// withTimeout returns a context with serverRequestTimeout.
 func withTimeout(ctx context.Context) (context.Context, context.CancelFunc) {
-	return context.WithTimeout(ctx, callTimeout)
+	return context.WithTimeout(ctx, serverRequestTimeout)
 }

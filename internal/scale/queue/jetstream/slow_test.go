@@ -73,7 +73,7 @@ func TestItemAboveLoweredLimitIsFetched(t *testing.T) {
 	t.Parallel()
 	server := startNATS(t, "max_payload: 20MB")
 	s := openAt(t, Config{URL: server.URL, MaxData: 2 * maxPullBytes})
-	programtest.WaitFor(t, "the item is stored", func() error { // a busy machine may need more than callTimeout
+	programtest.WaitFor(t, "the item is stored", func() error { // a busy machine may need more than serverRequestTimeout
 		_, _, err := s.Put(t.Context(), lane, make([]byte, maxPullBytes+1), "once")
 		return err
 	})

@@ -25,7 +25,7 @@ func (s *Store) deadLetterStreamName() string { return s.cfg.Name + "-dead-lette
 func (s *Store) baseConfig() jetstream.StreamConfig {
 	base := jetstream.StreamConfig{Storage: jetstream.FileStorage, Replicas: s.cfg.Replicas}
 	if s.server == nil {
-		base.Metadata = map[string]string{formatKey: formatText}
+		base.Metadata = map[string]string{formatMetadataKey: formatText}
 	}
 	return base
 }
@@ -112,7 +112,7 @@ func (s *Store) checkStreams(ctx context.Context, all []jetstream.StreamConfig) 
 		laterExists = true
 		s.creating = s.creating && stream.CachedInfo().State.LastSeq == 0
 		current := stream.CachedInfo().Config
-		if err := checkFormat("stream "+want.Name, current.Metadata[formatKey]); err != nil {
+		if err := checkFormat("stream "+want.Name, current.Metadata[formatMetadataKey]); err != nil {
 			return nil, err
 		}
 		if !isCompatibleStream(current, want) && !s.isLegacyQueue(current) {
@@ -182,7 +182,7 @@ func isCompatibleStream(current, want jetstream.StreamConfig) bool {
 
 // mergeConfig returns the current settings of a stream, changed to those that weir needs, and
 // whether they differ. Other settings, such as the placement, do not change.
-func mergeConfig(current, want jetstream.StreamConfig) (jetstream.StreamConfig, bool) {
+func mergeConfig(current, want jetstream.StreamConfig) (_ jetstream.StreamConfig, changed bool) {
 	merged := current
 	merged.Subjects = want.Subjects
 	merged.Discard, merged.DiscardNewPerSubject = want.Discard, want.DiscardNewPerSubject

@@ -32,9 +32,9 @@ func (k *knownStream) position() streamPosition {
 	return k.at
 }
 
-// advance records the last sequence number in a response, and reports whether it reveals a new loss. before is the
+// recordLastSeq records the last sequence number in a response, and reports whether it reveals a new loss. before is the
 // position before the request, because responses can overtake each other. added is how many messages it has stored.
-func (k *knownStream) advance(before streamPosition, lastSeq, added uint64) (lost bool) {
+func (k *knownStream) recordLastSeq(before streamPosition, lastSeq, added uint64) (lost bool) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	switch {
@@ -80,7 +80,7 @@ func (s *Store) observeStream(before streamPosition, info *jetstream.StreamInfo)
 	if info.Config.Replicas > 1 && lastSeq > 0 {
 		lastSeq = max(lastSeq, before.lastSeq) // a new leader may still be applying messages
 	}
-	if s.known[name].advance(before, lastSeq, 0) {
+	if s.known[name].recordLastSeq(before, lastSeq, 0) {
 		s.logLoss(name)
 	}
 }

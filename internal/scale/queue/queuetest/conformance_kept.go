@@ -30,7 +30,7 @@ func saveAndLoad(c *storeTest) {
 	}
 	var after uint64
 	for _, want := range []string{"2", "1 again"} {
-		var found queue.Record
+		var found queue.EncodedRecord
 		after, found, err = c.OldestRecord(c.ctx, after)
 		if err != nil || string(found.Data) != want || (found.ID == one) != (want == "1 again") {
 			c.Errorf("OldestRecord: got %q of %v, %v, want %q", found.Data, found.ID, err, want)
@@ -47,9 +47,9 @@ func saveAndLoad(c *storeTest) {
 
 func saveAll(c *storeTest) {
 	c.noError("Save", c.Save(c.ctx, id(0, 1), []byte("earlier"), 0))
-	var records []queue.Record
+	var records []queue.EncodedRecord
 	for n := range byte(100) {
-		records = append(records, queue.Record{ID: id(n, 1), Data: []byte{n}})
+		records = append(records, queue.EncodedRecord{ID: id(n, 1), Data: []byte{n}})
 	}
 	c.noError("SaveAll", c.SaveAll(c.ctx, records, time.Hour))
 	for _, r := range records {
@@ -233,7 +233,7 @@ func canceledContext(c *storeTest) {
 		"Put":           func() error { _, _, err := c.Put(ctx, laneA, []byte("y"), ""); return err },
 		"Get":           func() error { _, err := c.Get(ctx, seq); return err },
 		"Save":          func() error { return c.Save(ctx, id(1, 1), nil, 0) },
-		"SaveAll":       func() error { return c.SaveAll(ctx, []queue.Record{{ID: id(1, 1)}}, 0) },
+		"SaveAll":       func() error { return c.SaveAll(ctx, []queue.EncodedRecord{{ID: id(1, 1)}}, 0) },
 		"AckAll":        func() error { return c.AckAll(ctx, deliveries) },
 		"Load":          func() error { _, err := c.Load(ctx, id(1, 1)); return err },
 		"Backlogs":      func() error { _, err := c.Backlogs(ctx); return err },

@@ -152,11 +152,11 @@ func (s *Store) Backlogs(ctx context.Context) (all map[queue.Lane]queue.Backlog,
 
 // Save implements queue.Store.
 func (s *Store) Save(ctx context.Context, id queue.ID, data []byte, keep time.Duration) error {
-	return s.SaveAll(ctx, []queue.Record{{ID: id, Data: data}}, keep)
+	return s.SaveAll(ctx, []queue.EncodedRecord{{ID: id, Data: data}}, keep)
 }
 
 // SaveAll implements queue.Store. Injected failures see it as Save.
-func (s *Store) SaveAll(ctx context.Context, records []queue.Record, keep time.Duration) error {
+func (s *Store) SaveAll(ctx context.Context, records []queue.EncodedRecord, keep time.Duration) error {
 	return s.m.call(ctx, "Save", "", func() error {
 		for _, r := range records {
 			s.m.save(r.ID, r.Data, keep)
@@ -228,11 +228,11 @@ func (s *Store) FindByNonce(ctx context.Context, nonce queue.Nonce) (id queue.ID
 }
 
 // OldestRecord implements queue.Store.
-func (s *Store) OldestRecord(ctx context.Context, after uint64) (number uint64, found queue.Record, err error) {
+func (s *Store) OldestRecord(ctx context.Context, after uint64) (number uint64, found queue.EncodedRecord, err error) {
 	err = s.m.call(ctx, "OldestRecord", "", func() error {
 		for nonce := range s.m.records {
 			if r, err := s.m.record(nonce); err == nil && r.number > after && (number == 0 || r.number < number) {
-				number, found = r.number, queue.Record{ID: r.id, Data: r.data}
+				number, found = r.number, queue.EncodedRecord{ID: r.id, Data: r.data}
 			}
 		}
 		if number == 0 {
