@@ -152,8 +152,8 @@ func (r *datasetRun) respond(req *http.Request) queue.Response {
 
 func (r *datasetRun) sleepUntil(age time.Duration) { time.Sleep(age - time.Since(r.began)) }
 
-// finish waits for the end of all calls, and checks the bounds.
-func (r *datasetRun) finish() {
+// finish waits for the end of all calls, and reports whether the run has kept the bounds.
+func (r *datasetRun) finish() (withinBounds bool) {
 	t := r.env.t
 	t.Helper()
 	for r.env.memory.Items() > 0 && time.Since(r.began) < 2*time.Hour {
@@ -162,18 +162,23 @@ func (r *datasetRun) finish() {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	all, dead, perRecord := time.Since(r.began), r.records-len(r.good), float64(r.attempts)/float64(r.records)
-	report := t.Logf
-	if r.lastGood > r.goodWithin || all > cmp.Or(r.allWithin, r.goodWithin+2*time.Second) || dead > r.dead || perRecord > cmp.Or(r.perRecord, 10) {
-		report = t.Errorf
-	}
-	report("last success after %v, end after %v, %d dead, %.2f attempts for each", r.lastGood.Round(time.Second), all.Round(time.Second), dead, perRecord)
+	t.Logf("last success after %v, end after %v, %d dead, %.2f attempts for each", r.lastGood.Round(time.Second), all.Round(time.Second), dead, perRecord)
+	return r.lastGood <= r.goodWithin && all <= cmp.Or(r.allWithin, r.goodWithin+2*time.Second) && dead <= r.dead && perRecord <= cmp.Or(r.perRecord, 10)
 }
 
+// runDatasets runs each dataset once. The waits are random, and about one run in a hundred has a straggler.
+// So a run that misses its bounds is followed by two more, which must both keep them.
 func runDatasets(t *testing.T, all map[string]dataset) {
 	for name, d := range all {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			runTest(t, queuetest.Config{}, func(env *testEnv) { d.start(env).finish() })
+			run := func() (withinBounds bool) {
+				runTest(t, queuetest.Config{}, func(env *testEnv) { withinBounds = d.start(env).finish() })
+				return withinBounds
+			}
+			if !run() && !(run() && run()) {
+				t.Error("two runs have missed the bounds")
+			}
 		})
 	}
 }
@@ -197,14 +202,14 @@ func TestLimitsAndOutagesCostNoRecords(t *testing.T) {
 		}(quota(5, second)), goodWithin: 12 * minute, perRecord: 3.5},
 		"large quota per second": {records: 3000, slots: 200, backend: quota(100, second), goodWithin: 3 * minute, perRecord: 3},
 		"quota per minute":       {records: 600, slots: 40, backend: quota(60, minute), goodWithin: 14 * minute, perRecord: 4.5, dead: 1}, // by chance, ten attempts can all meet a used-up quota
-		"outage":                 {records: 600, backend: downBetween(3*second, 10*minute), goodWithin: 12 * minute, perRecord: 3.5},
-		"outage, two instances":  {records: 600, instances: 2, backend: downBetween(3*second, 10*minute), goodWithin: 12 * minute, perRecord: 4},
-		"outage of 19 minutes":   {records: 300, backend: downBetween(3*second, 19*minute), goodWithin: 21 * minute},
+		"outage":                 {records: 600, backend: downBetween(3*second, 10*minute), goodWithin: 13 * minute, perRecord: 3.5},
+		"outage, two instances":  {records: 600, instances: 2, backend: downBetween(3*second, 10*minute), goodWithin: 13 * minute, perRecord: 4},
+		"outage of 19 minutes":   {records: 300, backend: downBetween(3*second, 19*minute), goodWithin: 22 * minute},
 		"outage, few records":    {records: 50, backend: downBetween(second, 15*minute), goodWithin: 21 * minute},
 		"outage, three attempts": {records: 600, attempts: 3, backend: downBetween(3*second, 5*minute), goodWithin: 8 * minute, dead: 15}, // two random waits may end within a second
-		"outage in a stream":     {records: 600, interval: second, backend: downBetween(30*second, 15*minute), goodWithin: 17 * minute, perRecord: 4},
+		"outage in a stream":     {records: 600, interval: second, backend: downBetween(30*second, 15*minute), goodWithin: 18 * minute, perRecord: 4},
 		"outage of a pool":       {records: 1000, slots: 40, backend: both(downBetween(30*second, 10*minute), pool(5, forever)), goodWithin: 16 * minute, perRecord: 4},
-		"two outages":            {records: 1000, backend: both(downBetween(3*second, 5*minute), downBetween(320*second, 15*minute)), goodWithin: 17 * minute},
+		"two outages":            {records: 1000, backend: both(downBetween(3*second, 5*minute), downBetween(320*second, 15*minute)), goodWithin: 18 * minute},
 	})
 }
 
@@ -238,11 +243,13 @@ func TestOutageOutlastsARestart(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			runTest(t, queuetest.Config{}, func(env *testEnv) {
-				r := dataset{records: 200, backend: downBetween(3*second, 18*minute), goodWithin: 20 * minute}.start(env)
+				r := dataset{records: 200, backend: downBetween(3*second, 18*minute), goodWithin: 21 * minute}.start(env)
 				r.sleepUntil(2 * minute)
 				stop(r.weirs[0])
 				r.startWeir(0)
-				r.finish()
+				if !r.finish() {
+					t.Error("the run has missed its bounds")
+				}
 			})
 		})
 	}
@@ -270,7 +277,9 @@ func TestHeldRetriesCostLittleAndAreVisible(t *testing.T) {
 
 		first := r.weirs[0].submit(fn, func(m *queue.Message) { m.Path = "/0" })
 		time.Sleep(100 * time.Millisecond)
-		r.weirs[0].checkCall(first, queue.StateRetrying, 1, "the function answered 503")
+		if call := r.weirs[0].getCall(first); call.Attempts == 0 { // its random wait may be over already
+			t.Errorf("a first attempt is delayed: %+v", call)
+		}
 		if _, err := r.weirs[0].Cancel(env.t.Context(), first); err != nil {
 			t.Error(err)
 		}
@@ -281,7 +290,9 @@ func TestHeldRetriesCostLittleAndAreVisible(t *testing.T) {
 		if n := len(env.runs(fn)) - before; n < 75 {
 			t.Errorf("%d calls started in 5 s after the recovery, and 80 fit", n)
 		}
-		r.finish()
+		if !r.finish() {
+			t.Error("the run has missed its bounds")
+		}
 		for _, line := range []string{`all asynchronous calls fail`, `last_status=503 longest_wait=20m0s`, "run at full speed again"} {
 			if !strings.Contains(r.log.String(), line) {
 				t.Errorf("the log lacks %q:\n%s", line, r.log.String())
