@@ -22,7 +22,7 @@ func Markdown(desc string) string {
 func Kind(s settings.Setting) string {
 	name := s.Type.Name()
 	return cmp.Or(map[string]string{
-		"string": "text", "Mode": "text", "level": "choice", "int": "number", "int64": "bytes", "inflight": "number or auto",
+		"string": "text", "Mode": "text", "logLevel": "choice", "int": "number", "int64": "bytes", "maxInflightSetting": "number or auto",
 	}[name], strings.ToLower(name))
 }
 
