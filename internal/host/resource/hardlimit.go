@@ -16,7 +16,12 @@ type OOMHeadroom struct {
 func NewOOMHeadroom() *OOMHeadroom { return newOOMHeadroom(newHostFS()) }
 
 func newOOMHeadroom(root fs.FS) *OOMHeadroom {
-	h := &OOMHeadroom{memory: newMemorySource(root).(*memorySource), machineSwap: freeMachineSwapBytes}
+	h := &OOMHeadroom{memory: newMemorySource(root).(*memorySource)}
+	h.machineSwap = func() uint64 {
+		text, _ := h.memory.readFile("proc/meminfo")
+		kibibytes, _ := numberInLine(text, "SwapFree:", 0)
+		return kibibytes << 10
+	}
 	h.memory.ignoreHigh = true
 	return h
 }

@@ -8,8 +8,8 @@ import (
 
 func newMachineMemory(proc string) machineMemory { return readMachineMemory }
 
-// freeMachineSwapBytes is 0, because OOMHeadroom needs Linux.
-func freeMachineSwapBytes() uint64 { return 0 }
+// newGopsutilMemory does without gopsutil on macOS; see readMachineMemory.
+func newGopsutilMemory(proc string) machineMemory { return readMachineMemory }
 
 // readMachineMemory returns the kernel's measure, which memory_pressure prints too. It has steps of 1 %.
 // gopsutil starts vm_stat for each sample if cgo is off. It also counts active caches and memory that

@@ -20,6 +20,9 @@ func TestMeminfo(t *testing.T) {
 		{full, arc + "memory_all_bytes 4 8589934592\n", 5 * mib},
 		{full, arc + "memory_all_bytes 4 68719476736\n", mib}, // LXC
 		{"MemTotal:  8388608 kB\nMemFree:  1024 kB\nCached:  2048 kB\n", "", 3 * mib},
+		{"MemTotal: 8388608 kB\nMemFree: 1024 kB\nCached: 2048 kB\nActive(file): 1 kB\nInactive(file): 1 kB\nSReclaimable: 1 kB\n", "", 3 * mib}, // OpenVZ
+		{full + "Slab: -4 kB\n", "", mib},
+		{"MemTotal: 8388608 kB\n", "", 0},
 		{"MemTotal: many kB\nMemAvailable: 1 kB\n", "", 0},
 		{"", "", 0},
 	} {
@@ -27,9 +30,10 @@ func TestMeminfo(t *testing.T) {
 		if err := os.CopyFS(proc, fstest.MapFS{"meminfo": fileWith(c.meminfo), "spl/kstat/zfs/arcstats": fileWith(c.zfs)}); err != nil {
 			t.Fatal(err)
 		}
-		_, got, err := newMachineMemory(proc)()
-		if got != c.want || (err != nil) != (c.want == 0) {
-			t.Errorf("%+v: %d, %v", c, got, err)
+		for name, read := range map[string]machineMemory{"own": newMachineMemory(proc), "gopsutil": newGopsutilMemory(proc)} {
+			if _, got, err := read(); got != c.want || (err != nil) != (c.want == 0) {
+				t.Errorf("%s: %+v: %d, %v", name, c, got, err)
+			}
 		}
 	}
 }

@@ -8,45 +8,64 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
+	"os"
 	"path"
 
 	"github.com/shirou/gopsutil/v3/common"
 	"github.com/shirou/gopsutil/v3/mem"
 )
 
-// readMeminfo reads the file meminfo in the directory proc. It ignores the variable HOST_PROC, with which a handler that
-// monitors another system would redirect gopsutil.
-func readMeminfo(proc string) (*mem.VirtualMemoryStat, error) {
+// newMachineMemory reads the proc file system that is mounted at the absolute path proc. It makes little garbage,
+// because OOMHeadroom reads for each MiB of a buffered body.
+func newMachineMemory(proc string) machineMemory { return withZFSCache(proc, newMeminfoParser(proc)) }
+
+// newGopsutilMemory is newMachineMemory with gopsutil, wherever that gives the same numbers. Without MemAvailable, gopsutil
+// subtracts the watermarks of the host from the memory of a container. It also fails at any line that it cannot parse.
+func newGopsutilMemory(proc string) machineMemory {
+	own := newMeminfoParser(proc)
+	if text, _ := os.ReadFile(path.Join(proc, "meminfo")); !bytes.Contains(text, []byte("MemAvailable:")) {
+		return withZFSCache(proc, own)
+	}
+	// The variable HOST_PROC is meant for a handler that monitors another system.
 	ctx := context.WithValue(context.Background(), common.EnvKey, common.EnvMap{common.HostProcEnvKey: proc})
-	stat, err := mem.VirtualMemoryWithContext(ctx)
-	if err != nil {
-		return nil, fmt.Errorf("%s/meminfo: %w", proc, err)
-	}
-	if stat.Total == 0 { // gopsutil reports no error for a file that it cannot open
-		return nil, fmt.Errorf("%s/meminfo cannot be opened, or has no MemTotal", proc)
-	}
-	return stat, nil
+	return withZFSCache(proc, func() (total, available uint64, err error) {
+		stat, err := mem.VirtualMemoryWithContext(ctx)
+		if err != nil || stat.Total == 0 { // it reports no error for a file that it cannot open
+			return own()
+		}
+		return stat.Total, stat.Available, nil
+	})
 }
 
-// freeMachineSwapBytes returns the free bytes of swap space, or 0 if they are unknown.
-func freeMachineSwapBytes() uint64 {
-	stat, err := readMeminfo("/proc")
-	if err != nil {
-		return 0
-	}
-	return stat.SwapFree
-}
-
-// newMachineMemory reads the proc file system that is mounted at the absolute path proc.
-func newMachineMemory(proc string) machineMemory {
-	f, arcstats := fileReader{root: newHostFS()}, path.Join(proc[1:], "spl/kstat/zfs/arcstats")
-	var noZFS resultTTL
+func newMeminfoParser(proc string) machineMemory {
+	f, meminfo := fileReader{root: newHostFS()}, path.Join(proc[1:], "meminfo")
 	return func() (total, available uint64, err error) {
-		stat, err := readMeminfo(proc)
+		text, err := f.readFile(meminfo)
 		if err != nil {
 			return 0, 0, err
 		}
-		total, available = stat.Total, stat.Available
+		total, _ = numberInLine(text, "MemTotal:", 0)
+		available, ok := numberInLine(text, "MemAvailable:", 0)
+		if !ok { // some sandboxes
+			cached, _ := numberInLine(text, "Cached:", 0)
+			available, ok = numberInLine(text, "MemFree:", 0)
+			available += cached
+		}
+		if total == 0 || !ok {
+			return 0, 0, fmt.Errorf("%s: %w", meminfo, errFormat)
+		}
+		return total << 10, available << 10, nil
+	}
+}
+
+// withZFSCache counts what ZFS frees on demand as available.
+func withZFSCache(proc string, read machineMemory) machineMemory {
+	f, arcstats := fileReader{root: newHostFS()}, path.Join(proc[1:], "spl/kstat/zfs/arcstats")
+	var noZFS resultTTL
+	return func() (total, available uint64, err error) {
+		if total, available, err = read(); err != nil {
+			return 0, 0, err
+		}
 		if !noZFS.isValid() {
 			text, err := f.readFile(arcstats)
 			if errors.Is(err, fs.ErrNotExist) {
@@ -61,20 +80,10 @@ func newMachineMemory(proc string) machineMemory {
 // zfsReclaimableBytes returns the bytes that ZFS frees on demand, which MemAvailable leaves out. In LXC, total is the limit of
 // the container, while the cache is the host's and frees nothing below that limit.
 func zfsReclaimableBytes(arcstats []byte, total uint64) uint64 {
-	if arcstat(arcstats, "memory_all_bytes") > total+total/100 {
+	if host, _ := numberInLine(arcstats, "memory_all_bytes ", 1); host > total+total/100 {
 		return 0
 	}
-	size, least := arcstat(arcstats, "size"), arcstat(arcstats, "c_min")
+	size, _ := numberInLine(arcstats, "size ", 1)
+	least, _ := numberInLine(arcstats, "c_min ", 1)
 	return size - min(size, least)
-}
-
-// arcstat returns the value in a line of arcstats, which has a name, a type and a value. It is 0 if there is none.
-func arcstat(arcstats []byte, name string) uint64 {
-	for line := range bytes.Lines(arcstats) {
-		if fields := bytes.Fields(line); len(fields) > 2 && string(fields[0]) == name {
-			value, _ := parseNumber(fields[2])
-			return value
-		}
-	}
-	return 0
 }
