@@ -63,7 +63,8 @@ func withZFSCache(proc string, read machineMemory) machineMemory {
 	f, arcstats := fileReader{root: newHostFS()}, path.Join(proc[1:], "spl/kstat/zfs/arcstats")
 	var noZFS resultTTL
 	return func() (total, available uint64, err error) {
-		if total, available, err = read(); err != nil {
+		total, available, err = read()
+		if err != nil {
 			return 0, 0, err
 		}
 		if !noZFS.isValid() {
