@@ -20,6 +20,9 @@ const (
 	ledgerWakeUps = 20
 	// ledgerStopTime is about how long an injected pod needs to stop: the sidecar's drain, and the exit.
 	ledgerStopTime = 6500 * time.Millisecond
+	// After a pod has become ready, the kubelet waits up to two seconds for its containers' status before it acts on
+	// the pod again. If the pod is deleted meanwhile, its successor starts before it is told to stop, with or without weir.
+	kubeletSyncDelay = 3 * time.Second
 )
 
 // A database stores the entries of a ledger. Each call uses a new connection, and is not repeated.
@@ -108,6 +111,7 @@ func replacePods(t *testing.T, r *release, d database, name string, inject bool)
 	for _, replace := range slices.Repeat(replacements, shortOrLong(1, 4)) {
 		old := current
 		current = l.writeUntilNewPod(t, a, old, func() {
+			time.Sleep(kubeletSyncDelay)
 			replace(t, a, old.Metadata.Name)
 			a.waitUntilGone(t, old)
 		})
