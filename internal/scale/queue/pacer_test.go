@@ -176,8 +176,13 @@ func runDatasets(t *testing.T, all map[string]dataset) {
 				runTest(t, queuetest.Config{}, func(env *testEnv) { withinBounds = d.start(env).finish() })
 				return withinBounds
 			}
-			if !run() && !(run() && run()) {
-				t.Error("two runs have missed the bounds")
+			if run() {
+				return
+			}
+			for range 2 {
+				if !run() {
+					t.Fatal("two runs have missed the bounds")
+				}
 			}
 		})
 	}
