@@ -67,6 +67,9 @@ type cluster struct {
 	server       *exec.Cmd
 	etcdPort     int
 	stop         []func()
+
+	agent           nodeAgent
+	stopControllers func()
 }
 
 const adminToken = "admin-of-the-test"
@@ -120,17 +123,30 @@ func startCluster(t *testing.T, bin string) (*cluster, error) {
 	if c.admin, err = kubernetes.NewForConfig(c.config(adminToken)); err != nil {
 		return fail(err)
 	}
-	if _, err := c.start("controllers", filepath.Join(bin, "kube-controller-manager"),
-		"--kubeconfig", c.kubeconfig("controllers", adminToken, ""), "--leader-elect=false", "--secure-port=0",
-		"--kube-api-qps=500", "--kube-api-burst=1000", "--concurrent-gc-syncs=4", "--concurrent-deployment-syncs=10",
-		"--controllers=deployment-controller,replicaset-controller,statefulset-controller,garbage-collector-controller"); err != nil {
+	c.agent.api = c.admin
+	if err := c.startControllers(bin); err != nil {
 		return fail(err)
 	}
 	ctx, cancel := context.WithCancel(context.Background())
 	c.stop = append(c.stop, cancel)
 	c.writes = recordWrites(ctx, c.admin)
-	go (&nodeAgent{api: c.admin}).run(ctx)
 	return c, nil
+}
+
+// startControllers starts the controller manager and the node agent.
+func (c *cluster) startControllers(bin string) error {
+	cmd, err := c.start("controllers", filepath.Join(bin, "kube-controller-manager"),
+		"--kubeconfig", c.kubeconfig("controllers", adminToken, ""), "--leader-elect=false", "--secure-port=0",
+		"--kube-api-qps=500", "--kube-api-burst=1000", "--concurrent-gc-syncs=4", "--concurrent-deployment-syncs=10",
+		"--controllers=deployment-controller,replicaset-controller,statefulset-controller,garbage-collector-controller")
+	if err != nil {
+		return err
+	}
+	ctx, cancel := context.WithCancel(context.Background())
+	c.stop = append(c.stop, cancel)
+	c.stopControllers = func() { cancel(); cmd.Process.Kill(); cmd.Wait() }
+	go c.agent.run(ctx)
+	return nil
 }
 
 // writeFiles writes keys, tokens and the audit policy for the API server.
@@ -197,20 +213,23 @@ func (c *cluster) startServer(bin string) error {
 func requireAlone(t *testing.T) { t.Setenv("WEIR_TEST_ALONE", t.Name()) }
 
 // stopServer kills the API server. The returned function starts it again.
+//
+// The controllers restart with it. Their informers would reconnect one by one, for up to a minute. A ReplicaSet
+// whose pod comes and goes unseen in that time gets no other for five minutes (kubernetes/kubernetes#129795).
 func (c *cluster) stopServer(t *testing.T) (restart func()) {
 	t.Helper()
 	requireAlone(t)
 	c.mu.Lock()
 	cmd := c.server
 	c.mu.Unlock()
+	c.stopControllers()
 	cmd.Process.Kill()
 	cmd.Wait()
 	var once sync.Once
 	restart = func() {
 		once.Do(func() {
-			if err := c.startServer(os.Getenv(kubeBin)); err != nil {
-				t.Error(err)
-			}
+			must(t, c.startServer(os.Getenv(kubeBin)))
+			must(t, c.startControllers(os.Getenv(kubeBin)))
 		})
 	}
 	t.Cleanup(restart)

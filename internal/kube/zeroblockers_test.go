@@ -1,6 +1,7 @@
 package kube
 
 import (
+	"fmt"
 	"slices"
 	"strings"
 	"testing"
@@ -14,6 +15,7 @@ import (
 
 	"github.com/weir-run/weir/internal/base/function"
 	"github.com/weir-run/weir/internal/scale/providertest"
+	"github.com/weir-run/weir/test/support/programtest"
 )
 
 // waitUntilZeroIsBlocked waits until the function must not be scaled to zero, and an Event says why.
@@ -126,9 +128,13 @@ func TestPodOnLostNodePreventsZero(t *testing.T) {
 			l, pods := p.start(t).waitSynced(t), p.admin.CoreV1().Pods(p.namespace)
 			expect := func(want string, state func(function.Pod) bool) {
 				t.Helper()
-				eventually(t, "the reason "+want, func() bool {
+				programtest.WaitFor(t, fmt.Sprintf("the reason %q", want), func() error {
 					fn := l.function(t, p.ref("f"))
-					return slices.ContainsFunc(fn.Pods, state) && strings.Contains(fn.ZeroBlocker.String(), want) && (want != "" || fn.ZeroBlocker.String() == "")
+					got := fn.ZeroBlocker.String()
+					if !slices.ContainsFunc(fn.Pods, state) || !strings.Contains(got, want) || want == "" && got != "" {
+						return fmt.Errorf("got %q, with the pods %+v", got, fn.Pods)
+					}
+					return nil
 				})
 			}
 			release := p.holdPod(t, l, "f")
