@@ -218,7 +218,7 @@ faults: ## Inject the faults of test/faults one at a time, and check that tests 
 fuzz: ## Run every fuzz target for FUZZTIME (20s) each
 	@set -e; for dir in $$($(GO) list -f '{{.Dir}}' $(PACKAGES)) $$($(GO) list -C $(DRAW) -f '{{.Dir}}' ./...); do \
 	  for target in $$(grep -ho '^func Fuzz[A-Za-z0-9_]*' $$dir/*_test.go 2>/dev/null | sed 's/func //'); do \
-	    echo "$$target in $$dir"; $(GO) test -C $$dir -run '^$$' -fuzz "^$$target\$$" -fuzztime $(FUZZTIME); done; done
+	    echo "$$target in $$dir"; (cd $$dir && $(TEST_PLAIN) -parallel $(CPUS) -run '^$$' -fuzz "^$$target\$$" -fuzztime $(FUZZTIME)); done; done
 
 vulncheck: ## Look for known vulnerabilities in the code that the programs can call; needs the internet
 	$(GOVULNCHECK) . ./cmd/...
