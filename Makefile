@@ -308,9 +308,10 @@ release-check: release-snapshot ## Check the workflows, and that a second build 
 bench: bench-deps ## Measure the tables of docs/internals/performance.md, as root; OF_WATCHDOG=path adds of-watchdog
 	$(GO) run ./bench $(if $(OF_WATCHDOG),-of-watchdog $(OF_WATCHDOG))
 
-bench-deps: bin/express/server.js bin/jupyterlab/bin/jupyter-lab ## Install the programs that make bench runs behind fwatchdog, with apt-get, npm and micromamba
+bench-deps: bin/express/server.js bin/jupyterlab/bin/jupyter-lab ## Install the programs that make bench needs, with apt-get, npm and micromamba
 	bash -c '. test/support/packages.sh && need django-admin:python3-django fincore:util-linux-extra java:default-jre-headless \
 	  $$(test -d /usr/lib/python3/dist-packages/PIL || echo pillow:python3-pil) \
+	  wrk:wrk nginx:nginx-light haproxy:haproxy ip:iproute2 nsenter:util-linux \
 	  convert:imagemagick ffmpeg:ffmpeg gunicorn:gunicorn /usr/bin/flask:python3-flask javac:default-jdk-headless node:nodejs \
 	  /usr/share/tomcat10/bin/catalina.sh:tomcat10 $$(test -d /usr/share/tomcat10-examples || echo tomcat10-examples:tomcat10-examples)'
 

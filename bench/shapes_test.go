@@ -2,6 +2,7 @@ package main
 
 import (
 	"fmt"
+	"os"
 	"slices"
 	"strings"
 	"testing"
@@ -109,6 +110,22 @@ func TestSelection(t *testing.T) {
 	}
 	if err := new(shapeList).Set("small,huge"); err == nil {
 		t.Error("no error for an unknown shape")
+	}
+}
+
+func TestBenchDepsInstallsWhatCasesNeed(t *testing.T) {
+	makefile, err := os.ReadFile("../Makefile")
+	if err != nil {
+		t.Fatal(err)
+	}
+	_, recipe, _ := strings.Cut(string(makefile), "\nbench-deps:")
+	recipe, _, _ = strings.Cut(recipe, "\n\n")
+	for _, c := range cases {
+		for program := range strings.FieldsSeq(c.needs) {
+			if program != "weir" && !strings.Contains(recipe, " "+program+":") {
+				t.Errorf("make bench-deps does not install %s, which the case %q needs", program, c.name)
+			}
+		}
 	}
 }
 
