@@ -13,6 +13,7 @@ import (
 	"net/url"
 	"regexp"
 	"slices"
+	"strconv"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -34,6 +35,7 @@ import (
 //   - This proxy's server adds a Content-Length to a response that ends before
 //     anything was flushed.
 //   - This proxy forwards a Content-Length of 0 from the client.
+//   - This proxy drops the leading zeros of a response's Content-Length.
 //   - ReverseProxy forwards the trailers of a request without their values.
 //   - This proxy adds X-Duration-Seconds and drops fwatchdog's own headers.
 type pair struct {
@@ -145,6 +147,9 @@ func (p *pair) exchange(t testing.TB, server net.Listener, request, response str
 	for _, name := range []string{"Date", "X-Duration-Seconds", "Content-Type", "Connection"} {
 		h.Del(name)
 	}
+	if n, err := strconv.ParseUint(h.Get("Content-Length"), 10, 63); err == nil {
+		h["Content-Length"][0] = strconv.FormatUint(n, 10)
+	}
 	return reply{res.StatusCode, h, body, res.Trailer, err == nil}, slices.Clone(p.received)
 }
 
@@ -242,6 +247,7 @@ var requests = []string{
 	"GET http://other/x HTTP/1.1\r\nHost: h\r\n\r\n",
 	"POST / HTTP/1.1\r\nHost: h\r\nContent-Length: 5\r\n\r\nhello",
 	"POST / HTTP/1.1\r\nHost: h\r\nContent-Length: 0\r\n\r\n",
+	"POST / HTTP/1.1\r\nHost: h\r\nContent-Length: 005\r\n\r\nhello",
 	"POST / HTTP/1.1\r\nHost: h\r\n\r\n",
 	"PUT / HTTP/1.1\r\nHost: h\r\n\r\n",
 	"POST / HTTP/1.1\r\nHost: h\r\nTransfer-Encoding: chunked\r\n\r\n5\r\nhello\r\n0\r\n\r\n",
@@ -265,6 +271,7 @@ var requests = []string{
 
 var responses = []string{
 	"HTTP/1.1 200 OK\r\nContent-Length: 2\r\n\r\nok",
+	"HTTP/1.1 200 OK\r\nContent-Length: 002\r\n\r\nok",
 	"HTTP/1.1 200 OK\r\n\r\nok",
 	"HTTP/1.0 200 OK\r\nX: y\r\n\r\nok",
 	"HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n2\r\nok\r\n0\r\n\r\n",
@@ -307,6 +314,7 @@ func FuzzRequest(f *testing.F) {
 	for _, r := range requests {
 		f.Add([]byte(r))
 	}
+	f.Add([]byte("HEAD / HTTP/1.2\r\nHost: h\r\n\r\n"))
 	p := newPair(f)
 	f.Fuzz(func(t *testing.T, b []byte) {
 		if _, _, ok := parseComparable(b); !ok {
@@ -323,6 +331,9 @@ func FuzzRequest(f *testing.F) {
 func parseComparable(b []byte) (r *http.Request, body []byte, ok bool) {
 	r, err := http.ReadRequest(bufio.NewReader(bytes.NewReader(b)))
 	if err != nil || r.Method == "CONNECT" || r.Header.Get("Expect") != "" || r.Header.Get("Upgrade") != "" {
+		return nil, nil, false
+	}
+	if r.ProtoAtLeast(1, 2) { // net/http serves HTTP/1.2 to 1.9, which do not exist; this proxy's server responds with 505
 		return nil, nil, false
 	}
 	body, err = io.ReadAll(r.Body)
