@@ -111,9 +111,16 @@ func FuzzDecode(f *testing.F) {
 	for _, m := range messages() {
 		f.Add(m.Encode())
 	}
+	f.Add([]byte("GET / HTTP/1.1\nWeir-Function: a.b\nContent-Length: 0\nX: a\rb\n\n"))
+	f.Add([]byte("GET / HTTP/1.1\nWeir-Function: a.b\nWeir-Accepted: 0000-01-01T00:00:00+01:00\nContent-Length: 0\n\n"))
 	f.Fuzz(func(t *testing.T, data []byte) {
 		m, err := Decode(data)
 		if err != nil {
+			return
+		}
+		// Encode writes no CR within a line, and only times in UTC.
+		head := string(data[:len(data)-len(m.Body)])
+		if _, offset := m.Accepted.Zone(); offset != 0 || strings.Count(head, "\r") != strings.Count(head, "\r\n") {
 			return
 		}
 		for name := range m.Header { // dropped by Encode
