@@ -216,9 +216,10 @@ faults: ## Inject the faults of test/faults one at a time, and check that tests 
 	WEIR_KUBE_BIN=$(CURDIR)/bin/kube CGO_ENABLED=0 $(TRIMPATH) $(GO) run ./test/faults
 
 fuzz: ## Run every fuzz target for FUZZTIME (20s) each
-	@set -e; for dir in $$($(GO) list -f '{{.Dir}}' $(PACKAGES)) $$($(GO) list -C $(DRAW) -f '{{.Dir}}' ./...); do \
+	@failed=; for dir in $$($(GO) list -f '{{.Dir}}' $(PACKAGES)) $$($(GO) list -C $(DRAW) -f '{{.Dir}}' ./...); do \
 	  for target in $$(grep -ho '^func Fuzz[A-Za-z0-9_]*' $$dir/*_test.go 2>/dev/null | sed 's/func //'); do \
-	    echo "$$target in $$dir"; (cd $$dir && $(TEST_PLAIN) -parallel $(CPUS) -run '^$$' -fuzz "^$$target\$$" -fuzztime $(FUZZTIME)); done; done
+	    echo "$$target in $$dir"; (cd $$dir && $(TEST_PLAIN) -parallel $(CPUS) -run '^$$' -fuzz "^$$target\$$" -fuzztime $(FUZZTIME)) || failed="$$failed $$target"; \
+	  done; done; [ -z "$$failed" ] || { echo "Failed, with the output above:$$failed"; exit 1; }
 
 vulncheck: ## Look for known vulnerabilities in the code that the programs can call; needs the internet
 	$(GOVULNCHECK) . ./cmd/...
