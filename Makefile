@@ -13,7 +13,8 @@ PACKAGES   = ./...
 # client. In those of hibernate, its shadow memory is in the way. The one that takes longest starts first.
 BLACK_BOX  = ./test/fwatchdog ./cmd/weir ./test/... ./bench/... ./internal/base/function ./internal/base/contract \
              ./internal/command/server ./internal/command/cli ./internal/command/tracing ./internal/fwatchdog/hibernate \
-             ./internal/kube/inject ./internal/local/stack ./internal/kube/manifest ./internal/kube/pods
+             ./internal/kube/inject ./internal/local/stack ./internal/kube/manifest ./internal/kube/pods \
+             ./internal/scale/autoscaler/policy
 # Nearly all goroutines of these are those of a NATS server, which needs five times the
 # CPU with the race detector: only make soak uses it.
 NATS       = ./internal/scale/queue/jetstream
@@ -44,6 +45,8 @@ RACE_NAMES += DrainUnderLoad DrainOfWebSockets SecondSignalEndsTheDrain GRPCDrai
 RACE_TESTS  = ^Test($(shell echo $(RACE_NAMES) | tr ' ' '|'))$$
 # Long runs on a virtual clock, which need minutes with the race detector. Only make soak runs them with it.
 SIMULATIONS = ^Test(LimitsAndOutagesCostNoRecords|FailuresOfTheCallsThemselvesAreNotSlowed|.*UploadsThatAreKeptStillReserve|OnlyShortUploadsPassOneThatIsKept|OpenStreamShutsOutNoPage|FirstBurstOfSlowRequestsHardlyWaits)$$
+# Models that take one step at a time. make soak runs their many rounds without the race detector, which is ten times slower.
+MODELS      = ^Test(Estimate(PreventsOutOfMemory|ServesLightRequests)|CacheAgainstModel|AutoLimitComparedWithFixedLimits|LimitSearchWithRandomSamples|Model)$$
 # In GOFLAGS, -trimpath also reaches the go commands that tests start.
 TRIMPATH   = GOFLAGS='$(shell $(GO) env GOFLAGS) -trimpath'
 # make check and make lint run vet. bin/kube may have helm and faas-cli.
@@ -204,7 +207,8 @@ bin/streamlit/bin/streamlit: test/system/programs/testdata/streamlit.yml
 	$(call conda,bin/streamlit,-f $<)
 
 soak: ## Run the load, crash and random tests with many rounds; half an hour, before a release and after changes of concurrent code
-	SOAK=1 $(API_SERVER) $(TEST_RACE) -count=1 -timeout 3h $(IN_PROCESS)
+	SOAK=1 $(API_SERVER) $(TEST_RACE) -count=1 -timeout 3h -skip '$(MODELS)' $(IN_PROCESS)
+	SOAK=1 $(TEST_PLAIN) -count=1 -timeout 3h -run '$(MODELS)' ./internal/fwatchdog/guard ./internal/kube ./limiter
 	@# With the race detector, NATS can exceed the timeout for a message of 8 MiB. make test runs that test.
 	SOAK=1 $(TEST_RACE) -count=1 -timeout 3h -skip TestStoreEmbedded/Sizes $(NATS)
 	SOAK=1 $(TEST_PLAIN) -count=1 -timeout 3h $(BLACK_BOX)
@@ -216,9 +220,13 @@ faults: ## Inject the faults of test/faults one at a time, and check that tests 
 	WEIR_KUBE_BIN=$(CURDIR)/bin/kube CGO_ENABLED=0 $(TRIMPATH) $(GO) run ./test/faults
 
 fuzz: ## Run every fuzz target for FUZZTIME (20s) each
-	@failed=; for dir in $$($(GO) list -f '{{.Dir}}' $(PACKAGES)) $$($(GO) list -C $(DRAW) -f '{{.Dir}}' ./...); do \
+	@# Go 1.26 can report the end of -fuzztime as a failure (go.dev/issue/75804). So a run that fails and saves no input is repeated.
+	@fuzz() { (cd $$dir && $(TEST_PLAIN) -parallel $(CPUS) -run '^$$' -fuzz "^$$target\$$" -fuzztime $(FUZZTIME)); }; \
+	inputs() { ls $$dir/testdata/fuzz/$$target 2>/dev/null; }; \
+	failed=; for dir in $$($(GO) list -f '{{.Dir}}' $(PACKAGES)) $$($(GO) list -C $(DRAW) -f '{{.Dir}}' ./...); do \
 	  for target in $$(grep -ho '^func Fuzz[A-Za-z0-9_]*' $$dir/*_test.go 2>/dev/null | sed 's/func //'); do \
-	    echo "$$target in $$dir"; (cd $$dir && $(TEST_PLAIN) -parallel $(CPUS) -run '^$$' -fuzz "^$$target\$$" -fuzztime $(FUZZTIME)) || failed="$$failed $$target"; \
+	    echo "$$target in $$dir"; before=$$(inputs); \
+	    fuzz || { [ "$$(inputs)" = "$$before" ] && fuzz; } || failed="$$failed $$target"; \
 	  done; done; [ -z "$$failed" ] || { echo "Failed, with the output above:$$failed"; exit 1; }
 
 vulncheck: ## Look for known vulnerabilities in the code that the programs can call; needs the internet
