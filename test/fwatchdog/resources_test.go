@@ -313,6 +313,7 @@ func TestMemoryUnderLongLoad(t *testing.T) {
 		"HTTP handler": {path: "/take?mib=50&ms=500"},
 		"and files":    {path: "/take?mib=50&ms=500", files: true},
 		"slow growth":  {path: "/take?mib=50&ramp=1s"},
+		// The first one is large. After only small ones, the guard lets too many in: see docs/guides/limits.md.
 		"1 and 40 MiB": {path: "/take?mib=40&ms=500&mix=4"},
 		"HTTP in Python": {path: "/take?mib=50&ms=500", env: func(t testing.TB) []string {
 			return []string{"fprocess=" + interpreter(t, "python3") + " " + child(t, "hog.py")}
@@ -369,8 +370,8 @@ func TestImageMagickUnderLongLoad(t *testing.T) {
 	l := &load{clients: 12, path: "/", body: string(picture), want: string(want), reason: "memory"}
 	l.run(w.fwatchdog, after(20*time.Second))
 	l.wantFair(t)
-	if l.rejected.Load() == 0 || w.kills() > 0 {
-		t.Errorf("%d requests rejected, %d processes killed; want some and none", l.rejected.Load(), w.kills())
+	if kills, waited := w.kills(), w.logLines("waited", "(memory)"); waited == 0 || kills > 0 {
+		t.Errorf("%d requests waited for memory, %d processes killed; want some and none", waited, kills)
 	}
 }
 

@@ -6,7 +6,7 @@
 //	      &kib=N          instead of mib
 //	      &how=heap       allocates it on the heap, by default with mmap
 //	      &ramp=1s        allocates it gradually
-//	      &mix=N          only for one of N requests, and 1 MiB for the others
+//	      &mix=N          only for the first of each N requests, and 1 MiB for the others
 //	      &file=F         also until the file F exists
 //	/events               responds with an event stream that stays open
 //	/keep?mib=N           keeps this amount of memory; 0 frees it
@@ -110,7 +110,7 @@ func take(query url.Values) {
 	if kib := number(query, "kib"); kib > 0 {
 		size = kib << 10
 	}
-	if mix := number(query, "mix"); mix > 0 && requests.Add(1)%int64(mix) != 0 {
+	if mix := number(query, "mix"); mix > 0 && (requests.Add(1)-1)%int64(mix) != 0 {
 		size = 1 << 20
 	}
 	memory, free := allocate(size, query.Get("how"))
