@@ -206,12 +206,13 @@ test/system/programs/node_modules: test/system/programs/package-lock.json
 bin/streamlit/bin/streamlit: test/system/programs/testdata/streamlit.yml
 	$(call conda,bin/streamlit,-f $<)
 
-soak: ## Run the load, crash and random tests with many rounds; half an hour, before a release and after changes of concurrent code
+soak: ## Run the load, crash and random tests with many rounds; over an hour on two cores, before a release and after changes of concurrent code
 	SOAK=1 $(API_SERVER) $(TEST_RACE) -count=1 -timeout 3h -skip '$(MODELS)' $(IN_PROCESS)
 	SOAK=1 $(TEST_PLAIN) -count=1 -timeout 3h -run '$(MODELS)' ./internal/fwatchdog/guard ./internal/kube ./limiter
 	@# With the race detector, NATS can exceed the timeout for a message of 8 MiB. make test runs that test.
 	SOAK=1 $(TEST_RACE) -count=1 -timeout 3h -skip TestStoreEmbedded/Sizes $(NATS)
-	SOAK=1 $(TEST_PLAIN) -count=1 -timeout 3h $(BLACK_BOX)
+	SOAK=1 $(TEST_PLAIN) -count=1 -timeout 3h -skip '$(LOAD_TESTS)|UnderLongLoad$$' $(BLACK_BOX)
+	SOAK=1 $(TEST_PLAIN) -count=1 -timeout 3h -p 1 -run '$(LOAD_TESTS)|UnderLongLoad$$' $(LOAD_PACKAGES) # these need an idle machine
 	RACE_FWATCHDOG=1 $(TEST_PLAIN) -count=1 -skip '$(IMAGE_TESTS)' ./test/fwatchdog
 	RACE_FWATCHDOG=1 $(TEST_PLAIN) -count=1 -run 'Hibernat|Sleeper|Turns|Dependenc' ./cmd/weir
 	cd $(DRAW) && SOAK=1 $(TEST_PLAIN) -count=1 -timeout 3h ./...
