@@ -18,6 +18,7 @@ import (
 	"strings"
 	"sync"
 	"sync/atomic"
+	"syscall"
 	"testing"
 	"time"
 
@@ -130,6 +131,34 @@ func TestKilledServerLosesNothing(t *testing.T) {
 	close(stop)
 	wait()
 	checkNothingLost(t, s, stored, processed)
+}
+
+// A killed server can lose acknowledgements. Its consumer then counts items that are deleted, until somebody fetches.
+func TestLostAcknowledgementsHideNoItem(t *testing.T) {
+	t.Parallel()
+	server := startNATS(t, "")
+	s := openAt(t, Config{URL: server.URL})
+	whileStopped := func(do func(consumerFile string) error) {
+		t.Helper()
+		server.Signal(syscall.SIGINT)
+		server.Wait()
+		if err := do(filepath.Join(server.Dir, "jetstream/$G/streams", s.queueName(), "obs", consumerName(lane), "o.dat")); err != nil {
+			t.Fatal(err)
+		}
+		server.Start()
+		waitFor(t, "the store responds", func() bool { _, err := s.Backlogs(t.Context()); return err == nil })
+	}
+	put(t, s, lane, "running")
+	put(t, s, lane, "done")
+	delivered := append(fetch(t, s, lane, 1), fetch(t, s, lane, 1)...)
+	var beforeAck []byte
+	whileStopped(func(file string) (err error) { beforeAck, err = os.ReadFile(file); return err })
+	ack(t, delivered[1])
+	put(t, s, lane, "new")
+	whileStopped(func(file string) error { return os.WriteFile(file, beforeAck, 0o600) })
+	if got := backlog(t, s, lane); got.Items != 2 || got.Delivered > 1 {
+		t.Errorf("got backlog %+v, want 2 items, of which the new one is not delivered", got)
+	}
 }
 
 // The server saves its deliveries ten times a second. If it was killed, all earlier items count as

@@ -126,7 +126,8 @@ func (s *Store) Backlogs(ctx context.Context) (map[queue.Lane]queue.Backlog, err
 			return
 		}
 		leased, expired := s.lanes.get(lane).leases.count(time.Now())
-		b.Delivered = max(min(c.NumAckPending, b.Items)-expired, 0)
+		// After a server was killed, NumAckPending can include deleted items. They must not hide the undelivered ones.
+		b.Delivered = max(min(c.NumAckPending, b.Items-int(c.NumPending))-expired, 0)
 		all[lane] = b
 		if expired == 0 && c.NumPending == 0 && c.NumAckPending > leased {
 			unclear = append(unclear, lane)
