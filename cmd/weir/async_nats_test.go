@@ -1,6 +1,7 @@
 package main_test
 
 import (
+	"bytes"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -117,12 +118,6 @@ func (c *natsCluster) streams() map[string]raftGroup {
 		if s.Exited() {
 			continue
 		}
-		response, err := client.Get(s.Monitor + "/jsz?streams=true")
-		if err != nil {
-			continue
-		}
-		text, _ := io.ReadAll(response.Body)
-		_ = response.Body.Close()
 		var state struct {
 			Accounts []struct {
 				Streams []struct {
@@ -131,7 +126,7 @@ func (c *natsCluster) streams() map[string]raftGroup {
 				} `json:"stream_detail"`
 			} `json:"account_details"`
 		}
-		if response.StatusCode != http.StatusOK || json.Unmarshal(text, &state) != nil {
+		if json.Unmarshal(s.report("/jsz?streams=true"), &state) != nil {
 			continue
 		}
 		for _, account := range state.Accounts {
@@ -160,23 +155,34 @@ func (c *natsCluster) waitReplicated() map[string]raftGroup {
 		if len(all) == 0 {
 			return errors.New("no streams")
 		}
+		// The leader can call a replica current that is still copying the messages. If the leader
+		// is lost then, the stream has no quorum. Only the replica's own health check tells.
+		for _, s := range c.servers {
+			if health := s.report("/healthz"); !bytes.Contains(health, []byte(`"status":"ok"`)) {
+				return fmt.Errorf("%s reports %s", s.Name, health)
+			}
+		}
 		return nil
 	})
 	return all
 }
 
+// report returns a page of the server's monitoring, or nil.
+func (s *natsServer) report(path string) []byte {
+	response, err := client.Get(s.Monitor + path)
+	if err != nil {
+		return nil
+	}
+	defer response.Body.Close()
+	text, _ := io.ReadAll(response.Body)
+	return text
+}
+
 // logState logs the server's streams and consumers.
 func (s *natsServer) logState() {
-	if s.Exited() {
-		return
+	if !s.Exited() {
+		s.t.Logf("%s: %s", s.Name, s.report("/jsz?streams=true&consumers=true"))
 	}
-	response, err := client.Get(s.Monitor + "/jsz?streams=true&consumers=true")
-	if err != nil {
-		return
-	}
-	text, _ := io.ReadAll(response.Body)
-	_ = response.Body.Close()
-	s.t.Logf("%s: %s", s.Name, text)
 }
 
 // remoteStack returns functions with a URL. They run in a fwatchdog that the test starts, so

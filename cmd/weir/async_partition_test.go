@@ -3,7 +3,6 @@ package main_test
 import (
 	"encoding/json"
 	"fmt"
-	"io"
 	"net"
 	"os"
 	"slices"
@@ -85,17 +84,6 @@ func (c *divisibleCluster) waitForEachOther() {
 			return state.Meta.Leader == s.Name && state.Meta.complete()
 		})
 	})
-}
-
-// report returns a page of the server's monitoring, or nil.
-func (s *natsServer) report(path string) []byte {
-	response, err := client.Get(s.Monitor + path)
-	if err != nil {
-		return nil
-	}
-	defer response.Body.Close()
-	text, _ := io.ReadAll(response.Body)
-	return text
 }
 
 // serve returns an address whose connections go to handle.
