@@ -335,6 +335,9 @@ func TestMemoryUnderLongLoad(t *testing.T) {
 				programtest.Start(t, w.cgroup.Command("sh", "-c", `while head -c 200M /dev/zero >"$0"; do cat "$0" "$0" >/dev/null; done`, filepath.Join(t.TempDir(), "file")))
 			}
 			l := &load{clients: 100, path: c.path, want: "taken", reason: "memory"}
+			if c.cpu > 0 {
+				l.clients = 40 // a start of Python can take 0.3 s of CPU time, and the quota allows 27 s until the deadline
+			}
 			const running = "http_requests_in_flight_seconds_total"
 			begin, before := time.Now(), w.metric(running)
 			l.run(w.fwatchdog, after(20*time.Second))
