@@ -559,13 +559,20 @@ func (l *testProvider) waitSynced(t *testing.T) *testProvider {
 	return l
 }
 
+// function waits for the function, because the instance's watch can be behind the test's own requests.
 func (l *testProvider) function(t *testing.T, ref function.Ref) *function.Function {
 	t.Helper()
-	e := l.fleet.Get(ref)
-	if e == nil {
+	var e *fleet.Entry
+	eventually(t, fmt.Sprint(ref, " is known"), func() bool { e = l.fleet.Get(ref); return e != nil })
+	return e.Function()
+}
+
+// wantServed checks that the instance knows the function at this moment.
+func (l *testProvider) wantServed(t *testing.T, ref function.Ref) {
+	t.Helper()
+	if l.fleet.Get(ref) == nil {
 		t.Fatalf("%s is unknown", ref)
 	}
-	return e.Function()
 }
 
 func (p *testNamespace) ref(name string) function.Ref {

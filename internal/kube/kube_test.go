@@ -119,7 +119,7 @@ func TestAllNamespaces(t *testing.T) {
 	all := p.start(t, func(c *Config) { c.Namespaces = []string{"*"} }).waitSynced(t)
 	two := p.start(t, func(c *Config) { c.Namespaces = []string{p.namespace, q.namespace} }).waitSynced(t)
 	for _, l := range []*testProvider{all, two} {
-		l.function(t, p.ref("f"))
+		l.wantServed(t, p.ref("f"))
 		if n := l.function(t, q.ref("f")).Spec.Max; n != 3 || l.fleet.Get(q.ref("no")) != nil {
 			t.Errorf("other namespace: max %d, misconfigured object published: %t", n, l.fleet.Get(q.ref("no")) != nil)
 		}

@@ -27,7 +27,7 @@ func TestTwoInstallations(t *testing.T) {
 	p.make(t, providertest.Function{Name: "f", Settings: settings()})
 	ref, other := p.ref("f"), p.second(t)
 	first := p.start(t).waitSynced(t)
-	first.function(t, ref)
+	first.wantServed(t, ref)
 	second := p.start(t, other).waitSynced(t)
 	if second.fleet.Len() != 0 {
 		t.Error("both serve the function")
@@ -39,7 +39,7 @@ func TestTwoInstallations(t *testing.T) {
 		t.Error("the second one scales the function")
 	}
 	replica := p.start(t).waitSynced(t) // of the first installation
-	replica.function(t, ref)
+	replica.wantServed(t, ref)
 	eventually(t, "log lines", func() bool {
 		return len(second.log.matching("level=WARN", "leaves it alone", p.namespace+"/weir", "uninstall one")) == 1 &&
 			len(first.log.matching("level=WARN", "also configured", p.namespace+"/second")) == 1
@@ -90,7 +90,7 @@ func TestDeletedClaim(t *testing.T) {
 	leases, name := p.admin.CoordinationV1().Leases(p.namespace), "functions."+p.namespace+".weir"
 	must(t, leases.Delete(t.Context(), name, metav1.DeleteOptions{}))
 	eventually(t, "the claim exists again", func() bool {
-		l.function(t, p.ref("f")) // it is served meanwhile
+		l.wantServed(t, p.ref("f"))
 		_, err := leases.Get(t.Context(), name, metav1.GetOptions{})
 		return err == nil
 	})
@@ -108,5 +108,5 @@ func TestClaimsWithoutPermission(t *testing.T) {
 		return rest
 	})
 	p.make(t, providertest.Function{Name: "f", Settings: settings()})
-	p.start(t).waitSynced(t).function(t, p.ref("f"))
+	p.start(t).waitSynced(t).wantServed(t, p.ref("f"))
 }
