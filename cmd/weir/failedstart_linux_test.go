@@ -8,8 +8,8 @@ import (
 )
 
 // startBesideBroken returns a weir in which f has failed to start, and the idle function large holds most of the memory.
-func startBesideBroken(t *testing.T, script string) (p *program, kills func() int) {
-	annotations := []string{`weir/zero: "true"`, `weir/max: "1"`, "weir/hold-timeout: 8s"}
+func startBesideBroken(t *testing.T, script, holdTimeout string) (p *program, kills func() int) {
+	annotations := []string{`weir/zero: "true"`, `weir/max: "1"`, "weir/hold-timeout: " + holdTimeout}
 	p, kills = startLimited(t, 300, roomEntry("large", "150", "stop", annotations[0])+stackEntry("f", "sh f.sh", nil, annotations))
 	p.Write("f.sh", "echo attempt\n"+script+"\n")
 	p.get("/function/f").check(t, http.StatusServiceUnavailable)
@@ -38,7 +38,7 @@ func TestNothingSleepsForAProgramThatCannotStart(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			p, kills := startBesideBroken(t, script)
+			p, kills := startBesideBroken(t, script, "8s")
 			p.get("/function/f").check(t, http.StatusServiceUnavailable)
 			if strings.Contains(p.Log.String(), `to make room" function=large`) || kills() != 0 {
 				t.Errorf("large has slept for f, or there are OOM kills: %d", kills())
@@ -59,7 +59,8 @@ func TestRepairedProgramGetsRoom(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			p, _ := startBesideBroken(t, c.script)
+			// The request may wait for an OOM kill, a stop and a second start, but not for the end of the pause.
+			p, _ := startBesideBroken(t, c.script, "40s")
 			p.Write("f.sh", "exec python3 -S app.py "+c.mib+"\n")
 			if c.reload {
 				p.Signal(syscall.SIGHUP)
