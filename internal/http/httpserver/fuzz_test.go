@@ -47,7 +47,7 @@ func stricter(r *http.Request, head string, err error) string {
 		return "RFC 9112, section 6.1: the framing is ambiguous"
 	case e == errUnsupportedVersion && r.ProtoMinor > 1:
 		return "HTTP/1.1 and HTTP/1.0 are the only versions"
-	case e == errUnsupportedExpect && r.Header.Get("Expect") != "":
+	case e == errUnsupportedExpect && strings.Join(r.Header["Expect"], "") != "":
 		return "net/http rejects it later"
 	case e == errUnsupportedTransferEncoding && strings.Count(lower, "transfer-encoding") > 1:
 		return "repeated Transfer-Encoding"

@@ -315,6 +315,8 @@ func FuzzRequest(f *testing.F) {
 		f.Add([]byte(r))
 	}
 	f.Add([]byte("HEAD / HTTP/1.2\r\nHost: h\r\n\r\n"))
+	f.Add([]byte("GET / HTTP/1.0\r\nTransfer-Encoding: gzip\r\n\r\n"))
+	f.Add([]byte("GET / HTTP/1.0\r\nExpect:\r\nExpect: x\r\n\r\n"))
 	p := newPair(f)
 	f.Fuzz(func(t *testing.T, b []byte) {
 		if _, _, ok := parseComparable(b); !ok {
@@ -330,10 +332,14 @@ func FuzzRequest(f *testing.F) {
 // proxies may treat it differently.
 func parseComparable(b []byte) (r *http.Request, body []byte, ok bool) {
 	r, err := http.ReadRequest(bufio.NewReader(bytes.NewReader(b)))
-	if err != nil || r.Method == "CONNECT" || r.Header.Get("Expect") != "" || r.Header.Get("Upgrade") != "" {
+	if err != nil || r.Method == "CONNECT" || r.Header["Expect"] != nil || r.Header.Get("Upgrade") != "" {
 		return nil, nil, false
 	}
 	if r.ProtoAtLeast(1, 2) { // net/http serves HTTP/1.2 to 1.9, which do not exist; this proxy's server responds with 505
+		return nil, nil, false
+	}
+	// net/http ignores the header in HTTP/1.0. This proxy's server rejects it, as the framing is ambiguous (RFC 9112, 6.1).
+	if r.ProtoMinor == 0 && bytes.Contains(bytes.ToLower(b), []byte("transfer-encoding")) {
 		return nil, nil, false
 	}
 	body, err = io.ReadAll(r.Body)
