@@ -8,8 +8,6 @@ import (
 	"errors"
 	"fmt"
 	"time"
-
-	"github.com/weir-run/weir/internal/base/function"
 )
 
 // deadLetterOverhead is the size of a dead letter without its message and without the response.
@@ -100,11 +98,4 @@ func hashToNonce(data []byte) (n Nonce) {
 	sum := sha256.Sum256(data)
 	copy(n[:], sum[:])
 	return n
-}
-
-// Backlog returns how many calls of a function are ready to run, in all instances. Changes by other
-// instances are up to a second late. Those that wait in the gateway for a slot are not included,
-// because the gateway counts them.
-func (q *Queue) Backlog(ref function.Ref) int {
-	return q.queueOf(LaneOf(ref)).readyCount()
 }
