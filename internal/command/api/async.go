@@ -30,6 +30,7 @@ type AsyncQueue interface {
 	DeadLetter(ctx context.Context, id queue.ID) (queue.DeadLetter, error)
 	ResendDeadLetter(ctx context.Context, id queue.ID) (queue.ID, error)
 	DeleteDeadLetter(ctx context.Context, id queue.ID) error
+	StoreStatus(ctx context.Context) (queue.StoreStatus, error)
 	Backlog
 }
 
@@ -101,6 +102,11 @@ func (a *API) showRequest(ctx context.Context, q AsyncQueue, w http.ResponseWrit
 		return
 	}
 	a.writeResult(w, request, err)
+}
+
+func (a *API) showStoreStatus(ctx context.Context, q AsyncQueue, w http.ResponseWriter, _ *request) {
+	status, err := q.StoreStatus(ctx)
+	a.writeResult(w, status, err)
 }
 
 func (a *API) writeResult(w http.ResponseWriter, v any, err error) {

@@ -144,16 +144,8 @@ func withNamespacedFunction(handle handlerFunc) handlerFunc {
 	}
 }
 
-// openFaaSNamespace is the namespace that faas-cli and OpenFaaS's SDK add to names without one when
-// they call a function.
-const openFaaSNamespace = "openfaas-fn"
-
 func (a *API) findFunction(ref function.Ref) *fleet.Entry {
-	e := a.cfg.Fleet.Get(ref)
-	if e == nil && ref.Namespace == openFaaSNamespace {
-		e = a.cfg.Fleet.Get(function.Ref{Name: ref.Name, Namespace: a.cfg.Namespace})
-	}
-	return e
+	return a.cfg.Fleet.Find(ref, a.cfg.Namespace)
 }
 
 // findFunctionAfterSync is find, but waits for the fleet to be synced if the function is not known yet.

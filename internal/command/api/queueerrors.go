@@ -25,7 +25,7 @@ func (a *API) queueErrorResponse(err error) *gateway.ErrorResponse {
 	case errors.Is(err, queue.ErrTooLarge):
 		return &gateway.ErrorResponse{Status: http.StatusRequestEntityTooLarge, Reason: "body", Text: "the call with its headers is too large for the store of asynchronous calls; with WEIR_NATS_URL, raise max_payload on the NATS servers"}
 	case errors.Is(err, queue.ErrFull):
-		return storeUnavailableResponse(contract.ErrorQueueFull, "the call was not accepted because the queue is full (WEIR_ASYNC_MAX_CALLS for each function, WEIR_ASYNC_MAX_STORE, or the disk); try again later")
+		return storeUnavailableResponse(contract.ErrorQueueFull, "the call was not accepted because the queue is full (WEIR_ASYNC_MAX_CALLS for each function, WEIR_ASYNC_MAX_STORE, or the disk; weir status says which); try again later")
 	case errors.Is(err, queue.ErrNewerFormat) && !errors.Is(err, queue.ErrNotOpen):
 		return storeUnavailableResponse("queue_away", "a newer version of weir has stored the call, and this instance cannot read it; try again when all instances are updated")
 	case errors.Is(err, queue.ErrUndecodable):

@@ -63,6 +63,7 @@ var routes = []route{
 	{"/system/async-results", getMethods, false, false, withQueue((*API).listResults)},
 	{"/system/async-calls", []string{http.MethodDelete}, false, false, withQueue((*API).cancelAll)},
 	{"/system/async-backlog", getMethods, false, false, withQueue((*API).showBacklogSnapshot)},
+	{"/system/async-store", getMethods, false, false, withQueue((*API).showStoreStatus)},
 	{"/system/async-calls/", getMethods, false, false, withQueueAndCallID((*API).showRequest)},
 	{"/system/dead-letters", []string{http.MethodGet, http.MethodPost}, false, false, withQueue((*API).serveDeadLetters)},
 	{"/system/dead-letters", []string{http.MethodDelete}, false, false, withQueue((*API).deleteDeadLetters)},

@@ -68,12 +68,23 @@ are not listed, but "weir calls show ID" finds them until their result expires, 
 			}
 		}
 		functions, err := c.resolveFunctions(cmd, args...)
+		if errors.Is(err, errNoFunction) {
+			functions = make([]client.Function, 1)
+			functions[0], _, err = c.findInStores(cmd, args[0], err)
+		}
 		cmd.SuggestionsMinimumDistance = 2
 		if errors.Is(err, errNoFunction) && len(cmd.SuggestionsFor(args[0])) > 0 {
 			return rejectUnknownCommand(cmd, args)
 		}
 		if err != nil {
 			return err
+		}
+		notices := c.readStoreNotices(cmd)
+		if len(args) == 0 {
+			functions = append(functions, notices.missing...)
+		}
+		if !format.json {
+			defer notices.print(cmd)
 		}
 		calls, err := c.listCalls(cmd, functions, len(args) == 0 && c.namespace == "", onlyFailed, limit)
 		switch {

@@ -57,7 +57,12 @@ func (c *connection) backlogSnapshotOf(cmd *cobra.Command, args []string) (clien
 	if !errors.Is(err, errNoFunction) {
 		return client.Function{}, queue.BacklogSnapshot{}, err
 	}
-	name := args[0]
+	return c.findInStores(cmd, args[0], err)
+}
+
+// findInStores returns a function that does not exist but has calls or dead letters, and otherwise err.
+func (c *connection) findInStores(cmd *cobra.Command, name string, err error) (client.Function, queue.BacklogSnapshot, error) {
+	var found []client.Function
 	if !strings.Contains(name, ".") {
 		name = joinNonEmpty(".", name, c.namespace)
 	}

@@ -3,6 +3,7 @@ package cli
 import (
 	"cmp"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"slices"
 	"strconv"
@@ -26,7 +27,8 @@ func newStatusCommand() *cobra.Command {
 		Short:      "Show the functions, their replicas, and why they have that many",
 		Long: `Show a table of the functions of all namespaces: how many of their replicas are ready, how many requests
 they have had, the share that failed in the minute up to the last one, and the reason for the number of replicas.
-For functions that weir runs as processes, it also shows their memory.
+For functions that weir runs as processes, it also shows their memory. Notes below the table name waiting callbacks,
+calls whose function does not exist, and what is full in the store.
 
 With a name, show that reason with its details, the asynchronous calls with their rate and the time left,
 each replica, the settings that weir has rejected, and the last changes.`,
@@ -43,6 +45,9 @@ each replica, the settings that weir has rejected, and the last changes.`,
 			return usageError("too many arguments: expected weir status [NAME]")
 		}
 		functions, err := c.resolveFunctions(cmd, args...)
+		if !format.json && (err == nil || errors.Is(err, errNoFunction)) {
+			defer func() { c.readStoreNotices(cmd).print(cmd) }()
+		}
 		if err != nil {
 			return err
 		}

@@ -41,3 +41,9 @@ func (f Function) DeleteDeadLetters(ctx context.Context, e queue.BacklogSnapshot
 	_, err := f.Client.do(ctx, http.MethodDelete, path, nil, &result)
 	return result.Deleted, err
 }
+
+// StoreStatus returns what waits in the store, and what is full.
+func (c *Client) StoreStatus(ctx context.Context) (s queue.StoreStatus, err error) {
+	err = c.get(ctx, "/system/async-store", &s)
+	return s, err
+}

@@ -16,6 +16,7 @@ const (
 	HoldNoFunction  Hold = "no-function"
 	HoldStopped     Hold = "stopped"     // weir/stopped
 	HoldRefused     Hold = "refused"     // no handler has started the last calls
+	HoldFullStore   Hold = "full-store"  // the callbacks of the last calls wait for room
 	HoldSlowStore   Hold = "slow-store"  // too many outcomes are being stored
 	HoldConcurrency Hold = "concurrency" // weir/async-concurrency
 	HoldSlots       Hold = "slots"       // enough calls wait in the gateway, or the slots belong to other instances
@@ -47,6 +48,8 @@ func (f *functionQueue) allowance(now time.Time) allowance {
 		return allowance{hold: HoldStopped}
 	case refusedUntil.After(now):
 		return allowance{hold: HoldRefused, again: refusedUntil}
+	case f.awaitingRoom.Load() >= maxCallsAwaitingRoom:
+		return allowance{hold: HoldFullStore}
 	case f.settling.Load() >= maxPendingOutcomes:
 		return allowance{hold: HoldSlowStore}
 	case !f.q.pods.HasAsyncQuota(e):

@@ -57,6 +57,8 @@ type callbackSender struct {
 	guard *addressGuard
 	own   map[string]bool
 	send  http.RoundTripper
+	// bypasses has the callbacks that find their lane full, by the key of the receiver.
+	bypasses turns[string]
 	// submit is Queue.Submit: a second submit with the same key is no second call.
 	submit  func(ctx context.Context, m *Message, key string) (ID, bool, error)
 	metrics callbackMetrics
@@ -74,7 +76,10 @@ func newCallbackSender(cfg CallbackConfig, q *Queue) (*callbackSender, error) {
 	for code := 500; code < 600; code++ {
 		cfg.Retry.Codes = append(cfg.Retry.Codes, code)
 	}
-	c := &callbackSender{q: q, cfg: cfg, submit: q.Submit, metrics: newCallbackMetrics()}
+	c := &callbackSender{q: q, cfg: cfg, metrics: newCallbackMetrics()}
+	c.submit = func(ctx context.Context, m *Message, key string) (ID, bool, error) {
+		return q.submit(ctx, m, key, callbackShare)
+	}
 	var err error
 	c.guard, err = newAddressGuard(cfg.Allow)
 	if err != nil {
@@ -95,40 +100,6 @@ func (c *callbackSender) bodyLimit(m *Message) int64 {
 		return 0
 	}
 	return max(c.cfg.MaxBody, 0)
-}
-
-// enqueue queues the callback of an ended call, if it has a callback URL. a is its last response or
-// nil. A second put for the same call within the store's window does nothing. cut is that of Callback.
-func (c *callbackSender) enqueue(ctx context.Context, m *Message, id ID, state *Call, a *Response) (cut string, err error) {
-	if m.Callback == "" {
-		return "", nil
-	}
-	r := &callbackResult{
-		call: id, m: m, state: state, ended: state.Ended,
-		status: state.Code, took: time.Duration(state.Seconds * float64(time.Second)),
-	}
-	if a != nil {
-		r.header, r.headerCut = resultHeader(a.Header)
-		r.body, r.size = a.Body, max(a.Size, int64(len(a.Body)))
-		r.body = r.body[:min(int64(len(r.body)), c.bodyLimit(m))]
-		r.status, r.took = a.Status, a.Took
-	}
-	if r.status == 0 {
-		r.status = http.StatusGatewayTimeout // the function has not responded
-	}
-	if r.ended.IsZero() {
-		r.ended = time.Now()
-	}
-	store := c.q.cfg.Store
-	if _, _, err := store.Put(ctx, CallbackLane, r.encodeWithin(store.MaxItemSize()), callbackKey(id)); err != nil {
-		return "", fmt.Errorf("callback of item %d: %w", id.Seq, err)
-	}
-	c.q.queueOf(CallbackLane).wake(true)
-	cut = r.explainTruncation(c.bodyLimit(m))
-	if cut != "" {
-		c.q.cfg.Log.Warn("callback is incomplete", "call_id", loggedCallID(state.CallID), "function", state.Function, "reason", cut)
-	}
-	return cut, nil
 }
 
 func callbackKey(id ID) string { return "callback-" + id.String() }

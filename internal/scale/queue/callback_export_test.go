@@ -85,3 +85,6 @@ const (
 	MaxPerReceiver     = maxCallbacksPerReceiver
 	MaxCallbacksAtOnce = maxConcurrentCallbacks
 )
+
+// SetCallbackTransport replaces the network. It must be called before the first callback.
+func (q *Queue) SetCallbackTransport(send http.RoundTripper) { q.callbacks.send = send }

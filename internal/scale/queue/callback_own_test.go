@@ -58,7 +58,7 @@ func newOwnCallTest(t *testing.T, store queuetest.Config, fail ...error) (*sende
 func TestCallbackToOwnFunctionBecomesACall(t *testing.T) {
 	for _, path := range []string{"/function/sink.other/a%2Fb?x=y", "/async-function/sink.other/a%2Fb?x=y"} {
 		synctest.Test(t, func(t *testing.T) {
-			s, own := newOwnCallTest(t, queuetest.Config{}, queue.ErrFull, queue.ErrUnavailable)
+			s, own := newOwnCallTest(t, queuetest.Config{}, queue.ErrFull, queue.ErrFull, queue.ErrUnavailable)
 			drain, _ := runSender(s.CallbackSender)
 			defer drain()
 			id := s.putCallback(1, "http://WEIR.apps:8080"+path)
@@ -96,7 +96,7 @@ func TestCallbackToOwnFunctionBecomesOneCallAfterKill(t *testing.T) {
 				return queue.ErrUnavailable
 			}
 			return nil
-		}})
+		}}, queue.ErrFull) // so that it goes through the lane
 		id := s.putCallback(1, "http://weir.apps:8080/function/sink")
 		_, kill := runSender(s.CallbackSender)
 		time.Sleep(time.Second)

@@ -34,6 +34,26 @@ const (
 	maxResultLines  = 500
 )
 
+// newCallbackResult returns the result of the call m. a is its last response or nil.
+func newCallbackResult(m *Message, id ID, state *Call, a *Response, bodyLimit int64) *callbackResult {
+	r := &callbackResult{
+		call: id, m: m, state: state, ended: state.Ended,
+		status: state.Code, took: time.Duration(state.Seconds * float64(time.Second)),
+	}
+	if a != nil {
+		r.header, r.headerCut = resultHeader(a.Header)
+		r.body, r.size = a.Body[:min(int64(len(a.Body)), bodyLimit)], max(a.Size, int64(len(a.Body)))
+		r.status, r.took = a.Status, a.Took
+	}
+	if r.status == 0 {
+		r.status = http.StatusGatewayTimeout // the function has not responded
+	}
+	if r.ended.IsZero() {
+		r.ended = time.Now()
+	}
+	return r
+}
+
 // request returns the request to the receiver, as it is stored.
 func (r *callbackResult) request() *Message {
 	m := &Message{

@@ -20,29 +20,39 @@ func (j *job) sendCallback() jobDecision {
 		return r
 	}
 	c := j.q.callbacks
-	c.metrics.inflight.Inc()
-	defer c.metrics.inflight.Dec()
 	start := time.Now()
+	ctx, cancel := context.WithTimeout(j.q.runCtx, storeTimeout)
+	defer cancel()
 	rec := *j.record()
-	r := c.deliver(j, &rec)
+	r, err := c.deliver(withPatience(ctx, j.q.fetchCtx), j.m, j.receiver, &rec)
 	j.took, j.began = time.Since(start), true
+	if err != nil {
+		c.q.cfg.Log.Warn("callback not queued as a call yet", "call_id", loggedCallID(rec.CallID), "function", j.receiver.key, "error", err)
+		return jobDecision{action: actionRequeue, delay: maxStoreRetryDelay}
+	}
 	return r
 }
 
-func (c *callbackSender) deliver(j *job, rec *record) jobDecision {
-	m := j.m
+// deliver makes one attempt. ctx and the error are those of the store, if the receiver is one of weir's own functions.
+func (c *callbackSender) deliver(ctx context.Context, m *Message, to *callbackReceiver, rec *record) (jobDecision, error) {
+	c.metrics.inflight.Inc()
+	defer c.metrics.inflight.Dec()
 	rec.MaxAttempts = c.cfg.Retry.Attempts
 	switch {
-	case j.receiverErr != nil: // it was accepted with other settings, or by another instance
-		return rec.failCallback(j.receiverErr.Error())
+	case to.invalid != nil: // it was accepted with other settings, or by another instance
+		return rec.failCallback(to.invalid.Error()), nil
 	case callbackDepthOf(m.Header) > maxCallbackDepth:
-		return rec.failCallback(fmt.Sprintf("%d callbacks have led to one another: this chain seems to have no end", callbackDepthOf(m.Header)-1))
-	case j.receiver.own:
-		return c.submitCall(j, rec)
+		return rec.failCallback(fmt.Sprintf("%d callbacks have led to one another: this chain seems to have no end", callbackDepthOf(m.Header)-1)), nil
+	case to.own:
+		return c.submitCall(ctx, m, to, rec)
 	}
-	status, header, err := c.post(j.q.runCtx, j.receiver, m)
+	return c.postAndDecide(m, to, rec), nil
+}
+
+func (c *callbackSender) postAndDecide(m *Message, to *callbackReceiver, rec *record) jobDecision {
+	status, header, err := c.post(c.q.runCtx, to, m)
 	switch {
-	case err != nil && j.q.runCtx.Err() != nil: // weir stops, so that this was no attempt
+	case err != nil && c.q.runCtx.Err() != nil: // weir stops, so that this was no attempt
 		return jobDecision{action: actionRequeue}
 	case errors.Is(err, errRefused): // nothing was sent
 		return rec.failCallback(errorWithoutURL(err))
@@ -52,10 +62,10 @@ func (c *callbackSender) deliver(j *job, rec *record) jobDecision {
 		a.Reason = errorWithoutURL(err)
 	}
 	c.metrics.tries.WithLabelValues(statusClass(status)).Inc()
-	r := decide(rec, a, c.cfg.Retry, decisionInput{time.Now(), j.expiry(), j.q.random, 0, "the receiver"})
+	r := decide(rec, a, c.cfg.Retry, decisionInput{time.Now(), m.Accepted.Add(c.cfg.MaxAge), c.q.random, 0, "the receiver"})
 	if r.action == actionRetryLater {
 		c.q.cfg.Log.Info("callback will be sent again", "call_id", loggedCallID(rec.CallID), "function", rec.Function,
-			"receiver", j.receiver.key, "code", rec.Code, "reason", rec.Reason, "attempts", rec.Attempts, "wait", r.delay)
+			"receiver", to.key, "code", rec.Code, "reason", rec.Reason, "attempts", rec.Attempts, "wait", r.delay)
 	}
 	return r
 }
@@ -67,39 +77,30 @@ func (r *record) failCallback(why string) jobDecision {
 }
 
 // submitCall submits a callback to one of weir's own functions as a call.
-func (c *callbackSender) submitCall(j *job, rec *record) jobDecision {
-	m := callbackAsCall(j.m, j.receiver, time.Now())
+func (c *callbackSender) submitCall(ctx context.Context, callback *Message, to *callbackReceiver, rec *record) (jobDecision, error) {
+	m := callbackAsCall(callback, to, time.Now())
+	rec.Attempts++
 	if m.Callback != "" {
 		if err := c.checkURL(m.Callback); err != nil {
-			rec.Attempts++
 			rec.Code = http.StatusBadRequest
-			return rec.failCallback(contract.HeaderCallbackURL + " of the response: " + err.Error())
+			return rec.failCallback(contract.HeaderCallbackURL + " of the response: " + err.Error()), nil
 		}
 	}
-	ctx, cancel := context.WithTimeout(j.q.runCtx, storeTimeout)
-	defer cancel()
-	id, _, err := c.submit(ctx, m, callbackKey(j.m.ResultOf))
+	id, _, err := c.submit(ctx, m, callbackKey(callback.ResultOf))
 	switch {
 	case errors.Is(err, ErrTooLarge):
-		rec.Attempts++
 		rec.Code = http.StatusRequestEntityTooLarge
-		return rec.failCallback(err.Error())
+		return rec.failCallback(err.Error()), nil
 	case err != nil:
-		c.q.cfg.Log.Warn("callback not queued as a call yet", "call_id", loggedCallID(rec.CallID), "function", m.Function.String(), "error", err)
-		return jobDecision{action: actionRequeue, delay: maxStoreRetryDelay}
+		return jobDecision{}, err
 	}
-	rec.Attempts++
 	rec.State, rec.Code, rec.Reason, rec.Next, rec.Ended = StateSucceeded, http.StatusAccepted, "", time.Time{}, time.Now()
 	rec.Became = id.String()
-	return jobDecision{action: actionComplete, rec: rec}
+	return jobDecision{action: actionComplete, rec: rec}, nil
 }
 
-// saveAndAck stores the outcome, and removes the callback from the queue. There is no dead letter: the result is
-// kept with the call.
-func (c *callbackSender) saveAndAck(j *job, rec *record) {
-	if !j.saveResult(rec) || !j.ack() {
-		return
-	}
+// countEnded counts and logs a callback whose outcome is stored. There is no dead letter: the result is kept with the call.
+func (c *callbackSender) countEnded(to *callbackReceiver, rec *record) {
 	reason, _, _ := strings.Cut(rec.Reason, ":")
 	result := reason
 	switch {
@@ -111,10 +112,10 @@ func (c *callbackSender) saveAndAck(j *job, rec *record) {
 		result = "rejected"
 	}
 	c.metrics.ends.WithLabelValues(result).Inc()
-	c.metrics.seconds.Observe(time.Since(j.m.Accepted).Seconds())
+	c.metrics.seconds.Observe(time.Since(rec.Accepted).Seconds())
 	if rec.State != StateSucceeded {
 		c.q.cfg.Log.Warn("callback given up", "call_id", loggedCallID(rec.CallID), "function", rec.Function,
-			"receiver", j.receiver.key, "code", rec.Code, "reason", rec.Reason, "attempts", rec.Attempts)
+			"receiver", to.key, "code", rec.Code, "reason", rec.Reason, "attempts", rec.Attempts)
 	}
 }
 

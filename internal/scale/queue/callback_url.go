@@ -10,6 +10,7 @@ import (
 	"strings"
 
 	"github.com/weir-run/weir/internal/base/function"
+	"github.com/weir-run/weir/internal/scale/fleet"
 )
 
 // maxCallbackURL is a length that most servers accept.
@@ -32,6 +33,17 @@ type callbackReceiver struct {
 	ref   function.Ref
 	// path is the path for the function.
 	path string
+	// invalid says why a stored URL cannot be used. Then no other field is set.
+	invalid error
+}
+
+// receiverOf returns the destination of a stored URL.
+func (c *callbackSender) receiverOf(text string) *callbackReceiver {
+	r, err := c.parseReceiver(text)
+	if err != nil {
+		return &callbackReceiver{invalid: err}
+	}
+	return r
 }
 
 // parseReceiver returns the destination of a callback URL. The error does not repeat the text.
@@ -42,7 +54,7 @@ func (c *callbackSender) parseReceiver(text string) (*callbackReceiver, error) {
 	}
 	r := &callbackReceiver{url: u, key: net.JoinHostPort(canonicalHost(u.Hostname()), portOf(u))}
 	if c.own[canonicalHost(u.Hostname())] || c.own[r.key] {
-		return r, r.parseFunctionPath(c.cfg.Namespace)
+		return r, r.parseFunctionPath(c.q.cfg.Fleet, c.cfg.Namespace)
 	}
 	return r, nil
 }
@@ -153,7 +165,7 @@ func portOf(u *url.URL) string {
 }
 
 // parseFunctionPath parses the path of a callback to weir itself.
-func (r *callbackReceiver) parseFunctionPath(namespace string) error {
+func (r *callbackReceiver) parseFunctionPath(functions *fleet.Fleet, namespace string) error {
 	target := r.url.RequestURI()
 	rest, ok := strings.CutPrefix(target, asyncPathPrefix)
 	r.async = ok
@@ -174,6 +186,9 @@ func (r *callbackReceiver) parseFunctionPath(namespace string) error {
 	ref, err := function.ParseRef(name, namespace)
 	if err != nil {
 		return err
+	}
+	if e := functions.Find(ref, namespace); e != nil {
+		ref = e.Function().Ref
 	}
 	r.own, r.ref, r.path, r.key = true, ref, path, ref.String()
 	return nil

@@ -9,11 +9,12 @@ import (
 	"testing"
 
 	"github.com/weir-run/weir/internal/base/function"
+	"github.com/weir-run/weir/internal/scale/fleet"
 )
 
 func newTestCallbacks(t testing.TB, cfg CallbackConfig) *callbackSender {
 	t.Helper()
-	c, err := newCallbackSender(cfg, &Queue{cfg: Config{Log: slog.New(slog.DiscardHandler)}})
+	c, err := newCallbackSender(cfg, &Queue{cfg: Config{Log: slog.New(slog.DiscardHandler), Fleet: fleet.New(fleet.Config{})}})
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -72,6 +72,9 @@ type Queue struct {
 	callIDs   *callIDIndex
 	jobs      *activeJobs
 	peers     peerActivity
+	// room is that for items, for which roomWaiters wait.
+	room, deadLetterRoom *roomKeeper
+	roomWaiters          roomWaiters
 
 	// fetchCtx ends when no more calls may be fetched.
 	fetchCtx    context.Context
@@ -109,6 +112,8 @@ func New(cfg Config) (*Queue, error) {
 		Inspector: Inspector{cfg.Store, cfg.Fleet, cfg.Log}, jobs: newActiveJobs(), queues: map[Lane]*functionQueue{},
 		peers: peerActivity{instance: rand.Uint64(), reports: map[uint64]activityReport{}},
 	}
+	q.room, q.deadLetterRoom = newRoomKeepers(cfg.Store)
+	q.roomWaiters.keeper = q.room
 	q.fetchCtx, q.cancelFetch = context.WithCancel(context.Background())
 	q.runCtx, q.interrupt = context.WithCancel(context.Background())
 	q.writeCtx, q.stopWriting = context.WithCancel(context.Background())

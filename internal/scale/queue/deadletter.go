@@ -54,8 +54,8 @@ func splitDeadLetter(data []byte) (_ *record, encodedMessage []byte, _ error) {
 }
 
 // addDeadLetter stores the call as a dead letter. If it is too large, the body of the response is
-// omitted, or a part of a message that cannot be read.
-func (j *job) addDeadLetter(rec *record) (stored bool) {
+// omitted, or a part of a message that cannot be read. If neither result is true, the Queue has ended.
+func (j *job) addDeadLetter(rec *record) (stored, full bool) {
 	message := j.currentDelivery().Item().Data
 	kept := *rec
 	letter := encodeDeadLetter(&kept, message)
@@ -68,9 +68,48 @@ func (j *job) addDeadLetter(rec *record) (stored bool) {
 			letter = encodeDeadLetter(&kept, message[:max(0, len(message)-over)])
 		}
 	}
-	return j.retryStoreWrite("dead letter", func(ctx context.Context) error {
-		return j.q.cfg.Store.AddDeadLetter(ctx, j.lane, j.id, letter)
-	})
+	done, ok := j.q.deadLetterRoom.take(j.lane, len(letter), newCallShare)
+	if !ok {
+		return false, true
+	}
+	stored = j.retryStoreWrite("dead letter", func(ctx context.Context) error {
+		err := j.q.cfg.Store.AddDeadLetter(ctx, j.lane, j.id, letter)
+		full = errors.Is(err, ErrFull)
+		if full {
+			return nil
+		}
+		return err
+	}) && !full
+	done(stored)
+	return stored, full
+}
+
+const reasonDeadLettersFull = "it has failed and does not run again, but the dead letters are full: retry or delete some"
+
+// A call looks for room among the dead letters after minParkingTime, plus parkingTimePerCall for each that is delayed.
+const (
+	minParkingTime     = 10 * time.Second
+	parkingTimePerCall = 20 * time.Millisecond
+	maxParkingTime     = time.Hour
+)
+
+// park leaves a call in the queue whose dead letter has no room, so that the other calls go on. It must not count as ended: an
+// older weir would remove it.
+func (j *job) park(ended *record) (later time.Time) {
+	delay := min(minParkingTime+time.Duration(j.q.Retries(j.queue.ref).Waiting)*parkingTimePerCall, maxParkingTime)
+	rec := *ended
+	rec.State, rec.Reason, rec.Next, rec.Result, rec.Parked = StateRetrying, reasonDeadLettersFull, time.Now().Add(delay), nil, &ended.Call
+	if len(rec.encode()) > j.q.cfg.Store.MaxItemSize() && ended.Result != nil {
+		ended.Result = &Result{ContentType: ended.Result.ContentType, Size: ended.Result.Size}
+	}
+	return j.retryLater(&rec, delay)
+}
+
+// parkedDecision makes a parked call a dead letter.
+func (r *record) parkedDecision() jobDecision {
+	ended := *r
+	ended.Call, ended.Parked = *r.Parked, nil
+	return jobDecision{action: actionDeadLetter, rec: &ended}
 }
 
 // DeadLetters returns up to n dead letters with numbers above after, oldest first: those of one
@@ -153,7 +192,7 @@ func (q *Queue) ResendDeadLetter(ctx context.Context, id ID) (newCallID ID, rese
 	if err != nil {
 		return ID{}, err
 	}
-	fresh, _, err := q.put(ctx, &again, "resend-"+id.String())
+	fresh, _, err := q.put(ctx, &again, "resend-"+id.String(), newCallShare)
 	if err != nil {
 		return ID{}, err
 	}

@@ -27,6 +27,8 @@ type functionQueue struct {
 	fetched, launched, waiting, settling atomic.Int64
 	// inSlot counts those with a slot. A launched job that is handed back neither waits nor has one.
 	inSlot atomic.Int64
+	// awaitingRoom counts the settling ones whose callbacks wait for room in the store.
+	awaitingRoom atomic.Int64
 	// inTransit is how many more calls may wait, because they first read their records.
 	inTransit atomic.Int64
 	// refusedInRow counts consecutive calls that no handler has started.

@@ -27,9 +27,7 @@ type job struct {
 	id          ID
 	m           *Message
 	deliveredAt time.Time
-	// A callback has a receiver, or else receiverErr.
-	receiver    *callbackReceiver
-	receiverErr error
+	receiver    *callbackReceiver // of a callback
 	// waited is true if the call could not start immediately. It is set before it starts.
 	waited bool
 	// launched is when the gateway got the call, or the callback was sent.
@@ -305,6 +303,8 @@ func (j *job) loadRecordBeforeRun() (r jobDecision, ok bool) {
 		return jobDecision{action: actionAck}, false
 	case j.isCancelled():
 		return j.cancelledDecision(), false
+	case rec.Parked != nil:
+		return rec.parkedDecision(), false
 	case !now.Before(j.expiry()):
 		return j.expiredDecision(), false
 	case rec.Next.After(now):
@@ -398,10 +398,7 @@ func (f *functionQueue) newJob(d Delivery) (j *job, unreadable error) {
 		j.m, j.id = m, ID{m.Nonce, it.Seq}
 		j.rec = newRecord(j.id, m)
 		if j.isCallback() {
-			j.receiver, j.receiverErr = q.callbacks.parseReceiver(m.Path)
-			if j.receiverErr != nil {
-				j.receiver = &callbackReceiver{}
-			}
+			j.receiver = q.callbacks.receiverOf(m.Path)
 		}
 	}
 	if !q.jobs.add(j) {

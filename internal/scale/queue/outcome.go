@@ -35,37 +35,55 @@ func (j *job) storeOutcome(r jobDecision) (later time.Time) {
 			j.queue.pacer.hold(time.Now(), j.currentDelivery().Receipt(), due, r.stage)
 		}
 	case actionRetryLater:
-		j.setRecord(r.rec)
-		if saved := j.retryStoreWrite("record", j.saveProgress); j.isAlreadyEnded() {
-			j.ack()
-		} else if saved {
-			return j.redeliverAfter(r.delay)
-		}
+		return j.retryLater(r.rec, r.delay)
 	case actionComplete, actionDeadLetter:
-		j.complete(r)
+		return j.complete(r)
+	}
+	return time.Time{}
+}
+
+// retryLater stores the record of a call that has not ended, and hands the call back.
+func (j *job) retryLater(rec *record, delay time.Duration) (later time.Time) {
+	j.setRecord(rec)
+	if saved := j.retryStoreWrite("record", j.saveProgress); j.isAlreadyEnded() {
+		j.ack()
+	} else if saved {
+		return j.redeliverAfter(delay)
 	}
 	return time.Time{}
 }
 
 // complete stores the outcome of a call. The record is written last, because it says that the rest is
 // complete.
-func (j *job) complete(r jobDecision) {
+func (j *job) complete(r jobDecision) (later time.Time) {
 	if j.isCallback() {
-		j.q.callbacks.saveAndAck(j, r.rec)
-		return
+		if j.saveResult(r.rec) && j.ack() {
+			j.q.callbacks.countEnded(j.receiver, r.rec)
+		}
+		return time.Time{}
 	}
-	r.rec.Result = j.q.resultToStore(r.response)
-	if r.rec.Reason != reasonCancelled && j.m.Callback != "" && !r.rec.Undecodable {
+	wasParked := j.record().Parked != nil // then it has its result, and its callback is on the way
+	if !wasParked {
+		r.rec.Result = j.q.resultToStore(r.response)
+	}
+	hasCallback := !wasParked && r.rec.Reason != reasonCancelled && j.m.Callback != "" && !r.rec.Undecodable
+	if hasCallback {
 		r.rec.Callback = &CallbackStatus{URL: withoutSecrets(j.m.Callback), State: StateQueued}
 	}
-	if r.action == actionDeadLetter && !j.addDeadLetter(r.rec) {
-		return
+	stored, full := true, false
+	if r.action == actionDeadLetter {
+		stored, full = j.addDeadLetter(r.rec)
 	}
-	if r.rec.Callback != nil && !j.retryStoreWrite("callback", func(ctx context.Context) (err error) {
-		r.rec.Callback.Reason, err = j.q.callbacks.enqueue(ctx, j.m, j.id, &r.rec.Call, r.response)
-		return err
-	}) {
-		return
+	switch {
+	case !stored && !full:
+		return time.Time{}
+	case hasCallback && !j.passOnResult(r):
+		if j.isCancelled() {
+			return j.complete(j.cancelledDecision())
+		}
+		return j.redeliverAfter(0)
+	case full:
+		return j.park(r.rec)
 	}
 	if j.saveResult(r.rec) && j.ack() {
 		j.q.metrics.countEndedCall(j.m.Function, &r.rec.Call)
@@ -73,6 +91,7 @@ func (j *job) complete(r jobDecision) {
 			j.q.cfg.Log.Warn("asynchronous call given up", "function", r.rec.Function, "call_id", loggedCallID(r.rec.CallID), "item", j.id.Seq, "reason", r.rec.Reason, "attempts", r.rec.Attempts, "code", r.rec.Code)
 		}
 	}
+	return time.Time{}
 }
 
 // resultToStore returns the part of the response that is stored.

@@ -62,6 +62,9 @@ type Store interface {
 	RedeliverNow(lane Lane, receipts []Receipt) error
 	// Backlogs returns the number of items of all lanes that are not empty.
 	Backlogs(ctx context.Context) (map[Lane]Backlog, error)
+	// ItemUsage returns what the items occupy, and DeadLetterUsage what the dead letters do.
+	ItemUsage(ctx context.Context) (Usage, error)
+	DeadLetterUsage(ctx context.Context) (Usage, error)
 
 	// Save stores the record of a call and replaces an earlier one. It is deleted after keep, or
 	// never if keep is 0. If the records need too much space, the store may delete the oldest ones.

@@ -27,6 +27,8 @@ type record struct {
 	OutageSince time.Time `json:"outageSince,omitzero"`
 	// Undecodable is set for a dead letter whose message could not be read when it was stored.
 	Undecodable bool `json:"undecodable,omitempty"`
+	// Parked is how the call has ended, while there is no room for its dead letter. Versions that do not know it run the call again.
+	Parked *Call `json:"parked,omitempty"`
 	// Became is the ID of the call that a callback to one of weir's own functions has become.
 	Became string `json:"became,omitempty"`
 }
@@ -71,6 +73,7 @@ func decodeRecord(data []byte) (*record, error) {
 func (r *record) asCancelled() *record {
 	done := *r
 	done.State, done.Reason, done.Next, done.Ended = StateFailed, reasonCancelled, time.Time{}, time.Now()
+	done.Parked = nil
 	return &done
 }
 

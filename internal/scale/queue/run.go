@@ -17,7 +17,7 @@ func (q *Queue) Run(ctx context.Context, pods Deliverer) error {
 	q.running, q.pods = true, pods
 	q.mu.Unlock()
 
-	for _, part := range []func(context.Context){q.pollBacklogs, q.readNotifications, q.extendLeases, q.countDeadLetters} {
+	for _, part := range []func(context.Context){q.pollBacklogs, q.readNotifications, q.extendLeases, q.countDeadLetters, q.logNotices} {
 		q.goroutines.Go(func() { part(ctx) })
 	}
 	<-ctx.Done()

@@ -23,6 +23,8 @@ func (q *Queue) LookUpCall(ctx context.Context, id ID) (Call, error) {
 	}
 	if ref, _ := function.ParseRef(rec.Function, ""); rec.State == StateQueued && q.queueOf(LaneOf(ref)).cannotFetch.Load() {
 		rec.Reason = reasonCannotFetch
+	} else if !rec.State.Ended() && rec.Reason != reasonMissing && q.isMissing(ref) {
+		rec.Reason = reasonNoFunction
 	} else if rec.State == StateRetrying && rec.Next.Before(time.Now()) {
 		rec.Reason = q.Retries(ref).explainDelay(rec.Reason)
 	}
@@ -47,6 +49,7 @@ func (q *Queue) LookUpCall(ctx context.Context, id ID) (Call, error) {
 // These reasons are only shown, and never stored.
 const (
 	reasonCannotFetch = "it cannot be fetched from the store; weir's log says why"
+	reasonNoFunction  = "its function does not exist"
 	reasonMissing     = "the call is no longer in the queue: it is being canceled, or the store has lost it"
 )
 

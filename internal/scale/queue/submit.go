@@ -15,14 +15,18 @@ const deadLetterOverhead = 8 << 10
 
 // Submit stores a call, and returns when the store has it. It sets m.Nonce, and m.Accepted if it is
 // zero. Calls of the same function with the same key within Config.Window are stored once;
-// duplicate is true if id is that of an earlier call.
+// duplicate is true if id is that of an earlier call. It may wait some seconds for room.
 func (q *Queue) Submit(ctx context.Context, m *Message, key string) (id ID, duplicate bool, err error) {
+	return q.submit(ctx, m, key, newCallShare)
+}
+
+func (q *Queue) submit(ctx context.Context, m *Message, key string, s share) (id ID, duplicate bool, err error) {
 	if m.Accepted.IsZero() {
 		m.Accepted = time.Now()
 	}
 	if key == "" {
 		rand.Read(m.Nonce[:])
-		id, _, err = q.put(ctx, m, "")
+		id, _, err = q.put(ctx, m, "", s)
 		return id, false, err
 	}
 	lane := LaneOf(m.Function)
@@ -39,7 +43,7 @@ func (q *Queue) Submit(ctx context.Context, m *Message, key string) (id ID, dupl
 	case !errors.Is(err, ErrNotFound):
 		return ID{}, false, err
 	}
-	id, duplicate, err = q.put(ctx, m, m.Nonce.String())
+	id, duplicate, err = q.put(ctx, m, m.Nonce.String(), s)
 	if err != nil {
 		return ID{}, false, err
 	}
@@ -50,14 +54,19 @@ func (q *Queue) Submit(ctx context.Context, m *Message, key string) (id ID, dupl
 }
 
 // put stores a message, and wakes the instances.
-func (q *Queue) put(ctx context.Context, m *Message, key string) (_ ID, isDuplicate bool, _ error) {
+func (q *Queue) put(ctx context.Context, m *Message, key string, s share) (_ ID, isDuplicate bool, _ error) {
 	data := q.encodeCall(m)
 	if most := q.cfg.Store.MaxItemSize() - deadLetterOverhead; len(data) > most {
 		return ID{}, false, fmt.Errorf("%w: it has %d bytes with its headers, the maximum is %d", ErrTooLarge, len(data), most)
 	}
+	done, ok := q.roomWaiters.take(ctx, m.lane(), len(data), q.shareFor(s))
+	if !ok {
+		return ID{}, false, errNoRoom
+	}
 	f := q.queueOf(m.lane())
 	f.addReady(1) // before Put, because a fetch subtracts the call
 	seq, duplicate, err := q.cfg.Store.Put(ctx, f.lane, data, key)
+	done(err == nil && !duplicate)
 	if err != nil || duplicate {
 		f.addReady(-1)
 	}

@@ -19,6 +19,7 @@ import (
 func (s *Store) SaveAll(ctx context.Context, records []queue.EncodedRecord, keep time.Duration) error {
 	messages := make([]*nats.Msg, len(records))
 	for i, r := range records {
+		s.limitRecords(ctx, len(r.Data))
 		messages[i] = s.recordMessage(r.ID, r.Data, keep)
 	}
 	return wrapError(fmt.Sprintf("save %d records", len(records)), s.requestAll(ctx, messages, checkStored))

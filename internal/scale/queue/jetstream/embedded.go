@@ -17,7 +17,6 @@ import (
 	"time"
 
 	"github.com/nats-io/nats-server/v2/server"
-	"github.com/shirou/gopsutil/v3/disk"
 
 	"github.com/weir-run/weir/internal/base/wait"
 	"github.com/weir-run/weir/internal/scale/queue"
@@ -32,9 +31,6 @@ const (
 	unlimitedServerStorage = 1 << 60
 	// syncInterval is how often data is written to the disk if Sync is false.
 	syncInterval = 10 * time.Second
-
-	minDiskReserve = 64 << 20
-	maxDiskReserve = 1 << 30
 )
 
 // embeddedServer is a NATS server in this process.
@@ -42,15 +38,15 @@ type embeddedServer struct {
 	cfg     Config
 	options server.Options
 	log     *serverLog
+	disk    *diskGuard
 
-	mu       sync.Mutex
-	running  *server.Server
-	killed   bool        // the previous server of this directory was killed
-	diskFull atomic.Bool // the log has the warning
+	mu      sync.Mutex
+	running *server.Server
+	killed  bool // the previous server of this directory was killed
 }
 
 func startEmbedded(ctx context.Context, cfg Config) (*embeddedServer, error) {
-	e := &embeddedServer{cfg: cfg, log: &serverLog{log: cfg.Log}}
+	e := &embeddedServer{cfg: cfg, log: &serverLog{log: cfg.Log}, disk: &diskGuard{cfg: cfg}}
 	if err := os.MkdirAll(cfg.Dir, 0o700); err != nil {
 		return nil, err
 	}
@@ -216,29 +212,6 @@ func (e *embeddedServer) messageDir(stream string) string {
 	return filepath.Join(e.streamDir(stream), "msgs")
 }
 
-// checkSpace returns queue.ErrFull if n more bytes would use the reserved disk space.
-func (e *embeddedServer) checkSpace(n int64) error {
-	usage, err := disk.Usage(e.cfg.Dir)
-	if err != nil {
-		return fmt.Errorf("%w: free space of %s: %w", queue.ErrUnavailable, e.cfg.Dir, err)
-	}
-	reserve := e.cfg.Reserve
-	if reserve == 0 {
-		reserve = min(max(minDiskReserve, int64(usage.Total)/50), maxDiskReserve)
-	}
-	free := int64(usage.Free)
-	if free-n >= reserve {
-		if e.diskFull.CompareAndSwap(true, false) {
-			e.cfg.Log.Info("there is enough disk space for calls again", "dir", e.cfg.Dir, "free", free)
-		}
-		return nil
-	}
-	if e.diskFull.CompareAndSwap(false, true) {
-		e.cfg.Log.Warn("new asynchronous calls are rejected: the disk is nearly full", "dir", e.cfg.Dir, "free", free, "reserve", reserve)
-	}
-	return fmt.Errorf("%w: %s has %d bytes free, of which %d are reserved for calls that are queued already", queue.ErrFull, e.cfg.Dir, free, reserve)
-}
-
 // restartAfterWriteFailures restarts the server after a write error, for example because the disk was full, as soon as
 // there is space. Until then the server does not respond.
 func (e *embeddedServer) restartAfterWriteFailures(ctx context.Context) {
@@ -248,7 +221,7 @@ func (e *embeddedServer) restartAfterWriteFailures(ctx context.Context) {
 		}
 		e.cfg.Log.Error("the store of calls cannot write; asynchronous calls are rejected until it can", "dir", e.cfg.Dir, "error", e.log.text())
 		e.stop()
-		for e.checkSpace(0) != nil || e.start(ctx) != nil {
+		for e.disk.check(0, func() bool { return false }) != nil || e.start(ctx) != nil {
 			e.stop()
 			if wait.Sleep(ctx, writeFailureCheckInterval) != nil {
 				return

@@ -60,6 +60,22 @@ func TestFullDiskKeepsReserveForRecords(t *testing.T) {
 	})
 }
 
+func TestRecordsDoNotFillTheDisk(t *testing.T) {
+	t.Parallel()
+	s := open(t, Config{Dir: mountSmallDisk(t), Reserve: 28 << 20})
+	put(t, s, lane, "accepted")
+	for seq := range uint64(800) {
+		if err := s.Save(t.Context(), newID(seq+1), make([]byte, 64<<10), time.Hour); err != nil {
+			t.Fatalf("save record %d: %v", seq, err)
+		}
+	}
+	put(t, s, lane, "its callback")
+	for range 2 {
+		ack(t, fetch(t, s, lane, 1)[0])
+	}
+	waitFor(t, "an empty queue keeps the reserve", func() bool { return errors.Is(s.checkDisk(t.Context(), 1), queue.ErrFull) })
+}
+
 func TestFullDiskLosesNothing(t *testing.T) {
 	t.Parallel()
 	if testing.Short() {

@@ -4,7 +4,7 @@
 // A store has four streams:
 //
 //   - NAME-queue has the items, with one subject for each lane. A subject for each item would cost too much
-//     memory. New items are rejected at MaxBytes, or at MaxLane, so that one lane cannot fill the stream.
+//     memory. New items are rejected at MaxBytes, or at MaxLane. Package queue divides the bytes among the lanes.
 //   - NAME-records has one record for each call, with a time to live. The oldest are deleted when it is full.
 //   - NAME-dead-letters rejects new ones when it is full.
 //   - NAME-meta has the secret, and the lock of format1.go.
@@ -50,7 +50,7 @@ type Config struct {
 	// nats command. If it is empty, the server opens no port. Addresses other than loopback require
 	// User and Password.
 	Listen string
-	// Reserve is the free disk space in bytes that Put leaves for records. The default is 64 MiB or
+	// Reserve is the free disk space in bytes that is kept for queued calls, see diskGuard. The default is 64 MiB or
 	// 2 % of the file system, at most 1 GiB.
 	Reserve int64
 

@@ -28,10 +28,8 @@ func (s *Store) Put(ctx context.Context, lane queue.Lane, data []byte, key strin
 	if len(data) > s.MaxItemSize() {
 		return 0, false, fmt.Errorf("%s: %w: %d bytes, the maximum is %d", action, queue.ErrTooLarge, len(data), s.MaxItemSize())
 	}
-	if s.server != nil {
-		if err := s.server.checkSpace(int64(len(data))); err != nil {
-			return 0, false, fmt.Errorf("%s: %w", action, err)
-		}
+	if err := s.checkDisk(ctx, len(data)); err != nil {
+		return 0, false, fmt.Errorf("%s: %w", action, err)
 	}
 	msg := &nats.Msg{Subject: s.subject(lane), Data: data, Header: nats.Header{formatHeader: {formatText}}}
 	switch {

@@ -32,12 +32,14 @@ func (s *Store) recordMessage(id queue.ID, record []byte, keep time.Duration) *n
 
 // Save implements queue.Store.
 func (s *Store) Save(ctx context.Context, id queue.ID, record []byte, keep time.Duration) error {
+	s.limitRecords(ctx, len(record))
 	_, err := s.publishRetrying(ctx, s.recordMessage(id, record, keep))
 	return wrapError("save record of "+itemName(id), err)
 }
 
 // SaveUnlessEnded implements queue.Store. Its first write expects that there is no record yet.
 func (s *Store) SaveUnlessEnded(ctx context.Context, id queue.ID, record []byte, keep time.Duration, ended func([]byte) bool) error {
+	s.limitRecords(ctx, len(record))
 	msg := s.recordMessage(id, record, keep)
 	for expected := uint64(0); ; {
 		msg.Header.Set(jetstream.ExpectedLastSubjSeqHeader, strconv.FormatUint(expected, 10))
@@ -116,6 +118,9 @@ func (s *Store) deadLetterSubject(lane, id string) string {
 // AddDeadLetter implements queue.Store.
 func (s *Store) AddDeadLetter(ctx context.Context, lane queue.Lane, id queue.ID, letter []byte) error {
 	if err := checkLane(lane); err != nil {
+		return err
+	}
+	if err := s.checkDisk(ctx, len(letter)); err != nil {
 		return err
 	}
 	msg := &nats.Msg{Subject: s.deadLetterSubject(laneToken(lane), id.String()), Data: letter,

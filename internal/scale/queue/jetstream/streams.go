@@ -82,13 +82,13 @@ func (s *Store) ensureStreams(ctx context.Context) error {
 		s.queue, err = s.openLegacyQueue(ctx)
 	}
 	if err == nil && s.queue == nil {
-		s.queue, err = s.ensureStream(ctx, items, lost[items.Name])
+		s.queue, err = s.ensureStreamWithReserve(ctx, items, lost[items.Name])
 	}
 	if err == nil {
 		s.records, err = s.ensureStream(ctx, records, lost[records.Name])
 	}
 	if err == nil {
-		s.letters, err = s.ensureStream(ctx, letters, false)
+		s.letters, err = s.ensureStreamWithReserve(ctx, letters, false)
 	}
 	return err
 }

@@ -21,6 +21,8 @@ type Config struct {
 	// MaxData limits the size of an item. The default is 1 MiB. MaxItems limits the number of items, and
 	// MaxLane that of one lane. 0 means no limit.
 	MaxData, MaxItems, MaxLane int
+	// MaxBytes limits the size of all items, and LetterBytes that of the dead letters. 0 means no limit.
+	MaxBytes, LetterBytes int64
 	// SharedFormat is that of queue.Store. Format is that of its items. The default of both is queue.FormatVersion.
 	SharedFormat, Format int
 	// FailBefore is called before a method of the store does anything. If it returns an error, the method
@@ -180,6 +182,8 @@ func (m *Memory) put(name queue.Lane, data []byte, key string) (uint64, bool, er
 		return 0, false, fmt.Errorf("%w: %d bytes, at most %d", queue.ErrTooLarge, len(data), m.cfg.MaxData)
 	case m.cfg.MaxItems > 0 && len(m.items) >= m.cfg.MaxItems:
 		return 0, false, fmt.Errorf("%w: it has %d items", queue.ErrFull, len(m.items))
+	case exceeds(m.itemUsage(), data):
+		return 0, false, fmt.Errorf("%w: it takes %d bytes", queue.ErrFull, m.cfg.MaxBytes)
 	case m.cfg.MaxLane > 0 && l.items >= m.cfg.MaxLane:
 		return 0, false, fmt.Errorf("%w: lane %s has %d items", queue.ErrFull, name, l.items)
 	}

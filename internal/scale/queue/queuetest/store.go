@@ -267,6 +267,9 @@ func (s *Store) AddDeadLetter(ctx context.Context, name queue.Lane, id queue.ID,
 		if _, there := s.m.letter(id); there {
 			return nil
 		}
+		if exceeds(s.m.letterUsage(), data) {
+			return queue.ErrFull
+		}
 		s.m.lastLetter++
 		s.m.letters = append(s.m.letters, queue.StoredDeadLetter{Lane: name, ID: id, Seq: s.m.lastLetter, Data: slices.Clone(data)})
 		return nil

@@ -1,0 +1,152 @@
+package queue
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/weir-run/weir/internal/base/wait"
+)
+
+// A result gets from its call to its receiver in one of three ways:
+//
+//   - For one of weir's own functions, it becomes a call at once.
+//   - Otherwise it enters the lane of callbacks.
+//   - If that is full, it is sent past the lane, so that a receiver which is down does not stop the others.
+//
+// Until one of them succeeds, the call stays in the store, and its response in memory.
+
+const (
+	// maxCallsAwaitingRoom is how many results of a function may wait for room before no further call starts.
+	maxCallsAwaitingRoom = 16
+	// A result counts as waiting for room after roomWaitNotice.
+	roomWaitNotice = 100 * time.Millisecond
+	// bypassPause is the time after a receiver has failed to take a callback past the lane. That counts as no attempt.
+	bypassPause = 5 * time.Second
+)
+
+const reasonAwaitsRoom = "the handler has responded, and the callback waits for room in the store; weir status says what is full"
+
+// passOnResult returns when the callback is stored or sent, or false if the call is canceled or weir stops before.
+func (j *job) passOnResult(r jobDecision) (passed bool) {
+	// Ending this context ends only a wait, after which there is one more try.
+	patience, cancel := context.WithCancelCause(j.q.fetchCtx)
+	defer cancel(nil)
+	j.mu.Lock()
+	j.cancel = cancel
+	if j.cancelled {
+		cancel(nil)
+	}
+	j.mu.Unlock()
+	notice := time.AfterFunc(roomWaitNotice, func() { j.queue.awaitingRoom.Add(1) })
+	defer func() {
+		if !notice.Stop() {
+			j.queue.awaitingRoom.Add(-1)
+		}
+	}()
+	for {
+		isLastTry, full := patience.Err() != nil, false
+		ok := j.retryStoreWrite("callback", func(ctx context.Context) (err error) {
+			r.rec.Callback.Reason, err = j.q.callbacks.enqueue(withPatience(ctx, patience), j.m, j.id, &r.rec.Call, r.response)
+			full = errors.Is(err, ErrFull)
+			if full {
+				return nil
+			}
+			return err
+		})
+		if !full {
+			return ok
+		}
+		if isLastTry {
+			if !j.isCancelled() {
+				j.q.cfg.Log.Warn("the store has no room for the callback of an asynchronous call, so the call will run again", "call_id", loggedCallID(r.rec.CallID))
+			}
+			return false
+		}
+		waiting := *j.record()
+		waiting.Reason = reasonAwaitsRoom
+		j.setRecord(&waiting)
+		_ = wait.Sleep(patience, stoppedLaneInterval)
+	}
+}
+
+// enqueue tries once to pass on the result of an ended call, if it has a callback URL. a is its last response or nil. A second
+// try for the same call within the store's window stores nothing. cut is that of CallbackStatus.
+func (c *callbackSender) enqueue(ctx context.Context, m *Message, id ID, state *Call, a *Response) (cut string, err error) {
+	if m.Callback == "" {
+		return "", nil
+	}
+	r := newCallbackResult(m, id, state, a, c.bodyLimit(m))
+	data := r.encodeWithin(c.q.cfg.Store.MaxItemSize())
+	to := c.receiverOf(m.Callback)
+	if to.own {
+		err = c.sendNow(ctx, r.request(), to)
+		// At the limit of its number of calls, a function that calls itself back can only go on through the lane.
+		if errors.Is(err, ErrFull) && !errors.Is(err, errNoRoom) {
+			err = c.put(ctx, id, data)
+		}
+	} else {
+		err = c.put(ctx, id, data)
+		if errors.Is(err, ErrFull) {
+			err = c.bypassLane(ctx, r.request(), to, data)
+		}
+	}
+	if err != nil {
+		return "", fmt.Errorf("callback of item %d: %w", id.Seq, err)
+	}
+	cut = r.explainTruncation(c.bodyLimit(m))
+	if cut != "" {
+		c.q.cfg.Log.Warn("callback is incomplete", "call_id", loggedCallID(state.CallID), "function", state.Function, "reason", cut)
+	}
+	return cut, nil
+}
+
+// put adds a callback to the lane.
+func (c *callbackSender) put(ctx context.Context, id ID, data []byte) error {
+	done, ok := c.q.room.take(CallbackLane, len(data), c.q.shareFor(callbackShare))
+	if !ok {
+		return errNoRoom
+	}
+	_, duplicate, err := c.q.cfg.Store.Put(ctx, CallbackLane, data, callbackKey(id))
+	done(err == nil && !duplicate)
+	if err == nil {
+		c.q.queueOf(CallbackLane).wake(true)
+	}
+	return err
+}
+
+// bypassLane sends one callback to a receiver at a time, unless the lane has room again when its turn comes.
+func (c *callbackSender) bypassLane(ctx context.Context, m *Message, to *callbackReceiver, data []byte) error {
+	waiting, cancel := roomWaitContext(ctx)
+	defer cancel()
+	err := errNoRoom
+	c.bypasses.do(waiting, to.key, func() {
+		err = c.put(ctx, m.ResultOf, data)
+		if errors.Is(err, ErrFull) {
+			err = c.sendNow(ctx, m, to)
+		}
+		if errors.Is(err, ErrFull) {
+			_ = wait.Sleep(patienceOf(ctx), bypassPause)
+		}
+	})
+	return err
+}
+
+// sendNow delivers a callback that is not in the lane, and stores its record if that has ended it.
+func (c *callbackSender) sendNow(ctx context.Context, m *Message, to *callbackReceiver) error {
+	r, err := c.deliver(ctx, m, to, newRecord(m.ResultOf, m))
+	if err != nil {
+		return err
+	}
+	if r.action != actionComplete && r.action != actionDeadLetter {
+		return errNoRoom
+	}
+	ctx, cancel := context.WithTimeout(c.q.writeCtx, storeTimeout) // the receiver may have used up the time of ctx
+	defer cancel()
+	if err := c.q.cfg.Store.Save(ctx, callbackRecordID(m.ResultOf), r.rec.encode(), c.q.cfg.ResultTTL); err != nil {
+		return err
+	}
+	c.countEnded(to, r.rec)
+	return nil
+}

@@ -1,0 +1,118 @@
+package jetstream
+
+import (
+	"context"
+	"fmt"
+	"sync"
+	"sync/atomic"
+
+	"github.com/nats-io/nats.go/jetstream"
+	"github.com/shirou/gopsutil/v3/disk"
+
+	"github.com/weir-run/weir/internal/scale/queue"
+)
+
+const (
+	minDiskReserve = 64 << 20
+	maxDiskReserve = 1 << 30
+	// recordCheckBytes is how much of records is written between two measurements of the disk.
+	recordCheckBytes = 1 << 20
+	// minRecordBytes is the room that records have on any disk.
+	minRecordBytes = 8 << 20
+)
+
+// diskGuard keeps the embedded server from filling its disk, which would stop it. The reserve is for calls that are queued
+// already: for their records, and for the callbacks and calls that they cause, of which package queue admits only a few.
+type diskGuard struct {
+	cfg  Config
+	full atomic.Bool // the log has the warning
+
+	recordBytes atomic.Int64 // since the last measurement
+	mu          sync.Mutex
+	// recordsLimited is true while the records must not grow.
+	recordsLimited bool
+}
+
+// diskSpace has the free bytes. Below recordFloor the records do not grow, and below itemFloor nothing is added.
+type diskSpace struct{ free, reserve, recordFloor, itemFloor int64 }
+
+func (g *diskGuard) measure() (diskSpace, error) {
+	usage, err := disk.Usage(g.cfg.Dir)
+	if err != nil {
+		return diskSpace{}, fmt.Errorf("%w: free space of %s: %w", queue.ErrUnavailable, g.cfg.Dir, err)
+	}
+	reserve := g.cfg.Reserve
+	if reserve == 0 {
+		reserve = min(max(minDiskReserve, int64(usage.Total)/50), maxDiskReserve)
+	}
+	last := min(reserve, minDiskReserve)
+	return diskSpace{free: int64(usage.Free), reserve: reserve, recordFloor: last * 5 / 8, itemFloor: last / 4}, nil
+}
+
+// check returns queue.ErrFull unless there is space for n more bytes.
+func (g *diskGuard) check(n int, mayUseReserve func() bool) error {
+	space, err := g.measure()
+	if err != nil {
+		return err
+	}
+	left := space.free - int64(n)
+	if left >= space.reserve {
+		if g.full.CompareAndSwap(true, false) {
+			g.cfg.Log.Info("there is enough disk space for calls again", "dir", g.cfg.Dir, "free", space.free)
+		}
+		return nil
+	}
+	if g.full.CompareAndSwap(false, true) {
+		g.cfg.Log.Warn("new asynchronous calls are rejected: the disk is nearly full", "dir", g.cfg.Dir, "free", space.free, "reserve", space.reserve)
+	}
+	if left >= space.itemFloor && mayUseReserve() {
+		return nil
+	}
+	return fmt.Errorf("%w: %s has %d bytes free, of which %d are reserved for calls that are queued already", queue.ErrFull, g.cfg.Dir, space.free, space.reserve)
+}
+
+// checkDisk returns queue.ErrFull unless the disk has space for an item or a dead letter.
+func (s *Store) checkDisk(ctx context.Context, size int) error {
+	if s.server == nil {
+		return nil
+	}
+	return s.server.disk.check(size, func() bool {
+		info, err := s.queue.Info(ctx)
+		return err == nil && info.State.Msgs > 0
+	})
+}
+
+// limitRecords is called before a record is saved. When the disk is about to fill up, new records replace the oldest.
+func (s *Store) limitRecords(ctx context.Context, size int) {
+	if s.server == nil || s.server.disk.recordBytes.Add(int64(size)) < recordCheckBytes {
+		return
+	}
+	if err := s.server.disk.resizeRecords(ctx, s.js, s.records); err != nil {
+		s.log.Debug("the limit of the records was not adapted to the disk", "error", err)
+	}
+}
+
+func (g *diskGuard) resizeRecords(ctx context.Context, js jetstream.JetStream, records jetstream.Stream) error {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	defer g.recordBytes.Store(0) // other writers wait until then
+	space, err := g.measure()
+	limit := space.free < space.recordFloor || g.recordsLimited && space.free < 2*space.recordFloor
+	if err != nil || limit == g.recordsLimited {
+		return err
+	}
+	info, err := records.Info(ctx)
+	if err != nil {
+		return err
+	}
+	info.Config.MaxBytes = g.cfg.RecordBytes
+	if limit {
+		info.Config.MaxBytes = min(g.cfg.RecordBytes, max(int64(info.State.Bytes), minRecordBytes))
+		g.cfg.Log.Warn("the disk is full, so new results replace the oldest ones; free some space", "dir", g.cfg.Dir, "free", space.free)
+	}
+	if _, err := js.UpdateStream(ctx, info.Config); err != nil {
+		return err
+	}
+	g.recordsLimited = limit
+	return nil
+}

@@ -1,0 +1,62 @@
+package jetstream
+
+import (
+	"context"
+	"math"
+
+	"github.com/nats-io/nats.go/jetstream"
+
+	"github.com/weir-run/weir/internal/scale/queue"
+)
+
+// ItemUsage implements queue.Store.
+func (s *Store) ItemUsage(ctx context.Context) (queue.Usage, error) {
+	info, err := s.queue.Info(ctx, jetstream.WithSubjectFilter(s.cfg.Name+".q.>"))
+	if err != nil {
+		return queue.Usage{}, wrapError("measure the lanes", err)
+	}
+	u := queue.Usage{Items: map[queue.Lane]int{}, MaxItems: int(s.cfg.MaxLane), Bytes: int64(info.State.Bytes), MaxBytes: s.cfg.MaxBytes, DiskFree: math.MaxInt64}
+	for subject, n := range info.State.Subjects {
+		u.Items[s.laneOf(subject)] = int(n)
+	}
+	if s.server != nil {
+		space, err := s.server.disk.measure()
+		u.DiskFree = space.free - space.reserve
+		return u, err
+	}
+	return u, nil
+}
+
+// DeadLetterUsage implements queue.Store.
+func (s *Store) DeadLetterUsage(ctx context.Context) (queue.Usage, error) {
+	info, err := s.letters.Info(ctx)
+	if err != nil {
+		return queue.Usage{}, wrapError("measure the dead letters", err)
+	}
+	u := queue.Usage{Bytes: int64(info.State.Bytes), MaxBytes: s.cfg.LetterBytes, DiskFree: math.MaxInt64}
+	if u.Bytes >= u.MaxBytes/2 {
+		u.Items, err = s.CountDeadLetters(ctx)
+	}
+	return u, err
+}
+
+// ensureStreamWithReserve is ensureStream for a stream that rejects messages when it is full. If its reserve is used up, because
+// an older weir has filled it or the limit was lowered, it gets a new one above the limit until a later start. Otherwise no
+// call with a callback could end, and the server would delete what exceeds a lowered limit.
+func (s *Store) ensureStreamWithReserve(ctx context.Context, want jetstream.StreamConfig, existed bool) (jetstream.Stream, error) {
+	lookUp, cancel := withTimeout(ctx)
+	defer cancel()
+	if current, err := s.js.Stream(lookUp, want.Name); err == nil { // ensureStream reports errors
+		used, larger := int64(current.CachedInfo().State.Bytes), want
+		larger.MaxBytes = used + queue.Reserve(want.MaxBytes, s.MaxItemSize())
+		if larger.MaxBytes > want.MaxBytes {
+			stream, err := s.ensureStream(ctx, larger, existed)
+			if err == nil {
+				return stream, nil
+			}
+			s.log.Warn("a full stream cannot get a reserve, so calls that queue others may not end; give the NATS servers more space", "stream", want.Name, "error", err)
+			want.MaxBytes = max(want.MaxBytes, used)
+		}
+	}
+	return s.ensureStream(ctx, want, existed)
+}

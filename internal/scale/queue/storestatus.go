@@ -1,0 +1,171 @@
+package queue
+
+import (
+	"context"
+	"fmt"
+	"maps"
+	"slices"
+	"time"
+
+	"github.com/weir-run/weir/internal/base/function"
+	"github.com/weir-run/weir/internal/base/wait"
+)
+
+// StoreStatus has what waits in the store apart from the calls of existing functions, and what is full.
+type StoreStatus struct {
+	// Callbacks counts those that are being sent or wait.
+	Callbacks int           `json:"callbacks"`
+	Notices   []StoreNotice `json:"notices"`
+}
+
+// StoreNotice is a reason why calls wait or are rejected.
+type StoreNotice struct {
+	Kind string `json:"kind"`
+	// Function is NAME.NAMESPACE, or empty if the notice is not about one function.
+	Function string `json:"function,omitempty"`
+	// Text says what follows, and what to do.
+	Text string `json:"text"`
+}
+
+// The kinds of a StoreNotice.
+const (
+	NoticeMissingFunction = "missing-function"
+	NoticeCallbacks       = "callbacks"
+	NoticeFullQueue       = "full-queue"
+	NoticeFullDeadLetters = "full-dead-letters"
+	NoticeFullDisk        = "full-disk"
+)
+
+// StoreStatus reads the status of the store. It is the same in all instances.
+func (q *Queue) StoreStatus(ctx context.Context) (StoreStatus, error) {
+	u, err := q.cfg.Store.ItemUsage(ctx)
+	if err != nil {
+		return StoreStatus{}, err
+	}
+	s := StoreStatus{Callbacks: u.Items[CallbackLane], Notices: []StoreNotice{}}
+	add := func(kind string, lane Lane, format string, args ...any) {
+		n := StoreNotice{Kind: kind, Text: fmt.Sprintf(format, args...)}
+		if ref, ok := RefOf(lane); ok {
+			n.Function = ref.String()
+		}
+		s.Notices = append(s.Notices, n)
+	}
+	if u.DiskFree < 0 {
+		add(NoticeFullDisk, "", "the disk of the store is nearly full, so new calls get 503: free at least %d MiB, or enlarge the volume", 1-u.DiskFree>>20)
+	}
+	full := q.room.fullLanes()
+	for _, lane := range slices.Sorted(maps.Keys(u.Items)) {
+		ref, isCall := RefOf(lane)
+		n, name := u.Items[lane], q.shortName(ref)
+		if isCall && q.isMissing(ref) {
+			add(NoticeMissingFunction, lane, "%s for the function %s, which does not exist: deploy it, or run weir calls cancel --all %[2]s", countWaiting(n, "call"), name)
+		} else if lane == CallbackLane {
+			add(NoticeCallbacks, lane, "%s%s", countWaiting(n, "callback"), q.callbacks.describeOldest(ctx))
+		}
+		switch remedy := remedyFor(u, n, slices.Contains(full, lane)); {
+		case remedy == "":
+		case isCall:
+			add(NoticeFullQueue, lane, "the queue of %s is full, so those who add to it wait or get 503: let %[1]s catch up, or %s", name, remedy)
+		default:
+			add(NoticeFullQueue, lane, "the queue of callbacks is full, so functions wait for their receivers: repair the receivers, or %s", remedy)
+		}
+	}
+	for _, lane := range q.deadLetterRoom.fullLanes() {
+		ref, _ := RefOf(lane)
+		add(NoticeFullDeadLetters, lane, "the dead letters of %s are full, so its failed calls stay in the queue: run weir calls retry --all %[1]s or weir calls delete --all %[1]s, or raise WEIR_ASYNC_MAX_STORE", q.shortName(ref))
+	}
+	return s, nil
+}
+
+// remedyFor returns what gives a full lane more room, or "" if it is not full.
+func remedyFor(u Usage, items int, hasUsedShare bool) string {
+	switch {
+	case u.MaxItems > 0 && items >= u.MaxItems-u.MaxItems/20:
+		return "raise WEIR_ASYNC_MAX_CALLS"
+	case !hasUsedShare:
+		return ""
+	case u.DiskFree < u.MaxBytes-u.Bytes:
+		return "free some space on the disk"
+	}
+	return "raise WEIR_ASYNC_MAX_STORE"
+}
+
+// fullLanes returns the lanes that have used their share. It adds a margin, because a moving lane has some room most of the time.
+func (k *roomKeeper) fullLanes() (full []Lane) {
+	k.update(time.Now().Add(-usageMinAge))
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	for lane, l := range k.lanes {
+		s := newCallShare
+		if lane == CallbackLane {
+			s = callbackShare
+		}
+		if k.usage.MaxBytes > 0 && l.bytes > k.reserve/reserveLanes && max(l.bytes/int64(s), int64(l.meanSize)) > k.free-k.free/8 {
+			full = append(full, lane)
+		}
+	}
+	slices.Sort(full)
+	return full
+}
+
+func (q *Queue) isMissing(ref function.Ref) bool {
+	return q.cfg.Fleet.IsSynced() && q.cfg.Fleet.Get(ref) == nil
+}
+
+// shortName returns the name of a function as the commands show it.
+func (q *Queue) shortName(ref function.Ref) string {
+	if ref.Namespace == q.cfg.Callbacks.Namespace {
+		return ref.Name
+	}
+	return ref.String()
+}
+
+func countWaiting(n int, noun string) string {
+	if n == 1 {
+		return "1 " + noun + " waits"
+	}
+	return fmt.Sprintf("%d %ss wait", n, noun)
+}
+
+// describeOldest returns the end of a sentence about the waiting callbacks, or "".
+func (c *callbackSender) describeOldest(ctx context.Context) string {
+	it, err := c.q.cfg.Store.OldestItem(ctx, CallbackLane, 0)
+	if err != nil {
+		return ""
+	}
+	m, err := decodeItem(it)
+	if err != nil {
+		return ""
+	}
+	// The path of a URL can be a secret, as that of a chat's webhook is.
+	text := fmt.Sprintf("; the oldest goes from %s to %s", c.q.shortName(m.Function), c.receiverOf(m.Path).key)
+	if state, err := c.loadStatus(ctx, m.ResultOf, ""); err == nil && state.Attempts > 0 {
+		text += fmt.Sprintf(", and its attempt %d has failed: %s", state.Attempts, state.Reason)
+	}
+	return text
+}
+
+// noticeInterval is how often the log gets new notices.
+const noticeInterval = 10 * time.Second
+
+// logNotices logs each notice when it appears. Callbacks have their own messages.
+func (q *Queue) logNotices(ctx context.Context) {
+	logged := map[StoreNotice]bool{}
+	for wait.Sleep(ctx, noticeInterval) == nil {
+		reading, cancel := context.WithTimeout(ctx, pollTimeout)
+		status, err := q.StoreStatus(reading)
+		cancel()
+		if err != nil {
+			continue // pollBacklogs logs it
+		}
+		current := map[StoreNotice]bool{}
+		for _, n := range status.Notices {
+			key := StoreNotice{Kind: n.Kind, Function: n.Function}
+			current[key] = true
+			if !logged[key] && n.Kind != NoticeCallbacks {
+				q.cfg.Log.Warn("asynchronous calls are held up", "reason", n.Text)
+			}
+		}
+		logged = current
+	}
+}
