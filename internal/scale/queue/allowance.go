@@ -13,6 +13,7 @@ type Hold string
 // The holds.
 const (
 	NoHold          Hold = ""
+	HoldNotRunning  Hold = "not-running" // before Queue.Run
 	HoldNoFunction  Hold = "no-function"
 	HoldStopped     Hold = "stopped"     // weir/stopped
 	HoldRefused     Hold = "refused"     // no handler has started the last calls
@@ -32,30 +33,37 @@ type allowance struct {
 	again time.Time
 	// hold is set unless calls is positive.
 	hold Hold
+	// backlog is how many calls the autoscaler should provide replicas for, in all instances.
+	backlog int
 }
 
 // allowance has all rules about the start of calls. Two decisions follow for each single call: the pacer may hold a retry, and the
-// gateway finds its slot. It may be called from any goroutine once the Queue runs.
+// gateway finds its slot. It may be called from any goroutine.
 func (f *functionQueue) allowance(now time.Time) allowance {
-	e := f.entry()
+	e, a := f.entry(), allowance{backlog: f.readyCount()}
 	f.mu.Lock()
 	refusedUntil := f.refusedUntil
 	f.mu.Unlock()
 	switch {
+	case !f.q.running.Load():
+		a.hold = HoldNotRunning
 	case e == nil:
-		return allowance{hold: HoldNoFunction}
+		a.hold = HoldNoFunction
 	case e.Function().Spec.Stopped:
-		return allowance{hold: HoldStopped}
+		a.hold = HoldStopped
 	case refusedUntil.After(now):
-		return allowance{hold: HoldRefused, again: refusedUntil}
+		a.hold, a.again = HoldRefused, refusedUntil
 	case f.awaitingRoom.Load() >= maxCallsAwaitingRoom:
-		return allowance{hold: HoldFullStore}
+		a.hold, a.backlog = HoldFullStore, 0 // more replicas would not help
 	case f.settling.Load() >= maxPendingOutcomes:
-		return allowance{hold: HoldSlowStore}
+		a.hold = HoldSlowStore
 	case !f.q.pods.HasAsyncQuota(e):
-		return allowance{hold: HoldSlots}
+		a.hold = HoldSlots
 	}
-	a := allowance{calls: math.MaxInt, mayFetch: !f.q.jobs.isBeingCancelled(f.lane)}
+	if a.hold != NoHold {
+		return a
+	}
+	a.calls, a.mayFetch = math.MaxInt, !f.q.jobs.isBeingCancelled(f.lane)
 	launched, waiting := int(f.launched.Load()), int(f.waiting.Load())
 	if most := e.Function().Spec.AsyncConcurrency; most > 0 {
 		rank, instances := f.q.instanceRank()

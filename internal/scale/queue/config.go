@@ -88,7 +88,7 @@ type Queue struct {
 	fetchers, goroutines sync.WaitGroup
 
 	mu      sync.Mutex
-	running bool // Run was called
+	running atomic.Bool // is set after pods
 	queues  map[Lane]*functionQueue
 	// newerLoggedAt is when the log has last reported data of a newer version.
 	newerLoggedAt time.Time

@@ -142,7 +142,7 @@ func (f *functionQueue) startOnce(flag *bool, run func()) {
 	defer q.mu.Unlock()
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	if !*flag && q.running && !q.isDraining() && q.queues[f.lane] == f {
+	if !*flag && q.running.Load() && !q.isDraining() && q.queues[f.lane] == f {
 		*flag = true
 		q.fetchers.Go(run)
 	}

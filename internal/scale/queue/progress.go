@@ -22,6 +22,8 @@ type Progress struct {
 	PerSecond float64 `json:"perSecond"`
 	// SecondsLeft is how long the other calls need at that rate, or 0 if it is unknown.
 	SecondsLeft float64 `json:"secondsLeft,omitempty"`
+	// Hold is why this instance starts none of the Queued calls.
+	Hold Hold `json:"-"`
 }
 
 // Progress counts the calls of a function. It does not wait for the store.
@@ -34,6 +36,9 @@ func (q *Queue) Progress(ref function.Ref) Progress {
 
 // setStatus keeps the number of dead letters, which are counted apart.
 func (f *functionQueue) setStatus(retries RetryStats, p Progress) {
+	if p.Queued > 0 && f.lane != CallbackLane {
+		p.Hold = f.allowance(time.Now()).hold
+	}
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	p.Dead = f.progress.Dead

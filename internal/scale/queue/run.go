@@ -10,11 +10,12 @@ import (
 // another instance or the next start. Call Drain before to avoid that. Run can be called once.
 func (q *Queue) Run(ctx context.Context, pods Deliverer) error {
 	q.mu.Lock()
-	if q.running {
+	if q.running.Load() {
 		q.mu.Unlock()
 		return errors.New("queue: Run was called before")
 	}
-	q.running, q.pods = true, pods
+	q.pods = pods
+	q.running.Store(true)
 	q.mu.Unlock()
 
 	for _, part := range []func(context.Context){q.pollBacklogs, q.readNotifications, q.extendLeases, q.countDeadLetters, q.logNotices} {
