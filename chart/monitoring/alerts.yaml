@@ -52,7 +52,7 @@ groups:
         annotations:
           summary: "Many async calls of {{ $labels.function_name }} fail, so their retries have been slowed for ten minutes."
           description: >-
-            weir status NAME shows the cause. For a limit behind the function, set weir/async-concurrency.
+            weir status NAME shows the cause. For a limit behind the function, set weir/async-concurrency or weir/async-rate.
             End an outage before its calls become dead letters, or raise weir/retry-max-wait.
       - alert: AsyncCallsFailed
         # increase() misses the first event of a series, and those in a long gap between scrapes. So a series also counts

@@ -21,7 +21,7 @@ var groups = map[string]struct{ folders, modules string }{
 	"local": {"scale fwatchdog http host base",
 		"github.com/openfaas/faas-provider/logs go.yaml.in/yaml sigs.k8s.io/yaml github.com/drone/envsubst github.com/moby/buildkit/frontend/dockerfile/ github.com/shirou/gopsutil/v3/disk"},
 	"scale": {"http host base",
-		"github.com/prometheus/ go.opentelemetry.io/otel/ github.com/openfaas/faas-provider/logs github.com/nats-io/ github.com/minio/highwayhash golang.org/x/sync/ github.com/shirou/gopsutil/v3/disk"},
+		"github.com/prometheus/ go.opentelemetry.io/otel/ github.com/openfaas/faas-provider/logs github.com/nats-io/ github.com/minio/highwayhash golang.org/x/sync/ golang.org/x/time/rate github.com/shirou/gopsutil/v3/disk"},
 	"fwatchdog": {"http host base", "github.com/prometheus/client_golang/ github.com/openfaas/faas-middleware/ github.com/shirou/gopsutil/v3/"},
 	"http":      {"base", ""},
 	"host":      {"base", "github.com/shirou/gopsutil/v3/"},

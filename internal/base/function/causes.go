@@ -28,6 +28,10 @@ func invalidValueCause(weirKey string, v rawValue) string {
 		return spelling.ExplainInvalidDuration(v.text)
 	case "hold-timeout", "down-window", "retry-min-wait", "retry-max-wait":
 		return spelling.ExplainInvalidDuration(v.text)
+	case "async-rate":
+		if isNumber && number > 0 {
+			return "for calls in a second, write " + truncate(v.text) + "/s"
+		}
 	case "target":
 		if strings.HasSuffix(v.text, "%") {
 			return "a percentage of the target belongs in weir/target-proportion"

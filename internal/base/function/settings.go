@@ -53,6 +53,7 @@ var settings = []setting{
 	{perLabelSystem{weirPrefix + "concurrency", "", ""}, perLabelSystem{}, (*parser).readConcurrency},
 	{perLabelSystem{weirPrefix + "async-concurrency", "", "SlimFaas/NumberParallelRequest"}, perLabelSystem{"", "", "10"}, (*parser).readAsyncConcurrency},
 	{perLabelSystem{weirPrefix + "async-per-replica", "", "SlimFaas/NumberParallelRequestPerPod"}, perLabelSystem{"", "", "10"}, (*parser).readAsyncPerReplica},
+	{perLabelSystem{weirPrefix + "async-rate", "", ""}, perLabelSystem{}, (*parser).readAsyncRate},
 	{perLabelSystem{weirPrefix + "retry-attempts", "com.openfaas.retry.attempts", ""}, perLabelSystem{"10", "10", "4"}, (*parser).readRetryAttempts},
 	{perLabelSystem{weirPrefix + "retry-codes", "com.openfaas.retry.codes", ""}, perLabelSystem{"408,429,500,502,503,504", "408,429,500,502,503,504", "500,502,503"}, (*parser).readRetryCodes},
 	{perLabelSystem{weirPrefix + "retry-min-wait", "com.openfaas.retry.min_wait", ""}, perLabelSystem{"10s", "10s", "2s"}, (*parser).readRetryMinWait},

@@ -99,6 +99,7 @@ func TestEverySettingHasAnEffect(t *testing.T) {
 		"weir/concurrency":          "10",
 		"weir/async-concurrency":    "10",
 		"weir/async-per-replica":    "2",
+		"weir/async-rate":           "10/s",
 		"weir/retry-attempts":       "5",
 		"weir/retry-codes":          "429,503",
 		"weir/retry-min-wait":       "5s",

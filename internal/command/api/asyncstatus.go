@@ -44,7 +44,7 @@ func explainRetries(r queue.RetryStats) RetryStatus {
 	case queue.RateLimited:
 		s.Why = "many calls fail"
 		s.Advice = "if a database or API behind the function has a limit, set " + contract.SettingName("weir/async-concurrency") +
-			" to what it can take; that also spares it the failing attempts"
+			" to what it can take at once, or " + contract.SettingName("weir/async-rate") + " to its quota, such as 10/s; that also spares it the failing attempts"
 	case queue.Outage:
 		s.Why = "all calls fail"
 		s.Advice = "repair the function or what it needs, and the calls go on by themselves; to wait for longer, raise " +

@@ -14,6 +14,7 @@ func TestExplainRetries(t *testing.T) {
 	}{
 		{queue.RetryStats{Waiting: 3}, "", ""},
 		{queue.RetryStats{Waiting: 3, Slowed: queue.RateLimited, LastStatus: 429}, "many calls fail, the last with status 429", "weir/async-concurrency"},
+		{queue.RetryStats{Waiting: 3, Slowed: queue.RateLimited}, "many calls fail", "weir/async-rate"},
 		{queue.RetryStats{Waiting: 3, Slowed: queue.Outage}, "all calls fail", "weir/retry-max-wait"},
 	} {
 		got := explainRetries(c.retries)

@@ -1,6 +1,6 @@
 // Texts about the async calls of a function. weir omits progress if there are none, and retries if none waits for a retry.
 
-/** @typedef {{queued: number, running: number, retrying: number, dead: number, perSecond: number, secondsLeft?: number}} Progress */
+/** @typedef {{queued: number, running: number, retrying: number, dead: number, perSecond: number, secondsLeft?: number, heldToRate?: string}} Progress */
 /** @typedef {{waiting: number, perSecond: number, slowed?: string, until?: string, why?: string, advice?: string}} Retries */
 
 /** @type {(seconds: number) => string} */
@@ -16,11 +16,12 @@ function roughDuration(seconds) {
  */
 export function progressFacts(progress) {
   if (!progress) return [];
-  const { queued, running, retrying, dead, perSecond, secondsLeft } = progress;
+  const { queued, running, retrying, dead, perSecond, secondsLeft, heldToRate } = progress;
   const counts = Object.entries({ queued, running, retrying, dead }).map(([state, n]) => `${n.toLocaleString('en')} ${state}`);
   return [
     { label: 'Async calls', text: counts.join(', ') },
     { label: 'Rate', text: perSecond ? `${perSecond} calls end per second` : undefined },
+    { label: 'Held back', text: heldToRate && `to ${heldToRate} by weir/async-rate` },
     { label: 'Time left', text: secondsLeft ? `about ${roughDuration(secondsLeft)}` : undefined },
   ];
 }

@@ -10,7 +10,7 @@ import (
 )
 
 // asyncQuota returns how many asynchronous calls this gateway may have in a pod at
-// once. The shares of all gateways add up to the pod's limit.
+// once. The shares of all gateways add up to the pod's limit. With weir/async-rate, one gateway sends all calls.
 func (c *selectionCriteria) asyncQuota(p *endpoint) int {
 	if p.pod.Info().Draining {
 		return 0
@@ -22,7 +22,16 @@ func (c *selectionCriteria) asyncQuota(p *endpoint) int {
 	case limit <= 0:
 		limit = c.defaultAsyncLimit()
 	}
-	return c.gatewayQuota(p, limit)
+	switch {
+	case !c.spec.AsyncRate.IsSet():
+		return c.gatewayQuota(p, limit)
+	case !c.entry.IsOwnedBy(c.rank, c.gateways):
+		return 0
+	}
+	if _, accepted := c.limits(p); accepted > 0 {
+		return min(limit, accepted) // without fwatchdog, the other gateways keep their shares for requests
+	}
+	return limit
 }
 
 // gatewayQuota returns this gateway's share of a pod's limit.
@@ -53,8 +62,8 @@ func (ps *endpoints) hasAsyncQuota(e *fleet.Entry, now time.Time) bool {
 	switch {
 	case c.gateways == 1:
 		return true
-	case e.StartedPodCount() == 0:
-		return fleet.InstanceQuota(1, c.rank, c.gateways, e.Function().Ref.String()) == 1
+	case e.StartedPodCount() == 0, c.spec.AsyncRate.IsSet():
+		return e.IsOwnedBy(c.rank, c.gateways)
 	}
 	return slices.ContainsFunc(ps.all, func(p *endpoint) bool {
 		return p.pod.State() == fleet.PodStarted && !p.pod.IsDeprioritized() && !outlierDetector(ps.all).isAwaitingTrial(p, now) && c.asyncQuota(p) > 0
@@ -69,5 +78,5 @@ const maxAsyncQuotaWait = time.Second
 func (ps *endpoints) mustRequeue(w *Waiter, e *fleet.Entry, now time.Time) bool {
 	_, gateways := ps.gatewayRank()
 	return w.Kind == KindAsyncCall && gateways > 1 && e.StartedPodCount() > 0 &&
-		(w.arrived.Add(maxAsyncQuotaWait).Before(now) || !ps.hasAsyncQuota(e, now))
+		(w.arrived.Add(maxAsyncQuotaWait).Before(now) && !e.Function().Spec.AsyncRate.IsSet() || !ps.hasAsyncQuota(e, now))
 }

@@ -259,3 +259,20 @@ func TestHasShare(t *testing.T) {
 		}
 	}
 }
+
+func TestOneGatewayHasTheSlotsOfAFunctionWithARate(t *testing.T) {
+	// A pod without fwatchdog cannot reject what the other gateway sends beyond its limit.
+	for slots, status := range map[int]fleet.PodStatus{6: fleettest.WatchdogStatus(6, 0), 3: fleettest.NoWatchdogStatus} {
+		for rank := range 2 {
+			reg, f, _ := newRegistry(t, func(cfg *Config) { cfg.Share = func() (int, int) { return rank, 2 } })
+			fn := fleettest.NewFunction("a", 1, 1)
+			fn.Spec.AsyncRate.PerSecond, fn.Spec.Concurrency = 10, 6
+			e, want := fleettest.Put(f, fn, status), slots*fleet.InstanceQuota(1, rank, 2, fn.Ref.String())
+			has, ps := reg.HasAsyncQuota(e), &reg.DispatcherFor(e).endpoints
+			c := ps.criteria(e, time.Now())
+			if got := c.asyncQuota(ps.all[0]); got != want || has != (want > 0) {
+				t.Errorf("gateway %d: got %d slots and HasAsyncQuota %v, want %d", rank, got, has, want)
+			}
+		}
+	}
+}

@@ -549,3 +549,8 @@ func InstanceQuota(limit, rank, instances int, key string) int {
 	}
 	return limit / instances
 }
+
+// IsOwnedBy reports whether the instance with this rank does the work for the function that only one instance may do.
+func (e *Entry) IsOwnedBy(rank, instances int) bool {
+	return instances == 1 || InstanceQuota(1, rank, instances, e.Function().Ref.String()) == 1
+}

@@ -20,6 +20,7 @@ const (
 	HoldFullStore   Hold = "full-store"  // the callbacks of the last calls wait for room
 	HoldSlowStore   Hold = "slow-store"  // too many outcomes are being stored
 	HoldConcurrency Hold = "concurrency" // weir/async-concurrency
+	HoldRate        Hold = "rate"        // weir/async-rate, which another instance may keep
 	HoldSlots       Hold = "slots"       // enough calls wait in the gateway, or the slots belong to other instances
 )
 
@@ -27,8 +28,10 @@ const (
 type allowance struct {
 	// calls is how many may go to the gateway now. It is negative if too many are there.
 	calls int
-	// mayFetch is false if calls should stay in the store, even those that would be fetched in advance.
-	mayFetch bool
+	// room is what calls would be without a rate. So many are worth fetching.
+	room int
+	// mostFetched limits the calls that are fetched and not launched. The others should stay in the store.
+	mostFetched int
 	// again is when the answer changes by itself, or zero.
 	again time.Time
 	// hold is set unless calls is positive.
@@ -57,22 +60,44 @@ func (f *functionQueue) allowance(now time.Time) allowance {
 		a.hold, a.backlog = HoldFullStore, 0 // more replicas would not help
 	case f.settling.Load() >= maxPendingOutcomes:
 		a.hold = HoldSlowStore
+	case f.isRateKeptElsewhere(e):
+		a.hold = HoldRate
 	case !f.q.pods.HasAsyncQuota(e):
 		a.hold = HoldSlots
 	}
 	if a.hold != NoHold {
 		return a
 	}
-	a.calls, a.mayFetch = math.MaxInt, !f.q.jobs.isBeingCancelled(f.lane)
+	a.calls = math.MaxInt
+	if !f.q.jobs.isBeingCancelled(f.lane) {
+		a.mostFetched = math.MaxInt
+	}
+	spec := &e.Function().Spec
 	launched, waiting := int(f.launched.Load()), int(f.waiting.Load())
-	if most := e.Function().Spec.AsyncConcurrency; most > 0 {
-		rank, instances := f.q.instanceRank()
-		a.limit(fleet.InstanceQuota(most, rank, instances, f.ref.String())-launched, HoldConcurrency)
+	if most := spec.AsyncConcurrency; most > 0 {
+		if !spec.AsyncRate.IsSet() {
+			rank, instances := f.q.instanceRank()
+			most = fleet.InstanceQuota(most, rank, instances, f.ref.String())
+		}
+		a.limit(most-launched, HoldConcurrency)
 	}
 	// The queue counts no slots, because its count would lag behind the dispatcher's. One call waits in the gateway, plus one
 	// for every two that run. More would fill few additional slots, and inflate the load that the autoscaler sees.
 	a.limit(1+(launched-waiting)/2-waiting+int(f.inTransit.Load()), HoldSlots)
+	a.room = a.calls
+	if spec.AsyncRate.IsSet() {
+		due, soon, again := f.starts.available(now, spec.AsyncRate.PerSecond)
+		a.limit(due, HoldRate)
+		a.limit(due-waiting, HoldSlots) // the waiting calls may all get their slots at once
+		a.mostFetched, a.again = min(a.mostFetched, soon-waiting), again
+	}
 	return a
+}
+
+// isRateKeptElsewhere reports whether the function has a rate, and another instance starts all its calls. Several instances
+// would have to agree on each start to space them evenly.
+func (f *functionQueue) isRateKeptElsewhere(e *fleet.Entry) bool {
+	return e.Function().Spec.AsyncRate.IsSet() && !e.IsOwnedBy(f.q.instanceRank())
 }
 
 // limit applies one rule. The first that allows no call is the hold.

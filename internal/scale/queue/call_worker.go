@@ -25,9 +25,9 @@ func (s *callStarter) start(now time.Time) (fetch int, again time.Time) {
 	w.throughput.decay(now)
 	f.inTransit.Store(int64(w.callsReadingRecords()))
 	a := f.allowance(now)
-	a.calls -= s.launchPrefetched(e, a.calls, now)
-	if a.mayFetch {
-		fetch = w.fetchCount(a.calls, len(w.launched)-int(f.waiting.Load()), len(w.prefetched), w.prefetchedBytes)
+	launched := s.launchPrefetched(e, a.calls, now)
+	if most := a.mostFetched - launched - len(w.prefetched); most > 0 {
+		fetch = min(most, w.fetchCount(a.room-launched, len(w.launched)-int(f.waiting.Load()), len(w.prefetched), w.prefetchedBytes))
 	}
 	return fetch, wait.Earlier(recallAt, a.again)
 }

@@ -19,6 +19,8 @@ type functionQueue struct {
 	ref  function.Ref // zero for callbacks
 	// pacer knows whether the function has worked. Callbacks do not use it.
 	pacer *retryPacer
+	// starts outlasts the worker, so that a rate also holds for calls that arrive one by one.
+	starts startRate
 	// newItems is signaled when the store may have more items, and changed for any other reason to wake the worker.
 	newItems, changed chan struct{}
 

@@ -103,11 +103,11 @@ func (j *job) setHasSlot(hasSlot bool) {
 	if hasSlot == j.hasSlot {
 		return
 	}
-	j.updateWaitingCount(hasSlot)
 	rec := *j.rec
 	if hasSlot {
 		j.queue.inSlot.Add(1)
 		rec.State, rec.Started = StateRunning, time.Now()
+		j.queue.starts.countStart(rec.Started)
 		j.saveTimer = time.AfterFunc(saveRunningStateDelay, j.saveRunningState)
 		j.timer.Reset(j.q.cfg.MaxRun)
 	} else {
@@ -117,6 +117,7 @@ func (j *job) setHasSlot(hasSlot bool) {
 		j.timer.Reset(time.Until(j.expiry()))
 	}
 	j.rec = &rec
+	j.updateWaitingCount(hasSlot) // after countStart, or the worker could give the same start to another call
 }
 
 // cancelOnTimeout is called when the call has run for MaxRun, or has expired while it waited for a slot.

@@ -24,6 +24,8 @@ type Progress struct {
 	SecondsLeft float64 `json:"secondsLeft,omitempty"`
 	// Hold is why this instance starts none of the Queued calls.
 	Hold Hold `json:"-"`
+	// HeldToRate is the value of weir/async-rate while that is the Hold.
+	HeldToRate string `json:"heldToRate,omitempty"`
 }
 
 // Progress counts the calls of a function. It does not wait for the store.
@@ -39,10 +41,21 @@ func (f *functionQueue) setStatus(retries RetryStats, p Progress) {
 	if p.Queued > 0 && f.lane != CallbackLane {
 		p.Hold = f.allowance(time.Now()).hold
 	}
+	if e := f.entry(); p.Hold == HoldRate && e != nil {
+		p.applyRate(e.Function().Spec.AsyncRate, retries)
+	}
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	p.Dead = f.progress.Dead
 	f.retries, f.progress = retries, p
+}
+
+// applyRate names the rate, and corrects the time left, which takes long to measure at a slow rate.
+func (p *Progress) applyRate(r function.Rate, retries RetryStats) {
+	p.HeldToRate = r.Text
+	if r.IsSet() && retries.Slowed != Outage {
+		p.SecondsLeft = max(p.SecondsLeft, math.Round(float64(p.Queued+p.Retrying)/r.PerSecond))
+	}
 }
 
 func (f *functionQueue) setDeadCount(n int) {

@@ -124,6 +124,8 @@ type Decision struct {
 	// The function is scaled to zero when Idle, the time without activity, reaches
 	// IdleAfter. IdleAfter is 0 if it never is. With Demand.HibernateAfter, it hibernates then.
 	Idle, IdleAfter time.Duration
+	// AsyncRate is copied from the Spec.
+	AsyncRate function.Rate
 	// UnreadPods, Backlog and StartTime are copied from the Demand.
 	UnreadPods, Backlog int
 	StartTime           time.Duration
@@ -212,7 +214,7 @@ func Decide(now time.Time, spec *function.Spec, all *Demand, s State) (Decision,
 
 	out := Decision{
 		From: all.Replicas, Started: max(0, d.Started), UnreadPods: d.UnreadPods, Backlog: int(sanitizeLoad(d.Backlog)),
-		Type: spec.Type, Load: load, Target: target, StartTime: d.StartTime,
+		Type: spec.Type, Load: load, Target: target, StartTime: d.StartTime, AsyncRate: spec.AsyncRate,
 		Stable: s.load.mean(s.at, StableWindow), Panic: s.load.mean(s.at, PanicWindow),
 		Extra: extra, ExtraStable: s.extra.mean(s.at, StableWindow), ExtraPanic: s.extra.mean(s.at, PanicWindow),
 		Min: max(1, spec.Min), Max: max(1, spec.Min, spec.Max),

@@ -116,6 +116,10 @@ func TestReplicasForLoad(t *testing.T) {
 		{"backlog", 10, 5, 1, func(_ *function.Spec, d *Demand) { d.Backlog = 20 }, 6},
 		{"backlog above async-concurrency", 10, 5, 1, func(s *function.Spec, d *Demand) { d.Backlog, s.AsyncConcurrency = 1000, 15 }, 5},
 		{"backlog, finished in a panic window", 10, 5, 1, func(_ *function.Spec, d *Demand) { d.Backlog, d.Service = 60, time.Second }, 4},
+		{"backlog at a rate", 10, 5, 1, backlogAtRate(function.ScaleTypeCapacity, 10, 2*time.Second), 4},
+		{"backlog at a rate that is reached", 10, 5, 1, backlogAtRate(function.ScaleTypeCapacity, 5, time.Second), 2},
+		{"backlog at a rate, no call has ended", 10, 5, 1, backlogAtRate(function.ScaleTypeCapacity, 100, 0), 4},
+		{"queue at a rate", 10, 5, 1, backlogAtRate(function.ScaleTypeQueue, 10, 3*time.Second), 6},
 		{"backlog of long calls", 10, 5, 1, func(_ *function.Spec, d *Demand) { d.Backlog, d.Service = 20, time.Minute }, 6},
 		{"backlog of short calls, async-concurrency", 10, 5, 1, func(s *function.Spec, d *Demand) {
 			d.Backlog, d.Service, s.AsyncConcurrency = 600, time.Second, 5
@@ -1007,4 +1011,10 @@ func TestScheduledStartIsNotForgotten(t *testing.T) {
 	s.want(1, ReasonSchedule)
 	s.run(time.Hour)
 	s.want(0, ReasonAtZero)
+}
+
+func backlogAtRate(by function.ScaleType, perSecond float64, service time.Duration) func(*function.Spec, *Demand) {
+	return func(s *function.Spec, d *Demand) {
+		s.Type, s.AsyncRate.PerSecond, d.Backlog, d.Service = by, perSecond, 1000, service
+	}
 }

@@ -178,7 +178,7 @@ func (d *Demand) gatewayWaitingLoad() float64 {
 // backlogLoad is the load of the async calls that are ready to run: the concurrency that
 // finishes all of them within a panic window, because more pods would hardly start before
 // the work is done. If the duration of a call is 0, each of them counts. Calls beyond
-// AsyncConcurrency cannot run and do not count.
+// AsyncConcurrency or AsyncRate cannot run and do not count.
 func (d *Demand) backlogLoad(spec *function.Spec, service time.Duration) float64 {
 	n := sanitizeLoad(d.Backlog)
 	if service > 0 {
@@ -187,7 +187,20 @@ func (d *Demand) backlogLoad(spec *function.Spec, service time.Duration) float64
 	if spec.AsyncConcurrency > 0 {
 		n = min(n, float64(spec.AsyncConcurrency))
 	}
+	if spec.AsyncRate.IsSet() {
+		n = min(n, d.missingForRate(spec.AsyncRate.PerSecond))
+	}
 	return n
+}
+
+// missingForRate is how many more calls run at once if so many start in a second. Until a call has ended, their duration is
+// unknown, and the running ones may double.
+func (d *Demand) missingForRate(perSecond float64) float64 {
+	running := sanitizeLoad(d.Running)
+	if d.Service <= 0 {
+		return min(max(1, running), perSecond*PanicWindow.Seconds())
+	}
+	return max(0, perSecond*d.Service.Seconds()-running)
 }
 
 // active reports whether there is work, or whether there are requests, or were since the last evaluation.

@@ -99,7 +99,11 @@ func (d Decision) backlogText() string {
 	if d.Backlog == 0 {
 		return ""
 	}
-	return fmt.Sprintf(", %d async calls ready to run", d.Backlog)
+	text := fmt.Sprintf(", %d async calls ready to run", d.Backlog)
+	if d.AsyncRate.IsSet() {
+		text += fmt.Sprintf(" at up to %s (%s)", d.AsyncRate.Text, contract.SettingName("weir/async-rate"))
+	}
+	return text
 }
 
 // loadUnit is the unit of a load.
