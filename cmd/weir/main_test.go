@@ -251,6 +251,7 @@ func (p *program) memory() int {
 //	/upgrade  an upgraded connection that echoes lines
 //	/range    ten thousand digits, with support for ranges
 //	/dump     the header of the request
+//	/env      the environment
 func handle() {
 	signal.Ignore(syscall.SIGHUP)
 	mux := http.NewServeMux()
@@ -294,6 +295,7 @@ func handle() {
 	mux.HandleFunc("/range", func(w http.ResponseWriter, r *http.Request) {
 		http.ServeContent(w, r, "digits.txt", time.Time{}, strings.NewReader(strings.Repeat("0123456789", 1000)))
 	})
+	mux.HandleFunc("/env", func(w http.ResponseWriter, _ *http.Request) { fmt.Fprintln(w, strings.Join(os.Environ(), "\n")) })
 	mux.HandleFunc("/dump", func(w http.ResponseWriter, r *http.Request) {
 		fmt.Fprintf(w, "Host: %s\n", r.Host)
 		_ = r.Header.Write(w)

@@ -12,7 +12,7 @@ import (
 // New is called by New.
 func (p *Provider) newDeployer() *deploy.Deployer {
 	return deploy.New(deploy.Config{
-		Log: p.cfg.Log, PullPolicy: p.cfg.PullPolicy, SendEvent: p.events.Send,
+		Log: p.cfg.Log, PullPolicy: p.cfg.PullPolicy, GatewayURL: p.cfg.GatewayURL, SendEvent: p.events.Send,
 		API: p.apiForNamespace, IsStatefulSet: p.cache.isStatefulSet, HasSeen: p.cache.hasSeenVersion,
 	})
 }

@@ -61,6 +61,8 @@ type Config struct {
 	// PullPolicy is that of images that are named by a tag, for functions that weir deploys. Empty means
 	// Always.
 	PullPolicy string
+	// GatewayURL is where the functions that weir deploys reach it. It is empty if that is unknown.
+	GatewayURL string
 	// Version is weir's version, for the user agent.
 	Version string
 }

@@ -12,7 +12,7 @@ import (
 // Messages name the flags of weir run. Requests fail after the first start that fails, and the next
 // start is left to a later request.
 type RunCommand struct {
-	// Environ is the whole environment of the handler, except for PORT and replicaVariable. It does not configure fwatchdog.
+	// Environ is the whole environment of the handler, except for what replicaEnviron adds. It does not configure fwatchdog.
 	Environ []string
 	// Variables are added to Environ after $PORT is replaced in them, as in a stack file.
 	Variables []string

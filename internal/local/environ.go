@@ -36,6 +36,13 @@ func (c *Config) replicaEnviron(d *functionDefinition, ports ports, dir string) 
 		}
 	}
 	handler["PORT"], handler[replicaVariable] = env["PORT"], dir
+	if _, set := handler[contract.EnvFunctionName]; !set {
+		handler[contract.EnvFunctionName] = d.ref.Name
+	}
+	if _, set := handler[contract.EnvGatewayURL]; !set && c.GatewayURL != nil {
+		url := c.GatewayURL()
+		handler[contract.EnvGatewayURL], handler[contract.EnvDefaultGatewayURL] = url, url
+	}
 	if len(d.secrets) > 0 {
 		handler[stack.SecretsVariable] = cmp.Or(handler[stack.SecretsVariable], secretsDir(dir))
 	}

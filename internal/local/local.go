@@ -46,6 +46,8 @@ type Config struct {
 	// Environ is weir's environment. Replicas get PATH, HOME, LANG and TZ from it, and the stack file
 	// its variables.
 	Environ []string
+	// GatewayURL returns the URL at which handlers reach weir. It is called when a replica starts, and may be nil.
+	GatewayURL func() string
 	// TempDir is the default TMPDIR of a stack file's handlers, and contains weir's directory for the
 	// fwatchdogs. The default is /tmp.
 	TempDir string

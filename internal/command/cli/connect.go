@@ -12,13 +12,14 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/weir-run/weir/internal/base/contract"
 	"github.com/weir-run/weir/internal/command/client"
 	"github.com/weir-run/weir/internal/command/server"
 )
 
 // The variables of the commands that use a running weir.
 const (
-	urlVariable          = "WEIR_URL"
+	urlVariable          = contract.EnvGatewayURL
 	userVariable         = "WEIR_USER"
 	passwordVariable     = "WEIR_PASSWORD"
 	passwordFileVariable = "WEIR_PASSWORD_FILE"
@@ -96,6 +97,9 @@ func localInstances() (all []client.Instance, denied string) {
 func (c *connection) connect(cmd *cobra.Command) error {
 	instances, denied := localInstances()
 	address := cmp.Or(c.url, os.Getenv(urlVariable))
+	if c.url == "" && address == os.Getenv(contract.EnvDefaultGatewayURL) && len(instances) > 0 {
+		address = "" // weir has set it for a handler, and the user has chosen no instance
+	}
 	password, err := c.password(cmd, address != "")
 	if err != nil {
 		return err

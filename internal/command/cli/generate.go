@@ -32,8 +32,8 @@ import (
 
 // generateOptions have the names that they have in faas-cli, if it has them.
 type generateOptions struct {
-	file, namespace, filter, regex string
-	readTemplate, restricted       bool
+	file, namespace, filter, regex, weirURL string
+	readTemplate, restricted                bool
 }
 
 func newGenerateCommand() *cobra.Command {
@@ -50,6 +50,9 @@ Warnings, such as for misspelt keys and invalid labels, go to stderr.`,
 			if len(args) > 0 {
 				return fmt.Errorf("generate: unexpected argument %q: use -f for the stack file", args[0])
 			}
+			if u, err := url.Parse(o.weirURL); o.weirURL != "" && (err != nil || u.Host == "" || u.Scheme != "http" && u.Scheme != "https") {
+				return errors.New("generate: --weir-url: expected a URL such as http://weir.NAMESPACE:8080")
+			}
 			return o.printManifests()
 		},
 	}
@@ -61,6 +64,7 @@ Warnings, such as for misspelt keys and invalid labels, go to stderr.`,
 	flags.StringVar(&o.regex, "regex", "", "only functions whose name matches this regular `EXPRESSION`")
 	flags.BoolVar(&o.readTemplate, "read-template", true, "read the fprocess of functions with a lang from ./template")
 	flags.BoolVar(&o.restricted, "restricted", false, "for a namespace that enforces Pod Security restricted: run as user 12000, without capabilities")
+	flags.StringVar(&o.weirURL, "weir-url", "http://weir:8080", "the `URL` at which pods reach weir, which handlers get in WEIR_URL; empty for none")
 	return cmd
 }
 
@@ -168,6 +172,7 @@ func (o generateOptions) writeFunction(out io.Writer, f *stack.Function) error {
 	if err != nil {
 		return withErrorPositions(f, err)
 	}
+	manifest.AddDefaultVariable(deployment, f.Name, manifest.GatewayVariable(strings.TrimRight(o.weirURL, "/")))
 	if o.restricted {
 		manifest.ApplyRestrictedPolicy(deployment, f.Name, nil)
 	}

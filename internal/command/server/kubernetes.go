@@ -49,10 +49,20 @@ func newKubeProvider(s *Config, o Options) (_ *kube.Provider, defaultNamespace s
 	ignored, _ := function.ParseList(s.IgnorePeers, function.ParsePeer) // validate has checked them
 	p, err := kube.New(kube.Config{
 		Log: o.Log, Kubeconfig: s.Kubeconfig, Namespace: own, Namespaces: namespaces, Identity: identity,
-		IgnorePeers: ignored, PrometheusNamespaces: splitList(s.PrometheusNamespaces),
+		IgnorePeers: ignored, PrometheusNamespaces: splitList(s.PrometheusNamespaces), GatewayURL: serviceURL(s.Hosts, own),
 		Services: kube.ServiceMode(s.Services), PullPolicy: s.PullPolicy, Lease: s.Release, Peers: "app.kubernetes.io/name=weir,app.kubernetes.io/instance=" + s.Release, Version: o.Version,
 	})
 	return p, cmp.Or(first, own), err
+}
+
+// serviceURL returns the URL of the first Service of a namespace in WEIR_HOSTS, or "". It works in all namespaces.
+func serviceURL(hosts, namespace string) string {
+	for _, host := range splitList(hosts) {
+		if name, _, _ := strings.Cut(host, ":"); strings.HasSuffix(name, "."+namespace+".svc") {
+			return "http://" + host
+		}
+	}
+	return ""
 }
 
 // RunUninstallHook runs DeleteSlicesCommand or StartFunctionsCommand for a weir that was uninstalled.

@@ -71,7 +71,7 @@ func (w *Server) newBackend() (backend, error) {
 	state, _ := StateDir() // without it, sizes are not stored
 	cfg := local.Config{
 		Stack: s.Stack, Namespace: namespace, Fwatchdog: s.Fwatchdog, CacheDir: cmp.Or(s.DataDir, state),
-		Environ: os.Environ(), TempDir: os.TempDir(), Log: o.Log, Output: o.Output, HoldTime: s.HoldTimeout,
+		Environ: os.Environ(), TempDir: os.TempDir(), Log: o.Log, Output: o.Output, HoldTime: s.HoldTimeout, GatewayURL: w.GatewayURL,
 		Uses: func() map[function.Ref]autoscaler.Usage { return w.autoscaler.Usages() }, // which is created later
 	}
 	if o.Local != nil {

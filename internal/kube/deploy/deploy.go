@@ -44,6 +44,8 @@ type Config struct {
 	Log *slog.Logger
 	// PullPolicy is that of images that are named by a tag. Empty means Always.
 	PullPolicy string
+	// GatewayURL is where the functions that weir deploys reach it. It is empty if that is unknown.
+	GatewayURL string
 	SendEvent  func(client.ObjectRef, function.Event)
 	// API returns the clients if weir serves a namespace, and else an error for the user.
 	API func(namespace string) (*client.API, error)
@@ -114,6 +116,7 @@ func (dp *Deployer) createDeployment(ctx context.Context, a *client.API, d *open
 	if err != nil {
 		return nil, err
 	}
+	manifest.AddDefaultVariable(config, d.Service, manifest.GatewayVariable(dp.cfg.GatewayURL))
 	dp.setPullPolicy(config)
 	if err := adaptToPodSecurity(ctx, a, config, d.Service); err != nil {
 		return nil, err
@@ -140,12 +143,14 @@ func (dp *Deployer) changeDeployment(ctx context.Context, a *client.API, d *open
 		if err != nil {
 			return fmt.Errorf("read which fields of %s weir has set: %w", ref, err)
 		}
-		container := d.Service
+		container, gateway := d.Service, manifest.GatewayVariable(dp.cfg.GatewayURL)
 		if i := pods.FunctionContainerIndex(live.Spec.Template.Annotations, live.Spec.Template.Spec.Containers); i >= 0 {
 			container = live.Spec.Template.Spec.Containers[i].Name
+			gateway = manifest.UpdatedGatewayVariable(dp.cfg.GatewayURL, config, &live.Spec.Template.Spec.Containers[i])
 			manifest.KeepProbeHeaders(config, &live.Spec.Template.Spec.Containers[i])
 		}
 		manifest.UpdateDeployment(config, container, d, pullSecrets)
+		manifest.AddDefaultVariable(config, container, gateway)
 		dp.setPullPolicy(config)
 		if !manifest.HasDigest(d.Image) {
 			// The image may have changed under the same name: start new pods.

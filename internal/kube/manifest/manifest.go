@@ -17,6 +17,7 @@ import (
 	core "k8s.io/client-go/applyconfigurations/core/v1"
 	meta "k8s.io/client-go/applyconfigurations/meta/v1"
 
+	"github.com/weir-run/weir/internal/base/contract"
 	"github.com/weir-run/weir/internal/base/settings"
 )
 
@@ -28,7 +29,7 @@ const (
 	ManagedBy      = "weir"
 
 	// NameVariable and NamespaceVariable are environment variables that every function gets.
-	NameVariable      = "OPENFAAS_NAME"
+	NameVariable      = contract.EnvFunctionName
 	NamespaceVariable = "OPENFAAS_NAMESPACE"
 	// DiskSizeVariable tells fwatchdog the size of /tmp, which it cannot see. With a read-only
 	// root filesystem it is DiskSize.

@@ -9,6 +9,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/api/resource"
 
+	"github.com/weir-run/weir/internal/base/contract"
 	"github.com/weir-run/weir/internal/base/function"
 )
 
@@ -27,7 +28,7 @@ type originalRequest struct {
 
 var (
 	managedLabels  = []string{FunctionLabel, ManagedByLabel}
-	managedEnvVars = []string{NameVariable, NamespaceVariable, DiskSizeVariable, "fprocess"}
+	managedEnvVars = []string{NameVariable, NamespaceVariable, DiskSizeVariable, "fprocess", contract.EnvGatewayURL}
 )
 
 // annotationsWithOriginalRequest returns the annotations of the Deployment for d.
@@ -77,6 +78,7 @@ func RestoreOriginalRequest(info *function.OpenFaaSInfo, pod *corev1.PodSpec, c 
 			delete(info.Labels, key)
 		}
 	}
+	delete(info.EnvVars, contract.EnvGatewayURL)
 	for _, env := range c.Env {
 		if env.ValueFrom == nil && slices.Contains(r.Env, env.Name) {
 			if info.EnvVars == nil {

@@ -28,6 +28,8 @@ spec:
             fieldRef:
               apiVersion: v1
               fieldPath: metadata.namespace
+        - name: WEIR_URL
+          value: http://weir:8080
         image: ghcr.io/openfaas/figlet:latest
         imagePullPolicy: Always
         livenessProbe:
@@ -123,6 +125,8 @@ spec:
           value: "90"
         - name: write_timeout
           value: 2m
+        - name: WEIR_URL
+          value: http://weir:8080
         image: example.test/resize:0.3
         imagePullPolicy: Always
         livenessProbe:
