@@ -18,6 +18,9 @@ func addQueueProgressRows(t *table, name string, p queue.Progress) {
 		calls += "; see weir calls " + name + " --failed"
 	}
 	t.addField("Async calls", calls)
+	if p.HeldToRate != "" {
+		t.addField("Held back", "to "+p.HeldToRate+" by weir/async-rate")
+	}
 	if p.PerSecond > 0 {
 		t.addField("Rate", strconv.FormatFloat(p.PerSecond, 'f', -1, 64)+" calls end per second")
 	}

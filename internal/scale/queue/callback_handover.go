@@ -4,7 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"time"
+	"sync"
 
 	"github.com/weir-run/weir/internal/base/wait"
 )
@@ -17,21 +17,15 @@ import (
 //
 // Until one of them succeeds, the call stays in the store, and its response in memory.
 
-const (
-	// maxCallsAwaitingRoom is how many results of a function may wait for room before no further call starts.
-	maxCallsAwaitingRoom = 16
-	// A result counts as waiting for room after roomWaitNotice.
-	roomWaitNotice = 100 * time.Millisecond
-	// bypassPause is the time after a receiver has failed to take a callback past the lane. That counts as no attempt.
-	bypassPause = 5 * time.Second
-)
+// maxCallsAwaitingRoom is how many results of a function may wait for room before no further call starts.
+const maxCallsAwaitingRoom = 16
 
 const reasonAwaitsRoom = "the handler has responded, and the callback waits for room in the store; weir status says what is full"
 
 // passOnResult returns when the callback is stored or sent, or false if the call is canceled or weir stops before.
 func (j *job) passOnResult(r jobDecision) (passed bool) {
 	// Ending this context ends only a wait, after which there is one more try.
-	patience, cancel := context.WithCancelCause(j.q.fetchCtx)
+	until, cancel := context.WithCancelCause(j.q.fetchCtx)
 	defer cancel(nil)
 	j.mu.Lock()
 	j.cancel = cancel
@@ -39,16 +33,19 @@ func (j *job) passOnResult(r jobDecision) (passed bool) {
 		cancel(nil)
 	}
 	j.mu.Unlock()
-	notice := time.AfterFunc(roomWaitNotice, func() { j.queue.awaitingRoom.Add(1) })
-	defer func() {
-		if !notice.Stop() {
-			j.queue.awaitingRoom.Add(-1)
-		}
-	}()
+	var counted int64
+	defer func() { j.queue.awaitingRoom.Add(-counted) }()
+	waiting := sync.OnceFunc(func() {
+		counted = 1
+		j.queue.awaitingRoom.Add(1)
+		rec := *j.record()
+		rec.Reason = reasonAwaitsRoom
+		j.setRecord(&rec)
+	})
 	for {
-		isLastTry, full := patience.Err() != nil, false
+		isLastTry, full := until.Err() != nil, false
 		ok := j.retryStoreWrite("callback", func(ctx context.Context) (err error) {
-			r.rec.Callback.Reason, err = j.q.callbacks.enqueue(withPatience(ctx, patience), j.m, j.id, &r.rec.Call, r.response)
+			r.rec.Callback.Reason, err = j.q.callbacks.enqueue(withPatience(ctx, until, waiting), j.m, j.id, &r.rec.Call, r.response)
 			full = errors.Is(err, ErrFull)
 			if full {
 				return nil
@@ -64,10 +61,8 @@ func (j *job) passOnResult(r jobDecision) (passed bool) {
 			}
 			return false
 		}
-		waiting := *j.record()
-		waiting.Reason = reasonAwaitsRoom
-		j.setRecord(&waiting)
-		_ = wait.Sleep(patience, stoppedLaneInterval)
+		waiting()
+		_ = wait.Sleep(until, stoppedLaneInterval)
 	}
 }
 
@@ -118,7 +113,7 @@ func (c *callbackSender) put(ctx context.Context, id ID, data []byte) error {
 
 // bypassLane sends one callback to a receiver at a time, unless the lane has room again when its turn comes.
 func (c *callbackSender) bypassLane(ctx context.Context, m *Message, to *callbackReceiver, data []byte) error {
-	waiting, cancel := roomWaitContext(ctx)
+	waiting, cancel := beginRoomWait(ctx)
 	defer cancel()
 	err := errNoRoom
 	c.bypasses.do(waiting, to.key, func() {
@@ -127,7 +122,9 @@ func (c *callbackSender) bypassLane(ctx context.Context, m *Message, to *callbac
 			err = c.sendNow(ctx, m, to)
 		}
 		if errors.Is(err, ErrFull) {
-			_ = wait.Sleep(patienceOf(ctx), bypassPause)
+			pause, cancel := beginRoomWait(ctx) // the receiver has failed, which counts as no attempt
+			defer cancel()
+			<-pause.Done()
 		}
 	})
 	return err

@@ -47,7 +47,7 @@ func (w *roomWaiters) take(ctx context.Context, lane Lane, size int, s share) (d
 			return nil, false
 		}
 	}
-	ctx, cancel := roomWaitContext(ctx)
+	ctx, cancel := beginRoomWait(ctx)
 	defer cancel()
 	w.turns.do(ctx, line, func() {
 		for ctx.Err() == nil {
@@ -67,22 +67,26 @@ func (w *roomWaiters) take(ctx context.Context, lane Lane, size int, s share) (d
 	return done, ok
 }
 
+// patience is how a job watches the waits for room that its writes cause.
+type patience struct {
+	// until ends the waits, but no write.
+	until   context.Context
+	waiting func()
+}
+
 type patienceKey struct{}
 
-// withPatience returns a context in which waits for room end with patience, while writes go on.
-func withPatience(ctx, patience context.Context) context.Context {
-	return context.WithValue(ctx, patienceKey{}, patience)
+func withPatience(ctx, until context.Context, waiting func()) context.Context {
+	return context.WithValue(ctx, patienceKey{}, patience{until, waiting})
 }
 
-func patienceOf(ctx context.Context) context.Context {
-	if patience, ok := ctx.Value(patienceKey{}).(context.Context); ok {
-		return patience
+// beginRoomWait returns the context of a wait within the write that ctx is for.
+func beginRoomWait(ctx context.Context) (context.Context, context.CancelFunc) {
+	if p, ok := ctx.Value(patienceKey{}).(patience); ok {
+		p.waiting()
+		ctx = p.until
 	}
-	return ctx
-}
-
-func roomWaitContext(ctx context.Context) (context.Context, context.CancelFunc) {
-	return context.WithTimeout(patienceOf(ctx), maxRoomWait)
+	return context.WithTimeout(ctx, maxRoomWait)
 }
 
 // turns runs functions with the same key one at a time, in order. Its zero value is ready for use.
