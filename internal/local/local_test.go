@@ -35,14 +35,14 @@ func TestReplicaEnvironment(t *testing.T) {
 			env[name] = value
 		}
 		for name, want := range map[string]string{
-			"PATH": os.Getenv("PATH"), "HOME": "/", "LANG": "C", "port_of_handler": "at " + env["PORT"], "WEIR_BASIC_AUTH_PASSWORD": "",
+			"PATH": os.Getenv("PATH"), "HOME": "/", "LANG": "C", "port_of_handler": "at " + env["PORT"], "WEIR_BASIC_AUTH_PASSWORD": "", "OPENFAAS_NAME": "env",
 		} {
 			if env[name] != want {
 				t.Errorf("%s: got %q, want %q", name, env[name], want)
 			}
 		}
 		for name := range env {
-			if !slices.Contains([]string{"PATH", "HOME", "LANG", "TMPDIR", "PORT", "port", "metrics_port", "listen_address", "port_of_handler", replicaVariable, "healthcheck_interval", "cgi_headers", "fprocess", "_"}, name) {
+			if !slices.Contains([]string{"PATH", "HOME", "LANG", "TMPDIR", "PORT", "port", "metrics_port", "listen_address", "port_of_handler", replicaVariable, "OPENFAAS_NAME", "healthcheck_interval", "cgi_headers", "fprocess", "_"}, name) {
 				t.Errorf("got variable %s=%s, want it removed", name, env[name])
 			}
 		}
