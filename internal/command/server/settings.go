@@ -59,7 +59,7 @@ type Config struct {
 	AsyncMaxAge     time.Duration `envconfig:"ASYNC_MAX_AGE" min:"1s" default:"24h" desc:"How long a call may wait for a replica before it becomes a dead letter."`
 	AsyncMaxTime    time.Duration `envconfig:"ASYNC_MAX_TIME" min:"1s" default:"1h" desc:"The timeout of one attempt. It replaces fwatchdog's default timeouts, but not those that you have set."`
 	AsyncMaxCalls   int           `envconfig:"ASYNC_MAX_CALLS" min:"1" default:"2000000" desc:"How many calls may be queued for one function. Further ones get 503."`
-	AsyncMaxStore   int64         `envconfig:"ASYNC_MAX_STORE" min:"64Mi" desc:"The total size of queued calls, of which one function gets up to three quarters. Further ones get 503. Dead letters may use another quarter of this, and results 1Gi. Default: 10Gi, or 4Gi with WEIR_NATS_URL."`
+	AsyncMaxStore   int64         `envconfig:"ASYNC_MAX_STORE" min:"64Mi" desc:"The total size of queued calls, of which one function gets about nine tenths. Further ones get 503. Dead letters may use another quarter of this, and results 1Gi. Default: 10Gi, or 4Gi with WEIR_NATS_URL."`
 	AsyncWindow     time.Duration `envconfig:"ASYNC_WINDOW" min:"1s" default:"10m" desc:"How long weir remembers an Idempotency-Key."`
 	AsyncResultTime time.Duration `envconfig:"ASYNC_RESULT_TIME" min:"1s" default:"1h" desc:"How long weir keeps a call's result."`
 	AsyncResultSize int64         `envconfig:"ASYNC_RESULT_SIZE" min:"0" max:"8Mi" default:"64Ki" desc:"How much of the response the result contains."`

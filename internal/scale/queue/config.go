@@ -112,7 +112,7 @@ func New(cfg Config) (*Queue, error) {
 		Inspector: Inspector{cfg.Store, cfg.Fleet, cfg.Log}, jobs: newActiveJobs(), queues: map[Lane]*functionQueue{},
 		peers: peerActivity{instance: rand.Uint64(), reports: map[uint64]activityReport{}},
 	}
-	q.room, q.deadLetterRoom = newRoomKeepers(cfg.Store)
+	q.room, q.deadLetterRoom = newRoomKeeper(cfg.Store, cfg.Store.ItemUsage), newRoomKeeper(cfg.Store, cfg.Store.DeadLetterUsage)
 	q.roomWaiters.keeper = q.room
 	q.fetchCtx, q.cancelFetch = context.WithCancel(context.Background())
 	q.runCtx, q.interrupt = context.WithCancel(context.Background())

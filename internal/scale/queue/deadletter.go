@@ -192,7 +192,7 @@ func (q *Queue) ResendDeadLetter(ctx context.Context, id ID) (newCallID ID, rese
 	if err != nil {
 		return ID{}, err
 	}
-	fresh, _, err := q.put(ctx, &again, "resend-"+id.String(), newCallShare)
+	fresh, _, err := q.put(ctx, &again, "resend-"+id.String(), resendShare)
 	if err != nil {
 		return ID{}, err
 	}

@@ -13,10 +13,12 @@ import (
 type share int64
 
 const (
-	// newCallShare gives a lone function three quarters of the room.
-	newCallShare share = 3
+	// newCallShare gives a lone function 15/16 of the room. Several full lanes approach equal parts as they move.
+	newCallShare share = 15
 	// callbackShare is higher, so that accepted work goes first.
-	callbackShare share = 7
+	callbackShare share = 31
+	// resendShare is higher again, because parked calls may fill a lane until dead letters are resent into it.
+	resendShare share = 255
 	// wholeShare is for a weir that stops. No room becomes free then, and a call that cannot end would run again.
 	wholeShare share = 1 << 16
 )
@@ -24,8 +26,10 @@ const (
 const (
 	// The reserve has room for a largest item of reserveLanes lanes, but is at most an eighth of the store.
 	reserveLanes = 64
+	// itemOverhead is about what a store adds to an item.
+	itemOverhead = 150
 	// The usage is read again after usageMaxAge, or when this instance has added one of usageParts of the free bytes. While
-	// a lane has no room, it is read after usageMinAge.
+	// a lane has no room or the disk is filling, it is read after usageMinAge.
 	usageMaxAge = time.Second
 	usageMinAge = 20 * time.Millisecond
 	usageParts  = 16
@@ -45,8 +49,8 @@ type Usage struct {
 	// MaxItems is the limit of one lane, or 0.
 	MaxItems        int
 	Bytes, MaxBytes int64
-	// DiskFree is the disk's free space above its reserve, and may be negative. It is math.MaxInt64 if it is not known.
-	DiskFree int64
+	// DiskFree is the disk's free space above DiskReserve, and may be negative. It is math.MaxInt64 if it is not known.
+	DiskFree, DiskReserve int64
 }
 
 // Reserve returns how many of a store's bytes only nearly empty lanes may use.
@@ -54,20 +58,17 @@ func Reserve(maxBytes int64, maxItemSize int) int64 {
 	return min(maxBytes/8, reserveLanes*int64(maxItemSize))
 }
 
-// laneUsage is an estimate, because a store counts the items of a lane, but knows only the bytes of all.
-type laneUsage struct {
-	items int
-	bytes int64
-}
+// amount is a number of items with their size.
+type amount struct{ items, bytes int64 }
 
-func (l *laneUsage) add(other laneUsage) { l.items, l.bytes = l.items+other.items, l.bytes+other.bytes }
+func (a *amount) add(other amount) { a.items, a.bytes = a.items+other.items, a.bytes+other.bytes }
 
 type laneRoom struct {
-	laneUsage
+	items int64
 	// writing is being stored. unread has what the running read of the usage may not include.
-	writing, unread laneUsage
-	// meanSize is that of the items, as far as this instance has seen them. It is 0 if it has seen none.
-	meanSize float64
+	writing, unread amount
+	// lastSize is that of the last item that this instance has had for the lane, or 0.
+	lastSize int64
 	movedAt  time.Time
 }
 
@@ -76,61 +77,47 @@ type laneRoom struct {
 type roomKeeper struct {
 	store Store
 	read  func(context.Context) (Usage, error)
-	// sampleSize returns the size of one item of a lane, or 0.
-	sampleSize func(context.Context, Lane) int
 	// reading has an element while the usage is read.
 	reading chan struct{}
 
 	mu     sync.Mutex
 	usage  Usage // zero if it is not known
 	readAt time.Time
-	// free is without the reserve. added was subtracted from it since readAt.
-	free, reserve, added int64
-	lanes                map[Lane]*laneRoom
+	// added is what usage may not include, and addedAtRead its value at readAt.
+	reserve, added, addedAtRead int64
+	lanes                       map[Lane]*laneRoom
 }
 
-func newRoomKeepers(store Store) (items, deadLetters *roomKeeper) {
-	keeper := func(read func(context.Context) (Usage, error), sampleSize func(context.Context, Lane) int) *roomKeeper {
-		return &roomKeeper{store: store, read: read, sampleSize: sampleSize, reading: make(chan struct{}, 1), lanes: map[Lane]*laneRoom{}}
-	}
-	items = keeper(store.ItemUsage, func(ctx context.Context, lane Lane) int {
-		it, _ := store.OldestItem(ctx, lane, 0) // empty after an error
-		return len(it.Data)
-	})
-	return items, keeper(store.DeadLetterUsage, func(ctx context.Context, lane Lane) int {
-		if letters, _ := store.ListDeadLetters(ctx, lane, 0, 1); len(letters) > 0 {
-			return len(letters[0].Data)
-		}
-		return 0
-	})
+func newRoomKeeper(store Store, read func(context.Context) (Usage, error)) *roomKeeper {
+	return &roomKeeper{store: store, read: read, reading: make(chan struct{}, 1), lanes: map[Lane]*laneRoom{}}
 }
 
 // take claims room for an item. If there is some, the caller stores the item and then calls done.
 func (k *roomKeeper) take(lane Lane, size int, s share) (done func(stored bool), ok bool) {
-	item := laneUsage{1, int64(size)}
+	item := amount{1, int64(size)}
 	k.mu.Lock()
 	defer k.mu.Unlock()
+	hasGrown := k.usage.MaxBytes > 0 && k.added-k.addedAtRead > max(k.free(), k.reserve)/usageParts
+	isTight := k.usage.DiskFree < k.usage.DiskReserve || !k.fits(k.lane(lane), item.bytes, s)
 	switch age, readAt := time.Since(k.readAt), k.readAt; {
-	case readAt.IsZero(), k.usage.MaxBytes > 0 && k.added > max(k.free, k.reserve)/usageParts, age >= usageMinAge && !k.fits(lane, item.bytes, s):
+	case readAt.IsZero(), hasGrown, isTight && age >= usageMinAge:
 		k.mu.Unlock()
 		k.update(readAt)
 		k.mu.Lock()
 	case age >= usageMaxAge && len(k.reading) == 0:
 		go k.update(readAt)
 	}
-	if !k.fits(lane, item.bytes, s) {
-		return nil, false
-	}
 	l := k.lane(lane)
-	if l.items == 0 || l.meanSize > 0 {
-		l.meanSize += (float64(size) - l.meanSize) / float64(l.items+1)
+	l.lastSize = item.bytes
+	if !k.fits(l, item.bytes, s) {
+		return nil, false
 	}
 	k.count(l, item)
 	l.writing.add(item)
 	return func(stored bool) {
 		k.mu.Lock()
 		defer k.mu.Unlock()
-		back := laneUsage{-1, -item.bytes}
+		back := amount{-1, -item.bytes}
 		l.writing.add(back)
 		if !stored {
 			k.count(l, back)
@@ -138,16 +125,27 @@ func (k *roomKeeper) take(lane Lane, size int, s share) (done func(stored bool),
 	}, true
 }
 
-// fits is the rule. The caller holds mu, as for count and lane.
-func (k *roomKeeper) fits(lane Lane, size int64, s share) bool {
-	l := k.lanes[lane]
-	return k.usage.MaxBytes == 0 || l == nil || l.bytes <= k.reserve/reserveLanes || size <= k.free && l.bytes/int64(s) <= k.free
+// fits is the rule. A store counts the items of a lane, but knows only the bytes of all, so they are taken to be as large as
+// the new one. Thereby a small call still passes where large ones wait. The caller holds mu, as for free, count and lane.
+func (k *roomKeeper) fits(l *laneRoom, size int64, s share) bool {
+	held := min(l.items*(size+itemOverhead), k.usage.Bytes+k.added)
+	switch {
+	case k.usage.MaxBytes == 0:
+		return true
+	case s == newCallShare && k.usage.DiskFree < -k.usage.DiskReserve/2:
+		return false // it may come from anybody, and the results of accepted calls need the rest
+	}
+	return held <= k.reserve/reserveLanes || size <= k.free() && held/int64(s) <= k.free()
 }
 
-func (k *roomKeeper) count(l *laneRoom, item laneUsage) {
-	l.add(item)
+// free is without the reserve.
+func (k *roomKeeper) free() int64 {
+	return min(k.usage.MaxBytes-k.reserve-k.usage.Bytes, k.usage.DiskFree) - k.added
+}
+
+func (k *roomKeeper) count(l *laneRoom, item amount) {
 	l.unread.add(item)
-	k.free, k.added = k.free-item.bytes, k.added+item.bytes
+	l.items, k.added = l.items+item.items, k.added+item.bytes
 }
 
 func (k *roomKeeper) lane(lane Lane) *laneRoom {
@@ -161,7 +159,8 @@ func (k *roomKeeper) lane(lane Lane) *laneRoom {
 func (k *roomKeeper) isMoving(lane Lane) bool {
 	k.mu.Lock()
 	defer k.mu.Unlock()
-	return time.Since(k.lane(lane).movedAt) < movingTime
+	l := k.lane(lane)
+	return l.items > 0 && time.Since(l.movedAt) < movingTime
 }
 
 // update reads the usage, unless that was done after the given time.
@@ -173,52 +172,32 @@ func (k *roomKeeper) update(after time.Time) {
 	if k.readAt.After(after) {
 		return
 	}
-	before := make(map[Lane]laneRoom, len(k.lanes))
-	for lane, l := range k.lanes {
+	for _, l := range k.lanes {
 		l.unread = l.writing
-		before[lane] = *l
 	}
 	k.mu.Unlock()
 	ctx, cancel := context.WithTimeout(context.Background(), usageTimeout)
 	defer cancel()
 	u, err := k.read(ctx)
-	sampled := map[Lane]int{}
-	for lane := range u.Items {
-		// The sizes only matter in a store that is half full.
-		if before[lane].meanSize == 0 && u.Bytes > min(u.MaxBytes-u.Bytes, u.DiskFree) && ctx.Err() == nil {
-			sampled[lane] = k.sampleSize(ctx, lane)
-		}
-	}
 	k.mu.Lock()
-	k.readAt, k.added = time.Now(), 0
-	if err != nil { // the write will report it
-		return
+	if err == nil { // otherwise the write will report it
+		k.setUsage(u)
 	}
-	for lane, size := range sampled {
-		k.lane(lane).meanSize = float64(size)
-	}
-	for lane, l := range before {
-		if u.Items[lane] < l.items-l.writing.items {
-			k.lanes[lane].movedAt = k.readAt
-		}
-	}
-	k.divide(u)
+	k.readAt, k.addedAtRead = time.Now(), k.added
 }
 
-// divide attributes the bytes of the store to the lanes, by the number and the mean size of their items.
-func (k *roomKeeper) divide(u Usage) {
-	k.usage, k.reserve = u, Reserve(u.MaxBytes, k.store.MaxItemSize())
-	k.free = min(u.MaxBytes-k.reserve-u.Bytes, u.DiskFree)
-	weights, sum := make(map[Lane]float64, len(u.Items)), 0.0
-	for lane, n := range u.Items {
-		weights[lane] = float64(n) * max(1, k.lane(lane).meanSize)
-		sum += weights[lane]
+func (k *roomKeeper) setUsage(u Usage) {
+	k.usage, k.reserve, k.added = u, Reserve(u.MaxBytes, k.store.MaxItemSize()), 0
+	for lane := range u.Items {
+		k.lane(lane)
 	}
 	for lane, l := range k.lanes {
-		l.laneUsage = laneUsage{u.Items[lane], int64(float64(u.Bytes) * weights[lane] / max(1, sum))}
-		l.add(l.unread)
-		k.free -= l.unread.bytes
-		if l.items <= 0 {
+		items := int64(u.Items[lane]) + l.unread.items
+		if items < l.items {
+			l.movedAt = time.Now()
+		}
+		l.items, k.added = items, k.added+l.unread.bytes
+		if items <= 0 {
 			delete(k.lanes, lane)
 		}
 	}

@@ -82,16 +82,19 @@ func (env *testEnv) waitUntilEmpty(timeout time.Duration) {
 func TestBacklogLeavesRoomForOthers(t *testing.T) {
 	runTest(t, smallStore, func(env *testEnv) {
 		weir := env.startWithCallbacks()
-		if n := len(weir.submitUntilFull(firstStage, 1000, 10_000, "")); n < 125 || n > 150 {
-			t.Errorf("got %d calls, want two thirds of the 209 that fit", n)
+		if n := len(weir.submitUntilFull(firstStage, 1000, 10_000, "")); n < 165 || n > 175 {
+			t.Errorf("got %d calls, want four fifths of the 209 that fit into this small store", n)
 		}
 		weir.checkNotice(queue.NoticeFullQueue, "let first catch up, or raise WEIR_ASYNC_MAX_STORE")
-		weir.submitUntilFull(secondStage, 500, 0, "")
+		weir.submitUntilFull(secondStage, 200, 0, "")
 		weir.stop()
 
 		weir = env.startWithCallbacks() // it has not seen the sizes
-		if large, small := weir.submitUntilFull(firstStage, 9, 10_000, ""), weir.submitUntilFull(secondStage, 500, 0, ""); len(large) != 0 || len(small) != 500 {
-			t.Errorf("after a restart: got %d and %d more calls, want 0 and 500", len(large), len(small))
+		if large, small := weir.submitUntilFull(firstStage, 9, 10_000, ""), weir.submitUntilFull(secondStage, 200, 0, ""); len(large) != 0 || len(small) != 200 {
+			t.Errorf("after a restart: got %d and %d more calls, want 0 and 200", len(large), len(small))
+		}
+		if n := len(weir.submitUntilFull(firstStage, 20, 0, "")); n != 20 {
+			t.Errorf("got %d of 20 small calls, such as a handler queues for itself", n)
 		}
 		time.Sleep(time.Minute)
 		start := time.Now()
@@ -134,7 +137,7 @@ func TestResultsWaitForAMissingStage(t *testing.T) {
 		ids := weir.submitUntilFull(firstStage, 200, 0, toSecondStage)
 		time.Sleep(time.Minute)
 		ran := len(env.runs(firstStage))
-		if ran > 70 {
+		if ran > 75 {
 			t.Fatalf("got %d runs, want those that fit, and few responses in memory", ran)
 		}
 		weir.checkNotice(queue.NoticeMissingFunction, "calls wait for the function second, which does not exist")
@@ -196,9 +199,9 @@ func TestFullDeadLettersStopNoCall(t *testing.T) {
 		if call := weir.getCall(ids[599]); call.State.Ended() || !strings.Contains(call.Reason, "dead letters are full") {
 			t.Errorf("got %+v, want a call that waits for room", call)
 		}
-		other := weir.submitUntilFull(secondStage, 20, 2000, "")
+		other := weir.submitUntilFull(secondStage, 8, 2000, "")
 		time.Sleep(time.Second)
-		weir.checkCall(other[19], queue.StateFailed, 1, "status: the function answered 400")
+		weir.checkCall(other[7], queue.StateFailed, 1, "status: the function answered 400")
 
 		letters := 0
 		for range 6 {
@@ -209,6 +212,24 @@ func TestFullDeadLettersStopNoCall(t *testing.T) {
 		env.checkRuns(firstStage, 600)
 		if call := weir.checkCall(ids[599], queue.StateFailed, 1, "status: the function answered 400"); letters != 600 || received.Load() != 600 || call.Result.Size != 5 {
 			t.Errorf("got %d dead letters, %d callbacks and %+v, want 600, 600 and the response", letters, received.Load(), call)
+		}
+	})
+}
+
+func TestDeadLettersAreResentPastParkedCalls(t *testing.T) {
+	runTest(t, smallStore, func(env *testEnv) {
+		env.putStage(firstStage, 0, 400, 0)
+		weir := env.startWithCallbacks()
+		weir.submitUntilFull(firstStage, 1000, 20_000, "")
+		env.putStage(firstStage, time.Second, 200, 0)
+		letters, err := weir.DeadLetters(env.t.Context(), firstStage, 0, 100)
+		for _, letter := range letters {
+			id, _ := queue.ParseID(letter.ID)
+			_, resendErr := weir.ResendDeadLetter(env.t.Context(), id)
+			err = errors.Join(err, resendErr)
+		}
+		if err != nil || len(letters) < 20 {
+			t.Errorf("%d dead letters: %v", len(letters), err)
 		}
 	})
 }

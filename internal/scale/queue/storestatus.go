@@ -1,6 +1,7 @@
 package queue
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"maps"
@@ -36,7 +37,7 @@ const (
 	NoticeFullDisk        = "full-disk"
 )
 
-// StoreStatus reads the status of the store. It is the same in all instances.
+// StoreStatus reads the status of the store.
 func (q *Queue) StoreStatus(ctx context.Context) (StoreStatus, error) {
 	u, err := q.cfg.Store.ItemUsage(ctx)
 	if err != nil {
@@ -50,8 +51,8 @@ func (q *Queue) StoreStatus(ctx context.Context) (StoreStatus, error) {
 		}
 		s.Notices = append(s.Notices, n)
 	}
-	if u.DiskFree < 0 {
-		add(NoticeFullDisk, "", "the disk of the store is nearly full, so new calls get 503: free at least %d MiB, or enlarge the volume", 1-u.DiskFree>>20)
+	if u.DiskFree < int64(q.cfg.Store.MaxItemSize()) {
+		add(NoticeFullDisk, "", "the disk of the store is nearly full, so new calls wait or get 503: free more than %d MiB, or enlarge the volume", 1+max(0, -u.DiskFree>>20))
 	}
 	full := q.room.fullLanes()
 	for _, lane := range slices.Sorted(maps.Keys(u.Items)) {
@@ -95,12 +96,12 @@ func (k *roomKeeper) fullLanes() (full []Lane) {
 	k.update(time.Now().Add(-usageMinAge))
 	k.mu.Lock()
 	defer k.mu.Unlock()
+	var items int64
+	for _, l := range k.lanes {
+		items += l.items
+	}
 	for lane, l := range k.lanes {
-		s := newCallShare
-		if lane == CallbackLane {
-			s = callbackShare
-		}
-		if k.usage.MaxBytes > 0 && l.bytes > k.reserve/reserveLanes && max(l.bytes/int64(s), int64(l.meanSize)) > k.free-k.free/8 {
+		if l.items > 0 && !k.fits(l, cmp.Or(l.lastSize, k.usage.Bytes/items), newCallShare*2/3) {
 			full = append(full, lane)
 		}
 	}

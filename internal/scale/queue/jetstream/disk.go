@@ -46,7 +46,7 @@ func (g *diskGuard) measure() (diskSpace, error) {
 		reserve = min(max(minDiskReserve, int64(usage.Total)/50), maxDiskReserve)
 	}
 	last := min(reserve, minDiskReserve)
-	return diskSpace{free: int64(usage.Free), reserve: reserve, recordFloor: last * 5 / 8, itemFloor: last / 4}, nil
+	return diskSpace{free: int64(usage.Free), reserve: reserve, recordFloor: last * 5 / 16, itemFloor: last / 10}, nil
 }
 
 // check returns queue.ErrFull unless there is space for n more bytes.

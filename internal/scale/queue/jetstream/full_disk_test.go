@@ -32,7 +32,7 @@ func mountSmallDisk(t *testing.T) string {
 func TestFullDiskKeepsReserveForRecords(t *testing.T) {
 	t.Parallel()
 	dir := mountSmallDisk(t)
-	s := open(t, Config{Dir: dir, Reserve: 8 << 20})
+	s := open(t, Config{Dir: dir, Reserve: 28 << 20})
 	data := strings.Repeat("x", 64<<10)
 	stored := 0
 	for ; ; stored++ {
@@ -62,8 +62,10 @@ func TestFullDiskKeepsReserveForRecords(t *testing.T) {
 
 func TestRecordsDoNotFillTheDisk(t *testing.T) {
 	t.Parallel()
-	s := open(t, Config{Dir: mountSmallDisk(t), Reserve: 28 << 20})
-	put(t, s, lane, "accepted")
+	s := open(t, Config{Dir: mountSmallDisk(t), Reserve: minDiskReserve})
+	if _, err := s.js.Publish(t.Context(), s.subject(lane), []byte("accepted before the disk was full")); err != nil {
+		t.Fatal(err)
+	}
 	for seq := range uint64(800) {
 		if err := s.Save(t.Context(), newID(seq+1), make([]byte, 64<<10), time.Hour); err != nil {
 			t.Fatalf("save record %d: %v", seq, err)

@@ -21,7 +21,7 @@ func (s *Store) ItemUsage(ctx context.Context) (queue.Usage, error) {
 	}
 	if s.server != nil {
 		space, err := s.server.disk.measure()
-		u.DiskFree = space.free - space.reserve
+		u.DiskFree, u.DiskReserve = space.free-space.reserve, space.reserve
 		return u, err
 	}
 	return u, nil
