@@ -65,7 +65,7 @@ func TestGenerateOptions(t *testing.T) {
 		{"--yaml stack.yml --regex ^r", "name: resize\n", "name: figlet\n"},
 		{"-namespace team", "namespace: team\n", "namespace: images\n"},
 		{"--weir-url http://weir.system:80/", "value: http://weir.system:80\n", "http://weir:8080"},
-		{"--weir-url=", "OPENFAAS_NAME", "WEIR_URL"},
+		{"--weir-url=", "OPENFAAS_NAME", "WEIR_GATEWAY_URL"},
 		{"-restricted", "runAsUser: 12000\n", "allowPrivilegeEscalation: true"},
 		{"-n team", "namespace: team\n", "namespace: images\n"},
 		{"-read-template=false", "name: resize\n", "node index.js"},

@@ -64,7 +64,7 @@ func TestPipelineGuideWaitsForRoom(t *testing.T) {
 		}
 	}))
 	defer fullOnce.Close()
-	p, _ := startPipelineGuide(t, "functions: {split: {lang: python3-http, handler: ./stages, environment: {WEIR_URL: '"+fullOnce.URL+"'}}}")
+	p, _ := startPipelineGuide(t, "functions: {split: {lang: python3-http, handler: ./stages, environment: {WEIR_GATEWAY_URL: '"+fullOnce.URL+"'}}}")
 	if call := p.waitEnded(p.submitAccepted("split", "2")); call.Code != http.StatusOK || call.Attempts != 1 || requests.Load() != 2 {
 		t.Errorf("%+v after %d requests, want one attempt with two", call, requests.Load())
 	}

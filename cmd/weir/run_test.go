@@ -88,7 +88,7 @@ func TestRunPassesArgumentsAndEnvironment(t *testing.T) {
 	p.Env = append(p.Env, user...)
 	r := p.launchRun().request("POST", "/function/f", "body")
 	r.check(t, http.StatusOK, append(user, `body[a b][][it's "\][*][$HOME][--name]`, filepath.Base(p.Dir)+"\n")...)
-	if strings.Contains(strings.Replace(r.text, "WEIR_URL=", "", 1), "WEIR_") || strings.Contains(r.text, "max_inflight") {
+	if strings.Contains(strings.Replace(r.text, "WEIR_GATEWAY_URL=", "", 1), "WEIR_") || strings.Contains(r.text, "max_inflight") {
 		t.Errorf("the command has variables of weir or fwatchdog:\n%s", r.text)
 	}
 	if text := p.get("/system/function/f").text; strings.Contains(text, "DATABASE_URL") {

@@ -15,24 +15,24 @@ func TestDeploySetsGatewayURLUnlessUserHas(t *testing.T) {
 	deploy := func(update bool, env map[string]string, want string) {
 		t.Helper()
 		must(t, l.Deploy(t.Context(), p.request("f", func(d *openfaas.FunctionDeployment) { d.EnvVars = env }), update))
-		if got := envOf(p.live(t, "f"))["WEIR_URL"]; got != want {
-			t.Errorf("WEIR_URL is %q, want %q", got, want)
+		if got := envOf(p.live(t, "f"))["WEIR_GATEWAY_URL"]; got != want {
+			t.Errorf("WEIR_GATEWAY_URL is %q, want %q", got, want)
 		}
 		eventually(t, "the function", func() bool { return l.fleet.Get(p.ref("f")) != nil })
-		if got := l.function(t, p.ref("f")).Info.EnvVars["WEIR_URL"]; got != env["WEIR_URL"] {
-			t.Errorf("WEIR_URL is listed as %q, but the request has %v", got, env)
+		if got := l.function(t, p.ref("f")).Info.EnvVars["WEIR_GATEWAY_URL"]; got != env["WEIR_GATEWAY_URL"] {
+			t.Errorf("WEIR_GATEWAY_URL is listed as %q, but the request has %v", got, env)
 		}
 	}
 	deploy(false, nil, gateway)
 	for _, requested := range []string{"requested", ""} {
-		deploy(true, map[string]string{"WEIR_URL": requested}, requested)
+		deploy(true, map[string]string{"WEIR_GATEWAY_URL": requested}, requested)
 		deploy(true, nil, gateway)
 	}
-	p.edit(t, "f", "kubectl-set", `"env":[{"name":"WEIR_URL","value":"edited"}]`)
+	p.edit(t, "f", "kubectl-set", `"env":[{"name":"WEIR_GATEWAY_URL","value":"edited"}]`)
 	deploy(true, nil, "edited")
 	deploy(true, nil, "edited")
-	p.edit(t, "f", "kubectl-set", `"env":[{"name":"WEIR_URL","value":null,"valueFrom":{"configMapKeyRef":{"name":"c","key":"k"}}}]`)
+	p.edit(t, "f", "kubectl-set", `"env":[{"name":"WEIR_GATEWAY_URL","value":null,"valueFrom":{"configMapKeyRef":{"name":"c","key":"k"}}}]`)
 	deploy(true, nil, "")
-	p.edit(t, "f", "kubectl-edit", `"env":[{"name":"WEIR_URL","$patch":"delete"}],"envFrom":[{"configMapRef":{"name":"c"}}]`)
+	p.edit(t, "f", "kubectl-edit", `"env":[{"name":"WEIR_GATEWAY_URL","$patch":"delete"}],"envFrom":[{"configMapRef":{"name":"c"}}]`)
 	deploy(true, nil, "")
 }

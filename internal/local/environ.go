@@ -40,8 +40,7 @@ func (c *Config) replicaEnviron(d *functionDefinition, ports ports, dir string) 
 		handler[contract.EnvFunctionName] = d.ref.Name
 	}
 	if _, set := handler[contract.EnvGatewayURL]; !set && c.GatewayURL != nil {
-		url := c.GatewayURL()
-		handler[contract.EnvGatewayURL], handler[contract.EnvDefaultGatewayURL] = url, url
+		handler[contract.EnvGatewayURL] = c.GatewayURL()
 	}
 	if len(d.secrets) > 0 {
 		handler[stack.SecretsVariable] = cmp.Or(handler[stack.SecretsVariable], secretsDir(dir))

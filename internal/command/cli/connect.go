@@ -19,7 +19,7 @@ import (
 
 // The variables of the commands that use a running weir.
 const (
-	urlVariable          = contract.EnvGatewayURL
+	urlVariable          = "WEIR_URL"
 	userVariable         = "WEIR_USER"
 	passwordVariable     = "WEIR_PASSWORD"
 	passwordFileVariable = "WEIR_PASSWORD_FILE"
@@ -29,7 +29,7 @@ const (
 // isClientVariable reports whether a variable is meant for those commands. A password without a URL is
 // more likely a misspelled setting of the server.
 func isClientVariable(name string) bool {
-	return os.Getenv(urlVariable) != "" && slices.Contains([]string{urlVariable, userVariable, passwordVariable, passwordFileVariable, caFileVariable}, name)
+	return name == contract.EnvGatewayURL || os.Getenv(urlVariable) != "" && slices.Contains([]string{urlVariable, userVariable, passwordVariable, passwordFileVariable, caFileVariable}, name)
 }
 
 const connectHelp = `
@@ -97,9 +97,6 @@ func localInstances() (all []client.Instance, denied string) {
 func (c *connection) connect(cmd *cobra.Command) error {
 	instances, denied := localInstances()
 	address := cmp.Or(c.url, os.Getenv(urlVariable))
-	if c.url == "" && address == os.Getenv(contract.EnvDefaultGatewayURL) && len(instances) > 0 {
-		address = "" // weir has set it for a handler, and the user has chosen no instance
-	}
 	password, err := c.password(cmd, address != "")
 	if err != nil {
 		return err

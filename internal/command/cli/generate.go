@@ -64,7 +64,7 @@ Warnings, such as for misspelt keys and invalid labels, go to stderr.`,
 	flags.StringVar(&o.regex, "regex", "", "only functions whose name matches this regular `EXPRESSION`")
 	flags.BoolVar(&o.readTemplate, "read-template", true, "read the fprocess of functions with a lang from ./template")
 	flags.BoolVar(&o.restricted, "restricted", false, "for a namespace that enforces Pod Security restricted: run as user 12000, without capabilities")
-	flags.StringVar(&o.weirURL, "weir-url", "http://weir:8080", "the `URL` at which pods reach weir, which handlers get in WEIR_URL; empty for none")
+	flags.StringVar(&o.weirURL, "weir-url", "http://weir:8080", "the `URL` at which pods reach weir, which handlers get in WEIR_GATEWAY_URL; empty for none")
 	return cmd
 }
 

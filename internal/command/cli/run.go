@@ -41,7 +41,7 @@ weir finds the port that the server opens. Each replica gets a free port in the 
 With --mode streaming, COMMAND runs once for each request, reads the body on stdin and responds on stdout.
 
 COMMAND gets this directory and your environment, without the variables WEIR_*. It finds this weir's address
-in WEIR_URL, and its own name in OPENFAAS_NAME. Asynchronous calls are stored in your home directory, and
+in WEIR_GATEWAY_URL, and its own name in OPENFAAS_NAME. Asynchronous calls are stored in your home directory, and
 continue when you run the same command, or the same --name, here again.`,
 		Example: `  weir run -- flask run
   weir run --name shop --idle 30s -- node app.js

@@ -28,7 +28,7 @@ spec:
             fieldRef:
               apiVersion: v1
               fieldPath: metadata.namespace
-        - name: WEIR_URL
+        - name: WEIR_GATEWAY_URL
           value: http://weir:8080
         image: ghcr.io/openfaas/figlet:latest
         imagePullPolicy: Always
@@ -125,7 +125,7 @@ spec:
           value: "90"
         - name: write_timeout
           value: 2m
-        - name: WEIR_URL
+        - name: WEIR_GATEWAY_URL
           value: http://weir:8080
         image: example.test/resize:0.3
         imagePullPolicy: Always
