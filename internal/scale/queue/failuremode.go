@@ -36,6 +36,11 @@ const (
 	// recoverableRatio needs first attempts that have minFirstAttemptRatio of the throughput. smoothingSuccesses keeps a few retries from deciding it.
 	minFirstAttemptRatio = 1.0 / 6
 	smoothingSuccesses   = 2.0
+	// A surge begins when more than surgeFailureRatio of about the last surgeHistoryLength first attempts have failed.
+	surgeFailureRatio  = 3.0 / 4
+	surgeHistoryLength = 16
+	// surgeIntervals is for how many success intervals a surge counts as a rate limit without other evidence.
+	surgeIntervals = 2
 	// maxOutageFactor is the longest Outage, in multiples of weir/retry-max-wait.
 	maxOutageFactor = 10
 	// failureDecayIntervals is the time constant of the shares of failures, in spans.
@@ -56,11 +61,14 @@ type failureDetector struct {
 	goodStart   time.Time // the latest start of an attempt that has succeeded
 	lastStatus  int       // of a failure
 	successes   float64   // the sum of those in attempts
-	// firstWorks means that a first attempt has succeeded. Until then, firstFailures counts them.
+	// firstWorks means that a first attempt has succeeded. firstFailures counts those that have failed.
 	firstWorks    bool
 	firstFailures int
 	retryWorks    bool // a retry has succeeded
 	throughput    peakRate
+	// latestFirstRatio is the share of failures among the latest first attempts. surgeSince is since when it is high, or zero.
+	latestFirstRatio float64
+	surgeSince       time.Time
 	// goodRetries have succeeded in a row since lastBadRetry.
 	goodRetries  int
 	lastBadRetry time.Time
@@ -123,6 +131,8 @@ func (o *failureDetector) recordSuccess(now time.Time, rules *function.RetryPoli
 	if earlier > 0 {
 		o.goodRetries++
 		o.retryWorks = true
+	} else {
+		o.checkSurge(now, 0)
 	}
 	o.successes += 1 - o.successes/successHistoryLength
 	for i := range o.attempts {
@@ -141,8 +151,9 @@ func (o *failureDetector) recordFailure(now time.Time, rules *function.RetryPoli
 	t.add(now, failureDecayIntervals*o.successInterval(), 1)
 	if earlier > 0 {
 		o.goodRetries, o.lastBadRetry = 0, now
-	} else if !o.firstWorks {
+	} else {
 		o.firstFailures++
+		o.checkSurge(now, 1)
 	}
 	if o.usuallySucceeds(t) && (earlier == 0 || t.reliable) || earlier == 0 && o.successes == 0 {
 		copy(o.badStarts[:], o.badStarts[1:])
@@ -150,6 +161,22 @@ func (o *failureDetector) recordFailure(now time.Time, rules *function.RetryPoli
 		o.checkOutage(now)
 	}
 }
+
+// checkSurge counts a first attempt, and notices when most of them begin to fail.
+func (o *failureDetector) checkSurge(now time.Time, failed float64) {
+	o.latestFirstRatio += (failed - o.latestFirstRatio) / surgeHistoryLength
+	switch {
+	case o.latestFirstRatio < rateLimitFailureRatio:
+		o.surgeSince = time.Time{}
+	case o.latestFirstRatio > surgeFailureRatio && o.firstWorks && o.surgeSince.IsZero():
+		o.surgeSince = now
+		o.forgetFirstSuccesses()
+	}
+}
+
+// forgetFirstSuccesses is called when a limit may have begun. Beside the first attempts from before it, its retries would look like
+// those of bad records.
+func (o *failureDetector) forgetFirstSuccesses() { o.attempts[0].all = o.attempts[0].failed }
 
 func (o *failureDetector) checkOutage(now time.Time) {
 	if o.outageSince.IsZero() && !o.goodStart.IsZero() && o.badStarts[0].After(o.goodStart) {
@@ -181,6 +208,9 @@ func (o *failureDetector) failureMode(now time.Time, rules *function.RetryPolicy
 	}
 	if o.goodRetries >= minConsecutiveResults && now.Sub(o.lastBadRetry) > o.successInterval() {
 		return noFailureMode
+	}
+	if now.Sub(o.surgeSince) < surgeIntervals*o.successInterval() {
+		return RateLimited // a success takes longer than many failures, so no retry can have shown the limit yet
 	}
 	for i := 1; i < len(o.attempts); i++ {
 		t := &o.attempts[i]
