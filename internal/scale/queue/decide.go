@@ -117,8 +117,13 @@ func (j *job) decide(e *fleet.Entry, a Response, cut error, cancelled bool) jobD
 	}
 	rec.countHarm(&a, now)
 	if r.action == actionRetryLater && a.Began {
+		least := waitAfterCrashOrHang(&rec, &a, rules, j.q.random)
+		// An overloaded function asks all calls for the same wait, so they would return together, and soon have no attempt left.
+		if _, asked := retryAfter(rules, a.Status, a.Header, now); asked && j.queue.pacer.isOverloaded(now) {
+			least = max(least, backOff(rules, rec.Attempts, j.q.random))
+		}
 		// The last attempt comes before the expiry.
-		if wait := min(waitAfterCrashOrHang(&rec, &a, rules, j.q.random), j.expiry().Sub(now)-lastAttemptMargin); wait > r.delay {
+		if wait := min(least, j.expiry().Sub(now)-lastAttemptMargin); wait > r.delay {
 			r.delay, rec.Next = wait, now.Add(wait)
 		}
 	}

@@ -70,6 +70,22 @@ func TestRetryAfterWith503IsNoTrouble(t *testing.T) {
 	}
 }
 
+func TestHeldCallsTakeTurnsInAnOutageOnceARetryHasWorked(t *testing.T) {
+	for retryWorks, wantLeft := range map[bool]time.Duration{false: time.Minute, true: time.Hour} {
+		var p retryPacer
+		var receipt Receipt
+		now := time.Now()
+		p.outcomes.retryWorks = retryWorks
+		p.adoptReportedOutage(now, 503)
+		p.hold(now, receipt, now.Add(time.Minute), retryStageEarly)
+		p.hold(now, receipt, now.Add(time.Hour), retryStageEarly)
+		p.releaseHeld(now, tenAttempts)
+		if left := p.held[retryStageEarly]; len(left) != 1 || left[0].due != now.Add(wantLeft).Unix() {
+			t.Errorf("retryWorks=%v: %v are held, want only the call that is due in %v", retryWorks, left, wantLeft)
+		}
+	}
+}
+
 func TestHeldCallReturnsBeforeItExpires(t *testing.T) {
 	var p retryPacer
 	now := time.Now()

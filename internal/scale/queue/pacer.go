@@ -28,6 +28,8 @@ const (
 	// The log reports a FailureMode when calls have been held for failureModeLogDelay, and at most once in failureModeLogInterval.
 	failureModeLogDelay    = time.Second
 	failureModeLogInterval = time.Minute
+	// overloadWindows is for how many history windows an overload is remembered, so that it outlasts the longest backoff.
+	overloadWindows = 2
 	// rateTimeConstant is the time constant of the rate that users see.
 	rateTimeConstant = 5 * time.Second
 )
@@ -62,7 +64,11 @@ type retryPacer struct {
 
 	mu       sync.Mutex
 	outcomes failureDetector
-	// held has the held calls by stage. The newest is recalled first, so that in an Outage one call makes several attempts.
+	overload overloadDetector
+	// overloadedUntil is until when a response with Retry-After is a failure like any other.
+	overloadedUntil time.Time
+	// held has the held calls by stage. The newest is recalled first, so that a call that polls gets to its end. Once a retry
+	// has succeeded, they take turns in an Outage, or each pause of a quota would cost the same calls their attempts.
 	held      [numRetryStages][]heldCall
 	heldSince time.Time // zero while none is held
 	// starts limits the retries that start, and recalls those that are recalled. Not every retry was recalled, and
@@ -105,8 +111,9 @@ func (a *tokenBucket) take(now time.Time, perSecond, cost float64) bool {
 func (p *retryPacer) recordAttempt(now time.Time, rules *function.RetryPolicy, earlier int, a *Response, took time.Duration) (outageSince time.Time) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
+	p.checkOverload(now, rules, earlier, a)
 	switch {
-	case a.Status == http.StatusServiceUnavailable && a.Header.Get("Retry-After") != "": // the function lets this call poll
+	case a.Status == http.StatusServiceUnavailable && a.Header.Get("Retry-After") != "" && !now.Before(p.overloadedUntil): // the function lets this call poll
 	case isRetried(rules, a):
 		p.outcomes.recordFailure(now, rules, earlier, a.Status, took)
 	case a.Status/100 == 2:
@@ -116,6 +123,30 @@ func (p *retryPacer) recordAttempt(now time.Time, rules *function.RetryPolicy, e
 		return time.Time{}
 	}
 	return p.outcomes.outageSince
+}
+
+// checkOverload moves overloadedUntil. Slowed retries succeed, and so hide an overload: it lasts while there is a FailureMode.
+func (p *retryPacer) checkOverload(now time.Time, rules *function.RetryPolicy, earlier int, a *Response) {
+	_, asked := retryAfter(rules, a.Status, a.Header, now)
+	until := now.Add(overloadWindows * p.outcomes.historyWindow(rules))
+	switch {
+	case now.Before(p.overloadedUntil):
+		if p.heldCount() > 0 || asked && p.outcomes.failureMode(now, rules) != noFailureMode {
+			p.overloadedUntil = until
+		}
+	case a.Status/100 == 2:
+		p.overload.recordSuccess(now, rules, earlier)
+	case asked && p.overload.recordRetryAfter(now, rules, earlier) && p.outcomes.firstWorks:
+		p.overload, p.overloadedUntil = overloadDetector{}, until
+		p.outcomes.forgetFirstSuccesses()
+	}
+}
+
+// isOverloaded reports whether the function's Retry-After means overload, so that calls would run out of attempts by following it.
+func (p *retryPacer) isOverloaded(now time.Time) bool {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	return now.Before(p.overloadedUntil)
 }
 
 // recordPeerSuccess is called when another instance has seen a first attempt succeed.
@@ -263,9 +294,15 @@ func (p *retryPacer) heldCount() int {
 // popHeldInto takes the next held call. There must be one.
 func (p *retryPacer) popHeldInto(receipts []Receipt, now time.Time) []Receipt {
 	from := &p.held[p.nextStage()]
-	last := len(*from) - 1
-	c := (*from)[last]
-	*from = slices.Delete(*from, last, last+1)
+	var c heldCall
+	if p.outcomes.retryWorks && !p.outcomes.outageSince.IsZero() {
+		c, (*from)[0] = (*from)[0], heldCall{}
+		*from = (*from)[1:]
+	} else {
+		last := len(*from) - 1
+		c = (*from)[last]
+		*from = slices.Delete(*from, last, last+1)
+	}
 	if c.isDue(now) {
 		return receipts
 	}

@@ -59,7 +59,10 @@ func downBetween(from, to time.Duration) backend {
 }
 
 // pool accepts size attempts at once, until the dataset has that age.
-func pool(size int, until time.Duration) backend {
+func pool(size int, until time.Duration) backend { return slowPool(size, callTime, until) }
+
+// slowPool is a pool for a dataset with that callTime.
+func slowPool(size int, callTime, until time.Duration) backend {
 	free := make([]time.Duration, size)
 	return func(a attempt) bool {
 		for i := range free {
@@ -81,15 +84,34 @@ func quota(n int, period time.Duration) backend {
 	}
 }
 
+// leakyBucket accepts an attempt in each interval, and saves up for a burst, as nginx's limit_req does.
+func leakyBucket(interval time.Duration, burst int) backend {
+	var emptyAt time.Duration
+	return func(a attempt) bool {
+		if emptyAt-a.age > time.Duration(burst)*interval {
+			return false
+		}
+		emptyAt = max(emptyAt, a.age) + interval
+		return true
+	}
+}
+
+// imposedAt accepts all attempts until the dataset has that age.
+func imposedAt(age time.Duration, limit backend) backend {
+	return func(a attempt) bool { return a.age < age || limit(a) }
+}
+
 func both(a, b backend) backend { return func(at attempt) bool { return a(at) && b(at) } }
 
 type dataset struct {
-	records, slots int
-	interval       time.Duration // between two records
-	trickle        int           // more records, which follow the others every two seconds
-	attempts       int           // weir/retry-attempts, by default 10
-	instances      int
-	backend        backend
+	records, slots   int
+	interval         time.Duration // between two records
+	trickle          int           // more records, which follow the others every two seconds
+	attempts         int           // weir/retry-attempts, by default 10
+	instances        int
+	backend          backend
+	callTime         time.Duration // if it is not the usual one
+	retryAfterStatus int           // if it is set, a failure has this status and Retry-After
 	// These are the bounds: for the time of the last success, the time until all calls have ended, the dead letters, and
 	// the attempts for each record.
 	goodWithin, allWithin time.Duration
@@ -117,7 +139,7 @@ type datasetRun struct {
 
 func defaultRetries(attempts int) func(*function.Spec) {
 	return func(s *function.Spec) {
-		s.Retry = function.RetryPolicy{Attempts: attempts, Codes: []int{503}, MinWait: 10 * time.Second, MaxWait: 2 * time.Minute, Jitter: function.FullJitter}
+		s.Retry = function.RetryPolicy{Attempts: attempts, Codes: []int{429, 503}, MinWait: 10 * time.Second, MaxWait: 2 * time.Minute, Jitter: function.FullJitter}
 	}
 }
 
@@ -160,9 +182,12 @@ func (r *datasetRun) respond(req *http.Request) queue.Response {
 	r.mu.Unlock()
 	if !accepted {
 		r.sleepUntil(r.scheduleFailure(a))
+		if r.retryAfterStatus != 0 {
+			return queue.Response{Status: r.retryAfterStatus, Header: http.Header{"Retry-After": {"10"}}}
+		}
 		return queue.Response{Status: 503}
 	}
-	time.Sleep(callTime - time.Duration(record%8)*30*time.Millisecond) // so that some end after many failures
+	time.Sleep(cmp.Or(r.callTime, callTime) - time.Duration(record%8)*30*time.Millisecond) // so that some end after many failures
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.good[record], r.lastGood = true, time.Since(r.began)
@@ -238,6 +263,8 @@ func TestLimitsAndOutagesCostNoRecords(t *testing.T) {
 		"large quota per second": {records: 3000, slots: 200, backend: quota(100, second), goodWithin: 3 * minute, perRecord: 3},
 		"quota per minute":       {records: 300, slots: 40, backend: quota(60, minute), goodWithin: 7 * minute, perRecord: 4},
 		"quota for ten minutes":  {records: 600, slots: 40, attempts: 20, backend: quota(60, minute), goodWithin: 14 * minute, perRecord: 5}, // ten attempts are too few: see docs/caveats.md
+		"pool that is imposed":   {records: 1500, slots: 24, callTime: 5 * second, backend: imposedAt(160*second, slowPool(5, 5*second, forever)), goodWithin: 22 * minute, perRecord: 2.8},
+		"pool for long calls":    {records: 200, slots: 24, callTime: 40 * second, backend: imposedAt(30*second, slowPool(6, 40*second, forever)), goodWithin: 30 * minute, perRecord: 3.5},
 		"outage":                 {records: 600, backend: downBetween(3*second, 10*minute), goodWithin: 13 * minute, perRecord: 3.5},
 		"outage, two instances":  {records: 600, instances: 2, backend: downBetween(3*second, 10*minute), goodWithin: 13 * minute, perRecord: 4},
 		"outage of 19 minutes":   {records: 300, backend: downBetween(3*second, 19*minute), goodWithin: 22 * minute},
@@ -247,6 +274,38 @@ func TestLimitsAndOutagesCostNoRecords(t *testing.T) {
 		"outage of a pool":       {records: 1000, slots: 40, backend: both(downBetween(30*second, 10*minute), pool(5, forever)), goodWithin: 16 * minute, perRecord: 4},
 		"two outages":            {records: 1000, backend: both(downBetween(3*second, 5*minute), downBetween(320*second, 15*minute)), goodWithin: 18 * minute},
 	})
+}
+
+func TestLimitsWithRetryAfterCostNoRecords(t *testing.T) {
+	programtest.SkipIfShort(t)
+	runDatasets(t, map[string]dataset{
+		"rate":              {records: 300, retryAfterStatus: 503, backend: leakyBucket(second/2, 0), goodWithin: 10 * minute, perRecord: 6},
+		"rate with a burst": {records: 300, slots: 40, retryAfterStatus: 503, backend: leakyBucket(second/2, 9), goodWithin: 8 * minute, perRecord: 6},
+		"a few too many":    {records: 130, slots: 40, retryAfterStatus: 503, backend: leakyBucket(second/2, 9), goodWithin: 6 * minute, perRecord: 7},
+		"pool":              {records: 600, slots: 40, retryAfterStatus: 503, backend: pool(5, forever), goodWithin: 7 * minute, perRecord: 6},
+		"imposed":           {records: 1000, slots: 40, retryAfterStatus: 503, backend: imposedAt(5*second, pool(5, forever)), goodWithin: 7 * minute, perRecord: 4},
+		"imposed, with 429": {records: 1000, slots: 40, retryAfterStatus: 429, backend: imposedAt(5*second, pool(5, forever)), goodWithin: 7 * minute, perRecord: 4},
+	})
+}
+
+// The bounds are those of retries without a pacer. Every tenth call succeeds at once.
+func TestPollingWithRetryAfterIsNotSlowed(t *testing.T) {
+	programtest.SkipIfShort(t)
+	all := map[string]dataset{
+		"two polls":            {backend: func(a attempt) bool { return a.earlier >= 2 }, goodWithin: 55 * second},
+		"nine polls":           {backend: func(a attempt) bool { return a.earlier >= 9 }, goodWithin: 125 * second},
+		"one to seven polls":   {backend: func(a attempt) bool { return a.earlier > a.record%7 }, goodWithin: 85 * second},
+		"the same in a stream": {interval: second / 5, backend: func(a attempt) bool { return a.earlier > a.record%7 }, goodWithin: 195 * second},
+		"up to 23 polls":       {attempts: 30, backend: func(a attempt) bool { return a.earlier > a.record%23 }, goodWithin: 245 * second, perRecord: 12},
+		"polls until ready":    {backend: func(a attempt) bool { return a.age > time.Duration(a.record%70)*second }, goodWithin: 85 * second},
+		"some are never ready": {backend: func(a attempt) bool { return a.record%10 != 3 && a.earlier > a.record%3 }, dead: 60, goodWithin: 50 * second, allWithin: 110 * second},
+	}
+	for name, d := range all {
+		polled := d.backend
+		d.records, d.retryAfterStatus, d.backend = 600, 503, func(a attempt) bool { return a.record%10 == 9 || polled(a) }
+		all[name] = d
+	}
+	runDatasets(t, all)
 }
 
 // The bounds are those of retries without a pacer, and of the longest backoff, which adds up to 750 s.
