@@ -26,7 +26,7 @@ const (
 	caFileVariable       = "WEIR_CA_FILE"
 )
 
-// isClientVariable reports whether a variable is meant for those commands. A password without a URL is
+// isClientVariable reports whether a variable is meant for those commands, or for a handler. A password without a URL is
 // more likely a misspelled setting of the server.
 func isClientVariable(name string) bool {
 	return name == contract.EnvGatewayURL || os.Getenv(urlVariable) != "" && slices.Contains([]string{urlVariable, userVariable, passwordVariable, passwordFileVariable, caFileVariable}, name)

@@ -111,19 +111,15 @@ func (j *job) decide(e *fleet.Entry, a Response, cut error, cancelled bool) jobD
 	}
 	rules := &e.Function().Spec.Retry
 	r := decide(&rec, a, *rules, decisionInput{now, j.expiry(), j.q.random, int(j.queue.refusedInRow.Load()), "the function"})
+	r = j.spareLastAttempt(r, &a, rules, now)
 	if cancelled && r.action == actionRetryLater {
 		j.setRecord(r.rec)
 		return j.cancelledDecision()
 	}
 	rec.countHarm(&a, now)
 	if r.action == actionRetryLater && a.Began {
-		least := waitAfterCrashOrHang(&rec, &a, rules, j.q.random)
-		// An overloaded function asks all calls for the same wait, so they would return together, and soon have no attempt left.
-		if _, asked := retryAfter(rules, a.Status, a.Header, now); asked && j.queue.pacer.isOverloaded(now) {
-			least = max(least, backOff(rules, rec.Attempts, j.q.random))
-		}
 		// The last attempt comes before the expiry.
-		if wait := min(least, j.expiry().Sub(now)-lastAttemptMargin); wait > r.delay {
+		if wait := min(waitAfterCrashOrHang(&rec, &a, rules, j.q.random), j.expiry().Sub(now)-lastAttemptMargin); wait > r.delay {
 			r.delay, rec.Next = wait, now.Add(wait)
 		}
 	}

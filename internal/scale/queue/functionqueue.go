@@ -33,6 +33,8 @@ type functionQueue struct {
 	awaitingRoom atomic.Int64
 	// inTransit is how many more calls may wait, because they first read their records.
 	inTransit atomic.Int64
+	// lateSuccessAt is when a call last succeeded after half of its attempts, in any instance.
+	lateSuccessAt latestTime
 	// refusedInRow counts consecutive calls that no handler has started.
 	refusedInRow atomic.Int64
 	// cannotFetch is true after more than maxUnloggedFailures.

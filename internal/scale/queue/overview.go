@@ -37,6 +37,8 @@ type laneActivity struct {
 	Delays bool `json:"delays,omitempty"`
 	// FirstWorks is that of its outcomes. Under a limit, one instance may have had all successes.
 	FirstWorks bool `json:"firstWorks,omitempty"`
+	// LateSuccessAt is that of its functionQueue, for the same reason.
+	LateSuccessAt int64 `json:"lateSuccessAt,omitempty"`
 }
 
 // activityReport is the notification in which an instance tells the others its activity.
@@ -67,6 +69,7 @@ func (q *Queue) receiveReport(text string) {
 		if a.FirstWorks {
 			q.queueOf(lane).pacer.recordPeerSuccess()
 		}
+		q.queueOf(lane).lateSuccessAt.raise(a.LateSuccessAt)
 	}
 	q.peers.mu.Lock()
 	defer q.peers.mu.Unlock()
@@ -111,6 +114,7 @@ func (q *Queue) shareActivity(backlogs map[Lane]Backlog, jobsBefore map[Lane]int
 		if e := f.entry(); e != nil {
 			a := laneActivity{Jobs: max(jobsBefore[lane], jobs[lane]), Running: f.running(), EndedPerSecond: f.endedPerSecond()}
 			f.pacer.fillActivity(time.Now(), &e.Function().Spec.Retry, &a)
+			a.LateSuccessAt = f.lateSuccessAt.Load()
 			own[lane] = a
 		}
 	}

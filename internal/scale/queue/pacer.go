@@ -28,8 +28,6 @@ const (
 	// The log reports a FailureMode when calls have been held for failureModeLogDelay, and at most once in failureModeLogInterval.
 	failureModeLogDelay    = time.Second
 	failureModeLogInterval = time.Minute
-	// overloadWindows is for how many history windows an overload is remembered, so that it outlasts the longest backoff.
-	overloadWindows = 2
 	// rateTimeConstant is the time constant of the rate that users see.
 	rateTimeConstant = 5 * time.Second
 )
@@ -64,9 +62,6 @@ type retryPacer struct {
 
 	mu       sync.Mutex
 	outcomes failureDetector
-	overload overloadDetector
-	// overloadedUntil is until when a response with Retry-After is a failure like any other.
-	overloadedUntil time.Time
 	// held has the held calls by stage. The newest is recalled first, so that a call that polls gets to its end. Once a retry
 	// has succeeded, they take turns in an Outage, or each pause of a quota would cost the same calls their attempts.
 	held      [numRetryStages][]heldCall
@@ -111,9 +106,8 @@ func (a *tokenBucket) take(now time.Time, perSecond, cost float64) bool {
 func (p *retryPacer) recordAttempt(now time.Time, rules *function.RetryPolicy, earlier int, a *Response, took time.Duration) (outageSince time.Time) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	p.checkOverload(now, rules, earlier, a)
 	switch {
-	case a.Status == http.StatusServiceUnavailable && a.Header.Get("Retry-After") != "" && !now.Before(p.overloadedUntil): // the function lets this call poll
+	case a.Status == http.StatusServiceUnavailable && a.Header.Get("Retry-After") != "": // the function lets this call poll
 	case isRetried(rules, a):
 		p.outcomes.recordFailure(now, rules, earlier, a.Status, took)
 	case a.Status/100 == 2:
@@ -123,30 +117,6 @@ func (p *retryPacer) recordAttempt(now time.Time, rules *function.RetryPolicy, e
 		return time.Time{}
 	}
 	return p.outcomes.outageSince
-}
-
-// checkOverload moves overloadedUntil. Slowed retries succeed, and so hide an overload: it lasts while there is a FailureMode.
-func (p *retryPacer) checkOverload(now time.Time, rules *function.RetryPolicy, earlier int, a *Response) {
-	_, asked := retryAfter(rules, a.Status, a.Header, now)
-	until := now.Add(overloadWindows * p.outcomes.historyWindow(rules))
-	switch {
-	case now.Before(p.overloadedUntil):
-		if p.heldCount() > 0 || asked && p.outcomes.failureMode(now, rules) != noFailureMode {
-			p.overloadedUntil = until
-		}
-	case a.Status/100 == 2:
-		p.overload.recordSuccess(now, rules, earlier)
-	case asked && p.overload.recordRetryAfter(now, rules, earlier) && p.outcomes.firstWorks:
-		p.overload, p.overloadedUntil = overloadDetector{}, until
-		p.outcomes.forgetFirstSuccesses()
-	}
-}
-
-// isOverloaded reports whether the function's Retry-After means overload, so that calls would run out of attempts by following it.
-func (p *retryPacer) isOverloaded(now time.Time) bool {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	return now.Before(p.overloadedUntil)
 }
 
 // recordPeerSuccess is called when another instance has seen a first attempt succeed.
@@ -336,7 +306,7 @@ func (p *retryPacer) logChange(now time.Time, rules *function.RetryPolicy, troub
 	}
 	p.logged, p.loggedAt = trouble, now
 	if trouble == RateLimited {
-		p.log.Warn("many asynchronous calls fail, so their retries are slowed down; waiting uses no attempt. If something behind the function has a limit, set "+contract.SettingName("weir/async-concurrency"),
+		p.log.Warn("many asynchronous calls fail, so their retries are slowed down; waiting uses no attempt. If something behind the function has a limit, set "+contract.SettingName("weir/async-concurrency")+" or "+contract.SettingName("weir/async-rate"),
 			"last_status", o.lastStatus, "retries_per_second", math.Round(10*o.rateLimitedRetriesPerSecond())/10)
 	} else {
 		p.log.Warn("all asynchronous calls fail, so their retries are slowed down until one succeeds; waiting uses no attempt. To wait for longer, raise "+contract.SettingName("weir/retry-max-wait"),

@@ -276,15 +276,20 @@ func TestLimitsAndOutagesCostNoRecords(t *testing.T) {
 	})
 }
 
+// Until its last attempt, a call returns as often as the function asks, so these need many attempts.
 func TestLimitsWithRetryAfterCostNoRecords(t *testing.T) {
 	programtest.SkipIfShort(t)
 	runDatasets(t, map[string]dataset{
-		"rate":              {records: 300, retryAfterStatus: 503, backend: leakyBucket(second/2, 0), goodWithin: 10 * minute, perRecord: 6},
-		"rate with a burst": {records: 300, slots: 40, retryAfterStatus: 503, backend: leakyBucket(second/2, 9), goodWithin: 8 * minute, perRecord: 6},
-		"a few too many":    {records: 130, slots: 40, retryAfterStatus: 503, backend: leakyBucket(second/2, 9), goodWithin: 6 * minute, perRecord: 7},
-		"pool":              {records: 600, slots: 40, retryAfterStatus: 503, backend: pool(5, forever), goodWithin: 7 * minute, perRecord: 6},
-		"imposed":           {records: 1000, slots: 40, retryAfterStatus: 503, backend: imposedAt(5*second, pool(5, forever)), goodWithin: 7 * minute, perRecord: 4},
-		"imposed, with 429": {records: 1000, slots: 40, retryAfterStatus: 429, backend: imposedAt(5*second, pool(5, forever)), goodWithin: 7 * minute, perRecord: 4},
+		"rate":              {records: 300, retryAfterStatus: 503, backend: leakyBucket(second/2, 0), goodWithin: 14 * minute, perRecord: 16},
+		"rate with a burst": {records: 300, slots: 40, retryAfterStatus: 503, backend: leakyBucket(second/2, 9), goodWithin: 8 * minute, perRecord: 16},
+		"a few too many":    {records: 130, slots: 40, retryAfterStatus: 503, backend: leakyBucket(second/2, 9), goodWithin: 6 * minute, perRecord: 16},
+		"pool":              {records: 600, slots: 40, retryAfterStatus: 503, backend: pool(5, forever), goodWithin: 7 * minute, perRecord: 16},
+		"imposed":           {records: 1000, slots: 40, retryAfterStatus: 503, backend: imposedAt(5*second, pool(5, forever)), goodWithin: 7 * minute, perRecord: 7},
+		"two instances":     {records: 600, slots: 40, instances: 2, retryAfterStatus: 503, backend: pool(5, forever), goodWithin: 7 * minute, perRecord: 16},
+		"quota per minute":  {records: 600, slots: 40, retryAfterStatus: 503, backend: quota(60, minute), goodWithin: 18 * minute, perRecord: 16},
+		"long calls":        {records: 200, slots: 24, callTime: 40 * second, retryAfterStatus: 503, backend: slowPool(6, 40*second, forever), goodWithin: 40 * minute, perRecord: 16},
+		"many":              {records: 1200, slots: 40, retryAfterStatus: 503, backend: leakyBucket(second/2, 9), goodWithin: 14 * minute, perRecord: 16},
+		"imposed, with 429": {records: 1000, slots: 40, retryAfterStatus: 429, backend: imposedAt(5*second, pool(5, forever)), goodWithin: 7 * minute, perRecord: 7},
 	})
 }
 
@@ -292,13 +297,14 @@ func TestLimitsWithRetryAfterCostNoRecords(t *testing.T) {
 func TestPollingWithRetryAfterIsNotSlowed(t *testing.T) {
 	programtest.SkipIfShort(t)
 	all := map[string]dataset{
-		"two polls":            {backend: func(a attempt) bool { return a.earlier >= 2 }, goodWithin: 55 * second},
-		"nine polls":           {backend: func(a attempt) bool { return a.earlier >= 9 }, goodWithin: 125 * second},
-		"one to seven polls":   {backend: func(a attempt) bool { return a.earlier > a.record%7 }, goodWithin: 85 * second},
-		"the same in a stream": {interval: second / 5, backend: func(a attempt) bool { return a.earlier > a.record%7 }, goodWithin: 195 * second},
-		"up to 23 polls":       {attempts: 30, backend: func(a attempt) bool { return a.earlier > a.record%23 }, goodWithin: 245 * second, perRecord: 12},
-		"polls until ready":    {backend: func(a attempt) bool { return a.age > time.Duration(a.record%70)*second }, goodWithin: 85 * second},
-		"some are never ready": {backend: func(a attempt) bool { return a.record%10 != 3 && a.earlier > a.record%3 }, dead: 60, goodWithin: 50 * second, allWithin: 110 * second},
+		"two polls":              {backend: func(a attempt) bool { return a.earlier >= 2 }, goodWithin: 55 * second},
+		"nine polls":             {backend: func(a attempt) bool { return a.earlier >= 9 }, goodWithin: 125 * second},
+		"one to seven polls":     {backend: func(a attempt) bool { return a.earlier > a.record%7 }, goodWithin: 85 * second},
+		"up to the last attempt": {interval: second / 5, backend: func(a attempt) bool { return a.earlier > a.record%9 }, goodWithin: 215 * second},
+		"a stream":               {interval: second / 5, backend: func(a attempt) bool { return a.earlier > a.record%7 }, goodWithin: 195 * second},
+		"up to 23 polls":         {attempts: 30, backend: func(a attempt) bool { return a.earlier > a.record%23 }, goodWithin: 245 * second, perRecord: 12},
+		"polls until ready":      {backend: func(a attempt) bool { return a.age > time.Duration(a.record%70)*second }, goodWithin: 85 * second},
+		"some are never ready":   {backend: func(a attempt) bool { return a.record%10 != 3 && a.earlier > a.record%3 }, dead: 60, goodWithin: 50 * second, allWithin: 110 * second},
 	}
 	for name, d := range all {
 		polled := d.backend

@@ -22,6 +22,8 @@ type record struct {
 	// The last hang may hold a slot of the pod HeldIn until HeldUntil. Versions that do not know them may drop them.
 	HeldIn    string    `json:"heldIn,omitempty"`
 	HeldUntil time.Time `json:"heldUntil,omitzero"`
+	// Spared counts the responses that have not used up the last attempt. Versions that do not know it may drop it.
+	Spared int `json:"spared,omitempty"`
 	// OutageSince is the beginning of the Outage in which the last attempt has failed. It only saves attempts after a
 	// restart, so versions that do not know it may drop it.
 	OutageSince time.Time `json:"outageSince,omitzero"`
