@@ -67,6 +67,8 @@ type laneRoom struct {
 	items int64
 	// writing is being stored. unread has what the running read of the usage may not include.
 	writing, unread amount
+	// seen is what this instance has added since the lane was last empty.
+	seen amount
 	// lastSize is that of the last item that this instance has had for the lane, or 0.
 	lastSize int64
 	movedAt  time.Time
@@ -126,9 +128,11 @@ func (k *roomKeeper) take(lane Lane, size int, s share) (done func(stored bool),
 }
 
 // fits is the rule. A store counts the items of a lane, but knows only the bytes of all, so they are taken to be as large as
-// the new one. Thereby a small call still passes where large ones wait. The caller holds mu, as for free, count and lane.
+// the new one, unless this instance has seen that they are smaller. Thereby a small call still passes where large ones wait.
+// The caller holds mu, as for free, count and lane.
 func (k *roomKeeper) fits(l *laneRoom, size int64, s share) bool {
-	held := min(l.items*(size+itemOverhead), k.usage.Bytes+k.added)
+	held := min(l.items*size, l.seen.bytes+max(0, l.items-l.seen.items)*size)
+	held = min(held+l.items*itemOverhead, k.usage.Bytes+k.added)
 	switch {
 	case k.usage.MaxBytes == 0:
 		return true
@@ -145,6 +149,7 @@ func (k *roomKeeper) free() int64 {
 
 func (k *roomKeeper) count(l *laneRoom, item amount) {
 	l.unread.add(item)
+	l.seen.add(item)
 	l.items, k.added = l.items+item.items, k.added+item.bytes
 }
 

@@ -87,11 +87,14 @@ func TestBacklogLeavesRoomForOthers(t *testing.T) {
 		}
 		weir.checkNotice(queue.NoticeFullQueue, "let first catch up, or raise WEIR_ASYNC_MAX_STORE")
 		weir.submitUntilFull(secondStage, 200, 0, "")
+		if n := len(weir.submitUntilFull(secondStage, 2, 10_000, "")); n != 2 {
+			t.Errorf("got %d of 2 large calls behind small ones", n)
+		}
 		weir.stop()
 
 		weir = env.startWithCallbacks() // it has not seen the sizes
-		if large, small := weir.submitUntilFull(firstStage, 9, 10_000, ""), weir.submitUntilFull(secondStage, 200, 0, ""); len(large) != 0 || len(small) != 200 {
-			t.Errorf("after a restart: got %d and %d more calls, want 0 and 200", len(large), len(small))
+		if large, small := weir.submitUntilFull(firstStage, 9, 10_000, ""), weir.submitUntilFull(secondStage, 100, 0, ""); len(large) != 0 || len(small) != 100 {
+			t.Errorf("after a restart: got %d and %d more calls, want 0 and 100", len(large), len(small))
 		}
 		if n := len(weir.submitUntilFull(firstStage, 20, 0, "")); n != 20 {
 			t.Errorf("got %d of 20 small calls, such as a handler queues for itself", n)
