@@ -84,7 +84,8 @@ func (j *job) addDeadLetter(rec *record) (stored, full bool) {
 	return stored, full
 }
 
-const reasonDeadLettersFull = "it has failed and does not run again, but the dead letters are full: retry or delete some"
+// ReasonDeadLettersFull is the reason of a parked call.
+const ReasonDeadLettersFull = "it has failed and does not run again, but the dead letters are full: retry or delete some"
 
 // A call looks for room among the dead letters after minParkingTime, plus parkingTimePerCall for each that is delayed.
 const (
@@ -98,7 +99,7 @@ const (
 func (j *job) park(ended *record) (later time.Time) {
 	delay := min(minParkingTime+time.Duration(j.q.Retries(j.queue.ref).Waiting)*parkingTimePerCall, maxParkingTime)
 	rec := *ended
-	rec.State, rec.Reason, rec.Next, rec.Result, rec.Parked = StateRetrying, reasonDeadLettersFull, time.Now().Add(delay), nil, &ended.Call
+	rec.State, rec.Reason, rec.Next, rec.Result, rec.Parked = StateRetrying, ReasonDeadLettersFull, time.Now().Add(delay), nil, &ended.Call
 	if len(rec.encode()) > j.q.cfg.Store.MaxItemSize() && ended.Result != nil {
 		ended.Result = &Result{ContentType: ended.Result.ContentType, Size: ended.Result.Size}
 	}

@@ -124,7 +124,8 @@ func (j *job) setHasSlot(hasSlot bool) {
 func (j *job) cancelOnTimeout() {
 	j.mu.Lock()
 	defer j.mu.Unlock()
-	if j.cancel != nil {
+	// The timer may have fired for the expiry just before the call got its slot.
+	if j.cancel != nil && (!j.hasSlot || time.Since(j.rec.Started) >= j.q.cfg.MaxRun) {
 		j.withdrawn = !j.hasSlot
 		j.cancel(context.DeadlineExceeded)
 	}
@@ -182,7 +183,7 @@ func (j *job) expiry() time.Time {
 	if j.isCallback() {
 		return j.m.Accepted.Add(j.q.callbacks.cfg.MaxAge)
 	}
-	return j.m.Accepted.Add(j.q.cfg.MaxAge)
+	return j.waitingSince().Add(j.q.cfg.MaxAge)
 }
 
 func (j *job) isCallback() bool { return j.m.ResultOf != (ID{}) }
@@ -336,6 +337,7 @@ func (j *job) request(ctx context.Context, rec *record) (*http.Request, error) {
 	if r.Header == nil {
 		r.Header = http.Header{}
 	}
+	delete(r.Header, HeaderDataset)
 	r.Header[contract.HeaderCallID] = []string{rec.CallID}
 	r.Header[contract.HeaderStartTime] = []string{strconv.FormatInt(m.Accepted.UnixNano(), 10)}
 	r.Header[headerRetry] = []string{strconv.Itoa(rec.Attempts)}

@@ -35,6 +35,9 @@ func (j *job) storeOutcome(r jobDecision) (later time.Time) {
 			j.queue.pacer.hold(time.Now(), j.currentDelivery().Receipt(), due, r.stage)
 		}
 	case actionRetryLater:
+		if a := r.response; a != nil && a.Reason == "" && j.m.isOfDataset() {
+			r.rec.LastResponse = truncateReason(string(a.Body[:min(len(a.Body), maxReasonLength)]))
+		}
 		return j.retryLater(r.rec, r.delay)
 	case actionComplete, actionDeadLetter:
 		return j.complete(r)

@@ -33,6 +33,8 @@ type laneActivity struct {
 	// Running are the jobs that have a slot in a pod. EndedPerSecond is the result of its completionRate.
 	Running        int     `json:"running,omitempty"`
 	EndedPerSecond float64 `json:"endedPerSecond,omitempty"`
+	// RanAt is that of its functionQueue.
+	RanAt int64 `json:"ranAt,omitempty"`
 	// Delays is true if a call that it has delayed is not due yet.
 	Delays bool `json:"delays,omitempty"`
 	// FirstWorks is that of its outcomes. Under a limit, one instance may have had all successes.
@@ -66,6 +68,7 @@ func (q *Queue) receiveReport(text string) {
 		return
 	}
 	for lane, a := range r.Lanes {
+		q.queueOf(lane).markRun(a.RanAt)
 		if a.FirstWorks {
 			q.queueOf(lane).pacer.recordPeerSuccess()
 		}
@@ -112,7 +115,7 @@ func (q *Queue) shareActivity(backlogs map[Lane]Backlog, jobsBefore map[Lane]int
 	for lane := range backlogs {
 		f := q.queueOf(lane)
 		if e := f.entry(); e != nil {
-			a := laneActivity{Jobs: max(jobsBefore[lane], jobs[lane]), Running: f.running(), EndedPerSecond: f.endedPerSecond()}
+			a := laneActivity{Jobs: max(jobsBefore[lane], jobs[lane]), Running: f.running(), EndedPerSecond: f.endedPerSecond(), RanAt: f.pollRanAt()}
 			f.pacer.fillActivity(time.Now(), &e.Function().Spec.Retry, &a)
 			a.LateSuccessAt = f.lateSuccessAt.Load()
 			own[lane] = a

@@ -24,6 +24,9 @@ const (
 // ResultPage is one page of GET /system/async-results.
 type ResultPage struct {
 	Calls []Call `json:"calls"`
+	// Delayed has the calls that have begun to wait for another delivery, if a prefix was given. Their Result is at most the start
+	// of the last response.
+	Delayed []Call `json:"delayed,omitempty"`
 	// Next is the parameter after of the next page. If More is false, that page is empty so far.
 	Next uint64 `json:"next"`
 	More bool   `json:"more,omitempty"`
@@ -61,9 +64,13 @@ func (in *Inspector) Results(ctx context.Context, ref function.Ref, callIDPrefix
 				continue
 			}
 			// The record of a callback has the same function and X-Call-Id, but is stored under another ID than its own.
-			rec, err := decodeRecord(stored.Data)
-			if err == nil && rec.State.Ended() && rec.Function == name && strings.HasPrefix(rec.CallID, callIDPrefix) && rec.ID == stored.ID.String() {
+			switch rec, err := decodeRecord(stored.Data); {
+			case err != nil || rec.Function != name || !strings.HasPrefix(rec.CallID, callIDPrefix) || rec.ID != stored.ID.String():
+			case rec.State.Ended():
 				page.Calls, size = append(page.Calls, rec.Call), size+len(stored.Data)
+			case callIDPrefix != "" && rec.Reason != "":
+				rec.Result = &Result{Body: []byte(rec.LastResponse), Size: int64(len(rec.LastResponse))}
+				page.Delayed, size = append(page.Delayed, rec.Call), size+len(stored.Data)
 			}
 		}
 		page.Next = next

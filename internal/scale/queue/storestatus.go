@@ -17,6 +17,9 @@ type StoreStatus struct {
 	// Callbacks counts those that are being sent or wait.
 	Callbacks int           `json:"callbacks"`
 	Notices   []StoreNotice `json:"notices"`
+	// These are Config.MaxAge and Config.ResultTTL.
+	MaxAgeSeconds float64 `json:"maxAgeSeconds"`
+	ResultSeconds float64 `json:"resultSeconds"`
 }
 
 // StoreNotice is a reason why calls wait or are rejected.
@@ -43,7 +46,7 @@ func (q *Queue) StoreStatus(ctx context.Context) (StoreStatus, error) {
 	if err != nil {
 		return StoreStatus{}, err
 	}
-	s := StoreStatus{Callbacks: u.Items[CallbackLane], Notices: []StoreNotice{}}
+	s := StoreStatus{Callbacks: u.Items[CallbackLane], Notices: []StoreNotice{}, MaxAgeSeconds: q.cfg.MaxAge.Seconds(), ResultSeconds: q.cfg.ResultTTL.Seconds()}
 	add := func(kind string, lane Lane, format string, args ...any) {
 		n := StoreNotice{Kind: kind, Text: fmt.Sprintf(format, args...)}
 		if ref, ok := RefOf(lane); ok {
