@@ -23,6 +23,8 @@ import (
 type recordServer struct {
 	gate sync.RWMutex
 	runs atomic.Int64
+	// before is called first, if it is set. It returns the status of the response, or 0 for the usual one.
+	before atomic.Pointer[func(r *http.Request, body string) int]
 }
 
 func (s *recordServer) ServeHTTP(w http.ResponseWriter, r *http.Request) {
@@ -30,6 +32,12 @@ func (s *recordServer) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 	body, _ := io.ReadAll(r.Body)
+	if before := s.before.Load(); before != nil {
+		if status := (*before)(r, string(body)); status != 0 {
+			http.Error(w, "about "+string(body), status)
+			return
+		}
+	}
 	s.gate.RLock()
 	defer s.gate.RUnlock()
 	switch text := string(body); {
@@ -200,4 +208,7 @@ func TestSubmitReportsExpiredResults(t *testing.T) {
 	if r := s.results()[1]; r.State != "expired" || s.server.runs.Load() != 1 {
 		t.Errorf("%+v after %d runs", r, s.server.runs.Load())
 	}
+	s.write("out", "") // as if nobody had looked
+	s.run(submitToFile+" --retry-failed --no-wait", 0)
+	s.weir.Until("the record runs again", func() bool { return s.server.runs.Load() == 2 })
 }

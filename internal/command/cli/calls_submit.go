@@ -1,6 +1,7 @@
 package cli
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -30,16 +31,19 @@ func newSubmitCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:        "submit NAME [FILE]",
 		SuggestFor: []string{"send", "batch", "map"},
-		Short:      "Queue a call for each line of a file, and collect the results",
-		Long: `Queue one asynchronous call for each line of FILE, or of stdin. The line is the body of a POST, with the type
-application/json if it is a JSON object or array, and text/plain otherwise. Blank lines are skipped.
+		Short:      "Queue a call for each record of a file, and collect the results",
+		Long: `Queue one asynchronous call for each record of FILE, or of stdin. A record is a line, a row of a .csv file, or an
+element of the array in a .json file. gzip is unpacked, and blank lines are skipped. The record is the body of a POST,
+with the type application/json if it is JSON, and text/plain otherwise.
 
-Write one JSON line for each record when its call ends, with the line's number, the call's ID, its state, and the
-status and body of the response. The exit code is 0 if all calls have succeeded.
+Write one JSON line for each record when its call ends, with the record's number, the call's ID, its state, and the
+status and body of the response. The exit code is 0 if each record has a whole, successful result.
 
-With --results, the same command goes on where it was interrupted. Without it, the calls go on, but nobody collects their results.`,
+With --results, the same command goes on where it was interrupted, and --retry-failed finishes the records that
+have no such result. Without it, the calls go on, but nobody collects their results.`,
 		Example: `  weir calls submit wc books.txt
   weir calls submit embed records.jsonl --results results.jsonl
+  weir calls submit greet people.csv --format csv --with-input --results greetings.jsonl
   cut -d, -f2 people.csv | weir calls submit greet --path '/hello?lang=de' -H 'X-Tenant: shop'`,
 		Args: cobra.ArbitraryArgs,
 		ValidArgsFunction: func(cmd *cobra.Command, args []string, prefix string) ([]string, cobra.ShellCompDirective) {
@@ -51,12 +55,22 @@ With --results, the same command goes on where it was interrupted. Without it, t
 	}
 	flags := cmd.Flags()
 	flags.StringVar(&cfg.ResultsFile, "results", "", "write the results to this `file`, and continue it if it exists; FILE.journal lies beside it")
+	flags.BoolVar(&cfg.RetryFailed, "retry-failed", false, "run the records again whose results are failed, dead, cut or expired; their lines may have been corrected")
+	flags.BoolVar(&cfg.WithInput, "with-input", false, `copy each record into its result, as "input"`)
+	formats := []string{string(dataset.FormatLines), string(dataset.FormatCSV), string(dataset.FormatJSON)}
+	flags.StringVar((*string)(&cfg.Format), "format", "", "the `format` of the input: lines, csv (a JSON object for each row, by the header) or json (an array, or several values)")
+	_ = cmd.RegisterFlagCompletionFunc("format", cobra.FixedCompletions(formats, cobra.ShellCompDirectiveNoFileComp)) // the flag exists
 	flags.StringVar(&cfg.Path, "path", "", "the `path` and query of each request")
 	flags.StringArrayVarP(&headers, "header", "H", nil, "a `header` of each request, as 'Name: value'")
 	flags.BoolVar(&cfg.NoWait, "no-wait", false, "end when all calls are queued, and print their IDs; with --results, a later run collects the results")
 	return c.setUpCommand(cmd, func(cmd *cobra.Command, args []string) (err error) {
-		if len(args) == 0 || len(args) > 2 {
+		switch {
+		case len(args) == 0 || len(args) > 2:
 			return usageError("expected weir calls submit NAME [FILE]")
+		case cfg.Format != "" && !slices.Contains(formats, string(cfg.Format)):
+			return usageError("--format %.32q: expected lines (also for JSON lines), csv (also for tabs and semicolons) or json", cfg.Format)
+		case cfg.RetryFailed && cfg.ResultsFile == "":
+			return usageError("--retry-failed needs the results of the earlier run: add --results FILE")
 		}
 		cfg.Header, err = parseHeaders(headers)
 		if err == nil {
@@ -142,13 +156,44 @@ func submit(cmd *cobra.Command, f client.Function, cfg dataset.Config) error {
 		printNote(cmd, "the input has no records")
 	case cfg.NoWait:
 		printNote(cmd, "%s queued", pluralize(p.Total-p.Done, "call"))
+		noteRetention(cmd, cfg.Weir())
 	default:
-		printNote(cmd, "%s: %d succeeded, %d did not", pluralize(p.Total, "record"), p.Done-p.Failed, p.Failed)
+		printNote(cmd, "%s: %d succeeded, %d did not%s", pluralize(p.Total, "record"), p.Done-p.Failed, p.Failed, failureCounts(p.Failures))
 	}
-	if p.Failed > 0 {
-		return errors.New(`not all records have succeeded: their results have another "state", and the "reason"`)
+	if p.Failed == 0 {
+		return nil
 	}
-	return nil
+	next := "Next time, add --results FILE, so that --retry-failed can run them again"
+	if cfg.ResultsFile != "" {
+		next = "Remove the cause, and repeat the command with --retry-failed"
+	}
+	return errors.New(`not all records have succeeded: their results have another "state" and the "reason", or are "cut". ` + next)
+}
+
+// failureCounts returns a text such as " (3 with status 500, 1 cut)", or "".
+func failureCounts(failures []dataset.FailureCount) string {
+	slices.SortFunc(failures, func(a, b dataset.FailureCount) int { return cmp.Or(b.Count-a.Count, cmp.Compare(a.Kind, b.Kind)) })
+	var parts []string
+	for _, f := range failures {
+		if f.Count > 0 {
+			parts = append(parts, fmt.Sprint(f.Count, " ", f.Kind))
+		}
+	}
+	if len(parts) == 0 {
+		return ""
+	}
+	return " (" + strings.Join(parts, ", ") + ")"
+}
+
+// noteRetention says for how long weir keeps the calls and their results.
+func noteRetention(cmd *cobra.Command, weir *client.Client) {
+	s, err := weir.StoreStatus(cmd.Context())
+	if err != nil { // it may be older
+		printNote(cmd, "a call is kept for WEIR_ASYNC_MAX_AGE (by default 24h), and its result for WEIR_ASYNC_RESULT_TIME (1h)")
+		return
+	}
+	printNote(cmd, "the calls are kept until the function has run none for %s (WEIR_ASYNC_MAX_AGE). Each result is kept for %s (WEIR_ASYNC_RESULT_TIME), or less if the results fill their store",
+		roughDuration(s.MaxAgeSeconds), roughDuration(s.ResultSeconds))
 }
 
 // resumeAdvice is for a run that has ended early.

@@ -110,7 +110,11 @@ func progressText(p dataset.Progress, perSecond float64) string {
 	if p.Total == 0 {
 		total = fmt.Sprint(p.Read, "+")
 	}
-	text := fmt.Sprintf("%d of %s done, %d failed, %.1f/s", p.Done, total, p.Failed, perSecond)
+	text := fmt.Sprintf("%d of %s done, %d failed", p.Done, total, p.Failed)
+	if p.Retrying > 0 {
+		text += fmt.Sprintf(", %d retrying", p.Retrying)
+	}
+	text += fmt.Sprintf(", %.1f/s", perSecond)
 	if p.Total > 0 && perSecond > 0 {
 		text += fmt.Sprintf(", %s left", time.Duration(float64(p.Total-p.Done)/perSecond)*time.Second)
 	}

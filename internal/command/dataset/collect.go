@@ -21,6 +21,8 @@ const (
 	missingResultLookupInterval = 30 * time.Second
 	// maxUnfinishedPerLookup is after how many calls that have not ended such a search stops. The run must wait for these anyway.
 	maxUnfinishedPerLookup = 20
+	// maxUnfinishedBeforeRetry is higher, because what that search misses would need another run.
+	maxUnfinishedBeforeRetry = 5000
 )
 
 // resultCollector writes the results of a Run.
@@ -28,6 +30,8 @@ type resultCollector struct {
 	*Run
 	// searchAt is when the next search is due.
 	searchAt time.Time
+	// searchFrom is the offset in the journal before which all calls have their results.
+	searchFrom int64
 }
 
 // followResults returns when the whole input has its results.
@@ -38,7 +42,7 @@ func (c *resultCollector) followResults(ctx context.Context) error {
 			return err
 		}
 		if time.Now().After(c.searchAt) {
-			if err := c.lookUpMissingResults(ctx); err != nil {
+			if err := c.lookUpMissingResults(ctx, maxUnfinishedPerLookup); err != nil {
 				return err
 			}
 			c.searchAt = time.Now().Add(missingResultLookupInterval)
@@ -76,9 +80,9 @@ func (c *resultCollector) readNewResults(ctx context.Context) error {
 		if err != nil {
 			return err
 		}
-		for i := range page.Calls {
-			if line, err := strconv.ParseUint(strings.TrimPrefix(page.Calls[i].CallID, c.callIDPrefix()), 10, 31); err == nil && line > 0 {
-				if err := c.writeResult(resultOf(int(line), &page.Calls[i])); err != nil {
+		for _, call := range append(page.Delayed, page.Calls...) {
+			if line, err := strconv.ParseUint(strings.TrimPrefix(call.CallID, c.callIDPrefix()), 10, 31); err == nil && line > 0 {
+				if err := c.observe(int(line), &call); err != nil {
 					return err
 				}
 			}
@@ -101,34 +105,71 @@ func (c *resultCollector) advancePosition(page queue.ResultPage) error {
 	return c.journal.addResultPosition(page.Next)
 }
 
-// lookUpMissingResults looks up the oldest calls without a result. The feed lacks those whose results have expired.
-func (c *resultCollector) lookUpMissingResults(ctx context.Context) error {
-	var failure error
-	open := 0
-	err := c.journal.scan(func(a acceptedCall) bool {
-		if c.hasResult(a.line) {
-			return true
+// observe takes the state of a call that has the line's number in its X-Call-Id.
+func (r *Run) observe(line int, call *queue.Call) error {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if err := r.adoptResentCall(line, call); err != nil {
+		return err
+	}
+	switch e, result := r.ledger.at(line), resultOf(line, call); {
+	case e.call == 0:
+		e.seenEarly = true
+	case !r.ledger.awaits(line, call.ID):
+	case call.State.Ended():
+		return r.writeResult(result)
+	case call.Attempts > 0:
+		r.ledger.recordRetrying(line)
+		if call.Result != nil { // only the feed has it
+			r.noteOnce("line %d is the first that waits for a retry: %s", line, result.explain())
 		}
-		var call queue.Call
-		failure = c.link.retry(ctx, func(weir *client.Client) (err error) {
-			call, err = weir.Call(ctx, a.id)
-			return err
+		if call.Reason == queue.ReasonDeadLettersFull {
+			r.noteOnce("line %d gets no result yet: %s", line, call.Reason)
+		}
+	case call.Reason != "":
+		r.noteOnce("line %d waits: %s", line, call.Reason)
+	}
+	return nil
+}
+
+// lookUp asks for one call by its ID.
+func (r *Run) lookUp(ctx context.Context, a acceptedCall) error {
+	var call queue.Call
+	err := r.link.retry(ctx, func(weir *client.Client) (err error) {
+		call, err = weir.Call(ctx, a.id)
+		return err
+	})
+	if client.HasStatus(err, http.StatusNotFound) {
+		return r.locked(func() error {
+			return r.writeResult(Result{Line: a.line, ID: a.id, State: statusExpired, Reason: "weir does not have the call any more; it has probably run"})
 		})
-		switch {
-		case client.HasStatus(failure, http.StatusNotFound):
-			failure = c.writeResult(Result{Line: a.line, ID: a.id, State: statusExpired, Reason: "weir does not have the call any more; it has probably run"})
-		case failure == nil && call.State.Ended():
-			failure = c.writeResult(resultOf(a.line, &call))
-		default:
-			open++
+	} else if err != nil {
+		return err
+	}
+	return r.observe(a.line, &call)
+}
+
+// lookUpMissingResults looks up the oldest calls without a result. The feed lacks those whose results have expired.
+func (c *resultCollector) lookUpMissingResults(ctx context.Context, maxUnfinished int) error {
+	var failure error
+	unfinished := 0
+	err := eachLine(c.journal.file, c.searchFrom, func(text []byte, offset int64) bool {
+		if unfinished == 0 {
+			c.searchFrom = offset
 		}
-		return failure == nil && open < maxUnfinishedPerLookup
-	}, func(uint64) {})
+		if a, ok := parseAccepted(text); ok && c.awaits(a) {
+			failure = c.lookUp(ctx, a)
+			if c.awaits(a) {
+				unfinished++
+			}
+		}
+		return failure == nil && unfinished < maxUnfinished
+	})
 	return cmp.Or(failure, err)
 }
 
-func (c *resultCollector) hasResult(line int) bool {
+func (c *resultCollector) awaits(a acceptedCall) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	return c.ledger.at(line).done
+	return c.ledger.awaits(a.line, a.id)
 }

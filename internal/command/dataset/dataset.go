@@ -1,16 +1,19 @@
-// Package dataset is weir calls submit: it queues one asynchronous call for each line of a file, and collects the results.
+// Package dataset is weir calls submit: it queues one asynchronous call for each record of a file, and collects the results.
 //
-// weir knows nothing of a dataset. Each call has the line's number in its X-Call-Id, by which the client picks its
-// results from the feed of ended calls, and an Idempotency-Key, so that it can be sent again. A journal has the IDs, for
-// a later run and for calls that are missing in the feed.
+// weir keeps no state of a dataset. Each call has the line's number in its X-Call-Id, by which the client finds its
+// results in the feed of ended calls, and an Idempotency-Key, so that it can be sent again. A journal has the IDs of the calls.
+// Only these identify a result, because a handler may pass its X-Call-Id on.
 package dataset
 
 import (
+	"cmp"
 	"context"
 	"errors"
+	"fmt"
 	"io"
 	"net/http"
 	"os"
+	"slices"
 	"sync"
 
 	"golang.org/x/sync/errgroup"
@@ -27,13 +30,19 @@ type Config struct {
 	Header         http.Header
 	// Input is read twice if it is a regular file: first to count and check it.
 	Input io.Reader
+	// Format is empty unless the user has chosen one.
+	Format Format
 	// The results go to ResultsFile, or without one to Output. Encode writes one of them with a single Write.
 	ResultsFile string
 	Output      io.Writer
 	Encode      func(to io.Writer, r Result) error
 	// NoWait ends the run when all records are queued.
 	NoWait bool
-	Notef  func(format string, args ...any)
+	// RetryFailed runs the records again that have no whole, successful result in ResultsFile.
+	RetryFailed bool
+	// WithInput copies each record into its result.
+	WithInput bool
+	Notef     func(format string, args ...any)
 }
 
 // Progress is the state of a Run. Its numbers include earlier runs with the same results.
@@ -43,12 +52,17 @@ type Progress struct {
 	Done, Failed int
 	// Earlier is how many of Done are of earlier runs.
 	Earlier int
+	// Retrying counts the calls that have had a failed attempt, and have not ended.
+	Retrying int
+	// Failures divides Failed.
+	Failures []FailureCount
 }
 
 // Run processes one dataset.
 type Run struct {
 	Config
-	link retryingClient
+	link  retryingClient
+	noted sync.Map // the formats of noteOnce
 
 	mu        sync.Mutex // guards the fields below, and the writes to the files
 	journal   journal
@@ -57,12 +71,13 @@ type Run struct {
 	total     int
 	earlier   int
 	submitted bool // the whole input
-	noted     map[string]bool
+	// hasStaleResults is true if the file has results that no longer count.
+	hasStaleResults bool
 }
 
 // New returns a Run that has not begun.
 func New(cfg Config) *Run {
-	r := &Run{Config: cfg, noted: map[string]bool{}}
+	r := &Run{Config: cfg}
 	r.link = retryingClient{connect: cfg.Weir, notef: cfg.Notef, weir: cfg.Weir()}
 	return r
 }
@@ -71,18 +86,17 @@ func New(cfg Config) *Run {
 func (r *Run) Progress() Progress {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	return Progress{Total: r.total, Read: r.ledger.records, Done: r.ledger.done, Failed: r.ledger.failed, Earlier: r.earlier}
+	return Progress{
+		Total: r.total, Read: r.ledger.records, Done: r.ledger.done, Failed: r.ledger.failed, Earlier: r.earlier,
+		Retrying: r.ledger.retrying, Failures: slices.Clone(r.ledger.failures),
+	}
 }
 
 // Execute returns when each record has its result. If ctx ends before, it waits only for the records that are on their way.
 func (r *Run) Execute(ctx context.Context) (err error) {
-	defer func() { err = errors.Join(err, r.close()) }()
-	if err := r.prepare(); err != nil {
-		return err
-	}
-	c := resultCollector{Run: r}
-	// An earlier run may have sent records without learning their IDs. Those with a result are not sent again.
-	if err := c.readNewResults(ctx); err != nil {
+	defer func() { err = errors.Join(cmp.Or(err, r.locked(r.dropStaleResults)), r.close()) }()
+	c := &resultCollector{Run: r}
+	if err := r.prepare(ctx, c); err != nil {
 		return err
 	}
 	group, ctx := errgroup.WithContext(ctx)
@@ -93,62 +107,112 @@ func (r *Run) Execute(ctx context.Context) (err error) {
 	return group.Wait()
 }
 
-func (r *Run) prepare() error {
+func (r *Run) locked(do func() error) error {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if err := r.openFiles(); err != nil {
-		return err
-	}
-	r.earlier = r.ledger.done
-	f, ok := r.Input.(*os.File)
-	if !ok {
-		return nil
-	}
-	info, err := f.Stat()
-	if err != nil || !info.Mode().IsRegular() {
-		return err
-	}
-	start, err := f.Seek(0, io.SeekCurrent)
+	return do()
+}
+
+// prepare does all that comes before the first call.
+func (r *Run) prepare(ctx context.Context, c *resultCollector) error {
+	file, err := asInputFile(r.Input)
 	if err != nil {
 		return err
 	}
-	for in, last := newRecordReader(io.NewSectionReader(f, start, info.Size())), 0; ; r.total++ {
-		rec, err := in.next()
-		if err == io.EOF {
-			return r.ledger.checkNoneAcceptedAfter(last)
-		}
-		if err == nil {
-			err = r.ledger.checkUnchanged(last, rec)
-		}
-		if err != nil {
-			return err
-		}
-		last = rec.line
+	if err := r.locked(r.openFiles); err != nil {
+		return err
 	}
-}
-
-// writeResult writes a result, unless its line has one.
-func (r *Run) writeResult(result Result) error {
+	if err := r.chooseFormat(file); err != nil {
+		return err
+	}
+	// What has failed since the last run must be known before the input is compared.
+	err = c.readNewResults(ctx)
+	if err == nil && r.RetryFailed {
+		err = c.lookUpMissingResults(ctx, maxUnfinishedBeforeRetry)
+	}
+	if err == nil && file != nil {
+		err = r.locked(func() error { return r.checkFile(ctx, file) })
+	}
+	if err == nil && r.RetryFailed {
+		err = r.forgetFailures(ctx)
+	}
+	if err != nil {
+		return err
+	}
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if !r.ledger.recordResult(result.Line, result.State == statusSucceeded) {
+	r.earlier = r.ledger.done
+	return r.dropStaleResults()
+}
+
+// chooseFormat sets Format and WithInput. A run that has begun keeps both.
+func (r *Run) chooseFormat(file *inputFile) (err error) {
+	begun, chosen := r.journal.format, r.Format
+	switch {
+	case begun != "" && chosen != "" && chosen != begun && (chosen != FormatLines || begun != formatRawLines):
+		return fmt.Errorf("the results were begun without --format %s: omit the flag, or use another file for --results", chosen)
+	case r.WithInput && r.journal.hasCalls && !r.journal.hasInputs:
+		return errors.New("the results were begun without --with-input: omit the flag, or use another file for --results")
+	}
+	r.WithInput = r.WithInput || r.journal.hasInputs
+	if file == nil {
+		r.Format = cmp.Or(begun, chosen, FormatLines)
 		return nil
+	}
+	r.Format, err = file.format(cmp.Or(begun, chosen))
+	if err == nil && begun == "" && chosen == "" && file.isTable() {
+		r.Notef("each row is sent as text, and so is the header; with --format csv, each row becomes a JSON object")
+	}
+	return err
+}
+
+// checkFile reads the whole input, and counts its records. It needs mu.
+func (r *Run) checkFile(ctx context.Context, file *inputFile) error {
+	check := inputCheck{ledger: &r.ledger, failedMayChange: r.RetryFailed}
+	err := eachRecord(file.reader(), r.Format, r.noteOnce, func(rec record) error {
+		r.total++
+		file.noteDoubts(rec, r.noteOnce)
+		return cmp.Or(check.next(rec), ctx.Err())
+	})
+	if err != nil {
+		return err
+	}
+	if r.total == 1 && file.extension == ".json" {
+		r.Notef("the file has only one record; if the records lie inside it, pipe them in with jq -c '.NAME[]'")
+	}
+	return check.end()
+}
+
+// recordResult is that of the ledger. It needs mu.
+func (r *Run) recordResult(result *Result) (isFirst bool) {
+	if result.failureKind() == "" {
+		delete(r.journal.inputs, result.Line)
+	}
+	return r.ledger.recordResult(result)
+}
+
+// writeResult writes a result, unless its line has one. It needs mu.
+func (r *Run) writeResult(result Result) (err error) {
+	result.InputCopy, err = r.journal.input(result.Line)
+	if err != nil || !r.recordResult(&result) {
+		return err
 	}
 	switch {
 	case result.State == statusRejected:
 		r.Notef("line %d was not queued: %s", result.Line, result.Reason)
 	case result.State == statusExpired:
-		r.warnOnce(statusExpired, "the result of line %d has expired (WEIR_ASYNC_RESULT_TIME), and others may have too: look for the state %q", result.Line, statusExpired)
+		r.noteOnce("the result of line %d has expired (WEIR_ASYNC_RESULT_TIME), and others may have too: look for the state %q", result.Line, statusExpired)
+	case result.State != statusSucceeded:
+		r.noteOnce("line %d is the first that has failed: %s", result.Line, result.explain())
 	case result.Cut:
-		r.warnOnce("cut", `the response to line %d has %d bytes, and was cut: raise WEIR_ASYNC_RESULT_SIZE. All such results have "cut":true`, result.Line, result.Size)
+		r.noteOnce(`the response to line %d has %d bytes, and was cut: raise WEIR_ASYNC_RESULT_SIZE. All such results have "cut":true`, result.Line, result.Size)
 	}
 	return r.Encode(r.Output, result)
 }
 
-// warnOnce needs mu.
-func (r *Run) warnOnce(kind, format string, args ...any) {
-	if !r.noted[kind] {
-		r.noted[kind] = true
+// noteOnce is a noteFunc.
+func (r *Run) noteOnce(format string, args ...any) {
+	if _, noted := r.noted.LoadOrStore(format, true); !noted {
 		r.Notef(format, args...)
 	}
 }

@@ -1,6 +1,7 @@
 package dataset
 
 import (
+	"cmp"
 	"fmt"
 	"io"
 	"os"
@@ -12,16 +13,20 @@ import (
 	"golang.org/x/text/encoding/unicode"
 )
 
-func readAll(t *testing.T, from io.Reader) (all []string) {
-	for in := newRecordReader(from); ; {
-		r, err := in.next()
-		if err == io.EOF {
-			return all
-		} else if err != nil {
-			t.Fatal(err)
-		}
+func readAs(from io.Reader, format Format) (all []string, err error) {
+	err = eachRecord(from, format, func(string, ...any) {}, func(r record) error {
 		all = append(all, fmt.Sprint(r.line, ":", string(r.body)))
+		return nil
+	})
+	return all, err
+}
+
+func readAll(t *testing.T, from io.Reader) []string {
+	all, err := readAs(from, formatRawLines)
+	if err != nil {
+		t.Fatal(err)
 	}
+	return all
 }
 
 func TestInputAsPeopleSaveIt(t *testing.T) {
@@ -72,13 +77,33 @@ func TestFilesOfVersion1Open(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer r.close()
-	if text, _ := os.ReadFile(r.ResultsFile); string(text) != result || r.journal.position != 12 || r.callIDPrefix() != "abcdefghijklmnop-" || r.ledger.failed != 1 {
+	if text, _ := os.ReadFile(r.ResultsFile); string(text) != result || r.journal.position != 12 || r.callIDPrefix() != "abcdefghijklmnop-" || r.ledger.failed != 1 || r.journal.format != formatRawLines {
 		t.Errorf("results %q, journal %+v, %d failed", text, r.journal, r.ledger.failed)
 	}
 	for i, body := range []string{"b", "new", "a"} {
 		rec := record{line: i + 1, body: []byte(body)}
-		if isNew, err := r.recordInput(i, rec, false); err != nil || isNew != (body == "new") {
+		if isNew, err := r.recordInput(&inputCheck{ledger: &r.ledger, last: i}, rec); err != nil || isNew != (body == "new") {
 			t.Errorf("line %d: new: %v, %v", rec.line, isNew, err)
 		}
+	}
+}
+
+// The run was killed during --retry-failed: the journal has given up the call of line 3, and the file still has its result.
+func TestFilesOfVersion2Open(t *testing.T) {
+	dir := t.TempDir()
+	if err := os.CopyFS(dir, os.DirFS("testdata")); err != nil {
+		t.Fatal(err)
+	}
+	r := &Run{Config: Config{Function: "wc.default", ResultsFile: filepath.Join(dir, "version2")}}
+	defer r.close()
+	if err := cmp.Or(r.openFiles(), r.chooseFormat(nil), r.dropStaleResults()); err != nil {
+		t.Fatal(err)
+	}
+	text, _ := os.ReadFile(r.ResultsFile)
+	if strings.Count(string(text), "\n") != 1 || !r.ledger.at(2).done || *r.ledger.at(3) != (lineState{round: 1}) || r.Format != FormatCSV || !r.WithInput {
+		t.Errorf("results %q, line 3 %+v, %+v", text, r.ledger.at(3), r.Config)
+	}
+	if c, err := r.journal.input(4); string(c.Input) != `{"n":"c"}` || !r.ledger.awaits(4, "pnbiqibqacsx5ero72o6fzmimq-3") {
+		t.Errorf("line 4: got the input %s, %v, and %+v", c.Input, err, r.ledger.at(4))
 	}
 }

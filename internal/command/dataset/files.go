@@ -1,12 +1,15 @@
 package dataset
 
 import (
+	"bufio"
+	"cmp"
 	"encoding/json"
 	"errors"
 	"fmt"
 	"io/fs"
 	"math"
 	"os"
+	"path/filepath"
 
 	"golang.org/x/sys/unix"
 )
@@ -14,6 +17,7 @@ import (
 // openFiles opens the journal and the results, and reads what earlier runs have written.
 func (r *Run) openFiles() (err error) {
 	request := r.Function + r.Path
+	r.journal.inputs = map[int]fileSection{}
 	if r.ResultsFile == "" {
 		r.journal.file, err = os.CreateTemp("", "weir-calls-")
 		if err != nil {
@@ -57,23 +61,77 @@ func (r *Run) openFiles() (err error) {
 }
 
 func (r *Run) loadResults() error {
-	number, damaged := 0, false
-	err := eachLine(r.results, func(text []byte) bool {
-		var result struct {
-			Line  int
-			State string
+	err := r.eachResult(func(result *Result, _ []byte) error {
+		if r.ledger.isStale(result) {
+			r.hasStaleResults = true
+		} else {
+			r.recordResult(result)
+		}
+		return nil
+	})
+	if err != nil {
+		return err
+	}
+	return truncatePartialLine(r.results)
+}
+
+// eachResult passes the results in the file to do, without their responses.
+func (r *Run) eachResult(do func(result *Result, text []byte) error) (failure error) {
+	number := 0
+	err := eachLine(r.results, 0, func(text []byte, _ int64) bool {
+		var head struct {
+			Line, Status      int
+			ID, State, Reason string
+			Cut               bool
 		}
 		number++
-		damaged = json.Unmarshal(text, &result) != nil || result.Line < 1 || result.Line > math.MaxInt32
-		if !damaged {
-			r.ledger.recordResult(result.Line, result.State == statusSucceeded)
+		if json.Unmarshal(text, &head) != nil || head.Line < 1 || head.Line > math.MaxInt32 {
+			failure = fmt.Errorf("line %d of %s is not a result: undo that change, or use another file for --results", number, r.ResultsFile)
+		} else {
+			failure = do(&Result{Line: head.Line, Status: head.Status, ID: head.ID, State: head.State, Reason: head.Reason, Cut: head.Cut}, text)
 		}
-		return !damaged
+		return failure == nil
 	})
-	if damaged {
-		return fmt.Errorf("line %d of %s is not a result: undo that change, or use another file for --results", number, r.ResultsFile)
+	return cmp.Or(failure, err)
+}
+
+// dropStaleResults replaces the file by one without the results that no longer count. It needs mu.
+func (r *Run) dropStaleResults() error {
+	if !r.hasStaleResults {
+		return nil
 	}
-	return errors.Join(err, truncatePartialLine(r.results))
+	name, err := filepath.EvalSymlinks(r.ResultsFile)
+	if err != nil {
+		return err
+	}
+	info, err := r.results.Stat()
+	if err != nil {
+		return err
+	}
+	temporary := name + "." + r.journal.Run + ".tmp"
+	_ = os.Remove(temporary) // a killed run may have left it
+	f, err := os.OpenFile(temporary, os.O_RDWR|os.O_CREATE|os.O_EXCL|os.O_APPEND, 0o600)
+	if err != nil {
+		return err
+	}
+	_ = f.Chmod(info.Mode()) // not every file system has modes
+	to := bufio.NewWriterSize(f, readBufferSize)
+	err = r.eachResult(func(result *Result, text []byte) (err error) {
+		if r.ledger.at(result.Line).done && !r.ledger.isStale(result) {
+			_, err = to.Write(text)
+		}
+		return err
+	})
+	err = cmp.Or(err, to.Flush(), f.Sync(), r.journal.file.Sync())
+	if err == nil {
+		err = os.Rename(temporary, name)
+	}
+	if err != nil {
+		return errors.Join(err, f.Close(), os.Remove(temporary))
+	}
+	old := r.results
+	r.results, r.Output, r.hasStaleResults = f, f, false
+	return old.Close()
 }
 
 func (r *Run) close() error {

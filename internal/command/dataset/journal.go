@@ -2,6 +2,7 @@ package dataset
 
 import (
 	"bufio"
+	"bytes"
 	"crypto/rand"
 	"encoding/json"
 	"errors"
@@ -17,18 +18,29 @@ import (
 //
 //	a LINE CHECKSUM ID    weir has accepted this line of the input as that call
 //	r NUMBER              the results up to this number of weir's feed have been written
+//	f FORMAT              the records that follow were read in this format
+//	i LINE JSON           the InputCopy of the line's next call
+//	x LINE                the line's call and result no longer count, so that it can run again
 //
-// It contains the IDs of calls, so only its owner may read it.
+// Version 1 had only a and r, and always read lines. A journal contains the IDs of calls, so only its owner may read it.
 type journal struct {
 	file *os.File
 	journalHeader
 	// position is the last NUMBER. hasPosition is false without one.
 	position    uint64
 	hasPosition bool
+	// format is empty until the first record is sent.
+	format Format
+	// inputs has where the InputCopy of each line without a successful result is. hasInputs is true if there ever was one.
+	inputs    map[int]fileSection
+	hasInputs bool
+	hasCalls  bool
 }
 
+type fileSection struct{ offset, length int64 }
+
 const (
-	journalVersion = 1
+	journalVersion = 2
 	journalSuffix  = ".journal"
 )
 
@@ -55,13 +67,6 @@ func (j *journal) load(request string, l *lineTracker) error {
 	if err := truncatePartialLine(j.file); err != nil {
 		return err
 	}
-	err := j.scan(func(c acceptedCall) bool {
-		l.at(c.line).checksum = c.checksum
-		return true
-	}, func(position uint64) { j.position, j.hasPosition = position, true })
-	if err != nil {
-		return err
-	}
 	switch err := json.NewDecoder(io.NewSectionReader(j.file, 0, math.MaxInt64)).Decode(&j.journalHeader); {
 	case err != nil || j.Version == 0:
 		return fmt.Errorf("%s is not a journal of weir calls submit: use another file for --results", j.file.Name())
@@ -69,8 +74,30 @@ func (j *journal) load(request string, l *lineTracker) error {
 		return fmt.Errorf("a newer version of weir has written %s: use that version", j.file.Name())
 	case j.Request != request:
 		return fmt.Errorf("the results were begun for %s, not for %s: repeat the first command, or use another file for --results", j.Request, request)
+	case j.Version == 1:
+		j.format = formatRawLines
 	}
-	return nil
+	return eachLine(j.file, 0, func(text []byte, offset int64) bool {
+		kind, rest, _ := strings.Cut(strings.TrimSpace(string(text)), " ")
+		first, _, _ := strings.Cut(rest, " ")
+		number, err := strconv.ParseUint(first, 10, 64)
+		switch c, isAccepted := parseAccepted(text); {
+		case isAccepted:
+			l.recordAccepted(c)
+			j.hasCalls = true
+		case kind == "f":
+			j.format = Format(rest)
+		case err != nil:
+		case kind == "r":
+			j.position, j.hasPosition = number, true
+		case number > math.MaxInt32:
+		case kind == "x":
+			l.beginRound(int(number))
+		case kind == "i":
+			j.inputs[int(number)], j.hasInputs = fileSection{offset, int64(len(text))}, true
+		}
+		return true
+	})
 }
 
 // acceptedCall is a line of the input that has become a call.
@@ -91,40 +118,76 @@ func (j *journal) addResultPosition(position uint64) error {
 	return err
 }
 
-// scan reads the journal from its beginning, until onAccepted returns false. Others may add to it meanwhile.
-func (j *journal) scan(onAccepted func(acceptedCall) bool, onPosition func(resultPosition uint64)) error {
-	return eachLine(j.file, func(text []byte) bool {
-		switch f := strings.Fields(string(text)); {
-		case len(f) == 4 && f[0] == "a":
-			line, err1 := strconv.ParseUint(f[1], 10, 31)
-			checksum, err2 := strconv.ParseUint(f[2], 16, 32)
-			return errors.Join(err1, err2) != nil || onAccepted(acceptedCall{int(line), uint32(checksum), f[3]})
-		case len(f) == 2 && f[0] == "r":
-			if position, err := strconv.ParseUint(f[1], 10, 64); err == nil {
-				onPosition(position)
-			}
-		}
-		return true
-	})
+func (j *journal) addFormat(format Format) error {
+	if j.format != "" {
+		return nil
+	}
+	j.format = format
+	_, err := fmt.Fprintf(j.file, "f %s\n", format)
+	return err
 }
 
-// eachLine passes the complete lines of f to do, until that returns false.
-func eachLine(f *os.File, do func(text []byte) bool) error {
-	from := bufio.NewReaderSize(io.NewSectionReader(f, 0, math.MaxInt64), 64<<10)
+func (j *journal) addRound(line int) error {
+	_, err := fmt.Fprintf(j.file, "x %d\n", line)
+	return err
+}
+
+func (j *journal) addInput(line int, c InputCopy) error {
+	offset, err := j.file.Seek(0, io.SeekEnd)
+	if err != nil {
+		return err
+	}
+	text, _ := json.Marshal(c) // Input is valid
+	n, err := fmt.Fprintf(j.file, "i %d %s\n", line, text)
+	j.inputs[line] = fileSection{offset, int64(n)}
+	return err
+}
+
+// input returns the copy of a line, which is empty if there is none.
+func (j *journal) input(line int) (c InputCopy, err error) {
+	at, ok := j.inputs[line]
+	if !ok {
+		return c, nil
+	}
+	text := make([]byte, at.length)
+	if _, err := j.file.ReadAt(text, at.offset); err != nil {
+		return c, err
+	}
+	err = json.Unmarshal(bytes.TrimLeft(text, "i 0123456789"), &c)
+	return c, err
+}
+
+func parseAccepted(text []byte) (c acceptedCall, ok bool) {
+	if !bytes.HasPrefix(text, []byte("a ")) {
+		return c, false
+	}
+	f := strings.Fields(string(text))
+	if len(f) != 4 {
+		return c, false
+	}
+	line, err1 := strconv.ParseUint(f[1], 10, 31)
+	checksum, err2 := strconv.ParseUint(f[2], 16, 32)
+	return acceptedCall{int(line), uint32(checksum), f[3]}, errors.Join(err1, err2) == nil
+}
+
+// eachLine passes the complete lines of f from an offset on to do, until that returns false. Others may add to f meanwhile.
+func eachLine(f *os.File, offset int64, do func(text []byte, offset int64) bool) error {
+	from := bufio.NewReaderSize(io.NewSectionReader(f, offset, math.MaxInt64), readBufferSize)
 	for {
 		text, err := from.ReadBytes('\n')
-		if err == io.EOF || err == nil && !do(text) {
+		if err == io.EOF || err == nil && !do(text, offset) {
 			return nil
 		} else if err != nil {
 			return err
 		}
+		offset += int64(len(text))
 	}
 }
 
 // truncatePartialLine removes what a killed run has written of its last line.
 func truncatePartialLine(f *os.File) error {
 	var size int64
-	if err := eachLine(f, func(text []byte) bool { size += int64(len(text)); return true }); err != nil {
+	if err := eachLine(f, 0, func(text []byte, _ int64) bool { size += int64(len(text)); return true }); err != nil {
 		return err
 	}
 	return f.Truncate(size)

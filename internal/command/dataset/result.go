@@ -1,6 +1,10 @@
 package dataset
 
 import (
+	"encoding/json"
+	"fmt"
+	"strconv"
+	"strings"
 	"unicode/utf8"
 
 	"github.com/weir-run/weir/internal/scale/queue"
@@ -29,6 +33,56 @@ type Result struct {
 	// Cut means that only the beginning of Size bytes was stored.
 	Cut  bool  `json:"cut,omitempty"`
 	Size int64 `json:"size,omitempty"`
+	InputCopy
+}
+
+// InputCopy is the record of a Result, with Config.WithInput.
+type InputCopy struct {
+	// Input is the record itself if that is JSON, and otherwise a string. InputBase64 is for one that is not UTF-8.
+	Input       json.RawMessage `json:"input,omitempty"`
+	InputBase64 []byte          `json:"inputBase64,omitempty"`
+}
+
+func copyOf(r record) (c InputCopy) {
+	switch {
+	case r.tooLong:
+	case !utf8.Valid(r.body):
+		c.InputBase64 = r.body
+	case r.isJSON():
+		c.Input = r.body
+	default:
+		c.Input, _ = json.Marshal(string(r.body)) // a string
+	}
+	return c
+}
+
+// failureKind follows a number in the summary. It is empty for a whole, successful result.
+func (r *Result) failureKind() string {
+	switch {
+	case r.State == statusSucceeded && r.Cut:
+		return "cut"
+	case r.State == statusSucceeded:
+		return ""
+	case r.State == statusRejected || r.State == statusExpired:
+		return r.State
+	case r.Reason == "cancelled":
+		return "canceled"
+	case r.Status != 0:
+		return fmt.Sprint("with status ", r.Status)
+	}
+	return "without a response"
+}
+
+// explain returns the reason, which has the status, and the start of the response.
+func (r *Result) explain() string {
+	text := strings.TrimPrefix(r.Reason, "status: ")
+	if status := strconv.Itoa(r.Status); r.Status != 0 && !strings.Contains(text, status) {
+		text += " (status " + status + ")"
+	}
+	if r.Response != nil && strings.TrimSpace(*r.Response) != "" {
+		text += fmt.Sprintf("; the response begins: %.200s", strings.Join(strings.Fields(*r.Response), " "))
+	}
+	return text
 }
 
 func resultOf(line int, call *queue.Call) Result {

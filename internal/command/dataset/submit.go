@@ -2,9 +2,8 @@ package dataset
 
 import (
 	"context"
-	"encoding/json"
 	"fmt"
-	"io"
+	"maps"
 	"net/http"
 	"strconv"
 
@@ -25,7 +24,7 @@ const (
 )
 
 // ReservedHeaders are set for each call, so Config.Header must not have them.
-var ReservedHeaders = []string{contract.HeaderCallID, client.HeaderIdempotencyKey}
+var ReservedHeaders = []string{contract.HeaderCallID, client.HeaderIdempotencyKey, queue.HeaderDataset}
 
 // submitAll queues the records that weir has not accepted yet.
 func (r *Run) submitAll(ctx context.Context) error {
@@ -71,18 +70,10 @@ func (r record) semaphoreWeight() int64 { return min(int64(len(r.body)), maxInFl
 
 // readAll sends the new records of the input to a channel.
 func (r *Run) readAll(ctx context.Context, to chan<- record, memory *semaphore.Weighted) error {
-	for in, last := newRecordReader(r.Input), 0; ; {
-		rec, err := in.next()
-		if err != nil && err != io.EOF {
-			return fmt.Errorf("read the input: %w", err)
-		}
-		isNew, changed := r.recordInput(last, rec, err == io.EOF)
-		if changed != nil || err == io.EOF {
-			return changed
-		}
-		last = rec.line
-		if !isNew {
-			continue
+	check := inputCheck{ledger: &r.ledger}
+	err := eachRecord(r.Input, r.Format, r.noteOnce, func(rec record) error {
+		if isNew, err := r.recordInput(&check, rec); err != nil || !isNew {
+			return err
 		}
 		for !r.NoWait && r.pendingCount() > maxPendingRecords {
 			if err := wait.Sleep(ctx, maxPollInterval); err != nil {
@@ -94,10 +85,15 @@ func (r *Run) readAll(ctx context.Context, to chan<- record, memory *semaphore.W
 		}
 		select {
 		case to <- rec:
+			return nil
 		case <-ctx.Done():
 			return ctx.Err()
 		}
+	})
+	if err != nil {
+		return err
 	}
+	return r.locked(check.end)
 }
 
 func (r *Run) pendingCount() int {
@@ -106,49 +102,78 @@ func (r *Run) pendingCount() int {
 	return r.ledger.pending
 }
 
-// recordInput enters the record after the line last, or the end of the input, into the ledger.
-func (r *Run) recordInput(last int, rec record, end bool) (isNew bool, err error) {
+// recordInput enters a record into the ledger, and reports whether it must be sent.
+func (r *Run) recordInput(check *inputCheck, rec record) (isNew bool, err error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if end {
-		return false, r.ledger.checkNoneAcceptedAfter(last)
-	}
-	if err := r.ledger.checkUnchanged(last, rec); err != nil {
+	if err := check.next(rec); err != nil || !r.ledger.recordInput(rec) {
 		return false, err
 	}
-	return r.ledger.recordInput(rec), nil
+	err = r.journal.addFormat(r.Format)
+	if err == nil && r.WithInput {
+		err = r.journal.addInput(rec.line, copyOf(rec))
+	}
+	return true, err
 }
 
 func (r *Run) submit(ctx context.Context, rec record) error {
+	reject := func(status int, reason string) error {
+		return r.locked(func() error {
+			return r.writeResult(Result{Line: rec.line, State: statusRejected, Status: status, Reason: reason})
+		})
+	}
 	if rec.tooLong {
-		return r.writeResult(Result{Line: rec.line, State: statusRejected, Reason: fmt.Sprintf("it has more than %d bytes, which no WEIR_ASYNC_MAX_BODY allows", maxLineSize)})
+		return reject(0, fmt.Sprintf("it has more than %d bytes, which no WEIR_ASYNC_MAX_BODY allows", maxLineSize))
 	}
-	header := http.Header{"Content-Type": {"text/plain; charset=utf-8"}}
-	if (rec.body[0] == '{' || rec.body[0] == '[') && json.Valid(rec.body) {
-		header["Content-Type"] = []string{"application/json"}
-	}
-	for name, values := range r.Header {
-		header[name] = values
-	}
-	header[contract.HeaderCallID] = []string{r.callIDPrefix() + strconv.Itoa(rec.line)}
-	header[client.HeaderIdempotencyKey] = []string{fmt.Sprintf("%s-%d-%x", r.journal.Secret, rec.line, rec.checksum())}
-	var id string
+	header, call := r.headerFor(rec), acceptedCall{line: rec.line, checksum: rec.checksum()}
 	err := r.link.retry(ctx, func(weir *client.Client) (err error) {
 		// A request that Ctrl-C has ended may have been accepted, and the journal would not know.
-		id, err = weir.Submit(context.WithoutCancel(ctx), r.Function, r.Path, header, rec.body)
+		call.id, err = weir.Submit(context.WithoutCancel(ctx), r.Function, r.Path, header, rec.body)
 		return err
 	})
 	if client.HasStatus(err, http.StatusRequestEntityTooLarge) {
-		return r.writeResult(Result{Line: rec.line, State: statusRejected, Status: http.StatusRequestEntityTooLarge, Reason: err.Error()})
+		return reject(http.StatusRequestEntityTooLarge, err.Error())
 	} else if err != nil {
 		return err
 	}
+	seenEarly := false
+	err = r.locked(func() error {
+		seenEarly = r.ledger.at(rec.line).seenEarly
+		if err := r.recordAccepted(call); err != nil || !r.NoWait || r.ResultsFile != "" {
+			return err
+		}
+		queued := Result{Line: rec.line, ID: call.id, State: string(queue.StateQueued)}
+		if r.WithInput {
+			queued.InputCopy = copyOf(rec)
+		}
+		return r.Encode(r.Output, queued)
+	})
+	if err == nil && seenEarly {
+		err = r.lookUp(ctx, call)
+	}
+	return err
+}
+
+// recordAccepted needs mu.
+func (r *Run) recordAccepted(c acceptedCall) error {
+	r.ledger.recordAccepted(c)
+	return r.journal.addAccepted(c)
+}
+
+func (r *Run) headerFor(rec record) http.Header {
+	header := http.Header{"Content-Type": {"text/plain; charset=utf-8"}, queue.HeaderDataset: {"true"}}
+	if rec.isJSON() {
+		header["Content-Type"] = []string{"application/json"}
+	}
+	maps.Copy(header, r.Header)
+	key := fmt.Sprintf("%s-%d-%x", r.journal.Secret, rec.line, rec.checksum())
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if err := r.journal.addAccepted(acceptedCall{rec.line, rec.checksum(), id}); err != nil || !r.NoWait || r.ResultsFile != "" {
-		return err
+	if round := r.ledger.at(rec.line).round; round > 0 {
+		key += fmt.Sprint("-", round)
 	}
-	return r.Encode(r.Output, Result{Line: rec.line, ID: id, State: string(queue.StateQueued)})
+	header[contract.HeaderCallID], header[client.HeaderIdempotencyKey] = []string{r.callIDPrefix() + strconv.Itoa(rec.line)}, []string{key}
+	return header
 }
 
 func (r *Run) callIDPrefix() string { return r.journal.Run + "-" }

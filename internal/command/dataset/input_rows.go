@@ -1,0 +1,190 @@
+package dataset
+
+import (
+	"bufio"
+	"bytes"
+	"encoding/csv"
+	"errors"
+	"fmt"
+	"io"
+	"strings"
+)
+
+// rowReader joins the lines of a CSV file to rows. Package csv cannot do that here: it keeps no row's text, does not end a line
+// at CR, and has no limit for a cell whose quote is never closed.
+type rowReader struct {
+	// ahead has lines that come before those of rest, which may be nil.
+	ahead     []record
+	rest      *lineReader
+	separator byte
+	// row is the number of the last row, and firstLine where it began.
+	row, firstLine int
+	buffer         bufio.Reader
+}
+
+var errOpenQuote = errors.New(`a cell begins with " but does not end with one: close it, and write "" for a " inside it; or send each line as it is with --format lines`)
+
+func (in *rowReader) nextLine() (record, error) {
+	switch {
+	case len(in.ahead) > 0:
+		r := in.ahead[0]
+		in.ahead = in.ahead[1:]
+		return r, nil
+	case in.rest == nil:
+		return record{}, io.EOF
+	}
+	return in.rest.nextOrBlank()
+}
+
+func (in *rowReader) next() (record, error) {
+	r, err := in.nextLine()
+	for in.row++; err == nil && r.isBlank(); in.row++ {
+		r, err = in.nextLine()
+	}
+	if err != nil {
+		return record{}, err
+	}
+	in.firstLine, r.line = r.line, in.row
+	for open, _ := in.scanQuotes(r.body, false); open; {
+		more, err := in.nextLine()
+		if err != nil && err != io.EOF {
+			return record{}, err
+		}
+		var stray bool
+		open, stray = in.scanQuotes(more.body, true)
+		if err != nil || stray || more.tooLong || len(r.body) > maxLineSize {
+			return record{}, fmt.Errorf("line %d: %w", in.firstLine, errOpenQuote)
+		}
+		r.body = append(append(r.body, '\n'), more.body...)
+	}
+	return r, nil
+}
+
+// scanQuotes reports whether a line ends inside a quoted cell, and whether a cell goes on after its closing quote.
+func (in *rowReader) scanQuotes(line []byte, beginsOpen bool) (open, stray bool) {
+	open = beginsOpen
+	for i := 0; i < len(line); i++ {
+		switch {
+		case line[i] != '"':
+		case !open:
+			open = i == 0 || line[i-1] == in.separator
+		case i+1 < len(line) && line[i+1] == '"':
+			i++
+		default:
+			open, stray = false, stray || i+1 < len(line) && line[i+1] != in.separator
+		}
+	}
+	return open, stray
+}
+
+// cells splits the last row. A quote inside a cell without quotes is text, as in 5" disk.
+func (in *rowReader) cells(row []byte) ([]string, error) {
+	row = bytes.TrimSuffix(row, []byte("\x1a"))
+	if _, stray := in.scanQuotes(row, false); stray {
+		return nil, fmt.Errorf("line %d: %w", in.firstLine, errOpenQuote)
+	}
+	in.buffer.Reset(bytes.NewReader(row))
+	parser := csv.NewReader(&in.buffer)
+	parser.Comma, parser.LazyQuotes = rune(in.separator), true
+	return parser.Read()
+}
+
+// The separator and the header are found in the first sampleLines lines, or sampleBytes. A pipe must deliver these before
+// the first call.
+const (
+	sampleLines = 1000
+	sampleBytes = 1 << 20
+)
+
+// tableSample is the beginning of a CSV file.
+type tableSample struct {
+	lines []record
+	rest  *lineReader // nil if there is none
+	// declared is the separator of a first line such as sep=; or 0.
+	declared byte
+}
+
+// sampleRow is a row that is not empty.
+type sampleRow struct {
+	row, line int
+	cells     []string
+}
+
+func readTableSample(from *lineReader) (s tableSample, err error) {
+	s.rest = from
+	for size := 0; len(s.lines) < sampleLines && size < sampleBytes; {
+		r, err := from.nextOrBlank()
+		if err == io.EOF {
+			s.rest = nil
+			break
+		} else if err != nil {
+			return s, err
+		}
+		s.lines, size = append(s.lines, r), size+len(r.body)
+	}
+	if len(s.lines) > 0 {
+		if rest, ok := strings.CutPrefix(strings.ToLower(strings.Trim(string(s.lines[0].body), `"`)), "sep="); ok && rest != "" && strings.Trim(rest[1:], ",; \t") == "" {
+			s.declared = rest[0]
+		}
+	}
+	return s, nil
+}
+
+func (s tableSample) allRows(separator byte) *rowReader {
+	return &rowReader{ahead: s.lines, rest: s.rest, separator: separator}
+}
+
+// rows returns those that can be read with a separator, without a line that declares it.
+func (s tableSample) rows(separator byte) (all []sampleRow) {
+	in := &rowReader{ahead: s.lines, separator: separator}
+	for len(in.ahead) > 0 {
+		if r, err := in.next(); err == nil && (r.line > 1 || s.declared == 0) {
+			if cells, _ := in.cells(r.body); filledWidth(cells) > 0 {
+				all = append(all, sampleRow{r.line, in.firstLine, cells})
+			}
+		}
+	}
+	return all
+}
+
+// findSeparator returns the one that gives the most rows the same number of cells. A table with one column gets a comma.
+func (s tableSample) findSeparator() (best byte, ambiguous error) {
+	if s.declared != 0 {
+		return s.declared, nil
+	}
+	best = ','
+	bestCount, bestWidth := 0, 0
+	for _, separator := range []byte(",;\t|") {
+		rows := s.rows(separator)
+		width, count := commonWidth(rows, func(cells []string) int { return len(cells) })
+		switch {
+		case width < 2:
+		case count > bestCount || count == bestCount && width > bestWidth:
+			best, bestCount, bestWidth, ambiguous = separator, count, width, nil
+		case count == bestCount && width == bestWidth:
+			ambiguous = fmt.Errorf("line %d: both %q and %q could separate the cells: add a first line such as sep=;", rows[0].line, best, separator)
+		}
+	}
+	return best, ambiguous
+}
+
+// commonWidth returns the most frequent width, or of several the largest.
+func commonWidth(rows []sampleRow, widthOf func([]string) int) (width, count int) {
+	counts := map[int]int{}
+	for _, r := range rows {
+		w := widthOf(r.cells)
+		counts[w]++
+		if counts[w] > count || counts[w] == count && w > width {
+			width, count = w, counts[w]
+		}
+	}
+	return width, count
+}
+
+// filledWidth counts the cells up to the last that is not empty.
+func filledWidth(cells []string) int {
+	for len(cells) > 0 && strings.TrimSpace(cells[len(cells)-1]) == "" {
+		cells = cells[:len(cells)-1]
+	}
+	return len(cells)
+}

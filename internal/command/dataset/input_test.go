@@ -1,0 +1,111 @@
+package dataset
+
+import (
+	"compress/gzip"
+	"encoding/json"
+	"io"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"golang.org/x/text/encoding/unicode"
+)
+
+func packed(text string) string {
+	var b strings.Builder
+	w := gzip.NewWriter(&b)
+	_, _ = io.WriteString(w, text)
+	_ = w.Close()
+	return b.String()
+}
+
+// checkFile compares the records of a file with want, or after a ! the error.
+func checkFile(t *testing.T, name, text string, chosen Format, want string) {
+	t.Helper()
+	path := filepath.Join(t.TempDir(), name)
+	if err := os.WriteFile(path, []byte(text), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	f, _ := os.Open(path)
+	defer f.Close()
+	file, _ := asInputFile(f)
+	var all []string
+	format, err := file.format(chosen)
+	if err == nil {
+		all, err = readAs(f, format)
+	}
+	got := strings.Join(all, "|")
+	if message, isError := strings.CutPrefix(want, "!"); isError != (err != nil) || isError && !strings.Contains(err.Error(), message) || !isError && got != want {
+		t.Errorf("%s %q: got %s, %v, want %s", name, text, got, err, want)
+	}
+}
+
+func TestFilesAreReadAsWhatTheyAre(t *testing.T) {
+	for _, c := range [][3]string{
+		{"a.jsonl.gz", packed("{}\n") + packed("\n[]"), "1:{}|3:[]"},
+		{"a.gz", packed("a\nb")[:20], "!gzip file is incomplete"},
+		{"a.JSON.gz", packed(`[1, "a", [2], {"b": 1e400}]`), `1:1|2:"a"|3:[2]|4:{"b":1e400}`},
+		{"a.json", "\ufeff[\r\n {\"a\":\r\n 1}\r\n]\r\n[2]", `1:{"a":1}|2:2`},
+		{"a.json", "{\n \"a\": \"M\xfcller\"\n}\n{\n}", `1:{"a":"Müller"}|2:{}`},
+		{"a.json", "[]", ""},
+		{"a.json", "// comment\n[\n1]", "!begins in line 1"},
+		{"a.json", "[1, 2]\n\n[3]", "1:[1, 2]|3:[3]"},
+		{"a.json", "{oops\n{ }", "1:{oops|2:{ }"},
+		{"a.json", "[\n1,\n{oops}]", "!begins in line 3 is not valid JSON"},
+		{"a.json", "[\n1,\n2", "!incomplete"},
+		{"a.txt", "[\n\"a\n", "1:[|2:\"a"},
+		{"a.txt", "a\x01b\x01ä", "1:a\x01b\x01ä"},
+		{"a.csv", "a;b\r\n1;\"x\r\n\r\n\"\"y\"\r\n\r\n2;5\" disk", "1:a;b|2:1;\"x\n\n\"\"y\"|4:2;5\" disk"},
+		{"a.tsv", "a\tb\n1\t\"x\n2\t\"y\" z", "1:a\tb|2:1\t\"x|3:2\t\"y\" z"},
+		{"a.csv", "a,b\n1,\"x\ny\n2,z", "!line 2: a cell begins with"},
+		{"a.csv", "PK\x03\x04", "!save the sheet as CSV"},
+		{"a", "%PDF-1.4\n", "!send its path"},
+		{"a", "\x89PNG\r\n\x1a\n\x00\x00\x00\rIHDR", "!binary file"},
+	} {
+		checkFile(t, c[0], c[1], "", c[2])
+	}
+	checkFile(t, "a.json", "%PDF-\n[\n", FormatLines, "1:%PDF-|2:[")
+}
+
+func TestCSVAsExcelSavesIt(t *testing.T) {
+	const row = `:{"name":"Müller","price":"1,5"}`
+	utf16, _ := unicode.UTF16(unicode.LittleEndian, unicode.UseBOM).NewEncoder().String("name\tprice\r\nMüller\t1,5\r\n")
+	for _, c := range [][2]string{
+		{"\ufeffname,price\rMüller,\"1,5\"\r\x1a", "2" + row},
+		{"name;price\r\nM\xfcller;1,5\r\n;\r\n", "2" + row},
+		{utf16, "2" + row},
+		{"sep=:\nname:price\nMüller:1,5", "3" + row},
+		{"Prices, net;;\n;;\nname;price;\n\nMüller;1,5;\nname;price;", "5" + row},
+		{"Prices\n\nname;price\nMüller;1,5", "4" + row},
+		{",a\n0,\"x\n<y>\"\n1,", `2:{"column1":"0","a":"x\n<y>"}|3:{"column1":"1","a":""}`},
+		{"word\nword\na; b\nc", `2:{"word":"word"}|3:{"word":"a; b"}|4:{"word":"c"}`},
+		{"name; price\nMüller; 1,5", "2" + row},
+		{"", ""},
+		{"name\nDoe, Jane\nRoe, Rita", "!line 1 has fewer cells"},
+		{"a,b\n1,2,3\n4,5,6", "!line 1 has fewer cells"},
+		{"a,b;c\n1,2;3", "!line 1: both ',' and ';'"},
+		{"a,b\n\"1\n\",2\n3,4,5", "!line 4 has 3 cells"},
+		{"a,a\n1,2", "!two columns named"},
+		{"1,2\n3,4", "!has only numbers"},
+		{"a,b\nü,1\n\xfc,2", "!line 2 is UTF-8, but line 3 is not"},
+	} {
+		checkFile(t, "table", c[0], FormatCSV, c[1])
+	}
+}
+
+func FuzzFormats(f *testing.F) {
+	f.Add("sep=;\nt;\na;b\n\"1\r\n\";\xfc")
+	f.Add(`[{"a": 1}, 2] "x"`)
+	f.Fuzz(func(t *testing.T, text string) {
+		isJSONDocument([]byte(text))
+		for _, format := range []Format{FormatCSV, FormatJSON, formatRows} {
+			_ = eachRecord(strings.NewReader(text), format, func(string, ...any) {}, func(r record) error {
+				if r.isValue && !json.Valid(r.body) {
+					t.Errorf("%s: got %q", format, r.body)
+				}
+				return nil
+			})
+		}
+	})
+}
