@@ -96,7 +96,7 @@ func (s *callStarter) redeliverHeld(receipts []Receipt) {
 func (s *callStarter) returned(j *job, now time.Time) {
 	switch w := s.w; {
 	case j.began:
-		w.queue.markRun(now.UnixMilli())
+		w.queue.ranAt.raise(now.UnixMilli())
 		w.addDuration(j.took)
 		w.throughput.addCall(now)
 		w.readsRecords, s.lastStart = j.readRecord, now

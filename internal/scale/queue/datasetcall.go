@@ -43,17 +43,10 @@ func (j *job) waitingSince() time.Time {
 	return j.m.Accepted
 }
 
-// markRun notes a time, in Unix milliseconds, at which a handler was running a call.
-func (f *functionQueue) markRun(at int64) {
-	if at > f.ranAt.Load() { // a lost race loses only milliseconds
-		f.ranAt.Store(at)
-	}
-}
-
 // pollRanAt is called at each poll. A call that a pod rejects has a slot too, but hardly at two polls in a row.
 func (f *functionQueue) pollRanAt() int64 {
 	if running := f.running() > 0; f.ranAtLastPoll.Swap(running) && running {
-		f.markRun(time.Now().UnixMilli())
+		f.ranAt.raise(time.Now().UnixMilli())
 	}
 	return f.ranAt.Load()
 }

@@ -38,7 +38,7 @@ type functionQueue struct {
 	// refusedInRow counts consecutive calls that no handler has started.
 	refusedInRow atomic.Int64
 	// ranAt is when a call last ran in any instance, in Unix milliseconds. Until that is known, it is when f was created.
-	ranAt         atomic.Int64
+	ranAt         latestTime
 	ranAtLastPoll atomic.Bool
 	// cannotFetch is true after more than maxUnloggedFailures.
 	cannotFetch atomic.Bool
@@ -66,7 +66,7 @@ func (q *Queue) queueOf(lane Lane) *functionQueue {
 		f = &functionQueue{q: q, lane: lane, newItems: make(chan struct{}, 1), changed: make(chan struct{}, 1)}
 		f.ref, _ = RefOf(lane)
 		f.pacer = &retryPacer{log: q.cfg.Log.With("function", f.ref.String())}
-		f.markRun(time.Now().UnixMilli())
+		f.ranAt.raise(time.Now().UnixMilli())
 		q.queues[lane] = f
 	}
 	return f

@@ -68,7 +68,7 @@ func (q *Queue) receiveReport(text string) {
 		return
 	}
 	for lane, a := range r.Lanes {
-		q.queueOf(lane).markRun(a.RanAt)
+		q.queueOf(lane).ranAt.raise(a.RanAt)
 		if a.FirstWorks {
 			q.queueOf(lane).pacer.recordPeerSuccess()
 		}
