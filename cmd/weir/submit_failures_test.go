@@ -25,6 +25,8 @@ func TestRetryFailedFinishesTheRest(t *testing.T) {
 	s.weir.Until("the dead letter has run", func() bool { return strings.Count(s.run("calls", 0), "\n") == 3 })
 
 	lines := []string{"good", "unpaid", "resent", "better", "short", "shorter"}
+	s.write("in", strings.Join(lines[:3], "\n"))
+	s.run(submitToFile+" --retry-failed", 1, "changed at line 4 .* restore it")
 	s.write("in", "changed\n")
 	s.run(submitToFile+" --retry-failed", 1, "changed at line 1")
 	s.write("in", strings.Join(lines, "\n"))
@@ -49,12 +51,16 @@ func TestHandlerMayForwardItsHeaders(t *testing.T) {
 	t.Parallel()
 	s := newSubmitTest(t)
 	s.respond(func(r *http.Request, body string) int {
-		if body == "part" {
+		if body == "part" || body == "once" {
 			return 0
 		}
 		var headers []string
-		for _, name := range []string{"Idempotency-Key", "X-Call-Id"} {
+		for _, name := range []string{"Idempotency-Key", "X-Call-Id", "X-Retry"} {
 			headers = append(headers, name+": "+r.Header.Get(name))
+		}
+		s.weir.waitEnded(s.weir.submitAccepted("f", "once", headers...))
+		if r.Header.Get("X-Retry") == "0" {
+			return http.StatusInternalServerError
 		}
 		for range 3 {
 			s.weir.waitEnded(s.weir.submitAccepted("f", "part", headers...))
@@ -67,8 +73,8 @@ func TestHandlerMayForwardItsHeaders(t *testing.T) {
 	}
 	s.write("in", "a\nb\n")
 	s.run(submitToFile, 1, "0 succeeded, 2 did not")
-	if runs := s.server.runs.Load(); runs != 6 {
-		t.Errorf("%d of 6 parts have run", runs)
+	if runs := s.server.runs.Load(); runs != 8 {
+		t.Errorf("%d parts have run, want 8", runs)
 	}
 }
 

@@ -118,13 +118,14 @@ func (r *Run) observe(line int, call *queue.Call) error {
 	case !r.ledger.awaits(line, call.ID):
 	case call.State.Ended():
 		return r.writeResult(result)
+	case call.Reason == queue.ReasonDeadLettersFull:
+		r.noteOnce("line %d: %s", line, call.Reason)
+		result.State, result.Response = string(queue.StateFailed), nil
+		return r.writeResult(result)
 	case call.Attempts > 0:
 		r.ledger.recordRetrying(line)
 		if call.Result != nil { // only the feed has it
 			r.noteOnce("line %d is the first that waits for a retry: %s", line, result.explain())
-		}
-		if call.Reason == queue.ReasonDeadLettersFull {
-			r.noteOnce("line %d gets no result yet: %s", line, call.Reason)
 		}
 	case call.Reason != "":
 		r.noteOnce("line %d waits: %s", line, call.Reason)

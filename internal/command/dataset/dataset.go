@@ -11,6 +11,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"math"
 	"net/http"
 	"os"
 	"slices"
@@ -77,7 +78,7 @@ type Run struct {
 
 // New returns a Run that has not begun.
 func New(cfg Config) *Run {
-	r := &Run{Config: cfg}
+	r := &Run{Config: cfg, earlier: math.MaxInt} // until it is prepared, all results are earlier ones
 	r.link = retryingClient{connect: cfg.Weir, notef: cfg.Notef, weir: cfg.Weir()}
 	return r
 }
@@ -87,7 +88,7 @@ func (r *Run) Progress() Progress {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	return Progress{
-		Total: r.total, Read: r.ledger.records, Done: r.ledger.done, Failed: r.ledger.failed, Earlier: r.earlier,
+		Total: r.total, Read: r.ledger.records, Done: r.ledger.done, Failed: r.ledger.failed, Earlier: min(r.earlier, r.ledger.done),
 		Retrying: r.ledger.retrying, Failures: slices.Clone(r.ledger.failures),
 	}
 }
@@ -171,7 +172,7 @@ func (r *Run) checkFile(ctx context.Context, file *inputFile) error {
 	check := inputCheck{ledger: &r.ledger, failedMayChange: r.RetryFailed}
 	err := eachRecord(file.reader(), r.Format, r.noteOnce, func(rec record) error {
 		r.total++
-		file.noteDoubts(rec, r.noteOnce)
+		noteDoubts(rec, file.extension, r.noteOnce)
 		return cmp.Or(check.next(rec), ctx.Err())
 	})
 	if err != nil {

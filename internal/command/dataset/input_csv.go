@@ -40,15 +40,24 @@ func newCSVReader(from *lineReader, note noteFunc) (*csvReader, error) {
 // where a wrong guess would drop a record.
 func findHeader(rows []sampleRow, isSeparatorKnown bool, note noteFunc) (row int, err error) {
 	width, _ := commonWidth(rows, filledWidth)
+	if len(rows) > 1 && filledWidth(rows[0].cells) == 1 && len(rows[0].cells) > 1 { // the rows may leave their last cells empty
+		width = max(width, filledWidth(rows[1].cells))
+	}
 	i := slices.IndexFunc(rows, func(r sampleRow) bool { return filledWidth(r.cells) >= width })
 	header := rows[i]
+	if i+1 < len(rows) && rows[i+1].row > header.row+1 {
+		note("line %d is taken as the header, although an empty line follows; if it is a title, delete it", header.line)
+	}
 	if i == 0 {
 		return header.row, nil
 	}
+	if wide := slices.DeleteFunc(slices.Clone(rows[:i]), func(r sampleRow) bool { return filledWidth(r.cells) < 2 }); len(wide) > 2 {
+		return 0, fmt.Errorf("lines %d and %d could each begin a table: delete what is not part of yours", wide[0].line, header.line)
+	}
 	above := rows[i-1]
-	// "name" above "Doe, Jane" may be a table with one column.
-	mayBeOneColumn := !isSeparatorKnown && len(above.cells) == 1 && (width == 2 || strings.HasPrefix(header.cells[1], " "))
-	if above.row == header.row-1 && (filledWidth(above.cells) > 1 || mayBeOneColumn) {
+	// "name" above "Doe, Jane" may be a table with one column, and "text," a header that lacks a name.
+	mayBeOneColumn := !isSeparatorKnown && len(above.cells) == 1 && (!strings.Contains(above.cells[0], " ") || strings.HasPrefix(header.cells[1], " "))
+	if above.row == header.row-1 && (filledWidth(above.cells) > 1 || width == 2 || mayBeOneColumn) {
 		return 0, fmt.Errorf("line %d has fewer cells than the rows below it, so it could be a title or the header: put an empty line below a title, name each column, and quote cells that contain the separator", above.line)
 	}
 	note("line %d is the header, and the lines above it are skipped as a title", header.line)
@@ -71,6 +80,8 @@ func (in *csvReader) next() (record, error) {
 		case err != nil:
 			return record{}, err
 		case r.line < in.headerRow || filledWidth(cells) == 0:
+		case (in.isSpaced || in.header == nil) && slices.ContainsFunc(cells, func(cell string) bool { return strings.HasPrefix(cell, ` "`) }):
+			return record{}, fmt.Errorf("line %d has a space between a separator and a quote, so the quote could be text: remove these spaces", line)
 		case in.header == nil:
 			in.header = cells
 			in.isSpaced = len(cells) > 1 && !slices.ContainsFunc(cells[1:], func(name string) bool { return !strings.HasPrefix(name, " ") })
@@ -88,7 +99,7 @@ func (in *csvReader) next() (record, error) {
 }
 
 func checkHeader(cells []string, line int) error {
-	if strings.Trim(strings.Join(cells, ""), "0123456789.,+- ") == "" {
+	if cells[0] != "" && strings.Trim(strings.Join(cells, ""), "0123456789.,+- ") == "" {
 		return fmt.Errorf("line %d should be the header, but has only numbers: add a line with the names of the columns", line)
 	}
 	seen := map[string]bool{}

@@ -1,6 +1,7 @@
 package dataset
 
 import (
+	"bufio"
 	"bytes"
 	"encoding/json"
 	"errors"
@@ -54,9 +55,11 @@ func (f *inputFile) format(chosen Format) (Format, error) {
 		return "", err
 	case advice != "":
 		return "", fmt.Errorf("%s is %s", f.file.Name(), advice)
+	case chosen == FormatCSV && f.hasEqualLines("\t") && f.firstJoinedRow() > 0:
+		return "", fmt.Errorf(`line %d: a " could begin a cell of several lines, or be text: export the table as CSV, or send each line as it is with --format lines`, f.firstJoinedRow())
 	case chosen != "":
 		return chosen, nil
-	case f.extension == ".json" && isJSONDocument(head):
+	case f.extension == ".json" && isJSONDocument(withNextLine(head, text)):
 		return FormatJSON, nil
 	case f.isTable() && !f.hasQuotesAsText():
 		return formatRows, nil
@@ -66,25 +69,61 @@ func (f *inputFile) format(chosen Format) (Format, error) {
 
 func (f *inputFile) isTable() bool { return f.extension == ".csv" || f.extension == ".tsv" }
 
-// hasQuotesAsText reports whether the file is no valid CSV, but each line has the same number of cells if quotes mean nothing.
+// hasQuotesAsText reports whether each line is a row, whatever its quotes. Cells often contain commas, so the same number of
+// these in each line counts only if the file is no valid CSV.
 func (f *inputFile) hasQuotesAsText() bool {
-	if !errors.Is(eachRecord(f.reader(), formatRows, nil, func(record) error { return nil }), errOpenQuote) {
-		return false
+	if f.hasEqualLines("\t") {
+		return true
 	}
-	for _, separator := range []string{"\t", ",", ";"} {
-		count := 0
-		if eachRecord(f.reader(), FormatLines, nil, func(r record) error {
-			before := count
-			count = bytes.Count(r.body, []byte(separator))
-			if count == 0 || before != 0 && count != before {
-				return errOpenQuote
-			}
-			return nil
-		}) == nil {
-			return true
+	oneColumn := true
+	err := eachRecord(f.reader(), formatRows, nil, func(r record) error {
+		oneColumn = oneColumn && (r.line > 1 || !bytes.ContainsAny(r.body, ",;\t|")) && !bytes.Contains(r.body, []byte("\n"))
+		return nil
+	})
+	return errors.Is(err, errOpenQuote) && (oneColumn || f.hasEqualLines(",") || f.hasEqualLines(";"))
+}
+
+// hasEqualLines reports whether each line has a separator equally often.
+func (f *inputFile) hasEqualLines(separator string) bool {
+	count, equal := 0, true
+	_ = eachRecord(f.reader(), FormatLines, nil, func(r record) error { // the check of the file reports errors
+		before := count
+		count = bytes.Count(r.body, []byte(separator))
+		equal = count > 0 && (before == 0 || count == before)
+		return stopIf(!equal)
+	})
+	return equal
+}
+
+// firstJoinedRow returns the first row that has several lines, or 0.
+func (f *inputFile) firstJoinedRow() (row int) {
+	_ = eachRecord(f.reader(), formatRows, nil, func(r record) error {
+		if bytes.Contains(r.body, []byte("\n")) {
+			row = r.line
 		}
+		return stopIf(row > 0)
+	})
+	return row
+}
+
+// stopIf ends eachRecord without an error.
+func stopIf(stop bool) error {
+	if stop {
+		return io.EOF
 	}
-	return false
+	return nil
+}
+
+// withNextLine adds the end of head's last line, without its middle, and the start of the next one.
+func withNextLine(head []byte, rest *bufio.Reader) []byte {
+	end, err := rest.ReadSlice('\n')
+	for err == bufio.ErrBufferFull {
+		copy(head[len(head)-2:], end[len(end)-2:])
+		end, err = rest.ReadSlice('\n')
+	}
+	head = append(head, end...)
+	next, _ := rest.Peek(readBufferSize) // it may be shorter
+	return append(head, next...)
 }
 
 // isJSONDocument tells an array or indented objects from JSON lines, of which the first may be damaged.
@@ -99,7 +138,8 @@ func isJSONDocument(head []byte) bool {
 		return false
 	case len(lines) == 1:
 		return lines[0][0] == '['
-	case lines[0][0] == '{' && lines[1][0] == '{' && json.Valid(lines[1]):
+	case lines[0][0] == '{' && lines[1][0] == '{' && json.Valid(lines[1]),
+		lines[0][0] == lines[1][0] && len(bytes.TrimRight(lines[0], "]} \t")) < len(bytes.TrimRight(lines[0], " \t")): // as with NaN
 		return false
 	}
 	return !json.Valid(lines[0]) || bytes.HasPrefix(lines[1], []byte("```"))
@@ -139,14 +179,14 @@ func binaryAdvice(head []byte) string {
 }
 
 // noteDoubts warns of a line that is probably not what the function expects.
-func (f *inputFile) noteDoubts(r record, note noteFunc) {
+func noteDoubts(r record, extension string, note noteFunc) {
 	if r.isValue || r.tooLong {
 		return
 	}
 	if !utf8.Valid(r.body) {
-		note("line %d is not UTF-8; such lines are sent as they are, so convert the file if the function expects UTF-8", r.line)
+		note("line %d is not UTF-8; such lines are sent as they are, so unpack or convert the input if the function expects UTF-8", r.line)
 	}
-	if (f.extension == ".jsonl" || f.extension == ".ndjson" || f.extension == ".json") && !json.Valid(r.body) {
+	if (extension == ".jsonl" || extension == ".ndjson" || extension == ".json" || string(r.body) == "[" || string(r.body) == "{") && !json.Valid(r.body) {
 		note("line %d is not JSON; such lines are sent as text. If a value has several lines, use --format json", r.line)
 	}
 }

@@ -153,15 +153,15 @@ func (s tableSample) findSeparator() (best byte, ambiguous error) {
 		return s.declared, nil
 	}
 	best = ','
-	bestCount, bestWidth := 0, 0
+	bestCount := 0
 	for _, separator := range []byte(",;\t|") {
 		rows := s.rows(separator)
 		width, count := commonWidth(rows, func(cells []string) int { return len(cells) })
 		switch {
 		case width < 2:
-		case count > bestCount || count == bestCount && width > bestWidth:
-			best, bestCount, bestWidth, ambiguous = separator, count, width, nil
-		case count == bestCount && width == bestWidth:
+		case count > bestCount:
+			best, bestCount, ambiguous = separator, count, nil
+		case count == bestCount:
 			ambiguous = fmt.Errorf("line %d: both %q and %q could separate the cells: add a first line such as sep=;", rows[0].line, best, separator)
 		}
 	}

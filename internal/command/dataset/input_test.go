@@ -37,11 +37,12 @@ func checkFile(t *testing.T, name, text string, chosen Format, want string) {
 	}
 	got := strings.Join(all, "|")
 	if message, isError := strings.CutPrefix(want, "!"); isError != (err != nil) || isError && !strings.Contains(err.Error(), message) || !isError && got != want {
-		t.Errorf("%s %q: got %s, %v, want %s", name, text, got, err, want)
+		t.Errorf("%s %.200q: got %.200s, %v, want %.200s", name, text, got, err, want)
 	}
 }
 
 func TestFilesAreReadAsWhatTheyAre(t *testing.T) {
+	longArray := "[1" + strings.Repeat(" ", 2*sampleBytes) + "]"
 	for _, c := range [][3]string{
 		{"a.jsonl.gz", packed("{}\n") + packed("\n[]"), "1:{}|3:[]"},
 		{"a.gz", packed("a\nb")[:20], "!gzip file is incomplete"},
@@ -49,6 +50,11 @@ func TestFilesAreReadAsWhatTheyAre(t *testing.T) {
 		{"a.json", "\ufeff[\r\n {\"a\":\r\n 1}\r\n]\r\n[2]", `1:{"a":1}|2:2`},
 		{"a.json", "{\n \"a\": \"M\xfcller\"\n}\n{\n}", `1:{"a":"Müller"}|2:{}`},
 		{"a.json", "[]", ""},
+		{"a.json", "{'a': NaN}\n{'a': NaN}", "1:{'a': NaN}|2:{'a': NaN}"},
+		{"a.json", longArray + "\n[2]", "1:" + longArray + "|2:[2]"},
+		{"a.json", longArray + "\n", "1:1"},
+		{"a.tsv", "\"\tO\na\tO\n\"\tO", "1:\"\tO|2:a\tO|3:\"\tO"},
+		{"a.csv", "tweet\n\"cut\nb", "1:tweet|2:\"cut|3:b"},
 		{"a.json", "// comment\n[\n1]", "!begins in line 1"},
 		{"a.json", "[1, 2]\n\n[3]", "1:[1, 2]|3:[3]"},
 		{"a.json", "{oops\n{ }", "1:{oops|2:{ }"},
@@ -82,6 +88,14 @@ func TestCSVAsExcelSavesIt(t *testing.T) {
 		{"word\nword\na; b\nc", `2:{"word":"word"}|3:{"word":"a; b"}|4:{"word":"c"}`},
 		{"name; price\nMüller; 1,5", "2" + row},
 		{"", ""},
+		{"Staff,,\na,b,c\n1,,\n2,,", `3:{"a":"1","b":"","c":""}|4:{"a":"2","b":"","c":""}`},
+		{",0\n1,2", `2:{"column1":"1","0":"2"}`},
+		{"text,\nhello,pos\nbye,neg", "!line 1 has fewer cells"},
+		{"to\na;b;c\nd;e;f", "!line 1 has fewer cells"},
+		{"a,b\n1,2\n3,4\n\nc,d,e\n1,2,3\n4,5,6", "!lines 1 and 5"},
+		{"a, b;c, d\n1, 2;3,4", "!could separate"},
+		{"\"a\", \"b\"\n1, 2", "!space between"},
+		{"a\tb\n\"\tO\n\"\tO", "!line 2: a \" could begin"},
 		{"name\nDoe, Jane\nRoe, Rita", "!line 1 has fewer cells"},
 		{"a,b\n1,2,3\n4,5,6", "!line 1 has fewer cells"},
 		{"a,b;c\n1,2;3", "!line 1: both ',' and ';'"},

@@ -166,6 +166,7 @@ func (c *inputCheck) noneBefore(end int) error {
 func (c *inputCheck) compare(line int, checksum uint32) error {
 	e, advice := c.ledger.at(line), "restore it, or use another file for --results"
 	switch {
+	case checksum == 0 && (e.checksum != 0 || e.round > 0 || e.done && c.failedMayChange): // a record is missing
 	case e.checksum == 0 || e.checksum == checksum || e.failure > 0 && c.failedMayChange:
 		return nil
 	case e.failure > 0:

@@ -40,7 +40,14 @@ func (r *Run) deleteDeadLetters(ctx context.Context) error {
 	err := r.eachResult(func(result *Result, _ []byte) error {
 		if state := queue.State(result.State); result.ID != "" && (state == queue.StateFailed || state == queue.StateDead) {
 			group.Go(func() error {
-				err := r.link.retry(ctx, func(weir *client.Client) error { return weir.DeleteDeadLetter(ctx, result.ID) })
+				err := r.link.retry(ctx, func(weir *client.Client) error {
+					if result.Reason == queue.ReasonDeadLettersFull { // it may still be in the queue
+						if err := weir.Cancel(ctx, result.ID); !isPermanent(err) {
+							return err
+						}
+					}
+					return weir.DeleteDeadLetter(ctx, result.ID)
+				})
 				if !isPermanent(err) {
 					return err
 				}

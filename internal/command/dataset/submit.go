@@ -72,6 +72,7 @@ func (r record) semaphoreWeight() int64 { return min(int64(len(r.body)), maxInFl
 func (r *Run) readAll(ctx context.Context, to chan<- record, memory *semaphore.Weighted) error {
 	check := inputCheck{ledger: &r.ledger}
 	err := eachRecord(r.Input, r.Format, r.noteOnce, func(rec record) error {
+		noteDoubts(rec, "", r.noteOnce)
 		if isNew, err := r.recordInput(&check, rec); err != nil || !isNew {
 			return err
 		}

@@ -1,6 +1,10 @@
 package queue
 
 import (
+	"context"
+	"crypto/rand"
+	"errors"
+	"fmt"
 	"strings"
 	"time"
 )
@@ -8,29 +12,44 @@ import (
 // HeaderDataset marks a call of weir calls submit. The handler does not get it. Such a call differs in three ways:
 //
 //   - It does not expire while other calls of its function run, because a dataset may need a week.
-//   - The handler gets another Idempotency-Key, which weir ignores. The user has not chosen a key, and a handler that forwards
+//   - The handler gets another Idempotency-Key, which weir recognizes. The user has not chosen a key, and a handler that forwards
 //     its headers to many calls would make them one. It still identifies the record for other services.
 //   - The record has the start of a failed attempt's response, for the command to show.
 const HeaderDataset = "X-Weir-Dataset"
 
 const (
 	headerIdempotencyKey = "Idempotency-Key"
-	ignoredKeyPrefix     = "weir-record-"
+	recordKeyPrefix      = "weir-record-"
 )
 
 func (m *Message) isOfDataset() bool { return len(m.Header[HeaderDataset]) > 0 }
 
-// effectiveKey returns the Idempotency-Key that counts for a new call, and replaces that of a dataset in the header.
-func (m *Message) effectiveKey(key string) string {
-	if rest, ok := strings.CutPrefix(key, ignoredKeyPrefix); ok {
-		if _, err := parseNonce(rest); err == nil {
-			return ""
+// effectiveKey returns the Idempotency-Key that counts for a new call, and replaces weir's own keys in the header.
+//
+// A forwarded key makes only the same requests one call, so that a retry of the handler queues nothing twice. If X-Retry shows that
+// one attempt sends the same request again, that is a call of its own.
+func (q *Queue) effectiveKey(ctx context.Context, m *Message, key string) (string, error) {
+	rest, isForwarded := strings.CutPrefix(key, recordKeyPrefix)
+	if _, err := parseNonce(rest); err != nil || !isForwarded {
+		if key != "" && m.isOfDataset() {
+			m.Header.Set(headerIdempotencyKey, recordKeyPrefix+hashToNonce([]byte(key)).String())
 		}
+		return key, nil
 	}
-	if key != "" && m.isOfDataset() {
-		m.Header.Set(headerIdempotencyKey, ignoredKeyPrefix+hashToNonce([]byte(key)).String())
+	key = fmt.Sprintln(key, m.Function, m.Method, m.Path, m.Callback, hashToNonce(m.Body))
+	m.Header.Set(headerIdempotencyKey, recordKeyPrefix+hashToNonce([]byte(rand.Text())).String()) // the next handler may forward it too
+	attempt := m.Header.Get(headerRetry)
+	if attempt == "" {
+		return key, nil
 	}
-	return key
+	sent, err := q.deriveNonce(ctx, "attempt", key+attempt)
+	if err == nil {
+		err = q.cfg.Store.SaveUnlessEnded(ctx, ID{sent, 1}, []byte{recordVersion}, q.cfg.Window, func([]byte) bool { return true })
+	}
+	if errors.Is(err, ErrEnded) {
+		return "", nil
+	}
+	return key, err
 }
 
 // waitingSince returns the time from which Config.MaxAge counts for a call.

@@ -17,7 +17,11 @@ const deadLetterOverhead = 8 << 10
 // zero. Calls of the same function with the same key within Config.Window are stored once;
 // duplicate is true if id is that of an earlier call. It may wait some seconds for room.
 func (q *Queue) Submit(ctx context.Context, m *Message, key string) (id ID, duplicate bool, err error) {
-	return q.submit(ctx, m, m.effectiveKey(key), newCallShare)
+	key, err = q.effectiveKey(ctx, m, key)
+	if err != nil {
+		return ID{}, false, err
+	}
+	return q.submit(ctx, m, key, newCallShare)
 }
 
 func (q *Queue) submit(ctx context.Context, m *Message, key string, s share) (id ID, duplicate bool, err error) {
