@@ -253,6 +253,8 @@ func (s *Store) open(ctx context.Context) error {
 	}
 	background, stop := context.WithCancel(context.Background())
 	s.stop = stop
+	records := s.records.CachedInfo()
+	s.running.Go(func() { s.watchEvictions(background, records) })
 	s.running.Go(func() { s.cleanUpConsumers(background) })
 	if s.server != nil {
 		s.running.Go(func() { s.server.restartAfterWriteFailures(background) })

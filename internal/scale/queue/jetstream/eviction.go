@@ -1,0 +1,55 @@
+package jetstream
+
+import (
+	"context"
+	"time"
+
+	"github.com/nats-io/nats.go/jetstream"
+
+	"github.com/weir-run/weir/internal/base/wait"
+)
+
+const (
+	evictionCheckInterval = 5 * time.Second
+	evictionLogInterval   = 10 * time.Minute
+)
+
+// evictionWatch logs that new records displace the oldest ones. The server does not report that, so it is inferred: the
+// stream is full, and both of its ends have moved. diskGuard logs the lower limit that it sets on a full disk.
+type evictionWatch struct {
+	cfg    Config
+	last   jetstream.StreamState
+	logged time.Time
+}
+
+func (s *Store) watchEvictions(ctx context.Context, atStart *jetstream.StreamInfo) {
+	w := evictionWatch{cfg: s.cfg, last: atStart.State}
+	for wait.Sleep(ctx, evictionCheckInterval) == nil {
+		if stream, err := s.js.Stream(ctx, atStart.Config.Name); err == nil { // others report an unavailable store
+			w.observe(time.Now(), stream.CachedInfo().State)
+		}
+	}
+}
+
+func (w *evictionWatch) observe(now time.Time, state jetstream.StreamState) {
+	moved := state.FirstSeq > max(w.last.FirstSeq, 1) && state.LastSeq > w.last.LastSeq
+	w.last = state
+	if !moved || now.Sub(w.logged) < evictionLogInterval {
+		return
+	}
+	keptFor := now.Sub(state.FirstTime).Round(time.Second)
+	switch {
+	case isFull(state.Bytes, w.cfg.RecordBytes):
+		w.cfg.Log.Warn("results are deleted before WEIR_ASYNC_RESULT_TIME, because they take too much space; read them sooner, use callbacks, or lower WEIR_ASYNC_RESULT_SIZE",
+			"kept_for", keptFor, "max_bytes", w.cfg.RecordBytes)
+	case isFull(state.Msgs, w.cfg.MaxRecords):
+		w.cfg.Log.Warn("results are deleted before WEIR_ASYNC_RESULT_TIME, because there are too many; read them sooner, or use callbacks",
+			"kept_for", keptFor, "max_results", w.cfg.MaxRecords)
+	default:
+		return
+	}
+	w.logged = now
+}
+
+// isFull allows a margin of 1 %, because the server deletes whole records, and others expire between two checks.
+func isFull(used uint64, limit int64) bool { return int64(used) >= limit-limit/100 }
