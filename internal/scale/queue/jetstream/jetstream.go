@@ -163,6 +163,8 @@ type Store struct {
 	js     jetstream.JetStream
 
 	queue, records, letters, meta jetstream.Stream
+	// recordsByID is records for reads in a random order; see withoutDirectReads.
+	recordsByID jetstream.Stream
 
 	// known has all streams by name, and knownQueue is one of them. The map does not change.
 	known      map[string]*knownStream

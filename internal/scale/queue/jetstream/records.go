@@ -46,7 +46,7 @@ func (s *Store) SaveUnlessEnded(ctx context.Context, id queue.ID, record []byte,
 		if _, err := s.publishRetrying(ctx, msg); !isWrongSequence(err) {
 			return wrapError("save record of "+itemName(id), err)
 		}
-		switch stored, err := s.lastMessage(ctx, s.records, msg.Subject); {
+		switch stored, err := s.lastMessage(ctx, s.recordsByID, msg.Subject); {
 		case err == nil && ended(stored.Data):
 			return queue.ErrEnded
 		case err == nil && stored.Sequence != expected:
@@ -62,7 +62,7 @@ func (s *Store) SaveUnlessEnded(ctx context.Context, id queue.ID, record []byte,
 
 // Load implements queue.Store.
 func (s *Store) Load(ctx context.Context, id queue.ID) (encodedRecord []byte, _ error) {
-	msg, err := s.lastMessage(ctx, s.records, s.recordSubject(id))
+	msg, err := s.lastMessage(ctx, s.recordsByID, s.recordSubject(id))
 	if err != nil {
 		return nil, wrapError("record of "+itemName(id), err)
 	}

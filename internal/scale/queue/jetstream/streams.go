@@ -19,9 +19,9 @@ func (s *Store) queueName() string { return s.cfg.queueName() }
 
 func (s *Store) deadLetterStreamName() string { return s.cfg.Name + "-dead-letters" }
 
-// baseConfig returns the settings that all streams have. AllowDirect is off, so that reads go to the leader:
-// followers may be behind. A leader that has just lost its connection may still return old data for some
-// seconds. Then a call may run twice, but is not lost.
+// baseConfig returns the settings that all streams have. AllowDirect is off on external servers, so that reads go to
+// the leader: followers may be behind. A leader that has just lost its connection may still return old data for
+// some seconds. Then a call may run twice, but is not lost.
 func (s *Store) baseConfig() jetstream.StreamConfig {
 	base := jetstream.StreamConfig{Storage: jetstream.FileStorage, Replicas: s.cfg.Replicas}
 	if s.server == nil {
@@ -51,6 +51,7 @@ func (s *Store) streamConfigs() [4]jetstream.StreamConfig {
 	records.Description = "weir: the records of asynchronous calls"
 	records.MaxMsgsPerSubject, records.AllowMsgTTL = 1, true
 	records.MaxBytes, records.MaxMsgs = s.cfg.RecordBytes, s.cfg.MaxRecords
+	records.AllowDirect = s.server != nil // such reads leave far less garbage
 
 	letters.Name, letters.Subjects = s.deadLetterStreamName(), []string{s.cfg.Name + ".d.>"}
 	letters.Description = "weir: calls that were given up"
@@ -88,9 +89,27 @@ func (s *Store) ensureStreams(ctx context.Context) error {
 		s.records, err = s.ensureStream(ctx, records, lost[records.Name])
 	}
 	if err == nil {
+		s.recordsByID, err = s.withoutDirectReads(ctx, s.records)
+	}
+	if err == nil {
 		s.letters, err = s.ensureStreamWithReserve(ctx, letters, false)
 	}
 	return err
+}
+
+// withoutDirectReads returns a handle whose reads go to the server's workers. A direct read holds up the whole connection
+// while the server loads a block, which reads in a random order need all the time.
+func (s *Store) withoutDirectReads(ctx context.Context, stream jetstream.Stream) (jetstream.Stream, error) {
+	config := stream.CachedInfo().Config
+	if !config.AllowDirect {
+		return stream, nil
+	}
+	stream, err := s.js.Stream(ctx, config.Name)
+	if err != nil {
+		return nil, s.explainError("stream "+config.Name, err)
+	}
+	stream.CachedInfo().Config.AllowDirect = false // the client library decides by this
+	return stream, nil
 }
 
 // checkStreams returns an error if one of the streams has a newer format, or is not weir's. Then none may be
@@ -188,7 +207,7 @@ func mergeConfig(current, want jetstream.StreamConfig) (_ jetstream.StreamConfig
 	merged.Discard, merged.DiscardNewPerSubject = want.Discard, want.DiscardNewPerSubject
 	merged.MaxBytes, merged.MaxMsgsPerSubject = want.MaxBytes, want.MaxMsgsPerSubject
 	merged.MaxMsgs, merged.MaxAge = want.MaxMsgs, 0
-	merged.AllowMsgTTL, merged.AllowDirect = want.AllowMsgTTL, false
+	merged.AllowMsgTTL, merged.AllowDirect = want.AllowMsgTTL, want.AllowDirect
 	merged.Metadata = map[string]string{}
 	maps.Copy(merged.Metadata, current.Metadata)
 	maps.Copy(merged.Metadata, want.Metadata)
@@ -210,7 +229,7 @@ func mergeConfig(current, want jetstream.StreamConfig) (_ jetstream.StreamConfig
 		unlimited(current.MaxBytes) == unlimited(merged.MaxBytes) &&
 		unlimited(current.MaxMsgsPerSubject) == unlimited(merged.MaxMsgsPerSubject) &&
 		unlimited(current.MaxMsgs) == unlimited(merged.MaxMsgs) && current.MaxAge == 0 &&
-		current.AllowMsgTTL == merged.AllowMsgTTL && !current.AllowDirect &&
+		current.AllowMsgTTL == merged.AllowMsgTTL && current.AllowDirect == merged.AllowDirect &&
 		current.Replicas == merged.Replicas && current.Duplicates == merged.Duplicates &&
 		maps.Equal(current.Metadata, merged.Metadata)
 	return merged, !same
