@@ -39,6 +39,9 @@ func (q *Queue) submit(ctx context.Context, m *Message, key string, s share) (id
 	if err != nil {
 		return ID{}, false, err
 	}
+	if q.oncePutterFor(m) != nil {
+		return q.put(ctx, m, "", s)
+	}
 	// The key has its own record, because that of the call may already have the outcome.
 	known := idempotencyRecordNonce(m.Nonce)
 	switch found, err := q.cfg.Store.FindByNonce(ctx, known); {
@@ -69,7 +72,7 @@ func (q *Queue) put(ctx context.Context, m *Message, key string, s share) (_ ID,
 	}
 	f := q.queueOf(m.lane())
 	f.addReady(1) // before Put, because a fetch subtracts the call
-	seq, duplicate, err := q.cfg.Store.Put(ctx, f.lane, data, key)
+	seq, duplicate, err := q.putItem(ctx, m, data, key)
 	done(err == nil && !duplicate)
 	if err != nil || duplicate {
 		f.addReady(-1)
@@ -82,6 +85,32 @@ func (q *Queue) put(ctx context.Context, m *Message, key string, s share) (_ ID,
 		f.announceItem()
 	}
 	return ID{m.Nonce, seq}, duplicate, nil
+}
+
+// OncePutter is a Store that can recognize a repeated call by the call itself, so that its key takes no memory once it has ended.
+type OncePutter interface {
+	// CanPutOnce reports whether PutOnce may be called.
+	CanPutOnce() bool
+	// PutOnce is like Put for an encoded call with a key. It is a duplicate if a call with its nonce has a record, or
+	// was stored within the store's window and is still queued.
+	PutOnce(ctx context.Context, lane Lane, call []byte, nonce Nonce) (seq uint64, duplicate bool, err error)
+}
+
+// oncePutterFor returns nil unless a call is stored with PutOnce. Its key then lasts as long as its result, which suits only
+// keys that are never used for another call.
+func (q *Queue) oncePutterFor(m *Message) OncePutter {
+	store, ok := q.cfg.Store.(OncePutter)
+	if ok && m.Keyed && m.isOfDataset() && q.cfg.ResultTTL >= q.cfg.Window && store.CanPutOnce() {
+		return store
+	}
+	return nil
+}
+
+func (q *Queue) putItem(ctx context.Context, m *Message, data []byte, key string) (seq uint64, duplicate bool, _ error) {
+	if store := q.oncePutterFor(m); store != nil {
+		return store.PutOnce(ctx, m.lane(), data, m.Nonce)
+	}
+	return q.cfg.Store.Put(ctx, m.lane(), data, key)
 }
 
 // deriveNonce returns a value that depends only on the arguments, and cannot be guessed without the

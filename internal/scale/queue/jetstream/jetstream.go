@@ -189,6 +189,7 @@ type Store struct {
 	search    consumerListThrottle
 
 	lanes           lanes
+	nonces          nonceIndex
 	redelivery      redeliveryDetector
 	letterCount     deadLetterCounts
 	loaded          loadedBlocks
@@ -241,6 +242,7 @@ func (s *Store) open(ctx context.Context) error {
 		return err
 	}
 	s.checkMaxPayload()
+	s.nonces = nonceIndex{lastAtOpen: s.queue.CachedInfo().State.LastSeq, shortLane: defaultShortLane, lanes: map[queue.Lane]*laneNonces{}}
 	s.redelivery.lastSeq, s.redelivery.connection = s.queue.CachedInfo().State.LastSeq, s.reconnectCount()
 	if err := s.subscribe(); err != nil {
 		return wrapError("subscribe to notifications", err)

@@ -39,8 +39,8 @@ func (s *Store) publishOnce(ctx context.Context, msg *nats.Msg) (*jetstream.PubA
 	return ack, err
 }
 
-// awaitEarlierPublishes reports whether a cluster of NATS 2.11 has stored or rejected all earlier messages. It sends one with a
-// condition that is never true, which that version checks in the order of the messages.
+// awaitEarlierPublishes reports whether a single server, or a cluster of NATS 2.11, has stored or rejected all earlier
+// messages. It sends one with a condition that is never true, which these check in the order of the messages.
 func (s *Store) awaitEarlierPublishes(ctx context.Context, subject string) (allSettled bool) {
 	_, err := s.publishRetrying(ctx, &nats.Msg{Subject: subject,
 		Header: nats.Header{jetstream.ExpectedLastSeqHeader: {strconv.FormatInt(math.MaxInt64/10, 10)}}})
