@@ -51,8 +51,7 @@ func plainDatasetClient(ctx context.Context, weir *server, records int) error {
 }
 
 func (s settings) submitDatasetClient(ctx context.Context, weir *server, records int) error {
-	cmd := exec.CommandContext(ctx, s.weir, "calls", "submit", "records")
-	cmd.Env = []string{"WEIR_URL=http://" + weir.addr, "WEIR_PASSWORD=" + password, "TMPDIR=" + s.dir}
+	cmd := s.submitCommand(ctx, weir)
 	cmd.Stdin = strings.NewReader(strings.Repeat(strings.Repeat("x", asyncBody)+"\n", records))
 	var log strings.Builder
 	cmd.Stderr = &log
@@ -65,11 +64,7 @@ func (s settings) submitDatasetClient(ctx context.Context, weir *server, records
 func (s settings) processDataset(ctx context.Context, client datasetClient, callTime time.Duration, records int) (time.Duration, error) {
 	function := httptest.NewServer(http.HandlerFunc(func(http.ResponseWriter, *http.Request) { time.Sleep(callTime) }))
 	defer function.Close()
-	async, err := s.newAsyncWeir(fmt.Sprintf("functions:\n  records:\n    url: %s\n    annotations: {weir/concurrency: \"%d\"}\n", function.URL, datasetSlots))
-	if err != nil {
-		return 0, err
-	}
-	weir, err := async.start(ctx)
+	weir, err := s.startDatasetWeir(ctx, function.URL)
 	if err != nil {
 		return 0, err
 	}
@@ -77,4 +72,18 @@ func (s settings) processDataset(ctx context.Context, client datasetClient, call
 	began := time.Now()
 	err = client(ctx, weir, records)
 	return time.Since(began), err
+}
+
+func (s settings) submitCommand(ctx context.Context, weir *server) *exec.Cmd {
+	cmd := exec.CommandContext(ctx, s.weir, "calls", "submit", "records")
+	cmd.Env = []string{"WEIR_URL=http://" + weir.addr, "WEIR_PASSWORD=" + password, "TMPDIR=" + s.dir}
+	return cmd
+}
+
+func (s settings) startDatasetWeir(ctx context.Context, functionURL string, env ...string) (*server, error) {
+	async, err := s.newAsyncWeir(fmt.Sprintf("functions:\n  records:\n    url: %s\n    annotations: {weir/concurrency: \"%d\"}\n", functionURL, datasetSlots), env...)
+	if err != nil {
+		return nil, err
+	}
+	return async.start(ctx)
 }

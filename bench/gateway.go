@@ -13,6 +13,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"slices"
 	"strconv"
 	"strings"
 	"sync"
@@ -60,7 +61,7 @@ func (s settings) startWeirFromFile(ctx context.Context, stackFile string, env .
 	srv, err := startServer(ctx, weirName, addr, s.quiet, append([]string{
 		"WEIR_PROVIDER=local", "WEIR_STACK=" + stackFile, "WEIR_FWATCHDOG=" + s.fwatchdog,
 		"WEIR_LISTEN=" + addr, "WEIR_METRICS_LISTEN=" + metrics, "WEIR_BASIC_AUTH_PASSWORD=" + password,
-	}, env...), s.weir)
+	}, env...), slices.Concat(s.weirPrefix, []string{s.weir})...)
 	if err != nil {
 		return nil, err
 	}

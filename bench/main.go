@@ -20,6 +20,7 @@
 //	go run ./bench -only gateway                      measure only weir
 //	go run ./bench -only async                        measure only weir's async calls
 //	go run ./bench -only retries                      measure async calls with a limit or an outage behind the function
+//	go run ./bench -only million                      send a million records through a weir with 512 MiB
 //	go run ./bench -only sidecar                      measure only fwatchdog observe
 //	go run ./bench -sweep docs/backpressure           measure the data of docs/internals/performance.md
 //
@@ -52,7 +53,7 @@
 //     handler is behind weir. Those of the async cases are real fwatchdogs.
 //   - The sidecar cases run in two network namespaces of their own. No other observer may run on the
 //     machine.
-//   - Network namespaces need root or user namespaces. The cases guard reaction, guards, many, quota and quiet pod are skipped without root.
+//   - Network namespaces need root or user namespaces. The cases guard reaction, guards, many, million, quota and quiet pod are skipped without root.
 //   - of-watchdog always uses port 8081 for its metrics, so that port must be free.
 //
 // The function of each case describes its load.
@@ -125,6 +126,7 @@ var cases = []benchCase{
 	{"async long queue", 0, "weir", asyncLongQueue},
 	{"async retries", 0, "weir", asyncRetries},
 	{"async dataset", 0, "weir", asyncDataset},
+	{"a million records", 0, "weir", millionRecords},
 	{"sidecar idle", 5, "ip nsenter", inPod(sidecarIdle)},
 	{"sidecar open connections", 5, "ip nsenter", inPod(sidecarConnections)},
 	{"sidecar throughput", 6, "ip nsenter", inPod(sidecarThroughput)},
@@ -166,11 +168,13 @@ type settings struct {
 	logs                        string
 	sweepTo                     string
 	time                        time.Duration
-	rounds, queued              int
+	rounds, queued, records     int
 	quiet                       bool
 
 	self string // path of this program, which is also the helper servers; see roles.go
 	dir  string // a temporary directory
+	// weirPrefix is a command that runs weir, for example in a cgroup. It may be empty.
+	weirPrefix []string
 }
 
 var (
@@ -208,6 +212,7 @@ func parseFlags(args []string) (s settings) {
 	flag.DurationVar(&s.time, "time", 500*time.Millisecond, "duration of a measurement; wrk rounds it up to seconds")
 	flag.IntVar(&s.rounds, "rounds", 0, "measurements of each system in a case; by default 3 to 11, depending on the case")
 	flag.IntVar(&s.queued, "queued", queuedCalls, "number of calls in the case \"async long queue\"")
+	flag.IntVar(&s.records, "records", 1_000_000, "number of records in the case \"a million records\"")
 	flag.BoolVar(&s.quiet, "quiet", false, "send the logs of the watchdogs to /dev/null instead of a pipe")
 	flag.StringVar(&s.sweepTo, "sweep", "", "only measure the data of docs/internals/performance.md, and write it to this directory")
 	_ = flag.CommandLine.Parse(args) // exits on errors
