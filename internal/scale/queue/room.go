@@ -160,6 +160,12 @@ func (k *roomKeeper) lane(lane Lane) *laneRoom {
 	return k.lanes[lane]
 }
 
+func (k *roomKeeper) ahead(lane Lane) Ahead {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	return Ahead{k.lane(lane).items, k.usage.Bytes + k.added}
+}
+
 // isMoving reports whether a wait for room in a lane is likely to succeed.
 func (k *roomKeeper) isMoving(lane Lane) bool {
 	k.mu.Lock()

@@ -93,8 +93,11 @@ type OncePutter interface {
 	CanPutOnce() bool
 	// PutOnce is like Put for an encoded call with a key. It is a duplicate if a call with its nonce has a record, or
 	// was stored within the store's window and is still queued.
-	PutOnce(ctx context.Context, lane Lane, call []byte, nonce Nonce) (seq uint64, duplicate bool, err error)
+	PutOnce(ctx context.Context, lane Lane, call []byte, nonce Nonce, ahead Ahead) (seq uint64, duplicate bool, err error)
 }
+
+// Ahead is at most what a lane has before a new call, from all clients.
+type Ahead struct{ Items, Bytes int64 }
 
 // oncePutterFor returns nil unless a call is stored with PutOnce. Its key then lasts as long as its result, which suits only
 // keys that are never used for another call.
@@ -108,7 +111,7 @@ func (q *Queue) oncePutterFor(m *Message) OncePutter {
 
 func (q *Queue) putItem(ctx context.Context, m *Message, data []byte, key string) (seq uint64, duplicate bool, _ error) {
 	if store := q.oncePutterFor(m); store != nil {
-		return store.PutOnce(ctx, m.lane(), data, m.Nonce)
+		return store.PutOnce(ctx, m.lane(), data, m.Nonce, q.room.ahead(m.lane()))
 	}
 	return q.cfg.Store.Put(ctx, m.lane(), data, key)
 }

@@ -18,6 +18,8 @@ const (
 	endOfQueue = math.MaxUint64
 	// defaultShortLane is nonceIndex.shortLane. So many calls are read in a few seconds.
 	defaultShortLane = 10_000
+	// shortLaneBytes is the same limit for large calls.
+	shortLaneBytes = 64 << 20
 	// maxParallelPuts is the number of values of a nonce's first byte.
 	maxParallelPuts = 256
 )
@@ -49,9 +51,9 @@ type laneNonces struct {
 	// calls may lack the items with numbers above unreadAfter and up to unreadThrough: those of an earlier process, and
 	// those that were stored although Put has failed.
 	unreadAfter, unreadThrough uint64
-	// read counts the calls of datasets that were found there. If the rest was left out, all calls need IDs until idsUntil.
-	read     int
-	idsUntil time.Time
+	// read counts the items that were found there. If the rest was left out, all calls need IDs until idsUntil.
+	read, readBytes int
+	idsUntil        time.Time
 
 	pruneAt int
 	idle    *time.Timer // frees calls when all have expired
@@ -66,7 +68,7 @@ type storedCall struct {
 func (s *Store) CanPutOnce() bool { return s.server != nil }
 
 // PutOnce implements queue.OncePutter.
-func (s *Store) PutOnce(ctx context.Context, lane queue.Lane, call []byte, nonce queue.Nonce) (seq uint64, duplicate bool, err error) {
+func (s *Store) PutOnce(ctx context.Context, lane queue.Lane, call []byte, nonce queue.Nonce, ahead queue.Ahead) (seq uint64, duplicate bool, err error) {
 	ctx, cancel := withTimeout(ctx)
 	defer cancel()
 	turn := &s.nonces.putting[nonce[0]]
@@ -82,7 +84,7 @@ func (s *Store) PutOnce(ctx context.Context, lane queue.Lane, call []byte, nonce
 		return id.Seq, err == nil, err
 	}
 	key := ""
-	if needsID {
+	if needsID || ahead.Items >= int64(s.nonces.shortLane) || ahead.Bytes >= shortLaneBytes {
 		key = nonce.String()
 	}
 	seq, duplicate, err = s.Put(ctx, lane, call, key)
@@ -153,7 +155,7 @@ func (l *laneNonces) markUnread(after uint64) {
 	if l.unreadAfter < l.unreadThrough {
 		after = min(after, l.unreadAfter)
 	}
-	l.unreadAfter, l.unreadThrough, l.read = after, endOfQueue, 0
+	l.unreadAfter, l.unreadThrough, l.read, l.readBytes = after, endOfQueue, 0, 0
 }
 
 // readUnread adds the missing calls. It skips those before since in growing steps. After an error, it can go on.
@@ -188,15 +190,11 @@ func (l *laneNonces) readUnread(ctx context.Context, since time.Time) error {
 
 func (l *laneNonces) addUnread(it queue.Item) {
 	l.unreadAfter = it.Seq
-	m, err := queue.Decode(it.Data)
-	if err != nil || !m.Keyed {
-		return
+	if m, err := queue.Decode(it.Data); err == nil && m.Keyed {
+		l.add(m.Nonce, it.Seq, it.Stored)
 	}
-	l.add(m.Nonce, it.Seq, it.Stored)
-	if len(m.Header[queue.HeaderDataset]) > 0 {
-		l.read++
-	}
-	if l.read > l.store.nonces.shortLane+maxParallelPuts { // all later calls have IDs
+	l.read, l.readBytes = l.read+1, l.readBytes+len(it.Data)
+	if l.read > l.store.nonces.shortLane+maxParallelPuts || l.readBytes > 2*shortLaneBytes { // all later calls have IDs
 		l.unreadAfter, l.idsUntil = l.unreadThrough, time.Now().Add(l.store.cfg.Window)
 	}
 }

@@ -20,7 +20,7 @@ func keyedCall() *queue.Message {
 // putOnce checks that m is a duplicate of the item earlier, or new if that is 0.
 func putOnce(t *testing.T, s *Store, m *queue.Message, earlier uint64) uint64 {
 	t.Helper()
-	seq, duplicate, err := s.PutOnce(t.Context(), lane, m.Encode(), m.Nonce)
+	seq, duplicate, err := s.PutOnce(t.Context(), lane, m.Encode(), m.Nonce, queue.Ahead{})
 	if err != nil || duplicate != (earlier != 0) || duplicate && seq != earlier {
 		t.Fatalf("got item %d, duplicate %v, %v; the earlier item is %d", seq, duplicate, err, earlier)
 	}
@@ -142,7 +142,7 @@ func TestPutOnceStoresNoCallTwiceAfterTimeouts(t *testing.T) {
 			send := func() {
 				for patience := 10 * time.Microsecond; patience < time.Minute; patience += patience / 4 {
 					ctx, cancel := context.WithTimeout(t.Context(), patience)
-					_, _, err := s.PutOnce(ctx, lane, m.Encode(), m.Nonce)
+					_, _, err := s.PutOnce(ctx, lane, m.Encode(), m.Nonce, queue.Ahead{})
 					cancel()
 					if err == nil {
 						return
