@@ -3,6 +3,7 @@ package kube
 import (
 	"fmt"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/weir-run/weir/internal/base/contract"
@@ -24,7 +25,10 @@ func (c *objectCache) warnings(w *workload) (all []warning) {
 			"This StatefulSet is not served because there is also a Deployment %s. Rename one of them.", w.ref)})
 	}
 	for _, setting := range w.config.invalid {
-		all = append(all, warning{"BadSetting", setting.String() + ". The default is used."})
+		all = append(all, warning{"BadSetting", setting.String() + ". The" + strings.TrimPrefix(setting.Consequence(), "the") + "."})
+	}
+	if w.config.spec.Access.NeedsKey && len(w.services.Ports) > 0 {
+		all = append(all, warning{"KeysBypassed", function.KeysBypassedText})
 	}
 	for _, connector := range function.ConnectorWarnings(w.config.info.Annotations) {
 		all = append(all, warning{"NeedsConnector", connector.Text})

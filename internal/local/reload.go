@@ -138,7 +138,7 @@ func (p *Provider) finishUpdate(w *workload, d *functionDefinition) {
 // reportInvalidSettings creates an event for each invalid label and annotation.
 func (p *Provider) reportInvalidSettings(w *workload) {
 	for _, setting := range w.def.invalidSettings {
-		message := w.def.source.PositionOfSetting(setting).Sprintf("%s; the default is used", setting)
+		message := w.def.source.PositionOfSetting(setting).Sprintf("%s; %s", setting, setting.Consequence())
 		p.Event(w.def.ref, function.Event{Warning: true, Reason: "BadSetting", Message: message})
 	}
 }

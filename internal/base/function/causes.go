@@ -48,6 +48,7 @@ func invalidValueCause(weirKey string, v rawValue) string {
 var keyAliases = map[string]string{
 	"minreplicas": "min", "minscale": "min", "scalemin": "min", "maxreplicas": "max", "maxscale": "max", "scalemax": "max",
 	"scaletozero": "zero", "scalezero": "zero", "zeroduration": "zero-after", "idletimeout": "zero-after", "idle": "zero-after",
+	"key": "keys", "apikey": "keys", "apikeys": "keys", "accesskey": "keys", "accesskeys": "keys", "keyhash": "keys", "keyhashes": "keys",
 }
 
 // keyForAlias returns the key that an unknown one of weir stands for, or "".

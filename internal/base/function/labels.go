@@ -29,12 +29,12 @@ func CheckLabel(key, text string) error {
 	if slices.Contains(knownKeys(), key) {
 		advice = "move it to annotations, where weir reads it too"
 	}
-	if same := suggestLabelValue(key, text); same != "" {
+	if same := suggestLabelValue(key, text); same != "" && !MeansKeys(key) {
 		advice = fmt.Sprintf("write %q, or %s", same, advice)
 	} else if cause := spelling.DescribeInvisibleRune(text); cause != "" {
 		advice = cause
 	}
-	return fmt.Errorf("label %s=%s: Kubernetes rejects it, because a label's value has %s; %s", key, quote(text), labelValueRule, advice)
+	return fmt.Errorf("label %s=%s: Kubernetes rejects it, because a label's value has %s; %s", key, quote(shownValue(key, text)), labelValueRule, advice)
 }
 
 // CheckAnnotationKey is CheckLabel for the key of an annotation.
@@ -53,7 +53,7 @@ func invalidKeyError(kind, key string) error {
 		advice = "move it to annotations, whose keys may have capitals anywhere"
 	}
 	return fmt.Errorf("%s %s: Kubernetes rejects it, because a key has %s, after an optional lower-case prefix such as example.com/; %s",
-		kind, quote(key), labelValueRule, advice)
+		kind, quote(shownName(key)), labelValueRule, advice)
 }
 
 // suggestLabelValue returns a valid value of a label that means the same to weir as text, or "".

@@ -79,6 +79,7 @@ func Parse(src SpecSources) (spec Spec, isFunction bool, invalid []InvalidSettin
 		p.GatewayOnly = p.isTrue(functionMarkerKeys[systemSlimFaas], systemSlimFaas) || p.isTrue("com.openfaas.scale.zero", systemOpenFaaS)
 	}
 	p.checkVisibility()
+	p.requireKeysIfMeant()
 	return p.Spec, true, p.invalid
 }
 
@@ -270,20 +271,20 @@ func similarKey(key string) string {
 // checkVisibility warns that weir does not hide private functions and paths as SlimFaas does.
 func (p *parser) checkVisibility() {
 	v, found := p.findValue("SlimFaas/DefaultVisibility", systemSlimFaas)
-	if found && strings.EqualFold(v.text, "private") {
-		p.reject(v, "Public: weir does not restrict clients; limit them in the ingress, or in weir's NetworkPolicy with the chart's value networkPolicy.from")
+	if found && strings.EqualFold(v.text, "private") && !p.src.has(KeysAnnotation) {
+		p.reject(v, "Public: weir does not restrict clients by their address; set weir/keys, or limit them in the ingress, or in weir's NetworkPolicy with the chart's value networkPolicy.from")
 	}
 	paths, _ := p.findValue("SlimFaas/PathsStartWithVisibility", systemSlimFaas)
 	for rule := range strings.SplitSeq(paths.text, ",") {
 		if visibility, _, found := strings.Cut(rule, ":"); found && strings.EqualFold(strings.TrimSpace(visibility), "private") {
-			p.reject(paths, "only Public paths: everybody who can reach weir can call the Private ones; block them in the ingress or in the function")
+			p.reject(paths, "only Public paths: everybody who can reach weir can call the Private ones; close the whole function with weir/keys, or block them in the ingress or in the function")
 		}
 	}
 }
 
 // reject records an invalid setting, once per place and key.
 func (p *parser) reject(v rawValue, expected string) {
-	s := InvalidSetting{Object: v.place, Key: v.key, Value: v.text, Expected: expected}
+	s := InvalidSetting{Object: v.place, Key: shownName(v.key), Value: shownValue(v.key, v.text), Expected: expected}
 	if p.src.Kind != "" {
 		s.Object = fmt.Sprintf("%s %s/%s, %s", p.src.Kind, p.src.Namespace, p.src.Name, v.place)
 	}

@@ -109,6 +109,7 @@ func TestEverySettingHasAnEffect(t *testing.T) {
 		"weir/group":                "gpu",
 		"weir/schedule":             `{"TimeZoneID":"Europe/Paris","Default":{"WakeUp":["07:00"]}}`,
 		"weir/start-with-any":       "true",
+		"weir/keys":                 "none",
 		"weir/cors":                 "true",
 		"weir/port":                 "3000",
 		"weir/metrics-port":         "9081",

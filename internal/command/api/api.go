@@ -134,12 +134,12 @@ func (a *API) wake(w http.ResponseWriter, r *request) {
 }
 
 // wakeAll is wake for all functions that are not stopped.
-func (a *API) wakeAll(w http.ResponseWriter, _ *request) {
+func (a *API) wakeAll(w http.ResponseWriter, r *request) {
 	if !a.isFleetSynced() {
 		writeNotSyncedError(w)
 		return
 	}
-	for e := range a.cfg.Fleet.All() {
+	for e := range a.functionsOf(a.auth.callerOf(r.Request)) {
 		if !e.Function().Spec.Stopped {
 			a.gateway.Dispatchers().Wake(e)
 		}

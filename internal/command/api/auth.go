@@ -69,7 +69,7 @@ func (a *authenticator) validCredentials(r *http.Request) bool {
 // values of Authorization belong to the function.
 func (a *authenticator) removePassword(r *http.Request) {
 	values := r.Header[headerAuthorization]
-	if !a.hasPassword || len(values) == 0 {
+	if len(values) == 0 {
 		return
 	}
 	values = slices.DeleteFunc(values, a.containsPassword)
@@ -80,14 +80,14 @@ func (a *authenticator) removePassword(r *http.Request) {
 	}
 }
 
-// containsPassword reports whether a value of Authorization contains weir's password. It also
+// containsPassword reports whether a value of Authorization contains weir's password or token. It also
 // finds it after several spaces, and in a list: some proxies join several values.
 func (a *authenticator) containsPassword(value string) bool {
 	for item := range strings.SplitSeq(value, ",") {
 		item = strings.Join(strings.Fields(item), " ")
 		_, password, _ := (&http.Request{Header: http.Header{headerAuthorization: {item}}}).BasicAuth()
 		hash := sha256.Sum256([]byte(password))
-		if subtle.ConstantTimeCompare(hash[:], a.password[:]) == 1 {
+		if a.hasPassword && subtle.ConstantTimeCompare(hash[:], a.password[:]) == 1 || a.hasToken && subtle.ConstantTimeCompare(hash[:], a.token[:]) == 1 {
 			return true
 		}
 	}

@@ -51,6 +51,7 @@ type functionDescription struct {
 	Hibernation     function.Hibernation      `json:"hibernation,omitzero"`
 	Memory          function.MemoryStatus     `json:"memory,omitzero"`
 	Async           AsyncStatus               `json:"async,omitzero"`
+	Keys            *KeyStatus                `json:"keys,omitempty"`
 	// Missing is why pods cannot be created, and MissingReason the CamelCase word for that.
 	Missing       string `json:"missing,omitempty"`
 	MissingReason string `json:"missingReason,omitempty"`
@@ -95,7 +96,10 @@ func orEmpty(m map[string]string) map[string]string {
 
 func (a *API) functionStatus(e *fleet.Entry) functionStatus {
 	fn := e.Function()
-	info := &fn.Info
+	info := fn.Info
+	if fn.Spec.Access.HasMistake {
+		info.Labels, info.Annotations = function.WithoutKeys(info.Labels), function.WithoutKeys(info.Annotations)
+	}
 	return functionStatus{
 		Name: fn.Name, Image: info.Image, Namespace: fn.Namespace,
 		EnvProcess: info.EnvProcess, EnvVars: info.EnvVars,
@@ -142,7 +146,7 @@ func (a *API) describeFunction(w http.ResponseWriter, r *request) {
 	if explain := a.cfg.Explain; explain != nil {
 		d.Autoscaling = explain(fn.Ref)
 	}
-	d.Async = a.AsyncStatus(fn.Ref)
+	d.Async, d.Keys = a.AsyncStatus(fn.Ref), a.keyStatus(fn)
 	d.InvalidSettings = slices.Concat(fn.InvalidSettings, a.gateway.Dispatchers().IgnoredDependencies(fn.Ref))
 	writeJSON(w, d)
 }

@@ -19,8 +19,8 @@ type route struct {
 	path string
 	// methods are those allowed; HEAD is allowed with GET. Nil allows all.
 	methods []string
-	// public routes need no credentials. All others do, and so do unknown paths
-	// below protectedPrefix.
+	// public routes need no password, but the key of a function that has some; see access.go. All others
+	// are protected, and so are unknown paths below protectedPrefix.
 	public bool
 	// subpaths: a longer path may follow the name.
 	subpaths bool
@@ -43,37 +43,37 @@ var (
 // routes is the routing table, the most frequent routes first. It does not apply
 // to requests whose Host names a function and its namespace.
 var routes = []route{
-	{functionPath, nil, true, true, withFunction((*API).invoke)},
-	{asyncFunctionPath, nil, true, true, (*API).submitOrCancel},
-	{"/async-call/", getMethods, true, false, withQueueAndCallID((*API).showCall)},
-	{"/wake-function/", []string{http.MethodGet, http.MethodPost}, true, false, withNamespacedFunction((*API).wake)},
-	{"/wake-functions", []string{http.MethodPost}, true, false, (*API).wakeAll},
-	{"/status-function/", getMethods, true, false, withNamespacedFunction((*API).serveStatus)},
-	{"/status-functions", getMethods, true, false, (*API).serveAllStatuses},
-	{"/status-functions-stream", getMethods, true, false, (*API).serveStatusStream},
-	{"/healthz", getMethods, true, false, (*API).healthz},
+	{path: functionPath, public: true, subpaths: true, handle: withFunction((*API).invoke)},
+	{path: asyncFunctionPath, public: true, subpaths: true, handle: (*API).submitOrCancel},
+	{path: "/async-call/", methods: getMethods, public: true, handle: withQueueAndCallID((*API).showCall)},
+	{path: "/wake-function/", methods: []string{http.MethodGet, http.MethodPost}, public: true, handle: withNamespacedFunction((*API).wake)},
+	{path: "/wake-functions", methods: []string{http.MethodPost}, public: true, handle: (*API).wakeAll},
+	{path: "/status-function/", methods: getMethods, public: true, handle: withNamespacedFunction((*API).serveStatus)},
+	{path: "/status-functions", methods: getMethods, public: true, handle: (*API).serveAllStatuses},
+	{path: "/status-functions-stream", methods: getMethods, public: true, handle: (*API).serveStatusStream},
+	{path: "/healthz", methods: getMethods, public: true, handle: (*API).healthz},
 
-	{"/async-call/", []string{http.MethodDelete}, false, false, cancelCall},
-	{"/system/functions", getMethods, false, false, (*API).listFunctions},
-	{"/system/functions", []string{http.MethodPost, http.MethodPut}, false, false, withDeployer((*API).deployFunction, deployUnsupportedText)},
-	{"/system/functions", []string{http.MethodDelete}, false, false, withDeployer((*API).deleteFunction, deployUnsupportedText)},
-	{"/system/function/", getMethods, false, false, withNamespacedFunction((*API).describeFunction)},
-	{"/system/scale-function/", []string{http.MethodPost}, false, false, (*API).scaleFunction},
-	{"/system/async-calls", getMethods, false, false, withQueue((*API).listCalls)},
-	{"/system/async-results", getMethods, false, false, withQueue((*API).listResults)},
-	{"/system/async-calls", []string{http.MethodDelete}, false, false, withQueue((*API).cancelAll)},
-	{"/system/async-backlog", getMethods, false, false, withQueue((*API).showBacklogSnapshot)},
-	{"/system/async-store", getMethods, false, false, withQueue((*API).showStoreStatus)},
-	{"/system/async-calls/", getMethods, false, false, withQueueAndCallID((*API).showRequest)},
-	{"/system/dead-letters", []string{http.MethodGet, http.MethodPost}, false, false, withQueue((*API).serveDeadLetters)},
-	{"/system/dead-letters", []string{http.MethodDelete}, false, false, withQueue((*API).deleteDeadLetters)},
-	{"/system/dead-letters/", []string{http.MethodGet, http.MethodPost, http.MethodDelete}, false, false, withQueueAndCallID((*API).serveDeadLetter)},
-	{"/system/info", getMethods, false, false, (*API).serveInfo},
-	{"/system/namespaces", getMethods, false, false, (*API).listNamespaces},
-	{"/system/namespace/", getOrWriteMethods, false, false, notImplemented("weir does not create namespaces: use kubectl create namespace, and add it to WEIR_NAMESPACE")},
-	{"/system/secrets", getMethods, false, false, withDeployer((*API).listSecrets, secretsUnsupportedText)},
-	{"/system/secrets", writeMethods, false, false, withDeployer((*API).changeSecret, secretsUnsupportedText)},
-	{"/system/logs", getMethods, false, false, (*API).showLogs},
+	{path: "/async-call/", methods: []string{http.MethodDelete}, handle: cancelCall},
+	{path: "/system/functions", methods: getMethods, handle: (*API).listFunctions},
+	{path: "/system/functions", methods: []string{http.MethodPost, http.MethodPut}, handle: withDeployer((*API).deployFunction, deployUnsupportedText)},
+	{path: "/system/functions", methods: []string{http.MethodDelete}, handle: withDeployer((*API).deleteFunction, deployUnsupportedText)},
+	{path: "/system/function/", methods: getMethods, handle: withNamespacedFunction((*API).describeFunction)},
+	{path: "/system/scale-function/", methods: []string{http.MethodPost}, handle: (*API).scaleFunction},
+	{path: "/system/async-calls", methods: getMethods, handle: withQueue((*API).listCalls)},
+	{path: "/system/async-results", methods: getMethods, handle: withQueue((*API).listResults)},
+	{path: "/system/async-calls", methods: []string{http.MethodDelete}, handle: withQueue((*API).cancelAll)},
+	{path: "/system/async-backlog", methods: getMethods, handle: withQueue((*API).showBacklogSnapshot)},
+	{path: "/system/async-store", methods: getMethods, handle: withQueue((*API).showStoreStatus)},
+	{path: "/system/async-calls/", methods: getMethods, handle: withQueueAndCallID((*API).showRequest)},
+	{path: "/system/dead-letters", methods: []string{http.MethodGet, http.MethodPost}, handle: withQueue((*API).serveDeadLetters)},
+	{path: "/system/dead-letters", methods: []string{http.MethodDelete}, handle: withQueue((*API).deleteDeadLetters)},
+	{path: "/system/dead-letters/", methods: []string{http.MethodGet, http.MethodPost, http.MethodDelete}, handle: withQueueAndCallID((*API).serveDeadLetter)},
+	{path: "/system/info", methods: getMethods, handle: (*API).serveInfo},
+	{path: "/system/namespaces", methods: getMethods, handle: (*API).listNamespaces},
+	{path: "/system/namespace/", methods: getOrWriteMethods, handle: notImplemented("weir does not create namespaces: use kubectl create namespace, and add it to WEIR_NAMESPACE")},
+	{path: "/system/secrets", methods: getMethods, handle: withDeployer((*API).listSecrets, secretsUnsupportedText)},
+	{path: "/system/secrets", methods: writeMethods, handle: withDeployer((*API).changeSecret, secretsUnsupportedText)},
+	{path: "/system/logs", methods: getMethods, handle: (*API).showLogs},
 }
 
 // These texts say what to do without a Deployer.
@@ -95,7 +95,7 @@ type request struct {
 	name, rest string
 	// prefix is zero except for the route of functionPath.
 	prefix gateway.PathPrefix
-	// entry is the function, if the route names one.
+	// entry is the function, if the route names one. Only admit sets it.
 	entry *fleet.Entry
 }
 
@@ -175,10 +175,11 @@ func (a *API) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 	req := &request{Request: r}
-	req.entry = a.functionByHost(r, target)
-	if req.entry != nil {
+	if e := a.functionByHost(r, target); e != nil {
 		req.rest = target
-		a.invoke(w, req)
+		if a.admit(w, req, e) {
+			a.invoke(w, req)
+		}
 		return
 	}
 	var allow []string

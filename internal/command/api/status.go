@@ -5,6 +5,7 @@ import (
 	"net/http"
 	"slices"
 
+	"github.com/weir-run/weir/internal/base/function"
 	"github.com/weir-run/weir/internal/scale/fleet"
 )
 
@@ -48,18 +49,18 @@ func (a *API) serveStatus(w http.ResponseWriter, r *request) {
 	writeJSON(w, a.functionReadinessOf(r.entry))
 }
 
-func (a *API) serveAllStatuses(w http.ResponseWriter, _ *request) {
+func (a *API) serveAllStatuses(w http.ResponseWriter, r *request) {
 	if !a.isFleetSynced() {
 		writeNotSyncedError(w)
 		return
 	}
-	writeJSON(w, a.readinessOfAll())
+	writeJSON(w, a.readinessOfAll(a.auth.callerOf(r.Request)))
 }
 
-// readinessOfAll returns the state of all functions, sorted by name.
-func (a *API) readinessOfAll() []functionReadiness {
+// readinessOfAll returns the state of all functions that a caller may use, sorted by name.
+func (a *API) readinessOfAll(caller function.Caller) []functionReadiness {
 	all := make([]functionReadiness, 0, a.cfg.Fleet.Len())
-	for e := range a.cfg.Fleet.All() {
+	for e := range a.functionsOf(caller) {
 		all = append(all, a.functionReadinessOf(e))
 	}
 	slices.SortFunc(all, func(a, b functionReadiness) int { return cmp.Compare(a.Name, b.Name) })

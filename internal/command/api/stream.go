@@ -6,9 +6,11 @@ import (
 	"encoding/json"
 	"fmt"
 	"net/http"
+	"slices"
 	"sync"
 	"time"
 
+	"github.com/weir-run/weir/internal/base/function"
 	"github.com/weir-run/weir/internal/base/wait"
 	"github.com/weir-run/weir/internal/scale/gateway"
 )
@@ -33,6 +35,8 @@ const (
 type statusFeed struct {
 	api   *API
 	slots streamSlots
+	// caller is set in the feed of a single stream, which also shows functions with keys.
+	caller function.Caller
 
 	mu sync.Mutex
 	// event is the last event, built when it was created. changed is closed when
@@ -78,7 +82,19 @@ func (a *API) serveStatusStream(w http.ResponseWriter, r *request) {
 	if r.Method == http.MethodHead {
 		return
 	}
-	a.feed.streamEvents(r.Context(), newEventWriter(w))
+	a.feed.forCaller(a.auth.callerOf(r.Request)).streamEvents(r.Context(), newEventWriter(w))
+}
+
+// forCaller returns the shared feed, unless the caller may see more than everybody.
+func (f *statusFeed) forCaller(caller function.Caller) *statusFeed {
+	seesMore := slices.Contains(caller, function.CallerWithPassword)
+	for e := range f.api.functionsOf(caller) {
+		seesMore = seesMore || e.Function().Spec.Access.NeedsKey
+	}
+	if !seesMore {
+		return f
+	}
+	return &statusFeed{api: f.api, caller: caller}
 }
 
 // streamEvents writes events until ctx is canceled, the gateway drains or closes, or
@@ -141,7 +157,7 @@ func (f *statusFeed) currentEvent() (event []byte, changed <-chan struct{}) {
 	if f.event != nil && (f.changed == changed || time.Since(f.built) < minEventInterval) {
 		return f.event, f.changed
 	}
-	text, err := json.Marshal(map[string]any{"Functions": f.api.readinessOfAll()})
+	text, err := json.Marshal(map[string]any{"Functions": f.api.readinessOfAll(f.caller)})
 	if err != nil {
 		panic("api: encode the status of functions: " + err.Error())
 	}

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/weir-run/weir/internal/base/contract"
+	"github.com/weir-run/weir/internal/base/function"
 	"github.com/weir-run/weir/internal/http/http1"
 	"github.com/weir-run/weir/internal/http/requestbody"
 	"github.com/weir-run/weir/internal/scale/gateway"
@@ -26,15 +27,19 @@ func (a *API) submit(w http.ResponseWriter, r *request) {
 		gateway.WriteError(w, &gateway.ErrorResponse{Status: http.StatusServiceUnavailable, Reason: contract.ErrorNoQueue, Text: noQueueText + "; use /function/" + r.name})
 		return
 	}
-	a.auth.removePassword(r.Request)
 	start := time.Now()
 	var key string
+	var caller function.Caller
 	var m *queue.Message
 	q, err := a.cfg.Async(r.Context())
 	if err == nil {
 		key, err = a.checkSubmitHeaders(q, r)
 	}
 	if err == nil {
+		caller, err = a.callbackCaller(q, r)
+	}
+	if err == nil {
+		a.auth.removePassword(r.Request)
 		m, err = a.gateway.ReadAsyncCall(w, r.Request, r.entry, functionPath+r.name, r.rest, a.cfg.AsyncMaxBody)
 	}
 	if err != nil {
@@ -42,6 +47,7 @@ func (a *API) submit(w http.ResponseWriter, r *request) {
 		return
 	}
 	m.Accepted = start
+	m.SetCaller(caller)
 
 	ctx, cancel := context.WithTimeout(r.Context(), queueOperationTimeout)
 	defer cancel()

@@ -81,7 +81,7 @@ environment variables: "weir help settings" lists them.`,
 		newInjectCommand(o.Version),
 		newGenerateCommand(),
 	)
-	root.AddCommand(newVersionCommand(versionLine), newSettingsHelpTopic(), newUninstallCommand(server.DeleteSlicesCommand, o), newUninstallCommand(server.StartFunctionsCommand, o))
+	root.AddCommand(newKeyCommand(), newVersionCommand(versionLine), newSettingsHelpTopic(), newUninstallCommand(server.DeleteSlicesCommand, o), newUninstallCommand(server.StartFunctionsCommand, o))
 	rejectUnknownHelpTopics(root)
 	return root
 }

@@ -98,7 +98,7 @@ func (o generateOptions) writeManifests(out, warnings io.Writer) error {
 	var errs []error
 	for _, f := range file.Functions {
 		for _, setting := range invalidSettings(f) {
-			fmt.Fprintln(warnings, "warning:", f.PositionOfSetting(setting).Sprintf("%s; the default is used", setting))
+			fmt.Fprintln(warnings, "warning:", f.PositionOfSetting(setting).Sprintf("%s; %s", setting, setting.Consequence()))
 		}
 		for _, w := range function.ConnectorWarnings(f.Annotations) {
 			fmt.Fprintln(warnings, "warning:", f.PositionOf("annotations", w.Key).Sprintf("%s: %s", f.Name, w.Text))

@@ -32,7 +32,7 @@ type runFlags struct {
 	serverPort                     int
 	verbose                        bool
 	readyPath, lightRequests       string
-	fairQueue                      string
+	fairQueue, keys                string
 	env, labels                    []string // NAME=VALUE
 	// changed reports whether the user has given a flag.
 	changed func(flag string) bool
@@ -93,6 +93,11 @@ func (f *runFlags) toFunction(args []string, dir string) (_ *stack.Function, sta
 		_, invalid := waitlist.ParseFairQueueKey(f.fairQueue)
 		check(invalid == nil, "fair-queue", f.fairQueue, fmt.Sprint(invalid))
 		fn.Environment["fair_queue"] = f.fairQueue
+	}
+	if f.changed("keys") { // also an empty one, which must not leave the function open
+		fn.Annotations[function.KeysAnnotation] = f.keys
+		spec, _, _ := function.Parse(function.SpecSources{Annotations: fn.Annotations})
+		check(!spec.Access.HasMistake, "keys", function.HiddenValue, `the hash that "weir key" prints, several of them with commas, or none`)
 	}
 	if f.readyPath != "" {
 		fn.Environment["ready_path"] = f.readyPath

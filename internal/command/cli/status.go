@@ -127,7 +127,7 @@ func statusTable(functions []client.Function, states []*client.Description, seve
 		if d == nil {
 			continue
 		}
-		status := joinNonEmpty("; ", explainReplicas(d), retriesHint(d.Async.Retries))
+		status := joinNonEmpty("; ", explainReplicas(d), retriesHint(d.Async.Retries), keysHint(d.Keys))
 		if hasAbortedStart(d) || d.Async.Retries.Slowed != "" {
 			status += "; see weir status " + functions[i].Name
 		}
@@ -194,6 +194,7 @@ func statusDetails(f client.Function, d *client.Description) *table {
 		}
 		t.addField("Failed", text)
 	}
+	addKeyRows(t, d.Keys)
 	t.addField("Memory", memoryDetails(d.Memory))
 	if w := e.MemoryWait; !w.At.IsZero() {
 		text := relativeTime(w.At)

@@ -189,7 +189,7 @@ func (c *Client) send(ctx context.Context, method, path string, body any) (*http
 
 // errorOf returns the error for a response whose status is not 2xx.
 func (c *Client) errorOf(response *http.Response) error {
-	if response.StatusCode == http.StatusUnauthorized {
+	if response.StatusCode == http.StatusUnauthorized && response.Header.Get(contract.HeaderError) != contract.ErrorNoKey {
 		return &Error{Status: response.StatusCode, Text: fmt.Sprintf("%s has rejected the password of the user %q: %s", c.URL, c.User, PasswordAdvice)}
 	}
 	text, _ := io.ReadAll(io.LimitReader(response.Body, maxErrorText))

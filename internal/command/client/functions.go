@@ -39,6 +39,7 @@ type Description struct {
 	Hibernation       function.Hibernation
 	Memory            function.MemoryStatus
 	Async             api.AsyncStatus
+	Keys              *api.KeyStatus
 	Pods              []struct {
 		Name, State, Reason, Message string
 		// Exit is LastExit without LastOutput. It may be empty if there is no output.

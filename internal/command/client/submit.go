@@ -10,6 +10,7 @@ import (
 	"net/url"
 	"strings"
 
+	"github.com/weir-run/weir/internal/base/contract"
 	"github.com/weir-run/weir/internal/scale/queue"
 )
 
@@ -43,6 +44,10 @@ func (c *Client) Submit(ctx context.Context, function, path string, header http.
 		return "", err
 	}
 	defer response.Body.Close()
+	if response.StatusCode == http.StatusUnauthorized { // of weir/keys or of a proxy, because the request has no password
+		return "", &Error{Status: response.StatusCode, Code: contract.ErrorNoKey,
+			Text: function + ` needs a valid key (status 401): add -H "Authorization: Bearer $KEY" with one of its keys`}
+	}
 	if response.StatusCode/100 != 2 {
 		return "", c.errorOf(response)
 	}

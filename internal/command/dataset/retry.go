@@ -77,7 +77,7 @@ func isPermanent(err error) bool {
 	}
 	switch e.Status {
 	case http.StatusUnauthorized, http.StatusRequestTimeout, http.StatusTooManyRequests:
-		return false
+		return e.Code == contract.ErrorNoKey
 	}
 	return e.Status < http.StatusInternalServerError || e.Code == contract.ErrorNoQueue
 }

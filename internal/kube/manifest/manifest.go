@@ -18,6 +18,7 @@ import (
 	meta "k8s.io/client-go/applyconfigurations/meta/v1"
 
 	"github.com/weir-run/weir/internal/base/contract"
+	"github.com/weir-run/weir/internal/base/function"
 	"github.com/weir-run/weir/internal/base/settings"
 )
 
@@ -103,6 +104,7 @@ func UpdateDeployment(config *apps.DeploymentApplyConfiguration, containerName s
 	config.Labels, config.Annotations = all, annotationsWithOriginalRequest(d)
 	template := config.Spec.Template
 	template.Labels, template.Annotations = maps.Clone(all), maps.Clone(deref(d.Annotations))
+	delete(template.Annotations, function.KeysAnnotation) // a new key must not replace the pods
 	if selector := config.Spec.Selector; selector != nil {
 		maps.Copy(template.Labels, selector.MatchLabels)
 	}

@@ -109,7 +109,7 @@ func (p *parser) fail(line int, format string, args ...any) {
 func (p *parser) reportUnknownKey(e entry, known []string) {
 	switch {
 	case strings.HasPrefix(e.key, "x-"):
-	case p.Cluster:
+	case p.Cluster && !isKeysAnnotation(e.key):
 		p.warn(e.line, "%s", unknownKeyMessage(e, known))
 	default:
 		p.fail(e.line, "%s", unknownKeyMessage(e, known))
@@ -194,7 +194,8 @@ func (p *parser) parseFunction(e entry) {
 	var command *entry
 	var environment []entry
 	var fromFiles []variable
-	for _, field := range p.mappingEntries(e, "the keys of a function, such as fprocess: COMMAND") {
+	fields := p.mappingEntries(e, "the keys of a function, such as fprocess: COMMAND")
+	for _, field := range fields {
 		record(field)
 		p.unused = p.isIgnoredKey(field)
 		switch field.key {
@@ -263,6 +264,7 @@ func (p *parser) parseFunction(e entry) {
 			p.warn(command.line, "%s: weir replaces $PORT only on this machine: for a cluster, write ${PORT:-5000} and set upstream_url to that port", quoteForMessage(command.path))
 		}
 	}
+	p.closeIfKeysMisplaced(f, fields)
 	p.setDirectory(f)
 	p.setSecretFiles(f)
 	p.file.Functions = append(p.file.Functions, f)

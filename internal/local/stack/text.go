@@ -185,6 +185,7 @@ func (p *parser) checkValue(line int, path, value string) {
 
 // quoteForMessage makes text from a file safe for a message.
 func quoteForMessage(text string) string {
+	text = withoutKey(text)
 	if len(text) > 200 || strings.ContainsFunc(text, func(r rune) bool { return !unicode.IsPrint(r) }) {
 		return fmt.Sprintf("%.200q", text)
 	}

@@ -65,6 +65,9 @@ func (f *functionQueue) allowance(now time.Time) allowance {
 	case !f.q.pods.HasAsyncQuota(e):
 		a.hold = HoldSlots
 	}
+	if e != nil && e.Function().Spec.Access.NeedsKey && e.Function().Replicas == 0 {
+		a.backlog = 0 // only a call that has passed refuseUnchecked wakes it, in the gateway
+	}
 	if a.hold != NoHold {
 		return a
 	}

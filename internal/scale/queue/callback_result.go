@@ -64,6 +64,7 @@ func (r *callbackResult) request() *Message {
 		m.CallID = r.call.CallID()
 	}
 	m.Header.Set(contract.HeaderCallID, m.CallID)
+	m.SetCaller(r.m.caller())
 	return m
 }
 

@@ -80,6 +80,10 @@ func (r *record) failCallback(why string) jobDecision {
 func (c *callbackSender) submitCall(ctx context.Context, callback *Message, to *callbackReceiver, rec *record) (jobDecision, error) {
 	m := callbackAsCall(callback, to, time.Now())
 	rec.Attempts++
+	if !c.admitCallback(m) {
+		rec.Code = http.StatusUnauthorized
+		return rec.failCallback(reasonNoKey), nil
+	}
 	if m.Callback != "" {
 		if err := c.checkURL(m.Callback); err != nil {
 			rec.Code = http.StatusBadRequest

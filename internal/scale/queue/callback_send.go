@@ -112,6 +112,7 @@ func (c *callbackSender) post(ctx context.Context, to *callbackReceiver, m *Mess
 		return 0, nil, err
 	}
 	req.Header = m.Header
+	removeCaller(req.Header)
 	if req.Header.Get("User-Agent") == "" {
 		req.Header.Set("User-Agent", "weir")
 	}

@@ -142,7 +142,10 @@ func (in *Inspector) DeadLetter(ctx context.Context, id ID) (DeadLetter, error) 
 	if err != nil {
 		return DeadLetter{}, err
 	}
-	d, _ := decodeDeadLetter(&letter)
+	d, m := decodeDeadLetter(&letter)
+	if m != nil {
+		in.hideKeys(m) // d has the same header
+	}
 	return d, nil
 }
 

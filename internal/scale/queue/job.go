@@ -206,6 +206,9 @@ func (j *job) deliver(e *fleet.Entry) jobDecision {
 	if !ok {
 		return r
 	}
+	if r, refused := j.refuseUnchecked(&e.Function().Spec.Access); refused {
+		return r
+	}
 	if later, mustWait := j.awaitHeldSlot(e); mustWait {
 		return later
 	}
@@ -338,6 +341,7 @@ func (j *job) request(ctx context.Context, rec *record) (*http.Request, error) {
 		r.Header = http.Header{}
 	}
 	delete(r.Header, HeaderDataset)
+	removeCaller(r.Header)
 	r.Header[contract.HeaderCallID] = []string{rec.CallID}
 	r.Header[contract.HeaderStartTime] = []string{strconv.FormatInt(m.Accepted.UnixNano(), 10)}
 	r.Header[headerRetry] = []string{strconv.Itoa(rec.Attempts)}

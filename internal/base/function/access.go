@@ -1,0 +1,131 @@
+package function
+
+import (
+	"crypto/sha256"
+	"encoding/hex"
+	"maps"
+	"slices"
+	"strings"
+
+	"github.com/weir-run/weir/internal/base/spelling"
+)
+
+// KeysAnnotation lists the hashes of a function's keys.
+const KeysAnnotation = weirPrefix + "keys"
+
+const (
+	keyHashPrefix = "sha256:"
+	// HiddenValue stands for a text that may be a key.
+	HiddenValue = "(hidden)"
+)
+
+// KeysBypassedText is the warning for a function with weir/keys and weir/service.
+const KeysBypassedText = "Callers of the function's own Service reach and wake it without a key. Set weir/service to none, and add the NetworkPolicy of docs/guides/keys.md."
+
+// HashKey returns a key as it is written in weir/keys.
+func HashKey(key string) string {
+	sum := sha256.Sum256([]byte(key))
+	return keyHashPrefix + hex.EncodeToString(sum[:])
+}
+
+// Caller has the results of HashKey for the keys in a request, and CallerWithPassword if it has weir's password.
+type Caller []string
+
+// CallerWithPassword may use every function.
+const CallerWithPassword = "password"
+
+// Access says who may call, wake and list a function. Its zero value admits everybody.
+type Access struct {
+	NeedsKey bool
+	Hashes   []string
+	// HasMistake is true if weir/keys is invalid or misspelled.
+	HasMistake bool
+}
+
+// Admits compares hashes, so its duration reveals no key.
+func (a *Access) Admits(c Caller) bool {
+	return !a.NeedsKey || slices.ContainsFunc(c, func(hash string) bool { return hash == CallerWithPassword || slices.Contains(a.Hashes, hash) })
+}
+
+const expectedKeys = `none, or hashes separated by commas, each as sha256: and 64 hex digits; "weir key" prints a key and its hash`
+
+// parseKeyHashes returns the valid hashes also beside an invalid one, so that a mistake in a rotation locks nobody out.
+func parseKeyHashes(text string) (hashes []string, valid bool) {
+	items := strings.Fields(strings.ReplaceAll(strings.ToLower(text), ",", " "))
+	for _, item := range items {
+		digits, ok := strings.CutPrefix(item, keyHashPrefix)
+		// The hash of nothing comes from a variable that was not set.
+		if sum, err := hex.DecodeString(digits); ok && err == nil && len(sum) == sha256.Size && item != HashKey("") && item != HashKey("\n") {
+			hashes = append(hashes, item)
+		}
+	}
+	return hashes, len(items) > 0 && len(hashes) == len(items) || slices.Equal(items, []string{"none"})
+}
+
+func (p *parser) readKeys(v rawValue) (expected string) {
+	p.Access.Hashes, _ = parseKeyHashes(v.text) // requireKeysIfMeant reports mistakes
+	return ""
+}
+
+// requireKeysIfMeant makes weir/keys the one setting without a default: an empty, invalid or misspelled one closes the function.
+func (p *parser) requireKeysIfMeant() {
+	for _, place := range sourcesByPrecedence {
+		text, found := place.of(p.src)[KeysAnnotation]
+		if _, valid := parseKeyHashes(text); found && !valid {
+			p.reject(rawValue{KeysAnnotation, text, place.name, systemWeir}, expectedKeys)
+		}
+	}
+	p.Access.HasMistake = slices.ContainsFunc(p.invalid, func(s InvalidSetting) bool { return MeansKeys(s.Key) })
+	p.Access.NeedsKey = p.Access.HasMistake || p.src.has(KeysAnnotation)
+}
+
+// MeansKeys reports whether a name is weir/keys, or a misspelling of it.
+func MeansKeys(name string) bool {
+	name = withoutValue(name)
+	return keyForAlias(name) == KeysAnnotation || spelling.Suggest(stripInvisible(name), []string{KeysAnnotation}) != ""
+}
+
+// withoutValue cuts off a value that has become a part of its name, as in YAML without a space after the colon.
+func withoutValue(name string) string {
+	if i := strings.IndexAny(name, ":="); i >= 0 {
+		return name[:i]
+	}
+	return name
+}
+
+// shownName is shownValue for the name.
+func shownName(name string) string {
+	if short := withoutValue(name); short != name && MeansKeys(name) {
+		return short + ":" + HiddenValue
+	}
+	return name
+}
+
+// shownValue returns the value of a label or annotation, unless it may be a key that was pasted in place of its hash.
+func shownValue(name, text string) string {
+	if text == "" || !MeansKeys(name) {
+		return text
+	}
+	return HiddenValue
+}
+
+// WithoutKeys returns labels or annotations whose invalid weir/keys is hidden. Valid hashes stay, because a client may
+// deploy what it has read.
+func WithoutKeys(all map[string]string) map[string]string {
+	shown := maps.Clone(all)
+	for name, text := range all {
+		if _, valid := parseKeyHashes(text); !valid {
+			delete(shown, name)
+			shown[shownName(name)] = shownValue(name, text)
+		}
+	}
+	return shown
+}
+
+// Consequence says what weir does in place of the setting. It begins with "the".
+func (s InvalidSetting) Consequence() string {
+	if MeansKeys(s.Key) {
+		return "the function is closed to all without a valid key or weir's password"
+	}
+	return "the default is used"
+}

@@ -1,0 +1,115 @@
+package api
+
+import (
+	"cmp"
+	"iter"
+	"net/http"
+	"strings"
+
+	"github.com/weir-run/weir/internal/base/contract"
+	"github.com/weir-run/weir/internal/base/function"
+	"github.com/weir-run/weir/internal/scale/fleet"
+	"github.com/weir-run/weir/internal/scale/gateway"
+)
+
+// A public route gets its function from admit, or its functions from functionsOf. Both apply weir/keys.
+
+// admit makes e the function of a request, or responds and returns false.
+func (a *API) admit(w http.ResponseWriter, r *request, e *fleet.Entry) (admitted bool) {
+	if access := &e.Function().Spec.Access; access.NeedsKey && !access.Admits(a.auth.callerOf(r.Request)) {
+		a.gateway.RefuseWithoutKey(w, r.Request, e)
+		return false
+	}
+	r.entry = e
+	return true
+}
+
+// functionsOf returns the functions that a caller may use.
+func (a *API) functionsOf(caller function.Caller) iter.Seq[*fleet.Entry] {
+	return func(yield func(*fleet.Entry) bool) {
+		for e := range a.cfg.Fleet.All() {
+			if e.Function().Spec.Access.Admits(caller) && !yield(e) {
+				return
+			}
+		}
+	}
+}
+
+// callbackCaller returns the caller of a request whose callback goes to one of weir's own functions. The queue checks each
+// link of the chain against it. The first is checked here too, so that the client learns of a mistake.
+func (a *API) callbackCaller(q AsyncQueue, r *request) (function.Caller, error) {
+	url := r.Header.Get(contract.HeaderCallbackURL)
+	if url == "" {
+		return nil, nil
+	}
+	ref, own := q.CallbackFunction(url)
+	if !own {
+		return nil, nil
+	}
+	caller := a.auth.callerOf(r.Request)
+	if e := a.findFunction(ref); e != nil && !e.Function().Spec.Access.Admits(caller) {
+		return nil, &gateway.ErrorResponse{Status: http.StatusForbidden, Reason: contract.ErrorNoKey,
+			Text: "the callback goes to " + ref.String() + ", so the request also needs a key of that function; a second key fits into X-Api-Key"}
+	}
+	return caller, nil
+}
+
+// callerOf returns the credentials of a request.
+func (a *authenticator) callerOf(r *http.Request) (c function.Caller) {
+	add := func(key string) {
+		key = strings.TrimSpace(key)
+		if key != "" {
+			c = append(c, function.HashKey(key))
+		}
+	}
+	add(r.Header.Get(contract.HeaderAPIKey))
+	scheme, token, _ := strings.Cut(r.Header.Get(headerAuthorization), " ")
+	switch _, password, isBasic := r.BasicAuth(); {
+	case strings.EqualFold(scheme, "Bearer"):
+		add(token)
+	case !isBasic || a.isFromOtherPage(r):
+	case a.validCredentials(r):
+		c = append(c, function.CallerWithPassword)
+	default:
+		add(password)
+	}
+	return c
+}
+
+// isFromOtherPage reports whether a page of another origin has caused a request, other than by a link. A browser adds a password
+// that it knows to those too.
+func (a *authenticator) isFromOtherPage(r *http.Request) bool {
+	if r.Method == http.MethodGet && r.Header.Get("Sec-Fetch-Dest") == "document" {
+		return false
+	}
+	// A WebSocket has only an Origin, and an Ingress may have replaced the Host.
+	for _, host := range []string{r.Host, cmp.Or(r.Header.Get("X-Forwarded-Host"), r.Host)} {
+		if a.crossOrigin.Check(&http.Request{Method: http.MethodPost, Host: host, Header: r.Header}) == nil { // it allows every GET
+			return false
+		}
+	}
+	return true
+}
+
+// KeyStatus describes a function with weir/keys.
+type KeyStatus struct {
+	// Valid counts the valid hashes, and Refused the requests without one of these keys since this instance has started.
+	Valid   int   `json:"valid"`
+	Refused int64 `json:"refused"`
+	// HasMistake is true if the function's rejected settings have one about weir/keys.
+	HasMistake bool   `json:"mistake,omitempty"`
+	Warning    string `json:"warning,omitempty"`
+}
+
+// keyStatus returns nil for a public function.
+func (a *API) keyStatus(fn *function.Function) *KeyStatus {
+	access := &fn.Spec.Access
+	if !access.NeedsKey {
+		return nil
+	}
+	s := &KeyStatus{Valid: len(access.Hashes), Refused: a.gateway.RefusedWithoutKey(fn.Ref), HasMistake: access.HasMistake}
+	if len(fn.ServicePorts) > 0 {
+		s.Warning = function.KeysBypassedText
+	}
+	return s
+}

@@ -1,0 +1,66 @@
+package queue
+
+import (
+	"net/http"
+	"time"
+
+	"github.com/weir-run/weir/internal/base/contract"
+	"github.com/weir-run/weir/internal/base/function"
+)
+
+// A callback to one of weir's own functions needs a caller whom weir/keys of that function admits. So the caller of the
+// first call travels along the chain, in headers that only the store has.
+const (
+	headerCaller = "X-Weir-Caller"
+	// headerUnchecked marks a call from a callback whose function did not exist yet.
+	headerUnchecked = "X-Weir-Unchecked"
+)
+
+const reasonNoKey = "the caller who asked for the callback has no key of this function (weir/keys)"
+
+// SetCaller must be called for each call from a client, who may have sent these headers too.
+func (m *Message) SetCaller(c function.Caller) {
+	removeCaller(m.Header)
+	if len(c) > 0 {
+		m.Header[headerCaller] = c
+	}
+}
+
+func (m *Message) caller() function.Caller { return m.Header[headerCaller] }
+
+func removeCaller(h http.Header) {
+	delete(h, headerCaller)
+	delete(h, headerUnchecked)
+}
+
+// admitCallback checks the call that a callback becomes, or marks it for a check before it runs.
+func (c *callbackSender) admitCallback(m *Message) (admitted bool) {
+	e := c.q.cfg.Fleet.Get(m.Function)
+	if e == nil {
+		m.Header.Set(headerUnchecked, "true")
+		return true
+	}
+	return e.Function().Spec.Access.Admits(m.caller())
+}
+
+// refuseUnchecked ends a marked call that its function does not admit. It becomes a dead letter, so that the owner can resend it.
+func (j *job) refuseUnchecked(access *function.Access) (r jobDecision, refused bool) {
+	if j.m.Header[headerUnchecked] == nil || j.m.Resent != (ID{}) || access.Admits(j.m.caller()) {
+		return r, false
+	}
+	rec := *j.record()
+	rec.State, rec.Reason, rec.Next, rec.Ended = StateFailed, withCause(reasonRefused, reasonNoKey), time.Time{}, time.Now()
+	return jobDecision{action: actionDeadLetter, rec: &rec}, true
+}
+
+// hideKeys removes the keys of a function with weir/keys from the header of its dead letter.
+func (in *Inspector) hideKeys(m *Message) {
+	removeCaller(m.Header)
+	if e := in.fleet.Get(m.Function); e != nil && e.Function().Spec.Access.NeedsKey {
+		for _, name := range []string{"Authorization", contract.HeaderAPIKey} {
+			if m.Header[name] != nil {
+				m.Header.Set(name, function.HiddenValue)
+			}
+		}
+	}
+}
