@@ -64,8 +64,8 @@ func TestMistakeInKeysClosesAndHides(t *testing.T) {
 	if all := c.run("status -o json", 0) + p.Log.String(); strings.Contains(all, key) {
 		t.Errorf("the key is in:\n%s", all)
 	}
-	c.run("run --keys "+key+" cat", 1, `--keys "\(hidden\)": expected the hash`)
-	c.run("run --keys= cat", 1, "expected the hash")
+	c.run("run --keys "+key+" cat", 2, `--keys "\(hidden\)": expected the hash`)
+	c.run("run --keys= cat", 2, "expected the hash")
 }
 
 func TestRunWithKeys(t *testing.T) {
