@@ -47,7 +47,8 @@ func TestMistakeInKeysClosesAndHides(t *testing.T) {
 	t.Parallel()
 	key, _ := newKey(t)
 	mistakes := []string{"annotations: {weir/keys: KEY}", "annotations: {weir/keys: }", "labels: {Weir/Key: KEY}", "annotations: {weir/api-key: KEY}",
-		"annotations: {weir/keys:KEY}", "environment: {weir/keys: KEY}", "annotations: {weir/keys: 'none,KEY'}"}
+		"annotations: {weir/keys KEY}", "annotations: {weir.io/keys: KEY}", "annotations: {weir/kye: KEY}", "annotations: {weir/keys: none,KEY}",
+		"annotations: {weir/keys: [KEY]}", "annotations: {weir/keys:KEY}", "environment: {weir/keys: KEY}", "annotations: {weir/keys: 'none,KEY'}"}
 	stack := "functions:\n  open: {fprocess: cat, environment: {WEIR_KEYS: a, path: weir/keys}, labels: {keys: b}}\n"
 	for i, mistake := range mistakes {
 		stack += fmt.Sprintf("  f%d: {fprocess: cat, %s}\n", i, strings.Replace(mistake, "KEY", key, 1))

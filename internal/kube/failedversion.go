@@ -101,6 +101,9 @@ func (ns *namespaceCache) fillFailedVersion(w *workload, fn *function.Function) 
 		return
 	}
 	v.Remedy = fmt.Sprintf("Correct that, or go back with kubectl rollout undo -n %s %s/%s.", w.ref.Namespace, strings.ToLower(w.kind), w.ref.Name)
+	if w.config.spec.Access.NeedsKey {
+		v.Remedy += " Check weir/keys afterwards, because that command restores the earlier annotations."
+	}
 	if w.kind == kindStatefulSets && len(updated) > 0 {
 		v.Remedy += " Then delete the pod, because a StatefulSet may keep waiting for it."
 	}

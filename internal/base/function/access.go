@@ -4,6 +4,7 @@ import (
 	"crypto/sha256"
 	"encoding/hex"
 	"maps"
+	"regexp"
 	"slices"
 	"strings"
 
@@ -70,44 +71,58 @@ func (p *parser) readKeys(v rawValue) (expected string) {
 // requireKeysIfMeant makes weir/keys the one setting without a default: an empty, invalid or misspelled one closes the function.
 func (p *parser) requireKeysIfMeant() {
 	for _, place := range sourcesByPrecedence {
-		text, found := place.of(p.src)[KeysAnnotation]
-		if _, valid := parseKeyHashes(text); found && !valid {
-			p.reject(rawValue{KeysAnnotation, text, place.name, systemWeir}, expectedKeys)
+		all := place.of(p.src)
+		for _, name := range slices.Sorted(maps.Keys(all)) {
+			v := rawValue{name, all[name], place.name, systemWeir}
+			if name == KeysAnnotation {
+				if _, valid := parseKeyHashes(v.text); !valid {
+					p.reject(v, expectedKeys)
+				}
+			} else if MeansKeys(name, v.text) {
+				p.reject(v, "the key "+KeysAnnotation+", with its value in quotes")
+			}
 		}
 	}
-	p.Access.HasMistake = slices.ContainsFunc(p.invalid, func(s InvalidSetting) bool { return MeansKeys(s.Key) })
+	p.Access.HasMistake = slices.ContainsFunc(p.invalid, InvalidSetting.IsAboutKeys)
 	p.Access.NeedsKey = p.Access.HasMistake || p.src.has(KeysAnnotation)
 }
 
-// MeansKeys reports whether a name is weir/keys, or a misspelling of it.
-func MeansKeys(name string) bool {
-	name = withoutValue(name)
-	return keyForAlias(name) == KeysAnnotation || spelling.Suggest(stripInvisible(name), []string{KeysAnnotation}) != ""
+// KeyPrefix begins the keys that weir makes, so that they can be recognized.
+const KeyPrefix = "weir_"
+
+var (
+	keyOrHash = regexp.MustCompile(KeyPrefix + `[A-Z2-7]{26}|` + keyHashPrefix + `[0-9a-fA-F]{64}`)
+	// looseKeysName counts only beside a key or a hash.
+	looseKeysName = regexp.MustCompile(`(?i)^(keys|(w(ei|ie)r[a-z.]*[/.]|com\.openfaas\.)(keys?|kyes?|auth|tokens?|hash|hashes))$`)
+	// keysWithValue matches a text that YAML has not split into name and value, as without a space after the colon.
+	keysWithValue = regexp.MustCompile(`(?is)(weir/[a-z-]*keys?[:= ]).+`)
+)
+
+// MeansKeys reports whether a label or annotation is weir/keys, or a mistake for it. In {weir/keys: A,B}, B is a name.
+func MeansKeys(name, text string) bool {
+	return keyForAlias(name) == KeysAnnotation || spelling.Suggest(stripInvisible(name), []string{KeysAnnotation}) != "" ||
+		HideKeys(name) != name || looseKeysName.MatchString(name) && keyOrHash.MatchString(text)
 }
 
-// withoutValue cuts off a value that has become a part of its name, as in YAML without a space after the colon.
-func withoutValue(name string) string {
-	if i := strings.IndexAny(name, ":="); i >= 0 {
-		return name[:i]
+// HideKeys returns a text for a message, without what is recognizably a key or the value of weir/keys.
+func HideKeys(text string) string {
+	text = keysWithValue.ReplaceAllString(text, "${1}"+HiddenValue)
+	if at := keyOrHash.FindStringIndex(text); at != nil && (at[0] == 0 || text[at[0]] == KeyPrefix[0]) { // not the digest of an image
+		return text[:at[0]] + HiddenValue
 	}
-	return name
-}
-
-// shownName is shownValue for the name.
-func shownName(name string) string {
-	if short := withoutValue(name); short != name && MeansKeys(name) {
-		return short + ":" + HiddenValue
-	}
-	return name
+	return text
 }
 
 // shownValue returns the value of a label or annotation, unless it may be a key that was pasted in place of its hash.
 func shownValue(name, text string) string {
-	if text == "" || !MeansKeys(name) {
-		return text
+	if MeansKeys(name, text) {
+		return HiddenValue
 	}
-	return HiddenValue
+	return text
 }
+
+// IsAboutKeys reports whether the setting is a mistake in weir/keys.
+func (s InvalidSetting) IsAboutKeys() bool { return s.Value == HiddenValue }
 
 // WithoutKeys returns labels or annotations whose invalid weir/keys is hidden. Valid hashes stay, because a client may
 // deploy what it has read.
@@ -116,7 +131,7 @@ func WithoutKeys(all map[string]string) map[string]string {
 	for name, text := range all {
 		if _, valid := parseKeyHashes(text); !valid {
 			delete(shown, name)
-			shown[shownName(name)] = shownValue(name, text)
+			shown[HideKeys(name)] = shownValue(name, text)
 		}
 	}
 	return shown
@@ -124,7 +139,7 @@ func WithoutKeys(all map[string]string) map[string]string {
 
 // Consequence says what weir does in place of the setting. It begins with "the".
 func (s InvalidSetting) Consequence() string {
-	if MeansKeys(s.Key) {
+	if s.IsAboutKeys() {
 		return "the function is closed to all without a valid key or weir's password"
 	}
 	return "the default is used"

@@ -29,7 +29,7 @@ func CheckLabel(key, text string) error {
 	if slices.Contains(knownKeys(), key) {
 		advice = "move it to annotations, where weir reads it too"
 	}
-	if same := suggestLabelValue(key, text); same != "" && !MeansKeys(key) {
+	if same := suggestLabelValue(key, text); same != "" && !MeansKeys(key, text) {
 		advice = fmt.Sprintf("write %q, or %s", same, advice)
 	} else if cause := spelling.DescribeInvisibleRune(text); cause != "" {
 		advice = cause
@@ -53,7 +53,7 @@ func invalidKeyError(kind, key string) error {
 		advice = "move it to annotations, whose keys may have capitals anywhere"
 	}
 	return fmt.Errorf("%s %s: Kubernetes rejects it, because a key has %s, after an optional lower-case prefix such as example.com/; %s",
-		kind, quote(shownName(key)), labelValueRule, advice)
+		kind, quote(HideKeys(key)), labelValueRule, advice)
 }
 
 // suggestLabelValue returns a valid value of a label that means the same to weir as text, or "".

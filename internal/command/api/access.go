@@ -17,7 +17,8 @@ import (
 // admit makes e the function of a request, or responds and returns false.
 func (a *API) admit(w http.ResponseWriter, r *request, e *fleet.Entry) (admitted bool) {
 	if access := &e.Function().Spec.Access; access.NeedsKey && !access.Admits(a.auth.callerOf(r.Request)) {
-		a.gateway.RefuseWithoutKey(w, r.Request, e)
+		hasToken := strings.HasPrefix(strings.ToLower(r.Header.Get(headerAuthorization)), "bearer")
+		a.gateway.RefuseWithoutKey(w, r.Request, e, !hasToken && !a.auth.isFromOtherPage(r.Request))
 		return false
 	}
 	r.entry = e

@@ -17,6 +17,7 @@ import (
 	"github.com/spf13/cobra"
 	"golang.org/x/net/http/httpguts"
 
+	"github.com/weir-run/weir/internal/base/contract"
 	"github.com/weir-run/weir/internal/command/client"
 	"github.com/weir-run/weir/internal/command/dataset"
 )
@@ -148,7 +149,7 @@ func submit(cmd *cobra.Command, f client.Function, cfg dataset.Config) error {
 	switch {
 	case ctx.Err() != nil:
 		return &exitError{code: exitInterrupted, err: fmt.Errorf("interrupted after %s. %s", pluralize(p.Done, "result"), resumeAdvice(f, cfg))}
-	case err != nil && p.Read > 0:
+	case err != nil && p.Read > 0 && (p.Done > 0 || !client.HasCode(err, contract.ErrorNoKey)):
 		return fmt.Errorf("%w\n%s", withStoreAdvice(err), resumeAdvice(f, cfg))
 	case err != nil:
 		return withStoreAdvice(err)

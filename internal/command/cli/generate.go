@@ -98,6 +98,9 @@ func (o generateOptions) writeManifests(out, warnings io.Writer) error {
 	var errs []error
 	for _, f := range file.Functions {
 		for _, setting := range invalidSettings(f) {
+			if setting.IsAboutKeys() { // the manifest might publish a key
+				return f.PositionOfSetting(setting).Errorf("%s", setting)
+			}
 			fmt.Fprintln(warnings, "warning:", f.PositionOfSetting(setting).Sprintf("%s; %s", setting, setting.Consequence()))
 		}
 		for _, w := range function.ConnectorWarnings(f.Annotations) {

@@ -26,7 +26,7 @@ wake or list the function. They send the key as a bearer token, in X-Api-Key, or
 			if len(args) > 0 { // it may be a key
 				return usageError("weir key takes no arguments: it makes a new key")
 			}
-			key := "weir_" + rand.Text()
+			key := function.KeyPrefix + rand.Text()
 			if format.json {
 				return printJSON(cmd.OutOrStdout(), map[string]string{"key": key, "hash": function.HashKey(key)}, "  ")
 			}

@@ -81,7 +81,7 @@ func (f *runFlags) register(flags *pflag.FlagSet) {
 	flags.StringVar(&f.maxInflight, "max-inflight", "", "the `NUMBER` of concurrent requests per replica, or auto; others wait (default no limit)")
 	flags.StringVar(&f.lightRequests, "light-requests", "", "a `LIST` of requests that --max-inflight does not limit, such as 'GET, POST /jobs/*/cancel'")
 	flags.StringVar(&f.fairQueue, "fair-queue", "", "let waiting clients take turns; the `KEY` is address, or a header that identifies a client, such as Authorization")
-	flags.StringVar(&f.keys, "keys", "", "only callers with a key can call or wake it; \"weir key\" prints a key and one of these `HASHES`")
+	flags.StringArrayVar(&f.keys, "keys", nil, "only callers with a key can call or wake it; \"weir key\" prints a key and one of these `HASHES`")
 	flags.IntVar(&f.maxReplicas, "max-replicas", function.DefaultMaxReplicas, "the maximum `NUMBER` of replicas (default 1 for a server without --max-inflight, else 20)")
 	flags.Lookup("max-replicas").DefValue = "0"
 	flags.IntVarP(&f.port, "port", "p", -1, "weir's own `PORT`, 0 for any (default 8080, or a free one if that is taken)")

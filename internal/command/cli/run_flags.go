@@ -32,7 +32,8 @@ type runFlags struct {
 	serverPort                     int
 	verbose                        bool
 	readyPath, lightRequests       string
-	fairQueue, keys                string
+	keys                           []string
+	fairQueue                      string
 	env, labels                    []string // NAME=VALUE
 	// changed reports whether the user has given a flag.
 	changed func(flag string) bool
@@ -95,7 +96,7 @@ func (f *runFlags) toFunction(args []string, dir string) (_ *stack.Function, sta
 		fn.Environment["fair_queue"] = f.fairQueue
 	}
 	if f.changed("keys") { // also an empty one, which must not leave the function open
-		fn.Annotations[function.KeysAnnotation] = f.keys
+		fn.Annotations[function.KeysAnnotation] = strings.Join(f.keys, ",")
 		spec, _, _ := function.Parse(function.SpecSources{Annotations: fn.Annotations})
 		check(!spec.Access.HasMistake, "keys", function.HiddenValue, `the hash that "weir key" prints, several of them with commas, or none`)
 	}

@@ -116,7 +116,7 @@ func (f *runFlags) applyLabels(fn *stack.Function) error {
 	for _, pair := range f.labels {
 		name, value, ok := strings.Cut(pair, "=")
 		if !ok || name == "" {
-			return fmt.Errorf("--label %.100q: expected NAME=VALUE", pair)
+			return fmt.Errorf("--label %.100q: expected NAME=VALUE", function.HideKeys(pair))
 		} else if settingNames()[name] != "" {
 			return fmt.Errorf("--label %.100q: this is a setting of fwatchdog; use --env", pair)
 		}
@@ -135,5 +135,8 @@ func (f *runFlags) applyLabels(fn *stack.Function) error {
 		return fmt.Errorf("--label %.100q: expected %s", invalid[0].Key+"="+invalid[0].Value, invalid[0].Expected)
 	}
 	f.spec = spec
+	if spec.Access.NeedsKey {
+		f.notes = append(f.notes, `requests need a key: add -H "Authorization: Bearer $KEY" to curl, or enter it as the password in a browser`)
+	}
 	return nil
 }

@@ -1,7 +1,6 @@
 package stack
 
 import (
-	"regexp"
 	"slices"
 	"strings"
 
@@ -12,8 +11,10 @@ import (
 
 // isKeysAnnotation reports whether a name is meant as weir/keys. Without a slash, it may be a variable of the handler.
 func isKeysAnnotation(name string) bool {
-	return strings.Contains(name, "/") && function.MeansKeys(name)
+	return strings.Contains(name, "/") && function.MeansKeys(name, "")
 }
+
+func isKeysNode(n *yaml.Node) bool { return isKeysAnnotation(n.Value) }
 
 // closeIfKeysMisplaced closes a function that has weir/keys below another key than annotations or labels.
 func (p *parser) closeIfKeysMisplaced(f *Function, fields []entry) {
@@ -21,7 +22,7 @@ func (p *parser) closeIfKeysMisplaced(f *Function, fields []entry) {
 		if field.key == "annotations" || field.key == "labels" || strings.HasPrefix(field.key, "x-") {
 			continue
 		}
-		i := slices.IndexFunc(field.value.Content, func(n *yaml.Node) bool { return isKeysAnnotation(n.Value) })
+		i := slices.IndexFunc(field.value.Content, isKeysNode)
 		if i < 0 || i%2 == 1 || field.value.Kind != yaml.MappingNode {
 			continue
 		}
@@ -32,11 +33,4 @@ func (p *parser) closeIfKeysMisplaced(f *Function, fields []entry) {
 		}
 		f.Annotations[function.KeysAnnotation] += "" // an empty one is a mistake
 	}
-}
-
-// keysWithValue matches weir/keys in a text that YAML has not split, as without a space after the colon.
-var keysWithValue = regexp.MustCompile(`(?is)(weir/[a-z-]*keys?[:= ]).+`)
-
-func withoutKey(text string) string {
-	return keysWithValue.ReplaceAllString(text, "${1}"+function.HiddenValue)
 }

@@ -11,6 +11,7 @@ import (
 
 	"go.yaml.in/yaml/v3"
 
+	"github.com/weir-run/weir/internal/base/function"
 	"github.com/weir-run/weir/internal/base/quantity"
 	"github.com/weir-run/weir/internal/base/spelling"
 )
@@ -109,7 +110,7 @@ func (p *parser) fail(line int, format string, args ...any) {
 func (p *parser) reportUnknownKey(e entry, known []string) {
 	switch {
 	case strings.HasPrefix(e.key, "x-"):
-	case p.Cluster && !isKeysAnnotation(e.key):
+	case p.Cluster && !function.MeansKeys(e.key, e.value.Value) && !slices.ContainsFunc(e.value.Content, isKeysNode):
 		p.warn(e.line, "%s", unknownKeyMessage(e, known))
 	default:
 		p.fail(e.line, "%s", unknownKeyMessage(e, known))
@@ -187,7 +188,11 @@ func (p *parser) parseFunction(e entry) {
 		values := make(map[string]string, len(pairs))
 		for _, pair := range pairs {
 			record(pair)
-			values[pair.key] = p.scalarText(pair)
+			if isKeysAnnotation(pair.key) { // it may be a list
+				values[pair.key] = strings.Join(p.stringList(pair, func(entry) {}), ",")
+			} else {
+				values[pair.key] = p.scalarText(pair)
+			}
 		}
 		return values
 	}

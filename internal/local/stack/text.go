@@ -14,6 +14,7 @@ import (
 
 	"go.yaml.in/yaml/v3"
 
+	"github.com/weir-run/weir/internal/base/function"
 	"github.com/weir-run/weir/internal/base/spelling"
 )
 
@@ -185,7 +186,7 @@ func (p *parser) checkValue(line int, path, value string) {
 
 // quoteForMessage makes text from a file safe for a message.
 func quoteForMessage(text string) string {
-	text = withoutKey(text)
+	text = function.HideKeys(text)
 	if len(text) > 200 || strings.ContainsFunc(text, func(r rune) bool { return !unicode.IsPrint(r) }) {
 		return fmt.Sprintf("%.200q", text)
 	}

@@ -15,8 +15,8 @@ var errNoKey = &ErrorResponse{Status: http.StatusUnauthorized, Reason: contract.
 	Text: "this function needs one of its keys: send it as a bearer token, in X-Api-Key, or as the password with any user name"}
 
 // RefuseWithoutKey responds to a request that weir/keys does not admit. A preflight cannot have a key, so weir answers it
-// for a function with Spec.CORS.
-func (g *Gateway) RefuseWithoutKey(w http.ResponseWriter, r *http.Request, e *fleet.Entry) {
+// for a function with Spec.CORS. With askForPassword, a browser forgets the password that it has, and asks its user.
+func (g *Gateway) RefuseWithoutKey(w http.ResponseWriter, r *http.Request, e *fleet.Entry, askForPassword bool) {
 	fn := e.Function()
 	if fn.Spec.CORS && IsPreflight(r) {
 		g.WritePreflight(w, r)
@@ -29,7 +29,11 @@ func (g *Gateway) RefuseWithoutKey(w http.ResponseWriter, r *http.Request, e *fl
 		return
 	}
 	g.setFunctionCORSHeaders(e, w.Header(), r)
-	w.Header().Set("WWW-Authenticate", `Basic realm="`+fn.Ref.String()+`"`)
+	scheme := "Bearer"
+	if askForPassword {
+		scheme = "Basic"
+	}
+	w.Header().Set("WWW-Authenticate", scheme+` realm="`+fn.Ref.String()+`"`)
 	WriteError(w, errNoKey)
 }
 

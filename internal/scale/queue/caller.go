@@ -2,6 +2,7 @@ package queue
 
 import (
 	"net/http"
+	"strings"
 	"time"
 
 	"github.com/weir-run/weir/internal/base/contract"
@@ -53,14 +54,13 @@ func (j *job) refuseUnchecked(access *function.Access) (r jobDecision, refused b
 	return jobDecision{action: actionDeadLetter, rec: &rec}, true
 }
 
-// hideKeys removes the keys of a function with weir/keys from the header of its dead letter.
+// hideKeys removes the keys of a function with weir/keys, and those that weir has made, from the header of a dead letter.
 func (in *Inspector) hideKeys(m *Message) {
 	removeCaller(m.Header)
-	if e := in.fleet.Get(m.Function); e != nil && e.Function().Spec.Access.NeedsKey {
-		for _, name := range []string{"Authorization", contract.HeaderAPIKey} {
-			if m.Header[name] != nil {
-				m.Header.Set(name, function.HiddenValue)
-			}
+	e := in.fleet.Get(m.Function)
+	for _, name := range []string{"Authorization", contract.HeaderAPIKey} {
+		if value := m.Header.Get(name); value != "" && e != nil && e.Function().Spec.Access.NeedsKey || strings.Contains(value, function.KeyPrefix) {
+			m.Header.Set(name, function.HiddenValue)
 		}
 	}
 }
