@@ -55,7 +55,7 @@ func TestHandlerMayForwardItsHeaders(t *testing.T) {
 			return 0
 		}
 		var headers []string
-		for _, name := range []string{"Idempotency-Key", "X-Call-Id", "X-Retry"} {
+		for _, name := range []string{"Idempotency-Key", "X-Call-Id", "X-Weir-Delivery"} {
 			headers = append(headers, name+": "+r.Header.Get(name))
 		}
 		s.weir.waitEnded(s.weir.submitAccepted("f", "once", headers...))

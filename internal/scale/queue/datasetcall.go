@@ -5,6 +5,7 @@ import (
 	"crypto/rand"
 	"errors"
 	"fmt"
+	"net/http"
 	"strings"
 	"time"
 )
@@ -20,36 +21,49 @@ const HeaderDataset = "X-Weir-Dataset"
 const (
 	headerIdempotencyKey = "Idempotency-Key"
 	recordKeyPrefix      = "weir-record-"
+	// headerDelivery has a new value each time that a handler gets a call with such a key.
+	headerDelivery = "X-Weir-Delivery"
 )
 
 func (m *Message) isOfDataset() bool { return len(m.Header[HeaderDataset]) > 0 }
 
-// effectiveKey returns the Idempotency-Key that counts for a new call, and replaces weir's own keys in the header.
-//
-// A forwarded key makes only the same requests one call, so that a retry of the handler queues nothing twice. If X-Retry shows that
-// one attempt sends the same request again, that is a call of its own.
-func (q *Queue) effectiveKey(ctx context.Context, m *Message, key string) (string, error) {
-	rest, isForwarded := strings.CutPrefix(key, recordKeyPrefix)
-	if _, err := parseNonce(rest); err != nil || !isForwarded {
-		if key != "" && m.isOfDataset() {
-			m.Header.Set(headerIdempotencyKey, recordKeyPrefix+hashToNonce([]byte(key)).String())
-		}
-		return key, nil
+// isRecordKey reports whether an Idempotency-Key is one that weir has given to a handler.
+func isRecordKey(key string) bool {
+	rest, ok := strings.CutPrefix(key, recordKeyPrefix)
+	_, err := parseNonce(rest)
+	return ok && err == nil
+}
+
+func (m *Message) setRecordKey(from string) {
+	m.Header.Set(headerIdempotencyKey, recordKeyPrefix+hashToNonce([]byte(from)).String())
+}
+
+// prepareDatasetHeader changes the header of a request to a handler.
+func prepareDatasetHeader(h http.Header) {
+	delete(h, HeaderDataset)
+	if isRecordKey(h.Get(headerIdempotencyKey)) {
+		h.Set(headerDelivery, rand.Text())
 	}
-	key = fmt.Sprintln(key, m.Function, m.Method, m.Path, m.Callback, hashToNonce(m.Body))
-	m.Header.Set(headerIdempotencyKey, recordKeyPrefix+hashToNonce([]byte(rand.Text())).String()) // the next handler may forward it too
-	attempt := m.Header.Get(headerRetry)
-	if attempt == "" {
-		return key, nil
+}
+
+// submitForwarded is Submit for a record's key. That makes only the same requests one call, so that a handler which runs again
+// queues nothing twice. If one run sends the same request again, that is a call of its own.
+func (q *Queue) submitForwarded(ctx context.Context, m *Message, key string) (id ID, duplicate bool, err error) {
+	key = fmt.Sprintln(key, m.Method, m.Path, m.Callback, hashToNonce(m.Body))
+	m.setRecordKey(rand.Text()) // the next handler may forward it too
+	id, duplicate, err = q.submit(ctx, m, key, newCallShare)
+	delivery := m.Header.Get(headerDelivery)
+	if err != nil || delivery == "" {
+		return id, duplicate, err
 	}
-	sent, err := q.deriveNonce(ctx, "attempt", key+attempt)
-	if err == nil {
-		err = q.cfg.Store.SaveUnlessEnded(ctx, ID{sent, 1}, []byte{recordVersion}, q.cfg.Window, func([]byte) bool { return true })
+	sent := ID{hashToNonce([]byte("sent\x00" + id.Nonce.String() + delivery)), 1}
+	err = q.cfg.Store.SaveUnlessEnded(ctx, sent, []byte{recordVersion}, q.cfg.Window, func([]byte) bool { return true })
+	if !errors.Is(err, ErrEnded) {
+		return id, duplicate, err
 	}
-	if errors.Is(err, ErrEnded) {
-		return "", nil
-	}
-	return key, err
+	m.Keyed = false
+	m.setRecordKey(rand.Text())
+	return q.submit(ctx, m, "", newCallShare)
 }
 
 // waitingSince returns the time from which Config.MaxAge counts for a call.

@@ -340,7 +340,7 @@ func (j *job) request(ctx context.Context, rec *record) (*http.Request, error) {
 	if r.Header == nil {
 		r.Header = http.Header{}
 	}
-	delete(r.Header, HeaderDataset)
+	prepareDatasetHeader(r.Header)
 	removeCaller(r.Header)
 	r.Header[contract.HeaderCallID] = []string{rec.CallID}
 	r.Header[contract.HeaderStartTime] = []string{strconv.FormatInt(m.Accepted.UnixNano(), 10)}
