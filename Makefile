@@ -44,7 +44,7 @@ RACE_NAMES += Queue QueueUnderLoad RequestsOverTheLimitAreRejected AbandonedRequ
 RACE_NAMES += DrainUnderLoad DrainOfWebSockets SecondSignalEndsTheDrain GRPCDrainLosesNoCall ForkModes FailedRequestsReleaseEverything
 RACE_TESTS  = ^Test($(shell echo $(RACE_NAMES) | tr ' ' '|'))$$
 # Long runs on a virtual clock, which need minutes with the race detector. Only make soak runs them with it.
-SIMULATIONS = ^Test(LimitsAndOutagesCostNoRecords|FailuresOfTheCallsThemselvesAreNotSlowed|.*UploadsThatAreKeptStillReserve|OnlyShortUploadsPassOneThatIsKept|OpenStreamShutsOutNoPage|FirstBurstOfSlowRequestsHardlyWaits)$$
+SIMULATIONS = ^Test(LimitsAndOutagesCostNoRecords|LimitsWithRetryAfterCostNoRecords|PollingWithRetryAfterIsNotSlowed|FailuresOfTheCallsThemselvesAreNotSlowed|.*UploadsThatAreKeptStillReserve|OnlyShortUploadsPassOneThatIsKept|OpenStreamShutsOutNoPage|FirstBurstOfSlowRequestsHardlyWaits)$$
 # Models that take one step at a time. make soak runs their many rounds without the race detector, which is ten times slower.
 MODELS      = ^Test(Estimate(PreventsOutOfMemory|ServesLightRequests)|CacheAgainstModel|AutoLimitComparedWithFixedLimits|LimitSearchWithRandomSamples|Model)$$
 # In GOFLAGS, -trimpath also reaches the go commands that tests start.
