@@ -80,7 +80,8 @@ func TestHandlerMayForwardItsHeaders(t *testing.T) {
 
 func TestSubmitShowsRetries(t *testing.T) {
 	t.Parallel()
-	p := startAsync(t, "functions:\n  f: {fprocess: sh -c 'echo no database; exit 1', annotations: {weir/retry-min-wait: 1m}}\n")
+	// In the streaming mode, the output could leave with status 200 before the process has failed.
+	p := startAsync(t, "functions:\n  f: {fprocess: sh -c 'echo no database; exit 1', environment: {mode: serializing}, annotations: {weir/retry-min-wait: 1m}}\n")
 	c := newTerminal(t, p.Dir)
 	c.stdin = "name\na\nb\n"
 	client := programtest.Start(t, c.command("calls submit f --format csv"))
