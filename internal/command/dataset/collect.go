@@ -115,6 +115,7 @@ func (r *Run) observe(line int, call *queue.Call) error {
 	switch e, result := r.ledger.at(line), resultOf(line, call); {
 	case e.call == 0:
 		e.seenEarly = true
+		r.noteFirstRetry(line, call)
 	case !r.ledger.awaits(line, call.ID):
 	case call.State.Ended():
 		return r.writeResult(result)
@@ -124,13 +125,18 @@ func (r *Run) observe(line int, call *queue.Call) error {
 		return r.writeResult(result)
 	case call.Attempts > 0:
 		r.ledger.recordRetrying(line)
-		if call.Result != nil { // only the feed has it
-			r.noteOnce("line %d is the first that waits for a retry: %s", line, result.explain())
-		}
+		r.noteFirstRetry(line, call)
 	case call.Reason != "":
 		r.noteOnce("line %d waits: %s", line, call.Reason)
 	}
 	return nil
+}
+
+// noteFirstRetry says why a call waits for a retry. Only the feed has the result of such a call.
+func (r *Run) noteFirstRetry(line int, call *queue.Call) {
+	if result := resultOf(line, call); call.Result != nil && !call.State.Ended() && call.Reason != queue.ReasonDeadLettersFull {
+		r.noteOnce("line %d is the first that waits for a retry: %s", line, result.explain())
+	}
 }
 
 // lookUp asks for one call by its ID.
