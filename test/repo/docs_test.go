@@ -96,6 +96,24 @@ func hasAnchor(page, anchor string) bool {
 	})
 }
 
+// TestIndexListsEveryPage checks that docs/README.md links to each page in the folders of the manual.
+func TestIndexListsEveryPage(t *testing.T) {
+	docs := os.DirFS(filepath.Join(root, "docs"))
+	index, err := fs.ReadFile(docs, "README.md")
+	if err != nil {
+		t.Fatal(err)
+	}
+	pages, err := fs.Glob(docs, "*/*.md")
+	if err != nil || len(pages) == 0 {
+		t.Fatalf("%d pages, %v", len(pages), err)
+	}
+	for _, page := range pages {
+		if !strings.Contains(string(index), "]("+page+")") {
+			t.Errorf("docs/README.md has no link to %s", page)
+		}
+	}
+}
+
 // TestImagesBelongToTheProject: others may own images such as weir/weir on Docker Hub. The images
 // also have the version of the chart.
 func TestImagesBelongToTheProject(t *testing.T) {
