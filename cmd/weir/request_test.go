@@ -35,6 +35,7 @@ func curlCommands(t *testing.T, page, end string) (commands []string) {
 		section = samples
 	}
 	for line := range strings.Lines(section) {
+		line = strings.TrimPrefix(line, "$ ")
 		if strings.Contains(line, "curl ") || strings.HasPrefix(line, "bin/weir-local ") {
 			commands = append(commands, strings.TrimSpace(line))
 		}
@@ -79,9 +80,12 @@ func TestReadme(t *testing.T) {
 		t.Errorf("running before the first request: %v", running)
 	}
 
-	want := []string{"HTTP/1.1 200 OK", "HTTP/1.1 200 OK", "1       3      14", "2s later, from process ", "\nslow ", "\nReplicas: ",
-		"HTTP/1.1 202 Accepted", "State: ", "no call has failed"}
-	commands := append(curlCommands(t, "README.md", "In a container"), curlCommands(t, "docs/start/machine.md", "Next steps")...)
+	const slowResponse = "2s later, from process "
+	want := []string{
+		"Hello, world, from process ", slowResponse, "slow: ", // README.md
+		"HTTP/1.1 200 OK", "1       3      14", slowResponse, "\nslow ", "\nReplicas: ", "HTTP/1.1 202 Accepted", "State: ", "no call has failed",
+	}
+	commands := append(curlCommands(t, "README.md", "What weir does not do"), curlCommands(t, "docs/start/machine.md", "Next steps")...)
 	if len(commands) != len(want) {
 		t.Fatalf("the pages have %d commands, the test expects %d: %q", len(commands), len(want), commands)
 	}
@@ -98,7 +102,7 @@ func TestReadme(t *testing.T) {
 		if location := regexp.MustCompile(`(?m)^Location: (/async-call/[a-z0-9-]+)\r?$`).FindSubmatch(out); location != nil {
 			asyncCall = string(location[1])
 		}
-		if n := strings.Count(string(out), want[3]); i == 3 && n != 40 {
+		if n := strings.Count(string(out), slowResponse); want[i] == slowResponse && n != 40 {
 			t.Errorf("%d of 40 requests succeeded: %q", n, out)
 		}
 	}

@@ -75,7 +75,7 @@ func (a *app) waitForRollout(t *testing.T) {
 	a.k(t, "rollout", "status", a.resource(), a.name, "--timeout", waitTimeout.String())
 }
 
-// inject runs the command of the README, and waits for the new pod. The old one may have exited before
+// inject runs the command of the cluster guide, and waits for the new pod. The old one may have exited before
 // kube-proxy knows it, as in any rollout without a preStop hook.
 func (a *app) inject(t *testing.T, flags ...string) {
 	t.Helper()

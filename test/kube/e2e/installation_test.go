@@ -95,8 +95,8 @@ func TestUninstall(t *testing.T) {
 	c.waitForRemaining(t, r.namespace, "persistentvolumeclaim/data-weir-0")
 }
 
-// The commands of the cluster guide and of README.md work when they are pasted into a shell.
-func TestReadme(t *testing.T) {
+// The commands of the cluster guide work when they are pasted into a shell.
+func TestClusterGuide(t *testing.T) {
 	const guide = "docs/start/cluster.md"
 	c := requireNode(t)
 	if _, err := exec.LookPath("buildah"); err != nil {
@@ -111,8 +111,6 @@ func TestReadme(t *testing.T) {
 	const server = "--image=weir/echo-plain:" + imageTag + " --port=8080" // the node cannot pull nginx
 	out, err := c.shell(t, namespace, "export ENGINE=buildah LOAD='"+tool+" import -dir "+c.dir+"'\n"+
 		shellCommands(t, guide, "Install weir")+"code=$?\nkill %1\n[ $code = 0 ] || exit $code\n"+
-		"kubectl create deployment shop "+server+"\nkubectl expose deployment shop\nkubectl rollout status deployment shop\n"+
-		shellCommands(t, "README.md", "In a cluster")+
 		strings.Replace(shellCommands(t, guide, "Scale a Deployment to zero"), "--image=nginx --port=80", server, 1))
 	t.Log(out)
 	if err != nil || !strings.Contains(out, "HTTP/1.1 200 OK") || !strings.Contains(out, "Hello, world") {
@@ -127,19 +125,17 @@ func TestReadme(t *testing.T) {
 			return err
 		})
 	}
-	c.k(t, "-n", namespace, "annotate", "--overwrite", "deployment", "shop", "web", "weir/zero-after=5s")
-	for _, name := range []string{"web", "shop"} {
-		waitForZero(name)
-		address := c.k(t, "-n", namespace, "get", "service", name, "-o", "jsonpath={.spec.clusterIP}")
-		if err := expectHello("http://" + address + ":8080/"); err != nil {
-			t.Errorf("%s: %v", name, err)
-		}
+	c.k(t, "-n", namespace, "annotate", "--overwrite", "deployment", "web", "weir/zero-after=5s")
+	waitForZero("web")
+	address := c.k(t, "-n", namespace, "get", "service", "web", "-o", "jsonpath={.spec.clusterIP}")
+	if err := expectHello("http://" + address + ":8080/"); err != nil {
+		t.Error(err)
 	}
 	waitForZero("web") // so that the guide's last step must bring it back
 	if out, err := c.shell(t, namespace, "set -e\nPATH=$PWD/bin:$PATH\n"+shellCommands(t, guide, "Remove it")); err != nil {
 		t.Errorf("the commands that remove weir: %v\n%s", err, out)
 	}
-	c.k(t, "-n", namespace, "delete", "deployment,service", "shop", "web")
+	c.k(t, "-n", namespace, "delete", "deployment,service", "web")
 	c.waitForRemaining(t, namespace)
 }
 

@@ -10,13 +10,28 @@ import (
 	"github.com/weir-run/weir/test/support/programtest"
 )
 
-const guide = "docs/start/container.md"
+const (
+	guide      = "docs/start/container.md"
+	limitGuide = "docs/start/limit.md"
+)
 
-// TestGuide runs the commands of the container guide, for a user who has no image of this project.
+// guideHalves returns the two walkthroughs of the container guide.
+func guideHalves(t *testing.T) (ownServer, existingImage string) {
+	t.Helper()
+	const heading = "\n## Use an existing image\n"
+	ownServer, existingImage, ok := strings.Cut(readPage(t, guide), heading)
+	if !ok {
+		t.Fatalf("%s has no heading %q", guide, heading)
+	}
+	return ownServer, existingImage
+}
+
+// TestGuide runs the first half of the container guide, for a user who has no image of this project.
 func TestGuide(t *testing.T) {
 	useEmptyStore(t)
 	app := filepath.Join(t.TempDir(), "app")
-	script := strings.NewReplacer("docker ", "podman ", "../app", app).Replace(strings.Join(codeBlocks(t, guide, "sh"), ""))
+	ownServer, _ := guideHalves(t)
+	script := strings.NewReplacer("docker ", "podman ", "../app", app).Replace(strings.Join(blocksIn(t, ownServer, "sh"), ""))
 
 	dir, pages, slept := programtest.File("."), 0, false
 	for line := range strings.Lines(script) {
@@ -60,12 +75,12 @@ func TestGuide(t *testing.T) {
 	}
 }
 
-// checkBurst sends the README's burst to the guide's slow page, and expects the output that the README shows.
+// checkBurst sends the burst of limitGuide to the slow page of the container, and expects the output that it shows.
 func checkBurst(t *testing.T) {
 	t.Helper()
-	blocks := codeBlocks(t, "README.md", "sh")
+	blocks := codeBlocks(t, limitGuide, "sh")
 	burst := blocks[slices.IndexFunc(blocks, func(block string) bool { return strings.HasPrefix(block, "seq 10 ") })]
-	// On a busy machine, the rejections can take longer than the README's pause.
+	// On a busy machine, the rejections can take longer than the script's pause.
 	script := strings.NewReplacer("localhost:8080 &", "localhost:8080/slow &", "sleep 1\n", "read _\n").Replace(burst)
 	cmd := exec.Command("sh", "-c", script)
 	input, err := cmd.StdinPipe()
@@ -76,7 +91,7 @@ func checkBurst(t *testing.T) {
 	shell.WaitLog(strings.Repeat("429\n", 8))
 	input.Close()
 	shell.Wait()
-	if got, want := shell.FinalLog(), codeBlock(t, "README.md", "text"); got != want {
+	if got, want := shell.FinalLog(), codeBlock(t, limitGuide, "text"); got != want {
 		t.Errorf("the burst printed:\n%swant:\n%s", got, want)
 	}
 }

@@ -108,17 +108,28 @@ func codeBlock(t *testing.T, page, language string) string {
 }
 
 // codeBlocks returns all blocks of a page in a language. There is at least one.
-func codeBlocks(t *testing.T, page, language string) (blocks []string) {
+func codeBlocks(t *testing.T, page, language string) []string {
+	t.Helper()
+	return blocksIn(t, readPage(t, page), language)
+}
+
+func readPage(t *testing.T, page string) string {
 	t.Helper()
 	text, err := os.ReadFile(programtest.File(page))
 	if err != nil {
 		t.Fatal(err)
 	}
-	for _, found := range regexp.MustCompile("(?s)```"+language+"\n(.*?)```").FindAllSubmatch(text, -1) {
-		blocks = append(blocks, string(found[1]))
+	return string(text)
+}
+
+// blocksIn is codeBlocks for a part of a page.
+func blocksIn(t *testing.T, text, language string) (blocks []string) {
+	t.Helper()
+	for _, found := range regexp.MustCompile("(?s)```"+language+"\n(.*?)```").FindAllStringSubmatch(text, -1) {
+		blocks = append(blocks, found[1])
 	}
 	if blocks == nil {
-		t.Fatalf("%s has no block of %s", page, language)
+		t.Fatalf("no block of %s in %.40q", language, text)
 	}
 	return blocks
 }

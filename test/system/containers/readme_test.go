@@ -14,12 +14,12 @@ import (
 	"github.com/weir-run/weir/test/support/programtest"
 )
 
-// TestReadme applies the README's section "In a container" to the images of testdata/images. They have real programs,
-// and the ENTRYPOINT and CMD of popular images.
+// TestReadme applies the README's Dockerfile, with the commands of the guide's second half, to the images of testdata/images.
+// They have real programs, and the ENTRYPOINT and CMD of popular images.
 func TestReadme(t *testing.T) {
 	useEmptyStore(t)
 	t.Setenv("BUILDAH_FORMAT", "docker") // podman's own format has no HEALTHCHECK
-	shell(t, programtest.File("."), readmeCommand(t, "make image"))
+	shell(t, programtest.File("."), guideCommand(t, "make image"))
 	for _, name := range []string{"nginx", "gotenberg", "password", "site", "gosu", "supervisord", "ollama", "uvicorn"} {
 		podman(t, "build", "--pull-never", "--tag="+name, "--build-context=ollama="+programtest.File("bin/ollama"),
 			programtest.File("test/system/containers/testdata/images/"+name))
@@ -85,7 +85,7 @@ func (i image) check(t *testing.T, data string) {
 	waitStatus(t, function, 200)
 	wantBody(t, get(function), i.page)
 
-	shell(t, "", readmeCommand(t, "docker stop"))
+	shell(t, "", guideCommand(t, "docker stop"))
 	wantExit(t, "app", 0)
 	if i.logLine != "" && !strings.Contains("\n"+appLog(), "\n"+i.logLine+"\n") {
 		t.Errorf("the log has no line %s", i.logLine)
@@ -95,24 +95,27 @@ func (i image) check(t *testing.T, data string) {
 	}
 }
 
-// The README's Dockerfile ends with what its command prints, and its commands work without a change.
+// The README's Dockerfile ends with what the guide's command prints, and the guide's commands work without a change.
 func testAsWritten(t *testing.T) {
 	dockerfile := codeBlock(t, "README.md", "dockerfile")
-	if printed := shell(t, "", readmeCommand(t, "docker inspect")); !strings.HasSuffix(dockerfile, "\n"+printed+"\n") {
+	if _, existingImage := guideHalves(t); !strings.Contains(existingImage, dockerfile) {
+		t.Errorf("%s lacks the README's Dockerfile", guide)
+	}
+	if printed := shell(t, "", guideCommand(t, "docker inspect")); !strings.HasSuffix(dockerfile, "\n"+printed+"\n") {
 		t.Errorf("docker inspect prints:\n%s\nthe README has:\n%s", printed, dockerfile)
 	}
 	build(t, dockerfile)
 	startApp(t)
 	dir := t.TempDir()
-	shell(t, dir, readmeCommand(t, "curl --retry"))
+	shell(t, dir, guideCommand(t, "curl --retry"))
 	if got, err := os.ReadFile(filepath.Join(dir, "page.pdf")); string(got) != "%PDF" {
 		t.Errorf("the PDF is %q, %v", got, err)
 	}
-	shell(t, "", readmeCommand(t, "docker stop"))
-	shell(t, "", readmeCommand(t, "docker rm"))
+	shell(t, "", guideCommand(t, "docker stop"))
+	shell(t, "", guideCommand(t, "docker rm"))
 }
 
-// The README's command prints the same with podman and docker. Unless an image exposes one port, its user must name one.
+// The guide's command prints the same with podman and docker. Unless an image exposes one port, its user must name one.
 func testExposedPorts(t *testing.T) {
 	for _, c := range []struct {
 		name, lines, want string
@@ -283,7 +286,7 @@ func testAssignedPort(t *testing.T) {
 				t.Errorf("fwatchdog does not have the port: %+v", r)
 			}
 			podman(t, "healthcheck", "run", "app")
-			shell(t, "", readmeCommand(t, "docker stop"))
+			shell(t, "", guideCommand(t, "docker stop"))
 			wantExit(t, "app", 0)
 		})
 	}
@@ -352,15 +355,16 @@ func guideText(t *testing.T, pattern string) string {
 	return string(found)
 }
 
-// readmeCommand returns the README's first command that begins with prefix.
-func readmeCommand(t *testing.T, prefix string) string {
+// guideCommand returns the guide's first command for an existing image that begins with prefix.
+func guideCommand(t *testing.T, prefix string) string {
 	t.Helper()
-	for line := range strings.Lines(strings.Join(codeBlocks(t, "README.md", "sh"), "")) {
+	_, existingImage := guideHalves(t)
+	for line := range strings.Lines(strings.Join(blocksIn(t, existingImage, "sh"), "")) {
 		if strings.HasPrefix(line, prefix) {
 			return strings.TrimSpace(line)
 		}
 	}
-	t.Fatalf("the README has no command %s", prefix)
+	t.Fatalf("the guide has no command %s", prefix)
 	return ""
 }
 
@@ -372,7 +376,7 @@ func shell(t *testing.T, dir, command string) string {
 	return output(t, cmd)
 }
 
-// readmeDockerfile returns the README's Dockerfile for another image, with the last lines from the README's command.
+// readmeDockerfile returns the README's Dockerfile for another image, with the last lines from the guide's command.
 func readmeDockerfile(t *testing.T, image string) string {
 	t.Helper()
 	_, rest, _ := strings.Cut(codeBlock(t, "README.md", "dockerfile"), "\n")
@@ -386,22 +390,22 @@ func pythonDockerfile(t *testing.T, port int) string {
 	return strings.Replace(readmeDockerfile(t, "python:3.13-slim"), `"PORT"`, fmt.Sprintf(`"%d"`, port), 1)
 }
 
-// inspectCommand returns the README's docker inspect command for another image.
+// inspectCommand returns the guide's docker inspect command for another image.
 func inspectCommand(t *testing.T, image string) string {
 	t.Helper()
-	command := readmeCommand(t, "docker inspect")
+	command := guideCommand(t, "docker inspect")
 	return command[:strings.LastIndex(command, " ")+1] + image
 }
 
-// build makes the image app with the README's command.
+// build makes the image app with the guide's command.
 func build(t *testing.T, dockerfile string) {
 	t.Helper()
 	dir := t.TempDir()
 	writeFile(t, filepath.Join(dir, "Dockerfile"), dockerfile)
-	shell(t, dir, readmeCommand(t, "docker build"))
+	shell(t, dir, guideCommand(t, "docker build"))
 }
 
-// startApp starts the container app with the README's command, and further flags.
+// startApp starts the container app with the guide's command, and further flags.
 func startApp(t *testing.T, flags ...string) {
 	t.Helper()
 	removeAppLater(t)
@@ -409,7 +413,7 @@ func startApp(t *testing.T, flags ...string) {
 	for _, flag := range flags {
 		command += " '" + flag + "'"
 	}
-	shell(t, "", strings.Replace(readmeCommand(t, "docker run"), "docker run", command, 1))
+	shell(t, "", strings.Replace(guideCommand(t, "docker run"), "docker run", command, 1))
 }
 
 // startAlone starts an image without fwatchdog as the container app, and publishes its port in place of fwatchdog's.

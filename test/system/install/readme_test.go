@@ -20,18 +20,17 @@ func readPage(t *testing.T, name string) string {
 	return string(text)
 }
 
-// TestReadmeBurst runs the README's burst, probes and /metrics, and expects the output that it shows.
+// TestTryTheLimit runs the commands of docs/start/limit.md, and expects the output that it shows.
 // Conditions replace its two pauses, which are too short for a busy machine.
-func TestReadmeBurst(t *testing.T) {
+func TestTryTheLimit(t *testing.T) {
 	programtest.SkipIfShort(t)
 	if _, err := exec.LookPath("curl"); err != nil {
 		t.Skip("curl is not installed")
 	}
 	t.Parallel()
-	_, section, _ := strings.Cut(readPage(t, "README.md"), "\n## Try the limit\n")
-	blocks := regexp.MustCompile("(?s)```\\w+\n(.*?)```").FindAllStringSubmatch(section, 3)
+	blocks := regexp.MustCompile("(?s)```\\w+\n(.*?)```").FindAllStringSubmatch(readPage(t, "docs/start/limit.md"), 3)
 	if len(blocks) != 3 {
-		t.Fatal("the README lacks the server's commands, the client's, or their output")
+		t.Fatal("the page lacks the server's commands, the client's, or their output")
 	}
 	serve, burst, want := blocks[0][1], blocks[1][1], blocks[2][1]
 
@@ -58,7 +57,7 @@ func TestReadmeBurst(t *testing.T) {
 	input.Close()
 	client.Wait()
 	if got := client.FinalLog(); got != want {
-		t.Errorf("the commands printed:\n%sthe README shows:\n%s", got, want)
+		t.Errorf("the commands printed:\n%sthe page shows:\n%s", got, want)
 	}
 }
 
