@@ -79,7 +79,7 @@ var routes = []route{
 // These texts say what to do without a Deployer.
 const (
 	deployUnsupportedText  = "weir deploys functions only on Kubernetes: with WEIR_PROVIDER=local, add the function to weir's stack.yaml"
-	secretsUnsupportedText = "weir manages secrets only on Kubernetes: with WEIR_PROVIDER=local, set environment variables in weir's stack.yaml"
+	secretsUnsupportedText = "weir manages secrets only on Kubernetes: with WEIR_PROVIDER=local, put each secret into a file in .secrets/ beside weir's stack.yaml, and list it in the function's secrets"
 )
 
 // notImplemented serves a route of OpenFaaS that weir does not have.
