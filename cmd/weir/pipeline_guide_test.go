@@ -12,10 +12,15 @@ import (
 	"github.com/weir-run/weir/test/support/programtest"
 )
 
-// pipelineBlock returns the first block of code in the guide that contains a text.
 func pipelineBlock(t *testing.T, text string) string {
 	t.Helper()
-	page, err := os.ReadFile("../../docs/guides/pipelines.md")
+	return guideBlock(t, "pipelines.md", text)
+}
+
+// guideBlock returns the first block of code in a guide that contains a text.
+func guideBlock(t *testing.T, guide, text string) string {
+	t.Helper()
+	page, err := os.ReadFile("../../docs/guides/" + guide)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -24,7 +29,7 @@ func pipelineBlock(t *testing.T, text string) string {
 			return block[1]
 		}
 	}
-	t.Fatalf("the guide has no block with %q", text)
+	t.Fatalf("%s has no block with %q", guide, text)
 	return ""
 }
 
