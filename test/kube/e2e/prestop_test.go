@@ -10,7 +10,7 @@ import (
 	"testing"
 )
 
-// A program without fwatchdog that follows "Pods that stop" in docs/guides/service.md loses no request through
+// A program without fwatchdog that follows "Graceful shutdown" in docs/guides/service.md loses no request through
 // its Service when its last pod is removed.
 func TestPreStopAdvice(t *testing.T) {
 	r := serviceRelease(t)
