@@ -89,8 +89,11 @@ func TestReferencesInDocs(t *testing.T) {
 	}
 }
 
-// hasAnchor reports whether GitHub gives a heading of the page this anchor.
+// hasAnchor reports whether GitHub gives a heading of the page this anchor, or the page keeps it for a former heading.
 func hasAnchor(page, anchor string) bool {
+	if strings.Contains(page, `<a id="`+anchor+`">`) {
+		return true
+	}
 	return slices.ContainsFunc(heading.FindAllStringSubmatch(page, -1), func(m []string) bool {
 		return anchor == strings.ReplaceAll(punctuation.ReplaceAllString(strings.ToLower(m[1]), ""), " ", "-")
 	})
