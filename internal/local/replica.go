@@ -69,8 +69,9 @@ type replica struct {
 	stopsAfter    []*replica
 	hadDependents bool
 
-	uid   string // of the current or the last process
-	ports *ports // nil if it does not listen
+	uid          string // of the current or the last process
+	runningSince time.Time
+	ports        *ports // nil if it does not listen
 	// backOff is true during the delay after an exit. lastExit and exit describe the last exit.
 	backOff  bool
 	lastExit string
@@ -302,7 +303,7 @@ func (r *replica) reportKill(who string) {
 // pod returns the replica as a pod. The caller holds the Provider's mu.
 func (r *replica) pod() function.Pod {
 	pod := function.Pod{
-		Name: r.name, UID: r.uid, Created: r.created, GracePeriod: r.def.grace, Asleep: r.sleep.hibernates,
+		Name: r.name, UID: r.uid, Created: r.created, RunningSince: r.runningSince, GracePeriod: r.def.grace, Asleep: r.sleep.hibernates,
 		Draining: r.drain.draining, Superseded: r.drain.superseded,
 		Stopping: r.stopping, BusyReason: r.work, Ready: r.ports != nil && !r.stopping, LastExit: r.lastExit, Exit: r.exit, Crashes: r.crashes, Message: r.sleep.message,
 	}

@@ -12,7 +12,7 @@ const EnvStartedByWeirRun = "WEIR_RUN"
 var RunFlagBySetting = map[string]string{
 	"mode": "--mode", "max_inflight": "--max-inflight", "exec_timeout": "--timeout", "ready_path": "--ready-path",
 	"http_upstream_url": "--server-port", "weir/max": "--max-replicas", "weir/zero-after": "--idle", "handler_sleep": "--sleep",
-	"light_requests": "--light-requests", "fair_queue": "--fair-queue", "weir/keys": "--keys",
+	"light_requests": "--light-requests", "fair_queue": "--fair-queue", "weir/keys": "--keys", "weir/sessions": "--sessions",
 }
 
 var flagNamesInMessages atomic.Bool

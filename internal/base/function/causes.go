@@ -26,6 +26,11 @@ func invalidValueCause(weirKey string, v rawValue) string {
 			return "to keep the function running, set weir/zero to false"
 		}
 		return spelling.ExplainInvalidDuration(v.text)
+	case "sessions":
+		if isBool && on {
+			return "write how long an unused session lasts, such as 30m"
+		}
+		return spelling.ExplainInvalidDuration(v.text)
 	case "hold-timeout", "down-window", "retry-min-wait", "retry-max-wait":
 		return spelling.ExplainInvalidDuration(v.text)
 	case "async-rate":
@@ -48,6 +53,7 @@ func invalidValueCause(weirKey string, v rawValue) string {
 var keyAliases = map[string]string{
 	"minreplicas": "min", "minscale": "min", "scalemin": "min", "maxreplicas": "max", "maxscale": "max", "scalemax": "max",
 	"scaletozero": "zero", "scalezero": "zero", "zeroduration": "zero-after", "idletimeout": "zero-after", "idle": "zero-after",
+	"sticky": "sessions", "stickysessions": "sessions", "affinity": "sessions", "sessionaffinity": "sessions",
 	"key": "keys", "apikey": "keys", "apikeys": "keys", "accesskey": "keys", "accesskeys": "keys", "keyhash": "keys", "keyhashes": "keys",
 }
 

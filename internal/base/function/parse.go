@@ -483,6 +483,15 @@ func (p *parser) readZeroAfter(v rawValue) (expected string) {
 	return ""
 }
 
+func (p *parser) readSessions(v rawValue) (expected string) {
+	t, ok := spelling.ParseDuration(v.text)
+	if !ok || t != 0 && t < MinIdleTimeout || t > MaxIdleTimeout {
+		return expectedDuration + ", from 1s to 365d, or 0 for none"
+	}
+	p.Sessions = t
+	return ""
+}
+
 func (p *parser) readHoldTimeout(v rawValue) (expected string) {
 	t, ok := spelling.ParseDuration(v.text)
 	if !ok || t < time.Millisecond || t > MaxHoldTimeout {

@@ -46,6 +46,7 @@ var settings = []setting{
 	{perLabelSystem{weirPrefix + "zero", "com.openfaas.scale.zero", ""}, perLabelSystem{}, (*parser).readScaleToZero},
 	{perLabelSystem{weirPrefix + "zero-after", "com.openfaas.scale.zero-duration", "SlimFaas/TimeoutSecondBeforeSetReplicasMin"}, perLabelSystem{"15m", "15m", "300"}, (*parser).readZeroAfter},
 	{perLabelSystem{weirPrefix + "hold-timeout", "", ""}, perLabelSystem{}, (*parser).readHoldTimeout},
+	{perLabelSystem{weirPrefix + "sessions", "", ""}, perLabelSystem{}, (*parser).readSessions},
 	{perLabelSystem{weirPrefix + "gateway-only", "", ""}, perLabelSystem{}, (*parser).readGatewayOnly},
 	{perLabelSystem{weirPrefix + "stopped", "", ""}, perLabelSystem{}, (*parser).readStopped},
 	{perLabelSystem{weirPrefix + "down-window", "com.openfaas.scale.down.window", ""}, perLabelSystem{}, (*parser).readScaleDownWindow},

@@ -92,6 +92,7 @@ func TestEverySettingHasAnEffect(t *testing.T) {
 		"weir/zero":                 "true",
 		"weir/zero-after":           "5m",
 		"weir/hold-timeout":         "10m",
+		"weir/sessions":             "30m",
 		"weir/gateway-only":         "true",
 		"weir/stopped":              "true",
 		"weir/down-window":          "5m",

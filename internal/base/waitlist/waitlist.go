@@ -118,6 +118,14 @@ func (l *List[T]) Oldest() (request T) {
 	return request
 }
 
+// Newest returns the request with the highest ticket, or the zero T.
+func (l *List[T]) Newest() (request T) {
+	if e := l.all.Back(); e != nil {
+		return e.Value.(*Entry[T]).value
+	}
+	return request
+}
+
 // All yields the requests, oldest first. The current request may be removed.
 func (l *List[T]) All(yield func(T) bool) { l.each(fromFront, yield) }
 

@@ -81,6 +81,7 @@ func (f *runFlags) register(flags *pflag.FlagSet) {
 	flags.StringVar(&f.maxInflight, "max-inflight", "", "the `NUMBER` of concurrent requests per replica, or auto; others wait (default no limit)")
 	flags.StringVar(&f.lightRequests, "light-requests", "", "a `LIST` of requests that --max-inflight does not limit, such as 'GET, POST /jobs/*/cancel'")
 	flags.StringVar(&f.fairQueue, "fair-queue", "", "let waiting clients take turns; the `KEY` is address, or a header that identifies a client, such as Authorization")
+	flags.StringVar(&f.sessions, "sessions", "", "keep each client with one replica, and that replica until it has been unused for this `DURATION`")
 	flags.StringArrayVar(&f.keys, "keys", nil, "only callers with a key can call or wake it; \"weir key\" prints a key and one of these `HASHES`")
 	flags.IntVar(&f.maxReplicas, "max-replicas", function.DefaultMaxReplicas, "the maximum `NUMBER` of replicas (default 1 for a server without --max-inflight, else 20)")
 	flags.Lookup("max-replicas").DefValue = "0"
@@ -177,6 +178,8 @@ func (r *runSession) printURLs(ctx context.Context, w *server.Server, user strin
 	verb, idle := "stops", cmp.Or(r.function.Annotations["weir/zero-after"], r.spec.ZeroAfter.String())
 	if w.IsHibernationEnabled(ref) {
 		verb, idle = "hibernates", cmp.Or(r.function.Environment["handler_idle_timeout"], idle)
+	} else if r.spec.Sessions > r.spec.ZeroAfter {
+		idle = cmp.Or(r.function.Annotations["weir/sessions"], r.spec.Sessions.String())
 	}
 	text := fmt.Sprintf("%s starts with the first request, and %s after %s without one. Ctrl-C stops weir.\n\n", ref.Name, verb, withSecondsIfUnitless(idle))
 	if !r.spec.ScaleToZero {

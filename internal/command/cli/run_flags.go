@@ -33,7 +33,7 @@ type runFlags struct {
 	verbose                        bool
 	readyPath, lightRequests       string
 	keys                           []string
-	fairQueue                      string
+	fairQueue, sessions            string
 	env, labels                    []string // NAME=VALUE
 	// changed reports whether the user has given a flag.
 	changed func(flag string) bool
@@ -74,6 +74,10 @@ func (f *runFlags) toFunction(args []string, dir string) (_ *stack.Function, sta
 	check(f.maxReplicas >= 1 && f.maxReplicas <= local.DefaultMaxReplicas, "max-replicas", f.maxReplicas, fmt.Sprint("1 to ", local.DefaultMaxReplicas))
 	check(f.port >= -1 && f.port <= math.MaxUint16, "port", f.port, "0 to 65535")
 	duration("idle", f.idle)
+	if f.changed("sessions") {
+		duration("sessions", f.sessions)
+		fn.Annotations["weir/sessions"] = f.sessions
+	}
 	if f.timeout != "" {
 		timeout := duration("timeout", f.timeout).String()
 		fn.Environment["exec_timeout"], fn.Environment["read_timeout"], fn.Environment["write_timeout"] = timeout, timeout, timeout

@@ -33,8 +33,9 @@ type container struct {
 	lastExit string
 	failure  string // see podFailure
 	// oomKilled: see oomKillTime.
-	oomKilled time.Time
-	lastCrash crash
+	oomKilled    time.Time
+	lastCrash    crash
+	runningSince time.Time
 }
 
 // Containers has the ordinary containers and then the native sidecars: the order in which Kubernetes
@@ -162,6 +163,9 @@ func (all Containers) readContainerStatuses(status *corev1.PodStatus) (failure W
 				continue
 			}
 			c.ready, c.restarts, c.oomKilled, c.lastCrash = s.Ready, int(s.RestartCount), oomKillTime(s), lastCrashOf(s)
+			if running := s.State.Running; running != nil {
+				c.runningSince = running.StartedAt.Time
+			}
 			if w := s.State.Waiting; w != nil && failure.Reason == "" && !(WaitingReason{Reason: w.Reason}).IsNormalStartup() {
 				failure = WaitingReason{w.Reason, "container " + s.Name + ": " + w.Message}
 			}

@@ -95,7 +95,7 @@ func (p *Pod) ApplyPortRule(r *PortSelectionRule) {
 		return
 	}
 	c := &p.containers[i]
-	p.container, p.Info.MaxInflight = c.name, c.maxInflight
+	p.container, p.Info.MaxInflight, p.Info.RunningSince = c.name, c.maxInflight, c.runningSince
 	p.setObserverPorts()
 	restarts := c.restarts
 	p.Info.Failure = c.failure

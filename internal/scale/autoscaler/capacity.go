@@ -13,6 +13,7 @@ import (
 // currentSummary explains the replicas that a function has now.
 func (a *Autoscaler) currentSummary(ref function.Ref, d policy.Decision, s summaryContext) policy.Summary {
 	usual := s.calls.addTo(withProblems(a.scalingSummary(ref, d, s.SummaryContext), s.problems))
+	usual = s.sessions.addTo(usual, d)
 	if entry := a.cfg.Fleet.Get(ref); entry != nil {
 		fn := entry.Function()
 		m := withProblems(withCapacityReason(usual, fn, entry.StartedPodCount()), failedVersionProblem(entry))

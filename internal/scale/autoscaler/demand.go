@@ -38,6 +38,7 @@ type demandCollector struct {
 	triggered  bool // the evaluation is between ticks
 
 	observers    observerLoad
+	sessions     sessionState
 	failedScrape *podReading // of a started pod whose metrics could not be read, or nil
 	progress     podProgress // since the last evaluation
 
@@ -99,6 +100,7 @@ func (c *demandCollector) collect(ctx context.Context, all bool) {
 			}
 		}
 	}
+	d.Sessions = c.sessions.demand(c)
 	c.countLostPods()
 	c.sick = unhealthyPods(c.pods, c.gateways, d.Replicas-d.Lost)
 	d.Sick, d.FixedOrder = len(c.sick), c.fn.Kind == function.KindStatefulSet

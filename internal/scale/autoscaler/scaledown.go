@@ -13,28 +13,28 @@ import (
 	"github.com/weir-run/weir/internal/scale/fleet"
 )
 
-// Kubernetes kills a deleted pod after its grace period, but an asynchronous call may take an hour. So a function with
-// calls is scaled down in three steps, with at least a tick between them:
+// Kubernetes kills a deleted pod after its grace period, but an asynchronous call may take an hour, and a session a day. So a
+// function with either is scaled down in three steps, with at least a tick between them:
 //
-//  1. The surplus pods are marked as draining, and no gateway gives them new calls.
-//  2. Those that have no calls left get the lowest deletion cost.
+//  1. The surplus pods are marked as draining, and no gateway gives them new calls or sessions.
+//  2. Those that have none left get the lowest deletion cost.
 //  3. The replicas are reduced by these pods.
 //
 // The ticks let the other gateways and Kubernetes' controller see each change. The marks are in the pods, so a new leader
-// goes on from them. The local provider needs none of this, because it decides itself when a replica ends.
+// goes on from them. The local provider needs this only for sessions, because it lets a replica finish its calls.
 
 // drainPlan is one step of a scale-down. The names are sorted.
 type drainPlan struct {
 	// draining are the pods that should be marked, and remark says that this is a change.
 	draining []string
 	remark   bool
-	// drained are those that a reduction should delete.
-	drained []string
+	// drained are those that a reduction should delete. Those with sessions go last, also if a user or another autoscaler reduces.
+	drained, sessions []string
 }
 
 // drainState is the result of writing the last drainPlan.
 type drainState struct {
-	drained []string
+	drained, sessions []string
 	// forbidden: weir may not mark pods, so a reduction waits for a moment without calls.
 	forbidden bool
 }
@@ -43,20 +43,30 @@ type drainState struct {
 type rankedPod struct {
 	*function.Pod
 	// position: it stays as long as there are more replicas than this.
-	position        int
-	serves, busy    bool
+	position               int
+	serves, busy, draining bool
+	// inUse: it has sessions, or works without a request.
+	inUse           bool
 	calls, requests int
 }
 
-func (p *rankedPod) isDrained() bool { return p.Draining && p.calls == 0 }
+func (p *rankedPod) isDrained() bool { return p.draining && p.calls == 0 && !p.inUse }
 
 // planDrain limits a reduction to the pods that can go now.
 func (c *demandCollector) planDrain(d *policy.Decision) (plan drainPlan) {
-	if c.a.cfg.DrainPods == nil {
-		return plan
+	local := c.a.cfg.DrainPods == nil
+	if c.sessions.blocker != "" {
+		d.KeepForSessions(d.From)
 	}
-	if c.deletionMayCutCalls() {
+	if c.sessions.enabled || !local && c.deletionMayCutCalls() {
 		plan = c.drainSurplus(d)
+	}
+	plan.sessions = c.sessions.pods()
+	if local {
+		for _, p := range c.pods {
+			p.SetDraining(slices.Contains(plan.draining, p.Info().Name))
+		}
+		return plan
 	}
 	plan.remark = slices.ContainsFunc(c.pods, func(p *fleet.Pod) bool {
 		return p.State() != fleet.PodStopping && p.Info().Draining != slices.Contains(plan.draining, p.Info().Name)
@@ -75,14 +85,13 @@ func (c *demandCollector) deletionMayCutCalls() bool {
 }
 
 func (c *demandCollector) drainSurplus(d *policy.Decision) (plan drainPlan) {
-	pods := c.rankPods()
-	// In a rollout, a Deployment spreads a reduction over its ReplicaSets, whatever the deletion costs.
-	inRollout := slices.ContainsFunc(pods, func(p rankedPod) bool { return p.Controller != pods[0].Controller })
+	pods, inRollout := c.rankPods(), c.inRollout()
 	anyCalls := slices.ContainsFunc(pods, func(p rankedPod) bool { return p.calls > 0 })
 	if anyCalls && (inRollout || c.demand.UnreadyBusy) {
 		d.KeepForCalls(d.From)
 	}
-	if d.Reason == policy.ReasonPodMetricsMissing || d.Reason == policy.ReasonPeerUnreachable { // the pods stay, and may be needed
+	// Without full knowledge, the pods stay, and may as well run calls. But one new session would keep a pod for long.
+	if !c.sessions.enabled && (d.Reason == policy.ReasonPodMetricsMissing || d.Reason == policy.ReasonPeerUnreachable) {
 		return plan
 	}
 	// An idle function's last pod is never marked: if the leader failed then, no call could start.
@@ -90,7 +99,9 @@ func (c *demandCollector) drainSurplus(d *policy.Decision) (plan drainPlan) {
 		return plan
 	}
 	needed, keep := d.Wanted, 0
-	if !c.fn.Spec.Stopped { // a burst gets the draining pods back at once
+	if c.sessions.enabled {
+		needed = d.ReplicasForNewSessions()
+	} else if !c.fn.Spec.Stopped { // a burst gets the draining pods back at once
 		needed = max(needed, min(d.ReplicasForCurrentLoad(), d.Max, d.From))
 	}
 	for _, p := range pods {
@@ -104,7 +115,10 @@ func (c *demandCollector) drainSurplus(d *policy.Decision) (plan drainPlan) {
 			keep = max(keep, p.position+1)
 		}
 	}
-	if anyCalls || !c.t.drain.forbidden {
+	switch {
+	case len(c.sessions.left) > 0, c.sessions.enabled && !anyCalls && !c.t.drain.forbidden:
+		d.KeepForSessions(keep)
+	case anyCalls, !c.t.drain.forbidden:
 		d.KeepForCalls(keep)
 	}
 	slices.Sort(plan.draining)
@@ -115,26 +129,43 @@ func (c *demandCollector) drainSurplus(d *policy.Decision) (plan drainPlan) {
 // writeDrain takes the steps of a scale-down that precede the change of replicas, or undoes them.
 func (a *Autoscaler) writeDrain(ctx context.Context, c pendingScale) {
 	ref := c.fn.Ref
-	err := errors.Join(a.cfg.DrainPods(ctx, ref, c.drain.draining), a.cfg.Provider.ProtectPods(ctx, ref, c.deletionCosts()))
+	var err error
+	if a.cfg.DrainPods != nil {
+		err = a.cfg.DrainPods(ctx, ref, c.drain.draining)
+	}
+	err = errors.Join(err, a.cfg.Provider.ProtectPods(ctx, ref, c.deletionCosts()))
 	c.t.drain.forbidden = errors.Is(err, function.ErrForbidden)
 	if err == nil {
-		c.t.drain.drained = c.drain.drained
+		c.t.drain.drained, c.t.drain.sessions = c.drain.drained, c.drain.sessions
 	} else if ctx.Err() == nil {
 		a.reportScaleFailure(ref, "mark the pods that drain", err)
 	}
 }
 
-// rankPods returns the pods that are not stopping.
+// replicas returns the pods that count as replicas. A local one that its provider drains has been removed already.
+func (c *demandCollector) replicas() []*fleet.Pod {
+	return slices.DeleteFunc(slices.Clone(c.pods), func(p *fleet.Pod) bool {
+		return p.State() == fleet.PodStopping || c.fn.Kind == function.KindProcess && p.Info().Draining
+	})
+}
+
+// inRollout reports whether a Deployment would spread a reduction over its ReplicaSets, whatever the deletion costs.
+func (c *demandCollector) inRollout() bool {
+	pods := c.replicas()
+	return slices.ContainsFunc(pods, func(p *fleet.Pod) bool { return p.Info().Controller != pods[0].Info().Controller })
+}
+
+// rankPods returns the replicas with their positions.
 func (c *demandCollector) rankPods() (pods []rankedPod) {
-	for _, p := range c.pods {
-		if name := p.Info().Name; p.State() != fleet.PodStopping {
-			pods = append(pods, rankedPod{
-				Pod: p.Info(), calls: c.callsIn(p), requests: c.inFlight[name], busy: slices.Contains(c.demand.Busy, name),
-				serves: p.State() == fleet.PodStarted && p.Status().Condition != fleet.ConditionFailed && !slices.Contains(c.sick, name),
-			})
-		}
+	for _, p := range slices.SortedFunc(slices.Values(c.replicas()), fleet.OldestFirst) {
+		name := p.Info().Name
+		pods = append(pods, rankedPod{
+			Pod: p.Info(), calls: c.callsIn(p), requests: c.inFlight[name], busy: slices.Contains(c.demand.Busy, name),
+			serves:   p.State() == fleet.PodStarted && p.Status().Condition != fleet.ConditionFailed && !slices.Contains(c.sick, name),
+			draining: p.IsDraining(), inUse: c.sessions.left[name] > 0 || p.Info().BusyReason != "",
+		})
 	}
-	if c.demand.FixedOrder {
+	if c.demand.FixedOrder && len(pods) > 0 {
 		first := slices.MinFunc(c.pods, func(a, b *fleet.Pod) int { return ordinalOf(a.Info()) - ordinalOf(b.Info()) })
 		for i := range pods {
 			pods[i].position = ordinalOf(pods[i].Pod) - ordinalOf(first.Info())
@@ -142,8 +173,11 @@ func (c *demandCollector) rankPods() (pods []rankedPod) {
 		return pods
 	}
 	// A mark moves only to a pod that can go sooner. Otherwise no pod would ever run out of calls.
-	slices.SortFunc(pods, func(a, b rankedPod) int {
-		return cmp.Or(trueFirst(a.serves, b.serves), trueFirst(a.busy, b.busy), trueFirst(a.calls > 0, b.calls > 0), trueFirst(!a.Draining, !b.Draining),
+	slices.SortStableFunc(pods, func(a, b rankedPod) int {
+		if a.inUse || b.inUse { // these stay in order of age, because the oldest has the clients without a tag
+			return trueFirst(a.inUse, b.inUse)
+		}
+		return cmp.Or(trueFirst(a.serves, b.serves), trueFirst(a.busy, b.busy), trueFirst(a.calls > 0, b.calls > 0), trueFirst(!a.draining, !b.draining),
 			b.requests-a.requests, a.Created.Compare(b.Created), cmp.Compare(a.Name, b.Name))
 	})
 	for i := range pods {

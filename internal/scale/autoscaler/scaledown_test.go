@@ -28,6 +28,7 @@ type callCluster struct {
 	counters scrape.Counters
 	longest  float64
 	cut      int
+	slots    int
 
 	forbidden         bool
 	marks, seenMarks  []string
@@ -118,7 +119,7 @@ func (c *callCluster) step(seconds int) {
 		}
 		c.fleet.Put(&fn)
 		for _, p := range c.entry().Pods() {
-			p.SetStatus(fleet.PodStatus{State: fleet.PodStarted, Kind: fleet.KindWatchdog, HasFreeSlot: true})
+			p.SetStatus(fleet.PodStatus{State: fleet.PodStarted, Kind: fleet.KindWatchdog, HasFreeSlot: true, MaxInflight: c.slots})
 		}
 		c.a.EvaluateAndWait(c.t.Context(), c.entry(), true)
 	}

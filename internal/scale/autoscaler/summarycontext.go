@@ -12,6 +12,7 @@ type summaryContext struct {
 	policy.SummaryContext
 	faults   faultSummary
 	calls    callSummary
+	sessions sessionState
 	problems []replicaProblem
 }
 

@@ -17,6 +17,13 @@ import (
 // maxNamedPods keeps the remedy within the length of an Event.
 const maxNamedPods = 5
 
+func listPods(names []string) string {
+	if more := len(names) - maxNamedPods; more > 0 {
+		return fmt.Sprintf("%s and %d more", listPods(names[:maxNamedPods]), more)
+	}
+	return strings.Join(names, ", ")
+}
+
 // unhealthyPods returns the sorted names of the pods that a gateway reports as unhealthy, unless another has had a later success there.
 // The gateways may disagree, so the result is limited to half of the replicas again.
 func unhealthyPods(pods []*fleet.Pod, gateways []gatewayDemand, replicas int) (names []string) {
@@ -44,6 +51,9 @@ func (c pendingScale) deletionCosts() (costByPod map[string]int) {
 	for _, name := range slices.Concat(c.sick, c.drain.drained) {
 		order[name] = function.DeletionCostStopFirst
 	}
+	for _, name := range c.drain.sessions {
+		order[name] = function.MaxConcurrency // more than any number of requests
+	}
 	return order
 }
 
@@ -59,11 +69,7 @@ func (c *demandCollector) unhealthyProblem() []replicaProblem {
 	if len(c.sick) == 0 {
 		return nil
 	}
-	n, first := len(c.sick), c.sick[0]
-	names := strings.Join(c.sick[:min(n, maxNamedPods)], ", ")
-	if n > maxNamedPods {
-		names += fmt.Sprintf(" and %d more", n-maxNamedPods)
-	}
+	n, first, names := len(c.sick), c.sick[0], listPods(c.sick)
 	remedy := fmt.Sprintf("See kubectl logs -n %s %s, and delete the pod to replace it.", c.fn.Namespace, first)
 	if c.fn.Kind == function.KindProcess {
 		remedy = "See its output in weir's log, and end its process to restart it."

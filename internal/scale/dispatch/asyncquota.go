@@ -12,7 +12,7 @@ import (
 // asyncQuota returns how many asynchronous calls this gateway may have in a pod at
 // once. The shares of all gateways add up to the pod's limit. With weir/async-rate, one gateway sends all calls.
 func (c *selectionCriteria) asyncQuota(p *endpoint) int {
-	if p.pod.Info().Draining {
+	if p.pod.IsDraining() {
 		return 0
 	}
 	limit := p.pod.ConcurrencyLimit()

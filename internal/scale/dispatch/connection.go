@@ -40,10 +40,17 @@ func (d *Dispatcher) ConvertToLongLived(w *Waiter) *LongLivedConnection {
 	now := time.Now()
 	d.recordOutcome(w, w.endpoint, now) // the end of the connection may be hours away
 	if w.pod.Info().Observer == nil || !w.isClient() {
+		if w.Session.Enabled && w.state == stateRunningInSlot {
+			w.sessionStream = true
+			w.endpoint.sessions.streams++
+		}
 		return nil
 	}
 	c := &LongLivedConnection{endpoint: w.endpoint, active: now}
 	d.releaseLocked(w, ResultHandled, now)
+	if w.Session.Enabled {
+		c.endpoint.sessions.count(w, 1, now)
+	}
 	w.connection, d.counts.connections[c] = c, struct{}{}
 	return c
 }

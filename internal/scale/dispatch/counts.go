@@ -27,6 +27,7 @@ type requestCounts struct {
 	// running requests are at a pod, waiting ones are not: they are queued, or their body is being read.
 	// Health checks, light requests and Connections are no load, and are counted apart.
 	running, waiting inFlightMeter
+	tagged, untagged inFlightMeter // see fleet.Demand
 	monitors         struct{ running, waiting int }
 	light            struct {
 		total            uint64 // of listed requests
@@ -65,6 +66,13 @@ func (c *requestCounts) add(w *Waiter, n int, now time.Time) {
 	case w.state == stateWaitingLongLived:
 		c.waiting.add(min(1, c.connecting+n)-min(1, c.connecting), now)
 		c.connecting += n
+	}
+	switch s := &w.Session; {
+	case !s.Enabled, w.state != stateRunningInSlot && w.state != stateWaitingForSlot:
+	case s.Tag != "":
+		c.tagged.add(n, now)
+	case !s.Opens:
+		c.untagged.add(n, now)
 	}
 }
 
@@ -113,4 +121,8 @@ func (m *inFlightMeter) seconds(now time.Time) float64 {
 		return m.integral
 	}
 	return m.integral + float64(m.n)*max(0, now.Sub(m.updated).Seconds())
+}
+
+func (m *inFlightMeter) read(now time.Time) fleet.RequestMeter {
+	return fleet.RequestMeter{Open: m.n, Seconds: m.seconds(now)}
 }

@@ -42,6 +42,7 @@ type Dispatcher struct {
 	counts       requestCounts
 	callTimes    callTimes
 	endpoints    endpoints
+	sessions     sessionRouter
 	dependencies dependencyTracker
 	waker        waker
 	policy       waitPolicy
@@ -71,6 +72,7 @@ func newDispatcher(r *Registry, e *fleet.Entry) *Dispatcher {
 	d.queues.init(&d.counts.running)
 	d.dependencies = dependencyTracker{ref: d.ref, fleet: r.cfg.Fleet, ignores: r.ignoresDependency}
 	d.endpoints = endpoints{share: r.cfg.Share, dependencies: &d.dependencies}
+	d.sessions = sessionRouter{endpoints: &d.endpoints}
 	d.waker = waker{ref: d.ref, ctx: r.ctx, provider: r.cfg.Provider, log: r.cfg.Log, metrics: &r.metrics.wakeMetrics,
 		mu: &d.mu, waiting: d.counts.waitingRequests, onFinish: d.recheckIfQueued}
 	d.policy = waitPolicy{ref: d.ref, defaultHold: r.cfg.HoldTime, dependencies: &d.dependencies, waker: &d.waker}
@@ -120,6 +122,7 @@ func (d *Dispatcher) assignOrMarkWaiting(w *Waiter, e *fleet.Entry, ready bool, 
 	if w.listed && w.Kind != KindHealthCheck {
 		d.counts.light.total++
 	}
+	d.pin(w, e, now)
 	p := d.endpointForNewRequest(w, e, now)
 	if ready && p != nil {
 		d.assign(w, p, now)
@@ -127,8 +130,7 @@ func (d *Dispatcher) assignOrMarkWaiting(w *Waiter, e *fleet.Entry, ready bool, 
 	}
 	// A queue full of jobs does not keep out a light request whose body is still to be read.
 	exempt := w.listed && w.Kind != KindHealthCheck && p != nil && d.counts.light.waiting < light.MaxConcurrent
-	// A request without its body displaces none, because it does not yet count for its client.
-	if !exempt && d.counts.waitingWithHealthChecks() >= d.registry.cfg.HoldRequests && !d.overflowOldestToPodQueue(e, now) && !(ready && d.evictForFairness(w, now)) {
+	if !exempt && d.counts.waitingWithHealthChecks() >= d.registry.cfg.HoldRequests && !d.overflowOldestToPodQueue(e, now) && !d.evictForFairness(w, ready, now) {
 		return functionError(d.ref, ReasonTooManyWaiting, "too many requests are waiting already (%d)", d.counts.waitingWithHealthChecks())
 	}
 	w.coldStart = !d.endpoints.anyStarted
@@ -164,8 +166,10 @@ func (d *Dispatcher) endpointForNewRequest(w *Waiter, e *fleet.Entry, now time.T
 // endpointWithSlotFor returns an endpoint with a slot that w may take, or nil.
 func (d *Dispatcher) endpointWithSlotFor(w *Waiter, e *fleet.Entry, now time.Time) *endpoint {
 	class := d.queues.classOf(w)
-	p := d.endpoints.choose(e, now, class)
-	if p != nil && w.isRetryAwayFrom(p) {
+	var p *endpoint
+	if w.Session.Enabled {
+		p = d.sessions.choose(w, e, now, class)
+	} else if p = d.endpoints.choose(e, now, class); p != nil && !w.mayUse(p) {
 		p = d.endpoints.chooseOtherPod(w, e, now)
 	}
 	if !d.endpoints.health.mayHaveFailing {
@@ -211,6 +215,7 @@ func (d *Dispatcher) enqueue(w *Waiter) (queued bool) {
 	e := d.entry.Load()
 	d.reclassifyQueuedRequests(e, now)
 	w.listed, w.client = w.matchesLightList(d.queues.lightList), w.fairQueueClient(d.queues.fairQueue)
+	d.pin(w, e, now)
 	if !e.Deleted() {
 		if p := d.endpointForNewRequest(w, e, now); p != nil {
 			d.assign(w, p, now)
@@ -264,6 +269,9 @@ func (d *Dispatcher) Release(w *Waiter, result AttemptResult) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	if w.connection != nil {
+		if w.Session.Enabled {
+			w.connection.endpoint.sessions.count(w, -1, time.Now())
+		}
 		d.counts.disconnect(w.connection, d.entry.Load(), time.Now())
 		return
 	}
@@ -317,7 +325,7 @@ func (d *Dispatcher) CountFinished(rejected bool) {
 // assign gives the request a slot in an endpoint, unless it is light there.
 func (d *Dispatcher) assign(w *Waiter, p *endpoint, now time.Time) {
 	w.endpoint, w.pod, w.to, w.err = p, p.pod, p.destination(w.Port, &d.connections), nil
-	w.assigned = now
+	w.assigned, w.podTag = now, p.sessions.tag
 	if w.listed && d.endpoints.needsNoSlot(w, p, now) {
 		d.counts.setState(w, stateRunningSlotless, now)
 		p.addInFlight(w, 1, now)

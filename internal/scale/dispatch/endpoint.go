@@ -59,9 +59,10 @@ type endpoint struct {
 	calls             int           // how many of running are asynchronous calls
 	handled, rejected uint64        // attempts
 
-	light  lightRequests
-	offer  gatewaySlotOffer
-	health podHealth
+	light    lightRequests
+	offer    gatewaySlotOffer
+	health   podHealth
+	sessions podSessions
 
 	// After a rejection the pod is limited: to base requests while it is full, to one
 	// more from nextAttempt on, and to more and more after it has reported a free slot at
@@ -103,7 +104,7 @@ func (ps *endpoints) update(e *fleet.Entry) {
 		key := keyOf(pod)
 		p := before[key]
 		if p == nil {
-			p = &endpoint{}
+			p = &endpoint{sessions: podSessions{tag: tagOf(pod)}}
 		} else {
 			delete(before, key)
 		}
@@ -251,6 +252,9 @@ func (p *endpoint) addInFlight(w *Waiter, n int, now time.Time) {
 		p.monitors += n
 	default:
 		p.running.add(n, now)
+	}
+	if w.Session.Enabled {
+		p.sessions.count(w, n, now)
 	}
 	if w.Kind == KindAsyncCall {
 		p.calls += n

@@ -20,15 +20,25 @@ func (q *waitQueues) setFairQueue(key waitlist.FairQueueKey) {
 		return
 	}
 	q.fairQueue = key
-	q.clients.ReassignClients(func(w *Waiter) waitlist.ClientID {
-		w.client = w.fairQueueClient(key)
-		return w.client
-	})
+	for list := range q.clientLists {
+		list.ReassignClients(func(w *Waiter) waitlist.ClientID {
+			w.client = w.fairQueueClient(key)
+			return w.client
+		})
+	}
 }
 
-// evictForFairness rejects a request of another client, so that w can wait. It reports whether a request was rejected.
-func (d *Dispatcher) evictForFairness(w *Waiter, now time.Time) (evicted bool) {
-	surplus := d.queues.clients.EvictionCandidate(w.client)
+// evictForFairness rejects a request of another pod or client, so that w can wait. It reports whether a request was rejected.
+func (d *Dispatcher) evictForFairness(w *Waiter, hasBody bool, now time.Time) (evicted bool) {
+	own := d.queues.listOf(w)
+	if longest := d.queues.longestPinnedList(); w.isClient() && longest != nil && longest.Len() > own.Len()+1 {
+		d.failQueued(longest.Newest(), functionError(d.ref, ReasonTooManyWaiting, "too many requests are waiting already (%d), and the replica of this session has most", d.counts.waitingWithHealthChecks()), now)
+		return true
+	}
+	if !hasBody { // it does not yet count for its client
+		return false
+	}
+	surplus := own.EvictionCandidate(w.client)
 	if surplus != nil {
 		d.failQueued(surplus, functionError(d.ref, ReasonTooManyWaiting, "too many requests are waiting already (%d), and this client has most", d.counts.waitingWithHealthChecks()), now)
 	}

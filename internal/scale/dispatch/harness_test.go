@@ -9,7 +9,6 @@ import (
 	"time"
 
 	"github.com/weir-run/weir/internal/base/function"
-	"github.com/weir-run/weir/internal/base/waitlist"
 	"github.com/weir-run/weir/internal/scale/fleet"
 	"github.com/weir-run/weir/test/support/fleettest"
 )
@@ -95,7 +94,7 @@ func checkQueues(t testing.TB, d *Dispatcher) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	n := 0
-	for class, q := range map[slotClass]*waitlist.List[*Waiter]{classClient: &d.queues.clients, classAsyncCall: &d.queues.calls} {
+	for class, q := range map[slotClass]*waitList{classClient: &d.queues.clients, classAsyncCall: &d.queues.calls} {
 		last := uint64(0)
 		for w := range q.All {
 			if w.ticket <= last {

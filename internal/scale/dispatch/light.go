@@ -39,16 +39,16 @@ func (p *endpoint) acceptsLightRequest(gateways int, now time.Time) bool {
 }
 
 // chooseForLightRequest returns where w would be light, or nil. anyAccepts is false if the result is nil for
-// all requests.
+// all requests in the list of w.
 func (ps *endpoints) chooseForLightRequest(w *Waiter, e *fleet.Entry, now time.Time) (best *endpoint, anyAccepts bool) {
 	ps.update(e)
 	_, gateways := ps.gatewayRank()
 	for _, p := range ps.all {
-		if !p.acceptsLightRequest(gateways, now) || outlierDetector(ps.all).isEjected(p) {
+		if !p.acceptsLightRequest(gateways, now) || w.pinned != nil && p != w.pinned || w.pinned == nil && outlierDetector(ps.all).isEjected(p) {
 			continue
 		}
 		anyAccepts = true
-		if w.matchesLightList(&p.light.list) && !w.isRetryAwayFrom(p) && (best == nil || p.isBetterForLightRequest(best)) {
+		if w.matchesLightList(&p.light.list) && w.mayUse(p) && (best == nil || p.isBetterForLightRequest(w, best)) {
 			best = p
 		}
 	}
@@ -57,12 +57,15 @@ func (ps *endpoints) chooseForLightRequest(w *Waiter, e *fleet.Entry, now time.T
 
 // isBetterForLightRequest compares p with an earlier endpoint. A pod that lacks the resources for a job may have enough for a
 // light request. Small pods are filled in order, as with slots.
-func (p *endpoint) isBetterForLightRequest(earlier *endpoint) bool {
+func (p *endpoint) isBetterForLightRequest(w *Waiter, earlier *endpoint) bool {
 	s := earlier.pod.Status()
 	if s.LacksResources != p.pod.Status().LacksResources {
 		return s.LacksResources
 	}
-	if draining := earlier.pod.Info().Draining; draining != p.pod.Info().Draining {
+	if w.Session.Enabled {
+		return p.isBetterForNewSession(earlier)
+	}
+	if draining := earlier.pod.IsDraining(); draining != p.pod.IsDraining() {
 		return draining
 	}
 	return (s.MaxInflight == 0 || s.MaxInflight > binPackingLimit) && p.light.inFlight() < earlier.light.inFlight()
@@ -84,7 +87,7 @@ func (ps *endpoints) noPodAcceptsLightRequest(w *Waiter, e *fleet.Entry, now tim
 func (d *Dispatcher) reclassifyQueuedRequests(e *fleet.Entry, now time.Time) {
 	d.queues.setFairQueue(e.FairQueueKey())
 	if d.queues.setLightList(e.LightRequests()) {
-		for w := range d.queues.clients.All {
+		for w := range d.queues.allClients {
 			d.startWaiting(w, now)
 		}
 	}
@@ -96,8 +99,14 @@ func (d *Dispatcher) assignLightRequests(e *fleet.Entry, now time.Time) {
 	if d.queues.listed == 0 || e.Deleted() || d.policy.checkStopped(e) != nil || d.endpoints.firstServing(e, classClient) == nil {
 		return
 	}
-	for w := range d.queues.clients.All {
-		if d.queues.listed == 0 {
+	for list := range d.queues.clientLists {
+		d.assignLightRequestsOf(list, e, now)
+	}
+}
+
+func (d *Dispatcher) assignLightRequestsOf(list *waitList, e *fleet.Entry, now time.Time) {
+	for w := range list.All {
+		if list.listed == 0 {
 			return
 		}
 		if !w.listed || d.policy.timeLeft(w, e, now) <= 0 {

@@ -52,7 +52,7 @@ func (t outlierDetector) isAwaitingTrial(p *endpoint, now time.Time) bool {
 
 // leavesNoPodFor reports whether w is a retry, and each pod that could take it is avoided.
 func (t outlierDetector) leavesNoPodFor(w *Waiter) bool {
-	return w.retrying && !slices.ContainsFunc(t, func(p *endpoint) bool { return isServing(p.pod) && !w.isRetryAwayFrom(p) && !t.isEjected(p) })
+	return w.retrying && !slices.ContainsFunc(t, func(p *endpoint) bool { return isServing(p.pod) && w.mayUse(p) && !t.isEjected(p) })
 }
 
 // trialUrgency is how much a request depends on an avoided pod.
@@ -73,7 +73,7 @@ func (ps *endpoints) chooseEjectedForTrial(w *Waiter, e *fleet.Entry, now time.T
 	c.class, c.trial = class, true
 	ps.health.mayHaveFailing = slices.ContainsFunc(ps.all, func(p *endpoint) bool { return p.health.failing() })
 	for _, p := range ps.all {
-		if !t.isEjected(p) || w.isRetryAwayFrom(p) {
+		if !t.isEjected(p) || !w.mayUse(p) {
 			continue
 		}
 		s := &p.health.streak

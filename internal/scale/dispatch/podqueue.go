@@ -31,7 +31,7 @@ func (c *selectionCriteria) avoidsPodQueues() bool {
 // overflowToPodQueue moves a client's queued request to the shortest queue of a pod, and reports whether the request has moved.
 // A request moves only once, so that the wait ends if the pod rejects the request. A retry stays, because it avoids a pod.
 func (d *Dispatcher) overflowToPodQueue(w *Waiter, e *fleet.Entry, now time.Time) (moved bool) {
-	if !w.isClient() || w.overflowed || w.retrying || !canScaleUp(e) {
+	if !w.isClient() || w.overflowed || w.retrying || w.isBound() || !canScaleUp(e) {
 		return false
 	}
 	c := d.endpoints.criteria(e, now)
@@ -72,11 +72,13 @@ func (ps *endpoints) shortestQueue(c *selectionCriteria) (best *endpoint) {
 
 // WantsPodToRejectForRequeue reports whether the pod of w should reject the request for requeueing if the guards hold it for long, although the pod has a queue.
 func (d *Dispatcher) WantsPodToRejectForRequeue(w *Waiter) bool {
-	return w.pod.Status().MaxQueue > 0 && !w.overflowed && canScaleUp(d.entry.Load())
+	return w.pod.Status().MaxQueue > 0 && !w.overflowed && !w.isBound() && canScaleUp(d.entry.Load())
 }
 
 // HasOtherPod reports whether the pod of w should reject the request for requeueing if it would wait for a restart of the handler.
-func (w *Waiter) HasOtherPod() bool { return w.Port == 0 && !w.overflowed && w.pod.MayRequeue() }
+func (w *Waiter) HasOtherPod() bool {
+	return w.Port == 0 && !w.overflowed && !w.isBound() && w.pod.MayRequeue()
+}
 
 // Direct clients or other gateways may have taken a slot that seems free. Then the pod rejects the request, and weir requeues it.
 const (

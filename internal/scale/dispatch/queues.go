@@ -1,6 +1,8 @@
 package dispatch
 
 import (
+	"cmp"
+	"slices"
 	"time"
 
 	"github.com/weir-run/weir/internal/base/light"
@@ -26,20 +28,31 @@ const (
 	classPrioritizedAsyncCall
 	// classHealthCheck takes any slot, but does not wait in a pod, or for dependencies.
 	classHealthCheck
+	// classPinned is the request of a session. It treats its pod as if the function had no other.
+	classPinned
 )
 
+// waitList holds requests that wait for the same slots.
+type waitList struct {
+	waitlist.List[*Waiter]
+	listed int // how many match waitQueues.lightList
+}
+
 // waitQueues holds the requests of one function that wait for a slot, and decides which list is next. It chooses no pods.
-// Both lists stay in order of arrival even under overload, so that requests time out at their heads. The dispatcher's
+// All lists stay in order of arrival even under overload, so that requests time out at their heads. The dispatcher's
 // lock guards it.
 type waitQueues struct {
 	running *inFlightMeter // the function's busy slots; only read
 
-	clients, calls waitlist.List[*Waiter] // clients includes health checks
-	order          overload.AdaptiveLIFO  // of clients
-	fairQueue      waitlist.FairQueueKey  // by which the queued clients were identified
-	lastTicket     uint64
-	clientsSince   time.Time // when clients was last empty
-	clock          waitClock
+	clients, calls waitList // clients includes health checks, but no pinned requests
+	// pinned has the lists of those pods for which pinned requests wait.
+	pinned       []*waitList
+	total        int                   // of all lists
+	order        overload.AdaptiveLIFO // of clients
+	fairQueue    waitlist.FairQueueKey // by which the queued clients were identified
+	lastTicket   uint64
+	clientsSince time.Time // when no client was last queued
+	clock        waitClock
 	// runningCalls is how many calls have a slot. overtaken is how many other requests have got a slot
 	// while calls were queued, since the last call got one.
 	runningCalls, overtaken int
@@ -52,13 +65,47 @@ func (q *waitQueues) init(running *inFlightMeter) {
 	q.running, q.clients.Discipline, q.calls.Discipline = running, &q.order, new(overload.AdaptiveLIFO)
 }
 
-func (q *waitQueues) len() int { return q.clients.Len() + q.calls.Len() }
+func (q *waitQueues) len() int { return q.total }
 
-func (q *waitQueues) listOf(w *Waiter) *waitlist.List[*Waiter] {
-	if w.Kind == KindAsyncCall {
+func (q *waitQueues) hasClients() bool { return q.total > q.calls.Len() }
+
+func (q *waitQueues) listOf(w *Waiter) *waitList {
+	switch {
+	case w.Kind == KindAsyncCall:
 		return &q.calls
+	case w.pinned != nil:
+		return &w.pinned.sessions.queue
 	}
 	return &q.clients
+}
+
+// clientLists yields all lists but that of the calls. Requests may leave the current list.
+func (q *waitQueues) clientLists(yield func(*waitList) bool) {
+	for _, list := range slices.Backward(q.pinned) {
+		if !yield(list) {
+			return
+		}
+	}
+	yield(&q.clients)
+}
+
+// allClients yields the requests of clientLists.
+func (q *waitQueues) allClients(yield func(*Waiter) bool) {
+	for list := range q.clientLists {
+		for w := range list.All {
+			if !yield(w) {
+				return
+			}
+		}
+	}
+}
+
+// longestPinnedList returns nil if no pinned request is queued.
+func (q *waitQueues) longestPinnedList() *waitList {
+	if len(q.pinned) == 0 {
+		return nil
+	}
+	return slices.MaxFunc(q.pinned, func(a, b *waitList) int { return cmp.Compare(a.Len(), b.Len()) })
 }
 
 // nextTicket returns the position of a new request in the order of arrival.
@@ -72,14 +119,11 @@ func (q *waitQueues) add(w *Waiter, cause waitCause, now time.Time) (isHead bool
 	if q.len() == 0 {
 		q.clock = waitClock{cause: cause, since: now}
 	}
-	if q.clients.Len() == 0 {
+	if !q.hasClients() {
 		q.clientsSince = now
 	}
-	if w.listed {
-		q.listed++
-	}
 	q.clock.addToWaitTimes(w, -1, now)
-	w.entry = q.listOf(w).Add(w, w.client, w.ticket, w.arrived)
+	q.link(w)
 	for head := range q.heads {
 		if head == w {
 			return true
@@ -89,12 +133,43 @@ func (q *waitQueues) add(w *Waiter, cause waitCause, now time.Time) (isHead bool
 }
 
 func (q *waitQueues) remove(w *Waiter, now time.Time) {
-	if w.listed {
-		q.listed--
-	}
 	q.clock.addToWaitTimes(w, 1, now)
-	q.listOf(w).Remove(w.entry)
+	q.unlink(w)
+}
+
+// repin moves a queued request to the list of another pod, or with nil to the common one. It keeps its ticket.
+func (q *waitQueues) repin(w *Waiter, p *endpoint) {
+	q.unlink(w)
+	w.pinned = p
+	q.link(w)
+}
+
+func (q *waitQueues) link(w *Waiter) {
+	list := q.listOf(w)
+	if w.pinned != nil && list.Len() == 0 {
+		list.Discipline, q.pinned = &q.order, append(q.pinned, list)
+	}
+	w.entry = list.Add(w, w.client, w.ticket, w.arrived)
+	q.total++
+	q.countListed(w, 1)
+}
+
+func (q *waitQueues) unlink(w *Waiter) {
+	list := q.listOf(w)
+	list.Remove(w.entry)
 	w.entry = nil
+	if w.pinned != nil && list.Len() == 0 {
+		q.pinned = slices.DeleteFunc(q.pinned, func(other *waitList) bool { return other == list })
+	}
+	q.total--
+	q.countListed(w, -1)
+}
+
+func (q *waitQueues) countListed(w *Waiter, n int) {
+	if w.listed {
+		q.listed += n
+		q.listOf(w).listed += n
+	}
 }
 
 // setLightList marks the queued requests that match a list, and reports whether the list is new.
@@ -102,19 +177,18 @@ func (q *waitQueues) setLightList(list *light.List) (changed bool) {
 	if list == q.lightList {
 		return false
 	}
-	q.lightList, q.listed = list, 0
-	for w := range q.clients.All {
+	q.lightList = list
+	for w := range q.allClients {
+		q.countListed(w, -1)
 		w.listed = w.matchesLightList(list)
-		if w.listed {
-			q.listed++
-		}
+		q.countListed(w, 1)
 	}
 	return true
 }
 
-// clientsQueuedFor returns how long the clients' list has not been empty.
+// clientsQueuedFor returns for how long there have been queued clients.
 func (q *waitQueues) clientsQueuedFor(now time.Time) time.Duration {
-	if q.clients.Len() == 0 {
+	if !q.hasClients() {
 		return 0
 	}
 	return now.Sub(q.clientsSince)
@@ -124,6 +198,8 @@ func (q *waitQueues) classOf(w *Waiter) slotClass {
 	switch {
 	case w.Kind == KindHealthCheck:
 		return classHealthCheck
+	case w.pinned != nil:
+		return classPinned
 	case w.isClient():
 		return classClient
 	case q.isAsyncCallDue():
@@ -142,7 +218,7 @@ func (q *waitQueues) isNext(w *Waiter, awaitsDependency bool) bool {
 	if w.Kind == KindHealthCheck && awaitsDependency {
 		return true
 	}
-	return q.clients.Len() == 0 && (w.Kind != KindAsyncCall || q.calls.Len() == 0)
+	return q.listOf(w).Len() == 0 && (w.Kind != KindAsyncCall || q.clients.Len() == 0)
 }
 
 // heads yields the oldest request of each list, in the order in which the lists get slots. A retry cannot use every
@@ -155,6 +231,10 @@ func (q *waitQueues) heads(yield func(*Waiter) bool) {
 		}
 		call = nil
 	}
+	unpinned := q.clients.Oldest()
+	if !q.pinnedHeads(unpinned, true, yield) {
+		return
+	}
 	for w := range q.clients.All {
 		if !yield(w) {
 			return
@@ -163,9 +243,20 @@ func (q *waitQueues) heads(yield func(*Waiter) bool) {
 			break
 		}
 	}
-	if call != nil {
+	if q.pinnedHeads(unpinned, false, yield) && call != nil {
 		yield(call)
 	}
+}
+
+// pinnedHeads yields the heads of the pods' lists that are older than a request, or those that are not. All are older than nil.
+// Their order does not matter, because they compete for no slot.
+func (q *waitQueues) pinnedHeads(than *Waiter, older bool, yield func(*Waiter) bool) (more bool) {
+	for _, list := range q.pinned {
+		if w := list.Oldest(); (than == nil || w.ticket < than.ticket) == older && !yield(w) {
+			return false
+		}
+	}
+	return true
 }
 
 // fairWaiterFor returns who gets the slot in p that was found for one of heads.
@@ -173,13 +264,13 @@ func (q *waitQueues) fairWaiterFor(head *Waiter, p *endpoint, now time.Time) *Wa
 	if !head.isClient() {
 		return head
 	}
-	return q.clients.Next(now, func(w *Waiter) bool { return w.isClient() && !w.isRetryAwayFrom(p) })
+	return q.listOf(head).Next(now, func(w *Waiter) bool { return w.isClient() && w.mayUse(p) })
 }
 
 // nextWaiterFor returns who gets a slot in p that is free for some classes, or nil if no queued request may take it.
 func (q *waitQueues) nextWaiterFor(p *endpoint, freeFor func(slotClass) bool, now time.Time) *Waiter {
 	for w := range q.heads {
-		if !w.isRetryAwayFrom(p) && freeFor(q.classOf(w)) {
+		if w.mayUse(p) && freeFor(q.classOf(w)) {
 			return q.fairWaiterFor(w, p, now)
 		}
 	}
@@ -188,7 +279,7 @@ func (q *waitQueues) nextWaiterFor(p *endpoint, freeFor func(slotClass) bool, no
 
 // recordSlotTaken counts a request that gets a slot, whether or not it was queued.
 func (q *waitQueues) recordSlotTaken(w *Waiter) {
-	q.clients.RecordStart(w.client)
+	q.listOf(w).RecordStart(w.client)
 	switch {
 	case w.Kind == KindAsyncCall:
 		q.runningCalls++
@@ -200,7 +291,7 @@ func (q *waitQueues) recordSlotTaken(w *Waiter) {
 
 // recordSlotReleased records whether a slot was of use to its client. It reports whether overload.LIFOLogMessage is to be logged.
 func (q *waitQueues) recordSlotReleased(w *Waiter, result AttemptResult, now time.Time) (overloaded bool) {
-	q.clients.RecordEnd(w.client)
+	q.listOf(w).RecordEnd(w.client)
 	switch {
 	case w.Kind == KindAsyncCall:
 		q.runningCalls--

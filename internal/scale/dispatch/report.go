@@ -134,6 +134,7 @@ func (d *Dispatcher) demand(now time.Time) fleet.Demand {
 		Waiting: d.counts.waiting.n, WaitingSeconds: d.counts.waiting.seconds(now),
 		LastStart: d.counts.lastStart, LastEnd: d.counts.lastEnd, LastWake: d.waker.lastRequested,
 		LongestCallSeconds: d.callTimes.longestCall(now).Seconds(),
+		Tagged:             d.counts.tagged.read(now), Untagged: d.counts.untagged.read(now),
 	}
 	if d.waker.neededBy != (function.Ref{}) {
 		demand.NeededBy = d.waker.neededBy.String()
@@ -143,7 +144,7 @@ func (d *Dispatcher) demand(now time.Time) fleet.Demand {
 	}
 	d.endpoints.update(d.entry.Load())
 	for _, p := range d.endpoints.all {
-		if p.running.updated.IsZero() {
+		if p.running.updated.IsZero() && p.sessions.queue.Len() == 0 {
 			continue // had no request yet
 		}
 		if demand.Pods == nil {
@@ -151,7 +152,8 @@ func (d *Dispatcher) demand(now time.Time) fleet.Demand {
 		}
 		info := p.pod.Info()
 		sent := fleet.PodDemand{UID: info.UID, Running: p.running.n, RunningSeconds: p.running.seconds(now), AsyncCalls: p.calls,
-			Attempts: p.handled, Rejected: p.rejected, Light: p.light.running, Limit: p.pod.LearnedLimit(), LastSuccess: p.health.lastSuccess}
+			Attempts: p.handled, Rejected: p.rejected, Light: p.light.running, Limit: p.pod.LearnedLimit(), LastSuccess: p.health.lastSuccess,
+			LastSession: p.sessions.usedAt(now), SessionStreams: p.sessions.streams}
 		if outlierDetector(d.endpoints.all).reportsUnhealthy(p) {
 			sent.LastSick = p.health.streak.lastFailure
 		}

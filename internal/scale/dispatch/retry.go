@@ -12,6 +12,9 @@ var errNoOtherPod = errors.New("the function has no other replica")
 // WaitForOtherPod is Wait for a slot in another pod than the request's last one. The request keeps its position in the queue,
 // and later requests pass it only for that last pod. The result is false if the function has no other pod, or if Wait fails.
 func (d *Dispatcher) WaitForOtherPod(ctx context.Context, w *Waiter) (gotSlot bool) {
+	if w.isBound() { // no other pod has its session
+		return false
+	}
 	w.retrying = true
 	err := d.Wait(ctx, w)
 	w.retrying = false

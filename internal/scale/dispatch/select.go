@@ -80,7 +80,7 @@ func (ps *endpoints) availability(p *endpoint, c *selectionCriteria) availabilit
 		return slotUnavailable
 	}
 	status, n := p.pod.Status(), p.load()
-	if status.LacksResources || p.pod.IsDeprioritized() || !c.trial && outlierDetector(ps.all).isEjected(p) {
+	if status.LacksResources || c.class != classPinned && (p.pod.IsDeprioritized() || !c.trial && outlierDetector(ps.all).isEjected(p)) {
 		return slotUnavailable
 	}
 	limit := ps.currentLimitOf(p, status.HasFreeSlot, c.now)
@@ -99,13 +99,13 @@ func (ps *endpoints) availability(p *endpoint, c *selectionCriteria) availabilit
 	switch {
 	case n >= limit, accepted > 0 && n >= accepted:
 		return slotUnavailable
-	case status.MaxQueue > 0 && running > 0 && n >= status.MaxInflight && c.avoidsPodQueues():
+	case status.MaxQueue > 0 && running > 0 && n >= status.MaxInflight && c.class != classPinned && c.avoidsPodQueues():
 		return slotUnavailable // beyond the whole limit, because other gateways may not use their shares
 	case !status.HasFreeSlot, running > 0 && n >= max(running, status.MaxInflight):
 		return slotInPodQueue
 	case status.MaxQueue > 0 && p.atLimit && c.now.Sub(p.nextAttempt) < requeuePenaltyTime:
 		return slotInPodQueue
-	case p.pod.Info().Draining:
+	case p.pod.IsDraining():
 		return slotInDrainingPod
 	case running > 0 && n >= running:
 		return slotBeyondQuota

@@ -36,6 +36,8 @@ type Waiter struct {
 	}
 	// Port is the port of the pod that the request is for, 0 for the function's own port.
 	Port int
+	// Session is zero without weir/sessions.
+	Session Session
 	// OnPlaced is called with whether the request has a slot, while the dispatcher is locked. It may be nil.
 	OnPlaced func(bool)
 
@@ -67,6 +69,12 @@ type Waiter struct {
 	client waitlist.ClientID
 	// trial: the request has got its present or last slot in an avoided pod.
 	trial bool
+	// pinned is the only endpoint that the request may use, or nil; see sessions.go. It does not change while the request has a slot.
+	pinned *endpoint
+	// podTag is the tag of pod.
+	podTag string
+	// sessionStream: the request counts in podSessions.streams.
+	sessionStream bool
 	// late: the request counts in fleet.Pod.LateRequests.
 	late bool
 	// retrying: the request is in WaitForOtherPod.
@@ -87,8 +95,16 @@ func (w *Waiter) isClient() bool { return w.Kind == KindClient || w.Kind == Kind
 
 func (w *Waiter) isQueued() bool { return w.entry != nil }
 
-// isRetryAwayFrom reports whether the request is a retry, and its last attempt was in p.
-func (w *Waiter) isRetryAwayFrom(p *endpoint) bool { return w.retrying && keyOf(p.pod) == keyOf(w.pod) }
+// isBound reports whether the request's session leaves no choice among the pods.
+func (w *Waiter) isBound() bool { return w.Session.Enabled && (w.pinned != nil || !w.Session.Opens) }
+
+// mayUse is false if the request belongs to another pod than p, or is the retry of an attempt in p.
+func (w *Waiter) mayUse(p *endpoint) bool {
+	if w.isBound() {
+		return p == w.pinned
+	}
+	return !w.retrying || keyOf(p.pod) != keyOf(w.pod)
+}
 
 func (w *Waiter) notifyHasSlot(placed bool) {
 	if w.OnPlaced != nil {
@@ -104,6 +120,12 @@ func (w *Waiter) IsLongLived() bool { return w.connection != nil }
 
 // Pod returns the pod of the request's present or last slot.
 func (w *Waiter) Pod() *fleet.Pod { return w.pod }
+
+// PodTag returns the name by which the clients of sessions know Pod.
+func (w *Waiter) PodTag() string { return w.podTag }
+
+// InEjectedPod reports whether Pod was ejected when the request got its slot.
+func (w *Waiter) InEjectedPod() bool { return w.trial }
 
 // Destination returns where the request is sent, or nil if the pod's address is invalid.
 func (w *Waiter) Destination() *Destination { return w.to }

@@ -42,7 +42,7 @@ func (p *waitPolicy) holdTimeLeft(e *fleet.Entry, start, now time.Time) time.Dur
 }
 
 // timeoutError returns why a request got no slot within the hold time.
-func (p *waitPolicy) timeoutError(e *fleet.Entry, anyStarted bool) error {
+func (p *waitPolicy) timeoutError(w *Waiter, e *fleet.Entry, anyStarted bool) error {
 	fn, hold := e.Function(), p.holdTimeout(e)
 	switch err := p.waker.err; {
 	case fn.Replicas == 0 && !fn.Fixed && err != nil:
@@ -57,6 +57,8 @@ func (p *waitPolicy) timeoutError(e *fleet.Entry, anyStarted bool) error {
 		return functionError(p.ref, ReasonNotStarted, "no replica started within %s (%d of %d exist)%s", hold, len(e.Pods()), fn.Replicas, why)
 	case p.dependencies.hasWaiters():
 		return functionError(p.ref, ReasonDependencyNotStarted, "its dependency %s did not start within %s", p.dependencies.pending, hold)
+	case w.pinned != nil:
+		return functionError(p.ref, ReasonNoFreeSlot, "no free slot in the replica of this session within %s", hold)
 	}
 	return functionError(p.ref, ReasonNoFreeSlot, "no free slot in its replicas (%d started) within %s", e.StartedPodCount(), hold)
 }

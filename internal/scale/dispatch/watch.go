@@ -50,6 +50,8 @@ func (d *Dispatcher) serveQueue(e *fleet.Entry) (next time.Duration, dependencyC
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	now := time.Now()
+	d.endpoints.recheckAfter = recheckInterval
+	d.repinQueuedRequests(e, now)
 	d.releaseHealthChecksAtZero(e, now)
 	d.assignLightRequests(e, now)
 	for d.serveNext(e, now) {
@@ -112,7 +114,7 @@ func (d *Dispatcher) assignOrFailHead(w *Waiter, e *fleet.Entry, now time.Time) 
 			return false // no pod has rejected the call, so the hold timeout does not apply
 		case d.policy.timeLeft(w, e, now) <= 0:
 			if !d.overflowToPodQueue(w, e, now) && !d.tryEjectedPod(w, e, now) {
-				d.failQueued(w, d.policy.timeoutError(e, d.endpoints.anyStarted), now)
+				d.failQueued(w, d.policy.timeoutError(w, e, d.endpoints.anyStarted), now)
 			}
 		case w.Kind == KindAsyncCall:
 			return false // no client waits, and the call runs as soon as a failing function is fixed

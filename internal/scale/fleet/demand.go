@@ -57,8 +57,18 @@ type Demand struct {
 	Awaits   string `json:"awaits,omitempty"`
 	// LongestCallSeconds is the duration of the longest recent asynchronous call, which may still run. It is 0 if there was none.
 	LongestCallSeconds float64 `json:"longestCallSeconds,omitempty"`
+	// Tagged and Untagged are the parts of Running and Waiting that weir/sessions binds to one pod. Tagged requests name
+	// their pod, and untagged ones all share the same.
+	Tagged   RequestMeter `json:"tagged,omitzero"`
+	Untagged RequestMeter `json:"untagged,omitzero"`
 	// Pods has the existing pods by name.
 	Pods map[string]PodDemand `json:"pods,omitempty"`
+}
+
+// RequestMeter is a number of open requests, and its integral over time.
+type RequestMeter struct {
+	Open    int     `json:"open"`
+	Seconds float64 `json:"seconds"`
 }
 
 // PodDemand is what one gateway sends to one pod.
@@ -76,6 +86,10 @@ type PodDemand struct {
 	Connections int `json:"connections,omitempty"`
 	// Light counts the light requests that run. They also keep the pod, and are no load.
 	Light int `json:"light,omitempty"`
+	// LastSession is when a session last used the pod. While one has a request or connection open, it is the time of the report.
+	LastSession time.Time `json:"lastSession,omitzero"`
+	// SessionStreams is how many of Running are event streams and WebSockets of sessions.
+	SessionStreams int `json:"sessionStreams,omitempty"`
 	// Limit is Pod.LearnedLimit.
 	Limit int `json:"limit,omitempty"`
 	// LastSuccess is when the pod last served a request without a failure. LastSick is its last failure if it is sick:

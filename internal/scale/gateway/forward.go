@@ -34,7 +34,8 @@ type invocation struct {
 	callID, startTime string // values of X-Call-Id and X-Start-Time
 	start             time.Time
 
-	prefix PathPrefix
+	prefix  PathPrefix
+	session sessionCarrier // zero unless waiter has a Session
 
 	// viaService: the client has connected to the function's own Service.
 	viaService bool
@@ -124,6 +125,9 @@ func (inv *invocation) serve() {
 		inv.waiter.Kind = dispatch.KindHealthCheck
 	case fn.Spec.StartingPage && isNavigation(inv.r):
 		inv.waiter.Kind = dispatch.KindBrowserPage
+	}
+	if inv.entry.Function().Spec.Sessions > 0 && !inv.isAsync() && !inv.isHealthCheck() && !inv.viaService {
+		inv.waiter.Session = inv.session.read(inv.r, inv.dispatcher.Name())
 	}
 	inv.callID = clientCallID(inv.r)
 	if inv.callID == "" {
@@ -361,7 +365,7 @@ func (inv *invocation) inspectsResponseHeader(status int, name string) bool {
 	case contract.HeaderReject, contract.HeaderError, headerAllowOrigin, headerExposeHeaders:
 		return true
 	}
-	return status/100 == 3
+	return status/100 == 3 || inv.waiter.Session.Enabled
 }
 
 // modifyResponse is called before the head of a response goes to the client.
@@ -372,6 +376,9 @@ func (inv *invocation) modifyResponse(status int, h http.Header) {
 		h.Set(contract.HeaderError, contract.RejectNoCapacity)
 	} else if inv.rejectionForwarded {
 		h.Set(contract.HeaderError, errorCodeRejected)
+	}
+	if inv.waiter.Session.Enabled && !inv.rejectionForwarded {
+		inv.session.write(&inv.waiter, status, h)
 	}
 	inv.prefix.fixRedirect(inv.r, status, h)
 	inv.setClientHeaders(h)

@@ -54,6 +54,9 @@ func (inv *invocation) setRequestHeaders() {
 	if clients := forwardedFor(inv.r); clients != "" { // empty for callbacks that weir sends to one of its functions
 		h.Set(contract.HeaderForwardedFor, clients)
 	}
+	if s := &inv.session; s.serverID != s.clientID {
+		h.Set(headerMCPSession, s.serverID)
+	}
 	if given[contract.HeaderAttemptNumber] != nil {
 		h.Set(contract.HeaderAttemptNumber, "")
 	}

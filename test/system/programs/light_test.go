@@ -12,10 +12,14 @@ import (
 	"github.com/weir-run/weir/test/support/programtest"
 )
 
-func TestStreamlitWorksWithOneSlot(t *testing.T) {
-	useWithOneSlot(t, "streamlit-users.mjs", "sh", "-c", `exec "$@" --server.port "$PORT"`, "sh",
+func streamlitCommand() []string {
+	return []string{"sh", "-c", `exec "$@" --server.port "$PORT"`, "sh",
 		programtest.File("bin/streamlit/bin/streamlit"), "run", testdata("streamlit_app.py"),
-		"--server.address=127.0.0.1", "--server.headless=true", "--browser.gatherUsageStats=false")
+		"--server.address=127.0.0.1", "--server.headless=true", "--browser.gatherUsageStats=false"}
+}
+
+func TestStreamlitWorksWithOneSlot(t *testing.T) {
+	useWithOneSlot(t, "streamlit-users.mjs", streamlitCommand()...)
 }
 
 func TestMCPWorksWithOneSlot(t *testing.T) {

@@ -81,6 +81,7 @@ const (
 	ReasonPeerUnreachable   Reason = "peers"      // another instance of weir did not respond
 	ReasonUnready           Reason = "unready"    // Demand.UnreadyBusy
 	ReasonCallsRunning      Reason = "calls"      // see Decision.KeepForCalls
+	ReasonSessions          Reason = "sessions"   // see Decision.KeepForSessions
 )
 
 // allReasons are those of Decide. The first eight change replicas.
@@ -136,6 +137,8 @@ type Decision struct {
 	ZeroBlocker function.ScaleToZeroBlocker
 	// BusyReason is that of the Demand, if it prevents scaling down or to zero.
 	BusyReason string
+	// LimitedBySessions is true if Load leaves out requests that more replicas would not help.
+	LimitedBySessions bool
 
 	trace decisionTrace
 }
@@ -144,14 +147,16 @@ type Decision struct {
 func (d Decision) ChangesReplicas() bool { return d.Replicas != d.From }
 
 // KeepForCalls limits a reduction, because fewer replicas than these might cut an asynchronous call.
-func (d *Decision) KeepForCalls(replicas int) {
+func (d *Decision) KeepForCalls(replicas int) { d.keep(replicas, ReasonCallsRunning, callsBlocker) }
+
+func (d *Decision) keep(replicas int, reason Reason, blocker string) {
 	replicas = min(replicas, d.From)
 	if replicas <= d.Replicas {
 		return
 	}
-	d.Replicas, d.trace.keptForCalls = replicas, true
+	d.Replicas, d.trace.blocker = replicas, blocker
 	if !d.ChangesReplicas() && d.Reason != ReasonStopped {
-		d.Reason = ReasonCallsRunning
+		d.Reason = reason
 	}
 }
 
@@ -206,6 +211,8 @@ func Decide(now time.Time, spec *function.Spec, all *Demand, s State) (Decision,
 	elapsed := s.advanceClock(now, d)
 	load, target := d.load(spec), max(minTarget, sanitizeLoad(spec.TargetPerReplica(d.MaxInflight)*spec.Proportion))
 	extra := max(0, d.occupiedPods(spec)-load/target)
+	usable := d.Sessions.usableShare(load/target + extra)
+	load, extra = load*usable, extra*usable
 	if d.LoadKnown {
 		s.load, s.extra = s.load.record(s.at, load), s.extra.record(s.at, extra)
 	}
@@ -218,7 +225,7 @@ func Decide(now time.Time, spec *function.Spec, all *Demand, s State) (Decision,
 		Stable: s.load.mean(s.at, StableWindow), Panic: s.load.mean(s.at, PanicWindow),
 		Extra: extra, ExtraStable: s.extra.mean(s.at, StableWindow), ExtraPanic: s.extra.mean(s.at, PanicWindow),
 		Min: max(1, spec.Min), Max: max(1, spec.Min, spec.Max),
-		Dependents: d.Dependents, Hibernates: d.HibernateAfter > 0, trace: newTrace(spec, d),
+		LimitedBySessions: usable < 0.99, Dependents: d.Dependents, Hibernates: d.HibernateAfter > 0, trace: newTrace(spec, d),
 	}
 	if spec.ScaleToZero {
 		out.IdleAfter = cmp.Or(d.HibernateAfter, spec.Schedule.IdleTimeout(now, spec.ZeroAfter))
@@ -226,6 +233,9 @@ func Decide(now time.Time, spec *function.Spec, all *Demand, s State) (Decision,
 			out.IdleAfter = max(out.IdleAfter, startTimeout)
 		}
 		out.Idle, out.BusyReason = s.idleFor(now, spec), d.BusyReason
+		if d.Sessions.Pods > 0 && !out.Hibernates { // hibernation keeps them
+			out.IdleAfter = max(out.IdleAfter, out.Idle+d.Sessions.Left)
+		}
 		if at, ok := spec.Schedule.LastWakeTime(now); ok {
 			out.trace.idleSinceSchedule = now.Sub(at)-out.Idle <= 2*TickInterval // the wake-up itself is activity, too
 		}
@@ -345,7 +355,7 @@ func (s *State) replicasForDemand(spec *function.Spec, d *Demand, out *Decision)
 	// last a down-window. Pods that are stopping may still count as started; they
 	// must not raise the replicas.
 	if half := min(out.Started/maxScaleDownRate, d.Replicas); half > wanted {
-		wanted, out.trace.halved = half, true
+		wanted, out.trace.keptByHalving = half, half-wanted
 		out.trace.downWindow, out.trace.reserve = 0, 0
 	}
 	if working := min(d.Working, d.Replicas); working > max(wanted, out.Min) {

@@ -103,6 +103,7 @@ type Demand struct {
 	HibernateAfter time.Duration
 	// Dependents keep the function from being scaled to zero.
 	Dependents Dependents
+	Sessions   Sessions
 }
 
 // sanitizeLoad returns v, or 0 if v is not a valid amount.

@@ -252,7 +252,7 @@ func (d Decision) surplusReason() string {
 		return "because they were needed in the last " + format.Duration(b.downWindow) + " (" + contract.SettingName("weir/down-window") + ")"
 	case b.reserve > 0:
 		return d.retentionText()
-	case b.halved:
+	case b.keptByHalving > 0:
 		return "because one step removes at most half"
 	case d.scaleToZeroCountdown() != "" && d.IdleAfter-d.Idle < b.panicLeft:
 		return "in case the load rises"
@@ -262,8 +262,8 @@ func (d Decision) surplusReason() string {
 }
 
 func (d Decision) scaleDownBlocker() string {
-	if d.trace.keptForCalls {
-		return callsBlocker
+	if d.trace.blocker != "" {
+		return d.trace.blocker
 	}
 	switch d.Reason {
 	case ReasonPodMetricsMissing:

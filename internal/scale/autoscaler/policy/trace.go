@@ -8,7 +8,7 @@ import (
 
 // decisionTrace has the steps of a Decision that only its summary needs.
 type decisionTrace struct {
-	keptForCalls bool // by KeepForCalls
+	blocker string // why Decision.keep has limited a reduction
 	// loadKnown and zeroBlocked are LoadKnown and ZeroBlocked of the Demand.
 	loadKnown, zeroBlocked bool
 	// running and waiting are the requests and async calls as counted, of which the load may be an estimate.
@@ -17,9 +17,10 @@ type decisionTrace struct {
 	rejected         bool
 	// panicLeft is how long panic mode lasts if the load stays low.
 	panicLeft time.Duration
-	// downWindow is set if it keeps replicas, halved if maxScaleDownRate does, working if their work does.
-	downWindow      time.Duration
-	halved, working bool
+	// downWindow is set if it keeps replicas, keptByHalving if maxScaleDownRate does, working if their work does.
+	downWindow    time.Duration
+	keptByHalving int
+	working       bool
 	// reserve is the replicaRetentionTime if it keeps replicas.
 	reserve time.Duration
 	// idleSinceSchedule: the last activity was a wake-up time of the schedule.

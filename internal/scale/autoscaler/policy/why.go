@@ -63,8 +63,8 @@ func (d Decision) Explain() string {
 		return d.notReducedText(fmt.Sprintf("replicas without available metrics: %d", d.UnreadPods))
 	case ReasonPeerUnreachable:
 		return d.notReducedText("another instance of weir did not respond")
-	case ReasonCallsRunning:
-		return d.notReducedText(callsBlocker)
+	case ReasonCallsRunning, ReasonSessions:
+		return d.notReducedText(d.trace.blocker)
 	case ReasonUnready:
 		return d.notReducedText("a replica that is not ready would be deleted first, and might not finish its requests; " + d.DrainAdvice)
 	}

@@ -1,0 +1,107 @@
+package gateway
+
+import (
+	"net/http"
+	"slices"
+	"strings"
+
+	"github.com/weir-run/weir/internal/scale/dispatch"
+)
+
+const (
+	// Most clients of MCP keep no cookies, but repeat this header. So they get the tag and tagSeparator before the server's value.
+	headerMCPSession, tagSeparator = "Mcp-Session-Id", "~"
+	// sessionCookieSeconds is a year: the cookie must last as long as the app's own, also if the browser is closed.
+	sessionCookieSeconds = 365 * 24 * 60 * 60
+)
+
+// sharedCacheHeaders take precedence over Cache-Control in CDNs and nginx.
+var sharedCacheHeaders = []string{"Cdn-Cache-Control", "Cloudflare-Cdn-Cache-Control", "Surrogate-Control", "X-Accel-Expires"}
+
+// sessionCarrier reads the tag of a pod from a request, and writes it into the response; see dispatch.Session.
+type sessionCarrier struct {
+	r *http.Request
+	// cookie is named after the function, because those below /function/ share their cookies.
+	cookie string
+	// clientID is the request's MCP session ID, and serverID the same without a tag.
+	clientID, serverID string
+}
+
+// read returns the session of a request to the function with this name.
+func (c *sessionCarrier) read(r *http.Request, function string) dispatch.Session {
+	id := r.Header.Get(headerMCPSession)
+	*c = sessionCarrier{r: r, cookie: "weir-" + function, clientID: id, serverID: id}
+	s := dispatch.Session{Enabled: true, Opens: id == "" && (isPageLoad(r) || isMCPHandshake(r))}
+	if tag, rest, ok := strings.Cut(id, tagSeparator); ok && len(tag) == dispatch.TagLength {
+		s.Tag, c.serverID = tag, rest
+	} else if cookie, err := r.Cookie(c.cookie); err == nil {
+		s.Tag = cookie.Value
+	}
+	return s
+}
+
+// isPageLoad reports whether a browser loads a page that may set cookies. A frame may not, and scripts also accept HTML.
+func isPageLoad(r *http.Request) bool {
+	if dest := r.Header.Get("Sec-Fetch-Dest"); dest != "" {
+		return dest == "document" && isNavigation(r)
+	}
+	return r.Header["Upgrade-Insecure-Requests"] != nil && isNavigation(r)
+}
+
+// isMCPHandshake reports whether a request without a session ID is of MCP's streamable transport. The older one has its ID in the query.
+func isMCPHandshake(r *http.Request) bool {
+	accept := strings.Join(r.Header["Accept"], ",")
+	return r.Method == http.MethodPost && strings.Contains(accept, "text/event-stream") && strings.Contains(accept, "application/json") &&
+		!strings.Contains(strings.ToLower(r.URL.RawQuery), "session")
+}
+
+// write tells the client which pod has responded, unless the client knows.
+func (c *sessionCarrier) write(w *dispatch.Waiter, status int, h http.Header) {
+	switch id := h.Get(headerMCPSession); {
+	case id != "" && id == c.serverID: // some clients check that it does not change
+		h.Set(headerMCPSession, c.clientID)
+	case id != "":
+		h.Set(headerMCPSession, w.PodTag()+tagSeparator+id)
+	case c.clientID != "":
+	case status >= http.StatusInternalServerError && w.InEjectedPod():
+		if w.Session.Opens { // a reload leads away from a pod that only fails
+			c.setCookie(h, "", -1)
+		}
+	case w.Session.Tag == w.PodTag():
+	case !w.Session.Opens && h["Set-Cookie"] == nil && slices.ContainsFunc(cacheDirectives(h), isForSharedCaches):
+		// A CDN may keep this file. The client's next request reaches the same pod without a cookie.
+	default:
+		c.setCookie(h, w.PodTag(), sessionCookieSeconds)
+	}
+}
+
+func (c *sessionCarrier) setCookie(h http.Header, tag string, seconds int) {
+	cookie := http.Cookie{Name: c.cookie, Value: tag, Path: "/", MaxAge: seconds, HttpOnly: true}
+	if c.r.TLS != nil || strings.HasPrefix(c.r.Header.Get("X-Forwarded-Proto"), "https") {
+		cookie.Secure, cookie.SameSite = true, http.SameSiteNoneMode // a login may return with a POST from another site
+	}
+	h.Add("Set-Cookie", cookie.String())
+	directives := slices.DeleteFunc(cacheDirectives(h), isForSharedCaches)
+	if !slices.Contains(directives, "private") {
+		directives = append(directives, "private")
+	}
+	h.Set("Cache-Control", strings.Join(directives, ", "))
+	for _, name := range sharedCacheHeaders {
+		delete(h, name)
+	}
+}
+
+// cacheDirectives returns the parts of Cache-Control.
+func cacheDirectives(h http.Header) (directives []string) {
+	for part := range strings.SplitSeq(strings.Join(h["Cache-Control"], ","), ",") {
+		if part = strings.TrimSpace(part); part != "" {
+			directives = append(directives, part)
+		}
+	}
+	return directives
+}
+
+func isForSharedCaches(directive string) bool {
+	name, _, _ := strings.Cut(strings.ToLower(directive), "=")
+	return name == "public" || name == "s-maxage"
+}
