@@ -23,7 +23,7 @@ const (
 // peakMemoryFile is the stored format.
 type peakMemoryFile struct {
 	Version int `json:"version"`
-	// Peaks has bytes by definition.peakMemoryCacheKey. The smallest sizes are left out, so that old data never causes a refusal.
+	// Peaks has bytes by functionDefinition.peakMemoryCacheKey. The smallest sizes are left out, so that old data never causes a refusal.
 	Peaks map[string]int64 `json:"peaks"`
 }
 

@@ -1,13 +1,14 @@
-// Package overload has the rule by which fwatchdog and the gateway order their queues.
+// Package overload decides whether the queues of fwatchdog and the gateway start the oldest or the newest request first
+// (adaptive LIFO).
 //
-// Requests start in order of arrival. Under lasting overload, each would then start just before its client leaves, and
-// nobody would get a response. So once slots are wasted like that, the newest request starts first, for as long as clients
-// keep leaving. A request that has waited longer than any of those clients did keeps its turn. A fixed target
-// delay, as in CoDel, would reject healthy bursts of slow jobs.
+// Requests normally start in order of arrival. Under sustained overload, each would then start just before its client
+// gives up, and nobody would get a response. Once slots are wasted in this way, the newest request starts first, for as
+// long as clients keep leaving. A request that has waited longer than any of those clients keeps its place. A fixed
+// target delay, as in CoDel, would reject healthy bursts of slow jobs.
 //
-// A client that leaves during its response may have lost patience, or may have read enough. Only the first kind also leaves
-// while it waits. So such clients cause only a trial: for a short time, the oldest requests wait a little longer than those
-// clients have stayed. The order changes only if a client then leaves the queue.
+// A client that leaves during its response may have timed out, or may just have read enough. A short trial tells the two
+// apart: the oldest requests are made to wait a little longer than such clients have stayed. The order changes only if a
+// client then leaves the queue.
 package overload
 
 import "time"
@@ -26,7 +27,7 @@ const (
 	timeoutMarginDivisor = 8
 )
 
-// AdaptiveLIFO belongs to one queue, whose lock guards it. The zero Discipline is first in, first out.
+// AdaptiveLIFO belongs to one queue, whose lock guards it. Its zero value is first in, first out.
 type AdaptiveLIFO struct {
 	// unanswered counts the clients that have left before their response, and answered those that have left during it.
 	unanswered, answered wastedSlots

@@ -1,5 +1,5 @@
-// Package settings reads the environment variables of both programs. A struct lists the
-// settings: its fields with these tags.
+// Package settings reads the environment variables of both programs into a struct. Each setting is a field with these
+// tags:
 //
 //	envconfig  name, without the prefix
 //	alias      second name

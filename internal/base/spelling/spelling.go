@@ -1,5 +1,5 @@
-// Package spelling parses booleans, durations and shares as people write them, for labels, annotations and
-// the settings of both programs. White space around a value does not count. It also finds what a mistake is, and what was meant.
+// Package spelling parses booleans, durations and percentages as people write them in labels, annotations and settings.
+// It ignores white space around a value. It also explains invalid values, and suggests corrections for misspelled names.
 package spelling
 
 import (

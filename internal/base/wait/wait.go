@@ -1,4 +1,4 @@
-// Package wait waits for a time that can be cut short, and combines deadlines.
+// Package wait provides a sleep that a context can cancel, and combines deadlines.
 package wait
 
 import (

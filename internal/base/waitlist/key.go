@@ -12,7 +12,8 @@ import (
 	"github.com/weir-run/weir/internal/base/spelling"
 )
 
-// FairQueueKey is a value of fair_queue: Off, Address, or the canonical name of the header that identifies a client.
+// FairQueueKey is a value of fair_queue: FairQueueOff, FairQueueByAddress, or the canonical name of the header that
+// identifies a client.
 type FairQueueKey string
 
 const (
@@ -46,7 +47,8 @@ var (
 	clientHashSeed = maphash.MakeSeed()
 )
 
-// ParseFairQueueKey reads fair_queue. With an error, which says what was expected, the Key is Off.
+// ParseFairQueueKey parses fair_queue. For an invalid value, it returns FairQueueOff and an error that says what was
+// expected.
 func ParseFairQueueKey(text string) (FairQueueKey, error) {
 	text = strings.TrimSpace(text)
 	_, isBool := spelling.ParseBool(text)

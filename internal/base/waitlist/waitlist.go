@@ -1,8 +1,8 @@
 // Package waitlist is the list in which requests wait, in fwatchdog and in the gateway. It alone decides which is next.
 //
-// Requests start in order of arrival. Requests that have a Client take turns instead: a free slot goes to the client with
-// the fewest running requests, and among equals to the one that has waited longest for its turn. While package overload
-// says so, both the turns and the requests of a client begin with the newest.
+// Requests start in order of arrival, unless they have a ClientID for fair queuing. A free slot then goes to the client
+// with the fewest running requests, and in a tie to the one that has waited longest. While package overload reports an
+// overload, the newest goes first, both among clients and among the requests of one client.
 package waitlist
 
 import (

@@ -1,8 +1,9 @@
 // Package dataset is weir calls submit: it queues one asynchronous call for each record of a file, and collects the results.
 //
-// weir keeps no state of a dataset. Each call has the line's number in its X-Call-Id, by which the client finds its
-// results in the feed of ended calls, and an Idempotency-Key, so that it can be sent again. A journal has the IDs of the calls.
-// Only these identify a result, because a handler may pass its X-Call-Id on.
+// The server keeps no state for a dataset. Each call has the record's number in its X-Call-Id, which lets the command
+// find its results among all ended calls, and an Idempotency-Key, which makes it safe to send again. A journal stores the
+// IDs of the calls. Only an ID identifies a result for certain, because a handler may pass its X-Call-Id on to other
+// calls.
 package dataset
 
 import (

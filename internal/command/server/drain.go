@@ -47,7 +47,7 @@ func (w *Server) drain(force context.Context, cause error) {
 	ctx, cancel := context.WithTimeout(force, timeout)
 	defer cancel()
 	var ports sync.WaitGroup
-	ports.Go(func() { _ = w.servicePorts.Shutdown(ctx) }) // gateway.Wait reports its requests
+	ports.Go(func() { _ = w.servicePorts.Shutdown(ctx) }) // WaitUntilIdle reports its requests
 	err := w.server.Shutdown(ctx)
 	ports.Wait()
 	if err != nil {

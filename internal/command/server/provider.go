@@ -38,7 +38,7 @@ type clusterProvider interface {
 	IsSoleInstance() (known, alone bool)
 	// AwaitEndpointRemoval returns when the Services of functions no longer route to this instance.
 	AwaitEndpointRemoval(ctx context.Context)
-	// PrepareScaleToZero is autoscaler.Config.PrepareScaleToZero.
+	// PrepareScaleToZero is autoscaler.Config.PrepareZero.
 	PrepareScaleToZero(ctx context.Context, ref function.Ref) (time.Time, error)
 	// DrainPods is autoscaler.Config.DrainPods.
 	DrainPods(ctx context.Context, ref function.Ref, names []string) error

@@ -1,4 +1,4 @@
-// Package tracing exports traces as OpenTelemetry's environment variables ask.
+// Package tracing exports traces. It is configured by OpenTelemetry's environment variables.
 package tracing
 
 import (

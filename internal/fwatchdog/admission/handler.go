@@ -15,7 +15,7 @@ type Handler interface {
 	EndProbe()
 	// AcceptedClasses reports which classes need not wait for a start.
 	AcceptedClasses() (limited, light, probes bool)
-	// CountRequest is the last step of an admission. Unless ok, the request waits for a start. The Job may be nil.
+	// CountRequest is the last step of an admission. Unless ok, the request waits for a start. The CountedRequest may be nil.
 	CountRequest(r *http.Request, light bool) (j CountedRequest, ok bool)
 	// RequestStart asks for a start. Once done is closed, result returns why the start has failed, or nil to ask again.
 	RequestStart() (done <-chan struct{}, result func() error)

@@ -60,7 +60,7 @@ type Chain struct {
 	// Abandoned counts the requests that have timed out or lost their client, and still have a slot of max_inflight.
 	Abandoned atomic.Int64
 
-	authenticated http.Handler     // nil without Authenticate
+	authenticated http.Handler     // nil without SetAuthMiddleware
 	closes        closeRateLimiter // of askClientToReconnect
 	calls         sync.Pool        // in mode Proxy
 }

@@ -67,7 +67,7 @@ type portFinder struct {
 	lost      uint16       // the first fixed port that was replaced because it had closed; it is chosen again if it returns
 	watched   time.Time    // the beginning of portWatchDuration
 	nextScan  time.Time
-	logged    int  // the number of ports in the last Choice; -1 after a new choice
+	logged    int  // the number of ports in the last PortChosen; -1 after a new choice
 	warned    bool // a PortAmbiguous has been reported for the choice
 
 	front   atomic.Pointer[frontProxy]  // nil unless the chosen port is one; any goroutine may read it

@@ -30,7 +30,7 @@ type countedRequest struct {
 	s               *Supervisor
 	light, mayWrite bool
 	began           time.Time
-	stalled         time.Duration // Supervisor.Stalled when the job began
+	stalled         time.Duration // Supervisor.StalledTime when the job began
 }
 
 // countedRequests is guarded by gate.mu.
@@ -41,10 +41,10 @@ type countedRequests struct {
 	cutStreams       int                          // by the last restart
 	ended            requestDurations             // of the jobs since the restart is due
 	lastWrite        time.Time                    // the end of the last job that may have written
-	lightPasses      bool                         // in the state Finishing, although no limited job runs
+	lightPasses      bool                         // in the state FinishingBeforeRestart, although no limited job runs
 	othersRestart    bool                         // the last request had contract.HeaderDeferRestart
 	deferred         bool                         // a RestartDeferred has been reported for the present process
-	// After a postponement, Finishing begins again at retry, or at retryIdle if no job runs.
+	// After a postponement, FinishingBeforeRestart begins again at retry, or at retryIdle if no job runs.
 	retry, retryIdle time.Time
 }
 
@@ -139,7 +139,8 @@ func (l *countedRequests) remove(j *countedRequest) (wasRunning bool) {
 	return found
 }
 
-// beginRestartIfDue changes to Finishing at once, so that the next request in the queue does not start. The caller holds mu.
+// beginRestartIfDue changes to FinishingBeforeRestart at once, so that the next request in the queue does not start. The
+// caller holds mu.
 func (s *Supervisor) beginRestartIfDue() {
 	l := &s.jobs
 	retry := l.retry

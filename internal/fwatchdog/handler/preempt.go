@@ -45,7 +45,7 @@ type preemptRequest struct {
 }
 
 // Preempt checks the handler as if its idle time was contract.MinIdleBeforePreempt, and returns at once. The answer is PreemptRefused,
-// Unused, Hibernation, AlreadyHibernated or HibernationRefused. All calls before an answer share that answer.
+// PreemptAllowed, HibernatedEvent, AlreadyHibernated or HibernationRefused. All calls before an answer share that answer.
 func (s *Supervisor) Preempt() {
 	s.question.mu.Lock()
 	s.question.open = true

@@ -31,7 +31,8 @@ var (
 	errRestartDeferred = errors.New("other replicas restart")
 )
 
-// watchRequestCount closes finished when a handler in the state Finishing may be stopped. No request can reach it by then.
+// watchRequestCount closes finished when a handler in the state FinishingBeforeRestart may be stopped. No request can
+// reach it by then.
 func (s *Supervisor) watchRequestCount(ctx context.Context, work *activityWatcher, finished chan<- struct{}) {
 	var reported bool
 	for {

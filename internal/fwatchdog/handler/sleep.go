@@ -56,7 +56,7 @@ type startHistory struct {
 	failedTrial time.Duration // how long the handler ran in its last failed trial
 
 	restartCause error // of the last start that has followed Stopping at once
-	crashed      bool  // the last stop was for a Crash, or for a handler that was Stuck
+	crashed      bool  // the last stop was caused by a crash or a hang
 }
 
 // probeReadyPath accepts every 2xx, as do the probes that get this status from /_/ready.

@@ -9,7 +9,7 @@ import (
 // or it waited for admission. That time does not count towards the timeouts of waiting requests.
 func (s *Supervisor) StalledTime() time.Duration { return s.stalls.total() }
 
-// Restarting reports whether requests wait because of Config.MaxRequests, a Crash, or a handler that is Stuck.
+// Restarting reports whether requests wait because of Config.MaxRequests, a crash or a hang.
 func (s *Supervisor) Restarting() bool { return s != nil && s.restarts.isRunning() }
 
 // RestartTime returns the total time of Restarting.

@@ -17,8 +17,8 @@ import (
 //	              │ ▼        │
 //	           Hibernated ───┘
 //
-// After Config.MaxRequests, it goes from Serving through Finishing and Stopping to Waking, or from Finishing back to Serving.
-// After a Crash that it Restarts, and when it is Stuck, it goes from Serving through Stopping to Waking.
+// After Config.MaxRequests, it goes from Serving through FinishingBeforeRestart and Stopping to Waking, or back to
+// Serving if the restart is postponed. A restart after a crash or a hang goes from Serving through Stopping to Waking.
 // From every state, it reaches Exited: through Stopping after Supervisor.Stop, directly if the handler exits by itself.
 type State int32
 
@@ -51,7 +51,7 @@ func (s State) Paused() bool { return s == Pausing || s == Hibernated }
 var (
 	// ErrIdle means that the handler has had no request for Config.IdleTimeout, or is preempted.
 	ErrIdle = errors.New("idle")
-	// ErrMaxRequests is the cause of Stopping and Waking in a Restart.
+	// ErrMaxRequests is the cause of Stopping and Waking in a restart.
 	ErrMaxRequests = errors.New("handler_max_requests reached")
 	// ErrHibernateTimeout means that the handler has hibernated for Config.HibernateTimeout.
 	ErrHibernateTimeout = errors.New("hibernated for long")
@@ -140,7 +140,8 @@ type NoPortChosen struct{}
 // HandlerKilled reports that the stop signal has not ended the handler in time.
 type HandlerKilled struct{ Grace time.Duration }
 
-// BusyEvent reports that the handler's Use has another kind, or has become Overdue. Use is zero when the work has ended.
+// BusyEvent reports that the handler is busy for another reason, or has become Overdue. BusyReason is zero when the work
+// has ended.
 type BusyEvent struct {
 	activity.BusyReason
 	Since   time.Time // when a request last began or ended
@@ -167,7 +168,7 @@ type ResumedEvent struct {
 	Took   time.Duration
 }
 
-// ProcessesLost names processes that have ended right after a Resumption.
+// ProcessesLost names processes that have ended right after a ResumedEvent.
 type ProcessesLost struct{ Processes []string }
 
 // PreemptRefused answers Preempt: the handler stays. Reason can follow "because".
@@ -176,19 +177,19 @@ type PreemptRefused struct{ Reason string }
 // PreemptAllowed answers Preempt: the handler may be stopped.
 type PreemptAllowed struct{}
 
-// AlreadyHibernated answers Preempt after a Hibernation.
+// AlreadyHibernated answers Preempt while the handler hibernates.
 type AlreadyHibernated struct{}
 
 // RestartEvent precedes the restart of a handler that has received Requests. It ends the Streams.
 type RestartEvent struct{ Requests, Streams int }
 
-// RestartPostponed reports the first time that a Restart has to wait. Reason can follow "because".
+// RestartPostponed reports the first time that a restart has to wait. Reason can follow "because".
 type RestartPostponed struct{ Reason error }
 
-// RestartDeferred reports that a Restart is due, and waits for the restarts of other replicas.
+// RestartDeferred reports that a restart is due, and waits for the restarts of other replicas.
 type RestartDeferred struct{}
 
-// RestartSlow reports that a Restart has held requests for that long, and still waits for the handler's work.
+// RestartSlow reports that a restart has held requests for that long, and still waits for the handler's work.
 type RestartSlow struct{ For time.Duration }
 
 // CrashEvent reports that a handler in the state Serving has exited by itself. It precedes the StateChange.

@@ -16,7 +16,7 @@ type socketMonitor interface {
 	Dump(onlyListeners bool, visit func(*sockdiag.TCPSocket)) (cost time.Duration, err error)
 	// EachClosed visits the sockets that were closed since the last call. An error means that some are missing.
 	EachClosed(visit func(*sockdiag.TCPSocket)) error
-	// Wait returns when Closed has something to visit, or after limit.
+	// Wait returns when EachClosed has something to visit, or after limit.
 	Wait(limit time.Duration)
 	// Subscribe turns the reports of closed sockets on or off.
 	Subscribe(on bool) error

@@ -26,7 +26,7 @@ type WakeAdmission struct {
 	waited  atomic.Pointer[time.Time] // the end of the last wait
 }
 
-// NewWakeAdmission returns the Admission of the replica whose temporary directory is dir.
+// NewWakeAdmission returns the WakeAdmission of the replica whose temporary directory is dir.
 func NewWakeAdmission(dir string) *WakeAdmission {
 	return &WakeAdmission{answers: make(chan error, 1), alone: make(chan struct{}), turns: openWakeLock(dir)}
 }

@@ -1,5 +1,6 @@
-// Package pause lets requests take turns when their processes together would exceed the memory limit. It pauses the smaller
-// ones, and continues them as memory returns. If that is not enough, it ends one, because an OOM kill may end all.
+// Package pause prevents an OOM kill when the processes of several requests would together exceed the memory limit. It
+// pauses the smaller requests, and resumes them as memory is freed. If that is not enough, it ends one request, because
+// the kernel might kill all of them.
 package pause
 
 import (

@@ -34,5 +34,5 @@ func isLocked(e endpoint) bool {
 	return err == ErrTaken
 }
 
-// allowsReusePort returns false, because Watch.Check could not find out who has joined.
+// allowsReusePort returns false, because ListenerVerifier.Check could not find out who has joined.
 func (Address) allowsReusePort() bool { return false }

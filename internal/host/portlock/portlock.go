@@ -1,15 +1,16 @@
 // Package portlock keeps the replicas on one machine from mistaking each other's servers for their own, whichever weir
-// has started them. It has two means, and needs both:
+// has started them. Two mechanisms are needed for this:
 //
-//   - A replica locks its server's address. That works before the server listens, and if the listener belongs to none
-//     of the replica's processes, as with docker run.
-//   - On Linux, it looks at who listens there. A neighbor that chooses its own port locks it only afterwards.
+//   - A replica locks its server's address (AddressLock). This works before the server listens, and also if the listener
+//     belongs to none of the replica's processes, as with docker run.
+//   - On Linux, a replica checks which process listens at the address (ListenerVerifier). A neighbor that chooses its own
+//     port can lock it only after it has begun to listen.
 //
-// A server that already listens, and belongs to no replica, is there for all of them. Ports has the ports for servers
-// that have none of their own.
+// All replicas may use a server that already listens and belongs to none of them. The package also reserves ports for
+// servers without a fixed one.
 //
-// For a fixed address, the look is repeated for each new connection: a neighbor can replace a Unix socket, or take a
-// port while the server restarts.
+// For a fixed address, the check is repeated for each new connection, because a neighbor can replace a Unix socket, or
+// take a port while the server restarts.
 package portlock
 
 import (

@@ -54,7 +54,7 @@ func (r *Reaper) CheckSignalPermission() error {
 	return nil
 }
 
-// hasSignalableProcess is Running for the processes that may be signaled.
+// hasSignalableProcess is AnyRunning for the processes that may be signaled.
 func (r *Reaper) hasSignalableProcess() bool {
 	daemon := func() bool {
 		return slices.ContainsFunc(r.daemons(), func(p proctable.Process) bool { return !isSignalDenied(p.PID) })

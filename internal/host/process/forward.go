@@ -54,7 +54,7 @@ func (r *Reaper) ForwardSignals(c *Child) (stop func()) {
 	}
 }
 
-// DiscardForwardedSignals catches the signals that Forward forwards and drops them, until stop
+// DiscardForwardedSignals catches the signals that ForwardSignals forwards and drops them, until stop
 // is called: without a child they would terminate this process.
 func DiscardForwardedSignals() (stop func()) {
 	forwarded := forwardedSignals()

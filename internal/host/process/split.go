@@ -5,7 +5,7 @@ import (
 	"strings"
 )
 
-// Errors of Split.
+// Errors of SplitCommand.
 var (
 	errQuote     = errors.New("a quote is not closed")
 	errBackslash = errors.New("ends in a backslash")

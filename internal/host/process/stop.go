@@ -166,7 +166,7 @@ func (c *Child) Stop(grace, filterTime time.Duration) (killed bool) {
 		_ = c.Kill()
 		pollUntil(killTimeout, c.done, c.isUnsignalable)
 	}
-	_ = c.Kill() // a child that has left its group, or a process that Gone has missed
+	_ = c.Kill() // a child that has left its group, or a process that GroupExited has missed
 	if !isSignalDenied(c.pid) {
 		<-c.done
 	}

@@ -68,7 +68,7 @@ func (r *Reaper) supervisedDaemons() []proctable.Process {
 	return slices.DeleteFunc(r.daemons(), func(p proctable.Process) bool { return proctable.Contains(unsupervised, p.PID) })
 }
 
-// IgnoreExistingDaemons makes Processes, Running, Terminate and Stop ignore the daemons that run now, and their process
+// IgnoreExistingDaemons makes Processes, AnyRunning, Terminate and Stop ignore the daemons that run now, and their process
 // groups, until ClearIgnoredDaemons is called. They were started by the script that has executed this program, so nothing
 // would start them again. PID 1 also ignores what others start in its container later, as with docker exec.
 func (r *Reaper) IgnoreExistingDaemons() {

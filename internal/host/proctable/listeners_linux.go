@@ -13,7 +13,7 @@ func ListenersOfTree(root int, orphans bool) []Listener {
 	return slices.DeleteFunc(Listeners(), func(l Listener) bool { return !open.has(l) || own.Has(l.Inode) })
 }
 
-// AncestorsByPort returns, for each TCP port of Listening, the ID of its process followed by those of the ancestors up to
+// AncestorsByPort returns, for each TCP port of ListenersOfTree, the ID of its process followed by those of the ancestors up to
 // root. Of processes that share a port, the highest counts. Ports of processes with hidden descriptors are missing.
 func AncestorsByPort(root int, orphans bool) (pidsByPort map[uint16][]int) {
 	all, listeners := processTree(root, orphans), TCPListeners(0)
@@ -41,8 +41,8 @@ func processTree(root int, orphans bool) []Process {
 	return WithDescendants(OwnDescendants(), func(p Process) bool { return p.PID == root || p.Group == root || orphans && p.Parent == os.Getpid() })
 }
 
-// ListenerScanner is a faster Listening for TCP. It examines processes only while there are sockets that were opened after
-// it was created. A copy is a Scanner of its own.
+// ListenerScanner is a faster ListenersOfTree for TCP. It examines processes only while there are sockets that were opened after
+// it was created. A copy is independent of the original.
 type ListenerScanner struct {
 	given uint16
 	old   map[string]bool // inodes of the sockets from before the server's start

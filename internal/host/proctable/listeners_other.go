@@ -35,10 +35,10 @@ func ListenersOfTree(root int, _ bool) (found []Listener) {
 // AncestorsByPort tells the processes of ports only on Linux.
 func AncestorsByPort(root int, orphans bool) (pidsByPort map[uint16][]int) { return nil }
 
-// ListenerScanner is a faster Listening.
+// ListenerScanner is a faster ListenersOfTree.
 type ListenerScanner struct{ given uint16 }
 
-// NewListenerScanner returns a Scanner for which whoever listens on the port given counts as the server.
+// NewListenerScanner returns a ListenerScanner for which whoever listens on the port given counts as the server.
 func NewListenerScanner(given uint16) *ListenerScanner { return &ListenerScanner{given: given} }
 
 // Scan returns only the given port if that accepts connections: this takes microseconds, while lsof takes tenths of a second.

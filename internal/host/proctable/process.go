@@ -1,5 +1,5 @@
 // Package proctable reads the kernel's table of processes: their tree, the sockets on which they listen, and
-// the pages that they have mapped. Without /proc it finds nothing, except for Listening and Scanner.
+// the pages that they have mapped. Without /proc only ListenersOfTree and ListenerScanner work.
 package proctable
 
 import (

@@ -44,7 +44,7 @@ func (d *diskSpace) Read(dst []Sample) ([]Sample, error) {
 // localFileSystems are Linux's numbers for ext4, XFS, Btrfs, tmpfs and overlayfs, which know their free space without I/O.
 var localFileSystems = []uint32{0xef53, 0x58465342, 0x9123683e, 0x01021994, 0x794c7630}
 
-// IsLocalDisk reports whether s comes from Disk, and its last Read has found a file system that answers at once.
+// IsLocalDisk reports whether s comes from DiskSources, and its last Read has found a file system that answers at once.
 func IsLocalDisk(s Source) bool {
 	d, ok := s.(*diskSpace)
 	return ok && d.local

@@ -36,7 +36,7 @@ func OpenMonitor() (*Monitor, error) {
 	return &Monitor{events: fd}, nil
 }
 
-// FilterPorts makes Closed report only these local ports, because the other sockets of a busy machine would fill the buffer.
+// FilterPorts makes EachClosed report only these local ports, because the other sockets of a busy machine would fill the buffer.
 func (m *Monitor) FilterPorts(ports []uint16) error {
 	ports = ports[:min(len(ports), math.MaxUint8)]
 	filter := []unix.SockFilter{{Code: unix.BPF_LD | unix.BPF_H | unix.BPF_ABS, K: headerSize + 4}}
@@ -85,7 +85,7 @@ func (m *Monitor) Subscribe(on bool) error {
 		unix.SetsockoptInt(m.events, unix.SOL_NETLINK, option, groupTCP6Destroy))
 }
 
-// Wait returns when Closed has something to visit, or after limit.
+// Wait returns when EachClosed has something to visit, or after limit.
 func (m *Monitor) Wait(limit time.Duration) {
 	_, _ = unix.Poll([]unix.PollFd{{Fd: int32(m.events), Events: unix.POLLIN}}, int(max(0, limit.Milliseconds()+1)))
 }

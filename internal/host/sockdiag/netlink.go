@@ -1,5 +1,5 @@
 // Package sockdiag asks Linux about the sockets of this network namespace; see sock_diag(7). That needs no capability,
-// but some kernels and sandboxes do not support it. On other systems, every question fails.
+// but some kernels and sandboxes do not support it. On other systems, every query fails.
 //
 // A query, its messages and their attributes are the same for all families of sockets. A family adds the body of its
 // request and a parser for the replies, as TCP does.

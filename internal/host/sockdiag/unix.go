@@ -8,7 +8,7 @@ import (
 // UnixSocket is the kernel's report of a Unix socket.
 type UnixSocket struct {
 	Inode    uint32
-	State    uint8 // Listen, Established or Close
+	State    uint8 // StateListen, StateEstablished or StateClose
 	Datagram bool
 	// Name is its path, or @ and its abstract name. A connection that was accepted has the name of its listener.
 	Name string

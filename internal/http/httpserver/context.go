@@ -16,7 +16,7 @@ type requestContext struct {
 
 	mu       sync.Mutex
 	canceled bool
-	expired  bool            // canceled by Expire
+	expired  bool            // canceled by ExpireContext
 	inner    context.Context // nil until somebody needs its Done
 	cancel   context.CancelFunc
 	watched  bool
@@ -109,7 +109,7 @@ func (x *requestContext) cancelLocked() {
 }
 
 // ExpireContext ends the context of the request that w responds to with context.DeadlineExceeded, unless
-// it has ended. The response can still be written. If w does not come from a Server, Expire does
+// it has ended. The response can still be written. If w does not come from a Server, ExpireContext does
 // nothing.
 func ExpireContext(w http.ResponseWriter) {
 	r := unwrapResponse(w)

@@ -16,7 +16,7 @@ type AbandonedTracker interface {
 	Track(http.ResponseWriter, *http.Request, *AbandonedRequest)
 }
 
-// AbandonOutcome is how an Abandoned request has ended.
+// AbandonOutcome is how an AbandonedRequest has ended.
 type AbandonOutcome uint8
 
 const (
@@ -57,7 +57,7 @@ func (a *AbandonedRequest) Wait(limit time.Duration) AbandonOutcome {
 	return a.finishOnce(OutcomeResponded)
 }
 
-// Drop closes the connection or stream of the request. It returns Dropped, unless the request has ended before.
+// Drop closes the connection or stream of the request. It returns OutcomeDropped, unless the request has ended before.
 func (a *AbandonedRequest) Drop() AbandonOutcome { return a.finishOnce(OutcomeDropped) }
 
 // finishOnce returns the argument of its first call.

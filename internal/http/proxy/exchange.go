@@ -274,7 +274,7 @@ func (x *exchange) appendBufferedBody() error {
 // certainly received it. The stage is only valid with an error.
 func (x *exchange) roundTripWithRetry() (FailureStage, error) {
 	stage := StageNotSent
-	var sentErr error // of the attempt at stage Sent
+	var sentErr error // of the attempt at StageSent
 	for {
 		if err := x.connect(); err != nil {
 			if stage == StageSent && errors.Is(err, ErrUnreachable) {
@@ -292,7 +292,7 @@ func (x *exchange) roundTripWithRetry() (FailureStage, error) {
 		receipt := x.deliveryStatusOf(err)
 		err = x.classifyError(err)
 		if receipt != notReceived {
-			// The stage remains Sent even if the second connection is refused.
+			// The stage remains StageSent even if the second connection is refused.
 			x.repeated = stage == StageSent && receipt == wasReceived
 			stage, sentErr = StageSent, err
 		}

@@ -249,7 +249,7 @@ type gateway struct {
 }
 
 // newGateway starts a server that handles requests with serve. An error at stage
-// Responding aborts the connection, and any other error results in a 502.
+// StageResponding aborts the connection, and any other error results in a 502.
 func newGateway(t testing.TB, serve func(*Request) error) *gateway {
 	t.Helper()
 	g := &gateway{errs: make(chan error, 1024)}

@@ -128,7 +128,7 @@ type Proxy struct {
 	pool      idleConnPool
 	tunnels   openTunnels
 	server    serverInfo
-	abandoned sync.Map // its keys are the *Abandoned in Wait
+	abandoned sync.Map // its keys are the *AbandonedRequest in Wait
 
 	interrupted atomic.Bool // see MarkUpstreamStopping
 
@@ -233,7 +233,7 @@ func (p *Proxy) Probe(ctx context.Context) error {
 	return c.Close()
 }
 
-// listenCheckTimeout is how long Check waits. A local upstream responds much earlier.
+// listenCheckTimeout is how long CheckListening waits. A local upstream responds much earlier.
 const listenCheckTimeout = 200 * time.Millisecond
 
 // CheckListening opens a connection to the upstream and closes it. It returns an error if that is

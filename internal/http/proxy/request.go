@@ -76,7 +76,7 @@ type Request struct {
 	OnTransfer func(size int64) error
 	// AcceptResponse reports whether a response is forwarded to the client. It is
 	// called before any part of the response is forwarded. If it returns false,
-	// SendTo returns the response at stage Rejected. It is not called for interim
+	// SendTo returns the response at StageRejected. It is not called for interim
 	// responses (1xx) and upgrades. If it is nil, all responses are forwarded.
 	AcceptResponse func(status int, h ResponseHeader) bool
 	// ModifyResponse may change the header that the client gets: that of the
@@ -175,7 +175,7 @@ type AttemptError struct {
 	Final bool
 	// Repeated means that the upstream has received the request, and maybe twice.
 	Repeated bool
-	// Response is the rejected response at stage Rejected, otherwise nil.
+	// Response is the rejected response at StageRejected, otherwise nil.
 	Response *Response
 	// Err is the cause. It is or wraps context.Canceled (the client has
 	// disconnected), context.DeadlineExceeded, a *requestbody.Error, ErrUnreachable
@@ -296,7 +296,7 @@ func (req *Request) readAll(body *requestbody.Buffer) error {
 
 // SendTo sends the request to an upstream and the response to the client. The
 // error is nil if the response is complete, otherwise an *AttemptError. Unless
-// its stage is Responding, nothing was written to the client.
+// its stage is StageResponding, nothing was written to the client.
 //
 // If a reused connection fails before the first byte of the response, SendTo tries
 // once more on a new one, provided that the body is still buffered, and that the

@@ -181,7 +181,7 @@ func (l *eventLoop) collectRunnable() {
 			t.polled = now
 		}
 	}
-	l.round = slices.Insert(l.round, 0, l.arrivals[:n]...) // first, while the poll is recent; see stream.hasNothingToRead
+	l.round = slices.Insert(l.round, 0, l.arrivals[:n]...) // first, while the poll is recent; see eventLoopConn.hasNothingToRead
 	l.arrivals = slices.Delete(l.arrivals, 0, n)
 	l.recordLoad(len(l.round), n)
 	if !l.cautiousTill.IsZero() && deadlinePassed(l.cautiousTill) {

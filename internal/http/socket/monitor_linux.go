@@ -15,7 +15,7 @@ type disconnectMonitor struct {
 
 	mu       sync.Mutex
 	watchers map[int32]watchedConn // by file descriptor
-	watches  int32                 // number of calls of Watch
+	watches  int32                 // number of calls of WatchDisconnect
 }
 
 // watchedConn is a watched connection. Its number distinguishes it from another connection that had the
@@ -49,7 +49,7 @@ func StartBackgroundGoroutines() {
 }
 
 // WatchDisconnect calls w.Disconnected when the peer has closed the connection or, if only resets count, when
-// it has reset it. It reports whether Unwatch must be called. A connection can be watched once at a
+// it has reset it. It reports whether UnwatchDisconnect must be called. A connection can be watched once at a
 // time.
 func (s *Conn) WatchDisconnect(w DisconnectWatcher, onlyResets bool) (watching bool) {
 	m := startDisconnectMonitor()
@@ -72,7 +72,7 @@ func (s *Conn) WatchDisconnect(w DisconnectWatcher, onlyResets bool) (watching b
 	return added
 }
 
-// UnwatchDisconnect ends Watch.
+// UnwatchDisconnect ends WatchDisconnect.
 func (s *Conn) UnwatchDisconnect(w DisconnectWatcher) {
 	m := startDisconnectMonitor()
 	err := s.Raw.Control(func(fd uintptr) {

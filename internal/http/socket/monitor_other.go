@@ -21,7 +21,7 @@ var disconnectMonitor struct {
 // StartBackgroundGoroutines does nothing: there is none.
 func StartBackgroundGoroutines() {}
 
-// WatchDisconnect calls w.Disconnected when the peer has closed the connection. It reports whether Unwatch
+// WatchDisconnect calls w.Disconnected when the peer has closed the connection. It reports whether UnwatchDisconnect
 // must be called. Resets are not reported separately, and not if onlyResets is true.
 func (s *Conn) WatchDisconnect(w DisconnectWatcher, onlyResets bool) (watching bool) {
 	if onlyResets {
@@ -41,7 +41,7 @@ func (s *Conn) WatchDisconnect(w DisconnectWatcher, onlyResets bool) (watching b
 	return true
 }
 
-// UnwatchDisconnect ends Watch.
+// UnwatchDisconnect ends WatchDisconnect.
 func (s *Conn) UnwatchDisconnect(w DisconnectWatcher) {
 	disconnectMonitor.mu.Lock()
 	defer disconnectMonitor.mu.Unlock()

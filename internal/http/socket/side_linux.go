@@ -23,7 +23,7 @@ type ioDirection struct {
 	// The timer is set only when an operation has to wait. Then armed is true, and expired is up to date.
 	armed, expired bool
 	timed          bool // the timer expires at the deadline or earlier
-	postponed      bool // see postpone
+	postponed      bool // see postponeTimer
 	deadline       time.Time
 	timer          *time.Timer
 }

@@ -36,7 +36,7 @@ func (s *Conn) StartTask(f func()) {
 	t.loop.wake(t)
 }
 
-// Task returns the task of Go or BindToTask, or nil.
+// Task returns the task of StartTask or BindToTask, or nil.
 func (s *Conn) Task() *Task {
 	if s.stream == nil {
 		return nil
@@ -55,7 +55,7 @@ func (t *Task) MarkBlocking() {
 // runUntilBlocked runs t until it waits or ends. Afterwards, t must be parked at the result unless that is nil. The task
 // cannot do that itself, because it could then be resumed before it has paused.
 func (t *Task) runUntilBlocked() (waitsOn *ioDirection) {
-	if t.resume == nil { // not in Go, whose caller may have locked its thread
+	if t.resume == nil { // not in StartTask, whose caller may have locked its thread
 		t.resume, _ = iter.Pull(func(yield func(*ioDirection) bool) {
 			t.yield = yield
 			growStack(0)
@@ -110,8 +110,8 @@ func (s *Conn) Affinity() LoopAffinity {
 	return LoopAffinity{s.stream.loop}
 }
 
-// AwaitDataInPooledBuffer is ReadIntoPooledBuffer(true) for the goroutine of Go, when data is unlikely to have arrived yet. No other
-// goroutine may use s.
+// AwaitDataInPooledBuffer is ReadIntoPooledBuffer(true) for the goroutine of StartTask, when data is unlikely to have
+// arrived yet. No other goroutine may use s.
 func (s *Conn) AwaitDataInPooledBuffer() (_ *Buffer, length int, _ error) {
 	st := s.stream
 	if st == nil {

@@ -1,5 +1,5 @@
-// Package client connects to the API server: it has the rate limits, the watches, the Events, and the
-// translation and logging of errors. It knows no workloads.
+// Package client connects to the API server. It limits the request rate, runs watches, records Events, and translates and
+// logs errors. It knows nothing about workloads.
 package client
 
 import (

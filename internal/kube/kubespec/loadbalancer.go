@@ -21,7 +21,7 @@ const (
 	gkeNEGAdvice        = "set " + gkeNEGAnnotation + ` to {"ingress":false} and use a NodePort`
 )
 
-// LoadBalancerBlocker returns Verdict.ZeroBlocker for a sign of such a load balancer.
+// LoadBalancerBlocker returns ServiceVerdict.ZeroBlocker for a sign of such a load balancer.
 func LoadBalancerBlocker(sign, advice string) function.ScaleToZeroBlocker {
 	return function.ScaleToZeroBlocker{
 		Cause:  sign + ", so a load balancer sends its callers directly to pods and cannot start it from zero",
@@ -29,7 +29,7 @@ func LoadBalancerBlocker(sign, advice string) function.ScaleToZeroBlocker {
 	}
 }
 
-// loadBalancerBlocker returns Verdict.ZeroBlocker for a Service that says itself that it has such a load balancer.
+// loadBalancerBlocker returns ServiceVerdict.ZeroBlocker for a Service that says itself that it has such a load balancer.
 func (s Service) loadBalancerBlocker() function.ScaleToZeroBlocker {
 	has := func(what, advice string) function.ScaleToZeroBlocker {
 		return LoadBalancerBlocker("the Service "+s.Name+" has "+what, advice)

@@ -42,7 +42,7 @@ type Volume struct {
 	ReadOnly           bool
 }
 
-// Lifetime is Persistent for every kind that is not known to be otherwise.
+// Lifetime is PersistentLifetime for every kind that is not known to be otherwise.
 func (s Volume) Lifetime() VolumeLifetime {
 	switch s.Kind {
 	case "configMap", "secret", "downwardAPI", "projected", "image", "gitRepo":

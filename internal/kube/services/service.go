@@ -1,4 +1,4 @@
-// Package services leads the callers of a function's own Service to weir while the function has no ready pod.
+// Package services routes the callers of a function's own Service to weir while the function has no ready pod.
 //
 // For this, weir keeps an EndpointSlice of the Service that lists weir's own pods as terminating, but still serving.
 // kube-proxy uses such endpoints only if no endpoint is ready (KEP-1669), so nothing has to be written

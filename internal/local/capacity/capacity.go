@@ -2,9 +2,10 @@
 // Replicas wait in one queue for three things: the lock of their group, the replica quota, and memory. Decide is a
 // pure function. docs/guides/many-apps.md describes its rules for users.
 //
-// Programs of unknown size start one after another unless memory is plentiful, because each may need more than the
-// guess. One that has not finished its start is not preempted for memory: it may be migrating its data. Nothing sleeps
-// for replicas beyond a function's minimum, or for a restart after a crash or a failed start that no request needs.
+// Programs whose memory usage is unknown start one after another unless memory is plentiful, because each may need more
+// than estimated. A program that is still starting is not preempted for memory, because it may be migrating its data. No
+// function is preempted for replicas beyond another one's minimum, or for a restart after a failure unless a request
+// needs it.
 package capacity
 
 import "time"

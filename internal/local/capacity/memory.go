@@ -185,7 +185,7 @@ func (p *plan) planMemoryWhenShort(w *replicaEntry, b memoryBudget) Action {
 	return p.admitOrOvercommit(w, b)
 }
 
-// admitOrOvercommit returns Overcommit if w may not fit, and the kernel might then kill another program.
+// admitOrOvercommit returns ActionOvercommit if w may not fit, and the kernel might then kill another program.
 func (p *plan) admitOrOvercommit(w *replicaEntry, b memoryBudget) Action {
 	others, available := p.total-p.Free-w.Used, b.now+p.Swap
 	if others > 0 && p.memoryNeeded(w) > available || w.Peak == 0 && others > available {

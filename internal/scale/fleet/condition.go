@@ -2,7 +2,7 @@ package fleet
 
 import "github.com/weir-run/weir/internal/base/contract"
 
-// HandlerCondition is what a watchdog reports about a handler that it may start more than once. The pod is Started in each
+// HandlerCondition is what a watchdog reports about a handler that it may start more than once. The pod is PodStarted in each
 // Condition: if no pod is in a better one, it gets the requests, and serves them after a start or says why it cannot.
 type HandlerCondition uint8
 

@@ -38,6 +38,6 @@ func (e *Entry) updateFairQueue() {
 }
 
 func (s *fairQueueState) set(text string) {
-	key, _ := waitlist.ParseFairQueueKey(text) // an invalid one is Off
+	key, _ := waitlist.ParseFairQueueKey(text) // an invalid one is FairQueueOff
 	s.key.Store(&key)
 }

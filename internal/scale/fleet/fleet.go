@@ -174,7 +174,7 @@ func (e *Entry) Pods() []*Pod {
 // Deleted reports whether the function was deleted.
 func (e *Entry) Deleted() bool { return e.deleted.Load() }
 
-// StartedPodCount counts the pods in state Started.
+// StartedPodCount counts the pods in state PodStarted.
 func (e *Entry) StartedPodCount() int {
 	n := 0
 	for _, p := range e.Pods() {
@@ -332,7 +332,7 @@ type PodStatus struct {
 	Assumed bool
 	// HasFreeSlot: the pod would accept the next request, to run it or to queue it.
 	HasFreeSlot bool
-	// LacksResources: the watchdog of a Started pod would reject the next request
+	// LacksResources: the watchdog of a started pod would reject the next request
 	// because of memory, file descriptors, processes or disk. The pod gets no requests until that
 	// changes.
 	LacksResources bool
@@ -423,7 +423,7 @@ func (p *Pod) MayHaveLimiter() bool {
 // LearnedLimit returns the limit of RecordLearnedLimit, or 0.
 func (p *Pod) LearnedLimit() int { return int(p.learnedLimit.Load()) }
 
-// UnreachableReason returns why a Starting pod cannot be connected to or which of its checks fails, or "".
+// UnreachableReason returns why a starting pod cannot be connected to or which of its checks fails, or "".
 func (p *Pod) UnreachableReason() string {
 	pr := p.entry.fleet.cfg.Probe
 	if pr == nil || p.State() != PodStarting {
@@ -455,7 +455,7 @@ func (p *Pod) RecheckIfFull() {
 }
 
 // MarkUnreachable is called when a connection to the pod failed or broke. The pod is
-// Starting until a probe succeeds.
+// PodStarting until a probe succeeds.
 func (p *Pod) MarkUnreachable() {
 	p.unreachable.Store(true)
 	p.updateStatusAndProbe(func(s *PodStatus) { *s = unreachableStatus(*s) })

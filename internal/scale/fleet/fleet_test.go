@@ -145,7 +145,7 @@ func TestRestartedPodIsANewPod(t *testing.T) {
 	}
 }
 
-// A pod is Stopping as soon as the provider reports it, even if its status is Started.
+// A pod is PodStopping as soon as the provider reports it, even if its status is PodStarted.
 func TestProviderStopsPod(t *testing.T) {
 	f := New(Config{})
 	f.Put(functionOf(refOf(1), podOf(1)))
