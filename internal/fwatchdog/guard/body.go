@@ -14,7 +14,8 @@ type CountingBody struct {
 	awaitsClient, complete atomic.Bool
 }
 
-// WrapLargeBody replaces the body of r with a Body if it is long, or may be. Otherwise it returns nil.
+// WrapLargeBody replaces the body of r with a CountingBody if it is large or has an unknown length. Otherwise it returns
+// nil.
 func WrapLargeBody(r *http.Request) *CountingBody {
 	if r.ContentLength >= 0 && r.ContentLength < minLargeBodySize || r.Body == nil || r.Body == http.NoBody {
 		return nil

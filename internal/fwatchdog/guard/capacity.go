@@ -11,17 +11,18 @@ const unlimited = 1<<31 - 1
 
 // capacity is the result of a sample: what one resource, or all of them, allow.
 type capacity struct {
-	// running is how many requests may run, not counting streams. resource does not allow more.
+	// running is how many requests may run, not counting streams. resource is the one that sets this limit.
 	running  int
 	resource ResourceKind
 	// waiting is the number of waiting requests that fwatchdog itself can hold.
 	waiting int
 
-	// tripped is since when a threshold has been exceeded, or zero.
+	// tripped is when the guard tripped, or zero.
 	tripped time.Time
 	// rejects means that requests wait only if the user has asked for a queue.
 	rejects bool
-	// usedUp means that even an idle handler gets only one request per trialRequestInterval. diskFull is the same for those that write.
+	// usedUp means that even an idle handler gets only one request per trialRequestInterval. diskFull applies the same limit
+	// only to requests that write.
 	usedUp, diskFull bool
 	// nearlyOut means that any request can lead to usedUp, so that each needs a new sample.
 	nearlyOut bool

@@ -1,13 +1,23 @@
 // Package guard protects a function against running out of memory, file descriptors, processes or disk space. A Guard
-// samples their usage in the background, and learns what the requests of each route need. Its Gate says whether one more
-// may start. Package admission lets the others wait.
+// samples their usage in the background, and learns how much requests use. Its Gate says whether one more request may
+// start. The Gate never blocks: requests wait in package admission.
 //
-// With one estimate for all routes, heavy requests after light ones would kill a server, and a page would wait behind an
-// export. Long bodies reserve by their length, because size classes divide growth wrongly among them. Only memory that has
-// come back counts: reserving for kept memory saves few more servers, and delays a healthy JVM by many seconds.
+// The comments use these terms:
 //
-// A new route gets more requests as soon as the handler's memory stops growing. A request that waits and allocates later
-// looks like a slow database call, so each second of protection for it would delay every harmless first burst by a second.
+//   - A route is a group of requests with similar paths, which probably use similar amounts.
+//   - The need of a request is the memory and the number of processes that it uses while it runs.
+//   - A route holds the usage that has been attributed to it and not freed yet.
+//   - A guard trips when a resource passes its threshold, and clears when the resource has recovered.
+//   - A step is one stage of a route's ramp-up: some requests run, and the others wait until these have been measured.
+//
+// Each route has its own estimate. With a single one, heavy requests after light ones would kill a server, and a page
+// would wait behind an export. Large bodies reserve memory in proportion to their length, because growth cannot be
+// attributed reliably to size classes. That proportion is learned from memory that the handler has freed again: reserving
+// for retained memory too would save few servers, and delay a healthy JVM by many seconds.
+//
+// A step ends as soon as the handler's memory stops growing. The guard therefore misses a request that first waits and
+// then allocates. Such a request looks like a slow database call, and waiting for it would delay every harmless first
+// burst. The comment on estimator describes the whole model.
 package guard
 
 import (
@@ -76,15 +86,15 @@ type Guard struct {
 	WatchdogMemory func() int64
 	// OnChange is called, without a lock, when the Gate may give other answers. It may be nil.
 	OnChange func()
-	// SetAlarm must have RequestSample called after d, or not at all if d is 0. Most alarms are stopped
-	// before they ring, which should be cheap.
+	// SetAlarm must arrange for RequestSample to be called after d, or cancel that call if d is 0. Canceling should be
+	// cheap, because most alarms never fire.
 	SetAlarm func(d time.Duration)
 
 	Gate Gate
 
 	interval  atomic.Int64 // from the last sample to the next; 0 outside of Run
-	nearlyOut atomic.Bool  // see allowance
-	samplers  [2]*sampler  // of the processes, which estimates what requests need, and of the disk
+	nearlyOut atomic.Bool  // see capacity.nearlyOut
+	samplers  [2]*sampler  // see newProcessSampler and newDiskSampler
 	sampleNow chan struct{}
 	samplingSchedule
 
@@ -161,8 +171,8 @@ func (g *Guard) newDiskSampler(cfg Config) *sampler {
 	return g.newSampler(cfg,
 		&resourceMonitor{kind: Disk, name: "disk space", threshold: cfg.MinFreeDisk, free: true, source: space},
 		&resourceMonitor{kind: Disk, name: "inodes", threshold: inodeThreshold, free: true, source: inodes},
-		// If files are never deleted, single requests exceed the size, and the kubelet replaces the
-		// pod. Without single requests, the guard would reject requests for ever.
+		// One request at a time still runs above this threshold, or the guard would reject requests forever. If the handler
+		// never deletes its files, they then exceed the size, and the kubelet replaces the pod.
 		&resourceMonitor{kind: Disk, name: "disk_size", threshold: sizeThreshold, free: true, single: true, source: resource.DirectorySource(cfg.DiskPath, cfg.DiskSize)},
 	)
 }
@@ -214,7 +224,7 @@ func (g *Guard) LastConcurrentAt() time.Time {
 	return g.crowded
 }
 
-// SetSuspended lets no request start while others are paused for lack of memory.
+// SetSuspended blocks or unblocks the start of all requests. They are blocked while package pause has paused others.
 func (g *Guard) SetSuspended(on bool) {
 	g.Gate.updateAndNotify(func() { g.Gate.suspended = on })
 	g.notifyChange()
@@ -287,7 +297,7 @@ func (s *sampler) sample(now time.Time) {
 	g.Gate.updateAndNotify(func() {
 		g.Gate.allowed = g.samplers[0].allowed.intersect(g.samplers[1].allowed)
 		if estimates {
-			r.used[memoryIndex] -= float64(o.waiting) * minRequestMemory // their connections are no growth of the running requests
+			r.used[memoryIndex] -= float64(o.waiting) * minRequestMemory // do not attribute their connections to the running requests
 			g.Gate.estimate.update(r)
 		}
 	})

@@ -20,7 +20,7 @@ type resourceMonitor struct {
 	single     bool // one request may run while the guard is tripped, as for memory
 	source     resource.Source
 	perWaiter  float64 // what is reserved for a waiting request
-	perRequest float64 // and for a running one, unless the estimator measures that
+	perRequest float64 // what is reserved for a running request; 0 if the estimator measures it
 	rest       idleBaseline
 	neighbors  sharedCgroupMemory
 
@@ -48,7 +48,7 @@ type resourceMonitor struct {
 
 // A tripped guard clears after minTripTime at the earliest, when usage has
 // fallen to recoveryUsedFactor of the threshold or free space has risen to recoveryFreeFactor of
-// it. This prevents it from switching back and forth. A handler that rests above
+// it. This prevents it from switching back and forth. A handler that idles above
 // that level never gets there: see isBackAtBaseline.
 const (
 	recoveryUsedFactor = 8.0 / 9
@@ -187,25 +187,27 @@ func (m *resourceMonitor) allowedCapacity(o requestLoad, now time.Time) capacity
 		a.running = floorCount(float64(o.running) + m.remaining/m.perRequest)
 	}
 	if free, _ := resource.NearestLimit(m.samples); m.perWaiter > 0 {
-		if m.kind == FileDescriptors { // those above the threshold are for probes
+		if m.kind == FileDescriptors { // the descriptors above the threshold are reserved for probes
 			free = int64(m.remaining)
 		}
 		a.waiting = floorCount(float64(o.waiting) + float64(free)/m.perWaiter)
 	}
-	// Garbage crosses a default threshold often. The estimate is enough as soon as it is collected.
+	// Garbage often takes memory above a default threshold. Once it has been collected, the estimator is enough protection,
+	// even if the guard has not cleared yet.
 	if m.tripped.IsZero() || m.kind == Memory && m.isDefault && !m.exceeded() {
 		return a
 	}
 	a.running, a.tripped = 0, m.tripped
 	switch {
-	case m.kind == Memory || m.single: // only requests make a handler collect its garbage
+	case m.kind == Memory || m.single: // single requests still run: an idle handler would not collect its garbage
 	case m.kind == Disk && m.isDefault:
 		a.diskFull = true
 	default:
 		a.usedUp = !m.isDefault || m.usage >= exhaustedFraction
 		a.nearlyOut = !a.usedUp
 	}
-	// Above a default threshold, requests wait for as long as they get their turns.
+	// Above a default threshold, requests wait as long as others keep starting or ending. They are rejected once that
+	// stalls.
 	stalled := o.running > 0 && min(now.Sub(m.tripped), now.Sub(o.lastStart), now.Sub(o.lastEnd)) > smallRequestSettleTime
 	a.rejects = !m.isDefault || m.single || a.usedUp || stalled
 	return a

@@ -9,12 +9,12 @@ import (
 	"github.com/weir-run/weir/internal/base/contract"
 )
 
-// What the guard has measured also tells the user which limits to set.
+// This file turns the guard's measurements into advice on which limits to set.
 
 // adviceInterval is the shortest time between two messages about the need of requests.
 const adviceInterval = time.Minute
 
-// requestUsageRange are the smallest and the largest need of a request that a route has ever shown.
+// requestUsageRange has the smallest and the largest need of a request that a route has ever shown.
 type requestUsageRange struct{ smallest, largest float64 }
 
 func (x *requestUsageRange) add(need float64) {
@@ -90,9 +90,9 @@ func (r *route) waitsForMemory() bool {
 	return r.tickets > r.running && r.refusal.full && r.refusal.kind == Memory || r.uploads.next != nil && r.uploads.basis > 0
 }
 
-// memoryAdvice names a limit only if the largest need is known. It is not if the handler has kept much memory since it had
-// firstIdle, because later requests then seem to need none. Nor is it if needs differ, because the largest request may
-// be yet to come, and those that run together show only their mean.
+// memoryAdvice describes the need of r, and recommends a value for max_inflight if the measurement is reliable. It is
+// unreliable in two cases. If idle memory has grown far beyond firstIdle, requests may reuse retained memory, and seem to
+// need none. If needs vary, the largest request may not have come yet, and concurrent requests show only their mean.
 func (e *estimator) memoryAdvice(r *route, firstIdle float64) string {
 	const mib = 1 << 20
 	need, inflight, queue := r.peakRequestMemory(), contract.SettingName("max_inflight"), contract.SettingName("max_queue")

@@ -9,12 +9,12 @@ const minRemeasureBytes = 1 << 20
 // but says nothing about what a request needs.
 type sharedCgroupMemory struct {
 	own func() int64 // nil if there are no others
-	// At the last call of own, total bytes were in use, of which the other programs had others.
+	// total is the usage of the cgroup in bytes at the last call of own, and others is the part of the other programs.
 	others, total float64
 }
 
-// ownUsage returns the function's part of used. To measure processes costs more than a sample, so changes that are small
-// beside the remaining memory count as the function's.
+// ownUsage returns the function's part of used. Measuring processes is expensive, so a change that is small compared with
+// the remaining memory is attributed to the function without a measurement.
 func (n *sharedCgroupMemory) ownUsage(used, remaining float64) float64 {
 	if n.own != nil && math.Abs(used-n.total) > max(usageNoiseFraction*remaining, minRemeasureBytes) {
 		n.total = used

@@ -51,7 +51,8 @@ func routeNameOf(r Request) routeName {
 	return name
 }
 
-// isStaticSegment allows one digit between other characters, as in html2pdf.
+// isStaticSegment reports whether a path segment looks like a word, and not like an ID or a file name. A word may have
+// one digit in its middle, as in html2pdf.
 func isStaticSegment(part string) bool {
 	if len(part) > maxSegmentLength {
 		return false

@@ -12,7 +12,8 @@ import (
 	"github.com/weir-run/weir/internal/base/mask"
 )
 
-// After an OOM kill or a crash, the log names the requests that were running. Most have failed by the time that it is known.
+// After an OOM kill or a crash, the log names the requests that were running. Most of them have already failed when
+// fwatchdog learns of the crash, so recent failures count too.
 
 const (
 	// failureRetention is how long a request that has failed still counts as running.
@@ -68,8 +69,8 @@ func (g *Gate) DescribeRunningRoutes(now time.Time) (n int, text string) {
 	return len(all), describeRequests(all)
 }
 
-// DescribeRunningCalls is Running with the method, path, call ID and age of single requests. Those that ended last come
-// first, and the oldest of those that still run.
+// DescribeRunningCalls is like DescribeRunningRoutes, but lists each request with its method, path, call ID and age. The
+// running requests come first, and then the failed ones, beginning with the latest.
 func (g *Gate) DescribeRunningCalls(now time.Time) (n int, text string) {
 	g.mu.Lock()
 	all := g.requestSummaries(now)

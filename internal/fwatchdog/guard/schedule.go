@@ -23,7 +23,8 @@ const (
 	urgentHorizonIntervals = 4
 	// busyInterval applies while requests run that may reach a threshold, or that others wait for.
 	busyInterval = 100 * time.Millisecond
-	// It also applies for a second after a sample by which usage would reach its threshold within nearThresholdHorizon.
+	// busyInterval also applies for a second after a sample predicts that usage will reach its threshold within
+	// nearThresholdHorizon.
 	nearThresholdHorizon = 2 * steadyInterval
 	// maxSampleAge is how long a sample is current. It applies while only small requests run, while a guard is
 	// tripped, and after manyRequestsThreshold have ended between two samples.
@@ -165,9 +166,9 @@ func (g *Guard) NeedsSample(now time.Time, toAdmit bool) bool {
 	return now.Sub(g.last) > maxSampleAge
 }
 
-// LoadChanged must be called after a request has started or ended. While samples are rare, it sets the alarm for
-// as long as requests run. Its time is random, so that they are observed as often as with a sample every
-// maxSampleAge: otherwise their need would stay unknown.
+// LoadChanged must be called after a request has started or ended. While samples are rare, short requests would never be
+// measured, so it sets an alarm for a sample while any run. The delay is random, which gives a request the same chance of
+// being sampled as with one sample every maxSampleAge.
 func (g *Guard) LoadChanged() {
 	if time.Duration(g.interval.Load()) <= maxSampleAge {
 		return

@@ -8,10 +8,12 @@ import (
 const (
 	// minLargeBodySize is the shortest body whose length says something about the need.
 	minLargeBodySize = 256 << 10
-	// defaultMemoryPerBodyByte is the need for each byte of a route's first long bodies: enough to decode a JPEG.
+	// defaultMemoryPerBodyByte is reserved for each byte of a large body until the route has been measured. It is enough to
+	// decode a JPEG.
 	defaultMemoryPerBodyByte = 32
-	// A chunked body counts as assumedChunkedLength or more until it has ended, or has stayed short for shortBodyDetectionDelay. That delays
-	// others for a moment, so after maxConsecutiveShortBodies short ones in a row, the next are taken for short until they prove long.
+	// The length of a chunked body is unknown. It is assumed to be at least assumedChunkedLength until the body ends, or is
+	// still short after shortBodyDetectionDelay. This briefly delays other uploads. So after maxConsecutiveShortBodies short
+	// ones in a row, chunked bodies are assumed to be short until they prove large.
 	assumedChunkedLength      = 4 << 20
 	shortBodyDetectionDelay   = 20 * time.Millisecond
 	maxConsecutiveShortBodies = 32
@@ -20,22 +22,23 @@ const (
 	slowUploadTime   = 2 * time.Second
 )
 
-// uploadTracker reserves memory for the long bodies of a route, by their length.
+// uploadTracker reserves memory for the large bodies of a route, in proportion to their length.
 type uploadTracker struct {
 	running []*Ticket
-	// next is the first that has not fitted. Later ones wait behind it, or shorter ones would starve it.
+	// next is the first waiting upload that did not fit. Later ones wait behind it, so that shorter ones cannot starve it.
 	next *Ticket
-	// perByte is the memory that has come back for each byte of bodies about as long as basis, which is 0 before the
-	// first has been measured. Much shorter bodies would exaggerate it if a part of the need is fixed.
+	// perByte is the memory that the handler has used and freed for each byte of a body. basis is the body length at which
+	// it was measured, or 0 before that. Much shorter bodies are ignored, because a fixed overhead would inflate their
+	// ratio.
 	perByte, basis float64
-	// longestEver has arrived, or has been announced by a request that had to wait.
+	// longestEver is the length of the longest body that has arrived, or that a waiting request has announced.
 	longestEver float64
 	// short counts the chunked bodies since the last long one.
 	short int
 	memoryGrowth
 }
 
-// memoryGrowth is how the memory of a route has grown since some last came back.
+// memoryGrowth describes how the memory of a route has grown since the handler last freed some.
 type memoryGrowth struct {
 	from float64 // what the route held at the beginning
 	// These are bytes of bodies: the longest one, the most that the handler had at once, and those of ended requests.
@@ -47,9 +50,11 @@ type memoryGrowth struct {
 type uploadProgress struct {
 	seemsShort bool
 	slow       bool
-	// exempt means that it is slow, and that its client is the reason, or that the handler does not keep it.
+	// exempt means that the upload reserves nothing. It is slow, and either its client is the cause or the handler streams
+	// it.
 	exempt bool
-	// Since mark bytes had arrived, the route has held at least low, and has grown by at most rise.
+	// mark is the number of bytes received at the last check of detectStreaming. Since then, low is the least memory that
+	// the route has held, and rise is its largest growth.
 	mark, low, rise float64
 }
 
@@ -76,7 +81,8 @@ func (u *uploadTracker) reservedLength(t *Ticket) float64 {
 	return max(receivedBytes(t), u.basis, assumedChunkedLength)
 }
 
-// isMuchSlowerThan reports whether a body of that length would be done long before t needs what it has reserved.
+// isMuchSlowerThan reports whether t is a slow upload that will still be arriving long after a body of the given length
+// is done.
 func (u *uploadTracker) isMuchSlowerThan(t *Ticket, length float64) bool {
 	rest := u.reservedLength(t)
 	if t.Length >= 0 {
@@ -85,8 +91,8 @@ func (u *uploadTracker) isMuchSlowerThan(t *Ticket, length float64) bool {
 	return t.slow && !t.Body.complete.Load() && distinctSizeRatio*length < rest
 }
 
-// totalReservedLength returns the sum of what the running requests reserve for, except those that outlast a body of length own,
-// and the number of these.
+// totalReservedLength returns the sum of the reserved lengths of the running uploads. Uploads that are much slower than a
+// body of length own are left out of the sum, and counted in outlasting.
 func (u *uploadTracker) totalReservedLength(own float64) (sum, outlasting float64) {
 	for _, t := range u.running {
 		if u.isMuchSlowerThan(t, own) {
@@ -98,7 +104,8 @@ func (u *uploadTracker) totalReservedLength(own float64) (sum, outlasting float6
 	return sum, outlasting
 }
 
-// mustWaitForEarlierUpload reports whether t must wait behind next. It need not if next waits for a body that outlasts t anyway.
+// mustWaitForEarlierUpload reports whether t must wait behind u.next. It may pass if it will be done before the slow
+// upload for which u.next waits.
 func (u *uploadTracker) mustWaitForEarlierUpload(t *Ticket) bool {
 	return u.next != nil && u.next != t && !slices.ContainsFunc(u.running, func(o *Ticket) bool {
 		return u.isMuchSlowerThan(o, u.reservedLength(t)) && !u.isMuchSlowerThan(o, u.reservedLength(u.next))
@@ -112,14 +119,15 @@ func (u *uploadTracker) waitsBehindSlowBody(now time.Time) bool {
 	})
 }
 
-// lacksMemory reports whether t must wait, because its body does not fit beside those of the running requests. The route
-// holds held, and may take free in addition.
+// lacksMemory reports whether t must wait because its body does not fit beside the running uploads. held is the memory
+// that the route already uses, and free is how much more it may take.
 func (u *uploadTracker) lacksMemory(t *Ticket, free, held float64) bool {
 	own, perByte := u.reservedLength(t), u.perByte
 	if own == 0 || u.mustWaitForEarlierUpload(t) {
 		return own > 0
 	}
-	// The growth may be the garbage of ended requests. But those that pass a slow body must not lift its reservation.
+	// Once requests have ended, the current growth may be their garbage, and is ignored. It still counts during a slow
+	// upload, whose reservation must not shrink just because short requests have passed it.
 	if u.ended == 0 || slices.ContainsFunc(u.running, func(o *Ticket) bool { return u.isMuchSlowerThan(o, 0) }) {
 		perByte = max(perByte, u.grownPerByte)
 	}
@@ -127,10 +135,10 @@ func (u *uploadTracker) lacksMemory(t *Ticket, free, held float64) bool {
 		perByte = max(perByte, defaultMemoryPerBodyByte)
 	}
 	others, outlasting := u.totalReservedLength(own)
-	if outlasting == 0 { // so what is held is a part of what is reserved
+	if outlasting == 0 { // the reservations below include the memory that is already held
 		free += held
 	}
-	// While t arrives, as much arrives of each body that outlasts it.
+	// While t arrives, each slower upload is assumed to receive as many bytes as t.
 	if others == 0 || (others+own+outlasting*own)*perByte <= free {
 		return false
 	}
@@ -146,8 +154,8 @@ func (u *uploadTracker) bodySizeExplainsUsage(need float64) bool {
 	return u.perByte*u.longestEver >= need/2
 }
 
-// observe takes a sample, by which the route holds that much memory. The handler cannot keep a body that is longer
-// than threshold.
+// observe updates the running uploads after a sample. held is the route's memory, and threshold is the memory threshold
+// in bytes. A body that exceeds the threshold cannot be kept in memory, so it is assumed to be streamed.
 func (u *uploadTracker) observe(held, threshold float64, now time.Time) {
 	sum := 0.0
 	for _, t := range u.running {
@@ -174,8 +182,9 @@ func (u *uploadTracker) observe(held, threshold float64, now time.Time) {
 	}
 }
 
-// detectStreaming takes a sample, by which n bytes have arrived. It reports whether n has just doubled, while the route has grown
-// by much less. Fewer bytes would prove nothing: they may only have gone into the buffer of a socket or pipe.
+// detectStreaming reports whether the handler seems to stream the body: n, the number of bytes received, has doubled
+// since the last check, while held has grown by much less. A smaller increase of n would prove nothing, because the bytes
+// may only have gone into the buffer of a socket or pipe.
 func (p *uploadProgress) detectStreaming(n, held float64) bool {
 	p.low = min(p.low, held)
 	p.rise = max(p.rise, held-p.low)
@@ -187,21 +196,22 @@ func (p *uploadProgress) detectStreaming(n, held float64) bool {
 	return streams
 }
 
-// buffersWholeBody reports whether the handler has needed memory for the whole of bodies about as long as t. It may take the beginning
-// of t without growing, into a free part of its heap or into a file.
+// buffersWholeBody reports whether the handler is known to keep bodies of about this length in memory. detectStreaming
+// could be wrong about such a handler, which may read the beginning of a body into free heap space or into a file.
 func (u *uploadTracker) buffersWholeBody(t *Ticket) bool {
 	return distinctSizeRatio*u.perByte >= 1 && u.reservedLength(t) <= distinctSizeRatio*u.basis
 }
 
-// recordMemoryPerByte records that a body has shown its need, while the route held that much. If a much longer body has needed no
-// more than the earlier ones, their need was fixed, such as a buffer.
+// recordMemoryPerByte makes the length of t the new basis if it is much longer than the current one. held is the route's
+// memory. If the longer body has needed no more memory, the need was a fixed overhead such as a buffer, and perByte
+// falls.
 func (u *uploadTracker) recordMemoryPerByte(t *Ticket, held float64) {
 	if n := receivedBytes(t); n > distinctSizeRatio*u.basis {
 		u.perByte, u.basis = min(u.perByte, max(u.perByte*u.basis, held)/n), n
 	}
 }
 
-// recordHandlerIdle records that the handler has come to rest.
+// recordHandlerIdle measures the running uploads once the handler's memory has stopped growing.
 func (u *uploadTracker) recordHandlerIdle(held float64) {
 	for _, t := range u.running {
 		if u.basis == 0 || t.Body.complete.Load() {
@@ -210,7 +220,8 @@ func (u *uploadTracker) recordHandlerIdle(held float64) {
 	}
 }
 
-// recordMemoryFreed records that memory has come back, and that held is left.
+// recordMemoryFreed is called when the handler has freed memory, which confirms the growth per byte. held is what
+// remains.
 func (u *uploadTracker) recordMemoryFreed(held float64) {
 	if distinctSizeRatio*u.longest >= u.basis {
 		u.perByte = max(u.perByte, u.grownPerByte)
@@ -230,7 +241,7 @@ func (u *uploadTracker) add(t *Ticket) {
 	}
 }
 
-// endRequest ends a request, during which the route has held that much.
+// endRequest ends a request. held is the recent peak of the route's memory.
 func (u *uploadTracker) endRequest(t *Ticket, held float64) {
 	if t.Body == nil {
 		return

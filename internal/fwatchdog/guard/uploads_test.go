@@ -231,7 +231,7 @@ func TestUploadThatStopsWaitingBlocksNoLaterOne(t *testing.T) {
 		t.Fatal("the upload does not wait for its length")
 	}
 	m.length = photo
-	later := gate.NewTicket(m.withBody(get(m.path())), m.now) // before Leave, so that it does not reuse the ticket
+	later := gate.NewTicket(m.withBody(get(m.path())), m.now) // before Release, so that it does not reuse the ticket
 	gate.Release(left, m.now)
 	if lacks, _ := gate.TryStart(later, m.now); lacks != "" {
 		t.Errorf("the later upload lacks %s", lacks)
