@@ -14,12 +14,12 @@ const cancellationMemoryTTL = time.Minute
 // maxRememberedCancellations limits the number of remembered calls.
 const maxRememberedCancellations = 100_000
 
-// activeJobs has the jobs of this instance, of all lanes, because an ID names no lane. It also remembers cancellations, under the same
-// lock, so that a call cannot become a job unnoticed while it is canceled.
+// activeJobs has all jobs of this instance. It is not divided by lane, because an ID does not say which lane it belongs
+// to. It remembers cancellations under the same lock, so that a call that is canceled during its delivery cannot start.
 type activeJobs struct {
 	mu   sync.Mutex
 	byID map[ID]*job
-	// cancelled has the calls of Cancel that the store may be delivering, and ranges those of CancelAll.
+	// cancelled has the calls that Cancel has recently canceled, and ranges has those of CancelAll.
 	cancelled map[ID]time.Time
 	ranges    map[Lane]cancelRange
 }
@@ -102,7 +102,7 @@ func (a *activeJobs) cancelRange(m cancelRange) {
 		}
 	}
 	a.mu.Unlock()
-	// The newest go first. They wait, and would take the slots of those that run.
+	// Cancel the newest first. They are waiting, and would otherwise take the slots that the canceled running calls free.
 	slices.SortFunc(stopped, func(a, b *job) int { return cmp.Compare(b.id.Seq, a.id.Seq) })
 	for _, j := range stopped {
 		j.cancelCall()

@@ -16,11 +16,11 @@ const (
 	HoldNotRunning  Hold = "not-running" // before Queue.Run
 	HoldNoFunction  Hold = "no-function"
 	HoldStopped     Hold = "stopped"     // weir/stopped
-	HoldRefused     Hold = "refused"     // no handler has started the last calls
+	HoldRefused     Hold = "refused"     // the last calls were rejected before they reached a handler
 	HoldFullStore   Hold = "full-store"  // the callbacks of the last calls wait for room
 	HoldSlowStore   Hold = "slow-store"  // too many outcomes are being stored
 	HoldConcurrency Hold = "concurrency" // weir/async-concurrency
-	HoldRate        Hold = "rate"        // weir/async-rate, which another instance may keep
+	HoldRate        Hold = "rate"        // weir/async-rate, which another instance may be enforcing
 	HoldSlots       Hold = "slots"       // enough calls wait in the gateway, or the slots belong to other instances
 )
 
@@ -28,11 +28,11 @@ const (
 type allowance struct {
 	// calls is how many may go to the gateway now. It is negative if too many are there.
 	calls int
-	// room is what calls would be without a rate. So many are worth fetching.
+	// room is the value of calls without weir/async-rate. It determines how many calls are fetched.
 	room int
 	// mostFetched limits the calls that are fetched and not launched. The others should stay in the store.
 	mostFetched int
-	// again is when the answer changes by itself, or zero.
+	// again is when the passing of time changes the allowance, or zero.
 	again time.Time
 	// hold is set unless calls is positive.
 	hold Hold
@@ -40,8 +40,8 @@ type allowance struct {
 	backlog int
 }
 
-// allowance has all rules about the start of calls. Two decisions follow for each single call: the pacer may hold a retry, and the
-// gateway finds its slot. It may be called from any goroutine.
+// allowance applies all rules that limit the start of a function's calls. An allowed call can still be delayed: the pacer
+// may hold a retry, and the gateway must find a slot. It may be called from any goroutine.
 func (f *functionQueue) allowance(now time.Time) allowance {
 	e, a := f.entry(), allowance{backlog: f.readyCount()}
 	f.mu.Lock()
@@ -66,7 +66,7 @@ func (f *functionQueue) allowance(now time.Time) allowance {
 		a.hold = HoldSlots
 	}
 	if e != nil && e.Function().Spec.Access.NeedsKey && e.Function().Replicas == 0 {
-		a.backlog = 0 // only a call that has passed refuseUnchecked wakes it, in the gateway
+		a.backlog = 0 // a call without a key must not wake it; the gateway wakes it after refuseUnchecked
 	}
 	if a.hold != NoHold {
 		return a
@@ -103,7 +103,7 @@ func (f *functionQueue) isRateKeptElsewhere(e *fleet.Entry) bool {
 	return e.Function().Spec.AsyncRate.IsSet() && !e.IsOwnedBy(f.q.instanceRank())
 }
 
-// limit applies one rule. The first that allows no call is the hold.
+// limit lowers the allowance to at most calls. The first limit that allows no call sets a.hold.
 func (a *allowance) limit(calls int, hold Hold) {
 	a.calls = min(a.calls, calls)
 	if calls <= 0 && a.hold == NoHold {
@@ -111,7 +111,8 @@ func (a *allowance) limit(calls int, hold Hold) {
 	}
 }
 
-// countRefusal pauses the starts from the second refusal in a row on. The first may concern only its call.
+// countRefusal counts a call that was rejected before it reached a handler. From the second in a row, it pauses all
+// starts. A single rejection may be caused by the call itself.
 func (f *functionQueue) countRefusal(now time.Time, pause time.Duration) {
 	f.mu.Lock()
 	defer f.mu.Unlock()

@@ -36,8 +36,8 @@ func (w *worker) storeBatch() {
 	w.q.goroutines.Go(func() { w.storeOutcomes(jobs) })
 }
 
-// storeOutcomes stores the outcomes of the jobs. It settles retries, dead letters, and calls that have a callback or were
-// stopped separately. They have waited too, so that their requests do not delay the next deliveries.
+// storeOutcomes stores the outcomes of the jobs together. Retries, dead letters, stopped calls and calls with a callback
+// are stored one by one. They are still part of the batch, so that their writes do not delay the next deliveries.
 func (w *worker) storeOutcomes(jobs []*job) {
 	var plain []*job
 	for _, j := range jobs {
@@ -84,7 +84,7 @@ func (w *worker) storeOutcomeSeparately(j *job) {
 func (q *Queue) saveAllRecords(jobs []*job) (saved bool) {
 	records := make([]EncodedRecord, len(jobs))
 	for i, j := range jobs {
-		rec := *j.outcome.rec // a copy, because others read it after setRecord, and settle may change the original
+		rec := *j.outcome.rec // a copy, because others read it after setRecord, and storeOutcome may change the original
 		rec.Result = q.resultToStore(j.outcome.response)
 		j.setRecord(&rec)
 		records[i] = EncodedRecord{j.id, rec.encode()}

@@ -10,7 +10,7 @@ import (
 // callStarter gives the calls of a function to the gateway.
 type callStarter struct {
 	w *worker
-	// lastStart is when a call last returned that a handler had started.
+	// lastStart is when the gateway last returned a call that had reached a handler.
 	lastStart time.Time
 }
 
@@ -32,7 +32,8 @@ func (s *callStarter) start(now time.Time) (fetch int, again time.Time) {
 	return fetch, wait.Earlier(recallAt, a.again)
 }
 
-// launchPrefetched launches at most so many calls, and ends or hands back those that must not wait here.
+// launchPrefetched launches up to most calls. It ends the canceled and expired ones, and requeues those that have waited
+// for maxPrefetchWait.
 func (s *callStarter) launchPrefetched(e *fleet.Entry, most int, now time.Time) (launched int) {
 	w := s.w
 	kept := w.prefetched[:0]
@@ -101,7 +102,7 @@ func (s *callStarter) returned(j *job, now time.Time) {
 		w.throughput.addCall(now)
 		w.readsRecords, s.lastStart = j.readRecord, now
 		w.queue.refusedInRow.Store(0)
-	case j.paced: // so that many are fetched at once, and first attempts do not wait behind them
+	case j.paced: // count it, so that held retries are fetched in bulk and do not delay first attempts
 		w.throughput.addCall(now)
 		w.readsRecords = true
 	case !j.refused || s.lastStart.After(j.launched):

@@ -57,9 +57,9 @@ type callbackSender struct {
 	guard *addressGuard
 	own   map[string]bool
 	send  http.RoundTripper
-	// bypasses has the callbacks that find their lane full, by the key of the receiver.
+	// bypasses serializes the callbacks to each receiver that are sent directly because the lane is full.
 	bypasses turns[string]
-	// submit is Queue.Submit: a second submit with the same key is no second call.
+	// submit is like Queue.Submit. Repeating it with the same key creates only one call.
 	submit  func(ctx context.Context, m *Message, key string) (ID, bool, error)
 	metrics callbackMetrics
 }
@@ -94,7 +94,7 @@ func newCallbackSender(cfg CallbackConfig, q *Queue) (*callbackSender, error) {
 	return c, nil
 }
 
-// bodyLimit returns how much of the body of the response to m its callback has.
+// bodyLimit returns how many bytes of the response are needed for the callback of m.
 func (c *callbackSender) bodyLimit(m *Message) int64 {
 	if m.Callback == "" {
 		return 0

@@ -13,7 +13,7 @@ import (
 //
 //   - For one of weir's own functions, it becomes a call at once.
 //   - Otherwise it enters the lane of callbacks.
-//   - If that is full, it is sent past the lane, so that a receiver which is down does not stop the others.
+//   - If that is full, it is sent directly, so that a receiver which is down does not stop the others.
 //
 // Until one of them succeeds, the call stays in the store, and its response in memory.
 
@@ -22,9 +22,10 @@ const maxCallsAwaitingRoom = 16
 
 const reasonAwaitsRoom = "the handler has responded, and the callback waits for room in the store; weir status says what is full"
 
-// passOnResult returns when the callback is stored or sent, or false if the call is canceled or weir stops before.
+// passOnResult blocks until the callback has been stored or sent. It returns false if the call is canceled or weir stops
+// first.
 func (j *job) passOnResult(r jobDecision) (passed bool) {
-	// Ending this context ends only a wait, after which there is one more try.
+	// Canceling this context interrupts the wait for room, but not a write. One last try follows.
 	until, cancel := context.WithCancelCause(j.q.fetchCtx)
 	defer cancel(nil)
 	j.mu.Lock()
@@ -66,8 +67,8 @@ func (j *job) passOnResult(r jobDecision) (passed bool) {
 	}
 }
 
-// enqueue tries once to pass on the result of an ended call, if it has a callback URL. a is its last response or nil. A second
-// try for the same call within the store's window stores nothing. cut is that of CallbackStatus.
+// enqueue tries once to pass on the result of an ended call, if it has a callback URL. a is its last response, or nil.
+// Repeating it within the store's duplicate window stores nothing. cut is the value for CallbackStatus.Cut.
 func (c *callbackSender) enqueue(ctx context.Context, m *Message, id ID, state *Call, a *Response) (cut string, err error) {
 	if m.Callback == "" {
 		return "", nil
@@ -77,7 +78,8 @@ func (c *callbackSender) enqueue(ctx context.Context, m *Message, id ID, state *
 	to := c.receiverOf(m.Callback)
 	if to.own {
 		err = c.sendNow(ctx, r.request(), to)
-		// At the limit of its number of calls, a function that calls itself back can only go on through the lane.
+		// The function's lane has reached its maximum number of calls. Use the callback lane, or a function that sends
+		// callbacks to itself would deadlock.
 		if errors.Is(err, ErrFull) && !errors.Is(err, errNoRoom) {
 			err = c.put(ctx, id, data)
 		}
@@ -111,7 +113,8 @@ func (c *callbackSender) put(ctx context.Context, id ID, data []byte) error {
 	return err
 }
 
-// bypassLane sends one callback to a receiver at a time, unless the lane has room again when its turn comes.
+// bypassLane sends a callback directly while the lane is full, one at a time for each receiver. It tries the lane again
+// first.
 func (c *callbackSender) bypassLane(ctx context.Context, m *Message, to *callbackReceiver, data []byte) error {
 	waiting, cancel := beginRoomWait(ctx)
 	defer cancel()
@@ -122,7 +125,7 @@ func (c *callbackSender) bypassLane(ctx context.Context, m *Message, to *callbac
 			err = c.sendNow(ctx, m, to)
 		}
 		if errors.Is(err, ErrFull) {
-			pause, cancel := beginRoomWait(ctx) // the receiver has failed, which counts as no attempt
+			pause, cancel := beginRoomWait(ctx) // the receiver has failed; this does not use up an attempt
 			defer cancel()
 			<-pause.Done()
 		}

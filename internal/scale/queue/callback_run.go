@@ -33,7 +33,8 @@ func (j *job) sendCallback() jobDecision {
 	return r
 }
 
-// deliver makes one attempt. ctx and the error are those of the store, if the receiver is one of weir's own functions.
+// deliver makes one attempt to send a callback. A callback to one of weir's own functions is a write to the store: ctx
+// limits only that write, and only that write returns an error.
 func (c *callbackSender) deliver(ctx context.Context, m *Message, to *callbackReceiver, rec *record) (jobDecision, error) {
 	c.metrics.inflight.Inc()
 	defer c.metrics.inflight.Dec()

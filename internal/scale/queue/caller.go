@@ -9,8 +9,8 @@ import (
 	"github.com/weir-run/weir/internal/base/function"
 )
 
-// A callback to one of weir's own functions needs a caller whom weir/keys of that function admits. So the caller of the
-// first call travels along the chain, in headers that only the store has.
+// A callback to a function with weir/keys is accepted only if the client of the original call had one of its keys. The
+// client's identity is therefore passed along a chain of callbacks, in headers that are stored but never sent.
 const (
 	headerCaller = "X-Weir-Caller"
 	// headerUnchecked marks a call from a callback whose function did not exist yet.
@@ -19,7 +19,8 @@ const (
 
 const reasonNoKey = "the caller who asked for the callback has no key of this function (weir/keys)"
 
-// SetCaller must be called for each call from a client, who may have sent these headers too.
+// SetCaller records who has sent the call. It must be called for every call from a client, because it also removes forged
+// headers.
 func (m *Message) SetCaller(c function.Caller) {
 	removeCaller(m.Header)
 	if len(c) > 0 {
@@ -44,7 +45,8 @@ func (c *callbackSender) admitCallback(m *Message) (admitted bool) {
 	return e.Function().Spec.Access.Admits(m.caller())
 }
 
-// refuseUnchecked ends a marked call that its function does not admit. It becomes a dead letter, so that the owner can resend it.
+// refuseUnchecked ends a call with headerUnchecked if its caller has no key of the function. The call becomes a dead
+// letter, so that the owner can resend it.
 func (j *job) refuseUnchecked(access *function.Access) (r jobDecision, refused bool) {
 	if j.m.Header[headerUnchecked] == nil || j.m.Resent != (ID{}) || access.Admits(j.m.caller()) {
 		return r, false

@@ -41,7 +41,8 @@ func (q *Queue) Cancel(ctx context.Context, id ID) (Call, error) {
 	return call, cmp.Or(err, ErrEnded)
 }
 
-// removeIfQueued looks for the call first, because after a loss of the queue, its number may be another call's.
+// removeIfQueued removes a call from its lane. It checks the nonce first, because a store that has lost its data reuses
+// sequence numbers.
 func (q *Queue) removeIfQueued(ctx context.Context, id ID) error {
 	if m, err := q.queuedMessage(ctx, id); m == nil {
 		return err

@@ -71,7 +71,7 @@ type callGroup struct {
 	isLast bool
 }
 
-// callWithRecord is a call with its record as a queued one.
+// callWithRecord is the ID of a call with the record that newRecord returns for it.
 type callWithRecord struct {
 	id  ID
 	rec *record
@@ -124,7 +124,7 @@ func (in *Inspector) readCallRange(ctx context.Context, lane Lane, after, throug
 	return g, nil
 }
 
-// cancelGroup cancels calls that were announced, and counts those that had not ended otherwise. The records are written
+// cancelGroup cancels calls after broadcastCancelRange, and counts those that had not ended otherwise. The records are written
 // before the calls are removed, so that a crash leaves no call without one. It goes on if the client leaves.
 func (q *Queue) cancelGroup(ctx context.Context, ref function.Ref, g callGroup) (numCancelled int, _ error) {
 	if len(g.calls) == 0 {
@@ -174,7 +174,7 @@ type cancelRange struct {
 	Lane    Lane   `json:"lane"`
 	After   uint64 `json:"after"`
 	Through uint64 `json:"through"`
-	// Hold is true if more will follow.
+	// Hold pauses the fetching from the lane, because more ranges will follow.
 	Hold bool `json:"hold,omitempty"`
 	at   time.Time
 }
@@ -191,7 +191,7 @@ func (q *Queue) broadcastCancelRange(m cancelRange) {
 	}
 }
 
-// receiveCancelRange takes the cancelRange of any instance.
+// receiveCancelRange applies a notification from broadcastCancelRange.
 func (q *Queue) receiveCancelRange(text string) {
 	var m cancelRange
 	if json.Unmarshal([]byte(text), &m) == nil {

@@ -72,7 +72,7 @@ type Queue struct {
 	callIDs   *callIDIndex
 	jobs      *activeJobs
 	peers     peerActivity
-	// room is that for items, for which roomWaiters wait.
+	// room divides the space for items among the lanes, and deadLetterRoom the space for dead letters.
 	room, deadLetterRoom *roomKeeper
 	roomWaiters          roomWaiters
 
@@ -84,7 +84,7 @@ type Queue struct {
 	interrupt   context.CancelFunc
 	writeCtx    context.Context
 	stopWriting context.CancelFunc
-	// fetchers are the workers and sweeps, each of which outlasts its jobs. goroutines are all others.
+	// fetchers counts the workers and expiry sweeps, which return only after their jobs. goroutines counts all others.
 	fetchers, goroutines sync.WaitGroup
 
 	mu      sync.Mutex
@@ -94,7 +94,7 @@ type Queue struct {
 	newerLoggedAt time.Time
 }
 
-// New returns a Queue. Submit and Call work immediately; Run processes the calls.
+// New returns a Queue. Submit and LookUpCall work immediately; Run processes the calls.
 func New(cfg Config) (*Queue, error) {
 	if cfg.Store == nil || cfg.Fleet == nil || cfg.Log == nil {
 		return nil, errors.New("queue: Store, Fleet and Log must be given")

@@ -13,21 +13,23 @@ import (
 	"github.com/weir-run/weir/internal/scale/fleet"
 )
 
-// A call that may have harmed its replica is retried later, so that the other calls and requests get their turn. It keeps
-// all its attempts, because the calls that only ran beside a crash look the same.
+// A call that may have crashed or blocked its replica waits longer for its retry, so that other calls and requests can
+// run. It keeps all its attempts, because weir cannot tell it from a harmless call that was running at the time of the
+// crash.
 
 const (
 	// crashBackoffFactor multiplies the wait with each crash, up to maxCrashWait. With the default weir/retry-min-wait, a call causes
 	// four crashes before it waits for longer than the ten minutes after which Kubernetes forgets them.
 	crashBackoffFactor = 6
 	maxCrashWait       = 30 * time.Minute
-	// slotCheckTimeout limits the question whether a pod still has held slots.
+	// slotCheckTimeout limits a call of Config.MayHoldSlots.
 	slotCheckTimeout = time.Second
 	reasonSlotHeld   = "; that attempt still holds its slot"
 )
 
-// crashed reports whether the connection has ended without a complete response, unless fwatchdog has seen the handler
-// survive. Without fwatchdog, with an older one, and in the middle of a response, weir cannot tell.
+// crashed reports whether the handler may have crashed: the connection has ended without a complete response, and
+// fwatchdog has not reported that the handler survived. There is no such report without fwatchdog, from an older one, or
+// once the response has begun.
 func (a *Response) crashed() bool {
 	interrupted := a.Header.Get(contract.HeaderInterrupted)
 	return a.Began && a.Status == http.StatusBadGateway && (a.Reason != "" || interrupted != "" && interrupted != contract.InterruptedConnection)
@@ -62,8 +64,8 @@ func (a *Response) cutByStop() bool {
 
 // waitAfterCrashOrHang returns the least wait after the last attempt of rec, which has had the response a.
 func waitAfterCrashOrHang(rec *record, a *Response, rules *function.RetryPolicy, random func() float64) time.Duration {
-	// After one timeout, the handler was probably only slow, so awaitHeldSlot decides. A call that hangs each time uses a
-	// falling share of one slot.
+	// After one timeout, the handler was probably only slow, and awaitHeldSlot is enough. From the second on, the wait
+	// grows, so that a call that always hangs blocks a slot for less and less of the time.
 	if held := a.slotHeld(); held > 0 && rec.Hangs >= 2 {
 		return max(held, min(min(held, maxRetryAfter)*time.Duration(rec.Hangs), maxRetryAfter))
 	}
@@ -71,7 +73,7 @@ func waitAfterCrashOrHang(rec *record, a *Response, rules *function.RetryPolicy,
 		return 0
 	}
 	wait := time.Duration(min(float64(rules.MinWait)*math.Pow(crashBackoffFactor, float64(min(rec.Crashes-1, 32))), float64(maxCrashWait)))
-	return wait - jitterDelay(wait/2, random()) // so that the calls of one crash do not meet again
+	return wait - jitterDelay(wait/2, random()) // so that the calls of one crash are not retried together
 }
 
 // awaitHeldSlot delays a retry while the last attempt may still run, so that a call that hangs takes no second slot.

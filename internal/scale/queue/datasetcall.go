@@ -12,10 +12,11 @@ import (
 
 // HeaderDataset marks a call of weir calls submit. The handler does not get it. Such a call differs in three ways:
 //
-//   - It does not expire while other calls of its function run, because a dataset may need a week.
-//   - The handler gets another Idempotency-Key, which weir recognizes. The user has not chosen a key, and a handler that forwards
-//     its headers to many calls would make them one. It still identifies the record for other services.
-//   - The record has the start of a failed attempt's response, for the command to show.
+//   - It does not expire while other calls of its function run, because a dataset may take a week.
+//   - The handler gets a special Idempotency-Key, the record key. With an ordinary key, a handler that forwards its
+//     headers to several calls would unknowingly merge them into one; see submitForwarded. Other services can use the key
+//     as usual.
+//   - The beginning of a failed attempt's response is stored, so that the command can show it.
 const HeaderDataset = "X-Weir-Dataset"
 
 const (
@@ -46,8 +47,9 @@ func prepareDatasetHeader(h http.Header) {
 	}
 }
 
-// submitForwarded is Submit for a record's key. That makes only the same requests one call, so that a handler which runs again
-// queues nothing twice. If one run sends the same request again, that is a call of its own.
+// submitForwarded is Submit for a call to which a handler has forwarded its record key. The call is a duplicate only if
+// an earlier run of the handler has sent an identical request, so that a retry queues nothing twice. Identical requests
+// from the same run are separate calls.
 func (q *Queue) submitForwarded(ctx context.Context, m *Message, key string) (id ID, duplicate bool, err error) {
 	key = fmt.Sprintln(key, m.Method, m.Path, m.Callback, hashToNonce(m.Body))
 	m.setRecordKey(rand.Text()) // the next handler may forward it too
@@ -76,7 +78,8 @@ func (j *job) waitingSince() time.Time {
 	return j.m.Accepted
 }
 
-// pollRanAt is called at each poll. A call that a pod rejects has a slot too, but hardly at two polls in a row.
+// pollRanAt updates and returns f.ranAt. Calls count as running only if two polls in a row see some, because a call that
+// a pod rejects also has a slot for a moment.
 func (f *functionQueue) pollRanAt() int64 {
 	if running := f.running() > 0; f.ranAtLastPoll.Swap(running) && running {
 		f.ranAt.raise(time.Now().UnixMilli())

@@ -87,15 +87,16 @@ func (j *job) addDeadLetter(rec *record) (stored, full bool) {
 // ReasonDeadLettersFull is the reason of a parked call.
 const ReasonDeadLettersFull = "it has failed and does not run again, but the dead letters are full: retry or delete some"
 
-// A call looks for room among the dead letters after minParkingTime, plus parkingTimePerCall for each that is delayed.
+// A parked call tries again to become a dead letter after minParkingTime, plus parkingTimePerCall for each delayed call
+// of its function.
 const (
 	minParkingTime     = 10 * time.Second
 	parkingTimePerCall = 20 * time.Millisecond
 	maxParkingTime     = time.Hour
 )
 
-// park leaves a call in the queue whose dead letter has no room, so that the other calls go on. It must not count as ended: an
-// older weir would remove it.
+// park delays a failed call in its lane while the dead letters are full, so that it does not block other calls. Its state
+// is StateRetrying, because an older weir would remove a call whose state is final.
 func (j *job) park(ended *record) (later time.Time) {
 	delay := min(minParkingTime+time.Duration(j.q.Retries(j.queue.ref).Waiting)*parkingTimePerCall, maxParkingTime)
 	rec := *ended
@@ -160,8 +161,8 @@ func decodeDeadLetter(letter *StoredDeadLetter) (d DeadLetter, m *Message) {
 		return d, nil
 	}
 	d.Call = rec.Call
-	d.Callback = nil // its state is outdated; Call returns the current one
-	// Also if rec.Undecodable is set: another version of weir may have failed to read a valid message.
+	d.Callback = nil // its state is outdated; LookUpCall returns the current one
+	// Try this even if rec.Undecodable is set, because another version of weir may have failed to read a valid message.
 	m, err = decodeItem(Item{Lane: letter.Lane, Seq: letter.ID.Seq, Data: data})
 	if err != nil {
 		d.Body, d.BodySize = data, len(data)

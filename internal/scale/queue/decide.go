@@ -30,13 +30,13 @@ const (
 	actionAck jobAction = iota
 	// actionRequeue: nothing has changed; deliver it again after delay.
 	actionRequeue
-	// actionHoldForPacer: like requeue, but the pacer may recall it.
+	// actionHoldForPacer: like actionRequeue, but the pacer may recall it.
 	actionHoldForPacer
 	// actionRetryLater: store its record, and deliver it again after delay.
 	actionRetryLater
 	// actionComplete: store its record and its callback, and acknowledge it.
 	actionComplete
-	// actionDeadLetter: like complete, and add it to the dead letters.
+	// actionDeadLetter: like actionComplete, and add it to the dead letters.
 	actionDeadLetter
 )
 
@@ -44,7 +44,7 @@ const (
 type jobDecision struct {
 	action jobAction
 	delay  time.Duration
-	stage  retryStage // of hold
+	stage  retryStage // for actionHoldForPacer
 	rec    *record
 	// response is the last one, or nil.
 	response *Response
@@ -54,7 +54,8 @@ func (j *job) cancelledDecision() jobDecision {
 	return jobDecision{action: actionComplete, rec: j.record().asCancelled()}
 }
 
-// interruptedDecision runs a call again at once that a stop has ended. That was no attempt.
+// interruptedDecision requeues a call that the shutdown of weir or of its pod has interrupted. It does not use up an
+// attempt.
 func (j *job) interruptedDecision() jobDecision {
 	rec := *j.record()
 	rec.State, rec.Started = rec.waitingState(), time.Time{}
@@ -126,7 +127,7 @@ func (j *job) decide(e *fleet.Entry, a Response, cut error, cancelled bool) jobD
 	return r
 }
 
-// lastAttemptMargin is how long before its expiry a call is delivered that would have to wait for longer.
+// lastAttemptMargin shortens the waits after a crash or hang: they end at least this long before the call expires.
 const lastAttemptMargin = time.Minute
 
 // waitingState returns the state of a call that has not ended and is not running.

@@ -28,12 +28,14 @@ const (
 	// rateLimitFailureRatio is the share of failures from which there may be a rate limit. Shares that differ by less than similarRatioTolerance are the same.
 	rateLimitFailureRatio = 1.0 / 8
 	similarRatioTolerance = 1.0 / 4
-	// Attempts with one number usually succeed if they have had minUsualSuccessShare of about the last successHistoryLength successes.
+	// An attempt number (first, second and so on) usually succeeds if it accounts for more than minUsualSuccessShare of
+	// about the last successHistoryLength successes.
 	minUsualSuccessShare = 1.0 / 8
 	successHistoryLength = 32
-	// A failed retry speaks for an Outage only if fewer than mostlyFailingRatio of its number had failed before.
+	// A failed retry is evidence of an Outage only if the failure ratio of its attempt number was below mostlyFailingRatio.
 	mostlyFailingRatio = 1.0 / 2
-	// recoverableRatio needs first attempts that have minFirstAttemptRatio of the throughput. smoothingSuccesses keeps a few retries from deciding it.
+	// recoverableRatio makes an estimate only if first attempts account for minFirstAttemptRatio of the throughput. It adds
+	// smoothingSuccesses to both sides of its ratio, so that a few retries cannot decide it.
 	minFirstAttemptRatio = 1.0 / 6
 	smoothingSuccesses   = 2.0
 	// A surge begins when more than surgeFailureRatio of about the last surgeHistoryLength first attempts have failed.
@@ -43,13 +45,14 @@ const (
 	surgeIntervals = 2
 	// maxOutageFactor is the longest Outage, in multiples of weir/retry-max-wait.
 	maxOutageFactor = 10
-	// failureDecayIntervals is the time constant of the shares of failures, in spans.
+	// failureDecayIntervals is the time constant with which old results lose their weight, in multiples of successInterval.
 	failureDecayIntervals = 8
 )
 
-// failureDetector finds a FailureMode in the results of a function's attempts. It compares attempts with the same number, because
-// an outage or a limit hits all numbers alike. A bad record fails every retry while other first attempts succeed, and
-// a function that lets its callers poll fails every first attempt while later ones succeed: neither is a FailureMode.
+// failureDetector infers a FailureMode from the results of a function's attempts. It keeps separate statistics for first
+// attempts, second attempts and so on, because an outage or a rate limit affects all of them alike. Two other patterns do
+// not, and are no FailureMode. A call with bad input fails every retry, while the first attempts of other calls succeed.
+// A function that uses retries for polling fails every first attempt, while later ones succeed.
 //
 // It has no clock of its own, and is not safe for concurrent use.
 type failureDetector struct {
@@ -60,27 +63,29 @@ type failureDetector struct {
 	lastSuccess time.Time
 	goodStart   time.Time // the latest start of an attempt that has succeeded
 	lastStatus  int       // of a failure
-	successes   float64   // the sum of those in attempts
+	successes   float64   // the sum of attemptStats.successes
 	// firstWorks means that a first attempt has succeeded. firstFailures counts those that have failed.
 	firstWorks    bool
 	firstFailures int
 	retryWorks    bool // a retry has succeeded
 	throughput    peakRate
-	// latestFirstRatio is the share of failures among the latest first attempts. surgeSince is since when it is high, or zero.
+	// latestFirstRatio is the moving average of the failure ratio of first attempts. surgeSince is when a surge began, or
+	// zero.
 	latestFirstRatio float64
 	surgeSince       time.Time
-	// goodRetries have succeeded in a row since lastBadRetry.
+	// goodRetries counts the retries that have succeeded since the last failed one, which ended at lastBadRetry.
 	goodRetries  int
 	lastBadRetry time.Time
-	// badStarts are the starts of the last failures that were not expected, oldest first. outageSince is since when all
-	// are later than goodStart, or zero. Starts count, because a slow success often ends after many quick failures.
+	// badStarts has the start times of the last unexpected failures, oldest first. An outage begins when all of them are
+	// after goodStart, and outageSince is that moment, or zero. Start times are compared because a slow success often ends
+	// after many quick failures.
 	badStarts   [minConsecutiveResults]time.Time
 	outageSince time.Time
 }
 
 // attemptStats describes the recent attempts with one number.
 type attemptStats struct {
-	failed, all float64 // as they had faded at updated
+	failed, all float64 // exponentially decaying counts, as of updated
 	updated     time.Time
 	lastSuccess time.Time
 	reliable    bool    // at lastSuccess, fewer than mostlyFailingRatio had failed
@@ -100,7 +105,7 @@ func decayWeight(age, memory time.Duration) float64 {
 	return math.Exp(-age.Seconds() / memory.Seconds())
 }
 
-// successInterval is a time in which a function that works has a success.
+// successInterval returns the time within which a healthy function should have at least one success.
 func (o *failureDetector) successInterval() time.Duration { return max(time.Second, 2*o.callTime) }
 
 // historyWindow is how long a successful retry and the highest throughput are remembered.
@@ -112,7 +117,7 @@ func (o *failureDetector) statsForAttempt(earlier int) *attemptStats {
 	return &o.attempts[min(earlier, len(o.attempts)-1)]
 }
 
-// recordSuccess counts the success of a call that has had earlier attempts.
+// recordSuccess counts a successful attempt. earlier is the number of the call's previous attempts.
 func (o *failureDetector) recordSuccess(now time.Time, rules *function.RetryPolicy, earlier int, took time.Duration) {
 	if o.callTime == 0 {
 		o.callTime = took
@@ -174,8 +179,8 @@ func (o *failureDetector) checkSurge(now time.Time, failed float64) {
 	}
 }
 
-// forgetFirstSuccesses is called when a limit may have begun. Beside the first attempts from before it, its retries would look like
-// those of bad records.
+// forgetFirstSuccesses drops the successful first attempts from the statistics when a rate limit may have begun.
+// Otherwise retries would seem to fail more often than first attempts, which is the pattern of bad input.
 func (o *failureDetector) forgetFirstSuccesses() { o.attempts[0].all = o.attempts[0].failed }
 
 func (o *failureDetector) checkOutage(now time.Time) {
@@ -230,16 +235,18 @@ func (o *failureDetector) usuallySucceeds(t *attemptStats) bool {
 	return t.successes > minUsualSuccessShare*o.successes
 }
 
-// failsLikeFirstAttempts reports whether the retries of t fail as often as first attempts, or there are too few of those to tell.
-// The first attempts of a batch have met the limit at full speed, so once they are over, retries may fail less often.
+// failsLikeFirstAttempts reports whether the retries in t fail about as often as first attempts, or whether there are too
+// few recent first attempts to tell. Once first attempts have stopped, a lower failure ratio counts too, because they hit
+// the rate limit at full speed and the retries do not.
 func (o *failureDetector) failsLikeFirstAttempts(now time.Time, rules *function.RetryPolicy, t *attemptStats) bool {
 	first := &o.attempts[0]
 	age, more := now.Sub(first.updated), t.failureRatio()-first.failureRatio()
 	return first.all < successHistoryLength || age >= o.historyWindow(rules) || more < similarRatioTolerance && (more > -similarRatioTolerance || age > o.successInterval())
 }
 
-// recoverableRatio estimates which share of the retries in a stage belongs to calls that can succeed: bad records gather in the
-// later attempts, and then these succeed less often than first attempts do at the same time. Without those, it is 1.
+// recoverableRatio estimates the fraction of a stage's retries that can succeed at all. Calls with bad input accumulate
+// in later attempts, so it compares the success ratio of the stage with that of recent first attempts. It returns 1 if
+// there are too few of those.
 func (o *failureDetector) recoverableRatio(now time.Time, rules *function.RetryPolicy, s retryStage) float64 {
 	first, memory := &o.attempts[0], failureDecayIntervals*o.successInterval()
 	// A trickle of first attempts, such as another tenant's, says nothing about the many calls that wait.
@@ -261,8 +268,9 @@ func (o *failureDetector) rateLimitedRetriesPerSecond() float64 {
 	return retriesPerSuccess * o.throughput.perSecond()
 }
 
-// peakRate is the highest recent number of events per second. With an average, failures that no pace avoids would
-// lower the pace, and with it the average, again and again. Time passes for it only with events, so it outlasts an Outage.
+// peakRate is the highest recent number of events per second. An average would cause a feedback loop: failures that have
+// nothing to do with the rate would slow the retries, which would lower the average further. The peak ages only when
+// events are added, so it survives an Outage.
 type peakRate struct {
 	count              int
 	spanEnd, windowEnd time.Time

@@ -23,7 +23,7 @@ const (
 	newerFormatLogInterval = time.Minute
 )
 
-// decodeItem returns the call or callback of an item in any format up to Format.
+// decodeItem returns the call or callback of an item in any format up to FormatVersion.
 func decodeItem(it Item) (m *Message, err error) {
 	switch version := binaryFormatVersion(it.Data); {
 	case it.Format > FormatVersion || version > 1:

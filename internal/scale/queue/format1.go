@@ -117,7 +117,7 @@ func splitDeadLetterV1(data []byte) (rec, message []byte, ok bool) {
 	return rec, r.rest, r.err == nil
 }
 
-// decodeCallbackStateV1 reads the record of a callback, which is a Callback in JSON without a version. The
+// decodeCallbackStateV1 reads the record of a callback, which is a CallbackStatus in JSON without a version. The
 // records of calls are the same in formats 1 and 2.
 func decodeCallbackStateV1(data []byte) (*record, error) {
 	var c CallbackStatus

@@ -17,21 +17,23 @@ type functionQueue struct {
 	q    *Queue
 	lane Lane
 	ref  function.Ref // zero for callbacks
-	// pacer knows whether the function has worked. Callbacks do not use it.
+	// pacer slows the retries during a rate limit or an outage. Callbacks do not use it.
 	pacer *retryPacer
-	// starts outlasts the worker, so that a rate also holds for calls that arrive one by one.
+	// starts enforces weir/async-rate. It outlives the worker, so that the rate also applies to calls that arrive one by
+	// one.
 	starts startRate
 	// newItems is signaled when the store may have more items, and changed for any other reason to wake the worker.
 	newItems, changed chan struct{}
 
-	// These count the jobs: fetched ones have not been launched, launched ones are in the gateway, where some are waiting
-	// for a slot, and the outcomes of settling ones are being stored.
+	// These count the jobs in each phase. A fetched job has not been launched yet. A launched job is in the gateway, and
+	// also counts as waiting until it has a slot. A job is settling while its outcome is being stored.
 	fetched, launched, waiting, settling atomic.Int64
-	// inSlot counts those with a slot. A launched job that is handed back neither waits nor has one.
+	// inSlot counts the jobs that have a slot. It can be less than launched minus waiting while jobs are being requeued.
 	inSlot atomic.Int64
 	// awaitingRoom counts the settling ones whose callbacks wait for room in the store.
 	awaitingRoom atomic.Int64
-	// inTransit is how many more calls may wait, because they first read their records.
+	// inTransit is how many extra calls may be launched, to make up for those that count as waiting while they read their
+	// records.
 	inTransit atomic.Int64
 	// lateSuccessAt is when a call last succeeded after half of its attempts, in any instance.
 	lateSuccessAt latestTime
@@ -101,7 +103,7 @@ func (f *functionQueue) readyCount() int {
 	return f.ready + int(f.fetched.Load())
 }
 
-// observe takes what the store has in the lane, and starts what is due.
+// observe updates f with the lane's backlog in the store, and starts the worker or an expiry sweep if one is needed.
 func (f *functionQueue) observe(b Backlog) {
 	f.mu.Lock()
 	f.ready = max(0, b.Items-b.Delivered)
@@ -133,7 +135,8 @@ func (f *functionQueue) removeIfUnused() {
 	}
 }
 
-// wake wakes the worker. newItems means that the store may have more items, for which it also starts one.
+// wake wakes the worker. newItems means that the store may have more items. In that case, a worker is started if none
+// runs.
 func (f *functionQueue) wake(newItems bool) {
 	if !newItems {
 		signal(f.changed)

@@ -117,7 +117,7 @@ func (j *job) setHasSlot(hasSlot bool) {
 		j.timer.Reset(time.Until(j.expiry()))
 	}
 	j.rec = &rec
-	j.updateWaitingCount(hasSlot) // after countStart, or the worker could give the same start to another call
+	j.updateWaitingCount(hasSlot) // after countStart, or the worker could spend the same token of the rate twice
 }
 
 // cancelOnTimeout is called when the call has run for MaxRun, or has expired while it waited for a slot.

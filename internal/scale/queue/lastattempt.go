@@ -9,14 +9,17 @@ import (
 	"github.com/weir-run/weir/internal/base/function"
 )
 
-// Retry-After comes from a function that lets its calls poll, and from one that is overloaded. The two look the same until a call
-// runs out of attempts, so weir follows the header until then. But while other calls still succeed in their late attempts, such a
-// response does not use up the last one. A call that succeeds within its attempts is never delayed by this.
+// A function sends Retry-After either to make a call poll, or because it is overloaded. weir cannot tell which, so it
+// follows the header and counts each attempt. Under overload, good calls would then become dead letters. Such a response
+// therefore does not use up a call's last attempt while other calls still succeed in their late attempts. This rule never
+// delays a call that succeeds within its attempts.
 
 const (
-	// minAttemptsToSpare: a user who allows fewer attempts wants an early end.
+	// minAttemptsToSpare is the lowest attempt limit to which the rule applies. A user who allows fewer wants calls to fail
+	// early.
 	minAttemptsToSpare = 5
-	// maxSpared is how often a call keeps its last attempt. With spreadShare, about every third of these tries succeeds.
+	// maxSpared is how often a call can keep its last attempt. These extra tries are spread over spreadShare of the time
+	// that the backlog needs, so that about one in three succeeds.
 	maxSpared   = 40
 	spreadShare = 2.0 / 3
 )
@@ -30,7 +33,7 @@ func (t *latestTime) raise(to int64) {
 	}
 }
 
-// spareLastAttempt is called with the decision after each attempt, and returns the one that counts.
+// spareLastAttempt must be called after each attempt. It returns r, or a retry if the call keeps its last attempt.
 func (j *job) spareLastAttempt(r jobDecision, a *Response, rules *function.RetryPolicy, now time.Time) jobDecision {
 	rec, f := r.rec, j.queue
 	if rec.State == StateSucceeded && rec.Attempts >= (rules.Attempts+1)/2 {
@@ -41,8 +44,8 @@ func (j *job) spareLastAttempt(r jobDecision, a *Response, rules *function.Retry
 	if rec.State != StateDead || !asked || !othersSucceed || rules.Attempts < minAttemptsToSpare || rec.Spared >= maxSpared {
 		return r
 	}
-	// The calls are spread over a part of the time that all of them need. That time is overestimated at first, because they have
-	// come back together.
+	// Spread the retries over a part of the time that the backlog needs. That time is overestimated at first, when all
+	// retries arrive together, so an exponential backoff caps it.
 	spread := rules.MaxWait
 	if p := j.q.Progress(f.ref); p.PerSecond > 0 {
 		needed := float64(p.Queued+p.Running+p.Retrying) / p.PerSecond * float64(time.Second)

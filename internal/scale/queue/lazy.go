@@ -18,7 +18,7 @@ import (
 // firstOpenTimeout is how long operations wait for the first attempt to open the store.
 const firstOpenTimeout = 5 * time.Second
 
-// LazyQueueConfig configures a Lazy.
+// LazyQueueConfig configures a LazyQueue.
 type LazyQueueConfig struct {
 	// Open opens the store. It returns the configuration of the queue, and what closes the store.
 	Open func(context.Context) (Config, io.Closer, error)

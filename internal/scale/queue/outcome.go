@@ -125,7 +125,7 @@ func (j *job) ack() (acked bool) {
 }
 
 // redeliverAfter makes the store deliver the call again after delay. The job ends first, because the next delivery may
-// start immediately. If the store does not respond, retry gives up before the lease ends: a late Retry would
+// start immediately. If the store does not respond, it gives up before the lease ends: a late Retry would
 // affect the next delivery.
 func (j *job) redeliverAfter(delay time.Duration) (later time.Time) {
 	j.release()

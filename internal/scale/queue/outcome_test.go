@@ -478,7 +478,7 @@ func TestResend(t *testing.T) {
 		if call.Resent != id.String() || call.CallID != id.CallID() || again == id {
 			t.Errorf("got new call %+v", call)
 		}
-		// The dead letter was not deleted. A second Resend creates no second call.
+		// The dead letter was not deleted. A second ResendDeadLetter creates no second call.
 		if twice, err := weir.ResendDeadLetter(ctx, id); err != nil || twice != again {
 			t.Errorf("second Resend: got %s, %v, want %s", twice, err, again)
 		}

@@ -24,22 +24,22 @@ type RetryStats struct {
 	Until time.Time `json:"until,omitzero"`
 }
 
-// laneActivity is what one instance does with the calls of a lane. Retries.Waiting is not set.
+// laneActivity is what one instance does with the calls of a lane. RetryStats.Waiting is not set.
 type laneActivity struct {
 	RetryStats
-	// Jobs are the calls that it has fetched and not returned. Held are those of its pacer.
+	// Jobs counts the calls that the instance is working on, and Held those that its pacer holds.
 	Jobs int `json:"jobs,omitempty"`
 	Held int `json:"held,omitempty"`
 	// Running are the jobs that have a slot in a pod. EndedPerSecond is the result of its completionRate.
 	Running        int     `json:"running,omitempty"`
 	EndedPerSecond float64 `json:"endedPerSecond,omitempty"`
-	// RanAt is that of its functionQueue.
+	// RanAt is functionQueue.ranAt.
 	RanAt int64 `json:"ranAt,omitempty"`
 	// Delays is true if a call that it has delayed is not due yet.
 	Delays bool `json:"delays,omitempty"`
-	// FirstWorks is that of its outcomes. Under a limit, one instance may have had all successes.
+	// FirstWorks is failureDetector.firstWorks. It is shared because under a rate limit, one instance may get all successes.
 	FirstWorks bool `json:"firstWorks,omitempty"`
-	// LateSuccessAt is that of its functionQueue, for the same reason.
+	// LateSuccessAt is functionQueue.lateSuccessAt, which is shared for the same reason.
 	LateSuccessAt int64 `json:"lateSuccessAt,omitempty"`
 }
 
@@ -61,7 +61,7 @@ type peerActivity struct {
 	reports map[uint64]activityReport
 }
 
-// receiveReport takes the report of any instance.
+// receiveReport stores the activityReport of another instance.
 func (q *Queue) receiveReport(text string) {
 	r := activityReport{received: time.Now()}
 	if json.Unmarshal([]byte(text), &r) != nil || r.Instance == q.peers.instance {
@@ -92,7 +92,8 @@ func (p *peerActivity) addTo(sum laneActivity, lane Lane, b Backlog) laneActivit
 			sum.Slowed, sum.LastStatus, sum.Until = a.Slowed, a.LastStatus, a.Until
 		}
 	}
-	// The numbers are of different moments, so while calls run, a difference alone is no sign of a delayed one.
+	// Delivered items that are not jobs wait for a retry. But the two numbers were read at different moments, so while calls
+	// run, their difference counts only if an instance reports a delayed call.
 	if sum.Delays || sum.Jobs == 0 {
 		sum.Waiting = max(min(sum.Held, b.Items), b.Delivered-sum.Jobs)
 	}

@@ -15,10 +15,10 @@ import (
 const (
 	// outageProbeInterval is the time between two retries in an Outage, unless few calls are held.
 	outageProbeInterval = time.Second
-	// lateStageTokenCost is how many starts a call beyond the early stage counts for while RateLimited. It exceeds retriesPerSuccess, so
-	// that these calls stay below the limit.
+	// lateStageTokenCost is how many tokens a retry after retryStageEarly costs while RateLimited. It exceeds
+	// retriesPerSuccess, so that calls with few attempts left are retried more slowly than the rate limit allows.
 	lateStageTokenCost = 1.5
-	// retryBurstWindow is for how long unused starts are saved up.
+	// retryBurstWindow is how long a tokenBucket accumulates unused tokens.
 	retryBurstWindow = 250 * time.Millisecond
 	// Held calls are recalled every minRedeliverInterval to maxRedeliverInterval, depending on the rate.
 	minRedeliverInterval = 20 * time.Millisecond
@@ -38,7 +38,7 @@ type retryStage int
 const (
 	retryStageEarly retryStage = iota // up to half
 	retryStageLate
-	retryStageLast // all but one, which is not risked in an Outage
+	retryStageLast // one attempt is left, which is not risked in an Outage
 	numRetryStages
 )
 
@@ -52,28 +52,31 @@ func stageOf(attempts int, rules *function.RetryPolicy) retryStage {
 	return retryStageLast
 }
 
-// retryPacer slows down the retries of one function while it has a FailureMode. While RateLimited, they start a little faster than
-// calls succeed. In an Outage, single ones find out when it has ended. It never delays a first attempt.
+// retryPacer slows down the retries of one function while it has a FailureMode. While RateLimited, retries start a little
+// faster than calls succeed. In an Outage, occasional retries probe whether the function has recovered. First attempts
+// are never delayed.
 //
-// The other retries are held: they go back to the store with a long delay, which is no attempt, and are recalled when
-// it is their turn. So they cost nothing while they wait, and return by themselves if this instance dies.
+// All other retries are held: they go back to the store with a long delay, without using up an attempt. When a retry may
+// start, the pacer recalls it with Store.RedeliverNow. A held call thus needs little memory, and is still delivered again
+// if this instance dies.
 type retryPacer struct {
 	log *slog.Logger
 
 	mu       sync.Mutex
 	outcomes failureDetector
-	// held has the held calls by stage. The newest is recalled first, so that a call that polls gets to its end. Once a retry
-	// has succeeded, they take turns in an Outage, or each pause of a quota would cost the same calls their attempts.
+	// held has the held calls by stage. The newest is normally recalled first, so that a polling call gets the several
+	// attempts that it needs. In an Outage after a retry has succeeded, the oldest goes first. Otherwise the same calls
+	// would spend their attempts as probes each time that a quota runs out.
 	held      [numRetryStages][]heldCall
 	heldSince time.Time // zero while none is held
-	// starts limits the retries that start, and recalls those that are recalled. Not every retry was recalled, and
-	// another instance may get one that was.
+	// starts limits how fast retries start, and recalls limits how fast they are recalled. They are separate because retries
+	// also arrive without a recall, and a recalled one may go to another instance.
 	starts, recalls tokenBucket
-	// released is the size of the last batch that was recalled at releasedAt, without a FailureMode.
+	// After a FailureMode has ended, held calls are recalled in batches. These are the size and the time of the last one.
 	released   int
 	releasedAt time.Time
 
-	started   float64 // retries, as they had faded at startedAt
+	started   float64 // an exponentially decaying count of retries, as of startedAt
 	startedAt time.Time
 	lastDue   time.Time // of the calls that this instance has delayed
 	logged    FailureMode
@@ -102,7 +105,8 @@ func (a *tokenBucket) take(now time.Time, perSecond, cost float64) bool {
 	return true
 }
 
-// recordAttempt adds the result of an attempt of a call that has had earlier ones. It returns the beginning of an Outage, or zero.
+// recordAttempt records the result of an attempt. earlier is the number of the call's previous attempts. It returns when
+// the current Outage began, or zero.
 func (p *retryPacer) recordAttempt(now time.Time, rules *function.RetryPolicy, earlier int, a *Response, took time.Duration) (outageSince time.Time) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -142,7 +146,8 @@ func (p *retryPacer) adoptReportedOutage(since time.Time, status int) {
 	p.outcomes.adoptReportedOutage(since, status)
 }
 
-// retriesPerSecond returns how many retries may start in a second. In a long Outage, few calls must make their attempts last.
+// retriesPerSecond returns how many retries may start in a second. In a long Outage with few held calls, probes become
+// rarer, so that they do not use up the attempts of these calls.
 func (p *retryPacer) retriesPerSecond(now time.Time, trouble FailureMode) float64 {
 	if trouble == RateLimited {
 		return p.outcomes.rateLimitedRetriesPerSecond()
@@ -151,18 +156,19 @@ func (p *retryPacer) retriesPerSecond(now time.Time, trouble FailureMode) float6
 	return 1 / max(outageProbeInterval, age/time.Duration(1+len(p.held[p.nextStage()]))).Seconds()
 }
 
-// tryStartRetry takes the start of one call from a, if it is that call's turn.
+// tryStartRetry reports whether a retry in stage s may start now. If so, it takes the retry's tokens from a.
 func (p *retryPacer) tryStartRetry(a *tokenBucket, now time.Time, rules *function.RetryPolicy, trouble FailureMode, s retryStage) bool {
 	cost := 1.0
 	if trouble == RateLimited {
-		cost = p.outcomes.recoverableRatio(now, rules, s) // or bad records would use up the starts of the good ones
+		cost = p.outcomes.recoverableRatio(now, rules, s) // otherwise calls with bad input would use up the tokens
 		if s != retryStageEarly {
 			cost *= lateStageTokenCost
 		}
 	}
 	isTurn := s <= p.nextStage()
-	// Until a retry has succeeded, one call goes on with its attempts, because the function may only let its callers poll.
-	// Otherwise it keeps them, because it may meet a rate limit after the Outage.
+	// If no retry has ever succeeded, the apparent Outage may be a function that uses retries for polling. A call may then
+	// go on into the late stage to find out. Otherwise earlier stages go first, so that each call has attempts left for a
+	// rate limit after the Outage.
 	if trouble == Outage {
 		isTurn = s != retryStageLast && (isTurn || !p.outcomes.retryWorks)
 	}
@@ -281,7 +287,7 @@ func (p *retryPacer) popHeldInto(receipts []Receipt, now time.Time) []Receipt {
 
 func (c heldCall) isDue(now time.Time) bool { return c.due <= now.Add(redeliverMargin).Unix() }
 
-// dropDueCalls drops the oldest calls if they return by themselves.
+// dropDueCalls drops the leading calls whose delay is about to expire, because the store delivers them without a recall.
 func dropDueCalls(calls []heldCall, now time.Time) []heldCall {
 	for len(calls) > 0 && calls[0].isDue(now) {
 		calls[0], calls = heldCall{}, calls[1:]

@@ -14,7 +14,7 @@ const (
 	// maxPrefetch and maxPrefetchBytes limit the calls that are fetched in advance.
 	maxPrefetch      = 64
 	maxPrefetchBytes = 4 << 20
-	// maxCallsInTransit limits the calls that make up for a slow store.
+	// maxCallsInTransit limits the extra calls that are fetched to hide the latency of the store.
 	maxCallsInTransit = 128
 )
 

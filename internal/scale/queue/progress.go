@@ -12,7 +12,7 @@ import (
 // Progress counts the calls of a function, in all instances. It is up to two seconds old. With very many dead letters,
 // their number can be older.
 type Progress struct {
-	// Queued calls wait for a replica or a slot, Running ones have one, and Retrying is Retries.Waiting.
+	// Queued calls wait for a replica or a slot, Running ones have one, and Retrying is RetryStats.Waiting.
 	Queued   int `json:"queued"`
 	Running  int `json:"running"`
 	Retrying int `json:"retrying"`
@@ -36,7 +36,7 @@ func (q *Queue) Progress(ref function.Ref) Progress {
 	return f.progress
 }
 
-// setStatus keeps the number of dead letters, which are counted apart.
+// setStatus replaces the lane's status, except for the number of dead letters, which setDeadCount sets.
 func (f *functionQueue) setStatus(retries RetryStats, p Progress) {
 	if p.Queued > 0 && f.lane != CallbackLane {
 		p.Hold = f.allowance(time.Now()).hold
@@ -50,7 +50,7 @@ func (f *functionQueue) setStatus(retries RetryStats, p Progress) {
 	f.retries, f.progress = retries, p
 }
 
-// applyRate names the rate, and corrects the time left, which takes long to measure at a slow rate.
+// applyRate sets HeldToRate, and raises SecondsLeft to what the rate requires, because a low rate takes long to measure.
 func (p *Progress) applyRate(r function.Rate, retries RetryStats) {
 	p.HeldToRate = r.Text
 	if r.IsSet() && retries.Slowed != Outage {
@@ -64,7 +64,7 @@ func (f *functionQueue) setDeadCount(n int) {
 	f.progress.Dead = n
 }
 
-// progressOf divides the items of a lane by the activity of all instances.
+// progressOf splits the items of a lane into queued, running and retrying calls. sum is the activity of all instances.
 func progressOf(items int, sum laneActivity) Progress {
 	p := Progress{Running: min(sum.Running, items)}
 	p.Retrying = min(sum.Waiting, items-p.Running)
@@ -72,7 +72,7 @@ func progressOf(items int, sum laneActivity) Progress {
 	if sum.EndedPerSecond <= 0 {
 		return p
 	}
-	// Three digits, because a call may take an hour.
+	// Round to three significant digits, because the rate can be as low as one call an hour.
 	scale := math.Pow(10, max(0, 2-math.Floor(math.Log10(sum.EndedPerSecond))))
 	p.PerSecond = math.Round(sum.EndedPerSecond*scale) / scale
 	// The rate says nothing about when a delay or an outage ends.
@@ -142,7 +142,7 @@ func (q *Queue) countDeadLetters(ctx context.Context) {
 		start := time.Now()
 		dead, err := q.cfg.Store.CountDeadLetters(ctx)
 		pause := pollInterval
-		if err == nil { // poll logs that the store does not respond
+		if err == nil { // pollBacklogs logs that the store does not respond
 			for lane := range dead {
 				q.queueOf(lane)
 			}

@@ -1,9 +1,23 @@
-// Package queue processes asynchronous calls: it decides when a call runs, how many run at once,
-// what counts as an attempt, when the next one is, and what happens to the response. A Store stores
-// the calls, and Pods delivers them to functions.
+// Package queue processes asynchronous calls. It decides when a call runs, how many run at once, what counts as an
+// attempt, when to retry, and what happens to the response. A Store keeps the calls, and a Deliverer sends them to
+// functions.
 //
-// A call is processed at least once. The client gets its acknowledgement after the Store has the
-// call, and the call is removed after its outcome is stored.
+// Delivery is at least once: the client gets its acknowledgement after the Store has the call, and the call is removed
+// only after its outcome has been stored. A call that expires or is canceled may never run.
+//
+// The comments use these terms:
+//
+//   - An instance is one weir process. Several instances can share a Store.
+//   - A lane is a queue within the Store. Each function has one, and all callbacks share another.
+//   - An item is a call or callback in a lane. It never changes.
+//   - A record has the state of a call, and finally its result. It is stored apart from the item.
+//   - A delivery leases an item to one instance, which works on it as a job.
+//   - An attempt is a delivery that has reached a handler. A rejection before that does not use up an attempt.
+//   - A dead letter is a failed call that is kept so that it can be sent again. If there is no room for it, the call is
+//     parked: it stays in its lane, and does not run again.
+//
+// To follow a call through the code, read Queue.Submit, worker.run, functionQueue.allowance, job.deliver, decide and
+// job.storeOutcome.
 package queue
 
 import (
@@ -58,7 +72,7 @@ type Store interface {
 	// AckAll is like Ack for each of one or more deliveries, but cheaper. It need not repeat a failed request. After
 	// an error, some of the items may be removed.
 	AckAll(ctx context.Context, deliveries []Delivery) error
-	// RedeliverNow ends the delays of items of a lane, which must not be over yet. It may be lost.
+	// RedeliverNow ends the delay of items early. Their delays must not have expired yet. The request may be lost.
 	RedeliverNow(lane Lane, receipts []Receipt) error
 	// Backlogs returns the number of items of all lanes that are not empty.
 	Backlogs(ctx context.Context) (map[Lane]Backlog, error)
@@ -172,8 +186,8 @@ type EncodedRecord struct {
 	Data []byte
 }
 
-// Backlog is the number of items in a lane. Delivered of them are being processed or delayed by
-// Retry.
+// Backlog counts the items in a lane. Delivered counts those among them that are being processed, or are delayed by
+// Delivery.Retry.
 type Backlog struct{ Items, Delivered int }
 
 // StoredDeadLetter is a dead letter as it is stored. Seq is its number among the dead letters.

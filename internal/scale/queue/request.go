@@ -5,7 +5,7 @@ import (
 	"strings"
 )
 
-// requestPreviewSize is how much of a body a Request has: enough to tell which record of a dataset it is.
+// requestPreviewSize is how much of a body a RequestPreview has: enough to tell which record of a dataset it is.
 const requestPreviewSize = 1 << 10
 
 // RequestPreview is the beginning of a call's request, as GET /system/async-calls/ID returns it. Those who only know the ID

@@ -13,7 +13,8 @@ import (
 )
 
 const (
-	// parallelReads runs of records are read at once. Their length grows up to maxRecordsPerReader while the records are small.
+	// parallelReads goroutines each read a range of records. The ranges grow up to maxRecordsPerReader while records are
+	// small.
 	parallelReads       = 32
 	maxRecordsPerReader = 16
 	// A page of results ends after this many bytes, or after this time.
@@ -37,8 +38,8 @@ func (in *Inspector) LastResultPosition(ctx context.Context) (uint64, error) {
 	return in.store.LastRecordSequence(ctx)
 }
 
-// Results returns the calls of a function that have ended after a position, in that order, if their X-Call-Id has a
-// prefix and their results are still stored. A call may be returned twice.
+// Results returns the stored results of a function's calls whose X-Call-Id begins with callIDPrefix. They are in the
+// order in which the calls ended, beginning after the given position. A call may be returned twice.
 func (in *Inspector) Results(ctx context.Context, ref function.Ref, callIDPrefix string, after uint64) (ResultPage, error) {
 	last, err := in.LastResultPosition(ctx)
 	if err != nil {

@@ -7,28 +7,33 @@ import (
 	"time"
 )
 
-// A call leaves the store only after what it has caused has entered: its callback, or the calls that its handler queues. So no
-// lane may take all room. A lane may hold a multiple of the bytes that are still free, as a port of a network switch may of
-// the shared buffer. A lane that is nearly empty may also use a reserve, so that the last stage of a pipeline can always go on.
+// share limits the size of a lane, as a multiple of the store's free bytes. Network switches divide a shared buffer among
+// their ports in the same way (dynamic thresholds).
+//
+// A call leaves the store only after its callback, or the calls that its handler queues, have been stored. A lane that
+// filled the store would therefore deadlock. A nearly empty lane may also use a reserve, so that the last stage of a
+// pipeline can always make progress.
 type share int64
 
 const (
-	// newCallShare gives a lone function 15/16 of the room. Several full lanes approach equal parts as they move.
+	// newCallShare lets a single function use 15/16 of the room. Several full lanes converge to equal parts as their calls
+	// end.
 	newCallShare share = 15
 	// callbackShare is higher, so that accepted work goes first.
 	callbackShare share = 31
 	// resendShare is higher again, because parked calls may fill a lane until dead letters are resent into it.
 	resendShare share = 255
-	// wholeShare is for a weir that stops. No room becomes free then, and a call that cannot end would run again.
+	// wholeShare applies during shutdown. No more room is freed then, and a call whose callback does not fit would run
+	// again.
 	wholeShare share = 1 << 16
 )
 
 const (
-	// The reserve has room for a largest item of reserveLanes lanes, but is at most an eighth of the store.
+	// The reserve is enough for reserveLanes items of the maximum size, but is at most an eighth of the store.
 	reserveLanes = 64
 	// itemOverhead is about what a store adds to an item.
 	itemOverhead = 150
-	// The usage is read again after usageMaxAge, or when this instance has added one of usageParts of the free bytes. While
+	// The usage is read again after usageMaxAge, or when this instance has added 1/usageParts of the free bytes. While
 	// a lane has no room or the disk is filling, it is read after usageMinAge.
 	usageMaxAge = time.Second
 	usageMinAge = 20 * time.Millisecond
@@ -65,11 +70,11 @@ func (a *amount) add(other amount) { a.items, a.bytes = a.items+other.items, a.b
 
 type laneRoom struct {
 	items int64
-	// writing is being stored. unread has what the running read of the usage may not include.
+	// writing has the items that are being stored. unread has those that the latest read of the usage may have missed.
 	writing, unread amount
 	// seen is what this instance has added since the lane was last empty.
 	seen amount
-	// lastSize is that of the last item that this instance has had for the lane, or 0.
+	// lastSize is the size of the last item that this instance has tried to add, or 0.
 	lastSize int64
 	movedAt  time.Time
 }
@@ -85,7 +90,8 @@ type roomKeeper struct {
 	mu     sync.Mutex
 	usage  Usage // zero if it is not known
 	readAt time.Time
-	// added is what usage may not include, and addedAtRead its value at readAt.
+	// reserve is the result of Reserve. added counts the bytes from this instance that usage may not include yet, and
+	// addedAtRead is its value at readAt.
 	reserve, added, addedAtRead int64
 	lanes                       map[Lane]*laneRoom
 }
@@ -127,9 +133,10 @@ func (k *roomKeeper) take(lane Lane, size int, s share) (done func(stored bool),
 	}, true
 }
 
-// fits is the rule. A store counts the items of a lane, but knows only the bytes of all, so they are taken to be as large as
-// the new one, unless this instance has seen that they are smaller. Thereby a small call still passes where large ones wait.
-// The caller holds mu, as for free, count and lane.
+// fits reports whether a lane may take another item of the given size. The store does not know the bytes of a single
+// lane, so they are estimated: its items are assumed to be as large as the new one, unless this instance has seen that
+// they are smaller. A small call can therefore fit while large ones wait. The caller holds mu, as for free, count and
+// lane.
 func (k *roomKeeper) fits(l *laneRoom, size int64, s share) bool {
 	held := min(l.items*size, l.seen.bytes+max(0, l.items-l.seen.items)*size)
 	held = min(held+l.items*itemOverhead, k.usage.Bytes+k.added)
@@ -137,12 +144,12 @@ func (k *roomKeeper) fits(l *laneRoom, size int64, s share) bool {
 	case k.usage.MaxBytes == 0:
 		return true
 	case s == newCallShare && k.usage.DiskFree < -k.usage.DiskReserve/2:
-		return false // it may come from anybody, and the results of accepted calls need the rest
+		return false // the rest of the disk is for the results of accepted calls
 	}
 	return held <= k.reserve/reserveLanes || size <= k.free() && held/int64(s) <= k.free()
 }
 
-// free is without the reserve.
+// free returns the free bytes, not counting the reserve.
 func (k *roomKeeper) free() int64 {
 	return min(k.usage.MaxBytes-k.reserve-k.usage.Bytes, k.usage.DiskFree) - k.added
 }

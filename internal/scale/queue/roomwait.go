@@ -67,9 +67,9 @@ func (w *roomWaiters) take(ctx context.Context, lane Lane, size int, s share) (d
 	return done, ok
 }
 
-// patience is how a job watches the waits for room that its writes cause.
+// patience is a context value with which a job observes and cancels the waits for room within its writes.
 type patience struct {
-	// until ends the waits, but no write.
+	// until cancels the waits, but not the writes. waiting is called when a wait begins.
 	until   context.Context
 	waiting func()
 }
@@ -80,7 +80,7 @@ func withPatience(ctx, until context.Context, waiting func()) context.Context {
 	return context.WithValue(ctx, patienceKey{}, patience{until, waiting})
 }
 
-// beginRoomWait returns the context of a wait within the write that ctx is for.
+// beginRoomWait returns the context for one wait for room. ctx is the context of the write, and may carry a patience.
 func beginRoomWait(ctx context.Context) (context.Context, context.CancelFunc) {
 	if p, ok := ctx.Value(patienceKey{}).(patience); ok {
 		p.waiting()

@@ -31,7 +31,7 @@ func (q *Queue) Run(ctx context.Context, pods Deliverer) error {
 }
 
 // Drain stops fetching calls, requeues the waiting ones, and returns when the running ones have
-// ended. If ctx ends first, they are interrupted and requeued too. Submit, Call and Cancel still
+// ended. If ctx ends first, they are interrupted and requeued too. Submit, LookUpCall and Cancel still
 // work afterwards.
 func (q *Queue) Drain(ctx context.Context) error {
 	q.stopFetching()

@@ -15,7 +15,7 @@ const (
 	// Otherwise late timers would lower the rate.
 	rateSlackShare = 0.05
 	minRateSlack   = 5 * time.Millisecond
-	// tokensPerStart lets a burst, which is a whole number, include that slack.
+	// tokensPerStart scales the tokens, so that the limiter's burst, which is an integer, can include that slack.
 	tokensPerStart = 1000
 	// rateFetchAhead is how long before its start a call may be fetched. It is well below maxPrefetchWait.
 	rateFetchAhead = 200 * time.Millisecond
@@ -50,7 +50,8 @@ func (r *startRate) available(now time.Time, perSecond float64) (due, soon int, 
 	return int(starts), int(ahead), again
 }
 
-// countStart is called when a call gets a slot. It makes no debts, because a call that pods reject gets several slots for one attempt.
+// countStart is called when a call gets a slot. It never takes the tokens below zero, because a call that pods reject
+// gets several slots for one attempt.
 func (r *startRate) countStart(now time.Time) {
 	r.mu.Lock()
 	defer r.mu.Unlock()

@@ -12,7 +12,8 @@ import (
 	"github.com/weir-run/weir/internal/base/wait"
 )
 
-// StoreStatus has what waits in the store apart from the calls of existing functions, and what is full.
+// StoreStatus is the response to GET /system/async-store. It reports waiting callbacks, calls of missing functions, and
+// the parts of the store that are full.
 type StoreStatus struct {
 	// Callbacks counts those that are being sent or wait.
 	Callbacks int           `json:"callbacks"`

@@ -89,7 +89,8 @@ func (q *Queue) put(ctx context.Context, m *Message, key string, s share) (_ ID,
 	return ID{m.Nonce, seq}, duplicate, nil
 }
 
-// OncePutter is a Store that can recognize a repeated call by the call itself, so that its key takes no memory once it has ended.
+// OncePutter is a Store that detects a duplicate from the queued call or its record. It needs no separate record for the
+// Idempotency-Key, which saves memory for large datasets.
 type OncePutter interface {
 	// CanPutOnce reports whether PutOnce may be called.
 	CanPutOnce() bool
@@ -98,11 +99,11 @@ type OncePutter interface {
 	PutOnce(ctx context.Context, lane Lane, call []byte, nonce Nonce, ahead Ahead) (seq uint64, duplicate bool, err error)
 }
 
-// Ahead is at most what a lane has before a new call, from all clients.
+// Ahead is an upper bound on the items and bytes that precede a new call in its lane.
 type Ahead struct{ Items, Bytes int64 }
 
-// oncePutterFor returns nil unless a call is stored with PutOnce. Its key then lasts as long as its result, which suits only
-// keys that are never used for another call.
+// oncePutterFor returns the store if m is to be stored with PutOnce, and otherwise nil. PutOnce remembers a key for as
+// long as the result, which can exceed Config.Window. It is therefore used only for datasets, which never reuse a key.
 func (q *Queue) oncePutterFor(m *Message) OncePutter {
 	store, ok := q.cfg.Store.(OncePutter)
 	if ok && m.Keyed && m.isOfDataset() && q.cfg.ResultTTL >= q.cfg.Window && store.CanPutOnce() {

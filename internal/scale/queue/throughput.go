@@ -5,8 +5,8 @@ import (
 	"time"
 )
 
-// throughput measures how many calls end while the store responds. Calls that are shorter than that are rarely running,
-// so their number says nothing about how many the pods can take.
+// throughput measures how many calls end during a round trip to the store. If calls are shorter than a round trip, few
+// are running at any moment, so the number of running calls would underestimate how many to prefetch.
 type throughput struct {
 	// roundTrip is the average duration of a fetch.
 	roundTrip time.Duration
