@@ -24,7 +24,7 @@ type AutoLimit struct {
 	// whether a resource guard currently rejects requests.
 	GuardTripped func() bool
 	// Lasting, if set, is called by Run every tickInterval. It returns how many slots belong to
-	// connections that do not end by themselves, such as WebSockets. They are added to the
+	// long-lived connections, which do not end by themselves, such as WebSockets. They are added to the
 	// limit, up to its maximum. Do not call Observe for them.
 	Lasting func() int
 	// Unused, if set, is called like Lasting. It returns how many requests have a slot, but still
@@ -151,18 +151,18 @@ func (a *AutoLimit) Run(ctx context.Context) {
 	}
 }
 
-// decideLimit keeps lasting connections out of the search, which would wait for their end.
+// decideLimit keeps long-lived connections out of the search, which would wait for their end.
 func (a *AutoLimit) decideLimit(s sample) limitDecision {
-	lasting, unused := 0, 0
+	longLived, unused := 0, 0
 	if a.Lasting != nil {
-		lasting = a.Lasting()
+		longLived = a.Lasting()
 	}
 	if a.Unused != nil {
 		unused = a.Unused()
 	}
-	s.running = max(0, s.running-float64(lasting+unused)*s.seconds)
+	s.running = max(0, s.running-float64(longLived+unused)*s.seconds)
 	d := a.search.tick(s, a.guardTripped())
-	d.limit, d.cause = min(d.limit+lasting, a.search.highest), cmp.Or(d.cause, CauseLasting)
+	d.limit, d.cause = min(d.limit+longLived, a.search.highest), cmp.Or(d.cause, CauseLasting)
 	return d
 }
 

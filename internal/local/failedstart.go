@@ -63,8 +63,8 @@ func (s *memoryReservation) clearBackoffAfterOOM() (byPause bool) {
 }
 
 // killedDuringBackoff reports whether the last process of r was killed because of the pause. It takes the lock itself.
-func (k *scheduler) killedDuringBackoff(r *replica) bool {
-	k.provider.mu.Lock()
-	defer k.provider.mu.Unlock()
+func (sc *scheduler) killedDuringBackoff(r *replica) bool {
+	sc.provider.mu.Lock()
+	defer sc.provider.mu.Unlock()
 	return r.killedDuringBackoff
 }

@@ -56,7 +56,7 @@ type Config struct {
 	// MaxReplicas limits the replicas of all functions that are awake. The default is DefaultMaxReplicas.
 	// During an update there may be one more for each function.
 	MaxReplicas int
-	// Uses is autoscaler.Autoscaler.Uses. If it is nil, there are no requests.
+	// Uses is autoscaler.Autoscaler.Usages. If it is nil, there are no requests.
 	Uses func() map[function.Ref]autoscaler.Usage
 	// HoldTime is the default of weir/hold-timeout.
 	HoldTime time.Duration

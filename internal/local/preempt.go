@@ -37,12 +37,12 @@ type preemption struct {
 	agreed bool
 }
 
-// applyStepsInBatch takes the steps. Their indexes refer to reservations.
-func (k *scheduler) applyStepsInBatch(steps []capacity.Step, reservations []*memoryReservation, free int64, now time.Time) {
-	k.provider.batchStops(func() { k.applyEachStep(steps, reservations, free, now) })
+// applyStepsInBatch calls applySteps, and batches the stops that the steps cause. Their indexes refer to reservations.
+func (sc *scheduler) applyStepsInBatch(steps []capacity.Step, reservations []*memoryReservation, free int64, now time.Time) {
+	sc.provider.batchStops(func() { sc.applySteps(steps, reservations, free, now) })
 }
 
-func (k *scheduler) applyEachStep(steps []capacity.Step, reservations []*memoryReservation, free int64, now time.Time) {
+func (sc *scheduler) applySteps(steps []capacity.Step, reservations []*memoryReservation, free int64, now time.Time) {
 	held := map[*workload]bool{}
 	for _, step := range steps {
 		s, other := reservations[step.Replica], reservations[step.For].replica.def.ref
@@ -51,7 +51,7 @@ func (k *scheduler) applyEachStep(steps []capacity.Step, reservations []*memoryR
 			step.Action = capacity.ActionWait
 		}
 		admits := step.Action == capacity.ActionOvercommit || step.Action == capacity.ActionAdmit
-		if admits && s.requeueStoppingSleeper(free) || step.Action == capacity.ActionOvercommit && k.provider.stopDependenciesEarlyFor(s) {
+		if admits && s.requeueStoppingSleeper(free) || step.Action == capacity.ActionOvercommit && sc.provider.stopDependenciesEarlyFor(s) {
 			return // the other steps assume that s wakes now
 		}
 		switch step.Action {
@@ -61,20 +61,20 @@ func (k *scheduler) applyEachStep(steps []capacity.Step, reservations []*memoryR
 			} else if s.replica.stopping && s.pid != 0 {
 				s.setOOMScore([]byte(maxOOMScoreAdj))
 			}
-			k.admit(s, now)
+			sc.admit(s, now)
 		case capacity.ActionAdmit:
-			k.admit(s, now)
+			sc.admit(s, now)
 		case capacity.ActionWait:
-			s.waiting, s.shortage = k.explainWait(s, step.Shortage, other), step.Shortage
+			s.waiting, s.shortage = sc.explainWait(s, step.Shortage, other), step.Shortage
 		case capacity.ActionRefuse:
-			s.waiting, s.shortage = k.explainWait(s, step.Shortage, other), step.Shortage
-			k.refuse(s, step.Shortage, free, now)
+			s.waiting, s.shortage = sc.explainWait(s, step.Shortage, other), step.Shortage
+			sc.refuse(s, step.Shortage, free, now)
 		case capacity.ActionReplace:
 			if old := s.replicaToReplace(); old != nil && !old.isStopRequested() && !old.hasStoppingDependent() { // it would linger, and free nothing
 				w.stop(old)
 			}
 		case capacity.ActionPreempt:
-			k.requestPreemption(w, why)
+			sc.requestPreemption(w, why)
 		case capacity.ActionHoldRequests:
 			held[w] = true
 		case capacity.ActionDrain:
@@ -86,13 +86,13 @@ func (k *scheduler) applyEachStep(steps []capacity.Step, reservations []*memoryR
 			w.stopForPreemption(why)
 		}
 	}
-	for _, w := range k.provider.functions {
+	for _, w := range sc.provider.functions {
 		m := &w.memory
 		m.paused = held[w] || m.preemption != nil && (m.paused || m.preemption.agreed)
 	}
 }
 
-func (k *scheduler) admit(s *memoryReservation, now time.Time) {
+func (sc *scheduler) admit(s *memoryReservation, now time.Time) {
 	if !s.admission.isQueued() {
 		return
 	}
@@ -100,7 +100,7 @@ func (k *scheduler) admit(s *memoryReservation, now time.Time) {
 	s.waiting, s.refusal = "", ""
 	s.admitted, s.grew, s.startTime = now, now, 0
 	s.answer = preemptUnanswered
-	s.requestsAtAdmission = k.uses[s.replica.def.ref].Pods[s.replica.name].Attempts
+	s.requestsAtAdmission = sc.uses[s.replica.def.ref].Pods[s.replica.name].Attempts
 	s.replica.oomKilled, s.replica.killedDuringBackoff = false, false
 	if s.replica.stopping {
 		s.start, s.outcome = warmupGrowing, startOutcomeKnown
@@ -117,24 +117,24 @@ func (k *scheduler) admit(s *memoryReservation, now time.Time) {
 	if s.acceptsControlMessages() {
 		s.resumeSleeperAfterDependencies(now)
 	}
-	k.provider.changed.Broadcast()
+	sc.provider.changed.Broadcast()
 }
 
 // explainWait returns function.MemoryStatus.Waiting.
-func (k *scheduler) explainWait(s *memoryReservation, shortage capacity.Shortage, other function.Ref) string {
+func (sc *scheduler) explainWait(s *memoryReservation, shortage capacity.Shortage, other function.Ref) string {
 	switch shortage {
 	case capacity.ShortageGroupLock:
 		return fmt.Sprintf("it is the turn of %s in the group %s", other, s.replica.def.spec.Group)
 	case capacity.ShortageRetryBackoff:
 		return "its last start has failed, and no other function sleeps for it before " + s.replica.workload.memory.failed.until.UTC().Format(time.RFC3339)
 	case capacity.ShortageReplicaQuota:
-		return fmt.Sprintf("all functions together may have %d replicas that are awake", k.provider.cfg.MaxReplicas)
+		return fmt.Sprintf("all functions together may have %d replicas that are awake", sc.provider.cfg.MaxReplicas)
 	}
 	return "too little memory is free"
 }
 
 // refuse makes the requests fail that wait for s.
-func (k *scheduler) refuse(s *memoryReservation, shortage capacity.Shortage, free int64, now time.Time) {
+func (sc *scheduler) refuse(s *memoryReservation, shortage capacity.Shortage, free int64, now time.Time) {
 	if !s.admission.isQueued() || s.refusal != "" {
 		return
 	}
@@ -142,7 +142,7 @@ func (k *scheduler) refuse(s *memoryReservation, shortage capacity.Shortage, fre
 	text := "it cannot run now, because " + s.waiting
 	switch shortage {
 	case capacity.ShortageMemory:
-		text += fmt.Sprintf(": it needs %d MiB, and %d MiB are free. %s. Add memory, or let them sleep", w.neededMemory()/mebibyte, free/mebibyte, k.describeMemoryHolders(w, now))
+		text += fmt.Sprintf(": it needs %d MiB, and %d MiB are free. %s. Add memory, or let them sleep", w.neededMemory()/mebibyte, free/mebibyte, sc.describeMemoryHolders(w, now))
 	case capacity.ShortageRetryBackoff:
 		text += ". If it is repaired, reload the stack file"
 	default:
@@ -150,7 +150,7 @@ func (k *scheduler) refuse(s *memoryReservation, shortage capacity.Shortage, fre
 	}
 	if now.Sub(w.memory.refusalLoggedAt) >= time.Minute {
 		w.memory.refusalLoggedAt = now
-		k.provider.Event(w.def.ref, function.Event{Warning: true, Reason: "NoRoom", Message: text})
+		sc.provider.Event(w.def.ref, function.Event{Warning: true, Reason: "NoRoom", Message: text})
 	}
 	if s.phase == capacity.PhaseNoProcess {
 		s.refusal, s.refused, s.queueMoved = text, now, now
@@ -162,8 +162,8 @@ func (k *scheduler) refuse(s *memoryReservation, shortage capacity.Shortage, fre
 }
 
 // describeMemoryHolders names the largest functions other than w.
-func (k *scheduler) describeMemoryHolders(w *workload, now time.Time) string {
-	all := slices.Collect(maps.Values(k.provider.functions))
+func (sc *scheduler) describeMemoryHolders(w *workload, now time.Time) string {
+	all := slices.Collect(maps.Values(sc.provider.functions))
 	all = slices.DeleteFunc(all, func(other *workload) bool { return other == w || other.usedMemory() == 0 })
 	slices.SortFunc(all, func(a, b *workload) int { return cmp.Compare(b.usedMemory(), a.usedMemory()) })
 	var names []string
@@ -171,7 +171,7 @@ func (k *scheduler) describeMemoryHolders(w *workload, now time.Time) string {
 		state := "idle"
 		if !other.isPreemptible() {
 			state = "without weir/zero"
-		} else if k.inUse(other, now) {
+		} else if sc.inUse(other, now) {
 			state = "in use"
 		}
 		names = append(names, fmt.Sprintf("%s (%d MiB, %s)", other.def.ref, other.usedMemory()/mebibyte, state))
@@ -183,26 +183,26 @@ func (k *scheduler) describeMemoryHolders(w *workload, now time.Time) string {
 }
 
 // cancelUnwantedStart scales a function to zero whose start nobody waits for, after a refusal or an OOM kill.
-func (k *scheduler) cancelUnwantedStart(s *memoryReservation, now time.Time) {
+func (sc *scheduler) cancelUnwantedStart(s *memoryReservation, now time.Time) {
 	expired := s.refusal != "" && now.Sub(s.refused) >= requestRefusalDuration
 	if expired {
 		s.refusal = ""
 	}
 	w := s.replica.workload
-	use := k.uses[w.def.ref]
+	use := sc.uses[w.def.ref]
 	wanted := use.HasOpenRequests() || len(use.NeededBy) > 0 || !w.isPreemptible() && w.def.spec.Group == ""
 	if !expired && !s.replica.oomKilled || !s.admission.isQueued() || s.replica.isStopRequested() || wanted || w.hasProcess() {
 		return
 	}
 	w.memory.oomKilled = s.replica.oomKilled
 	if s.replica.oomKilled {
-		k.provider.Event(w.def.ref, function.Event{Warning: true, Reason: reasonOOMKilled, Message: messageOOMKilled})
+		sc.provider.Event(w.def.ref, function.Event{Warning: true, Reason: reasonOOMKilled, Message: messageOOMKilled})
 	}
 	w.resize(0)
 }
 
 // requestPreemption lets the fwatchdogs of w check whether it is in use. Those that hibernate do so if it is not.
-func (k *scheduler) requestPreemption(w *workload, why preemption) {
+func (sc *scheduler) requestPreemption(w *workload, why preemption) {
 	w.memory.preemption = &why
 	for s := range w.reservations {
 		if !s.acceptsControlMessages() {
@@ -214,12 +214,12 @@ func (k *scheduler) requestPreemption(w *workload, why preemption) {
 			s.session.send(contract.ControlMessage{Kind: contract.ControlPreempt})
 		}
 	}
-	k.notify()
+	sc.notify()
 }
 
 // advancePreemption stops w when all its replicas have answered that they are unused. It first holds new requests back
 // for one round, so that none is served just before the stop.
-func (k *scheduler) advancePreemption(w *workload, use autoscaler.Usage, now time.Time) {
+func (sc *scheduler) advancePreemption(w *workload, use autoscaler.Usage, now time.Time) {
 	pending := w.memory.preemption
 	if pending == nil {
 		return
@@ -236,7 +236,7 @@ func (k *scheduler) advancePreemption(w *workload, use autoscaler.Usage, now tim
 		w.memory.recordDeclinedPreemption()
 	case !w.memory.paused:
 		pending.agreed = true
-		k.notify()
+		sc.notify()
 	default:
 		w.stopForPreemption(*pending)
 	}

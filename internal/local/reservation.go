@@ -64,14 +64,14 @@ type memoryReservation struct {
 
 // awaitAdmission waits until r may start a process, and returns false if it is stopped before. In both cases, call release
 // afterwards. It takes the lock itself.
-func (k *scheduler) awaitAdmission(r *replica) (admitted bool) {
-	s := &memoryReservation{scheduler: k, replica: r, disk: r.def.hibernationDisk(k.provider.tempDir)}
-	k.provider.mu.Lock()
-	defer k.provider.mu.Unlock()
+func (sc *scheduler) awaitAdmission(r *replica) (admitted bool) {
+	s := &memoryReservation{scheduler: sc, replica: r, disk: r.def.hibernationDisk(sc.provider.tempDir)}
+	sc.provider.mu.Lock()
+	defer sc.provider.mu.Unlock()
 	r.reservation = s
 	s.enqueue()
 	for s.admission.isQueued() && !r.stopping {
-		k.provider.changed.Wait()
+		sc.provider.changed.Wait()
 	}
 	return !r.stopping
 }
@@ -152,9 +152,9 @@ func (s *memoryReservation) setOOMScore(score []byte) {
 }
 
 // onEvent follows the events of a fwatchdog. It takes the lock itself.
-func (k *scheduler) onEvent(process *watchdogSession, e contract.Event) {
-	k.provider.mu.Lock()
-	defer k.provider.mu.Unlock()
+func (sc *scheduler) onEvent(process *watchdogSession, e contract.Event) {
+	sc.provider.mu.Lock()
+	defer sc.provider.mu.Unlock()
 	s := process.r.reservation
 	switch e.Kind {
 	case contract.EventAcceptsControl:
@@ -166,10 +166,10 @@ func (k *scheduler) onEvent(process *watchdogSession, e contract.Event) {
 		s.enqueue()
 	case contract.EventBackgroundStart:
 		s.wakeCause = wakeToRetry
-		k.notify()
+		sc.notify()
 	case contract.EventBackgroundStartEnded:
 		s.wakeCause = wakeOnDemand
-		k.notify()
+		sc.notify()
 	case contract.EventHibernated:
 		s.markAsleep()
 		s.stored = max(s.stored, e.Bytes)
@@ -183,10 +183,10 @@ func (k *scheduler) onEvent(process *watchdogSession, e contract.Event) {
 		}
 	case contract.EventUnused, contract.EventStopping:
 		s.answer = preemptAnsweredUnused
-		k.notify()
+		sc.notify()
 	case contract.EventInUse:
 		s.replica.workload.memory.recordDeclinedPreemption()
-		k.notify()
+		sc.notify()
 	case contract.EventOutOfMemory:
 		s.onOOMKill()
 	}
@@ -207,13 +207,13 @@ func (s *memoryReservation) markAsleep() {
 
 // onExit notices an OOM kill that fwatchdog has not reported, because it is a legacy one, or was the victim. It takes
 // the lock itself.
-func (k *scheduler) onExit(r *replica, code int) {
+func (sc *scheduler) onExit(r *replica, code int) {
 	if code != 128+int(syscall.SIGKILL) {
 		return
 	}
-	kills, _ := k.kills.TakeUnattributed(1)
-	k.provider.mu.Lock()
-	defer k.provider.mu.Unlock()
+	kills, _ := sc.kills.TakeUnattributed(1)
+	sc.provider.mu.Lock()
+	defer sc.provider.mu.Unlock()
 	if kills > 0 {
 		r.reservation.onOOMKill()
 	}
@@ -331,9 +331,9 @@ func (s *memoryReservation) replicaToReplace() *replica {
 }
 
 // extraStopGrace returns how much longer r may take to stop, because it has waited for admission. It takes the lock itself.
-func (k *scheduler) extraStopGrace(r *replica) time.Duration {
-	k.provider.mu.Lock()
-	defer k.provider.mu.Unlock()
+func (sc *scheduler) extraStopGrace(r *replica) time.Duration {
+	sc.provider.mu.Lock()
+	defer sc.provider.mu.Unlock()
 	if r.reservation.admission.isQueued() {
 		return r.def.grace
 	}

@@ -39,68 +39,68 @@ func newScheduler(p *Provider) *scheduler {
 }
 
 // notify causes a round. It needs no lock.
-func (k *scheduler) notify() {
+func (sc *scheduler) notify() {
 	select {
-	case k.wake <- struct{}{}:
+	case sc.wake <- struct{}{}:
 	default:
 	}
 }
 
 // run makes rounds until done is closed. It takes the lock itself.
-func (k *scheduler) run(done <-chan struct{}) {
+func (sc *scheduler) run(done <-chan struct{}) {
 	for {
 		var next <-chan time.Time
-		if pause := k.scheduleOnce(); pause > 0 {
+		if pause := sc.scheduleOnce(); pause > 0 {
 			next = time.After(pause)
 		}
 		time.Sleep(scheduleDebounce)
 		select {
 		case <-next:
-		case <-k.wake:
+		case <-sc.wake:
 		case <-done:
-			k.provider.mu.Lock()
-			defer k.provider.mu.Unlock()
-			k.provider.cachePeakMemory()
-			close(k.provider.sizes.unsaved)
+			sc.provider.mu.Lock()
+			defer sc.provider.mu.Unlock()
+			sc.provider.cachePeakMemory()
+			close(sc.provider.sizes.unsaved)
 			return
 		}
 	}
 }
 
 // scheduleOnce returns the time until the next one, or 0. It takes the lock itself, but not while it measures processes.
-func (k *scheduler) scheduleOnce() (untilNextRound time.Duration) {
-	uses := k.provider.cfg.Uses()
-	k.provider.mu.Lock()
-	k.uses = uses
-	due := k.updateReservations(time.Now())
-	k.provider.mu.Unlock()
+func (sc *scheduler) scheduleOnce() (untilNextRound time.Duration) {
+	uses := sc.provider.cfg.Uses()
+	sc.provider.mu.Lock()
+	sc.uses = uses
+	due := sc.updateReservations(time.Now())
+	sc.provider.mu.Unlock()
 
 	for _, m := range due {
 		m.measure()
 	}
 
-	k.provider.mu.Lock()
-	defer k.provider.mu.Unlock()
+	sc.provider.mu.Lock()
+	defer sc.provider.mu.Unlock()
 	now := time.Now()
 	for _, m := range due {
 		m.reservation.recordMeasurement(m, now)
 	}
-	for _, s := range k.reservations {
-		k.cancelUnwantedStart(s, now)
+	for _, s := range sc.reservations {
+		sc.cancelUnwantedStart(s, now)
 	}
-	reservations, snapshot := slices.Clone(k.reservations), k.snapshot(now)
-	k.applyStepsInBatch(capacity.Decide(snapshot), reservations, snapshot.Free, now)
-	for _, w := range k.provider.functions {
+	reservations, snapshot := slices.Clone(sc.reservations), sc.snapshot(now)
+	sc.applyStepsInBatch(capacity.Decide(snapshot), reservations, snapshot.Free, now)
+	for _, w := range sc.provider.functions {
 		w.publishMemory()
 	}
-	k.provider.cachePeakMemory()
-	return k.nextRoundIn()
+	sc.provider.cachePeakMemory()
+	return sc.nextRoundIn()
 }
 
 // updateReservations applies what has happened since the last round, and returns the measurements that are due.
-func (k *scheduler) updateReservations(now time.Time) (due []*memoryMeasurement) {
-	for _, s := range k.reservations {
-		use := k.uses[s.replica.def.ref]
+func (sc *scheduler) updateReservations(now time.Time) (due []*memoryMeasurement) {
+	for _, s := range sc.reservations {
+		use := sc.uses[s.replica.def.ref]
 		if s.admission.awaitsDependency() {
 			s.resumeSleeperAfterDependencies(now)
 		}
@@ -109,7 +109,7 @@ func (k *scheduler) updateReservations(now time.Time) (due []*memoryMeasurement)
 		}
 		s.replica.workload.memory.recordUsage(use, now)
 		s.updateStartState(use, now)
-		k.advancePreemption(s.replica.workload, use, now)
+		sc.advancePreemption(s.replica.workload, use, now)
 		if s.needsMeasuring(use, now) {
 			due = append(due, &memoryMeasurement{reservation: s, pid: s.pid, since: s.since})
 		}
@@ -117,9 +117,9 @@ func (k *scheduler) updateReservations(now time.Time) (due []*memoryMeasurement)
 	return due
 }
 
-func (k *scheduler) nextRoundIn() time.Duration {
+func (sc *scheduler) nextRoundIn() time.Duration {
 	awake, anyPreemptible := 0, false
-	for _, s := range k.reservations {
+	for _, s := range sc.reservations {
 		isNeeded := s.admission.isQueued() && !s.isAboveMinReplicas() && s.wakeCause == wakeOnDemand
 		if isNeeded || s.start.isMemoryGrowing() || s.admission.awaitsDependency() || s.replica.workload.memory.preemption != nil {
 			return busyScheduleInterval
@@ -138,11 +138,11 @@ func (k *scheduler) nextRoundIn() time.Duration {
 	return 0
 }
 
-func (k *scheduler) snapshot(now time.Time) capacity.Snapshot {
-	snapshot := capacity.Snapshot{MaxAwake: k.provider.cfg.MaxReplicas, Typical: k.typicalPeakMemory(), Disks: map[uint64]int64{}}
-	snapshot.Free, snapshot.Swap, snapshot.Measured = k.headroom.Read()
-	for _, s := range k.reservations {
-		r := k.replicaSnapshot(s, now)
+func (sc *scheduler) snapshot(now time.Time) capacity.Snapshot {
+	snapshot := capacity.Snapshot{MaxAwake: sc.provider.cfg.MaxReplicas, Typical: sc.typicalPeakMemory(), Disks: map[uint64]int64{}}
+	snapshot.Free, snapshot.Swap, snapshot.Measured = sc.headroom.Read()
+	for _, s := range sc.reservations {
+		r := sc.replicaSnapshot(s, now)
 		snapshot.Replicas = append(snapshot.Replicas, r)
 		if _, known := snapshot.Disks[r.Disk]; !known && r.Disk != 0 && r.Stored > 0 {
 			snapshot.Disks[r.Disk] = s.disk.freeBytes()
@@ -151,9 +151,9 @@ func (k *scheduler) snapshot(now time.Time) capacity.Snapshot {
 	return snapshot
 }
 
-func (k *scheduler) typicalPeakMemory() int64 {
+func (sc *scheduler) typicalPeakMemory() int64 {
 	var sizes []int64
-	for _, w := range k.provider.functions {
+	for _, w := range sc.provider.functions {
 		if w.memory.peak > 0 {
 			sizes = append(sizes, w.memory.peak)
 		}
@@ -165,9 +165,9 @@ func (k *scheduler) typicalPeakMemory() int64 {
 	return sizes[(len(sizes)-1)/2]
 }
 
-func (k *scheduler) replicaSnapshot(s *memoryReservation, now time.Time) capacity.Replica {
+func (sc *scheduler) replicaSnapshot(s *memoryReservation, now time.Time) capacity.Replica {
 	w := s.replica.workload
-	use := k.uses[w.def.ref]
+	use := sc.uses[w.def.ref]
 	r := capacity.Replica{
 		Function: w.def.ref.String(), Group: cmp.Or(s.replica.def.spec.Group, w.def.spec.Group),
 		Phase: s.phase, Age: now.Sub(s.since), StartTime: s.startTime, Stopping: s.replica.stopping,
@@ -175,7 +175,7 @@ func (k *scheduler) replicaSnapshot(s *memoryReservation, now time.Time) capacit
 		Steady: max(0, s.measured.Sub(s.changed)),
 		Used:   s.used, Peak: w.memory.peak, Least: w.memory.least, Requested: s.replica.def.requestedMemory,
 		Stored: s.stored, Disk: s.disk.device,
-		Preemptible: w.isPreemptible(), InUse: k.inUse(w, now), Needed: len(use.NeededBy) > 0, Idle: now.Sub(w.lastUse(w.withoutHeldRequests(use))),
+		Preemptible: w.isPreemptible(), InUse: sc.inUse(w, now), Needed: len(use.NeededBy) > 0, Idle: now.Sub(w.lastUse(w.withoutHeldRequests(use))),
 		JustUsed: !isIdleEnoughToPreempt(w.withoutHeldRequests(use).Last, now) || !isIdleEnoughToPreempt(w.memory.needed, now),
 		Waits:    s.admission.isQueued(), Stalled: now.Sub(s.queueMoved), WaitTimeout: s.requestHoldTimeout(),
 	}
@@ -197,7 +197,7 @@ func (k *scheduler) replicaSnapshot(s *memoryReservation, now time.Time) capacit
 		r.Extra = !r.Replaces && s.isStartOptional(use)
 		r.Failed, r.Took = !s.replica.stopping && w.memory.failed.isBackingOff(now), w.memory.failed.took
 		r.Dependencies = s.dependencyMemory()
-		r.Urgent = slices.ContainsFunc(k.reservations, func(other *memoryReservation) bool {
+		r.Urgent = slices.ContainsFunc(sc.reservations, func(other *memoryReservation) bool {
 			return other.phase.Awake() && slices.Contains(use.NeededBy, other.replica.def.ref)
 		})
 	}
@@ -212,8 +212,8 @@ func isIdleEnoughToPreempt(lastUse, now time.Time) bool {
 const legacyIdleTime = 11 * time.Second
 
 // inUse reports whether it is pointless to preempt w, or the functions that need it.
-func (k *scheduler) inUse(w *workload, now time.Time) bool {
-	use := w.withoutHeldRequests(k.uses[w.def.ref])
+func (sc *scheduler) inUse(w *workload, now time.Time) bool {
+	use := w.withoutHeldRequests(sc.uses[w.def.ref])
 	if use.HasOpenRequests() || now.Sub(w.memory.declinedAt) < declinedPreemptionBackoff {
 		return true
 	}
@@ -227,19 +227,19 @@ func (k *scheduler) inUse(w *workload, now time.Time) bool {
 		}
 	}
 	return slices.ContainsFunc(use.NeededBy, func(ref function.Ref) bool {
-		dependent := k.provider.functions[ref]
-		return dependent == nil || !dependent.isPreemptible() || !dependent.isAwake() || len(dependent.stopping) > 0 || k.inUse(dependent, now)
+		dependent := sc.provider.functions[ref]
+		return dependent == nil || !dependent.isPreemptible() || !dependent.isAwake() || len(dependent.stopping) > 0 || sc.inUse(dependent, now)
 	})
 }
 
 // replicaQuota returns how many replicas w may request, and how many of all functions are awake or about to be.
-func (k *scheduler) replicaQuota(w *workload) (limit, awake int) {
-	for _, other := range k.provider.functions {
+func (sc *scheduler) replicaQuota(w *workload) (limit, awake int) {
+	for _, other := range sc.provider.functions {
 		n := other.want - other.countSleepers()
 		awake += n
 		if n > 0 && other.isPreemptible() {
 			limit = 1 // the first replica waits until that one is preempted
 		}
 	}
-	return max(limit, w.want+k.provider.cfg.MaxReplicas-awake), awake
+	return max(limit, w.want+sc.provider.cfg.MaxReplicas-awake), awake
 }

@@ -89,7 +89,8 @@ func (w *workload) startReplica() {
 }
 
 // stopOneOf stops one replica: if possible one that does not listen, then one whose handler cannot start again, then
-// one that the gateway avoids, then one without work, then one whose handler was stopped, then the one with the lowest load, then the newest.
+// one that the gateway has ejected, then one without work, then one whose handler was stopped, then the one with the
+// lowest load, then the newest.
 func (w *workload) stopOneOf(of []*replica) {
 	r := slices.MinFunc(of, func(a, b *replica) int {
 		return cmp.Or(

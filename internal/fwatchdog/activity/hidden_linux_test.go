@@ -25,7 +25,7 @@ func dropPtrace(t *testing.T) {
 	}
 }
 
-// usedAt reports whether m finds a lasting client at one listener. With hidden descriptors, it may find others too.
+// usedAt reports whether m finds a long-lived client at one listener. With hidden descriptors, it may find others too.
 func usedAt(m *Meter, at listenAddress) bool {
 	s := m.clients.readSockets(m.Processes())
 	s.connections = slices.DeleteFunc(s.connections, func(c connection) bool { return c.listenAddress != at })

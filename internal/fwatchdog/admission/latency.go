@@ -18,13 +18,13 @@ type latencyTracker struct {
 	// mean is an exponential moving average of the seconds of about 16 requests.
 	mean atomic.Uint64
 	auto *limiter.AutoLimit // nil for a fixed limit
-	// lasting counts the slots of streams and upgraded connections, whose durations say nothing about the handler.
-	lasting atomic.Int64
+	// longLived counts the slots of streams and upgraded connections, whose durations say nothing about the handler.
+	longLived atomic.Int64
 }
 
 func (p *latencyTracker) observe(t *Ticket, now time.Time) {
-	if t.lasting {
-		p.lasting.Add(-1)
+	if t.longLived {
+		p.longLived.Add(-1)
 		return
 	}
 	d := now.Sub(t.Start)
@@ -50,7 +50,7 @@ func (c *Controller) newAutoLimit() *limiter.AutoLimit {
 		_, _, tripped := c.guard.Tripped()
 		return tripped
 	}
-	a.Lasting = func() int { return int(c.pace.lasting.Load()) }
+	a.Lasting = func() int { return int(c.pace.longLived.Load()) }
 	a.Unused = func() int {
 		s := c.Stats()
 		return s.Waiting[CauseStart] + s.WaitingForGuard()
@@ -77,7 +77,7 @@ func (c *Controller) RetryAfterSeconds() int {
 	seconds := math.Float64frombits(c.pace.mean.Load())
 	if c.cfg.MaxQueue > 0 {
 		if s := c.Stats(); s.Limit > 0 {
-			seconds *= float64(s.Waiting[CauseSlot]+1) / float64(max(1, s.Limit-int(c.pace.lasting.Load())))
+			seconds *= float64(s.Waiting[CauseSlot]+1) / float64(max(1, s.Limit-int(c.pace.longLived.Load())))
 		}
 	}
 	return int(math.Ceil(min(max(1, seconds), maxRetryAfterSeconds)))

@@ -23,7 +23,7 @@ type Ticket struct {
 	TimedOut, Failed bool
 	Waits            WaitTimes
 
-	lasting, abandoned bool
+	longLived, abandoned bool
 
 	// While the request is in the list, Controller.mu guards these.
 	request *http.Request

@@ -174,7 +174,7 @@ func (h *Handler) init() {
 
 // Serve starts a process for r and writes its output to w. The process is stopped at the
 // deadline, unless that is zero, and when the client disconnects. When Serve returns, its
-// group has exited, or w.Linger was called.
+// group has exited, or w.HoldSlotUntil was called.
 //
 // The error is context.DeadlineExceeded, context.Canceled, ErrInterrupted, ErrOutOfMemory, an *ExitError, a
 // *requestbody.Error, or wraps ErrNotStarted, ErrResponseTooLarge or ErrBadCGIHeader. If Serve has

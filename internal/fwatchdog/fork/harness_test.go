@@ -37,7 +37,7 @@ type server struct {
 	results chan error    // what Serve returned, in order
 	stderr  *writeRecorder
 	client  *http.Client
-	// lingering, if set, gets the argument of Response.Linger.
+	// lingering, if set, gets the argument of Response.HoldSlotUntil.
 	lingering chan<- (<-chan struct{})
 }
 

@@ -36,22 +36,22 @@ type idleBaseline struct {
 	final   bool
 }
 
-func (r *idleBaseline) update(samples []resource.Sample, load requestLoad, idle bool) {
-	if r.policy == baselineIgnored || r.policy == baselineBeforeRequests && !load.noRequestsYet() {
-		r.final = true
+func (b *idleBaseline) update(samples []resource.Sample, load requestLoad, idle bool) {
+	if b.policy == baselineIgnored || b.policy == baselineBeforeRequests && !load.noRequestsYet() {
+		b.final = true
 	}
-	if idle && !r.final {
-		r.samples = append(r.samples[:0], samples...)
-		r.final = r.policy == baselineAtStart
+	if idle && !b.final {
+		b.samples = append(b.samples[:0], samples...)
+		b.final = b.policy == baselineAtStart
 	}
 }
 
 // raiseThreshold returns the threshold for sample i: threshold, or more if that leaves too
 // little above the idle baseline.
-func (r *idleBaseline) raiseThreshold(threshold float64, i int, limit float64) (raised float64) {
-	if i >= len(r.samples) {
+func (b *idleBaseline) raiseThreshold(threshold float64, i int, limit float64) (raised float64) {
+	if i >= len(b.samples) {
 		return threshold
 	}
-	rest := float64(r.samples[i].Used)
-	return max(threshold, min(rest+usableHeadroomFraction*(limit-rest), maxRaisedThreshold*limit))
+	idle := float64(b.samples[i].Used)
+	return max(threshold, min(idle+usableHeadroomFraction*(limit-idle), maxRaisedThreshold*limit))
 }

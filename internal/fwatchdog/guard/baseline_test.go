@@ -26,7 +26,7 @@ func TestThresholdAboveRestingLevel(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				source := new(fakeSource)
 				source.set(c.first, 1000)
-				g, l := runGuard(t, &resourceMonitor{kind: Processes, name: "it", threshold: threshold(t, "90%"), source: source, rest: idleBaseline{policy: c.policy}})
+				g, l := runGuard(t, &resourceMonitor{kind: Processes, name: "it", threshold: threshold(t, "90%"), source: source, baseline: idleBaseline{policy: c.policy}})
 				source.set(c.before, 1000)
 				look(g, time.Second)
 				if ticket := enter(g); ticket != nil {

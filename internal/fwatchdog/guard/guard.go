@@ -139,20 +139,20 @@ func (g *Guard) newProcessSampler(cfg Config) *sampler {
 		return g.HandlerPID()
 	}
 	handlerFiles := resource.HandlerDescriptorsSource(handler, func() bool { return g.Gate.currentLoad().noRequestsYet() })
-	memoryRest := baselineAlways
+	memoryBaseline := baselineAlways
 	if cfg.DetectLeaks {
-		memoryRest = baselineBeforeRequests
+		memoryBaseline = baselineBeforeRequests
 	}
 	return g.newSampler(cfg,
 		&resourceMonitor{kind: Memory, name: "memory", threshold: cfg.MaxMemory, source: resource.MemorySource(), perWaiter: 4 * minRequestMemory,
-			rest: idleBaseline{policy: memoryRest}, neighbors: sharedCgroupMemory{own: cfg.OwnMemory}},
+			baseline: idleBaseline{policy: memoryBaseline}, neighbors: sharedCgroupMemory{own: cfg.OwnMemory}},
 		&resourceMonitor{kind: FileDescriptors, name: "file descriptors of the watchdog", threshold: cfg.MaxFileDescriptors, source: resource.OwnDescriptorsSource(), perWaiter: 2,
 			// Later samples include the idle connections of clients.
-			rest: idleBaseline{policy: baselineAtStart}, perRequest: DescriptorsPerRequest},
+			baseline: idleBaseline{policy: baselineAtStart}, perRequest: DescriptorsPerRequest},
 		&resourceMonitor{kind: FileDescriptors, name: "file descriptors of the handler", threshold: cfg.MaxFileDescriptors, source: handlerFiles,
-			rest: idleBaseline{policy: baselineBeforeRequests}, perRequest: handlerDescriptorsPerRequest},
+			baseline: idleBaseline{policy: baselineBeforeRequests}, perRequest: handlerDescriptorsPerRequest},
 		&resourceMonitor{kind: Processes, name: "processes and threads", threshold: cfg.MaxProcesses, source: resource.ProcessesSource(),
-			rest: idleBaseline{policy: baselineBeforeRequests}},
+			baseline: idleBaseline{policy: baselineBeforeRequests}},
 	)
 }
 
@@ -181,7 +181,7 @@ func (g *Guard) newSampler(cfg Config, all ...*resourceMonitor) *sampler {
 	for _, m := range all {
 		m.isDefault = cfg.Defaults[m.kind]
 		if !m.isDefault {
-			m.rest.policy = baselineIgnored
+			m.baseline.policy = baselineIgnored
 		}
 	}
 	return &sampler{guard: g, monitors: slices.DeleteFunc(all, func(m *resourceMonitor) bool { return m.threshold.Off() })}

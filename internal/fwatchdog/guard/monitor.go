@@ -21,7 +21,7 @@ type resourceMonitor struct {
 	source     resource.Source
 	perWaiter  float64 // what is reserved for a waiting request
 	perRequest float64 // what is reserved for a running request; 0 if the estimator measures it
-	rest       idleBaseline
+	baseline   idleBaseline
 	neighbors  sharedCgroupMemory
 
 	// Results of the last sample.
@@ -67,7 +67,7 @@ func (m *resourceMonitor) takeSample(load requestLoad, g *Guard) (sampled bool) 
 	after := g.Gate.currentLoad()
 	m.idle = load.running == 0 && after.running == 0 && after.finished == load.finished
 	if err == nil {
-		m.rest.update(m.samples, load, m.idle)
+		m.baseline.update(m.samples, load, m.idle)
 	}
 	known := err == nil && m.compareWithThreshold()
 	switch {
@@ -115,7 +115,7 @@ func (m *resourceMonitor) compareWithThreshold() (known bool) {
 			if !ok {
 				continue
 			}
-			threshold := m.rest.raiseThreshold(float64(n), i, limit)
+			threshold := m.baseline.raiseThreshold(float64(n), i, limit)
 			if threshold > float64(n) {
 				m.raised = max(m.raised, threshold/limit)
 			}

@@ -47,21 +47,21 @@ type preemptRequest struct {
 // Preempt checks the handler as if its idle time was contract.MinIdleBeforePreempt, and returns at once. The answer is PreemptRefused,
 // PreemptAllowed, HibernatedEvent, AlreadyHibernated or HibernationRefused. All calls before an answer share that answer.
 func (s *Supervisor) Preempt() {
-	s.question.mu.Lock()
-	s.question.open = true
-	s.question.mu.Unlock()
+	s.preemption.mu.Lock()
+	s.preemption.open = true
+	s.preemption.mu.Unlock()
 	s.resolvePreemptFromState()
 }
 
 func (s *Supervisor) isPreemptPending() bool {
-	s.question.mu.Lock()
-	defer s.question.mu.Unlock()
-	return s.question.open
+	s.preemption.mu.Lock()
+	defer s.preemption.mu.Unlock()
+	return s.preemption.open
 }
 
 // resolvePreemptFromState answers a pending preemptRequest, or passes it to the idleWatcher. It follows each change of the state.
 func (s *Supervisor) resolvePreemptFromState() {
-	q := &s.question
+	q := &s.preemption
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	state := s.State()
@@ -87,30 +87,30 @@ func (s *Supervisor) resolvePreemptFromState() {
 
 // resolvePreempt reports e if there is a pending preemptRequest.
 func (s *Supervisor) resolvePreempt(e Event) {
-	s.question.mu.Lock()
-	defer s.question.mu.Unlock()
+	s.preemption.mu.Lock()
+	defer s.preemption.mu.Unlock()
 	s.resolvePreemptLocked(e)
 }
 
 func (s *Supervisor) resolvePreemptLocked(e Event) {
-	if s.question.open && e != nil {
-		s.question.open = false
+	if s.preemption.open && e != nil {
+		s.preemption.open = false
 		s.cfg.OnEvent(e)
 	}
 }
 
 // reportAndResolvePreempt reports e in any case, and takes it for the answer to a pending preemptRequest.
 func (s *Supervisor) reportAndResolvePreempt(e Event) {
-	s.question.mu.Lock()
-	defer s.question.mu.Unlock()
-	s.question.open = false
+	s.preemption.mu.Lock()
+	defer s.preemption.mu.Unlock()
+	s.preemption.open = false
 	s.cfg.OnEvent(e)
 }
 
 // setHibernatedPreemptResult makes e the answer for as long as the state is Hibernated.
 func (s *Supervisor) setHibernatedPreemptResult(e Event) {
-	s.question.mu.Lock()
-	defer s.question.mu.Unlock()
-	s.question.standing = e
+	s.preemption.mu.Lock()
+	defer s.preemption.mu.Unlock()
+	s.preemption.standing = e
 	s.resolvePreemptLocked(e)
 }

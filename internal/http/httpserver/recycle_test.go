@@ -55,7 +55,7 @@ func TestRecycledRequestsStartEmpty(t *testing.T) {
 	}
 }
 
-// TestKeptRequestsStayIntact: a handler may keep its request, unless it calls Recycle and that succeeds.
+// TestKeptRequestsStayIntact: a handler may keep its request, unless it calls AllowRequestReuse and that succeeds.
 func TestKeptRequestsStayIntact(t *testing.T) {
 	t.Parallel()
 	const rounds = 50

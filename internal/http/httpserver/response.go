@@ -42,7 +42,7 @@ type response struct {
 	ownBody    body        // memory for body
 	head       requestHead // of the request
 	start      time.Time   // when it began to arrive
-	recyclable bool        // see Recycle
+	recyclable bool        // see AllowRequestReuse
 
 	header   http.Header
 	lines    RawHeader

@@ -43,9 +43,9 @@ type eventLoop struct {
 	runs    atomic.Uint64        // how often a task was started or resumed
 	clients atomic.Int32         // open connections that a listener has given to the loop
 
-	supervisor *time.Timer
-	supervised atomic.Bool // supervisor is set, or its function runs
-	runsBefore atomic.Uint64
+	stallTimer    *time.Timer
+	stallTimerSet atomic.Bool // stallTimer is set, or its function runs
+	runsBefore    atomic.Uint64
 
 	mu      sync.Mutex
 	streams []*eventLoopConn // by file descriptor; may have nil
@@ -55,7 +55,7 @@ type eventLoop struct {
 	// These fields serve a quiet loop, and are guarded by mu.
 	alarm      *wait.Alarm
 	alarmed    bool
-	sinceSleep int            // tasks that have run without the supervisor
+	sinceSleep int            // tasks that have run without the stall timer
 	postponed  []*ioDirection // wait without a timer for their deadline; only while alarmed
 }
 
@@ -100,8 +100,8 @@ func startLoops() ([]*eventLoop, error) {
 
 func newEventLoop(mayBeBusy bool) (_ *eventLoop, err error) {
 	l := &eventLoop{recent: pollResultTTL, poller: poller{mayBeBusy: mayBeBusy}}
-	l.supervisor = time.AfterFunc(time.Hour, l.takeOverIfStalled)
-	l.supervisor.Stop()
+	l.stallTimer = time.AfterFunc(time.Hour, l.takeOverIfStalled)
+	l.stallTimer.Stop()
 	l.alarm, err = wait.NewAlarm(l.startPostponedTimers)
 	if err != nil {
 		return nil, err
@@ -129,7 +129,7 @@ func (l *eventLoop) run() {
 		}
 		l.runs.Add(1)
 		l.running.Store(t)
-		if !l.supervised.Load() {
+		if !l.stallTimerSet.Load() {
 			l.startStallDetection()
 		}
 		awaited := t.runUntilBlocked()
@@ -203,7 +203,7 @@ func (l *eventLoop) wake(t *Task) {
 
 // takeOverIfStalled takes over the loop if the same task has run since its last call.
 func (l *eventLoop) takeOverIfStalled() {
-	l.supervised.Store(false) // first, so that a task that starts from now on calls startStallDetection
+	l.stallTimerSet.Store(false) // first, so that a task that starts from now on calls startStallDetection
 	t, runs := l.running.Load(), l.runs.Load()
 	switch progress := l.runsBefore.Swap(runs) != runs; {
 	case !progress && t != nil && l.running.CompareAndSwap(t, nil):
@@ -219,8 +219,8 @@ func (l *eventLoop) takeOverIfStalled() {
 }
 
 func (l *eventLoop) armStallTimer() {
-	if !l.supervised.Swap(true) {
-		l.supervisor.Reset(taskStallThreshold)
+	if !l.stallTimerSet.Swap(true) {
+		l.stallTimer.Reset(taskStallThreshold)
 	}
 }
 

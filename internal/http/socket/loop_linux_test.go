@@ -15,14 +15,14 @@ import (
 
 const testTimeout = 20 * time.Second
 
-// testLoop returns a loop of its own. Without a supervisor, a task that keeps it stops it for good.
-func testLoop(t *testing.T, supervisor bool) *eventLoop {
+// testLoop returns a loop of its own. Without a stall timer, a task that keeps it stops it for good.
+func testLoop(t *testing.T, stallTimer bool) *eventLoop {
 	t.Helper()
 	l, err := newEventLoop(true)
 	if err != nil {
 		t.Fatal(err)
 	}
-	l.supervised.Store(!supervisor)
+	l.stallTimerSet.Store(!stallTimer)
 	return l
 }
 
@@ -107,7 +107,7 @@ func awaitParked(t *testing.T, c *Conn) {
 // TestTaskThatKeepsTheLoop: whatever one task does, the others continue, and so does the task itself.
 func TestTaskThatKeepsTheLoop(t *testing.T) {
 	for name, test := range map[string]struct {
-		supervisor bool
+		stallTimer bool
 		keep       func(c *Conn, release <-chan struct{})
 	}{
 		"announces that it blocks": {false, func(c *Conn, release <-chan struct{}) { c.Task().MarkBlocking(); <-release }},
@@ -120,7 +120,7 @@ func TestTaskThatKeepsTheLoop(t *testing.T) {
 		}},
 	} {
 		t.Run(name, func(t *testing.T) {
-			l := testLoop(t, test.supervisor)
+			l := testLoop(t, test.stallTimer)
 			c, peer := pair(t, l)
 			started, release, result := make(chan struct{}), make(chan struct{}, 1), make(chan error)
 			c.StartTask(func() {

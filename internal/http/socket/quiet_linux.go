@@ -9,12 +9,12 @@ import (
 
 // At a few requests per second, Go's timers would cost more than the requests: see wait.Alarm. A quiet loop
 // therefore sets an alarm for taskStallThreshold when it wakes up, and stops it when its work is done. It starts the
-// supervisor and the timers of deadlines only if the alarm rings.
+// stallTimer and the timers of deadlines only if the alarm rings.
 
 // A loop is quiet after a sleep of quietSleepThreshold, for as many tasks as one request needs.
 const quietSleepThreshold, quietTaskCount = 5 * time.Millisecond, 8
 
-// startStallDetection is called before a task runs while the supervisor is not set.
+// startStallDetection is called before a task runs while the stall timer is not set.
 func (l *eventLoop) startStallDetection() {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -56,7 +56,7 @@ func (l *eventLoop) startPostponedTimers() {
 // postponeTimer is armTimer without setting a timer. It returns false unless the alarm will ring before the deadline.
 func (d *ioDirection) postponeTimer() (wasPostponed bool) {
 	l := d.stream.loop
-	if l.supervised.Load() || time.Until(d.deadline) <= taskStallThreshold {
+	if l.stallTimerSet.Load() || time.Until(d.deadline) <= taskStallThreshold {
 		return false
 	}
 	l.mu.Lock()

@@ -50,7 +50,7 @@ func TestQuietLoopSetsNoTimer(t *testing.T) {
 		defer c.stream.mu.Unlock()
 		l.mu.Lock()
 		defer l.mu.Unlock()
-		return c.stream.in.timer == nil && !l.alarmed && !l.supervised.Load() && l.runsBefore.Load() == 0
+		return c.stream.in.timer == nil && !l.alarmed && !l.stallTimerSet.Load() && l.runsBefore.Load() == 0
 	})
 }
 

@@ -71,7 +71,7 @@ type Replica struct {
 	// Idle is the time since the last use of its function.
 	Idle time.Duration
 
-	// Waits: it is in the queue. It is Absent or Asleep then.
+	// Waits means that the replica is in the queue. Its phase is then PhaseNoProcess or PhaseAsleep.
 	Waits bool
 	// Extra: nobody needs it now, as when its function has its minimum without it. Replaces: an old replica serves until it has started.
 	Extra, Replaces bool

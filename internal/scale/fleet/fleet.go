@@ -387,7 +387,7 @@ func (p *Pod) Info() *function.Pod { return p.info.Load() }
 // Status returns the state that probes and requests have found. It is read-only.
 func (p *Pod) Status() *PodStatus { return p.status.Load() }
 
-// State returns Stopping if the provider reports it, and otherwise the state in Status.
+// State returns PodStopping if the provider reports it, and otherwise the state in Status.
 func (p *Pod) State() PodState {
 	if p.info.Load().Stopping {
 		return PodStopping
@@ -437,7 +437,7 @@ func (p *Pod) UnreachableReason() string {
 	return p.probe.connectError.Error()
 }
 
-// SetStatus sets the status. A pod that is Stopping keeps that state.
+// SetStatus sets the status. A pod in PodStopping keeps that state.
 func (p *Pod) SetStatus(s PodStatus) { p.updateStatus(func(old *PodStatus) { *old = s }) }
 
 // MarkFull is called when the pod has rejected a request because it was full. It gets no
@@ -520,7 +520,7 @@ func (p *Pod) setInfo(info *function.Pod) {
 	old, checksChanged := p.Info(), false
 	p.updateStatus(func(s *PodStatus) {
 		checksChanged = p.replaceInfo(info)
-		// Without a Prober only Update changes the status.
+		// Without a Prober only Fleet.Put changes the status.
 		if p.entry.fleet.cfg.Probe != nil && (checksChanged || old.Ready != info.Ready) {
 			p.markUnreachableIfNotReady(s)
 		}

@@ -98,8 +98,8 @@ func (s side) readUntil(end string) (text string) {
 	return text
 }
 
-// lastingKind is a way to open a lasting connection.
-type lastingKind struct {
+// longLivedKind is a way to open a long-lived connection.
+type longLivedKind struct {
 	port              function.ServicePort
 	viaGateway        bool
 	request, response string
@@ -112,7 +112,7 @@ const (
 	eventsResponse  = "HTTP/1.1 200 OK\r\nContent-Type: text/event-stream\r\n\r\n"
 )
 
-var lastingKinds = map[string]lastingKind{
+var longLivedKinds = map[string]longLivedKind{
 	"TCP":                  {function.ServicePort{TCP: true}, false, "login\r\n\r\n", "welcome\r\n\r\n"},
 	"detected":             {function.ServicePort{Detect: true}, false, "login\r\n\r\n", "welcome\r\n\r\n"},
 	"WebSocket":            {function.ServicePort{}, false, upgradeRequest, upgradeResponse},
@@ -120,7 +120,7 @@ var lastingKinds = map[string]lastingKind{
 	"events":               {function.ServicePort{}, false, eventsRequest, eventsResponse},
 }
 
-func (k lastingKind) dial(f *portFixture) side {
+func (k longLivedKind) dial(f *portFixture) side {
 	if k.viaGateway {
 		return f.connect(f.addr, k.request)
 	}
@@ -128,14 +128,14 @@ func (k lastingKind) dial(f *portFixture) side {
 }
 
 // answer accepts a connection in the pod, and responds.
-func (k lastingKind) answer(f *portFixture) side {
+func (k longLivedKind) answer(f *portFixture) side {
 	pod := f.accept()
 	pod.readUntil("\r\n\r\n")
 	pod.send(k.response)
 	return pod
 }
 
-func (k lastingKind) open(f *portFixture) (client, pod side) {
+func (k longLivedKind) open(f *portFixture) (client, pod side) {
 	client, pod = k.dial(f), k.answer(f)
 	client.readUntil("\r\n\r\n")
 	return client, pod
@@ -156,7 +156,7 @@ func (f *portFixture) expectKept(when string, want bool) {
 
 func TestIdleConnectionsAreNoLoad(t *testing.T) {
 	t.Parallel()
-	for name, kind := range lastingKinds {
+	for name, kind := range longLivedKinds {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			f := newPortFixture(t, kind.port, func(fn *function.Function) { fn.Spec.Concurrency = 1 })
@@ -203,7 +203,7 @@ func TestIdleConnectionsAreNoLoad(t *testing.T) {
 
 func TestWaitingConnectionKeepsPod(t *testing.T) {
 	t.Parallel()
-	for name, kind := range lastingKinds {
+	for name, kind := range longLivedKinds {
 		if name == "events" { // its client cannot send
 			continue
 		}
@@ -232,7 +232,7 @@ func TestWaitingConnectionKeepsPod(t *testing.T) {
 
 func TestConnectionWithoutSidecarIsRequest(t *testing.T) {
 	t.Parallel()
-	for name, kind := range lastingKinds {
+	for name, kind := range longLivedKinds {
 		f := newPortFixture(t, kind.port, func(fn *function.Function) { fn.Observed = false })
 		f.startPod()
 		kind.open(f)
@@ -248,7 +248,7 @@ func TestStreamedResponseToPostIsRequest(t *testing.T) {
 	t.Parallel()
 	f := newPortFixture(t, function.ServicePort{}, nil)
 	f.startPod()
-	lastingKind{request: strings.Replace(eventsRequest, http.MethodGet, http.MethodPost, 1), response: eventsResponse}.open(f)
+	longLivedKind{request: strings.Replace(eventsRequest, http.MethodGet, http.MethodPost, 1), response: eventsResponse}.open(f)
 	if d := f.demand("f"); d.Pods["f-0"].Running != 1 {
 		t.Errorf("%+v", d)
 	}

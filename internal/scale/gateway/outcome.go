@@ -41,7 +41,7 @@ func (inv *invocation) hasFailed() bool {
 }
 
 // attemptOutcome returns what an attempt says about the health of its pod. A rejection says nothing, and neither does a
-// client that leaves before the response. A lasting connection has counted when it began.
+// client that leaves before the response. A long-lived connection has counted when it began.
 func (inv *invocation) attemptOutcome(result dispatch.AttemptResult, err error) dispatch.Outcome {
 	switch {
 	case inv.lasting:

@@ -60,10 +60,10 @@ func TestTCPClientsThatWait(t *testing.T) {
 func TestConnectionEndsWithWeir(t *testing.T) {
 	t.Parallel()
 	f := newPortFixture(t, function.ServicePort{TCP: true}, nil)
-	client := lastingKinds["TCP"].dial(f)
+	client := longLivedKinds["TCP"].dial(f)
 	f.awaitQueued("f", 1)
 	f.startPod()
-	pod := lastingKinds["TCP"].answer(f)
+	pod := longLivedKinds["TCP"].answer(f)
 	client.readUntil("welcome\r\n\r\n")
 
 	ctx, timeOut := context.WithCancel(t.Context())

@@ -106,93 +106,93 @@ func decayWeight(age, memory time.Duration) float64 {
 }
 
 // successInterval returns the time within which a healthy function should have at least one success.
-func (o *failureDetector) successInterval() time.Duration { return max(time.Second, 2*o.callTime) }
+func (d *failureDetector) successInterval() time.Duration { return max(time.Second, 2*d.callTime) }
 
 // historyWindow is how long a successful retry and the highest throughput are remembered.
-func (o *failureDetector) historyWindow(rules *function.RetryPolicy) time.Duration {
-	return max(rules.MaxWait, failureDecayIntervals*o.successInterval())
+func (d *failureDetector) historyWindow(rules *function.RetryPolicy) time.Duration {
+	return max(rules.MaxWait, failureDecayIntervals*d.successInterval())
 }
 
-func (o *failureDetector) statsForAttempt(earlier int) *attemptStats {
-	return &o.attempts[min(earlier, len(o.attempts)-1)]
+func (d *failureDetector) statsForAttempt(earlier int) *attemptStats {
+	return &d.attempts[min(earlier, len(d.attempts)-1)]
 }
 
 // recordSuccess counts a successful attempt. earlier is the number of the call's previous attempts.
-func (o *failureDetector) recordSuccess(now time.Time, rules *function.RetryPolicy, earlier int, took time.Duration) {
-	if o.callTime == 0 {
-		o.callTime = took
+func (d *failureDetector) recordSuccess(now time.Time, rules *function.RetryPolicy, earlier int, took time.Duration) {
+	if d.callTime == 0 {
+		d.callTime = took
 	}
-	o.callTime += (took - o.callTime) / 8
-	t := o.statsForAttempt(earlier)
-	t.add(now, failureDecayIntervals*o.successInterval(), 0)
-	t.lastSuccess, t.reliable, o.lastSuccess = now, t.failureRatio() < mostlyFailingRatio, now
-	o.firstWorks = o.firstWorks || earlier == 0
-	if start := now.Add(-took); start.After(o.goodStart) {
-		o.goodStart = start
+	d.callTime += (took - d.callTime) / 8
+	t := d.statsForAttempt(earlier)
+	t.add(now, failureDecayIntervals*d.successInterval(), 0)
+	t.lastSuccess, t.reliable, d.lastSuccess = now, t.failureRatio() < mostlyFailingRatio, now
+	d.firstWorks = d.firstWorks || earlier == 0
+	if start := now.Add(-took); start.After(d.goodStart) {
+		d.goodStart = start
 	}
-	o.outageSince = time.Time{}
-	o.checkOutage(now)
-	o.throughput.add(now, o.successInterval(), o.historyWindow(rules))
+	d.outageSince = time.Time{}
+	d.checkOutage(now)
+	d.throughput.add(now, d.successInterval(), d.historyWindow(rules))
 	if earlier > 0 {
-		o.goodRetries++
-		o.retryWorks = true
+		d.goodRetries++
+		d.retryWorks = true
 	} else {
-		o.checkSurge(now, 0)
+		d.checkSurge(now, 0)
 	}
-	o.successes += 1 - o.successes/successHistoryLength
-	for i := range o.attempts {
-		o.attempts[i].successes -= o.attempts[i].successes / successHistoryLength
+	d.successes += 1 - d.successes/successHistoryLength
+	for i := range d.attempts {
+		d.attempts[i].successes -= d.attempts[i].successes / successHistoryLength
 	}
 	t.successes++
 }
 
 // recordFailure counts a failure that is retried if the call has attempts left.
-func (o *failureDetector) recordFailure(now time.Time, rules *function.RetryPolicy, earlier, status int, took time.Duration) {
-	o.lastStatus = status
-	t, trouble := o.statsForAttempt(earlier), o.failureMode(now, rules)
-	if earlier > 0 && trouble == Outage {
+func (d *failureDetector) recordFailure(now time.Time, rules *function.RetryPolicy, earlier, status int, took time.Duration) {
+	d.lastStatus = status
+	t, mode := d.statsForAttempt(earlier), d.failureMode(now, rules)
+	if earlier > 0 && mode == Outage {
 		return // it says nothing about the time after the outage
 	}
-	t.add(now, failureDecayIntervals*o.successInterval(), 1)
+	t.add(now, failureDecayIntervals*d.successInterval(), 1)
 	if earlier > 0 {
-		o.goodRetries, o.lastBadRetry = 0, now
+		d.goodRetries, d.lastBadRetry = 0, now
 	} else {
-		o.firstFailures++
-		o.checkSurge(now, 1)
+		d.firstFailures++
+		d.checkSurge(now, 1)
 	}
-	if o.usuallySucceeds(t) && (earlier == 0 || t.reliable) || earlier == 0 && o.successes == 0 {
-		copy(o.badStarts[:], o.badStarts[1:])
-		o.badStarts[minConsecutiveResults-1] = now.Add(-took)
-		o.checkOutage(now)
+	if d.usuallySucceeds(t) && (earlier == 0 || t.reliable) || earlier == 0 && d.successes == 0 {
+		copy(d.badStarts[:], d.badStarts[1:])
+		d.badStarts[minConsecutiveResults-1] = now.Add(-took)
+		d.checkOutage(now)
 	}
 }
 
 // checkSurge counts a first attempt, and notices when most of them begin to fail.
-func (o *failureDetector) checkSurge(now time.Time, failed float64) {
-	o.latestFirstRatio += (failed - o.latestFirstRatio) / surgeHistoryLength
+func (d *failureDetector) checkSurge(now time.Time, failed float64) {
+	d.latestFirstRatio += (failed - d.latestFirstRatio) / surgeHistoryLength
 	switch {
-	case o.latestFirstRatio < rateLimitFailureRatio:
-		o.surgeSince = time.Time{}
-	case o.latestFirstRatio > surgeFailureRatio && o.firstWorks && o.surgeSince.IsZero():
-		o.surgeSince = now
-		o.forgetFirstSuccesses()
+	case d.latestFirstRatio < rateLimitFailureRatio:
+		d.surgeSince = time.Time{}
+	case d.latestFirstRatio > surgeFailureRatio && d.firstWorks && d.surgeSince.IsZero():
+		d.surgeSince = now
+		d.forgetFirstSuccesses()
 	}
 }
 
 // forgetFirstSuccesses drops the successful first attempts from the statistics when a rate limit may have begun.
 // Otherwise retries would seem to fail more often than first attempts, which is the pattern of bad input.
-func (o *failureDetector) forgetFirstSuccesses() { o.attempts[0].all = o.attempts[0].failed }
+func (d *failureDetector) forgetFirstSuccesses() { d.attempts[0].all = d.attempts[0].failed }
 
-func (o *failureDetector) checkOutage(now time.Time) {
-	if o.outageSince.IsZero() && !o.goodStart.IsZero() && o.badStarts[0].After(o.goodStart) {
-		o.outageSince = now
+func (d *failureDetector) checkOutage(now time.Time) {
+	if d.outageSince.IsZero() && !d.goodStart.IsZero() && d.badStarts[0].After(d.goodStart) {
+		d.outageSince = now
 	}
 }
 
 // adoptReportedOutage takes over an Outage that another instance, or this one before a restart, has seen.
-func (o *failureDetector) adoptReportedOutage(since time.Time, status int) {
-	if since.After(o.lastSuccess) && since.After(o.outageSince) {
-		o.outageSince, o.lastStatus, o.firstWorks = since, status, true
+func (d *failureDetector) adoptReportedOutage(since time.Time, status int) {
+	if since.After(d.lastSuccess) && since.After(d.outageSince) {
+		d.outageSince, d.lastStatus, d.firstWorks = since, status, true
 	}
 }
 
@@ -201,25 +201,25 @@ func maxOutageDuration(rules *function.RetryPolicy) time.Duration {
 	return time.Duration(min(rules.Attempts, maxOutageFactor)) * rules.MaxWait
 }
 
-func (o *failureDetector) failureMode(now time.Time, rules *function.RetryPolicy) FailureMode {
-	if o.firstAttemptsAlwaysFail() {
+func (d *failureDetector) failureMode(now time.Time, rules *function.RetryPolicy) FailureMode {
+	if d.firstAttemptsAlwaysFail() {
 		return noFailureMode
 	}
-	if !o.outageSince.IsZero() && now.Sub(o.lastSuccess) > o.successInterval() {
-		if now.Sub(o.outageSince) < maxOutageDuration(rules) {
+	if !d.outageSince.IsZero() && now.Sub(d.lastSuccess) > d.successInterval() {
+		if now.Sub(d.outageSince) < maxOutageDuration(rules) {
 			return Outage
 		}
 		return noFailureMode
 	}
-	if o.goodRetries >= minConsecutiveResults && now.Sub(o.lastBadRetry) > o.successInterval() {
+	if d.goodRetries >= minConsecutiveResults && now.Sub(d.lastBadRetry) > d.successInterval() {
 		return noFailureMode
 	}
-	if now.Sub(o.surgeSince) < surgeIntervals*o.successInterval() {
+	if now.Sub(d.surgeSince) < surgeIntervals*d.successInterval() {
 		return RateLimited // a success takes longer than many failures, so no retry can have shown the limit yet
 	}
-	for i := 1; i < len(o.attempts); i++ {
-		t := &o.attempts[i]
-		if o.usuallySucceeds(t) && now.Sub(t.lastSuccess) < o.historyWindow(rules) && t.failureRatio() > rateLimitFailureRatio && o.failsLikeFirstAttempts(now, rules, t) {
+	for i := 1; i < len(d.attempts); i++ {
+		t := &d.attempts[i]
+		if d.usuallySucceeds(t) && now.Sub(t.lastSuccess) < d.historyWindow(rules) && t.failureRatio() > rateLimitFailureRatio && d.failsLikeFirstAttempts(now, rules, t) {
 			return RateLimited
 		}
 	}
@@ -227,35 +227,35 @@ func (o *failureDetector) failureMode(now time.Time, rules *function.RetryPolicy
 }
 
 // firstAttemptsAlwaysFail reports whether the function seems to let every caller poll, or has never worked.
-func (o *failureDetector) firstAttemptsAlwaysFail() bool {
-	return !o.firstWorks && o.firstFailures >= minConsecutiveResults
+func (d *failureDetector) firstAttemptsAlwaysFail() bool {
+	return !d.firstWorks && d.firstFailures >= minConsecutiveResults
 }
 
-func (o *failureDetector) usuallySucceeds(t *attemptStats) bool {
-	return t.successes > minUsualSuccessShare*o.successes
+func (d *failureDetector) usuallySucceeds(t *attemptStats) bool {
+	return t.successes > minUsualSuccessShare*d.successes
 }
 
 // failsLikeFirstAttempts reports whether the retries in t fail about as often as first attempts, or whether there are too
 // few recent first attempts to tell. Once first attempts have stopped, a lower failure ratio counts too, because they hit
 // the rate limit at full speed and the retries do not.
-func (o *failureDetector) failsLikeFirstAttempts(now time.Time, rules *function.RetryPolicy, t *attemptStats) bool {
-	first := &o.attempts[0]
+func (d *failureDetector) failsLikeFirstAttempts(now time.Time, rules *function.RetryPolicy, t *attemptStats) bool {
+	first := &d.attempts[0]
 	age, more := now.Sub(first.updated), t.failureRatio()-first.failureRatio()
-	return first.all < successHistoryLength || age >= o.historyWindow(rules) || more < similarRatioTolerance && (more > -similarRatioTolerance || age > o.successInterval())
+	return first.all < successHistoryLength || age >= d.historyWindow(rules) || more < similarRatioTolerance && (more > -similarRatioTolerance || age > d.successInterval())
 }
 
 // recoverableRatio estimates the fraction of a stage's retries that can succeed at all. Calls with bad input accumulate
 // in later attempts, so it compares the success ratio of the stage with that of recent first attempts. It returns 1 if
 // there are too few of those.
-func (o *failureDetector) recoverableRatio(now time.Time, rules *function.RetryPolicy, s retryStage) float64 {
-	first, memory := &o.attempts[0], failureDecayIntervals*o.successInterval()
+func (d *failureDetector) recoverableRatio(now time.Time, rules *function.RetryPolicy, s retryStage) float64 {
+	first, memory := &d.attempts[0], failureDecayIntervals*d.successInterval()
 	// A trickle of first attempts, such as another tenant's, says nothing about the many calls that wait.
-	if now.Sub(first.lastSuccess) > memory || first.all-first.failed < minFirstAttemptRatio*o.throughput.perSecond()*memory.Seconds() {
+	if now.Sub(first.lastSuccess) > memory || first.all-first.failed < minFirstAttemptRatio*d.throughput.perSecond()*memory.Seconds() {
 		return 1
 	}
 	got, expected := smoothingSuccesses, smoothingSuccesses
-	for i := 1; i < len(o.attempts); i++ {
-		if t := &o.attempts[i]; stageOf(i, rules) == s {
+	for i := 1; i < len(d.attempts); i++ {
+		if t := &d.attempts[i]; stageOf(i, rules) == s {
 			kept := decayWeight(now.Sub(t.updated), memory)
 			got, expected = got+kept*(t.all-t.failed), expected+kept*t.all*(1-first.failureRatio())
 		}
@@ -264,8 +264,8 @@ func (o *failureDetector) recoverableRatio(now time.Time, rules *function.RetryP
 }
 
 // rateLimitedRetriesPerSecond returns how many retries may start in a second while RateLimited.
-func (o *failureDetector) rateLimitedRetriesPerSecond() float64 {
-	return retriesPerSuccess * o.throughput.perSecond()
+func (d *failureDetector) rateLimitedRetriesPerSecond() float64 {
+	return retriesPerSuccess * d.throughput.perSecond()
 }
 
 // peakRate is the highest recent number of events per second. An average would cause a feedback loop: failures that have

@@ -64,7 +64,7 @@ func TestRetryAfterWith503IsNoTrouble(t *testing.T) {
 		for range minConsecutiveResults {
 			p.recordAttempt(now.Add(time.Second), rules, 0, &Response{Status: status, Header: http.Header{"Retry-After": {"1"}}}, 0)
 		}
-		if got := p.outcomes.failureMode(now.Add(2*time.Second), rules); (got == Outage) != isOutage {
+		if got := p.detector.failureMode(now.Add(2*time.Second), rules); (got == Outage) != isOutage {
 			t.Errorf("status %d: %q", status, got)
 		}
 	}
@@ -75,7 +75,7 @@ func TestHeldCallsTakeTurnsInAnOutageOnceARetryHasWorked(t *testing.T) {
 		var p retryPacer
 		var receipt Receipt
 		now := time.Now()
-		p.outcomes.retryWorks = retryWorks
+		p.detector.retryWorks = retryWorks
 		p.adoptReportedOutage(now, 503)
 		p.hold(now, receipt, now.Add(time.Minute), retryStageEarly)
 		p.hold(now, receipt, now.Add(time.Hour), retryStageEarly)

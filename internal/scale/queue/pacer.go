@@ -63,7 +63,7 @@ type retryPacer struct {
 	log *slog.Logger
 
 	mu       sync.Mutex
-	outcomes failureDetector
+	detector failureDetector
 	// held has the held calls by stage. The newest is normally recalled first, so that a polling call gets the several
 	// attempts that it needs. In an Outage after a retry has succeeded, the oldest goes first. Otherwise the same calls
 	// would spend their attempts as probes each time that a quota runs out.
@@ -113,21 +113,21 @@ func (p *retryPacer) recordAttempt(now time.Time, rules *function.RetryPolicy, e
 	switch {
 	case a.Status == http.StatusServiceUnavailable && a.Header.Get("Retry-After") != "": // the function lets this call poll
 	case isRetried(rules, a):
-		p.outcomes.recordFailure(now, rules, earlier, a.Status, took)
+		p.detector.recordFailure(now, rules, earlier, a.Status, took)
 	case a.Status/100 == 2:
-		p.outcomes.recordSuccess(now, rules, earlier, took)
+		p.detector.recordSuccess(now, rules, earlier, took)
 	}
-	if p.outcomes.firstAttemptsAlwaysFail() {
+	if p.detector.firstAttemptsAlwaysFail() {
 		return time.Time{}
 	}
-	return p.outcomes.outageSince
+	return p.detector.outageSince
 }
 
 // recordPeerSuccess is called when another instance has seen a first attempt succeed.
 func (p *retryPacer) recordPeerSuccess() {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	p.outcomes.firstWorks = true
+	p.detector.firstWorks = true
 }
 
 // forgetHeld is called while the function has no calls. The held ones have been canceled, or have run elsewhere.
@@ -143,24 +143,24 @@ func (p *retryPacer) forgetHeld() {
 func (p *retryPacer) adoptReportedOutage(since time.Time, status int) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	p.outcomes.adoptReportedOutage(since, status)
+	p.detector.adoptReportedOutage(since, status)
 }
 
 // retriesPerSecond returns how many retries may start in a second. In a long Outage with few held calls, probes become
 // rarer, so that they do not use up the attempts of these calls.
-func (p *retryPacer) retriesPerSecond(now time.Time, trouble FailureMode) float64 {
-	if trouble == RateLimited {
-		return p.outcomes.rateLimitedRetriesPerSecond()
+func (p *retryPacer) retriesPerSecond(now time.Time, mode FailureMode) float64 {
+	if mode == RateLimited {
+		return p.detector.rateLimitedRetriesPerSecond()
 	}
-	age := now.Sub(p.outcomes.outageSince)
+	age := now.Sub(p.detector.outageSince)
 	return 1 / max(outageProbeInterval, age/time.Duration(1+len(p.held[p.nextStage()]))).Seconds()
 }
 
 // tryStartRetry reports whether a retry in stage s may start now. If so, it takes the retry's tokens from a.
-func (p *retryPacer) tryStartRetry(a *tokenBucket, now time.Time, rules *function.RetryPolicy, trouble FailureMode, s retryStage) bool {
+func (p *retryPacer) tryStartRetry(a *tokenBucket, now time.Time, rules *function.RetryPolicy, mode FailureMode, s retryStage) bool {
 	cost := 1.0
-	if trouble == RateLimited {
-		cost = p.outcomes.recoverableRatio(now, rules, s) // otherwise calls with bad input would use up the tokens
+	if mode == RateLimited {
+		cost = p.detector.recoverableRatio(now, rules, s) // otherwise calls with bad input would use up the tokens
 		if s != retryStageEarly {
 			cost *= lateStageTokenCost
 		}
@@ -169,10 +169,10 @@ func (p *retryPacer) tryStartRetry(a *tokenBucket, now time.Time, rules *functio
 	// If no retry has ever succeeded, the apparent Outage may be a function that uses retries for polling. A call may then
 	// go on into the late stage to find out. Otherwise earlier stages go first, so that each call has attempts left for a
 	// rate limit after the Outage.
-	if trouble == Outage {
-		isTurn = s != retryStageLast && (isTurn || !p.outcomes.retryWorks)
+	if mode == Outage {
+		isTurn = s != retryStageLast && (isTurn || !p.detector.retryWorks)
 	}
-	return isTurn && a.take(now, p.retriesPerSecond(now, trouble), cost)
+	return isTurn && a.take(now, p.retriesPerSecond(now, mode), cost)
 }
 
 // nextStage returns the earliest stage that has held calls, or retryStageLast.
@@ -188,7 +188,7 @@ func (p *retryPacer) nextStage() (s retryStage) {
 func (p *retryPacer) admitOrDelay(now time.Time, rules *function.RetryPolicy, attempts int, expiry time.Time) (delay time.Duration) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if trouble := p.outcomes.failureMode(now, rules); trouble != noFailureMode && !p.tryStartRetry(&p.starts, now, rules, trouble, stageOf(attempts, rules)) {
+	if mode := p.detector.failureMode(now, rules); mode != noFailureMode && !p.tryStartRetry(&p.starts, now, rules, mode, stageOf(attempts, rules)) {
 		delay = rules.MaxWait
 		if !p.heldSince.IsZero() {
 			delay = max(delay, min(now.Sub(p.heldSince), maxOutageDuration(rules)/2))
@@ -231,13 +231,13 @@ func (p *retryPacer) releaseHeld(now time.Time, rules *function.RetryPolicy) (re
 	for s := range numRetryStages {
 		p.held[s] = dropDueCalls(p.held[s], now)
 	}
-	trouble, interval := p.outcomes.failureMode(now, rules), maxRedeliverInterval
-	if trouble != noFailureMode {
+	mode, interval := p.detector.failureMode(now, rules), maxRedeliverInterval
+	if mode != noFailureMode {
 		p.released = 0
-		for p.heldCount() > 0 && p.tryStartRetry(&p.recalls, now, rules, trouble, p.nextStage()) {
+		for p.heldCount() > 0 && p.tryStartRetry(&p.recalls, now, rules, mode, p.nextStage()) {
 			receipts = p.popHeldInto(receipts, now)
 		}
-		interval = min(max(time.Duration(float64(time.Second)/p.retriesPerSecond(now, trouble)), minRedeliverInterval), interval)
+		interval = min(max(time.Duration(float64(time.Second)/p.retriesPerSecond(now, mode)), minRedeliverInterval), interval)
 	} else if now.Sub(p.releasedAt) >= interval {
 		// The batches double, so that few calls lose an attempt if the FailureMode is not over.
 		p.released, p.releasedAt = min(max(1, 2*p.released), p.heldCount()), now
@@ -245,7 +245,7 @@ func (p *retryPacer) releaseHeld(now time.Time, rules *function.RetryPolicy) (re
 			receipts = p.popHeldInto(receipts, now)
 		}
 	}
-	p.logChange(now, rules, trouble)
+	p.logChange(now, rules, mode)
 	if p.heldCount() == 0 {
 		p.held, p.heldSince = [numRetryStages][]heldCall{}, time.Time{}
 	}
@@ -271,7 +271,7 @@ func (p *retryPacer) heldCount() int {
 func (p *retryPacer) popHeldInto(receipts []Receipt, now time.Time) []Receipt {
 	from := &p.held[p.nextStage()]
 	var c heldCall
-	if p.outcomes.retryWorks && !p.outcomes.outageSince.IsZero() {
+	if p.detector.retryWorks && !p.detector.outageSince.IsZero() {
 		c, (*from)[0] = (*from)[0], heldCall{}
 		*from = (*from)[1:]
 	} else {
@@ -296,27 +296,27 @@ func dropDueCalls(calls []heldCall, now time.Time) []heldCall {
 }
 
 // logChange reports the beginning and the end of a FailureMode that holds calls.
-func (p *retryPacer) logChange(now time.Time, rules *function.RetryPolicy, trouble FailureMode) {
-	o := &p.outcomes
-	if trouble == noFailureMode && p.logged != noFailureMode && p.heldCount() == 0 {
+func (p *retryPacer) logChange(now time.Time, rules *function.RetryPolicy, mode FailureMode) {
+	d := &p.detector
+	if mode == noFailureMode && p.logged != noFailureMode && p.heldCount() == 0 {
 		p.logged = noFailureMode
-		if o.outageSince.IsZero() {
+		if d.outageSince.IsZero() {
 			p.log.Info("retries of asynchronous calls run at full speed again")
 		} else {
 			p.log.Warn("asynchronous calls still fail, so their retries run at full speed again, and they will become dead letters. Repair the function, and then use weir calls retry",
-				"last_status", o.lastStatus, "waited", now.Sub(o.outageSince).Round(time.Second))
+				"last_status", d.lastStatus, "waited", now.Sub(d.outageSince).Round(time.Second))
 		}
 	}
-	if trouble == noFailureMode || trouble == p.logged || p.heldCount() == 0 || now.Sub(p.heldSince) < failureModeLogDelay || now.Sub(p.loggedAt) < failureModeLogInterval {
+	if mode == noFailureMode || mode == p.logged || p.heldCount() == 0 || now.Sub(p.heldSince) < failureModeLogDelay || now.Sub(p.loggedAt) < failureModeLogInterval {
 		return
 	}
-	p.logged, p.loggedAt = trouble, now
-	if trouble == RateLimited {
+	p.logged, p.loggedAt = mode, now
+	if mode == RateLimited {
 		p.log.Warn("many asynchronous calls fail, so their retries are slowed down; waiting uses no attempt. If something behind the function has a limit, set "+contract.SettingName("weir/async-concurrency")+" or "+contract.SettingName("weir/async-rate"),
-			"last_status", o.lastStatus, "retries_per_second", math.Round(10*o.rateLimitedRetriesPerSecond())/10)
+			"last_status", d.lastStatus, "retries_per_second", math.Round(10*d.rateLimitedRetriesPerSecond())/10)
 	} else {
 		p.log.Warn("all asynchronous calls fail, so their retries are slowed down until one succeeds; waiting uses no attempt. To wait for longer, raise "+contract.SettingName("weir/retry-max-wait"),
-			"last_status", o.lastStatus, "longest_wait", maxOutageDuration(rules))
+			"last_status", d.lastStatus, "longest_wait", maxOutageDuration(rules))
 	}
 }
 
@@ -325,12 +325,12 @@ func (p *retryPacer) fillActivity(now time.Time, rules *function.RetryPolicy, a 
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	a.Held, a.Delays = p.heldCount(), p.heldCount() > 0 || p.lastDue.After(now)
-	a.FirstWorks = p.outcomes.firstWorks
+	a.FirstWorks = p.detector.firstWorks
 	a.PerSecond = p.started * decayWeight(now.Sub(p.startedAt), rateTimeConstant) / rateTimeConstant.Seconds()
-	if trouble := p.outcomes.failureMode(now, rules); a.Held > 0 && trouble != noFailureMode {
-		a.Slowed, a.LastStatus = trouble, p.outcomes.lastStatus
-		if trouble == Outage {
-			a.Until = p.outcomes.outageSince.Add(maxOutageDuration(rules))
+	if mode := p.detector.failureMode(now, rules); a.Held > 0 && mode != noFailureMode {
+		a.Slowed, a.LastStatus = mode, p.detector.lastStatus
+		if mode == Outage {
+			a.Until = p.detector.outageSince.Add(maxOutageDuration(rules))
 		}
 	}
 }

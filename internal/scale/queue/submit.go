@@ -63,7 +63,7 @@ func (q *Queue) submit(ctx context.Context, m *Message, key string, s share) (id
 }
 
 // put stores a message, and wakes the instances.
-func (q *Queue) put(ctx context.Context, m *Message, key string, s share) (_ ID, isDuplicate bool, _ error) {
+func (q *Queue) put(ctx context.Context, m *Message, key string, s share) (id ID, duplicate bool, err error) {
 	data := q.encodeCall(m)
 	if most := q.cfg.Store.MaxItemSize() - deadLetterOverhead; len(data) > most {
 		return ID{}, false, fmt.Errorf("%w: it has %d bytes with its headers, the maximum is %d", ErrTooLarge, len(data), most)
@@ -112,7 +112,7 @@ func (q *Queue) oncePutterFor(m *Message) OncePutter {
 	return nil
 }
 
-func (q *Queue) putItem(ctx context.Context, m *Message, data []byte, key string) (seq uint64, duplicate bool, _ error) {
+func (q *Queue) putItem(ctx context.Context, m *Message, data []byte, key string) (seq uint64, duplicate bool, err error) {
 	if store := q.oncePutterFor(m); store != nil {
 		return store.PutOnce(ctx, m.lane(), data, m.Nonce, q.room.ahead(m.lane()))
 	}

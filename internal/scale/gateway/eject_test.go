@@ -15,12 +15,12 @@ import (
 	"github.com/weir-run/weir/test/support/fleettest"
 )
 
-func TestWhichResponsesMakeAPodAvoided(t *testing.T) {
+func TestWhichResponsesMakeAPodEjected(t *testing.T) {
 	t.Parallel()
 	const requests = 40
 	for _, c := range []struct {
 		via, query string
-		avoided    bool
+		ejected    bool
 	}{
 		{"http", "status=500", true}, {"http", "break", true}, {"http", "status=404", false}, {"http", "status=429", false},
 		{"grpc", "header=14", true}, {"grpc", "trailer=13", true}, {"grpc", "trailer=5", false},
@@ -55,7 +55,7 @@ func TestWhichResponsesMakeAPodAvoided(t *testing.T) {
 				}
 				s.awaitIdle("f")
 			}
-			if avoided := got.Load() < requests/2; avoided != c.avoided {
+			if ejected := got.Load() < requests/2; ejected != c.ejected {
 				t.Errorf("the pod has got %d of %d requests", got.Load(), requests)
 			}
 		})
