@@ -26,27 +26,10 @@ IN_PROCESS = $(filter-out $(shell $(GO) list -e $(BLACK_BOX) $(NATS)),$(shell $(
 # The tests of installation. They build for other platforms, and from other directories.
 INSTALL    = ./test/system/install
 IMAGE_TESTS = ^TestImage(OfWeir)?$$
-# These need a machine that does nothing else, so make test leaves them to make test-load. They run real
-# programs, which have no virtual clock. Floods, in which no write to the store may time out:
-LOAD_NAMES  = BacklogScalesUp BacklogsAreIndependent AsyncUsesAllSlots
-# Failures in a NATS cluster, whose servers take a slow peer for a lost one:
-LOAD_NAMES += LedgerSurvivesWipeAndPartition KilledClusterMembers KilledClusterMemberLosesNothing DeadLetterNeedsQuorum
-# Requests that must be served within a few seconds, and work that is recognized by its CPU time:
-LOAD_NAMES += OpenLoad RenewalServesAQueue RenewalWaitsForWork RenewalYieldsToADrain
-LOAD_TESTS  = ^Test($(shell echo $(LOAD_NAMES) | tr ' ' '|'))$$
-LOAD_PACKAGES = $(sort $(dir $(shell grep -rlF --include '*_test.go' $(foreach name,$(LOAD_NAMES),-e 'func Test$(name)') $(filter-out ./bin/ ./dist/,$(wildcard ./*/)))))
-# The black-box tests that also run against a fwatchdog with the race detector: those in which requests meet a change of
-# the handler's state, a limit or a stop. make soak runs all of them that way.
-RACE_NAMES  = SleepAndWake RequestsRaceTheStop FailedWake StreamsKeepTheHandlerAwake SignalsAroundSleep DirectUseKeepsTheHandlerAwake
-RACE_NAMES += HibernationRacesTheShutdown HibernationRacesExec HibernationDeliversSignalsAfterwards RunHibernates SleeperWakesOnlyWithRoom
-RACE_NAMES += CrashCostsOnlyItsRequest StuckHandlerIsRestarted RenewalServesAQueue RenewalWithSleep ReloadDoesNotLoseRequestsToAHelper
-RACE_NAMES += Queue QueueUnderLoad RequestsOverTheLimitAreRejected AbandonedRequestKeepsHandlerAwake MemoryRunsOut RequestsTakeTurns
-RACE_NAMES += DrainUnderLoad DrainOfWebSockets SecondSignalEndsTheDrain GRPCDrainLosesNoCall ForkModes FailedRequestsReleaseEverything
-RACE_TESTS  = ^Test($(shell echo $(RACE_NAMES) | tr ' ' '|'))$$
-# Long runs on a virtual clock, which need minutes with the race detector. Only make soak runs them with it.
-SIMULATIONS = ^Test(LimitsAndOutagesCostNoRecords|LimitsWithRetryAfterCostNoRecords|PollingWithRetryAfterIsNotSlowed|FailuresOfTheCallsThemselvesAreNotSlowed|.*UploadsThatAreKeptStillReserve|OnlyShortUploadsPassOneThatIsKept|OpenStreamShutsOutNoPage|FirstBurstOfSlowRequestsHardlyWaits)$$
-# Models that take one step at a time. make soak runs their many rounds without the race detector, which is ten times slower.
-MODELS      = ^Test(Estimate(PreventsOutOfMemory|ServesLightRequests)|CacheAgainstModel|AutoLimitComparedWithFixedLimits|LimitSearchWithRandomSamples|Model)$$
+# A test says what it needs with a mark above its function, such as //test:idle. test/repo/marks_test.go explains the marks.
+# $(call marked,MARK) is a pattern for the tests with a mark, and $(call only,MARK) has the arguments that run only them.
+marked     = $(or $(shell test/support/marked.sh tests $(1)),$(error no test has the mark //test:$(1)))
+only       = -run '$(call marked,$(1))' $(shell test/support/marked.sh packages $(1))
 # In GOFLAGS, -trimpath also reaches the go commands that tests start.
 TRIMPATH   = GOFLAGS='$(shell $(GO) env GOFLAGS) -trimpath'
 # make check and make lint run vet. bin/kube may have helm and faas-cli.
@@ -118,7 +101,7 @@ check: ## Vet the code and run the quick tests: under a minute, for every change
 
 test: ## Run the tests, and say which were skipped; needs only Go and git
 	@echo 'Testing takes a few minutes. make help lists the tests that have their own targets.'
-	@$(call summarize,$(API_SERVER) $(TEST_PLAIN) -json -skip '$(IMAGE_TESTS)|$(LOAD_TESTS)' $(filter-out $(shell $(GO) list -e $(INSTALL)),$(shell $(GO) list -e $(SLOWEST) $(PACKAGES))) \
+	@$(call summarize,$(API_SERVER) $(TEST_PLAIN) -json -skip '$(IMAGE_TESTS)|$(call marked,idle)' $(filter-out $(shell $(GO) list -e $(INSTALL)),$(shell $(GO) list -e $(SLOWEST) $(PACKAGES))) \
 	  && cd test/kube/cluster && $(TEST_PLAIN) -json .)
 
 lint: ## Check Go, JavaScript, Python, shell and the workflows; after make lint-deps
@@ -154,11 +137,11 @@ endef
 ##@ More tests
 
 test-load: ## Run the tests that need an idle machine, such as floods and network partitions
-	@$(call summarize,$(TEST_PLAIN) -json -p 1 -run '$(LOAD_TESTS)' $(LOAD_PACKAGES))
+	@$(call summarize,$(TEST_PLAIN) -json -p 1 $(call only,idle))
 
 test-race: ## Test the concurrent packages, and fwatchdog's sleep, hibernation and limits, with the race detector; needs a C compiler
-	@$(call summarize,$(TEST_RACE) -json -skip '$(SIMULATIONS)' $(filter-out $(shell $(GO) list -e ./internal/kube/...),$(IN_PROCESS)) \
-	  && RACE_FWATCHDOG=1 $(TEST_PLAIN) -json -parallel 8 -run '$(RACE_TESTS)' ./test/fwatchdog ./cmd/weir)
+	@$(call summarize,$(TEST_RACE) -json -skip '$(call marked,simulation)' $(filter-out $(shell $(GO) list -e ./internal/kube/...),$(IN_PROCESS)) \
+	  && RACE_FWATCHDOG=1 $(TEST_PLAIN) -json -parallel 8 $(call only,race))
 
 test-install: ## Test the Go module and the installed programs; as root with buildah, also the images
 	@$(call summarize,$(TEST_PLAIN) -json $(INSTALL) && $(TEST_PLAIN) -json -run '$(IMAGE_TESTS)' ./test/fwatchdog)
@@ -207,14 +190,14 @@ bin/streamlit/bin/streamlit: test/system/programs/testdata/streamlit.yml
 	$(call conda,bin/streamlit,-f $<)
 
 soak: ## Run the load, crash and random tests with many rounds; over an hour on two cores, before a release and after changes of concurrent code
-	SOAK=1 $(API_SERVER) $(TEST_RACE) -count=1 -timeout 3h -skip '$(MODELS)' $(IN_PROCESS)
-	SOAK=1 $(TEST_PLAIN) -count=1 -timeout 3h -run '$(MODELS)' ./internal/fwatchdog/guard ./internal/kube ./limiter
+	SOAK=1 $(API_SERVER) $(TEST_RACE) -count=1 -timeout 3h -skip '$(call marked,model)' $(IN_PROCESS)
+	SOAK=1 $(TEST_PLAIN) -count=1 -timeout 3h $(call only,model)
 	@# With the race detector, NATS can exceed the timeout for a message of 8 MiB. make test runs that test.
 	SOAK=1 $(TEST_RACE) -count=1 -timeout 3h -skip TestStoreEmbedded/Sizes $(NATS)
-	SOAK=1 $(TEST_PLAIN) -count=1 -timeout 3h -skip '$(LOAD_TESTS)|UnderLongLoad$$' $(BLACK_BOX)
-	SOAK=1 $(TEST_PLAIN) -count=1 -timeout 3h -p 1 -run '$(LOAD_TESTS)|UnderLongLoad$$' $(LOAD_PACKAGES) # these need an idle machine
+	SOAK=1 $(TEST_PLAIN) -count=1 -timeout 3h -skip '$(call marked,idle)' $(BLACK_BOX)
+	SOAK=1 $(TEST_PLAIN) -count=1 -timeout 3h -p 1 $(call only,idle)
 	RACE_FWATCHDOG=1 $(TEST_PLAIN) -count=1 -skip '$(IMAGE_TESTS)' ./test/fwatchdog
-	RACE_FWATCHDOG=1 $(TEST_PLAIN) -count=1 -run 'Hibernat|Sleeper|Turns|Dependenc' ./cmd/weir
+	RACE_FWATCHDOG=1 $(TEST_PLAIN) -count=1 $(call only,race-soak)
 	cd $(DRAW) && SOAK=1 $(TEST_PLAIN) -count=1 -timeout 3h ./...
 
 faults: ## Inject the faults of test/faults one at a time, and check that tests find each; after make e2e-deps

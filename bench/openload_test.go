@@ -17,6 +17,8 @@ import (
 )
 
 // Each request is counted exactly once, for any behavior of the server.
+//
+//test:idle
 func TestOpenLoad(t *testing.T) {
 	if testing.Short() {
 		t.Skip("waits for a timeout of 2 s")

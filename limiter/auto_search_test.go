@@ -160,6 +160,8 @@ func TestHarmfulTrialEndsEarly(t *testing.T) {
 
 // With any samples, the limit stays between 1 and highest. Without traffic it does
 // not change.
+//
+//test:model
 func TestLimitSearchWithRandomSamples(t *testing.T) {
 	random := rand.New(rand.NewPCG(3, 5))
 	value := func() float64 {

@@ -89,6 +89,7 @@ var autoCases = []autoCase{
 	{name: "timeouts", simulation: simulation{handler: slots(8, 100*milli), clients: always(100), timeout: 300 * milli}},
 }
 
+//test:model
 func TestAutoLimitComparedWithFixedLimits(t *testing.T) {
 	if testing.Short() {
 		t.Skip("simulates minutes of load")

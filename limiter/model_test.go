@@ -76,6 +76,8 @@ func (m *model) start() {
 // Random operations on a Limiter and on the model give the same results: who gets
 // a slot, who is rejected, who waits in which order, and both integrals to the
 // nanosecond.
+//
+//test:model
 func TestModel(t *testing.T) {
 	steps := programtest.Rounds(5_000, 10_000, 1_000_000)
 	for seed := range uint64(4) {

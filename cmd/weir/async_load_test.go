@@ -131,6 +131,8 @@ func handlerTime(all []entry) (sum time.Duration) {
 
 // TestAsyncUsesAllSlots: weir keeps all slots of a pod busy without sending more calls than
 // the pod has slots.
+//
+//test:idle
 func TestAsyncUsesAllSlots(t *testing.T) {
 	t.Parallel()
 	programtest.SkipIfShort(t)
@@ -158,6 +160,8 @@ func TestAsyncUsesAllSlots(t *testing.T) {
 
 // TestBacklogScalesUp: the number of replicas for 500 queued calls follows from the
 // function's target.
+//
+//test:idle
 func TestBacklogScalesUp(t *testing.T) {
 	t.Parallel()
 	programtest.SkipIfShort(t)
@@ -211,6 +215,8 @@ func TestBacklogScalesUp(t *testing.T) {
 
 // TestBacklogsAreIndependent: the calls of a function do not wait for the backlog of
 // another function.
+//
+//test:idle
 func TestBacklogsAreIndependent(t *testing.T) {
 	t.Parallel()
 	programtest.SkipIfShort(t)

@@ -204,6 +204,8 @@ func (c *crashTest) remoteStack() string {
 // TestKilledClusterMembers: two instances of weir use one cluster of three NATS servers.
 // The test kills one after the other: the leader of the stream of calls, another server,
 // and an instance of weir.
+//
+//test:idle
 func TestKilledClusterMembers(t *testing.T) {
 	t.Parallel()
 	rounds := crashRounds(t)

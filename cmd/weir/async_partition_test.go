@@ -16,6 +16,8 @@ import (
 
 // TestLedgerSurvivesWipeAndPartition: with weir's default settings, no accepted call is lost when the leader of
 // the queue loses its disk, and when weir's server is cut off from the other two.
+//
+//test:idle
 func TestLedgerSurvivesWipeAndPartition(t *testing.T) {
 	t.Parallel()
 	programtest.SkipIfShort(t)

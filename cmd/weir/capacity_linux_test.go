@@ -96,6 +96,8 @@ func TestMoreProgramsThanFit(t *testing.T) {
 }
 
 // At the first start of weir, no size is known yet. A launcher stays small for a while before it runs the program.
+//
+//test:race-soak
 func TestFirstStartsTakeTurns(t *testing.T) {
 	t.Parallel()
 	for name, launcher := range map[string]string{
@@ -174,6 +176,7 @@ func TestPolledProgramGivesWayAfterAQuietTime(t *testing.T) {
 	p.wantQuietStops(t)
 }
 
+//test:race-soak
 func TestBusyMemberOfAGroupTakesTurns(t *testing.T) {
 	t.Parallel()
 	member := append([]string{"weir/group: gpu"}, scaledToZero...)

@@ -55,6 +55,7 @@ func (p *program) expectAppEndedFirst() {
 	}
 }
 
+//test:race-soak
 func TestDependenciesOutlastTheirDependent(t *testing.T) {
 	t.Parallel()
 	p := startChain(t, "2s")
@@ -71,6 +72,7 @@ func TestDependenciesOutlastTheirDependent(t *testing.T) {
 	p.expectAppEndedFirst()
 }
 
+//test:race-soak
 func TestShutdownStopsDependenciesLast(t *testing.T) {
 	t.Parallel()
 	p := startChain(t, "10m")
@@ -94,6 +96,7 @@ open("port", "w").write(os.environ["PORT"])
 http.server.HTTPServer(("127.0.0.1", int(os.environ["PORT"])), H).serve_forever()
 `
 
+//test:race-soak
 func TestDirectClientOfASleeperWaitsForDependencies(t *testing.T) {
 	t.Parallel()
 	db := strconv.Itoa(programtest.FreePort(t))

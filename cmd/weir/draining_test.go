@@ -199,6 +199,7 @@ func TestOldVersionGetsNoOverflowOfTheNewOne(t *testing.T) {
 	c.finish(1)
 }
 
+//test:race-soak
 func TestDependencyWorksAsBeforeWhileItsDependentDrains(t *testing.T) {
 	c := startHeldCall(t, nil)
 	load := func(environment []string, others string) {

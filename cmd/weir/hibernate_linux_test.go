@@ -59,6 +59,8 @@ func (p *program) waitHibernation(wakes int) int {
 
 var longIdle = regexp.MustCompile(`"idleSeconds":([2-9]|\d\d)`)
 
+//test:race
+//test:race-soak
 func TestRunHibernates(t *testing.T) {
 	t.Parallel()
 	p := withCounter(newRun(t, "--sleep", "hibernate", "--idle", "1s", "python3", "counter.py")).launchRun()
@@ -85,6 +87,7 @@ func TestRunHibernates(t *testing.T) {
 	}
 }
 
+//test:race-soak
 func TestHibernationFollowsTheSchedule(t *testing.T) {
 	t.Parallel()
 	const schedule = `weir/schedule={"Default":{"ScaleDownTimeout":[{"Time":"00:00","Value":1}]}}`
@@ -93,6 +96,7 @@ func TestHibernationFollowsTheSchedule(t *testing.T) {
 	p.waitHibernation(0)
 }
 
+//test:race-soak
 func TestStackHibernates(t *testing.T) {
 	t.Parallel()
 	p := withCounter(newLocal(t, "functions:\n"+stackEntry("f", "python3 counter.py", []string{"handler_sleep: hibernate"}, []string{`weir/zero: "true"`, "weir/zero-after: 1s"}), "WEIR_DATA_DIR=data"))
@@ -111,6 +115,7 @@ func TestStackHibernates(t *testing.T) {
 	p.WaitLog("saved 2")
 }
 
+//test:race-soak
 func TestRunSaysOnceWhyItStopsInsteadOfHibernating(t *testing.T) {
 	t.Parallel()
 	dir, err := os.MkdirTemp("/var/tmp", "weir-test-") // /tmp may be in memory
@@ -130,6 +135,7 @@ func TestRunSaysOnceWhyItStopsInsteadOfHibernating(t *testing.T) {
 	}
 }
 
+//test:race-soak
 func TestWrongHibernationIsAnErrorAtOnce(t *testing.T) {
 	t.Parallel()
 	missing := filepath.Join(t.TempDir(), "missing")
@@ -145,6 +151,7 @@ func TestWrongHibernationIsAnErrorAtOnce(t *testing.T) {
 	}
 }
 
+//test:race-soak
 func TestGenerateWarnsThatPodsNeedAnIdleTimeToHibernate(t *testing.T) {
 	t.Parallel()
 	p := newProgram(t)

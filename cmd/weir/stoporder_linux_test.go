@@ -46,6 +46,8 @@ func savingPair(t *testing.T, name string) string {
 }
 
 // Only one pair fits into memory.
+//
+//test:race-soak
 func TestReloadLetsSleepersSaveToSleepers(t *testing.T) {
 	t.Parallel()
 	for _, change := range []string{"changed", "removed"} {
@@ -71,6 +73,7 @@ func TestReloadLetsSleepersSaveToSleepers(t *testing.T) {
 	}
 }
 
+//test:race-soak
 func TestDependencyStopsFirstIfASleeperCannotFit(t *testing.T) {
 	t.Parallel()
 	p, kills := startLimited(t, 240, savingPair(t, "f"))

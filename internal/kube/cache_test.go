@@ -219,6 +219,8 @@ func TestPodsOfOverlappingSelectors(t *testing.T) {
 
 // TestCacheAgainstModel compares the cache, with its shortcuts, with a
 // simple model after each random step.
+//
+//test:model
 func TestCacheAgainstModel(t *testing.T) {
 	for seed := range uint64(programtest.Rounds(2, 5, 500)) {
 		rng := rand.New(rand.NewPCG(seed, 1))

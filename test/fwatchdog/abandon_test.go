@@ -10,6 +10,7 @@ import (
 	"google.golang.org/grpc/status"
 )
 
+//test:race
 func TestAbandonedRequestKeepsHandlerAwake(t *testing.T) {
 	t.Parallel()
 	w := startHTTP(t, "max_inflight=1", "hide_disconnect=true", "handler_idle_timeout=500ms", "awake_while_busy=false")

@@ -104,6 +104,7 @@ func TestAwakeWhileBusyCanBeOff(t *testing.T) {
 	w.waitAsleep()
 }
 
+//test:race
 func TestDirectUseKeepsTheHandlerAwake(t *testing.T) {
 	t.Parallel()
 	needsProc(t)

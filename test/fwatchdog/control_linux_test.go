@@ -91,6 +91,7 @@ func startSleeper(t *testing.T, env ...string) (subject, *parentEnd) {
 	return w, p
 }
 
+//test:race
 func TestSleeperWakesOnlyWithRoom(t *testing.T) {
 	t.Parallel()
 	w, p := startSleeper(t)

@@ -100,6 +100,7 @@ func (w crashing) crashBeforeFullQueue() {
 	w.WaitLog("crashed (exit status 3): starting it again. 1 request was running: POST /crash/a;token=… call_id=culprit for ")
 }
 
+//test:race
 func TestCrashCostsOnlyItsRequest(t *testing.T) {
 	t.Parallel()
 	for _, env := range []string{"", "exec_timeout=0", "ready_path=/ready", "handler_max_requests=100", "light_requests=/light"} {
@@ -205,6 +206,7 @@ func TestHandlerThatKeepsCrashingIsUnready(t *testing.T) {
 	}
 }
 
+//test:race
 func TestStuckHandlerIsRestarted(t *testing.T) {
 	t.Parallel()
 	for name, env := range map[string]string{"handler_restart": "handler_restart=true", "local weir": "handler_restart=false WEIR_REPLICA=1"} {

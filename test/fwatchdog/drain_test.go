@@ -20,6 +20,8 @@ import (
 // A drain under load loses no request: each is answered completely, or was not
 // accepted and has not reached the handler. This holds in every mode and for
 // handlers that do not know about signals.
+//
+//test:race
 func TestDrainUnderLoad(t *testing.T) {
 	programtest.SkipIfShort(t)
 	limits := []string{"write_timeout=10m", "exec_timeout=10m", "healthcheck_interval=" + drainInterval.String()}
@@ -203,6 +205,8 @@ func TestDrainOfOpenConnections(t *testing.T) {
 }
 
 // When only WebSockets are open, the handler is stopped, so that it can close them.
+//
+//test:race
 func TestDrainOfWebSockets(t *testing.T) {
 	t.Parallel()
 	w := start(t, signalHandler(t, "DEAF=yes", "shutdown_timeout=1h")...).ready()
@@ -231,6 +235,8 @@ func TestDrainOfWebSockets(t *testing.T) {
 
 // For healthcheck_interval after SIGTERM fwatchdog serves on and reports that it
 // is not ready. A second SIGTERM kills the handler and all it started.
+//
+//test:race
 func TestSecondSignalEndsTheDrain(t *testing.T) {
 	t.Parallel()
 	w := startHTTP(t, "healthcheck_interval=1h", "max_inflight=1", "max_queue=2", "exec_timeout=1h", "write_timeout=1h")

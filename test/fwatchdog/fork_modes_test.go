@@ -16,6 +16,8 @@ var forkModes = []string{"streaming", "serializing", "classic"}
 
 // Every mode forwards bodies of any size, reports how the process failed, and
 // leaves no process and no occupied slot behind.
+//
+//test:race
 func TestForkModes(t *testing.T) {
 	for _, mode := range forkModes {
 		t.Run(mode, func(t *testing.T) {

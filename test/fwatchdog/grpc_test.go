@@ -292,6 +292,8 @@ func TestGRPCHealthWatchDoesNotHoldDrain(t *testing.T) {
 }
 
 // A client that balances its calls over two pods loses none while one of them drains.
+//
+//test:race
 func TestGRPCDrainLosesNoCall(t *testing.T) {
 	t.Parallel()
 	stopping, other := startGRPC(t), startGRPC(t)

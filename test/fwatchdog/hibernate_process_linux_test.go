@@ -37,6 +37,7 @@ func (w subject) waiters() map[string]waiter {
 	return all
 }
 
+//test:race
 func TestHibernationDeliversSignalsAfterwards(t *testing.T) {
 	t.Parallel()
 	w := startSubject(t, "waiters")
@@ -123,6 +124,7 @@ func TestHibernatedHandlerSaves(t *testing.T) {
 	})
 }
 
+//test:race
 func TestHibernationRacesTheShutdown(t *testing.T) {
 	t.Parallel()
 	for round := range programtest.Rounds(2, 4, 200) {
@@ -148,6 +150,8 @@ func TestHibernationRacesTheShutdown(t *testing.T) {
 }
 
 // A thread that calls execve takes the ID of the first thread, also while it is being held.
+//
+//test:race
 func TestHibernationRacesExec(t *testing.T) {
 	t.Parallel()
 	w := startSubject(t, "counter exec", "handler_idle_timeout=2ms")

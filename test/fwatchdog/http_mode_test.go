@@ -238,6 +238,8 @@ func TestInvalidResponses(t *testing.T) {
 
 // Whatever goes wrong with a request, its slot is free after that, and nothing
 // else remains.
+//
+//test:race
 func TestFailedRequestsReleaseEverything(t *testing.T) {
 	t.Parallel()
 	w := startHTTP(t, "max_inflight=1", "max_queue=1", "exec_timeout=1h", "write_timeout=1h")

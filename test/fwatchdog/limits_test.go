@@ -50,6 +50,8 @@ func TestHealthAndReady(t *testing.T) {
 
 // A request over max_inflight is rejected at once, in the words of OpenFaaS, and
 // the handler does not receive it.
+//
+//test:race
 func TestRequestsOverTheLimitAreRejected(t *testing.T) {
 	t.Parallel()
 	w := startHTTP(t, "max_inflight=2")
@@ -82,6 +84,8 @@ func TestRequestsOverTheLimitAreRejected(t *testing.T) {
 
 // In every mode requests wait for a slot when max_queue is set. Their bodies stay
 // complete, clients that disconnect leave the queue, and a drain serves the rest.
+//
+//test:race
 func TestQueue(t *testing.T) {
 	for _, mode := range append([]string{"http", "http buffered"}, forkModes...) {
 		t.Run(mode, func(t *testing.T) {
@@ -193,6 +197,8 @@ func TestResponsesAfterWaiting(t *testing.T) {
 
 // Clients that send, wait, disconnect and are rejected all at once lose no
 // response and no slot. What was rejected has not reached the handler.
+//
+//test:race
 func TestQueueUnderLoad(t *testing.T) {
 	programtest.SkipIfShort(t)
 	t.Parallel()

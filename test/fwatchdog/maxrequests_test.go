@@ -57,6 +57,8 @@ func (w *fwatchdog) servedBy(path string, headers ...string) (pid string) {
 	return r.body
 }
 
+//test:idle
+//test:race
 func TestRenewalServesAQueue(t *testing.T) {
 	w := startRenewed(t, "handler_max_requests=3", "max_inflight=1", "max_queue=20", "queue_timeout=5s")
 	w.servedBy("/cancel")
@@ -96,6 +98,7 @@ func TestRenewalOfAHandlerThatCallsItself(t *testing.T) {
 	w.waitMetric(restartsTotal, 1)
 }
 
+//test:idle
 func TestRenewalWaitsForWork(t *testing.T) {
 	t.Parallel()
 	for _, path := range []string{"/background", "/slow"} {
@@ -133,6 +136,7 @@ func TestRenewalEndsAStream(t *testing.T) {
 	w.servedBy("/")
 }
 
+//test:race
 func TestRenewalWithSleep(t *testing.T) {
 	t.Parallel()
 	for _, how := range []string{"stop", "hibernate"} {
@@ -147,6 +151,7 @@ func TestRenewalWithSleep(t *testing.T) {
 	}
 }
 
+//test:idle
 func TestRenewalYieldsToADrain(t *testing.T) {
 	w := startRenewed(t, "healthcheck_interval=5s")
 	w.servedBy("/")

@@ -61,6 +61,8 @@ func (w jobs) wantServed(all ...*pending) {
 }
 
 // timeout moves its command to another process group.
+//
+//test:race
 func TestRequestsTakeTurns(t *testing.T) {
 	w := startJobs(t)
 	const job = "timeout 600 $HOG 'mib=100&ramp=1s&file=end' </dev/null"

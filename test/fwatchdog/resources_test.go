@@ -123,6 +123,8 @@ func (w *fwatchdog) wantExhausted(resource string) {
 
 // When memory runs out fwatchdog rejects requests until there is enough again, or
 // the limit is raised. If it runs out without load, stuck_timeout restarts the pod.
+//
+//test:race
 func TestMemoryRunsOut(t *testing.T) {
 	needsExactMemory(t)
 	programtest.SkipIfShort(t)
@@ -301,6 +303,8 @@ func TestLoadThatNeedsLittleMemory(t *testing.T) {
 }
 
 // The memory limit holds for every kind of handler and of load.
+//
+//test:idle
 func TestMemoryUnderLongLoad(t *testing.T) {
 	programtest.SkipUnlessSoak(t)
 	for name, c := range map[string]struct {
@@ -354,6 +358,8 @@ func TestMemoryUnderLongLoad(t *testing.T) {
 
 // ImageMagick converts pictures in a container of 128 MiB, where a few processes
 // fit at once.
+//
+//test:idle
 func TestImageMagickUnderLongLoad(t *testing.T) {
 	programtest.SkipUnlessSoak(t)
 	convert := interpreter(t, "convert") + " ppm:- -resize 1600x1200 -rotate 90 jpg:-"

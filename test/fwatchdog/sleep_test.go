@@ -68,6 +68,7 @@ func (s editableScript) set(commands string) {
 
 func (s editableScript) setting() string { return "fprocess=" + s.path }
 
+//test:race
 func TestSleepAndWake(t *testing.T) {
 	t.Parallel()
 	for name, env := range map[string]func(t *testing.T) []string{
@@ -114,6 +115,8 @@ func TestSleepAndWake(t *testing.T) {
 }
 
 // The handler dies at once on SIGTERM, so a request that reaches it after the decision to stop is lost.
+//
+//test:race
 func TestRequestsRaceTheStop(t *testing.T) {
 	t.Parallel()
 	const idle = 3 * time.Millisecond
@@ -214,6 +217,8 @@ func TestHangingProbeDoesNotPreventSleep(t *testing.T) {
 }
 
 // A second fwatchdog is the clock: when it has slept several times, the idle time has passed for both.
+//
+//test:race
 func TestStreamsKeepTheHandlerAwake(t *testing.T) {
 	t.Parallel()
 	events, socket, calls := startHTTP(t, shortIdle), startHTTP(t, shortIdle), startGRPC(t, shortIdle)
@@ -252,6 +257,7 @@ func TestStreamsKeepTheHandlerAwake(t *testing.T) {
 	dialGRPC(t, calls.Addr).open().echo("again").finish()
 }
 
+//test:race
 func TestFailedWake(t *testing.T) {
 	t.Parallel()
 	for reason, spoil := range map[string]func(editableScript){
@@ -477,6 +483,7 @@ func TestSleepStopsOnlyTheHandlersProcesses(t *testing.T) {
 	wantGone(t, left)
 }
 
+//test:race
 func TestSignalsAroundSleep(t *testing.T) {
 	t.Parallel()
 	t.Run("asleep", func(t *testing.T) {

@@ -186,6 +186,8 @@ func (m *containerModel) between(from, to time.Duration) func() time.Duration {
 }
 
 // Unless a case changes that, each request needs 50 MiB, so that four fit.
+//
+//test:model
 func TestEstimatePreventsOutOfMemory(t *testing.T) {
 	growing := func(r *modelRequest, age time.Duration) float64 {
 		return r.size * min(1, age.Seconds()/r.end.Sub(r.start).Seconds())
@@ -271,6 +273,8 @@ func TestEstimatePreventsOutOfMemory(t *testing.T) {
 }
 
 // A load that fits loses no request, and soon does not wait either.
+//
+//test:model
 func TestEstimateServesLightRequests(t *testing.T) {
 	garbage := func(m *containerModel) {
 		m.base, m.heap = 60*mib, func(float64) float64 { return float64(m.started%180) * mib }
@@ -348,6 +352,7 @@ func TestEstimateRejectsWhatCannotFit(t *testing.T) {
 	}
 }
 
+//test:simulation
 func TestFirstBurstOfSlowRequestsHardlyWaits(t *testing.T) {
 	for _, format := range []string{"/slow%.0s", "/item/%s", "/%s/items", "/%s", "/%x", "/%s.jpg"} {
 		for _, scanned := range []bool{false, true} {

@@ -83,6 +83,7 @@ func TestNotReadyWhenAMediumRequestNoLongerFits(t *testing.T) {
 	}
 }
 
+//test:simulation
 func TestOpenStreamShutsOutNoPage(t *testing.T) {
 	subscribe := func(path string) Request { return Request{Method: "GET", Path: path, Stream: true} }
 	for name, c := range map[string]struct{ stream, page, again Request }{

@@ -182,6 +182,7 @@ func TestSlowlyReadUploadBlocksNoOthers(t *testing.T) {
 	}
 }
 
+//test:simulation
 func TestSlowlyReadUploadsThatAreKeptStillReserve(t *testing.T) {
 	for name, c := range map[string]struct {
 		need            func(float64) float64
@@ -203,6 +204,7 @@ func TestSlowlyReadUploadsThatAreKeptStillReserve(t *testing.T) {
 	}
 }
 
+//test:simulation
 func TestOnlyShortUploadsPassOneThatIsKept(t *testing.T) {
 	m := newImporter(false, func(n float64) float64 { return 2*mib + n })
 	m.upload(1, 180*mib)

@@ -249,6 +249,7 @@ const (
 	forever = 1000 * time.Hour
 )
 
+//test:simulation
 func TestLimitsAndOutagesCostNoRecords(t *testing.T) {
 	programtest.SkipIfShort(t)
 	runDatasets(t, map[string]dataset{
@@ -277,6 +278,8 @@ func TestLimitsAndOutagesCostNoRecords(t *testing.T) {
 }
 
 // Until its last attempt, a call returns as often as the function asks, so these need many attempts.
+//
+//test:simulation
 func TestLimitsWithRetryAfterCostNoRecords(t *testing.T) {
 	programtest.SkipIfShort(t)
 	runDatasets(t, map[string]dataset{
@@ -294,6 +297,8 @@ func TestLimitsWithRetryAfterCostNoRecords(t *testing.T) {
 }
 
 // The bounds are those of retries without a pacer. Every tenth call succeeds at once.
+//
+//test:simulation
 func TestPollingWithRetryAfterIsNotSlowed(t *testing.T) {
 	programtest.SkipIfShort(t)
 	all := map[string]dataset{
@@ -315,6 +320,8 @@ func TestPollingWithRetryAfterIsNotSlowed(t *testing.T) {
 }
 
 // The bounds are those of retries without a pacer, and of the longest backoff, which adds up to 750 s.
+//
+//test:simulation
 func TestFailuresOfTheCallsThemselvesAreNotSlowed(t *testing.T) {
 	programtest.SkipIfShort(t)
 	const backoff = 13 * minute

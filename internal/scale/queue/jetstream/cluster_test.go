@@ -95,6 +95,8 @@ func TestClusterDeliversOnce(t *testing.T) {
 }
 
 // A leader without a quorum rejects the second attempt as a conflict with the first one, which is not stored either.
+//
+//test:idle
 func TestDeadLetterNeedsQuorum(t *testing.T) {
 	t.Parallel()
 	url, servers := startCluster(t)

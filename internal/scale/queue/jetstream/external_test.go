@@ -231,6 +231,7 @@ func startCluster(t testing.TB) (url string, servers []*natstest.Server) {
 	return strings.Join(urls, ","), servers
 }
 
+//test:idle
 func TestKilledClusterMemberLosesNothing(t *testing.T) {
 	t.Parallel()
 	url, servers := startCluster(t)
