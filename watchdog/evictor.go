@@ -9,7 +9,7 @@ import (
 	"github.com/weir-run/weir/internal/http/httpserver"
 )
 
-// newIdleConnEvictor returns an Evictor that closes idle connections before they make the descriptor guard reject requests.
+// newIdleConnEvictor returns an IdleConnEvictor that closes idle connections before they make the descriptor guard reject requests.
 func (w *Watchdog) newIdleConnEvictor() *httpserver.IdleConnEvictor {
 	var logged time.Time
 	return &httpserver.IdleConnEvictor{

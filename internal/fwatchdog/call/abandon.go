@@ -11,7 +11,7 @@ import (
 	"github.com/weir-run/weir/internal/http/proxy"
 )
 
-// In mode http, a handler may work on after the client has left or timed out. Such a request is followed until the handler
+// In ModeProxy, a handler may work on after the client has left or timed out. Such a request is followed until the handler
 // answers or closes. With max_inflight it keeps its slot meanwhile, and otherwise only the resource guard counts it.
 // An incomplete upload is aborted at once, even with hide_disconnect.
 

@@ -38,7 +38,7 @@ type Call struct {
 	caller [1]string
 	// lingering, if set, is closed when the work of the request has ended.
 	lingering <-chan struct{}
-	// holdLimit is how long an abandoned request may linger in mode http, and otherwise 0.
+	// holdLimit is how long an abandoned request may linger in ModeProxy, and otherwise 0.
 	holdLimit time.Duration
 
 	eventStream   bool

@@ -62,7 +62,7 @@ type Chain struct {
 
 	authenticated http.Handler     // nil without SetAuthMiddleware
 	closes        closeRateLimiter // of askClientToReconnect
-	calls         sync.Pool        // in mode http
+	calls         sync.Pool        // in ModeProxy
 }
 
 // SetAuthMiddleware puts a middleware before the admission. The middleware must pass its ResponseWriter on unchanged.

@@ -91,7 +91,7 @@ type serverInfo struct {
 	unknownEnd  time.Time
 }
 
-// serverIdentity is the result of identify.
+// serverIdentity is the result of identifyServer.
 type serverIdentity struct {
 	*knownServer
 	epoch     uint64

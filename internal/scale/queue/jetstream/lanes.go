@@ -73,7 +73,7 @@ func (s *Store) consumerConfig(lane queue.Lane) jetstream.ConsumerConfig {
 		MaxAckPending: -1,
 		MaxWaiting:    4096, // requests of all instances together
 		// With files, the embedded server would need 20 ms for each consumer when it starts and
-		// stops. Without them, it delivers all items again after a restart, see redelivery.
+		// stops. Without them, it delivers all items again after a restart, see redeliveryDetector.
 		MemoryStorage: s.server != nil,
 	}
 }
