@@ -3,6 +3,9 @@ version: 2
 project_name: weir
 env: [CGO_ENABLED=0]
 
+before:
+  hooks: [release/completions.sh]
+
 builds:
   - &program
     id: weir
@@ -44,6 +47,10 @@ nfpms:
       - {src: release/package/stack.yaml, dst: /etc/weir/stack.yaml, type: config|noreplace, file_info: *text}
       - {src: release/package/weir.env, dst: /etc/weir/weir.env, type: config|noreplace, file_info: {<<: *text, mode: 0600}}
       - {src: LICENSE, dst: /usr/share/doc/weir/copyright, file_info: *text}
+      - {src: bin/completions/weir.bash, dst: /usr/share/bash-completion/completions/weir, file_info: *text}
+      - {src: bin/completions/weir.zsh, dst: /usr/share/zsh/vendor-completions/_weir, packager: deb, file_info: *text}
+      - {src: bin/completions/weir.zsh, dst: /usr/share/zsh/site-functions/_weir, packager: rpm, file_info: *text}
+      - {src: bin/completions/weir.fish, dst: /usr/share/fish/vendor_completions.d/weir.fish, file_info: *text}
     scripts:
       postinstall: release/package/postinstall.sh
       preremove: release/package/preremove.sh
