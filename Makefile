@@ -326,8 +326,8 @@ sim: ## Simulate the autoscaler and update docs/internals/performance.md; TRACES
 
 ##@ Generated files
 
-docs: ## Write the generated tables anew
-	$(GO) test ./watchdog ./internal/command/server -run TestDocs -update
+docs: ## Write the generated tables and the command reference anew
+	$(GO) test ./watchdog ./internal/command/server ./internal/command/cli -run TestDocs -update
 
 deploy: ## Write deploy/weir.yaml from the chart (HELM)
 	HELM=$(HELM) deploy/make.sh
