@@ -63,18 +63,18 @@ type Config struct {
 	// the default that DefaultConfig or FromEnv gave them. To limit the total time to exactly that
 	// value, pass it to FromEnv, as in "exec_timeout=30s".
 	ReadTimeout         time.Duration `envconfig:"read_timeout" default:"30s" desc:"Maximum time to read a request, not counting its wait in the queue; 0 means no limit."`
-	WriteTimeout        time.Duration `envconfig:"write_timeout" default:"30s" desc:"Maximum time from passing a request to the handler until the end of the response; must be above 0. It does not apply to upgraded connections and event streams."`
+	WriteTimeout        time.Duration `envconfig:"write_timeout" default:"30s" desc:"Maximum time from passing a request to the handler until the end of the response. It does not apply to upgraded connections and event streams."`
 	ExecTimeout         time.Duration `envconfig:"exec_timeout" default:"30s" classic:"0" desc:"Maximum time that a request may run in the handler; 0 means no limit, which is the default with '-wrap'. It does not apply to upgraded connections."`
 	ClientTimeout       time.Duration `envconfig:"client_timeout" default:"60s" desc:"How long a client may stall while it sends its request or reads the response; 0 means no limit. It does not apply to upgraded connections."`
 	HealthcheckInterval time.Duration `envconfig:"healthcheck_interval" derived:"the smaller of 'write_timeout' and 5s" desc:"How long new connections are still accepted after SIGTERM."`
 	ShutdownTimeout     time.Duration `envconfig:"shutdown_timeout" derived:"'write_timeout' if it is set, else the longest of 30s, 'exec_timeout' and 'read_timeout'" desc:"How long requests may take to finish after 'healthcheck_interval'. If it is unset, asynchronous calls get the pod's grace period."`
 	KillGrace           time.Duration `envconfig:"kill_grace" default:"5s" modes:"streaming, serializing, http, classic" desc:"Time between the stop signal and SIGKILL to the handler. If it is unset, an idle handler gets 30s, and with '-wrap' a stopping one also gets what is left of 'shutdown_timeout'."`
 	HandlerIdleTimeout  time.Duration `envconfig:"handler_idle_timeout" default:"off" modes:"http" desc:"Stop the handler after this time without requests, and start it again for the next one. 'off' or 0 keeps it running."`
-	HandlerMaxRequests  int           `envconfig:"handler_max_requests" default:"0" modes:"http" desc:"Restart the handler after this many requests, less up to 10% at random, or later while other replicas restart. Probes and light requests do not count. 0 means never."`
+	HandlerMaxRequests  int           `envconfig:"handler_max_requests" default:"0" modes:"http" desc:"Restart the handler after this many requests; 0 means never. So that replicas do not restart together, each lowers the number by up to 10% at random, and waits while others restart. Probes and light requests do not count."`
 	HandlerRestart      bool          `envconfig:"handler_restart" default:"false" modes:"http" desc:"Start the handler again if it exits after it has answered a request, or hangs for 'stuck_timeout'. Waiting requests go to the new process. Otherwise fwatchdog exits with the handler."`
 	AwakeWhileBusy      bool          `envconfig:"awake_while_busy" default:"true" modes:"http" desc:"Do not stop a handler as idle while its processes compute, or clients use its own ports or Unix sockets, and do not hibernate it during a transaction. It also applies to the replicas of a local weir."`
 	HandlerSleep        string        `envconfig:"handler_sleep" default:"stop" modes:"http" desc:"How an idle handler sleeps: 'stop', or 'hibernate' to keep its memory in a file."`
-	HibernateDir        string        `envconfig:"hibernate_dir" derived:"the first of 'TMPDIR', '/var/tmp' and '/tmp' that is writable and on a disk" modes:"http" desc:"Directory for that file. It must not be in memory (tmpfs)."`
+	HibernateDir        string        `envconfig:"hibernate_dir" derived:"the first of 'TMPDIR', '/var/tmp' and '/tmp' that is writable and on a disk" modes:"http" desc:"Directory for the file that holds the memory of a hibernated handler. It must be on a disk, and not in memory (tmpfs)."`
 	HibernateTimeout    time.Duration `envconfig:"hibernate_timeout" default:"off" modes:"http" desc:"Stop a handler that has hibernated for this long. It is woken first, so that it can save its data."`
 	DenyIOUring         bool          `envconfig:"deny_io_uring" default:"false" modes:"http" desc:"Make io_uring unavailable to fwatchdog and the handler, so that Node 22 and 24 can hibernate outside a container. This also sets no_new_privs, so programs such as sudo gain no privileges."`
 	// unset has the timeouts that were not set. One counts as set when a program assigns another
@@ -89,12 +89,12 @@ type Config struct {
 	MaxQueue     int           `envconfig:"max_queue" default:"0" desc:"How many requests may wait for a slot. It needs 'max_inflight'."`
 	QueueTimeout time.Duration `envconfig:"queue_timeout" derived:"'exec_timeout'; if that is not set, at least the default of 'shutdown_timeout'" desc:"How long a request may wait for a slot or a resource guard before it gets 503; 0 means no limit of its own. Without 'max_queue', a wait for a guard ends after 30s at the latest."`
 	ReadyQueue   int           `envconfig:"ready_queue" derived:"half of 'max_queue'" desc:"'/_/ready' returns 429 while more requests than this are waiting."`
-	FairQueue    string        `envconfig:"fair_queue" desc:"Lets clients take turns for slots, in fwatchdog and in weir: 'address', or the header that identifies a client, such as 'Authorization' or 'X-Forwarded-For'. It needs 'max_inflight', and without weir also 'max_queue'."`
+	FairQueue    string        `envconfig:"fair_queue" desc:"Turns on fair queuing in fwatchdog and in weir, so that one client cannot starve the others. The value says what identifies a client: 'address', or a header such as 'Authorization' or 'X-Forwarded-For'. It needs 'max_inflight', and without weir also 'max_queue'."`
 
-	LightRequests         string `envconfig:"light_requests" modes:"http, inproc" desc:"Requests that need no slot of 'max_inflight': methods, paths or both, such as 'GET, POST /jobs/*/cancel'. '*' is one segment of a path, or at its end one or more. Up to 256 run at once; further ones need a slot."`
+	LightRequests         string `envconfig:"light_requests" modes:"http, inproc" desc:"Requests that need no slot of 'max_inflight': methods, paths or both, such as 'GET, POST /jobs/*/cancel'. '*' matches one segment of a path. At the end of a path, it matches one or more. Up to 256 run at once; further ones need a slot."`
 	ExemptProbes          bool   `envconfig:"exempt_probes" default:"true" desc:"Do not count health checks and scrapes as load."`
-	ExemptProbePaths      string `envconfig:"exempt_probe_paths" desc:"Comma-separated paths whose GET, HEAD and OPTIONS requests are health checks or scrapes: '/healthz,/metrics'."`
-	ExemptProbeUserAgents string `envconfig:"exempt_probe_user_agents" desc:"Comma-separated parts of User-Agents that send health checks or scrapes: 'UptimeRobot,Datadog'."`
+	ExemptProbePaths      string `envconfig:"exempt_probe_paths" desc:"Comma-separated paths whose GET, HEAD and OPTIONS requests are health checks or scrapes, such as '/healthz,/metrics'."`
+	ExemptProbeUserAgents string `envconfig:"exempt_probe_user_agents" desc:"Comma-separated parts of User-Agents that send health checks or scrapes, such as 'UptimeRobot,Datadog'."`
 
 	MaxMemory    Threshold     `envconfig:"max_memory" default:"90%" desc:"Hold back or reject requests that would raise the memory in use above this. 'off' turns off every check of memory, including the pausing of requests and the check of buffered bodies."`
 	MaxFds       Threshold     `envconfig:"max_fds" default:"90%" desc:"Hold back or reject requests while the handler or fwatchdog has more open file descriptors than this."`
@@ -117,9 +117,9 @@ type Config struct {
 	// AvoidLoopback is upstream_loopback=false: connect to the container's own address if the handler listens there.
 	AvoidLoopback bool `ignored:"true"`
 
-	HideDisconnect bool `envconfig:"hide_disconnect" default:"false" modes:"http" desc:"Do not tell the handler that a client has left or timed out before the response. Set it for servers that close the connection and work on, such as Node.js, so that 'max_inflight' and the guards count that work."`
+	HideDisconnect bool `envconfig:"hide_disconnect" default:"false" modes:"http" desc:"Do not tell the handler that a client has left or timed out before the response. Set it for servers that close the connection but keep working, such as Node.js, so that 'max_inflight' and the guards count that work."`
 
-	SuppressLock bool `envconfig:"suppress_lock" default:"false" desc:"Write no lock file. '-run-healthcheck' then asks the port."`
+	SuppressLock bool `envconfig:"suppress_lock" default:"false" desc:"Write no lock file. '-run-healthcheck' then sends a request to the port instead."`
 	// LockPath is the file that exists while requests are accepted, for exec probes.
 	LockPath  string `ignored:"true"`
 	ReadyPath string `envconfig:"ready_path" desc:"A path of the function that must return 200 before '/_/ready' does."`
@@ -127,8 +127,8 @@ type Config struct {
 	PrefixLogs    bool   `envconfig:"prefix_logs" default:"true" modes:"streaming, serializing, http, classic" desc:"Add date, time and stream to each line of the handler's output. It has no effect with 'log_format=json'. With '-wrap', the default is 'false'."`
 	LogBufferSize int    `envconfig:"log_buffer_size" default:"65536" modes:"streaming, serializing, http, classic" desc:"Longer lines of the handler's output are split after this many bytes; -1 means no limit."`
 	LogCallID     bool   `envconfig:"log_callid" alias:"log_call_id" default:"false" desc:"Add the request's 'X-Call-Id' to the access log."`
-	LogFormat     string `envconfig:"log_format" default:"text" desc:"'text' or 'json'. With 'json', the handler's JSON objects pass unchanged, and its other lines get the fields 'time', 'stream' and 'msg'."`
-	LogLevel      string `envconfig:"log_level" default:"info" desc:"'info', or 'debug' to also log each change of an 'auto' limit."`
+	LogFormat     string `envconfig:"log_format" default:"text" desc:"Format of the log: 'text' or 'json'. With 'json', the handler's JSON objects pass unchanged, and its other lines get the fields 'time', 'stream' and 'msg'."`
+	LogLevel      string `envconfig:"log_level" default:"info" desc:"Level of the log: 'info' or 'debug'. With 'debug', fwatchdog also logs each change of the limit that 'max_inflight=auto' chooses."`
 	// LogDebug has the effect of LogLevel "debug". FromEnv sets both for log_level=debug; a program
 	// can then change either one to turn debug logging off.
 	//

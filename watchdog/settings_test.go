@@ -490,18 +490,48 @@ func modesNote(s settings.Setting) string {
 	case modes == "":
 		return ""
 	case modes == "streaming, serializing, http, classic":
-		return " Not in mode static."
+		return " It does not apply in mode static."
 	case strings.Contains(modes, ","):
-		return " Only in modes " + modes + "."
+		last := strings.LastIndex(modes, ",")
+		return " It applies only in the modes " + modes[:last] + " and" + modes[last+1:] + "."
 	default:
-		return " Only in mode " + modes + "."
+		return " It applies only in mode " + modes + "."
+	}
+}
+
+// documentedBounds has the ranges that Config.Validate enforces, and the nearest values outside them.
+var documentedBounds = map[string]struct{ tooLow, low, high, tooHigh string }{
+	"port":                 {"-1", "0", "65535", "65536"},
+	"metrics_port":         {"-1", "0", "65535", "65536"},
+	"write_timeout":        {"0", "1ns", "", ""},
+	"handler_max_requests": {"-1", "0", "", ""},
+	"max_queue":            {"-1", "0", "", ""},
+	"ready_queue":          {"-1", "0", "max_queue", "9"},
+	"max_header":           {"-1", "0", "16Mi", "16777217"},
+}
+
+func TestDocumentedBoundsAreEnforced(t *testing.T) {
+	const maxQueue = "8"
+	for name, b := range documentedBounds {
+		for value, valid := range map[string]bool{b.tooLow: false, b.low: true, b.high: true, b.tooHigh: false} {
+			if value == "" {
+				continue
+			}
+			variable := envPrefix + "_" + strings.ToUpper(name) + "=" + strings.ReplaceAll(value, "max_queue", maxQueue)
+			_, err := fromEnv(t, ModeStreaming, "mode=http", "fprocess=server", "max_inflight=1", "max_queue="+maxQueue, variable)
+			if (err == nil) != valid {
+				t.Errorf("%s: got the error %v, want valid=%v", variable, err, valid)
+			}
+		}
 	}
 }
 
 func configPage() string {
 	var table strings.Builder
 	for _, s := range settings.List(new(envSettings)) {
-		fmt.Fprintf(&table, "| %s | %s | %s | %s%s |\n", nameCell(s), settingstest.Kind(s), defaultCell(s), settingstest.Markdown(s.Tag.Get("desc")), modesNote(s))
+		b := documentedBounds[s.Names[0]]
+		kind := settingstest.Kind(s) + settingstest.Bounds(b.low, b.high)
+		fmt.Fprintf(&table, "| %s | %s | %s | %s%s |\n", nameCell(s), kind, defaultCell(s), settingstest.Markdown(s.Tag.Get("desc")), modesNote(s))
 	}
 	list := func(names []string) string { return "`" + strings.Join(names, "`, `") + "`" }
 	return fmt.Sprintf(strings.ReplaceAll(configText, "´", "`"),
@@ -518,10 +548,11 @@ which takes precedence. An empty variable counts as unset. If a setting has two 
 except that a bool is true if either is. The handler gets all variables unchanged, except for
 [´PORT´](fwatchdog.md#the-port-of-the-handler).
 
-The defaults of ´read_timeout´, ´write_timeout´ and ´exec_timeout´ [limit only silence](fwatchdog.md#timeouts).
+If you leave ´read_timeout´, ´write_timeout´ and ´exec_timeout´ unset, they only end a request that has transferred no data
+for that long. If you set one, even to its default, it [limits the total time](fwatchdog.md#timeouts).
 [The limits guide](../guides/limits.md) explains the limits and thresholds.
 
-| name | type | default | meaning |
+| name | type and range | default | meaning |
 |---|---|---|---|
 %s
 ## Types
@@ -555,14 +586,15 @@ may use ´mode´ for their handler. The defaults marked "classic:" apply in that
 
 ## fwatchdog observe
 
-The sidecar has only these settings. The last three are for use without weir, and add to the rules that weir sends.
+The sidecar has only these settings. ´observe_ignore_peers´, ´observe_ignore_ports´ and ´observe_busy_while_connected´ are
+meant for use without weir. With weir, they add to the rules that it sends.
 
 | variable | default | meaning |
 |---|---|---|
 | ´observe_port´ | ´9781´ | Port of ´/metrics´, ´/_/ready´ and ´/_/health´. |
-| ´observe_ignore_peers´ | unset | Up to 64 comma-separated IP addresses or ranges whose traffic is not activity. |
-| ´observe_ignore_ports´ | unset | Up to 64 comma-separated ports of the pod whose traffic is not activity. |
-| ´observe_busy_while_connected´ | ´false´ | Idle connections keep the pod awake, but are not load. ´watchdog_observer_idle_connections´ counts them. |
+| ´observe_ignore_peers´ | unset | Up to 64 comma-separated IP addresses or ranges whose traffic does not keep the pod awake. |
+| ´observe_ignore_ports´ | unset | Up to 64 comma-separated ports of the pod whose traffic does not keep it awake. |
+| ´observe_busy_while_connected´ | ´false´ | Idle connections keep the pod awake, but do not count as load. ´watchdog_observer_idle_connections´ counts them. |
 | ´observe_drain´ | ´true´ | Report for 5 s that the pod stops, before the sidecar exits. ´weir inject´ turns this off where it would keep a writer running. |
 
 ## Other variables

@@ -18,18 +18,18 @@ const EnvPrefix = "WEIR"
 // the source of docs/reference/weir-settings.md.
 type Config struct {
 	Provider  string `envconfig:"PROVIDER" oneof:"kubernetes,local" default:"kubernetes" desc:"What runs the functions: kubernetes, or local for processes on this machine."`
-	Namespace string `envconfig:"NAMESPACE" desc:"The namespaces to serve, separated by commas, or * for all. A name without a namespace is looked up in the first. Default: weir's own. The local provider uses it for functions without a namespace, and otherwise the namespace named default."`
-	Stack     string `envconfig:"STACK" desc:"Local provider only: the stack file."`
-	Fwatchdog string `envconfig:"FWATCHDOG" desc:"Local provider only: the path of fwatchdog. Default: next to weir, then in PATH."`
+	Namespace string `envconfig:"NAMESPACE" desc:"The namespaces to serve, separated by commas, or * for all. A function name without a namespace is looked up in the first one. The default is weir's own namespace. The local provider puts functions without a namespace into this one, or into the namespace named default if it is unset."`
+	Stack     string `envconfig:"STACK" desc:"The stack file that defines the functions. Only the local provider uses it."`
+	Fwatchdog string `envconfig:"FWATCHDOG" desc:"The path of fwatchdog, which only the local provider needs. By default, weir looks next to its own executable, and then in PATH."`
 
 	Listen          string `envconfig:"LISTEN" default:":8080" desc:"The address of the gateway and the API."`
 	MetricsListen   string `envconfig:"METRICS_LISTEN" default:":8082" desc:"The address for /metrics and for other instances of weir. Do not make it public."`
-	DashboardListen string `envconfig:"DASHBOARD_LISTEN" desc:"The address of the dashboard. Without it, there is none. The chart, the packages and weir up set 127.0.0.1:8083."`
+	DashboardListen string `envconfig:"DASHBOARD_LISTEN" desc:"The address of the dashboard. If it is unset, the dashboard is off. The chart, the packages and weir up set 127.0.0.1:8083."`
 
 	BasicAuthUser         string `envconfig:"BASIC_AUTH_USER" default:"admin" desc:"The user name for protected routes and the dashboard."`
-	BasicAuthPassword     string `envconfig:"BASIC_AUTH_PASSWORD" desc:"That user's password. Without one, weir generates it and stores it in WEIR_DATA_DIR/password or ~/.config/weir/password."`
+	BasicAuthPassword     string `envconfig:"BASIC_AUTH_PASSWORD" desc:"The password for protected routes and the dashboard. If none is set, weir generates one and stores it in WEIR_DATA_DIR/password or ~/.config/weir/password."`
 	BasicAuthPasswordFile string `envconfig:"BASIC_AUTH_PASSWORD_FILE" desc:"A file with the password. Trailing line breaks are ignored."`
-	BasicAuthSecret       string `envconfig:"BASIC_AUTH_SECRET" desc:"A Secret in weir's namespace whose key password takes precedence. If the key is missing, weir stores the configured password there, or a random one."`
+	BasicAuthSecret       string `envconfig:"BASIC_AUTH_SECRET" desc:"The name of a Secret in weir's namespace. Its key named password takes precedence over the other password settings. If that key is missing, weir stores the configured password there, or a random one."`
 
 	HoldRequests int           `envconfig:"HOLD_REQUESTS" min:"1" default:"10000" desc:"How many requests may wait for one function. Further ones get 503."`
 	HoldBytes    int64         `envconfig:"HOLD_BYTES" min:"1" default:"256Mi" desc:"The total size of the buffered bodies that may wait for one function. Further requests get 503."`
@@ -41,42 +41,42 @@ type Config struct {
 	IdleTimeout   time.Duration `envconfig:"IDLE_TIMEOUT" default:"620s" desc:"How long an idle client connection stays open. Keep it above the idle timeout of your load balancer."`
 
 	DataDir          string `envconfig:"DATA_DIR" desc:"The directory in which a single instance of weir stores asynchronous calls. weir creates and locks it. Without it, weir run and weir up use a directory in ~/.local/state/weir."`
-	NatsURL          string `envconfig:"NATS_URL" desc:"NATS servers of one cluster, separated by commas, that store the calls instead of WEIR_DATA_DIR. Example: nats://nats:4222 or tls://nats:4222."`
+	NatsURL          string `envconfig:"NATS_URL" desc:"NATS servers of one cluster, separated by commas, that store the calls instead of WEIR_DATA_DIR. A URL looks like nats://nats:4222 or tls://nats:4222."`
 	NatsCredentials  string `envconfig:"NATS_CREDENTIALS" desc:"A credentials file (.creds) for NATS."`
 	NatsUser         string `envconfig:"NATS_USER" desc:"The user name for NATS."`
 	NatsPassword     string `envconfig:"NATS_PASSWORD" desc:"The password for NATS."`
-	NatsPasswordFile string `envconfig:"NATS_PASSWORD_FILE" desc:"A file with that password. Trailing line breaks are ignored."`
-	NatsCa           string `envconfig:"NATS_CA" desc:"A PEM file with the CA certificates for NATS. Default: the system's."`
+	NatsPasswordFile string `envconfig:"NATS_PASSWORD_FILE" desc:"A file with the password for NATS. Trailing line breaks are ignored."`
+	NatsCa           string `envconfig:"NATS_CA" desc:"A PEM file with the CA certificates for NATS. By default, weir uses the system's certificates."`
 	NatsCert         string `envconfig:"NATS_CERT" desc:"A PEM file with weir's client certificate. It needs WEIR_NATS_KEY."`
-	NatsKey          string `envconfig:"NATS_KEY" desc:"A PEM file with that certificate's key."`
-	NatsDomain       string `envconfig:"NATS_DOMAIN" desc:"The JetStream domain, if WEIR_NATS_URL is a leaf node. Default: the server's."`
+	NatsKey          string `envconfig:"NATS_KEY" desc:"A PEM file with the private key for WEIR_NATS_CERT."`
+	NatsDomain       string `envconfig:"NATS_DOMAIN" desc:"The JetStream domain, if WEIR_NATS_URL is a leaf node. The default is the domain of that server."`
 	NatsReplicas     int    `envconfig:"NATS_REPLICAS" oneof:"0,1,3,5" default:"0" desc:"How many servers store each call: 1, 3 or 5. With 0, new streams get 3 where the servers allow it, and existing ones keep their number."`
-	NatsSync         string `envconfig:"NATS_SYNC" oneof:"interval,always" default:"interval" desc:"When WEIR_DATA_DIR is synced to disk: interval means within two minutes, and always means before each 202, so that calls survive a power failure."`
+	NatsSync         string `envconfig:"NATS_SYNC" oneof:"interval,always" default:"interval" desc:"When the store in WEIR_DATA_DIR is synced to disk. With interval, that happens every 10 seconds. With always, it happens before each 202, so that accepted calls survive a power failure."`
 	NatsListen       string `envconfig:"NATS_LISTEN" desc:"An address at which the nats command can reach the store in WEIR_DATA_DIR, without a password."`
-	NatsPrefix       string `envconfig:"NATS_PREFIX" desc:"The prefix of streams and subjects. Installations that share NATS servers need different ones. Default: WEIR_RELEASE."`
+	NatsPrefix       string `envconfig:"NATS_PREFIX" desc:"The prefix of streams and subjects. Installations that share NATS servers need different ones. The default is WEIR_RELEASE."`
 
 	AsyncMaxBody    int64         `envconfig:"ASYNC_MAX_BODY" min:"1" max:"32Mi" default:"1Mi" desc:"The largest body of an asynchronous call. Larger ones get 413."`
 	AsyncMaxAge     time.Duration `envconfig:"ASYNC_MAX_AGE" min:"1s" default:"24h" desc:"How long a call may wait for a replica before it becomes a dead letter."`
 	AsyncMaxTime    time.Duration `envconfig:"ASYNC_MAX_TIME" min:"1s" default:"1h" desc:"The timeout of one attempt. It replaces fwatchdog's default timeouts, but not those that you have set."`
 	AsyncMaxCalls   int           `envconfig:"ASYNC_MAX_CALLS" min:"1" default:"2000000" desc:"How many calls may be queued for one function. Further ones get 503."`
-	AsyncMaxStore   int64         `envconfig:"ASYNC_MAX_STORE" min:"64Mi" desc:"The total size of queued calls, of which one function gets about nine tenths. Further ones get 503. Dead letters may use another quarter of this, and results 1Gi. Default: 10Gi, or 4Gi with WEIR_NATS_URL."`
+	AsyncMaxStore   int64         `envconfig:"ASYNC_MAX_STORE" min:"64Mi" desc:"The total size of all queued calls. A single function can use about nine tenths of it, and calls that do not fit get 503. In addition, dead letters may use a quarter of this size, and results may use 1Gi. The default is 10Gi, or 4Gi with WEIR_NATS_URL."`
 	AsyncWindow     time.Duration `envconfig:"ASYNC_WINDOW" min:"1s" default:"10m" desc:"How long weir remembers an Idempotency-Key."`
 	AsyncResultTime time.Duration `envconfig:"ASYNC_RESULT_TIME" min:"1s" default:"1h" desc:"How long weir keeps a call's result."`
-	AsyncResultSize int64         `envconfig:"ASYNC_RESULT_SIZE" min:"0" max:"8Mi" default:"64Ki" desc:"How much of the response the result contains."`
+	AsyncResultSize int64         `envconfig:"ASYNC_RESULT_SIZE" min:"0" max:"8Mi" default:"64Ki" desc:"How much of the response body weir stores as the result of a call. The rest is cut off."`
 
 	CallbackAllow       string        `envconfig:"CALLBACK_ALLOW" desc:"Hosts and networks (CIDR), separated by commas, that may receive callbacks although weir would refuse them, such as loopback."`
 	CallbackDenyPrivate bool          `envconfig:"CALLBACK_DENY_PRIVATE" default:"false" desc:"Also refuse callbacks to private networks (10.0.0.0/8, 172.16.0.0/12, 192.168.0.0/16, 100.64.0.0/10, fc00::/7). Set it if you do not trust your clients. Callbacks to weir's own functions still work."`
 	CallbackTimeout     time.Duration `envconfig:"CALLBACK_TIMEOUT" min:"1ms" default:"30s" desc:"The timeout of one callback request."`
-	CallbackMaxBody     int64         `envconfig:"CALLBACK_MAX_BODY" min:"0" max:"8Mi" default:"1Mi" desc:"How much of the response a callback contains. If that is not all, the log and the state of the call say so."`
-	CallbackAttempts    int           `envconfig:"CALLBACK_ATTEMPTS" min:"1" default:"10" desc:"How often weir tries to deliver a callback."`
+	CallbackMaxBody     int64         `envconfig:"CALLBACK_MAX_BODY" min:"0" max:"8Mi" default:"1Mi" desc:"How much of the response body a callback contains. If the body is cut off, the log and the state of the call say so."`
+	CallbackAttempts    int           `envconfig:"CALLBACK_ATTEMPTS" min:"1" default:"10" desc:"How many times weir tries to deliver a callback."`
 	CorsOrigins         string        `envconfig:"CORS_ORIGINS" default:"*" desc:"The origins (https://HOST, separated by commas) whose pages may use weir's public routes and functions with weir/cors. * allows all. If you set it, even to *, these pages may also call every other function asynchronously and read its results."`
-	Hosts               string        `envconfig:"HOSTS" desc:"Further names of weir (host or host:port, separated by commas), such as an Ingress host. weir never takes them for a function's name, and queues callbacks to them as calls. It already knows its host name, loopback and its addresses. The chart adds its Service."`
+	Hosts               string        `envconfig:"HOSTS" desc:"Additional host names under which weir is reached, such as an Ingress host, as host or host:port and separated by commas. weir never treats them as the name of a function, and turns a callback to one of them directly into a call. It already knows its own host name, loopback and its addresses, and the chart adds its Service."`
 
-	DrainInterval   time.Duration `envconfig:"DRAIN_INTERVAL" desc:"How long weir still accepts requests after SIGTERM, while /healthz returns 503. Default: 5s, or 0 with the local provider."`
+	DrainInterval   time.Duration `envconfig:"DRAIN_INTERVAL" desc:"How long weir still accepts requests after SIGTERM, while /healthz returns 503. The default is 5s, or 0 with the local provider."`
 	ShutdownTimeout time.Duration `envconfig:"SHUTDOWN_TIMEOUT" default:"60s" desc:"How long unfinished requests and asynchronous calls may take after WEIR_DRAIN_INTERVAL."`
 
-	Kubeconfig string `envconfig:"KUBECONFIG" desc:"A kubeconfig file. Default: the pod's service account."`
-	PodName    string `envconfig:"POD_NAME" desc:"The name of weir's pod, for leader election. Default: the host name."`
+	Kubeconfig string `envconfig:"KUBECONFIG" desc:"A kubeconfig file. The default is the pod's service account."`
+	PodName    string `envconfig:"POD_NAME" desc:"The name of weir's pod, for leader election. The default is the host name."`
 	Release    string `envconfig:"RELEASE" default:"weir" desc:"The name of the Lease for leader election. All pods of the installation have it in the label app.kubernetes.io/instance."`
 
 	Services   string `envconfig:"SERVICES" oneof:"off,annotated,all" default:"off" desc:"Which functions wake through their own Kubernetes Services: off, annotated (those with weir/service) or all. weir needs permission to write EndpointSlices; see docs/guides/service.md."`

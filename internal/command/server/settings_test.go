@@ -222,6 +222,9 @@ func TestDocs(t *testing.T) {
 
 Settings are environment variables, and an empty one counts as unset. If a value is invalid, weir says what it
 expected and exits with code 1. It warns of unknown variables that begin with ` + "`WEIR_`" + `.
+
+Durations, sizes and booleans are written [as for fwatchdog](fwatchdog-settings.md#types). A range includes both of its ends.
+The commands that talk to a running weir have [their own variables](commands.md#environment-variables).
 `)
 	// The headings, by the first setting below each.
 	headings := map[string]string{
@@ -230,12 +233,13 @@ expected and exits with code 1. It warns of unknown variables that begin with ` 
 	}
 	for _, setting := range settings.List(new(Config)) {
 		if heading := headings[setting.Tag.Get("envconfig")]; heading != "" {
-			fmt.Fprintf(&b, "\n## %s\n\n| variable | type | default | meaning |\n|---|---|---|---|\n", heading)
+			fmt.Fprintf(&b, "\n## %s\n\n| variable | type and range | default | meaning |\n|---|---|---|---|\n", heading)
 		}
 		kind, def := settingstest.Kind(setting), "unset"
 		if setting.Tag.Get("oneof") != "" {
 			kind = "choice"
 		}
+		kind += settingstest.Bounds(setting.Tag.Get("min"), setting.Tag.Get("max"))
 		if d := setting.Tag.Get("default"); d != "" {
 			def = "`" + d + "`"
 		}

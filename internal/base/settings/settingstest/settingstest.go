@@ -26,6 +26,17 @@ func Kind(s settings.Setting) string {
 	}[name], strings.ToLower(name))
 }
 
+// Bounds returns the valid range as a suffix for Kind, or "" if low is empty. high is empty if there is no maximum.
+func Bounds(low, high string) string {
+	switch {
+	case low == "":
+		return ""
+	case high == "":
+		return ", at least `" + low + "`"
+	}
+	return ", `" + low + "` to `" + high + "`"
+}
+
 // CompareLoaders checks that Load and LoadFromProcessEnv agree on every setting of T.
 func CompareLoaders[T any](t *testing.T, prefix string) {
 	for _, value := range []string{"", "0", "010", "-1", "30", "1m30s", "1.5", "2Mi", "80%", "yes", "off", "auto:4", "debug", "http", "a 'b c'"} {
