@@ -50,12 +50,12 @@ func (a *Access) Admits(c Caller) bool {
 
 const expectedKeys = `none, or hashes separated by commas, each as sha256: and 64 hex digits; "weir key" prints a key and its hash`
 
-// parseKeyHashes returns the valid hashes also beside an invalid one, so that a mistake in a rotation locks nobody out.
+// parseKeyHashes returns the valid hashes even if another one is invalid, so that a mistake in a rotation locks nobody out.
 func parseKeyHashes(text string) (hashes []string, valid bool) {
 	items := strings.Fields(strings.ReplaceAll(strings.ToLower(text), ",", " "))
 	for _, item := range items {
 		digits, ok := strings.CutPrefix(item, keyHashPrefix)
-		// The hash of nothing comes from a variable that was not set.
+		// The hash of an empty key is refused, because it comes from a variable that was not set.
 		if sum, err := hex.DecodeString(digits); ok && err == nil && len(sum) == sha256.Size && item != HashKey("") && item != HashKey("\n") {
 			hashes = append(hashes, item)
 		}
@@ -92,7 +92,7 @@ const KeyPrefix = "weir_"
 
 var (
 	keyOrHash = regexp.MustCompile(KeyPrefix + `[A-Z2-7]{26}|` + keyHashPrefix + `[0-9a-fA-F]{64}`)
-	// looseKeysName counts only beside a key or a hash.
+	// looseKeysName matches names that are taken for weir/keys only if their value has a key or a hash.
 	looseKeysName = regexp.MustCompile(`(?i)^(keys|(w(ei|ie)r[a-z.]*[/.]|com\.openfaas\.)(keys?|kyes?|auth|tokens?|hash|hashes))$`)
 	// keysWithValue matches a text that YAML has not split into name and value, as without a space after the colon.
 	keysWithValue = regexp.MustCompile(`(?is)(weir/[a-z-]*keys?[:= ]).+`)

@@ -19,8 +19,8 @@ type route struct {
 	path string
 	// methods are those allowed; HEAD is allowed with GET. Nil allows all.
 	methods []string
-	// public routes need no password, but the key of a function that has some; see access.go. All others
-	// are protected, and so are unknown paths below protectedPrefix.
+	// A public route needs no password, but does need a key if its function has weir/keys; see access.go. All other routes are
+	// protected, and so are unknown paths below protectedPrefix.
 	public bool
 	// subpaths: a longer path may follow the name.
 	subpaths bool

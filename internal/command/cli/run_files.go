@@ -17,7 +17,7 @@ const maxRunsPerDir = 100
 func (r *runSession) choosePasswordFileAndStoreDir(f runFlags) (err error) {
 	r.passwordFile = os.Getenv("WEIR_BASIC_AUTH_PASSWORD_FILE")
 	if r.passwordFile == "" && os.Getenv("WEIR_BASIC_AUTH_PASSWORD") == "" {
-		// The one of weir up, so that the user has one password for all dashboards.
+		// This is the password file of weir up, so that the user has one password for all dashboards.
 		r.passwordFile, _, err = server.StoredPassword(os.Getenv("WEIR_DATA_DIR"))
 		if err != nil {
 			return fmt.Errorf("store a password for the dashboard: %w; set WEIR_DATA_DIR to a writable directory", err)

@@ -46,7 +46,7 @@ func (r *runSession) openPorts(f runFlags, args []string) error {
 			listen = socket.ListenHTTP
 		}
 		l, err := listen(loopbackAddress(port))
-		if errors.Is(err, syscall.EADDRINUSE) && port != ports[len(ports)-1] { // taken this moment
+		if errors.Is(err, syscall.EADDRINUSE) && port != ports[len(ports)-1] { // another program has just taken it
 			port = ports[len(ports)-1]
 			l, err = listen(loopbackAddress(port))
 		}

@@ -18,7 +18,7 @@ import (
 	"github.com/weir-run/weir/watchdog"
 )
 
-// --env and --label, which replace what the other flags of weir run set by default.
+// This file applies --env and --label, which replace what the other flags of weir run set by default.
 
 // reservedRunSettings are the settings of fwatchdog that --env cannot set, with what to use instead.
 var reservedRunSettings = map[string]string{
@@ -82,7 +82,7 @@ func (f *runFlags) applyEnv(fn *stack.Function) error {
 			f.notes = append(f.notes, fmt.Sprintf("--env %.100q is no setting of fwatchdog, so only the command gets it", name))
 		}
 	}
-	// With the prefix, fwatchdog takes no invalid value for a variable of the handler.
+	// With the prefix, fwatchdog reports an invalid value, instead of assuming that the variable is meant for the handler.
 	env := []string{"fprocess=true"}
 	for name, value := range fn.Environment {
 		env = append(env, name+"="+value, withEnvPrefix(name)+"="+strings.NewReplacer("$PORT", "1", "${PORT}", "1").Replace(value))

@@ -7,8 +7,8 @@ import (
 	"github.com/weir-run/weir/internal/scale/autoscaler/policy"
 )
 
-// adviseOnMaxReplicas tells the owner of a local function once that its load needs more replicas than it may have, and once
-// for each time without requests that only work keeps it awake.
+// adviseOnMaxReplicas warns the owner of a local function, once, that its load needs more replicas than it may have. It
+// also warns if only a busy program keeps the function awake, once in each period without requests.
 func (c *demandCollector) adviseOnMaxReplicas(d policy.Decision) {
 	warn := func(reason, message string) {
 		c.a.cfg.Provider.Event(c.fn.Ref, function.Event{Warning: true, Reason: reason, Message: message})

@@ -10,7 +10,7 @@ import (
 
 const computing = "its processes use 97 % of a processor"
 
-// setWork sets the Work of the first n pods, and clears that of the others.
+// setWork sets the BusyReason of the first n pods, and clears that of the others.
 func (c *cluster) setWork(n int) {
 	fn := *c.entry().Function()
 	fn.Pods = slices.Clone(fn.Pods)

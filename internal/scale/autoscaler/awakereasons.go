@@ -17,7 +17,7 @@ type awakeReasons struct {
 	// open is the number of requests and connections at the gateways, last when one began or ended.
 	open int
 	last time.Time
-	// connections is the number of lasting connections through weir that keep a pod.
+	// connections is the number of long-lived connections through weir that keep a pod.
 	connections int
 	// busy: the pods have more work than the gateways know of.
 	busy bool

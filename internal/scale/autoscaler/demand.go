@@ -42,12 +42,12 @@ type demandCollector struct {
 	failedScrape *podReading // of a started pod whose metrics could not be read, or nil
 	progress     podProgress // since the last evaluation
 
-	demand   policy.Demand
-	read     map[string]podCounters // read in this evaluation, by UID
-	inFlight map[string]int         // present requests in each pod, by pod name
-	hasLight map[string]bool        // the pods in which a gateway has light requests, by name
-	sick     []string               // see unhealthyPods
-	rejected float64                // requests that gateways and pods rejected since their last readings
+	demand    policy.Demand
+	read      map[string]podCounters // read in this evaluation, by UID
+	inFlight  map[string]int         // present requests in each pod, by pod name
+	hasLight  map[string]bool        // the pods in which a gateway has light requests, by name
+	unhealthy []string               // see unhealthyPods
+	rejected  float64                // requests that gateways and pods rejected since their last readings
 }
 
 // collect sets c.demand. If all is true it reads every pod instead of a sample, but
@@ -102,8 +102,8 @@ func (c *demandCollector) collect(ctx context.Context, all bool) {
 	}
 	d.Sessions = c.sessions.demand(c)
 	c.countLostPods()
-	c.sick = unhealthyPods(c.pods, c.gateways, d.Replicas-d.Lost)
-	d.Sick, d.FixedOrder = len(c.sick), c.fn.Kind == function.KindStatefulSet
+	c.unhealthy = unhealthyPods(c.pods, c.gateways, d.Replicas-d.Lost)
+	d.Unhealthy, d.FixedOrder = len(c.unhealthy), c.fn.Kind == function.KindStatefulSet
 	if c.fn.Hibernation.Keeps && d.Started > 0 {
 		d.HibernateAfter = c.fn.Hibernation.After
 	}

@@ -32,9 +32,9 @@ func awakeDependents(dependents []*fleet.Entry, demand map[string][]gatewayDeman
 	return d
 }
 
-// postponeHibernation begins the idle time of a needed function's handlers anew, because fwatchdog
-// hibernates them by itself. Dependents that stop wake none: a reload stops many sleepers at once, and all their
-// dependencies may not fit into memory. A connection wakes the one that is needed.
+// postponeHibernation restarts the idle time of the handlers of a function that its dependents need, because fwatchdog
+// hibernates them by itself. Dependents that are stopping wake no handler: a reload stops many hibernating functions at
+// once, and their dependencies may not all fit into memory. A connection wakes the one that is needed.
 func (a *Autoscaler) postponeHibernation(ctx context.Context, fn *function.Function, d policy.Dependents) {
 	needed := d.Wakes || d.AnyAwake() && fn.Hibernation.Replicas == 0
 	if needed && fn.Hibernation.After > 0 && fn.Replicas > 0 && !fn.Spec.Stopped {

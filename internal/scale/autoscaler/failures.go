@@ -28,7 +28,7 @@ func (c *demandCollector) countFailures() Failures {
 		if !known {
 			last.At = info.Created
 		}
-		recent := last.asleep || now.At.Sub(last.At) < fleet.FailureWindow // a sleeper is not read until it wakes
+		recent := last.asleep || now.At.Sub(last.At) < fleet.FailureWindow // a sleeping pod is not read until it wakes
 		if now.Requests > last.Requests && recent {
 			c.t.podFailures.Add(now.At, int(now.Served-last.Served), int(now.Failed-last.Failed))
 		}

@@ -11,7 +11,8 @@ import (
 	"github.com/weir-run/weir/internal/scale/autoscaler/policy"
 )
 
-// Crashes and held slots change no decision. They are shown, so that the user can find the request that causes them.
+// Crashes, and slots that abandoned requests hold, change no decision. They are shown, so that the user can find the
+// request that causes them.
 
 const (
 	// crashRetention is how long a crash is shown. Kubernetes keeps its Event for as long.
@@ -22,7 +23,7 @@ const (
 	abandonedSlotsReportDelay = 10 * time.Second
 )
 
-// faultSummary are what a summary tells about crashes and held slots.
+// faultSummary is what a summary tells about crashes and held slots.
 type faultSummary struct {
 	crashes   int
 	lastCrash crash
@@ -35,7 +36,7 @@ type crash struct {
 	inPlace   bool // fwatchdog has started the handler again
 }
 
-// abandonedSlots are those of one pod that abandoned requests hold.
+// abandonedSlots are the slots of one pod that abandoned requests hold.
 type abandonedSlots struct {
 	pod       string
 	held, all int

@@ -6,8 +6,8 @@ import (
 	"github.com/weir-run/weir/internal/scale/autoscaler/scrape"
 )
 
-// A pod holds a request that has a slot until there are resources for it, and the handler is awake. For scaling,
-// the request runs. For a reader, it waits.
+// A pod holds back a request that has a slot until there are resources for it, and the handler is awake. Scaling counts
+// such a request as running, but explanations show it as waiting.
 
 // minRequestsWaitingForMemory is the mean number of requests that a pod must hold for memory before that is reported. The
 // short holds while a guard measures a route stay below it.

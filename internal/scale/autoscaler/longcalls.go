@@ -34,7 +34,8 @@ func (c *demandCollector) longestCall() (longest time.Duration) {
 type callSummary struct {
 	// leavingPods drain or stop, and still have leavingCalls.
 	leavingPods, leavingCalls int
-	// If setting is not empty, a stop gives calls less time than the longest has taken, and that setting gives them more.
+	// If setting is not empty, a stopping pod allows calls less time than the longest one has taken. setting then names what
+	// the user must raise.
 	longest, allowed time.Duration
 	setting          string
 }
@@ -72,7 +73,7 @@ func (c *demandCollector) timeForCalls(p *fleet.Pod) (_ time.Duration, setting s
 	}
 }
 
-// longCallsProblem does not lead the summary, because nothing has failed yet.
+// longCallsProblem warns that a stop may cut calls short. It is not the summary's headline, because nothing has failed yet.
 func (s callSummary) longCallsProblem() []replicaProblem {
 	if s.setting == "" {
 		return nil

@@ -23,7 +23,7 @@ func unreachableNodes(pods []*fleet.Pod) (nodes []string) {
 }
 
 // countLostPods sets Demand.Lost. The lost pods of an exclusive function count as unread instead, because a reduction
-// might delete the working ones. If it has none of those, its requests wait for the lost pods, and are no load.
+// might delete the working ones. If it has no working pod, its requests wait for the lost pods, and are no load.
 func (c *demandCollector) countLostPods() {
 	d, lost, responded := &c.demand, 0, false
 	for _, p := range c.pods {

@@ -8,10 +8,10 @@ import (
 	"github.com/weir-run/weir/internal/scale/autoscaler/policy"
 )
 
-// replicaProblem is a fault of replicas that have started. It leads the function's summary, and so shows in weir status
-// and the dashboard. It is also logged, and sent as an Event. A function has at most one of each kind.
+// replicaProblem is a fault of replicas that have started. It is the headline of the function's summary, and so shows in
+// weir status and the dashboard. It is also logged, and sent as an Event. A function has at most one of each kind.
 type replicaProblem struct {
-	// reason is that of the Event, and label that of the Fact. Both depend only on the kind.
+	// reason is that of the Event, and label that of the policy.SummaryRow. Both depend only on the kind.
 	reason, label string
 	// headline names the replicas. Each new one is logged, so it has no times or counts that keep changing.
 	headline string

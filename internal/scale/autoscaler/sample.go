@@ -11,7 +11,8 @@ import (
 const (
 	maxPodsWithoutSampling = 3 // up to this many pods all are read
 	maxSampleSize          = 16
-	// maxUnsettledPodsWithoutSampling is up to how many pods all are read while some are not settled, because their load is uneven then.
+	// maxUnsettledPodsWithoutSampling replaces maxPodsWithoutSampling while some pods are new, starting or short of resources,
+	// because the load is uneven then.
 	maxUnsettledPodsWithoutSampling = 64
 	// sampleRotationPeriod is how long the same pods are sampled: their counters give a mean
 	// only from one reading to the next.

@@ -25,10 +25,11 @@ import (
 
 // drainPlan is one step of a scale-down. The names are sorted.
 type drainPlan struct {
-	// draining are the pods that should be marked, and remark says that this is a change.
+	// draining are the pods that should be marked. remark is true if the marks have to change for that.
 	draining []string
 	remark   bool
-	// drained are those that a reduction should delete. Those with sessions go last, also if a user or another autoscaler reduces.
+	// drained are the pods that a reduction should delete. sessions are the pods with sessions, which go last, even if a user
+	// or another autoscaler reduces the replicas.
 	drained, sessions []string
 }
 
@@ -161,7 +162,7 @@ func (c *demandCollector) rankPods() (pods []rankedPod) {
 		name := p.Info().Name
 		pods = append(pods, rankedPod{
 			Pod: p.Info(), calls: c.callsIn(p), requests: c.inFlight[name], busy: slices.Contains(c.demand.Busy, name),
-			serves:   p.State() == fleet.PodStarted && p.Status().Condition != fleet.ConditionFailed && !slices.Contains(c.sick, name),
+			serves:   p.State() == fleet.PodStarted && p.Status().Condition != fleet.ConditionFailed && !slices.Contains(c.unhealthy, name),
 			draining: p.IsDraining(), inUse: c.sessions.left[name] > 0 || p.Info().BusyReason != "",
 		})
 	}

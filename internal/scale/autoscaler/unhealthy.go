@@ -12,7 +12,7 @@ import (
 	"github.com/weir-run/weir/internal/scale/fleet"
 )
 
-// Each gateway finds out for itself which pods are unhealthy, and avoids them. The leader learns it from their reports.
+// Each gateway finds out for itself which pods are unhealthy, and ejects them. The leader learns it from their reports.
 
 // maxNamedPods keeps the remedy within the length of an Event.
 const maxNamedPods = 5
@@ -28,13 +28,13 @@ func listPods(names []string) string {
 // The gateways may disagree, so the result is limited to half of the replicas again.
 func unhealthyPods(pods []*fleet.Pod, gateways []gatewayDemand, replicas int) (names []string) {
 	for _, p := range pods {
-		var sick, success time.Time
+		var unhealthy, success time.Time
 		for _, g := range gateways {
 			if reported := g.demand.Pods[p.Info().Name]; reported.UID == p.Info().UID {
-				sick, success = latest(sick, reported.LastSick), latest(success, reported.LastSuccess)
+				unhealthy, success = latest(unhealthy, reported.LastUnhealthy), latest(success, reported.LastSuccess)
 			}
 		}
-		if sick.After(success) && p.State() == fleet.PodStarted {
+		if unhealthy.After(success) && p.State() == fleet.PodStarted {
 			names = append(names, p.Info().Name)
 		}
 	}
@@ -48,7 +48,7 @@ func (c pendingScale) deletionCosts() (costByPod map[string]int) {
 	for _, name := range c.decision.BusyPods {
 		order[name] = c.inFlight[name]
 	}
-	for _, name := range slices.Concat(c.sick, c.drain.drained) {
+	for _, name := range slices.Concat(c.unhealthy, c.drain.drained) {
 		order[name] = function.DeletionCostStopFirst
 	}
 	for _, name := range c.drain.sessions {
@@ -66,10 +66,10 @@ func (a *Autoscaler) markUnhealthy(ctx context.Context, c pendingScale) {
 }
 
 func (c *demandCollector) unhealthyProblem() []replicaProblem {
-	if len(c.sick) == 0 {
+	if len(c.unhealthy) == 0 {
 		return nil
 	}
-	n, first, names := len(c.sick), c.sick[0], listPods(c.sick)
+	n, first, names := len(c.unhealthy), c.unhealthy[0], listPods(c.unhealthy)
 	remedy := fmt.Sprintf("See kubectl logs -n %s %s, and delete the pod to replace it.", c.fn.Namespace, first)
 	if c.fn.Kind == function.KindProcess {
 		remedy = "See its output in weir's log, and end its process to restart it."

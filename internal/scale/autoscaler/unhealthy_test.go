@@ -12,12 +12,12 @@ import (
 	"github.com/weir-run/weir/internal/scale/fleet"
 )
 
-func (c *cluster) setSick(names ...string) {
+func (c *cluster) setUnhealthy(names ...string) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	pods := map[string]fleet.PodDemand{}
 	for _, name := range names {
-		pods[name] = fleet.PodDemand{UID: name, LastSick: time.Now()}
+		pods[name] = fleet.PodDemand{UID: name, LastUnhealthy: time.Now()}
 	}
 	c.report.Functions = []fleet.Demand{{Function: c.fn.Ref.String(), Pods: pods}}
 }
@@ -34,9 +34,9 @@ func testMinimum(t *testing.T, least, most int, kind string, body func(*testing.
 	})
 }
 
-func TestSickPodIsNoCapacityAndIsNamed(t *testing.T) {
+func TestUnhealthyPodIsNoCapacityAndIsNamed(t *testing.T) {
 	testMinimum(t, 3, 20, function.KindDeployment, func(t *testing.T, c *cluster, a *Autoscaler) {
-		c.setSick("f-1")
+		c.setUnhealthy("f-1")
 		wait(5 * time.Minute)
 		e := explain(a, c)
 		remedy := func(f policy.SummaryRow) bool {
@@ -48,7 +48,7 @@ func TestSickPodIsNoCapacityAndIsNamed(t *testing.T) {
 		if got := a.ownActivities("")["f.ns"].ReplicaProblem; !strings.Contains(got, "f-1") {
 			t.Errorf("the dashboard gets %q", got)
 		}
-		c.setSick()
+		c.setUnhealthy()
 		wait(3 * TickInterval)
 		c.mu.Lock()
 		defer c.mu.Unlock()
@@ -59,9 +59,9 @@ func TestSickPodIsNoCapacityAndIsNamed(t *testing.T) {
 	})
 }
 
-func TestSickPodsAddReplicasOnlyUpToALimit(t *testing.T) {
+func TestUnhealthyPodsAddReplicasOnlyUpToALimit(t *testing.T) {
 	testMinimum(t, 2, 20, function.KindDeployment, func(t *testing.T, c *cluster, _ *Autoscaler) {
-		c.setSick("f-1", "f-2", "f-3", "f-4", "f-5", "f-6")
+		c.setUnhealthy("f-1", "f-2", "f-3", "f-4", "f-5", "f-6")
 		wait(time.Hour)
 		if c.written() != "2>3" {
 			t.Errorf("wrote %q", c.written())
@@ -70,10 +70,10 @@ func TestSickPodsAddReplicasOnlyUpToALimit(t *testing.T) {
 }
 
 // A StatefulSet would delete its last pod, which may be the one that works.
-func TestSickPodGoesWhenFewerAreNeeded(t *testing.T) {
+func TestUnhealthyPodGoesWhenFewerAreNeeded(t *testing.T) {
 	for kind, want := range map[string]string{function.KindDeployment: "2>1", function.KindStatefulSet: ""} {
 		testMinimum(t, 2, 2, kind, func(t *testing.T, c *cluster, _ *Autoscaler) {
-			c.setSick("f-0")
+			c.setUnhealthy("f-0")
 			wait(2 * time.Minute)
 			c.fn.Spec.Min = 1
 			c.setReplicas(2)
@@ -85,29 +85,29 @@ func TestSickPodGoesWhenFewerAreNeeded(t *testing.T) {
 	}
 }
 
-func TestLatestNewsOfAnyGatewaySaysWhetherAPodIsSick(t *testing.T) {
+func TestLatestNewsOfAnyGatewaySaysWhetherAPodIsUnhealthy(t *testing.T) {
 	pods, now := newCluster(t, capacitySpec(), 2).entry().Pods(), time.Now()
 	from := func(p fleet.PodDemand) gatewayDemand {
 		return gatewayDemand{demand: &fleet.Demand{Pods: map[string]fleet.PodDemand{"f-0": p}}}
 	}
-	sick := from(fleet.PodDemand{UID: "f-0", LastSick: now})
+	unhealthy := from(fleet.PodDemand{UID: "f-0", LastUnhealthy: now})
 	for name, row := range map[string]struct {
 		gateways []gatewayDemand
 		want     int
 	}{
-		"earlier success": {[]gatewayDemand{from(fleet.PodDemand{UID: "f-0", LastSuccess: now.Add(-time.Second)}), sick}, 1},
-		"later success":   {[]gatewayDemand{from(fleet.PodDemand{UID: "f-0", LastSuccess: now.Add(time.Second)}), sick}, 0},
-		"earlier process": {[]gatewayDemand{from(fleet.PodDemand{UID: "old", LastSick: now})}, 0},
+		"earlier success": {[]gatewayDemand{from(fleet.PodDemand{UID: "f-0", LastSuccess: now.Add(-time.Second)}), unhealthy}, 1},
+		"later success":   {[]gatewayDemand{from(fleet.PodDemand{UID: "f-0", LastSuccess: now.Add(time.Second)}), unhealthy}, 0},
+		"earlier process": {[]gatewayDemand{from(fleet.PodDemand{UID: "old", LastUnhealthy: now})}, 0},
 	} {
 		if got := unhealthyPods(pods, row.gateways, 2); len(got) != row.want {
-			t.Errorf("%s: %v are sick", name, got)
+			t.Errorf("%s: %v are unhealthy", name, got)
 		}
 	}
 }
 
-func TestExtraReplicaForASickPodObeysALowerMaximum(t *testing.T) {
+func TestExtraReplicaForAnUnhealthyPodObeysALowerMaximum(t *testing.T) {
 	testMinimum(t, 2, 3, function.KindDeployment, func(t *testing.T, c *cluster, _ *Autoscaler) {
-		c.setSick("f-0")
+		c.setUnhealthy("f-0")
 		wait(3 * TickInterval)
 		c.fn.Spec.Max = 2
 		c.setReplicas(c.replicas())

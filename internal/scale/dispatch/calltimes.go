@@ -8,7 +8,7 @@ const longestCallRetention = 25 * time.Hour
 // callTimes finds the longest recent asynchronous call of a function. The dispatcher's lock guards it.
 type callTimes struct {
 	running map[*Waiter]struct{}
-	// longest is that of the period since periodStart, and earlier that of the period before.
+	// longest is the longest call that has ended since periodStart, and earlier the longest one of the period before.
 	longest, earlier time.Duration
 	periodStart      time.Time
 }

@@ -11,9 +11,10 @@ import (
 // observer. The client may have gone, and some servers never close their side.
 const halfClosedTimeout = 10 * time.Minute
 
-// LongLivedConnection is a lasting connection to a pod with an observer, such as a WebSocket. The observer ignores
-// weir's addresses, so its rules are applied here: data is activity, and the connection keeps the pod while
-// its client waits for a response. A Connection has no slot and is no load, because its client may only seem to wait.
+// LongLivedConnection is a connection, such as a WebSocket, that stays open to a pod with an observer. The observer
+// ignores weir's addresses, so its rules are applied here: data is activity, and the connection keeps the pod running
+// while its client waits for a response. The connection has no slot and does not count as load, because its client may
+// only seem to wait.
 type LongLivedConnection struct {
 	endpoint *endpoint
 
@@ -23,8 +24,8 @@ type LongLivedConnection struct {
 	clientClosed, podClosed bool
 }
 
-// ExpectLongLived is called for a waiting request that is expected to become a Connection. All such requests count as one
-// waiting request: they start a pod, but do not show how many are needed.
+// ExpectLongLived is called for a waiting request that is expected to become a LongLivedConnection. All such requests
+// count as one waiting request: they start a pod, but do not show how many are needed.
 func (d *Dispatcher) ExpectLongLived(w *Waiter) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -32,8 +33,8 @@ func (d *Dispatcher) ExpectLongLived(w *Waiter) {
 	d.startWaiting(w, time.Now())
 }
 
-// ConvertToLongLived exchanges the slot of a request for a Connection, which Release ends. It returns nil, and the request
-// keeps its slot, unless it is a client's and the pod has an observer.
+// ConvertToLongLived exchanges the slot of a request for a LongLivedConnection, which Release ends. That applies only to a
+// client's request to a pod with an observer. Otherwise it returns nil, and the request keeps its slot.
 func (d *Dispatcher) ConvertToLongLived(w *Waiter) *LongLivedConnection {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -55,7 +56,7 @@ func (d *Dispatcher) ConvertToLongLived(w *Waiter) *LongLivedConnection {
 	return c
 }
 
-// disconnect ends a Connection. The end counts as activity only if the connection has kept the pod running.
+// disconnect ends a long-lived connection. The end counts as activity only if the connection has kept the pod running.
 func (c *requestCounts) disconnect(conn *LongLivedConnection, e *fleet.Entry, now time.Time) {
 	active, _ := conn.lastActivity(e, now)
 	c.lastEnd, c.lastDisconnect = latest(c.lastEnd, active), now
@@ -90,7 +91,7 @@ func (c *LongLivedConnection) lastActivity(e *fleet.Entry, now time.Time) (activ
 	return c.active, false
 }
 
-// addConnections adds the Connections to a demand that has its pods.
+// addConnections adds the long-lived connections to demand, whose Pods must be set already.
 func (c *requestCounts) addConnections(demand *fleet.Demand, e *fleet.Entry, now time.Time) {
 	for conn := range c.connections {
 		active, keeps := conn.lastActivity(e, now)

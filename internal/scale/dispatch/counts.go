@@ -13,7 +13,7 @@ const (
 	stateUncounted requestState = iota
 	stateWaitingForSlot
 	stateWaitingSlotless  // expected to need no slot
-	stateWaitingLongLived // expected to become a Connection
+	stateWaitingLongLived // expected to become a LongLivedConnection
 	stateRunningInSlot
 	stateRunningSlotless
 )
@@ -25,16 +25,16 @@ func (s requestState) isWaiting() bool {
 // requestCounts has the numbers of one function's requests. The dispatcher's lock guards it.
 type requestCounts struct {
 	// running requests are at a pod, waiting ones are not: they are queued, or their body is being read.
-	// Health checks, light requests and Connections are no load, and are counted apart.
+	// Health checks, light requests and long-lived connections are not load, and are counted separately.
 	running, waiting inFlightMeter
 	tagged, untagged inFlightMeter // see fleet.Demand
-	monitors         struct{ running, waiting int }
+	healthChecks     struct{ running, waiting int }
 	light            struct {
-		total            uint64 // of listed requests
+		total            uint64 // of requests that have matched light_requests
 		running, waiting int
 	}
 	connections map[*LongLivedConnection]struct{}
-	connecting  int // requests that wait to become Connections; together they add 1 to waiting
+	connecting  int // requests that wait to become long-lived; together they add 1 to waiting
 
 	requests                           uint64 // total, without health checks
 	lastStart, lastEnd, lastDisconnect time.Time
@@ -52,9 +52,9 @@ func (c *requestCounts) add(w *Waiter, n int, now time.Time) {
 	switch {
 	case w.state == stateUncounted:
 	case w.Kind == KindHealthCheck && w.state.isWaiting():
-		c.monitors.waiting += n
+		c.healthChecks.waiting += n
 	case w.Kind == KindHealthCheck:
-		c.monitors.running += n
+		c.healthChecks.running += n
 	case w.state == stateRunningInSlot:
 		c.running.add(n, now)
 	case w.state == stateRunningSlotless:
@@ -83,15 +83,15 @@ func (c *requestCounts) waitingRequests() int {
 
 // waitingWithHealthChecks returns how many requests wait, including health checks.
 func (c *requestCounts) waitingWithHealthChecks() int {
-	return c.waitingRequests() + c.monitors.waiting
+	return c.waitingRequests() + c.healthChecks.waiting
 }
 
-// inProgress returns the number of requests and Connections, without health checks.
+// inProgress returns the number of requests and long-lived connections, without health checks.
 func (c *requestCounts) inProgress() int {
 	return c.running.n + c.light.running + c.waitingRequests() + len(c.connections)
 }
 
-// addLightRequests shows the listed requests as one open request, unless others keep the function awake.
+// addLightRequests reports all light requests as one open request, unless other requests keep the function awake.
 func (c *requestCounts) addLightRequests(demand *fleet.Demand) {
 	demand.Light = c.light.total
 	switch {

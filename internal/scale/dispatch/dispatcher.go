@@ -18,9 +18,8 @@ import (
 // long as the function does. If the function is deleted and soon created again, the
 // same dispatcher continues.
 //
-// While requests are queued, a new one queues behind them, even if a slot is
-// free. A released slot goes to the next waiter at once. Slots that become free
-// in another way, for example in a new pod, are assigned by the goroutine watch,
+// While requests are queued, a new one queues behind them, even if a slot is free. A released slot goes to the next waiter
+// at once. Slots that become free in another way, for example in a new pod, are assigned by the goroutine runQueueLoop,
 // which runs only while requests are queued.
 type Dispatcher struct {
 	connections atomic.Uint64 // opened to the pods
@@ -47,8 +46,8 @@ type Dispatcher struct {
 	waker        waker
 	policy       waitPolicy
 	retryBudget  retryBudget
-	watching     bool // watch is running
-	// recheck makes watch look for free slots. It has a buffer of one.
+	watching     bool // runQueueLoop is running
+	// recheck makes runQueueLoop look for free slots. It has a buffer of one.
 	recheck chan struct{}
 }
 
@@ -99,7 +98,7 @@ func (d *Dispatcher) Admit(w *Waiter, ready bool) error {
 	return err
 }
 
-// startRequest also returns the time.
+// startRequest is the part of Admit that needs the lock. It returns when the request arrived.
 func (d *Dispatcher) startRequest(w *Waiter, ready bool) (arrivedAt time.Time, _ error) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -264,7 +263,8 @@ func (d *Dispatcher) Cancel(w *Waiter) {
 	}
 }
 
-// Release gives the slot back, or ends the Connection that has replaced it. It must be called once for each assigned slot.
+// Release gives the slot back, or ends the LongLivedConnection that has replaced it. It must be called once for each
+// assigned slot.
 func (d *Dispatcher) Release(w *Waiter, result AttemptResult) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -311,8 +311,8 @@ func (d *Dispatcher) logOverload() {
 	go d.registry.cfg.Log.Warn(overload.LIFOLogMessage, "function", d.name) // the log may block
 }
 
-// CountFinished counts a finished request other than a health check or a Connection. rejected is true for a client's request
-// that no pod could accept.
+// CountFinished counts a finished request other than a health check or a long-lived connection. rejected is true for a
+// client's request that no pod could accept.
 func (d *Dispatcher) CountFinished(rejected bool) {
 	if rejected {
 		d.rejected.Add(1)
@@ -322,7 +322,7 @@ func (d *Dispatcher) CountFinished(rejected bool) {
 	d.mu.Unlock()
 }
 
-// assign gives the request a slot in an endpoint, unless it is light there.
+// assign gives the request a slot in an endpoint, unless that pod accepts it as a light request.
 func (d *Dispatcher) assign(w *Waiter, p *endpoint, now time.Time) {
 	w.endpoint, w.pod, w.to, w.err = p, p.pod, p.destination(w.Port, &d.connections), nil
 	w.assigned, w.podTag = now, p.sessions.tag
@@ -397,7 +397,7 @@ func (d *Dispatcher) refreshEndpoints() (unused bool) {
 	defer d.mu.Unlock()
 	e := d.entry.Load()
 	d.endpoints.update(e)
-	return e.Deleted() && d.counts.inProgress()+d.counts.monitors.running+d.counts.monitors.waiting == 0 && !d.watching && !d.waker.active
+	return e.Deleted() && d.counts.inProgress()+d.counts.healthChecks.running+d.counts.healthChecks.waiting == 0 && !d.watching && !d.waker.active
 }
 
 // close closes idle connections. If the function was deleted or the gateway

@@ -88,7 +88,7 @@ func TestRejectedRequestKeepsPosition(t *testing.T) {
 }
 
 // newBusyDispatcher returns a dispatcher whose only slot is in use. The test
-// itself must call serveQueue, in place of watch.
+// itself must call serveQueue, in place of runQueueLoop.
 func newBusyDispatcher(t *testing.T) (d *Dispatcher, e *fleet.Entry, first *testRequest) {
 	reg, f, _ := newRegistry(t, nil)
 	e = fleettest.Put(f, fleettest.NewFunction("a", 1, 1), fleettest.WatchdogStatus(1, 0))

@@ -55,7 +55,7 @@ type endpoint struct {
 	removed bool
 
 	running           inFlightMeter // without health checks
-	monitors          int           // running ones
+	healthChecks      int           // running ones
 	calls             int           // how many of running are asynchronous calls
 	handled, rejected uint64        // attempts
 
@@ -77,7 +77,7 @@ type endpoint struct {
 }
 
 // load returns how many slots of the pod are taken.
-func (p *endpoint) load() int { return p.running.n + p.monitors }
+func (p *endpoint) load() int { return p.running.n + p.healthChecks }
 
 type endpointKey struct{ uid, addr string }
 
@@ -244,12 +244,12 @@ func (p *endpoint) addRequest(w *Waiter, now time.Time) {
 func (p *endpoint) addInFlight(w *Waiter, n int, now time.Time) {
 	switch {
 	case w.state == stateRunningSlotless && w.Kind == KindHealthCheck:
-		p.light.monitors += n
+		p.light.healthChecks += n
 	case w.state == stateRunningSlotless:
 		p.light.running += n
 		p.running.add(0, now) // so that reports include the pod
 	case w.Kind == KindHealthCheck:
-		p.monitors += n
+		p.healthChecks += n
 	default:
 		p.running.add(n, now)
 	}

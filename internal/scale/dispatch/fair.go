@@ -6,7 +6,8 @@ import (
 	"github.com/weir-run/weir/internal/base/waitlist"
 )
 
-// fairQueueClient returns whose turn a request takes under a value of fair_queue. Health checks and asynchronous calls take no turns.
+// fairQueueClient identifies the request's client by key, the value of fair_queue. Health checks and asynchronous calls
+// have no client, and take no part in fair queuing.
 func (w *Waiter) fairQueueClient(key waitlist.FairQueueKey) waitlist.ClientID {
 	if key == waitlist.FairQueueOff || w.Request == nil || !w.isClient() {
 		return waitlist.NoClient

@@ -8,7 +8,7 @@ import (
 )
 
 // A pod that fails at once always has a free slot, so it would get most requests. This file has the rule by which
-// a gateway avoids it, and outlier.go says which requests it still gets.
+// a gateway ejects it. An ejected pod gets only occasional requests, called trials, which outlier.go chooses.
 
 // Outcome is what an attempt says about the health of its pod. A failure is a 5xx, a gRPC status that corresponds to one,
 // or a broken connection. Rejections, health checks, light requests and TCP connections do not count.
@@ -29,22 +29,23 @@ const (
 	successesUntilTrialBackoff   = 5
 	unconfirmedFailurePause      = 50 * time.Millisecond
 	minTrialPause, maxTrialPause = time.Second, 30 * time.Second
-	// They also follow closely while the others are stalled: all are full, and have taken no request for stallLatencyFactor times
-	// as long as one usually takes, but at least for minTrialPause.
+	// Trials also follow each other closely while the other pods are stalled: all are full, and have taken no request for
+	// stallLatencyFactor times as long as one usually takes, but at least for minTrialPause.
 	stallLatencyFactor = 2
 	// A pod is unhealthy after failedTrialsUntilUnhealthy failed trials, between which the others have served. A burst of bad requests can make
 	// any pod fail for a moment, which is worth neither a warning nor a replica.
 	failedTrialsUntilUnhealthy = 3
 )
 
-// podHealth is what this gateway has got from one pod.
+// podHealth records the outcomes of this gateway's attempts in one pod.
 type podHealth struct {
 	history     uint16 // a bit for each failure, the last outcome lowest
 	lastSuccess time.Time
 	streak      failureStreak // valid while the pod is failing
 }
 
-// failureStreak is a series of at least outcomeHistoryLength failures. Its positions are values of the counters in healthTotals.
+// failureStreak is a series of at least outcomeHistoryLength failures. number and the successesAt fields are readings of
+// the counters in healthTotals.
 type failureStreak struct {
 	number                             uint64
 	successesAtStart, successesAtTrial uint64

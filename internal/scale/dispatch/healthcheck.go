@@ -34,7 +34,7 @@ func (d *Dispatcher) admitHealthCheck(w *Waiter, ready bool) error {
 
 // releaseHealthChecksAtZero ends the wait of all health checks if no pod runs. The caller holds the lock.
 func (d *Dispatcher) releaseHealthChecksAtZero(e *fleet.Entry, now time.Time) {
-	if d.counts.monitors.waiting == 0 || isRunning(e) {
+	if d.counts.healthChecks.waiting == 0 || isRunning(e) {
 		return
 	}
 	err := d.policy.errorWithoutPod(e, now)

@@ -15,13 +15,13 @@ import (
 const lightRejectionBackoff = 200 * time.Millisecond
 
 type lightRequests struct {
-	text              string // of list
-	list              light.List
-	running, monitors int
-	pausedUntil       time.Time
+	text                  string // of list
+	list                  light.List
+	running, healthChecks int
+	pausedUntil           time.Time
 }
 
-func (r *lightRequests) inFlight() int { return r.running + r.monitors }
+func (r *lightRequests) inFlight() int { return r.running + r.healthChecks }
 
 func (w *Waiter) matchesLightList(list *light.List) bool {
 	return list != nil && w.Request != nil && w.Kind != KindAsyncCall && w.Port == 0 && w.Request.MatchesLightList(*list)
@@ -38,8 +38,8 @@ func (p *endpoint) acceptsLightRequest(gateways int, now time.Time) bool {
 		r.inFlight() < perGatewayLimit(light.MaxConcurrent, gateways)
 }
 
-// chooseForLightRequest returns where w would be light, or nil. anyAccepts is false if the result is nil for
-// all requests in the list of w.
+// chooseForLightRequest returns an endpoint that accepts w without a slot, or nil. anyAccepts is false if the result would
+// be nil for all requests in the waitList of w.
 func (ps *endpoints) chooseForLightRequest(w *Waiter, e *fleet.Entry, now time.Time) (best *endpoint, anyAccepts bool) {
 	ps.update(e)
 	_, gateways := ps.gatewayRank()

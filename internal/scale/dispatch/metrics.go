@@ -15,7 +15,7 @@ type metrics struct {
 
 	// These are calculated when the metrics are read.
 	started, connections, inflight, waiting, replicas, readyPods, minReplicas *prometheus.Desc
-	avoided, hibernated, hibernationWakes                                     *prometheus.Desc
+	unhealthy, hibernated, hibernationWakes                                   *prometheus.Desc
 }
 
 // wakeMetrics are counted when something happens. The series of wakes disappear with the function.
@@ -47,7 +47,7 @@ func newMetrics(r *Registry) *metrics {
 		connections: desc("weir_upstream_connections_total", "New connections to pods."),
 		inflight:    desc("gateway_function_invocation_inflight", "Requests in progress, including those waiting for a pod."),
 		waiting:     desc("weir_held_requests", "Requests waiting for a pod."),
-		avoided:     desc("weir_avoided_replicas", "Replicas that this instance avoids because they only fail."),
+		unhealthy:   desc("weir_avoided_replicas", "Replicas that this instance avoids because they only fail."),
 		replicas:    desc("gateway_service_count", "Desired replicas."),
 		readyPods:   desc("gateway_service_ready_count", "Ready pods."),
 		minReplicas: desc("gateway_service_min", "Minimum replicas while not scaled to zero."),
@@ -67,7 +67,7 @@ func (m *metrics) collectors() []prometheus.Collector {
 
 // Describe implements prometheus.Collector.
 func (m *metrics) Describe(ch chan<- *prometheus.Desc) {
-	for _, d := range []*prometheus.Desc{m.started, m.connections, m.inflight, m.waiting, m.avoided, m.replicas, m.readyPods, m.minReplicas, m.hibernated, m.hibernationWakes} {
+	for _, d := range []*prometheus.Desc{m.started, m.connections, m.inflight, m.waiting, m.unhealthy, m.replicas, m.readyPods, m.minReplicas, m.hibernated, m.hibernationWakes} {
 		ch <- d
 	}
 	for _, c := range m.collectors() {
@@ -116,5 +116,5 @@ func (m *metrics) collectDispatcher(ch chan<- prometheus.Metric, d *Dispatcher) 
 	ch <- prometheus.MustNewConstMetric(m.connections, prometheus.CounterValue, float64(d.connections.Load()), d.name)
 	ch <- prometheus.MustNewConstMetric(m.inflight, prometheus.GaugeValue, float64(load.Running+load.Waiting), d.name)
 	ch <- prometheus.MustNewConstMetric(m.waiting, prometheus.GaugeValue, float64(load.Waiting), d.name)
-	ch <- prometheus.MustNewConstMetric(m.avoided, prometheus.GaugeValue, float64(d.countUnhealthyPods()), d.name)
+	ch <- prometheus.MustNewConstMetric(m.unhealthy, prometheus.GaugeValue, float64(d.countUnhealthyPods()), d.name)
 }

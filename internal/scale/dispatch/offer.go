@@ -38,7 +38,7 @@ func (ps *endpoints) offerSlotToOtherGateways(p *endpoint, result AttemptResult,
 		p.nextAttempt = now.Add(maxFullPodRetryDelay) // it has its share, and probes find a slot that stays free
 	}
 	share := perGatewayLimit(places, gateways)
-	// A slot that cannot be divided may be the pod's only one, so it is offered only under lasting overload.
+	// A slot that cannot be divided may be the pod's only one, so it is offered only under sustained overload.
 	takesTurns := had*gateways > places && queuedFor >= slotOfferInterval
 	switch {
 	case result == ResultRejected && p.load() > share:

@@ -11,12 +11,13 @@ import (
 // With pauses alone, each request to a rarely used function would be a trial.
 const successesPerTrial = 10
 
-// outlierDetector decides which failing pods are avoided, and when they get a request anyway: a trial. It is a view of the
-// endpoints, and has no state of its own. An avoided pod also gets a request that would otherwise reach the hold timeout.
+// outlierDetector decides which failing pods are ejected, and when they get a request anyway: a trial. It is a view of the
+// endpoints, and has no state of its own. An ejected pod also gets a request that would otherwise reach the hold timeout.
 type outlierDetector []*endpoint
 
-// isEjected reports whether p gets only trials. Each serving pod that works makes up for one failing pod, so neither the
-// last pod nor more than half are avoided. If the requests are the cause, the others get them, and cease to work.
+// isEjected reports whether p gets only trials. One failing pod may be ejected for each serving pod that works, so neither
+// the last pod nor more than half of the pods are ejected. If the requests themselves cause the failures, the other pods
+// soon fail too, which ends the ejection.
 func (t outlierDetector) isEjected(p *endpoint) bool {
 	return p.health.failing() && t.hasWorkingMajority(p, isServing)
 }
@@ -45,17 +46,17 @@ func (t outlierDetector) hasWorkingMajority(p *endpoint, counts func(*fleet.Pod)
 	return surplus > 0
 }
 
-// isAwaitingTrial reports whether p is avoided, and its next trial is still to come.
+// isAwaitingTrial reports whether p is ejected, and its next trial is still to come.
 func (t outlierDetector) isAwaitingTrial(p *endpoint, now time.Time) bool {
 	return t.isEjected(p) && now.Before(p.health.streak.nextTrial)
 }
 
-// leavesNoPodFor reports whether w is a retry, and each pod that could take it is avoided.
+// leavesNoPodFor reports whether w is a retry, and each pod that could take it is ejected.
 func (t outlierDetector) leavesNoPodFor(w *Waiter) bool {
 	return w.retrying && !slices.ContainsFunc(t, func(p *endpoint) bool { return isServing(p.pod) && w.mayUse(p) && !t.isEjected(p) })
 }
 
-// trialUrgency is how much a request depends on an avoided pod.
+// trialUrgency is how much a request depends on an ejected pod.
 type trialUrgency int
 
 const (
@@ -64,7 +65,7 @@ const (
 	urgencyWouldFail
 )
 
-// chooseEjectedForTrial returns an avoided endpoint that is to get w, or nil.
+// chooseEjectedForTrial returns an ejected endpoint that is to get w, or nil.
 func (ps *endpoints) chooseEjectedForTrial(w *Waiter, e *fleet.Entry, now time.Time, class slotClass, need trialUrgency) *endpoint {
 	if class == classHealthCheck || w.retrying && need == urgencyHasOtherSlot || ps.firstServing(e, class) == nil {
 		return nil
@@ -92,8 +93,8 @@ func (ps *endpoints) chooseEjectedForTrial(w *Waiter, e *fleet.Entry, now time.T
 	return nil
 }
 
-// tryEjectedPod gives a client's request whose wait has expired to an avoided pod, which may work again. It reports whether
-// the request has moved. As with overflow, it moves only once.
+// tryEjectedPod gives a client's request whose wait has expired to an ejected pod, which may work again. It reports
+// whether the request has moved. As with overflowToPodQueue, it moves only once.
 func (d *Dispatcher) tryEjectedPod(w *Waiter, e *fleet.Entry, now time.Time) (assigned bool) {
 	if !d.endpoints.health.mayHaveFailing || !w.isClient() || w.overflowed {
 		return false
@@ -116,7 +117,7 @@ func (d *Dispatcher) recordOutcome(w *Waiter, p *endpoint, now time.Time) {
 	case outcome == OutcomeFailure:
 		h.addFailure(&d.endpoints.health, w.trial, now)
 		if d.endpoints.health.mayHaveFailing {
-			d.recheckIfQueued() // another pod may no longer be avoided
+			d.recheckIfQueued() // another pod may no longer be ejected
 		}
 	case outcome == OutcomeSuccess:
 		if h.lastSuccess.IsZero() {

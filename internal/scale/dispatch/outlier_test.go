@@ -63,8 +63,8 @@ func TestFailingPodGetsOnlyTrials(t *testing.T) {
 		if failed := w.send(10_000, 10*time.Millisecond); failed != outcomeHistoryLength+8 {
 			t.Errorf("%d requests have failed", failed)
 		}
-		if pods := w.d.demand(time.Now()).Pods; w.d.countUnhealthyPods() != 1 || pods["f-0"].LastSick.IsZero() || !pods["f-1"].LastSick.IsZero() {
-			t.Errorf("%d pods are sick: %+v", w.d.countUnhealthyPods(), pods)
+		if pods := w.d.demand(time.Now()).Pods; w.d.countUnhealthyPods() != 1 || pods["f-0"].LastUnhealthy.IsZero() || !pods["f-1"].LastUnhealthy.IsZero() {
+			t.Errorf("%d pods are unhealthy: %+v", w.d.countUnhealthyPods(), pods)
 		}
 		if w.e.Pods()[0].HasServed() || !w.e.Pods()[1].HasServed() {
 			t.Error("only f-1 has served")
@@ -72,7 +72,7 @@ func TestFailingPodGetsOnlyTrials(t *testing.T) {
 		w.failing = nil
 		w.send(30, time.Second)
 		if r := acquireNow(t, w.d); r.pod.Info().Name != "f-0" || r.trial || w.d.countUnhealthyPods() != 0 {
-			t.Error("the pod is still avoided after a success")
+			t.Error("the pod is still ejected after a success")
 		}
 	})
 }
@@ -86,8 +86,8 @@ func TestRareRequestsAreNotAllTrials(t *testing.T) {
 	})
 }
 
-func TestNeitherTheLastPodNorMoreThanHalfAreAvoided(t *testing.T) {
-	for _, row := range []struct{ pods, failing, avoided int }{{1, 1, 0}, {2, 2, 0}, {3, 3, 0}, {3, 2, 1}, {4, 2, 2}, {5, 4, 1}} {
+func TestNeitherTheLastPodNorMoreThanHalfAreEjected(t *testing.T) {
+	for _, row := range []struct{ pods, failing, ejected int }{{1, 1, 0}, {2, 2, 0}, {3, 3, 0}, {3, 2, 1}, {4, 2, 2}, {5, 4, 1}} {
 		testWard(t, row.pods, []string{"f-0", "f-1", "f-2", "f-3"}[:row.failing], func(t *testing.T, w *ward) {
 			w.send(1, 0)
 			for _, p := range w.d.endpoints.all[:row.failing] {
@@ -95,22 +95,22 @@ func TestNeitherTheLastPodNorMoreThanHalfAreAvoided(t *testing.T) {
 					p.health.addFailure(&w.d.endpoints.health, false, time.Now())
 				}
 			}
-			for range row.pods - row.avoided {
+			for range row.pods - row.ejected {
 				acquireNow(t, w.d)
 			}
 			if p := w.d.endpointWithSlotFor(&Waiter{}, w.e, time.Now()); p != nil {
-				t.Errorf("%+v: %s is not avoided", row, p.pod.Info().Name)
+				t.Errorf("%+v: %s is not ejected", row, p.pod.Info().Name)
 			}
 		})
 	}
 }
 
-func TestRequestsThatFailEverywhereMakeNoPodSick(t *testing.T) {
+func TestRequestsThatFailEverywhereMakeNoPodUnhealthy(t *testing.T) {
 	for _, pause := range []time.Duration{0, 100 * time.Millisecond, time.Minute} {
 		testWard(t, 3, []string{"f-0", "f-1", "f-2"}, func(t *testing.T, w *ward) {
 			for i := range 200 {
 				if w.send(1, pause); w.d.countUnhealthyPods() > 0 {
-					t.Fatalf("with pauses of %s, a pod is sick after %d requests", pause, i+1)
+					t.Fatalf("with pauses of %s, a pod is unhealthy after %d requests", pause, i+1)
 				}
 			}
 			acquireNow(t, w.d)
@@ -128,26 +128,26 @@ func TestBadRequestsBesideAFullPodDelayNoOthers(t *testing.T) {
 		for range 100 {
 			r, took := w.await(KindClient)
 			if w.answer(r); took > unconfirmedFailurePause || w.d.countUnhealthyPods() > 0 {
-				t.Fatalf("a request has waited for %s, and %d pods are sick", took, w.d.countUnhealthyPods())
+				t.Fatalf("a request has waited for %s, and %d pods are unhealthy", took, w.d.countUnhealthyPods())
 			}
 		}
 	})
 }
 
-func TestLongJobElsewhereDoesNotKeepRequestsFromAnAvoidedPod(t *testing.T) {
+func TestLongJobElsewhereDoesNotKeepRequestsFromAnEjectedPod(t *testing.T) {
 	testWard(t, 2, []string{"f-0"}, func(t *testing.T, w *ward) {
 		w.send(outcomeHistoryLength+successesUntilTrialBackoff+1, 0)
 		acquireNow(t, w.d) // a long job fills f-1, so f-0 gets all the bad requests
 		for range 20 {
 			r, took := w.await(KindClient)
 			if w.answer(r); took > minTrialPause || w.d.countUnhealthyPods() > 0 {
-				t.Fatalf("a request has waited for %s, and %d pods are sick", took, w.d.countUnhealthyPods())
+				t.Fatalf("a request has waited for %s, and %d pods are unhealthy", took, w.d.countUnhealthyPods())
 			}
 		}
 	})
 }
 
-func TestWaitingRequestsDoNotStarveBesideAnAvoidedPod(t *testing.T) {
+func TestWaitingRequestsDoNotStarveBesideAnEjectedPod(t *testing.T) {
 	status := func(s fleet.PodStatus) func(*ward) { return func(w *ward) { w.e.Pods()[1].SetStatus(s) } }
 	for name, row := range map[string]struct {
 		kind   RequestKind
@@ -175,7 +175,7 @@ func TestWaitingRequestsDoNotStarveBesideAnAvoidedPod(t *testing.T) {
 	}
 }
 
-func TestRetryDoesNotWaitIfOnlyAnAvoidedPodIsLeft(t *testing.T) {
+func TestRetryDoesNotWaitIfOnlyAnEjectedPodIsLeft(t *testing.T) {
 	testWard(t, 2, []string{"f-0"}, func(t *testing.T, w *ward) {
 		w.send(outcomeHistoryLength, 0)
 		r, start := acquireNow(t, w.d), time.Now()
@@ -186,17 +186,17 @@ func TestRetryDoesNotWaitIfOnlyAnAvoidedPodIsLeft(t *testing.T) {
 	})
 }
 
-func TestMonitorIsNoTrialAndNoSuccess(t *testing.T) {
+func TestHealthCheckIsNoTrialAndNoSuccess(t *testing.T) {
 	testWard(t, 2, nil, func(t *testing.T, w *ward) {
 		r, _ := w.await(KindHealthCheck)
 		if w.answer(r); r.pod.HasServed() {
-			t.Error("the monitor counts as served")
+			t.Error("the health check counts as served")
 		}
 		w.failing = []string{"f-0"}
 		w.send(outcomeHistoryLength+successesPerTrial, 0)
 		time.Sleep(time.Minute)
 		if r, _ := w.await(KindHealthCheck); r.pod.Info().Name != "f-1" {
-			t.Error("the monitor has gone to the avoided pod")
+			t.Error("the health check has gone to the ejected pod")
 		}
 	})
 }

@@ -29,7 +29,8 @@ func (c *selectionCriteria) avoidsPodQueues() bool {
 }
 
 // overflowToPodQueue moves a client's queued request to the shortest queue of a pod, and reports whether the request has moved.
-// A request moves only once, so that the wait ends if the pod rejects the request. A retry stays, because it avoids a pod.
+// A request moves only once, so that the wait ends if the pod rejects the request. A retry stays, because it must not
+// return to its last pod.
 func (d *Dispatcher) overflowToPodQueue(w *Waiter, e *fleet.Entry, now time.Time) (moved bool) {
 	if !w.isClient() || w.overflowed || w.retrying || w.isBound() || !canScaleUp(e) {
 		return false
@@ -45,7 +46,8 @@ func (d *Dispatcher) overflowToPodQueue(w *Waiter, e *fleet.Entry, now time.Time
 	return true
 }
 
-// overflowOldestToPodQueue applies overflow to the oldest request, so that one more can wait. It reports whether a request has moved.
+// overflowOldestToPodQueue applies overflowToPodQueue to the oldest request, so that one more can wait. It reports whether
+// a request has moved.
 func (d *Dispatcher) overflowOldestToPodQueue(e *fleet.Entry, now time.Time) (moved bool) {
 	for w := range d.queues.clients.All {
 		if w.Kind != KindHealthCheck && !w.overflowed && !w.retrying {
@@ -59,7 +61,7 @@ func (d *Dispatcher) overflowOldestToPodQueue(e *fleet.Entry, now time.Time) (mo
 // resources, because its queue also waits for resources.
 func (ps *endpoints) shortestQueue(c *selectionCriteria) (best *endpoint) {
 	for _, p := range ps.all {
-		if p.pod.State() != fleet.PodStarted || p.pod.Status().MaxQueue == 0 || p.monitors > 0 || p.pod.IsDeprioritized() || outlierDetector(ps.all).isEjected(p) {
+		if p.pod.State() != fleet.PodStarted || p.pod.Status().MaxQueue == 0 || p.healthChecks > 0 || p.pod.IsDeprioritized() || outlierDetector(ps.all).isEjected(p) {
 			continue
 		}
 		_, accepted := c.limits(p)
@@ -70,7 +72,8 @@ func (ps *endpoints) shortestQueue(c *selectionCriteria) (best *endpoint) {
 	return best
 }
 
-// WantsPodToRejectForRequeue reports whether the pod of w should reject the request for requeueing if the guards hold it for long, although the pod has a queue.
+// WantsPodToRejectForRequeue reports whether the pod of w, although it has a queue, should reject the request if its
+// resource guards hold it for long. The gateway then queues the request again.
 func (d *Dispatcher) WantsPodToRejectForRequeue(w *Waiter) bool {
 	return w.pod.Status().MaxQueue > 0 && !w.overflowed && !w.isBound() && canScaleUp(d.entry.Load())
 }
@@ -103,8 +106,8 @@ func (w *Waiter) MaxPodQueueTime() time.Duration {
 // limitRefreshInterval is how often max_inflight=auto can change a pod's limit.
 const limitRefreshInterval = 100 * time.Millisecond
 
-// refreshLimit is called while requests wait for the pod. With an empty queue, a pod never reports that it is
-// full, so it would be probed too rarely to get the requests for the trial of a higher limit.
+// refreshLimit has the pod probed again while requests wait for it. A pod with an empty queue never reports that it is
+// full, so it would otherwise be probed too rarely to get more requests when max_inflight=auto tries a higher limit.
 func (p *endpoint) refreshLimit(now time.Time) {
 	if s := p.pod.Status(); s.MaxQueue > 0 && s.HasFreeSlot && now.Sub(p.limitChecked) >= limitRefreshInterval {
 		p.limitChecked = now

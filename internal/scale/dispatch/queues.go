@@ -114,7 +114,7 @@ func (q *waitQueues) nextTicket() uint64 {
 	return q.lastTicket
 }
 
-// add queues a request, and reports whether it is one of heads. cause applies only if no request is queued yet.
+// add queues a request, and reports whether heads now yields it. cause applies only if no request is queued yet.
 func (q *waitQueues) add(w *Waiter, cause waitCause, now time.Time) (isHead bool) {
 	if q.len() == 0 {
 		q.clock = waitClock{cause: cause, since: now}
@@ -259,7 +259,8 @@ func (q *waitQueues) pinnedHeads(than *Waiter, older bool, yield func(*Waiter) b
 	return true
 }
 
-// fairWaiterFor returns who gets the slot in p that was found for one of heads.
+// fairWaiterFor returns the request that gets the slot in p that was found for head. With fair queuing or under overload,
+// that may be another request of the same list.
 func (q *waitQueues) fairWaiterFor(head *Waiter, p *endpoint, now time.Time) *Waiter {
 	if !head.isClient() {
 		return head

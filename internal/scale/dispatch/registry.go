@@ -1,8 +1,8 @@
 // Package dispatch decides which pod gets a request, and when. It holds requests until a pod has a
 // free slot, scales functions from zero, and reports the load. It reads and writes no HTTP.
 //
-// A request calls Dispatcher.Admit, then Wait unless it has a slot, Release after each attempt,
-// and Done at its end.
+// Each function has a Dispatcher, and each request a Waiter. A request calls Dispatcher.Admit, then Wait unless it has a
+// slot, Release after each attempt, and CountFinished at its end.
 package dispatch
 
 import (
@@ -155,7 +155,7 @@ func (r *Registry) allDispatchers() []*Dispatcher {
 	return all
 }
 
-// sweepInterval is the minimum time between two sweeps.
+// sweepInterval is the minimum time between two calls of updateDispatchers.
 const sweepInterval = 200 * time.Millisecond
 
 // Run follows changes of the fleet until ctx is canceled.
@@ -215,7 +215,7 @@ func (r *Registry) removeDispatcher(d *Dispatcher) {
 func (r *Registry) RequestsInProgress() (n int) {
 	for _, d := range r.allDispatchers() {
 		load := d.Load()
-		n += load.Running + load.Waiting + load.Monitors + load.Connections
+		n += load.Running + load.Waiting + load.HealthChecks + load.Connections
 	}
 	return n
 }

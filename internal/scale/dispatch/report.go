@@ -12,9 +12,9 @@ type FunctionLoad struct {
 	Requests uint64 // so far
 	// Running requests are at a pod. Waiting ones are Queued, or their body is being read.
 	Running, Waiting, Queued int
-	// Monitors is the number of health checks that run or wait. Of the other numbers, only Queued includes them.
-	Monitors int
-	// Connections is the number of open Connections, which are in none of the other numbers.
+	// HealthChecks is the number of health checks that run or wait. Of the other numbers, only Queued includes them.
+	HealthChecks int
+	// Connections is the number of long-lived connections, which are in none of the other numbers.
 	Connections int
 	// Buffered is the number of bytes of request bodies in memory.
 	Buffered int64
@@ -25,7 +25,7 @@ func (d *Dispatcher) Load() FunctionLoad {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	return FunctionLoad{Requests: d.counts.requests, Running: d.counts.running.n + d.counts.light.running, Waiting: d.counts.waitingRequests(), Queued: d.queues.len(),
-		Monitors: d.counts.monitors.running + d.counts.monitors.waiting, Connections: len(d.counts.connections), Buffered: d.buffered.Load()}
+		HealthChecks: d.counts.healthChecks.running + d.counts.healthChecks.waiting, Connections: len(d.counts.connections), Buffered: d.buffered.Load()}
 }
 
 // CountOutcome counts a request that has just ended, for fleet.Demand.Failures.
@@ -155,7 +155,7 @@ func (d *Dispatcher) demand(now time.Time) fleet.Demand {
 			Attempts: p.handled, Rejected: p.rejected, Light: p.light.running, Limit: p.pod.LearnedLimit(), LastSuccess: p.health.lastSuccess,
 			LastSession: p.sessions.usedAt(now), SessionStreams: p.sessions.streams}
 		if outlierDetector(d.endpoints.all).reportsUnhealthy(p) {
-			sent.LastSick = p.health.streak.lastFailure
+			sent.LastUnhealthy = p.health.streak.lastFailure
 		}
 		demand.Pods[info.Name] = sent
 	}

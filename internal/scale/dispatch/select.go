@@ -17,7 +17,7 @@ type selectionCriteria struct {
 	rank, gateways int
 	now            time.Time
 	class          slotClass
-	trial          bool // an avoided pod may be available
+	trial          bool // an ejected pod may be available
 
 	// These are for avoidsPodQueues.
 	entry              *fleet.Entry
@@ -93,7 +93,7 @@ func (ps *endpoints) availability(p *endpoint, c *selectionCriteria) availabilit
 		}
 	}
 	running, accepted := c.limits(p)
-	if c.class == classHealthCheck || p.monitors > 0 {
+	if c.class == classHealthCheck || p.healthChecks > 0 {
 		accepted = min(accepted, p.pod.ConcurrencyLimit()) // fwatchdog has extra slots for health checks, so its queue would not keep the limit
 	}
 	switch {

@@ -44,7 +44,7 @@ type Waiter struct {
 	// Abandoned is set before Release if the client has left before the end of a finite response, and Answered if that
 	// response had begun.
 	Abandoned, Answered bool
-	// Outcome may be set before Release or Connect, which reset it.
+	// Outcome may be set before Release or ConvertToLongLived, which reset it.
 	Outcome Outcome
 
 	// ticket is the request's position in the order of arrival.
@@ -63,11 +63,11 @@ type Waiter struct {
 	waits [numWaitCauses]time.Duration
 	// assigned is when the request got its present or last slot.
 	assigned time.Time
-	// overflowed: the request went to a pod's queue or an avoided pod, because the gateway could not hold it any longer.
+	// overflowed: the request went to a pod's queue or an ejected pod, because the gateway could not hold it any longer.
 	overflowed bool
 	// client does not change while the request has a slot; see fair.go.
 	client waitlist.ClientID
-	// trial: the request has got its present or last slot in an avoided pod.
+	// trial: the request has got its present or last slot in an ejected pod.
 	trial bool
 	// pinned is the only endpoint that the request may use, or nil; see sessions.go. It does not change while the request has a slot.
 	pinned *endpoint
@@ -81,7 +81,7 @@ type Waiter struct {
 	retrying bool
 	// listed: the request matches the light_requests of a pod; see light.go.
 	listed bool
-	// willConnect is set by ExpectLongLived, connection by Connect.
+	// willConnect is set by ExpectLongLived, connection by ConvertToLongLived.
 	willConnect bool
 	connection  *LongLivedConnection
 
@@ -115,7 +115,7 @@ func (w *Waiter) notifyHasSlot(placed bool) {
 // HasSlot reports whether the request has a slot, which it must release.
 func (w *Waiter) HasSlot() bool { return w.endpoint != nil }
 
-// IsLongLived reports whether the request has become a Connection.
+// IsLongLived reports whether the request has become a LongLivedConnection.
 func (w *Waiter) IsLongLived() bool { return w.connection != nil }
 
 // Pod returns the pod of the request's present or last slot.

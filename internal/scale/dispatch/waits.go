@@ -88,7 +88,7 @@ func (w *Waiter) WaitTimesByCause(yield func(cause string, d time.Duration) bool
 	}
 }
 
-// TotalWaitTime returns the sum of Waits.
+// TotalWaitTime returns the sum of WaitTimesByCause.
 func (w *Waiter) TotalWaitTime() (sum time.Duration) {
 	for _, d := range w.waits {
 		sum += d

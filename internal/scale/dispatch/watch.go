@@ -6,9 +6,8 @@ import (
 	"github.com/weir-run/weir/internal/scale/fleet"
 )
 
-// recheckInterval is how often watch looks for free slots without being
-// notified: a change of the number of gateways, which changes the shares of the
-// pods, is not signaled.
+// recheckInterval is how often runQueueLoop looks for free slots without being notified: a change of the number of
+// gateways, which changes the shares of the pods, is not signaled.
 const recheckInterval = time.Second
 
 // runQueueLoop assigns slots until no request is queued.
@@ -137,7 +136,7 @@ func (d *Dispatcher) recordColdStart(w *Waiter, e *fleet.Entry, now time.Time) {
 	}
 }
 
-// triggerRecheck makes watch look for free slots now.
+// triggerRecheck makes runQueueLoop look for free slots now.
 func (d *Dispatcher) triggerRecheck() {
 	select {
 	case d.recheck <- struct{}{}:

@@ -19,7 +19,7 @@ type DemandReport struct {
 }
 
 // The query parameters of a request for changes are the Revision and the Gateway of an
-// earlier Report. A gateway that does not know them returns a complete Report.
+// earlier DemandReport. A gateway that does not know them returns a complete report.
 const (
 	DemandQuerySince   = "since"
 	DemandQueryGateway = "gateway"
@@ -82,7 +82,7 @@ type PodDemand struct {
 	Rejected uint64 `json:"refused"`
 	// AsyncCalls is how many of Running are asynchronous calls.
 	AsyncCalls int `json:"asyncCalls,omitempty"`
-	// Connections counts the lasting connections that keep the pod. They are no load.
+	// Connections counts the long-lived connections that keep the pod. They are no load.
 	Connections int `json:"connections,omitempty"`
 	// Light counts the light requests that run. They also keep the pod, and are no load.
 	Light int `json:"light,omitempty"`
@@ -92,8 +92,8 @@ type PodDemand struct {
 	SessionStreams int `json:"sessionStreams,omitempty"`
 	// Limit is Pod.LearnedLimit.
 	Limit int `json:"limit,omitempty"`
-	// LastSuccess is when the pod last served a request without a failure. LastSick is its last failure if it is sick:
-	// it only fails while others work, and the gateway avoids it. Otherwise LastSick is zero.
-	LastSuccess time.Time `json:"lastSuccess,omitzero"`
-	LastSick    time.Time `json:"lastSick,omitzero"`
+	// LastSuccess is when the pod last served a request without a failure. LastUnhealthy is its last failure if it is
+	// unhealthy: it only fails while others work, and the gateway has ejected it. Otherwise LastUnhealthy is zero.
+	LastSuccess   time.Time `json:"lastSuccess,omitzero"`
+	LastUnhealthy time.Time `json:"lastSick,omitzero"`
 }

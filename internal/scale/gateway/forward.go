@@ -52,8 +52,8 @@ type invocation struct {
 	broken error
 	// unanswered: the client has left while it waited for a slot or for the response to begin.
 	unanswered bool
-	// lasting: the request has become a lasting connection, which its client may end at any time.
-	lasting bool
+	// longLived: the request has become a long-lived connection, which its client may end at any time.
+	longLived bool
 	// briefWait: the last pod was asked to reject the request for requeueing after its MaxPodQueueTime.
 	briefWait bool
 	// interrupted: the last pod's fwatchdog reported that the handler exited while it
@@ -272,7 +272,7 @@ func (inv *invocation) sendAttempt() (err error) {
 			inv.attempts--
 		}
 	}
-	inv.waiter.Abandoned = err != nil && inv.r.Context().Err() != nil && !inv.lasting
+	inv.waiter.Abandoned = err != nil && inv.r.Context().Err() != nil && !inv.longLived
 	inv.waiter.Answered, inv.waiter.Outcome = inv.status != 0, inv.attemptOutcome(result, err)
 	return err
 }
@@ -342,12 +342,12 @@ func isEventSource(r *http.Request) bool {
 	return r.Method == http.MethodGet && r.Header.Get("Accept") == "text/event-stream"
 }
 
-// trackLongLivedConnection is Request.OnLongLived.
+// trackLongLivedConnection is proxy.Request.OnLongLived.
 func (inv *invocation) trackLongLivedConnection() proxy.TrafficObserver {
 	if !proxy.IsUpgrade(inv.r) && !isEventSource(inv.r) {
 		return nil
 	}
-	inv.lasting, inv.waiter.Outcome = true, outcomeOf(inv.status >= http.StatusInternalServerError)
+	inv.longLived, inv.waiter.Outcome = true, outcomeOf(inv.status >= http.StatusInternalServerError)
 	return convertToLongLived(inv.dispatcher, &inv.waiter)
 }
 
@@ -396,7 +396,7 @@ func (inv *invocation) finish() {
 	}
 	switch {
 	case inv.isHealthCheck():
-		inv.g.metrics.monitors.WithLabelValues(inv.dispatcher.Name(), inv.healthCheckResult()).Inc()
+		inv.g.metrics.healthChecks.WithLabelValues(inv.dispatcher.Name(), inv.healthCheckResult()).Inc()
 	case inv.standIn:
 		inv.g.metrics.startingPages.WithLabelValues(inv.dispatcher.Name()).Inc()
 		inv.dispatcher.CountFinished(false)

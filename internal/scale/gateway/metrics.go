@@ -23,7 +23,7 @@ const unknownFunctionName = "unknown"
 type metrics struct {
 	dispatch                                    prometheus.Collector
 	invocations, retries, errors, podRejections *prometheus.CounterVec
-	monitors, startingPages                     *prometheus.CounterVec
+	healthChecks, startingPages                 *prometheus.CounterVec
 	seconds, waits                              *prometheus.HistogramVec
 
 	mu sync.RWMutex
@@ -54,7 +54,7 @@ func newMetrics(dispatch prometheus.Collector) *metrics {
 		retries:       counter("weir_repeats_total", "Retried requests by why the previous attempt failed.", "cause"),
 		errors:        counter("weir_refusals_total", "Requests that the gateway answered with an error of its own.", "reason"),
 		podRejections: counter("weir_pod_refusals_total", "Attempts rejected by a pod's fwatchdog or of-watchdog.", "reason"),
-		monitors:      counter("weir_monitor_requests_total", "Health checks and scrapes of functions. The other metrics of requests do not include them.", "result"),
+		healthChecks:  counter("weir_monitor_requests_total", "Health checks and scrapes of functions. The other metrics of requests do not include them.", "result"),
 		startingPages: prometheus.NewCounterVec(prometheus.CounterOpts{Name: "weir_starting_pages_total",
 			Help: "Requests of browsers that got the starting page."}, []string{"function_name"}),
 	}
@@ -74,7 +74,7 @@ func (g *Gateway) MetricsHandler(more ...prometheus.Collector) http.Handler {
 
 // collectors returns all metrics. The dispatchers' metrics come first, because they forget deleted functions.
 func (m *metrics) collectors() []prometheus.Collector {
-	return []prometheus.Collector{m.dispatch, m.invocations, m.seconds, m.waits, m.retries, m.errors, m.podRejections, m.monitors, m.startingPages}
+	return []prometheus.Collector{m.dispatch, m.invocations, m.seconds, m.waits, m.retries, m.errors, m.podRejections, m.healthChecks, m.startingPages}
 }
 
 // Describe implements prometheus.Collector.
@@ -97,7 +97,7 @@ func (m *metrics) forget(ref function.Ref) {
 	defer m.mu.Unlock()
 	delete(m.finished, ref.String())
 	name := prometheus.Labels{"function_name": ref.String()}
-	for _, v := range []interface{ DeletePartialMatch(prometheus.Labels) int }{m.invocations, m.seconds, m.waits, m.retries, m.errors, m.podRejections, m.monitors, m.startingPages} {
+	for _, v := range []interface{ DeletePartialMatch(prometheus.Labels) int }{m.invocations, m.seconds, m.waits, m.retries, m.errors, m.podRejections, m.healthChecks, m.startingPages} {
 		v.DeletePartialMatch(name)
 	}
 }

@@ -44,7 +44,7 @@ func (inv *invocation) hasFailed() bool {
 // client that leaves before the response. A long-lived connection has counted when it began.
 func (inv *invocation) attemptOutcome(result dispatch.AttemptResult, err error) dispatch.Outcome {
 	switch {
-	case inv.lasting:
+	case inv.longLived:
 	case err != nil && inv.isAsync() && errors.Is(context.Cause(inv.r.Context()), context.DeadlineExceeded):
 		return dispatch.OutcomeFailure
 	case result == dispatch.ResultConnectionBroken && !inv.waiter.Abandoned:

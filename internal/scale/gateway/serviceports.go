@@ -229,7 +229,7 @@ func (h *serviceHandler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 	if h.isEndpointScrape(r) {
-		h.g.metrics.monitors.WithLabelValues(h.ref.String(), "answered").Inc()
+		h.g.metrics.healthChecks.WithLabelValues(h.ref.String(), "answered").Inc()
 		respondToEndpointScrape(w)
 		return
 	}

@@ -60,7 +60,7 @@ const (
 	ReasonWake          Reason = "wake"      // requests or a dependent need a function at zero, and no gateway woke it
 	ReasonSchedule      Reason = "schedule"  // a wake-up time of the schedule
 	ReasonLostNode      Reason = "lost-node" // an extra replica for one on a lost node is added, or removed again
-	ReasonUnhealthyPod  Reason = "avoided"   // the same for an avoided replica
+	ReasonUnhealthyPod  Reason = "avoided"   // the same for an unhealthy replica
 )
 
 // Reasons for no change.
@@ -92,7 +92,7 @@ var allReasons = []Reason{
 }
 
 // Decision is how many replicas a function should have, and the numbers that led
-// to it. Why puts them into a sentence.
+// to it. Explain puts them into a sentence.
 type Decision struct {
 	// From is the present number of replicas, Replicas the new one.
 	From, Replicas int
@@ -184,7 +184,7 @@ type State struct {
 	panicAt     time.Duration
 	panicMax    int
 
-	// stopped: the function has had no replicas since it was Stopped.
+	// stopped: the function has had no replicas since Spec.Stopped was set.
 	stopped bool
 	// requested: the function is at zero and has had requests since requestedAt.
 	requested   bool

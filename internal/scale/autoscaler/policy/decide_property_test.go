@@ -138,7 +138,7 @@ func checkRandomLoad(t *testing.T, r source, ticks int, seen map[Reason]int) {
 			d.Lost = min(tick/3%4, d.Replicas)
 		}
 		if spec.Max%3 == 0 && tick%70 > 40 {
-			d.Sick, d.FixedOrder = min(tick/5%3, (d.Replicas-d.Lost)/2), spec.Max%2 == 0
+			d.Unhealthy, d.FixedOrder = min(tick/5%3, (d.Replicas-d.Lost)/2), spec.Max%2 == 0
 		}
 		if d.active() {
 			idle = 0
@@ -157,7 +157,7 @@ func checkRandomLoad(t *testing.T, r source, ticks int, seen map[Reason]int) {
 	}
 }
 
-// violations returns the rules that a decision violates. spare: some replicas are lost, sick or extra.
+// violations returns the rules that a decision violates. spare: some replicas are lost, unhealthy or extra.
 func violations(spec *function.Spec, d *Demand, got Decision, idle time.Duration, spare bool) []string {
 	least := max(1, spec.Min)
 	complete := d.Complete && d.PeersRead && d.UnreadPods == 0 && !d.UnreadyBusy

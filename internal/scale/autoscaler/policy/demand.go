@@ -16,8 +16,8 @@ type Demand struct {
 	Replicas, Started int
 	// Lost is how many of Replicas are on lost nodes, and may be replaced.
 	Lost int
-	// Sick is how many of Started the gateways avoid, because they only fail.
-	Sick int
+	// Unhealthy is how many of Started the gateways have ejected, because they only fail.
+	Unhealthy int
 	// FixedOrder: the provider decides alone which pods a reduction deletes.
 	FixedOrder bool
 	// LoadKnown is false if pods have started, but the metrics of none are available, and no
@@ -96,7 +96,7 @@ type Demand struct {
 	Created, LastStart, LastEnd, LastWake time.Time
 	// Busy has the names of the pods with requests.
 	Busy []string
-	// Working pods are in use although no request begins or ends. Work is the function.Pod.BusyReason of one.
+	// Working pods are in use although no request begins or ends. BusyReason is the function.Pod.BusyReason of one.
 	Working    int
 	BusyReason string
 	// HibernateAfter is the idle time of handlers that hibernate, in place of being scaled to zero, or 0.
@@ -194,8 +194,8 @@ func (d *Demand) backlogLoad(spec *function.Spec, service time.Duration) float64
 	return n
 }
 
-// missingForRate is how many more calls run at once if so many start in a second. Until a call has ended, their duration is
-// unknown, and the running ones may double.
+// missingForRate is how many more calls would run at once if perSecond of them started each second. Until a call has
+// ended, their duration is unknown, and the number of running ones may double.
 func (d *Demand) missingForRate(perSecond float64) float64 {
 	running := sanitizeLoad(d.Running)
 	if d.Service <= 0 {

@@ -11,18 +11,19 @@ import (
 // Kubernetes counts a pod on a lost node as a replica for five minutes. So Decide works without such pods,
 // and adds them to its result. Whichever pods a reduction deletes, as many others as wanted remain.
 
-// replacementReplicas are the part of the replicas that is not there for the load: lost and unhealthy pods, and after their return or deletion
-// the extra ones, until they are removed. Otherwise panic mode would keep those, and each loss would add more.
+// replacementReplicas counts the replicas that are not there for the load. These are the lost and unhealthy pods and, once
+// those have recovered or were deleted, their replacements, until they are removed. If they counted as ordinary replicas,
+// panic mode would keep them, and each loss would add more.
 type replacementReplicas struct {
-	replicas int
-	needed   int    // by the load, at the last evaluation
-	reason   Reason // for adding and removing the extra ones
-	forSick  unhealthyReplacements
+	replicas     int
+	needed       int    // by the load, at the last evaluation
+	reason       Reason // for adding and removing the extra ones
+	forUnhealthy unhealthyReplacements
 }
 
 // subtractFromCurrent returns the replicas that are there for the load. A function that has only lost pods is not at zero.
 func (s *replacementReplicas) subtractFromCurrent(d *Demand) (servingLoad int) {
-	s.replicas = max(d.Lost+d.Sick, min(s.replicas, d.Replicas-s.needed))
+	s.replicas = max(d.Lost+d.Unhealthy, min(s.replicas, d.Replicas-s.needed))
 	if d.ExternallyScaled || d.Fixed || d.Replicas <= 0 {
 		s.replicas = 0
 	}
@@ -32,14 +33,14 @@ func (s *replacementReplicas) subtractFromCurrent(d *Demand) (servingLoad int) {
 	return max(1, d.Replicas-s.replicas)
 }
 
-// addToWanted raises out.Wanted by the lost and unhealthy pods, up to the maximum. forLoad is the result of subtract.
+// addToWanted raises out.Wanted by the lost and unhealthy pods, up to the maximum. forLoad is the result of subtractFromCurrent.
 func (s *replacementReplicas) addToWanted(d *Demand, forLoad int, out *Decision) {
 	s.needed = out.Wanted
-	extra := d.Lost + s.forSick.extraReplicas(d, s.needed)
+	extra := d.Lost + s.forUnhealthy.extraReplicas(d, s.needed)
 	switch {
 	case d.Lost > 0:
 		s.reason = ReasonLostNode
-	case d.Sick > 0:
+	case d.Unhealthy > 0:
 		s.reason = ReasonUnhealthyPod
 	}
 	if s.replicas == 0 || s.needed == 0 {
@@ -58,27 +59,27 @@ func (s *replacementReplicas) addToWanted(d *Demand, forLoad int, out *Decision)
 // unhealthyReplacements decides whether unhealthy pods get extra replicas. They do until the load falls: then the reduction removes the
 // unhealthy pods. Removing them earlier would start pods without end if each new one is unhealthy too.
 type unhealthyReplacements struct {
-	// needed is how many replicas the load needed when the others last were too few.
+	// needed is how many replicas the load needed when there were last too few healthy pods.
 	needed int
 }
 
 // extraReplicas returns the extra replicas, if the load needs this many.
 func (s *unhealthyReplacements) extraReplicas(d *Demand, needed int) int {
 	switch {
-	case d.Sick == 0:
+	case d.Unhealthy == 0:
 		s.needed = 0
-	case needed > d.Replicas-d.Lost-d.Sick:
+	case needed > d.Replicas-d.Lost-d.Unhealthy:
 		s.needed = needed
 	}
 	if needed == s.needed || d.FixedOrder {
-		return d.Sick
+		return d.Unhealthy
 	}
 	return 0
 }
 
 func (d Decision) replacementText() (text string) {
-	if d.trace.sick > 0 {
-		text = fmt.Sprintf(", %d avoided", d.trace.sick)
+	if d.trace.unhealthy > 0 {
+		text = fmt.Sprintf(", %d avoided", d.trace.unhealthy)
 	}
 	if d.trace.lost > 0 {
 		text += fmt.Sprintf(", %d on a lost node", d.trace.lost)

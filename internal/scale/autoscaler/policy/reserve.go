@@ -11,11 +11,12 @@ const (
 	// retentionStartTimeFactor: a replica that was in use stays for this many times as long as it would take to come back. On
 	// recorded traffic, less lets more requests wait at the same cost, and more gains nothing.
 	retentionStartTimeFactor = 4
-	// maxReplicaRetentionTime limits what starts cost that were slow by accident, such as in a full cluster.
+	// maxReplicaRetentionTime limits the cost of starts that were slow by accident, such as in a full cluster.
 	maxReplicaRetentionTime = 15 * time.Minute
 )
 
-// replicaRetentionTime is how long a replica stays after it was last in use. An owner who has set a down-window has decided that.
+// replicaRetentionTime is how long a replica stays after it was last in use. A down-window that the owner has set takes
+// its place.
 func replicaRetentionTime(spec *function.Spec, d *Demand) time.Duration {
 	if spec.DownWindow > 0 || spec.DownWindowOff || d.StartTime <= 0 {
 		return 0

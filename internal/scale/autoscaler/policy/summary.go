@@ -17,7 +17,7 @@ const (
 	callsBlocker   = "asynchronous calls must finish first"
 )
 
-// Summary explains the Decision. Why has the whole calculation.
+// Summary explains the Decision. Explain has the whole calculation.
 func (d Decision) Summary(s SummaryContext) Summary {
 	if headline := d.headlineWithoutLoad(s); headline != "" {
 		return Summary{Headline: headline}
@@ -87,7 +87,7 @@ func (d Decision) runningSummary(s SummaryContext) (m Summary) {
 	case !d.trace.loadKnown:
 		m.Headline = count + ", the minimum"
 		m.Add("Load", "unknown because no replica reports metrics")
-	case d.trace.sick > 0 && d.trace.extra > 0:
+	case d.trace.unhealthy > 0 && d.trace.extra > 0:
 		m = d.unhealthySummary()
 	default:
 		return d.summaryWithConstraints(s)
@@ -289,7 +289,8 @@ func (d Decision) remedy() string {
 	return ""
 }
 
-// addStartDelays names the replicas and the dependency that have not started. Only a normal start is no headline.
+// addStartDelays names the replicas and the dependency that have not started. That becomes the headline, unless the start
+// is normal.
 func (d Decision) addStartDelays(m *Summary, s SummaryContext) {
 	switch missing := min(d.From, d.Replicas) - d.Started; {
 	case missing <= 0:

@@ -26,12 +26,12 @@ type decisionTrace struct {
 	// idleSinceSchedule: the last activity was a wake-up time of the schedule.
 	idleSinceSchedule bool
 	// lost and unhealthy are those of the Demand, and extra is how many of the wanted replicas replace them.
-	lost, sick, extra int
+	lost, unhealthy, extra int
 }
 
 func newTrace(spec *function.Spec, d *Demand) decisionTrace {
 	b := decisionTrace{
-		loadKnown: d.LoadKnown, zeroBlocked: d.ZeroBlocked, lost: d.Lost, sick: d.Sick,
+		loadKnown: d.LoadKnown, zeroBlocked: d.ZeroBlocked, lost: d.Lost, unhealthy: d.Unhealthy,
 		running:  sanitizeLoad(d.Running) + sanitizeLoad(d.ObservedRunning),
 		waiting:  sanitizeLoad(d.Queued) + sanitizeLoad(d.Waiting) + sanitizeLoad(d.Backlog),
 		rejected: spec.Type != function.ScaleTypeQueue && min(sanitizeLoad(d.Rejected), sanitizeLoad(d.Running)) > 0,

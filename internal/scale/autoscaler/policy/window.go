@@ -63,7 +63,7 @@ func (w loadWindow) record(at time.Duration, load float64) loadWindow {
 	return w
 }
 
-// bucketAt is floor(at / resolution).
+// bucketAt is floor(at / bucketWidth).
 func bucketAt(at time.Duration) int64 {
 	b := int64(at / bucketWidth)
 	if at%bucketWidth < 0 {
