@@ -168,7 +168,10 @@ func (d *Dispatcher) endpointWithSlotFor(w *Waiter, e *fleet.Entry, now time.Tim
 	var p *endpoint
 	if w.Session.Enabled {
 		p = d.sessions.choose(w, e, now, class)
-	} else if p = d.endpoints.choose(e, now, class); p != nil && !w.mayUse(p) {
+	} else {
+		p = d.endpoints.choose(e, now, class)
+	}
+	if p != nil && !w.mayUse(p) {
 		p = d.endpoints.chooseOtherPod(w, e, now)
 	}
 	if !d.endpoints.health.mayHaveFailing {

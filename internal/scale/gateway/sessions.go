@@ -94,7 +94,8 @@ func (c *sessionCarrier) setCookie(h http.Header, tag string, seconds int) {
 // cacheDirectives returns the parts of Cache-Control.
 func cacheDirectives(h http.Header) (directives []string) {
 	for part := range strings.SplitSeq(strings.Join(h["Cache-Control"], ","), ",") {
-		if part = strings.TrimSpace(part); part != "" {
+		part = strings.TrimSpace(part)
+		if part != "" {
 			directives = append(directives, part)
 		}
 	}
