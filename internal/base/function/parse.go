@@ -484,6 +484,9 @@ func (p *parser) readZeroAfter(v rawValue) (expected string) {
 }
 
 func (p *parser) readSessions(v rawValue) (expected string) {
+	if on, ok := spelling.ParseBool(v.text); ok && !on {
+		return ""
+	}
 	t, ok := spelling.ParseDuration(v.text)
 	if !ok || t != 0 && t < MinIdleTimeout || t > MaxIdleTimeout {
 		return expectedDuration + ", from 1s to 365d, or 0 for none"

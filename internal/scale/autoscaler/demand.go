@@ -100,7 +100,7 @@ func (c *demandCollector) collect(ctx context.Context, all bool) {
 			}
 		}
 	}
-	d.Sessions = c.sessions.demand(c)
+	d.Sessions = c.t.sessions.demand(c)
 	c.countLostPods()
 	c.unhealthy = unhealthyPods(c.pods, c.gateways, d.Replicas-d.Lost)
 	d.Unhealthy, d.FixedOrder = len(c.unhealthy), c.fn.Kind == function.KindStatefulSet

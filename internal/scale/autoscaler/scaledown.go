@@ -175,8 +175,8 @@ func (c *demandCollector) rankPods() (pods []rankedPod) {
 	}
 	// A mark moves only to a pod that can go sooner. Otherwise no pod would ever run out of calls.
 	slices.SortStableFunc(pods, func(a, b rankedPod) int {
-		if a.inUse || b.inUse { // these stay in order of age, because the oldest has the clients without a tag
-			return trueFirst(a.inUse, b.inUse)
+		if a.inUse || b.inUse { // otherwise these stay in order of age
+			return cmp.Or(trueFirst(a.inUse, b.inUse), trueFirst(a.Name == c.sessions.home, b.Name == c.sessions.home))
 		}
 		return cmp.Or(trueFirst(a.serves, b.serves), trueFirst(a.busy, b.busy), trueFirst(a.calls > 0, b.calls > 0), trueFirst(!a.draining, !b.draining),
 			b.requests-a.requests, a.Created.Compare(b.Created), cmp.Compare(a.Name, b.Name))

@@ -22,13 +22,20 @@ type sessionTracker struct {
 	// lastUse is by UID, and on the leader's clock. It is nil before the first evaluation.
 	lastUse     map[string]time.Time
 	lastUnready time.Time // of a pod with sessions
+	// These are decaying sums of requests. The load of one second may stem from requests of another, above all with the type cpu.
+	atGateways, inPods, backlog, tagged, untagged float64
 }
+
+// requestSumDecay is what remains of the sums after an evaluation that finds requests.
+const requestSumDecay = 0.7
 
 // sessionState is the result of one evaluation. It is zero without weir/sessions.
 type sessionState struct {
 	enabled bool
 	// left has the pods with sessions by name, and how long each stays if it is not used.
 	left map[string]time.Duration
+	// home is the pod of the clients without a tag, or "". It cannot drain.
+	home string
 	// blocker says why Kubernetes might delete one of them in a reduction, or is "".
 	blocker string
 	// streams is the most slots that streams hold in one pod with a limit, and slots is that limit.
@@ -42,7 +49,8 @@ func (t *sessionTracker) update(c *demandCollector) (s sessionState) {
 		return s
 	}
 	// What an earlier leader or an instance that has gone knew is lost, so every pod may just have been used.
-	forgotten := t.lastUse == nil
+	// The same holds when the label is added. Local replicas are never older than their weir.
+	forgotten := t.lastUse == nil && (c.fn.Kind != function.KindProcess || !c.t.state.EvaluatedAt().IsZero())
 	for id := range c.t.gateways {
 		forgotten = forgotten || !slices.ContainsFunc(c.gateways, func(g gatewayDemand) bool { return g.gateway == id })
 	}
@@ -57,6 +65,9 @@ func (t *sessionTracker) update(c *demandCollector) (s sessionState) {
 		for _, g := range c.gateways {
 			if r := g.demand.Pods[info.Name]; r.UID == info.UID && !r.LastSession.IsZero() {
 				last, streams = latest(last, c.now.Add(-max(0, g.now.Sub(r.LastSession)))), streams+r.SessionStreams
+				if r.Home {
+					s.home = info.Name
+				}
 			}
 		}
 		t.lastUse[info.UID] = last
@@ -81,13 +92,29 @@ func (t *sessionTracker) update(c *demandCollector) (s sessionState) {
 }
 
 // demand must be called when the rest of c.demand is complete.
-func (s sessionState) demand(c *demandCollector) (d policy.Sessions) {
-	if !s.enabled {
+func (t *sessionTracker) demand(c *demandCollector) (d policy.Sessions) {
+	if !c.sessions.enabled {
 		return d
 	}
-	for _, left := range s.left {
+	for _, left := range c.sessions.left {
 		d.Pods, d.Left = d.Pods+1, max(d.Left, left)
 	}
+	t.addRequests(c)
+	all := t.atGateways + t.backlog
+	// The pods are read a moment after the gateways, so only a large difference shows requests that bypass weir.
+	if t.inPods > 2*t.atGateways {
+		all = t.inPods + t.backlog
+	}
+	if pinned := t.tagged + t.untagged; pinned > 0 {
+		if all < pinned*1.001 { // a rounding error must not add a replica
+			all = pinned
+		}
+		d.Tagged, d.Untagged = t.tagged/all, t.untagged/all
+	}
+	return d
+}
+
+func (t *sessionTracker) addRequests(c *demandCollector) {
 	var all, tagged, untagged float64
 	for _, g := range c.gateways {
 		now := g.demand
@@ -96,18 +123,15 @@ func (s sessionState) demand(c *demandCollector) (d policy.Sessions) {
 		tagged += span.meanRequests(now.Tagged.Seconds, last.Tagged.Seconds, now.Tagged.Open)
 		untagged += span.meanRequests(now.Untagged.Seconds, last.Untagged.Seconds, now.Untagged.Open)
 	}
-	// The pods are read a moment after the gateways, so only a large difference shows requests that bypass weir.
-	if inPods := c.demand.Running + c.demand.ObservedRunning; inPods > 2*all {
-		all = inPods
+	inPods := c.demand.Running + c.demand.ObservedRunning
+	if all+inPods+c.demand.Backlog == 0 {
+		return
 	}
-	all += c.demand.Backlog
-	if pinned := tagged + untagged; pinned > 0 {
-		if all < pinned*1.001 { // a rounding error must not add a replica
-			all = pinned
-		}
-		d.Tagged, d.Untagged = tagged/all, untagged/all
-	}
-	return d
+	t.atGateways = t.atGateways*requestSumDecay + all
+	t.inPods = t.inPods*requestSumDecay + inPods
+	t.backlog = t.backlog*requestSumDecay + c.demand.Backlog
+	t.tagged = t.tagged*requestSumDecay + tagged
+	t.untagged = t.untagged*requestSumDecay + untagged
 }
 
 // pods returns the sorted names of the pods with sessions.
@@ -136,8 +160,9 @@ func (s sessionState) addTo(m policy.Summary, d policy.Decision) policy.Summary 
 	if d.Reason == policy.ReasonSessions {
 		m.Add("Waiting", s.blocker)
 	}
-	if d.LimitedBySessions {
-		m.Add("Affinity", "more replicas would not help, because sessions cannot move, and clients without a cookie or an MCP session share one replica")
+	if d.UncountedShare >= 0.01 {
+		m.Add("Overload", fmt.Sprintf("%.0f%% of the load is not counted above, because more replicas would not help: sessions cannot move, "+
+			"and clients without a cookie or an MCP session share one replica", 100*d.UncountedShare))
 	}
 	for _, p := range s.streamsProblem() {
 		if s.streams >= s.slots {

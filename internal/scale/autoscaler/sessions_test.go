@@ -112,3 +112,23 @@ func TestStreamsInSlotsAreReported(t *testing.T) {
 	c.slots = 2
 	c.after(1, "0123", "Open streams hold 2 of the 2 slots")
 }
+
+func TestHomePodDoesNotDrain(t *testing.T) {
+	c := newSessionCluster(t, function.KindDeployment, "f-0")
+	c.load = func(d *fleet.Demand) { d.Pods["f-1"] = fleet.PodDemand{UID: "f-1", LastSession: c.now, Home: true} }
+	c.after(200, "01", "")
+	if fmt.Sprint(c.marks) != "[f-0]" {
+		t.Errorf("%v get no new sessions", c.marks)
+	}
+}
+
+func TestCPUBetweenUntaggedRequestsAddsNoReplica(t *testing.T) {
+	c := newSessionCluster(t, function.KindDeployment, "f-0")
+	c.fn.Spec.Type = function.ScaleTypeCPU
+	c.after(200, "0", "")
+	c.load = func(d *fleet.Demand) {
+		d.RunningSeconds, d.Untagged.Seconds = 0.1, 0.1
+		c.counters.CPUSeconds++
+	}
+	c.after(10, "0", "is not counted")
+}

@@ -74,6 +74,9 @@ func (c *demandCollector) unhealthyProblem() []replicaProblem {
 	if c.fn.Kind == function.KindProcess {
 		remedy = "See its output in weir's log, and end its process to restart it."
 	}
+	if c.sessions.enabled {
+		remedy = "Clients with a session there, which may be all without a cookie, still reach it. " + remedy
+	}
 	return []replicaProblem{{
 		reason: "ReplicaAvoided", label: "Avoided",
 		headline: "avoids " + names + format.Plural(n, ", which only fails", ", which only fail"),

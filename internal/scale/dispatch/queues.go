@@ -36,6 +36,8 @@ const (
 type waitList struct {
 	waitlist.List[*Waiter]
 	listed int // how many match waitQueues.lightList
+	// hadTurn is true for the list of a pod whose last slot went to a pinned request.
+	hadTurn bool
 }
 
 // waitQueues holds the requests of one function that wait for a slot, and decides which list is next. It chooses no pods.
@@ -231,8 +233,7 @@ func (q *waitQueues) heads(yield func(*Waiter) bool) {
 		}
 		call = nil
 	}
-	unpinned := q.clients.Oldest()
-	if !q.pinnedHeads(unpinned, true, yield) {
+	if !q.pinnedHeads(false, yield) {
 		return
 	}
 	for w := range q.clients.All {
@@ -243,16 +244,16 @@ func (q *waitQueues) heads(yield func(*Waiter) bool) {
 			break
 		}
 	}
-	if q.pinnedHeads(unpinned, false, yield) && call != nil {
+	if q.pinnedHeads(true, yield) && call != nil {
 		yield(call)
 	}
 }
 
-// pinnedHeads yields the heads of the pods' lists that are older than a request, or those that are not. All are older than nil.
-// Their order does not matter, because they compete for no slot.
-func (q *waitQueues) pinnedHeads(than *Waiter, older bool, yield func(*Waiter) bool) (more bool) {
+// pinnedHeads yields the heads of the pods' lists that have had their turn, or of the others. Each takes turns with the common
+// list, so that neither one client's backlog shuts out new visitors, nor a crowd of these the sessions.
+func (q *waitQueues) pinnedHeads(hadTurn bool, yield func(*Waiter) bool) (more bool) {
 	for _, list := range q.pinned {
-		if w := list.Oldest(); (than == nil || w.ticket < than.ticket) == older && !yield(w) {
+		if list.hadTurn == hadTurn && !yield(list.Oldest()) {
 			return false
 		}
 	}
@@ -281,6 +282,7 @@ func (q *waitQueues) nextWaiterFor(p *endpoint, freeFor func(slotClass) bool, no
 // recordSlotTaken counts a request that gets a slot, whether or not it was queued.
 func (q *waitQueues) recordSlotTaken(w *Waiter) {
 	q.listOf(w).RecordStart(w.client)
+	w.endpoint.sessions.queue.hadTurn = w.pinned != nil
 	switch {
 	case w.Kind == KindAsyncCall:
 		q.runningCalls++

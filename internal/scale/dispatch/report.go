@@ -153,7 +153,7 @@ func (d *Dispatcher) demand(now time.Time) fleet.Demand {
 		info := p.pod.Info()
 		sent := fleet.PodDemand{UID: info.UID, Running: p.running.n, RunningSeconds: p.running.seconds(now), AsyncCalls: p.calls,
 			Attempts: p.handled, Rejected: p.rejected, Light: p.light.running, Limit: p.pod.LearnedLimit(), LastSuccess: p.health.lastSuccess,
-			LastSession: p.sessions.usedAt(now), SessionStreams: p.sessions.streams}
+			LastSession: p.sessions.usedAt(now), SessionStreams: p.sessions.streams, Home: p == d.sessions.home}
 		if outlierDetector(d.endpoints.all).reportsUnhealthy(p) {
 			sent.LastUnhealthy = p.health.streak.lastFailure
 		}

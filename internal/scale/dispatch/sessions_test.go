@@ -97,11 +97,10 @@ func TestSessionWaitsForItsPodAlone(t *testing.T) {
 		first, second := s.send(s.tagged(1), "a-1"), s.send(s.tagged(1), "")
 		s.send(untagged, "a-0")
 		s.send(opening, "a-2")
-		newcomer, third := s.send(opening, ""), s.send(s.tagged(1), "")
-		first.release(ResultHandled)
-		s.expect(second, "a-1").release(ResultHandled)
-		s.expect(newcomer, "a-1").release(ResultHandled)
-		s.expect(third, "a-1").release(ResultHandled)
+		third, newcomer, another := s.send(s.tagged(1), ""), s.send(opening, ""), s.send(opening, "")
+		for _, r := range []*testRequest{first, newcomer, second, another, third} {
+			s.expect(r, "a-1").release(ResultHandled)
+		}
 		if s.d.WaitForOtherPod(s.Context(), &third.Waiter) {
 			s.Error("a retry has left its pod")
 		}

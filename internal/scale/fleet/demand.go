@@ -88,6 +88,8 @@ type PodDemand struct {
 	Light int `json:"light,omitempty"`
 	// LastSession is when a session last used the pod. While one has a request or connection open, it is the time of the report.
 	LastSession time.Time `json:"lastSession,omitzero"`
+	// Home is true for the pod that gets the untagged requests.
+	Home bool `json:"home,omitempty"`
 	// SessionStreams is how many of Running are event streams and WebSockets of sessions.
 	SessionStreams int `json:"sessionStreams,omitempty"`
 	// Limit is Pod.LearnedLimit.

@@ -45,7 +45,8 @@ func isPageLoad(r *http.Request) bool {
 	if dest := r.Header.Get("Sec-Fetch-Dest"); dest != "" {
 		return dest == "document" && isNavigation(r)
 	}
-	return r.Header["Upgrade-Insecure-Requests"] != nil && isNavigation(r)
+	// Over plain HTTP, a frame looks like a link that was followed.
+	return r.Header["Upgrade-Insecure-Requests"] != nil && r.Header["Referer"] == nil && isNavigation(r)
 }
 
 // isMCPHandshake reports whether a request without a session ID is of MCP's streamable transport. The older one has its ID in the query.
@@ -64,20 +65,31 @@ func (c *sessionCarrier) write(w *dispatch.Waiter, status int, h http.Header) {
 		h.Set(headerMCPSession, w.PodTag()+tagSeparator+id)
 	case c.clientID != "":
 	case status >= http.StatusInternalServerError && w.InEjectedPod():
-		if w.Session.Opens { // a reload leads away from a pod that only fails
+		if isNavigation(c.r) { // a reload leads away from a pod that only fails
 			c.setCookie(h, "", -1)
 		}
 	case w.Session.Tag == w.PodTag():
-	case !w.Session.Opens && h["Set-Cookie"] == nil && slices.ContainsFunc(cacheDirectives(h), isForSharedCaches):
+	case !w.Session.Opens && !isNavigation(c.r) && h["Set-Cookie"] == nil && isCacheable(h):
 		// A CDN may keep this file. The client's next request reaches the same pod without a cookie.
+	case !w.Session.Opens && w.Session.Tag == "" && !c.isHTTPS() && c.isCrossOrigin():
+		// The browser may have withheld a good cookie, which must not be replaced.
 	default:
 		c.setCookie(h, w.PodTag(), sessionCookieSeconds)
 	}
 }
 
+func (c *sessionCarrier) isHTTPS() bool {
+	return c.r.TLS != nil || strings.HasPrefix(c.r.Header.Get("X-Forwarded-Proto"), "https")
+}
+
+func (c *sessionCarrier) isCrossOrigin() bool {
+	origin := c.r.Header.Get(headerOrigin)
+	return origin != "" && !strings.HasSuffix(origin, "//"+c.r.Host)
+}
+
 func (c *sessionCarrier) setCookie(h http.Header, tag string, seconds int) {
 	cookie := http.Cookie{Name: c.cookie, Value: tag, Path: "/", MaxAge: seconds, HttpOnly: true}
-	if c.r.TLS != nil || strings.HasPrefix(c.r.Header.Get("X-Forwarded-Proto"), "https") {
+	if c.isHTTPS() {
 		cookie.Secure, cookie.SameSite = true, http.SameSiteNoneMode // a login may return with a POST from another site
 	}
 	h.Add("Set-Cookie", cookie.String())
@@ -100,6 +112,14 @@ func cacheDirectives(h http.Header) (directives []string) {
 		}
 	}
 	return directives
+}
+
+// isCacheable reports whether a response asks shared caches to keep it.
+func isCacheable(h http.Header) bool {
+	directives := cacheDirectives(h)
+	return !slices.Contains(directives, "private") && slices.ContainsFunc(directives, func(d string) bool {
+		return isForSharedCaches(d) || strings.HasPrefix(d, "max-age=") && d != "max-age=0"
+	})
 }
 
 func isForSharedCaches(directive string) bool {

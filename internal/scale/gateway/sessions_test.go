@@ -52,8 +52,11 @@ func TestSessionCookie(t *testing.T) {
 			}
 		}
 	}
-	if h := s.mustSend("GET", page, nil).header; h["Set-Cookie"] != nil {
+	if h := s.mustSend("GET", "/f/?Cache-Control=max-age=60", nil).header; h["Set-Cookie"] != nil {
 		t.Errorf("a public file cannot be cached: %v", h)
+	}
+	if h := s.mustSend("POST", "/f/", nil, "Origin", "https://bank.example").header; h["Set-Cookie"] != nil {
+		t.Errorf("a form of another site replaces the cookie: %v", h)
 	}
 	if c := s.mustSend("GET", "/f/", nil, "X-Forwarded-Proto", "https").header.Get("Set-Cookie"); !strings.HasSuffix(c, "HttpOnly; Secure; SameSite=None") {
 		t.Errorf("the cookie for HTTPS is %s", c)
@@ -77,6 +80,7 @@ func TestClientsThatMayKeepNoTagShareOnePod(t *testing.T) {
 	s := startSessionPods(t)
 	for _, request := range [][]string{
 		{"GET", "/f/", "Accept", "text/html"},
+		{"GET", "/f/", "Accept", "text/html", "Upgrade-Insecure-Requests", "1", "Referer", "http://portal.example/"},
 		{"GET", "/f/", "Accept", "text/html", "Sec-Fetch-Dest", "iframe", "Sec-Fetch-Mode", "navigate"},
 		append([]string{"POST", "/f/messages?sessionId=1"}, mcpHandshake...),
 	} {

@@ -137,8 +137,8 @@ type Decision struct {
 	ZeroBlocker function.ScaleToZeroBlocker
 	// BusyReason is that of the Demand, if it prevents scaling down or to zero.
 	BusyReason string
-	// LimitedBySessions is true if Load leaves out requests that more replicas would not help.
-	LimitedBySessions bool
+	// UncountedShare is the share of the real load that Load leaves out, because it belongs to sessions that cannot move.
+	UncountedShare float64
 
 	trace decisionTrace
 }
@@ -225,7 +225,7 @@ func Decide(now time.Time, spec *function.Spec, all *Demand, s State) (Decision,
 		Stable: s.load.mean(s.at, StableWindow), Panic: s.load.mean(s.at, PanicWindow),
 		Extra: extra, ExtraStable: s.extra.mean(s.at, StableWindow), ExtraPanic: s.extra.mean(s.at, PanicWindow),
 		Min: max(1, spec.Min), Max: max(1, spec.Min, spec.Max),
-		LimitedBySessions: usable < 0.99, Dependents: d.Dependents, Hibernates: d.HibernateAfter > 0, trace: newTrace(spec, d),
+		UncountedShare: 1 - usable, Dependents: d.Dependents, Hibernates: d.HibernateAfter > 0, trace: newTrace(spec, d),
 	}
 	if spec.ScaleToZero {
 		out.IdleAfter = cmp.Or(d.HibernateAfter, spec.Schedule.IdleTimeout(now, spec.ZeroAfter))
