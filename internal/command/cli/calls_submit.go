@@ -55,8 +55,8 @@ have no such result. Without it, the calls go on, but nobody collects their resu
 		},
 	}
 	flags := cmd.Flags()
-	flags.StringVar(&cfg.ResultsFile, "results", "", "write the results to this `file`, and continue it if it exists; FILE.journal lies beside it")
-	flags.BoolVar(&cfg.RetryFailed, "retry-failed", false, "run the records again whose results are failed, dead, cut or expired; their lines may have been corrected")
+	flags.StringVar(&cfg.ResultsFile, "results", "", "write the results to this `file`, and continue it if it exists; a file ending in .journal lies beside it")
+	flags.BoolVar(&cfg.RetryFailed, "retry-failed", false, "run the records again whose results are failed, dead, rejected, cut or expired; their lines may have been corrected")
 	flags.BoolVar(&cfg.WithInput, "with-input", false, `copy each record into its result, as "input"`)
 	formats := []string{string(dataset.FormatLines), string(dataset.FormatCSV), string(dataset.FormatJSON)}
 	flags.StringVar((*string)(&cfg.Format), "format", "", "the `format` of the input: lines, csv (a JSON object for each row, by the header) or json (an array, or several values)")

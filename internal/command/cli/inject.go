@@ -15,11 +15,11 @@ import (
 
 const injectHelp = `Prints Kubernetes manifests with what lets weir scale their Deployments and StatefulSets to zero:
 the sidecar weir-observer, a preStop sleep for each container without a hook, and weir's annotations.
-A workload with one writer (the strategy Recreate, or a shared, lasting volume) gets no sleep.
+A workload with one writer (the strategy Recreate, or a shared, persistent volume) gets no sleep.
 Everything else stays as it is, and a second run changes nothing. It needs no cluster.
 
 Of several workloads, it leaves out those that nothing would wake, such as workers and controllers, and
-databases without a lasting volume. A single workload, or one in --only, is injected with a warning.
+databases without a persistent volume. A single workload, or one in --only, is injected with a warning.
 Give it the Services, NetworkPolicies, LimitRanges and HPAs too, and it warns of conflicts with them.
 
 It reads YAML or JSON, at most %d MiB, from the files or else from stdin. After an error it prints

@@ -59,7 +59,7 @@ var startBySchedule = startCause{"schedule", func(t *testing.T, a *app, _ instan
 	return func() error { return nil }
 }}
 
-// Whatever asks for a pod while the last one stops, a workload with a lasting volume or with Recreate gets
+// Whatever asks for a pod while the last one stops, a workload with a persistent volume or with Recreate gets
 // it only when that one has ended. A stateless workload does not wait.
 func TestOneWriter(t *testing.T) {
 	c := requireNode(t)
