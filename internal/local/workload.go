@@ -89,7 +89,8 @@ func (w *workload) startReplica() {
 }
 
 // stopOneOf stops one replica: if possible one that does not listen, then one whose handler cannot start again, then
-// one that the gateway has ejected, then one without work, then one whose handler was stopped, then the one with the
+// one that the gateway has ejected, then one without sessions, then one without work,
+// then one whose handler was stopped, then the one with the
 // lowest load, then the newest.
 func (w *workload) stopOneOf(of []*replica) {
 	r := slices.MinFunc(of, func(a, b *replica) int {
@@ -97,6 +98,7 @@ func (w *workload) stopOneOf(of []*replica) {
 			compareBool(a.ports != nil, b.ports != nil),
 			compareBool(!w.hasFailed(a), !w.hasFailed(b)),
 			compareBool(w.load[a.name] != function.DeletionCostStopFirst, w.load[b.name] != function.DeletionCostStopFirst),
+			compareBool(w.load[a.name] == function.DeletionCostStopLast, w.load[b.name] == function.DeletionCostStopLast),
 			compareBool(a.work != "", b.work != ""),
 			compareBool(a.sleep.kept, b.sleep.kept),
 			cmp.Compare(w.load[a.name], w.load[b.name]),

@@ -29,6 +29,9 @@ type sessionTracker struct {
 // requestSumDecay is what remains of the sums after an evaluation that finds requests.
 const requestSumDecay = 0.7
 
+// negligibleShare keeps a rounding error, or the remainder of old requests, from adding a replica.
+const negligibleShare = 0.001
+
 // sessionState is the result of one evaluation. It is zero without weir/sessions.
 type sessionState struct {
 	enabled bool
@@ -106,7 +109,7 @@ func (t *sessionTracker) demand(c *demandCollector) (d policy.Sessions) {
 		all = t.inPods + t.backlog
 	}
 	if pinned := t.tagged + t.untagged; pinned > 0 {
-		if all < pinned*1.001 { // a rounding error must not add a replica
+		if all-pinned < 2*pinned*negligibleShare { // it may include what addRequests has dropped
 			all = pinned
 		}
 		d.Tagged, d.Untagged = t.tagged/all, t.untagged/all
@@ -132,6 +135,11 @@ func (t *sessionTracker) addRequests(c *demandCollector) {
 	t.backlog = t.backlog*requestSumDecay + c.demand.Backlog
 	t.tagged = t.tagged*requestSumDecay + tagged
 	t.untagged = t.untagged*requestSumDecay + untagged
+	if t.untagged < t.tagged*negligibleShare {
+		t.untagged = 0
+	} else if t.tagged < t.untagged*negligibleShare {
+		t.tagged = 0
+	}
 }
 
 // pods returns the sorted names of the pods with sessions.

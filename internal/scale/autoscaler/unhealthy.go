@@ -52,7 +52,7 @@ func (c pendingScale) deletionCosts() (costByPod map[string]int) {
 		order[name] = function.DeletionCostStopFirst
 	}
 	for _, name := range c.drain.sessions {
-		order[name] = function.MaxConcurrency // more than any number of requests
+		order[name] = function.DeletionCostStopLast
 	}
 	return order
 }

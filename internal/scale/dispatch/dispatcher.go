@@ -166,7 +166,7 @@ func (d *Dispatcher) endpointForNewRequest(w *Waiter, e *fleet.Entry, now time.T
 func (d *Dispatcher) endpointWithSlotFor(w *Waiter, e *fleet.Entry, now time.Time) *endpoint {
 	class := d.queues.classOf(w)
 	var p *endpoint
-	if w.Session.Enabled {
+	if w.Session.Enabled || w.Kind == KindAsyncCall && e.Function().Spec.Sessions > 0 {
 		p = d.sessions.choose(w, e, now, class)
 	} else {
 		p = d.endpoints.choose(e, now, class)

@@ -130,7 +130,7 @@ func (r *sessionRouter) podFor(w *Waiter) *endpoint {
 	return r.home
 }
 
-// choose returns the endpoint with a slot for a request, or nil if the request must wait.
+// choose returns the endpoint with a slot for a request or an asynchronous call, or nil if it must wait.
 func (r *sessionRouter) choose(w *Waiter, e *fleet.Entry, now time.Time, class slotClass) (best *endpoint) {
 	ps := r.endpoints
 	if ps.firstServing(e, class) == nil {
@@ -138,11 +138,15 @@ func (r *sessionRouter) choose(w *Waiter, e *fleet.Entry, now time.Time, class s
 	}
 	c, most := ps.criteria(e, now), slotUnavailable
 	c.class = class
+	isBetter := (*endpoint).isBetterForNewSession
+	if w.Kind == KindAsyncCall {
+		isBetter = (*endpoint).isBetterForCall
+	}
 	for _, p := range ps.all {
 		if !w.mayUse(p) {
 			continue
 		}
-		if a := ps.availability(p, &c); a > most || best != nil && a == most && p.isBetterForNewSession(best) {
+		if a := ps.availability(p, &c); a > most || best != nil && a == most && isBetter(p, best) {
 			best, most = p, a
 		}
 	}
@@ -155,6 +159,11 @@ func (p *endpoint) isBetterForNewSession(other *endpoint) bool {
 		return draining
 	}
 	return cmp.Or(p.sessions.open-other.sessions.open, p.sessions.lastOpened.Compare(other.sessions.lastOpened)) < 0
+}
+
+// isBetterForCall spreads calls, so that they do not fill the pod of a session while another has room.
+func (p *endpoint) isBetterForCall(other *endpoint) bool {
+	return cmp.Or(p.load()-other.load(), p.sessions.lastUse.Compare(other.sessions.lastUse)) < 0
 }
 
 func tagOf(p *fleet.Pod) string {

@@ -107,6 +107,19 @@ func TestSessionWaitsForItsPodAlone(t *testing.T) {
 	})
 }
 
+func TestCallsLeaveRoomForSessions(t *testing.T) {
+	withSessions(t, oneSlotWith(""), func(s *sessionFixture) {
+		s.change(func(fn *function.Function) { fn.Spec.Sessions = time.Hour })
+		s.send(untagged, "a-0").release(ResultHandled)
+		for range 2 {
+			if err := s.d.Admit(&Waiter{Kind: KindAsyncCall}, true); err != nil {
+				s.Fatal(err)
+			}
+		}
+		s.send(untagged, "a-0")
+	})
+}
+
 func TestOnePodDoesNotFillTheQueue(t *testing.T) {
 	withSessions(t, oneSlotWith(""), func(s *sessionFixture) {
 		s.d.registry.cfg.HoldRequests = 3

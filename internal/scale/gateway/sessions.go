@@ -71,8 +71,8 @@ func (c *sessionCarrier) write(w *dispatch.Waiter, status int, h http.Header) {
 	case w.Session.Tag == w.PodTag():
 	case !w.Session.Opens && !isNavigation(c.r) && h["Set-Cookie"] == nil && isCacheable(h):
 		// A CDN may keep this file. The client's next request reaches the same pod without a cookie.
-	case !w.Session.Opens && w.Session.Tag == "" && !c.isHTTPS() && c.isCrossOrigin():
-		// The browser may have withheld a good cookie, which must not be replaced.
+	case !w.Session.Opens && w.Session.Tag == "" && h["Set-Cookie"] == nil && !c.isHTTPS() && c.isCrossOrigin():
+		// The browser may have withheld a good cookie, which must not be replaced unless the app replaces its own.
 	default:
 		c.setCookie(h, w.PodTag(), sessionCookieSeconds)
 	}

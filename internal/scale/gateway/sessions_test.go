@@ -58,6 +58,9 @@ func TestSessionCookie(t *testing.T) {
 	if h := s.mustSend("POST", "/f/", nil, "Origin", "https://bank.example").header; h["Set-Cookie"] != nil {
 		t.Errorf("a form of another site replaces the cookie: %v", h)
 	}
+	if h := s.mustSend("POST", "/f/?Set-Cookie=own=1", nil, "Origin", "http://localhost:5173").header; len(h["Set-Cookie"]) != 2 {
+		t.Errorf("a login from another origin gets no cookie: %v", h)
+	}
 	if c := s.mustSend("GET", "/f/", nil, "X-Forwarded-Proto", "https").header.Get("Set-Cookie"); !strings.HasSuffix(c, "HttpOnly; Secure; SameSite=None") {
 		t.Errorf("the cookie for HTTPS is %s", c)
 	}
