@@ -124,6 +124,7 @@ func TestReadPod(t *testing.T) {
 	p.Status.ContainerStatuses[1].RestartCount = 5 // restarts of a sidecar do not matter
 	ns, kept := readPod(p)
 	want := function.Pod{Name: "f-1", UID: "u", Ready: true, Created: created.Time, GracePeriod: time.Minute, StopTime: time.Minute, MayStopEarly: true, Controller: "f-abc"}
+	want.RunningSince = p.Status.ContainerStatuses[0].State.Running.StartedAt.Time
 	if ns != "ns" || kept.Info != want || kept.deletionCost != "7" || kept.UID != "u" || kept.IP != "198.51.100.7" {
 		t.Errorf("read as %q %+v", ns, kept)
 	}
