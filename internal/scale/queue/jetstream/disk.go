@@ -15,6 +15,8 @@ import (
 const (
 	minDiskReserve = 64 << 20
 	maxDiskReserve = 1 << 30
+	// compactionBytes stay free, because NATS copies what remains of a block of 8 MiB once half of it is deleted.
+	compactionBytes = minDiskReserve / 10
 	// recordCheckBytes is how much of records is written between two measurements of the disk.
 	recordCheckBytes = 1 << 20
 	// minRecordBytes is the room that records have on any disk.
@@ -46,7 +48,7 @@ func (g *diskGuard) measure() (diskSpace, error) {
 		reserve = min(max(minDiskReserve, int64(usage.Total)/50), maxDiskReserve)
 	}
 	last := min(reserve, minDiskReserve)
-	return diskSpace{free: int64(usage.Free), reserve: reserve, recordFloor: last * 5 / 16, itemFloor: last / 10}, nil
+	return diskSpace{free: int64(usage.Free), reserve: reserve, recordFloor: last * 5 / 16, itemFloor: min(reserve, compactionBytes)}, nil
 }
 
 // check returns queue.ErrFull unless there is space for n more bytes.
