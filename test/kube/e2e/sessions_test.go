@@ -52,7 +52,7 @@ func TestSessionsOutlastScalingAndARestartOfWeir(t *testing.T) {
 	visit := func(clients ...*sessionClient) {
 		for _, c := range clients {
 			for _, w := range instances {
-				c.visit(t, w.url+f.path())
+				c.visit(t, w.url+f.path()+"/") // after a redirect, Go would send a Referer, as a frame does
 			}
 		}
 	}

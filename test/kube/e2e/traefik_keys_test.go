@@ -153,7 +153,7 @@ func TestKeysBehindTraefik(t *testing.T) {
 	t.Log("Events warn, and hide a pasted key")
 	annotate("weir/service=auto")
 	waitForEvent("KeysBypassed")
-	apply(next)
+	annotate("weir/keys=" + next) // weir generate would refuse it
 	waitForEvent("BadSetting")
 	byHost(next).waitFor(t, http.StatusUnauthorized)
 	described, err := r.weirCommand(t.Context(), r.instances(t, 1)[0].url, "status", "model", "-o", "json").CombinedOutput()
