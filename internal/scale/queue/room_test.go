@@ -213,7 +213,7 @@ func TestFullDeadLettersStopNoCall(t *testing.T) {
 			time.Sleep(time.Minute)
 		}
 		env.checkRuns(firstStage, 600)
-		if call := weir.checkCall(ids[599], queue.StateFailed, 1, "status: the function answered 400"); letters != 600 || received.Load() != 600 || call.Result.Size != 5 {
+		if call := weir.checkCall(ids[599], queue.StateFailed, 1, "status: the function answered 400"); letters != 600 || received.Load() != 600 || call.Result == nil || call.Result.Size != 5 {
 			t.Errorf("got %d dead letters, %d callbacks and %+v, want 600, 600 and the response", letters, received.Load(), call)
 		}
 	})
