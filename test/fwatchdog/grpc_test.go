@@ -366,6 +366,23 @@ func TestGRPCThroughWeir(t *testing.T) {
 	calls.Wait()
 }
 
+// A gRPC server sends its settings on every connection, also on that of a readiness check.
+func TestGRPCServerScalesToZeroAndWakes(t *testing.T) {
+	t.Parallel()
+	programtest.SkipIfShort(t)
+	weir := programtest.NewLocalWeir(t, fmt.Sprintf(`functions:
+  echo:
+    fprocess: %s
+    environment: {mode: http, max_memory: "off", healthcheck_interval: 1ms}
+    labels: {weir/min: "0", weir/zero-after: 12s}
+`, child(t, "grpc"))).Launch().Ready()
+	c := dialGRPC(t, weir.Addr)
+	c.method = "/function/echo" + c.method
+	checkCalls(t, c)
+	weir.Until("the server stops", func() bool { return len(weir.Processes("grpc")) == 0 })
+	checkCalls(t, c)
+}
+
 func http2Client(t *testing.T) *http.Client {
 	protocols := new(http.Protocols)
 	protocols.SetUnencryptedHTTP2(true)

@@ -34,11 +34,12 @@ func startPuppet(t *testing.T, dir string) *puppet {
 	}
 	t.Cleanup(func() { cmd.Wait() })
 	return &puppet{t: t, in: in, out: bufio.NewScanner(out), WatchedHandler: WatchedHandler{
-		Processes: func() []proctable.Process { return []proctable.Process{{PID: cmd.Process.Pid}} },
-		Dials:     func() (int64, int64) { return 0, 0 },
-		CheckTime: func() time.Duration { return 0 },
-		Checking:  func() bool { return false },
-		Listeners: new(KnownListeners),
+		Processes:   func() []proctable.Process { return []proctable.Process{{PID: cmd.Process.Pid}} },
+		Dials:       func() (int64, int64) { return 0, 0 },
+		CheckedFrom: func(uint16) bool { return false },
+		CheckTime:   func() time.Duration { return 0 },
+		Checking:    func() bool { return false },
+		Listeners:   new(KnownListeners),
 	}}
 }
 

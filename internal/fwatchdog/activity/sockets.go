@@ -53,6 +53,7 @@ type connection struct {
 	socket
 	id       uint64 // unique among those of its listener
 	from     peerKind
+	fromPort uint16 // 0 for a Unix socket
 	segments uint32 // with data, in both directions; 0 for a Unix socket
 	// asked means that the other end has sent data, and spoken that either has. Both are true for Unix sockets, which do not tell.
 	asked, spoken bool
@@ -187,6 +188,7 @@ func tcpConnection(t *sockdiag.TCPSocket) connection {
 	return connection{
 		socket:     socket{listenAddress: listenAddress{port: t.Local.Port()}, inode: t.Inode, arrivals: int(t.DataIn)},
 		id:         t.Cookie,
+		fromPort:   t.Peer.Port(),
 		segments:   t.DataIn + t.DataOut,
 		asked:      t.DataIn > 0,
 		spoken:     t.DataIn > 0 || t.DataOut > 0,

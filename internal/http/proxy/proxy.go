@@ -119,6 +119,8 @@ type Proxy struct {
 	UnacknowledgedTimeout time.Duration
 	// Dials counts the attempts to open a connection that can carry requests.
 	Dials DialCounter
+	// Checks has the connections of CheckListening, which are not in Dials.
+	Checks RecentChecks
 
 	network, address string                 // as given to New; connect to Address
 	moved            atomic.Pointer[string] // the address of SetAddress, or nil
@@ -231,25 +233,6 @@ func (p *Proxy) Probe(ctx context.Context) error {
 		return nil
 	}
 	return c.Close()
-}
-
-// listenCheckTimeout is how long CheckListening waits. A local upstream responds much earlier.
-const listenCheckTimeout = 200 * time.Millisecond
-
-// CheckListening opens a connection to the upstream and closes it. It returns an error if that is
-// refused, but not if it takes long, because then the upstream may only be busy.
-func (p *Proxy) CheckListening(ctx context.Context) error {
-	d := net.Dialer{Timeout: listenCheckTimeout}
-	network, address := p.Address()
-	c, err := d.DialContext(ctx, network, address)
-	var timeout net.Error
-	switch {
-	case err == nil:
-		return c.Close()
-	case errors.As(err, &timeout) && timeout.Timeout(), errors.Is(err, syscall.EAGAIN): // EAGAIN: a Unix socket
-		return nil
-	}
-	return err
 }
 
 // UpgradedConnCount returns the number of upgraded connections.
