@@ -45,8 +45,8 @@ func (w *Watchdog) drain(cause error, handlerExit <-chan error) error {
 	if w.cfg.killGraceUsesShutdownTimeout() {
 		w.killAt = requestsEnd.Add(w.cfg.KillGrace)
 	}
-	closed, closedAt := w.shutdownServer(timeout), time.Now()
-	for timeout.Err() == nil && !w.onlyStreamsLeft(closed, closedAt) {
+	closed, pollsEnd := w.shutdownServer(timeout), w.pollDeadline(began)
+	for timeout.Err() == nil && !w.onlyStreamsLeft(closed, pollsEnd) {
 		select {
 		case <-time.After(idlePollInterval):
 		case err := <-handlerExit:
@@ -62,7 +62,7 @@ func (w *Watchdog) drain(cause error, handlerExit <-chan error) error {
 	if timeout.Err() == nil && w.runningCount() > 0 && w.reaper.AnyRunning() {
 		w.log.printf("only %d endless streams, long polls and upgraded connections are open: stopping the handler, so that it can end them", w.runningCount())
 		if w.chain.Polls != nil && w.chain.Polls.Count(0) > 0 {
-			w.log.printf("a slow page looks like a long poll; to let light requests finish before the stop signal, set shutdown_timeout")
+			w.log.printf("a slow request looks like a long poll; to let light requests finish before the stop signal, set shutdown_timeout")
 		}
 		if err := w.terminateAndWait(timeout); err != nil {
 			return err
@@ -92,11 +92,11 @@ func (w *Watchdog) drain(cause error, handlerExit <-chan error) error {
 func (w *Watchdog) runningCount() int { return w.admission.Stats().SlotsInUse() }
 
 // onlyStreamsLeft reports whether all requests have their responses, except endless streams, upgraded
-// connections and long polls. closed is the result of shutdownServer, which was called at closedAt.
-func (w *Watchdog) onlyStreamsLeft(closed <-chan struct{}, closedAt time.Time) bool {
+// connections and long polls. closed is the result of shutdownServer, and pollsEnd that of pollDeadline.
+func (w *Watchdog) onlyStreamsLeft(closed <-chan struct{}, pollsEnd time.Time) bool {
 	streams, http1Streams := w.chain.Streams.Count()
 	upgraded, polls := 0, 0
-	if w.chain.Polls != nil && time.Since(closedAt) >= pollDrainTime {
+	if w.chain.Polls != nil && !time.Now().Before(pollsEnd) {
 		polls = w.chain.Polls.Count(pollDrainTime)
 	}
 	if w.proxy != nil {
@@ -157,6 +157,8 @@ func (w *Watchdog) awaitResponses(ctx context.Context, handlerRuns func() bool) 
 const (
 	// pollDrainTime is enough for most pages. After the default of healthcheck_interval, it ends within the 10 s of docker stop.
 	pollDrainTime = 3 * time.Second
+	// podPollDrainTime counts from the stop signal. It leaves the server 10 of the 30 s that a pod has by default.
+	podPollDrainTime = 20 * time.Second
 	// rejectFlushTimeout limits how long rejectWaiting waits for the responses to be sent.
 	rejectFlushTimeout = 100 * time.Millisecond
 	// failFlushTimeout limits how long failRequests waits for the responses to be sent.

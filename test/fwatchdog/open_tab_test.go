@@ -47,3 +47,22 @@ func TestShutdownTimeoutAppliesToSlowPages(t *testing.T) {
 	w.Signal(sigterm)
 	wantBody(t, page.response(), "end")
 }
+
+func TestStopDoesNotCutSlowPages(t *testing.T) {
+	programtest.SkipIfShort(t)
+	t.Parallel()
+	for name, c := range map[string]struct{ cluster, header string }{
+		"navigation":               {"", "Sec-Fetch-Mode: navigate"},
+		"navigation without HTTPS": {"", "Upgrade-Insecure-Requests: 1"},
+		"script in a pod":          {"127.0.0.1", "Sec-Fetch-Mode: cors"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			w := startWrapped(t, tabServer, "max_inflight=2", "light_requests=GET", "healthcheck_interval=0", "KUBERNETES_SERVICE_HOST="+c.cluster).ready()
+			page := w.begin("GET", "/page", "", c.header)
+			w.WaitLog("began /page")
+			w.Signal(sigterm)
+			wantBody(t, page.response(), "end")
+		})
+	}
+}

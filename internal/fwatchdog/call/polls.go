@@ -8,8 +8,8 @@ import (
 	"github.com/weir-run/weir/internal/fwatchdog/admission"
 )
 
-// An open tab keeps a long poll or a slow stream open, which only the server can end. No header tells them from a slow
-// page, so every light request may be one, unless its response is a download.
+// An open tab keeps a long poll or a slow stream open, which only the server can end. No header tells them from a script's
+// slow request, so every light request may be one, unless it is a navigation or its response is a download.
 
 // bulkBytes is how much a response of unknown length must send within the time of PollCounter.Count to be a download.
 const bulkBytes = 16 << 10
@@ -29,10 +29,18 @@ func (p *PollCounter) Count(within time.Duration) int {
 }
 
 func (c *Call) beginPoll() {
-	if c.chain.Polls != nil && c.Ticket.Class == admission.ClassLight {
+	if c.chain.Polls != nil && c.Ticket.Class == admission.ClassLight && !isNavigation(c.Request.Header) {
 		c.mayPoll = true
 		c.chain.Polls.running.Add(1)
 	}
+}
+
+// isNavigation reports whether a browser loads a page. Over plain HTTP it sends no Sec-Fetch-Mode, but only navigations ask for HTTPS.
+func isNavigation(h http.Header) bool {
+	if mode := h["Sec-Fetch-Mode"]; len(mode) > 0 {
+		return mode[0] == "navigate"
+	}
+	return h["Upgrade-Insecure-Requests"] != nil
 }
 
 func (c *Call) endPoll() {

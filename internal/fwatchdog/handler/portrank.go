@@ -8,6 +8,9 @@ import (
 )
 
 // What is known about one of the handler's ports, and how it compares with the others.
+//
+// The ranking is final. Different programs open the same ports in the same order, so a rule that suits one more of them breaks
+// another. Where fwatchdog has to guess, PortAmbiguous tells the user how to name the port.
 
 // portKind is what a port is used for. The lowest kind is the best choice.
 type portKind int
@@ -60,10 +63,10 @@ func (p *handlerPort) hasSameProcess(o *handlerPort) bool {
 }
 
 // isProvenAgainst reports whether p stays although o ranks higher. Against another process, success proves nothing: a backend
-// or a supervisor's page may answer the first request, while the application still starts. So may a private admin
-// page, which must not stay public once a framework's default port is open.
+// or a supervisor's page may answer the first request, while the application still starts. So may a status or admin
+// page, which gives way once a framework's default port is open.
 func (p *handlerPort) isProvenAgainst(o *handlerPort) bool {
-	if p.private && p.kind != portWellKnown && !o.private && o.kind == portWellKnown {
+	if p.kind != portWellKnown && !o.private && o.kind == portWellKnown {
 		return false
 	}
 	return p.served.Load() && p.kind <= portHTTP2 && o.kind != portFromEnv && p.hasSameProcess(o)
