@@ -25,6 +25,7 @@ const reasonAwaitsRoom = "the handler has responded, and the callback waits for 
 // passOnResult blocks until the callback has been stored or sent. It returns false if the call is canceled or weir stops
 // first.
 func (j *job) passOnResult(r jobDecision) (passed bool) {
+	j.passesOnResult.Store(true)
 	// Canceling this context interrupts the wait for room, but not a write. One last try follows.
 	until, cancel := context.WithCancelCause(j.q.fetchCtx)
 	defer cancel(nil)

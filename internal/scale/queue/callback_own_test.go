@@ -6,6 +6,7 @@ import (
 	"net/http"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -198,4 +199,26 @@ func TestCallbackURLIsCheckedAgainBeforeSending(t *testing.T) {
 			t.Errorf("got %d calls, %d requests, %d items, want 0, 0, 0", len(own.submitted()), s.network.sent(), s.memory.Items())
 		}
 	})
+}
+
+func TestReceiverOfACallbackFindsTheCallEnded(t *testing.T) {
+	for asked := range 2 {
+		runTest(t, queuetest.Config{}, func(env *testEnv) {
+			env.instances = 2
+			var saves atomic.Int32
+			env.failBefore = func(method string, _ queue.Lane) error {
+				if method == "Save" && saves.Add(1) == 3 { // the result, after the records of the key and the callback
+					time.Sleep(time.Second)
+				}
+				return nil
+			}
+			env.putFunction(firstStage, 1, nil)
+			env.putFunction(secondStage, 1, nil)
+			instances := []*instance{env.startWithCallbacks(), env.start(1, nil)}
+			env.pods.update(secondStage, func(f *fakeFunction) { f.respond = respondAfter(time.Minute) })
+			id := instances[0].submit(firstStage, func(m *queue.Message) { m.Callback = toSecondStage })
+			env.waitFor("the callback arrives", time.Minute, func() bool { return len(env.runs(secondStage)) > 0 && saves.Load() == 3 })
+			instances[asked].checkCall(id, queue.StateSucceeded, 1, "")
+		})
+	}
 }

@@ -47,15 +47,20 @@ func prepareDatasetHeader(h http.Header) {
 	}
 }
 
-// submitForwarded is Submit for a call to which a handler has forwarded its record key. The call is a duplicate only if
-// an earlier run of the handler has sent an identical request, so that a retry queues nothing twice. Identical requests
-// from the same run are separate calls.
+// submitForwarded is Submit for a call to which a handler has forwarded its record key. A handler that passes on
+// only the key means it, so that is an ordinary key. With headerDelivery, it has forwarded all its headers. The call is then a
+// duplicate only if an earlier run of the handler has sent an identical request, so that a retry queues nothing twice. Identical
+// requests from the same run are separate calls.
 func (q *Queue) submitForwarded(ctx context.Context, m *Message, key string) (id ID, duplicate bool, err error) {
+	delivery := m.Header.Get(headerDelivery)
+	if delivery == "" {
+		m.setRecordKey(key + m.Function.String()) // the next handler may pass it to the same function
+		return q.submit(ctx, m, key, newCallShare)
+	}
 	key = fmt.Sprintln(key, m.Method, m.Path, m.Callback, hashToNonce(m.Body))
 	m.setRecordKey(rand.Text()) // the next handler may forward it too
 	id, duplicate, err = q.submit(ctx, m, key, newCallShare)
-	delivery := m.Header.Get(headerDelivery)
-	if err != nil || delivery == "" {
+	if err != nil {
 		return id, duplicate, err
 	}
 	sent := ID{hashToNonce([]byte("sent\x00" + id.Nonce.String() + delivery)), 1}

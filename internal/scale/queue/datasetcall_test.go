@@ -1,6 +1,7 @@
 package queue_test
 
 import (
+	"net/http"
 	"testing"
 	"time"
 
@@ -29,4 +30,24 @@ func TestDatasetExpiresOnlyIfNothingRuns(t *testing.T) {
 			weir.checkCall(stuck, queue.StateDead, 0, "expired")
 		})
 	}
+}
+
+func TestRecordKeyAlonePreventsDuplicates(t *testing.T) {
+	runTest(t, queuetest.Config{}, func(env *testEnv) {
+		env.putStage(firstStage, 0, 200, 0)
+		env.putStage(secondStage, 0, 200, 0)
+		weir := env.start(0, nil)
+		submit := func(m queue.Message, key string) {
+			m.Method, m.Path = "POST", "/"
+			if _, _, err := weir.Submit(env.t.Context(), &m, key); err != nil {
+				env.t.Fatal(err)
+			}
+			env.waitUntilEmpty(time.Minute)
+		}
+		submit(queue.Message{Function: firstStage, Header: http.Header{queue.HeaderDataset: {"true"}}}, "record-1")
+		for _, body := range []string{"one boundary", "another boundary"} {
+			submit(queue.Message{Function: secondStage, Header: http.Header{}, Body: []byte(body)}, env.runs(firstStage)[0].header.Get("Idempotency-Key"))
+		}
+		env.checkRuns(secondStage, 1)
+	})
 }

@@ -8,6 +8,7 @@ import (
 	"net/http"
 	"strconv"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/weir-run/weir/internal/base/contract"
@@ -40,6 +41,8 @@ type job struct {
 	took, delay    time.Duration
 	// outcome is set before the worker gets the job back, if it is to be stored in a batch.
 	outcome *jobDecision
+	// passesOnResult is true from when the receiver may have the callback.
+	passesOnResult atomic.Bool
 	// done is closed when this instance has finished with the call.
 	done chan struct{}
 

@@ -6,11 +6,44 @@ import (
 	"time"
 
 	"github.com/weir-run/weir/internal/base/function"
+	"github.com/weir-run/weir/internal/base/wait"
+)
+
+// A callback is passed on before the result is stored, but its receiver expects to find the call ended. So a lookup in between
+// is repeated, for at most maxEndingWait.
+const (
+	maxEndingWait      = 2 * time.Second
+	endingPollInterval = 5 * time.Millisecond
 )
 
 // LookUpCall returns the state of a call, or ErrNotFound if there was none, or its result is not stored
 // any more.
 func (q *Queue) LookUpCall(ctx context.Context, id ID) (Call, error) {
+	j := q.jobs.find(id)
+	for pause, end := endingPollInterval, time.Now().Add(maxEndingWait); ; pause = min(2*pause, time.Until(end)) {
+		call, err := q.presentState(ctx, id)
+		if err != nil || pause <= 0 || !q.isEnding(ctx, id, &call, j) || wait.Sleep(ctx, pause) != nil {
+			return call, err
+		}
+	}
+}
+
+// isEnding reports whether a call's callback is on its way, and its result is about to be stored. j is nil unless this instance has the call.
+func (q *Queue) isEnding(ctx context.Context, id ID, call *Call, j *job) bool {
+	if call.State.Ended() || call.Reason == reasonAwaitsRoom || call.Reason == ReasonDeadLettersFull {
+		return false
+	}
+	if j != nil {
+		return j.passesOnResult.Load()
+	}
+	if _, instances := q.instanceRank(); instances == 1 {
+		return false
+	}
+	callback, _ := q.loadRecord(ctx, callbackRecordID(id))
+	return callback != nil
+}
+
+func (q *Queue) presentState(ctx context.Context, id ID) (Call, error) {
 	if j := q.jobs.find(id); j != nil {
 		// A call that waits here counts as queued.
 		if rec := j.record(); rec.State == StateRunning {
@@ -80,7 +113,7 @@ func (q *Queue) Calls(ctx context.Context, ref function.Ref, after uint64, n int
 		if err != nil {
 			continue // it will become a dead letter, or is for a newer instance
 		}
-		switch call, err := q.LookUpCall(ctx, ID{m.Nonce, it.Seq}); {
+		switch call, err := q.presentState(ctx, ID{m.Nonce, it.Seq}); {
 		case err == nil && !call.State.Ended():
 			call.Result = nil
 			page.Calls = append(page.Calls, call)
