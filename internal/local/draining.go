@@ -7,8 +7,8 @@ import (
 	"github.com/weir-run/weir/internal/scale/fleet"
 )
 
-// A retired replica lingers until its asynchronous calls have ended, for which they have WEIR_ASYNC_MAX_TIME. It gets no
-// new calls, but still serves requests, because its successor may have to wait for it. The caller holds the Provider's mu.
+// A retired replica lingers until its asynchronous calls have ended, for which they have WEIR_ASYNC_MAX_TIME. It still
+// serves requests, and takes new calls until its successor has started, which may have to wait for it. The caller holds the Provider's mu.
 
 const (
 	// callPollInterval is how often the calls of such a replica are counted.
@@ -18,7 +18,7 @@ const (
 )
 
 // drainState has the fields of function.Pod with the same names.
-type drainState struct{ draining, superseded bool }
+type drainState struct{ draining, superseded, blocksSuccessor bool }
 
 // drainCalls keeps new calls from a retired replica, and reports whether it must wait for its running ones. As long as
 // it has stopping dependents and no successor, it still takes calls, because theirs may wait for them.
@@ -26,6 +26,7 @@ func (r *replica) drainCalls() (mustWait bool) {
 	w, p := r.workload, r.workload.provider
 	hasSuccessor := slices.ContainsFunc(w.active, w.isStarted)
 	next := drainState{draining: hasSuccessor || len(r.stopsAfter) == 0, superseded: hasSuccessor && !r.def.sameProcess(w.def)}
+	next.blocksSuccessor = !hasSuccessor && len(w.active) > 0 // by the maximum, a port, a group or its memory
 	if before := r.drain; next != before {
 		r.drain = next
 		w.publish() // before the calls are counted

@@ -304,7 +304,7 @@ func (r *replica) reportKill(who string) {
 func (r *replica) pod() function.Pod {
 	pod := function.Pod{
 		Name: r.name, UID: r.uid, Created: r.created, RunningSince: r.runningSince, GracePeriod: r.def.grace, Asleep: r.sleep.hibernates,
-		Draining: r.drain.draining, Superseded: r.drain.superseded,
+		Draining: r.drain.draining, Superseded: r.drain.superseded, BlocksSuccessor: r.drain.blocksSuccessor,
 		Stopping: r.stopping, BusyReason: r.work, Ready: r.ports != nil && !r.stopping, LastExit: r.lastExit, Exit: r.exit, Crashes: r.crashes, Message: r.sleep.message,
 	}
 	if r.reservation != nil && r.reservation.waiting != "" {
