@@ -1,5 +1,5 @@
-// Package light reads the setting light_requests, which lists the requests that need no slot. fwatchdog and the gateway
-// both use it, so that they agree.
+// Package light reads the setting light_requests, which lists the requests that need no slot, and recognizes
+// subscriptions to events. fwatchdog and the gateway both use it, so that they agree.
 //
 // Users list the light requests, not the heavy ones, so that an unexpected spelling of a path stays limited. There is
 // no default, because an image server's work is GET.
@@ -77,10 +77,10 @@ func (l List) String() string {
 }
 
 // Matches reports whether r is light. target is its path as the handler receives it, not decoded, and may have a query. GET
-// includes HEAD. A request that a server might take for another one is not light.
+// includes HEAD and MCP's listening stream. A request that a server might take for another one is not light.
 func (l List) Matches(r *http.Request, target string) bool {
 	for _, e := range l {
-		if e.method != "" && e.method != r.Method && (e.method != http.MethodGet || r.Method != http.MethodHead) {
+		if e.method != "" && e.method != r.Method && (e.method != http.MethodGet || r.Method != http.MethodHead && !IsMCPListen(r)) {
 			continue
 		}
 		if path, _, _ := strings.Cut(target, "?"); e.path == "" || matches(e.path, path) && isCanonicalPath(path) {

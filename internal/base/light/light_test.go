@@ -34,6 +34,23 @@ func TestHas(t *testing.T) {
 	}
 }
 
+func TestMCPListenCountsAsGET(t *testing.T) {
+	const listen = "subscriptions/listen"
+	for _, c := range []struct {
+		list, method string
+		length       int64
+		want         bool
+	}{
+		{"GET", listen, 200, true}, {"GET /mcp", listen, 200, true}, {"POST", listen, 200, true},
+		{"GET", "tools/call", 200, false}, {"GET /static/*, HEAD", listen, 200, false}, {"GET", listen, 1 << 20, false}, {"GET", listen, -1, false},
+	} {
+		list, _ := Parse(c.list)
+		if list.Matches(&http.Request{Method: "POST", ContentLength: c.length, Header: http.Header{"Mcp-Method": {c.method}}}, "/mcp") != c.want {
+			t.Errorf("%+v does not hold", c)
+		}
+	}
+}
+
 func TestInvalidLists(t *testing.T) {
 	for _, text := range []string{"GETT", "status", "GET POST", "GET /a /b", "GET; POST", "GET/a", "*", "/*.css", "/a?b=1", "/a/../b", "/jobs/{id}", "/ä", strings.Repeat("/a", maxListLength)} {
 		if _, err := Parse(text); err == nil {

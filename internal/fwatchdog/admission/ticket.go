@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/weir-run/weir/internal/base/contract"
+	"github.com/weir-run/weir/internal/base/light"
 	"github.com/weir-run/weir/internal/base/waitlist"
 	"github.com/weir-run/weir/internal/fwatchdog/guard"
 	"github.com/weir-run/weir/internal/http/grpccall"
@@ -50,10 +51,10 @@ func (t *Ticket) guardRequest(queues bool) guard.Request {
 	}
 }
 
-// asksForStream recognizes the requests of WebSocket and EventSource.
+// asksForStream recognizes the requests for a WebSocket or an endless event stream.
 func (t *Ticket) asksForStream() bool {
 	r := t.request
-	return proxy.IsUpgrade(r) || r.Method == http.MethodGet && r.Header.Get("Accept") == "text/event-stream"
+	return proxy.IsUpgrade(r) || light.IsSubscription(r)
 }
 
 func (t *Ticket) endCountedRequest() {

@@ -5,6 +5,7 @@ import (
 	"strings"
 	"sync/atomic"
 
+	"github.com/weir-run/weir/internal/base/light"
 	"github.com/weir-run/weir/internal/http/grpccall"
 )
 
@@ -22,12 +23,12 @@ func (s *StreamCounter) add(r *http.Request, n int64) {
 	}
 }
 
-// isEndlessStream recognizes endless gRPC calls, and event streams that respond to GET, as those of EventSource do, whose
-// clients reconnect. An event stream that responds to POST is usually a result that arrives in parts, such as the
+// isEndlessStream recognizes endless gRPC calls, and event streams that respond to GET or to MCP's listening request, whose
+// clients reconnect. An event stream that responds to another POST is usually a result that arrives in parts, such as the
 // answer of a language model, and may finish like any other response.
 func isEndlessStream(r *http.Request, response http.Header) bool {
 	types := response["Content-Type"]
-	return grpccall.IsEndlessStream(r) || r.Method == http.MethodGet && len(types) > 0 && isEventStream(types[0])
+	return grpccall.IsEndlessStream(r) || len(types) > 0 && isEventStream(types[0]) && (r.Method == http.MethodGet || light.IsMCPListen(r))
 }
 
 func isEventStream(contentType string) bool {

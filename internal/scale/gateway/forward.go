@@ -175,7 +175,7 @@ func (inv *invocation) awaitEndpoint() error {
 	if err := d.Admit(&inv.waiter, bodyRead); err != nil || inv.waiter.HasSlot() {
 		return err
 	}
-	if inv.entry.Function().Observed && !inv.isAsync() && (proxy.IsUpgrade(inv.r) || isEventSource(inv.r)) {
+	if inv.entry.Function().Observed && !inv.isAsync() && (proxy.IsUpgrade(inv.r) || light.IsSubscription(inv.r)) {
 		d.ExpectLongLived(&inv.waiter)
 	}
 	if err := inv.request.BufferBody(inv.waiter.Deadline()); err != nil {
@@ -337,14 +337,9 @@ func (inv *invocation) acceptResponse(status int, h proxy.ResponseHeader) (forwa
 	return inv.rejectReason == "" && !inv.interrupted
 }
 
-// isEventSource reports whether r subscribes to events. A stream that responds to a POST is work for that request.
-func isEventSource(r *http.Request) bool {
-	return r.Method == http.MethodGet && r.Header.Get("Accept") == "text/event-stream"
-}
-
 // trackLongLivedConnection is proxy.Request.OnLongLived.
 func (inv *invocation) trackLongLivedConnection() proxy.TrafficObserver {
-	if !proxy.IsUpgrade(inv.r) && !isEventSource(inv.r) {
+	if !proxy.IsUpgrade(inv.r) && !light.IsSubscription(inv.r) {
 		return nil
 	}
 	inv.longLived, inv.waiter.Outcome = true, outcomeOf(inv.status >= http.StatusInternalServerError)

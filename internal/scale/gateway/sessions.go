@@ -5,6 +5,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/weir-run/weir/internal/base/light"
 	"github.com/weir-run/weir/internal/scale/dispatch"
 )
 
@@ -49,8 +50,12 @@ func isPageLoad(r *http.Request) bool {
 	return r.Header["Upgrade-Insecure-Requests"] != nil && r.Header["Referer"] == nil && isNavigation(r)
 }
 
-// isMCPHandshake reports whether a request without a session ID is of MCP's streamable transport. The older one has its ID in the query.
+// isMCPHandshake reports whether a request without a session ID may get one from MCP's streamable transport. The older
+// transport has its ID in the query.
 func isMCPHandshake(r *http.Request) bool {
+	if r.Header["Mcp-Protocol-Version"] != nil && r.Header.Get(light.HeaderMCPMethod) != "initialize" {
+		return false // the handshake has given no ID, or the revision has none
+	}
 	accept := strings.Join(r.Header["Accept"], ",")
 	return r.Method == http.MethodPost && strings.Contains(accept, "text/event-stream") && strings.Contains(accept, "application/json") &&
 		!strings.Contains(strings.ToLower(r.URL.RawQuery), "session")

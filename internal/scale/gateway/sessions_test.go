@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/weir-run/weir/test/support/fleettest"
+	"github.com/weir-run/weir/test/support/programtest"
 )
 
 var (
@@ -86,6 +87,8 @@ func TestClientsThatMayKeepNoTagShareOnePod(t *testing.T) {
 		{"GET", "/f/", "Accept", "text/html", "Upgrade-Insecure-Requests", "1", "Referer", "http://portal.example/"},
 		{"GET", "/f/", "Accept", "text/html", "Sec-Fetch-Dest", "iframe", "Sec-Fetch-Mode", "navigate"},
 		append([]string{"POST", "/f/messages?sessionId=1"}, mcpHandshake...),
+		append([]string{"POST", "/f/", "Mcp-Protocol-Version", "2026-07-28", "Mcp-Method", "tools/call"}, mcpHandshake...),
+		append([]string{"POST", "/f/", "Mcp-Protocol-Version", "2025-11-25"}, mcpHandshake...),
 	} {
 		for range 2 {
 			if r := s.mustSend(request[0], request[1], nil, request[2:]...); r.body != "a" {
@@ -106,4 +109,12 @@ func TestOnlyAFailedPageLoadLeavesAnEjectedPod(t *testing.T) {
 	if c := s.mustSend("GET", "/f/fail", nil, append(pageLoad, "Cookie", cookie)...).header.Get("Set-Cookie"); !strings.Contains(c, "Max-Age=0") {
 		t.Errorf("the cookie is %q", c)
 	}
+}
+
+func TestMCPListenIsReportedAsAStream(t *testing.T) {
+	s, fn := newServerFixture(t, nil), fleettest.NewFunction("f", 1, 0)
+	fn.Spec.Sessions, fn.Pods = time.Hour, append(fn.Pods, noWatchdogPod(t, "a", functionHandler()))
+	s.fleet.Put(fn)
+	s.dial("POST /function/f/events HTTP/1.1\r\nHost: weir\r\nMcp-Method: subscriptions/listen\r\nContent-Length: 0\r\n\r\n")
+	programtest.Eventually(t, "the stream is reported", func() bool { return s.demand("f").Pods["a"].SessionStreams == 1 })
 }

@@ -26,6 +26,10 @@ func TestMCPWorksWithOneSlot(t *testing.T) {
 	useWithOneSlot(t, "mcp-client.mjs", "node", testdata("mcp-server.mjs"))
 }
 
+func TestMCP2026WorksWithOneSlot(t *testing.T) {
+	useWithOneSlot(t, "mcp2026-client.mjs", "node", testdata("mcp2026-server.mjs"))
+}
+
 var browserURL = regexp.MustCompile(`Browser +(http://\S+)`)
 
 // useWithOneSlot runs a client script against a server with the settings of docs/guides/recipes.md. The script gets
