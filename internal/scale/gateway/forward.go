@@ -39,6 +39,8 @@ type invocation struct {
 
 	// viaService: the client has connected to the function's own Service.
 	viaService bool
+	// neededKey: the function has weir/keys, so no shared cache may pass the response on.
+	neededKey bool
 	// standIn: weir has answered a health check in place of the function, or sent the starting page.
 	standIn bool
 
@@ -93,7 +95,7 @@ func (g *Gateway) Serve(w http.ResponseWriter, r *http.Request, e *fleet.Entry, 
 		WriteRedirect(w, prefix.Path+withLeadingSlash(path))
 	default:
 		inv := g.newInvocation(w, r, e, withLeadingSlash(path))
-		inv.prefix = prefix
+		inv.prefix, inv.neededKey = prefix, e.Function().Spec.Access.NeedsKey
 		inv.serve()
 		if httpserver.AllowRequestReuse(w) {
 			inv.recycle()
@@ -360,7 +362,7 @@ func (inv *invocation) inspectsResponseHeader(status int, name string) bool {
 	case contract.HeaderReject, contract.HeaderError, headerAllowOrigin, headerExposeHeaders:
 		return true
 	}
-	return status/100 == 3 || inv.waiter.Session.Enabled
+	return status/100 == 3 || inv.waiter.Session.Enabled || inv.neededKey
 }
 
 // modifyResponse is called before the head of a response goes to the client.
@@ -374,6 +376,9 @@ func (inv *invocation) modifyResponse(status int, h http.Header) {
 	}
 	if inv.waiter.Session.Enabled && !inv.rejectionForwarded {
 		inv.session.write(&inv.waiter, status, h)
+	}
+	if inv.neededKey {
+		makePrivate(h)
 	}
 	inv.prefix.fixRedirect(inv.r, status, h)
 	inv.setClientHeaders(h)

@@ -98,6 +98,11 @@ func (c *sessionCarrier) setCookie(h http.Header, tag string, seconds int) {
 		cookie.Secure, cookie.SameSite = true, http.SameSiteNoneMode // a login may return with a POST from another site
 	}
 	h.Add("Set-Cookie", cookie.String())
+	makePrivate(h)
+}
+
+// makePrivate keeps shared caches from storing a response. A browser still may.
+func makePrivate(h http.Header) {
 	directives := slices.DeleteFunc(cacheDirectives(h), isForSharedCaches)
 	if !slices.Contains(directives, "private") {
 		directives = append(directives, "private")
