@@ -16,6 +16,7 @@ import (
 	"strings"
 	"sync"
 	"sync/atomic"
+	"time"
 
 	"k8s.io/apimachinery/pkg/labels"
 	"k8s.io/apimachinery/pkg/types"
@@ -214,6 +215,9 @@ func (p *Provider) Peers() []string { return p.peers.Addresses() }
 // InstanceRank returns the number of instances of weir in this release, and the rank of this one
 // among them, from 0. All instances of weir use the same order.
 func (p *Provider) InstanceRank() (rank, instances int) { return p.peers.InstanceRank() }
+
+// SameVersionSince returns since when all instances of weir are known to run the same image.
+func (p *Provider) SameVersionSince() time.Time { return p.peers.SameVersionSince() }
 
 // IsSoleInstance reports whether the peers are known, and whether there are none.
 func (p *Provider) IsSoleInstance() (known, alone bool) {

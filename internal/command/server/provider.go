@@ -34,6 +34,8 @@ type clusterProvider interface {
 	WhyNotServed(namespace string) string
 	// InstanceRank returns the rank of this instance, from 0, and the number of instances in its release.
 	InstanceRank() (rank, instances int)
+	// SameVersionSince is gateway.Config.SameVersionSince.
+	SameVersionSince() time.Time
 	// IsSoleInstance reports whether the other instances are known, and whether there are none.
 	IsSoleInstance() (known, alone bool)
 	// AwaitEndpointRemoval returns when the Services of functions no longer route to this instance.

@@ -112,7 +112,7 @@ func New(s *Config, o Options) (_ *Server, err error) {
 		return nil, err
 	}
 	w.scraper = scrape.New()
-	w.gateway, err = gateway.New(gateway.Config{
+	gatewayConfig := gateway.Config{
 		Config: dispatch.Config{
 			Fleet: w.fleet, Provider: w.provider, Log: log, Share: w.instanceRank,
 			HoldRequests: s.HoldRequests, HoldBytes: s.HoldBytes, HoldTime: s.HoldTimeout,
@@ -120,7 +120,11 @@ func New(s *Config, o Options) (_ *Server, err error) {
 		},
 		AsyncMaxTime: s.AsyncMaxTime, CORSOrigins: splitList(s.CorsOrigins), MaxBody: s.MaxBody, MemoryLimit: resource.MemoryLimit(),
 		AccessLevel: slog.LevelDebug, Tracer: traces.Tracer, Propagator: traces.Propagator,
-	})
+	}
+	if w.cluster != nil {
+		gatewayConfig.SameVersionSince = w.cluster.SameVersionSince
+	}
+	w.gateway, err = gateway.New(gatewayConfig)
 	if err != nil {
 		return nil, err
 	}

@@ -43,12 +43,15 @@ type Set struct {
 	unreachable map[string]bool
 	// own are the addresses of this instance, also after its pod was deleted.
 	own []string
+	// lastMixed is when an instance with another image was last seen, or else when this one started.
+	lastMixed time.Time
 	// OnChange is called after each change, with the lock. It must not block. It may be nil.
 	OnChange func()
 }
 
 type peer struct {
 	address         string
+	images          string
 	ips             []string
 	ready           bool
 	nodeUnreachable bool // see IsNodeUnreachable
@@ -63,7 +66,7 @@ func (p *peer) canServe() bool { return p.ready && p.stopBy.IsZero() }
 
 // New returns a Set that its Store fills.
 func New(cfg Config) *Set {
-	return &Set{cfg: cfg, running: map[string]peer{}, unreachable: map[string]bool{}}
+	return &Set{cfg: cfg, running: map[string]peer{}, unreachable: map[string]bool{}, lastMixed: time.Now()}
 }
 
 // HasSynced reports whether all peers are known. Until then this instance must not scale
@@ -111,12 +114,32 @@ func (p *Set) InstanceRank() (rank, instances int) {
 	return rank, len(others) + 1
 }
 
+// SameVersionSince returns since when all instances are known to run the same image. While they do not, that is now.
+func (p *Set) SameVersionSince() time.Time {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.checkImages()
+	return p.lastMixed
+}
+
+// checkImages must be called before an instance is forgotten. The caller holds the lock.
+func (p *Set) checkImages() {
+	for _, peer := range p.running {
+		if peer.images != p.running[p.cfg.Identity].images {
+			p.lastMixed = time.Now()
+		}
+	}
+}
+
 // parse returns false if the pod does not run.
 func (p *Set) parse(pod *corev1.Pod) (parsed peer, ok bool) {
 	if pod.Status.PodIP == "" || !hasRunningContainer(pod) {
 		return peer{}, false
 	}
 	parsed.address = net.JoinHostPort(pod.Status.PodIP, strconv.Itoa(p.cfg.Port))
+	for _, c := range pod.Spec.Containers {
+		parsed.images += c.Image + " "
+	}
 	if pod.DeletionTimestamp != nil {
 		parsed.stopBy = pod.DeletionTimestamp.Time
 	}
@@ -136,6 +159,7 @@ func hasRunningContainer(pod *corev1.Pod) bool {
 func (p *Set) putOrRemove(name string, parsed peer, ok bool) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
+	p.checkImages()
 	if ok {
 		p.running[name] = parsed
 		if name == p.cfg.Identity {
@@ -156,6 +180,7 @@ func (p *Set) notify() {
 func (p *Set) remove(name string) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
+	p.checkImages()
 	delete(p.running, name)
 	p.notify()
 }

@@ -2,6 +2,7 @@ package peers
 
 import (
 	"testing"
+	"testing/synctest"
 	"time"
 
 	corev1 "k8s.io/api/core/v1"
@@ -89,4 +90,30 @@ func TestSilentInstanceKeepsItsPeers(t *testing.T) {
 	if _, instances := all.InstanceRank(); instances != 2 {
 		t.Errorf("%d instances", instances)
 	}
+}
+
+func TestSameVersionSince(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		all := New(Config{Identity: "a", Selector: "x=y"})
+		put := func(name, image string) {
+			pod := &corev1.Pod{ObjectMeta: metav1.ObjectMeta{Name: name}, Spec: corev1.PodSpec{Containers: []corev1.Container{{Name: "weir", Image: image}}}}
+			podtest.SetRunning(pod, "198.51.100.7")
+			all.Store().Read(pod)()
+		}
+		expectAfterAnHour := func(want time.Duration) {
+			t.Helper()
+			time.Sleep(time.Hour)
+			if got := time.Since(all.SameVersionSince()); got != want {
+				t.Errorf("got %s, want %s", got, want)
+			}
+		}
+		put("a", "weir:2")
+		put("b", "weir:2")
+		expectAfterAnHour(time.Hour)
+		put("c", "weir:1")
+		expectAfterAnHour(0)
+		time.Sleep(time.Hour)
+		all.remove("c")
+		expectAfterAnHour(time.Hour)
+	})
 }

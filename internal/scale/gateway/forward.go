@@ -128,8 +128,8 @@ func (inv *invocation) serve() {
 	case fn.Spec.StartingPage && isNavigation(inv.r):
 		inv.waiter.Kind = dispatch.KindBrowserPage
 	}
-	if inv.entry.Function().Spec.Sessions > 0 && !inv.isAsync() && !inv.isHealthCheck() && !inv.viaService {
-		inv.waiter.Session = inv.session.read(inv.r, inv.dispatcher.Name())
+	if idle := inv.entry.Function().Spec.Sessions; idle > 0 && !inv.isAsync() && !inv.isHealthCheck() && !inv.viaService {
+		inv.waiter.Session = inv.session.read(inv.r, inv.dispatcher.Name(), idle, inv.g.cfg.SameVersionSince)
 	}
 	inv.callID = clientCallID(inv.r)
 	if inv.callID == "" {

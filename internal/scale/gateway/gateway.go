@@ -33,6 +33,8 @@ type Config struct {
 	MaxBody int64
 	// MemoryLimit is the memory limit of the process, in bytes, and limits the number of long bodies. 0 is no limit.
 	MemoryLimit int64
+	// SameVersionSince returns since when all instances of weir are known to have this one's version. Nil means a single instance.
+	SameVersionSince func() time.Time
 	// Tracer creates the spans of requests. If nil, there are none.
 	Tracer trace.Tracer
 	// Propagator reads and writes the headers of traces. Nil selects W3C Trace Context.

@@ -4,6 +4,7 @@ import (
 	"net/http"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/weir-run/weir/internal/base/light"
 	"github.com/weir-run/weir/internal/scale/dispatch"
@@ -26,17 +27,19 @@ type sessionCarrier struct {
 	cookie string
 	// clientID is the request's MCP session ID, and serverID the same without a tag.
 	clientID, serverID string
+	// idle is the value of weir/sessions.
+	idle time.Duration
 }
 
-// read returns the session of a request to the function with this name.
-func (c *sessionCarrier) read(r *http.Request, function string) dispatch.Session {
+// read returns the session of a request to the function with this name. sameVersionSince is that of Config.
+func (c *sessionCarrier) read(r *http.Request, function string, idle time.Duration, sameVersionSince func() time.Time) dispatch.Session {
 	id := r.Header.Get(headerMCPSession)
-	*c = sessionCarrier{r: r, cookie: "weir-" + function, clientID: id, serverID: id}
+	*c = sessionCarrier{r: r, cookie: "weir-" + function, clientID: id, serverID: id, idle: idle}
 	s := dispatch.Session{Enabled: true, Opens: id == "" && (isPageLoad(r) || isMCPHandshake(r))}
 	if tag, rest, ok := strings.Cut(id, tagSeparator); ok && len(tag) == dispatch.TagLength {
 		s.Tag, c.serverID = tag, rest
-	} else if cookie, err := r.Cookie(c.cookie); err == nil {
-		s.Tag = cookie.Value
+	} else if tag := c.cookieValue(""); !isPageLoad(r) || !c.hasEnded(tag, sameVersionSince) {
+		s.Tag = tag
 	}
 	return s
 }
@@ -44,7 +47,8 @@ func (c *sessionCarrier) read(r *http.Request, function string) dispatch.Session
 // isPageLoad reports whether a browser loads a page that may set cookies. A frame may not, and scripts also accept HTML.
 func isPageLoad(r *http.Request) bool {
 	if dest := r.Header.Get("Sec-Fetch-Dest"); dest != "" {
-		return dest == "document" && isNavigation(r)
+		// A service worker hides the destination. Sec-Fetch-Storage-Access then shows a frame in another site.
+		return (dest == "document" || dest == "empty" && r.Header["Sec-Fetch-Storage-Access"] == nil) && isNavigation(r)
 	}
 	// Over plain HTTP, a frame looks like a link that was followed.
 	return r.Header["Upgrade-Insecure-Requests"] != nil && r.Header["Referer"] == nil && isNavigation(r)
@@ -63,6 +67,7 @@ func isMCPHandshake(r *http.Request) bool {
 
 // write tells the client which pod has responded, unless the client knows.
 func (c *sessionCarrier) write(w *dispatch.Waiter, status int, h http.Header) {
+	hasCookie := c.cookieValue("") == w.PodTag()
 	switch id := h.Get(headerMCPSession); {
 	case id != "" && id == c.serverID: // some clients check that it does not change
 		h.Set(headerMCPSession, c.clientID)
@@ -71,7 +76,8 @@ func (c *sessionCarrier) write(w *dispatch.Waiter, status int, h http.Header) {
 	case c.clientID != "":
 	case status >= http.StatusInternalServerError && w.InEjectedPod():
 		if isNavigation(c.r) { // a reload leads away from a pod that only fails
-			c.setCookie(h, "", -1)
+			c.setCookie(h, "", "", -1)
+			return
 		}
 	case w.Session.Tag == w.PodTag():
 	case !w.Session.Opens && !isNavigation(c.r) && h["Set-Cookie"] == nil && isCacheable(h):
@@ -79,7 +85,11 @@ func (c *sessionCarrier) write(w *dispatch.Waiter, status int, h http.Header) {
 	case !w.Session.Opens && w.Session.Tag == "" && h["Set-Cookie"] == nil && !c.isHTTPS() && c.isCrossOrigin():
 		// The browser may have withheld a good cookie, which must not be replaced unless the app replaces its own.
 	default:
-		c.setCookie(h, w.PodTag(), sessionCookieSeconds)
+		c.setCookie(h, "", w.PodTag(), sessionCookieSeconds)
+		hasCookie = true
+	}
+	if hasCookie {
+		c.recordUse(w.PodTag(), status, h)
 	}
 }
 
@@ -92,8 +102,8 @@ func (c *sessionCarrier) isCrossOrigin() bool {
 	return origin != "" && !strings.HasSuffix(origin, "//"+c.r.Host)
 }
 
-func (c *sessionCarrier) setCookie(h http.Header, tag string, seconds int) {
-	cookie := http.Cookie{Name: c.cookie, Value: tag, Path: "/", MaxAge: seconds, HttpOnly: true}
+func (c *sessionCarrier) setCookie(h http.Header, suffix, value string, seconds int) {
+	cookie := http.Cookie{Name: c.cookie + suffix, Value: value, Path: "/", MaxAge: seconds, HttpOnly: true}
 	if c.isHTTPS() {
 		cookie.Secure, cookie.SameSite = true, http.SameSiteNoneMode // a login may return with a POST from another site
 	}

@@ -42,12 +42,13 @@ func TestSessionCookie(t *testing.T) {
 	for _, pod := range []string{"a", "b"} {
 		h := s.mustSend("GET", page+"&Set-Cookie=own=1", nil, pageLoad...).header
 		cookies := h["Set-Cookie"]
-		if len(cookies) != 2 || h.Get("Cache-Control") != "max-age=5, private" || h["Cdn-Cache-Control"] != nil {
+		if len(cookies) != 3 || h.Get("Cache-Control") != "max-age=5, private" || h["Cdn-Cache-Control"] != nil {
 			t.Fatal(h)
 		}
 		cookie, _, _ := strings.Cut(cookies[1], ";")
+		used, _, _ := strings.Cut(cookies[2], ";")
 		for range 3 {
-			r := s.mustSend("GET", page, nil, append(pageLoad, "Cookie", `own={"a": 1}; `+cookie)...)
+			r := s.mustSend("GET", page, nil, append(pageLoad, "Cookie", `own={"a": 1}; `+cookie+"; "+used)...)
 			if r.body != pod || r.header["Set-Cookie"] != nil || r.header.Get("Cache-Control") != "public,s-maxage=9,max-age=5" {
 				t.Fatalf("got %+v, want the unchanged response of %s", r, pod)
 			}
@@ -86,6 +87,7 @@ func TestClientsThatMayKeepNoTagShareOnePod(t *testing.T) {
 		{"GET", "/f/", "Accept", "text/html"},
 		{"GET", "/f/", "Accept", "text/html", "Upgrade-Insecure-Requests", "1", "Referer", "http://portal.example/"},
 		{"GET", "/f/", "Accept", "text/html", "Sec-Fetch-Dest", "iframe", "Sec-Fetch-Mode", "navigate"},
+		{"GET", "/f/", "Accept", "text/html", "Sec-Fetch-Dest", "empty", "Sec-Fetch-Mode", "navigate", "Sec-Fetch-Storage-Access", "none"},
 		append([]string{"POST", "/f/messages?sessionId=1"}, mcpHandshake...),
 		append([]string{"POST", "/f/", "Mcp-Protocol-Version", "2026-07-28", "Mcp-Method", "tools/call"}, mcpHandshake...),
 		append([]string{"POST", "/f/", "Mcp-Protocol-Version", "2025-11-25"}, mcpHandshake...),

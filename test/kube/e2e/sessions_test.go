@@ -11,7 +11,7 @@ import (
 // sessionClient is a browser, or a client without cookies.
 type sessionClient struct {
 	isBrowser bool
-	cookies   []*http.Cookie
+	cookies   map[string]*http.Cookie
 	pod       string
 }
 
@@ -35,7 +35,10 @@ func (c *sessionClient) visit(t *testing.T, url string) {
 	resp.Body.Close()
 	pod := resp.Header.Get("X-Pod")
 	if c.pod == "" {
-		c.pod, c.cookies = pod, resp.Cookies()
+		c.pod, c.cookies = pod, map[string]*http.Cookie{}
+	}
+	for _, cookie := range resp.Cookies() {
+		c.cookies[cookie.Name] = cookie
 	}
 	if resp.StatusCode != http.StatusOK || pod != c.pod {
 		t.Fatalf("%s: %s from %q, but the session is in %s", url, resp.Status, pod, c.pod)

@@ -1,0 +1,73 @@
+package gateway
+
+import (
+	"net/http"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+)
+
+// A browser whose session has ended is a new visitor. Two more cookies tell every instance of weir when that is certain. They are
+// separate from the tag, which older instances compare as a whole, and from each other, because responses overtake each other.
+const (
+	// usedSuffix names the cookie with the time of a recent response, in Unix milliseconds.
+	usedSuffix = "_used"
+	// streamSuffix names the cookie with the tag of a pod to which the browser has opened a stream. The end of a stream
+	// cannot set a cookie, and only one instance sees it, so the browser stays with that pod.
+	streamSuffix = "_stream"
+)
+
+// streamTypes begin the content types of responses that a tab may keep open.
+var streamTypes = []string{"text/event-stream", "multipart/x-mixed-replace", "application/x-ndjson", "application/grpc-web", "application/connect+"}
+
+func (c *sessionCarrier) cookieValue(suffix string) string {
+	if cookie, err := c.r.Cookie(c.cookie + suffix); err == nil {
+		return cookie.Value
+	}
+	return ""
+}
+
+func (c *sessionCarrier) unusedFor() (d time.Duration, known bool) {
+	used, err := strconv.ParseInt(c.cookieValue(usedSuffix), 10, 64)
+	return time.Since(time.UnixMilli(used)), err == nil
+}
+
+// hasEnded reports whether the browser's session in the pod with this tag is over. It waits for twice the session's time, because
+// the cookie is renewed only after half of it, and clocks differ. An instance of another version may renew nothing.
+func (c *sessionCarrier) hasEnded(tag string, sameVersionSince func() time.Time) bool {
+	unused, known := c.unusedFor()
+	return known && unused/2 > c.idle && c.cookieValue(streamSuffix) != tag &&
+		(sameVersionSince == nil || time.Since(sameVersionSince()) > c.idle)
+}
+
+// recordUse updates the cookies for hasEnded. A client that has never loaded a page gets no time.
+func (c *sessionCarrier) recordUse(tag string, status int, h http.Header) {
+	if isStream(status, h) && c.cookieValue(streamSuffix) != tag {
+		c.setCookie(h, streamSuffix, tag, sessionCookieSeconds)
+	}
+	unused, known := c.unusedFor()
+	if known && unused < c.idle/2 {
+		return
+	}
+	if isNavigation(c.r) || known && !mayBeSharedFile(c.r, h) {
+		c.setCookie(h, usedSuffix, strconv.FormatInt(time.Now().UnixMilli(), 10), sessionCookieSeconds)
+	}
+}
+
+func isStream(status int, h http.Header) bool {
+	contentType := strings.ToLower(h.Get("Content-Type"))
+	return status == http.StatusSwitchingProtocols || slices.ContainsFunc(streamTypes, func(t string) bool { return strings.HasPrefix(contentType, t) })
+}
+
+// mayBeSharedFile is wider than isCacheable, because caches also keep files that do not ask for it.
+func mayBeSharedFile(r *http.Request, h http.Header) bool {
+	has := func(name string) bool { return h[name] != nil }
+	switch {
+	case r.Method != http.MethodGet && r.Method != http.MethodHead, has("Set-Cookie"):
+		return false
+	case isCacheable(h), slices.ContainsFunc(sharedCacheHeaders, has):
+		return true
+	}
+	return !has("Cache-Control") && (has("Expires") || has("Last-Modified"))
+}
