@@ -247,3 +247,20 @@ func TestAuthenticateWithSilentIssuer(t *testing.T) {
 		return runtime.NumGoroutine() <= before
 	})
 }
+
+func TestLoginOfOfWatchdogIsNotDropped(t *testing.T) {
+	const login = " oauth_base_url=https://shop.example oauth_signing_key=key"
+	for env, want := range map[string]bool{
+		"fprocess=cat oauth_enabled=true" + login:                            true,
+		"mode=static oauth_enabled=1" + login:                                true,
+		"fprocess=cat oauth_enabled=false" + login:                           false,
+		"fprocess=cat oauth_enabled=true oauth_client_id=shop":               false,
+		"fprocess=cat mode=classic oauth_enabled=true" + login:               false,
+		"fprocess=/usr/bin/of-watchdog mode=http oauth_enabled=true" + login: false,
+	} {
+		_, err := New(mustConfig(t, ModeStreaming, strings.Fields(env)...))
+		if (err != nil) != want || want && !strings.Contains(err.Error(), "weir/keys") {
+			t.Errorf("%s: got %v, want refused %v", env, err, want)
+		}
+	}
+}

@@ -127,6 +127,9 @@ func run(version, commit string, wrap *string, defaultMode watchdog.Mode) error 
 		slog.SetDefault(jsonLog) // jwt_auth uses the package log
 	}
 	cfg, err := readConfig(wrap, defaultMode)
+	if err == nil {
+		err = cfg.Validate()
+	}
 	bare := flag.NArg() == 0 && os.Args[len(os.Args)-1] == "--"
 	if err != nil {
 		text := err.Error()

@@ -111,6 +111,9 @@ func (r *stackDefinitions) readProcessSettings(d *functionDefinition, e *stack.F
 			r.addError(at, "%s: %v", name, err)
 		}
 	}
+	if invalid, ok := errors.AsType[*watchdog.ConfigError](cfg.Validate()); ok && err == nil {
+		r.warnings = append(r.warnings, e.PositionOfVariable(invalid.Name).Sprintf("%s cannot start: %v", name, invalid))
+	}
 	for _, warning := range cfg.Warnings() {
 		r.notes = append(r.notes, name+": "+warning)
 	}
