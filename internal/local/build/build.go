@@ -95,9 +95,12 @@ func (p *Project) Load() (*stack.File, error) {
 }
 
 // Build builds all functions whose sources have changed. If a function fails, Build prints the error,
-// and Load returns the function's last successful build. An error means that the stack file is
-// invalid; then nothing changes.
-func (p *Project) Build(ctx context.Context) error {
+// and Load returns the function's last successful build, with the present labels and annotations.
+// An error means that the stack file is invalid; then nothing changes.
+func (p *Project) Build(ctx context.Context) error { return p.build(ctx, (*sync.WaitGroup).Wait) }
+
+// build calls wait to wait for the builds. That may change the labels and annotations in p.read.
+func (p *Project) build(ctx context.Context, wait func(building *sync.WaitGroup)) error {
 	file, err := p.readStack()
 	if err != nil {
 		p.sum = p.withSourceChecksums(p.reader.LastReadChecksum())
@@ -116,21 +119,23 @@ func (p *Project) Build(ctx context.Context) error {
 			continue
 		}
 		f.sum, f.failure = sum, ""
+		entry := e.Clone()
 		building.Go(func() {
-			if err := p.buildFunction(ctx, e.Name, e.Clone(), file.Copy, f); err != nil {
+			if err := p.buildFunction(ctx, e.Name, entry, file.Copy, f); err != nil {
 				f.failure = err.Error()
 				p.printPrefixed(e.Name, "not built: "+err.Error())
 				p.printPrefixed(e.Name, "it is defined in "+e.Position.String())
 			}
 		})
 	}
-	building.Wait()
+	wait(&building)
 	p.functions = built
 	result := &stack.File{Path: file.Path, Warnings: file.Warnings, Notes: file.Notes}
 	for _, e := range file.Functions {
 		if last := built[e.Name].entry; last != nil {
 			last = last.Clone()
 			last.Position, last.Keys = e.Position, e.Keys // lines move without a new build
+			last.Labels, last.Annotations = e.Labels, e.Annotations
 			last.BuildError = built[e.Name].failure
 			result.Functions = append(result.Functions, last)
 		}

@@ -12,6 +12,7 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+	"sync"
 	"time"
 
 	"go.yaml.in/yaml/v3"
@@ -143,11 +144,12 @@ func copyFile(from io.Reader, to string, mode fs.FileMode) error {
 }
 
 // functionChecksum returns a checksum of a function's settings, and of the names, sizes and modification
-// times of its sources.
+// times of its sources. It omits labels and annotations, which no build reads, and so also the stack file.
 func (p *Project) functionChecksum(e *stack.Function, extra []string) string {
 	hash := sha256.New()
 	settings := *e
 	settings.Position, settings.Keys = stack.Position{}, nil
+	settings.Labels, settings.Annotations = nil, nil
 	_ = json.NewEncoder(hash).Encode(settings)
 	if !needsBuild(e) {
 		return string(hash.Sum(nil))
@@ -166,7 +168,7 @@ func (p *Project) functionChecksum(e *stack.Function, extra []string) string {
 			if entry.IsDir() && path != top && isGenerated(root, path) {
 				return fs.SkipDir
 			}
-			if info, err := root.Stat(path); err == nil && !info.IsDir() {
+			if info, err := root.Stat(path); err == nil && !info.IsDir() && path != filepath.Base(p.cfg.Stack) {
 				fmt.Fprintln(hash, path, info.Size(), info.ModTime().UnixNano())
 			}
 			return nil
@@ -196,12 +198,35 @@ const watchInterval = 300 * time.Millisecond
 // truncatedFileDelay is how long Watch waits for the rest of a file that has only lost its last lines.
 const truncatedFileDelay = 3 * time.Second
 
+// debouncer tells when files have stopped changing: editors may still be writing.
+type debouncer struct {
+	sum   string
+	since time.Time
+}
+
+// isSettled takes the checksum of the files at each watchInterval.
+func (d *debouncer) isSettled(sum string, shortened bool) bool {
+	if sum != d.sum {
+		d.sum, d.since = sum, time.Now()
+		return false
+	}
+	return !shortened || time.Since(d.since) >= truncatedFileDelay
+}
+
 // Watch calls Build when sources have changed, and then reload. It returns when ctx is done.
-// If the stack file is invalid, it calls reject instead.
+// If the stack file is invalid, it calls reject instead. It also calls them during a build, for new labels and annotations.
 func (p *Project) Watch(ctx context.Context, reload func(), reject func(error)) {
 	ticker := time.NewTicker(watchInterval)
 	defer ticker.Stop()
-	last, since := p.sum, time.Now()
+	var changes debouncer
+	report := func(err error) {
+		if err != nil {
+			p.printPrefixed("weir up", "the last version stays in use: "+err.Error())
+			reject(err)
+		} else if ctx.Err() == nil {
+			reload()
+		}
+	}
 	for {
 		select {
 		case <-ctx.Done():
@@ -210,18 +235,8 @@ func (p *Project) Watch(ctx context.Context, reload func(), reject func(error)) 
 		}
 		sum, shortened := p.reader.CurrentChecksum()
 		sum = p.withSourceChecksums(sum)
-		if sum != last { // editors may still be writing
-			last, since = sum, time.Now()
-			continue
-		}
-		if sum == p.sum || shortened && time.Since(since) < truncatedFileDelay {
-			continue
-		}
-		if err := p.Build(ctx); err != nil {
-			p.printPrefixed("weir up", "the last version stays in use: "+err.Error())
-			reject(err)
-		} else if ctx.Err() == nil {
-			reload()
+		if changes.isSettled(sum, shortened) && sum != p.sum {
+			report(p.build(ctx, func(building *sync.WaitGroup) { p.watchMetadata(building, report) }))
 		}
 	}
 }
