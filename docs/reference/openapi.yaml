@@ -697,7 +697,7 @@ components:
             header:
               type: object
               additionalProperties: {type: array, items: {type: string}}
-              description: The headers of the request. Keys of the function are hidden.
+              description: The headers of the request. Those that may contain a key of a function are hidden.
             body:
               type: string
               format: byte

@@ -2,6 +2,7 @@ package queue
 
 import (
 	"net/http"
+	"slices"
 	"strings"
 	"time"
 
@@ -56,13 +57,31 @@ func (j *job) refuseUnchecked(access *function.Access) (r jobDecision, refused b
 	return jobDecision{action: actionDeadLetter, rec: &rec}, true
 }
 
-// hideKeys removes the keys of a function with weir/keys, and those that weir has made, from the header of a dead letter.
+// hideKeys removes what may be a key from the header of a dead letter. A deleted function may have had keys, and so may the
+// receiver of a callback, for which the caller was stored.
 func (in *Inspector) hideKeys(m *Message) {
-	removeCaller(m.Header)
 	e := in.fleet.Get(m.Function)
+	mayHaveKey := e == nil || e.Function().Spec.Access.NeedsKey || len(m.caller()) > 0
+	removeCaller(m.Header)
 	for _, name := range []string{"Authorization", contract.HeaderAPIKey} {
-		if value := m.Header.Get(name); value != "" && e != nil && e.Function().Spec.Access.NeedsKey || strings.Contains(value, function.KeyPrefix) {
+		if values := m.Header.Values(name); len(values) > 0 && (mayHaveKey || slices.ContainsFunc(values, in.containsKey)) {
 			m.Header.Set(name, function.HiddenValue)
 		}
 	}
+}
+
+// containsKey reports whether a header's value has a key of any function, or one that weir has made.
+func (in *Inspector) containsKey(value string) bool {
+	if _, password, ok := (&http.Request{Header: http.Header{"Authorization": {value}}}).BasicAuth(); ok {
+		value = password
+	} else if scheme, token, _ := strings.Cut(value, " "); strings.EqualFold(scheme, "Bearer") {
+		value = token
+	}
+	hash := function.HashKey(strings.TrimSpace(value))
+	for e := range in.fleet.All() {
+		if slices.Contains(e.Function().Spec.Access.Hashes, hash) {
+			return true
+		}
+	}
+	return strings.Contains(value, function.KeyPrefix)
 }
