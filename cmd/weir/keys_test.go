@@ -31,7 +31,7 @@ func TestKeysRotateAndCommandsWork(t *testing.T) {
 	first.check(t, http.StatusOK, old)
 	c := newTerminal(t, p.Dir)
 	c.stdin = "a\n"
-	c.run("calls submit f", 1, "f.default needs a valid key .* add -H")
+	c.run("calls submit f -H Authorization:own", 1, "f.default needs a valid key .* add -H")
 	c.run("calls submit f -H X-Api-Key:"+old, 0)
 	c.run("wake f", 0)
 	c.run("status", 0, `^f .* 1 request without a key refused`)
@@ -41,6 +41,17 @@ func TestKeysRotateAndCommandsWork(t *testing.T) {
 	p.replaceStack(stack(nextHash))
 	p.Until("the old key does not", func() bool { return !strings.Contains(p.getWithKey("/function/f", old).text, old) })
 	p.getWithKey("/function/f", next).check(t, http.StatusOK, strings.Replace(first.text, old, next, 1))
+}
+
+func TestSubmitUsesThePassword(t *testing.T) {
+	t.Parallel()
+	const command = `fprocess: "sh -c 'echo got $Http_Authorization.'"`
+	p := startAsync(t, "functions:\n  open: {"+command+"}\n  f: {"+command+", annotations: {weir/keys: none}}\n", "WEIR_HOSTS=weir.test")
+	c := newTerminal(t, p.Dir)
+	c.stdin = "a\n"
+	c.run("calls submit f", 0, `got \.`)
+	c.run("calls submit open -H X-Callback-Url:http://weir.test/async-function/f", 0, `got \.`)
+	c.run("calls submit open -H Authorization:own", 0, `got own\.`)
 }
 
 func TestMistakeInKeysClosesAndHides(t *testing.T) {

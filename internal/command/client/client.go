@@ -17,6 +17,7 @@ import (
 	"net/url"
 	"os"
 	"strings"
+	"sync/atomic"
 	"syscall"
 	"time"
 
@@ -65,6 +66,8 @@ type Client struct {
 	Dir string
 
 	transport *http.Transport
+	// submitNeedsPassword is true once weir has refused a call for want of a key.
+	submitNeedsPassword atomic.Bool
 }
 
 // New returns a client for a result of ParseURL. Without roots, it trusts the CAs of the system.
@@ -190,7 +193,7 @@ func (c *Client) send(ctx context.Context, method, path string, body any) (*http
 // errorOf returns the error for a response whose status is not 2xx.
 func (c *Client) errorOf(response *http.Response) error {
 	if response.StatusCode == http.StatusUnauthorized && response.Header.Get(contract.HeaderError) != contract.ErrorNoKey {
-		return &Error{Status: response.StatusCode, Text: fmt.Sprintf("%s has rejected the password of the user %q: %s", c.URL, c.User, PasswordAdvice)}
+		return c.rejectedPasswordError()
 	}
 	text, _ := io.ReadAll(io.LimitReader(response.Body, maxErrorText))
 	if !strings.HasPrefix(response.Header.Get("Content-Type"), "text/plain") || len(text) == 0 {
@@ -203,6 +206,10 @@ func (c *Client) errorOf(response *http.Response) error {
 	e := &Error{Status: response.StatusCode, Text: strings.TrimSpace(string(text))}
 	e.Code = cmp.Or(response.Header.Get(contract.HeaderError), legacyErrorCode(e))
 	return e
+}
+
+func (c *Client) rejectedPasswordError() error {
+	return &Error{Status: http.StatusUnauthorized, Text: fmt.Sprintf("%s has rejected the password of the user %q: %s", c.URL, c.User, PasswordAdvice)}
 }
 
 // PasswordAdvice says where to find the password of a weir.

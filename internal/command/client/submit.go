@@ -26,7 +26,8 @@ const (
 // ErrNoResults means that weir lacks the route of Results.
 var ErrNoResults = errors.New("this weir cannot list the results of calls: update it, or let its Ingress publish /system/async-results")
 
-// Submit queues a POST to a path of a function, and returns the ID of the call. It sends no password.
+// Submit queues a POST to a path of a function, and returns the ID of the call. It sends the password only after weir has
+// asked for a key, and never in place of the caller's Authorization. weir removes it from the call.
 func (c *Client) Submit(ctx context.Context, function, path string, header http.Header, body []byte) (id string, err error) {
 	ctx, cancel := context.WithTimeout(ctx, submitTimeout)
 	defer cancel()
@@ -39,14 +40,26 @@ func (c *Client) Submit(ctx context.Context, function, path string, header http.
 	if len(body) > expectContinueSize {
 		r.Header.Set("Expect", "100-continue")
 	}
+	mayUsePassword := c.Password != "" && header["Authorization"] == nil
+	withPassword := mayUsePassword && c.submitNeedsPassword.Load()
+	if withPassword {
+		r.SetBasicAuth(c.User, c.Password)
+	}
 	response, err := c.roundTrip(r)
 	if err != nil {
 		return "", err
 	}
 	defer response.Body.Close()
+	if mayUsePassword && !withPassword && response.Header.Get(contract.HeaderError) == contract.ErrorNoKey {
+		c.submitNeedsPassword.Store(true)
+		return c.Submit(ctx, function, path, header, body)
+	}
+	if response.StatusCode == http.StatusUnauthorized && withPassword {
+		return "", c.rejectedPasswordError()
+	}
 	if response.StatusCode == http.StatusUnauthorized { // of weir/keys or of a proxy, because the request has no password
 		return "", &Error{Status: response.StatusCode, Code: contract.ErrorNoKey,
-			Text: function + ` needs a valid key (status 401): add -H "Authorization: Bearer $KEY" with one of its keys`}
+			Text: function + ` needs a valid key (status 401): add -H "X-Api-Key: $KEY" with one of its keys`}
 	}
 	if response.StatusCode/100 != 2 {
 		return "", c.errorOf(response)
