@@ -15,6 +15,7 @@ async function app() {
   createServer(({ url }, response) => {
     if (url.startsWith('/note')) seen.push(url);
     if (url === '/seen') return response.end(JSON.stringify(seen));
+    if (url === '/worker.js') return response.setHeader('Content-Type', 'text/javascript').end('onfetch = e => e.respondWith(fetch(e.request))');
     if (url === '/app.js') return response.setHeader('Content-Type', 'text/javascript').end('document.body.append("the script ran")');
     response.setHeader('Content-Type', 'text/html').end('<link rel=icon href=data:,><body><script src=app.js></script>');
   }).on('upgrade', ({ url, headers }, socket) => {
@@ -102,6 +103,18 @@ for (const [host, path] of [['127.0.0.1', '/function/app/'], ['app.localhost', '
         await page.evaluate(send, url);
       }
       assert.deepEqual(await read('/function/app/seen'), notes);
+    });
+
+    await t.test('with a service worker, opens by a link but refuses a form', async () => {
+      passwords[0] = key;
+      await page.goto(url);
+      await page.evaluate(() => navigator.serviceWorker.register('worker.js').then(() => navigator.serviceWorker.ready).then(String));
+      for (const [role, status] of [['link', 200], ['button', 401]]) {
+        await page.goto(otherOrigin);
+        await page.setContent(`<a href="${url}">app</a><form method=post action="${url}"><button>send</button></form>`);
+        const [response] = await Promise.all([page.waitForResponse(url), page.getByRole(role).click()]);
+        assert.deepEqual([response.fromServiceWorker(), response.status()], [true, status]);
+      }
     });
   });
 }

@@ -80,7 +80,9 @@ func (a *authenticator) callerOf(r *http.Request) (c function.Caller) {
 // isFromOtherPage reports whether a page of another origin has caused a request, other than by a link. A browser adds a password
 // that it knows to those too.
 func (a *authenticator) isFromOtherPage(r *http.Request) bool {
-	if r.Method == http.MethodGet && r.Header.Get("Sec-Fetch-Dest") == "document" {
+	// A navigation that the app's service worker passes on has no destination. A page's script cannot ask for that mode.
+	dest := r.Header.Get("Sec-Fetch-Dest")
+	if r.Method == http.MethodGet && (dest == "document" || dest == "empty" && r.Header.Get("Sec-Fetch-Mode") == "navigate") {
 		return false
 	}
 	// A WebSocket has only an Origin, and an Ingress may have replaced the Host.

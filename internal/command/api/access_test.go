@@ -100,3 +100,19 @@ func TestWhereAKeyCounts(t *testing.T) {
 		}
 	}
 }
+
+func TestOnlyLinksOfOtherPagesUseTheLogin(t *testing.T) {
+	a := newAuthenticator("", "", "")
+	for request, want := range map[string]bool{
+		"GET navigate document": true, "GET navigate empty": true,
+		"POST navigate empty": false, "GET navigate iframe": false, "GET no-cors empty": false, "GET websocket empty": false,
+	} {
+		words := strings.Fields(request)
+		r := httptest.NewRequest(words[0], "/", nil)
+		r.Header = http.Header{"Sec-Fetch-Site": {"cross-site"}, "Sec-Fetch-Mode": {words[1]}, "Sec-Fetch-Dest": {words[2]}}
+		r.SetBasicAuth("me", "right")
+		if got := len(a.callerOf(r)) > 0; got != want {
+			t.Errorf("%s: got admitted %v", request, got)
+		}
+	}
+}
