@@ -304,7 +304,7 @@ bench: bench-deps ## Measure the tables of docs/internals/performance.md, as roo
 bench-deps: bin/express/server.js bin/jupyterlab/bin/jupyter-lab ## Install the programs that make bench needs, with apt-get, npm and micromamba
 	bash -c '. test/support/packages.sh && need django-admin:python3-django fincore:util-linux-extra java:default-jre-headless \
 	  $$(test -d /usr/lib/python3/dist-packages/PIL || echo pillow:python3-pil) \
-	  wrk:wrk nginx:nginx-light haproxy:haproxy ip:iproute2 nsenter:util-linux \
+	  parallel:parallel xz:xz-utils wrk:wrk nginx:nginx-light haproxy:haproxy ip:iproute2 nsenter:util-linux \
 	  convert:imagemagick ffmpeg:ffmpeg gunicorn:gunicorn /usr/bin/flask:python3-flask javac:default-jdk-headless node:nodejs \
 	  /usr/share/tomcat10/bin/catalina.sh:tomcat10 $$(test -d /usr/share/tomcat10-examples || echo tomcat10-examples:tomcat10-examples)'
 

@@ -20,6 +20,7 @@
 //	go run ./bench -only gateway                      measure only weir
 //	go run ./bench -only async                        measure only weir's async calls
 //	go run ./bench -only retries                      measure async calls with a limit or an outage behind the function
+//	go run ./bench -only jobs -baseline DIR           compare batch jobs with GNU parallel, and with the programs in DIR
 //	go run ./bench -only million                      send a million records through a weir with 512 MiB
 //	go run ./bench -only sidecar                      measure only fwatchdog observe
 //	go run ./bench -sweep docs/backpressure           measure the data of docs/internals/performance.md
@@ -126,6 +127,7 @@ var cases = []benchCase{
 	{"async long queue", 0, "weir", asyncLongQueue},
 	{"async retries", 0, "weir", asyncRetries},
 	{"async dataset", 0, "weir", asyncDataset},
+	{"jobs", 1, "convert ffmpeg parallel weir xz", jobs},
 	{"a million records", 0, "weir", millionRecords},
 	{"sidecar idle", 5, "ip nsenter", inPod(sidecarIdle)},
 	{"sidecar open connections", 5, "ip nsenter", inPod(sidecarConnections)},
@@ -162,6 +164,7 @@ func (c benchCase) measure(ctx context.Context, s settings, r *report) error {
 type settings struct {
 	fwatchdog, weir             string
 	ofWatchdog, classicWatchdog string
+	baseline                    string
 	only                        string
 	shapes                      shapeList
 	rows                        regexp.Regexp
@@ -205,9 +208,10 @@ func parseFlags(args []string) (s settings) {
 	flag.StringVar(&s.weir, "weir", "", "the weir to measure; built from source if empty")
 	flag.StringVar(&s.ofWatchdog, "of-watchdog", os.Getenv("OF_WATCHDOG"), "path of the of-watchdog to compare with ($OF_WATCHDOG)")
 	flag.StringVar(&s.classicWatchdog, "classic-watchdog", os.Getenv("CLASSIC_WATCHDOG"), "path of the classic-watchdog to compare with ($CLASSIC_WATCHDOG)")
+	flag.StringVar(&s.baseline, "baseline", "", "a `directory` with the weir and fwatchdog to compare with in the case jobs")
 	flag.StringVar(&s.only, "only", "", "run only the cases whose name contains one of these comma-separated words")
 	flag.Var(&s.shapes, "shapes", "measure only these comma-separated `shapes` in the cases shapes, quota and chain")
-	flag.TextVar(&s.rows, "rows", regexp.MustCompile(""), "measure only the rows of the case guards that match this `regexp`")
+	flag.TextVar(&s.rows, "rows", regexp.MustCompile(""), "measure only the rows of the cases guards and jobs that match this `regexp`")
 	flag.StringVar(&s.logs, "logs", "", "keep fwatchdog's log of each run of the case guards, and weir's log of a failed run of many, in this `directory`")
 	flag.DurationVar(&s.time, "time", 500*time.Millisecond, "duration of a measurement; wrk rounds it up to seconds")
 	flag.IntVar(&s.rounds, "rounds", 0, "measurements of each system in a case; by default 3 to 11, depending on the case")

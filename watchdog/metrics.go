@@ -15,7 +15,9 @@ import (
 	"github.com/weir-run/weir/internal/base/contract"
 	"github.com/weir-run/weir/internal/fwatchdog/activity"
 	"github.com/weir-run/weir/internal/fwatchdog/admission"
+	"github.com/weir-run/weir/internal/fwatchdog/call"
 	"github.com/weir-run/weir/internal/fwatchdog/guard"
+	"github.com/weir-run/weir/internal/host/proctable"
 	"github.com/weir-run/weir/internal/host/resource"
 )
 
@@ -98,6 +100,7 @@ var metricFamilies = []metricFamily{
 	{contract.MetricCallDrainSeconds, "gauge", "limit", "How long asynchronous calls may run after SIGTERM, by a `shutdown_timeout` that is set or by the pod's `grace_period`; 0 for a limit that does not apply or is not known yet."},
 	{contract.MetricDrainRisk, "gauge", "cause", "1 if SIGTERM could now end a request early: `exec_timeout` sets no total limit, `shutdown_timeout` is shorter, `streams` are open, or requests are `waiting`."},
 	{contract.MetricCPUSeconds, "counter", "", "CPU seconds of the container, from its cgroup; outside a container, CPU seconds of the watchdog and the handler."},
+	{contract.MetricRunnableThreads, "gauge", "", "Threads of the handler that have a processor or wait for one; 0 while no asynchronous call runs. Only in a pod."},
 	{contract.MetricLogLinesDropped, "counter", "", "Log lines, including those of the handler, that were dropped because nobody read them."},
 	{contract.MetricAsleep, "gauge", "", "1 while the handler sleeps, wakes or restarts. The `watchdog_handler_` metrics exist only if the handler may sleep or restart."},
 	{contract.MetricHandlerBusy, "gauge", "cause", "1 while `cpu`, `port`, `lock` or an open `request` keeps the handler awake."},
@@ -181,6 +184,21 @@ func (m *metrics) registerCrashMetrics() {
 func (m *metrics) registerAbandonedGauge(count func() int64) {
 	m.registry.MustRegister(prometheus.NewGaugeFunc(prometheus.GaugeOpts{Name: contract.MetricAbandonedRequests, Help: metricHelp(contract.MetricAbandonedRequests)},
 		func() float64 { return float64(count()) }))
+}
+
+// registerThreadGauge adds the gauge from which weir learns how many calls keep a pod busy. On one machine, weir counts by itself.
+func (m *metrics) registerThreadGauge(calls *call.AsyncCalls) {
+	if !calls.InPod || !proctable.CanCountRunnable() {
+		return
+	}
+	m.registry.MustRegister(prometheus.NewGaugeFunc(prometheus.GaugeOpts{Name: contract.MetricRunnableThreads, Help: metricHelp(contract.MetricRunnableThreads)},
+		func() float64 {
+			if !calls.AnyRunning() { // the count reads two files for each thread
+				return 0
+			}
+			threads, _ := proctable.CountRunnable(os.Getpid())
+			return float64(threads)
+		}))
 }
 
 // registerGuardMetrics adds the metrics of the need for memory, and of pauses.

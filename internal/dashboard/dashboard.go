@@ -96,8 +96,10 @@ type overview struct {
 	Version string `json:"version"`
 	Async   bool   `json:"async"`
 	// Warning says why the functions are incomplete.
-	Warning   string        `json:"warning,omitempty"`
-	Functions []functionRow `json:"functions"`
+	Warning string `json:"warning,omitempty"`
+	// StoreProblems are those of api.API.
+	StoreProblems []string      `json:"storeProblems,omitempty"`
+	Functions     []functionRow `json:"functions"`
 }
 
 type functionRow struct {
@@ -108,15 +110,17 @@ type functionRow struct {
 	// Fixed: weir cannot scale the function.
 	Fixed bool `json:"fixed,omitempty"`
 	// Problem is why pods do not start, or else a recent OOM kill, or else the ReplicaProblem.
-	Problem string                `json:"problem,omitempty"`
-	Memory  function.MemoryStatus `json:"memory,omitzero"`
-	Async   api.AsyncStatus       `json:"async,omitzero"`
+	Problem   string                `json:"problem,omitempty"`
+	Memory    function.MemoryStatus `json:"memory,omitzero"`
+	Async     api.AsyncStatus       `json:"async,omitzero"`
+	AsyncRows []api.Row             `json:"asyncRows,omitempty"`
+	AsyncHint string                `json:"asyncHint,omitempty"`
 	// Activity is nil if it is unknown.
 	*autoscaler.Activity
 }
 
 func (cfg Config) serveOverview(w http.ResponseWriter, r *http.Request) {
-	o := overview{Version: cfg.Version, Async: cfg.Async, Functions: []functionRow{}}
+	o := overview{Version: cfg.Version, Async: cfg.Async, StoreProblems: cfg.API.StoreProblems(), Functions: []functionRow{}}
 	activities, err := cfg.Activities(r.Context(), r.URL.Query().Get("details"))
 	if !cfg.Ready() {
 		o.Warning = "weir has not read the list of functions yet. See its log if this persists."
@@ -127,6 +131,7 @@ func (cfg Config) serveOverview(w http.ResponseWriter, r *http.Request) {
 		fn := e.Function()
 		row := functionRow{Name: fn.Ref.String(), Replicas: fn.Replicas, Ready: e.StartedPodCount(), Max: fn.Spec.Max, Fixed: fn.Fixed,
 			Problem: e.NotStartedReason(), Memory: fn.Memory, Async: cfg.API.AsyncStatus(fn.Ref)}
+		row.AsyncRows, row.AsyncHint = row.Async.Rows(row.Name), row.Async.Hint()
 		if row.Problem == "" && fn.OOMKill.IsRecent(time.Now()) {
 			row.Problem = fn.OOMKill.String()
 		}

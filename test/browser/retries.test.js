@@ -25,7 +25,7 @@ test('the dashboard shows the calls that wait for the end of an outage', async t
   await shows('#functions small.problem', /; \d+ calls wait for a retry \(outage\)$/);
   await shows('[data-key=Retries] dd', /^\d+ calls wait for a retry; [\d.]+ start per second$/);
   await shows('[data-key="Retries slowed"] dd', 'all calls fail, the last with status 500');
-  await shows('[data-key="Stops waiting"] dd', /\d:\d\d.*; then failing calls become dead letters$/);
+  await shows('[data-key="Stops waiting"] dd', /^in \d+m\d+s; then failing calls become dead letters$/);
   await shows('[data-key="What to do"] dd', 'raise weir/retry-max-wait');
 
   rmSync(`${weir.dir}/down`);
@@ -46,7 +46,8 @@ test('the dashboard shows how far the async calls are', async t => {
   await logIn(page, weir);
   await page.getByRole('link', { name: 'slow' }).click();
   for (let i = 0; i < 100; i++) await weir.call('/async-function/slow');
-  await shows('Async calls', /^\d\d queued, 1 running, 0 retrying, [1-9]\d* dead$/);
+  await shows('Async calls', /^\d\d queued, 1 running, 0 retrying, [1-9]\d* dead; see weir calls /);
+  await shows('Held back', /^to 1 at once by weir\/async-concurrency$/);
   await shows('Rate', /^[\d.]+ calls end per second$/);
   await shows('Time left', /^about \d+m\d+s$/);
 });

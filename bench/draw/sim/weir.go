@@ -27,7 +27,7 @@ func newWeir(s *simulation) scaler {
 	w := &weir{sim: s, fleet: fleet.New(fleet.Config{Log: log})}
 	w.autoscaler = autoscaler.New(autoscaler.Config{
 		Fleet: w.fleet, Provider: w, Counters: w, LocalDemand: w.report, Now: s.clock, Log: log,
-		Backlog: func(function.Ref) int { return len(s.queue) },
+		Backlog: func(function.Ref) fleet.Backlog { return fleet.Backlog{Ready: len(s.queue)} },
 	})
 	w.updateFleet()
 	return w

@@ -218,6 +218,8 @@ const (
 	MetricRestartSeconds      = "watchdog_handler_restart_seconds_total"
 	MetricWakes               = "watchdog_handler_wakes_total"
 	MetricWakeSeconds         = "watchdog_handler_wake_seconds"
+	// MetricRunnableThreads is the number of the handler's threads that have a processor or wait for one.
+	MetricRunnableThreads = "watchdog_runnable_threads"
 	// MetricAbandonedRequests is the number of requests that have timed out or lost their client, and still hold a slot.
 	MetricAbandonedRequests = "watchdog_abandoned_requests"
 	// MetricCrashes counts the exits of a serving handler that fwatchdog has restarted. It is present with handler_restart.

@@ -48,6 +48,8 @@ type Config struct {
 	Retries func(function.Ref) queue.RetryStats
 	// Progress counts the asynchronous calls of a function. May be nil.
 	Progress func(function.Ref) queue.Progress
+	// Notices returns the recent notices of the store. May be nil.
+	Notices func() []queue.StoreNotice
 	// AsyncMaxBody limits the body of an asynchronous call, in bytes. 0 selects DefaultAsyncMaxBody.
 	AsyncMaxBody int64
 	// AsyncCORS opens the asynchronous routes of all functions to the gateway's CORSOrigins, not only of those with Spec.CORS.

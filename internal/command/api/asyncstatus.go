@@ -35,6 +35,19 @@ func (a *API) AsyncStatus(ref function.Ref) (s AsyncStatus) {
 	return s
 }
 
+// StoreProblems says which parts of the store are full, and which calls have no function. It does not wait for the store.
+func (a *API) StoreProblems() (texts []string) {
+	if a.cfg.Notices == nil {
+		return nil
+	}
+	for _, n := range a.cfg.Notices() {
+		if n.Kind != queue.NoticeCallbacks { // some wait on any busy day
+			texts = append(texts, n.Text)
+		}
+	}
+	return texts
+}
+
 func explainRetries(r queue.RetryStats) RetryStatus {
 	if r.Waiting == 0 {
 		return RetryStatus{}

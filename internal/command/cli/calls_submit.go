@@ -18,6 +18,7 @@ import (
 	"golang.org/x/net/http/httpguts"
 
 	"github.com/weir-run/weir/internal/base/contract"
+	"github.com/weir-run/weir/internal/command/api"
 	"github.com/weir-run/weir/internal/command/client"
 	"github.com/weir-run/weir/internal/command/dataset"
 )
@@ -143,7 +144,9 @@ func submit(cmd *cobra.Command, f client.Function, cfg dataset.Config) error {
 	cfg.Encode = func(to io.Writer, r dataset.Result) error { return printJSON(to, r, "") }
 	run := dataset.New(cfg)
 	stopShowing := screen.show(run.Progress)
+	stopNoting := noteHolds(ctx, f, screen.notef)
 	err := run.Execute(ctx)
+	stopNoting()
 	stopShowing()
 	p := run.Progress()
 	switch {
@@ -194,7 +197,7 @@ func noteRetention(cmd *cobra.Command, weir *client.Client) {
 		return
 	}
 	printNote(cmd, "the calls are kept until the function has run none for %s (WEIR_ASYNC_MAX_AGE). Each result is kept for %s (WEIR_ASYNC_RESULT_TIME), or less if the results fill their store",
-		roughDuration(s.MaxAgeSeconds), roughDuration(s.ResultSeconds))
+		api.RoughDuration(s.MaxAgeSeconds), api.RoughDuration(s.ResultSeconds))
 }
 
 // resumeAdvice is for a run that has ended early.

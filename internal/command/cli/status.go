@@ -127,7 +127,7 @@ func statusTable(functions []client.Function, states []*client.Description, seve
 		if d == nil {
 			continue
 		}
-		status := joinNonEmpty("; ", explainReplicas(d), retriesHint(d.Async.Retries), keysHint(d.Keys))
+		status := joinNonEmpty("; ", explainReplicas(d), d.Async.Hint(), keysHint(d.Keys))
 		if hasAbortedStart(d) || d.Async.Retries.Slowed != "" {
 			status += "; see weir status " + functions[i].Name
 		}
@@ -209,11 +209,12 @@ func statusDetails(f client.Function, d *client.Description) *table {
 	if h := d.Hibernation; h.Wakes > 0 {
 		t.addField("Wake-ups", fmt.Sprintf("%d from hibernation; the last took %.0fms", h.Wakes, 1000*h.LastWakeSeconds))
 	}
-	addQueueProgressRows(t, f.Name, d.Async.Calls)
+	for _, row := range d.Async.Rows(f.Name) {
+		t.addField(row.Label, row.Text)
+	}
 	if e.Backlog > 0 && d.Async.Calls.Queued == 0 { // an older weir has only this number
 		t.addField("Waiting calls", strconv.Itoa(e.Backlog))
 	}
-	addRetryRows(t, d.Async.Retries)
 	t.addField("URL", f.Client.URL+"/function/"+f.Name)
 	if e.Why != explainReplicas(d) {
 		t.addField("Details", e.Why)

@@ -17,6 +17,8 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/weir-run/weir/internal/base/wait"
+	"github.com/weir-run/weir/internal/host/proctable"
+	"github.com/weir-run/weir/internal/host/resource"
 	"github.com/weir-run/weir/internal/scale/fleet"
 	"github.com/weir-run/weir/internal/scale/queue"
 	"github.com/weir-run/weir/internal/scale/queue/jetstream"
@@ -115,6 +117,12 @@ func (w *Server) queueConfig(store queue.Store) queue.Config {
 			Allow: splitList(s.CallbackAllow), DenyPrivate: s.CallbackDenyPrivate, Own: w.ownHosts(), Namespace: w.namespace,
 			Timeout: s.CallbackTimeout, MaxBody: s.CallbackMaxBody,
 		},
+	}
+	if w.countRunnable == nil {
+		config.SampleThreads = podSampler{w.scraper}.sample
+	} else if proctable.CanCountRunnable() {
+		config.Processors = resource.Processors()
+		config.SampleThreads = machineSampler{config.Processors, w.countRunnable}.sample
 	}
 	config.Callbacks.Retry.Attempts = s.CallbackAttempts
 	if config.ResultSize == 0 {

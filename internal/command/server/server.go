@@ -147,7 +147,7 @@ func New(s *Config, o Options) (_ *Server, err error) {
 	if s.hasStore() {
 		w.async = w.newQueue()
 		apiConfig.Async = func(ctx context.Context) (api.AsyncQueue, error) { return w.async.Queue(ctx) }
-		apiConfig.Retries, apiConfig.Progress = w.async.Retries, w.async.Progress
+		apiConfig.Retries, apiConfig.Progress, apiConfig.Notices = w.async.Retries, w.async.Progress, w.async.Notices
 		autoscalerConfig.Backlog = w.async.Backlog
 	}
 	autoscalerConfig.LocalDemand, autoscalerConfig.Wake = w.gateway.Dispatchers().Report, w.gateway.Dispatchers().Wake

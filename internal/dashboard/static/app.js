@@ -1,8 +1,6 @@
 // The dashboard reads the state of weir once a second, and changes only the elements that differ, so that
 // focus and selected text stay. Texts from weir are never parsed as HTML.
 
-import { progressFacts, retriesFacts, retriesHint } from './calls.js';
-
 const refreshInterval = 1000; // ms
 const requestTimeout = 15000; // ms
 const functionsPerPage = 50;
@@ -178,7 +176,7 @@ function showFunctions() {
     row.classList.toggle('selected', f.name === selectedName());
     $('a', row).href = `#${f.name}`;
     setText($('a', row), f.name);
-    setText($('small', row), join('; ', f.summary ?? f.problem ?? f.why, retriesHint(f.async?.retries)), f.problem || f.async?.retries?.slowed);
+    setText($('small', row), join('; ', f.summary ?? f.problem ?? f.why, f.asyncHint), f.problem || f.async?.retries?.slowed);
     setText(row.cells[2], `${f.ready}/${f.replicas}`, f.problem);
     setText(row.cells[3], number(f.running));
     setText(row.cells[4], number(f.waiting));
@@ -222,8 +220,7 @@ function showSelected() {
     ...(f?.facts ?? []),
     { label: 'Replicas', text: f && `${f.ready} of ${f.replicas} ready` },
     { label: 'Failed', text: failed, isProblem: failures?.failed > 0 },
-    ...progressFacts(f?.async?.calls),
-    ...retriesFacts(f?.async?.retries, time),
+    ...(f?.asyncRows ?? []),
     ...(f?.memory ? memoryFacts(f.memory) : []),
     { label: 'Waited for memory', text: f?.memoryWait && memoryWaitDetails(f.memoryWait) },
   ]);
@@ -305,7 +302,7 @@ const polls = [
     overview = response;
     overview.functions.flatMap(f => [f, ...(f.samples ?? [])]).forEach(countHeldAsWaiting);
     $('main').classList.remove('stale');
-    setText($('#warning'), overview.warning ?? '');
+    setText($('#warning'), join('\n', overview.warning, ...(overview.storeProblems ?? [])));
     setText($('#version'), overview.version);
     showFunctions();
     showSelected();

@@ -1,9 +1,32 @@
 package resource
 
 import (
+	"fmt"
 	"io/fs"
+	"runtime"
 	"sync"
 )
+
+// Processors returns how many processors this process and its children may use, by their affinity and the quotas of their
+// cgroups. A quota is rounded up. GOMAXPROCS would not do: the user can set it, and a quota never lowers it below 2.
+func Processors() int { return withinQuota(newHostFS(), runtime.NumCPU()) }
+
+func withinQuota(root fs.FS, processors int) int {
+	c := &cgroup{fileReader: fileReader{root: root}, controller: "cpu"}
+	_ = c.locate() // there are no dirs after an error
+	for _, dir := range c.dirs {
+		text := ""
+		for _, name := range []string{"cpu.max", "cpu.cfs_quota_us", "cpu.cfs_period_us"} { // version 2 has only the first, and 1 the others
+			content, _ := fs.ReadFile(root, dir+"/"+name)
+			text += string(content) + " "
+		}
+		var quota, period int
+		if _, err := fmt.Sscan(text, &quota, &period); err == nil && quota > 0 && period > 0 {
+			processors = min(processors, (quota+period-1)/period)
+		}
+	}
+	return processors
+}
 
 // NewCgroupCPUFunc returns a function that reads the CPU seconds of the cgroup of this
 // process, and is safe for concurrent use. It returns nil if that cgroup cannot be

@@ -38,3 +38,20 @@ func TestCPUIsThatOfOwnCgroup(t *testing.T) {
 		}
 	}
 }
+
+func TestQuotaLimitsTheProcessors(t *testing.T) {
+	for want, files := range map[int]map[string]string{
+		1: {"pod/cpu.max": "50000 100000\n"},
+		3: {"pod/cpu.max": "max 100000\n", "cpu.max": "250000 100000\n"},
+		4: {"pod/cpu.cfs_quota_us": "400000\n", "pod/cpu.cfs_period_us": "100000\n"},
+		8: {"pod/cpu.cfs_quota_us": "-1\n", "pod/cpu.cfs_period_us": "100000\n", "cpu.max": "9900000 100000\n"},
+	} {
+		root := fstest.MapFS{"proc/self/cgroup": {Data: []byte("0::/pod")}, "proc/self/mountinfo": {Data: []byte("35 31 0:32 / /cg rw - cgroup2 none rw\n")}}
+		for file, text := range files {
+			root["cg/"+file] = &fstest.MapFile{Data: []byte(text)}
+		}
+		if got := withinQuota(root, 8); got != want {
+			t.Errorf("%q: got %d, want %d", files, got, want)
+		}
+	}
+}

@@ -25,6 +25,7 @@ type container struct {
 	// hasProbe: it has a readiness or startup probe.
 	hasProbe    bool
 	maxInflight int
+	processors  int // the CPU limit, rounded up
 
 	// The state of the container is empty in a template.
 	ready    bool
@@ -50,6 +51,7 @@ func ContainersOf(annotations map[string]string, ordinary, init []corev1.Contain
 			name: unique.Make(c.Name), ports: portsOf(c), native: native, maxInflight: maxInflight(c.Env),
 			isDefault:   c.Name != "" && c.Name == annotations[defaultContainerKey],
 			hasProbe:    c.ReadinessProbe != nil || c.StartupProbe != nil,
+			processors:  int(c.Resources.Limits.Cpu().Value()),
 			hasSettings: hasFunctionEnvVars(c),
 		})
 	}

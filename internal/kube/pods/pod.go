@@ -96,12 +96,14 @@ func (p *Pod) ApplyPortRule(r *PortSelectionRule) {
 	}
 	c := &p.containers[i]
 	p.container, p.Info.MaxInflight, p.Info.RunningSince = c.name, c.maxInflight, c.runningSince
+	p.Info.Processors = c.processors
 	p.setObserverPorts()
 	restarts := c.restarts
 	p.Info.Failure = c.failure
 	// A sidecar may receive the requests first.
 	if j := slices.IndexFunc(p.containers, func(c container) bool { return c.listensOn(p.port) }); j >= 0 && j != i {
 		p.Info.MaxInflight = cmp.Or(p.containers[j].maxInflight, c.maxInflight)
+		p.Info.Processors = p.containers[j].processors
 		restarts += p.containers[j].restarts
 		p.Info.Failure = cmp.Or(c.failure, p.containers[j].failure)
 	}

@@ -37,7 +37,7 @@ type cluster struct {
 	events  []function.Event
 	busy    []map[string]int                                              // arguments of ProtectPods
 	scale   func(ctx context.Context, replicas int, version string) error // returns the error of a write; may be nil
-	backlog func(function.Ref) int
+	backlog func(function.Ref) fleet.Backlog
 	version int
 	// change, if set, changes what the provider knows of a pod. It returns the pod's status, or nil for the usual one.
 	change func(*function.Pod) *fleet.PodStatus
@@ -475,11 +475,16 @@ func TestAutoscalerDoesNotReadWatchdogsAtURLs(t *testing.T) {
 func (c *cluster) setBacklog(calls int64) *atomic.Int64 {
 	n := new(atomic.Int64)
 	n.Store(calls)
-	c.backlog = func(ref function.Ref) int {
+	most := c.fn.Spec.AsyncConcurrency
+	c.backlog = func(ref function.Ref) fleet.Backlog {
 		if ref != c.fn.Ref {
-			return 1000
+			return fleet.Backlog{Ready: 1000}
 		}
-		return int(n.Load())
+		b := fleet.Backlog{Ready: int(n.Load())}
+		if most > 0 {
+			b.HoldBeyond(most)
+		}
+		return b
 	}
 	return n
 }

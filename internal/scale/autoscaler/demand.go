@@ -53,10 +53,11 @@ type demandCollector struct {
 // collect sets c.demand. If all is true it reads every pod instead of a sample, but
 // no pod twice.
 func (c *demandCollector) collect(ctx context.Context, all bool) {
+	backlog := c.a.backlog(c.fn.Ref)
 	c.demand = policy.Demand{
 		Replicas: c.fn.Replicas, PeersRead: c.peersRead, ExternallyScaled: c.fn.ExternallyScaled, Fixed: c.fn.Fixed, NeverScaled: c.fn.NeverScaled,
-		Created: c.fn.Created, LastEnd: c.t.lastEnd, Backlog: float64(c.a.backlog(c.fn.Ref)), Failing: c.fn.StartFailure() != "", Dependents: c.dependents,
-		StartTime: c.t.starts.typical,
+		Created: c.fn.Created, LastEnd: c.t.lastEnd, Failing: c.fn.StartFailure() != "", Dependents: c.dependents,
+		StartTime: c.t.starts.typical, Backlog: float64(backlog.Ready), HeldBacklog: float64(backlog.Held), CallsPerPod: backlog.PerPod,
 	}
 	c.inFlight, c.rejected = make(map[string]int, len(c.pods)), 0
 	c.progress, c.hasLight, c.failedScrape = podProgress{}, map[string]bool{}, nil
@@ -73,6 +74,7 @@ func (c *demandCollector) collect(ctx context.Context, all bool) {
 	for _, p := range c.pods {
 		if p.State() == fleet.PodStarted {
 			d.Started++
+			d.Calls += float64(c.callsIn(p))
 			if p.Info().Draining {
 				draining++
 			}

@@ -132,7 +132,7 @@ func (t *sessionTracker) addRequests(c *demandCollector) {
 	}
 	t.atGateways = t.atGateways*requestSumDecay + all
 	t.inPods = t.inPods*requestSumDecay + inPods
-	t.backlog = t.backlog*requestSumDecay + c.demand.Backlog
+	t.backlog = t.backlog*requestSumDecay + c.demand.Backlog - c.demand.HeldBacklog
 	t.tagged = t.tagged*requestSumDecay + tagged
 	t.untagged = t.untagged*requestSumDecay + untagged
 	if t.untagged < t.tagged*negligibleShare {

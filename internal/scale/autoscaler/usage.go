@@ -33,7 +33,7 @@ func (a *Autoscaler) Usages() map[function.Ref]Usage {
 	uses := map[function.Ref]Usage{}
 	for entry := range a.cfg.Fleet.All() {
 		ref := entry.Function().Ref
-		u := Usage{Waiting: a.backlog(ref)}
+		u := Usage{Waiting: a.backlog(ref).Ready}
 		for _, g := range demand[ref.String()] {
 			d := g.demand
 			u.Running, u.Pods = d.Running, d.Pods

@@ -1,11 +1,9 @@
 package dispatch
 
 import (
-	"math"
 	"slices"
 	"time"
 
-	"github.com/weir-run/weir/internal/base/function"
 	"github.com/weir-run/weir/internal/scale/fleet"
 )
 
@@ -15,13 +13,7 @@ func (c *selectionCriteria) asyncQuota(p *endpoint) int {
 	if p.pod.IsDraining() && (!p.pod.Info().BlocksSuccessor || p.calls == p.lateCalls) {
 		return 0
 	}
-	limit := p.pod.ConcurrencyLimit()
-	switch most := c.spec.AsyncPerReplica; {
-	case most > 0 && (limit <= 0 || most < limit):
-		limit = most
-	case limit <= 0:
-		limit = c.defaultAsyncLimit()
-	}
+	limit, _ := p.pod.CallLimit()
 	switch {
 	case !c.spec.AsyncRate.IsSet():
 		return c.gatewayQuota(p, limit)
@@ -37,15 +29,6 @@ func (c *selectionCriteria) asyncQuota(p *endpoint) int {
 // gatewayQuota returns this gateway's share of a pod's limit.
 func (c *selectionCriteria) gatewayQuota(p *endpoint, limit int) int {
 	return fleet.InstanceQuota(limit, c.rank, c.gateways, p.pod.Info().UID)
-}
-
-// defaultAsyncLimit returns how many asynchronous calls a pod without a limit gets at
-// once: the function's target, if that is a number of requests at once.
-func (c *selectionCriteria) defaultAsyncLimit() int {
-	if c.spec.Type == function.ScaleTypeRPS || c.spec.Type == function.ScaleTypeCPU {
-		return function.DefaultRequestTarget
-	}
-	return max(1, int(math.Ceil(c.spec.TargetPerReplica(0))))
 }
 
 // HasAsyncQuota reports whether this gateway may send asynchronous calls to the function.

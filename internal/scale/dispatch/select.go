@@ -132,6 +132,7 @@ func (ps *endpoints) currentLimitOf(p *endpoint, hasFreeSlot bool, now time.Time
 
 // choose returns the endpoint for one more request, or nil if there is none:
 //   - without a limit on the pods, the less loaded of two random ones,
+//     but for a call in pods with a CPU limit the least loaded, because the queue may allow only two for each,
 //   - with a limit up to binPackingLimit, the first with a free slot,
 //   - otherwise the next one with a free slot, in turn.
 //
@@ -147,6 +148,8 @@ func (ps *endpoints) choose(e *fleet.Entry, now time.Time, class slotClass) *end
 	c := ps.criteria(e, now)
 	c.class = class
 	switch running, _ := c.limits(first); {
+	case running == 0 && first.pod.Info().Processors > 0 && (class == classAsyncCall || class == classPrioritizedAsyncCall):
+		return ps.leastLoaded(&c)
 	case running == 0:
 		if p := ps.lessLoadedOfTwo(&c); p != nil {
 			return p
@@ -218,6 +221,17 @@ func (ps *endpoints) lessLoadedOfTwo(c *selectionCriteria) *endpoint {
 		return q
 	}
 	return nil
+}
+
+// leastLoaded returns the least loaded of the endpoints with the best availability, or nil.
+func (ps *endpoints) leastLoaded(c *selectionCriteria) (best *endpoint) {
+	most := slotUnavailable
+	for _, p := range ps.all {
+		if a := ps.availability(p, c); a > most || best != nil && a == most && p.load() < best.load() {
+			best, most = p, a
+		}
+	}
+	return best
 }
 
 // firstFree returns the first endpoint that is available, starting at the given index. If

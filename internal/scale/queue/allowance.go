@@ -4,24 +4,8 @@ import (
 	"math"
 	"time"
 
+	"github.com/weir-run/weir/internal/base/function"
 	"github.com/weir-run/weir/internal/scale/fleet"
-)
-
-// Hold says why no further call of a function starts.
-type Hold string
-
-// The holds.
-const (
-	NoHold          Hold = ""
-	HoldNotRunning  Hold = "not-running" // before Queue.Run
-	HoldNoFunction  Hold = "no-function"
-	HoldStopped     Hold = "stopped"     // weir/stopped
-	HoldRefused     Hold = "refused"     // the last calls were rejected before they reached a handler
-	HoldFullStore   Hold = "full-store"  // the callbacks of the last calls wait for room
-	HoldSlowStore   Hold = "slow-store"  // too many outcomes are being stored
-	HoldConcurrency Hold = "concurrency" // weir/async-concurrency
-	HoldRate        Hold = "rate"        // weir/async-rate, which another instance may be enforcing
-	HoldSlots       Hold = "slots"       // enough calls wait in the gateway, or the slots belong to other instances
 )
 
 // allowance is the answer to whether this instance may start calls of a function.
@@ -36,14 +20,14 @@ type allowance struct {
 	again time.Time
 	// hold is set unless calls is positive.
 	hold Hold
-	// backlog is how many calls the autoscaler should provide replicas for, in all instances.
-	backlog int
+	// backlog is for the autoscaler.
+	backlog fleet.Backlog
 }
 
 // allowance applies all rules that limit the start of a function's calls. An allowed call can still be delayed: the pacer
 // may hold a retry, and the gateway must find a slot. It may be called from any goroutine.
 func (f *functionQueue) allowance(now time.Time) allowance {
-	e, a := f.entry(), allowance{backlog: f.readyCount()}
+	e, a := f.entry(), allowance{backlog: fleet.Backlog{Ready: f.readyCount()}}
 	f.mu.Lock()
 	refusedUntil := f.refusedUntil
 	f.mu.Unlock()
@@ -57,7 +41,7 @@ func (f *functionQueue) allowance(now time.Time) allowance {
 	case refusedUntil.After(now):
 		a.hold, a.again = HoldRefused, refusedUntil
 	case f.awaitingRoom.Load() >= maxCallsAwaitingRoom:
-		a.hold, a.backlog = HoldFullStore, 0 // more replicas would not help
+		a.hold, a.backlog.Ready = HoldFullStore, 0 // more replicas would not help
 	case f.settling.Load() >= maxPendingOutcomes:
 		a.hold = HoldSlowStore
 	case f.isRateKeptElsewhere(e):
@@ -66,8 +50,13 @@ func (f *functionQueue) allowance(now time.Time) allowance {
 		a.hold = HoldSlots
 	}
 	if e != nil && e.Function().Spec.Access.NeedsKey && e.Function().Replicas == 0 {
-		a.backlog = 0 // a call without a key must not wake it; the gateway wakes it after refuseUnchecked
+		a.backlog.Ready = 0 // a call without a key must not wake it; the gateway wakes it after refuseUnchecked
 	}
+	if e == nil {
+		return a
+	}
+	launched, waiting := int(f.launched.Load()), int(f.waiting.Load())
+	most, hold := f.mostAtOnce(e, launched, &a.backlog)
 	if a.hold != NoHold {
 		return a
 	}
@@ -76,14 +65,7 @@ func (f *functionQueue) allowance(now time.Time) allowance {
 		a.mostFetched = math.MaxInt
 	}
 	spec := &e.Function().Spec
-	launched, waiting := int(f.launched.Load()), int(f.waiting.Load())
-	if most := spec.AsyncConcurrency; most > 0 {
-		if !spec.AsyncRate.IsSet() {
-			rank, instances := f.q.instanceRank()
-			most = fleet.InstanceQuota(most, rank, instances, f.ref.String())
-		}
-		a.limit(most-launched, HoldConcurrency)
-	}
+	a.limit(most-launched, hold)
 	// The queue counts no slots, because its count would lag behind the dispatcher's. One call waits in the gateway, plus one
 	// for every two that run. More would fill few additional slots, and inflate the load that the autoscaler sees.
 	a.limit(1+(launched-waiting)/2-waiting+int(f.inTransit.Load()), HoldSlots)
@@ -95,6 +77,28 @@ func (f *functionQueue) allowance(now time.Time) allowance {
 		a.mostFetched, a.again = min(a.mostFetched, soon-waiting), again
 	}
 	return a
+}
+
+// mostAtOnce returns how many calls this instance may have launched, and why. It tells b what that means for the replicas.
+func (f *functionQueue) mostAtOnce(e *fleet.Entry, launched int, b *fleet.Backlog) (int, Hold) {
+	fn := e.Function()
+	rank, instances := f.q.instanceRank()
+	if fn.Spec.AsyncRate.IsSet() { // see isRateKeptElsewhere
+		rank, instances = 0, 1
+	}
+	if most := fn.Spec.AsyncConcurrency; most > 0 {
+		b.HoldBeyond(most - launched - int(f.inSlotElsewhere.Load()))
+		return fleet.InstanceQuota(most, rank, instances, f.ref.String()), HoldConcurrency
+	}
+	l := f.concurrency.Limits(e, f.q.cfg.Processors, rank, instances)
+	b.PerPod = l.PerPod
+	if fn.Kind == function.KindProcess { // another replica brings no processors
+		b.HoldBeyond(l.ByProcessors - launched)
+	}
+	if l.ByTimeouts < l.ByProcessors {
+		return l.ByTimeouts, HoldTimeouts
+	}
+	return l.ByProcessors, HoldProcessors
 }
 
 // isRateKeptElsewhere reports whether the function has a rate, and another instance starts all its calls. Several instances

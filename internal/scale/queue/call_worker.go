@@ -9,7 +9,8 @@ import (
 
 // callStarter gives the calls of a function to the gateway.
 type callStarter struct {
-	w *worker
+	w       *worker
+	sampler threadSampler
 	// lastStart is when the gateway last returned a call that had reached a handler.
 	lastStart time.Time
 }
@@ -24,12 +25,16 @@ func (s *callStarter) start(now time.Time) (fetch int, again time.Time) {
 	s.redeliverHeld(receipts)
 	w.throughput.decay(now)
 	f.inTransit.Store(int64(w.callsReadingRecords()))
+	sampleAt := s.sampler.sampleIfDue(f, e, now)
 	a := f.allowance(now)
+	if a.hold == HoldTimeouts && a.calls < 0 { // or they would take the slots of the calls that time out
+		s.withdrawWaiting()
+	}
 	launched := s.launchPrefetched(e, a.calls, now)
 	if most := a.mostFetched - launched - len(w.prefetched); most > 0 {
 		fetch = min(most, w.fetchCount(a.room-launched, len(w.launched)-int(f.waiting.Load()), len(w.prefetched), w.prefetchedBytes))
 	}
-	return fetch, wait.Earlier(recallAt, a.again)
+	return fetch, wait.Earlier(sampleAt, wait.Earlier(recallAt, a.again))
 }
 
 // launchPrefetched launches up to most calls. It ends the canceled and expired ones, and requeues those that have waited
@@ -74,10 +79,15 @@ func (j *job) runCall(e *fleet.Entry) jobDecision {
 	return r
 }
 
-func (s *callStarter) suspend(now time.Time) {
+// withdrawWaiting requeues the calls that wait in the gateway.
+func (s *callStarter) withdrawWaiting() {
 	for j := range s.w.launched {
 		j.withdrawFromGateway()
 	}
+}
+
+func (s *callStarter) suspend(now time.Time) {
+	s.withdrawWaiting()
 	s.redeliverHeld(s.w.queue.pacer.releaseAllHeld(now))
 }
 

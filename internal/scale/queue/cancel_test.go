@@ -393,7 +393,7 @@ func TestSubmitFails(t *testing.T) {
 		if _, _, err := weir.Submit(canceled, &queue.Message{Function: fn}, ""); err == nil {
 			t.Error("Submit with a canceled context: got no error")
 		}
-		if got := weir.Backlog(fn); got > 2 {
+		if got := weir.Backlog(fn).Ready; got > 2 {
 			t.Errorf("got backlog %d, want at most 2", got)
 		}
 	})

@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/weir-run/weir/internal/scale/fleet"
+	"github.com/weir-run/weir/internal/scale/queue/concurrency"
 )
 
 // Config has the settings of a Queue. Limits that are zero have their defaults.
@@ -24,6 +25,10 @@ type Config struct {
 	Share func() (rank, instances int)
 	// MayHoldSlots reports whether requests that have timed out may still hold slots of a pod. It may be nil.
 	MayHoldSlots func(context.Context, *fleet.Pod) bool
+	// SampleThreads counts the runnable threads of a function. If it is nil, calls start regardless of the processors.
+	SampleThreads func(context.Context, *fleet.Entry) concurrency.Sample
+	// Processors is how many local replicas share. It is 0 if they cannot be sampled.
+	Processors int
 
 	// MaxAge is how long a call may wait for a handler.
 	MaxAge time.Duration
@@ -75,6 +80,7 @@ type Queue struct {
 	// room divides the space for items among the lanes, and deadLetterRoom the space for dead letters.
 	room, deadLetterRoom *roomKeeper
 	roomWaiters          roomWaiters
+	notices              atomic.Pointer[[]StoreNotice]
 
 	// fetchCtx ends when no more calls may be fetched.
 	fetchCtx    context.Context

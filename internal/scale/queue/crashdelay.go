@@ -35,6 +35,11 @@ func (a *Response) crashed() bool {
 	return a.Began && a.Status == http.StatusBadGateway && (a.Reason != "" || interrupted != "" && interrupted != contract.InterruptedConnection)
 }
 
+// timedOut reports whether a time limit of fwatchdog or weir has ended the attempt. A handler's own 504 does not count.
+func (a *Response) timedOut() bool {
+	return a.Status == http.StatusGatewayTimeout && a.Reason != "" || a.Header.Get(contract.HeaderTimeoutExceeded) != ""
+}
+
 // slotHeld returns how long an attempt that has timed out keeps its slot at most, or 0.
 func (a *Response) slotHeld() time.Duration {
 	held, _ := time.ParseDuration(a.Header.Get(contract.HeaderSlotHeld))

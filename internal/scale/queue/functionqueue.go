@@ -9,6 +9,7 @@ import (
 
 	"github.com/weir-run/weir/internal/base/function"
 	"github.com/weir-run/weir/internal/scale/fleet"
+	"github.com/weir-run/weir/internal/scale/queue/concurrency"
 )
 
 // functionQueue has all that this instance knows about one lane: the calls of a function, or the callbacks. It lasts as long as the
@@ -22,6 +23,8 @@ type functionQueue struct {
 	// starts enforces weir/async-rate. It outlives the worker, so that the rate also applies to calls that arrive one by
 	// one.
 	starts startRate
+	// concurrency limits the calls of a function without weir/async-concurrency.
+	concurrency concurrency.Controller
 	// newItems is signaled when the store may have more items, and changed for any other reason to wake the worker.
 	newItems, changed chan struct{}
 
@@ -30,6 +33,8 @@ type functionQueue struct {
 	fetched, launched, waiting, settling atomic.Int64
 	// inSlot counts the jobs that have a slot. It can be less than launched minus waiting while jobs are being requeued.
 	inSlot atomic.Int64
+	// inSlotElsewhere is the sum of inSlot that the other instances have last reported.
+	inSlotElsewhere atomic.Int64
 	// awaitingRoom counts the settling ones whose callbacks wait for room in the store.
 	awaitingRoom atomic.Int64
 	// inTransit is how many extra calls may be launched, to make up for those that count as waiting while they read their
@@ -113,6 +118,7 @@ func (f *functionQueue) observe(b Backlog) {
 	f.mu.Unlock()
 	if b.Items == 0 {
 		f.pacer.forgetHeld()
+		f.concurrency.ForgetTimeouts()
 		f.removeIfUnused()
 		return
 	}

@@ -13,6 +13,7 @@ import (
 
 	"github.com/weir-run/weir/internal/base/contract"
 	"github.com/weir-run/weir/internal/scale/fleet"
+	"github.com/weir-run/weir/internal/scale/queue/concurrency"
 )
 
 // saveRunningStateDelay is how long a call runs before its record says so. Other instances show a shorter call as
@@ -57,7 +58,8 @@ type job struct {
 	// hasSlot is true while the call has a slot in a pod. withdrawn is set if it was taken back from
 	// the gateway before it had one.
 	hasSlot, withdrawn bool
-	saveTimer          *time.Timer // calls saveRunningState
+	saveTimer          *time.Timer         // calls saveRunningState
+	attempt            concurrency.Attempt // as of when it got its slot
 	// hasEnded is true if the record says that the call has ended. Then the record must not change.
 	hasEnded bool
 	cancel   context.CancelCauseFunc // cancels the delivery to a pod
@@ -111,6 +113,7 @@ func (j *job) setHasSlot(hasSlot bool) {
 		j.queue.inSlot.Add(1)
 		rec.State, rec.Started = StateRunning, time.Now()
 		j.queue.starts.countStart(rec.Started)
+		j.attempt = j.queue.concurrency.Begin()
 		j.saveTimer = time.AfterFunc(saveRunningStateDelay, j.saveRunningState)
 		j.timer.Reset(j.q.cfg.MaxRun)
 	} else {
@@ -266,6 +269,9 @@ func (j *job) deliver(e *fleet.Entry) jobDecision {
 		if earlier > 0 {
 			j.q.metrics.retries.WithLabelValues(name).Inc()
 		}
+		if e.Function().Spec.AsyncConcurrency == 0 && j.adjustConcurrency(r.response, rec.Code) {
+			return r // weir has caused this timeout, so it is no sign of an outage
+		}
 		if since := pacer.recordAttempt(time.Now(), rules, earlier, r.response, j.took); r.action == actionRetryLater {
 			r.rec.OutageSince = since
 		}
@@ -273,6 +279,14 @@ func (j *job) deliver(e *fleet.Entry) jobDecision {
 	j.refused = !a.Began && r.action == actionRetryLater && j.q.runCtx.Err() == nil && r.rec.Refusals == 1
 	j.delay = r.delay
 	return r
+}
+
+// adjustConcurrency reports an attempt to the concurrency.Controller. lastStatus is that of the attempt before.
+func (j *job) adjustConcurrency(a *Response, lastStatus int) (timedOutInCrowd bool) {
+	if a.Status/100 == 2 {
+		j.queue.concurrency.Succeeded(j.took)
+	}
+	return a.timedOut() && j.queue.concurrency.TimedOut(j.attempt, j.took, lastStatus == http.StatusGatewayTimeout, j.queue.running())
 }
 
 // decideWithoutRun decides what happens to a call that must not run here.

@@ -13,6 +13,7 @@ import (
 
 	"github.com/weir-run/weir/internal/base/function"
 	"github.com/weir-run/weir/internal/base/wait"
+	"github.com/weir-run/weir/internal/scale/fleet"
 )
 
 // firstOpenTimeout is how long operations wait for the first attempt to open the store.
@@ -110,11 +111,11 @@ func (l *LazyQueue) Drain(ctx context.Context) error {
 }
 
 // Backlog is Queue.Backlog if the store is open.
-func (l *LazyQueue) Backlog(ref function.Ref) int {
+func (l *LazyQueue) Backlog(ref function.Ref) fleet.Backlog {
 	if q := l.queue.Load(); q != nil {
 		return q.Backlog(ref)
 	}
-	return 0
+	return fleet.Backlog{}
 }
 
 // Retries is Queue.Retries if the store is open.
@@ -131,6 +132,14 @@ func (l *LazyQueue) Progress(ref function.Ref) Progress {
 		return q.Progress(ref)
 	}
 	return Progress{}
+}
+
+// Notices is Queue.Notices if the store is open.
+func (l *LazyQueue) Notices() []StoreNotice {
+	if q := l.queue.Load(); q != nil {
+		return q.Notices()
+	}
+	return nil
 }
 
 // Describe sends nothing: the queue's metrics are unknown until it is open.

@@ -127,6 +127,7 @@ func (q *Queue) shareActivity(backlogs map[Lane]Backlog, jobsBefore map[Lane]int
 		if b := backlogs[f.lane]; b.Items > 0 {
 			sum = q.peers.addTo(own[f.lane], f.lane, b)
 		}
+		f.inSlotElsewhere.Store(int64(max(0, sum.Running-own[f.lane].Running)))
 		f.setStatus(sum.RetryStats, progressOf(backlogs[f.lane].Items, sum))
 	}
 	if _, instances := q.instanceRank(); instances > 1 && len(own) > 0 {

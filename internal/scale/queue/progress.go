@@ -23,7 +23,9 @@ type Progress struct {
 	// SecondsLeft is how long the other calls need at that rate, or 0 if it is unknown.
 	SecondsLeft float64 `json:"secondsLeft,omitempty"`
 	// Hold is why this instance starts none of the Queued calls.
-	Hold Hold `json:"-"`
+	Hold Hold `json:"hold,omitempty"`
+	// HeldBack explains the Hold, and names the setting that decides.
+	HeldBack string `json:"heldBack,omitempty"`
 	// HeldToRate is the value of weir/async-rate while that is the Hold.
 	HeldToRate string `json:"heldToRate,omitempty"`
 }
@@ -41,8 +43,11 @@ func (f *functionQueue) setStatus(retries RetryStats, p Progress) {
 	if p.Queued > 0 && f.lane != CallbackLane {
 		p.Hold = f.allowance(time.Now()).hold
 	}
-	if e := f.entry(); p.Hold == HoldRate && e != nil {
-		p.applyRate(e.Function().Spec.AsyncRate, retries)
+	if e := f.entry(); p.Hold != NoHold && e != nil {
+		p.HeldBack = p.Hold.explain(e.Function())
+		if p.Hold == HoldRate {
+			p.applyRate(e.Function().Spec.AsyncRate, retries)
+		}
 	}
 	f.mu.Lock()
 	defer f.mu.Unlock()

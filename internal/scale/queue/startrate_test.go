@@ -118,8 +118,8 @@ func TestSlowRateIsVisibleAndDelaysOnlyStarts(t *testing.T) {
 		ids := weir.submitCalls(3)
 		time.Sleep(time.Minute)
 		for _, weir := range env.started {
-			if p := weir.Progress(fn); p.Queued != 3 || p.HeldToRate != "the label" || p.SecondsLeft != 3*3600 || weir.Backlog(fn) != 3 {
-				env.t.Fatalf("got %+v and a backlog of %d", p, weir.Backlog(fn))
+			if p := weir.Progress(fn); p.Queued != 3 || p.HeldToRate != "the label" || p.SecondsLeft != 3*3600 || weir.Backlog(fn).Ready != 3 {
+				env.t.Fatalf("got %+v and a backlog of %d", p, weir.Backlog(fn).Ready)
 			}
 		}
 		if _, err := weir.Cancel(env.t.Context(), ids[0]); err != nil {

@@ -153,6 +153,14 @@ func (c *callbackSender) describeOldest(ctx context.Context) string {
 // noticeInterval is how often the log gets new notices.
 const noticeInterval = 10 * time.Second
 
+// Notices returns the notices of StoreStatus without waiting for the store. They are up to noticeInterval old.
+func (q *Queue) Notices() []StoreNotice {
+	if notices := q.notices.Load(); notices != nil {
+		return *notices
+	}
+	return nil
+}
+
 // logNotices logs each notice when it appears. Callbacks have their own messages.
 func (q *Queue) logNotices(ctx context.Context) {
 	logged := map[StoreNotice]bool{}
@@ -163,6 +171,7 @@ func (q *Queue) logNotices(ctx context.Context) {
 		if err != nil {
 			continue // pollBacklogs logs it
 		}
+		q.notices.Store(&status.Notices)
 		current := map[StoreNotice]bool{}
 		for _, n := range status.Notices {
 			key := StoreNotice{Kind: n.Kind, Function: n.Function}

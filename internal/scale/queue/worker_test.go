@@ -234,29 +234,29 @@ func TestBacklog(t *testing.T) {
 		for range 10 {
 			weir.submit(fn, nil)
 		}
-		if got := weir.Backlog(fn); got < 6 || got > 10 {
+		if got := weir.Backlog(fn).Ready; got < 6 || got > 10 {
 			t.Errorf("after Submit: got %d ready calls, want 6 to 10", got)
 		}
 		time.Sleep(time.Millisecond)
-		if got := weir.Backlog(fn); got != 6 {
+		if got := weir.Backlog(fn).Ready; got != 6 {
 			t.Errorf("two calls running, two waiting in the gateway: got %d ready calls, want 6", got)
 		}
 		for range 5 {
 			other.submit(fn, nil)
 		}
 		time.Sleep(1100 * time.Millisecond)
-		if got := weir.Backlog(fn); got != 11 {
+		if got := weir.Backlog(fn).Ready; got != 11 {
 			t.Errorf("got %d ready calls, want 11", got)
 		}
 		time.Sleep(10 * time.Second)
-		if got := weir.Backlog(fn); got != 9 {
+		if got := weir.Backlog(fn).Ready; got != 9 {
 			t.Errorf("got %d ready calls, want 9", got)
 		}
-		if got := weir.Backlog(function.Ref{Name: "other", Namespace: "ns"}); got != 0 {
+		if got := weir.Backlog(function.Ref{Name: "other", Namespace: "ns"}).Ready; got != 0 {
 			t.Errorf("function without calls: got %d ready calls, want 0", got)
 		}
 		env.waitFor("all have ended", 2*time.Minute, func() bool { return env.memory.Items() == 0 })
-		if got := weir.Backlog(fn); got != 0 {
+		if got := weir.Backlog(fn).Ready; got != 0 {
 			t.Errorf("after the last call: got %d ready calls, want 0", got)
 		}
 	})

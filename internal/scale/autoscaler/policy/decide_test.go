@@ -114,7 +114,10 @@ func TestReplicasForLoad(t *testing.T) {
 		{"waiting, long requests", 10, 5, 1, func(_ *function.Spec, d *Demand) { d.Waiting, d.Service = 20, 6*time.Second }, 6},
 		{"waiting, finished in a panic window", 1, 5, 1, func(_ *function.Spec, d *Demand) { d.Waiting, d.Service = 84, time.Second }, 3},
 		{"backlog", 10, 5, 1, func(_ *function.Spec, d *Demand) { d.Backlog = 20 }, 6},
-		{"backlog above async-concurrency", 10, 5, 1, func(s *function.Spec, d *Demand) { d.Backlog, s.AsyncConcurrency = 1000, 15 }, 5},
+		{"backlog that is held", 10, 5, 1, func(_ *function.Spec, d *Demand) { d.Backlog, d.HeldBacklog = 1000, 995 }, 3},
+		{"calls that fill the CPU limit", 2, 50, 0.9, func(_ *function.Spec, d *Demand) { d.Calls, d.Backlog, d.CallsPerPod = 2, 8, 2 }, 5},
+		{"rps and running calls", 120, 50, 0.9, func(s *function.Spec, d *Demand) { s.Type, d.Rate, d.Calls = function.ScaleTypeRPS, 4, 120 }, 3},
+		{"cpu and running calls", 120, 500, 0.9, func(s *function.Spec, d *Demand) { s.Type, d.Calls = function.ScaleTypeCPU, 120 }, 3},
 		{"backlog, finished in a panic window", 10, 5, 1, func(_ *function.Spec, d *Demand) { d.Backlog, d.Service = 60, time.Second }, 4},
 		{"backlog at a rate", 10, 5, 1, backlogAtRate(function.ScaleTypeCapacity, 10, 2*time.Second), 4},
 		{"backlog at a rate that is reached", 10, 5, 1, backlogAtRate(function.ScaleTypeCapacity, 5, time.Second), 2},
@@ -122,7 +125,7 @@ func TestReplicasForLoad(t *testing.T) {
 		{"queue at a rate", 10, 5, 1, backlogAtRate(function.ScaleTypeQueue, 10, 3*time.Second), 6},
 		{"backlog of long calls", 10, 5, 1, func(_ *function.Spec, d *Demand) { d.Backlog, d.Service = 20, time.Minute }, 6},
 		{"backlog of short calls, async-concurrency", 10, 5, 1, func(s *function.Spec, d *Demand) {
-			d.Backlog, d.Service, s.AsyncConcurrency = 600, time.Second, 5
+			d.Backlog, d.Service, d.HeldBacklog = 600, time.Second, 595
 		}, 3},
 		{"rps and backlog", 0, 50, 1, func(s *function.Spec, d *Demand) { s.Type = function.ScaleTypeRPS; d.Rate, d.Backlog = 100, 900 }, 18},
 		{"rps, waiting for full pods", 2, 50, 0.9, func(s *function.Spec, d *Demand) {
@@ -148,9 +151,8 @@ func TestReplicasForLoad(t *testing.T) {
 			d.Backlog, d.Service = 60, time.Second
 		}, 14},
 		{"queue, async-concurrency", 10, 5, 1, func(s *function.Spec, d *Demand) {
-			s.Type, s.AsyncConcurrency = function.ScaleTypeQueue, 10
-			d.Backlog = 1000
-		}, 4},
+			s.Type, d.Backlog, d.HeldBacklog = function.ScaleTypeQueue, 1000, 1000
+		}, 2},
 		{"queue ignores rejected", 10, 5, 1, func(s *function.Spec, d *Demand) { s.Type = function.ScaleTypeQueue; d.Backlog, d.Rejected = 20, 10 }, 6},
 		{"queue, limit of the pods", 5, 0, 1, func(s *function.Spec, d *Demand) { s.Type = function.ScaleTypeQueue; d.Backlog, d.MaxInflight = 20, 5 }, 5},
 		{"rps", 0, 50, 0.9, func(s *function.Spec, d *Demand) {

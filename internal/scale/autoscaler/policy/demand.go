@@ -77,6 +77,9 @@ type Demand struct {
 	// Running. It does not come from the pods, so it is valid even if LoadKnown is
 	// false.
 	Backlog float64
+	// HeldBacklog and CallsPerPod are Held and PerPod of the fleet.Backlog. Calls is the present number of async calls in the pods.
+	HeldBacklog, Calls float64
+	CallsPerPod        int
 	// Rate is started requests per second, without rejected ones.
 	Rate float64
 	// ObservedRunning and ObservedRate are what observers add to Running and Rate. They are estimates
@@ -145,7 +148,7 @@ func (d *Demand) totalWaitingLoad(spec *function.Spec, service time.Duration) fl
 
 // occupiedPods is how many pods the running and waiting requests fill. It is the least that a
 // function needs, whatever it is scaled by: if requests wait, its pods are full. Requests
-// that run in pods without a limit do not count, because they fill none.
+// that run in pods without a limit do not count, because they fill none. Async calls do, because a pod gets only so many.
 func (d *Demand) occupiedPods(spec *function.Spec) float64 {
 	if !d.LoadKnown {
 		return 0
@@ -155,6 +158,14 @@ func (d *Demand) occupiedPods(spec *function.Spec) float64 {
 		slots = d.SaturatedAt
 	}
 	if slots <= 0 {
+		calls := min(sanitizeLoad(d.Calls), sanitizeLoad(d.Running)+sanitizeLoad(d.ObservedRunning))
+		if d.CallsPerPod > 0 && d.CallsPerPod < function.DefaultRequestTarget {
+			backlog := d.backlogLoad(spec, d.Service)
+			return (waiting-backlog)/function.DefaultRequestTarget + (calls+backlog)/float64(d.CallsPerPod)
+		}
+		if spec.Type == function.ScaleTypeRPS || spec.Type == function.ScaleTypeCPU { // the others have them in their load
+			waiting += calls
+		}
 		return waiting / function.DefaultRequestTarget
 	}
 	return (d.runningAndRejected() + waiting) / float64(slots)
@@ -178,16 +189,14 @@ func (d *Demand) gatewayWaitingLoad() float64 {
 
 // backlogLoad is the load of the async calls that are ready to run: the concurrency that
 // finishes all of them within a panic window, because more pods would hardly start before
-// the work is done. If the duration of a call is 0, each of them counts. Calls beyond
-// AsyncConcurrency or AsyncRate cannot run and do not count.
+// the work is done. If the duration of a call is 0, each of them counts. Held calls and those beyond
+// AsyncRate cannot run and do not count.
 func (d *Demand) backlogLoad(spec *function.Spec, service time.Duration) float64 {
 	n := sanitizeLoad(d.Backlog)
 	if service > 0 {
 		n = min(n, n*service.Seconds()/PanicWindow.Seconds())
 	}
-	if spec.AsyncConcurrency > 0 {
-		n = min(n, float64(spec.AsyncConcurrency))
-	}
+	n = min(n, sanitizeLoad(d.Backlog-sanitizeLoad(d.HeldBacklog)))
 	if spec.AsyncRate.IsSet() {
 		n = min(n, d.missingForRate(spec.AsyncRate.PerSecond))
 	}

@@ -54,6 +54,9 @@ type Counters struct {
 	RestartSeconds float64
 	// Abandoned is how many of InFlight have timed out or lost their client. Crashes counts restarts by handler_restart.
 	Abandoned, Crashes float64
+	// RunnableThreads is valid with CountsThreads.
+	RunnableThreads int
+	CountsThreads   bool
 	// MaxInflight is the limit of InFlight; 0 means no limit.
 	MaxInflight int
 	// LastStart is when a request last started; zero if none ever did.
@@ -82,7 +85,7 @@ var metricFamilies = []string{
 	contract.MetricLastStart, contract.MetricReady, contract.MetricRequestsHeld, contract.MetricHeldSeconds,
 	contract.MetricIdleMemory, contract.MetricRequestMemory, contract.MetricLightRequests, contract.MetricLightInFlight,
 	contract.MetricDrainSeconds, contract.MetricDrainRisk, contract.MetricRestartSeconds, contract.MetricAbandonedRequests, contract.MetricCrashes,
-	contract.MetricCallDrainSeconds,
+	contract.MetricCallDrainSeconds, contract.MetricRunnableThreads,
 }
 
 var scrapeQuery = url.Values{"name[]": metricFamilies}.Encode()
@@ -177,6 +180,7 @@ func ParseCounters(r io.Reader) (Counters, error) {
 			break
 		}
 	}
+	c.RunnableThreads, c.CountsThreads = int(min(sum(contract.MetricRunnableThreads, nil), 1e9)), found[contract.MetricRunnableThreads] != nil
 	c.CallDrainSeconds = sum(contract.MetricCallDrainSeconds, nil)
 	c.ByShutdownTimeout = sum(contract.MetricCallDrainSeconds, func(limit string) bool { return limit == contract.DrainLimitShutdownTimeout }) > 0
 	c.Served = c.Requests - sum(contract.MetricRejected, nil)

@@ -6,12 +6,14 @@
 //	version       in the environment: the name of this version
 //	listen_after  in the environment: how long after the start it begins to listen
 //	crash         in the environment: if set, it exits with 1 instead of listening
+//	compute       in the environment: if set, each record keeps a goroutine computing
 //	save          in the environment: a record that it processes after SIGTERM
 package main
 
 import (
 	"cmp"
 	"context"
+	"crypto/sha256"
 	"fmt"
 	"io"
 	"log"
@@ -42,6 +44,9 @@ func main() {
 	mux := http.NewServeMux()
 	mux.HandleFunc("GET /", func(w http.ResponseWriter, _ *http.Request) { fmt.Fprint(w, version) })
 	mux.HandleFunc("POST /", func(w http.ResponseWriter, r *http.Request) {
+		if os.Getenv("compute") != "" {
+			go compute(r.Context())
+		}
 		record, err := io.ReadAll(r.Body)
 		if err == nil {
 			err = process(r.Context(), string(record))
@@ -67,6 +72,12 @@ func process(ctx context.Context, record string) error {
 		return err
 	}
 	return resp.Body.Close()
+}
+
+func compute(ctx context.Context) {
+	for ctx.Err() == nil {
+		sha256.Sum256(make([]byte, 1024))
+	}
 }
 
 func saveAtStop(record string) {
