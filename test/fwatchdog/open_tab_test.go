@@ -23,8 +23,8 @@ func TestOpenTabDoesNotDelayTheStopSignal(t *testing.T) {
 		t.Run(path[1:], func(t *testing.T) {
 			t.Parallel()
 			w := startWrapped(t, tabServer, "max_inflight=2", "light_requests=GET", "healthcheck_interval=0", "write_timeout=1h").ready()
-			for _, tab := range []string{"/poll", "/ticker"} {
-				w.send("GET " + tab + " HTTP/1.1\r\nHost: a\r\n\r\n")
+			for tab, mode := range map[string]string{"/poll": "cors", "/ticker": "navigate"} {
+				w.send("GET " + tab + " HTTP/1.1\r\nHost: a\r\nSec-Fetch-Mode: " + mode + "\r\n\r\n")
 				w.WaitLog("began " + tab)
 			}
 			request := w.begin(method, path, "")

@@ -44,6 +44,7 @@ type Call struct {
 	eventStream   bool
 	endless       bool // the response is counted in Chain.Streams
 	mayPoll       bool // the request is counted in Chain.Polls
+	awaitsPage    bool // it is a light navigation whose body has not begun
 	writeTimedOut bool
 	rejected      bool // the handler has not received the request
 	aborted       bool // Status is that of the error, and not the one that the client has received

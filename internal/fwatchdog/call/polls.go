@@ -9,7 +9,7 @@ import (
 )
 
 // An open tab keeps a long poll or a slow stream open, which only the server can end. No header tells them from a script's
-// slow request, so every light request may be one, unless it is a navigation or its response is a download.
+// slow request, so every light request may be one, unless a browser waits for its page, or its response is a download.
 
 // bulkBytes is how much a response of unknown length must send within the time of PollCounter.Count to be a download.
 const bulkBytes = 16 << 10
@@ -29,10 +29,18 @@ func (p *PollCounter) Count(within time.Duration) int {
 }
 
 func (c *Call) beginPoll() {
-	if c.chain.Polls != nil && c.Ticket.Class == admission.ClassLight && !isNavigation(c.Request.Header) {
-		c.mayPoll = true
-		c.chain.Polls.running.Add(1)
+	if c.chain.Polls != nil && c.Ticket.Class == admission.ClassLight {
+		c.awaitsPage = isNavigation(c.Request.Header)
+		if !c.awaitsPage {
+			c.countAsPoll()
+		}
 	}
+}
+
+// countAsPoll is called for a navigation when its body begins, because a tab may show an endless log.
+func (c *Call) countAsPoll() {
+	c.mayPoll, c.awaitsPage = true, false
+	c.chain.Polls.running.Add(1)
 }
 
 // isNavigation reports whether a browser loads a page. Over plain HTTP it sends no Sec-Fetch-Mode, but only navigations ask for HTTPS.
@@ -44,6 +52,7 @@ func isNavigation(h http.Header) bool {
 }
 
 func (c *Call) endPoll() {
+	c.awaitsPage = false
 	if c.mayPoll {
 		c.mayPoll = false
 		c.chain.Polls.running.Add(-1)

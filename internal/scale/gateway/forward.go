@@ -320,6 +320,7 @@ func (inv *invocation) resultOf(err *proxy.AttemptError) dispatch.AttemptResult 
 // request. The client does not get such a response.
 func (inv *invocation) acceptResponse(status int, h proxy.ResponseHeader) (forwardToClient bool) {
 	inv.dispatcher.RecordColdStartResponse(&inv.waiter)
+	inv.session.hasLength = inv.waiter.Session.Enabled && h.Get("Content-Length") != ""
 	if inv.isHealthCheck() && status >= http.StatusInternalServerError && inv.dispatcher.AtZero() {
 		inv.rejectReason, inv.interrupted = contract.RejectDraining, false // a program may fail its checks while it stops
 		return false

@@ -29,6 +29,8 @@ type sessionCarrier struct {
 	clientID, serverID string
 	// idle is the value of weir/sessions.
 	idle time.Duration
+	// hasLength is true if the response has a Content-Length, which write does not get.
+	hasLength bool
 }
 
 // read returns the session of a request to the function with this name. sameVersionSince is that of Config.

@@ -18,8 +18,9 @@ const (
 	streamSuffix = "_stream"
 )
 
-// streamTypes begin the content types of responses that a tab may keep open.
-var streamTypes = []string{"text/event-stream", "multipart/x-mixed-replace", "application/x-ndjson", "application/grpc-web", "application/connect+"}
+// streamTypes begin the content types of responses that a tab may keep open, if they have no length.
+var streamTypes = []string{"text/event-stream", "multipart/x-mixed-replace", "application/x-ndjson", "application/grpc-web", "application/connect+",
+	"text/plain", "application/octet-stream", "application/stream+", "application/jsonl", "audio/", "video/"}
 
 func (c *sessionCarrier) cookieValue(suffix string) string {
 	if cookie, err := c.r.Cookie(c.cookie + suffix); err == nil {
@@ -43,31 +44,20 @@ func (c *sessionCarrier) hasEnded(tag string, sameVersionSince func() time.Time)
 
 // recordUse updates the cookies for hasEnded. A client that has never loaded a page gets no time.
 func (c *sessionCarrier) recordUse(tag string, status int, h http.Header) {
-	if isStream(status, h) && c.cookieValue(streamSuffix) != tag {
+	if c.isStream(status, h) && c.cookieValue(streamSuffix) != tag {
 		c.setCookie(h, streamSuffix, tag, sessionCookieSeconds)
 	}
 	unused, known := c.unusedFor()
 	if known && unused < c.idle/2 {
 		return
 	}
-	if isNavigation(c.r) || known && !mayBeSharedFile(c.r, h) {
+	if isNavigation(c.r) || known { // also with a file, which a tab may poll
 		c.setCookie(h, usedSuffix, strconv.FormatInt(time.Now().UnixMilli(), 10), sessionCookieSeconds)
 	}
 }
 
-func isStream(status int, h http.Header) bool {
+func (c *sessionCarrier) isStream(status int, h http.Header) bool {
 	contentType := strings.ToLower(h.Get("Content-Type"))
-	return status == http.StatusSwitchingProtocols || slices.ContainsFunc(streamTypes, func(t string) bool { return strings.HasPrefix(contentType, t) })
-}
-
-// mayBeSharedFile is wider than isCacheable, because caches also keep files that do not ask for it.
-func mayBeSharedFile(r *http.Request, h http.Header) bool {
-	has := func(name string) bool { return h[name] != nil }
-	switch {
-	case r.Method != http.MethodGet && r.Method != http.MethodHead, has("Set-Cookie"):
-		return false
-	case isCacheable(h), slices.ContainsFunc(sharedCacheHeaders, has):
-		return true
-	}
-	return !has("Cache-Control") && (has("Expires") || has("Last-Modified"))
+	return status == http.StatusSwitchingProtocols ||
+		!c.hasLength && slices.ContainsFunc(streamTypes, func(t string) bool { return strings.HasPrefix(contentType, t) })
 }

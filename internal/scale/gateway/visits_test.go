@@ -44,11 +44,11 @@ func TestVisitorIsNewOnlyAfterTheSession(t *testing.T) {
 func TestVisitorWithAStreamStays(t *testing.T) {
 	s := startSessionPods(t)
 	cookies := homeCookie(s)
-	stream, _, _ := strings.Cut(s.mustSend("GET", "/f/?Content-Type=text/event-stream", nil, "Cookie", cookies).header.Get("Set-Cookie"), ";")
+	stream, _, _ := strings.Cut(s.mustSend("GET", "/f/?Transfer-Encoding=chunked&Content-Type=text/plain", nil, "Cookie", cookies).header.Get("Set-Cookie"), ";")
 	if r := s.mustSend("GET", "/f/", nil, append(pageLoad, "Cookie", cookies+"; "+stream+usedAgo(100*time.Hour))...); r.body != "a" {
 		t.Errorf("the visitor has moved: %+v", r)
 	}
-	if !isStream(http.StatusSwitchingProtocols, nil) {
+	if !new(sessionCarrier).isStream(http.StatusSwitchingProtocols, nil) {
 		t.Error("a WebSocket is no stream")
 	}
 }
@@ -63,17 +63,14 @@ func TestVisitorStaysDuringAnUpdate(t *testing.T) {
 	}
 }
 
-func TestVisitorRenewsWithoutMakingFilesPrivate(t *testing.T) {
+func TestVisitorWhoPollsAFileRenews(t *testing.T) {
 	s := startSessionPods(t)
 	homeCookie(s)
 	cookies, _, _ := strings.Cut(s.mustSend("GET", "/f/", nil, pageLoad...).header.Get("Set-Cookie"), ";")
-	for query, renews := range map[string]bool{
-		"": true, "Cache-Control=no-store&Expires=0": true,
-		"Cache-Control=max-age=60": false, "Last-Modified=x": false, "Expires=x": false, "Cdn-Cache-Control=max-age=9": false,
-	} {
-		r := s.mustSend("GET", "/f/?"+query, nil, "Cookie", cookies+usedAgo(3*time.Hour))
+	for ago, renews := range map[time.Duration]bool{time.Minute: false, 3 * time.Hour: true} {
+		r := s.mustSend("GET", "/f/?Cache-Control=max-age=60", nil, "Cookie", cookies+usedAgo(ago))
 		if r.body != "b" || (r.header["Set-Cookie"] != nil) != renews || strings.Contains(r.header.Get("Cache-Control"), "private") != renews {
-			t.Errorf("%q: got %+v, want b and a renewal: %t", query, r, renews)
+			t.Errorf("%q: got %+v, want b and a renewal: %t", ago, r, renews)
 		}
 	}
 }
