@@ -6,6 +6,8 @@ import (
 	"sync"
 	"time"
 
+	"github.com/weir-run/weir/internal/base/contract"
+	"github.com/weir-run/weir/internal/fwatchdog/parent"
 	"github.com/weir-run/weir/internal/host/process"
 )
 
@@ -54,6 +56,7 @@ func (p *probeEndpoints) setProgramError(err error) {
 		return
 	}
 	err = fmt.Errorf("the handler cannot be started: %w", err)
+	parent.Send(contract.Event{Kind: contract.EventProgramMissing, Text: err.Error()})
 	p.log.logFailure(err.Error() + "; not ready until it can: correct the command or the image")
 	p.lock.update(err)
 	p.programProblem.Store(new(err.Error()))

@@ -584,6 +584,9 @@ components:
         reason:
           type: string
           description: Why the call waits, or why it has not succeeded.
+        stderr:
+          type: string
+          description: The last 2 KiB of a failed attempt's standard error. Only dead letters and `/system/async-results` have it.
         code:
           type: integer
           description: The HTTP status of the last response.
@@ -722,6 +725,9 @@ components:
           type: string
           format: byte
           description: The first KiB of the body in base64.
+        stderr:
+          type: string
+          description: The last 2 KiB of the standard error of the call's last attempt, if that has failed.
         size:
           type: integer
           format: int64

@@ -70,6 +70,7 @@ type replica struct {
 	hadDependents bool
 
 	uid          string // of the current or the last process
+	stderrToken  string
 	runningSince time.Time
 	ports        *ports // nil if it does not listen
 	// backOff is true during the delay after an exit. lastExit and exit describe the last exit.
@@ -304,7 +305,7 @@ func (r *replica) reportKill(who string) {
 func (r *replica) pod() function.Pod {
 	pod := function.Pod{
 		Name: r.name, UID: r.uid, Created: r.created, RunningSince: r.runningSince, GracePeriod: r.def.grace, Asleep: r.sleep.hibernates,
-		Draining: r.drain.draining, Superseded: r.drain.superseded, BlocksSuccessor: r.drain.blocksSuccessor,
+		Draining: r.drain.draining, Superseded: r.drain.superseded, BlocksSuccessor: r.drain.blocksSuccessor, StderrToken: r.stderrToken,
 		Stopping: r.stopping, BusyReason: r.work, Ready: r.ports != nil && !r.stopping, LastExit: r.lastExit, Exit: r.exit, Crashes: r.crashes, Message: r.sleep.message,
 	}
 	if r.reservation != nil && r.reservation.waiting != "" {

@@ -83,7 +83,10 @@ func (s *watchdogSession) handleEvent(e contract.Event) {
 	switch waited := time.Duration(e.Seconds) * time.Second; {
 	case e.Kind == contract.EventListening:
 		s.open = true
+		p.setStderrToken(s.r, e.Text)
 		s.publish.Reset(time.Until(s.trusted))
+	case e.Kind == contract.EventProgramMissing:
+		p.reportMissingProgram(s.r, fmt.Sprintf("%.300s", e.Text))
 	case e.Kind == contract.EventStarting:
 		s.given, s.beforeHandler = e.Port, e.Text
 	case e.Kind == contract.EventSlowStart:
@@ -168,6 +171,15 @@ func (p *Provider) setStartProblem(r *replica, problem string, fail bool) {
 		r.failure = problem
 	}
 	r.workload.publish()
+}
+
+func (p *Provider) setStderrToken(r *replica, token string) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	r.stderrToken = token
+	if r.ports != nil { // see listenTimeout
+		r.workload.publish()
+	}
 }
 
 // exitError is the end of a process, with what the user can do about it. Clients may see it.

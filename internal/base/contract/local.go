@@ -38,7 +38,10 @@ type Event struct {
 const (
 	// EventListening means that fwatchdog's own ports are open. It is the first event in every mode, and is
 	// written before fwatchdog logs its port. By that order, weir recognizes a fwatchdog that has no events.
+	// Text is the value for HeaderStderrToken.
 	EventListening = "listening"
+	// EventProgramMissing means that the command of a mode with a process for each request cannot be started. Text says why.
+	EventProgramMissing = "programMissing"
 	// EventStarting precedes the start of the handler. Port is its PORT if fwatchdog looks for its port, and 0
 	// with upstream_url. Text is the last message that fwatchdog logs before the handler's output.
 	EventStarting = "starting"

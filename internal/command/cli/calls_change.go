@@ -7,6 +7,7 @@ import (
 	"maps"
 	"net/http"
 	"slices"
+	"strings"
 
 	"github.com/spf13/cobra"
 
@@ -56,6 +57,9 @@ func (c *connection) retryDeadLetters(cmd *cobra.Command, names []string) error 
 	total := 0
 	var errs []error
 	err = c.forEachInstance(functions, everything, func(weir *client.Client, own []client.Function) error {
+		for _, f := range own {
+			errs = append(errs, checkParkedCalls(cmd.Context(), f))
+		}
 		for _, name := range deadLetterFilters(own, everything) {
 			resent, failed, err := weir.RetryDeadLetters(cmd.Context(), name)
 			total += resent
@@ -72,6 +76,19 @@ func (c *connection) retryDeadLetters(cmd *cobra.Command, names []string) error 
 		errs = append(errs, printLine(cmd.OutOrStdout(), "%s queued again", pluralize(total, "failed call")))
 	}
 	return errors.Join(append(errs, err)...)
+}
+
+// maxCheckedCalls is how many of a function's oldest calls checkParkedCalls reads.
+const maxCheckedCalls = 1000
+
+// checkParkedCalls returns an error if failed calls still wait for room among the dead letters, so that a retry misses them.
+func checkParkedCalls(ctx context.Context, f client.Function) error {
+	calls, _ := f.Calls(ctx, maxCheckedCalls) // the retry reports an error
+	calls = slices.DeleteFunc(calls, func(c queue.Call) bool { return !strings.HasPrefix(c.Reason, queue.ReasonDeadLettersFull) })
+	if len(calls) == 0 {
+		return nil
+	}
+	return fmt.Errorf("%s: at least %s had no room among the dead letters, and can be retried only after moving there: repeat this command in a minute", f.Name, pluralize(len(calls), "failed call"))
 }
 
 func newCancelCommand() *cobra.Command {

@@ -26,7 +26,8 @@ func newShowCallCommand() *cobra.Command {
 		Long: `Show the state of an asynchronous call, its attempts, and the response of the function. The ID is in the
 header Location of the response to /async-function/NAME, and in the list of "weir calls".
 
-Until the call ends, and while it is kept as a failed call, the path and the start of its request are shown too.`,
+Until the call ends, and while it is kept as a failed call, the path and the start of its request are shown too.
+So is the end of a failed attempt's standard error, if the function runs a process for each request.`,
 		Example: "  weir calls show ID\n  weir calls show ID --result > thumbnail.png",
 		Args:    cobra.ArbitraryArgs,
 	}
@@ -64,6 +65,8 @@ func (c *connection) showCall(cmd *cobra.Command, arg string, format outputForma
 		request, err = weir.CallRequest(cmd.Context(), callIDFromArg(arg))
 		if err != nil {
 			printNote(cmd, "the request is not shown: %v", err)
+		} else if request != nil {
+			call.Stderr, request.Stderr = request.Stderr, ""
 		}
 		return nil
 	})
@@ -143,6 +146,11 @@ func callDetails(call queue.Call, request *queue.RequestPreview) *table {
 	}
 	t.addField("State", string(call.State))
 	t.addField("Reason", call.Reason)
+	label := "Standard error:"
+	for line := range strings.Lines(call.Stderr) {
+		t.addRow(label, strings.TrimSuffix(line, "\n"))
+		label = ""
+	}
 	attempts := strconv.Itoa(startedAttempts(call))
 	if call.MaxAttempts > 0 {
 		attempts += fmt.Sprintf(" of at most %d", call.MaxAttempts)

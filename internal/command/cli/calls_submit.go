@@ -164,8 +164,14 @@ func submit(cmd *cobra.Command, f client.Function, cfg dataset.Config) error {
 	default:
 		printNote(cmd, "%s: %d succeeded, %d did not%s", pluralize(p.Total, "record"), p.Done-p.Failed, p.Failed, failureCounts(p.Failures))
 	}
+	if p.Earlier > 0 {
+		printNote(cmd, "%d of the results are from an earlier run; to run all records again, delete %s", p.Earlier, cfg.ResultsFile)
+	}
 	if p.Failed == 0 {
 		return nil
+	}
+	if slices.ContainsFunc(p.Failures, dataset.FailureCount.MayBeQuota) {
+		printNote(cmd, "if a quota per hour or day is used up, set weir/async-rate to stay within it, and use --retry-failed when it is renewed")
 	}
 	next := "Next time, add --results FILE, so that --retry-failed can run them again"
 	if cfg.ResultsFile != "" {

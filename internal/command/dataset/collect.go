@@ -144,6 +144,11 @@ func (r *Run) lookUp(ctx context.Context, a acceptedCall) error {
 	var call queue.Call
 	err := r.link.retry(ctx, func(weir *client.Client) (err error) {
 		call, err = weir.Call(ctx, a.id)
+		if err == nil && call.State.Ended() && call.State != queue.StateSucceeded {
+			if request, _ := weir.CallRequest(ctx, a.id); request != nil { // the public route lacks it
+				call.Stderr = request.Stderr
+			}
+		}
 		return err
 	})
 	if client.HasStatus(err, http.StatusNotFound) {

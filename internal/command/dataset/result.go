@@ -3,6 +3,7 @@ package dataset
 import (
 	"encoding/json"
 	"fmt"
+	"net/http"
 	"strconv"
 	"strings"
 	"unicode/utf8"
@@ -27,6 +28,7 @@ type Result struct {
 	Status   int    `json:"status,omitempty"`
 	Attempts int    `json:"attempts,omitempty"`
 	Reason   string `json:"reason,omitempty"`
+	Stderr   string `json:"stderr,omitempty"`
 	// Response is the body if that is UTF-8, and ResponseBase64 otherwise.
 	Response       *string `json:"response,omitempty"`
 	ResponseBase64 []byte  `json:"responseBase64,omitempty"`
@@ -68,25 +70,36 @@ func (r *Result) failureKind() string {
 	case r.Reason == "cancelled":
 		return "canceled"
 	case r.Status != 0:
-		return fmt.Sprint("with status ", r.Status)
+		return statusKind(r.Status)
 	}
 	return "without a response"
 }
 
-// explain returns the reason, which has the status, and the start of the response.
+func statusKind(status int) string { return fmt.Sprint("with status ", status) }
+
+// MayBeQuota reports whether these failures have a status with which a quota is enforced.
+func (f FailureCount) MayBeQuota() bool {
+	return f.Count > 0 && (f.Kind == statusKind(http.StatusTooManyRequests) || f.Kind == statusKind(http.StatusServiceUnavailable))
+}
+
+// explain returns the reason, which has the status, and the end of standard error or else the start of the response.
 func (r *Result) explain() string {
 	text := strings.TrimPrefix(r.Reason, "status: ")
 	if status := strconv.Itoa(r.Status); r.Status != 0 && !strings.Contains(text, status) {
 		text += " (status " + status + ")"
 	}
-	if r.Response != nil && strings.TrimSpace(*r.Response) != "" {
+	if r.Stderr != "" {
+		words := []rune(strings.Join(strings.Fields(r.Stderr), " "))
+		return text + "; standard error ends with: " + string(words[max(0, len(words)-300):])
+	}
+	if r.Response != nil && !strings.HasSuffix(text, strings.TrimSpace(*r.Response)) {
 		text += fmt.Sprintf("; the response begins: %.200s", strings.Join(strings.Fields(*r.Response), " "))
 	}
 	return text
 }
 
 func resultOf(line int, call *queue.Call) Result {
-	r := Result{Line: line, ID: call.ID, State: string(call.State), Status: call.Code, Attempts: call.Attempts, Reason: call.Reason}
+	r := Result{Line: line, ID: call.ID, State: string(call.State), Status: call.Code, Attempts: call.Attempts, Reason: call.Reason, Stderr: call.Stderr}
 	if call.Result == nil {
 		return r
 	}

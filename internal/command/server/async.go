@@ -119,6 +119,7 @@ func (w *Server) queueConfig(store queue.Store) queue.Config {
 		},
 	}
 	if w.countRunnable == nil {
+		config.ReadStderr = newStderrReader(w.cluster).read
 		config.SampleThreads = podSampler{w.scraper}.sample
 	} else if proctable.CanCountRunnable() {
 		config.Processors = resource.Processors()

@@ -84,13 +84,14 @@ function setChildren(parent, template, items, update) {
   if (document.activeElement !== focused) focused.focus({ preventScroll: true }); // it was moved
 }
 
-// setList shows items of the form {key, title, summary, text, tooltip, isProblem, buttons: {label: onclick}}.
+// setList shows items of the form {key, title, summary, text, output, tooltip, isProblem, buttons: {label: onclick}}.
 function setList(list, items) {
   setChildren(list, '#item', items, (element, item) => {
     element.title = item.tooltip ?? '';
     setText($('b', element), item.title);
     setText($('span', element), item.summary ?? '');
     setText($('small', element), item.text, item.isProblem);
+    setText($('pre', element), item.output ?? '');
     if ($('button', element)) return;
     for (const [textContent, onclick] of Object.entries(item.buttons ?? {})) {
       $('.buttons', element).append(Object.assign(document.createElement('button'), { textContent, onclick }));
@@ -282,6 +283,7 @@ function pollCalls(section, path, field, buttons) {
       title: join(': ', !name && call.function, call.state, call.reason),
       text: join(' · ', call.callId, call.accepted && `accepted ${time(call.accepted)}`,
         join(' of ', `attempts: ${call.attempts}`, call.maxAttempts), call.next && `next ${time(call.next)}`),
+      output: call.stderr,
       buttons: buttons(encodeURIComponent(call.id)),
     })));
     Object.assign($('.first', section), { hidden: !after, onclick: () => showPage(0) });

@@ -12,6 +12,8 @@ import (
 type AsyncCalls struct {
 	// InPod means that the program runs in Kubernetes. Elsewhere, contract.HeaderGracePeriod is not from weir, and is ignored.
 	InPod bool
+	// StderrToken is the value of contract.HeaderStderrToken.
+	StderrToken string
 
 	running, gracePeriod atomic.Int64
 	interrupted          atomic.Bool

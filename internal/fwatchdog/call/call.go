@@ -48,6 +48,8 @@ type Call struct {
 	writeTimedOut bool
 	rejected      bool // the handler has not received the request
 	aborted       bool // Status is that of the error, and not the one that the client has received
+	// report is nil except for an asynchronous call with its own process.
+	report *failureReport
 }
 
 // A Runner passes an admitted request to the handler, and writes the response. It ends at the deadlines of the Call, and

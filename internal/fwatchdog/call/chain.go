@@ -169,6 +169,7 @@ func (c *Call) invoke() (repeat bool) {
 	c.beginPoll()
 	defer c.endPoll()
 	if c.Ticket.AsyncTime > 0 {
+		c.report = newFailureReport(c.chain, c.Request)
 		c.chain.AsyncCalls.begin(c.Request)
 		defer c.chain.AsyncCalls.end()
 	}

@@ -35,6 +35,7 @@ func (c *Call) fail(err error) {
 		c.Reason = "client disconnected"
 	}
 	if c.ResponseStarted() || status == contract.StatusClientClosed {
+		c.report.appendTo(c, status)
 		c.Status, c.aborted = status, true
 		panic(http.ErrAbortHandler)
 	}

@@ -24,7 +24,7 @@ func ForkRunner(h *fork.Handler) Runner {
 			c.writeLargeErrorOutput(exit)
 			return nil
 		}
-		if errors.Is(err, ErrProgramIsServer) && c.clock != nil && c.ResponseStarted() && c.Request.Header.Get(contract.HeaderAsyncTimeout) == "" {
+		if errors.Is(err, ErrProgramIsServer) && c.clock != nil && c.ResponseStarted() && c.Ticket.AsyncTime == 0 {
 			// The server's first lines have been sent with the status 200. The explanation follows them, and the
 			// response ends normally, because clients and proxies drop the end of an aborted one.
 			c.Reason = err.Error()

@@ -36,6 +36,7 @@ func (c *Call) WriteHeader(status int) {
 		delete(h, contract.HeaderTimeoutExceeded)
 		delete(h, contract.HeaderSlotHeld)
 		delete(h, contract.HeaderDeadline)
+		delete(h, contract.HeaderFailure)
 		c.recordResponseStart()
 		if c.clock != nil && status >= 200 {
 			c.clock.beginResponse(h)
@@ -51,6 +52,9 @@ func (c *Call) WriteHeader(status int) {
 	}
 	if status >= http.StatusInternalServerError && c.Ticket.AsyncTime > 0 && c.chain.AsyncCalls.interrupted.Load() {
 		h.Set(contract.HeaderInterrupted, contract.RejectDraining)
+	}
+	if status >= http.StatusBadRequest && c.report != nil {
+		h.Set(contract.HeaderFailure, c.report.encode(c, status))
 	}
 	if c.clock != nil && isEndlessStream(c.Request, h) {
 		c.beginStream()

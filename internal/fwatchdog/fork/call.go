@@ -195,7 +195,7 @@ func (c *call) startGoroutines(deadline time.Time) {
 	go c.watchDeadlineAndDisconnect(deadline)
 	if c.stderr != nil {
 		c.logging.Add(1)
-		go c.logStderr()
+		go c.logStderr(c.w.AsyncStderr())
 	}
 	if len(c.input) > 0 || c.longInput != nil {
 		c.goroutines.Go(c.writeBufferedInput)
@@ -465,9 +465,9 @@ func (c *call) awaitBodyCopy() (finished bool) {
 	}
 }
 
-// logStderr copies the lines of standard error to the log. It needs no large buffer for
+// logStderr copies the lines of standard error to the log, and to copyTo unless that is nil. It needs no large buffer for
 // a process that writes none.
-func (c *call) logStderr() {
+func (c *call) logStderr(copyTo io.Writer) {
 	defer c.logging.Done()
 	var first [256]byte
 	n, _ := c.stderr.Read(first[:])
@@ -479,6 +479,9 @@ func (c *call) logStderr() {
 		format = nil
 	}
 	src := io.MultiReader(bytes.NewReader(first[:n]), c.stderr)
+	if copyTo != nil {
+		src = io.TeeReader(src, copyTo)
+	}
 	// An error of the log cannot be logged.
 	_ = process.CopyLines(c.h.Stderr, src, c.h.LogBufferSize, format)
 }

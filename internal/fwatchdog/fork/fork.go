@@ -68,6 +68,8 @@ type Response interface {
 	SetPaused(paused bool) time.Time
 	// HoldSlotUntil is called if Serve returns while processes still run. done is closed when they have exited.
 	HoldSlotUntil(done <-chan struct{})
+	// AsyncStderr returns where a copy of standard error goes. It is nil unless the request is an asynchronous call.
+	AsyncStderr() io.Writer
 }
 
 // Mode is how the request body and the response are transferred.

@@ -92,7 +92,9 @@ type wrappedWriter struct {
 	lingering chan<- (<-chan struct{}) // may be nil
 }
 
-func (w *wrappedWriter) RecordProgress()          {}
+func (w *wrappedWriter) RecordProgress()        {}
+func (w *wrappedWriter) AsyncStderr() io.Writer { return nil }
+
 func (w *wrappedWriter) SetPaused(bool) time.Time { return time.Time{} }
 func (w *wrappedWriter) HoldSlotUntil(done <-chan struct{}) {
 	if w.lingering != nil {

@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"cmp"
 	"errors"
+	"net/http"
 	"time"
 )
 
@@ -38,12 +39,40 @@ func (c *call) streamOutput() error {
 			exit.Output = output
 		}
 		return err
+	case c.w.AsyncStderr() != nil && (head.isError() || !head.hasBody() || c.r.Method == http.MethodHead):
+		return c.respondAfterExit(head, first, buf[:])
 	}
+	return c.respondAtOnce(head, first, buf[:])
+}
+
+func (c *call) respondAtOnce(head responseHead, first, buf []byte) error {
 	if c.beginResponse() {
 		head.send(c.w)
-		c.copyOutput(head, first, buf[:])
+		c.copyOutput(head, first, buf)
 	}
 	return head.filterExitError(c.finish())
+}
+
+// respondAfterExit is for a response to an asynchronous call that has no place for a contract.Failure after its head. Only an
+// error page that is larger than buf begins earlier.
+func (c *call) respondAfterExit(head responseHead, first, buf []byte) error {
+	n := copy(buf, first)
+	for err := error(nil); err == nil; {
+		if !head.isError() {
+			n = 0 // there is no body
+		} else if n == len(buf) {
+			return c.respondAtOnce(head, buf, buf)
+		}
+		var more int
+		more, err = c.readStdout(buf[n:])
+		n += more
+	}
+	if err := head.filterExitError(c.finish()); err != nil {
+		return err
+	}
+	head.send(c.w)
+	_, _ = head.bodyWriter(c.w).Write(buf[:n]) // the server notices an error
+	return nil
 }
 
 // readResponseHead reads until the head of the response is known, and returns the output that has arrived after it.

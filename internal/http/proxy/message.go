@@ -403,7 +403,7 @@ func (h *responseHead) isDroppedHeader(name string) bool {
 	switch name {
 	case "Content-Length":
 		return h.chunked // which overrides it (RFC 9112, 6.3)
-	case contract.HeaderReject, contract.HeaderInterrupted, contract.HeaderInternalResponse, contract.HeaderTimeoutExceeded, contract.HeaderSlotHeld, contract.HeaderDeadline:
+	case contract.HeaderReject, contract.HeaderInterrupted, contract.HeaderInternalResponse, contract.HeaderTimeoutExceeded, contract.HeaderSlotHeld, contract.HeaderDeadline, contract.HeaderFailure:
 		return !h.fromWatchdog
 	}
 	return http1.HopByHop(name) || h.namesFields && http1.HasToken(h.connection, name)

@@ -7,6 +7,7 @@ import (
 	"runtime/debug"
 
 	"github.com/weir-run/weir/internal/base/contract"
+	"github.com/weir-run/weir/internal/base/tail"
 	"github.com/weir-run/weir/internal/http/http1"
 	"github.com/weir-run/weir/internal/http/proxy"
 	"github.com/weir-run/weir/internal/scale/dispatch"
@@ -35,7 +36,7 @@ func (g *Gateway) HasAsyncQuota(e *fleet.Entry) bool { return g.dispatch.HasAsyn
 // setHasSlot is called with true when the call has got a slot, before it is sent, and with
 // false when it waits for one again, because the pod has rejected it.
 func (g *Gateway) Deliver(e *fleet.Entry, r *http.Request, limit int64, setHasSlot func(hasSlot bool)) queue.Response {
-	rec := &responseRecorder{limit: limit, header: http.Header{}}
+	rec := &responseRecorder{limit: limit, header: http.Header{}, end: tail.Buffer{Size: contract.MaxFailureSize}}
 	inv := g.newInvocation(rec, r, e, r.RequestURI)
 	inv.waiter.Kind, inv.waiter.OnPlaced = dispatch.KindAsyncCall, setHasSlot
 	inv.request.MaxBody = 0 // checked when the call was submitted
@@ -46,7 +47,7 @@ func (g *Gateway) Deliver(e *fleet.Entry, r *http.Request, limit int64, setHasSl
 	exceeded := consumeDeadlineHeader(rec.sent, inv.attemptTime)
 	a := queue.Response{
 		Began: true, Status: rec.status, Header: rec.sent, Body: rec.body, Size: rec.size,
-		Refused: inv.podWasFull, Took: inv.attemptTime,
+		Refused: inv.podWasFull, Took: inv.attemptTime, Failure: consumeFailureHeader(rec.sent),
 		Requeue: inv.errorResponse != nil && inv.errorResponse.Reason == string(dispatch.ReasonNoAsyncQuota),
 	}
 	if pod := inv.waiter.Pod(); pod != nil {
@@ -56,6 +57,9 @@ func (g *Gateway) Deliver(e *fleet.Entry, r *http.Request, limit int64, setHasSl
 		}
 	}
 	if complete && inv.errorResponse == nil && !inv.rejectionForwarded {
+		if rec.lateFailure != nil {
+			applyLateFailure(&a, rec)
+		}
 		return a
 	}
 	a.Began = inv.maybeHandled
@@ -122,10 +126,12 @@ type responseRecorder struct {
 	limit  int64
 	header http.Header
 
-	status int
-	sent   http.Header // as of WriteHeader
-	body   []byte
-	size   int64 // of the whole body
+	status      int
+	sent        http.Header // as of WriteHeader
+	body        []byte
+	size        int64 // of the whole body
+	end         tail.Buffer
+	lateFailure *contract.Failure
 }
 
 // Header implements http.ResponseWriter.
@@ -150,6 +156,7 @@ func (rec *responseRecorder) WriteHeader(status int) {
 func (rec *responseRecorder) Write(p []byte) (int, error) {
 	rec.WriteHeader(http.StatusOK)
 	rec.size += int64(len(p))
+	_, _ = rec.end.Write(p)
 	if free := rec.limit - int64(len(rec.body)); free > 0 {
 		rec.body = append(rec.body, p[:min(int64(len(p)), free)]...)
 	}

@@ -238,6 +238,7 @@ func (inv *invocation) prepareAttempt() {
 	}
 	inv.setAsyncTimeoutHeader()
 	inv.setGracePeriodHeader()
+	inv.setStderrTokenHeader()
 	inv.setHealthCheckHeader()
 	inv.setRequeueHeader()
 	inv.setHasOtherPodHeader()
@@ -266,6 +267,9 @@ func (inv *invocation) sendAttempt() (err error) {
 	err = inv.request.SendTo(inv.waiter.Destination().Proxy)
 	if inv.byLimiter {
 		err = inv.checkLimiterResponse(err)
+	}
+	if err != nil && inv.findLateFailure() {
+		err = nil
 	}
 	inv.maybeHandled = false
 	if failed, ok := errors.AsType[*proxy.AttemptError](err); ok {

@@ -25,6 +25,8 @@ type Config struct {
 	Share func() (rank, instances int)
 	// MayHoldSlots reports whether requests that have timed out may still hold slots of a pod. It may be nil.
 	MayHoldSlots func(context.Context, *fleet.Pod) bool
+	// ReadStderr finds a contract.Failure's LogID in the log of the pod with this UID. It may be nil.
+	ReadStderr func(ctx context.Context, e *fleet.Entry, pod, logID string) string
 	// SampleThreads counts the runnable threads of a function. If it is nil, calls start regardless of the processors.
 	SampleThreads func(context.Context, *fleet.Entry) concurrency.Sample
 	// Processors is how many local replicas share. It is 0 if they cannot be sampled.

@@ -24,6 +24,7 @@ const (
 	maxCrashWait       = 30 * time.Minute
 	// slotCheckTimeout limits a call of Config.MayHoldSlots.
 	slotCheckTimeout = time.Second
+	reasonCrashed    = "; the handler crashed or closed the connection"
 	reasonSlotHeld   = "; that attempt still holds its slot"
 )
 
@@ -52,7 +53,7 @@ func (r *record) countHarm(a *Response, now time.Time) {
 	switch {
 	case a.crashed():
 		r.Crashes++
-		r.Reason += "; the handler crashed or closed the connection"
+		r.Reason += reasonCrashed
 	case a.Header.Get(contract.HeaderInterrupted) == contract.InterruptedConnection:
 		r.Reason += "; the handler closed the connection"
 	case a.slotHeld() > 0:

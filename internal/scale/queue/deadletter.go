@@ -64,6 +64,10 @@ func (j *job) addDeadLetter(rec *record) (stored, full bool) {
 			kept.Result = &Result{ContentType: kept.Result.ContentType, Size: kept.Result.Size}
 			letter = encodeDeadLetter(&kept, message)
 		}
+		if len(letter) > most {
+			kept.LastStderr = ""
+			letter = encodeDeadLetter(&kept, message)
+		}
 		if over := len(letter) - most; over > 0 {
 			letter = encodeDeadLetter(&kept, message[:max(0, len(message)-over)])
 		}
@@ -160,7 +164,7 @@ func decodeDeadLetter(letter *StoredDeadLetter) (d DeadLetter, m *Message) {
 		d.Body, d.BodySize = letter.Data, len(letter.Data)
 		return d, nil
 	}
-	d.Call = rec.Call
+	d.Call = rec.forOwner()
 	d.Callback = nil // its state is outdated; LookUpCall returns the current one
 	// Try this even if rec.Undecodable is set, because another version of weir may have failed to read a valid message.
 	m, err = decodeItem(Item{Lane: letter.Lane, Seq: letter.ID.Seq, Data: data})

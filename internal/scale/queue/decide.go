@@ -1,6 +1,7 @@
 package queue
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -110,14 +111,17 @@ func (j *job) decide(e *fleet.Entry, a Response, cut error, cancelled bool) jobD
 			"function", rec.Function, "replica", a.StoppingPod, "call_id", loggedCallID(rec.CallID), "after", a.Took.Round(time.Second))
 		return j.interruptedDecision()
 	}
+	if a.Began {
+		rec.LastStderr = j.q.stderrOf(e, &a)
+	}
 	rules := &e.Function().Spec.Retry
 	r := decide(&rec, a, *rules, decisionInput{now, j.expiry(), j.q.random, int(j.queue.refusedInRow.Load()), "the function"})
+	rec.countHarm(&a, now)
 	r = j.spareLastAttempt(r, &a, rules, now)
 	if cancelled && r.action == actionRetryLater {
 		j.setRecord(r.rec)
 		return j.cancelledDecision()
 	}
-	rec.countHarm(&a, now)
 	if r.action == actionRetryLater && a.Began {
 		// The last attempt comes before the expiry.
 		if wait := min(waitAfterCrashOrHang(&rec, &a, rules, j.q.random), j.expiry().Sub(now)-lastAttemptMargin); wait > r.delay {
@@ -166,8 +170,8 @@ func decide(rec *record, a Response, rules function.RetryPolicy, at decisionInpu
 	why := fmt.Sprintf("%s answered %d", at.responder, a.Status)
 	if a.Reason != "" {
 		why = gatewayErrorReason(a)
-	} else if limit := a.Header.Get(contract.HeaderTimeoutExceeded); limit != "" {
-		why = truncateReason(withCause(why, limit))
+	} else if cause := cmp.Or(a.Header.Get(contract.HeaderTimeoutExceeded), a.Failure.Text); cause != "" {
+		why = truncateReason(withCause(why, cause))
 	}
 	r := jobDecision{action: actionComplete, rec: rec, response: &a}
 	switch {

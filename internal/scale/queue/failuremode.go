@@ -1,7 +1,9 @@
 package queue
 
 import (
+	"cmp"
 	"math"
+	"net/http"
 	"time"
 
 	"github.com/weir-run/weir/internal/base/function"
@@ -81,6 +83,10 @@ type failureDetector struct {
 	// after many quick failures.
 	badStarts   [minConsecutiveResults]time.Time
 	outageSince time.Time
+	polled      bool // the last of badStarts was answered with 503 and Retry-After
+	// A late success comes after half of the attempts, or ends an Outage. lateSuccessAt includes those of other instances.
+	lateSuccesses int
+	lateSuccessAt latestTime
 }
 
 // attemptStats describes the recent attempts with one number.
@@ -119,9 +125,11 @@ func (d *failureDetector) statsForAttempt(earlier int) *attemptStats {
 
 // recordSuccess counts a successful attempt. earlier is the number of the call's previous attempts.
 func (d *failureDetector) recordSuccess(now time.Time, rules *function.RetryPolicy, earlier int, took time.Duration) {
-	if d.callTime == 0 {
-		d.callTime = took
+	if earlier+1 >= (rules.Attempts+1)/2 || earlier > 0 && d.failureMode(now, rules) == Outage {
+		d.lateSuccesses++
+		d.lateSuccessAt.raise(now.UnixMilli())
 	}
+	d.callTime = cmp.Or(d.callTime, took)
 	d.callTime += (took - d.callTime) / 8
 	t := d.statsForAttempt(earlier)
 	t.add(now, failureDecayIntervals*d.successInterval(), 0)
@@ -161,10 +169,22 @@ func (d *failureDetector) recordFailure(now time.Time, rules *function.RetryPoli
 		d.checkSurge(now, 1)
 	}
 	if d.usuallySucceeds(t) && (earlier == 0 || t.reliable) || earlier == 0 && d.successes == 0 {
-		copy(d.badStarts[:], d.badStarts[1:])
-		d.badStarts[minConsecutiveResults-1] = now.Add(-took)
-		d.checkOutage(now)
+		d.addBadStart(now, took, false)
 	}
+}
+
+// recordPoll counts a 503 with Retry-After, with which a function either lets a call poll, or says that it is down.
+func (d *failureDetector) recordPoll(now time.Time, earlier int, took time.Duration) {
+	if earlier == 0 || d.successes == 0 && d.outageSince.IsZero() {
+		d.lastStatus = http.StatusServiceUnavailable
+		d.addBadStart(now, took, true)
+	}
+}
+
+func (d *failureDetector) addBadStart(now time.Time, took time.Duration, polled bool) {
+	copy(d.badStarts[:], d.badStarts[1:])
+	d.badStarts[minConsecutiveResults-1], d.polled = now.Add(-took), polled
+	d.checkOutage(now)
 }
 
 // checkSurge counts a first attempt, and notices when most of them begin to fail.
@@ -183,8 +203,9 @@ func (d *failureDetector) checkSurge(now time.Time, failed float64) {
 // Otherwise retries would seem to fail more often than first attempts, which is the pattern of bad input.
 func (d *failureDetector) forgetFirstSuccesses() { d.attempts[0].all = d.attempts[0].failed }
 
+// checkOutage takes a function that has never worked for broken, unless it asks its callers to come back.
 func (d *failureDetector) checkOutage(now time.Time) {
-	if d.outageSince.IsZero() && !d.goodStart.IsZero() && d.badStarts[0].After(d.goodStart) {
+	if d.outageSince.IsZero() && (!d.goodStart.IsZero() || d.polled || d.lastStatus == http.StatusTooManyRequests) && d.badStarts[0].After(d.goodStart) {
 		d.outageSince = now
 	}
 }
@@ -202,7 +223,7 @@ func maxOutageDuration(rules *function.RetryPolicy) time.Duration {
 }
 
 func (d *failureDetector) failureMode(now time.Time, rules *function.RetryPolicy) FailureMode {
-	if d.firstAttemptsAlwaysFail() {
+	if d.mayBePolling() {
 		return noFailureMode
 	}
 	if !d.outageSince.IsZero() && now.Sub(d.lastSuccess) > d.successInterval() {
@@ -226,9 +247,9 @@ func (d *failureDetector) failureMode(now time.Time, rules *function.RetryPolicy
 	return noFailureMode
 }
 
-// firstAttemptsAlwaysFail reports whether the function seems to let every caller poll, or has never worked.
-func (d *failureDetector) firstAttemptsAlwaysFail() bool {
-	return !d.firstWorks && d.firstFailures >= minConsecutiveResults
+// mayBePolling reports whether the function seems to let every caller poll, or has never worked.
+func (d *failureDetector) mayBePolling() bool {
+	return !d.firstWorks && d.firstFailures >= minConsecutiveResults || d.polled && !d.outageSince.IsZero()
 }
 
 func (d *failureDetector) usuallySucceeds(t *attemptStats) bool {
@@ -255,7 +276,7 @@ func (d *failureDetector) recoverableRatio(now time.Time, rules *function.RetryP
 	}
 	got, expected := smoothingSuccesses, smoothingSuccesses
 	for i := 1; i < len(d.attempts); i++ {
-		if t := &d.attempts[i]; stageOf(i, rules) == s {
+		if t := &d.attempts[i]; (i <= rules.Attempts/2) == (s == retryStageEarly) {
 			kept := decayWeight(now.Sub(t.updated), memory)
 			got, expected = got+kept*(t.all-t.failed), expected+kept*t.all*(1-first.failureRatio())
 		}

@@ -90,10 +90,11 @@ func TestHeldCallReturnsBeforeItExpires(t *testing.T) {
 	var p retryPacer
 	now := time.Now()
 	p.adoptReportedOutage(now, 503)
-	if delay := p.admitOrDelay(now, tenAttempts, 9, now.Add(time.Minute)); delay <= 0 || delay >= time.Minute {
+	crashed := &record{Call: Call{Attempts: 9, Reason: reasonCrashed}}
+	if delay := p.admitOrDelay(now, tenAttempts, crashed, now.Add(time.Minute)); delay <= 0 || delay >= time.Minute {
 		t.Errorf("it is held for %v, and expires in a minute", delay)
 	}
-	if delay := p.admitOrDelay(now, tenAttempts, 9, now.Add(time.Second)); delay != 0 {
+	if delay := p.admitOrDelay(now, tenAttempts, crashed, now.Add(time.Second)); delay != 0 {
 		t.Errorf("it is held for %v, and expires in a second", delay)
 	}
 }

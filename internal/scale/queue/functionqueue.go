@@ -40,8 +40,6 @@ type functionQueue struct {
 	// inTransit is how many extra calls may be launched, to make up for those that count as waiting while they read their
 	// records.
 	inTransit atomic.Int64
-	// lateSuccessAt is when a call last succeeded after half of its attempts, in any instance.
-	lateSuccessAt latestTime
 	// refusedInRow counts consecutive calls that no handler has started.
 	refusedInRow atomic.Int64
 	// ranAt is when a call last ran in any instance, in Unix milliseconds. Until that is known, it is when f was created.

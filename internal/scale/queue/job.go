@@ -219,9 +219,9 @@ func (j *job) deliver(e *fleet.Entry) jobDecision {
 		return later
 	}
 	if earlier > 0 {
-		if delay := pacer.admitOrDelay(time.Now(), rules, earlier, j.expiry()); delay > 0 {
+		if delay := pacer.admitOrDelay(time.Now(), rules, j.record(), j.expiry()); delay > 0 {
 			j.paced = true
-			return jobDecision{action: actionHoldForPacer, delay: delay, stage: stageOf(earlier, rules)}
+			return jobDecision{action: actionHoldForPacer, delay: delay, stage: j.record().stage(rules)}
 		}
 	}
 	ctx, cancel := context.WithCancelCause(j.q.runCtx)

@@ -2,6 +2,7 @@ package queue
 
 import (
 	"fmt"
+	"strings"
 	"sync/atomic"
 	"time"
 
@@ -9,19 +10,15 @@ import (
 	"github.com/weir-run/weir/internal/base/function"
 )
 
-// A function sends Retry-After either to make a call poll, or because it is overloaded. weir cannot tell which, so it
-// follows the header and counts each attempt. Under overload, good calls would then become dead letters. Such a response
-// therefore does not use up a call's last attempt while other calls still succeed in their late attempts. This rule never
-// delays a call that succeeds within its attempts.
+// A call does not die while its failure is shared by many. That is so during an Outage, and for a while after another call has
+// succeeded only after many attempts, as under a quota. The last attempt is then repeated, so a call that succeeds within its
+// attempts is never delayed.
 
 const (
-	// minAttemptsToSpare is the lowest attempt limit to which the rule applies. A user who allows fewer wants calls to fail
-	// early.
+	// minAttemptsToSpare is the lowest attempt limit to which the rule applies. A user who allows fewer wants no more requests.
 	minAttemptsToSpare = 5
-	// maxSpared is how often a call can keep its last attempt. These extra tries are spread over spreadShare of the time
-	// that the backlog needs, so that about one in three succeeds.
-	maxSpared   = 40
-	spreadShare = 2.0 / 3
+	// maxSpared is how often a call can keep its last attempt, unless an Outage lasts.
+	maxSpared = 40
 )
 
 // latestTime is a time that only grows, in Unix milliseconds.
@@ -33,31 +30,53 @@ func (t *latestTime) raise(to int64) {
 	}
 }
 
-// spareLastAttempt must be called after each attempt. It returns r, or a retry if the call keeps its last attempt.
+// canBeSpared is false after a crash. That looks shared, because its neighbors fail too, but each further attempt would crash them again.
+func (r *record) canBeSpared(rules *function.RetryPolicy) bool {
+	return rules.Attempts >= minAttemptsToSpare && !strings.HasSuffix(r.Reason, reasonCrashed)
+}
+
+// spareLastAttempt returns r, or a retry if the call keeps its last attempt.
 func (j *job) spareLastAttempt(r jobDecision, a *Response, rules *function.RetryPolicy, now time.Time) jobDecision {
-	rec, f := r.rec, j.queue
-	if rec.State == StateSucceeded && rec.Attempts >= (rules.Attempts+1)/2 {
-		f.lateSuccessAt.raise(now.UnixMilli())
-	}
-	least, asked := retryAfter(rules, a.Status, a.Header, now)
-	othersSucceed := now.Sub(time.UnixMilli(f.lateSuccessAt.Load())) < 2*max(least, rules.MaxWait)
-	if rec.State != StateDead || !asked || !othersSucceed || rules.Attempts < minAttemptsToSpare || rec.Spared >= maxSpared {
+	rec := r.rec
+	if rec.State != StateDead || rec.Attempts < rec.MaxAttempts || !rec.canBeSpared(rules) {
 		return r
 	}
-	// Spread the retries over a part of the time that the backlog needs. That time is overestimated at first, when all
-	// retries arrive together, so an exponential backoff caps it.
-	spread := rules.MaxWait
-	if p := j.q.Progress(f.ref); p.PerSecond > 0 {
-		needed := float64(p.Queued+p.Running+p.Retrying) / p.PerSecond * float64(time.Second)
-		spread = time.Duration(min(needed*spreadShare, float64(exponentialDelay(rules.MaxWait, maxRetryAfter, 1+rec.Spared))))
+	least, _ := retryAfter(rules, a.Status, a.Header, now)
+	p, spread, spared := j.q.Progress(j.queue.ref), rules.MaxWait, rec.Spared+1
+	switch mode := j.queue.pacer.sharedFailure(now, rules, least, p.Retrying+p.Running); {
+	case mode == Outage:
+		spared = rec.Spared // it is bounded by its time
+	case mode == noFailureMode, spared > maxSpared:
+		return r
+	case p.PerSecond > 0:
+		// Spread over two thirds of the time left, which is overestimated at first, one in three succeeds.
+		left := float64(p.Queued+p.Running+p.Retrying) / p.PerSecond * float64(time.Second)
+		step := spared
+		if least == 0 { // it may be a bad record among flaky ones, which should not wait long
+			step = 1 + spared/8
+		}
+		spread = time.Duration(min(left*2/3, float64(exponentialDelay(rules.MaxWait, maxRetryAfter, step))))
 	}
 	delay := least + jitterDelay(spread, j.q.random())
-	if rec.Attempts < rec.MaxAttempts || now.Add(delay).After(j.expiry()) {
+	if now.Add(delay).After(j.expiry()) {
 		return r
 	}
-	rec.Attempts--
-	rec.Spared++
-	rec.State, rec.Next = StateRetrying, now.Add(delay)
-	rec.Reason = fmt.Sprintf("the function answered %d with Retry-After; the call keeps its last attempt while others succeed. For a quota, set %s", a.Status, contract.SettingName("weir/async-rate"))
+	rec.State, rec.Next, rec.Attempts, rec.Spared = StateRetrying, now.Add(delay), rec.Attempts-1, spared
+	rec.Reason = fmt.Sprintf("the function answered %d; the call keeps its last attempt while many fail. For a quota, set %s", a.Status, contract.SettingName("weir/async-rate"))
 	return jobDecision{action: actionRetryLater, delay: delay, rec: rec, response: a}
+}
+
+// sharedFailure returns why a failure is not the call's own, if it is not. asked is its Retry-After, and failing counts the
+// calls that may be in the same position.
+func (p *retryPacer) sharedFailure(now time.Time, rules *function.RetryPolicy, asked time.Duration, failing int) FailureMode {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	switch d := &p.detector; {
+	case now.Sub(d.outageSince) < maxOutageDuration(rules) && (failing >= minConsecutiveResults || !d.mayBePolling()):
+		d.polled, d.firstWorks = false, true // polls would have ended by now, so the retries are slowed from here on
+		return Outage
+	case now.Sub(time.UnixMilli(d.lateSuccessAt.Load())) < 2*max(asked, rules.MaxWait) && failing+d.lateSuccesses >= minConsecutiveResults:
+		return RateLimited
+	}
+	return noFailureMode
 }

@@ -39,7 +39,7 @@ type laneActivity struct {
 	Delays bool `json:"delays,omitempty"`
 	// FirstWorks is failureDetector.firstWorks. It is shared because under a rate limit, one instance may get all successes.
 	FirstWorks bool `json:"firstWorks,omitempty"`
-	// LateSuccessAt is functionQueue.lateSuccessAt, which is shared for the same reason.
+	// LateSuccessAt is failureDetector.lateSuccessAt, which is shared for the same reason.
 	LateSuccessAt int64 `json:"lateSuccessAt,omitempty"`
 }
 
@@ -72,7 +72,7 @@ func (q *Queue) receiveReport(text string) {
 		if a.FirstWorks {
 			q.queueOf(lane).pacer.recordPeerSuccess()
 		}
-		q.queueOf(lane).lateSuccessAt.raise(a.LateSuccessAt)
+		q.queueOf(lane).pacer.detector.lateSuccessAt.raise(a.LateSuccessAt)
 	}
 	q.peers.mu.Lock()
 	defer q.peers.mu.Unlock()
@@ -118,7 +118,6 @@ func (q *Queue) shareActivity(backlogs map[Lane]Backlog, jobsBefore map[Lane]int
 		if e := f.entry(); e != nil {
 			a := laneActivity{Jobs: max(jobsBefore[lane], jobs[lane]), Running: f.running(), EndedPerSecond: f.endedPerSecond(), RanAt: f.pollRanAt()}
 			f.pacer.fillActivity(time.Now(), &e.Function().Spec.Retry, &a)
-			a.LateSuccessAt = f.lateSuccessAt.Load()
 			own[lane] = a
 		}
 	}

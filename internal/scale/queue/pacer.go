@@ -15,9 +15,6 @@ import (
 const (
 	// outageProbeInterval is the time between two retries in an Outage, unless few calls are held.
 	outageProbeInterval = time.Second
-	// lateStageTokenCost is how many tokens a retry after retryStageEarly costs while RateLimited. It exceeds
-	// retriesPerSuccess, so that calls with few attempts left are retried more slowly than the rate limit allows.
-	lateStageTokenCost = 1.5
 	// retryBurstWindow is how long a tokenBucket accumulates unused tokens.
 	retryBurstWindow = 250 * time.Millisecond
 	// Held calls are recalled every minRedeliverInterval to maxRedeliverInterval, depending on the rate.
@@ -38,15 +35,15 @@ type retryStage int
 const (
 	retryStageEarly retryStage = iota // up to half
 	retryStageLate
-	retryStageLast // one attempt is left, which is not risked in an Outage
+	retryStageLast // one attempt is left, which cannot be repeated, and so must not probe an Outage
 	numRetryStages
 )
 
-func stageOf(attempts int, rules *function.RetryPolicy) retryStage {
+func (r *record) stage(rules *function.RetryPolicy) retryStage {
 	switch {
-	case attempts <= rules.Attempts/2:
+	case r.Attempts <= rules.Attempts/2:
 		return retryStageEarly
-	case attempts < rules.Attempts-1:
+	case r.Attempts < rules.Attempts-1 || r.canBeSpared(rules):
 		return retryStageLate
 	}
 	return retryStageLast
@@ -96,7 +93,7 @@ type tokenBucket struct {
 }
 
 func (a *tokenBucket) take(now time.Time, perSecond, cost float64) bool {
-	a.tokens = min(a.tokens+perSecond*now.Sub(a.updated).Seconds(), max(lateStageTokenCost, perSecond*retryBurstWindow.Seconds()))
+	a.tokens = min(a.tokens+perSecond*now.Sub(a.updated).Seconds(), max(1.5, perSecond*retryBurstWindow.Seconds()))
 	a.updated = now
 	if a.tokens < cost {
 		return false
@@ -111,13 +108,14 @@ func (p *retryPacer) recordAttempt(now time.Time, rules *function.RetryPolicy, e
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	switch {
-	case a.Status == http.StatusServiceUnavailable && a.Header.Get("Retry-After") != "": // the function lets this call poll
+	case a.Status == http.StatusServiceUnavailable && a.Header.Get("Retry-After") != "":
+		p.detector.recordPoll(now, earlier, took)
 	case isRetried(rules, a):
 		p.detector.recordFailure(now, rules, earlier, a.Status, took)
 	case a.Status/100 == 2:
 		p.detector.recordSuccess(now, rules, earlier, took)
 	}
-	if p.detector.firstAttemptsAlwaysFail() {
+	if p.detector.mayBePolling() {
 		return time.Time{}
 	}
 	return p.detector.outageSince
@@ -138,6 +136,7 @@ func (p *retryPacer) forgetHeld() {
 		p.log.Info("no asynchronous call waits for a retry any more")
 	}
 	p.held, p.heldSince, p.logged = [numRetryStages][]heldCall{}, time.Time{}, noFailureMode
+	p.detector.lateSuccesses = 0
 }
 
 func (p *retryPacer) adoptReportedOutage(since time.Time, status int) {
@@ -161,9 +160,6 @@ func (p *retryPacer) tryStartRetry(a *tokenBucket, now time.Time, rules *functio
 	cost := 1.0
 	if mode == RateLimited {
 		cost = p.detector.recoverableRatio(now, rules, s) // otherwise calls with bad input would use up the tokens
-		if s != retryStageEarly {
-			cost *= lateStageTokenCost
-		}
 	}
 	isTurn := s <= p.nextStage()
 	// If no retry has ever succeeded, the apparent Outage may be a function that uses retries for polling. A call may then
@@ -185,10 +181,10 @@ func (p *retryPacer) nextStage() (s retryStage) {
 
 // admitOrDelay returns 0 if the retry of a call that has had some attempts may start. Otherwise it returns the delay with
 // which the call is held. That grows with the FailureMode's age, and ends in time for an attempt before the call's expiry.
-func (p *retryPacer) admitOrDelay(now time.Time, rules *function.RetryPolicy, attempts int, expiry time.Time) (delay time.Duration) {
+func (p *retryPacer) admitOrDelay(now time.Time, rules *function.RetryPolicy, rec *record, expiry time.Time) (delay time.Duration) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if mode := p.detector.failureMode(now, rules); mode != noFailureMode && !p.tryStartRetry(&p.starts, now, rules, mode, stageOf(attempts, rules)) {
+	if mode := p.detector.failureMode(now, rules); mode != noFailureMode && !p.tryStartRetry(&p.starts, now, rules, mode, rec.stage(rules)) {
 		delay = rules.MaxWait
 		if !p.heldSince.IsZero() {
 			delay = max(delay, min(now.Sub(p.heldSince), maxOutageDuration(rules)/2))
@@ -325,7 +321,7 @@ func (p *retryPacer) fillActivity(now time.Time, rules *function.RetryPolicy, a 
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	a.Held, a.Delays = p.heldCount(), p.heldCount() > 0 || p.lastDue.After(now)
-	a.FirstWorks = p.detector.firstWorks
+	a.FirstWorks, a.LateSuccessAt = p.detector.firstWorks, p.detector.lateSuccessAt.Load()
 	a.PerSecond = p.started * decayWeight(now.Sub(p.startedAt), rateTimeConstant) / rateTimeConstant.Seconds()
 	if mode := p.detector.failureMode(now, rules); a.Held > 0 && mode != noFailureMode {
 		a.Slowed, a.LastStatus = mode, p.detector.lastStatus

@@ -29,6 +29,7 @@ var jitterSeed = flag.Uint64("jitter-seed", 1, "the seed of the waits between th
 // attempt is what a backend knows about a request.
 type attempt struct {
 	record, earlier int
+	requests        int           // the earlier ones, including the repetitions of a last attempt
 	age             time.Duration // of the dataset
 }
 
@@ -42,7 +43,7 @@ func (a attempt) chance() float64 {
 // jitter returns the random number in [0,1) for the wait after this attempt.
 func (a attempt) jitter() float64 {
 	var seed [32]byte
-	for i, n := range []uint64{*jitterSeed, uint64(a.record), uint64(a.earlier)} {
+	for i, n := range []uint64{*jitterSeed, uint64(a.record), uint64(a.requests)} {
 		binary.LittleEndian.PutUint64(seed[8*i:], n)
 	}
 	return rand.New(rand.NewChaCha8(seed)).Float64()
@@ -111,6 +112,7 @@ type dataset struct {
 	instances        int
 	backend          backend
 	callTime         time.Duration // if it is not the usual one
+	status           int           // of a failure, by default 503
 	retryAfterStatus int           // if it is set, a failure has this status and Retry-After
 	// These are the bounds: for the time of the last success, the time until all calls have ended, the dead letters, and
 	// the attempts for each record.
@@ -131,6 +133,7 @@ type datasetRun struct {
 
 	mu       sync.Mutex
 	good     map[int]bool
+	requests map[int]int
 	attempts int
 	lastGood time.Duration
 	// failures has the failed attempts, by the age at which they end.
@@ -144,7 +147,7 @@ func defaultRetries(attempts int) func(*function.Spec) {
 }
 
 func (d dataset) start(env *testEnv) *datasetRun {
-	r := &datasetRun{dataset: d, env: env, began: time.Now(), good: map[int]bool{}, failures: map[time.Duration]attempt{}}
+	r := &datasetRun{dataset: d, env: env, began: time.Now(), good: map[int]bool{}, requests: map[int]int{}, failures: map[time.Duration]attempt{}}
 	env.random = r.jitter
 	env.instances = max(1, d.instances)
 	env.failBefore = func(method string, _ queue.Lane) error {
@@ -177,7 +180,8 @@ func (r *datasetRun) respond(req *http.Request) queue.Response {
 	earlier, _ := strconv.Atoi(req.Header.Get("X-Retry"))
 	r.mu.Lock()
 	r.attempts++
-	a := attempt{record, earlier, time.Since(r.began)}
+	a := attempt{record, earlier, r.requests[record], time.Since(r.began)}
+	r.requests[record]++
 	accepted := r.backend(a)
 	r.mu.Unlock()
 	if !accepted {
@@ -185,7 +189,7 @@ func (r *datasetRun) respond(req *http.Request) queue.Response {
 		if r.retryAfterStatus != 0 {
 			return queue.Response{Status: r.retryAfterStatus, Header: http.Header{"Retry-After": {"10"}}}
 		}
-		return queue.Response{Status: 503}
+		return queue.Response{Status: cmp.Or(r.status, 503)}
 	}
 	time.Sleep(cmp.Or(r.callTime, callTime) - time.Duration(record%8)*30*time.Millisecond) // so that some end after many failures
 	r.mu.Lock()
@@ -263,7 +267,11 @@ func TestLimitsAndOutagesCostNoRecords(t *testing.T) {
 		}(quota(5, second)), goodWithin: 12 * minute, perRecord: 3.5},
 		"large quota per second": {records: 3000, slots: 200, backend: quota(100, second), goodWithin: 3 * minute, perRecord: 3},
 		"quota per minute":       {records: 300, slots: 40, backend: quota(60, minute), goodWithin: 7 * minute, perRecord: 4},
-		"quota for ten minutes":  {records: 600, slots: 40, attempts: 20, backend: quota(60, minute), goodWithin: 14 * minute, perRecord: 5}, // ten attempts are too few: see docs/caveats.md
+		"quota for ten minutes":  {records: 600, slots: 40, backend: quota(60, minute), goodWithin: 14 * minute, perRecord: 5},
+		"small quota":            {records: 300, slots: 40, backend: quota(15, minute), goodWithin: 25 * minute, perRecord: 16},
+		"quota for an hour":      {records: 900, slots: 40, backend: both(downBetween(0, 30*second), quota(15, minute)), goodWithin: 80 * minute, perRecord: 30},
+		"quota that is used up":  {records: 600, slots: 40, backend: both(downBetween(0, 30*second), quota(60, minute)), goodWithin: 14 * minute},
+		"429 from the start":     {records: 200, status: 429, backend: downBetween(0, 19*minute), goodWithin: 22 * minute, perRecord: 16},
 		"pool that is imposed":   {records: 1500, slots: 24, callTime: 5 * second, backend: imposedAt(160*second, slowPool(5, 5*second, forever)), goodWithin: 22 * minute, perRecord: 2.8},
 		"pool for long calls":    {records: 200, slots: 24, callTime: 40 * second, backend: imposedAt(30*second, slowPool(6, 40*second, forever)), goodWithin: 30 * minute, perRecord: 3.5},
 		"outage":                 {records: 600, backend: downBetween(3*second, 10*minute), goodWithin: 13 * minute, perRecord: 3.5},
@@ -283,16 +291,20 @@ func TestLimitsAndOutagesCostNoRecords(t *testing.T) {
 func TestLimitsWithRetryAfterCostNoRecords(t *testing.T) {
 	programtest.SkipIfShort(t)
 	runDatasets(t, map[string]dataset{
-		"rate":              {records: 300, retryAfterStatus: 503, backend: leakyBucket(second/2, 0), goodWithin: 14 * minute, perRecord: 16},
-		"rate with a burst": {records: 300, slots: 40, retryAfterStatus: 503, backend: leakyBucket(second/2, 9), goodWithin: 8 * minute, perRecord: 16},
-		"a few too many":    {records: 130, slots: 40, retryAfterStatus: 503, backend: leakyBucket(second/2, 9), goodWithin: 6 * minute, perRecord: 16},
-		"pool":              {records: 600, slots: 40, retryAfterStatus: 503, backend: pool(5, forever), goodWithin: 7 * minute, perRecord: 16},
-		"imposed":           {records: 1000, slots: 40, retryAfterStatus: 503, backend: imposedAt(5*second, pool(5, forever)), goodWithin: 7 * minute, perRecord: 7},
-		"two instances":     {records: 600, slots: 40, instances: 2, retryAfterStatus: 503, backend: pool(5, forever), goodWithin: 7 * minute, perRecord: 16},
-		"quota per minute":  {records: 600, slots: 40, retryAfterStatus: 503, backend: quota(60, minute), goodWithin: 18 * minute, perRecord: 16},
-		"long calls":        {records: 200, slots: 24, callTime: 40 * second, retryAfterStatus: 503, backend: slowPool(6, 40*second, forever), goodWithin: 40 * minute, perRecord: 16},
-		"many":              {records: 1200, slots: 40, retryAfterStatus: 503, backend: leakyBucket(second/2, 9), goodWithin: 14 * minute, perRecord: 16},
-		"imposed, with 429": {records: 1000, slots: 40, retryAfterStatus: 429, backend: imposedAt(5*second, pool(5, forever)), goodWithin: 7 * minute, perRecord: 7},
+		"rate":                  {records: 300, retryAfterStatus: 503, backend: leakyBucket(second/2, 0), goodWithin: 14 * minute, perRecord: 16},
+		"rate with a burst":     {records: 300, slots: 40, retryAfterStatus: 503, backend: leakyBucket(second/2, 9), goodWithin: 8 * minute, perRecord: 16},
+		"a few too many":        {records: 130, slots: 40, retryAfterStatus: 503, backend: leakyBucket(second/2, 9), goodWithin: 6 * minute, perRecord: 16},
+		"pool":                  {records: 600, slots: 40, retryAfterStatus: 503, backend: pool(5, forever), goodWithin: 7 * minute, perRecord: 16},
+		"imposed":               {records: 1000, slots: 40, retryAfterStatus: 503, backend: imposedAt(5*second, pool(5, forever)), goodWithin: 7 * minute, perRecord: 7},
+		"two instances":         {records: 600, slots: 40, instances: 2, retryAfterStatus: 503, backend: pool(5, forever), goodWithin: 7 * minute, perRecord: 16},
+		"quota per minute":      {records: 600, slots: 40, retryAfterStatus: 503, backend: quota(60, minute), goodWithin: 18 * minute, perRecord: 16},
+		"long calls":            {records: 200, slots: 24, callTime: 40 * second, retryAfterStatus: 503, backend: slowPool(6, 40*second, forever), goodWithin: 40 * minute, perRecord: 16},
+		"many":                  {records: 1200, slots: 40, retryAfterStatus: 503, backend: leakyBucket(second/2, 9), goodWithin: 14 * minute, perRecord: 16},
+		"outage":                {records: 200, retryAfterStatus: 503, backend: downBetween(3*second, 19*minute), goodWithin: 22 * minute, perRecord: 16},
+		"outage, two instances": {records: 200, instances: 2, retryAfterStatus: 503, backend: downBetween(3*second, 10*minute), goodWithin: 13 * minute, perRecord: 16},
+		"outage in a stream":    {records: 300, interval: 2 * second, retryAfterStatus: 503, backend: downBetween(30*second, 12*minute), goodWithin: 15 * minute, perRecord: 16},
+		"down from the start":   {records: 200, retryAfterStatus: 503, backend: both(downBetween(0, 10*minute), quota(60, minute)), goodWithin: 20 * minute, perRecord: 16},
+		"imposed, with 429":     {records: 1000, slots: 40, retryAfterStatus: 429, backend: imposedAt(5*second, pool(5, forever)), goodWithin: 7 * minute, perRecord: 7},
 	})
 }
 
@@ -302,14 +314,15 @@ func TestLimitsWithRetryAfterCostNoRecords(t *testing.T) {
 func TestPollingWithRetryAfterIsNotSlowed(t *testing.T) {
 	programtest.SkipIfShort(t)
 	all := map[string]dataset{
-		"two polls":              {backend: func(a attempt) bool { return a.earlier >= 2 }, goodWithin: 55 * second},
-		"nine polls":             {backend: func(a attempt) bool { return a.earlier >= 9 }, goodWithin: 125 * second},
-		"one to seven polls":     {backend: func(a attempt) bool { return a.earlier > a.record%7 }, goodWithin: 85 * second},
-		"up to the last attempt": {interval: second / 5, backend: func(a attempt) bool { return a.earlier > a.record%9 }, goodWithin: 215 * second},
-		"a stream":               {interval: second / 5, backend: func(a attempt) bool { return a.earlier > a.record%7 }, goodWithin: 195 * second},
-		"up to 23 polls":         {attempts: 30, backend: func(a attempt) bool { return a.earlier > a.record%23 }, goodWithin: 245 * second, perRecord: 12},
-		"polls until ready":      {backend: func(a attempt) bool { return a.age > time.Duration(a.record%70)*second }, goodWithin: 85 * second},
-		"some are never ready":   {backend: func(a attempt) bool { return a.record%10 != 3 && a.earlier > a.record%3 }, dead: 60, goodWithin: 50 * second, allWithin: 110 * second},
+		"two polls":                          {backend: func(a attempt) bool { return a.earlier >= 2 }, goodWithin: 55 * second},
+		"nine polls":                         {backend: func(a attempt) bool { return a.earlier >= 9 }, goodWithin: 125 * second},
+		"one to seven polls":                 {backend: func(a attempt) bool { return a.earlier > a.record%7 }, goodWithin: 85 * second},
+		"up to the last attempt":             {interval: second / 5, backend: func(a attempt) bool { return a.earlier > a.record%9 }, goodWithin: 215 * second},
+		"a stream":                           {interval: second / 5, backend: func(a attempt) bool { return a.earlier > a.record%7 }, goodWithin: 195 * second},
+		"up to 23 polls":                     {attempts: 30, backend: func(a attempt) bool { return a.earlier > a.record%23 }, goodWithin: 245 * second, perRecord: 12},
+		"polls until ready":                  {backend: func(a attempt) bool { return a.age > time.Duration(a.record%70)*second }, goodWithin: 85 * second},
+		"five are never ready, and one late": {backend: func(a attempt) bool { return a.record%120 != 3 && (a.record != 7 || a.earlier >= 4) }, dead: 5, goodWithin: 50 * second, allWithin: 125 * second},
+		"some are never ready":               {backend: func(a attempt) bool { return a.record%10 != 3 && a.earlier > a.record%3 }, dead: 60, goodWithin: 50 * second, allWithin: 110 * second},
 	}
 	for name, d := range all {
 		polled := d.backend

@@ -27,6 +27,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/weir-run/weir/internal/base/contract"
 	"github.com/weir-run/weir/internal/base/function"
 	"github.com/weir-run/weir/internal/scale/fleet"
 )
@@ -222,6 +223,8 @@ type Response struct {
 	// Size is the length of the complete body; Body may have only its beginning.
 	Size   int64
 	Reason string
+	// Failure is zero unless fwatchdog has reported one.
+	Failure contract.Failure
 	// Requeue is true if the call was not sent, and another instance may have a free slot for it.
 	Requeue bool
 	// Pod is the UID of the pod of the last attempt.

@@ -31,6 +31,8 @@ type record struct {
 	Undecodable bool `json:"undecodable,omitempty"`
 	// LastResponse is the start of the last failed attempt's response, for a call of a dataset. Versions that do not know it may drop it.
 	LastResponse string `json:"lastResponse,omitempty"`
+	// LastStderr is for Call.Stderr. Versions that do not know it may drop it.
+	LastStderr string `json:"lastStderr,omitempty"`
 	// Parked is how the call has ended, while there is no room for its dead letter. Versions that do not know it run the call again.
 	Parked *Call `json:"parked,omitempty"`
 	// Became is the ID of the call that a callback to one of weir's own functions has become.

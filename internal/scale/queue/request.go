@@ -16,6 +16,8 @@ type RequestPreview struct {
 	// Body is base64 in JSON. Size is that of the complete body.
 	Body []byte `json:"body,omitempty"`
 	Size int    `json:"size"`
+	// Stderr is Call.Stderr.
+	Stderr string `json:"stderr,omitempty"`
 }
 
 // RequestPreview returns the request of a call that has not ended, or of a dead letter. Others are not stored, and the
@@ -35,7 +37,11 @@ func (in *Inspector) RequestPreview(ctx context.Context, id ID) (RequestPreview,
 			return RequestPreview{}, ErrNotFound
 		}
 	}
-	return RequestPreview{Method: m.Method, Path: m.shownPath(), Body: m.Body[:min(len(m.Body), requestPreviewSize)], Size: len(m.Body)}, nil
+	preview := RequestPreview{Method: m.Method, Path: m.shownPath(), Body: m.Body[:min(len(m.Body), requestPreviewSize)], Size: len(m.Body)}
+	if rec, err := in.findRecord(ctx, id); err == nil {
+		preview.Stderr = rec.LastStderr
+	}
+	return preview, nil
 }
 
 // shownPath returns Path, but that of a callback URL without its query, which may contain a key.

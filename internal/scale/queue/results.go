@@ -68,10 +68,10 @@ func (in *Inspector) Results(ctx context.Context, ref function.Ref, callIDPrefix
 			switch rec, err := decodeRecord(stored.Data); {
 			case err != nil || rec.Function != name || !strings.HasPrefix(rec.CallID, callIDPrefix) || rec.ID != stored.ID.String():
 			case rec.State.Ended():
-				page.Calls, size = append(page.Calls, rec.Call), size+len(stored.Data)
+				page.Calls, size = append(page.Calls, rec.forOwner()), size+len(stored.Data)
 			case callIDPrefix != "" && rec.Reason != "":
 				rec.Result = &Result{Body: []byte(rec.LastResponse), Size: int64(len(rec.LastResponse))}
-				page.Delayed, size = append(page.Delayed, rec.Call), size+len(stored.Data)
+				page.Delayed, size = append(page.Delayed, rec.forOwner()), size+len(stored.Data)
 			}
 		}
 		page.Next = next
