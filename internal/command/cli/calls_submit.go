@@ -30,12 +30,13 @@ func newSubmitCommand() *cobra.Command {
 	var c connection
 	var cfg dataset.Config
 	var headers []string
+	var columns string
 	cmd := &cobra.Command{
 		Use:        "submit NAME [FILE]",
 		SuggestFor: []string{"send", "batch", "map"},
 		Short:      "Queue a call for each record of a file, and collect the results",
 		Long: `Queue one asynchronous call for each record of FILE, or of stdin. A record is a line, a row of a .csv file, or an
-element of the array in a .json file. gzip is unpacked, and blank lines are skipped. The record is the body of a POST,
+element of the array in a JSON file. gzip is unpacked, and blank lines are skipped. The record is the body of a POST,
 with the type application/json if it is JSON, and text/plain otherwise.
 
 Write one JSON line for each record when its call ends, with the record's number, the call's ID, its state, and the
@@ -62,6 +63,7 @@ have no such result. Without it, the calls go on, but nobody collects their resu
 	formats := []string{string(dataset.FormatLines), string(dataset.FormatCSV), string(dataset.FormatJSON)}
 	flags.StringVar((*string)(&cfg.Format), "format", "", "the `format` of the input: lines, csv (a JSON object for each row, by the header) or json (an array, or several values)")
 	_ = cmd.RegisterFlagCompletionFunc("format", cobra.FixedCompletions(formats, cobra.ShellCompDirectiveNoFileComp)) // the flag exists
+	flags.StringVar(&columns, "columns", "", "the `names` of the columns of a table without a header, such as id,text; implies --format csv")
 	flags.StringVar(&cfg.Path, "path", "", "the `path` and query of each request")
 	flags.StringArrayVarP(&headers, "header", "H", nil, "a `header` of each request, as 'Name: value'")
 	flags.BoolVar(&cfg.NoWait, "no-wait", false, "end when all calls are queued, and print their IDs; with --results, a later run collects the results")
@@ -73,6 +75,16 @@ have no such result. Without it, the calls go on, but nobody collects their resu
 			return usageError("--format %.32q: expected lines (also for JSON lines), csv (also for tabs and semicolons) or json", cfg.Format)
 		case cfg.RetryFailed && cfg.ResultsFile == "":
 			return usageError("--retry-failed needs the results of the earlier run: add --results FILE")
+		}
+		if flags.Changed("columns") {
+			cfg.Format = cmp.Or(cfg.Format, dataset.FormatCSV)
+			if cfg.Format != dataset.FormatCSV {
+				return usageError("--columns is for tables: omit it, or --format %s", cfg.Format)
+			}
+			cfg.Columns, err = dataset.ParseColumns(columns)
+			if err != nil {
+				return usageError("--columns: %v", err)
+			}
 		}
 		cfg.Header, err = parseHeaders(headers)
 		if err == nil {

@@ -16,6 +16,7 @@ import (
 	"net/http"
 	"os"
 	"slices"
+	"strings"
 	"sync"
 
 	"golang.org/x/sync/errgroup"
@@ -34,6 +35,8 @@ type Config struct {
 	Input io.Reader
 	// Format is empty unless the user has chosen one.
 	Format Format
+	// Columns is nil, or names the columns of a table without a header. It needs FormatCSV.
+	Columns []string
 	// The results go to ResultsFile, or without one to Output. Encode writes one of them with a single Write.
 	ResultsFile string
 	Output      io.Writer
@@ -147,22 +150,27 @@ func (r *Run) prepare(ctx context.Context, c *resultCollector) error {
 	return r.dropStaleResults()
 }
 
-// chooseFormat sets Format and WithInput. A run that has begun keeps both.
+// chooseFormat sets Format, Columns and WithInput. A run that has begun keeps them.
 func (r *Run) chooseFormat(file *inputFile) (err error) {
 	begun, chosen := r.journal.format, r.Format
 	switch {
-	case begun != "" && chosen != "" && chosen != begun && (chosen != FormatLines || begun != formatRawLines):
+	case begun != "" && r.Columns != nil && !slices.Equal(r.Columns, r.journal.columns):
+		return errors.New("the results were begun without these --columns: omit the flag, or use another file for --results")
+	case begun != "" && chosen != "" && chosen != begun.flagValue():
 		return fmt.Errorf("the results were begun without --format %s: omit the flag, or use another file for --results", chosen)
 	case r.WithInput && r.journal.hasCalls && !r.journal.hasInputs:
 		return errors.New("the results were begun without --with-input: omit the flag, or use another file for --results")
 	}
 	r.WithInput = r.WithInput || r.journal.hasInputs
+	if begun != "" {
+		r.Columns = r.journal.columns
+	}
 	if file == nil {
 		r.Format = cmp.Or(begun, chosen, FormatLines)
 		return nil
 	}
 	r.Format, err = file.format(cmp.Or(begun, chosen))
-	if err == nil && begun == "" && chosen == "" && file.isTable() {
+	if err == nil && begun == "" && chosen == "" && file.isTable() && r.Format != FormatJSON {
 		r.Notef("each row is sent as text, and so is the header; with --format csv, each row becomes a JSON object")
 	}
 	return err
@@ -171,7 +179,7 @@ func (r *Run) chooseFormat(file *inputFile) (err error) {
 // checkFile reads the whole input, and counts its records. It needs mu.
 func (r *Run) checkFile(ctx context.Context, file *inputFile) error {
 	check := inputCheck{ledger: &r.ledger, failedMayChange: r.RetryFailed}
-	err := eachRecord(file.reader(), r.Format, r.noteOnce, func(rec record) error {
+	err := eachRecord(file.reader(), r.Format, r.Columns, r.noteOnce, func(rec record) error {
 		r.total++
 		noteDoubts(rec, file.extension, r.noteOnce)
 		return cmp.Or(check.next(rec), ctx.Err())
@@ -179,7 +187,7 @@ func (r *Run) checkFile(ctx context.Context, file *inputFile) error {
 	if err != nil {
 		return err
 	}
-	if r.total == 1 && file.extension == ".json" {
+	if r.total == 1 && (r.Format == FormatJSON || strings.HasSuffix(file.extension, "json") && file.extension != ".ndjson") {
 		r.Notef("the file has only one record; if the records lie inside it, pipe them in with jq -c '.NAME[]'")
 	}
 	return check.end()

@@ -14,7 +14,7 @@ import (
 )
 
 func readAs(from io.Reader, format Format) (all []string, err error) {
-	err = eachRecord(from, format, func(string, ...any) {}, func(r record) error {
+	err = eachRecord(from, format, nil, func(string, ...any) {}, func(r record) error {
 		all = append(all, fmt.Sprint(r.line, ":", string(r.body)))
 		return nil
 	})
@@ -100,7 +100,7 @@ func TestFilesOfVersion2Open(t *testing.T) {
 		t.Fatal(err)
 	}
 	text, _ := os.ReadFile(r.ResultsFile)
-	if strings.Count(string(text), "\n") != 1 || !r.ledger.at(2).done || *r.ledger.at(3) != (lineState{round: 1}) || r.Format != FormatCSV || !r.WithInput {
+	if strings.Count(string(text), "\n") != 1 || !r.ledger.at(2).done || *r.ledger.at(3) != (lineState{round: 1}) || r.Format != formatVotedCSV || !r.WithInput {
 		t.Errorf("results %q, line 3 %+v, %+v", text, r.ledger.at(3), r.Config)
 	}
 	if c, err := r.journal.input(4); string(c.Input) != `{"n":"c"}` || !r.ledger.awaits(4, "pnbiqibqacsx5ero72o6fzmimq-3") {

@@ -48,6 +48,9 @@ func (r *Run) openFiles() (err error) {
 		err = r.journal.reset(request)
 	} else {
 		err = r.journal.load(request, &r.ledger)
+		if err == nil && r.journal.format == "" && !r.journal.hasCalls { // no record was sent, so an older version need not be kept
+			err = r.journal.reset(request)
+		}
 	}
 	if err != nil {
 		return err

@@ -30,7 +30,20 @@ const (
 	formatRows Format = "rows"
 	// formatRawLines is that of a journal of version 1, which did not unpack gzip.
 	formatRawLines Format = "raw lines"
+	// formatVotedCSV is FormatCSV in a journal of version 2, where the majority of the rows decides on the separator and the header.
+	formatVotedCSV Format = "voted csv"
 )
+
+// flagValue returns the format that the user has chosen to get f.
+func (f Format) flagValue() Format {
+	switch f {
+	case formatRawLines:
+		return FormatLines
+	case formatVotedCSV:
+		return FormatCSV
+	}
+	return f
+}
 
 const (
 	// maxLineSize is more than any store accepts. Of a longer record, nothing is kept in memory.
@@ -70,7 +83,7 @@ type recordReader interface {
 // noteFunc tells the user something, but only once for each format string.
 type noteFunc func(format string, args ...any)
 
-func newRecordReader(from io.Reader, format Format, note noteFunc) (recordReader, error) {
+func newRecordReader(from io.Reader, format Format, columns []string, note noteFunc) (recordReader, error) {
 	text, err := openText(from, format != formatRawLines)
 	if err != nil {
 		return nil, err
@@ -78,11 +91,11 @@ func newRecordReader(from io.Reader, format Format, note noteFunc) (recordReader
 	switch format {
 	case FormatJSON:
 		return newJSONReader(text, note), nil
-	case FormatCSV:
-		return newCSVReader(&lineReader{from: text}, note)
+	case FormatCSV, formatVotedCSV:
+		return newCSVReader(&lineReader{from: text}, format, columns, note)
 	case formatRows:
 		sample, err := readTableSample(&lineReader{from: text})
-		separator, _ := sample.findSeparator() // a wrong one does no harm unless a quote follows it
+		separator, _ := sample.voteOnSeparator() // a wrong one does no harm unless a quote follows it
 		return sample.allRows(separator), err
 	}
 	return &lineReader{from: text}, nil
@@ -152,9 +165,9 @@ func (c *utf8Converter) convert(text []byte, line int) ([]byte, error) {
 	return text, nil
 }
 
-// eachRecord passes all records to do.
-func eachRecord(from io.Reader, format Format, note noteFunc, do func(record) error) error {
-	in, err := newRecordReader(from, format, note)
+// eachRecord passes all records to do. columns is nil unless a table has no header.
+func eachRecord(from io.Reader, format Format, columns []string, note noteFunc, do func(record) error) error {
+	in, err := newRecordReader(from, format, columns, note)
 	for err == nil {
 		var rec record
 		rec, err = in.next()

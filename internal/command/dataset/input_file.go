@@ -55,11 +55,13 @@ func (f *inputFile) format(chosen Format) (Format, error) {
 		return "", err
 	case advice != "":
 		return "", fmt.Errorf("%s is %s", f.file.Name(), advice)
-	case chosen == FormatCSV && f.hasEqualLines("\t") && f.firstJoinedRow() > 0:
+	case chosen == formatVotedCSV && f.hasEqualLines("\t") && f.firstJoinedRow() > 0:
 		return "", fmt.Errorf(`line %d: a " could begin a cell of several lines, or be text: export the table as CSV, or send each line as it is with --format lines`, f.firstJoinedRow())
+	case chosen == FormatCSV && beginsWithMultilineJSON(head):
+		return "", fmt.Errorf("%s is a JSON document, not a table: use --format json", f.file.Name())
 	case chosen != "":
 		return chosen, nil
-	case f.extension == ".json" && isJSONDocument(withNextLine(head, text)):
+	case beginsWithMultilineJSON(head), f.extension == ".json" && isJSONDocument(withNextLine(head, text)):
 		return FormatJSON, nil
 	case f.isTable() && !f.hasQuotesAsText():
 		return formatRows, nil
@@ -76,7 +78,7 @@ func (f *inputFile) hasQuotesAsText() bool {
 		return true
 	}
 	oneColumn := true
-	err := eachRecord(f.reader(), formatRows, nil, func(r record) error {
+	err := eachRecord(f.reader(), formatRows, nil, nil, func(r record) error {
 		oneColumn = oneColumn && (r.line > 1 || !bytes.ContainsAny(r.body, ",;\t|")) && !bytes.Contains(r.body, []byte("\n"))
 		return nil
 	})
@@ -86,7 +88,7 @@ func (f *inputFile) hasQuotesAsText() bool {
 // hasEqualLines reports whether each line has a separator equally often.
 func (f *inputFile) hasEqualLines(separator string) bool {
 	count, equal := 0, true
-	_ = eachRecord(f.reader(), FormatLines, nil, func(r record) error { // the check of the file reports errors
+	_ = eachRecord(f.reader(), FormatLines, nil, nil, func(r record) error { // the check of the file reports errors
 		before := count
 		count = bytes.Count(r.body, []byte(separator))
 		equal = count > 0 && (before == 0 || count == before)
@@ -97,7 +99,7 @@ func (f *inputFile) hasEqualLines(separator string) bool {
 
 // firstJoinedRow returns the first row that has several lines, or 0.
 func (f *inputFile) firstJoinedRow() (row int) {
-	_ = eachRecord(f.reader(), formatRows, nil, func(r record) error {
+	_ = eachRecord(f.reader(), formatRows, nil, nil, func(r record) error {
 		if bytes.Contains(r.body, []byte("\n")) {
 			row = r.line
 		}
@@ -145,6 +147,33 @@ func isJSONDocument(head []byte) bool {
 	return !json.Valid(lines[0]) || bytes.HasPrefix(lines[1], []byte("```"))
 }
 
+// beginsWithMultilineJSON reports whether a file begins with an array or object that has several lines, and no error within head.
+func beginsWithMultilineJSON(head []byte) bool {
+	text := bytes.TrimSpace(bytes.TrimPrefix(head, []byte(byteOrderMark)))
+	value, err := firstJSONValue(text)
+	if err == io.ErrUnexpectedEOF && len(head) == sampleBytes {
+		value = text
+	}
+	return beginsWithBracket(value) && bytes.ContainsAny(value, "\r\n")
+}
+
+// opensJSON reports whether a line begins an array or object, and does not end it.
+func opensJSON(line []byte) bool {
+	line = bytes.TrimSpace(line)
+	if !beginsWithBracket(line) || json.Valid(line) {
+		return false
+	}
+	_, err := firstJSONValue(line)
+	return err == io.ErrUnexpectedEOF || bytes.ContainsAny(line[len(line)-1:], ",[{")
+}
+
+func beginsWithBracket(text []byte) bool { return len(text) > 0 && (text[0] == '[' || text[0] == '{') }
+
+func firstJSONValue(text []byte) (value json.RawMessage, err error) {
+	err = json.NewDecoder(bytes.NewReader(text)).Decode(&value)
+	return value, err
+}
+
 const sendPathAdvice = "to process it as a whole, send its path or URL as a line"
 
 // binaryKinds has the first bytes of files that people take for datasets.
@@ -186,7 +215,8 @@ func noteDoubts(r record, extension string, note noteFunc) {
 	if !utf8.Valid(r.body) {
 		note("line %d is not UTF-8; such lines are sent as they are, so unpack or convert the input if the function expects UTF-8", r.line)
 	}
-	if (extension == ".jsonl" || extension == ".ndjson" || extension == ".json" || string(r.body) == "[" || string(r.body) == "{") && !json.Valid(r.body) {
+	if (extension == ".jsonl" || extension == ".ndjson" || extension == ".json" || string(r.body) == "[" || string(r.body) == "{" ||
+		r.line <= sampleLines && opensJSON(r.body)) && !json.Valid(r.body) {
 		note("line %d is not JSON; such lines are sent as text. If a value has several lines, use --format json", r.line)
 	}
 }

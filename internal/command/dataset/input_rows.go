@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"slices"
 	"strings"
 )
 
@@ -20,7 +21,23 @@ type rowReader struct {
 	// row is the number of the last row, and firstLine where it began.
 	row, firstLine int
 	buffer         bufio.Reader
+	// Many programs write tabs between cells and never quote. With allowBareQuotes, all quotes are text once a line, the
+	// bareQuoteLine, has shown that.
+	allowBareQuotes bool
+	bareQuoteLine   int
+	// tabsPerLine is 0 unless all lines of the sample have the same number.
+	tabsPerLine int
+	// isPartial is true if the input goes on after the last line that this reader gets.
+	isPartial bool
 }
+
+const (
+	separators = ",;\t|"
+	// noSeparator is that of a table with one column. No line contains it.
+	noSeparator = '\r'
+	// maxQuotedLines limits the lines that are kept in case a quote turns out to be text.
+	maxQuotedLines = 1 << 20
+)
 
 var errOpenQuote = errors.New(`a cell begins with " but does not end with one: close it, and write "" for a " inside it; or send each line as it is with --format lines`)
 
@@ -45,19 +62,57 @@ func (in *rowReader) next() (record, error) {
 		return record{}, err
 	}
 	in.firstLine, r.line = r.line, in.row
+	if in.bareQuoteLine > 0 {
+		return r, nil
+	}
+	row, lines, err := in.joinLines(r)
+	if !in.allowBareQuotes || err != nil && !errors.Is(err, errOpenQuote) {
+		return row, err
+	}
+	areRows := len(lines) > 1 && in.tabsPerLine > 0 && equalTabs(lines) == in.tabsPerLine
+	if _, stray := in.scanQuotes(bytes.TrimSuffix(r.body, []byte("\x1a")), false); stray || err != nil || areRows {
+		in.bareQuoteLine, in.ahead = in.firstLine, slices.Concat(lines[1:], in.ahead)
+		return r, nil
+	}
+	return row, nil
+}
+
+// joinLines adds lines to r until its quotes are closed. With allowBareQuotes, it also returns the lines, even after errOpenQuote.
+func (in *rowReader) joinLines(r record) (row record, lines []record, err error) {
+	if in.allowBareQuotes {
+		lines = append(lines, r)
+	}
 	for open, _ := in.scanQuotes(r.body, false); open; {
 		more, err := in.nextLine()
-		if err != nil && err != io.EOF {
-			return record{}, err
+		if err != nil && (err != io.EOF || in.isPartial) {
+			return record{}, nil, err
+		}
+		if err == nil && in.allowBareQuotes {
+			lines = append(lines, more)
 		}
 		var stray bool
 		open, stray = in.scanQuotes(more.body, true)
-		if err != nil || stray || more.tooLong || len(r.body) > maxLineSize {
-			return record{}, fmt.Errorf("line %d: %w", in.firstLine, errOpenQuote)
+		if err != nil || stray || more.tooLong || len(r.body) > maxLineSize || len(lines) > maxQuotedLines {
+			return record{}, lines, fmt.Errorf("line %d: %w", in.firstLine, errOpenQuote)
 		}
 		r.body = append(append(r.body, '\n'), more.body...)
 	}
-	return r, nil
+	return r, lines, nil
+}
+
+// equalTabs returns the number of tabs that each line has which is not blank, or 0 if they differ.
+func equalTabs(lines []record) (count int) {
+	for _, r := range lines {
+		if r.isBlank() {
+			continue
+		}
+		n := bytes.Count(r.body, []byte("\t"))
+		if n == 0 || count > 0 && n != count {
+			return 0
+		}
+		count = n
+	}
+	return count
 }
 
 // scanQuotes reports whether a line ends inside a quoted cell, and whether a cell goes on after its closing quote.
@@ -80,8 +135,18 @@ func (in *rowReader) scanQuotes(line []byte, beginsOpen bool) (open, stray bool)
 // cells splits the last row. A quote inside a cell without quotes is text, as in 5" disk.
 func (in *rowReader) cells(row []byte) ([]string, error) {
 	row = bytes.TrimSuffix(row, []byte("\x1a"))
+	if in.bareQuoteLine > 0 {
+		return strings.Split(string(row), "\t"), nil
+	}
 	if _, stray := in.scanQuotes(row, false); stray {
 		return nil, fmt.Errorf("line %d: %w", in.firstLine, errOpenQuote)
+	}
+	if in.separator == noSeparator {
+		cell, isQuoted := strings.CutPrefix(string(row), `"`)
+		if isQuoted {
+			cell = strings.ReplaceAll(strings.TrimSuffix(cell, `"`), `""`, `"`)
+		}
+		return []string{cell}, nil
 	}
 	in.buffer.Reset(bytes.NewReader(row))
 	parser := csv.NewReader(&in.buffer)
@@ -102,6 +167,8 @@ type tableSample struct {
 	rest  *lineReader // nil if there is none
 	// declared is the separator of a first line such as sep=; or 0.
 	declared byte
+	// allowBareQuotes is that of a rowReader for tabs.
+	allowBareQuotes bool
 }
 
 // sampleRow is a row that is not empty.
@@ -131,30 +198,51 @@ func readTableSample(from *lineReader) (s tableSample, err error) {
 }
 
 func (s tableSample) allRows(separator byte) *rowReader {
-	return &rowReader{ahead: s.lines, rest: s.rest, separator: separator}
+	in := &rowReader{ahead: s.lines, rest: s.rest, separator: separator}
+	if s.allowBareQuotes && separator == '\t' {
+		in.allowBareQuotes, in.tabsPerLine = true, equalTabs(s.lines)
+		trial := *in
+		trial.rest, trial.isPartial = nil, s.rest != nil
+		for len(trial.ahead) > 0 {
+			_, _ = trial.next() // only io.EOF
+		}
+		in.bareQuoteLine = trial.bareQuoteLine
+	}
+	return in
 }
 
 // rows returns those that can be read with a separator, without a line that declares it.
-func (s tableSample) rows(separator byte) (all []sampleRow) {
-	in := &rowReader{ahead: s.lines, separator: separator}
-	for len(in.ahead) > 0 {
-		if r, err := in.next(); err == nil && (r.line > 1 || s.declared == 0) {
-			if cells, _ := in.cells(r.body); filledWidth(cells) > 0 {
-				all = append(all, sampleRow{r.line, in.firstLine, cells})
-			}
-		}
-	}
+func (s tableSample) rows(separator byte) []sampleRow {
+	all, _ := s.readRows(separator)
 	return all
 }
 
-// findSeparator returns the one that gives the most rows the same number of cells. A table with one column gets a comma.
-func (s tableSample) findSeparator() (best byte, ambiguous error) {
+func (s tableSample) readRows(separator byte) (all []sampleRow, unreadable int) {
+	in := s.allRows(separator)
+	in.rest = nil
+	for len(in.ahead) > 0 {
+		var cells []string
+		r, err := in.next()
+		if err == nil && (r.line > 1 || s.declared == 0) {
+			cells, err = in.cells(r.body)
+		}
+		if filledWidth(cells) > 0 {
+			all = append(all, sampleRow{r.line, in.firstLine, cells})
+		} else if errors.Is(err, errOpenQuote) {
+			unreadable++
+		}
+	}
+	return all, unreadable
+}
+
+// voteOnSeparator returns the one that gives the most rows the same number of cells. A table with one column gets a comma.
+func (s tableSample) voteOnSeparator() (best byte, ambiguous error) {
 	if s.declared != 0 {
 		return s.declared, nil
 	}
 	best = ','
 	bestCount := 0
-	for _, separator := range []byte(",;\t|") {
+	for _, separator := range []byte(separators) {
 		rows := s.rows(separator)
 		width, count := commonWidth(rows, func(cells []string) int { return len(cells) })
 		switch {

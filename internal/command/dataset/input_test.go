@@ -90,13 +90,9 @@ func TestCSVAsExcelSavesIt(t *testing.T) {
 		{"", ""},
 		{"Staff,,\na,b,c\n1,,\n2,,", `3:{"a":"1","b":"","c":""}|4:{"a":"2","b":"","c":""}`},
 		{",0\n1,2", `2:{"column1":"1","0":"2"}`},
-		{"text,\nhello,pos\nbye,neg", "!line 1 has fewer cells"},
-		{"to\na;b;c\nd;e;f", "!line 1 has fewer cells"},
 		{"a,b\n1,2\n3,4\n\nc,d,e\n1,2,3\n4,5,6", "!lines 1 and 5"},
 		{"a, b;c, d\n1, 2;3,4", "!could separate"},
 		{"\"a\", \"b\"\n1, 2", "!space between"},
-		{"a\tb\n\"\tO\n\"\tO", "!line 2: a \" could begin"},
-		{"name\nDoe, Jane\nRoe, Rita", "!line 1 has fewer cells"},
 		{"a,b\n1,2,3\n4,5,6", "!line 1 has fewer cells"},
 		{"a,b;c\n1,2;3", "!line 1: both ',' and ';'"},
 		{"a,b\n\"1\n\",2\n3,4,5", "!line 4 has 3 cells"},
@@ -108,13 +104,73 @@ func TestCSVAsExcelSavesIt(t *testing.T) {
 	}
 }
 
+func TestLine1IsTheHeaderUnlessItIsATitle(t *testing.T) {
+	for _, c := range [][2]string{
+		{"a,b,c,\n,,,\n1,2,3,x\n4,5,6,y", `3:{"a":"1","b":"2","c":"3","column4":"x"}|4:{"a":"4","b":"5","c":"6","column4":"y"}`},
+		{"text,\nhello,pos", `2:{"text":"hello","column2":"pos"}`},
+		{"Staff\n\na,b,\n1,2,x", `4:{"a":"1","b":"2","column3":"x"}`},
+		{"query\nSELECT 1;\nSELECT 2;", `2:{"query":"SELECT 1;"}|3:{"query":"SELECT 2;"}`},
+		{"my query\nSELECT a, b;\n\"x\n\"\"y\"", `2:{"my query":"SELECT a, b;"}|3:{"my query":"x\n\"y"}`},
+		{"to\na;b;c\nd;e;f", `2:{"to":"a;b;c"}|3:{"to":"d;e;f"}`},
+		{"name\nDoe, Jane\nRoe, Rita", `2:{"name":"Doe, Jane"}|3:{"name":"Roe, Rita"}`},
+		{"a;b\n1\n2\n3\n4;5", `2:{"a":"1","b":""}|3:{"a":"2","b":""}|4:{"a":"3","b":""}|5:{"a":"4","b":"5"}`},
+		{"a;b;c\n1,5;x\n2,5;y", `2:{"a":"1,5","b":"x","c":""}|3:{"a":"2,5","b":"y","c":""}`},
+		{"a,b\n1,\"x\n\ty\n\tz\n\t\"", `2:{"a":"1","b":"x\n\ty\n\tz\n\t"}`},
+		{"Prices, net\na;b;c\n1,5;2;3\n4;5;6", `3:{"a":"1,5","b":"2","c":"3"}|4:{"a":"4","b":"5","c":"6"}`},
+		{"Year,2024,,\n,,,\na,b,c,d\n1,2,3,4", `4:{"a":"1","b":"2","c":"3","d":"4"}`},
+		{"Staff\na,b\n1,2", "!could be a title or the header"},
+		{"\"a\"\t\"b\"\n1\t\"x\\\"y\"", "!line 2: a cell begins with"},
+		{"a\tb\n1\t\"x\"\x1a", `2:{"a":"1","b":"x"}`},
+		{"a\n\"x\";\ny;", `2:{"a":"x"}|3:{"a":"y"}`},
+		{"a\nx,\ny,", `2:{"a":"x"}|3:{"a":"y"}`},
+		{"Year,2024,\n,,\na,b,c\n1,2,3", `4:{"a":"1","b":"2","c":"3"}`},
+		{"a,b,\n,,\n1,2,3\n4,5,6", `3:{"a":"1","b":"2","column3":"3"}|4:{"a":"4","b":"5","column3":"6"}`},
+		{"x,x\n1,2", "!--columns"},
+		{"1,2\n3,4", "!--columns"},
+	} {
+		checkFile(t, "table", c[0], FormatCSV, c[1])
+	}
+}
+
+func TestBareQuotesBetweenTabsAreText(t *testing.T) {
+	for _, c := range [][2]string{
+		{"1\t\"Hi\"\n2\t\"No,\" she said", `2:{"a":"1","b":"\"Hi\""}|3:{"a":"2","b":"\"No,\" she said"}`},
+		{"1\t\"cut\n\n2\tx", `2:{"a":"1","b":"\"cut"}|4:{"a":"2","b":"x"}`},
+		{"\"\tO\n\"\tO", `2:{"a":"\"","b":"O"}|3:{"a":"\"","b":"O"}`},
+		{strings.Repeat("\n", sampleLines) + "1\t\"x\n2\ty\"", `1002:{"a":"1","b":"\"x"}|1003:{"a":"2","b":"y\""}`},
+		{strings.Repeat("\n", sampleLines-2) + "1\t\"x\ny\"", `1000:{"a":"1","b":"x\ny"}`},
+		{"1\t\"x\ny\"\n2\t\"No\" z", "!line 3 may be part of a cell"},
+	} {
+		checkFile(t, "table", "a\tb\n"+c[0], FormatCSV, c[1])
+	}
+}
+
+func TestJSONDocumentIsNotCutIntoLines(t *testing.T) {
+	checkFile(t, "a.geojson", "\ufeff{\"features\":[\n{}\n]}", "", `1:{"features":[{}]}`)
+	checkFile(t, "a", "[\n1,"+strings.Repeat(" ", sampleBytes)+"2]", "", "1:1|2:2")
+	checkFile(t, "a", "[\n1,\n2]", FormatCSV, "!--format json")
+	checkFile(t, "a.txt", "\n[1, 2]\n", "", "2:[1, 2]")
+	checkFile(t, "a.jsonl", "{\"a\":\n{}\n{}", "", `1:{"a":|2:{}|3:{}`)
+	for line, want := range map[string]bool{`{"features":[`: true, `[{"a":1}`: true, `[{"a":NaN},`: true, "[INFO] up": false, "{}": false} {
+		noted := false
+		noteDoubts(record{line: 1, body: []byte(line)}, "", func(string, ...any) { noted = true })
+		if noted != want {
+			t.Errorf("%s: noted: %v", line, noted)
+		}
+	}
+}
+
 func FuzzFormats(f *testing.F) {
 	f.Add("sep=;\nt;\na;b\n\"1\r\n\";\xfc")
 	f.Add(`[{"a": 1}, 2] "x"`)
+	f.Add("a\tb\n1\t\"x\n2\t\"y\" z")
 	f.Fuzz(func(t *testing.T, text string) {
 		isJSONDocument([]byte(text))
-		for _, format := range []Format{FormatCSV, FormatJSON, formatRows} {
-			_ = eachRecord(strings.NewReader(text), format, func(string, ...any) {}, func(r record) error {
+		beginsWithMultilineJSON([]byte(text))
+		opensJSON([]byte(text))
+		_, _ = ParseColumns(text)
+		for _, format := range []Format{FormatCSV, formatVotedCSV, FormatJSON, formatRows} {
+			_ = eachRecord(strings.NewReader(text), format, nil, func(string, ...any) {}, func(r record) error {
 				if r.isValue && !json.Valid(r.body) {
 					t.Errorf("%s: got %q", format, r.body)
 				}
@@ -122,4 +178,12 @@ func FuzzFormats(f *testing.F) {
 			})
 		}
 	})
+}
+
+func TestParseColumns(t *testing.T) {
+	for row, want := range map[string]string{`id , "a, b"`: "id|a, b", "": "", "a,a": "", "a,": "", "a;b": "", "a\nb": ""} {
+		if names, err := ParseColumns(row); strings.Join(names, "|") != want || (err != nil) != (want == "") {
+			t.Errorf("%q: got %q, %v", row, names, err)
+		}
+	}
 }

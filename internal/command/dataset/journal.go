@@ -19,10 +19,12 @@ import (
 //	a LINE CHECKSUM ID    weir has accepted this line of the input as that call
 //	r NUMBER              the results up to this number of weir's feed have been written
 //	f FORMAT              the records that follow were read in this format
+//	c JSON                the names of --columns, which count only if f follows
 //	i LINE JSON           the InputCopy of the line's next call
 //	x LINE                the line's call and result no longer count, so that it can run again
 //
-// Version 1 had only a and r, and always read lines. A journal contains the IDs of calls, so only its owner may read it.
+// Version 1 had only a and r, and always read lines. Version 2 had no c, and its csv is formatVotedCSV.
+// A journal contains the IDs of calls, so only its owner may read it.
 type journal struct {
 	file *os.File
 	journalHeader
@@ -30,7 +32,8 @@ type journal struct {
 	position    uint64
 	hasPosition bool
 	// format is empty until the first record is sent.
-	format Format
+	format  Format
+	columns []string
 	// inputs has where the InputCopy of each line without a successful result is. hasInputs is true if there ever was one.
 	inputs    map[int]fileSection
 	hasInputs bool
@@ -40,7 +43,7 @@ type journal struct {
 type fileSection struct{ offset, length int64 }
 
 const (
-	journalVersion = 2
+	journalVersion = 3
 	journalSuffix  = ".journal"
 )
 
@@ -56,6 +59,7 @@ type journalHeader struct {
 // reset empties the journal for a new run.
 func (j *journal) reset(request string) error {
 	j.journalHeader = journalHeader{journalVersion, strings.ToLower(rand.Text()[:16]), rand.Text(), request}
+	j.position, j.hasPosition, j.columns = 0, false, nil
 	if err := j.file.Truncate(0); err != nil {
 		return err
 	}
@@ -85,6 +89,10 @@ func (j *journal) load(request string, l *lineTracker) error {
 		case isAccepted:
 			l.recordAccepted(c)
 			j.hasCalls = true
+		case kind == "c":
+			_ = json.Unmarshal([]byte(rest), &j.columns) // other columns would change the checksums
+		case kind == "f" && j.Version == 2 && Format(rest) == FormatCSV:
+			j.format = formatVotedCSV
 		case kind == "f":
 			j.format = Format(rest)
 		case err != nil:
@@ -118,11 +126,17 @@ func (j *journal) addResultPosition(position uint64) error {
 	return err
 }
 
-func (j *journal) addFormat(format Format) error {
+func (j *journal) addFormat(format Format, columns []string) error {
 	if j.format != "" {
 		return nil
 	}
-	j.format = format
+	j.format, j.columns = format, columns
+	if columns != nil {
+		text, _ := json.Marshal(columns) // strings
+		if _, err := fmt.Fprintf(j.file, "c %s\n", text); err != nil {
+			return err
+		}
+	}
 	_, err := fmt.Fprintf(j.file, "f %s\n", format)
 	return err
 }
