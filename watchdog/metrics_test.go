@@ -41,7 +41,7 @@ func TestMetricsMatchTheTable(t *testing.T) {
 	handler := httptest.NewServer(http.NotFoundHandler())
 	defer handler.Close()
 	w := start(t, mustConfig(t, ModeHTTP, "port=0", "metrics_port=0", "healthcheck_interval=0", "TMPDIR="+t.TempDir(),
-		"fprocess=sleep 1000", "upstream_url="+handler.URL, "handler_idle_timeout=1h", "handler_sleep=hibernate", "handler_restart=true", "max_inflight=auto:8", "max_queue=1"))
+		"fprocess=sleep 1000", "upstream_url="+handler.URL, "handler_idle_timeout=1h", "handler_sleep=hibernate", "handler_restart=true", "KUBERNETES_SERVICE_HOST=127.0.0.1", "max_inflight=auto:8", "max_queue=1"))
 	get(t, w.url)
 	_, page := get(t, w.metrics)
 	parser := expfmt.NewTextParser(model.LegacyValidation)

@@ -41,7 +41,7 @@ func TestRunningPrograms(t *testing.T) {
 	s.see("GET", "/_/ready", "")
 	s.see("POST", "/", "marshal_request", withBody("x"))
 
-	sleeping := programtest.StartWatchdog(t, "mode=http", "fprocess=sleep 1000", "upstream_url="+handler.URL, "handler_idle_timeout=1h", "handler_sleep=hibernate", "handler_restart=true").Ready()
+	sleeping := programtest.StartWatchdog(t, "mode=http", "fprocess=sleep 1000", "upstream_url="+handler.URL, "handler_idle_timeout=1h", "handler_sleep=hibernate", "handler_restart=true", "KUBERNETES_SERVICE_HOST=127.0.0.1").Ready()
 
 	s.mu.Lock()
 	check(t, "testdata/responses.txt", s.lines)
