@@ -28,6 +28,7 @@ var documents = []struct{ name, pkg, typeName string }{
 	{"secret", "github.com/openfaas/faas-provider/types", "Secret"},
 	{"log-line", "github.com/openfaas/faas-provider/logs", "Message"},
 	{"log-end", "internal/command/api", "logErrorMessage"},
+	{"status-row", "internal/command/api", "Row"},
 }
 
 // TestJSON lists the fields of JSON documents by their Go types. It includes those that
