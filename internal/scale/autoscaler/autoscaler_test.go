@@ -691,14 +691,14 @@ func TestBacklogCancelsScalingToZero(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, zeroSpec(), 1)
 		var calls sync.Map
-		c.backlog = func(function.Ref) int {
+		c.backlog = func(function.Ref) fleet.Backlog {
 			// The first call at a moment is for the decision, the second for the write.
 			now := time.Now()
 			n, _ := calls.LoadOrStore(now, new(atomic.Int64))
 			if n.(*atomic.Int64).Add(1) > 1 && now.Sub(c.fn.Created) < 3*time.Minute {
-				return 1
+				return fleet.Backlog{Ready: 1}
 			}
-			return 0
+			return fleet.Backlog{}
 		}
 		c.run(func(*Autoscaler) {
 			wait(3*time.Minute - time.Second)
