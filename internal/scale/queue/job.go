@@ -284,7 +284,7 @@ func (j *job) deliver(e *fleet.Entry) jobDecision {
 // adjustConcurrency reports an attempt to the concurrency.Controller. lastStatus is that of the attempt before.
 func (j *job) adjustConcurrency(a *Response, lastStatus int) (timedOutInCrowd bool) {
 	if a.Status/100 == 2 {
-		j.queue.concurrency.Succeeded(j.took)
+		j.queue.concurrency.Succeeded(j.attempt, j.took)
 	}
 	return a.timedOut() && j.queue.concurrency.TimedOut(j.attempt, j.took, lastStatus == http.StatusGatewayTimeout, j.queue.running())
 }

@@ -123,10 +123,10 @@ func (c *Controller) ForgetSamples() {
 func (c *Controller) ForgetTimeouts() {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	c.timeouts = timeoutLimit{successes: c.timeouts.successes}
+	c.timeouts = timeoutLimit{successes: c.timeouts.successes, capacity: c.timeouts.capacity}
 }
 
-// Begin is called when a call gets a slot. Its result is for TimedOut.
+// Begin is called when a call gets a slot. Its result is for Succeeded or TimedOut.
 func (c *Controller) Begin() Attempt {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -134,10 +134,10 @@ func (c *Controller) Begin() Attempt {
 }
 
 // Succeeded counts an attempt that has succeeded.
-func (c *Controller) Succeeded(took time.Duration) {
+func (c *Controller) Succeeded(a Attempt, took time.Duration) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	c.timeouts.succeeded(took)
+	c.timeouts.succeeded(a, took)
 }
 
 // TimedOut counts an attempt that has timed out, and reports whether fewer calls run for that reason. again means that the call

@@ -32,7 +32,7 @@ func run(c *concurrency.Controller, e *fleet.Entry, isServer bool, threads func(
 			least, most = min(least, limit), max(most, limit)
 		}
 		calls := min(limit, 50)
-		c.AddSample(now, now, concurrency.Sample{Threads: threads(calls), Processors: processors, Calls: calls, OwnProcesses: !isServer}, true)
+		c.AddSample(now, now, concurrency.Sample{Threads: threads(calls), Processors: processors * len(e.Pods()), Calls: calls, OwnProcesses: !isServer}, true)
 	}
 	return least, most
 }

@@ -78,7 +78,7 @@ func (t *threadEstimate) callsFor(processors int) int {
 
 // usefulReplicas returns how many replicas like the started ones would keep the processors busy.
 func (t *threadEstimate) usefulReplicas(started int) int {
-	return int(math.Ceil(float64(started) * busyShare / max(1-t.idle, 1e-3)))
+	return int(math.Round(float64(started) / max(1-t.idle, 1e-3)))
 }
 
 func (t *threadEstimate) backlogAge() time.Duration {
@@ -91,7 +91,11 @@ func (t *threadEstimate) nextSample(hasBacklog bool) time.Time {
 	if !hasBacklog || t.unknown {
 		return t.sampledAt.Add(maxSampleInterval)
 	}
-	return t.sampledAt.Add(min(max(minSampleInterval, t.memory()/samplesPerMemory, sampleCostFactor*t.cost), maxSampleInterval))
+	interval := max(minSampleInterval, t.memory()/samplesPerMemory)
+	if !t.window.mayHaveFixedThreads() { // threads that spin make a sample slow, and would put off their own trial
+		interval = max(interval, sampleCostFactor*t.cost)
+	}
+	return t.sampledAt.Add(min(interval, maxSampleInterval))
 }
 
 func (t *threadEstimate) add(now time.Time, s Sample, hasBacklog bool) {
@@ -103,7 +107,9 @@ func (t *threadEstimate) add(now time.Time, s Sample, hasBacklog bool) {
 		return
 	}
 	threads, calls := float64(s.Threads)/float64(s.Processors), float64(s.Calls)/float64(s.Processors)
-	t.perCall = max(1e-6, kept*cmp.Or(t.perCall, 1)+(1-kept)*max(0, threads-t.fixed)/calls)
+	// A sample asks for at least half of its calls, or many interpreters that start together would hold a batch that only waits.
+	added := min(max(0, threads-t.fixed), 2*threadsPerProcessor)
+	t.perCall = max(1e-6, kept*cmp.Or(t.perCall, 1)+(1-kept)*added/calls)
 	t.idle = kept*t.idle + (1-kept)*max(0, 1-threads)
 	if !hasBacklog { // a few calls that wait say little about the next batch, so allow only twice their number
 		t.perCall, t.backlogSince, t.inTrial = max(t.perCall, min(1, threadsPerProcessor/(2*calls))), time.Time{}, false
