@@ -80,13 +80,12 @@ func TestHandlerMayForwardItsHeaders(t *testing.T) {
 
 func TestSubmitShowsRetries(t *testing.T) {
 	t.Parallel()
-	// In the streaming mode, the output could leave with status 200 before the process has failed.
 	p := startAsync(t, "functions:\n  f: {fprocess: sh -c 'echo no database; exit 1', environment: {mode: serializing}, annotations: {weir/retry-min-wait: 1m}}\n")
 	c := newTerminal(t, p.Dir)
 	c.stdin = "name\na\nb\n"
 	client := programtest.Start(t, c.command("calls submit f --format csv"))
 	defer client.Kill()
-	for _, text := range []string{"waits for a retry: the function answered 500; the response begins: ", "0 of 2 done, 0 failed, 2 retrying"} {
+	for _, text := range []string{"waits for a retry: the function answered 500: exit status 1", "0 of 2 done, 0 failed, 2 retrying"} {
 		p.Until("the command prints "+text, func() bool { return strings.Contains(client.Log.String(), text) })
 	}
 	c.run("calls submit f .", 1, "is a folder")
