@@ -1,9 +1,11 @@
 package local
 
 import (
+	"context"
 	"slices"
 	"time"
 
+	"github.com/weir-run/weir/internal/base/function"
 	"github.com/weir-run/weir/internal/scale/fleet"
 )
 
@@ -17,7 +19,22 @@ const (
 	lateRequestTime = 5 * time.Minute
 )
 
-// drainState has the fields of function.Pod with the same names.
+// DrainPods marks exactly the active replicas with these names as draining.
+func (p *Provider) DrainPods(_ context.Context, ref function.Ref, names []string) error {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	w, err := p.findWorkload(ref)
+	if err != nil {
+		return err
+	}
+	for _, r := range w.active {
+		r.surplus = slices.Contains(names, r.name)
+	}
+	w.publish()
+	return nil
+}
+
+// drainState has the fields of a retired function.Pod with the same names.
 type drainState struct{ draining, superseded, blocksSuccessor bool }
 
 // drainCalls keeps new calls from a retired replica, and reports whether it must wait for its running ones. As long as

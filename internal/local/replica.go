@@ -61,6 +61,7 @@ type replica struct {
 	// The Provider's mu protects these fields:
 	retired  time.Time // when weir decided to stop it
 	drain    drainState
+	surplus  bool      // see Provider.DrainPods
 	lastCall time.Time // when it last had an asynchronous call after it was retired
 	stopping bool      // stop is closed
 	// needs are those of the last definition that has described its process.
@@ -305,7 +306,7 @@ func (r *replica) reportKill(who string) {
 func (r *replica) pod() function.Pod {
 	pod := function.Pod{
 		Name: r.name, UID: r.uid, Created: r.created, RunningSince: r.runningSince, GracePeriod: r.def.grace, Asleep: r.sleep.hibernates,
-		Draining: r.drain.draining, Superseded: r.drain.superseded, BlocksSuccessor: r.drain.blocksSuccessor, StderrToken: r.stderrToken,
+		Draining: r.drain.draining || r.surplus && !r.isStopRequested(), Retired: r.drain.draining, Superseded: r.drain.superseded, BlocksSuccessor: r.drain.blocksSuccessor, StderrToken: r.stderrToken,
 		Stopping: r.stopping, BusyReason: r.work, Ready: r.ports != nil && !r.stopping, LastExit: r.lastExit, Exit: r.exit, Crashes: r.crashes, Message: r.sleep.message,
 	}
 	if r.reservation != nil && r.reservation.waiting != "" {

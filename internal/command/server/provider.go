@@ -20,6 +20,8 @@ const DeleteSlicesCommand, StartFunctionsCommand = "delete-endpointslices", "sta
 
 // provider runs the functions.
 type provider interface {
+	// DrainPods is autoscaler.Config.DrainPods.
+	DrainPods(ctx context.Context, ref function.Ref, names []string) error
 	dispatch.Provider
 	api.Scaler
 	autoscaler.Provider
@@ -42,8 +44,6 @@ type clusterProvider interface {
 	AwaitEndpointRemoval(ctx context.Context)
 	// PrepareScaleToZero is autoscaler.Config.PrepareZero.
 	PrepareScaleToZero(ctx context.Context, ref function.Ref) (time.Time, error)
-	// DrainPods is autoscaler.Config.DrainPods.
-	DrainPods(ctx context.Context, ref function.Ref, names []string) error
 	// CountRequestsWith sets the source of the number of requests that a function has had through this instance.
 	CountRequestsWith(func(function.Ref) uint64)
 	// IgnoredPeers returns the addresses whose traffic no observer counts.

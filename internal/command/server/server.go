@@ -139,10 +139,10 @@ func New(s *Config, o Options) (_ *Server, err error) {
 		apiConfig.Conflict = w.cluster.WhyNotServed
 		w.cluster.CountRequestsWith(w.gateway.Dispatchers().RequestCount)
 	}
-	autoscalerConfig := autoscaler.Config{Fleet: w.fleet, Provider: w.provider, Counters: w.scraper, Observers: w.scraper, Log: log}
+	autoscalerConfig := autoscaler.Config{Fleet: w.fleet, Provider: w.provider, DrainPods: w.provider.DrainPods, Counters: w.scraper, Observers: w.scraper, Log: log}
 	if w.cluster != nil {
 		autoscalerConfig.IgnoredPeers, autoscalerConfig.PodAt = w.cluster.IgnoredPeers, w.cluster.PodNameByIP
-		autoscalerConfig.PrepareZero, autoscalerConfig.DrainPods = w.cluster.PrepareScaleToZero, w.cluster.DrainPods
+		autoscalerConfig.PrepareZero = w.cluster.PrepareScaleToZero
 	}
 	if s.hasStore() {
 		w.async = w.newQueue()

@@ -10,18 +10,6 @@ import (
 
 // The local provider preempts functions without the autoscaler. This file adds that, and OOM kills, to the explanations.
 
-// currentSummary explains the replicas that a function has now.
-func (a *Autoscaler) currentSummary(ref function.Ref, d policy.Decision, s summaryContext) policy.Summary {
-	usual := s.calls.addTo(withProblems(a.scalingSummary(ref, d, s.SummaryContext), s.problems))
-	usual = s.sessions.addTo(usual, d)
-	if entry := a.cfg.Fleet.Get(ref); entry != nil {
-		fn := entry.Function()
-		m := withProblems(withCapacityReason(usual, fn, entry.StartedPodCount()), failedVersionProblem(entry))
-		return s.faults.addCrashes(withOOMKill(m, fn.OOMKill, time.Now()))
-	}
-	return usual
-}
-
 // withCapacityReason returns usual, unless the function waits for capacity, was preempted, or was killed for lack of memory.
 func withCapacityReason(usual policy.Summary, fn *function.Function, started int) policy.Summary {
 	m := fn.Memory

@@ -1,7 +1,6 @@
 package autoscaler
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"slices"
@@ -13,24 +12,14 @@ import (
 	"github.com/weir-run/weir/internal/scale/fleet"
 )
 
-// Kubernetes kills a deleted pod after its grace period, but an asynchronous call may take an hour, and a session a day. So a
-// function with either is scaled down in three steps, with at least a tick between them:
-//
-//  1. The surplus pods are marked as draining, and no gateway gives them new calls or sessions.
-//  2. Those that have none left get the lowest deletion cost.
-//  3. The replicas are reduced by these pods.
-//
-// The ticks let the other gateways and Kubernetes' controller see each change. The marks are in the pods, so a new leader
-// goes on from them. The local provider needs this only for sessions, because it lets a replica finish its calls.
+// This file collects the input of policy.PlanScaleDown, and writes its result.
 
-// drainPlan is one step of a scale-down. The names are sorted.
+// drainPlan is a policy.ScaleDown with what tells whether it must be written.
 type drainPlan struct {
-	// draining are the pods that should be marked. remark is true if the marks have to change for that.
-	draining []string
+	policy.ScaleDown
+	// remark is true if the marks have to change. sessions are the sorted names of the pods with sessions.
 	remark   bool
-	// drained are the pods that a reduction should delete. sessions are the pods with sessions, which go last, even if a user
-	// or another autoscaler reduces the replicas.
-	drained, sessions []string
+	sessions []string
 }
 
 // drainState is the result of writing the last drainPlan.
@@ -40,39 +29,19 @@ type drainState struct {
 	forbidden bool
 }
 
-// rankedPod is a pod that is not stopping, with what decides when it goes.
-type rankedPod struct {
-	*function.Pod
-	// position: it stays as long as there are more replicas than this.
-	position               int
-	serves, busy, draining bool
-	// inUse: it has sessions, or works without a request.
-	inUse           bool
-	calls, requests int
-}
-
-func (p *rankedPod) isDrained() bool { return p.draining && p.calls == 0 && !p.inUse }
-
-// planDrain limits a reduction to the pods that can go now.
-func (c *demandCollector) planDrain(d *policy.Decision) (plan drainPlan) {
-	local := c.a.cfg.DrainPods == nil
-	if c.sessions.blocker != "" {
-		d.KeepForSessions(d.From)
+func (c *demandCollector) planScaleDown(d policy.Decision) (policy.Decision, drainPlan) {
+	r := policy.Replicas{
+		Requests: c.inFlight, Ejected: c.unhealthy, Sessions: c.sessions.enabled, MayEndSessions: c.sessions.blocker != "",
+		MayCutCalls: c.fn.Kind != function.KindProcess && !c.fn.Fixed && c.deletionMayCutCalls(), Drained: c.t.drain.drained, CannotMark: c.t.drain.forbidden,
 	}
-	if c.sessions.enabled || !local && c.deletionMayCutCalls() {
-		plan = c.drainSurplus(d)
+	if r.Sessions || r.MayCutCalls {
+		r.All, r.InRollout = c.describeReplicas(), c.inRollout()
 	}
-	plan.sessions = c.sessions.pods()
-	if local {
-		for _, p := range c.pods {
-			p.SetDraining(slices.Contains(plan.draining, p.Info().Name))
-		}
-		return plan
-	}
-	plan.remark = slices.ContainsFunc(c.pods, func(p *fleet.Pod) bool {
-		return p.State() != fleet.PodStopping && p.Info().Draining != slices.Contains(plan.draining, p.Info().Name)
+	d, plan := policy.PlanScaleDown(d, &c.fn.Spec, &c.demand, &r)
+	remark := slices.ContainsFunc(c.pods, func(p *fleet.Pod) bool {
+		return !isLeaving(p) && p.Info().Draining != slices.Contains(plan.Draining, p.Info().Name)
 	})
-	return plan
+	return d, drainPlan{plan, remark, c.sessions.pods()}
 }
 
 // deletionMayCutCalls reports whether the function gets asynchronous calls, and has a pod that might not finish them
@@ -85,69 +54,27 @@ func (c *demandCollector) deletionMayCutCalls() bool {
 	})
 }
 
-func (c *demandCollector) drainSurplus(d *policy.Decision) (plan drainPlan) {
-	pods, inRollout := c.rankPods(), c.inRollout()
-	anyCalls := slices.ContainsFunc(pods, func(p rankedPod) bool { return p.calls > 0 })
-	if anyCalls && (inRollout || c.demand.UnreadyBusy) {
-		d.KeepForCalls(d.From)
-	}
-	// Without full knowledge, the pods stay, and may as well run calls. But one new session would keep a pod for long.
-	if !c.sessions.enabled && (d.Reason == policy.ReasonPodMetricsMissing || d.Reason == policy.ReasonPeerUnreachable) {
-		return plan
-	}
-	// An idle function's last pod is never marked: if the leader failed then, no call could start.
-	if inRollout || d.Wanted == 0 && !(anyCalls && c.fn.Spec.Stopped) {
-		return plan
-	}
-	needed, keep := d.Wanted, 0
-	if c.sessions.enabled {
-		needed = d.ReplicasForNewSessions()
-	} else if !c.fn.Spec.Stopped { // a burst gets the draining pods back at once
-		needed = max(needed, min(d.ReplicasForCurrentLoad(), d.Max, d.From))
-	}
-	for _, p := range pods {
-		if p.position >= needed {
-			plan.draining = append(plan.draining, p.Name)
-		}
-		if p.position >= needed && p.isDrained() {
-			plan.drained = append(plan.drained, p.Name)
-		}
-		if p.position < needed || !p.isDrained() || !slices.Contains(c.t.drain.drained, p.Name) {
-			keep = max(keep, p.position+1)
-		}
-	}
-	switch {
-	case len(c.sessions.left) > 0, c.sessions.enabled && !anyCalls && !c.t.drain.forbidden:
-		d.KeepForSessions(keep)
-	case anyCalls, !c.t.drain.forbidden:
-		d.KeepForCalls(keep)
-	}
-	slices.Sort(plan.draining)
-	slices.Sort(plan.drained)
-	return plan
-}
-
 // writeDrain takes the steps of a scale-down that precede the change of replicas, or undoes them.
 func (a *Autoscaler) writeDrain(ctx context.Context, c pendingScale) {
 	ref := c.fn.Ref
 	var err error
 	if a.cfg.DrainPods != nil {
-		err = a.cfg.DrainPods(ctx, ref, c.drain.draining)
+		err = a.cfg.DrainPods(ctx, ref, c.drain.Draining)
 	}
-	err = errors.Join(err, a.cfg.Provider.ProtectPods(ctx, ref, c.deletionCosts()))
+	err = errors.Join(err, a.cfg.Provider.ProtectPods(ctx, ref, c.drain.Costs))
 	c.t.drain.forbidden = errors.Is(err, function.ErrForbidden)
 	if err == nil {
-		c.t.drain.drained, c.t.drain.sessions = c.drain.drained, c.drain.sessions
+		c.t.drain.drained, c.t.drain.sessions = c.drain.Drained, c.drain.sessions
 	} else if ctx.Err() == nil {
 		a.reportScaleFailure(ref, "mark the pods that drain", err)
 	}
 }
 
-// replicas returns the pods that count as replicas. A local one that its provider drains has been removed already.
+// isLeaving reports whether a pod no longer counts as a replica.
+func isLeaving(p *fleet.Pod) bool { return p.State() == fleet.PodStopping || p.Info().Retired }
+
 func (c *demandCollector) replicas() []*fleet.Pod {
-	return slices.DeleteFunc(slices.Clone(c.pods), func(p *fleet.Pod) bool {
-		return p.State() == fleet.PodStopping || c.fn.Kind == function.KindProcess && p.Info().Draining
-	})
+	return slices.DeleteFunc(slices.Clone(c.pods), isLeaving)
 }
 
 // inRollout reports whether a Deployment would spread a reduction over its ReplicaSets, whatever the deletion costs.
@@ -156,49 +83,24 @@ func (c *demandCollector) inRollout() bool {
 	return slices.ContainsFunc(pods, func(p *fleet.Pod) bool { return p.Info().Controller != pods[0].Info().Controller })
 }
 
-// rankPods returns the replicas with their positions.
-func (c *demandCollector) rankPods() (pods []rankedPod) {
+func (c *demandCollector) describeReplicas() (all []policy.Replica) {
+	first := 0
+	if c.demand.FixedOrder && len(c.pods) > 0 {
+		first = ordinalOf(slices.MinFunc(c.pods, func(a, b *fleet.Pod) int { return ordinalOf(a.Info()) - ordinalOf(b.Info()) }).Info())
+	}
 	for _, p := range slices.SortedFunc(slices.Values(c.replicas()), fleet.OldestFirst) {
-		name := p.Info().Name
-		pods = append(pods, rankedPod{
-			Pod: p.Info(), calls: c.callsIn(p), requests: c.inFlight[name], busy: slices.Contains(c.demand.Busy, name),
-			serves:   p.State() == fleet.PodStarted && p.Status().Condition != fleet.ConditionFailed && !slices.Contains(c.unhealthy, name),
-			draining: p.IsDraining(), inUse: c.sessions.left[name] > 0 || p.Info().BusyReason != "",
+		info := p.Info()
+		all = append(all, policy.Replica{
+			Name: info.Name, Created: info.Created, Position: ordinalOf(info) - first, Calls: c.callsIn(p), Draining: info.Draining,
+			Serves:      p.State() == fleet.PodStarted && p.Status().Condition != fleet.ConditionFailed && !slices.Contains(c.unhealthy, info.Name),
+			HasSessions: c.sessions.left[info.Name] > 0, Works: info.BusyReason != "", IsHome: info.Name == c.sessions.home,
 		})
 	}
-	if c.demand.FixedOrder && len(pods) > 0 {
-		first := slices.MinFunc(c.pods, func(a, b *fleet.Pod) int { return ordinalOf(a.Info()) - ordinalOf(b.Info()) })
-		for i := range pods {
-			pods[i].position = ordinalOf(pods[i].Pod) - ordinalOf(first.Info())
-		}
-		return pods
-	}
-	// A mark moves only to a pod that can go sooner. Otherwise no pod would ever run out of calls.
-	slices.SortStableFunc(pods, func(a, b rankedPod) int {
-		if a.inUse || b.inUse { // otherwise these stay in order of age
-			return cmp.Or(trueFirst(a.inUse, b.inUse), trueFirst(a.Name == c.sessions.home, b.Name == c.sessions.home))
-		}
-		return cmp.Or(trueFirst(a.serves, b.serves), trueFirst(a.busy, b.busy), trueFirst(a.calls > 0, b.calls > 0), trueFirst(!a.draining, !b.draining),
-			b.requests-a.requests, a.Created.Compare(b.Created), cmp.Compare(a.Name, b.Name))
-	})
-	for i := range pods {
-		pods[i].position = i
-	}
-	return pods
+	return all
 }
 
 // ordinalOf returns the number in the name of a StatefulSet's pod.
 func ordinalOf(p *function.Pod) int {
 	n, _ := strconv.Atoi(p.Name[strings.LastIndexByte(p.Name, '-')+1:])
 	return n
-}
-
-func trueFirst(a, b bool) int {
-	switch {
-	case a == b:
-		return 0
-	case a:
-		return -1
-	}
-	return 1
 }

@@ -42,25 +42,10 @@ func unhealthyPods(pods []*fleet.Pod, gateways []gatewayDemand, replicas int) (n
 	return names[:min(len(names), max(0, replicas/2))]
 }
 
-// deletionCosts is the argument of Provider.ProtectPods.
-func (c pendingScale) deletionCosts() (costByPod map[string]int) {
-	order := make(map[string]int, len(c.decision.BusyPods))
-	for _, name := range c.decision.BusyPods {
-		order[name] = c.inFlight[name]
-	}
-	for _, name := range slices.Concat(c.unhealthy, c.drain.drained) {
-		order[name] = function.DeletionCostStopFirst
-	}
-	for _, name := range c.drain.sessions {
-		order[name] = function.DeletionCostStopLast
-	}
-	return order
-}
-
 // markUnhealthy tells the provider which pods are unhealthy, for reductions by a user or another autoscaler.
 func (a *Autoscaler) markUnhealthy(ctx context.Context, c pendingScale) {
 	ref := c.fn.Ref
-	if err := a.cfg.Provider.ProtectPods(ctx, ref, c.deletionCosts()); err != nil && ctx.Err() == nil {
+	if err := a.cfg.Provider.ProtectPods(ctx, ref, c.drain.Costs); err != nil && ctx.Err() == nil {
 		a.warnRateLimited(ref.String()+" sick", "cannot mark the avoided replicas, so scaling down may remove working ones first", fmt.Errorf("%s: %w", ref, err))
 	}
 }

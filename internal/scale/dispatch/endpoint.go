@@ -258,7 +258,7 @@ func (p *endpoint) addInFlight(w *Waiter, n int, now time.Time) {
 		p.sessions.count(w, n, now)
 	}
 	if n > 0 {
-		w.late = p.calls > 0 && w.state == stateRunningInSlot && p.pod.Info().Draining
+		w.late = p.calls > 0 && w.state == stateRunningInSlot && p.pod.Info().Retired
 	}
 	if w.Kind == KindAsyncCall {
 		p.calls += n

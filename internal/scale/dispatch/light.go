@@ -65,7 +65,7 @@ func (p *endpoint) isBetterForLightRequest(w *Waiter, earlier *endpoint) bool {
 	if w.Session.Enabled {
 		return p.isBetterForNewSession(earlier)
 	}
-	if draining := earlier.pod.IsDraining(); draining != p.pod.IsDraining() {
+	if draining := earlier.pod.Info().Draining; draining != p.pod.Info().Draining {
 		return draining
 	}
 	return (s.MaxInflight == 0 || s.MaxInflight > binPackingLimit) && p.light.inFlight() < earlier.light.inFlight()

@@ -105,7 +105,7 @@ func (ps *endpoints) availability(p *endpoint, c *selectionCriteria) availabilit
 		return slotInPodQueue
 	case status.MaxQueue > 0 && p.atLimit && c.now.Sub(p.nextAttempt) < requeuePenaltyTime:
 		return slotInPodQueue
-	case p.pod.IsDraining():
+	case p.pod.Info().Draining:
 		return slotInDrainingPod
 	case running > 0 && n >= running:
 		return slotBeyondQuota

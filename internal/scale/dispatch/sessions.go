@@ -155,7 +155,7 @@ func (r *sessionRouter) choose(w *Waiter, e *fleet.Entry, now time.Time, class s
 
 // isBetterForNewSession spreads sessions over the pods that are to stay. Most of a session's load comes later, so equal pods take turns.
 func (p *endpoint) isBetterForNewSession(other *endpoint) bool {
-	if draining := other.pod.IsDraining(); draining != p.pod.IsDraining() {
+	if draining := other.pod.Info().Draining; draining != p.pod.Info().Draining {
 		return draining
 	}
 	return cmp.Or(p.sessions.open-other.sessions.open, p.sessions.lastOpened.Compare(other.sessions.lastOpened)) < 0

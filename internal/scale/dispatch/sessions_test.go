@@ -83,7 +83,10 @@ func TestSessionsChoosePods(t *testing.T) {
 				call(untagged, "a-0")
 				call(Session{Enabled: true, Tag: "127.0.0.1:3"}, "a-0")
 			}
-			s.pod(1).SetDraining(true)
+			fn := *s.entry.Function()
+			fn.Pods = slices.Clone(fn.Pods)
+			fn.Pods[1].Draining = true
+			s.fleet.Put(&fn)
 			call(opening, "a-0")
 			call(opening, "a-2")
 			call(s.tagged(1), "a-1")

@@ -364,7 +364,6 @@ type Pod struct {
 	learnedLimit   atomic.Int64
 	likeOfWatchdog atomic.Bool
 	served         atomic.Bool
-	draining       atomic.Bool // see SetDraining
 	// unreachable: a request could not connect, and no probe has connected since.
 	unreachable atomic.Bool
 }

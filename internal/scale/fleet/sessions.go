@@ -25,9 +25,3 @@ func OldestFirst(p, q *Pod) int {
 	}
 	return cmp.Or(byProcess, a.Created.Compare(b.Created), cmp.Compare(a.Name, b.Name))
 }
-
-// IsDraining reports whether the provider or SetDraining has marked the pod; see function.Pod.Draining.
-func (p *Pod) IsDraining() bool { return p.Info().Draining || p.draining.Load() }
-
-// SetDraining marks the pod for this instance of weir alone, which is enough for a local replica.
-func (p *Pod) SetDraining(draining bool) { p.draining.Store(draining) }

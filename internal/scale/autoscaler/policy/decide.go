@@ -80,8 +80,8 @@ const (
 	ReasonPodMetricsMissing Reason = "unknown"    // the metrics of a pod are not available
 	ReasonPeerUnreachable   Reason = "peers"      // another instance of weir did not respond
 	ReasonUnready           Reason = "unready"    // Demand.UnreadyBusy
-	ReasonCallsRunning      Reason = "calls"      // see Decision.KeepForCalls
-	ReasonSessions          Reason = "sessions"   // see Decision.KeepForSessions
+	ReasonCallsRunning      Reason = "calls"      // fewer replicas might cut an asynchronous call
+	ReasonSessions          Reason = "sessions"   // fewer replicas might end a session
 )
 
 // allReasons are those of Decide. The first eight change replicas.
@@ -145,20 +145,6 @@ type Decision struct {
 
 // ChangesReplicas reports whether the replicas have to be changed.
 func (d Decision) ChangesReplicas() bool { return d.Replicas != d.From }
-
-// KeepForCalls limits a reduction, because fewer replicas than these might cut an asynchronous call.
-func (d *Decision) KeepForCalls(replicas int) { d.keep(replicas, ReasonCallsRunning, callsBlocker) }
-
-func (d *Decision) keep(replicas int, reason Reason, blocker string) {
-	replicas = min(replicas, d.From)
-	if replicas <= d.Replicas {
-		return
-	}
-	d.Replicas, d.trace.blocker = replicas, blocker
-	if !d.ChangesReplicas() && d.Reason != ReasonStopped {
-		d.Reason = reason
-	}
-}
 
 // State is what Decide remembers of a function between evaluations. The zero State
 // is that of a new leader. Decide does not modify the State that it is given.

@@ -2,8 +2,6 @@ package policy
 
 import "time"
 
-const sessionsBlocker = "sessions must end first"
-
 // Sessions is what weir/sessions adds to a Demand. It is zero without that label.
 type Sessions struct {
 	// Pods is how many pods have sessions, and Left is how long the last of these lasts if it is not used.
@@ -27,6 +25,3 @@ func (s Sessions) usableShare(replicas float64) float64 {
 func (d *Decision) ReplicasForNewSessions() int {
 	return max(d.Wanted-d.trace.keptByHalving, d.Min, min(d.panicReplicas(), d.Max))
 }
-
-// KeepForSessions limits a reduction, because fewer replicas than these might end a session.
-func (d *Decision) KeepForSessions(replicas int) { d.keep(replicas, ReasonSessions, sessionsBlocker) }

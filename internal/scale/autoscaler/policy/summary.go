@@ -12,10 +12,7 @@ import (
 	"github.com/weir-run/weir/internal/scale/autoscaler/format"
 )
 
-const (
-	memoryHeadline = "requests wait for memory"
-	callsBlocker   = "asynchronous calls must finish first"
-)
+const memoryHeadline = "requests wait for memory"
 
 // Summary explains the Decision. Explain has the whole calculation.
 func (d Decision) Summary(s SummaryContext) Summary {

@@ -73,7 +73,7 @@ func (c *Controller) onMachine(e *fleet.Entry, processors int) int {
 func (c *Controller) inPods(e *fleet.Entry, rank, instances int) (calls, perPod int) {
 	for _, p := range e.Pods() {
 		share := 0
-		if p.State() == fleet.PodStarted && !p.IsDraining() {
+		if p.State() == fleet.PodStarted && !p.Info().Draining {
 			if !IsMeasurable(p) {
 				return Unlimited, 0
 			}

@@ -1,0 +1,26 @@
+package autoscaler
+
+import (
+	"time"
+
+	"github.com/weir-run/weir/internal/base/function"
+	"github.com/weir-run/weir/internal/scale/autoscaler/policy"
+)
+
+// currentSummary explains the replicas that a function has now.
+func (a *Autoscaler) currentSummary(ref function.Ref, d policy.Decision, s summaryContext) policy.Summary {
+	m, entry := a.scalingSummary(ref, d, s.SummaryContext), a.cfg.Fleet.Get(ref)
+	if entry == nil {
+		return m
+	}
+	fn := entry.Function()
+	// This is the order of urgency, from low to high. A row that applies takes the headline or appends to it.
+	m = withProblems(m, s.problems)                        // takes it: ejected pods, then abandoned slots
+	m = s.calls.addTo(m)                                   // appends
+	m = s.sessions.addTo(m, d)                             // appends
+	m = withCapacityReason(m, fn, entry.StartedPodCount()) // takes it
+	m = withProblems(m, failedVersionProblem(entry))       // takes it
+	m = withOOMKill(m, fn.OOMKill, time.Now())             // appends
+	m = s.faults.addCrashes(m)                             // appends
+	return m
+}
