@@ -70,6 +70,10 @@ rules:
   - apiGroups: [apps]
     resources: [deployments/scale, statefulsets/scale]
     verbs: [update]
+  # While a new version does not start, give the replicas to the old one.
+  - apiGroups: [apps]
+    resources: [replicasets/scale]
+    verbs: [update]
   - apiGroups: [""]
     resources: [pods]
     verbs: [list, watch]

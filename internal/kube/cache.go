@@ -59,8 +59,8 @@ type namespaceCache struct {
 	// replicaSetOwners has the controllers of the ReplicaSets that are not named after them.
 	replicaSetOwners map[string]workloadKey
 	serviceIndex     serviceIndex
-	// revisions has those of the ReplicaSets that have or want pods, by name.
-	revisions map[string]string
+	// replicaSets has those that have or want pods, by name.
+	replicaSets map[string]replicaSet
 	// hpas are the targets of the HPAs by name, hpaCount counts the HPAs of a
 	// target.
 	hpas     map[string]workloadKey
@@ -113,7 +113,7 @@ func (c *objectCache) namespace(name string) *namespaceCache {
 		ns = &namespaceCache{
 			name: name, workloads: map[workloadKey]*workload{}, nonFunctionsAtZero: map[workloadKey]scaleTarget{}, pods: map[string]*pod{},
 			replicaSetOwners: map[string]workloadKey{}, hpas: map[string]workloadKey{}, hpaCount: map[workloadKey]int{},
-			misconfigured: map[workloadKey]*misconfiguredObject{}, templates: map[workloadKey]services.PodTemplate{}, revisions: map[string]string{},
+			misconfigured: map[workloadKey]*misconfiguredObject{}, templates: map[workloadKey]services.PodTemplate{}, replicaSets: map[string]replicaSet{},
 		}
 		c.namespaces[name] = ns
 	}
@@ -121,7 +121,7 @@ func (c *objectCache) namespace(name string) *namespaceCache {
 }
 
 func (c *objectCache) dropIfEmpty(ns *namespaceCache) {
-	if len(ns.workloads)+len(ns.nonFunctionsAtZero)+len(ns.pods)+len(ns.hpas)+len(ns.misconfigured)+len(ns.templates)+len(ns.replicaSetOwners)+len(ns.revisions)+len(ns.serviceIndex.byName) == 0 {
+	if len(ns.workloads)+len(ns.nonFunctionsAtZero)+len(ns.pods)+len(ns.hpas)+len(ns.misconfigured)+len(ns.templates)+len(ns.replicaSetOwners)+len(ns.replicaSets)+len(ns.serviceIndex.byName) == 0 {
 		delete(c.namespaces, ns.name)
 	}
 }
@@ -397,7 +397,7 @@ func (c *objectCache) publishFunction(ns *namespaceCache, name string) {
 	fn := w.toFunction(ns.hpaCount[workloadKey{w.kind, name}] > 0)
 	w.zeroHPA = ns.scaleToZeroHPAOf(workloadKey{w.kind, name})
 	fn.ZeroBlocker, fn.OOMKill = c.scaleToZeroBlocker(w), w.lastOOMKill()
-	ns.fillFailedVersion(w, fn)
+	ns.fillVersions(w, fn)
 	if w.published != nil && w.publishedConfig == w.config && w.published.OOMKill == fn.OOMKill && sameState(w.published, fn) {
 		return
 	}

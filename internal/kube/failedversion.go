@@ -40,42 +40,56 @@ func newRevisionOfStatefulSet(s *appsv1.StatefulSet) string {
 	return s.Status.UpdateRevision
 }
 
-// activeRevisionOf returns the revision of a ReplicaSet, or "" for one of the many that are only history.
-func activeRevisionOf(set *appsv1.ReplicaSet) string {
-	if set.Spec.Replicas != nil && *set.Spec.Replicas == 0 && set.Status.Replicas == 0 {
-		return ""
-	}
-	return set.Annotations[revisionKey]
-}
-
-// putReplicaSetRevision stores the revision of a ReplicaSet, or with "" forgets it.
-func (c *objectCache) putReplicaSetRevision(name types.NamespacedName, owner workloadKey, revision string) {
+// putReplicaSet stores a ReplicaSet, or forgets it if set is zero.
+func (c *objectCache) putReplicaSet(name types.NamespacedName, set replicaSet) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	ns := c.namespace(name.Namespace)
 	defer c.dropIfEmpty(ns)
-	if ns.revisions[name.Name] == revision {
-		return
+	before := ns.replicaSets[name.Name]
+	ns.replicaSets[name.Name] = set
+	if set == (replicaSet{}) {
+		delete(ns.replicaSets, name.Name)
 	}
-	ns.revisions[name.Name] = revision
-	if revision == "" {
-		delete(ns.revisions, name.Name)
+	before.version = set.version // a change of its status does not matter
+	if before != set {
+		c.publishFunction(ns, cmp.Or(set.owner.name, before.owner.name))
 	}
-	c.publishFunction(ns, owner.name)
 }
 
 // revisionOf returns the revision of a pod's template, or "" if that is unknown.
 func (ns *namespaceCache) revisionOf(p *pod) string {
 	if p.owner.kind == kindReplicaSets {
-		return ns.revisions[p.owner.name]
+		return ns.replicaSets[p.owner.name].revision
 	}
 	return p.labels.Get(appsv1.StatefulSetRevisionLabel)
+}
+
+func (w *workload) undoCommand() string {
+	return fmt.Sprintf("kubectl rollout undo -n %s %s/%s", w.ref.Namespace, strings.ToLower(w.kind), w.ref.Name)
+}
+
+// fillVersions adds to fn what is known about a new version, and about the old one that it has not replaced yet.
+func (ns *namespaceCache) fillVersions(w *workload, fn *function.Function) {
+	if w.untriedRevision != "" && slices.ContainsFunc(w.pods, func(p *pod) bool {
+		return p.WasReady() && !p.Info.Stopping && cmp.Or(ns.revisionOf(p), w.untriedRevision) == w.untriedRevision
+	}) {
+		w.untriedRevision = ""
+	}
+	if w.untriedRevision != "" && w.replicas == 0 {
+		fn.UndoUntried = w.undoCommand()
+	}
+	if r, ok := ns.stalledRolloutOf(w); ok {
+		fn.FewestReplicas = r.fewestReplicas(w.replicas)
+	}
+	ns.fillFailedVersion(w, fn)
 }
 
 // fillFailedVersion adds to fn, which has the pods of w, that a rollout fails: no pod of the new template has been
 // ready, and one has failed or none can be created.
 func (ns *namespaceCache) fillFailedVersion(w *workload, fn *function.Function) {
-	if w.newRevision == "" || w.replicas == 0 {
+	newRevision := cmp.Or(w.newRevision, w.untriedRevision)
+	if newRevision == "" || w.replicas == 0 {
 		return
 	}
 	var updated []*pod
@@ -84,9 +98,9 @@ func (ns *namespaceCache) fillFailedVersion(w *workload, fn *function.Function) 
 		switch revision := ns.revisionOf(p); {
 		case p.Info.Stopping:
 			freesRoom = true
-		case revision == "", revision == w.newRevision && p.WasReady():
+		case revision == "", revision == newRevision && p.WasReady():
 			return
-		case revision == w.newRevision:
+		case revision == newRevision:
 			updated = append(updated, p)
 		}
 	}
@@ -100,7 +114,10 @@ func (ns *namespaceCache) fillFailedVersion(w *workload, fn *function.Function) 
 	} else {
 		return
 	}
-	v.Remedy = fmt.Sprintf("Correct that, or go back with kubectl rollout undo -n %s %s/%s.", w.ref.Namespace, strings.ToLower(w.kind), w.ref.Name)
+	v.Remedy = "Correct that, or go back with " + w.undoCommand() + "."
+	if lacksRoom := v.Cause == corev1.PodReasonUnschedulable || strings.Contains(v.Details, "exceeded quota"); lacksRoom && w.rollingUpdate != nil && len(w.pods) > len(updated) {
+		v.Remedy += " If the new pod needs the room of an old one, as with one GPU, give the Deployment the strategy Recreate."
+	}
 	if w.config.spec.Access.NeedsKey {
 		v.Remedy += " Check weir/keys afterwards, because that command restores the earlier annotations."
 	}
@@ -108,7 +125,7 @@ func (ns *namespaceCache) fillFailedVersion(w *workload, fn *function.Function) 
 		v.Remedy += " Then delete the pod, because a StatefulSet may keep waiting for it."
 	}
 	for i, p := range w.pods {
-		fn.Pods[i].Outdated = ns.revisionOf(p) != w.newRevision
+		fn.Pods[i].Outdated = ns.revisionOf(p) != newRevision
 	}
 }
 

@@ -5,6 +5,7 @@ import (
 	"strings"
 	"testing"
 
+	appsv1 "k8s.io/api/apps/v1"
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/types"
@@ -42,6 +43,7 @@ func TestWhichPodsMakeAFailedVersion(t *testing.T) {
 		listAll(v, "ns")
 		app := map[string]string{"app": "f"}
 		d := deployment("ns", "f", "u", app, map[string]string{"weir/function": "true", revisionKey: "2"})
+		d.Spec.Strategy.RollingUpdate = new(appsv1.RollingUpdateDeployment)
 		d.Status.Replicas, d.Status.UpdatedReplicas = 2, 1
 		v.putWorkload(readDeployment(d))
 		for _, step := range c.steps {
@@ -52,9 +54,9 @@ func TestWhichPodsMakeAFailedVersion(t *testing.T) {
 				p.DeletionTimestamp = new(metav1.Now())
 			}
 			v.putPod(readPod(p))
-			v.putReplicaSetRevision(types.NamespacedName{Namespace: "ns", Name: "f-" + revision}, workloadKey{kindDeployments, "f"}, revision)
+			v.putReplicaSet(types.NamespacedName{Namespace: "ns", Name: "f-" + revision}, replicaSet{owner: workloadKey{kindDeployments, "f"}, revision: revision})
 		}
-		if got := f.Get(function.Ref{Name: "f", Namespace: "ns"}).Function().FailedVersion; got.Cause != c.want {
+		if got := f.Get(function.Ref{Name: "f", Namespace: "ns"}).Function().FailedVersion; got.Cause != c.want || strings.Contains(got.Remedy, "Recreate") != (name == "no node") {
 			t.Errorf("%s: got %+v, want the cause %q", name, got, c.want)
 		}
 	}

@@ -200,6 +200,7 @@ func (p *Provider) Run(ctx context.Context, f *fleet.Fleet) error {
 		all.Go(func() { p.services.Run(ctx, a.EndpointSlices) })
 		all.Go(func() { p.peers.CheckHealth(ctx) })
 	}
+	all.Go(func() { p.scaleOldVersions(ctx, a) })
 	all.Go(func() { p.diagnoseStuckWorkloads(ctx, a.Background) })
 	all.Wait()
 	return nil

@@ -92,19 +92,19 @@ func replicaSetStore(c *objectCache, scope string) client.Store[appsv1.ReplicaSe
 	return client.Store[appsv1.ReplicaSet]{
 		Resource: "replicasets.apps", Scope: scope, EmptyIfDenied: true,
 		Read: func(o *appsv1.ReplicaSet) func() {
-			name, owner, revision := client.NameOf(o), controllerOf(o), activeRevisionOf(o)
+			name, owner, set := client.NameOf(o), controllerOf(o), activeReplicaSetOf(o)
 			misleading := owner != deploymentOfReplicaSet(o.Name, o.Spec.Template.Labels[appsv1.DefaultDeploymentUniqueLabelKey])
 			return func() {
 				c.putReplicaSetOwner(name, owner, misleading)
-				c.putReplicaSetRevision(name, owner, revision)
+				c.putReplicaSet(name, set)
 			}
 		},
 		Remove: func(name types.NamespacedName) {
 			c.putReplicaSetOwner(name, workloadKey{}, false)
-			c.putReplicaSetRevision(name, workloadKey{}, "")
+			c.putReplicaSet(name, replicaSet{})
 		},
 		Stored: c.storedNamesFunc(scope, func(ns *namespaceCache) iter.Seq[string] {
-			return slices.Values(slices.AppendSeq(slices.Collect(maps.Keys(ns.replicaSetOwners)), maps.Keys(ns.revisions)))
+			return slices.Values(slices.AppendSeq(slices.Collect(maps.Keys(ns.replicaSetOwners)), maps.Keys(ns.replicaSets)))
 		}),
 		OnListed: func() { c.lockAndMarkListed(scope, kindReplicaSets) },
 	}

@@ -12,6 +12,8 @@ func functionRules(namespace, lease string) []rbacv1.PolicyRule {
 		{APIGroups: []string{"apps"}, Resources: []string{"deployments", "statefulsets"}, Verbs: []string{"get", "list", "watch"}},
 		// Set replicas, and nothing else.
 		{APIGroups: []string{"apps"}, Resources: []string{"deployments/scale", "statefulsets/scale"}, Verbs: []string{"update"}},
+		// While a new version does not start, give the replicas to the old one.
+		{APIGroups: []string{"apps"}, Resources: []string{"replicasets/scale"}, Verbs: []string{"update"}},
 		// Find the pods.
 		{APIGroups: []string{""}, Resources: []string{"pods"}, Verbs: []string{"list", "watch"}},
 		// Find their owners, and their ports.

@@ -57,6 +57,11 @@ type workload struct {
 	creationFailure pods.WaitingReason
 	// newRevision identifies the pod template while it replaces an earlier one, and is otherwise "".
 	newRevision string
+	// revision is that of the present template. untriedRevision is the same if this instance has seen it deployed, but no pod of it ready.
+	revision, untriedRevision string
+	// rollingUpdate is nil unless that is the strategy of a Deployment.
+	rollingUpdate *appsv1.RollingUpdateDeployment
+	paused        bool
 	// wasCalled is scaleRecord.Called.
 	rollingOut, wasCalled bool
 	pods                  []*pod // by name
@@ -115,7 +120,8 @@ func readDeployment(d *appsv1.Deployment) parsedObject {
 	})
 	if w := parsed.workload; w != nil {
 		w.creationFailure, w.rollingOut = replicaFailureOf(d), isDeploymentRollingOut(d, w.replicas)
-		w.newRevision = newRevisionOfDeployment(d)
+		w.revision, w.newRevision = d.Annotations[revisionKey], newRevisionOfDeployment(d)
+		w.rollingUpdate, w.paused = d.Spec.Strategy.RollingUpdate, d.Spec.Paused
 	}
 	return parsed
 }
@@ -126,7 +132,7 @@ func readStatefulSet(s *appsv1.StatefulSet) parsedObject {
 	})
 	if w := parsed.workload; w != nil {
 		w.rollingOut, w.config.deletesPVCs = isStatefulSetRollingOut(s, w.replicas), deletesPVCs(s)
-		w.newRevision = newRevisionOfStatefulSet(s)
+		w.revision, w.newRevision = s.Status.UpdateRevision, newRevisionOfStatefulSet(s)
 	}
 	return parsed
 }
@@ -180,7 +186,10 @@ func readWorkload(meta *metav1.ObjectMeta, replicas *int32, labelSelector *metav
 func (w *workload) update(latest *workload) (selectorChanged bool) {
 	selectorChanged = w.selector.String() != latest.selector.String()
 	w.scaleTarget, w.creationFailure, w.rollingOut = latest.scaleTarget, latest.creationFailure, latest.rollingOut
-	w.newRevision = latest.newRevision
+	if w.revision != "" && w.revision != latest.revision {
+		w.untriedRevision = latest.revision
+	}
+	w.revision, w.newRevision, w.rollingUpdate, w.paused = latest.revision, latest.newRevision, latest.rollingUpdate, latest.paused
 	if w.pendingWrite != nil && !client.IsNewerVersion(w.pendingWrite.version, w.version) {
 		w.pendingWrite = nil
 	}
@@ -213,6 +222,7 @@ func (w *workload) toFunction(hasHPA bool) *function.Function {
 // sameState compares two functions that have the same config.
 func sameState(a, b *function.Function) bool {
 	return a.Replicas == b.Replicas && a.Version == b.Version && a.ExternallyScaled == b.ExternallyScaled && a.ZeroBlocker == b.ZeroBlocker && a.FailedVersion == b.FailedVersion &&
+		a.FewestReplicas == b.FewestReplicas && a.UndoUntried == b.UndoUntried &&
 		a.AwaitedPod == b.AwaitedPod && a.Reason == b.Reason && a.Message == b.Message && slices.Equal(a.Pods, b.Pods) && slices.Equal(a.ServicePorts, b.ServicePorts)
 }
 

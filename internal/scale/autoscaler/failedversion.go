@@ -7,6 +7,7 @@ import (
 
 	"github.com/weir-run/weir/internal/base/function"
 	"github.com/weir-run/weir/internal/base/mask"
+	"github.com/weir-run/weir/internal/scale/autoscaler/policy"
 	"github.com/weir-run/weir/internal/scale/fleet"
 )
 
@@ -46,6 +47,16 @@ func failedVersionProblem(entry *fleet.Entry) []replicaProblem {
 		headline: fmt.Sprintf("the new version does not %s (%s); %s", verb, excerpt(v.Cause, maxCauseLength), result),
 		text:     strings.TrimSuffix(excerpt(v.Details, maxDetailsLength), ".") + ". " + v.Remedy,
 	}}
+}
+
+// withUntriedVersion is for a rollout at zero, which succeeds without a pod. weir revives no old version there, because the
+// data may have moved on.
+func withUntriedVersion(m policy.Summary, fn *function.Function) policy.Summary {
+	if fn.UndoUntried != "" && !fn.Spec.Stopped {
+		m.Headline += "; this version has never started"
+		m.Add("New version", "No pod has become ready since it was deployed. Try it with weir wake "+fn.Ref.String()+" --wait, or go back with "+fn.UndoUntried+".")
+	}
+	return m
 }
 
 // excerpt returns text from outside as one line without secrets. A long text loses its middle, because compilers begin

@@ -225,3 +225,17 @@ func TestStatusNamesTheSettingForLongCalls(t *testing.T) {
 		}
 	}
 }
+
+func TestScaleDownKeepsTheOldVersion(t *testing.T) {
+	c := newCallCluster(t, function.KindDeployment, 4, 0)
+	c.fn.FewestReplicas, c.longest = 3, 0
+	c.step(300)
+	if summary := explain(c.a, c.cluster).Summary; len(c.live) != 3 || !strings.Contains(summary, "last pod of the old version") {
+		t.Errorf("%d pods: %s", len(c.live), summary)
+	}
+	c.fn.Spec.Stopped = true
+	c.step(3)
+	if len(c.live) != 0 {
+		t.Errorf("%d pods during a pause", len(c.live))
+	}
+}

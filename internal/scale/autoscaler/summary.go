@@ -20,6 +20,7 @@ func (a *Autoscaler) currentSummary(ref function.Ref, d policy.Decision, s summa
 	m = s.sessions.addTo(m, d)                             // appends
 	m = withCapacityReason(m, fn, entry.StartedPodCount()) // takes it
 	m = withProblems(m, failedVersionProblem(entry))       // takes it
+	m = withUntriedVersion(m, fn)                          // appends
 	m = withOOMKill(m, fn.OOMKill, time.Now())             // appends
 	m = s.faults.addCrashes(m)                             // appends
 	return m

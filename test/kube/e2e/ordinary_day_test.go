@@ -12,21 +12,19 @@ import (
 	"github.com/weir-run/weir/test/support/ledgertest"
 )
 
-// dayStack has the one setting that a function with long calls needs, and limits for the size of
-// the test. The other variables select the worker's behavior.
+// dayStack has the one setting that a function with long calls needs. The other variables select the worker's behavior.
 const dayStack = `functions:
   job:
     image: weir/worker:` + imageTag + `
-    environment: {shutdown_timeout: 3m, max_inflight: 20, %s}
-    annotations: {weir/max: 3}
+    environment: {shutdown_timeout: 3m, %s}
 `
 
 // A dataset runs beside steady requests while its function is scaled up, gets a good, a slowly
 // starting and a crashing version, is rolled back, and is scaled down. No request fails, and each
 // record starts once. Whatever dayStack does not set has its default.
 func TestOrdinaryDay(t *testing.T) {
-	// The busy number of calls keeps all pods full, and the quiet one needs only one.
-	const busy, quiet, pods = 90, 12, 3
+	// The busy number of calls needs so many pods, the peak two more, and the quiet one only one.
+	const busy, peak, quiet, pods = 110, 200, 12, 3
 	var durations []time.Duration
 	for _, seconds := range []time.Duration{120, 5, 20, 10, 75, 5, 40, 15} {
 		durations = append(durations, seconds*time.Second)
@@ -88,9 +86,14 @@ func TestOrdinaryDay(t *testing.T) {
 		before := f.readyPodNames(t)
 		deploy("version: crashing, listen_after: 8s, crash: always")
 		t.Log(f.waitForStatus(t, "reports the new version", func(s string) bool { return strings.Contains(s, badVersion) }))
-		visits.waitForMore(t, 60) // the handler crashes several times meanwhile
-		if now := f.readyPodNames(t); !slices.Equal(now, before) {
-			t.Errorf("the ready pods are %v, want the good ones: %v", now, before)
+		records.Feed(peak, durations...)
+		book.WaitForRuns("the old version gets another pod", 1, func(run ledgertest.Run) bool {
+			return run.Version == "slow" && !slices.Contains(before, run.Replica)
+		})
+		records.Feed(busy, durations...)
+		visits.waitForMore(t, 120) // the load falls meanwhile
+		if now := f.readyPodNames(t); len(now) < pods {
+			t.Errorf("the ready pods are %v, and were %v", now, before)
 		}
 	})
 	book.Phase("rollback", func() {

@@ -76,12 +76,13 @@ const (
 	ReasonZeroBlocked Reason = "direct-requests"
 
 	// Fewer replicas are wanted, but
-	ReasonNotAllPodsRead    Reason = "incomplete" // not every pod was read
-	ReasonPodMetricsMissing Reason = "unknown"    // the metrics of a pod are not available
-	ReasonPeerUnreachable   Reason = "peers"      // another instance of weir did not respond
-	ReasonUnready           Reason = "unready"    // Demand.UnreadyBusy
-	ReasonCallsRunning      Reason = "calls"      // fewer replicas might cut an asynchronous call
-	ReasonSessions          Reason = "sessions"   // fewer replicas might end a session
+	ReasonNotAllPodsRead    Reason = "incomplete"  // not every pod was read
+	ReasonPodMetricsMissing Reason = "unknown"     // the metrics of a pod are not available
+	ReasonPeerUnreachable   Reason = "peers"       // another instance of weir did not respond
+	ReasonUnready           Reason = "unready"     // Demand.UnreadyBusy
+	ReasonCallsRunning      Reason = "calls"       // fewer replicas might cut an asynchronous call
+	ReasonSessions          Reason = "sessions"    // fewer replicas might end a session
+	ReasonOldVersion        Reason = "old-version" // fewer replicas might all be of a version that has not started
 )
 
 // allReasons are those of Decide. The first eight change replicas.

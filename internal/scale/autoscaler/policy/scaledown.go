@@ -47,6 +47,8 @@ type Replicas struct {
 	MayCutCalls bool
 	// InRollout: a Deployment would spread a reduction over its ReplicaSets, whatever the costs.
 	InRollout bool
+	// Fewest is function.Function.FewestReplicas.
+	Fewest int
 	// Drained is that of the last ScaleDown that was written. With CannotMark, a reduction waits for a moment without calls.
 	Drained    []string
 	CannotMark bool
@@ -63,6 +65,9 @@ type ScaleDown struct {
 // PlanScaleDown follows Decide, and is as pure. It limits a reduction to the pods that can go now, and gives the Decision the reason.
 func PlanScaleDown(d Decision, spec *function.Spec, demand *Demand, r *Replicas) (Decision, ScaleDown) {
 	var plan ScaleDown
+	if !spec.Stopped {
+		d.keep(r.Fewest, ReasonOldVersion)
+	}
 	if r.MayEndSessions {
 		d.keep(d.From, ReasonSessions)
 	}
@@ -88,6 +93,7 @@ func PlanScaleDown(d Decision, spec *function.Spec, demand *Demand, r *Replicas)
 var blockers = map[Reason]string{
 	ReasonCallsRunning: "asynchronous calls must finish first",
 	ReasonSessions:     "sessions must end first",
+	ReasonOldVersion:   "Kubernetes might remove the last pod of the old version",
 }
 
 // keep limits a reduction to so many replicas.

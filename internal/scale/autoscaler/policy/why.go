@@ -63,7 +63,7 @@ func (d Decision) Explain() string {
 		return d.notReducedText(fmt.Sprintf("replicas without available metrics: %d", d.UnreadPods))
 	case ReasonPeerUnreachable:
 		return d.notReducedText("another instance of weir did not respond")
-	case ReasonCallsRunning, ReasonSessions:
+	case ReasonCallsRunning, ReasonSessions, ReasonOldVersion:
 		return d.notReducedText(d.trace.blocker)
 	case ReasonUnready:
 		return d.notReducedText("a replica that is not ready would be deleted first, and might not finish its requests; " + d.DrainAdvice)

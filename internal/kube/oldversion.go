@@ -1,0 +1,181 @@
+package kube
+
+import (
+	"context"
+	"maps"
+	"slices"
+	"strconv"
+	"time"
+
+	appsv1 "k8s.io/api/apps/v1"
+	autoscalingv1 "k8s.io/api/autoscaling/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/util/intstr"
+
+	"github.com/weir-run/weir/internal/base/wait"
+	"github.com/weir-run/weir/internal/kube/client"
+)
+
+// During a rollout, a Deployment spreads a change of replicas over its ReplicaSets, and rounds. If the new version fails, added
+// pods may then all be broken, and a reduction may take the last good one.
+//
+// So weir moves replicas to the old ReplicaSet until both have the sizes at which a rollout stalls by itself: replicas minus
+// maxUnavailable for the old one, and the rest up to maxSurge for the new one. The controller leaves these alone, and goes
+// on from them as soon as a new pod is ready.
+
+const (
+	oldVersionInterval = time.Second
+	// desiredReplicasKey is the annotation with the Deployment's replicas for which its controller has last sized a ReplicaSet.
+	desiredReplicasKey = "deployment.kubernetes.io/desired-replicas"
+)
+
+// replicaSet is a ReplicaSet that has or wants pods.
+type replicaSet struct {
+	name, version, revision string
+	owner                   workloadKey
+	replicas, sizedFor      int
+}
+
+// activeReplicaSetOf returns the zero value for one of the many that are only history.
+func activeReplicaSetOf(set *appsv1.ReplicaSet) replicaSet {
+	s := replicaSet{name: set.Name, version: set.ResourceVersion, revision: set.Annotations[revisionKey], owner: controllerOf(set), replicas: 1}
+	s.sizedFor, _ = strconv.Atoi(set.Annotations[desiredReplicasKey])
+	if set.Spec.Replicas != nil {
+		s.replicas = int(*set.Spec.Replicas)
+	}
+	if s.replicas == 0 && set.Status.Replicas == 0 || s.revision == "" {
+		return replicaSet{}
+	}
+	return s
+}
+
+// stalledRollout is a rolling update in which only old pods are ready.
+type stalledRollout struct {
+	strategy *appsv1.RollingUpdateDeployment
+	// good is the old ReplicaSet with the most ready pods, and latest the new one, which may be zero.
+	good, latest replicaSet
+	// total counts the replicas of all ReplicaSets. settled means that the controller has sized them for the present replicas.
+	total   int
+	settled bool
+}
+
+func (ns *namespaceCache) stalledRolloutOf(w *workload) (r stalledRollout, ok bool) {
+	if w.rollingUpdate == nil || w.newRevision == "" {
+		return r, false
+	}
+	ready := map[string]int{}
+	for _, p := range w.pods {
+		// A pod that is full, or has failed one probe, still shows that its version is good.
+		if !p.Info.Stopping && (p.Info.Ready || p.WasReady() && p.startFailure() == "") {
+			ready[p.owner.name]++
+		}
+	}
+	r.strategy, r.settled = w.rollingUpdate, w.generationObserved
+	for _, name := range slices.Sorted(maps.Keys(ns.replicaSets)) {
+		s := ns.replicaSets[name]
+		if s.owner != keyOf(w.objectRef()) || s.replicas == 0 {
+			continue
+		}
+		r.total, r.settled = r.total+s.replicas, r.settled && s.sizedFor == w.replicas
+		if s.revision == w.newRevision {
+			r.latest = s
+		} else if ready[name] > ready[r.good.name] {
+			r.good = s
+		}
+	}
+	return r, r.good.replicas > 0 && ready[r.latest.name] == 0
+}
+
+// bounds returns how many old pods the controller keeps for so many replicas, and how many pods it allows in all.
+func (r *stalledRollout) bounds(replicas int) (old, total int) {
+	surge, _ := intstr.GetScaledValueFromIntOrPercent(r.strategy.MaxSurge, replicas, true) // the API server has validated both
+	unavailable, _ := intstr.GetScaledValueFromIntOrPercent(r.strategy.MaxUnavailable, replicas, false)
+	if surge == 0 && unavailable == 0 {
+		unavailable = 1
+	}
+	return replicas - unavailable, replicas + surge
+}
+
+// fewestReplicas returns function.Function.FewestReplicas. It does not rely on the controller's rounding: a good pod must
+// remain even if the whole reduction falls on its ReplicaSet.
+func (r *stalledRollout) fewestReplicas(replicas int) int {
+	for r.settled && replicas > 1 {
+		if old, total := r.bounds(replicas - 1); old < 1 || r.total-total >= r.good.replicas {
+			break
+		}
+		replicas--
+	}
+	return replicas
+}
+
+// resized returns the ReplicaSets that need another size. The old one grows first, or the controller would fill the gap with new pods.
+func (r *stalledRollout) resized(replicas int) (changes []replicaSet) {
+	if !r.settled {
+		return nil
+	}
+	old, total := r.bounds(replicas)
+	if missing := old - (r.total - r.latest.replicas); missing > 0 {
+		good := r.good
+		good.replicas += missing
+		changes = append(changes, good)
+	}
+	if latest := r.latest; latest.replicas > total-old && r.total-latest.replicas <= old {
+		latest.replicas = total - old
+		changes = append(changes, latest)
+	}
+	return changes
+}
+
+// rebalancing has the changes for one Deployment.
+type rebalancing struct {
+	namespace string
+	changes   []replicaSet
+}
+
+func (c *objectCache) rebalancings() (all []rebalancing) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	for _, ns := range c.namespaces {
+		for _, w := range ns.workloads {
+			if w.published == nil || w.published.FailedVersion.Cause == "" || w.oneWriter || w.paused || w.pendingWrite != nil {
+				continue
+			}
+			r, ok := ns.stalledRolloutOf(w)
+			if ok && slices.ContainsFunc(w.pods, func(p *pod) bool { return p.Info.Ready && p.owner.name == r.good.name }) {
+				all = append(all, rebalancing{ns.name, r.resized(w.replicas)})
+			}
+		}
+	}
+	return all
+}
+
+// scaleOldVersions runs until ctx is done. It also serves replicas that a user or an HPA has set.
+func (p *Provider) scaleOldVersions(ctx context.Context, a *client.API) {
+	for wait.Sleep(ctx, oldVersionInterval) == nil {
+		if !p.IsLeader() {
+			continue
+		}
+		for _, r := range p.cache.rebalancings() {
+			for _, set := range r.changes {
+				if p.scaleReplicaSet(ctx, a, r.namespace, set) != nil {
+					break
+				}
+			}
+		}
+	}
+}
+
+// scaleReplicaSet fails if the ReplicaSet has changed since it was read.
+func (p *Provider) scaleReplicaSet(ctx context.Context, a *client.API, namespace string, set replicaSet) error {
+	ctx, cancel := context.WithTimeout(ctx, client.WriteTimeout)
+	defer cancel()
+	_, err := a.Scaling.ReplicaSets(namespace).UpdateScale(ctx, set.name, &autoscalingv1.Scale{
+		ObjectMeta: metav1.ObjectMeta{Name: set.name, Namespace: namespace, ResourceVersion: set.version},
+		Spec:       autoscalingv1.ScaleSpec{Replicas: int32(set.replicas)},
+	}, metav1.UpdateOptions{FieldManager: client.FieldManager})
+	p.errors.Observe(client.APIRequest{Verb: "update", Resource: "replicasets.apps/scale", Namespace: namespace}, err)
+	if err == nil {
+		p.cfg.Log.Info("the new version does not start, so replicas move to the old one", "function", set.owner.name+"."+namespace, "replica_set", set.name, "to", set.replicas)
+	}
+	return err
+}

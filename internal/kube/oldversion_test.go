@@ -1,0 +1,95 @@
+package kube
+
+import (
+	"fmt"
+	"strings"
+	"testing"
+
+	corev1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/types"
+
+	"github.com/weir-run/weir/internal/base/function"
+	"github.com/weir-run/weir/internal/kube/pods/podtest"
+	"github.com/weir-run/weir/internal/scale/providertest"
+)
+
+// These tests use the real controllers.
+
+func deployBadVersion(t *testing.T, p *testNamespace, strategy string) {
+	_, err := p.admin.AppsV1().Deployments(p.namespace).Patch(t.Context(), "f", types.MergePatchType,
+		[]byte(`{"spec":{"strategy":{"rollingUpdate":{`+strategy+`}},"template":{"metadata":{"labels":{"`+manualStatus+`":"yes"}}}}}`), metav1.PatchOptions{})
+	must(t, err)
+}
+
+// failNewPods gives the pods of the bad version their status.
+func failNewPods(t *testing.T, p *testNamespace) {
+	api := p.admin.CoreV1().Pods(p.namespace)
+	list, err := api.List(t.Context(), metav1.ListOptions{LabelSelector: manualStatus})
+	must(t, err)
+	for _, pod := range list.Items {
+		if pod.Status.ContainerStatuses == nil {
+			pod.Status.ContainerStatuses = []corev1.ContainerStatus{podtest.Waiting("main", "ImagePullBackOff", "not found")}
+			_, _ = api.UpdateStatus(t.Context(), &pod, metav1.UpdateOptions{}) // the caller tries again
+		}
+	}
+}
+
+func TestOldVersionFollowsTheReplicas(t *testing.T) {
+	type state struct{ replicas, good, bad, fewest int }
+	for name, c := range map[string]struct {
+		strategy, denied string
+		states           []state
+	}{
+		"default":       {"", "", []state{{1, 1, 1, 1}, {2, 2, 1, 1}, {4, 3, 2, 2}, {8, 6, 4, 4}, {4, 3, 2, 2}, {2, 2, 1, 1}, {1, 1, 1, 1}}},
+		"no surge":      {`"maxSurge":0,"maxUnavailable":1`, "", []state{{2, 1, 1, 2}, {5, 4, 1, 2}, {2, 1, 1, 2}}},
+		"no permission": {"", "replicasets/scale", []state{{1, 1, 1, 1}, {3, 2, 2, 2}}},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			p := newTestNamespace(t, kindDeployments, without(c.denied, "update"))
+			p.make(t, providertest.Function{Name: "f", Replicas: c.states[0].replicas, Settings: settings()})
+			l := p.start(t).waitSynced(t)
+			observe := func() state {
+				failNewPods(t, p)
+				fn := l.function(t, p.ref("f"))
+				s := state{replicas: fn.Replicas, fewest: fn.FewestReplicas}
+				for _, pod := range fn.Pods {
+					if pod.Ready && !pod.Stopping {
+						s.good++
+					} else if !pod.Stopping {
+						s.bad++
+					}
+				}
+				return s
+			}
+			eventually(t, "the first version", func() bool { return observe().good == c.states[0].replicas })
+			deployBadVersion(t, p, c.strategy)
+			for _, want := range c.states {
+				p.resize(t, p.ref("f"), want.replicas)
+				eventually(t, fmt.Sprintf("%+v", want), func() bool { return observe() == want })
+			}
+			if writes := l.log.matching("replicas move to the old one"); len(writes) > 2*len(c.states) {
+				t.Errorf("weir fights with the controller: %q", writes)
+			}
+		})
+	}
+}
+
+func TestVersionThatWasDeployedAtZero(t *testing.T) {
+	t.Parallel()
+	p := newTestNamespace(t, kindDeployments)
+	p.make(t, providertest.Function{Name: "f", Replicas: 1, Settings: settings()})
+	l := p.start(t).waitSynced(t)
+	now := func() *function.Function { return l.function(t, p.ref("f")) }
+	eventually(t, "the first version", func() bool { return len(now().Pods) == 1 && now().ZeroBlocker != incompleteRolloutBlocker })
+	p.resize(t, p.ref("f"), 0)
+	eventually(t, "zero", func() bool { return len(now().Pods) == 0 && now().UndoUntried == "" })
+	deployBadVersion(t, p, "")
+	eventually(t, "the advice", func() bool { return strings.Contains(now().UndoUntried, "rollout undo") })
+	p.resize(t, p.ref("f"), 1)
+	eventually(t, "the failure", func() bool {
+		failNewPods(t, p)
+		return now().FailedVersion.Cause == "ImagePullBackOff"
+	})
+}
