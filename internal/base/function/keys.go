@@ -1,5 +1,12 @@
 package function
 
+import "slices"
+
+// IsSetting reports whether a key, of any system, is that of a setting. Those that mark a function are not.
+func IsSetting(key string) bool {
+	return slices.Contains(knownKeys(), key) && !slices.Contains(functionMarkerKeys[:], key)
+}
+
 // EffectiveKey returns the key, of any system, that gives the workload a value for one of weir's keys, such as
 // weir/min. It returns "" if there is none.
 func (s SpecSources) EffectiveKey(weirKey string) (sourceKey string) {

@@ -18,7 +18,6 @@ import (
 	meta "k8s.io/client-go/applyconfigurations/meta/v1"
 
 	"github.com/weir-run/weir/internal/base/contract"
-	"github.com/weir-run/weir/internal/base/function"
 	"github.com/weir-run/weir/internal/base/settings"
 )
 
@@ -96,18 +95,7 @@ func UpdateDeployment(config *apps.DeploymentApplyConfiguration, containerName s
 	applyProbeAnnotations(c, deref(d.Annotations), config.Annotations)
 	probeForStart(c.ReadinessProbe)
 
-	all := maps.Clone(deref(d.Labels))
-	if all == nil {
-		all = map[string]string{}
-	}
-	all[FunctionLabel], all[ManagedByLabel] = d.Service, ManagedBy
-	config.Labels, config.Annotations = all, annotationsWithOriginalRequest(d)
-	template := config.Spec.Template
-	template.Labels, template.Annotations = maps.Clone(all), maps.Clone(deref(d.Annotations))
-	delete(template.Annotations, function.KeysAnnotation) // a new key must not replace the pods
-	if selector := config.Spec.Selector; selector != nil {
-		maps.Copy(template.Labels, selector.MatchLabels)
-	}
+	setMetadata(config, d)
 
 	c.Image, c.Env = &d.Image, toEnvVars(env)
 	c.Resources = core.ResourceRequirements()

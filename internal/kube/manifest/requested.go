@@ -24,6 +24,8 @@ type originalRequest struct {
 	// Labels and Env are the names in the request that weir also sets by itself.
 	Labels []string `json:"labels,omitempty"`
 	Env    []string `json:"env,omitempty"`
+	// Pause is set if the annotation weir/stopped has become a label.
+	Pause *requestedPause `json:"pause,omitempty"`
 }
 
 var (
@@ -34,6 +36,10 @@ var (
 // annotationsWithOriginalRequest returns the annotations of the Deployment for d.
 func annotationsWithOriginalRequest(d *types.FunctionDeployment) map[string]string {
 	r := originalRequest{Amounts: map[string]string{}, Labels: presentKeys(deref(d.Labels), managedLabels), Env: presentKeys(d.EnvVars, managedEnvVars)}
+	r.Pause = requestedPauseOf(d)
+	if hasKeys(deref(d.Labels)) && hasKeys(deref(d.Annotations)) {
+		r.Labels = append(r.Labels, function.KeysAnnotation)
+	}
 	for kind, amounts := range map[string]types.FunctionResources{"limits": deref(d.Limits), "requests": deref(d.Requests)} {
 		for name, text := range map[string]string{".cpu": amounts.CPU, ".memory": amounts.Memory} {
 			if canonicalQuantity(text) != text {
@@ -73,6 +79,7 @@ func RestoreOriginalRequest(info *function.OpenFaaSInfo, pod *corev1.PodSpec, c 
 	var r originalRequest
 	_ = json.Unmarshal([]byte(info.Annotations[originalRequestAnnotation]), &r) // without it, the Deployment's words are used
 	delete(info.Annotations, originalRequestAnnotation)
+	r.restoreSettings(info)
 	for _, key := range managedLabels {
 		if !slices.Contains(r.Labels, key) {
 			delete(info.Labels, key)

@@ -99,10 +99,8 @@ spec:
     metadata:
       annotations:
         com.openfaas.ready.http.path: /_/ready
-        weir/zero: "true"
       labels:
         app.kubernetes.io/managed-by: weir
-        com.openfaas.scale.min: "1"
         faas_function: resize
         team: media
     spec:
