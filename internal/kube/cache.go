@@ -244,6 +244,7 @@ func (c *objectCache) putWorkload(parsed parsedObject) {
 	}
 	if w != nil {
 		c.detectReplicaDrift(ns, w, parsed.workload)
+		c.reportKeyChange(w, parsed.workload)
 	}
 	if w == nil {
 		w = parsed.workload

@@ -52,6 +52,7 @@ type workload struct {
 	// replicasWriter is only valid in a workload that was just read.
 	replicasWriter replicasWriter
 	drift          replicaDrift
+	keys           keyHistory
 
 	// creationFailure is why pods cannot be created.
 	creationFailure pods.WaitingReason
