@@ -135,16 +135,6 @@ func TestAllNamespaces(t *testing.T) {
 // A missing permission is logged once, with what to do about it. Everything that does not need
 // it works, and the rest works once the permission is granted.
 func TestMissingPermissions(t *testing.T) {
-	without := func(resource, verb string) func([]rbacv1.PolicyRule) []rbacv1.PolicyRule {
-		return func(rules []rbacv1.PolicyRule) []rbacv1.PolicyRule {
-			for i := range rules {
-				if slices.Contains(rules[i].Resources, resource) {
-					rules[i].Verbs = slices.DeleteFunc(rules[i].Verbs, func(v string) bool { return v == verb })
-				}
-			}
-			return slices.DeleteFunc(rules, func(r rbacv1.PolicyRule) bool { return len(r.Verbs) == 0 })
-		}
-	}
 	for _, c := range []struct {
 		resource, verb, named string
 		needed                bool
@@ -452,5 +442,17 @@ func TestPermissionsRunNoCode(t *testing.T) {
 		if image := got.Spec.Containers[0].Image; image != "example.test/f:1" || got.Annotations[deletionCostKey] != "7" {
 			t.Errorf("image %s, deletion cost %q", image, got.Annotations[deletionCostKey])
 		}
+	}
+}
+
+// without takes a permission from weir's role.
+func without(resource, verb string) func([]rbacv1.PolicyRule) []rbacv1.PolicyRule {
+	return func(rules []rbacv1.PolicyRule) []rbacv1.PolicyRule {
+		for i := range rules {
+			if slices.Contains(rules[i].Resources, resource) {
+				rules[i].Verbs = slices.DeleteFunc(rules[i].Verbs, func(v string) bool { return v == verb })
+			}
+		}
+		return slices.DeleteFunc(rules, func(r rbacv1.PolicyRule) bool { return len(r.Verbs) == 0 })
 	}
 }
