@@ -296,6 +296,22 @@ func TestRulesAreMinimal(t *testing.T) {
 		return len(p.audit(t, "system:serviceaccount:"+p.namespace+":weir", `"verb":"patch"`, `"subresource":"status"`)) > 0
 	})
 	eventually(t, "an Event with a count", func() bool { return len(p.events(t, "Test")) == 2 && p.events(t, "Test")[0].Count == 2 })
+	p.kind = kindDeployments
+	p.make(t, providertest.Function{Name: "f", Replicas: 1, Settings: settings()})
+	eventually(t, "the first version", func() bool {
+		d, err := p.admin.AppsV1().Deployments(p.namespace).Get(t.Context(), "f", metav1.GetOptions{})
+		return err == nil && d.Status.AvailableReplicas == 1
+	})
+	deployBadVersion(t, p, "")
+	eventually(t, "the failure", func() bool {
+		failNewPods(t, p)
+		return len(podNames(l.fleet, p.ref("f"))) == 2 && l.function(t, p.ref("f")).FailedVersion.Cause != ""
+	})
+	p.resize(t, p.ref("f"), 8)
+	eventually(t, "more pods of the old version", func() bool {
+		failNewPods(t, p)
+		return len(p.audit(t, "system:serviceaccount:"+p.namespace+":weir", `"verb":"update"`, "replicasets")) > 0
+	})
 	p.forbidPods(t)
 	must(t, l.Scale(t.Context(), p.ref("statefulset"), 9, ""))
 	eventually(t, "the reason for missing pods", func() bool { return l.function(t, p.ref("statefulset")).Reason != "" })
