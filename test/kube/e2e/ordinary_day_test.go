@@ -43,11 +43,18 @@ func TestOrdinaryDay(t *testing.T) {
 		t.Helper()
 		f.waitForRollout(t)
 		from := time.Now()
-		for _, p := range f.waitForReadyPods(t, pods) {
-			book.WaitForRuns(p.Metadata.Name+" gets calls as the version "+version, 1, func(run ledgertest.Run) bool {
-				return run.Replica == p.Metadata.Name && run.Version == version && run.Began.After(from)
-			})
-		}
+		// There may be fewer pods for a while, because the old ones still carry a part of the load.
+		eventually(t, "each ready pod gets calls as the version "+version, func() error {
+			ready := f.readyPodNames(t)
+			idle := slices.Clone(ready)
+			for _, run := range book.Runs(func(run ledgertest.Run) bool { return run.Version == version && run.Began.After(from) }) {
+				idle = slices.DeleteFunc(idle, func(name string) bool { return name == run.Replica })
+			}
+			if len(ready) < pods-1 || len(idle) > 0 {
+				return fmt.Errorf("%v are ready, and %v have got none", ready, idle)
+			}
+			return nil
+		})
 	}
 	// expectBusyPodsWent shows that a phase has put calls at risk.
 	expectBusyPodsWent := func(before []string) {
@@ -66,6 +73,7 @@ func TestOrdinaryDay(t *testing.T) {
 	records.Feed(quiet, durations...)
 	book.Phase("scale-up", func() {
 		records.Feed(busy, durations...)
+		f.waitForReadyPods(t, pods)
 		rolledOut("first")
 	})
 	book.Phase("good version", func() {
@@ -104,6 +112,7 @@ func TestOrdinaryDay(t *testing.T) {
 		f.waitForStatus(t, "no longer reports the new version", func(s string) bool { return !strings.Contains(s, badVersion) })
 	})
 	book.Phase("scale-down", func() {
+		f.waitForReadyPods(t, pods)
 		before := f.readyPodNames(t)
 		records.Feed(quiet, durations...)
 		held := records.HoldOnReplicas(pods) // whenever weir decides, no pod is idle
