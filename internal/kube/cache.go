@@ -59,7 +59,7 @@ type namespaceCache struct {
 	// replicaSetOwners has the controllers of the ReplicaSets that are not named after them.
 	replicaSetOwners map[string]workloadKey
 	serviceIndex     serviceIndex
-	// replicaSets has those that have or want pods, by name.
+	// replicaSets are by name.
 	replicaSets map[string]replicaSet
 	// hpas are the targets of the HPAs by name, hpaCount counts the HPAs of a
 	// target.

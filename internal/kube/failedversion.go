@@ -71,9 +71,9 @@ func (w *workload) undoCommand() string {
 
 // fillVersions adds to fn what is known about a new version, and about the old one that it has not replaced yet.
 func (ns *namespaceCache) fillVersions(w *workload, fn *function.Function) {
-	if w.untriedRevision != "" && slices.ContainsFunc(w.pods, func(p *pod) bool {
+	if w.untriedRevision != "" && (ns.isRestored(w) || slices.ContainsFunc(w.pods, func(p *pod) bool {
 		return p.WasReady() && !p.Info.Stopping && cmp.Or(ns.revisionOf(p), w.untriedRevision) == w.untriedRevision
-	}) {
+	})) {
 		w.untriedRevision = ""
 	}
 	if w.untriedRevision != "" && w.replicas == 0 {

@@ -27,26 +27,40 @@ const (
 	oldVersionInterval = time.Second
 	// desiredReplicasKey is the annotation with the Deployment's replicas for which its controller has last sized a ReplicaSet.
 	desiredReplicasKey = "deployment.kubernetes.io/desired-replicas"
+	// revisionHistoryKey has the earlier revisions of a ReplicaSet to which a rollback has returned.
+	revisionHistoryKey = "deployment.kubernetes.io/revision-history"
 )
 
-// replicaSet is a ReplicaSet that has or wants pods.
+// replicaSet is a ReplicaSet that has or wants pods, or that a rollback has restored.
 type replicaSet struct {
 	name, version, revision string
 	owner                   workloadKey
 	replicas, sizedFor      int
+	restored                bool
 }
 
 // activeReplicaSetOf returns the zero value for one of the many that are only history.
 func activeReplicaSetOf(set *appsv1.ReplicaSet) replicaSet {
 	s := replicaSet{name: set.Name, version: set.ResourceVersion, revision: set.Annotations[revisionKey], owner: controllerOf(set), replicas: 1}
 	s.sizedFor, _ = strconv.Atoi(set.Annotations[desiredReplicasKey])
+	s.restored = set.Annotations[revisionHistoryKey] != ""
 	if set.Spec.Replicas != nil {
 		s.replicas = int(*set.Spec.Replicas)
 	}
-	if s.replicas == 0 && set.Status.Replicas == 0 || s.revision == "" {
+	if s.replicas == 0 && set.Status.Replicas == 0 && !s.restored || s.revision == "" {
 		return replicaSet{}
 	}
 	return s
+}
+
+// isRestored reports whether the present version of w has been deployed before.
+func (ns *namespaceCache) isRestored(w *workload) bool {
+	for _, s := range ns.replicaSets {
+		if s.restored && s.revision == w.revision && s.owner == keyOf(w.objectRef()) {
+			return true
+		}
+	}
+	return false
 }
 
 // stalledRollout is a rolling update in which only old pods are ready.

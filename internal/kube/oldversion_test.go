@@ -92,4 +92,10 @@ func TestVersionThatWasDeployedAtZero(t *testing.T) {
 		failNewPods(t, p)
 		return now().FailedVersion.Cause == "ImagePullBackOff"
 	})
+	p.resize(t, p.ref("f"), 0)
+	eventually(t, "the advice again", func() bool { return now().UndoUntried != "" })
+	_, err := p.admin.AppsV1().Deployments(p.namespace).Patch(t.Context(), "f", types.MergePatchType,
+		[]byte(`{"spec":{"template":{"metadata":{"labels":{"`+manualStatus+`":null}}}}}`), metav1.PatchOptions{})
+	must(t, err)
+	eventually(t, "no advice after a rollback", func() bool { return now().UndoUntried == "" })
 }

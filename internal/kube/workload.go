@@ -58,7 +58,7 @@ type workload struct {
 	creationFailure pods.WaitingReason
 	// newRevision identifies the pod template while it replaces an earlier one, and is otherwise "".
 	newRevision string
-	// revision is that of the present template. untriedRevision is the same if this instance has seen it deployed, but no pod of it ready.
+	// revision is that of a Deployment's present template. untriedRevision is the same if this instance has seen it deployed, but no pod of it ready.
 	revision, untriedRevision string
 	// rollingUpdate is nil unless that is the strategy of a Deployment.
 	rollingUpdate *appsv1.RollingUpdateDeployment
@@ -133,7 +133,7 @@ func readStatefulSet(s *appsv1.StatefulSet) parsedObject {
 	})
 	if w := parsed.workload; w != nil {
 		w.rollingOut, w.config.deletesPVCs = isStatefulSetRollingOut(s, w.replicas), deletesPVCs(s)
-		w.revision, w.newRevision = s.Status.UpdateRevision, newRevisionOfStatefulSet(s)
+		w.newRevision = newRevisionOfStatefulSet(s)
 	}
 	return parsed
 }
