@@ -16,6 +16,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/weir-run/weir/internal/base/function"
 	"github.com/weir-run/weir/internal/base/wait"
 	"github.com/weir-run/weir/internal/host/proctable"
 	"github.com/weir-run/weir/internal/host/resource"
@@ -124,6 +125,7 @@ func (w *Server) queueConfig(store queue.Store) queue.Config {
 	} else if proctable.CanCountRunnable() {
 		config.Processors = resource.Processors()
 		config.SampleThreads = machineSampler{config.Processors, w.countRunnable}.sample
+		config.TriggerScaling = func(ref function.Ref) { w.autoscaler.Trigger(ref) } // which is created later
 	}
 	config.Callbacks.Retry.Attempts = s.CallbackAttempts
 	if config.ResultSize == 0 {

@@ -11,6 +11,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/weir-run/weir/internal/base/function"
 	"github.com/weir-run/weir/internal/scale/fleet"
 	"github.com/weir-run/weir/internal/scale/queue/concurrency"
 )
@@ -31,6 +32,8 @@ type Config struct {
 	SampleThreads func(context.Context, *fleet.Entry) concurrency.Sample
 	// Processors is how many local replicas share. It is 0 if they cannot be sampled.
 	Processors int
+	// TriggerScaling is called when calls wait for a slot while these processors are idle. It may be nil.
+	TriggerScaling func(function.Ref)
 
 	// MaxAge is how long a call may wait for a handler.
 	MaxAge time.Duration

@@ -56,7 +56,7 @@ func TestCallsKeepTheProcessorsBusy(t *testing.T) {
 		"a thread for each request":       {true, 0, oneThreadEach, 0, 8, 16},
 		"a server with one thread":        {true, 0, func(int) int { return 1 }, time.Second, 180, 180},
 		"a server that batches":           {true, 0, func(int) int { return processors }, time.Second, 45, 45},
-		"one with far too many threads":   {true, 0, func(int) int { return 64 }, 3 * time.Second, 45, 45},
+		"one with far too many threads":   {true, 0, func(int) int { return 64 }, time.Second / 4, 45, 45},
 		"one with just as many as needed": {true, 0, func(int) int { return 2 * processors }, time.Second, 45, 45},
 	} {
 		least, most := run(new(concurrency.Controller), newEntry(function.KindProcess, 1, row.maxInflight), row.isServer, row.threads, row.from, 5*time.Minute)
@@ -84,5 +84,18 @@ func TestEachPodBringsItsProcessors(t *testing.T) {
 	want("with an older fwatchdog", 1, concurrency.Unlimited, 0)
 	if l := new(concurrency.Controller).Limits(newEntry(function.KindDeployment, 3, 20), 0, 0, 1); l.ByProcessors != concurrency.Unlimited {
 		t.Errorf("with max_inflight: got %+v", l)
+	}
+}
+
+func TestStartsInWavesLeaveNoProcessorIdle(t *testing.T) {
+	samples := 0
+	inWaves := func(calls int) int {
+		if samples++; samples%4 == 0 {
+			return 0
+		}
+		return calls
+	}
+	if least, _ := run(new(concurrency.Controller), newEntry(function.KindProcess, 1, 0), false, inWaves, 2*time.Second, time.Minute); least <= 50 {
+		t.Errorf("got %d calls, want more than the 50 that leave gaps", least)
 	}
 }

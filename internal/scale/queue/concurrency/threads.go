@@ -16,6 +16,8 @@ const (
 	threadsPerProcessor = 2
 	// busyShare is the share of their time from which processors count as busy.
 	busyShare = 0.9
+	// maxGapShare is the idle share of the processors above which the number of calls is not lowered.
+	maxGapShare = 0.02
 	// Samples count for 1/memoryDivisor of the backlog's age, up to maxMemory. So calls that only wait reach their number within
 	// half a second, but a later pause in the work starts no flood.
 	memoryDivisor = 4
@@ -51,7 +53,8 @@ type threadEstimate struct {
 	// perCall is a moving average, and counts as 1 before the first sample. idle is that of the processors' idle share.
 	perCall, idle float64
 	// fixed is how many threads run regardless of the calls.
-	fixed float64
+	fixed        float64
+	doneGuessing bool
 
 	backlogSince, sampledAt time.Time
 	cost                    time.Duration // of the last sample
@@ -78,6 +81,9 @@ func (t *threadEstimate) callsFor(processors int) int {
 
 // usefulReplicas returns how many replicas like the started ones would keep the processors busy.
 func (t *threadEstimate) usefulReplicas(started int) int {
+	if t.lastWindow.ownProcesses {
+		return Unlimited // such a replica only has slots, and callsFor decides how many are needed
+	}
 	return int(math.Round(float64(started) / max(1-t.idle, 1e-3)))
 }
 
@@ -107,8 +113,16 @@ func (t *threadEstimate) add(now time.Time, s Sample, hasBacklog bool) {
 		return
 	}
 	threads, calls := float64(s.Threads)/float64(s.Processors), float64(s.Calls)/float64(s.Processors)
-	// A sample asks for at least half of its calls, or many interpreters that start together would hold a batch that only waits.
+	t.guessFixed(threads, calls, s.OwnProcesses)
+	if threads < 1 { // a processor is idle, so these calls are not too many, however much they computed when they started
+		t.perCall = min(t.perCall, threadsPerProcessor/calls)
+	}
+	// A sample asks for at least half of its calls. Interpreters that start together and then wait leave idle gaps, and fewer
+	// calls would only widen these.
 	added := min(max(0, threads-t.fixed), 2*threadsPerProcessor)
+	if t.idle > maxGapShare {
+		added = min(added, threadsPerProcessor)
+	}
 	t.perCall = max(1e-6, kept*cmp.Or(t.perCall, 1)+(1-kept)*added/calls)
 	t.idle = kept*t.idle + (1-kept)*max(0, 1-threads)
 	if !hasBacklog { // a few calls that wait say little about the next batch, so allow only twice their number
@@ -125,6 +139,17 @@ func (t *threadEstimate) add(now time.Time, s Sample, hasBacklog bool) {
 	}
 }
 
+// guessFixed takes the threads of a server's first calls for fixed, until more calls bring more threads.
+func (t *threadEstimate) guessFixed(threads, calls float64, ownProcesses bool) {
+	switch {
+	case t.doneGuessing:
+	case !ownProcesses && calls <= threadsPerProcessor:
+		t.fixed = max(t.fixed, threads)
+	case ownProcesses || threads > minCallFactor*t.fixed:
+		t.fixed, t.doneGuessing = 0, true
+	}
+}
+
 // endWindow finds out whether the threads follow the calls, and begins or ends a trial.
 func (t *threadEstimate) endWindow(now time.Time) {
 	few, many := t.lastWindow, t.window
@@ -132,7 +157,7 @@ func (t *threadEstimate) endWindow(now time.Time) {
 		few, many = many, few
 	}
 	if few.mayHaveFixedThreads() && many.mayHaveFixedThreads() && many.calls >= minCallFactor*few.calls {
-		t.fixed = 0
+		t.fixed, t.doneGuessing = 0, true
 		if many.threads/few.threads-1 < (many.calls/few.calls-1)/3 { // they have grown by less than a third of what the calls have
 			t.fixed, t.perCall = min(few.peak, many.peak), t.perCall/2
 		}
