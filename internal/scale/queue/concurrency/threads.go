@@ -105,8 +105,11 @@ func (t *threadEstimate) nextSample(hasBacklog bool) time.Time {
 }
 
 func (t *threadEstimate) add(now time.Time, s Sample, hasBacklog bool) {
-	// The limit at most doubles with each sample.
+	// The limit at most doubles with each sample. At the start of a batch, it does so whenever all calls wait.
 	kept := max(0.5, math.Exp(-float64(now.Sub(t.sampledAt))/float64(max(1, t.memory()))))
+	if s.Threads == 0 && t.backlogAge() < maxMemory {
+		kept = 0.5
+	}
 	isFirst := t.sampledAt.IsZero() // the calls have only just been sent
 	t.sampledAt, t.unknown = now, s.Failed
 	if isFirst || t.unknown || s.Calls == 0 {
