@@ -18,12 +18,14 @@ type machineSampler struct {
 }
 
 func (m machineSampler) sample(_ context.Context, e *fleet.Entry) concurrency.Sample {
-	calls := 0
-	for _, p := range e.Pods() {
+	calls, slots, pods := 0, 0, e.Pods()
+	for _, p := range pods {
 		calls += int(p.Calls.Load())
+		slots, _ = p.CallLimit()
 	}
 	threads, handlers := m.countRunnable(e.Function().Ref)
-	return concurrency.Sample{Threads: threads, Processors: m.processors, Calls: calls, OwnProcesses: handlers == calls}
+	mayBeServers := handlers == len(pods) && slots > 1
+	return concurrency.Sample{Threads: threads, Processors: m.processors, Calls: calls, Replicas: len(pods), OwnProcesses: handlers == calls && !mayBeServers}
 }
 
 // maxSampledPods is how many of the pods with calls stand for all.

@@ -32,7 +32,7 @@ func run(c *concurrency.Controller, e *fleet.Entry, isServer bool, threads func(
 			least, most = min(least, limit), max(most, limit)
 		}
 		calls := min(limit, 50)
-		c.AddSample(now, now, concurrency.Sample{Threads: threads(calls), Processors: processors * len(e.Pods()), Calls: calls, OwnProcesses: !isServer}, true)
+		c.AddSample(now, now, concurrency.Sample{Threads: threads(calls), Processors: processors * len(e.Pods()), Calls: calls, Replicas: len(e.Pods()), OwnProcesses: !isServer}, true)
 	}
 	return least, most
 }
@@ -97,5 +97,16 @@ func TestStartsInWavesLeaveNoProcessorIdle(t *testing.T) {
 	}
 	if least, _ := run(new(concurrency.Controller), newEntry(function.KindProcess, 1, 0), false, inWaves, 2*time.Second, time.Minute); least <= 50 {
 		t.Errorf("got %d calls, want more than the 50 that leave gaps", least)
+	}
+}
+
+func TestReplicasStartTheirThreadsOneByOne(t *testing.T) {
+	samples := 0
+	spinning := func(int) int {
+		samples++
+		return 64 * min(3, max(0, samples-3))
+	}
+	if least, _ := run(new(concurrency.Controller), newEntry(function.KindProcess, 3, 0), true, spinning, time.Second*2/5, time.Minute); least < 100 {
+		t.Errorf("got %d calls, want the slots of three replicas", least)
 	}
 }

@@ -39,8 +39,8 @@ const (
 type Sample struct {
 	// Threads of the handlers have one of the Processors, or wait for one.
 	Threads, Processors int
-	// Calls run in these replicas.
-	Calls int
+	// Calls run in these replicas. Replicas is their number if they share the processors.
+	Calls, Replicas int
 	// OwnProcesses means that each call has its own process, and that there is no other.
 	OwnProcesses bool
 	// Failed means that the threads could not be counted.
@@ -53,8 +53,9 @@ type threadEstimate struct {
 	// perCall is a moving average, and counts as 1 before the first sample. idle is that of the processors' idle share.
 	perCall, idle float64
 	// fixed is how many threads run regardless of the calls.
-	fixed        float64
-	doneGuessing bool
+	fixed         float64
+	doneGuessing  bool
+	raisedGuesses int
 
 	backlogSince, sampledAt time.Time
 	cost                    time.Duration // of the last sample
@@ -116,7 +117,7 @@ func (t *threadEstimate) add(now time.Time, s Sample, hasBacklog bool) {
 		return
 	}
 	threads, calls := float64(s.Threads)/float64(s.Processors), float64(s.Calls)/float64(s.Processors)
-	t.guessFixed(threads, calls, s.OwnProcesses)
+	t.guessFixed(threads, calls, s)
 	if threads < 1 { // a processor is idle, so these calls are not too many, however much they computed when they started
 		t.perCall = min(t.perCall, threadsPerProcessor/calls)
 	}
@@ -143,12 +144,17 @@ func (t *threadEstimate) add(now time.Time, s Sample, hasBacklog bool) {
 }
 
 // guessFixed takes the threads of a server's first calls for fixed, until more calls bring more threads.
-func (t *threadEstimate) guessFixed(threads, calls float64, ownProcesses bool) {
+func (t *threadEstimate) guessFixed(threads, calls float64, s Sample) {
 	switch {
 	case t.doneGuessing:
-	case !ownProcesses && calls <= threadsPerProcessor:
+	case !s.OwnProcesses && calls <= threadsPerProcessor:
 		t.fixed = max(t.fixed, threads)
-	case ownProcesses || threads > minCallFactor*t.fixed:
+	case !s.OwnProcesses && s.Replicas > 1 && t.raisedGuesses < s.Replicas: // each replica may start its threads at another moment
+		if threads > t.fixed+1 {
+			t.fixed, t.raisedGuesses = threads, t.raisedGuesses+1
+			t.window, t.lastWindow = sampleWindow{}, sampleWindow{}
+		}
+	case s.OwnProcesses || threads > minCallFactor*t.fixed:
 		t.fixed, t.doneGuessing = 0, true
 	}
 }
