@@ -315,3 +315,25 @@ func TestTwoGatewaysDeliver(t *testing.T) {
 		t.Errorf("of %d calls %d were rejected and %d failed", calls, rejected.Load(), failed.Load())
 	}
 }
+
+func TestRequeuedCallIsNoWarning(t *testing.T) {
+	t.Parallel()
+	s := newServerFixture(t, nil)
+	e := s.start("f", startWatchdog(t, "one", "max_inflight=1").pod)
+	requeued := 0
+	for rank := range 2 {
+		cfg := s.g.cfg
+		cfg.Share = func() (int, int) { return rank, 2 }
+		g, err := New(cfg)
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer g.Close()
+		if g.Deliver(e, asyncRequest(t.Context(), "POST", "/sleep?for=1ms", "x"), 99, nil).Requeue {
+			requeued++
+		}
+	}
+	if log := s.log.String(); requeued != 1 || strings.Contains(log, "reason=share") {
+		t.Errorf("%d calls were requeued, want 1 without a warning:\n%s", requeued, log)
+	}
+}

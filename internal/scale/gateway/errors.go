@@ -131,9 +131,12 @@ func (inv *invocation) abort() {
 }
 
 func (inv *invocation) writeError(e *ErrorResponse) {
-	if !inv.isHealthCheck() {
+	switch {
+	case inv.waiter.Kind == dispatch.KindAsyncCall:
+		inv.g.recordDeliveryError(inv.dispatcher.Ref(), e)
+	case !inv.isHealthCheck():
 		inv.g.RecordError(inv.dispatcher.Ref(), e)
-	} else if inv.hitStoppingPod(e) {
+	case inv.hitStoppingPod(e):
 		inv.respondToHealthCheck(dispatch.ErrAtZero)
 		return
 	}

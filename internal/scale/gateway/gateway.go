@@ -45,12 +45,12 @@ type Config struct {
 
 // Gateway is safe for concurrent use.
 type Gateway struct {
-	cfg        Config
-	dispatch   *dispatch.Registry
-	metrics    *metrics
-	errorLog   errorLog
-	draining   atomic.Bool
-	bodyMemory bodyMemoryBudget
+	cfg                        Config
+	dispatch                   *dispatch.Registry
+	metrics                    *metrics
+	errorLog, deliveryErrorLog errorLog
+	draining                   atomic.Bool
+	bodyMemory                 bodyMemoryBudget
 	// servicePorts is nil before NewServicePorts.
 	servicePorts *ServicePorts
 }
@@ -77,6 +77,7 @@ func (g *Gateway) Dispatchers() *dispatch.Registry { return g.dispatch }
 func (g *Gateway) forget(ref function.Ref) {
 	g.metrics.forget(ref)
 	g.errorLog.forget(ref)
+	g.deliveryErrorLog.forget(ref)
 }
 
 // Run follows changes of the fleet until ctx is canceled.

@@ -51,12 +51,21 @@ const errorLogInterval = 30 * time.Second
 // RecordError counts a request to a function that weir itself has answered. It logs the error unless the request or
 // a shutdown is the cause, with the number of such errors since the last line.
 func (g *Gateway) RecordError(ref function.Ref, e *ErrorResponse) {
+	g.recordError(&g.errorLog, "requests rejected", ref, e)
+}
+
+// recordDeliveryError is RecordError for an asynchronous call, which the queue keeps.
+func (g *Gateway) recordDeliveryError(ref function.Ref, e *ErrorResponse) {
+	g.recordError(&g.deliveryErrorLog, "asynchronous calls could not be delivered, and stay queued", ref, e)
+}
+
+func (g *Gateway) recordError(log *errorLog, message string, ref function.Ref, e *ErrorResponse) {
 	g.metrics.errors.WithLabelValues(ref.String(), e.Reason).Inc()
-	if e.Status != http.StatusServiceUnavailable || e.Reason == string(dispatch.ReasonShuttingDown) {
+	if e.Status != http.StatusServiceUnavailable || e.Reason == string(dispatch.ReasonShuttingDown) || e.Reason == string(dispatch.ReasonNoAsyncQuota) {
 		return
 	}
-	if n := g.errorLog.add(ref, time.Now()); n > 0 {
-		g.cfg.Log.Warn("requests rejected", "function", ref.String(), "requests", n, "reason", e.Reason, "last", e.Text)
+	if n := log.add(ref, time.Now()); n > 0 {
+		g.cfg.Log.Warn(message, "function", ref.String(), "requests", n, "reason", e.Reason, "last", e.Text)
 	}
 }
 
