@@ -150,6 +150,12 @@ func New(s *Config, o Options) (_ *Server, err error) {
 		apiConfig.Retries, apiConfig.Progress, apiConfig.Notices = w.async.Retries, w.async.Progress, w.async.Notices
 		autoscalerConfig.Backlog = w.async.Backlog
 	}
+	if s.hasStore() && !s.usesEmbeddedNATS() { // with the embedded store, a longer stop is a longer outage
+		autoscalerConfig.CallDrainTime, autoscalerConfig.CallDrainSetting = s.ShutdownTimeout, "WEIR_SHUTDOWN_TIMEOUT"
+		if w.cluster != nil {
+			autoscalerConfig.CallDrainSetting = "shutdownTimeout in weir's chart"
+		}
+	}
 	autoscalerConfig.LocalDemand, autoscalerConfig.Wake = w.gateway.Dispatchers().Report, w.gateway.Dispatchers().Wake
 	w.autoscaler = autoscaler.New(autoscalerConfig)
 	routes := api.New(w.gateway, apiConfig)

@@ -38,12 +38,18 @@ type callSummary struct {
 	// the user must raise.
 	longest, allowed time.Duration
 	setting          string
+	// These are the same for a stop of weir itself.
+	weirAllows  time.Duration
+	weirSetting string
 }
 
 func (c *demandCollector) summarizeCalls() callSummary {
 	s := callSummary{longest: c.longestCall()}
 	if s.longest == 0 {
 		return s
+	}
+	if cfg := &c.a.cfg; s.longest > cfg.CallDrainTime {
+		s.weirAllows, s.weirSetting = cfg.CallDrainTime, cfg.CallDrainSetting
 	}
 	for _, p := range c.pods {
 		if n := c.callsIn(p); n > 0 && (p.Info().Draining || p.State() == fleet.PodStopping) {
@@ -74,15 +80,19 @@ func (c *demandCollector) timeForCalls(p *fleet.Pod) (_ time.Duration, setting s
 }
 
 // longCallsProblem warns that a stop may cut calls short. It is not the summary's headline, because nothing has failed yet.
-func (s callSummary) longCallsProblem() []replicaProblem {
-	if s.setting == "" {
-		return nil
+func (s callSummary) longCallsProblem() (problems []replicaProblem) {
+	add := func(reason, label, stopping, cause string, allowed time.Duration, setting string) {
+		if setting != "" {
+			problems = append(problems, replicaProblem{
+				reason: reason, label: label, headline: "long calls need a higher " + setting,
+				text: fmt.Sprintf("An asynchronous call has run for %s, but a stopping %s waits only %s. %s would cut such calls, and they would run again. Raise %s.",
+					format.Duration(s.longest+time.Second/2), stopping, format.Duration(allowed), cause, setting),
+			})
+		}
 	}
-	return []replicaProblem{{
-		reason: "CallsOutlastStop", label: "Long calls", headline: "long calls need a higher " + s.setting,
-		text: fmt.Sprintf("An asynchronous call has run for %s, but a stopping replica waits only %s. A new version would cut such calls, and they would run again. Raise %s.",
-			format.Duration(s.longest+time.Second/2), format.Duration(s.allowed), s.setting),
-	}}
+	add("CallsOutlastStop", "Long calls", "replica", "A new version", s.allowed, s.setting)
+	add("CallsOutlastUpdate", "Updates", "instance of weir", "An update of weir", s.weirAllows, s.weirSetting)
+	return problems
 }
 
 func (s callSummary) addTo(m policy.Summary) policy.Summary {
