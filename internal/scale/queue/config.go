@@ -76,12 +76,14 @@ type Queue struct {
 	pods    Deliverer
 	metrics *metrics
 	// random returns values in [0,1).
-	random    func() float64
-	callbacks *callbackSender
-	secret    atomic.Pointer[[32]byte] // of the store
-	callIDs   *callIDIndex
-	jobs      *activeJobs
-	peers     peerActivity
+	random      func() float64
+	callbacks   *callbackSender
+	secret      atomic.Pointer[[32]byte] // of the store
+	callIDs     *callIDIndex
+	jobs        *activeJobs
+	peers       peerActivity
+	claims      *peerClaims
+	submissions openSubmissions
 	// room divides the space for items among the lanes, and deadLetterRoom the space for dead letters.
 	room, deadLetterRoom *roomKeeper
 	roomWaiters          roomWaiters
@@ -124,6 +126,7 @@ func New(cfg Config) (*Queue, error) {
 		peers: peerActivity{instance: rand.Uint64(), reports: map[uint64]activityReport{}},
 	}
 	q.room, q.deadLetterRoom = newRoomKeeper(cfg.Store, cfg.Store.ItemUsage), newRoomKeeper(cfg.Store, cfg.Store.DeadLetterUsage)
+	q.claims = newPeerClaims(q.peers.instance, cfg.Store.LeaseDuration(), time.Now())
 	q.roomWaiters.keeper = q.room
 	q.fetchCtx, q.cancelFetch = context.WithCancel(context.Background())
 	q.runCtx, q.interrupt = context.WithCancel(context.Background())

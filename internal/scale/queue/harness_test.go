@@ -443,6 +443,13 @@ func (s *killableStore) Put(ctx context.Context, lane queue.Lane, data []byte, k
 	return s.Store.Put(ctx, lane, data, key)
 }
 
+func (s *killableStore) Notify(message []byte) error {
+	if err := s.checkAlive(); err != nil {
+		return err
+	}
+	return s.Store.Notify(message)
+}
+
 func (s *killableStore) Remove(ctx context.Context, seq uint64) error {
 	if err := s.checkAlive(); err != nil {
 		return err

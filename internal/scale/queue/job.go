@@ -329,6 +329,8 @@ func (j *job) loadRecordBeforeRun() (r jobDecision, ok bool) {
 		return rec.parkedDecision(), false
 	case !now.Before(j.expiry()):
 		return j.expiredDecision(), false
+	case rec.State == StateRunning && j.currentDelivery().WasLeased() && j.q.claims.isWarmingUp(j.deliveredAt):
+		return j.leaveToOwner(), false
 	case rec.Next.After(now):
 		// The instance that delayed the call was killed before the store knew the delay.
 		return jobDecision{action: actionRequeue, delay: rec.Next.Sub(now)}, false

@@ -67,6 +67,7 @@ func (q *Queue) receiveReport(text string) {
 	if json.Unmarshal([]byte(text), &r) != nil || r.Instance == q.peers.instance {
 		return
 	}
+	q.claims.noticePeer(r.Instance, r.received)
 	for lane, a := range r.Lanes {
 		q.queueOf(lane).ranAt.raise(a.RanAt)
 		if a.FirstWorks {

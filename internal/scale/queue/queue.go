@@ -166,8 +166,10 @@ type Item struct {
 // Delivery is an item that this instance is to process.
 type Delivery interface {
 	Item() Item
-	// DeliveryCount returns how often the item was delivered, including this time.
+	// DeliveryCount returns how often the item was delivered, including this time. A store that may have forgotten a
+	// delivery counts one. WasLeased reports whether it knows of an earlier one.
 	DeliveryCount() int
+	WasLeased() bool
 	// Ack removes the item. It returns when the store has done so.
 	Ack(ctx context.Context) error
 	// Retry delivers the item again after delay.

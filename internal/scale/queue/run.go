@@ -18,7 +18,7 @@ func (q *Queue) Run(ctx context.Context, pods Deliverer) error {
 	q.running.Store(true)
 	q.mu.Unlock()
 
-	for _, part := range []func(context.Context){q.pollBacklogs, q.readNotifications, q.extendLeases, q.countDeadLetters, q.logNotices} {
+	for _, part := range []func(context.Context){q.pollBacklogs, q.readNotifications, q.extendLeases, q.sendClaims, q.countDeadLetters, q.logNotices} {
 		q.goroutines.Go(func() { part(ctx) })
 	}
 	<-ctx.Done()
@@ -107,6 +107,7 @@ func (q *Queue) readBacklogs(ctx context.Context) error {
 func (q *Queue) extendLeases(ctx context.Context) {
 	ticker := time.NewTicker(q.cfg.Store.LeaseDuration() / 3)
 	defer ticker.Stop()
+	failing := false
 	for {
 		select {
 		case <-ticker.C:
@@ -119,9 +120,10 @@ func (q *Queue) extendLeases(ctx context.Context) {
 				failed = err
 			}
 		}
-		if failed != nil {
-			q.cfg.Log.Warn("running asynchronous calls may start a second time: their leases could not be extended", "error", failed)
+		if failed != nil && !failing {
+			q.cfg.Log.Warn("the leases of running asynchronous calls could not be extended; the calls go on, and start a second time only if another instance still reaches the store", "error", failed)
 		}
+		failing = failed != nil
 	}
 }
 
@@ -131,6 +133,7 @@ const (
 	notifyCancel    = 'c' // an ID
 	notifyActivity  = 'a' // a report, as JSON
 	notifyCancelAll = 'm' // a cancelRange, as JSON
+	notifyClaims    = 'h' // see sendClaims
 )
 
 // notifyInterval is the minimum time between two notifications about a lane.
@@ -161,6 +164,8 @@ func (q *Queue) handleNotification(message string) {
 		}
 	case notifyCancelAll:
 		q.receiveCancelRange(about)
+	case notifyClaims:
+		q.claims.receive([]byte(about), time.Now())
 	case notifyActivity:
 		q.receiveReport(about)
 	}

@@ -279,6 +279,8 @@ func (w *worker) addItem(d Delivery) {
 	j, unreadable := w.queue.newJob(d)
 	switch {
 	case j == nil:
+	case w.q.claims.mayRunElsewhere(j.id, d.WasLeased(), j.deliveredAt):
+		w.finishWithoutRun(j, j.leaveToOwner)
 	case unreadable != nil:
 		w.finishWithoutRun(j, func() jobDecision { return j.undecodableDecision(unreadable) })
 	default:

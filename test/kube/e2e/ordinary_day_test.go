@@ -23,16 +23,19 @@ const dayStack = `functions:
 // starting and a crashing version, is rolled back, and is scaled down. No request fails, and each
 // record starts once. Whatever dayStack does not set has its default.
 func TestOrdinaryDay(t *testing.T) {
+	runOrdinaryDay(t, requireNode(t).installWithEmbeddedStore(t, "day"), "the embedded store", func(*ledgertest.Ledger, *ledgertest.Dataset) {})
+}
+
+// runOrdinaryDay calls maintain after the scale-up.
+func runOrdinaryDay(t *testing.T, r *release, store string, maintain func(*ledgertest.Ledger, *ledgertest.Dataset)) {
 	// The busy number of calls needs so many pods, the peak two more, and the quiet one only one.
 	const busy, peak, quiet, pods = 110, 200, 12, 3
 	var durations []time.Duration
 	for _, seconds := range []time.Duration{120, 5, 20, 10, 75, 5, 40, 15} {
 		durations = append(durations, seconds*time.Second)
 	}
-	c := requireNode(t)
-	r := c.installWithEmbeddedStore(t, "day")
 	// Generated manifests leave the user and the capabilities to the image.
-	c.k(t, "label", "namespace", r.namespace, "pod-security.kubernetes.io/enforce-")
+	r.c.k(t, "label", "namespace", r.namespace, "pod-security.kubernetes.io/enforce-")
 	f := &app{function: &function{r: r, name: "job", label: "faas_function"}}
 	deploy := func(variables string) { r.manifest(t, r.generate(t, fmt.Sprintf(dayStack, variables))) }
 	deploy("version: first")
@@ -76,6 +79,7 @@ func TestOrdinaryDay(t *testing.T) {
 		f.waitForReadyPods(t, pods)
 		rolledOut("first")
 	})
+	maintain(book, records)
 	book.Phase("good version", func() {
 		before := f.readyPodNames(t)
 		deploy("version: good")
@@ -134,7 +138,7 @@ func TestOrdinaryDay(t *testing.T) {
 	res := visits.stop()
 	res.expectNoFailures(t, "steady requests")
 	starts := len(book.Runs(func(ledgertest.Run) bool { return true }))
-	measured.add("an ordinary day with calls of 5 to 120 s",
+	measured.add("an ordinary day with calls of 5 to 120 s and "+store,
 		fmt.Sprintf("%d starts of %d records; %d of %d requests failed", starts, n, len(res.Failures), res.Done), "each once; 0 failed")
 }
 

@@ -22,7 +22,7 @@ func (s *Store) SaveAll(ctx context.Context, records []queue.EncodedRecord, keep
 		s.limitRecords(ctx, len(r.Data))
 		messages[i] = s.recordMessage(r.ID, r.Data, keep)
 	}
-	return wrapError(fmt.Sprintf("save %d records", len(records)), s.requestAll(ctx, messages, checkStored))
+	return wrapError(fmt.Sprintf("save %d records", len(records)), s.requestAll(ctx, s.windows.recordWrites, messages, checkStored))
 }
 
 // checkStored returns the error in a stream's response to a message.
@@ -55,7 +55,7 @@ func (s *Store) AckAll(ctx context.Context, deliveries []queue.Delivery) error {
 	for i, d := range deliveries {
 		messages[i] = &nats.Msg{Subject: d.(*delivery).msg.Reply, Data: []byte("+ACK")}
 	}
-	if err := s.requestAll(ctx, messages, func([]byte) error { return nil }); err != nil {
+	if err := s.requestAll(ctx, s.windows.removals, messages, func([]byte) error { return nil }); err != nil {
 		return wrapError(fmt.Sprintf("acknowledge %d items", len(deliveries)), err)
 	}
 	for _, d := range deliveries {
@@ -65,7 +65,7 @@ func (s *Store) AckAll(ctx context.Context, deliveries []queue.Delivery) error {
 }
 
 // requestAll sends the messages without waiting in between, and then checks all responses. It tries once.
-func (s *Store) requestAll(ctx context.Context, messages []*nats.Msg, check func(response []byte) error) error {
+func (s *Store) requestAll(ctx context.Context, w *window, messages []*nats.Msg, check func(response []byte) error) error {
 	// Each message has its own reply subject, so that a second response to one cannot stand in for another.
 	inbox, open := s.conn.NewInbox()+".", make(map[string]bool, len(messages))
 	responses := make(chan *nats.Msg, 2*len(messages)) // has space for second responses too
@@ -74,7 +74,7 @@ func (s *Store) requestAll(ctx context.Context, messages []*nats.Msg, check func
 		return err
 	}
 	defer func() { _ = subscription.Unsubscribe() }() // fails only if the connection is closed
-	_, err = attemptWithTimeout(ctx, s, func(ctx context.Context) (any, error) {
+	_, err = attemptIn(ctx, s, w, len(messages), func(ctx context.Context) (any, error) {
 		for i, msg := range messages {
 			msg.Reply = inbox + strconv.Itoa(i)
 			open[msg.Reply] = true

@@ -61,6 +61,45 @@ func BenchmarkDistantBacklog(b *testing.B) {
 	}
 }
 
+// BenchmarkExternalCalls submits calls of 2 ms from 512 clients while they run in 500 slots.
+func BenchmarkExternalCalls(b *testing.B) {
+	for _, roundTrip := range []time.Duration{0, 10 * time.Millisecond} {
+		b.Run(roundTrip.String(), func(b *testing.B) {
+			log := slog.New(slog.DiscardHandler)
+			ref, functions := function.Ref{Name: "f", Namespace: "fn"}, fleet.New(fleet.Config{Log: log})
+			functions.Put(&function.Function{Ref: ref, Spec: fleettest.DefaultSpec()})
+			store := open(b, Config{URL: distantProxy(b, startNATS(b, ""), roundTrip), Log: log, MaxData: 1 << 16})
+			q, err := queue.New(queue.Config{Store: store, Fleet: functions, Log: log})
+			if err != nil {
+				b.Fatal(err)
+			}
+			pods := sleepingPods{slots: make(chan struct{}, 500), used: make(chan int, 2*b.N)}
+			ctx, stop := context.WithCancel(b.Context())
+			var running, clients sync.WaitGroup
+			defer running.Wait()
+			defer stop()
+			running.Go(func() { _ = q.Run(ctx, pods) })
+			b.ResetTimer()
+			for client := range 512 {
+				clients.Go(func() {
+					for i := client; i < b.N; i += 512 {
+						if _, _, err := q.Submit(ctx, &queue.Message{Function: ref, Method: "POST", Path: "/", Header: http.Header{}}, ""); err != nil {
+							b.Error(err)
+						}
+					}
+				})
+			}
+			clients.Wait()
+			b.ReportMetric(float64(b.N)/b.Elapsed().Seconds(), "accepted/s")
+			for i := 0; i < b.N && !b.Failed(); i++ {
+				<-pods.used
+			}
+			b.StopTimer()
+			b.ReportMetric(float64(b.N)/b.Elapsed().Seconds(), "calls/s")
+		})
+	}
+}
+
 // sleepingPods sends the number of used slots after each call.
 type sleepingPods struct {
 	slots chan struct{}

@@ -542,7 +542,7 @@ func TestWronglyAcknowledged(t *testing.T) {
 		}
 		programtest.Eventually(t, "the item is delivered", fetchNext)
 	}
-	if err := s.requestRetrying(ctx, all[0].(*delivery).msg.Reply, []byte("+ACK")); err != nil {
+	if err := s.requestRetrying(ctx, nil, all[0].(*delivery).msg.Reply, []byte("+ACK")); err != nil {
 		t.Fatal(err)
 	}
 	if _, err := s.Get(ctx, all[0].Item().Seq); err != nil {

@@ -277,6 +277,7 @@ type delivery struct {
 	msg    *nats.Msg
 	item   queue.Item
 	times  int
+	leased bool
 	number uint64 // among the consumer's deliveries
 	losses int    // of the queue, before this delivery
 }
@@ -291,7 +292,7 @@ func (s *Store) newDelivery(msg *nats.Msg) (*delivery, error) {
 	if s.maybeRedelivered(seq) || s.knownQueue.replicas.Load() > 1 && time.Since(meta.Timestamp) > clockTolerance {
 		times = max(times, 2)
 	}
-	d := &delivery{store: s, msg: msg, times: times, number: meta.Sequence.Consumer, losses: s.knownQueue.position().losses, item: queue.Item{
+	d := &delivery{store: s, msg: msg, times: times, leased: meta.NumDelivered > 1, number: meta.Sequence.Consumer, losses: s.knownQueue.position().losses, item: queue.Item{
 		Lane: s.laneOf(msg.Subject), Seq: seq, Data: msg.Data, Stored: meta.Timestamp, Format: itemFormat(msg.Header),
 	}}
 	d.leases = &s.lanes.get(d.item.Lane).leases
@@ -302,6 +303,8 @@ func (s *Store) newDelivery(msg *nats.Msg) (*delivery, error) {
 func (d *delivery) Item() queue.Item { return d.item }
 
 func (d *delivery) DeliveryCount() int { return d.times }
+
+func (d *delivery) WasLeased() bool { return d.leased }
 
 // Ack implements queue.Delivery. It returns when the server has applied it.
 //
@@ -318,7 +321,7 @@ func (d *delivery) DeliveryCount() int { return d.times }
 // change, and the policy cannot. The embedded server has no replicas, and uses a work queue.
 func (d *delivery) Ack(ctx context.Context) error {
 	if d.store.server != nil {
-		if err := d.store.requestRetrying(ctx, d.msg.Reply, []byte("+ACK")); err != nil {
+		if err := d.store.requestRetrying(ctx, d.store.windows.removals, d.msg.Reply, []byte("+ACK")); err != nil {
 			return wrapError(fmt.Sprintf("acknowledge item %d", d.item.Seq), err)
 		}
 	} else {
@@ -344,7 +347,7 @@ func (d *delivery) Retry(ctx context.Context, delay time.Duration) error {
 	if delay > 0 {
 		body = fmt.Sprintf(`-NAK {"delay":%d}`, delay.Nanoseconds())
 	}
-	err := d.store.requestRetrying(ctx, d.msg.Reply, []byte(body))
+	err := d.store.requestRetrying(ctx, nil, d.msg.Reply, []byte(body))
 	if err == nil {
 		d.leases.extend(d.item.Seq, time.Now().Add(max(delay, 0)))
 	}

@@ -188,6 +188,7 @@ type Store struct {
 	suspected chan struct{}
 	search    consumerListThrottle
 
+	windows         windows
 	lanes           lanes
 	nonces          nonceIndex
 	redelivery      redeliveryDetector
@@ -209,7 +210,7 @@ func Open(ctx context.Context, cfg Config) (*Store, error) {
 	if err := cfg.applyDefaults(); err != nil {
 		return nil, err
 	}
-	s := &Store{cfg: cfg, log: cfg.Log, notifications: make(chan []byte, maxNotifications), suspected: make(chan struct{}, 1)}
+	s := &Store{cfg: cfg, log: cfg.Log, windows: newWindows(), notifications: make(chan []byte, maxNotifications), suspected: make(chan struct{}, 1)}
 	s.lanes.known = map[queue.Lane]*laneState{}
 	s.known = map[string]*knownStream{}
 	for _, stream := range s.streamConfigs() {

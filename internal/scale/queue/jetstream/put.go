@@ -60,21 +60,23 @@ func (s *Store) publish(ctx context.Context, msg *nats.Msg) (*jetstream.PubAck, 
 	if _, hasID := msg.Header[jetstream.MsgIDHeader]; hasID {
 		return s.publishOnce(ctx, msg)
 	}
-	ctx, cancel := context.WithTimeout(ctx, attemptTimeout)
+	ctx, cancel := withTimeout(ctx)
 	defer cancel()
-	return s.js.PublishMsg(ctx, msg, jetstream.WithRetryAttempts(0))
+	return attemptIn(ctx, s, s.windows.puts, 1, func(ctx context.Context) (*jetstream.PubAck, error) {
+		return s.js.PublishMsg(ctx, msg, jetstream.WithRetryAttempts(0))
+	})
 }
 
 // publishRetrying stores a message. Without an ID, it may store it twice.
 func (s *Store) publishRetrying(ctx context.Context, msg *nats.Msg) (*jetstream.PubAck, error) {
-	return retry(ctx, s, func(ctx context.Context) (*jetstream.PubAck, error) {
+	return retryIn(ctx, s, s.windowFor(msg.Subject), func(ctx context.Context) (*jetstream.PubAck, error) {
 		return s.js.PublishMsg(ctx, msg, jetstream.WithRetryAttempts(0))
 	})
 }
 
 // requestRetrying sends a request, and retries until there is a response.
-func (s *Store) requestRetrying(ctx context.Context, subject string, data []byte) error {
-	_, err := retry(ctx, s, func(ctx context.Context) (*nats.Msg, error) { return s.conn.RequestWithContext(ctx, subject, data) })
+func (s *Store) requestRetrying(ctx context.Context, w *window, subject string, data []byte) error {
+	_, err := retryIn(ctx, s, w, func(ctx context.Context) (*nats.Msg, error) { return s.conn.RequestWithContext(ctx, subject, data) })
 	return err
 }
 
@@ -118,7 +120,7 @@ func (s *Store) Remove(ctx context.Context, seq uint64) error {
 
 // remove removes an item that was read after this many losses. After one more, its number may be another item's.
 func (s *Store) remove(ctx context.Context, seq uint64, losses int) error {
-	_, err := retry(ctx, s, func(ctx context.Context) (any, error) {
+	_, err := retryIn(ctx, s, s.windows.removals, func(ctx context.Context) (any, error) {
 		if s.knownQueue.position().losses != losses {
 			return nil, jetstream.ErrMsgNotFound
 		}

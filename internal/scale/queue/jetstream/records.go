@@ -103,7 +103,11 @@ func (s *Store) LastRecordSequence(ctx context.Context) (uint64, error) {
 }
 
 func (s *Store) lastMessage(ctx context.Context, stream jetstream.Stream, subject string) (*jetstream.RawStreamMsg, error) {
-	return retry(ctx, s, func(ctx context.Context) (*jetstream.RawStreamMsg, error) {
+	var w *window
+	if s.windowFor(subject) == s.windows.recordWrites {
+		w = s.windows.recordReads
+	}
+	return retryIn(ctx, s, w, func(ctx context.Context) (*jetstream.RawStreamMsg, error) {
 		return stream.GetLastMsgForSubject(ctx, subject)
 	})
 }

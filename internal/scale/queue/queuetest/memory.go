@@ -252,6 +252,8 @@ type delivery struct {
 func (d *delivery) Item() queue.Item   { return d.item }
 func (d *delivery) DeliveryCount() int { return d.times }
 
+func (d *delivery) WasLeased() bool { return d.times > 1 }
+
 // Ack implements queue.Delivery. It also removes the item after the end of the lease.
 func (d *delivery) Ack(ctx context.Context) error {
 	return d.m.call(ctx, "Ack", d.item.Lane, func() error {
