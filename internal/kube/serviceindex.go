@@ -12,6 +12,7 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 	"k8s.io/apimachinery/pkg/util/intstr"
 
+	"github.com/weir-run/weir/internal/base/order"
 	"github.com/weir-run/weir/internal/kube/client"
 	"github.com/weir-run/weir/internal/kube/kubespec"
 	"github.com/weir-run/weir/internal/kube/pods"
@@ -80,7 +81,7 @@ func (t *serviceIndex) portsOf(w *workload) (ports []pods.ServicePort) {
 		}
 	}
 	slices.SortFunc(services, func(a, b *indexedService) int {
-		return cmp.Or(compareTrueFirst(a.name == w.ref.Name, b.name == w.ref.Name), cmp.Compare(a.name, b.name))
+		return cmp.Or(order.TrueFirst(a.name == w.ref.Name, b.name == w.ref.Name), cmp.Compare(a.name, b.name))
 	})
 	metrics := intstr.FromInt(w.config.metricsPort)
 	for _, s := range services {
@@ -91,8 +92,8 @@ func (t *serviceIndex) portsOf(w *workload) (ports []pods.ServicePort) {
 		}
 	}
 	slices.SortStableFunc(ports, func(a, b pods.ServicePort) int {
-		return cmp.Or(compareTrueFirst(!a.TCP, !b.TCP), compareTrueFirst(pods.IsMainPort(a.Name), pods.IsMainPort(b.Name)),
-			compareTrueFirst(!slices.Contains(kubespec.LikelyAuxiliaryPorts, a.Name), !slices.Contains(kubespec.LikelyAuxiliaryPorts, b.Name)))
+		return cmp.Or(order.TrueFirst(!a.TCP, !b.TCP), order.TrueFirst(pods.IsMainPort(a.Name), pods.IsMainPort(b.Name)),
+			order.TrueFirst(!slices.Contains(kubespec.LikelyAuxiliaryPorts, a.Name), !slices.Contains(kubespec.LikelyAuxiliaryPorts, b.Name)))
 	})
 	return ports
 }
@@ -101,16 +102,6 @@ func (t *serviceIndex) portsOf(w *workload) (ports []pods.ServicePort) {
 func isAuxiliaryService(service, function string) bool {
 	suffix, found := strings.CutPrefix(service, function+"-")
 	return found && pods.IsAuxiliaryPort(suffix)
-}
-
-func compareTrueFirst(a, b bool) int {
-	switch {
-	case a == b:
-		return 0
-	case a:
-		return -1
-	}
-	return 1
 }
 
 // updatePortRule brings w.rule up to date. The pointer changes only with the content.

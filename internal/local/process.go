@@ -51,7 +51,7 @@ func (s *watchdogSession) startProcess(path, dir string, env []string) (*watchdo
 	}
 	if err != nil {
 		_ = parentEnd.Close()
-		if detailed := (*os.PathError)(nil); errors.As(err, &detailed) { // the caller adds the path
+		if detailed, ok := errors.AsType[*os.PathError](err); ok { // the caller adds the path
 			err = detailed.Err
 		}
 		return nil, err

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/weir-run/weir/internal/base/function"
+	"github.com/weir-run/weir/internal/base/order"
 	"github.com/weir-run/weir/internal/scale/fleet"
 )
 
@@ -95,26 +96,16 @@ func (w *workload) startReplica() {
 func (w *workload) stopOneOf(of []*replica) {
 	r := slices.MinFunc(of, func(a, b *replica) int {
 		return cmp.Or(
-			compareBool(a.ports != nil, b.ports != nil),
-			compareBool(!w.hasFailed(a), !w.hasFailed(b)),
-			compareBool(w.load[a.name] != function.DeletionCostStopFirst, w.load[b.name] != function.DeletionCostStopFirst),
-			compareBool(w.load[a.name] == function.DeletionCostStopLast, w.load[b.name] == function.DeletionCostStopLast),
-			compareBool(a.work != "", b.work != ""),
-			compareBool(a.sleep.kept, b.sleep.kept),
+			order.FalseFirst(a.ports != nil, b.ports != nil),
+			order.FalseFirst(!w.hasFailed(a), !w.hasFailed(b)),
+			order.FalseFirst(w.load[a.name] != function.DeletionCostStopFirst, w.load[b.name] != function.DeletionCostStopFirst),
+			order.FalseFirst(w.load[a.name] == function.DeletionCostStopLast, w.load[b.name] == function.DeletionCostStopLast),
+			order.FalseFirst(a.work != "", b.work != ""),
+			order.FalseFirst(a.sleep.kept, b.sleep.kept),
 			cmp.Compare(w.load[a.name], w.load[b.name]),
 			b.created.Compare(a.created))
 	})
 	w.stop(r)
-}
-
-func compareBool(a, b bool) int {
-	switch {
-	case a == b:
-		return 0
-	case b:
-		return -1
-	}
-	return 1
 }
 
 // replaceOutdatedReplicas replaces replicas with an old definition one by one. It starts a new one first if the maximum

@@ -122,7 +122,7 @@ func shownValue(name, text string) string {
 }
 
 // IsAboutKeys reports whether the setting is a mistake in weir/keys.
-func (s InvalidSetting) IsAboutKeys() bool { return s.Value == HiddenValue }
+func (s InvalidSetting) IsAboutKeys() bool { return s.aboutKeys }
 
 // WithoutKeys returns labels or annotations whose invalid weir/keys is hidden. Valid hashes stay, because a client may
 // deploy what it has read.

@@ -284,7 +284,7 @@ func (p *parser) checkVisibility() {
 
 // reject records an invalid setting, once per place and key.
 func (p *parser) reject(v rawValue, expected string) {
-	s := InvalidSetting{Object: v.place, Key: HideKeys(v.key), Value: shownValue(v.key, v.text), Expected: expected}
+	s := InvalidSetting{Object: v.place, Key: HideKeys(v.key), Value: shownValue(v.key, v.text), Expected: expected, aboutKeys: MeansKeys(v.key, v.text)}
 	if p.src.Kind != "" {
 		s.Object = fmt.Sprintf("%s %s/%s, %s", p.src.Kind, p.src.Namespace, p.src.Name, v.place)
 	}

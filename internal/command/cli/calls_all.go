@@ -9,6 +9,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/weir-run/weir/internal/command/client"
+	"github.com/weir-run/weir/internal/scale/autoscaler/format"
 	"github.com/weir-run/weir/internal/scale/queue"
 )
 
@@ -85,7 +86,7 @@ func (c *connection) findInStores(cmd *cobra.Command, name string, err error) (c
 func (c *connection) cancelAllCalls(cmd *cobra.Command, args []string, flags *bulkFlags) error {
 	f, extent, err := c.backlogSnapshotOf(cmd, args)
 	if err == nil && extent.Calls > 0 {
-		err = flags.confirm(cmd, "Cancel %s of %s at %s? Canceled calls cannot be retried.", pluralize(extent.Calls, "call"), f.Name, f.Client.URL)
+		err = flags.confirm(cmd, "Cancel %s of %s at %s? Canceled calls cannot be retried.", format.Count(extent.Calls, "call"), f.Name, f.Client.URL)
 	}
 	if err != nil {
 		return err
@@ -95,18 +96,18 @@ func (c *connection) cancelAllCalls(cmd *cobra.Command, args []string, flags *bu
 		total, err = f.CancelAll(cmd.Context(), extent)
 	}
 	if err != nil {
-		return fmt.Errorf("stopped after at least %s: %w; the others still run, so repeat the command", pluralize(total.Canceled, "canceled call"), err)
+		return fmt.Errorf("stopped after at least %s: %w; the others still run, so repeat the command", format.Count(total.Canceled, "canceled call"), err)
 	}
-	if err := printLine(cmd.OutOrStdout(), "%s canceled", pluralize(total.Canceled, "call")); err != nil || total.Unreadable == 0 {
+	if err := printLine(cmd.OutOrStdout(), "%s canceled", format.Count(total.Canceled, "call")); err != nil || total.Unreadable == 0 {
 		return err
 	}
-	return fmt.Errorf("%s stayed in the queue, because this weir cannot read them: if an update is under way, repeat the command after it", pluralize(total.Unreadable, "call"))
+	return fmt.Errorf("%s stayed in the queue, because this weir cannot read them: if an update is under way, repeat the command after it", format.Count(total.Unreadable, "call"))
 }
 
 func (c *connection) deleteDeadLetters(cmd *cobra.Command, args []string, flags *bulkFlags) error {
 	f, extent, err := c.backlogSnapshotOf(cmd, args)
 	if err == nil && extent.DeadLetters > 0 {
-		err = flags.confirm(cmd, "Delete %s of %s at %s? Deleted calls cannot be retried.", pluralize(extent.DeadLetters, "failed call"), f.Name, f.Client.URL)
+		err = flags.confirm(cmd, "Delete %s of %s at %s? Deleted calls cannot be retried.", format.Count(extent.DeadLetters, "failed call"), f.Name, f.Client.URL)
 	}
 	deleted := 0
 	if err == nil && extent.DeadLetters > 0 {
@@ -115,5 +116,5 @@ func (c *connection) deleteDeadLetters(cmd *cobra.Command, args []string, flags 
 	if err != nil {
 		return err
 	}
-	return printLine(cmd.OutOrStdout(), "%s deleted", pluralize(deleted, "failed call"))
+	return printLine(cmd.OutOrStdout(), "%s deleted", format.Count(deleted, "failed call"))
 }

@@ -13,6 +13,7 @@ import (
 
 	"github.com/weir-run/weir/internal/base/contract"
 	"github.com/weir-run/weir/internal/command/client"
+	"github.com/weir-run/weir/internal/scale/autoscaler/format"
 	"github.com/weir-run/weir/internal/scale/queue"
 )
 
@@ -73,7 +74,7 @@ func (c *connection) retryDeadLetters(cmd *cobra.Command, names []string) error 
 		return nil
 	})
 	if err == nil || total > 0 {
-		errs = append(errs, printLine(cmd.OutOrStdout(), "%s queued again", pluralize(total, "failed call")))
+		errs = append(errs, printLine(cmd.OutOrStdout(), "%s queued again", format.Count(total, "failed call")))
 	}
 	return errors.Join(append(errs, err)...)
 }
@@ -88,7 +89,7 @@ func checkParkedCalls(ctx context.Context, f client.Function) error {
 	if len(calls) == 0 {
 		return nil
 	}
-	return fmt.Errorf("%s: at least %s had no room among the dead letters, and can be retried only after moving there: repeat this command in a minute", f.Name, pluralize(len(calls), "failed call"))
+	return fmt.Errorf("%s: at least %s had no room among the dead letters, and can be retried only after moving there: repeat this command in a minute", f.Name, format.Count(len(calls), "failed call"))
 }
 
 func newCancelCommand() *cobra.Command {

@@ -12,6 +12,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/weir-run/weir/internal/command/client"
+	"github.com/weir-run/weir/internal/scale/autoscaler/format"
 	"github.com/weir-run/weir/internal/scale/queue"
 )
 
@@ -127,7 +128,7 @@ func requestBody(r *queue.RequestPreview) string {
 	text := strings.TrimSuffix(string(r.Body), "\n")
 	switch {
 	case !isText(&queue.Result{Body: r.Body, Size: int64(r.Size)}):
-		return pluralize(r.Size, "byte") + ", not text; -o json has the start in base64"
+		return format.Count(r.Size, "byte") + ", not text; -o json has the start in base64"
 	case len(r.Body) < r.Size:
 		return fmt.Sprintf("%s... (%d bytes)", strings.ToValidUTF8(text, ""), r.Size)
 	}
@@ -172,7 +173,7 @@ func callDetails(call queue.Call, request *queue.RequestPreview) *table {
 		if isTruncated(r) {
 			cut = fmt.Sprintf("only the first %d are stored", len(r.Body))
 		}
-		t.addField("Result", joinNonEmpty(", ", r.ContentType, pluralize(int(r.Size), "byte"), cut))
+		t.addField("Result", joinNonEmpty(", ", r.ContentType, format.Count(int(r.Size), "byte"), cut))
 	}
 	return t
 }

@@ -21,6 +21,7 @@ import (
 	"github.com/weir-run/weir/internal/command/api"
 	"github.com/weir-run/weir/internal/command/client"
 	"github.com/weir-run/weir/internal/command/dataset"
+	"github.com/weir-run/weir/internal/scale/autoscaler/format"
 )
 
 // exitInterrupted is the exit code of a shell's command after Ctrl-C.
@@ -163,7 +164,7 @@ func submit(cmd *cobra.Command, f client.Function, cfg dataset.Config) error {
 	p := run.Progress()
 	switch {
 	case ctx.Err() != nil:
-		return &exitError{code: exitInterrupted, err: fmt.Errorf("interrupted after %s. %s", pluralize(p.Done, "result"), resumeAdvice(f, cfg))}
+		return &exitError{code: exitInterrupted, err: fmt.Errorf("interrupted after %s. %s", format.Count(p.Done, "result"), resumeAdvice(f, cfg))}
 	case err != nil && p.Read > 0 && (p.Done > 0 || !client.HasCode(err, contract.ErrorNoKey)):
 		return fmt.Errorf("%w\n%s", withStoreAdvice(err), resumeAdvice(f, cfg))
 	case err != nil:
@@ -171,10 +172,10 @@ func submit(cmd *cobra.Command, f client.Function, cfg dataset.Config) error {
 	case p.Total == 0:
 		printNote(cmd, "the input has no records")
 	case cfg.NoWait:
-		printNote(cmd, "%s queued", pluralize(p.Total-p.Done, "call"))
+		printNote(cmd, "%s queued", format.Count(p.Total-p.Done, "call"))
 		noteRetention(cmd, cfg.Weir())
 	default:
-		printNote(cmd, "%s: %d succeeded, %d did not%s", pluralize(p.Total, "record"), p.Done-p.Failed, p.Failed, failureCounts(p.Failures))
+		printNote(cmd, "%s: %d succeeded, %d did not%s", format.Count(p.Total, "record"), p.Done-p.Failed, p.Failed, failureCounts(p.Failures))
 	}
 	if p.Earlier > 0 {
 		printNote(cmd, "%d of the results are from an earlier run; to run all records again, delete %s", p.Earlier, cfg.ResultsFile)

@@ -8,6 +8,7 @@ import (
 
 	"github.com/weir-run/weir/internal/base/function"
 	"github.com/weir-run/weir/internal/command/api"
+	"github.com/weir-run/weir/internal/scale/autoscaler/format"
 )
 
 func newKeyCommand() *cobra.Command {
@@ -45,7 +46,7 @@ func keysHint(k *api.KeyStatus) (text string) {
 		text = "closed by a mistake in " + function.KeysAnnotation
 	}
 	if k != nil && k.Refused > 0 {
-		text = joinNonEmpty("; ", text, pluralize(int(k.Refused), "request")+" without a key refused")
+		text = joinNonEmpty("; ", text, format.Count(int(k.Refused), "request")+" without a key refused")
 	}
 	return text
 }

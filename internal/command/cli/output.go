@@ -137,14 +137,6 @@ func joinNonEmpty(separator string, texts ...string) (all string) {
 	return all
 }
 
-// pluralize returns a number with its noun, such as "1 replica".
-func pluralize(n int, noun string) string {
-	if n == 1 {
-		return "1 " + noun
-	}
-	return fmt.Sprintf("%d %ss", n, noun)
-}
-
 // relativeTime returns a text such as "5m3s ago" or "in 2s", and "" for the zero time.
 func relativeTime(t time.Time) string {
 	switch d := time.Since(t).Round(time.Second); {

@@ -5,6 +5,8 @@ import (
 	"strconv"
 
 	"github.com/spf13/cobra"
+
+	"github.com/weir-run/weir/internal/scale/autoscaler/format"
 )
 
 func newScaleCommand() *cobra.Command {
@@ -46,8 +48,8 @@ For a lasting change, set the function's annotation weir/min, weir/max or weir/s
 		}
 		d, err := f.Describe(cmd.Context())
 		if err == nil && d.Replicas < int(n) && f.Client.Dir != "" { // Kubernetes reports the new number later
-			return fmt.Errorf("%s has only %s: see weir's log for the limit that it has reached", f.Name, pluralize(d.Replicas, "replica"))
+			return fmt.Errorf("%s has only %s: see weir's log for the limit that it has reached", f.Name, format.Count(d.Replicas, "replica"))
 		}
-		return printLine(cmd.OutOrStdout(), "%s is scaled to %s; the autoscaler may change that again", f.Name, pluralize(int(n), "replica"))
+		return printLine(cmd.OutOrStdout(), "%s is scaled to %s; the autoscaler may change that again", f.Name, format.Count(int(n), "replica"))
 	})
 }

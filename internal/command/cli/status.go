@@ -13,6 +13,7 @@ import (
 	"github.com/weir-run/weir/internal/base/function"
 	"github.com/weir-run/weir/internal/command/client"
 	"github.com/weir-run/weir/internal/local"
+	"github.com/weir-run/weir/internal/scale/autoscaler/format"
 )
 
 // maxShownScaleChanges is how many of the last changes of replicas are shown.
@@ -132,7 +133,7 @@ func statusTable(functions []client.Function, states []*client.Description, seve
 			status += "; see weir status " + functions[i].Name
 		}
 		if len(d.Faults) > 0 {
-			status += "; " + pluralize(len(d.Faults), "setting") + " rejected"
+			status += "; " + format.Count(len(d.Faults), "setting") + " rejected"
 		}
 		row(functions[i].Name, fmt.Sprintf("%d/%d", d.AvailableReplicas, d.Replicas), requestCount(d), failureRateText(d), usedMemory(d.Memory), functions[i].Client.URL, status)
 	}
@@ -204,7 +205,7 @@ func statusDetails(f client.Function, d *client.Description) *table {
 		t.addField("Waited for memory", text)
 	}
 	if n := d.Memory.EarlySleeps; n > 0 {
-		t.addField("Slept early", pluralize(int(n), "time")+" to make room for others")
+		t.addField("Slept early", format.Count(int(n), "time")+" to make room for others")
 	}
 	if h := d.Hibernation; h.Wakes > 0 {
 		t.addField("Wake-ups", fmt.Sprintf("%d from hibernation; the last took %.0fms", h.Wakes, 1000*h.LastWakeSeconds))

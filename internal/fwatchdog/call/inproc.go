@@ -151,7 +151,7 @@ func (i *inprocWriter) sendTimeoutResponse() {
 	if clock := i.call.clock; clock != nil {
 		err = clock.timeoutCause(err)
 	}
-	if request := (*requestbody.Error)(nil); errors.As(err, &request) {
+	if request, ok := errors.AsType[*requestbody.Error](err); ok {
 		status = request.Status
 	}
 	i.call.Header().Set(contract.HeaderTimeoutExceeded, err.Error())

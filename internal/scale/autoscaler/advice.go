@@ -4,6 +4,7 @@ import (
 	"fmt"
 
 	"github.com/weir-run/weir/internal/base/function"
+	"github.com/weir-run/weir/internal/base/order"
 	"github.com/weir-run/weir/internal/scale/autoscaler/policy"
 )
 
@@ -20,9 +21,9 @@ func (c *demandCollector) adviseOnMaxReplicas(d policy.Decision) {
 	if d.BusyReason == "" || d.IdleAfter == 0 {
 		return
 	}
-	last := latest(c.demand.LastStart, c.demand.LastEnd)
+	last := order.Latest(c.demand.LastStart, c.demand.LastEnd)
 	for _, p := range c.pods {
-		last = latest(last, p.Info().Created)
+		last = order.Latest(last, p.Info().Created)
 	}
 	if last.After(c.t.workReportedAt) && c.now.Sub(last) >= d.IdleAfter {
 		c.t.workReportedAt = c.now

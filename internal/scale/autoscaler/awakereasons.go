@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/weir-run/weir/internal/base/contract"
+	"github.com/weir-run/weir/internal/base/order"
 	"github.com/weir-run/weir/internal/scale/autoscaler/format"
 	"github.com/weir-run/weir/internal/scale/autoscaler/policy"
 	"github.com/weir-run/weir/internal/scale/autoscaler/scrape"
@@ -30,10 +31,13 @@ type awakeReasons struct {
 }
 
 func (c *demandCollector) awakeReasons() awakeReasons {
-	w := awakeReasons{problem: c.observers.problem.message}
+	var w awakeReasons
+	if len(c.observers.problems) > 0 {
+		w.problem = c.observers.problems[0].text
+	}
 	for _, g := range c.gateways {
 		w.open += g.demand.Running + g.demand.Waiting
-		w.last = latest(w.last, latest(g.demand.LastStart, g.demand.LastEnd))
+		w.last = order.Latest(w.last, order.Latest(g.demand.LastStart, g.demand.LastEnd))
 		for _, p := range g.demand.Pods {
 			w.connections += p.Connections
 		}
@@ -83,7 +87,7 @@ func (a *Autoscaler) explainAwake(w awakeReasons, d policy.Decision, now time.Ti
 		return fmt.Sprintf("Requests or TCP connections through weir are open: %d.", w.open), peers
 	case d.Backlog > 0:
 		return fmt.Sprintf("Async calls are ready to run: %d.", d.Backlog), peers
-	case peer.At.After(latest(since, w.last)):
+	case peer.At.After(order.Latest(since, w.last)):
 		return explainActivePeer(peer, now), peers
 	case w.busy:
 		return "Requests are running in its replicas.", peers

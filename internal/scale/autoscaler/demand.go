@@ -8,6 +8,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"github.com/weir-run/weir/internal/base/function"
+	"github.com/weir-run/weir/internal/base/order"
 	"github.com/weir-run/weir/internal/scale/autoscaler/policy"
 	"github.com/weir-run/weir/internal/scale/autoscaler/scrape"
 	"github.com/weir-run/weir/internal/scale/fleet"
@@ -180,9 +181,9 @@ func (c *demandCollector) addGatewayDemand() {
 		}
 		c.rejected += max(0, float64(g.demand.Rejected)-float64(last.Rejected))
 		d.Open += g.demand.Running + g.demand.Waiting
-		d.LastStart = latest(d.LastStart, g.demand.LastStart)
-		d.LastEnd = latest(d.LastEnd, g.demand.LastEnd)
-		d.LastWake = latest(d.LastWake, g.demand.LastWake)
+		d.LastStart = order.Latest(d.LastStart, g.demand.LastStart)
+		d.LastEnd = order.Latest(d.LastEnd, g.demand.LastEnd)
+		d.LastWake = order.Latest(d.LastWake, g.demand.LastWake)
 		for name, p := range g.demand.Pods {
 			c.inFlight[name] += p.Running + p.Connections
 			if p.Light > 0 {
@@ -246,7 +247,7 @@ func (c *demandCollector) addWatchdogLoad(ctx context.Context, watchdogs []*flee
 	if !d.LoadKnown {
 		c.useGatewayLoad(watchdogs)
 	}
-	d.LastEnd = latest(d.LastEnd, c.t.lastEnd)
+	d.LastEnd = order.Latest(d.LastEnd, c.t.lastEnd)
 	d.Service = c.t.service.withProgress(c.progress).duration()
 	d.Running += total.running
 	d.Held += total.held
@@ -282,7 +283,7 @@ func (c *demandCollector) readLoadRates(ctx context.Context, picked []*fleet.Pod
 		if r.counters.Light > 0 && d.Open == 0 {
 			d.Open, d.OpenLight = 1, 1
 		}
-		d.LastStart = latest(d.LastStart, r.counters.LastStart)
+		d.LastStart = order.Latest(d.LastStart, r.counters.LastStart)
 	}
 	return sum, read
 }
@@ -309,13 +310,6 @@ func (c *demandCollector) saveReadings() {
 			c.t.gateways[g.gateway] = gatewayReading{g.now, *g.demand}
 		}
 	}
-}
-
-func latest(a, b time.Time) time.Time {
-	if b.After(a) {
-		return b
-	}
-	return a
 }
 
 // loadRates is the load of pods between two readings. running, held and queued are mean
@@ -346,7 +340,7 @@ func (c *demandCollector) ratesSinceLastReading(r *podReading) loadRates {
 	rejected := now.Rejected - last.Rejected
 	finished := max(0, now.Requests-last.Requests-rejected)
 	if finished > 0 || now.LightEnded > last.LightEnded {
-		c.t.lastEnd = latest(c.t.lastEnd, now.At)
+		c.t.lastEnd = order.Latest(c.t.lastEnd, now.At)
 	}
 	restart, restarted := last.restart.withReading(last.Counters, now, finished)
 	r.counters.restart = restart

@@ -3,6 +3,7 @@ package autoscaler
 import (
 	"time"
 
+	"github.com/weir-run/weir/internal/base/order"
 	"github.com/weir-run/weir/internal/scale/fleet"
 )
 
@@ -41,7 +42,7 @@ func (c *demandCollector) countFailures() Failures {
 func mergeFailures(now time.Time, gateways []gatewayDemand, pods fleet.Failures) Failures {
 	sum := fleet.Failures{LastRequest: pods.LastRequest}
 	for _, g := range gateways {
-		sum.LastRequest = latest(sum.LastRequest, g.demand.Failures.LastRequest)
+		sum.LastRequest = order.Latest(sum.LastRequest, g.demand.Failures.LastRequest)
 	}
 	from := sum.LastRequest.Add(-fleet.FailureWindow)
 	for _, g := range gateways {

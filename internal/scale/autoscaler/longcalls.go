@@ -97,7 +97,7 @@ func (s callSummary) longCallsProblem() (problems []replicaProblem) {
 
 func (s callSummary) addTo(m policy.Summary) policy.Summary {
 	if s.leavingCalls > 0 {
-		m.Add("Draining", fmt.Sprintf("%s will stop after %d running %s", format.Replicas(s.leavingPods), s.leavingCalls, format.Plural(s.leavingCalls, "call", "calls")))
+		m.Add("Draining", fmt.Sprintf("%s will stop after %s", format.Replicas(s.leavingPods), format.Count(s.leavingCalls, "running call")))
 	}
 	for _, p := range s.longCallsProblem() {
 		m.Headline += "; " + p.headline

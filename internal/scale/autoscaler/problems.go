@@ -1,6 +1,7 @@
 package autoscaler
 
 import (
+	"cmp"
 	"maps"
 	"time"
 
@@ -30,20 +31,21 @@ func withProblems(m policy.Summary, problems []replicaProblem) policy.Summary {
 	return m
 }
 
-// problemLog has when each headline was last reported.
+// problemLog has when each headline was last reported. A problem without one goes by its reason.
 type problemLog map[string]time.Time
 
 // report logs the problems and sends their Events, each at most once in a problemReportInterval.
 func (l *problemLog) report(cfg *Config, fn *function.Function, problems []replicaProblem, now time.Time) {
 	maps.DeleteFunc(*l, func(_ string, at time.Time) bool { return now.Sub(at) >= problemReportInterval })
 	for _, p := range problems {
-		if _, reported := (*l)[p.headline]; reported {
+		key := cmp.Or(p.headline, p.reason)
+		if _, reported := (*l)[key]; reported {
 			continue
 		}
 		if *l == nil {
 			*l = problemLog{}
 		}
-		(*l)[p.headline] = now
+		(*l)[key] = now
 		if fn.Kind != function.KindProcess { // the local provider logs its Events
 			cfg.Log.Warn(p.text, "function", fn.Ref.String(), "reason", p.reason)
 		}

@@ -46,8 +46,8 @@ func (c *demandCollector) reportScrapeFailure() {
 			err = request.Err
 		}
 		_, port, _ := net.SplitHostPort(info.MetricsAddr) // the error names an invalid address
-		c.a.reportProblem(c.t, observerProblem{"MetricsUnavailable", fmt.Sprintf(
+		c.t.problems.report(&c.a.cfg, c.fn, []replicaProblem{{reason: "MetricsUnavailable", text: fmt.Sprintf(
 			"The function is not scaled down, because the metrics of pod %s cannot be read on port %s: %.300v. "+
-				"If a NetworkPolicy or a firewall blocks this port, allow it from weir.", info.Name, port, err)}, c.now)
+				"If a NetworkPolicy or a firewall blocks this port, allow it from weir.", info.Name, port, err)}}, c.now)
 	}
 }

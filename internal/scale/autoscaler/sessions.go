@@ -8,6 +8,7 @@ import (
 
 	"github.com/weir-run/weir/internal/base/contract"
 	"github.com/weir-run/weir/internal/base/function"
+	"github.com/weir-run/weir/internal/base/order"
 	"github.com/weir-run/weir/internal/scale/autoscaler/format"
 	"github.com/weir-run/weir/internal/scale/autoscaler/policy"
 	"github.com/weir-run/weir/internal/scale/fleet"
@@ -67,7 +68,7 @@ func (t *sessionTracker) update(c *demandCollector) (s sessionState) {
 		}
 		for _, g := range c.gateways {
 			if r := g.demand.Pods[info.Name]; r.UID == info.UID && !r.LastSession.IsZero() {
-				last, streams = latest(last, c.now.Add(-max(0, g.now.Sub(r.LastSession)))), streams+r.SessionStreams
+				last, streams = order.Latest(last, c.now.Add(-max(0, g.now.Sub(r.LastSession)))), streams+r.SessionStreams
 				if r.Home {
 					s.home = info.Name
 				}

@@ -12,6 +12,7 @@ import (
 
 	"github.com/weir-run/weir/internal/base/contract"
 	"github.com/weir-run/weir/internal/base/function"
+	"github.com/weir-run/weir/internal/base/order"
 	"github.com/weir-run/weir/internal/scale/autoscaler/scrape"
 	"github.com/weir-run/weir/internal/scale/fleet"
 )
@@ -40,20 +41,15 @@ type observedPod struct {
 	unknownSince time.Time
 }
 
-// observerProblem is why the activity of a pod is unknown.
-type observerProblem struct {
-	reason, message string
-}
-
 // observerLoad is what the observers of a function add to one evaluation.
 type observerLoad struct {
 	running, rate float64
 	inFlight      map[string]int // by pod name
 	open          int
 	unknown       int // pods
-	// problem is the first one that has lasted long enough to be reported.
-	problem observerProblem
-	peers   []scrape.ActivePeer
+	// problems has the first one that has lasted long enough to be reported.
+	problems []replicaProblem
+	peers    []scrape.ActivePeer
 }
 
 // readObservers reads the observers of all pods. A sample would not do: an observer that has no rules
@@ -107,7 +103,7 @@ func (c *demandCollector) addObserverReading(name string, last, now scrape.Obser
 	// Any change of the time is activity, so the node's clock does not matter. A new observer reports its own
 	// start, and one that was unsure may have missed something.
 	if now.LastActive.Sub(last.LastActive).Abs() >= timestampTolerance || last.Unsure != "" && now.Unsure == "" {
-		c.t.lastEnd = latest(c.t.lastEnd, now.At)
+		c.t.lastEnd = order.Latest(c.t.lastEnd, now.At)
 	}
 	load := &c.observers
 	load.inFlight[name] = int(math.Ceil(now.InFlight))
@@ -149,15 +145,16 @@ func (c *demandCollector) checkObserver(p *fleet.Pod, pod observedPod, err error
 	if info.Observer.Starting {
 		delay = startingObserverReportDelay
 	}
-	if c.observers.problem.reason == "" && c.now.Sub(pod.unknownSince) >= delay {
-		c.observers.problem = newObserverProblem(info, pod.last.Unsure, err)
+	if c.observers.problems == nil && c.now.Sub(pod.unknownSince) >= delay {
+		c.observers.problems = []replicaProblem{newObserverProblem(info, pod.last.Unsure, err)}
 	}
 	return pod.unknownSince
 }
 
-func newObserverProblem(info *function.Pod, unsure string, err error) observerProblem {
-	problem := func(reason, format string, args ...any) observerProblem {
-		return observerProblem{reason, fmt.Sprintf("The function is not scaled down, because the sidecar %s of pod %s %s.",
+// newObserverProblem says why the activity of a pod is unknown.
+func newObserverProblem(info *function.Pod, unsure string, err error) replicaProblem {
+	problem := func(reason, format string, args ...any) replicaProblem {
+		return replicaProblem{reason: reason, text: fmt.Sprintf("The function is not scaled down, because the sidecar %s of pod %s %s.",
 			contract.ObserverName, info.Name, fmt.Sprintf(format, args...))}
 	}
 	switch o := info.Observer; {
@@ -188,17 +185,4 @@ func (c *demandCollector) addObserverLoadToDemand() {
 	for name, open := range load.inFlight {
 		c.inFlight[name] += open
 	}
-}
-
-// reportProblem sends an Event, unless one with the same reason was sent recently.
-func (a *Autoscaler) reportProblem(t *trackedFunction, p observerProblem, now time.Time) {
-	if last, sent := t.problemsSent[p.reason]; p.reason == "" || sent && now.Sub(last) < problemReportInterval {
-		return
-	}
-	if t.problemsSent == nil {
-		t.problemsSent = map[string]time.Time{}
-	}
-	t.problemsSent[p.reason] = now
-	a.cfg.Log.Warn(p.message, "function", t.ref.String(), "reason", p.reason)
-	a.cfg.Provider.Event(t.ref, function.Event{Warning: true, Reason: p.reason, Message: p.message})
 }

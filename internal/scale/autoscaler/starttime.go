@@ -4,6 +4,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/weir-run/weir/internal/base/order"
 	"github.com/weir-run/weir/internal/scale/fleet"
 )
 
@@ -27,7 +28,7 @@ func (s *startTimes) observe(now time.Time, pods []*fleet.Pod, unschedulable boo
 	s.pending = nil
 	for _, p := range pods {
 		info, state := p.Info(), p.State()
-		s.newest = latest(s.newest, info.Created)
+		s.newest = order.Latest(s.newest, info.Created)
 		seen, isNew := pending[info.Name]
 		if info.Created.After(known) {
 			seen, isNew = now, s.observed || state == fleet.PodStarting

@@ -3,6 +3,7 @@ package autoscaler
 import (
 	"github.com/weir-run/weir/internal/base/contract"
 	"github.com/weir-run/weir/internal/base/function"
+	"github.com/weir-run/weir/internal/base/order"
 	"github.com/weir-run/weir/internal/scale/autoscaler/format"
 	"github.com/weir-run/weir/internal/scale/autoscaler/policy"
 )
@@ -24,7 +25,7 @@ func (a *Autoscaler) summaryContextOf(ev evaluation, fn *function.Function, d *p
 	if d.Started < d.Replicas {
 		s.Failure, s.StartReason, s.Crashed = fn.StartFailure(), ev.entry.NotStartedReason(), fn.HasCrashed()
 	}
-	last := latest(d.LastStart, d.LastEnd)
+	last := order.Latest(d.LastStart, d.LastEnd)
 	for _, g := range ev.gateways {
 		if g.demand.LastWake.After(last) {
 			last, s.NeededBy = g.demand.LastWake, g.demand.NeededBy

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/weir-run/weir/internal/base/function"
+	"github.com/weir-run/weir/internal/base/order"
 	"github.com/weir-run/weir/internal/scale/autoscaler/format"
 	"github.com/weir-run/weir/internal/scale/fleet"
 )
@@ -31,7 +32,7 @@ func unhealthyPods(pods []*fleet.Pod, gateways []gatewayDemand, replicas int) (n
 		var unhealthy, success time.Time
 		for _, g := range gateways {
 			if reported := g.demand.Pods[p.Info().Name]; reported.UID == p.Info().UID {
-				unhealthy, success = latest(unhealthy, reported.LastUnhealthy), latest(success, reported.LastSuccess)
+				unhealthy, success = order.Latest(unhealthy, reported.LastUnhealthy), order.Latest(success, reported.LastSuccess)
 			}
 		}
 		if unhealthy.After(success) && p.State() == fleet.PodStarted {

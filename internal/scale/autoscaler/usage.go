@@ -4,6 +4,7 @@ import (
 	"time"
 
 	"github.com/weir-run/weir/internal/base/function"
+	"github.com/weir-run/weir/internal/base/order"
 	"github.com/weir-run/weir/internal/scale/fleet"
 )
 
@@ -38,7 +39,7 @@ func (a *Autoscaler) Usages() map[function.Ref]Usage {
 			d := g.demand
 			u.Running, u.Pods = d.Running, d.Pods
 			u.Waiting += d.Waiting
-			u.Last = latest(d.LastWake, latest(d.LastStart, d.LastEnd))
+			u.Last = order.Latest(d.LastWake, order.Latest(d.LastStart, d.LastEnd))
 		}
 		for _, e := range dependents[ref] {
 			if awakeDependents([]*fleet.Entry{e}, demand).AnyAwake() {

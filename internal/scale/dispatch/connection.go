@@ -4,6 +4,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/weir-run/weir/internal/base/order"
 	"github.com/weir-run/weir/internal/scale/fleet"
 )
 
@@ -59,7 +60,7 @@ func (d *Dispatcher) ConvertToLongLived(w *Waiter) *LongLivedConnection {
 // disconnect ends a long-lived connection. The end counts as activity only if the connection has kept the pod running.
 func (c *requestCounts) disconnect(conn *LongLivedConnection, e *fleet.Entry, now time.Time) {
 	active, _ := conn.lastActivity(e, now)
-	c.lastEnd, c.lastDisconnect = latest(c.lastEnd, active), now
+	c.lastEnd, c.lastDisconnect = order.Latest(c.lastEnd, active), now
 	delete(c.connections, conn)
 }
 
@@ -95,7 +96,7 @@ func (c *LongLivedConnection) lastActivity(e *fleet.Entry, now time.Time) (activ
 func (c *requestCounts) addConnections(demand *fleet.Demand, e *fleet.Entry, now time.Time) {
 	for conn := range c.connections {
 		active, keeps := conn.lastActivity(e, now)
-		demand.LastEnd = latest(demand.LastEnd, active)
+		demand.LastEnd = order.Latest(demand.LastEnd, active)
 		if keeps {
 			name := conn.endpoint.pod.Info().Name
 			pod := demand.Pods[name]
@@ -103,11 +104,4 @@ func (c *requestCounts) addConnections(demand *fleet.Demand, e *fleet.Entry, now
 			demand.Pods[name], demand.Running = pod, max(1, demand.Running)
 		}
 	}
-}
-
-func latest(a, b time.Time) time.Time {
-	if b.After(a) {
-		return b
-	}
-	return a
 }

@@ -4,6 +4,7 @@ import (
 	"math/bits"
 	"time"
 
+	"github.com/weir-run/weir/internal/base/order"
 	"github.com/weir-run/weir/internal/base/wait"
 )
 
@@ -114,6 +115,6 @@ func (s *failureStreak) postponeTrial(all *healthTotals, now time.Time) {
 
 // earliestTrialTime returns when a request that has arrived at that time, and finds the other pods full, may be a trial.
 func (s *failureStreak) earliestTrialTime(all *healthTotals, arrived time.Time) time.Time {
-	stalled := latest(all.lastStart, arrived).Add(max(minTrialPause, stallLatencyFactor*all.usualTime))
-	return wait.Earlier(s.nextTrial, latest(stalled, s.lastTrial.Add(unconfirmedFailurePause)))
+	stalled := order.Latest(all.lastStart, arrived).Add(max(minTrialPause, stallLatencyFactor*all.usualTime))
+	return wait.Earlier(s.nextTrial, order.Latest(stalled, s.lastTrial.Add(unconfirmedFailurePause)))
 }

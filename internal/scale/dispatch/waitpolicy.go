@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/weir-run/weir/internal/base/function"
+	"github.com/weir-run/weir/internal/base/order"
 	"github.com/weir-run/weir/internal/scale/fleet"
 )
 
@@ -36,7 +37,7 @@ func (p *waitPolicy) timeLeft(w *Waiter, e *fleet.Entry, now time.Time) time.Dur
 // holdTimeLeft returns the rest of a hold time that has begun at start, or at Function.HoldFrom if that is later.
 func (p *waitPolicy) holdTimeLeft(e *fleet.Entry, start, now time.Time) time.Duration {
 	for _, other := range p.dependencies.listUnlessAllStarted(e) {
-		start = latest(start, other.Function().HoldFrom)
+		start = order.Latest(start, other.Function().HoldFrom)
 	}
 	return p.holdTimeout(e) - min(now.Sub(start), now.Sub(e.Function().HoldFrom))
 }

@@ -10,6 +10,8 @@ import (
 	"sync"
 	"time"
 
+	"golang.org/x/time/rate"
+
 	"github.com/weir-run/weir/internal/base/function"
 )
 
@@ -82,7 +84,7 @@ type Prober struct {
 	wake      chan struct{}
 	probes    sync.WaitGroup
 	stopped   bool
-	warned    time.Time
+	warnings  rate.Sometimes
 }
 
 // probeState is the Prober's state of one pod. Prober.mu guards it.
@@ -211,6 +213,7 @@ func (pr *Prober) init() {
 		return
 	}
 	pr.wake = make(chan struct{}, 1)
+	pr.warnings.Interval = time.Minute
 	if pr.Log == nil {
 		pr.Log = slog.New(slog.DiscardHandler)
 	}
@@ -442,16 +445,10 @@ func (pr *Prober) runProbe(ctx context.Context, p *Pod, r *probeRequest) {
 
 // warn logs once a minute that this machine cannot make probes.
 func (pr *Prober) warn(err error) {
-	pr.mu.Lock()
-	first := time.Since(pr.warned) > time.Minute
-	if first {
-		pr.warned = time.Now()
-	}
-	pr.mu.Unlock()
-	if first {
+	pr.warnings.Do(func() {
 		pr.Log.Warn("cannot probe pods because weir's machine lacks resources; "+
 			"raise the limit of open files or the range of local ports", "error", err)
-	}
+	})
 }
 
 // acceptResult counts failures, and reports whether the result is valid. The result is invalid if a

@@ -149,8 +149,7 @@ func callbackAsCall(callback *Message, to *callbackReceiver, now time.Time) *Mes
 
 // errorWithoutURL returns the text of an error without the URL, whose query may be secret.
 func errorWithoutURL(err error) string {
-	var about *url.Error
-	if errors.As(err, &about) {
+	if about, ok := errors.AsType[*url.Error](err); ok {
 		err = about.Err
 	}
 	if errors.Is(err, context.DeadlineExceeded) {

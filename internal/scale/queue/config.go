@@ -11,6 +11,8 @@ import (
 	"sync/atomic"
 	"time"
 
+	"golang.org/x/time/rate"
+
 	"github.com/weir-run/weir/internal/base/function"
 	"github.com/weir-run/weir/internal/scale/fleet"
 	"github.com/weir-run/weir/internal/scale/queue/concurrency"
@@ -103,8 +105,8 @@ type Queue struct {
 	mu      sync.Mutex
 	running atomic.Bool // is set after pods
 	queues  map[Lane]*functionQueue
-	// newerLoggedAt is when the log has last reported data of a newer version.
-	newerLoggedAt time.Time
+
+	newerFormatLog rate.Sometimes
 }
 
 // New returns a Queue. Submit and LookUpCall work immediately; Run processes the calls.
@@ -127,6 +129,7 @@ func New(cfg Config) (*Queue, error) {
 	}
 	q.room, q.deadLetterRoom = newRoomKeeper(cfg.Store, cfg.Store.ItemUsage), newRoomKeeper(cfg.Store, cfg.Store.DeadLetterUsage)
 	q.claims = newPeerClaims(q.peers.instance, cfg.Store.LeaseDuration(), time.Now())
+	q.newerFormatLog.Interval = newerFormatLogInterval
 	q.roomWaiters.keeper = q.room
 	q.fetchCtx, q.cancelFetch = context.WithCancel(context.Background())
 	q.runCtx, q.interrupt = context.WithCancel(context.Background())

@@ -68,16 +68,9 @@ func (q *Queue) encodeCall(m *Message) []byte {
 
 // leaveToNewerInstance returns the decision for a call whose message or record has a newer format.
 func (j *job) leaveToNewerInstance(err error) jobDecision {
-	q := j.q
-	q.mu.Lock()
-	log := time.Since(q.newerLoggedAt) >= newerFormatLogInterval
-	if log {
-		q.newerLoggedAt = time.Now()
-	}
-	q.mu.Unlock()
-	if log {
-		q.cfg.Log.Warn("asynchronous calls of a newer version of weir stay in the queue; update this instance to run them",
+	j.q.newerFormatLog.Do(func() {
+		j.q.cfg.Log.Warn("asynchronous calls of a newer version of weir stay in the queue; update this instance to run them",
 			"lane", string(j.lane), "item", j.id.Seq, "error", err)
-	}
+	})
 	return jobDecision{action: actionRequeue, delay: newerFormatDelay}
 }

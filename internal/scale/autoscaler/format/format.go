@@ -15,8 +15,11 @@ func Plural[N int | float64](n N, one, many string) string {
 	return many
 }
 
+// Count writes a number with a noun whose plural ends in s, such as "2 calls".
+func Count(n int, noun string) string { return strconv.Itoa(n) + " " + Plural(n, noun, noun+"s") }
+
 // Replicas writes a number of replicas, such as "1 replica".
-func Replicas(n int) string { return strconv.Itoa(n) + Plural(n, " replica", " replicas") }
+func Replicas(n int) string { return Count(n, "replica") }
 
 // Duration writes whole seconds as a label accepts them, such as "1h 30m".
 func Duration(d time.Duration) string {

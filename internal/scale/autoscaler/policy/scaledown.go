@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/weir-run/weir/internal/base/function"
+	"github.com/weir-run/weir/internal/base/order"
 )
 
 // Kubernetes kills a deleted pod after its grace period, but an asynchronous call may take an hour, and a session a day. So a
@@ -158,23 +159,13 @@ func (r *Replicas) ranked(demand *Demand) []Replica {
 	// A mark moves only to a pod that can go sooner. Otherwise no pod would ever run out of calls.
 	pods := slices.SortedStableFunc(slices.Values(r.All), func(a, b Replica) int {
 		if a.inUse() || b.inUse() { // otherwise these stay in order of age
-			return cmp.Or(trueFirst(a.inUse(), b.inUse()), trueFirst(a.IsHome, b.IsHome))
+			return cmp.Or(order.TrueFirst(a.inUse(), b.inUse()), order.TrueFirst(a.IsHome, b.IsHome))
 		}
-		return cmp.Or(trueFirst(a.Serves, b.Serves), trueFirst(isBusy(a), isBusy(b)), trueFirst(a.Calls > 0, b.Calls > 0), trueFirst(!a.Draining, !b.Draining),
+		return cmp.Or(order.TrueFirst(a.Serves, b.Serves), order.TrueFirst(isBusy(a), isBusy(b)), order.TrueFirst(a.Calls > 0, b.Calls > 0), order.TrueFirst(!a.Draining, !b.Draining),
 			r.Requests[b.Name]-r.Requests[a.Name], a.Created.Compare(b.Created), cmp.Compare(a.Name, b.Name))
 	})
 	for i := range pods {
 		pods[i].Position = i
 	}
 	return pods
-}
-
-func trueFirst(a, b bool) int {
-	switch {
-	case a == b:
-		return 0
-	case a:
-		return -1
-	}
-	return 1
 }

@@ -56,8 +56,7 @@ func wrapError(action string, err error) error {
 }
 
 func errorKind(err error) error {
-	var api *jetstream.APIError
-	if errors.As(err, &api) {
+	if api, ok := errors.AsType[*jetstream.APIError](err); ok {
 		return apiErrorKind(api)
 	}
 	switch {

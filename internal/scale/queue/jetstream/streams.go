@@ -243,8 +243,7 @@ func (s *Store) explainError(action string, err error) error {
 	if denied := s.permissionError.Load(); denied != nil {
 		return fmt.Errorf("%s: the NATS server denies access: %s; allow this user to publish to %s>, $JS.ACK.> and %s.>, and to subscribe to _INBOX.> and %[4]s.news", action, *denied, s.apiPrefix(), s.cfg.Name)
 	}
-	var api *jetstream.APIError
-	if errors.As(err, &api) {
+	if api, ok := errors.AsType[*jetstream.APIError](err); ok {
 		if s.server != nil {
 			return fmt.Errorf("%s in %s cannot be used (%s): %w: restore the directory from a backup, or move it away to start with an empty queue", action, s.cfg.Dir, s.server.log.text(), err)
 		}
