@@ -38,7 +38,12 @@ func (a *API) submit(w http.ResponseWriter, r *request) {
 	if err == nil {
 		caller, err = a.callbackCaller(q, r)
 	}
+	var memory *submitReservation
 	if err == nil {
+		memory, err = reserveSubmit(r.Context(), a.submitMemory, r.ContentLength)
+	}
+	if err == nil {
+		defer memory.release()
 		a.auth.removePassword(r.Request)
 		m, err = a.gateway.ReadAsyncCall(w, r.Request, r.entry, functionPath+r.name, r.rest, a.cfg.AsyncMaxBody)
 	}
@@ -46,6 +51,7 @@ func (a *API) submit(w http.ResponseWriter, r *request) {
 		a.writeSubmitError(w, r, err)
 		return
 	}
+	memory.bodyRead(len(m.Body))
 	m.Accepted = start
 	m.SetCaller(caller)
 

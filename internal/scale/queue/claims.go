@@ -6,6 +6,8 @@ import (
 	"maps"
 	"sync"
 	"time"
+
+	"github.com/weir-run/weir/internal/base/wait"
 )
 
 // While the store is away, nobody can extend a lease, so afterwards it delivers calls that still run. Each instance therefore tells
@@ -22,24 +24,23 @@ const (
 // claimKey includes the nonce, because a store that has lost its data reuses sequence numbers.
 func claimKey(id ID) uint64 { return binary.BigEndian.Uint64(id.Nonce[:]) ^ id.Seq }
 
-// sendClaims also runs during a drain, and without calls: silence would make the others wait after an outage.
-func (q *Queue) sendClaims(ctx context.Context) {
-	ticker := time.NewTicker(q.claims.interval())
-	defer ticker.Stop()
-	for {
-		message := binary.BigEndian.AppendUint64([]byte{notifyClaims}, q.peers.instance)
-		for _, j := range q.jobs.all() {
-			if time.Since(j.deliveredAt) > q.claims.lease/2 && len(message) < maxClaims*claimSize {
-				message = binary.BigEndian.AppendUint64(message, claimKey(j.id))
-			}
-		}
-		_ = q.cfg.Store.Notify(message) // the next one follows soon
-		select {
-		case <-ticker.C:
-		case <-ctx.Done():
-			return
+// repeatClaims also runs during a drain, and without calls: silence would make the others wait after an outage.
+func (q *Queue) repeatClaims(ctx context.Context) {
+	q.sendClaims()
+	for wait.Sleep(ctx, q.claims.interval()) == nil {
+		q.sendClaims()
+	}
+}
+
+// sendClaims replaces the earlier claims of this instance. It leaves out calls whose leases cannot have expired yet.
+func (q *Queue) sendClaims() {
+	message := binary.BigEndian.AppendUint64([]byte{notifyClaims}, q.peers.instance)
+	for _, j := range q.jobs.all() {
+		if time.Since(j.deliveredAt) > q.claims.lease/2 && len(message) < maxClaims*claimSize {
+			message = binary.BigEndian.AppendUint64(message, claimKey(j.id))
 		}
 	}
+	_ = q.cfg.Store.Notify(message) // claims are repeated, and expire
 }
 
 // leaveToOwner hands back a call that another instance may have. It returns until that one extends its lease.

@@ -1,9 +1,6 @@
 package queue_test
 
 import (
-	"errors"
-	"net/http"
-	"sync"
 	"testing"
 	"time"
 
@@ -69,27 +66,15 @@ func TestOutageOfTheStoreRepeatsOnlyCallsOfDeadInstances(t *testing.T) {
 	}
 }
 
-func TestSlowStoreLimitsTheWaitingSubmissions(t *testing.T) {
+func TestStoppedInstanceWithdrawsItsClaims(t *testing.T) {
 	runTest(t, queuetest.Config{}, func(env *testEnv) {
-		weir, body := env.start(0, nil), make([]byte, 900<<10)
-		weir.submit(fn, nil)
-		env.mu.Lock()
-		env.failBefore = func(method string, _ queue.Lane) error {
-			if method == "Put" {
-				time.Sleep(5 * time.Second)
-			}
-			return nil
-		}
-		env.mu.Unlock()
-		var burst sync.WaitGroup
-		for range 120 {
-			burst.Go(func() { weir.submit(fn, func(m *queue.Message) { m.Body = body }) })
-		}
-		time.Sleep(3 * time.Second)
-		if _, _, err := weir.Submit(t.Context(), &queue.Message{Function: fn, Method: "POST", Path: "/", Header: http.Header{}}, ""); !errors.Is(err, queue.ErrUnavailable) {
-			t.Errorf("behind the burst: got %v", err)
-		}
-		burst.Wait()
-		weir.submit(fn, nil)
+		env.putFunction(fn, 100, nil).respond = respondAfter(time.Hour)
+		owner := env.start(0, nil)
+		owner.submit(fn, nil)
+		time.Sleep(time.Second)
+		env.start(0, nil)
+		time.Sleep(time.Minute)
+		owner.stop()
+		env.waitFor("the call runs again", 3*time.Second, func() bool { return len(env.runs(fn)) == 2 })
 	})
 }

@@ -78,14 +78,13 @@ type Queue struct {
 	pods    Deliverer
 	metrics *metrics
 	// random returns values in [0,1).
-	random      func() float64
-	callbacks   *callbackSender
-	secret      atomic.Pointer[[32]byte] // of the store
-	callIDs     *callIDIndex
-	jobs        *activeJobs
-	peers       peerActivity
-	claims      *peerClaims
-	submissions openSubmissions
+	random    func() float64
+	callbacks *callbackSender
+	secret    atomic.Pointer[[32]byte] // of the store
+	callIDs   *callIDIndex
+	jobs      *activeJobs
+	peers     peerActivity
+	claims    *peerClaims
 	// room divides the space for items among the lanes, and deadLetterRoom the space for dead letters.
 	room, deadLetterRoom *roomKeeper
 	roomWaiters          roomWaiters

@@ -74,6 +74,8 @@ func (f *functionQueue) sweepExpiredBatch() (expired bool) {
 		switch {
 		case j == nil:
 			continue
+		case q.claims.mayRunElsewhere(j.id, d.WasLeased(), j.deliveredAt):
+			r = j.leaveToOwner()
 		case unreadable != nil:
 			r = j.undecodableDecision(unreadable)
 		default:

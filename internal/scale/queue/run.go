@@ -18,7 +18,7 @@ func (q *Queue) Run(ctx context.Context, pods Deliverer) error {
 	q.running.Store(true)
 	q.mu.Unlock()
 
-	for _, part := range []func(context.Context){q.pollBacklogs, q.readNotifications, q.extendLeases, q.sendClaims, q.countDeadLetters, q.logNotices} {
+	for _, part := range []func(context.Context){q.pollBacklogs, q.readNotifications, q.extendLeases, q.repeatClaims, q.countDeadLetters, q.logNotices} {
 		q.goroutines.Go(func() { part(ctx) })
 	}
 	<-ctx.Done()
@@ -26,6 +26,7 @@ func (q *Queue) Run(ctx context.Context, pods Deliverer) error {
 	q.stop()
 	q.fetchers.Wait()
 	q.goroutines.Wait()
+	q.sendClaims() // none are left
 	q.stopWriting()
 	return nil
 }

@@ -17,11 +17,6 @@ const deadLetterOverhead = 8 << 10
 // zero. Calls of the same function with the same key within Config.Window are stored once;
 // duplicate is true if id is that of an earlier call. It may wait some seconds for room.
 func (q *Queue) Submit(ctx context.Context, m *Message, key string) (id ID, duplicate bool, err error) {
-	done, err := q.submissions.add(len(m.Body))
-	if err != nil {
-		return ID{}, false, err
-	}
-	defer done()
 	if isRecordKey(key) {
 		return q.submitForwarded(ctx, m, key)
 	}

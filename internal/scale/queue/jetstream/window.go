@@ -53,6 +53,8 @@ type window struct {
 	waiters list.List // of *windowWaiter
 	// The last response has arrived at answeredAt, for a request that was sent at askedAt.
 	askedAt, answeredAt time.Time
+	// resumedAt is when responses have last begun after a pause. Requests from before it say nothing about the present latency.
+	resumedAt time.Time
 }
 
 type windowWaiter struct {
@@ -89,7 +91,7 @@ func (w *window) acquire(ctx context.Context, n int) error {
 		return errors.Join(errStoreBusy, ctx.Err())
 	}
 	// In a long line, each request would otherwise be sent just before its caller gives up.
-	if deadline, ok := ctx.Deadline(); ok && time.Until(deadline) < min(2*w.answeredAt.Sub(w.askedAt), attemptTimeout) {
+	if deadline, ok := ctx.Deadline(); ok && !w.askedAt.Before(w.resumedAt) && time.Until(deadline) < min(2*w.answeredAt.Sub(w.askedAt), attemptTimeout) {
 		w.free(n)
 		return errStoreBusy
 	}
@@ -105,6 +107,9 @@ func (w *window) release(n int, sentAt time.Time, err error) {
 	defer w.mu.Unlock()
 	now, answered := time.Now(), !isRetryable(err) && !errors.Is(err, context.Canceled)
 	if answered {
+		if now.Sub(w.answeredAt) > w.target {
+			w.resumedAt = now
+		}
 		w.askedAt, w.answeredAt = sentAt, now
 	}
 	switch spare := 1 - now.Sub(sentAt).Seconds()/w.target.Seconds(); {
