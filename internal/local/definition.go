@@ -35,8 +35,8 @@ type functionDefinition struct {
 	secrets []string
 	// needs are the functions that it depends on, also through others.
 	needs []function.Ref
-	// grace is the maximum time that a replica may take to stop. It includes killGrace, the setting kill_grace.
-	grace, killGrace time.Duration
+	// grace is the maximum time that a replica may take to stop. It includes the settings shutdown_timeout and kill_grace.
+	grace, shutdownTimeout, killGrace time.Duration
 	// server is true if replicas start an HTTP server.
 	server bool
 	// hibernateAfter is the idle time after which that server hibernates, or 0.
@@ -123,7 +123,7 @@ func (r *stackDefinitions) readProcessSettings(d *functionDefinition, e *stack.F
 	if e.Requests != nil {
 		d.requestedMemory, _ = quantity.Parse(e.Requests.Memory) // the parser has warned of a mistake
 	}
-	d.killGrace = cfg.KillGrace
+	d.shutdownTimeout, d.killGrace = cfg.ShutdownTimeout, cfg.KillGrace
 	d.grace = cfg.HealthcheckInterval + cfg.ShutdownTimeout + cfg.KillGrace + stopGraceMargin
 }
 

@@ -66,24 +66,39 @@ func (r *replica) drainCalls() (mustWait bool) {
 	return true
 }
 
-// finishesCalls reports whether the replica lingers for its calls. It does not if the user has limited that time with
-// shutdown_timeout, has removed the function, or stops weir, which has waited for the calls before.
+// finishesCalls reports whether the replica lingers for its calls. It does not if the user has removed the function, or
+// stops weir, which has waited for the calls before.
+//
+// With shutdown_timeout, fwatchdog waits for the calls itself, but behind a closed port. So the replica lingers only while
+// nothing else can serve, and until a call has outlasted that time. fwatchdog then allows it once more, because other work
+// may just have begun.
 func (r *replica) finishesCalls() bool {
 	p := r.workload.provider
-	if !r.isStopPending() || !p.running || r.workload.deleted || !r.hasProcess() || lookupSetting(r.def.environment, "shutdown_timeout") != "" {
+	limited := lookupSetting(r.def.environment, "shutdown_timeout") != ""
+	if !r.isStopPending() || !p.running || r.workload.deleted || !r.hasProcess() || limited && !r.servesForNewVersion() {
 		return false
 	}
+	hasTime := func(since time.Time) bool { return !limited || time.Since(since) < r.def.shutdownTimeout }
 	e := p.fleet.Get(r.def.ref)
 	return e != nil && slices.ContainsFunc(e.Pods(), func(pod *fleet.Pod) bool {
-		if pod.Info().UID != r.uid {
+		switch now := time.Now(); {
+		case pod.Info().UID != r.uid:
 			return false
+		case pod.EarlyCalls.Load() > 0:
+			r.lastEarlyCall, r.lastCall = now, now
+			return hasTime(r.retired)
+		case pod.Calls.Load() > 0: // they began beside an early one
+			r.lastCall = now
+			return hasTime(r.lastEarlyCall)
 		}
-		if pod.Calls.Load() > 0 {
-			r.lastCall = time.Now()
-			return true
-		}
-		return pod.LateRequests.Load() > 0 && time.Since(r.lastCall) < lateRequestTime
+		return pod.LateRequests.Load() > 0 && time.Since(r.lastCall) < lateRequestTime && hasTime(r.lastCall)
 	})
+}
+
+// servesForNewVersion reports whether a new version is to replace the retired replica, and no active replica has started.
+func (r *replica) servesForNewVersion() bool {
+	w := r.workload
+	return w.want > 0 && !r.def.sameProcess(w.def) && !slices.ContainsFunc(w.active, w.isStarted)
 }
 
 // reuseDrainingReplica makes a replica active again that only finishes its calls, and reports whether there was one. It counts

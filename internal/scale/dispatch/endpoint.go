@@ -266,6 +266,7 @@ func (p *endpoint) addInFlight(w *Waiter, n int, now time.Time) {
 		if w.late {
 			p.lateCalls += n
 		}
+		p.pod.EarlyCalls.Store(int32(p.calls - p.lateCalls))
 	} else if w.late {
 		p.pod.LateRequests.Add(int32(n))
 	}
