@@ -89,6 +89,23 @@ func TestReferencesInDocs(t *testing.T) {
 	}
 }
 
+// TestLinksOfReleasedPrograms checks the pages that released programs, charts and packages name. Never remove an entry.
+func TestLinksOfReleasedPrograms(t *testing.T) {
+	for _, link := range []string{
+		"CONFIG.md", "CONFIG-WEIR.md", "FWATCHDOG.md", "GATEWAY.md", "INSTALL.md", "MACHINE.md", "SERVICE.md", "STACK.md",
+		"guides/deploying.md", "guides/hosting.md", "guides/keys.md", "guides/service.md",
+		"guides/other-tools.md#calls-on-a-schedule", "guides/other-tools.md#messages-from-a-broker",
+		"reference/async-api.md", "reference/fwatchdog.md", "reference/fwatchdog-settings.md", "reference/weir-settings.md",
+	} {
+		path, anchor, _ := strings.Cut(link, "#")
+		if page, err := os.ReadFile(filepath.Join(root, "docs", path)); err != nil {
+			t.Error(err)
+		} else if anchor != "" && !hasAnchor(string(page), anchor) {
+			t.Errorf("docs/%s has no heading #%s", path, anchor)
+		}
+	}
+}
+
 // hasAnchor reports whether GitHub gives a heading of the page this anchor, or the page keeps it for a former heading.
 func hasAnchor(page, anchor string) bool {
 	if strings.Contains(page, `<a id="`+anchor+`">`) {

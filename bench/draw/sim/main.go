@@ -31,7 +31,7 @@ type options struct {
 
 func main() {
 	var o options
-	flag.StringVar(&o.docs, "docs", "", "update internals/performance.md and its diagrams in this `directory`")
+	flag.StringVar(&o.docs, "docs", "", "update simulations.md and its diagrams in this `directory`")
 	flag.StringVar(&o.traces, "traces", "", "replay the trace, or the directory of traces, at this `path`")
 	flag.Uint64Var(&o.seed, "seed", 1, "for the start times and the phase of decisions in a replay")
 	flag.StringVar(&o.real, "real", "", "replay the trace in this `file` through the real programs")
@@ -103,7 +103,7 @@ func (o options) publish(d document.Content) error {
 	if o.docs == "" {
 		return nil
 	}
-	return d.Write(filepath.Join(o.docs, "scaling"), filepath.Join(o.docs, "internals/performance.md"))
+	return d.Write(filepath.Join(o.docs, "scaling"), filepath.Join(o.docs, "simulations.md"))
 }
 
 func (o options) checkAgainstReality() error {

@@ -96,7 +96,7 @@ func trickle(interval, length time.Duration) []burst {
 	return all
 }
 
-// scenarios are shown in docs/internals/performance.md, and have bounds in the tests.
+// scenarios are shown in bench/simulations.md, and have bounds in the tests.
 var scenarios = []scenario{
 	{
 		name: "step", title: "Step: ten times the load for five minutes", drawn: true,

@@ -20,8 +20,8 @@ import (
 )
 
 const (
-	diagrams = "../../../docs/scaling"
-	page     = "../../../docs/internals/performance.md"
+	diagrams = "../../scaling"
+	page     = "../../simulations.md"
 )
 
 // simulated has the result of each scenario, calculated once for all tests.
@@ -198,7 +198,7 @@ func TestConstantLoad(t *testing.T) {
 	}
 }
 
-// The diagrams and the table in docs must be those of the current code, and the
+// The diagrams and the table in simulations.md must be those of the current code, and the
 // document must show all diagrams.
 func TestDocument(t *testing.T) {
 	if runtime.GOARCH != "amd64" {
@@ -220,7 +220,7 @@ func TestDocument(t *testing.T) {
 		if got, err := os.ReadFile(path); err != nil || !bytes.Equal(got, want) {
 			t.Errorf("%s is out of date: run make sim (%v)", filepath.Base(path), err)
 		}
-		if path != page && !bytes.Contains(text, []byte("](../scaling/"+filepath.Base(path)+")")) {
+		if path != page && !bytes.Contains(text, []byte("](scaling/"+filepath.Base(path)+")")) {
 			t.Errorf("the document does not show %s", path)
 		}
 	}
