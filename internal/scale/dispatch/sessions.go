@@ -101,7 +101,8 @@ func (r *sessionRouter) refresh(e *fleet.Entry, hold time.Duration, now time.Tim
 
 // chooseHome returns the pod for requests without a tag, or nil. An older process may begin to serve after a younger one, and
 // must not take its clients then. Local replicas have one gateway for life, which remembers its choice. In a cluster, all
-// instances must choose alike, also after a restart, so they wait for the oldest process.
+// instances must choose alike, also after a restart, so they wait for the oldest process. If that takes longer than maxSilence,
+// a younger one has the clients until the oldest serves.
 func (r *sessionRouter) chooseHome(local bool) *endpoint {
 	if p := r.home; local && p != nil && !p.removed && !p.sessions.gone {
 		return p
