@@ -83,6 +83,9 @@ func runOnNewNode() (code int, err error) {
 	if err := n.provide(); err != nil {
 		return 1, err
 	}
+	if _, err := program("traefik/bin/traefik"); err == nil {
+		_, _ = gatewayCRDs() // the node's network has no module proxy; the test that needs them reports a failure
+	}
 	cmd := exec.Command("nsenter", append([]string{"--net=/run/netns/" + n.netns, os.Args[0]}, os.Args[1:]...)...)
 	cmd.Env = append(os.Environ(), envInside+"="+n.dir+":"+n.netns)
 	cmd.Stdout, cmd.Stderr = os.Stdout, os.Stderr

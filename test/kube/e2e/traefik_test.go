@@ -19,9 +19,15 @@ const traefikThrottle = 2 * time.Second
 // its URL. It connects to the addresses in EndpointSlices, and repeats no request.
 func startTraefik(t *testing.T, path string, r *release) string {
 	t.Helper()
+	return startTraefikWith(t, path, r, "kubernetesIngress")
+}
+
+// startTraefikWith is startTraefik for any of Traefik's Kubernetes providers.
+func startTraefikWith(t *testing.T, path string, r *release, provider string) string {
+	t.Helper()
 	address := programtest.FreeAddr(t)
 	cmd := exec.Command(path, "--global.checkNewVersion=false", "--global.sendAnonymousUsage=false",
-		"--entryPoints.web.address="+address, "--providers.kubernetesIngress.namespaces="+r.namespace)
+		"--entryPoints.web.address="+address, "--providers."+provider+".namespaces="+r.namespace)
 	cmd.Dir, cmd.Env = t.TempDir(), []string{"KUBECONFIG=" + r.c.kubeconfig}
 	programtest.Start(t, cmd)
 	return "http://" + address
