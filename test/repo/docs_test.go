@@ -92,10 +92,11 @@ func TestReferencesInDocs(t *testing.T) {
 // TestLinksOfReleasedPrograms checks the pages that released programs, charts and packages name. Never remove an entry.
 func TestLinksOfReleasedPrograms(t *testing.T) {
 	for _, link := range []string{
-		"CONFIG.md", "CONFIG-WEIR.md", "FWATCHDOG.md", "GATEWAY.md", "INSTALL.md", "MACHINE.md", "SERVICE.md", "STACK.md",
+		"CONFIG.md", "CONFIG-WEIR.md", "FWATCHDOG.md", "GATEWAY.md", "INSTALL.md", "KUBERNETES.md", "MACHINE.md", "SERVICE.md", "STACK.md", "TEMPLATES.md",
 		"guides/deploying.md", "guides/hosting.md", "guides/keys.md", "guides/service.md",
 		"guides/other-tools.md#calls-on-a-schedule", "guides/other-tools.md#messages-from-a-broker",
 		"reference/async-api.md", "reference/fwatchdog.md", "reference/fwatchdog-settings.md", "reference/weir-settings.md",
+		"reference/kubernetes.md", "reference/stack.md#build-an-image",
 	} {
 		path, anchor, _ := strings.Cut(link, "#")
 		if page, err := os.ReadFile(filepath.Join(root, "docs", path)); err != nil {
