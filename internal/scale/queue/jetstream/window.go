@@ -19,6 +19,7 @@ const (
 	targetLatency    = time.Second
 	putTargetLatency = 750 * time.Millisecond
 	minPutWindow     = 16
+	intervalSamples  = 8
 )
 
 var errStoreBusy = errors.New("the NATS server is still busy with earlier requests")
@@ -53,8 +54,8 @@ type window struct {
 	waiters list.List // of *windowWaiter
 	// The last response has arrived at answeredAt, for a request that was sent at askedAt.
 	askedAt, answeredAt time.Time
-	// resumedAt is when responses have last begun after a pause. Requests from before it say nothing about the present latency.
-	resumedAt time.Time
+	// interval is a moving average of the time between responses. Unlike their latency, it forgets a pause of the server quickly.
+	interval time.Duration
 }
 
 type windowWaiter struct {
@@ -91,7 +92,7 @@ func (w *window) acquire(ctx context.Context, n int) error {
 		return errors.Join(errStoreBusy, ctx.Err())
 	}
 	// In a long line, each request would otherwise be sent just before its caller gives up.
-	if deadline, ok := ctx.Deadline(); ok && !w.askedAt.Before(w.resumedAt) && time.Until(deadline) < min(2*w.answeredAt.Sub(w.askedAt), attemptTimeout) {
+	if deadline, ok := ctx.Deadline(); ok && time.Until(deadline) < min(2*w.answeredAt.Sub(w.askedAt), 2*time.Duration(w.open)*w.interval, attemptTimeout) {
 		w.free(n)
 		return errStoreBusy
 	}
@@ -107,9 +108,7 @@ func (w *window) release(n int, sentAt time.Time, err error) {
 	defer w.mu.Unlock()
 	now, answered := time.Now(), !isRetryable(err) && !errors.Is(err, context.Canceled)
 	if answered {
-		if now.Sub(w.answeredAt) > w.target {
-			w.resumedAt = now
-		}
+		w.interval += (min(now.Sub(w.answeredAt), w.target) - w.interval) / intervalSamples
 		w.askedAt, w.answeredAt = sentAt, now
 	}
 	switch spare := 1 - now.Sub(sentAt).Seconds()/w.target.Seconds(); {

@@ -92,3 +92,22 @@ func TestOutcomesPassAFloodOfImpatientSubmissions(t *testing.T) {
 		clients.Wait()
 	})
 }
+
+func TestSubmissionsOutlastAPause(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s, back := &Store{conn: &nats.Conn{}, windows: newWindows()}, time.Now().Add(8500*time.Millisecond)
+		d := &serialDisk{perWrite: 100 * time.Microsecond, freeAt: back}
+		var clients sync.WaitGroup
+		for range 600 {
+			clients.Go(func() {
+				// The ping of an attempt waits for a paused server too, so nothing is repeated.
+				ctx, cancel := withTimeout(t.Context())
+				defer cancel()
+				if _, err := attemptIn(ctx, s, s.windows.puts, 1, func(context.Context) (any, error) { return d.write(ctx) }); err != nil {
+					t.Error(err)
+				}
+			})
+		}
+		clients.Wait()
+	})
+}
