@@ -21,8 +21,8 @@ NATS       = ./internal/scale/queue/jetstream
 # The commands that draw diagrams are a module of their own. So is test/kube/cluster.
 DRAW       = bench/draw
 # The tests that wait longest start first.
-SLOWEST    = ./internal/kube ./test/fwatchdog ./cmd/weir $(NATS)
-IN_PROCESS = $(filter-out $(shell $(GO) list -e $(BLACK_BOX) $(NATS)),$(shell $(GO) list -e $(PACKAGES)))
+SLOWEST    = ./internal/kube ./test/fwatchdog ./cmd/weir ./internal/scale/queue $(NATS)
+IN_PROCESS = $(call without,$(BLACK_BOX) $(NATS),$(PACKAGES))
 # The tests of installation. They build for other platforms, and from other directories.
 INSTALL    = ./test/system/install
 IMAGE_TESTS = ^TestImage(OfWeir)?$$
@@ -30,6 +30,9 @@ IMAGE_TESTS = ^TestImage(OfWeir)?$$
 # $(call marked,MARK) is a pattern for the tests with a mark, and $(call only,MARK) has the arguments that run only them.
 marked     = $(or $(shell test/support/marked.sh tests $(1)),$(error no test has the mark //test:$(1)))
 only       = -run '$(call marked,$(1))' $(shell test/support/marked.sh packages $(1))
+NOT_QUICK  = $(IMAGE_TESTS)|$(call marked,idle)|$(call marked,slow)
+# $(call without,PATTERNS,ALL) lists the packages of ALL that PATTERNS do not match.
+without    = $(filter-out $(shell $(GO) list -e $(1)),$(shell $(GO) list -e $(2)))
 # In GOFLAGS, -trimpath also reaches the go commands that tests start.
 TRIMPATH   = GOFLAGS='$(shell $(GO) env GOFLAGS) -trimpath'
 # make check and make lint run vet. bin/kube may have helm and faas-cli.
@@ -58,7 +61,7 @@ PLATFORM  ?= linux/$(shell $(GO) env GOHOSTARCH)
 # The one that e2e-smoke-deps installs, else the one in PATH.
 HELM      ?= $(firstword $(wildcard bin/kube/helm) helm)
 
-.PHONY: help build samples check test test-load test-race test-install test-diagrams browser test-oldest-nats test-cgroup2 test-containers test-interop test-programs soak faults vulncheck lint lint-deps e2e-smoke-deps e2e-deps e2e-smoke e2e e2e-long e2e-nodes cluster-test bench bench-deps sweep plots sim fuzz run image image-weir kube-install kube-images deb release-snapshot release-check deploy docs tidy screenshot clean
+.PHONY: help build samples check test prebuild test-slow test-load test-race test-install test-diagrams browser test-oldest-nats test-cgroup2 test-containers test-interop test-programs soak faults vulncheck lint lint-deps e2e-smoke-deps e2e-deps e2e-smoke e2e e2e-long e2e-nodes cluster-test bench bench-deps sweep plots sim fuzz run image image-weir kube-install kube-images deb release-snapshot release-check deploy docs tidy screenshot clean
 
 help:
 	@awk -F ':.*## ' '/^##@ / {print "\n" substr($$0, 5)} /^[a-z0-9-]+:.*## / {printf "  %-17s %s\n", $$1, $$2}' $(MAKEFILE_LIST)
@@ -94,15 +97,19 @@ run: ## Start weir with three sample functions, all at zero, and print the URLs 
 	@exec env WEIR_PROVIDER=local WEIR_STACK=testdata/stack.yaml WEIR_DATA_DIR=bin/data WEIR_LISTEN=127.0.0.1:8080 WEIR_METRICS_LISTEN=127.0.0.1:8082 \
 	  WEIR_DASHBOARD_LISTEN=127.0.0.1:8083 bin/weir-local </dev/null
 
-check: ## Vet the code and run the quick tests: under a minute, for every change
+check: ## Vet the code and run the quick tests of single packages: under a minute once Go's cache is warm
 	$(VET) $(PACKAGES)
-	CGO_ENABLED=0 $(TRIMPATH) $(GO) test -short -vet=off -ldflags=-w -p 4 -parallel 8 $(PACKAGES) # without debug information, linking is faster
-	cd $(DRAW) && $(VET) ./... && $(TEST_PLAIN) -short ./...
+	@$(call summarize,$(TEST_PLAIN) -json -short -skip '$(NOT_QUICK)' $(call without,./cmd/... ./test/fwatchdog ./test/bodies ./test/kube/... ./test/system/... ./bench/...,$(PACKAGES)))
 
-test: ## Run the tests, and say which were skipped; needs only Go and git
-	@echo 'Testing takes a few minutes. make help lists the tests that have their own targets.'
-	@$(call summarize,$(API_SERVER) $(TEST_PLAIN) -json -skip '$(IMAGE_TESTS)|$(call marked,idle)' $(filter-out $(shell $(GO) list -e $(INSTALL)),$(shell $(GO) list -e $(SLOWEST) $(PACKAGES))) \
-	  && cd test/kube/cluster && $(TEST_PLAIN) -json .)
+test: prebuild ## Run the quick tests, also of both built programs, and say which were skipped; needs only Go and git
+	@$(call summarize,$(API_SERVER) $(TEST_PLAIN) -json -skip '$(NOT_QUICK)' $(call without,$(INSTALL),$(SLOWEST) $(PACKAGES)))
+	@echo 'make test-slow runs the slow tests. make help lists the other targets.'
+
+# Compiles the programs that tests start, and the tests themselves. Only linking the tests is left for later.
+prebuild:
+	@echo 'Building the tests and their programs; the first time this takes a minute or two.'
+	@CGO_ENABLED=0 $(TRIMPATH) $(GO) run ./test/support/prebuild github.com/nats-io/nats-server/v2 test/bodies/testdata/server test/kube/e2e/functions/worker
+	@GOGC=400 CGO_ENABLED=0 $(GO) list -trimpath -test -export $(PACKAGES) >/dev/null
 
 lint: ## Check Go, JavaScript, Python, shell and the workflows; after make lint-deps
 	.ci/lint/run.sh
@@ -135,6 +142,10 @@ define build-image
 endef
 
 ##@ More tests
+
+test-slow: prebuild ## Run the tests that make test leaves out because they take seconds each
+	@$(call summarize,$(API_SERVER) $(TEST_PLAIN) -json -run '$(call marked,slow)' $(SLOWEST) $(shell test/support/marked.sh packages slow) \
+	  && cd test/kube/cluster && $(TEST_PLAIN) -json .)
 
 test-load: ## Run the tests that need an idle machine, such as floods and network partitions
 	@$(call summarize,$(TEST_PLAIN) -json -p 1 $(call only,idle))
@@ -192,7 +203,7 @@ bin/streamlit/bin/streamlit: test/system/programs/testdata/streamlit.yml
 soak: ## Run the load, crash and random tests with many rounds; over an hour on two cores, before a release and after changes of concurrent code
 	SOAK=1 $(API_SERVER) $(TEST_RACE) -count=1 -timeout 3h -skip '$(call marked,model)' $(IN_PROCESS)
 	SOAK=1 $(TEST_PLAIN) -count=1 -timeout 3h $(call only,model)
-	@# With the race detector, NATS can exceed the timeout for a message of 8 MiB. make test runs that test.
+	@# With the race detector, NATS can exceed the timeout for a message of 8 MiB. make test-slow runs that test.
 	SOAK=1 $(TEST_RACE) -count=1 -timeout 3h -skip TestStoreEmbedded/Sizes $(NATS)
 	SOAK=1 $(TEST_PLAIN) -count=1 -timeout 3h -skip '$(call marked,idle)' $(BLACK_BOX)
 	SOAK=1 $(TEST_PLAIN) -count=1 -timeout 3h -p 1 $(call only,idle)
@@ -320,9 +331,9 @@ sweep: ## Measure the curves of docs/internals/performance.md anew; 8 minutes, a
 	$(GO) run ./bench -sweep docs/backpressure
 	$(MAKE) plots
 
-sim: ## Simulate the autoscaler and update docs/internals/performance.md; TRACES=DIR also replays recorded requests
+sim: ## Simulate the autoscaler and update bench/simulations.md; TRACES=DIR also replays recorded requests
 	$(GO) build -C $(DRAW) -trimpath -o ../../bin/sim ./sim
-	bin/sim -docs docs $(if $(TRACES),-traces "$(TRACES)")
+	bin/sim -docs bench $(if $(TRACES),-traces "$(TRACES)")
 
 ##@ Generated files
 

@@ -20,9 +20,6 @@ import (
 //
 //test:idle
 func TestOpenLoad(t *testing.T) {
-	if testing.Short() {
-		t.Skip("waits for a timeout of 2 s")
-	}
 	t.Parallel()
 	const (
 		good = iota
@@ -94,9 +91,6 @@ func TestOpenLoad(t *testing.T) {
 
 // Requests that find all connections busy are counted as unsent.
 func TestOpenLoadWithFewConnections(t *testing.T) {
-	if testing.Short() {
-		t.Skip("waits for a timeout of 2 s")
-	}
 	t.Parallel()
 	var served atomic.Int64
 	server := httptest.NewServer(http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) {

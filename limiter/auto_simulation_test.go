@@ -91,9 +91,6 @@ var autoCases = []autoCase{
 
 //test:model
 func TestAutoLimitComparedWithFixedLimits(t *testing.T) {
-	if testing.Short() {
-		t.Skip("simulates minutes of load")
-	}
 	for _, c := range autoCases {
 		t.Run(c.name, func(t *testing.T) {
 			if c.best == 0 {
@@ -165,9 +162,6 @@ func (r results) meets(best results) bool {
 // With a wait queue, requests wait under any limit. AutoLimit must not raise or lower
 // the limit endlessly because of that.
 func TestAutoLimitBehindWaitQueue(t *testing.T) {
-	if testing.Short() {
-		t.Skip("simulates a minute of load")
-	}
 	synctest.Test(t, func(t *testing.T) {
 		const clients = 50
 		l := limiter.New(0, clients)

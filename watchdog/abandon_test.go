@@ -161,6 +161,7 @@ func TestAbandonedKeepsSlot(t *testing.T) {
 	}
 }
 
+//test:slow
 func TestAbandonedByTimeout(t *testing.T) {
 	for _, c := range []struct{ env, header string }{
 		{"exec_timeout=1s", "A: b"}, {"write_timeout=1s", "A: b"}, {"exec_timeout=0", "X-Timeout: 1s"},

@@ -312,6 +312,8 @@ func TestQueueIsServedInOrder(t *testing.T) {
 
 // The handler receives the complete body, even if parts of it arrive before, at the same
 // time as, and after the request gets its slot.
+//
+//test:slow
 func TestBodyThatArrivesInPieces(t *testing.T) {
 	t.Parallel()
 	for seed := range uint64(programtest.Rounds(8, 30, 2000)) {
@@ -714,6 +716,8 @@ func TestBodyTimesOutBeforeTheQueue(t *testing.T) {
 
 // If the handler does not read the complete body, the rest is never served as a request:
 // either the next request is served correctly or the connection is closed.
+//
+//test:slow
 func TestBodyThatTheHandlerDoesNotRead(t *testing.T) {
 	t.Parallel()
 	long := unique(1 << 20)

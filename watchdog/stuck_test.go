@@ -6,6 +6,7 @@ import (
 	"github.com/weir-run/weir/internal/base/contract"
 )
 
+//test:slow
 func TestStuck(t *testing.T) {
 	t.Parallel()
 	for name, c := range map[string]struct {

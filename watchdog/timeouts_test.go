@@ -129,8 +129,8 @@ func (i *instance) pacedRequest(lines int, pause time.Duration, upload int, head
 	return fmt.Sprintf("%d %s", resp.StatusCode, body), resp.Header
 }
 
+//test:slow
 func TestTimeoutsInEveryMode(t *testing.T) {
-	programtest.SkipIfShort(t)
 	t.Parallel()
 	const async = contract.HeaderAsyncTimeout + ": 1h\r\n"
 	for _, c := range []struct {
@@ -193,7 +193,6 @@ func TestTimeoutsInEveryMode(t *testing.T) {
 
 // A client that stops reading loses its slot after client_timeout, not after a multiple of it.
 func TestClientTimeoutIsOnTime(t *testing.T) {
-	programtest.SkipIfShort(t)
 	t.Parallel()
 	dir := t.TempDir()
 	if err := os.WriteFile(filepath.Join(dir, "long"), nil, 0o600); err != nil {

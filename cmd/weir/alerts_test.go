@@ -37,6 +37,8 @@ func checkAlerts(t *testing.T, name string, series map[string]string, checks []m
 }
 
 // promtool evaluates the alerts and the panel Errors for 20 minutes of metrics, with their real windows and delays.
+//
+//test:slow
 func TestAlertsFireOnlyForFaults(t *testing.T) {
 	t.Parallel()
 	const (
@@ -95,11 +97,10 @@ func TestAlertsFireOnlyForFaults(t *testing.T) {
 
 // Three alerts report single events, whose counters do not exist before the first one. In each case,
 // something happens in minute 70, when the events of minute 0 are too old for all three.
+//
+//test:slow
 func TestScrapeGapRepeatsNoAlert(t *testing.T) {
 	t.Parallel()
-	if testing.Short() {
-		t.Skip("promtool needs several seconds")
-	}
 	const (
 		steady, oneFailure = "1x220", "1x69 0 1x149"
 		target             = `job="weir",instance="a"`

@@ -311,11 +311,12 @@ func crashSteps() []string {
 // crashRounds is the number of processes that a test kills.
 func crashRounds(t testing.TB) int {
 	t.Helper()
-	programtest.SkipIfShort(t)
 	return programtest.Rounds(0, 3, 200)
 }
 
 // TestKilledInstances kills weir while it stores calls in WEIR_DATA_DIR.
+//
+//test:slow
 func TestKilledInstances(t *testing.T) {
 	t.Parallel()
 	rounds := crashRounds(t)
@@ -360,6 +361,8 @@ func (c *crashTest) killWeir(p *program, crash *crasher, step string) {
 }
 
 // TestKilledNats kills a NATS server and weir alternately.
+//
+//test:slow
 func TestKilledNats(t *testing.T) {
 	t.Parallel()
 	rounds := crashRounds(t)
@@ -396,6 +399,8 @@ func TestKilledNats(t *testing.T) {
 }
 
 // TestKilledPods kills a fwatchdog and a handler alternately.
+//
+//test:slow
 func TestKilledPods(t *testing.T) {
 	t.Parallel()
 	rounds := crashRounds(t)

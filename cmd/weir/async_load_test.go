@@ -135,7 +135,6 @@ func handlerTime(all []entry) (sum time.Duration) {
 //test:idle
 func TestAsyncUsesAllSlots(t *testing.T) {
 	t.Parallel()
-	programtest.SkipIfShort(t)
 	const calls, slots = 30, 5
 	requests := newRequestLog(t)
 	p := startAsync(t, "functions:\n"+loggingFunction(t, "slow", requests, []string{"max_inflight: 5"}, []string{`weir/max: "1"`}))
@@ -164,7 +163,6 @@ func TestAsyncUsesAllSlots(t *testing.T) {
 //test:idle
 func TestBacklogScalesUp(t *testing.T) {
 	t.Parallel()
-	programtest.SkipIfShort(t)
 	const calls, maxReplicas, perReplica = 500, 20, 4 * .9
 	requests := newRequestLog(t)
 	p := startAsync(t, "functions:\n"+loggingFunction(t, "many", requests, []string{"max_inflight: 5"},
@@ -219,7 +217,6 @@ func TestBacklogScalesUp(t *testing.T) {
 //test:idle
 func TestBacklogsAreIndependent(t *testing.T) {
 	t.Parallel()
-	programtest.SkipIfShort(t)
 	const calls = 50
 	backlog := programtest.Rounds(100, 2000, 10_000)
 	blocked, requests := newRequestLog(t), newRequestLog(t)
@@ -260,9 +257,10 @@ func newDisk(t testing.TB, size string) string {
 
 // TestFullDisk: while the disk is full, calls get 503. Accepted calls are processed, and
 // then there is space for new ones.
+//
+//test:slow
 func TestFullDisk(t *testing.T) {
 	t.Parallel()
-	programtest.SkipIfShort(t)
 	disk, requests := newDisk(t, "128m"), newRequestLog(t)
 	p := startLocal(t, "functions:\n"+loggingFunction(t, "slow", requests, []string{"max_inflight: 1"}, append([]string{`weir/max: "1"`}, fastRetries...)),
 		"WEIR_DATA_DIR="+filepath.Join(disk, "data"), "WEIR_ASYNC_RESULT_SIZE=1Ki")

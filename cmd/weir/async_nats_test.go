@@ -36,9 +36,10 @@ func newNatsIn(t testing.TB, dir, name, config string) *natsServer {
 
 // TestNatsUnavailable: calls get 503 while the server of WEIR_NATS_URL is down, and are
 // accepted as soon as it runs.
+//
+//test:slow
 func TestNatsUnavailable(t *testing.T) {
 	t.Parallel()
-	programtest.SkipIfShort(t)
 	nats := newNats(t, "single", "")
 	nats.Kill()
 	requests := newRequestLog(t)

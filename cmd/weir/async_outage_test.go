@@ -11,8 +11,9 @@ import (
 )
 
 // A function works, fails for a while, and works again. Users see why its calls wait, and none is lost.
+//
+//test:slow
 func TestOutageIsShownAndLosesNoCall(t *testing.T) {
-	programtest.SkipIfShort(t)
 	t.Parallel()
 	const (
 		waiting = `weir_async_retries_waiting{function_name="f.default"}`

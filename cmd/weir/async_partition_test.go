@@ -20,7 +20,6 @@ import (
 //test:idle
 func TestLedgerSurvivesWipeAndPartition(t *testing.T) {
 	t.Parallel()
-	programtest.SkipIfShort(t)
 	nats := newDivisibleCluster(t)
 	nats.waitForEachOther() // NATS can forget a replica that is added later
 	c := newCrashTest(t)

@@ -67,9 +67,10 @@ func TestAsyncRequest(t *testing.T) {
 }
 
 // TestRetryTimes: attempts follow the retry settings of the function.
+//
+//test:slow
 func TestRetryTimes(t *testing.T) {
 	t.Parallel()
-	programtest.SkipIfShort(t)
 	requests := newRequestLog(t)
 	p := startAsync(t, "functions:\n"+
 		loggingFunction(t, "four", requests, nil, []string{`com.openfaas.retry.min_wait: "600ms"`, `com.openfaas.retry.max_wait: "2s"`,
@@ -125,7 +126,6 @@ func TestRetryTimes(t *testing.T) {
 // one ends.
 func TestCancel(t *testing.T) {
 	t.Parallel()
-	programtest.SkipIfShort(t)
 	requests := newRequestLog(t)
 	p := startAsync(t, "functions:\n"+loggingFunction(t, "one", requests, []string{"max_inflight: 1"}, []string{`weir/max: "1"`}))
 	running := p.submitAccepted("one?ms=600000", "")
@@ -166,7 +166,6 @@ func TestCancel(t *testing.T) {
 }
 
 func TestAsyncShutdownTimeout(t *testing.T) {
-	programtest.SkipIfShort(t)
 	t.Parallel()
 	requests := newRequestLog(t)
 	p := startAsync(t, "functions:\n"+loggingFunction(t, "echo", requests, nil, fastRetries), "WEIR_SHUTDOWN_TIMEOUT=1s")
@@ -185,7 +184,6 @@ func TestAsyncShutdownTimeout(t *testing.T) {
 
 func TestDeadLetters(t *testing.T) {
 	t.Parallel()
-	programtest.SkipIfShort(t)
 	requests := newRequestLog(t)
 	oneAttempt := append([]string{`weir/retry-attempts: "1"`}, fastRetries[:2]...)
 	p := startAsync(t, "functions:\n"+loggingFunction(t, "failing", requests, nil, oneAttempt)+loggingFunction(t, "other", requests, nil, oneAttempt))
@@ -235,9 +233,10 @@ func TestDeadLetters(t *testing.T) {
 }
 
 // TestCallbacks: a callback is retried, and one to weir itself is an asynchronous call.
+//
+//test:slow
 func TestCallbacks(t *testing.T) {
 	t.Parallel()
-	programtest.SkipIfShort(t)
 	requests := newRequestLog(t)
 	type callback struct {
 		header http.Header
@@ -290,8 +289,9 @@ func TestCallbacks(t *testing.T) {
 }
 
 // TestInvalidAsyncRequests: the response says what is wrong, and no handler runs.
+//
+//test:slow
 func TestInvalidAsyncRequests(t *testing.T) {
-	programtest.SkipIfShort(t)
 	t.Parallel()
 	requests := newRequestLog(t)
 	p := startAsync(t, "functions:\n"+loggingFunction(t, "echo", requests, nil, nil), "WEIR_ASYNC_MAX_BODY=64Ki")

@@ -35,9 +35,10 @@ func openKeyboard(t *testing.T) (keyboard, stdin *os.File) {
 }
 
 // The answer applies to the calls of the question, not to those that arrive while the user thinks.
+//
+//test:slow
 func TestCancelAllAndDeleteAllAskFirst(t *testing.T) {
 	t.Parallel()
-	programtest.SkipIfShort(t)
 	keyboard, stdin := openKeyboard(t)
 	p, c := startBacklog(t)
 	run := func(line, question string, meanwhile func(), answer string, code int, want string) {

@@ -7,7 +7,6 @@ import (
 	"testing"
 
 	"github.com/weir-run/weir/internal/scale/queue"
-	"github.com/weir-run/weir/test/support/programtest"
 )
 
 // startBacklog starts weir with the functions f and other, which run one call at a time. Status 500 is retried after
@@ -31,9 +30,9 @@ func (p *program) waitOutput(c terminal, line, pattern string) {
 	p.Until("weir "+line+" shows "+pattern, func() bool { return regexp.MustCompile("(?m)" + pattern).MatchString(c.run(line, 0)) })
 }
 
+//test:slow
 func TestStatusShowsProgress(t *testing.T) {
 	t.Parallel()
-	programtest.SkipIfShort(t)
 	p, c := startBacklog(t)
 	p.submitAndWait("other?status=400", "", queue.StateFailed)
 	p.submitAndWait("f?status=400", "", queue.StateFailed)
@@ -47,6 +46,7 @@ func TestStatusShowsProgress(t *testing.T) {
 	c.run("status f -o json", 0, `"calls": \{\s+"queued": 5,`, `"secondsLeft": \d`)
 }
 
+//test:slow
 func TestShowHasTheRequestBehindThePassword(t *testing.T) {
 	t.Parallel()
 	p, c := startBacklog(t)
@@ -67,9 +67,9 @@ func TestShowHasTheRequestBehindThePassword(t *testing.T) {
 	c.run("calls show "+p.submitAccepted("f", "\x00\xff"), 0, `^Request body: +2 bytes, not text`)
 }
 
+//test:slow
 func TestCancelAllAndDeleteAll(t *testing.T) {
 	t.Parallel()
-	programtest.SkipIfShort(t)
 	p, c := startBacklog(t)
 	otherDead := p.submitAndWait("other?status=400", "", queue.StateFailed)
 	otherRunning := p.submitAndWait("other?ms=600000", "", queue.StateRunning)

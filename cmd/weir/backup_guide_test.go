@@ -27,6 +27,7 @@ func (p *program) runBackupCommands(t *testing.T, text string) {
 	}
 }
 
+//test:slow
 func TestBackupGuideRestoresCallsResultsAndDeadLetters(t *testing.T) {
 	t.Parallel()
 	p := newProject(t)

@@ -7,6 +7,7 @@ import (
 	"testing"
 )
 
+//test:slow
 func TestCutCallbackIsLoggedAndShown(t *testing.T) {
 	t.Parallel()
 	receiver := httptest.NewServer(http.HandlerFunc(func(http.ResponseWriter, *http.Request) {}))

@@ -47,7 +47,6 @@ func roomEntry(name, arguments, sleep string, annotations ...string) string {
 
 // startLimited runs weir in a cgroup.
 func startLimited(t *testing.T, mib int64, stack string) (p *program, kills func() int) {
-	programtest.SkipIfShort(t)
 	if programtest.Race || programtest.RaceFwatchdog {
 		t.Skip("the race detector takes too much memory")
 	}
@@ -67,6 +66,7 @@ func startLimited(t *testing.T, mib int64, stack string) (p *program, kills func
 	}
 }
 
+//test:slow
 func TestMoreProgramsThanFit(t *testing.T) {
 	t.Parallel()
 	stack := roomEntry("f", "99", "hibernate", scaledToZero...)
@@ -98,6 +98,7 @@ func TestMoreProgramsThanFit(t *testing.T) {
 // At the first start of weir, no size is known yet. A launcher stays small for a while before it runs the program.
 //
 //test:race-soak
+//test:slow
 func TestFirstStartsTakeTurns(t *testing.T) {
 	t.Parallel()
 	for name, launcher := range map[string]string{
@@ -138,6 +139,8 @@ func (p *program) startGet(path string) (wait func() int) {
 }
 
 // The size of f is unknown, so it gets one attempt. The kernel would usually kill the larger one.
+//
+//test:slow
 func TestRefusalNamesTheHolder(t *testing.T) {
 	t.Parallel()
 	p, _ := startLimited(t, 300, roomEntry("holder", "170", "stop")+roomEntry("f", "150", "stop", scaledToZero...))
@@ -160,6 +163,8 @@ func (p *program) wantQuietStops(t *testing.T) {
 }
 
 // The pauses between its requests are shorter than the quiet time.
+//
+//test:slow
 func TestPolledProgramGivesWayAfterAQuietTime(t *testing.T) {
 	t.Parallel()
 	p, _ := startLimited(t, 300, roomEntry("a", "150", "stop", scaledToZero...)+roomEntry("b", "150", "stop", scaledToZero...))
@@ -177,6 +182,7 @@ func TestPolledProgramGivesWayAfterAQuietTime(t *testing.T) {
 }
 
 //test:race-soak
+//test:slow
 func TestBusyMemberOfAGroupTakesTurns(t *testing.T) {
 	t.Parallel()
 	member := append([]string{"weir/group: gpu"}, scaledToZero...)

@@ -72,6 +72,7 @@ func catFunction(name string, lines ...string) string {
 		"    annotations:\n      weir/zero: \"true\"\n      weir/max: \"3\"\n      weir/min: many\n"
 }
 
+//test:slow
 func TestStatusWakeAndScale(t *testing.T) {
 	t.Parallel()
 	p := startLocal(t, "functions:\n"+catFunction("hello")+catFunction("shop", "    namespace: team")+
@@ -109,6 +110,7 @@ func TestWakeSaysWhyFunctionDoesNotStart(t *testing.T) {
 	c.run("status broken", 0, `^ +last exit: .*exit status 3`, `^ {6}[^|]*boom$`, `^ {6}[^|]*a \| b$`)
 }
 
+//test:slow
 func TestCommandsFindLocalInstances(t *testing.T) {
 	t.Parallel()
 	home := t.TempDir()
@@ -166,6 +168,7 @@ func TestInstanceWithoutHome(t *testing.T) {
 	newTerminal(t, t.TempDir(), "WEIR_DATA_DIR="+filepath.Join(p.Dir, "data")).run("status", 0, `^hello`)
 }
 
+//test:slow
 func TestCommandsReachRemoteWeir(t *testing.T) {
 	t.Parallel()
 	p := startLocal(t, "functions:\n"+catFunction("hello"))
@@ -205,6 +208,7 @@ func TestCommandsReachRemoteWeir(t *testing.T) {
 	c.run("status --url "+programtest.FreeAddr(t), 1, `nothing listens`, `port-forward`)
 }
 
+//test:slow
 func TestLogsCommand(t *testing.T) {
 	t.Parallel()
 	p := startLocal(t, "functions:\n"+catFunction("hello")+catFunction("other"))
@@ -230,9 +234,9 @@ func TestLogsCommand(t *testing.T) {
 	}
 }
 
+//test:slow
 func TestCallsCommand(t *testing.T) {
 	t.Parallel()
-	programtest.SkipIfShort(t)
 	p := startAsync(t, "functions:\n"+catFunction("hello")+loggingFunction(t, "job", newRequestLog(t), nil, []string{`weir/retry-attempts: "1"`}))
 	done, failed, running := p.submitAccepted("hello", "the result\x1b\n"), p.submitAccepted("job?status=500", ""), p.submitAccepted("job?ms=600000", "")
 	p.waitEnded(done)

@@ -27,6 +27,7 @@ func runArguments(t *testing.T, args ...string) (exitCode int, stdout, stderr st
 	return cmd.ProcessState.ExitCode(), out.String(), log.String()
 }
 
+//test:slow
 func TestCommands(t *testing.T) {
 	t.Parallel()
 	for _, c := range []struct {
@@ -79,6 +80,8 @@ func TestCommands(t *testing.T) {
 }
 
 // TestHelpStandsAlone: an installed program comes without docs/.
+//
+//test:slow
 func TestHelpStandsAlone(t *testing.T) {
 	t.Parallel()
 	_, help, _ := runArguments(t, "help")

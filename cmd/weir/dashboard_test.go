@@ -42,6 +42,7 @@ func TestDashboardAccess(t *testing.T) {
 	p.request("POST", "/wake-function/f", "", login, script, "Origin: http://"+addr).check(t, http.StatusNoContent)
 }
 
+//test:slow
 func TestListAsyncCalls(t *testing.T) {
 	t.Parallel()
 	stopped := []string{`weir/stopped: "true"`}

@@ -56,6 +56,7 @@ func (p *program) expectAppEndedFirst() {
 }
 
 //test:race-soak
+//test:slow
 func TestDependenciesOutlastTheirDependent(t *testing.T) {
 	t.Parallel()
 	p := startChain(t, "2s")
@@ -73,6 +74,7 @@ func TestDependenciesOutlastTheirDependent(t *testing.T) {
 }
 
 //test:race-soak
+//test:slow
 func TestShutdownStopsDependenciesLast(t *testing.T) {
 	t.Parallel()
 	p := startChain(t, "10m")
@@ -97,6 +99,7 @@ http.server.HTTPServer(("127.0.0.1", int(os.environ["PORT"])), H).serve_forever(
 `
 
 //test:race-soak
+//test:slow
 func TestDirectClientOfASleeperWaitsForDependencies(t *testing.T) {
 	t.Parallel()
 	db := strconv.Itoa(programtest.FreePort(t))

@@ -20,7 +20,6 @@ type heldCall struct {
 }
 
 func startHeldCall(t *testing.T, environment []string, annotations ...string) *heldCall {
-	programtest.SkipIfShort(t)
 	t.Parallel()
 	c := &heldCall{requests: newRequestLog(t), gate: filepath.Join(t.TempDir(), "gate")}
 	c.program = startAsync(t, "functions:\n"+loggingFunction(t, "f", c.requests, environment, annotations), "WEIR_SHUTDOWN_TIMEOUT=10m")
@@ -69,6 +68,7 @@ func (c *heldCall) waitDraining() {
 
 var secondVersion = []string{"VERSION: two"}
 
+//test:slow
 func TestNewVersionServesBesideAnOldCall(t *testing.T) {
 	c := startHeldCall(t, nil)
 	old := c.pidOf(c.id)
@@ -83,6 +83,7 @@ func TestNewVersionServesBesideAnOldCall(t *testing.T) {
 	c.Until("the old version ends", func() bool { return c.Processes("requestlog")[old] == "" })
 }
 
+//test:slow
 func TestOldVersionServesWhileTheNewOneWaitsForItsCall(t *testing.T) {
 	for _, annotation := range []string{`weir/max: "1"`, "weir/group: gpu"} {
 		t.Run(annotation[5:8], func(t *testing.T) {
@@ -106,6 +107,7 @@ func TestOldVersionServesWhileTheNewOneWaitsForItsCall(t *testing.T) {
 	}
 }
 
+//test:slow
 func TestDrainingReplicaIsUsedAgain(t *testing.T) {
 	c := startHeldCall(t, nil, `weir/max: "1"`)
 	c.reload(nil, `weir/max: "1"`, `weir/stopped: "true"`)
@@ -118,6 +120,7 @@ func TestDrainingReplicaIsUsedAgain(t *testing.T) {
 	c.finish(1)
 }
 
+//test:slow
 func TestCallThatShutdownTimeoutCutsRunsAgain(t *testing.T) {
 	const oneAttempt = `weir/retry-attempts: "1"`
 	c := startHeldCall(t, []string{"shutdown_timeout: 100ms"}, oneAttempt)
@@ -126,6 +129,7 @@ func TestCallThatShutdownTimeoutCutsRunsAgain(t *testing.T) {
 	c.finish(2)
 }
 
+//test:slow
 func TestStoppingWeirServesUntilItsCallsHaveEnded(t *testing.T) {
 	c := startHeldCall(t, nil)
 	c.Signal(syscall.SIGTERM)
@@ -143,6 +147,7 @@ func TestStoppingWeirServesUntilItsCallsHaveEnded(t *testing.T) {
 	c.finish(1)
 }
 
+//test:slow
 func TestCtrlCClosesThePortBesideACall(t *testing.T) {
 	c := startHeldCall(t, nil)
 	c.Signal(syscall.SIGINT)
@@ -172,6 +177,7 @@ func (c *heldCall) holdRequest(id string) (finish func()) {
 	}
 }
 
+//test:slow
 func TestOldVersionFinishesARequestThatItTookWhileItDrained(t *testing.T) {
 	c := startHeldCall(t, nil, `weir/max: "1"`)
 	old := c.pidOf(c.id)
@@ -187,6 +193,7 @@ func TestOldVersionFinishesARequestThatItTookWhileItDrained(t *testing.T) {
 	c.Until("the new version serves", func() bool { return c.pidOfRequest() != old })
 }
 
+//test:slow
 func TestOldVersionGetsNoOverflowOfTheNewOne(t *testing.T) {
 	c := startHeldCall(t, nil, `weir/max: "2"`)
 	c.reload([]string{"max_inflight: 1"}, `weir/max: "2"`)
@@ -204,6 +211,7 @@ func TestOldVersionGetsNoOverflowOfTheNewOne(t *testing.T) {
 }
 
 //test:race-soak
+//test:slow
 func TestDependencyWorksAsBeforeWhileItsDependentDrains(t *testing.T) {
 	c := startHeldCall(t, nil)
 	load := func(environment []string, others string) {

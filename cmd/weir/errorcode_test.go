@@ -9,6 +9,8 @@ import (
 )
 
 // TestErrorCodesOnAllPorts spells the codes out, because programs of others read them.
+//
+//test:slow
 func TestErrorCodesOnAllPorts(t *testing.T) {
 	t.Parallel()
 	dashboardAddr := programtest.FreeAddr(t)

@@ -32,6 +32,7 @@ func startFailingScript(t *testing.T, environment string) submitTest {
 	return submitTest{terminal: newTerminal(t, p.Dir), weir: p}
 }
 
+//test:slow
 func TestOwnerSeesWhyEachRecordFailed(t *testing.T) {
 	for name, c := range map[string]struct{ environment, reason string }{
 		"streaming":      {"", "answered 500: exit status 3"},
@@ -57,6 +58,7 @@ func TestOwnerSeesWhyEachRecordFailed(t *testing.T) {
 	}
 }
 
+//test:slow
 func TestTimeoutAfterOutputIsNamed(t *testing.T) {
 	t.Parallel()
 	s := startFailingScript(t, "exec_timeout: 1s")

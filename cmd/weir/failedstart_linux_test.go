@@ -27,6 +27,7 @@ func (p *program) scaleToZero(name string) {
 
 const growsAndExits = `exec python3 -S -c 'import time; heap = b"x" * (150 << 20); time.sleep(1); exit(1)'`
 
+//test:slow
 func TestNothingSleepsForAProgramThatCannotStart(t *testing.T) {
 	t.Parallel()
 	for name, script := range map[string]string{
@@ -47,6 +48,7 @@ func TestNothingSleepsForAProgramThatCannotStart(t *testing.T) {
 	}
 }
 
+//test:slow
 func TestRepairedProgramGetsRoom(t *testing.T) {
 	t.Parallel()
 	for name, c := range map[string]struct {

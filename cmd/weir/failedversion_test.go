@@ -37,6 +37,7 @@ func (p *program) showsFailedVersion(name string) bool {
 	return strings.Contains(p.get("/system/function/"+name).text, "the new version does not")
 }
 
+//test:slow
 func TestUpShowsFailedVersion(t *testing.T) {
 	t.Parallel()
 	p := startUp(t)
@@ -80,6 +81,7 @@ func TestDashboardShowsFailedVersion(t *testing.T) {
 	})
 }
 
+//test:slow
 func TestOnlyAVersionThatNeverStartedHasFailed(t *testing.T) {
 	t.Parallel()
 	stack := func(version, limit string) string {

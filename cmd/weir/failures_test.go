@@ -6,6 +6,7 @@ import (
 	"testing"
 )
 
+//test:slow
 func TestStatusShowsFailures(t *testing.T) {
 	t.Parallel()
 	p := startAsync(t, "functions:\n"+loggingFunction(t, "f", newRequestLog(t), nil, scaledToZero)+catFunction("unused"))

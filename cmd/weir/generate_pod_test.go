@@ -10,6 +10,7 @@ import (
 	"github.com/weir-run/weir/test/support/programtest"
 )
 
+//test:slow
 func TestGenerateGPUsAndServiceAccount(t *testing.T) {
 	t.Parallel()
 	for _, c := range []struct {
@@ -36,6 +37,8 @@ func TestGenerateGPUsAndServiceAccount(t *testing.T) {
 }
 
 // TestKustomizeAddsVolume runs the example of the docs, for a function that also has a namespace and a secret.
+//
+//test:slow
 func TestKustomizeAddsVolume(t *testing.T) {
 	t.Parallel()
 	kubectl, err := exec.LookPath(filepath.Join(os.Getenv("WEIR_KUBE_BIN"), "kubectl"))

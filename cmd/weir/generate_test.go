@@ -58,6 +58,7 @@ func TestGenerate(t *testing.T) {
 	}
 }
 
+//test:slow
 func TestGenerateOptions(t *testing.T) {
 	t.Parallel()
 	for _, c := range []struct{ args, want, unwanted string }{
@@ -123,6 +124,8 @@ func TestGenerateKeepsFprocessOfEnvironment(t *testing.T) {
 }
 
 // TestGenerateErrors: after an error, nothing is printed that kubectl could apply.
+//
+//test:slow
 func TestGenerateErrors(t *testing.T) {
 	t.Parallel()
 	const head = "provider: {name: openfaas}\n"

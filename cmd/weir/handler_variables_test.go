@@ -22,6 +22,7 @@ func TestHandlerKnowsGatewayAndName(t *testing.T) {
 	p.get("/function/own").check(t, http.StatusOK, "WEIR_GATEWAY_URL=http://127.0.0.1:1\n", "OPENFAAS_NAME=\n")
 }
 
+//test:slow
 func TestRunTellsGatewayAndName(t *testing.T) {
 	t.Parallel()
 	p := newRun(t, "--mode", "streaming", "env")

@@ -7,6 +7,7 @@ import (
 	"github.com/weir-run/weir/internal/scale/queue"
 )
 
+//test:slow
 func TestCallThatHasTimedOutIsRetriedWhenItsSlotIsFree(t *testing.T) {
 	c := startHeldCall(t, []string{"max_inflight: 2", "hide_disconnect: true", "WATCHDOG_EXEC_TIMEOUT: 3s"}, `weir/retry-min-wait: "50ms"`)
 	c.waitCall(c.id, "waits", func(call queue.Call) bool { return strings.Contains(call.Reason, "still holds its slot") })

@@ -10,8 +10,6 @@ import (
 	"strings"
 	"syscall"
 	"testing"
-
-	"github.com/weir-run/weir/test/support/programtest"
 )
 
 // counterServer counts requests in its memory, and prints the count at SIGTERM.
@@ -33,7 +31,6 @@ http.server.HTTPServer(("127.0.0.1", int(os.environ["PORT"])), H).serve_forever(
 `
 
 func withCounter(p *program) *program {
-	programtest.SkipIfShort(p.t)
 	if _, err := exec.LookPath("python3"); err != nil {
 		p.t.Skip("python3 is not installed")
 	}
@@ -61,6 +58,7 @@ var longIdle = regexp.MustCompile(`"idleSeconds":([2-9]|\d\d)`)
 
 //test:race
 //test:race-soak
+//test:slow
 func TestRunHibernates(t *testing.T) {
 	t.Parallel()
 	p := withCounter(newRun(t, "--sleep", "hibernate", "--idle", "1s", "python3", "counter.py")).launchRun()
@@ -88,6 +86,7 @@ func TestRunHibernates(t *testing.T) {
 }
 
 //test:race-soak
+//test:slow
 func TestHibernationFollowsTheSchedule(t *testing.T) {
 	t.Parallel()
 	const schedule = `weir/schedule={"Default":{"ScaleDownTimeout":[{"Time":"00:00","Value":1}]}}`
@@ -97,6 +96,7 @@ func TestHibernationFollowsTheSchedule(t *testing.T) {
 }
 
 //test:race-soak
+//test:slow
 func TestStackHibernates(t *testing.T) {
 	t.Parallel()
 	p := withCounter(newLocal(t, "functions:\n"+stackEntry("f", "python3 counter.py", []string{"handler_sleep: hibernate"}, []string{`weir/zero: "true"`, "weir/zero-after: 1s"}), "WEIR_DATA_DIR=data"))
@@ -116,6 +116,7 @@ func TestStackHibernates(t *testing.T) {
 }
 
 //test:race-soak
+//test:slow
 func TestRunSaysOnceWhyItStopsInsteadOfHibernating(t *testing.T) {
 	t.Parallel()
 	dir, err := os.MkdirTemp("/var/tmp", "weir-test-") // /tmp may be in memory

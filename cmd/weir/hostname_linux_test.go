@@ -13,8 +13,9 @@ import (
 )
 
 // TestAnyHostName: Linux accepts any 64 bytes as the name of a host.
+//
+//test:slow
 func TestAnyHostName(t *testing.T) {
-	programtest.SkipIfShort(t)
 	t.Parallel()
 	for _, name := range []string{"büro-pc", "b\xfcro-pc", "my host", "(none)", "", strings.Repeat("a", 64), "1234", "a:80"} {
 		t.Run(strconv.Quote(name), func(t *testing.T) {
@@ -39,7 +40,6 @@ func TestAnyHostName(t *testing.T) {
 
 // TestCallbackToHostName: a callback to weir under the name of its host is a call of a function.
 func TestCallbackToHostName(t *testing.T) {
-	programtest.SkipIfShort(t)
 	t.Parallel()
 	programtest.SetHostName(t, "My-PC.localhost")
 	p := startAsync(t, "functions:\n"+function(t, "f", nil, scaledToZero))

@@ -31,6 +31,7 @@ func runInject(t *testing.T, stdin io.Reader, args ...string) (exitCode int, std
 	return cmd.ProcessState.ExitCode(), out.String(), log.String()
 }
 
+//test:slow
 func TestInject(t *testing.T) {
 	t.Parallel()
 	for _, c := range []struct{ args, stdin, stdout, stderr string }{

@@ -9,6 +9,7 @@ import (
 // openRing is Python that opens an io_uring if it may, as Node does.
 const openRing = "import ctypes; ring = ctypes.CDLL(None).syscall(425, 1, ctypes.create_string_buffer(120)); "
 
+//test:slow
 func TestRefusalNamesTheSettingThatDeniesIOUring(t *testing.T) {
 	t.Parallel()
 	if err := exec.Command("python3", "-c", openRing+"assert ring >= 0").Run(); err != nil {

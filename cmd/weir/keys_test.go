@@ -54,6 +54,7 @@ func TestSubmitUsesThePassword(t *testing.T) {
 	c.run("calls submit open -H Authorization:own", 0, `got own\.`)
 }
 
+//test:slow
 func TestMistakeInKeysClosesAndHides(t *testing.T) {
 	t.Parallel()
 	key, _ := newKey(t)

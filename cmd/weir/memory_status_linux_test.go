@@ -12,6 +12,7 @@ import (
 	"github.com/weir-run/weir/test/support/programtest"
 )
 
+//test:slow
 func TestStatusShowsMemory(t *testing.T) {
 	t.Parallel()
 	requests := newRequestLog(t)
@@ -33,6 +34,8 @@ func TestStatusShowsMemory(t *testing.T) {
 }
 
 // Only one request fits into memory, so the guard holds the others in their slots.
+//
+//test:slow
 func TestStatusShowsRequestsThatWaitForMemory(t *testing.T) {
 	t.Parallel()
 	hog := programtest.Build(t, "testdata/children/hog")

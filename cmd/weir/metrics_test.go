@@ -8,8 +8,6 @@ import (
 
 	"github.com/prometheus/common/expfmt"
 	"github.com/prometheus/common/model"
-
-	"github.com/weir-run/weir/test/support/programtest"
 )
 
 // TestMetrics: Prometheus can parse the page, every metric has a help text, and
@@ -52,8 +50,9 @@ func TestMetrics(t *testing.T) {
 
 // TestNoLeaks: the number of goroutines and file descriptors does not grow with the
 // number of requests.
+//
+//test:slow
 func TestNoLeaks(t *testing.T) {
-	programtest.SkipIfShort(t)
 	t.Parallel()
 	p := startLocal(t, "functions:\n"+function(t, "echo", nil, []string{`weir/max: "1"`}))
 	p.get("/function/echo").check(t, http.StatusOK)

@@ -27,8 +27,9 @@ var takingTurns = append([]string{"weir/group: gpu"}, scaledToZero...)
 
 // A real Prometheus scrapes weir and fwatchdog under load and with faults. Every query of the Grafana
 // dashboards returns a value above zero, and every alert becomes active, but none before the faults.
+//
+//test:slow
 func TestGrafanaDashboardsAndAlerts(t *testing.T) {
-	programtest.SkipIfShort(t)
 	t.Parallel()
 	if _, err := exec.LookPath("prometheus"); err != nil {
 		t.Skip("prometheus is not installed")

@@ -110,8 +110,9 @@ var oddRequests = []string{
 }
 
 // The server of a function receives exactly the requests that weir counts, whatever is sent.
+//
+//test:slow
 func TestServersReceiveWhatIsCounted(t *testing.T) {
-	programtest.SkipIfShort(t)
 	for name, server := range realServers {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()

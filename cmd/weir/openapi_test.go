@@ -19,6 +19,8 @@ import (
 )
 
 // TestResponsesMatchOpenAPI uses every operation of docs/reference/openapi.yaml, and validates what weir sends.
+//
+//test:slow
 func TestResponsesMatchOpenAPI(t *testing.T) {
 	t.Parallel()
 	requests := newRequestLog(t)

@@ -16,8 +16,9 @@ import (
 // Under weir up, a dataset runs beside steady requests while its function is scaled and edited.
 // No request fails, and each record starts once, without any setting for long calls.
 // test/kube/e2e has the same day on Kubernetes.
-func TestOrdinaryDay(t *testing.T) {
-	programtest.SkipIfShort(t)
+//
+//test:slow
+func TestOrdinaryDayOnOneMachine(t *testing.T) {
 	t.Parallel()
 	const (
 		// With this target, the busy number of calls needs two replicas, and the quiet one needs one.

@@ -36,7 +36,6 @@ func guideBlock(t *testing.T, guide, text string) string {
 // startPipelineGuide starts weir up with a stack and the handler of the guide.
 func startPipelineGuide(t *testing.T, stack string) (*program, terminal) {
 	t.Helper()
-	programtest.SkipIfShort(t)
 	p := newProgram(t, "WEIR_FWATCHDOG="+programtest.BuildFwatchdog(t), "PATH="+languagePath(t))
 	p.Args = []string{"up"}
 	p.Write("stack.yaml", stack)
@@ -46,6 +45,7 @@ func startPipelineGuide(t *testing.T, stack string) (*program, terminal) {
 	return p, newTerminal(t, p.Dir)
 }
 
+//test:slow
 func TestPipelineGuideThreeStages(t *testing.T) {
 	t.Parallel()
 	p, c := startPipelineGuide(t, pipelineBlock(t, "./stages"))
@@ -59,6 +59,7 @@ func TestPipelineGuideThreeStages(t *testing.T) {
 	p.request(http.MethodPost, "/function/save", "1", "X-Weir-State: succeeded", "X-Weir-Cut: body").check(t, http.StatusBadRequest)
 }
 
+//test:slow
 func TestPipelineGuideWaitsForRoom(t *testing.T) {
 	t.Parallel()
 	var requests atomic.Int64
@@ -75,6 +76,7 @@ func TestPipelineGuideWaitsForRoom(t *testing.T) {
 	}
 }
 
+//test:slow
 func TestPipelineGuideSynchronousCall(t *testing.T) {
 	t.Parallel()
 	_, c := startPipelineGuide(t, pipelineBlock(t, "enrich:"))

@@ -26,9 +26,10 @@ const pipelineStoreSize = 64 << 20
 // each of its stages once, and each bad one becomes a dead letter. This runs other pipelines:
 //
 //	PIPELINE_SEEDS="$(seq 20)" go test ./cmd/weir -run TestRandomPipelines -parallel 2
+//
+//test:slow
 func TestRandomPipelines(t *testing.T) {
 	t.Parallel()
-	programtest.SkipIfShort(t)
 	seeds := "56" // has both kinds of link, a fan-out, and responses of 100 KB to requests of 100 bytes
 	if programtest.Soak {
 		seeds += " 1 2 3 4 5 6 7 8 9 10"

@@ -43,13 +43,12 @@ func curlCommands(t *testing.T, page, end string) (commands []string) {
 	return commands
 }
 
-// TestReadme runs the commands of README.md and docs/start/machine.md with the built program and the sample
+// TestCommandsOfTheReadme runs the commands of README.md and docs/start/machine.md with the built program and the sample
 // stack, from zero replicas until everything is scaled to zero again.
-func TestReadme(t *testing.T) {
+//
+//test:slow
+func TestCommandsOfTheReadme(t *testing.T) {
 	t.Parallel()
-	if testing.Short() {
-		t.Skip("builds five programs")
-	}
 	if _, err := exec.LookPath("curl"); err != nil {
 		t.Skip("curl is not installed")
 	}
@@ -118,9 +117,10 @@ func TestReadme(t *testing.T) {
 	})
 }
 
-// TestBurstFromZero: one wake-up serves 300 concurrent requests.
-func TestBurstFromZero(t *testing.T) {
-	programtest.SkipIfShort(t)
+// TestLocalBurstFromZero: one wake-up serves 300 concurrent requests.
+//
+//test:slow
+func TestLocalBurstFromZero(t *testing.T) {
 	t.Parallel()
 	p := startLocal(t, "functions:\n"+function(t, "echo", nil, scaledToZero))
 	small, large := []byte("hello"), bytes.Repeat([]byte("0123456789abcdef"), programtest.Rounds(1<<12, 1<<16, 1<<16))
@@ -152,6 +152,7 @@ func TestBurstFromZero(t *testing.T) {
 	}
 }
 
+//test:slow
 func TestRequests(t *testing.T) {
 	t.Parallel()
 	remote := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
@@ -281,6 +282,7 @@ func testStreaming(t *testing.T, p *program, size int) {
 	}
 }
 
+//test:slow
 func TestProtectedRoutes(t *testing.T) {
 	t.Parallel()
 	t.Run("without a password", func(t *testing.T) {
@@ -362,8 +364,9 @@ func TestProtectedRoutes(t *testing.T) {
 
 // TestRequestLimits: of three requests to a function with one slot one runs, one
 // waits for WEIR_HOLD_TIMEOUT, and one is rejected at once.
+//
+//test:slow
 func TestRequestLimits(t *testing.T) {
-	programtest.SkipIfShort(t)
 	t.Parallel()
 	one := function(t, "one", []string{"max_inflight: 1"}, []string{`weir/max: "1"`})
 	p := startLocal(t, "functions:\n"+one, "WEIR_MAX_BODY=1Ki", "WEIR_HOLD_REQUESTS=1", "WEIR_HOLD_TIMEOUT=2s")
@@ -405,6 +408,8 @@ func TestRequestLimits(t *testing.T) {
 
 // TestMalformedRequests sends raw bytes. If two programs could interpret a request
 // differently, weir either rejects it or forwards it in an unambiguous form.
+//
+//test:slow
 func TestMalformedRequests(t *testing.T) {
 	t.Parallel()
 	p := startLocal(t, "functions:\n"+function(t, "echo", nil, scaledToZero))
@@ -470,23 +475,6 @@ func TestMalformedRequests(t *testing.T) {
 			if strings.Contains(received, "smuggled") {
 				t.Errorf("a request within a body was executed: %q", received)
 			}
-		})
-	}
-}
-
-// TestTemplates: the servers of templates listen where weir expects them.
-func TestTemplates(t *testing.T) {
-	programtest.SkipIfShort(t)
-	t.Parallel()
-	for interpreter, server := range map[string]string{"python3": "python3-http/index.py", "node": "node/index.js"} {
-		t.Run(interpreter, func(t *testing.T) {
-			t.Parallel()
-			if _, err := exec.LookPath(interpreter); err != nil {
-				t.Skip(interpreter, "is not installed")
-			}
-			p := startLocal(t, fmt.Sprintf("functions: {f: {fprocess: %s %s, environment: {mode: http, PYTHONDONTWRITEBYTECODE: 1}}}",
-				interpreter, programtest.File("templates/"+server)))
-			p.get("/function/f").check(t, http.StatusOK)
 		})
 	}
 }

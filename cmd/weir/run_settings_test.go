@@ -84,6 +84,7 @@ http.server.HTTPServer(("127.0.0.1", int(os.environ["PORT"])), H).serve_forever(
 	return p.launchRun()
 }
 
+//test:slow
 func TestRunHoldsPostUntilReadyPathSucceeds(t *testing.T) {
 	t.Parallel()
 	p := runLoadingServer(t)
@@ -94,6 +95,7 @@ func TestRunHoldsPostUntilReadyPathSucceeds(t *testing.T) {
 	sending.Wait()
 }
 
+//test:slow
 func TestRunExplainsServerThatLoadsTooLong(t *testing.T) {
 	t.Parallel()
 	p := runLoadingServer(t, "--start-timeout", "1s")

@@ -42,7 +42,6 @@ func (p *program) launchRun() *program {
 func fixedServer(t *testing.T) string { return programtest.Build(t, "testdata/functions/fixed") }
 
 func TestRunScalesToZeroAndBack(t *testing.T) {
-	programtest.SkipIfShort(t)
 	t.Parallel()
 	address := programtest.FreeAddr(t)
 	p := newRun(t, "--idle", "1s", "--", "sh", "-c", "echo hello there; "+fixedServer(t)+" "+address+"; true").launchRun()
@@ -115,8 +114,8 @@ func TestRunWarnsOfAGuessedPort(t *testing.T) {
 	p.WaitLog("which is a guess; to name the port, set --server-port")
 }
 
+//test:slow
 func TestRunExplainsFailedStarts(t *testing.T) {
-	programtest.SkipIfShort(t)
 	t.Parallel()
 	other, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
@@ -156,8 +155,8 @@ func TestRunExplainsServerOnItsPortAtIPv6(t *testing.T) {
 	}
 }
 
+//test:slow
 func TestCommandsExplainFailedRun(t *testing.T) {
-	programtest.SkipIfShort(t)
 	t.Parallel()
 	p := newRun(t, "sh", "-c", "test -e fixed && exec "+fixedServer(t)+" 127.0.0.1:$PORT; echo no database >&2; exit 3").launchRun()
 	c := newTerminal(t, p.Dir)
@@ -179,8 +178,8 @@ func TestRunPrintsIdleTimeWithUnit(t *testing.T) {
 	}
 }
 
+//test:slow
 func TestRunKeepsCallsUntilTheCommandWorks(t *testing.T) {
-	programtest.SkipIfShort(t)
 	t.Parallel()
 	p := newRun(t, "false").launchRun()
 	id := p.submitAccepted("f", "")
@@ -191,6 +190,7 @@ func TestRunKeepsCallsUntilTheCommandWorks(t *testing.T) {
 	p.launchRun().waitCall(id, "has succeeded", func(c queue.Call) bool { return c.State == queue.StateSucceeded })
 }
 
+//test:slow
 func TestTwoRunsAtOnce(t *testing.T) {
 	t.Parallel()
 	a := newRun(t, fixedServer(t), "127.0.0.1:$PORT")
@@ -213,6 +213,7 @@ func TestTwoRunsAtOnce(t *testing.T) {
 	a.Wait()
 }
 
+//test:slow
 func TestRunRejectsMistakesAtOnce(t *testing.T) {
 	t.Parallel()
 	for want, args := range map[string][]string{

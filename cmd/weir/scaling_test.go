@@ -27,7 +27,6 @@ func (p *program) scalingOf(name string) (replicas int, reason string) {
 // TestWaitingRequestsAddReplicas: a function that is scaled by another load than its
 // requests gets more replicas if all its slots are taken and requests wait.
 func TestWaitingRequestsAddReplicas(t *testing.T) {
-	programtest.SkipIfShort(t)
 	t.Parallel()
 	stack, types := "functions:\n", []string{"rps", "cpu"}
 	for _, name := range types {
@@ -72,8 +71,9 @@ func TestStoppedByHand(t *testing.T) {
 
 // TestStoppedByAnnotation: weir/stopped stops a running function. Requests get a 503 with the
 // reason at once, and async calls wait until the annotation is removed.
+//
+//test:slow
 func TestStoppedByAnnotation(t *testing.T) {
-	programtest.SkipIfShort(t)
 	t.Parallel()
 	requests := newRequestLog(t)
 	stack := func(stopped string) string {

@@ -57,7 +57,6 @@ func TestDrainInterval(t *testing.T) {
 }
 
 func TestSecondSignal(t *testing.T) {
-	programtest.SkipIfShort(t)
 	t.Parallel()
 	p := startLocal(t, "functions:\n"+function(t, "echo", []string{"exec_timeout: 10m", "write_timeout: 10m"}, scaledToZero), "WEIR_SHUTDOWN_TIMEOUT=10m")
 	p.get("/function/echo").check(t, http.StatusOK)
@@ -80,7 +79,6 @@ func TestSecondSignal(t *testing.T) {
 }
 
 func TestShutdownTimeout(t *testing.T) {
-	programtest.SkipIfShort(t)
 	t.Parallel()
 	p := startLocal(t, "functions:\n"+function(t, "echo", []string{"shutdown_timeout: 1s"}, scaledToZero), "WEIR_SHUTDOWN_TIMEOUT=1s")
 	c, err := net.Dial("tcp", p.Addr)
@@ -105,8 +103,9 @@ func TestShutdownTimeout(t *testing.T) {
 }
 
 // TestKilledWeir: no process of a function outlives weir. The next weir removes the temporary directory.
+//
+//test:slow
 func TestKilledWeir(t *testing.T) {
-	programtest.SkipIfShort(t)
 	t.Parallel()
 	p := startLocal(t, "functions:\n"+function(t, "echo", nil, scaledToZero)+
 		"  fork:\n    fprocess: sh -c 'sleep 1000 & setsid sleep 1000 & wait'\n    environment:\n      mode: streaming\n      exec_timeout: 10m\n"+
@@ -124,8 +123,9 @@ func TestKilledWeir(t *testing.T) {
 }
 
 // TestKilledReplica: requests that may be repeated survive the crash of a replica.
+//
+//test:slow
 func TestKilledReplica(t *testing.T) {
-	programtest.SkipIfShort(t)
 	t.Parallel()
 	p := startLocal(t, "functions:\n"+function(t, "echo", nil, []string{`weir/min: "3"`, `weir/max: "3"`}))
 	kills := programtest.Rounds(1, 3, 30)

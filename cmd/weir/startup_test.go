@@ -75,8 +75,9 @@ func TestInvalidStack(t *testing.T) {
 }
 
 // TestMissingRequirements: weir exits with code 1 and says what it needs.
+//
+//test:slow
 func TestMissingRequirements(t *testing.T) {
-	programtest.SkipIfShort(t)
 	t.Parallel()
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
@@ -120,7 +121,6 @@ func TestUnknownSetting(t *testing.T) {
 
 // TestInvalidLabels: the log and the API name invalid labels, and the function works.
 func TestInvalidLabels(t *testing.T) {
-	programtest.SkipIfShort(t)
 	t.Parallel()
 	p := startLocal(t, "functions:\n"+function(t, "echo", nil, append(scaledToZero, `weir/max: "lots"`, `SlimFaas/DependsOn: nobody`))+
 		"    labels:\n      com.openfaas.scale.target: \"-1\"\n")
@@ -134,8 +134,9 @@ func TestInvalidLabels(t *testing.T) {
 
 // TestFailingFunctions: clients, the API and the log get the reason why a function
 // does not start.
+//
+//test:slow
 func TestFailingFunctions(t *testing.T) {
-	programtest.SkipIfShort(t)
 	t.Parallel()
 	const zero = "    annotations:\n      weir/zero: \"true\"\n"
 	const patient = zero + "      weir/hold-timeout: 1h\n"
@@ -176,8 +177,9 @@ func TestFailingFunctions(t *testing.T) {
 }
 
 // TestClusterUnavailable: without the API server weir runs, is not ready, and says why.
+//
+//test:slow
 func TestClusterUnavailable(t *testing.T) {
-	programtest.SkipIfShort(t)
 	t.Parallel()
 	kubeconfig, server := filepath.Join(t.TempDir(), "kubeconfig"), programtest.FreeAddr(t)
 	text := strings.ReplaceAll(`apiVersion: v1

@@ -7,6 +7,7 @@ import (
 	"testing"
 )
 
+//test:slow
 func TestWaitingCallbacksAndMissingFunctionsAreShown(t *testing.T) {
 	t.Parallel()
 	receiver := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { w.WriteHeader(http.StatusBadGateway) }))

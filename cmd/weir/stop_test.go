@@ -60,6 +60,7 @@ func TestKillIsAWarning(t *testing.T) {
 	}
 }
 
+//test:slow
 func TestRunScalesOneCopyOnRequest(t *testing.T) {
 	t.Parallel()
 	p := newRun(t, "--", programtest.Build(t, "testdata/functions/hello")).launchRun()

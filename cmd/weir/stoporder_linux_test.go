@@ -48,6 +48,7 @@ func savingPair(t *testing.T, name string) string {
 // Only one pair fits into memory.
 //
 //test:race-soak
+//test:slow
 func TestReloadLetsSleepersSaveToSleepers(t *testing.T) {
 	t.Parallel()
 	for _, change := range []string{"changed", "removed"} {
@@ -74,6 +75,7 @@ func TestReloadLetsSleepersSaveToSleepers(t *testing.T) {
 }
 
 //test:race-soak
+//test:slow
 func TestDependencyStopsFirstIfASleeperCannotFit(t *testing.T) {
 	t.Parallel()
 	p, kills := startLimited(t, 240, savingPair(t, "f"))

@@ -8,13 +8,12 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
-
-	"github.com/weir-run/weir/test/support/programtest"
 )
 
 // A real Prometheus alerts when the store is full, when it is away while nobody calls, and when it returns empty.
+//
+//test:slow
 func TestStoreAlerts(t *testing.T) {
-	programtest.SkipIfShort(t)
 	t.Parallel()
 	if _, err := exec.LookPath("prometheus"); err != nil {
 		t.Skip("prometheus is not installed")

@@ -12,6 +12,7 @@ func (s submitTest) respond(before func(r *http.Request, body string) int) {
 	s.server.before.Store(&before)
 }
 
+//test:slow
 func TestRetryFailedFinishesTheRest(t *testing.T) {
 	t.Parallel()
 	s := newSubmitTest(t, "WEIR_ASYNC_RESULT_SIZE=50", "WEIR_ASYNC_MAX_BODY=1Ki")
@@ -47,6 +48,7 @@ func TestRetryFailedFinishesTheRest(t *testing.T) {
 	}
 }
 
+//test:slow
 func TestHandlerMayForwardItsHeaders(t *testing.T) {
 	t.Parallel()
 	s := newSubmitTest(t)
@@ -78,6 +80,7 @@ func TestHandlerMayForwardItsHeaders(t *testing.T) {
 	}
 }
 
+//test:slow
 func TestSubmitShowsRetries(t *testing.T) {
 	t.Parallel()
 	p := startAsync(t, "functions:\n  f: {fprocess: sh -c 'echo no database; exit 1', environment: {mode: serializing}, annotations: {weir/retry-min-wait: 1m}}\n")

@@ -95,8 +95,8 @@ func (s submitTest) results() map[int]dataset.Result {
 
 const submitToFile = "calls submit f in --results out"
 
+//test:slow
 func TestDatasetSurvivesKills(t *testing.T) {
-	programtest.SkipIfShort(t)
 	t.Parallel()
 	const records = 20_000
 	s := newSubmitTest(t)
@@ -148,6 +148,7 @@ func TestDatasetSurvivesKills(t *testing.T) {
 	}
 }
 
+//test:slow
 func TestSubmitNamesWhatIsCutOrTooLong(t *testing.T) {
 	t.Parallel()
 	s := newSubmitTest(t, "WEIR_ASYNC_MAX_BODY=100Ki", "WEIR_ASYNC_RESULT_SIZE=50", "WEIR_ASYNC_MAX_CALLS=2")
@@ -174,6 +175,7 @@ func TestSubmitFromAPipe(t *testing.T) {
 	s.run("calls submit f missing", 1, "missing")
 }
 
+//test:slow
 func TestSubmitGoesOnOnlyWithTheSameInput(t *testing.T) {
 	t.Parallel()
 	s := newSubmitTest(t)
@@ -193,6 +195,7 @@ func TestSubmitGoesOnOnlyWithTheSameInput(t *testing.T) {
 	s.run("calls submit f in --results precious", 1, "cannot be continued")
 }
 
+//test:slow
 func TestSubmitReportsExpiredResults(t *testing.T) {
 	t.Parallel()
 	s := newSubmitTest(t, "WEIR_ASYNC_RESULT_TIME=1s")

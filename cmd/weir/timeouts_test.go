@@ -6,13 +6,13 @@ import (
 	"testing"
 
 	"github.com/weir-run/weir/internal/base/contract"
-	"github.com/weir-run/weir/test/support/programtest"
 )
 
 // The status of a call names the limit that has ended it, also if the response had begun.
+//
+//test:slow
 func TestCallStatusNamesTheLimit(t *testing.T) {
 	t.Parallel()
-	programtest.SkipIfShort(t)
 	entry := func(name, command, environment string) string {
 		return "  " + name + ":\n    fprocess: " + command + "\n    environment: {" + environment + "}\n" +
 			"    annotations: {com.openfaas.retry.attempts: \"1\"}\n"

@@ -16,8 +16,6 @@ import (
 	tracepb "go.opentelemetry.io/proto/otlp/trace/v1"
 	"google.golang.org/grpc"
 	"google.golang.org/protobuf/proto"
-
-	"github.com/weir-run/weir/test/support/programtest"
 )
 
 const (
@@ -86,8 +84,8 @@ func (c *collector) tree(trace, parent string) string {
 	return strings.Join(children, ", ")
 }
 
+//test:slow
 func TestTracing(t *testing.T) {
-	programtest.SkipIfShort(t)
 	t.Parallel()
 	for _, protocol := range []string{"", "grpc"} {
 		t.Run("protocol="+protocol, func(t *testing.T) {

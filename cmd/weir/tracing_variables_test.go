@@ -5,13 +5,12 @@ import (
 	"strings"
 	"syscall"
 	"testing"
-
-	"github.com/weir-run/weir/test/support/programtest"
 )
 
 // Platforms set these variables for all pods, so no value may stop weir.
+//
+//test:slow
 func TestOpenTelemetryVariables(t *testing.T) {
-	programtest.SkipIfShort(t)
 	t.Parallel()
 	for name, c := range map[string]struct {
 		env      string // ADDR is the collector

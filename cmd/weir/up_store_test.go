@@ -28,6 +28,7 @@ func (p *program) stopGracefully() {
 	p.Wait()
 }
 
+//test:slow
 func TestUpHasAQueueForEachProject(t *testing.T) {
 	t.Parallel()
 	home := t.TempDir()
@@ -73,6 +74,7 @@ func TestUpNamesTheCallsOfAnEarlierRun(t *testing.T) {
 	p.WaitLog(`weir calls cancel --all NAME" function=f`)
 }
 
+//test:slow
 func TestUpServesWithoutItsStore(t *testing.T) {
 	t.Parallel()
 	p := newProject(t)

@@ -14,8 +14,9 @@ import (
 
 // TestUpBuiltInTemplates: the example of each template runs in a project without template/, and
 // without a download.
+//
+//test:slow
 func TestUpBuiltInTemplates(t *testing.T) {
-	programtest.SkipIfShort(t)
 	t.Parallel()
 	cache, err := exec.Command("go", "env", "GOCACHE").Output()
 	if err != nil {

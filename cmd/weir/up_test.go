@@ -30,7 +30,6 @@ func languagePath(t *testing.T) string {
 // startUp starts `weir up` with a copy of testdata/up.
 func startUp(t *testing.T) *program {
 	t.Helper()
-	programtest.SkipIfShort(t)
 	p := newProgram(t, "WEIR_FWATCHDOG="+programtest.BuildFwatchdog(t), "PATH="+languagePath(t))
 	if err := os.CopyFS(p.Dir, os.DirFS("testdata/up")); err != nil {
 		t.Fatal(err)
@@ -51,6 +50,8 @@ func (p *program) waitResponse(path, body, want string) {
 
 // TestUp: functions of a faas-cli project run without a container engine. A change of a handler
 // replaces the function, and a broken one does not.
+//
+//test:slow
 func TestUp(t *testing.T) {
 	t.Parallel()
 	p := startUp(t)
@@ -74,6 +75,8 @@ func TestUp(t *testing.T) {
 
 // TestUpReadsStack: weir up uses directory, variables and environment files, follows their changes,
 // and keeps its functions while the stack file is empty or invalid.
+//
+//test:slow
 func TestUpReadsStack(t *testing.T) {
 	t.Parallel()
 	p := newProgram(t, "WEIR_FWATCHDOG="+programtest.BuildFwatchdog(t), "PATH="+os.Getenv("PATH"), "WHO=you")

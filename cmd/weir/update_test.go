@@ -14,14 +14,14 @@ import (
 	"time"
 
 	"github.com/weir-run/weir/internal/scale/queue"
-	"github.com/weir-run/weir/test/support/programtest"
 )
 
 // TestUpdateLosesNothing: all that a released version has stored opens, also if the first starts of this version
 // are killed.
+//
+//test:slow
 func TestUpdateLosesNothing(t *testing.T) {
 	t.Parallel()
-	programtest.SkipIfShort(t)
 	paths, _ := filepath.Glob(filepath.Join(fixtureDir, "*.zip"))
 	for format := 1; format <= queue.FormatVersion; format++ {
 		if !slices.ContainsFunc(paths, func(path string) bool { return strings.Contains(path, fmt.Sprintf("format%d-", format)) }) {

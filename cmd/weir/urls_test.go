@@ -38,7 +38,6 @@ func openPrinted(t *testing.T, url string, status int) string {
 // TestPrintedURLsWork: also with a namespace, with a name of weir itself, and after a reload.
 func TestPrintedURLsWork(t *testing.T) {
 	t.Parallel()
-	programtest.SkipIfShort(t)
 	const stack = `functions:
   shop: {fprocess: echo shop}
   report: {fprocess: echo report.staging, namespace: staging}

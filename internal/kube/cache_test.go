@@ -383,6 +383,7 @@ func (m *model) compare(f *fleet.Fleet) string {
 	return ""
 }
 
+//test:slow
 func TestAutoscaledByHPA(t *testing.T) {
 	t.Parallel()
 	p := newTestNamespace(t, kindDeployments)
@@ -402,6 +403,8 @@ func TestAutoscaledByHPA(t *testing.T) {
 }
 
 // Pods that have ended stay in the API for a long time.
+//
+//test:slow
 func TestEndedPodsIgnored(t *testing.T) {
 	t.Parallel()
 	p := newTestNamespace(t, kindDeployments)

@@ -14,8 +14,9 @@ import (
 )
 
 // TestCommands uses the built program as the server and as its command line.
+//
+//test:slow
 func TestCommands(t *testing.T) {
-	programtest.SkipIfShort(t)
 	p := newTestNamespace(t, kindDeployments, func(rules []rbacv1.PolicyRule) []rbacv1.PolicyRule { return append(rules, logRule()) })
 	p.startKubelet(t)
 	p.make(t, providertest.Function{Name: "f", Settings: settings("weir/function", "true", "weir/zero", "true", "weir/gateway-only", "true")})

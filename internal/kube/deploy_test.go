@@ -65,6 +65,8 @@ func envOf(d *appsv1.Deployment) map[string]string {
 
 // TestDeployKeepsChangesOfOthers: memory is set with kubectl, variables with faas-cli, and
 // replicas by an HPA. Whoever changes something again, the others' values remain.
+//
+//test:slow
 func TestDeployKeepsChangesOfOthers(t *testing.T) {
 	t.Parallel()
 	p, l := startDeployer(t)
@@ -109,6 +111,7 @@ func TestDeployKeepsChangesOfOthers(t *testing.T) {
 	}
 }
 
+//test:slow
 func TestDeployRestartsPods(t *testing.T) {
 	t.Parallel()
 	p, l := startDeployer(t)
@@ -128,6 +131,7 @@ func TestDeployRestartsPods(t *testing.T) {
 	}
 }
 
+//test:slow
 func TestDeployLeavesForeignObjects(t *testing.T) {
 	t.Parallel()
 	p, l := startDeployer(t)
@@ -156,6 +160,8 @@ func TestDeployLeavesForeignObjects(t *testing.T) {
 
 // TestDeployAfterOpenFaaS: a Deployment of OpenFaaS keeps its selector, container and replicas,
 // but not the variables that a new request does not have.
+//
+//test:slow
 func TestDeployAfterOpenFaaS(t *testing.T) {
 	t.Parallel()
 	p, l := startDeployer(t)
@@ -191,6 +197,7 @@ func TestDeployAfterOpenFaaS(t *testing.T) {
 	must(t, l.Remove(t.Context(), p.ref("f")))
 }
 
+//test:slow
 func TestDeployErrors(t *testing.T) {
 	t.Parallel()
 	p, l := startDeployer(t)
@@ -268,6 +275,8 @@ func TestSecrets(t *testing.T) {
 }
 
 // TestPullPolicy: the configured policy applies to images named by a tag, also when they change.
+//
+//test:slow
 func TestPullPolicy(t *testing.T) {
 	t.Parallel()
 	p := newTestNamespace(t, kindDeployments, func(rules []rbacv1.PolicyRule) []rbacv1.PolicyRule { return append(rules, deployRules()...) })
@@ -284,6 +293,8 @@ func TestPullPolicy(t *testing.T) {
 }
 
 // TestDeployRulesAreMinimal: weir uses all permissions of deployRules, and no others.
+//
+//test:slow
 func TestDeployRulesAreMinimal(t *testing.T) {
 	t.Parallel()
 	p, l := startDeployer(t)
@@ -302,6 +313,8 @@ func TestDeployRulesAreMinimal(t *testing.T) {
 }
 
 // TestOptionalRulesOfChart: the chart grants deployRules and serviceRules only if they are enabled.
+//
+//test:slow
 func TestOptionalRulesOfChart(t *testing.T) {
 	helm := filepath.Join(os.Getenv(kubeBin), "helm")
 	if os.Getenv(kubeBin) == "" {
@@ -333,6 +346,8 @@ func TestOptionalRulesOfChart(t *testing.T) {
 }
 
 // A function that an earlier release has deployed gets the probe's header, beside those that a user has added.
+//
+//test:slow
 func TestDeployAddsTheProbeForTheStart(t *testing.T) {
 	t.Parallel()
 	p, l := startDeployer(t)

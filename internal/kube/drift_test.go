@@ -12,6 +12,7 @@ import (
 	"github.com/weir-run/weir/internal/scale/providertest"
 )
 
+//test:slow
 func TestReplicasSetBack(t *testing.T) {
 	t.Parallel()
 	p := newTestNamespace(t, kindDeployments)

@@ -63,6 +63,8 @@ func TestWhichPodsMakeAFailedVersion(t *testing.T) {
 }
 
 // TestFailedVersionFollowsRollout uses the real controllers.
+//
+//test:slow
 func TestFailedVersionFollowsRollout(t *testing.T) {
 	for _, kind := range []string{kindDeployments, kindStatefulSets} {
 		t.Run(kind, func(t *testing.T) {

@@ -7,6 +7,7 @@ import (
 	rbacv1 "k8s.io/api/rbac/v1"
 )
 
+//test:slow
 func TestDeploySetsGatewayURLUnlessUserHas(t *testing.T) {
 	t.Parallel()
 	const gateway = "http://weir.system.svc:8080"

@@ -11,6 +11,8 @@ import (
 )
 
 // TestGeneratedObjects: kubectl apply accepts what weir generate prints.
+//
+//test:slow
 func TestGeneratedObjects(t *testing.T) {
 	c := realCluster(t)
 	kubectl := filepath.Join(os.Getenv(kubeBin), "kubectl")

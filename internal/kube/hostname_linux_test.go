@@ -10,8 +10,9 @@ import (
 )
 
 // TestLeaderWithAnyHostName: outside of a pod, weir holds the Lease under the name of its host.
+//
+//test:slow
 func TestLeaderWithAnyHostName(t *testing.T) {
-	programtest.SkipIfShort(t)
 	for _, name := range []string{"", "my b\xfcro"} {
 		t.Run(strconv.Quote(name), func(t *testing.T) {
 			p := newTestNamespace(t, kindDeployments)

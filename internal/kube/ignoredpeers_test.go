@@ -33,6 +33,7 @@ func TestScraperAddresses(t *testing.T) {
 	}
 }
 
+//test:slow
 func TestIgnoredPeersInCluster(t *testing.T) {
 	t.Parallel()
 	p, monitoring := newTestNamespace(t, kindDeployments), newTestNamespace(t, kindDeployments)

@@ -51,6 +51,8 @@ func injectInto(t *testing.T, manifest string, remove bool) string {
 
 // TestInjectThroughKubectl: kubectl get | weir inject | kubectl apply adds and removes the sidecar, however
 // the workload was created.
+//
+//test:slow
 func TestInjectThroughKubectl(t *testing.T) {
 	t.Parallel()
 	c := realCluster(t)

@@ -12,6 +12,7 @@ import (
 	"github.com/weir-run/weir/internal/base/function"
 )
 
+//test:slow
 func TestLostAndRestoredKeysAreReported(t *testing.T) {
 	t.Parallel()
 	p, l := startDeployer(t)

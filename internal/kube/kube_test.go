@@ -63,8 +63,10 @@ func conform(t *testing.T, kind string) {
 	})
 }
 
+//test:slow
 func TestConformanceDeployments(t *testing.T) { conform(t, kindDeployments) }
 
+//test:slow
 func TestConformanceStatefulSets(t *testing.T) { conform(t, kindStatefulSets) }
 
 func TestInvalidConfig(t *testing.T) {
@@ -103,6 +105,8 @@ func TestInvalidConfig(t *testing.T) {
 
 // This test must not run in parallel: its provider would also serve the namespaces of other tests,
 // and send Events about their functions.
+//
+//test:slow
 func TestAllNamespaces(t *testing.T) {
 	p, q := newTestNamespace(t, kindDeployments), newTestNamespace(t, kindDeployments)
 	meta := metav1.ObjectMeta{Name: "weir-" + p.namespace}
@@ -134,6 +138,8 @@ func TestAllNamespaces(t *testing.T) {
 
 // A missing permission is logged once, with what to do about it. Everything that does not need
 // it works, and the rest works once the permission is granted.
+//
+//test:slow
 func TestMissingPermissions(t *testing.T) {
 	for _, c := range []struct {
 		resource, verb, named string
@@ -215,6 +221,8 @@ func TestMissingPermissions(t *testing.T) {
 
 // While the API server is down weir keeps its state and logs one warning.
 // Afterwards it catches up.
+//
+//test:slow
 func TestAPIServerRestart(t *testing.T) {
 	p := newTestNamespace(t, kindDeployments)
 	p.make(t, providertest.Function{Name: "f", Settings: settings(), Replicas: 1})
@@ -257,6 +265,8 @@ func TestAPIServerRestart(t *testing.T) {
 
 // TestRulesAreMinimal compares the rules with the audit log. The conformance
 // tests show that no permission is missing.
+//
+//test:slow
 func TestRulesAreMinimal(t *testing.T) {
 	t.Parallel()
 	p := newTestNamespace(t, kindDeployments)

@@ -32,6 +32,8 @@ func childWeir() {
 
 // The documentation promises a new leader within 15 s. The test allows more on
 // a busy machine.
+//
+//test:slow
 func TestKilledLeader(t *testing.T) {
 	t.Parallel()
 	p := newTestNamespace(t, kindDeployments)

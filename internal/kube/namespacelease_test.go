@@ -21,6 +21,8 @@ func (p *testNamespace) second(t *testing.T) func(*Config) {
 
 // Of two installations in a namespace only the first one serves, and both say so. The other takes
 // over when the claim of the first one is deleted, as by helm uninstall.
+//
+//test:slow
 func TestTwoInstallations(t *testing.T) {
 	t.Parallel()
 	p := newTestNamespace(t, kindDeployments)
@@ -62,10 +64,9 @@ func TestTwoInstallations(t *testing.T) {
 }
 
 // An installation that has crashed loses the namespace after its claim has expired.
+//
+//test:slow
 func TestExpiredClaim(t *testing.T) {
-	if testing.Short() {
-		t.Skip("takes 40 s")
-	}
 	t.Parallel()
 	p := newTestNamespace(t, kindDeployments)
 	p.make(t, providertest.Function{Name: "f", Settings: settings()})
@@ -80,9 +81,6 @@ func TestExpiredClaim(t *testing.T) {
 
 // A claim that was deleted by mistake is written again.
 func TestDeletedClaim(t *testing.T) {
-	if testing.Short() {
-		t.Skip("takes 10 s")
-	}
 	t.Parallel()
 	p := newTestNamespace(t, kindDeployments)
 	p.make(t, providertest.Function{Name: "f", Settings: settings()})
@@ -97,6 +95,8 @@ func TestDeletedClaim(t *testing.T) {
 }
 
 // Without the permission to read or write claims weir serves nevertheless.
+//
+//test:slow
 func TestClaimsWithoutPermission(t *testing.T) {
 	t.Parallel()
 	p := newTestNamespace(t, kindDeployments, func(rules []rbacv1.PolicyRule) (rest []rbacv1.PolicyRule) {

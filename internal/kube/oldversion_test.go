@@ -35,6 +35,7 @@ func failNewPods(t *testing.T, p *testNamespace) {
 	}
 }
 
+//test:slow
 func TestOldVersionFollowsTheReplicas(t *testing.T) {
 	type state struct{ replicas, good, bad, fewest int }
 	for name, c := range map[string]struct {
@@ -76,6 +77,7 @@ func TestOldVersionFollowsTheReplicas(t *testing.T) {
 	}
 }
 
+//test:slow
 func TestVersionThatWasDeployedAtZero(t *testing.T) {
 	t.Parallel()
 	p := newTestNamespace(t, kindDeployments)

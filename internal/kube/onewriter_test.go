@@ -45,6 +45,7 @@ func (p *testNamespace) holdPod(t *testing.T, l *testProvider, name string) (rel
 	return func() { set("null") }
 }
 
+//test:slow
 func TestNoStartBesideOldPod(t *testing.T) {
 	t.Parallel()
 	for name, row := range map[string]struct{ kind, patch string }{
@@ -89,6 +90,8 @@ func TestNoStartBesideOldPod(t *testing.T) {
 }
 
 // Neither its own old pods delay a stateless function, nor the pods of others one with a single writer.
+//
+//test:slow
 func TestStartWithoutWaiting(t *testing.T) {
 	t.Parallel()
 	p := newTestNamespace(t, kindDeployments)
@@ -109,6 +112,7 @@ func TestStartWithoutWaiting(t *testing.T) {
 	must(t, l.Wake(t.Context(), p.ref("stateless"), 1))
 }
 
+//test:slow
 func TestUninstallWaitsForOldPod(t *testing.T) {
 	t.Parallel()
 	p := newTestNamespace(t, kindDeployments)

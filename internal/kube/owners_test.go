@@ -14,6 +14,8 @@ import (
 )
 
 // TestFunctionHasOnlyItsOwnPods: the selector of shop matches all pods of the namespace.
+//
+//test:slow
 func TestFunctionHasOnlyItsOwnPods(t *testing.T) {
 	t.Parallel()
 	p := newTestNamespace(t, kindDeployments)

@@ -11,6 +11,7 @@ import (
 	"github.com/weir-run/weir/internal/kube/pods/podtest"
 )
 
+//test:slow
 func TestPeersInCluster(t *testing.T) {
 	t.Parallel()
 	p := newTestNamespace(t, kindDeployments)

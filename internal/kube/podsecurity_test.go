@@ -52,6 +52,8 @@ func TestSampleIsRestricted(t *testing.T) {
 }
 
 // The namespace enforces restricted without a warning, and only since some functions exist.
+//
+//test:slow
 func TestDeployWhereRestrictedIsEnforced(t *testing.T) {
 	t.Parallel()
 	p, l := startDeployer(t)
@@ -82,6 +84,8 @@ func TestDeployWhereRestrictedIsEnforced(t *testing.T) {
 }
 
 // Where restricted is only warned about, images keep their user, and the warning is passed on.
+//
+//test:slow
 func TestDeployPassesWarningsOn(t *testing.T) {
 	t.Parallel()
 	p, l := startDeployer(t)
@@ -103,6 +107,8 @@ func TestDeployPassesWarningsOn(t *testing.T) {
 }
 
 // A request of 40 millibytes lets pods run, but a limit does not.
+//
+//test:slow
 func TestDeployNamesDockersMegabytes(t *testing.T) {
 	t.Parallel()
 	p, l := startDeployer(t)

@@ -17,6 +17,8 @@ import (
 )
 
 // TestPortFromService: the port follows the Service, also in a weir that writes no EndpointSlices.
+//
+//test:slow
 func TestPortFromService(t *testing.T) {
 	t.Parallel()
 	p := newTestNamespace(t, kindDeployments)

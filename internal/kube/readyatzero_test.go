@@ -312,6 +312,8 @@ func TestReadyAtZeroWithoutService(t *testing.T) {
 }
 
 // TestReadyAtZeroInCluster checks the order of the writes in both directions. The test replaces the EndpointSlice controller.
+//
+//test:slow
 func TestReadyAtZeroInCluster(t *testing.T) {
 	t.Parallel()
 	p, leader := startWithServices(t)
@@ -376,6 +378,8 @@ func TestReadyAtZeroInCluster(t *testing.T) {
 }
 
 // TestReadyAtZeroWithoutPermission: the last pod stays if the EndpointSlice cannot be written.
+//
+//test:slow
 func TestReadyAtZeroWithoutPermission(t *testing.T) {
 	t.Parallel()
 	p, l := startWithServices(t)

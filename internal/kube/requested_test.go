@@ -14,6 +14,8 @@ import (
 )
 
 // faas-cli diff compares the texts of a stack file with those in the list of functions.
+//
+//test:slow
 func TestFunctionIsListedAsRequested(t *testing.T) {
 	t.Parallel()
 	p, l := startDeployer(t)
@@ -49,6 +51,7 @@ func TestFunctionIsListedAsRequested(t *testing.T) {
 	eventually(t, "a real difference", func() bool { return *info().Limits == function.Resources{CPU: "700m", Memory: "1024Mi"} })
 }
 
+//test:slow
 func TestDeployProbeAnnotations(t *testing.T) {
 	t.Parallel()
 	p, l := startDeployer(t)

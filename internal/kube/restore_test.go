@@ -48,6 +48,7 @@ func TestFormatOfRecords(t *testing.T) {
 	}
 }
 
+//test:slow
 func TestFormerFunctionGetsReplicasBack(t *testing.T) {
 	t.Parallel()
 	for _, kind := range []string{kindDeployments, kindStatefulSets} {
@@ -86,6 +87,7 @@ func TestFormerFunctionGetsReplicasBack(t *testing.T) {
 	}
 }
 
+//test:slow
 func TestRolloutPreventsZero(t *testing.T) {
 	t.Parallel()
 	// The pods of this version never become ready.
@@ -126,6 +128,7 @@ func TestRolloutPreventsZero(t *testing.T) {
 	}
 }
 
+//test:slow
 func TestDeletionOfClaimsPreventsZero(t *testing.T) {
 	t.Parallel()
 	p := newTestNamespace(t, kindStatefulSets)
@@ -148,6 +151,7 @@ func TestDeletionOfClaimsPreventsZero(t *testing.T) {
 
 const withSidecar = `{"spec":{"template":{"spec":{"containers":[{"name":"weir-observer","image":"fwatchdog"}]}}}}`
 
+//test:slow
 func TestWorkloadWithoutServiceStaysUntilCalled(t *testing.T) {
 	t.Parallel()
 	p, first := startWithServices(t)
@@ -198,6 +202,7 @@ func TestWorkloadWithoutServiceStaysUntilCalled(t *testing.T) {
 	eventually(t, "the deletion of the Service", func() bool { return kept(other, "web") })
 }
 
+//test:slow
 func TestLoadBalancersThatPreventZero(t *testing.T) {
 	t.Parallel()
 	p, l := startWithServices(t)

@@ -52,6 +52,8 @@ func TestPendingWrite(t *testing.T) {
 
 // Repeated wake-ups of a function cause a single request, even before the watch has reported the
 // write, and none if it is running.
+//
+//test:slow
 func TestWakeIsOneRequest(t *testing.T) {
 	t.Parallel()
 	p := newTestNamespace(t, kindDeployments)
@@ -76,6 +78,8 @@ func TestWakeIsOneRequest(t *testing.T) {
 }
 
 // Changes of the object's status cause conflicts, which Scale and Wake resolve.
+//
+//test:slow
 func TestScaleDuringStatusUpdates(t *testing.T) {
 	t.Parallel()
 	p := newTestNamespace(t, kindDeployments)
@@ -133,6 +137,8 @@ func TestScaleDuringStatusUpdates(t *testing.T) {
 }
 
 // A decision must not be applied if another instance of weir has woken the function meanwhile.
+//
+//test:slow
 func TestScaleConflictsWithWake(t *testing.T) {
 	t.Parallel()
 	p := newTestNamespace(t, kindDeployments)
@@ -152,6 +158,8 @@ func TestScaleConflictsWithWake(t *testing.T) {
 }
 
 // An API server that stalls during an attempt uses up the time for all of them.
+//
+//test:slow
 func TestScaleIsRepeatedAfterAStall(t *testing.T) {
 	t.Parallel()
 	p := newTestNamespace(t, kindDeployments)
@@ -172,6 +180,7 @@ func TestScaleIsRepeatedAfterAStall(t *testing.T) {
 	}))
 }
 
+//test:slow
 func TestRecordsAreStoredAfterAStall(t *testing.T) {
 	t.Parallel()
 	p := newTestNamespace(t, kindDeployments)
@@ -191,6 +200,8 @@ func TestRecordsAreStoredAfterAStall(t *testing.T) {
 }
 
 // An object that weir has read may be ahead of the watch by a change of its status alone.
+//
+//test:slow
 func TestVersionHoldsAfterARead(t *testing.T) {
 	t.Parallel()
 	p := newTestNamespace(t, kindDeployments)

@@ -30,6 +30,7 @@ func TestDeploySetsNoServiceAccount(t *testing.T) {
 	}
 }
 
+//test:slow
 func TestApplyAddsAndRemovesServiceAccount(t *testing.T) {
 	t.Parallel()
 	p := newTestNamespace(t, kindDeployments)

@@ -160,6 +160,8 @@ func (p *testNamespace) weirAddresses(t *testing.T) (all []string) {
 
 // TestServicesInCluster: weir keeps an EndpointSlice for the Service of a function, and deletes it
 // with the setting.
+//
+//test:slow
 func TestServicesInCluster(t *testing.T) {
 	t.Parallel()
 	p, l := startWithServices(t)
@@ -250,6 +252,8 @@ func (p *testNamespace) stopInstance(t *testing.T, l *testProvider, pod string) 
 
 // TestServicesOfManyFunctions: all EndpointSlices have their own ports, and are updated when an
 // instance stops.
+//
+//test:slow
 func TestServicesOfManyFunctions(t *testing.T) {
 	t.Parallel()
 	const functions = 150

@@ -81,6 +81,7 @@ func (g *guestSetup) expectReturn(t *testing.T) {
 	eventually(t, "the recorded replicas", func() bool { return g.other.replicas(t, "idle") == 3 })
 }
 
+//test:slow
 func TestStartWithUnreadableNamespace(t *testing.T) {
 	t.Parallel()
 	g := newGuestSetup(t)
@@ -98,6 +99,7 @@ func TestStartWithUnreadableNamespace(t *testing.T) {
 	g.expectReturn(t)
 }
 
+//test:slow
 func TestNamespaceBecomesUnreadable(t *testing.T) {
 	g := newGuestSetup(t)
 	g.revoke()
@@ -112,6 +114,8 @@ func TestNamespaceBecomesUnreadable(t *testing.T) {
 }
 
 // With permissions for the whole cluster, weir can list such namespaces, but not claim them.
+//
+//test:slow
 func TestStartWithDeletedNamespaces(t *testing.T) {
 	t.Parallel()
 	p, terminating := newTestNamespace(t, kindDeployments), newTestNamespace(t, kindDeployments)
@@ -123,6 +127,7 @@ func TestStartWithDeletedNamespaces(t *testing.T) {
 	must(t, l.Wake(t.Context(), p.ref("f"), 1))
 }
 
+//test:slow
 func TestUninstallWithDeletedNamespace(t *testing.T) {
 	t.Parallel()
 	p := newTestNamespace(t, kindDeployments, func(rules []rbacv1.PolicyRule) []rbacv1.PolicyRule { return append(rules, serviceRules()...) })

@@ -84,6 +84,7 @@ func (p *testNamespace) forbidPods(t *testing.T) {
 	must(t, err)
 }
 
+//test:slow
 func TestPodsForbidden(t *testing.T) {
 	for _, kind := range []string{kindDeployments, kindStatefulSets} {
 		t.Run(kind, func(t *testing.T) {

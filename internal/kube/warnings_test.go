@@ -72,6 +72,7 @@ func TestConnectorNotice(t *testing.T) {
 	}
 }
 
+//test:slow
 func TestInvalidSettingEvents(t *testing.T) {
 	t.Parallel()
 	p := newTestNamespace(t, kindDeployments)

@@ -24,7 +24,6 @@ import (
 	"github.com/weir-run/weir/internal/kube/client"
 	"github.com/weir-run/weir/internal/kube/pods/podtest"
 	"github.com/weir-run/weir/internal/scale/fleet"
-	"github.com/weir-run/weir/test/support/programtest"
 )
 
 // The size of cluster that weir is designed for.
@@ -297,8 +296,9 @@ func BenchmarkLargeCluster(b *testing.B) {
 
 // TestLargeClusterMemory: a cluster of manyFunctions takes at most a third of weir's
 // memory limit. A tenth of it is enough to see that.
+//
+//test:slow
 func TestLargeClusterMemory(t *testing.T) {
-	programtest.SkipIfShort(t)
 	const functions, limit = manyFunctions / 10, 500_000_000 / 3 / 10
 	before := heap()
 	p, f, _, end := readLargeCluster(t, functions, 100)

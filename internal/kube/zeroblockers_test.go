@@ -30,6 +30,8 @@ func (p *testNamespace) waitUntilZeroIsBlocked(t *testing.T, l *testProvider, na
 
 // TestServicesThatPreventZero: a function is kept running if callers of one of its Services could not
 // start it.
+//
+//test:slow
 func TestServicesThatPreventZero(t *testing.T) {
 	t.Parallel()
 	p, l := startWithServices(t)
@@ -82,6 +84,8 @@ func TestServicesThatPreventZero(t *testing.T) {
 
 // TestOthersThatPreventZero: weir/service without the permission for it, and an HPA that scales to zero
 // itself.
+//
+//test:slow
 func TestOthersThatPreventZero(t *testing.T) {
 	t.Parallel()
 	p := newTestNamespace(t, kindDeployments)
@@ -112,6 +116,7 @@ func TestOthersThatPreventZero(t *testing.T) {
 	eventually(t, "no reason without the HPA", func() bool { return l.function(t, p.ref("f")).ZeroBlocker.String() == "" })
 }
 
+//test:slow
 func TestPodOnLostNodePreventsZero(t *testing.T) {
 	t.Parallel()
 	for name, row := range map[string]struct{ kind, patch, unready, evicted string }{
@@ -152,6 +157,7 @@ func TestPodOnLostNodePreventsZero(t *testing.T) {
 	}
 }
 
+//test:slow
 func TestRefusedPodsPreventZero(t *testing.T) {
 	t.Parallel()
 	p := newTestNamespace(t, kindDeployments)

@@ -15,7 +15,6 @@ import (
 	"github.com/weir-run/weir/internal/base/function"
 	"github.com/weir-run/weir/internal/scale/fleet"
 	"github.com/weir-run/weir/internal/scale/providertest"
-	"github.com/weir-run/weir/test/support/programtest"
 )
 
 // conformanceFixture is a fixture whose stack file is written and read again at each change.
@@ -87,8 +86,8 @@ func (s *conformanceFixture) writes(of function.Ref) (all []providertest.Write) 
 	return all[s.initialWrites[of]:]
 }
 
+//test:slow
 func TestConformance(t *testing.T) {
-	programtest.SkipIfShort(t)
 	providertest.Run(t, func(t *testing.T) providertest.Subject {
 		f := &conformanceFixture{
 			fixture: newFixture(t, "functions:\n"), functions: map[string]providertest.Function{}, urlFunctions: map[string]bool{},

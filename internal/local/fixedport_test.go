@@ -29,6 +29,7 @@ func (s *fixture) waitFailure(text string) {
 	})
 }
 
+//test:slow
 func TestFixedPortHasOneReplicaAtATime(t *testing.T) {
 	t.Parallel()
 	for _, declared := range []bool{false, true} {
@@ -74,8 +75,8 @@ func TestSecondFixedPortLimitsReplicas(t *testing.T) {
 	}
 }
 
+//test:slow
 func TestPortOfAnotherProgramIsNotUsed(t *testing.T) {
-	programtest.SkipIfShort(t)
 	t.Parallel()
 	other, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
@@ -101,8 +102,8 @@ func TestPortOfAnotherProgramIsNotUsed(t *testing.T) {
 	}
 }
 
+//test:slow
 func TestServerWithoutModeIsExplained(t *testing.T) {
-	programtest.SkipIfShort(t)
 	t.Parallel()
 	server := programtest.Build(t, "testdata/functions/fixed") + " 127.0.0.1:$PORT"
 	s := newFixture(t, fmt.Sprintf("functions:\n  quiet: {fprocess: %s}\n  banner: {fprocess: sh -c 'echo started; %[1]s'}\n"+

@@ -112,6 +112,7 @@ func TestOutputPrefix(t *testing.T) {
 	}
 }
 
+//test:slow
 func TestCrashLoop(t *testing.T) {
 	t.Parallel()
 	s := newFixture(t, `functions:
@@ -193,6 +194,8 @@ func TestMissingPrograms(t *testing.T) {
 }
 
 // If another program takes a port before the replica listens, the replica starts with other ports.
+//
+//test:slow
 func TestPortTakenBeforeStart(t *testing.T) {
 	if _, err := os.Stat("/bin/bash"); err != nil {
 		t.Skip(err)
@@ -215,9 +218,6 @@ func TestPortTakenBeforeStart(t *testing.T) {
 
 func TestTwentyReplicas(t *testing.T) {
 	t.Parallel()
-	if testing.Short() {
-		t.Skip("starts many processes")
-	}
 	s := newFixture(t, "functions:\n  many:\n    fprocess: "+hello(t)+"\n    environment: {mode: http}\n").open()
 	start := time.Now()
 	s.scale("many", 20)
@@ -270,11 +270,10 @@ func TestReplicaLimits(t *testing.T) {
 }
 
 // A replica that does not stop within its timeout is killed with all its processes.
+//
+//test:slow
 func TestStoppedReplicaIsKilledAfterTimeout(t *testing.T) {
 	t.Parallel()
-	if testing.Short() {
-		t.Skip("waits for a timeout")
-	}
 	s := newFixture(t, "functions:\n  f:\n    fprocess: "+hello(t)+"\n    environment: {mode: http, shutdown_timeout: 0, kill_grace: 0}\n").open()
 	s.scale("f", 1)
 	s.get(s.waitReplicas("f", 1)[0].Addr, "/")
@@ -379,8 +378,9 @@ func TestReload(t *testing.T) {
 }
 
 // If the new replicas fail, the old ones stay until a later Reload succeeds.
+//
+//test:slow
 func TestReloadWithFailingReplicas(t *testing.T) {
-	programtest.SkipIfShort(t)
 	t.Parallel()
 	s := newFixture(t, greetingStack(t, "one")).open()
 	s.scale("f", 2)
@@ -445,7 +445,6 @@ func TestScheduleOfOpenFaaSGetsAWarning(t *testing.T) {
 
 // The sample stack file runs without changes.
 func TestSampleStack(t *testing.T) {
-	programtest.SkipIfShort(t)
 	t.Parallel()
 	root := t.TempDir()
 	for _, name := range []string{"hello", "wc", "slow"} {

@@ -46,6 +46,7 @@ func (s *fixture) reloadWith(stack string) {
 	}
 }
 
+//test:slow
 func TestSingleCopyEndsBeforeTheNextStarts(t *testing.T) {
 	t.Parallel()
 	for cause, restart := range map[string]func(*fixture, *testing.T) (name string){
@@ -85,6 +86,7 @@ func TestSingleCopyEndsBeforeTheNextStarts(t *testing.T) {
 	}
 }
 
+//test:slow
 func TestReloadStaysWithinMaximum(t *testing.T) {
 	t.Parallel()
 	s := newFixture(t, saverStack(t, "f", 2, "old")).open()

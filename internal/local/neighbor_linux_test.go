@@ -47,6 +47,7 @@ func serveOutside(t *testing.T, address string) {
 	t.Cleanup(func() { server.Close() })
 }
 
+//test:slow
 func TestNeighborGetsNoRequests(t *testing.T) {
 	t.Parallel()
 	const tcp, byURL = "127.0.0.1:NUMBER", "upstream_url: 'http://127.0.0.1:NUMBER'"
@@ -122,6 +123,8 @@ func TestNeighborComesWhileAHandlerIsStopped(t *testing.T) {
 
 // With docker run -p, a daemon opens the port after the command has started.
 // The neighbor is not refused, because the address is only its second one.
+//
+//test:slow
 func TestNeighborTakesTheAddressOfAServerThatRuns(t *testing.T) {
 	t.Parallel()
 	socket, port := filepath.Join(t.TempDir(), "s"), programtest.FreeAddr(t)
@@ -155,8 +158,8 @@ func TestNeighborTakesTheAddressOfAServerThatRuns(t *testing.T) {
 	}
 }
 
+//test:slow
 func TestNeighborsAndAnOutsideServer(t *testing.T) {
-	programtest.SkipIfShort(t)
 	t.Parallel()
 	address := programtest.FreeAddr(t)
 	upstream := "upstream_url: 'http://" + address + "'"
@@ -187,6 +190,7 @@ func TestNeighborsAtDifferentHostsShareAPort(t *testing.T) {
 	}
 }
 
+//test:slow
 func TestReloadReplacesTheServerAtAUnixSocket(t *testing.T) {
 	t.Parallel()
 	path := filepath.Join(t.TempDir(), "s")

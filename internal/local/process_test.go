@@ -38,9 +38,6 @@ var escapingProcesses = []string{"/session", "/orphan", "/both", "/bare"}
 
 // newEscapingFixture returns a fixture with the escaping handler.
 func newEscapingFixture(t *testing.T) *fixture {
-	if testing.Short() {
-		t.Skip("starts many processes")
-	}
 	s := newFixture(t, "functions:\n  escape:\n    fprocess: sh escape.sh\n    environment: {mode: http, kill_grace: 1s, HELLO: "+hello(t)+"}\n")
 	if err := os.WriteFile(filepath.Join(filepath.Dir(s.stack), "escape.sh"), []byte(escapingHandler), 0o600); err != nil {
 		t.Fatal(err)
@@ -157,6 +154,8 @@ func TestKilledWeirLeavesNoProcesses(t *testing.T) {
 }
 
 // If weir and its fwatchdogs are killed, the next instance kills the remaining processes.
+//
+//test:slow
 func TestNextInstanceCleansUp(t *testing.T) {
 	t.Parallel()
 	s := newEscapingFixture(t)
@@ -180,6 +179,7 @@ func (s *fixture) openIn(temp string) {
 	s.open()
 }
 
+//test:slow
 func TestKilledReplicaLeavesNoProcesses(t *testing.T) {
 	t.Parallel()
 	s := newEscapingFixture(t).open()

@@ -11,6 +11,7 @@ import (
 	"github.com/weir-run/weir/internal/scale/autoscaler"
 )
 
+//test:slow
 func TestIdleFunctionIsPreemptedForTheReplicaQuota(t *testing.T) {
 	t.Parallel()
 	s := newFixture(t, "functions:\n  a: {fprocess: cat, labels: {weir/zero: true}}\n  b: {fprocess: cat}\n")

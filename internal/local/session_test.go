@@ -55,6 +55,7 @@ func (s *fixture) waitExit() string {
 	return s.log.String()
 }
 
+//test:slow
 func TestCrashAfterHarmlessPortWarning(t *testing.T) {
 	t.Parallel()
 	const serve = "$SERVER 127.0.0.1:$PORT; "

@@ -28,8 +28,8 @@ func (s *fixture) wantSlowStart(message string) {
 	s.waitServing(1)
 }
 
+//test:slow
 func TestSlowStartWithUnixSocket(t *testing.T) {
-	programtest.SkipIfShort(t) // it takes 5 s
 	t.Parallel()
 	newScriptFixture(t, "$SERVER $PWD/s & "+awaitLoaded+serveAtPort, upstreamAtPort).wantSlowStart("has opened no port")
 }

@@ -15,6 +15,7 @@ echo start-$ID >>events
 $HELLO & wait
 `
 
+//test:slow
 func TestDependencyOutlastsStoppingDependents(t *testing.T) {
 	t.Parallel()
 	// The id is the function's name, and a digit for its version.

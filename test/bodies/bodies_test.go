@@ -135,8 +135,8 @@ func (u upload) check(t *testing.T, r route, dir string) {
 	_ = os.Remove(filepath.Join(dir, name))
 }
 
+//test:slow
 func TestEveryBodyArrives(t *testing.T) {
-	programtest.SkipIfShort(t)
 	const all = "read-first status-first head-first response-first echo"
 	data := programtest.File("test/bodies/testdata")
 	for name, h := range map[string]struct{ needs, mode, command, orders string }{

@@ -48,6 +48,8 @@ func fill(c net.Conn) {
 }
 
 // The receiver is fast at first, so that the kernel enlarges its buffers, and then stops.
+//
+//test:slow
 func TestSlowReceiverFillsOnlySmallBuffers(t *testing.T) {
 	const fast, limit = 50 << 20, 640 << 10 // the rest of a MiB is for the proxy's own buffer, and the kernel's overhead
 	const endless, upgrade = "\r\nContent-Length: 99999999999", "\r\nConnection: Upgrade\r\nUpgrade: test"

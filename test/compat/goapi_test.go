@@ -15,6 +15,8 @@ import (
 )
 
 // TestGoAPI lists the exported names of all public packages, with their types, fields and methods.
+//
+//test:slow
 func TestGoAPI(t *testing.T) {
 	t.Parallel()
 	l := newLoader(t)
@@ -156,6 +158,8 @@ func (a *goAPI) list(variables *types.Tuple) string {
 
 // TestProgramsOfUsers builds and runs the programs in testdata. Each was written against the version
 // that its directory is named after, and must not be changed.
+//
+//test:slow
 func TestProgramsOfUsers(t *testing.T) {
 	t.Parallel()
 	programs, _ := filepath.Glob("testdata/*/main.go")

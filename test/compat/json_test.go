@@ -33,6 +33,8 @@ var documents = []struct{ name, pkg, typeName string }{
 
 // TestJSON lists the fields of JSON documents by their Go types. It includes those that
 // TestRunningPrograms does not see, because they occur only on Kubernetes or after a failure.
+//
+//test:slow
 func TestJSON(t *testing.T) {
 	t.Parallel()
 	l := newLoader(t)

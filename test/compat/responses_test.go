@@ -18,6 +18,8 @@ import (
 
 // TestRunningPrograms uses both programs as clients do. It lists the status, headers and JSON fields
 // of each response, and then the metrics.
+//
+//test:slow
 func TestRunningPrograms(t *testing.T) {
 	t.Parallel()
 	s := &session{t: t, lines: surface{}}

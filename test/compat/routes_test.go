@@ -9,6 +9,8 @@ import (
 )
 
 // TestRoutes lists the methods and paths that weir serves. It tries every path in the source of package api.
+//
+//test:slow
 func TestRoutes(t *testing.T) {
 	t.Parallel()
 	paths := newLoader(t).constants(`^/[a-z][a-z0-9/-]*$`, "internal/command/api")

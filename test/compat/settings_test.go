@@ -40,8 +40,10 @@ func settingNames(tag reflect.StructTag) []string {
 	return strings.Fields(tag.Get("envconfig") + " " + tag.Get("alias"))
 }
 
-// TestSettings lists the environment variables of both programs, with their defaults and choices.
-func TestSettings(t *testing.T) {
+// TestReleasedSettings lists the environment variables of both programs, with their defaults and choices.
+//
+//test:slow
+func TestReleasedSettings(t *testing.T) {
 	t.Parallel()
 	l, today := newLoader(t), surface{}
 	add := func(program, variable string, tag reflect.StructTag) {
@@ -100,8 +102,10 @@ var (
 // oneDash lists the commands whose long flags were released with one dash.
 var oneDash = []string{"weir", "weir generate"}
 
-// TestFlags lists the commands and flags that the help of a program names, and that it accepts.
-func TestFlags(t *testing.T) {
+// TestReleasedFlags lists the commands and flags that the help of a program names, and that it accepts.
+//
+//test:slow
+func TestReleasedFlags(t *testing.T) {
 	t.Parallel()
 	weir, fwatchdog, today := programtest.BuildWeir(t), programtest.BuildFwatchdog(t), surface{}
 	// accepts runs the program, and records the arguments if it accepts them.

@@ -22,6 +22,7 @@ func startArgs(t testing.TB, dir string, command []string, env ...string) *fwatc
 	return startCommand(t, cmd, append([]string{"upstream_url="}, env...)...)
 }
 
+//test:slow
 func TestRealServersNeedNoVariables(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()
@@ -117,6 +118,7 @@ func TestUpstreamIsTheMetricsPort(t *testing.T) {
 	w.WaitLog("send requests to itself")
 }
 
+//test:slow
 func TestNotReadyWithoutProgram(t *testing.T) {
 	t.Parallel()
 	for _, mode := range []string{"streaming", "serializing", "classic"} {

@@ -81,6 +81,7 @@ func needsProc(t *testing.T) {
 	}
 }
 
+//test:slow
 func TestWorkKeepsTheHandlerAwake(t *testing.T) {
 	t.Parallel()
 	needsProc(t)
@@ -97,6 +98,7 @@ func TestWorkKeepsTheHandlerAwake(t *testing.T) {
 	}
 }
 
+//test:slow
 func TestAwakeWhileBusyCanBeOff(t *testing.T) {
 	t.Parallel()
 	w := startCareful(t, "handler_idle_timeout=600ms", "awake_while_busy=false")
@@ -105,6 +107,7 @@ func TestAwakeWhileBusyCanBeOff(t *testing.T) {
 }
 
 //test:race
+//test:slow
 func TestDirectUseKeepsTheHandlerAwake(t *testing.T) {
 	t.Parallel()
 	needsProc(t)
@@ -142,6 +145,7 @@ func TestDirectUseKeepsTheHandlerAwake(t *testing.T) {
 	})
 }
 
+//test:slow
 func TestChecksAreNoWork(t *testing.T) {
 	t.Parallel()
 	for _, reuse := range []string{"on", "off"} {
@@ -174,6 +178,8 @@ func TestLogNamesTheOpenStream(t *testing.T) {
 }
 
 // The limits of the waiting requests are shorter than the stop, and so is the default of kill_grace.
+//
+//test:slow
 func TestIdleStopIsInNoHurry(t *testing.T) {
 	t.Parallel()
 	programtest.WithGrowingTimeout(t, func(timeout time.Duration) bool {
@@ -219,6 +225,7 @@ func TestIdleKillIsAWarning(t *testing.T) {
 	w.WaitLog("warning: the handler still runs 50ms after SIGTERM (kill_grace)")
 }
 
+//test:slow
 func TestWakingRequestOutwaitsLoading(t *testing.T) {
 	t.Parallel()
 	w := startCareful(t, shortIdle)

@@ -49,6 +49,8 @@ var badRequests = map[string]struct{ raw, codes string }{
 }
 
 // No handler takes a bad request for a complete one.
+//
+//test:slow
 func TestBadRequestsAreRejected(t *testing.T) {
 	for name, begin := range map[string]func(t testing.TB) *fwatchdog{
 		"http":          func(t testing.TB) *fwatchdog { return startHTTP(t) },
@@ -141,7 +143,6 @@ func TestMaxBody(t *testing.T) {
 
 // read_timeout disconnects clients that send too slowly.
 func TestSlowClients(t *testing.T) {
-	programtest.SkipIfShort(t)
 	t.Parallel()
 	programtest.WithGrowingTimeout(t, func(timeout time.Duration) bool {
 		w := startHTTP(t, "read_timeout="+timeout.String())

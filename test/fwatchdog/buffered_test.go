@@ -37,9 +37,9 @@ func postZeros(t *testing.T, w *fwatchdog, command string, size int64, chunked b
 
 const runHeader = `eval "$Http_Command"`
 
+//test:slow
 func TestBufferedBodiesStayWithinMemory(t *testing.T) {
 	needsExactMemory(t)
-	programtest.SkipIfShort(t)
 	t.Parallel()
 	const fits, tooLong, noMemory = 33_000_000, 80_000_000, "not enough memory to buffer"
 	output := func(size int) string { return fmt.Sprintf("head -c %d /dev/zero", size) }

@@ -15,6 +15,7 @@ func startCGI(t *testing.T, mode, command string, env ...string) *fwatchdog {
 	return start(t, append(env, "mode="+mode, "cgi_response=true", "fprocess="+command, "PATH="+os.Getenv("PATH"))...).ready()
 }
 
+//test:slow
 func TestCGIWithPHP(t *testing.T) {
 	t.Parallel()
 	php, script := interpreter(t, "php-cgi"), filepath.Join(t.TempDir(), "index.php")
@@ -44,6 +45,7 @@ default: http_response_code(201); setcookie('seen', 'yes'); echo "$_GET[a] $_POS
 	}
 }
 
+//test:slow
 func TestCGIWithGit(t *testing.T) {
 	t.Parallel()
 	program := interpreter(t, "git")

@@ -26,6 +26,7 @@ host, port = os.environ["LISTEN"].split(":")
 h.ThreadingHTTPServer((host, int(port)), H).serve_forever()
 `
 
+//test:slow
 func TestProbesHideNoClientOfAUnixSocket(t *testing.T) {
 	t.Parallel()
 	if statusField(os.Getpid(), "Seccomp") != "0" {

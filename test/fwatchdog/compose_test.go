@@ -14,8 +14,9 @@ import (
 )
 
 // TestComposeExample runs the example's entrypoint, command, environment and health check without a container.
+//
+//test:slow
 func TestComposeExample(t *testing.T) {
-	programtest.SkipIfShort(t)
 	t.Parallel()
 	text, err := os.ReadFile(programtest.File("examples/compose/compose.yaml"))
 	if err != nil {

@@ -92,6 +92,7 @@ func startSleeper(t *testing.T, env ...string) (subject, *parentEnd) {
 }
 
 //test:race
+//test:slow
 func TestSleeperWakesOnlyWithRoom(t *testing.T) {
 	t.Parallel()
 	w, p := startSleeper(t)
@@ -120,6 +121,7 @@ func TestSleeperWakesOnlyWithRoom(t *testing.T) {
 	w.wantSaved("2")
 }
 
+//test:slow
 func TestSecondSignalEndsTheWaitForRoom(t *testing.T) {
 	t.Parallel()
 	w, p := startSleeper(t)
@@ -162,6 +164,7 @@ func TestWaitForRoomUsesUpNoTimeout(t *testing.T) {
 	})
 }
 
+//test:slow
 func TestWorkDoesNotGiveWay(t *testing.T) {
 	t.Parallel()
 	cmd := exec.Command(fwatchdogPath(t))
@@ -196,6 +199,7 @@ func TestOrdersWithoutServer(t *testing.T) {
 	p.giveWayUntil(contract.EventUnused)
 }
 
+//test:slow
 func TestSleeperOfKilledWeirWaitsForItsTurn(t *testing.T) {
 	t.Parallel()
 	shared := subjectCommand(t).Dir

@@ -101,6 +101,7 @@ func (w crashing) crashBeforeFullQueue() {
 }
 
 //test:race
+//test:slow
 func TestCrashCostsOnlyItsRequest(t *testing.T) {
 	t.Parallel()
 	for _, env := range []string{"", "exec_timeout=0", "ready_path=/ready", "handler_max_requests=100", "light_requests=/light"} {
@@ -121,6 +122,7 @@ func TestCrashCostsOnlyItsRequest(t *testing.T) {
 	})
 }
 
+//test:slow
 func TestUnsentRequestWaitsForTheNextHandler(t *testing.T) {
 	t.Parallel()
 	for _, size := range []int{0, 100, 3 << 20} {
@@ -139,6 +141,7 @@ func TestUnsentRequestWaitsForTheNextHandler(t *testing.T) {
 	}
 }
 
+//test:slow
 func TestOpenStreamCountsAsServed(t *testing.T) {
 	w := startCrashing(t)
 	stream, err := client.Get(w.URL + "/events")
@@ -159,6 +162,7 @@ func TestDroppedConnectionIsNoCrash(t *testing.T) {
 	w.wantMetric(crashesTotal, 0)
 }
 
+//test:slow
 func TestCrashEndsFwatchdog(t *testing.T) {
 	t.Parallel()
 	for _, how := range []string{"without handler_restart", "before the first response", "during a drain"} {
@@ -184,6 +188,7 @@ func TestCrashEndsFwatchdog(t *testing.T) {
 	}
 }
 
+//test:slow
 func TestHandlerThatKeepsCrashingIsUnready(t *testing.T) {
 	t.Parallel()
 	for _, env := range []string{"ready_path=", "ready_path=/ready"} {
@@ -207,6 +212,7 @@ func TestHandlerThatKeepsCrashingIsUnready(t *testing.T) {
 }
 
 //test:race
+//test:slow
 func TestStuckHandlerIsRestarted(t *testing.T) {
 	t.Parallel()
 	for name, env := range map[string]string{"handler_restart": "handler_restart=true", "local weir": "handler_restart=false WEIR_REPLICA=1"} {
@@ -224,6 +230,7 @@ func TestStuckHandlerIsRestarted(t *testing.T) {
 	}
 }
 
+//test:slow
 func TestTimeoutSaysThatItHoldsItsSlot(t *testing.T) {
 	w := startCrashing(t, "exec_timeout=2s", "handler_restart=false", "shutdown_timeout=1ms")
 	if got := w.do("GET", "/", "").Header.Get("X-Watchdog-Held"); got != "" {
@@ -236,6 +243,7 @@ func TestTimeoutSaysThatItHoldsItsSlot(t *testing.T) {
 	w.waitMetric(abandonedRequests, 1)
 }
 
+//test:slow
 func TestRestartIsDeferredForOtherReplicas(t *testing.T) {
 	const deferring = "X-Weir-Defer-Restart: true"
 	w := startCrashing(t, "handler_max_requests=3", "awake_while_busy=false")
@@ -249,8 +257,8 @@ func TestRestartIsDeferredForOtherReplicas(t *testing.T) {
 	}
 }
 
+//test:slow
 func TestWeirLetsOneOfTwoReplicasRestart(t *testing.T) {
-	programtest.SkipIfShort(t)
 	t.Parallel()
 	dir := t.TempDir()
 	script := filepath.Join(dir, "server.py")

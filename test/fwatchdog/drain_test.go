@@ -22,8 +22,8 @@ import (
 // handlers that do not know about signals.
 //
 //test:race
+//test:slow
 func TestDrainUnderLoad(t *testing.T) {
-	programtest.SkipIfShort(t)
 	limits := []string{"write_timeout=10m", "exec_timeout=10m", "healthcheck_interval=" + drainInterval.String()}
 	http := func(command func(t testing.TB) string) func(t testing.TB) *drain {
 		return func(t testing.TB) *drain {
@@ -49,9 +49,6 @@ func TestDrainUnderLoad(t *testing.T) {
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
-			if testing.Short() && name != "http, Go" && name != "streaming" {
-				t.Skip("two modes are enough for a quick test")
-			}
 			t.Parallel()
 			begin(t).run()
 		})
@@ -161,6 +158,8 @@ func (d *drain) notAccepted(id string, err error) error {
 // When the listener is closed, all that clients have begun is finished: running
 // and waiting requests, requests of which a part has arrived, and WebSockets. Idle
 // connections are closed.
+//
+//test:slow
 func TestDrainOfOpenConnections(t *testing.T) {
 	t.Parallel()
 	w := startHTTP(t, "max_inflight=3", "max_queue=2", "exec_timeout=1h", "write_timeout=1h")
@@ -177,9 +176,7 @@ func TestDrainOfOpenConnections(t *testing.T) {
 	w.waitMetric("watchdog_queue_depth", 1)
 	partial := rawPost("/echo", "partial", "hello")
 	begun := w.send(partial[:10])
-	if !testing.Short() {
-		w.send(partial[:10]) // the rest never comes: the drain ends after 5 s all the same
-	}
+	w.send(partial[:10]) // the rest never comes: the drain ends after 5 s all the same
 
 	w.Signal(sigterm)
 	w.waitListenerClosed()
@@ -303,6 +300,8 @@ func TestShutdownTimeoutKillsProcesses(t *testing.T) {
 
 // Requests that the kernel has accepted and fwatchdog has not read yet receive a
 // response when fwatchdog is stopped, or its handler dies, at that moment.
+//
+//test:slow
 func TestUnreadRequestsReceiveAResponse(t *testing.T) {
 	for name, dies := range map[string]bool{"drain": false, "dead handler": true} {
 		t.Run(name, func(t *testing.T) {

@@ -18,6 +18,7 @@ var forkModes = []string{"streaming", "serializing", "classic"}
 // leaves no process and no occupied slot behind.
 //
 //test:race
+//test:slow
 func TestForkModes(t *testing.T) {
 	for _, mode := range forkModes {
 		t.Run(mode, func(t *testing.T) {

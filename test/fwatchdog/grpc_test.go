@@ -343,7 +343,6 @@ func TestHTTP2Limits(t *testing.T) {
 // Calls through weir start the function, and wait for its only slot.
 func TestGRPCThroughWeir(t *testing.T) {
 	t.Parallel()
-	programtest.SkipIfShort(t)
 	weir := programtest.NewLocalWeir(t, fmt.Sprintf(`functions:
   echo:
     fprocess: %s
@@ -367,9 +366,10 @@ func TestGRPCThroughWeir(t *testing.T) {
 }
 
 // A gRPC server sends its settings on every connection, also on that of a readiness check.
+//
+//test:slow
 func TestGRPCServerScalesToZeroAndWakes(t *testing.T) {
 	t.Parallel()
-	programtest.SkipIfShort(t)
 	weir := programtest.NewLocalWeir(t, fmt.Sprintf(`functions:
   echo:
     fprocess: %s

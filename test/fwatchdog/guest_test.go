@@ -34,6 +34,8 @@ func overlay(t *testing.T, storage string) string {
 }
 
 // Before Linux 6.10, overlayfs has no O_TMPFILE.
+//
+//test:slow
 func TestHibernationOnOverlayfs(t *testing.T) {
 	t.Run("file", func(t *testing.T) { testHibernationFile(t, overlay(t, "/tmp")) })
 	t.Run("memory", func(t *testing.T) { testHibernationFreesMemory(t, overlay(t, "/tmp"), 30) })

@@ -52,6 +52,8 @@ func (w *fwatchdog) waitAnswerFrom(t *testing.T, name string) {
 }
 
 // This is how ollama starts.
+//
+//test:slow
 func TestHelperGetsNoRequestWhileTheServerLoads(t *testing.T) {
 	for name, end := range map[string]string{"it ends": "os.kill(h, 9)", "it stays": "pass"} {
 		t.Run(name, func(t *testing.T) {
@@ -67,6 +69,7 @@ func TestHelperGetsNoRequestWhileTheServerLoads(t *testing.T) {
 	}
 }
 
+//test:slow
 func TestServerReplacesAnEarlierHelper(t *testing.T) {
 	for name, port := range map[string]string{"fixed": "FIXED", "random": "0"} {
 		t.Run(name, func(t *testing.T) {
@@ -78,6 +81,7 @@ func TestServerReplacesAnEarlierHelper(t *testing.T) {
 	}
 }
 
+//test:slow
 func TestWakeDoesNotChooseAnEarlierHelper(t *testing.T) {
 	w, pass := startWithHelpers(t, `
 if os.path.exists("again"):
@@ -113,6 +117,7 @@ until("close"); close(s); until("open"); serve(listen("server", FIXED))`)
 	}
 }
 
+//test:slow
 func TestSidePortNeverStandsIn(t *testing.T) {
 	w, pass := startWithHelpers(t, `s = serve(listen("server", FIXED))
 until("other"); serve(listen("other", OTHER)); until("close"); close(s); until("open"); serve(listen("server", FIXED))`)
@@ -131,6 +136,7 @@ until("other"); serve(listen("other", OTHER)); until("close"); close(s); until("
 	}
 }
 
+//test:slow
 func TestClosedPortIsChosenAnew(t *testing.T) {
 	for name, ports := range map[string]string{"fixed": "FIXED, OTHER", "random": "0, 0"} {
 		t.Run(name, func(t *testing.T) {
@@ -142,6 +148,7 @@ func TestClosedPortIsChosenAnew(t *testing.T) {
 	}
 }
 
+//test:slow
 func TestSidePortDoesNotStandInAfterARestart(t *testing.T) {
 	w, pass := startWithHelpers(t, `
 if os.path.exists("again"): serve(listen("other", OTHER)); until("loaded"); serve(listen("server", FIXED))
@@ -159,6 +166,7 @@ else: serve(listen("server", FIXED)); until("other"); serve(listen("other", OTHE
 	wantBody(t, p.response(), "server")
 }
 
+//test:slow
 func TestTwoCandidatesAreNamed(t *testing.T) {
 	w, _ := startWithHelpers(t, `serve(listen("one", FIXED)); serve(listen("two", OTHER)); print("ports", FIXED, OTHER, flush=True)`)
 	w.WaitLog("which is a guess")
@@ -170,6 +178,8 @@ func TestTwoCandidatesAreNamed(t *testing.T) {
 }
 
 // Each program runs in a network of its own, where it may listen on port 80 and on all addresses.
+//
+//test:slow
 func TestGuessKeepsTheProtectionOfTheImage(t *testing.T) {
 	t.Parallel()
 	if out, err := exec.Command("unshare", "-rn", "ip", "link", "set", "lo", "up").CombinedOutput(); err != nil {
@@ -226,6 +236,7 @@ print("fwatchdog gives", get("/").read().decode(), "to clients", flush=True); th
 	}
 }
 
+//test:slow
 func TestRandomPortBesideASilentOneIsChosenAtOnce(t *testing.T) {
 	w, _ := startWithHelpers(t, `silent = listen("silent", FIXED); serve(listen("server", 0))`)
 	w.WaitLog("server has answered /metrics")

@@ -119,9 +119,10 @@ func testHibernationFile(t *testing.T, dir string) {
 }
 
 // In a full container, the kernel must reclaim the file's cache. In an emptier one, that could remain.
+//
+//test:slow
 func TestHibernationFreesTheMemoryOfAContainer(t *testing.T) {
 	needsExactMemory(t)
-	programtest.SkipIfShort(t)
 	t.Parallel()
 	testHibernationFreesMemory(t, t.TempDir(), 30, 85)
 }
@@ -146,7 +147,6 @@ func testHibernationFreesMemory(t *testing.T, dir string, percents ...int) {
 // The memory guard must not take the memory that returns for what the first request needs.
 func TestHibernationRejectsNoneOfTheFirstRequests(t *testing.T) {
 	needsExactMemory(t)
-	programtest.SkipIfShort(t)
 	t.Parallel()
 	const size = hogLimit / 2
 	w := startHibernatingHog(t, t.TempDir())

@@ -158,6 +158,7 @@ func sendSignal(t testing.TB, pid int, signal syscall.Signal) {
 	}
 }
 
+//test:slow
 func TestCrashAfterAHibernationIsRestarted(t *testing.T) {
 	t.Parallel()
 	w := startSubject(t, "counter", "handler_restart=true", "handler_idle_timeout=1s")

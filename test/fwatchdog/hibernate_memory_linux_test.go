@@ -62,6 +62,8 @@ func (s *signaler) pause() {
 func (s *signaler) both() { s.queue(); s.pause() }
 
 // The handler ends at the first wrong byte, so a response proves that it has seen none.
+//
+//test:slow
 func TestHibernationKeepsMemoryAndSignals(t *testing.T) {
 	t.Parallel()
 	cycles := programtest.Rounds(4, 10, 1000)

@@ -38,6 +38,7 @@ func (w subject) waiters() map[string]waiter {
 }
 
 //test:race
+//test:slow
 func TestHibernationDeliversSignalsAfterwards(t *testing.T) {
 	t.Parallel()
 	w := startSubject(t, "waiters")
@@ -75,6 +76,7 @@ func (w subject) signalUntilSaved(send func()) {
 	})
 }
 
+//test:slow
 func TestHibernatedHandlerSaves(t *testing.T) {
 	t.Parallel()
 	for _, traits := range []string{"", "worker zombie", "daemon"} {
@@ -152,6 +154,7 @@ func TestHibernationRacesTheShutdown(t *testing.T) {
 // A thread that calls execve takes the ID of the first thread, also while it is being held.
 //
 //test:race
+//test:slow
 func TestHibernationRacesExec(t *testing.T) {
 	t.Parallel()
 	w := startSubject(t, "counter exec", "handler_idle_timeout=2ms")
@@ -172,6 +175,7 @@ func TestHibernationRacesExec(t *testing.T) {
 	w.waitProcesses(2)
 }
 
+//test:slow
 func TestHibernationEndsForOwnPorts(t *testing.T) {
 	t.Parallel()
 	for name, c := range map[string]struct {
@@ -221,6 +225,8 @@ func TestHibernationEndsForOwnPorts(t *testing.T) {
 }
 
 // Containers forbid the call with which fwatchdog waits for connections, and a systemd unit may kill for it.
+//
+//test:slow
 func TestHibernationEndsWithoutPidfd(t *testing.T) {
 	t.Parallel()
 	for _, filter := range []string{"forbid", "kill-at"} {

@@ -61,6 +61,7 @@ func someDevice() string {
 	return "/dev/kvm"
 }
 
+//test:slow
 func TestHibernationRefusesUnsafePrograms(t *testing.T) {
 	t.Parallel()
 	for trait, reason := range map[string]string{
@@ -94,6 +95,8 @@ func TestHibernationRefusesUnsafePrograms(t *testing.T) {
 }
 
 // A container's seccomp profile applies to fwatchdog and to the handler.
+//
+//test:slow
 func TestHibernationRefusedBySeccomp(t *testing.T) {
 	t.Parallel()
 	for name, c := range map[string]struct {
@@ -116,6 +119,8 @@ func TestHibernationRefusedBySeccomp(t *testing.T) {
 }
 
 // Data that looks like an io_uring is no reason for a stop, also if a profile forbids the call that tells them apart.
+//
+//test:slow
 func TestHibernationAcceptsDataThatLooksLikeARing(t *testing.T) {
 	t.Parallel()
 	for _, filter := range []string{"none", "forbid", "kill-at"} {
@@ -216,6 +221,7 @@ func (w subject) wantKilled(processes []programtest.Process) {
 	}
 }
 
+//test:slow
 func TestHibernationThatFailsKillsTheHandler(t *testing.T) {
 	t.Parallel()
 	changeFile := func(change func(f *os.File, size int64) error) func(subject, []programtest.Process) {

@@ -209,6 +209,8 @@ func (c *conn) wantEcho(line string) {
 // A handler that responds with something else than HTTP, or with less than it
 // announced, causes a 502, or a cut connection if the response has begun. Its
 // slot is free after that.
+//
+//test:slow
 func TestInvalidResponses(t *testing.T) {
 	t.Parallel()
 	w := startHTTP(t, "fprocess="+child(t, "raw"), "max_inflight=1", "max_queue=1")
@@ -275,7 +277,6 @@ func TestFailedRequestsReleaseEverything(t *testing.T) {
 
 // exec_timeout limits each request in every mode. A client can only shorten it.
 func TestExecTimeout(t *testing.T) {
-	programtest.SkipIfShort(t)
 	t.Run("http", func(t *testing.T) {
 		t.Parallel()
 		w := startHTTP(t, "exec_timeout=300ms", "write_timeout=1h")
@@ -321,6 +322,8 @@ func TestUpstreams(t *testing.T) {
 
 // While the handler runs but accepts no connections, fwatchdog is not ready, and requests
 // can be sent to another pod.
+//
+//test:slow
 func TestHandlerThatStopsListening(t *testing.T) {
 	for name, env := range map[string][]string{
 		"own handler":  {"fprocess=" + child(t, "http") + " sleep 1h"},
@@ -371,8 +374,9 @@ func TestHandlerThatStopsListening(t *testing.T) {
 }
 
 // The log names the address at which the handler was expected, and where it listens.
+//
+//test:slow
 func TestHandlerListensElsewhere(t *testing.T) {
-	programtest.SkipIfShort(t) // it takes 5 s
 	t.Parallel()
 	elsewhere := programtest.FreeAddr(t)
 	w := start(t, "mode=http", "fprocess=sh -c '"+child(t, "http")+"; true'", "LISTEN="+elsewhere)

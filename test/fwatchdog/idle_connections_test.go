@@ -8,6 +8,7 @@ import (
 	"testing"
 )
 
+//test:slow
 func TestIdleConnectionsMakeRoom(t *testing.T) {
 	t.Parallel()
 	const probe = "GET /_/health HTTP/1.1\r\nHost: x\r\n\r\n"

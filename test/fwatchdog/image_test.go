@@ -39,9 +39,6 @@ type buildah struct{ env []string }
 // newBuildah skips the test if images cannot be built here.
 func newBuildah(t testing.TB) *buildah {
 	t.Helper()
-	if testing.Short() {
-		t.Skip("builds four programs and four images")
-	}
 	if os.Geteuid() != 0 {
 		t.Skip("only root can run programs of an image without a container engine")
 	}

@@ -66,6 +66,8 @@ func signalHandler(t testing.TB, env ...string) []string {
 
 // Reload signals reach only the handler. SIGTERM reaches its whole group, when
 // the last request is answered.
+//
+//test:slow
 func TestSignals(t *testing.T) {
 	forEachInit(t, func(t *testing.T, command *exec.Cmd) {
 		w := startCommand(t, command, signalHandler(t, "WITH=grandchild")...).ready()
@@ -145,7 +147,6 @@ func TestHandlerThatIgnoresSIGTERM(t *testing.T) {
 // fwatchdog exits although a process that the handler has started still has its
 // output open.
 func TestExitDoesNotWaitForOtherProcesses(t *testing.T) {
-	programtest.SkipIfShort(t)
 	t.Parallel()
 	w := startHTTP(t)
 	wantStatus(t, w.do("GET", "/grandchild?for=1h", ""), 200)
@@ -180,6 +181,8 @@ func TestOrphansAreReaped(t *testing.T) {
 }
 
 // Each request has the exit status of its own process while orphans are reaped.
+//
+//test:slow
 func TestExitStatusBelongsToItsRequest(t *testing.T) {
 	forEachInit(t, func(t *testing.T, command *exec.Cmd) {
 		w := startCommand(t, command, "mode=serializing", "exec_timeout=1h", "write_timeout=1h",
@@ -204,7 +207,6 @@ func TestExitStatusBelongsToItsRequest(t *testing.T) {
 // A handler that moves itself to the background is served and signaled, and
 // fwatchdog exits with it.
 func TestHandlerInTheBackground(t *testing.T) {
-	programtest.SkipIfShort(t)
 	t.Parallel()
 	w := start(t, signalHandler(t, "fprocess=sh -c '"+programtest.Build(t, "testdata/pid1")+" & exit 0'")...).ready()
 	w.waitProcesses(1) // the shell has exited

@@ -22,6 +22,7 @@ bash -c '(sleep 1000 &); trap "echo database SIGTERM; exit" TERM; echo database 
 $SERVER & server=$!
 wait`
 
+//test:slow
 func TestSupervisorStopsItsOwnPrograms(t *testing.T) {
 	for name, env := range map[string][]string{"stop": nil, "sleep": {"handler_idle_timeout=1s", "awake_while_busy=false"}} {
 		t.Run(name, func(t *testing.T) {
@@ -50,6 +51,8 @@ func TestSupervisorStopsItsOwnPrograms(t *testing.T) {
 }
 
 // Neither of these parents passes the signal on, and the server must get it while its stream is still open.
+//
+//test:slow
 func TestServerInAnotherGroupEndsItsStreams(t *testing.T) {
 	for name, text := range map[string]string{
 		"the parent exits":      `setsid $PYTHON -c "$SERVER" & wait`,

@@ -86,12 +86,10 @@ func TestRequestsOverTheLimitAreRejected(t *testing.T) {
 // complete, clients that disconnect leave the queue, and a drain serves the rest.
 //
 //test:race
+//test:slow
 func TestQueue(t *testing.T) {
 	for _, mode := range append([]string{"http", "http buffered"}, forkModes...) {
 		t.Run(mode, func(t *testing.T) {
-			if testing.Short() && mode != "http" && mode != "streaming" {
-				t.Skip("two modes are enough for a quick test")
-			}
 			t.Parallel()
 			limits := []string{"max_inflight=1", "max_queue=5", "exec_timeout=10m", "write_timeout=10m", "read_timeout=10m", "max_body=2Mi"}
 			var w *fwatchdog
@@ -200,7 +198,6 @@ func TestResponsesAfterWaiting(t *testing.T) {
 //
 //test:race
 func TestQueueUnderLoad(t *testing.T) {
-	programtest.SkipIfShort(t)
 	t.Parallel()
 	w := startHTTP(t, "max_inflight=2", "max_queue=5", "queue_timeout=50ms")
 	wantStatus(t, w.do("GET", "/status", ""), 200)

@@ -4,8 +4,6 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
-
-	"github.com/weir-run/weir/test/support/programtest"
 )
 
 // beatingServer takes a lock for a request. Once the file "enough" exists, it releases it for 0.7 s after each second.
@@ -26,8 +24,8 @@ host, port = os.environ["LISTEN"].split(":")
 h.HTTPServer((host, int(port)), H).serve_forever()
 `
 
+//test:slow
 func TestTransactionsPostponeOnlyTheHibernationItself(t *testing.T) {
-	programtest.SkipIfShort(t) // it takes 4 s
 	t.Parallel()
 	cmd := subjectCommand(t)
 	cmd.SysProcAttr.Credential = nil // that user may not reach Python
@@ -52,6 +50,7 @@ def app(environ, respond):
     return []
 `
 
+//test:slow
 func TestLockOfALoadingWorkerIsNoTransaction(t *testing.T) {
 	t.Parallel()
 	for _, network := range []string{"tcp", "unix"} {

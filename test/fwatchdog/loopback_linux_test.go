@@ -15,6 +15,8 @@ func skipWithoutOwnNetwork(t *testing.T) {
 }
 
 // Each server runs in a network of its own, calls itself through fwatchdog, and logs whom it sees.
+//
+//test:slow
 func TestAddressThatTheServerSees(t *testing.T) {
 	t.Parallel()
 	skipWithoutOwnNetwork(t)

@@ -80,6 +80,7 @@ func TestRenewalServesAQueue(t *testing.T) {
 	}
 }
 
+//test:slow
 func TestRenewalPassesACancel(t *testing.T) {
 	w := startRenewed(t)
 	job := w.begin("GET", "/job", "")
@@ -92,6 +93,7 @@ func TestRenewalPassesACancel(t *testing.T) {
 	w.waitMetric(restartsTotal, 1)
 }
 
+//test:slow
 func TestRenewalOfAHandlerThatCallsItself(t *testing.T) {
 	w := startRenewed(t)
 	w.servedBy("/self", "X-Url: http://"+w.Addr)
@@ -111,6 +113,7 @@ func TestRenewalWaitsForWork(t *testing.T) {
 	}
 }
 
+//test:slow
 func TestRenewalIgnoresAClientOnAnotherPort(t *testing.T) {
 	w := startRenewed(t, "light_requests=/monitor")
 	w.servedBy("/monitor")
@@ -129,6 +132,7 @@ func TestRenewalIgnoresAClientOnAnotherPort(t *testing.T) {
 	w.wantMetric(restartsTotal, 1)
 }
 
+//test:slow
 func TestRenewalEndsAStream(t *testing.T) {
 	w := startRenewed(t)
 	w.begin("GET", "/events", "")
@@ -137,6 +141,7 @@ func TestRenewalEndsAStream(t *testing.T) {
 }
 
 //test:race
+//test:slow
 func TestRenewalWithSleep(t *testing.T) {
 	t.Parallel()
 	for _, how := range []string{"stop", "hibernate"} {

@@ -291,8 +291,9 @@ func TestObserverCountsResetConnections(t *testing.T) {
 }
 
 // Logins and queries follow each other within one step of the kernel's clock.
+//
+//test:slow
 func TestObserverSeesShortQueries(t *testing.T) {
-	programtest.SkipIfShort(t)
 	p := startObserver(t)
 	l := p.listen("127.0.0.1:3306")
 	for _, greeting := range []int{0, 78} {
@@ -332,8 +333,8 @@ func TestObserverIsReadyWhenTheApplicationListens(t *testing.T) {
 	expect("later", 200)
 }
 
+//test:slow
 func TestObserverTakesIdleHTTP2ConnectionsForIdle(t *testing.T) {
-	programtest.SkipIfShort(t)
 	p := startObserver(t)
 	server := grpc.NewServer()
 	grpc_health_v1.RegisterHealthServer(server, health.NewServer())

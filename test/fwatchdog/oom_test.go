@@ -19,6 +19,7 @@ func startWithLittleMemory(t *testing.T, mode, script string, env ...string) *fw
 	return startCommand(t, newCgroup(t, cgroup.Limits{Memory: 64 << 20}).Command(fwatchdogPath(t)), append(env, "mode="+mode, "fprocess=sh "+file)...)
 }
 
+//test:slow
 func TestOOMKillIsNamed(t *testing.T) {
 	needsExactMemory(t)
 	t.Parallel()

@@ -3,8 +3,6 @@ package fwatchdog_test
 import (
 	"strings"
 	"testing"
-
-	"github.com/weir-run/weir/test/support/programtest"
 )
 
 // tabServer exits at once at SIGTERM. Only /poll and /ticker never end; the others outlast the 3 s that these get.
@@ -16,8 +14,8 @@ const tabServer = `require('http').createServer((q, r) => {
 	if (q.url != '/poll' && q.url != '/ticker') setTimeout(() => { clearInterval(parts); r.end('end') }, 4500);
 }).listen(named, '127.0.0.1'); process.on('SIGTERM', () => process.exit(0))`
 
+//test:slow
 func TestOpenTabDoesNotDelayTheStopSignal(t *testing.T) {
-	programtest.SkipIfShort(t)
 	t.Parallel()
 	for path, method := range map[string]string{"/work": "POST", "/file": "GET", "/attachment": "GET", "/export": "GET"} {
 		t.Run(path[1:], func(t *testing.T) {
@@ -38,8 +36,8 @@ func TestOpenTabDoesNotDelayTheStopSignal(t *testing.T) {
 	}
 }
 
+//test:slow
 func TestShutdownTimeoutAppliesToSlowPages(t *testing.T) {
-	programtest.SkipIfShort(t)
 	t.Parallel()
 	w := startWrapped(t, tabServer, "max_inflight=2", "light_requests=GET", "healthcheck_interval=0", "shutdown_timeout=1h").ready()
 	page := w.begin("GET", "/page", "")
@@ -48,8 +46,8 @@ func TestShutdownTimeoutAppliesToSlowPages(t *testing.T) {
 	wantBody(t, page.response(), "end")
 }
 
+//test:slow
 func TestStopDoesNotCutSlowPages(t *testing.T) {
-	programtest.SkipIfShort(t)
 	t.Parallel()
 	for name, c := range map[string]struct{ cluster, header string }{
 		"navigation":               {"", "Sec-Fetch-Mode: navigate"},

@@ -10,6 +10,8 @@ import (
 )
 
 // As docs/reference/http.md says: an image has a PORT and a health check for it, and fwatchdog takes that port.
+//
+//test:slow
 func TestHealthCheckOnTheHandlersFormerPort(t *testing.T) {
 	t.Parallel()
 	port, file := fmt.Sprint(programtest.FreePort(t)), filepath.Join(t.TempDir(), "server.py")

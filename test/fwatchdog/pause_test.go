@@ -8,7 +8,6 @@ import (
 	"testing"
 
 	"github.com/weir-run/weir/bench/cgroup"
-	"github.com/weir-run/weir/test/support/programtest"
 )
 
 const (
@@ -26,7 +25,6 @@ type jobs struct {
 // startJobs returns when the guard has seen only small requests, and so lets six run at once.
 func startJobs(t *testing.T, env ...string) jobs {
 	t.Helper()
-	programtest.SkipIfShort(t)
 	t.Parallel()
 	dir := t.TempDir()
 	w := startLimited(t, cgroup.Limits{Memory: 256 * mib}, append([]string{"mode=serializing", "fprocess=sh", "HOG=" + child(t, "hog"), "DIR=" + dir}, env...)...)
@@ -63,6 +61,7 @@ func (w jobs) wantServed(all ...*pending) {
 // timeout moves its command to another process group.
 //
 //test:race
+//test:slow
 func TestRequestsTakeTurns(t *testing.T) {
 	w := startJobs(t)
 	const job = "timeout 600 $HOG 'mib=100&ramp=1s&file=end' </dev/null"
@@ -88,6 +87,7 @@ func TestRequestsThatFitAreNotPaused(t *testing.T) {
 	}
 }
 
+//test:slow
 func TestRequestIsEndedIfPausingIsNotEnough(t *testing.T) {
 	w := startJobs(t)
 	all := w.together("$HOG 'mib=400&ramp=8s' </dev/null", "$HOG 'mib=30&file=end' </dev/null")
@@ -101,6 +101,8 @@ func TestRequestIsEndedIfPausingIsNotEnough(t *testing.T) {
 }
 
 // The larger request ends only after the smaller one, as if that held a lock.
+//
+//test:slow
 func TestPauseEndsIfLargestRequestWaits(t *testing.T) {
 	needsExactMemory(t)
 	w := startJobs(t)
@@ -128,7 +130,6 @@ func TestPausedRequestCleansUpAtShutdown(t *testing.T) {
 
 // In mode http, nothing can be paused.
 func TestFirstBurstWaits(t *testing.T) {
-	programtest.SkipIfShort(t)
 	t.Parallel()
 	w := startLimited(t, cgroup.Limits{Memory: 256 * mib}, "max_inflight=3")
 	gate := filepath.Join(t.TempDir(), "gate")
@@ -143,7 +144,6 @@ func TestFirstBurstWaits(t *testing.T) {
 }
 
 func TestHeapIsNotChargedToOpenStream(t *testing.T) {
-	programtest.SkipIfShort(t)
 	t.Parallel()
 	w := startLimited(t, cgroup.Limits{Memory: 256 * mib})
 	w.send(rawHead("GET", "/events", "stream"))

@@ -41,6 +41,8 @@ func TestSlotIsHeldUntilTheProcessExits(t *testing.T) {
 }
 
 // Reload signals and SIGTERM find the server, however it was started.
+//
+//test:slow
 func TestSignalsFindTheServer(t *testing.T) {
 	for name, text := range map[string]string{
 		"wrapper":             `$SERVER; echo done`,
@@ -74,6 +76,8 @@ func TestSignalsFindTheServer(t *testing.T) {
 }
 
 // A master that does not listen itself gets the signal instead of its worker.
+//
+//test:slow
 func TestReloadOfMasterWithoutSocket(t *testing.T) {
 	t.Parallel()
 	file := filepath.Join(t.TempDir(), "master.py")
@@ -93,6 +97,7 @@ os.write(1, b"worker ended by %d\n" % os.wait()[1])
 	}
 }
 
+//test:slow
 func TestDaemonsGetTermAndThenKill(t *testing.T) {
 	for _, mode := range []string{"http", "serializing"} {
 		t.Run(mode, func(t *testing.T) {
@@ -183,6 +188,7 @@ func (c *conn) wantEnd(line string, complete bool) {
 	}
 }
 
+//test:slow
 func TestDrainOfEventStreams(t *testing.T) {
 	t.Parallel()
 	w, gate := startStreamServer(t)
@@ -197,6 +203,7 @@ func TestDrainOfEventStreams(t *testing.T) {
 	w.wantExit(0)
 }
 
+//test:slow
 func TestTermComesBeforeResponsesAreCut(t *testing.T) {
 	t.Parallel()
 	w, _ := startStreamServer(t, "shutdown_timeout=100ms")

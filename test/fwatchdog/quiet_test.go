@@ -9,7 +9,6 @@ import (
 	"time"
 
 	"github.com/weir-run/weir/bench/cgroup"
-	"github.com/weir-run/weir/test/support/programtest"
 )
 
 var contextSwitches = regexp.MustCompile(`ctxt_switches:\s+\d+`)
@@ -34,7 +33,6 @@ func (w *fwatchdog) waitSilence() {
 
 // An idle fwatchdog measures rarely. Its first response to a scrape must be right all the same.
 func TestIdleWatchdogSleepsAndStillSeesItsHandlerGrow(t *testing.T) {
-	programtest.SkipIfShort(t)
 	t.Parallel()
 	const (
 		usage   = `watchdog_resource_usage_ratio{resource="memory"}`
@@ -57,7 +55,6 @@ func TestIdleWatchdogSleepsAndStillSeesItsHandlerGrow(t *testing.T) {
 }
 
 func TestFirstProbeSeesLeakOfIdleHandler(t *testing.T) {
-	programtest.SkipIfShort(t)
 	t.Parallel()
 	w := startLimited(t, cgroup.Limits{Memory: 256 * mib}, "max_fds=500")
 	wantBody(t, w.do("GET", "/take?kib=1", ""), "taken")

@@ -125,9 +125,9 @@ func (w *fwatchdog) wantExhausted(resource string) {
 // the limit is raised. If it runs out without load, stuck_timeout restarts the pod.
 //
 //test:race
+//test:slow
 func TestMemoryRunsOut(t *testing.T) {
 	needsExactMemory(t)
-	programtest.SkipIfShort(t)
 	t.Parallel()
 	const stuckTimeout = time.Second
 	w := startLimited(t, cgroup.Limits{Memory: 256 * mib, Pids: 200}, "stuck_timeout="+stuckTimeout.String())
@@ -169,6 +169,8 @@ func TestMemoryRunsOut(t *testing.T) {
 
 // The kernel frees cached files before it kills processes, so they are no reason to reject
 // requests.
+//
+//test:slow
 func TestCachedFilesAreNotUsedMemory(t *testing.T) {
 	t.Parallel()
 	w := startLimited(t, cgroup.Limits{Memory: 128 * mib})
@@ -266,9 +268,6 @@ func after(d time.Duration) func() bool {
 // More requests come than there is memory for: fwatchdog delays or rejects those
 // that do not fit. Without max_memory the kernel kills the handler.
 func TestLoadThatNeedsTooMuchMemory(t *testing.T) {
-	if testing.Short() {
-		t.Skip("fills memory many times")
-	}
 	t.Parallel()
 	load := func() *load {
 		return &load{clients: 12, path: "/take?mib=50&ms=200", want: "taken", reason: "memory"}
@@ -387,7 +386,6 @@ func TestImageMagickUnderLongLoad(t *testing.T) {
 // More processes would run than the container may have: fwatchdog delays or rejects
 // requests that do not fit. Without max_pids they fail.
 func TestLoadThatNeedsTooManyProcesses(t *testing.T) {
-	programtest.SkipIfShort(t)
 	t.Parallel()
 	env := []string{"mode=streaming", "fprocess=" + interpreter(t, "sleep") + " 0.2", "max_memory=off"}
 	load := func() *load { return &load{clients: 60, path: "/", reason: "pids"} }
@@ -404,8 +402,9 @@ func TestLoadThatNeedsTooManyProcesses(t *testing.T) {
 
 // Requests are rejected before the handler, or fwatchdog itself, can open no more
 // files and connections.
+//
+//test:slow
 func TestFileDescriptorsRunOut(t *testing.T) {
-	programtest.SkipIfShort(t)
 	for name, c := range map[string]struct {
 		limit   string
 		handler func(t testing.TB) string
@@ -455,7 +454,6 @@ func inMountNamespace(t testing.TB, mount string) *exec.Cmd {
 }
 
 func TestDiskIsFull(t *testing.T) {
-	programtest.SkipIfShort(t)
 	t.Parallel()
 	dir := t.TempDir()
 	command := inMountNamespace(t, "mount -t tmpfs -o size=8m,nr_inodes=100 none "+dir)
@@ -484,7 +482,6 @@ func TestDiskIsFull(t *testing.T) {
 // If the use of a resource cannot be read, fwatchdog logs that once and does not
 // limit it. For memory, it watches the machine's instead.
 func TestControlGroupsNotReadable(t *testing.T) {
-	programtest.SkipIfShort(t)
 	t.Parallel()
 	w := startCommand(t, inMountNamespace(t, "mount -t tmpfs none /sys/fs/cgroup"), "mode=http", "fprocess="+child(t, "hog"), "max_memory=90%").ready()
 	w.WaitLog("pids")
@@ -501,7 +498,6 @@ func TestControlGroupsNotReadable(t *testing.T) {
 
 // The sizeLimit of an emptyDir does not show in its file system.
 func TestDiskSizeThatFileSystemDoesNotEnforce(t *testing.T) {
-	programtest.SkipIfShort(t)
 	t.Parallel()
 	dir, outside := t.TempDir(), t.TempDir()
 	writeFile(t, filepath.Join(outside, "large"), strings.Repeat("x", 2*mib))

@@ -47,6 +47,7 @@ func repair(t *testing.T, file string) {
 	}
 }
 
+//test:slow
 func TestRestartHandsBackOnlyIfAsked(t *testing.T) {
 	t.Parallel()
 	w, held := startFragile(t, "held")
@@ -63,6 +64,7 @@ func TestRestartHandsBackOnlyIfAsked(t *testing.T) {
 	wantStatus(t, waiting.response(), 200)
 }
 
+//test:slow
 func TestFailedRestartRecoversWithoutRequests(t *testing.T) {
 	t.Parallel()
 	for _, how := range []string{"broken", "late"} {
@@ -86,8 +88,8 @@ func TestFailedRestartRecoversWithoutRequests(t *testing.T) {
 	}
 }
 
+//test:slow
 func TestWeirAvoidsAReplicaUntilItServesAgain(t *testing.T) {
-	programtest.SkipIfShort(t)
 	t.Parallel()
 	for _, how := range []string{"held", "broken"} {
 		t.Run(how, func(t *testing.T) {

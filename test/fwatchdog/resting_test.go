@@ -40,9 +40,9 @@ func (w *limitedWatchdog) fill(share float64) {
 	eventually(w.t, "the memory is filled", func() bool { return w.ratio("memory") > share-0.02 })
 }
 
+//test:slow
 func TestHandlerRestsNearMemoryLimit(t *testing.T) {
 	needsExactMemory(t)
-	programtest.SkipIfShort(t)
 	t.Parallel()
 	for name, c := range map[string]struct {
 		env            string
@@ -72,7 +72,6 @@ func TestHandlerRestsNearMemoryLimit(t *testing.T) {
 // A threshold that is set does not rise. Its guard clears although usage never falls to 80 %.
 func TestSetThresholdClearsAtRestingLevel(t *testing.T) {
 	needsExactMemory(t)
-	programtest.SkipIfShort(t)
 	t.Parallel()
 	w := startLimited(t, cgroup.Limits{Memory: 256 * mib}, "max_memory=90%")
 	w.fill(0.92)
@@ -87,7 +86,6 @@ func TestSetThresholdClearsAtRestingLevel(t *testing.T) {
 // The handler leaves 20 MiB, which four requests of 8 MiB would exceed.
 func TestLargeRequestsAboveRestingLevel(t *testing.T) {
 	needsExactMemory(t)
-	programtest.SkipIfShort(t)
 	t.Parallel()
 	w := startLimited(t, cgroup.Limits{Memory: 256 * mib})
 	w.fill(0.92)
@@ -99,8 +97,8 @@ func TestLargeRequestsAboveRestingLevel(t *testing.T) {
 	}
 }
 
+//test:slow
 func TestHandlerRestsNearOtherLimits(t *testing.T) {
-	programtest.SkipIfShort(t)
 	t.Parallel()
 	t.Run("threads", func(t *testing.T) {
 		t.Parallel()

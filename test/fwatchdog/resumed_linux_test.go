@@ -17,6 +17,7 @@ while True:
         c.sendall(b'HTTP/1.0 200 OK\r\nContent-Length: 2\r\n\r\nok')
 `
 
+//test:slow
 func TestGetThatBreaksAtWakeIsRepeated(t *testing.T) {
 	t.Parallel()
 	python := interpreter(t, "/usr/bin/python3") + " -S server.py"
@@ -36,6 +37,7 @@ func TestGetThatBreaksAtWakeIsRepeated(t *testing.T) {
 	}
 }
 
+//test:slow
 func TestClientOfForeignServerIsStopped(t *testing.T) {
 	t.Parallel()
 	server := httptest.NewServer(http.NotFoundHandler())

@@ -69,6 +69,7 @@ func (s editableScript) set(commands string) {
 func (s editableScript) setting() string { return "fprocess=" + s.path }
 
 //test:race
+//test:slow
 func TestSleepAndWake(t *testing.T) {
 	t.Parallel()
 	for name, env := range map[string]func(t *testing.T) []string{
@@ -117,6 +118,7 @@ func TestSleepAndWake(t *testing.T) {
 // The handler dies at once on SIGTERM, so a request that reaches it after the decision to stop is lost.
 //
 //test:race
+//test:slow
 func TestRequestsRaceTheStop(t *testing.T) {
 	t.Parallel()
 	const idle = 3 * time.Millisecond
@@ -205,7 +207,6 @@ func TestProbesLetTheHandlerSleep(t *testing.T) {
 }
 
 func TestHangingProbeDoesNotPreventSleep(t *testing.T) {
-	programtest.SkipIfShort(t)
 	t.Parallel()
 	w := startHTTP(t, shortIdle)
 	release := w.hold("request")
@@ -219,6 +220,7 @@ func TestHangingProbeDoesNotPreventSleep(t *testing.T) {
 // A second fwatchdog is the clock: when it has slept several times, the idle time has passed for both.
 //
 //test:race
+//test:slow
 func TestStreamsKeepTheHandlerAwake(t *testing.T) {
 	t.Parallel()
 	events, socket, calls := startHTTP(t, shortIdle), startHTTP(t, shortIdle), startGRPC(t, shortIdle)
@@ -258,6 +260,7 @@ func TestStreamsKeepTheHandlerAwake(t *testing.T) {
 }
 
 //test:race
+//test:slow
 func TestFailedWake(t *testing.T) {
 	t.Parallel()
 	for reason, spoil := range map[string]func(editableScript){
@@ -292,8 +295,8 @@ func TestFailedWake(t *testing.T) {
 	}
 }
 
+//test:slow
 func TestSleepBehindWeir(t *testing.T) {
-	programtest.SkipIfShort(t)
 	t.Parallel()
 	s := newScript(t, "exec $HTTP")
 	w := startHTTP(t, shortIdle, s.setting())
@@ -335,6 +338,7 @@ func TestWakeThatNeverListensIsGivenUp(t *testing.T) {
 	w.waitStatus("/", 200)
 }
 
+//test:slow
 func TestCrashAfterWakeEndsTheWatchdog(t *testing.T) {
 	t.Parallel()
 	w := startHTTP(t, "handler_idle_timeout=300ms")
@@ -379,6 +383,7 @@ func startPython(t *testing.T, env ...string) *fwatchdog {
 	return start(t, append(env, "mode=http", "fprocess="+interpreter(t, "python3")+" "+file)...)
 }
 
+//test:slow
 func TestFailedWakeNamesABlockedPort(t *testing.T) {
 	t.Parallel()
 	w := startPython(t, shortIdle)
@@ -390,6 +395,7 @@ func TestFailedWakeNamesABlockedPort(t *testing.T) {
 	})
 }
 
+//test:slow
 func TestSleepWithOtherStatusOfReadyPath(t *testing.T) {
 	t.Parallel()
 	t.Run("204 is a success for probes", func(t *testing.T) {

@@ -123,6 +123,8 @@ func TestLockFileOfAnother(t *testing.T) {
 
 // fwatchdog is ready when the handler listens. Requests that come earlier wait, as
 // many as may run and wait at once, or 1000 without a limit.
+//
+//test:slow
 func TestRequestsBeforeTheHandlerListens(t *testing.T) {
 	for name, c := range map[string]struct {
 		env     []string
@@ -132,9 +134,6 @@ func TestRequestsBeforeTheHandlerListens(t *testing.T) {
 		"no limit": {nil, 1000},
 	} {
 		t.Run(name, func(t *testing.T) {
-			if c.waiting > 100 && testing.Short() {
-				t.Skip("opens 1000 connections")
-			}
 			t.Parallel()
 			gate := filepath.Join(t.TempDir(), "gate")
 			w := start(t, append(c.env, "mode=http", "fprocess="+child(t, "http"), "GATE="+gate, "exec_timeout=1h", "write_timeout=1h", "read_timeout=1h")...)
@@ -196,6 +195,8 @@ func TestHandlerNeverListens(t *testing.T) {
 
 // When the handler exits, running and waiting requests receive a 502, the last
 // lines of the handler are logged, and fwatchdog exits with the same code.
+//
+//test:slow
 func TestHandlerExits(t *testing.T) {
 	for _, c := range []struct {
 		method, path string

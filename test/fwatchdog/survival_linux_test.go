@@ -2,6 +2,7 @@ package fwatchdog_test
 
 import "testing"
 
+//test:slow
 func TestOnlyAnEndedProcessIsTheCrashOfACall(t *testing.T) {
 	const server = `
 class Handler(BaseHTTPRequestHandler):

@@ -8,15 +8,12 @@ import (
 	"slices"
 	"strings"
 	"testing"
-
-	"github.com/weir-run/weir/test/support/programtest"
 )
 
 // withHandler returns a template with other files in function/: name, text, name, text …
 // It executes no RUN with them.
 func withHandler(t *testing.T, name string, files ...string) *image {
 	t.Helper()
-	programtest.SkipIfShort(t)
 	tpl := templates[slices.IndexFunc(templates, func(tpl template) bool { return tpl.name == name })]
 	function := tpl.build(t)
 	for i := 0; i < len(files); i += 2 {
@@ -54,6 +51,7 @@ func TestShellTemplateRespectsInterpreter(t *testing.T) {
 	}
 }
 
+//test:slow
 func TestNodeTemplateLoadsModules(t *testing.T) {
 	t.Parallel()
 	function := withHandler(t, "node")
@@ -124,6 +122,7 @@ func checkResults(t *testing.T, w *fwatchdog, results []pythonResult) {
 	}
 }
 
+//test:slow
 func TestPythonTemplateResults(t *testing.T) {
 	t.Parallel()
 	function := withHandler(t, "python3-http", "handler.py", pythonResults)
@@ -186,6 +185,7 @@ func pythonWithFlask(t *testing.T) string {
 	return ""
 }
 
+//test:slow
 func TestPythonTemplateWithFlask(t *testing.T) {
 	t.Parallel()
 	function := withHandler(t, "python3-http", "handler.py", "import flask"+pythonResults, "page.html", "<p>")

@@ -20,8 +20,9 @@ var (
 )
 
 // The example in the README of each template uses a dependency, and takes a file from those who know a secret.
+//
+//test:slow
 func TestTemplateReadmes(t *testing.T) {
-	programtest.SkipIfShort(t)
 	for _, tpl := range templates {
 		if tpl.name == "static" { // it runs no code
 			continue

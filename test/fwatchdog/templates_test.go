@@ -84,13 +84,11 @@ func (tpl template) buildFrom(t testing.TB, context string) *image {
 }
 
 // The example function of each template works and drains.
-func TestTemplates(t *testing.T) {
-	programtest.SkipIfShort(t)
+//
+//test:slow
+func TestTemplateExamples(t *testing.T) {
 	for _, tpl := range templates {
 		t.Run(tpl.name, func(t *testing.T) {
-			if testing.Short() && (tpl.more != nil || slices.Contains(tpl.needs, "go")) {
-				t.Skip("builds a program, or runs a second handler")
-			}
 			t.Parallel()
 			function := tpl.build(t)
 			w, port := function.start(t)
@@ -289,6 +287,8 @@ func shellHandlers(t *testing.T, i *image) {
 
 // The handlers of testdata/handlers, which readers start from, have the same routes
 // and drain.
+//
+//test:slow
 func TestSampleHandlers(t *testing.T) {
 	for name, command := range map[string]func(t testing.TB) string{
 		"Go": func(t testing.TB) string { return programtest.Build(t, "testdata/handlers/hello") },
@@ -300,9 +300,6 @@ func TestSampleHandlers(t *testing.T) {
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
-			if testing.Short() && name != "Go" {
-				t.Skip("one handler is enough for a quick test")
-			}
 			t.Parallel()
 			port := programtest.FreePort(t)
 			w := start(t, "mode=http", "fprocess="+command(t), "kill_grace=10m",

@@ -119,8 +119,8 @@ priority=2
 	"sh that ignores the signal": {command: []string{"sh", "-c", "trap '' TERM; " + recorderApp + " & wait"}, want: "app SIGTERM, app saved, exit 0", tini: stuck},
 }
 
+//test:slow
 func TestStopIsThatOfTini(t *testing.T) {
-	programtest.SkipIfShort(t)
 	for name, c := range wrappers {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
@@ -181,6 +181,8 @@ func (c wrapper) stop(t *testing.T, port string, init ...string) string {
 }
 
 // Sleep and restarts stop a handler in the same way, and so does fwatchdog without -wrap.
+//
+//test:slow
 func TestCommandStopsItsChildrenForSleep(t *testing.T) {
 	for name, setting := range map[string]string{"sleep": "handler_idle_timeout=1s", "restart": "handler_max_requests=1"} {
 		t.Run(name, func(t *testing.T) {

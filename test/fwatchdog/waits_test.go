@@ -9,9 +9,9 @@ import (
 	"github.com/weir-run/weir/test/support/programtest"
 )
 
+//test:slow
 func TestWaitForMemoryShows(t *testing.T) {
 	needsExactMemory(t)
-	programtest.SkipIfShort(t)
 	t.Parallel()
 	w := startLimited(t, cgroup.Limits{Memory: 256 * mib}, "max_inflight=5", "max_queue=5", "exec_timeout=0")
 	const path = "/take?mib=130&ms=1000"

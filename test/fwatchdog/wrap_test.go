@@ -47,8 +47,8 @@ func TestWrapLeavesLogAndPORTAlone(t *testing.T) {
 	w.WaitLog("read: 0s write: 0s hard: 0s")
 }
 
+//test:slow
 func TestWrapNamesThePortThatIsOpen(t *testing.T) {
-	programtest.SkipIfShort(t)
 	t.Parallel()
 	other := strconv.Itoa(programtest.FreePort(t))
 	w := startWrapped(t, `serve('', `+other+`, '127.0.0.1')`)
@@ -56,8 +56,8 @@ func TestWrapNamesThePortThatIsOpen(t *testing.T) {
 	wantStatus(t, w.do("GET", "/_/ready", ""), 503)
 }
 
+//test:slow
 func TestWrapGivesTheServerTheTimeOfRequests(t *testing.T) {
-	programtest.SkipIfShort(t)
 	const slow = `process.on('SIGTERM', () => setTimeout(() => process.exit(3), 5500)); serve('', named, '127.0.0.1')` // kill_grace is 5s
 	for setting, code := range map[string]int{"shutdown_timeout=1h": 3, "kill_grace=10ms": 137, "shutdown_timeout=1ms": 137} {
 		t.Run(setting, func(t *testing.T) {

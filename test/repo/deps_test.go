@@ -187,7 +187,7 @@ func TestDispatchHasNoHTTP(t *testing.T) {
 // TestPolicyHasNoIO: the autoscaler's policy only calculates, so that tests and the simulator need neither pods nor a clock.
 func TestPolicyHasNoIO(t *testing.T) {
 	const policy, format = module + "/internal/scale/autoscaler/policy", module + "/internal/scale/autoscaler/format"
-	allowed := []string{"cmp", "fmt", "math", "slices", "strconv", "strings", "time", format,
+	allowed := []string{"cmp", "fmt", "math", "slices", "strconv", "strings", "time", format, module + "/internal/base/order",
 		module + "/internal/base/contract", module + "/internal/base/function"} // the names of settings, and the Spec
 	for _, p := range listPackages(t, policy, format) {
 		for _, imported := range p.Imports {

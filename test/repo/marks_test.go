@@ -15,6 +15,9 @@ import (
 // A mark is a line such as //test:idle at the end of a test's comment. The Makefile selects tests by their marks, through
 // test/support/marked.sh. A plain go test ignores them.
 var marks = []string{
+	// The test takes more than about two seconds on a busy machine. It runs in make test-slow instead of make test. Each part of the
+	// README keeps a test without this mark; see readmeTests.
+	"slow",
 	// The test needs a machine that does nothing else, and cannot use a virtual clock. Examples are floods in which no
 	// write may time out, and NATS clusters, whose servers take a slow peer for a lost one. It runs in make test-load
 	// instead of make test.
@@ -29,6 +32,13 @@ var marks = []string{
 	// The test drives a model one step at a time. make soak runs its many rounds without the race detector, which would
 	// make them ten times slower.
 	"model",
+}
+
+// readmeTests show the parts of the README with the built programs: the limit, two guards, probes, a stop, scaling and a dataset.
+var readmeTests = map[string][]string{
+	"./test/fwatchdog": {"TestRequestsOverTheLimitAreRejected", "TestLoadThatNeedsTooMuchMemory", "TestDiskSizeThatFileSystemDoesNotEnforce",
+		"TestHealthAndReady", "TestDrainWaitsForProbes"},
+	"./cmd/weir": {"TestDrain", "TestRunScalesToZeroAndBack", "TestWaitingRequestsAddReplicas", "TestSubmitFromAPipe"},
 }
 
 var resemblesMark = regexp.MustCompile(`^//\s*test:\s*\S+$`)
@@ -47,6 +57,13 @@ func TestMarksSelectTheirTests(t *testing.T) {
 		files, _ := filepath.Glob(filepath.Join(root, directory, "*_test.go"))
 		for _, file := range files {
 			tests = append(tests, readMarks(t, file, "./"+directory)...)
+		}
+	}
+	for pkg, names := range readmeTests {
+		for _, name := range names {
+			if !slices.ContainsFunc(tests, func(m markedTest) bool { return m.pkg == pkg && m.name == name && !slices.Contains(m.marks, "slow") }) {
+				t.Errorf("make test must run %s in %s", name, pkg)
+			}
 		}
 	}
 	for _, mark := range marks {

@@ -74,7 +74,6 @@ func TestCompare(t *testing.T) {
 
 // The real programs serve every request, and the first waits for the handler's start.
 func TestRealRun(t *testing.T) {
-	programtest.SkipIfShort(t)
 	t.Chdir("../../..") // the programs belong to the main module
 	const startup = 200 * time.Millisecond
 	s := evenTrace(10, 100*time.Millisecond, time.Millisecond, time.Second).excerpt(0, time.Second/2, startup, 1)

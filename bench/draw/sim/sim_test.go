@@ -39,7 +39,7 @@ var quick = []string{"spike", "trickle", "burst", "queue"}
 
 func resultOf(t *testing.T, name string) *result {
 	t.Helper()
-	if (testing.Short() || programtest.Race) && !slices.Contains(quick, name) {
+	if programtest.Race && !slices.Contains(quick, name) {
 		t.Skip("simulates hundreds of thousands of requests")
 	}
 	return simulated[name]()
@@ -181,7 +181,7 @@ func TestConstantLoad(t *testing.T) {
 	}{{85, "off", 0}, {90, "3m", 2}} {
 		s := scenario{name: "constant", seed: 10, length: 10 * time.Minute, replicas: 10, peak: c.load,
 			load: func(time.Duration) float64 { return c.load }, labels: labels{"weir/down-window": c.window}}
-		if testing.Short() || programtest.Race {
+		if programtest.Race {
 			s.length = 3 * time.Minute
 		}
 		r := simulate(s.withDefaults())

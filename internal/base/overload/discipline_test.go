@@ -118,10 +118,8 @@ func TestClientsThatHaveReadEnoughStarveNobody(t *testing.T) {
 	}
 }
 
+//test:slow
 func TestOverloadReachesMostOfTheCapacity(t *testing.T) {
-	if testing.Short() {
-		t.Skip("needs more than a second of CPU")
-	}
 	const length = 3 * time.Minute
 	fixed := func(*rand.Rand) time.Duration { return 3 * time.Second }
 	for name, c := range map[string]struct {

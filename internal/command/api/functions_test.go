@@ -18,7 +18,6 @@ import (
 
 	"github.com/weir-run/weir/internal/base/function"
 	"github.com/weir-run/weir/test/support/fleettest"
-	"github.com/weir-run/weir/test/support/programtest"
 )
 
 // figlet has a value for each field that the API shows.
@@ -255,8 +254,9 @@ func TestFaasCLI(t *testing.T) {
 }
 
 // TestRealFaasCLI runs the faas-cli in the directory WEIR_KUBE_BIN, or else that in PATH.
+//
+//test:slow
 func TestRealFaasCLI(t *testing.T) {
-	programtest.SkipIfShort(t)
 	t.Parallel()
 	cli, err := exec.LookPath(filepath.Join(os.Getenv("WEIR_KUBE_BIN"), "faas-cli"))
 	if err != nil {

@@ -41,6 +41,7 @@ func checkFile(t *testing.T, name, text string, chosen Format, want string) {
 	}
 }
 
+//test:slow
 func TestFilesAreReadAsWhatTheyAre(t *testing.T) {
 	longArray := "[1" + strings.Repeat(" ", 2*sampleBytes) + "]"
 	for _, c := range [][3]string{

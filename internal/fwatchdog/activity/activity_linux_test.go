@@ -84,6 +84,7 @@ func wantKnock(t *testing.T, k *WakeWatcher) {
 	}
 }
 
+//test:slow
 func TestWhoIsAClient(t *testing.T) {
 	if err := new(sockdiag.Client).EachUnix(true, func(sockdiag.UnixSocket) {}); err != nil {
 		t.Skip("needs unix_diag: ", err)

@@ -332,6 +332,8 @@ type zeros struct{}
 func (zeros) Read(p []byte) (int, error) { clear(p); return len(p), nil }
 
 // Concurrent requests that end in all possible ways release all resources.
+//
+//test:slow
 func TestLoad(t *testing.T) {
 	programtest.NoLeaks(t)
 	rounds := programtest.Rounds(3, 10, 300)

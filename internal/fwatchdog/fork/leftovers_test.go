@@ -24,6 +24,7 @@ func serveBash(t *testing.T, script string, options ...option) *server {
 func quiet(d time.Duration) option { return with(func(h *Handler) { h.quietTime = d }) }
 func grace(d time.Duration) option { return with(func(h *Handler) { h.KillGrace = d }) }
 
+//test:slow
 func TestOutputOfFiltersArrives(t *testing.T) {
 	t.Parallel()
 	// The slow filters take much longer than the quiet time.

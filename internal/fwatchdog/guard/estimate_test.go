@@ -188,6 +188,7 @@ func (m *containerModel) between(from, to time.Duration) func() time.Duration {
 // Unless a case changes that, each request needs 50 MiB, so that four fit.
 //
 //test:model
+//test:slow
 func TestEstimatePreventsOutOfMemory(t *testing.T) {
 	growing := func(r *modelRequest, age time.Duration) float64 {
 		return r.size * min(1, age.Seconds()/r.end.Sub(r.start).Seconds())
@@ -275,6 +276,7 @@ func TestEstimatePreventsOutOfMemory(t *testing.T) {
 // A load that fits loses no request, and soon does not wait either.
 //
 //test:model
+//test:slow
 func TestEstimateServesLightRequests(t *testing.T) {
 	garbage := func(m *containerModel) {
 		m.base, m.heap = 60*mib, func(float64) float64 { return float64(m.started%180) * mib }

@@ -183,6 +183,7 @@ func TestSlowlyReadUploadBlocksNoOthers(t *testing.T) {
 }
 
 //test:simulation
+//test:slow
 func TestSlowlyReadUploadsThatAreKeptStillReserve(t *testing.T) {
 	for name, c := range map[string]struct {
 		need            func(float64) float64
@@ -205,6 +206,7 @@ func TestSlowlyReadUploadsThatAreKeptStillReserve(t *testing.T) {
 }
 
 //test:simulation
+//test:slow
 func TestOnlyShortUploadsPassOneThatIsKept(t *testing.T) {
 	m := newImporter(false, func(n float64) float64 { return 2*mib + n })
 	m.upload(1, 180*mib)

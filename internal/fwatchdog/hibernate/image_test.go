@@ -189,6 +189,7 @@ var (
 	fatal    = []moment{{"block", 1}, {"block", 2}, {"return", 1}, {"return", 2}, {"read", 1}, {"read", 12}, {"restore", 1}, {"restore", 12}, {"check", 2}}
 )
 
+//test:slow
 func TestHibernateFailsAtEachStep(t *testing.T) {
 	for _, m := range slices.Concat(harmless, fatal) {
 		t.Run(m.String(), func(t *testing.T) {
@@ -212,6 +213,8 @@ func TestHibernateFailsAtEachStep(t *testing.T) {
 }
 
 // The other process either has all of its memory, or is killed too.
+//
+//test:slow
 func TestHibernateLosesAProcessAtEachStep(t *testing.T) {
 	for _, m := range slices.Concat(harmless, fatal) {
 		t.Run(m.String(), func(t *testing.T) {

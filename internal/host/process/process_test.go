@@ -265,6 +265,8 @@ func withAndWithoutPidfd(t *testing.T, test func(t *testing.T, wait func(*Child)
 }
 
 // A group can be signaled after its leader was reaped, until its last process exits.
+//
+//test:slow
 func TestSignalAfterLeaderExited(t *testing.T) {
 	withAndWithoutPidfd(t, func(t *testing.T, wait func(*Child) Status) {
 		r := newReaper(t)
@@ -291,6 +293,8 @@ func TestSignalAfterLeaderExited(t *testing.T) {
 
 // If the kernel reuses the pid of a child for another process, that process must not
 // get signals for the child.
+//
+//test:slow
 func TestSignalWhenPidIsReused(t *testing.T) {
 	for name, script := range map[string]string{
 		"child alone":      "exit 0",

@@ -127,12 +127,11 @@ func TestFullDuplex(t *testing.T) {
 
 // If an upstream responds immediately to a long upload, the client gets the response,
 // the upload ends, and the client's connection is closed.
+//
+//test:slow
 func TestEarlyResponse(t *testing.T) {
 	forBothEntryPoints(t, func(t *testing.T, via entryPoint) {
 		for _, header := range []string{"", "Connection: close\r\n"} {
-			if testing.Short() && header != "" {
-				continue
-			}
 			for _, framing := range []string{"Content-Length: 1000000000", "Transfer-Encoding: chunked"} {
 				parallel(t, header+framing, func(t *testing.T) {
 					release := make(chan struct{})

@@ -67,9 +67,6 @@ var realServers = []realServer{
 // run starts the server and returns its address.
 func (s realServer) run(t *testing.T) string {
 	t.Helper()
-	if testing.Short() {
-		t.Skip("starts a server")
-	}
 	if exec.Command("sh", "-c", s.needs).Run() != nil {
 		t.Skip("an HTTP server such as nginx, uvicorn or Tomcat is not installed")
 	}
@@ -116,6 +113,8 @@ func awaitIdentified(t *testing.T, f *proxyServer) {
 
 // Each known server is recognized and gets POSTs on few connections. After a body that its handler
 // has not read, it responds to the next request or closes the connection.
+//
+//test:slow
 func TestRealServers(t *testing.T) {
 	t.Parallel()
 	for _, s := range realServers {

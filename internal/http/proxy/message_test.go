@@ -280,10 +280,9 @@ s.listen(0, '127.0.0.1', () => console.log(s.address().port));
 `
 
 // TestRealHandlers uses servers that are common in functions.
+//
+//test:slow
 func TestRealHandlers(t *testing.T) {
-	if testing.Short() {
-		t.Skip("starts interpreters")
-	}
 	t.Parallel()
 	for name, args := range map[string][]string{
 		"python HTTP/1.0":           {"python3", pythonHandler, "HTTP/1.0", "close"},

@@ -148,6 +148,8 @@ func TestServersWithoutExpectContinue(t *testing.T) {
 
 // The client gets a response immediately although it has not sent its complete body: the
 // response of an upstream that does not read the body, or the caller's own response.
+//
+//test:slow
 func TestResponseBeforeBody(t *testing.T) {
 	t.Parallel()
 	for _, n := range []int{DefaultMaxBuffered + 1, 8 << 20} {

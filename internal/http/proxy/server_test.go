@@ -125,9 +125,6 @@ func TestIdentifyServer(t *testing.T) {
 
 // No handler is called to identify a server.
 func TestIdentifyCallsNoHandler(t *testing.T) {
-	if testing.Short() {
-		t.Skip("starts interpreters")
-	}
 	t.Parallel()
 	for _, c := range []struct {
 		name, interpreter, script string
@@ -170,9 +167,6 @@ s.serve_forever()`, false},
 }
 
 func TestIdentifyGunicorn(t *testing.T) {
-	if testing.Short() {
-		t.Skip("starts an interpreter")
-	}
 	t.Parallel()
 	if _, err := exec.LookPath("gunicorn"); err != nil {
 		t.Skip("gunicorn is not installed")
@@ -285,6 +279,8 @@ func TestNoDelayedAcknowledgement(t *testing.T) {
 }
 
 // After a server has ignored Expect: 100-continue twice, long bodies are sent immediately.
+//
+//test:slow
 func TestServerIgnoresExpect(t *testing.T) {
 	forBothEntryPoints(t, func(t *testing.T, via entryPoint) {
 		expected := make(chan bool, 1)
@@ -333,6 +329,8 @@ func imitate(name string, unknown func(c net.Conn, received []byte)) func(net.Co
 
 // A handler that leaves bodies in the connection is not trusted, whatever it copies from another
 // server. It is not asked again and again either.
+//
+//test:slow
 func TestImitatedServer(t *testing.T) {
 	t.Parallel()
 	reply := func(response string) func(*testing.T) func(net.Conn, []byte) {

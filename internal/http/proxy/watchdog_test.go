@@ -31,9 +31,6 @@ type pod struct {
 // body: immediately if the path is /quick, otherwise after release was closed.
 func newPod(t testing.TB, settings ...string) *pod {
 	t.Helper()
-	if testing.Short() {
-		t.Skip("builds and runs fwatchdog")
-	}
 	p := &pod{release: make(chan struct{})}
 	handler := httptest.NewUnstartedServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		p.received.Add(1)

@@ -64,6 +64,8 @@ func TestRollingUpdateOfDatabase(t *testing.T) {
 }
 
 // TestLeftOut: each input begins with the workload x, and gets a web server as a second one.
+//
+//test:slow
 func TestLeftOut(t *testing.T) {
 	const noPort, onlyMetrics, noVolume = "declares no TCP port", "Services have no TCP port", "without a lasting volume"
 	exposed := service("x", "ports: [{port: 80, targetPort: 8080}]")

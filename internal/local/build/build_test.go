@@ -12,7 +12,6 @@ import (
 	"go.yaml.in/yaml/v3"
 
 	"github.com/weir-run/weir/internal/local/stack"
-	"github.com/weir-run/weir/test/support/programtest"
 )
 
 // write writes files below dir: path, text, path, text …
@@ -157,7 +156,6 @@ CMD ["./fwatchdog"]
 // TestHandlerModule: a handler in Go may be a module of its own, with any name, although the module of
 // the template does not mention it.
 func TestHandlerModule(t *testing.T) {
-	programtest.SkipIfShort(t) // builds Go programs
 	for _, module := range []string{"handler/function", "example.com/hello"} {
 		sources := t.TempDir()
 		write(t, sources, "stack.yaml", "functions:\n  hello: {lang: go, handler: ./hello}\n",
@@ -219,10 +217,9 @@ CMD ["fwatchdog"]
 }
 
 // Handlers do not get the user's PYTHONPATH, so a package in it must not count as installed.
+//
+//test:slow
 func TestPythonPathIsIgnored(t *testing.T) {
-	if testing.Short() {
-		t.Skip("installing pip takes seconds")
-	}
 	if err := exec.Command("python3", "-c", "import ensurepip").Run(); err != nil {
 		t.Skipf("python3 cannot install pip: %v", err)
 	}

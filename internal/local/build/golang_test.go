@@ -8,8 +8,6 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
-
-	"github.com/weir-run/weir/test/support/programtest"
 )
 
 // goHandler returns a handler that prints an expression at its start, and exits.
@@ -19,8 +17,9 @@ func goHandler(imports, expression string) string {
 }
 
 // A handler of a built-in template builds as it does in its own directory, and else as the module handler/function.
+//
+//test:slow
 func TestGoHandlerModules(t *testing.T) {
-	programtest.SkipIfShort(t) // builds Go programs
 	t.Setenv("GOPROXY", "off")
 	const (
 		own, rates = "module example.com/tax\n\ngo 1.22\n", "module example.com/rates\n\ngo 1.22\n"

@@ -60,6 +60,7 @@ func TestKeyChangeNeedsNoBuild(t *testing.T) {
 	}
 }
 
+//test:slow
 func TestKeyChangeWaitsForNoBuild(t *testing.T) {
 	for _, slow := range []string{"app", "other"} {
 		t.Run(slow, func(t *testing.T) {

@@ -45,8 +45,9 @@ func TestBuiltInTemplate(t *testing.T) {
 }
 
 // faas-cli needs a copy of the template in the project.
+//
+//test:slow
 func TestCopyOfInprocTemplate(t *testing.T) {
-	programtest.SkipIfShort(t) // builds a Go program
 	t.Setenv("GOPROXY", "off")
 	sources := t.TempDir()
 	if err := os.CopyFS(filepath.Join(sources, "template"), os.DirFS(programtest.File("templates"))); err != nil {

@@ -132,6 +132,7 @@ func (c *callCluster) expect(replicas, marks, cut int) {
 	}
 }
 
+//test:slow
 func TestScaleDownCutsNoCall(t *testing.T) {
 	for _, kind := range []string{function.KindDeployment, function.KindStatefulSet} {
 		for seed := range uint64(20) {

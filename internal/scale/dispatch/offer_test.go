@@ -48,6 +48,8 @@ func (c *contender) call(ctx context.Context, mean time.Duration) {
 }
 
 // The first gateway has taken all slots when the others get their first requests.
+//
+//test:slow
 func TestOverloadStarvesNoGateway(t *testing.T) {
 	for _, c := range []struct{ slots, gateways, loaded int }{{1, 2, 1}, {4, 2, 1}, {1, 2, 2}, {2, 2, 2}, {5, 2, 2}, {10, 2, 2}, {2, 3, 3}, {4, 3, 3}, {9, 3, 2}, {9, 3, 3}} {
 		for _, mean := range []time.Duration{200 * time.Millisecond, 3 * time.Second} {

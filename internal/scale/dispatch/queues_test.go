@@ -52,6 +52,8 @@ func TestClientsGoFirst(t *testing.T) {
 
 // TestBacklogUnderClientLoad: under constant load from more clients than a pod has slots, a backlog of
 // calls makes progress, and clients keep about nine tenths of the throughput that they have without it.
+//
+//test:slow
 func TestBacklogUnderClientLoad(t *testing.T) {
 	const clients, clientTime, duration = 60, 100 * time.Millisecond, 100 * time.Second
 	run := func(t *testing.T, status fleet.PodStatus, gateways, backlog int, callTime time.Duration) (requests, calls int64) {

@@ -496,6 +496,8 @@ func TestLocalErrorsDoNotChangeStatus(t *testing.T) {
 
 // A pod that a request waits for is found quickly, although thousands of others time out,
 // crash or are full.
+//
+//test:slow
 func TestNewPodAmongMany(t *testing.T) {
 	testProber(t, func(addr string, n int) (probeResult, time.Duration) {
 		switch addr {
@@ -536,6 +538,8 @@ func TestNewPodAmongMany(t *testing.T) {
 }
 
 // The same, if thousands of others are new too, more than the rate allows.
+//
+//test:slow
 func TestNewPodAmongManyNewPods(t *testing.T) {
 	testProber(t, func(addr string, n int) (probeResult, time.Duration) {
 		if addr == "refused" {
@@ -664,6 +668,8 @@ func serveReady(c net.Conn, starting *atomic.Bool) {
 
 // Probes of many pods at real addresses use a limited number of connections, and leave
 // neither connections nor goroutines behind.
+//
+//test:slow
 func TestProbesReleaseResources(t *testing.T) {
 	const functions = 20
 	number := programtest.Rounds(200, 2000, 2000)

@@ -41,6 +41,7 @@ func startApplication(t *testing.T) *application {
 	return a
 }
 
+//test:slow
 func TestApplicationsOwnCheck(t *testing.T) {
 	t.Parallel()
 	for _, kind := range []PodKind{KindWatchdog, KindNoWatchdog} {

@@ -70,6 +70,8 @@ func attemptsOf(f *Fleet, p *Pod) uint32 {
 }
 
 // TestWatchdogLifecycle probes a real fwatchdog from before its start to its end.
+//
+//test:slow
 func TestWatchdogLifecycle(t *testing.T) {
 	t.Parallel()
 	f := runFleet(t, &Prober{RecheckInterval: 200 * time.Millisecond})

@@ -154,7 +154,6 @@ func TestPodKilledUnderLoad(t *testing.T) {
 }
 
 func TestPodDrainsUnderLoad(t *testing.T) {
-	programtest.SkipIfShort(t)
 	t.Parallel()
 	s := newServerFixture(t, nil)
 	one, two := startWatchdog(t, "one", "max_inflight=8", "healthcheck_interval=100ms"), startWatchdog(t, "two", "max_inflight=8")
@@ -171,7 +170,6 @@ func TestPodDrainsUnderLoad(t *testing.T) {
 // TestScaledToZeroUnderLoad: no request is lost if the function is scaled to zero
 // while requests arrive.
 func TestScaledToZeroUnderLoad(t *testing.T) {
-	programtest.SkipIfShort(t)
 	t.Parallel()
 	s := newServerFixture(t, nil)
 	var mu sync.Mutex
@@ -212,7 +210,6 @@ func TestScaledToZeroUnderLoad(t *testing.T) {
 // TestTwoGatewaysShareAPod: two gateways that do not know of each other send too
 // many requests to a pod. They retry the rejected ones, so no client sees a 429.
 func TestTwoGatewaysShareAPod(t *testing.T) {
-	programtest.SkipIfShort(t)
 	t.Parallel()
 	pod := startWatchdog(t, "w", "max_inflight=3").pod
 	var loads []*load
@@ -371,7 +368,6 @@ func TestHandlerDiesDuringRequest(t *testing.T) {
 // TestDeadHandlerTimeout: if there is no other pod, clients get weir's own error,
 // since the pod's does not help them.
 func TestDeadHandlerTimeout(t *testing.T) {
-	programtest.SkipIfShort(t)
 	t.Parallel()
 	s := newServerFixture(t, func(c *Config) { c.HoldTime = time.Second })
 	one := startWatchdog(t, "one", "buffer_http=true")

@@ -259,6 +259,8 @@ func TestHalfClosedClient(t *testing.T) {
 }
 
 // TestHalfResponse: a response that breaks off must not look complete.
+//
+//test:slow
 func TestHalfResponse(t *testing.T) {
 	t.Parallel()
 	s := newServerFixture(t, nil)
@@ -359,6 +361,8 @@ func (s *serverFixture) awaitLoggedAttempts(name string, want int) {
 }
 
 // TestRetryBudget: if all requests fail, retries add only a tenth, a reserve of 100, and 10 a second.
+//
+//test:slow
 func TestRetryBudget(t *testing.T) {
 	t.Parallel()
 	s := newServerFixture(t, nil)

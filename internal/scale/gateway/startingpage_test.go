@@ -112,6 +112,7 @@ func TestNoStartingPage(t *testing.T) {
 	}
 }
 
+//test:slow
 func TestStartGoesOnAfterThePage(t *testing.T) {
 	t.Parallel()
 	s := newServerFixture(t, nil)

@@ -77,6 +77,8 @@ func memoryInUse() int {
 // TestWaitingMemory: a waiting request needs little memory, and all get a
 // response once the function has started. It must not run in parallel to other
 // tests.
+//
+//test:slow
 func TestWaitingMemory(t *testing.T) {
 	const maxMemory = 32 << 10 // for each request
 	requests := programtest.Rounds(800, 4000, 8000)

@@ -13,6 +13,7 @@ import (
 	"github.com/weir-run/weir/internal/scale/queue/queuetest"
 )
 
+//test:slow
 func TestTimeoutsLowerTheCallsOnlyWhileThatHelps(t *testing.T) {
 	const records, timeout = 500, 10 * time.Second
 	oneWorker := func(until time.Duration) func(time.Duration, bool) time.Duration {

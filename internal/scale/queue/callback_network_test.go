@@ -127,6 +127,8 @@ func TestCallbackTimeout(t *testing.T) {
 }
 
 // Only the status counts.
+//
+//test:slow
 func TestCallbackWithEndlessResponseSucceeds(t *testing.T) {
 	server := startServer(t, func(w http.ResponseWriter, r *http.Request) {
 		for r.Context().Err() == nil {

@@ -48,6 +48,8 @@ func TestUnresponsiveReceiverDoesNotDelayOthers(t *testing.T) {
 }
 
 // Callbacks of an unresponsive receiver are delayed for minutes, so that they cause little load.
+//
+//test:slow
 func TestUnresponsiveReceiverCausesFewRetries(t *testing.T) {
 	const many, hours = 300, 1
 	synctest.Test(t, func(t *testing.T) {

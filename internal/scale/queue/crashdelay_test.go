@@ -12,6 +12,7 @@ import (
 	"github.com/weir-run/weir/internal/scale/queue/queuetest"
 )
 
+//test:slow
 func TestCallThatHarmsItsReplicaIsRetriedLater(t *testing.T) {
 	lost := queue.Response{Began: true, Status: 502, Reason: "connection_lost"}
 	interrupted := queue.Response{Status: 502, Header: http.Header{contract.HeaderInterrupted: {contract.RejectHandlerDown}}}

@@ -21,6 +21,8 @@ import (
 
 // Instances are killed and the store fails at random. Every accepted call must end, and no call may run
 // twice at the same time.
+//
+//test:slow
 func TestNoCallIsLost(t *testing.T) {
 	for seed := range uint64(6) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {

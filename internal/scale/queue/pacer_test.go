@@ -254,8 +254,8 @@ const (
 )
 
 //test:simulation
+//test:slow
 func TestLimitsAndOutagesCostNoRecords(t *testing.T) {
-	programtest.SkipIfShort(t)
 	runDatasets(t, map[string]dataset{
 		"pool":                {records: 2000, slots: 40, backend: pool(5, forever), goodWithin: 7 * minute, perRecord: 3},
 		"pool, two instances": {records: 2000, slots: 40, instances: 2, backend: pool(5, forever), goodWithin: 7 * minute, perRecord: 3.5},
@@ -288,8 +288,8 @@ func TestLimitsAndOutagesCostNoRecords(t *testing.T) {
 // Until its last attempt, a call returns as often as the function asks, so these need many attempts.
 //
 //test:simulation
+//test:slow
 func TestLimitsWithRetryAfterCostNoRecords(t *testing.T) {
-	programtest.SkipIfShort(t)
 	runDatasets(t, map[string]dataset{
 		"rate":                  {records: 300, retryAfterStatus: 503, backend: leakyBucket(second/2, 0), goodWithin: 14 * minute, perRecord: 16},
 		"rate with a burst":     {records: 300, slots: 40, retryAfterStatus: 503, backend: leakyBucket(second/2, 9), goodWithin: 8 * minute, perRecord: 16},
@@ -311,8 +311,8 @@ func TestLimitsWithRetryAfterCostNoRecords(t *testing.T) {
 // The bounds are those of retries without a pacer. Every tenth call succeeds at once.
 //
 //test:simulation
+//test:slow
 func TestPollingWithRetryAfterIsNotSlowed(t *testing.T) {
-	programtest.SkipIfShort(t)
 	all := map[string]dataset{
 		"two polls":                          {backend: func(a attempt) bool { return a.earlier >= 2 }, goodWithin: 55 * second},
 		"nine polls":                         {backend: func(a attempt) bool { return a.earlier >= 9 }, goodWithin: 125 * second},
@@ -335,8 +335,8 @@ func TestPollingWithRetryAfterIsNotSlowed(t *testing.T) {
 // The bounds are those of retries without a pacer, and of the longest backoff, which adds up to 750 s.
 //
 //test:simulation
+//test:slow
 func TestFailuresOfTheCallsThemselvesAreNotSlowed(t *testing.T) {
-	programtest.SkipIfShort(t)
 	const backoff = 13 * minute
 	polls := func(n int) backend { return func(a attempt) bool { return a.earlier >= n || a.record%10 == 9 } }
 	runDatasets(t, map[string]dataset{
@@ -374,6 +374,7 @@ func TestOutageOutlastsARestart(t *testing.T) {
 	}
 }
 
+//test:slow
 func TestHeldRetriesCostLittleAndAreVisible(t *testing.T) {
 	runTest(t, queuetest.Config{}, func(env *testEnv) {
 		const end = 15 * minute

@@ -190,6 +190,7 @@ func TestReceiverThatIsDownStopsNoOther(t *testing.T) {
 	})
 }
 
+//test:slow
 func TestFullDeadLettersStopNoCall(t *testing.T) {
 	runTest(t, smallStore, func(env *testEnv) {
 		env.putStage(firstStage, 0, 400, 5)

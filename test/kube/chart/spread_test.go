@@ -5,6 +5,7 @@ import (
 	"testing"
 )
 
+//test:slow
 func TestInstancesAreSpread(t *testing.T) {
 	const own = `affinity={"nodeAffinity":{"own":1},"podAntiAffinity":{"requiredDuringSchedulingIgnoredDuringExecution":[{"own":2}],` +
 		`"preferredDuringSchedulingIgnoredDuringExecution":[{"own":3}]}}`

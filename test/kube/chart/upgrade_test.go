@@ -88,6 +88,8 @@ func expectSame(t *testing.T, got, want string) {
 
 // With the values of an earlier release the chart creates the same objects as with its own, also
 // if the user turns any switch on or off.
+//
+//test:slow
 func TestReusedValuesRenderLikeNewOnes(t *testing.T) {
 	cases := map[string][]string{
 		"defaults":     nil,
@@ -107,9 +109,6 @@ func TestReusedValuesRenderLikeNewOnes(t *testing.T) {
 	}
 	for _, name := range slices.Sorted(maps.Keys(cases)) {
 		t.Run(name, func(t *testing.T) {
-			if testing.Short() && name != "all on" {
-				t.Skip("runs helm many times")
-			}
 			want := render(t, chartDir, cases[name]...)
 			for _, release := range releases(t) {
 				t.Run(filepath.Base(release), func(t *testing.T) {

@@ -391,6 +391,8 @@ func TestSchemaListsEveryValue(t *testing.T) {
 
 // The chart rejects invalid values and names them, and passes numbers from a
 // file to weir unchanged. This needs helm but no cluster.
+//
+//test:slow
 func TestChartRejectsInvalidValues(t *testing.T) {
 	helm, err := program("helm")
 	if err != nil {

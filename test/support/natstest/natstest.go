@@ -35,7 +35,6 @@ type Server struct {
 // New starts a server.
 func New(t testing.TB, o Options) *Server {
 	t.Helper()
-	programtest.SkipIfShort(t)
 	client, monitor := programtest.FreeAddr(t), programtest.FreeAddr(t)
 	s := &Server{Name: cmp.Or(o.Name, "n"+client[len("127.0.0.1:"):]), Dir: cmp.Or(o.Dir, t.TempDir()), URL: "nats://" + client, Monitor: "http://" + monitor,
 		t: t, configFile: filepath.Join(t.TempDir(), "nats.conf")}

@@ -87,10 +87,13 @@ func Build(t testing.TB, pkg string, flags ...string) string {
 	return b.path
 }
 
-// Prebuild builds weir, fwatchdog and the programs in testdata, if wanted matches their names, and returns
+// Prebuild builds weir, fwatchdog, the programs in testdata and the packages in more, if wanted matches their names, and returns
 // their paths relative to the root of the module. If the variable PREBUILT is set, Build uses these and needs no compiler.
-func Prebuild(wanted *regexp.Regexp) (paths []string, err error) {
+func Prebuild(wanted *regexp.Regexp, more ...string) (paths []string, err error) {
 	all := []*binary{binaryFor(".", fwatchdogFlags), binaryFor(".", classicFlags), binaryFor("cmd/weir", nil)}
+	for _, pkg := range more {
+		all = append(all, binaryFor(pkg, nil))
+	}
 	for _, pattern := range []string{"testdata/*/main.go", "testdata/*/*/main.go"} {
 		files, _ := fs.Glob(os.DirFS(root()), pattern)
 		for _, file := range files {

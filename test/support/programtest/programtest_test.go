@@ -82,7 +82,6 @@ func TestWatchdog(t *testing.T) {
 // TestDescendantsAreKilled: a handler has its own process group, so it continues to run after its
 // fwatchdog was killed. It must be killed when the test ends.
 func TestDescendantsAreKilled(t *testing.T) {
-	programtest.SkipIfShort(t)
 	for name, kill := range map[string]func(*programtest.Watchdog){
 		"at the end": func(*programtest.Watchdog) {},
 		"before":     func(w *programtest.Watchdog) { w.Kill() },
@@ -107,8 +106,9 @@ func TestDescendantsAreKilled(t *testing.T) {
 
 // TestWeirRestart: an instance of weir that was killed can be started again in the same
 // directory. The next one removes what it has left.
+//
+//test:slow
 func TestWeirRestart(t *testing.T) {
-	programtest.SkipIfShort(t)
 	hello := programtest.Build(t, "testdata/functions/hello")
 	w := programtest.NewLocalWeir(t, "functions:\n  hello:\n    fprocess: "+hello+"\n    environment: {mode: http}\n")
 	for range 2 {

@@ -28,11 +28,3 @@ func SkipUnlessSoak(t testing.TB) {
 		t.Skip("runs for a long time: make soak")
 	}
 }
-
-// SkipIfShort skips a test that takes more than a second of CPU, unless all tests run.
-func SkipIfShort(t testing.TB) {
-	t.Helper()
-	if testing.Short() {
-		t.Skip("takes long")
-	}
-}

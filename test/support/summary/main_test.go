@@ -8,6 +8,7 @@ import (
 	"testing"
 )
 
+//test:slow
 func TestOutputOfGoTest(t *testing.T) {
 	for _, c := range []struct {
 		args   string

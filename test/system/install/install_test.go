@@ -35,7 +35,6 @@ func command(t *testing.T, dir string, env []string, args ...string) string {
 // commit, and the variables with which Go fetches the module from there into a cache of its own.
 func publish(t *testing.T) (commit string, env []string) {
 	t.Helper()
-	programtest.SkipIfShort(t)
 	if _, err := exec.LookPath("git"); err != nil {
 		t.Skip("git is not installed")
 	}
@@ -138,7 +137,6 @@ func TestGoInstall(t *testing.T) {
 
 // TestInprocInCheckout: a handler that imports weir gets the source of the checkout that weir runs from.
 func TestInprocInCheckout(t *testing.T) {
-	programtest.SkipIfShort(t)
 	t.Parallel()
 	// As make build creates it, in a checkout with other files than this one.
 	checkout := t.TempDir()

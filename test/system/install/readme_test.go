@@ -23,7 +23,6 @@ func readPage(t *testing.T, name string) string {
 // TestTryTheLimit runs the commands of docs/start/limit.md, and expects the output that it shows.
 // Conditions replace its two pauses, which are too short for a busy machine.
 func TestTryTheLimit(t *testing.T) {
-	programtest.SkipIfShort(t)
 	if _, err := exec.LookPath("curl"); err != nil {
 		t.Skip("curl is not installed")
 	}
@@ -63,7 +62,6 @@ func TestTryTheLimit(t *testing.T) {
 
 // TestHelpNamesLimits compares fwatchdog --help with the generated table of settings.
 func TestHelpNamesLimits(t *testing.T) {
-	programtest.SkipIfShort(t)
 	t.Parallel()
 	help, err := exec.Command(programtest.BuildFwatchdog(t), "--help").CombinedOutput()
 	if err != nil {

@@ -40,7 +40,6 @@ func withoutFwatchdog(t *testing.T, weir string) string {
 }
 
 func TestFwatchdogBesideWeir(t *testing.T) {
-	programtest.SkipIfShort(t)
 	t.Parallel()
 	weir := copyProgram(t, programtest.BuildWeir(t), t.TempDir())
 	linked := link(t, link(t, weir, "weir"), "weir")

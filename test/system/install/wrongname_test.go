@@ -67,7 +67,6 @@ func TestFwatchdogNamedWeir(t *testing.T) {
 }
 
 func TestLinkerFlags(t *testing.T) {
-	programtest.SkipIfShort(t)
 	program := programtest.Build(t, "cmd/fwatchdog", "-ldflags", programtest.LinkFlags+" -X main.defaultMode=classic")
 	output, _ := runProgram(t, program, nil)
 	for _, want := range []string{programtest.Version, programtest.Commit, "in mode classic"} {
@@ -79,7 +78,6 @@ func TestLinkerFlags(t *testing.T) {
 
 // A new command of weir belongs in weirCommands of internal/fwatchdog.
 func TestFwatchdogKnowsCommandsOfWeir(t *testing.T) {
-	programtest.SkipIfShort(t)
 	weir := link(t, programtest.BuildFwatchdog(t), "weir")
 	completions := command(t, "", nil, programtest.BuildWeir(t), "__completeNoDesc", "")
 	commands := strings.Fields(completions[:strings.LastIndex(completions, ":")])

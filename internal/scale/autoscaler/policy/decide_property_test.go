@@ -234,6 +234,7 @@ func checkMonotonic(t *testing.T, r source, m arguments, got Decision) {
 	}
 }
 
+//test:slow
 func TestDecideWithRandomLoad(t *testing.T) {
 	seen := map[Reason]int{}
 	for seed := range uint64(programtest.Rounds(100, 100, 2000)) {

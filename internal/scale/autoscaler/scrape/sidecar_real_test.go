@@ -16,8 +16,9 @@ import (
 )
 
 // TestRealObserver runs itself again in a network namespace, where the observer sees no other test.
+//
+//test:slow
 func TestRealObserver(t *testing.T) {
-	programtest.SkipIfShort(t)
 	t.Parallel()
 	const variable = "WEIR_TEST_OBSERVER"
 	if os.Getenv(variable) == "" {

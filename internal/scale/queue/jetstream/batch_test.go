@@ -12,6 +12,8 @@ import (
 )
 
 // SaveAll must report each failure, because the calls are removed afterwards.
+//
+//test:slow
 func TestSaveAllFails(t *testing.T) {
 	t.Parallel()
 	records := []queue.EncodedRecord{{ID: newID(1), Data: []byte("a")}, {ID: newID(2), Data: make([]byte, 2000)}, {ID: newID(3), Data: []byte("c")}}

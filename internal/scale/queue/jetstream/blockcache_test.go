@@ -13,12 +13,12 @@ import (
 	"testing"
 
 	"github.com/weir-run/weir/internal/scale/queue"
-	"github.com/weir-run/weir/test/support/programtest"
 )
 
 // Reads random items of 24 blocks of 8 MiB. The first items of some blocks are deleted.
+//
+//test:slow
 func TestGetLimitsMemory(t *testing.T) { // not parallel: it measures the memory of the process
-	programtest.SkipIfShort(t)
 	const inBlock, items = 128, 24 * 128
 	dir := t.TempDir()
 	s := open(t, Config{Dir: dir})

@@ -53,6 +53,7 @@ func TestItemsAfterEndOfRequest(t *testing.T) {
 	}
 }
 
+//test:slow
 func TestClusterDeliversOnce(t *testing.T) {
 	t.Parallel()
 	var routes, urls []string

@@ -10,6 +10,7 @@ import (
 	"github.com/weir-run/weir/internal/scale/queue/queuetest"
 )
 
+//test:slow
 func TestStoreEmbedded(t *testing.T) {
 	t.Parallel()
 	queuetest.TestStore(t, func(t *testing.T, lease time.Duration) queue.Store {
@@ -17,6 +18,7 @@ func TestStoreEmbedded(t *testing.T) {
 	})
 }
 
+//test:slow
 func TestStoreExternal(t *testing.T) {
 	t.Parallel()
 	o := startNATS(t, "")

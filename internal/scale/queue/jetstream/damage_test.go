@@ -6,8 +6,6 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
-
-	"github.com/weir-run/weir/test/support/programtest"
 )
 
 const queueDir = "jetstream/$G/streams/weir-queue"
@@ -38,8 +36,8 @@ func fileSize(t *testing.T, path string) int64 {
 	return info.Size()
 }
 
+//test:slow
 func TestDamagedDirectory(t *testing.T) {
-	programtest.SkipIfShort(t)
 	t.Parallel()
 	const items, data = 1000, 10_000 // more than one file
 	for _, test := range []struct {

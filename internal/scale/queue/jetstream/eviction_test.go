@@ -11,6 +11,7 @@ import (
 	"github.com/weir-run/weir/test/support/programtest"
 )
 
+//test:slow
 func TestEarlyDeletionOfResultsIsLogged(t *testing.T) {
 	t.Parallel()
 	for want, cfg := range map[string]Config{"too many": {MaxRecords: 3}, "too much space": {RecordBytes: 200_000}} {

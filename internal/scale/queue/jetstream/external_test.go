@@ -114,6 +114,7 @@ func checkNothingLost(t testing.TB, s *Store, stored, processed *itemSet) {
 	t.Logf("%d items stored, %d processed", len(stored.items), len(processed.items))
 }
 
+//test:slow
 func TestKilledServerLosesNothing(t *testing.T) {
 	t.Parallel()
 	server := startNATS(t, "")
@@ -293,6 +294,7 @@ func replicasAreCurrent(t testing.TB, s *Store) bool {
 	return true
 }
 
+//test:slow
 func TestPutWithLostResponseIsStoredOnce(t *testing.T) {
 	t.Parallel()
 	server := startNATS(t, "")
@@ -355,6 +357,7 @@ func copyData(to, from net.Conn, drop *atomic.Bool) {
 	}
 }
 
+//test:slow
 func TestOpenErrors(t *testing.T) {
 	t.Parallel()
 	plain := startNATS(t, "")

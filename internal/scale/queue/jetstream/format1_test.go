@@ -72,6 +72,7 @@ func openManual(t testing.TB, cfg Config) *Store {
 	return s
 }
 
+//test:slow
 func TestOldQueueIsUsedUntilItIsEmpty(t *testing.T) {
 	t.Parallel()
 	for _, replicas := range []int{1, 3} {
@@ -162,6 +163,7 @@ func atEachStep(t *testing.T, test func(t *testing.T, s *Store) (interfere, chec
 	all.Wait()
 }
 
+//test:slow
 func TestKilledReplacementIsCompleted(t *testing.T) {
 	t.Parallel()
 	atEachStep(t, func(t *testing.T, s *Store) (interfere, check func()) {
@@ -176,6 +178,7 @@ func TestKilledReplacementIsCompleted(t *testing.T) {
 	})
 }
 
+//test:slow
 func TestPutDuringReplacementIsKept(t *testing.T) {
 	t.Parallel()
 	atEachStep(t, func(t *testing.T, s *Store) (interfere, check func()) {
@@ -198,6 +201,8 @@ func TestPutDuringReplacementIsKept(t *testing.T) {
 }
 
 // A second instance must not delete the new queue, which has an item at once.
+//
+//test:slow
 func TestTwoInstancesReplaceOnce(t *testing.T) {
 	t.Parallel()
 	atEachStep(t, func(t *testing.T, s *Store) (interfere, check func()) {
@@ -217,6 +222,7 @@ func TestTwoInstancesReplaceOnce(t *testing.T) {
 	})
 }
 
+//test:slow
 func TestOldQueueThatMayNotBeDeletedIsUsed(t *testing.T) {
 	t.Parallel()
 	server := startNATS(t, `authorization { users = [{user: weir, password: p, permissions: {publish: {deny: ["$JS.API.STREAM.DELETE.>"]}}}] }`)

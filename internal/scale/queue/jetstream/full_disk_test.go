@@ -29,6 +29,7 @@ func mountSmallDisk(t *testing.T) string {
 	return dir
 }
 
+//test:slow
 func TestFullDiskKeepsReserveForRecords(t *testing.T) {
 	t.Parallel()
 	dir := mountSmallDisk(t)
@@ -60,6 +61,7 @@ func TestFullDiskKeepsReserveForRecords(t *testing.T) {
 	})
 }
 
+//test:slow
 func TestRecordsDoNotFillTheDisk(t *testing.T) {
 	t.Parallel()
 	s := open(t, Config{Dir: mountSmallDisk(t), Reserve: minDiskReserve})
@@ -78,11 +80,9 @@ func TestRecordsDoNotFillTheDisk(t *testing.T) {
 	waitFor(t, "an empty queue keeps the reserve", func() bool { return errors.Is(s.checkDisk(t.Context(), 1), queue.ErrFull) })
 }
 
+//test:slow
 func TestFullDiskLosesNothing(t *testing.T) {
 	t.Parallel()
-	if testing.Short() {
-		t.Skip("writes until a disk is full")
-	}
 	dir := mountSmallDisk(t)
 	s := open(t, Config{Dir: dir, Reserve: -1 << 40}) // no reserve: writes of the server fail
 	padding := strings.Repeat("x", 64<<10)

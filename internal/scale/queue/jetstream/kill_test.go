@@ -88,6 +88,7 @@ func runHelper(t *testing.T, dir string, lines int, stored, processed map[string
 	}
 }
 
+//test:slow
 func TestAcknowledgedItemsSurviveSIGKILL(t *testing.T) {
 	t.Parallel()
 	rounds := 5

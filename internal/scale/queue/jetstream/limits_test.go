@@ -21,6 +21,7 @@ func openLogged(t *testing.T, cfg Config) (*Store, *programtest.Log) {
 	return open(t, cfg), log
 }
 
+//test:slow
 func TestLimitOfConsumers(t *testing.T) {
 	t.Parallel()
 	server := startNATS(t, "accounts { A { jetstream { max_consumers: 2 }, users: [{user: a, password: a}] } }")
@@ -93,6 +94,8 @@ func TestLimitOfStreams(t *testing.T) {
 }
 
 // A cluster of NATS 2.11 remembers the ID of a message that it has rejected.
+//
+//test:slow
 func TestKeyOfRejectedItemCanBeUsedAgain(t *testing.T) {
 	t.Parallel()
 	url, _ := startCluster(t)

@@ -78,6 +78,7 @@ func TestStreamLostBeforeStartIsReported(t *testing.T) {
 	checkBacklog(t, s, queue.Backlog{})
 }
 
+//test:slow
 func TestStreamDeletedInClusterIsCreatedAgain(t *testing.T) {
 	t.Parallel()
 	url, _ := startCluster(t)

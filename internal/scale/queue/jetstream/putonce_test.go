@@ -131,6 +131,8 @@ func TestPutOnceReadsOnlyTheStartOfALongLane(t *testing.T) {
 }
 
 // Each call is sent by two clients at once, which give up at any point, also between the write and its acknowledgement.
+//
+//test:slow
 func TestPutOnceStoresNoCallTwiceAfterTimeouts(t *testing.T) {
 	t.Parallel()
 	const calls = 300

@@ -33,6 +33,7 @@ func waitReplicas(t *testing.T, s *Store, want int) {
 	}
 }
 
+//test:slow
 func TestReplicasWithoutSetting(t *testing.T) {
 	t.Parallel()
 	t.Run("a server is down", func(t *testing.T) {
@@ -82,6 +83,8 @@ func TestReplicasWithoutSetting(t *testing.T) {
 }
 
 // The cluster creates the stream again by itself, and uses its numbers again.
+//
+//test:slow
 func TestLossOfOnlyCopyIsNoticed(t *testing.T) {
 	t.Parallel()
 	url, servers := startCluster(t)

@@ -40,6 +40,7 @@ func slowProxy(t *testing.T, server *natstest.Server, size int) string {
 	return "nats://" + proxy.Addr().String()
 }
 
+//test:slow
 func TestSlowLargeItemIsRead(t *testing.T) {
 	t.Parallel()
 	const size = 256 << 10

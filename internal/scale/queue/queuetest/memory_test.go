@@ -8,6 +8,7 @@ import (
 	"github.com/weir-run/weir/internal/scale/queue/queuetest"
 )
 
+//test:slow
 func TestMemory(t *testing.T) {
 	queuetest.TestStore(t, func(t *testing.T, lease time.Duration) queue.Store {
 		return queuetest.NewMemory(queuetest.Config{Lease: lease, Window: time.Hour}).Store()
