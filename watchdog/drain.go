@@ -45,8 +45,8 @@ func (w *Watchdog) drain(cause error, handlerExit <-chan error) error {
 	if w.cfg.killGraceUsesShutdownTimeout() {
 		w.killAt = requestsEnd.Add(w.cfg.KillGrace)
 	}
-	closed, pollsEnd := w.shutdownServer(timeout), w.pollDeadline(began)
-	for timeout.Err() == nil && !w.onlyStreamsLeft(closed, pollsEnd) {
+	closed, closedAt, pagesEnd := w.shutdownServer(timeout), time.Now(), w.pageDeadline(began)
+	for timeout.Err() == nil && !w.onlyStreamsLeft(closed, closedAt, pagesEnd) {
 		select {
 		case <-time.After(idlePollInterval):
 		case err := <-handlerExit:
@@ -92,11 +92,11 @@ func (w *Watchdog) drain(cause error, handlerExit <-chan error) error {
 func (w *Watchdog) runningCount() int { return w.admission.Stats().SlotsInUse() }
 
 // onlyStreamsLeft reports whether all requests have their responses, except endless streams, upgraded
-// connections and long polls. closed is the result of shutdownServer, and pollsEnd that of pollDeadline.
-func (w *Watchdog) onlyStreamsLeft(closed <-chan struct{}, pollsEnd time.Time) bool {
+// connections and long polls. closed is the result of shutdownServer, which was called at closedAt, and pagesEnd that of pageDeadline.
+func (w *Watchdog) onlyStreamsLeft(closed <-chan struct{}, closedAt, pagesEnd time.Time) bool {
 	streams, http1Streams := w.chain.Streams.Count()
 	upgraded, polls := 0, 0
-	if w.chain.Polls != nil && !time.Now().Before(pollsEnd) {
+	if w.chain.Polls != nil && time.Since(closedAt) >= pollDrainTime && (!w.chain.Polls.AnyAwaitsPage() || time.Now().After(pagesEnd)) {
 		polls = w.chain.Polls.Count(pollDrainTime)
 	}
 	if w.proxy != nil {
@@ -157,8 +157,8 @@ func (w *Watchdog) awaitResponses(ctx context.Context, handlerRuns func() bool) 
 const (
 	// pollDrainTime is enough for most pages. After the default of healthcheck_interval, it ends within the 10 s of docker stop.
 	pollDrainTime = 3 * time.Second
-	// podPollDrainTime counts from the stop signal. It leaves the server 10 of the 30 s that a pod has by default.
-	podPollDrainTime = 20 * time.Second
+	// podPageDrainTime counts from the stop signal. It leaves the server 10 of the 30 s that a pod has by default.
+	podPageDrainTime = 20 * time.Second
 	// rejectFlushTimeout limits how long rejectWaiting waits for the responses to be sent.
 	rejectFlushTimeout = 100 * time.Millisecond
 	// failFlushTimeout limits how long failRequests waits for the responses to be sent.

@@ -52,12 +52,11 @@ func (w *Watchdog) drainDeadline(began time.Time) (context.Context, context.Canc
 	return all, func() { end(nil); cancel() }
 }
 
-// pollDeadline returns from when a light request is taken for a long poll. It is called like drainDeadline.
-func (w *Watchdog) pollDeadline(began time.Time) time.Time {
-	left := pollDrainTime
-	if w.chain.AsyncCalls.InPod {
-		// A short write_timeout must still leave the server time to end the polls.
-		left = max(left, min(podPollDrainTime-time.Since(began), w.cfg.ShutdownTimeout-pollDrainTime))
+// pageDeadline returns until when a page that a browser waits for delays the stop signal. It is called like drainDeadline.
+func (w *Watchdog) pageDeadline(began time.Time) time.Time {
+	if !w.chain.AsyncCalls.InPod {
+		return began // docker stop leaves no more than pollDrainTime
 	}
-	return time.Now().Add(left)
+	// A short write_timeout must still leave the server time to end the polls.
+	return time.Now().Add(min(podPageDrainTime-time.Since(began), w.cfg.ShutdownTimeout-pollDrainTime))
 }

@@ -55,7 +55,7 @@ func (c *Config) killGraceUsesShutdownTimeout() bool {
 	return c.wrapsServer() && c.unset.kill.matches(c.KillGrace)
 }
 
-// signalsDespitePolls reports whether light requests delay the server's stop signal only until pollDeadline.
+// signalsDespitePolls reports whether light requests delay the server's stop signal only for pollDrainTime, or until pageDeadline.
 func (c *Config) signalsDespitePolls() bool {
 	return c.wrapsServer() && c.unset.shutdown.matches(c.ShutdownTimeout)
 }

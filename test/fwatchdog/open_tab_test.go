@@ -49,18 +49,35 @@ func TestShutdownTimeoutAppliesToSlowPages(t *testing.T) {
 //test:slow
 func TestStopDoesNotCutSlowPages(t *testing.T) {
 	t.Parallel()
-	for name, c := range map[string]struct{ cluster, header string }{
-		"navigation":               {"", "Sec-Fetch-Mode: navigate"},
-		"navigation without HTTPS": {"", "Upgrade-Insecure-Requests: 1"},
-		"script in a pod":          {"127.0.0.1", "Sec-Fetch-Mode: cors"},
-	} {
+	for name, header := range map[string]string{"HTTPS": "Sec-Fetch-Mode: navigate", "HTTP": "Upgrade-Insecure-Requests: 1"} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			w := startWrapped(t, tabServer, "max_inflight=2", "light_requests=GET", "healthcheck_interval=0", "KUBERNETES_SERVICE_HOST="+c.cluster).ready()
-			page := w.begin("GET", "/page", "", c.header)
+			w := startWrapped(t, tabServer, "max_inflight=2", "light_requests=GET", "healthcheck_interval=0", "KUBERNETES_SERVICE_HOST=127.0.0.1").ready()
+			page := w.begin("GET", "/page", "", header)
 			w.WaitLog("began /page")
 			w.Signal(sigterm)
 			wantBody(t, page.response(), "end")
+		})
+	}
+}
+
+//test:slow
+func TestLightRequestsLeaveTheServerTimeToSave(t *testing.T) {
+	t.Parallel()
+	for name, c := range map[string]struct{ cluster, mode, timeout string }{
+		"poll in a pod":         {"127.0.0.1", "cors", "1h"},
+		"page outside a pod":    {"", "navigate", "1h"},
+		"endless page in a pod": {"127.0.0.1", "navigate", "10s"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			w := startWrapped(t, strings.Replace(tabServer, "4500", "15000", 1), "max_inflight=2", "light_requests=GET", "healthcheck_interval=0",
+				"write_timeout="+c.timeout, "exec_timeout=1h", "KUBERNETES_SERVICE_HOST="+c.cluster).ready()
+			w.send("GET /page HTTP/1.1\r\nHost: a\r\nSec-Fetch-Mode: " + c.mode + "\r\n\r\n")
+			w.WaitLog("began /page")
+			w.Signal(sigterm)
+			w.WaitLog("stopping the handler, so that it can end them")
+			w.wantExit(0)
 		})
 	}
 }

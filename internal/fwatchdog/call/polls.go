@@ -9,7 +9,7 @@ import (
 )
 
 // An open tab keeps a long poll or a slow stream open, which only the server can end. No header tells them from a script's
-// slow request, so every light request may be one, unless a browser waits for its page, or its response is a download.
+// slow request, so every light request may be one, unless its response is a download.
 
 // bulkBytes is how much a response of unknown length must send within the time of PollCounter.Count to be a download.
 const bulkBytes = 16 << 10
@@ -17,6 +17,7 @@ const bulkBytes = 16 << 10
 // PollCounter counts the light requests that may be polls. Those that a StreamCounter or the proxy counts are left out.
 type PollCounter struct {
 	running, writing atomic.Int64
+	pages            atomic.Int64 // how many of running have Call.awaitsPage
 	lastBulk         atomic.Int64 // since progressEpoch
 }
 
@@ -28,19 +29,25 @@ func (p *PollCounter) Count(within time.Duration) int {
 	return int(p.running.Load())
 }
 
+// AnyAwaitsPage reports whether one of them is a navigation whose body has not begun.
+func (p *PollCounter) AnyAwaitsPage() bool { return p.pages.Load() > 0 }
+
 func (c *Call) beginPoll() {
 	if c.chain.Polls != nil && c.Ticket.Class == admission.ClassLight {
-		c.awaitsPage = isNavigation(c.Request.Header)
-		if !c.awaitsPage {
-			c.countAsPoll()
+		c.mayPoll, c.awaitsPage = true, isNavigation(c.Request.Header)
+		if c.awaitsPage {
+			c.chain.Polls.pages.Add(1)
 		}
+		c.chain.Polls.running.Add(1)
 	}
 }
 
-// countAsPoll is called for a navigation when its body begins, because a tab may show an endless log.
-func (c *Call) countAsPoll() {
-	c.mayPoll, c.awaitsPage = true, false
-	c.chain.Polls.running.Add(1)
+// endPageWait is called as soon as the body begins, because a tab may show an endless log.
+func (c *Call) endPageWait() {
+	if c.awaitsPage {
+		c.awaitsPage = false
+		c.chain.Polls.pages.Add(-1)
+	}
 }
 
 // isNavigation reports whether a browser loads a page. Over plain HTTP it sends no Sec-Fetch-Mode, but only navigations ask for HTTPS.
@@ -52,10 +59,10 @@ func isNavigation(h http.Header) bool {
 }
 
 func (c *Call) endPoll() {
-	c.awaitsPage = false
 	if c.mayPoll {
 		c.mayPoll = false
 		c.chain.Polls.running.Add(-1)
+		c.endPageWait()
 	}
 }
 

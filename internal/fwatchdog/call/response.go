@@ -68,11 +68,9 @@ func (c *Call) Write(p []byte) (int, error) {
 	if c.Status == 0 {
 		c.WriteHeader(http.StatusOK)
 	}
-	if c.awaitsPage {
-		c.countAsPoll()
-	}
 	if c.mayPoll {
 		c.chain.Polls.beginWrite()
+		c.endPageWait()
 		defer c.chain.Polls.endWrite(c.Bytes, len(p))
 	}
 	c.beginWrite()
