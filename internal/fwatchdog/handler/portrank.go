@@ -63,10 +63,10 @@ func (p *handlerPort) hasSameProcess(o *handlerPort) bool {
 }
 
 // isProvenAgainst reports whether p stays although o ranks higher. Against another process, success proves nothing: a backend
-// or a supervisor's page may answer the first request, while the application still starts. So may a status or admin
-// page, which gives way once a framework's default port is open.
+// or a supervisor's page may answer the first request, while the application still starts. So may a private admin
+// page, which must not stay public once a framework's default port is open.
 func (p *handlerPort) isProvenAgainst(o *handlerPort) bool {
-	if p.kind != portWellKnown && !o.private && o.kind == portWellKnown {
+	if p.private && p.kind != portWellKnown && !o.private && o.kind == portWellKnown {
 		return false
 	}
 	return p.served.Load() && p.kind <= portHTTP2 && o.kind != portFromEnv && p.hasSameProcess(o)
