@@ -1,10 +1,12 @@
 package queue
 
 import (
+	"bytes"
 	"context"
 	"crypto/rand"
 	"errors"
 	"fmt"
+	"mime"
 	"net/http"
 	"strings"
 	"time"
@@ -47,20 +49,15 @@ func prepareDatasetHeader(h http.Header) {
 	}
 }
 
-// submitForwarded is Submit for a call to which a handler has forwarded its record key. A handler that passes on
-// only the key means it, so that is an ordinary key. With headerDelivery, it has forwarded all its headers. The call is then a
-// duplicate only if an earlier run of the handler has sent an identical request, so that a retry queues nothing twice. Identical
-// requests from the same run are separate calls.
+// submitForwarded is Submit for a call to which a handler has forwarded its record key. The call is a duplicate only if
+// an earlier run of the handler has sent an identical request, so that a retry queues nothing twice. Identical requests
+// from the same run are separate calls.
 func (q *Queue) submitForwarded(ctx context.Context, m *Message, key string) (id ID, duplicate bool, err error) {
-	delivery := m.Header.Get(headerDelivery)
-	if delivery == "" {
-		m.setRecordKey(key + m.Function.String()) // the next handler may pass it to the same function
-		return q.submit(ctx, m, key, newCallShare)
-	}
-	key = fmt.Sprintln(key, m.Method, m.Path, m.Callback, hashToNonce(m.Body))
+	key = fmt.Sprintln(key, m.Method, m.Path, m.Callback, hashToNonce(m.bodyWithoutBoundary()))
 	m.setRecordKey(rand.Text()) // the next handler may forward it too
 	id, duplicate, err = q.submit(ctx, m, key, newCallShare)
-	if err != nil {
+	delivery := m.Header.Get(headerDelivery)
+	if err != nil || delivery == "" {
 		return id, duplicate, err
 	}
 	sent := ID{hashToNonce([]byte("sent\x00" + id.Nonce.String() + delivery)), 1}
@@ -71,6 +68,15 @@ func (q *Queue) submitForwarded(ctx context.Context, m *Message, key string) (id
 	m.Keyed = false
 	m.setRecordKey(rand.Text())
 	return q.submit(ctx, m, "", newCallShare)
+}
+
+// bodyWithoutBoundary makes equal forms compare equal: clients choose a random boundary for each multipart body.
+func (m *Message) bodyWithoutBoundary() []byte {
+	_, params, _ := mime.ParseMediaType(m.Header.Get("Content-Type"))
+	if params["boundary"] == "" {
+		return m.Body
+	}
+	return bytes.ReplaceAll(m.Body, []byte("--"+params["boundary"]), []byte("--"))
 }
 
 // waitingSince returns the time from which Config.MaxAge counts for a call.

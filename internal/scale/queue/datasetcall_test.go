@@ -32,7 +32,7 @@ func TestDatasetExpiresOnlyIfNothingRuns(t *testing.T) {
 	}
 }
 
-func TestRecordKeyAlonePreventsDuplicates(t *testing.T) {
+func TestRecordKeyAloneMergesOnlyEqualCalls(t *testing.T) {
 	runTest(t, queuetest.Config{}, func(env *testEnv) {
 		env.putStage(firstStage, 0, 200, 0)
 		env.putStage(secondStage, 0, 200, 0)
@@ -45,9 +45,13 @@ func TestRecordKeyAlonePreventsDuplicates(t *testing.T) {
 			env.waitUntilEmpty(time.Minute)
 		}
 		submit(queue.Message{Function: firstStage, Header: http.Header{queue.HeaderDataset: {"true"}}}, "record-1")
-		for _, body := range []string{"one boundary", "another boundary"} {
-			submit(queue.Message{Function: secondStage, Header: http.Header{}, Body: []byte(body)}, env.runs(firstStage)[0].header.Get("Idempotency-Key"))
+		for _, boundary := range []string{"first-attempt", "second-attempt"} {
+			for _, part := range []string{"a", "b", "c"} {
+				header := http.Header{"Content-Type": {"multipart/form-data; boundary=" + boundary}}
+				body := "--" + boundary + "\r\n\r\n" + part + "\r\n--" + boundary + "--\r\n"
+				submit(queue.Message{Function: secondStage, Header: header, Body: []byte(body)}, env.runs(firstStage)[0].header.Get("Idempotency-Key"))
+			}
 		}
-		env.checkRuns(secondStage, 1)
+		env.checkRuns(secondStage, 3)
 	})
 }
