@@ -91,17 +91,13 @@ func TestOldVersionServesWhileTheNewOneWaitsForItsCall(t *testing.T) {
 			old := c.pidOf(c.id)
 			c.reload(secondVersion, annotation)
 			c.waitDraining()
-			late := c.submitAccepted("f?until="+c.gate+"late", "")
-			if c.pidOf(late) != old || c.pidOfRequest() != old || strings.Contains(c.Log.String(), "f-2 | ") {
+			next := c.submitAccepted("f", "")
+			if c.pidOfRequest() != old || strings.Contains(c.Log.String(), "f-2 | ") {
 				t.Error("both versions run")
 			}
 			c.finish(1)
-			next := c.submitAccepted("f", "")
-			c.Until("the next call waits", func() bool { return strings.Contains(c.get("/system/function/f").text, "1 waiting") })
-			c.id, c.gate = late, c.gate+"late"
-			c.finish(1)
 			if c.pidOf(next) == old {
-				t.Error("the old version still takes calls, so the reload may never end")
+				t.Error("the old version has got a new call")
 			}
 		})
 	}

@@ -13,15 +13,12 @@ func TestShutdownTimeoutKeepsTheOnlyReplicaServing(t *testing.T) {
 	old := c.pidOf(c.id)
 	c.reload(secondVersion, `weir/max: "1"`)
 	c.waitDraining()
-	late := c.submitAccepted("f?until="+c.gate+"late", "")
-	if c.pidOf(late) != old || c.pidOfRequest() != old {
+	if c.pidOfRequest() != old {
 		t.Error("both versions run")
 	}
-	c.finish(1)
 	for range 20 { // several times callPollInterval
 		c.get("/function/f?ms=10").check(t, http.StatusOK)
 	}
-	c.id, c.gate = late, c.gate+"late"
 	c.finish(1)
 	c.Until("the new version serves", func() bool { return c.pidOfRequest() != old })
 }

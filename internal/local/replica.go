@@ -308,7 +308,7 @@ func (r *replica) reportKill(who string) {
 func (r *replica) pod() function.Pod {
 	pod := function.Pod{
 		Name: r.name, UID: r.uid, Created: r.created, RunningSince: r.runningSince, GracePeriod: r.def.grace, Asleep: r.sleep.hibernates,
-		Draining: r.drain.draining || r.surplus && !r.isStopRequested(), Retired: r.drain.draining, Superseded: r.drain.superseded, BlocksSuccessor: r.drain.blocksSuccessor, StderrToken: r.stderrToken,
+		Draining: r.drain.draining || r.surplus && !r.isStopRequested(), Retired: r.drain.draining, Superseded: r.drain.superseded, StderrToken: r.stderrToken,
 		Stopping: r.stopping, BusyReason: r.work, Ready: r.ports != nil && !r.stopping, LastExit: r.lastExit, Exit: r.exit, Crashes: r.crashes, Message: r.sleep.message,
 	}
 	if r.reservation != nil && r.reservation.waiting != "" {

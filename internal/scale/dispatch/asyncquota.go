@@ -10,7 +10,7 @@ import (
 // asyncQuota returns how many asynchronous calls this gateway may have in a pod at
 // once. The shares of all gateways add up to the pod's limit. With weir/async-rate, one gateway sends all calls.
 func (c *selectionCriteria) asyncQuota(p *endpoint) int {
-	if p.pod.Info().Draining && (!p.pod.Info().BlocksSuccessor || p.calls == p.lateCalls) {
+	if p.pod.Info().Draining {
 		return 0
 	}
 	limit, _ := p.pod.CallLimit()

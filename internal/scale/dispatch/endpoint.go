@@ -57,7 +57,6 @@ type endpoint struct {
 	running           inFlightMeter // without health checks
 	healthChecks      int           // running ones
 	calls             int           // how many of running are asynchronous calls
-	lateCalls         int           // how many of calls began while the pod drained
 	handled, rejected uint64        // attempts
 
 	light    lightRequests
@@ -257,17 +256,14 @@ func (p *endpoint) addInFlight(w *Waiter, n int, now time.Time) {
 	if w.Session.Enabled {
 		p.sessions.count(w, n, now)
 	}
-	if n > 0 {
-		w.late = p.calls > 0 && w.state == stateRunningInSlot && p.pod.Info().Retired
-	}
 	if w.Kind == KindAsyncCall {
 		p.calls += n
 		p.pod.Calls.Store(int32(p.calls))
-		if w.late {
-			p.lateCalls += n
-		}
-		p.pod.EarlyCalls.Store(int32(p.calls - p.lateCalls))
-	} else if w.late {
+		p.pod.EarlyCalls.Store(int32(p.calls))
+	} else if n > 0 {
+		w.late = p.calls > 0 && w.state == stateRunningInSlot && p.pod.Info().Retired
+	}
+	if w.late {
 		p.pod.LateRequests.Add(int32(n))
 	}
 }

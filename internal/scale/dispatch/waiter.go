@@ -75,7 +75,7 @@ type Waiter struct {
 	podTag string
 	// sessionStream: the request counts in podSessions.streams.
 	sessionStream bool
-	// late: the request counts in fleet.Pod.LateRequests, or the call in endpoint.lateCalls.
+	// late: the request counts in fleet.Pod.LateRequests.
 	late bool
 	// retrying: the request is in WaitForOtherPod.
 	retrying bool
