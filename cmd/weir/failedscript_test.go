@@ -112,3 +112,21 @@ func TestMistypedCommandIsAVersionThatDoesNotStart(t *testing.T) {
 		return strings.Contains(p.get("/system/function/f").text, "does not start (its command cannot be run); the old one serves")
 	})
 }
+
+//test:slow
+func TestFailureAfterOutputIsRetriedWithAnyCodes(t *testing.T) {
+	t.Parallel()
+	script := t.TempDir() + "/job.sh"
+	if err := programtest.WriteFile(script, []byte(`seq 50000; [ "$Http_X_Retry" != 0 ]`), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	p := startAsync(t, "functions:\n  f:\n    fprocess: sh "+script+"\n    annotations: {weir/retry-codes: \"429\", weir/retry-min-wait: 10ms}\n")
+	id, state := p.submitAccepted("f", ""), ""
+	p.Until("the call ends", func() bool {
+		state = regexp.MustCompile(`"(succeeded|failed|dead)"`).FindString(p.get("/async-call/" + id).text)
+		return state != ""
+	})
+	if state != `"succeeded"` {
+		t.Errorf("the call's state is %s", state)
+	}
+}

@@ -46,6 +46,7 @@ func applyLateFailure(a *queue.Response, rec *responseRecorder) {
 	f, output := *rec.lateFailure, rec.size
 	body := append([]byte(f.Text+"\n"), rec.body[:min(int64(len(rec.body)), output)]...)
 	a.Failure, a.Status, a.Body, a.Size = f, f.Status, body[:min(int64(len(body)), rec.limit)], int64(len(f.Text))+1+output
+	a.FailedLate = true
 	a.Header = http.Header{"Content-Type": {"text/plain; charset=utf-8"}}
 	if f.Status == http.StatusGatewayTimeout {
 		a.Header.Set(contract.HeaderTimeoutExceeded, f.Text)

@@ -227,6 +227,8 @@ type Response struct {
 	Reason string
 	// Failure is zero unless fwatchdog has reported one.
 	Failure contract.Failure
+	// FailedLate is true if the process has failed after its response had begun. Status is then that of Failure.
+	FailedLate bool
 	// Requeue is true if the call was not sent, and another instance may have a free slot for it.
 	Requeue bool
 	// Pod is the UID of the pod of the last attempt.

@@ -11,9 +11,9 @@ import (
 )
 
 // isRetried reports whether a call is tried again after this response, if there are attempts left.
-// It is if the function has not responded, because the result is unknown.
+// It is if the function has not responded completely, because the result is unknown.
 func isRetried(rules *function.RetryPolicy, a *Response) bool {
-	return a.Reason != "" || slices.Contains(rules.Codes, a.Status)
+	return a.Reason != "" || a.FailedLate || slices.Contains(rules.Codes, a.Status)
 }
 
 // backOff returns the wait before the n-th retry, starting with 1: MinWait × 2^(n-1), at most
