@@ -38,8 +38,17 @@ func (c *sessionCarrier) unusedFor() (d time.Duration, known bool) {
 // the cookie is renewed only after half of it, and clocks differ. An instance of another version may renew nothing.
 func (c *sessionCarrier) hasEnded(tag string, sameVersionSince func() time.Time) bool {
 	unused, known := c.unusedFor()
-	return known && unused/2 > c.idle && c.cookieValue(streamSuffix) != tag &&
+	return known && unused/2 > c.idle && c.cookieValue(streamSuffix) != tag && !c.hasAppCookie() &&
 		(sameVersionSince == nil || time.Since(sameVersionSince()) > c.idle)
+}
+
+// hasAppCookie reports whether the browser has a cookie that is not weir's. It may name a session that the server keeps for
+// longer than weir/sessions, as express-session does by default. Request.Cookies would skip values that servers accept.
+func (c *sessionCarrier) hasAppCookie() bool {
+	return slices.ContainsFunc(strings.Split(strings.Join(c.r.Header["Cookie"], ";"), ";"), func(cookie string) bool {
+		cookie = strings.TrimSpace(cookie)
+		return cookie != "" && !strings.HasPrefix(cookie, "weir-")
+	})
 }
 
 // recordUse updates the cookies for hasEnded. A client that has never loaded a page gets no time.

@@ -30,6 +30,7 @@ func TestVisitorIsNewOnlyAfterTheSession(t *testing.T) {
 		"service worker":         {old, []string{"Accept", "text/html", "Sec-Fetch-Dest", "empty", "Sec-Fetch-Mode", "navigate"}, "b"},
 		"stream to another pod":  {old + "; weir-f.ns_stream=0123456789ab", pageLoad, "b"},
 		"used without a renewal": {usedAgo(90 * time.Minute), pageLoad, "a"},
+		"cookie of the app":      {old + "; connect.sid=1", pageLoad, "a"},
 		"no time":                {"", pageLoad, "a"},
 		"invalid time":           {"; weir-f.ns_used=x", pageLoad, "a"},
 	} {
