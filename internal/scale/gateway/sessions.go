@@ -49,8 +49,8 @@ func (c *sessionCarrier) read(r *http.Request, function string, idle time.Durati
 // isPageLoad reports whether a browser loads a page that may set cookies. A frame may not, and scripts also accept HTML.
 func isPageLoad(r *http.Request) bool {
 	if dest := r.Header.Get("Sec-Fetch-Dest"); dest != "" {
-		// A service worker hides the destination. Sec-Fetch-Storage-Access then shows a frame in another site.
-		return (dest == "document" || dest == "empty" && r.Header["Sec-Fetch-Storage-Access"] == nil) && isNavigation(r)
+		// A service worker hides the destination. Only a cookie then shows that this is no frame whose cookies are blocked.
+		return (dest == "document" || dest == "empty" && r.Header["Cookie"] != nil && r.Header["Sec-Fetch-Storage-Access"] == nil) && isNavigation(r)
 	}
 	// Over plain HTTP, a frame looks like a link that was followed.
 	return r.Header["Upgrade-Insecure-Requests"] != nil && r.Header["Referer"] == nil && isNavigation(r)
@@ -59,8 +59,8 @@ func isPageLoad(r *http.Request) bool {
 // isMCPHandshake reports whether a request without a session ID may get one from MCP's streamable transport. The older
 // transport has its ID in the query.
 func isMCPHandshake(r *http.Request) bool {
-	if r.Header["Mcp-Protocol-Version"] != nil && r.Header.Get(light.HeaderMCPMethod) != "initialize" {
-		return false // the handshake has given no ID, or the revision has none
+	if method := r.Header.Get(light.HeaderMCPMethod); method != "" && method != "initialize" {
+		return false // since revision 2026-07-28, there are no IDs
 	}
 	accept := strings.Join(r.Header["Accept"], ",")
 	return r.Method == http.MethodPost && strings.Contains(accept, "text/event-stream") && strings.Contains(accept, "application/json") &&

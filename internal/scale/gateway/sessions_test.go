@@ -88,9 +88,9 @@ func TestClientsThatMayKeepNoTagShareOnePod(t *testing.T) {
 		{"GET", "/f/", "Accept", "text/html", "Upgrade-Insecure-Requests", "1", "Referer", "http://portal.example/"},
 		{"GET", "/f/", "Accept", "text/html", "Sec-Fetch-Dest", "iframe", "Sec-Fetch-Mode", "navigate"},
 		{"GET", "/f/", "Accept", "text/html", "Sec-Fetch-Dest", "empty", "Sec-Fetch-Mode", "navigate", "Sec-Fetch-Storage-Access", "none"},
+		{"GET", "/f/", "Accept", "text/html", "Sec-Fetch-Dest", "empty", "Sec-Fetch-Mode", "navigate"},
 		append([]string{"POST", "/f/messages?sessionId=1"}, mcpHandshake...),
 		append([]string{"POST", "/f/", "Mcp-Protocol-Version", "2026-07-28", "Mcp-Method", "tools/call"}, mcpHandshake...),
-		append([]string{"POST", "/f/", "Mcp-Protocol-Version", "2025-11-25"}, mcpHandshake...),
 	} {
 		for range 2 {
 			if r := s.mustSend(request[0], request[1], nil, request[2:]...); r.body != "a" {
@@ -119,4 +119,13 @@ func TestMCPListenIsReportedAsAStream(t *testing.T) {
 	s.fleet.Put(fn)
 	s.dial("POST /function/f/events HTTP/1.1\r\nHost: weir\r\nMcp-Method: subscriptions/listen\r\nContent-Length: 0\r\n\r\n")
 	programtest.Eventually(t, "the stream is reported", func() bool { return s.demand("f").Pods["a"].SessionStreams == 1 })
+}
+
+func TestMCPHandshakesWithAVersionAreSpread(t *testing.T) {
+	s := startSessionPods(t)
+	for _, pod := range []string{"a", "b"} {
+		if r := s.mustSend("POST", "/f/?ID=1", nil, append(mcpHandshake, "Mcp-Protocol-Version", "2025-06-18")...); r.body != pod {
+			t.Errorf("got %s, want %s", r.body, pod)
+		}
+	}
 }
