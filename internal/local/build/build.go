@@ -95,11 +95,11 @@ func (p *Project) Load() (*stack.File, error) {
 }
 
 // Build builds all functions whose sources have changed. If a function fails, Build prints the error,
-// and Load returns the function's last successful build, with the present labels and annotations.
+// and Load returns the function's last successful build, with the present weir/keys.
 // An error means that the stack file is invalid; then nothing changes.
 func (p *Project) Build(ctx context.Context) error { return p.build(ctx, (*sync.WaitGroup).Wait) }
 
-// build calls wait to wait for the builds. That may change the labels and annotations in p.read.
+// build calls wait to wait for the builds. That may change weir/keys in p.read.
 func (p *Project) build(ctx context.Context, wait func(building *sync.WaitGroup)) error {
 	file, err := p.readStack()
 	if err != nil {
@@ -133,9 +133,13 @@ func (p *Project) build(ctx context.Context, wait func(building *sync.WaitGroup)
 	result := &stack.File{Path: file.Path, Warnings: file.Warnings, Notes: file.Notes}
 	for _, e := range file.Functions {
 		if last := built[e.Name].entry; last != nil {
+			if built[e.Name].failure == "" {
+				last.Labels, last.Annotations = e.Labels, e.Annotations
+			} else {
+				copyKeys(last, e)
+			}
 			last = last.Clone()
 			last.Position, last.Keys = e.Position, e.Keys // lines move without a new build
-			last.Labels, last.Annotations = e.Labels, e.Annotations
 			last.BuildError = built[e.Name].failure
 			result.Functions = append(result.Functions, last)
 		}

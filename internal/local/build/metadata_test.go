@@ -41,7 +41,7 @@ func (p keyedProject) buildWithKey(key string) *stack.Function {
 	}
 	file, _ := p.Load()
 	app := file.Functions[0]
-	if app.Annotations["weir/keys"] != key || app.Labels["a"] != key {
+	if app.Annotations["weir/keys"] != key || app.BuildError == "" && app.Labels["a"] != key {
 		p.t.Errorf("got %v and %v, want %s", app.Annotations, app.Labels, key)
 	}
 	return app
@@ -95,4 +95,26 @@ func TestKeyChangeWaitsForNoBuild(t *testing.T) {
 			programtest.Eventually(t, "the build ends", func() bool { return dirs() != oldDirs })
 		})
 	}
+}
+
+func TestOldVersionStaysClosedUntilThePublicOneIsBuilt(t *testing.T) {
+	p := newKeyedProject(t, "app")
+	p.buildWithKey("first")
+	p.buildWithKey("second")
+	write(t, p.sources, "stack.yaml", "functions:\n  app: {lang: dockerfile, handler: public, labels: {a: new}}\n")
+	check := func(key, label string) {
+		t.Helper()
+		if app := p.built.Load().Functions[0]; app.Annotations["weir/keys"] != key || app.Labels["a"] != label {
+			t.Errorf("got %v and %v, want %q and %q", app.Annotations, app.Labels, key, label)
+		}
+	}
+	_ = p.build(t.Context(), func(building *sync.WaitGroup) {
+		p.publishKeys()
+		check("second", "second")
+		building.Wait()
+	})
+	check("second", "second")
+	write(t, p.sources, "public/Dockerfile", shellDockerfile)
+	_ = p.Build(t.Context())
+	check("", "new")
 }

@@ -214,7 +214,7 @@ func (d *debouncer) isSettled(sum string, shortened bool) bool {
 }
 
 // Watch calls Build when sources have changed, and then reload. It returns when ctx is done.
-// If the stack file is invalid, it calls reject instead. It also calls them during a build, for new labels and annotations.
+// If the stack file is invalid, it calls reject instead. It also calls them during a build, for new weir/keys.
 func (p *Project) Watch(ctx context.Context, reload func(), reject func(error)) {
 	ticker := time.NewTicker(watchInterval)
 	defer ticker.Stop()
@@ -236,7 +236,7 @@ func (p *Project) Watch(ctx context.Context, reload func(), reject func(error)) 
 		sum, shortened := p.reader.CurrentChecksum()
 		sum = p.withSourceChecksums(sum)
 		if changes.isSettled(sum, shortened) && sum != p.sum {
-			report(p.build(ctx, func(building *sync.WaitGroup) { p.watchMetadata(building, report) }))
+			report(p.build(ctx, func(building *sync.WaitGroup) { p.watchKeys(building, report) }))
 		}
 	}
 }
