@@ -9,8 +9,8 @@ import (
 	"github.com/weir-run/weir/internal/scale/fleet"
 )
 
-// A retired replica lingers until its asynchronous calls have ended, for which they have WEIR_ASYNC_MAX_TIME. It still
-// serves requests, and takes new calls until its successor has started, which may have to wait for it. The caller holds the Provider's mu.
+// A retired replica lingers until its asynchronous calls have ended, for which they have WEIR_ASYNC_MAX_TIME. It gets no
+// new calls, but still serves requests, because its successor may have to wait for it. The caller holds the Provider's mu.
 
 const (
 	// callPollInterval is how often the calls of such a replica are counted.
@@ -35,7 +35,7 @@ func (p *Provider) DrainPods(_ context.Context, ref function.Ref, names []string
 }
 
 // drainState has the fields of a retired function.Pod with the same names.
-type drainState struct{ draining, superseded, blocksSuccessor bool }
+type drainState struct{ draining, superseded bool }
 
 // drainCalls keeps new calls from a retired replica, and reports whether it must wait for its running ones. As long as
 // it has stopping dependents and no successor, it still takes calls, because theirs may wait for them.
@@ -43,7 +43,6 @@ func (r *replica) drainCalls() (mustWait bool) {
 	w, p := r.workload, r.workload.provider
 	hasSuccessor := slices.ContainsFunc(w.active, w.isStarted)
 	next := drainState{draining: hasSuccessor || len(r.stopsAfter) == 0, superseded: hasSuccessor && !r.def.sameProcess(w.def)}
-	next.blocksSuccessor = !hasSuccessor && len(w.active) > 0 // by the maximum, a port, a group or its memory
 	if before := r.drain; next != before {
 		r.drain = next
 		w.publish() // before the calls are counted
@@ -81,15 +80,12 @@ func (r *replica) finishesCalls() bool {
 	hasTime := func(since time.Time) bool { return !limited || time.Since(since) < r.def.shutdownTimeout }
 	e := p.fleet.Get(r.def.ref)
 	return e != nil && slices.ContainsFunc(e.Pods(), func(pod *fleet.Pod) bool {
-		switch now := time.Now(); {
+		switch {
 		case pod.Info().UID != r.uid:
 			return false
-		case pod.EarlyCalls.Load() > 0:
-			r.lastEarlyCall, r.lastCall = now, now
+		case pod.Calls.Load() > 0:
+			r.lastCall = time.Now()
 			return hasTime(r.retired)
-		case pod.Calls.Load() > 0: // they began beside an early one
-			r.lastCall = now
-			return hasTime(r.lastEarlyCall)
 		}
 		return pod.LateRequests.Load() > 0 && time.Since(r.lastCall) < lateRequestTime && hasTime(r.lastCall)
 	})

@@ -64,8 +64,6 @@ type replica struct {
 	surplus  bool      // see Provider.DrainPods
 	lastCall time.Time // when it last had an asynchronous call after it was retired
 	stopping bool      // stop is closed
-	// lastEarlyCall is like lastCall, for fleet.Pod.EarlyCalls.
-	lastEarlyCall time.Time
 	// needs are those of the last definition that has described its process.
 	needs []function.Ref
 	// stopsAfter are the dependents for which it lingers. hadDependents stays true when they have ended.

@@ -259,7 +259,6 @@ func (p *endpoint) addInFlight(w *Waiter, n int, now time.Time) {
 	if w.Kind == KindAsyncCall {
 		p.calls += n
 		p.pod.Calls.Store(int32(p.calls))
-		p.pod.EarlyCalls.Store(int32(p.calls))
 	} else if n > 0 {
 		w.late = p.calls > 0 && w.state == stateRunningInSlot && p.pod.Info().Retired
 	}

@@ -360,8 +360,6 @@ type Pod struct {
 	// Calls is the number of asynchronous calls that this instance of weir has in the pod. LateRequests are the running
 	// requests that the pod has got while it drained its calls. The dispatcher counts both.
 	Calls, LateRequests atomic.Int32
-	// EarlyCalls are those of Calls that began before the pod was retired.
-	EarlyCalls atomic.Int32
 
 	learnedLimit   atomic.Int64
 	likeOfWatchdog atomic.Bool
