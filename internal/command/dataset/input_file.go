@@ -55,8 +55,8 @@ func (f *inputFile) format(chosen Format) (Format, error) {
 		return "", err
 	case advice != "":
 		return "", fmt.Errorf("%s is %s", f.file.Name(), advice)
-	case chosen == formatVotedCSV && f.hasEqualLines("\t") && f.firstJoinedRow() > 0:
-		return "", fmt.Errorf(`line %d: a " could begin a cell of several lines, or be text: export the table as CSV, or send each line as it is with --format lines`, f.firstJoinedRow())
+	case chosen.flagValue() == FormatCSV && f.hasEqualLines("\t") && f.firstJoinedRow(chosen) > 0:
+		return "", fmt.Errorf(`line %d: a " could begin a cell of several lines, or be text: export the table as CSV, or send each line as it is with --format lines`, f.firstJoinedRow(chosen))
 	case chosen == FormatCSV && beginsWithMultilineJSON(head):
 		return "", fmt.Errorf("%s is a JSON document, not a table: use --format json", f.file.Name())
 	case chosen != "":
@@ -98,14 +98,22 @@ func (f *inputFile) hasEqualLines(separator string) bool {
 }
 
 // firstJoinedRow returns the first row that has several lines, or 0.
-func (f *inputFile) firstJoinedRow() (row int) {
-	_ = eachRecord(f.reader(), formatRows, nil, nil, func(r record) error {
+func (f *inputFile) firstJoinedRow(format Format) int {
+	text, err := openText(f.reader(), true)
+	if err != nil {
+		return 0 // the check of the file reports errors
+	}
+	sample, err := readTableSample(&lineReader{from: text})
+	sample.allowBareQuotes = format != formatVotedCSV
+	separator, _ := sample.voteOnSeparator()
+	for rows := sample.allRows(separator); err == nil; {
+		var r record
+		r, err = rows.next()
 		if bytes.Contains(r.body, []byte("\n")) {
-			row = r.line
+			return r.line
 		}
-		return stopIf(row > 0)
-	})
-	return row
+	}
+	return 0
 }
 
 // stopIf ends eachRecord without an error.
@@ -154,7 +162,13 @@ func beginsWithMultilineJSON(head []byte) bool {
 	if err == io.ErrUnexpectedEOF && len(head) == sampleBytes {
 		value = text
 	}
-	return beginsWithBracket(value) && bytes.ContainsAny(value, "\r\n")
+	if !beginsWithBracket(value) || !bytes.ContainsAny(value, "\r\n") {
+		return false
+	}
+	for rest := json.NewDecoder(bytes.NewReader(text[len(value):])); err == nil; { // a log may begin with its settings
+		err = rest.Decode(new(json.RawMessage))
+	}
+	return err == io.EOF || err == io.ErrUnexpectedEOF
 }
 
 // opensJSON reports whether a line begins an array or object, and does not end it.

@@ -20,9 +20,11 @@ func (s tableSample) findLayout(note noteFunc) (separator byte, headerRow int, e
 		return separator, 0, err
 	}
 	i := firstFullRow(rows)
-	if i > 1 && rows[i-1].row > rows[i-2].row+1 && rows[i].row == rows[i-1].row+1 && lacksOnlyNames(rows[i-1], rows[i]) { // below a title
+	switch {
+	case i > 1 && rows[i-1].row > rows[i-2].row+1 && rows[i].row == rows[i-1].row+1 && lacksOnlyNames(rows[i-1], rows[i]): // below a title
 		i--
-	} else if lacksOnlyNames(rows[0], rows[i]) {
+	case rows[i].row > rows[0].row+1 && namesNumbers(rows[i], rows[i+1:]):
+	case lacksOnlyNames(rows[0], rows[i]):
 		i = 0
 	}
 	return separator, rows[i].row, checkTitle(rows, i, s.declared != 0, note)
@@ -45,12 +47,14 @@ func (s tableSample) findSeparator() (byte, error) {
 	for _, separator := range []byte(separators) {
 		rows, lacking := s.readRows(separator)
 		split, fits := 0, true
-		for _, r := range rows {
+		for i, r := range rows {
 			fits = fits && len(rows[0].cells) >= max(2, filledWidth(r.cells))
 			if len(r.cells) > 1 {
 				split++
 			} else {
 				lacking++
+				mayBeHeader := i > 0 && r.row > rows[i-1].row+1 && strings.ContainsAny(r.cells[0], separators) // below a title
+				fits = fits && !mayBeHeader
 			}
 		}
 		switch {
@@ -98,8 +102,9 @@ func isOneColumn(rows []sampleRow, separator byte) bool {
 	if full > i && rows[full].row > rows[0].row+full {
 		return false
 	}
-	// Below a title, most rows would have the separator, without a space after it.
-	return full == 0 || strings.HasPrefix(rows[full].cells[1], " ") || full == 1 && isWord(rows[0].cells[0]) && mayBeText
+	// Below a title, most rows would have the separator, and none more often than the header.
+	hasWiderRow := slices.ContainsFunc(rows, func(r sampleRow) bool { return filledWidth(r.cells) > len(rows[full].cells) })
+	return full == 0 || hasWiderRow && (strings.HasPrefix(rows[full].cells[1], " ") || full == 1 && isWord(rows[0].cells[0]) && mayBeText)
 }
 
 func isWord(cell string) bool { return !strings.Contains(cell, " ") }
@@ -121,11 +126,26 @@ func tableWidth(rows []sampleRow) int {
 // lacksOnlyNames tells a header whose last columns have no names from a title above the row full.
 func lacksOnlyNames(r, full sampleRow) bool {
 	names, width := filledWidth(r.cells), filledWidth(full.cells)
-	if names == 2 && full.row > r.row+1 && (strings.HasSuffix(r.cells[0], ":") || strings.IndexAny(r.cells[1], "0123456789") == 0) {
+	if names == 2 && full.row > r.row+1 && (strings.HasSuffix(r.cells[0], ":") || beginsWithDigit(r.cells[1])) {
 		return false // a label and its value, such as Year,2024
 	}
 	return len(r.cells) >= width && (2*names > width || 2*names == width && full.row == r.row+1 && isWord(r.cells[0]))
 }
+
+// namesNumbers reports whether r has no number, but a name above a column of numbers. Then it is a header.
+func namesNumbers(r sampleRow, below []sampleRow) bool {
+	if len(below) == 0 || slices.ContainsFunc(r.cells, beginsWithDigit) {
+		return false
+	}
+	for i, name := range r.cells {
+		if name != "" && !slices.ContainsFunc(below, func(b sampleRow) bool { return i >= len(b.cells) || !beginsWithDigit(b.cells[i]) }) {
+			return true
+		}
+	}
+	return false
+}
+
+func beginsWithDigit(cell string) bool { return strings.IndexAny(cell, "0123456789") == 0 }
 
 // checkTitle checks that the rows above rows[i] are plainly a title, because a wrong guess would drop records.
 func checkTitle(rows []sampleRow, i int, isSeparatorKnown bool, note noteFunc) error {

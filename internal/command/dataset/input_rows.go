@@ -69,7 +69,7 @@ func (in *rowReader) next() (record, error) {
 	if !in.allowBareQuotes || err != nil && !errors.Is(err, errOpenQuote) {
 		return row, err
 	}
-	areRows := len(lines) > 1 && in.tabsPerLine > 0 && equalTabs(lines) == in.tabsPerLine
+	areRows := len(lines) > 1 && in.tabsPerLine > 0 && equalTabs(lines) == in.tabsPerLine && hasLoneQuote(lines[0]) && hasLoneQuote(lines[len(lines)-1])
 	if _, stray := in.scanQuotes(bytes.TrimSuffix(r.body, []byte("\x1a")), false); stray || err != nil || areRows {
 		in.bareQuoteLine, in.ahead = in.firstLine, slices.Concat(lines[1:], in.ahead)
 		return r, nil
@@ -99,6 +99,9 @@ func (in *rowReader) joinLines(r record) (row record, lines []record, err error)
 	}
 	return r, lines, nil
 }
+
+// hasLoneQuote reports whether a line has only a quote between two tabs, as in a list of tokens.
+func hasLoneQuote(r record) bool { return slices.Contains(strings.Split(string(r.body), "\t"), `"`) }
 
 // equalTabs returns the number of tabs that each line has which is not blank, or 0 if they differ.
 func equalTabs(lines []record) (count int) {

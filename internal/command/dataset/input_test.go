@@ -112,8 +112,8 @@ func TestLine1IsTheHeaderUnlessItIsATitle(t *testing.T) {
 		{"Staff\n\na,b,\n1,2,x", `4:{"a":"1","b":"2","column3":"x"}`},
 		{"query\nSELECT 1;\nSELECT 2;", `2:{"query":"SELECT 1;"}|3:{"query":"SELECT 2;"}`},
 		{"my query\nSELECT a, b;\n\"x\n\"\"y\"", `2:{"my query":"SELECT a, b;"}|3:{"my query":"x\n\"y"}`},
-		{"to\na;b;c\nd;e;f", `2:{"to":"a;b;c"}|3:{"to":"d;e;f"}`},
-		{"name\nDoe, Jane\nRoe, Rita", `2:{"name":"Doe, Jane"}|3:{"name":"Roe, Rita"}`},
+		{"to\na;b\nc;d\ne;f;g", `2:{"to":"a;b"}|3:{"to":"c;d"}|4:{"to":"e;f;g"}`},
+		{"text\na, b\nc, d\ne, f, g", `2:{"text":"a, b"}|3:{"text":"c, d"}|4:{"text":"e, f, g"}`},
 		{"a;b\n1\n2\n3\n4;5", `2:{"a":"1","b":""}|3:{"a":"2","b":""}|4:{"a":"3","b":""}|5:{"a":"4","b":"5"}`},
 		{"a;b;c\n1,5;x\n2,5;y", `2:{"a":"1,5","b":"x","c":""}|3:{"a":"2,5","b":"y","c":""}`},
 		{"a,b\n1,\"x\n\ty\n\tz\n\t\"", `2:{"a":"1","b":"x\n\ty\n\tz\n\t"}`},
@@ -133,12 +133,36 @@ func TestLine1IsTheHeaderUnlessItIsATitle(t *testing.T) {
 	}
 }
 
+func TestTitleIsNotTakenForTheHeader(t *testing.T) {
+	for _, c := range [][2]string{
+		{"Report\nid;name;city\n1;A;B", "!could be a title or the header"},
+		{"Sales report\nid, name, city\n1, A, B", "!could be a title or the header"},
+		{"Sales,Q1,\n,,\nname,id,city\nA,1,B", `4:{"name":"A","id":"1","city":"B"}`},
+		{"Prices, net, EUR\nBerlin, May\n\na;b\n1,5;2\n1,5;2,5\n3;4,5\n5,5;6,5", `5:{"a":"1,5","b":"2"}|6:{"a":"1,5","b":"2,5"}|7:{"a":"3","b":"4,5"}|8:{"a":"5,5","b":"6,5"}`},
+	} {
+		checkFile(t, "table", c[0], FormatCSV, c[1])
+	}
+}
+
+func TestQuotedCellWithTabsIsNotSplit(t *testing.T) {
+	const table = "a\tb\n1\t\"x\n2\ty\""
+	checkFile(t, "table", table, FormatCSV, `!line 2: a " could begin`)
+	checkFile(t, "table", table+"\n3\t\"z\" z", FormatCSV, `2:{"a":"1","b":"\"x"}|3:{"a":"2","b":"y\""}|4:{"a":"3","b":"\"z\" z"}`)
+	if got, err := readAs(strings.NewReader(table), FormatCSV); err != nil || strings.Join(got, "|") != `2:{"a":"1","b":"x\n2\ty"}` {
+		t.Errorf("from a pipe: got %s, %v", got, err)
+	}
+}
+
+func TestTextThatBeginsWithJSONIsSentAsLines(t *testing.T) {
+	checkFile(t, "a.log", "{\n}\n[INFO] up", "", "1:{|2:}|3:[INFO] up")
+}
+
 func TestBareQuotesBetweenTabsAreText(t *testing.T) {
 	for _, c := range [][2]string{
 		{"1\t\"Hi\"\n2\t\"No,\" she said", `2:{"a":"1","b":"\"Hi\""}|3:{"a":"2","b":"\"No,\" she said"}`},
 		{"1\t\"cut\n\n2\tx", `2:{"a":"1","b":"\"cut"}|4:{"a":"2","b":"x"}`},
 		{"\"\tO\n\"\tO", `2:{"a":"\"","b":"O"}|3:{"a":"\"","b":"O"}`},
-		{strings.Repeat("\n", sampleLines) + "1\t\"x\n2\ty\"", `1002:{"a":"1","b":"\"x"}|1003:{"a":"2","b":"y\""}`},
+		{strings.Repeat("\n", sampleLines) + "1\t\"x\n2\ty\"", `!line 1002: a " could begin`},
 		{strings.Repeat("\n", sampleLines-2) + "1\t\"x\ny\"", `1000:{"a":"1","b":"x\ny"}`},
 		{"1\t\"x\ny\"\n2\t\"No\" z", "!line 3 may be part of a cell"},
 	} {
