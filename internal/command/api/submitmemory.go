@@ -14,6 +14,8 @@ const (
 	maxSubmitMemory = 128 << 20
 	// submitOverhead is about the memory of a request without its body.
 	submitOverhead = 16 << 10
+	// A call with up to maxUncountedBody never waits. That would save little, because its connection takes about as much.
+	maxUncountedBody = submitOverhead
 	// assumedBodySize counts for a body without a Content-Length, until it has been read.
 	assumedBodySize = 1 << 20
 	// After slowUploadTime, a body that is still arriving no longer keeps others waiting. The gateway limits such uploads.
@@ -24,13 +26,16 @@ const (
 type submitReservation struct {
 	memory *semaphore.Weighted
 	bytes  int64
-	slow   *time.Timer // nil once the body has been read
+	slow   *time.Timer // nil for a small body, and once the body has been read
 }
 
 // reserveSubmit waits for memory. Unless it fails, call release afterwards.
 func reserveSubmit(ctx context.Context, memory *semaphore.Weighted, contentLength int64) (*submitReservation, error) {
 	if contentLength < 0 {
 		contentLength = assumedBodySize
+	}
+	if contentLength <= maxUncountedBody {
+		return &submitReservation{memory: memory}, nil
 	}
 	bytes := min(contentLength+submitOverhead, maxSubmitMemory/4)
 	if !memory.TryAcquire(bytes) {
@@ -45,7 +50,7 @@ func reserveSubmit(ctx context.Context, memory *semaphore.Weighted, contentLengt
 
 // bodyRead gives back what a body of this size does not need.
 func (r *submitReservation) bodyRead(size int) {
-	if !r.slow.Stop() {
+	if r.slow != nil && !r.slow.Stop() {
 		r.bytes = 0
 	}
 	r.slow = nil

@@ -37,3 +37,20 @@ func TestNewCallsWaitForMemory(t *testing.T) {
 		reserve("a call that is stored late", 5*time.Second)
 	})
 }
+
+func TestSmallCallDoesNotWaitBehindUploads(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		memory, began := semaphore.NewWeighted(assumedBodySize+submitOverhead), time.Now()
+		upload, _ := reserveSubmit(t.Context(), memory, -1)
+		defer upload.release()
+		small, err := reserveSubmit(t.Context(), memory, 1000)
+		if err != nil || time.Since(began) > 0 {
+			t.Fatalf("got %v after %v", err, time.Since(began))
+		}
+		small.bodyRead(1000)
+		small.release()
+		if memory.TryAcquire(1) {
+			t.Error("it has released the upload's memory")
+		}
+	})
+}
