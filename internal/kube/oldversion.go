@@ -155,7 +155,9 @@ func (c *objectCache) rebalancings() (all []rebalancing) {
 				continue
 			}
 			r, ok := ns.stalledRolloutOf(w)
-			if ok && slices.ContainsFunc(w.pods, func(p *pod) bool { return p.Info.Ready && p.owner.name == r.good.name }) {
+			// One pod may fail by chance, as on a bad node. A smaller ReplicaSet might then lose the one that is about to be ready.
+			isStarting := func(p *pod) bool { return p.owner.name == r.latest.name && !p.Info.Stopping && p.startFailure() == "" }
+			if ok && !slices.ContainsFunc(w.pods, isStarting) && slices.ContainsFunc(w.pods, func(p *pod) bool { return p.Info.Ready && p.owner.name == r.good.name }) {
 				all = append(all, rebalancing{ns.name, r.resized(w.replicas)})
 			}
 		}

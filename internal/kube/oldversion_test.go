@@ -2,6 +2,7 @@ package kube
 
 import (
 	"fmt"
+	"slices"
 	"strings"
 	"testing"
 
@@ -75,6 +76,33 @@ func TestOldVersionFollowsTheReplicas(t *testing.T) {
 			}
 		})
 	}
+}
+
+//test:slow
+func TestStartingPodsAreNotMovedToTheOldVersion(t *testing.T) {
+	t.Parallel()
+	p := newTestNamespace(t, kindDeployments, without("replicasets/scale", "update")) // so that a plan stays visible
+	p.make(t, providertest.Function{Name: "f", Replicas: 1, Settings: settings()})
+	l := p.start(t).waitSynced(t)
+	now := func() *function.Function { return l.function(t, p.ref("f")) }
+	movesReplicas := func() bool {
+		return slices.ContainsFunc(l.cache.rebalancings(), func(r rebalancing) bool { return len(r.changes) > 0 })
+	}
+	eventually(t, "the first version", func() bool { return len(now().Pods) == 1 && now().ZeroBlocker != incompleteRolloutBlocker })
+	deployBadVersion(t, p, "")
+	eventually(t, "one failed pod", func() bool {
+		failNewPods(t, p)
+		return now().FailedVersion.Cause != ""
+	})
+	p.resize(t, p.ref("f"), 3)
+	eventually(t, "a second new pod", func() bool { return len(now().Pods) == 4 && now().FewestReplicas == 2 })
+	if movesReplicas() {
+		t.Error("the new version loses a pod while one is still starting")
+	}
+	eventually(t, "the move once that has failed too", func() bool {
+		failNewPods(t, p)
+		return movesReplicas()
+	})
 }
 
 //test:slow
