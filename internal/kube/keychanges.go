@@ -34,7 +34,8 @@ func (h *keyHistory) recordChange(before, after function.Access) warning {
 	case before.NeedsKey && !after.NeedsKey:
 		return warning{"KeysRemoved", "The function has lost its keys, and is now public." + advice}
 	case len(before.Hashes) > 0 && len(after.Hashes) == 0 && !after.HasMistake: // a mistake has its own warning
-		return warning{"KeysRemoved", "The function has lost its keys, and now admits only weir's password." + advice}
+		return warning{"KeysRemoved", "The function has lost its keys, and now admits only weir's password." + advice +
+			" To admit everybody, remove weir/keys both as an annotation and as a label."}
 	case restored:
 		return warning{"KeyRestored", "A key that was removed from the function is valid again." + advice}
 	}

@@ -51,3 +51,10 @@ func TestLostAndRestoredKeysAreReported(t *testing.T) {
 		t.Errorf("Events %q, expected %q", got, want)
 	}
 }
+
+func TestWarningSaysHowToMakeAFunctionPublic(t *testing.T) {
+	w := new(keyHistory).recordChange(function.Access{NeedsKey: true, Hashes: []string{"a"}}, function.Access{NeedsKey: true})
+	if !strings.Contains(w.message, "label") {
+		t.Errorf("got %q", w.message)
+	}
+}
