@@ -25,13 +25,14 @@ func setMetadata(config *apps.DeploymentApplyConfiguration, d *types.FunctionDep
 	maps.Copy(config.Labels, deref(d.Labels))
 	config.Labels[FunctionLabel], config.Labels[ManagedByLabel] = d.Service, ManagedBy
 
-	// weir reads its settings from the Deployment. In the template, each change would replace the pods.
+	// weir reads its settings from the Deployment. In the template, each change would replace the pods. Labels stay there
+	// all the same, because a NetworkPolicy may select pods by them, except for those that a rollback must not bring back.
 	template, selector := config.Spec.Template, deref(config.Spec.Selector)
 	template.Labels, template.Annotations = maps.Clone(config.Labels), maps.Clone(deref(d.Annotations))
 	maps.DeleteFunc(template.Annotations, func(key, _ string) bool { return function.IsSetting(key) })
 	maps.DeleteFunc(template.Labels, func(key, _ string) bool {
 		selects := func(e meta.LabelSelectorRequirementApplyConfiguration) bool { return deref(e.Key) == key }
-		return function.IsSetting(key) && !slices.ContainsFunc(selector.MatchExpressions, selects)
+		return (key == stoppedKey || key == function.KeysAnnotation) && !slices.ContainsFunc(selector.MatchExpressions, selects)
 	})
 	maps.Copy(template.Labels, selector.MatchLabels)
 

@@ -37,12 +37,12 @@ func listed(config *apps.DeploymentApplyConfiguration) function.OpenFaaSInfo {
 	return info
 }
 
-func TestSettingsReplaceNoPods(t *testing.T) {
+func TestPodsGetSettingsOnlyAsLabels(t *testing.T) {
 	config := deploymentWith(t,
 		metadata{"team": "x", "weir/function": "true", "com.openfaas.scale.min": "2", "weir/keys": "none"},
 		metadata{"prometheus.io/scrape": "true", "weir/max": "30", "weir/stopped": "true", "com.openfaas.retry.attempts": "3", "SlimFaas/DependsOn": "db"})
 	expect(t, config.Spec.Template.ObjectMetaApplyConfiguration, `
-labels: {team: x, weir/function: "true", faas_function: f, app.kubernetes.io/managed-by: weir}
+labels: {team: x, weir/function: "true", com.openfaas.scale.min: "2", faas_function: f, app.kubernetes.io/managed-by: weir}
 annotations: {prometheus.io/scrape: "true"}`)
 	if s := specOf(config); s.Min != 2 || s.Max != 30 || !s.Stopped || s.Retry.Attempts != 3 || !s.Access.NeedsKey {
 		t.Errorf("a setting was lost: %+v", s)
@@ -54,7 +54,7 @@ func TestSelectedSettingsStayOnPods(t *testing.T) {
 	config.Spec.Selector.WithMatchLabels(metadata{"weir/min": "2"}).
 		WithMatchExpressions(meta.LabelSelectorRequirement().WithKey("weir/zero").WithOperator("Exists"))
 	UpdateDeployment(config, "f", &types.FunctionDeployment{Service: "f", Image: "i", Labels: &metadata{"weir/min": "3", "weir/zero": "on", "weir/max": "4"}}, nil)
-	expect(t, config.Spec.Template.ObjectMetaApplyConfiguration, `labels: {weir/min: "2", weir/zero: "on", faas_function: f, app.kubernetes.io/managed-by: weir}`)
+	expect(t, config.Spec.Template.ObjectMetaApplyConfiguration, `labels: {weir/min: "2", weir/zero: "on", weir/max: "4", faas_function: f, app.kubernetes.io/managed-by: weir}`)
 }
 
 func TestRollbackNeitherOpensNorPauses(t *testing.T) {

@@ -103,6 +103,7 @@ spec:
         com.openfaas.ready.http.path: /_/ready
       labels:
         app.kubernetes.io/managed-by: weir
+        com.openfaas.scale.min: "1"
         faas_function: resize
         team: media
     spec:
