@@ -42,8 +42,7 @@ func newGenerateCommand() *cobra.Command {
 		Use:   "generate",
 		Short: "Print the Deployments and Services for a stack file",
 		Long: `Prints a Deployment and a Service for each function of a stack file: the objects that faas-cli deploy
-would create, but with the scaling type of weir up. It needs no cluster, and builds no images.
-After an error it prints nothing on stdout.
+would create. It needs no cluster, and builds no images. After an error it prints nothing on stdout.
 Warnings, such as for misspelt keys and invalid labels, go to stderr.`,
 		Example: `  weir generate | kubectl apply -f -
   weir generate -f shop.yml -n staging --filter 'api-*' > functions.yaml`,
@@ -176,7 +175,6 @@ func (o generateOptions) writeFunction(out io.Writer, f *stack.Function) error {
 	if err != nil {
 		return withErrorPositions(f, err)
 	}
-	manifest.ApplyLocalScaleType(deployment, d)
 	manifest.AddDefaultVariable(deployment, f.Name, manifest.GatewayVariable(strings.TrimRight(o.weirURL, "/")))
 	if o.restricted {
 		manifest.ApplyRestrictedPolicy(deployment, f.Name, nil)

@@ -4,7 +4,6 @@ kind: Deployment
 metadata:
   labels:
     app.kubernetes.io/managed-by: weir
-    com.openfaas.scale.type: capacity
     faas_function: figlet
   name: figlet
 spec:
@@ -88,7 +87,6 @@ metadata:
   labels:
     app.kubernetes.io/managed-by: weir
     com.openfaas.scale.min: "1"
-    com.openfaas.scale.type: capacity
     faas_function: resize
     team: media
   name: resize
