@@ -169,14 +169,14 @@ func TestGenerateErrors(t *testing.T) {
 func TestGenerateWarnings(t *testing.T) {
 	t.Parallel()
 	server := httptest.NewServer(http.FileServerFS(fstest.MapFS{"s.yml": {Data: []byte(
-		"functions:\n  a:\n    image: a\n    lang: node\n    enviroment: {}\n    labels:\n      weir/zero: ture\n  b: {image: b, fprocess: serve $PORT, annotations: {topic: t}}\n")}}))
+		"functions:\n  a:\n    image: a\n    lang: node\n    enviroment: {}\n    labels:\n      weir/zero: ture\n  b: {image: b, fprocess: serve $PORT, annotations: {topic: t, weir/target: 5}}\n")}}))
 	defer server.Close()
 	code, out, log := generate(t, t.TempDir(), "-f", server.URL+"/s.yml?token=secret")
 	if code != 0 || !strings.Contains(out, "kind: Deployment") {
 		t.Errorf("exit code %d\n%s%s", code, out, log)
 	}
 	expectLines(t, log, "/s.yml:5: a.enviroment: unknown key", `/s.yml:7: label: weir/zero="ture"`, "/s.yml:8: b.fprocess: weir replaces $PORT only on this machine",
-		"/s.yml:8: b: weir itself makes no calls for the annotation topic")
+		"/s.yml:8: b: weir itself makes no calls for the annotation topic", "/s.yml:8: b: weir/target counts requests per second")
 	if code, _, log := generate(t, t.TempDir(), "-f", server.URL+"/none.yml"); code != 1 || !strings.Contains(log, "status 404") {
 		t.Errorf("exit code %d: %s", code, log)
 	}

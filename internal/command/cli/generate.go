@@ -103,6 +103,10 @@ func (o generateOptions) writeManifests(out, warnings io.Writer) error {
 			}
 			fmt.Fprintln(warnings, "warning:", f.PositionOfSetting(setting).Sprintf("%s; %s", setting, setting.Consequence()))
 		}
+		if src := (function.SpecSources{Labels: f.Labels, Annotations: f.Annotations}); src.EffectiveKey("weir/target") == "weir/target" &&
+			src.EffectiveKey("weir/type") == "" && src.EffectiveKey("weir/function") == "" {
+			fmt.Fprintln(warnings, "warning:", f.PositionOf().Sprintf("%s: weir/target counts requests per second in a cluster, but concurrent requests under weir up; set weir/type to rps or capacity", f.Name))
+		}
 		for _, w := range function.ConnectorWarnings(f.Annotations) {
 			fmt.Fprintln(warnings, "warning:", f.PositionOf("annotations", w.Key).Sprintf("%s: %s", f.Name, w.Text))
 		}
