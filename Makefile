@@ -108,8 +108,8 @@ test: prebuild ## Run the quick tests, also of both built programs, and say whic
 # Compiles the programs that tests start, and the tests themselves. Only linking the tests is left for later.
 prebuild:
 	@echo 'Building the tests and their programs; the first time this takes a minute or two.'
-	@CGO_ENABLED=0 $(TRIMPATH) $(GO) run ./test/support/prebuild github.com/nats-io/nats-server/v2 test/bodies/testdata/server test/kube/e2e/functions/worker
-	@GOGC=400 CGO_ENABLED=0 $(GO) list -trimpath -test -export $(PACKAGES) >/dev/null
+	@CGO_ENABLED=0 $(TRIMPATH) $(GO) run ./test/support/prebuild github.com/nats-io/nats-server/v2 test/bodies/testdata/server test/kube/e2e/functions/worker & \
+	  GOGC=400 CGO_ENABLED=0 $(GO) list -trimpath -test -export $(PACKAGES) >/dev/null && wait $$!
 
 lint: ## Check Go, JavaScript, Python, shell and the workflows; after make lint-deps
 	.ci/lint/run.sh

@@ -123,6 +123,8 @@ func TestXTimeoutCanOnlyShortenExecTimeout(t *testing.T) {
 
 // If the body of a rejected request was not read, and the connection was reused, the body
 // would be served as the next request.
+//
+//test:slow
 func TestRejectedBodyCannotSmuggleARequest(t *testing.T) {
 	t.Parallel()
 	const smuggled = "GET /smuggled HTTP/1.1\r\nHost: x\r\n\r\n"

@@ -493,6 +493,8 @@ func TestFullQueueRejects(t *testing.T) {
 
 // A rejection is sent before a short body has arrived. A gateway's connection stays open
 // if the body arrives, and is closed if not.
+//
+//test:slow
 func TestRejectionDoesNotWaitForTheBody(t *testing.T) {
 	t.Parallel()
 	b := startBusy(t, echo, "max_queue=0")
@@ -548,6 +550,8 @@ func TestWaitingTimeIsLimited(t *testing.T) {
 }
 
 // This test counts goroutines and therefore cannot run in parallel.
+//
+//test:slow
 func TestQueueLeaksNoGoroutines(t *testing.T) {
 	b := startBusy(t, echo)
 	before := runtime.NumGoroutine()
@@ -648,6 +652,8 @@ func TestReadTimeoutExcludesTheQueue(t *testing.T) {
 }
 
 // write_timeout does not include the time in the queue.
+//
+//test:slow
 func TestWriteTimeoutExcludesTheQueue(t *testing.T) {
 	t.Parallel()
 	long := make([]byte, 16<<20) // only a write that has to wait notices a deadline
@@ -784,6 +790,7 @@ func TestBodyThatTheHandlerDoesNotRead(t *testing.T) {
 	}
 }
 
+//test:slow
 func TestDrainServesTheQueue(t *testing.T) {
 	t.Parallel()
 	b := startBusy(t, echo)
@@ -837,6 +844,7 @@ func TestKillAbortsTheQueue(t *testing.T) {
 	b.wantNothingReceived()
 }
 
+//test:slow
 func TestHandlerExitRejectsTheQueue(t *testing.T) {
 	t.Parallel()
 	b := startBusy(t, echo)

@@ -192,6 +192,8 @@ func TestTimeoutsInEveryMode(t *testing.T) {
 }
 
 // A client that stops reading loses its slot after client_timeout, not after a multiple of it.
+//
+//test:slow
 func TestClientTimeoutIsOnTime(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()

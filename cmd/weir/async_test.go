@@ -165,6 +165,7 @@ func TestCancel(t *testing.T) {
 	p.request(http.MethodDelete, "/async-function/order-18", "").check(t, http.StatusNotFound, "no such call")
 }
 
+//test:slow
 func TestAsyncShutdownTimeout(t *testing.T) {
 	t.Parallel()
 	requests := newRequestLog(t)

@@ -101,6 +101,7 @@ func TestStatusWakeAndScale(t *testing.T) {
 	c.run("__complete status -n team s", 0, `\Ashop\n:4$`)
 }
 
+//test:slow
 func TestWakeSaysWhyFunctionDoesNotStart(t *testing.T) {
 	t.Parallel()
 	p := startLocal(t, "functions:\n"+stackEntry("broken", "sh -c 'echo boom >&2; echo \"a | b\" >&2; exit 3'", nil, scaledToZero))
@@ -155,6 +156,7 @@ func TestCommandsFindLocalInstances(t *testing.T) {
 	}
 }
 
+//test:slow
 func TestInstanceWithoutHome(t *testing.T) {
 	t.Parallel()
 	p := startLocal(t, "functions:\n"+catFunction("hello"), "HOME=/dev/null", "WEIR_URL=http://127.0.0.1:1")

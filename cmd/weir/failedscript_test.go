@@ -66,6 +66,7 @@ func TestTimeoutAfterOutputIsNamed(t *testing.T) {
 	s.run(submitToFile, 1, "the function answered 504: exec_timeout")
 }
 
+//test:slow
 func TestStrangersSeeNoStandardError(t *testing.T) {
 	for _, mode := range []string{"streaming", "serializing"} {
 		t.Run(mode, func(t *testing.T) {
@@ -102,6 +103,7 @@ func TestStrangersSeeNoStandardError(t *testing.T) {
 	}
 }
 
+//test:slow
 func TestMistypedCommandIsAVersionThatDoesNotStart(t *testing.T) {
 	t.Parallel()
 	p := startAsync(t, "functions:\n  f:\n    fprocess: cat\n")

@@ -67,6 +67,7 @@ func TestUpShowsFailedVersion(t *testing.T) {
 	p.Until("the stack file is repaired", func() bool { return !p.showsFailedVersion("shout") })
 }
 
+//test:slow
 func TestDashboardShowsFailedVersion(t *testing.T) {
 	t.Parallel()
 	addr := programtest.FreeAddr(t)

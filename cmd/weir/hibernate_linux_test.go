@@ -137,6 +137,7 @@ func TestRunSaysOnceWhyItStopsInsteadOfHibernating(t *testing.T) {
 }
 
 //test:race-soak
+//test:slow
 func TestWrongHibernationIsAnErrorAtOnce(t *testing.T) {
 	t.Parallel()
 	missing := filepath.Join(t.TempDir(), "missing")

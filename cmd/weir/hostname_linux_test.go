@@ -39,6 +39,8 @@ func TestAnyHostName(t *testing.T) {
 }
 
 // TestCallbackToHostName: a callback to weir under the name of its host is a call of a function.
+//
+//test:slow
 func TestCallbackToHostName(t *testing.T) {
 	t.Parallel()
 	programtest.SetHostName(t, "My-PC.localhost")

@@ -63,6 +63,7 @@ func TestInject(t *testing.T) {
 	}
 }
 
+//test:slow
 func TestInjectNamesReplicas(t *testing.T) {
 	t.Parallel()
 	content, err := os.ReadFile(shopManifest)

@@ -19,6 +19,7 @@ func newKey(t *testing.T) (key, hash string) {
 
 func (p *program) getWithKey(path, key string) result { return p.get(path, "X-Api-Key: "+key) }
 
+//test:slow
 func TestKeysRotateAndCommandsWork(t *testing.T) {
 	t.Parallel()
 	old, oldHash := newKey(t)
@@ -43,6 +44,7 @@ func TestKeysRotateAndCommandsWork(t *testing.T) {
 	p.getWithKey("/function/f", next).check(t, http.StatusOK, strings.Replace(first.text, old, next, 1))
 }
 
+//test:slow
 func TestSubmitUsesThePassword(t *testing.T) {
 	t.Parallel()
 	const command = `fprocess: "sh -c 'echo got $Http_Authorization.'"`
@@ -81,6 +83,7 @@ func TestMistakeInKeysClosesAndHides(t *testing.T) {
 	c.run("run --keys= cat", 2, "expected the hash")
 }
 
+//test:slow
 func TestRunWithKeys(t *testing.T) {
 	t.Parallel()
 	key, hash := newKey(t)
@@ -89,6 +92,7 @@ func TestRunWithKeys(t *testing.T) {
 	p.getWithKey("/function/f", key).check(t, http.StatusOK)
 }
 
+//test:slow
 func TestCallbackNeedsAKeyOfItsReceiver(t *testing.T) {
 	t.Parallel()
 	key, hash := newKey(t)

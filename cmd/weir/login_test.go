@@ -5,6 +5,7 @@ import (
 	"testing"
 )
 
+//test:slow
 func TestOAuthLoginStopsOnlyItsFunction(t *testing.T) {
 	t.Parallel()
 	p := startLocal(t, `functions:

@@ -11,6 +11,7 @@ import (
 	"github.com/weir-run/weir/test/support/programtest"
 )
 
+//test:slow
 func TestRunSetsSettingsVariablesAndLabels(t *testing.T) {
 	t.Parallel()
 	p := newRun(t, "-e", "mode=serializing", "--env", "WATCHDOG_CONTENT_TYPE=text/csv", "-e", "SECRET=a,b=c", "-e", "http_proxy=none",
@@ -49,12 +50,15 @@ func TestRunNamesItsFlagsInMessages(t *testing.T) {
 	p.WaitLog("--timeout of 10ms exceeded")
 }
 
+//test:slow
 func TestRunReplacesPortInVariables(t *testing.T) {
 	t.Parallel()
 	newRun(t, "-e", "ADDRESS=127.0.0.1:$PORT", "sh", "-c", "exec "+fixedServer(t)+" $ADDRESS").launchRun().get("/function/f").check(t, http.StatusOK)
 }
 
 // A server need not say that its port is taken, or may say so on stdout or in another language.
+//
+//test:slow
 func TestRunNamesItsPortToSilentServer(t *testing.T) {
 	t.Parallel()
 	newRun(t, "--start-timeout", "1s", "sleep", "600").launchRun().get("/function/f").check(t, http.StatusServiceUnavailable, "weir run with --port")

@@ -59,6 +59,7 @@ func TestRunScalesToZeroAndBack(t *testing.T) {
 	}
 }
 
+//test:slow
 func TestRunPrintsFailuresAndChanges(t *testing.T) {
 	t.Parallel()
 	p := newRun(t, "--mode", "serializing", "sh", "-c", `echo "GET /fake - 500" >&2; grep -q good`).launchRun()
@@ -95,6 +96,7 @@ func TestRunPassesArgumentsAndEnvironment(t *testing.T) {
 	}
 }
 
+//test:slow
 func TestRunServerPort(t *testing.T) {
 	t.Parallel()
 	host := "[::1]"
@@ -106,6 +108,7 @@ func TestRunServerPort(t *testing.T) {
 	newRun(t, "--server-port", port, "--", "sh", "-c", script).launchRun().get("/function/f").check(t, http.StatusOK, "right")
 }
 
+//test:slow
 func TestRunWarnsOfAGuessedPort(t *testing.T) {
 	t.Parallel()
 	script := fmt.Sprintf("%s %s & %[1]s %[3]s", fixedServer(t), programtest.FreeAddr(t), programtest.FreeAddr(t))

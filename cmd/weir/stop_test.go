@@ -17,6 +17,7 @@ func saver(t *testing.T) string {
 	return fmt.Sprintf(`trap "echo saving; until [ -e saved ]; do sleep 0.05; done; sleep 0.1; echo has saved; exit" TERM; %s & wait`, programtest.Build(t, "testdata/functions/hello"))
 }
 
+//test:slow
 func TestSecondSignalKillsSlowProgram(t *testing.T) {
 	t.Parallel()
 	p := newRun(t, "--", "sh", "-c", saver(t)).launchRun()
@@ -30,6 +31,8 @@ func TestSecondSignalKillsSlowProgram(t *testing.T) {
 }
 
 // By default, systemd sends SIGTERM to all processes of a service.
+//
+//test:slow
 func TestSignalToAllProcessesLeavesTimeToSave(t *testing.T) {
 	t.Parallel()
 	p := newRun(t, "--", "sh", "-c", `echo "fwatchdog $PPID"; `+saver(t)).launchRun()
@@ -50,6 +53,7 @@ func TestSignalToAllProcessesLeavesTimeToSave(t *testing.T) {
 	}
 }
 
+//test:slow
 func TestKillIsAWarning(t *testing.T) {
 	t.Parallel()
 	p := newLocal(t, "functions:\n  f:\n    fprocess: sh -c '"+saver(t)+"'\n    environment: {mode: http, kill_grace: 100ms}\n")

@@ -221,6 +221,7 @@ func TestPodsOfOverlappingSelectors(t *testing.T) {
 // simple model after each random step.
 //
 //test:model
+//test:slow
 func TestCacheAgainstModel(t *testing.T) {
 	for seed := range uint64(programtest.Rounds(2, 5, 500)) {
 		rng := rand.New(rand.NewPCG(seed, 1))

@@ -63,6 +63,7 @@ func TestFixedPortHasOneReplicaAtATime(t *testing.T) {
 	}
 }
 
+//test:slow
 func TestSecondFixedPortLimitsReplicas(t *testing.T) {
 	t.Parallel()
 	s := newFixture(t, strings.Replace(fixedServer(t, programtest.FreePort(t), "mode: http"), "\n    env", " 127.0.0.1:$PORT\n    env", 1)).open()

@@ -216,6 +216,7 @@ func TestPortTakenBeforeStart(t *testing.T) {
 	programtest.Eventually(t, "the log says that a port was taken", func() bool { return strings.Contains(s.out.String(), "address already in use") })
 }
 
+//test:slow
 func TestTwentyReplicas(t *testing.T) {
 	t.Parallel()
 	s := newFixture(t, "functions:\n  many:\n    fprocess: "+hello(t)+"\n    environment: {mode: http}\n").open()
@@ -292,6 +293,7 @@ func greetingStack(t *testing.T, greeting string) string {
 	return "functions:\n  f:\n    fprocess: " + hello(t) + "\n    environment: {mode: http, GREETING: " + greeting + "}\n"
 }
 
+//test:slow
 func TestReload(t *testing.T) {
 	t.Parallel()
 	s := newFixture(t, greetingStack(t, "one")+"  old: {fprocess: cat}\n").open()
@@ -444,6 +446,8 @@ func TestScheduleOfOpenFaaSGetsAWarning(t *testing.T) {
 }
 
 // The sample stack file runs without changes.
+//
+//test:slow
 func TestSampleStack(t *testing.T) {
 	t.Parallel()
 	root := t.TempDir()

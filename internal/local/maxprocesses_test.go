@@ -101,6 +101,7 @@ func TestReloadStaysWithinMaximum(t *testing.T) {
 	s.waitEvents("start start stopping end start stopping end start")
 }
 
+//test:slow
 func TestReloadLowersMaximum(t *testing.T) {
 	t.Parallel()
 	s := newFixture(t, saverStack(t, "f", 3, "old")).open()
@@ -113,6 +114,7 @@ func TestReloadLowersMaximum(t *testing.T) {
 	}
 }
 
+//test:slow
 func TestStackSetsTempDir(t *testing.T) {
 	t.Parallel()
 	own := t.TempDir()

@@ -79,6 +79,7 @@ func TestNeighborGetsNoRequests(t *testing.T) {
 	}
 }
 
+//test:slow
 func TestNeighborOfAnotherWeirComesWhileAServerLoads(t *testing.T) {
 	t.Parallel()
 	address, loaded := programtest.FreeAddr(t), filepath.Join(t.TempDir(), "loaded")

@@ -142,6 +142,7 @@ func (s *fixture) killUnrelated() {
 	}
 }
 
+//test:slow
 func TestKilledWeirLeavesNoProcesses(t *testing.T) {
 	t.Parallel()
 	s := newEscapingFixture(t)
@@ -232,6 +233,7 @@ func processVariable(pid int, name string) string {
 	return ""
 }
 
+//test:slow
 func TestStopFinishesRequests(t *testing.T) {
 	t.Parallel()
 	slow := programtest.Build(t, "testdata/functions/slow")

@@ -7,6 +7,7 @@ import (
 	"github.com/weir-run/weir/test/support/programtest"
 )
 
+//test:slow
 func TestOnlyAReplicaThatHasServedReturnsAtOnce(t *testing.T) {
 	t.Parallel()
 	s := newFixture(t, "functions:\n  f:\n    fprocess: cat\n").open()

@@ -5,6 +5,7 @@ import (
 	"testing"
 )
 
+//test:slow
 func TestWarningsThatHibernationIgnoresTheSchedule(t *testing.T) {
 	t.Parallel()
 	const ignored = "the idle times of weir/schedule do not apply to hibernation, because "

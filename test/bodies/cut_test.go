@@ -52,6 +52,8 @@ func readResponse(t *testing.T, c net.Conn) *http.Response {
 }
 
 // With HTTP/1.0, only a reset tells the client that a response without a length is incomplete.
+//
+//test:slow
 func TestCutResponseDoesNotLookComplete(t *testing.T) {
 	for name, start := range fronts {
 		t.Run(name, func(t *testing.T) {

@@ -11,6 +11,7 @@ import (
 )
 
 //test:race
+//test:slow
 func TestAbandonedRequestKeepsHandlerAwake(t *testing.T) {
 	t.Parallel()
 	w := startHTTP(t, "max_inflight=1", "hide_disconnect=true", "handler_idle_timeout=500ms", "awake_while_busy=false")

@@ -252,6 +252,7 @@ func TestWakingRequestOutwaitsLoading(t *testing.T) {
 	}
 }
 
+//test:slow
 func TestLaterFailureIsNotRepeated(t *testing.T) {
 	t.Parallel()
 	w := startCareful(t, "handler_idle_timeout=1h")
@@ -281,6 +282,7 @@ func TestSleepSparesJobsOfOthers(t *testing.T) {
 	}
 }
 
+//test:slow
 func TestHandlerThatMayNotBeSignaledStaysAwake(t *testing.T) {
 	t.Parallel()
 	if os.Getuid() != 0 {

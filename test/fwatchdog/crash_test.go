@@ -154,6 +154,7 @@ func TestOpenStreamCountsAsServed(t *testing.T) {
 	w.servedBy("/")
 }
 
+//test:slow
 func TestDroppedConnectionIsNoCrash(t *testing.T) {
 	w := startCrashing(t)
 	first := w.servedBy("/")

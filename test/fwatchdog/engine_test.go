@@ -79,6 +79,8 @@ func TestDeniedSignalAfterTimeoutFreesSlot(t *testing.T) {
 }
 
 // A handler that cannot be stopped after a failed wake-up is not started a second time, and serves once it listens.
+//
+//test:slow
 func TestDeniedSignalAfterFailedWake(t *testing.T) {
 	t.Parallel()
 	first := filepath.Join(t.TempDir(), "first")
@@ -134,6 +136,7 @@ func healthcheck(t testing.TB, env ...string) (passed bool, output string) {
 	return err == nil, string(out)
 }
 
+//test:slow
 func TestHealthcheckFollowsReadiness(t *testing.T) {
 	t.Parallel()
 	for _, name := range []string{"lock file", "lock file and ready_path", "unwritable", "unwritable and ready_path", "suppress_lock"} {

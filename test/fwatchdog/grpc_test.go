@@ -341,6 +341,8 @@ func TestHTTP2Limits(t *testing.T) {
 }
 
 // Calls through weir start the function, and wait for its only slot.
+//
+//test:slow
 func TestGRPCThroughWeir(t *testing.T) {
 	t.Parallel()
 	weir := programtest.NewLocalWeir(t, fmt.Sprintf(`functions:
@@ -410,6 +412,8 @@ func TestHTTP2ClientInEveryMode(t *testing.T) {
 }
 
 // The handler speaks only HTTP/2, and ready_path and the client use HTTP/1.1.
+//
+//test:slow
 func TestHandlerWithOnlyHTTP2(t *testing.T) {
 	t.Parallel()
 	node := interpreter(t, "node")
@@ -441,6 +445,8 @@ func TestProgramWithoutHTTP2(t *testing.T) {
 }
 
 // The handler's body ends early when its client stalls, and this handler then responds with 200 at once.
+//
+//test:slow
 func TestStalledClientNeverGetsTheHandlersResponse(t *testing.T) {
 	t.Parallel()
 	w, client := startHTTP(t, "client_timeout=20ms"), http2Client(t)
@@ -462,6 +468,7 @@ func TestStalledClientNeverGetsTheHandlersResponse(t *testing.T) {
 	w.waitMetric("http_requests_in_flight", 0)
 }
 
+//test:slow
 func TestGRPCPushbackEndsBeforeDeadline(t *testing.T) {
 	t.Parallel()
 	w := startGRPC(t, "max_inflight=1")

@@ -99,6 +99,7 @@ serve(listen("server", FIXED))`, "handler_max_requests=1")
 }
 
 //test:race
+//test:slow
 func TestReloadDoesNotLoseRequestsToAHelper(t *testing.T) {
 	w, pass := startWithHelpers(t, `s = serve(listen("server", FIXED)); until("run"); helper(s)
 until("close"); close(s); until("open"); serve(listen("server", FIXED))`)

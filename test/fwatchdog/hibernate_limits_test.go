@@ -71,6 +71,7 @@ func openFilesIn(pid int, dir string) (found []string) {
 	return found
 }
 
+//test:slow
 func TestHibernationFileTellsNothing(t *testing.T) {
 	t.Parallel()
 	testHibernationFile(t, t.TempDir())
@@ -145,6 +146,8 @@ func testHibernationFreesMemory(t *testing.T, dir string, percents ...int) {
 }
 
 // The memory guard must not take the memory that returns for what the first request needs.
+//
+//test:slow
 func TestHibernationRejectsNoneOfTheFirstRequests(t *testing.T) {
 	needsExactMemory(t)
 	t.Parallel()

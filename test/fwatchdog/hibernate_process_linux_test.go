@@ -127,6 +127,7 @@ func TestHibernatedHandlerSaves(t *testing.T) {
 }
 
 //test:race
+//test:slow
 func TestHibernationRacesTheShutdown(t *testing.T) {
 	t.Parallel()
 	for round := range programtest.Rounds(2, 4, 200) {

@@ -150,6 +150,7 @@ func afterShell(t *testing.T, script string) *exec.Cmd {
 	return cmd
 }
 
+//test:slow
 func TestHibernationNeedsADisk(t *testing.T) {
 	t.Parallel()
 	t.Run("full", func(t *testing.T) {

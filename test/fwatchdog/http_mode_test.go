@@ -65,6 +65,8 @@ func TestRequestIsForwardedUnchanged(t *testing.T) {
 }
 
 // If the handler does not read a request body, no other client gets the response to it.
+//
+//test:slow
 func TestUnreadBodies(t *testing.T) {
 	t.Parallel()
 	w := startHTTP(t, "fprocess="+interpreter(t, "python3")+" "+child(t, "naive.py"))
@@ -242,6 +244,7 @@ func TestInvalidResponses(t *testing.T) {
 // else remains.
 //
 //test:race
+//test:slow
 func TestFailedRequestsReleaseEverything(t *testing.T) {
 	t.Parallel()
 	w := startHTTP(t, "max_inflight=1", "max_queue=1", "exec_timeout=1h", "write_timeout=1h")
@@ -276,6 +279,8 @@ func TestFailedRequestsReleaseEverything(t *testing.T) {
 }
 
 // exec_timeout limits each request in every mode. A client can only shorten it.
+//
+//test:slow
 func TestExecTimeout(t *testing.T) {
 	t.Run("http", func(t *testing.T) {
 		t.Parallel()

@@ -23,6 +23,7 @@ func jsonMessages(t *testing.T, log string) map[string]string {
 	return messages
 }
 
+//test:slow
 func TestEachLineIsJSON(t *testing.T) {
 	t.Parallel()
 	const object = `{"level": "warn", "n":1.50}` + "\n"

@@ -74,6 +74,7 @@ func oneOff(t testing.TB, command ...string) *exec.Cmd {
 	return exec.Command(fwatchdogPath(t), append([]string{"--"}, command...)...)
 }
 
+//test:slow
 func TestCommandKeepsItsInputAndOutput(t *testing.T) {
 	data := append(bytes.Repeat([]byte{0xff, 0}, 200_000), "\nno line end"...)
 	file := filepath.Join(t.TempDir(), "data")

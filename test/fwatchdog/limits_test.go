@@ -154,6 +154,8 @@ func TestQueue(t *testing.T) {
 
 // A request that has waited for its slot can be upgraded, and its response can have
 // interim responses and trailers, can come before the whole upload, and can be cut.
+//
+//test:slow
 func TestResponsesAfterWaiting(t *testing.T) {
 	t.Parallel()
 	w := startHTTP(t, "max_inflight=1", "max_queue=10", "exec_timeout=1h", "write_timeout=1h")
@@ -197,6 +199,7 @@ func TestResponsesAfterWaiting(t *testing.T) {
 // response and no slot. What was rejected has not reached the handler.
 //
 //test:race
+//test:slow
 func TestQueueUnderLoad(t *testing.T) {
 	t.Parallel()
 	w := startHTTP(t, "max_inflight=2", "max_queue=5", "queue_timeout=50ms")

@@ -47,6 +47,7 @@ func TestAddressThatTheServerSees(t *testing.T) {
 	}
 }
 
+//test:slow
 func TestOwnAddressMayChange(t *testing.T) {
 	const server = `const http = require('http'); let moved;
 		http.createServer((q, r) => {

@@ -24,6 +24,7 @@ func startOnFullMachine(t *testing.T, available int, env ...string) *fwatchdog {
 	return startCommand(t, command(fwatchdogPath(t)), append(env, "mode=serializing", "fprocess=wc -c")...).ready()
 }
 
+//test:slow
 func TestMachineThatOthersFill(t *testing.T) {
 	needsExactMemory(t)
 	t.Parallel()

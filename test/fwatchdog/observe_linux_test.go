@@ -233,6 +233,7 @@ func TestObserverIgnoresTCPProbesAndSettings(t *testing.T) {
 	p.await(contract.MetricRequests, 1)
 }
 
+//test:slow
 func TestObserverSeesSilentRequests(t *testing.T) {
 	p := startObserver(t)
 	client, server := p.connect(p.listen("127.0.0.1:80"), "", "127.0.0.1:80")

@@ -76,6 +76,7 @@ func TestRequestsTakeTurns(t *testing.T) {
 	w.ready()
 }
 
+//test:slow
 func TestRequestsThatFitAreNotPaused(t *testing.T) {
 	needsExactMemory(t)
 	w := startJobs(t)
@@ -116,6 +117,8 @@ func TestPauseEndsIfLargestRequestWaits(t *testing.T) {
 }
 
 // SIGTERM reaches a paused process only after SIGCONT.
+//
+//test:slow
 func TestPausedRequestCleansUpAtShutdown(t *testing.T) {
 	w := startJobs(t, "kill_grace=1m", "shutdown_timeout=1ms")
 	const job = "trap ': >cleaned.$$' TERM; $HOG 'mib=150&ramp=1s&file=never' </dev/null"
@@ -129,6 +132,8 @@ func TestPausedRequestCleansUpAtShutdown(t *testing.T) {
 }
 
 // In mode http, nothing can be paused.
+//
+//test:slow
 func TestFirstBurstWaits(t *testing.T) {
 	t.Parallel()
 	w := startLimited(t, cgroup.Limits{Memory: 256 * mib}, "max_inflight=3")
@@ -143,6 +148,7 @@ func TestFirstBurstWaits(t *testing.T) {
 	jobs{limitedWatchdog: w}.wantServed(all...)
 }
 
+//test:slow
 func TestHeapIsNotChargedToOpenStream(t *testing.T) {
 	t.Parallel()
 	w := startLimited(t, cgroup.Limits{Memory: 256 * mib})

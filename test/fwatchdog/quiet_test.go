@@ -32,6 +32,8 @@ func (w *fwatchdog) waitSilence() {
 }
 
 // An idle fwatchdog measures rarely. Its first response to a scrape must be right all the same.
+//
+//test:slow
 func TestIdleWatchdogSleepsAndStillSeesItsHandlerGrow(t *testing.T) {
 	t.Parallel()
 	const (

@@ -385,6 +385,8 @@ func TestImageMagickUnderLongLoad(t *testing.T) {
 
 // More processes would run than the container may have: fwatchdog delays or rejects
 // requests that do not fit. Without max_pids they fail.
+//
+//test:slow
 func TestLoadThatNeedsTooManyProcesses(t *testing.T) {
 	t.Parallel()
 	env := []string{"mode=streaming", "fprocess=" + interpreter(t, "sleep") + " 0.2", "max_memory=off"}
@@ -453,6 +455,7 @@ func inMountNamespace(t testing.TB, mount string) *exec.Cmd {
 	return exec.Command(unshare, "-m", "sh", "-c", mount+` && exec "$0"`, fwatchdogPath(t))
 }
 
+//test:slow
 func TestDiskIsFull(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()

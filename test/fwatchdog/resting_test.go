@@ -70,6 +70,8 @@ func TestHandlerRestsNearMemoryLimit(t *testing.T) {
 }
 
 // A threshold that is set does not rise. Its guard clears although usage never falls to 80 %.
+//
+//test:slow
 func TestSetThresholdClearsAtRestingLevel(t *testing.T) {
 	needsExactMemory(t)
 	t.Parallel()
@@ -84,6 +86,8 @@ func TestSetThresholdClearsAtRestingLevel(t *testing.T) {
 }
 
 // The handler leaves 20 MiB, which four requests of 8 MiB would exceed.
+//
+//test:slow
 func TestLargeRequestsAboveRestingLevel(t *testing.T) {
 	needsExactMemory(t)
 	t.Parallel()

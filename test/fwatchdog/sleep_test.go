@@ -206,6 +206,7 @@ func TestProbesLetTheHandlerSleep(t *testing.T) {
 	}
 }
 
+//test:slow
 func TestHangingProbeDoesNotPreventSleep(t *testing.T) {
 	t.Parallel()
 	w := startHTTP(t, shortIdle)
@@ -490,6 +491,7 @@ func TestSleepStopsOnlyTheHandlersProcesses(t *testing.T) {
 }
 
 //test:race
+//test:slow
 func TestSignalsAroundSleep(t *testing.T) {
 	t.Parallel()
 	t.Run("asleep", func(t *testing.T) {

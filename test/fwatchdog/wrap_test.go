@@ -19,6 +19,7 @@ func startWrapped(t *testing.T, source string, env ...string) *fwatchdog {
 	return startCommand(t, cmd, append([]string{"upstream_url=", "NAMED=" + port}, env...)...)
 }
 
+//test:slow
 func TestWrapUsesOnlyItsPort(t *testing.T) {
 	for _, host := range []string{"127.0.0.1", "127.0.0.2", "::1"} {
 		t.Run(host, func(t *testing.T) {

@@ -51,6 +51,7 @@ func numberReady(t *testing.T, event, name string) int {
 	return -1
 }
 
+//test:slow
 func TestStatusStream(t *testing.T) {
 	t.Parallel()
 	a := newAPIFixture(t, nil)

@@ -295,6 +295,8 @@ func TestStderrIsLogged(t *testing.T) {
 }
 
 // Buffers are reused for the next request, but not too early.
+//
+//test:slow
 func TestConcurrentResponsesAreNotMixed(t *testing.T) {
 	t.Parallel()
 	rounds := programtest.Rounds(3, 10, 300)

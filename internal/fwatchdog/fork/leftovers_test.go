@@ -80,6 +80,7 @@ func TestSlowFilterOfStderr(t *testing.T) {
 	programtest.Eventually(t, "the line is logged", func() bool { return s.stderr.String() == "words\n" })
 }
 
+//test:slow
 func TestUnfinishedOutputIsNotASuccess(t *testing.T) {
 	t.Parallel()
 	for _, script := range []string{`exec > >(sleep 600; cat); echo text`, `echo text; exec > >(sleep 600; cat)`} {

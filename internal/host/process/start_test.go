@@ -31,6 +31,7 @@ func write(t *testing.T, path, text string, mode fs.FileMode) {
 	}
 }
 
+//test:slow
 func TestStartErrors(t *testing.T) {
 	t.Parallel()
 	r := newReaper(t)

@@ -109,6 +109,7 @@ var badResponses = []struct {
 	{"half a trailer", "HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n3\r\nabc\r\n0\r\nX: y\r\n", 0},
 }
 
+//test:slow
 func TestBadResponses(t *testing.T) {
 	forBothEntryPoints(t, func(t *testing.T, via entryPoint) {
 		var response atomic.Value
@@ -137,6 +138,7 @@ func TestBadResponses(t *testing.T) {
 	})
 }
 
+//test:slow
 func TestGoodResponses(t *testing.T) {
 	long := strings.Repeat("x", 300<<10)
 	forBothEntryPoints(t, func(t *testing.T, via entryPoint) {

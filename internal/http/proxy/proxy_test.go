@@ -378,6 +378,8 @@ func TestClientDisconnects(t *testing.T) {
 }
 
 // An upstream that reads nothing and does not respond, or closes the connection.
+//
+//test:slow
 func TestNoResponse(t *testing.T) {
 	forBothEntryPoints(t, func(t *testing.T, via entryPoint) {
 		for _, c := range []struct {

@@ -77,6 +77,8 @@ func testBodyIsSentAgain(t *testing.T, n int, chunked, watchdog bool) {
 
 // Before a fwatchdog admits a request with a long body, the body is not read from the
 // client, so that it can still be sent to another fwatchdog.
+//
+//test:slow
 func TestLongBodyWaitsForAdmission(t *testing.T) {
 	t.Parallel()
 	const n = 8 << 20

@@ -390,6 +390,8 @@ func TestUpstreamGoneAtRetry(t *testing.T) {
 // A server that closes idle connections after a millisecond often does so while a request
 // is being sent. No POST is received twice. If a POST has no response, its error says that
 // it may have been received.
+//
+//test:slow
 func TestServerWithShortIdleTimeout(t *testing.T) {
 	t.Parallel()
 	var received sync.Map

@@ -287,6 +287,7 @@ var responses = []string{
 	"HTTP/1.1 200 OK\r\nX-Watchdog-Reject: x\r\nX-Openfaas-Internal: y\r\nContent-Length: 0\r\n\r\n",
 }
 
+//test:slow
 func TestAgainstReverseProxy(t *testing.T) {
 	forBothEntryPoints(t, func(t *testing.T, via entryPoint) {
 		p := newPair(t)

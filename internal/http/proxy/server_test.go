@@ -124,6 +124,8 @@ func TestIdentifyServer(t *testing.T) {
 }
 
 // No handler is called to identify a server.
+//
+//test:slow
 func TestIdentifyCallsNoHandler(t *testing.T) {
 	t.Parallel()
 	for _, c := range []struct {
@@ -166,6 +168,7 @@ s.serve_forever()`, false},
 	}
 }
 
+//test:slow
 func TestIdentifyGunicorn(t *testing.T) {
 	t.Parallel()
 	if _, err := exec.LookPath("gunicorn"); err != nil {
@@ -214,6 +217,8 @@ func TestUpstreamClosesFirst(t *testing.T) {
 
 // A server that closes each connection a little after its response, without announcing it,
 // does not cause a 502.
+//
+//test:slow
 func TestUpstreamClosesLater(t *testing.T) {
 	forBothEntryPoints(t, func(t *testing.T, via entryPoint) {
 		var n atomic.Int32

@@ -111,6 +111,8 @@ func postQuick(t testing.TB, g *gateway, n int, chunked bool) {
 
 // A full fwatchdog rejects a request, with and without a queue. Another fwatchdog then
 // receives the request with its complete body.
+//
+//test:slow
 func TestWatchdogRejects(t *testing.T) {
 	t.Parallel()
 	for _, c := range []struct {
@@ -170,6 +172,8 @@ func (b countedBody) Read(p []byte) (int, error) {
 
 // A fwatchdog with a queue asks for a long body only when the request gets its slot, even
 // if that takes longer than continueTimeout.
+//
+//test:slow
 func TestWatchdogAsksAfterAdmission(t *testing.T) {
 	t.Parallel()
 	p := newPod(t, "max_inflight=1", "max_queue=4")
@@ -210,6 +214,8 @@ func TestWatchdogAsksAfterAdmission(t *testing.T) {
 
 // No request is lost when a fwatchdog drains and exits: each is served by one of the two
 // pods.
+//
+//test:slow
 func TestWatchdogDrains(t *testing.T) {
 	t.Parallel()
 	first, second := newPod(t, "max_inflight=64"), newPod(t, "max_inflight=64")
@@ -238,6 +244,8 @@ func TestWatchdogDrains(t *testing.T) {
 
 // When a pod is killed under load, no request that is reported as not sent has
 // reached its handler.
+//
+//test:slow
 func TestWatchdogKilled(t *testing.T) {
 	t.Parallel()
 	for round := range programtest.Rounds(1, 1, 10) {

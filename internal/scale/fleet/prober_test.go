@@ -564,6 +564,8 @@ func TestNewPodAmongManyNewPods(t *testing.T) {
 }
 
 // The rate of rechecks does not grow with the number of pods.
+//
+//test:slow
 func TestRecheckRate(t *testing.T) {
 	const number = 2000
 	testProber(t, func(string, int) (probeResult, time.Duration) { return response(200, "ready"), time.Millisecond }, func(f *Fleet, pods *fakePods) {

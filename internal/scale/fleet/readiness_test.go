@@ -130,6 +130,7 @@ func TestProviderEndsHangingCheck(t *testing.T) {
 	waitFor(t, e, "started", func() bool { return e.StartedPodCount() == 1 })
 }
 
+//test:slow
 func TestRunCheck(t *testing.T) {
 	t.Parallel()
 	other := httptest.NewServer(http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) { t.Errorf("another server got %s", r.URL) }))

@@ -131,6 +131,7 @@ func TestWatchdogLifecycle(t *testing.T) {
 	}
 }
 
+//test:slow
 func TestPermanentPodReturnsAfterADrain(t *testing.T) {
 	t.Parallel()
 	f := runFleet(t, &Prober{RecheckInterval: 50 * time.Millisecond})
@@ -212,6 +213,8 @@ func TestServerWithoutWatchdogGetsOneRequest(t *testing.T) {
 }
 
 // Other programs at the addresses of pods do not disturb the probes of watchdogs.
+//
+//test:slow
 func TestOtherPrograms(t *testing.T) {
 	t.Parallel()
 	var redirected atomic.Bool

@@ -281,6 +281,8 @@ func (h panickingLog) Handle(ctx context.Context, r slog.Record) error {
 
 // TestTwoGatewaysDeliver: two gateways do not exceed the limits of the pods, so pods reject
 // almost no calls, although both always have more calls than the pods can run.
+//
+//test:slow
 func TestTwoGatewaysDeliver(t *testing.T) {
 	t.Parallel()
 	calls := int64(programtest.Rounds(200, 1000, 10_000))

@@ -15,6 +15,7 @@ import (
 	"github.com/weir-run/weir/test/support/fleettest"
 )
 
+//test:slow
 func TestWhichResponsesMakeAPodEjected(t *testing.T) {
 	t.Parallel()
 	const requests = 40

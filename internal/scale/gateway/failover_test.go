@@ -209,6 +209,8 @@ func TestScaledToZeroUnderLoad(t *testing.T) {
 
 // TestTwoGatewaysShareAPod: two gateways that do not know of each other send too
 // many requests to a pod. They retry the rejected ones, so no client sees a 429.
+//
+//test:slow
 func TestTwoGatewaysShareAPod(t *testing.T) {
 	t.Parallel()
 	pod := startWatchdog(t, "w", "max_inflight=3").pod
@@ -311,6 +313,8 @@ func (s *serverFixture) sendAll(n int, check func(response)) *sync.WaitGroup {
 
 // TestDeadHandler: requests that a fwatchdog receives after its handler died are
 // sent to another pod.
+//
+//test:slow
 func TestDeadHandler(t *testing.T) {
 	t.Parallel()
 	s := newServerFixture(t, nil)

@@ -15,6 +15,8 @@ import (
 
 // TestServicePortThatIsNotHTTP: an Event says what to do if a client of an HTTP port waits for the
 // server to speak, or sends something else.
+//
+//test:slow
 func TestServicePortThatIsNotHTTP(t *testing.T) {
 	t.Parallel()
 	for name, client := range map[string]func(net.Conn){

@@ -16,6 +16,7 @@ import (
 
 var fromBrowser = []string{"Accept", "text/html,application/xhtml+xml,*/*;q=0.8"}
 
+//test:slow
 func TestStartingPage(t *testing.T) {
 	t.Parallel()
 	s := newServerFixture(t, nil)
@@ -70,6 +71,8 @@ func TestStartingPage(t *testing.T) {
 }
 
 // TestNoStartingPage: requests that get no page are still queued when a later navigation has got one.
+//
+//test:slow
 func TestNoStartingPage(t *testing.T) {
 	t.Parallel()
 	s := newServerFixture(t, nil)

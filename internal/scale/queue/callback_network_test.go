@@ -106,6 +106,7 @@ func TestCallbackIsRetriedAfterNetworkErrors(t *testing.T) {
 	}
 }
 
+//test:slow
 func TestCallbackTimeout(t *testing.T) {
 	enough := make(chan struct{})
 	server := startServer(t, func(http.ResponseWriter, *http.Request) { <-enough })

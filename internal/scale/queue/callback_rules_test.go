@@ -146,6 +146,7 @@ func TestDefaultWaitsBetweenCallbackRetries(t *testing.T) {
 	})
 }
 
+//test:slow
 func TestCallbackIsNotRetried(t *testing.T) {
 	for _, code := range []int{301, 307, 304, 400, 404, 410, 101, 499} {
 		synctest.Test(t, func(t *testing.T) {

@@ -13,6 +13,7 @@ import (
 	"github.com/weir-run/weir/internal/scale/queue/queuetest"
 )
 
+//test:slow
 func TestUnresponsiveReceiverDoesNotDelayOthers(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := newSenderTest(t, queue.CallbackConfig{}, queuetest.Config{}, func(r *http.Request, _ int) (*http.Response, error) {
@@ -115,6 +116,8 @@ func TestAllCallbacksOfABusyReceiverAreDelivered(t *testing.T) {
 }
 
 // The receiver responds after 29 s, and the lease is 15 s.
+//
+//test:slow
 func TestSlowCallbackIsSentOnce(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := newSenderTest(t, queue.CallbackConfig{}, queuetest.Config{}, func(*http.Request, int) (*http.Response, error) {

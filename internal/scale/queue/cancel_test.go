@@ -296,6 +296,7 @@ func TestCancelWhileCallStarts(t *testing.T) {
 	})
 }
 
+//test:slow
 func TestIdempotencyKey(t *testing.T) {
 	runTest(t, queuetest.Config{}, func(env *testEnv) {
 		env.putFunction(fn, 1, nil)

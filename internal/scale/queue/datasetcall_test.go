@@ -9,6 +9,7 @@ import (
 	"github.com/weir-run/weir/internal/scale/queue/queuetest"
 )
 
+//test:slow
 func TestDatasetExpiresOnlyIfNothingRuns(t *testing.T) {
 	ofDataset := func(m *queue.Message) { m.Header.Set(queue.HeaderDataset, "true") }
 	for _, took := range []time.Duration{20 * time.Second, 2 * time.Minute} {

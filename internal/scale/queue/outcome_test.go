@@ -185,6 +185,7 @@ func TestRefusalIsNoAttempt(t *testing.T) {
 	})
 }
 
+//test:slow
 func TestFewCallsAreSentToARefusingFunction(t *testing.T) {
 	runTest(t, queuetest.Config{}, func(env *testEnv) {
 		f := env.putFunction(fn, 0, nil)
@@ -298,6 +299,8 @@ func TestMaxRunInterruptsCall(t *testing.T) {
 }
 
 // The time that a call waits for a slot does not count for MaxRun, only for MaxAge.
+//
+//test:slow
 func TestWaitingIsNotRunning(t *testing.T) {
 	runTest(t, queuetest.Config{}, func(env *testEnv) {
 		env.putFunction(fn, 1, nil).respond = respondAfter(50 * time.Minute)
@@ -455,6 +458,7 @@ func TestDeadLetters(t *testing.T) {
 	})
 }
 
+//test:slow
 func TestResend(t *testing.T) {
 	runTest(t, queuetest.Config{}, func(env *testEnv) {
 		f := env.putFunction(fn, 1, func(s *function.Spec) { s.Retry.Attempts = 1 })

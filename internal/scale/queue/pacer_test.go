@@ -359,6 +359,7 @@ func TestFailuresOfTheCallsThemselvesAreNotSlowed(t *testing.T) {
 	})
 }
 
+//test:slow
 func TestOutageOutlastsARestart(t *testing.T) {
 	for name, stop := range map[string]func(*instance){"stop": (*instance).stop, "kill": (*instance).kill} {
 		t.Run(name, func(t *testing.T) {

@@ -9,6 +9,7 @@ import (
 	"github.com/weir-run/weir/internal/scale/queue/queuetest"
 )
 
+//test:slow
 func TestProgressAddsUpAllInstances(t *testing.T) {
 	for _, took := range []time.Duration{730 * time.Millisecond, 40 * time.Second} {
 		runTest(t, queuetest.Config{}, func(env *testEnv) {

@@ -43,6 +43,7 @@ func checkSpacing(t *testing.T, runs []run, n int, interval time.Duration) {
 	}
 }
 
+//test:slow
 func TestRateSpacesStarts(t *testing.T) {
 	for _, c := range []struct {
 		interval, latency time.Duration

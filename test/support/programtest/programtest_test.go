@@ -30,6 +30,7 @@ func get(t *testing.T, url string) string {
 	return string(text)
 }
 
+//test:slow
 func TestBuildsOnce(t *testing.T) {
 	path := programtest.BuildFwatchdog(t)
 	before, err := os.Stat(path)

@@ -164,6 +164,8 @@ func TestLostAcknowledgementsHideNoItem(t *testing.T) {
 
 // The server saves its deliveries ten times a second. If it was killed, all earlier items count as
 // delivered before.
+//
+//test:slow
 func TestKilledServerForgetsDeliveries(t *testing.T) {
 	t.Parallel()
 	server := startNATS(t, "")
@@ -530,6 +532,8 @@ func (ca *certAuthority) pem(path, kind string, der []byte) {
 
 // TestWronglyAcknowledged: after a restart, a server of a cluster may treat items as acknowledged that weir is
 // not done with. They must be delivered again, even if the lane is never idle.
+//
+//test:slow
 func TestWronglyAcknowledged(t *testing.T) {
 	t.Parallel()
 	s, ctx := openAt(t, Config{URL: startNATS(t, "").URL, Lease: time.Hour}), t.Context()

@@ -128,6 +128,7 @@ func TestKeyOfRejectedItemCanBeUsedAgain(t *testing.T) {
 	group.Wait()
 }
 
+//test:slow
 func TestDomain(t *testing.T) {
 	t.Parallel()
 	port := programtest.FreePort(t)

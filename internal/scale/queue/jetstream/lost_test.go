@@ -10,6 +10,7 @@ import (
 	"github.com/weir-run/weir/internal/scale/queue"
 )
 
+//test:slow
 func TestLostStreamsAreCreatedAgain(t *testing.T) {
 	t.Parallel()
 	server := startNATS(t, "")
@@ -54,6 +55,7 @@ func TestLostStreamsAreCreatedAgain(t *testing.T) {
 	}
 }
 
+//test:slow
 func TestStreamLostBeforeStartIsReported(t *testing.T) {
 	t.Parallel()
 	cfg := Config{URL: startNATS(t, "").URL}

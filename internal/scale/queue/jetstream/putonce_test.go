@@ -27,6 +27,7 @@ func putOnce(t *testing.T, s *Store, m *queue.Message, earlier uint64) uint64 {
 	return seq
 }
 
+//test:slow
 func TestKeyHasARecordOnlyIfItNeedsOne(t *testing.T) {
 	t.Parallel()
 	for name, c := range map[string]struct {

@@ -205,6 +205,7 @@ func TestLeaseEndsWithoutExtend(t *testing.T) {
 	ack(t, items[0])
 }
 
+//test:slow
 func TestRemovedItemIsNotDeliveredAgain(t *testing.T) {
 	t.Parallel()
 	s := open(t, Config{Dir: t.TempDir(), Lease: time.Second})

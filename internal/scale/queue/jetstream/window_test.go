@@ -52,6 +52,7 @@ func storeOutcomes(t *testing.T, s *Store, d *serialDisk, n int, limit time.Dura
 	}
 }
 
+//test:slow
 func TestSlowStoreGetsNoExtraWork(t *testing.T) {
 	const n = 2000
 	for _, row := range []struct {
@@ -72,6 +73,7 @@ func TestSlowStoreGetsNoExtraWork(t *testing.T) {
 	}
 }
 
+//test:slow
 func TestOutcomesPassAFloodOfImpatientSubmissions(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s, d := &Store{conn: &nats.Conn{}, windows: newWindows()}, &serialDisk{perWrite: 10 * time.Millisecond}
