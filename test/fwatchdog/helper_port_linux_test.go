@@ -217,7 +217,6 @@ def forward(path):
 		"side port after a request":                   {`serve(listen("app", 3001)); get("/").read(); serve(listen("side", 9000, ALL)); logged("which is a guess")`, "app"},
 		"API without a home page":                     {`serve(listen("app", 7000, ALL, 404)); serve(listen("admin", 8000)); logged(":8000")`, "app"},
 		"admin port after a request":                  {`serve(listen("admin", 9001)); get("/").read(); serve(listen("app", 3000, ALL)); logged("handler at 127.0.0.1:3000")`, "app"},
-		"status port after a request":                 {`serve(listen("status", 9002, ALL)); get("/").read(); serve(listen("app", 8000, ALL)); logged("to name the port")`, "app"},
 		"public admin port after a request":           {`serve(listen("app", 7860, ALL)); get("/").read(); serve(listen("admin", 8000, ALL)); logged("which is a guess")`, "app"},
 		"front after a request":                       {`serve(listen("app", 3001)); get("/"); front(lambda _: (401, [], b"front")); logged("handler at 127.0.0.1:80")`, "front"},
 		"private admin port":                          {`serve(listen("site", 9000, ALL)); serve(listen("admin", 3000))`, "site"},

@@ -62,15 +62,11 @@ func (p *handlerPort) hasSameProcess(o *handlerPort) bool {
 	return len(p.lineage) > 0 && slices.Equal(p.lineage, o.lineage)
 }
 
-// By convention, these ports have status pages and exporters. An app on any other port keeps its requests, whatever it opens later.
-const firstStatusPort, lastStatusPort = 9001, 9999
-
 // isProvenAgainst reports whether p stays although o ranks higher. Against another process, success proves nothing: a backend
-// or a supervisor's page may answer the first request, while the application still starts. So may a status or admin
-// page, which gives way once a framework's default port is open.
+// or a supervisor's page may answer the first request, while the application still starts. So may a private admin
+// page, which must not stay public once a framework's default port is open.
 func (p *handlerPort) isProvenAgainst(o *handlerPort) bool {
-	mayBeStatusPage := p.private || firstStatusPort <= p.address.Port() && p.address.Port() <= lastStatusPort
-	if mayBeStatusPage && p.kind != portWellKnown && !o.private && o.kind == portWellKnown {
+	if p.private && p.kind != portWellKnown && !o.private && o.kind == portWellKnown {
 		return false
 	}
 	return p.served.Load() && p.kind <= portHTTP2 && o.kind != portFromEnv && p.hasSameProcess(o)
