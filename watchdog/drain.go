@@ -157,7 +157,7 @@ func (w *Watchdog) awaitResponses(ctx context.Context, handlerRuns func() bool) 
 const (
 	// pollDrainTime is enough for most pages. After the default of healthcheck_interval, it ends within the 10 s of docker stop.
 	pollDrainTime = 3 * time.Second
-	// podPageDrainTime counts from the stop signal. It leaves the server 10 of the 30 s that a pod has by default.
+	// podPageDrainTime counts from the stop signal. It ends well within the 30 s that a pod has by default.
 	podPageDrainTime = 20 * time.Second
 	// rejectFlushTimeout limits how long rejectWaiting waits for the responses to be sent.
 	rejectFlushTimeout = 100 * time.Millisecond

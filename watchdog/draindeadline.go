@@ -57,6 +57,9 @@ func (w *Watchdog) pageDeadline(began time.Time) time.Time {
 	if !w.chain.AsyncCalls.InPod {
 		return began // docker stop leaves no more than pollDrainTime
 	}
+	if w.reaper.AnyHandlesStopSignal() {
+		return began // it can finish the page itself, and may need the rest of the grace period to save its data
+	}
 	// A short write_timeout must still leave the server time to end the polls.
 	return time.Now().Add(min(podPageDrainTime-time.Since(began), w.cfg.ShutdownTimeout-pollDrainTime))
 }

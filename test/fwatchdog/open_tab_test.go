@@ -1,8 +1,12 @@
 package fwatchdog_test
 
 import (
+	"os/exec"
+	"strconv"
 	"strings"
 	"testing"
+
+	"github.com/weir-run/weir/test/support/programtest"
 )
 
 // tabServer exits at once at SIGTERM. Only /poll and /ticker never end; the others outlast the 3 s that these get.
@@ -46,13 +50,29 @@ func TestShutdownTimeoutAppliesToSlowPages(t *testing.T) {
 	wantBody(t, page.response(), "end")
 }
 
+// startPageServer wraps a server whose pages take PAGE_SECONDS. Unless the Python code in setup changes that, SIGTERM kills it.
+func startPageServer(t *testing.T, setup string, env ...string) *fwatchdog {
+	t.Helper()
+	source := `import os, signal, sys, threading, time
+from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
+class Handler(BaseHTTPRequestHandler):
+    def do_GET(self):
+        if self.path == "/page": print("began", self.path, flush=True); time.sleep(float(os.environ["PAGE_SECONDS"]))
+        self.send_response(200); self.end_headers(); self.wfile.write(b"end")
+` + setup + `
+ThreadingHTTPServer(("127.0.0.1", int(sys.argv[1])), Handler).serve_forever()`
+	port := strconv.Itoa(programtest.FreePort(t))
+	cmd := exec.Command(fwatchdogPath(t), "-wrap", port, "--", interpreter(t, "python3"), "-c", source, port)
+	return startCommand(t, cmd, append(env, "upstream_url=", "max_inflight=2", "light_requests=GET", "healthcheck_interval=0")...).ready()
+}
+
 //test:slow
 func TestStopDoesNotCutSlowPages(t *testing.T) {
 	t.Parallel()
 	for name, header := range map[string]string{"HTTPS": "Sec-Fetch-Mode: navigate", "HTTP": "Upgrade-Insecure-Requests: 1"} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			w := startWrapped(t, tabServer, "max_inflight=2", "light_requests=GET", "healthcheck_interval=0", "KUBERNETES_SERVICE_HOST=127.0.0.1").ready()
+			w := startPageServer(t, "", "PAGE_SECONDS=4.5", "KUBERNETES_SERVICE_HOST=127.0.0.1")
 			page := w.begin("GET", "/page", "", header)
 			w.WaitLog("began /page")
 			w.Signal(sigterm)
@@ -64,20 +84,26 @@ func TestStopDoesNotCutSlowPages(t *testing.T) {
 //test:slow
 func TestLightRequestsLeaveTheServerTimeToSave(t *testing.T) {
 	t.Parallel()
-	for name, c := range map[string]struct{ cluster, mode, timeout string }{
-		"poll in a pod":         {"127.0.0.1", "cors", "1h"},
-		"page outside a pod":    {"", "navigate", "1h"},
-		"endless page in a pod": {"127.0.0.1", "navigate", "10s"},
+	for name, c := range map[string]struct{ cluster, mode, timeout, setup string }{
+		"poll in a pod":         {"127.0.0.1", "cors", "1h", ""},
+		"page outside a pod":    {"", "navigate", "1h", ""},
+		"endless page in a pod": {"127.0.0.1", "navigate", "10s", ""},
+		"server with a handler": {"127.0.0.1", "navigate", "1h", "signal.signal(signal.SIGTERM, lambda *_: os._exit(0))"},
+		"server with sigwait": {"127.0.0.1", "navigate", "1h", "stop = {signal.SIGTERM}; signal.pthread_sigmask(signal.SIG_BLOCK, stop)\n" +
+			"threading.Thread(target=lambda: (signal.sigwait(stop), os._exit(0))).start()"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			w := startWrapped(t, strings.Replace(tabServer, "4500", "15000", 1), "max_inflight=2", "light_requests=GET", "healthcheck_interval=0",
-				"write_timeout="+c.timeout, "exec_timeout=1h", "KUBERNETES_SERVICE_HOST="+c.cluster).ready()
+			w := startPageServer(t, c.setup, "PAGE_SECONDS=15", "write_timeout="+c.timeout, "exec_timeout=1h", "KUBERNETES_SERVICE_HOST="+c.cluster)
 			w.send("GET /page HTTP/1.1\r\nHost: a\r\nSec-Fetch-Mode: " + c.mode + "\r\n\r\n")
 			w.WaitLog("began /page")
 			w.Signal(sigterm)
 			w.WaitLog("stopping the handler, so that it can end them")
-			w.wantExit(0)
+			if c.setup == "" {
+				w.wantExit(128 + int(sigterm))
+			} else {
+				w.wantExit(0)
+			}
 		})
 	}
 }

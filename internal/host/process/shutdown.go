@@ -37,6 +37,14 @@ func (r *Reaper) StopSignal() syscall.Signal {
 	return cmp.Or(syscall.Signal(r.stopSignal.Load()), syscall.SIGTERM)
 }
 
+// AnyHandlesStopSignal reports whether a process catches a signal of Terminate, or blocks it, as for sigwait or signalfd.
+func (r *Reaper) AnyHandlesStopSignal() bool {
+	return slices.ContainsFunc(r.Processes(), func(p proctable.Process) bool {
+		status := proctable.ReadStatus(p.PID)
+		return (status.SignalMask("SigCgt")|status.SignalMask("SigBlk"))&(1<<(r.StopSignal()-1)|1<<(syscall.SIGTERM-1)) != 0
+	})
+}
+
 // Terminate asks all processes to exit. The command of a server gets the stop signal first; see stopRequest. When it has
 // exited, the groups of all children and the daemons get SIGTERM. Call Terminate repeatedly during a stop: it sends
 // the signals that have become due, and none twice.
