@@ -24,6 +24,7 @@ func (s tableSample) findLayout(note noteFunc) (separator byte, headerRow int, e
 	case i > 1 && rows[i-1].row > rows[i-2].row+1 && rows[i].row == rows[i-1].row+1 && lacksOnlyNames(rows[i-1], rows[i]): // below a title
 		i--
 	case rows[i].row > rows[0].row+1 && namesNumbers(rows[i], rows[i+1:]):
+	case rows[i].row > rows[0].row+i && !beginsWithDigit(rows[i].cells[0]) && !namesAllButLast(rows[0], rows[i]): // an empty line ends a title
 	case lacksOnlyNames(rows[0], rows[i]):
 		i = 0
 	}
@@ -130,6 +131,13 @@ func lacksOnlyNames(r, full sampleRow) bool {
 		return false // a label and its value, such as Year,2024
 	}
 	return len(r.cells) >= width && (2*names > width || 2*names == width && full.row == r.row+1 && isWord(r.cells[0]))
+}
+
+// namesAllButLast reports whether r has three or more single words, one for each cell of full except the last.
+func namesAllButLast(r, full sampleRow) bool {
+	names := filledWidth(r.cells)
+	return names > 2 && names == filledWidth(full.cells)-1 &&
+		!slices.ContainsFunc(r.cells[:names], func(cell string) bool { return cell == "" || !isWord(cell) || beginsWithDigit(cell) })
 }
 
 // namesNumbers reports whether r has no number, but a name above a column of numbers. Then it is a header.

@@ -42,6 +42,7 @@ func checkFile(t *testing.T, name, text string, chosen Format, want string) {
 }
 
 //test:slow
+//test:simulation
 func TestFilesAreReadAsWhatTheyAre(t *testing.T) {
 	longArray := "[1" + strings.Repeat(" ", 2*sampleBytes) + "]"
 	for _, c := range [][3]string{
@@ -137,6 +138,9 @@ func TestTitleIsNotTakenForTheHeader(t *testing.T) {
 	for _, c := range [][2]string{
 		{"Report\nid;name;city\n1;A;B", "!could be a title or the header"},
 		{"Sales report\nid, name, city\n1, A, B", "!could be a title or the header"},
+		{"Sales,Q1,\n,,\nname,team,city\nA,x,B", `4:{"name":"A","team":"x","city":"B"}`},
+		{"Staff list,North,May,\n,,,\na,b,c,d\nw,x,y,z", `4:{"a":"w","b":"x","c":"y","d":"z"}`},
+		{"Staff,North,May,,\n,,,,\na,b,c,d,e\nv,w,x,y,z", `4:{"a":"v","b":"w","c":"x","d":"y","e":"z"}`},
 		{"Sales,Q1,\n,,\nname,id,city\nA,1,B", `4:{"name":"A","id":"1","city":"B"}`},
 		{"Prices, net, EUR\nBerlin, May\n\na;b\n1,5;2\n1,5;2,5\n3;4,5\n5,5;6,5", `5:{"a":"1,5","b":"2"}|6:{"a":"1,5","b":"2,5"}|7:{"a":"3","b":"4,5"}|8:{"a":"5,5","b":"6,5"}`},
 	} {
