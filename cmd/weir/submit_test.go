@@ -164,6 +164,25 @@ func TestSubmitNamesWhatIsCutOrTooLong(t *testing.T) {
 	}
 }
 
+// A client can be killed after weir has accepted a record, and before the journal says so.
+func TestRecordThatTheJournalLacksRunsOnce(t *testing.T) {
+	t.Parallel()
+	s := newSubmitTest(t)
+	s.write("in", "a\nb\n")
+	s.run(submitToFile, 0)
+	journal, err := os.ReadFile(filepath.Join(s.dir, "out.journal"))
+	before, _, found := strings.Cut(string(journal), "\na ")
+	if !found {
+		t.Fatalf("the journal has no accepted record: %q, %v", journal, err)
+	}
+	s.write("out.journal", before+"\n")
+	s.write("out", "")
+	s.run(submitToFile, 0)
+	if results, runs := len(s.results()), s.server.runs.Load(); results != 2 || runs != 2 {
+		t.Errorf("%d results of %d runs", results, runs)
+	}
+}
+
 func TestSubmitFromAPipe(t *testing.T) {
 	t.Parallel()
 	s := newSubmitTest(t)
