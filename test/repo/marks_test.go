@@ -27,7 +27,8 @@ var marks = []string{
 	"race",
 	// Like race, but for make soak. The tests in test/fwatchdog do not need it, because make soak runs all of them that way.
 	"race-soak",
-	// The test is a long run on a virtual clock, which takes minutes with the race detector. make test-race leaves it out.
+	// The test is a long run on a virtual clock or in one goroutine, which the race detector makes ten times slower.
+	// make test-race leaves it out.
 	"simulation",
 	// The test drives a model one step at a time. make soak runs its many rounds without the race detector, which would
 	// make them ten times slower.

@@ -90,6 +90,8 @@ func (s *simulation) run(length time.Duration) {
 }
 
 // Workers without a timeout send one request after the other, and stop some of the streams.
+//
+//test:simulation
 func TestClientsThatHaveReadEnoughStarveNobody(t *testing.T) {
 	for _, workers := range []int{8, 40} {
 		for _, stopping := range []float64{0.1, 0.3, 0.7, 1} {
@@ -119,6 +121,7 @@ func TestClientsThatHaveReadEnoughStarveNobody(t *testing.T) {
 }
 
 //test:slow
+//test:simulation
 func TestOverloadReachesMostOfTheCapacity(t *testing.T) {
 	const length = 3 * time.Minute
 	fixed := func(*rand.Rand) time.Duration { return 3 * time.Second }

@@ -189,6 +189,7 @@ func (m *containerModel) between(from, to time.Duration) func() time.Duration {
 //
 //test:model
 //test:slow
+//test:simulation
 func TestEstimatePreventsOutOfMemory(t *testing.T) {
 	growing := func(r *modelRequest, age time.Duration) float64 {
 		return r.size * min(1, age.Seconds()/r.end.Sub(r.start).Seconds())
@@ -277,6 +278,7 @@ func TestEstimatePreventsOutOfMemory(t *testing.T) {
 //
 //test:model
 //test:slow
+//test:simulation
 func TestEstimateServesLightRequests(t *testing.T) {
 	garbage := func(m *containerModel) {
 		m.base, m.heap = 60*mib, func(float64) float64 { return float64(m.started%180) * mib }

@@ -57,6 +57,8 @@ func TestProbeLeavesTheSeriesOfAnother(t *testing.T) {
 }
 
 // With any two periods, the probes of a container must be learned, also if the kubelet follows redirects.
+//
+//test:simulation
 func TestEveryPairOfPeriodsIsLearned(t *testing.T) {
 	periods := []int{2, 3, 5, 6, 10, 15, 20}
 	for name, p := range map[string]probing{

@@ -116,6 +116,7 @@ func eachSetup(t *testing.T, test func(t *testing.T, seed uint64, setup []probin
 	}
 }
 
+//test:simulation
 func TestProbesAreNotActivity(t *testing.T) {
 	eachSetup(t, func(t *testing.T, seed uint64, setup []probing, overload bool) {
 		if strings.HasSuffix(t.Name(), "two_scripts") {
@@ -133,6 +134,8 @@ func TestProbesAreNotActivity(t *testing.T) {
 }
 
 // The request is a copy of the probe, so only the surplus reveals it.
+//
+//test:simulation
 func TestNoRequestHidesBetweenProbes(t *testing.T) {
 	eachSetup(t, func(t *testing.T, seed uint64, setup []probing, overload bool) {
 		const end, window = 15 * time.Minute, 30 * second

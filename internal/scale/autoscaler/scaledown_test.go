@@ -133,6 +133,7 @@ func (c *callCluster) expect(replicas, marks, cut int) {
 }
 
 //test:slow
+//test:simulation
 func TestScaleDownCutsNoCall(t *testing.T) {
 	for _, kind := range []string{function.KindDeployment, function.KindStatefulSet} {
 		for seed := range uint64(20) {
