@@ -96,7 +96,7 @@ func (w *Watchdog) runningCount() int { return w.admission.Stats().SlotsInUse() 
 func (w *Watchdog) onlyStreamsLeft(closed <-chan struct{}, closedAt, pagesEnd time.Time) bool {
 	streams, http1Streams := w.chain.Streams.Count()
 	upgraded, polls := 0, 0
-	if w.chain.Polls != nil && time.Since(closedAt) >= pollDrainTime && (!w.chain.Polls.AnyAwaitsPage() || time.Now().After(pagesEnd)) {
+	if w.chain.Polls != nil && time.Since(closedAt) >= pollDrainTime && (!w.chain.Polls.AnyAwaitsPage(pollDrainTime) || time.Now().After(pagesEnd)) {
 		polls = w.chain.Polls.Count(pollDrainTime)
 	}
 	if w.proxy != nil {

@@ -58,7 +58,7 @@ from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 class Handler(BaseHTTPRequestHandler):
     def do_GET(self):
         if self.path == "/page": print("began", self.path, flush=True); time.sleep(float(os.environ["PAGE_SECONDS"]))
-        self.send_response(200); self.end_headers(); self.wfile.write(b"end")
+        self.send_response(200); self.end_headers(); self.wfile.write(b"e"); time.sleep(.3); self.wfile.write(b"nd")
 ` + setup + `
 ThreadingHTTPServer(("127.0.0.1", int(sys.argv[1])), Handler).serve_forever()`
 	port := strconv.Itoa(programtest.FreePort(t))

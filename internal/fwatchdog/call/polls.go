@@ -16,9 +16,9 @@ const bulkBytes = 16 << 10
 
 // PollCounter counts the light requests that may be polls. Those that a StreamCounter or the proxy counts are left out.
 type PollCounter struct {
-	running, writing atomic.Int64
-	pages            atomic.Int64 // how many of running have Call.awaitsPage
-	lastBulk         atomic.Int64 // since progressEpoch
+	running, writing   atomic.Int64
+	pages              atomic.Int64 // how many of running have Call.awaitsPage
+	lastBulk, lastPage atomic.Int64 // since progressEpoch
 }
 
 // Count returns 0 while one of them waits for its client, or has sent bulkBytes within that time.
@@ -29,8 +29,10 @@ func (p *PollCounter) Count(within time.Duration) int {
 	return int(p.running.Load())
 }
 
-// AnyAwaitsPage reports whether one of them is a navigation whose body has not begun.
-func (p *PollCounter) AnyAwaitsPage() bool { return p.pages.Load() > 0 }
+// AnyAwaitsPage reports whether a navigation waits for its body, or did so within a time, so that the rest may still arrive.
+func (p *PollCounter) AnyAwaitsPage(within time.Duration) bool {
+	return p.pages.Load() > 0 || time.Since(progressEpoch)-time.Duration(p.lastPage.Load()) < within
+}
 
 func (c *Call) beginPoll() {
 	if c.chain.Polls != nil && c.Ticket.Class == admission.ClassLight {
@@ -46,6 +48,7 @@ func (c *Call) beginPoll() {
 func (c *Call) endPageWait() {
 	if c.awaitsPage {
 		c.awaitsPage = false
+		c.chain.Polls.lastPage.Store(int64(time.Since(progressEpoch)))
 		c.chain.Polls.pages.Add(-1)
 	}
 }
