@@ -23,8 +23,7 @@ func (s tableSample) findLayout(note noteFunc) (separator byte, headerRow int, e
 	switch {
 	case i > 1 && rows[i-1].row > rows[i-2].row+1 && rows[i].row == rows[i-1].row+1 && lacksOnlyNames(rows[i-1], rows[i]): // below a title
 		i--
-	case rows[i].row > rows[0].row+1 && namesNumbers(rows[i], rows[i+1:]):
-	case rows[i].row > rows[0].row+i && !beginsWithDigit(rows[i].cells[0]) && !namesAllButLast(rows[0], rows[i]): // an empty line ends a title
+	case rows[i].row > rows[0].row+1 && (namesNumbers(rows[i], rows[i+1:]) || !namesAllButLast(rows[0], rows[i])): // a title
 	case lacksOnlyNames(rows[0], rows[i]):
 		i = 0
 	}
@@ -91,11 +90,13 @@ func (s tableSample) separatorForColumns(count int) (byte, error) {
 func isOneColumn(rows []sampleRow, separator byte) bool {
 	mayBeText := separator == ';' || separator == '|' // CSV need not quote these
 	i := slices.IndexFunc(rows, func(r sampleRow) bool { return filledWidth(r.cells) > 1 })
+	// A comma or tab at the end of every row begins an empty cell.
+	endsInText := mayBeText || slices.ContainsFunc(rows[1:], func(r sampleRow) bool { return len(r.cells) == 1 })
 	switch {
 	case len(rows[0].cells) > 1:
 		return false
-	case i < 0: // a comma or tab at the end of every row begins an empty cell
-		return mayBeText || slices.ContainsFunc(rows[1:], func(r sampleRow) bool { return len(r.cells) == 1 })
+	case i < 0:
+		return endsInText
 	case rows[i].row > rows[0].row+i: // an empty line ends a title
 		return false
 	}
@@ -103,9 +104,12 @@ func isOneColumn(rows []sampleRow, separator byte) bool {
 	if full > i && rows[full].row > rows[0].row+full {
 		return false
 	}
+	if full == 0 {
+		return endsInText
+	}
 	// Below a title, most rows would have the separator, and none more often than the header.
 	hasWiderRow := slices.ContainsFunc(rows, func(r sampleRow) bool { return filledWidth(r.cells) > len(rows[full].cells) })
-	return full == 0 || hasWiderRow && (strings.HasPrefix(rows[full].cells[1], " ") || full == 1 && isWord(rows[0].cells[0]) && mayBeText)
+	return hasWiderRow && (strings.HasPrefix(rows[full].cells[1], " ") || full == 1 && isWord(rows[0].cells[0]) && mayBeText)
 }
 
 func isWord(cell string) bool { return !strings.Contains(cell, " ") }
@@ -127,16 +131,15 @@ func tableWidth(rows []sampleRow) int {
 // lacksOnlyNames tells a header whose last columns have no names from a title above the row full.
 func lacksOnlyNames(r, full sampleRow) bool {
 	names, width := filledWidth(r.cells), filledWidth(full.cells)
-	if names == 2 && full.row > r.row+1 && (strings.HasSuffix(r.cells[0], ":") || beginsWithDigit(r.cells[1])) {
-		return false // a label and its value, such as Year,2024
-	}
 	return len(r.cells) >= width && (2*names > width || 2*names == width && full.row == r.row+1 && isWord(r.cells[0]))
 }
 
-// namesAllButLast reports whether r has three or more single words, one for each cell of full except the last.
+// namesAllButLast reports whether r has a single word for each cell of full except the last. Two words may be a label and
+// its value, so they count only above numbers.
 func namesAllButLast(r, full sampleRow) bool {
 	names := filledWidth(r.cells)
-	return names > 2 && names == filledWidth(full.cells)-1 &&
+	hasText := slices.ContainsFunc(full.cells, func(cell string) bool { return !beginsWithDigit(cell) })
+	return (names > 2 || !hasText) && names == filledWidth(full.cells)-1 &&
 		!slices.ContainsFunc(r.cells[:names], func(cell string) bool { return cell == "" || !isWord(cell) || beginsWithDigit(cell) })
 }
 

@@ -141,6 +141,9 @@ func TestTitleIsNotTakenForTheHeader(t *testing.T) {
 		{"Sales,Q1,\n,,\nname,team,city\nA,x,B", `4:{"name":"A","team":"x","city":"B"}`},
 		{"Staff list,North,May,\n,,,\na,b,c,d\nw,x,y,z", `4:{"a":"w","b":"x","c":"y","d":"z"}`},
 		{"Staff,North,May,,\n,,,,\na,b,c,d,e\nv,w,x,y,z", `4:{"a":"v","b":"w","c":"x","d":"y","e":"z"}`},
+		{"Report,ACME Ltd,\nAll staff,,\na,b,c\nx,y,z", `4:{"a":"x","b":"y","c":"z"}`},
+		{"Sales report,ACME,EUR,\n,,,\n2024,a,b,c\nN,1,2,3", `4:{"2024":"N","a":"1","b":"2","c":"3"}`},
+		{"My list\na,b,c\nA,,\nB,,\nC,x,y", "!line 2"},
 		{"Sales,Q1,\n,,\nname,id,city\nA,1,B", `4:{"name":"A","id":"1","city":"B"}`},
 		{"Prices, net, EUR\nBerlin, May\n\na;b\n1,5;2\n1,5;2,5\n3;4,5\n5,5;6,5", `5:{"a":"1,5","b":"2"}|6:{"a":"1,5","b":"2,5"}|7:{"a":"3","b":"4,5"}|8:{"a":"5,5","b":"6,5"}`},
 	} {
