@@ -31,3 +31,21 @@ func TestShutdownTimeoutEndsACallThatBlocksTheNewVersion(t *testing.T) {
 	c.Until("the call starts again", func() bool { return len(entriesOf(c.requests.read(), c.id, eventStarted)) == 2 })
 	c.finish(2)
 }
+
+//test:slow
+func TestShutdownTimeoutLetsNoStreamHoldAReload(t *testing.T) {
+	c := startHeldCall(t, []string{"shutdown_timeout: 10m"}, `weir/max: "1"`)
+	old := c.pidOf(c.id)
+	c.reload(secondVersion, `weir/max: "1"`)
+	c.waitDraining()
+	stream, err := http.Get(c.URL + "/function/f?events&ms=600000")
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer stream.Body.Close()
+	finish := c.holdRequest("long")
+	c.pidOf("long")
+	c.finish(1)
+	finish()
+	c.Until("the new version serves", func() bool { return c.pidOfRequest() != old })
+}

@@ -69,15 +69,14 @@ func (r *replica) drainCalls() (mustWait bool) {
 // stops weir, which has waited for the calls before.
 //
 // With shutdown_timeout, fwatchdog waits for the calls itself, but behind a closed port. So the replica lingers only while
-// nothing else can serve, and until a call has outlasted that time. fwatchdog then allows it once more, because other work
-// may just have begun.
+// nothing else can serve, and until its calls have ended or outlasted that time. fwatchdog then allows it once more for the
+// requests that may just have begun. Unlike weir, it can tell them from endless streams.
 func (r *replica) finishesCalls() bool {
 	p := r.workload.provider
 	limited := lookupSetting(r.def.environment, "shutdown_timeout") != ""
 	if !r.isStopPending() || !p.running || r.workload.deleted || !r.hasProcess() || limited && !r.servesForNewVersion() {
 		return false
 	}
-	hasTime := func(since time.Time) bool { return !limited || time.Since(since) < r.def.shutdownTimeout }
 	e := p.fleet.Get(r.def.ref)
 	return e != nil && slices.ContainsFunc(e.Pods(), func(pod *fleet.Pod) bool {
 		switch {
@@ -85,9 +84,9 @@ func (r *replica) finishesCalls() bool {
 			return false
 		case pod.Calls.Load() > 0:
 			r.lastCall = time.Now()
-			return hasTime(r.retired)
+			return !limited || time.Since(r.retired) < r.def.shutdownTimeout
 		}
-		return pod.LateRequests.Load() > 0 && time.Since(r.lastCall) < lateRequestTime && hasTime(r.lastCall)
+		return pod.LateRequests.Load() > 0 && time.Since(r.lastCall) < lateRequestTime && !limited
 	})
 }
 

@@ -7,6 +7,7 @@
 //	until=FILE       send it when this file exists
 //	status=A,B,C     use the status at position X-Retry, or the last one
 //	retry-after=TEXT add this header, unless the status is below 300
+//	events           begin an event stream at once
 //	size=N           send a body of N bytes
 //	kill=handler     kill the handler, once for each n=…
 //	kill=pod         kill the fwatchdog of the handler, once for each n=…
@@ -72,6 +73,10 @@ func serve(w http.ResponseWriter, r *http.Request, file *os.File) {
 	}
 	if victim != "" && query.Get("when") != "responded" {
 		kill(victim)
+	}
+	if query.Has("events") {
+		w.Header().Set("Content-Type", "text/event-stream")
+		_ = http.NewResponseController(w).Flush()
 	}
 	for query.Has("until") && r.Context().Err() == nil {
 		if _, err := os.Stat(query.Get("until")); err == nil {
