@@ -396,13 +396,15 @@ func TestHeldRetriesCostLittleAndAreVisible(t *testing.T) {
 			t.Errorf("%d records were read, more than for all attempts", n)
 		}
 
-		first := r.weirs[0].submit(fn, func(m *queue.Message) { m.Path = "/0" })
-		time.Sleep(100 * time.Millisecond)
-		if call := r.weirs[0].getCall(first); call.Attempts == 0 { // its random wait may be over already
-			t.Errorf("a first attempt is delayed: %+v", call)
-		}
-		if _, err := r.weirs[0].Cancel(env.t.Context(), first); err != nil {
-			t.Error(err)
+		for range 5 { // a single call could get the turn of a probe
+			first := r.weirs[0].submit(fn, func(m *queue.Message) { m.Path = "/0" })
+			time.Sleep(100 * time.Millisecond)
+			if call := r.weirs[0].getCall(first); call.Attempts == 0 { // its random wait may be over already
+				t.Errorf("a first attempt is delayed: %+v", call)
+			}
+			if _, err := r.weirs[0].Cancel(env.t.Context(), first); err != nil {
+				t.Error(err)
+			}
 		}
 
 		r.sleepUntil(end + 6*second)
