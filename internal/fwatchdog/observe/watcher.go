@@ -137,13 +137,13 @@ func (w *socketWatcher) update(now time.Time, maxAge time.Duration) {
 	if err := w.kernel.EachClosed(func(s *sockdiag.TCPSocket) { c.observeClosedSocket(s, now) }); err != nil && now.Sub(w.flooded) < eventFloodWindow {
 		c.recordObservationGap(now, 0) // the flood goes on, so nothing is in doubt
 	} else if err != nil {
-		w.recordLostEvents(now, err)
+		w.recordLostEvents(err)
 	}
 	if now.Sub(w.dumped) >= maxAge {
 		w.dumpSockets(now)
 	} else if c.listeners.hasTooManyUnknownPortConns() {
 		if _, err := w.kernel.Dump(true, func(s *sockdiag.TCPSocket) { c.observeOpenSocket(s, now) }); err != nil {
-			w.recordLostEvents(now, err)
+			w.recordLostEvents(err)
 		}
 		c.listeners.discardUnknownPortConns()
 	}
@@ -151,7 +151,8 @@ func (w *socketWatcher) update(now time.Time, maxAge time.Duration) {
 	c.accumulateInFlightTime(now)
 }
 
-func (w *socketWatcher) recordLostEvents(now time.Time, err error) {
+func (w *socketWatcher) recordLostEvents(err error) {
+	now := time.Now() // events are lost while this process stands still, which may be in the middle of an update
 	if now.Sub(w.lostAt) > lostEventsTTL {
 		w.logf("reports of closed connections were lost, which counts as activity: %v. If this repeats, give the sidecar more CPU, or raise net.core.rmem_max on the node", err)
 	}
@@ -181,7 +182,7 @@ func (w *socketWatcher) throttleEvents(now time.Time) {
 			return
 		}
 		if err := w.kernel.Subscribe(true); err != nil {
-			w.recordLostEvents(now, err)
+			w.recordLostEvents(err)
 			w.pausedUntil, w.rate = now.Add(eventFloodPause), 0
 			return
 		}

@@ -126,3 +126,20 @@ func TestWaitForTheListenerIsBounded(t *testing.T) {
 		})
 	}
 }
+
+// stallingKernel loses events while the observer gets no processor.
+type stallingKernel struct{ fakeKernel }
+
+func (*stallingKernel) EachClosed(func(*sockdiag.TCPSocket)) error {
+	time.Sleep(second)
+	return errors.New("no buffer space")
+}
+
+func TestLossCountsUntilItIsNoticed(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w := &socketWatcher{logf: t.Logf, classifier: newClassifier(Config{Port: 9781}, time.Now()), kernel: new(stallingKernel)}
+		if r := w.currentReport(nil, false); !r.lost || time.Since(r.lastActive) > 0 {
+			t.Errorf("lost: %v, and the last activity was %v ago", r.lost, time.Since(r.lastActive))
+		}
+	})
+}
