@@ -51,6 +51,8 @@ type job struct {
 	// further writes.
 	saveToken     chan struct{}
 	savingStopped bool
+	// extending has one element while the lease is being extended.
+	extending chan struct{}
 
 	mu        sync.Mutex
 	delivery  Delivery
@@ -71,6 +73,24 @@ func (j *job) currentDelivery() Delivery {
 	j.mu.Lock()
 	defer j.mu.Unlock()
 	return j.delivery
+}
+
+// extendLease does nothing once the job is done: the new lease would replace the delay of a call that was handed back.
+func (j *job) extendLease() error {
+	j.extending <- struct{}{}
+	defer func() { <-j.extending }()
+	select {
+	case <-j.done:
+		return nil
+	default:
+		return j.currentDelivery().Extend()
+	}
+}
+
+// awaitExtension returns when no extendLease is under way.
+func (j *job) awaitExtension() {
+	j.extending <- struct{}{}
+	<-j.extending
 }
 
 func (j *job) record() *record {
@@ -409,7 +429,7 @@ func (j *job) tryStopSavingRunningState() (stopped bool) {
 // new delivery. If the item cannot be read, unreadable is the reason.
 func (f *functionQueue) newJob(d Delivery) (j *job, unreadable error) {
 	q, it := f.q, d.Item()
-	j = &job{q: q, queue: f, lane: it.Lane, deliveredAt: time.Now(), delivery: d, done: make(chan struct{}), saveToken: make(chan struct{}, 1)}
+	j = &job{q: q, queue: f, lane: it.Lane, deliveredAt: time.Now(), delivery: d, done: make(chan struct{}), extending: make(chan struct{}, 1), saveToken: make(chan struct{}, 1)}
 	j.saveToken <- struct{}{}
 	m, unreadable := decodeItem(it)
 	if unreadable != nil {

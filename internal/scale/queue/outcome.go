@@ -129,6 +129,7 @@ func (j *job) ack() (acked bool) {
 // affect the next delivery.
 func (j *job) redeliverAfter(delay time.Duration) (later time.Time) {
 	j.release()
+	j.awaitExtension()
 	ctx, cancel := context.WithTimeout(j.q.writeCtx, j.q.cfg.Store.LeaseDuration()/2)
 	defer cancel()
 	at := time.Now().Add(delay)

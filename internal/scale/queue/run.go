@@ -117,7 +117,7 @@ func (q *Queue) extendLeases(ctx context.Context) {
 		}
 		failed := error(nil)
 		for _, j := range q.jobs.all() {
-			if err := j.currentDelivery().Extend(); err != nil {
+			if err := j.extendLease(); err != nil {
 				failed = err
 			}
 		}
