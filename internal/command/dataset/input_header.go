@@ -58,7 +58,7 @@ func (s tableSample) findSeparator() (byte, error) {
 			}
 		}
 		switch {
-		case lacking < fewest && fits && split > 1:
+		case lacking < fewest && fits && split > 1 && !strings.HasPrefix(rows[0].cells[1], " "): // as in the title "Sales, May"
 			best, fewest = separator, lacking
 		case lacking <= fewest:
 			best, fewest = 0, lacking

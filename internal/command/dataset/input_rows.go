@@ -66,7 +66,8 @@ func (in *rowReader) next() (record, error) {
 		return r, nil
 	}
 	row, lines, err := in.joinLines(r)
-	if !in.allowBareQuotes || err != nil && !errors.Is(err, errOpenQuote) {
+	mayBeTitle := !bytes.Contains(r.body, []byte("\t")) // which says nothing about the quotes of the table
+	if !in.allowBareQuotes || mayBeTitle || err != nil && !errors.Is(err, errOpenQuote) {
 		return row, err
 	}
 	areRows := len(lines) > 1 && in.tabsPerLine > 0 && equalTabs(lines) == in.tabsPerLine && hasLoneQuote(lines[0]) && hasLoneQuote(lines[len(lines)-1])

@@ -143,6 +143,8 @@ func TestTitleIsNotTakenForTheHeader(t *testing.T) {
 		{"Staff,North,May,,\n,,,,\na,b,c,d,e\nv,w,x,y,z", `4:{"a":"v","b":"w","c":"x","d":"y","e":"z"}`},
 		{"Report,ACME Ltd,\nAll staff,,\na,b,c\nx,y,z", `4:{"a":"x","b":"y","c":"z"}`},
 		{"Sales report,ACME,EUR,\n,,,\n2024,a,b,c\nN,1,2,3", `4:{"2024":"N","a":"1","b":"2","c":"3"}`},
+		{"Export, May, 2024\na;b, EUR;c\nA;1,5;2\nB;2,5;3", "!line 1: both"},
+		{"\"Best\" films\n\na\tb\n1\t\"x, y\"\n2\tz", "!line 1: a cell begins"},
 		{"My list\na,b,c\nA,,\nB,,\nC,x,y", "!line 2"},
 		{"Sales,Q1,\n,,\nname,id,city\nA,1,B", `4:{"name":"A","id":"1","city":"B"}`},
 		{"Prices, net, EUR\nBerlin, May\n\na;b\n1,5;2\n1,5;2,5\n3;4,5\n5,5;6,5", `5:{"a":"1,5","b":"2"}|6:{"a":"1,5","b":"2,5"}|7:{"a":"3","b":"4,5"}|8:{"a":"5,5","b":"6,5"}`},
