@@ -135,11 +135,12 @@ func lacksOnlyNames(r, full sampleRow) bool {
 }
 
 // namesAllButLast reports whether r has a single word for each cell of full except the last. Two words may be a label and
-// its value, so they count only above numbers.
+// its value, so they count only above numbers. Without any digit, full is more likely the header.
 func namesAllButLast(r, full sampleRow) bool {
 	names := filledWidth(r.cells)
 	hasText := slices.ContainsFunc(full.cells, func(cell string) bool { return !beginsWithDigit(cell) })
-	return (names > 2 || !hasText) && names == filledWidth(full.cells)-1 &&
+	hasDigit := strings.ContainsAny(strings.Join(full.cells, ""), digits)
+	return hasDigit && (names > 2 || !hasText) && names == filledWidth(full.cells)-1 &&
 		!slices.ContainsFunc(r.cells[:names], func(cell string) bool { return cell == "" || !isWord(cell) || beginsWithDigit(cell) })
 }
 
@@ -156,7 +157,9 @@ func namesNumbers(r sampleRow, below []sampleRow) bool {
 	return false
 }
 
-func beginsWithDigit(cell string) bool { return strings.IndexAny(cell, "0123456789") == 0 }
+const digits = "0123456789"
+
+func beginsWithDigit(cell string) bool { return strings.IndexAny(cell, digits) == 0 }
 
 // checkTitle checks that the rows above rows[i] are plainly a title, because a wrong guess would drop records.
 func checkTitle(rows []sampleRow, i int, isSeparatorKnown bool, note noteFunc) error {

@@ -109,6 +109,7 @@ func TestCSVAsExcelSavesIt(t *testing.T) {
 func TestLine1IsTheHeaderUnlessItIsATitle(t *testing.T) {
 	for _, c := range [][2]string{
 		{"a,b,c,\n,,,\n1,2,3,x\n4,5,6,y", `3:{"a":"1","b":"2","c":"3","column4":"x"}|4:{"a":"4","b":"5","c":"6","column4":"y"}`},
+		{"a,b,c,\n,,,\nA1,x,y,z\nB2,x,y,z", `3:{"a":"A1","b":"x","c":"y","column4":"z"}|4:{"a":"B2","b":"x","c":"y","column4":"z"}`},
 		{"text,\nhello,pos", `2:{"text":"hello","column2":"pos"}`},
 		{"Staff\n\na,b,\n1,2,x", `4:{"a":"1","b":"2","column3":"x"}`},
 		{"query\nSELECT 1;\nSELECT 2;", `2:{"query":"SELECT 1;"}|3:{"query":"SELECT 2;"}`},
@@ -145,6 +146,7 @@ func TestTitleIsNotTakenForTheHeader(t *testing.T) {
 		{"Sales report,ACME,EUR,\n,,,\n2024,a,b,c\nN,1,2,3", `4:{"2024":"N","a":"1","b":"2","c":"3"}`},
 		{"Export, May, 2024\na;b, EUR;c\nA;1,5;2\nB;2,5;3", "!line 1: both"},
 		{"\"Best\" films\n\na\tb\n1\t\"x, y\"\n2\tz", "!line 1: a cell begins"},
+		{"Staff,North,May,\n,,,\na,b,c,d\nw,x,y,z", `4:{"a":"w","b":"x","c":"y","d":"z"}`},
 		{"My list\na,b,c\nA,,\nB,,\nC,x,y", "!line 2"},
 		{"Sales,Q1,\n,,\nname,id,city\nA,1,B", `4:{"name":"A","id":"1","city":"B"}`},
 		{"Prices, net, EUR\nBerlin, May\n\na;b\n1,5;2\n1,5;2,5\n3;4,5\n5,5;6,5", `5:{"a":"1,5","b":"2"}|6:{"a":"1,5","b":"2,5"}|7:{"a":"3","b":"4,5"}|8:{"a":"5,5","b":"6,5"}`},
