@@ -23,7 +23,7 @@ func (s tableSample) findLayout(note noteFunc) (separator byte, headerRow int, e
 	switch {
 	case i > 1 && rows[i-1].row > rows[i-2].row+1 && rows[i].row == rows[i-1].row+1 && lacksOnlyNames(rows[i-1], rows[i]): // below a title
 		i--
-	case rows[i].row > rows[0].row+1 && (namesNumbers(rows[i], rows[i+1:]) || !namesAllButLast(rows[0], rows[i])): // a title
+	case namesNumbers(rows[i], rows[i+1:]), rows[i].row > rows[0].row+1 && !namesAllButLast(rows[0], rows[i]): // a title
 	case lacksOnlyNames(rows[0], rows[i]):
 		i = 0
 	}

@@ -147,6 +147,7 @@ func TestTitleIsNotTakenForTheHeader(t *testing.T) {
 		{"Export, May, 2024\na;b, EUR;c\nA;1,5;2\nB;2,5;3", "!line 1: both"},
 		{"\"Best\" films\n\na\tb\n1\t\"x, y\"\n2\tz", "!line 1: a cell begins"},
 		{"Staff,North,May,\n,,,\na,b,c,d\nw,x,y,z", `4:{"a":"w","b":"x","c":"y","d":"z"}`},
+		{"Sales report,May 2024,\nname,city,price\nA,B,1\nC,D,2", "!could be a title or the header"},
 		{"My list\na,b,c\nA,,\nB,,\nC,x,y", "!line 2"},
 		{"Sales,Q1,\n,,\nname,id,city\nA,1,B", `4:{"name":"A","id":"1","city":"B"}`},
 		{"Prices, net, EUR\nBerlin, May\n\na;b\n1,5;2\n1,5;2,5\n3;4,5\n5,5;6,5", `5:{"a":"1,5","b":"2"}|6:{"a":"1,5","b":"2,5"}|7:{"a":"3","b":"4,5"}|8:{"a":"5,5","b":"6,5"}`},
