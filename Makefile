@@ -97,7 +97,7 @@ run: ## Start weir with three sample functions, all at zero, and print the URLs 
 	@exec env WEIR_PROVIDER=local WEIR_STACK=testdata/stack.yaml WEIR_DATA_DIR=bin/data WEIR_LISTEN=127.0.0.1:8080 WEIR_METRICS_LISTEN=127.0.0.1:8082 \
 	  WEIR_DASHBOARD_LISTEN=127.0.0.1:8083 bin/weir-local </dev/null
 
-check: ## Vet the code and run the quick tests of single packages: under a minute once Go's cache is warm
+check: ## Vet the code and run the quick tests that a change affects: about a minute on two cores, and longer the first time
 	$(VET) $(PACKAGES)
 	@$(call summarize,$(TEST_PLAIN) -json -short -skip '$(NOT_QUICK)' $(call without,./cmd/... ./test/fwatchdog ./test/bodies ./test/kube/... ./test/system/... ./bench/...,$(PACKAGES)))
 
