@@ -5,6 +5,7 @@ import (
 	"strconv"
 	"time"
 
+	"github.com/weir-run/weir/internal/base/contract"
 	"github.com/weir-run/weir/internal/scale/queue"
 )
 
@@ -30,6 +31,7 @@ func (s AsyncStatus) Rows(name string) (rows []Row) {
 	add(p != queue.Progress{}, "Async calls", calls)
 	add(p.HeldBack != "", "Held back", p.HeldBack)
 	add(p.HeldBack == "" && p.HeldToRate != "", "Held back", "to "+p.HeldToRate+" by weir/async-rate")
+	add(p.OldestSeconds > 0, "Oldest call", "has run for "+RoughDuration(p.OldestSeconds)+", and none has ended lately; if calls hang, set or lower "+contract.SettingName("exec_timeout"))
 	add(p.PerSecond > 0, "Rate", strconv.FormatFloat(p.PerSecond, 'f', -1, 64)+" calls end per second")
 	add(p.SecondsLeft > 0, "Time left", "about "+RoughDuration(p.SecondsLeft))
 	add(r.Waiting > 0, "Retries", fmt.Sprintf("%s; %g start per second", r.waitingText(), r.PerSecond))

@@ -56,7 +56,7 @@ func (f *functionQueue) allowance(now time.Time) allowance {
 		return a
 	}
 	launched, waiting := int(f.launched.Load()), int(f.waiting.Load())
-	most, hold := f.mostAtOnce(e, launched, &a.backlog)
+	most, hold := f.mostAtOnce(now, e, launched, &a.backlog)
 	if a.hold != NoHold {
 		return a
 	}
@@ -80,7 +80,7 @@ func (f *functionQueue) allowance(now time.Time) allowance {
 }
 
 // mostAtOnce returns how many calls this instance may have launched, and why. It tells b what that means for the replicas.
-func (f *functionQueue) mostAtOnce(e *fleet.Entry, launched int, b *fleet.Backlog) (int, Hold) {
+func (f *functionQueue) mostAtOnce(now time.Time, e *fleet.Entry, launched int, b *fleet.Backlog) (int, Hold) {
 	fn := e.Function()
 	rank, instances := f.q.instanceRank()
 	if fn.Spec.AsyncRate.IsSet() { // see isRateKeptElsewhere
@@ -90,7 +90,7 @@ func (f *functionQueue) mostAtOnce(e *fleet.Entry, launched int, b *fleet.Backlo
 		b.HoldBeyond(most - launched - int(f.inSlotElsewhere.Load()))
 		return fleet.InstanceQuota(most, rank, instances, f.ref.String()), HoldConcurrency
 	}
-	l := f.concurrency.Limits(e, f.q.cfg.Processors, rank, instances)
+	l := f.concurrency.Limits(now, e, f.q.cfg.Processors, rank, instances)
 	b.PerPod = l.PerPod
 	if fn.Kind == function.KindProcess { // another replica brings no processors
 		b.HoldBeyond(l.ByProcessors - launched)

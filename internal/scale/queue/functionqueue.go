@@ -116,7 +116,7 @@ func (f *functionQueue) observe(b Backlog) {
 	f.mu.Unlock()
 	if b.Items == 0 {
 		f.pacer.forgetHeld()
-		f.concurrency.ForgetTimeouts()
+		f.concurrency.EndBatch()
 		f.removeIfUnused()
 		return
 	}

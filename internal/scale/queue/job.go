@@ -60,8 +60,8 @@ type job struct {
 	// hasSlot is true while the call has a slot in a pod. withdrawn is set if it was taken back from
 	// the gateway before it had one.
 	hasSlot, withdrawn bool
-	saveTimer          *time.Timer         // calls saveRunningState
-	attempt            concurrency.Attempt // as of when it got its slot
+	saveTimer          *time.Timer          // calls saveRunningState
+	attempt            *concurrency.Attempt // from when it has got a slot
 	// hasEnded is true if the record says that the call has ended. Then the record must not change.
 	hasEnded bool
 	cancel   context.CancelCauseFunc // cancels the delivery to a pod
@@ -133,17 +133,23 @@ func (j *job) setHasSlot(hasSlot bool) {
 		j.queue.inSlot.Add(1)
 		rec.State, rec.Started = StateRunning, time.Now()
 		j.queue.starts.countStart(rec.Started)
-		j.attempt = j.queue.concurrency.Begin()
+		j.attempt = j.queue.concurrency.Begin(rec.Started, rec.Code == http.StatusGatewayTimeout)
 		j.saveTimer = time.AfterFunc(saveRunningStateDelay, j.saveRunningState)
 		j.timer.Reset(j.q.cfg.MaxRun)
 	} else {
-		j.queue.inSlot.Add(-1)
+		j.leaveSlot()
 		rec.State, rec.Started = rec.waitingState(), time.Time{}
 		j.saveTimer.Stop()
 		j.timer.Reset(time.Until(j.expiry()))
 	}
 	j.rec = &rec
 	j.updateWaitingCount(hasSlot) // after countStart, or the worker could spend the same token of the rate twice
+}
+
+// leaveSlot stops counting the call as running. The caller holds mu.
+func (j *job) leaveSlot() {
+	j.queue.inSlot.Add(-1)
+	j.queue.concurrency.End(j.attempt, time.Now())
 }
 
 // cancelOnTimeout is called when the call has run for MaxRun, or has expired while it waited for a slot.
@@ -266,7 +272,7 @@ func (j *job) deliver(e *fleet.Entry) jobDecision {
 	a := j.q.pods.Deliver(e, req, j.bodyLimit(), j.setHasSlot)
 	j.mu.Lock()
 	if j.hasSlot {
-		j.queue.inSlot.Add(-1)
+		j.leaveSlot()
 	}
 	j.cancel = nil
 	j.took, j.began = time.Since(j.rec.Started), a.Began
@@ -289,7 +295,7 @@ func (j *job) deliver(e *fleet.Entry) jobDecision {
 		if earlier > 0 {
 			j.q.metrics.retries.WithLabelValues(name).Inc()
 		}
-		if e.Function().Spec.AsyncConcurrency == 0 && j.adjustConcurrency(r.response, rec.Code) {
+		if j.adjustConcurrency(e, r.response) {
 			return r // weir has caused this timeout, so it is no sign of an outage
 		}
 		if since := pacer.recordAttempt(time.Now(), rules, earlier, r.response, j.took); r.action == actionRetryLater {
@@ -301,12 +307,16 @@ func (j *job) deliver(e *fleet.Entry) jobDecision {
 	return r
 }
 
-// adjustConcurrency reports an attempt to the concurrency.Controller. lastStatus is that of the attempt before.
-func (j *job) adjustConcurrency(a *Response, lastStatus int) (timedOutInCrowd bool) {
-	if a.Status/100 == 2 {
-		j.queue.concurrency.Succeeded(j.attempt, j.took)
+// adjustConcurrency reports an attempt to the concurrency.Controller.
+func (j *job) adjustConcurrency(e *fleet.Entry, a *Response) (timedOutInCrowd bool) {
+	switch {
+	case j.attempt == nil:
+	case a.Status/100 == 2:
+		j.queue.concurrency.Succeeded(j.attempt)
+	case a.timedOut() && e.Function().Spec.AsyncConcurrency == 0:
+		return j.queue.concurrency.TimedOut(j.attempt)
 	}
-	return a.timedOut() && j.queue.concurrency.TimedOut(j.attempt, j.took, lastStatus == http.StatusGatewayTimeout, j.queue.running())
+	return false
 }
 
 // decideWithoutRun decides what happens to a call that must not run here.

@@ -33,6 +33,9 @@ type laneActivity struct {
 	// Running are the jobs that have a slot in a pod. EndedPerSecond is the result of its completionRate.
 	Running        int     `json:"running,omitempty"`
 	EndedPerSecond float64 `json:"endedPerSecond,omitempty"`
+	// Stalled is Running while none of these calls ends, and StalledSeconds is then the age of the oldest.
+	Stalled        int     `json:"stalled,omitempty"`
+	StalledSeconds float64 `json:"stalledSeconds,omitempty"`
 	// RanAt is functionQueue.ranAt.
 	RanAt int64 `json:"ranAt,omitempty"`
 	// Delays is true if a call that it has delayed is not due yet.
@@ -89,6 +92,7 @@ func (p *peerActivity) addTo(sum laneActivity, lane Lane, b Backlog) laneActivit
 		a := r.Lanes[lane]
 		sum.Jobs, sum.Held, sum.PerSecond, sum.Delays = sum.Jobs+a.Jobs, sum.Held+a.Held, sum.PerSecond+a.PerSecond, sum.Delays || a.Delays
 		sum.Running, sum.EndedPerSecond = sum.Running+a.Running, sum.EndedPerSecond+a.EndedPerSecond
+		sum.Stalled, sum.StalledSeconds = sum.Stalled+a.Stalled, max(sum.StalledSeconds, a.StalledSeconds)
 		if sum.Slowed == noFailureMode {
 			sum.Slowed, sum.LastStatus, sum.Until = a.Slowed, a.LastStatus, a.Until
 		}
@@ -118,6 +122,9 @@ func (q *Queue) shareActivity(backlogs map[Lane]Backlog, jobsBefore map[Lane]int
 		f := q.queueOf(lane)
 		if e := f.entry(); e != nil {
 			a := laneActivity{Jobs: max(jobsBefore[lane], jobs[lane]), Running: f.running(), EndedPerSecond: f.endedPerSecond(), RanAt: f.pollRanAt()}
+			if age := f.concurrency.StalledFor(time.Now()); age > 0 {
+				a.Stalled, a.StalledSeconds = a.Running, math.Floor(age.Seconds())
+			}
 			f.pacer.fillActivity(time.Now(), &e.Function().Spec.Retry, &a)
 			own[lane] = a
 		}

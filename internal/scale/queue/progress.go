@@ -22,6 +22,8 @@ type Progress struct {
 	PerSecond float64 `json:"perSecond"`
 	// SecondsLeft is how long the other calls need at that rate, or 0 if it is unknown.
 	SecondsLeft float64 `json:"secondsLeft,omitempty"`
+	// OldestSeconds is the age of the oldest running call, but only while none has ended for an unusually long time.
+	OldestSeconds float64 `json:"oldestSeconds,omitempty"`
 	// Hold is why this instance starts none of the Queued calls.
 	Hold Hold `json:"hold,omitempty"`
 	// HeldBack explains the Hold, and names the setting that decides.
@@ -58,7 +60,7 @@ func (f *functionQueue) setStatus(retries RetryStats, p Progress) {
 // applyRate sets HeldToRate, and raises SecondsLeft to what the rate requires, because a low rate takes long to measure.
 func (p *Progress) applyRate(r function.Rate, retries RetryStats) {
 	p.HeldToRate = r.Text
-	if r.IsSet() && retries.Slowed != Outage {
+	if r.IsSet() && retries.Slowed != Outage && p.OldestSeconds == 0 {
 		p.SecondsLeft = max(p.SecondsLeft, math.Round(float64(p.Queued+p.Retrying)/r.PerSecond))
 	}
 }
@@ -74,6 +76,10 @@ func progressOf(items int, sum laneActivity) Progress {
 	p := Progress{Running: min(sum.Running, items)}
 	p.Retrying = min(sum.Waiting, items-p.Running)
 	p.Queued = items - p.Running - p.Retrying
+	if sum.Running > 0 && sum.Stalled == sum.Running {
+		p.OldestSeconds = sum.StalledSeconds
+		return p
+	}
 	if sum.EndedPerSecond <= 0 {
 		return p
 	}

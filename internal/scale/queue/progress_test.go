@@ -44,9 +44,12 @@ func TestProgressPromisesNothingWhileCallsHang(t *testing.T) {
 		}
 		time.Sleep(10 * time.Second)
 		env.pods.update(fn, func(f *fakeFunction) { f.respond = respondAfter(time.Hour) })
-		time.Sleep(time.Minute)
-		if p := weir.Progress(fn); p.Running != 1 || p.PerSecond != 0 || p.SecondsLeft != 0 {
-			t.Errorf("%+v", p)
+		if p := weir.Progress(fn); p.OldestSeconds != 0 || p.SecondsLeft == 0 {
+			t.Errorf("while calls end: %+v", p)
+		}
+		time.Sleep(15 * time.Second)
+		if p := weir.Progress(fn); p.Running != 1 || p.PerSecond != 0 || p.SecondsLeft != 0 || math.Abs(p.OldestSeconds-14) > 1 {
+			t.Errorf("while one hangs: %+v", p)
 		}
 	})
 }

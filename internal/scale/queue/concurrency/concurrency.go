@@ -22,6 +22,7 @@ const minCalls = 2
 // Controller has the limits of one function in one instance of weir. The zero value is ready, and safe for concurrent use.
 type Controller struct {
 	mu       sync.Mutex
+	running  runningCalls
 	threads  threadEstimate
 	timeouts timeoutLimit
 }
@@ -35,23 +36,23 @@ type Limits struct {
 
 // Limits returns the present limits. machine is the number of processors that local replicas share, or 0 if their threads
 // cannot be counted. rank and instances are those of fleet.InstanceQuota.
-func (c *Controller) Limits(e *fleet.Entry, machine, rank, instances int) Limits {
+func (c *Controller) Limits(now time.Time, e *fleet.Entry, machine, rank, instances int) Limits {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	l := Limits{ByProcessors: Unlimited, ByTimeouts: c.timeouts.calls()}
 	switch {
 	case c.threads.unknown:
 	case e.Function().Kind == function.KindProcess && machine > 0:
-		l.ByProcessors = c.onMachine(e, machine)
+		l.ByProcessors = c.onMachine(now, e, machine)
 	default:
-		l.ByProcessors, l.PerPod = c.inPods(e, rank, instances)
+		l.ByProcessors, l.PerPod = c.inPods(now, e, rank, instances)
 	}
 	return l
 }
 
 // onMachine returns the limit for replicas that share their processors.
-func (c *Controller) onMachine(e *fleet.Entry, processors int) int {
-	spec, calls := &e.Function().Spec, c.threads.callsFor(processors)
+func (c *Controller) onMachine(now time.Time, e *fleet.Entry, processors int) int {
+	spec, calls := &e.Function().Spec, c.running.raise(c.threads.callsFor(processors), now)
 	started, slots, isSet := 0, 0, false
 	for _, p := range e.Pods() {
 		if p.State() == fleet.PodStarted {
@@ -70,7 +71,8 @@ func (c *Controller) onMachine(e *fleet.Entry, processors int) int {
 }
 
 // inPods returns the limit for pods that have their own processors. The gateway gives each call to the pod with the fewest.
-func (c *Controller) inPods(e *fleet.Entry, rank, instances int) (calls, perPod int) {
+func (c *Controller) inPods(now time.Time, e *fleet.Entry, rank, instances int) (calls, perPod int) {
+	shares := 0
 	for _, p := range e.Pods() {
 		share := 0
 		if p.State() == fleet.PodStarted && !p.Info().Draining {
@@ -80,6 +82,7 @@ func (c *Controller) inPods(e *fleet.Entry, rank, instances int) (calls, perPod 
 			perPod = c.threads.callsFor(p.Info().Processors)
 			share = fleet.InstanceQuota(perPod, rank, instances, p.Info().UID)
 		}
+		shares += share
 		calls += max(share, int(p.Calls.Load())) // a pod with too many must not leave the others idle
 	}
 	if perPod == 0 {
@@ -88,7 +91,8 @@ func (c *Controller) inPods(e *fleet.Entry, rank, instances int) (calls, perPod 
 	if !c.threads.settled {
 		perPod = 0
 	}
-	return min(max(1, calls), Unlimited), perPod // an instance measures only while it runs a call
+	shares = min(max(1, shares), Unlimited) // an instance measures only while it runs a call
+	return min(max(calls, c.running.raise(shares, now)), Unlimited), perPod
 }
 
 // IsMeasurable reports whether a pod has its own processors and fwatchdog, and its owner has not said how many calls it takes.
@@ -109,42 +113,62 @@ func (c *Controller) AddSample(began, now time.Time, s Sample, hasBacklog bool) 
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.threads.cost = now.Sub(began)
-	c.threads.add(now, s, hasBacklog)
+	leftOut := float64(c.running.leftOut()*s.Calls) / float64(max(1, s.Calls, c.running.count())) // the sample may be of only some pods
+	c.threads.add(now, s, leftOut, hasBacklog)
 }
 
-// ForgetSamples is called at the end of a batch. The next one may do other work.
+// ForgetSamples is called when no calls wait, and at most one runs. The next ones may do other work.
 func (c *Controller) ForgetSamples() {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.threads = threadEstimate{unknown: c.threads.unknown}
 }
 
-// ForgetTimeouts is called while the function has no calls, not even retries.
-func (c *Controller) ForgetTimeouts() {
+// EndBatch is called while the function has no calls, not even retries.
+func (c *Controller) EndBatch() {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	c.timeouts = timeoutLimit{successes: c.timeouts.successes, capacity: c.timeouts.capacity}
+	c.timeouts.endBatch()
+	c.running.batchHistory = batchHistory{}
 }
 
-// Begin is called when a call gets a slot. Its result is for Succeeded or TimedOut.
-func (c *Controller) Begin() Attempt {
+// Begin is called when a call gets a slot. End must follow. again means that its last attempt has timed out.
+func (c *Controller) Begin(now time.Time, again bool) *Attempt {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	return Attempt{successes: c.timeouts.successes, alone: c.timeouts.limit == 1}
+	a := &Attempt{began: now, successes: c.timeouts.successes, again: again, round: c.timeouts.round, calls: c.running.count() + 1}
+	c.running.begin(a)
+	return a
+}
+
+// End is called when a call gives up its slot. Succeeded or TimedOut may follow.
+func (c *Controller) End(a *Attempt, now time.Time) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	a.ended = now
+	c.running.end(a)
 }
 
 // Succeeded counts an attempt that has succeeded.
-func (c *Controller) Succeeded(a Attempt, took time.Duration) {
+func (c *Controller) Succeeded(a *Attempt) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	c.timeouts.succeeded(a, took)
+	c.running.succeeded(a)
+	c.timeouts.succeeded(a)
 }
 
-// TimedOut counts an attempt that has timed out, and reports whether fewer calls run for that reason. again means that the call
-// has timed out before, and running counts the other calls.
-func (c *Controller) TimedOut(a Attempt, took time.Duration, again bool, running int) (limited bool) {
+// TimedOut counts an attempt that has timed out, and reports whether fewer calls run for that reason.
+func (c *Controller) TimedOut(a *Attempt) (limited bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	c.timeouts.timedOut(a, took, again, running)
+	c.running.timedOut(a)
+	c.timeouts.timedOut(a, float64(max(a.calls, c.running.count()+1)))
 	return c.timeouts.limit > 0
+}
+
+// StalledFor returns the age of the oldest running call if none has ended for an unusually long time, and otherwise 0.
+func (c *Controller) StalledFor(now time.Time) time.Duration {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return c.running.stalledFor(now)
 }

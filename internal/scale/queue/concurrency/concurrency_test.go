@@ -14,6 +14,10 @@ import (
 const processors = 4
 
 func newEntry(kind string, pods, maxInflight int) *fleet.Entry {
+	return newEntryWith(kind, pods, processors, maxInflight)
+}
+
+func newEntryWith(kind string, pods, processors, maxInflight int) *fleet.Entry {
 	fn := fleettest.NewFunction("f", pods, pods)
 	fn.Kind, fn.Spec = kind, fleettest.DefaultSpec()
 	for i := range fn.Pods {
@@ -27,7 +31,7 @@ func run(c *concurrency.Controller, e *fleet.Entry, isServer bool, threads func(
 	least = concurrency.Unlimited
 	began := time.Unix(1e9, 0)
 	for now := began; now.Sub(began) < until; now = c.NextSample(true) {
-		limit := c.Limits(e, processors, 0, 1).ByProcessors
+		limit := c.Limits(now, e, processors, 0, 1).ByProcessors
 		if now.Sub(began) >= from {
 			least, most = min(least, limit), max(most, limit)
 		}
@@ -71,7 +75,7 @@ func TestEachPodBringsItsProcessors(t *testing.T) {
 	e := newEntry(function.KindDeployment, 3, 0)
 	want := func(when string, instances, calls, perPod int) {
 		t.Helper()
-		if l := c.Limits(e, 0, 0, instances); l.ByProcessors != calls || l.PerPod != perPod {
+		if l := c.Limits(epoch, e, 0, 0, instances); l.ByProcessors != calls || l.PerPod != perPod {
 			t.Errorf("%s: got %+v, want %d calls and %d for each pod", when, l, calls, perPod)
 		}
 	}
@@ -80,9 +84,21 @@ func TestEachPodBringsItsProcessors(t *testing.T) {
 	want("with two instances", 2, 12, 8)
 	e.Pods()[0].Calls.Store(50)
 	want("beside a crowded pod", 1, 66, 8)
-	c.AddSample(time.Now(), time.Now(), concurrency.Sample{Failed: true}, true)
+	fail := func(times int) {
+		for range times {
+			c.AddSample(epoch, epoch, concurrency.Sample{Failed: true}, true)
+		}
+	}
+	fail(1)
+	want("after one failed scrape", 1, 66, 8)
+	fail(4)
+	want("when the scrapes keep failing", 1, concurrency.Unlimited, 0)
+	c = concurrency.Controller{}
+	fail(1)
+	want("after a failed first scrape", 1, 66, 0)
+	fail(1)
 	want("with an older fwatchdog", 1, concurrency.Unlimited, 0)
-	if l := new(concurrency.Controller).Limits(newEntry(function.KindDeployment, 3, 20), 0, 0, 1); l.ByProcessors != concurrency.Unlimited {
+	if l := new(concurrency.Controller).Limits(epoch, newEntry(function.KindDeployment, 3, 20), 0, 0, 1); l.ByProcessors != concurrency.Unlimited {
 		t.Errorf("with max_inflight: got %+v", l)
 	}
 }

@@ -33,6 +33,8 @@ const (
 	windowSamples = 5
 	minCallFactor = 1.4
 	maxTrialPause = 20 * time.Second
+	// maxFailures is how many failed samples in a row an estimate outlasts.
+	maxFailures = 4
 )
 
 // Sample describes some or all replicas of a function at one moment.
@@ -50,6 +52,7 @@ type Sample struct {
 // threadEstimate estimates how many runnable threads a call adds. Its numbers of threads and calls are per processor.
 type threadEstimate struct {
 	unknown, settled bool
+	failures         int // in a row
 	// perCall is a moving average, and counts as 1 before the first sample. idle is that of the processors' idle share.
 	perCall, idle float64
 	// fixed is how many threads run regardless of the calls.
@@ -105,15 +108,36 @@ func (t *threadEstimate) nextSample(hasBacklog bool) time.Time {
 	return t.sampledAt.Add(min(interval, maxSampleInterval))
 }
 
-func (t *threadEstimate) add(now time.Time, s Sample, hasBacklog bool) {
+// addFailure keeps the estimate, unless the threads cannot be counted at all.
+func (t *threadEstimate) addFailure(now time.Time) {
+	t.sampledAt = now
+	t.failures++
+	hasEstimate := t.perCall > 0
+	if t.failures > maxFailures {
+		t.unknown = true
+	}
+	if t.failures > 1 && !hasEstimate {
+		t.unknown = true
+	}
+}
+
+// add adds a sample without leftOut of its calls, which are taken to have one thread each.
+func (t *threadEstimate) add(now time.Time, s Sample, leftOut float64, hasBacklog bool) {
+	if s.Failed {
+		t.addFailure(now)
+		return
+	}
 	// The limit at most doubles with each sample. At the start of a batch, it does so whenever all calls wait.
 	kept := max(0.5, math.Exp(-float64(now.Sub(t.sampledAt))/float64(max(1, t.memory()))))
 	if s.Threads == 0 && t.backlogAge() < maxMemory {
 		kept = 0.5
 	}
 	isFirst := t.sampledAt.IsZero() // the calls have only just been sent
-	t.sampledAt, t.unknown = now, s.Failed
-	if isFirst || t.unknown || s.Calls == 0 {
+	t.sampledAt = now
+	if s.Processors > 0 { // or no pod was asked
+		t.unknown, t.failures = false, 0
+	}
+	if isFirst || float64(s.Calls) <= leftOut {
 		return
 	}
 	threads, calls := float64(s.Threads)/float64(s.Processors), float64(s.Calls)/float64(s.Processors)
@@ -123,11 +147,12 @@ func (t *threadEstimate) add(now time.Time, s Sample, hasBacklog bool) {
 	}
 	// A sample asks for at least half of its calls. Interpreters that start together and then wait leave idle gaps, and fewer
 	// calls would only widen these.
-	added := min(max(0, threads-t.fixed), 2*threadsPerProcessor)
+	leftOut /= float64(s.Processors)
+	added := min(max(0, threads-max(t.fixed, leftOut)), 2*threadsPerProcessor)
 	if t.idle > maxGapShare {
 		added = min(added, threadsPerProcessor)
 	}
-	t.perCall = max(1e-6, kept*cmp.Or(t.perCall, 1)+(1-kept)*added/calls)
+	t.perCall = max(1e-6, kept*cmp.Or(t.perCall, 1)+(1-kept)*added/(calls-leftOut))
 	t.idle = kept*t.idle + (1-kept)*max(0, 1-threads)
 	if !hasBacklog { // a few calls that wait say little about the next batch, so allow only twice their number
 		t.perCall, t.backlogSince, t.inTrial = max(t.perCall, min(1, threadsPerProcessor/(2*calls))), time.Time{}, false
