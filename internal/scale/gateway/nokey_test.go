@@ -21,3 +21,18 @@ func TestResponseThatNeededAKeyIsPrivate(t *testing.T) {
 		}
 	}
 }
+
+func TestNoCDNHeaderSurvivesAKey(t *testing.T) {
+	s := startSessionPods(t)
+	fn := *s.fleet.Get(fleettest.RefOf("f")).Function()
+	fn.Spec.Sessions, fn.Spec.Access.NeedsKey = 0, true
+	s.fleet.Put(&fn)
+	for name, want := range map[string]string{
+		"CDN-Cache-Control": "", "Akamai-Cache-Control": "", "Vercel-CDN-Cache-Control": "", "x-litespeed-cache-control": "",
+		"Edge-Control": "", "Surrogate-Control": "", "X-DNS-Prefetch-Control": "9",
+	} {
+		if got := s.mustSend("GET", "/f/?"+name+"=9", nil).header.Get(name); got != want {
+			t.Errorf("%s: got %q, want %q", name, got, want)
+		}
+	}
+}

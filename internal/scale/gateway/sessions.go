@@ -17,8 +17,9 @@ const (
 	sessionCookieSeconds = 365 * 24 * 60 * 60
 )
 
-// sharedCacheHeaders take precedence over Cache-Control in CDNs and nginx.
-var sharedCacheHeaders = []string{"Cdn-Cache-Control", "Cloudflare-Cdn-Cache-Control", "Surrogate-Control", "X-Accel-Expires"}
+// sharedCacheHeaders take precedence over Cache-Control in CDNs and nginx. So may each name that ends in -Cache-Control,
+// because any CDN can define its own (RFC 9213).
+var sharedCacheHeaders = []string{"Edge-Control", "Surrogate-Control", "X-Accel-Expires"}
 
 // sessionCarrier reads the tag of a pod from a request, and writes it into the response; see dispatch.Session.
 type sessionCarrier struct {
@@ -120,8 +121,10 @@ func makePrivate(h http.Header) {
 		directives = append(directives, "private")
 	}
 	h.Set("Cache-Control", strings.Join(directives, ", "))
-	for _, name := range sharedCacheHeaders {
-		delete(h, name)
+	for name := range h {
+		if strings.HasSuffix(name, "-Cache-Control") || slices.Contains(sharedCacheHeaders, name) {
+			delete(h, name)
+		}
 	}
 }
 
