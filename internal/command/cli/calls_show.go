@@ -28,7 +28,7 @@ func newShowCallCommand() *cobra.Command {
 header Location of the response to /async-function/NAME, and in the list of "weir calls".
 
 Until the call ends, and while it is kept as a failed call, the path and the start of its request are shown too.
-So is the end of a failed attempt's standard error, if the function runs a process for each request.`,
+So is an excerpt of a failed attempt's standard error, if the function runs a process for each request.`,
 		Example: "  weir calls show ID\n  weir calls show ID --result > thumbnail.png",
 		Args:    cobra.ArbitraryArgs,
 	}

@@ -13,6 +13,9 @@ import (
 	"github.com/weir-run/weir/internal/base/tail"
 )
 
+// stderrTailSize reaches back to the message above a stack trace of several hundred frames.
+const stderrTailSize = 64 << 10
+
 // failureReport makes the contract.Failure of an asynchronous call that has its own process.
 type failureReport struct {
 	stderr   tail.Buffer
@@ -27,7 +30,7 @@ func newFailureReport(ch *Chain, r *http.Request) *failureReport {
 		return nil
 	}
 	return &failureReport{
-		stderr:   tail.Buffer{Size: 4 * contract.MaxStderr}, // see mask.Output
+		stderr:   tail.Buffer{Size: stderrTailSize, HeadSize: 4 * contract.MaxStderr}, // see mask.OutputEnds
 		hasToken: token != "" && subtle.ConstantTimeCompare([]byte(token), []byte(ch.AsyncCalls.StderrToken)) == 1,
 	}
 }
@@ -40,10 +43,18 @@ func (c *Call) AsyncStderr() io.Writer {
 	return &c.report.stderr
 }
 
+func (r *failureReport) stderrText() string {
+	end := string(r.stderr.Bytes())
+	if head := r.stderr.Head(); head != nil {
+		return mask.OutputEnds(string(head), end, contract.MaxStderr)
+	}
+	return mask.Output(end, contract.MaxStderr)
+}
+
 // encode returns the Failure of c, and logs the standard error if weir is to read it there.
 func (r *failureReport) encode(c *Call, status int) string {
 	f := contract.Failure{Status: status, Text: fmt.Sprintf("%.300s", c.Reason)}
-	switch stderr := mask.Output(string(r.stderr.Bytes()), contract.MaxStderr); {
+	switch stderr := r.stderrText(); {
 	case r.hasToken:
 		f.Stderr = []byte(stderr)
 	case stderr != "" && c.chain.AsyncCalls.InPod:

@@ -73,7 +73,7 @@ type Call struct {
 	Result   *Result         `json:"result,omitempty"`
 	Callback *CallbackStatus `json:"callback,omitempty"`
 	Resent   string          `json:"resent,omitempty"` // Message.Resent
-	// Stderr is the end of the last attempt's standard error, if that has failed. Only record.forOwner sets it.
+	// Stderr is an excerpt of the last attempt's standard error, if that has failed. Only record.forOwner sets it.
 	Stderr string `json:"stderr,omitempty"`
 }
 

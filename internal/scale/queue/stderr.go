@@ -6,7 +6,7 @@ import (
 	"github.com/weir-run/weir/internal/scale/fleet"
 )
 
-// stderrOf returns the end of a failed attempt's standard error, or "". It is cleaned here too, because a pod may send anything.
+// stderrOf returns an excerpt of a failed attempt's standard error, or "". It is cleaned here too, because a pod may send anything.
 func (q *Queue) stderrOf(e *fleet.Entry, a *Response) string {
 	text := string(a.Failure.Stderr)
 	if a.Failure.LogID != "" && q.cfg.ReadStderr != nil {
