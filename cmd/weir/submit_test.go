@@ -234,3 +234,17 @@ func TestSubmitReportsExpiredResults(t *testing.T) {
 	s.run(submitToFile+" --retry-failed --no-wait", 0)
 	s.weir.Until("the record runs again", func() bool { return s.server.runs.Load() == 2 })
 }
+
+func TestSubmitWithHeaderLine(t *testing.T) {
+	t.Parallel()
+	s := newSubmitTest(t)
+	s.write("in", "Customers,\nname,email\nAnn,ann@example.com\n")
+	s.run(submitToFile+" --header-line 0", 2, "lines count from 1")
+	s.run(submitToFile+" --header-line 2 --format json", 2, "is for tables")
+	s.run(submitToFile+" --header-line 2 --columns a,b", 2, "without a header")
+	s.run(submitToFile+" --header-line 2", 0)
+	s.run(submitToFile, 0)
+	if runs := s.server.runs.Load(); runs != 1 || !strings.Contains(s.output(), `\"name\":\"Ann\"`) {
+		t.Errorf("got %d runs and %s", runs, s.output())
+	}
+}

@@ -65,6 +65,7 @@ have no such result. Without it, the calls go on, but nobody collects their resu
 	flags.StringVar((*string)(&cfg.Format), "format", "", "the `format` of the input: lines, csv (a JSON object for each row, by the header) or json (an array, or several values)")
 	_ = cmd.RegisterFlagCompletionFunc("format", cobra.FixedCompletions(formats, cobra.ShellCompDirectiveNoFileComp)) // the flag exists
 	flags.StringVar(&columns, "columns", "", "the `names` of the columns of a table without a header, such as id,text; implies --format csv")
+	flags.IntVar(&cfg.HeaderLine, "header-line", 0, "the `number` of the line with a table's header, from 1; the lines above it are skipped; implies --format csv")
 	flags.StringVar(&cfg.Path, "path", "", "the `path` and query of each request")
 	flags.StringArrayVarP(&headers, "header", "H", nil, "a `header` of each request, as 'Name: value'")
 	flags.BoolVar(&cfg.NoWait, "no-wait", false, "end when all calls are queued, and print their IDs; with --results, a later run collects the results")
@@ -76,6 +77,17 @@ have no such result. Without it, the calls go on, but nobody collects their resu
 			return usageError("--format %.32q: expected lines (also for JSON lines), csv (also for tabs and semicolons) or json", cfg.Format)
 		case cfg.RetryFailed && cfg.ResultsFile == "":
 			return usageError("--retry-failed needs the results of the earlier run: add --results FILE")
+		}
+		if flags.Changed("header-line") {
+			cfg.Format = cmp.Or(cfg.Format, dataset.FormatCSV)
+			switch {
+			case cfg.HeaderLine < 1:
+				return usageError("--header-line %d: lines count from 1; if the file has no header, use --columns", cfg.HeaderLine)
+			case cfg.Format != dataset.FormatCSV:
+				return usageError("--header-line is for tables: omit it, or --format %s", cfg.Format)
+			case flags.Changed("columns"):
+				return usageError("--columns is for a table without a header: omit it, or --header-line")
+			}
 		}
 		if flags.Changed("columns") {
 			cfg.Format = cmp.Or(cfg.Format, dataset.FormatCSV)

@@ -37,6 +37,8 @@ type Config struct {
 	Format Format
 	// Columns is nil, or names the columns of a table without a header. It needs FormatCSV.
 	Columns []string
+	// HeaderLine is 0, or the line of a table's header, from 1. It needs FormatCSV, and excludes Columns.
+	HeaderLine int
 	// The results go to ResultsFile, or without one to Output. Encode writes one of them with a single Write.
 	ResultsFile string
 	Output      io.Writer
@@ -67,7 +69,8 @@ type Progress struct {
 type Run struct {
 	Config
 	link  retryingClient
-	noted sync.Map // the formats of noteOnce
+	noted sync.Map     // the formats of noteOnce
+	table tableOptions // only for the goroutine that reads the input
 
 	mu        sync.Mutex // guards the fields below, and the writes to the files
 	journal   journal
@@ -150,20 +153,23 @@ func (r *Run) prepare(ctx context.Context, c *resultCollector) error {
 	return r.dropStaleResults()
 }
 
-// chooseFormat sets Format, Columns and WithInput. A run that has begun keeps them.
+// chooseFormat sets Format, WithInput and table. A run that has begun keeps them.
 func (r *Run) chooseFormat(file *inputFile) (err error) {
 	begun, chosen := r.journal.format, r.Format
 	switch {
 	case begun != "" && r.Columns != nil && !slices.Equal(r.Columns, r.journal.columns):
 		return errors.New("the results were begun without these --columns: omit the flag, or use another file for --results")
+	case begun != "" && r.HeaderLine > 0 && r.HeaderLine != r.journal.headerLine():
+		return fmt.Errorf("the results were begun without --header-line %d: omit the flag, or use another file for --results", r.HeaderLine)
 	case begun != "" && chosen != "" && chosen != begun.flagValue():
 		return fmt.Errorf("the results were begun without --format %s: omit the flag, or use another file for --results", chosen)
 	case r.WithInput && r.journal.hasCalls && !r.journal.hasInputs:
 		return errors.New("the results were begun without --with-input: omit the flag, or use another file for --results")
 	}
 	r.WithInput = r.WithInput || r.journal.hasInputs
+	r.table = tableOptions{columns: r.Columns, headerLine: r.HeaderLine}
 	if begun != "" {
-		r.Columns = r.journal.columns
+		r.table = tableOptions{columns: r.journal.columns, layout: r.journal.layout}
 	}
 	if file == nil {
 		r.Format = cmp.Or(begun, chosen, FormatLines)
@@ -179,7 +185,7 @@ func (r *Run) chooseFormat(file *inputFile) (err error) {
 // checkFile reads the whole input, and counts its records. It needs mu.
 func (r *Run) checkFile(ctx context.Context, file *inputFile) error {
 	check := inputCheck{ledger: &r.ledger, failedMayChange: r.RetryFailed}
-	err := eachRecord(file.reader(), r.Format, r.Columns, r.noteOnce, func(rec record) error {
+	err := eachRecord(file.reader(), r.Format, &r.table, r.noteOnce, func(rec record) error {
 		r.total++
 		noteDoubts(rec, file.extension, r.noteOnce)
 		return cmp.Or(check.next(rec), ctx.Err())

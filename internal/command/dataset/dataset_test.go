@@ -14,7 +14,7 @@ import (
 )
 
 func readAs(from io.Reader, format Format) (all []string, err error) {
-	err = eachRecord(from, format, nil, func(string, ...any) {}, func(r record) error {
+	err = eachRecord(from, format, &tableOptions{}, func(string, ...any) {}, func(r record) error {
 		all = append(all, fmt.Sprint(r.line, ":", string(r.body)))
 		return nil
 	})

@@ -32,6 +32,8 @@ const (
 	formatRawLines Format = "raw lines"
 	// formatVotedCSV is FormatCSV in a journal of version 2, where the majority of the rows decides on the separator and the header.
 	formatVotedCSV Format = "voted csv"
+	// formatVersion3CSV is FormatCSV in a journal of version 3, which has no layout. guessHeader alone finds it again.
+	formatVersion3CSV Format = "version 3 csv"
 )
 
 // flagValue returns the format that the user has chosen to get f.
@@ -39,7 +41,7 @@ func (f Format) flagValue() Format {
 	switch f {
 	case formatRawLines:
 		return FormatLines
-	case formatVotedCSV:
+	case formatVotedCSV, formatVersion3CSV:
 		return FormatCSV
 	}
 	return f
@@ -83,7 +85,7 @@ type recordReader interface {
 // noteFunc tells the user something, but only once for each format string.
 type noteFunc func(format string, args ...any)
 
-func newRecordReader(from io.Reader, format Format, columns []string, note noteFunc) (recordReader, error) {
+func newRecordReader(from io.Reader, format Format, table *tableOptions, note noteFunc) (recordReader, error) {
 	text, err := openText(from, format != formatRawLines)
 	if err != nil {
 		return nil, err
@@ -91,8 +93,8 @@ func newRecordReader(from io.Reader, format Format, columns []string, note noteF
 	switch format {
 	case FormatJSON:
 		return newJSONReader(text, note), nil
-	case FormatCSV, formatVotedCSV:
-		return newCSVReader(&lineReader{from: text}, format, columns, note)
+	case FormatCSV, formatVotedCSV, formatVersion3CSV:
+		return newCSVReader(&lineReader{from: text}, format, table, note)
 	case formatRows:
 		sample, err := readTableSample(&lineReader{from: text})
 		separator, _ := sample.voteOnSeparator() // a wrong one does no harm unless a quote follows it
@@ -165,9 +167,9 @@ func (c *utf8Converter) convert(text []byte, line int) ([]byte, error) {
 	return text, nil
 }
 
-// eachRecord passes all records to do. columns is nil unless a table has no header.
-func eachRecord(from io.Reader, format Format, columns []string, note noteFunc, do func(record) error) error {
-	in, err := newRecordReader(from, format, columns, note)
+// eachRecord passes all records to do. Only the CSV formats need table, and set its layout if it has none.
+func eachRecord(from io.Reader, format Format, table *tableOptions, note noteFunc, do func(record) error) error {
+	in, err := newRecordReader(from, format, table, note)
 	for err == nil {
 		var rec record
 		rec, err = in.next()

@@ -11,45 +11,62 @@ import (
 	"unicode/utf8"
 )
 
-const columnsAdvice = "if the file has no header, name its columns with --columns"
+const (
+	headerLineAdvice = "to choose the header, use --header-line N"
+	headerAdvice     = headerLineAdvice + "; if the file has no header, name its columns with --columns"
+	titleNote        = "line %d is the header, and the lines above it are skipped as a title; " + headerLineAdvice
+)
+
+var errSpaceBeforeQuote = errors.New("a space between a separator and a quote, so the quote could be text: remove these spaces")
 
 // csvReader makes a JSON object of each row below the header. All values are strings, because 007 or 1,234 may be anything.
 type csvReader struct {
 	rows *rowReader
 	utf8 utf8Converter
 	note noteFunc
-	// The rows above headerRow are skipped. header has the names of the columns once they are known.
-	headerRow int
-	header    []string
+	// header has the names of the columns once they are known.
+	header []string
+	layout *tableLayout
+	// advice ends the messages that a wrong header can cause. It is empty with --columns.
+	advice string
 	// isSpaced is true if a space follows each separator of the header. Then it is no part of a value either.
 	isSpaced bool
 }
 
-func newCSVReader(from *lineReader, format Format, columns []string, note noteFunc) (*csvReader, error) {
+func newCSVReader(from *lineReader, format Format, table *tableOptions, note noteFunc) (*csvReader, error) {
 	sample, err := readTableSample(from)
 	if err != nil {
 		return nil, err
 	}
-	sample.allowBareQuotes = format != formatVotedCSV
-	in := &csvReader{utf8: utf8Converter{note: note}, note: note, header: columns}
-	var separator byte
-	switch {
-	case format == formatVotedCSV:
-		separator, in.headerRow, err = sample.findVotedLayout(note)
-	case columns == nil:
-		separator, in.headerRow, err = sample.findLayout(note)
-	default:
-		separator, err = sample.separatorForColumns(len(columns))
-		if sample.declared != 0 {
-			in.headerRow = 2
+	layout := table.layout
+	if layout == nil {
+		layout, err = sample.findLayout(format, table, note)
+		if err != nil {
+			return nil, err
 		}
-		note("the columns are %s", listColumns(columns))
+		table.layout = layout
 	}
-	in.rows = sample.allRows(separator)
-	return in, err
+	if table.columns != nil {
+		note("the columns are %s", listColumns(table.columns))
+	}
+	_, sample = sample.cut(layout.HeaderLine)
+	if len(sample.lines) == 0 {
+		err = sample.readFrom(layout.HeaderLine)
+	}
+	rows := &rowReader{ahead: sample.lines, rest: sample.rest, separator: layout.Separator, row: layout.HeaderRow - 1, quoteMode: layout.quoteMode}
+	return &csvReader{rows: rows, utf8: utf8Converter{note: note}, note: note, header: table.columns, layout: layout}, err
 }
 
 func (in *csvReader) next() (record, error) {
+	r, err := in.nextObject()
+	isAboutQuotes := errors.Is(err, errOpenQuote) || errors.Is(err, errSpaceBeforeQuote)
+	if isAboutQuotes && in.header == nil {
+		err = fmt.Errorf("%w; %s", err, headerLineAdvice)
+	}
+	return r, err
+}
+
+func (in *csvReader) nextObject() (record, error) {
 	for {
 		r, err := in.rows.next()
 		if err != nil || r.tooLong {
@@ -65,24 +82,24 @@ func (in *csvReader) next() (record, error) {
 		switch {
 		case err != nil:
 			return record{}, err
-		case r.line < in.headerRow || filledWidth(cells) == 0:
+		case filledWidth(cells) == 0:
 		case (in.isSpaced || in.header == nil) && slices.ContainsFunc(cells, func(cell string) bool { return strings.HasPrefix(cell, ` "`) }):
-			return record{}, fmt.Errorf("line %d has a space between a separator and a quote, so the quote could be text: remove these spaces", line)
-		case in.header == nil && in.rows.bareQuoteLine > line && strings.HasPrefix(cells[0], `"`): // this table does quote its cells
-			return record{}, fmt.Errorf("line %d: %w", in.rows.bareQuoteLine, errOpenQuote)
+			return record{}, fmt.Errorf("line %d has %w", line, errSpaceBeforeQuote)
+		case in.header == nil && in.rows.BareQuoteLine > line && strings.HasPrefix(cells[0], `"`): // this table does quote its cells
+			return record{}, fmt.Errorf("line %d: %w", in.rows.BareQuoteLine, errOpenQuote)
 		case in.header == nil:
-			in.header = cells
+			in.header, in.advice = cells, "; "+headerLineAdvice
 			in.isSpaced = len(cells) > 1 && !slices.ContainsFunc(cells[1:], func(name string) bool { return !strings.HasPrefix(name, " ") })
-			if err := checkHeader(cells, line); err != nil {
+			if err := checkHeader(cells, line, in.layout.IsChosen); err != nil {
 				return record{}, err
 			}
-			in.note("line %d names the columns %s; %s", line, listColumns(cells), columnsAdvice)
+			in.note("line %d names the columns %s; %s", line, listColumns(cells), headerAdvice)
 		case len(cells) > 1 && slices.Equal(cells, in.header):
-			in.note("line %d repeats the header; such lines are skipped", line)
+			in.note("line %d repeats the header; such lines are skipped%s", line, in.advice)
 		case filledWidth(cells) > len(in.header):
-			return record{}, fmt.Errorf("line %d has %d cells, but the table has %d columns: correct or delete the line, and quote cells that contain %q or a line break", line, len(cells), len(in.header), in.rows.separator)
-		case len(cells) < filledWidth(in.header) && in.rows.bareQuoteLine > 0 && bytes.Count(text, []byte(`"`))%2 == 1:
-			return record{}, fmt.Errorf(`line %d may be part of a cell in quotes, but line %d has a " as text: correct one of them`, line, in.rows.bareQuoteLine)
+			return record{}, fmt.Errorf("line %d has %d cells, but the table has %d columns: correct or delete the line, and quote cells that contain %q or a line break%s", line, len(cells), len(in.header), in.rows.separator, in.advice)
+		case len(cells) < filledWidth(in.header) && in.rows.BareQuoteLine > 0 && bytes.Count(text, []byte(`"`))%2 == 1:
+			return record{}, fmt.Errorf(`line %d may be part of a cell in quotes, but line %d has a " as text: correct one of them`, line, in.rows.BareQuoteLine)
 		default:
 			if missing := filledWidth(in.header) - len(cells); missing > 0 {
 				in.note("line %d has only %d of %d cells; the missing cells of such rows are sent as empty", line, len(cells), len(cells)+missing)
@@ -96,7 +113,7 @@ func (in *csvReader) next() (record, error) {
 // noteQuotes says how quotes between tabs are read, where it matters.
 func (in *csvReader) noteQuotes(cells []string) {
 	mayBeRows := func(cell string) bool { return strings.Contains(cell, "\n") && strings.Contains(cell, "\t") }
-	if line := in.rows.bareQuoteLine; line > 0 {
+	if line := in.rows.BareQuoteLine; line > 0 {
 		in.note(`line %d has a " that does not enclose a cell, so quotes are read as text from line %d on`, line, in.rows.firstLine)
 	} else if in.rows.separator == '\t' && slices.ContainsFunc(cells, mayBeRows) {
 		in.note("line %d begins a cell in quotes with tabs and line breaks; if these lines are rows, use --format lines", in.rows.firstLine)
@@ -130,15 +147,15 @@ func ParseColumns(row string) ([]string, error) {
 	return names, nil
 }
 
-func checkHeader(cells []string, line int) error {
-	if cells[0] != "" && strings.Trim(strings.Join(cells, ""), "0123456789.,+- ") == "" {
-		return fmt.Errorf("line %d should be the header, but has only numbers: %s", line, columnsAdvice)
+func checkHeader(cells []string, line int, allowNumbers bool) error {
+	if !allowNumbers && cells[0] != "" && strings.Trim(strings.Join(cells, ""), "0123456789.,+- ") == "" {
+		return fmt.Errorf("line %d should be the header, but has only numbers: %s", line, headerAdvice)
 	}
 	seen := map[string]bool{}
 	for i := range cells {
 		name := columnName(cells, i)
 		if seen[name] {
-			return fmt.Errorf("line %d: the header has two columns named %.64q: rename one; %s", line, name, columnsAdvice)
+			return fmt.Errorf("line %d: the header has two columns named %.64q: rename one; %s", line, name, headerAdvice)
 		}
 		seen[name] = true
 	}
@@ -166,7 +183,7 @@ func (in *csvReader) object(cells []string) []byte {
 			if strings.TrimSpace(cell) == "" {
 				continue
 			}
-			in.note("the header in row %d has a column without a name, which becomes %q; a header must be one row", in.headerRow, columnName(in.header, i))
+			in.note("the header in line %d has a column without a name, which becomes %q; a header must be one row; %s", in.layout.HeaderLine, columnName(in.header, i), headerLineAdvice)
 		}
 		if in.isSpaced && i > 0 {
 			cell = strings.TrimPrefix(cell, " ")

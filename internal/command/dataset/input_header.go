@@ -7,8 +7,9 @@ import (
 	"strings"
 )
 
-// findLayout returns the separator and the row of the header. That is the first row, unless it is plainly a title.
-func (s tableSample) findLayout(note noteFunc) (separator byte, headerRow int, err error) {
+// guessHeader returns the separator and the row of the header. That is the first row, unless it is plainly a title.
+// Journals of version 3 depend on its results.
+func (s tableSample) guessHeader(note noteFunc) (separator byte, header sampleRow, err error) {
 	separator, err = s.findSeparator()
 	rows := s.rows(separator)
 	if len(rows) > 0 && s.declared == 0 && isOneColumn(rows, separator) {
@@ -17,7 +18,7 @@ func (s tableSample) findLayout(note noteFunc) (separator byte, headerRow int, e
 		}
 	}
 	if err != nil || len(rows) == 0 {
-		return separator, 0, err
+		return separator, header, err
 	}
 	i := firstFullRow(rows)
 	switch {
@@ -27,18 +28,18 @@ func (s tableSample) findLayout(note noteFunc) (separator byte, headerRow int, e
 	case lacksOnlyNames(rows[0], rows[i]):
 		i = 0
 	}
-	return separator, rows[i].row, checkTitle(rows, i, s.declared != 0, note)
+	return separator, rows[i], checkTitle(rows, i, s.declared != 0, note)
 }
 
-// findVotedLayout is findLayout for formatVotedCSV. Its results must not change.
-func (s tableSample) findVotedLayout(note noteFunc) (separator byte, headerRow int, err error) {
+// voteOnHeader is guessHeader for formatVotedCSV. Its results must not change.
+func (s tableSample) voteOnHeader(note noteFunc) (separator byte, header sampleRow, err error) {
 	separator, err = s.voteOnSeparator()
 	rows := s.rows(separator)
 	if err != nil || len(rows) == 0 {
-		return separator, 0, err
+		return separator, header, err
 	}
 	i := firstFullRow(rows)
-	return separator, rows[i].row, checkTitle(rows, i, s.declared != 0, note)
+	return separator, rows[i], checkTitle(rows, i, s.declared != 0, note)
 }
 
 // findSeparator returns the one that the fewest rows lack, if it gives no row more cells than the first. Otherwise the rows vote.
@@ -161,24 +162,29 @@ const digits = "0123456789"
 
 func beginsWithDigit(cell string) bool { return strings.IndexAny(cell, digits) == 0 }
 
+// noteEmptyLine warns if one follows the header, which is rows[0].
+func noteEmptyLine(rows []sampleRow, note noteFunc) {
+	if len(rows) > 1 && rows[1].row > rows[0].row+1 {
+		note("line %d is taken as the header, although an empty line follows; if it is a title, add --header-line %d", rows[0].line, rows[1].line)
+	}
+}
+
 // checkTitle checks that the rows above rows[i] are plainly a title, because a wrong guess would drop records.
 func checkTitle(rows []sampleRow, i int, isSeparatorKnown bool, note noteFunc) error {
 	header := rows[i]
-	if i+1 < len(rows) && rows[i+1].row > header.row+1 {
-		note("line %d is taken as the header, although an empty line follows; if it is a title, delete it", header.line)
-	}
+	noteEmptyLine(rows[i:], note)
 	if i == 0 {
 		return nil
 	}
-	if wide := slices.DeleteFunc(slices.Clone(rows[:i]), func(r sampleRow) bool { return filledWidth(r.cells) < 2 }); len(wide) > 2 {
-		return fmt.Errorf("lines %d and %d could each begin a table: delete what is not part of yours", wide[0].line, header.line)
+	if wide := slices.DeleteFunc(slices.Clone(rows[:i]), func(r sampleRow) bool { return filledWidth(r.cells) < 2 }); len(wide) > maxWideTitleRows {
+		return fmt.Errorf("lines %d and %d could each begin a table: delete what is not part of yours, or skip to the second with --header-line %[2]d", wide[0].line, header.line)
 	}
 	above := rows[i-1]
 	// "name" above "Doe, Jane" may be a table with one column, and "text," a header that lacks a name.
 	mayBeOneColumn := !isSeparatorKnown && len(above.cells) == 1 && (isWord(above.cells[0]) || strings.HasPrefix(header.cells[1], " "))
 	if above.row == header.row-1 && (filledWidth(above.cells) > 1 || tableWidth(rows) == 2 || mayBeOneColumn) {
-		return fmt.Errorf("line %d has fewer cells than the rows below it, so it could be a title or the header: put an empty line below a title, name each column, and quote cells that contain the separator; %s", above.line, columnsAdvice)
+		return fmt.Errorf("line %d has fewer cells than the rows below it, so it could be a title or the header: put an empty line below a title, name each column, and quote cells that contain the separator; %s", above.line, headerAdvice)
 	}
-	note("line %d is the header, and the lines above it are skipped as a title", header.line)
+	note(titleNote, header.line)
 	return nil
 }

@@ -21,12 +21,7 @@ type rowReader struct {
 	// row is the number of the last row, and firstLine where it began.
 	row, firstLine int
 	buffer         bufio.Reader
-	// Many programs write tabs between cells and never quote. With allowBareQuotes, all quotes are text once a line, the
-	// bareQuoteLine, has shown that.
-	allowBareQuotes bool
-	bareQuoteLine   int
-	// tabsPerLine is 0 unless all lines of the sample have the same number.
-	tabsPerLine int
+	quoteMode
 	// isPartial is true if the input goes on after the last line that this reader gets.
 	isPartial bool
 }
@@ -62,25 +57,26 @@ func (in *rowReader) next() (record, error) {
 		return record{}, err
 	}
 	in.firstLine, r.line = r.line, in.row
-	if in.bareQuoteLine > 0 {
+	if in.BareQuoteLine > 0 {
 		return r, nil
 	}
 	row, lines, err := in.joinLines(r)
 	mayBeTitle := !bytes.Contains(r.body, []byte("\t")) // which says nothing about the quotes of the table
-	if !in.allowBareQuotes || mayBeTitle || err != nil && !errors.Is(err, errOpenQuote) {
+	isReadError := err != nil && !errors.Is(err, errOpenQuote)
+	if !in.AllowBareQuotes || mayBeTitle || isReadError {
 		return row, err
 	}
-	areRows := len(lines) > 1 && in.tabsPerLine > 0 && equalTabs(lines) == in.tabsPerLine && hasLoneQuote(lines[0]) && hasLoneQuote(lines[len(lines)-1])
+	areRows := len(lines) > 1 && in.TabsPerLine > 0 && equalTabs(lines) == in.TabsPerLine && hasLoneQuote(lines[0]) && hasLoneQuote(lines[len(lines)-1])
 	if _, stray := in.scanQuotes(bytes.TrimSuffix(r.body, []byte("\x1a")), false); stray || err != nil || areRows {
-		in.bareQuoteLine, in.ahead = in.firstLine, slices.Concat(lines[1:], in.ahead)
+		in.BareQuoteLine, in.ahead = in.firstLine, slices.Concat(lines[1:], in.ahead)
 		return r, nil
 	}
 	return row, nil
 }
 
-// joinLines adds lines to r until its quotes are closed. With allowBareQuotes, it also returns the lines, even after errOpenQuote.
+// joinLines adds lines to r until its quotes are closed. With AllowBareQuotes, it also returns the lines, even after errOpenQuote.
 func (in *rowReader) joinLines(r record) (row record, lines []record, err error) {
-	if in.allowBareQuotes {
+	if in.AllowBareQuotes {
 		lines = append(lines, r)
 	}
 	for open, _ := in.scanQuotes(r.body, false); open; {
@@ -88,7 +84,7 @@ func (in *rowReader) joinLines(r record) (row record, lines []record, err error)
 		if err != nil && (err != io.EOF || in.isPartial) {
 			return record{}, nil, err
 		}
-		if err == nil && in.allowBareQuotes {
+		if err == nil && in.AllowBareQuotes {
 			lines = append(lines, more)
 		}
 		var stray bool
@@ -139,7 +135,7 @@ func (in *rowReader) scanQuotes(line []byte, beginsOpen bool) (open, stray bool)
 // cells splits the last row. A quote inside a cell without quotes is text, as in 5" disk.
 func (in *rowReader) cells(row []byte) ([]string, error) {
 	row = bytes.TrimSuffix(row, []byte("\x1a"))
-	if in.bareQuoteLine > 0 {
+	if in.BareQuoteLine > 0 {
 		return strings.Split(string(row), "\t"), nil
 	}
 	if _, stray := in.scanQuotes(row, false); stray {
@@ -181,17 +177,20 @@ type sampleRow struct {
 	cells     []string
 }
 
+// cell returns "" for one that the row lacks.
+func (r sampleRow) cell(i int) string {
+	if i >= len(r.cells) {
+		return ""
+	}
+	return strings.TrimSpace(r.cells[i])
+}
+
+func (r sampleRow) lineBreaks() int { return strings.Count(strings.Join(r.cells, ""), "\n") }
+
 func readTableSample(from *lineReader) (s tableSample, err error) {
 	s.rest = from
-	for size := 0; len(s.lines) < sampleLines && size < sampleBytes; {
-		r, err := from.nextOrBlank()
-		if err == io.EOF {
-			s.rest = nil
-			break
-		} else if err != nil {
-			return s, err
-		}
-		s.lines, size = append(s.lines, r), size+len(r.body)
+	if err := s.readFrom(1); err != nil {
+		return s, err
 	}
 	if len(s.lines) > 0 {
 		if rest, ok := strings.CutPrefix(strings.ToLower(strings.Trim(string(s.lines[0].body), `"`)), "sep="); ok && rest != "" && strings.Trim(rest[1:], ",; \t") == "" {
@@ -201,16 +200,44 @@ func readTableSample(from *lineReader) (s tableSample, err error) {
 	return s, nil
 }
 
+// readFrom makes s the sample that begins in a line.
+func (s *tableSample) readFrom(line int) error {
+	_, *s = s.cut(line)
+	size := 0
+	for _, r := range s.lines {
+		size += len(r.body)
+	}
+	for s.rest != nil && len(s.lines) < sampleLines && size < sampleBytes {
+		switch r, err := s.rest.nextOrBlank(); {
+		case err == io.EOF:
+			s.rest = nil
+		case err != nil:
+			return err
+		case r.line >= line:
+			s.lines, size = append(s.lines, r), size+len(r.body)
+		}
+	}
+	return nil
+}
+
+// cut divides s above a line. The rows of each part count from 1, but the lines keep their numbers.
+func (s tableSample) cut(line int) (above, below tableSample) {
+	i, _ := slices.BinarySearchFunc(s.lines, line, func(r record, line int) int { return r.line - line })
+	above, below = s, s
+	above.lines, above.rest, below.lines = s.lines[:i], nil, s.lines[i:]
+	return above, below
+}
+
 func (s tableSample) allRows(separator byte) *rowReader {
 	in := &rowReader{ahead: s.lines, rest: s.rest, separator: separator}
 	if s.allowBareQuotes && separator == '\t' {
-		in.allowBareQuotes, in.tabsPerLine = true, equalTabs(s.lines)
+		in.AllowBareQuotes, in.TabsPerLine = true, equalTabs(s.lines)
 		trial := *in
 		trial.rest, trial.isPartial = nil, s.rest != nil
 		for len(trial.ahead) > 0 {
 			_, _ = trial.next() // only io.EOF
 		}
-		in.bareQuoteLine = trial.bareQuoteLine
+		in.BareQuoteLine = trial.BareQuoteLine
 	}
 	return in
 }
@@ -227,7 +254,8 @@ func (s tableSample) readRows(separator byte) (all []sampleRow, unreadable int) 
 	for len(in.ahead) > 0 {
 		var cells []string
 		r, err := in.next()
-		if err == nil && (r.line > 1 || s.declared == 0) {
+		isDeclaration := in.firstLine == 1 && s.declared != 0
+		if err == nil && !isDeclaration {
 			cells, err = in.cells(r.body)
 		}
 		if filledWidth(cells) > 0 {
@@ -254,7 +282,7 @@ func (s tableSample) voteOnSeparator() (best byte, ambiguous error) {
 		case count > bestCount:
 			best, bestCount, ambiguous = separator, count, nil
 		case count == bestCount:
-			ambiguous = fmt.Errorf("line %d: both %q and %q could separate the cells: add a first line such as sep=;", rows[0].line, best, separator)
+			ambiguous = fmt.Errorf("line %d: both %q and %q could separate the cells: add a first line such as \"sep=;\"; %s", rows[0].line, best, separator, headerLineAdvice)
 		}
 	}
 	return best, ambiguous

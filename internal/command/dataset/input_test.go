@@ -145,7 +145,7 @@ func TestTitleIsNotTakenForTheHeader(t *testing.T) {
 		{"Report,ACME Ltd,\nAll staff,,\na,b,c\nx,y,z", `4:{"a":"x","b":"y","c":"z"}`},
 		{"Sales report,ACME,EUR,\n,,,\n2024,a,b,c\nN,1,2,3", `4:{"2024":"N","a":"1","b":"2","c":"3"}`},
 		{"Export, May, 2024\na;b, EUR;c\nA;1,5;2\nB;2,5;3", "!line 1: both"},
-		{"\"Best\" films\n\na\tb\n1\t\"x, y\"\n2\tz", "!line 1: a cell begins"},
+		{"\"Best\" films\n\na\tb\n1\t\"x, y\"\n2\tz", `4:{"a":"1","b":"x, y"}|5:{"a":"2","b":"z"}`},
 		{"Staff,North,May,\n,,,\na,b,c,d\nw,x,y,z", `4:{"a":"w","b":"x","c":"y","d":"z"}`},
 		{"Sales report,May 2024,\nname,city,price\nA,B,1\nC,D,2", "!could be a title or the header"},
 		{"My list\na,b,c\nA,,\nB,,\nC,x,y", "!line 2"},
@@ -198,16 +198,17 @@ func TestJSONDocumentIsNotCutIntoLines(t *testing.T) {
 }
 
 func FuzzFormats(f *testing.F) {
-	f.Add("sep=;\nt;\na;b\n\"1\r\n\";\xfc")
-	f.Add(`[{"a": 1}, 2] "x"`)
-	f.Add("a\tb\n1\t\"x\n2\t\"y\" z")
-	f.Fuzz(func(t *testing.T, text string) {
+	f.Add("sep=;\nt;\na;b\n\"1\r\n\";\xfc", uint8(3))
+	f.Add("t,\n\na,b\n1,2", uint8(0))
+	f.Add(`[{"a": 1}, 2] "x"`, uint8(0))
+	f.Add("a\tb\n1\t\"x\n2\t\"y\" z", uint8(0))
+	f.Fuzz(func(t *testing.T, text string, headerLine uint8) {
 		isJSONDocument([]byte(text))
 		beginsWithMultilineJSON([]byte(text))
 		opensJSON([]byte(text))
 		_, _ = ParseColumns(text)
-		for _, format := range []Format{FormatCSV, formatVotedCSV, FormatJSON, formatRows} {
-			_ = eachRecord(strings.NewReader(text), format, nil, func(string, ...any) {}, func(r record) error {
+		for _, format := range []Format{FormatCSV, formatVotedCSV, formatVersion3CSV, FormatJSON, formatRows} {
+			_ = eachRecord(strings.NewReader(text), format, &tableOptions{headerLine: int(headerLine)}, func(string, ...any) {}, func(r record) error {
 				if r.isValue && !json.Valid(r.body) {
 					t.Errorf("%s: got %q", format, r.body)
 				}

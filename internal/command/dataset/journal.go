@@ -20,10 +20,12 @@ import (
 //	r NUMBER              the results up to this number of weir's feed have been written
 //	f FORMAT              the records that follow were read in this format
 //	c JSON                the names of --columns, which count only if f follows
+//	l JSON                the tableLayout, likewise
 //	i LINE JSON           the InputCopy of the line's next call
 //	x LINE                the line's call and result no longer count, so that it can run again
 //
 // Version 1 had only a and r, and always read lines. Version 2 had no c, and its csv is formatVotedCSV.
+// Version 3 had no l, and its csv is formatVersion3CSV.
 // A journal contains the IDs of calls, so only its owner may read it.
 type journal struct {
 	file *os.File
@@ -34,6 +36,7 @@ type journal struct {
 	// format is empty until the first record is sent.
 	format  Format
 	columns []string
+	layout  *tableLayout
 	// inputs has where the InputCopy of each line without a successful result is. hasInputs is true if there ever was one.
 	inputs    map[int]fileSection
 	hasInputs bool
@@ -43,7 +46,7 @@ type journal struct {
 type fileSection struct{ offset, length int64 }
 
 const (
-	journalVersion = 3
+	journalVersion = 4
 	journalSuffix  = ".journal"
 )
 
@@ -59,7 +62,7 @@ type journalHeader struct {
 // reset empties the journal for a new run.
 func (j *journal) reset(request string) error {
 	j.journalHeader = journalHeader{journalVersion, strings.ToLower(rand.Text()[:16]), rand.Text(), request}
-	j.position, j.hasPosition, j.columns = 0, false, nil
+	j.position, j.hasPosition, j.columns, j.layout = 0, false, nil, nil
 	if err := j.file.Truncate(0); err != nil {
 		return err
 	}
@@ -89,10 +92,14 @@ func (j *journal) load(request string, l *lineTracker) error {
 		case isAccepted:
 			l.recordAccepted(c)
 			j.hasCalls = true
+		case kind == "l":
+			_ = json.Unmarshal([]byte(rest), &j.layout) // another layout would change the checksums
 		case kind == "c":
 			_ = json.Unmarshal([]byte(rest), &j.columns) // other columns would change the checksums
 		case kind == "f" && j.Version == 2 && Format(rest) == FormatCSV:
 			j.format = formatVotedCSV
+		case kind == "f" && j.Version == 3 && Format(rest) == FormatCSV:
+			j.format = formatVersion3CSV
 		case kind == "f":
 			j.format = Format(rest)
 		case err != nil:
@@ -106,6 +113,14 @@ func (j *journal) load(request string, l *lineTracker) error {
 		}
 		return true
 	})
+}
+
+// headerLine returns 0 if the input has no header, or the journal does not know its line.
+func (j *journal) headerLine() int {
+	if j.layout == nil || j.columns != nil {
+		return 0
+	}
+	return j.layout.HeaderLine
 }
 
 // acceptedCall is a line of the input that has become a call.
@@ -126,13 +141,19 @@ func (j *journal) addResultPosition(position uint64) error {
 	return err
 }
 
-func (j *journal) addFormat(format Format, columns []string) error {
+func (j *journal) addFormat(format Format, table tableOptions) error {
 	if j.format != "" {
 		return nil
 	}
-	j.format, j.columns = format, columns
-	if columns != nil {
-		text, _ := json.Marshal(columns) // strings
+	j.format, j.columns, j.layout = format, table.columns, table.layout
+	if j.layout != nil {
+		text, _ := json.Marshal(j.layout) // numbers and booleans
+		if _, err := fmt.Fprintf(j.file, "l %s\n", text); err != nil {
+			return err
+		}
+	}
+	if j.columns != nil {
+		text, _ := json.Marshal(j.columns) // strings
 		if _, err := fmt.Fprintf(j.file, "c %s\n", text); err != nil {
 			return err
 		}

@@ -22,7 +22,7 @@ func TestBegunRunKeepsItsRecords(t *testing.T) {
 	}{
 		{version2 + "f csv\n", nil, "q\nx;\ny;", `2:{"q":"x"} 3:{"q":"y"}`},
 		{version2 + "f csv\n", nil, "a,b,\n\nc,d,e\n1,2,3", `4:{"c":"1","d":"2","e":"3"}`},
-		{version2, nil, "q\nx;\ny;", `line 1 names the columns "q"; ` + columnsAdvice + ` 2:{"q":"x;"} 3:{"q":"y;"}`},
+		{version2, nil, "q\nx;\ny;", `line 1 names the columns "q"; ` + headerAdvice + ` 2:{"q":"x;"} 3:{"q":"y;"}`},
 		{version2, []string{"a", "b"}, "1,2,3;4", `"a", "b" 1:{"a":"1,2,3","b":"4"}`},
 		{version2, []string{"a", "b"}, "sep=:\n1:2", `"a", "b" 2:{"a":"1","b":"2"}`},
 		{string(version3), nil, "1,x", `1:{"id":"1","text":"x"}`},
@@ -39,9 +39,9 @@ func TestBegunRunKeepsItsRecords(t *testing.T) {
 			note := func(format string, args ...any) { got += " " + fmt.Sprintf(format, args...) }
 			err := cmp.Or(r.openFiles(), r.chooseFormat(nil))
 			if err == nil {
-				err = eachRecord(strings.NewReader(c.input), r.Format, r.Columns, note, func(rec record) error {
+				err = eachRecord(strings.NewReader(c.input), r.Format, &r.table, note, func(rec record) error {
 					note("%d:%s", rec.line, rec.body)
-					return r.journal.addFormat(r.Format, r.Columns)
+					return r.journal.addFormat(r.Format, r.table)
 				})
 			}
 			_ = r.close()
