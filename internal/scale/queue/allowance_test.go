@@ -36,7 +36,7 @@ func TestTimeoutsLowerTheCallsOnlyWhileThatHelps(t *testing.T) {
 		"a few hang": {func(_ time.Duration, isBad bool) time.Duration {
 			return map[bool]time.Duration{true: time.Hour, false: 2 * time.Second}[isBad]
 		}, records - 10, records + 90, 150 * time.Second},
-		"all hang": {func(time.Duration, bool) time.Duration { return time.Hour }, 0, 10 * records, 1100 * time.Second},
+		"all hang": {func(time.Duration, bool) time.Duration { return time.Hour }, 0, 10 * records, 1130 * time.Second},
 	} {
 		t.Run(name, func(t *testing.T) {
 			runTest(t, queuetest.Config{}, func(env *testEnv) {

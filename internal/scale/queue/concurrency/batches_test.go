@@ -3,6 +3,7 @@ package concurrency_test
 import (
 	"flag"
 	"fmt"
+	"math"
 	"math/rand/v2"
 	"slices"
 	"testing"
@@ -161,6 +162,19 @@ func TestRandomBatchesWithTimeouts(t *testing.T) {
 				return .01
 			}
 			return slow * between(s.random, shortest, 1)
+		})
+		return b
+	})
+	judge(t, "records of varied lengths, and stalls", batches/2, grace, healthy, func(r *rand.Rand) batch {
+		b, _ := drawWithoutOverload(r, nil)
+		shortest, longest := between(r, .1, .4)*shortTimeout, between(r, .6, .95)*shortTimeout
+		first, period := between(r, 0, 2)*shortTimeout, pick(r, 6, 10, 1000.)*shortTimeout
+		length := pick(r, 1.2, 2.5) * shortTimeout
+		b.newHandler = waiting(func(s *simulation, _ int) float64 {
+			if s.now >= first && math.Mod(s.now-first, period) < length {
+				return never
+			}
+			return between(s.random, shortest, longest)
 		})
 		return b
 	})

@@ -6,50 +6,51 @@ import "cmp"
 //
 //   - Down: if n calls have succeeded during a timeout, n/2 calls at once take half of that time (Little's law). That becomes the
 //     limit if far more than n were running. A record that hangs among good ones sees many successes, and lowers nothing.
-//   - Up: a success raises the limit by one. The step is smaller after each relapse, and for a call that came nearer to the timeout than usual.
-//   - Off: the limit ends when it is back where it began, or when calls time out even alone.
+//   - Up: each success raises the limit by one. After a relapse, the step is smaller, and a slow success takes none. No success lowers
+//     the limit, because records differ.
+//   - Off: the limit ends when it is well above where it began, or when calls time out even alone.
 
 const (
-	// minCrowd is how many calls must be running, or have timed out, before a limit begins.
-	minCrowd = 9
-	// crowdShare of the running calls must succeed during a timeout to show that they are not too many.
+	// crowdShare of the running calls must succeed during a timeout to show that they are not too many. Otherwise it is a suspect.
 	crowdShare = 0.6
+	// minSuspects come before a limit. A retry counts less, because its record may hang. A success takes a part of one away.
+	minSuspects                = 5
+	retryWeight, successWeight = 0.15, 0.5
 	// blindDivisor lowers the number of calls if none has succeeded.
 	blindDivisor = 6
-	// headroom is the share of the time up to the timeout that calls may spend waiting for each other.
-	headroom = 0.25
-	// maxStepDown is how far a slow success can lower the limit.
-	maxStepDown = 0.5
+	// A limit ends at endFactor times the calls before it. By then, a relapse would have shown.
+	endFactor = 3
+	// Up to provenShare of the calls that have succeeded together, a relapse does not slow the growth: its cause may have been an
+	// outage. Each relapse lowers that number by provenDecay.
+	provenShare, provenDecay = 0.7, 0.9
+	// shortestGrowth forgets the shortest success, a little with each further one. Otherwise one quick record would stop the growth.
+	shortestGrowth = 1.003
 	// maxPatience is how many hanging records in a row a limit outlasts once it has helped.
 	maxPatience = 5
 	// maxServerBacklog is how many timeouts a server may need for the calls that wait in it. A replica gets 50 by default.
 	maxServerBacklog = 60
-	// Among the suspects, a retry counts less, because its record may hang. A success takes a part of one away.
-	retryWeight, successWeight = 0.15, 0.5
-	// pauseFactor times the calls must be suspects before a limit that has not helped is tried again. After maxFailedTrials, a call must succeed first.
-	pauseFactor, maxFailedTrials = 1.5, 3
+	// A limit that has not helped is tried again after pauseShare of its calls as further suspects. After maxFailedTrials, a call must succeed first.
+	pauseShare, maxFailedTrials = 0.4, 3
 )
 
-// timeoutLimit lowers the number of calls while they time out because of each other. Its times are in seconds.
+// timeoutLimit lowers the number of calls while they time out because of each other.
 type timeoutLimit struct {
 	successes int
 	// round grows when a timeout changes the limit. The calls of earlier rounds say nothing about the new one.
-	round int
-	// suspects counts the timeouts that speak for a limit.
+	round    int
 	suspects float64
 	// Retries count only once a limit hasEnded, so records that have hung among good ones never begin one.
-	hasEnded bool
-	// failures counts the limits that have not helped since the last success.
-	failures int
-	// level is the last success that took over twice the level before, and atLevel counts it and the later ones.
-	level, atLevel float64
+	hasEnded     bool
+	failedTrials int
+	// level is the last success that took over twice the level before, in seconds. atLevel counts it and the later ones, and
+	// proven is the most of these that have run together.
+	level, atLevel, proven float64
 	limitTrial
 }
 
 // limitTrial is zero while there is no limit.
 type limitTrial struct {
-	// ceiling is the number of calls before the limit.
-	limit, ceiling float64
+	limit, callsBefore float64
 	// cured counts the retries that have succeeded, less those that have timed out again. While it is 0, the cause may be in the records.
 	cured float64
 	// patience is how many calls may still time out alone.
@@ -57,8 +58,8 @@ type limitTrial struct {
 	// relapses counts how often the limit has grown too far.
 	relapses float64
 	hasGrown bool
-	// usual is the shortest success since one ran alone.
-	timeout, usual float64
+	// shortest is that of the successes, in seconds.
+	shortest, timeout float64
 }
 
 func (t *timeoutLimit) calls() int { return cmp.Or(int(t.limit), Unlimited) }
@@ -70,12 +71,13 @@ func (t *timeoutLimit) endTrial(suspects float64) {
 }
 
 func (t *timeoutLimit) succeeded(a *Attempt) {
-	t.successes, t.failures = t.successes+1, 0
+	t.successes, t.failedTrials = t.successes+1, 0
 	took := a.took().Seconds()
 	if took > 2*t.level {
-		t.level, t.atLevel = took, 0
+		t.level, t.atLevel, t.proven = took, 0, 0
 	}
 	t.atLevel++
+	t.proven = max(t.proven, min(t.atLevel, float64(a.calls), float64(t.successes-a.successes)))
 	if t.suspects > 0 {
 		t.suspects -= successWeight
 	}
@@ -86,16 +88,14 @@ func (t *timeoutLimit) succeeded(a *Attempt) {
 		t.cured++
 	}
 	t.patience, t.hasGrown = min(t.cured, maxPatience), true
-	step := 1 / (1 + t.relapses)
-	if took >= headroom*t.timeout { // a quick record, such as a hit in a cache, is no measure for the others
-		if a.calls == 1 || took < cmp.Or(t.usual, t.timeout) {
-			t.usual = took
-		}
-		allowedDelay := max(headroom*(t.timeout-t.usual), t.usual/2)
-		step = min(step, 1-(took-t.usual)/allowedDelay)
+	if t.limit < provenShare*t.proven {
+		t.limit++
 	}
-	t.limit = max(1, t.limit+max(step, -maxStepDown))
-	if t.limit > t.ceiling {
+	t.shortest = max(t.timeout/10, min(took, shortestGrowth*cmp.Or(t.shortest, took)))
+	if isSlow := took > max(t.timeout/2, 2*t.shortest); !isSlow || t.relapses == 0 {
+		t.limit += 1 / (1 + 3*t.relapses*t.relapses)
+	}
+	if t.limit > endFactor*t.callsBefore {
 		t.endTrial(0)
 	}
 }
@@ -107,16 +107,17 @@ func (t *timeoutLimit) timedOut(a *Attempt, calls float64) {
 		t.cured, weight = max(0, t.cured-1), retryWeight
 	}
 	switch {
-	case a.round != t.round, meanwhile >= calls*crowdShare:
+	case a.round != t.round, meanwhile >= crowdShare*float64(a.calls):
 	case t.calls() == 1 && t.patience >= 1:
 		t.patience--
+		t.forgiveRelapse()
 	case t.calls() == 1:
-		t.failures++
-		t.endTrial(-pauseFactor * t.ceiling)
+		t.failedTrials++
+		t.endTrial(-pauseShare * t.callsBefore)
 	case t.limit > 0:
 		t.lower(a, meanwhile, calls)
-	case calls == 1, a.again && !t.hasEnded, t.failures == maxFailedTrials:
-	case t.suspects+calls < minCrowd:
+	case calls == 1, a.again && !t.hasEnded, t.failedTrials == maxFailedTrials:
+	case t.suspects < minSuspects:
 		t.suspects += weight
 	default:
 		t.lower(a, meanwhile, calls)
@@ -125,13 +126,25 @@ func (t *timeoutLimit) timedOut(a *Attempt, calls float64) {
 
 func (t *timeoutLimit) lower(a *Attempt, meanwhile, calls float64) {
 	if t.hasGrown && t.cured > 0 {
-		t.relapses++
+		t.relapses, t.proven = t.relapses+1, provenDecay*t.proven
+	} else if t.limit < provenShare*t.proven && t.relapses > 0 {
+		t.forgiveRelapse()
+		t.proven /= provenDecay
 	}
-	t.round, t.hasGrown = t.round+1, false
-	t.timeout, t.ceiling = a.took().Seconds(), max(t.ceiling, calls, minCrowd)
-	t.limit = max(1, cmp.Or(meanwhile/2, calls/blindDivisor))
+	t.round, t.hasGrown, t.callsBefore = t.round+1, false, max(t.callsBefore, calls)
+	t.timeout, t.limit = a.took().Seconds(), max(1, cmp.Or(meanwhile/2, calls/blindDivisor))
 	// If the last successes got slower and slower, they have waited in a server, which first works through the calls that have timed out.
-	if meanwhile > 0 && t.level > headroom*t.timeout {
+	if meanwhile > 0 && t.level > t.timeout/4 {
 		t.patience = max(t.patience, min(2*calls/t.atLevel, maxServerBacklog))
+	}
+	if t.patience > maxPatience { // each relapse would cost such a server as much again
+		t.relapses = max(t.relapses, 1)
+	}
+}
+
+// forgiveRelapse is called when calls time out although they are few. The last relapse may then have been an outage too.
+func (t *timeoutLimit) forgiveRelapse() {
+	if t.cured > 0 && t.relapses > 0 {
+		t.relapses--
 	}
 }
