@@ -8,6 +8,13 @@ groups:
         annotations:
           summary: No instance of weir is the leader, so functions are not scaled by load.
           description: Check that weir runs and is scraped. Its log says why the leader election fails.
+      - alert: WeirLacksMemory
+        expr: sum by (instance) (rate(weir_memory_holds_total[2m])) > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "The memory of weir at {{ $labels.instance }} is short, so calls wait and new requests may get 503."
+          description: Raise resources.limits.memory in weir's chart, or run more instances.
       - alert: FunctionDoesNotStart
         expr: max by (function_name) (gateway_service_count) > 0 and max by (function_name) (gateway_service_ready_count) == 0
         for: 5m

@@ -97,7 +97,7 @@ type overview struct {
 	Async   bool   `json:"async"`
 	// Warning says why the functions are incomplete.
 	Warning string `json:"warning,omitempty"`
-	// StoreProblems are those of api.API.
+	// StoreProblems are those of api.API, and its MemoryNotice.
 	StoreProblems []string      `json:"storeProblems,omitempty"`
 	Functions     []functionRow `json:"functions"`
 }
@@ -121,6 +121,9 @@ type functionRow struct {
 
 func (cfg Config) serveOverview(w http.ResponseWriter, r *http.Request) {
 	o := overview{Version: cfg.Version, Async: cfg.Async, StoreProblems: cfg.API.StoreProblems(), Functions: []functionRow{}}
+	if notice := cfg.API.MemoryNotice(); notice != "" {
+		o.StoreProblems = append(o.StoreProblems, notice)
+	}
 	activities, err := cfg.Activities(r.Context(), r.URL.Query().Get("details"))
 	if !cfg.Ready() {
 		o.Warning = "weir has not read the list of functions yet. See its log if this persists."

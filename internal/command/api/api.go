@@ -9,8 +9,6 @@ import (
 	"net/http"
 	"sync/atomic"
 
-	"golang.org/x/sync/semaphore"
-
 	"github.com/weir-run/weir/internal/base/contract"
 	"github.com/weir-run/weir/internal/base/function"
 	"github.com/weir-run/weir/internal/scale/dispatch"
@@ -72,9 +70,8 @@ type Config struct {
 
 // API is the handler of all routes, and of functions that are addressed by Host.
 type API struct {
-	cfg          Config
-	gateway      *gateway.Gateway
-	submitMemory *semaphore.Weighted
+	cfg     Config
+	gateway *gateway.Gateway
 	// closed is done when the gateway is closed, which ends event streams.
 	closed context.Context
 	auth   authenticator
@@ -101,7 +98,6 @@ func New(g *gateway.Gateway, cfg Config) *API {
 	}
 	a := &API{cfg: cfg, gateway: g, closed: g.Dispatchers().Context(), auth: newAuthenticator(cfg.User, cfg.Password, cfg.Token),
 		own: map[function.Ref]bool{{Name: "localhost"}: true}, ownLocal: map[function.Ref]bool{}, logSlots: make(streamSlots, maxLogStreams)}
-	a.submitMemory = semaphore.NewWeighted(maxSubmitMemory)
 	a.feed = statusFeed{api: a, slots: make(streamSlots, maxEventStreams)}
 	for _, host := range cfg.Hosts {
 		host = hostName(host)

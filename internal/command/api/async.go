@@ -87,6 +87,11 @@ func withQueueAndCallID(handle func(*API, context.Context, AsyncQueue, http.Resp
 }
 
 func (a *API) showCall(ctx context.Context, q AsyncQueue, w http.ResponseWriter, r *request, id queue.ID) {
+	memory, ok := a.gateway.ReserveLookup(w, r.Request, queue.DefaultResultSize)
+	if !ok {
+		return
+	}
+	defer memory.Release()
 	call, err := q.LookUpCall(ctx, id)
 	// Errors show nothing of a function, and a page that polls needs to read them.
 	if err == nil && !a.allowsCORS(r.Request, call.Function) {

@@ -199,10 +199,19 @@ func (a *API) listNamespaces(w http.ResponseWriter, _ *request) {
 
 func (a *API) serveInfo(w http.ResponseWriter, _ *request) {
 	version := map[string]string{"sha": a.cfg.Commit, "release": a.cfg.Version}
-	writeJSON(w, map[string]any{
+	info := map[string]any{
 		"provider": map[string]any{"provider": "weir", "orchestration": a.cfg.Orchestration, "version": version},
 		"version":  version,
-	})
+	}
+	if notice := a.MemoryNotice(); notice != "" {
+		info["memoryNotice"] = notice
+	}
+	writeJSON(w, info)
+}
+
+// MemoryNotice says that this instance's own memory holds work back, and is otherwise empty.
+func (a *API) MemoryNotice() string {
+	return a.gateway.Dispatchers().Memory().Notice()
 }
 
 const (

@@ -38,20 +38,22 @@ func (a *API) submit(w http.ResponseWriter, r *request) {
 	if err == nil {
 		caller, err = a.callbackCaller(q, r)
 	}
-	var memory *submitReservation
+	var memory gateway.SubmitMemory
+	defer memory.Release()
 	if err == nil {
-		memory, err = reserveSubmit(r.Context(), a.submitMemory, r.ContentLength)
+		err = memory.Reserve(w, r.Request, &a.gateway.Dispatchers().DispatcherFor(r.entry).Memory)
 	}
 	if err == nil {
-		defer memory.release()
 		a.auth.removePassword(r.Request)
 		m, err = a.gateway.ReadAsyncCall(w, r.Request, r.entry, functionPath+r.name, r.rest, a.cfg.AsyncMaxBody)
+	}
+	if err == nil {
+		err = memory.ReserveCopies(r.Context(), int64(len(m.Body)))
 	}
 	if err != nil {
 		a.writeSubmitError(w, r, err)
 		return
 	}
-	memory.bodyRead(len(m.Body))
 	m.Accepted = start
 	m.SetCaller(caller)
 

@@ -48,6 +48,7 @@ each replica, the settings that weir has rejected, and the last changes.`,
 		functions, err := c.resolveFunctions(cmd, args...)
 		if !format.json && (err == nil || errors.Is(err, errNoFunction)) {
 			defer func() { c.readStoreNotices(cmd).print(cmd) }()
+			defer c.printMemoryNotices(cmd)
 		}
 		if err != nil {
 			return err

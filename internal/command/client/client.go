@@ -136,6 +136,15 @@ func (c *Client) VerifyServer(ctx context.Context) error {
 	return c.notWeirError(fmt.Sprintf("/system/info has status %d", response.StatusCode))
 }
 
+// MemoryNotice says that the instance's own memory holds work back, and is otherwise empty.
+func (c *Client) MemoryNotice(ctx context.Context) (string, error) {
+	var info struct {
+		MemoryNotice string `json:"memoryNotice"`
+	}
+	err := c.get(ctx, "/system/info", &info)
+	return info.MemoryNotice, err
+}
+
 func (c *Client) notWeirError(why string) error {
 	return fmt.Errorf("%s is not weir's API (%s): use the address of the gateway (port 8080 by default) without the path of a function; an Ingress must publish /system/", c.URL, why)
 }

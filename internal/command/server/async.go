@@ -107,7 +107,7 @@ const maxMessageOverhead = 64 << 10
 func (w *Server) queueConfig(store queue.Store) queue.Config {
 	s := w.config
 	config := queue.Config{
-		Store: store, Fleet: w.fleet, Log: w.log, Share: w.instanceRank,
+		Store: store, Fleet: w.fleet, Log: w.log, Share: w.instanceRank, Memory: w.memory,
 		MayHoldSlots: func(ctx context.Context, pod *fleet.Pod) bool {
 			counters, err := w.scraper.Read(ctx, pod)
 			return err != nil || counters.Abandoned > 0

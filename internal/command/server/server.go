@@ -21,7 +21,6 @@ import (
 	"github.com/weir-run/weir/internal/command/api"
 	"github.com/weir-run/weir/internal/command/tracing"
 	"github.com/weir-run/weir/internal/dashboard"
-	"github.com/weir-run/weir/internal/host/resource"
 	"github.com/weir-run/weir/internal/http/httpserver"
 	"github.com/weir-run/weir/internal/http/socket"
 	"github.com/weir-run/weir/internal/local"
@@ -30,6 +29,7 @@ import (
 	"github.com/weir-run/weir/internal/scale/dispatch"
 	"github.com/weir-run/weir/internal/scale/fleet"
 	"github.com/weir-run/weir/internal/scale/gateway"
+	"github.com/weir-run/weir/internal/scale/memory"
 	"github.com/weir-run/weir/internal/scale/queue"
 )
 
@@ -60,6 +60,7 @@ type Server struct {
 	closers []func()
 
 	backend
+	memory     *memory.Budget
 	fleet      *fleet.Fleet
 	gateway    *gateway.Gateway
 	routes     *api.API
@@ -111,14 +112,14 @@ func New(s *Config, o Options) (_ *Server, err error) {
 	if err != nil {
 		return nil, err
 	}
-	w.scraper = scrape.New()
+	w.scraper, w.memory = scrape.New(), w.newMemoryBudget()
 	gatewayConfig := gateway.Config{
 		Config: dispatch.Config{
-			Fleet: w.fleet, Provider: w.provider, Log: log, Share: w.instanceRank,
+			Fleet: w.fleet, Provider: w.provider, Log: log, Share: w.instanceRank, Memory: w.memory,
 			HoldRequests: s.HoldRequests, HoldBytes: s.HoldBytes, HoldTime: s.HoldTimeout,
 			Trigger: func(ref function.Ref) { w.autoscaler.Trigger(ref) }, // which is created later
 		},
-		AsyncMaxTime: s.AsyncMaxTime, CORSOrigins: splitList(s.CorsOrigins), MaxBody: s.MaxBody, MemoryLimit: resource.MemoryLimit(),
+		AsyncMaxTime: s.AsyncMaxTime, CORSOrigins: splitList(s.CorsOrigins), MaxBody: s.MaxBody,
 		AccessLevel: slog.LevelDebug, Tracer: traces.Tracer, Propagator: traces.Propagator,
 	}
 	if w.cluster != nil {
@@ -165,6 +166,7 @@ func New(s *Config, o Options) (_ *Server, err error) {
 	collectors := append(w.autoscaler.Metrics(), prometheus.NewCounterFunc(prometheus.CounterOpts{
 		Name: "weir_log_lines_dropped_total", Help: "Log lines that were dropped because nobody read them.",
 	}, func() float64 { return float64(o.Output.Dropped()) }))
+	collectors = append(collectors, w.memory.Metrics()...)
 	if w.async != nil {
 		collectors = append(collectors, w.async)
 	}
@@ -215,8 +217,8 @@ func (w *Server) newServer(handler http.Handler) *httpserver.Server {
 	s := w.config
 	server := &httpserver.Server{
 		Handler: handler, HeaderTimeout: readHeaderTimeout, IdleTimeout: s.IdleTimeout, StallTimeout: s.ClientTimeout,
-		MaxHeaderBytes: int(s.MaxHeader),
-		Logf:           func(format string, args ...any) { w.log.Warn(fmt.Sprintf(format, args...)) },
+		MaxHeaderBytes: int(s.MaxHeader), Evictor: newEvictor(w.memory),
+		Logf: func(format string, args ...any) { w.log.Warn(fmt.Sprintf(format, args...)) },
 	}
 	server.OnReject = gateway.SetErrorCode
 	server.EnableHTTP2(handler, maxHTTP2Streams, streamWindowSize, slog.NewLogLogger(w.log.Handler(), slog.LevelWarn))
@@ -266,7 +268,7 @@ func (w *Server) Run(drain, force context.Context) error {
 	queueing, stopQueue := context.WithCancel(infra)
 	defer stopQueue()
 
-	failed := make(chan error, 9) // one for each part
+	failed := make(chan error, 10) // one for each part
 	var all, autoscaling, calls sync.WaitGroup
 	start := func(group *sync.WaitGroup, ctx context.Context, name string, run func(context.Context) error) {
 		group.Go(func() {
@@ -275,6 +277,7 @@ func (w *Server) Run(drain, force context.Context) error {
 			}
 		})
 	}
+	start(&all, infra, "memory", w.memory.Run)
 	start(&all, infra, "fleet", w.fleet.Run)
 	start(&all, infra, "provider", func(ctx context.Context) error { return w.provider.Run(ctx, w.fleet) })
 	start(&all, infra, "gateway", w.gateway.Run)

@@ -59,6 +59,7 @@ func (c *timeoutClock) start(call *Call) {
 	}
 	if c.asyncTime > 0 {
 		delete(r.Header, contract.HeaderAsyncTimeout)
+		httpserver.AllowPausedReader(call) // weir stops reading while its own memory is short
 	}
 	c.applyCallerDeadline()
 	if !c.exec.IsZero() && c.write.IsZero() {

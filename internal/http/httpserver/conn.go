@@ -53,15 +53,17 @@ type conn struct {
 	hijacked              bool
 	stalled               bool // the client has not accepted a response in time
 	exceededStall         bool // a read or write of the current request has exceeded StallTimeout
+	readerMayPause        bool // see AllowPausedReader
 }
 
 type connState int
 
 const (
-	stateIdle    connState = iota // waits for the first byte of a request
-	stateHeader                   // waits for the rest of its header
-	stateServing                  // the handler may have been called
-	stateHTTP2                    // is being given to Server.HTTP2
+	stateIdle      connState = iota // waits for the first byte of a request
+	stateHeader                     // waits for the rest of its header
+	stateLingering                  // has sent its last response, and waits for the client to close
+	stateServing                    // the handler may have been called
+	stateHTTP2                      // is being given to Server.HTTP2
 	stateClosed
 )
 
@@ -142,7 +144,7 @@ func (c *conn) serveRequest() (keep bool) {
 		return false
 	}
 	c.mu.Lock()
-	c.state, c.request, c.exceededStall = stateServing, w.ctx, false
+	c.state, c.request, c.exceededStall, c.readerMayPause = stateServing, w.ctx, false, false
 	c.readLimit, c.writeLimit = deadlineAfter(w.start, c.server.ReadTimeout), deadlineAfter(w.start, c.server.WriteTimeout)
 	c.mu.Unlock()
 	if err := c.prepareRequest(w); err != nil {
@@ -402,9 +404,14 @@ func (c *conn) lingerBeforeClose() {
 	c.socket.Task().MarkBlocking() // a fast client would never make it wait
 	c.closeWrite()
 	c.freeInput()
+	c.mu.Lock()
+	if c.state != stateClosed {
+		c.state, c.idleFrom = stateLingering, time.Since(c.opened)
+	}
+	c.mu.Unlock()
 	buffer := socket.NewBuffer()
 	defer buffer.Free()
-	for end := time.Now().Add(lingerTotalTimeout); ; {
+	for end := time.Now().Add(lingerTotalTimeout); !c.evicted.Load(); {
 		_ = c.SetReadDeadline(wait.Earlier(end, time.Now().Add(lingerIdleTimeout)))
 		if _, err := c.socket.Read(buffer[:]); err != nil {
 			return

@@ -21,12 +21,14 @@ const (
 // until the header of a request is complete. New connections and requests wait meanwhile, so that they cannot
 // outrun it. Set its fields before it is used.
 type IdleConnEvictor struct {
-	// Descriptors returns how many the process uses, and how many it may use. It is not called concurrently.
+	// Descriptors returns how many the process uses, and how many it may use, or the same for another resource in units of a connection. It is not called concurrently.
 	Descriptors func() (used, allowed int)
 	// Admitted returns the number of requests that need no more descriptors for now. Each of the others
 	// needs PerRequest.
 	Admitted   func() int
 	PerRequest int
+	// MinKept is how many of the newest idle connections are never closed.
+	MinKept int
 	// OnEvict is called after connections were closed. It is not called concurrently.
 	OnEvict func()
 	// Refresh makes whoever admits requests count the descriptors again. It is called when an old count could
@@ -106,6 +108,7 @@ func (e *IdleConnEvictor) evict(n, spared int) (evicted bool) {
 		idle = s.appendIdleConns(idle)
 	}
 	slices.SortFunc(idle, func(a, b idleConn) int { return a.since.Compare(b.since) })
+	idle = idle[:max(0, len(idle)-e.MinKept)]
 	for ; spared > 0 && len(idle) > 0 && time.Since(idle[len(idle)-1].since) < minIdleToEvictNewest; spared-- {
 		idle = idle[:len(idle)-1]
 	}

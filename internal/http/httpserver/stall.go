@@ -31,6 +31,15 @@ func (c *conn) waitDeadline(start, limit time.Time) (deadline time.Time, ok bool
 	return wait.Earlier(limit, now.Add(min(stall/stallChecksPerTimeout, maxStallCheckInterval))), true
 }
 
+// AllowPausedReader exempts the writes of an HTTP/1 response from StallTimeout. Its write deadline still applies.
+func AllowPausedReader(w http.ResponseWriter) {
+	if r := unwrapResponse(w); r != nil {
+		r.conn.mu.Lock()
+		defer r.conn.mu.Unlock()
+		r.conn.readerMayPause = true
+	}
+}
+
 // writeProgress is when a client has last accepted a part of its response.
 type writeProgress struct {
 	at     time.Time

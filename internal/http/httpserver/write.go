@@ -109,6 +109,9 @@ func (c *conn) armWriteDeadline(start time.Time) (mayWait bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.writeWaits = true
+	if c.readerMayPause {
+		start = time.Now()
+	}
 	deadline, ok := c.waitDeadline(start, c.writeLimit)
 	_ = c.socket.SetWriteDeadline(deadline)
 	return ok

@@ -86,9 +86,13 @@ func (x *exchange) readMore(flush bool) error {
 		if err := http.NewResponseController(x.w).Flush(); err != nil && !errors.Is(err, http.ErrNotSupported) {
 			return clientError{err}
 		}
+		if x.head.eventStream {
+			x.in.returnLargeBuffer(x.request.Memory)
+		}
 	}
-	x.in.useLargeBuffer()
-	if x.in.large != nil {
+	x.in.useLargeBuffer(x.request.Memory)
+	isCountedStream := x.head.eventStream && x.request.Memory != nil && x.r.ProtoMajor == 1
+	if x.in.large != nil || x.in.full || isCountedStream {
 		x.watchUpstream()
 	}
 	return x.fillReadBuffer()

@@ -28,7 +28,7 @@ func (x *exchange) copyLargeBody() error {
 				return err
 			}
 		} else if first && x.in.full && int64(len(x.in.buffered())) < left {
-			x.in.readAhead()
+			x.in.readAhead(x.request.Memory)
 		}
 		n := min(left, int64(len(x.in.buffered())))
 		if err := x.copyContent(n, false); err != nil {
@@ -59,8 +59,8 @@ func (x *exchange) splice(to io.ReaderFrom, left int64) (sent int64, _ error) {
 }
 
 // readAhead moves to a large buffer, and adds what has arrived.
-func (b *reader) readAhead() {
-	b.useLargeBuffer()
+func (b *reader) readAhead(m Memory) {
+	b.useLargeBuffer(m)
 	if b.large != nil && b.w < len(b.buf) {
 		n, _ := b.src.TryRead(b.buf[b.w:])
 		b.w, b.total = b.w+n, b.total+n

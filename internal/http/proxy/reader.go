@@ -78,11 +78,23 @@ func (b *reader) compactOrGrow() {
 	}
 }
 
-// useLargeBuffer replaces the small buffer by a large one if a body has filled it.
-func (b *reader) useLargeBuffer() {
-	if b.large == nil && b.full && b.w-b.r <= readBufferSize {
+// useLargeBuffer replaces the small buffer by a large one if a body has filled it. m may be nil.
+func (b *reader) useLargeBuffer(m Memory) {
+	if b.large != nil || !b.full || b.w-b.r > readBufferSize {
+		return
+	}
+	if m == nil || m.ChangeBuffers(largeBufferSize) {
 		b.large = largeBuffers.Get().(*[largeBufferSize]byte)
 		b.buf, b.r, b.w = b.large[:], 0, copy(b.large[:], b.buffered())
+	}
+}
+
+// returnLargeBuffer undoes useLargeBuffer if all was read, because a stream may be idle for days.
+func (b *reader) returnLargeBuffer(m Memory) {
+	if m != nil && b.large != nil && b.small != nil && b.r == b.w {
+		largeBuffers.Put(b.large)
+		b.large, b.buf, b.r, b.w, b.full = nil, b.small[:], 0, 0, false
+		m.ChangeBuffers(-largeBufferSize)
 	}
 }
 

@@ -70,10 +70,14 @@ type Request struct {
 	// called by another goroutine than the handler's, but not concurrently. It may
 	// be nil.
 	OnBuffer func(delta int) error
-	// OnTransfer is called with the memory that a long body may take in buffers, including the kernel's: before a
+	// OnTransfer is called with the memory that a long body may take in the kernel's buffers: before a
 	// response of known length, and otherwise when it turns out. An error ends the attempt. It may be called
 	// several times, also by two goroutines at once, and may be nil.
 	OnTransfer func(size int64) error
+	// Memory limits the other buffers. It may be nil.
+	Memory Memory
+	// SmallWindow keeps the kernel's buffer for a long response at its initial size.
+	SmallWindow bool
 	// AcceptResponse reports whether a response is forwarded to the client. It is
 	// called before any part of the response is forwarded. If it returns false,
 	// SendTo returns the response at StageRejected. It is not called for interim

@@ -143,7 +143,10 @@ func (w *resetWatcher) Disconnected() {
 
 // watchUpstream is called for long responses.
 func (x *exchange) watchUpstream() {
-	if !x.conn.limited {
+	if x.request.SmallWindow && x.watcher == nil {
+		x.conn.limited = false
+		socket.KeepBuffersSmall(x.conn.Conn.Conn)
+	} else if !x.request.SmallWindow && !x.conn.limited {
 		x.conn.limited = true
 		socket.LimitBuffers(x.conn.Conn.Conn)
 	}

@@ -6,11 +6,19 @@ import (
 )
 
 const (
-	// MaxTransferBufferSize is the most memory that the buffers for a long body take; see socket.LimitBuffers.
-	MaxTransferBufferSize = 1 << 20
+	// MaxTransferBufferSize is the most memory that the kernel's buffers for a long body take; see socket.LimitBuffers.
+	MaxTransferBufferSize = 640 << 10
 	// slowWriteThreshold is the duration of a write with HTTP/2 that shows a slow client.
 	slowWriteThreshold = 100 * time.Millisecond
 )
+
+// Memory is asked before a request or tunnel takes more memory. A negative delta gives some back. Two goroutines may call it at once.
+type Memory interface {
+	// ChangeBuffers is for a larger buffer. Without it, the data is copied in smaller pieces.
+	ChangeBuffers(delta int64) (ok bool)
+	// ChangeSockets is for the kernel's buffers while one side of a tunnel does not read. Without them, the tunnel is closed.
+	ChangeSockets(delta int64) (ok bool)
+}
 
 // transferHookError is an error of Request.OnTransfer.
 type transferHookError struct{ error }

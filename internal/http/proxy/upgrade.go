@@ -1,9 +1,11 @@
 package proxy
 
 import (
+	"errors"
 	"io"
 	"net"
 	"net/http"
+	"os"
 	"slices"
 	"sync"
 	"time"
@@ -12,11 +14,15 @@ import (
 	"github.com/weir-run/weir/internal/http/socket"
 )
 
+// blockedWriteTime is the duration of a write from which the kernel's buffers count as full.
+const blockedWriteTime = 10 * time.Millisecond
+
 // tunnel is an upgraded connection. It copies data in both directions until both
 // sides have closed it.
 type tunnel struct {
 	client, upstream net.Conn
 	traffic          TrafficObserver // may be nil
+	memory           Memory          // may be nil
 }
 
 // TrafficObserver is told what the two sides of a tunnel or an event stream do, before the other side can know.
@@ -52,7 +58,7 @@ func (x *exchange) runTunnel() error {
 	client.SetDeadline(time.Time{})
 	x.conn.SetDeadline(time.Time{})
 	x.reportLongLived()
-	t := &tunnel{client, x.conn.Detach(), x.traffic}
+	t := &tunnel{client, x.conn.Detach(), x.traffic, x.request.Memory}
 	defer t.upstream.Close()
 	if !x.proxy.tunnels.add(t) {
 		return nil
@@ -77,9 +83,9 @@ func (x *exchange) runTunnel() error {
 }
 
 // Tunnel copies data between two connections in both directions until both sides have closed theirs.
-// The caller closes the connections. traffic may be nil.
-func Tunnel(client, upstream net.Conn, traffic TrafficObserver) {
-	(&tunnel{client, upstream, traffic}).run()
+// The caller closes the connections. traffic and memory may be nil.
+func Tunnel(client, upstream net.Conn, traffic TrafficObserver, memory Memory) {
+	(&tunnel{client, upstream, traffic, memory}).run()
 }
 
 func (t *tunnel) run() {
@@ -136,7 +142,7 @@ func (t *tunnel) copyData(dst, src net.Conn) error {
 			if t.traffic != nil {
 				t.traffic.RecordData(src == t.client)
 			}
-			if _, err := dst.Write(buf[:n]); err != nil {
+			if err := t.write(dst, buf[:n]); err != nil {
 				return err
 			}
 		}
@@ -149,9 +155,34 @@ func (t *tunnel) copyData(dst, src net.Conn) error {
 		case err != nil:
 			return err
 		case n == len(buf) && n < copyBufferSize:
-			buf = make([]byte, copyBufferSize)
+			if t.memory == nil || t.memory.ChangeBuffers(int64(3*n)) {
+				buf = make([]byte, 4*n)
+			}
 		}
 	}
+}
+
+// write reserves the kernel's buffers while dst does not read.
+func (t *tunnel) write(dst net.Conn, p []byte) error {
+	if t.memory == nil {
+		_, err := dst.Write(p)
+		return err
+	}
+	_ = dst.SetWriteDeadline(time.Now().Add(blockedWriteTime))
+	n, err := dst.Write(p)
+	_ = dst.SetWriteDeadline(time.Time{})
+	if !errors.Is(err, os.ErrDeadlineExceeded) {
+		return err
+	}
+	if !t.memory.ChangeSockets(MaxTransferBufferSize) {
+		if tcp, ok := dst.(interface{ SetLinger(int) error }); ok {
+			_ = tcp.SetLinger(0) // or the kernel would keep the unsent data
+		}
+		return err
+	}
+	defer t.memory.ChangeSockets(-MaxTransferBufferSize)
+	_, err = dst.Write(p[n:])
+	return err
 }
 
 // openTunnels are the open tunnels of a Proxy.

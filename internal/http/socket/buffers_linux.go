@@ -17,11 +17,18 @@ const (
 	// kernel decides, by how much is read in a round trip.
 	lowRTTReceiveBuffer = 192 << 10
 	lowRTTThreshold     = 2 * time.Millisecond
+	// smallReceiveBuffer, doubled, is the kernel's initial size.
+	smallReceiveBuffer = 64 << 10
 )
 
 // LimitBuffers limits the kernel's memory for a TCP connection. Call it only when much data is expected: until
 // something is read, the kernel's own receive buffer is the smaller one.
-func LimitBuffers(c net.Conn) {
+func LimitBuffers(c net.Conn) { limitBuffers(c, lowRTTReceiveBuffer) }
+
+// KeepBuffersSmall is LimitBuffers for a reader that may pause together with a thousand others.
+func KeepBuffersSmall(c net.Conn) { limitBuffers(c, smallReceiveBuffer) }
+
+func limitBuffers(c net.Conn, receiveBuffer int) {
 	sc, ok := c.(syscall.Conn)
 	if !ok {
 		return
@@ -34,7 +41,7 @@ func LimitBuffers(c net.Conn) {
 		limitUnsentBytes(fd)
 		info, err := unix.GetsockoptTCPInfo(int(fd), unix.IPPROTO_TCP, unix.TCP_INFO)
 		if err == nil && time.Duration(info.Min_rtt)*time.Microsecond < lowRTTThreshold {
-			_ = unix.SetsockoptInt(int(fd), unix.SOL_SOCKET, unix.SO_RCVBUF, lowRTTReceiveBuffer)
+			_ = unix.SetsockoptInt(int(fd), unix.SOL_SOCKET, unix.SO_RCVBUF, receiveBuffer)
 		}
 	})
 }

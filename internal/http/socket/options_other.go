@@ -16,4 +16,7 @@ func quickAck(fd uintptr) {}
 // LimitBuffers does nothing: only Linux counts buffers as the memory of a container.
 func LimitBuffers(net.Conn) {}
 
+// KeepBuffersSmall does nothing, like LimitBuffers.
+func KeepBuffersSmall(net.Conn) {}
+
 func limitUnsentBytes(fd uintptr) {}

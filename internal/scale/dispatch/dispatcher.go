@@ -22,6 +22,8 @@ import (
 // at once. Slots that become free in another way, for example in a new pod, are assigned by the goroutine runQueueLoop,
 // which runs only while requests are queued.
 type Dispatcher struct {
+	Memory MemoryAccounts
+
 	connections atomic.Uint64 // opened to the pods
 
 	registry *Registry
@@ -67,6 +69,7 @@ const (
 
 func newDispatcher(r *Registry, e *fleet.Entry) *Dispatcher {
 	d := &Dispatcher{registry: r, ref: e.Function().Ref, name: e.Function().Ref.String(), recheck: make(chan struct{}, 1)}
+	d.Memory = newMemoryAccounts(r.cfg.Memory)
 	d.counts.connections = map[*LongLivedConnection]struct{}{}
 	d.queues.init(&d.counts.running)
 	d.dependencies = dependencyTracker{ref: d.ref, fleet: r.cfg.Fleet, ignores: r.ignoresDependency}

@@ -17,6 +17,7 @@ import (
 
 	"github.com/weir-run/weir/internal/base/function"
 	"github.com/weir-run/weir/internal/scale/fleet"
+	"github.com/weir-run/weir/internal/scale/memory"
 )
 
 // Provider starts the pods of functions. Its errors wrap those of package function.
@@ -44,6 +45,8 @@ type Config struct {
 	// nil.
 	Trigger func(function.Ref)
 
+	// Memory is that of weir itself. Nil means no limit.
+	Memory *memory.Budget
 	// HoldRequests, HoldBytes and HoldTime limit, for each function, how many
 	// requests may wait for a pod, how many bytes of their bodies are buffered,
 	// and how long a request may wait.
@@ -96,6 +99,9 @@ func New(cfg Config, forget func(function.Ref)) (*Registry, error) {
 	}
 	if cfg.HoldRequests <= 0 {
 		cfg.HoldRequests = DefaultMaxWaitingRequests
+	}
+	if cfg.Memory == nil {
+		cfg.Memory = memory.New(memory.Config{})
 	}
 	if cfg.HoldBytes <= 0 {
 		cfg.HoldBytes = DefaultMaxBufferedBytes

@@ -14,8 +14,8 @@ type Backlog struct {
 	PerPod int
 }
 
-// HoldBeyond records that only n of the ready calls may start.
-func (b *Backlog) HoldBeyond(n int) { b.Held = max(0, b.Ready-max(0, n)) }
+// HoldBeyond records that at most n of the ready calls may start.
+func (b *Backlog) HoldBeyond(n int) { b.Held = max(b.Held, b.Ready-max(0, n)) }
 
 // CallLimit returns how many asynchronous calls the pod gets at once from all gateways, and whether its owner has chosen that number.
 func (p *Pod) CallLimit() (limit int, isSet bool) {

@@ -36,10 +36,11 @@ func (g *Gateway) HasAsyncQuota(e *fleet.Entry) bool { return g.dispatch.HasAsyn
 // setHasSlot is called with true when the call has got a slot, before it is sent, and with
 // false when it waits for one again, because the pod has rejected it.
 func (g *Gateway) Deliver(e *fleet.Entry, r *http.Request, limit int64, setHasSlot func(hasSlot bool)) queue.Response {
-	rec := &responseRecorder{limit: limit, header: http.Header{}, end: tail.Buffer{Size: contract.MaxFailureSize}}
+	rec := &responseRecorder{ctx: r.Context(), limit: limit, header: http.Header{}, end: tail.Buffer{Size: contract.MaxFailureSize}}
 	inv := g.newInvocation(rec, r, e, r.RequestURI)
 	inv.waiter.Kind, inv.waiter.OnPlaced = dispatch.KindAsyncCall, setHasSlot
-	inv.request.MaxBody = 0 // checked when the call was submitted
+	inv.request.MaxBody = 0        // checked when the call was submitted
+	inv.request.SmallWindow = true // the recorder may wait for memory
 	if at := r.Header.Get(contract.HeaderStartTime); at != "" {
 		inv.startTime = at
 	}
@@ -123,6 +124,7 @@ func mayHaveReachedHandler(err *proxy.AttemptError) bool {
 // responseRecorder is an http.ResponseWriter that records a response, with up to
 // limit bytes of the body.
 type responseRecorder struct {
+	ctx    context.Context
 	limit  int64
 	header http.Header
 
@@ -157,8 +159,28 @@ func (rec *responseRecorder) Write(p []byte) (int, error) {
 	rec.WriteHeader(http.StatusOK)
 	rec.size += int64(len(p))
 	_, _ = rec.end.Write(p)
-	if free := rec.limit - int64(len(rec.body)); free > 0 {
-		rec.body = append(rec.body, p[:min(int64(len(p)), free)]...)
+	kept := p[:min(int64(len(p)), max(0, rec.limit-int64(len(rec.body))))]
+	if err := rec.grow(int64(len(rec.body) + len(kept))); err != nil {
+		return 0, err
 	}
+	rec.body = append(rec.body, kept...)
 	return len(p), nil
+}
+
+// grow makes room for size bytes of the body, as soon as weir has the memory.
+func (rec *responseRecorder) grow(size int64) error {
+	if size <= int64(cap(rec.body)) {
+		return nil
+	}
+	most := rec.limit
+	size = min(most, max(size, 2*int64(cap(rec.body))))
+	if length, ok := http1.ParseLength(rec.sent.Get("Content-Length")); ok && length >= rec.size {
+		most = min(most, length)
+		size = most
+	}
+	if err := queue.ReserveResponse(rec.ctx, size, most); err != nil {
+		return err
+	}
+	rec.body = append(make([]byte, 0, size), rec.body...)
+	return nil
 }

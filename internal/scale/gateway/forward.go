@@ -5,7 +5,6 @@ import (
 	"errors"
 	"net/http"
 	"strconv"
-	"sync/atomic"
 	"time"
 
 	"github.com/weir-run/weir/internal/base/contract"
@@ -66,8 +65,7 @@ type invocation struct {
 	// retried: the request was sent again although a handler may have received it.
 	retried bool
 	waited  time.Duration
-	// reserved is the request's part of Gateway.bodyMemory.
-	reserved atomic.Int64
+	memory  connectionMemory
 
 	// The fields below are for Deliver.
 
@@ -109,6 +107,7 @@ func (g *Gateway) newInvocation(w http.ResponseWriter, r *http.Request, e *fleet
 	inv.startTime = strconv.FormatInt(inv.start.UnixNano(), 10)
 	inv.request.Reset(w, r)
 	inv.request.Path, inv.request.MaxBody = path, g.cfg.MaxBody
+	inv.request.Memory = &inv.memory
 	if spec := &e.Function().Spec; spec.ReuseAlways {
 		inv.request.Reuse = proxy.ReuseAlways
 	} else if spec.ReuseNever {
@@ -141,6 +140,11 @@ func (inv *invocation) serve() {
 		inv.fail(err)
 		return
 	}
+	if n := inv.r.ContentLength; n > proxy.DefaultMaxBuffered && inv.reserveTransfer(min(n, proxy.MaxTransferBufferSize)) != nil {
+		inv.dispatcher.Release(&inv.waiter, dispatch.ResultNotSent) // later, the upload would be cut
+		inv.fail(noMemoryError(inv.w, inv.r))
+		return
+	}
 	inv.forward()
 }
 
@@ -162,8 +166,8 @@ func (inv *invocation) FairQueueClient(key waitlist.FairQueueKey) waitlist.Clien
 // and a body that fits into memory is read before it gets a slot. So a slow client neither
 // occupies a slot nor scales the function up.
 func (inv *invocation) awaitEndpoint() error {
-	if inv.g.bodyMemory.full() && !inv.isAsync() {
-		return noMemoryError()
+	if err := inv.admitToMemory(); err != nil {
+		return err
 	}
 	if err := httpserver.AwaitBody(inv.w); err != nil {
 		return requestbody.ConvertReadError(inv.r, err)
@@ -393,7 +397,7 @@ func (inv *invocation) modifyResponse(status int, h http.Header) {
 // finish counts and logs the request, and releases its buffers.
 func (inv *invocation) finish() {
 	inv.request.Close()
-	inv.releaseMemory()
+	inv.memory.release()
 	duration := time.Since(inv.start)
 	status := inv.status
 	if status == 0 { // the ResponseWriter panicked before there was a response

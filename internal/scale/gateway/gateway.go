@@ -18,6 +18,7 @@ import (
 
 	"github.com/weir-run/weir/internal/base/function"
 	"github.com/weir-run/weir/internal/scale/dispatch"
+	"github.com/weir-run/weir/internal/scale/memory"
 )
 
 // Config configures a Gateway.
@@ -31,8 +32,6 @@ type Config struct {
 	CORSOrigins []string
 	// MaxBody limits a request body, in bytes. 0 is no limit.
 	MaxBody int64
-	// MemoryLimit is the memory limit of the process, in bytes, and limits the number of long bodies. 0 is no limit.
-	MemoryLimit int64
 	// SameVersionSince returns since when all instances of weir are known to have this one's version. Nil means a single instance.
 	SameVersionSince func() time.Time
 	// Tracer creates the spans of requests. If nil, there are none.
@@ -50,7 +49,7 @@ type Gateway struct {
 	metrics                    *metrics
 	errorLog, deliveryErrorLog errorLog
 	draining                   atomic.Bool
-	bodyMemory                 bodyMemoryBudget
+	lookups                    *memory.Account
 	// servicePorts is nil before NewServicePorts.
 	servicePorts *ServicePorts
 }
@@ -60,12 +59,13 @@ func New(cfg Config) (*Gateway, error) {
 	if cfg.Propagator == nil {
 		cfg.Propagator = propagation.TraceContext{}
 	}
-	g := &Gateway{cfg: cfg, bodyMemory: bodyMemoryBudget{limit: bodyMemoryLimit(cfg.MemoryLimit)}}
+	g := &Gateway{cfg: cfg}
 	var err error
 	g.dispatch, err = dispatch.New(cfg.Config, g.forget)
 	if err != nil {
 		return nil, err
 	}
+	g.lookups = g.dispatch.Memory().NewAccount(memory.Request)
 	g.metrics = newMetrics(g.dispatch.Metrics())
 	return g, nil
 }

@@ -1,50 +1,123 @@
 package gateway
 
 import (
+	"net/http"
 	"sync/atomic"
 
 	"github.com/weir-run/weir/internal/http/proxy"
+	"github.com/weir-run/weir/internal/scale/dispatch"
+	"github.com/weir-run/weir/internal/scale/memory"
 )
 
-// nonBodyMemoryReserve is the part of the memory limit that long bodies never get.
-const nonBodyMemoryReserve = 32 << 20
+// These estimates need not be exact: the memory.Budget measures what they miss.
+const (
+	// requestOverhead is for the stack and the state of a request, and fieldOverhead for each field of its header.
+	requestOverhead = 28 << 10
+	fieldOverhead   = 96
+	// unreadBodySize is how much of a body the kernel receives while nobody reads it.
+	unreadBodySize = 128 << 10
+)
 
-// bodyMemoryBudget counts the memory that long bodies may take in buffers. Measuring the memory would be too late for a burst.
-// The count is an upper bound, and the rest of weir uses the memory that the bodies do not need.
-type bodyMemoryBudget struct {
-	limit int64 // 0 means no limit
-	used  atomic.Int64
-}
-
-// bodyMemoryLimit returns bodyMemory.limit for the memory limit of the process.
-func bodyMemoryLimit(limit int64) int64 { return max(limit-nonBodyMemoryReserve, limit/2) }
-
-// full reports whether new requests are rejected. The last quarter is for running requests.
-func (t *bodyMemoryBudget) full() bool { return t.limit > 0 && t.used.Load() >= t.limit/4*3 }
-
-func noMemoryError() *ErrorResponse {
-	return newError(reasonOutOfResources, "weir has no memory left for further requests, because of long uploads and downloads; try again later, or raise its memory limit")
-}
-
-// reserveMemory is Request.OnTransfer. A request counts with the largest size that it has reported.
-func (inv *invocation) reserveMemory(size int64) error {
-	t := &inv.g.bodyMemory
-	if inv.isAsync() { // the bodies of a call are in memory, and have limits of their own
-		return nil
-	}
-	for held := inv.reserved.Load(); size > held; held = inv.reserved.Load() {
-		if inv.reserved.CompareAndSwap(held, size) && t.used.Add(size-held) > t.limit && t.limit > 0 {
-			if proxy.Idempotent(inv.r.Method) {
-				return noMemoryError()
-			}
-			return newError(reasonConnectionLost, "function %s may have handled the request, but weir has no memory left for its long body; raise weir's memory limit", inv.dispatcher.Name())
+// requestSize estimates the memory of a request whose body is not read yet.
+func requestSize(r *http.Request) memory.Size {
+	head := len(r.RequestURI)
+	for name, values := range r.Header {
+		for _, value := range values {
+			head += len(name) + len(value) + fieldOverhead/2
 		}
 	}
+	s := memory.Size{Heap: requestOverhead + 2*int64(head)} // the pod gets a copy
+	switch {
+	case r.ProtoMajor > 1:
+		s.Heap += min(max(0, r.ContentLength), 2*unreadBodySize)
+	case r.ContentLength < 0 || r.ContentLength > proxy.DefaultMaxBuffered:
+		s.Sockets = unreadBodySize
+	}
+	return s
+}
+
+// noMemoryError also closes the connection after the response, because that takes memory too.
+func noMemoryError(w http.ResponseWriter, r *http.Request) *ErrorResponse {
+	if r.ProtoMajor == 1 {
+		w.Header().Set("Connection", "close")
+	}
+	return errNoMemory
+}
+
+var errNoMemory = newError(reasonOutOfResources, "weir has no memory left for further requests; try again later, or raise its memory limit")
+
+// ReserveLookup reserves the memory for a request that reads up to size bytes from the store. If there is none, it responds with 503.
+func (g *Gateway) ReserveLookup(w http.ResponseWriter, r *http.Request, size int64) (_ *memory.Reservation, ok bool) {
+	reservation, s := &memory.Reservation{Account: g.lookups}, requestSize(r)
+	s.Heap += size
+	if !reservation.TryAdd(s) {
+		WriteError(w, noMemoryError(w, r))
+		return nil, false
+	}
+	return reservation, true
+}
+
+// connectionMemory is what a request or TCP connection holds. It implements proxy.Memory.
+type connectionMemory struct {
+	own, buffers memory.Reservation
+	// transfer is the largest size that the request has reserved for a long body.
+	transfer atomic.Int64
+}
+
+func (m *connectionMemory) admit(d *dispatch.Dispatcher, s memory.Size) (fits bool) {
+	m.own.Account, m.buffers.Account = d.Memory.Requests, d.Memory.Buffers
+	return m.own.TryAdd(s)
+}
+
+func (m *connectionMemory) ChangeBuffers(delta int64) (ok bool) {
+	return m.buffers.Account != nil && m.buffers.TryAdd(memory.Size{Heap: delta})
+}
+
+func (m *connectionMemory) ChangeSockets(delta int64) (ok bool) {
+	return m.own.TryGrow(memory.Size{Sockets: delta})
+}
+
+func (m *connectionMemory) release() {
+	m.own.Release()
+	m.buffers.Release()
+}
+
+// admitToMemory reserves the memory of a client's request. The queue does that for its calls, which get no larger buffers.
+func (inv *invocation) admitToMemory() error {
+	if inv.isAsync() {
+		return nil
+	}
+	s := requestSize(inv.r)
+	if n := inv.r.ContentLength; n >= 0 {
+		s.Heap += min(n, proxy.DefaultMaxBuffered)
+	} else if inv.r.ProtoMajor == 1 {
+		s.Heap += proxy.DefaultMaxBuffered
+	}
+	if !inv.memory.admit(inv.dispatcher, s) {
+		return noMemoryError(inv.w, inv.r)
+	}
+	inv.memory.transfer.Store(s.Sockets)
 	return nil
 }
 
-func (inv *invocation) releaseMemory() {
-	if held := inv.reserved.Load(); held > 0 {
-		inv.g.bodyMemory.used.Add(-held)
+// reserveTransfer is proxy.Request.OnTransfer.
+func (inv *invocation) reserveTransfer(size int64) error {
+	if inv.isAsync() {
+		return nil
 	}
+	m := &inv.memory
+	for held := m.transfer.Load(); size > held; held = m.transfer.Load() {
+		more := memory.Size{Sockets: size - held}
+		if inv.r.ProtoMajor > 1 { // its windows are on the heap
+			more = memory.Size{Heap: more.Sockets / 2, Sockets: more.Sockets / 2}
+		}
+		if !m.transfer.CompareAndSwap(held, size) || m.own.TryGrow(more) {
+			continue
+		}
+		if proxy.Idempotent(inv.r.Method) {
+			return errNoMemory
+		}
+		return newError(reasonConnectionLost, "function %s may have handled the request, but weir has no memory left for its long body; raise weir's memory limit", inv.dispatcher.Name())
+	}
+	return nil
 }

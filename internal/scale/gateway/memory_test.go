@@ -10,10 +10,11 @@ import (
 
 	"github.com/weir-run/weir/internal/base/function"
 	"github.com/weir-run/weir/internal/http/httpserver/httpservertest"
+	"github.com/weir-run/weir/internal/scale/memory"
 	"github.com/weir-run/weir/test/support/programtest"
 )
 
-// There is memory for eight long bodies, of which six close the gateway to new requests. Twelve begin at once.
+// There is memory for eight long bodies, which close the gateway to new requests. Twelve begin at once.
 func TestLongBodiesAreLimited(t *testing.T) {
 	t.Parallel()
 	const clients, fitting = 12, 8
@@ -44,7 +45,9 @@ func TestLongBodiesAreLimited(t *testing.T) {
 				_, _ = io.Copy(w, zeros{})
 			}))
 			defer pod.Close()
-			s := newServerFixture(t, func(cfg *Config) { cfg.MemoryLimit = 2 * fitting << 20 })
+			budget := memory.New(memory.Config{Measure: func() memory.Usage { return memory.Usage{Limit: 35 << 20, Free: 35 << 20, CountsSockets: true} }})
+			spare := budget.Spare()
+			s := newServerFixture(t, func(cfg *Config) { cfg.Memory = budget })
 			s.put("f", 1, function.Pod{Name: "f-0", UID: "f-0", Addr: pod.Listener.Addr().String(), Ready: true})
 			url := "http://" + s.addr + "/function/f"
 			status := func() (int, string) {
@@ -73,8 +76,11 @@ func TestLongBodiesAreLimited(t *testing.T) {
 			}
 			arrived.Wait()
 			programtest.Eventually(t, "only what fits runs, and new requests are rejected", func() bool {
-				if n := s.g.dispatch.RequestsInProgress(); n > fitting || n < fitting*3/4 {
+				if n := s.g.dispatch.RequestsInProgress(); n > fitting || n < fitting/2 {
 					return false
+				}
+				if path == "/upload" { // those that do not fit are rejected before they begin, which leaves room for a short request
+					return true
 				}
 				code, text := status()
 				return code == http.StatusServiceUnavailable && strings.Contains(text, "no memory left")
@@ -83,7 +89,7 @@ func TestLongBodiesAreLimited(t *testing.T) {
 			running.Wait()
 			programtest.Eventually(t, "all memory is free again", func() bool {
 				code, _ := status()
-				return code == http.StatusNotFound && s.g.bodyMemory.used.Load() == 0
+				return code == http.StatusNotFound && budget.Spare() == spare
 			})
 		})
 	}

@@ -13,6 +13,7 @@ import (
 	"github.com/weir-run/weir/internal/base/function"
 	"github.com/weir-run/weir/internal/http/proxy"
 	"github.com/weir-run/weir/internal/scale/dispatch"
+	"github.com/weir-run/weir/internal/scale/memory"
 )
 
 // tcpServer forwards connections of one port to the function without interpreting them. Each one
@@ -72,6 +73,12 @@ func (s *tcpServer) forward(client net.Conn) error {
 			d.CountFinished(false)
 		}
 	}()
+	var held connectionMemory
+	if !held.admit(d, memory.Size{Heap: requestOverhead}) {
+		s.g.RecordError(s.ref, errNoMemory)
+		return nil
+	}
+	defer held.release()
 	if err := d.Admit(&w, true); err != nil {
 		return err
 	}
@@ -89,7 +96,7 @@ func (s *tcpServer) forward(client net.Conn) error {
 	}
 	defer upstream.Close()
 	status = http.StatusSwitchingProtocols // as for upgraded connections
-	proxy.Tunnel(client, upstream, convertToLongLived(d, &w))
+	proxy.Tunnel(client, upstream, convertToLongLived(d, &w), &held)
 	d.Release(&w, dispatch.ResultHandled)
 	return nil
 }

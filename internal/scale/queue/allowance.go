@@ -57,18 +57,24 @@ func (f *functionQueue) allowance(now time.Time) allowance {
 	}
 	launched, waiting := int(f.launched.Load()), int(f.waiting.Load())
 	most, hold := f.mostAtOnce(now, e, launched, &a.backlog)
+	fetched := int(f.fetched.Load())
+	inMemory := fetched + f.memory.fits(fetched+launched)
+	if _, instances := f.q.instanceRank(); inMemory < a.backlog.Ready { // the others are taken to have as much room
+		a.backlog.HoldBeyond(inMemory * instances)
+	}
 	if a.hold != NoHold {
 		return a
 	}
 	a.calls = math.MaxInt
 	if !f.q.jobs.isBeingCancelled(f.lane) {
-		a.mostFetched = math.MaxInt
+		a.mostFetched = inMemory
 	}
 	spec := &e.Function().Spec
 	a.limit(most-launched, hold)
 	// The queue counts no slots, because its count would lag behind the dispatcher's. One call waits in the gateway, plus one
 	// for every two that run. More would fill few additional slots, and inflate the load that the autoscaler sees.
 	a.limit(1+(launched-waiting)/2-waiting+int(f.inTransit.Load()), HoldSlots)
+	a.limit(inMemory, HoldMemory)
 	a.room = a.calls
 	if spec.AsyncRate.IsSet() {
 		due, soon, again := f.starts.available(now, spec.AsyncRate.PerSecond)

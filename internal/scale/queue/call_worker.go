@@ -5,6 +5,7 @@ import (
 
 	"github.com/weir-run/weir/internal/base/wait"
 	"github.com/weir-run/weir/internal/scale/fleet"
+	"github.com/weir-run/weir/internal/scale/memory"
 )
 
 // callStarter gives the calls of a function to the gateway.
@@ -26,7 +27,11 @@ func (s *callStarter) start(now time.Time) (fetch int, again time.Time) {
 	w.throughput.decay(now)
 	f.inTransit.Store(int64(w.callsReadingRecords()))
 	sampleAt := s.sampler.sampleIfDue(f, e, now)
+	f.fetched.Store(int64(len(w.prefetched)))
 	a := f.allowance(now)
+	if a.hold == HoldMemory {
+		a.again = wait.Earlier(a.again, w.awaitMemory(now))
+	}
 	if a.hold == HoldTimeouts && a.calls < 0 { // or they would take the slots of the calls that time out
 		s.withdrawWaiting()
 	}
@@ -73,7 +78,8 @@ func (s *callStarter) launchPrefetched(e *fleet.Entry, most int, now time.Time) 
 func (j *job) runCall(e *fleet.Entry) jobDecision {
 	r := j.deliver(e)
 	j.stopCountingAsWaiting()
-	if j.began && j.queue.waiting.Load() > 0 && j.tryStopSavingRunningState() {
+	isSmall := r.response == nil || len(r.response.Body) <= memory.MaxSmallWrite
+	if j.began && isSmall && j.queue.waiting.Load() > 0 && j.tryStopSavingRunningState() {
 		j.outcome = &r
 	}
 	return r

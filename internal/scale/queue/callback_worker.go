@@ -9,9 +9,9 @@ const (
 	// maxWaitingPerReceiver is how many more are fetched for a busy receiver, so that the next one starts when
 	// another has ended.
 	maxWaitingPerReceiver = 8
-	// maxCallbackBytes limits the memory for callbacks, not counting the last callbackFetchSize.
-	maxCallbackBytes  = 64 << 20
-	callbackFetchSize = 16
+	// One receiver may have 1/receiverMemoryDivisor of the memory for callbacks.
+	receiverMemoryDivisor = 4
+	callbackFetchSize     = 16
 	// Further callbacks to a busy receiver are delayed by minReceiverDelay to maxReceiverDelay.
 	minReceiverDelay = 100 * time.Millisecond
 	maxReceiverDelay = 5 * time.Minute
@@ -47,7 +47,10 @@ type callbackStarter struct {
 func (s *callbackStarter) start(now time.Time) (fetch int, again time.Time) {
 	w := s.w
 	running, longest, waiting := map[string]int{}, map[string]time.Duration{}, map[string]int{}
+	account := w.queue.memory.jobs
+	bytes, mostBytes := map[string]int64{}, max(0, account.Used()+account.Room())/receiverMemoryDivisor
 	for j := range w.launched {
+		bytes[j.receiver.key] += int64(len(j.m.Body))
 		running[j.receiver.key]++
 		longest[j.receiver.key] = max(longest[j.receiver.key], now.Sub(j.launched))
 	}
@@ -59,11 +62,13 @@ func (s *callbackStarter) start(now time.Time) (fetch int, again time.Time) {
 	kept := w.prefetched[:0]
 	for _, j := range w.prefetched {
 		key := j.receiver.key
+		fits := bytes[key] <= mostBytes
+		bytes[key] += int64(len(j.m.Body))
 		switch {
-		case running[key] < maxCallbacksPerReceiver && len(w.launched) < maxConcurrentCallbacks && w.queue.settling.Load() < maxPendingOutcomes:
+		case fits && running[key] < maxCallbacksPerReceiver && len(w.launched) < maxConcurrentCallbacks && w.queue.settling.Load() < maxPendingOutcomes:
 			running[key]++
 			w.launchJob(j, j.sendCallback)
-		case waiting[key] < maxWaitingPerReceiver:
+		case fits && waiting[key] < maxWaitingPerReceiver:
 			waiting[key]++
 			kept = append(kept, j)
 			continue
@@ -75,7 +80,7 @@ func (s *callbackStarter) start(now time.Time) (fetch int, again time.Time) {
 	}
 	clear(w.prefetched[len(kept):])
 	w.prefetched = kept
-	return s.fetchCount(), time.Time{}
+	return s.fetchCount(now)
 }
 
 // suspend lets the callbacks that are being sent finish.
@@ -93,15 +98,15 @@ func (s *callbackStarter) loadOf(key string) *receiverLoad {
 	return s.loads[key]
 }
 
-// fetchCount returns how many callbacks may be fetched.
-func (s *callbackStarter) fetchCount() int {
+// fetchCount returns how many callbacks may be fetched, and when to ask again.
+func (s *callbackStarter) fetchCount(now time.Time) (n int, again time.Time) {
 	w := s.w
-	bytes := w.prefetchedBytes
-	for j := range w.launched {
-		bytes += len(j.m.Body)
+	switch fits := w.queue.memory.fits(0); {
+	case w.queue.settling.Load() >= maxPendingOutcomes:
+		return 0, time.Time{}
+	case fits == 0:
+		return 0, w.awaitMemory(now)
+	default:
+		return min(fits, maxConcurrentCallbacks-len(w.launched), callbackFetchSize), time.Time{}
 	}
-	if bytes >= maxCallbackBytes || w.queue.settling.Load() >= maxPendingOutcomes {
-		return 0
-	}
-	return min(maxConcurrentCallbacks-len(w.launched), callbackFetchSize)
 }

@@ -15,6 +15,7 @@ import (
 
 	"github.com/weir-run/weir/internal/base/function"
 	"github.com/weir-run/weir/internal/scale/fleet"
+	"github.com/weir-run/weir/internal/scale/memory"
 	"github.com/weir-run/weir/internal/scale/queue/concurrency"
 )
 
@@ -23,6 +24,8 @@ type Config struct {
 	Store Store
 	Fleet *fleet.Fleet
 	Log   *slog.Logger
+	// Memory is that of weir itself. Nil means no limit.
+	Memory *memory.Budget
 	// Share returns the rank of this instance among those with the same store, from 0, and their
 	// number. If it is nil, there is only this one.
 	Share func() (rank, instances int)
@@ -112,6 +115,9 @@ type Queue struct {
 func New(cfg Config) (*Queue, error) {
 	if cfg.Store == nil || cfg.Fleet == nil || cfg.Log == nil {
 		return nil, errors.New("queue: Store, Fleet and Log must be given")
+	}
+	if cfg.Memory == nil {
+		cfg.Memory = memory.New(memory.Config{})
 	}
 	if cfg.Share == nil {
 		cfg.Share = func() (int, int) { return 0, 1 }

@@ -64,7 +64,9 @@ func (f *functionQueue) sweepExpiredBatch() (expired bool) {
 	q, lane := f.q, f.lane
 	ctx, cancel := context.WithTimeout(q.runCtx, storeTimeout)
 	defer cancel()
-	got, err := q.cfg.Store.Fetch(ctx, lane, sweepBatchSize, 0)
+	reserved, fetch := f.reserveFetch(sweepBatchSize)
+	defer reserved.Release()
+	got, err := fetch(ctx, 0)
 	if err != nil {
 		q.cfg.Log.Warn("expired asynchronous calls cannot be fetched from the store, and stay queued until they can", "lane", string(lane), "error", err)
 	}

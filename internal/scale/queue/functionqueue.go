@@ -25,6 +25,7 @@ type functionQueue struct {
 	starts startRate
 	// concurrency limits the calls of a function without weir/async-concurrency.
 	concurrency concurrency.Controller
+	memory      *laneMemory
 	// newItems is signaled when the store may have more items, and changed for any other reason to wake the worker.
 	newItems, changed chan struct{}
 
@@ -70,6 +71,7 @@ func (q *Queue) queueOf(lane Lane) *functionQueue {
 	if f == nil {
 		f = &functionQueue{q: q, lane: lane, newItems: make(chan struct{}, 1), changed: make(chan struct{}, 1)}
 		f.ref, _ = RefOf(lane)
+		f.memory = newLaneMemory(q.cfg.Memory, lane)
 		f.pacer = &retryPacer{log: q.cfg.Log.With("function", f.ref.String())}
 		f.ranAt.raise(time.Now().UnixMilli())
 		q.queues[lane] = f
@@ -117,6 +119,7 @@ func (f *functionQueue) observe(b Backlog) {
 	if b.Items == 0 {
 		f.pacer.forgetHeld()
 		f.concurrency.EndBatch()
+		f.memory.endBatch()
 		f.removeIfUnused()
 		return
 	}

@@ -22,12 +22,13 @@ const (
 	HoldConcurrency Hold = "concurrency" // weir/async-concurrency
 	HoldProcessors  Hold = "processors"  // the running calls keep the processors busy
 	HoldTimeouts    Hold = "timeouts"    // more calls at once have timed out
+	HoldMemory      Hold = "memory"      // that of weir itself
 	HoldRate        Hold = "rate"        // weir/async-rate, which another instance may be enforcing
 	HoldSlots       Hold = "slots"       // enough calls wait in the gateway, or the slots belong to other instances
 )
 
 // explain returns a text that can follow "held back". HoldNoFunction has a StoreNotice instead.
-func (h Hold) explain(fn *function.Function) string {
+func (h Hold) explain(fn *function.Function, memoryRemedy string) string {
 	name := contract.SettingName
 	switch h {
 	case HoldNotRunning:
@@ -49,6 +50,8 @@ func (h Hold) explain(fn *function.Function) string {
 		return "because the running calls keep the processors busy; to choose their number, set " + name("weir/async-concurrency")
 	case HoldTimeouts:
 		return "because more calls at once have timed out; set " + name("max_inflight") + " to what a replica can do at once, or choose their number with " + name("weir/async-concurrency")
+	case HoldMemory:
+		return "because weir's own memory has no room for more calls at once; " + memoryRemedy
 	case HoldRate:
 		return "to " + fn.Spec.AsyncRate.Text + " by " + name("weir/async-rate")
 	case HoldSlots:

@@ -30,6 +30,7 @@ type job struct {
 	m           *Message
 	deliveredAt time.Time
 	receiver    *callbackReceiver // of a callback
+	memory      jobMemory
 	// waited is true if the call could not start immediately. It is set before it starts.
 	waited bool
 	// launched is when the gateway got the call, or the callback was sent.
@@ -265,7 +266,7 @@ func (j *job) deliver(e *fleet.Entry) jobDecision {
 	if cancelled {
 		return j.cancelledDecision()
 	}
-	req, err := j.request(ctx, &rec)
+	req, err := j.request(context.WithValue(ctx, jobMemoryKey{}, &j.memory), &rec)
 	if err != nil {
 		return j.undecodableDecision(err)
 	}
@@ -284,6 +285,12 @@ func (j *job) deliver(e *fleet.Entry) jobDecision {
 	j.mu.Unlock()
 	if (withdrawn || a.Requeue) && !cancelled && !a.Began {
 		return jobDecision{action: actionRequeue}
+	}
+	if wasCut := a.Reason != "" || a.timedOut(); !wasCut {
+		j.memory.responded(int64(cap(a.Body)))
+	} else if j.memory.hasWaited && !cancelled {
+		j.q.cfg.Log.Warn("a response has broken off after it had waited for weir's own memory, so its call runs again without using an attempt", "call_id", loggedCallID(rec.CallID))
+		return jobDecision{action: actionRetryLater, rec: &rec, delay: loadRetryWait}
 	}
 	name := j.q.metrics.ensureSeries(j.m.Function)
 	j.q.metrics.deliveries.WithLabelValues(name).Inc()
@@ -311,7 +318,7 @@ func (j *job) deliver(e *fleet.Entry) jobDecision {
 func (j *job) adjustConcurrency(e *fleet.Entry, a *Response) (timedOutInCrowd bool) {
 	switch {
 	case j.attempt == nil:
-	case a.Status/100 == 2:
+	case a.Reason == "" && a.Status < http.StatusInternalServerError && a.Status != http.StatusTooManyRequests: // also a 404 is work done
 		j.queue.concurrency.Succeeded(j.attempt)
 	case a.timedOut() && e.Function().Spec.AsyncConcurrency == 0:
 		return j.queue.concurrency.TimedOut(j.attempt)
@@ -460,6 +467,7 @@ func (f *functionQueue) newJob(d Delivery) (j *job, unreadable error) {
 	if !q.jobs.add(j) {
 		return nil, nil
 	}
+	j.memory.reserve(f.memory, len(it.Data), j.m.Callback != "")
 	return j, unreadable
 }
 
@@ -474,6 +482,7 @@ func (m *Message) lane() Lane {
 // release ends the work of this instance on the call.
 func (j *job) release() {
 	j.q.jobs.remove(j)
+	j.memory.release()
 	select {
 	case <-j.done:
 	default:

@@ -40,9 +40,21 @@ func (j *job) storeOutcome(r jobDecision) (later time.Time) {
 		}
 		return j.retryLater(r.rec, r.delay)
 	case actionComplete, actionDeadLetter:
+		_ = j.memory.forResult.WaitToWrite(j.q.runCtx, int64(j.sizeToStore(r))) // at a stop, the write is tried anyway
 		return j.complete(r)
 	}
 	return time.Time{}
+}
+
+// sizeToStore returns the size of the bodies that complete writes.
+func (j *job) sizeToStore(r jobDecision) (size int) {
+	if r.response != nil {
+		size = len(r.response.Body)
+	}
+	if r.action == actionDeadLetter {
+		size += len(j.m.Body)
+	}
+	return size
 }
 
 // retryLater stores the record of a call that has not ended, and hands the call back.

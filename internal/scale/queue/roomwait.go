@@ -3,7 +3,6 @@ package queue
 import (
 	"context"
 	"sync"
-	"sync/atomic"
 	"time"
 
 	"github.com/weir-run/weir/internal/base/wait"
@@ -13,9 +12,6 @@ const (
 	// maxRoomWait is how long a call waits for room before it is rejected. The wait slows a handler that queues the next
 	// stage, where an error would make it repeat its work.
 	maxRoomWait = 5 * time.Second
-	// maxWaitingBytes limits the memory of new calls that wait. Each counts at least minWaitingBytes.
-	maxWaitingBytes = 64 << 20
-	minWaitingBytes = 64 << 10
 	// stoppedLaneInterval is how often a callback looks for room in a lane that is not moving.
 	stoppedLaneInterval = 250 * time.Millisecond
 )
@@ -24,7 +20,6 @@ const (
 type roomWaiters struct {
 	keeper *roomKeeper
 	turns  turns[roomLine]
-	bytes  atomic.Int64
 }
 
 type roomLine struct {
@@ -38,13 +33,6 @@ func (w *roomWaiters) take(ctx context.Context, lane Lane, size int, s share) (d
 	if !w.turns.isTaken(line) {
 		if done, ok := w.keeper.take(lane, size, s); ok || s == wholeShare {
 			return done, ok
-		}
-	}
-	if s == newCallShare {
-		weight := int64(max(size, minWaitingBytes))
-		defer w.bytes.Add(-weight)
-		if w.bytes.Add(weight) > maxWaitingBytes {
-			return nil, false
 		}
 	}
 	ctx, cancel := beginRoomWait(ctx)

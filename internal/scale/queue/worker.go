@@ -4,6 +4,8 @@ import (
 	"container/heap"
 	"context"
 	"time"
+
+	"github.com/weir-run/weir/internal/scale/memory"
 )
 
 const (
@@ -63,9 +65,10 @@ type worker struct {
 }
 
 type fetchResult struct {
-	got  []Delivery
-	err  error
-	took time.Duration
+	got    []Delivery
+	err    error
+	took   time.Duration
+	memory *memory.Reservation
 }
 
 func newWorker(f *functionQueue) *worker {
@@ -233,23 +236,34 @@ func (w *worker) onOutcomeStored(later time.Time) {
 	}
 }
 
+// awaitMemory is called while no further item fits into memory. It returns when to look again, or zero.
+func (w *worker) awaitMemory(now time.Time) (again time.Time) {
+	if !w.mayHaveMore || w.fetching {
+		return time.Time{}
+	}
+	w.queue.memory.countHold()
+	return now.Add(memoryPollInterval)
+}
+
 // fetchMoreItems gets up to n more items from the store.
 func (w *worker) fetchMoreItems(n int, now time.Time) {
 	if n <= 0 || !w.mayHaveMore || w.fetching || w.fetchAfter.After(now) {
 		return
 	}
 	w.fetching = true
+	reserved, fetch := w.queue.reserveFetch(n)
 	w.q.goroutines.Go(func() {
 		ctx, cancel := context.WithTimeout(w.q.runCtx, fetchLongPollTimeout+storeTimeout)
 		defer cancel()
 		start := time.Now()
-		got, err := w.q.cfg.Store.Fetch(ctx, w.queue.lane, n, fetchLongPollTimeout)
-		w.fetched <- fetchResult{got, err, time.Since(start)}
+		got, err := fetch(ctx, fetchLongPollTimeout)
+		w.fetched <- fetchResult{got, err, time.Since(start), reserved}
 	})
 }
 
 // onItemsFetched is called with the response of the store.
 func (w *worker) onItemsFetched(f fetchResult) {
+	defer f.memory.Release()
 	w.fetching = false
 	if f.err != nil {
 		w.fetchAfter = time.Now().Add(fetchRetryWait)

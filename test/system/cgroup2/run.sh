@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Runs the tests of the guards, PID 1, sleep, hibernation, many apps and the sidecar on cgroup v2: on this machine if they
+# Runs the tests of the guards, weir's own memory, PID 1, sleep, hibernation, many apps and the sidecar on cgroup v2: on this machine if they
 # can create cgroups of that version here, and otherwise in the guest of test/system/guest. A skipped test is a failure.
 # Arguments are flags of go test, such as -run NAME.
 set -euo pipefail
@@ -37,6 +37,7 @@ failed=0
 (run test/fwatchdog/{resources,resting,pause,init,sleep,observe_linux}_test.go | show 1) & # without (), wait may miss a failure
 run test/fwatchdog/{cgroup2,downloads,oom,buffered}_test.go | show 2 || failed=1
 run internal/host/resource/{cgroup,cpu}_test.go | show 2 || failed=1
+run test/memory/memory_test.go | show 2 || failed=1
 run bench/cgroup/cgroup_test.go | show 2 || failed=1
 MANY_APPS=1 GUEST_ENV="MANY_APPS ${GUEST_ENV:-}" run bench/many_test.go | show 2 || failed=1
 run test/fwatchdog/hibernate*_test.go | show 2 || failed=1

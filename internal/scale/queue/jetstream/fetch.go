@@ -36,6 +36,13 @@ const (
 
 // Fetch implements queue.Store.
 func (s *Store) Fetch(ctx context.Context, lane queue.Lane, n int, timeout time.Duration) ([]queue.Delivery, error) {
+	return s.FetchWithin(ctx, lane, n, maxPullBytes, timeout)
+}
+
+var _ queue.SizedFetcher = (*Store)(nil)
+
+// FetchWithin implements queue.SizedFetcher.
+func (s *Store) FetchWithin(ctx context.Context, lane queue.Lane, n, maxBytes int, timeout time.Duration) ([]queue.Delivery, error) {
 	if err := checkLane(lane); err != nil {
 		return nil, err
 	}
@@ -43,7 +50,7 @@ func (s *Store) Fetch(ctx context.Context, lane queue.Lane, n int, timeout time.
 		return nil, nil
 	}
 	deadline := time.Now().Add(timeout)
-	bytes := s.pullByteLimit()
+	bytes := min(maxBytes, s.pullByteLimit())
 	for recreated := false; ; {
 		start := time.Now()
 		items, status, err := s.pull(ctx, lane, newPullRequest(n, bytes, min(deadline.Sub(start), maxPullWait)))

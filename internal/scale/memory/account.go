@@ -1,0 +1,169 @@
+package memory
+
+import (
+	"context"
+	"sync/atomic"
+	"time"
+
+	"github.com/weir-run/weir/internal/base/wait"
+)
+
+const (
+	// The first in a line looks for room at growing intervals. That spares each release a notification.
+	minPollInterval, maxPollInterval = time.Millisecond, 50 * time.Millisecond
+	// socketWeight makes an account with long bodies stop earlier, because its running requests will need more of them.
+	socketWeight = 3
+	// Caches can grow into the free memory. Requests, and the first call of each function, then get 1/overdraftDivisor of the limit.
+	overdraftDivisor = 32
+)
+
+// Account is what one function holds of one Kind.
+type Account struct {
+	budget        *Budget
+	kind          Kind
+	heap, sockets atomic.Int64
+	// turn has an element while the first of the waiters looks for room.
+	turn    chan struct{}
+	waiters atomic.Int64
+}
+
+// NewAccount returns an empty account. It needs no cleanup.
+func (b *Budget) NewAccount(k Kind) *Account {
+	return &Account{budget: b, kind: k, turn: make(chan struct{}, 1)}
+}
+
+// Used returns the bytes of the account's reservations.
+func (a *Account) Used() int64 { return a.heap.Load() + a.sockets.Load() }
+
+// HasWaiters reports whether a reservation waits for room.
+func (a *Account) HasWaiters() bool { return a.waiters.Load() > 0 }
+
+// Room returns how many more bytes the account may hold. It is negative if it holds too many.
+func (a *Account) Room() int64 {
+	used := a.Used()
+	if a.kind == Request {
+		used = a.heap.Load() + socketWeight*a.sockets.Load()
+	}
+	return a.roomBeside(used)
+}
+
+func (a *Account) roomBeside(used int64) int64 {
+	b, r := a.budget, &rules[a.kind]
+	m := b.measured.Load()
+	free := min(float64(m.size-b.reserved(m)), r.share*float64(m.size+m.Sockets)-float64(b.byKind[a.kind].Load()))
+	if a.kind == Request {
+		free = max(free, float64(m.Limit/overdraftDivisor-b.byKind[Request].Load()))
+	}
+	return min(int64((r.factor*free-float64(used))/(r.factor+1)), r.mostBytes-used)
+}
+
+// Fits returns how many more reservations of this many bytes there is room for. So that accepted work always goes on, an empty
+// account gets one of any size, unless the budget is overdrawn and others of its kind are under way.
+func (a *Account) Fits(bytes int64) int {
+	if n := a.Room() / max(1, bytes); n > 0 {
+		return int(min(n, 1<<30))
+	}
+	if a.Used() > 0 {
+		return 0
+	}
+	b := a.budget
+	if m := b.measured.Load(); b.reserved(m) < m.size+m.Limit/overdraftDivisor || b.byKind[a.kind].Load() == 0 {
+		return 1
+	}
+	return 0
+}
+
+// CountHold reports that work of this many bytes has found no room, unless more memory would not help it.
+func (a *Account) CountHold(bytes int64) {
+	if r := &rules[a.kind]; r.work != "" && a.Used()+bytes <= r.mostBytes {
+		a.budget.holds[a.kind].Add(1)
+	}
+}
+
+// Reservation is the memory that one request or call holds. It is safe for concurrent use. Without an Account, it can only be released.
+type Reservation struct {
+	Account       *Account
+	heap, sockets atomic.Int64
+}
+
+// Add adds memory that is in use already, or gives some back if s is negative.
+func (r *Reservation) Add(s Size) {
+	s = r.Account.budget.charged(s)
+	r.heap.Add(s.Heap)
+	r.sockets.Add(s.Sockets)
+	r.Account.add(s)
+}
+
+func (a *Account) add(s Size) {
+	b := a.budget
+	a.heap.Add(s.Heap)
+	b.heap.Add(s.Heap)
+	b.byKind[a.kind].Add(s.Heap + s.Sockets)
+	if s.Sockets != 0 {
+		a.sockets.Add(s.Sockets)
+		b.sockets.Add(s.Sockets)
+	}
+}
+
+// TryAdd adds s if there is room for it.
+func (r *Reservation) TryAdd(s Size) (added bool) { return r.addWithin(s, r.Account.Room()) }
+
+// TryGrow is TryAdd for a request that has begun. It also gets a part of the room that new ones must leave.
+func (r *Reservation) TryGrow(s Size) (added bool) {
+	return r.addWithin(s, r.Account.roomBeside(r.Account.Used()/2))
+}
+
+func (r *Reservation) addWithin(s Size, room int64) (added bool) {
+	if bytes := r.Account.budget.Bytes(s); bytes > max(0, room) {
+		r.Account.CountHold(bytes)
+		return false
+	}
+	r.Add(s)
+	return true
+}
+
+// Wait adds bytes of the heap as soon as they fit, in the order of the calls. It fails only if ctx ends during a wait.
+func (r *Reservation) Wait(ctx context.Context, bytes int64) error {
+	a := r.Account
+	if !a.MustWait(bytes) {
+		r.Add(Size{Heap: bytes})
+		return nil
+	}
+	return a.inTurn(ctx, func() error { return r.pollForRoom(ctx, bytes) })
+}
+
+func (r *Reservation) pollForRoom(ctx context.Context, bytes int64) error {
+	for pause := minPollInterval; r.Account.Fits(bytes) == 0; pause = min(2*pause, maxPollInterval) {
+		r.Account.CountHold(bytes)
+		if err := wait.Sleep(ctx, pause); err != nil {
+			return err
+		}
+	}
+	r.Add(Size{Heap: bytes})
+	return nil
+}
+
+// inTurn calls do after those of the account's earlier waiters.
+func (a *Account) inTurn(ctx context.Context, do func() error) error {
+	a.waiters.Add(1)
+	defer a.waiters.Add(-1)
+	select {
+	case a.turn <- struct{}{}:
+		defer func() { <-a.turn }()
+		return do()
+	case <-ctx.Done():
+		return ctx.Err()
+	}
+}
+
+// MustWait reports whether Reservation.Wait would wait.
+func (a *Account) MustWait(bytes int64) bool { return a.HasWaiters() || a.Fits(bytes) == 0 }
+
+// Release gives all back, and returns how much that was. It may be called again.
+func (r *Reservation) Release() Size {
+	s := Size{r.heap.Swap(0), r.sockets.Swap(0)}
+	if s != (Size{}) {
+		r.Account.add(Size{-s.Heap, -s.Sockets})
+	}
+	return s
+}

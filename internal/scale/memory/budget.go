@@ -1,0 +1,123 @@
+// Package memory divides weir's own memory among the requests and calls, so that no load gets weir killed.
+//
+// Measuring alone would be too late for a burst, and counting alone would miss the store and the caches. So all that grows with
+// the load reserves an estimate from one Budget, whose size is what the limit leaves after all that was measured but not reserved.
+//
+// An Account may hold a multiple of what is still free, as a port of a switch with shared buffers may. One function can thus
+// use most of the memory, but always leaves some for the next, and the later steps of a call never wait for the earlier ones.
+package memory
+
+import (
+	"log/slog"
+	"sync/atomic"
+	"time"
+
+	"golang.org/x/time/rate"
+)
+
+// Kind is a use of memory.
+type Kind int
+
+// The kinds.
+const (
+	Request      Kind = iota // a running or waiting request, stream or TCP connection
+	Buffer                   // a larger buffer, without which a request is only slower
+	NewCall                  // the body of a call that is not stored yet
+	NewCallCopy              // its copies on the way to the store
+	Call                     // a call that was fetched from the store
+	Response                 // the part of its response that has arrived
+	LastResponse             // all the rest of a response for which there was no more room, so that some can finish
+	ResultCopy               // the copies of a result on the way to the store
+	Callback                 // a callback that was fetched from the store
+	pacedWrite               // has no accounts, only holds
+	kinds
+)
+
+// unlimited is more than any memory, and leaves room for arithmetic.
+const unlimited = 1 << 50
+
+type rule struct {
+	// An account may hold factor times the free memory, and at most mostBytes, which also applies without a limit.
+	factor    float64
+	mostBytes int64
+	// share is how much of the budget all accounts may hold together.
+	share float64
+	// work is the label of weir_memory_holds_total. It is empty if a lack of room is not worth reporting.
+	work string
+}
+
+var rules = [kinds]rule{
+	Request:      {12, unlimited, 1, "request"},
+	Buffer:       {1, unlimited, 0.5, ""},
+	NewCall:      {1, 128 << 20, 0.75, "submission"},
+	NewCallCopy:  {0.5, unlimited, 0.25, ""},
+	Call:         {4, unlimited, 0.75, "call"},
+	Response:     {1, unlimited, 1, ""},
+	LastResponse: {1, unlimited, 1, "response"},
+	ResultCopy:   {0.5, unlimited, 0.25, ""},
+	Callback:     {1, 64 << 20, 1, "callback"},
+	pacedWrite:   {work: "write"},
+}
+
+// Config configures a Budget. The zero value means that no limit is known.
+type Config struct {
+	// Measure is called by New and Run.
+	Measure func() Usage
+	// CachesWrites is true if the store is embedded.
+	CachesWrites bool
+	// Remedy says how the owner gives weir more memory.
+	Remedy string
+	Log    *slog.Logger
+}
+
+// Budget is the memory for all that grows with the load. It is safe for concurrent use.
+type Budget struct {
+	cfg Config
+	// heap and sockets are the sums of all reservations.
+	heap, sockets atomic.Int64
+	byKind        [kinds]atomic.Int64
+	measured      atomic.Pointer[measurement]
+
+	writes *rate.Limiter
+
+	holds  [kinds]atomic.Int64
+	heldAt atomic.Pointer[time.Time] // when Run last found new holds
+}
+
+// New returns a Budget. Its size follows the measurements while Run runs.
+func New(cfg Config) *Budget {
+	b := &Budget{cfg: cfg, writes: rate.NewLimiter(0, maxPacedWrite)}
+	b.measured.Store(&measurement{size: unlimited, room: unlimited})
+	if cfg.Measure != nil {
+		b.resize(cfg.Measure(), 0)
+	}
+	return b
+}
+
+// reserved leaves out the part of the sockets' reservations that the measurement includes.
+func (b *Budget) reserved(m *measurement) int64 {
+	return b.heap.Load() + max(0, b.sockets.Load()-m.Sockets)
+}
+
+// Spare returns how much memory is left for what makes no reservation, such as idle connections. It may be negative.
+func (b *Budget) Spare() int64 {
+	m := b.measured.Load()
+	return m.room - b.reserved(m)
+}
+
+// Limit returns the memory limit, or 0 if it is unknown.
+func (b *Budget) Limit() int64 { return b.measured.Load().Limit }
+
+// Size is an amount of memory in bytes. Sockets is what the kernel's buffers may take.
+type Size struct{ Heap, Sockets int64 }
+
+// charged returns the part of s that counts for the limit.
+func (b *Budget) charged(s Size) Size {
+	if s.Sockets != 0 && !b.measured.Load().CountsSockets {
+		s.Sockets = 0
+	}
+	return s
+}
+
+// Bytes returns how much of the budget s takes.
+func (b *Budget) Bytes(s Size) int64 { return s.Heap + b.charged(s).Sockets }

@@ -1,0 +1,134 @@
+package memory
+
+import (
+	"context"
+	"runtime"
+	"runtime/debug"
+	"runtime/metrics"
+	"time"
+
+	"github.com/weir-run/weir/internal/base/wait"
+	"github.com/weir-run/weir/internal/host/resource"
+)
+
+const (
+	// The program's code, the page cache, and what the kernel takes between two measurements need baseMargin and 1/marginDivisor of the limit.
+	baseMargin    = 12 << 20
+	marginDivisor = 32
+	// Garbage gets 1/garbageDivisor of the rest, and at least minGarbage. With less, the collector would run all the time.
+	garbageDivisor = 8
+	minGarbage     = 16 << 20
+	// The budget is at least 1/minSizeDivisor of the limit, so that work goes on beside a large store, or functions that fill a shared cgroup.
+	minSizeDivisor = 16
+	// Measurements are busyInterval apart while 1/busyDivisor of the budget is in use, and otherwise idleInterval.
+	busyInterval, idleInterval = 25 * time.Millisecond, time.Second
+	busyDivisor                = 8
+	// maxLiveAge is how long work is held back without a collection, which may find that the memory is free again.
+	maxLiveAge = 2 * time.Second
+)
+
+// Usage is what the operating system says of this process.
+type Usage = resource.OwnMemory
+
+type measurement struct {
+	Usage
+	// forRuntime is what Go's runtime may take. room is the part of it for reservations, and size the same with a minimum.
+	forRuntime, room, size int64
+}
+
+// resize applies a measurement. unreserved is the runtime's live memory beyond the reservations.
+func (b *Budget) resize(u Usage, unreserved int64) *measurement {
+	m := &measurement{u, unlimited, unlimited, unlimited}
+	if u.Limit > 0 {
+		m.forRuntime = min(u.Limit, u.Resident+u.Free) - baseMargin - u.Limit/marginDivisor
+		m.room = m.forRuntime - max(minGarbage, m.forRuntime/garbageDivisor) - unreserved
+		m.size = max(m.room, u.Limit/minSizeDivisor-min(u.Sockets, b.sockets.Load()))
+	}
+	b.measured.Store(m)
+	return m
+}
+
+// Run measures until ctx ends. It also keeps garbage within the limit, unless GOMEMLIMIT is lower.
+func (b *Budget) Run(ctx context.Context) error {
+	if b.Limit() == 0 {
+		return nil
+	}
+	usersLimit := debug.SetMemoryLimit(-1)
+	defer debug.SetMemoryLimit(usersLimit)
+	heap, report := newHeapWatcher(b), reporter{budget: b}
+	m, measuredAt, runtimeLimit := b.measured.Load(), time.Now(), usersLimit
+	for wait.Sleep(ctx, busyInterval) == nil {
+		isBusy := func() bool { return heap.unreserved+b.reserved(m) > m.size/busyDivisor }
+		pause := idleInterval
+		if b.reserved(m) > m.size/busyDivisor {
+			pause = 0
+		}
+		heap.await(ctx, pause)
+		u, now := m.Usage, time.Now()
+		if isBusy() || now.Sub(measuredAt) >= idleInterval {
+			u, measuredAt = b.cfg.Measure(), now
+		}
+		m = b.resize(u, heap.unreserved)
+		// If other processes have taken the memory, collecting all the time would not bring it back.
+		limit := min(usersLimit, max(m.forRuntime, min(heap.live+heap.live/garbageDivisor+minGarbage, u.Limit/2)))
+		// Setting the limit stops the world, so small changes are left out.
+		if step := limit / 128; limit < runtimeLimit-step || limit-step > runtimeLimit {
+			debug.SetMemoryLimit(limit)
+			runtimeLimit = limit
+		}
+		if report.update(now) && now.Sub(heap.at) > maxLiveAge {
+			heap.at = now
+			go runtime.GC()
+		}
+	}
+	return nil
+}
+
+// heapWatcher compares the live memory with the reservations, right after a collection. The resident size would include the garbage.
+type heapWatcher struct {
+	budget    *Budget
+	collected chan heapSample
+	heapSample
+}
+
+type heapSample struct {
+	at               time.Time
+	live, unreserved int64
+}
+
+func newHeapWatcher(b *Budget) *heapWatcher {
+	h := &heapWatcher{budget: b, collected: make(chan heapSample, 1)}
+	h.heapSample = h.sample()
+	h.watchNextCollection()
+	return h
+}
+
+func (h *heapWatcher) watchNextCollection() {
+	runtime.AddCleanup(new(*int), func(h *heapWatcher) { h.collected <- h.sample() }, h)
+}
+
+// await takes the next sample, if there is one within the timeout.
+func (h *heapWatcher) await(ctx context.Context, timeout time.Duration) {
+	if len(h.collected) > 0 {
+		timeout = idleInterval // or select could choose the timer
+	}
+	select {
+	case h.heapSample = <-h.collected:
+		h.watchNextCollection()
+	case <-time.After(timeout):
+	case <-ctx.Done():
+	}
+}
+
+func (h *heapWatcher) sample() heapSample {
+	parts := []metrics.Sample{
+		{Name: "/gc/heap/live:bytes"}, {Name: "/memory/classes/heap/stacks:bytes"}, {Name: "/memory/classes/other:bytes"},
+		{Name: "/memory/classes/metadata/other:bytes"}, {Name: "/memory/classes/metadata/mspan/inuse:bytes"},
+	}
+	metrics.Read(parts)
+	var live int64
+	for _, p := range parts {
+		live += int64(p.Value.Uint64())
+	}
+	return heapSample{time.Now(), live, max(0, live-h.budget.heap.Load())}
+}

@@ -1,0 +1,63 @@
+package memory
+
+import (
+	"context"
+	"time"
+
+	"golang.org/x/time/rate"
+
+	"github.com/weir-run/weir/internal/base/wait"
+)
+
+// The embedded server keeps each block that it has written and read in memory for storeCacheTime, unless all its items are
+// removed, and has no setting for that. So while less than 1/shortageDivisor of the limit is spare, only that much is written in
+// this time. Writes cannot stop altogether, because they are how calls end.
+const (
+	storeCacheTime  = 10 * time.Second
+	shortageDivisor = 16
+	maxPacedWrite   = 1 << 20
+
+	// CopiesPerWrite is how often data is copied on its way to or from the store: by the encoding, the client and an embedded server.
+	CopiesPerWrite = 4
+	// A write of up to MaxSmallWrite bytes never waits. That would save little, because its request takes more.
+	MaxSmallWrite = 4 << 10
+)
+
+// WaitToWrite is Wait for the memory that a write of this size to the store takes.
+func (r *Reservation) WaitToWrite(ctx context.Context, size int64) error {
+	if size <= MaxSmallWrite {
+		return nil
+	}
+	b := r.Account.budget
+	if !b.pacesWrites() && !r.Account.MustWait(CopiesPerWrite*size) {
+		r.Add(Size{Heap: CopiesPerWrite * size})
+		return nil
+	}
+	return r.Account.inTurn(ctx, func() error {
+		if err := b.paceWrite(ctx, size); err != nil {
+			return err
+		}
+		return r.pollForRoom(ctx, CopiesPerWrite*size)
+	})
+}
+
+func (b *Budget) pacesWrites() bool {
+	return b.cfg.CachesWrites && b.Spare() < b.Limit()/shortageDivisor
+}
+
+// paceWrite returns at the write's time, or when the shortage has ended.
+func (b *Budget) paceWrite(ctx context.Context, size int64) error {
+	if !b.pacesWrites() {
+		return nil
+	}
+	b.writes.SetLimit(rate.Limit(float64(b.Limit()/shortageDivisor) / storeCacheTime.Seconds()))
+	slot := b.writes.ReserveN(time.Now(), int(min(size, maxPacedWrite)))
+	defer slot.Cancel() // does nothing after its time
+	for slot.Delay() > 0 && b.pacesWrites() {
+		b.holds[pacedWrite].Add(1)
+		if err := wait.Sleep(ctx, min(slot.Delay(), maxPollInterval)); err != nil {
+			return err
+		}
+	}
+	return nil
+}

@@ -1,0 +1,57 @@
+package queue_test
+
+import (
+	"net/http"
+	"testing"
+	"time"
+
+	"github.com/weir-run/weir/internal/scale/memory"
+	"github.com/weir-run/weir/internal/scale/queue"
+	"github.com/weir-run/weir/internal/scale/queue/queuetest"
+)
+
+// withLittleMemory leaves about 10 MiB for calls.
+func withLittleMemory(cfg *queue.Config) {
+	cfg.Memory = memory.New(memory.Config{Measure: func() memory.Usage { return memory.Usage{Limit: 40 << 20, Free: 40 << 20} }})
+}
+
+func TestCallsThatDoNotFitStayInTheStore(t *testing.T) {
+	runTest(t, queuetest.Config{}, func(env *testEnv) {
+		env.putFunction(fn, 1000, nil).respond = respondAfter(time.Minute)
+		weir := env.start(0, withLittleMemory)
+		var last queue.ID
+		for range 100 {
+			last = weir.submit(fn, func(m *queue.Message) { m.Body = make([]byte, 200<<10) })
+		}
+		time.Sleep(5 * time.Second)
+		if p, b := weir.Progress(fn), weir.Backlog(fn); p.Hold != queue.HoldMemory || p.Running < 15 || p.Running > 30 || b.Held != b.Ready {
+			t.Errorf("got %+v, and for the autoscaler %+v", p, b)
+		}
+		time.Sleep(10 * time.Minute)
+		weir.checkCall(last, queue.StateSucceeded, 1, "")
+	})
+}
+
+func TestWaitForMemoryUsesNoAttempt(t *testing.T) {
+	runTest(t, queuetest.Config{}, func(env *testEnv) {
+		env.putFunction(fn, 1000, nil).respond = func(r *http.Request) queue.Response {
+			time.Sleep(time.Second)
+			queue.ReserveResponse(r.Context(), 1<<20, 1<<20)
+			response := respondAfter(40 * time.Second)(r)
+			response.Body = make([]byte, 1<<20)
+			return response
+		}
+		weir := env.start(0, func(cfg *queue.Config) { withLittleMemory(cfg); cfg.MaxRun = time.Minute })
+		var ids []queue.ID
+		for range 20 {
+			ids = append(ids, weir.submit(fn, nil))
+		}
+		time.Sleep(10 * time.Minute)
+		for _, id := range ids {
+			weir.checkCall(id, queue.StateSucceeded, 1, "")
+		}
+		if n := len(env.runs(fn)); n <= len(ids) || n >= 2*len(ids) {
+			t.Errorf("got %d starts, want a second one for some calls, and no third", n)
+		}
+	})
+}
