@@ -586,7 +586,7 @@ components:
           description: Why the call waits, or why it has not succeeded.
         stderr:
           type: string
-          description: Up to 2 KiB from both ends of a failed attempt's standard error. Only dead letters and `/system/async-results` have it.
+          description: Up to 2 KiB from the end of a failed attempt's standard error. Only dead letters and `/system/async-results` have it.
         code:
           type: integer
           description: The HTTP status of the last response.
@@ -727,7 +727,7 @@ components:
           description: The first KiB of the body in base64.
         stderr:
           type: string
-          description: Up to 2 KiB from both ends of the standard error of the call's last attempt, if that has failed.
+          description: Up to 2 KiB from the end of the standard error of the call's last attempt, if that has failed.
         size:
           type: integer
           format: int64

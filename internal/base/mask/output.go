@@ -1,6 +1,7 @@
 package mask
 
 import (
+	"slices"
 	"strings"
 	"unicode"
 )
@@ -8,60 +9,83 @@ import (
 const (
 	// omission is the line that stands for what was left out.
 	omission = "[...]"
-	// keptFrames is enough to show where an exception was thrown, and leaves room for its causes.
-	keptFrames = 5
+	// maxEndFrames is how many frames can stay at each end of a shortened stack. More rarely fit.
+	maxEndFrames = 32
+	// messageLines is how many lines above the first frame count as the message, which may have several.
+	messageLines = 3
 )
 
-// Output returns a program's output as plain text: valid UTF-8 without secrets, colors, or control characters other than
-// newlines. If that has more than size bytes, it loses the deeper frames of stack traces, and then its middle.
+// OutputEnd returns the last size bytes of a program's output as plain text: valid UTF-8 without secrets, colors, or control
+// characters other than newlines. output should begin earlier than that, because a secret is known by what precedes it.
+func OutputEnd(output string, size int) string { return lastBytes(plainText(output), size) }
+
+// Output is OutputEnd, unless that would begin inside a stack trace. Then this trace gives up middle frames, if that makes
+// room for its message. output must begin with a whole line.
 func Output(output string, size int) string {
 	text := plainText(output)
-	if len(text) > size {
-		text = shortenTraces(text)
+	if len(text) <= size {
+		return text
 	}
-	if len(text) > size {
-		return joinEnds(text, text, size)
+	lines := strings.Split(text, "\n")
+	cut := strings.Count(text[:len(text)-size], "\n")
+	first, end := cut+1, cut+1 // lines[first:end] is the trace below its message
+	for first > 0 && continuesTrace(lines[first-1]) {
+		first--
 	}
-	return text
-}
-
-// OutputEnds is Output for the beginning and the end of a longer output. Each should have several times size bytes, because a
-// secret is known by what surrounds it.
-func OutputEnds(first, last string, size int) string {
-	last = shortenTraces(plainText(last))
-	if _, rest, found := strings.Cut(last, "\n"); found && len(last) <= size {
-		last = rest // the first line may begin inside a secret
+	for end < len(lines) && continuesTrace(lines[end]) {
+		end++
 	}
-	return joinEnds(plainText(first), last, size)
-}
-
-// joinEnds gives a quarter of size to the beginning of first, and the rest to the end of last.
-func joinEnds(first, last string, size int) string {
-	first = first[:min(len(first), size/4)]
-	if i := strings.LastIndexByte(first, '\n'); i > len(first)/2 {
-		first = first[:i]
+	if first == 0 || !slices.ContainsFunc(lines[first:end], isFrame) {
+		return lastBytes(text, size)
 	}
-	first += "\n" + omission + "\n"
-	room := max(0, size-len(first))
-	return strings.ToValidUTF8(first+last[max(0, len(last)-room):], "")
-}
-
-// shortenTraces keeps the first frames below each message, in the form that Java, Node and .NET print.
-func shortenTraces(text string) string {
-	var kept []string
-	frames := 0
-	for line := range strings.SplitSeq(text, "\n") {
-		frames++
-		if !strings.HasPrefix(line, " ") || !strings.HasPrefix(strings.TrimSpace(line), "at ") {
-			frames = 0
+	var message []string
+	for i := max(0, first-messageLines); i < first; i++ {
+		line := lines[i]
+		if i < cut && len(line) > size/4 {
+			line = strings.ToValidUTF8(line[:size/4], "") + omission
 		}
-		if frames <= keptFrames {
-			kept = append(kept, line)
-		} else if frames == keptFrames+1 {
-			kept = append(kept, omission)
+		message = append(message, line)
+	}
+	withoutEarlyCauses := append([]string{omission}, lines[max(first, cut):end]...)
+	for _, trace := range [][]string{lines[first:end], withoutEarlyCauses} {
+		for keep := maxEndFrames; keep > 0; keep-- {
+			if short := strings.Join(slices.Concat(message, dropMiddleFrames(trace, keep), lines[end:]), "\n"); len(short) <= size {
+				return short
+			}
 		}
 	}
-	return strings.Join(kept, "\n")
+	return lastBytes(text, size)
+}
+
+func lastBytes(text string, size int) string {
+	return strings.ToValidUTF8(text[max(0, len(text)-size):], "")
+}
+
+// isFrame knows the form that Java, Node and .NET print.
+func isFrame(line string) bool {
+	return strings.HasPrefix(line, " ") && strings.HasPrefix(strings.TrimSpace(line), "at ")
+}
+
+func continuesTrace(line string) bool {
+	begins := func(prefix string) bool { return strings.HasPrefix(strings.TrimSpace(line), prefix) }
+	return isFrame(line) || slices.ContainsFunc([]string{"Caused by: ", "Suppressed: ", "... ", "--- End of "}, begins)
+}
+
+// dropMiddleFrames leaves keep frames at both ends of each stack.
+func dropMiddleFrames(lines []string, keep int) (kept []string) {
+	for len(lines) > 0 {
+		frames := 0
+		for frames < len(lines) && isFrame(lines[frames]) {
+			frames++
+		}
+		part := lines[:max(1, frames)]
+		lines = lines[len(part):]
+		if frames > 2*keep {
+			part = slices.Concat(part[:keep], []string{omission}, part[frames-keep:])
+		}
+		kept = append(kept, part...)
+	}
+	return kept
 }
 
 func plainText(output string) string {

@@ -1,4 +1,4 @@
-// Package tail keeps the end of a stream, and optionally its beginning.
+// Package tail keeps the end of a stream.
 package tail
 
 import (
@@ -6,20 +6,17 @@ import (
 	"sync"
 )
 
-// Buffer is an io.Writer that keeps the last Size bytes, and the first HeadSize. It is safe for concurrent use.
+// Buffer is an io.Writer that keeps the last Size bytes. It is safe for concurrent use.
 type Buffer struct {
-	Size, HeadSize int
+	Size int
 
-	mu         sync.Mutex
-	head, data []byte
-	written    int64
+	mu   sync.Mutex
+	data []byte
 }
 
 func (b *Buffer) Write(p []byte) (int, error) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	b.written += int64(len(p))
-	b.head = append(b.head, p[:min(len(p), b.HeadSize-len(b.head))]...)
 	last := p[max(0, len(p)-b.Size):]
 	if len(b.data)+len(last) > 2*b.Size { // so that small writes rarely move the data
 		b.data = append(b.data[:0], b.data[len(b.data)+len(last)-b.Size:]...)
@@ -28,17 +25,7 @@ func (b *Buffer) Write(p []byte) (int, error) {
 	return len(p), nil
 }
 
-// Head returns a copy of the beginning, or nil as long as Bytes returns the whole stream.
-func (b *Buffer) Head() []byte {
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	if b.written <= int64(b.Size) {
-		return nil
-	}
-	return bytes.Clone(b.head)
-}
-
-// Bytes returns a copy of the end.
+// Bytes returns a copy of what is kept.
 func (b *Buffer) Bytes() []byte {
 	b.mu.Lock()
 	defer b.mu.Unlock()

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"io"
 	"net/http"
+	"strings"
 	"time"
 
 	"github.com/weir-run/weir/internal/base/contract"
@@ -13,8 +14,8 @@ import (
 	"github.com/weir-run/weir/internal/base/tail"
 )
 
-// stderrTailSize reaches back to the message above a stack trace of several hundred frames.
-const stderrTailSize = 64 << 10
+// stderrTailSize reaches back to the message above a stack trace of 1,024 frames, which is Java's limit.
+const stderrTailSize = 128 << 10
 
 // failureReport makes the contract.Failure of an asynchronous call that has its own process.
 type failureReport struct {
@@ -30,7 +31,7 @@ func newFailureReport(ch *Chain, r *http.Request) *failureReport {
 		return nil
 	}
 	return &failureReport{
-		stderr:   tail.Buffer{Size: stderrTailSize, HeadSize: 4 * contract.MaxStderr}, // see mask.OutputEnds
+		stderr:   tail.Buffer{Size: stderrTailSize},
 		hasToken: token != "" && subtle.ConstantTimeCompare([]byte(token), []byte(ch.AsyncCalls.StderrToken)) == 1,
 	}
 }
@@ -45,8 +46,12 @@ func (c *Call) AsyncStderr() io.Writer {
 
 func (r *failureReport) stderrText() string {
 	end := string(r.stderr.Bytes())
-	if head := r.stderr.Head(); head != nil {
-		return mask.OutputEnds(string(head), end, contract.MaxStderr)
+	if len(end) == stderrTailSize { // the first line may begin inside a secret
+		_, rest, _ := strings.Cut(end, "\n")
+		if len(rest) < stderrTailSize/2 {
+			return mask.OutputEnd(end, contract.MaxStderr)
+		}
+		end = rest
 	}
 	return mask.Output(end, contract.MaxStderr)
 }

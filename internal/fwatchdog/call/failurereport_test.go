@@ -15,14 +15,16 @@ func TestLongTraceKeepsItsMessage(t *testing.T) {
 	frames := func(n int) string { return strings.Repeat("\tat com.example.Importer.read(Importer.java:12)\n", n) }
 	logs := strings.Repeat("INFO läuft\n", 9000)
 	for name, c := range map[string]struct{ stderr, want string }{
-		"short":           {message + frames(20), strings.ReplaceAll(message+frames(20), "\t", " ")},
-		"70 frames":       {message + frames(70), message},
-		"9,000 frames":    {message + frames(9000), message},
-		"after a log":     {logs + message + frames(1024), message},
-		"its cause":       {message + frames(70) + cause + frames(70), cause},
-		"another runtime": {"panic: token=secret\n" + strings.Repeat("main.read()\n\tmain.go:12\n", 200), "panic: token="},
-		"one line":        {"first " + strings.Repeat("ä", 90000), "first ä"},
-		"a cut secret":    {logs + "token=" + strings.Repeat("secret", 100) + "\n" + frames(1360), "INFO"},
+		"short":          {message + frames(20), strings.ReplaceAll(message+frames(20), "\t", " ")},
+		"70 frames":      {message + frames(70), message},
+		"after a log":    {logs + message + frames(1024), message},
+		"its cause":      {message + frames(70) + cause + frames(70), cause},
+		"many causes":    {message + strings.Repeat(frames(30)+cause, 40), message},
+		"a long message": {"Error: " + strings.Repeat("ä", 3000) + "\n" + frames(70), "Error: ä"},
+		"two lines":      {logs + message + "Detail: none\n" + frames(70), message},
+		"its last frame": {message + frames(70) + "\tat my.App.main\n", "my.App.main"},
+		"a cut secret":   {"token=" + strings.Repeat("secret", 100) + "\n" + frames(stderrTailSize/len(frames(1))-5), "Importer"},
+		"a long secret":  {"token=" + strings.Repeat("secret", stderrTailSize) + "\n" + frames(70), "Importer"},
 	} {
 		call := &Call{}
 		call.report = newFailureReport(&Chain{Mode: ModeFork}, &http.Request{})
@@ -37,6 +39,25 @@ func TestLongTraceKeepsItsMessage(t *testing.T) {
 		}
 		if again := mask.Output(got, contract.MaxStderr); again != got {
 			t.Errorf("%s: the queue would change it to %q", name, again)
+		}
+	}
+}
+
+func TestOrdinaryFailureKeepsItsWholeEnd(t *testing.T) {
+	logs := strings.Repeat("log line\n", 300)
+	trace := func(n int) string { return "Error: bad\n" + strings.Repeat(" at lib.Some.method(Some.java:1)\n", n) }
+	for name, stderr := range map[string]string{
+		"a short trace":          logs + trace(8),
+		"a trace that just fits": logs + trace(61),
+		"an earlier trace":       trace(200) + logs + trace(20),
+		"usage":                  logs + "bad flag\n" + strings.Repeat("  usage text line\n", 95),
+		"one line":               strings.Repeat("word ", stderrTailSize),
+	} {
+		stderr += "the end"
+		report := newFailureReport(&Chain{Mode: ModeFork}, &http.Request{})
+		_, _ = report.stderr.Write([]byte(stderr))
+		if got := report.stderrText(); got != stderr[len(stderr)-contract.MaxStderr:] {
+			t.Errorf("%s: got %q", name, got)
 		}
 	}
 }
