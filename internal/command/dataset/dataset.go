@@ -159,8 +159,8 @@ func (r *Run) chooseFormat(file *inputFile) (err error) {
 	switch {
 	case begun != "" && r.Columns != nil && !slices.Equal(r.Columns, r.journal.columns):
 		return errors.New("the results were begun without these --columns: omit the flag, or use another file for --results")
-	case begun != "" && r.HeaderLine > 0 && r.HeaderLine != r.journal.headerLine():
-		return fmt.Errorf("the results were begun without --header-line %d: omit the flag, or use another file for --results", r.HeaderLine)
+	case begun != "" && r.HeaderLine > 0 && r.journal.columns != nil:
+		return otherHeaderError(r.HeaderLine)
 	case begun != "" && chosen != "" && chosen != begun.flagValue():
 		return fmt.Errorf("the results were begun without --format %s: omit the flag, or use another file for --results", chosen)
 	case r.WithInput && r.journal.hasCalls && !r.journal.hasInputs:
@@ -169,7 +169,7 @@ func (r *Run) chooseFormat(file *inputFile) (err error) {
 	r.WithInput = r.WithInput || r.journal.hasInputs
 	r.table = tableOptions{columns: r.Columns, headerLine: r.HeaderLine}
 	if begun != "" {
-		r.table = tableOptions{columns: r.journal.columns, layout: r.journal.layout}
+		r.table.columns, r.table.layout = r.journal.columns, r.journal.layout
 	}
 	if file == nil {
 		r.Format = cmp.Or(begun, chosen, FormatLines)

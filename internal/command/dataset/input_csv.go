@@ -46,6 +46,9 @@ func newCSVReader(from *lineReader, format Format, table *tableOptions, note not
 		}
 		table.layout = layout
 	}
+	if table.headerLine > 0 && table.headerLine != layout.HeaderLine {
+		return nil, otherHeaderError(table.headerLine)
+	}
 	if table.columns != nil {
 		note("the columns are %s", listColumns(table.columns))
 	}

@@ -7,6 +7,9 @@ import (
 	"strings"
 )
 
+// maxWideTitleRows is how many rows of a title may have several cells. More could be a table of their own.
+const maxWideTitleRows = 2
+
 // guessHeader returns the separator and the row of the header. That is the first row, unless it is plainly a title.
 // Journals of version 3 depend on its results.
 func (s tableSample) guessHeader(note noteFunc) (separator byte, header sampleRow, err error) {
@@ -165,15 +168,16 @@ func beginsWithDigit(cell string) bool { return strings.IndexAny(cell, digits) =
 // noteEmptyLine warns if one follows the header, which is rows[0].
 func noteEmptyLine(rows []sampleRow, note noteFunc) {
 	if len(rows) > 1 && rows[1].row > rows[0].row+1 {
-		note("line %d is taken as the header, although an empty line follows; if it is a title, add --header-line %d", rows[0].line, rows[1].line)
+		next := rows[1+max(0, slices.IndexFunc(rows[1:], func(r sampleRow) bool { return filledWidth(r.cells) > 1 }))] // below a subtitle
+		note("line %d is taken as the header, although an empty line follows; if it is a title, add --header-line %d", rows[0].line, next.line)
 	}
 }
 
 // checkTitle checks that the rows above rows[i] are plainly a title, because a wrong guess would drop records.
 func checkTitle(rows []sampleRow, i int, isSeparatorKnown bool, note noteFunc) error {
 	header := rows[i]
-	noteEmptyLine(rows[i:], note)
 	if i == 0 {
+		noteEmptyLine(rows, note)
 		return nil
 	}
 	if wide := slices.DeleteFunc(slices.Clone(rows[:i]), func(r sampleRow) bool { return filledWidth(r.cells) < 2 }); len(wide) > maxWideTitleRows {

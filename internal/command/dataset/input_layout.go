@@ -1,11 +1,19 @@
 package dataset
 
 import (
+	"bytes"
 	"cmp"
 	"errors"
 	"fmt"
 	"slices"
 )
+
+// otherHeaderError is a --header-line that is not the header of the run that has begun.
+type otherHeaderError int
+
+func (line otherHeaderError) Error() string {
+	return fmt.Sprintf("the results were begun without --header-line %d: omit the flag, or use another file for --results", int(line))
+}
 
 // tableOptions is what the user or an earlier reading has said about a table.
 type tableOptions struct {
@@ -42,7 +50,7 @@ func (s *tableSample) findLayout(format Format, table *tableOptions, note noteFu
 	s.allowBareQuotes = format != formatVotedCSV
 	guess := s.guessHeader
 	switch {
-	case table.headerLine > 0:
+	case table.headerLine > 0 && format == FormatCSV: // a run of an older version keeps its guess
 		return s.layoutForHeader(table.headerLine)
 	case table.columns != nil:
 		separator, err := s.separatorForColumns(len(table.columns))
@@ -50,8 +58,9 @@ func (s *tableSample) findLayout(format Format, table *tableOptions, note noteFu
 	case format == formatVotedCSV:
 		guess = s.voteOnHeader
 	case format == FormatCSV:
-		if layout := s.layoutBelowTitle(note); layout != nil {
-			return layout, nil
+		if separator, header, found := s.headerBelowTitle(); found {
+			note(titleNote, header.line)
+			return s.layout(separator, header.line, *s), s.checkQuotesAbove(header.line, separator)
 		}
 	}
 	separator, header, err := guess(note)
@@ -113,6 +122,9 @@ func (s *tableSample) layoutForHeader(line int) (*tableLayout, error) {
 	layout.IsChosen = true
 	return layout, err
 }
+
+// isEmptyRow is also true for a line of separators, which is how a spreadsheet saves an empty row.
+func isEmptyRow(r record) bool { return !r.tooLong && len(bytes.Trim(r.body, separators+" ")) == 0 }
 
 // separatorForHeader returns the separator of a sample whose first line is the header.
 func (s tableSample) separatorForHeader() (byte, error) {

@@ -93,13 +93,16 @@ func TestEachJournalKeepsItsHeader(t *testing.T) {
 	if err := cmp.Or(err, os.CopyFS(dir, os.DirFS("testdata"))); err != nil {
 		t.Fatal(err)
 	}
+	headerLines := map[string]int{"version3-title": 1, "version4-title": 3}
 	for name, want := range map[string]string{"version3-title": `3:{"Acme":"product"`, "version4-title": `4:{"product":"tea"`} {
 		cfg := Config{ResultsFile: filepath.Join(dir, name)}
 		if err := os.WriteFile(cfg.ResultsFile, nil, 0o600); err != nil {
 			t.Fatal(err)
 		}
-		if got, messages := readInRun(cfg, string(input)); !strings.HasPrefix(got, want) {
-			t.Errorf("%s: got %s and %q, want %s", name, got, messages, want)
+		for _, cfg.HeaderLine = range []int{0, headerLines[name]} {
+			if got, messages := readInRun(cfg, string(input)); !strings.HasPrefix(got, want) {
+				t.Errorf("%s: got %s and %q, want %s", name, got, messages, want)
+			}
 		}
 		cfg.HeaderLine = 4
 		if _, messages := readInRun(cfg, string(input)); !strings.Contains(fmt.Sprint(messages), "begun without --header-line 4") {

@@ -145,7 +145,7 @@ func TestTitleIsNotTakenForTheHeader(t *testing.T) {
 		{"Report,ACME Ltd,\nAll staff,,\na,b,c\nx,y,z", `4:{"a":"x","b":"y","c":"z"}`},
 		{"Sales report,ACME,EUR,\n,,,\n2024,a,b,c\nN,1,2,3", `4:{"2024":"N","a":"1","b":"2","c":"3"}`},
 		{"Export, May, 2024\na;b, EUR;c\nA;1,5;2\nB;2,5;3", "!line 1: both"},
-		{"\"Best\" films\n\na\tb\n1\t\"x, y\"\n2\tz", `4:{"a":"1","b":"x, y"}|5:{"a":"2","b":"z"}`},
+		{"\"Best\" films\n\na\tb\n1\t\"x, y\"\n2\tz", "!line 1: a cell begins"},
 		{"Staff,North,May,\n,,,\na,b,c,d\nw,x,y,z", `4:{"a":"w","b":"x","c":"y","d":"z"}`},
 		{"Sales report,May 2024,\nname,city,price\nA,B,1\nC,D,2", "!could be a title or the header"},
 		{"My list\na,b,c\nA,,\nB,,\nC,x,y", "!line 2"},

@@ -115,14 +115,6 @@ func (j *journal) load(request string, l *lineTracker) error {
 	})
 }
 
-// headerLine returns 0 if the input has no header, or the journal does not know its line.
-func (j *journal) headerLine() int {
-	if j.layout == nil || j.columns != nil {
-		return 0
-	}
-	return j.layout.HeaderLine
-}
-
 // acceptedCall is a line of the input that has become a call.
 type acceptedCall struct {
 	line     int
