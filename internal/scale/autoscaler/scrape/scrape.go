@@ -12,9 +12,6 @@ import (
 	"strings"
 	"time"
 
-	"github.com/prometheus/common/expfmt"
-	"github.com/prometheus/common/model"
-
 	"github.com/weir-run/weir/internal/base/contract"
 	"github.com/weir-run/weir/internal/scale/fleet"
 )
@@ -138,23 +135,13 @@ func (s *Scraper) Read(ctx context.Context, pod *fleet.Pod) (Counters, error) {
 // missing ones as 0. Only watchdog_ready is required: without it the program is
 // not fwatchdog.
 func ParseCounters(r io.Reader) (Counters, error) {
-	parser := expfmt.NewTextParser(model.LegacyValidation)
-	found, err := parser.TextToMetricFamilies(r)
-	if err != nil {
+	found := sampleLists.Get().(*sampleList)
+	defer found.release()
+	if err := found.read(r); err != nil {
 		return Counters{}, err
 	}
-	sum := func(name string, counts func(label string) bool) (total float64) {
-		for _, m := range found[name].GetMetric() {
-			if counts != nil && len(m.GetLabel()) > 0 && !counts(m.GetLabel()[0].GetValue()) {
-				continue
-			}
-			if v := m.GetCounter().GetValue() + m.GetGauge().GetValue() + m.GetUntyped().GetValue(); v >= 0 && v < 1e18 {
-				total += v
-			}
-		}
-		return total
-	}
-	if found[contract.MetricReady] == nil {
+	sum := found.sum
+	if !found.has(contract.MetricReady) {
 		return Counters{}, fmt.Errorf("%s is missing: the port does not belong to fwatchdog", contract.MetricReady)
 	}
 	c := Counters{
@@ -180,7 +167,7 @@ func ParseCounters(r io.Reader) (Counters, error) {
 			break
 		}
 	}
-	c.RunnableThreads, c.CountsThreads = int(min(sum(contract.MetricRunnableThreads, nil), 1e9)), found[contract.MetricRunnableThreads] != nil
+	c.RunnableThreads, c.CountsThreads = int(min(sum(contract.MetricRunnableThreads, nil), 1e9)), found.has(contract.MetricRunnableThreads)
 	c.CallDrainSeconds = sum(contract.MetricCallDrainSeconds, nil)
 	c.ByShutdownTimeout = sum(contract.MetricCallDrainSeconds, func(limit string) bool { return limit == contract.DrainLimitShutdownTimeout }) > 0
 	c.Served = c.Requests - sum(contract.MetricRejected, nil)
