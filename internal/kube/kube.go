@@ -98,9 +98,8 @@ type Provider struct {
 	api             atomic.Pointer[client.API] // nil until connected
 	// logStreams has an element for each pod whose logs are being read.
 	logStreams chan struct{}
-	// recordsMu is held while the records of a scope are edited.
-	recordsMu map[string]*sync.Mutex
-	requests  func(function.Ref) uint64 // see CountRequestsWith
+	records    map[string]*recordWriter  // by scope
+	requests   func(function.Ref) uint64 // see CountRequestsWith
 }
 
 // New checks the Config. It reads no file and opens no connection; Run does.
@@ -136,9 +135,9 @@ func New(cfg Config) (*Provider, error) {
 	p.namespaceLeases.OnChange, p.namespaceLeases.SendEvent = func() { p.cache.refreshServedNamespaces(p.namespaceLeases.IsOwnerKnown) }, p.sendEventIfLeader
 	p.cache.serves, p.namespaceLeases.OnFailure = p.namespaceLeases.Serves, p.cache.markUnreadable
 	p.Deployer = p.newDeployer()
-	p.recordsMu = map[string]*sync.Mutex{}
+	p.records = map[string]*recordWriter{}
 	for name, s := range p.cache.scopes {
-		p.recordsMu[name] = &sync.Mutex{}
+		p.records[name] = &recordWriter{}
 		s.unlisted[kindLeases], s.unlisted[kindReplicaSets], s.unlisted[serviceIndexResource] = true, true, true
 	}
 	if cfg.Services != NoServices && cfg.Services != "" {

@@ -6,8 +6,10 @@ import (
 	"errors"
 	"fmt"
 	"maps"
+	"sync"
 	"time"
 
+	coordinationv1 "k8s.io/api/coordination/v1"
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
@@ -40,14 +42,42 @@ type scaleRecords map[string]scaleRecord
 // recordKey is the last group of the UID, which has 48 random bits.
 func (t *scaleTarget) recordKey() string { return string(t.uid[max(0, len(t.uid)-12):]) }
 
+// recordWriter coordinates the writes to the records of one scope.
+type recordWriter struct {
+	mu sync.Mutex // held while they are edited
+	// waiting has a *scaleTarget as a key for each function that waits for its record. One write stores them all.
+	waiting sync.Map
+}
+
+// storedRecords returns nil if the Lease is nil or has no valid records.
+func storedRecords(lease *coordinationv1.Lease) (all scaleRecords) {
+	if lease == nil || json.Unmarshal([]byte(lease.Annotations[scaleRecordsAnnotation]), &all) != nil {
+		return nil
+	}
+	return all
+}
+
+// put keeps the record of a later generation, because the write for t will then fail.
+func (all scaleRecords) put(t *scaleTarget) {
+	if old := all[t.recordKey()]; old.Generation <= t.generation {
+		all[t.recordKey()] = scaleRecord{t.replicas, t.generation, old.Called}
+	}
+}
+
+func (all scaleRecords) has(t *scaleTarget) bool {
+	r := all[t.recordKey()]
+	return r.Replicas == t.replicas && r.Generation == t.generation
+}
+
 // editScaleRecords changes the records of a scope, and returns them. edit may be called several times. Without the
 // permission for Leases, nothing is stored.
 func (p *Provider) editScaleRecords(ctx context.Context, a *client.API, scope string, edit func(scaleRecords)) (scaleRecords, error) {
-	p.recordsMu[scope].Lock()
-	defer p.recordsMu[scope].Unlock()
+	p.records[scope].mu.Lock()
+	defer p.records[scope].mu.Unlock()
 	for retries := client.NewConflictRetries(); ; {
-		lease, all := p.namespaceLeases.RenewedOwnLease(scope), scaleRecords{}
-		stored := lease != nil && json.Unmarshal([]byte(lease.Annotations[scaleRecordsAnnotation]), &all) == nil && all != nil
+		lease := p.namespaceLeases.RenewedOwnLease(scope)
+		all := storedRecords(lease)
+		stored := all != nil
 		if !stored {
 			all = p.cache.initialScaleRecords(scope)
 		}
@@ -90,8 +120,19 @@ func (p *Provider) recordScaleToZero(ctx context.Context, a *client.API, t scale
 	if p.namespaceLeases.RenewedOwnLease(scope) == nil { // the permission may have just returned
 		p.namespaceLeases.Renew(ctx, a.Leases, scope, false)
 	}
+	if storedRecords(p.namespaceLeases.RenewedOwnLease(scope)).has(&t) {
+		return nil // the last attempt has stored it, and may have expired over that
+	}
+	waiting := &p.records[scope].waiting
+	waiting.Store(&t, nil)
+	defer waiting.Delete(&t)
 	_, err := p.editScaleRecords(ctx, a, scope, func(all scaleRecords) {
-		all[t.recordKey()] = scaleRecord{t.replicas, t.generation, all[t.recordKey()].Called}
+		if all.has(&t) {
+			return
+		}
+		for key := range waiting.Range {
+			all.put(key.(*scaleTarget))
+		}
 	})
 	if err != nil {
 		return fmt.Errorf("store the replicas of %s for a rollback: %w", t.ref, err)

@@ -130,13 +130,17 @@ func (p *Provider) writeScale(ctx context.Context, t scaleTarget, replicas int) 
 	}
 	options := metav1.UpdateOptions{FieldManager: client.FieldManager}
 	call := client.APIRequest{Verb: "update", Resource: "deployments.apps/scale", Namespace: t.ref.Namespace}
+	api := a.Scaling
+	if replicas < t.replicas {
+		api = a.Reductions
+	}
 	var written *autoscalingv1.Scale
 	var err error
 	if t.kind == kindStatefulSets {
 		call.Resource = "statefulsets.apps/scale"
-		written, err = a.Scaling.StatefulSets(t.ref.Namespace).UpdateScale(ctx, t.ref.Name, scale, options)
+		written, err = api.StatefulSets(t.ref.Namespace).UpdateScale(ctx, t.ref.Name, scale, options)
 	} else {
-		written, err = a.Scaling.Deployments(t.ref.Namespace).UpdateScale(ctx, t.ref.Name, scale, options)
+		written, err = api.Deployments(t.ref.Namespace).UpdateScale(ctx, t.ref.Name, scale, options)
 	}
 	p.errors.Observe(call, err)
 	if err != nil {

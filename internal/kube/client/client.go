@@ -21,16 +21,20 @@ import (
 	networkingclient "k8s.io/client-go/kubernetes/typed/networking/v1"
 	"k8s.io/client-go/rest"
 	"k8s.io/client-go/tools/clientcmd"
+	"k8s.io/client-go/util/flowcontrol"
 
 	"github.com/weir-run/weir/internal/base/function"
 )
 
 // Limits for requests to the API server, per second and in a burst. Reads are
-// not limited: there are only as many as watches. Scaling and background writes
-// have separate limits, so that a wake-up never waits for an Event.
+// not limited: there are only as many as watches. Each kind of write
+// has its own limit, so that a wake-up never waits for a reduction or an Event.
 const (
-	// 200 functions can be woken at once without waiting.
-	scaleQPS, scaleBurst = 50, 200
+	// 1,000 functions can be woken at once without waiting, even if each takes three requests because of a conflict.
+	// The limit is only for writes that keep failing. An overloaded API server responds with 429, which client-go obeys.
+	scaleQPS, scaleBurst = 200, 3000
+	// Nobody waits for a reduction.
+	reductionQPS, reductionBurst = 50, 200
 	// Events and deletion costs may be late.
 	backgroundQPS, backgroundBurst = 50, 100
 	// EndpointSlices are written when an instance of weir starts or stops, all within seconds.
@@ -62,8 +66,8 @@ type API struct {
 	Core        coreclient.CoreV1Interface
 	Autoscaling autoscalingclient.AutoscalingV2Interface
 	Leases      coordinationclient.CoordinationV1Interface
-	// Scaling changes replicas.
-	Scaling appsclient.AppsV1Interface
+	// Scaling changes replicas, and Reductions lowers them unless function.CheckExpiry fails.
+	Scaling, Reductions appsclient.AppsV1Interface
 	// Background writes Events and deletion costs.
 	Background coreclient.CoreV1Interface
 	// EndpointSlices reads and writes EndpointSlices.
@@ -115,7 +119,9 @@ func New(config Config) (*API, error) {
 	}
 	reads, scaling, background := limited(-1, 0), limited(scaleQPS, scaleBurst), limited(backgroundQPS, backgroundBurst)
 	a := &API{transport: client.Transport}
-	var errs [8]error
+	reductions := rest.CopyConfig(cfg)
+	reductions.RateLimiter = expiringLimiter{flowcontrol.NewTokenBucketRateLimiter(reductionQPS, reductionBurst)}
+	var errs [9]error
 	a.Apps, errs[0] = appsclient.NewForConfigAndClient(reads, client)
 	a.Core, errs[1] = coreclient.NewForConfigAndClient(reads, client)
 	a.Autoscaling, errs[2] = autoscalingclient.NewForConfigAndClient(reads, client)
@@ -124,7 +130,19 @@ func New(config Config) (*API, error) {
 	a.Background, errs[5] = coreclient.NewForConfigAndClient(background, client)
 	a.EndpointSlices, errs[6] = discoveryclient.NewForConfigAndClient(limited(endpointSliceQPS, endpointSliceBurst), client)
 	a.Networking, errs[7] = networkingclient.NewForConfigAndClient(reads, client)
+	a.Reductions, errs[8] = appsclient.NewForConfigAndClient(reductions, client)
 	return a, errors.Join(errs[:]...)
+}
+
+// expiringLimiter stops expired requests. client-go calls Wait right before each attempt, also after a 429.
+type expiringLimiter struct{ flowcontrol.RateLimiter }
+
+// Wait implements flowcontrol.RateLimiter.
+func (l expiringLimiter) Wait(ctx context.Context) error {
+	if err := l.RateLimiter.Wait(ctx); err != nil {
+		return err
+	}
+	return function.CheckExpiry(ctx)
 }
 
 func restConfig(kubeconfig string) (*rest.Config, error) {

@@ -117,7 +117,7 @@ func NewErrorLog(log *slog.Logger) *ErrorLog {
 // Observe records the outcome of a request. It returns true if weir lacks the
 // permission for it.
 func (l *ErrorLog) Observe(call APIRequest, err error) (denied bool) {
-	if errors.Is(err, context.Canceled) {
+	if errors.Is(err, context.Canceled) || errors.Is(err, function.ErrExpired) {
 		return false
 	}
 	gone := apierrors.IsNotFound(err) && !call.isListOrWatch() // the object was deleted
