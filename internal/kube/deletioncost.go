@@ -9,7 +9,7 @@ import (
 )
 
 // ProtectPods makes a Deployment delete its busy pods last when it scales down, by
-// adding the number of their requests, or function.DeletionCostStopFirst, to the deletion cost of the pod template. It
+// adding their values in busy to the deletion cost of the pod template. It
 // writes only changes, and does nothing for StatefulSets, which delete the pod with
 // the highest ordinal first.
 func (p *Provider) ProtectPods(ctx context.Context, ref function.Ref, busy map[string]int) error {

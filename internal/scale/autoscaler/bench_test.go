@@ -458,7 +458,7 @@ func callEach(b *testing.B, addrs [][2]string) {
 
 // startWorkers starts the workers that Run also starts. The returned function stops them.
 func (a *Autoscaler) startWorkers(ctx context.Context) (stop func()) {
-	for range maxConcurrentEvaluations {
+	for range evaluationWorkers {
 		a.busy.Go(func() {
 			for j := range a.evaluations {
 				a.evaluate(ctx, j)

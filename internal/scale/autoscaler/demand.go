@@ -450,8 +450,8 @@ func (c *demandCollector) readPodsCached(ctx context.Context, pods []*fleet.Pod)
 	return append(done, c.a.readPods(ctx, missing)...)
 }
 
-// maxConcurrentScrapes limits how many pods of one function are read concurrently.
-const maxConcurrentScrapes = 16
+// maxConcurrentScrapes limits how many pods of one function are read concurrently. A reduction must read all within maxReductionAge.
+const maxConcurrentScrapes = 64
 
 func (a *Autoscaler) readPods(ctx context.Context, pods []*fleet.Pod) []podReading {
 	readings := make([]podReading, len(pods))

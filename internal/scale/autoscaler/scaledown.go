@@ -38,6 +38,7 @@ func (c *demandCollector) planScaleDown(d policy.Decision) (policy.Decision, dra
 		r.All, r.InRollout = c.describeReplicas(), c.inRollout()
 	}
 	d, plan := policy.PlanScaleDown(d, &c.fn.Spec, &c.demand, &r)
+	c.t.pace.limit(&d)
 	remark := slices.ContainsFunc(c.pods, func(p *fleet.Pod) bool {
 		return !isLeaving(p) && p.Info().Draining != slices.Contains(plan.Draining, p.Info().Name)
 	})
@@ -61,7 +62,7 @@ func (a *Autoscaler) writeDrain(ctx context.Context, c pendingScale) {
 	if a.cfg.DrainPods != nil {
 		err = a.cfg.DrainPods(ctx, ref, c.drain.Draining)
 	}
-	err = errors.Join(err, a.cfg.Provider.ProtectPods(ctx, ref, c.drain.Costs))
+	err = errors.Join(err, a.protectPods(ctx, c))
 	c.t.drain.forbidden = errors.Is(err, function.ErrForbidden)
 	if err == nil {
 		c.t.drain.drained, c.t.drain.sessions = c.drain.Drained, c.drain.sessions

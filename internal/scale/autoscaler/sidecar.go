@@ -24,6 +24,8 @@ const (
 	problemReportDelay          = 10 * time.Second
 	startingObserverReportDelay = 2 * time.Minute
 	problemReportInterval       = 30 * time.Minute
+	// lostObserverTimeout is for a pod on a lost node, which must not make its function's reductions expire.
+	lostObserverTimeout = maxReductionAge / 4
 )
 
 // unreliableObserverTexts say why an observer is unsure, and what to do.
@@ -79,6 +81,12 @@ func (c *demandCollector) readObservers(ctx context.Context) {
 			continue
 		}
 		all.Go(func() error {
+			ctx := ctx
+			if isOnUnreachableNode(p) {
+				var cancel context.CancelFunc
+				ctx, cancel = context.WithTimeout(ctx, lostObserverTimeout)
+				defer cancel()
+			}
 			readings[i], errs[i] = c.a.cfg.Observers.ReadObserver(ctx, p, scrape.EncodeObserverRules(p.Info().Observer, &c.fn.Spec, ignored))
 			return nil
 		})

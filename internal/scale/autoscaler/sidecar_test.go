@@ -64,7 +64,13 @@ func (c *observedCluster) Scale(_ context.Context, _ function.Ref, replicas int,
 	return nil
 }
 
-func (c *observedCluster) ReadObserver(_ context.Context, p *fleet.Pod, _ string) (o scrape.ObserverMetrics, err error) {
+func (c *observedCluster) ReadObserver(ctx context.Context, p *fleet.Pod, _ string) (o scrape.ObserverMetrics, err error) {
+	if isOnUnreachableNode(p) { // as long as a real scrape waits
+		ctx, cancel := context.WithTimeout(ctx, 3*time.Second)
+		defer cancel()
+		<-ctx.Done()
+		return o, ctx.Err()
+	}
 	c.cluster.mu.Lock()
 	defer c.cluster.mu.Unlock()
 	o = scrape.ObserverMetrics{At: time.Now(), LastActive: c.fn.Created}
@@ -176,7 +182,7 @@ func TestObservedLoad(t *testing.T) {
 			c.expect(0, 4)
 			c.setGateway(fleet.Demand{})
 			c.expect(2*time.Minute, 3)
-			if got := fmt.Sprint(c.cluster.busy[len(c.cluster.busy)-1]); got != "map[f-0:12]" {
+			if got := fmt.Sprint(c.cluster.busy[len(c.cluster.busy)-1]); got != fmt.Sprintf("map[f-0:%d]", costOfBusyPod) {
 				t.Errorf("protected %s", got)
 			}
 			c.set(nil)

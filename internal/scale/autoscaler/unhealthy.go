@@ -46,7 +46,7 @@ func unhealthyPods(pods []*fleet.Pod, gateways []gatewayDemand, replicas int) (n
 // markUnhealthy tells the provider which pods are unhealthy, for reductions by a user or another autoscaler.
 func (a *Autoscaler) markUnhealthy(ctx context.Context, c pendingScale) {
 	ref := c.fn.Ref
-	if err := a.cfg.Provider.ProtectPods(ctx, ref, c.drain.Costs); err != nil && ctx.Err() == nil {
+	if err := a.protectPods(ctx, c); err != nil && ctx.Err() == nil {
 		a.warnRateLimited(ref.String()+" sick", "cannot mark the avoided replicas, so scaling down may remove working ones first", fmt.Errorf("%s: %w", ref, err))
 	}
 }
