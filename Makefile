@@ -61,7 +61,7 @@ PLATFORM  ?= linux/$(shell $(GO) env GOHOSTARCH)
 # The one that e2e-smoke-deps installs, else the one in PATH.
 HELM      ?= $(firstword $(wildcard bin/kube/helm) helm)
 
-.PHONY: help build samples check test prebuild test-slow test-load test-race test-install test-diagrams browser test-oldest-nats test-cgroup2 test-containers test-interop test-programs soak faults vulncheck lint lint-deps e2e-smoke-deps e2e-deps e2e-smoke e2e e2e-long e2e-nodes cluster-test bench bench-deps sweep plots sim fuzz run image image-weir kube-install kube-images deb release-snapshot release-check deploy docs tidy screenshot clean
+.PHONY: help build samples check test prebuild test-slow test-load test-race test-install test-diagrams browser test-oldest-nats test-cgroup2 test-containers test-interop test-programs soak faults vulncheck lint lint-deps e2e-smoke-deps e2e-deps e2e-smoke e2e e2e-long e2e-nodes cluster-test bench bench-deps bench-functions sweep plots sim fuzz run image image-weir kube-install kube-images deb release-snapshot release-check deploy docs tidy screenshot clean
 
 help:
 	@awk -F ':.*## ' '/^##@ / {print "\n" substr($$0, 5)} /^[a-z0-9-]+:.*## / {printf "  %-17s %s\n", $$1, $$2}' $(MAKEFILE_LIST)
@@ -311,6 +311,11 @@ release-check: release-snapshot ## Check the workflows, and that a second build 
 
 bench: bench-deps ## Measure the tables of docs/internals/performance.md, as root; OF_WATCHDOG=path adds of-watchdog
 	$(GO) run ./bench $(if $(OF_WATCHDOG),-of-watchdog $(OF_WATCHDOG))
+
+bench-functions: ## Measure weir with 1,000 functions, as root after e2e-smoke-deps; ONLY=regexp selects scenarios, BASELINE=/path adds another weir
+	@# The test builds programs, but has no network.
+	$(GO) mod download
+	MANY_FUNCTIONS=1000 WEIR_KUBE_BIN=$(CURDIR)/bin/kube $(TEST_E2E) -timeout 30m -exec 'unshare --net' -run '^TestManyFunctions$$/($(ONLY))' ./internal/kube
 
 bench-deps: bin/express/server.js bin/jupyterlab/bin/jupyter-lab ## Install the programs that make bench needs, with apt-get, npm and micromamba
 	bash -c '. test/support/packages.sh && need django-admin:python3-django fincore:util-linux-extra java:default-jre-headless \

@@ -35,6 +35,7 @@ jobs:
           - {target: cluster-test, deps: e2e-smoke-deps}
           - {target: soak, deps: e2e-smoke-deps} # for the API server
           - {target: faults, deps: e2e-smoke-deps}
+          - {target: bench-functions, deps: e2e-smoke-deps}
           - {target: fuzz}
           - {target: test-cgroup2}
           - {target: test-containers}

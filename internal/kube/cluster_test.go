@@ -173,6 +173,7 @@ func (c *cluster) startServer(bin string) error {
 	cmd, err := c.start("apiserver", filepath.Join(bin, "kube-apiserver"),
 		"--etcd-servers", fmt.Sprintf("http://127.0.0.1:%d", c.etcdPort),
 		"--bind-address", "127.0.0.1", "--secure-port", port, "--cert-dir", c.path("certs"),
+		"--advertise-address", "198.51.100.1", // never used, but needed without a default route
 		"--service-cluster-ip-range", "198.51.101.0/24", "--endpoint-reconciler-type", "none",
 		"--service-account-issuer", "https://weir.test", "--service-account-key-file", c.path("sa.key"),
 		"--service-account-signing-key-file", c.path("sa.key"),
@@ -646,10 +647,14 @@ func (n *nodeAgent) handlePod(ctx context.Context, pod *corev1.Pod) {
 		}, metav1.CreateOptions{})
 	case pod.Status.PodIP == "" && pod.Labels[manualStatus] == "":
 		pod = pod.DeepCopy()
-		i := n.last.Add(1)
-		podtest.SetRunning(pod, fmt.Sprintf("198.51.%d.%d", 102+i/250%100, 1+i%250))
+		podtest.SetRunning(pod, n.nextIP())
 		pods.UpdateStatus(ctx, pod, metav1.UpdateOptions{})
 	}
+}
+
+func (n *nodeAgent) nextIP() string {
+	i := n.last.Add(1)
+	return fmt.Sprintf("198.51.%d.%d", 102+i/250%100, 1+i%250)
 }
 
 // writeLog records every change of replicas that the API server reports.
