@@ -133,6 +133,7 @@ func Contains(all []Process, pid int) bool {
 // Program returns the name of the executable. The name of a script's process is that of the script.
 func (p Process) Program() string {
 	if path, err := os.Readlink(ProcPath(p.PID, "exe")); err == nil {
+		path = strings.TrimSuffix(path, " (deleted)") // an update has replaced the file
 		return path[strings.LastIndexByte(path, '/')+1:]
 	}
 	return p.name
