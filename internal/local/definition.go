@@ -31,6 +31,8 @@ type functionDefinition struct {
 	environment map[string]string
 	// directory is the working directory of replicas.
 	directory string
+	// release is nil if that directory does not exist.
+	release *release
 	// secrets are the files of the secrets that replicas get.
 	secrets []string
 	// needs are the functions that it depends on, also through others.

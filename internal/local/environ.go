@@ -25,7 +25,7 @@ const serverKillGrace = "30s"
 
 // replicaEnviron returns the environment of a replica's fwatchdog, including the variables for its handler.
 // Only fwatchdog has dir as TMPDIR, for its lock file. The handler's temporary files outlast the replica.
-func (c *Config) replicaEnviron(d *functionDefinition, ports ports, dir string) []string {
+func (c *Config) replicaEnviron(d *functionDefinition, ports ports, dir, secretsDir string) []string {
 	env := environ(c.Environ, d.environment, ports)
 	handler := maps.Clone(env)
 	handler["TMPDIR"] = cmp.Or(env["TMPDIR"], c.TempDir)
@@ -43,13 +43,17 @@ func (c *Config) replicaEnviron(d *functionDefinition, ports ports, dir string) 
 		handler[contract.EnvGatewayURL] = c.GatewayURL()
 	}
 	if len(d.secrets) > 0 {
-		handler[stack.SecretsVariable] = cmp.Or(handler[stack.SecretsVariable], secretsDir(dir))
+		handler[stack.SecretsVariable] = cmp.Or(handler[stack.SecretsVariable], secretsDir)
 	}
 	if temp := env["TMPDIR"]; temp != "" {
 		handler["TMPDIR"] = temp
 		if lookupSetting(env, "disk_path") == "" {
 			env["disk_path"] = temp
 		}
+	}
+	// disk_path would default to dir, which a cleaner may remove. But disk_size must not count the files of other programs.
+	if lookupSetting(env, "disk_path", "disk_size") == "" {
+		env["disk_path"] = c.TempDir
 	}
 	for name, value := range handler {
 		env[contract.HandlerEnvPrefix+name] = value

@@ -51,7 +51,8 @@ type Config struct {
 	// TempDir is the default TMPDIR of a stack file's handlers, and contains weir's directory for the
 	// fwatchdogs. The default is /tmp.
 	TempDir string
-	// CacheDir is where the sizes of the programs outlast a restart. It may be empty.
+	// CacheDir is where the sizes of the programs outlast a restart, and the links to secrets a cleaning of TempDir.
+	// It may be empty.
 	CacheDir string
 	// MaxReplicas limits the replicas of all functions that are awake. The default is DefaultMaxReplicas.
 	// During an update there may be one more for each function.
@@ -77,7 +78,8 @@ type Provider struct {
 	done      chan struct{} // closed when the context of Run ends
 	forceStop chan struct{} // closed by ForceStop
 
-	tempDir string // directory for the temporary directories of replicas; set by Run
+	tempDir    instanceDir  // has the temporary directories of the fwatchdogs
+	secretsDir *instanceDir // has the links to the secrets; nil without Config.CacheDir
 
 	reloading sync.Mutex // held during Reload
 
@@ -107,6 +109,9 @@ func New(cfg Config) (*Provider, error) {
 	if cfg.TempDir == "" {
 		cfg.TempDir = "/tmp"
 	}
+	if dir, err := filepath.Abs(cfg.TempDir); err == nil && !filepath.IsAbs(cfg.TempDir) { // replicas have other working directories
+		cfg.TempDir = dir
+	}
 	if cfg.Output == nil {
 		cfg.Output = io.Discard
 	}
@@ -114,7 +119,7 @@ func New(cfg Config) (*Provider, error) {
 		cfg.Uses = func() map[function.Ref]autoscaler.Usage { return nil }
 	}
 	if cfg.Load == nil {
-		cfg.Load = (&stack.Reader{Path: cfg.Stack, Options: stack.Options{LookupEnv: cfg.lookupEnv}}).Read
+		cfg.Load = (&stack.Reader{Path: stack.AnchorPath(cfg.Stack), Options: stack.Options{LookupEnv: cfg.lookupEnv}}).Read
 	}
 	s, err := cfg.load()
 	if err != nil {
@@ -132,6 +137,7 @@ func New(cfg Config) (*Provider, error) {
 		done: make(chan struct{}), forceStop: make(chan struct{}),
 	}
 	p.cfg.Uses = func() map[function.Ref]autoscaler.Usage { return p.usageWithPendingStops(cfg.Uses()) }
+	p.tempDir.parent, p.secretsDir = cfg.TempDir, newSecretsDir(cfg.CacheDir)
 	p.changed.L = &p.mu
 	p.scheduler, p.sizes = newScheduler(p), openPeakMemoryCache(cfg.CacheDir, cfg.Stack)
 	for _, d := range s.functions {
@@ -160,14 +166,15 @@ func (p *Provider) Run(ctx context.Context, f *fleet.Fleet) error {
 	}
 	removeStaleDirectories(p.cfg.TempDir, p.cfg.Log, ctx.Done())
 	closeInheritedOnExec()
-	temp, lock, err := makeDirectory(p.cfg.TempDir)
-	if err != nil {
+	if err := p.tempDir.create(); err != nil {
 		return err
 	}
-	defer lock.Close()
-	defer removeDirectoryAndProcesses(temp, 0, nil)
+	defer p.tempDir.close()
+	if p.secretsDir != nil {
+		removeStaleDirectories(p.secretsDir.parent, p.cfg.Log, ctx.Done())
+		defer p.secretsDir.close()
+	}
 	p.mu.Lock()
-	p.tempDir = temp
 	p.fleet, p.running = f, true
 	p.logMessages(p.first)
 	for _, w := range p.functions {

@@ -32,6 +32,7 @@ func (p *Provider) applyStackDefinitions(s *stackDefinitions) {
 		known[d.ref] = true
 		w := p.functions[d.ref]
 		if w != nil && (w.def.addr != "") == (d.addr != "") {
+			d.inheritRelease(w.def)
 			if !d.sameProcess(w.def) {
 				changed = append(changed, w)
 			}

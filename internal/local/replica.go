@@ -5,8 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"net"
-	"os"
-	"path/filepath"
 	"runtime"
 	"slices"
 	"strconv"
@@ -197,26 +195,30 @@ func (r *replica) runProcess() error {
 	defer release()
 	ports.handler = cmp.Or(p.cfg.Command.serverPort(), ports.handler)
 	uid := p.nextProcessUID()
-	tempDir := filepath.Join(p.tempDir, r.name+"."+uid)
-	if err := os.Mkdir(tempDir, 0o700); err != nil {
+	tempDir, err := p.tempDir.add(r.name + "." + uid)
+	if err != nil {
 		return fmt.Errorf("temporary directory: %w", err)
 	}
-	leftNothing := false
+	defer removeReplicaDir(tempDir)
+	secretsDir := ""
+	if len(r.def.secrets) > 0 {
+		secretsDir, err = p.provideSecrets(r.def.secrets, tempDir)
+		if err != nil {
+			return fmt.Errorf("secrets: %w", err)
+		}
+		defer removeReplicaDir(secretsDir)
+	}
+	leftNothing := false // saves reading all processes of the machine
 	defer func() {
-		if leftNothing { // removeDirectoryAndProcesses would read all processes of the machine
-			_ = os.RemoveAll(tempDir)
-		} else if removeDirectoryAndProcesses(tempDir, r.def.killGrace, p.forceStop) > 0 {
+		if !leftNothing && removeDirectoryAndProcesses(tempDir, r.def.killGrace, p.forceStop) > 0 {
 			r.reportKill("a process that it has left")
 		}
 	}()
 
-	if err := linkSecrets(r.def.secrets, tempDir); err != nil {
-		return fmt.Errorf("secrets: %w", err)
-	}
-	env := p.cfg.replicaEnviron(r.def, ports, tempDir)
+	env := p.cfg.replicaEnviron(r.def, ports, tempDir, secretsDir)
 	r.sawAddrInUse.Store(false)
 	start := &watchdogSession{r: r, trusted: time.Now().Add(delay), publish: time.NewTimer(listenTimeout + delay)}
-	process, err := start.startProcess(p.fwatchdog, r.def.directory, env)
+	process, err := start.startProcess(p.fwatchdog, r.workingDirectory(), env)
 	if err != nil {
 		return fmt.Errorf("start %s in %s: %w", p.fwatchdog, r.def.directory, err)
 	}

@@ -65,7 +65,7 @@ type memoryReservation struct {
 // awaitAdmission waits until r may start a process, and returns false if it is stopped before. In both cases, call release
 // afterwards. It takes the lock itself.
 func (sc *scheduler) awaitAdmission(r *replica) (admitted bool) {
-	s := &memoryReservation{scheduler: sc, replica: r, disk: r.def.hibernationDisk(sc.provider.tempDir)}
+	s := &memoryReservation{scheduler: sc, replica: r, disk: r.def.hibernationDisk(sc.provider.cfg.TempDir)}
 	sc.provider.mu.Lock()
 	defer sc.provider.mu.Unlock()
 	r.reservation = s

@@ -5,21 +5,41 @@ import (
 	"path/filepath"
 )
 
-// secretsDir returns where a replica with a temporary directory finds its secrets.
-func secretsDir(tempDir string) string { return filepath.Join(tempDir, "secrets") }
-
-// linkSecrets gives a replica a directory with only its own secrets. With links, no copy of a value
-// can stay behind, and a new value needs no restart.
-func linkSecrets(files []string, tempDir string) error {
-	if len(files) == 0 {
+// newSecretsDir returns the place for the links to secrets, or nil. It is not among the temporary files: a cleaner would take
+// the secrets from running replicas, and another user could then put others under the same path.
+func newSecretsDir(stateDir string) *instanceDir {
+	parent, err := filepath.Abs(filepath.Join(stateDir, "secret-links"))
+	if stateDir == "" || err != nil {
 		return nil
 	}
-	dir := secretsDir(tempDir)
-	if err := os.Mkdir(dir, 0o700); err != nil {
-		return err
+	return &instanceDir{parent: parent}
+}
+
+// provideSecrets gives the replica with tempDir a directory with only its own secrets. With links, no copy of a value
+// can stay behind, and a new value needs no restart.
+func (p *Provider) provideSecrets(files []string, tempDir string) (dir string, err error) {
+	if p.secretsDir != nil {
+		dir, err = p.secretsDir.add(filepath.Base(tempDir))
+		if err == nil {
+			err = linkSecrets(files, dir)
+		}
+		if err == nil {
+			return dir, nil
+		}
+		p.cfg.Log.Warn("a replica gets its secrets through TMPDIR, and loses them if that is cleaned: set WEIR_DATA_DIR to a writable directory", "error", err)
 	}
+	dir = filepath.Join(tempDir, "secrets")
+	if err := os.Mkdir(dir, 0o700); err != nil {
+		return "", err
+	}
+	return dir, linkSecrets(files, dir)
+}
+
+// linkSecrets fills dir, or removes it after an error.
+func linkSecrets(files []string, dir string) error {
 	for _, file := range files {
 		if err := os.Symlink(file, filepath.Join(dir, filepath.Base(file))); err != nil {
+			_ = os.RemoveAll(dir)
 			return err
 		}
 	}

@@ -88,6 +88,7 @@ func (r *stackDefinitions) addFunction(e *stack.Function, namespace string) {
 	}
 	switch {
 	case e.URL == "":
+		d.release = findRelease(d.directory)
 		r.readProcessSettings(d, e)
 	case e.Fprocess != "":
 		r.addError(e.Position, "%s: both url and fprocess: expected url for what runs elsewhere, else fprocess", name)

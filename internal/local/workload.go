@@ -217,7 +217,10 @@ func (w *workload) externalURLPod() function.Pod {
 
 // sameProcess reports whether two definitions start the same process.
 func (d *functionDefinition) sameProcess(other *functionDefinition) bool {
-	return d == other || d.grace == other.grace && d.spec.Group == other.spec.Group && d.directory == other.directory &&
+	if d == other {
+		return true
+	}
+	return d.grace == other.grace && d.spec.Group == other.spec.Group && d.directory == other.directory && d.release.equal(other.release) &&
 		maps.Equal(d.environment, other.environment) && slices.Equal(d.secrets, other.secrets)
 }
 

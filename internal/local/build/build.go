@@ -15,6 +15,7 @@ import (
 	"strings"
 	"sync"
 	"sync/atomic"
+	"time"
 
 	"github.com/weir-run/weir/internal/base/function"
 	"github.com/weir-run/weir/internal/local/stack"
@@ -50,8 +51,10 @@ type Project struct {
 type builtFunction struct {
 	sum     string          // of the sources at the last attempt
 	entry   *stack.Function // nil if no build has succeeded
-	builds  []string
+	builds  []cachedBuild
 	failure string // of the last attempt, or ""
+	// rebuildAt is the earliest time for another attempt to replace a deleted build.
+	rebuildAt time.Time
 }
 
 // buildDirPattern matches the directories of builds in the directory of a function.
@@ -92,6 +95,15 @@ func (p *Project) Load() (*stack.File, error) {
 		return file, nil
 	}
 	return nil, errors.New("the functions are not built yet")
+}
+
+// FunctionNames returns the names in the stack file, also of functions that could not be built. Call it after a successful
+// Build, and before Watch.
+func (p *Project) FunctionNames() (names []string) {
+	for _, e := range p.read.Functions {
+		names = append(names, e.Name)
+	}
+	return names
 }
 
 // Build builds all functions whose sources have changed. If a function fails, Build prints the error,
@@ -196,10 +208,10 @@ func (p *Project) buildFunction(ctx context.Context, name string, e *stack.Funct
 		_ = os.RemoveAll(dir)
 		return err
 	}
-	f.entry = b.entry
-	f.builds = append(f.builds, dir)
+	f.entry, f.rebuildAt = b.entry, time.Time{}
+	f.builds = append(f.builds, cachedBuild{dir, b.dependencies})
 	if len(f.builds) > keptBuilds {
-		_ = os.RemoveAll(f.builds[0])
+		_ = os.RemoveAll(f.builds[0].dir)
 		f.builds = f.builds[1:]
 	}
 	return nil
@@ -214,6 +226,8 @@ type builder struct {
 	// handler is the directory of the handler, relative to dir.
 	handler string
 	env     map[string]string
+	// dependencies are the results of cachedDependencyDir.
+	dependencies []string
 }
 
 func (b *builder) build(ctx context.Context, extra []string) error {
@@ -251,5 +265,5 @@ func (b *builder) build(ctx context.Context, extra []string) error {
 		b.entry.Fprocess = b.env["fprocess"]
 	}
 	b.entry.Directory, b.entry.Environment = b.dir, b.env
-	return nil
+	return os.WriteFile(filepath.Join(b.dir, completeMarkerFile), nil, 0o600)
 }

@@ -84,14 +84,16 @@ func (b *builder) runForOutput(ctx context.Context, dir, program string, args ..
 	return string(output), nil
 }
 
-// completeMarkerFile is a file that exists in a directory of dependencies after all were installed.
+// completeMarkerFile is a file that exists in the directory of a build or of dependencies once that is complete.
 const completeMarkerFile = ".complete"
 
 // cachedDependencyDir returns a directory for dependencies that depends on the content of the given files.
 // Builds with the same content share it. install fills it the first time.
 func (b *builder) cachedDependencyDir(kind string, content []byte, install func(dir string) error) (cacheDir string, _ error) {
 	dir := filepath.Join(b.project.cfg.Dir, b.name, fmt.Sprintf("%s-%.8x", kind, sha256.Sum256(content)))
+	b.dependencies = append(b.dependencies, dir)
 	if _, err := os.Stat(filepath.Join(dir, completeMarkerFile)); err == nil {
+		markUsed(dir)
 		return dir, nil
 	}
 	if err := errors.Join(os.RemoveAll(dir), os.MkdirAll(dir, 0o700)); err != nil {

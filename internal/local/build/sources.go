@@ -161,6 +161,8 @@ func (p *Project) functionChecksum(e *stack.Function, extra []string) string {
 	defer func() { _ = root.Close() }()
 	for _, top := range append([]string{filepath.Join("template", e.Lang), e.Handler}, extra...) {
 		top = filepath.ToSlash(filepath.Clean(top))
+		release, _ := filepath.EvalSymlinks(filepath.Join(p.sources, top)) // the files of two releases can have the same times
+		fmt.Fprintln(hash, release)
 		_ = fs.WalkDir(root.FS(), top, func(path string, entry fs.DirEntry, err error) error {
 			if err != nil {
 				return nil // Build reports it
@@ -213,7 +215,7 @@ func (d *debouncer) isSettled(sum string, shortened bool) bool {
 	return !shortened || time.Since(d.since) >= truncatedFileDelay
 }
 
-// Watch calls Build when sources have changed, and then reload. It returns when ctx is done.
+// Watch calls Build when sources have changed or a build was deleted, and then reload. It returns when ctx is done.
 // If the stack file is invalid, it calls reject instead. It also calls them during a build, for new weir/keys.
 func (p *Project) Watch(ctx context.Context, reload func(), reject func(error)) {
 	ticker := time.NewTicker(watchInterval)
@@ -227,12 +229,18 @@ func (p *Project) Watch(ctx context.Context, reload func(), reject func(error)) 
 			reload()
 		}
 	}
+	p.pruneDependencies()
+	prune := time.Tick(pruneInterval)
 	for {
 		select {
 		case <-ctx.Done():
 			return
+		case <-prune:
+			p.pruneDependencies()
+			continue
 		case <-ticker.C:
 		}
+		p.forgetDeletedBuilds(time.Now())
 		sum, shortened := p.reader.CurrentChecksum()
 		sum = p.withSourceChecksums(sum)
 		if changes.isSettled(sum, shortened) && sum != p.sum {

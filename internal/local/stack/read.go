@@ -35,6 +35,19 @@ func Read(path string, o Options) (*File, error) {
 	return Parse(data, path, o)
 }
 
+// AnchorPath makes a path absolute if the shell has reached the working directory through a link, so that later reads
+// follow that link when it moves. Other paths stay as the user wrote them, for messages.
+func AnchorPath(path string) string {
+	dir, err := os.Getwd()
+	if err != nil || !filepath.IsLocal(path) {
+		return path
+	}
+	if resolved, err := filepath.EvalSymlinks(dir); err != nil || resolved == dir {
+		return path
+	}
+	return filepath.Join(dir, path)
+}
+
 // readFile reads a regular file or a pipe. The error names the file.
 func readFile(path string) ([]byte, error) {
 	info, err := os.Stat(path)

@@ -1,0 +1,61 @@
+package local
+
+import (
+	"os"
+	"path/filepath"
+	"sync/atomic"
+)
+
+// release is the directory to which a function's working directory led when the stack file was read. A deployment
+// moves a link, or puts another directory in its place.
+type release struct {
+	path string // without links
+	info os.FileInfo
+	// mixed means that a replica has started in another directory, because the link had moved without a reload. The next
+	// reload then replaces the replicas, even if the link has moved back.
+	mixed atomic.Bool
+}
+
+// findRelease returns nil if there is no such directory.
+func findRelease(directory string) *release {
+	path, err := filepath.EvalSymlinks(directory)
+	if err != nil {
+		return nil
+	}
+	info, err := os.Stat(path)
+	if err != nil || !info.IsDir() {
+		return nil
+	}
+	return &release{path: path, info: info}
+}
+
+func (r *release) equal(other *release) bool {
+	if r == other || r == nil || other == nil {
+		return r == other
+	}
+	return os.SameFile(r.info, other.info) && !r.mixed.Load() && !other.mixed.Load()
+}
+
+// inheritRelease keeps the release of the previous definition if the link has not moved, or leads nowhere.
+func (d *functionDefinition) inheritRelease(previous *functionDefinition) {
+	unchanged := d.release == nil || d.release.equal(previous.release)
+	if unchanged && d.directory == previous.directory {
+		d.release = previous.release
+	}
+}
+
+// workingDirectory returns where the next process of r starts. An outdated replica stays in its release, because it serves in
+// place of a new one that may never start.
+func (r *replica) workingDirectory() string {
+	own, present := r.def.release, findRelease(r.def.directory)
+	if own == nil || own.equal(present) {
+		return r.def.directory
+	}
+	r.workload.provider.mu.Lock()
+	defer r.workload.provider.mu.Unlock()
+	if present == nil || !r.def.sameProcess(r.workload.def) {
+		return own.path
+	}
+	own.mixed.Store(true)
+	return r.def.directory
+}
