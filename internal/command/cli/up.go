@@ -66,6 +66,7 @@ Asynchronous calls are stored in your home directory, and continue when you star
 
 // buildAndServe builds and serves the functions of a stack file, and builds them again whenever their sources change.
 func (l *serverLaunch) buildAndServe(file string) error {
+	file = stack.AnchorPath(file) // before the build, during which a link may move
 	dir, err := buildDir(file)
 	if err != nil {
 		return err
@@ -82,13 +83,30 @@ func (l *serverLaunch) buildAndServe(file string) error {
 	if err := project.Build(context.Background()); err != nil {
 		return err
 	}
-	defer l.useProjectStore(file)()
+	defer l.useProjectStore(file, project.FunctionNames())()
 	l.Local = func(c *local.Config) { c.Load = project.Load }
 	l.started = func(ctx context.Context, w *server.Server) {
 		go w.LogFunctionURLs(ctx)
+		go pruneOtherProjects(dir)
 		project.Watch(ctx, w.Reload, w.RejectStack)
 	}
 	return l.serve()
+}
+
+// pruneOtherProjects deletes the unused dependencies of the projects that are not running, and may never run again.
+func pruneOtherProjects(ownDir string) {
+	cache := filepath.Dir(ownDir)
+	projects, _ := os.ReadDir(cache)
+	for _, project := range projects {
+		dir := filepath.Join(cache, project.Name())
+		if dir == ownDir || len(build.UnusedDependencies(dir)) == 0 {
+			continue
+		}
+		if unlock, err := server.LockDir(dir); err == nil {
+			build.RemoveDependencies(build.UnusedDependencies(dir))
+			unlock()
+		}
+	}
 }
 
 // buildDir returns the directory for the builds of a stack file, in the user's cache.

@@ -8,40 +8,32 @@ import (
 )
 
 // useProjectStore gives weir up a queue, unless a setting does. Functions are served also if that fails.
-func (l *serverLaunch) useProjectStore(file string) (unlock func()) {
+func (l *serverLaunch) useProjectStore(file string, functions []string) (unlock func()) {
 	unlock = func() {}
 	err := l.config.UseDefaultStore(func() (string, error) {
-		dir, err := projectStoreDir(file)
+		owner, err := newStoreOwner(file, functions)
 		if err != nil {
 			return "", err
 		}
+		state, err := server.StateDir() // not the cache, which users may delete at any time
+		if err != nil {
+			return "", err
+		}
+		stores := readProjectStores(filepath.Join(state, "up"))
+		dir := stores.choose(owner)
 		release, err := server.LockDir(dir)
 		if err != nil {
 			return "", fmt.Errorf("%s: %w", dir, err)
 		}
 		unlock = release
+		stores.logOthers(l.Log, dir, owner)
+		if err := stores.claim(dir, owner); err != nil {
+			l.Log.Warn("the store of asynchronous calls cannot record its stack file, so weir may not find it after a link has moved: name it in WEIR_DATA_DIR", "store", dir, "error", err)
+		}
 		return dir, nil
 	})
 	if err != nil {
 		l.Log.Warn("no directory for asynchronous calls: they are rejected, and all other requests are served; set WEIR_DATA_DIR to a writable directory", "error", err)
 	}
 	return unlock
-}
-
-// projectStoreDir returns the directory for the asynchronous calls of a stack file. It is not in the cache, which users
-// may delete at any time. A symbolic link to the project leads to the same calls.
-func projectStoreDir(file string) (string, error) {
-	path, err := filepath.Abs(file)
-	if err != nil {
-		return "", err
-	}
-	project, err := filepath.EvalSymlinks(filepath.Dir(path))
-	if err != nil {
-		return "", err
-	}
-	state, err := server.StateDir()
-	if err != nil {
-		return "", err
-	}
-	return filepath.Join(state, "up", projectName(filepath.Join(project, filepath.Base(path)))), nil
 }

@@ -1,0 +1,50 @@
+package cli
+
+import (
+	"errors"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+)
+
+func TestEachStackKeepsItsOwnStore(t *testing.T) {
+	// A start is "PATH DIRECTORY FUNCTION STORE". An older weir has left the store "old" for the directory 1.
+	for name, starts := range map[string][]string{
+		"releases and a rollback": {"current 1 f old", "current 2 f old", "2 2 f old", "current 3 f old", "current 1 f old"},
+		"a link is introduced":    {"1 1 f old", "current 1 f old", "current 2 f old"},
+		"a former release":        {"current 1 f old", "current 2 f old", "1 1 f a", "current 1 f old", "1 1 f a"},
+		"a release is tried":      {"current 1 f old", "2 2 f a", "current 2 f old"},
+		"two deployments":         {"live 1 f old", "test 1 f a", "test 2 f a", "live 2 f old"},
+		"another project":         {"current 1 f old", "current 2 g a", "1 1 f old", "current 1 f old"},
+	} {
+		root, _ := filepath.EvalSymlinks(t.TempDir())
+		check := func(errs ...error) {
+			t.Helper()
+			if err := errors.Join(errs...); err != nil {
+				t.Fatal(err)
+			}
+		}
+		old := filepath.Join(root, "up", projectName(filepath.Join(root, "1", "stack.yaml")))
+		check(os.MkdirAll(old, 0o700))
+		names := map[string]string{old: "old"}
+		for _, start := range starts {
+			words := strings.Fields(start)
+			path, target := filepath.Join(root, words[0]), filepath.Join(root, words[1])
+			check(os.MkdirAll(target, 0o700), os.WriteFile(filepath.Join(target, "stack.yaml"), nil, 0o600))
+			if path != target {
+				check(os.RemoveAll(path), os.Symlink(target, path))
+			}
+			owner, err := newStoreOwner(filepath.Join(path, "stack.yaml"), words[2:3])
+			stores := readProjectStores(filepath.Dir(old))
+			dir := stores.choose(owner)
+			check(err, os.MkdirAll(dir, 0o700), stores.claim(dir, owner))
+			if names[dir] == "" {
+				names[dir] = string(rune('a' + len(names) - 1))
+			}
+			if names[dir] != words[3] {
+				t.Errorf("%s, %q: got the store %s", name, start, names[dir])
+			}
+		}
+	}
+}
