@@ -133,6 +133,9 @@ func statusTable(functions []client.Function, states []*client.Description, seve
 		if hasAbortedStart(d) || d.Async.Retries.Slowed != "" {
 			status += "; see weir status " + functions[i].Name
 		}
+		if n := d.Async.Calls.Dead; n > 0 {
+			status += "; " + format.Count(n, "dead letter")
+		}
 		if len(d.Faults) > 0 {
 			status += "; " + format.Count(len(d.Faults), "setting") + " rejected"
 		}

@@ -97,6 +97,9 @@ func (r *callbackResult) requestHeader() http.Header {
 	if r.headerCut {
 		h.Add(headerTruncated, "header")
 	}
+	if r.m.isInDatasetPipeline() {
+		h.Set(HeaderDataset, laterStage)
+	}
 	h.Set(headerCallbackDepth, strconv.Itoa(callbackDepthOf(r.m.Header)+1))
 	return h
 }

@@ -63,7 +63,7 @@ func (c *callbackSender) postAndDecide(m *Message, to *callbackReceiver, rec *re
 		a.Reason = errorWithoutURL(err)
 	}
 	c.metrics.tries.WithLabelValues(statusClass(status)).Inc()
-	r := decide(rec, a, c.cfg.Retry, decisionInput{time.Now(), m.Accepted.Add(c.cfg.MaxAge), c.q.random, 0, "the receiver"})
+	r := decide(rec, a, c.cfg.Retry, decisionInput{time.Now(), c.expiry(m), c.q.random, 0, "the receiver"})
 	if r.action == actionRetryLater {
 		c.q.cfg.Log.Info("callback will be sent again", "call_id", loggedCallID(rec.CallID), "function", rec.Function,
 			"receiver", to.key, "code", rec.Code, "reason", rec.Reason, "attempts", rec.Attempts, "wait", r.delay)

@@ -111,7 +111,8 @@ func (c *callbackSender) post(ctx context.Context, to *callbackReceiver, m *Mess
 	if err != nil {
 		return 0, nil, err
 	}
-	req.Header = m.Header
+	req.Header = m.Header.Clone()
+	delete(req.Header, HeaderDataset)
 	removeCaller(req.Header)
 	if req.Header.Get("User-Agent") == "" {
 		req.Header.Set("User-Agent", "weir")

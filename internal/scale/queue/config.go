@@ -87,6 +87,7 @@ type Queue struct {
 	callIDs   *callIDIndex
 	jobs      *activeJobs
 	peers     peerActivity
+	uptime    uptime
 	claims    *peerClaims
 	// room divides the space for items among the lanes, and deadLetterRoom the space for dead letters.
 	room, deadLetterRoom *roomKeeper

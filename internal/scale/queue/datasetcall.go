@@ -21,6 +21,9 @@ import (
 //   - The beginning of a failed attempt's response is stored, so that the command can show it.
 const HeaderDataset = "X-Weir-Dataset"
 
+// laterStage is the value of HeaderDataset for the callbacks and calls that follow from such a call. It affects only their expiry.
+const laterStage = "stage"
+
 const (
 	headerIdempotencyKey = "Idempotency-Key"
 	recordKeyPrefix      = "weir-record-"
@@ -28,7 +31,16 @@ const (
 	headerDelivery = "X-Weir-Delivery"
 )
 
-func (m *Message) isOfDataset() bool { return len(m.Header[HeaderDataset]) > 0 }
+// isOfDataset reports whether the call is in the first stage of a dataset.
+func (m *Message) isOfDataset() bool {
+	values := m.Header[HeaderDataset]
+	return len(values) > 0 && values[0] != laterStage
+}
+
+// isInDatasetPipeline reports whether the call or callback belongs to any stage of a dataset.
+func (m *Message) isInDatasetPipeline() bool {
+	return len(m.Header[HeaderDataset]) > 0 || isRecordKey(m.Header.Get(headerIdempotencyKey))
+}
 
 // isRecordKey reports whether an Idempotency-Key is one that weir has given to a handler.
 func isRecordKey(key string) bool {
@@ -79,14 +91,34 @@ func (m *Message) bodyWithoutBoundary() []byte {
 	return bytes.ReplaceAll(m.Body, []byte("--"+params["boundary"]), []byte("--"))
 }
 
+// ageCountsFrom returns when a call or callback has begun to age. A dataset starts anew after an interruption of weir.
+func (q *Queue) ageCountsFrom(m *Message) time.Time {
+	if m.isInDatasetPipeline() {
+		if resumed := q.uptime.since(time.Now(), q.cfg.MaxAge); resumed.After(m.Accepted) {
+			return resumed
+		}
+	}
+	return m.Accepted
+}
+
 // waitingSince returns the time from which Config.MaxAge counts for a call.
 func (j *job) waitingSince() time.Time {
-	if j.m.isOfDataset() && j.queue.entry() != nil {
-		if ran := time.UnixMilli(j.queue.ranAt.Load()); ran.After(j.m.Accepted) {
+	since := j.q.ageCountsFrom(j.m)
+	if j.m.isInDatasetPipeline() && j.queue.entry() != nil {
+		if ran := time.UnixMilli(j.queue.ranAt.Load()); ran.After(since) {
 			return ran
 		}
 	}
-	return j.m.Accepted
+	return since
+}
+
+// expiry returns until when a callback is tried. One that takes a dataset to its next stage waits as long as that stage's lane
+// is full. That ends, because the calls in the lane run or expire.
+func (c *callbackSender) expiry(m *Message) time.Time {
+	if m.isInDatasetPipeline() && c.receiverOf(m.Path).own {
+		return time.Now().Add(c.cfg.MaxAge)
+	}
+	return c.q.ageCountsFrom(m).Add(c.cfg.MaxAge)
 }
 
 // pollRanAt updates and returns f.ranAt. Calls count as running only if two polls in a row see some, because a call that

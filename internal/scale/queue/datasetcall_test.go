@@ -56,3 +56,74 @@ func TestRecordKeyAloneMergesOnlyEqualCalls(t *testing.T) {
 		env.checkRuns(secondStage, 3)
 	})
 }
+
+func TestLaterStageOfDatasetDoesNotExpire(t *testing.T) {
+	for link, c := range map[string]struct {
+		header, callback string
+		forwardsKey      bool
+		want             int
+	}{
+		"callback":             {header: "true", callback: toSecondStage, want: 6},
+		"callback of a stage":  {header: "stage", callback: toSecondStage, want: 6},
+		"forwarded key":        {header: "true", forwardsKey: true, want: 6},
+		"callback of any call": {callback: toSecondStage, want: 3},
+	} {
+		t.Run(link, func(t *testing.T) {
+			runTest(t, queuetest.Config{}, func(env *testEnv) {
+				env.putStage(firstStage, 0, 200, 0)
+				env.putStage(secondStage, 25*time.Second, 200, 0)
+				env.putFunction(secondStage, 1, nil)
+				weir := env.start(0, func(c *queue.Config) {
+					c.MaxAge, c.Callbacks = time.Minute, queue.CallbackConfig{Own: []string{"weir"}, Namespace: "fn"}
+				})
+				submit := func(m queue.Message, key string) {
+					m.Method, m.Path = "POST", "/"
+					if _, _, err := weir.Submit(env.t.Context(), &m, key); err != nil {
+						env.t.Fatal(err)
+					}
+				}
+				for _, key := range "abcdef" {
+					header := http.Header{}
+					if c.header != "" {
+						header.Set(queue.HeaderDataset, c.header)
+					}
+					submit(queue.Message{Function: firstStage, Header: header, Callback: c.callback}, string(key))
+				}
+				if c.forwardsKey {
+					env.waitUntilEmpty(time.Minute)
+					for _, run := range env.runs(firstStage) {
+						submit(queue.Message{Function: secondStage, Header: run.header.Clone()}, run.header.Get("Idempotency-Key"))
+					}
+				}
+				time.Sleep(3 * time.Minute)
+				env.checkRuns(secondStage, c.want)
+			})
+		})
+	}
+}
+
+// To the queue, a suspended machine looks like a store that has not responded.
+func TestDatasetOutlastsAnInterruption(t *testing.T) {
+	for _, restarts := range []bool{false, true} {
+		runTest(t, queuetest.Config{}, func(env *testEnv) {
+			shortAge := func(c *queue.Config) { c.MaxAge = time.Minute }
+			weir := env.start(0, shortAge)
+			record := weir.submit(firstStage, func(m *queue.Message) { m.Header.Set(queue.HeaderDataset, "true") })
+			plain := weir.submit(firstStage, nil)
+			if restarts {
+				weir.stop()
+			}
+			env.failStore("Backlogs", "", -1)
+			time.Sleep(3 * time.Minute)
+			env.failStore("Backlogs", "", 0)
+			if restarts {
+				weir = env.start(0, shortAge)
+			}
+			time.Sleep(10 * time.Second) // the functions are not known yet
+			env.putStage(firstStage, 0, 200, 0)
+			env.waitUntilEmpty(time.Minute)
+			weir.checkCall(record, queue.StateSucceeded, 1, "")
+			weir.checkCall(plain, queue.StateDead, 0, "expired")
+		})
+	}
+}

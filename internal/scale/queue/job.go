@@ -214,7 +214,7 @@ func (j *job) isAlreadyEnded() bool {
 // expiry returns until when the call may wait for a handler.
 func (j *job) expiry() time.Time {
 	if j.isCallback() {
-		return j.m.Accepted.Add(j.q.callbacks.cfg.MaxAge)
+		return j.q.callbacks.expiry(j.m)
 	}
 	return j.waitingSince().Add(j.q.cfg.MaxAge)
 }

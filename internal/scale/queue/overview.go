@@ -117,6 +117,7 @@ func (q *Queue) Retries(ref function.Ref) RetryStats {
 // shareActivity updates the status of all queues, and sends the report of this instance. jobsBefore were counted before the
 // backlogs were read.
 func (q *Queue) shareActivity(backlogs map[Lane]Backlog, jobsBefore map[Lane]int) {
+	q.uptime.recordPoll(time.Now(), q.cfg.MaxAge)
 	own, jobs := map[Lane]laneActivity{}, q.jobs.countByLane()
 	for lane := range backlogs {
 		f := q.queueOf(lane)
