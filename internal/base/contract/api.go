@@ -15,5 +15,6 @@ const (
 	ErrorNoKey           = "no_key"         // the request has no key of the function, or of its callback's receiver
 	ErrorNoQueue         = "no_queue"       // weir has no store for asynchronous calls
 	ErrorQueueFull       = "queue_full"     // the store has no room for the call
+	ErrorQueueAway       = "queue_away"     // the store cannot be used at present
 	ErrorNoDeadLetter    = "no_dead_letter" // the call is not a dead letter
 )

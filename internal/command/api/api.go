@@ -74,7 +74,7 @@ type API struct {
 	gateway *gateway.Gateway
 	// closed is done when the gateway is closed, which ends event streams.
 	closed context.Context
-	auth   authenticator
+	auth   *authenticator
 	// own are the names of weir itself, without a namespace if they have none.
 	own map[function.Ref]bool
 	// ownLocal are its names below localhost, without that domain.

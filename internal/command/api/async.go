@@ -6,10 +6,12 @@ import (
 	"fmt"
 	"net/http"
 	"strconv"
+	"strings"
 	"time"
 
 	"github.com/weir-run/weir/internal/base/contract"
 	"github.com/weir-run/weir/internal/base/function"
+	"github.com/weir-run/weir/internal/base/mask"
 	"github.com/weir-run/weir/internal/scale/gateway"
 	"github.com/weir-run/weir/internal/scale/queue"
 )
@@ -67,7 +69,7 @@ func withQueue(handle func(*API, context.Context, AsyncQueue, http.ResponseWrite
 		defer cancel()
 		q, err := a.cfg.Async(ctx)
 		if err != nil {
-			gateway.WriteError(w, a.lookupErrorResponse(err))
+			a.writeStoreError(w, r, err)
 			return
 		}
 		handle(a, ctx, q, w, r)
@@ -109,9 +111,22 @@ func (a *API) showRequest(ctx context.Context, q AsyncQueue, w http.ResponseWrit
 	a.writeResult(w, request, err)
 }
 
-func (a *API) showStoreStatus(ctx context.Context, q AsyncQueue, w http.ResponseWriter, _ *request) {
+func (a *API) showStoreStatus(ctx context.Context, q AsyncQueue, w http.ResponseWriter, r *request) {
 	status, err := q.StoreStatus(ctx)
-	a.writeResult(w, status, err)
+	if err != nil {
+		a.writeStoreError(w, r, err)
+		return
+	}
+	writeJSON(w, status)
+}
+
+// writeStoreError adds the cause of an outage for a client with the password. It can name servers and files.
+func (a *API) writeStoreError(w http.ResponseWriter, r *request, err error) {
+	response := a.lookupErrorResponse(err)
+	if errors.Is(err, queue.ErrUnavailable) && a.auth.validCredentials(r.Request) {
+		response.Text += ". Cause: " + mask.Secrets(strings.Replace(err.Error(), queue.ErrUnavailable.Error()+": ", "", 1))
+	}
+	gateway.WriteError(w, response)
 }
 
 func (a *API) writeResult(w http.ResponseWriter, v any, err error) {

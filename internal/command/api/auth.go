@@ -6,6 +6,7 @@ import (
 	"net/http"
 	"slices"
 	"strings"
+	"sync/atomic"
 
 	"github.com/weir-run/weir/internal/scale/gateway"
 )
@@ -17,17 +18,34 @@ const headerAuthorization = "Authorization"
 // is a loopback address, wherever the request comes from.
 type authenticator struct {
 	// Without a password and a token, nobody is allowed.
-	hasPassword, hasToken bool
-	user, password, token [sha256.Size]byte // hashes
-	crossOrigin           *http.CrossOriginProtection
+	user, token credential
+	passwords   atomic.Pointer[passwords]
+	crossOrigin *http.CrossOriginProtection
 }
 
-func newAuthenticator(user, password, token string) authenticator {
-	return authenticator{
-		hasPassword: password != "", hasToken: token != "",
-		user: sha256.Sum256([]byte(user)), password: sha256.Sum256([]byte(password)), token: sha256.Sum256([]byte(token)),
-		crossOrigin: http.NewCrossOriginProtection(),
+// passwords has the valid password, and the one before it. Functions must not see that either, because other instances may still accept it.
+type passwords struct{ current, previous credential }
+
+// credential is a hash. No text matches the zero value.
+type credential [sha256.Size]byte
+
+// hashSecret returns a credential that nothing matches if secret is empty.
+func hashSecret(secret string) credential {
+	if secret == "" {
+		return credential{}
 	}
+	return sha256.Sum256([]byte(secret))
+}
+
+func newAuthenticator(user, password, token string) *authenticator {
+	a := &authenticator{user: sha256.Sum256([]byte(user)), token: hashSecret(token), crossOrigin: http.NewCrossOriginProtection()}
+	a.passwords.Store(&passwords{current: hashSecret(password)})
+	return a
+}
+
+// SetPassword replaces Config.Password. Only one goroutine may call it.
+func (a *API) SetPassword(password string) {
+	a.auth.passwords.Store(&passwords{current: hashSecret(password), previous: a.auth.passwords.Load().current})
 }
 
 // RequireAuth returns a handler that calls next only for requests that may use the protected routes.
@@ -61,8 +79,8 @@ func (a *authenticator) validCredentials(r *http.Request) bool {
 	user, password, given := r.BasicAuth()
 	u, p := sha256.Sum256([]byte(user)), sha256.Sum256([]byte(password))
 	isUser := subtle.ConstantTimeCompare(u[:], a.user[:])
-	withPassword, withToken := isUser&subtle.ConstantTimeCompare(p[:], a.password[:]), isUser&subtle.ConstantTimeCompare(p[:], a.token[:])
-	return given && (a.hasPassword && withPassword == 1 || a.hasToken && withToken == 1)
+	withPassword, withToken := isUser&subtle.ConstantTimeCompare(p[:], a.passwords.Load().current[:]), isUser&subtle.ConstantTimeCompare(p[:], a.token[:])
+	return given && withPassword|withToken == 1
 }
 
 // removePassword removes weir's own password from a request to a function. Other
@@ -83,12 +101,15 @@ func (a *authenticator) removePassword(r *http.Request) {
 // containsPassword reports whether a value of Authorization contains weir's password or token. It also
 // finds it after several spaces, and in a list: some proxies join several values.
 func (a *authenticator) containsPassword(value string) bool {
+	known := a.passwords.Load()
 	for item := range strings.SplitSeq(value, ",") {
 		item = strings.Join(strings.Fields(item), " ")
 		_, password, _ := (&http.Request{Header: http.Header{headerAuthorization: {item}}}).BasicAuth()
 		hash := sha256.Sum256([]byte(password))
-		if a.hasPassword && subtle.ConstantTimeCompare(hash[:], a.password[:]) == 1 || a.hasToken && subtle.ConstantTimeCompare(hash[:], a.token[:]) == 1 {
-			return true
+		for _, secret := range []credential{known.current, known.previous, a.token} {
+			if subtle.ConstantTimeCompare(hash[:], secret[:]) == 1 {
+				return true
+			}
 		}
 	}
 	return false

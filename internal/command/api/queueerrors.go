@@ -27,15 +27,15 @@ func (a *API) queueErrorResponse(err error) *gateway.ErrorResponse {
 	case errors.Is(err, queue.ErrFull):
 		return storeUnavailableResponse(contract.ErrorQueueFull, "the call was not accepted because the queue is full (WEIR_ASYNC_MAX_CALLS for each function, WEIR_ASYNC_MAX_STORE, or the disk; weir status says which); try again later")
 	case errors.Is(err, queue.ErrNewerFormat) && !errors.Is(err, queue.ErrNotOpen):
-		return storeUnavailableResponse("queue_away", "a newer version of weir has stored the call, and this instance cannot read it; try again when all instances are updated")
+		return storeUnavailableResponse(contract.ErrorQueueAway, "a newer version of weir has stored the call, and this instance cannot read it; try again when all instances are updated")
 	case errors.Is(err, queue.ErrUndecodable):
 		return &gateway.ErrorResponse{Status: http.StatusConflict, Reason: "undecodable", Text: "the dead letter cannot be decoded; GET shows it, DELETE deletes it"}
 	case errors.Is(err, function.ErrNotFound):
 		return &gateway.ErrorResponse{Status: http.StatusNotFound, Reason: "not_found", Text: "the function of the dead letter does not exist; deploy the function or delete the dead letter"}
 	case errors.Is(err, queue.ErrNotOpen):
-		return storeUnavailableResponse("queue_away", "the call was not accepted because the store of asynchronous calls is not open yet (see weir's log); try again later")
+		return storeUnavailableResponse(contract.ErrorQueueAway, "the call was not accepted because the store of asynchronous calls is not open yet (see weir's log); try again later")
 	case errors.Is(err, queue.ErrUnavailable), errors.Is(err, context.DeadlineExceeded):
-		return storeUnavailableResponse("queue_away", "the store of asynchronous calls does not respond and may or may not have the call; try again later, with an Idempotency-Key to avoid duplicates")
+		return storeUnavailableResponse(contract.ErrorQueueAway, "the store of asynchronous calls does not respond and may or may not have the call; try again later, with an Idempotency-Key to avoid duplicates")
 	}
 	a.cfg.Log.Error("operation on the async queue failed", "error", err)
 	return &gateway.ErrorResponse{Status: http.StatusInternalServerError, Reason: "other", Text: "the operation failed; see weir's log"}
@@ -53,7 +53,7 @@ func (a *API) lookupErrorResponse(err error) *gateway.ErrorResponse {
 	default:
 		return a.queueErrorResponse(err)
 	}
-	return storeUnavailableResponse("queue_away", text)
+	return storeUnavailableResponse(contract.ErrorQueueAway, text)
 }
 
 // storeUnavailableResponse is the response if the store is full or unavailable.

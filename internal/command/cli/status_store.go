@@ -6,6 +6,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/weir-run/weir/internal/base/contract"
 	"github.com/weir-run/weir/internal/base/function"
 	"github.com/weir-run/weir/internal/command/client"
 	"github.com/weir-run/weir/internal/scale/queue"
@@ -21,12 +22,15 @@ type storeNotices struct {
 	missing []client.Function
 }
 
-// readStoreNotices ignores errors: a weir may be older, or have no store.
+// readStoreNotices ignores errors other than an outage of the store: a weir may be older, or have no store.
 func (c *connection) readStoreNotices(cmd *cobra.Command) (all storeNotices) {
 	ctx, cancel := context.WithTimeout(cmd.Context(), storeStatusTimeout)
 	defer cancel()
 	for _, weir := range c.clients {
-		status, _ := weir.StoreStatus(ctx)
+		status, err := weir.StoreStatus(ctx)
+		if client.HasCode(err, contract.ErrorQueueAway) {
+			status.Notices = []queue.StoreNotice{{Text: err.Error()}}
+		}
 		for _, n := range status.Notices {
 			ref, _ := function.ParseRef(n.Function, "")
 			if c.namespace != "" && n.Function != "" && ref.Namespace != c.namespace {

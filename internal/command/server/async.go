@@ -42,8 +42,9 @@ func (w *Server) newQueue() *queue.LazyQueue {
 	if w.config.usesEmbeddedNATS() {
 		c.Setting, c.Interval = cmp.Or(w.config.defaultStore, "WEIR_DATA_DIR="+w.config.DataDir), dataDirRetryInterval
 	}
+	config := w.storeConfig()
 	c.Open = func(ctx context.Context) (queue.Config, io.Closer, error) {
-		store, err := jetstream.Open(ctx, w.storeConfig())
+		store, err := jetstream.Open(ctx, config)
 		if err != nil {
 			return queue.Config{}, nil, err
 		}
@@ -93,7 +94,7 @@ func (w *Server) storeConfig() jetstream.Config {
 		Name: cmp.Or(s.NatsPrefix, s.Release), Log: w.log,
 		Dir: cmp.Or(s.DataDir, s.defaultStore), Sync: s.NatsSync == "always", Listen: s.NatsListen,
 		URL: s.NatsURL, Domain: s.NatsDomain, Replicas: s.NatsReplicas, Credentials: s.NatsCredentials,
-		User: s.NatsUser, Password: s.NatsPassword, CA: s.NatsCa, Certificate: s.NatsCert, Key: s.NatsKey,
+		User: s.NatsUser, Password: s.NatsPassword, CurrentPassword: w.natsPassword(), CA: s.NatsCa, Certificate: s.NatsCert, Key: s.NatsKey,
 		MaxData:  int(s.AsyncMaxBody+s.MaxHeader) + maxMessageOverhead,
 		MaxBytes: s.maxStoreBytes(), MaxLane: int64(s.AsyncMaxCalls), LetterBytes: s.maxStoreBytes() / 4,
 		Window: s.AsyncWindow,

@@ -160,6 +160,7 @@ func New(s *Config, o Options) (_ *Server, err error) {
 	autoscalerConfig.LocalDemand, autoscalerConfig.Wake = w.gateway.Dispatchers().Report, w.gateway.Dispatchers().Wake
 	w.autoscaler = autoscaler.New(autoscalerConfig)
 	routes := api.New(w.gateway, apiConfig)
+	w.followPasswordFile(routes.SetPassword)
 	w.routes, w.server = routes, w.newServer(routes)
 	w.servicePorts = w.gateway.NewServicePorts(w.newServer)
 	mux := http.NewServeMux()

@@ -28,7 +28,7 @@ type Config struct {
 
 	BasicAuthUser         string `envconfig:"BASIC_AUTH_USER" default:"admin" desc:"The user name for protected routes and the dashboard."`
 	BasicAuthPassword     string `envconfig:"BASIC_AUTH_PASSWORD" desc:"The password for protected routes and the dashboard. If none is set, weir generates one and stores it in WEIR_DATA_DIR/password or ~/.config/weir/password."`
-	BasicAuthPasswordFile string `envconfig:"BASIC_AUTH_PASSWORD_FILE" desc:"A file with the password. Trailing line breaks are ignored."`
+	BasicAuthPasswordFile string `envconfig:"BASIC_AUTH_PASSWORD_FILE" desc:"A file with the password. Trailing line breaks are ignored. A change applies within seconds, except with WEIR_BASIC_AUTH_SECRET. If the file is emptied or deleted, the last password stays."`
 	BasicAuthSecret       string `envconfig:"BASIC_AUTH_SECRET" desc:"The name of a Secret in weir's namespace. Its key named password takes precedence over the other password settings. If that key is missing, weir stores the configured password there, or a random one."`
 
 	HoldRequests int           `envconfig:"HOLD_REQUESTS" min:"1" default:"10000" desc:"How many requests may wait for one function. Further ones get 503."`
@@ -45,7 +45,7 @@ type Config struct {
 	NatsCredentials  string `envconfig:"NATS_CREDENTIALS" desc:"A credentials file (.creds) for NATS."`
 	NatsUser         string `envconfig:"NATS_USER" desc:"The user name for NATS."`
 	NatsPassword     string `envconfig:"NATS_PASSWORD" desc:"The password for NATS."`
-	NatsPasswordFile string `envconfig:"NATS_PASSWORD_FILE" desc:"A file with the password for NATS. Trailing line breaks are ignored."`
+	NatsPasswordFile string `envconfig:"NATS_PASSWORD_FILE" desc:"A file with the password for NATS, which weir reads at each connection. Trailing line breaks are ignored."`
 	NatsCa           string `envconfig:"NATS_CA" desc:"A PEM file with the CA certificates for NATS. By default, weir uses the system's certificates."`
 	NatsCert         string `envconfig:"NATS_CERT" desc:"A PEM file with weir's client certificate. It needs WEIR_NATS_KEY."`
 	NatsKey          string `envconfig:"NATS_KEY" desc:"A PEM file with the private key for WEIR_NATS_CERT."`

@@ -43,6 +43,9 @@ const (
 
 // StoreStatus reads the status of the store.
 func (q *Queue) StoreStatus(ctx context.Context) (StoreStatus, error) {
+	if err := q.knownOutage(); err != nil {
+		return StoreStatus{}, err
+	}
 	u, err := q.cfg.Store.ItemUsage(ctx)
 	if err != nil {
 		return StoreStatus{}, err

@@ -7,6 +7,8 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"strings"
+	"syscall"
 	"testing"
 
 	"github.com/weir-run/weir/test/support/programtest"
@@ -59,4 +61,17 @@ func (s *Server) Start() {
 	}
 	s.Program = programtest.Start(s.t, exec.Command(program, "-c", s.configFile))
 	s.WaitLog("Server is ready")
+}
+
+// Reconfigure replaces a text in the configuration, and makes the server read it again.
+func (s *Server) Reconfigure(from, to string) {
+	s.t.Helper()
+	text, err := os.ReadFile(s.configFile)
+	if err == nil {
+		err = os.WriteFile(s.configFile, []byte(strings.ReplaceAll(string(text), from, to)), 0o600)
+	}
+	if err != nil {
+		s.t.Fatal(err)
+	}
+	s.Signal(syscall.SIGHUP)
 }

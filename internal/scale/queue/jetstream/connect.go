@@ -69,7 +69,9 @@ func (s *Store) options() ([]nats.Option, error) {
 				s.log.Warn("connection to the store of calls lost; reconnecting", "error", err)
 			}
 		}),
+		nats.ReconnectErrHandler(func(_ *nats.Conn, err error) { s.outage.dialError.Store(&err) }),
 		nats.ReconnectHandler(func(conn *nats.Conn) {
+			s.outage.end()
 			s.log.Info("reconnected to the store of calls", "server", conn.ConnectedServerName())
 		}),
 		nats.ErrorHandler(func(_ *nats.Conn, _ *nats.Subscription, err error) {
@@ -84,12 +86,19 @@ func (s *Store) options() ([]nats.Option, error) {
 		options = append(options, nats.InProcessServer(s.server))
 	}
 	if c.User != "" {
-		options = append(options, nats.UserInfo(c.User, c.Password))
+		options = append(options, nats.UserInfoHandler(s.userInfo))
 	}
 	if s.server != nil {
 		return options, nil
 	}
 	return s.fileOptions(options)
+}
+
+func (s *Store) userInfo() (user, password string) {
+	if s.server == nil && s.cfg.CurrentPassword != nil {
+		return s.cfg.User, s.cfg.CurrentPassword()
+	}
+	return s.cfg.User, s.cfg.Password
 }
 
 // fileOptions adds the options that refer to files. It reads the files because the library reads

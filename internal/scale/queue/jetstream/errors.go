@@ -52,6 +52,9 @@ func wrapError(action string, err error) error {
 	if err == nil {
 		return nil
 	}
+	if errors.Is(err, nats.ErrReconnectBufExceeded) { // its text blames a buffer, which is switched off
+		err = nats.ErrDisconnected
+	}
 	return fmt.Errorf("%s: %w: %w", action, errorKind(err), err)
 }
 

@@ -64,6 +64,8 @@ type Config struct {
 	// Credentials is a .creds file.
 	Credentials    string
 	User, Password string
+	// CurrentPassword, if it is set, replaces Password at each connection to an external server.
+	CurrentPassword func() string
 	// CA is a file with the certificates that verify the server, instead of those of the system.
 	// Certificate and Key are the client certificate.
 	CA, Certificate, Key string
@@ -188,6 +190,7 @@ type Store struct {
 	suspected chan struct{}
 	search    consumerListThrottle
 
+	outage          outage
 	windows         windows
 	lanes           lanes
 	nonces          nonceIndex
@@ -265,6 +268,7 @@ func (s *Store) open(ctx context.Context) error {
 		s.running.Go(func() { s.server.restartAfterWriteFailures(background) })
 	} else {
 		s.running.Go(func() { s.watchStreams(background) })
+		s.running.Go(func() { s.watchConnection(background) })
 		s.running.Go(func() { s.watchQuorum(background) })
 	}
 	s.running.Go(func() { s.migrateLegacyQueue(background) })

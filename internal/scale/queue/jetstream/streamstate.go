@@ -88,6 +88,7 @@ func (s *Store) observeStream(before streamPosition, info *jetstream.StreamInfo)
 // Health implements queue.HealthReporter.
 func (s *Store) Health() queue.StoreHealth {
 	h := queue.StoreHealth{Unavailable: s.server == nil && s.sinceQuorum() > switchServerAfter, Losses: map[string]int{}}
+	h.Cause = s.outage.explain(h.Unavailable)
 	for name, known := range s.known {
 		h.Losses[strings.TrimPrefix(name, s.cfg.Name+"-")] = known.position().losses
 	}
