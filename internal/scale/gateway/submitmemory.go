@@ -6,6 +6,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/weir-run/weir/internal/base/contract"
 	"github.com/weir-run/weir/internal/scale/dispatch"
 	"github.com/weir-run/weir/internal/scale/memory"
 )
@@ -72,7 +73,7 @@ func waitForStore(ctx context.Context, wait func(context.Context, int64) error, 
 	defer cancel()
 	if wait(ctx, size) != nil {
 		return &ErrorResponse{
-			Status: http.StatusServiceUnavailable, Reason: "queue_away", RetryAfter: retryAfterStartSeconds,
+			Status: http.StatusServiceUnavailable, Reason: contract.ErrorQueueAway, RetryAfter: retryAfterStartSeconds,
 			Text: "the call was not accepted because too many others wait for the store of asynchronous calls; try again later",
 		}
 	}

@@ -52,7 +52,11 @@ func (b *Budget) paceWrite(ctx context.Context, size int64) error {
 	}
 	b.writes.SetLimit(rate.Limit(float64(b.Limit()/shortageDivisor) / storeCacheTime.Seconds()))
 	slot := b.writes.ReserveN(time.Now(), int(min(size, maxPacedWrite)))
-	defer slot.Cancel() // does nothing after its time
+	defer func() {
+		if slot.Delay() > 0 {
+			slot.Cancel()
+		}
+	}()
 	for slot.Delay() > 0 && b.pacesWrites() {
 		b.holds[pacedWrite].Add(1)
 		if err := wait.Sleep(ctx, min(slot.Delay(), maxPollInterval)); err != nil {
