@@ -117,7 +117,7 @@ func (w *Server) queueConfig(store queue.Store) queue.Config {
 		ResultTTL: s.AsyncResultTime, ResultSize: s.AsyncResultSize,
 		Callbacks: queue.CallbackConfig{
 			Allow: splitList(s.CallbackAllow), DenyPrivate: s.CallbackDenyPrivate, Own: w.ownHosts(), Namespace: w.namespace,
-			Timeout: s.CallbackTimeout, MaxBody: s.CallbackMaxBody,
+			Timeout: s.CallbackTimeout, MaxBody: s.CallbackMaxBody, Concurrency: s.CallbackConcurrency,
 		},
 	}
 	if w.countRunnable == nil {

@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"net"
 	"net/http"
+	"sync/atomic"
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
@@ -32,6 +33,8 @@ type CallbackConfig struct {
 	// Timeout limits one attempt, from the DNS lookup to the end of the response. The default is 30
 	// seconds.
 	Timeout time.Duration
+	// Concurrency is how many callbacks one host gets at once. The default is 8.
+	Concurrency int
 	// MaxBody is the maximum size of a result's body. X-Weir-Cut says that it was cut.
 	MaxBody int64
 	// Retry has the limits for retries after 408, 429, 5xx, and if there was no response. Codes is
@@ -62,10 +65,12 @@ type callbackSender struct {
 	// submit is like Queue.Submit. Repeating it with the same key creates only one call.
 	submit  func(ctx context.Context, m *Message, key string) (ID, bool, error)
 	metrics callbackMetrics
+	busy    atomic.Pointer[busyReceiver]
 }
 
 func newCallbackSender(cfg CallbackConfig, q *Queue) (*callbackSender, error) {
 	cfg.Timeout = cmp.Or(max(0, cfg.Timeout), 30*time.Second)
+	cfg.Concurrency = cmp.Or(max(0, cfg.Concurrency), defaultCallbackConcurrency)
 	cfg.MaxAge = cmp.Or(max(0, cfg.MaxAge), 24*time.Hour)
 	cfg.Retry.Attempts = cmp.Or(cfg.Retry.Attempts, 10)
 	cfg.Retry.Jitter = cmp.Or(cfg.Retry.Jitter, function.EqualJitter)

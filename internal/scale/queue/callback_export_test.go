@@ -82,8 +82,8 @@ func (s *CallbackSender) Collectors() []prometheus.Collector { return s.callback
 const (
 	HeaderDepth        = headerCallbackDepth
 	MaxCallbackDepth   = maxCallbackDepth
-	MaxPerReceiver     = maxCallbacksPerReceiver
-	MaxCallbacksAtOnce = maxConcurrentCallbacks
+	MaxPerReceiver     = defaultCallbackConcurrency
+	MaxCallbacksAtOnce = maxBusyReceivers * defaultCallbackConcurrency
 )
 
 // SetCallbackTransport replaces the network. It must be called before the first callback.

@@ -61,8 +61,8 @@ func (c *callbackSender) transport() *http.Transport {
 		TLSNextProto:           map[string]func(string, *tls.Conn) http.RoundTripper{},
 		TLSHandshakeTimeout:    c.cfg.Timeout,
 		MaxResponseHeaderBytes: maxResponseHeader,
-		MaxIdleConns:           maxIdleConnections,
-		MaxIdleConnsPerHost:    maxCallbacksPerReceiver,
+		MaxIdleConns:           max(maxIdleConnections, 2*c.cfg.Concurrency),
+		MaxIdleConnsPerHost:    c.cfg.Concurrency,
 		IdleConnTimeout:        idleConnTimeout,
 		DisableCompression:     true,
 	}

@@ -1,26 +1,30 @@
 package queue
 
-import "time"
+import (
+	"fmt"
+	"time"
+)
 
-// At most maxConcurrentCallbacks callbacks are sent at once, and maxCallbacksPerReceiver to one receiver, which may be slow.
 const (
-	maxConcurrentCallbacks  = 128
-	maxCallbacksPerReceiver = 8
-	// maxWaitingPerReceiver is how many more are fetched for a busy receiver, so that the next one starts when
-	// another has ended.
-	maxWaitingPerReceiver = 8
+	// defaultCallbackConcurrency spares a small receiver. As many more are fetched, so that the next one starts when another has ended.
+	defaultCallbackConcurrency = 8
+	// maxBusyReceivers can each get all their callbacks at once.
+	maxBusyReceivers = 16
 	// One receiver may have 1/receiverMemoryDivisor of the memory for callbacks.
 	receiverMemoryDivisor = 4
 	callbackFetchSize     = 16
 	// Further callbacks to a busy receiver are delayed by minReceiverDelay to maxReceiverDelay.
 	minReceiverDelay = 100 * time.Millisecond
 	maxReceiverDelay = 5 * time.Minute
+	// busyNoticeTime is how long the status names a busy receiver.
+	busyNoticeTime = 5 * time.Second
 )
 
 // receiverLoad calculates the delays of further callbacks to a busy receiver.
 type receiverLoad struct {
-	meanTime time.Duration // average duration of a callback
-	nextSlot time.Time     // when the next delayed one can start
+	concurrency int
+	meanTime    time.Duration // average duration of a callback
+	nextSlot    time.Time     // when the next delayed one can start
 }
 
 // reserveNextDelay returns the delay for one more callback. longest is the time since the start of the oldest running
@@ -30,7 +34,7 @@ func (r *receiverLoad) reserveNextDelay(now time.Time, longest time.Duration, ra
 	if soonest := now.Add(max(took, minReceiverDelay)); r.nextSlot.Before(soonest) {
 		r.nextSlot = soonest
 	}
-	r.nextSlot = r.nextSlot.Add(took / maxCallbacksPerReceiver)
+	r.nextSlot = r.nextSlot.Add(took / time.Duration(r.concurrency))
 	if r.nextSlot.Sub(now) >= maxReceiverDelay {
 		r.nextSlot = now.Add(maxReceiverDelay)
 		return maxReceiverDelay/2 + time.Duration(random*float64(maxReceiverDelay/2))
@@ -45,7 +49,7 @@ type callbackStarter struct {
 }
 
 func (s *callbackStarter) start(now time.Time) (fetch int, again time.Time) {
-	w := s.w
+	w, most := s.w, s.w.q.callbacks.cfg.Concurrency
 	running, longest, waiting := map[string]int{}, map[string]time.Duration{}, map[string]int{}
 	account := w.queue.memory.jobs
 	bytes, mostBytes := map[string]int64{}, max(0, account.Used()+account.Room())/receiverMemoryDivisor
@@ -62,13 +66,16 @@ func (s *callbackStarter) start(now time.Time) (fetch int, again time.Time) {
 	kept := w.prefetched[:0]
 	for _, j := range w.prefetched {
 		key := j.receiver.key
+		if running[key] >= most {
+			w.q.callbacks.noteBusy(key, now)
+		}
 		fits := bytes[key] <= mostBytes
 		bytes[key] += int64(len(j.m.Body))
 		switch {
-		case fits && running[key] < maxCallbacksPerReceiver && len(w.launched) < maxConcurrentCallbacks && w.queue.settling.Load() < maxPendingOutcomes:
+		case fits && running[key] < most && len(w.launched) < maxBusyReceivers*most && w.queue.settling.Load() < maxPendingOutcomes:
 			running[key]++
 			w.launchJob(j, j.sendCallback)
-		case fits && waiting[key] < maxWaitingPerReceiver:
+		case fits && waiting[key] < most:
 			waiting[key]++
 			kept = append(kept, j)
 			continue
@@ -93,20 +100,41 @@ func (s *callbackStarter) returned(j *job, _ time.Time) {
 
 func (s *callbackStarter) loadOf(key string) *receiverLoad {
 	if s.loads[key] == nil {
-		s.loads[key] = &receiverLoad{}
+		s.loads[key] = &receiverLoad{concurrency: s.w.q.callbacks.cfg.Concurrency}
 	}
 	return s.loads[key]
 }
 
 // fetchCount returns how many callbacks may be fetched, and when to ask again.
 func (s *callbackStarter) fetchCount(now time.Time) (n int, again time.Time) {
-	w := s.w
+	w, most := s.w, s.w.q.callbacks.cfg.Concurrency
 	switch fits := w.queue.memory.fits(0); {
 	case w.queue.settling.Load() >= maxPendingOutcomes:
 		return 0, time.Time{}
 	case fits == 0:
 		return 0, w.awaitMemory(now)
 	default:
-		return min(fits, maxConcurrentCallbacks-len(w.launched), callbackFetchSize), time.Time{}
+		return min(fits, maxBusyReceivers*most-len(w.launched), max(most, callbackFetchSize)), time.Time{}
 	}
+}
+
+// busyReceiver is the last one whose callbacks had to wait for CallbackConfig.Concurrency.
+type busyReceiver struct {
+	key string
+	at  time.Time
+}
+
+func (c *callbackSender) noteBusy(key string, now time.Time) {
+	if last := c.busy.Load(); last == nil || now.Sub(last.at) >= pollInterval {
+		c.busy.Store(&busyReceiver{key, now})
+	}
+}
+
+// describeBusy returns the end of a sentence about the waiting callbacks, or "".
+func (c *callbackSender) describeBusy() string {
+	last := c.busy.Load()
+	if last == nil || time.Since(last.at) > busyNoticeTime {
+		return ""
+	}
+	return fmt.Sprintf("; %s gets %d at once: if it can take more, raise WEIR_CALLBACK_CONCURRENCY", last.key, c.cfg.Concurrency)
 }

@@ -169,3 +169,28 @@ func TestDrainOfCallbacks(t *testing.T) {
 		}
 	})
 }
+
+//test:slow
+//test:simulation
+func TestRaisedConcurrencyLetsCallbacksKeepUp(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := newSenderTest(t, queue.CallbackConfig{Concurrency: 250}, queuetest.Config{}, func(r *http.Request, _ int) (*http.Response, error) {
+			if r.URL.Host == "unresponsive.example" {
+				return neverRespond(r)
+			}
+			time.Sleep(200 * time.Millisecond)
+			return response(200)
+		})
+		_, kill := runSender(s.CallbackSender)
+		defer kill()
+		for i := range 1000 {
+			s.putCallback(2*i, "http://unresponsive.example/")
+			s.putCallback(2*i+1, "http://healthy.example/")
+			time.Sleep(time.Millisecond)
+		}
+		time.Sleep(100 * time.Millisecond)
+		if n, most := s.network.sentTo("healthy.example"), s.network.maxAtOnce()["unresponsive.example"]; n != 1000 || most != 250 {
+			t.Errorf("got %d callbacks in a second, and %d at once to the other receiver", n, most)
+		}
+	})
+}

@@ -68,7 +68,7 @@ func (q *Queue) StoreStatus(ctx context.Context) (StoreStatus, error) {
 		if isCall && q.isMissing(ref) {
 			add(NoticeMissingFunction, lane, "%s for the function %s, which does not exist: deploy it, or run weir calls cancel --all %[2]s", countWaiting(n, "call"), name)
 		} else if lane == CallbackLane {
-			add(NoticeCallbacks, lane, "%s%s", countWaiting(n, "callback"), q.callbacks.describeOldest(ctx))
+			add(NoticeCallbacks, lane, "%s%s", countWaiting(n, "callback"), q.callbacks.describeOldest(ctx)+q.callbacks.describeBusy())
 		}
 		switch remedy := remedyFor(u, n, slices.Contains(full, lane)); {
 		case remedy == "":
