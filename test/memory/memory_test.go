@@ -6,6 +6,7 @@ import (
 	"io"
 	"maps"
 	"math/rand/v2"
+	"os"
 	"slices"
 	"strings"
 	"sync"
@@ -24,8 +25,12 @@ func TestRandomLoadsDoNotKillWeir(t *testing.T) {
 	if seeds > 1 {
 		limits = append(limits, 512)
 	}
+	stores := []string{"embedded", "nats"}
+	if os.Getenv("WEIR_GUEST") != "" { // it has no nats-server
+		stores = stores[:1]
+	}
 	for _, mib := range limits {
-		for _, store := range []string{"embedded", "nats"} {
+		for _, store := range stores {
 			for seed := range uint64(seeds) {
 				t.Run(fmt.Sprintf("%d/%s/%d", mib, store, seed), func(t *testing.T) { runMix(t, mib, store, seed) })
 			}

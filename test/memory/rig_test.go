@@ -96,8 +96,6 @@ func newRig(t *testing.T, mib int, store string, functions ...string) *rig {
 	r.Binary, r.Args, r.Env = argv[0], argv[1:], append(r.Env, setting, "WEIR_FWATCHDOG="+filepath.Join(r.Dir, "fwatchdog"))
 	t.Cleanup(func() { r.release(); server.Close(); r.clients.Wait(); r.client.CloseIdleConnections() })
 	r.Launch().Ready()
-	t.Cleanup(func() {
-		programtest.WriteFile("/tmp/mlog-"+strings.ReplaceAll(t.Name(), "/", "-"), []byte(r.Log.String()), 0o644)
 	r.Until("all handlers have started", func() bool { // fwatchdog would distrust a port that is open before
 		for name, address := range addresses {
 			if !strings.Contains(r.Log.String(), name+" has started") {
