@@ -19,6 +19,7 @@ import (
 type neighbors struct {
 	*cluster
 	readTime, writeTime time.Duration
+	protectTime         time.Duration
 	readAt              sync.Map // by name
 }
 
@@ -26,8 +27,8 @@ func (n *neighbors) Read(ctx context.Context, p *fleet.Pod) (scrape.Counters, er
 	if !strings.HasPrefix(p.Info().Name, "neighbor") {
 		return n.cluster.Read(ctx, p)
 	}
-	n.readAt.Store(p.Info().Name, time.Now())
 	time.Sleep(n.readTime)
+	n.readAt.Store(p.Info().Name, time.Now())
 	return scrape.Counters{At: time.Now()}, nil
 }
 
@@ -42,6 +43,11 @@ func (n *neighbors) Scale(ctx context.Context, ref function.Ref, replicas int, v
 	time.Sleep(n.writeTime)
 	fn.Replicas, fn.Pods = replicas, nil
 	n.fleet.Put(&fn)
+	return nil
+}
+
+func (n *neighbors) ProtectPods(context.Context, function.Ref, map[string]int) error {
+	time.Sleep(n.protectTime)
 	return nil
 }
 
@@ -105,13 +111,24 @@ func TestSilentPodsDelayNoOtherFunction(t *testing.T) {
 
 func TestReductionsThatAlwaysExpireAreReported(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		n := &neighbors{cluster: newCluster(t, capacitySpec(), 1), readTime: 2500 * time.Millisecond}
+		n := &neighbors{cluster: newCluster(t, capacitySpec(), 1), protectTime: 2500 * time.Millisecond}
 		n.start(1, false)
 		wait(time.Minute)
 		n.expectAtZero(0)
 		if len(n.events) != 1 || n.events[0].Reason != "ScalingFailed" {
 			t.Errorf("Events: %+v", n.events)
 		}
+	})
+}
+
+func TestSlowPodsOnlyDelayAScaleDown(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		n := &neighbors{cluster: newCluster(t, capacitySpec(), 1), readTime: 2500 * time.Millisecond}
+		n.start(1, false)
+		wait(15 * time.Second)
+		n.expectAtZero(0)
+		wait(15 * time.Second)
+		n.expectAtZero(1)
 	})
 }
 

@@ -15,6 +15,10 @@ const (
 	// maxReductionWait is how long after the start of its tick a reduction waits for others. It ends before the
 	// next tick, so that this evaluates the function again.
 	maxReductionWait = TickInterval * 3 / 4
+	// Once maxSlowReads reductions have expired whose load took over slowReadTime to read, the age of the scale-down's
+	// further ones counts from the end of reading. Otherwise slow pods or a slow peer would keep the replicas forever.
+	maxSlowReads = 3
+	slowReadTime = maxReductionAge / 4
 	// expiriesBeforeWarning reductions in a row must expire before that is reported. A few are normal in a large scale-down.
 	expiriesBeforeWarning = 10
 )
@@ -24,8 +28,9 @@ var errTooSlow = fmt.Errorf("reading the load and preparing the write took over 
 // reductionPace lets a scale-down go on in smaller steps if its reductions expire. Otherwise each attempt
 // might use up its time on the deletion costs of other pods than the last.
 type reductionPace struct {
-	step     int // the most pods that a reduction removes, or 0 for any number
-	expiries int // in a row
+	step      int // the most pods that a reduction removes, or 0 for any number
+	expiries  int // in a row
+	slowReads int // see maxSlowReads
 }
 
 func (p *reductionPace) limit(d *policy.Decision) {
@@ -52,6 +57,9 @@ func (a *Autoscaler) reduce(ctx context.Context, c pendingScale) {
 		a.reportScaleFailure(ref, "protect busy pods", err)
 		return
 	}
+	if pace.slowReads >= maxSlowReads {
+		c.began, c.readTime = c.began.Add(c.readTime), 0
+	}
 	if !c.fn.Spec.Stopped { // no request would change that decision
 		ctx = function.WithExpiry(ctx, func() bool { return a.cfg.Now().Sub(c.began) > maxReductionAge })
 	}
@@ -60,7 +68,11 @@ func (a *Autoscaler) reduce(ctx context.Context, c pendingScale) {
 		return
 	}
 	pace.expiries++
-	pace.step = max(1, (d.From-d.Replicas)/2)
+	if c.readTime > slowReadTime {
+		pace.slowReads++
+	} else {
+		pace.step = max(1, (d.From-d.Replicas)/2)
+	}
 	if pace.expiries >= expiriesBeforeWarning {
 		a.reportScaleFailure(ref, "scale down", errTooSlow)
 	}
