@@ -100,3 +100,33 @@ func TestLargeScaleDownEndsAlthoughWritesAreSlow(t *testing.T) {
 		t.Errorf("%d writes to remove 50 of 100 pods", c.patches)
 	}
 }
+
+// Another autoscaler or a user may remove further pods by the costs that weir has left.
+func TestBusierPodsStaySafer(t *testing.T) {
+	for name, row := range map[string]struct {
+		pods       int
+		requestAge time.Duration
+	}{"few pods": {4, 0}, "long requests": {20, time.Minute}} {
+		c := newBusyCluster(t, row.pods)
+		c.requests, c.lastStart = map[string]int{"f-0": 90, "f-1": 1}, c.now.Add(-row.requestAge)
+		c.fn.Spec.Min, c.fn.Spec.Max = row.pods-1, row.pods-1
+		c.step(1)
+		if c.costs["f-0"] <= c.costs["f-1"] {
+			t.Errorf("%s: costs %v", name, c.costs)
+		}
+	}
+}
+
+func TestYoungestOfEquallyBusyPodsGoes(t *testing.T) {
+	c := newBusyCluster(t, 10)
+	for i, p := range c.live {
+		c.requests[p.Name], c.live[i].Created = 1, c.now.Add(-time.Hour)
+	}
+	c.live[5].Created, c.lastStart = c.now, c.now
+	youngest := c.live[5].Name
+	c.fn.Spec.Min, c.fn.Spec.Max = 9, 9
+	c.step(1)
+	if slices.ContainsFunc(c.live, func(p function.Pod) bool { return p.Name == youngest }) {
+		t.Errorf("%s stays: %v", youngest, c.costs)
+	}
+}

@@ -98,7 +98,7 @@ func TestExtraPodGoesWhenTheNodeReturns(t *testing.T) {
 				wait(3 * TickInterval)
 			}
 		})
-		if c.written() != "1>2 2>1 1>2 2>1 1>2 2>1" || c.busy[0]["f-1"] != costOfBusyPod {
+		if c.written() != "1>2 2>1 1>2 2>1 1>2 2>1" || c.busy[0]["f-1"] != 1 {
 			t.Errorf("wrote %s, and protected %v", c.written(), c.busy)
 		}
 	})

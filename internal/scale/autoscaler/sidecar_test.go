@@ -182,7 +182,7 @@ func TestObservedLoad(t *testing.T) {
 			c.expect(0, 4)
 			c.setGateway(fleet.Demand{})
 			c.expect(2*time.Minute, 3)
-			if got := fmt.Sprint(c.cluster.busy[len(c.cluster.busy)-1]); got != fmt.Sprintf("map[f-0:%d]", costOfBusyPod) {
+			if got := fmt.Sprint(c.cluster.busy[len(c.cluster.busy)-1]); got != "map[f-0:12]" {
 				t.Errorf("protected %s", got)
 			}
 			c.set(nil)
