@@ -20,8 +20,7 @@ func (l *serverLaunch) useProjectStore(file string, functions []string) (unlock 
 			return "", err
 		}
 		stores := readProjectStores(filepath.Join(state, "up"))
-		dir := stores.choose(owner)
-		release, err := server.LockDir(dir)
+		dir, release, err := stores.lock(owner)
 		if err != nil {
 			return "", fmt.Errorf("%s: %w", dir, err)
 		}

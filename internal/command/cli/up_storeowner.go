@@ -4,12 +4,14 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
-	"io/fs"
 	"log/slog"
 	"maps"
 	"os"
 	"path/filepath"
 	"slices"
+	"time"
+
+	"github.com/weir-run/weir/internal/command/server"
 )
 
 // storeOwnerFile has the storeOwner in the directory of a store. Those of older versions have none.
@@ -18,9 +20,13 @@ const storeOwnerFile = "stack.json"
 // storeOwner describes a stack at the start of weir up.
 type storeOwner struct {
 	// Path is the absolute path of the stack file as it was given. In Target, the links to its directory are resolved.
-	Path      string   `json:"path"`
-	Target    string   `json:"target"`
-	Functions []string `json:"functions"`
+	Path      string    `json:"path"`
+	Target    string    `json:"target"`
+	Functions []string  `json:"functions"`
+	Started   time.Time `json:"started"`
+	// Former are the earlier Targets of the store. Links has the last start by each Path that has a link.
+	Former []string             `json:"former,omitempty"`
+	Links  map[string]time.Time `json:"links,omitempty"`
 }
 
 func newStoreOwner(file string, functions []string) (storeOwner, error) {
@@ -28,14 +34,13 @@ func newStoreOwner(file string, functions []string) (storeOwner, error) {
 	if err != nil {
 		return storeOwner{}, err
 	}
-	dir, err := filepath.EvalSymlinks(filepath.Dir(path))
-	return storeOwner{path, filepath.Join(dir, filepath.Base(path)), functions}, err
+	target, err := resolveDirOf(path)
+	return storeOwner{Path: path, Target: target, Functions: functions, Started: time.Now()}, err
 }
 
-// usesLink reports whether the path has a link, and still exists.
-func (o storeOwner) usesLink() bool {
-	_, err := os.Stat(o.Path)
-	return o.Path != o.Target && !errors.Is(err, fs.ErrNotExist)
+func resolveDirOf(path string) (string, error) {
+	dir, err := filepath.EvalSymlinks(filepath.Dir(path))
+	return filepath.Join(dir, filepath.Base(path)), err
 }
 
 // mayBeReleaseOf is false for stacks that have no function in common.
@@ -64,49 +69,94 @@ func readProjectStores(parent string) projectStores {
 	return s
 }
 
-// Reasons why a store belongs to a stack, from the weakest to the strongest.
+// Reasons why a store belongs to a stack, from the weakest to the strongest. None depends on the stack's Path, so that all
+// paths to a file lead to the same calls.
 const (
-	matchNone     = iota
-	matchSameFile // once through a link, and once directly. Two links are two deployments, such as staging and production.
-	matchOldStore
+	matchNone = iota
 	matchNextRelease
-	matchExact
+	matchFormerRelease
+	matchSameFile
+	matchOldStore
 )
 
 func (s projectStores) match(dir string, stack storeOwner) int {
 	switch owner := s.owners[dir]; {
-	case owner.Path == stack.Path && owner.Target == stack.Target:
-		return matchExact
-	case owner.Path == stack.Path && stack.mayBeReleaseOf(owner):
-		return matchNextRelease
 	case owner.Path == "" && filepath.Base(dir) == projectName(stack.Target):
 		return matchOldStore
-	case owner.Target == stack.Target && !(owner.usesLink() && stack.usesLink()):
+	case owner.Target == stack.Target:
 		return matchSameFile
+	case slices.Contains(owner.Former, stack.Target):
+		return matchFormerRelease
+	case stack.mayBeReleaseOf(owner) && s.linksHaveMoved(dir, stack.Target):
+		return matchNextRelease
 	}
 	return matchNone
 }
 
-// choose returns the directory of a stack's store, which may not exist yet.
-func (s projectStores) choose(stack storeOwner) (chosen string) {
-	first := filepath.Join(s.parent, projectName(stack.Target))
-	chosen = first
-	for n := 2; s.owners[chosen].Path != ""; n++ {
-		chosen = fmt.Sprintf("%s-%d", first, n)
-	}
-	best := matchNone
-	for _, dir := range slices.Sorted(maps.Keys(s.owners)) {
-		if match := s.match(dir, stack); match > best {
-			chosen, best = dir, match
+// linksHaveMoved reports whether a link of a store leads to target, and none has stayed behind.
+func (s projectStores) linksHaveMoved(dir, target string) (moved bool) {
+	owner := s.owners[dir]
+	for link := range owner.Links {
+		present, err := resolveDirOf(link)
+		if err != nil || s.lastStoreOf(link) != dir {
+			continue
 		}
+		if present == owner.Target {
+			return false
+		}
+		moved = moved || present == target
 	}
-	return chosen
+	return moved
 }
 
-// claim records the owner of a locked store. A link keeps its store when the same file is started directly.
+func (s projectStores) lastStoreOf(link string) (last string) {
+	for dir, owner := range s.owners {
+		if owner.Links[link].After(s.owners[last].Links[link]) {
+			last = dir
+		}
+	}
+	return last
+}
+
+// lock chooses and locks the store of a stack. Two releases that run side by side get one each.
+func (s projectStores) lock(stack storeOwner) (dir string, unlock func(), err error) {
+	dir = s.unclaimedDir(stack)
+	best := matchNone
+	latestFirst := func(a, b string) int { return s.owners[b].Started.Compare(s.owners[a].Started) }
+	for _, candidate := range slices.SortedFunc(maps.Keys(s.owners), latestFirst) {
+		if match := s.match(candidate, stack); match > best {
+			dir, best = candidate, match
+		}
+	}
+	unlock, err = server.LockDir(dir)
+	if err != nil && best < matchSameFile {
+		dir = s.unclaimedDir(stack)
+		unlock, err = server.LockDir(dir)
+	}
+	return dir, unlock, err
+}
+
+func (s projectStores) unclaimedDir(stack storeOwner) string {
+	first := filepath.Join(s.parent, projectName(stack.Target))
+	dir := first
+	for n := 2; s.owners[dir].Path != ""; n++ {
+		dir = fmt.Sprintf("%s-%d", first, n)
+	}
+	return dir
+}
+
+// claim records the owner of a locked store. It forgets releases that were deleted.
 func (s projectStores) claim(dir string, stack storeOwner) error {
-	if owner := s.owners[dir]; owner.Path != stack.Path && owner.usesLink() {
-		return nil
+	previous := s.owners[dir]
+	for _, target := range append([]string{previous.Target}, previous.Former...) {
+		if _, err := os.Stat(target); err == nil && target != stack.Target {
+			stack.Former = append(stack.Former, target)
+		}
+	}
+	stack.Links = map[string]time.Time{}
+	maps.Copy(stack.Links, previous.Links)
+	if stack.Path != stack.Target {
+		stack.Links[stack.Path] = stack.Started
 	}
 	path := filepath.Join(dir, storeOwnerFile)
 	f, err := os.OpenFile(path+".new", os.O_CREATE|os.O_WRONLY|os.O_TRUNC, 0o600)
@@ -119,13 +169,13 @@ func (s projectStores) claim(dir string, stack storeOwner) error {
 	return os.Rename(f.Name(), path)
 }
 
-// logOthers says where else the user's calls may be, at the first start with a path or release.
+// logOthers says where else the user's calls may be, unless the start is like the last one.
 func (s projectStores) logOthers(log *slog.Logger, chosen string, stack storeOwner) {
-	if s.match(chosen, stack) == matchExact {
-		return
-	}
-	for dir, owner := range s.owners {
-		related := owner.Path == stack.Path || s.match(dir, stack) != matchNone
+	for dir := range s.owners {
+		related := dir == s.lastStoreOf(stack.Path)
+		if s.owners[chosen].Target != stack.Target && s.match(dir, stack) != matchNone {
+			related = true
+		}
 		if related && dir != chosen {
 			log.Warn("this stack file has also had another store, whose asynchronous calls do not run now; to run them, name it in WEIR_DATA_DIR", "store", chosen, "other", dir)
 		}

@@ -9,14 +9,17 @@ import (
 )
 
 func TestEachStackKeepsItsOwnStore(t *testing.T) {
-	// A start is "PATH DIRECTORY FUNCTION STORE". An older weir has left the store "old" for the directory 1.
+	// A start is "PATH DIRECTORY FUNCTION STORE", and keeps running with "&". An older weir has left the store "old" for the directory 1.
 	for name, starts := range map[string][]string{
-		"releases and a rollback": {"current 1 f old", "current 2 f old", "2 2 f old", "current 3 f old", "current 1 f old"},
-		"a link is introduced":    {"1 1 f old", "current 1 f old", "current 2 f old"},
-		"a former release":        {"current 1 f old", "current 2 f old", "1 1 f a", "current 1 f old", "1 1 f a"},
-		"a release is tried":      {"current 1 f old", "2 2 f a", "current 2 f old"},
-		"two deployments":         {"live 1 f old", "test 1 f a", "test 2 f a", "live 2 f old"},
-		"another project":         {"current 1 f old", "current 2 g a", "1 1 f old", "current 1 f old"},
+		"releases and a rollback":     {"current 1 f old", "current 2 f old", "2 2 f old", "current 3 f old", "current 1 f old"},
+		"a link is introduced":        {"1 1 f old", "current 1 f old", "current 2 f old"},
+		"a rollback without the link": {"current 1 f old", "current 2 f old", "current 3 f old", "2 2 f old", "1 1 f old", "current 4 f old"},
+		"a release has a store":       {"current 1 f old", "2 2 f a", "current 2 f a", "current 3 f a", "1 1 f old", "current 4 f a"},
+		"side by side":                {"current 1 f old", "current 2 f old &", "1 1 f a"},
+		"two links":                   {"one 1 f old", "two 1 f old", "one 1 f old"},
+		"one of two links moves":      {"test 1 f old", "live 1 f old", "test 2 f a", "live 1 f old", "live 2 f a", "test 3 f b"},
+		"two known projects":          {"1 1 f old", "2 2 f a", "current 1 f old", "current 2 f a", "current 1 f old"},
+		"another project":             {"current 1 f old", "current 2 g a", "1 1 f old", "current 1 f old"},
 	} {
 		root, _ := filepath.EvalSymlinks(t.TempDir())
 		check := func(errs ...error) {
@@ -37,8 +40,13 @@ func TestEachStackKeepsItsOwnStore(t *testing.T) {
 			}
 			owner, err := newStoreOwner(filepath.Join(path, "stack.yaml"), words[2:3])
 			stores := readProjectStores(filepath.Dir(old))
-			dir := stores.choose(owner)
-			check(err, os.MkdirAll(dir, 0o700), stores.claim(dir, owner))
+			dir, unlock, lockErr := stores.lock(owner)
+			check(err, lockErr, stores.claim(dir, owner))
+			if strings.HasSuffix(start, "&") {
+				t.Cleanup(unlock)
+			} else {
+				unlock()
+			}
 			if names[dir] == "" {
 				names[dir] = string(rune('a' + len(names) - 1))
 			}
