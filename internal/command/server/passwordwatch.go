@@ -6,13 +6,19 @@ import (
 	"errors"
 	"log/slog"
 	"os"
+	"path/filepath"
+	"slices"
 	"strings"
+	"syscall"
 	"time"
 
 	"github.com/weir-run/weir/internal/base/wait"
 )
 
-var errNotRegularFile = errors.New("not a regular file")
+var (
+	errNotRegularFile = errors.New("not a regular file")
+	errNewOwner       = errors.New("the file or a directory above it has a new owner: restart weir if that is intended")
+)
 
 // passwordPollInterval is how often weir reads its own password file. A password applies when two reads in a row
 // have found it, so that the beginning of a file that is being written opens nothing.
@@ -24,6 +30,8 @@ type rotatingPassword struct {
 	// trim is for the generated password, whose file StoredPassword reads without surrounding spaces.
 	trim bool
 	log  *slog.Logger
+	// owners are the pathOwners at the start. In a directory such as /tmp, anybody can take the name of a deleted file.
+	owners []int
 
 	last    string
 	failing bool
@@ -46,6 +54,13 @@ func (p *rotatingPassword) readFile() (string, error) {
 	if info, err := os.Stat(p.file); err == nil && !info.Mode().IsRegular() {
 		return "", errNotRegularFile // a pipe can be read only once
 	}
+	owners, err := pathOwners(p.file)
+	if err != nil {
+		return "", err
+	}
+	if slices.ContainsFunc(owners, p.isStranger) {
+		return "", errNewOwner
+	}
 	password, err := ReadPassword(p.file)
 	switch trimmed := strings.TrimSpace(password); {
 	case trimmed == "":
@@ -54,6 +69,28 @@ func (p *rotatingPassword) readFile() (string, error) {
 		return trimmed, nil
 	}
 	return password, nil
+}
+
+func (p *rotatingPassword) isStranger(user int) bool {
+	return user != 0 && user != os.Geteuid() && !slices.Contains(p.owners, user)
+}
+
+// pathOwners returns the users who own a file and the directories above it, with and without following links.
+func pathOwners(file string) (users []int, _ error) {
+	target, err := filepath.EvalSymlinks(file)
+	if err != nil {
+		return nil, err
+	}
+	for _, path := range []string{file, target} {
+		for ; path != filepath.Dir(path); path = filepath.Dir(path) {
+			var stat syscall.Stat_t
+			if err := syscall.Lstat(path, &stat); err != nil {
+				return nil, err
+			}
+			users = append(users, int(stat.Uid))
+		}
+	}
+	return users, nil
 }
 
 // watch calls apply with each new password, until ctx is done.
@@ -77,7 +114,8 @@ func (w *Server) followPasswordFile(apply func(string)) {
 	}
 	ctx, stop := context.WithCancel(context.Background())
 	w.closers = append(w.closers, stop)
-	p := &rotatingPassword{file: file, trim: w.passwordFile != "", log: w.log, last: w.config.BasicAuthPassword}
+	p := w.newRotatingPassword(file, w.config.BasicAuthPassword)
+	p.trim = w.passwordFile != ""
 	go p.watch(ctx, apply)
 }
 
@@ -86,5 +124,10 @@ func (w *Server) natsPassword() func() string {
 	if w.config.NatsPasswordFile == "" {
 		return nil
 	}
-	return (&rotatingPassword{file: w.config.NatsPasswordFile, log: w.log, last: w.config.NatsPassword}).read
+	return w.newRotatingPassword(w.config.NatsPasswordFile, w.config.NatsPassword).read
+}
+
+func (w *Server) newRotatingPassword(file, password string) *rotatingPassword {
+	owners, _ := pathOwners(file) // read reports the error
+	return &rotatingPassword{file: file, log: w.log, owners: owners, last: password}
 }

@@ -1,6 +1,7 @@
 package server
 
 import (
+	"errors"
 	"log/slog"
 	"os"
 	"path/filepath"
@@ -25,4 +26,30 @@ func TestOnlyACompletePasswordApplies(t *testing.T) {
 			t.Errorf("got %d passwords, want only the new one", n)
 		}
 	})
+}
+
+func TestAnotherUserCannotReplaceADeletedPasswordFile(t *testing.T) {
+	if os.Geteuid() != 0 {
+		t.Skip("only root can give a file to another user")
+	}
+	const owner, stranger = 1001, 1002
+	for _, taken := range []string{"password", "."} {
+		dir := t.TempDir()
+		file := filepath.Join(dir, "password")
+		write := func(password, name string, user int) {
+			t.Helper()
+			if err := errors.Join(os.RemoveAll(file), os.WriteFile(file, []byte(password), 0o600), os.Chown(filepath.Join(dir, name), user, -1)); err != nil {
+				t.Fatal(err)
+			}
+		}
+		write("first", "password", owner)
+		w := &Server{config: &Config{NatsPasswordFile: file, NatsPassword: "first"}, log: slog.New(slog.DiscardHandler)}
+		read := w.natsPassword()
+		write("second", "password", owner)
+		read()
+		write("foreign", taken, stranger)
+		if got := read(); got != "second" {
+			t.Errorf("another user owns %q: got the password %q", taken, got)
+		}
+	}
 }
