@@ -1,7 +1,9 @@
 package resource
 
 import (
+	"errors"
 	"fmt"
+	"path/filepath"
 	"runtime"
 	"slices"
 
@@ -13,7 +15,8 @@ import (
 type diskSpace struct {
 	path   string
 	inodes bool
-	local  bool // see IsLocalDisk
+	local  bool      // see IsLocalDisk
+	id     unix.Fsid // of the file system that path was last found on; zero if unknown
 }
 
 func newDisk(path string) (bytes, inodes Source) {
@@ -23,7 +26,7 @@ func newDisk(path string) (bytes, inodes Source) {
 func (d *diskSpace) Read(dst []Sample) ([]Sample, error) {
 	const readOnly = 1 // ST_RDONLY of Linux and MNT_RDONLY of macOS
 	var stat unix.Statfs_t
-	err := unix.Statfs(d.path, &stat)
+	err := d.statfs(&stat)
 	d.local = err == nil && runtime.GOOS == "linux" && slices.Contains(localFileSystems, uint32(stat.Type))
 	if err != nil {
 		return dst, fmt.Errorf("file system of %q: %w", d.path, err)
@@ -39,6 +42,23 @@ func (d *diskSpace) Read(dst []Sample) ([]Sample, error) {
 		return dst, ErrNoData
 	}
 	return append(dst, Sample{Used: total - min(total, free), Limit: total}), nil
+}
+
+// statfs uses a directory above path on the same file system if a cleaner has removed path.
+func (d *diskSpace) statfs(stat *unix.Statfs_t) error {
+	err := unix.Statfs(d.path, stat)
+	if err == nil {
+		d.id = stat.Fsid
+	}
+	if !errors.Is(err, unix.ENOENT) || d.id == (unix.Fsid{}) {
+		return err
+	}
+	for dir := d.path; dir != filepath.Dir(dir); dir = filepath.Dir(dir) {
+		if unix.Statfs(filepath.Dir(dir), stat) == nil && stat.Fsid == d.id {
+			return nil
+		}
+	}
+	return err
 }
 
 // localFileSystems are Linux's numbers for ext4, XFS, Btrfs, tmpfs and overlayfs, which know their free space without I/O.

@@ -132,3 +132,24 @@ func TestOnlyKnownFileSystemsAreLocal(t *testing.T) {
 		}
 	}
 }
+
+func TestDiskOutlastsItsDirectory(t *testing.T) {
+	cleaned := filepath.Join(t.TempDir(), "weir")
+	dir := filepath.Join(cleaned, "replica")
+	if err := os.MkdirAll(dir, 0o700); err != nil {
+		t.Fatal(err)
+	}
+	var stat unix.Statfs_t
+	if unix.Statfs(dir, &stat) != nil || stat.Fsid == (unix.Fsid{}) {
+		t.Skip("the file system of TMPDIR has no ID")
+	}
+	s, _ := newDisk(dir)
+	for range 3 {
+		if got, err := s.Read(nil); err != nil || len(got) != 1 {
+			t.Fatalf("%v, %v", got, err)
+		}
+		if err := os.RemoveAll(cleaned); err != nil {
+			t.Fatal(err)
+		}
+	}
+}
