@@ -10,6 +10,7 @@ import (
 	"net/http"
 	"os/exec"
 	"path/filepath"
+	"regexp"
 	"strconv"
 	"strings"
 	"sync"
@@ -279,7 +280,8 @@ func (r *rig) finish() {
 	r.t.Log(r.counts)
 	for id, n := range r.starts {
 		if n > 1 {
-			r.t.Fatalf("call %s has started %d times", id, n)
+			lines := regexp.MustCompile(`.*(level=WARN|id=`+id+`&).*\n`).FindAllString(r.Log.String(), 40)
+			r.t.Fatalf("call %s has started %d times: %s", id, n, lines)
 		}
 	}
 }

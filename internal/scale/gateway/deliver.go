@@ -173,7 +173,7 @@ func (rec *responseRecorder) grow(size int64) error {
 		return nil
 	}
 	most := rec.limit
-	size = min(most, max(size, 2*int64(cap(rec.body))))
+	size = min(most, max(size, int64(cap(rec.body))*5/4))
 	if length, ok := http1.ParseLength(rec.sent.Get("Content-Length")); ok && length >= rec.size {
 		most = min(most, length)
 		size = most

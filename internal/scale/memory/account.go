@@ -50,7 +50,11 @@ func (a *Account) Room() int64 {
 func (a *Account) roomBeside(used int64) int64 {
 	b, r := a.budget, &rules[a.kind]
 	m := b.measured.Load()
-	free := min(float64(m.size-b.reserved(m)), r.share*float64(m.size+m.Sockets)-float64(b.byKind[a.kind].Load()))
+	size := m.size
+	if bringsWrites := a.kind == Call || a.kind == Response; bringsWrites && b.cfg.CachesWrites {
+		size -= min(storeWorkingSet, size/2)
+	}
+	free := min(float64(size-b.reserved(m)), r.share*float64(m.size+m.Sockets)-float64(b.byKind[a.kind].Load()))
 	if a.kind == Request {
 		free = max(free, float64(m.Limit/overdraftDivisor-b.byKind[Request].Load()))
 	}

@@ -52,7 +52,7 @@ var rules = [kinds]rule{
 	NewCall:      {1, 128 << 20, 0.75, "submission"},
 	NewCallCopy:  {0.5, unlimited, 0.25, ""},
 	Call:         {4, unlimited, 0.75, "call"},
-	Response:     {1, unlimited, 1, ""},
+	Response:     {3, unlimited, 1, ""},
 	LastResponse: {1, unlimited, 1, "response"},
 	ResultCopy:   {0.5, unlimited, 0.25, ""},
 	Callback:     {1, 64 << 20, 1, "callback"},

@@ -12,7 +12,7 @@ import (
 )
 
 const (
-	// The program's code, the page cache, and what the kernel takes between two measurements need baseMargin and 1/marginDivisor of the limit.
+	// The program's code, the page cache, and what the kernel takes between two measurements need baseMargin and 1/marginDivisor of the memory.
 	baseMargin    = 12 << 20
 	marginDivisor = 32
 	// Garbage gets 1/garbageDivisor of the rest, and at least minGarbage. With less, the collector would run all the time.
@@ -40,7 +40,8 @@ type measurement struct {
 func (b *Budget) resize(u Usage, unreserved int64) *measurement {
 	m := &measurement{u, unlimited, unlimited, unlimited}
 	if u.Limit > 0 {
-		m.forRuntime = min(u.Limit, u.Resident+u.Free) - baseMargin - u.Limit/marginDivisor
+		available := min(u.Limit, u.Resident+u.Free)
+		m.forRuntime = available - baseMargin - available/marginDivisor
 		m.room = m.forRuntime - max(minGarbage, m.forRuntime/garbageDivisor) - unreserved
 		m.size = max(m.room, u.Limit/minSizeDivisor-min(u.Sockets, b.sockets.Load()))
 	}

@@ -10,11 +10,14 @@ import (
 )
 
 // The embedded server keeps each block that it has written and read in memory for storeCacheTime, unless all its items are
-// removed, and has no setting for that. So while less than 1/shortageDivisor of the limit is spare, only that much is written in
+// removed, and has no setting for that. So while no further block fits, only 1/shortageDivisor of the limit is written in
 // this time. Writes cannot stop altogether, because they are how calls end.
 const (
 	storeCacheTime  = 10 * time.Second
+	storeBlockSize  = 8 << 20
 	shortageDivisor = 16
+	// storeWorkingSet is what running calls leave free for the blocks that their results will need.
+	storeWorkingSet = 4 * storeBlockSize
 	maxPacedWrite   = 1 << 20
 
 	// CopiesPerWrite is how often data is copied on its way to or from the store: by the encoding, the client and an embedded server.
@@ -42,7 +45,7 @@ func (r *Reservation) WaitToWrite(ctx context.Context, size int64) error {
 }
 
 func (b *Budget) pacesWrites() bool {
-	return b.cfg.CachesWrites && b.Spare() < b.Limit()/shortageDivisor
+	return b.cfg.CachesWrites && b.Spare() < storeBlockSize
 }
 
 // paceWrite returns at the write's time, or when the shortage has ended.

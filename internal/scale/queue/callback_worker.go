@@ -20,6 +20,11 @@ const (
 	busyNoticeTime = 5 * time.Second
 )
 
+// maxCallbacks returns how many are sent to all receivers at once.
+func maxCallbacks(perReceiver int) int {
+	return maxBusyReceivers * max(perReceiver, defaultCallbackConcurrency)
+}
+
 // receiverLoad calculates the delays of further callbacks to a busy receiver.
 type receiverLoad struct {
 	concurrency int
@@ -72,7 +77,7 @@ func (s *callbackStarter) start(now time.Time) (fetch int, again time.Time) {
 		fits := bytes[key] <= mostBytes
 		bytes[key] += int64(len(j.m.Body))
 		switch {
-		case fits && running[key] < most && len(w.launched) < maxBusyReceivers*most && w.queue.settling.Load() < maxPendingOutcomes:
+		case fits && running[key] < most && len(w.launched) < maxCallbacks(most) && w.queue.settling.Load() < maxPendingOutcomes:
 			running[key]++
 			w.launchJob(j, j.sendCallback)
 		case fits && waiting[key] < most:
@@ -114,7 +119,7 @@ func (s *callbackStarter) fetchCount(now time.Time) (n int, again time.Time) {
 	case fits == 0:
 		return 0, w.awaitMemory(now)
 	default:
-		return min(fits, maxBusyReceivers*most-len(w.launched), max(most, callbackFetchSize)), time.Time{}
+		return min(fits, maxCallbacks(most)-len(w.launched), max(most, callbackFetchSize)), time.Time{}
 	}
 }
 

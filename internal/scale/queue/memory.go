@@ -45,7 +45,7 @@ func (l *laneMemory) perJob() int64 { return max(jobOverhead, l.jobBytes.Load())
 
 // fits returns how many jobs there is room for beside those that exist.
 func (l *laneMemory) fits(existing int) int {
-	if l.lastResponses.HasWaiters() {
+	if l.lastResponses.HasWaiters() || l.results.HasWaiters() {
 		return 0
 	}
 	n := l.jobs.Fits(l.perJob())
@@ -89,7 +89,7 @@ type jobMemory struct {
 	item, response, rest, forResult memory.Reservation
 	// allowed is how large the response's buffer may be.
 	allowed int64
-	// mayWait means that item includes an unread response. hasWaited is set if weir has stopped reading it.
+	// mayWait means that item includes an unread response. hasWaited is set if weir has stopped reading it for a while.
 	mayWait, hasWaited bool
 }
 
@@ -123,9 +123,10 @@ func ReserveResponse(ctx context.Context, size, most int64) error {
 	}
 	rest := most - m.allowed
 	if m.lane.lastResponses.MustWait(rest) {
-		m.hasWaited = true
+		defer func(began time.Time) { m.hasWaited = m.hasWaited || time.Since(began) >= memoryPollInterval }(time.Now())
 		m.lane.responseBytes.Store(max(size, m.lane.responseBytes.Load()))
 		if !m.mayWait && !m.item.TryGrow(memory.Size{Sockets: unreadResponseSize}) {
+			m.hasWaited = true
 			return errNoMemoryForResponse
 		}
 	}
