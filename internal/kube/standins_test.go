@@ -19,6 +19,7 @@ import (
 
 // standIns answer for all pods, with the responses of one real fwatchdog and each pod's own load.
 type standIns struct {
+	recording sync.Mutex
 	pods      sync.Map // *standIn by IP address
 	responses sync.Map // recordedResponse by URL
 	calls     atomic.Int64
@@ -88,6 +89,8 @@ func (s *standIns) at(ip string) *standIn {
 
 // record returns the first response to a URL.
 func (s *standIns) record(t *testing.T, url string) recordedResponse {
+	s.recording.Lock() // fwatchdog would reject many scrapes at once
+	defer s.recording.Unlock()
 	if known, ok := s.responses.Load(url); ok {
 		return known.(recordedResponse)
 	}
