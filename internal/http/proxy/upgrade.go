@@ -14,8 +14,13 @@ import (
 	"github.com/weir-run/weir/internal/http/socket"
 )
 
-// blockedWriteTime is the duration of a write from which the kernel's buffers count as full.
-const blockedWriteTime = 10 * time.Millisecond
+const (
+	// A write counts as blocked after blockedWriteTime. The kernel then holds at least blockedWriteSize, and may take more, so
+	// the tunnel asks for that memory again at each blockedWriteInterval.
+	blockedWriteTime     = 10 * time.Millisecond
+	blockedWriteInterval = 250 * time.Millisecond
+	blockedWriteSize     = 128 << 10
+)
 
 // tunnel is an upgraded connection. It copies data in both directions until both
 // sides have closed it.
@@ -168,20 +173,21 @@ func (t *tunnel) write(dst net.Conn, p []byte) error {
 		_, err := dst.Write(p)
 		return err
 	}
-	_ = dst.SetWriteDeadline(time.Now().Add(blockedWriteTime))
-	n, err := dst.Write(p)
-	_ = dst.SetWriteDeadline(time.Time{})
-	if !errors.Is(err, os.ErrDeadlineExceeded) {
+	writeFor := func(d time.Duration) error {
+		_ = dst.SetWriteDeadline(time.Now().Add(d))
+		defer dst.SetWriteDeadline(time.Time{})
+		n, err := dst.Write(p)
+		p = p[n:]
 		return err
 	}
-	if !t.memory.ChangeSockets(MaxTransferBufferSize) {
-		if tcp, ok := dst.(interface{ SetLinger(int) error }); ok {
-			_ = tcp.SetLinger(0) // or the kernel would keep the unsent data
-		}
-		return err
+	err := writeFor(blockedWriteTime)
+	for errors.Is(err, os.ErrDeadlineExceeded) && t.memory.ChangeSockets(blockedWriteSize) {
+		err = writeFor(blockedWriteInterval)
+		t.memory.ChangeSockets(-blockedWriteSize)
 	}
-	defer t.memory.ChangeSockets(-MaxTransferBufferSize)
-	_, err = dst.Write(p[n:])
+	if tcp, ok := dst.(interface{ SetLinger(int) error }); ok && err != nil {
+		_ = tcp.SetLinger(0) // or the kernel would keep the unsent data
+	}
 	return err
 }
 

@@ -12,7 +12,7 @@ import (
 // These estimates need not be exact: the memory.Budget measures what they miss.
 const (
 	// requestOverhead is for the stack and the state of a request, and fieldOverhead for each field of its header.
-	requestOverhead = 28 << 10
+	requestOverhead = 24 << 10
 	fieldOverhead   = 96
 	// unreadBodySize is how much of a body the kernel receives while nobody reads it.
 	unreadBodySize = 128 << 10
