@@ -106,7 +106,9 @@ scrape_configs:
 		t.Fatal(err)
 	}
 	for _, alert := range regexp.MustCompile(`alert: (\w+)`).FindAllStringSubmatch(string(text), -1) {
-		if alert[1] != "WeirHasNoLeader" && !strings.HasPrefix(alert[1], "AsyncStore") { // see TestStoreAlerts
+		// See TestStoreAlerts and TestBacklogLeavesMemoryToOthers.
+		testedElsewhere := strings.HasPrefix(alert[1], "AsyncStore") || alert[1] == "WeirLacksMemory"
+		if alert[1] != "WeirHasNoLeader" && !testedElsewhere {
 			prometheus.waitFor(fmt.Sprintf("max_over_time(ALERTS{alertname=%q}[5m])", alert[1]))
 		}
 	}

@@ -7,6 +7,7 @@ import (
 	"maps"
 	"math/rand/v2"
 	"os"
+	"os/exec"
 	"slices"
 	"strings"
 	"sync"
@@ -72,11 +73,37 @@ func TestBacklogLeavesMemoryToOthers(t *testing.T) {
 	if strings.Contains(r.get(r.MetricsURL), `weir_memory_holds_total{work="call"} 0`) {
 		t.Error("the metric shows no hold")
 	}
+	t.Run("alert", r.awaitAlert)
 	r.get(r.URL + "/function/first")
 	r.get(r.URL + "/function/backlog")
 	id := r.submit("first", "", 500<<10, 700<<10, r.URL+"/async-function/second")
 	r.awaitLedger("the result has reached the second stage", func() bool { return r.callbacks[id] == 700<<10 })
 	r.finish()
+}
+
+func (r *rig) awaitAlert(t *testing.T) {
+	if _, err := exec.LookPath("prometheus"); err != nil {
+		if os.Getenv("CGROUP2") != "" { // make test-cgroup2 is about the kernel, and allows no skip
+			return
+		}
+		t.Skip("prometheus is not installed")
+	}
+	r.Write("prometheus.yml", fmt.Sprintf(`
+global: {scrape_interval: 500ms, evaluation_interval: 500ms}
+rule_files: [%q]
+scrape_configs: [{job_name: weir, static_configs: [{targets: [%q]}]}]
+`, programtest.File("chart/monitoring/alerts.yaml"), strings.Split(r.MetricsURL, "/")[2]))
+	address := programtest.FreeAddr(t)
+	programtest.Start(t, exec.Command("prometheus", "--config.file="+r.Dir+"/prometheus.yml", "--storage.tsdb.path="+t.TempDir(), "--web.listen-address="+address))
+	programtest.Eventually(t, "the alert is pending", func() bool {
+		response, err := r.client.Get("http://" + address + "/api/v1/alerts")
+		if err != nil {
+			return false
+		}
+		defer response.Body.Close()
+		text, _ := io.ReadAll(response.Body)
+		return strings.Contains(string(text), "WeirLacksMemory")
+	})
 }
 
 //test:idle
