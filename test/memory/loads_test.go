@@ -9,10 +9,14 @@ import (
 	"strings"
 	"sync"
 	"sync/atomic"
+	"time"
 )
 
 // overload is how many times weir's memory limit each load would need.
 const overload = 2
+
+// maxOfferTime ends a load whose calls weir accepts only slowly, because other loads have taken its memory.
+const maxOfferTime = time.Minute
 
 // A load returns when it has offered all its work. Its function has its name.
 type load func(r *rig, name string, random *rand.Rand)
@@ -25,10 +29,11 @@ func between(random *rand.Rand, lowKiB, highKiB int) int {
 func (r *rig) repeat(size, clients int, do func()) {
 	var left atomic.Int64
 	left.Store(int64(overload * r.limit / (size + 32<<10)))
+	began := time.Now()
 	var all sync.WaitGroup
 	for range clients {
 		all.Go(func() {
-			for left.Add(-1) >= 0 && !r.Exited() {
+			for left.Add(-1) >= 0 && !r.Exited() && time.Since(began) < maxOfferTime {
 				do()
 			}
 		})
