@@ -50,7 +50,7 @@ func (s *callStarter) launchPrefetched(e *fleet.Entry, most int, now time.Time) 
 	var old []*job
 	for _, j := range w.prefetched {
 		switch {
-		case j.isCancelled() || !now.Before(j.expiry()):
+		case j.isCancelled() || j.hasExpired(now):
 			w.finishWithoutRun(j, j.decideWithoutRun)
 		case launched < most:
 			w.launchJob(j, func() jobDecision { return j.runCall(e) })

@@ -219,6 +219,14 @@ func (j *job) expiry() time.Time {
 	return j.waitingSince().Add(j.q.cfg.MaxAge)
 }
 
+// hasExpired reports whether expiry has come. The worker asks for every prefetched call at every turn, so young calls take a shortcut.
+func (j *job) hasExpired(now time.Time) bool {
+	if !j.isCallback() && now.Before(j.m.Accepted.Add(j.q.cfg.MaxAge)) {
+		return false
+	}
+	return !now.Before(j.expiry())
+}
+
 func (j *job) isCallback() bool { return j.m.ResultOf != (ID{}) }
 
 // recordID returns the ID of the record of the call or callback.
@@ -364,7 +372,7 @@ func (j *job) loadRecordBeforeRun() (r jobDecision, ok bool) {
 		return j.cancelledDecision(), false
 	case rec.Parked != nil:
 		return rec.parkedDecision(), false
-	case !now.Before(j.expiry()):
+	case j.hasExpired(now):
 		return j.expiredDecision(), false
 	case rec.State == StateRunning && j.currentDelivery().WasLeased() && j.q.claims.isWarmingUp(j.deliveredAt):
 		return j.leaveToOwner(), false
