@@ -6,7 +6,7 @@
 package main
 
 import (
-	"github.com/weir-run/weir/internal/fwatchdog"
+	"github.com/weir-run/weir/internal/command/fwatchdog"
 	"github.com/weir-run/weir/watchdog"
 )
 

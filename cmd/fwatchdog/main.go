@@ -3,7 +3,7 @@
 package main
 
 import (
-	"github.com/weir-run/weir/internal/fwatchdog"
+	"github.com/weir-run/weir/internal/command/fwatchdog"
 	"github.com/weir-run/weir/watchdog"
 )
 

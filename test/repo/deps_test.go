@@ -30,7 +30,7 @@ var groups = map[string]struct{ folders, modules string }{
 
 // groupOf returns the group of a directory. The public packages belong to fwatchdog.
 func groupOf(directory string) string {
-	if directory == "cmd/weir" || directory == "internal/dashboard" {
+	if directory == "" || strings.HasPrefix(directory, "cmd/") || directory == "internal/dashboard" {
 		return "command"
 	}
 	if below, ok := strings.CutPrefix(directory, "internal/"); ok {
@@ -140,6 +140,11 @@ func TestWatchdogModules(t *testing.T) {
 func checkWatchdogModules(t *testing.T, program string) {
 	contained := map[string]bool{}
 	for _, p := range listPackages(t, "-deps", program) {
+		rel, ours := inModule(p.ImportPath)
+		isEntry := p.ImportPath == program || rel == "internal/command/fwatchdog"
+		if ours && !isEntry && !slices.Contains([]string{"fwatchdog", "http", "host", "base"}, groupOf(rel)) {
+			t.Errorf("fwatchdog contains %s, which belongs to weir", rel)
+		}
 		if p.Standard || p.Module == nil || p.Module.Path == module {
 			continue
 		}

@@ -76,7 +76,7 @@ func TestLinkerFlags(t *testing.T) {
 	}
 }
 
-// A new command of weir belongs in weirCommands of internal/fwatchdog.
+// A new command of weir belongs in weirCommands of internal/command/fwatchdog.
 func TestFwatchdogKnowsCommandsOfWeir(t *testing.T) {
 	weir := link(t, programtest.BuildFwatchdog(t), "weir")
 	completions := command(t, "", nil, programtest.BuildWeir(t), "__completeNoDesc", "")
