@@ -549,47 +549,74 @@ func (pr *Prober) unschedule(p *Pod) {
 // nextProbe returns the class of a pod and the pause before its next probe. needed is false if
 // the pod needs no probe until something changes. pr.mu is locked.
 func (pr *Prober) nextProbe(p *Pod, now time.Time) (c probeClass, pause time.Duration, needed bool) {
-	s, status, state := &p.probe, p.Status(), p.State()
-	info := p.Info()
-	noWatchdogNotReady := status.Kind == KindNoWatchdog && !info.Ready && !wasReadyOnUnreachableNode(info) && !ownChecksDecideReadiness(info)
-	fullPause := min(max(minFullPodProbeInterval<<min(s.attempts, 8), s.lag), maxFullPodProbeInterval)
+	state, status, info := p.State(), p.Status(), p.Info()
 	switch {
-	case state == PodStopping, noWatchdogNotReady && state == PodStarting:
+	case state == PodStopping:
 		return classHealthyPod, 0, false
-	case s.hangUps > 0 && status.Kind == KindUnknown && info.Checks != nil && info.Checks.Awaited != "":
+	case p.probe.hangUps > 0 && status.Kind == KindUnknown && info.Checks != nil && info.Checks.Awaited != "":
 		return classHealthyPod, 0, false // the pod does not speak HTTP, and cannot start before the provider reports a change
-	case state == PodStarted && info.Checks == nil && !p.needsConnection():
-		return classHealthyPod, 0, false
-	case state == PodStarted && status.Condition == ConditionRestarting && s.failures == 0 && p.entry.HasSlotWaiters():
-		return classFullPod, min(fullPause, s.slotWaitInterval()), true
-	case state == PodStarted && status.Condition > ConditionNormal && s.failures == 0:
-		return classFullPod, fullPause, true
-	case state == PodStarted && status.HasFreeSlot && info.Asleep:
-		return classHealthyPod, 0, false
-	case noWatchdogNotReady: // the provider's information changed during the probe
-		return classUrgent, 0, true
-	case state == PodStarted && status.HasFreeSlot && s.failures == 0 && info.Checks != nil:
-		return classHealthyPod, min(pr.RecheckInterval, readinessRecheckInterval), true
-	case state == PodStarted && status.Assumed && info.Checks == nil && !wasReadyOnUnreachableNode(info):
-		doublings := min(max(0, s.hangUps-assumeNoWatchdogAfter), maxBackoffDoublings)
-		return classHealthyPod, max(pr.RecheckInterval, noWatchdogRecheckInterval<<doublings), true
-	case state == PodStarted && s.failures > 0:
-		return classSlowPod, 10 * pr.Interval, true
-	case state == PodStarted && status.HasFreeSlot:
-		return classHealthyPod, pr.RecheckInterval, true
-	case state == PodStarted && !p.entry.HasSlotWaiters():
-		return classFullPod, fullPause, true
-	case state == PodStarted && status.LacksResources && s.attempts > maxFastProbesOnShortage:
-		return classFullPod, 10 * pr.Interval, true
-	case state == PodStarted:
-		return classFullPod, min(fullPause, s.slotWaitInterval()), true
+	case state == PodStarting:
+		return pr.nextProbeOfStarting(p, status, info, now)
 	}
-	age := now.Sub(s.notStartedSince)
+	return pr.nextProbeOfStarted(p, status, info)
+}
+
+// awaitsProvider reports whether only the provider can say when the pod becomes ready.
+func awaitsProvider(status *PodStatus, info *function.Pod) bool {
+	return status.Kind == KindNoWatchdog && !info.Ready && !wasReadyOnUnreachableNode(info) && !ownChecksDecideReadiness(info)
+}
+
+func (pr *Prober) nextProbeOfStarting(p *Pod, status *PodStatus, info *function.Pod, now time.Time) (c probeClass, pause time.Duration, needed bool) {
+	if awaitsProvider(status, info) {
+		return classHealthyPod, 0, false
+	}
+	age := now.Sub(p.probe.notStartedSince)
 	// A probe that times out occupies a slot until then, which must not delay urgent pods.
-	if age >= urgentProbePeriod || s.failures > 0 || p.lastChecksTimedOut() {
+	if age >= urgentProbePeriod || p.probe.failures > 0 || p.lastChecksTimedOut() {
 		return classSlowPod, pr.probeInterval(age), true
 	}
 	return classUrgent, pr.probeInterval(age), true
+}
+
+func (pr *Prober) nextProbeOfStarted(p *Pod, status *PodStatus, info *function.Pod) (c probeClass, pause time.Duration, needed bool) {
+	responds, hasChecks := p.probe.failures == 0, info.Checks != nil
+	switch {
+	case !hasChecks && !p.needsConnection():
+		return classHealthyPod, 0, false
+	case responds && status.Condition > ConditionNormal:
+		return classFullPod, pr.pauseOfFull(p, status), true
+	case status.HasFreeSlot && info.Asleep:
+		return classHealthyPod, 0, false
+	case awaitsProvider(status, info): // the provider's information changed during the probe
+		return classUrgent, 0, true
+	case responds && status.HasFreeSlot && hasChecks:
+		return classHealthyPod, min(pr.RecheckInterval, readinessRecheckInterval), true
+	case status.Assumed && !hasChecks && !wasReadyOnUnreachableNode(info):
+		doublings := min(max(0, p.probe.hangUps-assumeNoWatchdogAfter), maxBackoffDoublings)
+		return classHealthyPod, max(pr.RecheckInterval, noWatchdogRecheckInterval<<doublings), true
+	case !responds:
+		return classSlowPod, 10 * pr.Interval, true
+	case status.HasFreeSlot:
+		return classHealthyPod, pr.RecheckInterval, true
+	}
+	return classFullPod, pr.pauseOfFull(p, status), true
+}
+
+// pauseOfFull returns the pause for a started pod that responds, but is full or has a Condition.
+func (pr *Prober) pauseOfFull(p *Pod, status *PodStatus) time.Duration {
+	s := &p.probe
+	pause := min(max(minFullPodProbeInterval<<min(s.attempts, 8), s.lag), maxFullPodProbeInterval)
+	switch {
+	case !p.entry.HasSlotWaiters():
+		return pause
+	case status.Condition == ConditionRestarting:
+		return min(pause, s.slotWaitInterval())
+	case status.Condition > ConditionNormal:
+		return pause
+	case status.LacksResources && s.attempts > maxFastProbesOnShortage:
+		return 10 * pr.Interval
+	}
+	return min(pause, s.slotWaitInterval())
 }
 
 // probeInterval returns the time between two probes of a pod that has not started since
