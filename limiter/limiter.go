@@ -53,7 +53,7 @@ type Limiter struct {
 	running, limit int            // limit is unlimited when there is none
 	now            int64          // time of the last event
 	runningTime    requestTimeSum // up to now
-	lastStart      int64          // when a slot was last taken, or never
+	lastStart      int64          // when a slot was last taken, or noTimestamp
 	queue          waitQueue
 	waitingTime    requestTimeSum // up to queue.now
 }
@@ -245,7 +245,7 @@ func (l *Limiter) callWaitingHook(waiting func(), w *waiter) {
 }
 
 // removeWaiter removes w from the wait queue. If w has been granted a slot in the
-// meantime, leave releases the slot.
+// meantime, it releases the slot.
 func (l *Limiter) removeWaiter(w *waiter) {
 	now := l.nanosSinceStart()
 	l.mu.Lock()
@@ -360,7 +360,7 @@ func (l *Limiter) accumulateRunningTime(now int64) {
 }
 
 // accumulateWaitingTime integrates the length of the wait queue up to l.now. It is called
-// after advance, before the queue changes or is read.
+// after accumulateRunningTime, before the queue changes or is read.
 func (l *Limiter) accumulateWaitingTime() {
 	l.waitingTime.add(l.queue.len, l.now-l.queue.now)
 	l.queue.now = l.now

@@ -22,7 +22,7 @@ const issuerTimeout = 10 * time.Second
 
 // newJWTAuthHandler returns a handler that checks the token of each request before it calls
 // next. It responds with 401 if there is no valid token, and with 403 if the token is
-// for another function. authenticate fetches the issuer's keys, and returns an error if
+// for another function. newJWTAuthHandler fetches the issuer's keys, and returns an error if
 // that takes longer than timeout. faas-middleware has no timeout for this, so its
 // goroutine then remains until the connection is closed.
 func newJWTAuthHandler(timeout time.Duration, cfg Config, next http.Handler) (http.Handler, error) {

@@ -31,7 +31,7 @@ func LoadFromProcessEnv(spec any, prefix string, lowerCase bool, env map[string]
 		defer restore()
 	}
 	if err := envconfig.Process(prefix, spec); err != nil {
-		panic(err) // translate has checked all values
+		panic(err) // resolveValues has checked all values
 	}
 	return used, invalid
 }
@@ -52,7 +52,7 @@ func (s *Setting) envconfigValue(prefix string) (text string, ok bool) {
 func setenv(name, value string) (restore func()) {
 	before, wasSet := os.LookupEnv(name)
 	if err := os.Setenv(name, value); err != nil {
-		panic(err) // translate has checked the value
+		panic(err) // resolveValues has checked the value
 	}
 	return func() {
 		if wasSet { // Unsetenv would move the variable to the end of os.Environ

@@ -148,7 +148,7 @@ func (a *API) findFunction(ref function.Ref) *fleet.Entry {
 	return a.cfg.Fleet.Find(ref, a.cfg.Namespace)
 }
 
-// findFunctionAfterSync is find, but waits for the fleet to be synced if the function is not known yet.
+// findFunctionAfterSync is findFunction, but waits for the fleet to be synced if the function is not known yet.
 func (a *API) findFunctionAfterSync(r *http.Request, ref function.Ref) *fleet.Entry {
 	e := a.findFunction(ref)
 	if e == nil && a.awaitFleetSync(r) {

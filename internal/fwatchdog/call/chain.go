@@ -23,7 +23,7 @@ const (
 	ModeInProcess Mode = iota // an http.Handler of this program, or static files
 	ModeProxy                 // a server
 	ModeFork                  // a process for each request
-	ModeClassic               // Fork with the error responses of classic-watchdog
+	ModeClassic               // ModeFork with the error responses of classic-watchdog
 )
 
 // Chain is the http.Handler for the requests of one handler. Set its fields before the first request; all

@@ -19,7 +19,7 @@ type idleWatcher struct {
 	// idle gets a time: the handler may sleep unless it has been used since then. If it stays awake, again gets a value.
 	idle     chan time.Time
 	again    chan struct{}
-	reported map[bool]bool // by Awake.Error
+	reported map[bool]bool // by SleepBlocked.Error
 }
 
 func (s *Supervisor) newIdleWatcher(work *activityWatcher) *idleWatcher {

@@ -19,14 +19,14 @@ import (
 //
 // A series is a visit that recurs with a probe's period, from one peer to one port, with about the same size. It
 // explains one visit in each period, and cannot save up a missed one. The real probe always comes, so if a client
-// takes its place, the probe is left over and counts instead. Before it counts, exchange checks that two series
+// takes its place, the probe is left over and counts instead. Before it counts, reassignSeries checks that two series
 // which look alike have not merely taken each other's visits.
 //
-// find starts a probe's own series when an unexplained visit repeats one of a period ago, and chance is unlikely.
+// learnSeries starts a probe's own series when an unexplained visit repeats one of a period ago, and chance is unlikely.
 // Trust is how long the series outlives its visits: each point is half a period past the due time. It starts at
 // maxProbeConfidence and gains 1 with each visit. Two kinds of series may consist of somebody else's visits: that of an
 // exec probe, which may make no connection and starts with 2, and one whose visits stray far from their due times
-// (steady is well below 0). These lose 2 for a late visit, and end at 0. find also replaces a series that is
+// (steady is well below 0). These lose 2 for a late visit, and end at 0. learnSeries also replaces a series that is
 // overdue, or unsteady while a precise one exists. recordUnmatchedSample drops all series if one seems to block another.
 //
 // followups.go adds series for the connections that a probe causes, such as redirects. They are learned from

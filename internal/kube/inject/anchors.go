@@ -55,7 +55,7 @@ func (e *textEditor) protectMergeKey(merged, old, want *node) {
 
 // undoLegacyMergeWrapper undoes what earlier releases wrote instead of a copy: they moved an anchor or alias, indented by two
 // more spaces, into the merge key of a new mapping with the changed fields. old is a mapping that only keeps
-// its first field. unwrap reports whether that is such a merge key.
+// its first field. undone reports whether that is such a merge key.
 func (e *textEditor) undoLegacyMergeWrapper(old, key *node) (undone bool) {
 	first := old.written[0]
 	merged := first.value

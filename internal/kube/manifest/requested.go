@@ -13,7 +13,7 @@ import (
 	"github.com/weir-run/weir/internal/base/function"
 )
 
-// originalRequestAnnotation is the annotation of a Deployment that has a requested as JSON, unless it is empty.
+// originalRequestAnnotation is the annotation of a Deployment that has its originalRequest as JSON, unless that is empty.
 const originalRequestAnnotation = "weir.run/requested"
 
 // originalRequest is the part of a request that cannot be told from its Deployment. faas-cli diff

@@ -268,7 +268,7 @@ type reconciliation struct {
 
 	wanted map[types.NamespacedName]bool // the EndpointSlices that should exist
 	writes []sliceWrite
-	// nextHandovers are those that go on. repeat is when they need the next update, or 0.
+	// nextHandovers are those that go on. requeueAfter is when they need the next update, or 0.
 	nextHandovers map[types.NamespacedName]*handoverToPods
 	requeueAfter  time.Duration
 }
