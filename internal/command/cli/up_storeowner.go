@@ -50,6 +50,7 @@ func (o storeOwner) mayBeReleaseOf(other storeOwner) bool {
 }
 
 // projectStores are the stores of weir up. A store is named after its first Target, and never moves.
+// It follows a moved link, unless the new directory has a store or none of the old functions, or another link has stayed behind.
 type projectStores struct {
 	parent string
 	owners map[string]storeOwner // by directory; zero if a store has none

@@ -9,6 +9,8 @@ import (
 
 // What is known about one of the handler's ports, and how it compares with the others.
 //
+// A proxy on port 80 comes first, then PORT, then HTTP on all addresses, and then HTTP on loopback.
+//
 // The ranking is final. Different programs open the same ports in the same order, so a rule that suits one more of them breaks
 // another. Where fwatchdog has to guess, PortAmbiguous tells the user how to name the port.
 

@@ -41,7 +41,7 @@ func (a *Response) timedOut() bool {
 	return a.Status == http.StatusGatewayTimeout && a.Reason != "" || a.Header.Get(contract.HeaderTimeoutExceeded) != ""
 }
 
-// slotHeld returns how long an attempt that has timed out keeps its slot at most, or 0.
+// slotHeld returns how long an attempt that has timed out keeps its slot at most, or 0. fwatchdog allows ten times the timeout.
 func (a *Response) slotHeld() time.Duration {
 	held, _ := time.ParseDuration(a.Header.Get(contract.HeaderSlotHeld))
 	return held

@@ -36,6 +36,7 @@ type diskGuard struct {
 }
 
 // diskSpace has the free bytes. Below recordFloor the records do not grow, and below itemFloor nothing is added.
+// With the default reserve, recordFloor is 20 MiB.
 type diskSpace struct{ free, reserve, recordFloor, itemFloor int64 }
 
 func (g *diskGuard) measure() (diskSpace, error) {
