@@ -172,6 +172,7 @@ func New(s *Config, o Options) (_ *Server, err error) {
 		collectors = append(collectors, w.async)
 	}
 	mux.Handle("GET /metrics", w.gateway.MetricsHandler(collectors...))
+	mux.Handle(profilesPath, routes.RequireAuth(profilesHandler()))
 	mux.Handle(contract.PeerDemandReportPath, routes.LoadReportHandler())
 	mux.HandleFunc("GET "+contract.LeaderActivityPath, w.autoscaler.ServeActivities)
 	mux.HandleFunc("GET "+contract.LeaderExplanationPath, w.autoscaler.ServeExplanation)

@@ -23,7 +23,7 @@ type Config struct {
 	Fwatchdog string `envconfig:"FWATCHDOG" desc:"The path of fwatchdog, which only the local provider needs. By default, weir looks next to its own executable, and then in PATH."`
 
 	Listen          string `envconfig:"LISTEN" default:":8080" desc:"The address of the gateway and the API."`
-	MetricsListen   string `envconfig:"METRICS_LISTEN" default:":8082" desc:"The address for /metrics and for other instances of weir. Do not make it public."`
+	MetricsListen   string `envconfig:"METRICS_LISTEN" default:":8082" desc:"The address for /metrics, for profiles, and for other instances of weir. Do not make it public."`
 	DashboardListen string `envconfig:"DASHBOARD_LISTEN" desc:"The address of the dashboard. If it is unset, the dashboard is off. The chart, the packages and weir up set 127.0.0.1:8083."`
 
 	BasicAuthUser         string `envconfig:"BASIC_AUTH_USER" default:"admin" desc:"The user name for protected routes and the dashboard."`
