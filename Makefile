@@ -61,7 +61,7 @@ PLATFORM  ?= linux/$(shell $(GO) env GOHOSTARCH)
 # The one that e2e-smoke-deps installs, else the one in PATH.
 HELM      ?= $(firstword $(wildcard bin/kube/helm) helm)
 
-.PHONY: help build samples check test prebuild test-slow test-load test-race test-install test-diagrams browser test-oldest-nats test-cgroup2 test-containers test-interop test-programs soak faults vulncheck lint lint-deps e2e-smoke-deps e2e-deps e2e-smoke e2e e2e-long e2e-nodes cluster-test bench bench-deps bench-functions sweep plots sim fuzz run image image-weir kube-install kube-images deb release-snapshot release-check deploy docs tidy screenshot clean
+.PHONY: help build samples check test prebuild test-slow test-load test-race test-install test-diagrams browser test-oldest-nats test-node test-cgroup2 test-containers test-interop test-programs soak faults vulncheck lint lint-deps e2e-smoke-deps e2e-deps e2e-smoke e2e e2e-long e2e-nodes cluster-test bench bench-deps bench-functions sweep plots sim fuzz run image image-weir kube-install kube-images deb release-snapshot release-check deploy docs tidy screenshot clean
 
 help:
 	@awk -F ':.*## ' '/^##@ / {print "\n" substr($$0, 5)} /^[a-z0-9-]+:.*## / {printf "  %-17s %s\n", $$1, $$2}' $(MAKEFILE_LIST)
@@ -169,6 +169,16 @@ test/browser/node_modules: test/browser/package-lock.json
 test-oldest-nats: ## Test the store with the oldest nats-server that docs/guides/async.md allows
 	GOBIN=$(CURDIR)/bin/oldest-nats $(GO) install github.com/nats-io/nats-server/v2@v2.11.0
 	NATS_SERVER=$(CURDIR)/bin/oldest-nats/nats-server $(TEST_PLAIN) -count=1 $(NATS)
+
+NODE_VERSIONS = 22 24
+test-node: $(NODE_VERSIONS:%=bin/node%/bin/node) ## Test the Node template with each of NODE_VERSIONS (with micromamba)
+	for version in $(NODE_VERSIONS); do \
+	  export PATH="$(CURDIR)/bin/node$$version/bin:$$PATH"; node --version; \
+	  $(TEST_PLAIN) -count=1 -v -run '^TestNodeTemplate|^TestTemplate/node' ./test/fwatchdog || exit 1; \
+	done
+
+bin/node%/bin/node:
+	$(call conda,bin/node$*,nodejs=$*)
 
 test-cgroup2: ## Test the guards, PID 1, sleep, hibernation and the sidecar on cgroup v2: as root on this machine if it has that, else in qemu
 	test/system/cgroup2/run.sh

@@ -35,3 +35,19 @@ func TestM1CPUDoesNotCrash(t *testing.T) {
 		t.Errorf("go.mod has %s, want v0.2.1 or later", old)
 	}
 }
+
+func TestDependabotWatchesGoImage(t *testing.T) {
+	imageIn := func(file string) string {
+		text, err := os.ReadFile(filepath.Join(root, file))
+		if err != nil {
+			t.Fatal(err)
+		}
+		return string(regexp.MustCompile(`golang:\S+`).Find(text))
+	}
+	watched := imageIn(".github/images/Dockerfile")
+	for _, file := range []string{"Dockerfile", "Dockerfile.watchdog"} {
+		if used := imageIn(file); used == "" || used != watched {
+			t.Errorf("GO_IMAGE in %s is %q, but .github/images/Dockerfile has %q", file, used, watched)
+		}
+	}
+}
