@@ -2,10 +2,12 @@ package memory_test
 
 import (
 	"bufio"
+	"bytes"
 	"fmt"
 	"io"
 	"math/rand/v2"
 	"net/http"
+	"net/http/httptrace"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -64,8 +66,34 @@ var loads = map[string]load{
 	"downloads": func(r *rig, name string, _ *rand.Rand) {
 		r.repeat(512<<10, 8, func() { r.open(name, "length", "", 0, 1<<20) })
 	},
+	"http2":      uploadWithHTTP2,
 	"events":     streams("stall&events", ""),
 	"websockets": streams("stall", "Connection: Upgrade\r\nUpgrade: websocket\r\n"),
+}
+
+// uploadWithHTTP2 shares connections between requests, whose bodies arrive without being read.
+func uploadWithHTTP2(r *rig, name string, random *rand.Rand) {
+	transport := &http.Transport{Protocols: &http.Protocols{}}
+	transport.Protocols.SetUnencryptedHTTP2(true)
+	r.t.Cleanup(transport.CloseIdleConnections)
+	size := between(random, 100, 400)
+	r.repeat(size/2, 8, func() {
+		sent := make(chan struct{})
+		markSent := sync.OnceFunc(func() { close(sent) })
+		ctx := httptrace.WithClientTrace(r.t.Context(), &httptrace.ClientTrace{WroteHeaders: markSent})
+		request, _ := http.NewRequestWithContext(ctx, http.MethodPut, r.URL+"/function/"+name+"?stall-upload", bytes.NewReader(zeros[:size]))
+		r.clients.Go(func() {
+			defer markSent()
+			response, err := transport.RoundTrip(request)
+			if err != nil {
+				r.count(name, err.Error())
+				return
+			}
+			defer response.Body.Close()
+			r.count(name, outcomeOf(response, 0))
+		})
+		<-sent
+	})
 }
 
 // streams have large cookies, so that memory runs out before the descriptors do.
