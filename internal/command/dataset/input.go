@@ -167,7 +167,7 @@ func (c *utf8Converter) convert(text []byte, line int) ([]byte, error) {
 	return text, nil
 }
 
-// eachRecord passes all records to do. Only the CSV formats need table, and set its layout if it has none.
+// eachRecord passes all records to do. Only the CSV formats need table, and set its layout if it has none for this input.
 func eachRecord(from io.Reader, format Format, table *tableOptions, note noteFunc, do func(record) error) error {
 	in, err := newRecordReader(from, format, table, note)
 	for err == nil {

@@ -38,13 +38,15 @@ func newCSVReader(from *lineReader, format Format, table *tableOptions, note not
 	if err != nil {
 		return nil, err
 	}
+	table.forgetOutdatedLayout(sample)
 	layout := table.layout
 	if layout == nil {
+		source := sample.fingerprint(len(sample.lines))
 		layout, err = sample.findLayout(format, table, note)
 		if err != nil {
 			return nil, err
 		}
-		table.layout = layout
+		layout.Source, table.layout = source, layout
 	}
 	if table.headerLine > 0 && table.headerLine != layout.HeaderLine {
 		return nil, otherHeaderError(table.headerLine)

@@ -5,6 +5,7 @@ import (
 	"cmp"
 	"errors"
 	"fmt"
+	"hash/crc32"
 	"slices"
 )
 
@@ -24,7 +25,8 @@ type tableOptions struct {
 	layout *tableLayout
 }
 
-// tableLayout has all that is guessed about a table. The journal stores it, so a run that has begun guesses nothing again.
+// tableLayout has all that is guessed about a table. The journal stores it, so a run that has begun guesses nothing again,
+// unless the lines of Source have changed.
 type tableLayout struct {
 	// Separator is a byte, and not text, because sep= may declare one that is not UTF-8.
 	Separator byte `json:"separator"`
@@ -34,6 +36,34 @@ type tableLayout struct {
 	// IsChosen is true if --header-line has named the header, which may then consist of numbers.
 	IsChosen bool `json:"isChosen"`
 	quoteMode
+	// Source identifies the lines from which the layout was guessed.
+	Source sampleFingerprint `json:"source"`
+}
+
+// sampleFingerprint identifies the first lines of an input.
+type sampleFingerprint struct {
+	Lines    int    `json:"lines"`
+	Checksum uint32 `json:"checksum"`
+}
+
+func (s tableSample) fingerprint(maxLines int) sampleFingerprint {
+	hash, lines := crc32.NewIEEE(), 0
+	for ; lines < min(maxLines, len(s.lines)); lines++ {
+		fmt.Fprintf(hash, "%s\n", s.lines[lines].body)
+	}
+	return sampleFingerprint{lines, hash.Sum32()}
+}
+
+// forgetOutdatedLayout keeps only a chosen header line if the table was edited. A spreadsheet in which
+// failed records were corrected may have saved it with another separator or other quotes.
+func (t *tableOptions) forgetOutdatedLayout(s tableSample) {
+	if t.layout == nil || t.layout.Source == s.fingerprint(t.layout.Source.Lines) {
+		return
+	}
+	if t.layout.IsChosen {
+		t.headerLine = cmp.Or(t.headerLine, t.layout.HeaderLine)
+	}
+	t.layout = nil
 }
 
 // quoteMode says whether quotes enclose cells. Many programs write tabs between cells and never quote.

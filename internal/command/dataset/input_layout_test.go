@@ -110,3 +110,25 @@ func TestEachJournalKeepsItsHeader(t *testing.T) {
 		}
 	}
 }
+
+func TestCorrectedTableIsNotReadWithItsOldLayout(t *testing.T) {
+	for name, c := range map[string]struct {
+		headerLines         [2]int
+		before, after, want string
+	}{
+		"separator":     {[2]int{}, "a,b\n1,2", "a;b\n1;2", `2:{"a":"1","b":"2"}`},
+		"second column": {[2]int{}, "a\n1", "a,b\n1,2", `2:{"a":"1","b":"2"}`},
+		"quotes":        {[2]int{}, "a\tb\n1\t\"x\" y", "a\tb\n1\t\"x y\"", `2:{"a":"1","b":"x y"}`},
+		"title":         {[2]int{}, "Staff\n\na,b\n1,2", "a,b\n1,2", `2:{"a":"1","b":"2"}`},
+		"chosen header": {[2]int{2, 0}, "x,y\na,b\n1,2", "x;y\na;b\n1;2", `3:{"a":"1","b":"2"}`},
+		"new choice":    {[2]int{0, 2}, "x,y\na,b\n1,2", "x;y\na;b\n1;2", `3:{"a":"1","b":"2"}`},
+	} {
+		results := filepath.Join(t.TempDir(), "out")
+		readInRun(Config{HeaderLine: c.headerLines[0], ResultsFile: results}, c.before)
+		for _, line := range []int{c.headerLines[1], 0} {
+			if got, messages := readInRun(Config{HeaderLine: line, ResultsFile: results}, c.after); got != c.want {
+				t.Errorf("%s: got %s and %q, want %s", name, got, messages, c.want)
+			}
+		}
+	}
+}

@@ -20,7 +20,7 @@ import (
 //	r NUMBER              the results up to this number of weir's feed have been written
 //	f FORMAT              the records that follow were read in this format
 //	c JSON                the names of --columns, which count only if f follows
-//	l JSON                the tableLayout, likewise
+//	l JSON                the tableLayout, likewise; the last one counts
 //	i LINE JSON           the InputCopy of the line's next call
 //	x LINE                the line's call and result no longer count, so that it can run again
 //
@@ -134,7 +134,8 @@ func (j *journal) addResultPosition(position uint64) error {
 }
 
 func (j *journal) addFormat(format Format, table tableOptions) error {
-	if j.format != "" {
+	isLayoutReplaced := j.layout != nil && j.layout != table.layout
+	if j.format != "" && !isLayoutReplaced {
 		return nil
 	}
 	j.format, j.columns, j.layout = format, table.columns, table.layout
