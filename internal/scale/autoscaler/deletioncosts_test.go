@@ -4,6 +4,7 @@ import (
 	"context"
 	"slices"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/weir-run/weir/internal/base/function"
@@ -129,4 +130,40 @@ func TestYoungestOfEquallyBusyPodsGoes(t *testing.T) {
 	if slices.ContainsFunc(c.live, func(p function.Pod) bool { return p.Name == youngest }) {
 		t.Errorf("%s stays: %v", youngest, c.costs)
 	}
+}
+
+func TestScaleDownEndsAlthoughEachWriteOutlastsAReduction(t *testing.T) {
+	c := newBusyCluster(t, 40)
+	c.patchTime = maxReductionAge + time.Second
+	c.shrinkTo(4, 5000)
+}
+
+func TestScaleDownRegainsItsSpeedAfterSlowWrites(t *testing.T) {
+	c := newBusyCluster(t, 100)
+	c.requests["f-0"], c.patchTime = 1, maxReductionAge+time.Second
+	c.fn.Spec.Min, c.fn.Spec.Max = 99, 99
+	c.step(1)
+	c.patchTime = 0
+	c.shrinkTo(10, 50)
+}
+
+// timedCluster takes time for each write to a pod, and stops at the timeout.
+type timedCluster struct{ *busyCluster }
+
+func (c timedCluster) ProtectPods(ctx context.Context, _ function.Ref, costs map[string]int) error {
+	for _, p := range c.live {
+		if costs[p.Name] != c.costs[p.Name] && ctx.Err() == nil {
+			time.Sleep(writeTimeout / 8)
+			c.costs[p.Name] = costs[p.Name]
+		}
+	}
+	return ctx.Err()
+}
+
+func TestScaleDownTakesSmallerStepsAfterATimeout(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := newBusyCluster(t, 20)
+		c.a.cfg.Provider, c.costs = timedCluster{c}, map[string]int{}
+		c.shrinkTo(10, 5000)
+	})
 }

@@ -19,6 +19,10 @@ const (
 	// further ones counts from the end of reading. Otherwise slow pods or a slow peer would keep the replicas forever.
 	maxSlowReads = 3
 	slowReadTime = maxReductionAge / 4
+	// Once maxSlowWrites reductions by a single pod have expired in a row, smaller steps cannot help, and the writes to pods no longer
+	// count toward the age. Otherwise a slow admission webhook would keep the replicas of a busy function forever.
+	// A reduction to zero needs no such exception, because the costs of idle pods do not change.
+	maxSlowWrites = 3
 	// expiriesBeforeWarning reductions in a row must expire before that is reported. A few are normal in a large scale-down.
 	expiriesBeforeWarning = 10
 )
@@ -28,9 +32,10 @@ var errTooSlow = fmt.Errorf("reading the load and preparing the write took over 
 // reductionPace lets a scale-down go on in smaller steps if its reductions expire. Otherwise each attempt
 // might use up its time on the deletion costs of other pods than the last.
 type reductionPace struct {
-	step      int // the most pods that a reduction removes, or 0 for any number
-	expiries  int // in a row
-	slowReads int // see maxSlowReads
+	step       int // the most pods that a reduction removes, or 0 for any number
+	expiries   int // in a row
+	slowReads  int // see maxSlowReads
+	slowWrites int // see maxSlowWrites
 }
 
 func (p *reductionPace) limit(d *policy.Decision) {
@@ -41,9 +46,35 @@ func (p *reductionPace) limit(d *policy.Decision) {
 	}
 }
 
+func (p *reductionPace) halveStep(removed int) { p.step = max(1, removed/2) }
+
+// recordSent doubles the step if there was time for that, so that a short delay does not slow the whole scale-down.
+func (p *reductionPace) recordSent(removed int, age time.Duration) {
+	p.expiries = 0
+	if p.slowWrites < maxSlowWrites {
+		p.slowWrites = 0
+	}
+	if removed == p.step && age < maxReductionAge/2 {
+		p.step *= 2
+	}
+}
+
+func (p *reductionPace) recordExpiry(removed int, readTime time.Duration) {
+	p.expiries++
+	if readTime > slowReadTime {
+		p.slowReads++
+		return
+	}
+	p.halveStep(removed)
+	if removed == 1 {
+		p.slowWrites++
+	}
+}
+
 // reduce removes replicas, unless the decision expires first. Then the next tick decides again.
 func (a *Autoscaler) reduce(ctx context.Context, c pendingScale) {
 	ref, d, pace := c.fn.Ref, c.decision, &c.t.pace
+	removed, writesBegan := d.From-d.Replicas, a.cfg.Now()
 	if c.drain.remark {
 		a.writeDrain(ctx, c)
 	}
@@ -54,8 +85,14 @@ func (a *Autoscaler) reduce(ctx context.Context, c pendingScale) {
 		return
 	}
 	if err := a.protectPods(ctx, c); err != nil {
+		if ctx.Err() != nil {
+			pace.halveStep(removed)
+		}
 		a.reportScaleFailure(ref, "protect busy pods", err)
 		return
+	}
+	if pace.slowWrites >= maxSlowWrites && d.Replicas > 0 {
+		c.began = c.began.Add(a.cfg.Now().Sub(writesBegan))
 	}
 	if pace.slowReads >= maxSlowReads {
 		c.began, c.readTime = c.began.Add(c.readTime), 0
@@ -63,16 +100,12 @@ func (a *Autoscaler) reduce(ctx context.Context, c pendingScale) {
 	if !c.fn.Spec.Stopped { // no request would change that decision
 		ctx = function.WithExpiry(ctx, func() bool { return a.cfg.Now().Sub(c.began) > maxReductionAge })
 	}
+	age := a.cfg.Now().Sub(c.began)
 	if expired := a.writeReplicas(ctx, c); !expired {
-		pace.expiries = 0
+		pace.recordSent(removed, age)
 		return
 	}
-	pace.expiries++
-	if c.readTime > slowReadTime {
-		pace.slowReads++
-	} else {
-		pace.step = max(1, (d.From-d.Replicas)/2)
-	}
+	pace.recordExpiry(removed, c.readTime)
 	if pace.expiries >= expiriesBeforeWarning {
 		a.reportScaleFailure(ref, "scale down", errTooSlow)
 	}
