@@ -78,8 +78,9 @@ type Provider struct {
 	done      chan struct{} // closed when the context of Run ends
 	forceStop chan struct{} // closed by ForceStop
 
-	tempDir    instanceDir  // has the temporary directories of the fwatchdogs
-	secretsDir *instanceDir // has the links to the secrets; nil without Config.CacheDir
+	tempDir        instanceDir  // has the temporary directories of the fwatchdogs
+	secretsDir     *instanceDir // has the links to the secrets; nil without Config.CacheDir
+	secretsWarning sync.Once    // says that secretsDir cannot be written
 
 	reloading sync.Mutex // held during Reload
 

@@ -26,7 +26,9 @@ func (p *Provider) provideSecrets(files []string, tempDir string) (dir string, e
 		if err == nil {
 			return dir, nil
 		}
-		p.cfg.Log.Warn("a replica gets its secrets through TMPDIR, and loses them if that is cleaned: set WEIR_DATA_DIR to a writable directory", "error", err)
+		p.secretsWarning.Do(func() {
+			p.cfg.Log.Warn("replicas get their secrets through TMPDIR, and lose them if that is cleaned: set WEIR_DATA_DIR to a writable directory", "error", err)
+		})
 	}
 	dir = filepath.Join(tempDir, "secrets")
 	if err := os.Mkdir(dir, 0o700); err != nil {
