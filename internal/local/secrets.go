@@ -1,8 +1,10 @@
 package local
 
 import (
+	"fmt"
 	"os"
 	"path/filepath"
+	"strings"
 )
 
 // newSecretsDir returns the place for the links to secrets, or nil. It is not among the temporary files: a cleaner would take
@@ -19,7 +21,7 @@ func newSecretsDir(stateDir string) *instanceDir {
 // can stay behind, and a new value needs no restart.
 func (p *Provider) provideSecrets(files []string, tempDir string) (dir string, err error) {
 	if p.secretsDir != nil {
-		dir, err = p.secretsDir.add(filepath.Base(tempDir))
+		dir, err = p.addSecretsDir(filepath.Base(tempDir))
 		if err == nil {
 			err = linkSecrets(files, dir)
 		}
@@ -27,7 +29,7 @@ func (p *Provider) provideSecrets(files []string, tempDir string) (dir string, e
 			return dir, nil
 		}
 		p.secretsWarning.Do(func() {
-			p.cfg.Log.Warn("replicas get their secrets through TMPDIR, and lose them if that is cleaned: set WEIR_DATA_DIR to a writable directory", "error", err)
+			p.cfg.Log.Warn("replicas get their secrets through TMPDIR, and lose them if that is cleaned: set WEIR_DATA_DIR to a writable directory without spaces", "error", err)
 		})
 	}
 	dir = filepath.Join(tempDir, "secrets")
@@ -35,6 +37,14 @@ func (p *Provider) provideSecrets(files []string, tempDir string) (dir string, e
 		return "", err
 	}
 	return dir, linkSecrets(files, dir)
+}
+
+// addSecretsDir refuses a path with a space, because scripts use $WEIR_SECRETS_DIR without quotes.
+func (p *Provider) addSecretsDir(name string) (string, error) {
+	if strings.Contains(p.secretsDir.parent, " ") {
+		return "", fmt.Errorf("%q contains a space", p.secretsDir.parent)
+	}
+	return p.secretsDir.add(name)
 }
 
 // linkSecrets fills dir, or removes it after an error.

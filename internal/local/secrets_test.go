@@ -19,3 +19,10 @@ func TestUnwritableStateDirectoryIsReportedOnce(t *testing.T) {
 		t.Errorf("want one warning, got:\n%s", &log)
 	}
 }
+
+func TestSecretsDirectoryNeedsNoQuotes(t *testing.T) {
+	p := &Provider{cfg: Config{Log: slog.New(slog.DiscardHandler)}, secretsDir: newSecretsDir(t.TempDir() + "/my data")}
+	if dir, err := p.provideSecrets([]string{"key"}, t.TempDir()); err != nil || strings.Contains(dir, " ") {
+		t.Errorf("got %q and %v, want a path without a space", dir, err)
+	}
+}
