@@ -74,6 +74,9 @@ type Request struct {
 	// response of known length, and otherwise when it turns out. An error ends the attempt. It may be called
 	// several times, also by two goroutines at once, and may be nil.
 	OnTransfer func(size int64) error
+	// OnUploadEnd is called when a body that is streamed to an HTTP/1 upstream has been read to its end, with the size of
+	// its buffer, or 0 if it did not fit. It is called at most once, by another goroutine than the handler's, and may be nil.
+	OnUploadEnd func(buffered int)
 	// Memory limits the other buffers. It may be nil.
 	Memory Memory
 	// SmallWindow keeps the kernel's buffer for a long response at its initial size.
@@ -219,7 +222,7 @@ func (req *Request) Reset(w http.ResponseWriter, r *http.Request) {
 	*req = Request{
 		w: w, r: r, Header: req.Header.emptiedForReuse(), ResponseFields: req.ResponseFields.emptiedForReuse(), spare: req.spare,
 		OnBuffer: req.OnBuffer, AcceptResponse: req.AcceptResponse, ModifyResponse: req.ModifyResponse, Inspects: req.Inspects,
-		OnLongLived: req.OnLongLived, OnTransfer: req.OnTransfer,
+		OnLongLived: req.OnLongLived, OnTransfer: req.OnTransfer, OnUploadEnd: req.OnUploadEnd,
 	}
 }
 
@@ -432,6 +435,9 @@ func (b *bodyReader) Read(p []byte) (int, error) {
 	}
 	req.bufferUpload(p[:n])
 	req.bodyRead = err == io.EOF
+	if req.bodyRead && req.OnUploadEnd != nil {
+		req.OnUploadEnd(cap(req.buffered))
+	}
 	req.bodyLost = req.bodyLost || err != nil && err != io.EOF
 	return n, err
 }

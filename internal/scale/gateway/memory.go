@@ -20,16 +20,26 @@ const (
 
 // requestSize estimates the memory of a request whose body is not read yet.
 func requestSize(r *http.Request) memory.Size {
+	s := unreadSize(r)
+	s.Heap += sizeWithoutBody(r)
+	return s
+}
+
+func sizeWithoutBody(r *http.Request) int64 {
 	head := len(r.RequestURI)
 	for name, values := range r.Header {
 		for _, value := range values {
 			head += len(name) + len(value) + fieldOverhead/2
 		}
 	}
-	s := memory.Size{Heap: requestOverhead + 2*int64(head)} // the pod gets a copy
+	return requestOverhead + 2*int64(head) // the pod gets a copy
+}
+
+// unreadSize estimates the memory of a body that nobody reads.
+func unreadSize(r *http.Request) (s memory.Size) {
 	switch {
 	case r.ProtoMajor > 1:
-		s.Heap += min(max(0, r.ContentLength), 2*unreadBodySize)
+		s.Heap = min(max(0, r.ContentLength), 2*unreadBodySize)
 	case r.ContentLength < 0 || r.ContentLength > proxy.DefaultMaxBuffered:
 		s.Sockets = unreadBodySize
 	}
@@ -62,6 +72,8 @@ type connectionMemory struct {
 	own, buffers memory.Reservation
 	// transfer is the largest size that the request has reserved for a long body.
 	transfer atomic.Int64
+	// upload is what the request has reserved for its body before it began.
+	upload memory.Size
 }
 
 func (m *connectionMemory) admit(d *dispatch.Dispatcher, s memory.Size) (fits bool) {
@@ -77,6 +89,18 @@ func (m *connectionMemory) ChangeSockets(delta int64) (ok bool) {
 	return m.own.TryGrow(memory.Size{Sockets: delta})
 }
 
+// releaseUpload is proxy.Request.OnUploadEnd. The body may have been short, and the response may take hours.
+func (m *connectionMemory) releaseUpload(buffered int) {
+	if m.upload == (memory.Size{}) {
+		return
+	}
+	change := memory.Size{Heap: int64(buffered) - m.upload.Heap}
+	if wasShort := buffered > 0; wasShort && m.transfer.CompareAndSwap(m.upload.Sockets, 0) {
+		change.Sockets = -m.upload.Sockets
+	}
+	m.own.Add(change)
+}
+
 func (m *connectionMemory) release() {
 	m.own.Release()
 	m.buffers.Release()
@@ -87,12 +111,14 @@ func (inv *invocation) admitToMemory() error {
 	if inv.isAsync() {
 		return nil
 	}
-	s := requestSize(inv.r)
+	s := unreadSize(inv.r)
 	if n := inv.r.ContentLength; n >= 0 {
 		s.Heap += min(n, proxy.DefaultMaxBuffered)
 	} else if inv.r.ProtoMajor == 1 {
 		s.Heap += proxy.DefaultMaxBuffered
 	}
+	inv.memory.upload = s
+	s.Heap += sizeWithoutBody(inv.r)
 	if !inv.memory.admit(inv.dispatcher, s) {
 		return noMemoryError(inv.w, inv.r)
 	}

@@ -94,3 +94,31 @@ func TestLongBodiesAreLimited(t *testing.T) {
 		})
 	}
 }
+
+// Many clients send even a short body in chunks. There is memory for about 25 long ones.
+func TestStreamKeepsNoMemoryForItsSentBody(t *testing.T) {
+	t.Parallel()
+	end := make(chan struct{})
+	pod := httpservertest.Start(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if r.Method == http.MethodPost {
+			_, _ = io.Copy(io.Discard, r.Body)
+			_ = http.NewResponseController(w).Flush()
+			<-end
+		}
+	}))
+	defer pod.Close()
+	budget := memory.New(memory.Config{Measure: func() memory.Usage { return memory.Usage{Limit: 35 << 20, Free: 35 << 20, CountsSockets: true} }})
+	spare := budget.Spare()
+	s := newServerFixture(t, func(cfg *Config) { cfg.Memory = budget })
+	s.put("f", 1, function.Pod{Name: "f-0", UID: "f-0", Addr: pod.Listener.Addr().String(), Ready: true})
+	for i := range 100 {
+		response, err := s.client.Post("http://"+s.addr+"/function/f", "text/plain", io.LimitReader(zeros{}, 100))
+		if err != nil || response.StatusCode != http.StatusOK {
+			t.Errorf("stream %d: got %v, %v", i, response, err)
+			break
+		}
+		defer response.Body.Close()
+	}
+	close(end)
+	programtest.Eventually(t, "all memory is free again", func() bool { return budget.Spare() == spare })
+}

@@ -13,6 +13,7 @@ var invocationPool = sync.Pool{New: func() any {
 	inv.request.AcceptResponse, inv.request.ModifyResponse, inv.request.Inspects = inv.acceptResponse, inv.modifyResponse, inv.inspectsResponseHeader
 	inv.request.OnBuffer = func(delta int) error { return inv.dispatcher.ReserveBufferBytes(delta) }
 	inv.request.OnLongLived, inv.request.OnTransfer = inv.trackLongLivedConnection, inv.reserveTransfer
+	inv.request.OnUploadEnd = inv.memory.releaseUpload
 	return inv
 }}
 
