@@ -10,7 +10,8 @@ const (
 	defaultCallbackConcurrency = 8
 	// maxBusyReceivers can each get all their callbacks at once.
 	maxBusyReceivers = 16
-	// One receiver may have 1/receiverMemoryDivisor of the memory for callbacks.
+	// One receiver may have 1/receiverMemoryDivisor of the memory for callbacks. Up to defaultCallbackConcurrency large ones
+	// may take more, as long as they leave that much for other receivers.
 	receiverMemoryDivisor = 4
 	callbackFetchSize     = 16
 	// Further callbacks to a busy receiver are delayed by minReceiverDelay to maxReceiverDelay.
@@ -58,7 +59,9 @@ func (s *callbackStarter) start(now time.Time) (fetch int, again time.Time) {
 	running, longest, waiting := map[string]int{}, map[string]time.Duration{}, map[string]int{}
 	account := w.queue.memory.jobs
 	bytes, mostBytes := map[string]int64{}, max(0, account.Used()+account.Room())/receiverMemoryDivisor
+	unused := (receiverMemoryDivisor - 1) * mostBytes
 	for j := range w.launched {
+		unused -= int64(len(j.m.Body))
 		bytes[j.receiver.key] += int64(len(j.m.Body))
 		running[j.receiver.key]++
 		longest[j.receiver.key] = max(longest[j.receiver.key], now.Sub(j.launched))
@@ -74,11 +77,14 @@ func (s *callbackStarter) start(now time.Time) (fetch int, again time.Time) {
 		if running[key] >= most {
 			w.q.callbacks.noteBusy(key, now)
 		}
-		fits := bytes[key] <= mostBytes
-		bytes[key] += int64(len(j.m.Body))
+		size := int64(len(j.m.Body))
+		mayExceedShare := running[key] < min(most, defaultCallbackConcurrency) && size <= unused
+		fits := bytes[key] <= mostBytes || mayExceedShare
+		bytes[key] += size
 		switch {
 		case fits && running[key] < most && len(w.launched) < maxCallbacks(most) && w.queue.settling.Load() < maxPendingOutcomes:
 			running[key]++
+			unused -= size
 			w.launchJob(j, j.sendCallback)
 		case fits && waiting[key] < most:
 			waiting[key]++

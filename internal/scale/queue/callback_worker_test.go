@@ -194,3 +194,22 @@ func TestRaisedConcurrencyLetsCallbacksKeepUp(t *testing.T) {
 		}
 	})
 }
+
+func TestLargeCallbacksKeepTheDefaultConcurrency(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const size = 4 << 20
+		s := newSenderTest(t, queue.CallbackConfig{MaxBody: size}, queuetest.Config{MaxData: 2 * size}, func(r *http.Request, _ int) (*http.Response, error) { return neverRespond(r) })
+		result := &queue.Response{Began: true, Status: 200, Body: make([]byte, size), Size: size}
+		for i := range queue.MaxPerReceiver {
+			if err := s.Put(t.Context(), &queue.Message{Function: fn, Callback: hook}, callID(i), &queue.Call{State: queue.StateSucceeded, Ended: time.Now()}, result); err != nil {
+				t.Fatal(err)
+			}
+		}
+		_, kill := runSender(s.CallbackSender)
+		defer kill()
+		time.Sleep(5 * time.Second)
+		if n := s.network.sent(); n != queue.MaxPerReceiver {
+			t.Errorf("got %d callbacks at once, want %d", n, queue.MaxPerReceiver)
+		}
+	})
+}
