@@ -32,7 +32,7 @@ func (r *Reservation) WaitToWrite(ctx context.Context, size int64) error {
 		return nil
 	}
 	b := r.Account.budget
-	if !b.pacesWrites() && !r.Account.MustWait(CopiesPerWrite*size) {
+	if !b.PacesWrites() && !r.Account.MustWait(CopiesPerWrite*size) {
 		r.Add(Size{Heap: CopiesPerWrite * size})
 		return nil
 	}
@@ -44,13 +44,14 @@ func (r *Reservation) WaitToWrite(ctx context.Context, size int64) error {
 	})
 }
 
-func (b *Budget) pacesWrites() bool {
+// PacesWrites reports whether large writes are slowed, because the embedded store has no memory for another block.
+func (b *Budget) PacesWrites() bool {
 	return b.cfg.CachesWrites && b.Spare() < storeBlockSize
 }
 
 // paceWrite returns at the write's time, or when the shortage has ended.
 func (b *Budget) paceWrite(ctx context.Context, size int64) error {
-	if !b.pacesWrites() {
+	if !b.PacesWrites() {
 		return nil
 	}
 	b.writes.SetLimit(rate.Limit(float64(b.Limit()/shortageDivisor) / storeCacheTime.Seconds()))
@@ -60,7 +61,7 @@ func (b *Budget) paceWrite(ctx context.Context, size int64) error {
 			slot.Cancel()
 		}
 	}()
-	for slot.Delay() > 0 && b.pacesWrites() {
+	for slot.Delay() > 0 && b.PacesWrites() {
 		b.holds[pacedWrite].Add(1)
 		if err := wait.Sleep(ctx, min(slot.Delay(), maxPollInterval)); err != nil {
 			return err

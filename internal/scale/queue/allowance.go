@@ -74,7 +74,7 @@ func (f *functionQueue) allowance(now time.Time) allowance {
 	// The queue counts no slots, because its count would lag behind the dispatcher's. One call waits in the gateway, plus one
 	// for every two that run. More would fill few additional slots, and inflate the load that the autoscaler sees.
 	a.limit(1+(launched-waiting)/2-waiting+int(f.inTransit.Load()), HoldSlots)
-	a.limit(inMemory, HoldMemory)
+	a.limit(inMemory, f.memoryHold())
 	a.room = a.calls
 	if spec.AsyncRate.IsSet() {
 		due, soon, again := f.starts.available(now, spec.AsyncRate.PerSecond)

@@ -40,6 +40,7 @@ func (j *job) passOnResult(r jobDecision) (passed bool) {
 	waiting := sync.OnceFunc(func() {
 		counted = 1
 		j.queue.awaitingRoom.Add(1)
+		j.memory.releaseStoreCopies()
 		rec := *j.record()
 		rec.Reason = reasonAwaitsRoom
 		j.setRecord(&rec)

@@ -56,6 +56,18 @@ func (l *laneMemory) fits(existing int) int {
 	return n
 }
 
+// memoryHold returns why no further job fits. Results that wait for the writes before them are held by the store, however much memory is free.
+func (f *functionQueue) memoryHold() Hold {
+	switch l := f.memory; {
+	case !l.results.HasWaiters(), l.budget.PacesWrites():
+		return HoldMemory
+	case f.awaitingRoom.Load() > 0:
+		return HoldFullStore
+	default:
+		return HoldSlowStore
+	}
+}
+
 func (l *laneMemory) countHold() { l.jobs.CountHold(l.perJob()) }
 
 func (l *laneMemory) endBatch() { l.responseBytes.Store(0) }
@@ -139,6 +151,11 @@ func (m *jobMemory) responded(size int64) {
 	if mean := m.lane.responseBytes.Load(); mean > 0 {
 		m.lane.responseBytes.Store(mean + (size-mean)/16)
 	}
+}
+
+// releaseStoreCopies is for a result that waits for room. It is encoded, but the store's client and server have no copies of it.
+func (m *jobMemory) releaseStoreCopies() {
+	m.forResult.Add(memory.Size{Heap: m.forResult.Release().Heap / 2})
 }
 
 func (m *jobMemory) release() {

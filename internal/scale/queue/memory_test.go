@@ -55,3 +55,48 @@ func TestWaitForMemoryUsesNoAttempt(t *testing.T) {
 		}
 	})
 }
+
+func TestStoreThatHoldsResultsIsNoLackOfMemory(t *testing.T) {
+	for hold, storeError := range map[queue.Hold]error{queue.HoldFullStore: queue.ErrFull, queue.HoldSlowStore: queue.ErrUnavailable} {
+		runWithStuckResults(t, storeError, 40, func(p queue.Progress) {
+			if p.Hold != hold {
+				t.Errorf("got %+v, want the hold %q", p, hold)
+			}
+		})
+	}
+}
+
+func TestFewResultsThatAwaitRoomStopNoCalls(t *testing.T) {
+	runWithStuckResults(t, queue.ErrFull, 9, func(p queue.Progress) {
+		if p.Hold != queue.NoHold {
+			t.Errorf("got %+v", p)
+		}
+	})
+}
+
+// runWithStuckResults runs calls whose callbacks can be neither stored nor sent. Five of them can be written at once.
+func runWithStuckResults(t *testing.T, storeError error, calls int, check func(queue.Progress)) {
+	runTest(t, queuetest.Config{}, func(env *testEnv) {
+		env.failBefore = func(method string, lane queue.Lane) error {
+			if method == "Put" && lane == queue.CallbackLane {
+				return storeError
+			}
+			return nil
+		}
+		env.putFunction(fn, 1, nil).respond = func(r *http.Request) queue.Response {
+			response := respondAfter(time.Second)(r)
+			response.Body = make([]byte, 40<<10)
+			return response
+		}
+		weir := env.start(0, withLittleMemory)
+		weir.SetCallbackTransport(&fakeReceivers{
+			respond: func(*http.Request, int) (*http.Response, error) { return response(503) }, running: map[string]int{}, maxRunning: map[string]int{},
+		})
+		for range calls {
+			weir.submit(fn, func(m *queue.Message) { m.Callback = hook })
+			time.Sleep(2 * time.Second)
+		}
+		time.Sleep(5 * time.Second)
+		check(weir.Progress(fn))
+	})
+}
