@@ -82,7 +82,7 @@ func (m *connectionMemory) admit(d *dispatch.Dispatcher, s memory.Size) (fits bo
 }
 
 func (m *connectionMemory) ChangeBuffers(delta int64) (ok bool) {
-	return m.buffers.Account != nil && m.buffers.TryAdd(memory.Size{Heap: delta})
+	return m.buffers.TryAdd(memory.Size{Heap: delta})
 }
 
 func (m *connectionMemory) ChangeSockets(delta int64) (ok bool) {
@@ -106,9 +106,10 @@ func (m *connectionMemory) release() {
 	m.buffers.Release()
 }
 
-// admitToMemory reserves the memory of a client's request. The queue does that for its calls, which get no larger buffers.
+// admitToMemory reserves the memory of a client's request. The queue does that for its calls.
 func (inv *invocation) admitToMemory() error {
 	if inv.isAsync() {
+		inv.memory.buffers.Account = inv.dispatcher.Memory.CallBuffers
 		return nil
 	}
 	s := unreadSize(inv.r)

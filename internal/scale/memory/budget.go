@@ -22,6 +22,7 @@ type Kind int
 const (
 	Request      Kind = iota // a running or waiting request, stream or TCP connection
 	Buffer                   // a larger buffer, without which a request is only slower
+	CallBuffer               // the same for a call, which keeps it while its response is paused
 	NewCall                  // the body of a call that is not stored yet
 	NewCallCopy              // its copies on the way to the store
 	Call                     // a call that was fetched from the store
@@ -49,6 +50,7 @@ type rule struct {
 var rules = [kinds]rule{
 	Request:      {12, unlimited, 1, "request"},
 	Buffer:       {1, unlimited, 0.5, ""},
+	CallBuffer:   {1, unlimited, 1.0 / 32, ""},
 	NewCall:      {1, 128 << 20, 0.75, "submission"},
 	NewCallCopy:  {0.5, unlimited, 0.25, ""},
 	Call:         {4, unlimited, 0.75, "call"},
