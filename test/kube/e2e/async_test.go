@@ -735,7 +735,7 @@ func (w instance) metric(t *testing.T, name string, with ...string) (sum float64
 	_, text := do(t, http.MethodGet, w.metrics+"/metrics", nil)
 next:
 	for line := range strings.Lines(text) {
-		if !strings.HasPrefix(line, name+"{") {
+		if !strings.HasPrefix(line, name+"{") && !strings.HasPrefix(line, name+" ") {
 			continue
 		}
 		for _, part := range with {

@@ -45,9 +45,9 @@ func TestPasswordSurvivesSync(t *testing.T) {
 		}
 	}
 	expectAccepted()
-	// 95 % of 512 MiB
-	if a := send(t, http.MethodGet, all[0].metrics+"/metrics", "", nil); !strings.Contains(string(a.body), "go_gc_gomemlimit_bytes 5.12e+08") {
-		t.Error("GOMEMLIMIT is not 512000000")
+	// The chart's GOMEMLIMIT is 95 % of 512 MiB. weir lowers that by its margin, and by what the kernel takes.
+	if limit := all[0].metric(t, "go_gc_gomemlimit_bytes"); limit < 448<<20 || limit > 512e6 {
+		t.Errorf("the runtime's memory limit is %.0f, want 448 MiB to 512000000", limit)
 	}
 
 	for _, command := range []string{"apply", "apply --server-side --force-conflicts --field-manager=argocd-controller"} {
