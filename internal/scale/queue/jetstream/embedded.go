@@ -71,6 +71,9 @@ func startEmbedded(ctx context.Context, cfg Config) (*embeddedServer, error) {
 		MaxPayload: int32(min(cfg.MaxData+maxHeaderSize, 1<<30)),
 		// The only client is this process. The server must not disconnect it for being slow.
 		MaxPending: 1 << 32, WriteDeadline: time.Minute,
+		// Most subjects are used once, and each fetch would search the whole cache twice.
+		NoSublistCache: true,
+
 		Username: cfg.User, Password: cfg.Password,
 	}
 	if err := os.WriteFile(markerPath, nil, 0o600); err != nil {
