@@ -247,6 +247,7 @@ func (s *Store) open(ctx context.Context) error {
 	}
 	s.checkMaxPayload()
 	s.nonces = nonceIndex{lastAtOpen: s.queue.CachedInfo().State.LastSeq, shortLane: defaultShortLane, lanes: map[queue.Lane]*laneNonces{}}
+	s.nonces.ended.store = s
 	s.redelivery.lastSeq, s.redelivery.connection = s.queue.CachedInfo().State.LastSeq, s.reconnectCount()
 	if err := s.subscribe(); err != nil {
 		return wrapError("subscribe to notifications", err)

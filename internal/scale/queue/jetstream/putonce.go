@@ -35,6 +35,8 @@ type nonceIndex struct {
 	shortLane int
 	// putting makes calls with the same nonce take turns. Its index is the first byte of the nonce.
 	putting [maxParallelPuts]sync.Mutex
+	// ended finds the calls that have left the queue.
+	ended nonceSearch
 
 	mu    sync.Mutex
 	lanes map[queue.Lane]*laneNonces
@@ -80,7 +82,7 @@ func (s *Store) PutOnce(ctx context.Context, lane queue.Lane, call []byte, nonce
 	if seq != 0 || err != nil {
 		return seq, err == nil, err
 	}
-	if id, err := s.FindByNonce(ctx, nonce); !errors.Is(err, queue.ErrNotFound) {
+	if id, err := s.nonces.ended.find(ctx, nonce); !errors.Is(err, queue.ErrNotFound) {
 		return id.Seq, err == nil, err
 	}
 	key := ""

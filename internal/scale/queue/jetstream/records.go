@@ -20,6 +20,10 @@ func (s *Store) recordSubject(id queue.ID) string {
 	return s.cfg.Name + ".r." + id.Nonce.String() + "." + strconv.FormatUint(id.Seq, 36)
 }
 
+func (s *Store) noncePattern(nonce queue.Nonce) string {
+	return s.cfg.Name + ".r." + nonce.String() + ".*"
+}
+
 // recordMessage returns the message for a record. The server counts whole seconds, so keep is rounded up.
 func (s *Store) recordMessage(id queue.ID, record []byte, keep time.Duration) *nats.Msg {
 	msg := &nats.Msg{Subject: s.recordSubject(id), Data: record, Header: nats.Header{}}
@@ -71,7 +75,7 @@ func (s *Store) Load(ctx context.Context, id queue.ID) (encodedRecord []byte, _ 
 
 // FindByNonce implements queue.Store. If there are several records, it returns the last one.
 func (s *Store) FindByNonce(ctx context.Context, nonce queue.Nonce) (queue.ID, error) {
-	msg, err := s.lastMessage(ctx, s.records, s.cfg.Name+".r."+nonce.String()+".*")
+	msg, err := s.lastMessage(ctx, s.records, s.noncePattern(nonce))
 	if err != nil {
 		return queue.ID{}, wrapError("record by nonce", err)
 	}

@@ -1,0 +1,41 @@
+package jetstream
+
+import (
+	"errors"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/weir-run/weir/internal/scale/queue"
+)
+
+func TestNonceSearchSeesEachEarlierRecord(t *testing.T) {
+	t.Parallel()
+	s := openEmbedded(t)
+	var clients sync.WaitGroup
+	for range 16 {
+		clients.Go(func() {
+			for seq := range uint64(20) {
+				id := newID(seq + 1)
+				if got, err := s.nonces.ended.find(t.Context(), id.Nonce); !errors.Is(err, queue.ErrNotFound) {
+					t.Errorf("before its record: got %v, %v", got, err)
+				}
+				if err := s.Save(t.Context(), id, []byte("result"), time.Hour); err != nil {
+					t.Error(err)
+				}
+				if got, err := s.nonces.ended.find(t.Context(), id.Nonce); got != id {
+					t.Errorf("got %v, %v, want %v", got, err, id)
+				}
+			}
+		})
+	}
+	clients.Wait()
+	unused := []string{s.noncePattern(newID(1).Nonce), s.noncePattern(newID(1).Nonce)}
+	if s.nonces.ended.mayHaveRecord(unused) {
+		t.Error("one request does not rule out new nonces")
+	}
+	s.Close()
+	if _, err := s.nonces.ended.find(t.Context(), newID(1).Nonce); !errors.Is(err, queue.ErrUnavailable) {
+		t.Errorf("without the server: got %v", err)
+	}
+}
