@@ -155,7 +155,10 @@ func (c *Client) roundTrip(r *http.Request) (*http.Response, error) {
 	if err != nil {
 		return nil, c.connectionError(r.Context(), err)
 	}
-	if to, err := response.Location(); err == nil && response.StatusCode/100 == 3 {
+	if response.StatusCode/100 != 3 {
+		return response, nil
+	}
+	if to, err := response.Location(); err == nil {
 		response.Body.Close()
 		return nil, fmt.Errorf("%s redirects to %.200s, and the password is not sent there: if that is weir, use its address with --url", c.URL, to.Redacted())
 	}
