@@ -13,16 +13,20 @@ const (
 	maxEndFrames = 32
 	// messageLines is how many lines above the first frame count as the message, which may have several.
 	messageLines = 3
+	// endFactor times the wanted size is read of an output's end, because removing colors and secrets shortens it.
+	endFactor = 4
 )
 
 // OutputEnd returns the last size bytes of a program's output as plain text: valid UTF-8 without secrets, colors, or control
 // characters other than newlines. output should begin earlier than that, because a secret is known by what precedes it.
-func OutputEnd(output string, size int) string { return lastBytes(plainText(output), size) }
+func OutputEnd(output string, size int) string {
+	return lastBytes(plainText(output[startOfEnd(output, size):]), size)
+}
 
 // Output is OutputEnd, unless that would begin inside a stack trace. Then this trace gives up middle frames, if that makes
 // room for its message. output must begin with a whole line.
 func Output(output string, size int) string {
-	text := plainText(output)
+	text := plainText(withoutUnusedLines(output, size))
 	if len(text) <= size {
 		return text
 	}
@@ -57,13 +61,51 @@ func Output(output string, size int) string {
 	return lastBytes(text, size)
 }
 
+// startOfEnd returns where the lines begin that are enough for the last size bytes.
+func startOfEnd(output string, size int) int {
+	return strings.LastIndexAny(strings.TrimSuffix(output[:max(0, len(output)-endFactor*size)], "\r"), "\r\n") + 1
+}
+
+// withoutUnusedLines drops what Output cannot show, because masking it would cost more than starting a process. If the end
+// begins inside a trace, its message and causes stay, and enough frames for dropMiddleFrames.
+func withoutUnusedLines(output string, size int) string {
+	start := startOfEnd(output, size)
+	if first, _, _ := strings.Cut(output[start:], "\n"); !continuesTrace(plainStart(first)) {
+		return output[start:]
+	}
+	var kept []string
+	frames := 0
+	for line := range strings.Lines(output[:start]) {
+		switch plain := plainStart(line); {
+		case !continuesTrace(plain):
+			frames, kept = 0, slices.Delete(kept, 0, max(0, len(kept)-messageLines))
+		case !isFrame(plain):
+			frames = 0
+		case frames > 2*maxEndFrames:
+			kept = slices.Delete(kept, len(kept)-maxEndFrames, len(kept)-maxEndFrames+1)
+		default:
+			frames++
+		}
+		kept = append(kept, line)
+	}
+	return strings.Join(append(kept, output[start:]), "")
+}
+
+// plainStart returns a line whose beginning is plain text.
+func plainStart(line string) string {
+	if continuesTrace(line) {
+		return line
+	}
+	return withoutControls(line)
+}
+
 func lastBytes(text string, size int) string {
 	return strings.ToValidUTF8(text[max(0, len(text)-size):], "")
 }
 
 // isFrame knows the form that Java, Node and .NET print.
 func isFrame(line string) bool {
-	return strings.HasPrefix(line, " ") && strings.HasPrefix(strings.TrimSpace(line), "at ")
+	return (strings.HasPrefix(line, " ") || strings.HasPrefix(line, "\t")) && strings.HasPrefix(strings.TrimSpace(line), "at ")
 }
 
 func continuesTrace(line string) bool {
@@ -88,9 +130,9 @@ func dropMiddleFrames(lines []string, keep int) (kept []string) {
 	return kept
 }
 
-func plainText(output string) string {
+func withoutControls(output string) string {
 	inSequence := false
-	text := strings.Map(func(r rune) rune {
+	return strings.Map(func(r rune) rune {
 		switch {
 		case r == '\x1b':
 			inSequence = true
@@ -106,7 +148,10 @@ func plainText(output string) string {
 		}
 		return -1
 	}, strings.ReplaceAll(output, "\r\n", "\n"))
-	lines := strings.Split(strings.TrimSpace(text), "\n")
+}
+
+func plainText(output string) string {
+	lines := strings.Split(strings.TrimSpace(withoutControls(output)), "\n")
 	for i, line := range lines {
 		lines[i] = Secrets(line)
 	}

@@ -25,6 +25,13 @@ func (b *Buffer) Write(p []byte) (int, error) {
 	return len(p), nil
 }
 
+// String returns what is kept.
+func (b *Buffer) String() string {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	return string(b.data[max(0, len(b.data)-b.Size):])
+}
+
 // Bytes returns a copy of what is kept.
 func (b *Buffer) Bytes() []byte {
 	b.mu.Lock()

@@ -45,7 +45,7 @@ func (c *Call) AsyncStderr() io.Writer {
 }
 
 func (r *failureReport) stderrText() string {
-	end := string(r.stderr.Bytes())
+	end := r.stderr.String()
 	if len(end) == stderrTailSize { // the first line may begin inside a secret
 		_, rest, _ := strings.Cut(end, "\n")
 		if len(rest) < stderrTailSize/2 {

@@ -23,6 +23,8 @@ func TestLongTraceKeepsItsMessage(t *testing.T) {
 		"a long message": {"Error: " + strings.Repeat("ä", 3000) + "\n" + frames(70), "Error: ä"},
 		"two lines":      {logs + message + "Detail: none\n" + frames(70), message},
 		"its last frame": {message + frames(70) + "\tat my.App.main\n", "my.App.main"},
+		"colors":         {message + strings.Repeat("\x1b[90m    at read (node:fs:1:1)\x1b[39m\n", 900), message},
+		"CRLF":           {strings.ReplaceAll(logs+message+frames(500), "\n", "\r\n"), message},
 		"a cut secret":   {"token=" + strings.Repeat("secret", 100) + "\n" + frames(stderrTailSize/len(frames(1))-5), "Importer"},
 		"a long secret":  {"token=" + strings.Repeat("secret", stderrTailSize) + "\n" + frames(70), "Importer"},
 	} {
