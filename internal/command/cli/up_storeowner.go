@@ -43,14 +43,20 @@ func resolveDirOf(path string) (string, error) {
 	return filepath.Join(dir, filepath.Base(path)), err
 }
 
-// mayBeReleaseOf is false for stacks that have no function in common.
+// mayBeReleaseOf reports whether most functions of the smaller stack are in both. Two projects easily share a name such as api.
 func (o storeOwner) mayBeReleaseOf(other storeOwner) bool {
-	isShared := func(name string) bool { return slices.Contains(other.Functions, name) }
-	return len(o.Functions) == 0 || len(other.Functions) == 0 || slices.ContainsFunc(o.Functions, isShared)
+	shared := 0
+	for _, name := range o.Functions {
+		if slices.Contains(other.Functions, name) {
+			shared++
+		}
+	}
+	smaller := min(len(o.Functions), len(other.Functions))
+	return smaller == 0 || 2*shared > smaller
 }
 
 // projectStores are the stores of weir up. A store is named after its first Target, and never moves.
-// It follows a moved link, unless the new directory has a store or none of the old functions, or another link has stayed behind.
+// It follows a moved link, unless the new directory has a store or mostly other functions, or another link has stayed behind.
 type projectStores struct {
 	parent string
 	owners map[string]storeOwner // by directory; zero if a store has none
@@ -180,6 +186,9 @@ func (s projectStores) logOthers(log *slog.Logger, chosen string, stack storeOwn
 		if related && dir != chosen {
 			log.Warn("this stack file has also had another store, whose asynchronous calls do not run now; to run them, name it in WEIR_DATA_DIR", "store", chosen, "other", dir)
 		}
+	}
+	if s.match(chosen, stack) == matchNextRelease {
+		log.Info("a link has moved, so this release takes over the asynchronous calls of the last one; if it is another project, give it its own WEIR_DATA_DIR", "last", s.owners[chosen].Target)
 	}
 	if _, exists := s.owners[chosen]; !exists && len(s.owners) > 0 {
 		log.Info("this stack file gets a new store, without the asynchronous calls of other paths; if the project has moved, name its old store in WEIR_DATA_DIR", "file", stack.Path, "stores", s.parent)

@@ -9,7 +9,7 @@ import (
 )
 
 func TestEachStackKeepsItsOwnStore(t *testing.T) {
-	// A start is "PATH DIRECTORY FUNCTION STORE", and keeps running with "&". An older weir has left the store "old" for the directory 1.
+	// A start is "PATH DIRECTORY FUNCTIONS STORE", and keeps running with "&". An older weir has left the store "old" for the directory 1.
 	for name, starts := range map[string][]string{
 		"releases and a rollback":     {"current 1 f old", "current 2 f old", "2 2 f old", "current 3 f old", "current 1 f old"},
 		"a link is introduced":        {"1 1 f old", "current 1 f old", "current 2 f old"},
@@ -19,6 +19,8 @@ func TestEachStackKeepsItsOwnStore(t *testing.T) {
 		"two links":                   {"one 1 f old", "two 1 f old", "one 1 f old"},
 		"one of two links moves":      {"test 1 f old", "live 1 f old", "test 2 f a", "live 1 f old", "live 2 f a", "test 3 f b"},
 		"two known projects":          {"1 1 f old", "2 2 f a", "current 1 f old", "current 2 f a", "current 1 f old"},
+		"projects share a name":       {"current 1 api,f old", "current 2 api,g a", "current 1 api,f old"},
+		"functions come and go":       {"current 1 f old", "current 2 f,g,h old", "current 3 f,g,i old", "current 4 i old"},
 		"another project":             {"current 1 f old", "current 2 g a", "1 1 f old", "current 1 f old"},
 	} {
 		root, _ := filepath.EvalSymlinks(t.TempDir())
@@ -38,7 +40,7 @@ func TestEachStackKeepsItsOwnStore(t *testing.T) {
 			if path != target {
 				check(os.RemoveAll(path), os.Symlink(target, path))
 			}
-			owner, err := newStoreOwner(filepath.Join(path, "stack.yaml"), words[2:3])
+			owner, err := newStoreOwner(filepath.Join(path, "stack.yaml"), strings.Split(words[2], ","))
 			stores := readProjectStores(filepath.Dir(old))
 			dir, unlock, lockErr := stores.lock(owner)
 			check(err, lockErr, stores.claim(dir, owner))
