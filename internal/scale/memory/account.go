@@ -54,11 +54,11 @@ func (a *Account) roomBeside(used int64) int64 {
 	if bringsWrites := a.kind == Call || a.kind == Response; bringsWrites && b.cfg.CachesWrites {
 		size -= min(storeWorkingSet, size/2)
 	}
-	free := min(float64(size-b.reserved(m)), r.share*float64(m.size+m.Sockets)-float64(b.byKind[a.kind].Load()))
+	free := min(size-b.reserved(m), r.percentOfBudget*(m.size+m.Sockets)/100-b.byKind[a.kind].Load())
 	if a.kind == Request {
-		free = max(free, float64(m.Limit/overdraftDivisor-b.byKind[Request].Load()))
+		free = max(free, m.Limit/overdraftDivisor-b.byKind[Request].Load())
 	}
-	return min(int64((r.factor*free-float64(used))/(r.factor+1)), r.mostBytes-used)
+	return min((r.percentOfFree*free-100*used)/(r.percentOfFree+100), r.mostBytes-used)
 }
 
 // Fits returns how many more reservations of this many bytes there is room for. So that accepted work always goes on, an empty

@@ -37,27 +37,27 @@ const (
 // unlimited is more than any memory, and leaves room for arithmetic.
 const unlimited = 1 << 50
 
+// A rule has percentages, because floating-point arithmetic in each request lowers the clock of some processors: see bench/README.md.
 type rule struct {
-	// An account may hold factor times the free memory, and at most mostBytes, which also applies without a limit.
-	factor    float64
-	mostBytes int64
-	// share is how much of the budget all accounts may hold together.
-	share float64
+	// An account may hold percentOfFree of the free memory, and at most mostBytes, which also applies without a limit.
+	percentOfFree, mostBytes int64
+	// percentOfBudget is how much all accounts may hold together.
+	percentOfBudget int64
 	// work is the label of weir_memory_holds_total. It is empty if a lack of room is not worth reporting.
 	work string
 }
 
 var rules = [kinds]rule{
-	Request:      {12, unlimited, 1, "request"},
-	Buffer:       {1, unlimited, 0.5, ""},
-	CallBuffer:   {1, unlimited, 1.0 / 32, ""},
-	NewCall:      {1, 128 << 20, 0.75, "submission"},
-	NewCallCopy:  {0.5, unlimited, 0.25, ""},
-	Call:         {4, unlimited, 0.75, "call"},
-	Response:     {3, unlimited, 1, ""},
-	LastResponse: {1, unlimited, 1, "response"},
-	ResultCopy:   {0.5, unlimited, 0.25, ""},
-	Callback:     {1, 64 << 20, 1, "callback"},
+	Request:      {1200, unlimited, 100, "request"},
+	Buffer:       {100, unlimited, 50, ""},
+	CallBuffer:   {100, unlimited, 3, ""},
+	NewCall:      {100, 128 << 20, 75, "submission"},
+	NewCallCopy:  {50, unlimited, 25, ""},
+	Call:         {400, unlimited, 75, "call"},
+	Response:     {300, unlimited, 100, ""},
+	LastResponse: {100, unlimited, 100, "response"},
+	ResultCopy:   {50, unlimited, 25, ""},
+	Callback:     {100, 64 << 20, 100, "callback"},
 	pacedWrite:   {work: "write"},
 }
 

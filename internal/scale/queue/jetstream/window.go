@@ -111,11 +111,11 @@ func (w *window) release(n int, sentAt time.Time, err error) {
 		w.interval += (min(now.Sub(w.answeredAt), w.target) - w.interval) / intervalSamples
 		w.askedAt, w.answeredAt = sentAt, now
 	}
-	switch spare := 1 - now.Sub(sentAt).Seconds()/w.target.Seconds(); {
+	switch spare := w.target - now.Sub(sentAt); {
 	case spare < 0:
-		w.limit = max(w.least, w.limit+float64(n)*max(-1, spare/2))
+		w.limit = max(w.least, w.limit+float64(n)*max(-1, spare.Seconds()/w.target.Seconds()/2))
 	case answered && int(w.limit) < max(initialWindow, 2*w.open):
-		w.limit = min(maxWindow, w.limit+float64(n)*spare)
+		w.limit = min(maxWindow, w.limit+float64(n)*spare.Seconds()/w.target.Seconds())
 	}
 	w.free(n)
 }
