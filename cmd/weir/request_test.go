@@ -372,13 +372,7 @@ func TestRequestLimits(t *testing.T) {
 	p := startLocal(t, "functions:\n"+one, "WEIR_MAX_BODY=1Ki", "WEIR_HOLD_REQUESTS=1", "WEIR_HOLD_TIMEOUT=2s")
 	// On a busy machine the replica may need longer than that to start.
 	programtest.Eventually(t, "the function responds", func() bool { return p.get("/function/one").StatusCode == http.StatusOK })
-	for name, body := range map[string]io.Reader{"with a length": bytes.NewReader(make([]byte, 1025)), "chunked": &zeros{1025}} {
-		r, err := p.do(http.MethodPost, "/function/one", body)
-		if err != nil {
-			t.Fatalf("%s: %v", name, err)
-		}
-		r.check(t, http.StatusRequestEntityTooLarge, "1024")
-	}
+	programtest.Eventually(t, "its slot is free", func() bool { return p.inFlight("one") == 0 })
 	var all sync.WaitGroup
 	results := make([]result, 3)
 	for i := range results {
@@ -403,6 +397,14 @@ func TestRequestLimits(t *testing.T) {
 		if n := p.metric(fmt.Sprintf(`weir_refusals_total{function_name="one.default",reason=%q}`, reason)); n != 1 {
 			t.Errorf("%v rejected requests with reason %s, want 1", n, reason)
 		}
+	}
+	// This comes last, because an aborted upload can hold the replica's slot for a moment after its 413.
+	for name, body := range map[string]io.Reader{"with a length": bytes.NewReader(make([]byte, 1025)), "chunked": &zeros{1025}} {
+		r, err := p.do(http.MethodPost, "/function/one", body)
+		if err != nil {
+			t.Fatalf("%s: %v", name, err)
+		}
+		r.check(t, http.StatusRequestEntityTooLarge, "1024")
 	}
 }
 
