@@ -91,7 +91,7 @@ run: ## Start weir with three sample functions, all at zero, and print the URLs 
 	  '  bin/weir-local status' \
 	  '  bin/weir-local status slow' \
 	  '  curl -i -d "one two three" localhost:8080/async-function/wc' \
-	  '  bin/weir-local calls ID     # the ID of the line before' \
+	  '  bin/weir-local calls ID     # the ID in its Location header' \
 	  '  curl -s localhost:8082/metrics | grep weir_' \
 	  'Ctrl-C drains and stops it.' ''
 	@exec env WEIR_PROVIDER=local WEIR_STACK=testdata/stack.yaml WEIR_DATA_DIR=bin/data WEIR_LISTEN=127.0.0.1:8080 WEIR_METRICS_LISTEN=127.0.0.1:8082 \
