@@ -57,7 +57,7 @@ var rules = [kinds]rule{
 	Response:     {300, unlimited, 100, ""},
 	LastResponse: {100, unlimited, 100, "response"},
 	ResultCopy:   {50, unlimited, 25, ""},
-	Callback:     {100, 64 << 20, 100, "callback"},
+	Callback:     {100, 128 << 20, 100, "callback"},
 	pacedWrite:   {work: "write"},
 }
 

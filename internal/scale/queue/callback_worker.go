@@ -10,7 +10,7 @@ const (
 	defaultCallbackConcurrency = 8
 	// maxBusyReceivers can each get all their callbacks at once.
 	maxBusyReceivers = 16
-	// One receiver may have 1/receiverMemoryDivisor of the memory for callbacks. Up to defaultCallbackConcurrency large ones
+	// One receiver may have 1/receiverMemoryDivisor of the memory for callbacks. As many large ones as run and wait by default
 	// may take more, as long as they leave that much for other receivers.
 	receiverMemoryDivisor = 4
 	callbackFetchSize     = 16
@@ -78,7 +78,7 @@ func (s *callbackStarter) start(now time.Time) (fetch int, again time.Time) {
 			w.q.callbacks.noteBusy(key, now)
 		}
 		size := int64(len(j.m.Body))
-		mayExceedShare := running[key] < min(most, defaultCallbackConcurrency) && size <= unused
+		mayExceedShare := running[key]+waiting[key] < 2*defaultCallbackConcurrency && size <= unused
 		fits := bytes[key] <= mostBytes || mayExceedShare
 		bytes[key] += size
 		switch {
@@ -88,6 +88,7 @@ func (s *callbackStarter) start(now time.Time) (fetch int, again time.Time) {
 			w.launchJob(j, j.sendCallback)
 		case fits && waiting[key] < most:
 			waiting[key]++
+			unused -= size
 			kept = append(kept, j)
 			continue
 		default:

@@ -197,10 +197,13 @@ func TestRaisedConcurrencyLetsCallbacksKeepUp(t *testing.T) {
 
 func TestLargeCallbacksKeepTheDefaultConcurrency(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		const size = 4 << 20
-		s := newSenderTest(t, queue.CallbackConfig{MaxBody: size}, queuetest.Config{MaxData: 2 * size}, func(r *http.Request, _ int) (*http.Response, error) { return neverRespond(r) })
+		const size = 8 << 20
+		s := newSenderTest(t, queue.CallbackConfig{MaxBody: size}, queuetest.Config{MaxData: 2 * size}, func(*http.Request, int) (*http.Response, error) {
+			time.Sleep(6 * time.Second)
+			return response(200)
+		})
 		result := &queue.Response{Began: true, Status: 200, Body: make([]byte, size), Size: size}
-		for i := range queue.MaxPerReceiver {
+		for i := range queue.MaxPerReceiver + 2 {
 			if err := s.Put(t.Context(), &queue.Message{Function: fn, Callback: hook}, callID(i), &queue.Call{State: queue.StateSucceeded, Ended: time.Now()}, result); err != nil {
 				t.Fatal(err)
 			}
@@ -210,6 +213,10 @@ func TestLargeCallbacksKeepTheDefaultConcurrency(t *testing.T) {
 		time.Sleep(5 * time.Second)
 		if n := s.network.sent(); n != queue.MaxPerReceiver {
 			t.Errorf("got %d callbacks at once, want %d", n, queue.MaxPerReceiver)
+		}
+		time.Sleep(time.Second + time.Millisecond)
+		if n := s.network.sent() - queue.MaxPerReceiver; n != 2 {
+			t.Errorf("%d more callbacks started when the first had ended, want 2", n)
 		}
 	})
 }
