@@ -39,11 +39,21 @@ type preemption struct {
 
 // applyStepsInBatch calls applySteps, and batches the stops that the steps cause. Their indexes refer to reservations.
 func (sc *scheduler) applyStepsInBatch(steps []capacity.Step, reservations []*memoryReservation, free int64, now time.Time) {
-	sc.provider.batchStops(func() { sc.applySteps(steps, reservations, free, now) })
+	var held map[*workload]bool
+	var complete bool
+	sc.provider.batchStops(func() { held, complete = sc.applySteps(steps, reservations, free, now) })
+	if !complete {
+		return
+	}
+	// A pause ends only after the stops, or its requests could still reach a replica that has had its quiet time.
+	for _, w := range sc.provider.functions {
+		m := &w.memory
+		m.paused = held[w] || m.preemption != nil && (m.paused || m.preemption.agreed)
+	}
 }
 
-func (sc *scheduler) applySteps(steps []capacity.Step, reservations []*memoryReservation, free int64, now time.Time) {
-	held := map[*workload]bool{}
+func (sc *scheduler) applySteps(steps []capacity.Step, reservations []*memoryReservation, free int64, now time.Time) (held map[*workload]bool, complete bool) {
+	held = map[*workload]bool{}
 	for _, step := range steps {
 		s, other := reservations[step.Replica], reservations[step.For].replica.def.ref
 		w, why := s.replica.workload, preemption{by: other, shortage: step.Shortage, at: now}
@@ -52,7 +62,7 @@ func (sc *scheduler) applySteps(steps []capacity.Step, reservations []*memoryRes
 		}
 		admits := step.Action == capacity.ActionOvercommit || step.Action == capacity.ActionAdmit
 		if admits && s.requeueStoppingSleeper(free) || step.Action == capacity.ActionOvercommit && sc.provider.stopDependenciesEarlyFor(s) {
-			return // the other steps assume that s wakes now
+			return nil, false // the other steps assume that s wakes now
 		}
 		switch step.Action {
 		case capacity.ActionOvercommit:
@@ -86,10 +96,7 @@ func (sc *scheduler) applySteps(steps []capacity.Step, reservations []*memoryRes
 			w.stopForPreemption(why)
 		}
 	}
-	for _, w := range sc.provider.functions {
-		m := &w.memory
-		m.paused = held[w] || m.preemption != nil && (m.paused || m.preemption.agreed)
-	}
+	return held, true
 }
 
 func (sc *scheduler) admit(s *memoryReservation, now time.Time) {
