@@ -428,6 +428,7 @@ func (x *exchange) connect() error {
 	if x.requestFitsSendBuffer() {
 		x.conn.setCoarseDeadline(x.start, min(clientWatchDelay+time.Duration(activeExchanges.Load())*clientWatchDelayPerExchange, maxClientWatchDelay), deadline)
 	} else {
+		x.proxy.userTimeouts.watch(x.conn.Conn.Conn, x.proxy.UnacknowledgedTimeout)
 		x.watchClient()
 	}
 	return nil

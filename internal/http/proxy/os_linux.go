@@ -11,6 +11,12 @@ func setUserTimeout(fd int, timeout time.Duration) {
 	_ = unix.SetsockoptInt(fd, unix.IPPROTO_TCP, unix.TCP_USER_TIMEOUT, int(timeout.Milliseconds()))
 }
 
+// waitsForLivePeer reports whether there is data to deliver, and the peer has missed at most one probe.
+func waitsForLivePeer(fd int) bool {
+	info, err := unix.GetsockoptTCPInfo(fd, unix.IPPROTO_TCP, unix.TCP_INFO)
+	return err == nil && info.Notsent_bytes+info.Unacked > 0 && info.Probes <= 1 && info.Retransmits == 0
+}
+
 // bytesAcked returns how many bytes the peer has acknowledged.
 func bytesAcked(fd int) (n int64, ok bool) {
 	info, err := unix.GetsockoptTCPInfo(fd, unix.IPPROTO_TCP, unix.TCP_INFO)

@@ -10,4 +10,6 @@ import "time"
 
 func setUserTimeout(fd int, timeout time.Duration) {}
 
+func waitsForLivePeer(fd int) bool { return false }
+
 func bytesAcked(fd int) (n int64, ok bool) { return 0, false }

@@ -132,7 +132,8 @@ type Proxy struct {
 	server    serverInfo
 	abandoned sync.Map // its keys are the *AbandonedRequest in Wait
 
-	interrupted atomic.Bool // see MarkUpstreamStopping
+	userTimeouts userTimeouts
+	interrupted  atomic.Bool // see MarkUpstreamStopping
 
 	protocols protocolProbes
 	http2     atomic.Pointer[http.Transport] // nil until it is used
@@ -283,6 +284,7 @@ func (p *Proxy) dialAt(ctx context.Context, address string, deadline time.Time) 
 		c, err := newConn(nc)
 		if err == nil {
 			c.moved, c.followed, c.hidden = moved, p.Follower != nil, p.HideDisconnect
+			c.timeouts = &p.userTimeouts
 		}
 		return c, err
 	}
@@ -328,6 +330,7 @@ type conn struct {
 	place     socket.LoopAffinity // when it last became idle
 	sent      int64               // bytes written, except those of Conn.WriteBeforeNextRead
 	limited   bool                // socket.LimitBuffers was called
+	timeouts  *userTimeouts       // of its Proxy
 	// shortWait is the deadline that setCoarseDeadline has set, and zero after any other one.
 	shortWait time.Time
 	// responding means that the response to a request with an upload has begun.
@@ -345,6 +348,12 @@ func newConn(nc net.Conn) (*conn, error) {
 		return nil, err
 	}
 	return &conn{Conn: s}, nil
+}
+
+// Close implements net.Conn.
+func (c *conn) Close() error {
+	c.timeouts.forget(c.Conn.Conn)
+	return c.Conn.Close()
 }
 
 // Write implements io.Writer.

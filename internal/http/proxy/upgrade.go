@@ -69,6 +69,8 @@ func (x *exchange) runTunnel() error {
 		return nil
 	}
 	defer x.proxy.tunnels.remove(t)
+	x.proxy.userTimeouts.watch(t.upstream, x.proxy.UnacknowledgedTimeout)
+	defer x.proxy.userTimeouts.forget(t.upstream)
 
 	toClient := append(x.switchingProtocolsHead(), x.in.buffered()...)
 	toUpstream := make([]byte, rw.Reader.Buffered())
