@@ -55,7 +55,7 @@ func runMix(t *testing.T, mib int, store string, seed uint64) {
 		}
 	}
 	offering.Wait()
-	r.WaitLog("weir's own memory is short")
+	r.awaitShortage()
 	r.get(r.URL + "/healthz")
 	r.get(r.MetricsURL)
 	r.status()

@@ -150,6 +150,9 @@ func (r *rig) ServeHTTP(w http.ResponseWriter, request *http.Request) {
 		http.NewResponseController(w).Flush()
 	}
 	stall("stall")
+	if query.Has("stay") {
+		<-request.Context().Done()
+	}
 }
 
 func (r *rig) count(load, outcome string) {
@@ -247,6 +250,11 @@ func (r *rig) await(what string, condition func() bool) {
 			r.t.Fatalf("timed out until %s\n%s", what, r.status())
 		}
 	}
+}
+
+func (r *rig) awaitShortage() {
+	r.t.Helper()
+	r.await("the log reports the shortage", func() bool { return strings.Contains(r.Log.String(), "weir's own memory is short") })
 }
 
 // awaitLedger is await for a condition that reads the ledger.

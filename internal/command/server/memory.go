@@ -27,12 +27,13 @@ func (w *Server) newMemoryBudget() *memory.Budget {
 
 // newEvictor closes idle connections when weir has no memory for further ones.
 func newEvictor(budget *memory.Budget) *httpserver.IdleConnEvictor {
-	return &httpserver.IdleConnEvictor{
-		Descriptors: func() (used, allowed int) {
-			spare := min(budget.Spare()/idleConnectionSize, maxUnmeasuredConnections)
-			return maxUnmeasuredConnections - int(spare), maxUnmeasuredConnections
-		},
+	e := &httpserver.IdleConnEvictor{
 		MinKept:  int(budget.Limit() / minConnectionDivisor / idleConnectionSize),
 		Admitted: func() int { return math.MaxInt32 }, PerRequest: 1, OnEvict: func() {}, Refresh: func() {},
 	}
+	e.Descriptors = func() (used, allowed int) {
+		spare := budget.SpareBeside(int64(e.CountIdle())*idleConnectionSize) / idleConnectionSize
+		return maxUnmeasuredConnections - int(min(spare, maxUnmeasuredConnections)), maxUnmeasuredConnections
+	}
+	return e
 }

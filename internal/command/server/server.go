@@ -219,7 +219,7 @@ func (w *Server) newServer(handler http.Handler) *httpserver.Server {
 	s := w.config
 	server := &httpserver.Server{
 		Handler: handler, HeaderTimeout: readHeaderTimeout, IdleTimeout: s.IdleTimeout, StallTimeout: s.ClientTimeout,
-		MaxHeaderBytes: int(s.MaxHeader), Evictor: newEvictor(w.memory),
+		MaxHeaderBytes: int(s.MaxHeader), Evictor: newEvictor(w.memory), AwaitMemory: w.memory.PauseInput,
 		Logf: func(format string, args ...any) { w.log.Warn(fmt.Sprintf(format, args...)) },
 	}
 	server.OnReject = gateway.SetErrorCode

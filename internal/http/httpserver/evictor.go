@@ -101,12 +101,20 @@ func (e *IdleConnEvictor) freeDescriptors(t *socket.Task) {
 	e.maxRequests.Store(int64(requests + half/e.PerRequest))
 }
 
-// evict closes up to n connections, and reports whether there were any. It spares some of the newest.
-func (e *IdleConnEvictor) evict(n, spared int) (evicted bool) {
+// CountIdle returns the number of connections without a request. It looks at each connection.
+func (e *IdleConnEvictor) CountIdle() int { return len(e.idleConns()) }
+
+func (e *IdleConnEvictor) idleConns() []idleConn {
 	idle := e.standard.idleConns()
 	if s := e.server.Load(); s != nil {
 		idle = s.appendIdleConns(idle)
 	}
+	return idle
+}
+
+// evict closes up to n connections, and reports whether there were any. It spares some of the newest.
+func (e *IdleConnEvictor) evict(n, spared int) (evicted bool) {
+	idle := e.idleConns()
 	slices.SortFunc(idle, func(a, b idleConn) int { return a.since.Compare(b.since) })
 	idle = idle[:max(0, len(idle)-e.MinKept)]
 	for ; spared > 0 && len(idle) > 0 && time.Since(idle[len(idle)-1].since) < minIdleToEvictNewest; spared-- {

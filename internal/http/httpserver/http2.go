@@ -18,6 +18,8 @@ const (
 	// protocol, and goAwayInterval how often it looks for connections that need a GOAWAY.
 	http2HandoffPollInterval = 5 * time.Millisecond
 	goAwayInterval           = 50 * time.Millisecond
+	// A connection with frames of up to maxUnpausedRead bytes is never paused, so that probes and short calls go on.
+	maxUnpausedRead = 1 << 10
 )
 
 // EnableHTTP2 sets s.HTTP2 to a server for HTTP/2 without TLS, with the limits and timeouts of s.
@@ -34,6 +36,10 @@ func (s *Server) EnableHTTP2(handler http.Handler, maxStreams, window int, error
 		Handler: http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 			s.Evictor.beginRequest(nil)
 			defer s.Evictor.endRequest()
+			if r.ContentLength < 0 {
+				s.openWindows.Add(int64(window))
+				defer s.openWindows.Add(-int64(window))
+			}
 			s.serveStream(handler, w, r)
 		}),
 		Protocols: protocols, ErrorLog: errorLog, MaxHeaderBytes: s.maxHeaderBytes(),
@@ -97,11 +103,25 @@ func (c *conn) serveHTTP2() {
 	_ = c.socket.SetDeadline(time.Time{})
 	defer c.server.remove(c)
 	nc := c.socket.Detach()
-	l := &singleListener{conn: &replayConn{Conn: nc, in: prefixedReader{data: data, Reader: nc}}}
+	l := &singleListener{conn: &replayConn{Conn: nc, in: prefixedReader{data: data, Reader: pausingReader{nc, c.server}}}}
 	_ = h2.Serve(l)    // starts a goroutine for the connection, and returns when Accept fails
 	if l.conn != nil { // h2 is shut down
 		_ = nc.Close()
 	}
+}
+
+// pausingReader applies Server.AwaitMemory. HTTP/2 cannot take a window back, so only TCP can stop the client.
+type pausingReader struct {
+	conn   net.Conn
+	server *Server
+}
+
+func (r pausingReader) Read(p []byte) (int, error) {
+	n, err := r.conn.Read(p)
+	if n > maxUnpausedRead && r.server.AwaitMemory != nil {
+		r.server.AwaitMemory(&r.server.openWindows)
+	}
+	return n, err
 }
 
 // replayConn is a connection whose first bytes have been read before.

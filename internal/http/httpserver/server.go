@@ -67,6 +67,9 @@ type Server struct {
 	// MaxPendingBytes limits the memory for the unfinished headers of all connections, but a few
 	// of the largest size are always possible. 4 KiB of each connection do not count.
 	MaxPendingBytes int64
+	// AwaitMemory, if set, may pause an HTTP/2 connection, whose bodies arrive before a handler admits or reads them.
+	// unknown is the most bytes that the running requests without a length may hold.
+	AwaitMemory func(unknown *atomic.Int64)
 	// HTTP2 receives the connections that begin with the preface of HTTP/2. If it is nil, they
 	// get the status 505. EnableHTTP2 sets it.
 	HTTP2 *http.Server
@@ -87,9 +90,10 @@ type Server struct {
 	// firstByteTimeout is how long Shutdown waits for the first byte on a new connection.
 	firstByteTimeout time.Duration
 
-	pending  atomic.Int64 // bytes of MaxPendingBytes in use
-	draining atomic.Bool
-	recycled sync.Pool // of *response
+	pending     atomic.Int64 // bytes of MaxPendingBytes in use
+	openWindows atomic.Int64 // the argument of AwaitMemory
+	draining    atomic.Bool
+	recycled    sync.Pool // of *response
 
 	mu       sync.Mutex
 	conns    map[*conn]struct{}

@@ -31,6 +31,7 @@ func (s *Server) serveStream(handler http.Handler, w http.ResponseWriter, r *htt
 	if r.ContentLength == 0 {
 		r.Body = http.NoBody
 	} else {
+		defer r.Body.Close() // or net/http would collect the rest until the response is sent
 		r.Body = http2RequestBody{r.Body, &st.read}
 	}
 	handler.ServeHTTP(st, r)

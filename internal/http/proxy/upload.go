@@ -34,8 +34,9 @@ type upload struct {
 	r      *http.Request
 	src    io.Reader
 	c      *conn
-	length int64 // -1 means chunked
-	max    int64 // maximum length; 0 means no limit
+	length int64  // -1 means chunked
+	max    int64  // maximum length; 0 means no limit
+	memory Memory // may be nil
 
 	// moves counts the reads and writes.
 	moves atomic.Int64
@@ -50,7 +51,7 @@ type upload struct {
 
 // startUpload starts the upload. finishUpload waits for its end.
 func (x *exchange) startUpload() {
-	u := &upload{r: x.r, c: x.conn, length: x.length, max: x.request.MaxBody, done: make(chan struct{})}
+	u := &upload{r: x.r, c: x.conn, length: x.length, max: x.request.MaxBody, memory: x.request.Memory, done: make(chan struct{})}
 	u.src = &bodyReader{request: x.request, upload: u}
 	x.upload = u
 	go u.run()
@@ -68,11 +69,21 @@ func (u *upload) run() {
 // copy returns only errors of the client's body. If the upstream stops reading, its
 // response contains the reason.
 func (u *upload) copy() error {
+	if m := u.memory; m != nil {
+		if !m.ChangeBuffers(copyBufferSize) {
+			return u.copyWith(make([]byte, readBufferSize))
+		}
+		defer m.ChangeBuffers(-copyBufferSize)
+	}
 	buf := copyBuffers.Get().(*[copyBufferSize]byte)
 	defer copyBuffers.Put(buf)
+	return u.copyWith(buf[:])
+}
+
+func (u *upload) copyWith(buf []byte) error {
 	var sent int64
 	for {
-		n, err := u.src.Read(buf[chunkHeaderSize : copyBufferSize-2])
+		n, err := u.src.Read(buf[chunkHeaderSize : len(buf)-2])
 		sent += int64(n)
 		switch {
 		case u.max > 0 && sent > u.max:
@@ -95,7 +106,7 @@ func (u *upload) copy() error {
 
 // write sends the n bytes of buf that follow chunkHeaderSize in one system call, as a
 // chunk if the length of the body is unknown. It reports whether that succeeded.
-func (u *upload) write(buf *[copyBufferSize]byte, n int) (ok bool) {
+func (u *upload) write(buf []byte, n int) (ok bool) {
 	if u.canceled.Load() {
 		return false
 	}

@@ -4,12 +4,12 @@ import "github.com/weir-run/weir/internal/scale/memory"
 
 // MemoryAccounts are a function's parts of weir's own memory, for the gateway. Submissions are the requests that bring new calls.
 type MemoryAccounts struct {
-	Requests, Buffers, Submissions, NewCalls, NewCallCopies, CallBuffers *memory.Account
+	Requests, Forwarded, Buffers, Submissions, NewCalls, NewCallCopies, CallBuffers *memory.Account
 }
 
 func newMemoryAccounts(b *memory.Budget) MemoryAccounts {
 	return MemoryAccounts{
-		Requests: b.NewAccount(memory.Request), Buffers: b.NewAccount(memory.Buffer), Submissions: b.NewAccount(memory.Request),
+		Requests: b.NewAccount(memory.Request), Forwarded: b.NewAccount(memory.Forwarded), Buffers: b.NewAccount(memory.Buffer), Submissions: b.NewAccount(memory.Request),
 		NewCalls: b.NewAccount(memory.NewCall), NewCallCopies: b.NewAccount(memory.NewCallCopy), CallBuffers: b.NewAccount(memory.CallBuffer),
 	}
 }

@@ -140,8 +140,8 @@ func (inv *invocation) serve() {
 		inv.fail(err)
 		return
 	}
-	if n := inv.r.ContentLength; n > proxy.DefaultMaxBuffered && inv.reserveTransfer(min(n, proxy.MaxTransferBufferSize)) != nil {
-		inv.dispatcher.Release(&inv.waiter, dispatch.ResultNotSent) // later, the upload would be cut
+	if !inv.reserveForwarding() {
+		inv.dispatcher.Release(&inv.waiter, dispatch.ResultNotSent)
 		inv.fail(noMemoryError(inv.w, inv.r))
 		return
 	}

@@ -9,11 +9,18 @@ import (
 	"github.com/weir-run/weir/internal/scale/memory"
 )
 
-// These estimates need not be exact: the memory.Budget measures what they miss.
+// The memory.Budget measures what these estimates miss, but that only stops further requests. So they must include all that a
+// request takes later without asking: thousands can wait for a function, and then grow at once.
 const (
 	// requestOverhead is for the stack and the state of a request, and fieldOverhead for each field of its header.
 	requestOverhead = 24 << 10
 	fieldOverhead   = 96
+	// responseOverhead is for the buffers through which a response is copied.
+	responseOverhead = 16 << 10
+	// bodyOverhead is for the rounding of a short body's buffer, or for the stack and the small buffer that copy a long one.
+	bodyOverhead = 16 << 10
+	// maxUnaskedGrowth keeps a short gRPC call repeatable, however full the memory is.
+	maxUnaskedGrowth = 4 << 10
 	// unreadBodySize is how much of a body the kernel receives while nobody reads it.
 	unreadBodySize = 128 << 10
 )
@@ -69,7 +76,7 @@ func (g *Gateway) ReserveLookup(w http.ResponseWriter, r *http.Request, size int
 
 // connectionMemory is what a request or TCP connection holds. It implements proxy.Memory.
 type connectionMemory struct {
-	own, buffers memory.Reservation
+	own, forwarded, buffers memory.Reservation
 	// transfer is the largest size that the request has reserved for a long body.
 	transfer atomic.Int64
 	// upload is what the request has reserved for its body before it began.
@@ -103,6 +110,7 @@ func (m *connectionMemory) releaseUpload(buffered int) {
 
 func (m *connectionMemory) release() {
 	m.own.Release()
+	m.forwarded.Release()
 	m.buffers.Release()
 }
 
@@ -114,17 +122,53 @@ func (inv *invocation) admitToMemory() error {
 	}
 	s := unreadSize(inv.r)
 	if n := inv.r.ContentLength; n >= 0 {
-		s.Heap += min(n, proxy.DefaultMaxBuffered)
+		s.Heap += min(n, proxy.DefaultMaxBuffered) + min(n, bodyOverhead)
 	} else if inv.r.ProtoMajor == 1 {
-		s.Heap += proxy.DefaultMaxBuffered
+		s.Heap += proxy.DefaultMaxBuffered + bodyOverhead
 	}
 	inv.memory.upload = s
+	if reservesBodyLate(inv.r) {
+		s.Heap += bodyOverhead
+	}
 	s.Heap += sizeWithoutBody(inv.r)
 	if !inv.memory.admit(inv.dispatcher, s) {
 		return noMemoryError(inv.w, inv.r)
 	}
 	inv.memory.transfer.Store(s.Sockets)
 	return nil
+}
+
+// reservesBodyLate is true for HTTP/2 without a length, because most such bodies are short gRPC messages.
+// httpserver.Server.AwaitMemory limits what arrives before it is read.
+func reservesBodyLate(r *http.Request) bool { return r.ProtoMajor > 1 && r.ContentLength < 0 }
+
+// reserveBodyBuffer is proxy.Request.OnBuffer.
+func (inv *invocation) reserveBodyBuffer(delta int) error {
+	if err := inv.dispatcher.ReserveBufferBytes(delta); err != nil || !reservesBodyLate(inv.r) {
+		return err
+	}
+	if s := (memory.Size{Heap: int64(delta)}); delta <= maxUnaskedGrowth {
+		inv.memory.own.Add(s)
+	} else if !inv.memory.own.TryGrow(s) {
+		_ = inv.dispatcher.ReserveBufferBytes(-delta)
+		return errNoMemory
+	}
+	return nil
+}
+
+// reserveForwarding is called when a request has its first slot. Later, it could only be cut.
+func (inv *invocation) reserveForwarding() (fits bool) {
+	if inv.isAsync() {
+		return true
+	}
+	m := &inv.memory
+	m.forwarded.Account = inv.dispatcher.Memory.Forwarded
+	if !m.forwarded.TryAdd(memory.Size{Heap: responseOverhead}) {
+		m.own.Account.CountHold(responseOverhead)
+		return false
+	}
+	n := inv.r.ContentLength
+	return n <= proxy.DefaultMaxBuffered || inv.reserveTransfer(min(n, proxy.MaxTransferBufferSize)) == nil
 }
 
 // reserveTransfer is proxy.Request.OnTransfer.

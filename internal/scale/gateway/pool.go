@@ -11,7 +11,7 @@ var invocationPool = sync.Pool{New: func() any {
 	inv := new(invocation)
 	inv.request = proxy.NewRequest(nil, nil)
 	inv.request.AcceptResponse, inv.request.ModifyResponse, inv.request.Inspects = inv.acceptResponse, inv.modifyResponse, inv.inspectsResponseHeader
-	inv.request.OnBuffer = func(delta int) error { return inv.dispatcher.ReserveBufferBytes(delta) }
+	inv.request.OnBuffer = inv.reserveBodyBuffer
 	inv.request.OnLongLived, inv.request.OnTransfer = inv.trackLongLivedConnection, inv.reserveTransfer
 	inv.request.OnUploadEnd = inv.memory.releaseUpload
 	return inv

@@ -49,9 +49,7 @@ func (m *SubmitMemory) Reserve(w http.ResponseWriter, r *http.Request, accounts 
 	m.slow = time.AfterFunc(slowUploadTime, func() {
 		m.mu.Lock()
 		defer m.mu.Unlock()
-		if held := m.body.Release(); r.ContentLength > 0 { // a buffer for an unknown length grows with the body
-			m.request.Add(held)
-		}
+		m.request.Add(m.body.Release())
 	})
 	return nil
 }

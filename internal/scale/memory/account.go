@@ -55,8 +55,8 @@ func (a *Account) roomBeside(used int64) int64 {
 		size -= min(storeWorkingSet, size/2)
 	}
 	free := min(size-b.reserved(m), r.percentOfBudget*(m.size+m.Sockets)/100-b.byKind[a.kind].Load())
-	if a.kind == Request {
-		free = max(free, m.Limit/overdraftDivisor-b.byKind[Request].Load())
+	if a.kind == Request || a.kind == Forwarded {
+		free = max(free, m.Limit/overdraftDivisor-b.byKind[a.kind].Load())
 	}
 	return min((r.percentOfFree*free-100*used)/(r.percentOfFree+100), r.mostBytes-used)
 }

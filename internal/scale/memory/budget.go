@@ -21,6 +21,7 @@ type Kind int
 // The kinds.
 const (
 	Request      Kind = iota // a running or waiting request, stream or TCP connection
+	Forwarded                // what a request adds when it stops waiting
 	Buffer                   // a larger buffer, without which a request is only slower
 	CallBuffer               // the same for a call, which keeps it while its response is paused
 	NewCall                  // the body of a call that is not stored yet
@@ -49,6 +50,7 @@ type rule struct {
 
 var rules = [kinds]rule{
 	Request:      {1200, unlimited, 100, "request"},
+	Forwarded:    {1200, unlimited, 100, ""},
 	Buffer:       {100, unlimited, 50, ""},
 	CallBuffer:   {100, unlimited, 3, ""},
 	NewCall:      {100, 128 << 20, 75, "submission"},
@@ -89,7 +91,7 @@ type Budget struct {
 // New returns a Budget. Its size follows the measurements while Run runs.
 func New(cfg Config) *Budget {
 	b := &Budget{cfg: cfg, writes: rate.NewLimiter(0, maxPacedWrite)}
-	b.measured.Store(&measurement{size: unlimited, room: unlimited})
+	b.measured.Store(&measurement{forRuntime: unlimited, size: unlimited, room: unlimited})
 	if cfg.Measure != nil {
 		b.resize(cfg.Measure(), 0)
 	}
@@ -101,10 +103,14 @@ func (b *Budget) reserved(m *measurement) int64 {
 	return b.heap.Load() + max(0, b.sockets.Load()-m.Sockets)
 }
 
-// Spare returns how much memory is left for what makes no reservation, such as idle connections. It may be negative.
-func (b *Budget) Spare() int64 {
+// Spare returns how much memory is left for what makes no reservation, such as the store. It may be negative.
+func (b *Budget) Spare() int64 { return b.SpareBeside(0) }
+
+// SpareBeside is Spare for a caller that holds so many bytes without a reservation. The measurement may miss them, because it
+// is older, or because it takes them for a reservation that is not used yet.
+func (b *Budget) SpareBeside(held int64) int64 {
 	m := b.measured.Load()
-	return m.room - b.reserved(m)
+	return m.room - b.reserved(m) - max(0, held-m.unreserved)
 }
 
 // Limit returns the memory limit, or 0 if it is unknown.

@@ -34,15 +34,18 @@ type measurement struct {
 	Usage
 	// forRuntime is what Go's runtime may take. room is the part of it for reservations, and size the same with a minimum.
 	forRuntime, room, size int64
+	unreserved             int64
 }
+
+func garbageRoom(forRuntime int64) int64 { return max(minGarbage, forRuntime/garbageDivisor) }
 
 // resize applies a measurement. unreserved is the runtime's live memory beyond the reservations.
 func (b *Budget) resize(u Usage, unreserved int64) *measurement {
-	m := &measurement{u, unlimited, unlimited, unlimited}
+	m := &measurement{u, unlimited, unlimited, unlimited, unreserved}
 	if u.Limit > 0 {
 		available := min(u.Limit, u.Resident+u.Free)
 		m.forRuntime = available - baseMargin - available/marginDivisor
-		m.room = m.forRuntime - max(minGarbage, m.forRuntime/garbageDivisor) - unreserved
+		m.room = m.forRuntime - garbageRoom(m.forRuntime) - unreserved
 		m.size = max(m.room, u.Limit/minSizeDivisor-min(u.Sockets, b.sockets.Load()))
 	}
 	b.measured.Store(m)
@@ -60,11 +63,10 @@ func (b *Budget) Run(ctx context.Context) error {
 	m, measuredAt, runtimeLimit := b.measured.Load(), time.Now(), usersLimit
 	for wait.Sleep(ctx, busyInterval) == nil {
 		isBusy := func() bool { return heap.unreserved+b.reserved(m) > m.size/busyDivisor }
-		pause := idleInterval
-		if b.reserved(m) > m.size/busyDivisor {
-			pause = 0
+		if b.reserved(m) <= m.size/busyDivisor {
+			heap.await(ctx)
 		}
-		heap.await(ctx, pause)
+		heap.update()
 		u, now := m.Usage, time.Now()
 		if isBusy() || now.Sub(measuredAt) >= idleInterval {
 			u, measuredAt = b.cfg.Measure(), now
@@ -87,49 +89,56 @@ func (b *Budget) Run(ctx context.Context) error {
 
 // heapWatcher compares the live memory with the reservations, right after a collection. The resident size would include the garbage.
 type heapWatcher struct {
-	budget    *Budget
-	collected chan heapSample
-	heapSample
-}
+	budget *Budget
+	// collected ends a long wait. It is too late for a flood: it comes with the sweep, and may skip a collection.
+	collected chan struct{}
 
-type heapSample struct {
 	at               time.Time
+	cycle            uint64
 	live, unreserved int64
+	// base is the least live memory so far. Reservations that are not used yet would otherwise hide it.
+	base int64
 }
 
 func newHeapWatcher(b *Budget) *heapWatcher {
-	h := &heapWatcher{budget: b, collected: make(chan heapSample, 1)}
-	h.heapSample = h.sample()
+	h := &heapWatcher{budget: b, collected: make(chan struct{}, 1), base: unlimited}
+	h.update()
 	h.watchNextCollection()
 	return h
 }
 
 func (h *heapWatcher) watchNextCollection() {
-	runtime.AddCleanup(new(*int), func(h *heapWatcher) { h.collected <- h.sample() }, h)
+	runtime.AddCleanup(new(*int), func(collected chan struct{}) { collected <- struct{}{} }, h.collected)
 }
 
-// await takes the next sample, if there is one within the timeout.
-func (h *heapWatcher) await(ctx context.Context, timeout time.Duration) {
-	if len(h.collected) > 0 {
-		timeout = idleInterval // or select could choose the timer
-	}
+// await returns after a collection, or after idleInterval.
+func (h *heapWatcher) await(ctx context.Context) {
 	select {
-	case h.heapSample = <-h.collected:
+	case <-h.collected:
 		h.watchNextCollection()
-	case <-time.After(timeout):
+	case <-time.After(idleInterval):
 	case <-ctx.Done():
 	}
 }
 
-func (h *heapWatcher) sample() heapSample {
-	parts := []metrics.Sample{
+// update takes the result of a new collection, if there is one.
+func (h *heapWatcher) update() {
+	if live, cycle := liveMemory(); cycle != h.cycle {
+		h.at, h.cycle, h.live, h.base = time.Now(), cycle, live, min(h.base, live)
+		h.unreserved = max(h.base, live-h.budget.heap.Load())
+	}
+}
+
+// liveMemory returns what the runtime has needed at the last collection, and the number of that.
+func liveMemory() (bytes int64, cycle uint64) {
+	samples := []metrics.Sample{
+		{Name: "/gc/cycles/total:gc-cycles"},
 		{Name: "/gc/heap/live:bytes"}, {Name: "/memory/classes/heap/stacks:bytes"}, {Name: "/memory/classes/other:bytes"},
 		{Name: "/memory/classes/metadata/other:bytes"}, {Name: "/memory/classes/metadata/mspan/inuse:bytes"},
 	}
-	metrics.Read(parts)
-	var live int64
-	for _, p := range parts {
-		live += int64(p.Value.Uint64())
+	metrics.Read(samples)
+	for _, part := range samples[1:] {
+		bytes += int64(part.Value.Uint64())
 	}
-	return heapSample{time.Now(), live, max(0, live-h.budget.heap.Load())}
+	return bytes, samples[0].Value.Uint64()
 }
