@@ -14,7 +14,11 @@ func setUserTimeout(fd int, timeout time.Duration) {
 // waitsForLivePeer reports whether there is data to deliver, and the peer has missed at most one probe.
 func waitsForLivePeer(fd int) bool {
 	info, err := unix.GetsockoptTCPInfo(fd, unix.IPPROTO_TCP, unix.TCP_INFO)
-	return err == nil && info.Notsent_bytes+info.Unacked > 0 && info.Probes <= 1 && info.Retransmits == 0
+	if err != nil || info.Notsent_bytes+info.Unacked == 0 || info.Probes > 1 {
+		return false
+	}
+	// A machine without memory for sockets drops data, but responds to it. Both times are ages.
+	return info.Retransmits == 0 || info.Last_ack_recv <= info.Last_data_sent
 }
 
 // bytesAcked returns how many bytes the peer has acknowledged.
