@@ -119,7 +119,7 @@ type pausingReader struct {
 func (r pausingReader) Read(p []byte) (int, error) {
 	n, err := r.conn.Read(p)
 	if n > maxUnpausedRead && r.server.AwaitMemory != nil {
-		r.server.AwaitMemory(&r.server.openWindows)
+		r.server.AwaitMemory(n, &r.server.openWindows)
 	}
 	return n, err
 }

@@ -68,8 +68,8 @@ type Server struct {
 	// of the largest size are always possible. 4 KiB of each connection do not count.
 	MaxPendingBytes int64
 	// AwaitMemory, if set, may pause an HTTP/2 connection, whose bodies arrive before a handler admits or reads them.
-	// unknown is the most bytes that the running requests without a length may hold.
-	AwaitMemory func(unknown *atomic.Int64)
+	// n bytes have just arrived. unknown is the most bytes that the running requests without a length may hold.
+	AwaitMemory func(n int, unknown *atomic.Int64)
 	// HTTP2 receives the connections that begin with the preface of HTTP/2. If it is nil, they
 	// get the status 505. EnableHTTP2 sets it.
 	HTTP2 *http.Server
@@ -91,7 +91,7 @@ type Server struct {
 	firstByteTimeout time.Duration
 
 	pending     atomic.Int64 // bytes of MaxPendingBytes in use
-	openWindows atomic.Int64 // the argument of AwaitMemory
+	openWindows atomic.Int64 // for AwaitMemory
 	draining    atomic.Bool
 	recycled    sync.Pool // of *response
 

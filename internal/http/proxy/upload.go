@@ -69,20 +69,11 @@ func (u *upload) run() {
 // copy returns only errors of the client's body. If the upstream stops reading, its
 // response contains the reason.
 func (u *upload) copy() error {
-	if m := u.memory; m != nil {
-		if !m.ChangeBuffers(copyBufferSize) {
-			return u.copyWith(make([]byte, readBufferSize))
-		}
-		defer m.ChangeBuffers(-copyBufferSize)
-	}
-	buf := copyBuffers.Get().(*[copyBufferSize]byte)
-	defer copyBuffers.Put(buf)
-	return u.copyWith(buf[:])
-}
-
-func (u *upload) copyWith(buf []byte) error {
+	buffer := uploadBuffer{memory: u.memory}
+	defer buffer.free()
 	var sent int64
 	for {
+		buf := buffer.forLength(max(u.length, sent))
 		n, err := u.src.Read(buf[chunkHeaderSize : len(buf)-2])
 		sent += int64(n)
 		switch {

@@ -19,7 +19,7 @@ const (
 	responseOverhead = 16 << 10
 	// bodyOverhead is for the rounding of a short body's buffer, or for the stack and the small buffer that copy a long one.
 	bodyOverhead = 16 << 10
-	// maxUnaskedGrowth keeps a short gRPC call repeatable, however full the memory is.
+	// maxUnaskedGrowth keeps a short request repeatable, however full the memory is.
 	maxUnaskedGrowth = 4 << 10
 	// unreadBodySize is how much of a body the kernel receives while nobody reads it.
 	unreadBodySize = 128 << 10
@@ -101,7 +101,7 @@ func (m *connectionMemory) releaseUpload(buffered int) {
 	if m.upload == (memory.Size{}) {
 		return
 	}
-	change := memory.Size{Heap: int64(buffered) - m.upload.Heap}
+	change := memory.Size{Heap: min(0, int64(buffered)-m.upload.Heap)}
 	if wasShort := buffered > 0; wasShort && m.transfer.CompareAndSwap(m.upload.Sockets, 0) {
 		change.Sockets = -m.upload.Sockets
 	}
@@ -122,9 +122,7 @@ func (inv *invocation) admitToMemory() error {
 	}
 	s := unreadSize(inv.r)
 	if n := inv.r.ContentLength; n >= 0 {
-		s.Heap += min(n, proxy.DefaultMaxBuffered) + min(n, bodyOverhead)
-	} else if inv.r.ProtoMajor == 1 {
-		s.Heap += proxy.DefaultMaxBuffered + bodyOverhead
+		s.Heap += min(n, proxy.DefaultMaxBuffered) + min(n/2, bodyOverhead)
 	}
 	inv.memory.upload = s
 	if reservesBodyLate(inv.r) {
@@ -138,13 +136,13 @@ func (inv *invocation) admitToMemory() error {
 	return nil
 }
 
-// reservesBodyLate is true for HTTP/2 without a length, because most such bodies are short gRPC messages.
-// httpserver.Server.AwaitMemory limits what arrives before it is read.
-func reservesBodyLate(r *http.Request) bool { return r.ProtoMajor > 1 && r.ContentLength < 0 }
+// reservesBodyLate is true for a body without a length, because most of these are short.
+// With HTTP/2, httpserver.Server.AwaitMemory limits what arrives before it is read.
+func reservesBodyLate(r *http.Request) bool { return r.ContentLength < 0 }
 
 // reserveBodyBuffer is proxy.Request.OnBuffer.
 func (inv *invocation) reserveBodyBuffer(delta int) error {
-	if err := inv.dispatcher.ReserveBufferBytes(delta); err != nil || !reservesBodyLate(inv.r) {
+	if err := inv.dispatcher.ReserveBufferBytes(delta); err != nil || inv.isAsync() || !reservesBodyLate(inv.r) {
 		return err
 	}
 	if s := (memory.Size{Heap: int64(delta)}); delta <= maxUnaskedGrowth {
@@ -163,8 +161,12 @@ func (inv *invocation) reserveForwarding() (fits bool) {
 	}
 	m := &inv.memory
 	m.forwarded.Account = inv.dispatcher.Memory.Forwarded
-	if !m.forwarded.TryAdd(memory.Size{Heap: responseOverhead}) {
-		m.own.Account.CountHold(responseOverhead)
+	s := memory.Size{Heap: responseOverhead}
+	if inv.r.ProtoMajor > 1 && reservesBodyLate(inv.r) { // net/http has another buffer and stack for it
+		s.Heap += bodyOverhead
+	}
+	if !m.forwarded.TryAdd(s) {
+		m.own.Account.CountHold(s.Heap)
 		return false
 	}
 	n := inv.r.ContentLength

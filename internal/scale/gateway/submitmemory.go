@@ -2,6 +2,7 @@ package gateway
 
 import (
 	"context"
+	"io"
 	"net/http"
 	"sync"
 	"time"
@@ -24,7 +25,9 @@ const (
 type SubmitMemory struct {
 	request, body, copies memory.Reservation
 	slow                  *time.Timer // nil for a small body
-	mu                    sync.Mutex  // keeps slow from adding to a released request
+	mu                    sync.Mutex  // keeps slow from adding to a released request, and guards the rest
+	isSlow                bool
+	received              int64 // of a body without a length
 }
 
 // Reserve waits for the memory to read the call. Release must follow, also after an error.
@@ -49,9 +52,35 @@ func (m *SubmitMemory) Reserve(w http.ResponseWriter, r *http.Request, accounts 
 	m.slow = time.AfterFunc(slowUploadTime, func() {
 		m.mu.Lock()
 		defer m.mu.Unlock()
-		m.request.Add(m.body.Release())
+		held := m.body.Release()
+		if r.ContentLength < 0 {
+			held.Heap = min(held.Heap, m.received)
+		}
+		m.request.Add(held)
+		m.isSlow = true
 	})
+	if r.ContentLength < 0 {
+		r.Body = &growingBody{ReadCloser: r.Body, memory: m}
+	}
 	return nil
+}
+
+// growingBody reserves the memory for a body without a length as it arrives, once it is slow or exceeds assumedBodySize.
+type growingBody struct {
+	io.ReadCloser
+	memory *SubmitMemory
+}
+
+func (b *growingBody) Read(p []byte) (int, error) {
+	n, err := b.ReadCloser.Read(p)
+	m := b.memory
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	m.received += int64(n)
+	if isAssumed := !m.isSlow && m.received <= assumedBodySize; !isAssumed && !m.request.TryGrow(memory.Size{Heap: int64(n + n/2)}) { // its buffer grows by half
+		return 0, errNoMemory
+	}
+	return n, err
 }
 
 // ReserveCopies waits for the memory to store a body of this size, which has been read.

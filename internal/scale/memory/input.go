@@ -5,25 +5,30 @@ import (
 	"time"
 )
 
-// PauseInput holds back data that arrives without a reservation, if the memory is nearly exhausted. A short pause lets the
-// handlers reject the requests that it belongs to. The pause lasts while admitted requests, which may hold so many unreserved
-// bytes, can be the reason.
-func (b *Budget) PauseInput(unreserved *atomic.Int64) {
-	for pause := minPollInterval; ; pause = min(2*pause, maxPollInterval) {
-		m := b.measured.Load()
-		isSuspect, isBusy := unreserved.Load() >= garbageRoom(m.forRuntime), b.Spare() < m.forRuntime/2
-		mayPause := isSuspect || isBusy && pause == minPollInterval
-		if !mayPause || !m.isExhausted() {
-			return
-		}
-		b.holds[Request].Add(1)
-		time.Sleep(pause)
+// minInputRate is how many bytes a paused connection still reads in a second. It cannot stop altogether, because it also
+// carries the ends of its requests, which free the memory.
+const minInputRate = 16 << 10
+
+// PauseInput is called after n bytes have arrived without a reservation. If the live memory has grown into the room for
+// garbage, a short pause lets the handlers reject the requests that such data belongs to. If it has nearly filled that room,
+// and admitted requests with up to so many unreserved bytes can be the reason, the pause is longer.
+func (b *Budget) PauseInput(n int, unreserved *atomic.Int64) {
+	m := b.measured.Load()
+	garbage := garbageRoom(m.forRuntime)
+	isSuspect := func() bool { return unreserved.Load() >= garbage }
+	if isBusy := isSuspect() || b.Spare() < m.forRuntime/2; !isBusy || m.leaves(garbage*3/4) {
+		return
+	}
+	b.holds[Request].Add(1)
+	time.Sleep(minPollInterval)
+	for left := time.Duration(n) * time.Second / minInputRate; left > 0 && isSuspect() && !m.leaves(garbage/4); left -= maxPollInterval {
+		time.Sleep(maxPollInterval)
 	}
 }
 
-// isExhausted reports whether the live memory has taken a quarter of the room for garbage. It asks the runtime, because a fast
-// client can fill the rest between two measurements. If other processes have taken most of the memory, no pause would help.
-func (m *measurement) isExhausted() bool {
+// leaves reports whether the live memory leaves so many bytes. It asks the runtime, because a fast client can fill them between
+// two measurements. It is also true if other processes have taken most of the memory, because then no pause would help.
+func (m *measurement) leaves(bytes int64) bool {
 	live, _ := liveMemory()
-	return live >= max(m.Limit/2, m.forRuntime-garbageRoom(m.forRuntime)*3/4)
+	return live < max(m.Limit/2, m.forRuntime-bytes)
 }
