@@ -123,11 +123,10 @@ func (inv *invocation) admitToMemory() error {
 	s := unreadSize(inv.r)
 	if n := inv.r.ContentLength; n >= 0 {
 		s.Heap += min(n, proxy.DefaultMaxBuffered) + min(n/2, bodyOverhead)
-	}
-	inv.memory.upload = s
-	if reservesBodyLate(inv.r) {
+	} else {
 		s.Heap += bodyOverhead
 	}
+	inv.memory.upload = s
 	s.Heap += sizeWithoutBody(inv.r)
 	if !inv.memory.admit(inv.dispatcher, s) {
 		return noMemoryError(inv.w, inv.r)
