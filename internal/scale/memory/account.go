@@ -35,6 +35,9 @@ func (b *Budget) NewAccount(k Kind) *Account {
 // Used returns the bytes of the account's reservations.
 func (a *Account) Used() int64 { return a.heap.Load() + a.sockets.Load() }
 
+// Budget returns the budget that the account draws on.
+func (a *Account) Budget() *Budget { return a.budget }
+
 // HasWaiters reports whether a reservation waits for room.
 func (a *Account) HasWaiters() bool { return a.waiters.Load() > 0 }
 
