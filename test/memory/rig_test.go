@@ -11,6 +11,7 @@ import (
 	"os/exec"
 	"path/filepath"
 	"regexp"
+	"slices"
 	"strconv"
 	"strings"
 	"sync"
@@ -42,6 +43,7 @@ type rig struct {
 	release  func()
 	clients  sync.WaitGroup
 	lastID   atomic.Int64
+	running  atomic.Int64 // requests in the handler
 
 	mu sync.Mutex
 	// The ledger, by the parameter id: accepted has the size of the expected callback, or -1, and callbacks that of the received one.
@@ -68,7 +70,9 @@ func newRig(t *testing.T, mib int, store string, functions ...string) *rig {
 		accepted: map[string]int{}, starts: map[string]int{}, callbacks: map[string]int{}, counts: map[string]int{},
 	}
 	r.release = sync.OnceFunc(func() { close(r.released) })
-	others, listener, server := newGroup(t, 64<<30), programtest.Listen(t), &http.Server{Handler: r}
+	others, listener, server := newGroup(t, 64<<30), programtest.Listen(t), &http.Server{Handler: r, Protocols: &http.Protocols{}}
+	server.Protocols.SetHTTP1(true)
+	server.Protocols.SetUnencryptedHTTP2(slices.Contains(functions, "grpc"))
 	go server.Serve(listener)
 	r.backend = "http://" + listener.Addr().String()
 	stack, addresses := "functions:\n", map[string]string{}
@@ -119,6 +123,8 @@ func newRig(t *testing.T, mib int, store string, functions ...string) *rig {
 
 // ServeHTTP is the handler of all functions, and the receiver of callbacks. It prints before it stalls.
 func (r *rig) ServeHTTP(w http.ResponseWriter, request *http.Request) {
+	r.running.Add(1)
+	defer r.running.Add(-1)
 	query := request.URL.Query()
 	stall := func(parameter string) {
 		if query.Has(parameter) {
@@ -150,6 +156,9 @@ func (r *rig) ServeHTTP(w http.ResponseWriter, request *http.Request) {
 		http.NewResponseController(w).Flush()
 	}
 	stall("stall")
+	if more, _ := strconv.Atoi(query.Get("then")); more > 0 {
+		w.Write(zeros[:more])
+	}
 	if query.Has("stay") {
 		<-request.Context().Done()
 	}

@@ -2,6 +2,7 @@ package proxy
 
 import (
 	"bytes"
+	"cmp"
 	"errors"
 	"io"
 	"net/http"
@@ -26,7 +27,11 @@ var (
 )
 
 // copyBody sends the body of the response to the client.
-func (x *exchange) copyBody() error {
+func (x *exchange) copyBody() (err error) {
+	if x.r.ProtoMajor > 1 && x.head.length < 0 && x.request.Memory != nil {
+		x.backlog, x.burst = &backlogWatcher{request: x.request, w: x.w}, 0
+		defer func() { err, x.backlog = cmp.Or(x.backlog.endWrite(), err), nil }()
+	}
 	switch {
 	case x.head.chunked:
 		return x.copyChunks()
@@ -37,7 +42,7 @@ func (x *exchange) copyBody() error {
 		return x.copyContent(x.head.length, x.head.streamed)
 	}
 	x.head.keepAlive = false
-	err := x.copyContent(-1, true)
+	err = x.copyContent(-1, true)
 	if err == io.EOF {
 		if x.proxy.interrupted.Load() && !x.head.eventStream {
 			_ = http.NewResponseController(x.w).Flush() // the last data, before the abort
@@ -82,7 +87,7 @@ func (x *exchange) copyContent(n int64, flush bool) error {
 
 func (x *exchange) readMore(flush bool) error {
 	if flush && !x.conn.Readable() {
-		x.head.streamed = true
+		x.head.streamed, x.burst = true, 0
 		if err := http.NewResponseController(x.w).Flush(); err != nil && !errors.Is(err, http.ErrNotSupported) {
 			return clientError{err}
 		}
@@ -95,7 +100,25 @@ func (x *exchange) readMore(flush bool) error {
 	if x.in.large != nil || x.in.full || isCountedStream {
 		x.watchUpstream()
 	}
+	if x.backlog != nil {
+		return x.fillBetweenWrites()
+	}
 	return x.fillReadBuffer()
+}
+
+// fillBetweenWrites is fillReadBuffer with x.backlog. A long burst fills the kernel's buffers before that could react.
+func (x *exchange) fillBetweenWrites() error {
+	if err := x.backlog.endWrite(); err != nil {
+		return err
+	}
+	if err := x.fillReadBuffer(); err != nil {
+		return err
+	}
+	x.backlog.beginWrite()
+	if x.burst += len(x.in.buffered()); x.burst > maxInlineBody {
+		return x.request.reserveTransferBuffer(MaxTransferBufferSize)
+	}
+	return nil
 }
 
 // copyChunks sends the content of all chunks, and the trailers.

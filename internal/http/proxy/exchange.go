@@ -86,6 +86,9 @@ type exchange struct {
 	watcher      *resetWatcher // nil before OnWriteBlocked
 	transferErr  error         // why OnWriteBlocked has interrupted the response
 	awaitsWait   bool          // x is the httpserver.WriteWaitListener of w
+	// backlog replaces that listener for an HTTP/2 client's response without a length, and is otherwise nil.
+	backlog *backlogWatcher
+	burst   int // with backlog, the bytes since the upstream last had nothing to send
 
 	out     []byte // head of the request, and a small body
 	outBody []byte // a small body that is not in out

@@ -275,39 +275,44 @@ func (x *exchange) writeHTTP2Response(response *http.Response, limit *streamDead
 	if head.hasNoBody(x.r.Method) {
 		return StageResponding, nil
 	}
-	return StageResponding, x.copyHTTP2Body(response)
+	return StageResponding, x.copyHTTP2Body(response, limit.cancel)
 }
 
 // copyHTTP2Body sends the body and the trailers. A response that consists only of a header, as errors
 // of gRPC do, has the length 0 and is not flushed, so that it remains one frame.
-func (x *exchange) copyHTTP2Body(response *http.Response) error {
+func (x *exchange) copyHTTP2Body(response *http.Response, cancel context.CancelCauseFunc) (err error) {
 	streamed := response.ContentLength < 0 || response.ContentLength > 0 && x.head.eventStream
 	control := http.NewResponseController(x.w)
+	var backlog *backlogWatcher
+	if response.ContentLength < 0 && x.request.Memory != nil {
+		backlog = &backlogWatcher{request: x.request, w: x.w, stopUpstream: cancel}
+		defer func() { err = cmp.Or(backlog.endWrite(), err) }()
+	}
 	flush := func() error {
 		if err := control.Flush(); err != nil && !errors.Is(err, http.ErrNotSupported) {
 			return clientError{err}
 		}
 		return nil
 	}
-	for buf := x.in.LendBuffer(); ; {
+	body := http2BodyReader{body: response.Body, memory: x.request.Memory, small: x.in.LendBuffer()}
+	defer body.returnLargeBuffer()
+	for {
 		if streamed {
 			if err := flush(); err != nil {
 				return err
 			}
 		}
-		n, err := response.Body.Read(buf)
-		if n > 0 {
+		if err := backlog.endWrite(); err != nil {
+			return err
+		}
+		data, err := body.next()
+		if len(data) > 0 {
 			if x.traffic != nil {
 				x.traffic.RecordData(false)
 			}
-			start := time.Now()
-			if _, err := x.w.Write(buf[:n]); err != nil {
+			backlog.beginWrite()
+			if _, err := x.w.Write(data); err != nil {
 				return clientError{err}
-			}
-			if response.ContentLength < 0 && time.Since(start) > slowWriteThreshold {
-				if err := x.request.reserveTransferBuffer(MaxTransferBufferSize); err != nil {
-					return err
-				}
 			}
 		}
 		if err == io.EOF {
@@ -315,11 +320,6 @@ func (x *exchange) copyHTTP2Body(response *http.Response) error {
 		}
 		if err != nil {
 			return err
-		}
-		if n == len(buf) && n < copyBufferSize {
-			large := copyBuffers.Get().(*[copyBufferSize]byte)
-			defer copyBuffers.Put(large)
-			buf = large[:]
 		}
 	}
 	for name, values := range response.Trailer {

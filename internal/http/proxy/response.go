@@ -163,7 +163,7 @@ func (x *exchange) OnWriteBlocked() {
 	if x.watcher == nil {
 		x.watcher = &resetWatcher{control: http.NewResponseController(x.w)}
 		x.conn.WatchDisconnect(x.watcher, true)
-		if x.head.length >= 0 {
+		if x.head.length >= 0 || x.backlog != nil {
 			return
 		}
 		x.transferErr = x.request.reserveTransferBuffer(MaxTransferBufferSize)

@@ -1,16 +1,9 @@
 package proxy
 
-import (
-	"errors"
-	"time"
-)
+import "errors"
 
-const (
-	// MaxTransferBufferSize is the most memory that the kernel's buffers for a long body take; see socket.LimitBuffers.
-	MaxTransferBufferSize = 640 << 10
-	// slowWriteThreshold is the duration of a write with HTTP/2 that shows a slow client.
-	slowWriteThreshold = 100 * time.Millisecond
-)
+// MaxTransferBufferSize is the most memory that the kernel's buffers for a long body take; see socket.LimitBuffers.
+const MaxTransferBufferSize = 640 << 10
 
 // Memory is asked before a request or tunnel takes more memory. A negative delta gives some back. Two goroutines may call it at once.
 type Memory interface {
@@ -18,6 +11,8 @@ type Memory interface {
 	ChangeBuffers(delta int64) (ok bool)
 	// ChangeSockets is for the kernel's buffers while one side of a tunnel does not read. Without them, the tunnel is closed.
 	ChangeSockets(delta int64) (ok bool)
+	// IsNearlyFull reports whether little memory is really free, whatever is reserved.
+	IsNearlyFull() bool
 }
 
 // transferHookError is an error of Request.OnTransfer.

@@ -15,6 +15,8 @@ type socketsOnly struct{ held, limit atomic.Int64 }
 
 func (*socketsOnly) ChangeBuffers(int64) bool { return false }
 
+func (*socketsOnly) IsNearlyFull() bool { return true }
+
 func (m *socketsOnly) ChangeSockets(delta int64) bool {
 	fits := m.held.Load()+delta <= m.limit.Load()
 	if fits {

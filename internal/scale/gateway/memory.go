@@ -81,6 +81,8 @@ type connectionMemory struct {
 	transfer atomic.Int64
 	// upload is what the request has reserved for its body before it began.
 	upload memory.Size
+	// uploadHasBuffer is false if the body's buffer is reserved as it grows.
+	uploadHasBuffer bool
 }
 
 func (m *connectionMemory) admit(d *dispatch.Dispatcher, s memory.Size) (fits bool) {
@@ -96,12 +98,17 @@ func (m *connectionMemory) ChangeSockets(delta int64) (ok bool) {
 	return m.own.TryGrow(memory.Size{Sockets: delta})
 }
 
+func (m *connectionMemory) IsNearlyFull() bool { return m.buffers.Account.Budget().IsNearlyFull() }
+
 // releaseUpload is proxy.Request.OnUploadEnd. The body may have been short, and the response may take hours.
 func (m *connectionMemory) releaseUpload(buffered int) {
 	if m.upload == (memory.Size{}) {
 		return
 	}
-	change := memory.Size{Heap: min(0, int64(buffered)-m.upload.Heap)}
+	change := memory.Size{Heap: -m.upload.Heap}
+	if m.uploadHasBuffer {
+		change.Heap += min(int64(buffered), m.upload.Heap)
+	}
 	if wasShort := buffered > 0; wasShort && m.transfer.CompareAndSwap(m.upload.Sockets, 0) {
 		change.Sockets = -m.upload.Sockets
 	}
@@ -126,7 +133,7 @@ func (inv *invocation) admitToMemory() error {
 	} else {
 		s.Heap += bodyOverhead
 	}
-	inv.memory.upload = s
+	inv.memory.upload, inv.memory.uploadHasBuffer = s, !reservesBodyLate(inv.r)
 	s.Heap += sizeWithoutBody(inv.r)
 	if !inv.memory.admit(inv.dispatcher, s) {
 		return noMemoryError(inv.w, inv.r)

@@ -111,13 +111,18 @@ func TestStreamKeepsNoMemoryForItsSentBody(t *testing.T) {
 	spare := budget.Spare()
 	s := newServerFixture(t, func(cfg *Config) { cfg.Memory = budget })
 	s.put("f", 1, function.Pod{Name: "f-0", UID: "f-0", Addr: pod.Listener.Addr().String(), Ready: true})
-	for i := range 100 {
-		response, err := s.client.Post("http://"+s.addr+"/function/f", "text/plain", io.LimitReader(zeros{}, 100))
+	const streams, size = 40, 16 << 10
+	for i := range streams {
+		response, err := s.client.Post("http://"+s.addr+"/function/f", "text/plain", io.LimitReader(zeros{}, size))
 		if err != nil || response.StatusCode != http.StatusOK {
 			t.Errorf("stream %d: got %v, %v", i, response, err)
 			break
 		}
 		defer response.Body.Close()
+	}
+	// The body's buffer may be twice as large as the body, and the header takes less than 1 KiB.
+	if each := (spare - budget.Spare()) / streams; each > requestOverhead+responseOverhead+2*size+1<<10 {
+		t.Errorf("each stream holds %d bytes", each)
 	}
 	close(end)
 	programtest.Eventually(t, "all memory is free again", func() bool { return budget.Spare() == spare })

@@ -84,7 +84,11 @@ func (inv *invocation) handleFailedAttempt(failed *proxy.AttemptError) (sendAgai
 		}
 		if inv.status != contract.StatusClientClosed && grpccall.IsGRPC(inv.r) {
 			inv.w.Header().Set(http.TrailerPrefix+contract.HeaderError, reasonConnectionLost)
-			grpccall.WriteErrorTrailers(inv.w, incompleteResponseStatus(failed), fmt.Sprintf("function %s: the connection to the replica broke during the response", inv.dispatcher.Name()))
+			text := fmt.Sprintf("function %s: the connection to the replica broke during the response", inv.dispatcher.Name())
+			if own, ok := errors.AsType[*ErrorResponse](failed.Err); ok { // weir has cut the stream
+				text = own.Text
+			}
+			grpccall.WriteErrorTrailers(inv.w, incompleteResponseStatus(failed), text)
 			return false
 		}
 		// Half a response must not look complete.
