@@ -13,9 +13,9 @@ import (
 )
 
 const (
-	// Until it has been read, a body without a Content-Length counts as 1/assumedBodyDivisor of the memory limit, and
-	// at most as maxAssumedBody. So about 128 of them can begin at once, whatever the limit is.
-	assumedBodyDivisor, maxAssumedBody = 512, 1 << 20
+	// assumedBodySize counts for a body without a Content-Length, until it has been read. In 128 MiB, only about 35 slow
+	// ones thus begin in a second. If more began, long ones would be rejected halfway instead of waiting.
+	assumedBodySize = 1 << 20
 	// After slowUploadTime, a body that is still arriving counts like that of any request, and no longer keeps other calls waiting.
 	slowUploadTime = time.Second
 	// maxSubmitWait is how long a new call waits for those before it to be stored.
@@ -36,10 +36,7 @@ func (m *SubmitMemory) Reserve(w http.ResponseWriter, r *http.Request, accounts 
 	m.request.Account, m.body.Account, m.copies.Account = accounts.Submissions, accounts.NewCalls, accounts.NewCallCopies
 	s, size := requestSize(r), r.ContentLength
 	if size < 0 {
-		size = maxAssumedBody
-		if limit := accounts.NewCalls.Budget().Limit(); limit > 0 {
-			size = min(size, limit/assumedBodyDivisor)
-		}
+		size = assumedBodySize
 	}
 	if size <= memory.MaxSmallWrite {
 		s.Heap, size = s.Heap+2*size, 0
@@ -64,16 +61,15 @@ func (m *SubmitMemory) Reserve(w http.ResponseWriter, r *http.Request, accounts 
 		m.isSlow = true
 	})
 	if r.ContentLength < 0 {
-		r.Body = &growingBody{ReadCloser: r.Body, memory: m, assumed: size}
+		r.Body = &growingBody{ReadCloser: r.Body, memory: m}
 	}
 	return nil
 }
 
-// growingBody reserves the memory for a body without a length as it arrives, once it is slow or exceeds the assumed size.
+// growingBody reserves the memory for a body without a length as it arrives, once it is slow or exceeds assumedBodySize.
 type growingBody struct {
 	io.ReadCloser
-	memory  *SubmitMemory
-	assumed int64
+	memory *SubmitMemory
 }
 
 func (b *growingBody) Read(p []byte) (int, error) {
@@ -82,7 +78,7 @@ func (b *growingBody) Read(p []byte) (int, error) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	m.received += int64(n)
-	if isAssumed := !m.isSlow && m.received <= b.assumed; !isAssumed && !m.request.TryGrow(memory.Size{Heap: int64(n + n/2)}) { // its buffer grows by half
+	if isAssumed := !m.isSlow && m.received <= assumedBodySize; !isAssumed && !m.request.TryGrow(memory.Size{Heap: int64(n + n/2)}) { // its buffer grows by half
 		return 0, errNoMemory
 	}
 	return n, err

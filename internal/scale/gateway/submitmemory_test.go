@@ -38,18 +38,3 @@ func TestNewCallsWaitForMemory(t *testing.T) {
 		reserve("a call that is stored late", large, 5*time.Second)
 	})
 }
-
-func TestChunkedCallsDoNotWaitWithSmallLimit(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		b := memory.New(memory.Config{Measure: func() memory.Usage { return memory.Usage{Limit: 128 << 20, Free: 128 << 20} }})
-		accounts := &dispatch.MemoryAccounts{Submissions: b.NewAccount(memory.Request), NewCalls: b.NewAccount(memory.NewCall)}
-		began := time.Now()
-		for i := range 128 {
-			m := new(SubmitMemory)
-			t.Cleanup(m.Release)
-			if err := m.Reserve(httptest.NewRecorder(), &http.Request{ContentLength: -1}, accounts); err != nil || time.Since(began) > 0 {
-				t.Fatalf("call %d: got %v after %v", i, err, time.Since(began))
-			}
-		}
-	})
-}
