@@ -29,6 +29,9 @@ func (b *Budget) PauseInput(n int, unreserved *atomic.Int64) {
 // IsNearlyFull reports whether the live memory has grown into the room for garbage. Reservations do not count.
 func (b *Budget) IsNearlyFull() bool {
 	m := b.measured.Load()
+	if b.Spare() > m.forRuntime/2 { // which is cheaper than asking the runtime
+		return false
+	}
 	live, _ := liveMemory()
 	return live > m.forRuntime-garbageRoom(m.forRuntime)
 }
