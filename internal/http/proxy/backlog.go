@@ -62,7 +62,10 @@ func (b *backlogWatcher) check() {
 	}
 	if !b.request.Memory.IsNearlyFull() {
 		b.timer.Reset(slowWriteThreshold)
-	} else if b.err = b.request.reserveTransferBuffer(MaxTransferBufferSize); b.err != nil {
+		return
+	}
+	b.err = b.request.reserveTransferBuffer(MaxTransferBufferSize)
+	if b.err != nil {
 		_ = http.NewResponseController(b.w).SetWriteDeadline(time.Unix(1, 0))
 		if b.stopUpstream != nil {
 			b.stopUpstream(b.err)

@@ -115,7 +115,8 @@ func (x *exchange) fillBetweenWrites() error {
 		return err
 	}
 	x.backlog.beginWrite()
-	if x.burst += len(x.in.buffered()); x.burst > maxInlineBody {
+	x.burst += len(x.in.buffered())
+	if x.burst > maxInlineBody {
 		return x.request.reserveTransferBuffer(MaxTransferBufferSize)
 	}
 	return nil
