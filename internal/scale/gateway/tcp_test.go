@@ -7,6 +7,7 @@ import (
 	"testing"
 
 	"github.com/weir-run/weir/internal/base/function"
+	"github.com/weir-run/weir/internal/scale/memory"
 	"github.com/weir-run/weir/test/support/programtest"
 )
 
@@ -83,4 +84,32 @@ func TestConnectionEndsWithWeir(t *testing.T) {
 			t.Errorf("after weir has stopped: %v", err)
 		}
 	}
+}
+
+func TestFullMemoryClosesOnlyNewTCPConnections(t *testing.T) {
+	t.Parallel()
+	f := newPortFixture(t, function.ServicePort{TCP: true}, nil)
+	f.startPod()
+	running, pod := f.connect(f.portAddr, "login\n"), f.accept()
+	others := memory.Reservation{Account: f.g.dispatch.DispatcherFor(f.fleet.Get(f.fn.Ref)).Memory.Requests}
+	if others.Account.Used() == 0 {
+		t.Error("a connection holds no memory")
+	}
+	others.Add(memory.Size{Heap: others.Account.Room()})
+
+	late := f.connect(f.portAddr, "")
+	if _, err := late.in.ReadByte(); err != io.EOF {
+		t.Errorf("a connection that does not fit: %v", err)
+	}
+	running.send("query\n")
+	pod.readUntil("query\n")
+
+	others.Release()
+	next := f.connect(f.portAddr, "next\n")
+	nextPod := f.accept()
+	nextPod.readUntil("next\n")
+	for _, s := range []side{running, pod, next, nextPod} {
+		s.Close()
+	}
+	programtest.Eventually(t, "all memory is released", func() bool { return others.Account.Used() == 0 })
 }
