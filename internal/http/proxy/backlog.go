@@ -6,7 +6,7 @@ import (
 	"time"
 )
 
-// slowWriteThreshold is the duration of a write that shows a slow client, and how often the memory is checked during it.
+// slowWriteThreshold is the duration of a write that shows a slow client.
 const slowWriteThreshold = 100 * time.Millisecond
 
 // backlogWatcher limits the memory of an HTTP/2 response without a length. While a write to the client waits, an unknown
@@ -23,7 +23,9 @@ type backlogWatcher struct {
 	mu        sync.Mutex
 	timer     *time.Timer
 	isWriting bool
-	err       error
+	// stopWatching is set while a slow write watches the memory.
+	stopWatching func() bool
+	err          error
 }
 
 func (b *backlogWatcher) beginWrite() {
@@ -34,7 +36,7 @@ func (b *backlogWatcher) beginWrite() {
 	defer b.mu.Unlock()
 	b.isWriting = true
 	if b.timer == nil {
-		b.timer = time.AfterFunc(slowWriteThreshold, b.check)
+		b.timer = time.AfterFunc(slowWriteThreshold, b.watchMemory)
 	} else {
 		b.timer.Reset(slowWriteThreshold)
 	}
@@ -51,17 +53,25 @@ func (b *backlogWatcher) endWrite() error {
 		b.isWriting = false
 		b.timer.Stop()
 	}
+	if b.stopWatching != nil {
+		b.stopWatching()
+		b.stopWatching = nil
+	}
 	return b.err
 }
 
-func (b *backlogWatcher) check() {
+func (b *backlogWatcher) watchMemory() {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	if !b.isWriting || b.err != nil {
-		return
+	if b.isWriting && b.stopWatching == nil {
+		b.stopWatching = b.request.Memory.AfterNearlyFull(b.reserveOrCut)
 	}
-	if !b.request.Memory.IsNearlyFull() {
-		b.timer.Reset(slowWriteThreshold)
+}
+
+func (b *backlogWatcher) reserveOrCut() {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	if b.stopWatching == nil || b.err != nil {
 		return
 	}
 	b.err = b.request.reserveTransferBuffer(MaxTransferBufferSize)

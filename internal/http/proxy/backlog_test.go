@@ -2,6 +2,7 @@ package proxy
 
 import (
 	"bytes"
+	"context"
 	"errors"
 	"io"
 	"net/http"
@@ -14,8 +15,9 @@ import (
 
 type countedBuffers struct {
 	Memory
-	held   atomic.Int64
-	isFull atomic.Bool
+	held  atomic.Int64
+	full  context.Context
+	asked atomic.Int64
 }
 
 func (m *countedBuffers) ChangeBuffers(delta int64) bool {
@@ -23,7 +25,10 @@ func (m *countedBuffers) ChangeBuffers(delta int64) bool {
 	return true
 }
 
-func (m *countedBuffers) IsNearlyFull() bool { return m.isFull.Load() }
+func (m *countedBuffers) AfterNearlyFull(f func()) func() bool {
+	m.asked.Add(1)
+	return context.AfterFunc(m.full, f)
+}
 
 // lateClient takes a second for each write.
 type lateClient struct{ *httptest.ResponseRecorder }
@@ -44,8 +49,12 @@ func TestLateHTTP2ClientIsCutOnlyWithFullMemory(t *testing.T) {
 		"nothing is left":               {true, errNoRoom, errNoRoom},
 	} {
 		synctest.Test(t, func(t *testing.T) {
-			var m countedBuffers
-			time.AfterFunc(time.Second/2, func() { m.isFull.Store(row.fills) })
+			full, fill := context.WithCancel(t.Context())
+			defer fill()
+			m, began := countedBuffers{full: full}, time.Now()
+			if row.fills {
+				time.AfterFunc(time.Second/2, fill)
+			}
 			x := &exchange{request: &Request{Memory: &m, OnTransfer: func(int64) error { return row.reservation }}}
 			x.w = lateClient{httptest.NewRecorder()}
 			var cause error
@@ -53,6 +62,9 @@ func TestLateHTTP2ClientIsCutOnlyWithFullMemory(t *testing.T) {
 			err := x.copyHTTP2Body(response, func(err error) { cause = err })
 			if !errors.Is(err, row.want) || !errors.Is(cause, row.want) || m.held.Load() != 0 {
 				t.Errorf("%s: got %v, canceled with %v, and kept %d bytes; want %v", name, err, cause, m.held.Load(), row.want)
+			}
+			if writes := int64(time.Since(began) / time.Second); m.asked.Load() > writes {
+				t.Errorf("%s: %d slow writes asked %d times for the memory", name, writes, m.asked.Load())
 			}
 		})
 	}

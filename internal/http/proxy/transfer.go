@@ -11,8 +11,8 @@ type Memory interface {
 	ChangeBuffers(delta int64) (ok bool)
 	// ChangeSockets is for the kernel's buffers while one side of a tunnel does not read. Without them, the tunnel is closed.
 	ChangeSockets(delta int64) (ok bool)
-	// IsNearlyFull reports whether little memory is really free, whatever is reserved.
-	IsNearlyFull() bool
+	// AfterNearlyFull calls f in its own goroutine as soon as little memory is really free, whatever is reserved.
+	AfterNearlyFull(f func()) (stop func() bool)
 }
 
 // transferHookError is an error of Request.OnTransfer.

@@ -15,7 +15,7 @@ type socketsOnly struct{ held, limit atomic.Int64 }
 
 func (*socketsOnly) ChangeBuffers(int64) bool { return false }
 
-func (*socketsOnly) IsNearlyFull() bool { return true }
+func (*socketsOnly) AfterNearlyFull(func()) func() bool { panic("a tunnel does not watch the memory") }
 
 func (m *socketsOnly) ChangeSockets(delta int64) bool {
 	fits := m.held.Load()+delta <= m.limit.Load()

@@ -98,7 +98,9 @@ func (m *connectionMemory) ChangeSockets(delta int64) (ok bool) {
 	return m.own.TryGrow(memory.Size{Sockets: delta})
 }
 
-func (m *connectionMemory) IsNearlyFull() bool { return m.buffers.Account.Budget().IsNearlyFull() }
+func (m *connectionMemory) AfterNearlyFull(f func()) (stop func() bool) {
+	return m.buffers.Account.Budget().AfterNearlyFull(f)
+}
 
 // releaseUpload is proxy.Request.OnUploadEnd. The body may have been short, and the response may take hours.
 func (m *connectionMemory) releaseUpload(buffered int) {

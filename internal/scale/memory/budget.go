@@ -82,7 +82,8 @@ type Budget struct {
 	byKind        [kinds]atomic.Int64
 	measured      atomic.Pointer[measurement]
 
-	writes *rate.Limiter
+	writes     *rate.Limiter
+	nearlyFull alarm
 
 	holds  [kinds]atomic.Int64
 	heldAt atomic.Pointer[time.Time] // when Run last found new holds
@@ -92,6 +93,7 @@ type Budget struct {
 func New(cfg Config) *Budget {
 	b := &Budget{cfg: cfg, writes: rate.NewLimiter(0, maxPacedWrite)}
 	b.measured.Store(&measurement{forRuntime: unlimited, size: unlimited, room: unlimited})
+	b.nearlyFull.raise()
 	if cfg.Measure != nil {
 		b.resize(cfg.Measure(), 0)
 	}

@@ -26,16 +26,6 @@ func (b *Budget) PauseInput(n int, unreserved *atomic.Int64) {
 	}
 }
 
-// IsNearlyFull reports whether the live memory has grown into the room for garbage. Reservations do not count.
-func (b *Budget) IsNearlyFull() bool {
-	m := b.measured.Load()
-	if b.Spare() > m.forRuntime/2 { // which is cheaper than asking the runtime
-		return false
-	}
-	live, _ := liveMemory()
-	return live > m.forRuntime-garbageRoom(m.forRuntime)
-}
-
 // leaves reports whether the live memory leaves so many bytes. It asks the runtime, because a fast client can fill them between
 // two measurements. It is also true if other processes have taken most of the memory, because then no pause would help.
 func (m *measurement) leaves(bytes int64) bool {

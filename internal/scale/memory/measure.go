@@ -72,6 +72,9 @@ func (b *Budget) Run(ctx context.Context) error {
 			u, measuredAt = b.cfg.Measure(), now
 		}
 		m = b.resize(u, heap.unreserved)
+		if m.isNearlyFull(heap.live) {
+			b.nearlyFull.raise()
+		}
 		// If other processes have taken the memory, collecting all the time would not bring it back.
 		limit := min(usersLimit, max(m.forRuntime, min(heap.live+heap.live/garbageDivisor+minGarbage, u.Limit/2)))
 		// Setting the limit stops the world, so small changes are left out.
