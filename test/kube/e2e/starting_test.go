@@ -13,14 +13,17 @@ func TestStarting(t *testing.T) {
 	c := requireNode(t)
 	r := sharedRelease(t)
 	w := r.instances(t, 2)[0]
-	deploy := func(t *testing.T, name, startAfter string, annotations map[string]string) *function {
+	deploy := func(t *testing.T, name, startAfter string, annotations map[string]string, probe map[string]any) *function {
 		spec := scaleToZero(r.unused(name), annotations)
 		spec.Image, spec.Env = "fibonacci", map[string]string{"START_AFTER": startAfter}
+		if probe != nil {
+			spec.Patch = func(d map[string]any) { container(d)["readinessProbe"] = probe }
+		}
 		return r.deploy(t, spec)
 	}
 
 	t.Run("a slow start outlasts its caller and zero-after", func(t *testing.T) {
-		f := deploy(t, "slow", "12s", map[string]string{"weir/zero-after": "3s", "weir/hold-timeout": "1s"})
+		f := deploy(t, "slow", "12s", map[string]string{"weir/zero-after": "3s", "weir/hold-timeout": "1s"}, nil)
 		ctx, cancel := context.WithTimeout(t.Context(), 10*time.Second)
 		defer cancel()
 		req, _ := http.NewRequestWithContext(ctx, "GET", w.url+f.path(), nil)
@@ -39,7 +42,8 @@ func TestStarting(t *testing.T) {
 	})
 
 	t.Run("a crash loop is reported, and ends with a rollout", func(t *testing.T) {
-		f := deploy(t, "crashing", "invalid", nil)
+		// Without a probe, the kubelet may report the container as ready before it ends. That would be a crash, not a failed start.
+		f := deploy(t, "crashing", "invalid", nil, map[string]any{"tcpSocket": map[string]any{"port": 8080}, "periodSeconds": 1})
 		if a := send(t, "GET", w.url+f.path(), "", nil); a.status != 503 || !strings.Contains(a.body, "cannot start: CrashLoopBackOff (Error, exit code 1)") {
 			t.Errorf("%d %s", a.status, a.body)
 		}
