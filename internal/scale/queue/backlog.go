@@ -8,8 +8,8 @@ import (
 )
 
 // Backlog describes the calls of a function that are ready to run, in all instances. Changes by other
-// instances are up to a second late. Those that wait in the gateway for a slot are not included,
-// because the gateway counts them.
+// instances, and requeued calls, are up to a second late. Those that wait in the gateway for a slot are not
+// included, because the gateway counts them.
 func (q *Queue) Backlog(ref function.Ref) fleet.Backlog {
 	f := q.queueOf(LaneOf(ref))
 	if f.readyCount() == 0 && f.running() == 0 { // so that an idle function costs the gateway nothing

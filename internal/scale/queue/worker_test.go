@@ -248,7 +248,9 @@ func TestBacklog(t *testing.T) {
 		if got := weir.Backlog(fn).Ready; got != 11 {
 			t.Errorf("got %d ready calls, want 11", got)
 		}
-		time.Sleep(10 * time.Second)
+		// Two calls end at once at 15.5 s, so the worker may fetch one too many. It requeues that at 16.5 s, and
+		// counts it again with the poll at 17 s.
+		time.Sleep(10500 * time.Millisecond)
 		if got := weir.Backlog(fn).Ready; got != 9 {
 			t.Errorf("got %d ready calls, want 9", got)
 		}
