@@ -68,6 +68,18 @@ func ContainersOf(annotations map[string]string, ordinary, init []corev1.Contain
 	return all
 }
 
+// inheritCPULimit gives the limit of the whole pod to the containers that have none, as the kubelet does. pod may be nil.
+func (all Containers) inheritCPULimit(pod *corev1.ResourceRequirements) {
+	if pod == nil {
+		return
+	}
+	for i := range all {
+		if all[i].processors == 0 {
+			all[i].processors = int(pod.Limits.Cpu().Value())
+		}
+	}
+}
+
 func hasFunctionEnvVars(c *corev1.Container) bool {
 	return slices.ContainsFunc(c.Env, func(e corev1.EnvVar) bool {
 		return e.Name == "fprocess" || e.Name == "max_inflight" || e.Name == manifest.NameVariable

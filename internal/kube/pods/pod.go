@@ -76,6 +76,7 @@ func Read(p *corev1.Pod) Pod {
 	parsed.Info.Ready, parsed.Info.Checks, parsed.Info.Observer = IsReady(p), pendingProbeChecks(p), observerOf(p)
 	parsed.wasReady = parsed.Info.Ready
 	parsed.containers = ContainersOf(p.Annotations, p.Spec.Containers, p.Spec.InitContainers)
+	parsed.containers.inheritCPULimit(p.Spec.Resources)
 	parsed.failure = parsed.containers.readContainerStatuses(&p.Status)
 	parsed.ApplyPortRule(emptyPortRule)
 	return parsed

@@ -4,6 +4,7 @@ import (
 	"testing"
 
 	corev1 "k8s.io/api/core/v1"
+	"k8s.io/apimachinery/pkg/api/resource"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/weir-run/weir/internal/base/function"
@@ -18,6 +19,28 @@ func TestMaxInflight(t *testing.T) {
 		}}})
 		if p.Info.MaxInflight != want {
 			t.Errorf("%q: %d, want %d", text, p.Info.MaxInflight, want)
+		}
+	}
+}
+
+func TestCPULimitOfPodCountsForContainerWithoutOne(t *testing.T) {
+	limit := func(cpu string) *corev1.ResourceRequirements {
+		return &corev1.ResourceRequirements{Limits: corev1.ResourceList{corev1.ResourceCPU: resource.MustParse(cpu)}}
+	}
+	for name, c := range map[string]struct {
+		pod       *corev1.ResourceRequirements
+		container corev1.ResourceRequirements
+		want      int
+	}{
+		"neither":            {want: 0},
+		"container":          {container: *limit("2"), want: 2},
+		"pod":                {pod: limit("2500m"), want: 3},
+		"both":               {pod: limit("4"), container: *limit("1"), want: 1},
+		"pod without limits": {pod: &corev1.ResourceRequirements{}, want: 0},
+	} {
+		p := Read(&corev1.Pod{Spec: corev1.PodSpec{Resources: c.pod, Containers: []corev1.Container{{Resources: c.container}}}})
+		if p.Info.Processors != c.want {
+			t.Errorf("%s: %d processors, want %d", name, p.Info.Processors, c.want)
 		}
 	}
 }
