@@ -35,10 +35,22 @@ func (w *Watchdog) onCrash(c handler.CrashEvent) {
 	w.log.logFailure(fmt.Sprintf("the handler has crashed (%s)%s. %s", c.Exit.Text, next, requests))
 }
 
-func (w *Watchdog) onHandlerStuck() {
+// restartReason returns why the handler is to be restarted for stuck_timeout, and what to do about it, or "".
+func (w *Watchdog) restartReason() string {
+	timeout := fmt.Sprintf("%s (%s)", w.cfg.StuckTimeout, contract.SettingName("stuck_timeout"))
+	if w.probes.allRequestsTimedOutFor(w.cfg.StuckTimeout) {
+		return fmt.Sprintf("requests have only timed out for %s: starting it again. If they need longer, raise %s", timeout, contract.SettingName("exec_timeout"))
+	}
+	if kind := w.leakedResource(); kind != "" {
+		return fmt.Sprintf("%s have been above their threshold for %s: starting it again. If it leaks them, set %s; otherwise raise their limit",
+			kind.DisplayName(), timeout, contract.SettingName("handler_max_requests"))
+	}
+	return ""
+}
+
+func (w *Watchdog) onHandlerStuck(e handler.StuckEvent) {
 	_, requests := w.describeRunningRequests()
-	w.log.logFailure(fmt.Sprintf("the handler is stuck, because requests have only timed out for %s (%s): starting it again. If they need longer, raise %s. %s",
-		w.cfg.StuckTimeout, contract.SettingName("stuck_timeout"), contract.SettingName("exec_timeout"), requests))
+	w.log.logFailure(fmt.Sprintf("%v. %s", e.Cause, requests))
 }
 
 // describeRunningRequests returns the number of requests that may have caused a fault, and a sentence that lists them.

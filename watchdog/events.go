@@ -93,7 +93,7 @@ func (w *Watchdog) onEvent(event handler.Event) {
 	case handler.CrashEvent:
 		w.onCrash(e)
 	case handler.StuckEvent:
-		w.onHandlerStuck()
+		w.onHandlerStuck(e)
 	case handler.RestartPostponed:
 		w.log.warnf("the restart for handler_max_requests is postponed, because %v; the handler serves on until the next attempt", e.Reason)
 	case handler.RestartDeferred:
@@ -190,6 +190,7 @@ func (w *Watchdog) onStateChange(c handler.StateChange) {
 		w.health.Set(health.Serving)
 		w.chain.Unanswered.Reset()
 		w.resources.SampleNow() // what the handler holds before its first request
+		w.handlerStarted = time.Now()
 		if c.From == handler.Waking {
 			w.metrics.wakes.WithLabelValues(wakeOK).Inc()
 			w.metrics.wakeSeconds.Observe(c.Took.Seconds())

@@ -61,6 +61,8 @@ type gaugeSources struct {
 	cpu     func() (seconds float64, ok bool)
 	// usage returns the used share of each resource that is known.
 	usage func() map[guard.ResourceKind]float64
+	// shortages returns how long each resource has been short, or 0.
+	shortages func() map[guard.ResourceKind]time.Duration
 	// dropped is the number of lost log lines.
 	dropped func() uint64
 }
@@ -87,6 +89,7 @@ var metricFamilies = []metricFamily{
 	{contract.MetricLightInFlight, "gauge", "", "Light requests in progress."},
 	{contract.MetricUpstreamConnections, "counter", "", "New connections to the handler; only in mode http."},
 	{contract.MetricResourceUsage, "gauge", "resource", "Usage divided by limit, for `memory`, `fds` (watchdog or handler, whichever is higher), `pids` and `disk` (bytes or inodes, whichever is higher). Absent if it is unknown or the threshold is off."},
+	{contract.MetricShortageSeconds, "gauge", "resource", "How long the threshold of `memory`, `fds`, `pids` or `disk` has been holding requests back; 0 while it does not."},
 	{contract.MetricRequestsHeld, "gauge", "", "Requests in flight that a resource guard has not let start yet."},
 	{contract.MetricHeldSeconds, "counter", "cause", "Total time in which requests in flight have waited for the handler's `start`, `memory`, `fds`, `pids` or `disk`. Its rate is their mean number."},
 	{contract.MetricWaitSeconds, "histogram", "cause", "Seconds that requests have waited, whether or not they were served: for one of those causes, for a `slot`, or in a `pause`."},
@@ -273,7 +276,7 @@ type gaugeCollector struct {
 	gaugeSources
 	inFlight, inFlightSeconds, lastStart, max, highest, light *prometheus.Desc
 	queued, queuedSeconds, queueRatio, held, heldSeconds      *prometheus.Desc
-	ready, cpu, usage, logLinesDropped                        *prometheus.Desc
+	ready, cpu, usage, shortage, logLinesDropped              *prometheus.Desc
 }
 
 func newGaugeCollector(g gaugeSources) *gaugeCollector {
@@ -296,6 +299,7 @@ func newGaugeCollector(g gaugeSources) *gaugeCollector {
 		ready:           desc(contract.MetricReady),
 		cpu:             desc(contract.MetricCPUSeconds),
 		usage:           desc(contract.MetricResourceUsage, "resource"),
+		shortage:        desc(contract.MetricShortageSeconds, "resource"),
 		logLinesDropped: desc(contract.MetricLogLinesDropped),
 	}
 }
@@ -303,7 +307,7 @@ func newGaugeCollector(g gaugeSources) *gaugeCollector {
 func (c *gaugeCollector) Describe(out chan<- *prometheus.Desc) {
 	for _, d := range []*prometheus.Desc{
 		c.inFlight, c.inFlightSeconds, c.lastStart, c.max, c.highest, c.light,
-		c.queued, c.queuedSeconds, c.queueRatio, c.held, c.heldSeconds, c.ready, c.cpu, c.usage, c.logLinesDropped,
+		c.queued, c.queuedSeconds, c.queueRatio, c.held, c.heldSeconds, c.ready, c.cpu, c.usage, c.shortage, c.logLinesDropped,
 	} {
 		out <- d
 	}
@@ -350,6 +354,11 @@ func (c *gaugeCollector) Collect(out chan<- prometheus.Metric) {
 	if c.gaugeSources.usage != nil {
 		for kind, share := range c.gaugeSources.usage() {
 			gauge(c.usage, share, string(kind))
+		}
+	}
+	if c.shortages != nil {
+		for kind, d := range c.shortages() {
+			gauge(c.shortage, d.Seconds(), string(kind))
 		}
 	}
 }

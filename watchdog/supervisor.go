@@ -113,7 +113,7 @@ func (w *Watchdog) httpRunner() (_ call.Runner, err error) {
 	w.warnOfLoopbackURL()
 	cfg.Restart, cfg.FaultGrace = c.restartsOnCrash(), c.KillGrace
 	if c.restartsWhenStuck() {
-		cfg.Stuck = func() bool { return w.probes.allRequestsTimedOutFor(c.StuckTimeout) }
+		cfg.Stuck = w.restartReason
 	}
 	p.KeepUnsent = cfg.Restart || cfg.Stuck != nil
 	if w.ownsProcess() {

@@ -195,6 +195,7 @@ const (
 	MetricProbeRequests       = "watchdog_probe_requests_total"
 	MetricUpstreamConnections = "watchdog_upstream_connections_total"
 	MetricResourceUsage       = "watchdog_resource_usage_ratio"
+	MetricShortageSeconds     = "watchdog_resource_shortage_seconds"
 	MetricRequestsHeld        = "watchdog_requests_held"
 	MetricHeldSeconds         = "watchdog_held_seconds_total"
 	MetricWaitSeconds         = "watchdog_wait_seconds"

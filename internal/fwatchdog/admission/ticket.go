@@ -22,7 +22,9 @@ type Ticket struct {
 	Timeout, AsyncTime time.Duration
 	// The caller sets these before Release: a time limit has ended the request, or the handler has failed it with 500 or more.
 	TimedOut, Failed bool
-	Waits            WaitTimes
+	// The caller sets Unanswered too, if the client has left before the response.
+	Unanswered bool
+	Waits      WaitTimes
 
 	longLived, abandoned bool
 

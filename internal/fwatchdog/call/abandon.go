@@ -65,6 +65,7 @@ func (f *AbandonedTracker) Track(rw http.ResponseWriter, r *http.Request, a *pro
 		a.Drop()
 		return
 	}
+	c.Ticket.Unanswered = !c.ResponseStarted()
 	ended := ch.Admission.DetachBackgroundWork(&c.Ticket)
 	go func() {
 		wait()

@@ -147,6 +147,7 @@ func (c *Call) admit() {
 // releaseSlot frees the slot as soon as the work of the request has ended.
 func (c *Call) releaseSlot() {
 	c.Ticket.Failed = c.Status >= http.StatusInternalServerError && !c.rejected
+	c.Ticket.Unanswered = c.Status == contract.StatusClientClosed && !c.ResponseStarted()
 	if c.lingering == nil {
 		c.End = c.chain.Admission.Release(&c.Ticket)
 		return

@@ -24,6 +24,8 @@ type capacity struct {
 	// usedUp means that even an idle handler gets only one request per trialRequestInterval. diskFull applies the same limit
 	// only to requests that write.
 	usedUp, diskFull bool
+	// leaked replaces usedUp if waiting has not helped: see leakDetector.
+	leaked bool
 	// nearlyOut means that any request can lead to usedUp, so that each needs a new sample.
 	nearlyOut bool
 }
@@ -38,6 +40,7 @@ func (a capacity) intersect(b capacity) capacity {
 	a.rejects, a.nearlyOut = a.rejects || b.rejects, a.nearlyOut || b.nearlyOut
 	a.tripped = wait.Earlier(a.tripped, b.tripped)
 	a.usedUp, a.diskFull = a.usedUp || b.usedUp, a.diskFull || b.diskFull
+	a.leaked = a.leaked || b.leaked
 	return a
 }
 

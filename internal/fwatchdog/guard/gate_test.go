@@ -17,7 +17,7 @@ func TestNoGuardRejectsForGood(t *testing.T) {
 	}{
 		"memory":                 {resourceMonitor{kind: Memory}, 995, true, all},
 		"few descriptors":        {resourceMonitor{kind: FileDescriptors, isDefault: true}, 950, true, all},
-		"no descriptors":         {resourceMonitor{kind: FileDescriptors, isDefault: true}, 995, true, trials},
+		"no descriptors":         {resourceMonitor{kind: FileDescriptors}, 995, true, trials},
 		"threshold that is set":  {resourceMonitor{kind: Processes}, 950, false, trials},
 		"uploads to a full disk": {resourceMonitor{kind: Disk, free: true, isDefault: true}, 1000, true, trials},
 		"reads of a full disk":   {resourceMonitor{kind: Disk, free: true, isDefault: true}, 1000, false, all},

@@ -150,9 +150,9 @@ func (g *Guard) newProcessSampler(cfg Config) *sampler {
 			// Later samples include the idle connections of clients.
 			baseline: idleBaseline{policy: baselineAtStart}, perRequest: DescriptorsPerRequest},
 		&resourceMonitor{kind: FileDescriptors, name: "file descriptors of the handler", threshold: cfg.MaxFileDescriptors, source: handlerFiles,
-			baseline: idleBaseline{policy: baselineBeforeRequests}, perRequest: handlerDescriptorsPerRequest},
+			baseline: idleBaseline{policy: baselineBeforeRequests}, perRequest: handlerDescriptorsPerRequest, freedByRestart: true},
 		&resourceMonitor{kind: Processes, name: "processes and threads", threshold: cfg.MaxProcesses, source: resource.ProcessesSource(),
-			baseline: idleBaseline{policy: baselineBeforeRequests}},
+			baseline: idleBaseline{policy: baselineBeforeRequests}, freedByRestart: true},
 	)
 }
 
@@ -256,9 +256,10 @@ type sampler struct {
 
 // monitorStatus is the published state of a monitor.
 type monitorStatus struct {
-	kind    ResourceKind
-	usage   float64
-	tripped time.Time // zero if the guard has not tripped
+	kind     ResourceKind
+	usage    float64
+	tripped  time.Time // zero if the guard has not tripped
+	shortage Shortage
 }
 
 // sample reads all resources, and tells the Gate what they allow.
@@ -279,11 +280,12 @@ func (s *sampler) sample(now time.Time) {
 			continue
 		}
 		m.updateTrip(now, g)
+		shortage := m.updateShortage(now, o, g)
 		allowed = allowed.intersect(m.allowedCapacity(o, now))
 		m.fillReading(&r)
 		urgent = urgent || m.reachesThresholdWithin(elapsed, urgentHorizonIntervals*busyInterval) || o.waiting > 0 && m.growth > 0
 		nearing = nearing || m.reachesThresholdWithin(elapsed, nearThresholdHorizon)
-		statuses = append(statuses, monitorStatus{m.kind, m.usage, m.tripped})
+		statuses = append(statuses, monitorStatus{kind: m.kind, usage: m.usage, tripped: m.tripped, shortage: shortage})
 	}
 	g.mu.Lock()
 	s.allowed, s.statuses, s.urgent = allowed, statuses, urgent

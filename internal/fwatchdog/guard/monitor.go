@@ -21,8 +21,10 @@ type resourceMonitor struct {
 	source     resource.Source
 	perWaiter  float64 // what is reserved for a waiting request
 	perRequest float64 // what is reserved for a running request; 0 if the estimator measures it
-	baseline   idleBaseline
-	neighbors  sharedCgroupMemory
+	// freedByRestart means that the handler may leak the resource, and that only its end frees it then.
+	freedByRestart bool
+	baseline       idleBaseline
+	neighbors      sharedCgroupMemory
 
 	// Results of the last sample.
 	samples   []resource.Sample
@@ -38,6 +40,8 @@ type resourceMonitor struct {
 	tripped time.Time // zero if the guard has not tripped
 	// idleRemaining is remaining in the last idle sample before the guard tripped, or 0.
 	idleRemaining float64
+	shortSince    time.Time // see Shortage
+	leak          leakDetector
 
 	// State of the log.
 	tripLogged    time.Time // last message about a trip
@@ -80,6 +84,8 @@ func (m *resourceMonitor) takeSample(load requestLoad, g *Guard) (sampled bool) 
 	}
 	if !known {
 		m.tripped, m.known = time.Time{}, false
+		m.shortSince = time.Time{}
+		m.leak = leakDetector{}
 	}
 	return known
 }
@@ -176,9 +182,6 @@ func (m *resourceMonitor) updateTrip(now time.Time, g *Guard) {
 	}
 }
 
-// exhaustedFraction is the share of descriptors or processes above which even a single request will probably fail.
-const exhaustedFraction = 0.98
-
 // allowedCapacity returns what the last sample allows. o is the load right before it.
 func (m *resourceMonitor) allowedCapacity(o requestLoad, now time.Time) capacity {
 	a := allowAll
@@ -192,9 +195,7 @@ func (m *resourceMonitor) allowedCapacity(o requestLoad, now time.Time) capacity
 		}
 		a.waiting = floorCount(float64(o.waiting) + float64(free)/m.perWaiter)
 	}
-	// Garbage often takes memory above a default threshold. Once it has been collected, the estimator is enough protection,
-	// even if the guard has not cleared yet.
-	if m.tripped.IsZero() || m.kind == Memory && m.isDefault && !m.exceeded() {
+	if !m.holdsRequestsBack() {
 		return a
 	}
 	a.running, a.tripped = 0, m.tripped
@@ -202,8 +203,10 @@ func (m *resourceMonitor) allowedCapacity(o requestLoad, now time.Time) capacity
 	case m.kind == Memory || m.single: // single requests still run: an idle handler would not collect its garbage
 	case m.kind == Disk && m.isDefault:
 		a.diskFull = true
+	case m.leak.leaked:
+		a.leaked = true
 	default:
-		a.usedUp = !m.isDefault || m.usage >= exhaustedFraction
+		a.usedUp = !m.isDefault || m.isExhausted()
 		a.nearlyOut = !a.usedUp
 	}
 	// Above a default threshold, requests wait as long as others keep starting or ending. They are rejected once that

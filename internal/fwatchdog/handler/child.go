@@ -238,8 +238,8 @@ func (s *Supervisor) serve(ctx context.Context) error {
 		case <-finished:
 			return ErrMaxRequests
 		case <-stuckCheck:
-			if s.isStuck() {
-				return ErrStuck
+			if err := s.checkStuck(); err != nil {
+				return err
 			}
 		case unusedSince := <-watch.idle:
 			if s.stopServingIfIdle(unusedSince) {

@@ -25,7 +25,7 @@ const (
 )
 
 var (
-	// ErrStuck is the cause of Stopping and Waking after Config.Stuck has returned true.
+	// ErrStuck is in the cause of Stopping and Waking after Config.Stuck has returned a reason.
 	ErrStuck = errors.New("the handler is stuck")
 	// ErrInterrupted is in the error of a request that was running when the handler ended.
 	ErrInterrupted = errors.New("the handler has ended")
@@ -96,9 +96,13 @@ func (s *Supervisor) awaitExit(ctx context.Context, v *servingPeriod) {
 	}
 }
 
-// isStuck reports whether the handler is to be restarted although it runs.
-func (s *Supervisor) isStuck() bool {
-	return s.cfg.Stuck() && !s.cfg.Draining() && s.checkSignalPermission() == nil
+// checkStuck returns ErrStuck with the reason if the handler is to be restarted although it runs.
+func (s *Supervisor) checkStuck() error {
+	reason := s.cfg.Stuck()
+	if reason == "" || s.cfg.Draining() || s.checkSignalPermission() != nil {
+		return nil
+	}
+	return fmt.Errorf("%w, because %s", ErrStuck, reason)
 }
 
 // mayRestart reports whether Config.Restart applies to an exit.
@@ -127,7 +131,7 @@ func (s *Supervisor) stopAfterFault(ctx context.Context, cause error) (shouldRes
 	if exited {
 		s.cfg.OnEvent(CrashEvent{Exit: exit, Restarts: restarts || failed})
 	} else {
-		s.cfg.OnEvent(StuckEvent{})
+		s.cfg.OnEvent(StuckEvent{Cause: cause})
 	}
 	if failed {
 		s.history.crashed = restarts

@@ -199,7 +199,7 @@ type CrashEvent struct {
 }
 
 // StuckEvent precedes the restart of a handler for Config.Stuck.
-type StuckEvent struct{}
+type StuckEvent struct{ Cause error }
 
 // OutOfMemory precedes the state Exited if the kernel has killed the handler for lack of memory.
 type OutOfMemory struct{}
