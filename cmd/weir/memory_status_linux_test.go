@@ -54,7 +54,7 @@ func TestStatusShowsRequestsThatWaitForMemory(t *testing.T) {
 			}
 		})
 	}
-	const headline = `(requests wait for memory|needs \d replicas for lack of memory, but the maximum is 1)\n`
+	const headline = `(requests wait for memory|needs \d replicas for lack of memory, but the maximum is 1); raise the memory limit.*\n`
 	c, polls := newTerminal(t, p.Dir), time.Tick(250*time.Millisecond)
 	for command, pattern := range map[string]string{
 		"status":   `\nf +1/1 .* ` + headline,

@@ -76,7 +76,7 @@ func TestHeldRequestsShowAsWaiting(t *testing.T) {
 				wait(time.Second)
 			}
 			got := a.ownActivities(c.fn.Ref.String())[c.fn.Ref.String()]
-			if oneLine(policy.Summary{Headline: got.Summary, Facts: got.Facts}) != "requests wait for memory | Scaling: "+usual || got.Running != 4 || got.Held != 3 || got.MemoryWait.IdleBytes != 40 {
+			if oneLine(policy.Summary{Headline: got.Summary, Facts: got.Facts}) != "requests wait for memory; raise the memory limit, or for a leak set handler_max_requests | Scaling: "+usual || got.Running != 4 || got.Held != 3 || got.MemoryWait.IdleBytes != 40 {
 				t.Errorf("during the wait: %+v", got)
 			}
 			wait(10 * time.Second)

@@ -336,6 +336,8 @@ type PodStatus struct {
 	// because of memory, file descriptors, processes or disk. The pod gets no requests until that
 	// changes.
 	LacksResources bool
+	// Lacks is that resource, as the reason of a rejection names it.
+	Lacks string
 	// MaxInflight and MaxQueue are the limits that a watchdog reports; 0 means no limit
 	// and no queue. For a pod without fwatchdog they are 0; see Pod.ConcurrencyLimit.
 	MaxInflight, MaxQueue int
@@ -475,7 +477,12 @@ func (p *Pod) markStartingIfPermanent(s *PodStatus) {
 	}
 }
 
-func setStopping(s *PodStatus) { s.HasFreeSlot, s.LacksResources, s.State = false, false, PodStopping }
+func setStopping(s *PodStatus) {
+	s.State = PodStopping
+	s.HasFreeSlot = false
+	s.LacksResources = false
+	s.Lacks = ""
+}
 
 // updateStatusAndProbe applies what a request has found, and schedules a probe to verify it.
 func (p *Pod) updateStatusAndProbe(change func(*PodStatus)) {

@@ -331,24 +331,25 @@ func watchdogStatus(r readyResponse) PodStatus {
 		s.State = PodStarted
 	case r.status == http.StatusServiceUnavailable && r.body == contract.RejectDraining:
 		s.State = PodStopping
-	case r.status == http.StatusServiceUnavailable && lacksResource(r.body):
+	case r.status == http.StatusServiceUnavailable && lackingResource(r.body) != "":
 		s.State, s.LacksResources = PodStarted, true
+		s.Lacks = lackingResource(r.body)
 	case r.status == http.StatusServiceUnavailable && r.condition == ConditionFailed:
 		s.State, s.HasFreeSlot = PodStarted, true
 	}
 	return s
 }
 
-// lacksResource reports whether a watchdog is not ready because of a resource. The body
+// lackingResource returns the resource because of which a watchdog is not ready, or "". The body
 // begins with its name. A watchdog checks resources only after its handler has started;
 // any other reason means that the handler has not started.
-func lacksResource(body string) bool {
+func lackingResource(body string) string {
 	resource, _, _ := strings.Cut(body, ":")
 	switch resource {
 	case contract.RejectMemory, contract.RejectFds, contract.RejectPids, contract.RejectDisk:
-		return true
+		return resource
 	}
-	return false
+	return ""
 }
 
 // noWatchdogStatus is the status of a reachable pod without fwatchdog.
@@ -363,5 +364,6 @@ func noWatchdogStatus(ready bool) PodStatus {
 // unreachableStatus is the status of an unreachable pod. Its kind and limits remain known.
 func unreachableStatus(s PodStatus) PodStatus {
 	s.State, s.HasFreeSlot, s.LacksResources = PodStarting, false, false
+	s.Lacks = ""
 	return s
 }

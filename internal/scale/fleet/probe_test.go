@@ -242,8 +242,12 @@ func TestStatusAfter(t *testing.T) {
 	started := PodStatus{State: PodStarted, Kind: KindWatchdog, HasFreeSlot: true, MaxInflight: 4, MaxQueue: 2}
 	full, stopping := started, starting
 	full.HasFreeSlot, stopping.State = false, PodStopping
-	lacking := full
-	lacking.LacksResources = true
+	lacking := func(resource string) PodStatus {
+		s := full
+		s.LacksResources = true
+		s.Lacks = resource
+		return s
+	}
 	noWatchdog, noWatchdogStarted := PodStatus{Kind: KindNoWatchdog}, PodStatus{Kind: KindNoWatchdog, State: PodStarted, HasFreeSlot: true}
 	other := func(status int) probeResult {
 		return probeResult{outcome: outcomeResponded, response: readyResponse{status: status}}
@@ -263,19 +267,19 @@ func TestStatusAfter(t *testing.T) {
 		{PodStatus{}, false, response(503, "starting"), starting},
 		{PodStatus{}, true, response(429, "max_inflight reached"), full},
 		{started, true, response(429, "3 requests wait, ready_queue is 2"), full},
-		{started, true, response(503, "memory: past its mark"), lacking},
-		{PodStatus{}, false, response(503, "memory: too little is known yet of what a request takes"), lacking},
-		{starting, false, response(503, "pids: too little left for one more request"), lacking},
-		{started, true, response(503, "fds: past its mark"), lacking},
-		{started, true, response(503, "disk: past its mark"), lacking},
+		{started, true, response(503, "memory: past its mark"), lacking("memory")},
+		{PodStatus{}, false, response(503, "memory: too little is known yet of what a request takes"), lacking("memory")},
+		{starting, false, response(503, "pids: too little left for one more request"), lacking("pids")},
+		{started, true, response(503, "fds: past its mark"), lacking("fds")},
+		{started, true, response(503, "disk: past its mark"), lacking("disk")},
 		{started, true, response(500, "disk: past its mark"), starting},
 		{started, true, response(503, "rest: past its mark"), starting},
 		{started, true, response(503, ""), starting},
-		{lacking, true, response(200, "ready"), started},
-		{lacking, true, response(429, "max_inflight reached"), full},
-		{lacking, true, response(503, "draining"), stopping},
-		{lacking, true, timeout1, lacking},
-		{lacking, true, timeout2, starting},
+		{lacking("memory"), true, response(200, "ready"), started},
+		{lacking("memory"), true, response(429, "max_inflight reached"), full},
+		{lacking("memory"), true, response(503, "draining"), stopping},
+		{lacking("memory"), true, timeout1, lacking("memory")},
+		{lacking("memory"), true, timeout2, starting},
 		{started, true, response(503, "ready_path has not answered yet"), starting},
 		{started, true, response(500, "ready_path answered 500"), starting},
 		{started, true, response(503, "dead"), starting},

@@ -161,7 +161,7 @@ func TestWatchdogWithoutResources(t *testing.T) {
 			e := f.Get(refOf(1))
 			p := e.Pods()[0]
 			waitFor(t, e, "started without resources", func() bool {
-				return *p.Status() == PodStatus{State: PodStarted, Kind: KindWatchdog, LacksResources: true, MaxInflight: 3}
+				return *p.Status() == PodStatus{State: PodStarted, Kind: KindWatchdog, LacksResources: true, Lacks: name, MaxInflight: 3}
 			})
 			if e.StartedPodCount() != 1 {
 				t.Errorf("%d started", e.StartedPodCount())

@@ -42,8 +42,8 @@ type SummaryContext struct {
 	AwaitedDependency, NeededBy string
 	// OldPod is Function.AwaitedPod, and OldProcess the same for a local function.
 	OldPod, OldProcess string
-	// WaitsForMemory: a pod holds requests for lack of memory.
-	WaitsForMemory bool
+	// WaitsFor is the resource that a pod lacks while requests wait, or empty.
+	WaitsFor Resource
 	// LostNodes are the nodes of lost pods. Exclusive is that of the Function.
 	LostNodes []string
 	Exclusive bool

@@ -12,8 +12,6 @@ import (
 	"github.com/weir-run/weir/internal/scale/autoscaler/format"
 )
 
-const memoryHeadline = "requests wait for memory"
-
 // Summary explains the Decision. Explain has the whole calculation.
 func (d Decision) Summary(s SummaryContext) Summary {
 	if headline := d.headlineWithoutLoad(s); headline != "" {
@@ -89,8 +87,8 @@ func (d Decision) runningSummary(s SummaryContext) (m Summary) {
 	default:
 		return d.summaryWithConstraints(s)
 	}
-	if s.WaitsForMemory {
-		m.OverrideHeadline(memoryHeadline)
+	if s.WaitsFor != "" {
+		m.OverrideHeadline(s.WaitsFor.waitHeadline())
 	}
 	return m
 }
@@ -99,8 +97,8 @@ func (d Decision) runningSummary(s SummaryContext) (m Summary) {
 func (d Decision) summaryWithConstraints(s SummaryContext) Summary {
 	m, needed := d.loadSummary(s)
 	count, needs, next := format.Replicas(d.Replicas), "needs "+format.Replicas(needed), d.scaleToZeroCountdown()
-	if s.WaitsForMemory {
-		needs += " for lack of memory"
+	if s.WaitsFor != "" {
+		needs += " for lack of " + s.WaitsFor.Name()
 	}
 	switch {
 	case needed > d.Replicas && d.Replicas == d.Max:
@@ -121,8 +119,12 @@ func (d Decision) summaryWithConstraints(s SummaryContext) Summary {
 		m.Headline = count + ", the minimum"
 	}
 	m.Add("Next", next)
-	if s.WaitsForMemory && needed <= d.Replicas {
-		m.OverrideHeadline(memoryHeadline)
+	switch {
+	case s.WaitsFor == "":
+	case needed > d.Replicas:
+		m.Headline += "; " + s.WaitsFor.Remedy()
+	default:
+		m.OverrideHeadline(s.WaitsFor.waitHeadline())
 	}
 	return m
 }

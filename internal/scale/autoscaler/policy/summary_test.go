@@ -131,7 +131,7 @@ func TestSummary(t *testing.T) {
 		{want: "2 replicas have not started (Unschedulable) | Scaling: 3 replicas for 23 requests at once | Load: 23 requests running | Target: 9 per replica", SummaryContext: SummaryContext{StartReason: "Unschedulable"},
 			play: func(s *simulation) { running(23)(s); s.d.Started = 1; s.decide(time.Second) }},
 		{want: "1 replica, the minimum | Load: no requests running | Starting: 1 replica", play: func(s *simulation) { s.d.Started = 0; s.decide(time.Second) }},
-		{want: "needs 2 replicas for lack of memory, but the maximum is 1 | Load: 2 requests running and 2 waiting | Target: 9 per replica | Capacity: running and waiting requests fill 2 replicas", SummaryContext: SummaryContext{WaitsForMemory: true}, play: func(s *simulation) { s.spec.Max, s.d.SaturatedAt, s.d.Held = 1, 2, 2; running(4)(s) }},
+		{want: "needs 2 replicas for lack of memory, but the maximum is 1; raise the memory limit, or for a leak set handler_max_requests | Load: 2 requests running and 2 waiting | Target: 9 per replica | Capacity: running and waiting requests fill 2 replicas", SummaryContext: SummaryContext{WaitsFor: "memory"}, play: func(s *simulation) { s.spec.Max, s.d.SaturatedAt, s.d.Held = 1, 2, 2; running(4)(s) }},
 		{want: "needs 2 replicas, but the maximum is 1 | Load: 10 requests running | Target: 9 per replica", play: func(s *simulation) { sleepy(s); s.spec.Max, s.d.BusyReason = 1, "GET / is still open"; running(10)(s) }},
 		{want: "keeps 5 replicas because scaling down could cut off a request | Load: 2 requests running | Target: 9 per replica | Needed: 1 replica | Remedy: ADVICE", play: func(s *simulation) {
 			s.d.UnreadyBusy, s.d.DrainAdvice = true, "ADVICE"

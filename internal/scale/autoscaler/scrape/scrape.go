@@ -39,6 +39,9 @@ type Counters struct {
 	// An older fwatchdog has none of the four.
 	HeldSeconds, MemorySeconds float64
 	IdleBytes, RequestBytes    int64
+	// Shortage is the resource whose threshold has held requests back for the longest time, or "". ShortageSeconds is that time.
+	Shortage        string
+	ShortageSeconds float64
 	// Requests counts responses. Rejected counts those that the watchdog sent
 	// because it had no free slot or not enough resources.
 	Requests, Rejected float64
@@ -70,6 +73,9 @@ type Counters struct {
 // drainRisks are the causes of contract.MetricDrainRisk. Of those that apply, the first is reported.
 var drainRisks = []string{contract.DrainRiskStreams, contract.DrainRiskNoExecTimeout, contract.DrainRiskShortShutdownTimeout, contract.DrainRiskWaiting}
 
+// guardedResources are the labels of contract.MetricShortageSeconds.
+var guardedResources = []string{contract.RejectMemory, contract.RejectFds, contract.RejectPids, contract.RejectDisk}
+
 // Scraper reads the counters of pods that run fwatchdog.
 type Scraper struct {
 	client http.Client
@@ -82,7 +88,7 @@ var metricFamilies = []string{
 	contract.MetricLastStart, contract.MetricReady, contract.MetricRequestsHeld, contract.MetricHeldSeconds,
 	contract.MetricIdleMemory, contract.MetricRequestMemory, contract.MetricLightRequests, contract.MetricLightInFlight,
 	contract.MetricDrainSeconds, contract.MetricDrainRisk, contract.MetricRestartSeconds, contract.MetricAbandonedRequests, contract.MetricCrashes,
-	contract.MetricCallDrainSeconds, contract.MetricRunnableThreads,
+	contract.MetricCallDrainSeconds, contract.MetricRunnableThreads, contract.MetricShortageSeconds,
 }
 
 var scrapeQuery = url.Values{"name[]": metricFamilies}.Encode()
@@ -165,6 +171,12 @@ func ParseCounters(r io.Reader) (Counters, error) {
 		if sum(contract.MetricDrainRisk, func(cause string) bool { return cause == risk }) > 0 {
 			c.DrainRisk = risk
 			break
+		}
+	}
+	for _, resource := range guardedResources {
+		if seconds := sum(contract.MetricShortageSeconds, func(label string) bool { return label == resource }); seconds > c.ShortageSeconds {
+			c.Shortage = resource
+			c.ShortageSeconds = seconds
 		}
 	}
 	c.RunnableThreads, c.CountsThreads = int(min(sum(contract.MetricRunnableThreads, nil), 1e9)), found.has(contract.MetricRunnableThreads)

@@ -116,6 +116,17 @@ func TestRejectedByReason(t *testing.T) {
 	}
 }
 
+func TestLongestShortage(t *testing.T) {
+	c, err := ParseCounters(strings.NewReader(`watchdog_ready 1
+watchdog_resource_shortage_seconds{resource="memory"} 2
+watchdog_resource_shortage_seconds{resource="fds"} 7
+watchdog_resource_shortage_seconds{resource="unknown"} 9
+`))
+	if err != nil || c.Shortage != "fds" || c.ShortageSeconds != 7 {
+		t.Errorf("%q for %g s, error %v", c.Shortage, c.ShortageSeconds, err)
+	}
+}
+
 func BenchmarkParse(b *testing.B) {
 	const text = `# HELP http_requests_in_flight requests that hold a slot now
 # TYPE http_requests_in_flight gauge

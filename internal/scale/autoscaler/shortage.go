@@ -1,0 +1,68 @@
+package autoscaler
+
+import (
+	"fmt"
+	"time"
+
+	"github.com/weir-run/weir/internal/base/contract"
+	"github.com/weir-run/weir/internal/scale/autoscaler/policy"
+	"github.com/weir-run/weir/internal/scale/fleet"
+)
+
+// The load says little about a function whose pods lack a resource, because hardly a request runs. So the summary leads
+// with the resource: while requests wait for it, and while a pod stays above a threshold.
+
+// minShortageSeconds is how long a pod must be above a threshold before that is reported. Garbage and bursts often
+// exceed one for a moment.
+const minShortageSeconds = 5
+
+// resourceWait is when requests have last waited for a resource.
+type resourceWait struct {
+	resource policy.Resource
+	at       time.Time
+}
+
+// resourceWait returns the present wait. The readiness of a full pod changes with each request, so without one it returns
+// previous, until that is a panic window old or no request waits.
+func (c *demandCollector) resourceWait(previous resourceWait, memory MemoryWait) resourceWait {
+	if c.demand.WaitingInPods()+c.demand.Queued+c.demand.Waiting <= 0 {
+		return resourceWait{}
+	}
+	for _, p := range c.pods {
+		if lacks := p.Status().Lacks; lacks != "" && p.State() == fleet.PodStarted {
+			return resourceWait{resource: policy.Resource(lacks), at: c.now}
+		}
+	}
+	if memory.At.After(previous.at) {
+		previous = resourceWait{resource: contract.RejectMemory, at: memory.At}
+	}
+	if c.now.Sub(previous.at) >= policy.PanicWindow {
+		return resourceWait{}
+	}
+	return previous
+}
+
+// shortageProblem describes the pod that has been above a threshold for the longest time. If requests wait for memory, the
+// summary already says so, and how many replicas that takes.
+func (c *demandCollector) shortageProblem(waitsFor policy.Resource) []replicaProblem {
+	var pod string
+	var longest podCounters
+	for _, p := range c.pods {
+		if counters := c.read[p.Info().UID]; !counters.asleep && counters.ShortageSeconds > longest.ShortageSeconds {
+			pod = p.Info().Name
+			longest = counters
+		}
+	}
+	resource := policy.Resource(longest.Shortage)
+	explained := resource == contract.RejectMemory && waitsFor == resource
+	if longest.ShortageSeconds < minShortageSeconds || explained {
+		return nil
+	}
+	return []replicaProblem{{
+		reason:   "ResourceShortage",
+		label:    "Shortage",
+		headline: fmt.Sprintf("%s is short of %s; %s", pod, resource.Name(), resource.Remedy()),
+		text: fmt.Sprintf("%s is short of %s, so it runs at most one request at a time, and the others wait or get 503. "+
+			"Its log has the usage and the threshold. Unless you have set that threshold too low, %s.", pod, resource.Name(), resource.Remedy()),
+	}}
+}
