@@ -348,6 +348,13 @@ func (p *Provider) countCrash(r *replica, exit string) {
 	r.crashes = r.crashes.Add(time.Now(), exit)
 }
 
+// recordOOMKill keeps a kill for the status, also after its replica has gone.
+func (p *Provider) recordOOMKill(r *replica) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	r.workload.memory.lastKill = function.OOMKill{At: time.Now(), Pod: r.name, Local: true}
+}
+
 // setPorts records that a replica listens, or with nil that it does not.
 func (p *Provider) setPorts(r *replica, ports *ports) {
 	p.mu.Lock()

@@ -42,6 +42,7 @@ type memoryState struct {
 	paused    bool
 	drained   time.Time
 	oomKilled bool
+	lastKill  function.OOMKill
 
 	sleptFor        string
 	earlySleeps     uint64
@@ -214,6 +215,7 @@ func (w *workload) fillMemoryStatus(fn *function.Function) {
 	status := w.memoryStatus()
 	w.memory.published = status
 	fn.Memory, fn.Unschedulable, fn.Paused = status.MemoryStatus, status.unschedulable, status.paused
+	fn.OOMKill = w.memory.lastKill
 	if status.queued || status.paused {
 		w.holdFrom = time.Now().Add(function.MaxHoldTimeout)
 	}

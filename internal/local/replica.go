@@ -165,7 +165,11 @@ func (r *replica) reportExit(err error, runTime, delay time.Duration) (failedCom
 	}
 	p.Event(r.def.ref, function.Event{Warning: true, Reason: "ReplicaEnded", Message: message})
 	last.Summary = time.Now().UTC().Format(time.RFC3339) + ": " + ended + advice
-	if exited && exit.served && !exit.clean {
+	switch {
+	case !exited:
+	case exit.oomKilled:
+		p.recordOOMKill(r)
+	case exit.served && !exit.clean:
 		p.countCrash(r, exit.Error())
 	}
 	p.setExited(r, failure, last.Summary+output, last)
@@ -225,7 +229,10 @@ func (r *replica) runProcess() error {
 	p.setProcess(r, uid, start)
 	r.waitForExit(process, start, ports)
 	process.finish()
-	p.scheduler.onExit(r, process.status.ExitCode())
+	// The kernel counts the kills of all replicas together. weir's count may include an old kill of some worker, and
+	// fwatchdog's a recent one of a neighbor, so an exit is called an OOM kill only if both agree.
+	counted := p.scheduler.onExit(r, process.status.ExitCode())
+	process.status.OOM = counted && start.hasReportedOOMKill()
 	// On Linux, fwatchdog adopts its handler's orphans, and ends them before a regular exit.
 	leftNothing = runtime.GOOS == "linux" && start.hasEvents && process.status.ExitCode() == 0
 	succeeded := p.hasServed(r.def.ref, uid) // the Fleet forgets that with the address

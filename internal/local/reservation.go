@@ -206,10 +206,10 @@ func (s *memoryReservation) markAsleep() {
 }
 
 // onExit notices an OOM kill that fwatchdog has not reported, because it is a legacy one, or was the victim. It takes
-// the lock itself.
-func (sc *scheduler) onExit(r *replica, code int) {
+// the lock itself. It reports whether the kernel has counted a kill that no other exit explains.
+func (sc *scheduler) onExit(r *replica, code int) (counted bool) {
 	if code != 128+int(syscall.SIGKILL) {
-		return
+		return false
 	}
 	kills, _ := sc.kills.TakeUnattributed(1)
 	sc.provider.mu.Lock()
@@ -217,6 +217,7 @@ func (sc *scheduler) onExit(r *replica, code int) {
 	if kills > 0 {
 		r.reservation.onOOMKill()
 	}
+	return kills > 0
 }
 
 // onOOMKill learns from an OOM kill. A program that was killed at its start needs more than it has got.

@@ -35,6 +35,7 @@ type watchdogSession struct {
 	given         int      // PORT
 	listens       bool     // fwatchdog has found the server
 	addressTaken  bool     // by another replica
+	oomKilled     bool     // fwatchdog has sent EventOutOfMemory
 	wanted        int      // the port that the handler has named as in use, or 0
 	namesOwnPort  bool     // its output has named a port of weir run
 	unusable      string   // of the last EventSlowStart
@@ -87,6 +88,8 @@ func (s *watchdogSession) handleEvent(e contract.Event) {
 		s.publish.Reset(time.Until(s.trusted))
 	case e.Kind == contract.EventProgramMissing:
 		p.reportMissingProgram(s.r, fmt.Sprintf("%.300s", e.Text))
+	case e.Kind == contract.EventOutOfMemory:
+		s.oomKilled = true
 	case e.Kind == contract.EventStarting:
 		s.given, s.beforeHandler = e.Port, e.Text
 	case e.Kind == contract.EventSlowStart:
@@ -182,6 +185,12 @@ func (p *Provider) setStderrToken(r *replica, token string) {
 	}
 }
 
+func (s *watchdogSession) hasReportedOOMKill() bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.oomKilled
+}
+
 // exitError is the end of a process, with what the user can do about it. Clients may see it.
 type exitError struct {
 	status string
@@ -191,6 +200,8 @@ type exitError struct {
 	early, served, inUse bool
 	// succeeded is true if it has served a request without a failure, and clean if its exit code is 0.
 	succeeded, clean bool
+	// oomKilled is true if the kernel has killed the handler for lack of memory.
+	oomKilled bool
 	// output has the last lines of stderr, and errors those of the handler, if clients may see them.
 	output, errors []string
 }
@@ -205,6 +216,7 @@ func (s *watchdogSession) explainExit(status process.Status) *exitError {
 	if command := s.r.workload.provider.cfg.Command; command != nil && command.ShowErrors {
 		e.errors = s.errors
 	}
+	e.oomKilled = status.OOM
 	e.served = s.listens && time.Now().After(s.trusted) || !s.r.def.server
 	switch {
 	case s.addressTaken:

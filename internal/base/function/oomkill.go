@@ -3,6 +3,8 @@ package function
 import (
 	"fmt"
 	"time"
+
+	"github.com/weir-run/weir/internal/base/contract"
 )
 
 // oomKillDisplayTime is how long an OOM kill is displayed. Kubernetes keeps its Event for as long.
@@ -15,6 +17,8 @@ type OOMKill struct {
 	Pod string
 	// MaxInflight is that of the Pod.
 	MaxInflight int
+	// Local means that Pod is a process on weir's machine, whose fwatchdog has logged the kill. MaxInflight is unknown then.
+	Local bool
 }
 
 // IsRecent reports whether there was a kill that is still to be displayed.
@@ -22,6 +26,11 @@ func (k OOMKill) IsRecent(now time.Time) bool { return now.Sub(k.At) < oomKillDi
 
 // String describes the kill and its remedy.
 func (k OOMKill) String() string {
+	if k.Local {
+		return fmt.Sprintf("The kernel killed %s at %s for lack of memory. Give weir more memory, or let fewer requests run at once: "+
+			"set or lower %s, with %s so that the others wait. For a leak, set %s. The replica's log lists the requests that ran.",
+			k.Pod, k.At.UTC().Format(time.RFC3339), contract.SettingName("max_inflight"), contract.SettingName("max_queue"), contract.SettingName("handler_max_requests"))
+	}
 	limit := "set fwatchdog's max_inflight, with max_queue so that the others wait"
 	switch {
 	case k.MaxInflight == 1:
