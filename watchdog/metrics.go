@@ -63,6 +63,8 @@ type gaugeSources struct {
 	usage func() map[guard.ResourceKind]float64
 	// shortages returns how long each resource has been short, or 0.
 	shortages func() map[guard.ResourceKind]time.Duration
+	// memoryPeak is guard.Guard.MemoryPeak.
+	memoryPeak func() (share float64, ok bool)
 	// dropped is the number of lost log lines.
 	dropped func() uint64
 }
@@ -95,6 +97,7 @@ var metricFamilies = []metricFamily{
 	{contract.MetricWaitSeconds, "histogram", "cause", "Seconds that requests have waited, whether or not they were served: for one of those causes, for a `slot`, or in a `pause`."},
 	{contract.MetricIdleMemory, "gauge", "", "Memory in use that belongs to no request; 0 if it is unknown."},
 	{contract.MetricRequestMemory, "gauge", "", "The most memory that one request has needed; 0 if it is unknown."},
+	{contract.MetricMemoryPeak, "gauge", "", "The most memory that has been used since the first request, as a share of what was free before it. Absent if it is unknown or `max_memory` is off."},
 	{contract.MetricRequestsPaused, "gauge", "", "Requests whose processes are paused until memory returns."},
 	{contract.MetricPauses, "counter", "", "Times that a request was paused."},
 	{contract.MetricRequestsOutOfMemory, "counter", "", "Requests that were ended because pausing was not enough."},
@@ -276,7 +279,7 @@ type gaugeCollector struct {
 	gaugeSources
 	inFlight, inFlightSeconds, lastStart, max, highest, light *prometheus.Desc
 	queued, queuedSeconds, queueRatio, held, heldSeconds      *prometheus.Desc
-	ready, cpu, usage, shortage, logLinesDropped              *prometheus.Desc
+	ready, cpu, usage, shortage, memoryPeak, logLinesDropped  *prometheus.Desc
 }
 
 func newGaugeCollector(g gaugeSources) *gaugeCollector {
@@ -300,6 +303,7 @@ func newGaugeCollector(g gaugeSources) *gaugeCollector {
 		cpu:             desc(contract.MetricCPUSeconds),
 		usage:           desc(contract.MetricResourceUsage, "resource"),
 		shortage:        desc(contract.MetricShortageSeconds, "resource"),
+		memoryPeak:      desc(contract.MetricMemoryPeak),
 		logLinesDropped: desc(contract.MetricLogLinesDropped),
 	}
 }
@@ -307,7 +311,7 @@ func newGaugeCollector(g gaugeSources) *gaugeCollector {
 func (c *gaugeCollector) Describe(out chan<- *prometheus.Desc) {
 	for _, d := range []*prometheus.Desc{
 		c.inFlight, c.inFlightSeconds, c.lastStart, c.max, c.highest, c.light,
-		c.queued, c.queuedSeconds, c.queueRatio, c.held, c.heldSeconds, c.ready, c.cpu, c.usage, c.shortage, c.logLinesDropped,
+		c.queued, c.queuedSeconds, c.queueRatio, c.held, c.heldSeconds, c.ready, c.cpu, c.usage, c.shortage, c.memoryPeak, c.logLinesDropped,
 	} {
 		out <- d
 	}
@@ -359,6 +363,11 @@ func (c *gaugeCollector) Collect(out chan<- prometheus.Metric) {
 	if c.shortages != nil {
 		for kind, d := range c.shortages() {
 			gauge(c.shortage, d.Seconds(), string(kind))
+		}
+	}
+	if c.gaugeSources.memoryPeak != nil {
+		if share, ok := c.gaugeSources.memoryPeak(); ok {
+			gauge(c.memoryPeak, share)
 		}
 	}
 }

@@ -201,6 +201,7 @@ const (
 	MetricWaitSeconds         = "watchdog_wait_seconds"
 	MetricIdleMemory          = "watchdog_idle_memory_bytes"
 	MetricRequestMemory       = "watchdog_request_memory_bytes"
+	MetricMemoryPeak          = "watchdog_memory_peak_ratio"
 	MetricRequestsPaused      = "watchdog_requests_paused"
 	MetricPauses              = "watchdog_request_pauses_total"
 	MetricRequestsOutOfMemory = "watchdog_requests_out_of_memory_total"

@@ -102,7 +102,8 @@ type Guard struct {
 	updated chan struct{} // closed after the next sample; nil when nobody waits for it
 	crowded time.Time     // of the last sample with more than one running request
 	neared  time.Time     // of the last sample whose growth would reach a threshold within nearThresholdHorizon
-	alarmed bool          // the alarm was set after the last sample
+	peak    memoryPeak
+	alarmed bool // the alarm was set after the last sample
 }
 
 // New returns a Guard. Before its first sample it allows any number of requests.
@@ -287,7 +288,13 @@ func (s *sampler) sample(now time.Time) {
 		nearing = nearing || m.reachesThresholdWithin(elapsed, nearThresholdHorizon)
 		statuses = append(statuses, monitorStatus{kind: m.kind, usage: m.usage, tripped: m.tripped, shortage: shortage})
 	}
+	after := g.Gate.currentLoad()
 	g.mu.Lock()
+	for _, status := range statuses {
+		if status.kind == Memory {
+			g.peak.add(status.usage, after)
+		}
+	}
 	s.allowed, s.statuses, s.urgent = allowed, statuses, urgent
 	if nearing {
 		g.neared = now

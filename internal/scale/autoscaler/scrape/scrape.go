@@ -54,6 +54,9 @@ type Counters struct {
 	RestartSeconds float64
 	// Abandoned is how many of InFlight have timed out or lost their client. Crashes counts restarts by handler_restart.
 	Abandoned, Crashes float64
+	// MemoryPeak is valid with HasMemoryPeak.
+	MemoryPeak    float64
+	HasMemoryPeak bool
 	// RunnableThreads is valid with CountsThreads.
 	RunnableThreads int
 	CountsThreads   bool
@@ -86,7 +89,7 @@ var metricFamilies = []string{
 	contract.MetricInFlight, contract.MetricInFlightSeconds, contract.MetricQueueDepth, contract.MetricQueueSeconds,
 	contract.MetricRequests, contract.MetricRejected, contract.MetricCPUSeconds, contract.MetricMaxInflight,
 	contract.MetricLastStart, contract.MetricReady, contract.MetricRequestsHeld, contract.MetricHeldSeconds,
-	contract.MetricIdleMemory, contract.MetricRequestMemory, contract.MetricLightRequests, contract.MetricLightInFlight,
+	contract.MetricIdleMemory, contract.MetricRequestMemory, contract.MetricMemoryPeak, contract.MetricLightRequests, contract.MetricLightInFlight,
 	contract.MetricDrainSeconds, contract.MetricDrainRisk, contract.MetricRestartSeconds, contract.MetricAbandonedRequests, contract.MetricCrashes,
 	contract.MetricCallDrainSeconds, contract.MetricRunnableThreads, contract.MetricShortageSeconds,
 }
@@ -180,6 +183,8 @@ func ParseCounters(r io.Reader) (Counters, error) {
 		}
 	}
 	c.RunnableThreads, c.CountsThreads = int(min(sum(contract.MetricRunnableThreads, nil), 1e9)), found.has(contract.MetricRunnableThreads)
+	c.MemoryPeak = sum(contract.MetricMemoryPeak, nil)
+	c.HasMemoryPeak = found.has(contract.MetricMemoryPeak)
 	c.CallDrainSeconds = sum(contract.MetricCallDrainSeconds, nil)
 	c.ByShutdownTimeout = sum(contract.MetricCallDrainSeconds, func(limit string) bool { return limit == contract.DrainLimitShutdownTimeout }) > 0
 	c.Served = c.Requests - sum(contract.MetricRejected, nil)
