@@ -49,6 +49,11 @@ func TestOneEventForEachOOMKill(t *testing.T) {
 			t.Errorf("%s: sent %v, and shows %+v", c.name, owner.all, kill)
 		}
 	}
+	for _, p := range f.Get(function.Ref{Name: "f", Namespace: "ns"}).Pods() {
+		if p.OOMLimit(now) == nil {
+			t.Errorf("pod %s gets as many calls as before", p.Info().Name)
+		}
+	}
 	v.deletePod(types.NamespacedName{Namespace: "ns", Name: "a"})
 	if kill := shown(); !kill.At.Equal(now) {
 		t.Errorf("after its pod has gone, the last kill is %+v", kill)

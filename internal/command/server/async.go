@@ -122,6 +122,10 @@ func (w *Server) queueConfig(store queue.Store) queue.Config {
 	}
 	if w.countRunnable == nil {
 		config.ReadStderr = newStderrReader(w.cluster).read
+		config.ReadMemoryPeak = func(ctx context.Context, pod *fleet.Pod) (float64, bool) {
+			counters, err := w.scraper.Read(ctx, pod)
+			return counters.MemoryPeak, err == nil && counters.HasMemoryPeak
+		}
 		config.SampleThreads = podSampler{w.scraper}.sample
 	} else if proctable.CanCountRunnable() {
 		config.Processors = resource.Processors()

@@ -24,10 +24,8 @@ func oomKillTime(c *corev1.ContainerStatus) time.Time {
 
 // LastOOMKill returns the last kill of the function's container.
 func (p *Pod) LastOOMKill() function.OOMKill {
-	for i := range p.containers {
-		if c := &p.containers[i]; c.name == p.container && !c.oomKilled.IsZero() {
-			return function.OOMKill{At: c.oomKilled, Pod: p.Info.Name, MaxInflight: p.Info.MaxInflight}
-		}
+	if p.Info.OOMKilled.IsZero() {
+		return function.OOMKill{}
 	}
-	return function.OOMKill{}
+	return function.OOMKill{At: p.Info.OOMKilled, Pod: p.Info.Name, MaxInflight: p.Info.MaxInflight}
 }

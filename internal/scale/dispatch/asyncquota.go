@@ -1,6 +1,7 @@
 package dispatch
 
 import (
+	"math"
 	"slices"
 	"time"
 
@@ -26,6 +27,19 @@ func (c *selectionCriteria) asyncQuota(p *endpoint) int {
 	return limit
 }
 
+// oomQuota returns this gateway's share of a pod's fleet.OOMLimit. Unlike asyncQuota, it counts only calls: otherwise, a single
+// running request would keep all of them out.
+func (c *selectionCriteria) oomQuota(p *endpoint) int {
+	l := p.pod.OOMLimit(c.now)
+	switch {
+	case l == nil:
+		return math.MaxInt
+	case c.spec.AsyncRate.IsSet(): // asyncQuota lets only one gateway send calls
+		return l.Calls(c.now)
+	}
+	return c.gatewayQuota(p, l.Calls(c.now))
+}
+
 // gatewayQuota returns this gateway's share of a pod's limit.
 func (c *selectionCriteria) gatewayQuota(p *endpoint, limit int) int {
 	return fleet.InstanceQuota(limit, c.rank, c.gateways, p.pod.Info().UID)
@@ -49,7 +63,7 @@ func (ps *endpoints) hasAsyncQuota(e *fleet.Entry, now time.Time) bool {
 		return e.IsOwnedBy(c.rank, c.gateways)
 	}
 	return slices.ContainsFunc(ps.all, func(p *endpoint) bool {
-		return p.pod.State() == fleet.PodStarted && !p.pod.IsDeprioritized() && !outlierDetector(ps.all).isAwaitingTrial(p, now) && c.asyncQuota(p) > 0
+		return p.pod.State() == fleet.PodStarted && !p.pod.IsDeprioritized() && !outlierDetector(ps.all).isAwaitingTrial(p, now) && min(c.asyncQuota(p), c.oomQuota(p)) > 0
 	})
 }
 

@@ -75,18 +75,7 @@ func TestOwnShares(t *testing.T) {
 				reg, _, _ := newRegistry(t, func(cfg *Config) {
 					cfg.Fleet, cfg.Share = f, func() (int, int) { return rank, 2 }
 				})
-				d := reg.DispatcherFor(e)
-				for {
-					w := Waiter{Kind: KindAsyncCall}
-					if err := d.Admit(&w, true); err != nil {
-						t.Fatal(err)
-					}
-					if w.endpoint == nil {
-						d.Cancel(&w)
-						break
-					}
-					sum++
-				}
+				sum += admitCallsUntilFull(t, reg.DispatcherFor(e))
 			}
 			if sum != pods*c.slots {
 				t.Errorf("%d slots, want %d", sum, pods*c.slots)
@@ -273,6 +262,57 @@ func TestOneGatewayHasTheSlotsOfAFunctionWithARate(t *testing.T) {
 			if got := c.asyncQuota(ps.all[0]); got != want || has != (want > 0) {
 				t.Errorf("gateway %d: got %d slots and HasAsyncQuota %v, want %d", rank, got, has, want)
 			}
+		}
+	}
+}
+
+func TestPodThatRanOutOfMemoryGetsOneCallFromAllGateways(t *testing.T) {
+	for name, c := range map[string]struct {
+		status fleet.PodStatus
+		rate   function.Rate
+	}{
+		"no limit":     {status: fleettest.WatchdogStatus(0, 0)},
+		"max_inflight": {status: fleettest.WatchdogStatus(30, 0)},
+		"no watchdog":  {status: fleettest.NoWatchdogStatus},
+		"a rate":       {status: fleettest.WatchdogStatus(0, 0), rate: function.Rate{PerSecond: 9, Text: "9/s"}},
+	} {
+		t.Run(name, func(t *testing.T) {
+			const gateways = 3
+			f, fn := fleet.New(fleet.Config{}), fleettest.NewFunction("a", 1, 1)
+			fn.Spec.AsyncRate = c.rate
+			fn.Pods[0].OOMKilled = time.Now()
+			e := fleettest.Put(f, fn, c.status)
+			calls, withQuota := 0, 0
+			for rank := range gateways {
+				reg, _, _ := newRegistry(t, func(cfg *Config) {
+					cfg.Fleet = f
+					cfg.Share = func() (int, int) { return rank, gateways }
+				})
+				d := reg.DispatcherFor(e)
+				acquireNow(t, d) // a request does not take the place of the call
+				calls += admitCallsUntilFull(t, d)
+				acquireNow(t, d) // nor the call that of a request
+				if reg.HasAsyncQuota(e) {
+					withQuota++
+				}
+			}
+			if calls != 1 || withQuota != 1 {
+				t.Errorf("the pod has %d calls, and %d gateways have a quota", calls, withQuota)
+			}
+		})
+	}
+}
+
+func admitCallsUntilFull(t *testing.T, d *Dispatcher) (admitted int) {
+	t.Helper()
+	for ; ; admitted++ {
+		w := Waiter{Kind: KindAsyncCall}
+		if err := d.Admit(&w, true); err != nil {
+			t.Fatal(err)
+		}
+		if w.endpoint == nil {
+			d.Cancel(&w)
+			return admitted
 		}
 	}
 }

@@ -86,6 +86,8 @@ func (ps *endpoints) availability(p *endpoint, c *selectionCriteria) availabilit
 	limit := ps.currentLimitOf(p, status.HasFreeSlot, c.now)
 	if c.class == classAsyncCall || c.class == classPrioritizedAsyncCall {
 		switch share := c.asyncQuota(p); {
+		case p.calls >= c.oomQuota(p):
+			return slotUnavailable
 		case n < min(limit, share):
 			return slotAvailable
 		case c.class == classAsyncCall || p.calls >= share:

@@ -12,6 +12,8 @@ type Backlog struct {
 	Ready, Held int
 	// PerPod is how many calls keep a pod's processors busy, or 0 if that is unknown.
 	PerPod int
+	// AfterOOMKill is how many calls the pods get on average while any has an OOMLimit, and otherwise 0.
+	AfterOOMKill int
 }
 
 // HoldBeyond records that at most n of the ready calls may start.

@@ -363,6 +363,7 @@ type Pod struct {
 	// requests that the pod has got while it drained its calls. The dispatcher counts both.
 	Calls, LateRequests atomic.Int32
 
+	oomLimit       atomic.Pointer[OOMLimit] // nil unless it has run out of memory
 	learnedLimit   atomic.Int64
 	likeOfWatchdog atomic.Bool
 	served         atomic.Bool
@@ -376,6 +377,7 @@ func newPod(e *Entry, info *function.Pod) *Pod {
 	p := &Pod{entry: e}
 	p.info.Store(info)
 	p.status.Store(&unknownStatus)
+	p.noticeOOMKill(info)
 	return p
 }
 
@@ -524,6 +526,7 @@ func (p *Pod) probeSoon() {
 // setInfo stores newer information from the provider.
 func (p *Pod) setInfo(info *function.Pod) {
 	old, checksChanged := p.Info(), false
+	p.noticeOOMKill(info)
 	p.updateStatus(func(s *PodStatus) {
 		checksChanged = p.replaceInfo(info)
 		// Without a Prober only Fleet.Put changes the status.

@@ -53,6 +53,7 @@ func (g *Gateway) Deliver(e *fleet.Entry, r *http.Request, limit int64, setHasSl
 	}
 	if pod := inv.waiter.Pod(); pod != nil {
 		a.Pod = pod.Info().UID
+		a.PodWasOOMKilled = !pod.Info().OOMKilled.IsZero()
 		if pod.Info().Stopping {
 			a.StoppingPod = pod.Info().Name
 		}

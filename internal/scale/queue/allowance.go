@@ -28,6 +28,13 @@ type allowance struct {
 // may hold a retry, and the gateway must find a slot. It may be called from any goroutine.
 func (f *functionQueue) allowance(now time.Time) allowance {
 	e, a := f.entry(), allowance{backlog: fleet.Backlog{Ready: f.readyCount()}}
+	slotsHold := HoldSlots
+	if e != nil {
+		a.backlog.AfterOOMKill = oomLimits{entry: e, now: now}.meanCalls()
+	}
+	if a.backlog.AfterOOMKill > 0 {
+		slotsHold = HoldOOMKill
+	}
 	f.mu.Lock()
 	refusedUntil := f.refusedUntil
 	f.mu.Unlock()
@@ -47,7 +54,7 @@ func (f *functionQueue) allowance(now time.Time) allowance {
 	case f.isRateKeptElsewhere(e):
 		a.hold = HoldRate
 	case !f.q.pods.HasAsyncQuota(e):
-		a.hold = HoldSlots
+		a.hold = slotsHold
 	}
 	if e != nil && e.Function().Spec.Access.NeedsKey && e.Function().Replicas == 0 {
 		a.backlog.Ready = 0 // a call without a key must not wake it; the gateway wakes it after refuseUnchecked
@@ -73,13 +80,13 @@ func (f *functionQueue) allowance(now time.Time) allowance {
 	a.limit(most-launched, hold)
 	// The queue counts no slots, because its count would lag behind the dispatcher's. One call waits in the gateway, plus one
 	// for every two that run. More would fill few additional slots, and inflate the load that the autoscaler sees.
-	a.limit(1+(launched-waiting)/2-waiting+int(f.inTransit.Load()), HoldSlots)
+	a.limit(1+(launched-waiting)/2-waiting+int(f.inTransit.Load()), slotsHold)
 	a.limit(inMemory, f.memoryHold())
 	a.room = a.calls
 	if spec.AsyncRate.IsSet() {
 		due, soon, again := f.starts.available(now, spec.AsyncRate.PerSecond)
 		a.limit(due, HoldRate)
-		a.limit(due-waiting, HoldSlots) // the waiting calls may all get their slots at once
+		a.limit(due-waiting, slotsHold) // the waiting calls may all get their slots at once
 		a.mostFetched, a.again = min(a.mostFetched, soon-waiting), again
 	}
 	return a

@@ -47,10 +47,28 @@ func (a *Response) slotHeld() time.Duration {
 	return held
 }
 
-// countHarm adds to the record what its last attempt has done to the replica.
-func (r *record) countHarm(a *Response, now time.Time) {
+// sharesOOMKills reports whether the crash a, which r does not have yet, is probably one of the OOM kills that each new pod
+// has once under a batch, before it gets a fleet.OOMLimit. These kills hit the same good records again, because retries go first.
+//
+// Kubernetes names the cause of a crash only seconds later, so the evidence is a kill since the call's previous attempt began.
+// A crash in a pod that has been killed before counts as usual: a record that is too large even alone causes those.
+func (r *record) sharesOOMKills(a *Response, fn *function.Function) bool {
+	if fn.Kind == function.KindProcess || fn.Spec.AsyncConcurrency > 0 { // their replicas get no such limit
+		return false
+	}
+	if !a.crashed() || r.Crashes == 0 || a.PodWasOOMKilled {
+		return false
+	}
+	previousStart := r.Ended.Add(-time.Duration(r.Seconds * float64(time.Second)))
+	return !fn.OOMKill.At.Before(previousStart.Truncate(time.Second)) // the time of a kill has whole seconds
+}
+
+// countHarm adds to the record what its last attempt has done to the replica. All kills of sharesOOMKills count as one crash.
+func (r *record) countHarm(a *Response, sharedKill bool, now time.Time) {
 	r.HeldIn, r.HeldUntil = "", time.Time{}
 	switch {
+	case sharedKill:
+		r.Reason += reasonCrashed
 	case a.crashed():
 		r.Crashes++
 		r.Reason += reasonCrashed

@@ -115,14 +115,15 @@ func (j *job) decide(e *fleet.Entry, a Response, cut error, cancelled bool) jobD
 		rec.LastStderr = j.q.stderrOf(e, &a)
 	}
 	rules := &e.Function().Spec.Retry
+	sharedKill := rec.sharesOOMKills(&a, e.Function())
 	r := decide(&rec, a, *rules, decisionInput{now, j.expiry(), j.q.random, int(j.queue.refusedInRow.Load()), "the function"})
-	rec.countHarm(&a, now)
+	rec.countHarm(&a, sharedKill, now)
 	r = j.spareLastAttempt(r, &a, rules, now)
 	if cancelled && r.action == actionRetryLater {
 		j.setRecord(r.rec)
 		return j.cancelledDecision()
 	}
-	if r.action == actionRetryLater && a.Began {
+	if r.action == actionRetryLater && a.Began && !sharedKill {
 		// The last attempt comes before the expiry.
 		if wait := min(waitAfterCrashOrHang(&rec, &a, rules, j.q.random), j.expiry().Sub(now)-lastAttemptMargin); wait > r.delay {
 			r.delay, rec.Next = wait, now.Add(wait)

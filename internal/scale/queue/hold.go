@@ -2,9 +2,11 @@ package queue
 
 import (
 	"fmt"
+	"time"
 
 	"github.com/weir-run/weir/internal/base/contract"
 	"github.com/weir-run/weir/internal/base/function"
+	"github.com/weir-run/weir/internal/scale/fleet"
 )
 
 // Hold says why no further call of a function starts.
@@ -24,11 +26,13 @@ const (
 	HoldTimeouts    Hold = "timeouts"    // more calls at once have timed out
 	HoldMemory      Hold = "memory"      // that of weir itself
 	HoldRate        Hold = "rate"        // weir/async-rate, which another instance may be enforcing
+	HoldOOMKill     Hold = "oom-kill"    // HoldSlots while a pod has a fleet.OOMLimit
 	HoldSlots       Hold = "slots"       // enough calls wait in the gateway, or the slots belong to other instances
 )
 
 // explain returns a text that can follow "held back". HoldNoFunction has a StoreNotice instead.
-func (h Hold) explain(fn *function.Function, memoryRemedy string) string {
+func (h Hold) explain(e *fleet.Entry, memoryRemedy string) string {
+	fn := e.Function()
 	name := contract.SettingName
 	switch h {
 	case HoldNotRunning:
@@ -54,6 +58,8 @@ func (h Hold) explain(fn *function.Function, memoryRemedy string) string {
 		return "because weir's own memory has no room for more calls at once; " + memoryRemedy
 	case HoldRate:
 		return "to " + fn.Spec.AsyncRate.Text + " by " + name("weir/async-rate")
+	case HoldOOMKill:
+		return oomLimits{entry: e, now: time.Now()}.explain()
 	case HoldSlots:
 		return "until a replica has a free slot; " + name("max_inflight") + " and " + name("weir/max") + " decide how many there are"
 	}

@@ -322,12 +322,13 @@ func (j *job) deliver(e *fleet.Entry) jobDecision {
 	return r
 }
 
-// adjustConcurrency reports an attempt to the concurrency.Controller.
+// adjustConcurrency reports an attempt to the concurrency.Controller, and to the OOM limit of its pod.
 func (j *job) adjustConcurrency(e *fleet.Entry, a *Response) (timedOutInCrowd bool) {
 	switch {
 	case j.attempt == nil:
 	case a.Reason == "" && a.Status < http.StatusInternalServerError && a.Status != http.StatusTooManyRequests: // also a 404 is work done
 		j.queue.concurrency.Succeeded(j.attempt)
+		j.q.countForOOMLimit(e, a.Pod)
 	case a.timedOut() && e.Function().Spec.AsyncConcurrency == 0:
 		return j.queue.concurrency.TimedOut(j.attempt)
 	}

@@ -44,6 +44,8 @@ type laneActivity struct {
 	FirstWorks bool `json:"firstWorks,omitempty"`
 	// LateSuccessAt is failureDetector.lateSuccessAt, which is shared for the same reason.
 	LateSuccessAt int64 `json:"lateSuccessAt,omitempty"`
+	// OOMLimits is the result of oomLimits.report.
+	OOMLimits map[string]int `json:"oomLimits,omitempty"`
 }
 
 // activityReport is the notification in which an instance tells the others its activity.
@@ -77,6 +79,9 @@ func (q *Queue) receiveReport(text string) {
 			q.queueOf(lane).pacer.recordPeerSuccess()
 		}
 		q.queueOf(lane).pacer.detector.lateSuccessAt.raise(a.LateSuccessAt)
+		if e := q.queueOf(lane).entry(); e != nil {
+			oomLimits{entry: e, now: r.received}.adopt(a.OOMLimits)
+		}
 	}
 	q.peers.mu.Lock()
 	defer q.peers.mu.Unlock()
@@ -127,6 +132,7 @@ func (q *Queue) shareActivity(backlogs map[Lane]Backlog, jobsBefore map[Lane]int
 				a.Stalled, a.StalledSeconds = a.Running, math.Floor(age.Seconds())
 			}
 			f.pacer.fillActivity(time.Now(), &e.Function().Spec.Retry, &a)
+			a.OOMLimits = oomLimits{entry: e, now: time.Now()}.report()
 			own[lane] = a
 		}
 	}

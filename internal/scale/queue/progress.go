@@ -46,7 +46,7 @@ func (f *functionQueue) setStatus(retries RetryStats, p Progress) {
 		p.Hold = f.allowance(time.Now()).hold
 	}
 	if e := f.entry(); p.Hold != NoHold && e != nil {
-		p.HeldBack = p.Hold.explain(e.Function(), f.q.cfg.Memory.Remedy())
+		p.HeldBack = p.Hold.explain(e, f.q.cfg.Memory.Remedy())
 		if p.Hold == HoldRate {
 			p.applyRate(e.Function().Spec.AsyncRate, retries)
 		}

@@ -80,6 +80,8 @@ type Demand struct {
 	// HeldBacklog and CallsPerPod are Held and PerPod of the fleet.Backlog. Calls is the present number of async calls in the pods.
 	HeldBacklog, Calls float64
 	CallsPerPod        int
+	// CallsAfterOOMKill is AfterOOMKill of the fleet.Backlog.
+	CallsAfterOOMKill int
 	// Rate is started requests per second, without rejected ones.
 	Rate float64
 	// ObservedRunning and ObservedRate are what observers add to Running and Rate. They are estimates
@@ -153,6 +155,16 @@ func (d *Demand) occupiedPods(spec *function.Spec) float64 {
 	if !d.LoadKnown {
 		return 0
 	}
+	pods := d.podsWithUsualLimits(spec)
+	if d.CallsAfterOOMKill > 0 {
+		calls := sanitizeLoad(d.Calls) + d.backlogLoad(spec, d.Service)
+		pods = max(pods, calls/float64(d.CallsAfterOOMKill))
+	}
+	return pods
+}
+
+// podsWithUsualLimits is occupiedPods as long as no pod gets fewer calls after an OOM kill.
+func (d *Demand) podsWithUsualLimits(spec *function.Spec) float64 {
 	waiting, slots := d.totalWaitingLoad(spec, d.Service), cmp.Or(d.MaxInflight, spec.Concurrency)
 	if d.SaturatedAt > 0 && (slots <= 0 || d.SaturatedAt < slots) {
 		slots = d.SaturatedAt

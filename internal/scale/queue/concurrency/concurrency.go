@@ -80,7 +80,11 @@ func (c *Controller) inPods(now time.Time, e *fleet.Entry, rank, instances int) 
 				return Unlimited, 0
 			}
 			perPod = c.threads.callsFor(p.Info().Processors)
-			share = fleet.InstanceQuota(perPod, rank, instances, p.Info().UID)
+			most := perPod
+			if l := p.OOMLimit(now); l != nil { // or the other pods would get what this one cannot take
+				most = min(most, l.Calls(now))
+			}
+			share = fleet.InstanceQuota(most, rank, instances, p.Info().UID)
 		}
 		shares += share
 		calls += max(share, int(p.Calls.Load())) // a pod with too many must not leave the others idle

@@ -9,6 +9,7 @@
 //	?report=URL       sends a POST request to URL/begin before the wait, and to URL/end after
 //	                  it; if one of them does not get 200, responds with that status
 //	POST /alloc?mb=N  allocates N MiB, and never frees them
+//	POST /decode      takes "MIB MS" as its body: waits for MS ms, and then uses MIB MiB for 300 ms
 //	POST /crash       exits with 2
 //	POST /sicken      makes / respond with 500 from now on
 //	GET /sse?n=N&ms=M sends N events, with M ms between them
@@ -67,6 +68,7 @@ func main() {
 	mux.HandleFunc("/", echo)
 	mux.HandleFunc("/sse", events)
 	mux.HandleFunc("POST /alloc", alloc)
+	mux.HandleFunc("POST /decode", decode)
 	mux.HandleFunc("POST /crash", func(http.ResponseWriter, *http.Request) { os.Exit(2) })
 	mux.HandleFunc("GET /metrics", func(w http.ResponseWriter, _ *http.Request) { fmt.Fprintln(w, "echo_responses_total", served.Load()) })
 	mux.HandleFunc("POST /sicken", func(http.ResponseWriter, *http.Request) { sick.Store(true) })
