@@ -9,11 +9,14 @@ import (
 )
 
 const (
-	// The first in a line looks for room at growing intervals. That spares each release a notification.
-	minPollInterval, maxPollInterval = time.Millisecond, 50 * time.Millisecond
-	// socketWeight makes an account with long bodies stop earlier, because its running requests will need more of them.
+	// The first waiter of an account looks for room at growing intervals, so that a release need not notify anybody.
+	minPollInterval = time.Millisecond
+	maxPollInterval = 50 * time.Millisecond
+	// socketWeight is how many times the buffers of sockets count when a new request asks for room. Long transfers enlarge
+	// these buffers later, and would be cut if new requests had taken that room.
 	socketWeight = 3
-	// Caches can grow into the free memory. Requests, and the first call of each function, then get 1/overdraftDivisor of the limit.
+	// Caches can fill all free memory, and give it back only under pressure. Requests, and the first call of each function, may
+	// therefore exceed the budget by 1/overdraftDivisor of the limit.
 	overdraftDivisor = 32
 )
 
@@ -44,28 +47,40 @@ func (a *Account) HasWaiters() bool { return a.waiters.Load() > 0 }
 // Room returns how many more bytes the account may hold. It is negative if it holds too many.
 func (a *Account) Room() int64 {
 	used := a.Used()
-	if a.kind == Request {
+	if rules[a.kind].weighsSockets {
 		used = a.heap.Load() + socketWeight*a.sockets.Load()
 	}
 	return a.roomBeside(used)
 }
 
+// roomBeside returns the Room of the account if it holds used bytes. Each added byte is also one free byte less, so the room
+// is the x for which used+x is percentOfFree of free-x.
 func (a *Account) roomBeside(used int64) int64 {
-	b, r := a.budget, &rules[a.kind]
-	m := b.measured.Load()
-	size := m.size
-	if bringsWrites := a.kind == Call || a.kind == Response; bringsWrites && b.cfg.CachesWrites {
-		size -= min(storeWorkingSet, size/2)
-	}
-	free := min(size-b.reserved(m), r.percentOfBudget*(m.size+m.Sockets)/100-b.byKind[a.kind].Load())
-	if a.kind == Request || a.kind == Forwarded {
-		free = max(free, m.Limit/overdraftDivisor-b.byKind[a.kind].Load())
-	}
-	return min((r.percentOfFree*free-100*used)/(r.percentOfFree+100), r.mostBytes-used)
+	r := &rules[a.kind]
+	room := (r.percentOfFree*a.budget.freeFor(a.kind) - 100*used) / (r.percentOfFree + 100)
+	return min(room, r.accountLimit()-used)
 }
 
-// Fits returns how many more reservations of this many bytes there is room for. So that accepted work always goes on, an empty
-// account gets one of any size, unless the budget is overdrawn and others of its kind are under way.
+// freeFor returns how many bytes are free both in the budget and in the pool of a kind.
+func (b *Budget) freeFor(k Kind) int64 {
+	r := &rules[k]
+	m := b.measured.Load()
+	size := m.size
+	if r.leavesStoreRoom && b.cfg.CachesWrites {
+		size -= min(storeWorkingSet, size/2)
+	}
+	pool := r.poolPercent * (m.size + m.Sockets) / 100
+	inPool := b.byKind[k].Load()
+	free := min(size-b.reserved(m), pool-inPool)
+	if r.mayOverdraw {
+		return max(free, m.Limit/overdraftDivisor-inPool)
+	}
+	return free
+}
+
+// Fits returns how many more reservations of this many bytes there is room for. Accepted work must go on even if it is too large
+// for its share, so an empty account gets one reservation of any size. If the overdraft is used up too, only one account of
+// the kind does at a time.
 func (a *Account) Fits(bytes int64) int {
 	if n := a.Room() / max(1, bytes); n > 0 {
 		return int(min(n, 1<<30))
@@ -80,9 +95,10 @@ func (a *Account) Fits(bytes int64) int {
 	return 0
 }
 
-// CountHold reports that work of this many bytes has found no room, unless more memory would not help it.
+// CountHold records for the metric and the Notice that work of this many bytes has found no room. Work that mostBytes has
+// stopped is not counted, because a higher memory limit would not help it.
 func (a *Account) CountHold(bytes int64) {
-	if r := &rules[a.kind]; r.work != "" && a.Used()+bytes <= r.mostBytes {
+	if r := &rules[a.kind]; r.work != "" && a.Used()+bytes <= r.accountLimit() {
 		a.budget.holds[a.kind].Add(1)
 	}
 }
@@ -115,7 +131,8 @@ func (a *Account) add(s Size) {
 // TryAdd adds s if there is room for it.
 func (r *Reservation) TryAdd(s Size) (added bool) { return r.addWithin(s, r.Account.Room()) }
 
-// TryGrow is TryAdd for a request that has begun. It also gets a part of the room that new ones must leave.
+// TryGrow is TryAdd for a request that has begun. Only half of what the account holds counts against it, so it can still grow
+// when new requests are rejected.
 func (r *Reservation) TryGrow(s Size) (added bool) {
 	return r.addWithin(s, r.Account.roomBeside(r.Account.Used()/2))
 }
@@ -150,7 +167,7 @@ func (r *Reservation) pollForRoom(ctx context.Context, bytes int64) error {
 	return nil
 }
 
-// inTurn calls do after those of the account's earlier waiters.
+// inTurn calls do when all earlier waiters of the account have finished.
 func (a *Account) inTurn(ctx context.Context, do func() error) error {
 	a.waiters.Add(1)
 	defer a.waiters.Add(-1)
@@ -168,9 +185,9 @@ func (a *Account) MustWait(bytes int64) bool { return a.HasWaiters() || a.Fits(b
 
 // Release gives all back, and returns how much that was. It may be called again.
 func (r *Reservation) Release() Size {
-	s := Size{r.heap.Swap(0), r.sockets.Swap(0)}
+	s := Size{Heap: r.heap.Swap(0), Sockets: r.sockets.Swap(0)}
 	if s != (Size{}) {
-		r.Account.add(Size{-s.Heap, -s.Sockets})
+		r.Account.add(Size{Heap: -s.Heap, Sockets: -s.Sockets})
 	}
 	return s
 }

@@ -5,8 +5,8 @@ import (
 	"sync/atomic"
 )
 
-// AfterNearlyFull calls f in its own goroutine at the next measurement at which the live memory has grown into the room for
-// garbage. Reservations do not count. Waiting costs no CPU time, and stop ends it as with context.AfterFunc.
+// AfterNearlyFull calls f in its own goroutine when a measurement finds so much live memory that garbage has less than its
+// room. Only memory that is really in use counts, not reservations. stop cancels the call, as with context.AfterFunc.
 func (b *Budget) AfterNearlyFull(f func()) (stop func() bool) {
 	return context.AfterFunc(b.nearlyFull.next.Load().ctx, f)
 }

@@ -9,9 +9,12 @@ import (
 // carries the ends of its requests, which free the memory.
 const minInputRate = 16 << 10
 
-// PauseInput is called after n bytes have arrived without a reservation. If the live memory has grown into the room for
-// garbage, a short pause lets the handlers reject the requests that such data belongs to. If it has nearly filled that room,
-// and admitted requests with up to so many unreserved bytes can be the reason, the pause is longer.
+// PauseInput slows an HTTP/2 connection, whose request bodies arrive whether or not anybody has reserved memory for them. It is
+// called after n bytes were read. unreserved is the most that admitted requests can receive without a reservation.
+//
+// If the live memory takes a quarter of the room for garbage, it pauses briefly, so that the handlers can reject the requests
+// that the data belongs to. If it takes three quarters, and admitted requests may be the cause, it slows the connection to
+// minInputRate.
 func (b *Budget) PauseInput(n int, unreserved *atomic.Int64) {
 	m := b.measured.Load()
 	garbage := garbageRoom(m.forRuntime)
@@ -26,8 +29,9 @@ func (b *Budget) PauseInput(n int, unreserved *atomic.Int64) {
 	}
 }
 
-// leaves reports whether the live memory leaves so many bytes. It asks the runtime, because a fast client can fill them between
-// two measurements. It is also true if other processes have taken most of the memory, because then no pause would help.
+// leaves reports whether so many bytes are free beside the live memory. It asks the runtime, because a fast client can fill them
+// between two measurements. It is also true while weir uses less than half of the limit: then other processes have taken the
+// memory, and no pause would help.
 func (m *measurement) leaves(bytes int64) bool {
 	live, _ := liveMemory()
 	return live < max(m.Limit/2, m.forRuntime-bytes)

@@ -12,7 +12,8 @@ import (
 )
 
 const (
-	// The program's code, the page cache, and what the kernel takes between two measurements need baseMargin and 1/marginDivisor of the memory.
+	// The margin is baseMargin plus 1/marginDivisor of the memory. It is for the program's code, the page cache, and what the
+	// kernel takes between two measurements.
 	baseMargin    = 12 << 20
 	marginDivisor = 32
 	// Garbage gets 1/garbageDivisor of the rest, and at least minGarbage. With less, the collector would run all the time.
@@ -21,27 +22,35 @@ const (
 	// The budget is at least 1/minSizeDivisor of the limit, so that work goes on beside a large store, or functions that fill a shared cgroup.
 	minSizeDivisor = 16
 	// Measurements are busyInterval apart while 1/busyDivisor of the budget is in use, and otherwise idleInterval.
-	busyInterval, idleInterval = 25 * time.Millisecond, time.Second
-	busyDivisor                = 8
-	// maxLiveAge is how long work is held back without a collection, which may find that the memory is free again.
+	busyInterval = 25 * time.Millisecond
+	idleInterval = time.Second
+	busyDivisor  = 8
+	// Only a collection shows that memory is free again, and a weir that holds all work back makes no garbage that would start
+	// one. So while work is held back, Run starts one if the last is older than maxLiveAge.
 	maxLiveAge = 2 * time.Second
 )
 
 // Usage is what the operating system says of this process.
 type Usage = resource.OwnMemory
 
+// A measurement has the steps from the limit to the size of the budget, as in the package comment.
 type measurement struct {
 	Usage
-	// forRuntime is what Go's runtime may take. room is the part of it for reservations, and size the same with a minimum.
-	forRuntime, room, size int64
-	unreserved             int64
+	// forRuntime is what Go's runtime may take.
+	forRuntime int64
+	// unreserved is the live memory beyond the reservations.
+	unreserved int64
+	// room is what garbage and unreserved leave of forRuntime. It may be negative.
+	room int64
+	// size is the budget: room, but at least 1/minSizeDivisor of the limit.
+	size int64
 }
 
 func garbageRoom(forRuntime int64) int64 { return max(minGarbage, forRuntime/garbageDivisor) }
 
 // resize applies a measurement. unreserved is the runtime's live memory beyond the reservations.
 func (b *Budget) resize(u Usage, unreserved int64) *measurement {
-	m := &measurement{u, unlimited, unlimited, unlimited, unreserved}
+	m := &measurement{Usage: u, forRuntime: unlimited, unreserved: unreserved, room: unlimited, size: unlimited}
 	if u.Limit > 0 {
 		available := min(u.Limit, u.Resident+u.Free)
 		m.forRuntime = available - baseMargin - available/marginDivisor
@@ -75,9 +84,10 @@ func (b *Budget) Run(ctx context.Context) error {
 		if m.isNearlyFull(heap.live) {
 			b.nearlyFull.raise()
 		}
-		// If other processes have taken the memory, collecting all the time would not bring it back.
+		// If other processes have taken the memory, forRuntime can be less than the live memory. Collecting all the time would
+		// not help then, so garbage keeps its room while weir uses less than half of the limit.
 		limit := min(usersLimit, max(m.forRuntime, min(heap.live+heap.live/garbageDivisor+minGarbage, u.Limit/2)))
-		// Setting the limit stops the world, so small changes are left out.
+		// The measurements vary a little all the time, and such changes are not worth passing on.
 		if step := limit / 128; limit < runtimeLimit-step || limit-step > runtimeLimit {
 			debug.SetMemoryLimit(limit)
 			runtimeLimit = limit
@@ -93,13 +103,15 @@ func (b *Budget) Run(ctx context.Context) error {
 // heapWatcher compares the live memory with the reservations, right after a collection. The resident size would include the garbage.
 type heapWatcher struct {
 	budget *Budget
-	// collected ends a long wait. It is too late for a flood: it comes with the sweep, and may skip a collection.
+	// collected is signaled some time after a collection, and wakes an idle Run. A busy Run polls instead, because the signal
+	// can be late by a whole collection.
 	collected chan struct{}
 
 	at               time.Time
 	cycle            uint64
 	live, unreserved int64
-	// base is the least live memory so far. Reservations that are not used yet would otherwise hide it.
+	// base is the least live memory so far, which is that of an idle weir. It is the minimum of unreserved: if reservations are
+	// larger than their use, live minus reserved is too low.
 	base int64
 }
 
@@ -132,7 +144,7 @@ func (h *heapWatcher) update() {
 	}
 }
 
-// liveMemory returns what the runtime has needed at the last collection, and the number of that.
+// liveMemory returns the runtime's memory without garbage, as of the last collection, and the number of that collection.
 func liveMemory() (bytes int64, cycle uint64) {
 	samples := []metrics.Sample{
 		{Name: "/gc/cycles/total:gc-cycles"},

@@ -9,20 +9,21 @@ import (
 	"github.com/weir-run/weir/internal/base/wait"
 )
 
-// The embedded server keeps each block that it has written and read in memory for storeCacheTime, unless all its items are
-// removed, and has no setting for that. So while no further block fits, only 1/shortageDivisor of the limit is written in
-// this time. Writes cannot stop altogether, because they are how calls end.
+// The embedded store writes files of storeBlockSize, called blocks. It keeps a block in memory for storeCacheTime after its last
+// use, and has no setting for that, so fast writes fill the memory. While there is no room for another block, writes are therefore
+// slowed to 1/shortageDivisor of the limit in each storeCacheTime. They cannot stop altogether, because calls end by writing.
 const (
 	storeCacheTime  = 10 * time.Second
 	storeBlockSize  = 8 << 20
 	shortageDivisor = 16
 	// storeWorkingSet is what running calls leave free for the blocks that their results will need.
 	storeWorkingSet = 4 * storeBlockSize
-	maxPacedWrite   = 1 << 20
+	// A larger write counts as maxPacedWrite, so that it does not wait for longer than its client.
+	maxPacedWrite = 1 << 20
 
 	// CopiesPerWrite is how often data is copied on its way to or from the store: by the encoding, the client and an embedded server.
 	CopiesPerWrite = 4
-	// A write of up to MaxSmallWrite bytes never waits. That would save little, because its request takes more.
+	// A write of up to MaxSmallWrite bytes never waits, because a waiting request takes more memory than such a write.
 	MaxSmallWrite = 4 << 10
 )
 

@@ -1,0 +1,79 @@
+package memory
+
+// Kind is a use of memory.
+type Kind int
+
+// The kinds.
+const (
+	Request      Kind = iota // a running or waiting request, stream or TCP connection
+	Forwarded                // what a request adds when it stops waiting
+	Buffer                   // a larger buffer, without which a request is only slower
+	CallBuffer               // the same for a call
+	NewCall                  // the body of a call that is not stored yet
+	NewCallCopy              // its copies on the way to the store
+	Call                     // a call that was fetched from the store
+	Response                 // the part of a call's response that has arrived
+	LastResponse             // all the rest of a response that has found no room as a Response
+	ResultCopy               // the copies of a result on the way to the store
+	Callback                 // a callback that was fetched from the store
+	pacedWrite               // has no accounts, and only counts the writes that PacesWrites has delayed
+	kinds
+)
+
+// unlimited is more than any memory, and leaves room for arithmetic.
+const unlimited = 1 << 50
+
+// A rule limits the accounts of one Kind. It has percentages, because floating-point arithmetic in each request lowers the
+// clock of some processors: see bench/README.md.
+type rule struct {
+	// poolPercent is how much of the budget all accounts of the kind may hold together.
+	poolPercent int64
+	// percentOfFree is how much one account may hold, compared with what it leaves free in the pool. With 300, it stops at
+	// three quarters of the pool.
+	percentOfFree int64
+	// mostBytes limits one account however much is free, unless it is 0.
+	mostBytes int64
+	// mayOverdraw gives the kind 1/overdraftDivisor of the limit, even if nothing is free.
+	mayOverdraw bool
+	// weighsSockets makes the buffers of sockets count socketWeight times against new reservations.
+	weighsSockets bool
+	// leavesStoreRoom keeps storeWorkingSet free for an embedded store, to which this work is going to write.
+	leavesStoreRoom bool
+	// work is the label of weir_memory_holds_total. It is empty if a lack of room is not worth reporting.
+	work string
+}
+
+// The comment of each rule begins with the share of the budget that one function gets if it is alone.
+var rules = [kinds]rule{
+	// 92 %. A request that does not fit is lost, so requests get the most. They also go on while caches fill the memory.
+	Request: {poolPercent: 100, percentOfFree: 1200, mayOverdraw: true, weighsSockets: true, work: "request"},
+	// 92 %. It has its own account, so that a function's waiting requests leave room for their own start.
+	Forwarded: {poolPercent: 100, percentOfFree: 1200, mayOverdraw: true},
+	// 25 %. Speed must not take the memory that further requests need.
+	Buffer: {poolPercent: 50, percentOfFree: 100},
+	// 1.5 %. A call keeps its buffer while its response is paused, which is just when memory is short.
+	CallBuffer: {poolPercent: 3, percentOfFree: 100},
+	// 37 %. These bodies only wait for the store, and more of them would not make it faster.
+	NewCall: {poolPercent: 75, percentOfFree: 100, mostBytes: 128 << 20, work: "submission"},
+	// 8 %. A few writes at once keep the store busy.
+	NewCallCopy: {poolPercent: 25, percentOfFree: 50},
+	// 60 %. Calls can wait in the store, so all backlogs together leave a quarter to requests and responses.
+	Call: {poolPercent: 75, percentOfFree: 400, leavesStoreRoom: true, work: "call"},
+	// 75 %. Responses grow in steps, and could all be stuck halfway. So they leave room for LastResponse.
+	Response: {poolPercent: 100, percentOfFree: 300, leavesStoreRoom: true},
+	// 50 %. A response with this reservation needs no further one, so it ends and frees its memory.
+	LastResponse: {poolPercent: 100, percentOfFree: 100, work: "response"},
+	// 8 %, as for NewCallCopy.
+	ResultCopy: {poolPercent: 25, percentOfFree: 50},
+	// 50 %. All callbacks share one account, and a slow receiver must not make them fill a large memory.
+	Callback:   {poolPercent: 100, percentOfFree: 100, mostBytes: 128 << 20, work: "callback"},
+	pacedWrite: {work: "write"},
+}
+
+// accountLimit returns mostBytes, or unlimited.
+func (r *rule) accountLimit() int64 {
+	if r.mostBytes == 0 {
+		return unlimited
+	}
+	return r.mostBytes
+}
