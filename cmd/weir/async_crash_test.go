@@ -143,6 +143,9 @@ func (c *crashTest) sendCall(to *program, kind callKind, query string) *sentCall
 	if kind == withCallback {
 		headers = []string{"X-Callback-Url: " + c.receiver.URL + "/callback"}
 	}
+	if call.n%2 == 0 { // the embedded store takes these with PutOnce
+		headers = append(headers, queue.HeaderDataset+": 1", fmt.Sprintf("Idempotency-Key: record-%d", call.n))
+	}
 	id, r, err := to.submit(http.MethodPost, call.path(), call.body(), headers...)
 	c.mu.Lock()
 	defer c.mu.Unlock()

@@ -119,8 +119,14 @@ func (s *crashingStore) Put(ctx context.Context, lane queue.Lane, data []byte, k
 	return s.Store.Put(ctx, lane, data, key)
 }
 
-func (s *crashingStore) Fetch(ctx context.Context, lane queue.Lane, n int, wait time.Duration) ([]queue.Delivery, error) {
-	all, err := s.Store.Fetch(ctx, lane, n, wait)
+func (s *crashingStore) PutOnce(ctx context.Context, lane queue.Lane, call []byte, nonce queue.Nonce, ahead queue.Ahead) (uint64, bool, error) {
+	s.reach("before put")
+	defer s.reach("after put")
+	return s.Store.PutOnce(ctx, lane, call, nonce, ahead)
+}
+
+func (s *crashingStore) FetchWithin(ctx context.Context, lane queue.Lane, n, maxBytes int, wait time.Duration) ([]queue.Delivery, error) {
+	all, err := s.Store.FetchWithin(ctx, lane, n, maxBytes, wait)
 	for i := range all {
 		all[i] = &crashingDelivery{all[i], s}
 		s.reach("after " + stepOf("fetch", lane))

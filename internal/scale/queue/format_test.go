@@ -44,7 +44,7 @@ func TestNewerDataIsLeftUnchanged(t *testing.T) {
 				seq, _, _ := store.Put(ctx, queue.LaneOf(fn), data, "")
 				id := queue.ID{Seq: seq}
 				if c.record != "" {
-					_, _ = store.Fetch(ctx, queue.LaneOf(fn), 1, 0)
+					_, _ = store.FetchWithin(ctx, queue.LaneOf(fn), 1, 1<<20, 0)
 					_ = store.Save(ctx, id, []byte(c.record), 0)
 				}
 				weir, log := env.startLogging()

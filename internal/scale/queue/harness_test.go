@@ -443,6 +443,13 @@ func (s *killableStore) Put(ctx context.Context, lane queue.Lane, data []byte, k
 	return s.Store.Put(ctx, lane, data, key)
 }
 
+func (s *killableStore) PutOnce(ctx context.Context, lane queue.Lane, call []byte, nonce queue.Nonce, ahead queue.Ahead) (uint64, bool, error) {
+	if err := s.checkAlive(); err != nil {
+		return 0, false, err
+	}
+	return s.Store.PutOnce(ctx, lane, call, nonce, ahead)
+}
+
 func (s *killableStore) Notify(message []byte) error {
 	if err := s.checkAlive(); err != nil {
 		return err
@@ -457,11 +464,11 @@ func (s *killableStore) Remove(ctx context.Context, seq uint64) error {
 	return s.Store.Remove(ctx, seq)
 }
 
-func (s *killableStore) Fetch(ctx context.Context, lane queue.Lane, n int, wait time.Duration) ([]queue.Delivery, error) {
+func (s *killableStore) FetchWithin(ctx context.Context, lane queue.Lane, n, maxBytes int, wait time.Duration) ([]queue.Delivery, error) {
 	if err := s.checkAlive(); err != nil {
 		return nil, err
 	}
-	got, err := s.Store.Fetch(ctx, lane, n, wait)
+	got, err := s.Store.FetchWithin(ctx, lane, n, maxBytes, wait)
 	for i := range got {
 		got[i] = &killableDelivery{got[i], s}
 	}

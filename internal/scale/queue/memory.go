@@ -72,12 +72,6 @@ func (l *laneMemory) countHold() { l.jobs.CountHold(l.perJob()) }
 
 func (l *laneMemory) endBatch() { l.responseBytes.Store(0) }
 
-// SizedFetcher is a Store that can limit the size of a fetch.
-type SizedFetcher interface {
-	// FetchWithin is like Fetch, but the items have at most maxBytes together, unless there is only one.
-	FetchWithin(ctx context.Context, lane Lane, n, maxBytes int, wait time.Duration) ([]Delivery, error)
-}
-
 // reserveFetch returns the memory for fetching n items, and the function that fetches them.
 func (f *functionQueue) reserveFetch(n int) (*memory.Reservation, func(context.Context, time.Duration) ([]Delivery, error)) {
 	l := f.memory
@@ -88,10 +82,7 @@ func (f *functionQueue) reserveFetch(n int) (*memory.Reservation, func(context.C
 	r := &memory.Reservation{Account: l.jobs}
 	r.Add(memory.Size{Heap: bytes})
 	return r, func(ctx context.Context, wait time.Duration) ([]Delivery, error) {
-		if store, ok := f.q.cfg.Store.(SizedFetcher); ok {
-			return store.FetchWithin(ctx, f.lane, n, int(bytes), wait)
-		}
-		return f.q.cfg.Store.Fetch(ctx, f.lane, n, wait)
+		return f.q.cfg.Store.FetchWithin(ctx, f.lane, n, int(bytes), wait)
 	}
 }
 

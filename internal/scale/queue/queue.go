@@ -56,6 +56,11 @@ type Store interface {
 	// numbers rise and are unique in the store. A second Put with the same lane and key within the
 	// store's window stores nothing, and returns the number of the first one and true.
 	Put(ctx context.Context, lane Lane, data []byte, key string) (seq uint64, duplicate bool, err error)
+	// CanPutOnce reports whether PutOnce may be called.
+	CanPutOnce() bool
+	// PutOnce is like Put for an encoded call with a key. It is a duplicate if a call with its nonce has a record, or was
+	// stored within the store's window and is still queued. The key thus needs no record of its own, which saves memory.
+	PutOnce(ctx context.Context, lane Lane, call []byte, nonce Nonce, ahead Ahead) (seq uint64, duplicate bool, err error)
 	// Get returns the item with a sequence number, unless it was acknowledged or removed.
 	Get(ctx context.Context, seq uint64) (Item, error)
 	// Remove removes an item. If it was delivered already, it is not delivered again.
@@ -66,10 +71,10 @@ type Store interface {
 	// OldestItem returns the oldest item of a lane, or of all lanes if lane is empty, with a sequence number
 	// above after. It may have been delivered.
 	OldestItem(ctx context.Context, lane Lane, after uint64) (Item, error)
-	// Fetch delivers up to n items of a lane, oldest first. It waits at most wait for the first
-	// one. Fewer items, or none, are not an error. Each item is delivered to one instance. An item
-	// whose lease ends without Ack, Retry or Extend is delivered again.
-	Fetch(ctx context.Context, lane Lane, n int, wait time.Duration) ([]Delivery, error)
+	// FetchWithin delivers up to n items of a lane, oldest first. They have at most maxBytes together, unless there is
+	// only one. It waits at most wait for the first one. Fewer items, or none, are not an error. Each item is delivered to
+	// one instance. An item whose lease ends without Ack, Retry or Extend is delivered again.
+	FetchWithin(ctx context.Context, lane Lane, n, maxBytes int, wait time.Duration) ([]Delivery, error)
 	// AckAll is like Ack for each of one or more deliveries, but cheaper. It need not repeat a failed request. After
 	// an error, some of the items may be removed.
 	AckAll(ctx context.Context, deliveries []Delivery) error
@@ -162,6 +167,9 @@ type Item struct {
 	// Format is that of the weir that has stored the item, or 0 if it is not known.
 	Format int
 }
+
+// Ahead is an upper bound on the items and bytes that precede a new call in its lane.
+type Ahead struct{ Items, Bytes int64 }
 
 // Delivery is an item that this instance is to process.
 type Delivery interface {

@@ -41,7 +41,7 @@ func (q *Queue) submit(ctx context.Context, m *Message, key string, s share) (id
 	if err != nil {
 		return ID{}, false, err
 	}
-	if q.oncePutterFor(m) != nil {
+	if q.putsOnce(m) {
 		return q.put(ctx, m, "", s)
 	}
 	// The key has its own record, because that of the call may already have the outcome.
@@ -89,32 +89,15 @@ func (q *Queue) put(ctx context.Context, m *Message, key string, s share) (id ID
 	return ID{m.Nonce, seq}, duplicate, nil
 }
 
-// OncePutter is a Store that detects a duplicate from the queued call or its record. It needs no separate record for the
-// Idempotency-Key, which saves memory for large datasets.
-type OncePutter interface {
-	// CanPutOnce reports whether PutOnce may be called.
-	CanPutOnce() bool
-	// PutOnce is like Put for an encoded call with a key. It is a duplicate if a call with its nonce has a record, or
-	// was stored within the store's window and is still queued.
-	PutOnce(ctx context.Context, lane Lane, call []byte, nonce Nonce, ahead Ahead) (seq uint64, duplicate bool, err error)
-}
-
-// Ahead is an upper bound on the items and bytes that precede a new call in its lane.
-type Ahead struct{ Items, Bytes int64 }
-
-// oncePutterFor returns the store if m is to be stored with PutOnce, and otherwise nil. PutOnce remembers a key for as
-// long as the result, which can exceed Config.Window. It is therefore used only for datasets, which never reuse a key.
-func (q *Queue) oncePutterFor(m *Message) OncePutter {
-	store, ok := q.cfg.Store.(OncePutter)
-	if ok && m.Keyed && m.isOfDataset() && q.cfg.ResultTTL >= q.cfg.Window && store.CanPutOnce() {
-		return store
-	}
-	return nil
+// putsOnce reports whether m is to be stored with PutOnce. That remembers a key for as long as the result, which can exceed
+// Config.Window. It is therefore used only for datasets, which never reuse a key.
+func (q *Queue) putsOnce(m *Message) bool {
+	return m.Keyed && m.isOfDataset() && q.cfg.ResultTTL >= q.cfg.Window && q.cfg.Store.CanPutOnce()
 }
 
 func (q *Queue) putItem(ctx context.Context, m *Message, data []byte, key string) (seq uint64, duplicate bool, err error) {
-	if store := q.oncePutterFor(m); store != nil {
-		return store.PutOnce(ctx, m.lane(), data, m.Nonce, q.room.ahead(m.lane()))
+	if q.putsOnce(m) {
+		return q.cfg.Store.PutOnce(ctx, m.lane(), data, m.Nonce, q.room.ahead(m.lane()))
 	}
 	return q.cfg.Store.Put(ctx, m.lane(), data, key)
 }

@@ -34,14 +34,7 @@ const (
 	clockTolerance = time.Second
 )
 
-// Fetch implements queue.Store.
-func (s *Store) Fetch(ctx context.Context, lane queue.Lane, n int, timeout time.Duration) ([]queue.Delivery, error) {
-	return s.FetchWithin(ctx, lane, n, maxPullBytes, timeout)
-}
-
-var _ queue.SizedFetcher = (*Store)(nil)
-
-// FetchWithin implements queue.SizedFetcher.
+// FetchWithin implements queue.Store.
 func (s *Store) FetchWithin(ctx context.Context, lane queue.Lane, n, maxBytes int, timeout time.Duration) ([]queue.Delivery, error) {
 	if err := checkLane(lane); err != nil {
 		return nil, err
@@ -400,7 +393,7 @@ func (d *delivery) Extend() error {
 	return wrapError(fmt.Sprintf("extend item %d", d.item.Seq), d.msg.InProgress())
 }
 
-// release returns an item that the caller of Fetch did not get.
+// release returns an item that the caller of FetchWithin did not get.
 func (d *delivery) release() {
 	d.leases.remove(d.item.Seq)
 	d.msg.Nak()

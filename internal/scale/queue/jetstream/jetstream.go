@@ -9,7 +9,7 @@
 //   - NAME-dead-letters rejects new ones when it is full.
 //   - NAME-meta has the secret, and the lock of format1.go.
 //
-// A lane has a durable pull consumer, which the first Fetch creates, and which is deleted after idleTimeout.
+// A lane has a durable pull consumer, which the first fetch creates, and which is deleted after idleTimeout.
 //
 // blocks.go and blockcache.go work around defects of nats-server 2.14, and read its private file format. Check
 // them with each update of the server; a test fails if the format differs.
@@ -182,7 +182,7 @@ type Store struct {
 	oldQueue atomic.Bool
 	// maxWindow is the server's limit of the duplicate window, if Config.Window is above it.
 	maxWindow atomic.Int64
-	// slowUntil is the time, in Unix seconds, until which Fetch asks for at most slowLinkPullBytes.
+	// slowUntil is the time, in Unix seconds, until which FetchWithin asks for at most slowLinkPullBytes.
 	slowUntil atomic.Int64
 	// secret is kept in case the server loses it.
 	secret atomic.Pointer[[32]byte]

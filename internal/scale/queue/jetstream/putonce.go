@@ -24,8 +24,6 @@ const (
 	maxParallelPuts = 256
 )
 
-var _ queue.OncePutter = (*Store)(nil)
-
 // nonceIndex finds the queued calls of PutOnce. The server would keep a message ID for all of Config.Window, also after its
 // call has ended, and a million of them take a quarter of the chart's memory.
 type nonceIndex struct {
@@ -66,10 +64,10 @@ type storedCall struct {
 	expires int64 // in Unix nanoseconds
 }
 
-// CanPutOnce implements queue.OncePutter. On external servers, this instance does not see what others store.
+// CanPutOnce implements queue.Store. On external servers, this instance does not see what others store.
 func (s *Store) CanPutOnce() bool { return s.server != nil }
 
-// PutOnce implements queue.OncePutter.
+// PutOnce implements queue.Store.
 func (s *Store) PutOnce(ctx context.Context, lane queue.Lane, call []byte, nonce queue.Nonce, ahead queue.Ahead) (seq uint64, duplicate bool, err error) {
 	ctx, cancel := withTimeout(ctx)
 	defer cancel()

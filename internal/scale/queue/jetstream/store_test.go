@@ -69,6 +69,11 @@ func put(t testing.TB, s *Store, lane queue.Lane, data string) uint64 {
 	return seq
 }
 
+// Fetch is FetchWithin for tests in which the size does not matter.
+func (s *Store) Fetch(ctx context.Context, lane queue.Lane, n int, wait time.Duration) ([]queue.Delivery, error) {
+	return s.FetchWithin(ctx, lane, n, maxPullBytes, wait)
+}
+
 func fetch(t testing.TB, s *Store, lane queue.Lane, n int) []queue.Delivery {
 	t.Helper()
 	all, err := s.Fetch(t.Context(), lane, n, 5*time.Second)

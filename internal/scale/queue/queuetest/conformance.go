@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"strings"
 	"sync"
 	"testing"
 	"time"
@@ -27,9 +28,11 @@ func TestStore(t *testing.T, open func(t *testing.T, lease time.Duration) queue.
 		{"Order", deliveryOrder, long},
 		{"DuplicateKeys", duplicateKeys, long},
 		{"ConcurrentKeys", concurrentKeys, long},
+		{"PutOnce", putOnce, long},
 		{"Remove", remove, long},
 		{"RemoveOldest", removeOldest, long},
 		{"FetchWaits", fetchWaits, long},
+		{"FetchWithin", fetchWithin, long},
 		{"ConcurrentFetch", concurrentFetch, long},
 		{"Ack", ack, short},
 		{"AckAll", ackAll, short},
@@ -101,6 +104,11 @@ func (c *storeTest) put(lane queue.Lane, data string) uint64 {
 	return seq
 }
 
+// Fetch is FetchWithin for the parts in which the size does not matter.
+func (c *storeTest) Fetch(ctx context.Context, lane queue.Lane, n int, wait time.Duration) ([]queue.Delivery, error) {
+	return c.FetchWithin(ctx, lane, n, 16<<20, wait)
+}
+
 // fetch repeats Fetch until it has n items.
 func (c *storeTest) fetch(lane queue.Lane, n int) (got []queue.Delivery) {
 	c.Helper()
@@ -168,6 +176,40 @@ func deliveryOrder(c *storeTest) {
 			if it := d.Item(); string(it.Data) != fmt.Sprint(2*j+i) || it.Lane != lane || d.DeliveryCount() != 1 {
 				c.Errorf("item %d of lane %s: got %q, delivered %d times, want it once", j, lane, it.Data, d.DeliveryCount())
 			}
+		}
+	}
+}
+
+func putOnce(c *storeTest) {
+	if !c.CanPutOnce() {
+		return
+	}
+	ref, _ := queue.RefOf(laneA)
+	m := &queue.Message{Function: ref, Method: "POST", Path: "/", Accepted: time.Now(), Nonce: queue.Nonce{1}, Keyed: true}
+	first, duplicate, err := c.PutOnce(c.ctx, laneA, m.Encode(), m.Nonce, queue.Ahead{})
+	if err != nil || duplicate {
+		c.Fatalf("PutOnce: %v, %v", duplicate, err)
+	}
+	wantDuplicate := func(when string) {
+		seq, duplicate, err := c.PutOnce(c.ctx, laneA, m.Encode(), m.Nonce, queue.Ahead{})
+		if err != nil || !duplicate || seq != first {
+			c.Errorf("%s: got number %d, duplicate %v, %v, want %d, true", when, seq, duplicate, err, first)
+		}
+	}
+	wantDuplicate("while the call is queued")
+	c.noError("Save", c.Save(c.ctx, queue.ID{Nonce: m.Nonce, Seq: first}, []byte("result"), time.Hour))
+	c.noError("Ack", c.fetch(laneA, 1)[0].Ack(c.ctx))
+	wantDuplicate("after it has ended")
+}
+
+func fetchWithin(c *storeTest) {
+	for range 4 {
+		c.put(laneA, strings.Repeat("x", 10_000))
+	}
+	for _, step := range []struct{ maxBytes, most int }{{maxBytes: 100, most: 1}, {maxBytes: 25_000, most: 2}} {
+		got, err := c.FetchWithin(c.ctx, laneA, 10, step.maxBytes, maxWait)
+		if err != nil || len(got) == 0 || len(got) > step.most {
+			c.Errorf("within %d bytes: got %d items, %v, want 1 to %d", step.maxBytes, len(got), err, step.most)
 		}
 	}
 }

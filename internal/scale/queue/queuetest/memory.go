@@ -25,6 +25,8 @@ type Config struct {
 	MaxBytes, LetterBytes int64
 	// SharedFormat is that of queue.Store. Format is that of its items. The default of both is queue.FormatVersion.
 	SharedFormat, Format int
+	// CanPutOnce is that of queue.Store. It is true for the embedded store, and false for external servers.
+	CanPutOnce bool
 	// FailBefore is called before a method of the store does anything. If it returns an error, the method
 	// returns that error and does nothing.
 	FailBefore func(method string, lane queue.Lane) error
@@ -212,9 +214,9 @@ func (m *Memory) remove(seq uint64) bool {
 	return true
 }
 
-// deliver delivers up to n items. due is when a delivered one can be delivered again, or zero. The caller
+// deliver delivers up to n items within maxBytes. due is when a delivered one can be delivered again, or zero. The caller
 // holds mu.
-func (m *Memory) deliver(name queue.Lane, n int) (taken []queue.Delivery, due time.Time) {
+func (m *Memory) deliver(name queue.Lane, n, maxBytes int) (taken []queue.Delivery, due time.Time) {
 	now := m.now()
 	l := m.lane(name)
 	for len(l.delivered) > 0 && !l.delivered[0].until.After(now) {
@@ -224,15 +226,20 @@ func (m *Memory) deliver(name queue.Lane, n int) (taken []queue.Delivery, due ti
 	if len(l.delivered) > 0 {
 		due = l.delivered[0].until
 	}
+	fits := func(it *item) bool { return len(taken) == 0 || len(it.Data) <= maxBytes }
 	give := func(it *item) {
+		maxBytes -= len(it.Data)
 		it.times++
 		l.redeliverAt(it, now.Add(m.cfg.Lease))
 		taken = append(taken, &delivery{m, it.Item, it.times})
 	}
 	for len(taken) < n && len(l.due) > 0 {
+		if !fits(l.due[0]) {
+			return taken, due
+		}
 		give(l.due[0])
 	}
-	for len(taken) < n && len(l.queued) > 0 {
+	for len(taken) < n && len(l.queued) > 0 && fits(l.queued[0]) {
 		it := l.queued[0]
 		l.queued[0] = nil
 		l.queued = l.queued[1:]

@@ -11,6 +11,6 @@ import (
 //test:slow
 func TestMemory(t *testing.T) {
 	queuetest.TestStore(t, func(t *testing.T, lease time.Duration) queue.Store {
-		return queuetest.NewMemory(queuetest.Config{Lease: lease, Window: time.Hour}).Store()
+		return queuetest.NewMemory(queuetest.Config{Lease: lease, Window: time.Hour, CanPutOnce: true}).Store()
 	})
 }

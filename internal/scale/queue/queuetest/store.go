@@ -32,6 +32,26 @@ func (s *Store) Put(ctx context.Context, lane queue.Lane, data []byte, key strin
 	return seq, duplicate, nil
 }
 
+// CanPutOnce implements queue.Store.
+func (s *Store) CanPutOnce() bool { return s.m.cfg.CanPutOnce }
+
+// PutOnce implements queue.Store. Injected failures see it as Put.
+func (s *Store) PutOnce(ctx context.Context, lane queue.Lane, call []byte, nonce queue.Nonce, _ queue.Ahead) (seq uint64, duplicate bool, err error) {
+	err = s.m.call(ctx, "Put", lane, func() (err error) {
+		if r, err := s.m.record(nonce); err == nil {
+			seq = r.id.Seq
+			duplicate = true
+			return nil
+		}
+		seq, duplicate, err = s.m.put(lane, call, nonce.String())
+		return err
+	})
+	if err != nil {
+		return 0, false, err
+	}
+	return seq, duplicate, nil
+}
+
 // Get implements queue.Store.
 func (s *Store) Get(ctx context.Context, seq uint64) (found queue.Item, err error) {
 	err = s.m.call(ctx, "Get", "", func() error {
@@ -86,14 +106,14 @@ func (s *Store) OldestItem(ctx context.Context, name queue.Lane, after uint64) (
 	return found, err
 }
 
-// Fetch implements queue.Store. It returns no error if ctx ends while it waits.
-func (s *Store) Fetch(ctx context.Context, name queue.Lane, n int, wait time.Duration) (taken []queue.Delivery, err error) {
+// FetchWithin implements queue.Store. It returns no error if ctx ends while it waits. Injected failures see it as Fetch.
+func (s *Store) FetchWithin(ctx context.Context, name queue.Lane, n, maxBytes int, wait time.Duration) (taken []queue.Delivery, err error) {
 	deadline := s.m.now().Add(wait)
 	for {
 		var due time.Time
 		var changed <-chan struct{}
 		if err := s.m.call(ctx, "Fetch", name, func() error {
-			taken, due = s.m.deliver(name, n)
+			taken, due = s.m.deliver(name, n, maxBytes)
 			changed = s.m.lane(name).wait()
 			return nil
 		}); err != nil {
