@@ -174,7 +174,6 @@ func (inv *invocation) reserveForwarding() (fits bool) {
 		s.Heap += bodyOverhead
 	}
 	if !m.forwarded.TryAdd(s) {
-		m.own.Account.CountHold(s.Heap)
 		return false
 	}
 	n := inv.r.ContentLength

@@ -16,7 +16,7 @@ func TestNewCallsWaitForMemory(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const large = 100 << 20
 		b := memory.New(memory.Config{})
-		accounts := &dispatch.MemoryAccounts{Submissions: b.NewAccount(memory.Request), NewCalls: b.NewAccount(memory.NewCall), NewCallCopies: b.NewAccount(memory.NewCallCopy)}
+		accounts := &dispatch.MemoryAccounts{Submissions: b.NewAccount(memory.Request), NewCalls: b.NewAccount(memory.NewCall), NewCallCopies: b.NewAccount(memory.Write)}
 		reserve := func(behind string, size int64, wait time.Duration) (*SubmitMemory, error) {
 			m, began := new(SubmitMemory), time.Now()
 			t.Cleanup(m.Release)

@@ -98,8 +98,8 @@ func (a *Account) Fits(bytes int64) int {
 // CountHold records for the metric and the Notice that work of this many bytes has found no room. Work that mostBytes has
 // stopped is not counted, because a higher memory limit would not help it.
 func (a *Account) CountHold(bytes int64) {
-	if r := &rules[a.kind]; r.work != "" && a.Used()+bytes <= r.accountLimit() {
-		a.budget.holds[a.kind].Add(1)
+	if r := &rules[a.kind]; r.work != unreported && a.Used()+bytes <= r.accountLimit() {
+		a.budget.holds[r.work].Add(1)
 	}
 }
 

@@ -30,7 +30,7 @@ type Budget struct {
 	writes     *rate.Limiter
 	nearlyFull alarm
 
-	holds  [kinds]atomic.Int64
+	holds  [works]atomic.Int64
 	heldAt atomic.Pointer[time.Time] // when Run last found new holds
 }
 

@@ -22,7 +22,7 @@ func (b *Budget) PauseInput(n int, unreserved *atomic.Int64) {
 	if isBusy := isSuspect() || b.Spare() < m.forRuntime/2; !isBusy || m.leaves(garbage*3/4) {
 		return
 	}
-	b.holds[Request].Add(1)
+	b.holds[workRequest].Add(1)
 	time.Sleep(minPollInterval)
 	for left := time.Duration(n) * time.Second / minInputRate; left > 0 && isSuspect() && !m.leaves(garbage/4); left -= maxPollInterval {
 		time.Sleep(maxPollInterval)

@@ -65,7 +65,7 @@ func TestWorkGoesOnBesideAFullStore(t *testing.T) {
 		if n, _ := fill(b, Call, Size{Heap: 32 << 10}); n < 100 {
 			t.Errorf("only %d calls fit", n)
 		}
-		r := Reservation{Account: b.NewAccount(ResultCopy)}
+		r := Reservation{Account: b.NewAccount(Write)}
 		for range 21 {
 			r.WaitToWrite(t.Context(), mib)
 			r.Release()

@@ -13,6 +13,24 @@ const (
 	logInterval = time.Minute
 )
 
+// work is what has been held back. Users see it as a label of weir_memory_holds_total.
+type work int
+
+const (
+	unreported work = iota // the work goes on, only more slowly, or other work reports the shortage
+	workRequest
+	workSubmission
+	workCall
+	workResponse
+	workCallback
+	workWrite
+	works
+)
+
+var workLabels = map[work]string{
+	workRequest: "request", workSubmission: "submission", workCall: "call", workResponse: "response", workCallback: "callback", workWrite: "write",
+}
+
 // Notice says that work has just been held back, and what to do. It is empty otherwise.
 func (b *Budget) Notice() string {
 	if at := b.heldAt.Load(); at == nil || time.Since(*at) > noticeTime {
@@ -57,12 +75,10 @@ func (b *Budget) Metrics() []prometheus.Collector {
 		gauge("weir_memory_budget_bytes", "Memory that weir has for requests and calls, or 0 if its limit is unknown.", func(m *measurement) int64 { return min(m.size, m.Limit) }),
 		gauge("weir_memory_reserved_bytes", "The part of the memory budget that requests and calls hold.", b.reserved),
 	}
-	for k, r := range rules {
-		if r.work != "" {
-			all = append(all, prometheus.NewCounterFunc(prometheus.CounterOpts{
-				Name: "weir_memory_holds_total", Help: "Times that work has found no room in weir's own memory.", ConstLabels: prometheus.Labels{"work": r.work},
-			}, func() float64 { return float64(b.holds[k].Load()) }))
-		}
+	for w, label := range workLabels {
+		all = append(all, prometheus.NewCounterFunc(prometheus.CounterOpts{
+			Name: "weir_memory_holds_total", Help: "Times that work has found no room in weir's own memory.", ConstLabels: prometheus.Labels{"work": label},
+		}, func() float64 { return float64(b.holds[w].Load()) }))
 	}
 	return all
 }

@@ -6,17 +6,14 @@ type Kind int
 // The kinds.
 const (
 	Request      Kind = iota // a running or waiting request, stream or TCP connection
-	Forwarded                // what a request adds when it stops waiting
 	Buffer                   // a larger buffer, without which a request is only slower
 	CallBuffer               // the same for a call
 	NewCall                  // the body of a call that is not stored yet
-	NewCallCopy              // its copies on the way to the store
 	Call                     // a call that was fetched from the store
 	Response                 // the part of a call's response that has arrived
 	LastResponse             // all the rest of a response that has found no room as a Response
-	ResultCopy               // the copies of a result on the way to the store
+	Write                    // the copies of a call or result on the way to the store
 	Callback                 // a callback that was fetched from the store
-	pacedWrite               // has no accounts, and only counts the writes that PacesWrites has delayed
 	kinds
 )
 
@@ -39,35 +36,30 @@ type rule struct {
 	weighsSockets bool
 	// leavesStoreRoom keeps storeWorkingSet free for an embedded store, to which this work is going to write.
 	leavesStoreRoom bool
-	// work is the label of weir_memory_holds_total. It is empty if a lack of room is not worth reporting.
-	work string
+	// work says what a lack of room is reported as.
+	work work
 }
 
 // The comment of each rule begins with the share of the budget that one function gets if it is alone.
 var rules = [kinds]rule{
 	// 92 %. A request that does not fit is lost, so requests get the most. They also go on while caches fill the memory.
-	Request: {poolPercent: 100, percentOfFree: 1200, mayOverdraw: true, weighsSockets: true, work: "request"},
-	// 92 %. It has its own account, so that a function's waiting requests leave room for their own start.
-	Forwarded: {poolPercent: 100, percentOfFree: 1200, mayOverdraw: true},
+	Request: {poolPercent: 100, percentOfFree: 1200, mayOverdraw: true, weighsSockets: true, work: workRequest},
 	// 25 %. Speed must not take the memory that further requests need.
 	Buffer: {poolPercent: 50, percentOfFree: 100},
 	// 1.5 %. A call keeps its buffer while its response is paused, which is just when memory is short.
 	CallBuffer: {poolPercent: 3, percentOfFree: 100},
 	// 37 %. These bodies only wait for the store, and more of them would not make it faster.
-	NewCall: {poolPercent: 75, percentOfFree: 100, mostBytes: 128 << 20, work: "submission"},
-	// 8 %. A few writes at once keep the store busy.
-	NewCallCopy: {poolPercent: 25, percentOfFree: 50},
+	NewCall: {poolPercent: 75, percentOfFree: 100, mostBytes: 128 << 20, work: workSubmission},
 	// 60 %. Calls can wait in the store, so all backlogs together leave a quarter to requests and responses.
-	Call: {poolPercent: 75, percentOfFree: 400, leavesStoreRoom: true, work: "call"},
+	Call: {poolPercent: 75, percentOfFree: 400, leavesStoreRoom: true, work: workCall},
 	// 75 %. Responses grow in steps, and could all be stuck halfway. So they leave room for LastResponse.
 	Response: {poolPercent: 100, percentOfFree: 300, leavesStoreRoom: true},
 	// 50 %. A response with this reservation needs no further one, so it ends and frees its memory.
-	LastResponse: {poolPercent: 100, percentOfFree: 100, work: "response"},
-	// 8 %, as for NewCallCopy.
-	ResultCopy: {poolPercent: 25, percentOfFree: 50},
+	LastResponse: {poolPercent: 100, percentOfFree: 100, work: workResponse},
+	// 8 %. A few writes at once keep the store busy.
+	Write: {poolPercent: 25, percentOfFree: 50},
 	// 50 %. All callbacks share one account, and a slow receiver must not make them fill a large memory.
-	Callback:   {poolPercent: 100, percentOfFree: 100, mostBytes: 128 << 20, work: "callback"},
-	pacedWrite: {work: "write"},
+	Callback: {poolPercent: 100, percentOfFree: 100, mostBytes: 128 << 20, work: workCallback},
 }
 
 // accountLimit returns mostBytes, or unlimited.

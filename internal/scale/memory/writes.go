@@ -63,7 +63,7 @@ func (b *Budget) paceWrite(ctx context.Context, size int64) error {
 		}
 	}()
 	for slot.Delay() > 0 && b.PacesWrites() {
-		b.holds[pacedWrite].Add(1)
+		b.holds[workWrite].Add(1)
 		if err := wait.Sleep(ctx, min(slot.Delay(), maxPollInterval)); err != nil {
 			return err
 		}

@@ -37,7 +37,7 @@ func newLaneMemory(b *memory.Budget, lane Lane) *laneMemory {
 	}
 	return &laneMemory{
 		budget: b, jobs: b.NewAccount(kind), responses: b.NewAccount(memory.Response),
-		lastResponses: b.NewAccount(memory.LastResponse), results: b.NewAccount(memory.ResultCopy),
+		lastResponses: b.NewAccount(memory.LastResponse), results: b.NewAccount(memory.Write),
 	}
 }
 
