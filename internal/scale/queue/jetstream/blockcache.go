@@ -22,8 +22,16 @@ const (
 	// blockCacheTTL is how long the server keeps a block of up to 8 MiB in memory after it has read an
 	// item of it.
 	blockCacheTTL = 12 * time.Second
-	// maxLoadedBlocks is the maximum number of blocks that Get keeps in memory.
-	maxLoadedBlocks = 8
+	// blockSize is the size of a file of messages, which the server reads and caches as a whole.
+	blockSize = 8 << 20
+	// The loaded blocks of one stream may take 1/blockCacheDivisor of the memory limit, but there can always be minLoadedBlocks.
+	blockCacheDivisor = 8
+	minLoadedBlocks   = 2
+	// maxLoadedItemBlocks applies to the queue however much memory there is, because only the lookups of clients read it at random.
+	maxLoadedItemBlocks = 8
+	// The block of a message above largeMessageSize is left to the garbage collector. Reading the message makes about as much
+	// garbage as the block takes, so a collection comes in time, and unloading it would copy two more such messages.
+	largeMessageSize = blockSize / 4
 	// blockLoadTimeout is how long Get waits until another block can be loaded.
 	blockLoadTimeout = 2 * time.Second
 	// blockScanInterval is the minimum time between two reads of the directory.
@@ -34,12 +42,13 @@ const (
 	seqFlagBits = 3 << 62
 )
 
-// loadedBlocks limits the memory for blocks that the server has loaded because of Get. Without a
-// limit, a thousand reads of a long queue would take 1 GiB for ten seconds. If there are too many
-// blocks, the server must unload the least recently used one. It unloads a block if its first two
+// loadedBlocks limits the memory for the blocks of one stream that the server has loaded for reads in a random order. Without
+// a limit, ten such reads a second would keep up to 1 GiB in memory, and weir would reject requests for lack of it. If there
+// are too many blocks, the server must unload the least recently used one. It unloads a block if its first two
 // items are read in reverse order, because that looks like the end of a scan.
 type loadedBlocks struct {
 	dir    string
+	most   func() int
 	unload func(ctx context.Context, start uint64) bool
 
 	mu        sync.Mutex
@@ -54,6 +63,33 @@ type loadedBlock struct {
 	unloaded time.Time
 }
 
+// limitLoadedBlocks is called once for the embedded server.
+func (s *Store) limitLoadedBlocks() {
+	fit := func() int { return max(minLoadedBlocks, int(s.cfg.MemoryLimit()/blockCacheDivisor/blockSize)) }
+	s.itemBlocks = s.newLoadedBlocks(s.queue, func() int { return min(fit(), maxLoadedItemBlocks) })
+	s.recordBlocks = s.newLoadedBlocks(s.recordsByID, fit)
+	s.letterBlocks = s.newLoadedBlocks(s.letters, func() int { return minLoadedBlocks }) // they are mostly read in order
+}
+
+func (s *Store) newLoadedBlocks(stream jetstream.Stream, most func() int) *loadedBlocks {
+	return &loadedBlocks{
+		dir:    s.server.messageDir(stream.CachedInfo().Config.Name),
+		most:   most,
+		unload: func(ctx context.Context, firstSeq uint64) bool { return unloadBlock(ctx, stream, firstSeq) },
+	}
+}
+
+// noteRead is load for a message that was found by its subject, so that its block was unknown before. l is nil for external
+// servers.
+func (l *loadedBlocks) noteRead(ctx context.Context, msg *jetstream.RawStreamMsg) {
+	if l == nil || len(msg.Data) > largeMessageSize {
+		return
+	}
+	ctx, cancel := withTimeout(context.WithoutCancel(ctx)) // the block is loaded, even if its reader has left
+	defer cancel()
+	_ = l.load(ctx, msg.Sequence) // the read has succeeded, and the server frees the block after blockCacheTTL
+}
+
 // load waits until the block of an item may be loaded.
 func (l *loadedBlocks) load(ctx context.Context, seq uint64) error {
 	deadline := time.Now().Add(blockLoadTimeout) // includes the wait for others that load a block
@@ -66,7 +102,7 @@ func (l *loadedBlocks) load(ctx context.Context, seq uint64) error {
 	for {
 		now := time.Now()
 		l.blocks = slices.DeleteFunc(l.blocks, func(b loadedBlock) bool { return b.firstSeq == firstSeq || !now.Before(b.unloaded) })
-		if len(l.blocks) < maxLoadedBlocks || l.unloadOne(ctx) {
+		if len(l.blocks) < l.most() || l.unloadOne(ctx) {
 			l.blocks = append(l.blocks, loadedBlock{firstSeq, now.Add(blockCacheTTL)})
 			return nil
 		}
@@ -152,16 +188,16 @@ func firstSeqInFile(path string) (uint64, bool) {
 }
 
 // unloadBlock makes the server unload a block.
-func (s *Store) unloadBlock(ctx context.Context, firstSeq uint64) (unloaded bool) {
-	if s.readBackwards(ctx, firstSeq) {
+func unloadBlock(ctx context.Context, stream jetstream.Stream, firstSeq uint64) (unloaded bool) {
+	if readBackwards(ctx, stream, firstSeq) {
 		return true
 	}
-	msg, err := s.queue.GetMsg(ctx, firstSeq, jetstream.WithGetMsgSubject(s.subject(">")))
-	return err == nil && s.readBackwards(ctx, msg.Sequence)
+	msg, err := stream.GetMsg(ctx, firstSeq, jetstream.WithGetMsgSubject(">"))
+	return err == nil && readBackwards(ctx, stream, msg.Sequence)
 }
 
-func (s *Store) readBackwards(ctx context.Context, firstSeq uint64) (foundFirst bool) {
-	_, _ = s.queue.GetMsg(ctx, firstSeq+1) // the item may be deleted
-	_, err := s.queue.GetMsg(ctx, firstSeq)
+func readBackwards(ctx context.Context, stream jetstream.Stream, firstSeq uint64) (foundFirst bool) {
+	_, _ = stream.GetMsg(ctx, firstSeq+1) // the item may be deleted
+	_, err := stream.GetMsg(ctx, firstSeq)
 	return err == nil
 }

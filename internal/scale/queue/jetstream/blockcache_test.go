@@ -9,8 +9,10 @@ import (
 	"os"
 	"path/filepath"
 	"runtime"
+	"runtime/debug"
 	"slices"
 	"testing"
+	"time"
 
 	"github.com/weir-run/weir/internal/scale/queue"
 )
@@ -50,12 +52,48 @@ func TestGetLimitsMemory(t *testing.T) { // not parallel: it measures the memory
 			t.Fatalf("item %d (deleted: %t): got %d bytes, %v", i, deleted[i], len(item.Data), err)
 		}
 	}
-	if len(s.loaded.blocks) != maxLoadedBlocks {
-		t.Errorf("got %d loaded blocks, want %d", len(s.loaded.blocks), maxLoadedBlocks)
+	if len(s.itemBlocks.blocks) != maxLoadedItemBlocks {
+		t.Errorf("got %d loaded blocks, want %d", len(s.itemBlocks.blocks), maxLoadedItemBlocks)
 	}
 	// The server keeps the last block, and one more is being replaced.
-	if got, limit := heapSize()-before, int64(maxLoadedBlocks+2)*8<<20; got > limit {
+	if got, limit := heapSize()-before, int64(maxLoadedItemBlocks+2)*8<<20; got > limit {
 		t.Errorf("got %d MiB of blocks in memory, want at most %d", got>>20, limit>>20)
+	}
+}
+
+// The server gives a block up at a collection, but its buffer stays live for two more. So this test runs without any.
+//
+//test:slow
+func TestLookupsLimitMemory(t *testing.T) { // not parallel: it measures the memory of the process
+	const blocks, inBlock = 12, 256
+	data := bytes.Repeat([]byte("x"), blockSize/inBlock)
+	cfg := Config{Dir: t.TempDir(), MemoryLimit: func() int64 { return 128 << 20 }}
+	s := open(t, cfg)
+	idOf := func(i int) queue.ID { return queue.ID{Nonce: queue.Nonce{1}, Seq: uint64(i + 1)} }
+	for i := range blocks * inBlock {
+		if err := errors.Join(s.Save(t.Context(), idOf(i), data, time.Hour), s.AddDeadLetter(t.Context(), lane, idOf(i), data)); err != nil {
+			t.Fatal(err)
+		}
+	}
+	s.Close()
+	s = open(t, cfg)
+	defer debug.SetGCPercent(debug.SetGCPercent(-1))
+	defer runtime.GOMAXPROCS(runtime.GOMAXPROCS(1)) // the pool of buffers keeps one for each processor
+	for name, read := range map[string]func(queue.ID) error{
+		"results":      func(id queue.ID) error { _, err := s.Load(t.Context(), id); return err },
+		"dead letters": func(id queue.ID) error { _, err := s.LoadDeadLetter(t.Context(), id); return err },
+	} {
+		before := heapSize()
+		for _, block := range rand.Perm(blocks) {
+			if err := read(idOf(block*inBlock + inBlock/2)); err != nil {
+				t.Fatal(err)
+			}
+		}
+		var after runtime.MemStats
+		runtime.ReadMemStats(&after)
+		if got := int64(after.HeapAlloc) - before; got > (blocks-2)*blockSize {
+			t.Errorf("%s: one read in each of %d blocks has taken %d MiB", name, blocks, got>>20)
+		}
 	}
 }
 
@@ -83,7 +121,7 @@ func TestLeastRecentlyUsedBlockIsUnloaded(t *testing.T) {
 	}
 	var unloaded []uint64
 	fails := map[uint64]bool{}
-	blocks := loadedBlocks{dir: dir, unload: func(_ context.Context, start uint64) bool {
+	blocks := loadedBlocks{dir: dir, most: func() int { return 8 }, unload: func(_ context.Context, start uint64) bool {
 		unloaded = append(unloaded, start)
 		return !fails[start]
 	}}

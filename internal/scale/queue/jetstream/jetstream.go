@@ -19,6 +19,7 @@
 package jetstream
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -53,6 +54,9 @@ type Config struct {
 	// Reserve is the free disk space in bytes that is kept for queued calls, see diskGuard. The default is 64 MiB or
 	// 2 % of the file system, at most 1 GiB.
 	Reserve int64
+	// MemoryLimit returns the present memory limit of this process, of which the embedded server gets a part. If it is nil or
+	// returns 0, there is none.
+	MemoryLimit func() int64
 
 	// URL has the external servers, separated by commas.
 	URL string
@@ -130,6 +134,7 @@ func (c *Config) applyDefaults() error {
 	if c.Log == nil {
 		c.Log = slog.New(slog.DiscardHandler)
 	}
+	c.MemoryLimit = orUnlimited(c.MemoryLimit)
 	if c.Dir != "" && c.Replicas > 1 {
 		return errors.New("replicas require external NATS servers")
 	}
@@ -148,6 +153,16 @@ func (c *Config) applyDefaults() error {
 	setDefault(&c.Window, defaultDuplicateWindow)
 	setDefault(&c.Lease, defaultLease)
 	return nil
+}
+
+// unlimitedMemory is more than any machine has, and leaves room for arithmetic.
+const unlimitedMemory = 1 << 45
+
+func orUnlimited(limit func() int64) func() int64 {
+	if limit == nil {
+		return func() int64 { return unlimitedMemory }
+	}
+	return func() int64 { return cmp.Or(limit(), unlimitedMemory) }
 }
 
 func setDefault[T int | int64 | time.Duration](value *T, fallback T) {
@@ -190,13 +205,15 @@ type Store struct {
 	suspected chan struct{}
 	search    consumerListThrottle
 
+	// The blocks of each stream that the embedded server has in memory. They are nil for external servers.
+	itemBlocks, recordBlocks, letterBlocks *loadedBlocks
+
 	outage          outage
 	windows         windows
 	lanes           lanes
 	nonces          nonceIndex
 	redelivery      redeliveryDetector
 	letterCount     deadLetterCounts
-	loaded          loadedBlocks
 	notifications   chan []byte
 	permissionError atomic.Pointer[string] // the last permission that the server denied
 
@@ -253,7 +270,7 @@ func (s *Store) open(ctx context.Context) error {
 		return wrapError("subscribe to notifications", err)
 	}
 	if s.server != nil {
-		s.loaded.dir, s.loaded.unload = s.server.messageDir(s.queueName()), s.unloadBlock
+		s.limitLoadedBlocks()
 	}
 	s.creating = false
 	s.quorumAt.Store(new(time.Now()))

@@ -88,7 +88,7 @@ func (s *Store) Get(ctx context.Context, seq uint64) (queue.Item, error) {
 	ctx, cancel := withTimeout(ctx)
 	defer cancel()
 	if s.server != nil {
-		if err := s.loaded.load(ctx, seq); err != nil {
+		if err := s.itemBlocks.load(ctx, seq); err != nil {
 			return queue.Item{}, err
 		}
 	}

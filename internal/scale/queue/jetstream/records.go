@@ -106,14 +106,24 @@ func (s *Store) LastRecordSequence(ctx context.Context) (uint64, error) {
 	return stream.CachedInfo().State.LastSeq, nil
 }
 
+// lastMessage returns the last message of a subject, which may be in any block of the stream.
 func (s *Store) lastMessage(ctx context.Context, stream jetstream.Stream, subject string) (*jetstream.RawStreamMsg, error) {
 	var w *window
-	if s.windowFor(subject) == s.windows.recordWrites {
+	var blocks *loadedBlocks
+	switch stream {
+	case s.records, s.recordsByID:
 		w = s.windows.recordReads
+		blocks = s.recordBlocks
+	case s.letters:
+		blocks = s.letterBlocks
 	}
-	return retryIn(ctx, s, w, func(ctx context.Context) (*jetstream.RawStreamMsg, error) {
+	msg, err := retryIn(ctx, s, w, func(ctx context.Context) (*jetstream.RawStreamMsg, error) {
 		return stream.GetLastMsgForSubject(ctx, subject)
 	})
+	if err == nil {
+		blocks.noteRead(ctx, msg)
+	}
+	return msg, err
 }
 
 // laneToken returns a lane as one part of a dead letter's subject.
