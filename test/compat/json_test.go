@@ -13,7 +13,7 @@ var documents = []struct{ name, pkg, typeName string }{
 	{"call", "internal/scale/queue", "Call"},
 	{"calls", "internal/scale/queue", "CallPage"},
 	{"dead-letter", "internal/scale/queue", "DeadLetter"},
-	{"dead-letters", "internal/command/api", "deadLetterList"},
+	{"dead-letters", "internal/scale/queue", "DeadLetterPage"},
 	{"dead-letters-resent", "internal/command/api", "resendResult"},
 	{"dead-letters-deleted", "internal/command/api", "deleteDeadLettersResult"},
 	{"call-request", "internal/scale/queue", "RequestPreview"},

@@ -13,6 +13,7 @@ import (
 	"github.com/weir-run/weir/internal/base/function"
 	"github.com/weir-run/weir/internal/base/mask"
 	"github.com/weir-run/weir/internal/scale/gateway"
+	"github.com/weir-run/weir/internal/scale/memory"
 	"github.com/weir-run/weir/internal/scale/queue"
 )
 
@@ -21,6 +22,7 @@ type AsyncQueue interface {
 	CheckCallback(url string) error
 	CallbackFunction(url string) (ref function.Ref, own bool)
 	Submit(ctx context.Context, m *queue.Message, key string) (id queue.ID, duplicate bool, err error)
+	ReserveRead(ctx context.Context, extent queue.Read) (*memory.Reservation, error)
 	LookUpCall(ctx context.Context, id queue.ID) (queue.Call, error)
 	RequestPreview(ctx context.Context, id queue.ID) (queue.RequestPreview, error)
 	Cancel(ctx context.Context, id queue.ID) (queue.Call, error)
@@ -28,7 +30,7 @@ type AsyncQueue interface {
 	Calls(ctx context.Context, ref function.Ref, after uint64, n int) (queue.CallPage, error)
 	LastResultPosition(ctx context.Context) (uint64, error)
 	Results(ctx context.Context, ref function.Ref, callIDPrefix string, after uint64) (queue.ResultPage, error)
-	DeadLetters(ctx context.Context, ref function.Ref, after uint64, n int) ([]queue.DeadLetter, error)
+	DeadLetters(ctx context.Context, ref function.Ref, after uint64, n int) (queue.DeadLetterPage, error)
 	DeadLetter(ctx context.Context, id queue.ID) (queue.DeadLetter, error)
 	ResendDeadLetter(ctx context.Context, id queue.ID) (queue.ID, error)
 	DeleteDeadLetter(ctx context.Context, id queue.ID) error
@@ -59,7 +61,7 @@ const (
 const noQueueText = "weir has no queue for asynchronous calls, because neither WEIR_DATA_DIR nor WEIR_NATS_URL is set"
 
 // withQueue returns a handler that calls handle with the open queue and a context with queueOperationTimeout.
-func withQueue(handle func(*API, context.Context, AsyncQueue, http.ResponseWriter, *request)) handlerFunc {
+func withQueue(handle queueHandler) handlerFunc {
 	return func(a *API, w http.ResponseWriter, r *request) {
 		if a.cfg.Async == nil {
 			gateway.WriteError(w, &gateway.ErrorResponse{Status: http.StatusServiceUnavailable, Reason: contract.ErrorNoQueue, Text: noQueueText})
@@ -76,24 +78,24 @@ func withQueue(handle func(*API, context.Context, AsyncQueue, http.ResponseWrite
 	}
 }
 
-// withQueueAndCallID is withQueue for paths with the ID of a call.
+// withQueueAndPage is withQueue for the routes that read a page of a list.
+func withQueueAndPage(handle queueHandler) handlerFunc {
+	return withQueue(withReadMemory(queue.ReadPage, handle))
+}
+
+// withQueueAndCallID is withQueue for paths with the ID of a call, which handle reads.
 func withQueueAndCallID(handle func(*API, context.Context, AsyncQueue, http.ResponseWriter, *request, queue.ID)) handlerFunc {
-	return withQueue(func(a *API, ctx context.Context, q AsyncQueue, w http.ResponseWriter, r *request) {
+	return withQueue(withReadMemory(queue.ReadOne, func(a *API, ctx context.Context, q AsyncQueue, w http.ResponseWriter, r *request) {
 		id, err := queue.ParseID(r.name)
 		if err != nil {
 			gateway.WriteText(w, http.StatusNotFound, fmt.Sprintf("no such call: %.64q: %v", r.name, err))
 			return
 		}
 		handle(a, ctx, q, w, r, id)
-	})
+	}))
 }
 
 func (a *API) showCall(ctx context.Context, q AsyncQueue, w http.ResponseWriter, r *request, id queue.ID) {
-	memory, ok := a.gateway.ReserveLookup(w, r.Request, queue.DefaultResultSize)
-	if !ok {
-		return
-	}
-	defer memory.Release()
 	call, err := q.LookUpCall(ctx, id)
 	// Errors show nothing of a function, and a page that polls needs to read them.
 	if err == nil && !a.allowsCORS(r.Request, call.Function) {
@@ -175,13 +177,6 @@ func (a *API) listResults(ctx context.Context, q AsyncQueue, w http.ResponseWrit
 	}
 }
 
-// deadLetterList is one page of dead letters.
-type deadLetterList struct {
-	DeadLetters []queue.DeadLetter `json:"deadLetters"`
-	// Next is the query parameter after of the next page, 0 on the last one.
-	Next uint64 `json:"next,omitempty"`
-}
-
 // serveDeadLetters lists dead letters, or sends a page of them again.
 func (a *API) serveDeadLetters(ctx context.Context, q AsyncQueue, w http.ResponseWriter, r *request) {
 	ref, after, n, err := a.parsePage(r)
@@ -189,19 +184,13 @@ func (a *API) serveDeadLetters(ctx context.Context, q AsyncQueue, w http.Respons
 		gateway.WriteText(w, http.StatusBadRequest, err.Error())
 		return
 	}
-	letters, err := q.DeadLetters(ctx, ref, after, n)
-	if r.Method == http.MethodPost && err == nil {
-		writeJSON(w, a.resendDeadLetters(ctx, q, letters, n))
+	if r.Method == http.MethodPost {
+		result, err := a.resendDeadLetters(ctx, q, ref, after, n)
+		a.writeResult(w, result, err)
 		return
 	}
-	list := deadLetterList{DeadLetters: letters}
-	if len(letters) == n {
-		list.Next = letters[n-1].Number
-	}
-	if letters == nil {
-		list.DeadLetters = []queue.DeadLetter{}
-	}
-	a.writeResult(w, list, err)
+	page, err := q.DeadLetters(ctx, ref, after, n)
+	a.writeResult(w, page, err)
 }
 
 // resendResult is the result of sending a page of dead letters again.
@@ -213,23 +202,35 @@ type resendResult struct {
 	Next uint64 `json:"next,omitempty"`
 }
 
-func (a *API) resendDeadLetters(ctx context.Context, q AsyncQueue, letters []queue.DeadLetter, n int) resendResult {
-	page := resendResult{Failed: map[string]string{}}
-	for _, letter := range letters {
-		id, err := queue.ParseID(letter.ID)
+// resendDeadLetters takes n dead letters, however large they are, because released clients count on full pages.
+func (a *API) resendDeadLetters(ctx context.Context, q AsyncQueue, ref function.Ref, after uint64, n int) (resendResult, error) {
+	result := resendResult{Failed: map[string]string{}, Next: after}
+	var ids []string
+	for len(ids) < n {
+		page, err := q.DeadLetters(ctx, ref, result.Next, n-len(ids))
+		if err != nil {
+			return resendResult{}, err
+		}
+		for _, letter := range page.DeadLetters {
+			ids = append(ids, letter.ID)
+		}
+		result.Next = page.Next
+		if page.Next == 0 {
+			break
+		}
+	}
+	for _, text := range ids {
+		id, err := queue.ParseID(text)
 		if err == nil {
 			_, err = q.ResendDeadLetter(ctx, id)
 		}
 		if err != nil {
-			page.Failed[letter.ID] = a.lookupErrorResponse(err).Text
+			result.Failed[text] = a.lookupErrorResponse(err).Text
 			continue
 		}
-		page.Resent++
+		result.Resent++
 	}
-	if len(letters) == n {
-		page.Next = letters[n-1].Number
-	}
-	return page
+	return result, nil
 }
 
 // parsePage returns the query parameters function, after and limit.

@@ -15,6 +15,7 @@ import (
 
 	"github.com/weir-run/weir/internal/base/function"
 	"github.com/weir-run/weir/internal/scale/dispatch"
+	"github.com/weir-run/weir/internal/scale/memory"
 	"github.com/weir-run/weir/internal/scale/queue"
 )
 
@@ -101,9 +102,16 @@ func (a *fakeAsync) CancelByCallID(_ context.Context, callID string) (queue.Call
 	return queue.Call{CallID: callID, State: queue.StateFailed, Reason: "cancelled"}, a.record("search %s", callID)
 }
 
-func (a *fakeAsync) DeadLetters(_ context.Context, ref function.Ref, after uint64, n int) ([]queue.DeadLetter, error) {
-	err := a.record("letters %s %d %d", ref, after, n)
-	return a.letters[:min(n, len(a.letters))], err
+func (a *fakeAsync) DeadLetters(_ context.Context, ref function.Ref, after uint64, n int) (queue.DeadLetterPage, error) {
+	page := queue.DeadLetterPage{DeadLetters: append([]queue.DeadLetter{}, a.letters[:min(n, len(a.letters))]...)}
+	if len(page.DeadLetters) == n {
+		page.Next = page.DeadLetters[n-1].Number
+	}
+	return page, a.record("letters %s %d %d", ref, after, n)
+}
+
+func (a *fakeAsync) ReserveRead(context.Context, queue.Read) (*memory.Reservation, error) {
+	return &memory.Reservation{Account: memory.New(memory.Config{}).NewAccount(memory.Read)}, nil
 }
 
 func (a *fakeAsync) DeadLetter(_ context.Context, id queue.ID) (queue.DeadLetter, error) {
@@ -372,7 +380,7 @@ func TestListDeadLetters(t *testing.T) {
 	for i := range 150 {
 		async.letters = append(async.letters, queue.DeadLetter{Call: queue.Call{ID: fmt.Sprint(i)}, Number: uint64(10 + i)})
 	}
-	list := func(query string) (got deadLetterList, code int, call string) {
+	list := func(query string) (got queue.DeadLetterPage, code int, call string) {
 		rec := a.request("GET", "/system/dead-letters"+query, "", withPassword)
 		if rec.Code == 200 {
 			if err := json.Unmarshal(rec.Body.Bytes(), &got); err != nil {

@@ -51,7 +51,7 @@ func (a *API) nameMayBeFunction(r *request) bool {
 var cancelCall = withQueue(func(a *API, ctx context.Context, q AsyncQueue, w http.ResponseWriter, r *request) {
 	call, err := queue.Call{}, queue.ErrNotFound
 	if id, invalid := queue.ParseID(r.name); invalid == nil {
-		call, err = q.Cancel(ctx, id)
+		call, err = cancelByID(ctx, q, id)
 	}
 	if callID, _ := url.PathUnescape(r.name); errors.Is(err, queue.ErrNotFound) && contract.ValidCallID(callID) {
 		ctx, cancel := context.WithTimeout(r.Context(), callIDSearchTimeout)
@@ -64,3 +64,13 @@ var cancelCall = withQueue(func(a *API, ctx context.Context, q AsyncQueue, w htt
 	}
 	a.writeResult(w, call, err)
 })
+
+// cancelByID needs memory to read the call. A search by X-Call-Id reserves none, because only one runs at a time.
+func cancelByID(ctx context.Context, q AsyncQueue, id queue.ID) (queue.Call, error) {
+	read, err := q.ReserveRead(ctx, queue.ReadOne)
+	if err != nil {
+		return queue.Call{}, err
+	}
+	defer read.Release()
+	return q.Cancel(ctx, id)
+}

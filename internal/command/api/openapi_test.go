@@ -42,7 +42,7 @@ func TestOpenAPIHasAllFields(t *testing.T) {
 	types := map[string]any{
 		"Call": queue.Call{}, "Result": queue.Result{}, "Callback": queue.CallbackStatus{}, "DeadLetter": queue.DeadLetter{},
 		"RequestPreview": queue.RequestPreview{}, "CallPage": queue.CallPage{}, "ResultPage": queue.ResultPage{},
-		"CanceledPage": queue.CanceledPage{}, "DeadLetterPage": deadLetterList{}, "ResentPage": resendResult{},
+		"CanceledPage": queue.CanceledPage{}, "DeadLetterPage": queue.DeadLetterPage{}, "ResentPage": resendResult{},
 		"Deleted": deleteDeadLettersResult{}, "Backlog": queue.BacklogSnapshot{}, "StoreStatus": queue.StoreStatus{}, "Notice": queue.StoreNotice{},
 	}
 	for name, schema := range openapitest.Load(t).Components.Schemas {

@@ -46,6 +46,8 @@ func (a *API) queueErrorResponse(err error) *gateway.ErrorResponse {
 func (a *API) lookupErrorResponse(err error) *gateway.ErrorResponse {
 	var text string
 	switch {
+	case errors.Is(err, queue.ErrTooManyReads):
+		text = "other requests that read the store of asynchronous calls are slow, and hold the memory for that; try again later"
 	case errors.Is(err, queue.ErrNotOpen):
 		text = "the store of asynchronous calls is not open yet (see weir's log); try again later"
 	case errors.Is(err, queue.ErrUnavailable), errors.Is(err, context.DeadlineExceeded):

@@ -13,6 +13,7 @@ const (
 	Response                 // the part of a call's response that has arrived
 	LastResponse             // all the rest of a response that has found no room as a Response
 	Write                    // the copies of a call or result on the way to the store
+	Read                     // what a client's query reads from the store, and its response
 	Callback                 // a callback that was fetched from the store
 	kinds
 )
@@ -58,6 +59,8 @@ var rules = [kinds]rule{
 	LastResponse: {poolPercent: 100, percentOfFree: 100, work: workResponse},
 	// 8 %. A few writes at once keep the store busy.
 	Write: {poolPercent: 25, percentOfFree: 50},
+	// 25 %. All queries share one account. They can wait, so they never take more than they leave to requests.
+	Read: {poolPercent: 50, percentOfFree: 100},
 	// 50 %. All callbacks share one account, and a slow receiver must not make them fill a large memory.
 	Callback: {poolPercent: 100, percentOfFree: 100, mostBytes: 128 << 20, work: workCallback},
 }

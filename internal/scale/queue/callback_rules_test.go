@@ -302,7 +302,7 @@ func TestUndecodableCallbackBecomesDeadLetter(t *testing.T) {
 			t.Fatal(err)
 		}
 		time.Sleep(time.Minute)
-		letters, err := s.DeadLetters(context.Background(), function.Ref{}, 0, 10)
+		letters, err := lettersOf(s.DeadLetters(context.Background(), function.Ref{}, 0, 10))
 		if err != nil || len(letters) != 1 || !strings.Contains(letters[0].Reason, "not an HTTP request") || s.memory.Items() != 0 {
 			t.Errorf("got dead letters %+v, %v, %d items", letters, err, s.memory.Items())
 		}

@@ -29,7 +29,8 @@ type CanceledPage struct {
 const (
 	// cancelPageTimeout is how long one CancelAll goes on, well within the timeouts of clients and proxies.
 	cancelPageTimeout = 2 * time.Second
-	// A group of calls is read, and then canceled, by cancelWorkers goroutines. Each reads seqsPerCancelWorker numbers.
+	// A group of calls is read, and then canceled, by cancelWorkers goroutines. Each reads seqsPerCancelWorker numbers. If memory
+	// is short, fewer goroutines read the same group.
 	cancelWorkers       = 32
 	seqsPerCancelWorker = 32
 	// Calls above largeCallSize bytes are read by one goroutine, because each keeps a block of the store in memory.
@@ -85,14 +86,19 @@ func (in *Inspector) readCallGroup(ctx context.Context, lane Lane, after, throug
 	} else if err != nil {
 		return callGroup{}, err
 	}
-	parts, errs := make([]callGroup, cancelWorkers), make([]error, cancelWorkers)
+	wanted := cancelWorkers
 	if len(first.Data) > largeCallSize {
-		parts = parts[:1]
+		wanted = 1
 	}
+	workers, reserved := in.reserveReaders(wanted, in.store.MaxItemSize())
+	defer reserved.Release()
+	seqsEach := uint64(wanted * seqsPerCancelWorker / workers)
+	parts := make([]callGroup, workers)
+	errs := make([]error, workers)
 	end := first.Seq - 1
 	var readers sync.WaitGroup
 	for i := range parts {
-		from, to := end, min(end+seqsPerCancelWorker, through)
+		from, to := end, min(end+seqsEach, through)
 		readers.Go(func() { parts[i], errs[i] = in.readCallRange(ctx, lane, from, to) })
 		end = to
 	}

@@ -132,7 +132,8 @@ func New(cfg Config) (*Queue, error) {
 	cfg.Window = cmp.Or(max(0, cfg.Window), DefaultDuplicateWindow)
 	q := &Queue{
 		cfg: cfg, random: rand.Float64, callIDs: newCallIDIndex(cfg.Store),
-		Inspector: Inspector{cfg.Store, cfg.Fleet, cfg.Log}, jobs: newActiveJobs(), queues: map[Lane]*functionQueue{},
+		Inspector: Inspector{store: cfg.Store, fleet: cfg.Fleet, log: cfg.Log, reads: cfg.Memory.NewAccount(memory.Read), resultSize: cfg.ResultSize},
+		jobs:      newActiveJobs(), queues: map[Lane]*functionQueue{},
 		peers: peerActivity{instance: rand.Uint64(), reports: map[uint64]activityReport{}},
 	}
 	q.room, q.deadLetterRoom = newRoomKeeper(cfg.Store, cfg.Store.ItemUsage), newRoomKeeper(cfg.Store, cfg.Store.DeadLetterUsage)

@@ -118,27 +118,42 @@ func (r *record) parkedDecision() jobDecision {
 	return jobDecision{action: actionDeadLetter, rec: &ended}
 }
 
-// DeadLetters returns up to n dead letters with numbers above after, oldest first: those of one
-// function, or all if ref is zero. They have no Header and no Body.
-func (in *Inspector) DeadLetters(ctx context.Context, ref function.Ref, after uint64, n int) ([]DeadLetter, error) {
+// DeadLetterPage is one page of GET /system/dead-letters.
+type DeadLetterPage struct {
+	DeadLetters []DeadLetter `json:"deadLetters"`
+	// Next is the parameter after of the next page, 0 on the last one.
+	Next uint64 `json:"next,omitempty"`
+}
+
+// DeadLetters returns up to n dead letters with numbers above after, oldest first: those of one function, or all if ref is
+// zero. They have no Header and no Body. A page of large ones ends early.
+func (in *Inspector) DeadLetters(ctx context.Context, ref function.Ref, after uint64, n int) (DeadLetterPage, error) {
 	lane := Lane("")
 	if ref != (function.Ref{}) {
 		lane = LaneOf(ref)
 	}
-	letters, err := in.store.ListDeadLetters(ctx, lane, after, n)
-	if err != nil {
-		return nil, err
-	}
-	all := make([]DeadLetter, 0, len(letters))
-	for i := range letters {
-		d, _ := decodeDeadLetter(&letters[i])
-		d.Header, d.Body = nil, nil
+	page := DeadLetterPage{DeadLetters: []DeadLetter{}}
+	var size pageSize
+	for len(page.DeadLetters) < n && !size.isFull() {
+		letter, err := in.store.OldestDeadLetter(ctx, lane, after)
+		if errors.Is(err, ErrNotFound) {
+			return page, nil
+		} else if err != nil {
+			return DeadLetterPage{}, err
+		}
+		d, _ := decodeDeadLetter(&letter)
+		d.Header = nil
+		d.Body = nil
 		if d.Result != nil {
 			d.Result.Body = nil
 		}
-		all = append(all, d)
+		size.read += len(letter.Data)
+		size.kept += len(d.Path) + len(d.Host) + len(d.CallbackURL) + len(d.Reason) + len(d.Stderr)
+		page.DeadLetters = append(page.DeadLetters, d)
+		after = letter.Seq
 	}
-	return all, nil
+	page.Next = after
+	return page, nil
 }
 
 // DeadLetter returns a complete dead letter.

@@ -54,7 +54,7 @@ func TestNewerDataIsLeftUnchanged(t *testing.T) {
 				}
 				it, err := store.Get(ctx, seq)
 				record, _ := store.Load(ctx, id)
-				letters, _ := weir.DeadLetters(ctx, function.Ref{}, 0, 1)
+				letters, _ := lettersOf(weir.DeadLetters(ctx, function.Ref{}, 0, 1))
 				if err != nil || !bytes.Equal(it.Data, data) || string(record) != c.record || len(letters) > 0 || len(env.runs(fn)) > 0 {
 					t.Errorf("got the item %q (%v), the record %q, %d dead letters and %d runs", it.Data, err, record, len(letters), len(env.runs(fn)))
 				}

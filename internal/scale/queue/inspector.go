@@ -7,13 +7,17 @@ import (
 
 	"github.com/weir-run/weir/internal/base/function"
 	"github.com/weir-run/weir/internal/scale/fleet"
+	"github.com/weir-run/weir/internal/scale/memory"
 )
 
-// Inspector answers the questions that need only the store. It changes nothing, and has no state.
+// Inspector answers the questions that need only the store. It changes nothing.
 type Inspector struct {
 	store Store
 	fleet *fleet.Fleet
 	log   *slog.Logger
+	// reads is the memory of all queries, and resultSize is Config.ResultSize.
+	reads      *memory.Account
+	resultSize int64
 }
 
 // loadRecord returns the record of a call, or nil if there is none.

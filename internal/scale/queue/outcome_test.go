@@ -78,7 +78,7 @@ func TestRetries(t *testing.T) {
 				if env.memory.Items() != 0 {
 					t.Error("the call is still queued")
 				}
-				letters, err := weir.DeadLetters(ctx, fn, 0, 10)
+				letters, err := lettersOf(weir.DeadLetters(ctx, fn, 0, 10))
 				if err != nil || (len(letters) == 1) != (c.state != queue.StateSucceeded) {
 					t.Errorf("got %d dead letters, %v", len(letters), err)
 				}
@@ -248,7 +248,7 @@ func TestWaitingCallExpires(t *testing.T) {
 					ids = append(ids, weir.submit(fn, nil))
 				}
 				time.Sleep(9*time.Minute + 59*time.Second)
-				if letters, err := weir.DeadLetters(ctx, fn, 0, 1); err != nil || len(letters) > 0 {
+				if letters, err := lettersOf(weir.DeadLetters(ctx, fn, 0, 1)); err != nil || len(letters) > 0 {
 					t.Fatalf("before MaxAge: got %d dead letters, %v, want 0", len(letters), err)
 				}
 				late := weir.submit(fn, nil)
@@ -373,7 +373,7 @@ func TestUndecodableItemBecomesDeadLetter(t *testing.T) {
 				id := weir.submit(fn, nil)
 				time.Sleep(2 * time.Second)
 				weir.checkCall(id, queue.StateSucceeded, 1, "")
-				letters, err := weir.DeadLetters(ctx, function.Ref{}, 0, 10)
+				letters, err := lettersOf(weir.DeadLetters(ctx, function.Ref{}, 0, 10))
 				if err != nil || len(letters) != 1 || !strings.HasPrefix(letters[0].Reason, "undecodable: ") || letters[0].Function != "fn.ns" || letters[0].BodySize != len(data) {
 					t.Fatalf("got dead letters %+v, %v", letters, err)
 				}
@@ -410,7 +410,7 @@ func TestDeadLetters(t *testing.T) {
 			synctest.Wait()
 		}
 		list := func(ref function.Ref, after uint64, n int) (got []string, last uint64) {
-			letters, err := weir.DeadLetters(ctx, ref, after, n)
+			letters, err := lettersOf(weir.DeadLetters(ctx, ref, after, n))
 			if err != nil {
 				t.Fatal(err)
 			}

@@ -45,6 +45,8 @@ var (
 	ErrNotOpen = errors.New("the queue's store is not open yet")
 	// ErrTooLarge: the store never accepts a message of this size.
 	ErrTooLarge = errors.New("the message is too large for the queue's store")
+	// ErrTooManyReads: a query has waited in vain for the memory that other queries hold.
+	ErrTooManyReads = errors.New("too many queries read from the queue's store")
 	// ErrEnded: the call has ended already.
 	ErrEnded = errors.New("the call has ended")
 )
@@ -102,15 +104,18 @@ type Store interface {
 	// OldestRecord returns the oldest record with a number above after. Each Save gives its record a
 	// higher number than all before.
 	OldestRecord(ctx context.Context, after uint64) (number uint64, record EncodedRecord, err error)
+	// MaxRecordSize returns an upper bound on the size of the records with numbers above after. If the store knows no
+	// better one, that is MaxItemSize.
+	MaxRecordSize(after uint64) int
 	// LastRecordSequence returns the number of the last Save, or 0.
 	LastRecordSequence(ctx context.Context) (uint64, error)
 
 	// AddDeadLetter stores a dead letter until it is deleted. A second one of the same call is
 	// ignored.
 	AddDeadLetter(ctx context.Context, lane Lane, id ID, letter []byte) error
-	// ListDeadLetters returns up to n dead letters of a lane, or of all lanes if lane is empty,
-	// oldest first, with numbers above after.
-	ListDeadLetters(ctx context.Context, lane Lane, after uint64, n int) ([]StoredDeadLetter, error)
+	// OldestDeadLetter returns the oldest dead letter of a lane, or of all lanes if lane is empty, with a number
+	// above after.
+	OldestDeadLetter(ctx context.Context, lane Lane, after uint64) (StoredDeadLetter, error)
 	// LoadDeadLetter returns the dead letter of a call.
 	LoadDeadLetter(ctx context.Context, id ID) (StoredDeadLetter, error)
 	// DeleteDeadLetter deletes a dead letter.

@@ -2,25 +2,15 @@ package queue
 
 import (
 	"bytes"
-	"cmp"
 	"context"
-	"errors"
 	"strings"
-	"sync"
 	"time"
 
 	"github.com/weir-run/weir/internal/base/function"
 )
 
-const (
-	// parallelReads goroutines each read a range of records. The ranges grow up to maxRecordsPerReader while records are
-	// small.
-	parallelReads       = 32
-	maxRecordsPerReader = 16
-	// A page of results ends after this many bytes, or after this time.
-	maxPageBytes = 2 << 20
-	maxPageTime  = 500 * time.Millisecond
-)
+// maxPageTime ends a page of results that has not reached maxPageBytes.
+const maxPageTime = 500 * time.Millisecond
 
 // ResultPage is one page of GET /system/async-results.
 type ResultPage struct {
@@ -45,75 +35,55 @@ func (in *Inspector) Results(ctx context.Context, ref function.Ref, callIDPrefix
 	if err != nil {
 		return ResultPage{}, err
 	}
-	page, name := ResultPage{Calls: []Call{}, Next: after}, ref.String()
 	if after > last { // the store has lost its records, and counts from the beginning
-		page.Next = 0
+		after = 0
 	}
-	for size, length, end := 0, uint64(1), time.Now().Add(maxPageTime); page.Next < last; {
-		page.More = size >= maxPageBytes || time.Now().After(end)
-		if page.More {
-			break
-		}
-		records, next, err := in.readRecords(ctx, page.Next, last, length)
+	page := ResultPage{Calls: []Call{}}
+	reader := recordReader{in: in, position: after, last: last}
+	name := ref.String()
+	size := 0
+	for end := time.Now().Add(maxPageTime); !reader.isDone(); {
+		records, err := reader.next(ctx)
 		if err != nil {
 			return ResultPage{}, err
 		}
-		read := 0
 		for _, stored := range records {
-			read += len(stored.Data)
-			if !bytes.Contains(stored.Data, []byte(name)) {
-				continue
+			if page.add(stored.EncodedRecord, name, callIDPrefix) {
+				size += len(stored.Data)
 			}
-			// The record of a callback has the same function and X-Call-Id, but is stored under another ID than its own.
-			switch rec, err := decodeRecord(stored.Data); {
-			case err != nil || rec.Function != name || !strings.HasPrefix(rec.CallID, callIDPrefix) || rec.ID != stored.ID.String():
-			case rec.State.Ended():
-				page.Calls, size = append(page.Calls, rec.forOwner()), size+len(stored.Data)
-			case callIDPrefix != "" && rec.Reason != "":
-				rec.Result = &Result{Body: []byte(rec.LastResponse), Size: int64(len(rec.LastResponse))}
-				page.Delayed, size = append(page.Delayed, rec.forOwner()), size+len(stored.Data)
+			if size >= maxPageBytes {
+				return page.endingAt(stored.number, last), nil
 			}
 		}
-		page.Next = next
-		if read < maxPageBytes/2 {
-			length = min(2*length, maxRecordsPerReader)
+		if time.Now().After(end) {
+			break
 		}
 	}
-	return page, nil
+	return page.endingAt(reader.position, last), nil
 }
 
-// readRecords returns the records with the next parallelReads × length numbers after a position, but none beyond last, and
-// the position after them. One request to the store at a time would be slower than calls end.
-func (in *Inspector) readRecords(ctx context.Context, after, last, length uint64) (records []EncodedRecord, next uint64, err error) {
-	var runs [parallelReads]struct {
-		records []EncodedRecord
-		next    uint64
-		err     error
+// add adds a record to the page if it is one of those that were asked for.
+func (p *ResultPage) add(stored EncodedRecord, function, callIDPrefix string) (added bool) {
+	if !bytes.Contains(stored.Data, []byte(function)) {
+		return false
 	}
-	var reading sync.WaitGroup
-	for i := range runs {
-		run := &runs[i]
-		from := min(after+uint64(i)*length, last)
-		reading.Go(func() {
-			for run.next = from; run.next < min(from+length, last); {
-				number, stored, err := in.store.OldestRecord(ctx, run.next)
-				switch {
-				case errors.Is(err, ErrNotFound):
-					run.next = last
-				case err != nil:
-					run.err = err
-					return
-				case number > min(from+length, last): // those before it have expired, or were replaced
-					run.next = min(number-1, last)
-				default:
-					run.records, run.next = append(run.records, stored), number
-				}
-			}
-		})
+	// The record of a callback has the same function and X-Call-Id, but is stored under another ID than its own.
+	switch rec, err := decodeRecord(stored.Data); {
+	case err != nil || rec.Function != function || !strings.HasPrefix(rec.CallID, callIDPrefix) || rec.ID != stored.ID.String():
+		return false
+	case rec.State.Ended():
+		p.Calls = append(p.Calls, rec.forOwner())
+		return true
+	case callIDPrefix != "" && rec.Reason != "":
+		rec.Result = &Result{Body: []byte(rec.LastResponse), Size: int64(len(rec.LastResponse))}
+		p.Delayed = append(p.Delayed, rec.forOwner())
+		return true
 	}
-	reading.Wait()
-	for _, run := range runs {
-		records, next, err = append(records, run.records...), max(next, run.next), cmp.Or(err, run.err)
-	}
-	return records, next, err
+	return false
+}
+
+func (p ResultPage) endingAt(position, last uint64) ResultPage {
+	p.Next = position
+	p.More = position < last
+	return p
 }

@@ -1,7 +1,10 @@
 package queue_test
 
 import (
+	"context"
+	"errors"
 	"net/http"
+	"strconv"
 	"testing"
 	"time"
 
@@ -9,6 +12,86 @@ import (
 	"github.com/weir-run/weir/internal/scale/queue"
 	"github.com/weir-run/weir/internal/scale/queue/queuetest"
 )
+
+func lettersOf(page queue.DeadLetterPage, err error) ([]queue.DeadLetter, error) {
+	return page.DeadLetters, err
+}
+
+func TestPagesOfResultsEndByBytes(t *testing.T) {
+	const calls, large = 700, 600 << 10
+	runTest(t, queuetest.Config{}, func(env *testEnv) {
+		env.putFunction(fn, 1, nil).respond = func(r *http.Request) queue.Response {
+			size, _ := strconv.Atoi(r.Header.Get("X-Call-Id"))
+			return queue.Response{Status: 200, Body: make([]byte, size)}
+		}
+		weir := env.start(0, func(cfg *queue.Config) { cfg.ResultSize = large })
+		for i := range calls {
+			size := 10
+			if i%350 >= 330 { // when the reader has reached its full speed
+				size = large
+			}
+			weir.submit(fn, func(m *queue.Message) { m.CallID = strconv.Itoa(size) })
+		}
+		time.Sleep(time.Minute)
+		seen := map[string]bool{}
+		for page := (queue.ResultPage{More: true}); page.More; {
+			var err error
+			page, err = weir.Results(env.t.Context(), fn, "", page.Next)
+			if err != nil {
+				t.Fatal(err)
+			}
+			size := 0
+			for _, call := range page.Calls {
+				seen[call.ID] = true
+				size += len(call.Result.Body)
+			}
+			if size > 2<<20+large {
+				t.Errorf("a page has %d bytes", size)
+			}
+		}
+		if len(seen) != calls {
+			t.Errorf("got %d of %d results", len(seen), calls)
+		}
+	})
+}
+
+func TestPagesOfLargeDeadLettersEndEarly(t *testing.T) {
+	runTest(t, queuetest.Config{}, func(env *testEnv) {
+		env.putFunction(fn, 1, nil).respond = func(*http.Request) queue.Response { return queue.Response{Status: 402} }
+		weir := env.start(0, nil)
+		for range 50 {
+			weir.submit(fn, func(m *queue.Message) { m.Body = make([]byte, 900<<10) })
+		}
+		time.Sleep(time.Minute)
+		first, err := weir.DeadLetters(env.t.Context(), fn, 0, 100)
+		if err != nil || first.Next == 0 {
+			t.Fatalf("got %d dead letters on one page, %v", len(first.DeadLetters), err)
+		}
+		second, err := weir.DeadLetters(env.t.Context(), fn, first.Next, 100)
+		if err != nil || second.Next != 0 || len(first.DeadLetters)+len(second.DeadLetters) != 50 {
+			t.Errorf("got %d and %d dead letters, next %d, %v", len(first.DeadLetters), len(second.DeadLetters), second.Next, err)
+		}
+	})
+}
+
+func TestQueriesWaitForMemory(t *testing.T) {
+	runTest(t, queuetest.Config{}, func(env *testEnv) {
+		weir := env.start(0, withLittleMemory)
+		first, err := weir.ReserveRead(env.t.Context(), queue.ReadPage)
+		if err != nil {
+			t.Fatal("the only query does not fit:", err)
+		}
+		ctx, cancel := context.WithTimeout(env.t.Context(), time.Second)
+		defer cancel()
+		if _, err := weir.ReserveRead(ctx, queue.ReadOne); !errors.Is(err, queue.ErrTooManyReads) {
+			t.Errorf("a second query got %v", err)
+		}
+		time.AfterFunc(time.Second, func() { first.Release() })
+		if _, err := weir.ReserveRead(env.t.Context(), queue.ReadOne); err != nil {
+			t.Errorf("after the first has ended: %v", err)
+		}
+	})
+}
 
 func TestResultsHaveOnlyTheEndedCallsThatWereAskedFor(t *testing.T) {
 	runTest(t, queuetest.Config{}, func(env *testEnv) {

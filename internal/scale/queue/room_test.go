@@ -226,7 +226,7 @@ func TestDeadLettersAreResentPastParkedCalls(t *testing.T) {
 		weir := env.startWithCallbacks()
 		weir.submitUntilFull(firstStage, 1000, 20_000, "")
 		env.putStage(firstStage, time.Second, 200, 0)
-		letters, err := weir.DeadLetters(env.t.Context(), firstStage, 0, 100)
+		letters, err := lettersOf(weir.DeadLetters(env.t.Context(), firstStage, 0, 100))
 		for _, letter := range letters {
 			id, _ := queue.ParseID(letter.ID)
 			_, resendErr := weir.ResendDeadLetter(env.t.Context(), id)

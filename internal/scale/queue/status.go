@@ -94,9 +94,10 @@ type CallPage struct {
 }
 
 // Calls returns up to n calls of a function that have not ended, oldest first and without results. after is
-// 0, or Next of the previous page.
+// 0, or Next of the previous page. A page of large calls ends early.
 func (q *Queue) Calls(ctx context.Context, ref function.Ref, after uint64, n int) (CallPage, error) {
 	page := CallPage{Calls: []Call{}}
+	var size pageSize
 	for read := 0; ; read++ {
 		it, err := q.cfg.Store.OldestItem(ctx, LaneOf(ref), after)
 		switch {
@@ -104,11 +105,12 @@ func (q *Queue) Calls(ctx context.Context, ref function.Ref, after uint64, n int
 			return page, nil
 		case err != nil:
 			return CallPage{}, err
-		case read == n:
+		case read == n, size.isFull():
 			page.Next = after
 			return page, nil
 		}
 		after = it.Seq
+		size.read += len(it.Data)
 		m, err := decodeItem(it)
 		if err != nil {
 			continue // it will become a dead letter, or is for a newer instance
@@ -116,6 +118,7 @@ func (q *Queue) Calls(ctx context.Context, ref function.Ref, after uint64, n int
 		switch call, err := q.presentState(ctx, ID{m.Nonce, it.Seq}); {
 		case err == nil && !call.State.Ended():
 			call.Result = nil
+			size.kept += len(call.Reason)
 			page.Calls = append(page.Calls, call)
 		case err != nil && !errors.Is(err, ErrNotFound) && !errors.Is(err, ErrNewerFormat):
 			return CallPage{}, err

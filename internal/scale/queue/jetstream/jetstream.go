@@ -212,6 +212,7 @@ type Store struct {
 	windows         windows
 	lanes           lanes
 	nonces          nonceIndex
+	recordSizes     recordSizes
 	redelivery      redeliveryDetector
 	letterCount     deadLetterCounts
 	notifications   chan []byte
@@ -265,6 +266,7 @@ func (s *Store) open(ctx context.Context) error {
 	s.checkMaxPayload()
 	s.nonces = nonceIndex{lastAtOpen: s.queue.CachedInfo().State.LastSeq, shortLane: defaultShortLane, lanes: map[queue.Lane]*laneNonces{}}
 	s.nonces.ended.store = s
+	s.recordSizes.lastAtOpen = s.records.CachedInfo().State.LastSeq
 	s.redelivery.lastSeq, s.redelivery.connection = s.queue.CachedInfo().State.LastSeq, s.reconnectCount()
 	if err := s.subscribe(); err != nil {
 		return wrapError("subscribe to notifications", err)

@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"strconv"
 	"strings"
+	"sync/atomic"
 	"time"
 
 	"github.com/nats-io/nats.go"
@@ -26,6 +27,7 @@ func (s *Store) noncePattern(nonce queue.Nonce) string {
 
 // recordMessage returns the message for a record. The server counts whole seconds, so keep is rounded up.
 func (s *Store) recordMessage(id queue.ID, record []byte, keep time.Duration) *nats.Msg {
+	s.recordSizes.add(len(record))
 	msg := &nats.Msg{Subject: s.recordSubject(id), Data: record, Header: nats.Header{}}
 	if keep > 0 {
 		seconds := int64((keep + time.Second - 1) / time.Second)
@@ -97,6 +99,27 @@ func (s *Store) OldestRecord(ctx context.Context, after uint64) (recordSeq uint6
 	return msg.Sequence, queue.EncodedRecord{ID: id, Data: msg.Data}, nil
 }
 
+// recordSizes knows how large the records are that this process has saved.
+type recordSizes struct {
+	// lastAtOpen is the number of the last record that an earlier process has saved.
+	lastAtOpen uint64
+	largest    atomic.Int64
+}
+
+func (r *recordSizes) add(size int) {
+	for known := r.largest.Load(); int64(size) > known; known = r.largest.Load() {
+		r.largest.CompareAndSwap(known, int64(size))
+	}
+}
+
+// MaxRecordSize implements queue.Store. Only the embedded server has no other writers.
+func (s *Store) MaxRecordSize(after uint64) int {
+	if s.server == nil || after < s.recordSizes.lastAtOpen {
+		return s.MaxItemSize()
+	}
+	return int(s.recordSizes.largest.Load())
+}
+
 // LastRecordSequence implements queue.Store.
 func (s *Store) LastRecordSequence(ctx context.Context) (uint64, error) {
 	stream, err := retry(ctx, s, func(ctx context.Context) (jetstream.Stream, error) { return s.js.Stream(ctx, s.cfg.Name+"-records") })
@@ -153,31 +176,16 @@ func (s *Store) AddDeadLetter(ctx context.Context, lane queue.Lane, id queue.ID,
 	return wrapError("store dead letter of "+itemName(id), err)
 }
 
-// ListDeadLetters implements queue.Store.
-func (s *Store) ListDeadLetters(ctx context.Context, lane queue.Lane, after uint64, n int) ([]queue.StoredDeadLetter, error) {
+// OldestDeadLetter implements queue.Store.
+func (s *Store) OldestDeadLetter(ctx context.Context, lane queue.Lane, after uint64) (queue.StoredDeadLetter, error) {
 	token := "*"
 	if lane != "" {
 		if err := checkLane(lane); err != nil {
-			return nil, err
+			return queue.StoredDeadLetter{}, err
 		}
 		token = laneToken(lane)
 	}
-	subject := s.deadLetterSubject(token, "*")
-	var all []queue.StoredDeadLetter
-	for len(all) < n {
-		letter, err := s.nextDeadLetter(ctx, subject, after)
-		if errors.Is(err, queue.ErrNotFound) {
-			break
-		} else if err != nil {
-			return nil, err
-		}
-		all, after = append(all, letter), letter.Seq
-	}
-	return all, nil
-}
-
-func (s *Store) nextDeadLetter(ctx context.Context, subject string, after uint64) (queue.StoredDeadLetter, error) {
-	msg, err := s.getMsg(ctx, s.letters, after+1, jetstream.WithGetMsgSubject(subject))
+	msg, err := s.getMsg(ctx, s.letters, after+1, jetstream.WithGetMsgSubject(s.deadLetterSubject(token, "*")))
 	if err != nil {
 		return queue.StoredDeadLetter{}, wrapError("list dead letters", err)
 	}

@@ -363,17 +363,16 @@ func TestDeadLetters(t *testing.T) {
 			}
 		}
 	}
-	all, err := s.ListDeadLetters(ctx, "", 0, 10)
-	if err != nil || len(all) != 4 || all[0].ID != ids[0] || all[3].Lane != queue.CallbackLane || all[1].Lane != dotted {
-		t.Fatalf("list all: got %+v, %v", all, err)
+	var after uint64
+	for i, want := range ids {
+		got, err := s.OldestDeadLetter(ctx, "", after)
+		if err != nil || got.ID != want || !bytes.Equal(got.Data, []byte{byte(i)}) {
+			t.Fatalf("dead letter %d: got %+v, %v", i, got, err)
+		}
+		after = got.Seq
 	}
-	letters, err := s.ListDeadLetters(ctx, lane, 0, 1)
-	if err != nil || len(letters) != 1 || letters[0].ID != ids[0] {
-		t.Fatalf("list one lane: got %+v, %v", letters, err)
-	}
-	letters, err = s.ListDeadLetters(ctx, lane, letters[0].Seq, 10)
-	if err != nil || len(letters) != 1 || letters[0].ID != ids[2] || !bytes.Equal(letters[0].Data, []byte{2}) {
-		t.Fatalf("list one lane: got %+v, %v", letters, err)
+	if got, err := s.OldestDeadLetter(ctx, dotted, 0); err != nil || got.ID != ids[1] || got.Lane != dotted {
+		t.Fatalf("one lane: got %+v, %v", got, err)
 	}
 	letter, err := s.LoadDeadLetter(ctx, ids[1])
 	if err != nil || letter.Lane != dotted || letter.ID != ids[1] {

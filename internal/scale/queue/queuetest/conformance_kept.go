@@ -31,7 +31,11 @@ func saveAndLoad(c *storeTest) {
 	var after uint64
 	for _, want := range []string{"2", "1 again"} {
 		var found queue.EncodedRecord
+		bound := c.MaxRecordSize(after)
 		after, found, err = c.OldestRecord(c.ctx, after)
+		if len(found.Data) > bound {
+			c.Errorf("MaxRecordSize: got %d before a record of %d bytes", bound, len(found.Data))
+		}
 		if err != nil || string(found.Data) != want || (found.ID == one) != (want == "1 again") {
 			c.Errorf("OldestRecord: got %q of %v, %v, want %q", found.Data, found.ID, err, want)
 		}
@@ -120,9 +124,12 @@ func deadLetters(c *storeTest) {
 	c.noError("AddDeadLetter again", c.AddDeadLetter(c.ctx, laneB, id(1, 1), []byte("other")))
 	list := func(lane queue.Lane, after uint64, n int) (got []byte, last uint64) {
 		c.Helper()
-		all, err := c.ListDeadLetters(c.ctx, lane, after, n)
-		c.noError("ListDeadLetters", err)
-		for _, l := range all {
+		for range n {
+			l, err := c.OldestDeadLetter(c.ctx, lane, max(after, last))
+			if errors.Is(err, queue.ErrNotFound) {
+				break
+			}
+			c.noError("OldestDeadLetter", err)
 			i := l.Data[0]
 			if len(l.Data) != 1 || l.ID != id(i, uint64(i)) || l.Seq <= last || l.Seq <= after || l.Lane != []queue.Lane{laneA, laneB}[i%2] {
 				c.Errorf("got dead letter %+v", l)

@@ -263,6 +263,9 @@ func (s *Store) OldestRecord(ctx context.Context, after uint64) (number uint64, 
 	return number, found, err
 }
 
+// MaxRecordSize implements queue.Store.
+func (s *Store) MaxRecordSize(uint64) int { return s.MaxItemSize() }
+
 // LastRecordSequence implements queue.Store.
 func (s *Store) LastRecordSequence(ctx context.Context) (number uint64, err error) {
 	err = s.m.call(ctx, "LastRecord", "", func() error {
@@ -296,19 +299,17 @@ func (s *Store) AddDeadLetter(ctx context.Context, name queue.Lane, id queue.ID,
 	})
 }
 
-// ListDeadLetters implements queue.Store.
-func (s *Store) ListDeadLetters(ctx context.Context, name queue.Lane, after uint64, n int) (found []queue.StoredDeadLetter, err error) {
-	err = s.m.call(ctx, "ListDeadLetters", name, func() error {
+// OldestDeadLetter implements queue.Store.
+func (s *Store) OldestDeadLetter(ctx context.Context, name queue.Lane, after uint64) (found queue.StoredDeadLetter, err error) {
+	err = s.m.call(ctx, "OldestDeadLetter", name, func() error {
 		first, _ := slices.BinarySearchFunc(s.m.letters, after, func(l queue.StoredDeadLetter, after uint64) int { return cmp.Compare(l.Seq, after+1) })
 		for _, l := range s.m.letters[first:] {
-			if len(found) >= n {
-				break
-			}
 			if name == "" || l.Lane == name {
-				found = append(found, l)
+				found = l
+				return nil
 			}
 		}
-		return nil
+		return queue.ErrNotFound
 	})
 	return found, err
 }
