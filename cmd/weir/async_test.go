@@ -23,6 +23,14 @@ import (
 	"github.com/weir-run/weir/test/support/programtest"
 )
 
+func TestResultMayBeLargerThanAnyRequest(t *testing.T) {
+	t.Parallel()
+	p := startAsync(t, "functions:\n"+loggingFunction(t, "echo", newRequestLog(t), nil, nil), "WEIR_ASYNC_RESULT_SIZE=2Mi")
+	if r := p.waitEnded(p.submitAccepted("echo?size=2097152", "")).Result; r == nil || r.Cut || len(r.Body) != 2<<20 {
+		t.Error("a result of WEIR_ASYNC_RESULT_SIZE was not stored whole")
+	}
+}
+
 // TestAsyncRequest: method, path, query, header and body arrive unchanged, and the
 // response can be queried.
 func TestAsyncRequest(t *testing.T) {

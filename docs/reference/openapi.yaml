@@ -640,6 +640,9 @@ components:
         cut:
           type: boolean
           description: This is true if the body was not stored completely.
+        cutByNats:
+          type: boolean
+          description: This is true if the body was cut to fit into `max_payload` of the NATS servers.
 
     Callback:
       description: The state of the callback. It appears once the call has ended.

@@ -120,7 +120,7 @@ func printResult(to io.Writer, call queue.Call) error {
 	if _, err := io.WriteString(to, body); err != nil || !isTruncated(call.Result) {
 		return err
 	}
-	return fmt.Errorf("the result is incomplete: weir has stored %d of %d bytes; raise WEIR_ASYNC_RESULT_SIZE, or use a callback, which gets up to WEIR_CALLBACK_MAX_BODY", len(call.Result.Body), call.Result.Size)
+	return fmt.Errorf("the result is incomplete: weir has stored %d of %d bytes; %s, or use a callback, which gets up to WEIR_CALLBACK_MAX_BODY", len(call.Result.Body), call.Result.Size, call.Result.CutRemedy())
 }
 
 // requestBody returns the start of a body for one line of a table, which escapes its control characters.

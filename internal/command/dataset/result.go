@@ -36,6 +36,8 @@ type Result struct {
 	Cut  bool  `json:"cut,omitempty"`
 	Size int64 `json:"size,omitempty"`
 	InputCopy
+
+	cutRemedy string
 }
 
 // InputCopy is the record of a Result, with Config.WithInput.
@@ -107,6 +109,7 @@ func resultOf(line int, call *queue.Call) Result {
 	r.Cut = int64(len(text)) < call.Result.Size
 	if r.Cut {
 		r.Size = call.Result.Size
+		r.cutRemedy = call.Result.CutRemedy()
 		for i := 1; i < utf8.UTFMax && len(text) > 0 && !utf8.Valid(text); i++ { // it may end within a character
 			text = text[:len(text)-1]
 		}

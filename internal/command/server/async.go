@@ -95,7 +95,7 @@ func (w *Server) storeConfig() jetstream.Config {
 		Dir: cmp.Or(s.DataDir, s.defaultStore), Sync: s.NatsSync == "always", Listen: s.NatsListen, MemoryLimit: w.memory.Limit,
 		URL: s.NatsURL, Domain: s.NatsDomain, Replicas: s.NatsReplicas, Credentials: s.NatsCredentials,
 		User: s.NatsUser, Password: s.NatsPassword, CurrentPassword: w.natsPassword(), CA: s.NatsCa, Certificate: s.NatsCert, Key: s.NatsKey,
-		MaxData:  int(s.AsyncMaxBody+s.MaxHeader) + maxMessageOverhead,
+		MaxData: int(s.AsyncMaxBody+s.MaxHeader) + maxMessageOverhead, MaxRecord: queue.RecordSize(s.AsyncResultSize),
 		MaxBytes: s.maxStoreBytes(), MaxLane: int64(s.AsyncMaxCalls), LetterBytes: s.maxStoreBytes() / 4,
 		Window: s.AsyncWindow,
 	}

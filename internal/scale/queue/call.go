@@ -85,6 +85,31 @@ type Result struct {
 	Size int64  `json:"size"`
 	// Cut is true if only the beginning of the body was stored, or none of it. It is not stored itself.
 	Cut bool `json:"cut,omitempty"`
+	// CutByNATS is true if the limit was max_payload of external servers. Versions that do not know it may drop it.
+	CutByNATS bool `json:"cutByNats,omitempty"`
+}
+
+// MaxResultSize is the highest value of WEIR_ASYNC_RESULT_SIZE.
+const MaxResultSize = 8 << 20
+
+// CutRemedy says how to get the whole of a result that was cut.
+func (r *Result) CutRemedy() string {
+	switch {
+	case r.CutByNATS:
+		return "raise max_payload on the NATS servers"
+	case len(r.Body) >= MaxResultSize:
+		return "weir stores no more than 8 MiB, so let the function save its output elsewhere"
+	}
+	return "raise WEIR_ASYNC_RESULT_SIZE"
+}
+
+// shortened returns a copy whose encoding is at least so many bytes shorter, as far as its body allows.
+func (r *Result) shortened(bytes int) *Result {
+	const slack = 32 // for the name of CutByNATS, and the padding of base64
+	shorter := *r
+	shorter.Body = r.Body[:max(0, len(r.Body)-bytes*3/4-slack)]
+	shorter.CutByNATS = true // the embedded store has room for each result
+	return &shorter
 }
 
 // CallbackStatus is the state of a callback.

@@ -105,8 +105,8 @@ func (j *job) park(ended *record) (later time.Time) {
 	delay := min(minParkingTime+time.Duration(j.q.Retries(j.queue.ref).Waiting)*parkingTimePerCall, maxParkingTime)
 	rec := *ended
 	rec.State, rec.Reason, rec.Next, rec.Result, rec.Parked = StateRetrying, ReasonDeadLettersFull, time.Now().Add(delay), nil, &ended.Call
-	if len(rec.encode()) > j.q.cfg.Store.MaxItemSize() && ended.Result != nil {
-		ended.Result = &Result{ContentType: ended.Result.ContentType, Size: ended.Result.Size}
+	if over := len(rec.encode()) - j.q.cfg.Store.MaxItemSize(); over > 0 && ended.Result != nil {
+		ended.Result = ended.Result.shortened(over)
 	}
 	return j.retryLater(&rec, delay)
 }

@@ -118,15 +118,21 @@ func (q *Queue) resultToStore(a *Response) *Result {
 	return &Result{ContentType: truncateReason(a.Header.Get("Content-Type")), Body: body, Size: max(a.Size, int64(len(a.Body)))}
 }
 
-// saveResult stores the last record of a call, without the body of the response if it is too large.
+// saveResult stores the last record of a call, with as much of the response as the store takes.
 func (j *job) saveResult(rec *record) (saved bool) {
 	j.setRecord(rec)
 	return j.retryStoreWrite("record", func(ctx context.Context) error {
-		err := j.q.cfg.Store.Save(ctx, j.recordID(), rec.encode(), j.q.cfg.ResultTTL)
-		if errors.Is(err, ErrTooLarge) && rec.Result != nil && rec.Result.Body != nil {
-			smaller := *rec
-			smaller.Result = &Result{ContentType: rec.Result.ContentType, Size: rec.Result.Size}
-			err = j.q.cfg.Store.Save(ctx, j.recordID(), smaller.encode(), j.q.cfg.ResultTTL)
+		kept := *rec
+		data := kept.encode()
+		hasBody := kept.Result != nil && len(kept.Result.Body) > 0
+		if over := len(data) - j.q.cfg.Store.MaxItemSize(); over > 0 && hasBody {
+			kept.Result = kept.Result.shortened(over)
+			data = kept.encode()
+		}
+		err := j.q.cfg.Store.Save(ctx, j.recordID(), data, j.q.cfg.ResultTTL)
+		if errors.Is(err, ErrTooLarge) && hasBody { // the stream has a limit of its own
+			kept.Result = kept.Result.shortened(len(data))
+			err = j.q.cfg.Store.Save(ctx, j.recordID(), kept.encode(), j.q.cfg.ResultTTL)
 		}
 		return err
 	})

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"net/http"
 	"strconv"
+	"strings"
 	"testing"
 	"time"
 
@@ -70,6 +71,24 @@ func TestPagesOfLargeDeadLettersEndEarly(t *testing.T) {
 		second, err := weir.DeadLetters(env.t.Context(), fn, first.Next, 100)
 		if err != nil || second.Next != 0 || len(first.DeadLetters)+len(second.DeadLetters) != 50 {
 			t.Errorf("got %d and %d dead letters, next %d, %v", len(first.DeadLetters), len(second.DeadLetters), second.Next, err)
+		}
+	})
+}
+
+func TestResultKeepsWhatFitsIntoTheStore(t *testing.T) {
+	runTest(t, queuetest.Config{MaxData: 100_000}, func(env *testEnv) {
+		env.putFunction(fn, 1, nil).respond = func(*http.Request) queue.Response { return queue.Response{Status: 200, Body: make([]byte, 90_000)} }
+		weir := env.start(0, func(cfg *queue.Config) { cfg.ResultSize = 1 << 20 })
+		id := weir.submit(fn, nil)
+		time.Sleep(time.Minute)
+		call, err := weir.LookUpCall(env.t.Context(), id)
+		if err != nil {
+			t.Fatal(err)
+		}
+		stored, _ := env.memory.Store().Load(env.t.Context(), id)
+		r := call.Result
+		if len(stored) > 100_000 || len(r.Body) < 74_000 || !r.Cut || !strings.Contains(r.CutRemedy(), "max_payload") {
+			t.Errorf("the record has %d bytes, its body %d, and the remedy is %q", len(stored), len(r.Body), r.CutRemedy())
 		}
 	})
 }

@@ -68,7 +68,7 @@ func startEmbedded(ctx context.Context, cfg Config) (*embeddedServer, error) {
 		ServerName: cfg.Name, DontListen: true, NoSigs: true, NoLog: true,
 		JetStream: true, StoreDir: cfg.Dir, JetStreamMaxStore: unlimitedServerStorage, JetStreamMaxMemory: 1 << 20,
 		SyncAlways: cfg.Sync, SyncInterval: syncInterval,
-		MaxPayload: int32(min(cfg.MaxData+maxHeaderSize, 1<<30)),
+		MaxPayload: int32(min(cfg.maxMessage()+maxHeaderSize, 1<<30)),
 		// The only client is this process. The server must not disconnect it for being slow.
 		MaxPending: 1 << 32, WriteDeadline: time.Minute,
 		// Most subjects are used once, and each fetch would search the whole cache twice.
@@ -256,6 +256,9 @@ const maxLogLines = 8
 
 func (l *serverLog) write(level slog.Level, format string, args []any) {
 	text := withoutIDs(fmt.Sprintf(format, args...))
+	if strings.HasPrefix(text, "Maximum payloads over") { // users have no such setting, and weir's own allow this size
+		level = slog.LevelDebug
+	}
 	l.log.Log(context.Background(), level, "NATS server", "text", text)
 	if level < slog.LevelWarn {
 		return

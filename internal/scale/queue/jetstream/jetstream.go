@@ -77,6 +77,8 @@ type Config struct {
 	// MaxData is the maximum size of an item in bytes. The default is 8 MiB minus 1 KiB. External
 	// servers have their own limit (max_payload).
 	MaxData int
+	// MaxRecord is the maximum size of a record. If it is above MaxData, it applies to items too.
+	MaxRecord int
 	// MaxBytes limits the total size of all items. The default is 16 GiB, or 4 GiB for external
 	// servers, which reserve it at once. MaxLane limits the number of items in a lane. The default
 	// is 1,000,000.
@@ -164,6 +166,9 @@ func orUnlimited(limit func() int64) func() int64 {
 	}
 	return func() int64 { return cmp.Or(limit(), unlimitedMemory) }
 }
+
+// maxMessage returns the maximum size of the data of any message.
+func (c *Config) maxMessage() int { return max(c.MaxData, c.MaxRecord) }
 
 func setDefault[T int | int64 | time.Duration](value *T, fallback T) {
 	if *value == 0 {
@@ -315,5 +320,5 @@ func (s *Store) LeaseDuration() time.Duration { return s.cfg.Lease }
 
 // MaxItemSize implements queue.Store.
 func (s *Store) MaxItemSize() int {
-	return min(s.cfg.MaxData, max(int(s.conn.MaxPayload())-maxHeaderSize, 0))
+	return min(s.cfg.maxMessage(), max(int(s.conn.MaxPayload())-maxHeaderSize, 0))
 }

@@ -46,11 +46,15 @@ func (s *Store) duplicateWindow() time.Duration {
 	return s.cfg.Window
 }
 
-// checkMaxPayload logs a warning if the server does not accept items of the configured size.
+// checkMaxPayload logs a warning if the server does not accept items and records of the configured size.
 func (s *Store) checkMaxPayload() {
 	if s.MaxItemSize() < s.cfg.MaxData {
 		s.log.Warn("the largest asynchronous calls do not fit into a NATS message, and get 413; raise max_payload on the servers, or lower WEIR_ASYNC_MAX_BODY",
 			"max_payload", s.conn.MaxPayload(), "needed", s.cfg.MaxData+maxHeaderSize)
+	}
+	if s.MaxItemSize() < s.cfg.MaxRecord {
+		s.log.Warn("the largest results do not fit into a NATS message, and are cut; raise max_payload on the servers, or lower WEIR_ASYNC_RESULT_SIZE",
+			"max_payload", s.conn.MaxPayload(), "needed", s.cfg.MaxRecord+maxHeaderSize)
 	}
 }
 
