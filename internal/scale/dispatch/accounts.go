@@ -7,6 +7,8 @@ type MemoryAccounts struct {
 	// Requests has what a request needs from its arrival on, and Forwarded what it adds when it gets a slot. They are apart, so
 	// that the admitted requests leave room for their own start.
 	Requests, Forwarded *memory.Account
+	// Waiting takes the place of Requests while a request waits behind others.
+	Waiting *memory.Account
 	// Submissions are the requests that bring new calls. NewCalls has their bodies, and NewCallCopies the writes to the store.
 	Submissions, NewCalls, NewCallCopies *memory.Account
 	Buffers, CallBuffers                 *memory.Account
@@ -16,6 +18,7 @@ func newMemoryAccounts(b *memory.Budget) MemoryAccounts {
 	return MemoryAccounts{
 		Requests:      b.NewAccount(memory.Request),
 		Forwarded:     b.NewAccount(memory.Request),
+		Waiting:       b.NewAccount(memory.Waiting),
 		Submissions:   b.NewAccount(memory.Request),
 		NewCalls:      b.NewAccount(memory.NewCall),
 		NewCallCopies: b.NewAccount(memory.Write),

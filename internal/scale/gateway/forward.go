@@ -188,6 +188,13 @@ func (inv *invocation) awaitEndpoint() error {
 		d.Cancel(&inv.waiter)
 		return err
 	}
+	if !inv.isAsync() {
+		if !inv.memory.beginWait(d) {
+			d.Cancel(&inv.waiter)
+			return noMemoryError(inv.w, inv.r)
+		}
+		defer inv.memory.endWait(d)
+	}
 	err := inv.waitForSlot()
 	inv.waited = time.Since(inv.start)
 	return err

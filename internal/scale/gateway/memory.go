@@ -90,6 +90,14 @@ func (m *connectionMemory) admit(d *dispatch.Dispatcher, s memory.Size) (fits bo
 	return m.own.TryAdd(s)
 }
 
+// beginWait is called before the first wait for a slot, and endWait after it. A request that finds nobody waiting may get a
+// slot at once, so the memory for waiting requests does not apply to it.
+func (m *connectionMemory) beginWait(d *dispatch.Dispatcher) (fits bool) {
+	return d.Load().Queued == 0 || m.own.TryMoveTo(d.Memory.Waiting)
+}
+
+func (m *connectionMemory) endWait(d *dispatch.Dispatcher) { m.own.MoveTo(d.Memory.Requests) }
+
 func (m *connectionMemory) ChangeBuffers(delta int64) (ok bool) {
 	return m.buffers.TryAdd(memory.Size{Heap: delta})
 }

@@ -1,11 +1,14 @@
 package gateway
 
 import (
+	"bytes"
+	"context"
 	"io"
 	"net/http"
 	"strconv"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
 
 	"github.com/weir-run/weir/internal/base/function"
@@ -93,6 +96,31 @@ func TestLongBodiesAreLimited(t *testing.T) {
 			})
 		})
 	}
+}
+
+func TestFunctionWithoutPodsLeavesMemoryToOthers(t *testing.T) {
+	t.Parallel()
+	budget := memory.New(memory.Config{Measure: func() memory.Usage { return memory.Usage{Limit: 33 << 20, Free: 33 << 20} }})
+	size := budget.Spare()
+	s := newServerFixture(t, func(cfg *Config) { cfg.Memory = budget })
+	s.put("stuck", 1)
+	ctx, cancel := context.WithCancel(t.Context())
+	var clients sync.WaitGroup
+	var rejected atomic.Bool
+	for n := 1; !rejected.Load(); n++ {
+		clients.Go(func() {
+			r, _ := http.NewRequestWithContext(ctx, http.MethodPost, "http://"+s.addr+"/function/stuck", bytes.NewReader(make([]byte, 50_000)))
+			if response, err := s.client.Do(r); err == nil {
+				response.Body.Close()
+			}
+			rejected.Store(true)
+		})
+		programtest.Eventually(t, "the request waits or is rejected", func() bool { return s.g.dispatch.RequestsInProgress() >= n || rejected.Load() })
+	}
+	programtest.Eventually(t, "the waiting requests hold about half of the memory", func() bool { return budget.Spare() > size/3 && budget.Spare() < size*3/5 })
+	cancel()
+	clients.Wait()
+	programtest.Eventually(t, "all memory is free again", func() bool { return budget.Spare() == size })
 }
 
 // Many clients send even a short body in chunks. There is memory for about 25 long ones.

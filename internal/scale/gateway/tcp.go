@@ -82,11 +82,17 @@ func (s *tcpServer) forward(client net.Conn) error {
 	if err := d.Admit(&w, true); err != nil {
 		return err
 	}
+	if !w.HasSlot() && !held.beginWait(d) {
+		d.Cancel(&w)
+		s.g.RecordError(s.ref, errNoMemory)
+		return nil
+	}
 	if !w.HasSlot() && e.Function().Observed {
 		d.ExpectLongLived(&w)
 	}
 	ctx, stopWatching := watchClient(s.g.dispatch.Context(), client)
 	upstream, err := dialPod(ctx, d, &w)
+	held.endWait(d)
 	if err != nil && errors.Is(context.Cause(ctx), errClientGone) {
 		status, err = contract.StatusClientClosed, errClientGone
 	}

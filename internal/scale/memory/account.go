@@ -146,6 +146,25 @@ func (r *Reservation) addWithin(s Size, room int64) (added bool) {
 	return true
 }
 
+// MoveTo makes the reservation one of another account. Nobody else may use the reservation meanwhile.
+func (r *Reservation) MoveTo(a *Account) {
+	if a != r.Account {
+		s := r.Release()
+		r.Account = a
+		r.Add(s)
+	}
+}
+
+// TryMoveTo is MoveTo if the other account has room.
+func (r *Reservation) TryMoveTo(a *Account) (moved bool) {
+	if bytes := r.heap.Load() + r.sockets.Load(); bytes > a.Room() {
+		a.CountHold(bytes)
+		return false
+	}
+	r.MoveTo(a)
+	return true
+}
+
 // Wait adds bytes of the heap as soon as they fit, in the order of the calls. It fails only if ctx ends during a wait.
 func (r *Reservation) Wait(ctx context.Context, bytes int64) error {
 	a := r.Account

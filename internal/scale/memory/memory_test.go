@@ -59,6 +59,22 @@ func TestBacklogsLeaveRoomForRequests(t *testing.T) {
 	}
 }
 
+func TestWaitingRequestsLeaveRoomForThoseThatRun(t *testing.T) {
+	b := newBudget(512*mib, 40*mib)
+	size := b.Spare()
+	request := Size{Heap: 64 << 10}
+	fill(b, Waiting, request)
+	if b.Spare() > size/2 {
+		t.Errorf("a waiting request was rejected while %d of %d bytes were free", b.Spare(), size)
+	}
+	for range 50 {
+		fill(b, Waiting, request)
+	}
+	if _, running := fill(b, Request, request); running.Account.Used() < size/4 {
+		t.Errorf("running requests get %d of %d bytes", running.Account.Used(), size)
+	}
+}
+
 func TestWorkGoesOnBesideAFullStore(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b, began := newBudget(160*mib, 160*mib), time.Now()

@@ -5,7 +5,8 @@ type Kind int
 
 // The kinds.
 const (
-	Request      Kind = iota // a running or waiting request, stream or TCP connection
+	Request      Kind = iota // a request, stream or TCP connection
+	Waiting                  // the same while it waits for a slot behind others
 	Buffer                   // a larger buffer, without which a request is only slower
 	CallBuffer               // the same for a call
 	NewCall                  // the body of a call that is not stored yet
@@ -45,6 +46,9 @@ type rule struct {
 var rules = [kinds]rule{
 	// 92 %. A request that does not fit is lost, so requests get the most. They also go on while caches fill the memory.
 	Request: {poolPercent: 100, percentOfFree: 1200, mayOverdraw: true, weighsSockets: true, work: workRequest},
+	// 52 %. Functions without pods would fill the memory with requests that cannot run, so all of these together leave 30 %
+	// to those that can. None is rejected while half of the budget is free.
+	Waiting: {poolPercent: 70, percentOfFree: 300, mayOverdraw: true, work: workRequest},
 	// 25 %. Speed must not take the memory that further requests need.
 	Buffer: {poolPercent: 50, percentOfFree: 100},
 	// 1.5 %. A call keeps its buffer while its response is paused, which is just when memory is short.
