@@ -18,7 +18,7 @@ import (
 )
 
 const (
-	// chartMemoryMiB is the chart's memory limit. Its GOMEMLIMIT has as many MB.
+	// chartMemoryMiB is the chart's memory limit.
 	chartMemoryMiB = 512
 	millionTimeout = 30 * time.Minute
 )
@@ -43,7 +43,7 @@ func millionRecords(ctx context.Context, s settings, r *report) error {
 		_, _ = w.Write(body)
 	}))
 	defer function.Close()
-	weir, err := s.startDatasetWeir(ctx, function.URL, fmt.Sprintf("GOMEMLIMIT=%d000000", chartMemoryMiB))
+	weir, err := s.startDatasetWeir(ctx, function.URL)
 	if err != nil {
 		return err
 	}

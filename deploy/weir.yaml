@@ -247,9 +247,6 @@ spec:
             - {name: WEIR_BASIC_AUTH_PASSWORD_FILE, value: /etc/weir/auth/password}
             - name: WEIR_HOSTS # no function is reachable by these, and callbacks to them are calls of functions
               value: "weir:8080,weir-metrics:8080,weir.weir:8080,weir-metrics.weir:8080,weir.weir.svc:8080,weir-metrics.weir.svc:8080,weir.weir.svc.cluster.local:8080,weir-metrics.weir.svc.cluster.local:8080"
-            # One MB for each MiB is 95 % of the limit. The rest is for memory that Go does not count.
-            - {name: MEMORY_LIMIT_MIB, valueFrom: {resourceFieldRef: {resource: limits.memory, divisor: 1Mi}}}
-            - {name: GOMEMLIMIT, value: "$(MEMORY_LIMIT_MIB)000000"}
           volumeMounts:
             - {name: auth, mountPath: /etc/weir/auth, readOnly: true}
           livenessProbe:

@@ -115,13 +115,6 @@ spec:
             {{- /* a number of a values file is a float, which would be 2e+06 */}}
             - {name: {{ $name }}, value: {{ if kindIs "float64" $value }}{{ toJson $value | quote }}{{ else }}{{ $value | quote }}{{ end }}}
             {{- end }}
-            {{- if and ((.Values.resources).limits).memory (not (hasKey .Values.env "GOMEMLIMIT")) }}
-            # One MB for each MiB is 95 % of the limit. The rest is for memory that Go does not count.
-            {{- if not (hasKey .Values.env "MEMORY_LIMIT_MIB") }}
-            - {name: MEMORY_LIMIT_MIB, valueFrom: {resourceFieldRef: {resource: limits.memory, divisor: 1Mi}}}
-            {{- end }}
-            - {name: GOMEMLIMIT, value: "$(MEMORY_LIMIT_MIB)000000"}
-            {{- end }}
           volumeMounts:
             - {name: auth, mountPath: /etc/weir/auth, readOnly: true}
             {{- if .Values.store.embedded }}

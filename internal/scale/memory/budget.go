@@ -12,6 +12,8 @@ import (
 type Config struct {
 	// Measure is called by New and Run.
 	Measure func() Usage
+	// GoLimit is the GOMEMLIMIT that the user has set, or 0. The budget stays within it, as within the limit of a cgroup.
+	GoLimit int64
 	// CachesWrites is true if the store is embedded, and so keeps what is written in this process's memory for a while.
 	CachesWrites bool
 	// Remedy says how the owner gives weir more memory.
@@ -61,8 +63,11 @@ func (b *Budget) SpareBeside(held int64) int64 {
 	return m.room - b.reserved(m) - max(0, held-m.unreserved)
 }
 
-// Limit returns the memory limit, or 0 if it is unknown.
+// Limit returns the memory limit, or 0 if it is unknown. It includes Config.GoLimit.
 func (b *Budget) Limit() int64 { return b.measured.Load().Limit }
+
+// HardLimit returns the limit at which the kernel kills the process, or 0 if it is unknown.
+func (b *Budget) HardLimit() int64 { return b.measured.Load().hardLimit }
 
 // Size is an amount of memory in bytes. Sockets is what the kernel's buffers may take.
 type Size struct{ Heap, Sockets int64 }

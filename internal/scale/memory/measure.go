@@ -36,6 +36,8 @@ type Usage = resource.OwnMemory
 // A measurement has the steps from the limit to the size of the budget, as in the package comment.
 type measurement struct {
 	Usage
+	// hardLimit is that of the cgroup or machine. Usage.Limit is lower if GOMEMLIMIT leaves the runtime less.
+	hardLimit int64
 	// forRuntime is what Go's runtime may take.
 	forRuntime int64
 	// unreserved is the live memory beyond the reservations.
@@ -48,20 +50,28 @@ type measurement struct {
 
 func garbageRoom(forRuntime int64) int64 { return max(minGarbage, forRuntime/garbageDivisor) }
 
+// withMargin returns the limit that leaves the runtime so many bytes.
+func withMargin(forRuntime int64) int64 {
+	return (forRuntime + baseMargin) * marginDivisor / (marginDivisor - 1)
+}
+
 // resize applies a measurement. unreserved is the runtime's live memory beyond the reservations.
 func (b *Budget) resize(u Usage, unreserved int64) *measurement {
-	m := &measurement{Usage: u, forRuntime: unlimited, unreserved: unreserved, room: unlimited, size: unlimited}
+	m := &measurement{Usage: u, hardLimit: u.Limit, forRuntime: unlimited, unreserved: unreserved, room: unlimited, size: unlimited}
 	if u.Limit > 0 {
-		available := min(u.Limit, u.Resident+u.Free)
+		if b.cfg.GoLimit > 0 && b.cfg.GoLimit < u.Limit {
+			m.Limit = min(u.Limit, withMargin(b.cfg.GoLimit))
+		}
+		available := min(m.Limit, u.Resident+u.Free)
 		m.forRuntime = available - baseMargin - available/marginDivisor
 		m.room = m.forRuntime - garbageRoom(m.forRuntime) - unreserved
-		m.size = max(m.room, u.Limit/minSizeDivisor-min(u.Sockets, b.sockets.Load()))
+		m.size = max(m.room, m.Limit/minSizeDivisor-min(u.Sockets, b.sockets.Load()))
 	}
 	b.measured.Store(m)
 	return m
 }
 
-// Run measures until ctx ends. It also keeps garbage within the limit, unless GOMEMLIMIT is lower.
+// Run measures until ctx ends. It also sets the memory limit of the runtime, so that garbage stays within the present limit.
 func (b *Budget) Run(ctx context.Context) error {
 	if b.Limit() == 0 {
 		return nil
@@ -70,15 +80,17 @@ func (b *Budget) Run(ctx context.Context) error {
 	defer debug.SetMemoryLimit(usersLimit)
 	heap, report := newHeapWatcher(b), reporter{budget: b}
 	m, measuredAt, runtimeLimit := b.measured.Load(), time.Now(), usersLimit
+	u := b.cfg.Measure()
 	for wait.Sleep(ctx, busyInterval) == nil {
 		isBusy := func() bool { return heap.unreserved+b.reserved(m) > m.size/busyDivisor }
 		if b.reserved(m) <= m.size/busyDivisor {
 			heap.await(ctx)
 		}
 		heap.update()
-		u, now := m.Usage, time.Now()
+		now := time.Now()
 		if isBusy() || now.Sub(measuredAt) >= idleInterval {
-			u, measuredAt = b.cfg.Measure(), now
+			u = b.cfg.Measure()
+			measuredAt = now
 		}
 		m = b.resize(u, heap.unreserved)
 		if m.isNearlyFull(heap.live) {
@@ -86,7 +98,7 @@ func (b *Budget) Run(ctx context.Context) error {
 		}
 		// If other processes have taken the memory, forRuntime can be less than the live memory. Collecting all the time would
 		// not help then, so garbage keeps its room while weir uses less than half of the limit.
-		limit := min(usersLimit, max(m.forRuntime, min(heap.live+heap.live/garbageDivisor+minGarbage, u.Limit/2)))
+		limit := min(usersLimit, max(m.forRuntime, min(heap.live+heap.live/garbageDivisor+minGarbage, m.Limit/2)))
 		// The measurements vary a little all the time, and such changes are not worth passing on.
 		if step := limit / 128; limit < runtimeLimit-step || limit-step > runtimeLimit {
 			debug.SetMemoryLimit(limit)

@@ -75,6 +75,18 @@ func TestWaitingRequestsLeaveRoomForThoseThatRun(t *testing.T) {
 	}
 }
 
+func TestBudgetStaysWithinGOMEMLIMIT(t *testing.T) {
+	b := New(Config{GoLimit: 200 * mib, Remedy: "raise it"})
+	b.resize(Usage{Limit: 16 << 30, Free: 16 << 30}, 25*mib)
+	if _, r := fill(b, Request, Size{Heap: mib}); r.Account.Used() < 130*mib || r.Account.Used() > 150*mib || !strings.Contains(b.Remedy(), "GOMEMLIMIT") {
+		t.Errorf("requests get %d MiB, and the remedy is %q", r.Account.Used()/mib, b.Remedy())
+	}
+	b.resize(Usage{Limit: 128 * mib, Free: 128 * mib}, 25*mib)
+	if b.Limit() != 128*mib || b.Remedy() != "raise it" {
+		t.Errorf("in a smaller cgroup, the limit is %d, and the remedy %q", b.Limit(), b.Remedy())
+	}
+}
+
 func TestWorkGoesOnBesideAFullStore(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b, began := newBudget(160*mib, 160*mib), time.Now()

@@ -36,11 +36,26 @@ func (b *Budget) Notice() string {
 	if at := b.heldAt.Load(); at == nil || time.Since(*at) > noticeTime {
 		return ""
 	}
-	return fmt.Sprintf("weir's own memory is short, so calls wait and new requests may get 503: %s (now %d MiB)", b.Remedy(), b.Limit()>>20)
+	return fmt.Sprintf("weir's own memory is short, so calls wait and new requests may get 503: %s (now %d MiB)", b.Remedy(), b.limitToRaise()>>20)
 }
 
 // Remedy says how the owner gives weir more memory.
-func (b *Budget) Remedy() string { return b.cfg.Remedy }
+func (b *Budget) Remedy() string {
+	if b.isLimitedByGo() {
+		return "raise or remove GOMEMLIMIT in weir's environment"
+	}
+	return b.cfg.Remedy
+}
+
+// limitToRaise returns the value that the Remedy is about.
+func (b *Budget) limitToRaise() int64 {
+	if b.isLimitedByGo() {
+		return b.cfg.GoLimit
+	}
+	return b.Limit()
+}
+
+func (b *Budget) isLimitedByGo() bool { return b.Limit() < b.HardLimit() }
 
 // reporter turns new holds into the Notice and a line in the log.
 type reporter struct {

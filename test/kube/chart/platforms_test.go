@@ -107,11 +107,9 @@ func TestSyncAlwaysNeedsTheEmbeddedStore(t *testing.T) {
 	}
 }
 
-func TestGoMemoryLimitIsBelowTheContainers(t *testing.T) {
-	got := render(t, chartDir)
-	mebibytes := strings.Index(got, "{name: MEMORY_LIMIT_MIB, valueFrom: {resourceFieldRef: {resource: limits.memory, divisor: 1Mi}}}")
-	// Kubernetes replaces only variables that come earlier.
-	if megabytes := strings.Index(got, `{name: GOMEMLIMIT, value: "$(MEMORY_LIMIT_MIB)000000"}`); mebibytes < 0 || megabytes < mebibytes {
-		t.Error("GOMEMLIMIT is not one MB for each MiB of the limit")
+// A variable keeps its value when the pod is resized in place. weir sets the runtime's limit from its cgroup.
+func TestNoGoMemoryLimitOutlastsAResize(t *testing.T) {
+	if strings.Contains(render(t, chartDir), "GOMEMLIMIT") {
+		t.Error("the chart sets GOMEMLIMIT")
 	}
 }

@@ -153,7 +153,7 @@ func TestRemovedValuesStayRemoved(t *testing.T) {
 	all := render(t, chartDir, features)
 	for value, text := range map[string]string{
 		"resources":                                  "cpu: 100m",
-		"resources.limits.memory":                    "GOMEMLIMIT",
+		"resources.limits.memory":                    "memory: 512Mi",
 		"topologySpread":                             "podAntiAffinity",
 		"dashboard.enabled":                          "WEIR_DASHBOARD_LISTEN",
 		"podMonitor.interval":                        "interval: 30s",

@@ -45,7 +45,7 @@ func TestPasswordSurvivesSync(t *testing.T) {
 		}
 	}
 	expectAccepted()
-	// The chart's GOMEMLIMIT is 95 % of 512 MiB. weir lowers that by its margin, and by what the kernel takes.
+	// weir sets the runtime's limit to the chart's 512 MiB, less its margin and what the kernel takes.
 	if limit := all[0].metric(t, "go_gc_gomemlimit_bytes"); limit < 448<<20 || limit > 512e6 {
 		t.Errorf("the runtime's memory limit is %.0f, want 448 MiB to 512000000", limit)
 	}
