@@ -122,7 +122,7 @@ type Config struct {
 	SuppressLock bool `envconfig:"suppress_lock" default:"false" desc:"Write no lock file. '-run-healthcheck' then sends a request to the port instead."`
 	// LockPath is the file that exists while requests are accepted, for exec probes.
 	LockPath  string `ignored:"true"`
-	ReadyPath string `envconfig:"ready_path" desc:"A path of the function that must return 200 before '/_/ready' does."`
+	ReadyPath string `envconfig:"ready_path" desc:"A path of the function that must return 200 before '/_/ready' does. A URL such as 'https://shop.example/up' also sets the check's 'Host' and 'X-Forwarded-Proto'."`
 
 	PrefixLogs    bool   `envconfig:"prefix_logs" default:"true" modes:"streaming, serializing, http, classic" desc:"Add date, time and stream to each line of the handler's output. It has no effect with 'log_format=json'. With '-wrap', the default is 'false'."`
 	LogBufferSize int    `envconfig:"log_buffer_size" default:"65536" modes:"streaming, serializing, http, classic" desc:"Longer lines of the handler's output are split after this many bytes; -1 means no limit."`

@@ -15,6 +15,7 @@ import (
 	"github.com/weir-run/weir/internal/fwatchdog/admission"
 	"github.com/weir-run/weir/internal/fwatchdog/call"
 	"github.com/weir-run/weir/internal/fwatchdog/handler"
+	"github.com/weir-run/weir/internal/fwatchdog/parent"
 	"github.com/weir-run/weir/internal/http/httpserver"
 )
 
@@ -31,12 +32,43 @@ type probeEndpoints struct {
 	log        *logger
 	// programProblem is why the program of a fork mode cannot be started, or nil.
 	programProblem atomic.Pointer[string]
+	// startStatus is the last status that onReadyPathResponse has reported.
+	startStatus int
 }
 
 func (w *Watchdog) newProbes() *probeEndpoints {
-	return &probeEndpoints{
+	p := &probeEndpoints{
 		cfg: &w.cfg, health: w.health, admission: w.admission, resources: w.resources, unanswered: &w.chain.Unanswered, lock: &w.lock, log: w.log,
-		readyPath: &readyPathCheck{path: w.cfg.ReadyPath, run: w.chain.ServeReadinessCheck, timeout: w.cfg.readyPathTimeout(), onReady: w.lock.setReady},
+	}
+	target, _ := parseReadyPath(w.cfg.ReadyPath) // Config.Validate has checked it
+	p.readyPath = &readyPathCheck{
+		target:     target,
+		run:        w.chain.ServeReadinessCheck,
+		timeout:    w.cfg.readyPathTimeout(),
+		busy:       p.isBusyWithRequests,
+		onResponse: p.onReadyPathResponse,
+	}
+	return p
+}
+
+// isBusyWithRequests reports whether requests are running, unless they have only timed out since that time.
+func (p *probeEndpoints) isBusyWithRequests(since time.Time) bool {
+	if n, _, until := p.unanswered.Count(); n > 0 && until.After(since) {
+		return false
+	}
+	s := p.admission.Stats()
+	return s.InFlight+s.Light > 0
+}
+
+// onReadyPathResponse records that the handler is ready. Until it first is, each new status is reported.
+func (p *probeEndpoints) onReadyPathResponse(status int) {
+	switch {
+	case status/100 == 2:
+		p.lock.setReady()
+	case !p.lock.ready.Load() && status != p.startStatus:
+		p.startStatus = status
+		parent.Send(contract.Event{Kind: contract.EventNotReady, Status: status})
+		p.log.printf("the handler is not ready yet: its %s returns %d", contract.SettingName("ready_path"), status)
 	}
 }
 

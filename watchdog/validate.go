@@ -90,9 +90,8 @@ func (c *Config) check(report reportFunc) {
 		report("content_type", c.ContentType, "a header value without control characters")
 	}
 	if c.ReadyPath != "" {
-		u, err := url.ParseRequestURI(c.ReadyPath)
-		if err != nil || c.ReadyPath[0] != '/' || u.Host != "" {
-			report("ready_path", c.ReadyPath, "a path that begins with /")
+		if _, ok := parseReadyPath(c.ReadyPath); !ok {
+			report("ready_path", c.ReadyPath, "a path that begins with /, or a URL such as https://shop.example/up")
 		}
 	}
 	if c.JWTAuth {

@@ -104,9 +104,41 @@ func TestRunExplainsServerThatLoadsTooLong(t *testing.T) {
 	t.Parallel()
 	p := runLoadingServer(t, "--start-timeout", "1s")
 	p.Until("a request fails for the path", func() bool {
-		return strings.Contains(p.get("/function/f").text, "/health has not returned 200 yet after 1s. If it needs more time, raise --start-timeout")
+		return strings.Contains(p.get("/function/f").text, "/health has not returned 200 yet after 1s (last status: 503). If it needs more time, raise --start-timeout")
 	})
+	if status := p.get("/system/function/f").text; !strings.Contains(status, "NotReady") || strings.Contains(status, "NotListening") {
+		t.Errorf("the server listens, but its status is %s", status)
+	}
 	p.Write("loaded", "")
 	p.Until("the server is ready", func() bool { return !strings.Contains(p.get("/system/function/f").text, "has not returned") })
 	p.get("/function/f").check(t, http.StatusOK)
+}
+
+// The server also opens its port only after the start timeout.
+//
+//test:slow
+func TestRunAdvisesURLForServerThatChecksItsHost(t *testing.T) {
+	t.Parallel()
+	if _, err := exec.LookPath("python3"); err != nil {
+		t.Skip("python3 is not installed")
+	}
+	const server = `import http.server, os, time
+class H(http.server.BaseHTTPRequestHandler):
+    def do_GET(self):
+        known = (self.headers["Host"], self.headers["X-Forwarded-Proto"]) == ("shop.example", "https")
+        self.send_response(200 if known or self.path != "/up" else 400)
+        self.end_headers()
+while not os.path.exists("listen"): time.sleep(0.05)
+http.server.HTTPServer(("127.0.0.1", int(os.environ["PORT"])), H).serve_forever()
+`
+	p := newRun(t, "--start-timeout", "1s", "--ready-path", "/up", "python3", "-c", server).launchRun()
+	p.get("/function/f").check(t, http.StatusServiceUnavailable, "has opened no port")
+	p.Write("listen", "")
+	p.Until("a request fails for the status", func() bool {
+		return strings.Contains(p.get("/function/f").text, "(last status: 400). Correct --ready-path")
+	})
+
+	p = newRun(t, "--ready-path", "https://shop.example/up", "python3", "-c", server)
+	p.Write("listen", "")
+	p.launchRun().get("/function/f").check(t, http.StatusOK)
 }

@@ -100,7 +100,8 @@ func (p *Provider) setServerPort(r *replica, fixed int) {
 	known := r.def.port
 	changed := known.fixed != fixed
 	known.unknown, known.fixed = false, fixed
-	r.problem, r.failure = "", ""
+	r.problem = startProblem{}
+	r.failure = ""
 	if changed && fixed != 0 {
 		r.workload.stopAllExcept(r, fmt.Sprintf("the server listens on the fixed port %d", fixed))
 	}

@@ -94,7 +94,8 @@ func (r *replica) releaseProcessSlot() (stopping bool) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.started = slices.DeleteFunc(p.started, func(other *replica) bool { return other == r })
-	r.problem, r.work = "", ""
+	r.problem = startProblem{}
+	r.work = ""
 	r.reservation.release()
 	p.stopUnneededReplicas()
 	p.changed.Broadcast()

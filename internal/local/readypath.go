@@ -2,6 +2,7 @@ package local
 
 import (
 	"fmt"
+	"net/http"
 	"time"
 )
 
@@ -12,9 +13,9 @@ const (
 	readyPollInterval = 250 * time.Millisecond
 )
 
-// pollReadyPath explains why a Command that listens gets no requests, and makes them fail after its StartTimeout.
+// pollReadyPath explains why a server that listens gets no requests. For a Command, it makes them fail after its StartTimeout.
 // The server keeps loading. pollReadyPath returns when it is ready, or when done is closed.
-func (s *watchdogSession) pollReadyPath(timeout time.Duration, done <-chan struct{}) {
+func (s *watchdogSession) pollReadyPath(done <-chan struct{}) {
 	r, p, path := s.r, s.r.workload.provider, lookupSetting(s.r.def.environment, "ready_path")
 	for start, ready := time.Now(), path == ""; !ready; {
 		select {
@@ -22,21 +23,44 @@ func (s *watchdogSession) pollReadyPath(timeout time.Duration, done <-chan struc
 			return
 		case <-time.After(readyPollInterval):
 		}
-		s.mu.Lock()
-		if waited := time.Since(start); s.listens && waited >= min(timeout, slowReadyNoticeDelay) {
-			problem := fmt.Sprintf("the server listens, but %.200s has not returned 200 yet", path)
-			if waited >= timeout {
-				problem += fmt.Sprintf(" after %s. If it needs more time, raise --start-timeout; otherwise correct --ready-path", timeout)
-			}
-			p.setStartProblem(r, problem, waited >= timeout)
-		}
-		s.mu.Unlock()
+		s.reportNotReady(path, time.Since(start))
 		p.mu.Lock()
 		ready = r.workload.isStarted(r)
-		if ready && r.problem != "" {
-			r.problem, r.failure = "", ""
+		if ready && r.problem.reason != "" {
+			r.problem = startProblem{}
+			r.failure = ""
 			r.workload.publish()
 		}
 		p.mu.Unlock()
 	}
+}
+
+func (s *watchdogSession) reportNotReady(path string, waited time.Duration) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	p := s.r.workload.provider
+	timedOut := p.cfg.Command != nil && waited >= p.cfg.Command.StartTimeout
+	due := timedOut || s.slowToListen || waited >= slowReadyNoticeDelay
+	if !s.listens || !due {
+		return
+	}
+	text := fmt.Sprintf("the server listens, but %.200s has not returned 200 yet", path)
+	if timedOut {
+		text += fmt.Sprintf(" after %s", p.cfg.Command.StartTimeout)
+	}
+	if s.readyStatus != 0 {
+		text += fmt.Sprintf(" (last status: %d)", s.readyStatus)
+	}
+	if timedOut {
+		text += ". " + notReadyAdvice(s.readyStatus)
+	}
+	p.setStartProblem(s.r, startProblem{reason: reasonNotReady, text: text}, timedOut)
+}
+
+// notReadyAdvice tells a server that redirects or refuses the check from one that may still be loading.
+func notReadyAdvice(status int) string {
+	if status >= http.StatusMultipleChoices && status < http.StatusInternalServerError {
+		return "Correct --ready-path. If the server expects its host name or HTTPS, use a URL such as https://shop.example/up"
+	}
+	return "If it needs more time, raise --start-timeout; otherwise correct --ready-path"
 }

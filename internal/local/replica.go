@@ -78,7 +78,7 @@ type replica struct {
 	crashes  function.Crashes
 	exit     *function.ProcessExit
 	// problem says why the process does not serve yet.
-	problem string
+	problem startProblem
 	// failure is function.Pod.Failure during that delay, or with a problem.
 	failure string
 	// work is function.Pod.BusyReason.
@@ -258,7 +258,9 @@ func (r *replica) waitForExit(process *watchdogProcess, start *watchdogSession, 
 	command := r.workload.provider.cfg.Command
 	if command != nil && r.def.server {
 		startTimer = time.After(command.StartTimeout)
-		go start.pollReadyPath(command.StartTimeout, process.done)
+	}
+	if r.def.server {
+		go start.pollReadyPath(process.done)
 	}
 	stop := r.stop
 	for {
@@ -333,8 +335,9 @@ func (r *replica) pod() function.Pod {
 		if !other.isStopRequested() {
 			pod.Failure = other.failure
 		}
-	} else if r.problem != "" && !r.workload.isStarted(r) {
-		pod.Reason, pod.Message, pod.Failure = "NotListening", r.problem, r.failure
+	} else if r.problem.reason != "" && !r.workload.isStarted(r) {
+		pod.Reason, pod.Message = r.problem.reason, r.problem.text
+		pod.Failure = r.failure
 	}
 	if len(r.stopsAfter) > 0 && pod.Reason == "" {
 		pod.Message = "stops when its stopping dependents have ended"

@@ -34,6 +34,8 @@ type watchdogSession struct {
 	open          bool     // fwatchdog has opened its own ports
 	given         int      // PORT
 	listens       bool     // fwatchdog has found the server
+	slowToListen  bool     // the status has said that it does not listen
+	readyStatus   int      // of the last EventNotReady
 	addressTaken  bool     // by another replica
 	oomKilled     bool     // fwatchdog has sent EventOutOfMemory
 	wanted        int      // the port that the handler has named as in use, or 0
@@ -94,7 +96,8 @@ func (s *watchdogSession) handleEvent(e contract.Event) {
 		s.given, s.beforeHandler = e.Port, e.Text
 	case e.Kind == contract.EventSlowStart:
 		s.unusable, s.elsewhere = e.Unusable, e.Elsewhere
-		p.setStartProblem(s.r, s.notListeningText(waited), false)
+		s.slowToListen = true
+		p.setStartProblem(s.r, startProblem{reason: reasonNotListening, text: s.notListeningText(waited)}, false)
 	case e.Kind == contract.EventServing && command != nil && slices.Contains(command.OwnPorts, e.Port):
 		// Some systems allow that for another address. fwatchdog would forward requests to weir.
 		s.listens = false
@@ -109,6 +112,8 @@ func (s *watchdogSession) handleEvent(e contract.Event) {
 			e.Port = 0
 		}
 		p.setServerPort(s.r, e.Port)
+	case e.Kind == contract.EventNotReady:
+		s.readyStatus = e.Status
 	case e.Kind == contract.EventBusy:
 		p.setBusyReason(s.r, fmt.Sprintf("%.300s", e.Text))
 	case e.Kind == contract.EventAddressTaken:
@@ -155,23 +160,38 @@ func (s *watchdogSession) reportStartTimeout(after time.Duration) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if !s.listens {
-		s.r.workload.provider.setStartProblem(s.r, s.notListeningText(after)+". If it needs more time, raise --start-timeout", true)
+		text := s.notListeningText(after) + ". If it needs more time, raise --start-timeout"
+		s.r.workload.provider.setStartProblem(s.r, startProblem{reason: reasonNotListening, text: text}, true)
 	}
 }
 
-// setStartProblem records why a running process does not serve. With fail, requests no longer wait for it.
-func (p *Provider) setStartProblem(r *replica, problem string, fail bool) {
+// startProblem is why a running process does not serve. The zero value means that no reason is known.
+type startProblem struct{ reason, text string }
+
+const (
+	reasonNotListening = "NotListening"
+	reasonNotReady     = "NotReady" // it listens, but its ready_path fails
+)
+
+// setStartProblem records a problem. With fail, requests no longer wait for the replica, and only another failure replaces it.
+func (p *Provider) setStartProblem(r *replica, problem startProblem, fail bool) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if r.stopping || r.failure != "" || r.workload.isStarted(r) {
+	if r.stopping || r.backOff || r.workload.isStarted(r) {
 		return
 	}
-	if r.problem == "" || fail && r.problem != problem {
-		p.Event(r.def.ref, function.Event{Warning: true, Reason: "NotListening", Message: r.name + ": " + problem})
+	if r.failure != "" && !fail {
+		return
+	}
+	newFailure := fail && r.failure != problem.text
+	if newFailure || r.problem.reason != problem.reason {
+		p.Event(r.def.ref, function.Event{Warning: true, Reason: problem.reason, Message: r.name + ": " + problem.text})
+	} else if r.problem == problem {
+		return
 	}
 	r.problem = problem
 	if fail {
-		r.failure = problem
+		r.failure = problem.text
 	}
 	r.workload.publish()
 }

@@ -24,6 +24,7 @@ type Event struct {
 	Kind string `json:"kind"`
 	// The kinds say which of these they have. The strings are for people: weir shows them, and does not parse them.
 	Port      int    `json:"port,omitempty"`
+	Status    int    `json:"status,omitempty"`
 	Seconds   int    `json:"seconds,omitempty"`
 	Millis    int64  `json:"millis,omitempty"`
 	Bytes     int64  `json:"bytes,omitempty"`
@@ -52,6 +53,8 @@ const (
 	// EventServing means that the handler listens, and precedes its first request. Port is the one that fwatchdog
 	// has chosen, and 0 with upstream_url. It follows each new choice, and may be repeated without one.
 	EventServing = "serving"
+	// EventNotReady means that ready_path has not passed yet, and has responded with a new Status. It is sent in every mode.
+	EventNotReady = "notReady"
 	// EventFailure precedes a line of the log that a user of weir run must see, and has it in Text, without the
 	// time. In every mode, these are a request with the status 500 or 504, a handler that cannot sleep or
 	// hibernate, a guess between two ports, and a command that is not found or not executable. With Repeats,

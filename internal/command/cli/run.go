@@ -88,7 +88,7 @@ func (f *runFlags) register(flags *pflag.FlagSet) {
 	flags.IntVarP(&f.port, "port", "p", -1, "weir's own `PORT`, 0 for any (default 8080, or a free one if that is taken)")
 	flags.Lookup("port").DefValue = "0" // keeps -1 out of the help
 	flags.IntVar(&f.serverPort, "server-port", 0, "the fixed `PORT` of the server, if weir does not find it or picks the wrong one")
-	flags.StringVar(&f.readyPath, "ready-path", "", "after a start, requests wait until this `PATH` of the server returns 200")
+	flags.StringVar(&f.readyPath, "ready-path", "", "after a start, requests wait until this `PATH` of the server returns 200; a URL also sets the Host and X-Forwarded-Proto of that check")
 	flags.StringVar(&f.startTimeout, "start-timeout", "30s", "requests fail if the server is not ready after this `DURATION` (default 30s, or "+startTimeoutWithReadyPath+" with --ready-path)")
 	flags.Lookup("start-timeout").DefValue = ""
 	flags.StringVar(&f.timeout, "timeout", "", "the maximum `DURATION` of a request (default no limit)")

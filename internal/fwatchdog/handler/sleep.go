@@ -185,25 +185,35 @@ func (s *Supervisor) wake(ctx context.Context) error {
 	limit := max(cmp.Or(s.cfg.WakeTimeout, fallbackWakeTimeout), startTimeoutFactor*max(s.history.longest, s.history.givenUp))
 	ctx, cancel := context.WithTimeout(ctx, limit)
 	defer cancel()
-	missing := "it accepted no connections"
+	missing, last := "it accepted no connections", 0
 	err := s.start(ctx, wakeProbeInterval)
 	if err == nil { // at the first start, readiness probes keep requests away until then
-		missing, err = "its "+contract.SettingName("ready_path")+" did not return 200", s.awaitReadyPath(ctx)
+		missing = "its " + contract.SettingName("ready_path") + " did not return 200"
+		last, err = s.awaitReadyPath(ctx)
 	}
-	if errors.Is(err, context.DeadlineExceeded) {
-		s.history.givenUp = min(limit, fallbackWakeTimeout) // the handler may only have become slower
-		return fmt.Errorf("%s within %s", missing, limit.Round(time.Millisecond))
+	if !errors.Is(err, context.DeadlineExceeded) {
+		return err
 	}
-	return err
+	s.history.givenUp = min(limit, fallbackWakeTimeout) // the handler may only have become slower
+	problem := fmt.Sprintf("%s within %s", missing, limit.Round(time.Millisecond))
+	if last != 0 {
+		problem += fmt.Sprintf(" (last status: %d)", last)
+	}
+	return errors.New(problem)
 }
 
-func (s *Supervisor) awaitReadyPath(ctx context.Context) error {
+// awaitReadyPath also returns the status of the last check that has ended, or 0.
+func (s *Supervisor) awaitReadyPath(ctx context.Context) (lastStatus int, _ error) {
 	for {
-		if _, ok := s.probeReadyPath(ctx); ok {
-			return nil
+		status, ok := s.probeReadyPath(ctx)
+		if ok {
+			return status, nil
+		}
+		if ctx.Err() == nil {
+			lastStatus = status
 		}
 		if err := cmp.Or(s.earlyExitError(), wait.Sleep(ctx, max(wakeProbeInterval, time.Since(s.since)/readyPathIntervalDivisor))); err != nil {
-			return err
+			return lastStatus, err
 		}
 		s.findPort(ctx)
 	}
