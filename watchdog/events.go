@@ -160,7 +160,7 @@ func (w *Watchdog) logHandlerBusy(b handler.BusyEvent) {
 			return
 		}
 		w.loggedClients = true
-		advice = "; send health checks and HTTP clients to fwatchdog's port instead" + advice
+		advice = "; if health checks or HTTP clients are the cause, send them to fwatchdog's port instead" + advice
 	case period == w.loggedWork:
 		return
 	default:

@@ -42,8 +42,11 @@ func (w *Watchdog) newProbes() *probeEndpoints {
 	}
 	target, _ := parseReadyPath(w.cfg.ReadyPath) // Config.Validate has checked it
 	p.readyPath = &readyPathCheck{
-		target:     target,
-		run:        w.chain.ServeReadinessCheck,
+		target: target,
+		run: func(rw http.ResponseWriter, r *http.Request) error {
+			defer p.supervisor.BeginOwnCheck()()
+			return w.chain.ServeReadinessCheck(rw, r)
+		},
 		timeout:    w.cfg.readyPathTimeout(),
 		busy:       p.isBusyWithRequests,
 		onResponse: p.onReadyPathResponse,
