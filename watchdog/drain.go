@@ -27,10 +27,18 @@ func (w *Watchdog) drain(cause error, handlerExit <-chan error) error {
 	}
 	w.health.Set(health.Draining)
 	w.lock.close()
-	interval := time.NewTimer(w.cfg.HealthcheckInterval)
-	defer interval.Stop()
+	interval, endInterval := context.WithTimeout(context.Background(), w.cfg.HealthcheckInterval)
+	defer endInterval()
+	if w.cfg.waitsOnlyForBalancer() {
+		go func() {
+			if w.balancer.awaitAbsence(interval) {
+				w.log.printf("no load balancer has sent probes or requests, so the port closes now; to keep it open for longer, set healthcheck_interval")
+				endInterval()
+			}
+		}()
+	}
 	select {
-	case <-interval.C:
+	case <-interval.Done():
 	case err := <-handlerExit:
 		w.failRequests()
 		return err

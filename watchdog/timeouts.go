@@ -21,18 +21,19 @@ type defaultedTimeout struct {
 func (v defaultedTimeout) matches(d time.Duration) bool { return v.valid && v.value == d }
 
 // defaultedTimeouts are the timeouts that FromEnv or DefaultConfig has given their defaults.
-type defaultedTimeouts struct{ read, write, exec, client, queue, shutdown, kill defaultedTimeout }
+type defaultedTimeouts struct{ read, write, exec, client, queue, healthcheck, shutdown, kill defaultedTimeout }
 
 // recordDefaultTimeouts is called when all fields of c have their values or defaults.
 func (c *Config) recordDefaultTimeouts(unset func(name string) bool) {
 	c.unset = defaultedTimeouts{
-		read:     defaultedTimeout{c.ReadTimeout, unset("read_timeout")},
-		write:    defaultedTimeout{c.WriteTimeout, unset("write_timeout")},
-		exec:     defaultedTimeout{c.ExecTimeout, unset("exec_timeout")},
-		client:   defaultedTimeout{c.ClientTimeout, unset("client_timeout")},
-		queue:    defaultedTimeout{c.QueueTimeout, unset("queue_timeout")},
-		shutdown: defaultedTimeout{c.ShutdownTimeout, unset("shutdown_timeout")},
-		kill:     defaultedTimeout{c.KillGrace, unset("kill_grace")},
+		read:        defaultedTimeout{c.ReadTimeout, unset("read_timeout")},
+		write:       defaultedTimeout{c.WriteTimeout, unset("write_timeout")},
+		exec:        defaultedTimeout{c.ExecTimeout, unset("exec_timeout")},
+		client:      defaultedTimeout{c.ClientTimeout, unset("client_timeout")},
+		queue:       defaultedTimeout{c.QueueTimeout, unset("queue_timeout")},
+		healthcheck: defaultedTimeout{c.HealthcheckInterval, unset("healthcheck_interval")},
+		shutdown:    defaultedTimeout{c.ShutdownTimeout, unset("shutdown_timeout")},
+		kill:        defaultedTimeout{c.KillGrace, unset("kill_grace")},
 	}
 	c.extendDefaultTimeouts()
 }

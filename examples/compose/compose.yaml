@@ -8,8 +8,6 @@ services:
       handler_idle_timeout: 30s
       # The server does not take every caller for localhost.
       upstream_loopback: "false"
-      # No load balancer has to notice that the container stops.
-      healthcheck_interval: "0"
     ports:
       - 127.0.0.1:8080:8080 # requests
       - 127.0.0.1:8081:8081 # metrics
@@ -17,4 +15,4 @@ services:
       test: [CMD, fwatchdog, -run-healthcheck] # passes once the server has been ready; does not wake it
       interval: 10s
     restart: unless-stopped
-    stop_grace_period: 40s # fwatchdog needs up to 35 s
+    stop_grace_period: 40s # fwatchdog needs up to 36 s
