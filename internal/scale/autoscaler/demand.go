@@ -49,6 +49,7 @@ type demandCollector struct {
 	hasLight  map[string]bool        // the pods in which a gateway has light requests, by name
 	unhealthy []string               // see unhealthyPods
 	rejected  float64                // requests that gateways and pods rejected since their last readings
+	anyEnded  bool                   // a request has left a gateway or pod since its last reading
 }
 
 // collect sets c.demand. If all is true it reads every pod instead of a sample, but
@@ -63,10 +64,12 @@ func (c *demandCollector) collect(ctx context.Context, all bool) {
 	}
 	c.inFlight, c.rejected = make(map[string]int, len(c.pods)), 0
 	c.progress, c.hasLight, c.failedScrape = podProgress{}, map[string]bool{}, nil
+	c.anyEnded = false
 	watchdogs, others := c.classifyPods()
 	c.addGatewayDemand()
 	c.addForwardedRequests(others)
 	c.addWatchdogLoad(ctx, watchdogs, all)
+	c.capMeansAtOpenRequests()
 	c.addObserverLoadToDemand()
 	d := &c.demand
 	d.ZeroBlocker = findScaleToZeroBlocker(c.fn, c.pods)
@@ -121,6 +124,28 @@ func (c *demandCollector) collect(ctx context.Context, all bool) {
 		d.SaturatedAt = perPod
 	}
 	d.Started -= min(draining, max(0, d.Started-d.Replicas)) // these are no replicas any more, and must not hide a burst
+}
+
+// capMeansAtOpenRequests removes an error of measurement. Pods and gateways are read at slightly different times, so one request
+// may measure as 1.001, and get two replicas. But while no request ends, their number only grows, so its mean is at most the present one.
+func (c *demandCollector) capMeansAtOpenRequests() {
+	d := &c.demand
+	if c.anyEnded || c.rejected > 0 || !d.Complete || d.UnreadPods > 0 {
+		return
+	}
+	open := 0
+	for _, g := range c.gateways {
+		open += g.demand.Waiting
+	}
+	for _, n := range c.inFlight {
+		open += n
+	}
+	if mean := d.Running + d.Queued + d.Waiting; open > 0 && mean > float64(open) {
+		share := float64(open) / mean
+		d.Running *= share
+		d.Queued *= share
+		d.Waiting *= share
+	}
 }
 
 // classifyPods returns the pods whose counters can be read, and the UIDs of those that
@@ -181,6 +206,7 @@ func (c *demandCollector) addGatewayDemand() {
 			d.Arrivals += max(0, float64(g.demand.Requests-last.Requests)-float64(g.demand.Light)+float64(last.Light)) / float64(span)
 		}
 		c.rejected += max(0, float64(g.demand.Rejected)-float64(last.Rejected))
+		c.anyEnded = c.anyEnded || !g.demand.LastEnd.Equal(last.LastEnd)
 		d.Open += g.demand.Running + g.demand.Waiting
 		d.LastStart = order.Latest(d.LastStart, g.demand.LastStart)
 		d.LastEnd = order.Latest(d.LastEnd, g.demand.LastEnd)
@@ -338,6 +364,7 @@ func (c *demandCollector) ratesSinceLastReading(r *podReading) loadRates {
 	if !known || now.InFlightSeconds < last.InFlightSeconds || now.Requests < last.Requests || now.Rejected < last.Rejected {
 		return c.ratesForFirstReading(now)
 	}
+	c.anyEnded = c.anyEnded || now.Requests > last.Requests
 	rejected := now.Rejected - last.Rejected
 	finished := max(0, now.Requests-last.Requests-rejected)
 	if finished > 0 || now.LightEnded > last.LightEnded {
@@ -375,6 +402,9 @@ func (c *demandCollector) ratesSinceLastReading(r *podReading) loadRates {
 		rejected: notRetried / span,
 		started:  max(0, finished+now.InFlight-last.InFlight) / span,
 		cpu:      max(0, now.CPUSeconds-last.CPUSeconds) / span * 1000,
+	}
+	if slots := r.pod.Status().MaxInflight; slots > 0 { // span has the delays of two responses, so a full pod may seem overfull
+		measured.running = min(measured.running, max(float64(slots), last.InFlight, now.InFlight))
 	}
 	if restarted {
 		return restart.capLoad(measured, c.t.service.duration())

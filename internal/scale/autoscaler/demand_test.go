@@ -231,3 +231,48 @@ func TestRequestsThatMoveToANewPodCountOnce(t *testing.T) {
 		expect("at its second reading")
 	})
 }
+
+// A pod's seconds are divided by weir's time between two responses, which is too short if the first one was delayed.
+func TestLateReadingAddsNoLoad(t *testing.T) {
+	for name, c := range map[string]struct {
+		slots                   int
+		finished, seconds, want float64
+	}{
+		"one long request":          {seconds: 1.04, want: 1},
+		"a pod that is always full": {slots: 1, finished: 3, seconds: 1.04, want: 1},
+		"requests that have ended":  {slots: 4, finished: 3, seconds: 2.5, want: 2.5},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			cluster := newCluster(t, capacitySpec(), 1)
+			cluster.entry().Pods()[0].SetStatus(fleet.PodStatus{State: fleet.PodStarted, Kind: fleet.KindWatchdog, MaxInflight: c.slots})
+			measure := cluster.measurer()
+			cluster.setLoad(1)
+			measure(fleet.Demand{})
+			cluster.pods["f-0"].InFlightSeconds += c.seconds - 1
+			cluster.pods["f-0"].Requests += c.finished
+			if got := measure(fleet.Demand{}).Running; math.Abs(got-c.want) > 1e-9 {
+				t.Errorf("%s: the load is %g, want %g", name, got, c.want)
+			}
+		})
+	}
+}
+
+// The gateway and the pod are read at different moments, so both may count the same time.
+func TestRequestThatLeavesTheGatewayCountsOnce(t *testing.T) {
+	for ended, want := range map[bool]float64{false: 1, true: 1.02} {
+		synctest.Test(t, func(t *testing.T) {
+			c := newCluster(t, capacitySpec(), 1)
+			measure := c.measurer()
+			measure(fleet.Demand{Waiting: 1})
+			c.setLoad(1)
+			c.pods["f-0"].InFlightSeconds -= 0.5
+			gateway := fleet.Demand{Running: 1, WaitingSeconds: 0.52}
+			if ended {
+				gateway.LastEnd = time.Now()
+			}
+			if d := measure(gateway); math.Abs(d.Running+d.Waiting-want) > 1e-9 {
+				t.Errorf("another request has ended: %v; %g run and %g wait, want %g in all", ended, d.Running, d.Waiting, want)
+			}
+		})
+	}
+}
