@@ -444,6 +444,22 @@ func TestWakeWaitsForReadyPath(t *testing.T) {
 	wantBody(t, p.response(), "body")
 }
 
+//test:slow
+func TestFailedWakeNamesTheLastStatusOfReadyPath(t *testing.T) {
+	t.Parallel()
+	loaded := filepath.Join(t.TempDir(), "loaded")
+	writeFile(t, loaded, "")
+	w := startHTTP(t, shortIdle, "exec_timeout=2s", "ready_path=/file?name="+loaded)
+	w.waitAsleep()
+	if err := os.Remove(loaded); err != nil {
+		t.Fatal(err)
+	}
+	eventually(t, "the log has the status", func() bool {
+		w.do("GET", "/status", "")
+		return strings.Contains(w.Log.String(), "(last status: ")
+	})
+}
+
 // After a wake-up, the handler opens another HTTP port before its main one.
 func TestWakeWaitsForTheMainPort(t *testing.T) {
 	t.Parallel()
