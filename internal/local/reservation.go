@@ -217,6 +217,7 @@ func (sc *scheduler) onExit(r *replica, code int) (counted bool) {
 	if kills > 0 {
 		r.reservation.onOOMKill()
 	}
+	r.oomKilled = kills > 0 // fwatchdog may have taken a neighbor's kill for its handler's
 	return kills > 0
 }
 
