@@ -873,7 +873,7 @@ components:
       properties:
         kind:
           type: string
-          description: The kinds are `missing-function`, `callbacks`, `full-queue`, `full-dead-letters` and `full-disk`.
+          description: The kinds are `missing-function`, `callbacks`, `full-queue`, `full-dead-letters`, `many-retries` and `full-disk`.
         function:
           type: string
           description: The function as `NAME.NAMESPACE`, if the notice is about a single one.

@@ -66,6 +66,8 @@ var loads = map[string]load{
 	"downloads": func(r *rig, name string, _ *rand.Rand) {
 		r.repeat(512<<10, 8, func() { r.open(name, "length", "", 0, 1<<20) })
 	},
+	"failures":   failRecords,
+	"readers":    readResults,
 	"http2":      uploadWithHTTP2,
 	"events":     streams("stall&events", ""),
 	"websockets": streams("stall", "Connection: Upgrade\r\nUpgrade: websocket\r\n"),

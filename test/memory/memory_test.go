@@ -55,7 +55,9 @@ func runMix(t *testing.T, mib int, store string, seed uint64) {
 		}
 	}
 	offering.Wait()
-	r.awaitShortage()
+	if slices.ContainsFunc(names, func(name string) bool { return name != "failures" && name != "readers" }) { // these hold no memory for long
+		r.awaitShortage()
+	}
 	r.get(r.URL + "/healthz")
 	r.get(r.MetricsURL)
 	r.status()

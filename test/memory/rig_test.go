@@ -8,6 +8,7 @@ import (
 	"io"
 	"net"
 	"net/http"
+	"net/url"
 	"os/exec"
 	"path/filepath"
 	"regexp"
@@ -37,6 +38,8 @@ type rig struct {
 	group   *cgroup.Group
 	backend string
 	client  *http.Client
+	// natsAddress is that of the embedded store, for the store "listening".
+	natsAddress string
 
 	// Requests with the parameter stall, and slow clients, wait until released is closed.
 	released chan struct{}
@@ -48,6 +51,8 @@ type rig struct {
 	mu sync.Mutex
 	// The ledger, by the parameter id: accepted has the size of the expected callback, or -1, and callbacks that of the received one.
 	accepted, starts, callbacks map[string]int
+	// paths has the Location of each accepted call, by its function.
+	paths map[string][]string
 	// counts has the outcomes of each load.
 	counts map[string]int
 }
@@ -68,6 +73,7 @@ func newRig(t *testing.T, mib int, store string, functions ...string) *rig {
 		t: t, limit: mib << 20, group: newGroup(t, mib<<20), released: make(chan struct{}),
 		client:   &http.Client{Timeout: patience, Transport: &http.Transport{MaxIdleConnsPerHost: 64}},
 		accepted: map[string]int{}, starts: map[string]int{}, callbacks: map[string]int{}, counts: map[string]int{},
+		paths: map[string][]string{},
 	}
 	r.release = sync.OnceFunc(func() { close(r.released) })
 	others, listener, server := newGroup(t, 64<<30), programtest.Listen(t), &http.Server{Handler: r, Protocols: &http.Protocols{}}
@@ -96,6 +102,13 @@ func newRig(t *testing.T, mib int, store string, functions ...string) *rig {
 	setting := "WEIR_DATA_DIR=data"
 	if store == "nats" {
 		setting = "WEIR_NATS_URL=" + natstest.New(t, natstest.Options{Config: "max_payload: 2097152"}).URL
+	}
+	if store == "listening" {
+		r.natsAddress = programtest.FreeAddr(t)
+		r.Env = append(r.Env, "WEIR_NATS_LISTEN="+r.natsAddress)
+	}
+	if slices.Contains(functions, "readers") {
+		r.Env = append(r.Env, "WEIR_ASYNC_RESULT_SIZE=1Mi")
 	}
 	argv := r.group.Argv(programtest.BuildWeir(t))
 	r.Binary, r.Args, r.Env = argv[0], argv[1:], append(r.Env, setting, "WEIR_FWATCHDOG="+filepath.Join(r.Dir, "fwatchdog"))
@@ -141,6 +154,9 @@ func (r *rig) ServeHTTP(w http.ResponseWriter, request *http.Request) {
 		r.starts[id]++
 	}
 	r.mu.Unlock()
+	if status, _ := strconv.Atoi(query.Get("status")); status > 0 {
+		w.WriteHeader(status)
+	}
 	if request.Header.Get("Upgrade") != "" {
 		conn, _, _ := http.NewResponseController(w).Hijack()
 		defer conn.Close()
@@ -188,6 +204,11 @@ func (r *rig) get(url string) string {
 	return string(text)
 }
 
+// adminURL is weir's URL with its password.
+func (r *rig) adminURL() string {
+	return "http://" + url.UserPassword("admin", programtest.WeirPassword).String() + "@" + r.Addr
+}
+
 func (r *rig) status(args ...string) string {
 	cmd := exec.Command(programtest.BuildWeir(r.t), append([]string{"status", "--url", r.URL}, args...)...)
 	cmd.Dir, cmd.Env = r.Dir, r.Env
@@ -217,8 +238,15 @@ func (r *rig) submit(function, query string, body, prints int, receiver string) 
 		r.mu.Lock()
 		defer r.mu.Unlock()
 		r.accepted[id] = prints
+		r.paths[function] = append(r.paths[function], response.Header.Get("Location"))
 	}
 	return id
+}
+
+func (r *rig) pathsOfCalls(function string) []string {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return slices.Clone(r.paths[function])
 }
 
 // outcomeOf reads a response, which must be a rejection or have size bytes.

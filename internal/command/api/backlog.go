@@ -49,7 +49,7 @@ func (a *API) cancelAll(ctx context.Context, q AsyncQueue, w http.ResponseWriter
 	a.writeResult(w, page, err)
 }
 
-func (a *API) deleteDeadLetters(ctx context.Context, q AsyncQueue, w http.ResponseWriter, r *request) {
+func (a *API) deleteDeadLetters(_ context.Context, q AsyncQueue, w http.ResponseWriter, r *request) {
 	ref, after, through, err := a.parseRangeQuery(r, "lastDeadLetter")
 	if err == nil && after > 0 {
 		err = errors.New("after is not supported: dead letters are deleted from the oldest one on")
@@ -58,6 +58,8 @@ func (a *API) deleteDeadLetters(ctx context.Context, q AsyncQueue, w http.Respon
 		gateway.WriteText(w, http.StatusBadRequest, err.Error())
 		return
 	}
+	ctx, cancel := context.WithTimeout(r.Context(), queue.DeleteAllTimeout)
+	defer cancel()
 	n, err := q.DeleteDeadLetters(ctx, ref, through)
 	if n > 0 {
 		a.cfg.Log.Info("dead letters deleted", "function", ref.String(), "calls", n)

@@ -38,7 +38,7 @@ func (f Function) CancelAll(ctx context.Context, e queue.BacklogSnapshot) (total
 func (f Function) DeleteDeadLetters(ctx context.Context, e queue.BacklogSnapshot) (deleted int, _ error) {
 	var result struct{ Deleted int }
 	path := fmt.Sprintf("/system/dead-letters?function=%s&through=%d", url.QueryEscape(f.Name), e.LastDeadLetter)
-	_, err := f.Client.do(ctx, http.MethodDelete, path, nil, &result)
+	_, err := f.Client.doWithin(ctx, queue.DeleteAllTimeout, http.MethodDelete, path, nil, &result)
 	return result.Deleted, err
 }
 

@@ -19,7 +19,7 @@ import (
 const (
 	// maxInFlightBytes limits the records that are on their way, except that one is always allowed.
 	maxInFlightBytes = 8 << 20
-	// maxPendingRecords limits the records without a result. weir keeps a million results and keys, so it deletes none before it is collected.
+	// maxPendingRecords limits the records without a result. With the chart's memory, weir keeps more, so it deletes none before it is collected.
 	maxPendingRecords = 200_000
 )
 

@@ -92,7 +92,7 @@ func (w *Server) storeConfig() jetstream.Config {
 	s := w.config
 	return jetstream.Config{
 		Name: cmp.Or(s.NatsPrefix, s.Release), Log: w.log,
-		Dir: cmp.Or(s.DataDir, s.defaultStore), Sync: s.NatsSync == "always", Listen: s.NatsListen, MemoryLimit: w.memory.HardLimit,
+		Dir: cmp.Or(s.DataDir, s.defaultStore), Sync: s.NatsSync == "always", Listen: s.NatsListen, MemoryLimit: w.memory.HardLimit, MemoryRemedy: w.memory.HardLimitRemedy(),
 		URL: s.NatsURL, Domain: s.NatsDomain, Replicas: s.NatsReplicas, Credentials: s.NatsCredentials,
 		User: s.NatsUser, Password: s.NatsPassword, CurrentPassword: w.natsPassword(), CA: s.NatsCa, Certificate: s.NatsCert, Key: s.NatsKey,
 		MaxData: int(s.AsyncMaxBody+s.MaxHeader) + maxMessageOverhead, MaxRecord: queue.RecordSize(s.AsyncResultSize),

@@ -19,25 +19,21 @@ const (
 )
 
 func (w *Server) newMemoryBudget() *memory.Budget {
+	remedy := "raise resources.limits.memory in weir's chart"
+	if w.config.Provider == "local" {
+		remedy = "give weir's container, service or machine more memory"
+	}
 	return memory.New(memory.Config{
 		Measure:      resource.NewOwnMemoryFunc(),
 		GoLimit:      usersGoLimit,
 		CachesWrites: w.config.usesEmbeddedNATS(),
-		Remedy:       w.memoryRemedy(),
+		Remedy:       remedy,
 		Log:          w.log,
 	})
 }
 
 // usersGoLimit is GOMEMLIMIT as the runtime has parsed it, before a budget changes it. Without the variable, it exceeds any memory.
 var usersGoLimit = debug.SetMemoryLimit(-1)
-
-// memoryRemedy says how to raise the limit of weir's cgroup or machine.
-func (w *Server) memoryRemedy() string {
-	if w.config.Provider == "local" {
-		return "give weir's container, service or machine more memory"
-	}
-	return "raise resources.limits.memory in weir's chart"
-}
 
 // newEvictor closes idle connections when weir has no memory for further ones.
 func newEvictor(budget *memory.Budget) *httpserver.IdleConnEvictor {

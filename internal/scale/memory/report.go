@@ -44,8 +44,11 @@ func (b *Budget) Remedy() string {
 	if b.isLimitedByGo() {
 		return "raise or remove GOMEMLIMIT in weir's environment"
 	}
-	return b.cfg.Remedy
+	return b.HardLimitRemedy()
 }
+
+// HardLimitRemedy says how the owner raises the HardLimit.
+func (b *Budget) HardLimitRemedy() string { return b.cfg.Remedy }
 
 // limitToRaise returns the value that the Remedy is about.
 func (b *Budget) limitToRaise() int64 {

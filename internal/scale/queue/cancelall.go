@@ -12,6 +12,9 @@ import (
 	"github.com/weir-run/weir/internal/base/function"
 )
 
+// DeleteAllTimeout limits DeleteDeadLetters. The store deletes them in one step, which takes many seconds for a million.
+const DeleteAllTimeout = 5 * time.Minute
+
 // DeleteDeadLetters deletes the dead letters of a function with numbers up to through, and returns how many.
 func (q *Queue) DeleteDeadLetters(ctx context.Context, ref function.Ref, through uint64) (deleted int, err error) {
 	return q.cfg.Store.DeleteDeadLetters(ctx, LaneOf(ref), through)

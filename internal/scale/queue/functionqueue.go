@@ -48,6 +48,8 @@ type functionQueue struct {
 	ranAtLastPoll atomic.Bool
 	// cannotFetch is true after more than maxUnloggedFailures.
 	cannotFetch atomic.Bool
+	// isWithheld is true while the lane has Backlog.Withheld items.
+	isWithheld atomic.Bool
 
 	mu                sync.Mutex // is locked after that of the Queue
 	working, sweeping bool
@@ -110,8 +112,10 @@ func (f *functionQueue) readyCount() int {
 
 // observe updates f with the lane's backlog in the store, and starts the worker or an expiry sweep if one is needed.
 func (f *functionQueue) observe(b Backlog) {
+	f.isWithheld.Store(b.Withheld > 0)
 	f.mu.Lock()
-	f.ready = max(0, b.Items-b.Delivered)
+	ready := max(0, b.Items-b.Delivered-b.Withheld)
+	f.ready = ready
 	if b.Items == 0 {
 		f.sweepAt, f.completions = time.Time{}, completionRate{}
 	}
@@ -123,7 +127,7 @@ func (f *functionQueue) observe(b Backlog) {
 		f.removeIfUnused()
 		return
 	}
-	if b.Items > b.Delivered {
+	if ready > 0 {
 		f.wake(true)
 	}
 	f.sweepExpiredIfDue()

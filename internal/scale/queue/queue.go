@@ -125,7 +125,7 @@ type Store interface {
 	// LastSequences returns the highest numbers that an item and a dead letter have got so far, in any lane.
 	LastSequences(ctx context.Context) (item, letter uint64, err error)
 	// CountDeadLetters returns the number of dead letters of all lanes that have any. It is cheap unless some were
-	// deleted since the last call.
+	// deleted since the last call. If there are very many, it may then return older numbers for some seconds.
 	CountDeadLetters(ctx context.Context) (map[Lane]int, error)
 
 	// Notify sends a notification to all instances with this store, including this one. It may be
@@ -203,8 +203,8 @@ type EncodedRecord struct {
 }
 
 // Backlog counts the items in a lane. Delivered counts those among them that are being processed, or are delayed by
-// Delivery.Retry.
-type Backlog struct{ Items, Delivered int }
+// Delivery.Retry. Withheld counts those that get no first delivery, because the store has no memory for more Delivered ones.
+type Backlog struct{ Items, Delivered, Withheld int }
 
 // StoredDeadLetter is a dead letter as it is stored. Seq is its number among the dead letters.
 type StoredDeadLetter struct {

@@ -31,6 +31,8 @@ const (
 const (
 	// The reserve is enough for reserveLanes items of the maximum size, but is at most an eighth of the store.
 	reserveLanes = 64
+	// A lane with fewer than fewItems may exceed Usage.MaxTotal, as it may use the reserve.
+	fewItems = 64
 	// itemOverhead is about what a store adds to an item.
 	itemOverhead = 150
 	// The usage is read again after usageMaxAge, or when this instance has added 1/usageParts of the free bytes. While
@@ -52,7 +54,9 @@ type Usage struct {
 	// Items counts them by lane. Dead letters need not be counted while less than half of their room is used.
 	Items map[Lane]int
 	// MaxItems is the limit of one lane, or 0.
-	MaxItems        int
+	MaxItems int
+	// MaxTotal is how many of all lanes the store has memory for, or 0 if that is no limit.
+	MaxTotal        int
 	Bytes, MaxBytes int64
 	// DiskFree is the disk's free space above DiskReserve, and may be negative. It is math.MaxInt64 if it is not known.
 	DiskFree, DiskReserve int64
@@ -135,8 +139,8 @@ func (k *roomKeeper) take(lane Lane, size int, s share) (done func(stored bool),
 
 // fits reports whether a lane may take another item of the given size. The store does not know the bytes of a single
 // lane, so they are estimated: its items are assumed to be as large as the new one, unless this instance has seen that
-// they are smaller. A small call can therefore fit while large ones wait. The caller holds mu, as for free, count and
-// lane.
+// they are smaller. A small call can therefore fit while large ones wait. The caller holds mu, as for the methods
+// up to lane.
 func (k *roomKeeper) fits(l *laneRoom, size int64, s share) bool {
 	held := min(l.items*size, l.seen.bytes+max(0, l.items-l.seen.items)*size)
 	held = min(held+l.items*itemOverhead, k.usage.Bytes+k.added)
@@ -145,8 +149,25 @@ func (k *roomKeeper) fits(l *laneRoom, size int64, s share) bool {
 		return true
 	case s == newCallShare && k.usage.DiskFree < -k.usage.DiskReserve/2:
 		return false // the rest of the disk is for the results of accepted calls
+	case !k.fitsMemory(l, s):
+		return false
 	}
 	return held <= k.reserve/reserveLanes || size <= k.free() && held/int64(s) <= k.free()
+}
+
+// fitsMemory applies the share to Usage.MaxTotal.
+func (k *roomKeeper) fitsMemory(l *laneRoom, s share) bool {
+	if k.usage.MaxTotal == 0 || l.items < fewItems {
+		return true
+	}
+	return l.items/int64(s) < int64(k.usage.MaxTotal)-k.totalItems()
+}
+
+func (k *roomKeeper) totalItems() (items int64) {
+	for _, l := range k.lanes {
+		items += l.items
+	}
+	return items
 }
 
 // free returns the free bytes, not counting the reserve.

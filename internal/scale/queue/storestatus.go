@@ -38,6 +38,7 @@ const (
 	NoticeCallbacks       = "callbacks"
 	NoticeFullQueue       = "full-queue"
 	NoticeFullDeadLetters = "full-dead-letters"
+	NoticeManyRetries     = "many-retries"
 	NoticeFullDisk        = "full-disk"
 )
 
@@ -70,6 +71,12 @@ func (q *Queue) StoreStatus(ctx context.Context) (StoreStatus, error) {
 		} else if lane == CallbackLane {
 			add(NoticeCallbacks, lane, "%s%s", countWaiting(n, "callback"), q.callbacks.describeOldest(ctx)+q.callbacks.describeBusy())
 		}
+		switch isWithheld := q.queueOf(lane).isWithheld.Load(); {
+		case isWithheld && isCall:
+			add(NoticeManyRetries, lane, "weir has no memory for more failed calls of %s in the queue, so its other calls wait: see why they fail with weir calls %[1]s, or %s", name, q.cfg.Memory.HardLimitRemedy())
+		case isWithheld:
+			add(NoticeManyRetries, lane, "weir has no memory for more callbacks that wait for a retry, so new callbacks wait too: repair the receivers, or %s", q.cfg.Memory.HardLimitRemedy())
+		}
 		switch remedy := remedyFor(u, n, slices.Contains(full, lane)); {
 		case remedy == "":
 		case isCall:
@@ -80,7 +87,11 @@ func (q *Queue) StoreStatus(ctx context.Context) (StoreStatus, error) {
 	}
 	for _, lane := range q.deadLetterRoom.fullLanes() {
 		ref, _ := RefOf(lane)
-		add(NoticeFullDeadLetters, lane, "the dead letters of %s are full, so its failed calls stay in the queue: run weir calls retry --all %[1]s or weir calls delete --all %[1]s, or raise WEIR_ASYNC_MAX_STORE", q.shortName(ref))
+		remedy := "raise WEIR_ASYNC_MAX_STORE"
+		if q.deadLetterRoom.lacksMemory(lane) {
+			remedy = q.cfg.Memory.HardLimitRemedy()
+		}
+		add(NoticeFullDeadLetters, lane, "the dead letters of %s are full, so its failed calls stay in the queue: run weir calls retry --all %[1]s or weir calls delete --all %[1]s, or %[2]s", q.shortName(ref), remedy)
 	}
 	return s, nil
 }
@@ -98,17 +109,24 @@ func remedyFor(u Usage, items int, hasUsedShare bool) string {
 	return "raise WEIR_ASYNC_MAX_STORE"
 }
 
-// fullLanes returns the lanes that have used their share. It adds a margin, because a moving lane has some room most of the time.
+// nearlyFullShare is newCallShare with a margin, because a moving lane has some room most of the time.
+const nearlyFullShare = newCallShare * 2 / 3
+
+// lacksMemory reports whether a full lane has met Usage.MaxTotal.
+func (k *roomKeeper) lacksMemory(lane Lane) bool {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	return !k.fitsMemory(k.lane(lane), nearlyFullShare)
+}
+
+// fullLanes returns the lanes that have nearly used their share.
 func (k *roomKeeper) fullLanes() (full []Lane) {
 	k.update(time.Now().Add(-usageMinAge))
 	k.mu.Lock()
 	defer k.mu.Unlock()
-	var items int64
-	for _, l := range k.lanes {
-		items += l.items
-	}
+	items := k.totalItems()
 	for lane, l := range k.lanes {
-		if l.items > 0 && !k.fits(l, cmp.Or(l.lastSize, k.usage.Bytes/items), newCallShare*2/3) {
+		if l.items > 0 && !k.fits(l, cmp.Or(l.lastSize, k.usage.Bytes/items), nearlyFullShare) {
 			full = append(full, lane)
 		}
 	}

@@ -90,12 +90,12 @@ func (s *Store) limitRecords(ctx context.Context, size int) {
 	if s.server == nil || s.server.disk.recordBytes.Add(int64(size)) < recordCheckBytes {
 		return
 	}
-	if err := s.server.disk.resizeRecords(ctx, s.js, s.records); err != nil {
+	if err := s.server.disk.resizeRecords(ctx, s); err != nil {
 		s.log.Debug("the limit of the records was not adapted to the disk", "error", err)
 	}
 }
 
-func (g *diskGuard) resizeRecords(ctx context.Context, js jetstream.JetStream, records jetstream.Stream) error {
+func (g *diskGuard) resizeRecords(ctx context.Context, s *Store) error {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	defer g.recordBytes.Store(0) // other writers wait until then
@@ -104,16 +104,14 @@ func (g *diskGuard) resizeRecords(ctx context.Context, js jetstream.JetStream, r
 	if err != nil || limit == g.recordsLimited {
 		return err
 	}
-	info, err := records.Info(ctx)
+	err = s.changeRecordLimits(ctx, func(info *jetstream.StreamInfo) {
+		info.Config.MaxBytes = g.cfg.RecordBytes
+		if limit {
+			info.Config.MaxBytes = min(g.cfg.RecordBytes, max(int64(info.State.Bytes), minRecordBytes))
+			g.cfg.Log.Warn("the disk is full, so new results replace the oldest ones; free some space", "dir", g.cfg.Dir, "free", space.free)
+		}
+	})
 	if err != nil {
-		return err
-	}
-	info.Config.MaxBytes = g.cfg.RecordBytes
-	if limit {
-		info.Config.MaxBytes = min(g.cfg.RecordBytes, max(int64(info.State.Bytes), minRecordBytes))
-		g.cfg.Log.Warn("the disk is full, so new results replace the oldest ones; free some space", "dir", g.cfg.Dir, "free", space.free)
-	}
-	if _, err := js.UpdateStream(ctx, info.Config); err != nil {
 		return err
 	}
 	g.recordsLimited = limit

@@ -53,6 +53,9 @@ func startEmbedded(ctx context.Context, cfg Config) (*embeddedServer, error) {
 	if err := migrateDirectory(cfg.Dir, e.streamDir(cfg.queueName())); err != nil {
 		return nil, err
 	}
+	if err := e.checkMemory(); err != nil {
+		return nil, err
+	}
 	markerPath := filepath.Join(cfg.Dir, inUseMarkerFile)
 	if _, err := os.Stat(markerPath); err == nil {
 		e.killed = true

@@ -20,12 +20,15 @@ type evictionWatch struct {
 	cfg    Config
 	last   jetstream.StreamState
 	logged time.Time
+	// maxRecords is the stream's present limit, which indexKeeper may have set below Config.MaxRecords.
+	maxRecords int64
 }
 
 func (s *Store) watchEvictions(ctx context.Context, atStart *jetstream.StreamInfo) {
 	w := evictionWatch{cfg: s.cfg, last: atStart.State}
 	for wait.Sleep(ctx, evictionCheckInterval) == nil {
 		if stream, err := s.js.Stream(ctx, atStart.Config.Name); err == nil { // others report an unavailable store
+			w.maxRecords = stream.CachedInfo().Config.MaxMsgs
 			w.observe(time.Now(), stream.CachedInfo().State)
 		}
 	}
@@ -45,6 +48,9 @@ func (w *evictionWatch) observe(now time.Time, state jetstream.StreamState) {
 	case isFull(state.Msgs, w.cfg.MaxRecords):
 		w.cfg.Log.Warn("results are deleted before WEIR_ASYNC_RESULT_TIME, because there are too many; read them sooner, or use callbacks",
 			"kept_for", keptFor, "max_results", w.cfg.MaxRecords)
+	case w.maxRecords > 0 && isFull(state.Msgs, w.maxRecords):
+		w.cfg.Log.Warn("results are deleted before WEIR_ASYNC_RESULT_TIME, because weir's memory has no room for more; read them sooner, delete dead letters, or "+w.cfg.MemoryRemedy,
+			"kept_for", keptFor, "max_results", w.maxRecords)
 	default:
 		return
 	}

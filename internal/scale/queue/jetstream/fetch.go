@@ -122,6 +122,10 @@ func (s *Store) pull(ctx context.Context, lane queue.Lane, request pullRequest) 
 	if most := int(state.maxBatch.Load()); most > 0 {
 		request.Batch = min(request.Batch, most)
 	}
+	// The server does not end a request that has met the limit of deliveries, unless it expires.
+	if most := state.maxDeliveries.Load(); most > 0 && state.leases.len()+int64(request.Batch) > most {
+		request.Expires = min(max(request.Expires, time.Millisecond), retryInterval)
+	}
 	data, err := json.Marshal(request)
 	if err != nil {
 		return nil, pullNoResponse, err

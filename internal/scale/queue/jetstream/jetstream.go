@@ -11,7 +11,9 @@
 //
 // A lane has a durable pull consumer, which the first fetch creates, and which is deleted after idleTimeout.
 //
-// blocks.go and blockcache.go work around defects of nats-server 2.14, and read its private file format. Check
+// The embedded server's memory grows with what it stores. indexshare.go says how that is limited.
+//
+// blocks.go, blockcache.go and blockscan.go work around defects of nats-server 2.14, and read its private file format. Check
 // them with each update of the server; a test fails if the format differs.
 //
 // With NATS 2.14, a stream that has grown from two copies to three can leave out the third for about five minutes after
@@ -57,6 +59,8 @@ type Config struct {
 	// MemoryLimit returns the present memory limit of this process, of which the embedded server gets a part. If it is nil or
 	// returns 0, there is none.
 	MemoryLimit func() int64
+	// MemoryRemedy says how the owner raises it.
+	MemoryRemedy string
 
 	// URL has the external servers, separated by commas.
 	URL string
@@ -84,7 +88,7 @@ type Config struct {
 	// is 1,000,000.
 	MaxBytes, MaxLane int64
 	// RecordBytes and MaxRecords limit the records. The oldest ones are deleted. The defaults are 1
-	// GiB and 1,000,000.
+	// GiB and 1,000,000. MemoryLimit may allow fewer.
 	RecordBytes, MaxRecords int64
 	// LetterBytes limits the dead letters. New ones are rejected. The default is 1 GiB.
 	LetterBytes int64
@@ -137,6 +141,7 @@ func (c *Config) applyDefaults() error {
 		c.Log = slog.New(slog.DiscardHandler)
 	}
 	c.MemoryLimit = orUnlimited(c.MemoryLimit)
+	c.MemoryRemedy = cmp.Or(c.MemoryRemedy, "raise the memory limit")
 	if c.Dir != "" && c.Replicas > 1 {
 		return errors.New("replicas require external NATS servers")
 	}
@@ -213,13 +218,18 @@ type Store struct {
 	// The blocks of each stream that the embedded server has in memory. They are nil for external servers.
 	itemBlocks, recordBlocks, letterBlocks *loadedBlocks
 
+	// index is nil for external servers.
+	index *indexKeeper
+	// changingRecords is held while the limits of the records are changed.
+	changingRecords sync.Mutex
+
 	outage          outage
 	windows         windows
 	lanes           lanes
 	nonces          nonceIndex
 	recordSizes     recordSizes
 	redelivery      redeliveryDetector
-	letterCount     deadLetterCounts
+	letterCount     letterCounter
 	notifications   chan []byte
 	permissionError atomic.Pointer[string] // the last permission that the server denied
 
@@ -238,6 +248,7 @@ func Open(ctx context.Context, cfg Config) (*Store, error) {
 	}
 	s := &Store{cfg: cfg, log: cfg.Log, windows: newWindows(), notifications: make(chan []byte, maxNotifications), suspected: make(chan struct{}, 1)}
 	s.lanes.known = map[queue.Lane]*laneState{}
+	s.letterCount = letterCounter{store: s, turn: make(chan struct{}, 1)}
 	s.known = map[string]*knownStream{}
 	for _, stream := range s.streamConfigs() {
 		s.known[stream.Name] = &knownStream{}
@@ -278,6 +289,10 @@ func (s *Store) open(ctx context.Context) error {
 	}
 	if s.server != nil {
 		s.limitLoadedBlocks()
+		s.index, err = startIndexKeeper(ctx, s)
+		if err != nil {
+			return err
+		}
 	}
 	s.creating = false
 	s.quorumAt.Store(new(time.Now()))
@@ -291,6 +306,7 @@ func (s *Store) open(ctx context.Context) error {
 	s.running.Go(func() { s.cleanUpConsumers(background) })
 	if s.server != nil {
 		s.running.Go(func() { s.server.restartAfterWriteFailures(background) })
+		s.running.Go(func() { s.index.run(background) })
 	} else {
 		s.running.Go(func() { s.watchStreams(background) })
 		s.running.Go(func() { s.watchConnection(background) })

@@ -39,6 +39,8 @@ type laneState struct {
 	ackSubject atomic.Pointer[string]
 	// maxBatch is the server's limit of items in one request, or 0.
 	maxBatch atomic.Int64
+	// maxDeliveries is the consumer's limit of items that are delivered and not acknowledged, or -1.
+	maxDeliveries atomic.Int64
 	// forgotten is an item that the server does not seem to deliver, see redeliverSkippedItems.
 	forgotten atomic.Uint64
 }
@@ -52,6 +54,16 @@ func (l *lanes) get(lane queue.Lane) *laneState {
 		l.known[lane] = state
 	}
 	return state
+}
+
+// countLeases returns how many items of all lanes are running or delayed in this instance.
+func (l *lanes) countLeases() (n int64) {
+	l.Lock()
+	defer l.Unlock()
+	for _, state := range l.known {
+		n += state.leases.len()
+	}
+	return n
 }
 
 const consumerPrefix = "lane-"
@@ -70,7 +82,7 @@ func (s *Store) consumerConfig(lane queue.Lane) jetstream.ConsumerConfig {
 		AckPolicy:     jetstream.AckExplicitPolicy,
 		AckWait:       s.cfg.Lease,
 		MaxDeliver:    -1,
-		MaxAckPending: -1,
+		MaxAckPending: int(s.index.maxDeliveries()),
 		MaxWaiting:    4096, // requests of all instances together
 		// With files, the embedded server would need 20 ms for each consumer when it starts and
 		// stops. Without them, it delivers all items again after a restart, see redeliveryDetector.
@@ -78,21 +90,24 @@ func (s *Store) consumerConfig(lane queue.Lane) jetstream.ConsumerConfig {
 	}
 }
 
-// ensureLane creates the consumer of a lane. The caller has locked state for reading.
+// ensureLane creates the consumer of a lane, or updates its limit. The caller has locked state for reading.
 func (s *Store) ensureLane(ctx context.Context, lane queue.Lane, state *laneState) error {
-	if state.ready.Load() {
+	isCurrent := func() bool { return state.ready.Load() && state.maxDeliveries.Load() == s.index.maxDeliveries() }
+	if isCurrent() {
 		return nil
 	}
 	state.creating.Lock()
 	defer state.creating.Unlock()
-	if state.ready.Load() {
+	if isCurrent() {
 		return nil
 	}
+	maxDeliveries := s.index.maxDeliveries()
 	c, err := s.createConsumer(ctx, lane)
 	if err != nil {
 		return err
 	}
 	state.maxBatch.Store(int64(c.CachedInfo().Config.MaxRequestBatch))
+	state.maxDeliveries.Store(maxDeliveries)
 	state.ready.Store(true)
 	return nil
 }
@@ -128,6 +143,9 @@ func (s *Store) Backlogs(ctx context.Context) (map[queue.Lane]queue.Backlog, err
 		leased, expired := s.lanes.get(lane).leases.count(time.Now())
 		// After a server was killed, NumAckPending can include deleted items. They must not hide the undelivered ones.
 		b.Delivered = max(min(c.NumAckPending, b.Items-int(c.NumPending))-expired, 0)
+		if most := s.index.maxDeliveries(); most > 0 && int64(c.NumAckPending) >= most {
+			b.Withheld = int(c.NumPending)
+		}
 		all[lane] = b
 		if expired == 0 && c.NumPending == 0 && c.NumAckPending > leased {
 			unclear = append(unclear, lane)

@@ -57,6 +57,12 @@ func (l *leases) clear() {
 	l.ends = nil
 }
 
+func (l *leases) len() int64 {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return int64(len(l.ends))
+}
+
 // count returns the number of items, and how many of them have expired.
 func (l *leases) count(now time.Time) (all, expired int) {
 	l.mu.Lock()

@@ -73,7 +73,7 @@ func (n *nonceSearch) mayHaveRecord(subjects []string) bool {
 	defer cancel()
 	s := n.store
 	response, err := attemptIn(ctx, s, s.windows.recordReads, 1, func(ctx context.Context) (*nats.Msg, error) {
-		return s.conn.RequestWithContext(ctx, s.apiPrefix()+"DIRECT.GET."+s.cfg.Name+"-records", request)
+		return s.conn.RequestWithContext(ctx, s.apiPrefix()+"DIRECT.GET."+s.cfg.recordsName(), request)
 	})
 	// The status 404 is not enough: it also stands for one record that could not be read.
 	return err != nil || response.Header.Get("Description") != "No Results"

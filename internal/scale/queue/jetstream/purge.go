@@ -22,7 +22,7 @@ func (s *Store) LastSequences(ctx context.Context) (item, letter uint64, err err
 	}
 	item, err = last(s.queueName())
 	if err == nil {
-		letter, err = last(s.deadLetterStreamName())
+		letter, err = last(s.cfg.lettersName())
 	}
 	return item, letter, err
 }
@@ -39,6 +39,8 @@ func (s *Store) RemoveOldest(ctx context.Context, lane queue.Lane, first, last u
 	case err != nil || oldest.Seq < first:
 		return false, err
 	}
+	ctx, cancel := withTimeout(ctx)
+	defer cancel()
 	_, err := s.purge(ctx, s.queueName(), s.subject(lane), last)
 	return err == nil, wrapError("remove items of "+string(lane), err)
 }
@@ -48,7 +50,9 @@ func (s *Store) DeleteDeadLetters(ctx context.Context, lane queue.Lane, through 
 	if err := checkLane(lane); err != nil {
 		return 0, err
 	}
-	n, err := s.purge(ctx, s.deadLetterStreamName(), s.deadLetterSubject(laneToken(lane), "*"), through)
+	ctx, cancel := context.WithTimeout(ctx, queue.DeleteAllTimeout)
+	defer cancel()
+	n, err := s.purge(ctx, s.cfg.lettersName(), s.deadLetterSubject(laneToken(lane), "*"), through)
 	return n, wrapError("delete dead letters of "+string(lane), err)
 }
 
@@ -59,8 +63,6 @@ func (s *Store) purge(ctx context.Context, stream, subject string, through uint6
 		return 0, nil
 	}
 	request, _ := json.Marshal(jetstream.StreamPurgeRequest{Subject: subject, Sequence: min(through, math.MaxInt64) + 1}) // a text and a number
-	ctx, cancel := withTimeout(ctx)
-	defer cancel()
 	msg, err := s.conn.RequestWithContext(ctx, s.apiPrefix()+"STREAM.PURGE."+stream, request)
 	if err != nil {
 		return 0, err

@@ -46,6 +46,9 @@ func (s *Store) Put(ctx context.Context, lane queue.Lane, data []byte, key strin
 	if s.server == nil && !ack.Duplicate && s.knownQueue.recordLastSeq(before, ack.Sequence, 1) {
 		s.logLoss(s.queueName())
 	}
+	if s.index != nil && key != "" && !ack.Duplicate {
+		s.index.keys.added.Add(1)
+	}
 	return ack.Sequence, ack.Duplicate && key != "", nil
 }
 

@@ -8,6 +8,8 @@ import (
 	"sync"
 	"time"
 
+	"golang.org/x/time/rate"
+
 	"github.com/weir-run/weir/internal/scale/queue"
 )
 
@@ -55,6 +57,9 @@ type laneNonces struct {
 	read, readBytes int
 	idsUntil        time.Time
 
+	// refusals and refusalLog limit the work of refuse.
+	refusals, refusalLog rate.Sometimes
+
 	pruneAt int
 	idle    *time.Timer // frees calls when all have expired
 }
@@ -87,6 +92,9 @@ func (s *Store) PutOnce(ctx context.Context, lane queue.Lane, call []byte, nonce
 	if needsID || ahead.Items >= int64(s.nonces.shortLane) || ahead.Bytes >= shortLaneBytes {
 		key = nonce.String()
 	}
+	if key != "" && s.index.lacksKeyRoom.Load() {
+		return 0, false, queued.refuse()
+	}
 	seq, duplicate, err = s.Put(ctx, lane, call, key)
 	queued.mu.Lock()
 	defer queued.mu.Unlock()
@@ -104,6 +112,8 @@ func (s *Store) noncesOf(lane queue.Lane) *laneNonces {
 	l := s.nonces.lanes[lane]
 	if l == nil {
 		l = &laneNonces{store: s, lane: lane, lastSeq: s.nonces.lastAtOpen, unreadThrough: s.nonces.lastAtOpen}
+		l.refusals.Interval = time.Second
+		l.refusalLog.Interval = evictionLogInterval
 		l.prune(0)
 		l.idle = time.AfterFunc(s.cfg.Window, func() {
 			l.mu.Lock()
@@ -131,6 +141,19 @@ func (l *laneNonces) find(ctx context.Context, nonce queue.Nonce) (seq, lastSeq 
 		}
 	}
 	return l.calls[nonce].seq, l.lastSeq, len(l.calls) >= l.store.nonces.shortLane || time.Now().Before(l.idsUntil), nil
+}
+
+// refuse returns the error for a call whose message ID has no room. The next find prunes, and so notices a lane that has become short.
+func (l *laneNonces) refuse() error {
+	l.refusals.Do(func() {
+		l.mu.Lock()
+		defer l.mu.Unlock()
+		l.pruneAt = 0
+	})
+	l.refusalLog.Do(func() {
+		l.store.log.Warn("weir has no memory for the keys of more queued records, so a dataset waits until its queue is short; to queue more at once, "+l.store.cfg.MemoryRemedy, "lane", string(l.lane))
+	})
+	return fmt.Errorf("put into %s: %w: there is no memory for further keys", l.lane, queue.ErrFull)
 }
 
 // The following methods require l.mu.

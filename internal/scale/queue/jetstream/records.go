@@ -122,7 +122,7 @@ func (s *Store) MaxRecordSize(after uint64) int {
 
 // LastRecordSequence implements queue.Store.
 func (s *Store) LastRecordSequence(ctx context.Context) (uint64, error) {
-	stream, err := retry(ctx, s, func(ctx context.Context) (jetstream.Stream, error) { return s.js.Stream(ctx, s.cfg.Name+"-records") })
+	stream, err := retry(ctx, s, func(ctx context.Context) (jetstream.Stream, error) { return s.js.Stream(ctx, s.cfg.recordsName()) })
 	if err != nil {
 		return 0, wrapError("last record", err)
 	}

@@ -17,7 +17,9 @@ func (c *Config) queueName() string { return c.Name + "-queue" }
 
 func (s *Store) queueName() string { return s.cfg.queueName() }
 
-func (s *Store) deadLetterStreamName() string { return s.cfg.Name + "-dead-letters" }
+func (c *Config) recordsName() string { return c.Name + "-records" }
+
+func (c *Config) lettersName() string { return c.Name + "-dead-letters" }
 
 // baseConfig returns the settings that all streams have. AllowDirect is off on external servers, so that reads go to
 // the leader: followers may be behind. A leader that has just lost its connection may still return old data for
@@ -47,13 +49,16 @@ func (s *Store) queueConfig() jetstream.StreamConfig {
 func (s *Store) streamConfigs() [4]jetstream.StreamConfig {
 	items, records, letters, meta := s.queueConfig(), s.baseConfig(), s.baseConfig(), s.baseConfig()
 
-	records.Name, records.Subjects = s.cfg.Name+"-records", []string{s.cfg.Name + ".r.>"}
+	records.Name, records.Subjects = s.cfg.recordsName(), []string{s.cfg.Name + ".r.>"}
 	records.Description = "weir: the records of asynchronous calls"
 	records.MaxMsgsPerSubject, records.AllowMsgTTL = 1, true
 	records.MaxBytes, records.MaxMsgs = s.cfg.RecordBytes, s.cfg.MaxRecords
+	if s.server != nil { // indexKeeper changes it
+		records.MaxMsgs = s.server.storedMaxRecords()
+	}
 	records.AllowDirect = s.server != nil // such reads leave far less garbage
 
-	letters.Name, letters.Subjects = s.deadLetterStreamName(), []string{s.cfg.Name + ".d.>"}
+	letters.Name, letters.Subjects = s.cfg.lettersName(), []string{s.cfg.Name + ".d.>"}
 	letters.Description = "weir: calls that were given up"
 	letters.Discard, letters.MaxBytes = jetstream.DiscardNew, s.cfg.LetterBytes
 

@@ -33,8 +33,9 @@ func (s *Store) DeadLetterUsage(ctx context.Context) (queue.Usage, error) {
 	if err != nil {
 		return queue.Usage{}, wrapError("measure the dead letters", err)
 	}
-	u := queue.Usage{Bytes: int64(info.State.Bytes), MaxBytes: s.cfg.LetterBytes, DiskFree: math.MaxInt64}
-	if u.Bytes >= u.MaxBytes/2 {
+	u := queue.Usage{Bytes: int64(info.State.Bytes), MaxBytes: s.cfg.LetterBytes, MaxTotal: s.index.maxLetters(), DiskFree: math.MaxInt64}
+	areMany := u.MaxTotal > 0 && int(info.State.Msgs) >= u.MaxTotal/2
+	if areMany || u.Bytes >= u.MaxBytes/2 {
 		u.Items, err = s.CountDeadLetters(ctx)
 	}
 	return u, err
