@@ -102,7 +102,7 @@ type Config struct {
 	MinDisk      Threshold     `envconfig:"min_disk" default:"1%" desc:"Hold back or reject requests while less disk space than this is free. A percentage also applies to inodes. A read-only file system is never full."`
 	DiskPath     string        `envconfig:"disk_path" derived:"'TMPDIR', or '/tmp'" desc:"A directory on the file system that 'min_disk' applies to."`
 	DiskSize     int64         `envconfig:"disk_size" default:"0" desc:"Size of 'disk_path' if its file system does not enforce one, such as the 'sizeLimit' of an 'emptyDir'. While less than 'min_disk' of it is free, one request runs at a time. 0 means none."`
-	StuckTimeout time.Duration `envconfig:"stuck_timeout" default:"off" desc:"Fail '/_/health' once a resource has been past its threshold for this long with at most one request running, or once requests have only timed out for this long. Kubernetes then restarts the container. With 'handler_restart' or under a local weir, fwatchdog itself restarts a server that times out, or that has leaked descriptors or processes."`
+	StuckTimeout time.Duration `envconfig:"stuck_timeout" default:"off" desc:"Fail '/_/health' once a resource has been past its threshold for this long with at most one request running, or once requests have only timed out for this long. Kubernetes then restarts the container. With 'handler_restart' or under a local weir, fwatchdog itself restarts a server that times out. Only 'handler_restart' makes it restart one that has leaked descriptors or processes."`
 	// thresholdsFromEnv distinguishes a threshold that is set to 90% from the default.
 	thresholdsFromEnv explicitThresholds `ignored:"true"`
 

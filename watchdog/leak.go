@@ -12,6 +12,9 @@ import (
 // leakedResource returns the resource that has been above its threshold for stuck_timeout, if a restart of the handler
 // would probably free it, and cut off no request. Otherwise it returns "". Only the supervisor's goroutine calls it.
 func (w *Watchdog) leakedResource() guard.ResourceKind {
+	if !w.cfg.HandlerRestart { // also under a local weir: the handler may hold the resource for work in the background
+		return ""
+	}
 	for _, s := range w.resources.Shortages() {
 		switch {
 		case !s.Unexplained, time.Since(s.Since) < w.cfg.StuckTimeout:
