@@ -1023,3 +1023,10 @@ func backlogAtRate(by function.ScaleType, perSecond float64, service time.Durati
 		s.Type, s.AsyncRate.PerSecond, d.Backlog, d.Service = by, perSecond, 1000, service
 	}
 }
+
+func TestOneKilledPodDoesNotScaleToTheMaximum(t *testing.T) {
+	d := Demand{LoadKnown: true, Replicas: 1, Started: 1, Running: 1, Calls: 1, Backlog: 40, CallsAfterOOMKill: 1}
+	if pods := d.occupiedPods(&function.Spec{}); pods != 2 {
+		t.Errorf("the calls fill %v pods, although one new pod can take all of them", pods)
+	}
+}

@@ -158,7 +158,8 @@ func (d *Demand) occupiedPods(spec *function.Spec) float64 {
 	pods := d.podsWithUsualLimits(spec)
 	if d.CallsAfterOOMKill > 0 {
 		calls := sanitizeLoad(d.Calls) + d.backlogLoad(spec, d.Service)
-		pods = max(pods, calls/float64(d.CallsAfterOOMKill))
+		// A new pod has no such limit, and may be all that is needed. So this at most doubles the pods that have started.
+		pods = max(pods, min(calls/float64(d.CallsAfterOOMKill), 2*float64(max(1, d.Started))))
 	}
 	return pods
 }
