@@ -64,7 +64,7 @@ type gaugeSources struct {
 	// shortages returns how long each resource has been short, or 0.
 	shortages func() map[guard.ResourceKind]time.Duration
 	// memoryPeak is guard.Guard.MemoryPeak.
-	memoryPeak func() (share float64, ok bool)
+	memoryPeak func() (cold, warm float64, ok bool)
 	// dropped is the number of lost log lines.
 	dropped func() uint64
 }
@@ -97,7 +97,7 @@ var metricFamilies = []metricFamily{
 	{contract.MetricWaitSeconds, "histogram", "cause", "Seconds that requests have waited, whether or not they were served: for one of those causes, for a `slot`, or in a `pause`."},
 	{contract.MetricIdleMemory, "gauge", "", "Memory in use that belongs to no request; 0 if it is unknown."},
 	{contract.MetricRequestMemory, "gauge", "", "The most memory that one request has needed; 0 if it is unknown."},
-	{contract.MetricMemoryPeak, "gauge", "", "The most memory that has been used since the first request, as a share of what was free before it. Absent if it is unknown or `max_memory` is off."},
+	{contract.MetricMemoryPeak, "gauge", "base", "The most memory that requests have used, as a share of what was free before the first request (`cold`), or at the lowest usage after it (`warm`). Absent if it is unknown or `max_memory` is off."},
 	{contract.MetricRequestsPaused, "gauge", "", "Requests whose processes are paused until memory returns."},
 	{contract.MetricPauses, "counter", "", "Times that a request was paused."},
 	{contract.MetricRequestsOutOfMemory, "counter", "", "Requests that were ended because pausing was not enough."},
@@ -303,7 +303,7 @@ func newGaugeCollector(g gaugeSources) *gaugeCollector {
 		cpu:             desc(contract.MetricCPUSeconds),
 		usage:           desc(contract.MetricResourceUsage, "resource"),
 		shortage:        desc(contract.MetricShortageSeconds, "resource"),
-		memoryPeak:      desc(contract.MetricMemoryPeak),
+		memoryPeak:      desc(contract.MetricMemoryPeak, "base"),
 		logLinesDropped: desc(contract.MetricLogLinesDropped),
 	}
 }
@@ -366,8 +366,9 @@ func (c *gaugeCollector) Collect(out chan<- prometheus.Metric) {
 		}
 	}
 	if c.gaugeSources.memoryPeak != nil {
-		if share, ok := c.gaugeSources.memoryPeak(); ok {
-			gauge(c.memoryPeak, share)
+		if cold, warm, ok := c.gaugeSources.memoryPeak(); ok {
+			gauge(c.memoryPeak, cold, contract.PeakBaseCold)
+			gauge(c.memoryPeak, warm, contract.PeakBaseWarm)
 		}
 	}
 }

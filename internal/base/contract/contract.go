@@ -227,3 +227,9 @@ const (
 	// MetricCrashes counts the exits of a serving handler that fwatchdog has restarted. It is present with handler_restart.
 	MetricCrashes = "watchdog_handler_crashes_total"
 )
+
+// The values of the label of MetricMemoryPeak.
+const (
+	PeakBaseCold = "cold"
+	PeakBaseWarm = "warm"
+)

@@ -122,9 +122,9 @@ func (w *Server) queueConfig(store queue.Store) queue.Config {
 	}
 	if w.countRunnable == nil {
 		config.ReadStderr = newStderrReader(w.cluster).read
-		config.ReadMemoryPeak = func(ctx context.Context, pod *fleet.Pod) (float64, bool) {
-			counters, err := w.scraper.Read(ctx, pod)
-			return counters.MemoryPeak, err == nil && counters.HasMemoryPeak
+		config.ReadMemoryPeak = func(ctx context.Context, pod *fleet.Pod) fleet.MemoryPeak {
+			counters, _ := w.scraper.Read(ctx, pod) // after an error, the peak is unknown
+			return counters.MemoryPeak
 		}
 		config.SampleThreads = podSampler{w.scraper}.sample
 	} else if proctable.CanCountRunnable() {

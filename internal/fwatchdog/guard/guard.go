@@ -292,7 +292,7 @@ func (s *sampler) sample(now time.Time) {
 	g.mu.Lock()
 	for _, status := range statuses {
 		if status.kind == Memory {
-			g.peak.add(status.usage, after)
+			g.peak.add(status.usage, o, after)
 		}
 	}
 	s.allowed, s.statuses, s.urgent = allowed, statuses, urgent

@@ -73,7 +73,8 @@ func TestOOMLimitDoublesWhileMemoryHasRoom(t *testing.T) {
 			l := p.OOMLimit(restartedAt)
 			calls := l.Calls(restartedAt)
 			if l.CountEnded(restartedAt, c.instances) {
-				l.DoubleIfRoom(restartedAt, calls, c.perCall*float64(calls))
+				used := c.perCall * float64(calls)
+				l.DoubleIfRoom(restartedAt, calls, fleet.MemoryPeak{Known: true, Cold: used, Warm: used})
 			}
 			if l.Calls(restartedAt) > calls {
 				ownCalls = ended
@@ -85,13 +86,31 @@ func TestOOMLimitDoublesWhileMemoryHasRoom(t *testing.T) {
 	}
 }
 
-func TestUnmeasuredOOMLimitDoublesMoreSlowlyAfterALongWait(t *testing.T) {
-	p := putKilledPod(fleet.New(fleet.Config{}), 80*time.Second, fleettest.NoWatchdogStatus, nil)
-	for _, step := range []struct{ second, want int }{{79, 1}, {80, 2}, {119, 2}, {120, 4}, {139, 4}, {140, 8}} {
-		now := restartedAt.Add(time.Duration(step.second) * time.Second)
-		p.OOMLimit(now).DoubleUnmeasured(now, oomLimitOf(p, now))
-		if got := oomLimitOf(p, now); got != step.want {
-			t.Errorf("after %d s, the limit is %d, want %d", step.second, got, step.want)
+func TestOOMLimitOfLongCallsDoublesAfterEachRoundOfThem(t *testing.T) {
+	p, now := putKilledPod(fleet.New(fleet.Config{}), time.Second, fleettest.WatchdogStatus(0, 0), nil), restartedAt
+	for want := 1; want < function.DefaultRequestTarget; want *= 2 {
+		if got := oomLimitOf(p, now); got != want {
+			t.Fatalf("after %v, the limit is %d, want %d", now.Sub(restartedAt), got, want)
+		}
+		now = now.Add(30 * time.Second)
+		for ended := 1; !p.OOMLimit(now).CountEnded(now, 1); ended++ {
+			if ended == want {
+				t.Fatalf("%d calls have ended no round", ended)
+			}
+		}
+		p.OOMLimit(now).DoubleIfRoom(now, want, fleet.MemoryPeak{Known: true})
+	}
+}
+
+func TestUncertainOOMLimitDoublesMoreSlowlyAfterALongWait(t *testing.T) {
+	for name, peak := range map[string]fleet.MemoryPeak{"no fwatchdog": {}, "the first request has loaded a model": {Known: true, Cold: 0.6, Warm: 0.1}} {
+		p := putKilledPod(fleet.New(fleet.Config{}), 80*time.Second, fleettest.NoWatchdogStatus, nil)
+		for _, step := range []struct{ second, want int }{{79, 1}, {80, 2}, {119, 2}, {120, 4}, {139, 4}, {140, 8}} {
+			now := restartedAt.Add(time.Duration(step.second) * time.Second)
+			p.OOMLimit(now).DoubleIfRoom(now, oomLimitOf(p, now), peak)
+			if got := oomLimitOf(p, now); got != step.want {
+				t.Errorf("%s: after %d s, the limit is %d, want %d", name, step.second, got, step.want)
+			}
 		}
 	}
 }

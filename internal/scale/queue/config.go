@@ -33,8 +33,8 @@ type Config struct {
 	MayHoldSlots func(context.Context, *fleet.Pod) bool
 	// ReadStderr finds a contract.Failure's LogID in the log of the pod with this UID. It may be nil.
 	ReadStderr func(ctx context.Context, e *fleet.Entry, pod, logID string) string
-	// ReadMemoryPeak returns the contract.MetricMemoryPeak of a pod with fwatchdog. It may be nil.
-	ReadMemoryPeak func(context.Context, *fleet.Pod) (share float64, ok bool)
+	// ReadMemoryPeak asks the fwatchdog of a pod for its peak. It may be nil.
+	ReadMemoryPeak func(context.Context, *fleet.Pod) fleet.MemoryPeak
 	// SampleThreads counts the runnable threads of a function. If it is nil, calls start regardless of the processors.
 	SampleThreads func(context.Context, *fleet.Entry) concurrency.Sample
 	// Processors is how many local replicas share. It is 0 if they cannot be sampled.

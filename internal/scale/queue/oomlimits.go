@@ -112,11 +112,9 @@ func (q *Queue) countForOOMLimit(e *fleet.Entry, uid string) {
 }
 
 func (q *Queue) doubleOOMLimit(p *fleet.Pod, l *fleet.OOMLimit, calls int) {
+	var peak fleet.MemoryPeak
 	if q.cfg.ReadMemoryPeak != nil && p.Status().Kind == fleet.KindWatchdog {
-		if peak, ok := q.cfg.ReadMemoryPeak(q.fetchCtx, p); ok {
-			l.DoubleIfRoom(time.Now(), calls, peak)
-			return
-		}
+		peak = q.cfg.ReadMemoryPeak(q.fetchCtx, p)
 	}
-	l.DoubleUnmeasured(time.Now(), calls)
+	l.DoubleIfRoom(time.Now(), calls, peak)
 }

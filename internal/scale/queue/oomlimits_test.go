@@ -47,13 +47,15 @@ func TestInstancesShareAndExplainTheOOMLimit(t *testing.T) {
 					pods = append(pods, env.putKilledPod(own, c.status))
 					instances = append(instances, env.start(rank, func(cfg *queue.Config) {
 						cfg.Fleet = own
-						cfg.ReadMemoryPeak = func(context.Context, *fleet.Pod) (float64, bool) { return c.peak, true }
+						cfg.ReadMemoryPeak = func(context.Context, *fleet.Pod) fleet.MemoryPeak {
+							return fleet.MemoryPeak{Known: true, Cold: c.peak, Warm: c.peak}
+						}
 					}))
 				}
 				for range 200 {
 					instances[0].submit(fn, nil)
 				}
-				time.Sleep(10 * second)
+				time.Sleep(8 * second)
 				p, b := instances[1].Progress(fn), instances[1].Backlog(fn)
 				if p.Hold != queue.HoldOOMKill || !strings.Contains(p.HeldBack, "to 1 at once in pod fn-0") || !strings.Contains(p.HeldBack, c.remedy) {
 					t.Errorf("the status is %+v", p)

@@ -54,9 +54,7 @@ type Counters struct {
 	RestartSeconds float64
 	// Abandoned is how many of InFlight have timed out or lost their client. Crashes counts restarts by handler_restart.
 	Abandoned, Crashes float64
-	// MemoryPeak is valid with HasMemoryPeak.
-	MemoryPeak    float64
-	HasMemoryPeak bool
+	MemoryPeak         fleet.MemoryPeak
 	// RunnableThreads is valid with CountsThreads.
 	RunnableThreads int
 	CountsThreads   bool
@@ -183,8 +181,11 @@ func ParseCounters(r io.Reader) (Counters, error) {
 		}
 	}
 	c.RunnableThreads, c.CountsThreads = int(min(sum(contract.MetricRunnableThreads, nil), 1e9)), found.has(contract.MetricRunnableThreads)
-	c.MemoryPeak = sum(contract.MetricMemoryPeak, nil)
-	c.HasMemoryPeak = found.has(contract.MetricMemoryPeak)
+	c.MemoryPeak = fleet.MemoryPeak{
+		Known: found.has(contract.MetricMemoryPeak),
+		Cold:  sum(contract.MetricMemoryPeak, func(base string) bool { return base == contract.PeakBaseCold }),
+		Warm:  sum(contract.MetricMemoryPeak, func(base string) bool { return base == contract.PeakBaseWarm }),
+	}
 	c.CallDrainSeconds = sum(contract.MetricCallDrainSeconds, nil)
 	c.ByShutdownTimeout = sum(contract.MetricCallDrainSeconds, func(limit string) bool { return limit == contract.DrainLimitShutdownTimeout }) > 0
 	c.Served = c.Requests - sum(contract.MetricRejected, nil)
