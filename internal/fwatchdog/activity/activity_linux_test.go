@@ -36,6 +36,7 @@ func startPuppet(t *testing.T, dir string) *puppet {
 	return &puppet{t: t, in: in, out: bufio.NewScanner(out), WatchedHandler: WatchedHandler{
 		Processes:   func() []proctable.Process { return []proctable.Process{{PID: cmd.Process.Pid}} },
 		Dials:       func() (int64, int64) { return 0, 0 },
+		ServedPort:  func() uint16 { return 0 },
 		CheckedFrom: func(uint16) bool { return false },
 		CheckTime:   func() time.Duration { return 0 },
 		Checking:    func() bool { return false },

@@ -29,7 +29,7 @@ func dropPtrace(t *testing.T) {
 func usedAt(m *Meter, at listenAddress) bool {
 	s := m.clients.readSockets(m.Processes())
 	s.connections = slices.DeleteFunc(s.connections, func(c connection) bool { return c.listenAddress != at })
-	return m.clients.listenerWithTalkingNamesake(s) == at || m.clients.persistentClientListener(s) == at
+	return m.clients.listenerWithTalkingNamesake(s, false) == at || m.clients.persistentClientListener(s) == at
 }
 
 func TestHiddenProcessGetsNoSocketsOfOthers(t *testing.T) {
