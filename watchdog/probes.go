@@ -29,6 +29,7 @@ type probeEndpoints struct {
 	unanswered *call.ConsecutiveTimeouts
 	readyPath  *readyPathCheck
 	lock       *lockFile
+	upgraded   *atomic.Int64
 	log        *logger
 	// programProblem is why the program of a fork mode cannot be started, or nil.
 	programProblem atomic.Pointer[string]
@@ -39,6 +40,7 @@ type probeEndpoints struct {
 func (w *Watchdog) newProbes() *probeEndpoints {
 	p := &probeEndpoints{
 		cfg: &w.cfg, health: w.health, admission: w.admission, resources: w.resources, unanswered: &w.chain.Unanswered, lock: &w.lock, log: w.log,
+		upgraded: &w.chain.Upgraded,
 	}
 	target, _ := parseReadyPath(w.cfg.ReadyPath) // Config.Validate has checked it
 	p.readyPath = &readyPathCheck{
@@ -54,13 +56,14 @@ func (w *Watchdog) newProbes() *probeEndpoints {
 	return p
 }
 
-// isBusyWithRequests reports whether requests are running, unless they have only timed out since that time.
+// isBusyWithRequests reports whether requests are running, unless they have only timed out since that time. An upgraded
+// connection does not count, because no timeout would end it if the server hung.
 func (p *probeEndpoints) isBusyWithRequests(since time.Time) bool {
 	if n, _, until := p.unanswered.Count(); n > 0 && until.After(since) {
 		return false
 	}
 	s := p.admission.Stats()
-	return s.InFlight+s.Light > 0
+	return s.InFlight+s.Light > int(p.upgraded.Load())
 }
 
 // onReadyPathResponse records that the handler is ready. Until it first is, each new status is reported.

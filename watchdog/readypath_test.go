@@ -180,3 +180,28 @@ func FuzzParseReadyPath(f *testing.F) {
 		}
 	})
 }
+
+func TestIdleWebSocketDoesNotExcuseAHungServer(t *testing.T) {
+	t.Parallel()
+	server := httptest.NewServer(http.HandlerFunc(func(rw http.ResponseWriter, r *http.Request) {
+		if r.Header.Get("Upgrade") == "" {
+			return
+		}
+		conn, _, _ := http.NewResponseController(rw).Hijack()
+		defer conn.Close()
+		io.WriteString(conn, "HTTP/1.1 101 Switching Protocols\r\nConnection: Upgrade\r\nUpgrade: websocket\r\n\r\n")
+		io.Copy(io.Discard, conn)
+	}))
+	t.Cleanup(server.Close)
+	w := start(t, mustConfig(t, ModeHTTP, "port=0", "metrics_port=0", "healthcheck_interval=0", "TMPDIR="+t.TempDir(), "max_memory=off", "upstream_url="+server.URL))
+	conn := w.dial(t)
+	io.WriteString(conn, "GET / HTTP/1.1\r\nHost: x\r\nConnection: Upgrade\r\nUpgrade: websocket\r\n\r\n")
+	if _, err := conn.Read(make([]byte, 1)); err != nil {
+		t.Fatal(err)
+	}
+	if w.probes.isBusyWithRequests(time.Now()) {
+		t.Error("the WebSocket counts as a running request")
+	}
+	conn.Close()
+	programtest.Eventually(t, "the connection no longer counts", func() bool { return w.chain.Upgraded.Load() == 0 })
+}

@@ -43,6 +43,7 @@ type Call struct {
 
 	eventStream   bool
 	endless       bool // the response is counted in Chain.Streams
+	upgraded      bool // it counts in Chain.Upgraded
 	mayPoll       bool // the request is counted in Chain.Polls
 	awaitsPage    bool // it is a light navigation whose body has not begun
 	writeTimedOut bool

@@ -59,6 +59,8 @@ type Chain struct {
 	Unanswered ConsecutiveTimeouts
 	// Abandoned counts the requests that have timed out or lost their client, and still have a slot of max_inflight.
 	Abandoned atomic.Int64
+	// Upgraded counts the open WebSockets and other upgraded connections.
+	Upgraded atomic.Int64
 
 	authenticated http.Handler     // nil without SetAuthMiddleware
 	closes        closeRateLimiter // of askClientToReconnect
@@ -146,6 +148,9 @@ func (c *Call) admit() {
 
 // releaseSlot frees the slot as soon as the work of the request has ended.
 func (c *Call) releaseSlot() {
+	if c.upgraded {
+		c.chain.Upgraded.Add(-1)
+	}
 	c.Ticket.Failed = c.Status >= http.StatusInternalServerError && !c.rejected
 	c.Ticket.Unanswered = c.Status == contract.StatusClientClosed && !c.ResponseStarted()
 	if c.lingering == nil {

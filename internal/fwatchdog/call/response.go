@@ -122,6 +122,8 @@ func (c *Call) Flush() { _ = c.FlushError() }
 func (c *Call) Hijack() (net.Conn, *bufio.ReadWriter, error) {
 	conn, rw, err := http.NewResponseController(c.ResponseWriter).Hijack()
 	if err == nil {
+		c.upgraded = true
+		c.chain.Upgraded.Add(1)
 		c.addServerTiming()
 		c.markLongLived()
 		c.recordResponseStart()
