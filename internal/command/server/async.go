@@ -120,6 +120,9 @@ func (w *Server) queueConfig(store queue.Store) queue.Config {
 			Timeout: s.CallbackTimeout, MaxBody: s.CallbackMaxBody, Concurrency: s.CallbackConcurrency,
 		},
 	}
+	if w.cluster != nil { // on one machine, an Event is a line of the log, which has one for each dead letter already
+		config.SendEvent = w.provider.Event
+	}
 	if w.countRunnable == nil {
 		config.ReadStderr = newStderrReader(w.cluster).read
 		config.ReadMemoryPeak = func(ctx context.Context, pod *fleet.Pod) fleet.MemoryPeak {

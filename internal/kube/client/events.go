@@ -2,6 +2,7 @@ package client
 
 import (
 	"context"
+	"strings"
 	"sync/atomic"
 	"unicode/utf8"
 
@@ -18,7 +19,7 @@ import (
 const maxEventReasonLength, maxEventMessageLength, maxEventInstanceLength = 128, 1024, 128
 
 // EventSender sends Events with client-go's recorder. It merges repeated Events, and limits those of
-// one object: 25 at once, then one every 5 minutes.
+// one object: 25 at once, then one every 5 minutes, for each result of eventBudget.
 type EventSender struct {
 	recorder atomic.Pointer[eventrecord.EventRecorderLogger] // nil before the first connection
 	errors   *ErrorLog
@@ -38,10 +39,21 @@ func NewEventSender(errors *ErrorLog) *EventSender { return &EventSender{errors:
 
 // Start sends Events from now on, until ctx is done. identity names this instance.
 func (e *EventSender) Start(ctx context.Context, client coreclient.EventsGetter, identity string) {
-	broadcaster := eventrecord.NewBroadcaster(eventrecord.WithContext(ctx))
+	broadcaster := eventrecord.NewBroadcaster(eventrecord.WithContext(ctx), eventrecord.WithCorrelatorOptions(eventrecord.CorrelatorOptions{SpamKeyFunc: eventBudget}))
 	broadcaster.StartRecordingToSink(eventSink{&coreclient.EventSinkImpl{Interface: client.Events(AllNamespaces)}, e.errors})
 	recorder := broadcaster.NewRecorder(runtime.NewScheme(), corev1.EventSource{Component: "weir", Host: truncate(identity, maxEventInstanceLength)})
 	e.recorder.Store(&recorder)
+}
+
+// eventBudget returns the same text for Events that share a limit: those of one type about one object. Dead letters have
+// their own, because they can come every minute for days, and would crowd out the warning that names their cause.
+func eventBudget(ev *corev1.Event) string {
+	class := ev.Type
+	if ev.Reason == function.ReasonDeadLetters {
+		class = ev.Reason
+	}
+	about := ev.InvolvedObject
+	return strings.Join([]string{about.Kind, about.Namespace, about.Name, string(about.UID), class}, "/")
 }
 
 // Send never blocks.

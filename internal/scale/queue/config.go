@@ -41,6 +41,8 @@ type Config struct {
 	Processors int
 	// TriggerScaling is called when calls wait for a slot while these processors are idle. It may be nil.
 	TriggerScaling func(function.Ref)
+	// SendEvent tells the owner of a function of new dead letters. It must not block, and may be nil.
+	SendEvent func(function.Ref, function.Event)
 
 	// MaxAge is how long a call may wait for a handler.
 	MaxAge time.Duration

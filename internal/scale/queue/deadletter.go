@@ -85,6 +85,9 @@ func (j *job) addDeadLetter(rec *record) (stored, full bool) {
 		return err
 	}) && !full
 	done(stored)
+	if stored {
+		j.queue.deadLetters.hasNew.Store(true) // the count stays the same if a resent one fails again
+	}
 	return stored, full
 }
 

@@ -4,8 +4,6 @@ import (
 	"context"
 	"errors"
 	"time"
-
-	"github.com/weir-run/weir/internal/scale/fleet"
 )
 
 const (
@@ -19,8 +17,7 @@ const (
 // all the time. Nothing is fetched unless the oldest call has expired, and the store does not
 // deliver calls that are running.
 func (f *functionQueue) sweepExpiredIfDue() {
-	rank, instances := f.q.instanceRank()
-	if _, isCall := RefOf(f.lane); !isCall || fleet.InstanceQuota(1, rank, instances, f.ref.String()) == 0 {
+	if _, isCall := RefOf(f.lane); !isCall || !f.isInCharge() {
 		return
 	}
 	f.mu.Lock()

@@ -26,6 +26,7 @@ type functionQueue struct {
 	// concurrency limits the calls of a function without weir/async-concurrency.
 	concurrency concurrency.Controller
 	memory      *laneMemory
+	deadLetters deadLetterWatch
 	// newItems is signaled when the store may have more items, and changed for any other reason to wake the worker.
 	newItems, changed chan struct{}
 
@@ -92,6 +93,12 @@ func (f *functionQueue) entry() *fleet.Entry { return f.q.cfg.Fleet.Get(f.ref) }
 
 // canDeliver reports whether the function exists. Callbacks can always be delivered.
 func (f *functionQueue) canDeliver() bool { return f.lane == CallbackLane || f.entry() != nil }
+
+// isInCharge reports whether this instance does the work for a function that only one instance should do.
+func (f *functionQueue) isInCharge() bool {
+	rank, instances := f.q.instanceRank()
+	return fleet.InstanceQuota(1, rank, instances, f.ref.String()) > 0
+}
 
 // running counts the calls of this instance that have a slot in a pod.
 func (f *functionQueue) running() int { return int(f.inSlot.Load()) }

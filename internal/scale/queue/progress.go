@@ -147,9 +147,9 @@ const (
 	maxDeadLetterCountPause    = 30 * time.Second
 )
 
-// countDeadLetters keeps the numbers of dead letters up to date.
+// countDeadLetters keeps the numbers of dead letters up to date, and reports new ones.
 func (q *Queue) countDeadLetters(ctx context.Context) {
-	for {
+	for isFirst := true; ; {
 		start := time.Now()
 		dead, err := q.cfg.Store.CountDeadLetters(ctx)
 		pause := pollInterval
@@ -159,7 +159,9 @@ func (q *Queue) countDeadLetters(ctx context.Context) {
 			}
 			for _, f := range q.allQueues() {
 				f.setDeadCount(dead[f.lane])
+				f.reportDeadLetters(time.Now(), dead[f.lane], isFirst)
 			}
+			isFirst = false
 			pause = min(max(pause, deadLetterCountPauseFactor*time.Since(start)), maxDeadLetterCountPause)
 		}
 		if wait.Sleep(ctx, pause) != nil {
