@@ -31,6 +31,7 @@ type trafficClassifier struct {
 	start     time.Time
 	cfg       Config
 	rules     contract.ObserverRules // from weir
+	peers     ignoredPeers
 	listeners listeners
 	probes    probeMatcher
 
@@ -75,29 +76,41 @@ func newClassifier(cfg Config, now time.Time) *trafficClassifier {
 // sinceStart returns the time since the start. It is not affected by changes of the system's time.
 func (c *trafficClassifier) sinceStart(now time.Time) time.Duration { return now.Sub(c.start) }
 
+// setRules counts a change as activity, because the old rules may have hidden some. A change of the ignored peers alone
+// counts only if it concerns one that has connected.
 func (c *trafficClassifier) setRules(rules contract.ObserverRules, now time.Time) {
 	sameProbes := slices.Equal(rules.Probes, c.rules.Probes)
-	if sameProbes && slices.Equal(rules.IgnorePeers, c.rules.IgnorePeers) && slices.Equal(rules.IgnorePorts, c.rules.IgnorePorts) &&
-		slices.Equal(rules.HTTPPorts, c.rules.HTTPPorts) && rules.BusyWhileConnected == c.rules.BusyWhileConnected {
+	samePorts := slices.Equal(rules.IgnorePorts, c.rules.IgnorePorts) && slices.Equal(rules.HTTPPorts, c.rules.HTTPPorts)
+	sameButForPeers := sameProbes && samePorts && rules.BusyWhileConnected == c.rules.BusyWhileConnected
+	if sameButForPeers && slices.Equal(rules.IgnorePeers, c.rules.IgnorePeers) {
 		return
 	}
 	c.rules = rules
-	c.recordObservationGap(now, 0)
+	if mayHaveMissedClient := c.peers.replace(rules.IgnorePeers); mayHaveMissedClient || !sameButForPeers {
+		c.recordObservationGap(now, 0)
+	}
 	if !sameProbes {
 		c.probes.setProbes(rules.Probes)
 	}
 	for cookie, conn := range c.connections {
 		if c.ignores(conn.endpoint) {
 			delete(c.connections, cookie)
+			c.recordObservationGap(now, 0)
 		}
 	}
 	c.recent = slices.DeleteFunc(c.recent, func(p peerActivity) bool { return c.ignores(p.endpoint) })
 }
 
+// ignores reports whether an inbound connection is ignored. If that is only for a peer in the rules, it is recorded.
 func (c *trafficClassifier) ignores(e endpoint) bool {
+	return c.ignoresWithoutRecord(e) || c.peers.hide(e.peer)
+}
+
+// ignoresWithoutRecord reports whether a connection is ignored for its port, or for the observer's own settings.
+func (c *trafficClassifier) ignoresWithoutRecord(e endpoint) bool {
 	has := func(p netip.Prefix) bool { return p.Contains(e.peer) }
 	return e.port == c.cfg.Port || slices.Contains(c.rules.IgnorePorts, e.port) || slices.Contains(c.cfg.Rules.IgnorePorts, e.port) ||
-		slices.ContainsFunc(c.rules.IgnorePeers, has) || slices.ContainsFunc(c.cfg.Rules.IgnorePeers, has)
+		slices.ContainsFunc(c.cfg.Rules.IgnorePeers, has)
 }
 
 // isHTTP reports whether a port is known to serve HTTP or gRPC.
@@ -311,10 +324,12 @@ func (c *trafficClassifier) observeClosedSocket(s *sockdiag.TCPSocket, now time.
 			c.addListener(e.port, now)
 		}
 		return
-	case c.ignores(e):
+	case c.ignoresWithoutRecord(e):
 		return
 	case !c.listeners.has(e.port):
 		c.listeners.unknown = append(c.listeners.unknown, closedConn{*s, now})
+		return
+	case c.peers.hide(e.peer):
 		return
 	default:
 		conn = &connection{endpoint: e, firstSeen: t - max(s.SinceIn, s.SinceOut)}
