@@ -13,6 +13,7 @@ servers:
   - url: http://localhost:8080
 security:
   - password: []
+  - ownerKey: []
 tags:
   - {name: calls, description: "Queue, read and cancel single calls."}
   - {name: queues, description: Work with all calls of a function.}
@@ -27,7 +28,7 @@ paths:
       description: |
         weir stores the request, and later sends it to the function with its query, headers and body.
         Other HTTP methods queue a call in the same way. A key is needed only if the function has the annotation `weir/keys`.
-      security: [{}, {bearerKey: []}, {headerKey: []}, {password: []}]
+      security: [{}, {bearerKey: []}, {headerKey: []}, {password: []}, {ownerKey: []}]
       parameters:
         - $ref: "#/components/parameters/Name"
         - $ref: "#/components/parameters/CallID"
@@ -51,7 +52,7 @@ paths:
       summary: Cancel a call, for clients of OpenFaaS and SlimFaas
       description: |
         This is the same as `DELETE /async-call/{id}`, unless a function has this name. In that case, weir queues
-        a call with the method DELETE, and responds with 202.
+        a call with the method DELETE, and responds with 202. An owner's key cannot cancel calls here.
       parameters:
         - name: name
           in: path
@@ -77,7 +78,7 @@ paths:
       tags: [calls]
       summary: Queue a call for a path of the function
       description: This is the same as `POST /async-function/{name}`, but the function gets the given path instead of `/`.
-      security: [{}, {bearerKey: []}, {headerKey: []}, {password: []}]
+      security: [{}, {bearerKey: []}, {headerKey: []}, {password: []}, {ownerKey: []}]
       parameters:
         - $ref: "#/components/parameters/Name"
         - name: path
@@ -351,6 +352,12 @@ paths:
 components:
   securitySchemes:
     password: {type: http, scheme: basic, description: The user and the password of weir.}
+    ownerKey:
+      type: http
+      scheme: basic
+      description: |
+        Any user, and a key from the annotation `weir/owner-keys` as the password. The request sees only the functions
+        that list this key, and their calls. All others look as if they did not exist.
     bearerKey: {type: http, scheme: bearer, description: A key of the function.}
     headerKey: {type: apiKey, in: header, name: X-Api-Key, description: A key of the function.}
 
@@ -450,7 +457,7 @@ components:
       headers:
         X-Weir-Error: {$ref: "#/components/headers/Error"}
     Forbidden:
-      description: A page of another origin has sent the request, or the caller has no key for the function that receives the callback.
+      description: A page of another origin has sent the request, an owner's key is not enough, or the caller has no key for the function that receives the callback.
       content: {text/plain: {schema: {type: string}}}
       headers:
         X-Weir-Error: {$ref: "#/components/headers/Error"}
@@ -668,7 +675,9 @@ components:
           description: Why the callback waits or has failed.
         call:
           type: string
-          description: The ID of the new call, if the callback went to one of weir's own functions.
+          description: |
+            The ID of the new call, if the callback went to one of weir's own functions. If the first function has
+            `weir/owner-keys` and the receiver has `weir/keys`, only a request with a key of the receiver or the password gets it.
         cut:
           type: string
           description: Which part of the response the receiver does not get, and which setting to raise.

@@ -16,7 +16,6 @@ import (
 	"github.com/weir-run/weir/internal/base/function"
 	"github.com/weir-run/weir/internal/command/api"
 	"github.com/weir-run/weir/internal/scale/autoscaler"
-	"github.com/weir-run/weir/internal/scale/fleet"
 )
 
 //go:embed static
@@ -24,8 +23,7 @@ var staticFiles embed.FS
 
 // Config has the sources of the dashboard. All are required.
 type Config struct {
-	Fleet *fleet.Fleet
-	API   *api.API
+	API *api.API
 	// Ready is Gateway.Ready.
 	Ready func() bool
 	// Activities is Autoscaler.Activities.
@@ -62,7 +60,7 @@ var responseHeaders = map[string]string{
 // a successful preflight, and the dashboard rejects all preflights.
 const csrfHeader = "X-Weir-Dashboard"
 
-// Handler returns the page and its API. Every request needs the password of the gateway.
+// Handler returns the page and its API. Every request needs the password of the gateway, or an owner's key.
 func Handler(cfg Config) http.Handler {
 	mux := http.NewServeMux()
 	mux.HandleFunc("GET /{$}", func(w http.ResponseWriter, r *http.Request) { http.ServeFileFS(w, r, staticFiles, "static/index.html") })
@@ -72,12 +70,13 @@ func Handler(cfg Config) http.Handler {
 	for _, route := range apiRoutes {
 		mux.Handle(route, management)
 	}
-	protected := cfg.API.RequireAuth(mux)
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		for name, value := range responseHeaders {
 			w.Header().Set(name, value)
 		}
-		protected.ServeHTTP(w, r)
+		if _, ok := cfg.API.LogIn(w, r); ok {
+			mux.ServeHTTP(w, r)
+		}
 	})
 }
 
@@ -95,6 +94,8 @@ func requireCSRFHeader(next http.HandlerFunc) http.HandlerFunc {
 type overview struct {
 	Version string `json:"version"`
 	Async   bool   `json:"async"`
+	// Owner is true for an owner's key, which cannot scale.
+	Owner bool `json:"owner,omitempty"`
 	// Warning says why the functions are incomplete.
 	Warning string `json:"warning,omitempty"`
 	// StoreProblems are those of api.API, and its MemoryNotice.
@@ -120,8 +121,12 @@ type functionRow struct {
 }
 
 func (cfg Config) serveOverview(w http.ResponseWriter, r *http.Request) {
-	o := overview{Version: cfg.Version, Async: cfg.Async, StoreProblems: cfg.API.StoreProblems(), Functions: []functionRow{}}
-	if notice := cfg.API.MemoryNotice(); notice != "" {
+	scope, ok := cfg.API.LogIn(w, r)
+	if !ok {
+		return
+	}
+	o := overview{Version: cfg.Version, Async: cfg.Async, Owner: scope.IsOwner(), StoreProblems: cfg.API.StoreProblems(scope), Functions: []functionRow{}}
+	if notice := cfg.API.MemoryNotice(); notice != "" && !scope.IsOwner() {
 		o.StoreProblems = append(o.StoreProblems, notice)
 	}
 	activities, err := cfg.Activities(r.Context(), r.URL.Query().Get("details"))
@@ -130,7 +135,7 @@ func (cfg Config) serveOverview(w http.ResponseWriter, r *http.Request) {
 	} else if err != nil {
 		o.Warning = "Load and scaling decisions are unknown: " + err.Error()
 	}
-	for e := range cfg.Fleet.All() {
+	for e := range cfg.API.FunctionsIn(scope) {
 		fn := e.Function()
 		row := functionRow{Name: fn.Ref.String(), Replicas: fn.Replicas, Ready: e.StartedPodCount(), Max: fn.Spec.Max, Fixed: fn.Fixed,
 			Problem: e.NotStartedReason(), Memory: fn.Memory, Async: cfg.API.AsyncStatus(fn.Ref)}

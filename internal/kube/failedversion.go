@@ -121,6 +121,9 @@ func (ns *namespaceCache) fillFailedVersion(w *workload, fn *function.Function) 
 	if w.config.spec.Access.NeedsKey {
 		v.Remedy += " Check weir/keys afterwards, because that command restores the earlier annotations."
 	}
+	if len(w.config.spec.Access.OwnerHashes) > 0 {
+		v.Remedy += " That command also restores the earlier weir/owner-keys."
+	}
 	if w.kind == kindStatefulSets && len(updated) > 0 {
 		v.Remedy += " Then delete the pod, because a StatefulSet may keep waiting for it."
 	}

@@ -10,25 +10,39 @@ import (
 const maxRemovedKeys = 256
 
 // keyHistory has the hashes of a function's keys that this instance has seen.
-type keyHistory struct {
-	// intended are those of the last weir/keys without a mistake, so that correcting one restores no key.
+type keyHistory struct{ callers, owners hashHistory }
+
+// hashHistory has those of one annotation.
+type hashHistory struct {
+	// intended are those of the last value without a mistake, so that correcting one restores no key.
 	intended []string
 	removed  []string // the oldest first
 }
 
-// recordChange returns the warning for a change of access, or the zero value.
-func (h *keyHistory) recordChange(before, after function.Access) warning {
-	if !before.HasMistake {
-		h.intended = before.Hashes
+// hashList is one value of an annotation.
+type hashList struct {
+	valid      []string
+	hasMistake bool
+}
+
+// record reports whether a change makes a removed key valid again.
+func (h *hashHistory) record(before, after hashList) (restored bool) {
+	if !before.hasMistake {
+		h.intended = before.valid
 	}
-	isValid := func(hash string) bool { return slices.Contains(after.Hashes, hash) }
-	restored := slices.ContainsFunc(h.removed, isValid)
-	if !after.HasMistake {
+	isValid := func(hash string) bool { return slices.Contains(after.valid, hash) }
+	restored = slices.ContainsFunc(h.removed, isValid)
+	if !after.hasMistake {
 		h.removed = append(h.removed, h.intended...)
 	}
 	h.removed = slices.DeleteFunc(h.removed, isValid)
 	h.removed = h.removed[max(0, len(h.removed)-maxRemovedKeys):]
+	return restored
+}
 
+// recordChange returns the warning for a change of weir/keys, or the zero value.
+func (h *keyHistory) recordChange(before, after function.Access) warning {
+	restored := h.callers.record(hashList{before.Hashes, before.HasMistake}, hashList{after.Hashes, after.HasMistake})
 	const advice = " If you did not intend that, as after a rollback, set the annotation weir/keys again."
 	switch {
 	case before.NeedsKey && !after.NeedsKey:
@@ -42,11 +56,26 @@ func (h *keyHistory) recordChange(before, after function.Access) warning {
 	return warning{}
 }
 
+// recordOwnerChange is recordChange for weir/owner-keys.
+func (h *keyHistory) recordOwnerChange(before, after function.Access) warning {
+	restored := h.owners.record(hashList{before.OwnerHashes, before.HasOwnerMistake}, hashList{after.OwnerHashes, after.HasOwnerMistake})
+	const advice = " If you did not intend that, as after a rollback, set the annotation weir/owner-keys again."
+	switch {
+	case len(before.OwnerHashes) > 0 && len(after.OwnerHashes) == 0 && !after.HasOwnerMistake:
+		return warning{"KeysRemoved", "The function has lost its owners' keys, and can now be managed only with weir's password." + advice}
+	case restored:
+		return warning{"KeyRestored", "An owner's key that was removed from the function is valid again." + advice}
+	}
+	return warning{}
+}
+
 // reportKeyChange warns if w loses its keys, or gets back an earlier one. latest is the next state of w.
 func (c *objectCache) reportKeyChange(w, latest *workload) {
-	n := w.keys.recordChange(w.config.spec.Access, latest.config.spec.Access)
-	if n != (warning{}) && c.synced(w.ref.Namespace) {
-		c.log.Warn(n.message, "kind", w.kind, "function", w.ref.String(), "reason", n.reason)
-		c.sendEvent(w.objectRef(), n.event())
+	before, after := w.config.spec.Access, latest.config.spec.Access
+	for _, n := range []warning{w.keys.recordChange(before, after), w.keys.recordOwnerChange(before, after)} {
+		if n != (warning{}) && c.synced(w.ref.Namespace) {
+			c.log.Warn(n.message, "kind", w.kind, "function", w.ref.String(), "reason", n.reason)
+			c.sendEvent(w.objectRef(), n.event())
+		}
 	}
 }

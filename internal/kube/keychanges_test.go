@@ -58,3 +58,22 @@ func TestWarningSaysHowToMakeAFunctionPublic(t *testing.T) {
 		t.Errorf("got %q", w.message)
 	}
 }
+
+func TestLostAndRestoredOwnerKeysAreReported(t *testing.T) {
+	var history keyHistory
+	before := function.Access{}
+	for i, step := range []struct {
+		hashes     []string
+		hasMistake bool
+		want       string
+	}{
+		{hashes: []string{"a"}}, {hasMistake: true}, {hashes: []string{"a", "b"}}, {hashes: []string{"b"}},
+		{hashes: []string{"a"}, want: "KeyRestored"}, {want: "KeysRemoved"},
+	} {
+		after := function.Access{OwnerHashes: step.hashes, HasOwnerMistake: step.hasMistake}
+		if got := history.recordOwnerChange(before, after); got.reason != step.want {
+			t.Errorf("step %d: got %+v, want %q", i, got, step.want)
+		}
+		before = after
+	}
+}

@@ -16,7 +16,7 @@ func TestLabels(t *testing.T) {
 	for key := range l.constants(labelPattern, "internal/base/function") {
 		if _, isFunction, _ := function.Parse(function.SpecSources{Labels: map[string]string{key: "true"}}); isFunction {
 			today.add("%s marks a function", key)
-		} else if isSetting(key) {
+		} else if function.IsSetting(key) || isSetting(key) {
 			today.add("%s is a setting", key)
 		}
 	}

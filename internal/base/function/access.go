@@ -2,6 +2,7 @@ package function
 
 import (
 	"crypto/sha256"
+	"encoding/base64"
 	"encoding/hex"
 	"maps"
 	"regexp"
@@ -11,8 +12,12 @@ import (
 	"github.com/weir-run/weir/internal/base/spelling"
 )
 
-// KeysAnnotation lists the hashes of a function's keys.
-const KeysAnnotation = weirPrefix + "keys"
+const (
+	// KeysAnnotation lists the hashes of the keys of a function's callers.
+	KeysAnnotation = weirPrefix + "keys"
+	// OwnerKeysAnnotation lists those of its owners, who may also manage it. It closes the function to nobody.
+	OwnerKeysAnnotation = weirPrefix + "owner-keys"
+)
 
 const (
 	keyHashPrefix = "sha256:"
@@ -35,17 +40,46 @@ type Caller []string
 // CallerWithPassword may use every function.
 const CallerWithPassword = "password"
 
-// Access says who may call, wake and list a function. Its zero value admits everybody.
+// Access says who may call, wake and list a function, and who owns it. Its zero value admits everybody, and has no owner.
 type Access struct {
 	NeedsKey bool
 	Hashes   []string
 	// HasMistake is true if weir/keys is invalid or misspelled.
 	HasMistake bool
+
+	// OwnerHashes and HasOwnerMistake are the same for weir/owner-keys.
+	OwnerHashes     []string
+	HasOwnerMistake bool
 }
 
 // Admits compares hashes, so its duration reveals no key.
 func (a *Access) Admits(c Caller) bool {
-	return !a.NeedsKey || slices.ContainsFunc(c, func(hash string) bool { return hash == CallerWithPassword || slices.Contains(a.Hashes, hash) })
+	return !a.NeedsKey || slices.ContainsFunc(c, func(hash string) bool { return hash == CallerWithPassword || a.Lists(hash) })
+}
+
+// Lists reports whether a key is that of a caller or an owner.
+func (a *Access) Lists(hash string) bool { return slices.Contains(a.Hashes, hash) || a.IsOwner(hash) }
+
+// IsOwner reports whether a key is that of an owner.
+func (a *Access) IsOwner(hash string) bool { return slices.Contains(a.OwnerHashes, hash) }
+
+// KeyIn returns the key in a value of Authorization or X-Api-Key: a password, a bearer token, or else the whole value.
+func KeyIn(value string) string {
+	value = strings.TrimSpace(value)
+	end := strings.IndexAny(value, " \t")
+	if end < 0 {
+		return value
+	}
+	scheme, token := value[:end], strings.TrimSpace(value[end:])
+	switch strings.ToLower(scheme) {
+	case "bearer":
+		return token
+	case "basic":
+		login, _ := base64.StdEncoding.DecodeString(token) // without a password, the key is empty, and no function lists that
+		_, password, _ := strings.Cut(string(login), ":")
+		return strings.TrimSpace(password)
+	}
+	return value
 }
 
 const expectedKeys = `none, or hashes separated by commas, each as sha256: and 64 hex digits; "weir key" prints a key and its hash`
@@ -64,26 +98,36 @@ func parseKeyHashes(text string) (hashes []string, valid bool) {
 }
 
 func (p *parser) readKeys(v rawValue) (expected string) {
-	p.Access.Hashes, _ = parseKeyHashes(v.text) // requireKeysIfMeant reports mistakes
+	p.Access.Hashes, _ = parseKeyHashes(v.text) // checkKeys reports mistakes
 	return ""
 }
 
-// requireKeysIfMeant makes weir/keys the one setting without a default: an empty, invalid or misspelled one closes the function.
-func (p *parser) requireKeysIfMeant() {
+func (p *parser) readOwnerKeys(v rawValue) (expected string) {
+	p.Access.OwnerHashes, _ = parseKeyHashes(v.text) // checkKeys reports mistakes
+	return ""
+}
+
+// checkKeys reports each weir/keys and weir/owner-keys that is empty, invalid or misspelled. Such a weir/keys closes the
+// function, which makes it the one setting without a default.
+func (p *parser) checkKeys() {
 	for _, place := range sourcesByPrecedence {
 		all := place.of(p.src)
 		for _, name := range slices.Sorted(maps.Keys(all)) {
 			v := rawValue{name, all[name], place.name, systemWeir}
-			if name == KeysAnnotation {
+			if meant := KeysAnnotationFor(name, v.text); meant == name {
 				if _, valid := parseKeyHashes(v.text); !valid {
 					p.reject(v, expectedKeys)
 				}
-			} else if MeansKeys(name, v.text) {
-				p.reject(v, "the key "+KeysAnnotation+", with its value in quotes")
+			} else if meant != "" {
+				p.reject(v, "the key "+meant+", with its value in quotes")
 			}
 		}
 	}
-	p.Access.HasMistake = slices.ContainsFunc(p.invalid, InvalidSetting.IsAboutKeys)
+	hasMistakeIn := func(annotation string) bool {
+		return slices.ContainsFunc(p.invalid, func(s InvalidSetting) bool { return s.keysAnnotation == annotation })
+	}
+	p.Access.HasMistake = hasMistakeIn(KeysAnnotation)
+	p.Access.HasOwnerMistake = hasMistakeIn(OwnerKeysAnnotation)
 	p.Access.NeedsKey = p.Access.HasMistake || p.src.has(KeysAnnotation)
 }
 
@@ -94,15 +138,34 @@ var (
 	keyOrHash = regexp.MustCompile(KeyPrefix + `[A-Z2-7]{26}|` + keyHashPrefix + `[0-9a-fA-F]{64}`)
 	// looseKeysName matches names that are taken for weir/keys only if their value has a key or a hash.
 	looseKeysName = regexp.MustCompile(`(?i)^(keys|(w(ei|ie)r[a-z.]*[/.]|com\.openfaas\.)(keys?|kyes?|auth|tokens?|hash|hashes))$`)
+	// looseOwnerKeysName is the same for weir/owner-keys.
+	looseOwnerKeysName = regexp.MustCompile(`(?i)^(owner[_-]?keys?|(w(ei|ie)r[a-z.]*[/.]|com\.openfaas\.)(owner|admin|team)[a-z_-]*)$`)
 	// keysWithValue matches a text that YAML has not split into name and value, as without a space after the colon.
 	keysWithValue = regexp.MustCompile(`(?is)(weir/[a-z-]*keys?[:= ]).+`)
 )
 
-// MeansKeys reports whether a label or annotation is weir/keys, or a mistake for it. In {weir/keys: A,B}, B is a name.
-func MeansKeys(name, text string) bool {
-	return keyForAlias(name) == KeysAnnotation || spelling.Suggest(stripInvisible(name), []string{KeysAnnotation}) != "" ||
-		HideKeys(name) != name || looseKeysName.MatchString(name) && keyOrHash.MatchString(text)
+// KeysAnnotationFor returns weir/keys or weir/owner-keys if a label or annotation is that, or a mistake for it, and otherwise "".
+// In {weir/owner-keys: A,B}, B is a name. It does not say where it belongs, so it counts as weir/keys, which closes the function.
+func KeysAnnotationFor(name, text string) string {
+	if meant := spelling.Suggest(stripInvisible(name), []string{KeysAnnotation, OwnerKeysAnnotation}); meant != "" {
+		return meant
+	}
+	nameHasValue := HideKeys(name) != name
+	switch {
+	case nameHasValue && strings.HasPrefix(strings.ToLower(name), weirPrefix+"owner"):
+		return OwnerKeysAnnotation
+	case nameHasValue, keyForAlias(name) == KeysAnnotation:
+		return KeysAnnotation
+	case looseKeysName.MatchString(name) && keyOrHash.MatchString(text):
+		return KeysAnnotation
+	case looseOwnerKeysName.MatchString(name) && keyOrHash.MatchString(text):
+		return OwnerKeysAnnotation
+	}
+	return ""
 }
+
+// MeansKeys reports whether a label or annotation is one with keys, or a mistake for one.
+func MeansKeys(name, text string) bool { return KeysAnnotationFor(name, text) != "" }
 
 // HideKeys returns a text for a message, without what is recognizably a key or the value of weir/keys.
 func HideKeys(text string) string {
@@ -121,10 +184,10 @@ func shownValue(name, text string) string {
 	return text
 }
 
-// IsAboutKeys reports whether the setting is a mistake in weir/keys.
-func (s InvalidSetting) IsAboutKeys() bool { return s.aboutKeys }
+// IsAboutKeys reports whether the setting is a mistake in weir/keys or weir/owner-keys.
+func (s InvalidSetting) IsAboutKeys() bool { return s.keysAnnotation != "" }
 
-// WithoutKeys returns labels or annotations whose invalid weir/keys is hidden. Valid hashes stay, because a client may
+// WithoutKeys returns labels or annotations whose invalid keys are hidden. Valid hashes stay, because a client may
 // deploy what it has read.
 func WithoutKeys(all map[string]string) map[string]string {
 	shown := maps.Clone(all)
@@ -139,8 +202,11 @@ func WithoutKeys(all map[string]string) map[string]string {
 
 // Consequence says what weir does in place of the setting. It begins with "the".
 func (s InvalidSetting) Consequence() string {
-	if s.IsAboutKeys() {
+	switch s.keysAnnotation {
+	case KeysAnnotation:
 		return "the function is closed to all without a valid key or weir's password"
+	case OwnerKeysAnnotation:
+		return "the function can be managed only with a valid owner's key or weir's password"
 	}
 	return "the default is used"
 }

@@ -79,7 +79,7 @@ func Parse(src SpecSources) (spec Spec, isFunction bool, invalid []InvalidSettin
 		p.GatewayOnly = p.isTrue(functionMarkerKeys[systemSlimFaas], systemSlimFaas) || p.isTrue("com.openfaas.scale.zero", systemOpenFaaS)
 	}
 	p.checkVisibility()
-	p.requireKeysIfMeant()
+	p.checkKeys()
 	return p.Spec, true, p.invalid
 }
 
@@ -284,7 +284,7 @@ func (p *parser) checkVisibility() {
 
 // reject records an invalid setting, once per place and key.
 func (p *parser) reject(v rawValue, expected string) {
-	s := InvalidSetting{Object: v.place, Key: HideKeys(v.key), Value: shownValue(v.key, v.text), Expected: expected, aboutKeys: MeansKeys(v.key, v.text)}
+	s := InvalidSetting{Object: v.place, Key: HideKeys(v.key), Value: shownValue(v.key, v.text), Expected: expected, keysAnnotation: KeysAnnotationFor(v.key, v.text)}
 	if p.src.Kind != "" {
 		s.Object = fmt.Sprintf("%s %s/%s, %s", p.src.Kind, p.src.Namespace, p.src.Name, v.place)
 	}

@@ -66,6 +66,7 @@ var settings = []setting{
 	{perLabelSystem{weirPrefix + "start-with-any", "", "SlimFaas/ReplicasStartAsSoonAsOneFunctionRetrieveARequest"}, perLabelSystem{}, (*parser).readStartWithAny},
 	{perLabelSystem{weirPrefix + "cors", "", ""}, perLabelSystem{"false", "false", "true"}, (*parser).readCORS},
 	{perLabelSystem{KeysAnnotation, "", ""}, perLabelSystem{}, (*parser).readKeys},
+	{perLabelSystem{OwnerKeysAnnotation, "", ""}, perLabelSystem{}, (*parser).readOwnerKeys},
 	{perLabelSystem{weirPrefix + "upstream-reuse", "", ""}, perLabelSystem{}, (*parser).readUpstreamReuse},
 	{perLabelSystem{weirPrefix + "port", "", ""}, perLabelSystem{}, (*parser).readPort},
 	{perLabelSystem{weirPrefix + "metrics-port", "", ""}, perLabelSystem{}, (*parser).readMetricsPort},

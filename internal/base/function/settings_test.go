@@ -111,6 +111,7 @@ func TestEverySettingHasAnEffect(t *testing.T) {
 		"weir/schedule":             `{"TimeZoneID":"Europe/Paris","Default":{"WakeUp":["07:00"]}}`,
 		"weir/start-with-any":       "true",
 		"weir/keys":                 "none",
+		"weir/owner-keys":           HashKey("owner"),
 		"weir/cors":                 "true",
 		"weir/port":                 "3000",
 		"weir/metrics-port":         "9081",

@@ -10,6 +10,7 @@ import (
 	"github.com/weir-run/weir/internal/base/function"
 	"github.com/weir-run/weir/internal/scale/fleet"
 	"github.com/weir-run/weir/internal/scale/gateway"
+	"github.com/weir-run/weir/internal/scale/queue"
 )
 
 // A public route gets its function from admit, or its functions from functionsOf. Both apply weir/keys.
@@ -25,10 +26,10 @@ func (a *API) admit(w http.ResponseWriter, r *request, e *fleet.Entry) (admitted
 	return true
 }
 
-// functionsOf returns the functions that a caller may use.
-func (a *API) functionsOf(caller function.Caller) iter.Seq[*fleet.Entry] {
+// functionsOf returns the functions of a scope that a caller may use.
+func (a *API) functionsOf(scope Scope, caller function.Caller) iter.Seq[*fleet.Entry] {
 	return func(yield func(*fleet.Entry) bool) {
-		for e := range a.cfg.Fleet.All() {
+		for e := range a.FunctionsIn(scope) {
 			if e.Function().Spec.Access.Admits(caller) && !yield(e) {
 				return
 			}
@@ -53,6 +54,21 @@ func (a *API) callbackCaller(q AsyncQueue, r *request) (function.Caller, error) 
 			Text: "the callback goes to " + ref.String() + ", so the request also needs a key of that function; a second key fits into X-Api-Key"}
 	}
 	return caller, nil
+}
+
+// mayFollowCallback reports whether a request may learn the ID of the call that a callback has become. Owners list the IDs of
+// their calls, so these must not lead to the results of a function with other keys, even if the request omits the owner's key.
+func (a *API) mayFollowCallback(q CallManager, r *request, call *queue.Call) bool {
+	from, _ := function.ParseRef(call.Function, "") // the queue has written it
+	if e := a.cfg.Fleet.Get(from); e == nil || len(e.Function().Spec.Access.OwnerHashes) == 0 {
+		return true
+	}
+	access := &function.Access{NeedsKey: true} // a deleted function may have had keys
+	to, _ := q.CallbackFunction(call.Callback.URL)
+	if e := a.findFunction(to); e != nil {
+		access = &e.Function().Spec.Access
+	}
+	return access.Admits(a.auth.callerOf(r.Request))
 }
 
 // callerOf returns the credentials of a request.

@@ -113,7 +113,7 @@ func New(g *gateway.Gateway, cfg Config) *API {
 
 // invoke forwards a request to its function.
 func (a *API) invoke(w http.ResponseWriter, r *request) {
-	a.auth.removePassword(r.Request)
+	a.removeSecrets(r)
 	a.gateway.Serve(w, r.Request, r.entry, r.prefix, r.rest)
 }
 
@@ -141,7 +141,7 @@ func (a *API) wakeAll(w http.ResponseWriter, r *request) {
 		writeNotSyncedError(w)
 		return
 	}
-	for e := range a.functionsOf(a.auth.callerOf(r.Request)) {
+	for e := range a.functionsOf(r.scope, a.auth.callerOf(r.Request)) {
 		if !e.Function().Spec.Stopped {
 			a.gateway.Dispatchers().Wake(e)
 		}

@@ -20,8 +20,14 @@ import (
 // AsyncQueue is the queue of asynchronous calls. queue.Queue implements it and describes the methods.
 type AsyncQueue interface {
 	CheckCallback(url string) error
-	CallbackFunction(url string) (ref function.Ref, own bool)
 	Submit(ctx context.Context, m *queue.Message, key string) (id queue.ID, duplicate bool, err error)
+	ViewOf(owner string, caller function.Caller) *queue.OwnerView
+	CallManager
+}
+
+// CallManager reads and changes stored calls. queue.Queue does that for all functions, and queue.OwnerView for those of one owner.
+type CallManager interface {
+	CallbackFunction(url string) (ref function.Ref, own bool)
 	ReserveRead(ctx context.Context, extent queue.Read) (*memory.Reservation, error)
 	LookUpCall(ctx context.Context, id queue.ID) (queue.Call, error)
 	RequestPreview(ctx context.Context, id queue.ID) (queue.RequestPreview, error)
@@ -60,7 +66,7 @@ const (
 
 const noQueueText = "weir has no queue for asynchronous calls, because neither WEIR_DATA_DIR nor WEIR_NATS_URL is set"
 
-// withQueue returns a handler that calls handle with the open queue and a context with queueOperationTimeout.
+// withQueue returns a handler that calls handle with the calls in the request's scope, and a context with queueOperationTimeout.
 func withQueue(handle queueHandler) handlerFunc {
 	return func(a *API, w http.ResponseWriter, r *request) {
 		if a.cfg.Async == nil {
@@ -74,7 +80,11 @@ func withQueue(handle queueHandler) handlerFunc {
 			a.writeStoreError(w, r, err)
 			return
 		}
-		handle(a, ctx, q, w, r)
+		calls := CallManager(q)
+		if r.scope.IsOwner() {
+			calls = q.ViewOf(r.scope.owner, a.auth.callerOf(r.Request))
+		}
+		handle(a, ctx, calls, w, r)
 	}
 }
 
@@ -84,8 +94,8 @@ func withQueueAndPage(handle queueHandler) handlerFunc {
 }
 
 // withQueueAndCallID is withQueue for paths with the ID of a call, which handle reads.
-func withQueueAndCallID(handle func(*API, context.Context, AsyncQueue, http.ResponseWriter, *request, queue.ID)) handlerFunc {
-	return withQueue(withReadMemory(queue.ReadOne, func(a *API, ctx context.Context, q AsyncQueue, w http.ResponseWriter, r *request) {
+func withQueueAndCallID(handle func(*API, context.Context, CallManager, http.ResponseWriter, *request, queue.ID)) handlerFunc {
+	return withQueue(withReadMemory(queue.ReadOne, func(a *API, ctx context.Context, q CallManager, w http.ResponseWriter, r *request) {
 		id, err := queue.ParseID(r.name)
 		if err != nil {
 			gateway.WriteText(w, http.StatusNotFound, fmt.Sprintf("no such call: %.64q: %v", r.name, err))
@@ -95,16 +105,19 @@ func withQueueAndCallID(handle func(*API, context.Context, AsyncQueue, http.Resp
 	}))
 }
 
-func (a *API) showCall(ctx context.Context, q AsyncQueue, w http.ResponseWriter, r *request, id queue.ID) {
+func (a *API) showCall(ctx context.Context, q CallManager, w http.ResponseWriter, r *request, id queue.ID) {
 	call, err := q.LookUpCall(ctx, id)
 	// Errors show nothing of a function, and a page that polls needs to read them.
 	if err == nil && !a.allowsCORS(r.Request, call.Function) {
 		gateway.RemoveCORSHeaders(w.Header())
 	}
+	if call.Callback != nil && !a.mayFollowCallback(q, r, &call) {
+		call.Callback.Call = ""
+	}
 	a.writeResult(w, call, err)
 }
 
-func (a *API) showRequest(ctx context.Context, q AsyncQueue, w http.ResponseWriter, _ *request, id queue.ID) {
+func (a *API) showRequest(ctx context.Context, q CallManager, w http.ResponseWriter, _ *request, id queue.ID) {
 	request, err := q.RequestPreview(ctx, id)
 	if errors.Is(err, queue.ErrNotFound) {
 		gateway.WriteText(w, http.StatusNotFound, "no such request: weir keeps it only until the call ends, or with its dead letter")
@@ -113,7 +126,7 @@ func (a *API) showRequest(ctx context.Context, q AsyncQueue, w http.ResponseWrit
 	a.writeResult(w, request, err)
 }
 
-func (a *API) showStoreStatus(ctx context.Context, q AsyncQueue, w http.ResponseWriter, r *request) {
+func (a *API) showStoreStatus(ctx context.Context, q CallManager, w http.ResponseWriter, r *request) {
 	status, err := q.StoreStatus(ctx)
 	if err != nil {
 		a.writeStoreError(w, r, err)
@@ -147,7 +160,7 @@ const (
 )
 
 // listCalls lists the calls of a function that have not ended.
-func (a *API) listCalls(ctx context.Context, q AsyncQueue, w http.ResponseWriter, r *request) {
+func (a *API) listCalls(ctx context.Context, q CallManager, w http.ResponseWriter, r *request) {
 	ref, after, n, err := a.parsePage(r)
 	switch {
 	case err != nil:
@@ -161,7 +174,7 @@ func (a *API) listCalls(ctx context.Context, q AsyncQueue, w http.ResponseWriter
 }
 
 // listResults lists the calls of a function that have ended. Without after, it only says where the list ends now.
-func (a *API) listResults(ctx context.Context, q AsyncQueue, w http.ResponseWriter, r *request) {
+func (a *API) listResults(ctx context.Context, q CallManager, w http.ResponseWriter, r *request) {
 	ref, after, _, err := a.parsePage(r)
 	switch query := r.URL.Query(); {
 	case err != nil:
@@ -178,7 +191,7 @@ func (a *API) listResults(ctx context.Context, q AsyncQueue, w http.ResponseWrit
 }
 
 // serveDeadLetters lists dead letters, or sends a page of them again.
-func (a *API) serveDeadLetters(ctx context.Context, q AsyncQueue, w http.ResponseWriter, r *request) {
+func (a *API) serveDeadLetters(ctx context.Context, q CallManager, w http.ResponseWriter, r *request) {
 	ref, after, n, err := a.parsePage(r)
 	if err != nil {
 		gateway.WriteText(w, http.StatusBadRequest, err.Error())
@@ -203,7 +216,7 @@ type resendResult struct {
 }
 
 // resendDeadLetters takes n dead letters, however large they are, because released clients count on full pages.
-func (a *API) resendDeadLetters(ctx context.Context, q AsyncQueue, ref function.Ref, after uint64, n int) (resendResult, error) {
+func (a *API) resendDeadLetters(ctx context.Context, q CallManager, ref function.Ref, after uint64, n int) (resendResult, error) {
 	result := resendResult{Failed: map[string]string{}, Next: after}
 	var ids []string
 	for len(ids) < n {
@@ -259,7 +272,7 @@ func (a *API) parsePage(r *request) (ref function.Ref, after uint64, n int, err 
 }
 
 // serveDeadLetter returns a dead letter, sends it again, or deletes it.
-func (a *API) serveDeadLetter(ctx context.Context, q AsyncQueue, w http.ResponseWriter, r *request, id queue.ID) {
+func (a *API) serveDeadLetter(ctx context.Context, q CallManager, w http.ResponseWriter, r *request, id queue.ID) {
 	var letter queue.DeadLetter
 	var resent queue.ID
 	var err error

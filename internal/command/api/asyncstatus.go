@@ -35,13 +35,15 @@ func (a *API) AsyncStatus(ref function.Ref) (s AsyncStatus) {
 	return s
 }
 
-// StoreProblems says which parts of the store are full, and which calls have no function. It does not wait for the store.
-func (a *API) StoreProblems() (texts []string) {
+// StoreProblems says which parts of the store are full, and which calls have no function. An owner learns only of
+// their own functions. It does not wait for the store.
+func (a *API) StoreProblems(scope Scope) (texts []string) {
 	if a.cfg.Notices == nil {
 		return nil
 	}
 	for _, n := range a.cfg.Notices() {
-		if n.Kind != queue.NoticeCallbacks { // some wait on any busy day
+		ref, _ := function.ParseRef(n.Function, "")                                 // the zero value if it is about no function
+		if n.Kind != queue.NoticeCallbacks && scope.reaches(a.cfg.Fleet.Get(ref)) { // some callbacks wait on any busy day
 			texts = append(texts, n.Text)
 		}
 	}

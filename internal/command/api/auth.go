@@ -48,7 +48,7 @@ func (a *API) SetPassword(password string) {
 	a.auth.passwords.Store(&passwords{current: hashSecret(password), previous: a.auth.passwords.Load().current})
 }
 
-// RequireAuth returns a handler that calls next only for requests that may use the protected routes.
+// RequireAuth returns a handler that calls next only for requests with weir's password.
 func (a *API) RequireAuth(next http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if a.auth.authorize(w, r) {
@@ -65,7 +65,11 @@ func (a *authenticator) authorize(w http.ResponseWriter, r *http.Request) (allow
 		gateway.WriteText(w, http.StatusUnauthorized, "send weir's user and password (curl -u, faas-cli login): those of WEIR_BASIC_AUTH_USER and WEIR_BASIC_AUTH_PASSWORD, those in the chart's Secret (see helm get notes), or the password in the file that weir's log names")
 		return false
 	}
-	// A browser adds a password that it knows to requests of any page.
+	return a.checkOrigin(w, r)
+}
+
+// checkOrigin refuses a change that a page of another origin asks for. A browser adds a password that it knows to requests of any page.
+func (a *authenticator) checkOrigin(w http.ResponseWriter, r *http.Request) (allowed bool) {
 	if a.crossOrigin.Check(r) != nil {
 		gateway.WriteText(w, http.StatusForbidden, "a page of another origin sent the request")
 		return false

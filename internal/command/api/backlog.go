@@ -26,7 +26,7 @@ type deleteDeadLettersResult struct {
 	Deleted int `json:"deleted"`
 }
 
-func (a *API) showBacklogSnapshot(ctx context.Context, q AsyncQueue, w http.ResponseWriter, r *request) {
+func (a *API) showBacklogSnapshot(ctx context.Context, q CallManager, w http.ResponseWriter, r *request) {
 	ref, _, err := a.parseFunctionQuery(r)
 	if err != nil {
 		gateway.WriteText(w, http.StatusBadRequest, err.Error())
@@ -36,7 +36,7 @@ func (a *API) showBacklogSnapshot(ctx context.Context, q AsyncQueue, w http.Resp
 	a.writeResult(w, extent, err)
 }
 
-func (a *API) cancelAll(ctx context.Context, q AsyncQueue, w http.ResponseWriter, r *request) {
+func (a *API) cancelAll(ctx context.Context, q CallManager, w http.ResponseWriter, r *request) {
 	ref, after, through, err := a.parseRangeQuery(r, "lastCall")
 	if err != nil {
 		gateway.WriteText(w, http.StatusBadRequest, err.Error())
@@ -49,7 +49,7 @@ func (a *API) cancelAll(ctx context.Context, q AsyncQueue, w http.ResponseWriter
 	a.writeResult(w, page, err)
 }
 
-func (a *API) deleteDeadLetters(_ context.Context, q AsyncQueue, w http.ResponseWriter, r *request) {
+func (a *API) deleteDeadLetters(_ context.Context, q CallManager, w http.ResponseWriter, r *request) {
 	ref, after, through, err := a.parseRangeQuery(r, "lastDeadLetter")
 	if err == nil && after > 0 {
 		err = errors.New("after is not supported: dead letters are deleted from the oldest one on")

@@ -28,7 +28,7 @@ var generatedCallID = regexp.MustCompile(`^[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]
 func (a *API) submitOrCancel(w http.ResponseWriter, r *request) {
 	if r.Method != http.MethodDelete || strings.HasPrefix(r.rest, "/") || a.cfg.Async == nil || !a.nameMayBeCallID(r) || a.nameMayBeFunction(r) {
 		withFunction((*API).submit)(a, w, r)
-	} else if a.auth.authorize(w, r.Request) {
+	} else if a.authorize(w, r, closedRoute) {
 		cancelCall(a, w, r)
 	}
 }
@@ -48,7 +48,7 @@ func (a *API) nameMayBeFunction(r *request) bool {
 }
 
 // cancelCall cancels the call with the ID r.name, or else all calls with this X-Call-Id.
-var cancelCall = withQueue(func(a *API, ctx context.Context, q AsyncQueue, w http.ResponseWriter, r *request) {
+var cancelCall = withQueue(func(a *API, ctx context.Context, q CallManager, w http.ResponseWriter, r *request) {
 	call, err := queue.Call{}, queue.ErrNotFound
 	if id, invalid := queue.ParseID(r.name); invalid == nil {
 		call, err = cancelByID(ctx, q, id)
@@ -66,7 +66,7 @@ var cancelCall = withQueue(func(a *API, ctx context.Context, q AsyncQueue, w htt
 })
 
 // cancelByID needs memory to read the call. A search by X-Call-Id reserves none, because only one runs at a time.
-func cancelByID(ctx context.Context, q AsyncQueue, id queue.ID) (queue.Call, error) {
+func cancelByID(ctx context.Context, q CallManager, id queue.ID) (queue.Call, error) {
 	read, err := q.ReserveRead(ctx, queue.ReadOne)
 	if err != nil {
 		return queue.Call{}, err

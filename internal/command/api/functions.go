@@ -52,6 +52,8 @@ type functionDescription struct {
 	Memory          function.MemoryStatus     `json:"memory,omitzero"`
 	Async           AsyncStatus               `json:"async,omitzero"`
 	Keys            *KeyStatus                `json:"keys,omitempty"`
+	// OwnerKeys counts the valid hashes in weir/owner-keys.
+	OwnerKeys int `json:"ownerKeys,omitempty"`
 	// Missing is why pods cannot be created, and MissingReason the CamelCase word for that.
 	Missing       string `json:"missing,omitempty"`
 	MissingReason string `json:"missingReason,omitempty"`
@@ -94,10 +96,13 @@ func orEmpty(m map[string]string) map[string]string {
 	return m
 }
 
-func (a *API) functionStatus(e *fleet.Entry) functionStatus {
+func (a *API) functionStatus(scope Scope, e *fleet.Entry) functionStatus {
 	fn := e.Function()
 	info := fn.Info
-	if fn.Spec.Access.HasMistake {
+	if scope.IsOwner() { // the command, the variables and the annotations may contain secrets
+		info = function.OpenFaaSInfo{Image: info.Image, Limits: info.Limits, Requests: info.Requests}
+	}
+	if access := &fn.Spec.Access; access.HasMistake || access.HasOwnerMistake {
 		info.Labels, info.Annotations = function.WithoutKeys(info.Labels), function.WithoutKeys(info.Annotations)
 	}
 	return functionStatus{
@@ -124,9 +129,9 @@ func (a *API) listFunctions(w http.ResponseWriter, r *request) {
 		return
 	}
 	all := []functionStatus{}
-	for e := range a.cfg.Fleet.All() {
+	for e := range a.FunctionsIn(r.scope) {
 		if e.Function().Namespace == namespace {
-			all = append(all, a.functionStatus(e))
+			all = append(all, a.functionStatus(r.scope, e))
 		}
 	}
 	slices.SortFunc(all, func(a, b functionStatus) int { return cmp.Compare(a.Name, b.Name) })
@@ -135,7 +140,7 @@ func (a *API) listFunctions(w http.ResponseWriter, r *request) {
 
 func (a *API) describeFunction(w http.ResponseWriter, r *request) {
 	fn := r.entry.Function()
-	d := functionDescription{functionStatus: a.functionStatus(r.entry), Pods: podStatuses(r.entry), Hibernation: fn.Hibernation, Memory: fn.Memory}
+	d := functionDescription{functionStatus: a.functionStatus(r.scope, r.entry), Pods: podStatuses(r.entry), Hibernation: fn.Hibernation, Memory: fn.Memory}
 	if fn.Reason != "" {
 		d.Missing, d.MissingReason = fn.Reason+": "+fn.Message, fn.Reason
 	}
@@ -147,6 +152,7 @@ func (a *API) describeFunction(w http.ResponseWriter, r *request) {
 		d.Autoscaling = explain(fn.Ref)
 	}
 	d.Async, d.Keys = a.AsyncStatus(fn.Ref), a.keyStatus(fn)
+	d.OwnerKeys = len(fn.Spec.Access.OwnerHashes)
 	d.InvalidSettings = slices.Concat(fn.InvalidSettings, a.gateway.Dispatchers().IgnoredDependencies(fn.Ref))
 	writeJSON(w, d)
 }
@@ -185,13 +191,16 @@ func notStartedReason(e *fleet.Entry) string {
 	return strings.Join(all, "; ")
 }
 
-func (a *API) listNamespaces(w http.ResponseWriter, _ *request) {
+func (a *API) listNamespaces(w http.ResponseWriter, r *request) {
 	if !a.isFleetSynced() {
 		writeNotSyncedError(w)
 		return
 	}
-	all := map[string]bool{a.cfg.Namespace: true}
-	for e := range a.cfg.Fleet.All() {
+	all := map[string]bool{}
+	if !r.scope.IsOwner() {
+		all[a.cfg.Namespace] = true
+	}
+	for e := range a.FunctionsIn(r.scope) {
 		all[e.Function().Namespace] = true
 	}
 	writeJSON(w, slices.Sorted(maps.Keys(all)))

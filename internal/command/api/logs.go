@@ -14,6 +14,7 @@ import (
 	"github.com/openfaas/faas-provider/logs"
 
 	"github.com/weir-run/weir/internal/base/contract"
+	"github.com/weir-run/weir/internal/base/function"
 	"github.com/weir-run/weir/internal/scale/fleet"
 	"github.com/weir-run/weir/internal/scale/gateway"
 )
@@ -23,6 +24,9 @@ const maxLogStreams = 64
 
 // errLogsDraining ends a log that would otherwise continue.
 var errLogsDraining = errors.New("weir is shutting down; repeat the request")
+
+// errLogsNotOwned ends an owner's log, which would otherwise continue with the next function of that name.
+var errLogsNotOwned = fmt.Errorf("%w: it was deleted, or no longer lists this key", function.ErrNotFound)
 
 // logErrorMessage is the last message of a log that an error ends. Its text is for clients that do not know the field.
 type logErrorMessage struct {
@@ -59,7 +63,8 @@ func (a *API) showLogs(w http.ResponseWriter, r *request) {
 	query.Name, query.Namespace = ref.Name, ref.Namespace
 	to := newEventWriter(w)
 	defer to.clearDeadline()
-	started, err := a.copyLogs(r.Context(), to, query)
+	isAllowed := func() bool { return r.scope.reaches(a.cfg.Fleet.Get(ref)) }
+	started, err := a.copyLogs(r.Context(), to, query, isAllowed)
 	switch {
 	case err == nil || r.Context().Err() != nil:
 	case started:
@@ -94,10 +99,10 @@ func parseLogsQuery(q url.Values) (r logs.Request, err error) {
 	return r, nil
 }
 
-// copyLogs writes log lines until their end, or until the gateway drains or closes. started
-// reports whether the response has started. Without log lines it writes empty lines, which clients
+// copyLogs writes log lines until their end, until the gateway drains or closes, or until isAllowed
+// returns false. started reports whether the response has started. Without log lines it writes empty lines, which clients
 // ignore, to keep the connection alive.
-func (a *API) copyLogs(ctx context.Context, to eventWriter, query logs.Request) (started bool, err error) {
+func (a *API) copyLogs(ctx context.Context, to eventWriter, query logs.Request, isAllowed func() bool) (started bool, err error) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer context.AfterFunc(a.closed, cancel)()
 	messages, result := a.readLogs(ctx, query)
@@ -115,8 +120,14 @@ func (a *API) copyLogs(ctx context.Context, to eventWriter, query logs.Request) 
 			if !ok {
 				return started, <-result
 			}
+			if !isAllowed() {
+				return started, errLogsNotOwned
+			}
 			err = to.sendJSON(m)
 		case <-ticker.C:
+			if !isAllowed() {
+				return started, errLogsNotOwned
+			}
 			if query.Follow && a.gateway.Draining() {
 				return started, errLogsDraining
 			}

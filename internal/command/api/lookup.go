@@ -158,7 +158,7 @@ func (a *API) findFunctionAfterSync(r *http.Request, ref function.Ref) *fleet.En
 }
 
 // resolveFunctionOrWriteError sets r.entry to the function r.name. namespace applies if the name has
-// none. If there is no such function, or the request lacks its key, it writes an error and returns its
+// none. If its scope has no such function, or the request lacks its key, it writes an error and returns its
 // status, otherwise 0.
 func (a *API) resolveFunctionOrWriteError(w http.ResponseWriter, r *request, namespace string) (errorStatus int) {
 	ref, err := function.ParseRef(r.name, namespace)
@@ -166,7 +166,11 @@ func (a *API) resolveFunctionOrWriteError(w http.ResponseWriter, r *request, nam
 		gateway.WriteText(w, http.StatusBadRequest, err.Error())
 		return http.StatusBadRequest
 	}
-	switch e := a.findFunctionAfterSync(r.Request, ref); {
+	e := a.findFunctionAfterSync(r.Request, ref)
+	if !r.scope.reaches(e) {
+		e = nil
+	}
+	switch {
 	case e != nil && a.admit(w, r, e):
 		return 0
 	case e != nil:

@@ -30,6 +30,9 @@ func (a *API) queueErrorResponse(err error) *gateway.ErrorResponse {
 		return storeUnavailableResponse(contract.ErrorQueueAway, "a newer version of weir has stored the call, and this instance cannot read it; try again when all instances are updated")
 	case errors.Is(err, queue.ErrUndecodable):
 		return &gateway.ErrorResponse{Status: http.StatusConflict, Reason: "undecodable", Text: "the dead letter cannot be decoded; GET shows it, DELETE deletes it"}
+	case errors.Is(err, queue.ErrCallbackNeedsKey):
+		return &gateway.ErrorResponse{Status: http.StatusForbidden, Reason: contract.ErrorNoKey,
+			Text: "the call's callback goes to a function that does not list this key, so it is still a dead letter; add the key's hash to that function's weir/keys, or retry with weir's password"}
 	case errors.Is(err, function.ErrNotFound):
 		return &gateway.ErrorResponse{Status: http.StatusNotFound, Reason: "not_found", Text: "the function of the dead letter does not exist; deploy the function or delete the dead letter"}
 	case errors.Is(err, queue.ErrNotOpen):

@@ -22,10 +22,16 @@ type route struct {
 	// A public route needs no password, but does need a key if its function has weir/keys; see access.go. All other routes are
 	// protected, and so are unknown paths below protectedPrefix.
 	public bool
+	// forOwners opens the route to an owner's key, and limits such a request to that owner's functions; see scope.go. Without
+	// it, a protected route refuses the key, and a public one treats it like a caller's key.
+	forOwners bool
 	// subpaths: a longer path may follow the name.
 	subpaths bool
 	handle   handlerFunc
 }
+
+// closedRoute authorizes what has no entry in the table.
+var closedRoute = &route{}
 
 // functionPath is the route to functions, which handle requests of other origins
 // themselves unless they have Spec.CORS.
@@ -45,35 +51,35 @@ var (
 var routes = []route{
 	{path: functionPath, public: true, subpaths: true, handle: withFunction((*API).invoke)},
 	{path: asyncFunctionPath, public: true, subpaths: true, handle: (*API).submitOrCancel},
-	{path: "/async-call/", methods: getMethods, public: true, handle: withQueueAndCallID((*API).showCall)},
-	{path: "/wake-function/", methods: []string{http.MethodGet, http.MethodPost}, public: true, handle: withNamespacedFunction((*API).wake)},
-	{path: "/wake-functions", methods: []string{http.MethodPost}, public: true, handle: (*API).wakeAll},
-	{path: "/status-function/", methods: getMethods, public: true, handle: withNamespacedFunction((*API).serveStatus)},
-	{path: "/status-functions", methods: getMethods, public: true, handle: (*API).serveAllStatuses},
-	{path: "/status-functions-stream", methods: getMethods, public: true, handle: (*API).serveStatusStream},
+	{path: "/async-call/", methods: getMethods, public: true, forOwners: true, handle: withQueueAndCallID((*API).showCall)},
+	{path: "/wake-function/", methods: []string{http.MethodGet, http.MethodPost}, public: true, forOwners: true, handle: withNamespacedFunction((*API).wake)},
+	{path: "/wake-functions", methods: []string{http.MethodPost}, public: true, forOwners: true, handle: (*API).wakeAll},
+	{path: "/status-function/", methods: getMethods, public: true, forOwners: true, handle: withNamespacedFunction((*API).serveStatus)},
+	{path: "/status-functions", methods: getMethods, public: true, forOwners: true, handle: (*API).serveAllStatuses},
+	{path: "/status-functions-stream", methods: getMethods, public: true, forOwners: true, handle: (*API).serveStatusStream},
 	{path: "/healthz", methods: getMethods, public: true, handle: (*API).healthz},
 
-	{path: "/async-call/", methods: []string{http.MethodDelete}, handle: cancelCall},
-	{path: "/system/functions", methods: getMethods, handle: (*API).listFunctions},
+	{path: "/async-call/", methods: []string{http.MethodDelete}, forOwners: true, handle: cancelCall},
+	{path: "/system/functions", methods: getMethods, forOwners: true, handle: (*API).listFunctions},
 	{path: "/system/functions", methods: []string{http.MethodPost, http.MethodPut}, handle: withDeployer((*API).deployFunction, deployUnsupportedText)},
 	{path: "/system/functions", methods: []string{http.MethodDelete}, handle: withDeployer((*API).deleteFunction, deployUnsupportedText)},
-	{path: "/system/function/", methods: getMethods, handle: withNamespacedFunction((*API).describeFunction)},
+	{path: "/system/function/", methods: getMethods, forOwners: true, handle: withNamespacedFunction((*API).describeFunction)},
 	{path: "/system/scale-function/", methods: []string{http.MethodPost}, handle: (*API).scaleFunction},
-	{path: "/system/async-calls", methods: getMethods, handle: withQueueAndPage((*API).listCalls)},
-	{path: "/system/async-results", methods: getMethods, handle: withQueueAndPage((*API).listResults)},
-	{path: "/system/async-calls", methods: []string{http.MethodDelete}, handle: withQueueAndPage((*API).cancelAll)},
-	{path: "/system/async-backlog", methods: getMethods, handle: withQueue((*API).showBacklogSnapshot)},
-	{path: "/system/async-store", methods: getMethods, handle: withQueue((*API).showStoreStatus)},
-	{path: "/system/async-calls/", methods: getMethods, handle: withQueueAndCallID((*API).showRequest)},
-	{path: "/system/dead-letters", methods: []string{http.MethodGet, http.MethodPost}, handle: withQueueAndPage((*API).serveDeadLetters)},
-	{path: "/system/dead-letters", methods: []string{http.MethodDelete}, handle: withQueue((*API).deleteDeadLetters)},
-	{path: "/system/dead-letters/", methods: []string{http.MethodGet, http.MethodPost, http.MethodDelete}, handle: withQueueAndCallID((*API).serveDeadLetter)},
+	{path: "/system/async-calls", methods: getMethods, forOwners: true, handle: withQueueAndPage((*API).listCalls)},
+	{path: "/system/async-results", methods: getMethods, forOwners: true, handle: withQueueAndPage((*API).listResults)},
+	{path: "/system/async-calls", methods: []string{http.MethodDelete}, forOwners: true, handle: withQueueAndPage((*API).cancelAll)},
+	{path: "/system/async-backlog", methods: getMethods, forOwners: true, handle: withQueue((*API).showBacklogSnapshot)},
+	{path: "/system/async-store", methods: getMethods, forOwners: true, handle: withQueue((*API).showStoreStatus)},
+	{path: "/system/async-calls/", methods: getMethods, forOwners: true, handle: withQueueAndCallID((*API).showRequest)},
+	{path: "/system/dead-letters", methods: []string{http.MethodGet, http.MethodPost}, forOwners: true, handle: withQueueAndPage((*API).serveDeadLetters)},
+	{path: "/system/dead-letters", methods: []string{http.MethodDelete}, forOwners: true, handle: withQueue((*API).deleteDeadLetters)},
+	{path: "/system/dead-letters/", methods: []string{http.MethodGet, http.MethodPost, http.MethodDelete}, forOwners: true, handle: withQueueAndCallID((*API).serveDeadLetter)},
 	{path: "/system/info", methods: getMethods, handle: (*API).serveInfo},
-	{path: "/system/namespaces", methods: getMethods, handle: (*API).listNamespaces},
+	{path: "/system/namespaces", methods: getMethods, forOwners: true, handle: (*API).listNamespaces},
 	{path: "/system/namespace/", methods: getOrWriteMethods, handle: notImplemented("weir does not create namespaces: use kubectl create namespace, and add it to WEIR_NAMESPACE")},
 	{path: "/system/secrets", methods: getMethods, handle: withDeployer((*API).listSecrets, secretsUnsupportedText)},
 	{path: "/system/secrets", methods: writeMethods, handle: withDeployer((*API).changeSecret, secretsUnsupportedText)},
-	{path: "/system/logs", methods: getMethods, handle: (*API).showLogs},
+	{path: "/system/logs", methods: getMethods, forOwners: true, handle: (*API).showLogs},
 }
 
 // These texts say what to do without a Deployer.
@@ -97,6 +103,8 @@ type request struct {
 	prefix gateway.PathPrefix
 	// entry is the function, if the route names one. Only admit sets it.
 	entry *fleet.Entry
+	// scope has the functions that exist for the request. Only authorize sets it.
+	scope Scope
 }
 
 // match reports whether the route has the target, which is a raw path and query.
@@ -192,7 +200,7 @@ func (a *API) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		if t.path != functionPath {
 			httpserver.MarkBlocking(w)
 		}
-		if !t.public && !a.auth.authorize(w, r) {
+		if !a.authorize(w, req, t) {
 			return
 		}
 		preflight := t.handlesPreflight(r)
@@ -219,28 +227,36 @@ func (a *API) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		w.Header().Set("Allow", strings.Join(allow, ", "))
 		gateway.WriteText(w, http.StatusMethodNotAllowed, "method not allowed; use "+strings.Join(allow, ", "))
 	case a.handleBeforeFleetSync(w, r, target):
-	case strings.HasPrefix(target, protectedPrefix) && !a.auth.authorize(w, r):
+	case strings.HasPrefix(target, protectedPrefix) && !a.authorize(w, req, closedRoute):
 	case a.redirectToReferer(w, r, target):
 	default:
 		gateway.WriteText(w, http.StatusNotFound, a.noRouteText(r))
 	}
 }
 
-// ManagementHandler returns a handler of the routes for a port that only operators use. Every request needs the password, no Host
+// ManagementHandler returns a handler of the routes for a port that only operators use. No route is public there, no Host
 // names a function, and no page of another origin may read a response.
 func (a *API) ManagementHandler() http.Handler {
-	return a.RequireAuth(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		target, ok := gateway.RequestTarget(w, r)
 		if !ok {
 			return
 		}
-		for i := range routes {
-			t := &routes[i]
-			if name, rest, ok := t.match(target); ok && t.allows(r.Method) && t.path != functionPath {
-				t.handle(a, w, &request{Request: r, name: name, rest: rest})
-				return
+		req := &request{Request: r}
+		for _, t := range routes {
+			name, rest, ok := t.match(target)
+			if !ok || !t.allows(r.Method) || t.path == functionPath {
+				continue
 			}
+			t.public = false
+			req.name, req.rest = name, rest
+			if a.authorize(w, req, &t) {
+				t.handle(a, w, req)
+			}
+			return
 		}
-		gateway.WriteText(w, http.StatusNotFound, "no such path")
-	}))
+		if a.authorize(w, req, closedRoute) {
+			gateway.WriteText(w, http.StatusNotFound, "no such path")
+		}
+	})
 }

@@ -54,13 +54,13 @@ func (a *API) serveAllStatuses(w http.ResponseWriter, r *request) {
 		writeNotSyncedError(w)
 		return
 	}
-	writeJSON(w, a.readinessOfAll(a.auth.callerOf(r.Request)))
+	writeJSON(w, a.readinessOfAll(r.scope, a.auth.callerOf(r.Request)))
 }
 
-// readinessOfAll returns the state of all functions that a caller may use, sorted by name.
-func (a *API) readinessOfAll(caller function.Caller) []functionReadiness {
+// readinessOfAll returns the state of the functions of a scope that a caller may use, sorted by name.
+func (a *API) readinessOfAll(scope Scope, caller function.Caller) []functionReadiness {
 	all := make([]functionReadiness, 0, a.cfg.Fleet.Len())
-	for e := range a.functionsOf(caller) {
+	for e := range a.functionsOf(scope, caller) {
 		all = append(all, a.functionReadinessOf(e))
 	}
 	slices.SortFunc(all, func(a, b functionReadiness) int { return cmp.Compare(a.Name, b.Name) })

@@ -12,12 +12,12 @@ import (
 const smallResponseSize = queue.DefaultResultSize
 
 // queueHandler is a handler for withQueue.
-type queueHandler = func(*API, context.Context, AsyncQueue, http.ResponseWriter, *request)
+type queueHandler = func(*API, context.Context, CallManager, http.ResponseWriter, *request)
 
 // withReadMemory returns a handler that calls handle when there is memory to read from the store. Queries wait for that in the
 // order of their arrival, for as long as they would wait for the store.
 func withReadMemory(extent queue.Read, handle queueHandler) queueHandler {
-	return func(a *API, ctx context.Context, q AsyncQueue, w http.ResponseWriter, r *request) {
+	return func(a *API, ctx context.Context, q CallManager, w http.ResponseWriter, r *request) {
 		own, ok := a.gateway.ReserveLookup(w, r.Request, smallResponseSize)
 		if !ok {
 			return

@@ -35,7 +35,8 @@ const (
 type statusFeed struct {
 	api   *API
 	slots streamSlots
-	// caller is set in the feed of a single stream, which also shows functions with keys.
+	// scope and caller are set in the feed of a single stream, which shows other functions than everybody sees.
+	scope  Scope
 	caller function.Caller
 
 	mu sync.Mutex
@@ -82,19 +83,19 @@ func (a *API) serveStatusStream(w http.ResponseWriter, r *request) {
 	if r.Method == http.MethodHead {
 		return
 	}
-	a.feed.forCaller(a.auth.callerOf(r.Request)).streamEvents(r.Context(), newEventWriter(w))
+	a.feed.forCaller(r.scope, a.auth.callerOf(r.Request)).streamEvents(r.Context(), newEventWriter(w))
 }
 
-// forCaller returns the shared feed, unless the caller may see more than everybody.
-func (f *statusFeed) forCaller(caller function.Caller) *statusFeed {
+// forCaller returns the shared feed, unless the caller may see more than everybody, or is an owner.
+func (f *statusFeed) forCaller(scope Scope, caller function.Caller) *statusFeed {
 	seesMore := slices.Contains(caller, function.CallerWithPassword)
-	for e := range f.api.functionsOf(caller) {
+	for e := range f.api.functionsOf(scope, caller) {
 		seesMore = seesMore || e.Function().Spec.Access.NeedsKey
 	}
-	if !seesMore {
+	if !seesMore && !scope.IsOwner() {
 		return f
 	}
-	return &statusFeed{api: f.api, caller: caller}
+	return &statusFeed{api: f.api, scope: scope, caller: caller}
 }
 
 // streamEvents writes events until ctx is canceled, the gateway drains or closes, or
@@ -157,7 +158,7 @@ func (f *statusFeed) currentEvent() (event []byte, changed <-chan struct{}) {
 	if f.event != nil && (f.changed == changed || time.Since(f.built) < minEventInterval) {
 		return f.event, f.changed
 	}
-	text, err := json.Marshal(map[string]any{"Functions": f.api.readinessOfAll(f.caller)})
+	text, err := json.Marshal(map[string]any{"Functions": f.api.readinessOfAll(f.scope, f.caller)})
 	if err != nil {
 		panic("api: encode the status of functions: " + err.Error())
 	}

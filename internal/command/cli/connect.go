@@ -35,7 +35,7 @@ func isClientVariable(name string) bool {
 const connectHelp = `
 
 A weir that you have started on this machine is found without flags. For any other, give its URL and its
-password, by flags or as WEIR_URL and WEIR_PASSWORD. For the chart's release "weir":
+password or an owner's key, by flags or as WEIR_URL and WEIR_PASSWORD. For the chart's release "weir":
 
   kubectl port-forward svc/weir 8080 &
   export WEIR_URL=http://localhost:8080

@@ -199,7 +199,7 @@ func statusDetails(f client.Function, d *client.Description) *table {
 		}
 		t.addField("Failed", text)
 	}
-	addKeyRows(t, d.Keys)
+	addKeyRows(t, d.Keys, d.OwnerKeys)
 	t.addField("Memory", memoryDetails(d.Memory))
 	if w := e.MemoryWait; !w.At.IsZero() {
 		text := relativeTime(w.At)

@@ -22,6 +22,7 @@ import (
 	"time"
 
 	"github.com/weir-run/weir/internal/base/contract"
+	"github.com/weir-run/weir/internal/base/function"
 )
 
 const (
@@ -221,6 +222,9 @@ func (c *Client) errorOf(response *http.Response) error {
 }
 
 func (c *Client) rejectedPasswordError() error {
+	if strings.HasPrefix(c.Password, function.KeyPrefix) {
+		return &Error{Status: http.StatusUnauthorized, Text: fmt.Sprintf("%s has rejected the key: add its hash to the annotation %s of your functions", c.URL, function.OwnerKeysAnnotation)}
+	}
 	return &Error{Status: http.StatusUnauthorized, Text: fmt.Sprintf("%s has rejected the password of the user %q: %s", c.URL, c.User, PasswordAdvice)}
 }
 

@@ -40,6 +40,7 @@ type Description struct {
 	Memory            function.MemoryStatus
 	Async             api.AsyncStatus
 	Keys              *api.KeyStatus
+	OwnerKeys         int
 	Pods              []struct {
 		Name, State, Reason, Message string
 		// Exit is LastExit without LastOutput. It may be empty if there is no output.

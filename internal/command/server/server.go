@@ -187,7 +187,7 @@ func New(s *Config, o Options) (_ *Server, err error) {
 	mux.HandleFunc("GET /healthz", func(rw http.ResponseWriter, _ *http.Request) { _, _ = rw.Write([]byte("ok\n")) })
 	w.metrics = w.newAdminServer(mux)
 	w.dashboard = w.newAdminServer(dashboard.Handler(dashboard.Config{
-		Fleet: w.fleet, API: routes, Ready: w.gateway.Ready, Activities: w.autoscaler.Activities, Version: o.Version, Async: s.hasStore(),
+		API: routes, Ready: w.gateway.Ready, Activities: w.autoscaler.Activities, Version: o.Version, Async: s.hasStore(),
 	}))
 	return w, nil
 }

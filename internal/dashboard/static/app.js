@@ -211,6 +211,7 @@ function showSelected() {
   $('#calls').hidden = !name || !overview.async;
   $('#dead-letters').hidden = !overview.async;
   $('#scale').hidden = !f || Boolean(f.fixed);
+  for (const control of document.querySelectorAll('#scale > :not(#wake)')) control.toggleAttribute('hidden', Boolean(overview.owner));
   setText($('#name'), name);
   setText($('#summary'), f?.summary ?? '', f?.problem);
   setText($('#why'), f?.why ?? '');

@@ -9,7 +9,7 @@ import (
 	"github.com/weir-run/weir/internal/local/stack"
 )
 
-// watchKeys applies weir/keys until the builds have ended, so that a slow build does not keep a removed
+// watchKeys applies weir/keys and weir/owner-keys until the builds have ended, so that a slow build does not keep a removed
 // key valid. It calls report when Load has a new result.
 func (p *Project) watchKeys(building *sync.WaitGroup, report func(error)) {
 	done := make(chan struct{})
@@ -43,7 +43,7 @@ func (p *Project) watchKeys(building *sync.WaitGroup, report func(error)) {
 	}
 }
 
-// publishKeys gives the functions of Load the weir/keys of p.read.
+// publishKeys gives the functions of Load the keys of p.read.
 func (p *Project) publishKeys() (changed bool) {
 	last := p.built.Load()
 	next := *last
@@ -68,25 +68,30 @@ func copyAllKeys(to, from *stack.File) (changed bool) {
 	return changed
 }
 
-// copyKeys gives an old version the weir/keys of one that is not built yet, if that has any. Their removal and all other
-// settings wait for the build, because they may suit only the new code.
+// copyKeys gives an old version the keys of one that is not built yet. The removal of weir/keys, which opens the function, and
+// all other settings wait for the build, because they may suit only the new code.
 func copyKeys(to, from *stack.Function) (changed bool) {
-	labels, inLabels := withKeysOf(to.Labels, from.Labels)
-	annotations, inAnnotations := withKeysOf(to.Annotations, from.Annotations)
-	if !inLabels && !inAnnotations || maps.Equal(labels, to.Labels) && maps.Equal(annotations, to.Annotations) {
-		return false
+	for _, annotation := range []string{function.KeysAnnotation, function.OwnerKeysAnnotation} {
+		labels, inLabels := withKeysOf(annotation, to.Labels, from.Labels)
+		annotations, inAnnotations := withKeysOf(annotation, to.Annotations, from.Annotations)
+		wouldOpen := annotation == function.KeysAnnotation && !inLabels && !inAnnotations
+		isSame := maps.Equal(labels, to.Labels) && maps.Equal(annotations, to.Annotations)
+		if !wouldOpen && !isSame {
+			to.Labels, to.Annotations = labels, annotations
+			changed = true
+		}
 	}
-	to.Labels, to.Annotations = labels, annotations
-	return true
+	return changed
 }
 
-// withKeysOf returns a copy of old with the weir/keys of next, including misspelled ones, and whether next has any.
-func withKeysOf(old, next map[string]string) (merged map[string]string, found bool) {
+// withKeysOf returns a copy of old with one annotation of next, including misspelled ones, and whether next has any.
+func withKeysOf(annotation string, old, next map[string]string) (merged map[string]string, found bool) {
+	isMeant := func(name, text string) bool { return function.KeysAnnotationFor(name, text) == annotation }
 	merged = map[string]string{}
 	maps.Copy(merged, old)
-	maps.DeleteFunc(merged, function.MeansKeys)
+	maps.DeleteFunc(merged, isMeant)
 	for name, text := range next {
-		if function.MeansKeys(name, text) {
+		if isMeant(name, text) {
 			merged[name], found = text, true
 		}
 	}

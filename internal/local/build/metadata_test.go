@@ -118,3 +118,13 @@ func TestOldVersionStaysClosedUntilThePublicOneIsBuilt(t *testing.T) {
 	_ = p.Build(t.Context())
 	check("", "new")
 }
+
+func TestOwnerKeysWaitForNoBuildAndOpenNothing(t *testing.T) {
+	old := &stack.Function{Annotations: map[string]string{"weir/keys": "caller", "weir/owner-keys": "first"}}
+	for _, next := range []map[string]string{{"weir/owner-keys": "second"}, nil} {
+		changed := copyKeys(old, &stack.Function{Annotations: next})
+		if !changed || old.Annotations["weir/keys"] != "caller" || old.Annotations["weir/owner-keys"] != next["weir/owner-keys"] {
+			t.Errorf("with %v: got %v, changed %t", next, old.Annotations, changed)
+		}
+	}
+}

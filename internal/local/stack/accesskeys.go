@@ -1,7 +1,6 @@
 package stack
 
 import (
-	"slices"
 	"strings"
 
 	"go.yaml.in/yaml/v3"
@@ -9,28 +8,37 @@ import (
 	"github.com/weir-run/weir/internal/base/function"
 )
 
-// isKeysAnnotation reports whether a name is meant as weir/keys. Without a slash, it may be a variable of the handler.
+// isKeysAnnotation reports whether a name is meant as weir/keys or weir/owner-keys. Without a slash, it may be a variable of the handler.
 func isKeysAnnotation(name string) bool {
 	return strings.Contains(name, "/") && function.MeansKeys(name, "")
 }
 
 func isKeysNode(n *yaml.Node) bool { return isKeysAnnotation(n.Value) }
 
-// closeIfKeysMisplaced closes a function that has weir/keys below another key than annotations or labels.
-func (p *parser) closeIfKeysMisplaced(f *Function, fields []entry) {
+// rejectMisplacedKeys makes it a mistake in weir/keys or weir/owner-keys if that is below another key than annotations or labels.
+func (p *parser) rejectMisplacedKeys(f *Function, fields []entry) {
 	for _, field := range fields {
 		if field.key == "annotations" || field.key == "labels" || strings.HasPrefix(field.key, "x-") {
 			continue
 		}
-		i := slices.IndexFunc(field.value.Content, isKeysNode)
-		if i < 0 || i%2 == 1 || field.value.Kind != yaml.MappingNode {
-			continue
+		for i, name := range field.value.Content {
+			if field.value.Kind == yaml.MappingNode && i%2 == 0 && isKeysNode(name) {
+				p.rejectKeysBelow(f, field, name)
+			}
 		}
-		p.warn(field.value.Content[i].Line, "%s: weir/keys belongs below annotations:, and closes the function until it is there", quoteForMessage(field.path))
-		delete(f.Environment, field.value.Content[i].Value)
-		if f.Annotations == nil {
-			f.Annotations = map[string]string{}
-		}
-		f.Annotations[function.KeysAnnotation] += "" // an empty one is a mistake
 	}
+}
+
+func (p *parser) rejectKeysBelow(f *Function, field entry, name *yaml.Node) {
+	annotation := function.KeysAnnotationFor(name.Value, "")
+	effect := "closes the function"
+	if annotation == function.OwnerKeysAnnotation {
+		effect = "has no effect"
+	}
+	p.warn(name.Line, "%s: %s belongs below annotations:, and %s until it is there", quoteForMessage(field.path), annotation, effect)
+	delete(f.Environment, name.Value)
+	if f.Annotations == nil {
+		f.Annotations = map[string]string{}
+	}
+	f.Annotations[annotation] += "" // an empty one is a mistake
 }

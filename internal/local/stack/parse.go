@@ -269,7 +269,7 @@ func (p *parser) parseFunction(e entry) {
 			p.warn(command.line, "%s: weir replaces $PORT only on this machine: for a cluster, write ${PORT:-5000} and set upstream_url to that port", quoteForMessage(command.path))
 		}
 	}
-	p.closeIfKeysMisplaced(f, fields)
+	p.rejectMisplacedKeys(f, fields)
 	p.setDirectory(f)
 	p.setSecretFiles(f)
 	p.file.Functions = append(p.file.Functions, f)

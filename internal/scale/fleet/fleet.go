@@ -142,6 +142,17 @@ func (f *Fleet) All() iter.Seq[*Entry] {
 	}
 }
 
+// OwnedBy is All for the functions that have a hash in weir/owner-keys.
+func (f *Fleet) OwnedBy(hash string) iter.Seq[*Entry] {
+	return func(yield func(*Entry) bool) {
+		for e := range f.All() {
+			if e.Function().Spec.Access.IsOwner(hash) && !yield(e) {
+				return
+			}
+		}
+	}
+}
+
 // Changed returns a channel that is closed at the next change of any function. Call it
 // before reading, or a change may be missed.
 func (f *Fleet) Changed() <-chan struct{} { return f.changed.next() }

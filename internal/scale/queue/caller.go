@@ -72,16 +72,12 @@ func (in *Inspector) hideKeys(m *Message) {
 
 // containsKey reports whether a header's value has a key of any function, or one that weir has made.
 func (in *Inspector) containsKey(value string) bool {
-	if _, password, ok := (&http.Request{Header: http.Header{"Authorization": {value}}}).BasicAuth(); ok {
-		value = password
-	} else if scheme, token, _ := strings.Cut(value, " "); strings.EqualFold(scheme, "Bearer") {
-		value = token
-	}
-	hash := function.HashKey(strings.TrimSpace(value))
+	key := function.KeyIn(value)
+	hash := function.HashKey(key)
 	for e := range in.fleet.All() {
-		if slices.Contains(e.Function().Spec.Access.Hashes, hash) {
+		if e.Function().Spec.Access.Lists(hash) {
 			return true
 		}
 	}
-	return strings.Contains(value, function.KeyPrefix)
+	return strings.Contains(key, function.KeyPrefix) || strings.Contains(value, function.KeyPrefix)
 }

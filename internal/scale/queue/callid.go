@@ -17,6 +17,11 @@ func (q *Queue) CancelByCallID(ctx context.Context, callID string) (Call, error)
 	if err != nil {
 		return Call{}, err
 	}
+	return q.cancelFound(ctx, ids, ended)
+}
+
+// cancelFound is CancelByCallID for the results of callIDIndex.find.
+func (q *Queue) cancelFound(ctx context.Context, ids []ID, ended bool) (Call, error) {
 	var last Call
 	for _, id := range ids {
 		switch call, err := q.Cancel(ctx, id); {

@@ -151,12 +151,17 @@ func (in *Inspector) DeadLetters(ctx context.Context, ref function.Ref, after ui
 			d.Result.Body = nil
 		}
 		size.read += len(letter.Data)
-		size.kept += len(d.Path) + len(d.Host) + len(d.CallbackURL) + len(d.Reason) + len(d.Stderr)
+		size.kept += d.listedSize()
 		page.DeadLetters = append(page.DeadLetters, d)
 		after = letter.Seq
 	}
 	page.Next = after
 	return page, nil
+}
+
+// listedSize is the size of the texts of variable length in a list.
+func (d *DeadLetter) listedSize() int {
+	return len(d.Path) + len(d.Host) + len(d.CallbackURL) + len(d.Reason) + len(d.Stderr)
 }
 
 // DeadLetter returns a complete dead letter.
@@ -199,14 +204,27 @@ func decodeDeadLetter(letter *StoredDeadLetter) (d DeadLetter, m *Message) {
 // stored. Repeated within the store's window, it creates only one call. The errors also wrap
 // ErrUndecodable, and function.ErrNotFound if the function does not exist.
 func (q *Queue) ResendDeadLetter(ctx context.Context, id ID) (newCallID ID, resendErr error) {
-	letter, err := q.cfg.Store.LoadDeadLetter(ctx, id)
+	m, err := q.deadLetterMessage(ctx, id)
 	if err != nil {
 		return ID{}, err
 	}
+	return q.resend(ctx, id, m)
+}
+
+func (in *Inspector) deadLetterMessage(ctx context.Context, id ID) (*Message, error) {
+	letter, err := in.store.LoadDeadLetter(ctx, id)
+	if err != nil {
+		return nil, err
+	}
 	d, m := decodeDeadLetter(&letter)
 	if m == nil {
-		return ID{}, fmt.Errorf("%w: %s", ErrUndecodable, d.Reason)
+		return nil, fmt.Errorf("%w: %s", ErrUndecodable, d.Reason)
 	}
+	return m, nil
+}
+
+// resend replaces the dead letter id by a call with its message.
+func (q *Queue) resend(ctx context.Context, id ID, m *Message) (newCallID ID, err error) {
 	if !q.queueOf(m.lane()).canDeliver() {
 		return ID{}, fmt.Errorf("%w: %s", function.ErrNotFound, m.Function)
 	}
