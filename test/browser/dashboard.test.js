@@ -1,5 +1,6 @@
 // Tests of the dashboard in Chromium, with the real programs: make browser
 import assert from 'node:assert/strict';
+import { createHash } from 'node:crypto';
 import { once } from 'node:events';
 import { existsSync, writeFileSync } from 'node:fs';
 import { createServer } from 'node:http';
@@ -9,7 +10,7 @@ import { logIn, sample, startBrowser, startWeir } from './programs.js';
 
 // open starts weir, and shows its dashboard. The test fails if the page has an error, violates its
 // Content-Security-Policy, or sends a request elsewhere.
-async function open(t, functions, { env, ...device } = {}) {
+async function open(t, functions, { env, key, ...device } = {}) {
   const browser = await startBrowser();
   t.after(() => browser.close());
   const weir = await startWeir(functions, env);
@@ -22,7 +23,7 @@ async function open(t, functions, { env, ...device } = {}) {
   page.on('request', request => new URL(request.url()).origin !== weir.dashboard && errors.push(request.url()));
   page.on('dialog', dialog => dialog.accept());
   t.after(() => assert.deepEqual(errors, []));
-  await logIn(page, weir);
+  await logIn(page, weir, key);
   const shows = (selector, hasText) => page.locator(selector, { hasText }).first().waitFor();
   return { weir, page, shows };
 }
@@ -203,6 +204,34 @@ test('cancel async calls, retry and delete dead letters', async t => {
   await page.getByRole('button', { name: 'Retry' }).click();
   await shows('#dead-letters ul:empty');
   for (let i = 0; existsSync(`${weir.dir}/repaired`); i++, await sleep(50)) assert.ok(i < 1200, 'the call did not run again');
+});
+
+test("an owner's key shows and changes only its own functions", async t => {
+  const key = 'weir_of_the_shop';
+  const owned = { 'weir/owner-keys': `sha256:${createHash('sha256').update(key).digest('hex')}` };
+  const failing = annotations => ({ fprocess: 'rm repaired', environment: { mode: 'serializing' }, annotations: { 'weir/retry-attempts': '1', ...annotations } });
+  const { weir, page, shows } = await open(t, { orders: failing(owned), hello: sample('hello', 2, owned), payroll: failing() }, { key });
+  for (const name of ['payroll', 'orders']) {
+    const call = (await fetch(`${weir.gateway}/async-function/${name}`)).headers.get('Location');
+    for (let i = 0; !(await weir.call(call)).includes('"state":"dead"'); i++, await sleep(50)) assert.ok(i < 1200, 'the call did not fail');
+  }
+  await shows('#dead-letters li', /orders.default: dead/);
+  await shows('#totals', 'Functions: 2');
+  assert.doesNotMatch(await page.locator('body').textContent(), /payroll/);
+
+  writeFileSync(`${weir.dir}/repaired`, '');
+  await page.getByRole('button', { name: 'Retry' }).click();
+  await shows('#dead-letters ul:empty');
+  for (let i = 0; existsSync(`${weir.dir}/repaired`); i++, await sleep(50)) assert.ok(i < 1200, 'the call did not run again');
+
+  await page.getByRole('link', { name: 'hello' }).click();
+  await page.getByRole('button', { name: 'Wake' }).click();
+  await shows('#pods li', 'started');
+  assert.equal(await page.getByRole('button', { name: 'Scale' }).or(page.getByRole('spinbutton')).count(), 0);
+
+  await page.evaluate(() => (location.hash = 'payroll.default'));
+  await shows('#problems', 'no such function');
+  assert.equal(await page.locator('#side li').count(), 0);
 });
 
 test('the page of a function cannot use the login of the dashboard', async t => {

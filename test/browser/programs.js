@@ -61,7 +61,7 @@ export function startBrowser() {
 }
 
 // logIn opens the dashboard. The browser then remembers the password, as if the user had typed it.
-export async function logIn(page, weir) {
-  await page.goto(weir.dashboard.replace('//', `//admin:${password}@`));
+export async function logIn(page, weir, secret = password) {
+  await page.goto(weir.dashboard.replace('//', `//admin:${secret}@`));
   await page.locator('#functions small:not(:empty)').first().waitFor();
 }
