@@ -24,7 +24,16 @@ import (
 func TestResponsesMatchOpenAPI(t *testing.T) {
 	t.Parallel()
 	requests := newRequestLog(t)
-	p := startAsync(t, "functions:\n"+
+	progressURLs := make(chan string, 1)
+	reporter := httptest.NewServer(http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) {
+		if url := r.Header.Get("X-Weir-Progress-Url"); url != "" {
+			progressURLs <- url
+			_, _ = io.Copy(io.Discard, r.Body) // so that the server notices the cancellation
+			<-r.Context().Done()
+		}
+	}))
+	t.Cleanup(reporter.Close)
+	p := startAsync(t, "functions:\n  reporter: {url: '"+reporter.URL+"'}\n"+
 		loggingFunction(t, "echo", requests, nil, []string{`com.openfaas.retry.min_wait: "1h"`})+
 		loggingFunction(t, "once", requests, nil, []string{`com.openfaas.retry.attempts: "1"`})+
 		loggingFunction(t, "paused", requests, nil, []string{`weir/stopped: "true"`})+
@@ -40,6 +49,9 @@ func TestResponsesMatchOpenAPI(t *testing.T) {
 	queued := api.submit(queue.StateQueued, "paused")
 	failed := api.submit(queue.StateFailed, "echo?status=400")
 	dead := api.submit(queue.StateDead, "once?status=500")
+	reporting := api.submit(queue.StateRunning, "reporter")
+	report := "POST " + strings.TrimPrefix(<-progressURLs, p.URL)
+	api.send(report, "frame 1", "Content-Type: text/plain").check(t, 204)
 
 	// A callback that waits for its retry, and one that becomes a call of a missing function.
 	receiver := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
@@ -80,6 +92,9 @@ func TestResponsesMatchOpenAPI(t *testing.T) {
 		{"DELETE /async-function/" + queued, 200, "cancelled"},
 		{"DELETE /async-function/paused", 202, ""},
 		{"DELETE /system/async-calls?function=paused&through=1000", 200, `"canceled":1`},
+		{"GET /async-call/" + reporting, 200, `"text":"frame 1"`},
+		{"DELETE /async-call/" + reporting, 200, "cancelled"},
+		{"POST /async-progress/unknown", 404, ""},
 		{"GET /async-call/unknown", 404, ""},
 		{"POST /async-function/missing", 404, ""},
 		{"POST /async-function/locked", 401, ""},

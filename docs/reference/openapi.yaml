@@ -130,6 +130,30 @@ paths:
         "409": {$ref: "#/components/responses/Conflict"}
         5XX: {$ref: "#/components/responses/Unavailable"}
 
+  /async-progress/{token}:
+    parameters:
+      - name: token
+        in: path
+        required: true
+        description: The end of the URL that the handler has got in the header `X-Weir-Progress-Url`.
+        schema: {type: string}
+    post:
+      operationId: reportProgress
+      tags: [calls]
+      summary: Report the progress of a running attempt
+      description: Only the handler sends this request, and only to the URL that it has got with the attempt.
+      security: []
+      requestBody:
+        description: The text, with any `Content-Type`. weir keeps its first 200 bytes, as one line. An empty text removes the report.
+        content:
+          text/plain:
+            schema: {type: string}
+      responses:
+        "204": {description: The text has replaced the attempt's earlier report.}
+        "400": {$ref: "#/components/responses/Invalid"}
+        "404": {$ref: "#/components/responses/NotFound"}
+        5XX: {$ref: "#/components/responses/Unavailable"}
+
   /system/async-calls/{id}:
     parameters:
       - $ref: "#/components/parameters/ID"
@@ -627,6 +651,19 @@ components:
         resent:
           type: string
           description: The ID of the dead letter that was resent as this call.
+        progress: {$ref: "#/components/schemas/Progress"}
+
+    Progress:
+      description: The latest report of the running attempt.
+      type: object
+      required: [text, ageSeconds]
+      properties:
+        text:
+          type: string
+          description: The handler's text, of at most 200 bytes. Escape it before you put it into a page.
+        ageSeconds:
+          type: number
+          description: How long ago the handler has sent it.
 
     Result:
       description: The stored part of the function's last response.

@@ -1,4 +1,4 @@
-# Apply these in weir's namespace: see docs/guides/other-tools.md.
+# Apply this in weir's namespace: see docs/guides/other-tools.md.
 
 # Calls report at 02:00.
 apiVersion: batch/v1
@@ -22,25 +22,4 @@ spec:
               env:
                 - name: JOB_UID # random, and the same in all pods of a Job
                   valueFrom: {fieldRef: {fieldPath: "metadata.labels['batch.kubernetes.io/controller-uid']"}}
-              securityContext: {allowPrivilegeEscalation: false, capabilities: {drop: [ALL]}}
----
-# Keeps shop awake from 08:00 to 18:00, Monday to Friday. Its weir/zero-after must be longer than five minutes.
-apiVersion: batch/v1
-kind: CronJob
-metadata: {name: wake-shop}
-spec:
-  schedule: "*/5 8-17 * * 1-5"
-  timeZone: Etc/UTC
-  jobTemplate:
-    spec:
-      activeDeadlineSeconds: 240
-      template:
-        spec:
-          restartPolicy: Never
-          automountServiceAccountToken: false
-          securityContext: {runAsNonRoot: true, runAsUser: 12000, seccompProfile: {type: RuntimeDefault}}
-          containers:
-            - name: curl
-              image: curlimages/curl:8.11.1
-              command: [curl, -fsS, -m, "30", -X, POST, "http://weir:8080/wake-function/shop"]
               securityContext: {allowPrivilegeEscalation: false, capabilities: {drop: [ALL]}}

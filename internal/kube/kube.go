@@ -216,6 +216,14 @@ func (p *Provider) Peers() []string { return p.peers.Addresses() }
 // among them, from 0. All instances of weir use the same order.
 func (p *Provider) InstanceRank() (rank, instances int) { return p.peers.InstanceRank() }
 
+// OwnIP returns the address of this instance's pod, or "" if it has none or that is not known yet.
+func (p *Provider) OwnIP() string {
+	if own, _ := p.peers.OwnAddresses(); len(own) > 0 {
+		return own[0]
+	}
+	return ""
+}
+
 // SameVersionSince returns since when all instances of weir are known to run the same image.
 func (p *Provider) SameVersionSince() time.Time { return p.peers.SameVersionSince() }
 

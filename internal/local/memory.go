@@ -110,7 +110,7 @@ func (w *workload) countSleepers() (n int) {
 
 // isPreemptible reports whether the function may sleep early. That would not free the memory of a lingering replica.
 func (w *workload) isPreemptible() bool {
-	return w.def.spec.ScaleToZero && w.provider.running && !slices.ContainsFunc(w.stopping, (*replica).isStopPending)
+	return w.def.spec.At(time.Now()).ScaleToZero && w.provider.running && !slices.ContainsFunc(w.stopping, (*replica).isStopPending)
 }
 
 // lastUse includes the start, and the work that fwatchdog has found.

@@ -176,7 +176,9 @@ func (sc *scheduler) describeMemoryHolders(w *workload, now time.Time) string {
 	var names []string
 	for _, other := range all[:min(len(all), maxListedMemoryHolders)] {
 		state := "idle"
-		if !other.isPreemptible() {
+		if other.def.spec.WorkingHours.Include(now) {
+			state = "in its working hours"
+		} else if !other.isPreemptible() {
 			state = "without weir/zero"
 		} else if sc.inUse(other, now) {
 			state = "in use"
@@ -197,7 +199,8 @@ func (sc *scheduler) cancelUnwantedStart(s *memoryReservation, now time.Time) {
 	}
 	w := s.replica.workload
 	use := sc.uses[w.def.ref]
-	wanted := use.HasOpenRequests() || len(use.NeededBy) > 0 || !w.isPreemptible() && w.def.spec.Group == ""
+	alwaysRuns := !w.isPreemptible() && w.def.spec.Group == ""
+	wanted := use.HasOpenRequests() || len(use.NeededBy) > 0 || alwaysRuns || w.def.spec.WorkingHours.Include(now)
 	if !expired && !s.replica.oomKilled || !s.admission.isQueued() || s.replica.isStopRequested() || wanted || w.hasProcess() {
 		return
 	}

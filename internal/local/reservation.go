@@ -284,7 +284,7 @@ func (s *memoryReservation) isAboveMinReplicas() bool {
 	before := 0
 	for _, other := range s.replica.workload.active {
 		if other == s.replica {
-			return s.phase != capacity.PhaseAsleep && before >= s.replica.workload.def.spec.Min
+			return s.phase != capacity.PhaseAsleep && before >= s.replica.workload.def.spec.At(time.Now()).Min
 		}
 		if other.def.sameProcess(s.replica.def) {
 			before++

@@ -1,6 +1,6 @@
 // Tests of the starting page in Chromium, with the real programs: make browser
 import assert from 'node:assert/strict';
-import { writeFileSync } from 'node:fs';
+import { readFileSync, writeFileSync } from 'node:fs';
 import { test } from 'node:test';
 import { bin, sample, startBrowser, startWeir } from './programs.js';
 
@@ -44,3 +44,27 @@ test('the page says that a function cannot start, and fits a phone in the dark',
   const look = await page.locator('body').evaluate(body => ({ width: body.scrollWidth, color: body.computedStyleMap().get('color').toString() }));
   assert.deepEqual(look, { width: 360, color: 'rgb(255, 255, 255)' });
 });
+
+const [reloadScript] = readFileSync(`${bin}/../docs/guides/deploying.md`, 'utf8').match(/<script>.*/);
+
+for (const fragment of ['', '#top']) {
+  test(`a function's own page turns into the application at /cart?item=1${fragment}`, async t => {
+    const browser = await startBrowser();
+    t.after(() => browser.close());
+    const html = '<style>h1{color:green}</style><h1>Gleich geöffnet</h1><script>document.title="ours"</script>' + (fragment && reloadScript);
+    const weir = await startWeir({ shop: { ...sample('hello', 5, { 'weir/page': html }), fprocess: 'sh start.sh' } });
+    t.after(weir.stop);
+    writeFileSync(`${weir.dir}/start.sh`, `until [ -e go ]; do sleep 0.1; done; exec ${bin}/functions/hello`);
+    const page = await browser.newPage();
+    page.setDefaultTimeout(60000);
+    const url = `${weir.gateway}/function/shop/cart?item=1`;
+    const response = await page.goto(url + fragment);
+    assert.equal(response.status(), 503);
+    await page.getByRole('heading', { name: 'Gleich geöffnet' }).waitFor();
+    await page.waitForFunction('document.title === "ours"');
+    await page.waitForResponse(next => next.url() === url && next.status() === 503);
+    writeFileSync(`${weir.dir}/go`, '');
+    await page.getByText(/hello/i).waitFor();
+    assert.equal(page.url(), url + fragment);
+  });
+}

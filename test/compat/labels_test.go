@@ -38,5 +38,5 @@ func isSetting(key string) bool {
 		})
 		return slices.ContainsFunc(invalid, func(s function.InvalidSetting) bool { return s.Key == key })
 	}
-	return !reported("") && (reported("?! ?") || reported("private"))
+	return !reported("") && slices.ContainsFunc([]string{"?! ?", "private", "page.html"}, reported)
 }

@@ -13,6 +13,7 @@ var RunFlagBySetting = map[string]string{
 	"mode": "--mode", "max_inflight": "--max-inflight", "exec_timeout": "--timeout", "ready_path": "--ready-path",
 	"http_upstream_url": "--server-port", "weir/max": "--max-replicas", "weir/zero-after": "--idle", "handler_sleep": "--sleep",
 	"light_requests": "--light-requests", "fair_queue": "--fair-queue", "weir/keys": "--keys", "weir/sessions": "--sessions",
+	"weir/awake": "--awake", "weir/page": "--page",
 }
 
 var flagNamesInMessages atomic.Bool

@@ -8,3 +8,10 @@ const (
 	// EnvFunctionName is the name of the handler's function, without its namespace.
 	EnvFunctionName = "OPENFAAS_NAME"
 )
+
+const (
+	// HeaderProgressURL is where the handler of an asynchronous call may post its progress. Only weir sets it.
+	HeaderProgressURL = "X-Weir-Progress-Url"
+	// ProgressPath is the path of that URL, before its token.
+	ProgressPath = "/async-progress/"
+)

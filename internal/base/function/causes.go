@@ -15,8 +15,10 @@ func invalidValueCause(weirKey string, v rawValue) string {
 	_, isDuration := spelling.ParseDuration(v.text)
 	on, isBool := spelling.ParseBool(v.text)
 	switch name {
-	case "retry-codes", "depends-on", "schedule", "ignore-paths", "ignore-peers", "ignore-ports": // they have commas and quotes
+	case "retry-codes", "depends-on", "schedule", "awake", "ignore-paths", "ignore-peers", "ignore-ports": // they have commas and quotes
 		return spelling.DescribeInvisibleRune(v.text)
+	case "page": // any text may be HTML
+		return ""
 	case "zero":
 		if isDuration {
 			return "the idle time belongs in weir/zero-after"
@@ -53,6 +55,7 @@ func invalidValueCause(weirKey string, v rawValue) string {
 var keyAliases = map[string]string{
 	"minreplicas": "min", "minscale": "min", "scalemin": "min", "maxreplicas": "max", "maxscale": "max", "scalemax": "max",
 	"scaletozero": "zero", "scalezero": "zero", "zeroduration": "zero-after", "idletimeout": "zero-after", "idle": "zero-after",
+	"workinghours": "awake", "runninghours": "awake", "hours": "awake", "waitingpage": "page", "maintenancepage": "page",
 	"sticky": "sessions", "stickysessions": "sessions", "affinity": "sessions", "sessionaffinity": "sessions",
 	"key": "keys", "apikey": "keys", "apikeys": "keys", "accesskey": "keys", "accesskeys": "keys", "keyhash": "keys", "keyhashes": "keys",
 }

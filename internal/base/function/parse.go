@@ -74,6 +74,7 @@ func Parse(src SpecSources) (spec Spec, isFunction bool, invalid []InvalidSettin
 		p.readSetting(&settings[i], by)
 	}
 	p.reconcileReplicas(by)
+	p.checkWindowMinimum()
 	p.reconcileRetryWaits(by)
 	if _, given := p.given[weirPrefix+"gateway-only"]; !given {
 		p.GatewayOnly = p.isTrue(functionMarkerKeys[systemSlimFaas], systemSlimFaas) || p.isTrue("com.openfaas.scale.zero", systemOpenFaaS)

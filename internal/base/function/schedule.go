@@ -79,26 +79,38 @@ func (s *Schedule) lastOccurrence(t TimeOfDay, now time.Time) time.Time {
 // summer time ends, it returns the first time. If t is skipped because summer time begins, it adds
 // the skipped time: 02:30 becomes 03:30. SlimFaas does the same; time.Date guarantees neither.
 func (s *Schedule) occurrenceOnDay(t TimeOfDay, now time.Time, day int) time.Time {
-	year, month, date := now.In(s.Location).Date()
-	// The local time, as if the time zone was UTC.
-	local := time.Date(year, month, date+day, 0, 0, 0, 0, time.UTC).Add(time.Duration(t))
+	early, late, skipped := readingsOf(localMidnight(now, s.Location, day).Add(time.Duration(t)), s.Location)
+	if skipped {
+		return late
+	}
+	return early
+}
+
+// localMidnight returns the local date a number of days after now, as if the time zone was UTC.
+func localMidnight(now time.Time, location *time.Location, day int) time.Time {
+	year, month, date := now.In(location).Date()
+	return time.Date(year, month, date+day, 0, 0, 0, 0, time.UTC)
+}
+
+// readingsOf returns the first and the last moment that a local time can mean. local is given as if the time zone was
+// UTC. The two differ only if a change of the clock repeats that time or skips it.
+func readingsOf(local time.Time, location *time.Location) (early, late time.Time, skipped bool) {
 	utcOffset := func(at time.Time) time.Duration {
-		_, seconds := at.In(s.Location).Zone()
+		_, seconds := at.In(location).Zone()
 		return time.Duration(seconds) * time.Second
 	}
 	before, after := utcOffset(local.Add(-24*time.Hour)), utcOffset(local.Add(24*time.Hour))
-	early, late := local.Add(-before), local.Add(-after)
-	if late.Before(early) {
-		early, late = late, early
-	}
+	early, late = local.Add(-max(before, after)), local.Add(-min(before, after))
 	exists := func(at time.Time) bool { return at.Add(utcOffset(at)).Equal(local) }
 	switch {
+	case exists(early) && exists(late):
+		return early, late, false
 	case exists(early):
-		return early
+		return early, early, false
 	case exists(late):
-		return late
+		return late, late, false
 	}
-	return local.Add(-before)
+	return early, late, true
 }
 
 // scheduleJSON is SlimFaas's format. Keys may have any case, as in SlimFaas.

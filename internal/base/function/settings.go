@@ -36,7 +36,7 @@ const (
 	expectedDuration = "a duration such as 90s, 15m, 1h30m, or whole seconds"
 )
 
-// settings are read in this order: target depends on type.
+// settings are read in this order: target depends on type, and starting-page overrides what page implies.
 var settings = []setting{
 	{perLabelSystem{weirPrefix + "min", "com.openfaas.scale.min", "SlimFaas/ReplicasMin"}, perLabelSystem{"1", "1", "0"}, (*parser).readMinReplicas},
 	{perLabelSystem{weirPrefix + "max", "com.openfaas.scale.max", "SlimFaas/Scale"}, perLabelSystem{"20", "20", "1"}, (*parser).readMaxReplicas},
@@ -63,6 +63,7 @@ var settings = []setting{
 	{perLabelSystem{weirPrefix + "depends-on", "", "SlimFaas/DependsOn"}, perLabelSystem{}, (*parser).readDependsOn},
 	{perLabelSystem{weirPrefix + "group", "", ""}, perLabelSystem{}, (*parser).readGroup},
 	{perLabelSystem{weirPrefix + "schedule", "", "SlimFaas/Schedule"}, perLabelSystem{}, (*parser).readSchedule},
+	{perLabelSystem{AwakeAnnotation, "", ""}, perLabelSystem{}, (*parser).readWorkingHours},
 	{perLabelSystem{weirPrefix + "start-with-any", "", "SlimFaas/ReplicasStartAsSoonAsOneFunctionRetrieveARequest"}, perLabelSystem{}, (*parser).readStartWithAny},
 	{perLabelSystem{weirPrefix + "cors", "", ""}, perLabelSystem{"false", "false", "true"}, (*parser).readCORS},
 	{perLabelSystem{KeysAnnotation, "", ""}, perLabelSystem{}, (*parser).readKeys},
@@ -72,6 +73,7 @@ var settings = []setting{
 	{perLabelSystem{weirPrefix + "metrics-port", "", ""}, perLabelSystem{}, (*parser).readMetricsPort},
 	{perLabelSystem{weirPrefix + "service", "", ""}, perLabelSystem{}, (*parser).readService},
 	{perLabelSystem{weirPrefix + "ready-at-zero", "", ""}, perLabelSystem{}, (*parser).readReadyAtZero},
+	{perLabelSystem{PageAnnotation, "", ""}, perLabelSystem{}, (*parser).readPage},
 	{perLabelSystem{weirPrefix + "starting-page", "", ""}, perLabelSystem{}, (*parser).readStartingPage},
 	{perLabelSystem{weirPrefix + "ignore-paths", "", ""}, perLabelSystem{}, (*parser).readIgnorePaths},
 	{perLabelSystem{weirPrefix + "ignore-peers", "", ""}, perLabelSystem{}, (*parser).readIgnorePeers},

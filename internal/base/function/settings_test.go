@@ -118,6 +118,8 @@ func TestEverySettingHasAnEffect(t *testing.T) {
 		"weir/service":              "auto",
 		"weir/ready-at-zero":        "true",
 		"weir/starting-page":        "true",
+		"weir/page":                 "<h1>Soon</h1>",
+		"weir/awake":                "8-18",
 		"weir/upstream-reuse":       "off",
 		"weir/ignore-paths":         "/healthz,/metrics",
 		"weir/ignore-peers":         "10.1.0.0/16,fd00::1",

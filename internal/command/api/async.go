@@ -21,6 +21,7 @@ import (
 type AsyncQueue interface {
 	CheckCallback(url string) error
 	Submit(ctx context.Context, m *queue.Message, key string) (id queue.ID, duplicate bool, err error)
+	ReportProgress(token string, readText func() (string, error)) error
 	ViewOf(owner string, caller function.Caller) *queue.OwnerView
 	CallManager
 }
@@ -69,15 +70,10 @@ const noQueueText = "weir has no queue for asynchronous calls, because neither W
 // withQueue returns a handler that calls handle with the calls in the request's scope, and a context with queueOperationTimeout.
 func withQueue(handle queueHandler) handlerFunc {
 	return func(a *API, w http.ResponseWriter, r *request) {
-		if a.cfg.Async == nil {
-			gateway.WriteError(w, &gateway.ErrorResponse{Status: http.StatusServiceUnavailable, Reason: contract.ErrorNoQueue, Text: noQueueText})
-			return
-		}
 		ctx, cancel := context.WithTimeout(r.Context(), queueOperationTimeout)
 		defer cancel()
-		q, err := a.cfg.Async(ctx)
-		if err != nil {
-			a.writeStoreError(w, r, err)
+		q := a.queueOrWriteError(ctx, w, r)
+		if q == nil {
 			return
 		}
 		calls := CallManager(q)
@@ -86,6 +82,20 @@ func withQueue(handle queueHandler) handlerFunc {
 		}
 		handle(a, ctx, calls, w, r)
 	}
+}
+
+// queueOrWriteError returns the open queue, or responds and returns nil.
+func (a *API) queueOrWriteError(ctx context.Context, w http.ResponseWriter, r *request) AsyncQueue {
+	if a.cfg.Async == nil {
+		gateway.WriteError(w, &gateway.ErrorResponse{Status: http.StatusServiceUnavailable, Reason: contract.ErrorNoQueue, Text: noQueueText})
+		return nil
+	}
+	q, err := a.cfg.Async(ctx)
+	if err != nil {
+		a.writeStoreError(w, r, err)
+		return nil
+	}
+	return q
 }
 
 // withQueueAndPage is withQueue for the routes that read a page of a list.

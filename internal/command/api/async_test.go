@@ -38,6 +38,8 @@ var fakeID = queue.ID{Nonce: queue.Nonce{1, 2, 3}, Seq: 36}
 // undecodableID is the ID of a dead letter that cannot be sent again.
 var undecodableID = queue.ID{Nonce: queue.Nonce{4}, Seq: 37}
 
+func (*fakeAsync) ReportProgress(string, func() (string, error)) error { return queue.ErrNotFound }
+
 func (a *fakeAsync) record(format string, args ...any) error {
 	a.mu.Lock()
 	defer a.mu.Unlock()

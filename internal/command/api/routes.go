@@ -4,6 +4,7 @@ import (
 	"net/http"
 	"strings"
 
+	"github.com/weir-run/weir/internal/base/contract"
 	"github.com/weir-run/weir/internal/http/httpserver"
 	"github.com/weir-run/weir/internal/scale/fleet"
 	"github.com/weir-run/weir/internal/scale/gateway"
@@ -52,6 +53,7 @@ var routes = []route{
 	{path: functionPath, public: true, subpaths: true, handle: withFunction((*API).invoke)},
 	{path: asyncFunctionPath, public: true, subpaths: true, handle: (*API).submitOrCancel},
 	{path: "/async-call/", methods: getMethods, public: true, forOwners: true, handle: withQueueAndCallID((*API).showCall)},
+	{path: contract.ProgressPath, methods: []string{http.MethodPost}, public: true, handle: (*API).reportProgress},
 	{path: "/wake-function/", methods: []string{http.MethodGet, http.MethodPost}, public: true, forOwners: true, handle: withNamespacedFunction((*API).wake)},
 	{path: "/wake-functions", methods: []string{http.MethodPost}, public: true, forOwners: true, handle: (*API).wakeAll},
 	{path: "/status-function/", methods: getMethods, public: true, forOwners: true, handle: withNamespacedFunction((*API).serveStatus)},

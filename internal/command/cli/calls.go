@@ -184,7 +184,7 @@ func callsTable(calls []queue.Call, functions []client.Function) *table {
 	t := new(table)
 	t.addRow("ID", "FUNCTION", "STATE", "ATTEMPTS", "ACCEPTED", "REASON")
 	for _, call := range calls {
-		reason := call.Reason
+		reason := joinNonEmpty(", ", describeProgress(call), call.Reason)
 		if code := strconv.Itoa(call.Code); call.Code != 0 && !strings.Contains(reason, code) {
 			reason = joinNonEmpty(", ", reason, "status "+code)
 		}

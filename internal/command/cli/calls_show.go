@@ -146,6 +146,7 @@ func callDetails(call queue.Call, request *queue.RequestPreview) *table {
 		t.addField("Request body", requestBody(request))
 	}
 	t.addField("State", string(call.State))
+	t.addField("Progress", describeProgress(call))
 	t.addField("Reason", call.Reason)
 	label := "Standard error:"
 	for line := range strings.Lines(call.Stderr) {
@@ -176,4 +177,13 @@ func callDetails(call queue.Call, request *queue.RequestPreview) *table {
 		t.addField("Result", joinNonEmpty(", ", r.ContentType, format.Count(int(r.Size), "byte"), cut))
 	}
 	return t
+}
+
+// describeProgress returns the latest report of a running call with its age, or "".
+func describeProgress(call queue.Call) string {
+	if call.Progress == nil {
+		return ""
+	}
+	age := time.Duration(call.Progress.AgeSeconds * float64(time.Second))
+	return fmt.Sprintf("%s (%s ago)", call.Progress.Text, age.Round(time.Second))
 }

@@ -62,6 +62,7 @@ func newInjectCommand(version string) *cobra.Command {
 		o.Only = append(o.Only, strings.Split(strings.ReplaceAll(v, " ", ""), ",")...)
 	})
 	value("zero-after", "", "scale to zero after this idle `DURATION`, such as 90s or 1h (default 15m)", func(v string) { o.ZeroAfter = v })
+	value("awake", "", "keep the workload running in these `HOURS`, such as 'Mon-Fri 08:00-18:00 Europe/Berlin'", func(v string) { o.Awake = v })
 	value("image", "", "the `IMAGE` of the sidecar (default "+inject.DefaultImage(version)+")", func(v string) { o.Image = v })
 	value("sidecar-cpu-request", "", "the `CPU` that the sidecar requests (usually 10m)", func(v string) { o.CPU.Request = v })
 	value("sidecar-cpu-limit", "", "the sidecar's limit of `CPU` (usually 100m, if all containers have one)", func(v string) { o.CPU.Limit = v })

@@ -11,6 +11,7 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"time"
 
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
@@ -77,6 +78,8 @@ func (f *runFlags) register(flags *pflag.FlagSet) {
 	flags.StringVar(&f.name, "name", "", "the `NAME` of the function (default that of the program or of this directory)")
 	flags.StringVar(&f.mode, "mode", "http", "the `MODE`: http for a server; streaming, serializing or classic for a program that uses stdin and stdout; static for files")
 	flags.StringVar(&f.idle, "idle", "1m", "stop the last replica after this `DURATION` without requests")
+	flags.StringVar(&f.awake, "awake", "", "keep it running in these `HOURS`, such as 'Mon-Fri 08:00-18:00 Europe/Berlin'")
+	flags.StringVar(&f.page, "page", "", "show browsers this HTML `FILE` while the server starts")
 	flags.StringVar(&f.sleep, "sleep", "stop", "`HOW` an idle server sleeps: stop, or hibernate to move its memory to a file and wake faster (Linux)")
 	flags.StringVar(&f.maxInflight, "max-inflight", "", "the `NUMBER` of concurrent requests per replica, or auto; others wait (default no limit)")
 	flags.StringVar(&f.lightRequests, "light-requests", "", "a `LIST` of requests that --max-inflight does not limit, such as 'GET, POST /jobs/*/cancel'")
@@ -182,6 +185,9 @@ func (r *runSession) printURLs(ctx context.Context, w *server.Server, user strin
 		idle = cmp.Or(r.function.Annotations["weir/sessions"], r.spec.Sessions.String())
 	}
 	text := fmt.Sprintf("%s starts with the first request, and %s after %s without one. Ctrl-C stops weir.\n\n", ref.Name, verb, withSecondsIfUnitless(idle))
+	if hours := r.spec.WorkingHours; len(hours) > 0 {
+		text = fmt.Sprintf("%s has working hours: %s.\nOutside of them, %s", ref.Name, hours.Describe(time.Now()), text)
+	}
 	if !r.spec.ScaleToZero {
 		text = ref.Name + " runs until Ctrl-C stops weir.\n\n"
 	}

@@ -34,6 +34,7 @@ type runFlags struct {
 	readyPath, lightRequests       string
 	keys                           []string
 	fairQueue, sessions            string
+	awake, page                    string
 	env, labels                    []string // NAME=VALUE
 	// changed reports whether the user has given a flag.
 	changed func(flag string) bool
@@ -77,6 +78,17 @@ func (f *runFlags) toFunction(args []string, dir string) (_ *stack.Function, sta
 	if f.changed("sessions") {
 		duration("sessions", f.sessions)
 		fn.Annotations["weir/sessions"] = f.sessions
+	}
+	if f.changed("awake") {
+		_, invalid := function.ParseWorkingHours(f.awake)
+		check(invalid == nil, "awake", f.awake, fmt.Sprint(invalid))
+		fn.Annotations[function.AwakeAnnotation] = f.awake
+	}
+	if f.changed("page") && err == nil {
+		fn.Annotations[function.PageAnnotation], err = stack.ReadPage(f.page)
+		if err != nil {
+			err = fmt.Errorf("--page: %w", err)
+		}
 	}
 	if f.timeout != "" {
 		timeout := duration("timeout", f.timeout).String()
@@ -154,7 +166,7 @@ func (f *runFlags) toFunction(args []string, dir string) (_ *stack.Function, sta
 // isSingleReplica reports whether fn is a server, and no flag asks for more than one replica of it.
 func (f *runFlags) isSingleReplica(fn *stack.Function) bool {
 	limit, err := strconv.Atoi(cmp.Or(fn.Environment["max_inflight"], "0")) // an error for auto
-	return fn.Environment["mode"] == "http" && err == nil && limit <= 0 && max(f.spec.Min, f.spec.AtStart) <= 1 &&
+	return fn.Environment["mode"] == "http" && err == nil && limit <= 0 && max(f.spec.Min, f.spec.AtStart, f.spec.WorkingHours.HighestMin()) <= 1 &&
 		!f.changed("max-replicas") && function.SpecSources{Labels: fn.Labels}.EffectiveKey("weir/max") == ""
 }
 

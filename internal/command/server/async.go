@@ -108,7 +108,7 @@ const maxMessageOverhead = 64 << 10
 func (w *Server) queueConfig(store queue.Store) queue.Config {
 	s := w.config
 	config := queue.Config{
-		Store: store, Fleet: w.fleet, Log: w.log, Share: w.instanceRank, Memory: w.memory,
+		Store: store, Fleet: w.fleet, Log: w.log, Share: w.instanceRank, Memory: w.memory, OwnURL: w.instanceURL,
 		MayHoldSlots: func(ctx context.Context, pod *fleet.Pod) bool {
 			counters, err := w.scraper.Read(ctx, pod)
 			return err != nil || counters.Abandoned > 0

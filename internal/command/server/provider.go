@@ -36,6 +36,8 @@ type clusterProvider interface {
 	WhyNotServed(namespace string) string
 	// InstanceRank returns the rank of this instance, from 0, and the number of instances in its release.
 	InstanceRank() (rank, instances int)
+	// OwnIP returns the address of this instance's pod, or "" if it has none or that is not known yet.
+	OwnIP() string
 	// SameVersionSince is gateway.Config.SameVersionSince.
 	SameVersionSince() time.Time
 	// IsSoleInstance reports whether the other instances are known, and whether there are none.

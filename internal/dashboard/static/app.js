@@ -281,7 +281,8 @@ function pollCalls(section, path, field, buttons) {
     setText($('p', section), '');
     setList($('ul', section), response[field].map(call => ({
       key: call.id,
-      title: join(': ', !name && call.function, call.state, call.reason),
+      title: join(': ', !name && call.function, call.state, call.reason,
+        call.progress && `${call.progress.text} (${Math.round(call.progress.ageSeconds)}s ago)`),
       text: join(' · ', call.callId, call.accepted && `accepted ${time(call.accepted)}`,
         join(' of ', `attempts: ${call.attempts}`, call.maxAttempts), call.next && `next ${time(call.next)}`),
       output: call.stderr,

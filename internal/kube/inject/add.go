@@ -60,6 +60,7 @@ func (w *workload) addAnnotations() *node {
 		w.setDefaults(set)
 	}
 	set(keyZeroAfter, w.ZeroAfter)
+	set(function.AwakeAnnotation, w.Awake)
 	set(keyBusyWhileConnected, w.BusyWhileConnected)
 	return annotations.withValueAt(quotedStringNode(w.record.String()), keyInjectionRecord)
 }

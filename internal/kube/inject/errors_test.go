@@ -133,6 +133,7 @@ func TestBadInput(t *testing.T) {
 func TestBadOptions(t *testing.T) {
 	for want, o := range map[string]Options{
 		`called "shpo"`:                     {Only: []string{"shop", "shpo"}},
+		"--awake is":                        {Awake: "Mon-Fri"},
 		"from 1s":                           {ZeroAfter: "-1m"},
 		"expected an image":                 {Image: "a\nb: c"},
 		"cannot be combined":                {Remove: true, Image: "a"},

@@ -43,6 +43,8 @@ type Options struct {
 	Image, Version string
 	// ZeroAfter is the value of weir/zero-after, if it is not empty.
 	ZeroAfter string
+	// Awake is the value of weir/awake, if it is not empty.
+	Awake string
 	// BusyWhileConnected is the value of weir/busy-while-connected, if it is not empty.
 	BusyWhileConnected string
 	// CPU and Memory also replace those of an existing sidecar.
@@ -52,8 +54,8 @@ type Options struct {
 }
 
 func (o Options) check() error {
-	if o.Remove && (o.Image+o.ZeroAfter+o.BusyWhileConnected != "" || cmp.Or(o.CPU, o.Memory) != ResourceAmounts{}) {
-		return errors.New("--remove cannot be combined with --image, --zero-after, --busy-while-connected or the resources of the sidecar")
+	if o.Remove && (o.Image+o.ZeroAfter+o.Awake+o.BusyWhileConnected != "" || cmp.Or(o.CPU, o.Memory) != ResourceAmounts{}) {
+		return errors.New("--remove cannot be combined with --image, --zero-after, --awake, --busy-while-connected or the resources of the sidecar")
 	}
 	for _, r := range sidecarResources {
 		if err := r.check(o.resourceAmounts(r)); err != nil {
@@ -66,6 +68,11 @@ func (o Options) check() error {
 	_, _, invalid := function.Parse(function.SpecSources{Annotations: map[string]string{keyFunction: "true", keyZeroAfter: o.ZeroAfter}})
 	if len(invalid) > 0 {
 		return fmt.Errorf("--zero-after is %q, expected %s", o.ZeroAfter, invalid[0].Expected)
+	}
+	if o.Awake != "" {
+		if _, err := function.ParseWorkingHours(o.Awake); err != nil {
+			return fmt.Errorf("--awake is %q, expected %w", o.Awake, err)
+		}
 	}
 	return nil
 }

@@ -490,8 +490,8 @@ func TestLaterRuns(t *testing.T) {
 		t.Errorf("a run without flags has changed it:\n%s", again)
 	}
 	second, _ := must(t, Options{ZeroAfter: "5m"}, first)
-	third, _ := must(t, Options{Image: "example.test/b:2", ZeroAfter: "90", BusyWhileConnected: "true"}, second)
-	if d, sidecar := decode(t, third); sidecar.Image != "example.test/b:2" || d.Annotations[keyZeroAfter] != "90" || d.Annotations[keyBusyWhileConnected] != "true" {
+	third, _ := must(t, Options{Image: "example.test/b:2", ZeroAfter: "90", Awake: "8-18", BusyWhileConnected: "true"}, second)
+	if d, sidecar := decode(t, third); sidecar.Image != "example.test/b:2" || d.Annotations[keyZeroAfter] != "90" || d.Annotations["weir/awake"] != "8-18" || d.Annotations[keyBusyWhileConnected] != "true" {
 		t.Errorf("the flags do not apply:\n%s", third)
 	}
 	if back, _ := must(t, Options{Remove: true}, third); back != input {

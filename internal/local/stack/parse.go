@@ -33,7 +33,7 @@ var (
 	localOnlyKeys   = []string{"url", "directory"}
 	clusterOnlyKeys = []string{"limits", "requests", "constraints", "readonly_root_filesystem"}
 	functionKeys    = slices.Concat(
-		[]string{"fprocess", "environment", "environment_file", "labels", "annotations", "namespace"}, localOnlyKeys,
+		[]string{"fprocess", "environment", "environment_file", "labels", "annotations", "page_file", "namespace"}, localOnlyKeys,
 		[]string{"lang", "handler", "image", "build_args", "secrets"}, clusterOnlyKeys,
 		[]string{"registry_auth", "skip_build", "build_options", "build_secrets", "build_platforms", "platforms", "copy", "publish"},
 	)
@@ -196,7 +196,7 @@ func (p *parser) parseFunction(e entry) {
 		}
 		return values
 	}
-	var command *entry
+	var command, pageFile *entry
 	var environment []entry
 	var fromFiles []variable
 	fields := p.mappingEntries(e, "the keys of a function, such as fprocess: COMMAND")
@@ -214,6 +214,8 @@ func (p *parser) parseFunction(e entry) {
 			f.Labels = texts(p.keyValuePairs(field))
 		case "annotations":
 			f.Annotations = texts(p.keyValuePairs(field))
+		case "page_file":
+			pageFile = &field
 		case "build_args":
 			f.BuildArgs = texts(p.keyValuePairs(field))
 		case "namespace":
@@ -268,6 +270,9 @@ func (p *parser) parseFunction(e entry) {
 		if p.Cluster && strings.Contains(f.Fprocess, "$PORT") && !inlineScriptPattern.MatchString(f.Fprocess) {
 			p.warn(command.line, "%s: weir replaces $PORT only on this machine: for a cluster, write ${PORT:-5000} and set upstream_url to that port", quoteForMessage(command.path))
 		}
+	}
+	if pageFile != nil {
+		p.applyPageFile(f, *pageFile)
 	}
 	p.rejectMisplacedKeys(f, fields)
 	p.setDirectory(f)

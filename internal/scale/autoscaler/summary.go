@@ -17,6 +17,7 @@ func (a *Autoscaler) currentSummary(ref function.Ref, d policy.Decision, s summa
 	// This is the order of urgency, from low to high. A row that applies takes the headline or appends to it.
 	m = withProblems(m, s.problems)                        // takes it: a shortage, then ejected pods, then abandoned slots
 	m = s.calls.addTo(m)                                   // appends
+	m = withWorkingHours(m, fn, a.cfg.Now())               // appends
 	m = s.sessions.addTo(m, d)                             // appends
 	m = withCapacityReason(m, fn, entry.StartedPodCount()) // takes it
 	m = withProblems(m, failedVersionProblem(entry))       // takes it

@@ -148,6 +148,10 @@ func (inv *invocation) writeError(e *ErrorResponse) {
 		grpccall.WriteTrailersOnly(inv.w, inv.r, e.Status, e.Text)
 		return
 	}
+	if html := inv.maintenancePage(e); html != "" {
+		inv.writeOwnPage(html, retryAfterStartSeconds)
+		return
+	}
 	http.Error(inv.w, e.Text, e.Status)
 }
 

@@ -60,6 +60,9 @@ func (inv *invocation) setRequestHeaders() {
 	if given[contract.HeaderAttemptNumber] != nil {
 		h.Set(contract.HeaderAttemptNumber, "")
 	}
+	if given[contract.HeaderProgressURL] != nil && !inv.isAsync() { // a client must not choose where the handler sends requests
+		h.Set(contract.HeaderProgressURL, "")
+	}
 }
 
 // forwardedFor returns the X-Forwarded-For of a request with the client's

@@ -106,14 +106,22 @@ func (inv *invocation) writeStartingPage() {
 	inv.status, inv.standIn = http.StatusServiceUnavailable, true
 	h := inv.w.Header()
 	inv.setResponseHeaders(h)
-	h.Set("Content-Type", "text/html; charset=utf-8")
-	h.Set("Content-Security-Policy", startingPageCSP)
-	h.Set("X-Content-Type-Options", "nosniff")
-	h.Set("Cache-Control", "no-store")
-	h.Set("Retry-After", strconv.Itoa(page.Reload))
 	h.Set(contract.HeaderError, code)
+	if html := inv.entry.Function().Spec.Page; html != "" {
+		inv.writeOwnPage(html, page.Reload)
+		return
+	}
+	setPageHeaders(h, page.Reload)
+	h.Set("Content-Security-Policy", startingPageCSP)
 	inv.w.WriteHeader(inv.status)
 	_ = startingPage.Execute(inv.w, page) // fails only if the client disconnected
+}
+
+func setPageHeaders(h http.Header, reloadSeconds int) {
+	h.Set("Content-Type", "text/html; charset=utf-8")
+	h.Set("X-Content-Type-Options", "nosniff")
+	h.Set("Cache-Control", "no-store")
+	h.Set("Retry-After", strconv.Itoa(reloadSeconds))
 }
 
 // startExplanations has plain words for parts of the providers' reasons. The first match applies.

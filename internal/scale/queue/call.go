@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/weir-run/weir/internal/base/function"
+	"github.com/weir-run/weir/internal/scale/queue/progress"
 )
 
 // Message is a call as the client has sent it, or a callback.
@@ -73,6 +74,8 @@ type Call struct {
 	Result   *Result         `json:"result,omitempty"`
 	Callback *CallbackStatus `json:"callback,omitempty"`
 	Resent   string          `json:"resent,omitempty"` // Message.Resent
+	// Progress is the latest report of the running attempt. Only lookups set it, so it is never stored.
+	Progress *progress.Report `json:"progress,omitempty"`
 	// Stderr is an excerpt of the last attempt's standard error, if that has failed. Only record.forOwner sets it.
 	Stderr string `json:"stderr,omitempty"`
 }

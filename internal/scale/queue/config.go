@@ -17,6 +17,7 @@ import (
 	"github.com/weir-run/weir/internal/scale/fleet"
 	"github.com/weir-run/weir/internal/scale/memory"
 	"github.com/weir-run/weir/internal/scale/queue/concurrency"
+	"github.com/weir-run/weir/internal/scale/queue/progress"
 )
 
 // Config has the settings of a Queue. Limits that are zero have their defaults.
@@ -29,6 +30,9 @@ type Config struct {
 	// Share returns the rank of this instance among those with the same store, from 0, and their
 	// number. If it is nil, there is only this one.
 	Share func() (rank, instances int)
+	// OwnURL returns the URL at which handlers reach this very instance, without a slash at its end. If it is nil or
+	// returns "", they cannot report progress.
+	OwnURL func() string
 	// MayHoldSlots reports whether requests that have timed out may still hold slots of a pod. It may be nil.
 	MayHoldSlots func(context.Context, *fleet.Pod) bool
 	// ReadStderr finds a contract.Failure's LogID in the log of the pod with this UID. It may be nil.
@@ -93,6 +97,7 @@ type Queue struct {
 	peers     peerActivity
 	uptime    uptime
 	claims    *peerClaims
+	reporters *progressReporters
 	// room divides the space for items among the lanes, and deadLetterRoom the space for dead letters.
 	room, deadLetterRoom *roomKeeper
 	roomWaiters          roomWaiters
@@ -127,6 +132,9 @@ func New(cfg Config) (*Queue, error) {
 	if cfg.Share == nil {
 		cfg.Share = func() (int, int) { return 0, 1 }
 	}
+	if cfg.OwnURL == nil {
+		cfg.OwnURL = func() string { return "" }
+	}
 	cfg.MaxAge = cmp.Or(max(0, cfg.MaxAge), DefaultMaxAge)
 	cfg.MaxRun = cmp.Or(max(0, cfg.MaxRun), DefaultMaxRunTime)
 	cfg.ResultTTL = cmp.Or(max(0, cfg.ResultTTL), DefaultResultTTL)
@@ -140,6 +148,7 @@ func New(cfg Config) (*Queue, error) {
 	}
 	q.room, q.deadLetterRoom = newRoomKeeper(cfg.Store, cfg.Store.ItemUsage), newRoomKeeper(cfg.Store, cfg.Store.DeadLetterUsage)
 	q.claims = newPeerClaims(q.peers.instance, cfg.Store.LeaseDuration(), time.Now())
+	q.reporters = &progressReporters{board: progress.NewBoard(q.peers.instance), ownURL: cfg.OwnURL, byToken: map[string]*progressReporter{}}
 	q.newerFormatLog.Interval = newerFormatLogInterval
 	q.roomWaiters.keeper = q.room
 	q.fetchCtx, q.cancelFetch = context.WithCancel(context.Background())

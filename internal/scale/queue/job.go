@@ -278,7 +278,9 @@ func (j *job) deliver(e *fleet.Entry) jobDecision {
 	if err != nil {
 		return j.undecodableDecision(err)
 	}
+	token := j.q.reporters.begin(j, req.Header)
 	a := j.q.pods.Deliver(e, req, j.bodyLimit(), j.setHasSlot)
+	j.q.reporters.end(token)
 	j.mu.Lock()
 	if j.hasSlot {
 		j.leaveSlot()

@@ -21,6 +21,7 @@ func (q *Queue) Run(ctx context.Context, pods Deliverer) error {
 	for _, part := range []func(context.Context){q.pollBacklogs, q.readNotifications, q.extendLeases, q.repeatClaims, q.countDeadLetters, q.logNotices} {
 		q.goroutines.Go(func() { part(ctx) })
 	}
+	q.goroutines.Go(func() { q.reporters.share(ctx, q.cfg.Store) })
 	<-ctx.Done()
 	q.stopFetching()
 	q.stop()
@@ -135,6 +136,7 @@ const (
 	notifyActivity  = 'a' // a report, as JSON
 	notifyCancelAll = 'm' // a cancelRange, as JSON
 	notifyClaims    = 'h' // see sendClaims
+	notifyProgress  = 'p' // a snapshot of a progress.Board
 )
 
 // notifyInterval is the minimum time between two notifications about a lane.
@@ -167,6 +169,8 @@ func (q *Queue) handleNotification(message string) {
 		q.receiveCancelRange(about)
 	case notifyClaims:
 		q.claims.receive([]byte(about), time.Now())
+	case notifyProgress:
+		q.reporters.board.Receive([]byte(about), time.Now())
 	case notifyActivity:
 		q.receiveReport(about)
 	}

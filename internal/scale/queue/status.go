@@ -47,7 +47,7 @@ func (q *Queue) presentState(ctx context.Context, id ID) (Call, error) {
 	if j := q.jobs.find(id); j != nil {
 		// A call that waits here counts as queued.
 		if rec := j.record(); rec.State == StateRunning {
-			return rec.Call, nil
+			return q.reporters.withProgress(id, rec.Call), nil
 		}
 	}
 	rec, err := q.findRecord(ctx, id)
@@ -76,7 +76,7 @@ func (q *Queue) presentState(ctx context.Context, id ID) (Call, error) {
 		}
 		rec.Callback = state
 	}
-	return rec.Call, nil
+	return q.reporters.withProgress(id, rec.Call), nil
 }
 
 // These reasons are only shown, and never stored.

@@ -38,7 +38,7 @@ func loseFirst202(t *testing.T, w *programtest.Weir) (string, <-chan http.Header
 	return server.Listener.Addr().String(), accepted
 }
 
-// expectOneCall waits for the effects of both scheduled commands, after loseFirst202.
+// expectOneCall waits for the effects of the scheduled command, after loseFirst202.
 func expectOneCall(t *testing.T, w *programtest.Weir, accepted <-chan http.Header) {
 	t.Helper()
 	w.Until("curl tries again", func() bool { return len(accepted) >= 2 })
@@ -46,7 +46,6 @@ func expectOneCall(t *testing.T, w *programtest.Weir, accepted <-chan http.Heade
 		t.Errorf("two calls were stored: %v and %v", first, second)
 	}
 	w.WaitLog("called with nightly")
-	w.Until("shop is awake", func() bool { return !isAtZero(t, w, "shop") })
 }
 
 func TestScheduleRecipeWithCron(t *testing.T) {
@@ -56,7 +55,7 @@ func TestScheduleRecipeWithCron(t *testing.T) {
 	t.Parallel()
 	w := standIns(t).Launch().Ready()
 	address, accepted := loseFirst202(t, w)
-	w.Write("crontabs/root", toolsFile(t, "crontab", "127.0.0.1:8080", address, "0 2 * * *", "* * * * *", "*/5 8-17 * * 1-5", "* * * * *"))
+	w.Write("crontabs/root", toolsFile(t, "crontab", "127.0.0.1:8080", address, "0 2 * * *", "* * * * *"))
 	startTool(t, w, "busybox crond -f -l 0 -L /dev/stderr -c $PWD/crontabs").WaitLog("crond")
 	time.Sleep(time.Until(time.Now().Truncate(time.Minute).Add(time.Minute))) // cron has no finer clock
 	expectOneCall(t, w, accepted)
@@ -91,10 +90,10 @@ func TestScheduleRecipeWithCronJobs(t *testing.T) {
 	address, accepted := loseFirst202(t, w)
 	w.Write("cronjobs.yaml", toolsFile(t, "cronjobs.yaml", "weir:8080", address))
 	prelude := startControlPlane(t, w)
-	shell(t, prelude+pageBlock(t, toolsGuide, "kubectl apply")+"kubectl create job --from=cronjob/wake-shop wake")
+	shell(t, prelude+pageBlock(t, toolsGuide, "kubectl apply"))
 	var pods corev1.PodList
-	w.Until("both Jobs have a pod", func() bool {
-		return json.Unmarshal([]byte(shell(t, prelude+"kubectl get pods -o json")), &pods) == nil && len(pods.Items) == 2
+	w.Until("the Job has a pod", func() bool {
+		return json.Unmarshal([]byte(shell(t, prelude+"kubectl get pods -o json")), &pods) == nil && len(pods.Items) == 1
 	})
 	for _, pod := range pods.Items {
 		c := pod.Spec.Containers[0]

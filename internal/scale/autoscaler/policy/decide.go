@@ -58,7 +58,7 @@ const (
 	ReasonReplicaBounds Reason = "bounds"    // replicas were below min or above max
 	ReasonIdle          Reason = "idle"      // scaled to zero, or to the minimum if it hibernates
 	ReasonWake          Reason = "wake"      // requests or a dependent need a function at zero, and no gateway woke it
-	ReasonSchedule      Reason = "schedule"  // a wake-up time of the schedule
+	ReasonSchedule      Reason = "schedule"  // a wake-up time of the schedule, or working hours
 	ReasonLostNode      Reason = "lost-node" // an extra replica for one on a lost node is added, or removed again
 	ReasonUnhealthyPod  Reason = "avoided"   // the same for an unhealthy replica
 )
@@ -193,6 +193,7 @@ func (s *State) EvaluatedAt() time.Time { return s.tick }
 // now should come from time.Now: its monotonic reading keeps the windows right when
 // the system's clock is set.
 func Decide(now time.Time, spec *function.Spec, all *Demand, s State) (Decision, State) {
+	spec = spec.At(now)
 	d := new(*all)
 	d.Replicas = s.replacements.subtractFromCurrent(all)
 	elapsed := s.advanceClock(now, d)
@@ -214,6 +215,7 @@ func Decide(now time.Time, spec *function.Spec, all *Demand, s State) (Decision,
 		Min: max(1, spec.Min), Max: max(1, spec.Min, spec.Max),
 		UncountedShare: 1 - usable, Dependents: d.Dependents, Hibernates: d.HibernateAfter > 0, trace: newTrace(spec, d),
 	}
+	out.trace.inWorkingHours = spec.WorkingHours.Include(now)
 	if spec.ScaleToZero {
 		out.IdleAfter = cmp.Or(d.HibernateAfter, spec.Schedule.IdleTimeout(now, spec.ZeroAfter))
 		if d.awaitsFirstPod() {
@@ -384,8 +386,8 @@ func (s *State) replicasForLoad(replicas int, out *Decision) int {
 }
 
 // decideAtZero returns how many replicas a function without replicas should have. It stays at
-// zero until a request, an async call or a dependent needs it, even if its owner scaled it down and
-// scale-to-zero is off. Requests that still run in stopping pods do not count.
+// zero until a request, an async call, a dependent or its working hours need it, even if its owner scaled
+// it down and scale-to-zero is off. Requests that still run in stopping pods do not count.
 func (s *State) decideAtZero(now time.Time, spec *function.Spec, d *Demand, out *Decision) (desiredReplicas int, _ Reason) {
 	s.resetStabilization()
 	if waits := d.Waiting > 0 || d.Backlog > 0; !waits {
@@ -400,6 +402,8 @@ func (s *State) decideAtZero(now time.Time, spec *function.Spec, d *Demand, out 
 			replicas = min(max(replicas, min(out.panicReplicas(), maxScaleUpRate)), out.Max)
 		}
 		return replicas, ReasonWake
+	case out.trace.inWorkingHours:
+		return replicas, ReasonSchedule
 	case s.scheduleDue || s.IsScheduledWakeDue(now, spec):
 		s.scheduleDue = true
 		return replicas, ReasonSchedule

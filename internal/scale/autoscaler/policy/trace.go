@@ -25,6 +25,7 @@ type decisionTrace struct {
 	reserve time.Duration
 	// idleSinceSchedule: the last activity was a wake-up time of the schedule.
 	idleSinceSchedule bool
+	inWorkingHours    bool
 	// lost and unhealthy are those of the Demand, and extra is how many of the wanted replicas replace them.
 	lost, unhealthy, extra int
 }

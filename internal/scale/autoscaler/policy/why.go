@@ -29,6 +29,9 @@ func (d Decision) Explain() string {
 		}
 		return fmt.Sprintf("requests have waited for %s without any replica: %s", FallbackWakeDelay, d.calculationText())
 	case ReasonSchedule:
+		if d.trace.inWorkingHours {
+			return "working hours (" + contract.SettingName(function.AwakeAnnotation) + ")"
+		}
 		return "wake-up time of the schedule"
 	case ReasonLostNode:
 		if d.Replicas < d.From {

@@ -8,6 +8,7 @@
 //	?status=N         responds with this status
 //	?report=URL       sends a POST request to URL/begin before the wait, and to URL/end after
 //	                  it; if one of them does not get 200, responds with that status
+//	?progress=TEXT    reports this progress of an asynchronous call before the wait
 //	POST /alloc?mb=N  allocates N MiB, and never frees them
 //	POST /decode      takes "MIB MS" as its body: waits for MS ms, and then uses MIB MiB for 300 ms
 //	POST /crash       exits with 2
@@ -34,6 +35,7 @@ import (
 	"os"
 	"os/signal"
 	"strconv"
+	"strings"
 	"sync/atomic"
 	"syscall"
 	"time"
@@ -153,6 +155,11 @@ func echo(w http.ResponseWriter, r *http.Request) {
 			log.Printf("%s body: %v", r.Method, err)
 			http.Error(w, err.Error(), http.StatusBadRequest)
 			return
+		}
+	}
+	if text := r.FormValue("progress"); text != "" {
+		if _, err := http.Post(r.Header.Get("X-Weir-Progress-Url"), "text/plain", strings.NewReader(text)); err != nil {
+			log.Print(err)
 		}
 	}
 	status, reportURL := number(r, "status"), r.FormValue("report")

@@ -1,0 +1,30 @@
+package gateway
+
+import (
+	"io"
+	"net/http"
+	"strconv"
+
+	"github.com/weir-run/weir/internal/scale/dispatch"
+)
+
+// maintenancePage returns the HTML of weir/page if it replaces the text of an error, and otherwise "".
+func (inv *invocation) maintenancePage(e *ErrorResponse) string {
+	isPaused := e.Reason == string(dispatch.ReasonStopped)
+	if !isPaused || inv.isAsync() || inv.isHealthCheck() || !isNavigation(inv.r) {
+		return ""
+	}
+	return inv.entry.Function().Spec.Page
+}
+
+// writeOwnPage responds with the HTML of weir/page. It gets no Content-Security-Policy, because it takes the place of
+// the function's own response, and may do whatever that could.
+func (inv *invocation) writeOwnPage(html string, reloadSeconds int) {
+	h := inv.w.Header()
+	setPageHeaders(h, reloadSeconds)
+	// At a URL with a fragment, this only scrolls. Naming the URL would help, but a proxy may have changed its path or query.
+	h.Set("Refresh", strconv.Itoa(reloadSeconds))
+	h.Set("Content-Length", strconv.Itoa(len(html)))
+	inv.w.WriteHeader(http.StatusServiceUnavailable)
+	_, _ = io.WriteString(inv.w, html) // fails only if the client disconnected
+}
