@@ -2,6 +2,7 @@ package programtest
 
 import (
 	"net"
+	"slices"
 	"strconv"
 	"testing"
 
@@ -10,6 +11,9 @@ import (
 
 // Neither outgoing connections nor weir's replicas, builds and Services use these ports.
 var ports = portlock.NewPortPool(6100, 7999, 1)
+
+// blockedByBrowsers are the ports of that range to which browsers and Node's fetch refuse to connect.
+var blockedByBrowsers = []int{6566, 6665, 6666, 6667, 6668, 6669, 6679, 6697}
 
 // FreePort returns a TCP port that no program uses. No other call returns it until the test ends,
 // even in other processes.
@@ -20,6 +24,9 @@ func FreePort(t testing.TB) int {
 		t.Fatal(err)
 	}
 	t.Cleanup(port.Release)
+	if slices.Contains(blockedByBrowsers, port.Number) {
+		return FreePort(t)
+	}
 	return port.Number
 }
 
