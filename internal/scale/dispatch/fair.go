@@ -29,6 +29,15 @@ func (q *waitQueues) setFairQueue(key waitlist.FairQueueKey) {
 	}
 }
 
+// MakeRoomFor is for an admitted request that finds no memory to wait in. It reports whether the request may go on, because it
+// need not wait, or because another one was rejected in its place, as when Config.HoldRequests are waiting.
+func (d *Dispatcher) MakeRoomFor(w *Waiter) (mayWait bool) {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	now := time.Now()
+	return d.endpointForNewRequest(w, d.entry.Load(), now) != nil || d.evictForFairness(w, true, now)
+}
+
 // evictForFairness rejects a request of another pod or client, so that w can wait. It reports whether a request was rejected.
 func (d *Dispatcher) evictForFairness(w *Waiter, hasBody bool, now time.Time) (evicted bool) {
 	own := d.queues.listOf(w)

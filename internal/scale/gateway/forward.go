@@ -189,7 +189,7 @@ func (inv *invocation) awaitEndpoint() error {
 		return err
 	}
 	if !inv.isAsync() {
-		if !inv.memory.beginWait(d) {
+		if !inv.memory.beginWait(d, &inv.waiter) {
 			d.Cancel(&inv.waiter)
 			return noMemoryError(inv.w, inv.r)
 		}

@@ -92,8 +92,15 @@ func (m *connectionMemory) admit(d *dispatch.Dispatcher, s memory.Size) (fits bo
 
 // beginWait is called before the first wait for a slot, and endWait after it. A request that finds nobody waiting may get a
 // slot at once, so the memory for waiting requests does not apply to it.
-func (m *connectionMemory) beginWait(d *dispatch.Dispatcher) (fits bool) {
-	return d.Load().Queued == 0 || m.own.TryMoveTo(d.Memory.Waiting)
+func (m *connectionMemory) beginWait(d *dispatch.Dispatcher, w *dispatch.Waiter) (fits bool) {
+	if d.Load().Queued == 0 || m.own.TryMoveTo(d.Memory.Waiting) {
+		return true
+	}
+	if !d.MakeRoomFor(w) {
+		return false
+	}
+	m.own.MoveTo(d.Memory.Waiting)
+	return true
 }
 
 func (m *connectionMemory) endWait(d *dispatch.Dispatcher) { m.own.MoveTo(d.Memory.Requests) }

@@ -14,6 +14,7 @@ import (
 	"github.com/weir-run/weir/internal/base/function"
 	"github.com/weir-run/weir/internal/http/httpserver/httpservertest"
 	"github.com/weir-run/weir/internal/scale/memory"
+	"github.com/weir-run/weir/test/support/fleettest"
 	"github.com/weir-run/weir/test/support/programtest"
 )
 
@@ -121,6 +122,54 @@ func TestFunctionWithoutPodsLeavesMemoryToOthers(t *testing.T) {
 	cancel()
 	clients.Wait()
 	programtest.Eventually(t, "all memory is free again", func() bool { return budget.Spare() == size })
+}
+
+func TestFairQueueSharesTheMemoryForWaiting(t *testing.T) {
+	t.Parallel()
+	turn := make(chan struct{})
+	pod := httpservertest.Start(http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) {
+		if r.URL.Path == "/job" {
+			<-turn
+		}
+	}))
+	defer pod.Close()
+	budget := memory.New(memory.Config{Measure: func() memory.Usage { return memory.Usage{Limit: 33 << 20, Free: 33 << 20} }})
+	s := newServerFixture(t, func(cfg *Config) { cfg.Memory = budget })
+	e := s.start("f", function.Pod{Name: "f-0", UID: "f-0", Addr: pod.Listener.Addr().String(), Ready: true})
+	status := fleettest.WatchdogStatus(1, 0)
+	status.FairQueue = "Authorization"
+	e.Pods()[0].SetStatus(status)
+
+	var clients sync.WaitGroup
+	var rejected, personGot atomic.Int64
+	post := func(client string) int {
+		r, _ := http.NewRequest(http.MethodPost, "http://"+s.addr+"/function/f/job", bytes.NewReader(make([]byte, 50_000)))
+		r.Header.Set("Authorization", client)
+		response, err := s.client.Do(r)
+		if err != nil {
+			return 0
+		}
+		response.Body.Close()
+		return response.StatusCode
+	}
+	for queued := 0; rejected.Load() == 0; queued++ {
+		clients.Go(func() {
+			if post("batch") != http.StatusOK {
+				rejected.Add(1)
+			}
+		})
+		programtest.Eventually(t, "the request has its place or is rejected", func() bool {
+			load := s.dispatcher("f").Load()
+			return load.Running+load.Queued > queued || rejected.Load() > 0
+		})
+	}
+	clients.Go(func() { personGot.Store(int64(post("person with a long key"))) })
+	programtest.Eventually(t, "one more request is rejected", func() bool { return rejected.Load() > 1 || personGot.Load() != 0 })
+	close(turn)
+	clients.Wait()
+	if got := personGot.Load(); got != http.StatusOK {
+		t.Errorf("the other client got %d", got)
+	}
 }
 
 // Many clients send even a short body in chunks. There is memory for about 25 long ones.

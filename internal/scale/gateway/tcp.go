@@ -82,7 +82,7 @@ func (s *tcpServer) forward(client net.Conn) error {
 	if err := d.Admit(&w, true); err != nil {
 		return err
 	}
-	if !w.HasSlot() && !held.beginWait(d) {
+	if !w.HasSlot() && !held.beginWait(d, &w) {
 		d.Cancel(&w)
 		s.g.RecordError(s.ref, errNoMemory)
 		return nil
