@@ -175,14 +175,34 @@ func (r *Reservation) Wait(ctx context.Context, bytes int64) error {
 	return a.inTurn(ctx, func() error { return r.pollForRoom(ctx, bytes) })
 }
 
+// WaitForUpTo is Wait for an upper bound that is seldom reached. If that exceeds the share of the account, the reservation
+// still waits until it is the only one, but then takes only the share. It thus leaves the other kinds their room.
+func (r *Reservation) WaitForUpTo(ctx context.Context, bytes int64) error {
+	a := r.Account
+	return a.inTurn(ctx, func() error {
+		if err := a.awaitRoom(ctx, bytes); err != nil {
+			return err
+		}
+		r.Add(Size{Heap: min(bytes, max(1, a.Room()))}) // an empty account would admit the next one
+		return nil
+	})
+}
+
 func (r *Reservation) pollForRoom(ctx context.Context, bytes int64) error {
-	for pause := minPollInterval; r.Account.Fits(bytes) == 0; pause = min(2*pause, maxPollInterval) {
-		r.Account.CountHold(bytes)
+	if err := r.Account.awaitRoom(ctx, bytes); err != nil {
+		return err
+	}
+	r.Add(Size{Heap: bytes})
+	return nil
+}
+
+func (a *Account) awaitRoom(ctx context.Context, bytes int64) error {
+	for pause := minPollInterval; a.Fits(bytes) == 0; pause = min(2*pause, maxPollInterval) {
+		a.CountHold(bytes)
 		if err := wait.Sleep(ctx, pause); err != nil {
 			return err
 		}
 	}
-	r.Add(Size{Heap: bytes})
 	return nil
 }
 

@@ -44,7 +44,7 @@ func (in *Inspector) ReserveRead(ctx context.Context, extent Read) (*memory.Rese
 		size += maxPageBytes
 	}
 	r := &memory.Reservation{Account: in.reads}
-	if err := r.Wait(ctx, memory.CopiesPerWrite*size); err != nil {
+	if err := r.WaitForUpTo(ctx, memory.CopiesPerWrite*size); err != nil {
 		return nil, fmt.Errorf("%w: %w", ErrTooManyReads, err)
 	}
 	return r, nil

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/weir-run/weir/internal/base/function"
+	"github.com/weir-run/weir/internal/scale/memory"
 	"github.com/weir-run/weir/internal/scale/queue"
 	"github.com/weir-run/weir/internal/scale/queue/queuetest"
 )
@@ -108,6 +109,23 @@ func TestQueriesWaitForMemory(t *testing.T) {
 		time.AfterFunc(time.Second, func() { first.Release() })
 		if _, err := weir.ReserveRead(env.t.Context(), queue.ReadOne); err != nil {
 			t.Errorf("after the first has ended: %v", err)
+		}
+	})
+}
+
+func TestQueryLeavesMemoryToRequests(t *testing.T) {
+	runTest(t, queuetest.Config{MaxData: 32 << 20}, func(env *testEnv) {
+		var budget *memory.Budget
+		weir := env.start(0, func(cfg *queue.Config) {
+			withLittleMemory(cfg)
+			budget = cfg.Memory
+		})
+		before := budget.Spare()
+		if _, err := weir.ReserveRead(env.t.Context(), queue.ReadOne); err != nil {
+			t.Fatal(err)
+		}
+		if left := budget.Spare(); left < before/2 {
+			t.Errorf("a query leaves %d of %d bytes", left, before)
 		}
 	})
 }
