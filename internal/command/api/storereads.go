@@ -41,8 +41,16 @@ type queryResponse struct {
 
 func (w *queryResponse) Write(body []byte) (int, error) {
 	w.read.Release()
-	if len(body) > smallResponseSize {
-		w.read.Add(memory.Size{Heap: int64(cap(body))})
+	if len(body) <= smallResponseSize {
+		return w.ResponseWriter.Write(body)
+	}
+	// A query that is too large for the shared account waits until that is empty. So a response stays there only if it fits
+	// nowhere else, and then stops further ones.
+	size := memory.Size{Heap: int64(cap(body))}
+	own := memory.Reservation{Account: w.read.Account.Budget().NewAccount(memory.Read)}
+	defer own.Release()
+	if !own.TryAdd(size) {
+		w.read.Add(size)
 	}
 	return w.ResponseWriter.Write(body)
 }

@@ -64,6 +64,7 @@ var rules = [kinds]rule{
 	// 8 %. A few writes at once keep the store busy.
 	Write: {poolPercent: 25, percentOfFree: 50},
 	// 25 %. All queries share one account. They can wait, so they never take more than they leave to requests.
+	// A large response has its own account while its client receives it.
 	Read: {poolPercent: 50, percentOfFree: 100},
 	// 50 %. All callbacks share one account, and a slow receiver must not make them fill a large memory.
 	Callback: {poolPercent: 100, percentOfFree: 100, mostBytes: 128 << 20, work: workCallback},
