@@ -115,6 +115,7 @@ func (c *objectCache) namespace(name string) *namespaceCache {
 			replicaSetOwners: map[string]workloadKey{}, hpas: map[string]workloadKey{}, hpaCount: map[workloadKey]int{},
 			misconfigured: map[workloadKey]*misconfiguredObject{}, templates: map[workloadKey]services.PodTemplate{}, replicaSets: map[string]replicaSet{},
 		}
+		ns.published = c.synced(name)
 		c.namespaces[name] = ns
 	}
 	return ns
@@ -158,18 +159,14 @@ func (c *objectCache) isListed(scope string) bool {
 	return len(c.scopes[scope].unlisted) == 0
 }
 
-// refreshServedNamespaces publishes or removes the functions of namespaces after a change of Leases. decided
-// reports whether it is known who serves a scope.
-func (c *objectCache) refreshServedNamespaces(decided func(scope string) bool) {
+// refreshServed publishes or removes the functions of a namespace, or of client.AllNamespaces, after a change of Leases.
+func (c *objectCache) refreshServed(namespace string) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	for name := range c.scopes {
-		if decided(name) {
-			c.markListed(name, kindLeases)
+	if namespace == client.AllNamespaces || c.namespaces[namespace] != nil {
+		for _, ns := range c.namespacesOf(namespace) {
+			c.refreshNamespace(ns)
 		}
-	}
-	for _, ns := range c.namespaces {
-		c.refreshNamespace(ns)
 	}
 }
 

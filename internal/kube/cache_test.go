@@ -53,6 +53,21 @@ func listAll(v *objectCache, ns string) {
 	}
 }
 
+// A namespace that appears while weir runs is served at once. Another installation may claim it before any Lease is renewed.
+func TestNewNamespaceCanBeLostAtOnce(t *testing.T) {
+	v, f, _ := newTestCache(client.AllNamespaces)
+	serves := true
+	v.serves = func(string) bool { return serves }
+	listAll(v, client.AllNamespaces)
+	v.putWorkload(readDeployment(deployment("new", "f", "d", map[string]string{"app": "d"}, marked)))
+	for _, serves = range []bool{false, true} {
+		v.refreshServed("new")
+		if served := f.Len() == 1; served != serves {
+			t.Errorf("the function is served: %t, want %t", served, serves)
+		}
+	}
+}
+
 func synced(f *fleet.Fleet) bool {
 	select {
 	case <-f.Synced():

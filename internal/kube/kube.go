@@ -132,7 +132,8 @@ func New(cfg Config) (*Provider, error) {
 	p.watcher = client.WatchConfig{Errors: p.errors, WasRead: p.cache.hasListedWorkloadsAndPods, OnUnreadable: p.cache.markUnreadable}
 	p.election.OnElected = p.cache.sendPendingWarnings
 	p.namespaceLeases = leases.NewNamespaceOwnership(installation, scopes)
-	p.namespaceLeases.OnChange, p.namespaceLeases.SendEvent = func() { p.cache.refreshServedNamespaces(p.namespaceLeases.IsOwnerKnown) }, p.sendEventIfLeader
+	p.namespaceLeases.OnChange = p.refreshServedNamespaces
+	p.namespaceLeases.SendEvent = p.sendEventIfLeader
 	p.cache.serves, p.namespaceLeases.OnFailure = p.namespaceLeases.Serves, p.cache.markUnreadable
 	p.Deployer = p.newDeployer()
 	p.records = map[string]*recordWriter{}
@@ -144,6 +145,14 @@ func New(cfg Config) (*Provider, error) {
 		p.initServiceReconciler()
 	}
 	return p, nil
+}
+
+// refreshServedNamespaces applies a change of the Leases for a namespace, or for client.AllNamespaces.
+func (p *Provider) refreshServedNamespaces(namespace string) {
+	if scope := p.namespaceLeases.ScopeOf(namespace); p.namespaceLeases.IsOwnerKnown(scope) {
+		p.cache.lockAndMarkListed(scope, kindLeases)
+	}
+	p.cache.refreshServed(namespace)
 }
 
 // scopesOf returns the namespaces to watch, without duplicates.

@@ -48,9 +48,10 @@ func namespaceLeaseName(namespace, lease string) string {
 type NamespaceOwnership struct {
 	cfg    Config
 	name   string // of this installation's Leases
-	scopes []string
-	// OnChange is called after each change, without the lock.
-	OnChange func()
+	scopes map[string]bool
+	// OnChange is called after each change, without the lock. It gets the only namespace whose owner may have
+	// changed, or client.AllNamespaces.
+	OnChange func(namespace string)
 	// SendEvent sends an Event if this instance is the leader, and returns whether it is.
 	SendEvent func(client.ObjectRef, function.Event) bool
 	// OnFailure is called if a repeated attempt to write the Lease of a scope fails.
@@ -58,7 +59,7 @@ type NamespaceOwnership struct {
 	listed    chan struct{} // has an element after a complete list
 
 	mu  sync.Mutex
-	all map[types.NamespacedName]*namespaceLease
+	all leaseIndex
 	// complete has the scopes whose Leases were listed; denied those in which weir has no
 	// permission to read them or to write its own, and does not wait for it.
 	complete, denied map[string]bool
@@ -78,10 +79,14 @@ type namespaceLease struct {
 
 // NewNamespaceOwnership returns the Leases for these scopes. The caller sets the callbacks before Run.
 func NewNamespaceOwnership(cfg Config, scopes []string) *NamespaceOwnership {
-	return &NamespaceOwnership{
-		cfg: cfg, name: namespaceLeaseName(cfg.Namespace, cfg.Lease), scopes: scopes, listed: make(chan struct{}, 1),
-		all: map[types.NamespacedName]*namespaceLease{}, complete: map[string]bool{}, denied: map[string]bool{}, held: map[string]bool{}, reported: map[string]string{}, sent: map[string]bool{},
+	c := &NamespaceOwnership{
+		cfg: cfg, name: namespaceLeaseName(cfg.Namespace, cfg.Lease), scopes: map[string]bool{}, listed: make(chan struct{}, 1),
+		all: newLeaseIndex(), complete: map[string]bool{}, denied: map[string]bool{}, held: map[string]bool{}, reported: map[string]string{}, sent: map[string]bool{},
 	}
+	for _, scope := range scopes {
+		c.scopes[scope] = true
+	}
+	return c
 }
 
 func (c *namespaceLease) renewTime() time.Time {
@@ -128,7 +133,7 @@ func (c *NamespaceOwnership) ownLeaseName(scope string) types.NamespacedName {
 
 // ScopeOf returns the scope that a namespace belongs to.
 func (c *NamespaceOwnership) ScopeOf(namespace string) string {
-	if slices.Contains(c.scopes, namespace) {
+	if c.scopes[namespace] {
 		return namespace
 	}
 	return client.AllNamespaces
@@ -150,10 +155,17 @@ func (c *NamespaceOwnership) IsOwnerKnown(scope string) bool {
 // holds the lock.
 func (c *NamespaceOwnership) unexpiredLeases(namespace string) (all []*namespaceLease) {
 	scope := c.ScopeOf(namespace)
-	for name, it := range c.all {
-		own := name == c.ownLeaseName(scope)
-		applies := name.Namespace == namespace && !it.coversAllNamespaces() || scope == client.AllNamespaces && it.coversAllNamespaces()
-		if own || applies && name.Name != c.name && it.missed < maxMissedRenewals {
+	if own := c.all.get(c.ownLeaseName(scope)); own != nil {
+		all = append(all, own)
+	}
+	isRival := func(it *namespaceLease) bool { return it.lease.Name != c.name && it.missed < maxMissedRenewals }
+	for _, it := range c.all.byNamespace[namespace] {
+		if isRival(it) && !it.coversAllNamespaces() {
+			all = append(all, it)
+		}
+	}
+	for _, it := range c.all.wide {
+		if isRival(it) && scope == client.AllNamespaces {
 			all = append(all, it)
 		}
 	}
@@ -185,11 +197,20 @@ func (c *NamespaceOwnership) conflictLocked(namespace string) (reason string) {
 		cmp.Or(namespace, "*"), all[0].holder(), c.cfg.Namespace, c.cfg.Lease)
 }
 
+// reachOf returns the namespace whose owner a stored Lease decides, or client.AllNamespaces. The caller holds the lock.
+func (c *NamespaceOwnership) reachOf(name types.NamespacedName) string {
+	scope := c.ScopeOf(name.Namespace)
+	if name == c.ownLeaseName(scope) || c.all.wide[name] != nil {
+		return scope
+	}
+	return name.Namespace
+}
+
 // Put stores a Lease that the watch has reported, or that weir has written.
 func (c *NamespaceOwnership) Put(lease *coordinationv1.Lease) {
 	c.mu.Lock()
 	name := client.NameOf(lease)
-	before := c.all[name]
+	before, reach := c.all.get(name), c.reachOf(name)
 	if before == nil || before.lease.ResourceVersion != lease.ResourceVersion {
 		it := &namespaceLease{lease: lease, seen: time.Now()}
 		switch {
@@ -198,27 +219,41 @@ func (c *NamespaceOwnership) Put(lease *coordinationv1.Lease) {
 		case before == nil && time.Since(it.renewTime()) > leaseExpiry:
 			it.missed = maxMissedRenewals
 		}
-		c.all[name] = it
+		c.all.put(it)
 		if scope := c.ScopeOf(name.Namespace); name == c.ownLeaseName(scope) && time.Since(it.renewTime()) < maxMissedRenewals*renewInterval {
 			c.held[scope] = true
 		}
 	}
+	if c.reachOf(name) != reach { // it has begun or ceased to cover all namespaces
+		reach = client.AllNamespaces
+	}
 	c.mu.Unlock()
-	c.OnChange()
+	c.OnChange(reach)
 }
 
 // remove keeps this installation's own Leases: while weir is uninstalled, it finishes its requests.
 func (c *NamespaceOwnership) remove(name types.NamespacedName) {
 	c.mu.Lock()
-	if it := c.all[name]; it != nil && name.Name == c.name {
+	reach := c.reachOf(name)
+	if it := c.all.get(name); it != nil && name.Name == c.name {
 		again := it.lease.DeepCopy()
 		again.ResourceVersion, again.UID = "", ""
-		c.all[name] = &namespaceLease{lease: again}
+		c.all.put(&namespaceLease{lease: again})
 	} else {
-		delete(c.all, name)
+		c.all.delete(name)
 	}
 	c.mu.Unlock()
-	c.OnChange()
+	c.OnChange(reach)
+}
+
+// storedNames returns the names of the Leases in a scope.
+func (c *NamespaceOwnership) storedNames(scope string) (names []types.NamespacedName) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	for it := range c.all.in(scope) {
+		names = append(names, client.NameOf(it.lease))
+	}
+	return names
 }
 
 // markListed is called after a complete list of a scope.
@@ -230,7 +265,7 @@ func (c *NamespaceOwnership) markListed(scope string) {
 	case c.listed <- struct{}{}:
 	default:
 	}
-	c.OnChange()
+	c.OnChange(scope)
 }
 
 // markForbidden is called if weir lacks a permission for the Leases of a scope, or if its namespace is deleted.
@@ -238,7 +273,7 @@ func (c *NamespaceOwnership) markForbidden(scope string) {
 	c.mu.Lock()
 	c.denied[scope] = true
 	c.mu.Unlock()
-	c.OnChange()
+	c.OnChange(scope)
 }
 
 // Run renews the Leases of this installation until ctx is done.
@@ -247,7 +282,7 @@ func (c *NamespaceOwnership) Run(ctx context.Context, api coordinationclient.Lea
 	defer ticker.Stop()
 	for intervalPassed := false; ; {
 		var all sync.WaitGroup
-		for _, scope := range c.scopes {
+		for scope := range c.scopes {
 			all.Go(func() { c.Renew(ctx, api, scope, intervalPassed) })
 		}
 		all.Wait()
@@ -269,7 +304,7 @@ func (c *NamespaceOwnership) Run(ctx context.Context, api coordinationclient.Lea
 func (c *NamespaceOwnership) Renew(ctx context.Context, api coordinationclient.LeasesGetter, scope string, intervalPassed bool) {
 	c.mu.Lock()
 	name := c.ownLeaseName(scope)
-	own, complete, held, denied := c.all[name], c.complete[scope], c.held[scope], c.denied[scope]
+	own, complete, held, denied := c.all.get(name), c.complete[scope], c.held[scope], c.denied[scope]
 	c.mu.Unlock()
 	if !complete {
 		return
@@ -301,15 +336,20 @@ func (c *NamespaceOwnership) Renew(ctx context.Context, api coordinationclient.L
 		}
 	}
 	if intervalPassed {
-		c.mu.Lock()
-		for name, it := range c.all {
-			if name.Name != c.name && c.ScopeOf(name.Namespace) == scope {
-				it.missed++
-			}
-		}
-		c.mu.Unlock()
-		c.OnChange()
+		c.countMissedRenewals(scope)
 	}
+}
+
+// countMissedRenewals lets the Leases of other installations in a scope age by one interval.
+func (c *NamespaceOwnership) countMissedRenewals(scope string) {
+	c.mu.Lock()
+	for it := range c.all.in(scope) {
+		if it.lease.Name != c.name {
+			it.missed++
+		}
+	}
+	c.mu.Unlock()
+	c.OnChange(scope)
 }
 
 // renewedLease returns the Lease to write. An expired Lease gets a new time of acquisition, so that it
@@ -339,7 +379,7 @@ func (c *NamespaceOwnership) renewedLease(scope string, own *namespaceLease) *co
 func (c *NamespaceOwnership) reportConflicts() {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	for _, scope := range c.scopes {
+	for scope := range c.scopes {
 		if !c.isOwnerKnownLocked(scope) {
 			continue
 		}
@@ -357,7 +397,7 @@ func (c *NamespaceOwnership) reportConflicts() {
 				c.cfg.Log.Info("no other installation of weir is configured for the namespace any more", "namespace", cmp.Or(scope, "*"))
 			}
 		}
-		if own := c.all[c.ownLeaseName(scope)]; text != "" && !c.sent[scope] && own != nil {
+		if own := c.all.get(c.ownLeaseName(scope)); text != "" && !c.sent[scope] && own != nil {
 			ref := client.ObjectRef{Kind: client.LeaseKind, Namespace: own.lease.Namespace, Name: c.name, UID: own.lease.UID}
 			c.sent[scope] = c.SendEvent(ref, function.Event{Warning: true, Reason: "SeveralWeirs", Message: text})
 		}
@@ -367,12 +407,13 @@ func (c *NamespaceOwnership) reportConflicts() {
 
 // logUnservedNamespaces logs which namespaces an installation for all of them does not serve.
 func (c *NamespaceOwnership) logUnservedNamespaces() {
-	for name, it := range c.all {
-		text := c.conflictLocked(name.Namespace)
-		if it.coversAllNamespaces() || c.ScopeOf(name.Namespace) != client.AllNamespaces || text == c.reported[name.Namespace] {
+	for it := range c.all.in(client.AllNamespaces) {
+		namespace := it.lease.Namespace
+		text := c.conflictLocked(namespace)
+		if it.coversAllNamespaces() || c.ScopeOf(namespace) != client.AllNamespaces || text == c.reported[namespace] {
 			continue
 		}
-		c.reported[name.Namespace] = text
+		c.reported[namespace] = text
 		if text != "" {
 			c.cfg.Log.Info(text)
 		}
@@ -385,7 +426,7 @@ func (c *NamespaceOwnership) Store(scope string, wasRead func(scope string) bool
 		Resource: RBACResource, Scope: scope, Labels: namespaceLeaseSelector,
 		Read:     func(l *coordinationv1.Lease) func() { return func() { c.Put(l) } },
 		Remove:   c.remove,
-		Stored:   client.LockedKeysFunc(&c.mu, c.all),
+		Stored:   func() []types.NamespacedName { return c.storedNames(scope) },
 		OnListed: func() { c.markListed(scope) },
 		OnDenied: func() { c.markForbidden(scope) },
 		OnStale: func(stale bool) {
@@ -400,7 +441,7 @@ func (c *NamespaceOwnership) Store(scope string, wasRead func(scope string) bool
 func (c *NamespaceOwnership) RenewedOwnLease(scope string) *coordinationv1.Lease {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	own := c.all[c.ownLeaseName(scope)]
+	own := c.all.get(c.ownLeaseName(scope))
 	if own == nil || c.denied[scope] && time.Since(own.renewTime()) > maxMissedRenewals*renewInterval {
 		return nil
 	}

@@ -1,6 +1,9 @@
 package leases
 
 import (
+	"fmt"
+	"math/rand/v2"
+	"slices"
 	"testing"
 	"time"
 
@@ -37,7 +40,7 @@ func TestPrecedenceOfClaims(t *testing.T) {
 		{"two for all", client.AllNamespaces, lease("a", "a.weir", componentAllNamespaces, 3, 1), []*coordinationv1.Lease{lease("b", "b.weir", componentAllNamespaces, 5, 1)}, false},
 	} {
 		l := NewNamespaceOwnership(Config{Namespace: "a", Lease: "weir"}, []string{c.scope})
-		l.OnChange = func() {}
+		l.OnChange = func(string) {}
 		names := map[types.NamespacedName]bool{client.NameOf(c.own): true}
 		for _, other := range c.others {
 			l.Put(other)
@@ -54,17 +57,96 @@ func TestPrecedenceOfClaims(t *testing.T) {
 	}
 }
 
+// newLease returns a Lease that was just renewed.
+func newLease(namespace, installation, component string, acquired time.Time, version int) *coordinationv1.Lease {
+	return &coordinationv1.Lease{
+		ObjectMeta: metav1.ObjectMeta{
+			Namespace:       namespace,
+			Name:            "functions." + installation,
+			Labels:          map[string]string{componentLabel: component},
+			ResourceVersion: fmt.Sprint(version),
+		},
+		Spec: coordinationv1.LeaseSpec{AcquireTime: new(metav1.NewMicroTime(acquired)), RenewTime: new(metav1.NowMicro())},
+	}
+}
+
+// If a change were missed, two installations would scale the same functions.
+func TestEveryChangeOfOwnerIsReported(t *testing.T) {
+	namespaces := []string{"a", "b", "c"}
+	for _, scopes := range [][]string{namespaces, {client.AllNamespaces}} {
+		l := NewNamespaceOwnership(Config{Namespace: "a", Lease: "weir"}, scopes)
+		served, changes := map[string]bool{}, 0
+		l.OnChange = func(changed string) {
+			for _, namespace := range namespaces {
+				isReported := changed == namespace || changed == client.AllNamespaces
+				if isReported && served[namespace] != l.Serves(namespace) {
+					served[namespace] = !served[namespace]
+					changes++
+				}
+			}
+		}
+		random := rand.New(rand.NewPCG(1, 1))
+		pick := func(from ...string) string { return from[random.IntN(len(from))] }
+		for step := range 5000 {
+			acquired := time.Now().Add(-time.Duration(random.IntN(1000)) * time.Hour)
+			lease := newLease(pick(namespaces...), pick("a.weir", "b.weir", "c.weir"), pick(componentOneNamespace, componentAllNamespaces), acquired, step)
+			scope := l.ScopeOf(lease.Namespace)
+			action := pick("put", "remove", "list", "wait", "wait")
+			switch action {
+			case "put":
+				l.Put(lease)
+			case "remove":
+				l.remove(client.NameOf(lease))
+			case "list":
+				l.markListed(scope)
+			case "wait":
+				l.countMissedRenewals(scope)
+			}
+			for _, namespace := range namespaces {
+				if served[namespace] != l.Serves(namespace) {
+					t.Fatalf("scopes %q, step %d (%s %v): the new owner of %s was not reported", scopes, step, action, lease.ObjectMeta, namespace)
+				}
+			}
+		}
+		if changes < 100 {
+			t.Errorf("scopes %q: only %d changes were tested", scopes, changes)
+		}
+	}
+}
+
+// Otherwise a long list of namespaces stalls the installation that has it, and also one for all namespaces beside it.
+func TestRenewalConcernsOnlyItsNamespace(t *testing.T) {
+	for _, c := range []struct {
+		scopes       []string
+		installation string
+	}{
+		{[]string{"x", "y"}, "a.weir"},
+		{[]string{"x", "y"}, "b.weir"},
+		{[]string{client.AllNamespaces}, "b.weir"},
+	} {
+		l := NewNamespaceOwnership(Config{Namespace: "a", Lease: "weir"}, c.scopes)
+		var changed []string
+		l.OnChange = func(namespace string) { changed = append(changed, namespace) }
+		for version := range 2 {
+			l.Put(newLease("x", c.installation, componentOneNamespace, time.Now(), version))
+		}
+		if !slices.Equal(changed, []string{"x", "x"}) {
+			t.Errorf("%+v: reported %q, want only x", c, changed)
+		}
+	}
+}
+
 // The chart creates the Lease. It does not count until weir has written it.
 func TestLeaseOfTheChart(t *testing.T) {
 	l := NewNamespaceOwnership(Config{Namespace: "fn", Lease: "weir"}, []string{"fn"})
-	l.OnChange = func() {}
+	l.OnChange = func(string) {}
 	lease := &coordinationv1.Lease{ObjectMeta: metav1.ObjectMeta{Namespace: "fn", Name: "functions.fn.weir", ResourceVersion: "1"}}
 	l.Put(lease)
 	l.Store("fn", nil).Retain(map[types.NamespacedName]bool{client.NameOf(lease): true})
 	if l.Serves("fn") {
 		t.Error("serves without a Lease of its own")
 	}
-	lease = l.renewedLease("fn", l.all[client.NameOf(lease)])
+	lease = l.renewedLease("fn", l.all.get(client.NameOf(lease)))
 	lease.ResourceVersion = "2"
 	if l.Put(lease); !l.Serves("fn") {
 		t.Error("does not serve after its Lease was written")
