@@ -97,6 +97,37 @@ of Secrets is an object.
 {{- printf "functions.%s.%s" .Release.Namespace .Release.Name -}}
 {{- end -}}
 
+{{/* true if .namespace is not the release's, and the installed weir lists it in the variable .setting */}}
+{{- define "weir.wasListed" -}}
+{{- $release := .root.Release -}}
+{{- if and $release.IsUpgrade (ne .namespace $release.Namespace) -}}
+  {{- $kind := "Deployment" -}}
+  {{- if .root.Values.store.embedded }}{{ $kind = "StatefulSet" }}{{ end -}}
+  {{- $installed := lookup "apps/v1" $kind $release.Namespace (include "weir.name" .root) -}}
+  {{- range dig "spec" "template" "spec" "containers" list $installed -}}
+    {{- range .env -}}
+      {{- if and (eq .name $.setting) (has $.namespace (splitList "," (default "" .value))) }}true{{ end -}}
+    {{- end -}}
+  {{- end -}}
+{{- end -}}
+{{- end -}}
+
+{{/*
+true if the RoleBinding .name has gone with its namespace. The other arguments are those of
+weir.wasListed. Helm gives up if it cannot create an object, so an upgrade leaves such a binding out.
+That of a namespace that is new in the list stays: the name may be a typo, or a parent chart may be about
+to create it. The namespace is read last, because not everybody who upgrades may do that.
+*/}}
+{{- define "weir.bindingWasDeleted" -}}
+{{- if .root.Release.IsUpgrade -}}
+  {{- if not (lookup "rbac.authorization.k8s.io/v1" "RoleBinding" .namespace .name) -}}
+    {{- if include "weir.wasListed" . -}}
+      {{- if ne "Active" (dig "status" "phase" "" (lookup "v1" "Namespace" "" .namespace)) }}true{{ end -}}
+    {{- end -}}
+  {{- end -}}
+{{- end -}}
+{{- end -}}
+
 {{/* the number of instances of weir */}}
 {{- define "weir.replicas" -}}
 {{- if .Values.store.embedded -}}

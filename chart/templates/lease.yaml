@@ -2,7 +2,12 @@
 {{- /* weir writes these and would create them itself. As part of the release they are deleted with it. */}}
 {{- define "weir.lease" }}
 {{- $old := lookup "coordination.k8s.io/v1" "Lease" .namespace .name }}
-{{- if or (not $old) (eq .root.Release.Name (dig "metadata" "annotations" "meta.helm.sh/release-name" "" $old)) }}
+{{- $wanted := eq .root.Release.Name (dig "metadata" "annotations" "meta.helm.sh/release-name" "" $old) }}
+{{- if not $old }}
+{{- /* Its namespace was deleted. If that is back, the running weir creates the Lease, and Helm would fail if it came second. */}}
+{{- $wanted = not (include "weir.wasListed" (dict "root" .root "namespace" .namespace "setting" "WEIR_NAMESPACE")) }}
+{{- end }}
+{{- if $wanted }}
 ---
 apiVersion: coordination.k8s.io/v1
 kind: Lease

@@ -106,6 +106,7 @@ subjects:
     namespace: {{ .Release.Namespace }}
 {{- else }}
 {{- range (default (list .Release.Namespace) .Values.namespaces) }}
+{{- if not (include "weir.bindingWasDeleted" (dict "root" $ "namespace" . "name" (include "weir.functions" $) "setting" "WEIR_NAMESPACE")) }}
 ---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: RoleBinding
@@ -124,8 +125,10 @@ subjects:
     namespace: {{ $.Release.Namespace }}
 {{- end }}
 {{- end }}
+{{- end }}
 {{- range .Values.prometheusNamespaces }}
 {{- $name := printf "%s-%s-prometheus" $.Release.Namespace (include "weir.name" $) }}
+{{- if not (include "weir.bindingWasDeleted" (dict "root" $ "namespace" . "name" $name "setting" "WEIR_PROMETHEUS_NAMESPACES")) }}
 ---
 # Find the addresses of Prometheus, whose scrapes do not keep a function awake.
 apiVersion: rbac.authorization.k8s.io/v1
@@ -155,6 +158,7 @@ subjects:
   - kind: ServiceAccount
     name: {{ include "weir.name" $ }}
     namespace: {{ $.Release.Namespace }}
+{{- end }}
 {{- end }}
 ---
 # The permissions that weir needs in its own namespace.
