@@ -298,14 +298,14 @@ func (s *memoryReservation) isStartOptional(use autoscaler.Usage) bool {
 }
 
 // isSpeculative reports whether s is a start that nobody has asked for since the function last ran: after a crash, or of a
-// group's member that has a dependent. Such starts would push other functions out again and again.
+// group's member that has a dependent, or has made room in its working hours. Such starts would push other functions out again and again.
 func (s *memoryReservation) isSpeculative(use autoscaler.Usage) bool {
 	w, crashed, needed := s.replica.workload, s.replica.exit != nil, len(use.NeededBy) > 0
 	switch {
 	case s.phase != capacity.PhaseNoProcess, use.HasOpenRequests(), use.Last.After(w.memory.ended), w.hasWaitingDependent():
 		return false
 	case w.def.spec.Group != "":
-		return crashed || needed
+		return crashed || needed || w.memory.sleptFor != "" && w.def.spec.WorkingHours.Include(time.Now())
 	}
 	return crashed && !needed && w.isPreemptible()
 }

@@ -89,6 +89,27 @@ func TestSleeperThatAwaitsItsDependency(t *testing.T) {
 	}
 }
 
+func TestWorkingHoursDoNotTakeBackTheTurnInAGroup(t *testing.T) {
+	hours, err := function.ParseWorkingHours("00:00-24:00")
+	if err != nil {
+		t.Fatal(err)
+	}
+	p := &Provider{running: true}
+	p.scheduler = &scheduler{provider: p}
+	w := &workload{provider: p, def: &functionDefinition{ref: ref("chat"), spec: function.Spec{Group: "gpu", WorkingHours: hours}}}
+	start := &memoryReservation{scheduler: p.scheduler, replica: &replica{workload: w}}
+	if start.isSpeculative(autoscaler.Usage{}) {
+		t.Error("the beginning of a window does not get the turn")
+	}
+	w.memory.sleptFor = "code.default"
+	if !start.isSpeculative(autoscaler.Usage{}) {
+		t.Error("the window alone pushes out the member for which the function has made room")
+	}
+	if start.isSpeculative(autoscaler.Usage{Waiting: 1}) {
+		t.Error("a request does not get the turn back")
+	}
+}
+
 func TestMembersOfAGroupCannotNeedEachOther(t *testing.T) {
 	t.Parallel()
 	s := newFixture(t, `functions:
