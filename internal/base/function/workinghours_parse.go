@@ -22,6 +22,7 @@ const (
 	// maxWindows limits the work of each evaluation.
 	maxWindows = 32
 	wholeDay   = TimeOfDay(24 * time.Hour)
+	halfDay    = wholeDay / 2
 
 	dayPattern   = `(mo(?:n|nday)?|tu(?:e|es|esday)?|we(?:d|dnesday)?|th(?:u|ur|urs|ursday)?|fr(?:i|iday)?|sa(?:t|turday)?|su(?:n|nday)?)\b\.?`
 	clockPattern = `(\d\d?)(?:[:.](\d\d))?(?: ?([ap]m))?\b`
@@ -90,6 +91,10 @@ func (s *hoursScanner) readEntry() ([]Window, error) {
 		if err := windows[i].setHours(typedTime(match[:3]), typedTime(match[3:])); err != nil {
 			return nil, err
 		}
+		// In "9-12, 1-5", the second range may be in the afternoon or in the night.
+		if w := windows[i]; i > 0 && typedTime(match[:3]).mayBeAfternoon() && w.Begin < windows[i-1].Begin && w.Begin+halfDay >= windows[i-1].End {
+			return nil, fmt.Errorf("times of the 24-hour clock: %s for the afternoon, or %s for the morning", w.Begin+halfDay, w.Begin)
+		}
 	}
 	return windows, nil
 }
@@ -149,6 +154,9 @@ type typedTime [3]string
 
 func (t typedTime) hasMeridiem() bool { return t[2] != "" }
 
+// mayBeAfternoon reports whether t may be a time of the 12-hour clock without its pm. That clock has no leading zeros, and no hour 0.
+func (t typedTime) mayBeAfternoon() bool { return !t.hasMeridiem() && len(t[0]) == 1 && t[0] != "0" }
+
 func (t typedTime) parse() (TimeOfDay, error) {
 	hour, _ := strconv.Atoi(t[0])
 	minute, _ := strconv.Atoi(cmp.Or(t[1], "0"))
@@ -175,7 +183,7 @@ func (w *Window) setHours(from, to typedTime) error {
 		return err
 	}
 	// In "9-5" and "10:00-2:00", the end may be in the afternoon or in the night.
-	endsInAfternoon := !to.hasMeridiem() && len(to[0]) == 1 && end < begin && begin < end+wholeDay/2
+	endsInAfternoon := to.mayBeAfternoon() && end < begin && begin < end+halfDay
 	switch {
 	case from.hasMeridiem() != to.hasMeridiem():
 		return errors.New("am or pm after both times, or after neither")
@@ -184,7 +192,7 @@ func (w *Window) setHours(from, to typedTime) error {
 	case begin == end:
 		return fmt.Errorf("a window that ends at another time than %s, when it begins; a whole day is 00:00-24:00", begin)
 	case endsInAfternoon && begin < TimeOfDay(13*time.Hour):
-		return fmt.Errorf("%s-%s for the day, or %s-%s for a window that passes midnight", begin, end+wholeDay/2, begin, end)
+		return fmt.Errorf("%s-%s for the day, or %s-%s for a window that passes midnight", begin, end+halfDay, begin, end)
 	case end < begin:
 		end += wholeDay
 	case end == wholeDay-TimeOfDay(time.Minute): // nobody wants a stop in the last minute of the day

@@ -43,11 +43,14 @@ func TestSpellingsOfWorkingHours(t *testing.T) {
 		"-----SS 00:00-24:00 UTC 1": {"Sat,Sun 00:00-24:00", "Sat and Sun 0-24 UTC", "sat sun 00:00-23:59 utc", "Sat-Sun 0:00-24:00"},
 		"MTWTFSS 22:00-30:00 UTC 1": {"22:00-06:00", "22-6", "daily 10pm-6am", "every day 22:00-6:00", "Mon-Sun 22-06"},
 		"M---FSS 18:00-24:00 UTC 1": {"Fri-Mon 18:00-00:00", "Fri-Mon 18-24", "Fri-Mon 6pm-12am"},
+		"M------ 08:00-24:00 UTC 1": {"Mon 8:00-0:00", "Mon 8-0"},
 		"M------ 09:00-29:00 UTC 1": {"Mon 09:00-05:00", "Mon 9am-5am"},
 		"M------ 09:00-17:00 America/Port-au-Prince 3": {
 			"Mon 9-17 America/Port-au-Prince min 3", "Mon 9-17 min=3 America/Port-au-Prince", "Mon 9-17, America/Port-au-Prince, min: 3",
 		},
 		"MTWTF-- 08:00-12:00 UTC 2; MTWTF-- 13:00-18:00 UTC 2": {"Mon-Fri 08:00-12:00,13:00-18:00 min 2", "Mon-Fri 8-12 and 13-18 min 2"},
+		"M------ 09:00-12:00 UTC 1; M------ 01:00-05:00 UTC 1": {"Mon 9-12, 01-05", "Mon 9am-12pm, 1am-5am"},
+		"M------ 18:00-22:00 UTC 1; M------ 06:00-09:00 UTC 1": {"Mon 18-22, 6-9"},
 		"MTWTF-- 08:00-18:00 America/New_York 3; -----S- 10:00-14:00 America/New_York 1": {
 			"Mon-Fri 8-18 min 3; Sat 10-14 America/New_York", "Mon-Fri 8-18 america/new_york min 3, Sat 10-14", "Mon-Fri 8-18 min 3 America/New_York\nSat 10-14\n",
 		},
@@ -64,6 +67,7 @@ func TestSpellingsOfWorkingHours(t *testing.T) {
 func TestAmbiguousWorkingHoursAreRejected(t *testing.T) {
 	for advice, spellings := range map[string][]string{
 		"09:00-17:00 for the day":   {"Mon-Fri 9-5", "9:00-5:00"},
+		"13:00 for the afternoon":   {"Mon-Fri 9-12, 1-5", "Mon-Fri 9:00-12:00, 1:00-5:00", "9am-12pm and 1-5"},
 		"a whole day is 00:00-24":   {"Mon-Fri", "Sat,Sun", "08:00-08:00", "0-0", "Mon 8-18, Sat"},
 		"weir cannot read":          {"true", "always", "24/7", "weekdays 8-18", "Di-Do 8-18", "Mon-Fri 8-18 EST", "8-18 UTC+2", "8-18 UTC-5", "8-18 Local", "0 8 * * 1-5", "Mon 8-12 min 2, 13-18", "Mon 0800-1800", "Mon 8:0-18", "Mon 8-", "Month 8-18"},
 		"am or pm after both":       {"9-5pm", "9am-17:00"},
