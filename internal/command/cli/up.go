@@ -3,7 +3,6 @@ package cli
 import (
 	"cmp"
 	"context"
-	"crypto/sha256"
 	"errors"
 	"fmt"
 	"os"
@@ -12,6 +11,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/weir-run/weir/internal/command/server"
+	"github.com/weir-run/weir/internal/command/stackstore"
 	"github.com/weir-run/weir/internal/local"
 	"github.com/weir-run/weir/internal/local/build"
 	"github.com/weir-run/weir/internal/local/stack"
@@ -119,10 +119,5 @@ func buildDir(file string) (string, error) {
 	if err != nil {
 		return "", err
 	}
-	return filepath.Join(cache, "weir", projectName(path)), nil
-}
-
-// projectName returns a name for the directories of the stack file with an absolute path.
-func projectName(path string) string {
-	return fmt.Sprintf("%s-%.6x", filepath.Base(filepath.Dir(path)), sha256.Sum256([]byte(path)))
+	return filepath.Join(cache, "weir", stackstore.ProjectName(path)), nil
 }

@@ -1,6 +1,12 @@
-package cli
+// Package stackstore chooses the directory in which weir up stores the asynchronous calls of a stack file.
+//
+// Each stack file gets a store of its own, so that projects do not run each other's calls. A deployment that moves a link such as
+// current to its next release changes the file's real path, and must still find its queued calls. Each store therefore records in
+// stack.json which stack file has used it, and through which links.
+package stackstore
 
 import (
+	"crypto/sha256"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -14,8 +20,32 @@ import (
 	"github.com/weir-run/weir/internal/command/server"
 )
 
-// storeOwnerFile has the storeOwner in the directory of a store. Those of older versions have none.
+// storeOwnerFile has the storeOwner in the directory of a store. Those of older versions have none. It is a released format,
+// whose first version has no field for a version. testdata/9f18efa.json must stay readable.
 const storeOwnerFile = "stack.json"
+
+// Open chooses and locks the store of a stack file among those in parent. functions are the names of its functions.
+func Open(parent, file string, functions []string, log *slog.Logger) (dir string, unlock func(), err error) {
+	owner, err := newStoreOwner(file, functions)
+	if err != nil {
+		return "", nil, err
+	}
+	stores := readProjectStores(parent)
+	dir, unlock, err = stores.lock(owner)
+	if err != nil {
+		return "", nil, fmt.Errorf("%s: %w", dir, err)
+	}
+	stores.logOthers(log, dir, owner)
+	if err := stores.claim(dir, owner); err != nil {
+		log.Warn("the store of asynchronous calls cannot record its stack file, so weir may not find it after a link has moved: name it in WEIR_DATA_DIR", "store", dir, "error", err)
+	}
+	return dir, unlock, nil
+}
+
+// ProjectName returns a name for the directories of the stack file with an absolute path.
+func ProjectName(path string) string {
+	return fmt.Sprintf("%s-%.6x", filepath.Base(filepath.Dir(path)), sha256.Sum256([]byte(path)))
+}
 
 // storeOwner describes a stack at the start of weir up.
 type storeOwner struct {
@@ -88,7 +118,7 @@ const (
 
 func (s projectStores) match(dir string, stack storeOwner) int {
 	switch owner := s.owners[dir]; {
-	case owner.Path == "" && filepath.Base(dir) == projectName(stack.Target):
+	case owner.Path == "" && filepath.Base(dir) == ProjectName(stack.Target):
 		return matchOldStore
 	case owner.Target == stack.Target:
 		return matchSameFile
@@ -144,7 +174,7 @@ func (s projectStores) lock(stack storeOwner) (dir string, unlock func(), err er
 }
 
 func (s projectStores) unclaimedDir(stack storeOwner) string {
-	first := filepath.Join(s.parent, projectName(stack.Target))
+	first := filepath.Join(s.parent, ProjectName(stack.Target))
 	dir := first
 	for n := 2; s.owners[dir].Path != ""; n++ {
 		dir = fmt.Sprintf("%s-%d", first, n)

@@ -1,7 +1,8 @@
-package cli
+package stackstore
 
 import (
 	"errors"
+	"log/slog"
 	"os"
 	"path/filepath"
 	"strings"
@@ -30,7 +31,7 @@ func TestEachStackKeepsItsOwnStore(t *testing.T) {
 				t.Fatal(err)
 			}
 		}
-		old := filepath.Join(root, "up", projectName(filepath.Join(root, "1", "stack.yaml")))
+		old := filepath.Join(root, "up", ProjectName(filepath.Join(root, "1", "stack.yaml")))
 		check(os.MkdirAll(old, 0o700))
 		names := map[string]string{old: "old"}
 		for _, start := range starts {
@@ -55,6 +56,35 @@ func TestEachStackKeepsItsOwnStore(t *testing.T) {
 			if names[dir] != words[3] {
 				t.Errorf("%s, %q: got the store %s", name, start, names[dir])
 			}
+		}
+	}
+}
+
+// The fixture is from a release that was started through the link current in the directory 1, and then in 2. ROOT stands for their parent.
+func TestReleasedStackFileLeadsToItsStore(t *testing.T) {
+	fixture, err := os.ReadFile("testdata/9f18efa.json")
+	if err != nil {
+		t.Fatal(err)
+	}
+	// Each start needs another field: the target, the former targets, and the links with the functions.
+	for start, want := range map[string]bool{"2 other": true, "1 other": true, "current report": true, "current other": false} {
+		root, _ := filepath.EvalSymlinks(t.TempDir())
+		store := filepath.Join(root, "up", "released")
+		for _, dir := range []string{"1", "2", "3", "up/released"} {
+			err = errors.Join(err, os.MkdirAll(filepath.Join(root, dir), 0o700))
+		}
+		owner := strings.ReplaceAll(string(fixture), "ROOT", root)
+		if err := errors.Join(err, os.Symlink("3", filepath.Join(root, "current")), os.WriteFile(filepath.Join(store, storeOwnerFile), []byte(owner), 0o600)); err != nil {
+			t.Fatal(err)
+		}
+		words := strings.Fields(start)
+		dir, unlock, err := Open(filepath.Dir(store), filepath.Join(root, words[0], "stack.yaml"), words[1:], slog.New(slog.DiscardHandler))
+		if err != nil {
+			t.Fatal(err)
+		}
+		unlock()
+		if (dir == store) != want {
+			t.Errorf("%s: got the store %s", start, dir)
 		}
 	}
 }
