@@ -1,14 +1,17 @@
-// Package limiter limits how many requests run at once. Up to a limit run, up
-// to a second limit wait in order of arrival, and the rest are rejected
-// immediately. It counts running and waiting requests and integrates both over
-// time, so that the mean concurrency between any two calls of Stats is exact.
+// Package limiter protects a server from overload, by limiting how many requests run at once.
 //
-// A single mutex guards all state. It is held for a few nanoseconds: nothing
-// blocks under it, and the clock is read before it is taken. A slot could be taken
-// with one compare-and-swap, but the integrals would need further atomic operations,
-// which together cost more than the mutex. Two thirds of the cost of a request are its
-// two readings of the clock. BenchmarkUncontended and BenchmarkParallel compare a
-// Limiter with a semaphore and a channel, neither of which counts.
+// A [Limiter] has a number of slots. A request takes one with [Limiter.TryAcquire], and returns it with [Limiter.Release].
+// If none is free, the server can reject the request at once, while that is still cheap. With [Limiter.Acquire], a
+// limited number of requests may instead wait for a slot, in order of arrival.
+//
+// If you do not know the right number of slots, an [AutoLimit] finds it. It tries higher and lower limits while the server
+// runs, and keeps the lowest one that gives the most successful responses.
+//
+// [Limiter.Stats] reports the running and waiting requests, from which an autoscaler can calculate the exact mean
+// concurrency between any two readings.
+//
+// fwatchdog uses this package for max_inflight. Its max_queue is not this package's queue, but internal/base/waitlist, which
+// also knows classes of requests and fair queuing.
 package limiter
 
 import (
@@ -49,7 +52,10 @@ type Limiter struct {
 	maxQueue int
 	pool     sync.Pool // of *waiter; not global, so that each synctest bubble has its own
 
-	mu             sync.Mutex     // guards all fields below
+	// mu guards all fields below. Nothing blocks under it, and the clock is read before it is taken. A slot could be taken with one
+	// compare-and-swap, but the sums over time would need further atomic operations, which together cost more than the mutex.
+	// BenchmarkUncontended and BenchmarkParallel compare a Limiter with a semaphore and a channel, neither of which counts.
+	mu             sync.Mutex
 	running, limit int            // limit is unlimited when there is none
 	now            int64          // time of the last event
 	runningTime    requestTimeSum // up to now

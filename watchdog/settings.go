@@ -28,9 +28,14 @@ const envPrefix = settings.WatchdogPrefix
 // envSettings are all settings: those of Config, and three whose values are not single fields
 // of Config.
 type envSettings struct {
-	FunctionProcess  command            `envconfig:"function_process" alias:"fprocess" modes:"streaming, serializing, http, classic" desc:"The handler's command, unless one follows '--'. If it is unset in mode http, fwatchdog starts no handler."`
-	InflightLimit    maxInflightSetting `envconfig:"max_inflight" default:"0" desc:"Maximum concurrent requests. Further ones get 429, or wait if there is a queue. 0 or less means no limit. 'auto:64' finds the best limit up to 64, and 'auto' up to 1000."`
-	UpstreamLoopback bool               `envconfig:"upstream_loopback" default:"true" modes:"http" desc:"With 'false', connect to the container's own address if the handler listens there, so that it does not take every caller for localhost."`
+	// The handler's command, unless one follows '--'. If it is unset in mode http, fwatchdog starts no handler.
+	FunctionProcess command `envconfig:"function_process" alias:"fprocess" modes:"streaming, serializing, http, classic"`
+	// Maximum concurrent requests. Further ones get 429, or wait if there is a queue. 0 or less means no limit. 'auto:64'
+	// finds the best limit up to 64, and 'auto' up to 1000.
+	InflightLimit maxInflightSetting `envconfig:"max_inflight" default:"0"`
+	// With 'false', connect to the container's own address if the handler listens there, so that it does not take every caller
+	// for localhost.
+	UpstreamLoopback bool `envconfig:"upstream_loopback" default:"true" modes:"http"`
 	Config
 }
 

@@ -416,7 +416,7 @@ func TestTags(t *testing.T) {
 			}
 			seen[name] = true
 		}
-		if s.Tag.Get("desc") == "" {
+		if descriptions()[s.Tag.Get("envconfig")] == "" {
 			t.Errorf("%s: the description is missing", s.Names[0])
 		}
 	}
@@ -531,7 +531,7 @@ func configPage() string {
 	for _, s := range settings.List(new(envSettings)) {
 		b := documentedBounds[s.Names[0]]
 		kind := settingstest.Kind(s) + settingstest.Bounds(b.low, b.high)
-		fmt.Fprintf(&table, "| %s | %s | %s | %s%s |\n", nameCell(s), kind, defaultCell(s), settingstest.Markdown(s.Tag.Get("desc")), modesNote(s))
+		fmt.Fprintf(&table, "| %s | %s | %s | %s%s |\n", nameCell(s), kind, defaultCell(s), settingstest.Markdown(descriptions()[s.Tag.Get("envconfig")]), modesNote(s))
 	}
 	list := func(names []string) string { return "`" + strings.Join(names, "`, `") + "`" }
 	return fmt.Sprintf(strings.ReplaceAll(configText, "´", "`"),

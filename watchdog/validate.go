@@ -15,7 +15,8 @@ import (
 	"github.com/weir-run/weir/internal/base/settings"
 )
 
-// ConfigError reports one invalid setting.
+// ConfigError reports one invalid setting. Its field Name is that of the variable, Value is the
+// invalid text, or "" if the setting is missing, and Expected describes the valid values.
 type ConfigError = settings.Error
 
 // Validate returns one *ConfigError for each invalid setting, joined, or nil.

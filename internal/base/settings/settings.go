@@ -6,7 +6,7 @@
 //	default    default, as a user would write it
 //	oneof      valid words, separated by commas
 //	min, max   valid range
-//	desc       description in the documentation; words in single quotes are code
+//	desc       description for weir's help and documentation; words in single quotes are code
 package settings
 
 import (
