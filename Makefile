@@ -61,7 +61,7 @@ PLATFORM  ?= linux/$(shell $(GO) env GOHOSTARCH)
 # The one that e2e-smoke-deps installs, else the one in PATH.
 HELM      ?= $(firstword $(wildcard bin/kube/helm) helm)
 
-.PHONY: help build samples check test prebuild test-slow test-load test-race test-install test-diagrams browser test-oldest-nats test-node test-cgroup2 test-containers test-interop test-programs soak faults vulncheck lint lint-deps e2e-smoke-deps e2e-deps e2e-smoke e2e e2e-long e2e-nodes cluster-test bench bench-deps bench-functions sweep plots sim fuzz run image image-weir kube-install kube-images deb release-snapshot release-check deploy docs tidy screenshot clean
+.PHONY: help build samples check test prebuild test-slow test-load test-race test-install test-diagrams browser test-oldest-nats test-node test-cgroup2 test-containers test-interop test-programs soak faults vulncheck lint lint-deps draw-deps e2e-smoke-deps e2e-deps e2e-smoke e2e e2e-long e2e-nodes cluster-test bench bench-deps bench-functions sweep plots sim fuzz run image image-weir kube-install kube-images deb release-snapshot release-check deploy docs tidy screenshot clean
 
 help:
 	@awk -F ':.*## ' '/^##@ / {print "\n" substr($$0, 5)} /^[a-z0-9-]+:.*## / {printf "  %-17s %s\n", $$1, $$2}' $(MAKEFILE_LIST)
@@ -111,7 +111,7 @@ prebuild:
 	@CGO_ENABLED=0 $(TRIMPATH) $(GO) run ./test/support/prebuild github.com/nats-io/nats-server/v2 test/bodies/testdata/server test/kube/e2e/functions/worker & \
 	  GOGC=400 CGO_ENABLED=0 $(GO) list -trimpath -test -export $(PACKAGES) >/dev/null && wait $$!
 
-lint: ## Check Go, JavaScript, Python, shell and the workflows; after make lint-deps
+lint: draw-deps ## Check Go, JavaScript, Python, shell and the workflows; after make lint-deps
 	.ci/lint/run.sh
 	@files=$$(gofmt -l $$(git ls-files --cached --others --exclude-standard '*.go')); \
 	  test -z "$$files" || { echo "$$files"; echo 'run gofmt -w on these'; exit 1; }
@@ -157,8 +157,12 @@ test-race: ## Test the concurrent packages, and fwatchdog's sleep, hibernation a
 test-install: ## Test the Go module and the installed programs; as root with buildah, also the images
 	@$(call summarize,$(TEST_PLAIN) -json $(INSTALL) && $(TEST_PLAIN) -json -run '$(IMAGE_TESTS)' ./test/fwatchdog)
 
-test-diagrams: ## Test the simulator, and that the diagrams of the docs are up to date
+test-diagrams: draw-deps ## Test the simulator, and that the diagrams of the docs are up to date
 	@$(call summarize,cd $(DRAW) && $(TEST_PLAIN) -json ./...)
+
+# bench/draw lists weir's dependencies as indirect ones, which Dependabot leaves alone. This raises them to the versions that weir needs.
+draw-deps:
+	@cd $(DRAW) && $(GO) list -mod=mod -deps -test ./... >/dev/null
 
 browser: samples test/browser/node_modules ## Test the dashboard and the starting page in Chromium; with SOAK=1, under load for ten minutes
 	node --test --test-reporter=spec --test-concurrency=1 test/browser/*.test.js
@@ -210,7 +214,7 @@ test/system/programs/node_modules: test/system/programs/package-lock.json
 bin/streamlit/bin/streamlit: test/system/programs/testdata/streamlit.yml
 	$(call conda,bin/streamlit,-f $<)
 
-soak: ## Run the load, crash and random tests with many rounds; over an hour on two cores, before a release and after changes of concurrent code
+soak: draw-deps ## Run the load, crash and random tests with many rounds; over an hour on two cores, before a release and after changes of concurrent code
 	SOAK=1 $(API_SERVER) $(TEST_RACE) -count=1 -timeout 3h -skip '$(call marked,model)' $(IN_PROCESS)
 	SOAK=1 $(TEST_PLAIN) -count=1 -timeout 3h $(call only,model)
 	@# With the race detector, NATS can exceed the timeout for a message of 8 MiB. make test-slow runs that test.
@@ -224,7 +228,7 @@ soak: ## Run the load, crash and random tests with many rounds; over an hour on 
 faults: ## Inject the faults of test/faults one at a time, and check that tests find each; after make e2e-deps
 	WEIR_KUBE_BIN=$(CURDIR)/bin/kube CGO_ENABLED=0 $(TRIMPATH) $(GO) run ./test/faults
 
-fuzz: ## Run every fuzz target for FUZZTIME (20s) each
+fuzz: draw-deps ## Run every fuzz target for FUZZTIME (20s) each
 	@# Go 1.26 can report the end of -fuzztime as a failure (go.dev/issue/75804). So a run that fails and saves no input is repeated.
 	@fuzz() { (cd $$dir && $(TEST_PLAIN) -parallel $(CPUS) -run '^$$' -fuzz "^$$target\$$" -fuzztime $(FUZZTIME)); }; \
 	inputs() { ls $$dir/testdata/fuzz/$$target 2>/dev/null; }; \

@@ -1,5 +1,5 @@
 # shellcheck shell=bash
-# Functions for Debian packages, for the scripts of test/system/guest, test/system/cgroup2, test/system/containers and test/system/programs.
+# Functions for Debian packages, for .ci/setup and the scripts of test/system.
 
 PATH=$PATH:/usr/sbin:/sbin
 
@@ -16,9 +16,20 @@ need() {
   fi
   echo "Installing ${missing[*]}" >&2
   apt-get update -qq || true # a source that fails may not be needed
-  # In runlevel 1, the installation starts no services.
-  RUNLEVEL=1 DEBIAN_FRONTEND=noninteractive apt-get install -y -qq --no-install-recommends -o DPkg::Lock::Timeout=300 "${missing[@]}" >/dev/null
+  install_without_services "${missing[@]}"
 }
+
+# install_without_services PACKAGE... installs packages, and starts none of their services.
+install_without_services() (
+  # With systemd, only this file keeps a package from starting its service. An existing one stays.
+  policy=/usr/sbin/policy-rc.d
+  if [ ! -e $policy ] && [ ! -L $policy ]; then
+    trap 'rm -f $policy' EXIT
+    printf '#!/bin/sh\nexit 101\n' >$policy
+    chmod 755 $policy
+  fi
+  RUNLEVEL=1 DEBIAN_FRONTEND=noninteractive apt-get install -y -qq --no-install-recommends -o DPkg::Lock::Timeout=300 "$@" >/dev/null
+)
 
 # private_apt DIR ARCH lets apt-get and apt-cache of this shell work in DIR, as on a machine of that architecture
 # with the same package sources and no packages. That needs no root.

@@ -62,8 +62,32 @@ func (c cgroup) make() error {
 			return fmt.Errorf("make cgroup: %w", err)
 		}
 	}
+	if err := c.enableControllers(); err != nil {
+		return fmt.Errorf("enable the controllers of cgroup %s: %w", c.name, err)
+	}
 	if err := os.MkdirAll(filepath.Dir(c.programs()), 0o755); err != nil {
 		return fmt.Errorf("make cgroup: %w", err)
+	}
+	return nil
+}
+
+// enableControllers gives the group each controller on cgroup v2. The kubelet does not start without all that the
+// kernel offers, and systemd never enables hugetlb. They stay enabled in the root after the node has stopped.
+func (c cgroup) enableControllers() error {
+	parent := c.track
+	for name := range strings.SplitSeq(c.name, "/") {
+		offered, err := os.ReadFile(filepath.Join(parent, "cgroup.controllers"))
+		if errors.Is(err, fs.ErrNotExist) {
+			return nil // cgroup v1
+		} else if err != nil {
+			return err
+		}
+		for controller := range strings.FieldsSeq(string(offered)) {
+			if err := os.WriteFile(filepath.Join(parent, "cgroup.subtree_control"), []byte("+"+controller), 0); err != nil {
+				return fmt.Errorf("%s: %w", controller, err)
+			}
+		}
+		parent = filepath.Join(parent, name)
 	}
 	return nil
 }
