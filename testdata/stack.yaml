@@ -1,18 +1,14 @@
 # Three functions as processes. Commands are relative to this file; `make run` builds
 # them. All functions start at zero replicas.
-version: 1.0
-provider:
-  name: openfaas
-
 functions:
   # An HTTP server on $PORT. weir chooses the port of each replica.
   hello:
     fprocess: ../bin/functions/hello
     environment:
       mode: http
-    labels:
-      com.openfaas.scale.zero: "true"
-      com.openfaas.scale.zero-duration: 1m
+    annotations:
+      weir/zero: "true"
+      weir/zero-after: 1m
 
   # A program that is started for each request.
   wc:
@@ -20,9 +16,9 @@ functions:
     environment:
       mode: streaming
       max_inflight: 20
-    labels:
-      com.openfaas.scale.zero: "true"
-      com.openfaas.scale.zero-duration: 1m
+    annotations:
+      weir/zero: "true"
+      weir/zero-after: 1m
 
   # Each replica processes up to five requests at the same time. weir starts more when
   # there are more than four per replica.
@@ -33,13 +29,12 @@ functions:
       max_inflight: 5
       write_timeout: 65s
       exec_timeout: 65s
-    labels:
-      com.openfaas.scale.type: capacity
-      com.openfaas.scale.target: "4"
-      com.openfaas.scale.target-proportion: "1.0"
-      com.openfaas.scale.max: "10"
-      com.openfaas.scale.zero: "true"
-      com.openfaas.scale.zero-duration: 20s
+    annotations:
+      weir/target: "4"
+      weir/target-proportion: "1.0"
+      weir/max: "10"
+      weir/zero: "true"
+      weir/zero-after: 20s
 
   # A function that runs elsewhere. weir forwards requests to it, but does not scale it:
   #   other:

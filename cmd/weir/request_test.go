@@ -43,11 +43,11 @@ func curlCommands(t *testing.T, page, end string) (commands []string) {
 	return commands
 }
 
-// TestCommandsOfTheReadme runs the commands of README.md and docs/start/machine.md with the built program and the sample
+// TestCommandsForTheSamples runs the commands of docs/start/machine.md with the built program and the sample
 // stack, from zero replicas until everything is scaled to zero again.
 //
 //test:slow
-func TestCommandsOfTheReadme(t *testing.T) {
+func TestCommandsForTheSamples(t *testing.T) {
 	t.Parallel()
 	if _, err := exec.LookPath("curl"); err != nil {
 		t.Skip("curl is not installed")
@@ -56,7 +56,7 @@ func TestCommandsOfTheReadme(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	shorter := strings.NewReplacer("zero-duration: 20s", "zero-duration: 3s", "zero-duration: 1m", "zero-duration: 4s")
+	shorter := strings.NewReplacer("zero-after: 20s", "zero-after: 3s", "zero-after: 1m", "zero-after: 4s")
 	p := newProgram(t, "WEIR_PROVIDER=local", "WEIR_STACK=testdata/stack.yaml", "WEIR_DATA_DIR=bin/data", "WEIR_BASIC_AUTH_PASSWORD=", "WEIR_FWATCHDOG="+programtest.BuildFwatchdog(t))
 	p.Binary = programtest.BuildWeir(t)
 	p.Write("bin/data/password", programtest.WeirPassword+"\n")
@@ -81,12 +81,11 @@ func TestCommandsOfTheReadme(t *testing.T) {
 
 	const slowResponse = "2s later, from process "
 	want := []string{
-		"Hello, world, from process ", slowResponse, "slow: ", // README.md
 		"HTTP/1.1 200 OK", "1       3      14", slowResponse, "\nslow ", "\nReplicas: ", "HTTP/1.1 202 Accepted", "State: ", "no call has failed",
 	}
-	commands := append(curlCommands(t, "README.md", "What weir does not do"), curlCommands(t, "docs/start/machine.md", "Next steps")...)
+	commands := curlCommands(t, "docs/start/machine.md", "Next steps")
 	if len(commands) != len(want) {
-		t.Fatalf("the pages have %d commands, the test expects %d: %q", len(commands), len(want), commands)
+		t.Fatalf("the page has %d commands, the test expects %d: %q", len(commands), len(want), commands)
 	}
 	asyncCall := "/async-call/ID"
 	for i, command := range commands {
