@@ -64,7 +64,7 @@ func TestWaitingRequestsLeaveRoomForThoseThatRun(t *testing.T) {
 	size := b.Spare()
 	request := Size{Heap: 64 << 10}
 	fill(b, Waiting, request)
-	if b.Spare() > size/2 {
+	if b.Spare() > size*45/100 {
 		t.Errorf("a waiting request was rejected while %d of %d bytes were free", b.Spare(), size)
 	}
 	for range 50 {

@@ -46,9 +46,9 @@ type rule struct {
 var rules = [kinds]rule{
 	// 92 %. A request that does not fit is lost, so requests get the most. They also go on while caches fill the memory.
 	Request: {poolPercent: 100, percentOfFree: 1200, mayOverdraw: true, weighsSockets: true, work: workRequest},
-	// 52 %. Functions without pods would fill the memory with requests that cannot run, so all of these together leave 30 %
-	// to those that can. None is rejected while half of the budget is free.
-	Waiting: {poolPercent: 70, percentOfFree: 300, mayOverdraw: true, work: workRequest},
+	// 60 %. Functions without pods would fill the memory with requests that cannot run, so all of these together leave 30 %
+	// to those that can. In 512 MiB, one function still has room for the default of WEIR_HOLD_REQUESTS.
+	Waiting: {poolPercent: 70, percentOfFree: 600, mayOverdraw: true, work: workRequest},
 	// 25 %. Speed must not take the memory that further requests need.
 	Buffer: {poolPercent: 50, percentOfFree: 100},
 	// 1.5 %. A call keeps its buffer while its response is paused, which is just when memory is short.
