@@ -59,7 +59,7 @@ type Config struct {
 	AsyncMaxAge     time.Duration `envconfig:"ASYNC_MAX_AGE" min:"1s" default:"24h" desc:"How long a call may wait for a replica before it becomes a dead letter."`
 	AsyncMaxTime    time.Duration `envconfig:"ASYNC_MAX_TIME" min:"1s" default:"1h" desc:"The timeout of one attempt. It replaces fwatchdog's default timeouts, but not those that you have set."`
 	AsyncMaxCalls   int           `envconfig:"ASYNC_MAX_CALLS" min:"1" default:"2000000" desc:"How many calls may be queued for one function. Further ones get 503."`
-	AsyncMaxStore   int64         `envconfig:"ASYNC_MAX_STORE" min:"64Mi" desc:"The total size of all queued calls. A single function can use about nine tenths of it, and calls that do not fit get 503. In addition, dead letters may use a quarter of this size, and results may use 1Gi. The default is 10Gi, or 4Gi with WEIR_NATS_URL."`
+	AsyncMaxStore   int64         `envconfig:"ASYNC_MAX_STORE" min:"64Mi" desc:"The total size of all queued calls. A single function can use about nine tenths of it, and calls that do not fit get 503. In addition, dead letters may use a quarter of this size, and results may use 1Gi. The default is 10Gi, or 4Gi with WEIR_NATS_URL. Sizes that you have not set shrink if the NATS account has no room for all their copies."`
 	AsyncWindow     time.Duration `envconfig:"ASYNC_WINDOW" min:"1s" default:"10m" desc:"How long weir remembers an Idempotency-Key."`
 	AsyncResultTime time.Duration `envconfig:"ASYNC_RESULT_TIME" min:"1s" default:"1h" desc:"How long weir keeps a call's result."`
 	AsyncResultSize int64         `envconfig:"ASYNC_RESULT_SIZE" min:"0" max:"8Mi" default:"64Ki" desc:"How much of the response body weir stores as the result of a call. The rest is cut off."`

@@ -98,7 +98,7 @@ func (s *Config) hasStore() bool { return s.usesEmbeddedNATS() || s.NatsURL != "
 // WEIR_DATA_DIR or the default store.
 func (s *Config) usesEmbeddedNATS() bool { return s.DataDir != "" || s.defaultStore != "" }
 
-// maxStoreBytes returns the maximum size of all queued calls in bytes.
+// maxStoreBytes returns the maximum size of all queued calls in bytes. With 0, the store chooses it for its NATS account.
 func (s *Config) maxStoreBytes() int64 {
 	switch {
 	case s.AsyncMaxStore > 0:
@@ -106,7 +106,7 @@ func (s *Config) maxStoreBytes() int64 {
 	case s.usesEmbeddedNATS():
 		return 10 << 30
 	}
-	return 4 << 30
+	return 0
 }
 
 func (s *Config) validateStore(report reportFunc) {

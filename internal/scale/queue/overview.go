@@ -111,6 +111,18 @@ func (p *peerActivity) addTo(sum laneActivity, lane Lane, b Backlog) laneActivit
 	return sum
 }
 
+// serve reports whether another instance has the function of a lane that is not empty.
+func (p *peerActivity) serve(lane Lane) bool {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	for _, r := range p.reports {
+		if _, ok := r.Lanes[lane]; ok && time.Since(r.received) <= activityReportTTL {
+			return true
+		}
+	}
+	return false
+}
+
 // Retries describes the calls of a function that wait for a retry.
 func (q *Queue) Retries(ref function.Ref) RetryStats {
 	f := q.queueOf(LaneOf(ref))

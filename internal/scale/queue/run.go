@@ -99,6 +99,7 @@ func (q *Queue) readBacklogs(ctx context.Context) error {
 		return err
 	}
 	q.shareActivity(all, jobs)
+	q.reportUnservedLanes(all)
 	for _, f := range q.allQueues() {
 		f.observe(all[f.lane])
 	}

@@ -292,14 +292,16 @@ func (s *Store) newDelivery(msg *nats.Msg) (*delivery, error) {
 		return nil, err
 	}
 	seq, times := meta.Sequence.Stream, int(meta.NumDelivered)
-	// In a cluster, any instance may have replaced the consumer, which resets the count.
-	if s.maybeRedelivered(seq) || s.knownQueue.replicas.Load() > 1 && time.Since(meta.Timestamp) > clockTolerance {
+	state := s.lanes.get(s.laneOf(msg.Subject))
+	// In a cluster, or while the lane was unserved, any instance may have replaced the consumer, which resets the count.
+	isOldInCluster := s.knownQueue.replicas.Load() > 1 && time.Since(meta.Timestamp) > clockTolerance
+	if s.maybeRedelivered(seq) || isOldInCluster || seq <= state.unservedThrough.Load() {
 		times = max(times, 2)
 	}
 	d := &delivery{store: s, msg: msg, times: times, leased: meta.NumDelivered > 1, number: meta.Sequence.Consumer, losses: s.knownQueue.position().losses, item: queue.Item{
 		Lane: s.laneOf(msg.Subject), Seq: seq, Data: msg.Data, Stored: meta.Timestamp, Format: itemFormat(msg.Header),
 	}}
-	d.leases = &s.lanes.get(d.item.Lane).leases
+	d.leases = &state.leases
 	d.leases.add(seq, time.Now().Add(s.cfg.Lease))
 	return d, nil
 }

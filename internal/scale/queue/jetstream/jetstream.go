@@ -86,6 +86,8 @@ type Config struct {
 	// MaxBytes limits the total size of all items. The default is 16 GiB, or 4 GiB for external
 	// servers, which reserve it at once. MaxLane limits the number of items in a lane. The default
 	// is 1,000,000.
+	//
+	// On external servers, the defaults of MaxBytes, RecordBytes and LetterBytes shrink to fit the account; see quota.go.
 	MaxBytes, MaxLane int64
 	// RecordBytes and MaxRecords limit the records. The oldest ones are deleted. The defaults are 1
 	// GiB and 1,000,000. MemoryLimit may allow fewer.
@@ -214,6 +216,8 @@ type Store struct {
 	// suspected is signaled if a stream may be lost.
 	suspected chan struct{}
 	search    consumerListThrottle
+	// unserved is the last argument of SetUnservedLanes.
+	unserved atomic.Pointer[[]queue.Lane]
 
 	// The blocks of each stream that the embedded server has in memory. They are nil for external servers.
 	itemBlocks, recordBlocks, letterBlocks *loadedBlocks
@@ -243,6 +247,7 @@ var _ queue.Store = (*Store)(nil)
 // error wraps queue.ErrUnavailable, another attempt may succeed later. Other errors need an
 // administrator.
 func Open(ctx context.Context, cfg Config) (*Store, error) {
+	given := cfg
 	if err := cfg.applyDefaults(); err != nil {
 		return nil, err
 	}
@@ -254,14 +259,14 @@ func Open(ctx context.Context, cfg Config) (*Store, error) {
 		s.known[stream.Name] = &knownStream{}
 	}
 	s.knownQueue = s.known[s.queueName()]
-	if err := s.open(ctx); err != nil {
+	if err := s.open(ctx, newStreamSizer(s, given)); err != nil {
 		s.Close()
 		return nil, err
 	}
 	return s, nil
 }
 
-func (s *Store) open(ctx context.Context) error {
+func (s *Store) open(ctx context.Context, sizer *streamSizer) error {
 	if s.cfg.Dir != "" {
 		server, err := startEmbedded(ctx, s.cfg)
 		if err != nil {
@@ -272,13 +277,14 @@ func (s *Store) open(ctx context.Context) error {
 	if err := s.connect(ctx); err != nil {
 		return err
 	}
-	err := s.ensureStreams(ctx)
+	err := s.ensureStreams(ctx, sizer)
 	if s.lowerDuplicateWindow(err) {
-		err = s.ensureStreams(ctx)
+		err = s.ensureStreams(ctx, sizer)
 	}
 	if err != nil {
 		return err
 	}
+	sizer.grow(ctx)
 	s.checkMaxPayload()
 	s.nonces = nonceIndex{lastAtOpen: s.queue.CachedInfo().State.LastSeq, shortLane: defaultShortLane, lanes: map[queue.Lane]*laneNonces{}}
 	s.nonces.ended.store = s

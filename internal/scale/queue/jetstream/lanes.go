@@ -43,6 +43,8 @@ type laneState struct {
 	maxDeliveries atomic.Int64
 	// forgotten is an item that the server does not seem to deliver, see redeliverSkippedItems.
 	forgotten atomic.Uint64
+	// unservedThrough is the queue's last sequence number when the lane was last unserved.
+	unservedThrough atomic.Uint64
 }
 
 func (l *lanes) get(lane queue.Lane) *laneState {
@@ -284,15 +286,15 @@ func (s *Store) deleteIdleConsumers(ctx context.Context, now time.Time, empty ma
 			delete(empty, lane)
 		}
 	}
-	for lane, isIdle := range idle {
-		if !isIdle {
+	for lane := range idle {
+		if !idle[lane] {
 			continue
 		}
 		if since, known := empty[lane]; !known {
 			empty[lane] = now
 		} else if now.Sub(since) >= idleTimeout {
 			delete(empty, lane)
-			if err := s.deleteIdleConsumer(ctx, lane); err != nil {
+			if err := s.deleteUnusedConsumer(ctx, lane, isIdle); err != nil {
 				return err
 			}
 		}
@@ -300,15 +302,15 @@ func (s *Store) deleteIdleConsumers(ctx context.Context, now time.Time, empty ma
 	return nil
 }
 
-// deleteIdleConsumer deletes the consumer of an empty lane, unless it is in use. If another
+// deleteUnusedConsumer deletes the consumer of a lane if the condition is true, unless it is in use. If another
 // instance fetches an item at the same moment, the item is delivered again.
-func (s *Store) deleteIdleConsumer(ctx context.Context, lane queue.Lane) error {
+func (s *Store) deleteUnusedConsumer(ctx context.Context, lane queue.Lane, condition func(*jetstream.ConsumerInfo) bool) error {
 	state := s.lanes.get(lane)
 	if !state.TryLock() {
 		return nil
 	}
 	defer state.Unlock()
-	return s.deleteConsumer(ctx, lane, state, isIdle)
+	return s.deleteConsumer(ctx, lane, state, condition)
 }
 
 func isIdle(c *jetstream.ConsumerInfo) bool {

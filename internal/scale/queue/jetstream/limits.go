@@ -72,7 +72,7 @@ type consumerListThrottle struct {
 }
 
 // createConsumer creates or updates the consumer of a lane. At the limit of consumers it deletes those of
-// empty lanes.
+// empty lanes, and of functions that do not exist.
 //
 // weir sets no limit for the stream, although that would lift the default of NATS 2.15: a server rejects a
 // stream whose limit is above that of the account, which may be set later.
@@ -84,7 +84,7 @@ func (s *Store) createConsumer(ctx context.Context, lane queue.Lane) (jetstream.
 	if !hasCode(err, codeMaxConsumers) {
 		return c, err
 	}
-	if freeErr := s.deleteSomeIdleConsumers(ctx); freeErr != nil {
+	if freeErr := s.deleteSpareConsumers(ctx); freeErr != nil {
 		err = errors.Join(err, freeErr)
 	} else {
 		c, err = retry(ctx, s, create)
@@ -95,8 +95,8 @@ func (s *Store) createConsumer(ctx context.Context, lane queue.Lane) (jetstream.
 	return nil, fmt.Errorf("NATS allows no more consumers, so these calls wait until another function has none; weir needs one for each function with queued calls, and one for callbacks: raise max_consumers of the account or of the stream %s: %w", s.queueName(), err)
 }
 
-// deleteSomeIdleConsumers deletes some consumers of empty lanes.
-func (s *Store) deleteSomeIdleConsumers(ctx context.Context) error {
+// deleteSpareConsumers deletes some of the consumers for which isSpare is true.
+func (s *Store) deleteSpareConsumers(ctx context.Context) error {
 	s.search.Lock()
 	defer s.search.Unlock()
 	if time.Now().Before(s.search.next) {
@@ -104,17 +104,17 @@ func (s *Store) deleteSomeIdleConsumers(ctx context.Context) error {
 	}
 	ctx, cancel := withTimeout(ctx)
 	defer cancel()
-	var idle []queue.Lane
+	var spare []queue.Lane
 	err := s.eachConsumer(ctx, func(c *jetstream.ConsumerInfo) {
-		if isIdle(c) && strings.HasPrefix(c.Name, consumerPrefix) && len(idle) < maxFreedConsumers {
-			idle = append(idle, s.laneOf(c.Config.FilterSubject))
+		if s.isSpare(c) && strings.HasPrefix(c.Name, consumerPrefix) && len(spare) < maxFreedConsumers {
+			spare = append(spare, s.laneOf(c.Config.FilterSubject))
 		}
 	})
-	if len(idle) == 0 {
+	if len(spare) == 0 {
 		s.search.next = time.Now().Add(consumerFreeInterval)
 	}
-	for _, lane := range idle {
-		err = errors.Join(err, s.deleteIdleConsumer(ctx, lane))
+	for _, lane := range spare {
+		err = errors.Join(err, s.deleteUnusedConsumer(ctx, lane, s.isSpare))
 	}
 	return err
 }

@@ -127,8 +127,8 @@ func (s *Store) checkReplicas(info *jetstream.StreamInfo) {
 	}
 	switch n {
 	case 1:
-		s.log.Warn("only one server of the NATS cluster stores a stream, so its data depends on one disk; set WEIR_NATS_REPLICAS=3 (chart: store.nats.replicas), which needs three servers with enough space", "stream", name)
+		s.log.Warn("only one server of the NATS cluster stores a stream, so its data depends on one disk; set WEIR_NATS_REPLICAS=3 (chart: store.nats.replicas), which needs three servers with enough space, and room for three copies in the NATS account", "stream", name)
 	case 2:
-		s.log.Warn("only two servers of the NATS cluster store a stream, so asynchronous calls fail while either is down; start a third server with enough space", "stream", name)
+		s.log.Warn("only two servers of the NATS cluster store a stream, so asynchronous calls fail while either is down; start a third server with enough space, or make room for a third copy in the NATS account", "stream", name)
 	}
 }

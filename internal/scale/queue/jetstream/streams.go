@@ -70,19 +70,24 @@ func (s *Store) streamConfigs() [4]jetstream.StreamConfig {
 }
 
 // ensureStreams creates missing streams and updates the settings of existing ones.
-func (s *Store) ensureStreams(ctx context.Context) error {
+func (s *Store) ensureStreams(ctx context.Context, sizer *streamSizer) error {
 	all := s.streamConfigs()
-	meta, items, records, letters := all[0], all[1], all[2], all[3]
 	lost, err := s.checkStreams(ctx, all[:])
 	if err != nil {
 		return err
 	}
-	if lost[items.Name] { // the last number is unknown, and other instances may still run calls; see lost.go
-		items.FirstSeq = uint64(time.Now().UnixMilli())
-	}
+	meta := all[0]
 	s.meta, err = s.ensureStream(ctx, meta, lost[meta.Name])
 	if err != nil {
 		return err
+	}
+	if err := sizer.makeRoom(ctx); err != nil {
+		return err
+	}
+	all = s.streamConfigs()
+	items, records, letters := all[1], all[2], all[3]
+	if lost[items.Name] { // the last number is unknown, and other instances may still run calls; see lost.go
+		items.FirstSeq = uint64(time.Now().UnixMilli())
 	}
 	if s.server == nil {
 		s.queue, err = s.openLegacyQueue(ctx)
@@ -262,7 +267,7 @@ func (s *Store) explainError(action string, err error) error {
 		case codeInvalidStream:
 			return fmt.Errorf("%s: the NATS server rejects its settings: %w", action, err)
 		case codeInsufficientStorage, codeAccountLimitExceeded, codeInsufficientResources, codeMaxStreamBytes:
-			return fmt.Errorf("%s: the NATS server does not have the space that weir reserves (%s): reduce the limits of the store (WEIR_ASYNC_MAX_STORE), or raise the server's (max_file_store) or the account's (max_file, disk_max_stream_bytes)", action, api.Description)
+			return fmt.Errorf("%s: the NATS server does not have the space that weir reserves (%s): raise the account's limits (max_file, which counts each copy, and disk_max_stream_bytes) or the server's (max_file_store), or lower WEIR_ASYNC_MAX_STORE; without that setting, weir fits into an account with 100 MiB for each copy", action, api.Description)
 		case jetstream.JSErrCodeJetStreamNotEnabled, jetstream.JSErrCodeJetStreamNotEnabledForAccount:
 			return fmt.Errorf("%s: %w", action, errNoJetStream)
 		}

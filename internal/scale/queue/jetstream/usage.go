@@ -15,7 +15,7 @@ func (s *Store) ItemUsage(ctx context.Context) (queue.Usage, error) {
 	if err != nil {
 		return queue.Usage{}, wrapError("measure the lanes", err)
 	}
-	u := queue.Usage{Items: map[queue.Lane]int{}, MaxItems: int(s.cfg.MaxLane), Bytes: int64(info.State.Bytes), MaxBytes: s.cfg.MaxBytes, DiskFree: math.MaxInt64}
+	u := queue.Usage{Items: map[queue.Lane]int{}, MaxItems: int(s.cfg.MaxLane), Bytes: int64(info.State.Bytes), MaxBytes: usableBytes(info, s.cfg.MaxBytes), DiskFree: math.MaxInt64}
 	for subject, n := range info.State.Subjects {
 		u.Items[s.laneOf(subject)] = int(n)
 	}
@@ -33,12 +33,20 @@ func (s *Store) DeadLetterUsage(ctx context.Context) (queue.Usage, error) {
 	if err != nil {
 		return queue.Usage{}, wrapError("measure the dead letters", err)
 	}
-	u := queue.Usage{Bytes: int64(info.State.Bytes), MaxBytes: s.cfg.LetterBytes, MaxTotal: s.index.maxLetters(), DiskFree: math.MaxInt64}
+	u := queue.Usage{Bytes: int64(info.State.Bytes), MaxBytes: usableBytes(info, s.cfg.LetterBytes), MaxTotal: s.index.maxLetters(), DiskFree: math.MaxInt64}
 	areMany := u.MaxTotal > 0 && int(info.State.Msgs) >= u.MaxTotal/2
 	if areMany || u.Bytes >= u.MaxBytes/2 {
 		u.Items, err = s.CountDeadLetters(ctx)
 	}
 	return u, err
+}
+
+// usableBytes returns the size of a stream, which an instance that has started later may have lowered.
+func usableBytes(info *jetstream.StreamInfo, configured int64) int64 {
+	if info.Config.MaxBytes > 0 {
+		return min(info.Config.MaxBytes, configured)
+	}
+	return configured
 }
 
 // ensureStreamWithReserve is ensureStream for a stream that rejects messages when it is full. If its reserve is used up, because
