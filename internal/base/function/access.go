@@ -1,6 +1,7 @@
 package function
 
 import (
+	"cmp"
 	"crypto/sha256"
 	"encoding/base64"
 	"encoding/hex"
@@ -208,5 +209,5 @@ func (s InvalidSetting) Consequence() string {
 	case OwnerKeysAnnotation:
 		return "the function can be managed only with a valid owner's key or weir's password"
 	}
-	return "the default is used"
+	return cmp.Or(s.consequence, "the default is used")
 }

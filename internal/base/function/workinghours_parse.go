@@ -60,7 +60,7 @@ func (s *hoursScanner) take(token *regexp.Regexp) (submatches []string) {
 
 func (s *hoursScanner) unexpected() error {
 	if s.rest == "" {
-		return errors.New(expectedWorkingHours + "; the hours are missing, and a whole day is 00:00-24:00")
+		return errors.New(expectedWorkingHours + "; hours must follow the days, and a whole day is 00:00-24:00")
 	}
 	return fmt.Errorf("%s; weir cannot read %s", expectedWorkingHours, quote(s.rest))
 }
@@ -276,6 +276,7 @@ func (p *parser) readWorkingHours(v rawValue) (expected string) {
 // checkWindowMinimum reports a minimum that weir/max does not allow. The windows still apply.
 func (p *parser) checkWindowMinimum() {
 	if p.WorkingHours.HighestMin() > p.Max {
-		p.reject(p.given[AwakeAnnotation], fmt.Sprintf("a min of at most weir/max, which is %d and applies instead", p.Max))
+		p.reject(p.given[AwakeAnnotation], fmt.Sprintf("a min of at most weir/max, which is %d", p.Max))
+		p.invalid[len(p.invalid)-1].consequence = "the window gets weir/max replicas"
 	}
 }

@@ -95,7 +95,7 @@ func TestMaxWinsOverTheMinimumOfAWindow(t *testing.T) {
 	spec, _, invalid := Parse(SpecSources{Annotations: map[string]string{
 		"weir/function": "true", "weir/zero": "true", "weir/max": "2", AwakeAnnotation: "8-18; 10-12 min 5",
 	}})
-	if len(invalid) != 1 || !strings.Contains(invalid[0].Expected, "weir/max, which is 2") {
+	if len(invalid) != 1 || !strings.Contains(invalid[0].Expected, "weir/max, which is 2") || strings.Contains(invalid[0].Consequence(), "default") {
 		t.Errorf("invalid: %v", invalid)
 	}
 	for hour, want := range map[int]string{7: "1 true", 8: "1 false", 10: "2 false", 12: "1 false", 18: "1 true"} {
