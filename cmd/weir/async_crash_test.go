@@ -17,7 +17,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/weir-run/weir/internal/scale/queue"
+	"github.com/weir-run/weir/internal/scale/queue/storage"
 	"github.com/weir-run/weir/test/support/programtest"
 )
 
@@ -144,7 +144,7 @@ func (c *crashTest) sendCall(to *program, kind callKind, query string) *sentCall
 		headers = []string{"X-Callback-Url: " + c.receiver.URL + "/callback"}
 	}
 	if call.n%2 == 0 { // the embedded store takes these with PutOnce
-		headers = append(headers, queue.HeaderDataset+": 1", fmt.Sprintf("Idempotency-Key: record-%d", call.n))
+		headers = append(headers, storage.HeaderDataset+": 1", fmt.Sprintf("Idempotency-Key: record-%d", call.n))
 	}
 	id, r, err := to.submit(http.MethodPost, call.path(), call.body(), headers...)
 	c.mu.Lock()
@@ -244,7 +244,7 @@ func (c *crashTest) finish() {
 		if call.kind != withCallback {
 			continue
 		}
-		p.waitCall(id, "has delivered its callback", func(o queue.Call) bool { return o.Callback != nil && o.Callback.State == queue.StateSucceeded })
+		p.waitCall(id, "has delivered its callback", func(o storage.Call) bool { return o.Callback != nil && o.Callback.State == storage.StateSucceeded })
 		c.mu.Lock()
 		if c.callbacks[callIDOf(id)] == 0 {
 			c.t.Errorf("no callback for %s", id)
@@ -256,15 +256,15 @@ func (c *crashTest) finish() {
 	c.t.Logf("%d calls sent; %d accepted, which all ran, %d of them more often than necessary; not accepted: %v", len(c.sent), len(ids), repeated, c.rejected)
 }
 
-func (c *crashTest) checkResult(call *sentCall, result queue.Call, letters int) {
-	want, code, attempts := queue.StateSucceeded, http.StatusOK, 1
+func (c *crashTest) checkResult(call *sentCall, result storage.Call, letters int) {
+	want, code, attempts := storage.StateSucceeded, http.StatusOK, 1
 	switch call.kind {
 	case retried:
 		attempts = 2
 	case badRequest:
-		want, code = queue.StateFailed, http.StatusBadRequest
+		want, code = storage.StateFailed, http.StatusBadRequest
 	case failing:
-		want, code, attempts = queue.StateDead, http.StatusInternalServerError, 2
+		want, code, attempts = storage.StateDead, http.StatusInternalServerError, 2
 	}
 	if call.kind == failing && result.Code == http.StatusBadGateway { // its pod was killed during the last attempt
 		code = result.Code
@@ -273,7 +273,7 @@ func (c *crashTest) checkResult(call *sentCall, result queue.Call, letters int) 
 	if result.State != want || result.Code != code || result.Attempts < attempts || result.ID != call.id {
 		c.t.Errorf("%s: %+v, want %s with %d", call.path(), result, want, code)
 	}
-	if letters > 1 || (letters > 0) != (want != queue.StateSucceeded) {
+	if letters > 1 || (letters > 0) != (want != storage.StateSucceeded) {
 		c.t.Errorf("%s is %s and has %d dead letters", result.ID, result.State, letters)
 	}
 }

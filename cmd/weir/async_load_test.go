@@ -17,7 +17,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/weir-run/weir/internal/scale/autoscaler"
-	"github.com/weir-run/weir/internal/scale/queue"
+	"github.com/weir-run/weir/internal/scale/queue/storage"
 	"github.com/weir-run/weir/test/support/programtest"
 )
 
@@ -55,12 +55,12 @@ func (p *program) submitMany(n int, path string) (ids []string, first time.Time)
 
 // checkProcessedOnce checks that every call ran exactly once and succeeded, and returns
 // when the last one ended.
-func checkProcessedOnce(t testing.TB, ids []string, calls map[string]queue.Call, all []entry) (last time.Time) {
+func checkProcessedOnce(t testing.TB, ids []string, calls map[string]storage.Call, all []entry) (last time.Time) {
 	t.Helper()
 	started, done := countByCall(all, eventStarted), countByCall(all, eventResponded)
 	for _, id := range ids {
 		c := calls[id]
-		if c.State != queue.StateSucceeded || c.Code != http.StatusOK || c.Attempts != 1 {
+		if c.State != storage.StateSucceeded || c.Code != http.StatusOK || c.Attempts != 1 {
 			t.Errorf("%+v", c)
 		}
 		if started[callIDOf(id)] != 1 || done[callIDOf(id)] != 1 {
@@ -269,7 +269,7 @@ func TestFullDisk(t *testing.T) {
 	body := strings.Repeat("x", 512<<10)
 	// This call occupies the only slot, so that the others stay on the disk.
 	blocking := p.submitAccepted("slow?ms=600000", "")
-	p.waitCall(blocking, "runs", func(c queue.Call) bool { return c.State == queue.StateRunning })
+	p.waitCall(blocking, "runs", func(c storage.Call) bool { return c.State == storage.StateRunning })
 	ids := p.submitUntilRejected("slow", body, 400)
 	p.request(http.MethodDelete, "/async-call/"+blocking, "").check(t, http.StatusOK)
 	if len(ids) < 20 {
@@ -283,7 +283,7 @@ func TestFullDisk(t *testing.T) {
 	for range 40 {
 		ids = append(ids, p.submitAccepted("slow?ms=100", "small"))
 	}
-	p.Until("one of them is done", func() bool { c, _ := p.status(ids[0]); return c.State == queue.StateSucceeded })
+	p.Until("one of them is done", func() bool { c, _ := p.status(ids[0]); return c.State == storage.StateSucceeded })
 	filler := filepath.Join(disk, "filler")
 	fillDisk(t, filler)
 	submit := func() (accepted bool) {
@@ -346,7 +346,7 @@ func (p *program) checkProcessed(from requestLog, ids []string) {
 	calls := p.waitAllEnded(ids)
 	done := countByCall(from.read(), eventResponded)
 	for _, id := range ids {
-		if c := calls[id]; c.State != queue.StateSucceeded || done[callIDOf(id)] == 0 {
+		if c := calls[id]; c.State != storage.StateSucceeded || done[callIDOf(id)] == 0 {
 			p.t.Errorf("%+v ran %d times", c, done[callIDOf(id)])
 		}
 	}

@@ -6,7 +6,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/weir-run/weir/internal/scale/queue"
+	"github.com/weir-run/weir/internal/scale/queue/storage"
 	"github.com/weir-run/weir/test/support/programtest"
 )
 
@@ -55,7 +55,7 @@ func TestOutageIsShownAndLosesNoCall(t *testing.T) {
 		t.Fatal(err)
 	}
 	for _, call := range p.waitAllEnded(ids) {
-		if call.State != queue.StateSucceeded {
+		if call.State != storage.StateSucceeded {
 			t.Errorf("%+v", call)
 		}
 	}

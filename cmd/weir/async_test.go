@@ -20,6 +20,7 @@ import (
 	"time"
 
 	"github.com/weir-run/weir/internal/scale/queue"
+	"github.com/weir-run/weir/internal/scale/queue/storage"
 	"github.com/weir-run/weir/test/support/programtest"
 )
 
@@ -86,8 +87,8 @@ func TestRetryTimes(t *testing.T) {
 		loggingFunction(t, "late", requests, nil, []string{`com.openfaas.retry.min_wait: "1h"`}))
 	id := p.submitAccepted("four?status=500&size=10", "")
 	var next, ended []time.Time
-	call := p.waitCall(id, "has ended", func(c queue.Call) bool {
-		if c.State == queue.StateRetrying && !c.Next.IsZero() && !slices.ContainsFunc(next, c.Next.Equal) {
+	call := p.waitCall(id, "has ended", func(c storage.Call) bool {
+		if c.State == storage.StateRetrying && !c.Next.IsZero() && !slices.ContainsFunc(next, c.Next.Equal) {
 			next, ended = append(next, c.Next), append(ended, c.Ended)
 		}
 		return c.State.Ended()
@@ -108,25 +109,25 @@ func TestRetryTimes(t *testing.T) {
 			t.Errorf("attempt %d has X-Retry %q", i+1, e.Retry)
 		}
 	}
-	if call.State != queue.StateDead || call.Attempts != 4 || call.MaxAttempts != 4 || len(attempts) != 4 ||
+	if call.State != storage.StateDead || call.Attempts != 4 || call.MaxAttempts != 4 || len(attempts) != 4 ||
 		call.Code != http.StatusInternalServerError || !strings.HasPrefix(call.Reason, "attempts") {
 		t.Errorf("%+v after %d attempts", call, len(attempts))
 	}
 
 	id = p.submitAccepted("four?status=503,200&retry-after=3", "")
-	call = p.waitCall(id, "waits for its next attempt", func(c queue.Call) bool { return c.State == queue.StateRetrying && !c.Next.IsZero() })
+	call = p.waitCall(id, "waits for its next attempt", func(c storage.Call) bool { return c.State == storage.StateRetrying && !c.Next.IsZero() })
 	if wait := call.Next.Sub(call.Ended); wait != 3*time.Second {
 		t.Errorf("retry %v after a response with Retry-After: 3", wait)
 	}
-	if call := p.waitEnded(id); call.State != queue.StateSucceeded || call.Attempts != 2 {
+	if call := p.waitEnded(id); call.State != storage.StateSucceeded || call.Attempts != 2 {
 		t.Errorf("%+v", call)
 	}
-	if call := p.waitEnded(p.submitAccepted("four?status=502", "")); call.State != queue.StateFailed || call.Code != http.StatusBadGateway || call.Attempts != 1 {
+	if call := p.waitEnded(p.submitAccepted("four?status=502", "")); call.State != storage.StateFailed || call.Code != http.StatusBadGateway || call.Attempts != 1 {
 		t.Errorf("a status that is not in retry.codes: %+v", call)
 	}
 
 	id = p.submitAccepted("late?status=500", "")
-	p.waitCall(id, "waits for its next attempt", func(c queue.Call) bool { return c.State == queue.StateRetrying && !c.Next.IsZero() })
+	p.waitCall(id, "waits for its next attempt", func(c storage.Call) bool { return c.State == storage.StateRetrying && !c.Next.IsZero() })
 	p.request(http.MethodDelete, "/async-call/"+id, "").check(t, http.StatusOK, `"state":"failed"`, `"reason":"cancelled"`)
 }
 
@@ -139,9 +140,9 @@ func TestCancel(t *testing.T) {
 	running := p.submitAccepted("one?ms=600000", "")
 	queued := p.submitAccepted("one?ms=1", "")
 	next := p.submitAccepted("one?ms=1", "")
-	p.waitCall(running, "is running", func(c queue.Call) bool { return c.State == queue.StateRunning })
+	p.waitCall(running, "is running", func(c storage.Call) bool { return c.State == storage.StateRunning })
 	p.Until("the handler has the first call", func() bool { return len(entriesOf(requests.read(), running, eventStarted)) == 1 })
-	if call, code := p.status(queued); call.State != queue.StateQueued || code != http.StatusOK {
+	if call, code := p.status(queued); call.State != storage.StateQueued || code != http.StatusOK {
 		t.Errorf("%d %+v", code, call)
 	}
 	for _, id := range []string{queued, running} {
@@ -149,7 +150,7 @@ func TestCancel(t *testing.T) {
 		p.request(http.MethodDelete, "/async-call/"+id, "").check(t, http.StatusConflict, "has ended")
 	}
 	p.Until("the request of the handler ends", func() bool { return len(entriesOf(requests.read(), running, eventDisconnected)) == 1 })
-	if call := p.waitEnded(next); call.State != queue.StateSucceeded {
+	if call := p.waitEnded(next); call.State != storage.StateSucceeded {
 		t.Errorf("the next call: %+v", call)
 	}
 	all := requests.read()
@@ -164,7 +165,7 @@ func TestCancel(t *testing.T) {
 	p.request(http.MethodDelete, "/async-function/"+id, "").check(t, http.StatusOK, `"reason":"cancelled"`)
 	// OpenFaaS's clients use it with the X-Call-Id of the 202.
 	running, queued = p.submitAccepted("one?ms=600000", ""), p.submitAccepted("one?ms=600000", "", "X-Call-Id: order-17")
-	p.waitCall(running, "is running", func(c queue.Call) bool { return c.State == queue.StateRunning })
+	p.waitCall(running, "is running", func(c storage.Call) bool { return c.State == storage.StateRunning })
 	for _, call := range [][2]string{{queued, "order-17"}, {running, callIDOf(running)}} {
 		p.request(http.MethodDelete, "/async-function/"+call[1], "").check(t, http.StatusOK, `"reason":"cancelled"`, call[0])
 		p.request(http.MethodDelete, "/async-function/"+call[1], "").check(t, http.StatusConflict, "has ended")
@@ -221,7 +222,7 @@ func TestDeadLetters(t *testing.T) {
 	r = p.request(http.MethodPost, "/system/dead-letters/"+first, "")
 	r.check(t, http.StatusAccepted)
 	resent := strings.TrimPrefix(r.Header.Get("Location"), "/async-call/")
-	if call := p.waitEnded(resent); call.State != queue.StateDead || call.Resent != first || call.CallID != "trace-1" {
+	if call := p.waitEnded(resent); call.State != storage.StateDead || call.Resent != first || call.CallID != "trace-1" {
 		t.Errorf("sent again: %+v", call)
 	}
 	if received := entriesOf(requests.read(), "trace-1", eventStarted); len(received) != 2 || received[1].Body != hashOf("body of the first") || received[1].URI != "/some/path?status=500" {
@@ -236,7 +237,7 @@ func TestDeadLetters(t *testing.T) {
 	if all = p.deadLetters(); len(all) != 1 || all[0].ID != resent {
 		t.Errorf("%+v", all)
 	}
-	if call, code := p.status(second); code != http.StatusOK || call.State != queue.StateDead {
+	if call, code := p.status(second); code != http.StatusOK || call.State != storage.StateDead {
 		t.Errorf("the status of a deleted dead letter: %d %+v", code, call)
 	}
 }
@@ -265,12 +266,12 @@ func TestCallbacks(t *testing.T) {
 	defer failsOnce.Close()
 	p := startAsync(t, "functions:\n"+loggingFunction(t, "echo", requests, nil, fastRetries)+loggingFunction(t, "next", requests, nil, fastRetries), "WEIR_CALLBACK_ALLOW=127.0.0.1")
 	id := p.submitAccepted("echo?n=1", "hello", "X-Callback-Url: "+failsOnce.URL+"/path?key=confidential#x", "X-Call-Id: trace-2")
-	call := p.waitCall(id, "has a callback that failed once", func(c queue.Call) bool { return c.Callback != nil && c.Callback.Attempts == 1 })
-	if call.State != queue.StateSucceeded || call.Callback.State != queue.StateRetrying || call.Callback.Code != http.StatusServiceUnavailable || call.Callback.Next.IsZero() {
+	call := p.waitCall(id, "has a callback that failed once", func(c storage.Call) bool { return c.Callback != nil && c.Callback.Attempts == 1 })
+	if call.State != storage.StateSucceeded || call.Callback.State != storage.StateRetrying || call.Callback.Code != http.StatusServiceUnavailable || call.Callback.Next.IsZero() {
 		t.Errorf("%+v %+v", call, call.Callback)
 	}
-	call = p.waitCall(id, "has delivered its callback", func(c queue.Call) bool { return c.Callback != nil && c.Callback.State.Ended() })
-	if call.Callback.State != queue.StateSucceeded || call.Callback.Attempts != 2 || call.Callback.URL != failsOnce.URL+"/path" {
+	call = p.waitCall(id, "has delivered its callback", func(c storage.Call) bool { return c.Callback != nil && c.Callback.State.Ended() })
+	if call.Callback.State != storage.StateSucceeded || call.Callback.Attempts != 2 || call.Callback.URL != failsOnce.URL+"/path" {
 		t.Errorf("%+v", call.Callback)
 	}
 	mu.Lock()
@@ -283,8 +284,8 @@ func TestCallbacks(t *testing.T) {
 	mu.Unlock()
 
 	id = p.submitAccepted("echo?n=2", "hello", "X-Callback-Url: "+p.URL+"/function/next/from/echo?n=3")
-	call = p.waitCall(id, "has submitted its callback as a call", func(c queue.Call) bool { return c.Callback != nil && c.Callback.Call != "" })
-	if next := p.waitEnded(call.Callback.Call); next.Function != "next.default" || next.State != queue.StateSucceeded {
+	call = p.waitCall(id, "has submitted its callback as a call", func(c storage.Call) bool { return c.Callback != nil && c.Callback.Call != "" })
+	if next := p.waitEnded(call.Callback.Call); next.Function != "next.default" || next.State != storage.StateSucceeded {
 		t.Errorf("%+v", next)
 	}
 	p.WaitLog("trace-2") // the X-Call-Id
@@ -422,7 +423,7 @@ func (l requestLog) readFrom(offset int64) (all []entry) {
 // callIDOf returns the X-Call-Id of a call that was submitted without one, and any other
 // text unchanged.
 func callIDOf(id string) string {
-	if parsed, err := queue.ParseID(id); err == nil {
+	if parsed, err := storage.ParseID(id); err == nil {
 		return parsed.CallID()
 	}
 	return id
@@ -521,7 +522,7 @@ func (r result) code() int {
 }
 
 // status queries a call. It returns the status code of the query, or 0 after an error.
-func (p *program) status(id string) (call queue.Call, code int) {
+func (p *program) status(id string) (call storage.Call, code int) {
 	r, err := p.doWith(asyncClient, http.MethodGet, "/async-call/"+id, nil)
 	if err != nil {
 		return call, 0
@@ -535,7 +536,7 @@ func (p *program) status(id string) (call queue.Call, code int) {
 }
 
 // waitCall queries a call until the condition holds. what is a clause such as "has ended".
-func (p *program) waitCall(id, what string, condition func(queue.Call) bool) (call queue.Call) {
+func (p *program) waitCall(id, what string, condition func(storage.Call) bool) (call storage.Call) {
 	p.t.Helper()
 	p.Until("call "+id+" "+what, func() bool {
 		var code int
@@ -545,16 +546,16 @@ func (p *program) waitCall(id, what string, condition func(queue.Call) bool) (ca
 	return call
 }
 
-func (p *program) waitEnded(id string) queue.Call {
+func (p *program) waitEnded(id string) storage.Call {
 	p.t.Helper()
-	return p.waitCall(id, "has ended", func(c queue.Call) bool { return c.State.Ended() })
+	return p.waitCall(id, "has ended", func(c storage.Call) bool { return c.State.Ended() })
 }
 
 // waitAllEnded has a longer timeout than the other functions: after a crash leases of
 // 15 s must expire, possibly several times, and pods restart after up to 30 s.
-func (p *program) waitAllEnded(ids []string) map[string]queue.Call {
+func (p *program) waitAllEnded(ids []string) map[string]storage.Call {
 	p.t.Helper()
-	calls := map[string]queue.Call{}
+	calls := map[string]storage.Call{}
 	deadline := time.Now().Add(3 * programtest.WaitTimeout)
 	for _, id := range ids {
 		for {

@@ -8,7 +8,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/weir-run/weir/internal/scale/queue"
+	"github.com/weir-run/weir/internal/scale/queue/storage"
 	"github.com/weir-run/weir/test/support/programtest"
 )
 
@@ -58,10 +58,10 @@ func TestCancelAllAndDeleteAllAskFirst(t *testing.T) {
 	}
 	for _, verb := range []struct {
 		line, question, done, path string
-		state                      queue.State
+		state                      storage.State
 	}{
-		{"calls delete --all f", "Delete 1 failed call of f", "1 failed call deleted", "f?status=400", queue.StateFailed},
-		{"calls cancel --all f", "Cancel 1 call of f", "1 call canceled", "f?status=500", queue.StateRetrying},
+		{"calls delete --all f", "Delete 1 failed call of f", "1 failed call deleted", "f?status=400", storage.StateFailed},
+		{"calls cancel --all f", "Cancel 1 call of f", "1 call canceled", "f?status=500", storage.StateRetrying},
 	} {
 		add := func() { p.submitAndWait(verb.path, "", verb.state) }
 		add()

@@ -6,7 +6,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/weir-run/weir/internal/scale/queue"
+	"github.com/weir-run/weir/internal/scale/queue/storage"
 )
 
 // startBacklog starts weir with the functions f and other, which run one call at a time. Status 500 is retried after
@@ -18,10 +18,10 @@ func startBacklog(t *testing.T) (*program, terminal) {
 	return p, newTerminal(t, p.Dir)
 }
 
-func (p *program) submitAndWait(path, body string, state queue.State) string {
+func (p *program) submitAndWait(path, body string, state storage.State) string {
 	p.t.Helper()
 	id := p.submitAccepted(path, body)
-	p.waitCall(id, "is "+string(state), func(c queue.Call) bool { return c.State == state })
+	p.waitCall(id, "is "+string(state), func(c storage.Call) bool { return c.State == state })
 	return id
 }
 
@@ -34,12 +34,12 @@ func (p *program) waitOutput(c terminal, line, pattern string) {
 func TestStatusShowsProgress(t *testing.T) {
 	t.Parallel()
 	p, c := startBacklog(t)
-	p.submitAndWait("other?status=400", "", queue.StateFailed)
-	p.submitAndWait("f?status=400", "", queue.StateFailed)
-	p.submitAndWait("f?status=500", "", queue.StateRetrying)
+	p.submitAndWait("other?status=400", "", storage.StateFailed)
+	p.submitAndWait("f?status=400", "", storage.StateFailed)
+	p.submitAndWait("f?status=500", "", storage.StateRetrying)
 	p.waitOutput(c, "status f", `^Async calls: +0 queued, 0 running, 1 retrying, 1 dead; see weir calls f --failed$`)
-	p.submitAndWait("f", "", queue.StateSucceeded)
-	p.submitAndWait("f?ms=600000", "", queue.StateRunning)
+	p.submitAndWait("f", "", storage.StateSucceeded)
+	p.submitAndWait("f?ms=600000", "", storage.StateRunning)
 	p.submitMany(5, "f")
 	p.waitOutput(c, "status f", `^Async calls: +5 queued, 1 running, 1 retrying, 1 dead`)
 	c.run("status f", 0, `^Rate: +[\d.]+ calls end per second$`, `^Time left: +about \w+$`)
@@ -52,9 +52,9 @@ func TestShowHasTheRequestBehindThePassword(t *testing.T) {
 	p, c := startBacklog(t)
 	const body, shown = "secret\x1b[2J\u009b\nrecord\n", `^Request body: +secret\\x1b\[2J\\u009b\\nrecord$`
 	for _, id := range []string{
-		p.submitAndWait("f/secret?status=400&size=1", body, queue.StateFailed), // or the response repeats the path
-		p.submitAndWait("f/secret?ms=600000", body, queue.StateRunning),
-		p.submitAndWait("f/secret?ms=1", body, queue.StateQueued),
+		p.submitAndWait("f/secret?status=400&size=1", body, storage.StateFailed), // or the response repeats the path
+		p.submitAndWait("f/secret?ms=600000", body, storage.StateRunning),
+		p.submitAndWait("f/secret?ms=1", body, storage.StateQueued),
 	} {
 		c.run("calls show "+id, 0, `^Request: +POST /secret\?\S+$`, shown)
 		c.run("calls show -o json "+id, 0, `"state": `, `"path": "/secret\?`)
@@ -71,10 +71,10 @@ func TestShowHasTheRequestBehindThePassword(t *testing.T) {
 func TestCancelAllAndDeleteAll(t *testing.T) {
 	t.Parallel()
 	p, c := startBacklog(t)
-	otherDead := p.submitAndWait("other?status=400", "", queue.StateFailed)
-	otherRunning := p.submitAndWait("other?ms=600000", "", queue.StateRunning)
-	p.submitAndWait("f?status=400", "", queue.StateFailed)
-	open := []string{p.submitAndWait("f?status=500", "", queue.StateRetrying), p.submitAndWait("f?ms=600000", "", queue.StateRunning)}
+	otherDead := p.submitAndWait("other?status=400", "", storage.StateFailed)
+	otherRunning := p.submitAndWait("other?ms=600000", "", storage.StateRunning)
+	p.submitAndWait("f?status=400", "", storage.StateFailed)
+	open := []string{p.submitAndWait("f?status=500", "", storage.StateRetrying), p.submitAndWait("f?ms=600000", "", storage.StateRunning)}
 	queued, _ := p.submitMany(600, "f?ms=600000")
 
 	c.run("calls cancel --all", 2, `--all NAME`)
@@ -87,7 +87,7 @@ func TestCancelAllAndDeleteAll(t *testing.T) {
 	}
 	c.run("calls cancel --all f", 0, `\A602 calls canceled$`)
 	for _, id := range append(open, queued...) {
-		if call, _ := p.status(id); call.State != queue.StateFailed || call.Reason != "cancelled" || call.Ended.IsZero() {
+		if call, _ := p.status(id); call.State != storage.StateFailed || call.Reason != "cancelled" || call.Ended.IsZero() {
 			t.Fatalf("%+v", call)
 		}
 	}
@@ -95,7 +95,7 @@ func TestCancelAllAndDeleteAll(t *testing.T) {
 	c.run("calls delete --all f", 0, `\A1 failed call deleted$`)
 	c.run("calls -o json f", 0, `\A\[\]$`)
 	c.run("calls other", 0, `^`+otherDead+` +other +failed`, `^`+otherRunning+` +other +running`)
-	p.submitAndWait("f", "", queue.StateSucceeded)
+	p.submitAndWait("f", "", storage.StateSucceeded)
 
 	// Calls outlive their function.
 	c.run("calls cancel --all other", 0, `\A1 call canceled$`)

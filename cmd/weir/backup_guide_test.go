@@ -8,7 +8,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/weir-run/weir/internal/scale/queue"
+	"github.com/weir-run/weir/internal/scale/queue/storage"
 )
 
 // runBackupCommands runs the commands in the guide's first block with a text, in p's home directory.
@@ -71,7 +71,7 @@ func TestBackupGuideRestoresCallsResultsAndDeadLetters(t *testing.T) {
 	resend.check(t, http.StatusAccepted)
 	resent := strings.TrimPrefix(resend.Header.Get("Location"), "/async-call/")
 	for want, id := range map[string]string{"done": done, "queued": queued, "dead": resent} {
-		if call := p.waitEnded(id); call.State != queue.StateSucceeded || string(call.Result.Body) != want {
+		if call := p.waitEnded(id); call.State != storage.StateSucceeded || string(call.Result.Body) != want {
 			t.Errorf("got %+v, want the result %q", call, want)
 		}
 	}

@@ -17,7 +17,7 @@ import (
 	"syscall"
 	"testing"
 
-	"github.com/weir-run/weir/internal/scale/queue"
+	"github.com/weir-run/weir/internal/scale/queue/storage"
 	"github.com/weir-run/weir/test/support/programtest"
 )
 
@@ -243,7 +243,7 @@ func TestCallsCommand(t *testing.T) {
 	done, failed, running := p.submitAccepted("hello", "the result\x1b\n"), p.submitAccepted("job?status=500", ""), p.submitAccepted("job?ms=600000", "")
 	p.waitEnded(done)
 	p.waitEnded(failed)
-	p.waitCall(running, "is running", func(c queue.Call) bool { return c.State == queue.StateRunning })
+	p.waitCall(running, "is running", func(c storage.Call) bool { return c.State == storage.StateRunning })
 	c := newTerminal(t, p.Dir)
 	c.run("calls", 0, `^ID +FUNCTION +STATE`, `^`+running+` +job +running +1 `, `^`+failed+` +job +(dead|failed) +1 .*500`)
 	c.run("calls "+running, 0, `^Attempts: +1 of at most 1$`)

@@ -12,7 +12,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/weir-run/weir/internal/scale/queue"
+	"github.com/weir-run/weir/internal/scale/queue/storage"
 	"github.com/weir-run/weir/test/support/programtest"
 )
 
@@ -53,7 +53,7 @@ var storeSteps = []string{
 
 // wrapStore adds crash points to the store of weir if it was started with
 // crashPointVariable.
-func wrapStore(s queue.Store) queue.Store {
+func wrapStore(s storage.Store) storage.Store {
 	path := os.Getenv(crashPointVariable)
 	if path == "" {
 		return s
@@ -62,7 +62,7 @@ func wrapStore(s queue.Store) queue.Store {
 }
 
 type crashingStore struct {
-	queue.Store
+	storage.Store
 	path string
 
 	mu     sync.Mutex
@@ -106,26 +106,26 @@ func (s *crashingStore) reach(step string) {
 	}
 }
 
-func stepOf(step string, lane queue.Lane) string {
-	if lane == queue.CallbackLane {
+func stepOf(step string, lane storage.Lane) string {
+	if lane == storage.CallbackLane {
 		return "callback " + step
 	}
 	return step
 }
 
-func (s *crashingStore) Put(ctx context.Context, lane queue.Lane, data []byte, key string) (uint64, bool, error) {
+func (s *crashingStore) Put(ctx context.Context, lane storage.Lane, data []byte, key string) (uint64, bool, error) {
 	s.reach("before " + stepOf("put", lane))
 	defer s.reach("after " + stepOf("put", lane))
 	return s.Store.Put(ctx, lane, data, key)
 }
 
-func (s *crashingStore) PutOnce(ctx context.Context, lane queue.Lane, call []byte, nonce queue.Nonce, ahead queue.Ahead) (uint64, bool, error) {
+func (s *crashingStore) PutOnce(ctx context.Context, lane storage.Lane, call []byte, nonce storage.Nonce, ahead storage.Ahead) (uint64, bool, error) {
 	s.reach("before put")
 	defer s.reach("after put")
 	return s.Store.PutOnce(ctx, lane, call, nonce, ahead)
 }
 
-func (s *crashingStore) FetchWithin(ctx context.Context, lane queue.Lane, n, maxBytes int, wait time.Duration) ([]queue.Delivery, error) {
+func (s *crashingStore) FetchWithin(ctx context.Context, lane storage.Lane, n, maxBytes int, wait time.Duration) ([]storage.Delivery, error) {
 	all, err := s.Store.FetchWithin(ctx, lane, n, maxBytes, wait)
 	for i := range all {
 		all[i] = &crashingDelivery{all[i], s}
@@ -134,20 +134,20 @@ func (s *crashingStore) FetchWithin(ctx context.Context, lane queue.Lane, n, max
 	return all, err
 }
 
-func (s *crashingStore) Save(ctx context.Context, id queue.ID, record []byte, keep time.Duration) error {
+func (s *crashingStore) Save(ctx context.Context, id storage.ID, record []byte, keep time.Duration) error {
 	s.reach("before save")
 	defer s.reach("after save")
 	return s.Store.Save(ctx, id, record, keep)
 }
 
-func (s *crashingStore) SaveAll(ctx context.Context, records []queue.EncodedRecord, keep time.Duration) error {
+func (s *crashingStore) SaveAll(ctx context.Context, records []storage.EncodedRecord, keep time.Duration) error {
 	s.reach("before save")
 	defer s.reach("after save")
 	return s.Store.SaveAll(ctx, records, keep)
 }
 
-func (s *crashingStore) AckAll(ctx context.Context, deliveries []queue.Delivery) error {
-	own := make([]queue.Delivery, len(deliveries))
+func (s *crashingStore) AckAll(ctx context.Context, deliveries []storage.Delivery) error {
+	own := make([]storage.Delivery, len(deliveries))
 	for i, d := range deliveries {
 		own[i] = d.(*crashingDelivery).Delivery
 	}
@@ -156,20 +156,20 @@ func (s *crashingStore) AckAll(ctx context.Context, deliveries []queue.Delivery)
 	return s.Store.AckAll(ctx, own)
 }
 
-func (s *crashingStore) SaveUnlessEnded(ctx context.Context, id queue.ID, data []byte, keep time.Duration, ended func([]byte) bool) error {
+func (s *crashingStore) SaveUnlessEnded(ctx context.Context, id storage.ID, data []byte, keep time.Duration, ended func([]byte) bool) error {
 	s.reach("before save")
 	defer s.reach("after save")
 	return s.Store.SaveUnlessEnded(ctx, id, data, keep, ended)
 }
 
-func (s *crashingStore) AddDeadLetter(ctx context.Context, lane queue.Lane, id queue.ID, letter []byte) error {
+func (s *crashingStore) AddDeadLetter(ctx context.Context, lane storage.Lane, id storage.ID, letter []byte) error {
 	s.reach("before dead letter")
 	defer s.reach("after dead letter")
 	return s.Store.AddDeadLetter(ctx, lane, id, letter)
 }
 
 type crashingDelivery struct {
-	queue.Delivery
+	storage.Delivery
 	s *crashingStore
 }
 

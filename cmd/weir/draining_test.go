@@ -8,7 +8,7 @@ import (
 	"syscall"
 	"testing"
 
-	"github.com/weir-run/weir/internal/scale/queue"
+	"github.com/weir-run/weir/internal/scale/queue/storage"
 	"github.com/weir-run/weir/test/support/programtest"
 )
 
@@ -55,7 +55,7 @@ func (c *heldCall) finish(starts int) {
 	c.t.Helper()
 	c.release()
 	call := c.waitEnded(c.id)
-	if n := len(entriesOf(c.requests.read(), c.id, eventStarted)); call.State != queue.StateSucceeded || call.Attempts != 1 || n != starts {
+	if n := len(entriesOf(c.requests.read(), c.id, eventStarted)); call.State != storage.StateSucceeded || call.Attempts != 1 || n != starts {
 		c.t.Errorf("%+v after %d starts", call, n)
 	}
 }

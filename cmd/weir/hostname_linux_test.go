@@ -8,7 +8,7 @@ import (
 	"syscall"
 	"testing"
 
-	"github.com/weir-run/weir/internal/scale/queue"
+	"github.com/weir-run/weir/internal/scale/queue/storage"
 	"github.com/weir-run/weir/test/support/programtest"
 )
 
@@ -24,7 +24,7 @@ func TestAnyHostName(t *testing.T) {
 			programtest.SetHostName(t, name)
 			p := startAsync(t, stack, "OTEL_EXPORTER_OTLP_ENDPOINT="+c.url)
 			p.get("/function/f", traceparent(coldTrace)).check(t, http.StatusOK)
-			if call := p.waitEnded(p.submitAccepted("f", "")); call.State != queue.StateSucceeded {
+			if call := p.waitEnded(p.submitAccepted("f", "")); call.State != storage.StateSucceeded {
 				t.Errorf("asynchronous call: %+v", call)
 			}
 			p.Signal(syscall.SIGTERM) // exports the remaining spans
@@ -47,5 +47,5 @@ func TestCallbackToHostName(t *testing.T) {
 	p := startAsync(t, "functions:\n"+function(t, "f", nil, scaledToZero))
 	_, port, _ := net.SplitHostPort(p.Addr)
 	id := p.submitAccepted("f", "", "X-Callback-Url: http://my-pc.localhost:"+port+"/function/f")
-	p.waitCall(id, "has submitted its callback as a call", func(c queue.Call) bool { return c.Callback != nil && c.Callback.Call != "" })
+	p.waitCall(id, "has submitted its callback as a call", func(c storage.Call) bool { return c.Callback != nil && c.Callback.Call != "" })
 }

@@ -11,7 +11,7 @@ import (
 	"syscall"
 	"testing"
 
-	"github.com/weir-run/weir/internal/scale/queue"
+	"github.com/weir-run/weir/internal/scale/queue/storage"
 	"github.com/weir-run/weir/test/support/programtest"
 )
 
@@ -128,7 +128,7 @@ func TestMaintenanceNeedsNoRestart(t *testing.T) {
 			m.start()
 			m.checkBehavior()
 			for _, id := range calls {
-				if call := m.waitEnded(id); call.State != queue.StateSucceeded {
+				if call := m.waitEnded(id); call.State != storage.StateSucceeded {
 					t.Errorf("got %+v", call)
 				}
 			}

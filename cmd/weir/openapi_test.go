@@ -14,7 +14,7 @@ import (
 	"github.com/getkin/kin-openapi/openapi3filter"
 	"github.com/getkin/kin-openapi/routers"
 
-	"github.com/weir-run/weir/internal/scale/queue"
+	"github.com/weir-run/weir/internal/scale/queue/storage"
 	"github.com/weir-run/weir/test/support/openapitest"
 )
 
@@ -42,14 +42,14 @@ func TestResponsesMatchOpenAPI(t *testing.T) {
 	api := newOpenAPIClient(t, p)
 
 	// A call in each state.
-	api.submit(queue.StateSucceeded, "echo/page", "Idempotency-Key: one", "X-Call-Id: job-1")
-	succeeded := api.submit(queue.StateSucceeded, "echo/page", "Idempotency-Key: one")
-	api.submit(queue.StateRetrying, "echo?status=500", "X-Call-Id: job-2")
-	running := api.submit(queue.StateRunning, "echo?ms=600000")
-	queued := api.submit(queue.StateQueued, "paused")
-	failed := api.submit(queue.StateFailed, "echo?status=400")
-	dead := api.submit(queue.StateDead, "once?status=500")
-	reporting := api.submit(queue.StateRunning, "reporter")
+	api.submit(storage.StateSucceeded, "echo/page", "Idempotency-Key: one", "X-Call-Id: job-1")
+	succeeded := api.submit(storage.StateSucceeded, "echo/page", "Idempotency-Key: one")
+	api.submit(storage.StateRetrying, "echo?status=500", "X-Call-Id: job-2")
+	running := api.submit(storage.StateRunning, "echo?ms=600000")
+	queued := api.submit(storage.StateQueued, "paused")
+	failed := api.submit(storage.StateFailed, "echo?status=400")
+	dead := api.submit(storage.StateDead, "once?status=500")
+	reporting := api.submit(storage.StateRunning, "reporter")
 	report := "POST " + strings.TrimPrefix(<-progressURLs, p.URL)
 	api.send(report, "frame 1", "Content-Type: text/plain").check(t, 204)
 
@@ -60,8 +60,8 @@ func TestResponsesMatchOpenAPI(t *testing.T) {
 	}))
 	defer receiver.Close()
 	for _, url := range []string{receiver.URL, p.URL + "/async-function/missing"} {
-		id := api.submit(queue.StateFailed, "echo?status=400&size=200", "X-Callback-Url: "+url)
-		p.waitCall(id, "has tried its callback", func(c queue.Call) bool { return c.Callback != nil && c.Callback.Attempts > 0 })
+		id := api.submit(storage.StateFailed, "echo?status=400&size=200", "X-Callback-Url: "+url)
+		p.waitCall(id, "has tried its callback", func(c storage.Call) bool { return c.Callback != nil && c.Callback.Attempts > 0 })
 		api.send("GET /async-call/"+id, "").check(t, 200, `"callback":`, `"cut":true`)
 	}
 
@@ -139,12 +139,12 @@ func newOpenAPIClient(t *testing.T, weir *program) *openAPIClient {
 }
 
 // submit queues a call, validates it once it is in the given state, and returns its ID.
-func (c *openAPIClient) submit(state queue.State, target string, headers ...string) string {
+func (c *openAPIClient) submit(state storage.State, target string, headers ...string) string {
 	c.t.Helper()
 	r := c.send("POST /async-function/"+target, "input", headers...)
 	r.check(c.t, http.StatusAccepted)
 	id := path.Base(r.Header.Get("Location"))
-	c.weir.waitCall(id, "is "+string(state), func(call queue.Call) bool { return call.State == state })
+	c.weir.waitCall(id, "is "+string(state), func(call storage.Call) bool { return call.State == state })
 	c.send("GET /async-call/"+id, "").check(c.t, http.StatusOK)
 	return id
 }

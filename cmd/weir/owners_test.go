@@ -7,7 +7,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/weir-run/weir/internal/scale/queue"
+	"github.com/weir-run/weir/internal/scale/queue/storage"
 	"github.com/weir-run/weir/test/support/programtest"
 )
 
@@ -57,7 +57,7 @@ func TestCommandsWithAnOwnersKey(t *testing.T) {
 	p.waitEnded(p.submitAccepted("broken", ""))
 	c.run("calls retry --all", 0, "^1 failed call queued again")
 	p.get("/system/dead-letters/"+othersFailed).check(t, http.StatusOK)
-	if call, _ := p.status(othersWaiting); call.State != queue.StateQueued {
+	if call, _ := p.status(othersWaiting); call.State != storage.StateQueued {
 		t.Errorf("the other function's call is %s", call.State)
 	}
 

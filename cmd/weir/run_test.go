@@ -13,7 +13,7 @@ import (
 	"syscall"
 	"testing"
 
-	"github.com/weir-run/weir/internal/scale/queue"
+	"github.com/weir-run/weir/internal/scale/queue/storage"
 	"github.com/weir-run/weir/test/support/programtest"
 )
 
@@ -190,7 +190,7 @@ func TestRunKeepsCallsUntilTheCommandWorks(t *testing.T) {
 	p.Signal(syscall.SIGINT)
 	p.Wait()
 	p.Args = []string{"run", "--name", "f", fixedServer(t), "127.0.0.1:$PORT"}
-	p.launchRun().waitCall(id, "has succeeded", func(c queue.Call) bool { return c.State == queue.StateSucceeded })
+	p.launchRun().waitCall(id, "has succeeded", func(c storage.Call) bool { return c.State == storage.StateSucceeded })
 }
 
 //test:slow

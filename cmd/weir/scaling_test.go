@@ -7,7 +7,7 @@ import (
 	"syscall"
 	"testing"
 
-	"github.com/weir-run/weir/internal/scale/queue"
+	"github.com/weir-run/weir/internal/scale/queue/storage"
 	"github.com/weir-run/weir/test/support/programtest"
 )
 
@@ -93,7 +93,7 @@ func TestStoppedByAnnotation(t *testing.T) {
 		replicas, reason := p.scalingOf("f")
 		return replicas == 0 && reason == "stopped"
 	})
-	if call, _ := p.status(id); call.State != queue.StateQueued || len(requests.read()) > 0 {
+	if call, _ := p.status(id); call.State != storage.StateQueued || len(requests.read()) > 0 {
 		t.Errorf("%+v, requests %v", call, requests.read())
 	}
 	p.Write("stack.yaml", stack("'false'"))

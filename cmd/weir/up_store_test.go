@@ -7,7 +7,7 @@ import (
 	"syscall"
 	"testing"
 
-	"github.com/weir-run/weir/internal/scale/queue"
+	"github.com/weir-run/weir/internal/scale/queue/storage"
 	"github.com/weir-run/weir/test/support/programtest"
 )
 
@@ -54,7 +54,7 @@ func TestUpHasAQueueForEachProject(t *testing.T) {
 	a.Args = []string{"up", "-f", "link/stack.yaml"}
 	a.Launch().Ready()
 	a.waitStore()
-	if call, _ := a.status(id); call.State != queue.StateSucceeded {
+	if call, _ := a.status(id); call.State != storage.StateSucceeded {
 		t.Errorf("after a restart: %+v", call)
 	}
 	if files, err := os.ReadDir(filepath.Join(a.Dir, "project")); err != nil || len(files) != 1 {

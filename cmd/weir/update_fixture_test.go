@@ -16,7 +16,7 @@ import (
 	"syscall"
 	"testing"
 
-	"github.com/weir-run/weir/internal/scale/queue"
+	"github.com/weir-run/weir/internal/scale/queue/storage"
 	"github.com/weir-run/weir/test/support/programtest"
 )
 
@@ -234,7 +234,7 @@ func (c *storedCall) store(p *program, port int) {
 	if c.Function == "queued" {
 		return
 	}
-	p.waitCall(c.ID, "is "+c.Function, func(call queue.Call) bool {
+	p.waitCall(c.ID, "is "+c.Function, func(call storage.Call) bool {
 		return string(call.State) == c.Function && (!call.State.Ended() || c.Receiver == "" || call.Callback.Attempts > 0)
 	})
 	c.Status = json.RawMessage(p.get("/async-call/" + c.ID).text)

@@ -13,7 +13,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/weir-run/weir/internal/scale/queue"
+	"github.com/weir-run/weir/internal/scale/queue/storage"
 )
 
 // TestUpdateLosesNothing: all that a released version has stored opens, also if the first starts of this version
@@ -23,7 +23,7 @@ import (
 func TestUpdateLosesNothing(t *testing.T) {
 	t.Parallel()
 	paths, _ := filepath.Glob(filepath.Join(fixtureDir, "*.zip"))
-	for format := 1; format <= queue.FormatVersion; format++ {
+	for format := 1; format <= storage.FormatVersion; format++ {
 		if !slices.ContainsFunc(paths, func(path string) bool { return strings.Contains(path, fmt.Sprintf("format%d-", format)) }) {
 			t.Errorf("%s has no fixture of format %d", fixtureDir, format)
 		}
@@ -55,7 +55,7 @@ func checkUpdate(t *testing.T, path string, interrupted bool) {
 		t.Errorf("new dead letters: %+v", letters)
 	}
 	for name := range fixtureFunctions {
-		if call := p.waitEnded(p.submitAccepted(name+"/new", "")); call.State != queue.StateSucceeded {
+		if call := p.waitEnded(p.submitAccepted(name+"/new", "")); call.State != storage.StateSucceeded {
 			t.Errorf("a new call of %s: %+v", name, call)
 		}
 	}
@@ -77,7 +77,7 @@ func killWhileOpening(p *program) {
 // checkOpens checks the call after the update, when all requests to the server succeed.
 func (c *storedCall) checkOpens(p *program, server *fixtureServer, port int) {
 	t := p.t
-	call := p.waitCall(c.ID, "and its callback have ended", func(call queue.Call) bool {
+	call := p.waitCall(c.ID, "and its callback have ended", func(call storage.Call) bool {
 		return call.State.Ended() && (call.Callback == nil || call.Callback.State.Ended())
 	})
 	_, ran := server.request(c.Path)
@@ -89,7 +89,7 @@ func (c *storedCall) checkOpens(p *program, server *fixtureServer, port int) {
 		checkKeepsFields(t, c.Path, c.Status, p.get("/async-call/"+c.ID).text)
 	default:
 		c.checkRequest(t, server)
-		if call.State != queue.StateSucceeded || call.CallID != c.CallID || !bytes.Equal(call.Result.Body, reversed(c.Body)) || c.Function == "retrying" && call.Attempts < 2 {
+		if call.State != storage.StateSucceeded || call.CallID != c.CallID || !bytes.Equal(call.Result.Body, reversed(c.Body)) || c.Function == "retrying" && call.Attempts < 2 {
 			t.Errorf("%s: %+v", c.Path, call)
 		}
 	}
@@ -126,10 +126,10 @@ func (c *storedCall) checkRequest(t testing.TB, server *fixtureServer) {
 	}
 }
 
-func (c *storedCall) checkCallback(t testing.TB, server *fixtureServer, call queue.Call) {
+func (c *storedCall) checkCallback(t testing.TB, server *fixtureServer, call storage.Call) {
 	hadEnded := c.Function == "succeeded" || c.Function == "dead"
 	wasPending := hadEnded && c.Receiver == "busy"
-	if call.Callback == nil || call.Callback.State != queue.StateSucceeded || strings.Contains(call.Callback.URL, "token") || wasPending && call.Callback.Attempts < 2 {
+	if call.Callback == nil || call.Callback.State != storage.StateSucceeded || strings.Contains(call.Callback.URL, "token") || wasPending && call.Callback.Attempts < 2 {
 		t.Errorf("%s has the callback %+v", c.Path, call.Callback)
 	}
 	r, arrived := server.request(c.callbackPath())

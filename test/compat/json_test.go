@@ -10,7 +10,7 @@ import (
 
 // documents are the JSON documents of weir's API. If a Go type is renamed, change only typeName.
 var documents = []struct{ name, pkg, typeName string }{
-	{"call", "internal/scale/queue", "Call"},
+	{"call", "internal/scale/queue/storage", "Call"},
 	{"calls", "internal/scale/queue", "CallPage"},
 	{"dead-letter", "internal/scale/queue", "DeadLetter"},
 	{"dead-letters", "internal/scale/queue", "DeadLetterPage"},
@@ -40,7 +40,8 @@ func TestJSON(t *testing.T) {
 	l := newLoader(t)
 	api, _ := l.source("internal/command/api")
 	queue, _ := l.source("internal/scale/queue")
-	loaded := map[string]*types.Package{"internal/command/api": api, "internal/scale/queue": queue}
+	storage, _ := l.source("internal/scale/queue/storage")
+	loaded := map[string]*types.Package{"internal/command/api": api, "internal/scale/queue": queue, "internal/scale/queue/storage": storage}
 	w := &jsonWalker{lines: surface{}, seen: map[*types.Struct]bool{}}
 	for _, d := range documents {
 		if loaded[d.pkg] == nil {

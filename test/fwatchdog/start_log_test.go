@@ -5,12 +5,12 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/weir-run/weir/internal/scale/queue"
+	"github.com/weir-run/weir/internal/scale/queue/storage"
 )
 
 func TestLogKeepsSecrets(t *testing.T) {
 	t.Parallel()
-	result := queue.ID{Nonce: queue.Nonce{1}, Seq: 1}.String()
+	result := storage.ID{Nonce: storage.Nonce{1}, Seq: 1}.String()
 	const arguments = " --api-key 'a hunter2' postgres://u:hunter2@db"
 	for name, env := range map[string][]string{
 		"text":    {"mode=http", "fprocess=sh -c 'exec " + child(t, "http") + "'" + arguments},

@@ -17,6 +17,7 @@ import (
 	"github.com/nats-io/nats.go"
 
 	"github.com/weir-run/weir/internal/scale/queue"
+	"github.com/weir-run/weir/internal/scale/queue/storage"
 )
 
 // failRecords leaves dead letters with bodies, and lists them while they are added.
@@ -102,7 +103,7 @@ func (r *rig) addDeadLetters(function string, n int) {
 	}
 	defer conn.Close()
 	for i := range n {
-		id := queue.ID{Seq: uint64(i + 1)}
+		id := storage.ID{Seq: uint64(i + 1)}
 		binary.BigEndian.PutUint64(id.Nonce[:], rand.Uint64())
 		subject := "weir.d.call/default/" + function + "." + id.String()
 		if i%1000 == 999 {

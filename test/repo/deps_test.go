@@ -189,6 +189,16 @@ func TestDispatchHasNoHTTP(t *testing.T) {
 	}
 }
 
+// TestPartsOfTheQueueDoNotImportIt: each package below internal/scale/queue can be understood without the engine that uses it.
+func TestPartsOfTheQueueDoNotImportIt(t *testing.T) {
+	const engine = module + "/internal/scale/queue"
+	for _, p := range listPackages(t, root+"/internal/scale/queue/...") {
+		if slices.Contains(p.Imports, engine) {
+			t.Errorf("%s imports %s outside of its tests", p.ImportPath, engine)
+		}
+	}
+}
+
 // TestPolicyHasNoIO: the autoscaler's policy only calculates, so that tests and the simulator need neither pods nor a clock.
 func TestPolicyHasNoIO(t *testing.T) {
 	const policy, format = module + "/internal/scale/autoscaler/policy", module + "/internal/scale/autoscaler/format"

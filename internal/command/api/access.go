@@ -10,7 +10,7 @@ import (
 	"github.com/weir-run/weir/internal/base/function"
 	"github.com/weir-run/weir/internal/scale/fleet"
 	"github.com/weir-run/weir/internal/scale/gateway"
-	"github.com/weir-run/weir/internal/scale/queue"
+	"github.com/weir-run/weir/internal/scale/queue/storage"
 )
 
 // A public route gets its function from admit, or its functions from functionsOf. Both apply weir/keys.
@@ -58,7 +58,7 @@ func (a *API) callbackCaller(q AsyncQueue, r *request) (function.Caller, error) 
 
 // mayFollowCallback reports whether a request may learn the ID of the call that a callback has become. Owners list the IDs of
 // their calls, so these must not lead to the results of a function with other keys, even if the request omits the owner's key.
-func (a *API) mayFollowCallback(q CallManager, r *request, call *queue.Call) bool {
+func (a *API) mayFollowCallback(q CallManager, r *request, call *storage.Call) bool {
 	from, _ := function.ParseRef(call.Function, "") // the queue has written it
 	if e := a.cfg.Fleet.Get(from); e == nil || len(e.Function().Spec.Access.OwnerHashes) == 0 {
 		return true

@@ -15,12 +15,13 @@ import (
 	"github.com/weir-run/weir/internal/scale/gateway"
 	"github.com/weir-run/weir/internal/scale/memory"
 	"github.com/weir-run/weir/internal/scale/queue"
+	"github.com/weir-run/weir/internal/scale/queue/storage"
 )
 
 // AsyncQueue is the queue of asynchronous calls. queue.Queue implements it and describes the methods.
 type AsyncQueue interface {
 	CheckCallback(url string) error
-	Submit(ctx context.Context, m *queue.Message, key string) (id queue.ID, duplicate bool, err error)
+	Submit(ctx context.Context, m *storage.Message, key string) (id storage.ID, duplicate bool, err error)
 	ReportProgress(token string, readText func() (string, error)) error
 	ViewOf(owner string, caller function.Caller) *queue.OwnerView
 	CallManager
@@ -30,17 +31,17 @@ type AsyncQueue interface {
 type CallManager interface {
 	CallbackFunction(url string) (ref function.Ref, own bool)
 	ReserveRead(ctx context.Context, extent queue.Read) (*memory.Reservation, error)
-	LookUpCall(ctx context.Context, id queue.ID) (queue.Call, error)
-	RequestPreview(ctx context.Context, id queue.ID) (queue.RequestPreview, error)
-	Cancel(ctx context.Context, id queue.ID) (queue.Call, error)
-	CancelByCallID(ctx context.Context, callID string) (queue.Call, error)
+	LookUpCall(ctx context.Context, id storage.ID) (storage.Call, error)
+	RequestPreview(ctx context.Context, id storage.ID) (queue.RequestPreview, error)
+	Cancel(ctx context.Context, id storage.ID) (storage.Call, error)
+	CancelByCallID(ctx context.Context, callID string) (storage.Call, error)
 	Calls(ctx context.Context, ref function.Ref, after uint64, n int) (queue.CallPage, error)
 	LastResultPosition(ctx context.Context) (uint64, error)
 	Results(ctx context.Context, ref function.Ref, callIDPrefix string, after uint64) (queue.ResultPage, error)
 	DeadLetters(ctx context.Context, ref function.Ref, after uint64, n int) (queue.DeadLetterPage, error)
-	DeadLetter(ctx context.Context, id queue.ID) (queue.DeadLetter, error)
-	ResendDeadLetter(ctx context.Context, id queue.ID) (queue.ID, error)
-	DeleteDeadLetter(ctx context.Context, id queue.ID) error
+	DeadLetter(ctx context.Context, id storage.ID) (queue.DeadLetter, error)
+	ResendDeadLetter(ctx context.Context, id storage.ID) (storage.ID, error)
+	DeleteDeadLetter(ctx context.Context, id storage.ID) error
 	StoreStatus(ctx context.Context) (queue.StoreStatus, error)
 	Backlog
 }
@@ -104,9 +105,9 @@ func withQueueAndPage(handle queueHandler) handlerFunc {
 }
 
 // withQueueAndCallID is withQueue for paths with the ID of a call, which handle reads.
-func withQueueAndCallID(handle func(*API, context.Context, CallManager, http.ResponseWriter, *request, queue.ID)) handlerFunc {
+func withQueueAndCallID(handle func(*API, context.Context, CallManager, http.ResponseWriter, *request, storage.ID)) handlerFunc {
 	return withQueue(withReadMemory(queue.ReadOne, func(a *API, ctx context.Context, q CallManager, w http.ResponseWriter, r *request) {
-		id, err := queue.ParseID(r.name)
+		id, err := storage.ParseID(r.name)
 		if err != nil {
 			gateway.WriteText(w, http.StatusNotFound, fmt.Sprintf("no such call: %.64q: %v", r.name, err))
 			return
@@ -115,7 +116,7 @@ func withQueueAndCallID(handle func(*API, context.Context, CallManager, http.Res
 	}))
 }
 
-func (a *API) showCall(ctx context.Context, q CallManager, w http.ResponseWriter, r *request, id queue.ID) {
+func (a *API) showCall(ctx context.Context, q CallManager, w http.ResponseWriter, r *request, id storage.ID) {
 	call, err := q.LookUpCall(ctx, id)
 	// Errors show nothing of a function, and a page that polls needs to read them.
 	if err == nil && !a.allowsCORS(r.Request, call.Function) {
@@ -127,9 +128,9 @@ func (a *API) showCall(ctx context.Context, q CallManager, w http.ResponseWriter
 	a.writeResult(w, call, err)
 }
 
-func (a *API) showRequest(ctx context.Context, q CallManager, w http.ResponseWriter, _ *request, id queue.ID) {
+func (a *API) showRequest(ctx context.Context, q CallManager, w http.ResponseWriter, _ *request, id storage.ID) {
 	request, err := q.RequestPreview(ctx, id)
-	if errors.Is(err, queue.ErrNotFound) {
+	if errors.Is(err, storage.ErrNotFound) {
 		gateway.WriteText(w, http.StatusNotFound, "no such request: weir keeps it only until the call ends, or with its dead letter")
 		return
 	}
@@ -148,8 +149,8 @@ func (a *API) showStoreStatus(ctx context.Context, q CallManager, w http.Respons
 // writeStoreError adds the cause of an outage for a client with the password. It can name servers and files.
 func (a *API) writeStoreError(w http.ResponseWriter, r *request, err error) {
 	response := a.lookupErrorResponse(err)
-	if errors.Is(err, queue.ErrUnavailable) && a.auth.validCredentials(r.Request) {
-		response.Text += ". Cause: " + mask.Secrets(strings.Replace(err.Error(), queue.ErrUnavailable.Error()+": ", "", 1))
+	if errors.Is(err, storage.ErrUnavailable) && a.auth.validCredentials(r.Request) {
+		response.Text += ". Cause: " + mask.Secrets(strings.Replace(err.Error(), storage.ErrUnavailable.Error()+": ", "", 1))
 	}
 	gateway.WriteError(w, response)
 }
@@ -193,7 +194,7 @@ func (a *API) listResults(ctx context.Context, q CallManager, w http.ResponseWri
 		gateway.WriteText(w, http.StatusBadRequest, "expected the query parameter function=NAME")
 	case query.Get("after") == "":
 		last, err := q.LastResultPosition(ctx)
-		a.writeResult(w, queue.ResultPage{Calls: []queue.Call{}, Next: last}, err)
+		a.writeResult(w, queue.ResultPage{Calls: []storage.Call{}, Next: last}, err)
 	default:
 		page, err := q.Results(ctx, ref, query.Get("callIdPrefix"), after)
 		a.writeResult(w, page, err)
@@ -243,7 +244,7 @@ func (a *API) resendDeadLetters(ctx context.Context, q CallManager, ref function
 		}
 	}
 	for _, text := range ids {
-		id, err := queue.ParseID(text)
+		id, err := storage.ParseID(text)
 		if err == nil {
 			_, err = q.ResendDeadLetter(ctx, id)
 		}
@@ -282,9 +283,9 @@ func (a *API) parsePage(r *request) (ref function.Ref, after uint64, n int, err 
 }
 
 // serveDeadLetter returns a dead letter, sends it again, or deletes it.
-func (a *API) serveDeadLetter(ctx context.Context, q CallManager, w http.ResponseWriter, r *request, id queue.ID) {
+func (a *API) serveDeadLetter(ctx context.Context, q CallManager, w http.ResponseWriter, r *request, id storage.ID) {
 	var letter queue.DeadLetter
-	var resent queue.ID
+	var resent storage.ID
 	var err error
 	switch r.Method {
 	case http.MethodPost:
@@ -295,7 +296,7 @@ func (a *API) serveDeadLetter(ctx context.Context, q CallManager, w http.Respons
 		letter, err = q.DeadLetter(ctx, id)
 	}
 	switch {
-	case errors.Is(err, queue.ErrNotFound):
+	case errors.Is(err, storage.ErrNotFound):
 		gateway.WriteError(w, errNoDeadLetter)
 	case err != nil:
 		gateway.WriteError(w, a.lookupErrorResponse(err))

@@ -17,6 +17,7 @@ import (
 	"github.com/weir-run/weir/internal/scale/dispatch"
 	"github.com/weir-run/weir/internal/scale/memory"
 	"github.com/weir-run/weir/internal/scale/queue"
+	"github.com/weir-run/weir/internal/scale/queue/storage"
 )
 
 // fakeAsync is an Async that records its calls and returns err.
@@ -24,7 +25,7 @@ type fakeAsync struct {
 	AsyncQueue // for the methods that no test calls
 
 	mu        sync.Mutex
-	messages  []*queue.Message
+	messages  []*storage.Message
 	keys      []string
 	calls     []string
 	duplicate bool
@@ -33,12 +34,12 @@ type fakeAsync struct {
 }
 
 // fakeID is the ID of all calls of a fakeAsync.
-var fakeID = queue.ID{Nonce: queue.Nonce{1, 2, 3}, Seq: 36}
+var fakeID = storage.ID{Nonce: storage.Nonce{1, 2, 3}, Seq: 36}
 
 // undecodableID is the ID of a dead letter that cannot be sent again.
-var undecodableID = queue.ID{Nonce: queue.Nonce{4}, Seq: 37}
+var undecodableID = storage.ID{Nonce: storage.Nonce{4}, Seq: 37}
 
-func (*fakeAsync) ReportProgress(string, func() (string, error)) error { return queue.ErrNotFound }
+func (*fakeAsync) ReportProgress(string, func() (string, error)) error { return storage.ErrNotFound }
 
 func (a *fakeAsync) record(format string, args ...any) error {
 	a.mu.Lock()
@@ -62,11 +63,11 @@ func (a *fakeAsync) fail(err error) {
 	a.err = err
 }
 
-func (a *fakeAsync) RequestPreview(_ context.Context, id queue.ID) (queue.RequestPreview, error) {
+func (a *fakeAsync) RequestPreview(_ context.Context, id storage.ID) (queue.RequestPreview, error) {
 	return queue.RequestPreview{}, a.record("Request %s", id)
 }
 
-func (a *fakeAsync) Submit(_ context.Context, m *queue.Message, key string) (queue.ID, bool, error) {
+func (a *fakeAsync) Submit(_ context.Context, m *storage.Message, key string) (storage.ID, bool, error) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	a.messages, a.keys = append(a.messages, m), append(a.keys, key)
@@ -74,7 +75,7 @@ func (a *fakeAsync) Submit(_ context.Context, m *queue.Message, key string) (que
 }
 
 // takeMessages returns the submitted messages since the last takeMessages.
-func (a *fakeAsync) takeMessages() []*queue.Message {
+func (a *fakeAsync) takeMessages() []*storage.Message {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	messages := a.messages
@@ -83,7 +84,7 @@ func (a *fakeAsync) takeMessages() []*queue.Message {
 }
 
 // takeMessage returns the only submitted message.
-func (a *fakeAsync) takeMessage(t *testing.T) *queue.Message {
+func (a *fakeAsync) takeMessage(t *testing.T) *storage.Message {
 	t.Helper()
 	messages := a.takeMessages()
 	if len(messages) != 1 {
@@ -92,16 +93,16 @@ func (a *fakeAsync) takeMessage(t *testing.T) *queue.Message {
 	return messages[0]
 }
 
-func (a *fakeAsync) LookUpCall(_ context.Context, id queue.ID) (queue.Call, error) {
-	return queue.Call{ID: id.String(), State: queue.StateRunning}, a.record("status %s", id)
+func (a *fakeAsync) LookUpCall(_ context.Context, id storage.ID) (storage.Call, error) {
+	return storage.Call{ID: id.String(), State: storage.StateRunning}, a.record("status %s", id)
 }
 
-func (a *fakeAsync) Cancel(_ context.Context, id queue.ID) (queue.Call, error) {
-	return queue.Call{ID: id.String(), State: queue.StateFailed, Reason: "cancelled"}, a.record("cancel %s", id)
+func (a *fakeAsync) Cancel(_ context.Context, id storage.ID) (storage.Call, error) {
+	return storage.Call{ID: id.String(), State: storage.StateFailed, Reason: "cancelled"}, a.record("cancel %s", id)
 }
 
-func (a *fakeAsync) CancelByCallID(_ context.Context, callID string) (queue.Call, error) {
-	return queue.Call{CallID: callID, State: queue.StateFailed, Reason: "cancelled"}, a.record("search %s", callID)
+func (a *fakeAsync) CancelByCallID(_ context.Context, callID string) (storage.Call, error) {
+	return storage.Call{CallID: callID, State: storage.StateFailed, Reason: "cancelled"}, a.record("search %s", callID)
 }
 
 func (a *fakeAsync) DeadLetters(_ context.Context, ref function.Ref, after uint64, n int) (queue.DeadLetterPage, error) {
@@ -116,22 +117,22 @@ func (a *fakeAsync) ReserveRead(context.Context, queue.Read) (*memory.Reservatio
 	return &memory.Reservation{Account: memory.New(memory.Config{}).NewAccount(memory.Read)}, nil
 }
 
-func (a *fakeAsync) DeadLetter(_ context.Context, id queue.ID) (queue.DeadLetter, error) {
-	return queue.DeadLetter{Call: queue.Call{ID: id.String(), State: queue.StateDead}, Number: 9, Body: []byte("x")}, a.record("letter %s", id)
+func (a *fakeAsync) DeadLetter(_ context.Context, id storage.ID) (queue.DeadLetter, error) {
+	return queue.DeadLetter{Call: storage.Call{ID: id.String(), State: storage.StateDead}, Number: 9, Body: []byte("x")}, a.record("letter %s", id)
 }
 
 func (*fakeAsync) Calls(context.Context, function.Ref, uint64, int) (queue.CallPage, error) {
 	return queue.CallPage{}, nil
 }
 
-func (a *fakeAsync) ResendDeadLetter(_ context.Context, id queue.ID) (queue.ID, error) {
+func (a *fakeAsync) ResendDeadLetter(_ context.Context, id storage.ID) (storage.ID, error) {
 	if id == undecodableID {
-		return queue.ID{}, queue.ErrUndecodable
+		return storage.ID{}, queue.ErrUndecodable
 	}
-	return queue.ID{Nonce: id.Nonce, Seq: id.Seq + 1}, a.record("resend %s", id)
+	return storage.ID{Nonce: id.Nonce, Seq: id.Seq + 1}, a.record("resend %s", id)
 }
 
-func (a *fakeAsync) DeleteDeadLetter(_ context.Context, id queue.ID) error {
+func (a *fakeAsync) DeleteDeadLetter(_ context.Context, id storage.ID) error {
 	return a.record("delete %s", id)
 }
 
@@ -201,7 +202,7 @@ func TestSubmit(t *testing.T) {
 		t.Errorf("accepted at %v, X-Start-Time %s", m.Accepted, h.Get("X-Start-Time"))
 	}
 	m.Accepted = time.Time{}
-	want := &queue.Message{
+	want := &storage.Message{
 		Function: function.Ref{Name: "echo", Namespace: "far"}, Method: "PATCH", Path: "//a%2Fb/?y=%20&y", Host: "some.host:81",
 		Header: http.Header{
 			"X-Many": {"one", "", "two"}, "Authorization": {"Bearer x"}, "X-Call-Id": {"mine.1"},
@@ -276,7 +277,7 @@ func TestInvalidSubmit(t *testing.T) {
 // TestQueueNotOpen: all routes of the queue ask the client to try again.
 func TestQueueNotOpen(t *testing.T) {
 	a, _ := newAsyncFixture(t, func(c *testConfig) {
-		c.Async = func(context.Context) (AsyncQueue, error) { return nil, queue.ErrNotOpen }
+		c.Async = func(context.Context) (AsyncQueue, error) { return nil, storage.ErrNotOpen }
 	})
 	for _, path := range []string{"/async-function/echo", "/async-call/" + fakeID.String(), "/system/async-calls?function=echo", "/system/dead-letters"} {
 		rec := a.request("GET", path, "", withPassword)
@@ -296,10 +297,10 @@ func TestSubmitError(t *testing.T) {
 		retryAfter string
 		text       string
 	}{
-		{queue.ErrFull, 503, "5", "was not accepted"},
-		{queue.ErrUnavailable, 503, "5", "may or may not have the call"},
+		{storage.ErrFull, 503, "5", "was not accepted"},
+		{storage.ErrUnavailable, 503, "5", "may or may not have the call"},
 		{context.DeadlineExceeded, 503, "5", "may or may not have the call"},
-		{queue.ErrTooLarge, 413, "", "too large"},
+		{storage.ErrTooLarge, 413, "", "too large"},
 		{errors.New("something else"), 500, "", "log"},
 	} {
 		var log strings.Builder
@@ -334,27 +335,27 @@ func TestAsyncCall(t *testing.T) {
 	}{
 		{"GET", "/async-call/" + id, nil, 200, "status " + id, `"state":"running"`},
 		{"HEAD", "/async-call/" + id + "?x", nil, 200, "status " + id, ""},
-		{"GET", "/async-call/" + id, queue.ErrNotFound, 404, "status " + id, "no such call"},
-		{"GET", "/async-call/" + id, queue.ErrUnavailable, 503, "status " + id, "does not respond"},
-		{"GET", "/async-call/" + id, fmt.Errorf("%w: %w", queue.ErrUnavailable, queue.ErrNotOpen), 503, "status " + id, "not open yet"},
+		{"GET", "/async-call/" + id, storage.ErrNotFound, 404, "status " + id, "no such call"},
+		{"GET", "/async-call/" + id, storage.ErrUnavailable, 503, "status " + id, "does not respond"},
+		{"GET", "/async-call/" + id, fmt.Errorf("%w: %w", storage.ErrUnavailable, storage.ErrNotOpen), 503, "status " + id, "not open yet"},
 		{"GET", "/async-call/x", nil, 404, "", "expected the ID"},
 		{"GET", "/async-call/" + strings.ToUpper(id), nil, 404, "", "expected the ID"},
 		{"GET", "/async-call/", nil, 404, "", "expected the ID"},
 		{"GET", "/async-call/" + id + "/more", nil, 404, "", ""},
 		{"POST", "/async-call/" + id, nil, 405, "", "GET, DELETE"},
 		{"DELETE", "/async-call/" + id, nil, 200, "cancel " + id, `"reason":"cancelled"`},
-		{"DELETE", "/async-call/" + id, queue.ErrEnded, 409, "cancel " + id, "has ended"},
-		{"DELETE", "/async-call/" + id, queue.ErrNotFound, 404, "cancel " + id + "; search " + id, "no such call"},
+		{"DELETE", "/async-call/" + id, storage.ErrEnded, 409, "cancel " + id, "has ended"},
+		{"DELETE", "/async-call/" + id, storage.ErrNotFound, 404, "cancel " + id + "; search " + id, "no such call"},
 		{"DELETE", "/async-call/" + callID, nil, 200, "search " + callID, `"reason":"cancelled"`},
 		{"GET", "/async-call/" + callID, nil, 404, "", "expected the ID"},
-		{"GET", "/async-call/" + id, queue.ErrNewerFormat, 503, "status " + id, "a newer version"},
+		{"GET", "/async-call/" + id, storage.ErrNewerFormat, 503, "status " + id, "a newer version"},
 		{"DELETE", "/async-function/" + callID, nil, 200, "search " + callID, `"reason":"cancelled"`},
-		{"DELETE", "/async-function/" + callID, queue.ErrEnded, 409, "search " + callID, "has ended"},
+		{"DELETE", "/async-function/" + callID, storage.ErrEnded, 409, "search " + callID, "has ended"},
 		{"DELETE", "/async-function/105445aa%2F0;o=1", nil, 200, "search 105445aa/0;o=1", `"reason":"cancelled"`},
-		{"DELETE", "/async-function/order-17", queue.ErrNotFound, 404, "search order-17", "no such call"},
+		{"DELETE", "/async-function/order-17", storage.ErrNotFound, 404, "search order-17", "no such call"},
 		{"DELETE", "/async-function/" + nameLikeID + ".openfaas-fn", nil, 202, "", ""},
 		{"DELETE", "/async-function/" + id, nil, 200, "cancel " + id, `"reason":"cancelled"`},
-		{"DELETE", "/async-function/" + id, queue.ErrEnded, 409, "cancel " + id, "has ended"},
+		{"DELETE", "/async-function/" + id, storage.ErrEnded, 409, "cancel " + id, "has ended"},
 		{"GET", "/async-function/" + id, nil, 404, "", "no such function"},
 		{"DELETE", "/async-function/" + id + "/", nil, 404, "", "no such function"},
 		{"DELETE", "/async-function/" + nameLikeID, nil, 202, "", ""},
@@ -380,7 +381,7 @@ func TestListDeadLetters(t *testing.T) {
 	t.Parallel()
 	a, async := newAsyncFixture(t, nil)
 	for i := range 150 {
-		async.letters = append(async.letters, queue.DeadLetter{Call: queue.Call{ID: fmt.Sprint(i)}, Number: uint64(10 + i)})
+		async.letters = append(async.letters, queue.DeadLetter{Call: storage.Call{ID: fmt.Sprint(i)}, Number: uint64(10 + i)})
 	}
 	list := func(query string) (got queue.DeadLetterPage, code int, call string) {
 		rec := a.request("GET", "/system/dead-letters"+query, "", withPassword)
@@ -416,7 +417,7 @@ func TestListDeadLetters(t *testing.T) {
 			t.Errorf("%s: %d, call %q", query, code, call)
 		}
 	}
-	async.fail(queue.ErrUnavailable)
+	async.fail(storage.ErrUnavailable)
 	if _, code, _ := list(""); code != 503 {
 		t.Errorf("store unavailable: %d", code)
 	}
@@ -425,8 +426,8 @@ func TestListDeadLetters(t *testing.T) {
 func TestResendDeadLetters(t *testing.T) {
 	t.Parallel()
 	a, async := newAsyncFixture(t, nil)
-	for i, id := range []queue.ID{fakeID, undecodableID, fakeID} {
-		async.letters = append(async.letters, queue.DeadLetter{Call: queue.Call{ID: id.String()}, Number: uint64(10 + i)})
+	for i, id := range []storage.ID{fakeID, undecodableID, fakeID} {
+		async.letters = append(async.letters, queue.DeadLetter{Call: storage.Call{ID: id.String()}, Number: uint64(10 + i)})
 	}
 	for _, c := range []struct {
 		query, calls string
@@ -448,7 +449,7 @@ func TestResendDeadLetters(t *testing.T) {
 	if rec := a.request("POST", "/system/dead-letters", "", nil); rec.Code != 401 || async.TakeCalls() != "" {
 		t.Errorf("without credentials: %d", rec.Code)
 	}
-	async.fail(queue.ErrUnavailable)
+	async.fail(storage.ErrUnavailable)
 	if rec := a.request("POST", "/system/dead-letters", "", withPassword); rec.Code != 503 {
 		t.Errorf("store unavailable: %d", rec.Code)
 	}
@@ -468,15 +469,15 @@ func TestDeadLetter(t *testing.T) {
 		{"GET", id, nil, 200, "letter " + id, `"body":"eA=="`},
 		{"POST", id, nil, 202, "resend " + id, ""},
 		{"DELETE", id, nil, 204, "delete " + id, ""},
-		{"GET", id, queue.ErrNotFound, 404, "letter " + id, "no such dead letter"},
-		{"GET", id, queue.ErrUnavailable, 503, "letter " + id, "does not respond; try again later"},
-		{"DELETE", id, queue.ErrUnavailable, 503, "delete " + id, "does not respond; try again later"},
-		{"POST", id, queue.ErrFull, 503, "resend " + id, "full"},
-		{"POST", id, queue.ErrNotFound, 404, "resend " + id, "no such dead letter"},
-		{"POST", id, fmt.Errorf("%w: %w", queue.ErrUnavailable, queue.ErrNotOpen), 503, "resend " + id, "not open yet"},
+		{"GET", id, storage.ErrNotFound, 404, "letter " + id, "no such dead letter"},
+		{"GET", id, storage.ErrUnavailable, 503, "letter " + id, "does not respond; try again later"},
+		{"DELETE", id, storage.ErrUnavailable, 503, "delete " + id, "does not respond; try again later"},
+		{"POST", id, storage.ErrFull, 503, "resend " + id, "full"},
+		{"POST", id, storage.ErrNotFound, 404, "resend " + id, "no such dead letter"},
+		{"POST", id, fmt.Errorf("%w: %w", storage.ErrUnavailable, storage.ErrNotOpen), 503, "resend " + id, "not open yet"},
 		{"POST", id, queue.ErrUndecodable, 409, "resend " + id, "cannot be decoded"},
 		{"POST", id, fmt.Errorf("send again: %w", function.ErrNotFound), 404, "resend " + id, "does not exist"},
-		{"DELETE", id, queue.ErrNotFound, 404, "delete " + id, "no such dead letter"},
+		{"DELETE", id, storage.ErrNotFound, 404, "delete " + id, "no such dead letter"},
 		{"POST", "x", nil, 404, "", "expected the ID"},
 		{"PUT", id, nil, 405, "", "GET, POST, DELETE"},
 	} {
@@ -487,7 +488,7 @@ func TestDeadLetter(t *testing.T) {
 		}
 		want := ""
 		if c.status == 202 {
-			want = "/async-call/" + queue.ID{Nonce: fakeID.Nonce, Seq: fakeID.Seq + 1}.String()
+			want = "/async-call/" + storage.ID{Nonce: fakeID.Nonce, Seq: fakeID.Seq + 1}.String()
 		}
 		if got := rec.Header().Get("Location"); got != want {
 			t.Errorf("%s: Location %q", c.method, got)

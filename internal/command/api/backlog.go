@@ -10,6 +10,7 @@ import (
 	"github.com/weir-run/weir/internal/base/function"
 	"github.com/weir-run/weir/internal/scale/gateway"
 	"github.com/weir-run/weir/internal/scale/queue"
+	"github.com/weir-run/weir/internal/scale/queue/storage"
 )
 
 var errNoFunctionParameter = errors.New("expected the query parameter function=NAME")
@@ -58,7 +59,7 @@ func (a *API) deleteDeadLetters(_ context.Context, q CallManager, w http.Respons
 		gateway.WriteText(w, http.StatusBadRequest, err.Error())
 		return
 	}
-	ctx, cancel := context.WithTimeout(r.Context(), queue.DeleteAllTimeout)
+	ctx, cancel := context.WithTimeout(r.Context(), storage.DeleteAllTimeout)
 	defer cancel()
 	n, err := q.DeleteDeadLetters(ctx, ref, through)
 	if n > 0 {

@@ -14,6 +14,7 @@ import (
 	"github.com/weir-run/weir/internal/base/function"
 	"github.com/weir-run/weir/internal/scale/gateway"
 	"github.com/weir-run/weir/internal/scale/queue"
+	"github.com/weir-run/weir/internal/scale/queue/storage"
 )
 
 // callIDSearchTimeout limits the search for an X-Call-Id, which reads every queued call once.
@@ -36,7 +37,7 @@ func (a *API) submitOrCancel(w http.ResponseWriter, r *request) {
 // nameMayBeCallID reports whether r.name may identify a call. A client's own X-Call-Id can be any word, so without the
 // password it counts as the name of a function.
 func (a *API) nameMayBeCallID(r *request) bool {
-	_, err := queue.ParseID(r.name)
+	_, err := storage.ParseID(r.name)
 	return err == nil || generatedCallID.MatchString(r.name) || r.name != "" && a.auth.validCredentials(r.Request)
 }
 
@@ -49,16 +50,16 @@ func (a *API) nameMayBeFunction(r *request) bool {
 
 // cancelCall cancels the call with the ID r.name, or else all calls with this X-Call-Id.
 var cancelCall = withQueue(func(a *API, ctx context.Context, q CallManager, w http.ResponseWriter, r *request) {
-	call, err := queue.Call{}, queue.ErrNotFound
-	if id, invalid := queue.ParseID(r.name); invalid == nil {
+	call, err := storage.Call{}, storage.ErrNotFound
+	if id, invalid := storage.ParseID(r.name); invalid == nil {
 		call, err = cancelByID(ctx, q, id)
 	}
-	if callID, _ := url.PathUnescape(r.name); errors.Is(err, queue.ErrNotFound) && contract.ValidCallID(callID) {
+	if callID, _ := url.PathUnescape(r.name); errors.Is(err, storage.ErrNotFound) && contract.ValidCallID(callID) {
 		ctx, cancel := context.WithTimeout(r.Context(), callIDSearchTimeout)
 		defer cancel()
 		call, err = q.CancelByCallID(ctx, callID)
 	}
-	if errors.Is(err, queue.ErrNotFound) {
+	if errors.Is(err, storage.ErrNotFound) {
 		gateway.WriteText(w, http.StatusNotFound, fmt.Sprintf("no such call: %.64q is neither its ID nor its X-Call-Id, or its result has expired (WEIR_ASYNC_RESULT_TIME)", r.name))
 		return
 	}
@@ -66,10 +67,10 @@ var cancelCall = withQueue(func(a *API, ctx context.Context, q CallManager, w ht
 })
 
 // cancelByID needs memory to read the call. A search by X-Call-Id reserves none, because only one runs at a time.
-func cancelByID(ctx context.Context, q CallManager, id queue.ID) (queue.Call, error) {
+func cancelByID(ctx context.Context, q CallManager, id storage.ID) (storage.Call, error) {
 	read, err := q.ReserveRead(ctx, queue.ReadOne)
 	if err != nil {
-		return queue.Call{}, err
+		return storage.Call{}, err
 	}
 	defer read.Release()
 	return q.Cancel(ctx, id)

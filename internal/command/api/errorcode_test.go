@@ -3,7 +3,7 @@ package api
 import (
 	"testing"
 
-	"github.com/weir-run/weir/internal/scale/queue"
+	"github.com/weir-run/weir/internal/scale/queue/storage"
 	"github.com/weir-run/weir/test/support/fleettest"
 )
 
@@ -15,7 +15,7 @@ func TestErrorCodes(t *testing.T) {
 	paused.Namespace, paused.Spec.Stopped = "fn", true
 	plain.fleet.Put(paused)
 	queued, async := newAsyncFixture(t, nil)
-	async.fail(queue.ErrNotFound)
+	async.fail(storage.ErrNotFound)
 	for _, c := range []struct {
 		api                *apiFixture
 		method, path, body string

@@ -10,6 +10,7 @@ import (
 
 	"github.com/weir-run/weir/internal/scale/queue"
 	"github.com/weir-run/weir/internal/scale/queue/progress"
+	"github.com/weir-run/weir/internal/scale/queue/storage"
 	"github.com/weir-run/weir/test/support/openapitest"
 )
 
@@ -41,7 +42,7 @@ func TestOpenAPIHasAllAsyncRoutes(t *testing.T) {
 
 func TestOpenAPIHasAllFields(t *testing.T) {
 	types := map[string]any{
-		"Call": queue.Call{}, "Progress": progress.Report{}, "Result": queue.Result{}, "Callback": queue.CallbackStatus{}, "DeadLetter": queue.DeadLetter{},
+		"Call": storage.Call{}, "Progress": progress.Report{}, "Result": storage.Result{}, "Callback": storage.CallbackStatus{}, "DeadLetter": queue.DeadLetter{},
 		"RequestPreview": queue.RequestPreview{}, "CallPage": queue.CallPage{}, "ResultPage": queue.ResultPage{},
 		"CanceledPage": queue.CanceledPage{}, "DeadLetterPage": queue.DeadLetterPage{}, "ResentPage": resendResult{},
 		"Deleted": deleteDeadLettersResult{}, "Backlog": queue.BacklogSnapshot{}, "StoreStatus": queue.StoreStatus{}, "Notice": queue.StoreNotice{},

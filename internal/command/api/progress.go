@@ -7,8 +7,8 @@ import (
 	"net/http"
 
 	"github.com/weir-run/weir/internal/scale/gateway"
-	"github.com/weir-run/weir/internal/scale/queue"
 	"github.com/weir-run/weir/internal/scale/queue/progress"
+	"github.com/weir-run/weir/internal/scale/queue/storage"
 )
 
 // reportProgress takes the body as the text, whatever its Content-Type. The token in the path is the only credential.
@@ -24,7 +24,7 @@ func (a *API) reportProgress(w http.ResponseWriter, r *request) {
 		return string(text), err
 	})
 	switch {
-	case errors.Is(err, queue.ErrNotFound):
+	case errors.Is(err, storage.ErrNotFound):
 		gateway.WriteText(w, http.StatusNotFound, "no running attempt has this address, so the report is ignored; each attempt gets its own in X-Weir-Progress-Url")
 	case err != nil:
 		gateway.WriteText(w, http.StatusBadRequest, "the body of the report cannot be read, so it is ignored")

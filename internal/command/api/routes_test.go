@@ -15,7 +15,7 @@ import (
 	"github.com/weir-run/weir/internal/base/function"
 	"github.com/weir-run/weir/internal/scale/fleet"
 	"github.com/weir-run/weir/internal/scale/gateway"
-	"github.com/weir-run/weir/internal/scale/queue"
+	"github.com/weir-run/weir/internal/scale/queue/storage"
 	"github.com/weir-run/weir/test/support/fleettest"
 	"github.com/weir-run/weir/test/support/programtest"
 )
@@ -389,6 +389,6 @@ func BenchmarkRoute(b *testing.B) {
 // fastAsync stores nothing.
 type fastAsync struct{ fakeAsync }
 
-func (*fastAsync) Submit(context.Context, *queue.Message, string) (queue.ID, bool, error) {
+func (*fastAsync) Submit(context.Context, *storage.Message, string) (storage.ID, bool, error) {
 	return fakeID, false, nil
 }

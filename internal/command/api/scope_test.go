@@ -19,6 +19,7 @@ import (
 	"github.com/weir-run/weir/internal/scale/fleet"
 	"github.com/weir-run/weir/internal/scale/queue"
 	"github.com/weir-run/weir/internal/scale/queue/queuetest"
+	"github.com/weir-run/weir/internal/scale/queue/storage"
 	"github.com/weir-run/weir/test/support/fleettest"
 	"github.com/weir-run/weir/test/support/programtest"
 )
@@ -104,7 +105,7 @@ func (a *teamsFixture) submit(ref function.Ref, subpath string, edits ...func(*h
 }
 
 // awaitEnd returns a call as a client sees it, once it and its callback have ended.
-func (a *teamsFixture) awaitEnd(id string, login func(*http.Request)) (call queue.Call) {
+func (a *teamsFixture) awaitEnd(id string, login func(*http.Request)) (call storage.Call) {
 	a.t.Helper()
 	programtest.Eventually(a.t, "the call ends", func() bool {
 		_ = json.Unmarshal(a.request("GET", asyncCallPath+id, "", login).Body.Bytes(), &call) // an error leaves it as it was

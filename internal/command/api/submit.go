@@ -14,7 +14,7 @@ import (
 	"github.com/weir-run/weir/internal/http/http1"
 	"github.com/weir-run/weir/internal/http/requestbody"
 	"github.com/weir-run/weir/internal/scale/gateway"
-	"github.com/weir-run/weir/internal/scale/queue"
+	"github.com/weir-run/weir/internal/scale/queue/storage"
 )
 
 // submit stores an asynchronous call and responds with 202. It does not wake the
@@ -30,7 +30,7 @@ func (a *API) submit(w http.ResponseWriter, r *request) {
 	start := time.Now()
 	var key string
 	var caller function.Caller
-	var m *queue.Message
+	var m *storage.Message
 	q, err := a.cfg.Async(r.Context())
 	if err == nil {
 		key, err = a.checkSubmitHeaders(q, r)

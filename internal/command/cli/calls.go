@@ -13,7 +13,7 @@ import (
 
 	"github.com/weir-run/weir/internal/base/contract"
 	"github.com/weir-run/weir/internal/command/client"
-	"github.com/weir-run/weir/internal/scale/queue"
+	"github.com/weir-run/weir/internal/scale/queue/storage"
 )
 
 func newCallsCommand() *cobra.Command {
@@ -63,7 +63,7 @@ are not listed, but "weir calls show ID" finds them until their result expires, 
 			return usageError("--limit %d: expected 1 to %d", limit, maxCallsLimit)
 		}
 		if len(args) == 1 {
-			if _, err := queue.ParseID(callIDFromArg(args[0])); err == nil {
+			if _, err := storage.ParseID(callIDFromArg(args[0])); err == nil {
 				return c.showCall(cmd, args[0], format, false)
 			}
 		}
@@ -107,9 +107,9 @@ are not listed, but "weir calls show ID" finds them until their result expires, 
 const maxCallsLimit = 100_000
 
 // listCalls returns the calls of functions. With everything, it also has the dead letters of functions that were deleted.
-func (c *connection) listCalls(cmd *cobra.Command, functions []client.Function, everything, onlyFailed bool, limit int) ([]queue.Call, error) {
-	all, cut := []queue.Call{}, false
-	add := func(calls []queue.Call, err error) error {
+func (c *connection) listCalls(cmd *cobra.Command, functions []client.Function, everything, onlyFailed bool, limit int) ([]storage.Call, error) {
+	all, cut := []storage.Call{}, false
+	add := func(calls []storage.Call, err error) error {
 		all, cut = append(all, calls[:min(len(calls), limit)]...), cut || len(calls) > limit
 		return err
 	}
@@ -132,7 +132,7 @@ func (c *connection) listCalls(cmd *cobra.Command, functions []client.Function, 
 	if cut {
 		printNote(cmd, "there are more calls than the oldest %d: raise --limit to see them", limit)
 	}
-	slices.SortStableFunc(all, func(a, b queue.Call) int { return a.Accepted.Compare(b.Accepted) })
+	slices.SortStableFunc(all, func(a, b storage.Call) int { return a.Accepted.Compare(b.Accepted) })
 	return all, err
 }
 
@@ -176,7 +176,7 @@ func withStoreAdvice(err error) error {
 	return err
 }
 
-func callsTable(calls []queue.Call, functions []client.Function) *table {
+func callsTable(calls []storage.Call, functions []client.Function) *table {
 	names := map[string]string{}
 	for _, f := range functions {
 		names[f.Ref.String()] = f.Name
@@ -194,8 +194,8 @@ func callsTable(calls []queue.Call, functions []client.Function) *table {
 }
 
 // startedAttempts includes the attempt that runs. The API counts only those that have ended.
-func startedAttempts(call queue.Call) int {
-	if call.State == queue.StateRunning {
+func startedAttempts(call storage.Call) int {
+	if call.State == storage.StateRunning {
 		return call.Attempts + 1
 	}
 	return call.Attempts
@@ -215,7 +215,7 @@ func checkIDs(cmd *cobra.Command, args []string) error {
 		return usageError("expected %s ID; weir calls lists the IDs", cmd.CommandPath())
 	}
 	for _, arg := range args {
-		if _, err := queue.ParseID(callIDFromArg(arg)); err != nil {
+		if _, err := storage.ParseID(callIDFromArg(arg)); err != nil {
 			return usageError("%.64q: %w, or from weir calls", arg, err)
 		}
 	}

@@ -15,6 +15,7 @@ import (
 	"github.com/weir-run/weir/internal/command/client"
 	"github.com/weir-run/weir/internal/scale/autoscaler/format"
 	"github.com/weir-run/weir/internal/scale/queue"
+	"github.com/weir-run/weir/internal/scale/queue/storage"
 )
 
 func newRetryCommand() *cobra.Command {
@@ -85,7 +86,7 @@ const maxCheckedCalls = 1000
 // checkParkedCalls returns an error if failed calls still wait for room among the dead letters, so that a retry misses them.
 func checkParkedCalls(ctx context.Context, f client.Function) error {
 	calls, _ := f.Calls(ctx, maxCheckedCalls) // the retry reports an error
-	calls = slices.DeleteFunc(calls, func(c queue.Call) bool { return !strings.HasPrefix(c.Reason, queue.ReasonDeadLettersFull) })
+	calls = slices.DeleteFunc(calls, func(c storage.Call) bool { return !strings.HasPrefix(c.Reason, queue.ReasonDeadLettersFull) })
 	if len(calls) == 0 {
 		return nil
 	}
@@ -178,7 +179,7 @@ func explainNoDeadLetter(ctx context.Context, weir *client.Client, id string, er
 	switch call, err := weir.Call(ctx, id); {
 	case err != nil:
 		return err
-	case call.State == queue.StateFailed || call.State == queue.StateDead:
+	case call.State == storage.StateFailed || call.State == storage.StateDead:
 		return errors.New("the call was canceled, retried or deleted before; weir calls --failed lists those that are kept")
 	default:
 		return fmt.Errorf("the call has not failed: its state is %s", call.State)

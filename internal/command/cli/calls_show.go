@@ -14,6 +14,7 @@ import (
 	"github.com/weir-run/weir/internal/command/client"
 	"github.com/weir-run/weir/internal/scale/autoscaler/format"
 	"github.com/weir-run/weir/internal/scale/queue"
+	"github.com/weir-run/weir/internal/scale/queue/storage"
 )
 
 func newShowCallCommand() *cobra.Command {
@@ -48,7 +49,7 @@ So is an excerpt of a failed attempt's standard error, if the function runs a pr
 }
 
 type showCallOutput struct {
-	queue.Call
+	storage.Call
 	Request *queue.RequestPreview `json:"request,omitempty"`
 }
 
@@ -56,11 +57,11 @@ func (c *connection) showCall(cmd *cobra.Command, arg string, format outputForma
 	if err := c.connect(cmd); err != nil {
 		return err
 	}
-	var call queue.Call
+	var call storage.Call
 	var request *queue.RequestPreview
 	err := c.tryInstancesForCall(func(weir *client.Client) (err error) {
 		call, err = weir.Call(cmd.Context(), callIDFromArg(arg))
-		if err != nil || onlyResult || call.State == queue.StateSucceeded {
+		if err != nil || onlyResult || call.State == storage.StateSucceeded {
 			return err
 		}
 		request, err = weir.CallRequest(cmd.Context(), callIDFromArg(arg))
@@ -91,7 +92,7 @@ func (c *connection) showCall(cmd *cobra.Command, arg string, format outputForma
 	return err
 }
 
-func isText(r *queue.Result) bool {
+func isText(r *storage.Result) bool {
 	body := r.Body
 	if isTruncated(r) { // perhaps within a character
 		for i := 1; i < utf8.UTFMax && len(body) > 0 && !utf8.Valid(body); i++ {
@@ -101,12 +102,12 @@ func isText(r *queue.Result) bool {
 	return utf8.Valid(body) && !strings.ContainsRune(string(body), 0)
 }
 
-func isTruncated(r *queue.Result) bool { return r.Cut || int64(len(r.Body)) < r.Size }
+func isTruncated(r *storage.Result) bool { return r.Cut || int64(len(r.Body)) < r.Size }
 
 // printResult writes the body of the response unchanged, except to a terminal.
-func printResult(to io.Writer, call queue.Call) error {
+func printResult(to io.Writer, call storage.Call) error {
 	switch {
-	case call.State != queue.StateSucceeded:
+	case call.State != storage.StateSucceeded:
 		return fmt.Errorf("the call has not succeeded: its state is %s; see weir calls show %s", call.State, call.ID)
 	case call.Result == nil:
 		return nil
@@ -127,7 +128,7 @@ func printResult(to io.Writer, call queue.Call) error {
 func requestBody(r *queue.RequestPreview) string {
 	text := strings.TrimSuffix(string(r.Body), "\n")
 	switch {
-	case !isText(&queue.Result{Body: r.Body, Size: int64(r.Size)}):
+	case !isText(&storage.Result{Body: r.Body, Size: int64(r.Size)}):
 		return format.Count(r.Size, "byte") + ", not text; -o json has the start in base64"
 	case len(r.Body) < r.Size:
 		return fmt.Sprintf("%s... (%d bytes)", strings.ToValidUTF8(text, ""), r.Size)
@@ -136,7 +137,7 @@ func requestBody(r *queue.RequestPreview) string {
 }
 
 // callDetails describes a call. request may be nil.
-func callDetails(call queue.Call, request *queue.RequestPreview) *table {
+func callDetails(call storage.Call, request *queue.RequestPreview) *table {
 	t := new(table)
 	t.addField("ID", call.ID)
 	t.addField("X-Call-Id", call.CallID)
@@ -180,7 +181,7 @@ func callDetails(call queue.Call, request *queue.RequestPreview) *table {
 }
 
 // describeProgress returns the latest report of a running call with its age, or "".
-func describeProgress(call queue.Call) string {
+func describeProgress(call storage.Call) string {
 	if call.Progress == nil {
 		return ""
 	}

@@ -7,6 +7,7 @@ import (
 	"net/url"
 
 	"github.com/weir-run/weir/internal/scale/queue"
+	"github.com/weir-run/weir/internal/scale/queue/storage"
 )
 
 // BacklogSnapshot returns what the function has in the store now.
@@ -38,7 +39,7 @@ func (f Function) CancelAll(ctx context.Context, e queue.BacklogSnapshot) (total
 func (f Function) DeleteDeadLetters(ctx context.Context, e queue.BacklogSnapshot) (deleted int, _ error) {
 	var result struct{ Deleted int }
 	path := fmt.Sprintf("/system/dead-letters?function=%s&through=%d", url.QueryEscape(f.Name), e.LastDeadLetter)
-	_, err := f.Client.doWithin(ctx, queue.DeleteAllTimeout, http.MethodDelete, path, nil, &result)
+	_, err := f.Client.doWithin(ctx, storage.DeleteAllTimeout, http.MethodDelete, path, nil, &result)
 	return result.Deleted, err
 }
 

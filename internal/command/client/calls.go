@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/weir-run/weir/internal/scale/queue"
+	"github.com/weir-run/weir/internal/scale/queue/storage"
 )
 
 const (
@@ -20,12 +21,12 @@ const (
 )
 
 // Calls returns up to limit calls of the function that have not ended, oldest first.
-func (f Function) Calls(ctx context.Context, limit int) ([]queue.Call, error) {
+func (f Function) Calls(ctx context.Context, limit int) ([]storage.Call, error) {
 	return f.Client.listCalls(ctx, "/system/async-calls", f.Name, limit)
 }
 
 // DeadLetters returns up to limit calls that have failed, oldest first. An empty name selects all functions.
-func (c *Client) DeadLetters(ctx context.Context, name string, limit int) ([]queue.Call, error) {
+func (c *Client) DeadLetters(ctx context.Context, name string, limit int) ([]storage.Call, error) {
 	return c.listCalls(ctx, "/system/dead-letters", name, limit)
 }
 
@@ -33,10 +34,10 @@ func pagePath(route, name string, after uint64, limit int) string {
 	return fmt.Sprintf("%s?function=%s&after=%d&limit=%d", route, url.QueryEscape(name), after, min(limit, pageSize))
 }
 
-func (c *Client) listCalls(ctx context.Context, route, name string, limit int) (all []queue.Call, err error) {
+func (c *Client) listCalls(ctx context.Context, route, name string, limit int) (all []storage.Call, err error) {
 	for after := uint64(0); len(all) < limit; {
 		var page struct {
-			Calls, DeadLetters []queue.Call
+			Calls, DeadLetters []storage.Call
 			Next               uint64
 		}
 		if err := c.get(ctx, pagePath(route, name, after, limit-len(all)), &page); err != nil {
@@ -52,7 +53,7 @@ func (c *Client) listCalls(ctx context.Context, route, name string, limit int) (
 }
 
 // Call returns the state of a call, with its result.
-func (c *Client) Call(ctx context.Context, id string) (call queue.Call, err error) {
+func (c *Client) Call(ctx context.Context, id string) (call storage.Call, err error) {
 	err = c.get(ctx, "/async-call/"+url.PathEscape(id), &call)
 	return call, err
 }

@@ -12,6 +12,7 @@ import (
 
 	"github.com/weir-run/weir/internal/base/contract"
 	"github.com/weir-run/weir/internal/scale/queue"
+	"github.com/weir-run/weir/internal/scale/queue/storage"
 )
 
 const (
@@ -66,7 +67,7 @@ func (c *Client) Submit(ctx context.Context, function, path string, header http.
 	}
 	_, _ = io.Copy(io.Discard, io.LimitReader(response.Body, maxErrorText))
 	_, id, _ = strings.Cut(response.Header.Get("Location"), "/async-call/")
-	if _, err := queue.ParseID(id); err != nil { // such as the answer to a health check
+	if _, err := storage.ParseID(id); err != nil { // such as the answer to a health check
 		return "", &Error{Status: response.StatusCode, Text: fmt.Sprintf("the response has status %d, but not the ID of a call: check the path and the headers", response.StatusCode)}
 	}
 	return id, nil

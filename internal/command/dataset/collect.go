@@ -11,6 +11,7 @@ import (
 	"github.com/weir-run/weir/internal/base/wait"
 	"github.com/weir-run/weir/internal/command/client"
 	"github.com/weir-run/weir/internal/scale/queue"
+	"github.com/weir-run/weir/internal/scale/queue/storage"
 )
 
 const (
@@ -106,7 +107,7 @@ func (c *resultCollector) advancePosition(page queue.ResultPage) error {
 }
 
 // observe takes the state of a call that has the line's number in its X-Call-Id.
-func (r *Run) observe(line int, call *queue.Call) error {
+func (r *Run) observe(line int, call *storage.Call) error {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if err := r.adoptResentCall(line, call); err != nil {
@@ -121,7 +122,7 @@ func (r *Run) observe(line int, call *queue.Call) error {
 		return r.writeResult(result)
 	case call.Reason == queue.ReasonDeadLettersFull:
 		r.noteOnce("line %d: %s", line, call.Reason)
-		result.State, result.Response = string(queue.StateFailed), nil
+		result.State, result.Response = string(storage.StateFailed), nil
 		return r.writeResult(result)
 	case call.Attempts > 0:
 		r.ledger.recordRetrying(line)
@@ -133,7 +134,7 @@ func (r *Run) observe(line int, call *queue.Call) error {
 }
 
 // noteFirstRetry says why a call waits for a retry. Only the feed has the result of such a call.
-func (r *Run) noteFirstRetry(line int, call *queue.Call) {
+func (r *Run) noteFirstRetry(line int, call *storage.Call) {
 	if result := resultOf(line, call); call.Result != nil && !call.State.Ended() && call.Reason != queue.ReasonDeadLettersFull {
 		r.noteOnce("line %d is the first that waits for a retry: %s", line, result.explain())
 	}
@@ -141,10 +142,10 @@ func (r *Run) noteFirstRetry(line int, call *queue.Call) {
 
 // lookUp asks for one call by its ID.
 func (r *Run) lookUp(ctx context.Context, a acceptedCall) error {
-	var call queue.Call
+	var call storage.Call
 	err := r.link.retry(ctx, func(weir *client.Client) (err error) {
 		call, err = weir.Call(ctx, a.id)
-		if err == nil && call.State.Ended() && call.State != queue.StateSucceeded {
+		if err == nil && call.State.Ended() && call.State != storage.StateSucceeded {
 			if request, _ := weir.CallRequest(ctx, a.id); request != nil { // the public route lacks it
 				call.Stderr = request.Stderr
 			}

@@ -9,6 +9,7 @@ import (
 
 	"github.com/weir-run/weir/internal/command/client"
 	"github.com/weir-run/weir/internal/scale/queue"
+	"github.com/weir-run/weir/internal/scale/queue/storage"
 )
 
 // forgetFailures makes the lines without a whole, successful result new again. It may be killed at any step: a dead letter goes
@@ -38,7 +39,7 @@ func (r *Run) deleteDeadLetters(ctx context.Context) error {
 	group, ctx := errgroup.WithContext(ctx)
 	group.SetLimit(client.MaxParallelSubmits)
 	err := r.eachResult(func(result *Result, _ []byte) error {
-		if state := queue.State(result.State); result.ID != "" && (state == queue.StateFailed || state == queue.StateDead) {
+		if state := storage.State(result.State); result.ID != "" && (state == storage.StateFailed || state == storage.StateDead) {
 			group.Go(func() error {
 				err := r.link.retry(ctx, func(weir *client.Client) error {
 					if result.Reason == queue.ReasonDeadLettersFull { // it may still be in the queue
@@ -63,7 +64,7 @@ func (r *Run) deleteDeadLetters(ctx context.Context) error {
 }
 
 // adoptResentCall makes a call that of its line, if weir calls retry has made it from the line's dead letter. It needs mu.
-func (r *Run) adoptResentCall(line int, call *queue.Call) error {
+func (r *Run) adoptResentCall(line int, call *storage.Call) error {
 	e := *r.ledger.at(line)
 	if call.Resent == "" || e.call != callChecksum(call.Resent) || e.done && (e.failure == 0 || r.results == nil) {
 		return nil

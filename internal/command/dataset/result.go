@@ -8,12 +8,12 @@ import (
 	"strings"
 	"unicode/utf8"
 
-	"github.com/weir-run/weir/internal/scale/queue"
+	"github.com/weir-run/weir/internal/scale/queue/storage"
 )
 
 // The states of a Result, besides those of a call.
 const (
-	statusSucceeded = string(queue.StateSucceeded)
+	statusSucceeded = string(storage.StateSucceeded)
 	// statusRejected: weir has not accepted the record.
 	statusRejected = "rejected"
 	// statusExpired: the call has ended, but its result is not stored any more.
@@ -100,7 +100,7 @@ func (r *Result) explain() string {
 	return text
 }
 
-func resultOf(line int, call *queue.Call) Result {
+func resultOf(line int, call *storage.Call) Result {
 	r := Result{Line: line, ID: call.ID, State: string(call.State), Status: call.Code, Attempts: call.Attempts, Reason: call.Reason, Stderr: call.Stderr}
 	if call.Result == nil {
 		return r

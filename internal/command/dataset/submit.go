@@ -13,7 +13,7 @@ import (
 	"github.com/weir-run/weir/internal/base/contract"
 	"github.com/weir-run/weir/internal/base/wait"
 	"github.com/weir-run/weir/internal/command/client"
-	"github.com/weir-run/weir/internal/scale/queue"
+	"github.com/weir-run/weir/internal/scale/queue/storage"
 )
 
 const (
@@ -24,7 +24,7 @@ const (
 )
 
 // ReservedHeaders are set for each call, so Config.Header must not have them.
-var ReservedHeaders = []string{contract.HeaderCallID, client.HeaderIdempotencyKey, queue.HeaderDataset}
+var ReservedHeaders = []string{contract.HeaderCallID, client.HeaderIdempotencyKey, storage.HeaderDataset}
 
 // submitAll queues the records that weir has not accepted yet.
 func (r *Run) submitAll(ctx context.Context) error {
@@ -143,7 +143,7 @@ func (r *Run) submit(ctx context.Context, rec record) error {
 		if err := r.recordAccepted(call); err != nil || !r.NoWait || r.ResultsFile != "" {
 			return err
 		}
-		queued := Result{Line: rec.line, ID: call.id, State: string(queue.StateQueued)}
+		queued := Result{Line: rec.line, ID: call.id, State: string(storage.StateQueued)}
 		if r.WithInput {
 			queued.InputCopy = copyOf(rec)
 		}
@@ -162,7 +162,7 @@ func (r *Run) recordAccepted(c acceptedCall) error {
 }
 
 func (r *Run) headerFor(rec record) http.Header {
-	header := http.Header{"Content-Type": {"text/plain; charset=utf-8"}, queue.HeaderDataset: {"true"}}
+	header := http.Header{"Content-Type": {"text/plain; charset=utf-8"}, storage.HeaderDataset: {"true"}}
 	if rec.isJSON() {
 		header["Content-Type"] = []string{"application/json"}
 	}

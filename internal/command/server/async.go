@@ -23,6 +23,7 @@ import (
 	"github.com/weir-run/weir/internal/scale/fleet"
 	"github.com/weir-run/weir/internal/scale/queue"
 	"github.com/weir-run/weir/internal/scale/queue/jetstream"
+	"github.com/weir-run/weir/internal/scale/queue/storage"
 )
 
 const (
@@ -105,7 +106,7 @@ func (w *Server) storeConfig() jetstream.Config {
 // details of a dead letter.
 const maxMessageOverhead = 64 << 10
 
-func (w *Server) queueConfig(store queue.Store) queue.Config {
+func (w *Server) queueConfig(store storage.Store) queue.Config {
 	s := w.config
 	config := queue.Config{
 		Store: store, Fleet: w.fleet, Log: w.log, Share: w.instanceRank, Memory: w.memory, OwnURL: w.instanceURL,

@@ -3,7 +3,7 @@ package server
 import (
 	"context"
 
-	"github.com/weir-run/weir/internal/scale/queue"
+	"github.com/weir-run/weir/internal/scale/queue/storage"
 )
 
 // UseDefaultStore makes weir store asynchronous calls in a directory, unless a setting names a store. Unlike
@@ -21,10 +21,10 @@ func (s *Config) UseDefaultStore(lock func() (dir string, err error)) error {
 }
 
 // logUnfinishedCalls names the unfinished calls in the default store. The user has not chosen it, and may not expect them.
-func (w *Server) logUnfinishedCalls(ctx context.Context, store queue.Store) {
+func (w *Server) logUnfinishedCalls(ctx context.Context, store storage.Store) {
 	backlogs, _ := store.Backlogs(ctx) // the queue reports a store that fails
 	for lane, backlog := range backlogs {
-		if ref, ok := queue.RefOf(lane); ok {
+		if ref, ok := storage.RefOf(lane); ok {
 			w.log.Info("asynchronous calls of an earlier run continue; to stop them, run weir calls cancel --all NAME",
 				"function", ref.Name, "calls", backlog.Items, "store", w.config.defaultStore)
 		}

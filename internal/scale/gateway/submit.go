@@ -8,7 +8,7 @@ import (
 	"github.com/weir-run/weir/internal/http/http1"
 	"github.com/weir-run/weir/internal/http/requestbody"
 	"github.com/weir-run/weir/internal/scale/fleet"
-	"github.com/weir-run/weir/internal/scale/queue"
+	"github.com/weir-run/weir/internal/scale/queue/storage"
 )
 
 // bodyTimeout limits reading the body of an asynchronous call.
@@ -16,12 +16,12 @@ const bodyTimeout = time.Minute
 
 // ReadAsyncCall reads a request to a function, and returns it as an asynchronous call that is to be stored. prefix is
 // /function/NAME, and path is as for Serve. limit is the size of the largest body; a Content-Length must not exceed it.
-func (g *Gateway) ReadAsyncCall(w http.ResponseWriter, r *http.Request, e *fleet.Entry, prefix, path string, limit int64) (*queue.Message, error) {
+func (g *Gateway) ReadAsyncCall(w http.ResponseWriter, r *http.Request, e *fleet.Entry, prefix, path string, limit int64) (*storage.Message, error) {
 	body, err := g.readBody(w, r, e, limit)
 	if err != nil {
 		return nil, err
 	}
-	return &queue.Message{
+	return &storage.Message{
 		Function: e.Function().Ref, Method: r.Method, Path: withLeadingSlash(path), Host: r.Host,
 		Header: storedHeader(r, prefix), Body: body, CallID: clientCallID(r), Callback: r.Header.Get(contract.HeaderCallbackURL),
 	}, nil

@@ -13,7 +13,7 @@ import (
 	"go.opentelemetry.io/otel/trace"
 
 	"github.com/weir-run/weir/internal/http/proxy"
-	"github.com/weir-run/weir/internal/scale/queue"
+	"github.com/weir-run/weir/internal/scale/queue/storage"
 )
 
 // This file creates the spans that docs/reference/metrics.md describes. Without a Tracer, invocation.trace is nil,
@@ -46,7 +46,7 @@ func endSpan(span trace.Span, status int, err error) {
 
 // TraceSubmit starts the span of an asynchronous call, and makes it the parent of the deliveries by
 // changing the header that is stored.
-func (g *Gateway) TraceSubmit(r *http.Request, m *queue.Message) (end func(error)) {
+func (g *Gateway) TraceSubmit(r *http.Request, m *storage.Message) (end func(error)) {
 	if g.cfg.Tracer == nil {
 		return func(error) {}
 	}

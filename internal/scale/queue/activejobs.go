@@ -6,6 +6,8 @@ import (
 	"slices"
 	"sync"
 	"time"
+
+	"github.com/weir-run/weir/internal/scale/queue/storage"
 )
 
 // cancellationMemoryTTL is how long a canceled call is remembered, because the store may be delivering it.
@@ -18,14 +20,14 @@ const maxRememberedCancellations = 100_000
 // to. It remembers cancellations under the same lock, so that a call that is canceled during its delivery cannot start.
 type activeJobs struct {
 	mu   sync.Mutex
-	byID map[ID]*job
+	byID map[storage.ID]*job
 	// cancelled has the calls that Cancel has recently canceled, and ranges has those of CancelAll.
-	cancelled map[ID]time.Time
-	ranges    map[Lane]cancelRange
+	cancelled map[storage.ID]time.Time
+	ranges    map[storage.Lane]cancelRange
 }
 
 func newActiveJobs() *activeJobs {
-	return &activeJobs{byID: map[ID]*job{}, cancelled: map[ID]time.Time{}, ranges: map[Lane]cancelRange{}}
+	return &activeJobs{byID: map[storage.ID]*job{}, cancelled: map[storage.ID]time.Time{}, ranges: map[storage.Lane]cancelRange{}}
 }
 
 // add returns false if the call has a job already, which then uses the delivery of j.
@@ -53,7 +55,7 @@ func (a *activeJobs) remove(j *job) {
 }
 
 // find returns the job of a call, or nil if this instance does not process it.
-func (a *activeJobs) find(id ID) *job {
+func (a *activeJobs) find(id storage.ID) *job {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	return a.byID[id]
@@ -65,8 +67,8 @@ func (a *activeJobs) all() []*job {
 	return slices.Collect(maps.Values(a.byID))
 }
 
-func (a *activeJobs) countByLane() map[Lane]int {
-	counts := map[Lane]int{}
+func (a *activeJobs) countByLane() map[storage.Lane]int {
+	counts := map[storage.Lane]int{}
 	for _, j := range a.all() {
 		counts[j.lane]++
 	}
@@ -74,7 +76,7 @@ func (a *activeJobs) countByLane() map[Lane]int {
 }
 
 // cancel stops a call now, or when the store delivers it.
-func (a *activeJobs) cancel(id ID) {
+func (a *activeJobs) cancel(id storage.ID) {
 	a.mu.Lock()
 	if len(a.cancelled) < maxRememberedCancellations {
 		a.cancelled[id] = time.Now()
@@ -110,7 +112,7 @@ func (a *activeJobs) cancelRange(m cancelRange) {
 }
 
 // isBeingCancelled reports whether CancelAll works on a lane.
-func (a *activeJobs) isBeingCancelled(lane Lane) bool {
+func (a *activeJobs) isBeingCancelled(lane storage.Lane) bool {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	m := a.ranges[lane]
@@ -120,6 +122,6 @@ func (a *activeJobs) isBeingCancelled(lane Lane) bool {
 func (a *activeJobs) forgetOldCancellations() {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	maps.DeleteFunc(a.cancelled, func(_ ID, at time.Time) bool { return time.Since(at) > cancellationMemoryTTL })
-	maps.DeleteFunc(a.ranges, func(_ Lane, m cancelRange) bool { return time.Since(m.at) > cancellationMemoryTTL })
+	maps.DeleteFunc(a.cancelled, func(_ storage.ID, at time.Time) bool { return time.Since(at) > cancellationMemoryTTL })
+	maps.DeleteFunc(a.ranges, func(_ storage.Lane, m cancelRange) bool { return time.Since(m.at) > cancellationMemoryTTL })
 }

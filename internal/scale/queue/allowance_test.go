@@ -11,6 +11,7 @@ import (
 	"github.com/weir-run/weir/internal/base/function"
 	"github.com/weir-run/weir/internal/scale/queue"
 	"github.com/weir-run/weir/internal/scale/queue/queuetest"
+	"github.com/weir-run/weir/internal/scale/queue/storage"
 )
 
 //test:slow
@@ -57,7 +58,7 @@ func TestTimeoutsLowerTheCallsOnlyWhileThatHelps(t *testing.T) {
 				}
 				weir := env.start(0, nil)
 				for i := range records {
-					weir.submit(fn, func(m *queue.Message) {
+					weir.submit(fn, func(m *storage.Message) {
 						if i < 10 {
 							m.Header.Set("Bad", "yes")
 						}

@@ -3,6 +3,8 @@ package queue
 import (
 	"context"
 	"time"
+
+	"github.com/weir-run/weir/internal/scale/queue/storage"
 )
 
 // While calls wait for a slot, the outcomes of those that have run are stored together: after batchDelay, or when
@@ -82,19 +84,19 @@ func (w *worker) storeOutcomeSeparately(j *job) {
 
 // saveAllRecords reports whether it has stored the last records of all jobs.
 func (q *Queue) saveAllRecords(jobs []*job) (saved bool) {
-	records := make([]EncodedRecord, len(jobs))
+	records := make([]storage.EncodedRecord, len(jobs))
 	for i, j := range jobs {
 		rec := *j.outcome.rec // a copy, because others read it after setRecord, and storeOutcome may change the original
 		rec.Result = q.resultToStore(j.outcome.response)
 		j.setRecord(&rec)
-		records[i] = EncodedRecord{j.id, rec.encode()}
+		records[i] = storage.EncodedRecord{ID: j.id, Data: rec.Encode()}
 	}
 	return q.tryBatchWrite(func(ctx context.Context) error { return q.cfg.Store.SaveAll(ctx, records, q.cfg.ResultTTL) })
 }
 
 // ackAll reports whether it has acknowledged all jobs.
 func (q *Queue) ackAll(jobs []*job) (acked bool) {
-	deliveries := make([]Delivery, len(jobs))
+	deliveries := make([]storage.Delivery, len(jobs))
 	for i, j := range jobs {
 		deliveries[i] = j.currentDelivery()
 	}

@@ -14,6 +14,7 @@ import (
 
 	"github.com/weir-run/weir/internal/scale/queue"
 	"github.com/weir-run/weir/internal/scale/queue/queuetest"
+	"github.com/weir-run/weir/internal/scale/queue/storage"
 )
 
 // The backlog of these tests takes 100 ms: 20 slots, and 10 ms for each call.
@@ -21,7 +22,7 @@ const backlogCalls = 200
 
 // startBacklog queues calls, and then starts the pods. A call for /fail gets a 400, and the others get their
 // call ID as the response.
-func (env *testEnv) startBacklog(weir *instance, change func(i int, m *queue.Message)) (ids []queue.ID) {
+func (env *testEnv) startBacklog(weir *instance, change func(i int, m *storage.Message)) (ids []storage.ID) {
 	env.putFunction(fn, 0, nil).respond = func(r *http.Request) queue.Response {
 		time.Sleep(10 * time.Millisecond)
 		if r.RequestURI == "/fail" {
@@ -30,7 +31,7 @@ func (env *testEnv) startBacklog(weir *instance, change func(i int, m *queue.Mes
 		return queue.Response{Status: 200, Body: []byte(r.Header.Get("X-Call-Id"))}
 	}
 	for i := range backlogCalls {
-		ids = append(ids, weir.submit(fn, func(m *queue.Message) {
+		ids = append(ids, weir.submit(fn, func(m *storage.Message) {
 			if change != nil {
 				change(i, m)
 			}
@@ -41,11 +42,11 @@ func (env *testEnv) startBacklog(weir *instance, change func(i int, m *queue.Mes
 }
 
 // checkResults waits for an empty queue, and checks that each call has succeeded with its own result.
-func (weir *instance) checkResults(ids []queue.ID) {
+func (weir *instance) checkResults(ids []storage.ID) {
 	weir.env.t.Helper()
 	weir.env.waitFor("the queue is empty", time.Minute, func() bool { return weir.env.memory.Items() == 0 })
 	for _, id := range ids {
-		if call := weir.checkCall(id, queue.StateSucceeded, 1, ""); call.Result == nil || string(call.Result.Body) != call.CallID {
+		if call := weir.checkCall(id, storage.StateSucceeded, 1, ""); call.Result == nil || string(call.Result.Body) != call.CallID {
 			weir.env.t.Fatalf("call %s has the result %+v", call.CallID, call.Result)
 		}
 	}
@@ -69,7 +70,7 @@ func (weir *instance) checkCountedOnce() {
 func TestOutcomesOfABacklogAreStoredTogether(t *testing.T) {
 	runTest(t, queuetest.Config{}, func(env *testEnv) {
 		var requests atomic.Int64
-		env.failAfter = func(method string, _ queue.Lane) error {
+		env.failAfter = func(method string, _ storage.Lane) error {
 			if method == "Save" || method == "Ack" {
 				requests.Add(1)
 			}
@@ -104,9 +105,9 @@ func TestBatchIsStoredAfterAnError(t *testing.T) {
 		t.Run("response to "+method, func(t *testing.T) {
 			runTest(t, queuetest.Config{}, func(env *testEnv) {
 				var requests atomic.Int64
-				env.failAfter = func(m string, _ queue.Lane) error {
+				env.failAfter = func(m string, _ storage.Lane) error {
 					if m == method && requests.Add(1) <= 20 {
-						return queue.ErrUnavailable
+						return storage.ErrUnavailable
 					}
 					return nil
 				}
@@ -121,8 +122,8 @@ func TestBatchIsStoredAfterAnError(t *testing.T) {
 func TestBatchKeepsDeadLettersAndCallbacks(t *testing.T) {
 	runTest(t, queuetest.Config{}, func(env *testEnv) {
 		weir := env.start(0, nil)
-		env.failStore("Fetch", queue.CallbackLane, -1) // so that the callbacks stay in the queue
-		ids := env.startBacklog(weir, func(i int, m *queue.Message) {
+		env.failStore("Fetch", storage.CallbackLane, -1) // so that the callbacks stay in the queue
+		ids := env.startBacklog(weir, func(i int, m *storage.Message) {
 			switch i % 4 {
 			case 0:
 				m.Path = "/fail"
@@ -162,7 +163,7 @@ func TestDrainStoresTheBatch(t *testing.T) {
 
 // respondToFirst returns when the first of several calls has got its response. The others take a minute, so
 // that its outcome is alone in a batch.
-func (env *testEnv) respondToFirst(weir *instance) (first queue.ID) {
+func (env *testEnv) respondToFirst(weir *instance) (first storage.ID) {
 	responded := make(chan struct{})
 	env.putFunction(fn, 4, nil).respond = func(r *http.Request) queue.Response {
 		if r.RequestURI != "/first" {
@@ -171,7 +172,7 @@ func (env *testEnv) respondToFirst(weir *instance) (first queue.ID) {
 		defer close(responded)
 		return respondAfter(300 * time.Millisecond)(r)
 	}
-	first = weir.submit(fn, func(m *queue.Message) { m.Path = "/first" })
+	first = weir.submit(fn, func(m *storage.Message) { m.Path = "/first" })
 	for range 10 {
 		weir.submit(fn, nil)
 	}
@@ -184,9 +185,9 @@ func TestBatchDoesNotWaitForLongCalls(t *testing.T) {
 	runTest(t, queuetest.Config{}, func(env *testEnv) {
 		weir := env.start(0, nil)
 		first := env.respondToFirst(weir)
-		weir.checkCall(first, queue.StateRunning, 0, "")
+		weir.checkCall(first, storage.StateRunning, 0, "")
 		time.Sleep(11 * time.Millisecond)
-		weir.checkCall(first, queue.StateSucceeded, 1, "")
+		weir.checkCall(first, storage.StateSucceeded, 1, "")
 	})
 }
 
@@ -196,10 +197,10 @@ func TestCancelOfACallInABatch(t *testing.T) {
 		runTest(t, queuetest.Config{}, func(env *testEnv) {
 			weir := env.start(0, nil)
 			first := env.respondToFirst(weir)
-			if _, err := weir.Cancel(context.Background(), first); !errors.Is(err, queue.ErrEnded) {
+			if _, err := weir.Cancel(context.Background(), first); !errors.Is(err, storage.ErrEnded) {
 				t.Errorf("got %v, want ErrEnded", err)
 			}
-			weir.checkCall(first, queue.StateSucceeded, 1, "")
+			weir.checkCall(first, storage.StateSucceeded, 1, "")
 		})
 	})
 	t.Run("by another instance", func(t *testing.T) {
@@ -215,7 +216,7 @@ func TestCancelOfACallInABatch(t *testing.T) {
 				t.Fatal(err)
 			}
 			time.Sleep(time.Second)
-			weir.checkCall(first, queue.StateFailed, 0, "cancelled")
+			weir.checkCall(first, storage.StateFailed, 0, "cancelled")
 		})
 	})
 }
@@ -225,13 +226,13 @@ func TestBatchKeepsAnEarlierOutcome(t *testing.T) {
 	runTest(t, queuetest.Config{}, func(env *testEnv) {
 		env.putFunction(fn, 4, nil).respond = respondAfter(1200 * time.Millisecond)
 		weir := env.start(0, nil)
-		var ids, ended []queue.ID
+		var ids, ended []storage.ID
 		for range 12 {
 			ids = append(ids, weir.submit(fn, nil))
 		}
 		env.waitFor("the first calls run", time.Minute, func() bool { return len(env.runs(fn)) == 4 })
 		for _, id := range ids {
-			if weir.getCall(id).State == queue.StateRunning {
+			if weir.getCall(id).State == storage.StateRunning {
 				_ = weir.store.Save(context.Background(), id, []byte(`{"v":1,"state":"succeeded","attempts":7}`), 0)
 				ended = append(ended, id)
 			}
@@ -239,7 +240,7 @@ func TestBatchKeepsAnEarlierOutcome(t *testing.T) {
 		env.setLatency(500 * time.Millisecond) // saveRunningState starts after a second, and finds the record after the response
 		env.waitFor("the queue is empty", time.Minute, func() bool { return env.memory.Items() == 0 })
 		for _, id := range ended[:4] {
-			weir.checkCall(id, queue.StateSucceeded, 7, "")
+			weir.checkCall(id, storage.StateSucceeded, 7, "")
 		}
 	})
 }

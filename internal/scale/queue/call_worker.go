@@ -6,6 +6,7 @@ import (
 	"github.com/weir-run/weir/internal/base/wait"
 	"github.com/weir-run/weir/internal/scale/fleet"
 	"github.com/weir-run/weir/internal/scale/memory"
+	"github.com/weir-run/weir/internal/scale/queue/storage"
 )
 
 // callStarter gives the calls of a function to the gateway.
@@ -98,7 +99,7 @@ func (s *callStarter) suspend(now time.Time) {
 }
 
 // redeliverHeld makes the store deliver calls that the pacer has held. If that fails, they return after their delay.
-func (s *callStarter) redeliverHeld(receipts []Receipt) {
+func (s *callStarter) redeliverHeld(receipts []storage.Receipt) {
 	if len(receipts) == 0 {
 		return
 	}

@@ -11,7 +11,9 @@ import (
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
+
 	"github.com/weir-run/weir/internal/base/function"
+	"github.com/weir-run/weir/internal/scale/queue/storage"
 )
 
 // CallbackConfig has the settings for sending results to callback URLs.
@@ -63,7 +65,7 @@ type callbackSender struct {
 	// bypasses serializes the callbacks to each receiver that are sent directly because the lane is full.
 	bypasses turns[string]
 	// submit is like Queue.Submit. Repeating it with the same key creates only one call.
-	submit  func(ctx context.Context, m *Message, key string) (ID, bool, error)
+	submit  func(ctx context.Context, m *storage.Message, key string) (storage.ID, bool, error)
 	metrics callbackMetrics
 	busy    atomic.Pointer[busyReceiver]
 }
@@ -82,7 +84,7 @@ func newCallbackSender(cfg CallbackConfig, q *Queue) (*callbackSender, error) {
 		cfg.Retry.Codes = append(cfg.Retry.Codes, code)
 	}
 	c := &callbackSender{q: q, cfg: cfg, metrics: newCallbackMetrics()}
-	c.submit = func(ctx context.Context, m *Message, key string) (ID, bool, error) {
+	c.submit = func(ctx context.Context, m *storage.Message, key string) (storage.ID, bool, error) {
 		return q.submit(ctx, m, key, callbackShare)
 	}
 	var err error
@@ -100,34 +102,34 @@ func newCallbackSender(cfg CallbackConfig, q *Queue) (*callbackSender, error) {
 }
 
 // bodyLimit returns how many bytes of the response are needed for the callback of m.
-func (c *callbackSender) bodyLimit(m *Message) int64 {
+func (c *callbackSender) bodyLimit(m *storage.Message) int64 {
 	if m.Callback == "" {
 		return 0
 	}
 	return max(c.cfg.MaxBody, 0)
 }
 
-func callbackKey(id ID) string { return "callback-" + id.String() }
+func callbackKey(id storage.ID) string { return "callback-" + id.String() }
 
 // callbackRecordID is the ID of the record of a call's callback.
-func callbackRecordID(id ID) ID {
-	return ID{hashToNonce(append([]byte("callback\x00"), id.Nonce[:]...)), id.Seq}
+func callbackRecordID(id storage.ID) storage.ID {
+	return storage.ID{Nonce: storage.HashToNonce(append([]byte("callback\x00"), id.Nonce[:]...)), Seq: id.Seq}
 }
 
 // loadStatus returns the state of the callback of an ended call. url is shown as its receiver.
-func (c *callbackSender) loadStatus(ctx context.Context, id ID, url string) (*CallbackStatus, error) {
+func (c *callbackSender) loadStatus(ctx context.Context, id storage.ID, url string) (*storage.CallbackStatus, error) {
 	rec, err := c.q.loadRecord(ctx, callbackRecordID(id))
 	if err != nil {
 		return nil, fmt.Errorf("callback of item %d: %w", id.Seq, err)
 	}
 	if rec == nil {
-		return &CallbackStatus{URL: url, State: StateQueued}, nil
+		return &storage.CallbackStatus{URL: url, State: storage.StateQueued}, nil
 	}
 	state := rec.State
-	if state == StateDead {
-		state = StateFailed
+	if state == storage.StateDead {
+		state = storage.StateFailed
 	}
-	return &CallbackStatus{URL: url, State: state, Code: rec.Code, Attempts: rec.Attempts, Next: rec.Next, Reason: rec.Reason, Call: rec.Became}, nil
+	return &storage.CallbackStatus{URL: url, State: state, Code: rec.Code, Attempts: rec.Attempts, Next: rec.Next, Reason: rec.Reason, Call: rec.Became}, nil
 }
 
 // callbackMetrics have no label for the receiver, because clients could create any number of

@@ -12,6 +12,7 @@ import (
 	"github.com/weir-run/weir/internal/base/function"
 	"github.com/weir-run/weir/internal/scale/queue"
 	"github.com/weir-run/weir/internal/scale/queue/queuetest"
+	"github.com/weir-run/weir/internal/scale/queue/storage"
 )
 
 // BenchmarkCallback sends callbacks to receivers on loopback.
@@ -38,9 +39,9 @@ func BenchmarkCallback(b *testing.B) {
 			}
 			answer := &queue.Response{Status: 200, Header: http.Header{"Content-Type": {"text/plain"}}, Body: make([]byte, 1024), Size: 1024}
 			for i := range b.N {
-				m := &queue.Message{Function: function.Ref{Name: "f", Namespace: "fn"}, Callback: urls[i%hosts]}
-				id := queue.ID{Nonce: queue.Nonce{byte(i), byte(i >> 8), byte(i >> 16), byte(i >> 24)}, Seq: uint64(i) + 1}
-				if err := c.Put(context.Background(), m, id, &queue.Call{State: queue.StateSucceeded, Code: 200, Ended: time.Now()}, answer); err != nil {
+				m := &storage.Message{Function: function.Ref{Name: "f", Namespace: "fn"}, Callback: urls[i%hosts]}
+				id := storage.ID{Nonce: storage.Nonce{byte(i), byte(i >> 8), byte(i >> 16), byte(i >> 24)}, Seq: uint64(i) + 1}
+				if err := c.Put(context.Background(), m, id, &storage.Call{State: storage.StateSucceeded, Code: 200, Ended: time.Now()}, answer); err != nil {
 					b.Fatal(err)
 				}
 			}

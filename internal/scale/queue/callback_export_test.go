@@ -10,6 +10,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/weir-run/weir/internal/scale/fleet"
+	"github.com/weir-run/weir/internal/scale/queue/storage"
 )
 
 // CallbackSender is a Queue without functions. It only sends callbacks.
@@ -17,9 +18,9 @@ type CallbackSender struct{ *Queue }
 
 // CallbackParts replaces parts of a CallbackSender.
 type CallbackParts struct {
-	Store  Store
+	Store  storage.Store
 	Log    *slog.Logger
-	Submit func(ctx context.Context, m *Message, key string) (ID, bool, error)
+	Submit func(ctx context.Context, m *storage.Message, key string) (storage.ID, bool, error)
 	// Send replaces the network, unless it is nil.
 	Send http.RoundTripper
 	// Random replaces all random numbers.
@@ -51,7 +52,7 @@ func NewCallbackSender(cfg CallbackConfig, parts CallbackParts) (*CallbackSender
 
 func (s *CallbackSender) Check(url string) error { return s.callbacks.checkURL(url) }
 
-func (s *CallbackSender) Put(ctx context.Context, m *Message, id ID, state *Call, a *Response) error {
+func (s *CallbackSender) Put(ctx context.Context, m *storage.Message, id storage.ID, state *storage.Call, a *Response) error {
 	_, err := s.callbacks.enqueue(ctx, m, id, state, a)
 	return err
 }
@@ -73,14 +74,14 @@ func (s *CallbackSender) Run(ctx, abort context.Context) {
 	<-ended
 }
 
-func (s *CallbackSender) State(ctx context.Context, id ID, url string) (*CallbackStatus, error) {
+func (s *CallbackSender) State(ctx context.Context, id storage.ID, url string) (*storage.CallbackStatus, error) {
 	return s.callbacks.loadStatus(ctx, id, url)
 }
 
 func (s *CallbackSender) Collectors() []prometheus.Collector { return s.callbacks.collectors() }
 
 const (
-	HeaderDepth        = headerCallbackDepth
+	HeaderDepth        = storage.HeaderCallbackDepth
 	MaxCallbackDepth   = maxCallbackDepth
 	MaxPerReceiver     = defaultCallbackConcurrency
 	MaxCallbacksAtOnce = maxBusyReceivers * defaultCallbackConcurrency

@@ -7,6 +7,7 @@ import (
 	"sync"
 
 	"github.com/weir-run/weir/internal/base/wait"
+	"github.com/weir-run/weir/internal/scale/queue/storage"
 )
 
 // A result gets from its call to its receiver in one of three ways:
@@ -49,7 +50,7 @@ func (j *job) passOnResult(r jobDecision) (passed bool) {
 		isLastTry, full := until.Err() != nil, false
 		ok := j.retryStoreWrite("callback", func(ctx context.Context) (err error) {
 			r.rec.Callback.Reason, err = j.q.callbacks.enqueue(withPatience(ctx, until, waiting), j.m, j.id, &r.rec.Call, r.response)
-			full = errors.Is(err, ErrFull)
+			full = errors.Is(err, storage.ErrFull)
 			if full {
 				return nil
 			}
@@ -71,30 +72,30 @@ func (j *job) passOnResult(r jobDecision) (passed bool) {
 
 // enqueue tries once to pass on the result of an ended call, if it has a callback URL. a is its last response, or nil.
 // Repeating it within the store's duplicate window stores nothing. cut is the value for CallbackStatus.Cut.
-func (c *callbackSender) enqueue(ctx context.Context, m *Message, id ID, state *Call, a *Response) (cut string, err error) {
+func (c *callbackSender) enqueue(ctx context.Context, m *storage.Message, id storage.ID, state *storage.Call, a *Response) (cut string, err error) {
 	if m.Callback == "" {
 		return "", nil
 	}
 	r := newCallbackResult(m, id, state, a, c.bodyLimit(m))
-	data := r.encodeWithin(c.q.cfg.Store.MaxItemSize())
+	data := r.EncodeWithin(c.q.cfg.Store.MaxItemSize())
 	to := c.receiverOf(m.Callback)
 	if to.own {
-		err = c.sendNow(ctx, r.request(), to)
+		err = c.sendNow(ctx, r.Request(), to)
 		// The function's lane has reached its maximum number of calls. Use the callback lane, or a function that sends
 		// callbacks to itself would deadlock.
-		if errors.Is(err, ErrFull) && !errors.Is(err, errNoRoom) {
+		if errors.Is(err, storage.ErrFull) && !errors.Is(err, errNoRoom) {
 			err = c.put(ctx, id, data)
 		}
 	} else {
 		err = c.put(ctx, id, data)
-		if errors.Is(err, ErrFull) {
-			err = c.bypassLane(ctx, r.request(), to, data)
+		if errors.Is(err, storage.ErrFull) {
+			err = c.bypassLane(ctx, r.Request(), to, data)
 		}
 	}
 	if err != nil {
 		return "", fmt.Errorf("callback of item %d: %w", id.Seq, err)
 	}
-	cut = r.explainTruncation(c.bodyLimit(m))
+	cut = explainTruncation(r, c.bodyLimit(m))
 	if cut != "" {
 		c.q.cfg.Log.Warn("callback is incomplete", "call_id", loggedCallID(state.CallID), "function", state.Function, "reason", cut)
 	}
@@ -102,31 +103,31 @@ func (c *callbackSender) enqueue(ctx context.Context, m *Message, id ID, state *
 }
 
 // put adds a callback to the lane.
-func (c *callbackSender) put(ctx context.Context, id ID, data []byte) error {
-	done, ok := c.q.room.take(CallbackLane, len(data), c.q.shareFor(callbackShare))
+func (c *callbackSender) put(ctx context.Context, id storage.ID, data []byte) error {
+	done, ok := c.q.room.take(storage.CallbackLane, len(data), c.q.shareFor(callbackShare))
 	if !ok {
 		return errNoRoom
 	}
-	_, duplicate, err := c.q.cfg.Store.Put(ctx, CallbackLane, data, callbackKey(id))
+	_, duplicate, err := c.q.cfg.Store.Put(ctx, storage.CallbackLane, data, callbackKey(id))
 	done(err == nil && !duplicate)
 	if err == nil {
-		c.q.queueOf(CallbackLane).wake(true)
+		c.q.queueOf(storage.CallbackLane).wake(true)
 	}
 	return err
 }
 
 // bypassLane sends a callback directly while the lane is full, one at a time for each receiver. It tries the lane again
 // first.
-func (c *callbackSender) bypassLane(ctx context.Context, m *Message, to *callbackReceiver, data []byte) error {
+func (c *callbackSender) bypassLane(ctx context.Context, m *storage.Message, to *callbackReceiver, data []byte) error {
 	waiting, cancel := beginRoomWait(ctx)
 	defer cancel()
 	err := errNoRoom
 	c.bypasses.do(waiting, to.key, func() {
 		err = c.put(ctx, m.ResultOf, data)
-		if errors.Is(err, ErrFull) {
+		if errors.Is(err, storage.ErrFull) {
 			err = c.sendNow(ctx, m, to)
 		}
-		if errors.Is(err, ErrFull) {
+		if errors.Is(err, storage.ErrFull) {
 			pause, cancel := beginRoomWait(ctx) // the receiver has failed; this does not use up an attempt
 			defer cancel()
 			<-pause.Done()
@@ -136,8 +137,8 @@ func (c *callbackSender) bypassLane(ctx context.Context, m *Message, to *callbac
 }
 
 // sendNow delivers a callback that is not in the lane, and stores its record if that has ended it.
-func (c *callbackSender) sendNow(ctx context.Context, m *Message, to *callbackReceiver) error {
-	r, err := c.deliver(ctx, m, to, newRecord(m.ResultOf, m))
+func (c *callbackSender) sendNow(ctx context.Context, m *storage.Message, to *callbackReceiver) error {
+	r, err := c.deliver(ctx, m, to, storage.NewRecord(m.ResultOf, m))
 	if err != nil {
 		return err
 	}
@@ -146,7 +147,7 @@ func (c *callbackSender) sendNow(ctx context.Context, m *Message, to *callbackRe
 	}
 	ctx, cancel := context.WithTimeout(c.q.writeCtx, storeTimeout) // the receiver may have used up the time of ctx
 	defer cancel()
-	if err := c.q.cfg.Store.Save(ctx, callbackRecordID(m.ResultOf), r.rec.encode(), c.q.cfg.ResultTTL); err != nil {
+	if err := c.q.cfg.Store.Save(ctx, callbackRecordID(m.ResultOf), r.rec.Encode(), c.q.cfg.ResultTTL); err != nil {
 		return err
 	}
 	c.countEnded(to, r.rec)

@@ -15,6 +15,7 @@ import (
 	"github.com/weir-run/weir/internal/base/function"
 	"github.com/weir-run/weir/internal/scale/queue"
 	"github.com/weir-run/weir/internal/scale/queue/queuetest"
+	"github.com/weir-run/weir/internal/scale/queue/storage"
 	"github.com/weir-run/weir/test/support/programtest"
 )
 
@@ -122,7 +123,7 @@ type senderTest struct {
 	store   *queuetest.Store
 	network *fakeReceivers
 	cfg     queue.CallbackConfig
-	submit  func(ctx context.Context, m *queue.Message, key string) (queue.ID, bool, error)
+	submit  func(ctx context.Context, m *storage.Message, key string) (storage.ID, bool, error)
 	log     programtest.Log
 	*queue.CallbackSender
 }
@@ -145,7 +146,7 @@ func (s *senderTest) newSender() *queue.CallbackSender {
 	s.t.Helper()
 	c, err := queue.NewCallbackSender(s.cfg, queue.CallbackParts{
 		Store: s.memory.Store(), Log: s.logger(), Send: s.network,
-		Submit: func(ctx context.Context, m *queue.Message, key string) (queue.ID, bool, error) {
+		Submit: func(ctx context.Context, m *storage.Message, key string) (storage.ID, bool, error) {
 			return s.submit(ctx, m, key)
 		},
 	})
@@ -169,16 +170,16 @@ func runSender(c *queue.CallbackSender) (drain, kill func()) {
 	return func() { drained(); <-done; killed() }, func() { killed(); drained(); <-done }
 }
 
-func callID(n int) queue.ID {
-	return queue.ID{Nonce: queue.Nonce{byte(n), byte(n >> 8), 9}, Seq: uint64(n) + 1}
+func callID(n int) storage.ID {
+	return storage.ID{Nonce: storage.Nonce{byte(n), byte(n >> 8), 9}, Seq: uint64(n) + 1}
 }
 
 // putCallback queues the callback of an ended call.
-func (s *senderTest) putCallback(n int, url string) queue.ID {
+func (s *senderTest) putCallback(n int, url string) storage.ID {
 	s.t.Helper()
 	id := callID(n)
-	m := &queue.Message{Function: function.Ref{Name: "figlet", Namespace: "fn"}, CallID: fmt.Sprintf("trace-%d", n), Callback: url}
-	state := &queue.Call{State: queue.StateSucceeded, Code: 200, Attempts: 3, MaxAttempts: 10, Ended: time.Now()}
+	m := &storage.Message{Function: function.Ref{Name: "figlet", Namespace: "fn"}, CallID: fmt.Sprintf("trace-%d", n), Callback: url}
+	state := &storage.Call{State: storage.StateSucceeded, Code: 200, Attempts: 3, MaxAttempts: 10, Ended: time.Now()}
 	answer := &queue.Response{Began: true, Status: 200, Header: http.Header{"Content-Type": {"text/plain"}}, Body: []byte("result"), Size: 6, Took: 1500 * time.Millisecond}
 	if err := s.Put(context.Background(), m, id, state, answer); err != nil {
 		s.t.Fatal(err)
@@ -186,7 +187,7 @@ func (s *senderTest) putCallback(n int, url string) queue.ID {
 	return id
 }
 
-func (s *senderTest) callbackState(id queue.ID) queue.CallbackStatus {
+func (s *senderTest) callbackState(id storage.ID) storage.CallbackStatus {
 	s.t.Helper()
 	state, err := s.State(context.Background(), id, "http://receiver.example/hook")
 	if err != nil {

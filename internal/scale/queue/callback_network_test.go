@@ -20,6 +20,7 @@ import (
 	"github.com/weir-run/weir/internal/base/function"
 	"github.com/weir-run/weir/internal/scale/queue"
 	"github.com/weir-run/weir/internal/scale/queue/queuetest"
+	"github.com/weir-run/weir/internal/scale/queue/storage"
 	"github.com/weir-run/weir/test/support/programtest"
 )
 
@@ -47,7 +48,7 @@ func newNetworkTest(t *testing.T, cfg queue.CallbackConfig) *senderTest {
 }
 
 // waitForEnd waits until a callback has ended.
-func (s *senderTest) waitForEnd(id queue.ID) queue.CallbackStatus {
+func (s *senderTest) waitForEnd(id storage.ID) storage.CallbackStatus {
 	s.t.Helper()
 	for end := time.Now().Add(time.Minute); time.Now().Before(end); time.Sleep(2 * time.Millisecond) {
 		if got := s.callbackState(id); got.State.Ended() {
@@ -55,7 +56,7 @@ func (s *senderTest) waitForEnd(id queue.ID) queue.CallbackStatus {
 		}
 	}
 	s.t.Fatalf("got callback %+v, want it to have ended", s.callbackState(id))
-	return queue.CallbackStatus{}
+	return storage.CallbackStatus{}
 }
 
 func startServer(t *testing.T, h http.HandlerFunc) *httptest.Server {
@@ -74,7 +75,7 @@ func TestCallbackOverTheNetwork(t *testing.T) {
 		body, _ = io.ReadAll(r.Body)
 	})
 	s := newNetworkTest(t, queue.CallbackConfig{})
-	if outcome := s.waitForEnd(s.putCallback(1, server.URL+"/hook%2Fx?k=v")); outcome.State != queue.StateSucceeded || outcome.Code != 200 {
+	if outcome := s.waitForEnd(s.putCallback(1, server.URL+"/hook%2Fx?k=v")); outcome.State != storage.StateSucceeded || outcome.Code != 200 {
 		t.Fatalf("got callback %+v, want succeeded with 200", outcome)
 	}
 	if got.Method != "POST" || got.RequestURI != "/hook%2Fx?k=v" || string(body) != "result" || got.ContentLength != 6 || got.Header.Get("X-Call-Id") != "trace-1" || got.Header.Get("Content-Type") != "text/plain" {
@@ -97,11 +98,11 @@ func TestCallbackIsRetriedAfterNetworkErrors(t *testing.T) {
 		}
 	})
 	s := newNetworkTest(t, queue.CallbackConfig{})
-	if got := s.waitForEnd(s.putCallback(1, server.URL)); got.State != queue.StateSucceeded || got.Attempts != 4 || tries.Load() != 4 {
+	if got := s.waitForEnd(s.putCallback(1, server.URL)); got.State != storage.StateSucceeded || got.Attempts != 4 || tries.Load() != 4 {
 		t.Errorf("got callback %+v after %d requests, want succeeded after 4", got, tries.Load())
 	}
 	server.Close()
-	if got := s.waitForEnd(s.putCallback(2, server.URL)); got.State != queue.StateFailed || got.Attempts != 4 || !strings.Contains(got.Reason, "refused") {
+	if got := s.waitForEnd(s.putCallback(2, server.URL)); got.State != storage.StateFailed || got.Attempts != 4 || !strings.Contains(got.Reason, "refused") {
 		t.Errorf("connection refused: got callback %+v", got)
 	}
 }
@@ -112,7 +113,7 @@ func TestCallbackTimeout(t *testing.T) {
 	server := startServer(t, func(http.ResponseWriter, *http.Request) { <-enough })
 	defer close(enough)
 	s := newNetworkTest(t, queue.CallbackConfig{Timeout: 200 * time.Millisecond})
-	if got := s.waitForEnd(s.putCallback(1, server.URL+"/never")); got.State != queue.StateFailed || got.Attempts != 4 || got.Reason != "attempts: no answer in time" {
+	if got := s.waitForEnd(s.putCallback(1, server.URL+"/never")); got.State != storage.StateFailed || got.Attempts != 4 || got.Reason != "attempts: no answer in time" {
 		t.Errorf("no response: got callback %+v", got)
 	}
 
@@ -122,7 +123,7 @@ func TestCallbackTimeout(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer silent.Close()
-	if got := s.waitForEnd(s.putCallback(3, "https://"+silent.Addr().String())); got.State != queue.StateFailed || got.Attempts != 4 {
+	if got := s.waitForEnd(s.putCallback(3, "https://"+silent.Addr().String())); got.State != storage.StateFailed || got.Attempts != 4 {
 		t.Errorf("no TLS handshake: got callback %+v", got)
 	}
 }
@@ -140,7 +141,7 @@ func TestCallbackWithEndlessResponseSucceeds(t *testing.T) {
 	})
 	// On a busy machine the status may take seconds.
 	s := newNetworkTest(t, queue.CallbackConfig{Timeout: 5 * time.Second})
-	if got := s.waitForEnd(s.putCallback(1, server.URL)); got.State != queue.StateSucceeded || got.Attempts != 1 {
+	if got := s.waitForEnd(s.putCallback(1, server.URL)); got.State != storage.StateSucceeded || got.Attempts != 1 {
 		t.Errorf("got callback %+v, want succeeded", got)
 	}
 }
@@ -163,14 +164,14 @@ func TestCallbackResponseIsLimited(t *testing.T) {
 		}
 	})
 	s := newNetworkTest(t, queue.CallbackConfig{})
-	if got := s.waitForEnd(s.putCallback(1, server.URL+"/body")); got.State != queue.StateSucceeded {
+	if got := s.waitForEnd(s.putCallback(1, server.URL+"/body")); got.State != storage.StateSucceeded {
 		t.Errorf("huge body: got callback %+v, want succeeded", got)
 	}
 	server.CloseClientConnections()
 	if n := sent.Load(); n > 64<<20 {
 		t.Errorf("got %d bytes sent by the receiver, want at most 64 MiB", n)
 	}
-	if got := s.waitForEnd(s.putCallback(2, server.URL+"/head")); got.State != queue.StateFailed || got.Attempts != 4 {
+	if got := s.waitForEnd(s.putCallback(2, server.URL+"/head")); got.State != storage.StateFailed || got.Attempts != 4 {
 		t.Errorf("huge header: got callback %+v, want failed", got)
 	}
 }
@@ -184,7 +185,7 @@ func TestCallbackDoesNotFollowRedirects(t *testing.T) {
 		http.Redirect(w, r, "/there", http.StatusTemporaryRedirect)
 	})
 	s := newNetworkTest(t, queue.CallbackConfig{})
-	if got := s.waitForEnd(s.putCallback(1, server.URL+"/here")); got.State != queue.StateFailed || got.Code != 307 || followed.Load() {
+	if got := s.waitForEnd(s.putCallback(1, server.URL+"/here")); got.State != storage.StateFailed || got.Code != 307 || followed.Load() {
 		t.Errorf("got callback %+v, followed: %t", got, followed.Load())
 	}
 }
@@ -195,20 +196,20 @@ func TestCallbackVerifiesTLS(t *testing.T) {
 	defer server.Close()
 	server.Config.ErrorLog = nil
 	s := newNetworkTest(t, queue.CallbackConfig{})
-	if got := s.waitForEnd(s.putCallback(1, server.URL)); got.State != queue.StateFailed || !strings.Contains(got.Reason, "certificate") || requests.Load() != 0 {
+	if got := s.waitForEnd(s.putCallback(1, server.URL)); got.State != storage.StateFailed || !strings.Contains(got.Reason, "certificate") || requests.Load() != 0 {
 		t.Errorf("unknown authority: got callback %+v, %d requests", got, requests.Load())
 	}
 	roots := x509.NewCertPool()
 	roots.AddCert(server.Certificate())
 	s = newNetworkTest(t, queue.CallbackConfig{RootCAs: roots})
-	if got := s.waitForEnd(s.putCallback(1, server.URL)); got.State != queue.StateSucceeded || requests.Load() != 1 {
+	if got := s.waitForEnd(s.putCallback(1, server.URL)); got.State != storage.StateSucceeded || requests.Load() != 1 {
 		t.Errorf("known authority: got callback %+v, %d requests", got, requests.Load())
 	}
 	// The certificate is for example.com and 127.0.0.1.
 	local := dnsResolver(t, func(string) []netip.Addr { return []netip.Addr{netip.MustParseAddr("127.0.0.1")} })
 	s = newNetworkTest(t, queue.CallbackConfig{RootCAs: roots, Resolver: local})
 	port := server.URL[strings.LastIndexByte(server.URL, ':'):]
-	if got := s.waitForEnd(s.putCallback(1, "https://other.example"+port)); got.State != queue.StateFailed || requests.Load() != 1 {
+	if got := s.waitForEnd(s.putCallback(1, "https://other.example"+port)); got.State != storage.StateFailed || requests.Load() != 1 {
 		t.Errorf("other name: got callback %+v, %d requests", got, requests.Load())
 	}
 }
@@ -230,7 +231,7 @@ func TestCallbackChecksResolvedAddress(t *testing.T) {
 			t.Errorf("%s: %v", name, err)
 		}
 		got := s.waitForEnd(s.putCallback(1, "http://"+name+":"+u.Port()+"/"))
-		if got.State != queue.StateFailed || got.Attempts != 0 || !strings.Contains(got.Reason, "WEIR_CALLBACK_ALLOW") || requests.Load() != 0 {
+		if got.State != storage.StateFailed || got.Attempts != 0 || !strings.Contains(got.Reason, "WEIR_CALLBACK_ALLOW") || requests.Load() != 0 {
 			t.Errorf("%s: got callback %+v, %d requests", name, got, requests.Load())
 		}
 	}
@@ -240,7 +241,7 @@ func TestCallbackChecksResolvedAddress(t *testing.T) {
 			return []netip.Addr{loopback}
 		})
 		s := newNetworkTest(t, queue.CallbackConfig{Resolver: resolver, Allow: []string{allow}})
-		if got := s.waitForEnd(s.putCallback(1, "http://receiver.example:"+u.Port()+"/")); got.State != queue.StateSucceeded || requests.Load() != before+1 {
+		if got := s.waitForEnd(s.putCallback(1, "http://receiver.example:"+u.Port()+"/")); got.State != storage.StateSucceeded || requests.Load() != before+1 {
 			t.Errorf("allowed by %s: got callback %+v, want succeeded", allow, got)
 		}
 	}
@@ -253,11 +254,11 @@ func TestCallbackUsesAllowedAddressesOfAName(t *testing.T) {
 		return []netip.Addr{netip.MustParseAddr("127.0.0.2"), netip.MustParseAddr("127.0.0.1")}
 	})
 	s := newNetworkTest(t, queue.CallbackConfig{Resolver: resolver, Allow: []string{"127.0.0.1"}})
-	if got := s.waitForEnd(s.putCallback(1, "http://receiver.example:"+u.Port()+"/")); got.State != queue.StateSucceeded {
+	if got := s.waitForEnd(s.putCallback(1, "http://receiver.example:"+u.Port()+"/")); got.State != storage.StateSucceeded {
 		t.Errorf("%+v", got)
 	}
 	server.Close() // a connection to the allowed address may succeed later
-	if got := s.waitForEnd(s.putCallback(2, "http://receiver.example:"+u.Port()+"/")); got.State != queue.StateFailed || got.Attempts != 4 {
+	if got := s.waitForEnd(s.putCallback(2, "http://receiver.example:"+u.Port()+"/")); got.State != storage.StateFailed || got.Attempts != 4 {
 		t.Errorf("%+v", got)
 	}
 }
@@ -374,12 +375,12 @@ func TestCallbackRequestHasNoInvalidHeaders(t *testing.T) {
 		got <- r
 	}()
 	s := newNetworkTest(t, queue.CallbackConfig{})
-	m := &queue.Message{Function: function.Ref{Name: "f", Namespace: "fn"}, Callback: "http://" + listener.Addr().String() + "/"}
+	m := &storage.Message{Function: function.Ref{Name: "f", Namespace: "fn"}, Callback: "http://" + listener.Addr().String() + "/"}
 	answer := &queue.Response{Status: 200, Header: http.Header{"X-Bad": {"a\r\nInjected: yes", "fine"}, "Bad Name": {"x"}, "Transfer-Encoding": {"chunked"}, "Host": {"other"}, "User-Agent": {"mine"}}}
-	if err := s.Put(context.Background(), m, callID(1), &queue.Call{State: queue.StateSucceeded, Code: 200, Ended: time.Now()}, answer); err != nil {
+	if err := s.Put(context.Background(), m, callID(1), &storage.Call{State: storage.StateSucceeded, Code: 200, Ended: time.Now()}, answer); err != nil {
 		t.Fatal(err)
 	}
-	if outcome := s.waitForEnd(callID(1)); outcome.State != queue.StateSucceeded {
+	if outcome := s.waitForEnd(callID(1)); outcome.State != storage.StateSucceeded {
 		t.Fatalf("%+v", outcome)
 	}
 	r := <-got

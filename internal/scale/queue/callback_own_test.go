@@ -14,35 +14,36 @@ import (
 	"github.com/weir-run/weir/internal/base/function"
 	"github.com/weir-run/weir/internal/scale/queue"
 	"github.com/weir-run/weir/internal/scale/queue/queuetest"
+	"github.com/weir-run/weir/internal/scale/queue/storage"
 )
 
 // fakeSubmit stores the calls that callbacks to weir's own functions have become.
 type fakeSubmit struct {
 	mu       sync.Mutex
-	keys     map[string]queue.ID
-	messages []*queue.Message
+	keys     map[string]storage.ID
+	messages []*storage.Message
 	// errs are the results of the first calls of submit.
 	errs []error
 }
 
-func (s *fakeSubmit) submit(_ context.Context, m *queue.Message, key string) (queue.ID, bool, error) {
+func (s *fakeSubmit) submit(_ context.Context, m *storage.Message, key string) (storage.ID, bool, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if len(s.errs) > 0 {
 		err := s.errs[0]
 		s.errs = s.errs[1:]
-		return queue.ID{}, false, err
+		return storage.ID{}, false, err
 	}
 	if id, ok := s.keys[key]; ok {
 		return id, true, nil
 	}
 	s.messages = append(s.messages, m)
-	id := queue.ID{Nonce: queue.Nonce{0xff}, Seq: 1000 + uint64(len(s.messages))}
+	id := storage.ID{Nonce: storage.Nonce{0xff}, Seq: 1000 + uint64(len(s.messages))}
 	s.keys[key] = id
 	return id, false, nil
 }
 
-func (s *fakeSubmit) submitted() []*queue.Message {
+func (s *fakeSubmit) submitted() []*storage.Message {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return s.messages
@@ -51,7 +52,7 @@ func (s *fakeSubmit) submitted() []*queue.Message {
 func newOwnCallTest(t *testing.T, store queuetest.Config, fail ...error) (*senderTest, *fakeSubmit) {
 	t.Helper()
 	s := newSenderTest(t, queue.CallbackConfig{Own: []string{"weir.apps:8080"}}, store, func(*http.Request, int) (*http.Response, error) { return response(200) })
-	own := &fakeSubmit{keys: map[string]queue.ID{}, errs: fail}
+	own := &fakeSubmit{keys: map[string]storage.ID{}, errs: fail}
 	s.submit = own.submit
 	return s, own
 }
@@ -59,12 +60,12 @@ func newOwnCallTest(t *testing.T, store queuetest.Config, fail ...error) (*sende
 func TestCallbackToOwnFunctionBecomesACall(t *testing.T) {
 	for _, path := range []string{"/function/sink.other/a%2Fb?x=y", "/async-function/sink.other/a%2Fb?x=y"} {
 		synctest.Test(t, func(t *testing.T) {
-			s, own := newOwnCallTest(t, queuetest.Config{}, queue.ErrFull, queue.ErrFull, queue.ErrUnavailable)
+			s, own := newOwnCallTest(t, queuetest.Config{}, storage.ErrFull, storage.ErrFull, storage.ErrUnavailable)
 			drain, _ := runSender(s.CallbackSender)
 			defer drain()
 			id := s.putCallback(1, "http://WEIR.apps:8080"+path)
 			synctest.Wait()
-			if len(own.submitted()) != 0 || s.callbackState(id).State != queue.StateQueued {
+			if len(own.submitted()) != 0 || s.callbackState(id).State != storage.StateQueued {
 				t.Errorf("queue full: got %d calls, %+v, want 0, queued", len(own.submitted()), s.callbackState(id))
 			}
 			time.Sleep(time.Minute)
@@ -81,7 +82,7 @@ func TestCallbackToOwnFunctionBecomesACall(t *testing.T) {
 					t.Errorf("%s: got %q, want %q", name, got, want)
 				}
 			}
-			if got := s.callbackState(id); got.State != queue.StateSucceeded || got.Code != 202 || got.Attempts != 1 || got.Call != (queue.ID{Nonce: queue.Nonce{0xff}, Seq: 1001}).String() {
+			if got := s.callbackState(id); got.State != storage.StateSucceeded || got.Code != 202 || got.Attempts != 1 || got.Call != (storage.ID{Nonce: storage.Nonce{0xff}, Seq: 1001}).String() {
 				t.Errorf("got callback %+v", got)
 			}
 		})
@@ -92,12 +93,12 @@ func TestCallbackToOwnFunctionBecomesACall(t *testing.T) {
 func TestCallbackToOwnFunctionBecomesOneCallAfterKill(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		began := time.Now()
-		s, own := newOwnCallTest(t, queuetest.Config{FailBefore: func(method string, _ queue.Lane) error {
+		s, own := newOwnCallTest(t, queuetest.Config{FailBefore: func(method string, _ storage.Lane) error {
 			if (method == "Save" || method == "Retry") && time.Since(began) < 10*time.Second {
-				return queue.ErrUnavailable
+				return storage.ErrUnavailable
 			}
 			return nil
-		}}, queue.ErrFull) // so that it goes through the lane
+		}}, storage.ErrFull) // so that it goes through the lane
 		id := s.putCallback(1, "http://weir.apps:8080/function/sink")
 		_, kill := runSender(s.CallbackSender)
 		time.Sleep(time.Second)
@@ -105,7 +106,7 @@ func TestCallbackToOwnFunctionBecomesOneCallAfterKill(t *testing.T) {
 		drain, _ := runSender(s.newSender())
 		defer drain()
 		time.Sleep(time.Minute)
-		if got := s.callbackState(id); got.State != queue.StateSucceeded || len(own.submitted()) != 1 || s.memory.Items() != 0 {
+		if got := s.callbackState(id); got.State != storage.StateSucceeded || len(own.submitted()) != 1 || s.memory.Items() != 0 {
 			t.Errorf("got %+v, %d calls, %d items, want succeeded, 1, 0", got, len(own.submitted()), s.memory.Items())
 		}
 	})
@@ -118,14 +119,14 @@ func TestCallbackChainIsLimited(t *testing.T) {
 		s, own := newOwnCallTest(t, queuetest.Config{})
 		drain, _ := runSender(s.CallbackSender)
 		defer drain()
-		m := &queue.Message{Function: function.Ref{Name: "echo", Namespace: "fn"}, Callback: self}
-		var id queue.ID
+		m := &storage.Message{Function: function.Ref{Name: "echo", Namespace: "fn"}, Callback: self}
+		var id storage.ID
 		calls := 0
 		for m.Callback != "" && calls < 100 {
 			calls++
 			id = callID(calls)
 			answer := &queue.Response{Status: 200, Header: http.Header{"X-Callback-Url": {self}, http.CanonicalHeaderKey(queue.HeaderDepth): {"0"}}}
-			if err := s.Put(context.Background(), m, id, &queue.Call{State: queue.StateSucceeded, Code: 200, Ended: time.Now()}, answer); err != nil {
+			if err := s.Put(context.Background(), m, id, &storage.Call{State: storage.StateSucceeded, Code: 200, Ended: time.Now()}, answer); err != nil {
 				t.Fatal(err)
 			}
 			synctest.Wait()
@@ -137,7 +138,7 @@ func TestCallbackChainIsLimited(t *testing.T) {
 		if calls != queue.MaxCallbackDepth+1 {
 			t.Errorf("got a chain of %d calls", calls)
 		}
-		if got := s.callbackState(id); got.State != queue.StateFailed || got.Attempts != 0 || !strings.Contains(got.Reason, fmt.Sprint(queue.MaxCallbackDepth)) {
+		if got := s.callbackState(id); got.State != storage.StateFailed || got.Attempts != 0 || !strings.Contains(got.Reason, fmt.Sprint(queue.MaxCallbackDepth)) {
 			t.Errorf("got callback %+v", got)
 		}
 	})
@@ -152,16 +153,16 @@ func TestCallbackURLOfResponseIsChecked(t *testing.T) {
 		answer := &queue.Response{Status: 200, Header: http.Header{"X-Callback-Url": {"http://169.254.169.254/"}}}
 		for i, path := range []string{"/async-function/sink", "/function/sink"} {
 			id := callID(i)
-			m := &queue.Message{Function: function.Ref{Name: "f", Namespace: "fn"}, Callback: "http://weir.apps:8080" + path}
-			if err := s.Put(context.Background(), m, id, &queue.Call{State: queue.StateSucceeded, Code: 200, Ended: time.Now()}, answer); err != nil {
+			m := &storage.Message{Function: function.Ref{Name: "f", Namespace: "fn"}, Callback: "http://weir.apps:8080" + path}
+			if err := s.Put(context.Background(), m, id, &storage.Call{State: storage.StateSucceeded, Code: 200, Ended: time.Now()}, answer); err != nil {
 				t.Fatal(err)
 			}
 			synctest.Wait()
 			got := s.callbackState(id)
-			if i == 0 && (got.State != queue.StateFailed || got.Code != 400 || !strings.Contains(got.Reason, "169.254.169.254") || len(own.submitted()) != 0) {
+			if i == 0 && (got.State != storage.StateFailed || got.Code != 400 || !strings.Contains(got.Reason, "169.254.169.254") || len(own.submitted()) != 0) {
 				t.Errorf("%s: got %+v, %d calls", path, got, len(own.submitted()))
 			}
-			if i == 1 && (got.State != queue.StateSucceeded || len(own.submitted()) != 1 || own.submitted()[0].Callback != "") {
+			if i == 1 && (got.State != storage.StateSucceeded || len(own.submitted()) != 1 || own.submitted()[0].Callback != "") {
 				t.Errorf("%s: got %+v, %d calls", path, got, len(own.submitted()))
 			}
 		}
@@ -170,12 +171,12 @@ func TestCallbackURLOfResponseIsChecked(t *testing.T) {
 
 func TestCallbackToOwnFunctionTooLarge(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		s, _ := newOwnCallTest(t, queuetest.Config{}, fmt.Errorf("%w: 9 bytes", queue.ErrTooLarge))
+		s, _ := newOwnCallTest(t, queuetest.Config{}, fmt.Errorf("%w: 9 bytes", storage.ErrTooLarge))
 		drain, _ := runSender(s.CallbackSender)
 		defer drain()
 		id := s.putCallback(1, "http://weir.apps:8080/function/sink")
 		synctest.Wait()
-		if got := s.callbackState(id); got.State != queue.StateFailed || got.Code != 413 || s.memory.Items() != 0 {
+		if got := s.callbackState(id); got.State != storage.StateFailed || got.Code != 413 || s.memory.Items() != 0 {
 			t.Errorf("got %+v, %d items, want failed with 413, 0", got, s.memory.Items())
 		}
 	})
@@ -190,8 +191,8 @@ func TestCallbackURLIsCheckedAgainBeforeSending(t *testing.T) {
 		id := s.putCallback(1, "ftp://receiver.example/")
 		other := s.putCallback(2, "http://weir.apps:8080/system/functions")
 		synctest.Wait()
-		for _, id := range []queue.ID{id, other} {
-			if got := s.callbackState(id); got.State != queue.StateFailed || got.Attempts != 0 || got.Reason == "" {
+		for _, id := range []storage.ID{id, other} {
+			if got := s.callbackState(id); got.State != storage.StateFailed || got.Attempts != 0 || got.Reason == "" {
 				t.Errorf("got callback %+v", got)
 			}
 		}
@@ -206,7 +207,7 @@ func TestReceiverOfACallbackFindsTheCallEnded(t *testing.T) {
 		runTest(t, queuetest.Config{}, func(env *testEnv) {
 			env.instances = 2
 			var saves atomic.Int32
-			env.failBefore = func(method string, _ queue.Lane) error {
+			env.failBefore = func(method string, _ storage.Lane) error {
 				if method == "Save" && saves.Add(1) == 3 { // the result, after the records of the key and the callback
 					time.Sleep(time.Second)
 				}
@@ -216,9 +217,9 @@ func TestReceiverOfACallbackFindsTheCallEnded(t *testing.T) {
 			env.putFunction(secondStage, 1, nil)
 			instances := []*instance{env.startWithCallbacks(), env.start(1, nil)}
 			env.pods.update(secondStage, func(f *fakeFunction) { f.respond = respondAfter(time.Minute) })
-			id := instances[0].submit(firstStage, func(m *queue.Message) { m.Callback = toSecondStage })
+			id := instances[0].submit(firstStage, func(m *storage.Message) { m.Callback = toSecondStage })
 			env.waitFor("the callback arrives", time.Minute, func() bool { return len(env.runs(secondStage)) > 0 && saves.Load() == 3 })
-			instances[asked].checkCall(id, queue.StateSucceeded, 1, "")
+			instances[asked].checkCall(id, storage.StateSucceeded, 1, "")
 		})
 	}
 }

@@ -15,6 +15,7 @@ import (
 	"github.com/weir-run/weir/internal/base/function"
 	"github.com/weir-run/weir/internal/scale/queue"
 	"github.com/weir-run/weir/internal/scale/queue/queuetest"
+	"github.com/weir-run/weir/internal/scale/queue/storage"
 )
 
 const hook = "http://receiver.example/hook?k=v"
@@ -22,13 +23,13 @@ const hook = "http://receiver.example/hook?k=v"
 func TestCallbackHasTheResponse(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := newSenderTest(t, queue.CallbackConfig{MaxBody: 10}, queuetest.Config{}, func(*http.Request, int) (*http.Response, error) { return response(202) })
-		m := &queue.Message{Function: function.Ref{Name: "figlet", Namespace: "fn"}, CallID: "trace-1", Callback: hook, Header: http.Header{queue.HeaderDepth: {"3"}}}
-		state := &queue.Call{State: queue.StateDead, Reason: "attempts\r\n", Code: 503, Attempts: 4, MaxAttempts: 4, Ended: time.Now()}
+		m := &storage.Message{Function: function.Ref{Name: "figlet", Namespace: "fn"}, CallID: "trace-1", Callback: hook, Header: http.Header{queue.HeaderDepth: {"3"}}}
+		state := &storage.Call{State: storage.StateDead, Reason: "attempts\r\n", Code: 503, Attempts: 4, MaxAttempts: 4, Ended: time.Now()}
 		answer := &queue.Response{Began: true, Status: 503, Body: []byte("a long result"), Size: 5000, Took: 1500 * time.Millisecond, Header: http.Header{
 			"Content-Type": {"a/b"}, "X-Own": {"1", "2"}, "Connection": {"X-Hop"}, "X-Hop": {"1"}, "Content-Length": {"5000"},
 			"X-Function-Name": {"forged"}, "X-Weir-State": {"forged"}, "X-Call-Id": {"forged"}, "X-Watchdog-Reject": {"inflight"}}}
 		id := callID(1)
-		if got := s.callbackState(id); got.State != queue.StateQueued {
+		if got := s.callbackState(id); got.State != storage.StateQueued {
 			t.Errorf("before it is sent: got %+v, want queued", got)
 		}
 		for range 2 { // the second Put for the same call does nothing
@@ -58,7 +59,7 @@ func TestCallbackHasTheResponse(t *testing.T) {
 		if len(got.header) != len(want) {
 			t.Errorf("got header %v, want %v", got.header, want)
 		}
-		if got := s.callbackState(id); got != (queue.CallbackStatus{URL: "http://receiver.example/hook", State: queue.StateSucceeded, Code: 202, Attempts: 1}) || s.memory.Items() != 0 {
+		if got := s.callbackState(id); got != (storage.CallbackStatus{URL: "http://receiver.example/hook", State: storage.StateSucceeded, Code: 202, Attempts: 1}) || s.memory.Items() != 0 {
 			t.Errorf("got %+v, %d items", got, s.memory.Items())
 		}
 	})
@@ -69,11 +70,11 @@ func TestCallbackOfAnExpiredCallHas504(t *testing.T) {
 		s := newSenderTest(t, queue.CallbackConfig{}, queuetest.Config{}, func(*http.Request, int) (*http.Response, error) { return response(200) })
 		drain, _ := runSender(s.CallbackSender)
 		defer drain()
-		m := &queue.Message{Function: function.Ref{Name: "f", Namespace: "fn"}, Callback: hook}
-		if err := s.Put(context.Background(), m, callID(1), &queue.Call{State: queue.StateDead, Reason: "expired"}, nil); err != nil {
+		m := &storage.Message{Function: function.Ref{Name: "f", Namespace: "fn"}, Callback: hook}
+		if err := s.Put(context.Background(), m, callID(1), &storage.Call{State: storage.StateDead, Reason: "expired"}, nil); err != nil {
 			t.Fatal(err)
 		}
-		if err := s.Put(context.Background(), &queue.Message{}, callID(2), &queue.Call{State: queue.StateDead}, nil); err != nil || s.memory.Items() > 1 {
+		if err := s.Put(context.Background(), &storage.Message{}, callID(2), &storage.Call{State: storage.StateDead}, nil); err != nil || s.memory.Items() > 1 {
 			t.Errorf("call without callback URL: got %v, %d items, want at most 1", err, s.memory.Items())
 		}
 		synctest.Wait()
@@ -106,7 +107,7 @@ func TestCallbackRetries(t *testing.T) {
 		defer drain()
 		id := s.putCallback(1, hook)
 		time.Sleep(5 * time.Second)
-		if got := s.callbackState(id); got.State != queue.StateRetrying || got.Attempts != 1 || got.Code != 0 || !strings.Contains(got.Reason, "connection refused") || !got.Next.Equal(began.Add(10*time.Second)) {
+		if got := s.callbackState(id); got.State != storage.StateRetrying || got.Attempts != 1 || got.Code != 0 || !strings.Contains(got.Reason, "connection refused") || !got.Next.Equal(began.Add(10*time.Second)) {
 			t.Errorf("after the first attempt: got %+v", got)
 		}
 		time.Sleep(time.Hour)
@@ -117,7 +118,7 @@ func TestCallbackRetries(t *testing.T) {
 		if got := s.network.times(); !slices.Equal(got, want) {
 			t.Errorf("got requests at %v, want %v", got, want)
 		}
-		if got := s.callbackState(id); got != (queue.CallbackStatus{URL: "http://receiver.example/hook", State: queue.StateSucceeded, Code: 204, Attempts: 9}) || s.memory.Items() != 0 {
+		if got := s.callbackState(id); got != (storage.CallbackStatus{URL: "http://receiver.example/hook", State: storage.StateSucceeded, Code: 204, Attempts: 9}) || s.memory.Items() != 0 {
 			t.Errorf("got %+v, %d items", got, s.memory.Items())
 		}
 	})
@@ -137,7 +138,7 @@ func TestDefaultWaitsBetweenCallbackRetries(t *testing.T) {
 		if got := s.network.times(); !slices.Equal(got, want) {
 			t.Errorf("got requests at %v, want %v", got, want)
 		}
-		if got := s.callbackState(id); got.State != queue.StateFailed || got.Attempts != 10 || got.Code != 502 || got.Reason != "attempts: the receiver answered 502" || !got.Next.IsZero() || s.memory.Items() != 0 {
+		if got := s.callbackState(id); got.State != storage.StateFailed || got.Attempts != 10 || got.Code != 502 || got.Reason != "attempts: the receiver answered 502" || !got.Next.IsZero() || s.memory.Items() != 0 {
 			t.Errorf("got %+v, %d items", got, s.memory.Items())
 		}
 		if !strings.Contains(s.log.String(), "callback given up") || strings.Contains(s.log.String(), "k=v") {
@@ -157,7 +158,7 @@ func TestCallbackIsNotRetried(t *testing.T) {
 			defer drain()
 			id := s.putCallback(1, hook)
 			time.Sleep(time.Hour)
-			if got := s.callbackState(id); got.State != queue.StateFailed || got.Code != code || got.Attempts != 1 || got.Reason != fmt.Sprintf("status: the receiver answered %d", code) || s.network.sent() != 1 || s.memory.Items() != 0 {
+			if got := s.callbackState(id); got.State != storage.StateFailed || got.Code != code || got.Attempts != 1 || got.Reason != fmt.Sprintf("status: the receiver answered %d", code) || s.network.sent() != 1 || s.memory.Items() != 0 {
 				t.Errorf("%d: got %+v, %d requests, %d items, want failed, 1, 0", code, got, s.network.sent(), s.memory.Items())
 			}
 		})
@@ -173,11 +174,11 @@ func TestCallbackExpires(t *testing.T) {
 		defer drain()
 		id := s.putCallback(1, hook)
 		time.Sleep(59 * time.Minute)
-		if got := s.callbackState(id); got.State != queue.StateRetrying {
+		if got := s.callbackState(id); got.State != storage.StateRetrying {
 			t.Errorf("before MaxAge: got %+v, want retrying", got)
 		}
 		time.Sleep(2 * time.Minute)
-		if got := s.callbackState(id); got.State != queue.StateFailed || got.Attempts > 2 || s.memory.Items() != 0 {
+		if got := s.callbackState(id); got.State != storage.StateFailed || got.Attempts > 2 || s.memory.Items() != 0 {
 			t.Errorf("after MaxAge: got %+v, %d items, want failed, 0", got, s.memory.Items())
 		}
 	})
@@ -187,9 +188,9 @@ func TestCallbackAttemptsSurviveKills(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var killed atomic.Bool
 		s := newSenderTest(t, queue.CallbackConfig{Retry: function.RetryPolicy{Attempts: 5, MinWait: 10 * time.Second, MaxWait: 10 * time.Second, Jitter: function.NoJitter}},
-			queuetest.Config{FailBefore: func(string, queue.Lane) error {
+			queuetest.Config{FailBefore: func(string, storage.Lane) error {
 				if killed.Load() {
-					return queue.ErrUnavailable // a killed instance cannot write
+					return storage.ErrUnavailable // a killed instance cannot write
 				}
 				return nil
 			}}, func(*http.Request, int) (*http.Response, error) { return response(500) })
@@ -201,7 +202,7 @@ func TestCallbackAttemptsSurviveKills(t *testing.T) {
 			kill()
 			killed.Store(false)
 		}
-		if got := s.callbackState(id); got.State != queue.StateFailed || got.Attempts != 5 || s.network.sent() != 5 {
+		if got := s.callbackState(id); got.State != storage.StateFailed || got.Attempts != 5 || s.network.sent() != 5 {
 			t.Errorf("got %+v, %d requests, want failed, 5", got, s.network.sent())
 		}
 		at := s.network.times()
@@ -228,7 +229,7 @@ func TestCallbackRetrySurvivesKillOfTheStore(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if _, _, err := s.store.Put(context.Background(), queue.CallbackLane, item.Data, ""); err != nil {
+		if _, _, err := s.store.Put(context.Background(), storage.CallbackLane, item.Data, ""); err != nil {
 			t.Fatal(err)
 		}
 		if err := s.store.Remove(context.Background(), 1); err != nil {
@@ -238,7 +239,7 @@ func TestCallbackRetrySurvivesKillOfTheStore(t *testing.T) {
 		drain, _ = runSender(s.newSender())
 		defer drain()
 		time.Sleep(time.Hour)
-		if got := s.callbackState(id); got.State != queue.StateSucceeded || got.Attempts != 2 || !slices.Equal(s.network.times(), []time.Duration{0, 600 * time.Second}) {
+		if got := s.callbackState(id); got.State != storage.StateSucceeded || got.Attempts != 2 || !slices.Equal(s.network.times(), []time.Duration{0, 600 * time.Second}) {
 			t.Errorf("got %+v, requests at %v, want succeeded, 0 s and 600 s", got, s.network.times())
 		}
 	})
@@ -247,14 +248,14 @@ func TestCallbackRetrySurvivesKillOfTheStore(t *testing.T) {
 func TestDeliveredCallbackIsNotSentAgainAfterStoreErrors(t *testing.T) {
 	for name, cfg := range map[string]func(fail func(method string) error) queuetest.Config{
 		"write fails": func(fail func(string) error) queuetest.Config {
-			return queuetest.Config{FailBefore: func(method string, _ queue.Lane) error { return fail(method) }}
+			return queuetest.Config{FailBefore: func(method string, _ storage.Lane) error { return fail(method) }}
 		},
 		"write succeeds with an error": func(fail func(string) error) queuetest.Config {
-			return queuetest.Config{FailAfter: func(method string, _ queue.Lane) error { return fail(method) }}
+			return queuetest.Config{FailAfter: func(method string, _ storage.Lane) error { return fail(method) }}
 		},
 	} {
 		for _, method := range []string{"Ack", "Save"} {
-			for _, with := range []error{queue.ErrUnavailable, errors.New("unknown")} {
+			for _, with := range []error{storage.ErrUnavailable, errors.New("unknown")} {
 				synctest.Test(t, func(t *testing.T) {
 					began := time.Now()
 					s := newSenderTest(t, queue.CallbackConfig{}, cfg(func(m string) error {
@@ -267,7 +268,7 @@ func TestDeliveredCallbackIsNotSentAgainAfterStoreErrors(t *testing.T) {
 					defer drain()
 					id := s.putCallback(1, hook)
 					time.Sleep(5 * time.Minute)
-					if got := s.callbackState(id); got.State != queue.StateSucceeded || s.network.sent() != 1 || s.memory.Items() != 0 {
+					if got := s.callbackState(id); got.State != storage.StateSucceeded || s.network.sent() != 1 || s.memory.Items() != 0 {
 						t.Errorf("%s: %s, %v: got %+v, %d requests, %d items, want succeeded, 1, 0", name, method, with, got, s.network.sent(), s.memory.Items())
 					}
 				})
@@ -287,7 +288,7 @@ func TestInterruptedCallbackIsNoAttempt(t *testing.T) {
 		drain, _ := runSender(s.newSender())
 		defer drain()
 		synctest.Wait()
-		if got := s.callbackState(id); got.State != queue.StateSucceeded || got.Attempts != 1 || s.network.sent() != 2 {
+		if got := s.callbackState(id); got.State != storage.StateSucceeded || got.Attempts != 1 || s.network.sent() != 2 {
 			t.Errorf("got %+v, %d requests, want succeeded after 1 attempt, 2", got, s.network.sent())
 		}
 	})
@@ -298,7 +299,7 @@ func TestUndecodableCallbackBecomesDeadLetter(t *testing.T) {
 		s := newSenderTest(t, queue.CallbackConfig{}, queuetest.Config{}, nil)
 		drain, _ := runSender(s.CallbackSender)
 		defer drain()
-		if _, _, err := s.store.Put(context.Background(), queue.CallbackLane, []byte{99, 1, 2}, ""); err != nil {
+		if _, _, err := s.store.Put(context.Background(), storage.CallbackLane, []byte{99, 1, 2}, ""); err != nil {
 			t.Fatal(err)
 		}
 		time.Sleep(time.Minute)

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/weir-run/weir/internal/base/contract"
+	"github.com/weir-run/weir/internal/scale/queue/storage"
 )
 
 // reasonRefused is the reason of a callback that weir does not send.
@@ -35,28 +36,28 @@ func (j *job) sendCallback() jobDecision {
 
 // deliver makes one attempt to send a callback. A callback to one of weir's own functions is a write to the store: ctx
 // limits only that write, and only that write returns an error.
-func (c *callbackSender) deliver(ctx context.Context, m *Message, to *callbackReceiver, rec *record) (jobDecision, error) {
+func (c *callbackSender) deliver(ctx context.Context, m *storage.Message, to *callbackReceiver, rec *storage.Record) (jobDecision, error) {
 	c.metrics.inflight.Inc()
 	defer c.metrics.inflight.Dec()
 	rec.MaxAttempts = c.cfg.Retry.Attempts
 	switch {
 	case to.invalid != nil: // it was accepted with other settings, or by another instance
-		return rec.failCallback(to.invalid.Error()), nil
-	case callbackDepthOf(m.Header) > maxCallbackDepth:
-		return rec.failCallback(fmt.Sprintf("%d callbacks have led to one another: this chain seems to have no end", callbackDepthOf(m.Header)-1)), nil
+		return failCallback(rec, to.invalid.Error()), nil
+	case storage.CallbackDepthOf(m.Header) > maxCallbackDepth:
+		return failCallback(rec, fmt.Sprintf("%d callbacks have led to one another: this chain seems to have no end", storage.CallbackDepthOf(m.Header)-1)), nil
 	case to.own:
 		return c.submitCall(ctx, m, to, rec)
 	}
 	return c.postAndDecide(m, to, rec), nil
 }
 
-func (c *callbackSender) postAndDecide(m *Message, to *callbackReceiver, rec *record) jobDecision {
+func (c *callbackSender) postAndDecide(m *storage.Message, to *callbackReceiver, rec *storage.Record) jobDecision {
 	status, header, err := c.post(c.q.runCtx, to, m)
 	switch {
 	case err != nil && c.q.runCtx.Err() != nil: // weir stops, so that this was no attempt
 		return jobDecision{action: actionRequeue}
 	case errors.Is(err, errRefused): // nothing was sent
-		return rec.failCallback(errorWithoutURL(err))
+		return failCallback(rec, errorWithoutURL(err))
 	}
 	a := Response{Began: true, Status: status, Header: header}
 	if err != nil {
@@ -72,53 +73,53 @@ func (c *callbackSender) postAndDecide(m *Message, to *callbackReceiver, rec *re
 }
 
 // failCallback ends a callback that cannot be sent.
-func (r *record) failCallback(why string) jobDecision {
-	r.State, r.Reason, r.Next, r.Ended = StateFailed, withCause(reasonRefused, truncateReason(why)), time.Time{}, time.Now()
+func failCallback(r *storage.Record, why string) jobDecision {
+	r.State, r.Reason, r.Next, r.Ended = storage.StateFailed, withCause(reasonRefused, storage.TruncateReason(why)), time.Time{}, time.Now()
 	return jobDecision{action: actionComplete, rec: r}
 }
 
 // submitCall submits a callback to one of weir's own functions as a call.
-func (c *callbackSender) submitCall(ctx context.Context, callback *Message, to *callbackReceiver, rec *record) (jobDecision, error) {
+func (c *callbackSender) submitCall(ctx context.Context, callback *storage.Message, to *callbackReceiver, rec *storage.Record) (jobDecision, error) {
 	m := callbackAsCall(callback, to, time.Now())
 	rec.Attempts++
 	if !c.admitCallback(m) {
 		rec.Code = http.StatusUnauthorized
-		return rec.failCallback(reasonNoKey), nil
+		return failCallback(rec, reasonNoKey), nil
 	}
 	if m.Callback != "" {
 		if err := c.checkURL(m.Callback); err != nil {
 			rec.Code = http.StatusBadRequest
-			return rec.failCallback(contract.HeaderCallbackURL + " of the response: " + err.Error()), nil
+			return failCallback(rec, contract.HeaderCallbackURL+" of the response: "+err.Error()), nil
 		}
 	}
 	id, _, err := c.submit(ctx, m, callbackKey(callback.ResultOf))
 	switch {
-	case errors.Is(err, ErrTooLarge):
+	case errors.Is(err, storage.ErrTooLarge):
 		rec.Code = http.StatusRequestEntityTooLarge
-		return rec.failCallback(err.Error()), nil
+		return failCallback(rec, err.Error()), nil
 	case err != nil:
 		return jobDecision{}, err
 	}
-	rec.State, rec.Code, rec.Reason, rec.Next, rec.Ended = StateSucceeded, http.StatusAccepted, "", time.Time{}, time.Now()
+	rec.State, rec.Code, rec.Reason, rec.Next, rec.Ended = storage.StateSucceeded, http.StatusAccepted, "", time.Time{}, time.Now()
 	rec.Became = id.String()
 	return jobDecision{action: actionComplete, rec: rec}, nil
 }
 
 // countEnded counts and logs a callback whose outcome is stored. There is no dead letter: the result is kept with the call.
-func (c *callbackSender) countEnded(to *callbackReceiver, rec *record) {
+func (c *callbackSender) countEnded(to *callbackReceiver, rec *storage.Record) {
 	reason, _, _ := strings.Cut(rec.Reason, ":")
 	result := reason
 	switch {
 	case rec.Became != "":
 		result = "called"
-	case rec.State == StateSucceeded:
+	case rec.State == storage.StateSucceeded:
 		result = "delivered"
 	case reason == reasonNonRetryableStatus:
 		result = "rejected"
 	}
 	c.metrics.ends.WithLabelValues(result).Inc()
 	c.metrics.seconds.Observe(time.Since(rec.Accepted).Seconds())
-	if rec.State != StateSucceeded {
+	if rec.State != storage.StateSucceeded {
 		c.q.cfg.Log.Warn("callback given up", "call_id", loggedCallID(rec.CallID), "function", rec.Function,
 			"receiver", to.key, "code", rec.Code, "reason", rec.Reason, "attempts", rec.Attempts)
 	}

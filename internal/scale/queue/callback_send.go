@@ -10,33 +10,12 @@ import (
 	"net/http"
 	"net/netip"
 	"net/url"
-	"strconv"
-	"strings"
 	"sync/atomic"
 	"syscall"
 	"time"
 
 	"github.com/weir-run/weir/internal/base/contract"
-)
-
-// Headers that are added to those of the function. The first ones are those of OpenFaaS.
-const (
-	headerStatus    = "X-Function-Status"
-	headerName      = "X-Function-Name"
-	headerNamespace = "X-Function-Namespace"
-	// headerRetry has the number of retries of the call, and headerRetryMax the maximum number of
-	// attempts.
-	headerRetry    = "X-Retry"
-	headerRetryMax = "X-Retry-Max"
-	// headerState and headerReason have the final state of the call.
-	headerState  = "X-Weir-State"
-	headerReason = "X-Weir-Reason"
-	// headerTruncated says that the body or the header is incomplete, and headerBodySize has the size of
-	// the complete body.
-	headerTruncated = "X-Weir-Cut"
-	headerBodySize  = "X-Weir-Body-Size"
-	// headerCallbackDepth counts callbacks that have led to one another.
-	headerCallbackDepth = "X-Weir-Callbacks"
+	"github.com/weir-run/weir/internal/scale/queue/storage"
 )
 
 // Limits for the response of a receiver. Only its status and Retry-After are used; the body is read
@@ -104,7 +83,7 @@ func (c *callbackSender) dial(ctx context.Context, network, address string) (net
 }
 
 // post sends the callback once, and returns the response of the receiver.
-func (c *callbackSender) post(ctx context.Context, to *callbackReceiver, m *Message) (statusCode int, responseHeader http.Header, postErr error) {
+func (c *callbackSender) post(ctx context.Context, to *callbackReceiver, m *storage.Message) (statusCode int, responseHeader http.Header, postErr error) {
 	ctx, cancel := context.WithTimeout(ctx, c.cfg.Timeout)
 	defer cancel()
 	req, err := http.NewRequestWithContext(ctx, http.MethodPost, to.url.String(), bytes.NewReader(m.Body))
@@ -112,8 +91,8 @@ func (c *callbackSender) post(ctx context.Context, to *callbackReceiver, m *Mess
 		return 0, nil, err
 	}
 	req.Header = m.Header.Clone()
-	delete(req.Header, HeaderDataset)
-	removeCaller(req.Header)
+	delete(req.Header, storage.HeaderDataset)
+	storage.RemoveCaller(req.Header)
 	if req.Header.Get("User-Agent") == "" {
 		req.Header.Set("User-Agent", "weir")
 	}
@@ -126,18 +105,9 @@ func (c *callbackSender) post(ctx context.Context, to *callbackReceiver, m *Mess
 	return resp.StatusCode, resp.Header, nil
 }
 
-// callbackDepthOf returns how many callbacks have led to a call.
-func callbackDepthOf(h http.Header) int {
-	n, err := strconv.ParseUint(h.Get(headerCallbackDepth), 10, 31)
-	if err != nil {
-		return 0
-	}
-	return int(n)
-}
-
 // callbackAsCall returns a callback as a call of weir's own function.
-func callbackAsCall(callback *Message, to *callbackReceiver, now time.Time) *Message {
-	m := &Message{
+func callbackAsCall(callback *storage.Message, to *callbackReceiver, now time.Time) *storage.Message {
+	m := &storage.Message{
 		Function: to.ref, Method: http.MethodPost, Path: to.path, Host: to.url.Host,
 		Header: callback.Header, Body: callback.Body, CallID: callback.CallID, Accepted: now,
 	}
@@ -156,23 +126,5 @@ func errorWithoutURL(err error) string {
 	if errors.Is(err, context.DeadlineExceeded) {
 		return "no answer in time"
 	}
-	return truncateReason(err.Error())
-}
-
-// maxReasonLength limits the texts of responses and errors in the state of a call.
-const maxReasonLength = 256
-
-func truncateReason(text string) string {
-	text = strings.ToValidUTF8(strings.Map(controlToSpace, text), "�")
-	if len(text) > maxReasonLength {
-		text = strings.ToValidUTF8(text[:maxReasonLength], "") + "…"
-	}
-	return text
-}
-
-func controlToSpace(c rune) rune {
-	if c < ' ' || c == 0x7f {
-		return ' '
-	}
-	return c
+	return storage.TruncateReason(err.Error())
 }

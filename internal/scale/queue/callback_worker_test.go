@@ -11,6 +11,7 @@ import (
 
 	"github.com/weir-run/weir/internal/scale/queue"
 	"github.com/weir-run/weir/internal/scale/queue/queuetest"
+	"github.com/weir-run/weir/internal/scale/queue/storage"
 )
 
 //test:slow
@@ -55,7 +56,7 @@ func TestUnresponsiveReceiverCausesFewRetries(t *testing.T) {
 	const many, hours = 300, 1
 	synctest.Test(t, func(t *testing.T) {
 		var retries atomic.Int64
-		s := newSenderTest(t, queue.CallbackConfig{}, queuetest.Config{FailBefore: func(method string, _ queue.Lane) error {
+		s := newSenderTest(t, queue.CallbackConfig{}, queuetest.Config{FailBefore: func(method string, _ storage.Lane) error {
 			if method == "Retry" {
 				retries.Add(1)
 			}
@@ -204,7 +205,7 @@ func TestLargeCallbacksKeepTheDefaultConcurrency(t *testing.T) {
 		})
 		result := &queue.Response{Began: true, Status: 200, Body: make([]byte, size), Size: size}
 		for i := range queue.MaxPerReceiver + 2 {
-			if err := s.Put(t.Context(), &queue.Message{Function: fn, Callback: hook}, callID(i), &queue.Call{State: queue.StateSucceeded, Ended: time.Now()}, result); err != nil {
+			if err := s.Put(t.Context(), &storage.Message{Function: fn, Callback: hook}, callID(i), &storage.Call{State: storage.StateSucceeded, Ended: time.Now()}, result); err != nil {
 				t.Fatal(err)
 			}
 		}

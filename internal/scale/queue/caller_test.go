@@ -7,8 +7,8 @@ import (
 	"testing/synctest"
 
 	"github.com/weir-run/weir/internal/base/function"
-	"github.com/weir-run/weir/internal/scale/queue"
 	"github.com/weir-run/weir/internal/scale/queue/queuetest"
+	"github.com/weir-run/weir/internal/scale/queue/storage"
 )
 
 func TestDeadLetterOfPublicFunctionShowsNoKey(t *testing.T) {
@@ -18,14 +18,14 @@ func TestDeadLetterOfPublicFunctionShowsNoKey(t *testing.T) {
 			s.Access = function.Access{NeedsKey: true, Hashes: []string{function.HashKey("right")}}
 		})
 		weir := env.start(0, nil)
-		submit := func(name string, caller function.Caller, values ...string) queue.ID {
+		submit := func(name string, caller function.Caller, values ...string) storage.ID {
 			defer synctest.Wait()
-			return weir.submit(fn, func(m *queue.Message) {
+			return weir.submit(fn, func(m *storage.Message) {
 				m.Header = http.Header{name: values}
 				m.SetCaller(caller)
 			})
 		}
-		check := func(id queue.ID, want string) {
+		check := func(id storage.ID, want string) {
 			t.Helper()
 			d, err := weir.DeadLetter(ctx, id)
 			if err != nil || d.Header.Get("Authorization")+d.Header.Get("X-Api-Key") != want {

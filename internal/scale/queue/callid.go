@@ -8,36 +8,38 @@ import (
 	"hash/maphash"
 	"slices"
 	"time"
+
+	"github.com/weir-run/weir/internal/scale/queue/storage"
 )
 
 // CancelByCallID cancels all calls with an X-Call-Id that have not ended, and returns the last of them. The
 // error is ErrEnded if all have ended before. It may have to read the whole store.
-func (q *Queue) CancelByCallID(ctx context.Context, callID string) (Call, error) {
+func (q *Queue) CancelByCallID(ctx context.Context, callID string) (storage.Call, error) {
 	ids, ended, err := q.callIDs.find(ctx, callID)
 	if err != nil {
-		return Call{}, err
+		return storage.Call{}, err
 	}
 	return q.cancelFound(ctx, ids, ended)
 }
 
 // cancelFound is CancelByCallID for the results of callIDIndex.find.
-func (q *Queue) cancelFound(ctx context.Context, ids []ID, ended bool) (Call, error) {
-	var last Call
+func (q *Queue) cancelFound(ctx context.Context, ids []storage.ID, ended bool) (storage.Call, error) {
+	var last storage.Call
 	for _, id := range ids {
 		switch call, err := q.Cancel(ctx, id); {
 		case err == nil:
 			last = call
-		case !errors.Is(err, ErrEnded) && !errors.Is(err, ErrNotFound):
-			return Call{}, err
+		case !errors.Is(err, storage.ErrEnded) && !errors.Is(err, storage.ErrNotFound):
+			return storage.Call{}, err
 		}
 	}
 	switch {
 	case last.ID != "":
 		return last, nil
 	case ended || len(ids) > 0:
-		return Call{}, ErrEnded
+		return storage.Call{}, storage.ErrEnded
 	}
-	return Call{}, ErrNotFound
+	return storage.Call{}, storage.ErrNotFound
 }
 
 const (
@@ -51,7 +53,7 @@ const (
 // callIDIndex finds calls by their X-Call-Id. A stored index would double the writes of every call, so this one
 // is built by the first search, and later searches add what was stored since.
 type callIDIndex struct {
-	store Store
+	store storage.Store
 	seed  maphash.Seed
 	// state has one element while no search runs.
 	state chan *indexState
@@ -67,20 +69,20 @@ type indexState struct {
 
 type indexedCall struct{ hash, seq uint64 }
 
-func newCallIDIndex(store Store) *callIDIndex {
+func newCallIDIndex(store storage.Store) *callIDIndex {
 	x := &callIDIndex{store: store, seed: maphash.MakeSeed(), state: make(chan *indexState, 1)}
 	x.state <- &indexState{}
 	return x
 }
 
 // find returns the queued calls with an X-Call-Id. If there are none, ended reports whether one has ended.
-func (x *callIDIndex) find(ctx context.Context, callID string) (ids []ID, ended bool, err error) {
+func (x *callIDIndex) find(ctx context.Context, callID string) (ids []storage.ID, ended bool, err error) {
 	var s *indexState
 	select {
 	case s = <-x.state:
 		defer x.release(s)
 	case <-ctx.Done():
-		return nil, false, fmt.Errorf("%w: %w", ErrUnavailable, ctx.Err())
+		return nil, false, fmt.Errorf("%w: %w", storage.ErrUnavailable, ctx.Err())
 	}
 	if len(s.queued)+len(s.ended) > maxIndexEntries {
 		*s = indexState{}
@@ -94,7 +96,7 @@ func (x *callIDIndex) find(ctx context.Context, callID string) (ids []ID, ended 
 			continue
 		}
 		it, err := x.store.Get(ctx, c.seq)
-		if err != nil && !errors.Is(err, ErrNotFound) {
+		if err != nil && !errors.Is(err, storage.ErrNotFound) {
 			return nil, false, err
 		}
 		if id, stored := callIDOf(it); stored == callID {
@@ -123,7 +125,7 @@ func (x *callIDIndex) release(s *indexState) {
 func (x *callIDIndex) addItems(ctx context.Context, s *indexState) error {
 	for {
 		it, err := x.store.OldestItem(ctx, "", s.lastItem)
-		if errors.Is(err, ErrNotFound) {
+		if errors.Is(err, storage.ErrNotFound) {
 			return nil
 		} else if err != nil {
 			return err
@@ -138,24 +140,32 @@ func (x *callIDIndex) addItems(ctx context.Context, s *indexState) error {
 func (x *callIDIndex) addRecords(ctx context.Context, s *indexState) error {
 	for {
 		number, stored, err := x.store.OldestRecord(ctx, s.lastRecord)
-		if errors.Is(err, ErrNotFound) {
+		if errors.Is(err, storage.ErrNotFound) {
 			return nil
 		} else if err != nil {
 			return err
 		}
 		s.lastRecord = number
-		if rec, err := decodeRecord(stored.Data); err == nil && rec.State.Ended() {
+		if rec, err := storage.DecodeRecord(stored.Data); err == nil && rec.State.Ended() {
 			s.ended = append(s.ended, maphash.String(x.seed, rec.CallID))
 		}
 	}
 }
 
 // callIDOf returns the ID and the X-Call-Id of an item, or "" if it is not a call.
-func callIDOf(it Item) (itemID ID, callID string) {
-	m, err := decodeItem(it)
-	if err != nil || it.Lane == CallbackLane {
-		return ID{}, ""
+func callIDOf(it storage.Item) (itemID storage.ID, callID string) {
+	m, err := storage.DecodeItem(it)
+	if err != nil || it.Lane == storage.CallbackLane {
+		return storage.ID{}, ""
 	}
-	id := ID{m.Nonce, it.Seq}
+	id := storage.ID{Nonce: m.Nonce, Seq: it.Seq}
 	return id, cmp.Or(m.CallID, id.CallID())
+}
+
+// loggedCallID returns an X-Call-Id for a log. That of a call in format 1 is its ID.
+func loggedCallID(callID string) string {
+	if id, err := storage.ParseID(callID); err == nil {
+		return id.CallID()
+	}
+	return callID
 }

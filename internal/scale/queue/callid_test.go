@@ -5,19 +5,19 @@ import (
 	"testing"
 	"time"
 
-	"github.com/weir-run/weir/internal/scale/queue"
 	"github.com/weir-run/weir/internal/scale/queue/queuetest"
+	"github.com/weir-run/weir/internal/scale/queue/storage"
 )
 
 func TestCancelByCallID(t *testing.T) {
 	runTest(t, queuetest.Config{}, func(env *testEnv) {
 		env.putFunction(fn, 1, nil).respond = respondAfter(time.Hour)
 		weir, other := env.start(0, nil), env.start(0, nil)
-		withCallID := func(m *queue.Message) { m.CallID = "order-17" }
+		withCallID := func(m *storage.Message) { m.CallID = "order-17" }
 		running := weir.submit(fn, withCallID)
 		time.Sleep(2 * time.Second)
 		queued, kept, generated := weir.submit(fn, withCallID), weir.submit(fn, nil), weir.submit(fn, nil)
-		cancel := func(callID string, want error, ids ...queue.ID) {
+		cancel := func(callID string, want error, ids ...storage.ID) {
 			t.Helper()
 			if _, err := other.CancelByCallID(ctx, callID); !errors.Is(err, want) {
 				t.Errorf("%s: got %v, want %v", callID, err, want)
@@ -28,14 +28,14 @@ func TestCancelByCallID(t *testing.T) {
 				}
 			}
 		}
-		cancel("order-18", queue.ErrNotFound)
+		cancel("order-18", storage.ErrNotFound)
 		cancel(generated.CallID(), nil, generated)
 		cancel("order-17", nil, running, queued)
-		cancel("order-17", queue.ErrEnded)
+		cancel("order-17", storage.ErrEnded)
 		later := weir.submit(fn, withCallID)
 		cancel("order-17", nil, later)
 		time.Sleep(11 * time.Minute) // the index is built again
-		cancel("order-17", queue.ErrEnded)
+		cancel("order-17", storage.ErrEnded)
 		if call := weir.getCall(kept); call.State.Ended() {
 			t.Errorf("another call has ended: %+v", call)
 		}
@@ -45,13 +45,13 @@ func TestCancelByCallID(t *testing.T) {
 func TestSearchesReadEachCallOnce(t *testing.T) {
 	runTest(t, queuetest.Config{}, func(env *testEnv) {
 		weir := env.start(0, nil)
-		var ids []queue.ID
+		var ids []storage.ID
 		for range 100 {
 			ids = append(ids, weir.submit(fn, nil))
 		}
 		reads := 0
 		env.mu.Lock()
-		env.failAfter = func(method string, lane queue.Lane) error {
+		env.failAfter = func(method string, lane storage.Lane) error {
 			if method == "Oldest" && lane == "" {
 				reads++
 			}

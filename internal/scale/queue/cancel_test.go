@@ -11,19 +11,20 @@ import (
 	"github.com/weir-run/weir/internal/base/function"
 	"github.com/weir-run/weir/internal/scale/queue"
 	"github.com/weir-run/weir/internal/scale/queue/queuetest"
+	"github.com/weir-run/weir/internal/scale/queue/storage"
 )
 
 // checkCancel cancels a call, and checks its state.
-func (weir *instance) checkCancel(id queue.ID) {
+func (weir *instance) checkCancel(id storage.ID) {
 	weir.env.t.Helper()
 	call, err := weir.Cancel(ctx, id)
-	if err != nil || call.State != queue.StateFailed || call.Reason != "cancelled" || call.ID != id.String() {
+	if err != nil || call.State != storage.StateFailed || call.Reason != "cancelled" || call.ID != id.String() {
 		weir.env.t.Errorf("Cancel: got %s (%s), %v, want failed (cancelled)", call.State, call.Reason, err)
 	}
-	if _, err := weir.Cancel(ctx, id); !errors.Is(err, queue.ErrEnded) {
+	if _, err := weir.Cancel(ctx, id); !errors.Is(err, storage.ErrEnded) {
 		weir.env.t.Errorf("second Cancel: got %v, want ErrEnded", err)
 	}
-	if call := weir.getCall(id); call.State != queue.StateFailed || call.Reason != "cancelled" || call.Ended.IsZero() {
+	if call := weir.getCall(id); call.State != storage.StateFailed || call.Reason != "cancelled" || call.Ended.IsZero() {
 		weir.env.t.Errorf("after Cancel: got %s (%s), want failed (cancelled)", call.State, call.Reason)
 	}
 }
@@ -97,7 +98,7 @@ func TestCancel(t *testing.T) {
 					t.Errorf("got %d runs, stopped %v, want %d runs, stopped", runs, stopped, c.runs)
 				}
 				for _, weir := range weirs {
-					weir.checkCall(id, queue.StateFailed, failedAttempts(c.code, c.runs), "cancelled")
+					weir.checkCall(id, storage.StateFailed, failedAttempts(c.code, c.runs), "cancelled")
 				}
 				if env.memory.Items() > 0 && c.limit > 0 {
 					t.Errorf("got %d queued calls, want 0", env.memory.Items())
@@ -123,7 +124,7 @@ func TestCancelFreesThePodImmediately(t *testing.T) {
 		time.Sleep(5 * time.Second)
 		weir.checkCancel(id)
 		synctest.Wait()
-		weir.checkCall(next, queue.StateRunning, 0, "")
+		weir.checkCall(next, storage.StateRunning, 0, "")
 	})
 }
 
@@ -144,14 +145,14 @@ func TestCancelWithoutNotification(t *testing.T) {
 				t.Error("the canceled call is still running")
 			}
 		})
-		weirs[rank].checkCall(id, queue.StateFailed, 0, "cancelled")
+		weirs[rank].checkCall(id, storage.StateFailed, 0, "cancelled")
 	})
 }
 
 func TestCallCanceledDuringFetchNeverRuns(t *testing.T) {
 	runTest(t, queuetest.Config{}, func(env *testEnv) {
 		env.putFunction(fn, 1, nil)
-		env.failAfter = func(method string, _ queue.Lane) error {
+		env.failAfter = func(method string, _ storage.Lane) error {
 			if method == "Fetch" {
 				time.Sleep(100 * time.Millisecond)
 			}
@@ -165,7 +166,7 @@ func TestCallCanceledDuringFetchNeverRuns(t *testing.T) {
 		if n := len(env.runs(fn)); n != 0 {
 			t.Errorf("got %d runs, want 0", n)
 		}
-		weir.checkCall(id, queue.StateFailed, 0, "cancelled")
+		weir.checkCall(id, storage.StateFailed, 0, "cancelled")
 	})
 }
 
@@ -182,7 +183,7 @@ func TestCanceledCallIsNotRetriedWithoutNotification(t *testing.T) {
 		env.failStore("Notify", "", -1)
 		weirs[1-env.runs(fn)[0].rank].checkCancel(id)
 		time.Sleep(time.Minute)
-		weirs[0].checkCall(id, queue.StateFailed, 0, "cancelled")
+		weirs[0].checkCall(id, storage.StateFailed, 0, "cancelled")
 		if n := len(env.runs(fn)); n != 1 {
 			t.Errorf("got %d runs, want 1", n)
 		}
@@ -199,8 +200,8 @@ func TestCanceledCallNeverRunsWithoutNotification(t *testing.T) {
 			return respondAfter(10 * time.Millisecond)(r)
 		}
 		weirs := []*instance{env.start(0, nil), env.start(1, nil)}
-		submit := func(path string) queue.ID {
-			return weirs[0].submit(fn, func(m *queue.Message) { m.Path = path })
+		submit := func(path string) storage.ID {
+			return weirs[0].submit(fn, func(m *storage.Message) { m.Path = path })
 		}
 		for range 20 {
 			submit("/")
@@ -209,7 +210,7 @@ func TestCanceledCallNeverRunsWithoutNotification(t *testing.T) {
 		id := submit("/")
 		env.waitFor("the long call runs", time.Second, func() bool { return len(env.runs(fn)) == 21 })
 		time.Sleep(100 * time.Millisecond)
-		if b, _ := env.memory.Store().Backlogs(ctx); b[queue.LaneOf(fn)].Delivered != 2 {
+		if b, _ := env.memory.Store().Backlogs(ctx); b[storage.LaneOf(fn)].Delivered != 2 {
 			t.Fatalf("got backlog %+v, want 2 delivered calls", b)
 		}
 		env.failStore("Notify", "", -1)
@@ -229,15 +230,15 @@ func TestCancelOfEndedAndUnknownCalls(t *testing.T) {
 		time.Sleep(500 * time.Millisecond)
 		env.setLatency(100 * time.Millisecond)
 		time.Sleep(550 * time.Millisecond) // its outcome is being stored
-		if call, err := weir.Cancel(ctx, id); !errors.Is(err, queue.ErrEnded) || call.State != queue.StateSucceeded {
+		if call, err := weir.Cancel(ctx, id); !errors.Is(err, storage.ErrEnded) || call.State != storage.StateSucceeded {
 			t.Errorf("Cancel of an ended call: got %s, %v, want succeeded, ErrEnded", call.State, err)
 		}
 		env.setLatency(0)
-		for _, id := range []queue.ID{{Seq: 1}, {Seq: 7, Nonce: id.Nonce}, {}} {
-			if _, err := weir.Cancel(ctx, id); !errors.Is(err, queue.ErrNotFound) {
+		for _, id := range []storage.ID{{Seq: 1}, {Seq: 7, Nonce: id.Nonce}, {}} {
+			if _, err := weir.Cancel(ctx, id); !errors.Is(err, storage.ErrNotFound) {
 				t.Errorf("Cancel of an unknown call: got %v, want ErrNotFound", err)
 			}
-			if _, err := weir.LookUpCall(ctx, id); !errors.Is(err, queue.ErrNotFound) {
+			if _, err := weir.LookUpCall(ctx, id); !errors.Is(err, storage.ErrNotFound) {
 				t.Errorf("Call of an unknown call: got %v, want ErrNotFound", err)
 			}
 		}
@@ -253,11 +254,11 @@ func TestCancelAfterFailedCancel(t *testing.T) {
 		weir := env.start(0, nil)
 		id := weir.submit(fn, nil)
 		time.Sleep(time.Minute)
-		weir.checkCall(id, queue.StateRetrying, 1, "the function answered 500")
+		weir.checkCall(id, storage.StateRetrying, 1, "the function answered 500")
 		env.failStore("Save", "", -1)
 		limited, cancel := context.WithTimeout(ctx, time.Second)
 		defer cancel()
-		if _, err := weir.Cancel(limited, id); !errors.Is(err, queue.ErrUnavailable) {
+		if _, err := weir.Cancel(limited, id); !errors.Is(err, storage.ErrUnavailable) {
 			t.Errorf("Cancel without a store: got %v, want ErrUnavailable", err)
 		}
 		env.failStore("Save", "", 0)
@@ -277,8 +278,8 @@ func TestCancelWhileCallStarts(t *testing.T) {
 			call, err := weir.Cancel(ctx, id)
 			now := time.Now()
 			switch {
-			case errors.Is(err, queue.ErrEnded):
-				if call.State != queue.StateSucceeded {
+			case errors.Is(err, storage.ErrEnded):
+				if call.State != storage.StateSucceeded {
 					t.Errorf("got ended call %s, want succeeded", call.State)
 				}
 			case err != nil:
@@ -290,7 +291,7 @@ func TestCancelWhileCallStarts(t *testing.T) {
 						t.Errorf("call %d started after it was canceled", i)
 					}
 				}
-				weir.checkCall(id, queue.StateFailed, 0, "cancelled")
+				weir.checkCall(id, storage.StateFailed, 0, "cancelled")
 			}
 		}
 	})
@@ -303,9 +304,9 @@ func TestIdempotencyKey(t *testing.T) {
 		other := function.Ref{Name: "other", Namespace: "ns"}
 		env.putFunction(other, 1, nil)
 		weir, second := env.start(0, nil), env.start(0, nil)
-		submit := func(weir *instance, ref function.Ref, key string) (queue.ID, bool) {
+		submit := func(weir *instance, ref function.Ref, key string) (storage.ID, bool) {
 			t.Helper()
-			id, duplicate, err := weir.Submit(ctx, &queue.Message{Function: ref, Method: "POST", Path: "/"}, key)
+			id, duplicate, err := weir.Submit(ctx, &storage.Message{Function: ref, Method: "POST", Path: "/"}, key)
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -345,10 +346,10 @@ func TestIdempotencyKeyOfAQueuedCall(t *testing.T) {
 	runTest(t, queuetest.Config{Window: time.Minute}, func(env *testEnv) {
 		env.putFunction(fn, 0, nil)
 		weir := env.start(0, nil)
-		m := func() *queue.Message { return &queue.Message{Function: fn, Method: "POST", Path: "/"} }
+		m := func() *storage.Message { return &storage.Message{Function: fn, Method: "POST", Path: "/"} }
 		// The store has the call, but Submit returns an error. The second Submit does not store it again.
 		env.failStore("Save", "", 1)
-		if _, _, err := weir.Submit(ctx, m(), "key"); !errors.Is(err, queue.ErrUnavailable) {
+		if _, _, err := weir.Submit(ctx, m(), "key"); !errors.Is(err, storage.ErrUnavailable) {
 			t.Errorf("store unavailable: got %v, want ErrUnavailable", err)
 		}
 		first, _, err := weir.Submit(ctx, m(), "key")
@@ -370,15 +371,15 @@ func TestSubmitFails(t *testing.T) {
 		env.putFunction(fn, 0, nil)
 		weir := env.start(0, nil)
 		submit := func(body int, key string) error {
-			_, _, err := weir.Submit(ctx, &queue.Message{Function: fn, Method: "POST", Path: "/", Body: make([]byte, body)}, key)
+			_, _, err := weir.Submit(ctx, &storage.Message{Function: fn, Method: "POST", Path: "/", Body: make([]byte, body)}, key)
 			return err
 		}
 		for _, key := range []string{"", "key"} {
-			if err := submit(64<<10, key); !errors.Is(err, queue.ErrTooLarge) {
+			if err := submit(64<<10, key); !errors.Is(err, storage.ErrTooLarge) {
 				t.Errorf("body too large: got %v, want ErrTooLarge", err)
 			}
 			env.failStore("Put", "", 1)
-			if err := submit(1, key); !errors.Is(err, queue.ErrUnavailable) {
+			if err := submit(1, key); !errors.Is(err, storage.ErrUnavailable) {
 				t.Errorf("store unavailable: got %v, want ErrUnavailable", err)
 			}
 			env.failStore("Put", "", 0)
@@ -386,12 +387,12 @@ func TestSubmitFails(t *testing.T) {
 				t.Errorf("large body: %v", err)
 			}
 		}
-		if err := submit(1, ""); !errors.Is(err, queue.ErrFull) {
+		if err := submit(1, ""); !errors.Is(err, storage.ErrFull) {
 			t.Errorf("store full: got %v, want ErrFull", err)
 		}
 		canceled, cancel := context.WithCancel(ctx)
 		cancel()
-		if _, _, err := weir.Submit(canceled, &queue.Message{Function: fn}, ""); err == nil {
+		if _, _, err := weir.Submit(canceled, &storage.Message{Function: fn}, ""); err == nil {
 			t.Error("Submit with a canceled context: got no error")
 		}
 		if got := weir.Backlog(fn).Ready; got > 2 {
@@ -404,9 +405,9 @@ func TestLargestCallFitsInDeadLetters(t *testing.T) {
 	runTest(t, queuetest.Config{MaxData: 64 << 10}, func(env *testEnv) {
 		env.putFunction(fn, 1, func(s *function.Spec) { s.Retry.Attempts = 1 }).respond = respondWith(500)
 		weir := env.start(0, nil)
-		id := weir.submit(fn, func(m *queue.Message) { m.Body = make([]byte, 55<<10) })
+		id := weir.submit(fn, func(m *storage.Message) { m.Body = make([]byte, 55<<10) })
 		synctest.Wait()
-		weir.checkCall(id, queue.StateDead, 1, "attempts: the function answered 500")
+		weir.checkCall(id, storage.StateDead, 1, "attempts: the function answered 500")
 		if d, err := weir.DeadLetter(ctx, id); err != nil || len(d.Body) != 55<<10 {
 			t.Errorf("got dead letter with %d bytes, %v", len(d.Body), err)
 		}

@@ -10,14 +10,12 @@ import (
 	"time"
 
 	"github.com/weir-run/weir/internal/base/function"
+	"github.com/weir-run/weir/internal/scale/queue/storage"
 )
-
-// DeleteAllTimeout limits DeleteDeadLetters. The store deletes them in one step, which takes many seconds for a million.
-const DeleteAllTimeout = 5 * time.Minute
 
 // DeleteDeadLetters deletes the dead letters of a function with numbers up to through, and returns how many.
 func (q *Queue) DeleteDeadLetters(ctx context.Context, ref function.Ref, through uint64) (deleted int, err error) {
-	return q.cfg.Store.DeleteDeadLetters(ctx, LaneOf(ref), through)
+	return q.cfg.Store.DeleteDeadLetters(ctx, storage.LaneOf(ref), through)
 }
 
 // CanceledPage is the result of one CancelAll.
@@ -47,7 +45,7 @@ const (
 // gets the same record as from Cancel. Until the last page, no further calls of the function are fetched, so that they
 // do not start while older ones are being canceled. After an error, the page can be repeated.
 func (q *Queue) CancelAll(ctx context.Context, ref function.Ref, after, through uint64) (page CanceledPage, err error) {
-	lane := LaneOf(ref)
+	lane := storage.LaneOf(ref)
 	for start := time.Now(); time.Since(start) < cancelPageTimeout; {
 		group, err := q.readCallGroup(ctx, lane, after, through)
 		if err != nil {
@@ -75,16 +73,16 @@ type callGroup struct {
 	isLast bool
 }
 
-// callWithRecord is the ID of a call with the record that newRecord returns for it.
+// callWithRecord is the ID of a call with the record that storage.NewRecord returns for it.
 type callWithRecord struct {
-	id  ID
-	rec *record
+	id  storage.ID
+	rec *storage.Record
 }
 
 // readCallGroup reads the next calls with numbers above after and up to through.
-func (in *Inspector) readCallGroup(ctx context.Context, lane Lane, after, through uint64) (callGroup, error) {
+func (in *Inspector) readCallGroup(ctx context.Context, lane storage.Lane, after, through uint64) (callGroup, error) {
 	first, err := in.store.OldestItem(ctx, lane, after)
-	if errors.Is(err, ErrNotFound) || err == nil && first.Seq > through {
+	if errors.Is(err, storage.ErrNotFound) || err == nil && first.Seq > through {
 		return callGroup{last: after, isLast: true}, nil
 	} else if err != nil {
 		return callGroup{}, err
@@ -114,18 +112,18 @@ func (in *Inspector) readCallGroup(ctx context.Context, lane Lane, after, throug
 	return all, cmp.Or(errs...)
 }
 
-func (in *Inspector) readCallRange(ctx context.Context, lane Lane, after, through uint64) (g callGroup, err error) {
+func (in *Inspector) readCallRange(ctx context.Context, lane storage.Lane, after, through uint64) (g callGroup, err error) {
 	for after < through {
 		it, err := in.store.OldestItem(ctx, lane, after)
-		if errors.Is(err, ErrNotFound) || err == nil && it.Seq > through {
+		if errors.Is(err, storage.ErrNotFound) || err == nil && it.Seq > through {
 			break
 		} else if err != nil {
 			return g, err
 		}
 		after, g.last = it.Seq, it.Seq
-		if m, err := decodeItem(it); err == nil {
-			id := ID{m.Nonce, it.Seq}
-			g.calls = append(g.calls, callWithRecord{id, newRecord(id, m)})
+		if m, err := storage.DecodeItem(it); err == nil {
+			id := storage.ID{Nonce: m.Nonce, Seq: it.Seq}
+			g.calls = append(g.calls, callWithRecord{id, storage.NewRecord(id, m)})
 		} else {
 			g.unreadable++
 		}
@@ -154,7 +152,7 @@ func (q *Queue) cancelGroup(ctx context.Context, ref function.Ref, g callGroup) 
 	}
 	removed := false
 	if g.unreadable == 0 {
-		removed, err = q.cfg.Store.RemoveOldest(ctx, LaneOf(ref), g.calls[0].id.Seq, g.calls[len(g.calls)-1].id.Seq)
+		removed, err = q.cfg.Store.RemoveOldest(ctx, storage.LaneOf(ref), g.calls[0].id.Seq, g.calls[len(g.calls)-1].id.Seq)
 	}
 	if err == nil && !removed {
 		err = eachCall(g.calls, func(c callWithRecord) error { return q.removeEndedCall(ctx, c.id) })
@@ -180,9 +178,9 @@ func eachCall(calls []callWithRecord, do func(callWithRecord) error) error {
 // cancelRange says that the calls of a lane with numbers above After and up to Through are canceled. One notification
 // for each call would overflow the buffers of the other instances.
 type cancelRange struct {
-	Lane    Lane   `json:"lane"`
-	After   uint64 `json:"after"`
-	Through uint64 `json:"through"`
+	Lane    storage.Lane `json:"lane"`
+	After   uint64       `json:"after"`
+	Through uint64       `json:"through"`
 	// Hold pauses the fetching from the lane, because more ranges will follow.
 	Hold bool `json:"hold,omitempty"`
 	at   time.Time

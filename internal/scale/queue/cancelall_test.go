@@ -7,6 +7,7 @@ import (
 	"github.com/weir-run/weir/internal/base/function"
 	"github.com/weir-run/weir/internal/scale/queue"
 	"github.com/weir-run/weir/internal/scale/queue/queuetest"
+	"github.com/weir-run/weir/internal/scale/queue/storage"
 )
 
 // cancelAll cancels all pages, and returns the number of calls.
@@ -33,7 +34,7 @@ func TestCancelAllStopsAllInstances(t *testing.T) {
 		env.putFunction(other, 0, nil)
 		a, b := env.start(0, nil), env.start(1, nil)
 		spared := a.submit(other, nil)
-		var ids []queue.ID
+		var ids []storage.ID
 		for range 3000 {
 			ids = append(ids, a.submit(fn, nil))
 		}
@@ -50,12 +51,12 @@ func TestCancelAllStopsAllInstances(t *testing.T) {
 		env.setLatency(0)
 		time.Sleep(time.Minute)
 		for _, id := range ids {
-			if call := a.getCall(id); call.State != queue.StateFailed || call.Reason != "cancelled" {
+			if call := a.getCall(id); call.State != storage.StateFailed || call.Reason != "cancelled" {
 				t.Fatalf("%+v", call)
 			}
 		}
-		a.checkCall(later, queue.StateRunning, 0, "")
-		a.checkCall(spared, queue.StateQueued, 0, "")
+		a.checkCall(later, storage.StateRunning, 0, "")
+		a.checkCall(spared, storage.StateQueued, 0, "")
 		// Each of the four slots that one instance frees may go to a call of the other, before that gets the notification.
 		if runs, items := len(env.runs(fn)), env.memory.Items(); runs < 5 || runs > 5+4 || items != 2 {
 			t.Errorf("%d calls have started, and %d are left", runs, items)
@@ -77,7 +78,7 @@ func TestCancelAllKeepsAttemptsAndSurvivesAnError(t *testing.T) {
 			if n := weir.cancelAll(id.Seq); n != 1 || env.memory.Items() != 0 {
 				t.Errorf("after %s has failed: %d canceled, %d left", method, n, env.memory.Items())
 			}
-			weir.checkCall(id, queue.StateFailed, 1, "cancelled")
+			weir.checkCall(id, storage.StateFailed, 1, "cancelled")
 		})
 	}
 }
@@ -86,7 +87,7 @@ func TestCancelAllLeavesCallsOfANewerVersion(t *testing.T) {
 	runTest(t, queuetest.Config{}, func(env *testEnv) {
 		weir := env.start(0, nil)
 		weir.submit(fn, nil)
-		if _, _, err := weir.store.Put(ctx, queue.LaneOf(fn), []byte{queue.FormatVersion + 1}, ""); err != nil {
+		if _, _, err := weir.store.Put(ctx, storage.LaneOf(fn), []byte{storage.FormatVersion + 1}, ""); err != nil {
 			t.Fatal(err)
 		}
 		for range 2000 {

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/weir-run/weir/internal/base/wait"
+	"github.com/weir-run/weir/internal/scale/queue/storage"
 )
 
 // While the store is away, nobody can extend a lease, so afterwards it delivers calls that still run. Each instance therefore tells
@@ -22,7 +23,7 @@ const (
 )
 
 // claimKey includes the nonce, because a store that has lost its data reuses sequence numbers.
-func claimKey(id ID) uint64 { return binary.BigEndian.Uint64(id.Nonce[:]) ^ id.Seq }
+func claimKey(id storage.ID) uint64 { return binary.BigEndian.Uint64(id.Nonce[:]) ^ id.Seq }
 
 // repeatClaims also runs during a drain, and without calls: silence would make the others wait after an outage.
 func (q *Queue) repeatClaims(ctx context.Context) {
@@ -112,7 +113,7 @@ func (c *peerClaims) noticeOutage(now time.Time) {
 
 // mayRunElsewhere reports whether a delivered call must be left alone for now. The claims of a dead instance expire before its
 // leases do. After an outage, each instance has one lease to send its claims.
-func (c *peerClaims) mayRunElsewhere(id ID, wasLeased bool, now time.Time) bool {
+func (c *peerClaims) mayRunElsewhere(id storage.ID, wasLeased bool, now time.Time) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.noticeOutage(now)

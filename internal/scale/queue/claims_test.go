@@ -4,17 +4,17 @@ import (
 	"testing"
 	"time"
 
-	"github.com/weir-run/weir/internal/scale/queue"
 	"github.com/weir-run/weir/internal/scale/queue/queuetest"
+	"github.com/weir-run/weir/internal/scale/queue/storage"
 )
 
 // stopStoreFor lets all methods of the store fail for a time.
 func (env *testEnv) stopStoreFor(d time.Duration) {
 	back := time.Now().Add(d)
 	env.mu.Lock()
-	env.failBefore = func(string, queue.Lane) error {
+	env.failBefore = func(string, storage.Lane) error {
 		if time.Now().Before(back) {
-			return queue.ErrUnavailable
+			return storage.ErrUnavailable
 		}
 		return nil
 	}

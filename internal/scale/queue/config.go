@@ -18,11 +18,12 @@ import (
 	"github.com/weir-run/weir/internal/scale/memory"
 	"github.com/weir-run/weir/internal/scale/queue/concurrency"
 	"github.com/weir-run/weir/internal/scale/queue/progress"
+	"github.com/weir-run/weir/internal/scale/queue/storage"
 )
 
 // Config has the settings of a Queue. Limits that are zero have their defaults.
 type Config struct {
-	Store Store
+	Store storage.Store
 	Fleet *fleet.Fleet
 	Log   *slog.Logger
 	// Memory is that of weir itself. Nil means no limit.
@@ -116,7 +117,7 @@ type Queue struct {
 
 	mu      sync.Mutex
 	running atomic.Bool // is set after pods
-	queues  map[Lane]*functionQueue
+	queues  map[storage.Lane]*functionQueue
 
 	newerFormatLog rate.Sometimes
 }
@@ -143,7 +144,7 @@ func New(cfg Config) (*Queue, error) {
 	q := &Queue{
 		cfg: cfg, random: rand.Float64, callIDs: newCallIDIndex(cfg.Store),
 		Inspector: Inspector{store: cfg.Store, fleet: cfg.Fleet, log: cfg.Log, reads: cfg.Memory.NewAccount(memory.Read), resultSize: cfg.ResultSize},
-		jobs:      newActiveJobs(), queues: map[Lane]*functionQueue{},
+		jobs:      newActiveJobs(), queues: map[storage.Lane]*functionQueue{},
 		peers: peerActivity{instance: rand.Uint64(), reports: map[uint64]activityReport{}},
 	}
 	q.room, q.deadLetterRoom = newRoomKeeper(cfg.Store, cfg.Store.ItemUsage), newRoomKeeper(cfg.Store, cfg.Store.DeadLetterUsage)

@@ -11,6 +11,7 @@ import (
 	"github.com/weir-run/weir/internal/base/contract"
 	"github.com/weir-run/weir/internal/base/function"
 	"github.com/weir-run/weir/internal/scale/fleet"
+	"github.com/weir-run/weir/internal/scale/queue/storage"
 )
 
 // A call that may have crashed or blocked its replica waits longer for its retry, so that other calls and requests can
@@ -52,7 +53,7 @@ func (a *Response) slotHeld() time.Duration {
 //
 // Kubernetes names the cause of a crash only seconds later, so the evidence is a kill since the call's previous attempt began.
 // A crash in a pod that has been killed before counts as usual: a record that is too large even alone causes those.
-func (r *record) sharesOOMKills(a *Response, fn *function.Function) bool {
+func sharesOOMKills(r *storage.Record, a *Response, fn *function.Function) bool {
 	if fn.Kind == function.KindProcess || fn.Spec.AsyncConcurrency > 0 { // their replicas get no such limit
 		return false
 	}
@@ -64,7 +65,7 @@ func (r *record) sharesOOMKills(a *Response, fn *function.Function) bool {
 }
 
 // countHarm adds to the record what its last attempt has done to the replica. All kills of sharesOOMKills count as one crash.
-func (r *record) countHarm(a *Response, sharedKill bool, now time.Time) {
+func countHarm(r *storage.Record, a *Response, sharedKill bool, now time.Time) {
 	r.HeldIn, r.HeldUntil = "", time.Time{}
 	switch {
 	case sharedKill:
@@ -87,7 +88,7 @@ func (a *Response) cutByStop() bool {
 }
 
 // waitAfterCrashOrHang returns the least wait after the last attempt of rec, which has had the response a.
-func waitAfterCrashOrHang(rec *record, a *Response, rules *function.RetryPolicy, random func() float64) time.Duration {
+func waitAfterCrashOrHang(rec *storage.Record, a *Response, rules *function.RetryPolicy, random func() float64) time.Duration {
 	// After one timeout, the handler was probably only slow, and awaitHeldSlot is enough. From the second on, the wait
 	// grows, so that a call that always hangs blocks a slot for less and less of the time.
 	if held := a.slotHeld(); held > 0 && rec.Hangs >= 2 {

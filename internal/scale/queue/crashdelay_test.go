@@ -10,6 +10,7 @@ import (
 	"github.com/weir-run/weir/internal/base/function"
 	"github.com/weir-run/weir/internal/scale/queue"
 	"github.com/weir-run/weir/internal/scale/queue/queuetest"
+	"github.com/weir-run/weir/internal/scale/queue/storage"
 )
 
 //test:slow
@@ -48,7 +49,7 @@ func TestCallThatHarmsItsReplicaIsRetriedLater(t *testing.T) {
 					time.Sleep(minute)
 				}
 				runs := env.runs(fn)
-				if call := weir.getCall(id); call.State != queue.StateDead || len(runs) < c.attempts || strings.Contains(call.Reason, "the handler crashed") != c.crash {
+				if call := weir.getCall(id); call.State != storage.StateDead || len(runs) < c.attempts || strings.Contains(call.Reason, "the handler crashed") != c.crash {
 					t.Fatalf("it is %s after %d attempts: %s", call.State, len(runs), call.Reason)
 				}
 				for i, want := range c.waits {
@@ -65,12 +66,12 @@ func TestOnlyACallThatAStopHasCutKeepsItsAttempt(t *testing.T) {
 	signaled := http.Header{contract.HeaderInterrupted: {contract.RejectDraining}}
 	for name, c := range map[string]struct {
 		answer queue.Response
-		want   queue.State
+		want   storage.State
 	}{
-		"the connection breaks":       {queue.Response{Began: true, Status: 502, Reason: "connection_lost", StoppingPod: "p"}, queue.StateSucceeded},
-		"it fails after the signal":   {queue.Response{Status: 500, Header: signaled, StoppingPod: "p"}, queue.StateSucceeded},
-		"it fails before the signal":  {queue.Response{Status: 500, StoppingPod: "p"}, queue.StateFailed},
-		"the liveness probe stops it": {queue.Response{Status: 500, Header: signaled}, queue.StateFailed},
+		"the connection breaks":       {queue.Response{Began: true, Status: 502, Reason: "connection_lost", StoppingPod: "p"}, storage.StateSucceeded},
+		"it fails after the signal":   {queue.Response{Status: 500, Header: signaled, StoppingPod: "p"}, storage.StateSucceeded},
+		"it fails before the signal":  {queue.Response{Status: 500, StoppingPod: "p"}, storage.StateFailed},
+		"the liveness probe stops it": {queue.Response{Status: 500, Header: signaled}, storage.StateFailed},
 	} {
 		t.Run(name, func(t *testing.T) {
 			runTest(t, queuetest.Config{}, func(env *testEnv) {

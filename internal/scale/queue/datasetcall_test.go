@@ -7,11 +7,12 @@ import (
 
 	"github.com/weir-run/weir/internal/scale/queue"
 	"github.com/weir-run/weir/internal/scale/queue/queuetest"
+	"github.com/weir-run/weir/internal/scale/queue/storage"
 )
 
 //test:slow
 func TestDatasetExpiresOnlyIfNothingRuns(t *testing.T) {
-	ofDataset := func(m *queue.Message) { m.Header.Set(queue.HeaderDataset, "true") }
+	ofDataset := func(m *storage.Message) { m.Header.Set(storage.HeaderDataset, "true") }
 	for _, took := range []time.Duration{20 * time.Second, 2 * time.Minute} {
 		runTest(t, queuetest.Config{}, func(env *testEnv) {
 			env.instances = 2
@@ -27,8 +28,8 @@ func TestDatasetExpiresOnlyIfNothingRuns(t *testing.T) {
 			plain, stuck := weir.submit(firstStage, nil), weir.submit(secondStage, ofDataset)
 			time.Sleep(11 * took)
 			env.checkRuns(firstStage, 10)
-			weir.checkCall(plain, queue.StateDead, 0, "expired")
-			weir.checkCall(stuck, queue.StateDead, 0, "expired")
+			weir.checkCall(plain, storage.StateDead, 0, "expired")
+			weir.checkCall(stuck, storage.StateDead, 0, "expired")
 		})
 	}
 }
@@ -38,19 +39,19 @@ func TestRecordKeyAloneMergesOnlyEqualCalls(t *testing.T) {
 		env.putStage(firstStage, 0, 200, 0)
 		env.putStage(secondStage, 0, 200, 0)
 		weir := env.start(0, nil)
-		submit := func(m queue.Message, key string) {
+		submit := func(m storage.Message, key string) {
 			m.Method, m.Path = "POST", "/"
 			if _, _, err := weir.Submit(env.t.Context(), &m, key); err != nil {
 				env.t.Fatal(err)
 			}
 			env.waitUntilEmpty(time.Minute)
 		}
-		submit(queue.Message{Function: firstStage, Header: http.Header{queue.HeaderDataset: {"true"}}}, "record-1")
+		submit(storage.Message{Function: firstStage, Header: http.Header{storage.HeaderDataset: {"true"}}}, "record-1")
 		for _, boundary := range []string{"first-attempt", "second-attempt"} {
 			for _, part := range []string{"a", "b", "c"} {
 				header := http.Header{"Content-Type": {"multipart/form-data; boundary=" + boundary}}
 				body := "--" + boundary + "\r\n\r\n" + part + "\r\n--" + boundary + "--\r\n"
-				submit(queue.Message{Function: secondStage, Header: header, Body: []byte(body)}, env.runs(firstStage)[0].header.Get("Idempotency-Key"))
+				submit(storage.Message{Function: secondStage, Header: header, Body: []byte(body)}, env.runs(firstStage)[0].header.Get("Idempotency-Key"))
 			}
 		}
 		env.checkRuns(secondStage, 3)
@@ -76,7 +77,7 @@ func TestLaterStageOfDatasetDoesNotExpire(t *testing.T) {
 				weir := env.start(0, func(c *queue.Config) {
 					c.MaxAge, c.Callbacks = time.Minute, queue.CallbackConfig{Own: []string{"weir"}, Namespace: "fn"}
 				})
-				submit := func(m queue.Message, key string) {
+				submit := func(m storage.Message, key string) {
 					m.Method, m.Path = "POST", "/"
 					if _, _, err := weir.Submit(env.t.Context(), &m, key); err != nil {
 						env.t.Fatal(err)
@@ -85,14 +86,14 @@ func TestLaterStageOfDatasetDoesNotExpire(t *testing.T) {
 				for _, key := range "abcdef" {
 					header := http.Header{}
 					if c.header != "" {
-						header.Set(queue.HeaderDataset, c.header)
+						header.Set(storage.HeaderDataset, c.header)
 					}
-					submit(queue.Message{Function: firstStage, Header: header, Callback: c.callback}, string(key))
+					submit(storage.Message{Function: firstStage, Header: header, Callback: c.callback}, string(key))
 				}
 				if c.forwardsKey {
 					env.waitUntilEmpty(time.Minute)
 					for _, run := range env.runs(firstStage) {
-						submit(queue.Message{Function: secondStage, Header: run.header.Clone()}, run.header.Get("Idempotency-Key"))
+						submit(storage.Message{Function: secondStage, Header: run.header.Clone()}, run.header.Get("Idempotency-Key"))
 					}
 				}
 				time.Sleep(3 * time.Minute)
@@ -108,7 +109,7 @@ func TestDatasetOutlastsAnInterruption(t *testing.T) {
 		runTest(t, queuetest.Config{}, func(env *testEnv) {
 			shortAge := func(c *queue.Config) { c.MaxAge = time.Minute }
 			weir := env.start(0, shortAge)
-			record := weir.submit(firstStage, func(m *queue.Message) { m.Header.Set(queue.HeaderDataset, "true") })
+			record := weir.submit(firstStage, func(m *storage.Message) { m.Header.Set(storage.HeaderDataset, "true") })
 			plain := weir.submit(firstStage, nil)
 			if restarts {
 				weir.stop()
@@ -122,8 +123,8 @@ func TestDatasetOutlastsAnInterruption(t *testing.T) {
 			time.Sleep(10 * time.Second) // the functions are not known yet
 			env.putStage(firstStage, 0, 200, 0)
 			env.waitUntilEmpty(time.Minute)
-			weir.checkCall(record, queue.StateSucceeded, 1, "")
-			weir.checkCall(plain, queue.StateDead, 0, "expired")
+			weir.checkCall(record, storage.StateSucceeded, 1, "")
+			weir.checkCall(plain, storage.StateDead, 0, "expired")
 		})
 	}
 }

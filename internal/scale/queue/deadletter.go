@@ -1,7 +1,6 @@
 package queue
 
 import (
-	"bytes"
 	"context"
 	"errors"
 	"fmt"
@@ -9,12 +8,13 @@ import (
 	"time"
 
 	"github.com/weir-run/weir/internal/base/function"
+	"github.com/weir-run/weir/internal/scale/queue/storage"
 )
 
 // DeadLetter is a call that has failed, as /system/dead-letters returns it. If its message could
 // not be read, only ID, Function, State, Reason and Body are set, and Body is the stored data.
 type DeadLetter struct {
-	Call
+	storage.Call
 	// Number is its position among the dead letters, which are listed in this order.
 	Number uint64 `json:"number"`
 	// Place is Number, for clients that know it by this name.
@@ -30,46 +30,26 @@ type DeadLetter struct {
 	BodySize int    `json:"bodySize"`
 }
 
-// A dead letter is stored as the record of the call in one line of JSON, and the message.
-
 // ErrUndecodable: a dead letter cannot be sent again, because its content is not a call.
 var ErrUndecodable = errors.New("the dead letter cannot be read as a call")
 
-func encodeDeadLetter(rec *record, message []byte) []byte {
-	return append(append(rec.encode(), '\n'), message...)
-}
-
-func splitDeadLetter(data []byte) (_ *record, encodedMessage []byte, _ error) {
-	head, message, ok := bytes.Cut(data, []byte{'\n'})
-	if version := binaryFormatVersion(data); version > 1 {
-		return nil, nil, newerFormatError("dead letter", version)
-	} else if version == 1 {
-		head, message, ok = splitDeadLetterV1(data)
-	}
-	if !ok {
-		return nil, nil, errors.New("dead letter: the data is incomplete")
-	}
-	rec, err := decodeRecord(head)
-	return rec, message, err
-}
-
 // addDeadLetter stores the call as a dead letter. If it is too large, the body of the response is
 // omitted, or a part of a message that cannot be read. If neither result is true, the Queue has ended.
-func (j *job) addDeadLetter(rec *record) (stored, full bool) {
+func (j *job) addDeadLetter(rec *storage.Record) (stored, full bool) {
 	message := j.currentDelivery().Item().Data
 	kept := *rec
-	letter := encodeDeadLetter(&kept, message)
+	letter := storage.EncodeDeadLetter(&kept, message)
 	if most := j.q.cfg.Store.MaxItemSize(); len(letter) > most {
 		if kept.Result != nil {
-			kept.Result = &Result{ContentType: kept.Result.ContentType, Size: kept.Result.Size}
-			letter = encodeDeadLetter(&kept, message)
+			kept.Result = &storage.Result{ContentType: kept.Result.ContentType, Size: kept.Result.Size}
+			letter = storage.EncodeDeadLetter(&kept, message)
 		}
 		if len(letter) > most {
 			kept.LastStderr = ""
-			letter = encodeDeadLetter(&kept, message)
+			letter = storage.EncodeDeadLetter(&kept, message)
 		}
 		if over := len(letter) - most; over > 0 {
-			letter = encodeDeadLetter(&kept, message[:max(0, len(message)-over)])
+			letter = storage.EncodeDeadLetter(&kept, message[:max(0, len(message)-over)])
 		}
 	}
 	done, ok := j.q.deadLetterRoom.take(j.lane, len(letter), newCallShare)
@@ -78,7 +58,7 @@ func (j *job) addDeadLetter(rec *record) (stored, full bool) {
 	}
 	stored = j.retryStoreWrite("dead letter", func(ctx context.Context) error {
 		err := j.q.cfg.Store.AddDeadLetter(ctx, j.lane, j.id, letter)
-		full = errors.Is(err, ErrFull)
+		full = errors.Is(err, storage.ErrFull)
 		if full {
 			return nil
 		}
@@ -104,18 +84,18 @@ const (
 
 // park delays a failed call in its lane while the dead letters are full, so that it does not block other calls. Its state
 // is StateRetrying, because an older weir would remove a call whose state is final.
-func (j *job) park(ended *record) (later time.Time) {
+func (j *job) park(ended *storage.Record) (later time.Time) {
 	delay := min(minParkingTime+time.Duration(j.q.Retries(j.queue.ref).Waiting)*parkingTimePerCall, maxParkingTime)
 	rec := *ended
-	rec.State, rec.Reason, rec.Next, rec.Result, rec.Parked = StateRetrying, ReasonDeadLettersFull, time.Now().Add(delay), nil, &ended.Call
-	if over := len(rec.encode()) - j.q.cfg.Store.MaxItemSize(); over > 0 && ended.Result != nil {
-		ended.Result = ended.Result.shortened(over)
+	rec.State, rec.Reason, rec.Next, rec.Result, rec.Parked = storage.StateRetrying, ReasonDeadLettersFull, time.Now().Add(delay), nil, &ended.Call
+	if over := len(rec.Encode()) - j.q.cfg.Store.MaxItemSize(); over > 0 && ended.Result != nil {
+		ended.Result = ended.Result.Shortened(over)
 	}
 	return j.retryLater(&rec, delay)
 }
 
 // parkedDecision makes a parked call a dead letter.
-func (r *record) parkedDecision() jobDecision {
+func parkedDecision(r *storage.Record) jobDecision {
 	ended := *r
 	ended.Call, ended.Parked = *r.Parked, nil
 	return jobDecision{action: actionDeadLetter, rec: &ended}
@@ -131,15 +111,15 @@ type DeadLetterPage struct {
 // DeadLetters returns up to n dead letters with numbers above after, oldest first: those of one function, or all if ref is
 // zero. They have no Header and no Body. A page of large ones ends early.
 func (in *Inspector) DeadLetters(ctx context.Context, ref function.Ref, after uint64, n int) (DeadLetterPage, error) {
-	lane := Lane("")
+	lane := storage.Lane("")
 	if ref != (function.Ref{}) {
-		lane = LaneOf(ref)
+		lane = storage.LaneOf(ref)
 	}
 	page := DeadLetterPage{DeadLetters: []DeadLetter{}}
 	var size pageSize
 	for len(page.DeadLetters) < n && !size.isFull() {
 		letter, err := in.store.OldestDeadLetter(ctx, lane, after)
-		if errors.Is(err, ErrNotFound) {
+		if errors.Is(err, storage.ErrNotFound) {
 			return page, nil
 		} else if err != nil {
 			return DeadLetterPage{}, err
@@ -165,7 +145,7 @@ func (d *DeadLetter) listedSize() int {
 }
 
 // DeadLetter returns a complete dead letter.
-func (in *Inspector) DeadLetter(ctx context.Context, id ID) (DeadLetter, error) {
+func (in *Inspector) DeadLetter(ctx context.Context, id storage.ID) (DeadLetter, error) {
 	letter, err := in.store.LoadDeadLetter(ctx, id)
 	if err != nil {
 		return DeadLetter{}, err
@@ -178,24 +158,24 @@ func (in *Inspector) DeadLetter(ctx context.Context, id ID) (DeadLetter, error) 
 }
 
 // decodeDeadLetter decodes a stored dead letter. m is nil if its message cannot be read.
-func decodeDeadLetter(letter *StoredDeadLetter) (d DeadLetter, m *Message) {
+func decodeDeadLetter(letter *storage.StoredDeadLetter) (d DeadLetter, m *storage.Message) {
 	d.Number, d.Place = letter.Seq, letter.Seq
-	rec, data, err := splitDeadLetter(letter.Data)
+	rec, data, err := storage.SplitDeadLetter(letter.Data)
 	if err != nil {
-		ref, _ := RefOf(letter.Lane)
-		d.Call = Call{ID: letter.ID.String(), Function: ref.String(), State: StateDead, Reason: withCause(reasonUndecodable, err.Error())}
+		ref, _ := storage.RefOf(letter.Lane)
+		d.Call = storage.Call{ID: letter.ID.String(), Function: ref.String(), State: storage.StateDead, Reason: withCause(reasonUndecodable, err.Error())}
 		d.Body, d.BodySize = letter.Data, len(letter.Data)
 		return d, nil
 	}
-	d.Call = rec.forOwner()
+	d.Call = rec.ForOwner()
 	d.Callback = nil // its state is outdated; LookUpCall returns the current one
 	// Try this even if rec.Undecodable is set, because another version of weir may have failed to read a valid message.
-	m, err = decodeItem(Item{Lane: letter.Lane, Seq: letter.ID.Seq, Data: data})
+	m, err = storage.DecodeItem(storage.Item{Lane: letter.Lane, Seq: letter.ID.Seq, Data: data})
 	if err != nil {
 		d.Body, d.BodySize = data, len(data)
 		return d, nil
 	}
-	d.Method, d.Path, d.Host, d.CallbackURL, d.Header = m.Method, m.shownPath(), m.Host, withoutSecrets(m.Callback), m.Header
+	d.Method, d.Path, d.Host, d.CallbackURL, d.Header = m.Method, shownPath(m), m.Host, withoutSecrets(m.Callback), m.Header
 	d.Body, d.BodySize = m.Body, len(m.Body)
 	return d, m
 }
@@ -203,15 +183,15 @@ func decodeDeadLetter(letter *StoredDeadLetter) (d DeadLetter, m *Message) {
 // ResendDeadLetter sends a dead letter again as a new call, and deletes the dead letter when the call is
 // stored. Repeated within the store's window, it creates only one call. The errors also wrap
 // ErrUndecodable, and function.ErrNotFound if the function does not exist.
-func (q *Queue) ResendDeadLetter(ctx context.Context, id ID) (newCallID ID, resendErr error) {
+func (q *Queue) ResendDeadLetter(ctx context.Context, id storage.ID) (newCallID storage.ID, resendErr error) {
 	m, err := q.deadLetterMessage(ctx, id)
 	if err != nil {
-		return ID{}, err
+		return storage.ID{}, err
 	}
 	return q.resend(ctx, id, m)
 }
 
-func (in *Inspector) deadLetterMessage(ctx context.Context, id ID) (*Message, error) {
+func (in *Inspector) deadLetterMessage(ctx context.Context, id storage.ID) (*storage.Message, error) {
 	letter, err := in.store.LoadDeadLetter(ctx, id)
 	if err != nil {
 		return nil, err
@@ -224,30 +204,30 @@ func (in *Inspector) deadLetterMessage(ctx context.Context, id ID) (*Message, er
 }
 
 // resend replaces the dead letter id by a call with its message.
-func (q *Queue) resend(ctx context.Context, id ID, m *Message) (newCallID ID, err error) {
-	if !q.queueOf(m.lane()).canDeliver() {
-		return ID{}, fmt.Errorf("%w: %s", function.ErrNotFound, m.Function)
+func (q *Queue) resend(ctx context.Context, id storage.ID, m *storage.Message) (newCallID storage.ID, err error) {
+	if !q.queueOf(m.Lane()).canDeliver() {
+		return storage.ID{}, fmt.Errorf("%w: %s", function.ErrNotFound, m.Function)
 	}
 	again := *m
 	again.Accepted, again.Resent, again.Keyed = time.Now(), id, false
 	if again.CallID == "" {
-		again.CallID = ID{Nonce: m.Nonce}.CallID()
+		again.CallID = storage.ID{Nonce: m.Nonce}.CallID()
 	}
 	again.Nonce, err = q.deriveNonce(ctx, "resend", id.String())
 	if err != nil {
-		return ID{}, err
+		return storage.ID{}, err
 	}
 	fresh, _, err := q.put(ctx, &again, "resend-"+id.String(), resendShare)
 	if err != nil {
-		return ID{}, err
+		return storage.ID{}, err
 	}
-	if err := q.cfg.Store.DeleteDeadLetter(ctx, id); err != nil && !errors.Is(err, ErrNotFound) {
+	if err := q.cfg.Store.DeleteDeadLetter(ctx, id); err != nil && !errors.Is(err, storage.ErrNotFound) {
 		q.cfg.Log.Warn("a dead letter was sent again but could not be deleted", "item", id.Seq, "again", fresh.Seq, "error", err)
 	}
 	return fresh, nil
 }
 
 // DeleteDeadLetter deletes a dead letter.
-func (q *Queue) DeleteDeadLetter(ctx context.Context, id ID) error {
+func (q *Queue) DeleteDeadLetter(ctx context.Context, id storage.ID) error {
 	return q.cfg.Store.DeleteDeadLetter(ctx, id)
 }

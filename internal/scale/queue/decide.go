@@ -12,6 +12,7 @@ import (
 	"github.com/weir-run/weir/internal/base/contract"
 	"github.com/weir-run/weir/internal/base/function"
 	"github.com/weir-run/weir/internal/scale/fleet"
+	"github.com/weir-run/weir/internal/scale/queue/storage"
 )
 
 // Reasons of calls that have failed or are dead.
@@ -46,26 +47,34 @@ type jobDecision struct {
 	action jobAction
 	delay  time.Duration
 	stage  retryStage // for actionHoldForPacer
-	rec    *record
+	rec    *storage.Record
 	// response is the last one, or nil.
 	response *Response
 }
 
+// asCancelled returns the last record of a call that is canceled now.
+func asCancelled(r *storage.Record) *storage.Record {
+	done := *r
+	done.State, done.Reason, done.Next, done.Ended = storage.StateFailed, reasonCancelled, time.Time{}, time.Now()
+	done.Parked = nil
+	return &done
+}
+
 func (j *job) cancelledDecision() jobDecision {
-	return jobDecision{action: actionComplete, rec: j.record().asCancelled()}
+	return jobDecision{action: actionComplete, rec: asCancelled(j.record())}
 }
 
 // interruptedDecision requeues a call that the shutdown of weir or of its pod has interrupted. It does not use up an
 // attempt.
 func (j *job) interruptedDecision() jobDecision {
 	rec := *j.record()
-	rec.State, rec.Started = rec.waitingState(), time.Time{}
+	rec.State, rec.Started = rec.WaitingState(), time.Time{}
 	return jobDecision{action: actionRetryLater, rec: &rec}
 }
 
 func (j *job) expiredDecision() jobDecision {
 	rec := *j.record()
-	rec.State, rec.Next, rec.Ended = StateDead, time.Time{}, time.Now()
+	rec.State, rec.Next, rec.Ended = storage.StateDead, time.Time{}, time.Now()
 	rec.Reason = withCause(reasonExpired, rec.Reason)
 	return jobDecision{action: actionDeadLetter, rec: &rec}
 }
@@ -79,11 +88,11 @@ func withCause(reason, why string) string {
 }
 
 func (j *job) undecodableDecision(err error) jobDecision {
-	if errors.Is(err, ErrNewerFormat) {
+	if errors.Is(err, storage.ErrNewerFormat) {
 		return j.leaveToNewerInstance(err)
 	}
 	rec := *j.record()
-	rec.State, rec.Reason, rec.Next, rec.Ended = StateDead, withCause(reasonUndecodable, err.Error()), time.Time{}, time.Now()
+	rec.State, rec.Reason, rec.Next, rec.Ended = storage.StateDead, withCause(reasonUndecodable, err.Error()), time.Time{}, time.Now()
 	rec.Undecodable = true
 	return jobDecision{action: actionDeadLetter, rec: &rec}
 }
@@ -115,9 +124,9 @@ func (j *job) decide(e *fleet.Entry, a Response, cut error, cancelled bool) jobD
 		rec.LastStderr = j.q.stderrOf(e, &a)
 	}
 	rules := &e.Function().Spec.Retry
-	sharedKill := rec.sharesOOMKills(&a, e.Function())
+	sharedKill := sharesOOMKills(&rec, &a, e.Function())
 	r := decide(&rec, a, *rules, decisionInput{now, j.expiry(), j.q.random, int(j.queue.refusedInRow.Load()), "the function"})
-	rec.countHarm(&a, sharedKill, now)
+	countHarm(&rec, &a, sharedKill, now)
 	r = j.spareLastAttempt(r, &a, rules, now)
 	if cancelled && r.action == actionRetryLater {
 		j.setRecord(r.rec)
@@ -135,14 +144,6 @@ func (j *job) decide(e *fleet.Entry, a Response, cut error, cancelled bool) jobD
 // lastAttemptMargin shortens the waits after a crash or hang: they end at least this long before the call expires.
 const lastAttemptMargin = time.Minute
 
-// waitingState returns the state of a call that has not ended and is not running.
-func (r *record) waitingState() State {
-	if r.Attempts > 0 {
-		return StateRetrying
-	}
-	return StateQueued
-}
-
 // decisionInput has the input of a decision. expiry is until when the call may wait. random returns values in
 // [0,1). refusals is the number of consecutive refusals of the function's calls.
 type decisionInput struct {
@@ -153,9 +154,9 @@ type decisionInput struct {
 }
 
 // decide returns what happens to a call after a response. It changes rec.
-func decide(rec *record, a Response, rules function.RetryPolicy, at decisionInput) jobDecision {
+func decide(rec *storage.Record, a Response, rules function.RetryPolicy, at decisionInput) jobDecision {
 	if !a.Began {
-		rec.State = rec.waitingState()
+		rec.State = rec.WaitingState()
 		rec.Refusals++
 		rec.Reason = rejectionReasonOf(a)
 		// The call is delivered again at its expiry, and becomes a dead letter.
@@ -172,15 +173,15 @@ func decide(rec *record, a Response, rules function.RetryPolicy, at decisionInpu
 	if a.Reason != "" {
 		why = gatewayErrorReason(a)
 	} else if cause := cmp.Or(a.Header.Get(contract.HeaderTimeoutExceeded), a.Failure.Text); cause != "" {
-		why = truncateReason(withCause(why, cause))
+		why = storage.TruncateReason(withCause(why, cause))
 	}
 	r := jobDecision{action: actionComplete, rec: rec, response: &a}
 	switch {
 	case !isRetried(&rules, &a) && a.Status/100 == 2:
-		rec.State = StateSucceeded
+		rec.State = storage.StateSucceeded
 		return r
 	case !isRetried(&rules, &a):
-		r.action, rec.State, rec.Reason = actionDeadLetter, StateFailed, withCause(reasonNonRetryableStatus, why)
+		r.action, rec.State, rec.Reason = actionDeadLetter, storage.StateFailed, withCause(reasonNonRetryableStatus, why)
 		return r
 	case rec.Attempts >= rec.MaxAttempts:
 		return r.asDeadLetter(withCause(reasonAttemptsExhausted, why))
@@ -193,13 +194,13 @@ func decide(rec *record, a Response, rules function.RetryPolicy, at decisionInpu
 	if rec.Next.After(at.expiry) {
 		return r.asDeadLetter(withCause(reasonExpired, why))
 	}
-	rec.State, rec.Reason = StateRetrying, why
+	rec.State, rec.Reason = storage.StateRetrying, why
 	return jobDecision{action: actionRetryLater, delay: delay, rec: rec, response: &a}
 }
 
 func (r jobDecision) asDeadLetter(reason string) jobDecision {
 	r.action = actionDeadLetter
-	r.rec.State, r.rec.Reason, r.rec.Next = StateDead, reason, time.Time{}
+	r.rec.State, r.rec.Reason, r.rec.Next = storage.StateDead, reason, time.Time{}
 	return r
 }
 
@@ -213,8 +214,8 @@ func rejectionReasonOf(a Response) string {
 
 // gatewayErrorReason returns the reason and the text of weir's own response.
 func gatewayErrorReason(a Response) string {
-	said := string(a.Body[:min(len(a.Body), maxReasonLength)])
-	return truncateReason(withCause(a.Reason, strings.TrimSpace(said)))
+	said := string(a.Body[:min(len(a.Body), storage.MaxReasonLength)])
+	return storage.TruncateReason(withCause(a.Reason, strings.TrimSpace(said)))
 }
 
 // rejectionRetry has the waits of calls that no handler has started. Half of the wait is random, so that they

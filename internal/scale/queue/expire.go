@@ -4,6 +4,8 @@ import (
 	"context"
 	"errors"
 	"time"
+
+	"github.com/weir-run/weir/internal/scale/queue/storage"
 )
 
 const (
@@ -17,7 +19,7 @@ const (
 // all the time. Nothing is fetched unless the oldest call has expired, and the store does not
 // deliver calls that are running.
 func (f *functionQueue) sweepExpiredIfDue() {
-	if _, isCall := RefOf(f.lane); !isCall || !f.isInCharge() {
+	if _, isCall := storage.RefOf(f.lane); !isCall || !f.isInCharge() {
 		return
 	}
 	f.mu.Lock()
@@ -43,7 +45,7 @@ func (f *functionQueue) sweepExpired() (nextSweep time.Time) {
 		cancel()
 		now := time.Now()
 		switch expires := oldest.Stored.Add(q.cfg.MaxAge); {
-		case errors.Is(err, ErrNotFound):
+		case errors.Is(err, storage.ErrNotFound):
 			return time.Time{}
 		case err != nil:
 			return now.Add(sweepRetryWait)

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/weir-run/weir/internal/base/function"
+	"github.com/weir-run/weir/internal/scale/queue/storage"
 )
 
 var tenAttempts = &function.RetryPolicy{Attempts: 10, MinWait: 10 * time.Second, MaxWait: 2 * time.Minute}
@@ -73,7 +74,7 @@ func TestRetryAfterWith503IsNoTrouble(t *testing.T) {
 func TestHeldCallsTakeTurnsInAnOutageOnceARetryHasWorked(t *testing.T) {
 	for retryWorks, wantLeft := range map[bool]time.Duration{false: time.Minute, true: time.Hour} {
 		var p retryPacer
-		var receipt Receipt
+		var receipt storage.Receipt
 		now := time.Now()
 		p.detector.retryWorks = retryWorks
 		p.adoptReportedOutage(now, 503)
@@ -90,7 +91,7 @@ func TestHeldCallReturnsBeforeItExpires(t *testing.T) {
 	var p retryPacer
 	now := time.Now()
 	p.adoptReportedOutage(now, 503)
-	crashed := &record{Call: Call{Attempts: 9, Reason: reasonCrashed}}
+	crashed := &storage.Record{Call: storage.Call{Attempts: 9, Reason: reasonCrashed}}
 	if delay := p.admitOrDelay(now, tenAttempts, crashed, now.Add(time.Minute)); delay <= 0 || delay >= time.Minute {
 		t.Errorf("it is held for %v, and expires in a minute", delay)
 	}

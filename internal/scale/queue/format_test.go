@@ -12,6 +12,7 @@ import (
 	"github.com/weir-run/weir/internal/base/function"
 	"github.com/weir-run/weir/internal/scale/queue"
 	"github.com/weir-run/weir/internal/scale/queue/queuetest"
+	"github.com/weir-run/weir/internal/scale/queue/storage"
 	"github.com/weir-run/weir/test/support/programtest"
 )
 
@@ -28,7 +29,7 @@ func TestNewerDataIsLeftUnchanged(t *testing.T) {
 		change func(message []byte) []byte
 		record string
 	}{
-		"format of the item": {format: queue.FormatVersion + 1},
+		"format of the item": {format: storage.FormatVersion + 1},
 		"unknown line":       {change: func(m []byte) []byte { return bytes.Replace(m, []byte("\r\n"), []byte("\r\nWeir-Priority: 1\r\n"), 1) }},
 		"binary version":     {change: func([]byte) []byte { return []byte{3, 0, 0} }},
 		"record":             {record: newerRecord},
@@ -37,19 +38,19 @@ func TestNewerDataIsLeftUnchanged(t *testing.T) {
 			runTest(t, queuetest.Config{Format: c.format}, func(env *testEnv) {
 				env.putFunction(fn, 1, nil)
 				store := env.memory.Store()
-				data := (&queue.Message{Function: fn, Method: "GET", Path: "/", Accepted: time.Now()}).Encode()
+				data := (&storage.Message{Function: fn, Method: "GET", Path: "/", Accepted: time.Now()}).Encode()
 				if c.change != nil {
 					data = c.change(data)
 				}
-				seq, _, _ := store.Put(ctx, queue.LaneOf(fn), data, "")
-				id := queue.ID{Seq: seq}
+				seq, _, _ := store.Put(ctx, storage.LaneOf(fn), data, "")
+				id := storage.ID{Seq: seq}
 				if c.record != "" {
-					_, _ = store.FetchWithin(ctx, queue.LaneOf(fn), 1, 1<<20, 0)
+					_, _ = store.FetchWithin(ctx, storage.LaneOf(fn), 1, 1<<20, 0)
 					_ = store.Save(ctx, id, []byte(c.record), 0)
 				}
 				weir, log := env.startLogging()
 				time.Sleep(150 * time.Second)
-				if _, err := weir.Cancel(ctx, id); !errors.Is(err, queue.ErrNewerFormat) {
+				if _, err := weir.Cancel(ctx, id); !errors.Is(err, storage.ErrNewerFormat) {
 					t.Errorf("Cancel: got %v, want ErrNewer", err)
 				}
 				it, err := store.Get(ctx, seq)
@@ -70,8 +71,8 @@ func TestNewerDeadLetterIsLeftUnchanged(t *testing.T) {
 	for _, data := range []string{"{\"v\":2}\nGET", "\x02binary"} {
 		runTest(t, queuetest.Config{}, func(env *testEnv) {
 			env.putFunction(fn, 1, nil)
-			weir, id := env.start(0, nil), queue.ID{Seq: 1}
-			_ = env.memory.Store().AddDeadLetter(ctx, queue.LaneOf(fn), id, []byte(data))
+			weir, id := env.start(0, nil), storage.ID{Seq: 1}
+			_ = env.memory.Store().AddDeadLetter(ctx, storage.LaneOf(fn), id, []byte(data))
 			if _, err := weir.ResendDeadLetter(ctx, id); err == nil {
 				t.Errorf("%q was sent again", data)
 			}
@@ -91,7 +92,7 @@ func TestCallsAreStoredInTheSharedFormat(t *testing.T) {
 		}
 		env.putFunction(fn, 1, nil)
 		time.Sleep(2 * time.Second)
-		if call := weir.checkCall(id, queue.StateSucceeded, 1, ""); call.CallID != id.CallID() {
+		if call := weir.checkCall(id, storage.StateSucceeded, 1, ""); call.CallID != id.CallID() {
 			t.Errorf("the call has the X-Call-Id %s, its 202 had %s", call.CallID, id.CallID())
 		}
 	})
@@ -99,16 +100,16 @@ func TestCallsAreStoredInTheSharedFormat(t *testing.T) {
 
 // Format 2 was released without a reader for format 1, and moved such calls to the dead letters.
 func TestCallThatAnotherVersionCouldNotReadCanBeSentAgain(t *testing.T) {
-	message, err := os.ReadFile("testdata/format1/call")
+	message, err := os.ReadFile("storage/testdata/format1/call")
 	if err != nil {
 		t.Fatal(err)
 	}
 	runTest(t, queuetest.Config{}, func(env *testEnv) {
-		ref, id := function.Ref{Name: "resize", Namespace: "shop"}, queue.ID{Seq: 1}
+		ref, id := function.Ref{Name: "resize", Namespace: "shop"}, storage.ID{Seq: 1}
 		env.putFunction(ref, 1, nil)
 		env.setLatency(time.Millisecond) // the callback expires before its host is looked up
 		weir := env.start(0, func(c *queue.Config) { c.Callbacks.MaxAge = time.Nanosecond })
-		_ = env.memory.Store().AddDeadLetter(ctx, queue.LaneOf(ref), id, append([]byte(`{"v":1,"state":"dead","undecodable":true}`+"\n"), message...))
+		_ = env.memory.Store().AddDeadLetter(ctx, storage.LaneOf(ref), id, append([]byte(`{"v":1,"state":"dead","undecodable":true}`+"\n"), message...))
 		if _, err := weir.ResendDeadLetter(ctx, id); err != nil {
 			t.Fatal(err)
 		}
@@ -127,7 +128,7 @@ func TestFailingFetchIsLogged(t *testing.T) {
 			weir, log := env.startLogging()
 			id := weir.submit(fn, nil)
 			time.Sleep(30 * time.Second)
-			weir.checkCall(id, queue.StateSucceeded, 1, "")
+			weir.checkCall(id, storage.StateSucceeded, 1, "")
 			if text := log.String(); strings.Count(text, "level=ERROR") != want || strings.Count(text, "fetched again") != want {
 				t.Errorf("%d failures:\n%s", failures, text)
 			}

@@ -10,13 +10,14 @@ import (
 	"github.com/weir-run/weir/internal/base/function"
 	"github.com/weir-run/weir/internal/scale/fleet"
 	"github.com/weir-run/weir/internal/scale/queue/concurrency"
+	"github.com/weir-run/weir/internal/scale/queue/storage"
 )
 
 // functionQueue has all that this instance knows about one lane: the calls of a function, or the callbacks. It lasts as long as the
 // function or one of its items exists. Its worker runs only while there is something to do.
 type functionQueue struct {
 	q    *Queue
-	lane Lane
+	lane storage.Lane
 	ref  function.Ref // zero for callbacks
 	// pacer slows the retries during a rate limit or an outage. Callbacks do not use it.
 	pacer *retryPacer
@@ -67,13 +68,13 @@ type functionQueue struct {
 }
 
 // queueOf returns the queue of a lane, and creates it if necessary.
-func (q *Queue) queueOf(lane Lane) *functionQueue {
+func (q *Queue) queueOf(lane storage.Lane) *functionQueue {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	f := q.queues[lane]
 	if f == nil {
 		f = &functionQueue{q: q, lane: lane, newItems: make(chan struct{}, 1), changed: make(chan struct{}, 1)}
-		f.ref, _ = RefOf(lane)
+		f.ref, _ = storage.RefOf(lane)
 		f.memory = newLaneMemory(q.cfg.Memory, lane)
 		f.pacer = &retryPacer{log: q.cfg.Log.With("function", f.ref.String())}
 		f.ranAt.raise(time.Now().UnixMilli())
@@ -92,7 +93,7 @@ func (q *Queue) allQueues() []*functionQueue {
 func (f *functionQueue) entry() *fleet.Entry { return f.q.cfg.Fleet.Get(f.ref) }
 
 // canDeliver reports whether the function exists. Callbacks can always be delivered.
-func (f *functionQueue) canDeliver() bool { return f.lane == CallbackLane || f.entry() != nil }
+func (f *functionQueue) canDeliver() bool { return f.lane == storage.CallbackLane || f.entry() != nil }
 
 // isInCharge reports whether this instance does the work for a function that only one instance should do.
 func (f *functionQueue) isInCharge() bool {
@@ -118,7 +119,7 @@ func (f *functionQueue) readyCount() int {
 }
 
 // observe updates f with the lane's backlog in the store, and starts the worker or an expiry sweep if one is needed.
-func (f *functionQueue) observe(b Backlog) {
+func (f *functionQueue) observe(b storage.Backlog) {
 	f.isWithheld.Store(b.Withheld > 0)
 	f.mu.Lock()
 	ready := max(0, b.Items-b.Delivered-b.Withheld)

@@ -16,6 +16,7 @@ import (
 	"github.com/weir-run/weir/internal/scale/fleet"
 	"github.com/weir-run/weir/internal/scale/queue"
 	"github.com/weir-run/weir/internal/scale/queue/queuetest"
+	"github.com/weir-run/weir/internal/scale/queue/storage"
 	"github.com/weir-run/weir/test/support/fleettest"
 )
 
@@ -29,8 +30,8 @@ type testEnv struct {
 	pods   *fakePods
 	// latency delays every method of the store. failBefore and failAfter are those of queuetest.Config.
 	latency    time.Duration
-	failBefore func(method string, lane queue.Lane) error
-	failAfter  func(method string, lane queue.Lane) error
+	failBefore func(method string, lane storage.Lane) error
+	failAfter  func(method string, lane storage.Lane) error
 	mu         sync.Mutex
 	instances  int
 	started    []*instance
@@ -43,7 +44,7 @@ func runTest(t *testing.T, cfg queuetest.Config, body func(env *testEnv)) {
 	t.Helper()
 	synctest.Test(t, func(t *testing.T) {
 		env := &testEnv{t: t, instances: 1, fleet: fleet.New(fleet.Config{Log: slog.New(slog.DiscardHandler)})}
-		cfg.FailBefore = func(method string, lane queue.Lane) error {
+		cfg.FailBefore = func(method string, lane storage.Lane) error {
 			env.mu.Lock()
 			fail, latency := env.failBefore, env.latency
 			env.mu.Unlock()
@@ -55,7 +56,7 @@ func runTest(t *testing.T, cfg queuetest.Config, body func(env *testEnv)) {
 			}
 			return nil
 		}
-		cfg.FailAfter = func(method string, lane queue.Lane) error {
+		cfg.FailAfter = func(method string, lane storage.Lane) error {
 			env.mu.Lock()
 			fail := env.failAfter
 			env.mu.Unlock()
@@ -83,17 +84,17 @@ func (env *testEnv) setLatency(latency time.Duration) {
 }
 
 // failStore makes the next n calls of a method of the store fail, or all if n is negative.
-func (env *testEnv) failStore(method string, lane queue.Lane, n int) {
+func (env *testEnv) failStore(method string, lane storage.Lane, n int) {
 	env.mu.Lock()
 	defer env.mu.Unlock()
-	env.failBefore = func(m string, l queue.Lane) error {
+	env.failBefore = func(m string, l storage.Lane) error {
 		env.mu.Lock()
 		defer env.mu.Unlock()
 		if m != method || lane != "" && l != lane || n == 0 {
 			return nil
 		}
 		n--
-		return fmt.Errorf("%w: test", queue.ErrUnavailable)
+		return fmt.Errorf("%w: test", storage.ErrUnavailable)
 	}
 }
 
@@ -171,9 +172,9 @@ func (weir *instance) stop() {
 	<-weir.done
 }
 
-func (weir *instance) submit(ref function.Ref, change func(*queue.Message)) queue.ID {
+func (weir *instance) submit(ref function.Ref, change func(*storage.Message)) storage.ID {
 	weir.env.t.Helper()
-	m := &queue.Message{Function: ref, Method: "POST", Path: "/", Header: http.Header{}}
+	m := &storage.Message{Function: ref, Method: "POST", Path: "/", Header: http.Header{}}
 	if change != nil {
 		change(m)
 	}
@@ -184,7 +185,7 @@ func (weir *instance) submit(ref function.Ref, change func(*queue.Message)) queu
 	return id
 }
 
-func (weir *instance) getCall(id queue.ID) queue.Call {
+func (weir *instance) getCall(id storage.ID) storage.Call {
 	weir.env.t.Helper()
 	call, err := weir.LookUpCall(context.Background(), id)
 	if err != nil {
@@ -194,7 +195,7 @@ func (weir *instance) getCall(id queue.ID) queue.Call {
 }
 
 // checkCall checks the state of a call.
-func (weir *instance) checkCall(id queue.ID, state queue.State, attempts int, reason string) queue.Call {
+func (weir *instance) checkCall(id storage.ID, state storage.State, attempts int, reason string) storage.Call {
 	weir.env.t.Helper()
 	call := weir.getCall(id)
 	if call.State != state || call.Attempts != attempts || call.Reason != reason {
@@ -414,7 +415,7 @@ func (weir *instance) kill() {
 
 // killableStore is the store of an instance. It fails after the instance was killed.
 type killableStore struct {
-	queue.Store
+	storage.Store
 	mu     sync.Mutex
 	killed bool
 }
@@ -436,14 +437,14 @@ func (s *killableStore) checkAlive() error {
 	return nil
 }
 
-func (s *killableStore) Put(ctx context.Context, lane queue.Lane, data []byte, key string) (uint64, bool, error) {
+func (s *killableStore) Put(ctx context.Context, lane storage.Lane, data []byte, key string) (uint64, bool, error) {
 	if err := s.checkAlive(); err != nil {
 		return 0, false, err
 	}
 	return s.Store.Put(ctx, lane, data, key)
 }
 
-func (s *killableStore) PutOnce(ctx context.Context, lane queue.Lane, call []byte, nonce queue.Nonce, ahead queue.Ahead) (uint64, bool, error) {
+func (s *killableStore) PutOnce(ctx context.Context, lane storage.Lane, call []byte, nonce storage.Nonce, ahead storage.Ahead) (uint64, bool, error) {
 	if err := s.checkAlive(); err != nil {
 		return 0, false, err
 	}
@@ -464,7 +465,7 @@ func (s *killableStore) Remove(ctx context.Context, seq uint64) error {
 	return s.Store.Remove(ctx, seq)
 }
 
-func (s *killableStore) FetchWithin(ctx context.Context, lane queue.Lane, n, maxBytes int, wait time.Duration) ([]queue.Delivery, error) {
+func (s *killableStore) FetchWithin(ctx context.Context, lane storage.Lane, n, maxBytes int, wait time.Duration) ([]storage.Delivery, error) {
 	if err := s.checkAlive(); err != nil {
 		return nil, err
 	}
@@ -475,49 +476,49 @@ func (s *killableStore) FetchWithin(ctx context.Context, lane queue.Lane, n, max
 	return got, err
 }
 
-func (s *killableStore) RedeliverNow(lane queue.Lane, receipts []queue.Receipt) error {
+func (s *killableStore) RedeliverNow(lane storage.Lane, receipts []storage.Receipt) error {
 	if err := s.checkAlive(); err != nil {
 		return err
 	}
 	return s.Store.RedeliverNow(lane, receipts)
 }
 
-func (s *killableStore) Save(ctx context.Context, id queue.ID, data []byte, keep time.Duration) error {
+func (s *killableStore) Save(ctx context.Context, id storage.ID, data []byte, keep time.Duration) error {
 	if err := s.checkAlive(); err != nil {
 		return err
 	}
 	return s.Store.Save(ctx, id, data, keep)
 }
 
-func (s *killableStore) SaveAll(ctx context.Context, records []queue.EncodedRecord, keep time.Duration) error {
+func (s *killableStore) SaveAll(ctx context.Context, records []storage.EncodedRecord, keep time.Duration) error {
 	if err := s.checkAlive(); err != nil {
 		return err
 	}
 	return s.Store.SaveAll(ctx, records, keep)
 }
 
-func (s *killableStore) AckAll(ctx context.Context, deliveries []queue.Delivery) error {
+func (s *killableStore) AckAll(ctx context.Context, deliveries []storage.Delivery) error {
 	if err := s.checkAlive(); err != nil {
 		return err
 	}
 	return s.Store.AckAll(ctx, deliveries)
 }
 
-func (s *killableStore) SaveUnlessEnded(ctx context.Context, id queue.ID, data []byte, keep time.Duration, ended func([]byte) bool) error {
+func (s *killableStore) SaveUnlessEnded(ctx context.Context, id storage.ID, data []byte, keep time.Duration, ended func([]byte) bool) error {
 	if err := s.checkAlive(); err != nil {
 		return err
 	}
 	return s.Store.SaveUnlessEnded(ctx, id, data, keep, ended)
 }
 
-func (s *killableStore) AddDeadLetter(ctx context.Context, lane queue.Lane, id queue.ID, data []byte) error {
+func (s *killableStore) AddDeadLetter(ctx context.Context, lane storage.Lane, id storage.ID, data []byte) error {
 	if err := s.checkAlive(); err != nil {
 		return err
 	}
 	return s.Store.AddDeadLetter(ctx, lane, id, data)
 }
 
-func (s *killableStore) DeleteDeadLetter(ctx context.Context, id queue.ID) error {
+func (s *killableStore) DeleteDeadLetter(ctx context.Context, id storage.ID) error {
 	if err := s.checkAlive(); err != nil {
 		return err
 	}
@@ -525,7 +526,7 @@ func (s *killableStore) DeleteDeadLetter(ctx context.Context, id queue.ID) error
 }
 
 type killableDelivery struct {
-	queue.Delivery
+	storage.Delivery
 	store *killableStore
 }
 

@@ -1,23 +1,14 @@
 package queue
 
-import "github.com/prometheus/client_golang/prometheus"
+import (
+	"github.com/prometheus/client_golang/prometheus"
 
-// StoreHealth is the condition of a store.
-type StoreHealth struct {
-	// Unavailable is true if the store has not been usable for some seconds.
-	Unavailable bool
-	// Cause says why the store cannot be used, or is nil. It can be set before Unavailable is, and wraps ErrUnavailable.
-	Cause error
-	// Losses counts how often each stream has lost its data since the store was opened.
-	Losses map[string]int
-}
+	"github.com/weir-run/weir/internal/scale/queue/storage"
+)
 
-// HealthReporter is a Store that knows its condition.
-type HealthReporter interface{ Health() StoreHealth }
-
-// knownOutage returns StoreHealth.Cause, without waiting for the store.
+// knownOutage returns storage.Health.Cause, without waiting for the store.
 func (q *Queue) knownOutage() error {
-	if store, ok := q.cfg.Store.(HealthReporter); ok {
+	if store, ok := q.cfg.Store.(storage.HealthReporter); ok {
 		return store.Health().Cause
 	}
 	return nil
@@ -28,7 +19,7 @@ var (
 	storeLossesDesc = prometheus.NewDesc("weir_async_store_losses_total", "Times that this instance has found the data of a stream lost.", []string{"stream"}, nil)
 )
 
-func (h StoreHealth) collect(to chan<- prometheus.Metric) {
+func collectStoreHealth(h storage.Health, to chan<- prometheus.Metric) {
 	up := 1.0
 	if h.Unavailable {
 		up = 0

@@ -8,11 +8,12 @@ import (
 	"github.com/weir-run/weir/internal/base/function"
 	"github.com/weir-run/weir/internal/scale/fleet"
 	"github.com/weir-run/weir/internal/scale/memory"
+	"github.com/weir-run/weir/internal/scale/queue/storage"
 )
 
 // Inspector answers the questions that need only the store. It changes nothing.
 type Inspector struct {
-	store Store
+	store storage.Store
 	fleet *fleet.Fleet
 	log   *slog.Logger
 	// reads is the memory of all queries, and resultSize is Config.ResultSize.
@@ -21,18 +22,18 @@ type Inspector struct {
 }
 
 // loadRecord returns the record of a call, or nil if there is none.
-func (in *Inspector) loadRecord(ctx context.Context, id ID) (*record, error) {
+func (in *Inspector) loadRecord(ctx context.Context, id storage.ID) (*storage.Record, error) {
 	ctx, cancel := context.WithTimeout(ctx, storeTimeout)
 	defer cancel()
 	data, err := in.store.Load(ctx, id)
-	if errors.Is(err, ErrNotFound) {
+	if errors.Is(err, storage.ErrNotFound) {
 		return nil, nil
 	}
 	if err != nil {
 		return nil, err
 	}
-	rec, err := decodeRecord(data)
-	if err != nil && !errors.Is(err, ErrNewerFormat) {
+	rec, err := storage.DecodeRecord(data)
+	if err != nil && !errors.Is(err, storage.ErrNewerFormat) {
 		// Only the number of attempts is lost.
 		in.log.Warn("record of an asynchronous call cannot be read", "item", id.Seq, "error", err)
 		return nil, nil
@@ -42,7 +43,7 @@ func (in *Inspector) loadRecord(ctx context.Context, id ID) (*record, error) {
 
 // findRecord returns the record of a call. A call leaves the queue after its record was written, so the
 // record is read again if the queue does not have the call.
-func (in *Inspector) findRecord(ctx context.Context, id ID) (*record, error) {
+func (in *Inspector) findRecord(ctx context.Context, id storage.ID) (*storage.Record, error) {
 	rec, err := in.loadRecord(ctx, id)
 	if err != nil || rec != nil && rec.State.Ended() {
 		return rec, err
@@ -54,7 +55,7 @@ func (in *Inspector) findRecord(ctx context.Context, id ID) (*record, error) {
 	case m != nil && rec != nil:
 		return rec, nil
 	case m != nil:
-		rec = newRecord(id, m)
+		rec = storage.NewRecord(id, m)
 		if e := in.fleet.Get(m.Function); e != nil {
 			rec.MaxAttempts = max(1, e.Function().Spec.Retry.Attempts)
 		}
@@ -71,24 +72,24 @@ func (in *Inspector) findRecord(ctx context.Context, id ID) (*record, error) {
 	if err != nil {
 		return nil, err
 	}
-	rec, _, err = splitDeadLetter(letter.Data)
+	rec, _, err = storage.SplitDeadLetter(letter.Data)
 	return rec, err
 }
 
 // queuedMessage returns the message of a call in the queue, or nil.
-func (in *Inspector) queuedMessage(ctx context.Context, id ID) (*Message, error) {
+func (in *Inspector) queuedMessage(ctx context.Context, id storage.ID) (*storage.Message, error) {
 	it, err := in.store.Get(ctx, id.Seq)
-	if errors.Is(err, ErrNotFound) {
+	if errors.Is(err, storage.ErrNotFound) {
 		return nil, nil
 	}
 	if err != nil {
 		return nil, err
 	}
-	if _, ok := RefOf(it.Lane); !ok {
+	if _, ok := storage.RefOf(it.Lane); !ok {
 		return nil, nil
 	}
-	m, err := decodeItem(it)
-	if errors.Is(err, ErrNewerFormat) {
+	m, err := storage.DecodeItem(it)
+	if errors.Is(err, storage.ErrNewerFormat) {
 		return nil, err
 	}
 	if err != nil || m.Nonce != id.Nonce {
@@ -118,6 +119,6 @@ func (in *Inspector) BacklogSnapshot(ctx context.Context, ref function.Ref) (e B
 		return BacklogSnapshot{}, err
 	}
 	dead, err := in.store.CountDeadLetters(ctx)
-	e.Calls, e.DeadLetters = backlogs[LaneOf(ref)].Items, dead[LaneOf(ref)]
+	e.Calls, e.DeadLetters = backlogs[storage.LaneOf(ref)].Items, dead[storage.LaneOf(ref)]
 	return e, err
 }

@@ -14,6 +14,7 @@ import (
 	"github.com/weir-run/weir/internal/base/contract"
 	"github.com/weir-run/weir/internal/scale/fleet"
 	"github.com/weir-run/weir/internal/scale/queue/concurrency"
+	"github.com/weir-run/weir/internal/scale/queue/storage"
 )
 
 // saveRunningStateDelay is how long a call runs before its record says so. Other instances show a shorter call as
@@ -25,9 +26,9 @@ const saveRunningStateDelay = time.Second
 type job struct {
 	q           *Queue
 	queue       *functionQueue
-	lane        Lane
-	id          ID
-	m           *Message
+	lane        storage.Lane
+	id          storage.ID
+	m           *storage.Message
 	deliveredAt time.Time
 	receiver    *callbackReceiver // of a callback
 	memory      jobMemory
@@ -56,7 +57,7 @@ type job struct {
 	extending chan struct{}
 
 	mu        sync.Mutex
-	delivery  Delivery
+	delivery  storage.Delivery
 	cancelled bool
 	// hasSlot is true while the call has a slot in a pod. withdrawn is set if it was taken back from
 	// the gateway before it had one.
@@ -67,10 +68,10 @@ type job struct {
 	hasEnded bool
 	cancel   context.CancelCauseFunc // cancels the delivery to a pod
 	timer    *time.Timer             // calls cancelOnTimeout
-	rec      *record                 // immutable; it is only replaced
+	rec      *storage.Record         // immutable; it is only replaced
 }
 
-func (j *job) currentDelivery() Delivery {
+func (j *job) currentDelivery() storage.Delivery {
 	j.mu.Lock()
 	defer j.mu.Unlock()
 	return j.delivery
@@ -94,13 +95,13 @@ func (j *job) awaitExtension() {
 	<-j.extending
 }
 
-func (j *job) record() *record {
+func (j *job) record() *storage.Record {
 	j.mu.Lock()
 	defer j.mu.Unlock()
 	return j.rec
 }
 
-func (j *job) setRecord(r *record) {
+func (j *job) setRecord(r *storage.Record) {
 	j.mu.Lock()
 	defer j.mu.Unlock()
 	j.rec = r
@@ -132,14 +133,14 @@ func (j *job) setHasSlot(hasSlot bool) {
 	rec := *j.rec
 	if hasSlot {
 		j.queue.inSlot.Add(1)
-		rec.State, rec.Started = StateRunning, time.Now()
+		rec.State, rec.Started = storage.StateRunning, time.Now()
 		j.queue.starts.countStart(rec.Started)
 		j.attempt = j.queue.concurrency.Begin(rec.Started, rec.Code == http.StatusGatewayTimeout)
 		j.saveTimer = time.AfterFunc(saveRunningStateDelay, j.saveRunningState)
 		j.timer.Reset(j.q.cfg.MaxRun)
 	} else {
 		j.leaveSlot()
-		rec.State, rec.Started = rec.waitingState(), time.Time{}
+		rec.State, rec.Started = rec.WaitingState(), time.Time{}
 		j.saveTimer.Stop()
 		j.timer.Reset(time.Until(j.expiry()))
 	}
@@ -227,10 +228,10 @@ func (j *job) hasExpired(now time.Time) bool {
 	return !now.Before(j.expiry())
 }
 
-func (j *job) isCallback() bool { return j.m.ResultOf != (ID{}) }
+func (j *job) isCallback() bool { return j.m.ResultOf != (storage.ID{}) }
 
 // recordID returns the ID of the record of the call or callback.
-func (j *job) recordID() ID {
+func (j *job) recordID() storage.ID {
 	if j.isCallback() {
 		return callbackRecordID(j.m.ResultOf)
 	}
@@ -256,7 +257,7 @@ func (j *job) deliver(e *fleet.Entry) jobDecision {
 	if earlier > 0 {
 		if delay := pacer.admitOrDelay(time.Now(), rules, j.record(), j.expiry()); delay > 0 {
 			j.paced = true
-			return jobDecision{action: actionHoldForPacer, delay: delay, stage: j.record().stage(rules)}
+			return jobDecision{action: actionHoldForPacer, delay: delay, stage: stageOf(j.record(), rules)}
 		}
 	}
 	ctx, cancel := context.WithCancelCause(j.q.runCtx)
@@ -266,7 +267,7 @@ func (j *job) deliver(e *fleet.Entry) jobDecision {
 	j.timer = time.AfterFunc(time.Until(j.expiry()), j.cancelOnTimeout)
 	defer j.timer.Stop()
 	rec := *j.rec
-	rec.State, rec.Started, rec.Next, rec.Reason = rec.waitingState(), time.Time{}, time.Time{}, ""
+	rec.State, rec.Started, rec.Next, rec.Reason = rec.WaitingState(), time.Time{}, time.Time{}, ""
 	rec.MaxAttempts, rec.OutageSince = max(1, rules.Attempts), time.Time{}
 	j.rec = &rec
 	cancelled := j.cancelled
@@ -354,7 +355,7 @@ func (j *job) loadRecordBeforeRun() (r jobDecision, ok bool) {
 		j.readRecord = true
 		rec, err := j.q.loadRecord(j.q.runCtx, j.recordID())
 		switch {
-		case errors.Is(err, ErrNewerFormat):
+		case errors.Is(err, storage.ErrNewerFormat):
 			return j.leaveToNewerInstance(err), false
 		case err != nil:
 			// Without the record it is not known whether the call has ended.
@@ -374,10 +375,10 @@ func (j *job) loadRecordBeforeRun() (r jobDecision, ok bool) {
 	case j.isCancelled():
 		return j.cancelledDecision(), false
 	case rec.Parked != nil:
-		return rec.parkedDecision(), false
+		return parkedDecision(rec), false
 	case j.hasExpired(now):
 		return j.expiredDecision(), false
-	case rec.State == StateRunning && j.currentDelivery().WasLeased() && j.q.claims.isWarmingUp(j.deliveredAt):
+	case rec.State == storage.StateRunning && j.currentDelivery().WasLeased() && j.q.claims.isWarmingUp(j.deliveredAt):
 		return j.leaveToOwner(), false
 	case rec.Next.After(now):
 		// The instance that delayed the call was killed before the store knew the delay.
@@ -392,11 +393,11 @@ const loadRetryWait = time.Second
 // bodyLimit returns how much of the body of the response is needed. Bodies of weir's own responses
 // become reasons.
 func (j *job) bodyLimit() int64 {
-	return max(j.q.cfg.ResultSize, j.q.callbacks.bodyLimit(j.m), maxReasonLength)
+	return max(j.q.cfg.ResultSize, j.q.callbacks.bodyLimit(j.m), storage.MaxReasonLength)
 }
 
 // request returns the request for a pod.
-func (j *job) request(ctx context.Context, rec *record) (*http.Request, error) {
+func (j *job) request(ctx context.Context, rec *storage.Record) (*http.Request, error) {
 	m := j.m
 	r, err := http.NewRequestWithContext(ctx, m.Method, "http://"+m.Function.String()+"/", nil)
 	if err != nil {
@@ -408,10 +409,10 @@ func (j *job) request(ctx context.Context, rec *record) (*http.Request, error) {
 		r.Header = http.Header{}
 	}
 	prepareDatasetHeader(r.Header)
-	removeCaller(r.Header)
+	storage.RemoveCaller(r.Header)
 	r.Header[contract.HeaderCallID] = []string{rec.CallID}
 	r.Header[contract.HeaderStartTime] = []string{strconv.FormatInt(m.Accepted.UnixNano(), 10)}
-	r.Header[headerRetry] = []string{strconv.Itoa(rec.Attempts)}
+	r.Header[storage.HeaderRetry] = []string{strconv.Itoa(rec.Attempts)}
 	r.Body, r.ContentLength = http.NoBody, int64(len(m.Body))
 	if len(m.Body) > 0 {
 		r.Body = io.NopCloser(bytes.NewReader(m.Body))
@@ -455,22 +456,22 @@ func (j *job) tryStopSavingRunningState() (stopped bool) {
 
 // newJob creates a job for a delivery. It returns nil if there is one already, which then uses the
 // new delivery. If the item cannot be read, unreadable is the reason.
-func (f *functionQueue) newJob(d Delivery) (j *job, unreadable error) {
+func (f *functionQueue) newJob(d storage.Delivery) (j *job, unreadable error) {
 	q, it := f.q, d.Item()
 	j = &job{q: q, queue: f, lane: it.Lane, deliveredAt: time.Now(), delivery: d, done: make(chan struct{}), extending: make(chan struct{}, 1), saveToken: make(chan struct{}, 1)}
 	j.saveToken <- struct{}{}
-	m, unreadable := decodeItem(it)
+	m, unreadable := storage.DecodeItem(it)
 	if unreadable != nil {
-		j.m = &Message{Accepted: it.Stored}
-		j.m.Function, _ = RefOf(it.Lane)
-		j.id = ID{hashToNonce(it.Data), it.Seq}
-		j.rec = newRecord(j.id, j.m)
-		if it.Lane == CallbackLane {
+		j.m = &storage.Message{Accepted: it.Stored}
+		j.m.Function, _ = storage.RefOf(it.Lane)
+		j.id = storage.ID{Nonce: storage.HashToNonce(it.Data), Seq: it.Seq}
+		j.rec = storage.NewRecord(j.id, j.m)
+		if it.Lane == storage.CallbackLane {
 			j.rec.Function = ""
 		}
 	} else {
-		j.m, j.id = m, ID{m.Nonce, it.Seq}
-		j.rec = newRecord(j.id, m)
+		j.m, j.id = m, storage.ID{Nonce: m.Nonce, Seq: it.Seq}
+		j.rec = storage.NewRecord(j.id, m)
 		if j.isCallback() {
 			j.receiver = q.callbacks.receiverOf(m.Path)
 		}
@@ -480,14 +481,6 @@ func (f *functionQueue) newJob(d Delivery) (j *job, unreadable error) {
 	}
 	j.memory.reserve(f.memory, len(it.Data), j.m.Callback != "")
 	return j, unreadable
-}
-
-// lane returns the lane that the message belongs to.
-func (m *Message) lane() Lane {
-	if m.ResultOf != (ID{}) {
-		return CallbackLane
-	}
-	return LaneOf(m.Function)
 }
 
 // release ends the work of this instance on the call.

@@ -8,6 +8,7 @@ import (
 
 	"github.com/weir-run/weir/internal/base/contract"
 	"github.com/weir-run/weir/internal/base/function"
+	"github.com/weir-run/weir/internal/scale/queue/storage"
 )
 
 // A call does not die while its failure is shared by many. That is so during an Outage, and for a while after another call has
@@ -31,14 +32,14 @@ func (t *latestTime) raise(to int64) {
 }
 
 // canBeSpared is false after a crash. That looks shared, because its neighbors fail too, but each further attempt would crash them again.
-func (r *record) canBeSpared(rules *function.RetryPolicy) bool {
+func canBeSpared(r *storage.Record, rules *function.RetryPolicy) bool {
 	return rules.Attempts >= minAttemptsToSpare && !strings.HasSuffix(r.Reason, reasonCrashed)
 }
 
 // spareLastAttempt returns r, or a retry if the call keeps its last attempt.
 func (j *job) spareLastAttempt(r jobDecision, a *Response, rules *function.RetryPolicy, now time.Time) jobDecision {
 	rec := r.rec
-	if rec.State != StateDead || rec.Attempts < rec.MaxAttempts || !rec.canBeSpared(rules) {
+	if rec.State != storage.StateDead || rec.Attempts < rec.MaxAttempts || !canBeSpared(rec, rules) {
 		return r
 	}
 	least, _ := retryAfter(rules, a.Status, a.Header, now)
@@ -61,7 +62,7 @@ func (j *job) spareLastAttempt(r jobDecision, a *Response, rules *function.Retry
 	if now.Add(delay).After(j.expiry()) {
 		return r
 	}
-	rec.State, rec.Next, rec.Attempts, rec.Spared = StateRetrying, now.Add(delay), rec.Attempts-1, spared
+	rec.State, rec.Next, rec.Attempts, rec.Spared = storage.StateRetrying, now.Add(delay), rec.Attempts-1, spared
 	rec.Reason = fmt.Sprintf("the function answered %d; the call keeps its last attempt while many fail. For a quota, set %s", a.Status, contract.SettingName("weir/async-rate"))
 	return jobDecision{action: actionRetryLater, delay: delay, rec: rec, response: a}
 }

@@ -14,6 +14,7 @@ import (
 	"github.com/weir-run/weir/internal/base/function"
 	"github.com/weir-run/weir/internal/base/wait"
 	"github.com/weir-run/weir/internal/scale/fleet"
+	"github.com/weir-run/weir/internal/scale/queue/storage"
 )
 
 // firstOpenTimeout is how long operations wait for the first attempt to open the store.
@@ -97,9 +98,9 @@ func (l *LazyQueue) Queue(ctx context.Context) (*Queue, error) {
 		return q, nil
 	}
 	if err := l.openErr.Load(); err != nil {
-		return nil, fmt.Errorf("%w: %w: %w", ErrUnavailable, ErrNotOpen, *err)
+		return nil, fmt.Errorf("%w: %w: %w", storage.ErrUnavailable, storage.ErrNotOpen, *err)
 	}
-	return nil, fmt.Errorf("%w: %w", ErrUnavailable, ErrNotOpen)
+	return nil, fmt.Errorf("%w: %w", storage.ErrUnavailable, storage.ErrNotOpen)
 }
 
 // Drain is Queue.Drain if the store is open.
@@ -149,11 +150,11 @@ func (*LazyQueue) Describe(chan<- *prometheus.Desc) {}
 func (l *LazyQueue) Collect(to chan<- prometheus.Metric) {
 	q := l.queue.Load()
 	if q == nil {
-		StoreHealth{Unavailable: true}.collect(to)
+		collectStoreHealth(storage.Health{Unavailable: true}, to)
 		return
 	}
-	if store, ok := q.cfg.Store.(HealthReporter); ok {
-		store.Health().collect(to)
+	if store, ok := q.cfg.Store.(storage.HealthReporter); ok {
+		collectStoreHealth(store.Health(), to)
 	}
 	for _, c := range q.Metrics() {
 		c.Collect(to)

@@ -17,6 +17,7 @@ import (
 	"github.com/weir-run/weir/internal/base/function"
 	"github.com/weir-run/weir/internal/scale/queue"
 	"github.com/weir-run/weir/internal/scale/queue/queuetest"
+	"github.com/weir-run/weir/internal/scale/queue/storage"
 )
 
 // Instances are killed and the store fails at random. Every accepted call must end, and no call may run
@@ -50,15 +51,15 @@ func killRandomly(t *testing.T, env *testEnv, random *rand.Rand) {
 		}
 	}
 	env.instances = 3
-	env.failBefore = func(method string, _ queue.Lane) error {
+	env.failBefore = func(method string, _ storage.Lane) error {
 		if chance(40) == 0 {
-			return fmt.Errorf("%w: random error", queue.ErrUnavailable)
+			return fmt.Errorf("%w: random error", storage.ErrUnavailable)
 		}
 		return nil
 	}
-	env.failAfter = func(method string, _ queue.Lane) error {
+	env.failAfter = func(method string, _ storage.Lane) error {
 		if (method == "Put" || method == "Save" || method == "Ack") && chance(40) == 0 {
-			return fmt.Errorf("%w: random error after success", queue.ErrUnavailable)
+			return fmt.Errorf("%w: random error after success", storage.ErrUnavailable)
 		}
 		return nil
 	}
@@ -66,11 +67,11 @@ func killRandomly(t *testing.T, env *testEnv, random *rand.Rand) {
 	for rank := range weirs {
 		weirs[rank] = env.start(rank, nil)
 	}
-	accepted := map[queue.ID]bool{}
+	accepted := map[storage.ID]bool{}
 	for range 300 {
 		time.Sleep(time.Duration(chance(200)) * time.Millisecond)
 		weir := weirs[chance(3)]
-		m := &queue.Message{Function: refs[chance(3)], Method: "POST", Path: "/", Header: http.Header{}}
+		m := &storage.Message{Function: refs[chance(3)], Method: "POST", Path: "/", Header: http.Header{}}
 		if id, _, err := weir.Submit(ctx, m, ""); err == nil {
 			accepted[id] = true
 		}
@@ -125,7 +126,7 @@ func TestCallbackIsSentAfterTheCallHasEnded(t *testing.T) {
 		weir := env.start(0, func(c *queue.Config) {
 			c.Callbacks = queue.CallbackConfig{Own: []string{"weir.example:8080"}, Namespace: "ns", MaxBody: 1 << 10}
 		})
-		id := weir.submit(fn, func(m *queue.Message) { m.Callback = "http://weir.example:8080/function/receiver/x?y" })
+		id := weir.submit(fn, func(m *storage.Message) { m.Callback = "http://weir.example:8080/function/receiver/x?y" })
 		time.Sleep(500 * time.Millisecond)
 		if call := weir.getCall(id); call.Callback != nil {
 			t.Errorf("before the call has ended: got callback %+v", call.Callback)
@@ -136,8 +137,8 @@ func TestCallbackIsSentAfterTheCallHasEnded(t *testing.T) {
 			t.Errorf("got callback %s %q with header %v", r.RequestURI, body, r.Header)
 		}
 		time.Sleep(2 * time.Second)
-		call := weir.checkCall(id, queue.StateDead, 2, "attempts: the function answered 500")
-		if call.Callback == nil || call.Callback.State != queue.StateSucceeded {
+		call := weir.checkCall(id, storage.StateDead, 2, "attempts: the function answered 500")
+		if call.Callback == nil || call.Callback.State != storage.StateSucceeded {
 			t.Errorf("got callback state %+v, want succeeded", call.Callback)
 		}
 		if n := len(env.runs(fn)); n != 2 {
@@ -149,7 +150,7 @@ func TestCallbackIsSentAfterTheCallHasEnded(t *testing.T) {
 		}
 		// The state of the callback is deleted before the dead letter.
 		time.Sleep(2 * queue.DefaultResultTTL)
-		if call := weir.getCall(id); call.State != queue.StateDead || call.Callback != nil {
+		if call := weir.getCall(id); call.State != storage.StateDead || call.Callback != nil {
 			t.Errorf("after ResultKeep: got %s with callback %+v, want dead without callback", call.State, call.Callback)
 		}
 	})
@@ -163,7 +164,7 @@ func TestNegativeResultSizeStoresNoBody(t *testing.T) {
 		weir := env.start(0, func(c *queue.Config) { c.ResultSize = -1 })
 		id := weir.submit(fn, nil)
 		time.Sleep(time.Second)
-		if call := weir.checkCall(id, queue.StateSucceeded, 1, ""); call.Result == nil || len(call.Result.Body) != 0 || call.Result.Size != 10 {
+		if call := weir.checkCall(id, storage.StateSucceeded, 1, ""); call.Result == nil || len(call.Result.Body) != 0 || call.Result.Size != 10 {
 			t.Errorf("got result %+v, want only its size 10", call.Result)
 		}
 	})
@@ -294,6 +295,6 @@ func TestLateRecord(t *testing.T) {
 		env.waitFor("the call has ended", 5*time.Minute, func() bool { return second.getCall(id).State.Ended() })
 		first.store.setKilled(false)
 		time.Sleep(time.Minute)
-		second.checkCall(id, queue.StateSucceeded, 1, "")
+		second.checkCall(id, storage.StateSucceeded, 1, "")
 	})
 }

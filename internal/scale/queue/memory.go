@@ -8,6 +8,7 @@ import (
 
 	"github.com/weir-run/weir/internal/base/contract"
 	"github.com/weir-run/weir/internal/scale/memory"
+	"github.com/weir-run/weir/internal/scale/queue/storage"
 )
 
 const (
@@ -30,9 +31,9 @@ type laneMemory struct {
 	jobBytes, responseBytes atomic.Int64
 }
 
-func newLaneMemory(b *memory.Budget, lane Lane) *laneMemory {
+func newLaneMemory(b *memory.Budget, lane storage.Lane) *laneMemory {
 	kind := memory.Call
-	if lane == CallbackLane {
+	if lane == storage.CallbackLane {
 		kind = memory.Callback
 	}
 	return &laneMemory{
@@ -73,7 +74,7 @@ func (l *laneMemory) countHold() { l.jobs.CountHold(l.perJob()) }
 func (l *laneMemory) endBatch() { l.responseBytes.Store(0) }
 
 // reserveFetch returns the memory for fetching n items, and the function that fetches them.
-func (f *functionQueue) reserveFetch(n int) (*memory.Reservation, func(context.Context, time.Duration) ([]Delivery, error)) {
+func (f *functionQueue) reserveFetch(n int) (*memory.Reservation, func(context.Context, time.Duration) ([]storage.Delivery, error)) {
 	l := f.memory
 	bytes := int64(assumedItemSize)
 	if l.jobBytes.Load() > 0 {
@@ -81,7 +82,7 @@ func (f *functionQueue) reserveFetch(n int) (*memory.Reservation, func(context.C
 	}
 	r := &memory.Reservation{Account: l.jobs}
 	r.Add(memory.Size{Heap: bytes})
-	return r, func(ctx context.Context, wait time.Duration) ([]Delivery, error) {
+	return r, func(ctx context.Context, wait time.Duration) ([]storage.Delivery, error) {
 		return f.q.cfg.Store.FetchWithin(ctx, f.lane, n, int(bytes), wait)
 	}
 }

@@ -8,6 +8,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/weir-run/weir/internal/base/function"
+	"github.com/weir-run/weir/internal/scale/queue/storage"
 )
 
 // metrics are the metrics of calls. Functions that do not exist have no series.
@@ -60,7 +61,7 @@ func (m *metrics) ensureSeries(ref function.Ref) (functionLabel string) {
 		for _, c := range []*prometheus.CounterVec{m.submitted, m.deliveries, m.refused, m.retries} {
 			c.WithLabelValues(name)
 		}
-		for _, state := range []State{StateSucceeded, StateFailed, StateDead} {
+		for _, state := range []storage.State{storage.StateSucceeded, storage.StateFailed, storage.StateDead} {
 			m.processed.WithLabelValues(name, string(state))
 		}
 		for _, reason := range []string{reasonNonRetryableStatus, reasonAttemptsExhausted, reasonExpired, reasonUndecodable} {
@@ -71,13 +72,13 @@ func (m *metrics) ensureSeries(ref function.Ref) (functionLabel string) {
 }
 
 // countEndedCall counts a call that has ended.
-func (m *metrics) countEndedCall(ref function.Ref, call *Call) {
+func (m *metrics) countEndedCall(ref function.Ref, call *storage.Call) {
 	name := m.ensureSeries(ref)
 	m.processed.WithLabelValues(name, string(call.State)).Inc()
 	if call.Reason != reasonCancelled {
-		m.q.queueOf(LaneOf(ref)).countEnded()
+		m.q.queueOf(storage.LaneOf(ref)).countEnded()
 	}
-	if call.State != StateSucceeded && call.Reason != reasonCancelled {
+	if call.State != storage.StateSucceeded && call.Reason != reasonCancelled {
 		reason, _, _ := strings.Cut(call.Reason, ":")
 		m.dead.WithLabelValues(name, reason).Inc()
 	}
@@ -107,7 +108,7 @@ func (m *metrics) Describe(ch chan<- *prometheus.Desc) {
 // Collect implements prometheus.Collector.
 func (m *metrics) Collect(ch chan<- prometheus.Metric) {
 	for _, f := range m.q.allQueues() {
-		if f.lane != CallbackLane && f.readyCount() > 0 {
+		if f.lane != storage.CallbackLane && f.readyCount() > 0 {
 			m.ensureSeries(f.ref)
 		}
 	}
@@ -120,7 +121,7 @@ func (m *metrics) Collect(ch chan<- prometheus.Metric) {
 			}
 			continue
 		}
-		f := m.q.queueOf(LaneOf(ref))
+		f := m.q.queueOf(storage.LaneOf(ref))
 		pending, inflight := f.readyCount()+int(f.waiting.Load()), f.running()
 		ch <- prometheus.MustNewConstMetric(m.pending, prometheus.GaugeValue, float64(pending), ref.String())
 		ch <- prometheus.MustNewConstMetric(m.inflight, prometheus.GaugeValue, float64(inflight), ref.String())

@@ -11,6 +11,7 @@ import (
 	"github.com/weir-run/weir/internal/scale/fleet"
 	"github.com/weir-run/weir/internal/scale/queue"
 	"github.com/weir-run/weir/internal/scale/queue/queuetest"
+	"github.com/weir-run/weir/internal/scale/queue/storage"
 	"github.com/weir-run/weir/test/support/fleettest"
 )
 
@@ -114,7 +115,7 @@ func TestGoodRecordIsNotDelayedForOOMKillsOfNewPods(t *testing.T) {
 				weir := env.start(0, nil)
 				id := weir.submit(fn, nil)
 				time.Sleep(minute)
-				if call := weir.getCall(id); (call.State != queue.StateSucceeded) != c.delayed {
+				if call := weir.getCall(id); (call.State != storage.StateSucceeded) != c.delayed {
 					t.Errorf("after a minute, the call is %+v", call)
 				}
 			})

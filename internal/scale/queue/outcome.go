@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/weir-run/weir/internal/base/wait"
+	"github.com/weir-run/weir/internal/scale/queue/storage"
 )
 
 // Waits between attempts to write to a store that does not respond. The outcome of a call must be
@@ -35,8 +36,8 @@ func (j *job) storeOutcome(r jobDecision) (later time.Time) {
 			j.queue.pacer.hold(time.Now(), j.currentDelivery().Receipt(), due, r.stage)
 		}
 	case actionRetryLater:
-		if a := r.response; a != nil && a.Reason == "" && j.m.isOfDataset() {
-			r.rec.LastResponse = truncateReason(string(a.Body[:min(len(a.Body), maxReasonLength)]))
+		if a := r.response; a != nil && a.Reason == "" && j.m.IsOfDataset() {
+			r.rec.LastResponse = storage.TruncateReason(string(a.Body[:min(len(a.Body), storage.MaxReasonLength)]))
 		}
 		return j.retryLater(r.rec, r.delay)
 	case actionComplete, actionDeadLetter:
@@ -58,7 +59,7 @@ func (j *job) sizeToStore(r jobDecision) (size int) {
 }
 
 // retryLater stores the record of a call that has not ended, and hands the call back.
-func (j *job) retryLater(rec *record, delay time.Duration) (later time.Time) {
+func (j *job) retryLater(rec *storage.Record, delay time.Duration) (later time.Time) {
 	j.setRecord(rec)
 	if saved := j.retryStoreWrite("record", j.saveProgress); j.isAlreadyEnded() {
 		j.ack()
@@ -83,7 +84,7 @@ func (j *job) complete(r jobDecision) (later time.Time) {
 	}
 	hasCallback := !wasParked && r.rec.Reason != reasonCancelled && j.m.Callback != "" && !r.rec.Undecodable
 	if hasCallback {
-		r.rec.Callback = &CallbackStatus{URL: withoutSecrets(j.m.Callback), State: StateQueued}
+		r.rec.Callback = &storage.CallbackStatus{URL: withoutSecrets(j.m.Callback), State: storage.StateQueued}
 	}
 	stored, full := true, false
 	if r.action == actionDeadLetter {
@@ -110,29 +111,29 @@ func (j *job) complete(r jobDecision) (later time.Time) {
 }
 
 // resultToStore returns the part of the response that is stored.
-func (q *Queue) resultToStore(a *Response) *Result {
+func (q *Queue) resultToStore(a *Response) *storage.Result {
 	if a == nil || a.Status == 0 {
 		return nil
 	}
 	body := a.Body[:min(int64(len(a.Body)), q.cfg.ResultSize)]
-	return &Result{ContentType: truncateReason(a.Header.Get("Content-Type")), Body: body, Size: max(a.Size, int64(len(a.Body)))}
+	return &storage.Result{ContentType: storage.TruncateReason(a.Header.Get("Content-Type")), Body: body, Size: max(a.Size, int64(len(a.Body)))}
 }
 
 // saveResult stores the last record of a call, with as much of the response as the store takes.
-func (j *job) saveResult(rec *record) (saved bool) {
+func (j *job) saveResult(rec *storage.Record) (saved bool) {
 	j.setRecord(rec)
 	return j.retryStoreWrite("record", func(ctx context.Context) error {
 		kept := *rec
-		data := kept.encode()
+		data := kept.Encode()
 		hasBody := kept.Result != nil && len(kept.Result.Body) > 0
 		if over := len(data) - j.q.cfg.Store.MaxItemSize(); over > 0 && hasBody {
-			kept.Result = kept.Result.shortened(over)
-			data = kept.encode()
+			kept.Result = kept.Result.Shortened(over)
+			data = kept.Encode()
 		}
 		err := j.q.cfg.Store.Save(ctx, j.recordID(), data, j.q.cfg.ResultTTL)
-		if errors.Is(err, ErrTooLarge) && hasBody { // the stream has a limit of its own
-			kept.Result = kept.Result.shortened(len(data))
-			err = j.q.cfg.Store.Save(ctx, j.recordID(), kept.encode(), j.q.cfg.ResultTTL)
+		if errors.Is(err, storage.ErrTooLarge) && hasBody { // the stream has a limit of its own
+			kept.Result = kept.Result.Shortened(len(data))
+			err = j.q.cfg.Store.Save(ctx, j.recordID(), kept.Encode(), j.q.cfg.ResultTTL)
 		}
 		return err
 	})
@@ -161,12 +162,12 @@ func (j *job) redeliverAfter(delay time.Duration) (later time.Time) {
 // the call meanwhile, its result stays, and the job is abandoned. A record in a newer format stays too.
 func (j *job) saveProgress(ctx context.Context) error {
 	newer := false
-	err := j.q.cfg.Store.SaveUnlessEnded(ctx, j.recordID(), j.record().encode(), j.q.pendingRecordTTL(), func(stored []byte) bool {
-		rec, err := decodeRecord(stored)
-		newer = errors.Is(err, ErrNewerFormat)
+	err := j.q.cfg.Store.SaveUnlessEnded(ctx, j.recordID(), j.record().Encode(), j.q.pendingRecordTTL(), func(stored []byte) bool {
+		rec, err := storage.DecodeRecord(stored)
+		newer = errors.Is(err, storage.ErrNewerFormat)
 		return newer || err == nil && rec.State.Ended()
 	})
-	if !errors.Is(err, ErrEnded) {
+	if !errors.Is(err, storage.ErrEnded) {
 		return err
 	}
 	if !newer {
@@ -186,7 +187,7 @@ func (j *job) retryStoreWriteUntil(limit context.Context, what string, do func(c
 		ctx, cancel := context.WithTimeout(limit, storeTimeout)
 		err := do(ctx)
 		cancel()
-		if err == nil || errors.Is(err, ErrNotFound) {
+		if err == nil || errors.Is(err, storage.ErrNotFound) {
 			return true
 		}
 		if limit.Err() != nil {

@@ -15,6 +15,7 @@ import (
 	"github.com/weir-run/weir/internal/base/function"
 	"github.com/weir-run/weir/internal/scale/queue"
 	"github.com/weir-run/weir/internal/scale/queue/queuetest"
+	"github.com/weir-run/weir/internal/scale/queue/storage"
 )
 
 var ctx = context.Background()
@@ -39,19 +40,19 @@ func TestRetries(t *testing.T) {
 		codes    []int
 		rules    func(*function.RetryPolicy)
 		at       []time.Duration
-		state    queue.State
+		state    storage.State
 		reason   string
 		attempts int
 	}{
-		"no retry":                 {[]int{200}, nil, seconds(0), queue.StateSucceeded, "", 1},
-		"redirect is not retried":  {[]int{302}, nil, seconds(0), queue.StateFailed, "status: the function answered 302", 1},
-		"code that is not retried": {[]int{404}, nil, seconds(0), queue.StateFailed, "status: the function answered 404", 1},
-		"second succeeds":          {[]int{500, 200}, nil, seconds(0, 1), queue.StateSucceeded, "", 2},
-		"third succeeds":           {[]int{500, 503, 200}, nil, seconds(0, 1, 3), queue.StateSucceeded, "", 3},
-		"second is not retried":    {[]int{500, 400}, nil, seconds(0, 1), queue.StateFailed, "status: the function answered 400", 2},
-		"all attempts fail":        {[]int{500}, nil, seconds(0, 1, 3), queue.StateDead, "attempts: the function answered 500", 3},
-		"wait is limited":          {[]int{500}, func(r *function.RetryPolicy) { r.Attempts = 6 }, seconds(0, 1, 3, 6, 9, 12), queue.StateDead, "attempts: the function answered 500", 6},
-		"one attempt":              {[]int{500}, func(r *function.RetryPolicy) { r.Attempts = 1 }, seconds(0), queue.StateDead, "attempts: the function answered 500", 1},
+		"no retry":                 {[]int{200}, nil, seconds(0), storage.StateSucceeded, "", 1},
+		"redirect is not retried":  {[]int{302}, nil, seconds(0), storage.StateFailed, "status: the function answered 302", 1},
+		"code that is not retried": {[]int{404}, nil, seconds(0), storage.StateFailed, "status: the function answered 404", 1},
+		"second succeeds":          {[]int{500, 200}, nil, seconds(0, 1), storage.StateSucceeded, "", 2},
+		"third succeeds":           {[]int{500, 503, 200}, nil, seconds(0, 1, 3), storage.StateSucceeded, "", 3},
+		"second is not retried":    {[]int{500, 400}, nil, seconds(0, 1), storage.StateFailed, "status: the function answered 400", 2},
+		"all attempts fail":        {[]int{500}, nil, seconds(0, 1, 3), storage.StateDead, "attempts: the function answered 500", 3},
+		"wait is limited":          {[]int{500}, func(r *function.RetryPolicy) { r.Attempts = 6 }, seconds(0, 1, 3, 6, 9, 12), storage.StateDead, "attempts: the function answered 500", 6},
+		"one attempt":              {[]int{500}, func(r *function.RetryPolicy) { r.Attempts = 1 }, seconds(0), storage.StateDead, "attempts: the function answered 500", 1},
 	} {
 		t.Run(name, func(t *testing.T) {
 			runTest(t, queuetest.Config{}, func(env *testEnv) {
@@ -79,7 +80,7 @@ func TestRetries(t *testing.T) {
 					t.Error("the call is still queued")
 				}
 				letters, err := lettersOf(weir.DeadLetters(ctx, fn, 0, 10))
-				if err != nil || (len(letters) == 1) != (c.state != queue.StateSucceeded) {
+				if err != nil || (len(letters) == 1) != (c.state != storage.StateSucceeded) {
 					t.Errorf("got %d dead letters, %v", len(letters), err)
 				}
 			})
@@ -94,12 +95,12 @@ func TestCallShowsNextRetry(t *testing.T) {
 		start := time.Now()
 		id := weir.submit(fn, nil)
 		time.Sleep(500 * time.Millisecond)
-		call := weir.checkCall(id, queue.StateRetrying, 1, "the function answered 503")
+		call := weir.checkCall(id, storage.StateRetrying, 1, "the function answered 503")
 		if call.Code != 503 || !call.Next.Equal(start.Add(time.Second)) || call.MaxAttempts != 3 || !call.Ended.Equal(start) {
 			t.Errorf("got call %+v", call)
 		}
 		time.Sleep(time.Second)
-		if call := weir.checkCall(id, queue.StateSucceeded, 2, ""); call.Code != 200 || !call.Next.IsZero() {
+		if call := weir.checkCall(id, storage.StateSucceeded, 2, ""); call.Code != 200 || !call.Next.IsZero() {
 			t.Errorf("got call %+v", call)
 		}
 	})
@@ -113,7 +114,7 @@ func TestRetryUsesCurrentSettingsOfTheFunction(t *testing.T) {
 		time.Sleep(500 * time.Millisecond)
 		env.putFunction(fn, 1, func(s *function.Spec) { s.Retry.Attempts = 2 })
 		time.Sleep(time.Second)
-		weir.checkCall(id, queue.StateDead, 2, "attempts: the function answered 500")
+		weir.checkCall(id, storage.StateDead, 2, "attempts: the function answered 500")
 	})
 }
 
@@ -128,13 +129,13 @@ func TestRetryAfter(t *testing.T) {
 		start := time.Now()
 		id := weir.submit(fn, nil)
 		time.Sleep(6 * time.Second)
-		weir.checkCall(id, queue.StateRetrying, 1, "the function answered 429")
+		weir.checkCall(id, storage.StateRetrying, 1, "the function answered 429")
 		after.Store("31536000")
 		time.Sleep(2 * time.Second)
 		// The call would expire before that, so Retry-After is ignored.
-		weir.checkCall(id, queue.StateRetrying, 2, "the function answered 429")
+		weir.checkCall(id, storage.StateRetrying, 2, "the function answered 429")
 		time.Sleep(2 * time.Second)
-		weir.checkCall(id, queue.StateDead, 3, "attempts: the function answered 429")
+		weir.checkCall(id, storage.StateDead, 3, "attempts: the function answered 429")
 		if got := env.runTimes(fn, start); !slices.Equal(got, seconds(0, 7, 9)) {
 			t.Errorf("got runs at %v, want 0 s, 7 s, 9 s", got)
 		}
@@ -155,9 +156,9 @@ func TestRetrySurvivesKill(t *testing.T) {
 		env.failStore("Retry", "", 0)
 		next := env.start(0, nil)
 		time.Sleep(30 * time.Second)
-		next.checkCall(id, queue.StateRetrying, 1, "the function answered 500")
+		next.checkCall(id, storage.StateRetrying, 1, "the function answered 500")
 		time.Sleep(2 * time.Minute)
-		next.checkCall(id, queue.StateDead, 3, "attempts: the function answered 500")
+		next.checkCall(id, storage.StateDead, 3, "attempts: the function answered 500")
 		if got := env.runTimes(fn, start); !slices.Equal(got, seconds(0, 40, 80)) {
 			t.Errorf("got runs at %v, want 0 s, 40 s, 80 s", got)
 		}
@@ -172,13 +173,13 @@ func TestRefusalIsNoAttempt(t *testing.T) {
 		start := time.Now()
 		id := weir.submit(fn, nil)
 		time.Sleep(time.Minute)
-		call := weir.checkCall(id, queue.StateQueued, 0, "provider unavailable")
+		call := weir.checkCall(id, storage.StateQueued, 0, "provider unavailable")
 		if wait := time.Until(call.Next); wait <= 0 || wait > 30*time.Second {
 			t.Errorf("got next delivery in %v, want at most 30s", wait)
 		}
 		env.pods.update(fn, func(f *fakeFunction) { f.refuseReason = "" })
 		time.Sleep(31 * time.Second)
-		weir.checkCall(id, queue.StateSucceeded, 1, "")
+		weir.checkCall(id, storage.StateSucceeded, 1, "")
 		if at := env.runTimes(fn, start); len(at) != 1 {
 			t.Errorf("got runs at %v, want one", at)
 		}
@@ -217,7 +218,7 @@ func TestRefusedCallDoesNotDelayOthers(t *testing.T) {
 		}
 		weir := env.start(0, nil)
 		for i := range 1000 {
-			weir.submit(fn, func(m *queue.Message) {
+			weir.submit(fn, func(m *storage.Message) {
 				if i%100 == 50 {
 					m.Path = "/bad"
 				}
@@ -243,7 +244,7 @@ func TestWaitingCallExpires(t *testing.T) {
 				weir := env.start(0, func(c *queue.Config) { c.MaxAge = 10 * time.Minute })
 				prepare(env, f)
 				start := time.Now()
-				var ids []queue.ID
+				var ids []storage.ID
 				for range 50 {
 					ids = append(ids, weir.submit(fn, nil))
 				}
@@ -259,11 +260,11 @@ func TestWaitingCallExpires(t *testing.T) {
 				}
 				for _, id := range ids {
 					call := weir.getCall(id)
-					if reason, _, _ := strings.Cut(call.Reason, ":"); call.State != queue.StateDead || reason != "expired" || call.Attempts != 0 {
+					if reason, _, _ := strings.Cut(call.Reason, ":"); call.State != storage.StateDead || reason != "expired" || call.Attempts != 0 {
 						t.Errorf("got %s (%s) after %d attempts, want dead (expired) after 0", call.State, call.Reason, call.Attempts)
 					}
 				}
-				if call := weir.getCall(late); call.State != queue.StateQueued && call.State != queue.StateRunning {
+				if call := weir.getCall(late); call.State != storage.StateQueued && call.State != storage.StateRunning {
 					t.Errorf("newer call: got %s, want queued or running", call.State)
 				}
 				if len(env.runs(fn)) > 0 {
@@ -282,7 +283,7 @@ func TestRunningCallDoesNotExpire(t *testing.T) {
 		time.Sleep(time.Second)
 		env.fleet.Delete(fn)
 		time.Sleep(time.Hour)
-		weir.checkCall(id, queue.StateSucceeded, 1, "")
+		weir.checkCall(id, storage.StateSucceeded, 1, "")
 	})
 }
 
@@ -292,7 +293,7 @@ func TestMaxRunInterruptsCall(t *testing.T) {
 		weir := env.start(0, func(c *queue.Config) { c.MaxRun = time.Minute })
 		id := weir.submit(fn, nil)
 		time.Sleep(3 * time.Minute)
-		if call := weir.checkCall(id, queue.StateDead, 2, "attempts: it ran for longer than 1m0s (WEIR_ASYNC_MAX_TIME)"); call.Code != 504 {
+		if call := weir.checkCall(id, storage.StateDead, 2, "attempts: it ran for longer than 1m0s (WEIR_ASYNC_MAX_TIME)"); call.Code != 504 {
 			t.Errorf("got code %d, want 504", call.Code)
 		}
 	})
@@ -305,15 +306,15 @@ func TestWaitingIsNotRunning(t *testing.T) {
 	runTest(t, queuetest.Config{}, func(env *testEnv) {
 		env.putFunction(fn, 1, nil).respond = respondAfter(50 * time.Minute)
 		weir := env.start(0, func(c *queue.Config) { c.MaxRun, c.MaxAge, c.ResultTTL = time.Hour, 140*time.Minute, 24*time.Hour })
-		ids := []queue.ID{weir.submit(fn, nil), weir.submit(fn, nil), weir.submit(fn, nil), weir.submit(fn, nil)}
+		ids := []storage.ID{weir.submit(fn, nil), weir.submit(fn, nil), weir.submit(fn, nil), weir.submit(fn, nil)}
 		time.Sleep(3 * time.Hour)
 		expired := 0
 		for _, id := range ids { // they may run in any order
-			if weir.getCall(id).State == queue.StateDead {
-				weir.checkCall(id, queue.StateDead, 0, "expired")
+			if weir.getCall(id).State == storage.StateDead {
+				weir.checkCall(id, storage.StateDead, 0, "expired")
 				expired++
 			} else {
-				weir.checkCall(id, queue.StateSucceeded, 1, "")
+				weir.checkCall(id, storage.StateSucceeded, 1, "")
 			}
 		}
 		if expired != 1 {
@@ -334,9 +335,9 @@ func TestInterruptedResponseIsAnAttempt(t *testing.T) {
 		weir := env.start(0, nil)
 		id := weir.submit(fn, nil)
 		time.Sleep(500 * time.Millisecond)
-		weir.checkCall(id, queue.StateRetrying, 1, "cut: connection reset; the handler crashed or closed the connection")
+		weir.checkCall(id, storage.StateRetrying, 1, "cut: connection reset; the handler crashed or closed the connection")
 		time.Sleep(time.Second)
-		weir.checkCall(id, queue.StateSucceeded, 2, "")
+		weir.checkCall(id, storage.StateSucceeded, 2, "")
 	})
 }
 
@@ -349,35 +350,35 @@ func TestWaitingCallShowsReasonOfRefusal(t *testing.T) {
 		id := weir.submit(fn, nil)
 		time.Sleep(500 * time.Millisecond)
 		call := weir.getCall(id)
-		if call.State != queue.StateQueued || !strings.HasPrefix(call.Reason, "not_started: no replica has started: xxx") || len(call.Reason) > 300 {
+		if call.State != storage.StateQueued || !strings.HasPrefix(call.Reason, "not_started: no replica has started: xxx") || len(call.Reason) > 300 {
 			t.Errorf("got %s (%s), want queued (not_started)", call.State, call.Reason)
 		}
 		time.Sleep(2 * time.Minute)
-		if call := weir.getCall(id); call.State != queue.StateDead || !strings.HasPrefix(call.Reason, "expired: not_started: no replica") || call.Attempts != 0 {
+		if call := weir.getCall(id); call.State != storage.StateDead || !strings.HasPrefix(call.Reason, "expired: not_started: no replica") || call.Attempts != 0 {
 			t.Errorf("got %s (%s) after %d attempts, want dead (expired) after 0", call.State, call.Reason, call.Attempts)
 		}
 	})
 }
 
 func TestUndecodableItemBecomesDeadLetter(t *testing.T) {
-	other := (&queue.Message{Function: function.Ref{Name: "other", Namespace: "ns"}, Method: "GET", Path: "/", Accepted: time.Now()}).Encode()
-	late := (&queue.Message{Function: fn, Method: "GET", Path: "/", Accepted: time.Unix(1<<40, 0)}).Encode()
+	other := (&storage.Message{Function: function.Ref{Name: "other", Namespace: "ns"}, Method: "GET", Path: "/", Accepted: time.Now()}).Encode()
+	late := (&storage.Message{Function: fn, Method: "GET", Path: "/", Accepted: time.Unix(1<<40, 0)}).Encode()
 	for name, data := range map[string][]byte{"garbage": []byte("garbage"), "empty": {}, "other function": other, "invalid time": late} {
 		t.Run(name, func(t *testing.T) {
 			runTest(t, queuetest.Config{}, func(env *testEnv) {
 				env.putFunction(fn, 1, nil)
 				weir := env.start(0, nil)
-				if _, _, err := env.memory.Store().Put(ctx, queue.LaneOf(fn), data, ""); err != nil {
+				if _, _, err := env.memory.Store().Put(ctx, storage.LaneOf(fn), data, ""); err != nil {
 					t.Fatal(err)
 				}
 				id := weir.submit(fn, nil)
 				time.Sleep(2 * time.Second)
-				weir.checkCall(id, queue.StateSucceeded, 1, "")
+				weir.checkCall(id, storage.StateSucceeded, 1, "")
 				letters, err := lettersOf(weir.DeadLetters(ctx, function.Ref{}, 0, 10))
 				if err != nil || len(letters) != 1 || !strings.HasPrefix(letters[0].Reason, "undecodable: ") || letters[0].Function != "fn.ns" || letters[0].BodySize != len(data) {
 					t.Fatalf("got dead letters %+v, %v", letters, err)
 				}
-				dead, _ := queue.ParseID(letters[0].ID)
+				dead, _ := storage.ParseID(letters[0].ID)
 				d, err := weir.DeadLetter(ctx, dead)
 				if err != nil || string(d.Body) != string(data) {
 					t.Errorf("got dead letter %+v, %v", d, err)
@@ -402,9 +403,9 @@ func TestDeadLetters(t *testing.T) {
 			}
 		}
 		weir := env.start(0, nil)
-		var ids []queue.ID
+		var ids []storage.ID
 		for i := range 6 {
-			ids = append(ids, weir.submit([]function.Ref{fn, other}[i%2], func(m *queue.Message) {
+			ids = append(ids, weir.submit([]function.Ref{fn, other}[i%2], func(m *storage.Message) {
 				m.Body, m.Path, m.Host, m.Header = []byte("the body"), "/x?y", "h", http.Header{"X-A": {"b"}}
 			}))
 			synctest.Wait()
@@ -415,7 +416,7 @@ func TestDeadLetters(t *testing.T) {
 				t.Fatal(err)
 			}
 			for _, d := range letters {
-				if d.Header != nil || d.Body != nil || d.BodySize != 8 || d.Result == nil || d.Result.Body != nil || d.State != queue.StateDead || d.Path != "/x?y" {
+				if d.Header != nil || d.Body != nil || d.BodySize != 8 || d.Result == nil || d.Result.Body != nil || d.State != storage.StateDead || d.Path != "/x?y" {
 					t.Errorf("got dead letter %+v in a list", d)
 				}
 				got, last = append(got, d.ID), d.Number
@@ -442,17 +443,17 @@ func TestDeadLetters(t *testing.T) {
 		if err := weir.DeleteDeadLetter(ctx, ids[1]); err != nil {
 			t.Error(err)
 		}
-		for _, id := range []queue.ID{ids[1], {Seq: 1}} {
-			if err := weir.DeleteDeadLetter(ctx, id); !errors.Is(err, queue.ErrNotFound) {
+		for _, id := range []storage.ID{ids[1], {Seq: 1}} {
+			if err := weir.DeleteDeadLetter(ctx, id); !errors.Is(err, storage.ErrNotFound) {
 				t.Errorf("Drop: got %v, want ErrNotFound", err)
 			}
-			if _, err := weir.ResendDeadLetter(ctx, id); !errors.Is(err, queue.ErrNotFound) {
+			if _, err := weir.ResendDeadLetter(ctx, id); !errors.Is(err, storage.ErrNotFound) {
 				t.Errorf("Resend: got %v, want ErrNotFound", err)
 			}
 		}
 		time.Sleep(2 * queue.DefaultResultTTL)
-		weir.checkCall(ids[0], queue.StateDead, 1, "attempts: the function answered 500")
-		if _, err := weir.Cancel(ctx, ids[0]); !errors.Is(err, queue.ErrEnded) {
+		weir.checkCall(ids[0], storage.StateDead, 1, "attempts: the function answered 500")
+		if _, err := weir.Cancel(ctx, ids[0]); !errors.Is(err, storage.ErrEnded) {
 			t.Errorf("Cancel: got %v, want ErrEnded", err)
 		}
 	})
@@ -464,12 +465,12 @@ func TestResend(t *testing.T) {
 		f := env.putFunction(fn, 1, func(s *function.Spec) { s.Retry.Attempts = 1 })
 		f.respond = respondWith(500, 200)
 		weir := env.start(0, nil)
-		id := weir.submit(fn, func(m *queue.Message) { m.Body = []byte("the body") })
+		id := weir.submit(fn, func(m *storage.Message) { m.Body = []byte("the body") })
 		time.Sleep(26 * time.Hour)
-		weir.checkCall(id, queue.StateDead, 1, "attempts: the function answered 500")
+		weir.checkCall(id, storage.StateDead, 1, "attempts: the function answered 500")
 		// The dead letter is deleted after the new call is stored.
 		env.failStore("Put", "", 1)
-		if _, err := weir.ResendDeadLetter(ctx, id); !errors.Is(err, queue.ErrUnavailable) {
+		if _, err := weir.ResendDeadLetter(ctx, id); !errors.Is(err, storage.ErrUnavailable) {
 			t.Errorf("store unavailable: got %v, want ErrUnavailable", err)
 		}
 		env.failStore("DeleteDeadLetter", "", 1)
@@ -478,7 +479,7 @@ func TestResend(t *testing.T) {
 			t.Fatal(err)
 		}
 		synctest.Wait()
-		call := weir.checkCall(again, queue.StateSucceeded, 1, "")
+		call := weir.checkCall(again, storage.StateSucceeded, 1, "")
 		if call.Resent != id.String() || call.CallID != id.CallID() || again == id {
 			t.Errorf("got new call %+v", call)
 		}
@@ -486,7 +487,7 @@ func TestResend(t *testing.T) {
 		if twice, err := weir.ResendDeadLetter(ctx, id); err != nil || twice != again {
 			t.Errorf("second Resend: got %s, %v, want %s", twice, err, again)
 		}
-		if _, err := weir.DeadLetter(ctx, id); !errors.Is(err, queue.ErrNotFound) {
+		if _, err := weir.DeadLetter(ctx, id); !errors.Is(err, storage.ErrNotFound) {
 			t.Errorf("after Resend: got %v, want ErrNotFound", err)
 		}
 		if n := len(env.runs(fn)); n != 2 {
@@ -523,14 +524,14 @@ func TestCallRunsOnceWhileOutcomeCannotBeStored(t *testing.T) {
 					}
 				}).respond = respondWith(c.code)
 				weir := env.start(0, func(c *queue.Config) { c.Callbacks.Own = []string{"weir"} })
-				id := weir.submit(fn, func(m *queue.Message) {
+				id := weir.submit(fn, func(m *storage.Message) {
 					if c.callback {
 						m.Callback = "http://127.0.0.1:1/refused"
 					}
 				})
-				lane := queue.Lane("")
+				lane := storage.Lane("")
 				if c.callback {
-					lane = queue.CallbackLane
+					lane = storage.CallbackLane
 				}
 				env.failStore(c.method, lane, -1)
 				time.Sleep(50 * time.Second) // more than three leases
@@ -566,7 +567,7 @@ func TestEndedCallDoesNotRunAgain(t *testing.T) {
 		env.failStore("Ack", "", 0)
 		next := env.start(0, nil)
 		time.Sleep(20 * time.Second)
-		next.checkCall(id, queue.StateSucceeded, 1, "")
+		next.checkCall(id, storage.StateSucceeded, 1, "")
 		if got := len(env.runs(fn)); got != 1 || env.memory.Items() != 0 {
 			t.Errorf("got %d runs, %d items, want 1, 0", got, env.memory.Items())
 		}
@@ -590,7 +591,7 @@ func TestSecondRunDoesNotChangeOutcome(t *testing.T) {
 				f.respond = respondAfter(duration)
 				next := env.start(0, nil)
 				time.Sleep(time.Minute)
-				next.checkCall(id, queue.StateSucceeded, 1, "")
+				next.checkCall(id, storage.StateSucceeded, 1, "")
 				if got := len(env.runs(fn)); got != 2 || env.memory.Items() != 0 {
 					t.Errorf("got %d runs, %d items, want 2, 0", got, env.memory.Items())
 				}
@@ -603,13 +604,13 @@ func TestCallsOfAKilledInstanceRunAgain(t *testing.T) {
 	runTest(t, queuetest.Config{}, func(env *testEnv) {
 		env.putFunction(fn, 2, nil).respond = respondAfter(time.Minute)
 		weir := env.start(0, nil)
-		ids := []queue.ID{weir.submit(fn, nil), weir.submit(fn, nil), weir.submit(fn, nil)}
+		ids := []storage.ID{weir.submit(fn, nil), weir.submit(fn, nil), weir.submit(fn, nil)}
 		time.Sleep(2 * time.Second)
 		weir.kill()
 		next := env.start(0, nil)
 		time.Sleep(3 * time.Minute)
 		for _, id := range ids {
-			next.checkCall(id, queue.StateSucceeded, 1, "")
+			next.checkCall(id, storage.StateSucceeded, 1, "")
 		}
 	})
 }

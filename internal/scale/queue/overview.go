@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/weir-run/weir/internal/base/function"
+	"github.com/weir-run/weir/internal/scale/queue/storage"
 )
 
 // RetryStats describes the calls of a function that wait for a retry, in all instances. It is up to two seconds old.
@@ -50,8 +51,8 @@ type laneActivity struct {
 
 // activityReport is the notification in which an instance tells the others its activity.
 type activityReport struct {
-	Instance uint64                `json:"instance"`
-	Lanes    map[Lane]laneActivity `json:"lanes"`
+	Instance uint64                        `json:"instance"`
+	Lanes    map[storage.Lane]laneActivity `json:"lanes"`
 	received time.Time
 }
 
@@ -89,7 +90,7 @@ func (q *Queue) receiveReport(text string) {
 }
 
 // addTo returns the activity of all instances in a lane, given that of this one.
-func (p *peerActivity) addTo(sum laneActivity, lane Lane, b Backlog) laneActivity {
+func (p *peerActivity) addTo(sum laneActivity, lane storage.Lane, b storage.Backlog) laneActivity {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	maps.DeleteFunc(p.reports, func(_ uint64, r activityReport) bool { return time.Since(r.received) > activityReportTTL })
@@ -112,7 +113,7 @@ func (p *peerActivity) addTo(sum laneActivity, lane Lane, b Backlog) laneActivit
 }
 
 // serve reports whether another instance has the function of a lane that is not empty.
-func (p *peerActivity) serve(lane Lane) bool {
+func (p *peerActivity) serve(lane storage.Lane) bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	for _, r := range p.reports {
@@ -125,7 +126,7 @@ func (p *peerActivity) serve(lane Lane) bool {
 
 // Retries describes the calls of a function that wait for a retry.
 func (q *Queue) Retries(ref function.Ref) RetryStats {
-	f := q.queueOf(LaneOf(ref))
+	f := q.queueOf(storage.LaneOf(ref))
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	return f.retries
@@ -133,9 +134,9 @@ func (q *Queue) Retries(ref function.Ref) RetryStats {
 
 // shareActivity updates the status of all queues, and sends the report of this instance. jobsBefore were counted before the
 // backlogs were read.
-func (q *Queue) shareActivity(backlogs map[Lane]Backlog, jobsBefore map[Lane]int) {
+func (q *Queue) shareActivity(backlogs map[storage.Lane]storage.Backlog, jobsBefore map[storage.Lane]int) {
 	q.uptime.recordPoll(time.Now(), q.cfg.MaxAge)
-	own, jobs := map[Lane]laneActivity{}, q.jobs.countByLane()
+	own, jobs := map[storage.Lane]laneActivity{}, q.jobs.countByLane()
 	for lane := range backlogs {
 		f := q.queueOf(lane)
 		if e := f.entry(); e != nil {

@@ -9,6 +9,7 @@ import (
 
 	"github.com/weir-run/weir/internal/base/function"
 	"github.com/weir-run/weir/internal/scale/memory"
+	"github.com/weir-run/weir/internal/scale/queue/storage"
 )
 
 // ErrCallbackNeedsKey means that an owner may not resend a dead letter, because its callback goes to a function with other keys.
@@ -40,7 +41,7 @@ func (v *OwnerView) owned(ref function.Ref) *function.Function {
 
 // hides reports whether a call is somebody else's. So is one that is older than its function, because it was meant for an
 // earlier function of that name. On one machine, each start of weir creates all functions anew, so the age tells nothing.
-func (v *OwnerView) hides(call Call) bool {
+func (v *OwnerView) hides(call storage.Call) bool {
 	fn := v.owned(refNamed(call.Function))
 	if fn == nil {
 		return true
@@ -59,10 +60,10 @@ func refNamed(name string) function.Ref {
 }
 
 // check returns ErrNotFound unless a call is the owner's.
-func (v *OwnerView) check(ctx context.Context, id ID) error {
+func (v *OwnerView) check(ctx context.Context, id storage.ID) error {
 	rec, err := v.q.findRecord(ctx, id)
 	if err == nil && v.hides(rec.Call) {
-		return ErrNotFound
+		return storage.ErrNotFound
 	}
 	return err
 }
@@ -83,7 +84,7 @@ func (v *OwnerView) LastResultPosition(ctx context.Context) (uint64, error) {
 }
 
 // LookUpCall also finds the calls of a function that has the key in weir/keys, because its callers poll for their results.
-func (v *OwnerView) LookUpCall(ctx context.Context, id ID) (Call, error) {
+func (v *OwnerView) LookUpCall(ctx context.Context, id storage.ID) (storage.Call, error) {
 	call, err := v.q.LookUpCall(ctx, id)
 	if err != nil || !v.hides(call) {
 		return call, err
@@ -91,35 +92,35 @@ func (v *OwnerView) LookUpCall(ctx context.Context, id ID) (Call, error) {
 	if e := v.q.cfg.Fleet.Get(refNamed(call.Function)); e != nil && slices.Contains(e.Function().Spec.Access.Hashes, v.owner) {
 		return call, nil
 	}
-	return Call{}, ErrNotFound
+	return storage.Call{}, storage.ErrNotFound
 }
 
-func (v *OwnerView) RequestPreview(ctx context.Context, id ID) (RequestPreview, error) {
+func (v *OwnerView) RequestPreview(ctx context.Context, id storage.ID) (RequestPreview, error) {
 	if err := v.check(ctx, id); err != nil {
 		return RequestPreview{}, err
 	}
 	return v.q.RequestPreview(ctx, id)
 }
 
-func (v *OwnerView) Cancel(ctx context.Context, id ID) (Call, error) {
+func (v *OwnerView) Cancel(ctx context.Context, id storage.ID) (storage.Call, error) {
 	if err := v.check(ctx, id); err != nil {
-		return Call{}, err
+		return storage.Call{}, err
 	}
 	return v.q.Cancel(ctx, id)
 }
 
 // CancelByCallID returns ErrNotFound if all calls have ended, because the index does not say whose they were.
-func (v *OwnerView) CancelByCallID(ctx context.Context, callID string) (Call, error) {
+func (v *OwnerView) CancelByCallID(ctx context.Context, callID string) (storage.Call, error) {
 	all, _, err := v.q.callIDs.find(ctx, callID)
 	if err != nil {
-		return Call{}, err
+		return storage.Call{}, err
 	}
-	var ids []ID
+	var ids []storage.ID
 	for _, id := range all {
 		if err := v.check(ctx, id); err == nil {
 			ids = append(ids, id)
-		} else if !errors.Is(err, ErrNotFound) {
-			return Call{}, err
+		} else if !errors.Is(err, storage.ErrNotFound) {
+			return storage.Call{}, err
 		}
 	}
 	return v.q.cancelFound(ctx, ids, false)
@@ -127,7 +128,7 @@ func (v *OwnerView) CancelByCallID(ctx context.Context, callID string) (Call, er
 
 func (v *OwnerView) Calls(ctx context.Context, ref function.Ref, after uint64, n int) (CallPage, error) {
 	if v.owned(ref) == nil {
-		return CallPage{Calls: []Call{}}, nil
+		return CallPage{Calls: []storage.Call{}}, nil
 	}
 	page, err := v.q.Calls(ctx, ref, after, n)
 	page.Calls = slices.DeleteFunc(page.Calls, v.hides)
@@ -137,7 +138,7 @@ func (v *OwnerView) Calls(ctx context.Context, ref function.Ref, after uint64, n
 func (v *OwnerView) Results(ctx context.Context, ref function.Ref, callIDPrefix string, after uint64) (ResultPage, error) {
 	if v.owned(ref) == nil {
 		last, err := v.q.LastResultPosition(ctx)
-		return ResultPage{Calls: []Call{}, Next: last}, err
+		return ResultPage{Calls: []storage.Call{}, Next: last}, err
 	}
 	page, err := v.q.Results(ctx, ref, callIDPrefix, after)
 	page.Calls = slices.DeleteFunc(page.Calls, v.hides)
@@ -194,34 +195,34 @@ func (v *OwnerView) DeadLetters(ctx context.Context, ref function.Ref, after uin
 	return page, nil
 }
 
-func (v *OwnerView) DeadLetter(ctx context.Context, id ID) (DeadLetter, error) {
+func (v *OwnerView) DeadLetter(ctx context.Context, id storage.ID) (DeadLetter, error) {
 	letter, err := v.q.DeadLetter(ctx, id)
 	if err == nil && v.hides(letter.Call) {
-		return DeadLetter{}, ErrNotFound
+		return DeadLetter{}, storage.ErrNotFound
 	}
 	return letter, err
 }
 
 // ResendDeadLetter makes the owner the caller of the new call. With the keys of the first caller, which may be weir's password,
 // its callbacks would lead into functions that are closed to the owner.
-func (v *OwnerView) ResendDeadLetter(ctx context.Context, id ID) (ID, error) {
+func (v *OwnerView) ResendDeadLetter(ctx context.Context, id storage.ID) (storage.ID, error) {
 	if _, err := v.DeadLetter(ctx, id); err != nil {
-		return ID{}, err
+		return storage.ID{}, err
 	}
 	m, err := v.q.deadLetterMessage(ctx, id)
 	if err != nil {
-		return ID{}, err
+		return storage.ID{}, err
 	}
 	if to, own := v.q.CallbackFunction(m.Callback); own {
 		if e := v.q.cfg.Fleet.Find(to, v.q.cfg.Callbacks.Namespace); e != nil && !e.Function().Spec.Access.Admits(v.caller) {
-			return ID{}, ErrCallbackNeedsKey
+			return storage.ID{}, ErrCallbackNeedsKey
 		}
 		m.SetCaller(v.caller)
 	}
 	return v.q.resend(ctx, id, m)
 }
 
-func (v *OwnerView) DeleteDeadLetter(ctx context.Context, id ID) error {
+func (v *OwnerView) DeleteDeadLetter(ctx context.Context, id storage.ID) error {
 	if _, err := v.DeadLetter(ctx, id); err != nil {
 		return err
 	}

@@ -10,6 +10,7 @@ import (
 
 	"github.com/weir-run/weir/internal/base/contract"
 	"github.com/weir-run/weir/internal/base/function"
+	"github.com/weir-run/weir/internal/scale/queue/storage"
 )
 
 const (
@@ -39,11 +40,11 @@ const (
 	numRetryStages
 )
 
-func (r *record) stage(rules *function.RetryPolicy) retryStage {
+func stageOf(r *storage.Record, rules *function.RetryPolicy) retryStage {
 	switch {
 	case r.Attempts <= rules.Attempts/2:
 		return retryStageEarly
-	case r.Attempts < rules.Attempts-1 || r.canBeSpared(rules):
+	case r.Attempts < rules.Attempts-1 || canBeSpared(r, rules):
 		return retryStageLate
 	}
 	return retryStageLast
@@ -82,7 +83,7 @@ type retryPacer struct {
 
 // heldCall is a call that the store delivers again at due, unless it is recalled.
 type heldCall struct {
-	receipt Receipt
+	receipt storage.Receipt
 	due     int64 // in Unix seconds, which saves memory
 }
 
@@ -181,10 +182,10 @@ func (p *retryPacer) nextStage() (s retryStage) {
 
 // admitOrDelay returns 0 if the retry of a call that has had some attempts may start. Otherwise it returns the delay with
 // which the call is held. That grows with the FailureMode's age, and ends in time for an attempt before the call's expiry.
-func (p *retryPacer) admitOrDelay(now time.Time, rules *function.RetryPolicy, rec *record, expiry time.Time) (delay time.Duration) {
+func (p *retryPacer) admitOrDelay(now time.Time, rules *function.RetryPolicy, rec *storage.Record, expiry time.Time) (delay time.Duration) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if mode := p.detector.failureMode(now, rules); mode != noFailureMode && !p.tryStartRetry(&p.starts, now, rules, mode, rec.stage(rules)) {
+	if mode := p.detector.failureMode(now, rules); mode != noFailureMode && !p.tryStartRetry(&p.starts, now, rules, mode, stageOf(rec, rules)) {
 		delay = rules.MaxWait
 		if !p.heldSince.IsZero() {
 			delay = max(delay, min(now.Sub(p.heldSince), maxOutageDuration(rules)/2))
@@ -208,7 +209,7 @@ func (p *retryPacer) recordDelayed(due time.Time) {
 }
 
 // hold adds a call that the store has taken back until due.
-func (p *retryPacer) hold(now time.Time, receipt Receipt, due time.Time, s retryStage) {
+func (p *retryPacer) hold(now time.Time, receipt storage.Receipt, due time.Time, s retryStage) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if p.heldSince.IsZero() {
@@ -218,7 +219,7 @@ func (p *retryPacer) hold(now time.Time, receipt Receipt, due time.Time, s retry
 }
 
 // releaseHeld returns the held calls whose turn it is, and when to ask again, which is zero if there is nothing to wait for.
-func (p *retryPacer) releaseHeld(now time.Time, rules *function.RetryPolicy) (receipts []Receipt, again time.Time) {
+func (p *retryPacer) releaseHeld(now time.Time, rules *function.RetryPolicy) (receipts []storage.Receipt, again time.Time) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if p.heldSince.IsZero() && p.logged == noFailureMode {
@@ -249,7 +250,7 @@ func (p *retryPacer) releaseHeld(now time.Time, rules *function.RetryPolicy) (re
 }
 
 // releaseAllHeld returns all held calls, for another instance or the next start.
-func (p *retryPacer) releaseAllHeld(now time.Time) (receipts []Receipt) {
+func (p *retryPacer) releaseAllHeld(now time.Time) (receipts []storage.Receipt) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	for p.heldCount() > 0 {
@@ -264,7 +265,7 @@ func (p *retryPacer) heldCount() int {
 }
 
 // popHeldInto takes the next held call. There must be one.
-func (p *retryPacer) popHeldInto(receipts []Receipt, now time.Time) []Receipt {
+func (p *retryPacer) popHeldInto(receipts []storage.Receipt, now time.Time) []storage.Receipt {
 	from := &p.held[p.nextStage()]
 	var c heldCall
 	if p.detector.retryWorks && !p.detector.outageSince.IsZero() {

@@ -19,6 +19,7 @@ import (
 	"github.com/weir-run/weir/internal/base/function"
 	"github.com/weir-run/weir/internal/scale/queue"
 	"github.com/weir-run/weir/internal/scale/queue/queuetest"
+	"github.com/weir-run/weir/internal/scale/queue/storage"
 	"github.com/weir-run/weir/test/support/programtest"
 )
 
@@ -127,7 +128,7 @@ type datasetRun struct {
 	env   *testEnv
 	weirs []*instance
 	log   programtest.Log
-	ids   []queue.ID
+	ids   []storage.ID
 	began time.Time
 	loads atomic.Int64
 
@@ -150,7 +151,7 @@ func (d dataset) start(env *testEnv) *datasetRun {
 	r := &datasetRun{dataset: d, env: env, began: time.Now(), good: map[int]bool{}, requests: map[int]int{}, failures: map[time.Duration]attempt{}}
 	env.random = r.jitter
 	env.instances = max(1, d.instances)
-	env.failBefore = func(method string, _ queue.Lane) error {
+	env.failBefore = func(method string, _ storage.Lane) error {
 		if method == "Load" {
 			r.loads.Add(1)
 		}
@@ -165,7 +166,7 @@ func (d dataset) start(env *testEnv) *datasetRun {
 		if i >= d.records {
 			time.Sleep(2 * time.Second)
 		}
-		r.ids = append(r.ids, r.weirs[0].submit(fn, func(m *queue.Message) { m.Path = "/" + strconv.Itoa(i) }))
+		r.ids = append(r.ids, r.weirs[0].submit(fn, func(m *storage.Message) { m.Path = "/" + strconv.Itoa(i) }))
 		time.Sleep(d.interval)
 	}
 	return r
@@ -387,7 +388,7 @@ func TestHeldRetriesCostLittleAndAreVisible(t *testing.T) {
 				t.Errorf("got %+v", got)
 			}
 		}
-		if !slices.ContainsFunc(r.ids[500:520], func(id queue.ID) bool { // others wait for their backoff
+		if !slices.ContainsFunc(r.ids[500:520], func(id storage.ID) bool { // others wait for their backoff
 			return strings.Contains(r.weirs[1].getCall(id).Reason, "answered 503; it waits until another call succeeds")
 		}) {
 			t.Error("no call says why it is held")
@@ -397,7 +398,7 @@ func TestHeldRetriesCostLittleAndAreVisible(t *testing.T) {
 		}
 
 		for range 5 { // a single call could get the turn of a probe
-			first := r.weirs[0].submit(fn, func(m *queue.Message) { m.Path = "/0" })
+			first := r.weirs[0].submit(fn, func(m *storage.Message) { m.Path = "/0" })
 			time.Sleep(100 * time.Millisecond)
 			if call := r.weirs[0].getCall(first); call.Attempts == 0 { // its random wait may be over already
 				t.Errorf("a first attempt is delayed: %+v", call)

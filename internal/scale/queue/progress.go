@@ -7,6 +7,7 @@ import (
 
 	"github.com/weir-run/weir/internal/base/function"
 	"github.com/weir-run/weir/internal/base/wait"
+	"github.com/weir-run/weir/internal/scale/queue/storage"
 )
 
 // Progress counts the calls of a function, in all instances. It is up to two seconds old. With very many dead letters,
@@ -34,7 +35,7 @@ type Progress struct {
 
 // Progress counts the calls of a function. It does not wait for the store.
 func (q *Queue) Progress(ref function.Ref) Progress {
-	f := q.queueOf(LaneOf(ref))
+	f := q.queueOf(storage.LaneOf(ref))
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	return f.progress
@@ -42,7 +43,7 @@ func (q *Queue) Progress(ref function.Ref) Progress {
 
 // setStatus replaces the lane's status, except for the number of dead letters, which setDeadCount sets.
 func (f *functionQueue) setStatus(retries RetryStats, p Progress) {
-	if p.Queued > 0 && f.lane != CallbackLane {
+	if p.Queued > 0 && f.lane != storage.CallbackLane {
 		p.Hold = f.allowance(time.Now()).hold
 	}
 	if e := f.entry(); p.Hold != NoHold && e != nil {

@@ -3,6 +3,7 @@ package queue
 import (
 	"context"
 	"encoding/base64"
+	"errors"
 	"fmt"
 
 	"github.com/weir-run/weir/internal/scale/memory"
@@ -16,6 +17,9 @@ const (
 	// recordOverhead is more than the size of a record without the body of its result.
 	recordOverhead = 32 << 10
 )
+
+// ErrTooManyReads: a query has waited in vain for the memory that other queries hold.
+var ErrTooManyReads = errors.New("too many queries read from the queue's store")
 
 // pageSize counts the bytes of a list whose entries have no bodies. kept has their texts of variable length.
 type pageSize struct{ read, kept int }

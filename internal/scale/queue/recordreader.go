@@ -5,6 +5,8 @@ import (
 	"errors"
 	"sync"
 	"sync/atomic"
+
+	"github.com/weir-run/weir/internal/scale/queue/storage"
 )
 
 const (
@@ -28,7 +30,7 @@ type recordReader struct {
 
 type numberedRecord struct {
 	number uint64
-	EncodedRecord
+	storage.EncodedRecord
 }
 
 // recordRange is the work of one goroutine: the numbers above position and up to end.
@@ -84,7 +86,7 @@ func (r *recordReader) read(ctx context.Context, part *recordRange, bytes *atomi
 	for part.position < part.end {
 		number, stored, err := r.in.store.OldestRecord(ctx, part.position)
 		switch {
-		case errors.Is(err, ErrNotFound):
+		case errors.Is(err, storage.ErrNotFound):
 			part.position = r.last
 		case err != nil:
 			part.err = err

@@ -10,6 +10,7 @@ import (
 	"github.com/weir-run/weir/internal/base/contract"
 	"github.com/weir-run/weir/internal/base/wait"
 	"github.com/weir-run/weir/internal/scale/queue/progress"
+	"github.com/weir-run/weir/internal/scale/queue/storage"
 )
 
 // progressReporters lets the handlers of running attempts report their progress. Each delivery gets a URL with a random token,
@@ -30,7 +31,7 @@ type progressReporter struct {
 }
 
 // attemptOf tells a call's attempts apart by their start, because their number repeats after a crash of weir.
-func attemptOf(id ID, call *Call) progress.Attempt {
+func attemptOf(id storage.ID, call *storage.Call) progress.Attempt {
 	return progress.Attempt(claimKey(id) ^ uint64(call.Started.UnixNano()))
 }
 
@@ -79,7 +80,7 @@ func (p *progressReporters) report(token, text string) (accepted bool) {
 		return false
 	}
 	rec := r.job.record()
-	if rec.State != StateRunning {
+	if rec.State != storage.StateRunning {
 		return false
 	}
 	if attempt := attemptOf(r.job.id, &rec.Call); attempt != r.reported {
@@ -91,15 +92,15 @@ func (p *progressReporters) report(token, text string) (accepted bool) {
 }
 
 // withProgress returns a call with its latest report, if it runs.
-func (p *progressReporters) withProgress(id ID, call Call) Call {
-	if call.State == StateRunning {
+func (p *progressReporters) withProgress(id storage.ID, call storage.Call) storage.Call {
+	if call.State == storage.StateRunning {
 		call.Progress = p.board.Latest(attemptOf(id, &call), time.Now())
 	}
 	return call
 }
 
 // share sends the reports to the other instances until ctx ends, also during a drain.
-func (p *progressReporters) share(ctx context.Context, store Store) {
+func (p *progressReporters) share(ctx context.Context, store storage.Store) {
 	for wait.Sleep(ctx, progress.ShareInterval) == nil {
 		now := time.Now()
 		p.board.ForgetSilentInstances(now)
@@ -113,14 +114,14 @@ func (p *progressReporters) share(ctx context.Context, store Store) {
 // The error is ErrNotFound if that attempt does not run, or that of readText.
 func (q *Queue) ReportProgress(token string, readText func() (string, error)) error {
 	if !q.reporters.knows(token) {
-		return ErrNotFound
+		return storage.ErrNotFound
 	}
 	text, err := readText()
 	if err != nil {
 		return err
 	}
 	if !q.reporters.report(token, text) {
-		return ErrNotFound
+		return storage.ErrNotFound
 	}
 	return nil
 }

@@ -10,6 +10,7 @@ import (
 	"github.com/weir-run/weir/internal/base/contract"
 	"github.com/weir-run/weir/internal/scale/queue"
 	"github.com/weir-run/weir/internal/scale/queue/queuetest"
+	"github.com/weir-run/weir/internal/scale/queue/storage"
 )
 
 func TestOnlyTheRunningAttemptReportsProgress(t *testing.T) {
@@ -18,7 +19,7 @@ func TestOnlyTheRunningAttemptReportsProgress(t *testing.T) {
 		env.putFunction(fn, 1, nil).respond = func(*http.Request) queue.Response { return queue.Response{Status: <-statuses} }
 		withURL := func(c *queue.Config) { c.OwnURL = func() string { return "http://weir" } }
 		first := env.start(0, withURL)
-		id := first.submit(fn, func(m *queue.Message) { m.Header = http.Header{contract.HeaderProgressURL: {"http://elsewhere"}} })
+		id := first.submit(fn, func(m *storage.Message) { m.Header = http.Header{contract.HeaderProgressURL: {"http://elsewhere"}} })
 		tokenOf := func(attempt int) string {
 			env.waitFor("the attempt runs", time.Minute, func() bool { return len(env.runs(fn)) > attempt })
 			token, isOwn := strings.CutPrefix(env.runs(fn)[attempt].header.Get(contract.HeaderProgressURL), "http://weir"+contract.ProgressPath)
@@ -31,7 +32,7 @@ func TestOnlyTheRunningAttemptReportsProgress(t *testing.T) {
 		second := env.start(0, withURL)
 		report := func(token, text string) (accepted bool) {
 			read := func() (string, error) { return text, nil }
-			return !errors.Is(first.ReportProgress(token, read), queue.ErrNotFound) || second.ReportProgress(token, read) == nil
+			return !errors.Is(first.ReportProgress(token, read), storage.ErrNotFound) || second.ReportProgress(token, read) == nil
 		}
 		expect := func(text string) {
 			t.Helper()
@@ -63,6 +64,6 @@ func TestOnlyTheRunningAttemptReportsProgress(t *testing.T) {
 		if report(next, "late") {
 			t.Error("an attempt has reported after its end")
 		}
-		first.checkCall(id, queue.StateSucceeded, 2, "")
+		first.checkCall(id, storage.StateSucceeded, 2, "")
 	})
 }

@@ -3,6 +3,8 @@ package queue
 import (
 	"context"
 	"strings"
+
+	"github.com/weir-run/weir/internal/scale/queue/storage"
 )
 
 // requestPreviewSize is how much of a body a RequestPreview has: enough to tell which record of a dataset it is.
@@ -22,7 +24,7 @@ type RequestPreview struct {
 
 // RequestPreview returns the request of a call that has not ended, or of a dead letter. Others are not stored, and the
 // error is ErrNotFound.
-func (in *Inspector) RequestPreview(ctx context.Context, id ID) (RequestPreview, error) {
+func (in *Inspector) RequestPreview(ctx context.Context, id storage.ID) (RequestPreview, error) {
 	m, err := in.queuedMessage(ctx, id)
 	if err != nil {
 		return RequestPreview{}, err
@@ -34,10 +36,10 @@ func (in *Inspector) RequestPreview(ctx context.Context, id ID) (RequestPreview,
 		}
 		_, m = decodeDeadLetter(&letter)
 		if m == nil {
-			return RequestPreview{}, ErrNotFound
+			return RequestPreview{}, storage.ErrNotFound
 		}
 	}
-	preview := RequestPreview{Method: m.Method, Path: m.shownPath(), Body: m.Body[:min(len(m.Body), requestPreviewSize)], Size: len(m.Body)}
+	preview := RequestPreview{Method: m.Method, Path: shownPath(m), Body: m.Body[:min(len(m.Body), requestPreviewSize)], Size: len(m.Body)}
 	if rec, err := in.findRecord(ctx, id); err == nil {
 		preview.Stderr = rec.LastStderr
 	}
@@ -45,8 +47,8 @@ func (in *Inspector) RequestPreview(ctx context.Context, id ID) (RequestPreview,
 }
 
 // shownPath returns Path, but that of a callback URL without its query, which may contain a key.
-func (m *Message) shownPath() string {
-	if callbackDepthOf(m.Header) == 0 {
+func shownPath(m *storage.Message) string {
+	if storage.CallbackDepthOf(m.Header) == 0 {
 		return m.Path
 	}
 	path, _, _ := strings.Cut(m.Path, "?")

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/weir-run/weir/internal/base/function"
+	"github.com/weir-run/weir/internal/scale/queue/storage"
 )
 
 // maxPageTime ends a page of results that has not reached maxPageBytes.
@@ -14,10 +15,10 @@ const maxPageTime = 500 * time.Millisecond
 
 // ResultPage is one page of GET /system/async-results.
 type ResultPage struct {
-	Calls []Call `json:"calls"`
+	Calls []storage.Call `json:"calls"`
 	// Delayed has the calls that have begun to wait for another delivery, if a prefix was given. Their Result is at most the start
 	// of the last response.
-	Delayed []Call `json:"delayed,omitempty"`
+	Delayed []storage.Call `json:"delayed,omitempty"`
 	// Next is the parameter after of the next page. If More is false, that page is empty so far.
 	Next uint64 `json:"next"`
 	More bool   `json:"more,omitempty"`
@@ -38,7 +39,7 @@ func (in *Inspector) Results(ctx context.Context, ref function.Ref, callIDPrefix
 	if after > last { // the store has lost its records, and counts from the beginning
 		after = 0
 	}
-	page := ResultPage{Calls: []Call{}}
+	page := ResultPage{Calls: []storage.Call{}}
 	reader := recordReader{in: in, position: after, last: last}
 	name := ref.String()
 	size := 0
@@ -63,20 +64,20 @@ func (in *Inspector) Results(ctx context.Context, ref function.Ref, callIDPrefix
 }
 
 // add adds a record to the page if it is one of those that were asked for.
-func (p *ResultPage) add(stored EncodedRecord, function, callIDPrefix string) (added bool) {
+func (p *ResultPage) add(stored storage.EncodedRecord, function, callIDPrefix string) (added bool) {
 	if !bytes.Contains(stored.Data, []byte(function)) {
 		return false
 	}
 	// The record of a callback has the same function and X-Call-Id, but is stored under another ID than its own.
-	switch rec, err := decodeRecord(stored.Data); {
+	switch rec, err := storage.DecodeRecord(stored.Data); {
 	case err != nil || rec.Function != function || !strings.HasPrefix(rec.CallID, callIDPrefix) || rec.ID != stored.ID.String():
 		return false
 	case rec.State.Ended():
-		p.Calls = append(p.Calls, rec.forOwner())
+		p.Calls = append(p.Calls, rec.ForOwner())
 		return true
 	case callIDPrefix != "" && rec.Reason != "":
-		rec.Result = &Result{Body: []byte(rec.LastResponse), Size: int64(len(rec.LastResponse))}
-		p.Delayed = append(p.Delayed, rec.forOwner())
+		rec.Result = &storage.Result{Body: []byte(rec.LastResponse), Size: int64(len(rec.LastResponse))}
+		p.Delayed = append(p.Delayed, rec.ForOwner())
 		return true
 	}
 	return false

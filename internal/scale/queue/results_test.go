@@ -13,6 +13,7 @@ import (
 	"github.com/weir-run/weir/internal/scale/memory"
 	"github.com/weir-run/weir/internal/scale/queue"
 	"github.com/weir-run/weir/internal/scale/queue/queuetest"
+	"github.com/weir-run/weir/internal/scale/queue/storage"
 )
 
 func lettersOf(page queue.DeadLetterPage, err error) ([]queue.DeadLetter, error) {
@@ -32,7 +33,7 @@ func TestPagesOfResultsEndByBytes(t *testing.T) {
 			if i%350 >= 330 { // when the reader has reached its full speed
 				size = large
 			}
-			weir.submit(fn, func(m *queue.Message) { m.CallID = strconv.Itoa(size) })
+			weir.submit(fn, func(m *storage.Message) { m.CallID = strconv.Itoa(size) })
 		}
 		time.Sleep(time.Minute)
 		seen := map[string]bool{}
@@ -62,7 +63,7 @@ func TestPagesOfLargeDeadLettersEndEarly(t *testing.T) {
 		env.putFunction(fn, 1, nil).respond = func(*http.Request) queue.Response { return queue.Response{Status: 402} }
 		weir := env.start(0, nil)
 		for range 50 {
-			weir.submit(fn, func(m *queue.Message) { m.Body = make([]byte, 900<<10) })
+			weir.submit(fn, func(m *storage.Message) { m.Body = make([]byte, 900<<10) })
 		}
 		time.Sleep(time.Minute)
 		first, err := weir.DeadLetters(env.t.Context(), fn, 0, 100)
@@ -141,9 +142,9 @@ func TestResultsHaveOnlyTheEndedCallsThatWereAskedFor(t *testing.T) {
 			return queue.Response{Status: 200}
 		}
 		weir := env.start(0, nil)
-		submit := func(ref function.Ref, callID, callback string) queue.ID {
+		submit := func(ref function.Ref, callID, callback string) storage.ID {
 			defer time.Sleep(5 * time.Second)
-			return weir.submit(ref, func(m *queue.Message) { m.CallID, m.Callback = callID, callback })
+			return weir.submit(ref, func(m *storage.Message) { m.CallID, m.Callback = callID, callback })
 		}
 		submit(fn, "run-before", "")
 		start, _ := weir.LastResultPosition(env.t.Context())

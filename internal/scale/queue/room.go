@@ -5,6 +5,8 @@ import (
 	"fmt"
 	"sync"
 	"time"
+
+	"github.com/weir-run/weir/internal/scale/queue/storage"
 )
 
 // share limits the size of a lane, as a multiple of the store's free bytes. Network switches divide a shared buffer among
@@ -29,8 +31,6 @@ const (
 )
 
 const (
-	// The reserve is enough for reserveLanes items of the maximum size, but is at most an eighth of the store.
-	reserveLanes = 64
 	// A lane with fewer than fewItems may exceed Usage.MaxTotal, as it may use the reserve.
 	fewItems = 64
 	// itemOverhead is about what a store adds to an item.
@@ -47,25 +47,7 @@ const (
 )
 
 // errNoRoom is the ErrFull of a lane that has used its share.
-var errNoRoom = fmt.Errorf("%w: the rest of the store is kept for other functions", ErrFull)
-
-// Usage is what the items of a Store occupy, or its dead letters.
-type Usage struct {
-	// Items counts them by lane. Dead letters need not be counted while less than half of their room is used.
-	Items map[Lane]int
-	// MaxItems is the limit of one lane, or 0.
-	MaxItems int
-	// MaxTotal is how many of all lanes the store has memory for, or 0 if that is no limit.
-	MaxTotal        int
-	Bytes, MaxBytes int64
-	// DiskFree is the disk's free space above DiskReserve, and may be negative. It is math.MaxInt64 if it is not known.
-	DiskFree, DiskReserve int64
-}
-
-// Reserve returns how many of a store's bytes only nearly empty lanes may use.
-func Reserve(maxBytes int64, maxItemSize int) int64 {
-	return min(maxBytes/8, reserveLanes*int64(maxItemSize))
-}
+var errNoRoom = fmt.Errorf("%w: the rest of the store is kept for other functions", storage.ErrFull)
 
 // amount is a number of items with their size.
 type amount struct{ items, bytes int64 }
@@ -86,26 +68,26 @@ type laneRoom struct {
 // roomKeeper divides the room for items, or that for dead letters, among the lanes. Instances need not agree: each reads
 // what the store has.
 type roomKeeper struct {
-	store Store
-	read  func(context.Context) (Usage, error)
+	store storage.Store
+	read  func(context.Context) (storage.Usage, error)
 	// reading has an element while the usage is read.
 	reading chan struct{}
 
 	mu     sync.Mutex
-	usage  Usage // zero if it is not known
+	usage  storage.Usage // zero if it is not known
 	readAt time.Time
 	// reserve is the result of Reserve. added counts the bytes from this instance that usage may not include yet, and
 	// addedAtRead is its value at readAt.
 	reserve, added, addedAtRead int64
-	lanes                       map[Lane]*laneRoom
+	lanes                       map[storage.Lane]*laneRoom
 }
 
-func newRoomKeeper(store Store, read func(context.Context) (Usage, error)) *roomKeeper {
-	return &roomKeeper{store: store, read: read, reading: make(chan struct{}, 1), lanes: map[Lane]*laneRoom{}}
+func newRoomKeeper(store storage.Store, read func(context.Context) (storage.Usage, error)) *roomKeeper {
+	return &roomKeeper{store: store, read: read, reading: make(chan struct{}, 1), lanes: map[storage.Lane]*laneRoom{}}
 }
 
 // take claims room for an item. If there is some, the caller stores the item and then calls done.
-func (k *roomKeeper) take(lane Lane, size int, s share) (done func(stored bool), ok bool) {
+func (k *roomKeeper) take(lane storage.Lane, size int, s share) (done func(stored bool), ok bool) {
 	item := amount{1, int64(size)}
 	k.mu.Lock()
 	defer k.mu.Unlock()
@@ -152,7 +134,7 @@ func (k *roomKeeper) fits(l *laneRoom, size int64, s share) bool {
 	case !k.fitsMemory(l, s):
 		return false
 	}
-	return held <= k.reserve/reserveLanes || size <= k.free() && held/int64(s) <= k.free()
+	return held <= k.reserve/storage.ReserveLanes || size <= k.free() && held/int64(s) <= k.free()
 }
 
 // fitsMemory applies the share to Usage.MaxTotal.
@@ -181,21 +163,21 @@ func (k *roomKeeper) count(l *laneRoom, item amount) {
 	l.items, k.added = l.items+item.items, k.added+item.bytes
 }
 
-func (k *roomKeeper) lane(lane Lane) *laneRoom {
+func (k *roomKeeper) lane(lane storage.Lane) *laneRoom {
 	if k.lanes[lane] == nil {
 		k.lanes[lane] = &laneRoom{movedAt: time.Now()}
 	}
 	return k.lanes[lane]
 }
 
-func (k *roomKeeper) ahead(lane Lane) Ahead {
+func (k *roomKeeper) ahead(lane storage.Lane) storage.Ahead {
 	k.mu.Lock()
 	defer k.mu.Unlock()
-	return Ahead{k.lane(lane).items, k.usage.Bytes + k.added}
+	return storage.Ahead{Items: k.lane(lane).items, Bytes: k.usage.Bytes + k.added}
 }
 
 // isMoving reports whether a wait for room in a lane is likely to succeed.
-func (k *roomKeeper) isMoving(lane Lane) bool {
+func (k *roomKeeper) isMoving(lane storage.Lane) bool {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	l := k.lane(lane)
@@ -225,8 +207,8 @@ func (k *roomKeeper) update(after time.Time) {
 	k.readAt, k.addedAtRead = time.Now(), k.added
 }
 
-func (k *roomKeeper) setUsage(u Usage) {
-	k.usage, k.reserve, k.added = u, Reserve(u.MaxBytes, k.store.MaxItemSize()), 0
+func (k *roomKeeper) setUsage(u storage.Usage) {
+	k.usage, k.reserve, k.added = u, storage.Reserve(u.MaxBytes, k.store.MaxItemSize()), 0
 	for lane := range u.Items {
 		k.lane(lane)
 	}

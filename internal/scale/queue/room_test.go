@@ -12,6 +12,7 @@ import (
 	"github.com/weir-run/weir/internal/base/function"
 	"github.com/weir-run/weir/internal/scale/queue"
 	"github.com/weir-run/weir/internal/scale/queue/queuetest"
+	"github.com/weir-run/weir/internal/scale/queue/storage"
 )
 
 var (
@@ -42,11 +43,11 @@ func (env *testEnv) putStage(ref function.Ref, took time.Duration, status, respo
 }
 
 // submitUntilFull returns the accepted ones of up to n calls.
-func (weir *instance) submitUntilFull(ref function.Ref, n, size int, callback string) (ids []queue.ID) {
+func (weir *instance) submitUntilFull(ref function.Ref, n, size int, callback string) (ids []storage.ID) {
 	for range n {
-		id, _, err := weir.Submit(context.Background(), &queue.Message{Function: ref, Method: "POST", Path: "/", Body: make([]byte, size), Callback: callback}, "")
+		id, _, err := weir.Submit(context.Background(), &storage.Message{Function: ref, Method: "POST", Path: "/", Body: make([]byte, size), Callback: callback}, "")
 		if err != nil {
-			if !errors.Is(err, queue.ErrFull) {
+			if !errors.Is(err, storage.ErrFull) {
 				weir.env.t.Error(err)
 			}
 			break
@@ -184,7 +185,7 @@ func TestReceiverThatIsDownStopsNoOther(t *testing.T) {
 		weir.checkNotice(queue.NoticeFullQueue, "repair the receivers")
 		ids := weir.submitUntilFull(secondStage, 100, 0, "http://up.example/")
 		time.Sleep(time.Second)
-		if call := weir.getCall(ids[99]); received.Load() != 100 || call.Callback.State != queue.StateSucceeded {
+		if call := weir.getCall(ids[99]); received.Load() != 100 || call.Callback.State != storage.StateSucceeded {
 			t.Errorf("got %d callbacks, and the last call %+v", received.Load(), call)
 		}
 	})
@@ -205,7 +206,7 @@ func TestFullDeadLettersStopNoCall(t *testing.T) {
 		}
 		other := weir.submitUntilFull(secondStage, 8, 2000, "")
 		time.Sleep(time.Second)
-		weir.checkCall(other[7], queue.StateFailed, 1, "status: the function answered 400")
+		weir.checkCall(other[7], storage.StateFailed, 1, "status: the function answered 400")
 
 		letters := 0
 		for range 6 {
@@ -214,7 +215,7 @@ func TestFullDeadLettersStopNoCall(t *testing.T) {
 			time.Sleep(time.Minute)
 		}
 		env.checkRuns(firstStage, 600)
-		if call := weir.checkCall(ids[599], queue.StateFailed, 1, "status: the function answered 400"); letters != 600 || received.Load() != 600 || call.Result == nil || call.Result.Size != 5 {
+		if call := weir.checkCall(ids[599], storage.StateFailed, 1, "status: the function answered 400"); letters != 600 || received.Load() != 600 || call.Result == nil || call.Result.Size != 5 {
 			t.Errorf("got %d dead letters, %d callbacks and %+v, want 600, 600 and the response", letters, received.Load(), call)
 		}
 	})
@@ -228,7 +229,7 @@ func TestDeadLettersAreResentPastParkedCalls(t *testing.T) {
 		env.putStage(firstStage, time.Second, 200, 0)
 		letters, err := lettersOf(weir.DeadLetters(env.t.Context(), firstStage, 0, 100))
 		for _, letter := range letters {
-			id, _ := queue.ParseID(letter.ID)
+			id, _ := storage.ParseID(letter.ID)
 			_, resendErr := weir.ResendDeadLetter(env.t.Context(), id)
 			err = errors.Join(err, resendErr)
 		}
@@ -242,7 +243,7 @@ func TestCallbackFindsFunctionInOpenFaaSNamespace(t *testing.T) {
 	runTest(t, queuetest.Config{}, func(env *testEnv) {
 		env.putStage(firstStage, 0, 200, 0)
 		env.putStage(secondStage, 0, 200, 0)
-		env.failStore("Put", queue.CallbackLane, -1) // it is not needed
+		env.failStore("Put", storage.CallbackLane, -1) // it is not needed
 		env.startWithCallbacks().submitUntilFull(firstStage, 1, 0, toSecondStage+".openfaas-fn")
 		env.waitUntilEmpty(time.Second)
 		env.checkRuns(secondStage, 1)

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/weir-run/weir/internal/base/wait"
+	"github.com/weir-run/weir/internal/scale/queue/storage"
 )
 
 const (
@@ -23,12 +24,12 @@ type roomWaiters struct {
 }
 
 type roomLine struct {
-	lane  Lane
+	lane  storage.Lane
 	share share
 }
 
 // take is roomKeeper.take with a wait. A new call does not wait for a lane that is not moving.
-func (w *roomWaiters) take(ctx context.Context, lane Lane, size int, s share) (done func(stored bool), ok bool) {
+func (w *roomWaiters) take(ctx context.Context, lane storage.Lane, size int, s share) (done func(stored bool), ok bool) {
 	line := roomLine{lane, s}
 	if !w.turns.isTaken(line) {
 		if done, ok := w.keeper.take(lane, size, s); ok || s == wholeShare {

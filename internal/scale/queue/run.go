@@ -4,6 +4,8 @@ import (
 	"context"
 	"errors"
 	"time"
+
+	"github.com/weir-run/weir/internal/scale/queue/storage"
 )
 
 // Run processes calls until ctx ends. Then it interrupts running calls, and requeues them for
@@ -161,9 +163,9 @@ func (q *Queue) handleNotification(message string) {
 	about := message[1:]
 	switch message[0] {
 	case notifyBacklog:
-		q.queueOf(Lane(about)).wake(true)
+		q.queueOf(storage.Lane(about)).wake(true)
 	case notifyCancel:
-		if id, err := ParseID(about); err == nil {
+		if id, err := storage.ParseID(about); err == nil {
 			q.jobs.cancel(id)
 		}
 	case notifyCancelAll:

@@ -9,6 +9,7 @@ import (
 	"github.com/weir-run/weir/internal/base/function"
 	"github.com/weir-run/weir/internal/scale/queue"
 	"github.com/weir-run/weir/internal/scale/queue/queuetest"
+	"github.com/weir-run/weir/internal/scale/queue/storage"
 )
 
 func oneStartIn(interval time.Duration) func(*function.Spec) {
@@ -17,7 +18,7 @@ func oneStartIn(interval time.Duration) func(*function.Spec) {
 	}
 }
 
-func (weir *instance) submitCalls(n int) (ids []queue.ID) {
+func (weir *instance) submitCalls(n int) (ids []storage.ID) {
 	for range n {
 		ids = append(ids, weir.submit(fn, nil))
 	}
@@ -134,7 +135,7 @@ func TestSlowRateIsVisibleAndDelaysOnlyStarts(t *testing.T) {
 				t.Errorf("Drain: %v after %v", err, time.Since(start))
 			}
 		}
-		weir.checkCall(ids[2], queue.StateQueued, 0, "")
+		weir.checkCall(ids[2], storage.StateQueued, 0, "")
 	})
 }
 

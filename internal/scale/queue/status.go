@@ -7,6 +7,7 @@ import (
 
 	"github.com/weir-run/weir/internal/base/function"
 	"github.com/weir-run/weir/internal/base/wait"
+	"github.com/weir-run/weir/internal/scale/queue/storage"
 )
 
 // A callback is passed on before the result is stored, but its receiver expects to find the call ended. So a lookup in between
@@ -18,7 +19,7 @@ const (
 
 // LookUpCall returns the state of a call, or ErrNotFound if there was none, or its result is not stored
 // any more.
-func (q *Queue) LookUpCall(ctx context.Context, id ID) (Call, error) {
+func (q *Queue) LookUpCall(ctx context.Context, id storage.ID) (storage.Call, error) {
 	j := q.jobs.find(id)
 	for pause, end := endingPollInterval, time.Now().Add(maxEndingWait); ; pause = min(2*pause, time.Until(end)) {
 		call, err := q.presentState(ctx, id)
@@ -29,7 +30,7 @@ func (q *Queue) LookUpCall(ctx context.Context, id ID) (Call, error) {
 }
 
 // isEnding reports whether a call's callback is on its way, and its result is about to be stored. j is nil unless this instance has the call.
-func (q *Queue) isEnding(ctx context.Context, id ID, call *Call, j *job) bool {
+func (q *Queue) isEnding(ctx context.Context, id storage.ID, call *storage.Call, j *job) bool {
 	if call.State.Ended() || call.Reason == reasonAwaitsRoom || call.Reason == ReasonDeadLettersFull {
 		return false
 	}
@@ -43,35 +44,35 @@ func (q *Queue) isEnding(ctx context.Context, id ID, call *Call, j *job) bool {
 	return callback != nil
 }
 
-func (q *Queue) presentState(ctx context.Context, id ID) (Call, error) {
+func (q *Queue) presentState(ctx context.Context, id storage.ID) (storage.Call, error) {
 	if j := q.jobs.find(id); j != nil {
 		// A call that waits here counts as queued.
-		if rec := j.record(); rec.State == StateRunning {
+		if rec := j.record(); rec.State == storage.StateRunning {
 			return q.reporters.withProgress(id, rec.Call), nil
 		}
 	}
 	rec, err := q.findRecord(ctx, id)
 	if err != nil {
-		return Call{}, err
+		return storage.Call{}, err
 	}
-	if ref, _ := function.ParseRef(rec.Function, ""); rec.State == StateQueued && q.queueOf(LaneOf(ref)).cannotFetch.Load() {
+	if ref, _ := function.ParseRef(rec.Function, ""); rec.State == storage.StateQueued && q.queueOf(storage.LaneOf(ref)).cannotFetch.Load() {
 		rec.Reason = reasonCannotFetch
 	} else if !rec.State.Ended() && rec.Reason != reasonMissing && q.isMissing(ref) {
 		rec.Reason = reasonNoFunction
-	} else if rec.State == StateRetrying && rec.Next.Before(time.Now()) {
+	} else if rec.State == storage.StateRetrying && rec.Next.Before(time.Now()) {
 		rec.Reason = q.Retries(ref).explainDelay(rec.Reason)
 	}
 	if rec.Callback != nil {
 		state, err := q.callbacks.loadStatus(ctx, id, withoutSecrets(rec.Callback.URL))
 		if err != nil {
-			return Call{}, err
+			return storage.Call{}, err
 		}
 		state.Cut = rec.Callback.Reason
-		if state.Attempts == 0 && state.State == StateQueued && time.Since(rec.Ended) > q.cfg.ResultTTL {
+		if state.Attempts == 0 && state.State == storage.StateQueued && time.Since(rec.Ended) > q.cfg.ResultTTL {
 			// A dead letter is stored for longer than the state of its callback.
 			state = nil
 		}
-		if state != nil && state.State == StateQueued && q.queueOf(CallbackLane).cannotFetch.Load() {
+		if state != nil && state.State == storage.StateQueued && q.queueOf(storage.CallbackLane).cannotFetch.Load() {
 			state.Reason = reasonCannotFetch
 		}
 		rec.Callback = state
@@ -88,7 +89,7 @@ const (
 
 // CallPage is one page of GET /system/async-calls.
 type CallPage struct {
-	Calls []Call `json:"calls"`
+	Calls []storage.Call `json:"calls"`
 	// Next is the parameter after of the next page, 0 on the last one.
 	Next uint64 `json:"next,omitempty"`
 }
@@ -96,12 +97,12 @@ type CallPage struct {
 // Calls returns up to n calls of a function that have not ended, oldest first and without results. after is
 // 0, or Next of the previous page. A page of large calls ends early.
 func (q *Queue) Calls(ctx context.Context, ref function.Ref, after uint64, n int) (CallPage, error) {
-	page := CallPage{Calls: []Call{}}
+	page := CallPage{Calls: []storage.Call{}}
 	var size pageSize
 	for read := 0; ; read++ {
-		it, err := q.cfg.Store.OldestItem(ctx, LaneOf(ref), after)
+		it, err := q.cfg.Store.OldestItem(ctx, storage.LaneOf(ref), after)
 		switch {
-		case errors.Is(err, ErrNotFound):
+		case errors.Is(err, storage.ErrNotFound):
 			return page, nil
 		case err != nil:
 			return CallPage{}, err
@@ -111,16 +112,16 @@ func (q *Queue) Calls(ctx context.Context, ref function.Ref, after uint64, n int
 		}
 		after = it.Seq
 		size.read += len(it.Data)
-		m, err := decodeItem(it)
+		m, err := storage.DecodeItem(it)
 		if err != nil {
 			continue // it will become a dead letter, or is for a newer instance
 		}
-		switch call, err := q.presentState(ctx, ID{m.Nonce, it.Seq}); {
+		switch call, err := q.presentState(ctx, storage.ID{Nonce: m.Nonce, Seq: it.Seq}); {
 		case err == nil && !call.State.Ended():
 			call.Result = nil
 			size.kept += len(call.Reason)
 			page.Calls = append(page.Calls, call)
-		case err != nil && !errors.Is(err, ErrNotFound) && !errors.Is(err, ErrNewerFormat):
+		case err != nil && !errors.Is(err, storage.ErrNotFound) && !errors.Is(err, storage.ErrNewerFormat):
 			return CallPage{}, err
 		}
 	}

@@ -17,10 +17,3 @@ func (q *Queue) stderrOf(e *fleet.Entry, a *Response) string {
 	}
 	return mask.Output(text, contract.MaxStderr)
 }
-
-// forOwner returns the call as the routes with a password show it.
-func (r *record) forOwner() Call {
-	call := r.Call
-	call.Stderr = r.LastStderr
-	return call
-}

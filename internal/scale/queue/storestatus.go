@@ -10,6 +10,7 @@ import (
 
 	"github.com/weir-run/weir/internal/base/function"
 	"github.com/weir-run/weir/internal/base/wait"
+	"github.com/weir-run/weir/internal/scale/queue/storage"
 )
 
 // StoreStatus is the response to GET /system/async-store. It reports waiting callbacks, calls of missing functions, and
@@ -51,10 +52,10 @@ func (q *Queue) StoreStatus(ctx context.Context) (StoreStatus, error) {
 	if err != nil {
 		return StoreStatus{}, err
 	}
-	s := StoreStatus{Callbacks: u.Items[CallbackLane], Notices: []StoreNotice{}, MaxAgeSeconds: q.cfg.MaxAge.Seconds(), ResultSeconds: q.cfg.ResultTTL.Seconds()}
-	add := func(kind string, lane Lane, format string, args ...any) {
+	s := StoreStatus{Callbacks: u.Items[storage.CallbackLane], Notices: []StoreNotice{}, MaxAgeSeconds: q.cfg.MaxAge.Seconds(), ResultSeconds: q.cfg.ResultTTL.Seconds()}
+	add := func(kind string, lane storage.Lane, format string, args ...any) {
 		n := StoreNotice{Kind: kind, Text: fmt.Sprintf(format, args...)}
-		if ref, ok := RefOf(lane); ok {
+		if ref, ok := storage.RefOf(lane); ok {
 			n.Function = ref.String()
 		}
 		s.Notices = append(s.Notices, n)
@@ -64,11 +65,11 @@ func (q *Queue) StoreStatus(ctx context.Context) (StoreStatus, error) {
 	}
 	full := q.room.fullLanes()
 	for _, lane := range slices.Sorted(maps.Keys(u.Items)) {
-		ref, isCall := RefOf(lane)
+		ref, isCall := storage.RefOf(lane)
 		n, name := u.Items[lane], q.shortName(ref)
 		if isCall && q.isMissing(ref) {
 			add(NoticeMissingFunction, lane, "%s for the function %s, which does not exist: deploy it, or run weir calls cancel --all %[2]s", countWaiting(n, "call"), name)
-		} else if lane == CallbackLane {
+		} else if lane == storage.CallbackLane {
 			add(NoticeCallbacks, lane, "%s%s", countWaiting(n, "callback"), q.callbacks.describeOldest(ctx)+q.callbacks.describeBusy())
 		}
 		switch isWithheld := q.queueOf(lane).isWithheld.Load(); {
@@ -86,7 +87,7 @@ func (q *Queue) StoreStatus(ctx context.Context) (StoreStatus, error) {
 		}
 	}
 	for _, lane := range q.deadLetterRoom.fullLanes() {
-		ref, _ := RefOf(lane)
+		ref, _ := storage.RefOf(lane)
 		remedy := "raise WEIR_ASYNC_MAX_STORE"
 		if q.deadLetterRoom.lacksMemory(lane) {
 			remedy = q.cfg.Memory.HardLimitRemedy()
@@ -97,7 +98,7 @@ func (q *Queue) StoreStatus(ctx context.Context) (StoreStatus, error) {
 }
 
 // remedyFor returns what gives a full lane more room, or "" if it is not full.
-func remedyFor(u Usage, items int, hasUsedShare bool) string {
+func remedyFor(u storage.Usage, items int, hasUsedShare bool) string {
 	switch {
 	case u.MaxItems > 0 && items >= u.MaxItems-u.MaxItems/20:
 		return "raise WEIR_ASYNC_MAX_CALLS"
@@ -113,14 +114,14 @@ func remedyFor(u Usage, items int, hasUsedShare bool) string {
 const nearlyFullShare = newCallShare * 2 / 3
 
 // lacksMemory reports whether a full lane has met Usage.MaxTotal.
-func (k *roomKeeper) lacksMemory(lane Lane) bool {
+func (k *roomKeeper) lacksMemory(lane storage.Lane) bool {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	return !k.fitsMemory(k.lane(lane), nearlyFullShare)
 }
 
 // fullLanes returns the lanes that have nearly used their share.
-func (k *roomKeeper) fullLanes() (full []Lane) {
+func (k *roomKeeper) fullLanes() (full []storage.Lane) {
 	k.update(time.Now().Add(-usageMinAge))
 	k.mu.Lock()
 	defer k.mu.Unlock()
@@ -155,11 +156,11 @@ func countWaiting(n int, noun string) string {
 
 // describeOldest returns the end of a sentence about the waiting callbacks, or "".
 func (c *callbackSender) describeOldest(ctx context.Context) string {
-	it, err := c.q.cfg.Store.OldestItem(ctx, CallbackLane, 0)
+	it, err := c.q.cfg.Store.OldestItem(ctx, storage.CallbackLane, 0)
 	if err != nil {
 		return ""
 	}
-	m, err := decodeItem(it)
+	m, err := storage.DecodeItem(it)
 	if err != nil {
 		return ""
 	}

@@ -8,6 +8,7 @@ import (
 
 	"github.com/weir-run/weir/internal/scale/queue"
 	"github.com/weir-run/weir/internal/scale/queue/queuetest"
+	"github.com/weir-run/weir/internal/scale/queue/storage"
 )
 
 func TestCallThatCannotBeFetchedSaysSo(t *testing.T) {
@@ -17,12 +18,12 @@ func TestCallThatCannotBeFetchedSaysSo(t *testing.T) {
 		weir := env.start(0, nil)
 		id := weir.submit(fn, nil)
 		time.Sleep(5 * time.Second)
-		if call := weir.getCall(id); call.State != queue.StateQueued || !strings.Contains(call.Reason, "cannot be fetched") {
+		if call := weir.getCall(id); call.State != storage.StateQueued || !strings.Contains(call.Reason, "cannot be fetched") {
 			t.Errorf("got call %s (%s), want it queued with the reason", call.State, call.Reason)
 		}
 		env.failStore("Fetch", "", 0)
 		time.Sleep(5 * time.Second)
-		weir.checkCall(id, queue.StateSucceeded, 1, "")
+		weir.checkCall(id, storage.StateSucceeded, 1, "")
 	})
 }
 
@@ -31,7 +32,7 @@ func TestLostCallSaysSo(t *testing.T) {
 		env.putFunction(fn, 1, nil).respond = func(*http.Request) queue.Response {
 			return queue.Response{Status: http.StatusServiceUnavailable, Header: http.Header{"Retry-After": {"600"}}}
 		}
-		var store queue.Store
+		var store storage.Store
 		weir := env.start(0, func(c *queue.Config) { store = c.Store })
 		id := weir.submit(fn, nil)
 		time.Sleep(time.Second)

@@ -11,14 +11,15 @@ import (
 	"github.com/weir-run/weir/internal/scale/fleet"
 	"github.com/weir-run/weir/internal/scale/queue"
 	"github.com/weir-run/weir/internal/scale/queue/queuetest"
+	"github.com/weir-run/weir/internal/scale/queue/storage"
 )
 
 type consumerKeeper struct {
-	queue.Store
-	unserved atomic.Pointer[[]queue.Lane]
+	storage.Store
+	unserved atomic.Pointer[[]storage.Lane]
 }
 
-func (s *consumerKeeper) SetUnservedLanes(lanes []queue.Lane) { s.unserved.Store(&lanes) }
+func (s *consumerKeeper) SetUnservedLanes(lanes []storage.Lane) { s.unserved.Store(&lanes) }
 
 func TestLaneIsUnservedOnlyIfNoInstanceHasItsFunction(t *testing.T) {
 	runTest(t, queuetest.Config{}, func(env *testEnv) {
@@ -32,7 +33,7 @@ func TestLaneIsUnservedOnlyIfNoInstanceHasItsFunction(t *testing.T) {
 			c.Store = &store
 			c.Fleet = fleet.New(fleet.Config{Log: slog.New(slog.DiscardHandler)})
 		})
-		expect := func(when string, want ...queue.Lane) {
+		expect := func(when string, want ...storage.Lane) {
 			t.Helper()
 			time.Sleep(10 * time.Second)
 			if got := *store.unserved.Load(); !slices.Equal(got, want) {
@@ -41,7 +42,7 @@ func TestLaneIsUnservedOnlyIfNoInstanceHasItsFunction(t *testing.T) {
 		}
 		expect("while the other instance has the function")
 		env.fleet.Delete(fn)
-		expect("after its deletion", queue.LaneOf(fn))
+		expect("after its deletion", storage.LaneOf(fn))
 		env.putFunction(fn, 2, stop)
 		expect("after its return")
 	})

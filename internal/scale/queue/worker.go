@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/weir-run/weir/internal/scale/memory"
+	"github.com/weir-run/weir/internal/scale/queue/storage"
 )
 
 const (
@@ -65,7 +66,7 @@ type worker struct {
 }
 
 type fetchResult struct {
-	got    []Delivery
+	got    []storage.Delivery
 	err    error
 	took   time.Duration
 	memory *memory.Reservation
@@ -78,7 +79,7 @@ func newWorker(f *functionQueue) *worker {
 		fetched: make(chan fetchResult, 1), returned: make(chan *job, 64), settled: make(chan time.Time, 64),
 	}
 	w.starter = &callStarter{w: w}
-	if f.lane == CallbackLane {
+	if f.lane == storage.CallbackLane {
 		w.starter = &callbackStarter{w: w, loads: map[string]*receiverLoad{}}
 	}
 	return w
@@ -289,7 +290,7 @@ func (w *worker) onItemsFetched(f fetchResult) {
 	w.queue.addReady(-len(f.got))
 }
 
-func (w *worker) addItem(d Delivery) {
+func (w *worker) addItem(d storage.Delivery) {
 	j, unreadable := w.queue.newJob(d)
 	switch {
 	case j == nil:

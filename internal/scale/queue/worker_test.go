@@ -12,6 +12,7 @@ import (
 	"github.com/weir-run/weir/internal/base/function"
 	"github.com/weir-run/weir/internal/scale/queue"
 	"github.com/weir-run/weir/internal/scale/queue/queuetest"
+	"github.com/weir-run/weir/internal/scale/queue/storage"
 )
 
 // 30 calls of one second, and pods for five at once.
@@ -20,7 +21,7 @@ func TestThirtyCallsFiveAtOnce(t *testing.T) {
 		f := env.putFunction(fn, 5, nil)
 		f.respond = respondAfter(time.Second)
 		weir := env.start(0, nil)
-		var ids []queue.ID
+		var ids []storage.ID
 		start := time.Now()
 		for range 30 {
 			ids = append(ids, weir.submit(fn, nil))
@@ -35,7 +36,7 @@ func TestThirtyCallsFiveAtOnce(t *testing.T) {
 			}
 		})
 		for _, id := range ids {
-			weir.checkCall(id, queue.StateSucceeded, 1, "")
+			weir.checkCall(id, storage.StateSucceeded, 1, "")
 		}
 	})
 }
@@ -180,7 +181,7 @@ func TestFunctionsDoNotBlockEachOther(t *testing.T) {
 		start := time.Now()
 		id := weir.submit(quick, nil)
 		synctest.Wait()
-		weir.checkCall(id, queue.StateSucceeded, 1, "")
+		weir.checkCall(id, storage.StateSucceeded, 1, "")
 		if took := time.Since(start); took != 0 {
 			t.Errorf("got %v, want no delay", took)
 		}
@@ -197,7 +198,7 @@ func TestCallStartsImmediately(t *testing.T) {
 			time.Sleep(time.Duration(i) * 377 * time.Millisecond)
 			id := weirs[i%2].submit(fn, nil)
 			synctest.Wait()
-			if got := weirs[0].getCall(id).State; got != queue.StateSucceeded {
+			if got := weirs[0].getCall(id).State; got != storage.StateSucceeded {
 				t.Errorf("call %d: got %s, want succeeded immediately", i, got)
 			}
 		}
@@ -212,12 +213,12 @@ func TestLongCallIsNotDeliveredTwice(t *testing.T) {
 		id := weir.submit(fn, nil)
 		time.Sleep(2 * time.Second)
 		for _, weir := range []*instance{weir, other} {
-			if got := weir.getCall(id).State; got != queue.StateRunning {
+			if got := weir.getCall(id).State; got != storage.StateRunning {
 				t.Errorf("got %s, want running", got)
 			}
 		}
 		time.Sleep(10 * time.Minute)
-		weir.checkCall(id, queue.StateSucceeded, 1, "")
+		weir.checkCall(id, storage.StateSucceeded, 1, "")
 		if n := len(env.runs(fn)); n != 1 {
 			t.Errorf("got %d runs, want 1", n)
 		}
@@ -268,7 +269,7 @@ func TestDrain(t *testing.T) {
 	runTest(t, queuetest.Config{}, func(env *testEnv) {
 		env.putFunction(fn, 2, nil).respond = respondAfter(5 * time.Second)
 		weir := env.start(0, nil)
-		var ids []queue.ID
+		var ids []storage.ID
 		for range 6 {
 			ids = append(ids, weir.submit(fn, nil))
 		}
@@ -287,7 +288,7 @@ func TestDrain(t *testing.T) {
 		next := env.start(0, nil)
 		time.Sleep(10100 * time.Millisecond)
 		for _, id := range ids {
-			next.checkCall(id, queue.StateSucceeded, 1, "")
+			next.checkCall(id, storage.StateSucceeded, 1, "")
 		}
 		if n := len(env.runs(fn)); n != 6 {
 			t.Errorf("got %d runs, want 6", n)
@@ -301,7 +302,7 @@ func TestDrainWithoutCallsIgnoresItsContext(t *testing.T) {
 		weir := env.start(0, nil)
 		id := weir.submit(fn, nil)
 		time.Sleep(time.Minute)
-		weir.checkCall(id, queue.StateSucceeded, 1, "")
+		weir.checkCall(id, storage.StateSucceeded, 1, "")
 		canceled, cancel := context.WithCancel(context.Background())
 		cancel()
 		if err := weir.Drain(canceled); err != nil {
@@ -315,7 +316,7 @@ func TestDrainInterruptsCallsAtItsDeadline(t *testing.T) {
 	runTest(t, queuetest.Config{}, func(env *testEnv) {
 		env.putFunction(fn, 2, nil).respond = respondAfter(time.Minute)
 		weir := env.start(0, nil)
-		ids := []queue.ID{weir.submit(fn, nil), weir.submit(fn, nil)}
+		ids := []storage.ID{weir.submit(fn, nil), weir.submit(fn, nil)}
 		time.Sleep(5 * time.Second)
 		ctx, cancel := context.WithTimeout(context.Background(), 3*time.Second)
 		defer cancel()
@@ -326,14 +327,14 @@ func TestDrainInterruptsCallsAtItsDeadline(t *testing.T) {
 		next := env.start(0, nil)
 		synctest.Wait()
 		for _, id := range ids {
-			if call := next.getCall(id); call.State != queue.StateRunning || call.Attempts != 0 {
+			if call := next.getCall(id); call.State != storage.StateRunning || call.Attempts != 0 {
 				t.Errorf("got %s after %d attempts, want running after 0", call.State, call.Attempts)
 			}
 		}
 		time.Sleep(time.Minute)
 		synctest.Wait()
 		for _, id := range ids {
-			next.checkCall(id, queue.StateSucceeded, 1, "")
+			next.checkCall(id, storage.StateSucceeded, 1, "")
 		}
 	})
 }
@@ -349,7 +350,7 @@ func TestPodGetsTheRequestOfTheClient(t *testing.T) {
 		}
 		weir := env.start(0, nil)
 		accepted := time.Now()
-		id := weir.submit(fn, func(m *queue.Message) {
+		id := weir.submit(fn, func(m *storage.Message) {
 			m.Method, m.Path, m.Host, m.Body = "PURGE", "/a%2Fb//?x=1;2", "example.org:81", []byte("body\x00")
 			m.Header = http.Header{"X-B": {"2", "1"}, "Traceparent": {"00-1"}, lower: {"kept"}, "X-Retry": {"9"}, "X-Call-Id": {"forged"}}
 			m.CallID = "trace-7"
@@ -372,13 +373,13 @@ func TestPodGetsTheRequestOfTheClient(t *testing.T) {
 			t.Errorf("X-Start-Time: got %s", got)
 		}
 		synctest.Wait()
-		call := weir.checkCall(id, queue.StateSucceeded, 1, "")
+		call := weir.checkCall(id, storage.StateSucceeded, 1, "")
 		if call.CallID != "trace-7" || call.Code != 201 || call.ID != id.String() || call.Function != "fn.ns" || !call.Accepted.Equal(accepted) ||
 			call.Result == nil || string(call.Result.Body) != "hello" || call.Result.ContentType != "text/x" || call.Result.Size != 5 {
 			t.Errorf("got call %+v with result %+v", call, call.Result)
 		}
 		time.Sleep(queue.DefaultResultTTL)
-		if _, err := weir.LookUpCall(context.Background(), id); !errors.Is(err, queue.ErrNotFound) {
+		if _, err := weir.LookUpCall(context.Background(), id); !errors.Is(err, storage.ErrNotFound) {
 			t.Errorf("after ResultKeep: got %v, want ErrNotFound", err)
 		}
 	})
@@ -392,7 +393,7 @@ func TestResultBodyIsTruncated(t *testing.T) {
 		weir := env.start(0, func(c *queue.Config) { c.ResultSize = 4 })
 		id := weir.submit(fn, nil)
 		synctest.Wait()
-		if r := weir.checkCall(id, queue.StateSucceeded, 1, "").Result; string(r.Body) != "0123" || r.Size != 10 || !r.Cut {
+		if r := weir.checkCall(id, storage.StateSucceeded, 1, "").Result; string(r.Body) != "0123" || r.Size != 10 || !r.Cut {
 			t.Errorf("got result %+v, want 4 of 10 bytes, marked as cut", r)
 		}
 	})

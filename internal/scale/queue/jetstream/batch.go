@@ -12,11 +12,11 @@ import (
 	"github.com/nats-io/nats.go"
 	"github.com/nats-io/nats.go/jetstream"
 
-	"github.com/weir-run/weir/internal/scale/queue"
+	"github.com/weir-run/weir/internal/scale/queue/storage"
 )
 
-// SaveAll implements queue.Store.
-func (s *Store) SaveAll(ctx context.Context, records []queue.EncodedRecord, keep time.Duration) error {
+// SaveAll implements storage.Store.
+func (s *Store) SaveAll(ctx context.Context, records []storage.EncodedRecord, keep time.Duration) error {
 	messages := make([]*nats.Msg, len(records))
 	for i, r := range records {
 		s.limitRecords(ctx, len(r.Data))
@@ -40,8 +40,8 @@ func checkStored(response []byte) error {
 	return nil
 }
 
-// AckAll implements queue.Store.
-func (s *Store) AckAll(ctx context.Context, deliveries []queue.Delivery) error {
+// AckAll implements storage.Store.
+func (s *Store) AckAll(ctx context.Context, deliveries []storage.Delivery) error {
 	if s.server == nil { // with external servers, each takes two requests in a row; see Ack
 		errs := make([]error, len(deliveries))
 		var all sync.WaitGroup

@@ -8,7 +8,7 @@ import (
 
 	"github.com/nats-io/nats.go"
 
-	"github.com/weir-run/weir/internal/scale/queue"
+	"github.com/weir-run/weir/internal/scale/queue/storage"
 )
 
 // SaveAll must report each failure, because the calls are removed afterwards.
@@ -16,7 +16,7 @@ import (
 //test:slow
 func TestSaveAllFails(t *testing.T) {
 	t.Parallel()
-	records := []queue.EncodedRecord{{ID: newID(1), Data: []byte("a")}, {ID: newID(2), Data: make([]byte, 2000)}, {ID: newID(3), Data: []byte("c")}}
+	records := []storage.EncodedRecord{{ID: newID(1), Data: []byte("a")}, {ID: newID(2), Data: make([]byte, 2000)}, {ID: newID(3), Data: []byte("c")}}
 	for name, c := range map[string]struct {
 		prepare func(t *testing.T, s *Store) error
 		want    error
@@ -26,10 +26,10 @@ func TestSaveAllFails(t *testing.T) {
 			config.MaxMsgSize = 1000
 			_, err := s.js.UpdateStream(t.Context(), config)
 			return err
-		}, queue.ErrTooLarge},
+		}, storage.ErrTooLarge},
 		"the stream is missing": {func(t *testing.T, s *Store) error {
 			return s.js.DeleteStream(t.Context(), s.records.CachedInfo().Config.Name)
-		}, queue.ErrUnavailable},
+		}, storage.ErrUnavailable},
 		"one record is confirmed three times, and the others never": {func(t *testing.T, s *Store) error {
 			_, err := s.conn.Subscribe(s.cfg.Name+".r.>", func(msg *nats.Msg) {
 				for i := 0; i < 3 && string(msg.Data) == "a"; i++ {
@@ -37,7 +37,7 @@ func TestSaveAllFails(t *testing.T) {
 				}
 			})
 			return errors.Join(err, s.js.DeleteStream(t.Context(), s.records.CachedInfo().Config.Name))
-		}, queue.ErrUnavailable},
+		}, storage.ErrUnavailable},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()

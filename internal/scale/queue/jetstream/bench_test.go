@@ -17,7 +17,7 @@ import (
 	"time"
 
 	"github.com/weir-run/weir/internal/base/function"
-	"github.com/weir-run/weir/internal/scale/queue"
+	"github.com/weir-run/weir/internal/scale/queue/storage"
 )
 
 // benchStore uses the directory for temporary files. On a tmpfs, Sync has no effect.
@@ -25,16 +25,16 @@ func benchStore(b *testing.B, fsync bool) *Store {
 	return open(b, Config{Dir: b.TempDir(), Sync: fsync, MaxLane: 1 << 40, MaxBytes: 1 << 40})
 }
 
-func laneNames(n int) []queue.Lane {
-	lanes := make([]queue.Lane, n)
+func laneNames(n int) []storage.Lane {
+	lanes := make([]storage.Lane, n)
 	for i := range lanes {
-		lanes[i] = queue.LaneOf(function.Ref{Namespace: "default", Name: fmt.Sprintf("function-%d", i)})
+		lanes[i] = storage.LaneOf(function.Ref{Namespace: "default", Name: fmt.Sprintf("function-%d", i)})
 	}
 	return lanes
 }
 
 // fill puts n items of 1 KiB from 64 goroutines.
-func fill(b *testing.B, s *Store, n int, lanes ...queue.Lane) {
+func fill(b *testing.B, s *Store, n int, lanes ...storage.Lane) {
 	data := make([]byte, 1<<10)
 	var next atomic.Int64
 	var group sync.WaitGroup
@@ -154,7 +154,7 @@ func BenchmarkMillion(b *testing.B) {
 					for range 10 {
 						if _, err := s.Get(b.Context(), 1+rand.Uint64N(items)); err == nil {
 							succeeded.Add(1)
-						} else if !errors.Is(err, queue.ErrUnavailable) {
+						} else if !errors.Is(err, storage.ErrUnavailable) {
 							b.Error(err)
 						}
 					}

@@ -15,7 +15,7 @@ import (
 	"github.com/nats-io/nats.go/jetstream"
 
 	"github.com/weir-run/weir/internal/base/wait"
-	"github.com/weir-run/weir/internal/scale/queue"
+	"github.com/weir-run/weir/internal/scale/queue/storage"
 )
 
 const (
@@ -107,10 +107,10 @@ func (l *loadedBlocks) load(ctx context.Context, seq uint64) error {
 			return nil
 		}
 		if now.After(deadline) {
-			return fmt.Errorf("item %d: %w: too many calls of a long queue are read at once; try again", seq, queue.ErrUnavailable)
+			return fmt.Errorf("item %d: %w: too many calls of a long queue are read at once; try again", seq, storage.ErrUnavailable)
 		}
 		if wait.Sleep(ctx, retryInterval) != nil {
-			return fmt.Errorf("item %d: %w: %w", seq, queue.ErrUnavailable, ctx.Err())
+			return fmt.Errorf("item %d: %w: %w", seq, storage.ErrUnavailable, ctx.Err())
 		}
 	}
 }

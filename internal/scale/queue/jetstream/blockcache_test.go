@@ -14,7 +14,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/weir-run/weir/internal/scale/queue"
+	"github.com/weir-run/weir/internal/scale/queue/storage"
 )
 
 // Reads random items of 24 blocks of 8 MiB. The first items of some blocks are deleted.
@@ -47,7 +47,7 @@ func TestGetLimitsMemory(t *testing.T) { // not parallel: it measures the memory
 	for _, i := range rand.Perm(items)[:300] {
 		item, err := s.Get(t.Context(), seqs[i])
 		switch {
-		case deleted[i] && errors.Is(err, queue.ErrNotFound):
+		case deleted[i] && errors.Is(err, storage.ErrNotFound):
 		case err != nil || deleted[i] || item.Seq != seqs[i] || !bytes.Equal(item.Data, data):
 			t.Fatalf("item %d (deleted: %t): got %d bytes, %v", i, deleted[i], len(item.Data), err)
 		}
@@ -69,7 +69,7 @@ func TestLookupsLimitMemory(t *testing.T) { // not parallel: it measures the mem
 	data := bytes.Repeat([]byte("x"), blockSize/inBlock)
 	cfg := Config{Dir: t.TempDir(), MemoryLimit: func() int64 { return 128 << 20 }}
 	s := open(t, cfg)
-	idOf := func(i int) queue.ID { return queue.ID{Nonce: queue.Nonce{1}, Seq: uint64(i + 1)} }
+	idOf := func(i int) storage.ID { return storage.ID{Nonce: storage.Nonce{1}, Seq: uint64(i + 1)} }
 	for i := range blocks * inBlock {
 		if err := errors.Join(s.Save(t.Context(), idOf(i), data, time.Hour), s.AddDeadLetter(t.Context(), lane, idOf(i), data)); err != nil {
 			t.Fatal(err)
@@ -79,9 +79,9 @@ func TestLookupsLimitMemory(t *testing.T) { // not parallel: it measures the mem
 	s = open(t, cfg)
 	defer debug.SetGCPercent(debug.SetGCPercent(-1))
 	defer runtime.GOMAXPROCS(runtime.GOMAXPROCS(1)) // the pool of buffers keeps one for each processor
-	for name, read := range map[string]func(queue.ID) error{
-		"results":      func(id queue.ID) error { _, err := s.Load(t.Context(), id); return err },
-		"dead letters": func(id queue.ID) error { _, err := s.LoadDeadLetter(t.Context(), id); return err },
+	for name, read := range map[string]func(storage.ID) error{
+		"results":      func(id storage.ID) error { _, err := s.Load(t.Context(), id); return err },
+		"dead letters": func(id storage.ID) error { _, err := s.LoadDeadLetter(t.Context(), id); return err },
 	} {
 		before := heapSize()
 		for _, block := range rand.Perm(blocks) {

@@ -13,7 +13,7 @@ import (
 	"github.com/nats-io/nats.go"
 	"github.com/nats-io/nats.go/jetstream"
 
-	"github.com/weir-run/weir/internal/scale/queue"
+	"github.com/weir-run/weir/internal/scale/queue/storage"
 )
 
 const (
@@ -128,7 +128,7 @@ func (s *Store) fileOptions(options []nats.Option) ([]nats.Option, error) {
 	return options, nil
 }
 
-// connectError wraps queue.ErrUnavailable only if another attempt may succeed.
+// connectError wraps storage.ErrUnavailable only if another attempt may succeed.
 func (s *Store) connectError(err error) error {
 	if s.server != nil {
 		return fmt.Errorf("reach the server of the store: %w", err)
@@ -160,7 +160,7 @@ func (s *Store) connectError(err error) error {
 	case strings.Contains(err.Error(), "parse"), strings.Contains(err.Error(), "invalid port"):
 		return fmt.Errorf("%s: expected nats://HOST:PORT or tls://HOST:PORT, or several separated by commas: %w", what, err)
 	}
-	return fmt.Errorf("%s: %w: %w", what, queue.ErrUnavailable, err)
+	return fmt.Errorf("%s: %w: %w", what, storage.ErrUnavailable, err)
 }
 
 func withoutSecrets(urls string) string {

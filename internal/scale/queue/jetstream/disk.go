@@ -9,7 +9,7 @@ import (
 	"github.com/nats-io/nats.go/jetstream"
 	"github.com/shirou/gopsutil/v3/disk"
 
-	"github.com/weir-run/weir/internal/scale/queue"
+	"github.com/weir-run/weir/internal/scale/queue/storage"
 )
 
 const (
@@ -42,7 +42,7 @@ type diskSpace struct{ free, reserve, recordFloor, itemFloor int64 }
 func (g *diskGuard) measure() (diskSpace, error) {
 	usage, err := disk.Usage(g.cfg.Dir)
 	if err != nil {
-		return diskSpace{}, fmt.Errorf("%w: free space of %s: %w", queue.ErrUnavailable, g.cfg.Dir, err)
+		return diskSpace{}, fmt.Errorf("%w: free space of %s: %w", storage.ErrUnavailable, g.cfg.Dir, err)
 	}
 	reserve := g.cfg.Reserve
 	if reserve == 0 {
@@ -52,7 +52,7 @@ func (g *diskGuard) measure() (diskSpace, error) {
 	return diskSpace{free: int64(usage.Free), reserve: reserve, recordFloor: last * 5 / 16, itemFloor: min(reserve, compactionBytes)}, nil
 }
 
-// check returns queue.ErrFull unless there is space for n more bytes.
+// check returns storage.ErrFull unless there is space for n more bytes.
 func (g *diskGuard) check(n int, mayUseReserve func() bool) error {
 	space, err := g.measure()
 	if err != nil {
@@ -71,10 +71,10 @@ func (g *diskGuard) check(n int, mayUseReserve func() bool) error {
 	if left >= space.itemFloor && mayUseReserve() {
 		return nil
 	}
-	return fmt.Errorf("%w: %s has %d bytes free, of which %d are reserved for calls that are queued already", queue.ErrFull, g.cfg.Dir, space.free, space.reserve)
+	return fmt.Errorf("%w: %s has %d bytes free, of which %d are reserved for calls that are queued already", storage.ErrFull, g.cfg.Dir, space.free, space.reserve)
 }
 
-// checkDisk returns queue.ErrFull unless the disk has space for an item or a dead letter.
+// checkDisk returns storage.ErrFull unless the disk has space for an item or a dead letter.
 func (s *Store) checkDisk(ctx context.Context, size int) error {
 	if s.server == nil {
 		return nil

@@ -14,6 +14,7 @@ import (
 	"github.com/weir-run/weir/internal/base/function"
 	"github.com/weir-run/weir/internal/scale/fleet"
 	"github.com/weir-run/weir/internal/scale/queue"
+	"github.com/weir-run/weir/internal/scale/queue/storage"
 	"github.com/weir-run/weir/test/support/fleettest"
 	"github.com/weir-run/weir/test/support/natstest"
 )
@@ -39,7 +40,7 @@ func BenchmarkDistantBacklog(b *testing.B) {
 				distant()
 			}
 			for range b.N {
-				if _, _, err := near.Submit(b.Context(), &queue.Message{Function: ref, Method: "POST", Path: "/", Header: http.Header{}}, ""); err != nil {
+				if _, _, err := near.Submit(b.Context(), &storage.Message{Function: ref, Method: "POST", Path: "/", Header: http.Header{}}, ""); err != nil {
 					b.Fatal(err)
 				}
 			}
@@ -83,7 +84,7 @@ func BenchmarkExternalCalls(b *testing.B) {
 			for client := range 512 {
 				clients.Go(func() {
 					for i := client; i < b.N; i += 512 {
-						if _, _, err := q.Submit(ctx, &queue.Message{Function: ref, Method: "POST", Path: "/", Header: http.Header{}}, ""); err != nil {
+						if _, _, err := q.Submit(ctx, &storage.Message{Function: ref, Method: "POST", Path: "/", Header: http.Header{}}, ""); err != nil {
 							b.Error(err)
 						}
 					}

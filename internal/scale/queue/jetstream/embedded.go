@@ -19,7 +19,7 @@ import (
 	"github.com/nats-io/nats-server/v2/server"
 
 	"github.com/weir-run/weir/internal/base/wait"
-	"github.com/weir-run/weir/internal/scale/queue"
+	"github.com/weir-run/weir/internal/scale/queue/storage"
 )
 
 const (
@@ -132,7 +132,7 @@ func (e *embeddedServer) start(ctx context.Context) error {
 	case <-ctx.Done():
 		srv.Shutdown()
 		<-started
-		return fmt.Errorf("read the directory: %w: %w", queue.ErrUnavailable, ctx.Err())
+		return fmt.Errorf("read the directory: %w: %w", storage.ErrUnavailable, ctx.Err())
 	}
 	e.mu.Lock()
 	e.running = srv
@@ -173,7 +173,7 @@ func (e *embeddedServer) InProcessConn() (net.Conn, error) {
 	srv := e.running
 	e.mu.Unlock()
 	if srv == nil {
-		return nil, queue.ErrUnavailable
+		return nil, storage.ErrUnavailable
 	}
 	return srv.InProcessConn()
 }

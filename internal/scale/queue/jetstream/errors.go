@@ -11,7 +11,7 @@ import (
 	"github.com/nats-io/nats.go"
 	"github.com/nats-io/nats.go/jetstream"
 
-	"github.com/weir-run/weir/internal/scale/queue"
+	"github.com/weir-run/weir/internal/scale/queue/storage"
 )
 
 // JetStream's error codes that have no name in the client library.
@@ -39,7 +39,7 @@ const (
 var missingItemPattern = regexp.MustCompile(`no message found|sequence \d+ not found`)
 
 // itemName names a call in an error. Errors are logged, and the ID is a secret.
-func itemName(id queue.ID) string { return "item " + strconv.FormatUint(id.Seq, 10) }
+func itemName(id storage.ID) string { return "item " + strconv.FormatUint(id.Seq, 10) }
 
 // nonceInSubject matches the secret part of an ID in the subject of a record or a dead letter.
 var nonceInSubject = regexp.MustCompile(`\.[a-z2-7]{26}\b`)
@@ -64,31 +64,31 @@ func errorKind(err error) error {
 	}
 	switch {
 	case errors.Is(err, jetstream.ErrMsgDeleteUnsuccessful) && missingItemPattern.MatchString(err.Error()):
-		return queue.ErrNotFound
+		return storage.ErrNotFound
 	case errors.Is(err, jetstream.ErrMsgNotFound):
-		return queue.ErrNotFound
+		return storage.ErrNotFound
 	case errors.Is(err, nats.ErrMaxPayload):
-		return queue.ErrTooLarge
+		return storage.ErrTooLarge
 	}
-	return queue.ErrUnavailable
+	return storage.ErrUnavailable
 }
 
 func apiErrorKind(api *jetstream.APIError) error {
 	switch api.ErrorCode {
 	case codeNotFound:
-		return queue.ErrNotFound
+		return storage.ErrNotFound
 	case codeInsufficientResources, codeInsufficientMemory, codeInsufficientStorage, codeAccountLimitExceeded:
-		return queue.ErrFull
+		return storage.ErrFull
 	case codeTooLarge:
-		return queue.ErrTooLarge
+		return storage.ErrTooLarge
 	case codeNotStored:
 		// "maximum bytes exceeded" or "maximum messages per subject exceeded". Other texts describe
 		// problems of the server.
 		if strings.Contains(api.Description, "maximum") || strings.Contains(api.Description, "no space left") {
-			return queue.ErrFull
+			return storage.ErrFull
 		}
 	}
-	return queue.ErrUnavailable
+	return storage.ErrUnavailable
 }
 
 func hasCode(err error, code jetstream.ErrorCode) bool {

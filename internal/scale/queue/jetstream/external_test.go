@@ -24,7 +24,7 @@ import (
 
 	"github.com/nats-io/nats.go"
 
-	"github.com/weir-run/weir/internal/scale/queue"
+	"github.com/weir-run/weir/internal/scale/queue/storage"
 	"github.com/weir-run/weir/test/support/natstest"
 	"github.com/weir-run/weir/test/support/programtest"
 )
@@ -41,7 +41,7 @@ func openAt(t testing.TB, cfg Config) *Store {
 	var s *Store
 	waitFor(t, "the store opens", func() bool {
 		var err error
-		if s, err = Open(t.Context(), cfg); err != nil && !errors.Is(err, queue.ErrUnavailable) {
+		if s, err = Open(t.Context(), cfg); err != nil && !errors.Is(err, storage.ErrUnavailable) {
 			t.Fatal(err)
 		} else if err != nil {
 			t.Log(err)
@@ -69,7 +69,7 @@ func startLoad(t testing.TB, stop <-chan struct{}, stores ...*Store) (stored, pr
 					text := fmt.Sprintf("%d.%d.%d", n, worker, i)
 					if _, _, err := s.Put(ctx, lane, []byte(text), ""); err == nil {
 						stored.add(text)
-					} else if !errors.Is(err, queue.ErrUnavailable) {
+					} else if !errors.Is(err, storage.ErrUnavailable) {
 						t.Errorf("put: %v", err)
 					}
 				}
@@ -426,7 +426,7 @@ func TestOpenErrors(t *testing.T) {
 				t.Fatal("got no error")
 			}
 			t.Log(err)
-			if errors.Is(err, queue.ErrUnavailable) != test.unavailable {
+			if errors.Is(err, storage.ErrUnavailable) != test.unavailable {
 				t.Errorf("got ErrUnavailable %v, want %v", !test.unavailable, test.unavailable)
 			}
 			for _, want := range test.want {
@@ -445,7 +445,7 @@ func TestStreamSettingsAreUpdated(t *testing.T) {
 	put(t, s, lane, "kept")
 	s.Close()
 	s = openAt(t, Config{URL: server.URL, MaxLane: 1, Window: time.Hour})
-	if _, _, err := s.Put(t.Context(), lane, nil, ""); !errors.Is(err, queue.ErrFull) {
+	if _, _, err := s.Put(t.Context(), lane, nil, ""); !errors.Is(err, storage.ErrFull) {
 		t.Fatalf("put above the new limit: got %v, want ErrFull", err)
 	}
 	if got := s.queue.CachedInfo().Config; got.Duplicates != time.Hour || got.MaxMsgsPerSubject != 1 {
@@ -537,7 +537,7 @@ func (ca *certAuthority) pem(path, kind string, der []byte) {
 func TestWronglyAcknowledged(t *testing.T) {
 	t.Parallel()
 	s, ctx := openAt(t, Config{URL: startNATS(t, "").URL, Lease: time.Hour}), t.Context()
-	var all []queue.Delivery
+	var all []storage.Delivery
 	fetchNext := func() bool {
 		got, _ := s.Fetch(ctx, "lane", 1, 0)
 		all = append(all, got...)

@@ -12,7 +12,7 @@ import (
 	"github.com/nats-io/nats.go"
 
 	"github.com/weir-run/weir/internal/base/wait"
-	"github.com/weir-run/weir/internal/scale/queue"
+	"github.com/weir-run/weir/internal/scale/queue/storage"
 )
 
 const (
@@ -34,8 +34,8 @@ const (
 	clockTolerance = time.Second
 )
 
-// FetchWithin implements queue.Store.
-func (s *Store) FetchWithin(ctx context.Context, lane queue.Lane, n, maxBytes int, timeout time.Duration) ([]queue.Delivery, error) {
+// FetchWithin implements storage.Store.
+func (s *Store) FetchWithin(ctx context.Context, lane storage.Lane, n, maxBytes int, timeout time.Duration) ([]storage.Delivery, error) {
 	if err := checkLane(lane); err != nil {
 		return nil, err
 	}
@@ -51,7 +51,7 @@ func (s *Store) FetchWithin(ctx context.Context, lane queue.Lane, n, maxBytes in
 		case len(items) > 0:
 			return items, nil
 		case errors.Is(ctx.Err(), context.DeadlineExceeded) && time.Since(deadline) > pullGrace:
-			return nil, fmt.Errorf("fetch from %s: %w: the server or the connection to it is too slow", lane, queue.ErrUnavailable)
+			return nil, fmt.Errorf("fetch from %s: %w: the server or the connection to it is too slow", lane, storage.ErrUnavailable)
 		case ctx.Err() != nil:
 			return nil, nil
 		case errors.Is(err, errRefused) && !recreated:
@@ -69,7 +69,7 @@ func (s *Store) FetchWithin(ctx context.Context, lane queue.Lane, n, maxBytes in
 			// new consumer yet, or the server does not respond.
 			s.lanes.get(lane).ready.Store(false)
 			if recreated && time.Until(deadline) <= 0 {
-				return nil, fmt.Errorf("fetch from %s: %w: the server does not respond", lane, queue.ErrUnavailable)
+				return nil, fmt.Errorf("fetch from %s: %w: the server does not respond", lane, storage.ErrUnavailable)
 			} else if recreated && wait.Sleep(ctx, retryInterval) != nil {
 				return nil, nil
 			}
@@ -109,7 +109,7 @@ func (s *Store) pullByteLimit() int {
 var errRefused = errors.New("the NATS server refuses to deliver")
 
 // pull sends one request to the consumer of a lane.
-func (s *Store) pull(ctx context.Context, lane queue.Lane, request pullRequest) ([]queue.Delivery, pullStatus, error) {
+func (s *Store) pull(ctx context.Context, lane storage.Lane, request pullRequest) ([]storage.Delivery, pullStatus, error) {
 	state := s.lanes.get(lane)
 	state.RLock()
 	defer state.RUnlock()
@@ -178,7 +178,7 @@ func (s *Store) requeueLateItems(subscription *nats.Subscription, messages <-cha
 // receivePulledItems receives items until the server has ended the request and all items have arrived. In a
 // cluster, items can arrive after the end of the request. That is why the pull is our own: the client's Fetch drops such
 // items, which then stay undelivered until their lease ends.
-func (s *Store) receivePulledItems(ctx context.Context, messages <-chan *nats.Msg, request pullRequest) (items []queue.Delivery, status pullStatus, err error) {
+func (s *Store) receivePulledItems(ctx context.Context, messages <-chan *nats.Msg, request pullRequest) (items []storage.Delivery, status pullStatus, err error) {
 	timer := time.NewTimer(request.Expires + pullGrace)
 	defer timer.Stop()
 	var transferred chan struct{} // not nil when the response is late
@@ -274,12 +274,12 @@ func parseStatus(msg *nats.Msg) pullStatus {
 	return pullTryLater
 }
 
-// delivery implements queue.Delivery.
+// delivery implements storage.Delivery.
 type delivery struct {
 	store  *Store
 	leases *leases
 	msg    *nats.Msg
-	item   queue.Item
+	item   storage.Item
 	times  int
 	leased bool
 	number uint64 // among the consumer's deliveries
@@ -298,7 +298,7 @@ func (s *Store) newDelivery(msg *nats.Msg) (*delivery, error) {
 	if s.maybeRedelivered(seq) || isOldInCluster || seq <= state.unservedThrough.Load() {
 		times = max(times, 2)
 	}
-	d := &delivery{store: s, msg: msg, times: times, leased: meta.NumDelivered > 1, number: meta.Sequence.Consumer, losses: s.knownQueue.position().losses, item: queue.Item{
+	d := &delivery{store: s, msg: msg, times: times, leased: meta.NumDelivered > 1, number: meta.Sequence.Consumer, losses: s.knownQueue.position().losses, item: storage.Item{
 		Lane: s.laneOf(msg.Subject), Seq: seq, Data: msg.Data, Stored: meta.Timestamp, Format: itemFormat(msg.Header),
 	}}
 	d.leases = &state.leases
@@ -306,13 +306,13 @@ func (s *Store) newDelivery(msg *nats.Msg) (*delivery, error) {
 	return d, nil
 }
 
-func (d *delivery) Item() queue.Item { return d.item }
+func (d *delivery) Item() storage.Item { return d.item }
 
 func (d *delivery) DeliveryCount() int { return d.times }
 
 func (d *delivery) WasLeased() bool { return d.leased }
 
-// Ack implements queue.Delivery. It returns when the server has applied it.
+// Ack implements storage.Delivery. It returns when the server has applied it.
 //
 // On external servers the queue has the retention policy limits, and weir deletes each item itself. With a
 // work queue, a cluster of NATS 2.14.9 loses items (TestKilledClusterMembers with 200 rounds):
@@ -331,7 +331,7 @@ func (d *delivery) Ack(ctx context.Context) error {
 			return wrapError(fmt.Sprintf("acknowledge item %d", d.item.Seq), err)
 		}
 	} else {
-		if err := d.store.remove(ctx, d.item.Seq, d.losses); err != nil && !errors.Is(err, queue.ErrNotFound) {
+		if err := d.store.remove(ctx, d.item.Seq, d.losses); err != nil && !errors.Is(err, storage.ErrNotFound) {
 			return err
 		}
 		if d.store.knownQueue.position().losses != d.losses {
@@ -346,7 +346,7 @@ func (d *delivery) Ack(ctx context.Context) error {
 	return nil
 }
 
-// Retry implements queue.Delivery. It does not use Msg.NakWithDelay, after which the client would refuse
+// Retry implements storage.Delivery. It does not use Msg.NakWithDelay, after which the client would refuse
 // an Extend or another Retry of the same delivery.
 func (d *delivery) Retry(ctx context.Context, delay time.Duration) error {
 	body := "-NAK"
@@ -360,14 +360,14 @@ func (d *delivery) Retry(ctx context.Context, delay time.Duration) error {
 	return wrapError(fmt.Sprintf("delay item %d", d.item.Seq), err)
 }
 
-// Receipt implements queue.Delivery. A whole subject for each of many held calls would need four times the memory.
-func (d *delivery) Receipt() queue.Receipt {
+// Receipt implements storage.Delivery. A whole subject for each of many held calls would need four times the memory.
+func (d *delivery) Receipt() storage.Receipt {
 	d.store.lanes.get(d.item.Lane).ackSubject.Store(new(d.msg.Reply))
-	return queue.Receipt{Seq: d.item.Seq, Number: d.number}
+	return storage.Receipt{Seq: d.item.Seq, Number: d.number}
 }
 
-// RedeliverNow implements queue.Store. The server accepts a second NAK for a delivery, which it finds by SEQ and NUMBER.
-func (s *Store) RedeliverNow(lane queue.Lane, receipts []queue.Receipt) error {
+// RedeliverNow implements storage.Store. The server accepts a second NAK for a delivery, which it finds by SEQ and NUMBER.
+func (s *Store) RedeliverNow(lane storage.Lane, receipts []storage.Receipt) error {
 	state, now := s.lanes.get(lane), time.Now()
 	for _, r := range receipts {
 		subject := strings.Split(*state.ackSubject.Load(), ".")
@@ -393,7 +393,7 @@ func ackFields(parts []string) []string {
 	return nil
 }
 
-// Extend implements queue.Delivery.
+// Extend implements storage.Delivery.
 func (d *delivery) Extend() error {
 	d.leases.extend(d.item.Seq, time.Now().Add(d.store.cfg.Lease))
 	return wrapError(fmt.Sprintf("extend item %d", d.item.Seq), d.msg.InProgress())

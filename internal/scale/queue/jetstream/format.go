@@ -11,10 +11,10 @@ import (
 
 	"github.com/nats-io/nats.go"
 
-	"github.com/weir-run/weir/internal/scale/queue"
+	"github.com/weir-run/weir/internal/scale/queue/storage"
 )
 
-// These have queue.FormatVersion. Older versions of weir ignore them, and did not write them.
+// These have storage.FormatVersion. Older versions of weir ignore them, and did not write them.
 const (
 	// formatHeader is a header of each item.
 	formatHeader = "Weir-Format"
@@ -25,7 +25,7 @@ const (
 	formatFile = "weir-format"
 )
 
-var formatText = strconv.Itoa(queue.FormatVersion)
+var formatText = strconv.Itoa(storage.FormatVersion)
 
 // parseFormat returns 0 without a text. A text that is not a number counts as a newer format.
 func parseFormat(text string) int {
@@ -35,18 +35,18 @@ func parseFormat(text string) int {
 	if n, err := strconv.Atoi(text); err == nil {
 		return n
 	}
-	return queue.FormatVersion + 1
+	return storage.FormatVersion + 1
 }
 
 func itemFormat(h nats.Header) int { return parseFormat(h.Get(formatHeader)) }
 
 // checkFormat returns an error if a stream or directory has a newer format.
 func checkFormat(what, format string) error {
-	if parseFormat(format) <= queue.FormatVersion {
+	if parseFormat(format) <= storage.FormatVersion {
 		return nil
 	}
 	return fmt.Errorf("%s has format %.20s, and this weir reads formats up to %d: %w; it is left unchanged, so run that version again or a later one",
-		what, format, queue.FormatVersion, queue.ErrNewerFormat)
+		what, format, storage.FormatVersion, storage.ErrNewerFormat)
 }
 
 // migrateDirectory prepares the directory for the embedded server, unless it has a newer format. Each step can be

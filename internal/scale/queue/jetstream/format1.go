@@ -16,7 +16,7 @@ import (
 	"github.com/nats-io/nats.go/jetstream"
 
 	"github.com/weir-run/weir/internal/base/wait"
-	"github.com/weir-run/weir/internal/scale/queue"
+	"github.com/weir-run/weir/internal/scale/queue/storage"
 )
 
 // This file updates a store of format 1. There, the embedded server has its consumers in files, and the queue on
@@ -41,12 +41,12 @@ func removeFileConsumers(queueDir string) error {
 	return nil
 }
 
-// CommonFormatVersion implements queue.Store. Instances of format 1 may run until their stream is replaced.
+// CommonFormatVersion implements storage.Store. Instances of format 1 may run until their stream is replaced.
 func (s *Store) CommonFormatVersion() int {
 	if s.oldQueue.Load() {
 		return 1
 	}
-	return queue.FormatVersion
+	return storage.FormatVersion
 }
 
 const (
@@ -59,7 +59,7 @@ const (
 	maxMigrationPause = time.Hour
 )
 
-var errLocked = fmt.Errorf("%w: another instance is replacing the stream of queued calls", queue.ErrUnavailable)
+var errLocked = fmt.Errorf("%w: another instance is replacing the stream of queued calls", storage.ErrUnavailable)
 
 // migrationLock is stored in the meta stream. It is the lock of the instance that replaces the queue, and tells
 // the next instance how to go on if that one is killed.
@@ -229,7 +229,7 @@ func (r *streamMigrator) isUnused(ctx context.Context, stream jetstream.Stream) 
 	if _, err := stream.GetMsg(ctx, 1, jetstream.WithGetMsgSubject(r.subject(">"))); !errors.Is(err, jetstream.ErrMsgNotFound) {
 		return false, err
 	}
-	c, err := stream.Consumer(ctx, consumerName(queue.CallbackLane))
+	c, err := stream.Consumer(ctx, consumerName(storage.CallbackLane))
 	if errors.Is(err, jetstream.ErrConsumerNotFound) {
 		return true, nil
 	}
@@ -250,7 +250,7 @@ func (r *streamMigrator) closeQueue(ctx context.Context, stream jetstream.Stream
 		lastSeq = ack.Sequence
 		unused, err = r.isUnused(ctx, stream)
 	}
-	if err == nil && !unused || errorKind(err) == queue.ErrFull {
+	if err == nil && !unused || errorKind(err) == storage.ErrFull {
 		err = stream.Purge(ctx, jetstream.WithPurgeSubject(r.closedStreamSubject()))
 	}
 	return lastSeq, unused, err

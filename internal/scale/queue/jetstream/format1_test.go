@@ -12,7 +12,7 @@ import (
 	"github.com/nats-io/nats.go"
 	"github.com/nats-io/nats.go/jetstream"
 
-	"github.com/weir-run/weir/internal/scale/queue"
+	"github.com/weir-run/weir/internal/scale/queue/storage"
 	"github.com/weir-run/weir/test/support/programtest"
 )
 
@@ -52,7 +52,7 @@ func queueInfo(t testing.TB, s *Store) (info *jetstream.StreamInfo) {
 func waitReplaced(t testing.TB, stores ...*Store) {
 	t.Helper()
 	for _, s := range stores {
-		programtest.Eventually(t, "the old queue is replaced", func() bool { return s.CommonFormatVersion() == queue.FormatVersion })
+		programtest.Eventually(t, "the old queue is replaced", func() bool { return s.CommonFormatVersion() == storage.FormatVersion })
 		if config := queueInfo(t, s).Config; config.Retention != jetstream.LimitsPolicy || config.Subjects[0] != s.subject(">") {
 			t.Fatalf("the new queue has the settings %+v", config)
 		}
@@ -90,7 +90,7 @@ func TestOldQueueIsUsedUntilItIsEmpty(t *testing.T) {
 			if stream, err := (&streamMigrator{Store: s}).migrate(t.Context(), true); stream == nil || s.CommonFormatVersion() != 1 {
 				t.Fatalf("the old queue has items, but is not used: %v", err)
 			}
-			var all []queue.Delivery
+			var all []storage.Delivery
 			programtest.Eventually(t, "both items are delivered", func() bool {
 				all = append(all, fetch(t, other, lane, 2-len(all))...)
 				return len(all) == 2
@@ -113,7 +113,7 @@ func TestOldQueueIsUsedUntilItIsEmpty(t *testing.T) {
 func TestOldQueueStaysWhileAnOldInstanceRuns(t *testing.T) {
 	t.Parallel()
 	s := openManual(t, Config{Name: "weir", URL: startNATS(t, "").URL})
-	c, err := s.js.CreateConsumer(t.Context(), s.queueName(), s.consumerConfig(queue.CallbackLane))
+	c, err := s.js.CreateConsumer(t.Context(), s.queueName(), s.consumerConfig(storage.CallbackLane))
 	if err == nil {
 		_, err = c.Fetch(1, jetstream.FetchMaxWait(time.Hour))
 	}

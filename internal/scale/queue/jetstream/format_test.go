@@ -12,7 +12,7 @@ import (
 	"github.com/nats-io/nats.go"
 	"github.com/nats-io/nats.go/jetstream"
 
-	"github.com/weir-run/weir/internal/scale/queue"
+	"github.com/weir-run/weir/internal/scale/queue/storage"
 )
 
 func TestNewerDirectoryIsLeftUnchanged(t *testing.T) {
@@ -41,7 +41,7 @@ func TestNewerDirectoryIsLeftUnchanged(t *testing.T) {
 			t.Fatal(err)
 		}
 		before := files()
-		if _, err := Open(t.Context(), Config{Dir: dir}); !errors.Is(err, queue.ErrNewerFormat) {
+		if _, err := Open(t.Context(), Config{Dir: dir}); !errors.Is(err, storage.ErrNewerFormat) {
 			t.Errorf("format %q: got %v, want ErrNewer", format, err)
 		}
 		if !maps.Equal(files(), before) {
@@ -68,7 +68,7 @@ func TestNewerStreamsAreLeftUnchanged(t *testing.T) {
 			if format == formatText {
 				break
 			}
-			if _, err := Open(t.Context(), cfg); !errors.Is(err, queue.ErrNewerFormat) || !strings.Contains(err.Error(), config.Name) {
+			if _, err := Open(t.Context(), cfg); !errors.Is(err, storage.ErrNewerFormat) || !strings.Contains(err.Error(), config.Name) {
 				t.Errorf("%s: got %v, want ErrNewer", config.Name, err)
 			}
 		}

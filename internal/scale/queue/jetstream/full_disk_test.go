@@ -11,7 +11,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/weir-run/weir/internal/scale/queue"
+	"github.com/weir-run/weir/internal/scale/queue/storage"
 )
 
 // mountSmallDisk mounts a file system of 32 MiB.
@@ -38,7 +38,7 @@ func TestFullDiskKeepsReserveForRecords(t *testing.T) {
 	stored := 0
 	for ; ; stored++ {
 		_, _, err := s.Put(t.Context(), lane, []byte(data), "")
-		if errors.Is(err, queue.ErrFull) {
+		if errors.Is(err, storage.ErrFull) {
 			t.Log(err)
 			break
 		} else if err != nil {
@@ -77,7 +77,7 @@ func TestRecordsDoNotFillTheDisk(t *testing.T) {
 	for range 2 {
 		ack(t, fetch(t, s, lane, 1)[0])
 	}
-	waitFor(t, "an empty queue keeps the reserve", func() bool { return errors.Is(s.checkDisk(t.Context(), 1), queue.ErrFull) })
+	waitFor(t, "an empty queue keeps the reserve", func() bool { return errors.Is(s.checkDisk(t.Context(), 1), storage.ErrFull) })
 }
 
 //test:slow
@@ -93,7 +93,7 @@ func TestFullDiskLosesNothing(t *testing.T) {
 		_, _, err := s.Put(ctx, lane, []byte(text+" "+padding), "")
 		if err == nil {
 			stored[text] = true
-		} else if !errors.Is(err, queue.ErrUnavailable) && !errors.Is(err, queue.ErrFull) {
+		} else if !errors.Is(err, storage.ErrUnavailable) && !errors.Is(err, storage.ErrFull) {
 			t.Fatal(err)
 		}
 		return err

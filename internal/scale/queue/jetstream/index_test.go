@@ -13,7 +13,7 @@ import (
 
 	"github.com/nats-io/nats.go"
 
-	"github.com/weir-run/weir/internal/scale/queue"
+	"github.com/weir-run/weir/internal/scale/queue/storage"
 	"github.com/weir-run/weir/test/support/programtest"
 )
 
@@ -50,14 +50,14 @@ func withLimit(dir string, limit *atomic.Int64) Config {
 	return Config{Dir: dir, MemoryLimit: limit.Load}
 }
 
-func randomID(seq int) queue.ID {
-	id := queue.ID{Seq: uint64(seq + 1)}
+func randomID(seq int) storage.ID {
+	id := storage.ID{Seq: uint64(seq + 1)}
 	rand.Read(id.Nonce[:])
 	return id
 }
 
 // addMany stores n messages without waiting for each.
-func addMany(t *testing.T, s *Store, n int, message func(queue.ID) *nats.Msg) {
+func addMany(t *testing.T, s *Store, n int, message func(storage.ID) *nats.Msg) {
 	t.Helper()
 	for i := 0; i < n; {
 		var batch []*nats.Msg
@@ -72,12 +72,12 @@ func addMany(t *testing.T, s *Store, n int, message func(queue.ID) *nats.Msg) {
 
 func addRecords(t *testing.T, s *Store, n int) {
 	t.Helper()
-	addMany(t, s, n, func(id queue.ID) *nats.Msg { return s.recordMessage(id, make([]byte, 300), time.Hour) })
+	addMany(t, s, n, func(id storage.ID) *nats.Msg { return s.recordMessage(id, make([]byte, 300), time.Hour) })
 }
 
-func addLetters(t *testing.T, s *Store, lane queue.Lane, n int) {
+func addLetters(t *testing.T, s *Store, lane storage.Lane, n int) {
 	t.Helper()
-	addMany(t, s, n, func(id queue.ID) *nats.Msg {
+	addMany(t, s, n, func(id storage.ID) *nats.Msg {
 		return &nats.Msg{Subject: s.deadLetterSubject(laneToken(lane), id.String()), Data: make([]byte, 600)}
 	})
 }
@@ -160,7 +160,7 @@ func TestLaneWithManyRetriesGetsNoFirstDeliveries(t *testing.T) {
 	for range minDeliveries + more {
 		put(t, s, lane, "fails")
 	}
-	var delayed []queue.Delivery
+	var delayed []storage.Delivery
 	for len(delayed) < minDeliveries {
 		delayed = append(delayed, fetch(t, s, lane, 100)...)
 	}
@@ -172,7 +172,7 @@ func TestLaneWithManyRetriesGetsNoFirstDeliveries(t *testing.T) {
 	if got, err := s.Fetch(t.Context(), lane, 1, 0); len(got) > 0 || err != nil {
 		t.Errorf("got %d more items, %v", len(got), err)
 	}
-	want := queue.Backlog{Items: minDeliveries + more, Delivered: minDeliveries, Withheld: more}
+	want := storage.Backlog{Items: minDeliveries + more, Delivered: minDeliveries, Withheld: more}
 	if got, err := s.Backlogs(t.Context()); err != nil || got[lane] != want {
 		t.Errorf("got %+v, %v, want %+v", got, err, want)
 	}
@@ -180,7 +180,7 @@ func TestLaneWithManyRetriesGetsNoFirstDeliveries(t *testing.T) {
 	if len(fetch(t, s, "other", 1)) != 1 {
 		t.Error("another lane gets no item")
 	}
-	if err := s.RedeliverNow(lane, []queue.Receipt{delayed[0].Receipt()}); err != nil {
+	if err := s.RedeliverNow(lane, []storage.Receipt{delayed[0].Receipt()}); err != nil {
 		t.Fatal(err)
 	}
 	if got := fetch(t, s, lane, 10); len(got) != 1 || got[0].DeliveryCount() != 2 {
@@ -200,9 +200,9 @@ func TestDatasetWaitsForAShortLaneWhenKeysHaveNoRoom(t *testing.T) {
 	s := open(t, withLimit(t.TempDir(), &limit))
 	s.nonces.shortLane = 10
 	putOnce := func() error {
-		ref, _ := queue.RefOf(lane)
-		m := &queue.Message{Function: ref, Method: "POST", Path: "/", Nonce: randomID(0).Nonce, Keyed: true}
-		_, _, err := s.PutOnce(t.Context(), lane, m.Encode(), m.Nonce, queue.Ahead{})
+		ref, _ := storage.RefOf(lane)
+		m := &storage.Message{Function: ref, Method: "POST", Path: "/", Nonce: randomID(0).Nonce, Keyed: true}
+		_, _, err := s.PutOnce(t.Context(), lane, m.Encode(), m.Nonce, storage.Ahead{})
 		return err
 	}
 	for range s.nonces.shortLane + int(indexUse{}.maxKeys(smallLimit)) {
@@ -211,7 +211,7 @@ func TestDatasetWaitsForAShortLaneWhenKeysHaveNoRoom(t *testing.T) {
 		}
 	}
 	countRecords(t, s)
-	if err := putOnce(); !errors.Is(err, queue.ErrFull) {
+	if err := putOnce(); !errors.Is(err, storage.ErrFull) {
 		t.Fatalf("got %v", err)
 	}
 	if _, err := s.RemoveOldest(t.Context(), lane, 1, 1<<30); err != nil {
@@ -237,8 +237,8 @@ func TestDeadLettersAreCountedFromTheFiles(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()
 	s := open(t, Config{Dir: dir})
-	lanes := []queue.Lane{"call.a.first", "call.a.second", "call.a.third"}
-	want := map[queue.Lane]int{}
+	lanes := []storage.Lane{"call.a.first", "call.a.second", "call.a.third"}
+	want := map[storage.Lane]int{}
 	for i := range 90 {
 		id, l := randomID(i), lanes[i%3]
 		err := s.AddDeadLetter(t.Context(), l, id, bytes.Repeat([]byte("x"), 1+i%2*400_000))

@@ -1,5 +1,5 @@
 // Package jetstream stores calls in NATS JetStream, either in an embedded server with a directory
-// or in external servers. It implements queue.Store. Only this package uses NATS.
+// or in external servers. It implements storage.Store. Only this package uses NATS.
 //
 // A store has four streams:
 //
@@ -34,7 +34,7 @@ import (
 	"github.com/nats-io/nats.go"
 	"github.com/nats-io/nats.go/jetstream"
 
-	"github.com/weir-run/weir/internal/scale/queue"
+	"github.com/weir-run/weir/internal/scale/queue/storage"
 )
 
 // Config has the settings of a Store. Either Dir or URL must be set.
@@ -183,7 +183,7 @@ func setDefault[T int | int64 | time.Duration](value *T, fallback T) {
 	}
 }
 
-// Store implements queue.Store. Call Close when it is no longer used.
+// Store implements storage.Store. Call Close when it is no longer used.
 type Store struct {
 	cfg    Config
 	log    *slog.Logger
@@ -217,7 +217,7 @@ type Store struct {
 	suspected chan struct{}
 	search    consumerListThrottle
 	// unserved is the last argument of SetUnservedLanes.
-	unserved atomic.Pointer[[]queue.Lane]
+	unserved atomic.Pointer[[]storage.Lane]
 
 	// The blocks of each stream that the embedded server has in memory. They are nil for external servers.
 	itemBlocks, recordBlocks, letterBlocks *loadedBlocks
@@ -241,10 +241,10 @@ type Store struct {
 	running sync.WaitGroup
 }
 
-var _ queue.Store = (*Store)(nil)
+var _ storage.Store = (*Store)(nil)
 
 // Open starts the embedded server or connects to external ones, and creates missing streams. If the
-// error wraps queue.ErrUnavailable, another attempt may succeed later. Other errors need an
+// error wraps storage.ErrUnavailable, another attempt may succeed later. Other errors need an
 // administrator.
 func Open(ctx context.Context, cfg Config) (*Store, error) {
 	given := cfg
@@ -252,7 +252,7 @@ func Open(ctx context.Context, cfg Config) (*Store, error) {
 		return nil, err
 	}
 	s := &Store{cfg: cfg, log: cfg.Log, windows: newWindows(), notifications: make(chan []byte, maxNotifications), suspected: make(chan struct{}, 1)}
-	s.lanes.known = map[queue.Lane]*laneState{}
+	s.lanes.known = map[storage.Lane]*laneState{}
 	s.letterCount = letterCounter{store: s, turn: make(chan struct{}, 1)}
 	s.known = map[string]*knownStream{}
 	for _, stream := range s.streamConfigs() {
@@ -286,7 +286,7 @@ func (s *Store) open(ctx context.Context, sizer *streamSizer) error {
 	}
 	sizer.grow(ctx)
 	s.checkMaxPayload()
-	s.nonces = nonceIndex{lastAtOpen: s.queue.CachedInfo().State.LastSeq, shortLane: defaultShortLane, lanes: map[queue.Lane]*laneNonces{}}
+	s.nonces = nonceIndex{lastAtOpen: s.queue.CachedInfo().State.LastSeq, shortLane: defaultShortLane, lanes: map[storage.Lane]*laneNonces{}}
 	s.nonces.ended.store = s
 	s.recordSizes.lastAtOpen = s.records.CachedInfo().State.LastSeq
 	s.redelivery.lastSeq, s.redelivery.connection = s.queue.CachedInfo().State.LastSeq, s.reconnectCount()
@@ -337,10 +337,10 @@ func (s *Store) Close() error {
 	return nil
 }
 
-// LeaseDuration implements queue.Store.
+// LeaseDuration implements storage.Store.
 func (s *Store) LeaseDuration() time.Duration { return s.cfg.Lease }
 
-// MaxItemSize implements queue.Store.
+// MaxItemSize implements storage.Store.
 func (s *Store) MaxItemSize() int {
 	return min(s.cfg.maxMessage(), max(int(s.conn.MaxPayload())-maxHeaderSize, 0))
 }

@@ -12,7 +12,7 @@ import (
 	"github.com/nats-io/nats.go/jetstream"
 
 	"github.com/weir-run/weir/internal/base/wait"
-	"github.com/weir-run/weir/internal/scale/queue"
+	"github.com/weir-run/weir/internal/scale/queue/storage"
 )
 
 const (
@@ -25,7 +25,7 @@ const (
 // lanes has the lanes that this instance uses.
 type lanes struct {
 	sync.Mutex
-	known map[queue.Lane]*laneState
+	known map[storage.Lane]*laneState
 }
 
 type laneState struct {
@@ -47,7 +47,7 @@ type laneState struct {
 	unservedThrough atomic.Uint64
 }
 
-func (l *lanes) get(lane queue.Lane) *laneState {
+func (l *lanes) get(lane storage.Lane) *laneState {
 	l.Lock()
 	defer l.Unlock()
 	state := l.known[lane]
@@ -71,12 +71,12 @@ func (l *lanes) countLeases() (n int64) {
 const consumerPrefix = "lane-"
 
 // consumerName returns the name of a lane's consumer. It must not contain dots.
-func consumerName(lane queue.Lane) string {
+func consumerName(lane storage.Lane) string {
 	sum := sha256.Sum256([]byte(lane))
 	return consumerPrefix + hex.EncodeToString(sum[:16])
 }
 
-func (s *Store) consumerConfig(lane queue.Lane) jetstream.ConsumerConfig {
+func (s *Store) consumerConfig(lane storage.Lane) jetstream.ConsumerConfig {
 	return jetstream.ConsumerConfig{
 		Durable:       consumerName(lane),
 		FilterSubject: s.subject(lane),
@@ -93,7 +93,7 @@ func (s *Store) consumerConfig(lane queue.Lane) jetstream.ConsumerConfig {
 }
 
 // ensureLane creates the consumer of a lane, or updates its limit. The caller has locked state for reading.
-func (s *Store) ensureLane(ctx context.Context, lane queue.Lane, state *laneState) error {
+func (s *Store) ensureLane(ctx context.Context, lane storage.Lane, state *laneState) error {
 	isCurrent := func() bool { return state.ready.Load() && state.maxDeliveries.Load() == s.index.maxDeliveries() }
 	if isCurrent() {
 		return nil
@@ -114,8 +114,8 @@ func (s *Store) ensureLane(ctx context.Context, lane queue.Lane, state *laneStat
 	return nil
 }
 
-// Backlogs implements queue.Store.
-func (s *Store) Backlogs(ctx context.Context) (map[queue.Lane]queue.Backlog, error) {
+// Backlogs implements storage.Store.
+func (s *Store) Backlogs(ctx context.Context) (map[storage.Lane]storage.Backlog, error) {
 	ctx, cancel := withTimeout(ctx)
 	defer cancel()
 	before := s.knownQueue.position()
@@ -126,12 +126,12 @@ func (s *Store) Backlogs(ctx context.Context) (map[queue.Lane]queue.Backlog, err
 		return nil, wrapError("count the lanes", err)
 	}
 	s.observeStream(before, info)
-	all := make(map[queue.Lane]queue.Backlog, len(info.State.Subjects))
+	all := make(map[storage.Lane]storage.Backlog, len(info.State.Subjects))
 	for subject, n := range info.State.Subjects {
-		all[s.laneOf(subject)] = queue.Backlog{Items: int(n)}
+		all[s.laneOf(subject)] = storage.Backlog{Items: int(n)}
 	}
 	s.lanes.clearLeasesOfEmptyLanes(all)
-	var unclear []queue.Lane
+	var unclear []storage.Lane
 	var incomplete []*jetstream.ConsumerInfo
 	count := func(c *jetstream.ConsumerInfo) {
 		lane := s.laneOf(c.Config.FilterSubject)
@@ -175,7 +175,7 @@ func (s *Store) Backlogs(ctx context.Context) (map[queue.Lane]queue.Backlog, err
 
 // subtractExpired finds expired items of other instances, which were killed. If a request for a
 // single byte fails because the next item is larger, there is an item to deliver.
-func (s *Store) subtractExpired(ctx context.Context, lanes []queue.Lane, all map[queue.Lane]queue.Backlog) error {
+func (s *Store) subtractExpired(ctx context.Context, lanes []storage.Lane, all map[storage.Lane]storage.Backlog) error {
 	for _, lane := range lanes {
 		_, status, err := s.pull(ctx, lane, newPullRequest(1, 1, 0))
 		if err != nil {
@@ -221,7 +221,7 @@ func (s *Store) redeliverSkippedItems(ctx context.Context, consumers []*jetstrea
 }
 
 // clearLeasesOfEmptyLanes removes the leases of empty lanes.
-func (l *lanes) clearLeasesOfEmptyLanes(backlogs map[queue.Lane]queue.Backlog) {
+func (l *lanes) clearLeasesOfEmptyLanes(backlogs map[storage.Lane]storage.Backlog) {
 	l.Lock()
 	defer l.Unlock()
 	for lane, state := range l.known {
@@ -234,7 +234,7 @@ func (l *lanes) clearLeasesOfEmptyLanes(backlogs map[queue.Lane]queue.Backlog) {
 // consumerListCostFactor: listing this many consumers takes as long as a request for a single one.
 const consumerListCostFactor = 64
 
-func (s *Store) eachLaneConsumer(ctx context.Context, all map[queue.Lane]queue.Backlog, do func(*jetstream.ConsumerInfo)) error {
+func (s *Store) eachLaneConsumer(ctx context.Context, all map[storage.Lane]storage.Backlog, do func(*jetstream.ConsumerInfo)) error {
 	for lane := range all {
 		c, err := s.queue.Consumer(ctx, consumerName(lane))
 		if errors.Is(err, jetstream.ErrConsumerNotFound) {
@@ -257,7 +257,7 @@ func (s *Store) eachConsumer(ctx context.Context, do func(*jetstream.ConsumerInf
 
 // cleanUpConsumers regularly deletes the consumers of unused lanes.
 func (s *Store) cleanUpConsumers(ctx context.Context) {
-	empty := map[queue.Lane]time.Time{}
+	empty := map[storage.Lane]time.Time{}
 	for wait.Sleep(ctx, cleanupInterval) == nil {
 		if err := s.deleteIdleConsumers(ctx, time.Now(), empty); err != nil && ctx.Err() == nil {
 			s.log.Warn("unused consumers not deleted", "error", err)
@@ -267,12 +267,12 @@ func (s *Store) cleanUpConsumers(ctx context.Context) {
 
 // deleteIdleConsumers deletes the consumers of lanes that were empty for idleTimeout. It updates
 // empty, which has the time since when each lane is empty.
-func (s *Store) deleteIdleConsumers(ctx context.Context, now time.Time, empty map[queue.Lane]time.Time) error {
+func (s *Store) deleteIdleConsumers(ctx context.Context, now time.Time, empty map[storage.Lane]time.Time) error {
 	backlogs, err := s.Backlogs(ctx)
 	if err != nil {
 		return err
 	}
-	idle := map[queue.Lane]bool{}
+	idle := map[storage.Lane]bool{}
 	err = s.eachConsumer(ctx, func(c *jetstream.ConsumerInfo) {
 		lane := s.laneOf(c.Config.FilterSubject)
 		_, hasItems := backlogs[lane]
@@ -304,7 +304,7 @@ func (s *Store) deleteIdleConsumers(ctx context.Context, now time.Time, empty ma
 
 // deleteUnusedConsumer deletes the consumer of a lane if the condition is true, unless it is in use. If another
 // instance fetches an item at the same moment, the item is delivered again.
-func (s *Store) deleteUnusedConsumer(ctx context.Context, lane queue.Lane, condition func(*jetstream.ConsumerInfo) bool) error {
+func (s *Store) deleteUnusedConsumer(ctx context.Context, lane storage.Lane, condition func(*jetstream.ConsumerInfo) bool) error {
 	state := s.lanes.get(lane)
 	if !state.TryLock() {
 		return nil
@@ -319,7 +319,7 @@ func isIdle(c *jetstream.ConsumerInfo) bool {
 
 // deleteConsumer deletes the consumer of a lane if the condition is still true. The caller has locked
 // state for writing.
-func (s *Store) deleteConsumer(ctx context.Context, lane queue.Lane, state *laneState, condition func(*jetstream.ConsumerInfo) bool) error {
+func (s *Store) deleteConsumer(ctx context.Context, lane storage.Lane, state *laneState, condition func(*jetstream.ConsumerInfo) bool) error {
 	ctx, cancel := withTimeout(ctx)
 	defer cancel()
 	c, err := s.queue.Consumer(ctx, consumerName(lane))

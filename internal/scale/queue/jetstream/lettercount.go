@@ -10,7 +10,7 @@ import (
 
 	"github.com/nats-io/nats.go/jetstream"
 
-	"github.com/weir-run/weir/internal/scale/queue"
+	"github.com/weir-run/weir/internal/scale/queue/storage"
 )
 
 const (
@@ -31,7 +31,7 @@ type letterCounter struct {
 	turn chan struct{}
 
 	// lanes and total count the dead letters up to lastSeq.
-	lanes   map[queue.Lane]int
+	lanes   map[storage.Lane]int
 	total   uint64
 	lastSeq uint64
 	// created identifies the stream, which starts again at 1 after a loss.
@@ -40,8 +40,8 @@ type letterCounter struct {
 	recountErr  error
 }
 
-// CountDeadLetters implements queue.Store. A count goes on after ctx has ended, so that the next caller need not begin again.
-func (s *Store) CountDeadLetters(ctx context.Context) (map[queue.Lane]int, error) {
+// CountDeadLetters implements storage.Store. A count goes on after ctx has ended, so that the next caller need not begin again.
+func (s *Store) CountDeadLetters(ctx context.Context) (map[storage.Lane]int, error) {
 	const action = "count dead letters"
 	c := &s.letterCount
 	select {
@@ -49,7 +49,7 @@ func (s *Store) CountDeadLetters(ctx context.Context) (map[queue.Lane]int, error
 	case <-ctx.Done():
 		return nil, wrapError(action, ctx.Err())
 	}
-	var lanes map[queue.Lane]int
+	var lanes map[storage.Lane]int
 	done := make(chan error, 1)
 	go func() {
 		defer func() { <-c.turn }()
@@ -89,7 +89,7 @@ func (c *letterCounter) update(ctx context.Context) error {
 	}
 	// Dead letters that change meanwhile may be miscounted. Then the total is wrong too, and the next update counts again.
 	began := time.Now()
-	all := letterCounter{store: s, lanes: map[queue.Lane]int{}}
+	all := letterCounter{store: s, lanes: map[storage.Lane]int{}}
 	if hasFiles {
 		err = all.addFromFiles(info.State)
 	} else {
@@ -174,7 +174,7 @@ func (s *Store) listLetterSubjects(ctx context.Context, offset uint64) (subjects
 }
 
 // deadLetterLane returns the lane in the subject of a dead letter.
-func (s *Store) deadLetterLane(subject string) queue.Lane {
+func (s *Store) deadLetterLane(subject string) storage.Lane {
 	token, _, _ := strings.Cut(strings.TrimPrefix(subject, s.cfg.Name+".d."), ".")
-	return queue.Lane(strings.ReplaceAll(token, "/", "."))
+	return storage.Lane(strings.ReplaceAll(token, "/", "."))
 }

@@ -11,7 +11,7 @@ import (
 
 	"github.com/nats-io/nats.go/jetstream"
 
-	"github.com/weir-run/weir/internal/scale/queue"
+	"github.com/weir-run/weir/internal/scale/queue/storage"
 )
 
 // This file obeys the limits that the administrator of external servers has set.
@@ -76,7 +76,7 @@ type consumerListThrottle struct {
 //
 // weir sets no limit for the stream, although that would lift the default of NATS 2.15: a server rejects a
 // stream whose limit is above that of the account, which may be set later.
-func (s *Store) createConsumer(ctx context.Context, lane queue.Lane) (jetstream.Consumer, error) {
+func (s *Store) createConsumer(ctx context.Context, lane storage.Lane) (jetstream.Consumer, error) {
 	create := func(ctx context.Context) (jetstream.Consumer, error) {
 		return s.js.CreateOrUpdateConsumer(ctx, s.queueName(), s.consumerConfig(lane))
 	}
@@ -104,7 +104,7 @@ func (s *Store) deleteSpareConsumers(ctx context.Context) error {
 	}
 	ctx, cancel := withTimeout(ctx)
 	defer cancel()
-	var spare []queue.Lane
+	var spare []storage.Lane
 	err := s.eachConsumer(ctx, func(c *jetstream.ConsumerInfo) {
 		if s.isSpare(c) && strings.HasPrefix(c.Name, consumerPrefix) && len(spare) < maxFreedConsumers {
 			spare = append(spare, s.laneOf(c.Config.FilterSubject))

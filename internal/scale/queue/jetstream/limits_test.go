@@ -9,7 +9,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/weir-run/weir/internal/scale/queue"
+	"github.com/weir-run/weir/internal/scale/queue/storage"
 	"github.com/weir-run/weir/test/support/natstest"
 	"github.com/weir-run/weir/test/support/programtest"
 )
@@ -26,7 +26,7 @@ func TestLimitOfConsumers(t *testing.T) {
 	t.Parallel()
 	server := startNATS(t, "accounts { A { jetstream { max_consumers: 2 }, users: [{user: a, password: a}] } }")
 	s := openAt(t, Config{URL: server.URL, User: "a", Password: "a"})
-	for _, lane := range []queue.Lane{"a", "b", "c"} {
+	for _, lane := range []storage.Lane{"a", "b", "c"} {
 		put(t, s, lane, "x")
 	}
 	a, b := fetch(t, s, "a", 1), fetch(t, s, "b", 1)
@@ -102,8 +102,8 @@ func TestKeyOfRejectedItemCanBeUsedAgain(t *testing.T) {
 	s := openAt(t, Config{URL: url, Replicas: 3, MaxLane: 1})
 	first := put(t, s, lane, "first")
 	for i := range 3 {
-		if _, _, err := s.Put(t.Context(), lane, []byte("x"), "key"); !errors.Is(err, queue.ErrFull) {
-			t.Fatalf("attempt %d: got %v, want %v", i, err, queue.ErrFull)
+		if _, _, err := s.Put(t.Context(), lane, []byte("x"), "key"); !errors.Is(err, storage.ErrFull) {
+			t.Fatalf("attempt %d: got %v, want %v", i, err, storage.ErrFull)
 		}
 	}
 	if err := s.Remove(t.Context(), first); err != nil {
@@ -142,7 +142,7 @@ func TestDomain(t *testing.T) {
 	defer s.Close()
 	put(t, s, lane, "x")
 	ack(t, fetch(t, s, lane, 1)...)
-	checkBacklog(t, s, queue.Backlog{})
+	checkBacklog(t, s, storage.Backlog{})
 	if _, err := Open(t.Context(), Config{URL: leaf.URL}); !strings.Contains(fmt.Sprint(err), "WEIR_NATS_DOMAIN") {
 		t.Errorf("without the domain: got %v, want the name of the setting", err)
 	}

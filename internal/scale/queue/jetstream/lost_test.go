@@ -7,7 +7,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/weir-run/weir/internal/scale/queue"
+	"github.com/weir-run/weir/internal/scale/queue/storage"
 )
 
 //test:slow
@@ -77,7 +77,7 @@ func TestStreamLostBeforeStartIsReported(t *testing.T) {
 		t.Errorf("got number %d, want more than %d", seq, old)
 	}
 	ack(t, fetch(t, s, lane, 1)[0])
-	checkBacklog(t, s, queue.Backlog{})
+	checkBacklog(t, s, storage.Backlog{})
 }
 
 //test:slow

@@ -8,7 +8,7 @@ import (
 	"github.com/nats-io/nats-server/v2/server"
 	"github.com/nats-io/nats.go"
 
-	"github.com/weir-run/weir/internal/scale/queue"
+	"github.com/weir-run/weir/internal/scale/queue/storage"
 )
 
 // nonceSearch asks the embedded server for the records of many nonces at once. Hardly any new call has one, and
@@ -29,12 +29,12 @@ type nonceGroup struct {
 }
 
 // find is like Store.FindByNonce. It too sees every record that was saved before it was called.
-func (n *nonceSearch) find(ctx context.Context, nonce queue.Nonce) (queue.ID, error) {
+func (n *nonceSearch) find(ctx context.Context, nonce storage.Nonce) (storage.ID, error) {
 	group := n.join(n.store.noncePattern(nonce))
 	select {
 	case <-group.done:
 		if !group.hasRecord {
-			return queue.ID{}, queue.ErrNotFound
+			return storage.ID{}, storage.ErrNotFound
 		}
 	case <-ctx.Done():
 	}

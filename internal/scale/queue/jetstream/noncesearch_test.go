@@ -6,7 +6,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/weir-run/weir/internal/scale/queue"
+	"github.com/weir-run/weir/internal/scale/queue/storage"
 )
 
 func TestNonceSearchSeesEachEarlierRecord(t *testing.T) {
@@ -17,7 +17,7 @@ func TestNonceSearchSeesEachEarlierRecord(t *testing.T) {
 		clients.Go(func() {
 			for seq := range uint64(20) {
 				id := newID(seq + 1)
-				if got, err := s.nonces.ended.find(t.Context(), id.Nonce); !errors.Is(err, queue.ErrNotFound) {
+				if got, err := s.nonces.ended.find(t.Context(), id.Nonce); !errors.Is(err, storage.ErrNotFound) {
 					t.Errorf("before its record: got %v, %v", got, err)
 				}
 				if err := s.Save(t.Context(), id, []byte("result"), time.Hour); err != nil {
@@ -35,7 +35,7 @@ func TestNonceSearchSeesEachEarlierRecord(t *testing.T) {
 		t.Error("one request does not rule out new nonces")
 	}
 	s.Close()
-	if _, err := s.nonces.ended.find(t.Context(), newID(1).Nonce); !errors.Is(err, queue.ErrUnavailable) {
+	if _, err := s.nonces.ended.find(t.Context(), newID(1).Nonce); !errors.Is(err, storage.ErrUnavailable) {
 		t.Errorf("without the server: got %v", err)
 	}
 }

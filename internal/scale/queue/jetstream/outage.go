@@ -8,10 +8,10 @@ import (
 	"time"
 
 	"github.com/weir-run/weir/internal/base/wait"
-	"github.com/weir-run/weir/internal/scale/queue"
+	"github.com/weir-run/weir/internal/scale/queue/storage"
 )
 
-var errNoQuorum = fmt.Errorf("%w: NATS does not respond, or too few of its servers do: check them and the network", queue.ErrUnavailable)
+var errNoQuorum = fmt.Errorf("%w: NATS does not respond, or too few of its servers do: check them and the network", storage.ErrUnavailable)
 
 const (
 	outageCheckInterval = time.Second
@@ -46,8 +46,8 @@ func (s *Store) watchConnection(ctx context.Context) {
 			*loggedAt = time.Now()
 			s.log.Warn("cannot reconnect to the store of calls; weir keeps trying, and rejects asynchronous calls meanwhile", "error", err)
 		}
-		if !errors.Is(err, queue.ErrUnavailable) {
-			err = fmt.Errorf("%w: %w", queue.ErrUnavailable, err)
+		if !errors.Is(err, storage.ErrUnavailable) {
+			err = fmt.Errorf("%w: %w", storage.ErrUnavailable, err)
 		}
 		s.outage.cause.Store(&err)
 	}
@@ -58,7 +58,7 @@ func (o *outage) end() {
 	o.cause.Store(nil)
 }
 
-// explain returns queue.StoreHealth.Cause.
+// explain returns storage.Health.Cause.
 func (o *outage) explain(unavailable bool) error {
 	if cause := o.cause.Load(); cause != nil {
 		return *cause

@@ -8,10 +8,10 @@ import (
 
 	"github.com/nats-io/nats.go/jetstream"
 
-	"github.com/weir-run/weir/internal/scale/queue"
+	"github.com/weir-run/weir/internal/scale/queue/storage"
 )
 
-// LastSequences implements queue.Store.
+// LastSequences implements storage.Store.
 func (s *Store) LastSequences(ctx context.Context) (item, letter uint64, err error) {
 	last := func(name string) (uint64, error) {
 		stream, err := retry(ctx, s, func(ctx context.Context) (jetstream.Stream, error) { return s.js.Stream(ctx, name) })
@@ -27,14 +27,14 @@ func (s *Store) LastSequences(ctx context.Context) (item, letter uint64, err err
 	return item, letter, err
 }
 
-// RemoveOldest implements queue.Store. It does nothing on external servers: a purge also moves the lane's consumer, and
+// RemoveOldest implements storage.Store. It does nothing on external servers: a purge also moves the lane's consumer, and
 // a cluster can lose items when that goes wrong; see delivery.Ack.
-func (s *Store) RemoveOldest(ctx context.Context, lane queue.Lane, first, last uint64) (removed bool, removeErr error) {
+func (s *Store) RemoveOldest(ctx context.Context, lane storage.Lane, first, last uint64) (removed bool, removeErr error) {
 	if s.server == nil {
 		return false, nil
 	}
 	switch oldest, err := s.OldestItem(ctx, lane, 0); {
-	case errors.Is(err, queue.ErrNotFound):
+	case errors.Is(err, storage.ErrNotFound):
 		return true, nil
 	case err != nil || oldest.Seq < first:
 		return false, err
@@ -45,12 +45,12 @@ func (s *Store) RemoveOldest(ctx context.Context, lane queue.Lane, first, last u
 	return err == nil, wrapError("remove items of "+string(lane), err)
 }
 
-// DeleteDeadLetters implements queue.Store.
-func (s *Store) DeleteDeadLetters(ctx context.Context, lane queue.Lane, through uint64) (deleted int, _ error) {
+// DeleteDeadLetters implements storage.Store.
+func (s *Store) DeleteDeadLetters(ctx context.Context, lane storage.Lane, through uint64) (deleted int, _ error) {
 	if err := checkLane(lane); err != nil {
 		return 0, err
 	}
-	ctx, cancel := context.WithTimeout(ctx, queue.DeleteAllTimeout)
+	ctx, cancel := context.WithTimeout(ctx, storage.DeleteAllTimeout)
 	defer cancel()
 	n, err := s.purge(ctx, s.cfg.lettersName(), s.deadLetterSubject(laneToken(lane), "*"), through)
 	return n, wrapError("delete dead letters of "+string(lane), err)

@@ -12,21 +12,21 @@ import (
 	"github.com/nats-io/nats.go"
 	"github.com/nats-io/nats.go/jetstream"
 
-	"github.com/weir-run/weir/internal/scale/queue"
+	"github.com/weir-run/weir/internal/scale/queue/storage"
 )
 
 // retryInterval is the time between two attempts of a request.
 const retryInterval = 100 * time.Millisecond
 
-// Put implements queue.Store. With external servers it retries until ctx ends. A message ID
+// Put implements storage.Store. With external servers it retries until ctx ends. A message ID
 // prevents duplicates.
-func (s *Store) Put(ctx context.Context, lane queue.Lane, data []byte, key string) (seq uint64, duplicate bool, _ error) {
+func (s *Store) Put(ctx context.Context, lane storage.Lane, data []byte, key string) (seq uint64, duplicate bool, _ error) {
 	action := "put into " + string(lane)
 	if err := checkLane(lane); err != nil {
 		return 0, false, err
 	}
 	if len(data) > s.MaxItemSize() {
-		return 0, false, fmt.Errorf("%s: %w: %d bytes, the maximum is %d", action, queue.ErrTooLarge, len(data), s.MaxItemSize())
+		return 0, false, fmt.Errorf("%s: %w: %d bytes, the maximum is %d", action, storage.ErrTooLarge, len(data), s.MaxItemSize())
 	}
 	if err := s.checkDisk(ctx, len(data)); err != nil {
 		return 0, false, fmt.Errorf("%s: %w", action, err)
@@ -53,7 +53,7 @@ func (s *Store) Put(ctx context.Context, lane queue.Lane, data []byte, key strin
 }
 
 // messageID returns a unique ID for a lane and a key, which may contain any bytes.
-func messageID(lane queue.Lane, key string) string {
+func messageID(lane storage.Lane, key string) string {
 	sum := sha256.Sum256([]byte(string(lane) + "\x00" + key))
 	return base64.RawURLEncoding.EncodeToString(sum[:])
 }
@@ -83,40 +83,40 @@ func (s *Store) requestRetrying(ctx context.Context, w *window, subject string, 
 	return err
 }
 
-// Get implements queue.Store.
-func (s *Store) Get(ctx context.Context, seq uint64) (queue.Item, error) {
+// Get implements storage.Store.
+func (s *Store) Get(ctx context.Context, seq uint64) (storage.Item, error) {
 	if seq == 0 {
-		return queue.Item{}, fmt.Errorf("item 0: %w", queue.ErrNotFound)
+		return storage.Item{}, fmt.Errorf("item 0: %w", storage.ErrNotFound)
 	}
 	ctx, cancel := withTimeout(ctx)
 	defer cancel()
 	if s.server != nil {
 		if err := s.itemBlocks.load(ctx, seq); err != nil {
-			return queue.Item{}, err
+			return storage.Item{}, err
 		}
 	}
 	msg, err := s.getMsg(ctx, s.queue, seq)
 	if err != nil {
-		return queue.Item{}, wrapError(fmt.Sprintf("item %d", seq), err)
+		return storage.Item{}, wrapError(fmt.Sprintf("item %d", seq), err)
 	}
 	return s.toItem(msg), nil
 }
 
-// OldestItem implements queue.Store.
-func (s *Store) OldestItem(ctx context.Context, lane queue.Lane, after uint64) (queue.Item, error) {
+// OldestItem implements storage.Store.
+func (s *Store) OldestItem(ctx context.Context, lane storage.Lane, after uint64) (storage.Item, error) {
 	if lane == "" {
 		lane = ">"
 	} else if err := checkLane(lane); err != nil {
-		return queue.Item{}, err
+		return storage.Item{}, err
 	}
 	msg, err := s.getMsg(ctx, s.queue, after+1, jetstream.WithGetMsgSubject(s.subject(lane)))
 	if err != nil {
-		return queue.Item{}, wrapError("oldest of "+string(lane), err)
+		return storage.Item{}, wrapError("oldest of "+string(lane), err)
 	}
 	return s.toItem(msg), nil
 }
 
-// Remove implements queue.Store.
+// Remove implements storage.Store.
 func (s *Store) Remove(ctx context.Context, seq uint64) error {
 	return s.remove(ctx, seq, s.knownQueue.position().losses)
 }
@@ -137,25 +137,25 @@ func (s *Store) getMsg(ctx context.Context, stream jetstream.Stream, seq uint64,
 	return retry(ctx, s, func(ctx context.Context) (*jetstream.RawStreamMsg, error) { return stream.GetMsg(ctx, seq, opts...) })
 }
 
-func (s *Store) toItem(msg *jetstream.RawStreamMsg) queue.Item {
-	return queue.Item{Lane: s.laneOf(msg.Subject), Seq: msg.Sequence, Data: msg.Data, Stored: msg.Time, Format: itemFormat(msg.Header)}
+func (s *Store) toItem(msg *jetstream.RawStreamMsg) storage.Item {
+	return storage.Item{Lane: s.laneOf(msg.Subject), Seq: msg.Sequence, Data: msg.Data, Stored: msg.Time, Format: itemFormat(msg.Header)}
 }
 
 // Subjects: NAME.q.LANE for items, NAME.r.NONCE.SEQ for records, NAME.d.LANE.ID for dead letters
 // (with '/' instead of the dots of the lane), NAME.m.… for values that all instances share, and
 // NAME.news for notifications, which are not stored.
 
-func (s *Store) subject(lane queue.Lane) string { return s.cfg.Name + ".q." + string(lane) }
+func (s *Store) subject(lane storage.Lane) string { return s.cfg.Name + ".q." + string(lane) }
 
-func (s *Store) laneOf(subject string) queue.Lane {
-	return queue.Lane(strings.TrimPrefix(subject, s.cfg.Name+".q."))
+func (s *Store) laneOf(subject string) storage.Lane {
+	return storage.Lane(strings.TrimPrefix(subject, s.cfg.Name+".q."))
 }
 
 // maxLaneName is more than the length of any function's name and namespace.
 const maxLaneName = 400
 
 // checkLane returns an error if a lane is not valid in a subject.
-func checkLane(lane queue.Lane) error {
+func checkLane(lane storage.Lane) error {
 	if lane == "" || len(lane) > maxLaneName {
 		return fmt.Errorf("lane %.50q: expected 1 to %d characters", lane, maxLaneName)
 	}

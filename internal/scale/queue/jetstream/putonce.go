@@ -10,7 +10,7 @@ import (
 
 	"golang.org/x/time/rate"
 
-	"github.com/weir-run/weir/internal/scale/queue"
+	"github.com/weir-run/weir/internal/scale/queue/storage"
 )
 
 const (
@@ -39,16 +39,16 @@ type nonceIndex struct {
 	ended nonceSearch
 
 	mu    sync.Mutex
-	lanes map[queue.Lane]*laneNonces
+	lanes map[storage.Lane]*laneNonces
 }
 
 // laneNonces has the calls of a lane that are queued and younger than Config.Window, and some that no longer are.
 type laneNonces struct {
 	store *Store
-	lane  queue.Lane
+	lane  storage.Lane
 
 	mu      sync.Mutex
-	calls   map[queue.Nonce]storedCall
+	calls   map[storage.Nonce]storedCall
 	lastSeq uint64
 	// calls may lack the items with numbers above unreadAfter and up to unreadThrough: those of an earlier process, and
 	// those that were stored although Put has failed.
@@ -69,11 +69,11 @@ type storedCall struct {
 	expires int64 // in Unix nanoseconds
 }
 
-// CanPutOnce implements queue.Store. On external servers, this instance does not see what others store.
+// CanPutOnce implements storage.Store. On external servers, this instance does not see what others store.
 func (s *Store) CanPutOnce() bool { return s.server != nil }
 
-// PutOnce implements queue.Store.
-func (s *Store) PutOnce(ctx context.Context, lane queue.Lane, call []byte, nonce queue.Nonce, ahead queue.Ahead) (seq uint64, duplicate bool, err error) {
+// PutOnce implements storage.Store.
+func (s *Store) PutOnce(ctx context.Context, lane storage.Lane, call []byte, nonce storage.Nonce, ahead storage.Ahead) (seq uint64, duplicate bool, err error) {
 	ctx, cancel := withTimeout(ctx)
 	defer cancel()
 	turn := &s.nonces.putting[nonce[0]]
@@ -85,7 +85,7 @@ func (s *Store) PutOnce(ctx context.Context, lane queue.Lane, call []byte, nonce
 	if seq != 0 || err != nil {
 		return seq, err == nil, err
 	}
-	if id, err := s.nonces.ended.find(ctx, nonce); !errors.Is(err, queue.ErrNotFound) {
+	if id, err := s.nonces.ended.find(ctx, nonce); !errors.Is(err, storage.ErrNotFound) {
 		return id.Seq, err == nil, err
 	}
 	key := ""
@@ -106,7 +106,7 @@ func (s *Store) PutOnce(ctx context.Context, lane queue.Lane, call []byte, nonce
 	return seq, duplicate, nil
 }
 
-func (s *Store) noncesOf(lane queue.Lane) *laneNonces {
+func (s *Store) noncesOf(lane storage.Lane) *laneNonces {
 	s.nonces.mu.Lock()
 	defer s.nonces.mu.Unlock()
 	l := s.nonces.lanes[lane]
@@ -126,7 +126,7 @@ func (s *Store) noncesOf(lane queue.Lane) *laneNonces {
 }
 
 // find returns the number of a call, or 0. Each item that is stored from now on gets a number above lastSeq.
-func (l *laneNonces) find(ctx context.Context, nonce queue.Nonce) (seq, lastSeq uint64, needsID bool, _ error) {
+func (l *laneNonces) find(ctx context.Context, nonce storage.Nonce) (seq, lastSeq uint64, needsID bool, _ error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if err := l.readUnread(ctx, time.Now().Add(-l.store.cfg.Window)); err != nil {
@@ -136,7 +136,7 @@ func (l *laneNonces) find(ctx context.Context, nonce queue.Nonce) (seq, lastSeq 
 		switch oldest, err := l.store.OldestItem(ctx, l.lane, 0); {
 		case err == nil:
 			l.prune(oldest.Seq)
-		case errors.Is(err, queue.ErrNotFound):
+		case errors.Is(err, storage.ErrNotFound):
 			l.prune(endOfQueue)
 		}
 	}
@@ -153,19 +153,19 @@ func (l *laneNonces) refuse() error {
 	l.refusalLog.Do(func() {
 		l.store.log.Warn("weir has no memory for the keys of more queued records, so a dataset waits until its queue is short; to queue more at once, "+l.store.cfg.MemoryRemedy, "lane", string(l.lane))
 	})
-	return fmt.Errorf("put into %s: %w: there is no memory for further keys", l.lane, queue.ErrFull)
+	return fmt.Errorf("put into %s: %w: there is no memory for further keys", l.lane, storage.ErrFull)
 }
 
 // The following methods require l.mu.
 
-func (l *laneNonces) add(nonce queue.Nonce, seq uint64, stored time.Time) {
+func (l *laneNonces) add(nonce storage.Nonce, seq uint64, stored time.Time) {
 	l.calls[nonce], l.lastSeq = storedCall{seq, stored.Add(l.store.cfg.Window).UnixNano()}, max(l.lastSeq, seq)
 	l.idle.Reset(l.store.cfg.Window)
 }
 
 // prune drops the calls that have expired, or have numbers below oldest. It makes a new map, because maps do not shrink.
 func (l *laneNonces) prune(oldest uint64) {
-	kept, now := map[queue.Nonce]storedCall{}, time.Now().UnixNano()
+	kept, now := map[storage.Nonce]storedCall{}, time.Now().UnixNano()
 	for nonce, c := range l.calls {
 		if c.seq >= oldest && c.expires > now {
 			kept[nonce] = c
@@ -186,7 +186,7 @@ func (l *laneNonces) readUnread(ctx context.Context, since time.Time) error {
 	s := l.store
 	if l.unreadThrough == endOfQueue {
 		if !s.awaitEarlierPublishes(ctx, s.subject(l.lane)) {
-			return queue.ErrUnavailable
+			return storage.ErrUnavailable
 		}
 		last, _, err := s.LastSequences(ctx)
 		if err != nil {
@@ -196,7 +196,7 @@ func (l *laneNonces) readUnread(ctx context.Context, since time.Time) error {
 	}
 	for skip := uint64(0); l.unreadAfter < l.unreadThrough; {
 		switch it, err := s.OldestItem(ctx, l.lane, l.unreadAfter+skip); {
-		case err != nil && !errors.Is(err, queue.ErrNotFound):
+		case err != nil && !errors.Is(err, storage.ErrNotFound):
 			return err
 		case err == nil && it.Stored.Before(since):
 			l.unreadAfter, skip = it.Seq, 2*skip+1
@@ -211,9 +211,9 @@ func (l *laneNonces) readUnread(ctx context.Context, since time.Time) error {
 	return nil
 }
 
-func (l *laneNonces) addUnread(it queue.Item) {
+func (l *laneNonces) addUnread(it storage.Item) {
 	l.unreadAfter = it.Seq
-	if m, err := queue.Decode(it.Data); err == nil && m.Keyed {
+	if m, err := storage.Decode(it.Data); err == nil && m.Keyed {
 		l.add(m.Nonce, it.Seq, it.Stored)
 	}
 	l.read, l.readBytes = l.read+1, l.readBytes+len(it.Data)

@@ -10,17 +10,18 @@ import (
 	"github.com/weir-run/weir/internal/base/function"
 	"github.com/weir-run/weir/internal/scale/fleet"
 	"github.com/weir-run/weir/internal/scale/queue"
+	"github.com/weir-run/weir/internal/scale/queue/storage"
 )
 
-func keyedCall() *queue.Message {
-	return &queue.Message{Function: function.Ref{Namespace: "default", Name: "echo"}, Method: "POST", Path: "/",
+func keyedCall() *storage.Message {
+	return &storage.Message{Function: function.Ref{Namespace: "default", Name: "echo"}, Method: "POST", Path: "/",
 		Header: http.Header{}, Accepted: time.Now(), Nonce: newID(0).Nonce, Keyed: true}
 }
 
 // putOnce checks that m is a duplicate of the item earlier, or new if that is 0.
-func putOnce(t *testing.T, s *Store, m *queue.Message, earlier uint64) uint64 {
+func putOnce(t *testing.T, s *Store, m *storage.Message, earlier uint64) uint64 {
 	t.Helper()
-	seq, duplicate, err := s.PutOnce(t.Context(), lane, m.Encode(), m.Nonce, queue.Ahead{})
+	seq, duplicate, err := s.PutOnce(t.Context(), lane, m.Encode(), m.Nonce, storage.Ahead{})
 	if err != nil || duplicate != (earlier != 0) || duplicate && seq != earlier {
 		t.Fatalf("got item %d, duplicate %v, %v; the earlier item is %d", seq, duplicate, err, earlier)
 	}
@@ -36,10 +37,10 @@ func TestKeyHasARecordOnlyIfItNeedsOne(t *testing.T) {
 		resultTTL time.Duration
 		records   uint64
 	}{
-		"dataset":             {openEmbedded(t), queue.HeaderDataset, time.Hour, 0},
+		"dataset":             {openEmbedded(t), storage.HeaderDataset, time.Hour, 0},
 		"other client":        {openEmbedded(t), "Other", time.Hour, 1},
-		"short-lived results": {openEmbedded(t), queue.HeaderDataset, time.Second, 1},
-		"external server":     {openAt(t, Config{URL: startNATS(t, "").URL}), queue.HeaderDataset, time.Hour, 1},
+		"short-lived results": {openEmbedded(t), storage.HeaderDataset, time.Second, 1},
+		"external server":     {openAt(t, Config{URL: startNATS(t, "").URL}), storage.HeaderDataset, time.Hour, 1},
 	} {
 		q, err := queue.New(queue.Config{Store: c.store, Fleet: fleet.New(fleet.Config{}), Log: testLog(t), ResultTTL: c.resultTTL})
 		if err != nil {
@@ -64,7 +65,7 @@ func TestPutOnceKnowsCallsAfterPruningAndRestart(t *testing.T) {
 	s := open(t, cfg)
 	ended, queued := keyedCall(), keyedCall()
 	first, second := putOnce(t, s, ended, 0), putOnce(t, s, queued, 0)
-	if err := s.Save(t.Context(), queue.ID{Nonce: ended.Nonce, Seq: first}, []byte("result"), time.Hour); err != nil {
+	if err := s.Save(t.Context(), storage.ID{Nonce: ended.Nonce, Seq: first}, []byte("result"), time.Hour); err != nil {
 		t.Fatal(err)
 	}
 	ack(t, fetch(t, s, lane, 1)...)
@@ -89,7 +90,7 @@ func TestPutOnceReadsOnlyTheWindowAfterARestart(t *testing.T) {
 	for range expired {
 		putOnce(t, s, keyedCall(), 0)
 	}
-	between, calls := time.Now(), map[uint64]*queue.Message{}
+	between, calls := time.Now(), map[uint64]*storage.Message{}
 	for range recent {
 		m := keyedCall()
 		calls[putOnce(t, s, m, 0)] = m
@@ -110,12 +111,12 @@ func TestPutOnceReadsOnlyTheWindowAfterARestart(t *testing.T) {
 
 func TestPutOnceReadsOnlyTheStartOfALongLane(t *testing.T) {
 	t.Parallel()
-	cfg, calls := Config{Dir: t.TempDir(), Window: time.Hour}, map[uint64]*queue.Message{}
+	cfg, calls := Config{Dir: t.TempDir(), Window: time.Hour}, map[uint64]*storage.Message{}
 	s := open(t, cfg)
 	s.nonces.shortLane = 10
 	for range 2 * maxParallelPuts {
 		m := keyedCall()
-		m.Header.Set(queue.HeaderDataset, "1")
+		m.Header.Set(storage.HeaderDataset, "1")
 		calls[putOnce(t, s, m, 0)] = m
 	}
 	s.Close()
@@ -145,7 +146,7 @@ func TestPutOnceStoresNoCallTwiceAfterTimeouts(t *testing.T) {
 			send := func() {
 				for patience := 10 * time.Microsecond; patience < time.Minute; patience += patience / 4 {
 					ctx, cancel := context.WithTimeout(t.Context(), patience)
-					_, _, err := s.PutOnce(ctx, lane, m.Encode(), m.Nonce, queue.Ahead{})
+					_, _, err := s.PutOnce(ctx, lane, m.Encode(), m.Nonce, storage.Ahead{})
 					cancel()
 					if err == nil {
 						return

@@ -14,19 +14,19 @@ import (
 	"github.com/nats-io/nats.go/jetstream"
 
 	"github.com/weir-run/weir/internal/base/wait"
-	"github.com/weir-run/weir/internal/scale/queue"
+	"github.com/weir-run/weir/internal/scale/queue/storage"
 )
 
-func (s *Store) recordSubject(id queue.ID) string {
+func (s *Store) recordSubject(id storage.ID) string {
 	return s.cfg.Name + ".r." + id.Nonce.String() + "." + strconv.FormatUint(id.Seq, 36)
 }
 
-func (s *Store) noncePattern(nonce queue.Nonce) string {
+func (s *Store) noncePattern(nonce storage.Nonce) string {
 	return s.cfg.Name + ".r." + nonce.String() + ".*"
 }
 
 // recordMessage returns the message for a record. The server counts whole seconds, so keep is rounded up.
-func (s *Store) recordMessage(id queue.ID, record []byte, keep time.Duration) *nats.Msg {
+func (s *Store) recordMessage(id storage.ID, record []byte, keep time.Duration) *nats.Msg {
 	s.recordSizes.add(len(record))
 	msg := &nats.Msg{Subject: s.recordSubject(id), Data: record, Header: nats.Header{}}
 	if keep > 0 {
@@ -36,15 +36,15 @@ func (s *Store) recordMessage(id queue.ID, record []byte, keep time.Duration) *n
 	return msg
 }
 
-// Save implements queue.Store.
-func (s *Store) Save(ctx context.Context, id queue.ID, record []byte, keep time.Duration) error {
+// Save implements storage.Store.
+func (s *Store) Save(ctx context.Context, id storage.ID, record []byte, keep time.Duration) error {
 	s.limitRecords(ctx, len(record))
 	_, err := s.publishRetrying(ctx, s.recordMessage(id, record, keep))
 	return wrapError("save record of "+itemName(id), err)
 }
 
-// SaveUnlessEnded implements queue.Store. Its first write expects that there is no record yet.
-func (s *Store) SaveUnlessEnded(ctx context.Context, id queue.ID, record []byte, keep time.Duration, ended func([]byte) bool) error {
+// SaveUnlessEnded implements storage.Store. Its first write expects that there is no record yet.
+func (s *Store) SaveUnlessEnded(ctx context.Context, id storage.ID, record []byte, keep time.Duration, ended func([]byte) bool) error {
 	s.limitRecords(ctx, len(record))
 	msg := s.recordMessage(id, record, keep)
 	for expected := uint64(0); ; {
@@ -54,7 +54,7 @@ func (s *Store) SaveUnlessEnded(ctx context.Context, id queue.ID, record []byte,
 		}
 		switch stored, err := s.lastMessage(ctx, s.recordsByID, msg.Subject); {
 		case err == nil && ended(stored.Data):
-			return queue.ErrEnded
+			return storage.ErrEnded
 		case err == nil && stored.Sequence != expected:
 			expected = stored.Sequence
 		case err != nil && !errors.Is(err, jetstream.ErrMsgNotFound):
@@ -66,8 +66,8 @@ func (s *Store) SaveUnlessEnded(ctx context.Context, id queue.ID, record []byte,
 	}
 }
 
-// Load implements queue.Store.
-func (s *Store) Load(ctx context.Context, id queue.ID) (encodedRecord []byte, _ error) {
+// Load implements storage.Store.
+func (s *Store) Load(ctx context.Context, id storage.ID) (encodedRecord []byte, _ error) {
 	msg, err := s.lastMessage(ctx, s.recordsByID, s.recordSubject(id))
 	if err != nil {
 		return nil, wrapError("record of "+itemName(id), err)
@@ -75,28 +75,28 @@ func (s *Store) Load(ctx context.Context, id queue.ID) (encodedRecord []byte, _ 
 	return msg.Data, nil
 }
 
-// FindByNonce implements queue.Store. If there are several records, it returns the last one.
-func (s *Store) FindByNonce(ctx context.Context, nonce queue.Nonce) (queue.ID, error) {
+// FindByNonce implements storage.Store. If there are several records, it returns the last one.
+func (s *Store) FindByNonce(ctx context.Context, nonce storage.Nonce) (storage.ID, error) {
 	msg, err := s.lastMessage(ctx, s.records, s.noncePattern(nonce))
 	if err != nil {
-		return queue.ID{}, wrapError("record by nonce", err)
+		return storage.ID{}, wrapError("record by nonce", err)
 	}
 	text := msg.Subject[strings.LastIndexByte(msg.Subject, '.')+1:]
 	seq, err := strconv.ParseUint(text, 36, 64)
 	if err != nil {
-		return queue.ID{}, fmt.Errorf("message %d of the records was not created by weir: delete it", msg.Sequence)
+		return storage.ID{}, fmt.Errorf("message %d of the records was not created by weir: delete it", msg.Sequence)
 	}
-	return queue.ID{Nonce: nonce, Seq: seq}, nil
+	return storage.ID{Nonce: nonce, Seq: seq}, nil
 }
 
-// OldestRecord implements queue.Store.
-func (s *Store) OldestRecord(ctx context.Context, after uint64) (recordSeq uint64, found queue.EncodedRecord, readErr error) {
+// OldestRecord implements storage.Store.
+func (s *Store) OldestRecord(ctx context.Context, after uint64) (recordSeq uint64, found storage.EncodedRecord, readErr error) {
 	msg, err := s.getMsg(ctx, s.records, after+1, jetstream.WithGetMsgSubject(">")) // with a narrower pattern, the server searches all subjects
 	if err != nil {
-		return 0, queue.EncodedRecord{}, wrapError("oldest record", err)
+		return 0, storage.EncodedRecord{}, wrapError("oldest record", err)
 	}
-	id, _ := queue.ParseID(strings.Replace(strings.TrimPrefix(msg.Subject, s.cfg.Name+".r."), ".", "-", 1)) // zero if weir has not stored it
-	return msg.Sequence, queue.EncodedRecord{ID: id, Data: msg.Data}, nil
+	id, _ := storage.ParseID(strings.Replace(strings.TrimPrefix(msg.Subject, s.cfg.Name+".r."), ".", "-", 1)) // zero if weir has not stored it
+	return msg.Sequence, storage.EncodedRecord{ID: id, Data: msg.Data}, nil
 }
 
 // recordSizes knows how large the records are that this process has saved.
@@ -112,7 +112,7 @@ func (r *recordSizes) add(size int) {
 	}
 }
 
-// MaxRecordSize implements queue.Store. Only the embedded server has no other writers.
+// MaxRecordSize implements storage.Store. Only the embedded server has no other writers.
 func (s *Store) MaxRecordSize(after uint64) int {
 	if s.server == nil || after < s.recordSizes.lastAtOpen {
 		return s.MaxItemSize()
@@ -120,7 +120,7 @@ func (s *Store) MaxRecordSize(after uint64) int {
 	return int(s.recordSizes.largest.Load())
 }
 
-// LastRecordSequence implements queue.Store.
+// LastRecordSequence implements storage.Store.
 func (s *Store) LastRecordSequence(ctx context.Context) (uint64, error) {
 	stream, err := retry(ctx, s, func(ctx context.Context) (jetstream.Stream, error) { return s.js.Stream(ctx, s.cfg.recordsName()) })
 	if err != nil {
@@ -150,14 +150,14 @@ func (s *Store) lastMessage(ctx context.Context, stream jetstream.Stream, subjec
 }
 
 // laneToken returns a lane as one part of a dead letter's subject.
-func laneToken(lane queue.Lane) string { return strings.ReplaceAll(string(lane), ".", "/") }
+func laneToken(lane storage.Lane) string { return strings.ReplaceAll(string(lane), ".", "/") }
 
 func (s *Store) deadLetterSubject(lane, id string) string {
 	return s.cfg.Name + ".d." + lane + "." + id
 }
 
-// AddDeadLetter implements queue.Store.
-func (s *Store) AddDeadLetter(ctx context.Context, lane queue.Lane, id queue.ID, letter []byte) error {
+// AddDeadLetter implements storage.Store.
+func (s *Store) AddDeadLetter(ctx context.Context, lane storage.Lane, id storage.ID, letter []byte) error {
 	if err := checkLane(lane); err != nil {
 		return err
 	}
@@ -176,33 +176,33 @@ func (s *Store) AddDeadLetter(ctx context.Context, lane queue.Lane, id queue.ID,
 	return wrapError("store dead letter of "+itemName(id), err)
 }
 
-// OldestDeadLetter implements queue.Store.
-func (s *Store) OldestDeadLetter(ctx context.Context, lane queue.Lane, after uint64) (queue.StoredDeadLetter, error) {
+// OldestDeadLetter implements storage.Store.
+func (s *Store) OldestDeadLetter(ctx context.Context, lane storage.Lane, after uint64) (storage.StoredDeadLetter, error) {
 	token := "*"
 	if lane != "" {
 		if err := checkLane(lane); err != nil {
-			return queue.StoredDeadLetter{}, err
+			return storage.StoredDeadLetter{}, err
 		}
 		token = laneToken(lane)
 	}
 	msg, err := s.getMsg(ctx, s.letters, after+1, jetstream.WithGetMsgSubject(s.deadLetterSubject(token, "*")))
 	if err != nil {
-		return queue.StoredDeadLetter{}, wrapError("list dead letters", err)
+		return storage.StoredDeadLetter{}, wrapError("list dead letters", err)
 	}
 	return s.parseDeadLetter(msg)
 }
 
-// LoadDeadLetter implements queue.Store.
-func (s *Store) LoadDeadLetter(ctx context.Context, id queue.ID) (queue.StoredDeadLetter, error) {
+// LoadDeadLetter implements storage.Store.
+func (s *Store) LoadDeadLetter(ctx context.Context, id storage.ID) (storage.StoredDeadLetter, error) {
 	msg, err := s.lastMessage(ctx, s.letters, s.deadLetterSubject("*", id.String()))
 	if err != nil {
-		return queue.StoredDeadLetter{}, wrapError("dead letter of "+itemName(id), err)
+		return storage.StoredDeadLetter{}, wrapError("dead letter of "+itemName(id), err)
 	}
 	return s.parseDeadLetter(msg)
 }
 
-// DeleteDeadLetter implements queue.Store.
-func (s *Store) DeleteDeadLetter(ctx context.Context, id queue.ID) error {
+// DeleteDeadLetter implements storage.Store.
+func (s *Store) DeleteDeadLetter(ctx context.Context, id storage.ID) error {
 	letter, err := s.LoadDeadLetter(ctx, id)
 	if err != nil {
 		return err
@@ -212,16 +212,16 @@ func (s *Store) DeleteDeadLetter(ctx context.Context, id queue.ID) error {
 	return wrapError("delete dead letter of "+itemName(id), s.letters.DeleteMsg(ctx, letter.Seq))
 }
 
-func (s *Store) parseDeadLetter(msg *jetstream.RawStreamMsg) (queue.StoredDeadLetter, error) {
+func (s *Store) parseDeadLetter(msg *jetstream.RawStreamMsg) (storage.StoredDeadLetter, error) {
 	_, text, _ := strings.Cut(strings.TrimPrefix(msg.Subject, s.cfg.Name+".d."), ".")
-	id, err := queue.ParseID(text)
+	id, err := storage.ParseID(text)
 	if err != nil {
-		return queue.StoredDeadLetter{}, fmt.Errorf("message %d of the dead letters was not created by weir: delete it", msg.Sequence)
+		return storage.StoredDeadLetter{}, fmt.Errorf("message %d of the dead letters was not created by weir: delete it", msg.Sequence)
 	}
-	return queue.StoredDeadLetter{Lane: s.deadLetterLane(msg.Subject), ID: id, Seq: msg.Sequence, Data: msg.Data}, nil
+	return storage.StoredDeadLetter{Lane: s.deadLetterLane(msg.Subject), ID: id, Seq: msg.Sequence, Data: msg.Data}, nil
 }
 
-// Secret implements queue.Store. The first instance creates it.
+// Secret implements storage.Store. The first instance creates it.
 func (s *Store) Secret(ctx context.Context) ([32]byte, error) {
 	subject := s.cfg.Name + ".m.secret"
 	msg, err := s.lastMessage(ctx, s.meta, subject)
@@ -252,12 +252,12 @@ func (s *Store) Secret(ctx context.Context) ([32]byte, error) {
 // maxNotifications is the size of the channel. If it is full, notifications are dropped.
 const maxNotifications = 1024
 
-// Notify implements queue.Store.
+// Notify implements storage.Store.
 func (s *Store) Notify(news []byte) error {
 	return wrapError("send notification", s.conn.Publish(s.cfg.Name+".news", news))
 }
 
-// Notifications implements queue.Store.
+// Notifications implements storage.Store.
 func (s *Store) Notifications() <-chan []byte { return s.notifications }
 
 func (s *Store) subscribe() error {

@@ -4,7 +4,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/weir-run/weir/internal/scale/queue"
+	"github.com/weir-run/weir/internal/scale/queue/storage"
 	"github.com/weir-run/weir/test/support/natstest"
 )
 
@@ -104,7 +104,7 @@ func TestStreamNeverShrinksBelowItsData(t *testing.T) {
 	cfg := inAccount(startNATS(t, accountWith("max_file: 200MB")))
 	s := open(t, cfg)
 	for i := range 40 {
-		if err := s.Save(t.Context(), queue.ID{Seq: uint64(i + 1)}, make([]byte, mib/2), 0); err != nil {
+		if err := s.Save(t.Context(), storage.ID{Seq: uint64(i + 1)}, make([]byte, mib/2), 0); err != nil {
 			t.Fatal(err)
 		}
 	}

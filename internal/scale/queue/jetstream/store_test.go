@@ -15,11 +15,11 @@ import (
 
 	"github.com/weir-run/weir/internal/base/function"
 	"github.com/weir-run/weir/internal/base/wait"
-	"github.com/weir-run/weir/internal/scale/queue"
+	"github.com/weir-run/weir/internal/scale/queue/storage"
 	"github.com/weir-run/weir/test/support/programtest"
 )
 
-var lane = queue.LaneOf(function.Ref{Namespace: "default", Name: "echo"})
+var lane = storage.LaneOf(function.Ref{Namespace: "default", Name: "echo"})
 
 func testLog(t testing.TB) *slog.Logger {
 	return slog.New(slog.NewTextHandler(&testWriter{t: t}, &slog.HandlerOptions{Level: slog.LevelWarn}))
@@ -60,7 +60,7 @@ func open(t testing.TB, cfg Config) *Store {
 
 func openEmbedded(t testing.TB) *Store { return open(t, Config{Dir: t.TempDir()}) }
 
-func put(t testing.TB, s *Store, lane queue.Lane, data string) uint64 {
+func put(t testing.TB, s *Store, lane storage.Lane, data string) uint64 {
 	t.Helper()
 	seq, _, err := s.Put(t.Context(), lane, []byte(data), "")
 	if err != nil {
@@ -70,11 +70,11 @@ func put(t testing.TB, s *Store, lane queue.Lane, data string) uint64 {
 }
 
 // Fetch is FetchWithin for tests in which the size does not matter.
-func (s *Store) Fetch(ctx context.Context, lane queue.Lane, n int, wait time.Duration) ([]queue.Delivery, error) {
+func (s *Store) Fetch(ctx context.Context, lane storage.Lane, n int, wait time.Duration) ([]storage.Delivery, error) {
 	return s.FetchWithin(ctx, lane, n, maxPullBytes, wait)
 }
 
-func fetch(t testing.TB, s *Store, lane queue.Lane, n int) []queue.Delivery {
+func fetch(t testing.TB, s *Store, lane storage.Lane, n int) []storage.Delivery {
 	t.Helper()
 	all, err := s.Fetch(t.Context(), lane, n, 5*time.Second)
 	if err != nil {
@@ -83,7 +83,7 @@ func fetch(t testing.TB, s *Store, lane queue.Lane, n int) []queue.Delivery {
 	return all
 }
 
-func ack(t testing.TB, all ...queue.Delivery) {
+func ack(t testing.TB, all ...storage.Delivery) {
 	t.Helper()
 	for _, d := range all {
 		if err := d.Ack(t.Context()); err != nil {
@@ -92,7 +92,7 @@ func ack(t testing.TB, all ...queue.Delivery) {
 	}
 }
 
-func backlog(t testing.TB, s *Store, lane queue.Lane) queue.Backlog {
+func backlog(t testing.TB, s *Store, lane storage.Lane) storage.Backlog {
 	t.Helper()
 	all, err := s.Backlogs(t.Context())
 	if err != nil {
@@ -101,7 +101,7 @@ func backlog(t testing.TB, s *Store, lane queue.Lane) queue.Backlog {
 	return all[lane]
 }
 
-func checkBacklog(t testing.TB, s *Store, want queue.Backlog) {
+func checkBacklog(t testing.TB, s *Store, want storage.Backlog) {
 	t.Helper()
 	if got := backlog(t, s, lane); got != want {
 		t.Fatalf("got backlog %+v, want %+v", got, want)
@@ -110,8 +110,8 @@ func checkBacklog(t testing.TB, s *Store, want queue.Backlog) {
 
 var waitFor = programtest.Eventually
 
-func newID(seq uint64) queue.ID {
-	id := queue.ID{Seq: seq}
+func newID(seq uint64) storage.ID {
+	id := storage.ID{Seq: seq}
 	rand.Read(id.Nonce[:])
 	return id
 }
@@ -121,8 +121,8 @@ func TestPutGetFetchAck(t *testing.T) {
 	s := openEmbedded(t)
 	first := put(t, s, lane, "one")
 	put(t, s, lane, "two")
-	put(t, s, queue.CallbackLane, "other lane")
-	checkBacklog(t, s, queue.Backlog{Items: 2})
+	put(t, s, storage.CallbackLane, "other lane")
+	checkBacklog(t, s, storage.Backlog{Items: 2})
 	item, err := s.Get(t.Context(), first)
 	if err != nil || string(item.Data) != "one" || item.Lane != lane || item.Seq != first || time.Since(item.Stored) > time.Minute {
 		t.Fatalf("get: got %+v, %v", item, err)
@@ -132,19 +132,19 @@ func TestPutGetFetchAck(t *testing.T) {
 		all[0].DeliveryCount() != 1 || all[0].Item().Seq != first || all[0].Item().Lane != lane {
 		t.Fatalf("fetch: got %v, want the items in order", all)
 	}
-	checkBacklog(t, s, queue.Backlog{Items: 2, Delivered: 2})
+	checkBacklog(t, s, storage.Backlog{Items: 2, Delivered: 2})
 	ack(t, all[0])
-	if _, err := s.Get(t.Context(), first); !errors.Is(err, queue.ErrNotFound) {
+	if _, err := s.Get(t.Context(), first); !errors.Is(err, storage.ErrNotFound) {
 		t.Fatalf("get of an acknowledged item: got %v, want ErrNotFound", err)
 	}
 	if oldest, err := s.OldestItem(t.Context(), lane, 0); err != nil || string(oldest.Data) != "two" {
 		t.Fatalf("oldest: got %+v, %v, want the second item", oldest, err)
 	}
 	ack(t, all[1])
-	if _, err := s.OldestItem(t.Context(), lane, 0); !errors.Is(err, queue.ErrNotFound) {
+	if _, err := s.OldestItem(t.Context(), lane, 0); !errors.Is(err, storage.ErrNotFound) {
 		t.Fatalf("oldest of an empty lane: got %v, want ErrNotFound", err)
 	}
-	checkBacklog(t, s, queue.Backlog{})
+	checkBacklog(t, s, storage.Backlog{})
 }
 
 func TestPutWithSameKeyIsStoredOnce(t *testing.T) {
@@ -152,7 +152,7 @@ func TestPutWithSameKeyIsStoredOnce(t *testing.T) {
 	s := openEmbedded(t)
 	seq1, dup1, err1 := s.Put(t.Context(), lane, []byte("a"), "key")
 	seq2, dup2, err2 := s.Put(t.Context(), lane, []byte("b"), "key")
-	seq3, dup3, err3 := s.Put(t.Context(), queue.CallbackLane, []byte("c"), "key")
+	seq3, dup3, err3 := s.Put(t.Context(), storage.CallbackLane, []byte("c"), "key")
 	if err := errors.Join(err1, err2, err3); err != nil {
 		t.Fatal(err)
 	}
@@ -173,11 +173,11 @@ func TestRetryDelaysDelivery(t *testing.T) {
 		t.Fatal(err)
 	}
 	due := time.Now().Add(600 * time.Millisecond)
-	checkBacklog(t, s, queue.Backlog{Items: 1, Delivered: 1})
+	checkBacklog(t, s, storage.Backlog{Items: 1, Delivered: 1})
 	if all, err := s.Fetch(t.Context(), lane, 1, 0); len(all) > 0 || err != nil {
 		t.Fatalf("fetch before the delay has ended: got %v, %v", all, err)
 	}
-	waitFor(t, "the end of the delay", func() bool { return backlog(t, s, lane) == queue.Backlog{Items: 1} })
+	waitFor(t, "the end of the delay", func() bool { return backlog(t, s, lane) == storage.Backlog{Items: 1} })
 	d = fetch(t, s, lane, 1)[0]
 	if time.Now().Before(due) || d.DeliveryCount() != 2 {
 		t.Fatalf("got delivery %d, %v before the end of the delay", d.DeliveryCount(), time.Until(due))
@@ -219,13 +219,13 @@ func TestRemovedItemIsNotDeliveredAgain(t *testing.T) {
 	if err := s.Remove(t.Context(), seq); err != nil {
 		t.Fatal(err)
 	}
-	if err := s.Remove(t.Context(), seq); !errors.Is(err, queue.ErrNotFound) {
+	if err := s.Remove(t.Context(), seq); !errors.Is(err, storage.ErrNotFound) {
 		t.Fatalf("second Remove: got %v, want ErrNotFound", err)
 	}
 	if all, err := s.Fetch(t.Context(), lane, 1, 2*time.Second); len(all) > 0 || err != nil {
 		t.Fatalf("fetch of a removed item: got %v, %v", all, err)
 	}
-	checkBacklog(t, s, queue.Backlog{})
+	checkBacklog(t, s, storage.Backlog{})
 }
 
 func TestCanceledFetchReturnsItems(t *testing.T) {
@@ -306,10 +306,10 @@ func TestRecords(t *testing.T) {
 	s := openEmbedded(t)
 	ctx := t.Context()
 	id := newID(12345)
-	if _, err := s.Load(ctx, id); !errors.Is(err, queue.ErrNotFound) {
+	if _, err := s.Load(ctx, id); !errors.Is(err, storage.ErrNotFound) {
 		t.Fatal(err)
 	}
-	if _, err := s.FindByNonce(ctx, id.Nonce); !errors.Is(err, queue.ErrNotFound) {
+	if _, err := s.FindByNonce(ctx, id.Nonce); !errors.Is(err, storage.ErrNotFound) {
 		t.Fatal(err)
 	}
 	for _, text := range []string{"first", "second"} {
@@ -329,14 +329,14 @@ func TestRecords(t *testing.T) {
 	}
 	waitFor(t, "the record is deleted", func() bool {
 		_, err := s.Load(ctx, short)
-		return errors.Is(err, queue.ErrNotFound)
+		return errors.Is(err, storage.ErrNotFound)
 	})
 }
 
 func TestOldestRecordsAreDeleted(t *testing.T) {
 	t.Parallel()
 	s := open(t, Config{Dir: t.TempDir(), MaxRecords: 3})
-	var ids []queue.ID
+	var ids []storage.ID
 	for i := range 5 {
 		ids = append(ids, newID(uint64(i+1)))
 		if err := s.Save(t.Context(), ids[i], []byte("x"), time.Hour); err != nil {
@@ -344,7 +344,7 @@ func TestOldestRecordsAreDeleted(t *testing.T) {
 		}
 	}
 	for i, id := range ids {
-		if _, err := s.Load(t.Context(), id); errors.Is(err, queue.ErrNotFound) != (i < 2) {
+		if _, err := s.Load(t.Context(), id); errors.Is(err, storage.ErrNotFound) != (i < 2) {
 			t.Errorf("record %d: got %v, want only the first two deleted", i, err)
 		}
 	}
@@ -354,9 +354,9 @@ func TestDeadLetters(t *testing.T) {
 	t.Parallel()
 	s := openEmbedded(t)
 	ctx := t.Context()
-	dotted := queue.Lane("call.default.echo.v2")
-	ids := []queue.ID{newID(1), newID(2), newID(3), newID(4)}
-	for i, lane := range []queue.Lane{lane, dotted, lane, queue.CallbackLane} {
+	dotted := storage.Lane("call.default.echo.v2")
+	ids := []storage.ID{newID(1), newID(2), newID(3), newID(4)}
+	for i, lane := range []storage.Lane{lane, dotted, lane, storage.CallbackLane} {
 		for range 2 {
 			if err := s.AddDeadLetter(ctx, lane, ids[i], []byte{byte(i)}); err != nil {
 				t.Fatal(err)
@@ -381,10 +381,10 @@ func TestDeadLetters(t *testing.T) {
 	if err := s.DeleteDeadLetter(ctx, ids[1]); err != nil {
 		t.Fatal(err)
 	}
-	if _, err := s.LoadDeadLetter(ctx, ids[1]); !errors.Is(err, queue.ErrNotFound) {
+	if _, err := s.LoadDeadLetter(ctx, ids[1]); !errors.Is(err, storage.ErrNotFound) {
 		t.Fatal(err)
 	}
-	if err := s.DeleteDeadLetter(ctx, ids[1]); !errors.Is(err, queue.ErrNotFound) {
+	if err := s.DeleteDeadLetter(ctx, ids[1]); !errors.Is(err, storage.ErrNotFound) {
 		t.Fatal(err)
 	}
 }
@@ -394,18 +394,18 @@ func TestPutLimits(t *testing.T) {
 	s := open(t, Config{Dir: t.TempDir(), MaxLane: 2, MaxBytes: 1 << 20, MaxData: 1 << 19})
 	put(t, s, lane, "1")
 	put(t, s, lane, "2")
-	if _, _, err := s.Put(t.Context(), lane, nil, ""); !errors.Is(err, queue.ErrFull) {
+	if _, _, err := s.Put(t.Context(), lane, nil, ""); !errors.Is(err, storage.ErrFull) {
 		t.Fatalf("put into a full lane: got %v, want ErrFull", err)
 	}
 	put(t, s, "call.default.other", "another lane has space")
-	if _, _, err := s.Put(t.Context(), lane, make([]byte, 1<<19+1), ""); !errors.Is(err, queue.ErrTooLarge) {
+	if _, _, err := s.Put(t.Context(), lane, make([]byte, 1<<19+1), ""); !errors.Is(err, storage.ErrTooLarge) {
 		t.Fatalf("put of a large item: got %v, want ErrTooLarge", err)
 	}
 	put(t, s, "call.default.large", strings.Repeat("x", 1<<19))
-	if _, _, err := s.Put(t.Context(), "call.default.large", make([]byte, 1<<19), ""); !errors.Is(err, queue.ErrFull) {
+	if _, _, err := s.Put(t.Context(), "call.default.large", make([]byte, 1<<19), ""); !errors.Is(err, storage.ErrFull) {
 		t.Fatalf("put into a full store: got %v, want ErrFull", err)
 	}
-	for _, invalid := range []queue.Lane{"", "call.*.x", "call.>", "a b", "call..x", "call.a.", "a/b", "a\n"} {
+	for _, invalid := range []storage.Lane{"", "call.*.x", "call.>", "a b", "call..x", "call.a.", "a/b", "a\n"} {
 		if _, _, err := s.Put(t.Context(), invalid, nil, ""); err == nil {
 			t.Errorf("put into lane %q: got no error", invalid)
 		}
@@ -455,7 +455,7 @@ func TestReopen(t *testing.T) {
 	if len(all) != 2 || all[0].Item().Seq != seq || string(all[1].Item().Data) != "y" {
 		t.Fatalf("got %v, want both items", all)
 	}
-	checkBacklog(t, s, queue.Backlog{Items: 2, Delivered: 2})
+	checkBacklog(t, s, storage.Backlog{Items: 2, Delivered: 2})
 }
 
 func TestLeasesEndWhenStoreReopens(t *testing.T) {
@@ -471,14 +471,14 @@ func TestLeasesEndWhenStoreReopens(t *testing.T) {
 	}
 	s.Close()
 	s = open(t, Config{Dir: dir, Lease: time.Hour})
-	checkBacklog(t, s, queue.Backlog{Items: 3})
+	checkBacklog(t, s, storage.Backlog{Items: 3})
 	for _, d := range fetch(t, s, lane, 3) {
 		if d.DeliveryCount() != 2 {
 			t.Fatalf("item %s: got delivery %d, want 2", d.Item().Data, d.DeliveryCount())
 		}
 		ack(t, d)
 	}
-	checkBacklog(t, s, queue.Backlog{})
+	checkBacklog(t, s, storage.Backlog{})
 }
 
 func TestIdleConsumerIsDeletedAndRecreated(t *testing.T) {
@@ -495,7 +495,7 @@ func TestIdleConsumerIsDeletedAndRecreated(t *testing.T) {
 	put(t, s, "call.default.busy", "y")
 	ack(t, fetch(t, s, lane, 1)...)
 	fetch(t, s, "call.default.busy", 1)
-	now, empty := time.Now(), map[queue.Lane]time.Time{}
+	now, empty := time.Now(), map[storage.Lane]time.Time{}
 	for i, want := range []int{2, 2, 1} {
 		if err := s.deleteIdleConsumers(t.Context(), now.Add(time.Duration(i)*idleTimeout*6/10), empty); err != nil {
 			t.Fatal(err)

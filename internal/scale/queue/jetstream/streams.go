@@ -10,7 +10,7 @@ import (
 
 	"github.com/nats-io/nats.go/jetstream"
 
-	"github.com/weir-run/weir/internal/scale/queue"
+	"github.com/weir-run/weir/internal/scale/queue/storage"
 )
 
 func (c *Config) queueName() string { return c.Name + "-queue" }
@@ -261,7 +261,7 @@ func (s *Store) explainError(action string, err error) error {
 		case codeReplicasNotSupported:
 			return fmt.Errorf("%s: the NATS server is not part of a cluster and cannot store %d replicas: use 1, or the URLs of a cluster", action, s.cfg.Replicas)
 		case codeNoPeers:
-			return fmt.Errorf("%s: %w: the NATS cluster does not have enough servers with space for %d replicas (%s)", action, queue.ErrUnavailable, max(s.cfg.Replicas, 1), api.Description)
+			return fmt.Errorf("%s: %w: the NATS cluster does not have enough servers with space for %d replicas (%s)", action, storage.ErrUnavailable, max(s.cfg.Replicas, 1), api.Description)
 		case codeMaxStreams:
 			return fmt.Errorf("%s: the NATS account allows no more streams, and weir needs four: raise its max_streams", action)
 		case codeInvalidStream:

@@ -9,7 +9,7 @@ import (
 
 	"github.com/nats-io/nats.go/jetstream"
 
-	"github.com/weir-run/weir/internal/scale/queue"
+	"github.com/weir-run/weir/internal/scale/queue/storage"
 )
 
 // knownStream is what this instance has seen of a stream on external servers.
@@ -85,9 +85,9 @@ func (s *Store) observeStream(before streamPosition, info *jetstream.StreamInfo)
 	}
 }
 
-// Health implements queue.HealthReporter.
-func (s *Store) Health() queue.StoreHealth {
-	h := queue.StoreHealth{Unavailable: s.server == nil && s.sinceQuorum() > switchServerAfter, Losses: map[string]int{}}
+// Health implements storage.HealthReporter.
+func (s *Store) Health() storage.Health {
+	h := storage.Health{Unavailable: s.server == nil && s.sinceQuorum() > switchServerAfter, Losses: map[string]int{}}
 	h.Cause = s.outage.explain(h.Unavailable)
 	for name, known := range s.known {
 		h.Losses[strings.TrimPrefix(name, s.cfg.Name+"-")] = known.position().losses

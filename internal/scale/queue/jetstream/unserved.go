@@ -5,13 +5,13 @@ import (
 
 	"github.com/nats-io/nats.go/jetstream"
 
-	"github.com/weir-run/weir/internal/scale/queue"
+	"github.com/weir-run/weir/internal/scale/queue/storage"
 )
 
-var _ queue.ConsumerKeeper = (*Store)(nil)
+var _ storage.ConsumerKeeper = (*Store)(nil)
 
-// SetUnservedLanes implements queue.ConsumerKeeper. Only external servers limit the consumers.
-func (s *Store) SetUnservedLanes(lanes []queue.Lane) {
+// SetUnservedLanes implements storage.ConsumerKeeper. Only external servers limit the consumers.
+func (s *Store) SetUnservedLanes(lanes []storage.Lane) {
 	if s.server != nil {
 		return
 	}

@@ -4,7 +4,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/weir-run/weir/internal/scale/queue"
+	"github.com/weir-run/weir/internal/scale/queue/storage"
 )
 
 //test:slow
@@ -13,10 +13,10 @@ func TestUnservedLaneGivesUpItsConsumer(t *testing.T) {
 	cfg := inAccount(startNATS(t, accountWith("max_consumers: 2")))
 	cfg.Lease = time.Second
 	s := openAt(t, cfg)
-	for _, lane := range []queue.Lane{"deleted", "deleted", "busy", "new"} {
+	for _, lane := range []storage.Lane{"deleted", "deleted", "busy", "new"} {
 		put(t, s, lane, "x")
 	}
-	for _, lane := range []queue.Lane{"deleted", "busy"} {
+	for _, lane := range []storage.Lane{"deleted", "busy"} {
 		if err := fetch(t, s, lane, 1)[0].Retry(t.Context(), time.Hour); err != nil {
 			t.Fatal(err)
 		}
@@ -24,8 +24,8 @@ func TestUnservedLaneGivesUpItsConsumer(t *testing.T) {
 	if _, err := s.Backlogs(t.Context()); err != nil {
 		t.Fatal(err)
 	}
-	s.SetUnservedLanes([]queue.Lane{"deleted"})
-	fetchWhenPossible := func(lane queue.Lane, n int) (got []queue.Delivery) {
+	s.SetUnservedLanes([]storage.Lane{"deleted"})
+	fetchWhenPossible := func(lane storage.Lane, n int) (got []storage.Delivery) {
 		waitFor(t, string(lane)+" gets a consumer", func() bool {
 			more, _ := s.Fetch(t.Context(), lane, n-len(got), time.Second)
 			got = append(got, more...)

@@ -6,16 +6,16 @@ import (
 
 	"github.com/nats-io/nats.go/jetstream"
 
-	"github.com/weir-run/weir/internal/scale/queue"
+	"github.com/weir-run/weir/internal/scale/queue/storage"
 )
 
-// ItemUsage implements queue.Store.
-func (s *Store) ItemUsage(ctx context.Context) (queue.Usage, error) {
+// ItemUsage implements storage.Store.
+func (s *Store) ItemUsage(ctx context.Context) (storage.Usage, error) {
 	info, err := s.queue.Info(ctx, jetstream.WithSubjectFilter(s.cfg.Name+".q.>"))
 	if err != nil {
-		return queue.Usage{}, wrapError("measure the lanes", err)
+		return storage.Usage{}, wrapError("measure the lanes", err)
 	}
-	u := queue.Usage{Items: map[queue.Lane]int{}, MaxItems: int(s.cfg.MaxLane), Bytes: int64(info.State.Bytes), MaxBytes: usableBytes(info, s.cfg.MaxBytes), DiskFree: math.MaxInt64}
+	u := storage.Usage{Items: map[storage.Lane]int{}, MaxItems: int(s.cfg.MaxLane), Bytes: int64(info.State.Bytes), MaxBytes: usableBytes(info, s.cfg.MaxBytes), DiskFree: math.MaxInt64}
 	for subject, n := range info.State.Subjects {
 		u.Items[s.laneOf(subject)] = int(n)
 	}
@@ -27,13 +27,13 @@ func (s *Store) ItemUsage(ctx context.Context) (queue.Usage, error) {
 	return u, nil
 }
 
-// DeadLetterUsage implements queue.Store.
-func (s *Store) DeadLetterUsage(ctx context.Context) (queue.Usage, error) {
+// DeadLetterUsage implements storage.Store.
+func (s *Store) DeadLetterUsage(ctx context.Context) (storage.Usage, error) {
 	info, err := s.letters.Info(ctx)
 	if err != nil {
-		return queue.Usage{}, wrapError("measure the dead letters", err)
+		return storage.Usage{}, wrapError("measure the dead letters", err)
 	}
-	u := queue.Usage{Bytes: int64(info.State.Bytes), MaxBytes: usableBytes(info, s.cfg.LetterBytes), MaxTotal: s.index.maxLetters(), DiskFree: math.MaxInt64}
+	u := storage.Usage{Bytes: int64(info.State.Bytes), MaxBytes: usableBytes(info, s.cfg.LetterBytes), MaxTotal: s.index.maxLetters(), DiskFree: math.MaxInt64}
 	areMany := u.MaxTotal > 0 && int(info.State.Msgs) >= u.MaxTotal/2
 	if areMany || u.Bytes >= u.MaxBytes/2 {
 		u.Items, err = s.CountDeadLetters(ctx)
@@ -57,7 +57,7 @@ func (s *Store) ensureStreamWithReserve(ctx context.Context, want jetstream.Stre
 	defer cancel()
 	if current, err := s.js.Stream(lookUp, want.Name); err == nil { // ensureStream reports errors
 		used, larger := int64(current.CachedInfo().State.Bytes), want
-		larger.MaxBytes = used + queue.Reserve(want.MaxBytes, s.MaxItemSize())
+		larger.MaxBytes = used + storage.Reserve(want.MaxBytes, s.MaxItemSize())
 		if larger.MaxBytes > want.MaxBytes {
 			stream, err := s.ensureStream(ctx, larger, existed)
 			if err == nil {

@@ -4,7 +4,7 @@ import (
 	"errors"
 	"testing"
 
-	"github.com/weir-run/weir/internal/scale/queue"
+	"github.com/weir-run/weir/internal/scale/queue/storage"
 )
 
 func TestFullStoreGetsAReserveAndLosesNothing(t *testing.T) {
@@ -16,7 +16,7 @@ func TestFullStoreGetsAReserveAndLosesNothing(t *testing.T) {
 			t.Fatalf("limit %d: got %+v, %v, want %d items", limit, u, err, stored)
 		}
 		for before := stored; ; stored++ {
-			if _, _, err := s.Put(t.Context(), lane, make([]byte, 1<<15), ""); errors.Is(err, queue.ErrFull) && stored > before {
+			if _, _, err := s.Put(t.Context(), lane, make([]byte, 1<<15), ""); errors.Is(err, storage.ErrFull) && stored > before {
 				break
 			} else if err != nil {
 				t.Fatalf("limit %d: %v", limit, err)

@@ -10,13 +10,13 @@ import (
 	"time"
 
 	"github.com/weir-run/weir/internal/base/function"
-	"github.com/weir-run/weir/internal/scale/queue"
+	"github.com/weir-run/weir/internal/scale/queue/storage"
 	"github.com/weir-run/weir/test/support/programtest"
 )
 
-// TestStore checks that a Store behaves as queue.Store documents. open returns an empty store, whose window
+// TestStore checks that a Store behaves as storage.Store documents. open returns an empty store, whose window
 // must be longer than partTimeout, so that no key expires during a test.
-func TestStore(t *testing.T, open func(t *testing.T, lease time.Duration) queue.Store) {
+func TestStore(t *testing.T, open func(t *testing.T, lease time.Duration) storage.Store) {
 	// A short lease can end by accident on a busy machine, so only the parts that wait for its end have one.
 	const short, long = 2 * time.Second, 30 * time.Second
 	for _, part := range []struct {
@@ -70,13 +70,13 @@ const partTimeout = 3 * time.Minute
 const maxWait = 20 * time.Second
 
 var (
-	laneA = queue.LaneOf(function.Ref{Name: "a", Namespace: "ns"})
-	laneB = queue.LaneOf(function.Ref{Name: "b-1", Namespace: "other"})
+	laneA = storage.LaneOf(function.Ref{Name: "a", Namespace: "ns"})
+	laneB = storage.LaneOf(function.Ref{Name: "b-1", Namespace: "other"})
 )
 
 type storeTest struct {
 	*testing.T
-	queue.Store
+	storage.Store
 	ctx context.Context
 }
 
@@ -94,7 +94,7 @@ func (c *storeTest) wantError(what string, err, want error) {
 	}
 }
 
-func (c *storeTest) put(lane queue.Lane, data string) uint64 {
+func (c *storeTest) put(lane storage.Lane, data string) uint64 {
 	c.Helper()
 	seq, duplicate, err := c.Put(c.ctx, lane, []byte(data), "")
 	c.noError("Put", err)
@@ -105,12 +105,12 @@ func (c *storeTest) put(lane queue.Lane, data string) uint64 {
 }
 
 // Fetch is FetchWithin for the parts in which the size does not matter.
-func (c *storeTest) Fetch(ctx context.Context, lane queue.Lane, n int, wait time.Duration) ([]queue.Delivery, error) {
+func (c *storeTest) Fetch(ctx context.Context, lane storage.Lane, n int, wait time.Duration) ([]storage.Delivery, error) {
 	return c.FetchWithin(ctx, lane, n, 16<<20, wait)
 }
 
 // fetch repeats Fetch until it has n items.
-func (c *storeTest) fetch(lane queue.Lane, n int) (got []queue.Delivery) {
+func (c *storeTest) fetch(lane storage.Lane, n int) (got []storage.Delivery) {
 	c.Helper()
 	c.waitFor(fmt.Sprintf("Fetch has returned %d items", n), func() bool {
 		more, err := c.Fetch(c.ctx, lane, n-len(got), time.Second)
@@ -124,7 +124,7 @@ func (c *storeTest) fetch(lane queue.Lane, n int) (got []queue.Delivery) {
 	return got
 }
 
-func (c *storeTest) wantNothing(what string, lane queue.Lane, wait time.Duration) {
+func (c *storeTest) wantNothing(what string, lane storage.Lane, wait time.Duration) {
 	c.Helper()
 	got, err := c.Fetch(c.ctx, lane, 10, wait)
 	c.noError("Fetch", err)
@@ -138,7 +138,9 @@ func (c *storeTest) waitFor(what string, cond func() bool) {
 	programtest.Eventually(c.T, what, cond)
 }
 
-func id(n byte, seq uint64) queue.ID { return queue.ID{Nonce: queue.Nonce{0: n, 15: ^n}, Seq: seq} }
+func id(n byte, seq uint64) storage.ID {
+	return storage.ID{Nonce: storage.Nonce{0: n, 15: ^n}, Seq: seq}
+}
 
 func putAndGet(c *storeTest) {
 	start := time.Now().Add(-time.Second)
@@ -153,11 +155,11 @@ func putAndGet(c *storeTest) {
 	}
 	for _, seq := range []uint64{seq + 1, 0, 1 << 60} {
 		_, err = c.Get(c.ctx, seq)
-		c.wantError(fmt.Sprintf("Get of %d", seq), err, queue.ErrNotFound)
+		c.wantError(fmt.Sprintf("Get of %d", seq), err, storage.ErrNotFound)
 	}
-	empty := c.put(queue.CallbackLane, "")
+	empty := c.put(storage.CallbackLane, "")
 	it, err = c.Get(c.ctx, empty)
-	if err != nil || it.Lane != queue.CallbackLane || len(it.Data) != 0 {
+	if err != nil || it.Lane != storage.CallbackLane || len(it.Data) != 0 {
 		c.Errorf("item without data: got %+v, %v", it, err)
 	}
 }
@@ -165,13 +167,13 @@ func putAndGet(c *storeTest) {
 func deliveryOrder(c *storeTest) {
 	var last uint64
 	for i := range 50 {
-		seq := c.put([]queue.Lane{laneA, laneB}[i%2], fmt.Sprint(i))
+		seq := c.put([]storage.Lane{laneA, laneB}[i%2], fmt.Sprint(i))
 		if seq <= last {
 			c.Fatalf("got number %d after %d, want rising numbers", seq, last)
 		}
 		last = seq
 	}
-	for i, lane := range []queue.Lane{laneA, laneB} {
+	for i, lane := range []storage.Lane{laneA, laneB} {
 		for j, d := range c.fetch(lane, 25) {
 			if it := d.Item(); string(it.Data) != fmt.Sprint(2*j+i) || it.Lane != lane || d.DeliveryCount() != 1 {
 				c.Errorf("item %d of lane %s: got %q, delivered %d times, want it once", j, lane, it.Data, d.DeliveryCount())
@@ -184,20 +186,20 @@ func putOnce(c *storeTest) {
 	if !c.CanPutOnce() {
 		return
 	}
-	ref, _ := queue.RefOf(laneA)
-	m := &queue.Message{Function: ref, Method: "POST", Path: "/", Accepted: time.Now(), Nonce: queue.Nonce{1}, Keyed: true}
-	first, duplicate, err := c.PutOnce(c.ctx, laneA, m.Encode(), m.Nonce, queue.Ahead{})
+	ref, _ := storage.RefOf(laneA)
+	m := &storage.Message{Function: ref, Method: "POST", Path: "/", Accepted: time.Now(), Nonce: storage.Nonce{1}, Keyed: true}
+	first, duplicate, err := c.PutOnce(c.ctx, laneA, m.Encode(), m.Nonce, storage.Ahead{})
 	if err != nil || duplicate {
 		c.Fatalf("PutOnce: %v, %v", duplicate, err)
 	}
 	wantDuplicate := func(when string) {
-		seq, duplicate, err := c.PutOnce(c.ctx, laneA, m.Encode(), m.Nonce, queue.Ahead{})
+		seq, duplicate, err := c.PutOnce(c.ctx, laneA, m.Encode(), m.Nonce, storage.Ahead{})
 		if err != nil || !duplicate || seq != first {
 			c.Errorf("%s: got number %d, duplicate %v, %v, want %d, true", when, seq, duplicate, err, first)
 		}
 	}
 	wantDuplicate("while the call is queued")
-	c.noError("Save", c.Save(c.ctx, queue.ID{Nonce: m.Nonce, Seq: first}, []byte("result"), time.Hour))
+	c.noError("Save", c.Save(c.ctx, storage.ID{Nonce: m.Nonce, Seq: first}, []byte("result"), time.Hour))
 	c.noError("Ack", c.fetch(laneA, 1)[0].Ack(c.ctx))
 	wantDuplicate("after it has ended")
 }
@@ -269,9 +271,9 @@ func concurrentKeys(c *storeTest) {
 func remove(c *storeTest) {
 	a, b := c.put(laneA, "a"), c.put(laneA, "b")
 	c.noError("Remove", c.Remove(c.ctx, a))
-	c.wantError("Remove again", c.Remove(c.ctx, a), queue.ErrNotFound)
+	c.wantError("Remove again", c.Remove(c.ctx, a), storage.ErrNotFound)
 	_, err := c.Get(c.ctx, a)
-	c.wantError("Get", err, queue.ErrNotFound)
+	c.wantError("Get", err, storage.ErrNotFound)
 	if d := c.fetch(laneA, 1)[0]; d.Item().Seq != b {
 		c.Errorf("next item: got number %d, want %d", d.Item().Seq, b)
 	}

@@ -6,7 +6,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/weir-run/weir/internal/scale/queue"
+	"github.com/weir-run/weir/internal/scale/queue/storage"
 )
 
 func concurrentFetch(c *storeTest) {
@@ -61,8 +61,8 @@ func ack(c *storeTest) {
 	}
 	c.noError("Ack", d.Ack(c.ctx))
 	_, err := c.Get(c.ctx, seq)
-	c.wantError("Get after Ack", err, queue.ErrNotFound)
-	c.wantError("Remove after Ack", c.Remove(c.ctx, seq), queue.ErrNotFound)
+	c.wantError("Get after Ack", err, storage.ErrNotFound)
+	c.wantError("Remove after Ack", c.Remove(c.ctx, seq), storage.ErrNotFound)
 	c.wantNothing("after Ack", laneA, c.LeaseDuration()+500*time.Millisecond)
 }
 
@@ -73,7 +73,7 @@ func recall(c *storeTest) {
 	for _, d := range all {
 		c.noError("Retry", d.Retry(c.ctx, time.Hour))
 	}
-	receipts := []queue.Receipt{all[1].Receipt(), all[0].Receipt()}
+	receipts := []storage.Receipt{all[1].Receipt(), all[0].Receipt()}
 	c.noError("Recall", c.RedeliverNow(laneA, receipts[:1]))
 	if d := c.fetch(laneA, 1)[0]; d.Item().Seq != seq || d.DeliveryCount() < 2 {
 		c.Errorf("got item %d in its delivery %d, want item %d again", d.Item().Seq, d.DeliveryCount(), seq)
@@ -90,18 +90,18 @@ func ackAll(c *storeTest) {
 	c.noError("AckAll", c.AckAll(c.ctx, all[:3]))
 	for _, d := range all[:3] {
 		_, err := c.Get(c.ctx, d.Item().Seq)
-		c.wantError("Get after AckAll", err, queue.ErrNotFound)
+		c.wantError("Get after AckAll", err, storage.ErrNotFound)
 	}
 	c.noError("Ack after AckAll", all[0].Ack(c.ctx))
 	other := c.fetch(laneA, 1)[0] // after its lease
 	if got, want := other.Item().Seq, all[3].Item().Seq; got != want {
 		c.Errorf("got item %d again, want %d", got, want)
 	}
-	c.noError("AckAll of one", c.AckAll(c.ctx, []queue.Delivery{other}))
+	c.noError("AckAll of one", c.AckAll(c.ctx, []storage.Delivery{other}))
 	c.put(laneA, "next")
 	c.waitFor("the backlog has only the new item", func() bool {
 		lanes, err := c.Backlogs(c.ctx)
-		return err == nil && lanes[laneA] == queue.Backlog{Items: 1}
+		return err == nil && lanes[laneA] == storage.Backlog{Items: 1}
 	})
 }
 
@@ -119,7 +119,7 @@ func retry(c *storeTest) {
 	}
 	c.waitFor("the backlog counts it as delivered", func() bool {
 		all, err := c.Backlogs(c.ctx)
-		return err == nil && all[laneA] == queue.Backlog{Items: 1, Delivered: 1}
+		return err == nil && all[laneA] == storage.Backlog{Items: 1, Delivered: 1}
 	})
 	again := c.fetch(laneA, 1)[0]
 	if took := time.Since(start); took < delay-50*time.Millisecond {
@@ -178,7 +178,7 @@ func removedIsNotDelivered(c *storeTest) {
 	_ = d.Extend()
 	_ = d.Retry(c.ctx, 0)
 	c.wantNothing("after Remove", laneA, c.LeaseDuration()+500*time.Millisecond)
-	if err := d.Ack(c.ctx); err != nil && !errors.Is(err, queue.ErrNotFound) {
+	if err := d.Ack(c.ctx); err != nil && !errors.Is(err, storage.ErrNotFound) {
 		c.Errorf("Ack: %v", err)
 	}
 	c.put(laneA, "y")
@@ -189,11 +189,11 @@ func removedIsNotDelivered(c *storeTest) {
 
 func oldest(c *storeTest) {
 	_, err := c.OldestItem(c.ctx, laneA, 0)
-	c.wantError("Oldest of an empty lane", err, queue.ErrNotFound)
+	c.wantError("Oldest of an empty lane", err, storage.ErrNotFound)
 	other := c.put(laneB, "b")
 	first, second := c.put(laneA, "1"), c.put(laneA, "2")
 	for after, want := range map[uint64]uint64{0: other, other: first} {
-		if it, err := c.OldestItem(c.ctx, "", after); err != nil || it.Seq != want || it.Format != queue.FormatVersion {
+		if it, err := c.OldestItem(c.ctx, "", after); err != nil || it.Seq != want || it.Format != storage.FormatVersion {
 			c.Errorf("item of any lane after %d: got number %d in format %d, %v, want %d", after, it.Seq, it.Format, err, want)
 		}
 	}
@@ -211,13 +211,13 @@ func oldest(c *storeTest) {
 		c.Errorf("item after the first: got number %d, %v, want %d", it.Seq, err, second)
 	}
 	_, err = c.OldestItem(c.ctx, laneA, second)
-	c.wantError("Oldest after the last item", err, queue.ErrNotFound)
+	c.wantError("Oldest after the last item", err, storage.ErrNotFound)
 	c.noError("Ack", d.Ack(c.ctx))
 	check(second)
 }
 
 func backlogs(c *storeTest) {
-	check := func(what string, want map[queue.Lane]queue.Backlog) {
+	check := func(what string, want map[storage.Lane]storage.Backlog) {
 		c.Helper()
 		c.waitFor(what, func() bool {
 			all, err := c.Backlogs(c.ctx)
@@ -232,16 +232,16 @@ func backlogs(c *storeTest) {
 	check("there are no items", nil)
 	for range 5 {
 		c.put(laneA, "x")
-		c.put(queue.CallbackLane, "y")
+		c.put(storage.CallbackLane, "y")
 	}
 	c.put(laneB, "z")
-	check("three lanes have items", map[queue.Lane]queue.Backlog{laneA: {Items: 5}, queue.CallbackLane: {Items: 5}, laneB: {Items: 1}})
+	check("three lanes have items", map[storage.Lane]storage.Backlog{laneA: {Items: 5}, storage.CallbackLane: {Items: 5}, laneB: {Items: 1}})
 	got := c.fetch(laneA, 3)
-	check("three items are delivered", map[queue.Lane]queue.Backlog{laneA: {Items: 5, Delivered: 3}, queue.CallbackLane: {Items: 5, Delivered: 0}, laneB: {Items: 1, Delivered: 0}})
+	check("three items are delivered", map[storage.Lane]storage.Backlog{laneA: {Items: 5, Delivered: 3}, storage.CallbackLane: {Items: 5, Delivered: 0}, laneB: {Items: 1, Delivered: 0}})
 	c.noError("Ack", got[0].Ack(c.ctx))
 	c.noError("Retry", got[1].Retry(c.ctx, time.Hour))
 	c.noError("Ack", c.fetch(laneB, 1)[0].Ack(c.ctx))
-	check("one item is acknowledged, and one delayed", map[queue.Lane]queue.Backlog{laneA: {Items: 4, Delivered: 2}, queue.CallbackLane: {Items: 5, Delivered: 0}})
+	check("one item is acknowledged, and one delayed", map[storage.Lane]storage.Backlog{laneA: {Items: 4, Delivered: 2}, storage.CallbackLane: {Items: 5, Delivered: 0}})
 	c.noError("Retry", got[2].Retry(c.ctx, 0))
-	check("one item can be delivered again", map[queue.Lane]queue.Backlog{laneA: {Items: 4, Delivered: 1}, queue.CallbackLane: {Items: 5, Delivered: 0}})
+	check("one item can be delivered again", map[storage.Lane]storage.Backlog{laneA: {Items: 4, Delivered: 1}, storage.CallbackLane: {Items: 5, Delivered: 0}})
 }

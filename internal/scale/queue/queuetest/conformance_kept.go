@@ -7,20 +7,20 @@ import (
 	"sync"
 	"time"
 
-	"github.com/weir-run/weir/internal/scale/queue"
+	"github.com/weir-run/weir/internal/scale/queue/storage"
 	"github.com/weir-run/weir/test/support/programtest"
 )
 
 func saveAndLoad(c *storeTest) {
 	one, two := id(1, 7), id(2, 8)
 	_, err := c.Load(c.ctx, one)
-	c.wantError("Load without a record", err, queue.ErrNotFound)
+	c.wantError("Load without a record", err, storage.ErrNotFound)
 	_, err = c.FindByNonce(c.ctx, one.Nonce)
-	c.wantError("Find without a record", err, queue.ErrNotFound)
+	c.wantError("Find without a record", err, storage.ErrNotFound)
 	c.noError("Save", c.Save(c.ctx, one, []byte("1"), time.Hour))
 	c.noError("Save", c.Save(c.ctx, two, []byte("2"), 0))
 	c.noError("Save again", c.Save(c.ctx, one, []byte("1 again"), 0))
-	for id, want := range map[queue.ID]string{one: "1 again", two: "2"} {
+	for id, want := range map[storage.ID]string{one: "1 again", two: "2"} {
 		if data, err := c.Load(c.ctx, id); err != nil || string(data) != want {
 			c.Errorf("record: got %q, %v, want %q", data, err, want)
 		}
@@ -30,7 +30,7 @@ func saveAndLoad(c *storeTest) {
 	}
 	var after uint64
 	for _, want := range []string{"2", "1 again"} {
-		var found queue.EncodedRecord
+		var found storage.EncodedRecord
 		bound := c.MaxRecordSize(after)
 		after, found, err = c.OldestRecord(c.ctx, after)
 		if len(found.Data) > bound {
@@ -44,16 +44,16 @@ func saveAndLoad(c *storeTest) {
 		c.Errorf("LastRecord: got %d, %v, want %d", last, err, after)
 	}
 	_, _, err = c.OldestRecord(c.ctx, after)
-	c.wantError("OldestRecord after the last record", err, queue.ErrNotFound)
-	_, err = c.Load(c.ctx, queue.ID{Nonce: one.Nonce, Seq: 8})
-	c.wantError("Load with another number", err, queue.ErrNotFound)
+	c.wantError("OldestRecord after the last record", err, storage.ErrNotFound)
+	_, err = c.Load(c.ctx, storage.ID{Nonce: one.Nonce, Seq: 8})
+	c.wantError("Load with another number", err, storage.ErrNotFound)
 }
 
 func saveAll(c *storeTest) {
 	c.noError("Save", c.Save(c.ctx, id(0, 1), []byte("earlier"), 0))
-	var records []queue.EncodedRecord
+	var records []storage.EncodedRecord
 	for n := range byte(100) {
-		records = append(records, queue.EncodedRecord{ID: id(n, 1), Data: []byte{n}})
+		records = append(records, storage.EncodedRecord{ID: id(n, 1), Data: []byte{n}})
 	}
 	c.noError("SaveAll", c.SaveAll(c.ctx, records, time.Hour))
 	for _, r := range records {
@@ -64,7 +64,7 @@ func saveAll(c *storeTest) {
 	c.noError("SaveAll", c.SaveAll(c.ctx, records[:2], time.Second))
 	c.waitFor("the records have expired", func() bool {
 		_, err := c.Load(c.ctx, records[1].ID)
-		return errors.Is(err, queue.ErrNotFound)
+		return errors.Is(err, storage.ErrNotFound)
 	})
 }
 
@@ -88,7 +88,7 @@ func saveUnless(c *storeTest) {
 	}
 	c.noError("Save", c.Save(c.ctx, call, []byte("ended"), time.Hour))
 	writers.Wait()
-	c.wantError("SaveUnless after the end", save("late"), queue.ErrEnded)
+	c.wantError("SaveUnless after the end", save("late"), storage.ErrEnded)
 	wantRecord("ended")
 }
 
@@ -100,17 +100,17 @@ func recordExpiry(c *storeTest) {
 	c.noError("Save", c.Save(c.ctx, id(3, 3), []byte("3 forever"), 0))
 	c.waitFor("the first record has expired", func() bool {
 		_, err := c.Load(c.ctx, id(1, 1))
-		return errors.Is(err, queue.ErrNotFound)
+		return errors.Is(err, storage.ErrNotFound)
 	})
 	_, err := c.FindByNonce(c.ctx, id(1, 1).Nonce)
-	c.wantError("Find", err, queue.ErrNotFound)
+	c.wantError("Find", err, storage.ErrNotFound)
 	// This record expires after the time of the replaced ones.
 	c.noError("Save", c.Save(c.ctx, id(4, 4), []byte("4"), time.Second))
 	c.waitFor("the last record has expired", func() bool {
 		_, err := c.Load(c.ctx, id(4, 4))
-		return errors.Is(err, queue.ErrNotFound)
+		return errors.Is(err, storage.ErrNotFound)
 	})
-	for id, want := range map[queue.ID]string{id(2, 2): "2 longer", id(3, 3): "3 forever"} {
+	for id, want := range map[storage.ID]string{id(2, 2): "2 longer", id(3, 3): "3 forever"} {
 		if data, err := c.Load(c.ctx, id); err != nil || string(data) != want {
 			c.Errorf("record: got %q, %v, want %q", data, err, want)
 		}
@@ -119,19 +119,19 @@ func recordExpiry(c *storeTest) {
 
 func deadLetters(c *storeTest) {
 	for i := byte(1); i <= 6; i++ {
-		c.noError("AddDeadLetter", c.AddDeadLetter(c.ctx, []queue.Lane{laneA, laneB}[i%2], id(i, uint64(i)), []byte{i}))
+		c.noError("AddDeadLetter", c.AddDeadLetter(c.ctx, []storage.Lane{laneA, laneB}[i%2], id(i, uint64(i)), []byte{i}))
 	}
 	c.noError("AddDeadLetter again", c.AddDeadLetter(c.ctx, laneB, id(1, 1), []byte("other")))
-	list := func(lane queue.Lane, after uint64, n int) (got []byte, last uint64) {
+	list := func(lane storage.Lane, after uint64, n int) (got []byte, last uint64) {
 		c.Helper()
 		for range n {
 			l, err := c.OldestDeadLetter(c.ctx, lane, max(after, last))
-			if errors.Is(err, queue.ErrNotFound) {
+			if errors.Is(err, storage.ErrNotFound) {
 				break
 			}
 			c.noError("OldestDeadLetter", err)
 			i := l.Data[0]
-			if len(l.Data) != 1 || l.ID != id(i, uint64(i)) || l.Seq <= last || l.Seq <= after || l.Lane != []queue.Lane{laneA, laneB}[i%2] {
+			if len(l.Data) != 1 || l.ID != id(i, uint64(i)) || l.Seq <= last || l.Seq <= after || l.Lane != []storage.Lane{laneA, laneB}[i%2] {
 				c.Errorf("got dead letter %+v", l)
 			}
 			got, last = append(got, i), l.Seq
@@ -161,11 +161,11 @@ func deadLetters(c *storeTest) {
 		c.Errorf("LoadDeadLetter: got %+v, %v", one, err)
 	}
 	_, err = c.LoadDeadLetter(c.ctx, id(3, 4))
-	c.wantError("LoadDeadLetter with another number", err, queue.ErrNotFound)
+	c.wantError("LoadDeadLetter with another number", err, storage.ErrNotFound)
 	c.noError("DeleteDeadLetter", c.DeleteDeadLetter(c.ctx, id(3, 3)))
-	c.wantError("DeleteDeadLetter again", c.DeleteDeadLetter(c.ctx, id(3, 3)), queue.ErrNotFound)
+	c.wantError("DeleteDeadLetter again", c.DeleteDeadLetter(c.ctx, id(3, 3)), storage.ErrNotFound)
 	_, err = c.LoadDeadLetter(c.ctx, id(3, 3))
-	c.wantError("LoadDeadLetter after DeleteDeadLetter", err, queue.ErrNotFound)
+	c.wantError("LoadDeadLetter after DeleteDeadLetter", err, storage.ErrNotFound)
 	all, _ = list("", 0, 100)
 	check(all, 1, 2, 4, 5, 6)
 }
@@ -212,7 +212,7 @@ func sizes(c *storeTest) {
 		data[i] = byte(i * 7)
 	}
 	_, _, err := c.Put(c.ctx, laneA, data, "")
-	c.wantError("Put of MaxData+1 bytes", err, queue.ErrTooLarge)
+	c.wantError("Put of MaxData+1 bytes", err, storage.ErrTooLarge)
 	var seq uint64
 	programtest.WaitFor(c.T, "Put of MaxData bytes", func() error { // it can time out on a busy machine
 		seq, _, err = c.Put(c.ctx, laneA, data[1:], "")
@@ -240,7 +240,7 @@ func canceledContext(c *storeTest) {
 		"Put":           func() error { _, _, err := c.Put(ctx, laneA, []byte("y"), ""); return err },
 		"Get":           func() error { _, err := c.Get(ctx, seq); return err },
 		"Save":          func() error { return c.Save(ctx, id(1, 1), nil, 0) },
-		"SaveAll":       func() error { return c.SaveAll(ctx, []queue.EncodedRecord{{ID: id(1, 1)}}, 0) },
+		"SaveAll":       func() error { return c.SaveAll(ctx, []storage.EncodedRecord{{ID: id(1, 1)}}, 0) },
 		"AckAll":        func() error { return c.AckAll(ctx, deliveries) },
 		"Load":          func() error { _, err := c.Load(ctx, id(1, 1)); return err },
 		"Backlogs":      func() error { _, err := c.Backlogs(ctx); return err },

@@ -3,18 +3,18 @@ package queuetest
 import (
 	"maps"
 
-	"github.com/weir-run/weir/internal/scale/queue"
+	"github.com/weir-run/weir/internal/scale/queue/storage"
 )
 
 func manyDeadLetters(c *storeTest) {
 	added := uint64(0)
-	add := func(lane queue.Lane, n int) {
+	add := func(lane storage.Lane, n int) {
 		for range n {
 			added++
 			c.noError("AddDeadLetter", c.AddDeadLetter(c.ctx, lane, id(1, added), []byte("letter")))
 		}
 	}
-	wantCounts := func(want map[queue.Lane]int) {
+	wantCounts := func(want map[storage.Lane]int) {
 		c.Helper()
 		got, err := c.CountDeadLetters(c.ctx)
 		if err != nil || !maps.Equal(got, want) {
@@ -29,13 +29,13 @@ func manyDeadLetters(c *storeTest) {
 	}
 	wantCounts(nil)
 	add(laneA, 60)
-	wantCounts(map[queue.Lane]int{laneA: 60})
+	wantCounts(map[storage.Lane]int{laneA: 60})
 	add(laneB, 1)
-	wantCounts(map[queue.Lane]int{laneA: 60, laneB: 1})
+	wantCounts(map[storage.Lane]int{laneA: 60, laneB: 1})
 	// The total stays the same.
 	c.noError("DeleteDeadLetter", c.DeleteDeadLetter(c.ctx, id(1, 7)))
 	add(laneB, 1)
-	wantCounts(map[queue.Lane]int{laneA: 59, laneB: 2})
+	wantCounts(map[storage.Lane]int{laneA: 59, laneB: 2})
 
 	seq := c.put(laneA, "call")
 	lastItem, lastLetter, err := c.LastSequences(c.ctx)
@@ -46,7 +46,7 @@ func manyDeadLetters(c *storeTest) {
 	wantDeleted(0, 0)
 	wantDeleted(lastLetter, 59)
 	wantDeleted(lastLetter, 0)
-	wantCounts(map[queue.Lane]int{laneA: 1, laneB: 2})
+	wantCounts(map[storage.Lane]int{laneA: 1, laneB: 2})
 }
 
 func removeOldest(c *storeTest) {
@@ -63,9 +63,9 @@ func removeOldest(c *storeTest) {
 			c.noError("Remove", c.Remove(c.ctx, seq))
 		}
 		_, err := c.Get(c.ctx, seq)
-		c.wantError("Get", err, queue.ErrNotFound)
+		c.wantError("Get", err, storage.ErrNotFound)
 	}
-	for lane, want := range map[queue.Lane]uint64{laneA: later, laneB: other} {
+	for lane, want := range map[storage.Lane]uint64{laneA: later, laneB: other} {
 		if got := c.fetch(lane, 1)[0].Item().Seq; got != want {
 			c.Errorf("Fetch from %s: got item %d, want %d", lane, got, want)
 		}

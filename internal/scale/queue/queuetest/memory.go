@@ -1,4 +1,4 @@
-// Package queuetest has a queue.Store in memory for tests, and the tests that every Store must pass.
+// Package queuetest has a storage.Store in memory for tests, and the tests that every Store must pass.
 package queuetest
 
 import (
@@ -9,12 +9,12 @@ import (
 	"sync"
 	"time"
 
-	"github.com/weir-run/weir/internal/scale/queue"
+	"github.com/weir-run/weir/internal/scale/queue/storage"
 )
 
 // Config has the settings of a Memory. Zero values have the defaults below.
 type Config struct {
-	// Lease is that of queue.Store. The default is 15 seconds.
+	// Lease is that of storage.Store. The default is 15 seconds.
 	Lease time.Duration
 	// Window is how long the key of a Put is known. The default is 2 minutes.
 	Window time.Duration
@@ -23,15 +23,15 @@ type Config struct {
 	MaxData, MaxItems, MaxLane int
 	// MaxBytes limits the size of all items, and LetterBytes that of the dead letters. 0 means no limit.
 	MaxBytes, LetterBytes int64
-	// SharedFormat is that of queue.Store. Format is that of its items. The default of both is queue.FormatVersion.
+	// SharedFormat is that of storage.Store. Format is that of its items. The default of both is storage.FormatVersion.
 	SharedFormat, Format int
-	// CanPutOnce is that of queue.Store. It is true for the embedded store, and false for external servers.
+	// CanPutOnce is that of storage.Store. It is true for the embedded store, and false for external servers.
 	CanPutOnce bool
 	// FailBefore is called before a method of the store does anything. If it returns an error, the method
 	// returns that error and does nothing.
-	FailBefore func(method string, lane queue.Lane) error
+	FailBefore func(method string, lane storage.Lane) error
 	// FailAfter is called after a method has succeeded. The method returns its error.
-	FailAfter func(method string, lane queue.Lane) error
+	FailAfter func(method string, lane storage.Lane) error
 }
 
 // Memory has the data of a store. Each instance of weir gets its own Store.
@@ -42,10 +42,10 @@ type Memory struct {
 	mu         sync.Mutex
 	seq        uint64
 	items      map[uint64]*item
-	lanes      map[queue.Lane]*lane
+	lanes      map[storage.Lane]*lane
 	keys       map[string]storedKey
-	records    map[queue.Nonce]record
-	letters    []queue.StoredDeadLetter // by Seq
+	records    map[storage.Nonce]record
+	letters    []storage.StoredDeadLetter // by Seq
 	lastLetter uint64
 	lastRecord uint64
 	stores     []*Store
@@ -53,7 +53,7 @@ type Memory struct {
 }
 
 type item struct {
-	queue.Item
+	storage.Item
 	times int
 	// until is the end of the lease or of the delay.
 	until time.Time
@@ -75,7 +75,7 @@ type storedKey struct {
 }
 
 type record struct {
-	id     queue.ID
+	id     storage.ID
 	number uint64
 	data   []byte
 	until  time.Time // zero means forever
@@ -86,10 +86,10 @@ func NewMemory(cfg Config) *Memory {
 	cfg.Lease = cmp.Or(cfg.Lease, 15*time.Second)
 	cfg.Window = cmp.Or(cfg.Window, 2*time.Minute)
 	cfg.MaxData = cmp.Or(cfg.MaxData, 1<<20)
-	cfg.SharedFormat, cfg.Format = cmp.Or(cfg.SharedFormat, queue.FormatVersion), cmp.Or(cfg.Format, queue.FormatVersion)
+	cfg.SharedFormat, cfg.Format = cmp.Or(cfg.SharedFormat, storage.FormatVersion), cmp.Or(cfg.Format, storage.FormatVersion)
 	m := &Memory{
-		cfg: cfg, items: map[uint64]*item{}, lanes: map[queue.Lane]*lane{}, keys: map[string]storedKey{},
-		records: map[queue.Nonce]record{}, now: time.Now,
+		cfg: cfg, items: map[uint64]*item{}, lanes: map[storage.Lane]*lane{}, keys: map[string]storedKey{},
+		records: map[storage.Nonce]record{}, now: time.Now,
 	}
 	copy(m.secret[:], "queuetest: the secret of a store")
 	return m
@@ -120,7 +120,7 @@ func (m *Memory) ForgetTimes() {
 	}
 }
 
-func (m *Memory) lane(name queue.Lane) *lane {
+func (m *Memory) lane(name storage.Lane) *lane {
 	l := m.lanes[name]
 	if l == nil {
 		l = &lane{}
@@ -170,7 +170,7 @@ func (l *lane) wait() <-chan struct{} {
 }
 
 // put adds an item. The caller holds mu.
-func (m *Memory) put(name queue.Lane, data []byte, key string) (uint64, bool, error) {
+func (m *Memory) put(name storage.Lane, data []byte, key string) (uint64, bool, error) {
 	now := m.now()
 	if key != "" {
 		key = string(name) + "\x00" + key
@@ -181,16 +181,16 @@ func (m *Memory) put(name queue.Lane, data []byte, key string) (uint64, bool, er
 	l := m.lane(name)
 	switch {
 	case len(data) > m.cfg.MaxData:
-		return 0, false, fmt.Errorf("%w: %d bytes, at most %d", queue.ErrTooLarge, len(data), m.cfg.MaxData)
+		return 0, false, fmt.Errorf("%w: %d bytes, at most %d", storage.ErrTooLarge, len(data), m.cfg.MaxData)
 	case m.cfg.MaxItems > 0 && len(m.items) >= m.cfg.MaxItems:
-		return 0, false, fmt.Errorf("%w: it has %d items", queue.ErrFull, len(m.items))
+		return 0, false, fmt.Errorf("%w: it has %d items", storage.ErrFull, len(m.items))
 	case exceeds(m.itemUsage(), data):
-		return 0, false, fmt.Errorf("%w: it takes %d bytes", queue.ErrFull, m.cfg.MaxBytes)
+		return 0, false, fmt.Errorf("%w: it takes %d bytes", storage.ErrFull, m.cfg.MaxBytes)
 	case m.cfg.MaxLane > 0 && l.items >= m.cfg.MaxLane:
-		return 0, false, fmt.Errorf("%w: lane %s has %d items", queue.ErrFull, name, l.items)
+		return 0, false, fmt.Errorf("%w: lane %s has %d items", storage.ErrFull, name, l.items)
 	}
 	m.seq++
-	it := &item{Item: queue.Item{Lane: name, Seq: m.seq, Data: slices.Clone(data), Stored: now, Format: m.cfg.Format}}
+	it := &item{Item: storage.Item{Lane: name, Seq: m.seq, Data: slices.Clone(data), Stored: now, Format: m.cfg.Format}}
 	m.items[it.Seq] = it
 	l.queued = append(l.queued, it)
 	l.items++
@@ -216,7 +216,7 @@ func (m *Memory) remove(seq uint64) bool {
 
 // deliver delivers up to n items within maxBytes. due is when a delivered one can be delivered again, or zero. The caller
 // holds mu.
-func (m *Memory) deliver(name queue.Lane, n, maxBytes int) (taken []queue.Delivery, due time.Time) {
+func (m *Memory) deliver(name storage.Lane, n, maxBytes int) (taken []storage.Delivery, due time.Time) {
 	now := m.now()
 	l := m.lane(name)
 	for len(l.delivered) > 0 && !l.delivered[0].until.After(now) {
@@ -252,16 +252,16 @@ func (m *Memory) deliver(name queue.Lane, n, maxBytes int) (taken []queue.Delive
 
 type delivery struct {
 	m     *Memory
-	item  queue.Item
+	item  storage.Item
 	times int
 }
 
-func (d *delivery) Item() queue.Item   { return d.item }
+func (d *delivery) Item() storage.Item { return d.item }
 func (d *delivery) DeliveryCount() int { return d.times }
 
 func (d *delivery) WasLeased() bool { return d.times > 1 }
 
-// Ack implements queue.Delivery. It also removes the item after the end of the lease.
+// Ack implements storage.Delivery. It also removes the item after the end of the lease.
 func (d *delivery) Ack(ctx context.Context) error {
 	return d.m.call(ctx, "Ack", d.item.Lane, func() error {
 		d.m.remove(d.item.Seq)
@@ -288,10 +288,10 @@ func (d *delivery) Retry(ctx context.Context, delay time.Duration) error {
 	})
 }
 
-func (d *delivery) Receipt() queue.Receipt { return queue.Receipt{Seq: d.item.Seq} }
+func (d *delivery) Receipt() storage.Receipt { return storage.Receipt{Seq: d.item.Seq} }
 
-// RedeliverNow implements queue.Store. Like NATS, it also ends the lease of a later delivery.
-func (s *Store) RedeliverNow(lane queue.Lane, receipts []queue.Receipt) error {
+// RedeliverNow implements storage.Store. Like NATS, it also ends the lease of a later delivery.
+func (s *Store) RedeliverNow(lane storage.Lane, receipts []storage.Receipt) error {
 	return s.m.call(context.Background(), "Recall", lane, func() error {
 		for _, r := range receipts {
 			if it := s.m.items[r.Seq]; it != nil && !it.until.IsZero() {
@@ -313,9 +313,9 @@ func (d *delivery) Extend() error {
 }
 
 // call runs f with m locked, between FailBefore and FailAfter.
-func (m *Memory) call(ctx context.Context, method string, lane queue.Lane, f func() error) error {
+func (m *Memory) call(ctx context.Context, method string, lane storage.Lane, f func() error) error {
 	if err := ctx.Err(); err != nil {
-		return fmt.Errorf("%w: %w", queue.ErrUnavailable, err)
+		return fmt.Errorf("%w: %w", storage.ErrUnavailable, err)
 	}
 	if m.cfg.FailBefore != nil {
 		if err := m.cfg.FailBefore(method, lane); err != nil {

@@ -6,22 +6,22 @@ import (
 	"slices"
 	"time"
 
-	"github.com/weir-run/weir/internal/scale/queue"
+	"github.com/weir-run/weir/internal/scale/queue/storage"
 )
 
 // notificationBuffer is how many notifications an instance can have before more are lost.
 const notificationBuffer = 1024
 
-// Store is the store of one instance of weir. Its methods implement queue.Store.
+// Store is the store of one instance of weir. Its methods implement storage.Store.
 type Store struct {
 	m             *Memory
 	notifications chan []byte
 }
 
-var _ queue.Store = (*Store)(nil)
+var _ storage.Store = (*Store)(nil)
 
-// Put implements queue.Store.
-func (s *Store) Put(ctx context.Context, lane queue.Lane, data []byte, key string) (seq uint64, duplicate bool, err error) {
+// Put implements storage.Store.
+func (s *Store) Put(ctx context.Context, lane storage.Lane, data []byte, key string) (seq uint64, duplicate bool, err error) {
 	err = s.m.call(ctx, "Put", lane, func() (err error) {
 		seq, duplicate, err = s.m.put(lane, data, key)
 		return err
@@ -32,11 +32,11 @@ func (s *Store) Put(ctx context.Context, lane queue.Lane, data []byte, key strin
 	return seq, duplicate, nil
 }
 
-// CanPutOnce implements queue.Store.
+// CanPutOnce implements storage.Store.
 func (s *Store) CanPutOnce() bool { return s.m.cfg.CanPutOnce }
 
-// PutOnce implements queue.Store. Injected failures see it as Put.
-func (s *Store) PutOnce(ctx context.Context, lane queue.Lane, call []byte, nonce queue.Nonce, _ queue.Ahead) (seq uint64, duplicate bool, err error) {
+// PutOnce implements storage.Store. Injected failures see it as Put.
+func (s *Store) PutOnce(ctx context.Context, lane storage.Lane, call []byte, nonce storage.Nonce, _ storage.Ahead) (seq uint64, duplicate bool, err error) {
 	err = s.m.call(ctx, "Put", lane, func() (err error) {
 		if r, err := s.m.record(nonce); err == nil {
 			seq = r.id.Seq
@@ -52,12 +52,12 @@ func (s *Store) PutOnce(ctx context.Context, lane queue.Lane, call []byte, nonce
 	return seq, duplicate, nil
 }
 
-// Get implements queue.Store.
-func (s *Store) Get(ctx context.Context, seq uint64) (found queue.Item, err error) {
+// Get implements storage.Store.
+func (s *Store) Get(ctx context.Context, seq uint64) (found storage.Item, err error) {
 	err = s.m.call(ctx, "Get", "", func() error {
 		it := s.m.items[seq]
 		if it == nil {
-			return queue.ErrNotFound
+			return storage.ErrNotFound
 		}
 		found = it.Item
 		return nil
@@ -65,18 +65,18 @@ func (s *Store) Get(ctx context.Context, seq uint64) (found queue.Item, err erro
 	return found, err
 }
 
-// Remove implements queue.Store.
+// Remove implements storage.Store.
 func (s *Store) Remove(ctx context.Context, seq uint64) error {
 	return s.m.call(ctx, "Remove", "", func() error {
 		if !s.m.remove(seq) {
-			return queue.ErrNotFound
+			return storage.ErrNotFound
 		}
 		return nil
 	})
 }
 
-// RemoveOldest implements queue.Store. Injected failures see it as Remove.
-func (s *Store) RemoveOldest(ctx context.Context, name queue.Lane, first, last uint64) (removed bool, err error) {
+// RemoveOldest implements storage.Store. Injected failures see it as Remove.
+func (s *Store) RemoveOldest(ctx context.Context, name storage.Lane, first, last uint64) (removed bool, err error) {
 	err = s.m.call(ctx, "Remove", name, func() error {
 		for seq := uint64(1); seq <= last; seq++ {
 			if it := s.m.items[seq]; it != nil && it.Lane == name {
@@ -92,8 +92,8 @@ func (s *Store) RemoveOldest(ctx context.Context, name queue.Lane, first, last u
 	return removed, err
 }
 
-// OldestItem implements queue.Store.
-func (s *Store) OldestItem(ctx context.Context, name queue.Lane, after uint64) (found queue.Item, err error) {
+// OldestItem implements storage.Store.
+func (s *Store) OldestItem(ctx context.Context, name storage.Lane, after uint64) (found storage.Item, err error) {
 	err = s.m.call(ctx, "Oldest", name, func() error {
 		for seq := after + 1; seq <= s.m.seq; seq++ {
 			if it := s.m.items[seq]; it != nil && (name == "" || it.Lane == name) {
@@ -101,13 +101,13 @@ func (s *Store) OldestItem(ctx context.Context, name queue.Lane, after uint64) (
 				return nil
 			}
 		}
-		return queue.ErrNotFound
+		return storage.ErrNotFound
 	})
 	return found, err
 }
 
-// FetchWithin implements queue.Store. It returns no error if ctx ends while it waits. Injected failures see it as Fetch.
-func (s *Store) FetchWithin(ctx context.Context, name queue.Lane, n, maxBytes int, wait time.Duration) (taken []queue.Delivery, err error) {
+// FetchWithin implements storage.Store. It returns no error if ctx ends while it waits. Injected failures see it as Fetch.
+func (s *Store) FetchWithin(ctx context.Context, name storage.Lane, n, maxBytes int, wait time.Duration) (taken []storage.Delivery, err error) {
 	deadline := s.m.now().Add(wait)
 	for {
 		var due time.Time
@@ -138,8 +138,8 @@ func (s *Store) FetchWithin(ctx context.Context, name queue.Lane, n, maxBytes in
 	}
 }
 
-// AckAll implements queue.Store. Injected failures see it as Ack.
-func (s *Store) AckAll(ctx context.Context, deliveries []queue.Delivery) error {
+// AckAll implements storage.Store. Injected failures see it as Ack.
+func (s *Store) AckAll(ctx context.Context, deliveries []storage.Delivery) error {
 	return s.m.call(ctx, "Ack", deliveries[0].Item().Lane, func() error {
 		for _, d := range deliveries {
 			s.m.remove(d.Item().Seq)
@@ -148,16 +148,16 @@ func (s *Store) AckAll(ctx context.Context, deliveries []queue.Delivery) error {
 	})
 }
 
-// Backlogs implements queue.Store.
-func (s *Store) Backlogs(ctx context.Context) (all map[queue.Lane]queue.Backlog, err error) {
+// Backlogs implements storage.Store.
+func (s *Store) Backlogs(ctx context.Context) (all map[storage.Lane]storage.Backlog, err error) {
 	err = s.m.call(ctx, "Backlogs", "", func() error {
-		all = map[queue.Lane]queue.Backlog{}
+		all = map[storage.Lane]storage.Backlog{}
 		now := s.m.now()
 		for name, l := range s.m.lanes {
 			if l.items == 0 {
 				continue
 			}
-			b := queue.Backlog{Items: l.items}
+			b := storage.Backlog{Items: l.items}
 			for _, it := range l.delivered {
 				if it.until.After(now) {
 					b.Delivered++
@@ -170,13 +170,13 @@ func (s *Store) Backlogs(ctx context.Context) (all map[queue.Lane]queue.Backlog,
 	return all, err
 }
 
-// Save implements queue.Store.
-func (s *Store) Save(ctx context.Context, id queue.ID, data []byte, keep time.Duration) error {
-	return s.SaveAll(ctx, []queue.EncodedRecord{{ID: id, Data: data}}, keep)
+// Save implements storage.Store.
+func (s *Store) Save(ctx context.Context, id storage.ID, data []byte, keep time.Duration) error {
+	return s.SaveAll(ctx, []storage.EncodedRecord{{ID: id, Data: data}}, keep)
 }
 
-// SaveAll implements queue.Store. Injected failures see it as Save.
-func (s *Store) SaveAll(ctx context.Context, records []queue.EncodedRecord, keep time.Duration) error {
+// SaveAll implements storage.Store. Injected failures see it as Save.
+func (s *Store) SaveAll(ctx context.Context, records []storage.EncodedRecord, keep time.Duration) error {
 	return s.m.call(ctx, "Save", "", func() error {
 		for _, r := range records {
 			s.m.save(r.ID, r.Data, keep)
@@ -185,11 +185,11 @@ func (s *Store) SaveAll(ctx context.Context, records []queue.EncodedRecord, keep
 	})
 }
 
-// SaveUnlessEnded implements queue.Store. Injected failures see it as Save.
-func (s *Store) SaveUnlessEnded(ctx context.Context, id queue.ID, data []byte, keep time.Duration, ended func([]byte) bool) error {
+// SaveUnlessEnded implements storage.Store. Injected failures see it as Save.
+func (s *Store) SaveUnlessEnded(ctx context.Context, id storage.ID, data []byte, keep time.Duration, ended func([]byte) bool) error {
 	return s.m.call(ctx, "Save", "", func() error {
 		if stored, err := s.m.record(id.Nonce); err == nil && stored.id == id && ended(stored.data) {
-			return queue.ErrEnded
+			return storage.ErrEnded
 		}
 		s.m.save(id, data, keep)
 		return nil
@@ -197,7 +197,7 @@ func (s *Store) SaveUnlessEnded(ctx context.Context, id queue.ID, data []byte, k
 }
 
 // save stores a record. The caller holds mu.
-func (m *Memory) save(id queue.ID, data []byte, keep time.Duration) {
+func (m *Memory) save(id storage.ID, data []byte, keep time.Duration) {
 	m.lastRecord++
 	r := record{id: id, number: m.lastRecord, data: slices.Clone(data)}
 	if keep > 0 {
@@ -207,24 +207,24 @@ func (m *Memory) save(id queue.ID, data []byte, keep time.Duration) {
 }
 
 // record returns a record that has not expired. The caller holds mu.
-func (m *Memory) record(nonce queue.Nonce) (record, error) {
+func (m *Memory) record(nonce storage.Nonce) (record, error) {
 	r, ok := m.records[nonce]
 	if !ok {
-		return r, queue.ErrNotFound
+		return r, storage.ErrNotFound
 	}
 	if !r.until.IsZero() && !m.now().Before(r.until) {
 		delete(m.records, nonce)
-		return r, queue.ErrNotFound
+		return r, storage.ErrNotFound
 	}
 	return r, nil
 }
 
-// Load implements queue.Store.
-func (s *Store) Load(ctx context.Context, id queue.ID) (data []byte, err error) {
+// Load implements storage.Store.
+func (s *Store) Load(ctx context.Context, id storage.ID) (data []byte, err error) {
 	err = s.m.call(ctx, "Load", "", func() error {
 		r, err := s.m.record(id.Nonce)
 		if err == nil && r.id != id {
-			err = queue.ErrNotFound
+			err = storage.ErrNotFound
 		}
 		data = slices.Clone(r.data)
 		return err
@@ -235,8 +235,8 @@ func (s *Store) Load(ctx context.Context, id queue.ID) (data []byte, err error) 
 	return data, nil
 }
 
-// FindByNonce implements queue.Store.
-func (s *Store) FindByNonce(ctx context.Context, nonce queue.Nonce) (id queue.ID, err error) {
+// FindByNonce implements storage.Store.
+func (s *Store) FindByNonce(ctx context.Context, nonce storage.Nonce) (id storage.ID, err error) {
 	err = s.m.call(ctx, "Find", "", func() error {
 		r, err := s.m.record(nonce)
 		if err == nil {
@@ -247,26 +247,26 @@ func (s *Store) FindByNonce(ctx context.Context, nonce queue.Nonce) (id queue.ID
 	return id, err
 }
 
-// OldestRecord implements queue.Store.
-func (s *Store) OldestRecord(ctx context.Context, after uint64) (number uint64, found queue.EncodedRecord, err error) {
+// OldestRecord implements storage.Store.
+func (s *Store) OldestRecord(ctx context.Context, after uint64) (number uint64, found storage.EncodedRecord, err error) {
 	err = s.m.call(ctx, "OldestRecord", "", func() error {
 		for nonce := range s.m.records {
 			if r, err := s.m.record(nonce); err == nil && r.number > after && (number == 0 || r.number < number) {
-				number, found = r.number, queue.EncodedRecord{ID: r.id, Data: r.data}
+				number, found = r.number, storage.EncodedRecord{ID: r.id, Data: r.data}
 			}
 		}
 		if number == 0 {
-			return queue.ErrNotFound
+			return storage.ErrNotFound
 		}
 		return nil
 	})
 	return number, found, err
 }
 
-// MaxRecordSize implements queue.Store.
+// MaxRecordSize implements storage.Store.
 func (s *Store) MaxRecordSize(uint64) int { return s.MaxItemSize() }
 
-// LastRecordSequence implements queue.Store.
+// LastRecordSequence implements storage.Store.
 func (s *Store) LastRecordSequence(ctx context.Context) (number uint64, err error) {
 	err = s.m.call(ctx, "LastRecord", "", func() error {
 		number = s.m.lastRecord
@@ -276,50 +276,50 @@ func (s *Store) LastRecordSequence(ctx context.Context) (number uint64, err erro
 }
 
 // letter returns the index of a dead letter. The caller holds mu.
-func (m *Memory) letter(id queue.ID) (int, bool) {
-	at := slices.IndexFunc(m.letters, func(l queue.StoredDeadLetter) bool { return l.ID == id })
+func (m *Memory) letter(id storage.ID) (int, bool) {
+	at := slices.IndexFunc(m.letters, func(l storage.StoredDeadLetter) bool { return l.ID == id })
 	return at, at >= 0
 }
 
-// AddDeadLetter implements queue.Store.
-func (s *Store) AddDeadLetter(ctx context.Context, name queue.Lane, id queue.ID, data []byte) error {
+// AddDeadLetter implements storage.Store.
+func (s *Store) AddDeadLetter(ctx context.Context, name storage.Lane, id storage.ID, data []byte) error {
 	return s.m.call(ctx, "AddDeadLetter", name, func() error {
 		if len(data) > s.m.cfg.MaxData {
-			return queue.ErrTooLarge
+			return storage.ErrTooLarge
 		}
 		if _, there := s.m.letter(id); there {
 			return nil
 		}
 		if exceeds(s.m.letterUsage(), data) {
-			return queue.ErrFull
+			return storage.ErrFull
 		}
 		s.m.lastLetter++
-		s.m.letters = append(s.m.letters, queue.StoredDeadLetter{Lane: name, ID: id, Seq: s.m.lastLetter, Data: slices.Clone(data)})
+		s.m.letters = append(s.m.letters, storage.StoredDeadLetter{Lane: name, ID: id, Seq: s.m.lastLetter, Data: slices.Clone(data)})
 		return nil
 	})
 }
 
-// OldestDeadLetter implements queue.Store.
-func (s *Store) OldestDeadLetter(ctx context.Context, name queue.Lane, after uint64) (found queue.StoredDeadLetter, err error) {
+// OldestDeadLetter implements storage.Store.
+func (s *Store) OldestDeadLetter(ctx context.Context, name storage.Lane, after uint64) (found storage.StoredDeadLetter, err error) {
 	err = s.m.call(ctx, "OldestDeadLetter", name, func() error {
-		first, _ := slices.BinarySearchFunc(s.m.letters, after, func(l queue.StoredDeadLetter, after uint64) int { return cmp.Compare(l.Seq, after+1) })
+		first, _ := slices.BinarySearchFunc(s.m.letters, after, func(l storage.StoredDeadLetter, after uint64) int { return cmp.Compare(l.Seq, after+1) })
 		for _, l := range s.m.letters[first:] {
 			if name == "" || l.Lane == name {
 				found = l
 				return nil
 			}
 		}
-		return queue.ErrNotFound
+		return storage.ErrNotFound
 	})
 	return found, err
 }
 
-// LoadDeadLetter implements queue.Store.
-func (s *Store) LoadDeadLetter(ctx context.Context, id queue.ID) (found queue.StoredDeadLetter, err error) {
+// LoadDeadLetter implements storage.Store.
+func (s *Store) LoadDeadLetter(ctx context.Context, id storage.ID) (found storage.StoredDeadLetter, err error) {
 	err = s.m.call(ctx, "LoadDeadLetter", "", func() error {
 		at, there := s.m.letter(id)
 		if !there {
-			return queue.ErrNotFound
+			return storage.ErrNotFound
 		}
 		found = s.m.letters[at]
 		return nil
@@ -327,30 +327,30 @@ func (s *Store) LoadDeadLetter(ctx context.Context, id queue.ID) (found queue.St
 	return found, err
 }
 
-// DeleteDeadLetter implements queue.Store.
-func (s *Store) DeleteDeadLetter(ctx context.Context, id queue.ID) error {
+// DeleteDeadLetter implements storage.Store.
+func (s *Store) DeleteDeadLetter(ctx context.Context, id storage.ID) error {
 	return s.m.call(ctx, "DeleteDeadLetter", "", func() error {
 		at, there := s.m.letter(id)
 		if !there {
-			return queue.ErrNotFound
+			return storage.ErrNotFound
 		}
 		s.m.letters = slices.Delete(s.m.letters, at, at+1)
 		return nil
 	})
 }
 
-// DeleteDeadLetters implements queue.Store.
-func (s *Store) DeleteDeadLetters(ctx context.Context, name queue.Lane, through uint64) (deleted int, err error) {
+// DeleteDeadLetters implements storage.Store.
+func (s *Store) DeleteDeadLetters(ctx context.Context, name storage.Lane, through uint64) (deleted int, err error) {
 	err = s.m.call(ctx, "DeleteDeadLetters", name, func() error {
 		before := len(s.m.letters)
-		s.m.letters = slices.DeleteFunc(s.m.letters, func(l queue.StoredDeadLetter) bool { return l.Lane == name && l.Seq <= through })
+		s.m.letters = slices.DeleteFunc(s.m.letters, func(l storage.StoredDeadLetter) bool { return l.Lane == name && l.Seq <= through })
 		deleted = before - len(s.m.letters)
 		return nil
 	})
 	return deleted, err
 }
 
-// LastSequences implements queue.Store.
+// LastSequences implements storage.Store.
 func (s *Store) LastSequences(ctx context.Context) (item, letter uint64, err error) {
 	err = s.m.call(ctx, "LastNumbers", "", func() error {
 		item, letter = s.m.seq, s.m.lastLetter
@@ -359,9 +359,9 @@ func (s *Store) LastSequences(ctx context.Context) (item, letter uint64, err err
 	return item, letter, err
 }
 
-// CountDeadLetters implements queue.Store.
-func (s *Store) CountDeadLetters(ctx context.Context) (map[queue.Lane]int, error) {
-	counts := map[queue.Lane]int{}
+// CountDeadLetters implements storage.Store.
+func (s *Store) CountDeadLetters(ctx context.Context) (map[storage.Lane]int, error) {
+	counts := map[storage.Lane]int{}
 	return counts, s.m.call(ctx, "CountDeadLetters", "", func() error {
 		for _, l := range s.m.letters {
 			counts[l.Lane]++
@@ -370,7 +370,7 @@ func (s *Store) CountDeadLetters(ctx context.Context) (map[queue.Lane]int, error
 	})
 }
 
-// Notify implements queue.Store.
+// Notify implements storage.Store.
 func (s *Store) Notify(message []byte) error {
 	return s.m.call(context.Background(), "Notify", "", func() error {
 		for _, view := range s.m.stores {
@@ -383,10 +383,10 @@ func (s *Store) Notify(message []byte) error {
 	})
 }
 
-// Notifications implements queue.Store.
+// Notifications implements storage.Store.
 func (s *Store) Notifications() <-chan []byte { return s.notifications }
 
-// Secret implements queue.Store.
+// Secret implements storage.Store.
 func (s *Store) Secret(ctx context.Context) (secret [32]byte, err error) {
 	err = s.m.call(ctx, "Secret", "", func() error {
 		secret = s.m.secret
@@ -395,11 +395,11 @@ func (s *Store) Secret(ctx context.Context) (secret [32]byte, err error) {
 	return secret, err
 }
 
-// CommonFormatVersion implements queue.Store.
+// CommonFormatVersion implements storage.Store.
 func (s *Store) CommonFormatVersion() int { return s.m.cfg.SharedFormat }
 
-// MaxItemSize implements queue.Store.
+// MaxItemSize implements storage.Store.
 func (s *Store) MaxItemSize() int { return s.m.cfg.MaxData }
 
-// LeaseDuration implements queue.Store.
+// LeaseDuration implements storage.Store.
 func (s *Store) LeaseDuration() time.Duration { return s.m.cfg.Lease }

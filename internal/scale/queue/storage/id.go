@@ -1,6 +1,7 @@
-package queue
+package storage
 
 import (
+	"crypto/sha256"
 	"encoding/base32"
 	"errors"
 	"strconv"
@@ -27,21 +28,14 @@ func (id ID) String() string { return id.Nonce.String() + "-" + strconv.FormatUi
 
 // CallID returns the X-Call-Id of a call whose client has sent none. The ID cannot be calculated from it.
 func (id ID) CallID() string {
-	return contract.FormatCallID(hashToNonce(append([]byte("call ID\x00"), id.Nonce[:]...)))
-}
-
-// loggedCallID returns an X-Call-Id for a log. That of a call in format 1 is its ID.
-func loggedCallID(callID string) string {
-	if id, err := ParseID(callID); err == nil {
-		return id.CallID()
-	}
-	return callID
+	return contract.FormatCallID(HashToNonce(append([]byte("call ID\x00"), id.Nonce[:]...)))
 }
 
 func (n Nonce) String() string { return nonceEncoding.EncodeToString(n[:]) }
 
 var errInvalidID = errors.New("expected the ID of a call from the Location header of its 202")
 
+// parseNonce parses the result of Nonce.String.
 func parseNonce(text string) (n Nonce, err error) {
 	if len(text) != nonceEncoding.EncodedLen(len(n)) {
 		return n, errInvalidID
@@ -66,4 +60,11 @@ func ParseID(text string) (ID, error) {
 		return ID{}, errInvalidID
 	}
 	return id, nil
+}
+
+// HashToNonce derives a nonce from data, which cannot be calculated from the result.
+func HashToNonce(data []byte) (n Nonce) {
+	sum := sha256.Sum256(data)
+	copy(n[:], sum[:])
+	return n
 }

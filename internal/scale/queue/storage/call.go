@@ -1,4 +1,4 @@
-package queue
+package storage
 
 import (
 	"net/http"
@@ -30,6 +30,14 @@ type Message struct {
 	// ResultOf is the call whose result this message sends to a callback URL, which is in Path.
 	// It is zero for calls.
 	ResultOf ID
+}
+
+// Lane returns the lane that the message belongs to.
+func (m *Message) Lane() Lane {
+	if m.ResultOf != (ID{}) {
+		return CallbackLane
+	}
+	return LaneOf(m.Function)
 }
 
 // State is the state of a call.
@@ -76,7 +84,7 @@ type Call struct {
 	Resent   string          `json:"resent,omitempty"` // Message.Resent
 	// Progress is the latest report of the running attempt. Only lookups set it, so it is never stored.
 	Progress *progress.Report `json:"progress,omitempty"`
-	// Stderr is an excerpt of the last attempt's standard error, if that has failed. Only record.forOwner sets it.
+	// Stderr is an excerpt of the last attempt's standard error, if that has failed. Only Record.ForOwner sets it.
 	Stderr string `json:"stderr,omitempty"`
 }
 
@@ -106,8 +114,8 @@ func (r *Result) CutRemedy() string {
 	return "raise WEIR_ASYNC_RESULT_SIZE"
 }
 
-// shortened returns a copy whose encoding is at least so many bytes shorter, as far as its body allows.
-func (r *Result) shortened(bytes int) *Result {
+// Shortened returns a copy whose encoding is at least so many bytes shorter, as far as its body allows.
+func (r *Result) Shortened(bytes int) *Result {
 	const slack = 32 // for the name of CutByNATS, and the padding of base64
 	shorter := *r
 	shorter.Body = r.Body[:max(0, len(r.Body)-bytes*3/4-slack)]

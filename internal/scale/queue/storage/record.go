@@ -1,4 +1,4 @@
-package queue
+package storage
 
 import (
 	"encoding/json"
@@ -6,11 +6,11 @@ import (
 	"time"
 )
 
-// recordVersion is the version of records and dead letters.
-const recordVersion = 1
+// RecordVersion is the version of records and dead letters.
+const RecordVersion = 1
 
-// record is what is stored about a call that was delivered to a handler.
-type record struct {
+// Record is what is stored about a call that was delivered to a handler.
+type Record struct {
 	Version int `json:"v"`
 	Call
 	// Refusals counts consecutive deliveries that no handler has started.
@@ -24,7 +24,7 @@ type record struct {
 	HeldUntil time.Time `json:"heldUntil,omitzero"`
 	// Spared counts the responses that have not used up the last attempt. Versions that do not know it may drop it.
 	Spared int `json:"spared,omitempty"`
-	// OutageSince is the beginning of the Outage in which the last attempt has failed. It only saves attempts after a
+	// OutageSince is the beginning of the outage in which the last attempt has failed. It only saves attempts after a
 	// restart, so versions that do not know it may drop it.
 	OutageSince time.Time `json:"outageSince,omitzero"`
 	// Undecodable is set for a dead letter whose message could not be read when it was stored.
@@ -39,9 +39,10 @@ type record struct {
 	Became string `json:"became,omitempty"`
 }
 
-func (r *record) encode() []byte {
+// Encode returns the record as a Store keeps it.
+func (r *Record) Encode() []byte {
 	kept := *r
-	kept.Version = recordVersion
+	kept.Version = RecordVersion
 	if r.Result != nil && r.Result.Cut {
 		result := *r.Result
 		result.Cut, kept.Result = false, &result
@@ -54,8 +55,9 @@ func (r *record) encode() []byte {
 	return data
 }
 
-func decodeRecord(data []byte) (*record, error) {
-	r := &record{}
+// DecodeRecord parses a record in any format up to FormatVersion.
+func DecodeRecord(data []byte) (*Record, error) {
+	r := &Record{}
 	err := json.Unmarshal(data, r)
 	if err != nil { // the other fields of a newer record may have any type
 		_ = json.Unmarshal(data, &struct {
@@ -63,7 +65,7 @@ func decodeRecord(data []byte) (*record, error) {
 		}{&r.Version})
 	}
 	switch {
-	case r.Version > recordVersion:
+	case r.Version > RecordVersion:
 		return nil, newerFormatError("record of a call", r.Version)
 	case err != nil:
 		return nil, fmt.Errorf("record of a call: %w", err)
@@ -75,17 +77,9 @@ func decodeRecord(data []byte) (*record, error) {
 	return r, nil
 }
 
-// asCancelled returns the last record of a call that is canceled now.
-func (r *record) asCancelled() *record {
-	done := *r
-	done.State, done.Reason, done.Next, done.Ended = StateFailed, reasonCancelled, time.Time{}, time.Now()
-	done.Parked = nil
-	return &done
-}
-
-// newRecord returns the record of a queued call.
-func newRecord(id ID, m *Message) *record {
-	r := &record{Call: Call{ID: id.String(), CallID: m.CallID, Function: m.Function.String(), State: StateQueued, Accepted: m.Accepted}}
+// NewRecord returns the record of a queued call.
+func NewRecord(id ID, m *Message) *Record {
+	r := &Record{Call: Call{ID: id.String(), CallID: m.CallID, Function: m.Function.String(), State: StateQueued, Accepted: m.Accepted}}
 	if r.CallID == "" {
 		r.CallID = id.CallID()
 	}
@@ -93,4 +87,19 @@ func newRecord(id ID, m *Message) *record {
 		r.Resent = m.Resent.String()
 	}
 	return r
+}
+
+// WaitingState returns the state of a call that has not ended and is not running.
+func (r *Record) WaitingState() State {
+	if r.Attempts > 0 {
+		return StateRetrying
+	}
+	return StateQueued
+}
+
+// ForOwner returns the call as the routes with a password show it.
+func (r *Record) ForOwner() Call {
+	call := r.Call
+	call.Stderr = r.LastStderr
+	return call
 }

@@ -1,4 +1,4 @@
-package queue
+package storage
 
 import (
 	"bytes"
@@ -33,11 +33,11 @@ func TestCallInFormat1(t *testing.T) {
 		Accepted: time.Date(2026, 11, 21, 10, 0, 0, 123456789, time.UTC),
 		Nonce:    Nonce{0: 1, 15: 255}, Keyed: true, Resent: ID{Nonce{3: 9}, 1 << 60},
 	}
-	if got, err := decodeItem(it); err != nil || !reflect.DeepEqual(got, want) {
+	if got, err := DecodeItem(it); err != nil || !reflect.DeepEqual(got, want) {
 		t.Errorf("%v\n got %+v\nwant %+v", err, got, want)
 	}
 	want.Header["X-None"] = nil
-	if got := encodeCallV1(want); !bytes.Equal(got, it.Data) {
+	if got := EncodeCallV1(want); !bytes.Equal(got, it.Data) {
 		t.Errorf("encoded as\n%q, want\n%q", got, it.Data)
 	}
 	for n := 1; n < len(it.Data); n++ {
@@ -57,12 +57,14 @@ func FuzzDecodeStored(f *testing.F) {
 	f.Add([]byte(`{"url":"http://a","state":"retrying","attempts":1}`))
 	f.Fuzz(func(t *testing.T, data []byte) {
 		for _, lane := range []Lane{"call.shop.resize", CallbackLane} {
-			if m, err := decodeItem(Item{Lane: lane, Seq: 1, Data: data}); (m == nil) == (err == nil) {
+			if m, err := DecodeItem(Item{Lane: lane, Seq: 1, Data: data}); (m == nil) == (err == nil) {
 				t.Errorf("got %+v and %v", m, err)
 			}
-			decodeDeadLetter(&StoredDeadLetter{Lane: lane, Data: data})
+			if _, message, err := SplitDeadLetter(data); err == nil {
+				_, _ = DecodeItem(Item{Lane: lane, Data: message})
+			}
 		}
-		if rec, err := decodeRecord(data); rec != nil && errors.Is(err, ErrNewerFormat) {
+		if rec, err := DecodeRecord(data); rec != nil && errors.Is(err, ErrNewerFormat) {
 			t.Errorf("got %+v and %v", rec, err)
 		}
 	})

@@ -1,4 +1,4 @@
-package queue
+package storage
 
 import (
 	"cmp"
@@ -7,10 +7,10 @@ import (
 	"slices"
 )
 
-// encodeCallV1 returns a call in format 1, for a store that is shared with instances of that version: they
+// EncodeCallV1 returns a call in format 1, for a store that is shared with instances of that version: they
 // would move a call in a later format to the dead letters. They leave callbacks that they cannot read in the
 // queue, so those need no writer.
-func encodeCallV1(call *Message) []byte {
+func EncodeCallV1(call *Message) []byte {
 	m := *call
 	m.CallID = cmp.Or(m.CallID, ID{Nonce: m.Nonce}.CallID())
 	var head []byte

@@ -1,4 +1,4 @@
-package queue
+package storage
 
 import (
 	"encoding/binary"
@@ -76,24 +76,24 @@ func (m *Message) stringFieldsV1() []*string {
 func decodeCallbackV1(data []byte) (*Message, error) {
 	r := readerV1{rest: data[1:]}
 	call, state := &Message{}, &Call{}
-	res := callbackResult{call: r.id(), m: call, state: state, header: http.Header{}}
+	res := CallbackResult{ID: r.id(), Message: call, Call: state, Header: http.Header{}}
 	call.CallID, call.Function.Name, call.Function.Namespace, call.Callback = r.text(), r.text(), r.text(), r.text()
 	state.State, state.Reason = State(r.text()), r.text()
-	res.status, res.size, res.took = int(r.number()), int64(r.number()), time.Duration(r.number())
+	res.Status, res.Size, res.Took = int(r.number()), int64(r.number()), time.Duration(r.number())
 	state.Attempts, state.MaxAttempts = int(r.number()), int(r.number())
-	call.Header = http.Header{headerCallbackDepth: {strconv.FormatUint(r.number()-1, 10)}}
-	res.ended = time.Unix(0, r.signed()).UTC()
+	call.Header = http.Header{HeaderCallbackDepth: {strconv.FormatUint(r.number()-1, 10)}}
+	res.Ended = time.Unix(0, r.signed()).UTC()
 	lines := r.number()
-	res.headerCut = lines%2 == 1
+	res.HeaderCut = lines%2 == 1
 	for n := lines / 2; n > 0 && r.err == nil; n-- {
 		name := r.text()
-		res.header[name] = append(res.header[name], r.text())
+		res.Header[name] = append(res.Header[name], r.text())
 	}
-	res.body = r.bytes(r.number())
+	res.Body = r.bytes(r.number())
 	if err := checkDecodedV1(call, &r); err != nil {
 		return nil, fmt.Errorf("callback in format 1: %w", err)
 	}
-	return res.request(), nil
+	return res.Request(), nil
 }
 
 // checkDecodedV1 returns an error unless the readers have read all their data, and m names a function.
@@ -119,12 +119,12 @@ func splitDeadLetterV1(data []byte) (rec, message []byte, ok bool) {
 
 // decodeCallbackStateV1 reads the record of a callback, which is a CallbackStatus in JSON without a version. The
 // records of calls are the same in formats 1 and 2.
-func decodeCallbackStateV1(data []byte) (*record, error) {
+func decodeCallbackStateV1(data []byte) (*Record, error) {
 	var c CallbackStatus
 	if err := json.Unmarshal(data, &c); err != nil || c.State == "" {
 		return nil, errors.New("record of a call: it has no version")
 	}
-	return &record{Call: Call{State: c.State, Code: c.Code, Attempts: c.Attempts, Next: c.Next, Reason: c.Reason}, Became: c.Call}, nil
+	return &Record{Call: Call{State: c.State, Code: c.Code, Attempts: c.Attempts, Next: c.Next, Reason: c.Reason}, Became: c.Call}, nil
 }
 
 // readerV1 reads the values of format 1. After an error, it returns zero values.

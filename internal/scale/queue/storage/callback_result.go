@@ -1,0 +1,135 @@
+package storage
+
+import (
+	"fmt"
+	"net/http"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/weir-run/weir/internal/base/contract"
+	"github.com/weir-run/weir/internal/http/http1"
+)
+
+// Headers that are added to those of the function. The first ones are those of OpenFaaS.
+const (
+	headerStatus    = "X-Function-Status"
+	headerName      = "X-Function-Name"
+	headerNamespace = "X-Function-Namespace"
+	// HeaderRetry has the number of retries of the call, and headerRetryMax the maximum number of
+	// attempts.
+	HeaderRetry    = "X-Retry"
+	headerRetryMax = "X-Retry-Max"
+	// headerState and headerReason have the final state of the call.
+	headerState  = "X-Weir-State"
+	headerReason = "X-Weir-Reason"
+	// headerTruncated says that the body or the header is incomplete, and headerBodySize has the size of
+	// the complete body.
+	headerTruncated = "X-Weir-Cut"
+	headerBodySize  = "X-Weir-Body-Size"
+	// HeaderCallbackDepth counts callbacks that have led to one another.
+	HeaderCallbackDepth = "X-Weir-Callbacks"
+)
+
+// CallbackResult is the result of an ended call, for its callback URL. It is stored as the request to the receiver.
+type CallbackResult struct {
+	// ID, Message and Call are those of the call.
+	ID      ID
+	Message *Message
+	Call    *Call
+	Ended   time.Time
+	// The last response. Size is the size of the complete body; Body may have only its beginning.
+	// HeaderCut is true if Header is incomplete.
+	Status    int
+	Header    http.Header
+	HeaderCut bool
+	Body      []byte
+	Size      int64
+	Took      time.Duration
+}
+
+// Request returns the request to the receiver, as it is stored.
+func (r *CallbackResult) Request() *Message {
+	m := &Message{
+		Function: r.Message.Function, Method: http.MethodPost, Path: r.Message.Callback, Header: r.requestHeader(), Body: r.Body,
+		CallID: r.Message.CallID, Accepted: r.Ended, Nonce: r.ID.Nonce, ResultOf: r.ID,
+	}
+	if m.CallID == "" {
+		m.CallID = r.ID.CallID()
+	}
+	m.Header.Set(contract.HeaderCallID, m.CallID)
+	m.SetCaller(r.Message.Caller())
+	return m
+}
+
+func (r *CallbackResult) requestHeader() http.Header {
+	h := make(http.Header, len(r.Header)+12)
+	for name, values := range r.Header {
+		if !http1.ValidName(name) || IsReservedHeader(name) || strings.HasPrefix(http.CanonicalHeaderKey(name), "X-Weir-") {
+			continue
+		}
+		for _, value := range values {
+			if http1.ValidValue(value) {
+				h[name] = append(h[name], value)
+			}
+		}
+	}
+	h.Set(contract.HeaderDuration, fmt.Sprintf("%f", r.Took.Seconds()))
+	h.Set(headerStatus, strconv.Itoa(r.Status))
+	h.Set(headerName, r.Message.Function.Name)
+	h.Set(headerNamespace, r.Message.Function.Namespace)
+	h.Set(HeaderRetry, strconv.Itoa(max(r.Call.Attempts-1, 0)))
+	h.Set(headerRetryMax, strconv.Itoa(r.Call.MaxAttempts))
+	h.Set(headerState, string(r.Call.State))
+	if reason := TruncateReason(r.Call.Reason); reason != "" {
+		h.Set(headerReason, reason)
+	}
+	if r.Size > int64(len(r.Body)) {
+		h.Add(headerTruncated, "body")
+		h.Set(headerBodySize, strconv.FormatInt(r.Size, 10))
+	}
+	if r.HeaderCut {
+		h.Add(headerTruncated, "header")
+	}
+	if r.Message.IsInDatasetPipeline() {
+		h.Set(HeaderDataset, laterStage)
+	}
+	h.Set(HeaderCallbackDepth, strconv.Itoa(CallbackDepthOf(r.Message.Header)+1))
+	return h
+}
+
+// EncodeWithin returns the stored request in at most size bytes: it cuts the body, and then leaves
+// the header of the response out. The rest is short.
+func (r *CallbackResult) EncodeWithin(size int) []byte {
+	data := r.Request().Encode()
+	if over := len(data) - size; over > 0 && len(r.Body) > 0 {
+		const note = 64 // for X-Weir-Cut and X-Weir-Body-Size
+		r.Body = r.Body[:max(0, len(r.Body)-over-note)]
+		data = r.Request().Encode()
+	}
+	if len(data) > size && len(r.Header) > 0 {
+		r.Header, r.HeaderCut = nil, true
+		data = r.Request().Encode()
+	}
+	return data
+}
+
+// IsReservedHeader reports whether a header of the response must not be passed on: it describes the
+// connection or the body's length, or only weir and fwatchdog may set it.
+func IsReservedHeader(name string) bool {
+	name = http.CanonicalHeaderKey(name)
+	switch name {
+	case "Expect", "Host", "Content-Length", contract.HeaderReject, contract.HeaderInterrupted, contract.HeaderInternalResponse:
+		return true
+	}
+	return http1.HopByHop(name)
+}
+
+// CallbackDepthOf returns how many callbacks have led to a call.
+func CallbackDepthOf(h http.Header) int {
+	n, err := strconv.ParseUint(h.Get(HeaderCallbackDepth), 10, 31)
+	if err != nil {
+		return 0
+	}
+	return int(n)
+}
