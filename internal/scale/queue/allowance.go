@@ -12,8 +12,8 @@ import (
 type allowance struct {
 	// calls is how many may go to the gateway now. It is negative if too many are there.
 	calls int
-	// room is the value of calls without weir/async-rate. It determines how many calls are fetched.
-	room int
+	// callsWithoutRate is the value of calls without weir/async-rate. It determines how many calls are fetched.
+	callsWithoutRate int
 	// mostFetched limits the calls that are fetched and not launched. The others should stay in the store.
 	mostFetched int
 	// again is when the passing of time changes the allowance, or zero.
@@ -47,7 +47,7 @@ func (f *functionQueue) allowance(now time.Time) allowance {
 		a.hold = HoldStopped
 	case refusedUntil.After(now):
 		a.hold, a.again = HoldRefused, refusedUntil
-	case f.awaitingRoom.Load() >= maxCallsAwaitingRoom:
+	case f.awaitingSpace.Load() >= maxCallsAwaitingSpace:
 		a.hold, a.backlog.Ready = HoldFullStore, 0 // more replicas would not help
 	case f.settling.Load() >= maxPendingOutcomes:
 		a.hold = HoldSlowStore
@@ -82,7 +82,7 @@ func (f *functionQueue) allowance(now time.Time) allowance {
 	// for every two that run. More would fill few additional slots, and inflate the load that the autoscaler sees.
 	a.limit(1+(launched-waiting)/2-waiting+int(f.inTransit.Load()), slotsHold)
 	a.limit(inMemory, f.memoryHold())
-	a.room = a.calls
+	a.callsWithoutRate = a.calls
 	if spec.AsyncRate.IsSet() {
 		due, soon, again := f.starts.available(now, spec.AsyncRate.PerSecond)
 		a.limit(due, HoldRate)

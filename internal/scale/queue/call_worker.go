@@ -38,7 +38,7 @@ func (s *callStarter) start(now time.Time) (fetch int, again time.Time) {
 	}
 	launched := s.launchPrefetched(e, a.calls, now)
 	if most := a.mostFetched - launched - len(w.prefetched); most > 0 {
-		fetch = min(most, w.fetchCount(a.room-launched, len(w.launched)-int(f.waiting.Load()), len(w.prefetched), w.prefetchedBytes))
+		fetch = min(most, w.fetchCount(a.callsWithoutRate-launched, len(w.launched)-int(f.waiting.Load()), len(w.prefetched), w.prefetchedBytes))
 	}
 	return fetch, wait.Earlier(sampleAt, wait.Earlier(recallAt, a.again))
 }

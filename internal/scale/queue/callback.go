@@ -13,6 +13,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/weir-run/weir/internal/base/function"
+	"github.com/weir-run/weir/internal/scale/queue/space"
 	"github.com/weir-run/weir/internal/scale/queue/storage"
 )
 
@@ -63,7 +64,7 @@ type callbackSender struct {
 	own   map[string]bool
 	send  http.RoundTripper
 	// bypasses serializes the callbacks to each receiver that are sent directly because the lane is full.
-	bypasses turns[string]
+	bypasses space.Turns[string]
 	// submit is like Queue.Submit. Repeating it with the same key creates only one call.
 	submit  func(ctx context.Context, m *storage.Message, key string) (storage.ID, bool, error)
 	metrics callbackMetrics
@@ -85,7 +86,7 @@ func newCallbackSender(cfg CallbackConfig, q *Queue) (*callbackSender, error) {
 	}
 	c := &callbackSender{q: q, cfg: cfg, metrics: newCallbackMetrics()}
 	c.submit = func(ctx context.Context, m *storage.Message, key string) (storage.ID, bool, error) {
-		return q.submit(ctx, m, key, callbackShare)
+		return q.submit(ctx, m, key, space.CallbackShare)
 	}
 	var err error
 	c.guard, err = newAddressGuard(cfg.Allow)

@@ -7,6 +7,7 @@ import (
 	"sync"
 
 	"github.com/weir-run/weir/internal/base/wait"
+	"github.com/weir-run/weir/internal/scale/queue/space"
 	"github.com/weir-run/weir/internal/scale/queue/storage"
 )
 
@@ -18,16 +19,16 @@ import (
 //
 // Until one of them succeeds, the call stays in the store, and its response in memory.
 
-// maxCallsAwaitingRoom is how many results of a function may wait for room before no further call starts.
-const maxCallsAwaitingRoom = 16
+// maxCallsAwaitingSpace is how many results of a function may wait for space before no further call starts.
+const maxCallsAwaitingSpace = 16
 
-const reasonAwaitsRoom = "the handler has responded, and the callback waits for room in the store; weir status says what is full"
+const reasonAwaitsSpace = "the handler has responded, and the callback waits for room in the store; weir status says what is full"
 
 // passOnResult blocks until the callback has been stored or sent. It returns false if the call is canceled or weir stops
 // first.
 func (j *job) passOnResult(r jobDecision) (passed bool) {
 	j.passesOnResult.Store(true)
-	// Canceling this context interrupts the wait for room, but not a write. One last try follows.
+	// Canceling this context interrupts the wait for space, but not a write. One last try follows.
 	until, cancel := context.WithCancelCause(j.q.fetchCtx)
 	defer cancel(nil)
 	j.mu.Lock()
@@ -37,19 +38,19 @@ func (j *job) passOnResult(r jobDecision) (passed bool) {
 	}
 	j.mu.Unlock()
 	var counted int64
-	defer func() { j.queue.awaitingRoom.Add(-counted) }()
+	defer func() { j.queue.awaitingSpace.Add(-counted) }()
 	waiting := sync.OnceFunc(func() {
 		counted = 1
-		j.queue.awaitingRoom.Add(1)
+		j.queue.awaitingSpace.Add(1)
 		j.memory.releaseStoreCopies()
 		rec := *j.record()
-		rec.Reason = reasonAwaitsRoom
+		rec.Reason = reasonAwaitsSpace
 		j.setRecord(&rec)
 	})
 	for {
 		isLastTry, full := until.Err() != nil, false
 		ok := j.retryStoreWrite("callback", func(ctx context.Context) (err error) {
-			r.rec.Callback.Reason, err = j.q.callbacks.enqueue(withPatience(ctx, until, waiting), j.m, j.id, &r.rec.Call, r.response)
+			r.rec.Callback.Reason, err = j.q.callbacks.enqueue(space.WithPatience(ctx, until, waiting), j.m, j.id, &r.rec.Call, r.response)
 			full = errors.Is(err, storage.ErrFull)
 			if full {
 				return nil
@@ -66,7 +67,7 @@ func (j *job) passOnResult(r jobDecision) (passed bool) {
 			return false
 		}
 		waiting()
-		_ = wait.Sleep(until, stoppedLaneInterval)
+		_ = wait.Sleep(until, space.StoppedLaneInterval)
 	}
 }
 
@@ -83,7 +84,7 @@ func (c *callbackSender) enqueue(ctx context.Context, m *storage.Message, id sto
 		err = c.sendNow(ctx, r.Request(), to)
 		// The function's lane has reached its maximum number of calls. Use the callback lane, or a function that sends
 		// callbacks to itself would deadlock.
-		if errors.Is(err, storage.ErrFull) && !errors.Is(err, errNoRoom) {
+		if errors.Is(err, storage.ErrFull) && !errors.Is(err, space.ErrShareUsed) {
 			err = c.put(ctx, id, data)
 		}
 	} else {
@@ -104,9 +105,9 @@ func (c *callbackSender) enqueue(ctx context.Context, m *storage.Message, id sto
 
 // put adds a callback to the lane.
 func (c *callbackSender) put(ctx context.Context, id storage.ID, data []byte) error {
-	done, ok := c.q.room.take(storage.CallbackLane, len(data), c.q.shareFor(callbackShare))
+	done, ok := c.q.itemSpace.Take(storage.CallbackLane, len(data), c.q.shareFor(space.CallbackShare))
 	if !ok {
-		return errNoRoom
+		return space.ErrShareUsed
 	}
 	_, duplicate, err := c.q.cfg.Store.Put(ctx, storage.CallbackLane, data, callbackKey(id))
 	done(err == nil && !duplicate)
@@ -119,16 +120,16 @@ func (c *callbackSender) put(ctx context.Context, id storage.ID, data []byte) er
 // bypassLane sends a callback directly while the lane is full, one at a time for each receiver. It tries the lane again
 // first.
 func (c *callbackSender) bypassLane(ctx context.Context, m *storage.Message, to *callbackReceiver, data []byte) error {
-	waiting, cancel := beginRoomWait(ctx)
+	waiting, cancel := space.BeginWait(ctx)
 	defer cancel()
-	err := errNoRoom
-	c.bypasses.do(waiting, to.key, func() {
+	err := space.ErrShareUsed
+	c.bypasses.Do(waiting, to.key, func() {
 		err = c.put(ctx, m.ResultOf, data)
 		if errors.Is(err, storage.ErrFull) {
 			err = c.sendNow(ctx, m, to)
 		}
 		if errors.Is(err, storage.ErrFull) {
-			pause, cancel := beginRoomWait(ctx) // the receiver has failed; this does not use up an attempt
+			pause, cancel := space.BeginWait(ctx) // the receiver has failed; this does not use up an attempt
 			defer cancel()
 			<-pause.Done()
 		}
@@ -143,7 +144,7 @@ func (c *callbackSender) sendNow(ctx context.Context, m *storage.Message, to *ca
 		return err
 	}
 	if r.action != actionComplete && r.action != actionDeadLetter {
-		return errNoRoom
+		return space.ErrShareUsed
 	}
 	ctx, cancel := context.WithTimeout(c.q.writeCtx, storeTimeout) // the receiver may have used up the time of ctx
 	defer cancel()

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/weir-run/weir/internal/base/contract"
+	"github.com/weir-run/weir/internal/scale/queue/space"
 	"github.com/weir-run/weir/internal/scale/queue/storage"
 )
 
@@ -25,7 +26,7 @@ func (j *job) sendCallback() jobDecision {
 	ctx, cancel := context.WithTimeout(j.q.runCtx, storeTimeout)
 	defer cancel()
 	rec := *j.record()
-	r, err := c.deliver(withPatience(ctx, j.q.fetchCtx, func() {}), j.m, j.receiver, &rec)
+	r, err := c.deliver(space.WithPatience(ctx, j.q.fetchCtx, func() {}), j.m, j.receiver, &rec)
 	j.took, j.began = time.Since(start), true
 	if err != nil {
 		c.q.cfg.Log.Warn("callback not queued as a call yet", "call_id", loggedCallID(rec.CallID), "function", j.receiver.key, "error", err)

@@ -18,6 +18,7 @@ import (
 	"github.com/weir-run/weir/internal/scale/memory"
 	"github.com/weir-run/weir/internal/scale/queue/concurrency"
 	"github.com/weir-run/weir/internal/scale/queue/progress"
+	"github.com/weir-run/weir/internal/scale/queue/space"
 	"github.com/weir-run/weir/internal/scale/queue/storage"
 )
 
@@ -99,10 +100,10 @@ type Queue struct {
 	uptime    uptime
 	claims    *peerClaims
 	reporters *progressReporters
-	// room divides the space for items among the lanes, and deadLetterRoom the space for dead letters.
-	room, deadLetterRoom *roomKeeper
-	roomWaiters          roomWaiters
-	notices              atomic.Pointer[[]StoreNotice]
+	// itemSpace divides the space for items among the lanes, and deadLetterSpace the space for dead letters.
+	itemSpace, deadLetterSpace *space.Keeper
+	spaceWaiters               *space.Waiters
+	notices                    atomic.Pointer[[]StoreNotice]
 
 	// fetchCtx ends when no more calls may be fetched.
 	fetchCtx    context.Context
@@ -147,11 +148,12 @@ func New(cfg Config) (*Queue, error) {
 		jobs:      newActiveJobs(), queues: map[storage.Lane]*functionQueue{},
 		peers: peerActivity{instance: rand.Uint64(), reports: map[uint64]activityReport{}},
 	}
-	q.room, q.deadLetterRoom = newRoomKeeper(cfg.Store, cfg.Store.ItemUsage), newRoomKeeper(cfg.Store, cfg.Store.DeadLetterUsage)
+	q.itemSpace = space.NewKeeper(cfg.Store.MaxItemSize, cfg.Store.ItemUsage)
+	q.deadLetterSpace = space.NewKeeper(cfg.Store.MaxItemSize, cfg.Store.DeadLetterUsage)
 	q.claims = newPeerClaims(q.peers.instance, cfg.Store.LeaseDuration(), time.Now())
 	q.reporters = &progressReporters{board: progress.NewBoard(q.peers.instance), ownURL: cfg.OwnURL, byToken: map[string]*progressReporter{}}
 	q.newerFormatLog.Interval = newerFormatLogInterval
-	q.roomWaiters.keeper = q.room
+	q.spaceWaiters = space.NewWaiters(q.itemSpace)
 	q.fetchCtx, q.cancelFetch = context.WithCancel(context.Background())
 	q.runCtx, q.interrupt = context.WithCancel(context.Background())
 	q.writeCtx, q.stopWriting = context.WithCancel(context.Background())

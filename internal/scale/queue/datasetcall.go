@@ -10,6 +10,7 @@ import (
 	"net/http"
 	"time"
 
+	"github.com/weir-run/weir/internal/scale/queue/space"
 	"github.com/weir-run/weir/internal/scale/queue/storage"
 )
 
@@ -30,7 +31,7 @@ func prepareDatasetHeader(h http.Header) {
 func (q *Queue) submitForwarded(ctx context.Context, m *storage.Message, key string) (id storage.ID, duplicate bool, err error) {
 	key = fmt.Sprintln(key, m.Method, m.Path, m.Callback, storage.HashToNonce(bodyWithoutBoundary(m)))
 	m.SetRecordKey(rand.Text()) // the next handler may forward it too
-	id, duplicate, err = q.submit(ctx, m, key, newCallShare)
+	id, duplicate, err = q.submit(ctx, m, key, space.NewCallShare)
 	delivery := m.Header.Get(headerDelivery)
 	if err != nil || delivery == "" {
 		return id, duplicate, err
@@ -42,7 +43,7 @@ func (q *Queue) submitForwarded(ctx context.Context, m *storage.Message, key str
 	}
 	m.Keyed = false
 	m.SetRecordKey(rand.Text())
-	return q.submit(ctx, m, "", newCallShare)
+	return q.submit(ctx, m, "", space.NewCallShare)
 }
 
 // bodyWithoutBoundary makes equal forms compare equal: clients choose a random boundary for each multipart body.

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/weir-run/weir/internal/base/function"
+	"github.com/weir-run/weir/internal/scale/queue/space"
 	"github.com/weir-run/weir/internal/scale/queue/storage"
 )
 
@@ -52,7 +53,7 @@ func (j *job) addDeadLetter(rec *storage.Record) (stored, full bool) {
 			letter = storage.EncodeDeadLetter(&kept, message[:max(0, len(message)-over)])
 		}
 	}
-	done, ok := j.q.deadLetterRoom.take(j.lane, len(letter), newCallShare)
+	done, ok := j.q.deadLetterSpace.Take(j.lane, len(letter), space.NewCallShare)
 	if !ok {
 		return false, true
 	}
@@ -217,7 +218,7 @@ func (q *Queue) resend(ctx context.Context, id storage.ID, m *storage.Message) (
 	if err != nil {
 		return storage.ID{}, err
 	}
-	fresh, _, err := q.put(ctx, &again, "resend-"+id.String(), resendShare)
+	fresh, _, err := q.put(ctx, &again, "resend-"+id.String(), space.ResendShare)
 	if err != nil {
 		return storage.ID{}, err
 	}

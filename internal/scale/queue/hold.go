@@ -19,7 +19,7 @@ const (
 	HoldNoFunction  Hold = "no-function"
 	HoldStopped     Hold = "stopped"     // weir/stopped
 	HoldRefused     Hold = "refused"     // the last calls were rejected before they reached a handler
-	HoldFullStore   Hold = "full-store"  // the callbacks of the last calls wait for room
+	HoldFullStore   Hold = "full-store"  // the callbacks of the last calls wait for space
 	HoldSlowStore   Hold = "slow-store"  // too many outcomes are being stored
 	HoldConcurrency Hold = "concurrency" // weir/async-concurrency
 	HoldProcessors  Hold = "processors"  // the running calls keep the processors busy

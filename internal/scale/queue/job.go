@@ -173,7 +173,7 @@ func (j *job) updateWaitingCount(hasSlot bool) {
 		return
 	}
 	j.queue.waiting.Add(-1)
-	signal(j.queue.changed) // the gateway has room for another call
+	signal(j.queue.changed) // the allowance may permit another call
 }
 
 // stopCountingAsWaiting is called when the gateway has finished with the call.

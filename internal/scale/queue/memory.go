@@ -62,7 +62,7 @@ func (f *functionQueue) memoryHold() Hold {
 	switch l := f.memory; {
 	case !l.results.HasWaiters(), l.budget.PacesWrites():
 		return HoldMemory
-	case f.awaitingRoom.Load() > 0:
+	case f.awaitingSpace.Load() > 0:
 		return HoldFullStore
 	default:
 		return HoldSlowStore
@@ -145,7 +145,7 @@ func (m *jobMemory) responded(size int64) {
 	}
 }
 
-// releaseStoreCopies is for a result that waits for room. It is encoded, but the store's client and server have no copies of it.
+// releaseStoreCopies is for a result that waits for space in the store. It is encoded, but the store's client and server have no copies of it.
 func (m *jobMemory) releaseStoreCopies() {
 	m.forResult.Add(memory.Size{Heap: m.forResult.Release().Heap / 2})
 }

@@ -67,7 +67,7 @@ func TestStoreThatHoldsResultsIsNoLackOfMemory(t *testing.T) {
 	}
 }
 
-func TestFewResultsThatAwaitRoomStopNoCalls(t *testing.T) {
+func TestFewResultsThatAwaitSpaceStopNoCalls(t *testing.T) {
 	runWithStuckResults(t, storage.ErrFull, 9, func(p queue.Progress) {
 		if p.Hold != queue.NoHold {
 			t.Errorf("got %+v", p)

@@ -13,8 +13,9 @@
 //   - A record has the state of a call, and finally its result. It is stored apart from the item.
 //   - A delivery leases an item to one instance, which works on it as a job.
 //   - An attempt is a delivery that has reached a handler. A rejection before that does not use up an attempt.
-//   - A dead letter is a failed call that is kept so that it can be sent again. If there is no room for it, the call is
+//   - A dead letter is a failed call that is kept so that it can be sent again. If there is no space for it, the call is
 //     parked: it stays in its lane, and does not run again.
+//   - Space is on the store's disk, and room is in weir's own memory. The number of calls that may start is an allowance.
 //
 // To follow a call through the code, read Queue.Submit, worker.run, functionQueue.allowance, job.deliver, decide and
 // job.storeOutcome.

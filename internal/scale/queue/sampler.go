@@ -30,8 +30,8 @@ func (s *threadSampler) sampleIfDue(f *functionQueue, e *fleet.Entry, now time.T
 	f.q.goroutines.Go(func() {
 		sample := f.q.cfg.SampleThreads(f.q.fetchCtx, e)
 		f.concurrency.AddSample(now, time.Now(), sample, hasBacklog)
-		hasRoom := sample.Threads < sample.Processors && e.Function().Replicas < e.Function().Spec.Max
-		if hasRoom && f.waiting.Load() > 0 && f.q.cfg.TriggerScaling != nil {
+		mayScaleUp := sample.Threads < sample.Processors && e.Function().Replicas < e.Function().Spec.Max
+		if mayScaleUp && f.waiting.Load() > 0 && f.q.cfg.TriggerScaling != nil {
 			f.q.cfg.TriggerScaling(f.ref)
 		}
 		s.busy.Store(false)

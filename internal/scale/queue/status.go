@@ -31,7 +31,7 @@ func (q *Queue) LookUpCall(ctx context.Context, id storage.ID) (storage.Call, er
 
 // isEnding reports whether a call's callback is on its way, and its result is about to be stored. j is nil unless this instance has the call.
 func (q *Queue) isEnding(ctx context.Context, id storage.ID, call *storage.Call, j *job) bool {
-	if call.State.Ended() || call.Reason == reasonAwaitsRoom || call.Reason == ReasonDeadLettersFull {
+	if call.State.Ended() || call.Reason == reasonAwaitsSpace || call.Reason == ReasonDeadLettersFull {
 		return false
 	}
 	if j != nil {

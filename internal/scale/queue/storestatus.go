@@ -1,7 +1,6 @@
 package queue
 
 import (
-	"cmp"
 	"context"
 	"fmt"
 	"maps"
@@ -63,7 +62,7 @@ func (q *Queue) StoreStatus(ctx context.Context) (StoreStatus, error) {
 	if u.DiskFree < int64(q.cfg.Store.MaxItemSize()) {
 		add(NoticeFullDisk, "", "the disk of the store is nearly full, so new calls wait or get 503: free more than %d MiB, or enlarge the volume", 1+max(0, -u.DiskFree>>20))
 	}
-	full := q.room.fullLanes()
+	full := q.itemSpace.FullLanes()
 	for _, lane := range slices.Sorted(maps.Keys(u.Items)) {
 		ref, isCall := storage.RefOf(lane)
 		n, name := u.Items[lane], q.shortName(ref)
@@ -86,10 +85,10 @@ func (q *Queue) StoreStatus(ctx context.Context) (StoreStatus, error) {
 			add(NoticeFullQueue, lane, "the queue of callbacks is full, so functions wait for their receivers: repair the receivers, or %s", remedy)
 		}
 	}
-	for _, lane := range q.deadLetterRoom.fullLanes() {
+	for _, lane := range q.deadLetterSpace.FullLanes() {
 		ref, _ := storage.RefOf(lane)
 		remedy := "raise WEIR_ASYNC_MAX_STORE"
-		if q.deadLetterRoom.lacksMemory(lane) {
+		if q.deadLetterSpace.LacksMemory(lane) {
 			remedy = q.cfg.Memory.HardLimitRemedy()
 		}
 		add(NoticeFullDeadLetters, lane, "the dead letters of %s are full, so its failed calls stay in the queue: run weir calls retry --all %[1]s or weir calls delete --all %[1]s, or %[2]s", q.shortName(ref), remedy)
@@ -97,7 +96,7 @@ func (q *Queue) StoreStatus(ctx context.Context) (StoreStatus, error) {
 	return s, nil
 }
 
-// remedyFor returns what gives a full lane more room, or "" if it is not full.
+// remedyFor returns what gives a full lane more space, or "" if it is not full.
 func remedyFor(u storage.Usage, items int, hasUsedShare bool) string {
 	switch {
 	case u.MaxItems > 0 && items >= u.MaxItems-u.MaxItems/20:
@@ -108,31 +107,6 @@ func remedyFor(u storage.Usage, items int, hasUsedShare bool) string {
 		return "free some space on the disk"
 	}
 	return "raise WEIR_ASYNC_MAX_STORE"
-}
-
-// nearlyFullShare is newCallShare with a margin, because a moving lane has some room most of the time.
-const nearlyFullShare = newCallShare * 2 / 3
-
-// lacksMemory reports whether a full lane has met Usage.MaxTotal.
-func (k *roomKeeper) lacksMemory(lane storage.Lane) bool {
-	k.mu.Lock()
-	defer k.mu.Unlock()
-	return !k.fitsMemory(k.lane(lane), nearlyFullShare)
-}
-
-// fullLanes returns the lanes that have nearly used their share.
-func (k *roomKeeper) fullLanes() (full []storage.Lane) {
-	k.update(time.Now().Add(-usageMinAge))
-	k.mu.Lock()
-	defer k.mu.Unlock()
-	items := k.totalItems()
-	for lane, l := range k.lanes {
-		if l.items > 0 && !k.fits(l, cmp.Or(l.lastSize, k.usage.Bytes/items), nearlyFullShare) {
-			full = append(full, lane)
-		}
-	}
-	slices.Sort(full)
-	return full
 }
 
 func (q *Queue) isMissing(ref function.Ref) bool {

@@ -9,6 +9,7 @@ import (
 	"fmt"
 	"time"
 
+	"github.com/weir-run/weir/internal/scale/queue/space"
 	"github.com/weir-run/weir/internal/scale/queue/storage"
 )
 
@@ -17,7 +18,7 @@ const deadLetterOverhead = 8 << 10
 
 // Submit stores a call, and returns when the store has it. It sets m.Nonce, and m.Accepted if it is
 // zero. Calls of the same function with the same key within Config.Window are stored once;
-// duplicate is true if id is that of an earlier call. It may wait some seconds for room.
+// duplicate is true if id is that of an earlier call. It may wait some seconds for space.
 func (q *Queue) Submit(ctx context.Context, m *storage.Message, key string) (id storage.ID, duplicate bool, err error) {
 	if storage.IsRecordKey(key) {
 		return q.submitForwarded(ctx, m, key)
@@ -25,10 +26,10 @@ func (q *Queue) Submit(ctx context.Context, m *storage.Message, key string) (id 
 	if key != "" && m.IsOfDataset() {
 		m.SetRecordKey(key)
 	}
-	return q.submit(ctx, m, key, newCallShare)
+	return q.submit(ctx, m, key, space.NewCallShare)
 }
 
-func (q *Queue) submit(ctx context.Context, m *storage.Message, key string, s share) (id storage.ID, duplicate bool, err error) {
+func (q *Queue) submit(ctx context.Context, m *storage.Message, key string, s space.Share) (id storage.ID, duplicate bool, err error) {
 	if m.Accepted.IsZero() {
 		m.Accepted = time.Now()
 	}
@@ -65,14 +66,14 @@ func (q *Queue) submit(ctx context.Context, m *storage.Message, key string, s sh
 }
 
 // put stores a message, and wakes the instances.
-func (q *Queue) put(ctx context.Context, m *storage.Message, key string, s share) (id storage.ID, duplicate bool, err error) {
+func (q *Queue) put(ctx context.Context, m *storage.Message, key string, s space.Share) (id storage.ID, duplicate bool, err error) {
 	data := q.encodeCall(m)
 	if most := q.cfg.Store.MaxItemSize() - deadLetterOverhead; len(data) > most {
 		return storage.ID{}, false, fmt.Errorf("%w: it has %d bytes with its headers, the maximum is %d", storage.ErrTooLarge, len(data), most)
 	}
-	done, ok := q.roomWaiters.take(ctx, m.Lane(), len(data), q.shareFor(s))
+	done, ok := q.spaceWaiters.Take(ctx, m.Lane(), len(data), q.shareFor(s))
 	if !ok {
-		return storage.ID{}, false, errNoRoom
+		return storage.ID{}, false, space.ErrShareUsed
 	}
 	f := q.queueOf(m.Lane())
 	f.addReady(1) // before Put, because a fetch subtracts the call
@@ -99,7 +100,7 @@ func (q *Queue) putsOnce(m *storage.Message) bool {
 
 func (q *Queue) putItem(ctx context.Context, m *storage.Message, data []byte, key string) (seq uint64, duplicate bool, err error) {
 	if q.putsOnce(m) {
-		return q.cfg.Store.PutOnce(ctx, m.Lane(), data, m.Nonce, q.room.ahead(m.Lane()))
+		return q.cfg.Store.PutOnce(ctx, m.Lane(), data, m.Nonce, q.itemSpace.Ahead(m.Lane()))
 	}
 	return q.cfg.Store.Put(ctx, m.Lane(), data, key)
 }
@@ -127,4 +128,12 @@ func (q *Queue) deriveNonce(ctx context.Context, lane, text string) (n storage.N
 // idempotencyRecordNonce returns the nonce of the record of an Idempotency-Key.
 func idempotencyRecordNonce(n storage.Nonce) storage.Nonce {
 	return storage.HashToNonce(append([]byte("key\x00"), n[:]...))
+}
+
+// shareFor returns s, unless weir is stopping.
+func (q *Queue) shareFor(s space.Share) space.Share {
+	if q.isDraining() {
+		return space.WholeShare
+	}
+	return s
 }

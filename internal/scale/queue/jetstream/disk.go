@@ -19,7 +19,7 @@ const (
 	compactionBytes = minDiskReserve / 10
 	// recordCheckBytes is how much of records is written between two measurements of the disk.
 	recordCheckBytes = 1 << 20
-	// minRecordBytes is the room that records have on any disk.
+	// minRecordBytes is the space that records have on any disk.
 	minRecordBytes = 8 << 20
 )
 

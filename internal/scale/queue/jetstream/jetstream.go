@@ -4,7 +4,7 @@
 // A store has four streams:
 //
 //   - NAME-queue has the items, with one subject for each lane. A subject for each item would cost too much
-//     memory. New items are rejected at MaxBytes, or at MaxLane. Package queue divides the bytes among the lanes.
+//     memory. New items are rejected at MaxBytes, or at MaxLane. Package space divides the bytes among the lanes.
 //   - NAME-records has one record for each call, with a time to live. The oldest are deleted when it is full.
 //   - NAME-dead-letters rejects new ones when it is full.
 //   - NAME-meta has the secret, and the lock of format1.go.

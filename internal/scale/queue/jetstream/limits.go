@@ -59,7 +59,7 @@ func (s *Store) checkMaxPayload() {
 }
 
 const (
-	// maxFreedConsumers is how many consumers are deleted at once to make room for others.
+	// maxFreedConsumers is how many consumers are deleted at once so that others can be created.
 	maxFreedConsumers = 16
 	// consumerFreeInterval is the time until the next search for consumers to delete, if there were none.
 	consumerFreeInterval = time.Second

@@ -15,13 +15,13 @@ const (
 	// Sizes are multiples of 1/sizeSteps of their default, and at least minSizeSteps: 64 MiB for the queue.
 	sizeSteps    = 1024
 	minSizeSteps = 16
-	// Reduced sizes leave 1/spareParts of the room, for ensureStreamWithReserve and for the account's other users.
+	// Reduced sizes leave 1/spareParts of the space, for ensureStreamWithReserve and for the account's other users.
 	spareParts = 8
 	// A stream shrinks only to dataFactor times its data, so that it loses nothing, and is not full afterwards.
 	dataFactor = 2
 )
 
-// quota is the room that an account has for weir's streams. It has either one tier for each number of copies, or only untiered.
+// quota is the space that an account has for weir's streams. It has either one tier for each number of copies, or only untiered.
 type quota map[string]quotaTier
 
 const untiered = ""

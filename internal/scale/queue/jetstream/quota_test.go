@@ -28,7 +28,7 @@ func TestSizesForQuota(t *testing.T) {
 		lacksCopies bool
 	}{
 		"no limit":      {account: jetstream.AccountInfo{Tier: limitedTo(-1)}, want: [3]int64{4096, 1024, 1024}},
-		"just room":     {account: jetstream.AccountInfo{Tier: limitedTo(18*gib + 3*mib)}, want: [3]int64{4096, 1024, 1024}},
+		"just enough":   {account: jetstream.AccountInfo{Tier: limitedTo(18*gib + 3*mib)}, want: [3]int64{4096, 1024, 1024}},
 		"10 GiB":        {account: jetstream.AccountInfo{Tier: limitedTo(10 * gib)}, want: [3]int64{1988, 497, 497}},
 		"1 GiB":         {account: jetstream.AccountInfo{Tier: limitedTo(gib)}, want: [3]int64{196, 49, 49}},
 		"200 MiB":       {account: jetstream.AccountInfo{Tier: limitedTo(200 * mib)}, want: [3]int64{116, 29, 29}, lacksCopies: true},

@@ -37,9 +37,9 @@ func newStreamSizer(s *Store, given Config) *streamSizer {
 	return z
 }
 
-// makeRoom chooses the sizes, and shrinks the streams that are larger. Call it when only the meta stream is sure to exist,
-// and call grow when all do: one may need the room that another gives up.
-func (z *streamSizer) makeRoom(ctx context.Context) error {
+// makeSpace chooses the sizes, and shrinks the streams that are larger. Call it when only the meta stream is sure to exist,
+// and call grow when all do: one may need the space that another gives up.
+func (z *streamSizer) makeSpace(ctx context.Context) error {
 	if len(z.adjustable) == 0 {
 		return nil
 	}

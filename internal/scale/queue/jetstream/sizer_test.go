@@ -80,11 +80,11 @@ func TestSizesFollowTheAccount(t *testing.T) {
 	server.WaitLog("Reloaded server configuration")
 	s, log := openLogged(t, inAccount(server))
 	if got := queueSize(t, s); got != defaultMaxExternalQueueBytes || s.cfg.MaxBytes != got || strings.Contains(log.String(), "account") {
-		t.Errorf("with room, the queue has %d bytes and uses %d; log: %s", got, s.cfg.MaxBytes, log)
+		t.Errorf("with space, the queue has %d bytes and uses %d; log: %s", got, s.cfg.MaxBytes, log)
 	}
 }
 
-func TestStreamsOfOthersKeepTheirRoom(t *testing.T) {
+func TestStreamsOfOthersKeepTheirSpace(t *testing.T) {
 	t.Parallel()
 	cfg := inAccount(startNATS(t, accountWith("max_file: 7GB")))
 	neighbor := cfg
@@ -98,7 +98,7 @@ func TestStreamsOfOthersKeepTheirRoom(t *testing.T) {
 	}
 }
 
-// The records would have to shrink below their data to make room for the queue, and the server would delete the oldest.
+// The records would have to shrink below their data to make space for the queue, and the server would delete the oldest.
 func TestStreamNeverShrinksBelowItsData(t *testing.T) {
 	t.Parallel()
 	cfg := inAccount(startNATS(t, accountWith("max_file: 200MB")))

@@ -81,7 +81,7 @@ func (s *Store) ensureStreams(ctx context.Context, sizer *streamSizer) error {
 	if err != nil {
 		return err
 	}
-	if err := sizer.makeRoom(ctx); err != nil {
+	if err := sizer.makeSpace(ctx); err != nil {
 		return err
 	}
 	all = s.streamConfigs()

@@ -20,7 +20,7 @@ const (
 	ShareInterval = time.Second
 	// snapshotTTL is how long the reports of a silent instance are shown.
 	snapshotTTL = 10 * ShareInterval
-	// maxSnapshotSize stays below the default max_payload of NATS, and has room for 2,400 texts of the full size.
+	// maxSnapshotSize stays below the default max_payload of NATS, and is enough for 2,400 texts of the full size.
 	maxSnapshotSize = 512 << 10
 
 	// A snapshot has the number of its instance, and then its reports. Each has a header, which is the Attempt,

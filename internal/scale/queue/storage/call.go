@@ -119,7 +119,7 @@ func (r *Result) Shortened(bytes int) *Result {
 	const slack = 32 // for the name of CutByNATS, and the padding of base64
 	shorter := *r
 	shorter.Body = r.Body[:max(0, len(r.Body)-bytes*3/4-slack)]
-	shorter.CutByNATS = true // the embedded store has room for each result
+	shorter.CutByNATS = true // the embedded store has space for each result
 	return &shorter
 }
 

@@ -33,7 +33,7 @@ type Record struct {
 	LastResponse string `json:"lastResponse,omitempty"`
 	// LastStderr is for Call.Stderr. Versions that do not know it may drop it.
 	LastStderr string `json:"lastStderr,omitempty"`
-	// Parked is how the call has ended, while there is no room for its dead letter. Versions that do not know it run the call again.
+	// Parked is how the call has ended, while there is no space for its dead letter. Versions that do not know it run the call again.
 	Parked *Call `json:"parked,omitempty"`
 	// Became is the ID of the call that a callback to one of weir's own functions has become.
 	Became string `json:"became,omitempty"`

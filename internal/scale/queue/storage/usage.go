@@ -2,7 +2,7 @@ package storage
 
 // Usage is what the items of a Store occupy, or its dead letters.
 type Usage struct {
-	// Items counts them by lane. Dead letters need not be counted while less than half of their room is used.
+	// Items counts them by lane. Dead letters need not be counted while less than half of their space is used.
 	Items map[Lane]int
 	// MaxItems is the limit of one lane, or 0.
 	MaxItems int

@@ -80,7 +80,7 @@ func (env *testEnv) waitUntilEmpty(timeout time.Duration) {
 	env.waitFor("the store is empty", timeout, func() bool { return env.memory.Items() == 0 })
 }
 
-func TestBacklogLeavesRoomForOthers(t *testing.T) {
+func TestBacklogLeavesSpaceForOthers(t *testing.T) {
 	runTest(t, smallStore, func(env *testEnv) {
 		weir := env.startWithCallbacks()
 		if n := len(weir.submitUntilFull(firstStage, 1000, 10_000, "")); n < 165 || n > 175 {
@@ -202,7 +202,7 @@ func TestFullDeadLettersStopNoCall(t *testing.T) {
 		time.Sleep(3 * time.Minute) // longer than the store remembers a callback
 		weir.checkNotice(queue.NoticeFullDeadLetters, "weir calls delete --all first")
 		if call := weir.getCall(ids[599]); call.State.Ended() || !strings.Contains(call.Reason, "dead letters are full") {
-			t.Errorf("got %+v, want a call that waits for room", call)
+			t.Errorf("got %+v, want a call that waits for space", call)
 		}
 		other := weir.submitUntilFull(secondStage, 8, 2000, "")
 		time.Sleep(time.Second)

@@ -1,33 +1,35 @@
-package queue
+package space
 
 import (
+	"cmp"
 	"context"
 	"fmt"
+	"slices"
 	"sync"
 	"time"
 
 	"github.com/weir-run/weir/internal/scale/queue/storage"
 )
 
-// share limits the size of a lane, as a multiple of the store's free bytes. Network switches divide a shared buffer among
+// Share limits the size of a lane, as a multiple of the store's free bytes. Network switches divide a shared buffer among
 // their ports in the same way (dynamic thresholds).
 //
 // A call leaves the store only after its callback, or the calls that its handler queues, have been stored. A lane that
 // filled the store would therefore deadlock. A nearly empty lane may also use a reserve, so that the last stage of a
 // pipeline can always make progress.
-type share int64
+type Share int64
 
 const (
-	// newCallShare lets a single function use 15/16 of the room. Several full lanes converge to equal parts as their calls
+	// NewCallShare lets a single function use 15/16 of the space. Several full lanes converge to equal parts as their calls
 	// end.
-	newCallShare share = 15
-	// callbackShare is higher, so that accepted work goes first.
-	callbackShare share = 31
-	// resendShare is higher again, because parked calls may fill a lane until dead letters are resent into it.
-	resendShare share = 255
-	// wholeShare applies during shutdown. No more room is freed then, and a call whose callback does not fit would run
+	NewCallShare Share = 15
+	// CallbackShare is higher, so that accepted work goes first.
+	CallbackShare Share = 31
+	// ResendShare is higher again, because parked calls may fill a lane until dead letters are resent into it.
+	ResendShare Share = 255
+	// WholeShare applies during shutdown. No more space is freed then, and a call whose callback does not fit would run
 	// again.
-	wholeShare share = 1 << 16
+	WholeShare Share = 1 << 16
 )
 
 const (
@@ -36,7 +38,7 @@ const (
 	// itemOverhead is about what a store adds to an item.
 	itemOverhead = 150
 	// The usage is read again after usageMaxAge, or when this instance has added 1/usageParts of the free bytes. While
-	// a lane has no room or the disk is filling, it is read after usageMinAge.
+	// a lane has no space or the disk is filling, it is read after usageMinAge.
 	usageMaxAge = time.Second
 	usageMinAge = 20 * time.Millisecond
 	usageParts  = 16
@@ -46,15 +48,15 @@ const (
 	movingTime = 10 * time.Second
 )
 
-// errNoRoom is the ErrFull of a lane that has used its share.
-var errNoRoom = fmt.Errorf("%w: the rest of the store is kept for other functions", storage.ErrFull)
+// ErrShareUsed is the storage.ErrFull of a lane that has used its share.
+var ErrShareUsed = fmt.Errorf("%w: the rest of the store is kept for other functions", storage.ErrFull)
 
 // amount is a number of items with their size.
 type amount struct{ items, bytes int64 }
 
 func (a *amount) add(other amount) { a.items, a.bytes = a.items+other.items, a.bytes+other.bytes }
 
-type laneRoom struct {
+type laneSpace struct {
 	items int64
 	// writing has the items that are being stored. unread has those that the latest read of the usage may have missed.
 	writing, unread amount
@@ -65,11 +67,11 @@ type laneRoom struct {
 	movedAt  time.Time
 }
 
-// roomKeeper divides the room for items, or that for dead letters, among the lanes. Instances need not agree: each reads
+// Keeper divides the space for items, or that for dead letters, among the lanes. Instances need not agree: each reads
 // what the store has.
-type roomKeeper struct {
-	store storage.Store
-	read  func(context.Context) (storage.Usage, error)
+type Keeper struct {
+	maxItemSize func() int
+	read        func(context.Context) (storage.Usage, error)
 	// reading has an element while the usage is read.
 	reading chan struct{}
 
@@ -79,15 +81,16 @@ type roomKeeper struct {
 	// reserve is the result of Reserve. added counts the bytes from this instance that usage may not include yet, and
 	// addedAtRead is its value at readAt.
 	reserve, added, addedAtRead int64
-	lanes                       map[storage.Lane]*laneRoom
+	lanes                       map[storage.Lane]*laneSpace
 }
 
-func newRoomKeeper(store storage.Store, read func(context.Context) (storage.Usage, error)) *roomKeeper {
-	return &roomKeeper{store: store, read: read, reading: make(chan struct{}, 1), lanes: map[storage.Lane]*laneRoom{}}
+// NewKeeper returns a Keeper for what read measures. Both arguments are methods of a storage.Store.
+func NewKeeper(maxItemSize func() int, read func(context.Context) (storage.Usage, error)) *Keeper {
+	return &Keeper{maxItemSize: maxItemSize, read: read, reading: make(chan struct{}, 1), lanes: map[storage.Lane]*laneSpace{}}
 }
 
-// take claims room for an item. If there is some, the caller stores the item and then calls done.
-func (k *roomKeeper) take(lane storage.Lane, size int, s share) (done func(stored bool), ok bool) {
+// Take claims space for an item. If there is some, the caller stores the item and then calls done.
+func (k *Keeper) Take(lane storage.Lane, size int, s Share) (done func(stored bool), ok bool) {
 	item := amount{1, int64(size)}
 	k.mu.Lock()
 	defer k.mu.Unlock()
@@ -123,13 +126,13 @@ func (k *roomKeeper) take(lane storage.Lane, size int, s share) (done func(store
 // lane, so they are estimated: its items are assumed to be as large as the new one, unless this instance has seen that
 // they are smaller. A small call can therefore fit while large ones wait. The caller holds mu, as for the methods
 // up to lane.
-func (k *roomKeeper) fits(l *laneRoom, size int64, s share) bool {
+func (k *Keeper) fits(l *laneSpace, size int64, s Share) bool {
 	held := min(l.items*size, l.seen.bytes+max(0, l.items-l.seen.items)*size)
 	held = min(held+l.items*itemOverhead, k.usage.Bytes+k.added)
 	switch {
 	case k.usage.MaxBytes == 0:
 		return true
-	case s == newCallShare && k.usage.DiskFree < -k.usage.DiskReserve/2:
+	case s == NewCallShare && k.usage.DiskFree < -k.usage.DiskReserve/2:
 		return false // the rest of the disk is for the results of accepted calls
 	case !k.fitsMemory(l, s):
 		return false
@@ -138,14 +141,14 @@ func (k *roomKeeper) fits(l *laneRoom, size int64, s share) bool {
 }
 
 // fitsMemory applies the share to Usage.MaxTotal.
-func (k *roomKeeper) fitsMemory(l *laneRoom, s share) bool {
+func (k *Keeper) fitsMemory(l *laneSpace, s Share) bool {
 	if k.usage.MaxTotal == 0 || l.items < fewItems {
 		return true
 	}
 	return l.items/int64(s) < int64(k.usage.MaxTotal)-k.totalItems()
 }
 
-func (k *roomKeeper) totalItems() (items int64) {
+func (k *Keeper) totalItems() (items int64) {
 	for _, l := range k.lanes {
 		items += l.items
 	}
@@ -153,31 +156,32 @@ func (k *roomKeeper) totalItems() (items int64) {
 }
 
 // free returns the free bytes, not counting the reserve.
-func (k *roomKeeper) free() int64 {
+func (k *Keeper) free() int64 {
 	return min(k.usage.MaxBytes-k.reserve-k.usage.Bytes, k.usage.DiskFree) - k.added
 }
 
-func (k *roomKeeper) count(l *laneRoom, item amount) {
+func (k *Keeper) count(l *laneSpace, item amount) {
 	l.unread.add(item)
 	l.seen.add(item)
 	l.items, k.added = l.items+item.items, k.added+item.bytes
 }
 
-func (k *roomKeeper) lane(lane storage.Lane) *laneRoom {
+func (k *Keeper) lane(lane storage.Lane) *laneSpace {
 	if k.lanes[lane] == nil {
-		k.lanes[lane] = &laneRoom{movedAt: time.Now()}
+		k.lanes[lane] = &laneSpace{movedAt: time.Now()}
 	}
 	return k.lanes[lane]
 }
 
-func (k *roomKeeper) ahead(lane storage.Lane) storage.Ahead {
+// Ahead returns at most how much precedes a new item in a lane.
+func (k *Keeper) Ahead(lane storage.Lane) storage.Ahead {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	return storage.Ahead{Items: k.lane(lane).items, Bytes: k.usage.Bytes + k.added}
 }
 
-// isMoving reports whether a wait for room in a lane is likely to succeed.
-func (k *roomKeeper) isMoving(lane storage.Lane) bool {
+// isMoving reports whether a wait for space in a lane is likely to succeed.
+func (k *Keeper) isMoving(lane storage.Lane) bool {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	l := k.lane(lane)
@@ -185,7 +189,7 @@ func (k *roomKeeper) isMoving(lane storage.Lane) bool {
 }
 
 // update reads the usage, unless that was done after the given time.
-func (k *roomKeeper) update(after time.Time) {
+func (k *Keeper) update(after time.Time) {
 	k.reading <- struct{}{}
 	defer func() { <-k.reading }()
 	k.mu.Lock()
@@ -207,8 +211,8 @@ func (k *roomKeeper) update(after time.Time) {
 	k.readAt, k.addedAtRead = time.Now(), k.added
 }
 
-func (k *roomKeeper) setUsage(u storage.Usage) {
-	k.usage, k.reserve, k.added = u, storage.Reserve(u.MaxBytes, k.store.MaxItemSize()), 0
+func (k *Keeper) setUsage(u storage.Usage) {
+	k.usage, k.reserve, k.added = u, storage.Reserve(u.MaxBytes, k.maxItemSize()), 0
 	for lane := range u.Items {
 		k.lane(lane)
 	}
@@ -222,4 +226,29 @@ func (k *roomKeeper) setUsage(u storage.Usage) {
 			delete(k.lanes, lane)
 		}
 	}
+}
+
+// nearlyFullShare is NewCallShare with a margin, because a moving lane has some space most of the time.
+const nearlyFullShare = NewCallShare * 2 / 3
+
+// LacksMemory reports whether a full lane has met Usage.MaxTotal.
+func (k *Keeper) LacksMemory(lane storage.Lane) bool {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	return !k.fitsMemory(k.lane(lane), nearlyFullShare)
+}
+
+// FullLanes returns the lanes that have nearly used their share.
+func (k *Keeper) FullLanes() (full []storage.Lane) {
+	k.update(time.Now().Add(-usageMinAge))
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	items := k.totalItems()
+	for lane, l := range k.lanes {
+		if l.items > 0 && !k.fits(l, cmp.Or(l.lastSize, k.usage.Bytes/items), nearlyFullShare) {
+			full = append(full, lane)
+		}
+	}
+	slices.Sort(full)
+	return full
 }
