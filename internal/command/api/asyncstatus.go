@@ -6,6 +6,7 @@ import (
 	"github.com/weir-run/weir/internal/base/contract"
 	"github.com/weir-run/weir/internal/base/function"
 	"github.com/weir-run/weir/internal/scale/queue"
+	"github.com/weir-run/weir/internal/scale/queue/retry"
 )
 
 // AsyncStatus describes the asynchronous calls of a function, in all instances.
@@ -56,11 +57,11 @@ func explainRetries(r queue.RetryStats) RetryStatus {
 	}
 	s := RetryStatus{RetryStats: r}
 	switch r.Slowed {
-	case queue.RateLimited:
+	case retry.RateLimited:
 		s.Why = "many calls fail"
 		s.Advice = "if a database or API behind the function has a limit, set " + contract.SettingName("weir/async-concurrency") +
 			" to what it can take at once, or " + contract.SettingName("weir/async-rate") + " to its quota, such as 10/s; that also spares it the failing attempts"
-	case queue.Outage:
+	case retry.Outage:
 		s.Why = "all calls fail"
 		s.Advice = "repair the function or what it needs, and the calls go on by themselves; to wait for longer, raise " +
 			contract.SettingName("weir/retry-max-wait")

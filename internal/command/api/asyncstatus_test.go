@@ -5,6 +5,7 @@ import (
 	"testing"
 
 	"github.com/weir-run/weir/internal/scale/queue"
+	"github.com/weir-run/weir/internal/scale/queue/retry"
 )
 
 func TestExplainRetries(t *testing.T) {
@@ -13,9 +14,9 @@ func TestExplainRetries(t *testing.T) {
 		why, label string
 	}{
 		{queue.RetryStats{Waiting: 3}, "", ""},
-		{queue.RetryStats{Waiting: 3, Slowed: queue.RateLimited, LastStatus: 429}, "many calls fail, the last with status 429", "weir/async-concurrency"},
-		{queue.RetryStats{Waiting: 3, Slowed: queue.RateLimited}, "many calls fail", "weir/async-rate"},
-		{queue.RetryStats{Waiting: 3, Slowed: queue.Outage}, "all calls fail", "weir/retry-max-wait"},
+		{queue.RetryStats{Waiting: 3, Slowed: retry.RateLimited, LastStatus: 429}, "many calls fail, the last with status 429", "weir/async-concurrency"},
+		{queue.RetryStats{Waiting: 3, Slowed: retry.RateLimited}, "many calls fail", "weir/async-rate"},
+		{queue.RetryStats{Waiting: 3, Slowed: retry.Outage}, "all calls fail", "weir/retry-max-wait"},
 	} {
 		got := explainRetries(c.retries)
 		if got.RetryStats != c.retries || got.Why != c.why || !strings.Contains(got.Advice, c.label) || (got.Advice == "") != (c.label == "") {

@@ -23,7 +23,7 @@ func (s *callStarter) start(now time.Time) (fetch int, again time.Time) {
 	if e == nil { // the worker is about to notice
 		return 0, now
 	}
-	receipts, recallAt := f.pacer.releaseHeld(now, &e.Function().Spec.Retry)
+	receipts, recallAt := f.pacer.ReleaseHeld(now, &e.Function().Spec.Retry)
 	s.redeliverHeld(receipts)
 	w.throughput.decay(now)
 	f.inTransit.Store(int64(w.callsReadingRecords()))
@@ -95,7 +95,7 @@ func (s *callStarter) withdrawWaiting() {
 
 func (s *callStarter) suspend(now time.Time) {
 	s.withdrawWaiting()
-	s.redeliverHeld(s.w.queue.pacer.releaseAllHeld(now))
+	s.redeliverHeld(s.w.queue.pacer.ReleaseAllHeld(now))
 }
 
 // redeliverHeld makes the store deliver calls that the pacer has held. If that fails, they return after their delay.

@@ -11,6 +11,7 @@ import (
 	"github.com/weir-run/weir/internal/base/contract"
 	"github.com/weir-run/weir/internal/base/function"
 	"github.com/weir-run/weir/internal/scale/fleet"
+	"github.com/weir-run/weir/internal/scale/queue/retry"
 	"github.com/weir-run/weir/internal/scale/queue/storage"
 )
 
@@ -92,13 +93,13 @@ func waitAfterCrashOrHang(rec *storage.Record, a *Response, rules *function.Retr
 	// After one timeout, the handler was probably only slow, and awaitHeldSlot is enough. From the second on, the wait
 	// grows, so that a call that always hangs blocks a slot for less and less of the time.
 	if held := a.slotHeld(); held > 0 && rec.Hangs >= 2 {
-		return max(held, min(min(held, maxRetryAfter)*time.Duration(rec.Hangs), maxRetryAfter))
+		return max(held, min(min(held, retry.MaxAfter)*time.Duration(rec.Hangs), retry.MaxAfter))
 	}
 	if !a.crashed() || rec.Crashes < 2 || rules.MaxWaitSet {
 		return 0
 	}
 	wait := time.Duration(min(float64(rules.MinWait)*math.Pow(crashBackoffFactor, float64(min(rec.Crashes-1, 32))), float64(maxCrashWait)))
-	return wait - jitterDelay(wait/2, random()) // so that the calls of one crash are not retried together
+	return wait - retry.Jitter(wait/2, random()) // so that the calls of one crash are not retried together
 }
 
 // awaitHeldSlot delays a retry while the last attempt may still run, so that a call that hangs takes no second slot.

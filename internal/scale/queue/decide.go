@@ -6,12 +6,14 @@ import (
 	"errors"
 	"fmt"
 	"net/http"
+	"slices"
 	"strings"
 	"time"
 
 	"github.com/weir-run/weir/internal/base/contract"
 	"github.com/weir-run/weir/internal/base/function"
 	"github.com/weir-run/weir/internal/scale/fleet"
+	"github.com/weir-run/weir/internal/scale/queue/retry"
 	"github.com/weir-run/weir/internal/scale/queue/storage"
 )
 
@@ -46,7 +48,7 @@ const (
 type jobDecision struct {
 	action jobAction
 	delay  time.Duration
-	stage  retryStage // for actionHoldForPacer
+	stage  retry.Stage // for actionHoldForPacer
 	rec    *storage.Record
 	// response is the last one, or nil.
 	response *Response
@@ -186,9 +188,9 @@ func decide(rec *storage.Record, a Response, rules function.RetryPolicy, at deci
 	case rec.Attempts >= rec.MaxAttempts:
 		return r.asDeadLetter(withCause(reasonAttemptsExhausted, why))
 	}
-	delay, asked := retryAfter(&rules, a.Status, a.Header, at.now)
+	delay, asked := retry.After(&rules, a.Status, a.Header, at.now)
 	if !asked || at.now.Add(delay).After(at.expiry) { // Retry-After must not end the retries
-		delay = backOff(&rules, rec.Attempts, at.random)
+		delay = retry.BackOff(&rules, rec.Attempts, at.random)
 	}
 	rec.Next = at.now.Add(delay)
 	if rec.Next.After(at.expiry) {
@@ -223,5 +225,11 @@ func gatewayErrorReason(a Response) string {
 var rejectionRetry = function.RetryPolicy{MinWait: time.Second, MaxWait: 30 * time.Second, Jitter: function.EqualJitter}
 
 func rejectionBackoff(n int, random func() float64) time.Duration {
-	return backOff(&rejectionRetry, n, random)
+	return retry.BackOff(&rejectionRetry, n, random)
+}
+
+// isRetried reports whether a call is tried again after this response, if there are attempts left.
+// It is if the function has not responded completely, because the result is unknown.
+func isRetried(rules *function.RetryPolicy, a *Response) bool {
+	return a.Reason != "" || a.FailedLate || slices.Contains(rules.Codes, a.Status)
 }

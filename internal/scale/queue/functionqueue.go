@@ -10,6 +10,7 @@ import (
 	"github.com/weir-run/weir/internal/base/function"
 	"github.com/weir-run/weir/internal/scale/fleet"
 	"github.com/weir-run/weir/internal/scale/queue/concurrency"
+	"github.com/weir-run/weir/internal/scale/queue/retry"
 	"github.com/weir-run/weir/internal/scale/queue/storage"
 )
 
@@ -20,7 +21,7 @@ type functionQueue struct {
 	lane storage.Lane
 	ref  function.Ref // zero for callbacks
 	// pacer slows the retries during a rate limit or an outage. Callbacks do not use it.
-	pacer *retryPacer
+	pacer *retry.Pacer
 	// starts enforces weir/async-rate. It outlives the worker, so that the rate also applies to calls that arrive one by
 	// one.
 	starts startRate
@@ -76,7 +77,7 @@ func (q *Queue) queueOf(lane storage.Lane) *functionQueue {
 		f = &functionQueue{q: q, lane: lane, newItems: make(chan struct{}, 1), changed: make(chan struct{}, 1)}
 		f.ref, _ = storage.RefOf(lane)
 		f.memory = newLaneMemory(q.cfg.Memory, lane)
-		f.pacer = &retryPacer{log: q.cfg.Log.With("function", f.ref.String())}
+		f.pacer = retry.NewPacer(q.cfg.Log.With("function", f.ref.String()))
 		f.ranAt.raise(time.Now().UnixMilli())
 		q.queues[lane] = f
 	}
@@ -129,7 +130,7 @@ func (f *functionQueue) observe(b storage.Backlog) {
 	}
 	f.mu.Unlock()
 	if b.Items == 0 {
-		f.pacer.forgetHeld()
+		f.pacer.ForgetHeld()
 		f.concurrency.EndBatch()
 		f.memory.endBatch()
 		f.removeIfUnused()

@@ -14,6 +14,7 @@ import (
 	"github.com/weir-run/weir/internal/base/contract"
 	"github.com/weir-run/weir/internal/scale/fleet"
 	"github.com/weir-run/weir/internal/scale/queue/concurrency"
+	"github.com/weir-run/weir/internal/scale/queue/retry"
 	"github.com/weir-run/weir/internal/scale/queue/storage"
 )
 
@@ -243,7 +244,7 @@ func (j *job) deliver(e *fleet.Entry) jobDecision {
 	r, ok := j.loadRecordBeforeRun()
 	pacer, rules, earlier := j.queue.pacer, &e.Function().Spec.Retry, j.record().Attempts
 	if since := j.record().OutageSince; !since.IsZero() {
-		pacer.adoptReportedOutage(since, j.record().Code)
+		pacer.AdoptReportedOutage(since, j.record().Code)
 	}
 	if !ok {
 		return r
@@ -255,9 +256,10 @@ func (j *job) deliver(e *fleet.Entry) jobDecision {
 		return later
 	}
 	if earlier > 0 {
-		if delay := pacer.admitOrDelay(time.Now(), rules, j.record(), j.expiry()); delay > 0 {
+		stage := stageOf(j.record(), rules)
+		if delay := pacer.AdmitOrDelay(time.Now(), rules, stage, j.expiry()); delay > 0 {
 			j.paced = true
-			return jobDecision{action: actionHoldForPacer, delay: delay, stage: stageOf(j.record(), rules)}
+			return jobDecision{action: actionHoldForPacer, delay: delay, stage: stage}
 		}
 	}
 	ctx, cancel := context.WithCancelCause(j.q.runCtx)
@@ -316,7 +318,8 @@ func (j *job) deliver(e *fleet.Entry) jobDecision {
 		if j.adjustConcurrency(e, r.response) {
 			return r // weir has caused this timeout, so it is no sign of an outage
 		}
-		if since := pacer.recordAttempt(time.Now(), rules, earlier, r.response, j.took); r.action == actionRetryLater {
+		attempt := retry.Attempt{Earlier: earlier, Status: r.response.Status, Header: r.response.Header, IsRetried: isRetried(rules, r.response), Took: j.took}
+		if since := pacer.RecordAttempt(time.Now(), rules, attempt); r.action == actionRetryLater {
 			r.rec.OutageSince = since
 		}
 	}

@@ -3,11 +3,11 @@ package queue
 import (
 	"fmt"
 	"strings"
-	"sync/atomic"
 	"time"
 
 	"github.com/weir-run/weir/internal/base/contract"
 	"github.com/weir-run/weir/internal/base/function"
+	"github.com/weir-run/weir/internal/scale/queue/retry"
 	"github.com/weir-run/weir/internal/scale/queue/storage"
 )
 
@@ -22,18 +22,14 @@ const (
 	maxSpared = 40
 )
 
-// latestTime is a time that only grows, in Unix milliseconds.
-type latestTime struct{ atomic.Int64 }
-
-func (t *latestTime) raise(to int64) {
-	if to > t.Load() { // a lost race loses only milliseconds
-		t.Store(to)
-	}
-}
-
 // canBeSpared is false after a crash. That looks shared, because its neighbors fail too, but each further attempt would crash them again.
 func canBeSpared(r *storage.Record, rules *function.RetryPolicy) bool {
 	return rules.Attempts >= minAttemptsToSpare && !strings.HasSuffix(r.Reason, reasonCrashed)
+}
+
+// stageOf returns the stage in which the pacer sees a call.
+func stageOf(r *storage.Record, rules *function.RetryPolicy) retry.Stage {
+	return retry.StageOf(rules, r.Attempts, canBeSpared(r, rules))
 }
 
 // spareLastAttempt returns r, or a retry if the call keeps its last attempt.
@@ -42,12 +38,12 @@ func (j *job) spareLastAttempt(r jobDecision, a *Response, rules *function.Retry
 	if rec.State != storage.StateDead || rec.Attempts < rec.MaxAttempts || !canBeSpared(rec, rules) {
 		return r
 	}
-	least, _ := retryAfter(rules, a.Status, a.Header, now)
+	least, _ := retry.After(rules, a.Status, a.Header, now)
 	p, spread, spared := j.q.Progress(j.queue.ref), rules.MaxWait, rec.Spared+1
-	switch mode := j.queue.pacer.sharedFailure(now, rules, least, p.Retrying+p.Running); {
-	case mode == Outage:
+	switch mode := j.queue.pacer.SharedFailure(now, rules, least, p.Retrying+p.Running); {
+	case mode == retry.Outage:
 		spared = rec.Spared // it is bounded by its time
-	case mode == noFailureMode, spared > maxSpared:
+	case mode == retry.NoFailureMode, spared > maxSpared:
 		return r
 	case p.PerSecond > 0:
 		// Spread over two thirds of the time left, which is overestimated at first, one in three succeeds.
@@ -56,28 +52,13 @@ func (j *job) spareLastAttempt(r jobDecision, a *Response, rules *function.Retry
 		if least == 0 { // it may be a bad record among flaky ones, which should not wait long
 			step = 1 + spared/8
 		}
-		spread = time.Duration(min(left*2/3, float64(exponentialDelay(rules.MaxWait, maxRetryAfter, step))))
+		spread = time.Duration(min(left*2/3, float64(retry.ExponentialDelay(rules.MaxWait, retry.MaxAfter, step))))
 	}
-	delay := least + jitterDelay(spread, j.q.random())
+	delay := least + retry.Jitter(spread, j.q.random())
 	if now.Add(delay).After(j.expiry()) {
 		return r
 	}
 	rec.State, rec.Next, rec.Attempts, rec.Spared = storage.StateRetrying, now.Add(delay), rec.Attempts-1, spared
 	rec.Reason = fmt.Sprintf("the function answered %d; the call keeps its last attempt while many fail. For a quota, set %s", a.Status, contract.SettingName("weir/async-rate"))
 	return jobDecision{action: actionRetryLater, delay: delay, rec: rec, response: a}
-}
-
-// sharedFailure returns why a failure is not the call's own, if it is not. asked is its Retry-After, and failing counts the
-// calls that may be in the same position.
-func (p *retryPacer) sharedFailure(now time.Time, rules *function.RetryPolicy, asked time.Duration, failing int) FailureMode {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	switch d := &p.detector; {
-	case now.Sub(d.outageSince) < maxOutageDuration(rules) && (failing >= minConsecutiveResults || !d.mayBePolling()):
-		d.polled, d.firstWorks = false, true // polls would have ended by now, so the retries are slowed from here on
-		return Outage
-	case now.Sub(time.UnixMilli(d.lateSuccessAt.Load())) < 2*max(asked, rules.MaxWait) && failing+d.lateSuccesses >= minConsecutiveResults:
-		return RateLimited
-	}
-	return noFailureMode
 }

@@ -8,6 +8,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/weir-run/weir/internal/base/function"
+	"github.com/weir-run/weir/internal/scale/queue/retry"
 	"github.com/weir-run/weir/internal/scale/queue/storage"
 )
 
@@ -127,7 +128,7 @@ func (m *metrics) Collect(ch chan<- prometheus.Metric) {
 		ch <- prometheus.MustNewConstMetric(m.inflight, prometheus.GaugeValue, float64(inflight), ref.String())
 		retries := m.q.Retries(ref)
 		ch <- prometheus.MustNewConstMetric(m.retrying, prometheus.GaugeValue, float64(retries.Waiting), ref.String())
-		for _, cause := range []FailureMode{RateLimited, Outage} {
+		for _, cause := range []retry.FailureMode{retry.RateLimited, retry.Outage} {
 			slowed := 0.0
 			if retries.Slowed == cause {
 				slowed = 1

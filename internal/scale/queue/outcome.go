@@ -33,7 +33,7 @@ func (j *job) storeOutcome(r jobDecision) (later time.Time) {
 		return j.redeliverAfter(r.delay)
 	case actionHoldForPacer:
 		if due := j.redeliverAfter(r.delay); !due.IsZero() {
-			j.queue.pacer.hold(time.Now(), j.currentDelivery().Receipt(), due, r.stage)
+			j.queue.pacer.Hold(time.Now(), j.currentDelivery().Receipt(), due, r.stage)
 		}
 	case actionRetryLater:
 		if a := r.response; a != nil && a.Reason == "" && j.m.IsOfDataset() {

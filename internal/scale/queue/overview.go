@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/weir-run/weir/internal/base/function"
+	"github.com/weir-run/weir/internal/scale/queue/retry"
 	"github.com/weir-run/weir/internal/scale/queue/storage"
 )
 
@@ -19,8 +20,8 @@ type RetryStats struct {
 	// PerSecond is how many retries have started in a second, on average over the last few.
 	PerSecond float64 `json:"perSecond"`
 	// Slowed says why retries are held, if any are. LastStatus is then that of the last failure.
-	Slowed     FailureMode `json:"slowed,omitempty"`
-	LastStatus int         `json:"lastStatus,omitempty"`
+	Slowed     retry.FailureMode `json:"slowed,omitempty"`
+	LastStatus int               `json:"lastStatus,omitempty"`
 	// Until is when weir stops waiting for the end of an Outage.
 	Until time.Time `json:"until,omitzero"`
 }
@@ -41,12 +42,21 @@ type laneActivity struct {
 	RanAt int64 `json:"ranAt,omitempty"`
 	// Delays is true if a call that it has delayed is not due yet.
 	Delays bool `json:"delays,omitempty"`
-	// FirstWorks is failureDetector.firstWorks. It is shared because under a rate limit, one instance may get all successes.
+	// FirstWorks is that of retry.Activity. It is shared because under a rate limit, one instance may get all successes.
 	FirstWorks bool `json:"firstWorks,omitempty"`
-	// LateSuccessAt is failureDetector.lateSuccessAt, which is shared for the same reason.
+	// LateSuccessAt is that of retry.Activity too, and is shared for the same reason.
 	LateSuccessAt int64 `json:"lateSuccessAt,omitempty"`
 	// OOMLimits is the result of oomLimits.report.
 	OOMLimits map[string]int `json:"oomLimits,omitempty"`
+}
+
+// setRetries fills in what the lane's pacer knows.
+func (a *laneActivity) setRetries(from retry.Activity) {
+	a.RetryStats = RetryStats{PerSecond: from.PerSecond, Slowed: from.Slowed, LastStatus: from.LastStatus, Until: from.Until}
+	a.Held = from.Held
+	a.Delays = from.Delays
+	a.FirstWorks = from.FirstWorks
+	a.LateSuccessAt = from.LateSuccessAt
 }
 
 // activityReport is the notification in which an instance tells the others its activity.
@@ -76,10 +86,7 @@ func (q *Queue) receiveReport(text string) {
 	q.claims.noticePeer(r.Instance, r.received)
 	for lane, a := range r.Lanes {
 		q.queueOf(lane).ranAt.raise(a.RanAt)
-		if a.FirstWorks {
-			q.queueOf(lane).pacer.recordPeerSuccess()
-		}
-		q.queueOf(lane).pacer.detector.lateSuccessAt.raise(a.LateSuccessAt)
+		q.queueOf(lane).pacer.RecordPeerSuccesses(a.FirstWorks, a.LateSuccessAt)
 		if e := q.queueOf(lane).entry(); e != nil {
 			oomLimits{entry: e, now: r.received}.adopt(a.OOMLimits)
 		}
@@ -99,7 +106,7 @@ func (p *peerActivity) addTo(sum laneActivity, lane storage.Lane, b storage.Back
 		sum.Jobs, sum.Held, sum.PerSecond, sum.Delays = sum.Jobs+a.Jobs, sum.Held+a.Held, sum.PerSecond+a.PerSecond, sum.Delays || a.Delays
 		sum.Running, sum.EndedPerSecond = sum.Running+a.Running, sum.EndedPerSecond+a.EndedPerSecond
 		sum.Stalled, sum.StalledSeconds = sum.Stalled+a.Stalled, max(sum.StalledSeconds, a.StalledSeconds)
-		if sum.Slowed == noFailureMode {
+		if sum.Slowed == retry.NoFailureMode {
 			sum.Slowed, sum.LastStatus, sum.Until = a.Slowed, a.LastStatus, a.Until
 		}
 	}
@@ -144,7 +151,7 @@ func (q *Queue) shareActivity(backlogs map[storage.Lane]storage.Backlog, jobsBef
 			if age := f.concurrency.StalledFor(time.Now()); age > 0 {
 				a.Stalled, a.StalledSeconds = a.Running, math.Floor(age.Seconds())
 			}
-			f.pacer.fillActivity(time.Now(), &e.Function().Spec.Retry, &a)
+			a.setRetries(f.pacer.Activity(time.Now(), &e.Function().Spec.Retry))
 			a.OOMLimits = oomLimits{entry: e, now: time.Now()}.report()
 			own[lane] = a
 		}
@@ -167,9 +174,9 @@ func (q *Queue) shareActivity(backlogs map[storage.Lane]storage.Backlog, jobsBef
 // explainDelay adds to the reason of a call whose retry is overdue. The result is only shown, and never stored.
 func (r RetryStats) explainDelay(reason string) string {
 	switch r.Slowed {
-	case RateLimited:
+	case retry.RateLimited:
 		return fmt.Sprintf("%s; it waits for its turn, because many calls fail and retries are slowed to %g a second", reason, r.PerSecond)
-	case Outage:
+	case retry.Outage:
 		return fmt.Sprintf("%s; it waits until another call succeeds, but not beyond %s", reason, r.Until.UTC().Format(time.RFC3339))
 	}
 	return reason

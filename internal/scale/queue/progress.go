@@ -7,6 +7,7 @@ import (
 
 	"github.com/weir-run/weir/internal/base/function"
 	"github.com/weir-run/weir/internal/base/wait"
+	"github.com/weir-run/weir/internal/scale/queue/retry"
 	"github.com/weir-run/weir/internal/scale/queue/storage"
 )
 
@@ -61,7 +62,7 @@ func (f *functionQueue) setStatus(retries RetryStats, p Progress) {
 // applyRate sets HeldToRate, and raises SecondsLeft to what the rate requires, because a low rate takes long to measure.
 func (p *Progress) applyRate(r function.Rate, retries RetryStats) {
 	p.HeldToRate = r.Text
-	if r.IsSet() && retries.Slowed != Outage && p.OldestSeconds == 0 {
+	if r.IsSet() && retries.Slowed != retry.Outage && p.OldestSeconds == 0 {
 		p.SecondsLeft = max(p.SecondsLeft, math.Round(float64(p.Queued+p.Retrying)/r.PerSecond))
 	}
 }
@@ -88,7 +89,7 @@ func progressOf(items int, sum laneActivity) Progress {
 	scale := math.Pow(10, max(0, 2-math.Floor(math.Log10(sum.EndedPerSecond))))
 	p.PerSecond = math.Round(sum.EndedPerSecond*scale) / scale
 	// The rate says nothing about when a delay or an outage ends.
-	if p.Retrying < items && sum.Slowed != Outage {
+	if p.Retrying < items && sum.Slowed != retry.Outage {
 		p.SecondsLeft = math.Ceil(float64(items) / sum.EndedPerSecond)
 	}
 	return p

@@ -1,6 +1,9 @@
 package queue
 
-import "time"
+import (
+	"sync/atomic"
+	"time"
+)
 
 // uptime knows since when an instance has been able to run calls: since its start, a suspension of the machine, or an outage of the
 // store. It uses the wall clock, because the monotonic one stops during a suspension.
@@ -21,4 +24,13 @@ func (u *uptime) since(now time.Time, maxAge time.Duration) time.Time {
 		return now
 	}
 	return time.UnixMilli(u.resumedAt.Load())
+}
+
+// latestTime is a time that only grows, in Unix milliseconds.
+type latestTime struct{ atomic.Int64 }
+
+func (t *latestTime) raise(to int64) {
+	if to > t.Load() { // a lost race loses only milliseconds
+		t.Store(to)
+	}
 }

@@ -230,7 +230,7 @@ func (w *worker) onJobReturned(j *job) {
 func (w *worker) onOutcomeStored(later time.Time) {
 	w.queue.settling.Add(-1)
 	if !later.IsZero() {
-		w.queue.pacer.recordDelayed(later)
+		w.queue.pacer.RecordDelayed(later)
 	}
 	if !later.IsZero() && len(w.delayed) < maxTrackedDueTimes {
 		heap.Push(&w.delayed, later)

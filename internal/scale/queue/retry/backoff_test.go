@@ -1,4 +1,4 @@
-package queue
+package retry
 
 import (
 	"math"
@@ -9,34 +9,6 @@ import (
 
 	"github.com/weir-run/weir/internal/base/function"
 )
-
-func TestIsRetried(t *testing.T) {
-	rules := function.RetryPolicy{Codes: []int{408, 429, 503}}
-	for _, row := range []struct {
-		answer Response
-		want   bool
-	}{
-		{Response{Status: 408}, true},
-		{Response{Status: 429}, true},
-		{Response{Status: 503}, true},
-		{Response{Status: 500}, false},
-		{Response{Status: 200}, false},
-		{Response{Status: 404}, false},
-		{Response{Status: 0}, false},
-		// The function has not responded, so the retried codes do not matter.
-		{Response{Status: 502, Reason: "cut"}, true},
-		{Response{Status: 200, Reason: "cut"}, true},
-		{Response{Reason: "the pod is gone"}, true},
-	} {
-		row.answer.Began = true
-		if got := isRetried(&rules, &row.answer); got != row.want {
-			t.Errorf("%+v: got %t, want %t", row.answer, got, row.want)
-		}
-	}
-	if isRetried(&function.RetryPolicy{}, &Response{Began: true, Status: 500}) {
-		t.Error("no retried codes: got true, want false")
-	}
-}
 
 func constant(r float64) func() float64 { return func() float64 { return r } }
 
@@ -93,7 +65,7 @@ func TestBackOff(t *testing.T) {
 		{with(function.FullJitter), 1, math.NaN(), 0},
 		{with(function.EqualJitter), 1, math.Inf(1), 5 * s},
 	} {
-		if got := backOff(&row.rules, row.n, constant(row.random)); got != row.want {
+		if got := BackOff(&row.rules, row.n, constant(row.random)); got != row.want {
 			t.Errorf("%+v, retry %d, random %g: got %v, want %v", row.rules, row.n, row.random, got, row.want)
 		}
 	}
@@ -106,16 +78,16 @@ func TestBackOffWithRandomSettings(t *testing.T) {
 		rules := function.RetryPolicy{MinWait: time.Duration(r.Int64() >> r.IntN(63)), Jitter: function.NoJitter}
 		rules.MaxWait = rules.MinWait + time.Duration(r.Int64N(math.MaxInt64-int64(rules.MinWait))>>r.IntN(63))
 		n := 1 + r.IntN(1<<r.IntN(20))
-		whole, next := backOff(&rules, n, r.Float64), backOff(&rules, n+1, r.Float64)
+		whole, next := BackOff(&rules, n, r.Float64), BackOff(&rules, n+1, r.Float64)
 		if whole < rules.MinWait || next < whole || next > rules.MaxWait || whole < rules.MaxWait/2 && next != 2*whole {
 			t.Fatalf("%+v: retry %d: got %v, then %v", rules, n, whole, next)
 		}
 		rules.Jitter = function.FullJitter
-		if got := backOff(&rules, n, r.Float64); got < 0 || got > whole {
+		if got := BackOff(&rules, n, r.Float64); got < 0 || got > whole {
 			t.Fatalf("%+v, retry %d: got %v, without jitter %v", rules, n, got, whole)
 		}
 		rules.Jitter = function.EqualJitter
-		if got := backOff(&rules, n, r.Float64); got < whole/2 || got > whole {
+		if got := BackOff(&rules, n, r.Float64); got < whole/2 || got > whole {
 			t.Fatalf("%+v, retry %d: got %v, without jitter %v", rules, n, got, whole)
 		}
 	}
@@ -130,7 +102,7 @@ func TestJitterIsEvenlyDistributed(t *testing.T) {
 		var tenths [10]int
 		sum := 0.0
 		for range times {
-			wait := float64(backOff(&rules, 1, r.Float64)) / float64(time.Hour)
+			wait := float64(BackOff(&rules, 1, r.Float64)) / float64(time.Hour)
 			sum += wait
 			tenths[min(9, int((wait-least)/(1-least)*10))]++
 		}
@@ -163,16 +135,16 @@ func TestRetryAfter(t *testing.T) {
 		// Never below MinWait.
 		{429, "3", min, true},
 		{429, "0", min, true},
-		// At most maxRetryAfter.
-		{429, "99999999999", maxRetryAfter, true},
-		{429, "99999999999999999999999999", maxRetryAfter, true},
+		// At most MaxAfter.
+		{429, "99999999999", MaxAfter, true},
+		{429, "99999999999999999999999999", MaxAfter, true},
 		// As a date, in each of its three forms.
 		{429, "Fri, 10 Apr 2026 09:47:00 GMT", 30 * time.Second, true},
 		{503, "Friday, 10-Apr-26 09:47:00 GMT", 30 * time.Second, true},
 		{503, "Fri Apr 10 09:47:00 2026", 30 * time.Second, true},
 		{429, "Fri, 10 Apr 2026 09:46:31 GMT", min, true},
 		{429, "Thu, 09 Apr 2026 09:47:00 GMT", min, true},
-		{429, "Fri, 31 Dec 9999 23:59:59 GMT", maxRetryAfter, true},
+		{429, "Fri, 31 Dec 9999 23:59:59 GMT", MaxAfter, true},
 		{429, "Mon, 01 Jan 0001 00:00:00 GMT", min, true},
 		// Only 429 and 503 are supported.
 		{500, "30", 0, false},
@@ -197,16 +169,16 @@ func TestRetryAfter(t *testing.T) {
 		if row.text != "" {
 			h.Set("Retry-After", row.text)
 		}
-		if got, asked := retryAfter(&rules, row.status, h, now); got != row.want || asked != row.asked {
+		if got, asked := After(&rules, row.status, h, now); got != row.want || asked != row.asked {
 			t.Errorf("%d with Retry-After %q: got %v, %t, want %v, %t", row.status, row.text, got, asked, row.want, row.asked)
 		}
 	}
 	// Only the first header counts.
 	several := http.Header{"Retry-After": {"40", "50"}}
-	if got, asked := retryAfter(&function.RetryPolicy{}, 429, several, now); got != 40*time.Second || !asked {
+	if got, asked := After(&function.RetryPolicy{}, 429, several, now); got != 40*time.Second || !asked {
 		t.Errorf("%v: got %v, %t, want 40s, true", several, got, asked)
 	}
-	if got, asked := retryAfter(&function.RetryPolicy{}, 503, nil, now); got != 0 || asked {
+	if got, asked := After(&function.RetryPolicy{}, 503, nil, now); got != 0 || asked {
 		t.Errorf("no header: got %v, %t, want 0, false", got, asked)
 	}
 }
@@ -217,8 +189,8 @@ func FuzzRetryAfter(f *testing.F) {
 	}
 	f.Fuzz(func(t *testing.T, text string, now, least int64) {
 		rules := function.RetryPolicy{MinWait: min(max(0, time.Duration(least)), function.MaxRetryWait)}
-		got, asked := retryAfter(&rules, 429, http.Header{"Retry-After": {text}}, time.Unix(now%(1<<40), 0))
-		if asked && (got < rules.MinWait || got > maxRetryAfter) || !asked && got != 0 {
+		got, asked := After(&rules, 429, http.Header{"Retry-After": {text}}, time.Unix(now%(1<<40), 0))
+		if asked && (got < rules.MinWait || got > MaxAfter) || !asked && got != 0 {
 			t.Errorf("%q: got %v, %t", text, got, asked)
 		}
 	})

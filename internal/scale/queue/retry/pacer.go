@@ -1,4 +1,4 @@
-package queue
+package retry
 
 import (
 	"log/slog"
@@ -30,34 +30,35 @@ const (
 	rateTimeConstant = 5 * time.Second
 )
 
-// retryStage says how many of its attempts a call has used. Calls of an earlier stage go first.
-type retryStage int
+// Stage says how many of its attempts a call has used. Calls of an earlier stage go first.
+type Stage int
 
 const (
-	retryStageEarly retryStage = iota // up to half
-	retryStageLate
-	retryStageLast // one attempt is left, which cannot be repeated, and so must not probe an Outage
-	numRetryStages
+	stageEarly Stage = iota // up to half
+	stageLate
+	stageLast // one attempt is left, which cannot be repeated, and so must not probe an Outage
+	numStages
 )
 
-func stageOf(r *storage.Record, rules *function.RetryPolicy) retryStage {
+// StageOf returns the stage of a call that has had so many attempts. canBeSpared means that it may repeat its last one.
+func StageOf(rules *function.RetryPolicy, attempts int, canBeSpared bool) Stage {
 	switch {
-	case r.Attempts <= rules.Attempts/2:
-		return retryStageEarly
-	case r.Attempts < rules.Attempts-1 || canBeSpared(r, rules):
-		return retryStageLate
+	case attempts <= rules.Attempts/2:
+		return stageEarly
+	case attempts < rules.Attempts-1 || canBeSpared:
+		return stageLate
 	}
-	return retryStageLast
+	return stageLast
 }
 
-// retryPacer slows down the retries of one function while it has a FailureMode. While RateLimited, retries start a little
+// Pacer slows down the retries of one function while it has a FailureMode. While RateLimited, retries start a little
 // faster than calls succeed. In an Outage, occasional retries probe whether the function has recovered. First attempts
 // are never delayed.
 //
 // All other retries are held: they go back to the store with a long delay, without using up an attempt. When a retry may
-// start, the pacer recalls it with Store.RedeliverNow. A held call thus needs little memory, and is still delivered again
+// start, ReleaseHeld returns it for Store.RedeliverNow. A held call thus needs little memory, and is still delivered again
 // if this instance dies.
-type retryPacer struct {
+type Pacer struct {
 	log *slog.Logger
 
 	mu       sync.Mutex
@@ -65,7 +66,7 @@ type retryPacer struct {
 	// held has the held calls by stage. The newest is normally recalled first, so that a polling call gets the several
 	// attempts that it needs. In an Outage after a retry has succeeded, the oldest goes first. Otherwise the same calls
 	// would spend their attempts as probes each time that a quota runs out.
-	held      [numRetryStages][]heldCall
+	held      [numStages][]heldCall
 	heldSince time.Time // zero while none is held
 	// starts limits how fast retries start, and recalls limits how fast they are recalled. They are separate because retries
 	// also arrive without a recall, and a recalled one may go to another instance.
@@ -80,6 +81,9 @@ type retryPacer struct {
 	logged    FailureMode
 	loggedAt  time.Time
 }
+
+// NewPacer returns the Pacer of one function. It logs when a FailureMode begins and ends.
+func NewPacer(log *slog.Logger) *Pacer { return &Pacer{log: log} }
 
 // heldCall is a call that the store delivers again at due, unless it is recalled.
 type heldCall struct {
@@ -103,18 +107,28 @@ func (a *tokenBucket) take(now time.Time, perSecond, cost float64) bool {
 	return true
 }
 
-// recordAttempt records the result of an attempt. earlier is the number of the call's previous attempts. It returns when
-// the current Outage began, or zero.
-func (p *retryPacer) recordAttempt(now time.Time, rules *function.RetryPolicy, earlier int, a *Response, took time.Duration) (outageSince time.Time) {
+// Attempt is the result of one attempt of a call.
+type Attempt struct {
+	// Earlier is the number of the call's previous attempts.
+	Earlier int
+	Status  int
+	Header  http.Header
+	// IsRetried is true for a failure that is retried if the call has attempts left.
+	IsRetried bool
+	Took      time.Duration
+}
+
+// RecordAttempt records the result of an attempt. It returns when the current Outage began, or zero.
+func (p *Pacer) RecordAttempt(now time.Time, rules *function.RetryPolicy, a Attempt) (outageSince time.Time) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	switch {
 	case a.Status == http.StatusServiceUnavailable && a.Header.Get("Retry-After") != "":
-		p.detector.recordPoll(now, earlier, took)
-	case isRetried(rules, a):
-		p.detector.recordFailure(now, rules, earlier, a.Status, took)
+		p.detector.recordPoll(now, a.Earlier, a.Took)
+	case a.IsRetried:
+		p.detector.recordFailure(now, rules, a.Earlier, a.Status, a.Took)
 	case a.Status/100 == 2:
-		p.detector.recordSuccess(now, rules, earlier, took)
+		p.detector.recordSuccess(now, rules, a.Earlier, a.Took)
 	}
 	if p.detector.mayBePolling() {
 		return time.Time{}
@@ -122,25 +136,27 @@ func (p *retryPacer) recordAttempt(now time.Time, rules *function.RetryPolicy, e
 	return p.detector.outageSince
 }
 
-// recordPeerSuccess is called when another instance has seen a first attempt succeed.
-func (p *retryPacer) recordPeerSuccess() {
+// RecordPeerSuccesses takes the fields of the same names from the Activity of another instance.
+func (p *Pacer) RecordPeerSuccesses(firstWorks bool, lateSuccessAt int64) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	p.detector.firstWorks = true
+	p.detector.firstWorks = p.detector.firstWorks || firstWorks
+	p.detector.lateSuccessAt = max(p.detector.lateSuccessAt, lateSuccessAt)
 }
 
-// forgetHeld is called while the function has no calls. The held ones have been canceled, or have run elsewhere.
-func (p *retryPacer) forgetHeld() {
+// ForgetHeld is called while the function has no calls. The held ones have been canceled, or have run elsewhere.
+func (p *Pacer) ForgetHeld() {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if p.logged != noFailureMode {
+	if p.logged != NoFailureMode {
 		p.log.Info("no asynchronous call waits for a retry any more")
 	}
-	p.held, p.heldSince, p.logged = [numRetryStages][]heldCall{}, time.Time{}, noFailureMode
+	p.held, p.heldSince, p.logged = [numStages][]heldCall{}, time.Time{}, NoFailureMode
 	p.detector.lateSuccesses = 0
 }
 
-func (p *retryPacer) adoptReportedOutage(since time.Time, status int) {
+// AdoptReportedOutage takes over an Outage that another instance, or this one before a restart, has seen.
+func (p *Pacer) AdoptReportedOutage(since time.Time, status int) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.detector.adoptReportedOutage(since, status)
@@ -148,7 +164,7 @@ func (p *retryPacer) adoptReportedOutage(since time.Time, status int) {
 
 // retriesPerSecond returns how many retries may start in a second. In a long Outage with few held calls, probes become
 // rarer, so that they do not use up the attempts of these calls.
-func (p *retryPacer) retriesPerSecond(now time.Time, mode FailureMode) float64 {
+func (p *Pacer) retriesPerSecond(now time.Time, mode FailureMode) float64 {
 	if mode == RateLimited {
 		return p.detector.rateLimitedRetriesPerSecond()
 	}
@@ -157,7 +173,7 @@ func (p *retryPacer) retriesPerSecond(now time.Time, mode FailureMode) float64 {
 }
 
 // tryStartRetry reports whether a retry in stage s may start now. If so, it takes the retry's tokens from a.
-func (p *retryPacer) tryStartRetry(a *tokenBucket, now time.Time, rules *function.RetryPolicy, mode FailureMode, s retryStage) bool {
+func (p *Pacer) tryStartRetry(a *tokenBucket, now time.Time, rules *function.RetryPolicy, mode FailureMode, s Stage) bool {
 	cost := 1.0
 	if mode == RateLimited {
 		cost = p.detector.recoverableRatio(now, rules, s) // otherwise calls with bad input would use up the tokens
@@ -167,25 +183,25 @@ func (p *retryPacer) tryStartRetry(a *tokenBucket, now time.Time, rules *functio
 	// go on into the late stage to find out. Otherwise earlier stages go first, so that each call has attempts left for a
 	// rate limit after the Outage.
 	if mode == Outage {
-		isTurn = s != retryStageLast && (isTurn || !p.detector.retryWorks)
+		isTurn = s != stageLast && (isTurn || !p.detector.retryWorks)
 	}
 	return isTurn && a.take(now, p.retriesPerSecond(now, mode), cost)
 }
 
-// nextStage returns the earliest stage that has held calls, or retryStageLast.
-func (p *retryPacer) nextStage() (s retryStage) {
-	for s < retryStageLast && len(p.held[s]) == 0 {
+// nextStage returns the earliest stage that has held calls, or stageLast.
+func (p *Pacer) nextStage() (s Stage) {
+	for s < stageLast && len(p.held[s]) == 0 {
 		s++
 	}
 	return s
 }
 
-// admitOrDelay returns 0 if the retry of a call that has had some attempts may start. Otherwise it returns the delay with
+// AdmitOrDelay returns 0 if a retry in stage s may start. Otherwise it returns the delay with
 // which the call is held. That grows with the FailureMode's age, and ends in time for an attempt before the call's expiry.
-func (p *retryPacer) admitOrDelay(now time.Time, rules *function.RetryPolicy, rec *storage.Record, expiry time.Time) (delay time.Duration) {
+func (p *Pacer) AdmitOrDelay(now time.Time, rules *function.RetryPolicy, s Stage, expiry time.Time) (delay time.Duration) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if mode := p.detector.failureMode(now, rules); mode != noFailureMode && !p.tryStartRetry(&p.starts, now, rules, mode, stageOf(rec, rules)) {
+	if mode := p.detector.failureMode(now, rules); mode != NoFailureMode && !p.tryStartRetry(&p.starts, now, rules, mode, s) {
 		delay = rules.MaxWait
 		if !p.heldSince.IsZero() {
 			delay = max(delay, min(now.Sub(p.heldSince), maxOutageDuration(rules)/2))
@@ -199,8 +215,8 @@ func (p *retryPacer) admitOrDelay(now time.Time, rules *function.RetryPolicy, re
 	return 0
 }
 
-// recordDelayed notes that the store delivers a call again at due.
-func (p *retryPacer) recordDelayed(due time.Time) {
+// RecordDelayed notes that the store delivers a call again at due.
+func (p *Pacer) RecordDelayed(due time.Time) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if due.After(p.lastDue) {
@@ -208,8 +224,8 @@ func (p *retryPacer) recordDelayed(due time.Time) {
 	}
 }
 
-// hold adds a call that the store has taken back until due.
-func (p *retryPacer) hold(now time.Time, receipt storage.Receipt, due time.Time, s retryStage) {
+// Hold adds a call that the store has taken back until due.
+func (p *Pacer) Hold(now time.Time, receipt storage.Receipt, due time.Time, s Stage) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if p.heldSince.IsZero() {
@@ -218,18 +234,18 @@ func (p *retryPacer) hold(now time.Time, receipt storage.Receipt, due time.Time,
 	p.held[s] = append(p.held[s], heldCall{receipt, due.Unix()})
 }
 
-// releaseHeld returns the held calls whose turn it is, and when to ask again, which is zero if there is nothing to wait for.
-func (p *retryPacer) releaseHeld(now time.Time, rules *function.RetryPolicy) (receipts []storage.Receipt, again time.Time) {
+// ReleaseHeld returns the held calls whose turn it is, and when to ask again, which is zero if there is nothing to wait for.
+func (p *Pacer) ReleaseHeld(now time.Time, rules *function.RetryPolicy) (receipts []storage.Receipt, again time.Time) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if p.heldSince.IsZero() && p.logged == noFailureMode {
+	if p.heldSince.IsZero() && p.logged == NoFailureMode {
 		return nil, time.Time{}
 	}
-	for s := range numRetryStages {
+	for s := range numStages {
 		p.held[s] = dropDueCalls(p.held[s], now)
 	}
 	mode, interval := p.detector.failureMode(now, rules), maxRedeliverInterval
-	if mode != noFailureMode {
+	if mode != NoFailureMode {
 		p.released = 0
 		for p.heldCount() > 0 && p.tryStartRetry(&p.recalls, now, rules, mode, p.nextStage()) {
 			receipts = p.popHeldInto(receipts, now)
@@ -244,28 +260,28 @@ func (p *retryPacer) releaseHeld(now time.Time, rules *function.RetryPolicy) (re
 	}
 	p.logChange(now, rules, mode)
 	if p.heldCount() == 0 {
-		p.held, p.heldSince = [numRetryStages][]heldCall{}, time.Time{}
+		p.held, p.heldSince = [numStages][]heldCall{}, time.Time{}
 	}
 	return receipts, now.Add(interval)
 }
 
-// releaseAllHeld returns all held calls, for another instance or the next start.
-func (p *retryPacer) releaseAllHeld(now time.Time) (receipts []storage.Receipt) {
+// ReleaseAllHeld returns all held calls, for another instance or the next start.
+func (p *Pacer) ReleaseAllHeld(now time.Time) (receipts []storage.Receipt) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	for p.heldCount() > 0 {
 		receipts = p.popHeldInto(receipts, now)
 	}
-	p.held, p.heldSince = [numRetryStages][]heldCall{}, time.Time{}
+	p.held, p.heldSince = [numStages][]heldCall{}, time.Time{}
 	return receipts
 }
 
-func (p *retryPacer) heldCount() int {
-	return len(p.held[retryStageEarly]) + len(p.held[retryStageLate]) + len(p.held[retryStageLast])
+func (p *Pacer) heldCount() int {
+	return len(p.held[stageEarly]) + len(p.held[stageLate]) + len(p.held[stageLast])
 }
 
 // popHeldInto takes the next held call. There must be one.
-func (p *retryPacer) popHeldInto(receipts []storage.Receipt, now time.Time) []storage.Receipt {
+func (p *Pacer) popHeldInto(receipts []storage.Receipt, now time.Time) []storage.Receipt {
 	from := &p.held[p.nextStage()]
 	var c heldCall
 	if p.detector.retryWorks && !p.detector.outageSince.IsZero() {
@@ -293,10 +309,10 @@ func dropDueCalls(calls []heldCall, now time.Time) []heldCall {
 }
 
 // logChange reports the beginning and the end of a FailureMode that holds calls.
-func (p *retryPacer) logChange(now time.Time, rules *function.RetryPolicy, mode FailureMode) {
+func (p *Pacer) logChange(now time.Time, rules *function.RetryPolicy, mode FailureMode) {
 	d := &p.detector
-	if mode == noFailureMode && p.logged != noFailureMode && p.heldCount() == 0 {
-		p.logged = noFailureMode
+	if mode == NoFailureMode && p.logged != NoFailureMode && p.heldCount() == 0 {
+		p.logged = NoFailureMode
 		if d.outageSince.IsZero() {
 			p.log.Info("retries of asynchronous calls run at full speed again")
 		} else {
@@ -304,7 +320,7 @@ func (p *retryPacer) logChange(now time.Time, rules *function.RetryPolicy, mode 
 				"last_status", d.lastStatus, "waited", now.Sub(d.outageSince).Round(time.Second))
 		}
 	}
-	if mode == noFailureMode || mode == p.logged || p.heldCount() == 0 || now.Sub(p.heldSince) < failureModeLogDelay || now.Sub(p.loggedAt) < failureModeLogInterval {
+	if mode == NoFailureMode || mode == p.logged || p.heldCount() == 0 || now.Sub(p.heldSince) < failureModeLogDelay || now.Sub(p.loggedAt) < failureModeLogInterval {
 		return
 	}
 	p.logged, p.loggedAt = mode, now
@@ -317,17 +333,55 @@ func (p *retryPacer) logChange(now time.Time, rules *function.RetryPolicy, mode 
 	}
 }
 
-// fillActivity fills in what the pacer knows.
-func (p *retryPacer) fillActivity(now time.Time, rules *function.RetryPolicy, a *laneActivity) {
+// SharedFailure returns why a failure is not the call's own, if it is not. asked is its Retry-After, and failing counts the
+// calls that may be in the same position.
+func (p *Pacer) SharedFailure(now time.Time, rules *function.RetryPolicy, asked time.Duration, failing int) FailureMode {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	a.Held, a.Delays = p.heldCount(), p.heldCount() > 0 || p.lastDue.After(now)
-	a.FirstWorks, a.LateSuccessAt = p.detector.firstWorks, p.detector.lateSuccessAt.Load()
-	a.PerSecond = p.started * decayWeight(now.Sub(p.startedAt), rateTimeConstant) / rateTimeConstant.Seconds()
-	if mode := p.detector.failureMode(now, rules); a.Held > 0 && mode != noFailureMode {
+	switch d := &p.detector; {
+	case now.Sub(d.outageSince) < maxOutageDuration(rules) && (failing >= minConsecutiveResults || !d.mayBePolling()):
+		d.polled, d.firstWorks = false, true // polls would have ended by now, so the retries are slowed from here on
+		return Outage
+	case now.Sub(time.UnixMilli(d.lateSuccessAt)) < 2*max(asked, rules.MaxWait) && failing+d.lateSuccesses >= minConsecutiveResults:
+		return RateLimited
+	}
+	return NoFailureMode
+}
+
+// Activity is what a Pacer knows, for the status and for other instances.
+type Activity struct {
+	// Held counts the held calls. Delays is true if there are any, or if a call of RecordDelayed is not due yet.
+	Held   int
+	Delays bool
+	// PerSecond is how many retries have started in a second, on average over the last few.
+	PerSecond float64
+	// Slowed says why calls are held, if any are. LastStatus is then that of the last failure, and Until is when the
+	// Pacer stops waiting for the end of an Outage.
+	Slowed     FailureMode
+	LastStatus int
+	Until      time.Time
+	// FirstWorks means that a first attempt has succeeded.
+	FirstWorks bool
+	// LateSuccessAt is when a call has last succeeded after half of its attempts or in an Outage, in Unix milliseconds.
+	LateSuccessAt int64
+}
+
+// Activity returns what the Pacer knows.
+func (p *Pacer) Activity(now time.Time, rules *function.RetryPolicy) Activity {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	a := Activity{
+		Held:          p.heldCount(),
+		Delays:        p.heldCount() > 0 || p.lastDue.After(now),
+		PerSecond:     p.started * decayWeight(now.Sub(p.startedAt), rateTimeConstant) / rateTimeConstant.Seconds(),
+		FirstWorks:    p.detector.firstWorks,
+		LateSuccessAt: p.detector.lateSuccessAt,
+	}
+	if mode := p.detector.failureMode(now, rules); a.Held > 0 && mode != NoFailureMode {
 		a.Slowed, a.LastStatus = mode, p.detector.lastStatus
 		if mode == Outage {
 			a.Until = p.detector.outageSince.Add(maxOutageDuration(rules))
 		}
 	}
+	return a
 }

@@ -1,4 +1,4 @@
-package queue
+package retry
 
 import (
 	"cmp"
@@ -14,7 +14,8 @@ import (
 type FailureMode string
 
 const (
-	noFailureMode FailureMode = ""
+	// NoFailureMode: each failure is taken to be the call's own.
+	NoFailureMode FailureMode = ""
 	// RateLimited: calls succeed, but many fail, and a retry has the same chance as a first attempt.
 	RateLimited FailureMode = "limit"
 	// Outage: no call succeeds any more, not even in the attempt in which calls usually do.
@@ -86,7 +87,7 @@ type failureDetector struct {
 	polled      bool // the last of badStarts was answered with 503 and Retry-After
 	// A late success comes after half of the attempts, or ends an Outage. lateSuccessAt includes those of other instances.
 	lateSuccesses int
-	lateSuccessAt latestTime
+	lateSuccessAt int64 // in Unix milliseconds
 }
 
 // attemptStats describes the recent attempts with one number.
@@ -127,7 +128,7 @@ func (d *failureDetector) statsForAttempt(earlier int) *attemptStats {
 func (d *failureDetector) recordSuccess(now time.Time, rules *function.RetryPolicy, earlier int, took time.Duration) {
 	if earlier+1 >= (rules.Attempts+1)/2 || earlier > 0 && d.failureMode(now, rules) == Outage {
 		d.lateSuccesses++
-		d.lateSuccessAt.raise(now.UnixMilli())
+		d.lateSuccessAt = max(d.lateSuccessAt, now.UnixMilli())
 	}
 	d.callTime = cmp.Or(d.callTime, took)
 	d.callTime += (took - d.callTime) / 8
@@ -224,16 +225,16 @@ func maxOutageDuration(rules *function.RetryPolicy) time.Duration {
 
 func (d *failureDetector) failureMode(now time.Time, rules *function.RetryPolicy) FailureMode {
 	if d.mayBePolling() {
-		return noFailureMode
+		return NoFailureMode
 	}
 	if !d.outageSince.IsZero() && now.Sub(d.lastSuccess) > d.successInterval() {
 		if now.Sub(d.outageSince) < maxOutageDuration(rules) {
 			return Outage
 		}
-		return noFailureMode
+		return NoFailureMode
 	}
 	if d.goodRetries >= minConsecutiveResults && now.Sub(d.lastBadRetry) > d.successInterval() {
-		return noFailureMode
+		return NoFailureMode
 	}
 	if now.Sub(d.surgeSince) < surgeIntervals*d.successInterval() {
 		return RateLimited // a success takes longer than many failures, so no retry can have shown the limit yet
@@ -244,7 +245,7 @@ func (d *failureDetector) failureMode(now time.Time, rules *function.RetryPolicy
 			return RateLimited
 		}
 	}
-	return noFailureMode
+	return NoFailureMode
 }
 
 // mayBePolling reports whether the function seems to let every caller poll, or has never worked.
@@ -268,7 +269,7 @@ func (d *failureDetector) failsLikeFirstAttempts(now time.Time, rules *function.
 // recoverableRatio estimates the fraction of a stage's retries that can succeed at all. Calls with bad input accumulate
 // in later attempts, so it compares the success ratio of the stage with that of recent first attempts. It returns 1 if
 // there are too few of those.
-func (d *failureDetector) recoverableRatio(now time.Time, rules *function.RetryPolicy, s retryStage) float64 {
+func (d *failureDetector) recoverableRatio(now time.Time, rules *function.RetryPolicy, s Stage) float64 {
 	first, memory := &d.attempts[0], failureDecayIntervals*d.successInterval()
 	// A trickle of first attempts, such as another tenant's, says nothing about the many calls that wait.
 	if now.Sub(first.lastSuccess) > memory || first.all-first.failed < minFirstAttemptRatio*d.throughput.perSecond()*memory.Seconds() {
@@ -276,7 +277,7 @@ func (d *failureDetector) recoverableRatio(now time.Time, rules *function.RetryP
 	}
 	got, expected := smoothingSuccesses, smoothingSuccesses
 	for i := 1; i < len(d.attempts); i++ {
-		if t := &d.attempts[i]; (i <= rules.Attempts/2) == (s == retryStageEarly) {
+		if t := &d.attempts[i]; (i <= rules.Attempts/2) == (s == stageEarly) {
 			kept := decayWeight(now.Sub(t.updated), memory)
 			got, expected = got+kept*(t.all-t.failed), expected+kept*t.all*(1-first.failureRatio())
 		}

@@ -19,6 +19,7 @@ import (
 	"github.com/weir-run/weir/internal/base/function"
 	"github.com/weir-run/weir/internal/scale/queue"
 	"github.com/weir-run/weir/internal/scale/queue/queuetest"
+	"github.com/weir-run/weir/internal/scale/queue/retry"
 	"github.com/weir-run/weir/internal/scale/queue/storage"
 	"github.com/weir-run/weir/test/support/programtest"
 )
@@ -384,7 +385,7 @@ func TestHeldRetriesCostLittleAndAreVisible(t *testing.T) {
 		r.sleepUntil(end - minute)
 		for _, weir := range r.weirs {
 			got := weir.Retries(fn)
-			if got.Slowed != queue.Outage || got.LastStatus != 503 || got.Waiting < 920 || got.Waiting > 960 || got.PerSecond <= 0 || got.PerSecond > 2.5 || got.Until.IsZero() {
+			if got.Slowed != retry.Outage || got.LastStatus != 503 || got.Waiting < 920 || got.Waiting > 960 || got.PerSecond <= 0 || got.PerSecond > 2.5 || got.Until.IsZero() {
 				t.Errorf("got %+v", got)
 			}
 		}
