@@ -18,6 +18,7 @@ import (
 	"github.com/weir-run/weir/internal/base/function"
 	"github.com/weir-run/weir/internal/scale/fleet"
 	"github.com/weir-run/weir/internal/scale/queue"
+	"github.com/weir-run/weir/internal/scale/queue/callback"
 	"github.com/weir-run/weir/internal/scale/queue/queuetest"
 	"github.com/weir-run/weir/internal/scale/queue/storage"
 	"github.com/weir-run/weir/test/support/fleettest"
@@ -73,7 +74,7 @@ func newTeamsFixture(t *testing.T) *teamsFixture {
 
 	var err error
 	a.queue, err = queue.New(queue.Config{Store: queuetest.NewMemory(queuetest.Config{}).Store(), Fleet: a.fleet, Log: slog.New(slog.DiscardHandler),
-		Callbacks: queue.CallbackConfig{Own: []string{"weir"}, Namespace: "fn"}})
+		Callbacks: callback.Config{Own: []string{"weir"}, Namespace: "fn"}})
 	if err != nil {
 		t.Fatal(err)
 	}

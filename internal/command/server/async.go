@@ -22,6 +22,7 @@ import (
 	"github.com/weir-run/weir/internal/host/resource"
 	"github.com/weir-run/weir/internal/scale/fleet"
 	"github.com/weir-run/weir/internal/scale/queue"
+	"github.com/weir-run/weir/internal/scale/queue/callback"
 	"github.com/weir-run/weir/internal/scale/queue/jetstream"
 	"github.com/weir-run/weir/internal/scale/queue/storage"
 )
@@ -116,7 +117,7 @@ func (w *Server) queueConfig(store storage.Store) queue.Config {
 		},
 		MaxAge: s.AsyncMaxAge, MaxRun: s.AsyncMaxTime, Window: s.AsyncWindow,
 		ResultTTL: s.AsyncResultTime, ResultSize: s.AsyncResultSize,
-		Callbacks: queue.CallbackConfig{
+		Callbacks: callback.Config{
 			Allow: splitList(s.CallbackAllow), DenyPrivate: s.CallbackDenyPrivate, Own: w.ownHosts(), Namespace: w.namespace,
 			Timeout: s.CallbackTimeout, MaxBody: s.CallbackMaxBody, Concurrency: s.CallbackConcurrency,
 		},
@@ -158,7 +159,7 @@ func (w *Server) ownHosts() []string {
 	host, port, _ := net.SplitHostPort(address)
 	hosts := append([]string{"localhost", "127.0.0.1", "::1"}, listenAddresses(host)...)
 	// A machine may have a name that no URL can contain, or none.
-	if name, _ := os.Hostname(); queue.CheckOwnHosts([]string{net.JoinHostPort(name, port)}) == nil {
+	if name, _ := os.Hostname(); callback.CheckOwnHosts([]string{net.JoinHostPort(name, port)}) == nil {
 		hosts = append(hosts, strings.ToLower(name))
 	}
 	for _, host := range hosts {

@@ -14,7 +14,7 @@ import (
 	"github.com/weir-run/weir/internal/base/contract"
 	"github.com/weir-run/weir/internal/base/settings"
 	"github.com/weir-run/weir/internal/base/settings/settingstest"
-	"github.com/weir-run/weir/internal/scale/queue"
+	"github.com/weir-run/weir/internal/scale/queue/callback"
 )
 
 var update = flag.Bool("update", false, "write the generated documents")
@@ -283,7 +283,7 @@ func TestOwnHosts(t *testing.T) {
 		if !slices.Contains(own, "gateway.example") || slices.Contains(own, "203.0.113.1:8080") {
 			t.Errorf("%s: %v", listen, own)
 		}
-		if err := queue.CheckOwnHosts(own); err != nil {
+		if err := callback.CheckOwnHosts(own); err != nil {
 			t.Error(err)
 		}
 	}

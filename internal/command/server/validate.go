@@ -13,7 +13,7 @@ import (
 	"strings"
 
 	"github.com/weir-run/weir/internal/base/function"
-	"github.com/weir-run/weir/internal/scale/queue"
+	"github.com/weir-run/weir/internal/scale/queue/callback"
 )
 
 // reportFunc reports an invalid setting. The message names the variable, its value
@@ -167,10 +167,10 @@ func isLoopback(host string) bool {
 // validateCallbacks checks hosts and networks at startup: the queue would check them
 // only once the servers of WEIR_NATS_URL are available.
 func (s *Config) validateCallbacks(report reportFunc) {
-	if err := queue.CheckAllowedHosts(splitList(s.CallbackAllow)); err != nil {
+	if err := callback.CheckAllowedHosts(splitList(s.CallbackAllow)); err != nil {
 		report("WEIR_CALLBACK_ALLOW=%q: %w", s.CallbackAllow, err)
 	}
-	if err := queue.CheckOwnHosts(splitList(s.Hosts)); err != nil {
+	if err := callback.CheckOwnHosts(splitList(s.Hosts)); err != nil {
 		report("WEIR_HOSTS=%q: %w", s.Hosts, err)
 	}
 }

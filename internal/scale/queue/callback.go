@@ -1,56 +1,17 @@
 package queue
 
 import (
-	"cmp"
 	"context"
-	"crypto/x509"
 	"fmt"
-	"net"
-	"net/http"
 	"sync/atomic"
-	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/weir-run/weir/internal/base/function"
+	"github.com/weir-run/weir/internal/scale/queue/callback"
 	"github.com/weir-run/weir/internal/scale/queue/space"
 	"github.com/weir-run/weir/internal/scale/queue/storage"
 )
-
-// CallbackConfig has the settings for sending results to callback URLs.
-//
-// Only http and https are supported. Redirects are not followed, and no proxy is used. Addresses of
-// this host, loopback, link-local, metadata services, multicast and reserved ones are refused.
-// Private networks such as 10.0.0.0/8 are allowed, because receivers are usually in the cluster.
-type CallbackConfig struct {
-	// Allow has hosts, addresses and networks (CIDR) that are allowed in addition, with all
-	// addresses of a host.
-	Allow []string
-	// DenyPrivate also refuses private networks.
-	DenyPrivate bool
-	// Own has the names of weir itself, as HOST or HOST:PORT. A callback to one of them becomes a
-	// call of the function in its path.
-	Own []string
-	// Namespace is the default namespace of functions in such paths.
-	Namespace string
-	// Timeout limits one attempt, from the DNS lookup to the end of the response. The default is 30
-	// seconds.
-	Timeout time.Duration
-	// Concurrency is how many callbacks one host gets at once. The default is 8.
-	Concurrency int
-	// MaxBody is the maximum size of a result's body. X-Weir-Cut says that it was cut.
-	MaxBody int64
-	// Retry has the limits for retries after 408, 429, 5xx, and if there was no response. Codes is
-	// ignored. The default is 10 attempts within half an hour, with waits from 5 seconds to 10
-	// minutes.
-	Retry function.RetryPolicy
-	// MaxAge is how long after the end of its call a callback is tried. The default is 24 hours.
-	MaxAge time.Duration
-	// RootCAs verify the certificates of receivers. The default is those of the system.
-	RootCAs *x509.CertPool
-	// Resolver resolves the names of receivers. The default is that of the system.
-	Resolver *net.Resolver
-}
 
 // maxCallbackDepth limits chains of callbacks to weir's own functions, which might never end.
 const maxCallbackDepth = 16
@@ -58,11 +19,9 @@ const maxCallbackDepth = 16
 // callbackSender sends the results of calls to their callback URLs. A callback is an item of the queue like a
 // call, with the same leases and rules for retries. It is sent at least once.
 type callbackSender struct {
-	q     *Queue
-	cfg   CallbackConfig
-	guard *addressGuard
-	own   map[string]bool
-	send  http.RoundTripper
+	q      *Queue
+	cfg    callback.Config
+	client *callback.Client
 	// bypasses serializes the callbacks to each receiver that are sent directly because the lane is full.
 	bypasses space.Turns[string]
 	// submit is like Queue.Submit. Repeating it with the same key creates only one call.
@@ -71,34 +30,15 @@ type callbackSender struct {
 	busy    atomic.Pointer[busyReceiver]
 }
 
-func newCallbackSender(cfg CallbackConfig, q *Queue) (*callbackSender, error) {
-	cfg.Timeout = cmp.Or(max(0, cfg.Timeout), 30*time.Second)
-	cfg.Concurrency = cmp.Or(max(0, cfg.Concurrency), defaultCallbackConcurrency)
-	cfg.MaxAge = cmp.Or(max(0, cfg.MaxAge), 24*time.Hour)
-	cfg.Retry.Attempts = cmp.Or(cfg.Retry.Attempts, 10)
-	cfg.Retry.Jitter = cmp.Or(cfg.Retry.Jitter, function.EqualJitter)
-	if cfg.Retry.MinWait == 0 && cfg.Retry.MaxWait == 0 {
-		cfg.Retry.MinWait, cfg.Retry.MaxWait = 5*time.Second, 10*time.Minute
+func newCallbackSender(cfg callback.Config, q *Queue) (*callbackSender, error) {
+	client, err := callback.NewClient(cfg, q.cfg.Fleet)
+	if err != nil {
+		return nil, err
 	}
-	cfg.Retry.Codes = []int{http.StatusRequestTimeout, http.StatusTooManyRequests}
-	for code := 500; code < 600; code++ {
-		cfg.Retry.Codes = append(cfg.Retry.Codes, code)
-	}
-	c := &callbackSender{q: q, cfg: cfg, metrics: newCallbackMetrics()}
+	c := &callbackSender{q: q, cfg: cfg.WithDefaults(), client: client, metrics: newCallbackMetrics()}
 	c.submit = func(ctx context.Context, m *storage.Message, key string) (storage.ID, bool, error) {
 		return q.submit(ctx, m, key, space.CallbackShare)
 	}
-	var err error
-	c.guard, err = newAddressGuard(cfg.Allow)
-	if err != nil {
-		return nil, err
-	}
-	c.guard.denyPrivate = cfg.DenyPrivate
-	c.own, err = parseOwnHosts(cfg.Own)
-	if err != nil {
-		return nil, err
-	}
-	c.send = c.transport()
 	return c, nil
 }
 
@@ -164,4 +104,14 @@ func newCallbackMetrics() callbackMetrics {
 
 func (c *callbackSender) collectors() []prometheus.Collector {
 	return []prometheus.Collector{c.metrics.tries, c.metrics.ends, c.metrics.inflight, c.metrics.seconds}
+}
+
+// CheckCallback returns an error that explains what is wrong with an X-Callback-Url. Its host is
+// resolved when the callback is sent.
+func (q *Queue) CheckCallback(url string) error { return q.callbacks.client.CheckURL(url) }
+
+// CallbackFunction returns the function that receives the callbacks to a URL, if that is one of weir's own.
+func (q *Queue) CallbackFunction(url string) (ref function.Ref, own bool) {
+	r := q.callbacks.client.ReceiverOf(url)
+	return r.Ref, r.Own
 }

@@ -11,6 +11,7 @@ import (
 
 	"github.com/weir-run/weir/internal/base/function"
 	"github.com/weir-run/weir/internal/scale/queue"
+	"github.com/weir-run/weir/internal/scale/queue/callback"
 	"github.com/weir-run/weir/internal/scale/queue/queuetest"
 	"github.com/weir-run/weir/internal/scale/queue/storage"
 )
@@ -32,7 +33,7 @@ func BenchmarkCallback(b *testing.B) {
 				urls = append(urls, server.URL)
 			}
 			memory := queuetest.NewMemory(queuetest.Config{})
-			c, err := queue.NewCallbackSender(queue.CallbackConfig{Allow: []string{"127.0.0.1"}, MaxBody: 1 << 20},
+			c, err := queue.NewCallbackSender(callback.Config{Allow: []string{"127.0.0.1"}, MaxBody: 1 << 20},
 				queue.CallbackParts{Store: memory.Store(), Log: (&senderTest{}).logger()})
 			if err != nil {
 				b.Fatal(err)

@@ -3,13 +3,13 @@ package queue
 import (
 	"context"
 	"log/slog"
-	"net"
 	"net/http"
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/weir-run/weir/internal/scale/fleet"
+	"github.com/weir-run/weir/internal/scale/queue/callback"
 	"github.com/weir-run/weir/internal/scale/queue/storage"
 )
 
@@ -25,11 +25,9 @@ type CallbackParts struct {
 	Send http.RoundTripper
 	// Random replaces all random numbers.
 	Random float64
-	// Local replaces the addresses of this host.
-	Local []net.Addr
 }
 
-func NewCallbackSender(cfg CallbackConfig, parts CallbackParts) (*CallbackSender, error) {
+func NewCallbackSender(cfg callback.Config, parts CallbackParts) (*CallbackSender, error) {
 	q, err := New(Config{
 		Store: parts.Store, Log: parts.Log, Fleet: fleet.New(fleet.Config{Log: parts.Log}), Callbacks: cfg, ResultTTL: 6 * time.Hour,
 	})
@@ -41,16 +39,13 @@ func NewCallbackSender(cfg CallbackConfig, parts CallbackParts) (*CallbackSender
 		c.submit = parts.Submit
 	}
 	if parts.Send != nil {
-		c.send = parts.Send
+		c.client.Transport = parts.Send
 	}
 	q.random = func() float64 { return parts.Random }
-	if parts.Local != nil {
-		c.guard.local = func() ([]net.Addr, error) { return parts.Local, nil }
-	}
 	return &CallbackSender{q}, nil
 }
 
-func (s *CallbackSender) Check(url string) error { return s.callbacks.checkURL(url) }
+func (s *CallbackSender) Check(url string) error { return s.callbacks.client.CheckURL(url) }
 
 func (s *CallbackSender) Put(ctx context.Context, m *storage.Message, id storage.ID, state *storage.Call, a *Response) error {
 	_, err := s.callbacks.enqueue(ctx, m, id, state, a)
@@ -83,9 +78,8 @@ func (s *CallbackSender) Collectors() []prometheus.Collector { return s.callback
 const (
 	HeaderDepth        = storage.HeaderCallbackDepth
 	MaxCallbackDepth   = maxCallbackDepth
-	MaxPerReceiver     = defaultCallbackConcurrency
-	MaxCallbacksAtOnce = maxBusyReceivers * defaultCallbackConcurrency
+	MaxCallbacksAtOnce = maxBusyReceivers * callback.DefaultConcurrency
 )
 
 // SetCallbackTransport replaces the network. It must be called before the first callback.
-func (q *Queue) SetCallbackTransport(send http.RoundTripper) { q.callbacks.send = send }
+func (q *Queue) SetCallbackTransport(send http.RoundTripper) { q.callbacks.client.Transport = send }

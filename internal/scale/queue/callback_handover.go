@@ -7,6 +7,7 @@ import (
 	"sync"
 
 	"github.com/weir-run/weir/internal/base/wait"
+	"github.com/weir-run/weir/internal/scale/queue/callback"
 	"github.com/weir-run/weir/internal/scale/queue/space"
 	"github.com/weir-run/weir/internal/scale/queue/storage"
 )
@@ -79,8 +80,8 @@ func (c *callbackSender) enqueue(ctx context.Context, m *storage.Message, id sto
 	}
 	r := newCallbackResult(m, id, state, a, c.bodyLimit(m))
 	data := r.EncodeWithin(c.q.cfg.Store.MaxItemSize())
-	to := c.receiverOf(m.Callback)
-	if to.own {
+	to := c.client.ReceiverOf(m.Callback)
+	if to.Own {
 		err = c.sendNow(ctx, r.Request(), to)
 		// The function's lane has reached its maximum number of calls. Use the callback lane, or a function that sends
 		// callbacks to itself would deadlock.
@@ -119,11 +120,11 @@ func (c *callbackSender) put(ctx context.Context, id storage.ID, data []byte) er
 
 // bypassLane sends a callback directly while the lane is full, one at a time for each receiver. It tries the lane again
 // first.
-func (c *callbackSender) bypassLane(ctx context.Context, m *storage.Message, to *callbackReceiver, data []byte) error {
+func (c *callbackSender) bypassLane(ctx context.Context, m *storage.Message, to *callback.Receiver, data []byte) error {
 	waiting, cancel := space.BeginWait(ctx)
 	defer cancel()
 	err := space.ErrShareUsed
-	c.bypasses.Do(waiting, to.key, func() {
+	c.bypasses.Do(waiting, to.Key, func() {
 		err = c.put(ctx, m.ResultOf, data)
 		if errors.Is(err, storage.ErrFull) {
 			err = c.sendNow(ctx, m, to)
@@ -138,7 +139,7 @@ func (c *callbackSender) bypassLane(ctx context.Context, m *storage.Message, to 
 }
 
 // sendNow delivers a callback that is not in the lane, and stores its record if that has ended it.
-func (c *callbackSender) sendNow(ctx context.Context, m *storage.Message, to *callbackReceiver) error {
+func (c *callbackSender) sendNow(ctx context.Context, m *storage.Message, to *callback.Receiver) error {
 	r, err := c.deliver(ctx, m, to, storage.NewRecord(m.ResultOf, m))
 	if err != nil {
 		return err

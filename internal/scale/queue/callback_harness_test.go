@@ -14,6 +14,7 @@ import (
 
 	"github.com/weir-run/weir/internal/base/function"
 	"github.com/weir-run/weir/internal/scale/queue"
+	"github.com/weir-run/weir/internal/scale/queue/callback"
 	"github.com/weir-run/weir/internal/scale/queue/queuetest"
 	"github.com/weir-run/weir/internal/scale/queue/storage"
 	"github.com/weir-run/weir/test/support/programtest"
@@ -122,13 +123,13 @@ type senderTest struct {
 	memory  *queuetest.Memory
 	store   *queuetest.Store
 	network *fakeReceivers
-	cfg     queue.CallbackConfig
+	cfg     callback.Config
 	submit  func(ctx context.Context, m *storage.Message, key string) (storage.ID, bool, error)
 	log     programtest.Log
 	*queue.CallbackSender
 }
 
-func newSenderTest(t *testing.T, cfg queue.CallbackConfig, store queuetest.Config, answer func(r *http.Request, nth int) (*http.Response, error)) *senderTest {
+func newSenderTest(t *testing.T, cfg callback.Config, store queuetest.Config, answer func(r *http.Request, nth int) (*http.Response, error)) *senderTest {
 	t.Helper()
 	cfg.Namespace = "fn"
 	if cfg.MaxBody == 0 {

@@ -19,6 +19,7 @@ import (
 
 	"github.com/weir-run/weir/internal/base/function"
 	"github.com/weir-run/weir/internal/scale/queue"
+	"github.com/weir-run/weir/internal/scale/queue/callback"
 	"github.com/weir-run/weir/internal/scale/queue/queuetest"
 	"github.com/weir-run/weir/internal/scale/queue/storage"
 	"github.com/weir-run/weir/test/support/programtest"
@@ -26,7 +27,7 @@ import (
 
 // newNetworkTest sends callbacks over the network, with short waits between attempts. Loopback is allowed
 // unless cfg.Allow is set.
-func newNetworkTest(t *testing.T, cfg queue.CallbackConfig) *senderTest {
+func newNetworkTest(t *testing.T, cfg callback.Config) *senderTest {
 	t.Helper()
 	if cfg.Allow == nil {
 		cfg.Allow = []string{"127.0.0.0/8", "::1"}
@@ -74,7 +75,7 @@ func TestCallbackOverTheNetwork(t *testing.T) {
 		got = r
 		body, _ = io.ReadAll(r.Body)
 	})
-	s := newNetworkTest(t, queue.CallbackConfig{})
+	s := newNetworkTest(t, callback.Config{})
 	if outcome := s.waitForEnd(s.putCallback(1, server.URL+"/hook%2Fx?k=v")); outcome.State != storage.StateSucceeded || outcome.Code != 200 {
 		t.Fatalf("got callback %+v, want succeeded with 200", outcome)
 	}
@@ -97,7 +98,7 @@ func TestCallbackIsRetriedAfterNetworkErrors(t *testing.T) {
 			_ = c.Close()
 		}
 	})
-	s := newNetworkTest(t, queue.CallbackConfig{})
+	s := newNetworkTest(t, callback.Config{})
 	if got := s.waitForEnd(s.putCallback(1, server.URL)); got.State != storage.StateSucceeded || got.Attempts != 4 || tries.Load() != 4 {
 		t.Errorf("got callback %+v after %d requests, want succeeded after 4", got, tries.Load())
 	}
@@ -112,7 +113,7 @@ func TestCallbackTimeout(t *testing.T) {
 	enough := make(chan struct{})
 	server := startServer(t, func(http.ResponseWriter, *http.Request) { <-enough })
 	defer close(enough)
-	s := newNetworkTest(t, queue.CallbackConfig{Timeout: 200 * time.Millisecond})
+	s := newNetworkTest(t, callback.Config{Timeout: 200 * time.Millisecond})
 	if got := s.waitForEnd(s.putCallback(1, server.URL+"/never")); got.State != storage.StateFailed || got.Attempts != 4 || got.Reason != "attempts: no answer in time" {
 		t.Errorf("no response: got callback %+v", got)
 	}
@@ -140,7 +141,7 @@ func TestCallbackWithEndlessResponseSucceeds(t *testing.T) {
 		}
 	})
 	// On a busy machine the status may take seconds.
-	s := newNetworkTest(t, queue.CallbackConfig{Timeout: 5 * time.Second})
+	s := newNetworkTest(t, callback.Config{Timeout: 5 * time.Second})
 	if got := s.waitForEnd(s.putCallback(1, server.URL)); got.State != storage.StateSucceeded || got.Attempts != 1 {
 		t.Errorf("got callback %+v, want succeeded", got)
 	}
@@ -163,7 +164,7 @@ func TestCallbackResponseIsLimited(t *testing.T) {
 			}
 		}
 	})
-	s := newNetworkTest(t, queue.CallbackConfig{})
+	s := newNetworkTest(t, callback.Config{})
 	if got := s.waitForEnd(s.putCallback(1, server.URL+"/body")); got.State != storage.StateSucceeded {
 		t.Errorf("huge body: got callback %+v, want succeeded", got)
 	}
@@ -184,7 +185,7 @@ func TestCallbackDoesNotFollowRedirects(t *testing.T) {
 		}
 		http.Redirect(w, r, "/there", http.StatusTemporaryRedirect)
 	})
-	s := newNetworkTest(t, queue.CallbackConfig{})
+	s := newNetworkTest(t, callback.Config{})
 	if got := s.waitForEnd(s.putCallback(1, server.URL+"/here")); got.State != storage.StateFailed || got.Code != 307 || followed.Load() {
 		t.Errorf("got callback %+v, followed: %t", got, followed.Load())
 	}
@@ -195,19 +196,19 @@ func TestCallbackVerifiesTLS(t *testing.T) {
 	server := httptest.NewTLSServer(http.HandlerFunc(func(http.ResponseWriter, *http.Request) { requests.Add(1) }))
 	defer server.Close()
 	server.Config.ErrorLog = nil
-	s := newNetworkTest(t, queue.CallbackConfig{})
+	s := newNetworkTest(t, callback.Config{})
 	if got := s.waitForEnd(s.putCallback(1, server.URL)); got.State != storage.StateFailed || !strings.Contains(got.Reason, "certificate") || requests.Load() != 0 {
 		t.Errorf("unknown authority: got callback %+v, %d requests", got, requests.Load())
 	}
 	roots := x509.NewCertPool()
 	roots.AddCert(server.Certificate())
-	s = newNetworkTest(t, queue.CallbackConfig{RootCAs: roots})
+	s = newNetworkTest(t, callback.Config{RootCAs: roots})
 	if got := s.waitForEnd(s.putCallback(1, server.URL)); got.State != storage.StateSucceeded || requests.Load() != 1 {
 		t.Errorf("known authority: got callback %+v, %d requests", got, requests.Load())
 	}
 	// The certificate is for example.com and 127.0.0.1.
 	local := dnsResolver(t, func(string) []netip.Addr { return []netip.Addr{netip.MustParseAddr("127.0.0.1")} })
-	s = newNetworkTest(t, queue.CallbackConfig{RootCAs: roots, Resolver: local})
+	s = newNetworkTest(t, callback.Config{RootCAs: roots, Resolver: local})
 	port := server.URL[strings.LastIndexByte(server.URL, ':'):]
 	if got := s.waitForEnd(s.putCallback(1, "https://other.example"+port)); got.State != storage.StateFailed || requests.Load() != 1 {
 		t.Errorf("other name: got callback %+v, %d requests", got, requests.Load())
@@ -226,7 +227,7 @@ func TestCallbackChecksResolvedAddress(t *testing.T) {
 		"both.example":    {netip.MustParseAddr("169.254.169.254"), loopback, netip.MustParseAddr("::1"), netip.MustParseAddr("fe80::1")},
 	} {
 		resolver := dnsResolver(t, func(string) []netip.Addr { return addrs })
-		s := newNetworkTest(t, queue.CallbackConfig{Resolver: resolver, Allow: []string{"10.255.255.1"}})
+		s := newNetworkTest(t, callback.Config{Resolver: resolver, Allow: []string{"10.255.255.1"}})
 		if err := s.Check("http://" + name + ":" + u.Port()); err != nil {
 			t.Errorf("%s: %v", name, err)
 		}
@@ -240,7 +241,7 @@ func TestCallbackChecksResolvedAddress(t *testing.T) {
 		resolver := dnsResolver(t, func(string) []netip.Addr {
 			return []netip.Addr{loopback}
 		})
-		s := newNetworkTest(t, queue.CallbackConfig{Resolver: resolver, Allow: []string{allow}})
+		s := newNetworkTest(t, callback.Config{Resolver: resolver, Allow: []string{allow}})
 		if got := s.waitForEnd(s.putCallback(1, "http://receiver.example:"+u.Port()+"/")); got.State != storage.StateSucceeded || requests.Load() != before+1 {
 			t.Errorf("allowed by %s: got callback %+v, want succeeded", allow, got)
 		}
@@ -253,7 +254,7 @@ func TestCallbackUsesAllowedAddressesOfAName(t *testing.T) {
 	resolver := dnsResolver(t, func(string) []netip.Addr {
 		return []netip.Addr{netip.MustParseAddr("127.0.0.2"), netip.MustParseAddr("127.0.0.1")}
 	})
-	s := newNetworkTest(t, queue.CallbackConfig{Resolver: resolver, Allow: []string{"127.0.0.1"}})
+	s := newNetworkTest(t, callback.Config{Resolver: resolver, Allow: []string{"127.0.0.1"}})
 	if got := s.waitForEnd(s.putCallback(1, "http://receiver.example:"+u.Port()+"/")); got.State != storage.StateSucceeded {
 		t.Errorf("%+v", got)
 	}
@@ -268,7 +269,7 @@ func TestCallbackToThisHostIsRefused(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	s := newNetworkTest(t, queue.CallbackConfig{Allow: []string{"receiver.example"}})
+	s := newNetworkTest(t, callback.Config{Allow: []string{"receiver.example"}})
 	for _, a := range addrs {
 		ip := a.(*net.IPNet).IP
 		if err := s.Check("http://" + net.JoinHostPort(ip.String(), "80") + "/"); err == nil {
@@ -286,13 +287,13 @@ func TestCallbackConnectionsAreReused(t *testing.T) {
 		from[r.RemoteAddr] = true
 		_, _ = io.WriteString(w, "thank you")
 	})
-	s := newNetworkTest(t, queue.CallbackConfig{})
+	s := newNetworkTest(t, callback.Config{})
 	for i := range 100 {
 		s.waitForEnd(s.putCallback(i, server.URL))
 	}
 	mu.Lock()
 	defer mu.Unlock()
-	if len(from) > queue.MaxPerReceiver {
+	if len(from) > callback.DefaultConcurrency {
 		t.Errorf("got %d connections for 100 callbacks", len(from))
 	}
 }
@@ -374,7 +375,7 @@ func TestCallbackRequestHasNoInvalidHeaders(t *testing.T) {
 		}
 		got <- r
 	}()
-	s := newNetworkTest(t, queue.CallbackConfig{})
+	s := newNetworkTest(t, callback.Config{})
 	m := &storage.Message{Function: function.Ref{Name: "f", Namespace: "fn"}, Callback: "http://" + listener.Addr().String() + "/"}
 	answer := &queue.Response{Status: 200, Header: http.Header{"X-Bad": {"a\r\nInjected: yes", "fine"}, "Bad Name": {"x"}, "Transfer-Encoding": {"chunked"}, "Host": {"other"}, "User-Agent": {"mine"}}}
 	if err := s.Put(context.Background(), m, callID(1), &storage.Call{State: storage.StateSucceeded, Code: 200, Ended: time.Now()}, answer); err != nil {

@@ -13,6 +13,7 @@ import (
 
 	"github.com/weir-run/weir/internal/base/function"
 	"github.com/weir-run/weir/internal/scale/queue"
+	"github.com/weir-run/weir/internal/scale/queue/callback"
 	"github.com/weir-run/weir/internal/scale/queue/queuetest"
 	"github.com/weir-run/weir/internal/scale/queue/storage"
 )
@@ -51,7 +52,7 @@ func (s *fakeSubmit) submitted() []*storage.Message {
 
 func newOwnCallTest(t *testing.T, store queuetest.Config, fail ...error) (*senderTest, *fakeSubmit) {
 	t.Helper()
-	s := newSenderTest(t, queue.CallbackConfig{Own: []string{"weir.apps:8080"}}, store, func(*http.Request, int) (*http.Response, error) { return response(200) })
+	s := newSenderTest(t, callback.Config{Own: []string{"weir.apps:8080"}}, store, func(*http.Request, int) (*http.Response, error) { return response(200) })
 	own := &fakeSubmit{keys: map[string]storage.ID{}, errs: fail}
 	s.submit = own.submit
 	return s, own

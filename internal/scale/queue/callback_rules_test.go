@@ -14,6 +14,7 @@ import (
 
 	"github.com/weir-run/weir/internal/base/function"
 	"github.com/weir-run/weir/internal/scale/queue"
+	"github.com/weir-run/weir/internal/scale/queue/callback"
 	"github.com/weir-run/weir/internal/scale/queue/queuetest"
 	"github.com/weir-run/weir/internal/scale/queue/storage"
 )
@@ -22,7 +23,7 @@ const hook = "http://receiver.example/hook?k=v"
 
 func TestCallbackHasTheResponse(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		s := newSenderTest(t, queue.CallbackConfig{MaxBody: 10}, queuetest.Config{}, func(*http.Request, int) (*http.Response, error) { return response(202) })
+		s := newSenderTest(t, callback.Config{MaxBody: 10}, queuetest.Config{}, func(*http.Request, int) (*http.Response, error) { return response(202) })
 		m := &storage.Message{Function: function.Ref{Name: "figlet", Namespace: "fn"}, CallID: "trace-1", Callback: hook, Header: http.Header{queue.HeaderDepth: {"3"}}}
 		state := &storage.Call{State: storage.StateDead, Reason: "attempts\r\n", Code: 503, Attempts: 4, MaxAttempts: 4, Ended: time.Now()}
 		answer := &queue.Response{Began: true, Status: 503, Body: []byte("a long result"), Size: 5000, Took: 1500 * time.Millisecond, Header: http.Header{
@@ -67,7 +68,7 @@ func TestCallbackHasTheResponse(t *testing.T) {
 
 func TestCallbackOfAnExpiredCallHas504(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		s := newSenderTest(t, queue.CallbackConfig{}, queuetest.Config{}, func(*http.Request, int) (*http.Response, error) { return response(200) })
+		s := newSenderTest(t, callback.Config{}, queuetest.Config{}, func(*http.Request, int) (*http.Response, error) { return response(200) })
 		drain, _ := runSender(s.CallbackSender)
 		defer drain()
 		m := &storage.Message{Function: function.Ref{Name: "f", Namespace: "fn"}, Callback: hook}
@@ -101,7 +102,7 @@ func TestCallbackRetries(t *testing.T) {
 			func(*http.Request) (*http.Response, error) { return response(503, "Retry-After", "soon") },
 			func(*http.Request) (*http.Response, error) { return response(204) },
 		}
-		s := newSenderTest(t, queue.CallbackConfig{Retry: function.RetryPolicy{Attempts: 10, MinWait: 10 * time.Second, MaxWait: 100 * time.Second, Jitter: function.NoJitter}},
+		s := newSenderTest(t, callback.Config{Retry: function.RetryPolicy{Attempts: 10, MinWait: 10 * time.Second, MaxWait: 100 * time.Second, Jitter: function.NoJitter}},
 			queuetest.Config{}, func(r *http.Request, nth int) (*http.Response, error) { return answers[nth-1](r) })
 		drain, _ := runSender(s.CallbackSender)
 		defer drain()
@@ -126,7 +127,7 @@ func TestCallbackRetries(t *testing.T) {
 
 func TestDefaultWaitsBetweenCallbackRetries(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		s := newSenderTest(t, queue.CallbackConfig{}, queuetest.Config{}, func(*http.Request, int) (*http.Response, error) { return response(502) })
+		s := newSenderTest(t, callback.Config{}, queuetest.Config{}, func(*http.Request, int) (*http.Response, error) { return response(502) })
 		drain, _ := runSender(s.CallbackSender)
 		defer drain()
 		id := s.putCallback(1, hook)
@@ -151,7 +152,7 @@ func TestDefaultWaitsBetweenCallbackRetries(t *testing.T) {
 func TestCallbackIsNotRetried(t *testing.T) {
 	for _, code := range []int{301, 307, 304, 400, 404, 410, 101, 499} {
 		synctest.Test(t, func(t *testing.T) {
-			s := newSenderTest(t, queue.CallbackConfig{}, queuetest.Config{}, func(*http.Request, int) (*http.Response, error) {
+			s := newSenderTest(t, callback.Config{}, queuetest.Config{}, func(*http.Request, int) (*http.Response, error) {
 				return response(code, "Location", "http://169.254.169.254/")
 			})
 			drain, _ := runSender(s.CallbackSender)
@@ -167,7 +168,7 @@ func TestCallbackIsNotRetried(t *testing.T) {
 
 func TestCallbackExpires(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		s := newSenderTest(t, queue.CallbackConfig{MaxAge: time.Hour}, queuetest.Config{}, func(*http.Request, int) (*http.Response, error) {
+		s := newSenderTest(t, callback.Config{MaxAge: time.Hour}, queuetest.Config{}, func(*http.Request, int) (*http.Response, error) {
 			return response(503, "Retry-After", "7200")
 		})
 		drain, _ := runSender(s.CallbackSender)
@@ -187,7 +188,7 @@ func TestCallbackExpires(t *testing.T) {
 func TestCallbackAttemptsSurviveKills(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var killed atomic.Bool
-		s := newSenderTest(t, queue.CallbackConfig{Retry: function.RetryPolicy{Attempts: 5, MinWait: 10 * time.Second, MaxWait: 10 * time.Second, Jitter: function.NoJitter}},
+		s := newSenderTest(t, callback.Config{Retry: function.RetryPolicy{Attempts: 5, MinWait: 10 * time.Second, MaxWait: 10 * time.Second, Jitter: function.NoJitter}},
 			queuetest.Config{FailBefore: func(string, storage.Lane) error {
 				if killed.Load() {
 					return storage.ErrUnavailable // a killed instance cannot write
@@ -218,7 +219,7 @@ func TestCallbackAttemptsSurviveKills(t *testing.T) {
 // of the callback has both.
 func TestCallbackRetrySurvivesKillOfTheStore(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		s := newSenderTest(t, queue.CallbackConfig{}, queuetest.Config{}, func(*http.Request, int) (*http.Response, error) {
+		s := newSenderTest(t, callback.Config{}, queuetest.Config{}, func(*http.Request, int) (*http.Response, error) {
 			return response(503, "Retry-After", "600")
 		})
 		drain, _ := runSender(s.CallbackSender)
@@ -258,7 +259,7 @@ func TestDeliveredCallbackIsNotSentAgainAfterStoreErrors(t *testing.T) {
 			for _, with := range []error{storage.ErrUnavailable, errors.New("unknown")} {
 				synctest.Test(t, func(t *testing.T) {
 					began := time.Now()
-					s := newSenderTest(t, queue.CallbackConfig{}, cfg(func(m string) error {
+					s := newSenderTest(t, callback.Config{}, cfg(func(m string) error {
 						if m == method && time.Since(began) < 10*time.Second {
 							return with
 						}
@@ -279,7 +280,7 @@ func TestDeliveredCallbackIsNotSentAgainAfterStoreErrors(t *testing.T) {
 
 func TestInterruptedCallbackIsNoAttempt(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		s := newSenderTest(t, queue.CallbackConfig{}, queuetest.Config{}, func(r *http.Request, _ int) (*http.Response, error) { return neverRespond(r) })
+		s := newSenderTest(t, callback.Config{}, queuetest.Config{}, func(r *http.Request, _ int) (*http.Response, error) { return neverRespond(r) })
 		_, kill := runSender(s.CallbackSender)
 		id := s.putCallback(1, hook)
 		time.Sleep(time.Second)
@@ -296,7 +297,7 @@ func TestInterruptedCallbackIsNoAttempt(t *testing.T) {
 
 func TestUndecodableCallbackBecomesDeadLetter(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		s := newSenderTest(t, queue.CallbackConfig{}, queuetest.Config{}, nil)
+		s := newSenderTest(t, callback.Config{}, queuetest.Config{}, nil)
 		drain, _ := runSender(s.CallbackSender)
 		defer drain()
 		if _, _, err := s.store.Put(context.Background(), storage.CallbackLane, []byte{99, 1, 2}, ""); err != nil {

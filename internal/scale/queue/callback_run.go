@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/weir-run/weir/internal/base/contract"
+	"github.com/weir-run/weir/internal/scale/queue/callback"
 	"github.com/weir-run/weir/internal/scale/queue/space"
 	"github.com/weir-run/weir/internal/scale/queue/storage"
 )
@@ -29,7 +30,7 @@ func (j *job) sendCallback() jobDecision {
 	r, err := c.deliver(space.WithPatience(ctx, j.q.fetchCtx, func() {}), j.m, j.receiver, &rec)
 	j.took, j.began = time.Since(start), true
 	if err != nil {
-		c.q.cfg.Log.Warn("callback not queued as a call yet", "call_id", loggedCallID(rec.CallID), "function", j.receiver.key, "error", err)
+		c.q.cfg.Log.Warn("callback not queued as a call yet", "call_id", loggedCallID(rec.CallID), "function", j.receiver.Key, "error", err)
 		return jobDecision{action: actionRequeue, delay: maxStoreRetryDelay}
 	}
 	return r
@@ -37,38 +38,38 @@ func (j *job) sendCallback() jobDecision {
 
 // deliver makes one attempt to send a callback. A callback to one of weir's own functions is a write to the store: ctx
 // limits only that write, and only that write returns an error.
-func (c *callbackSender) deliver(ctx context.Context, m *storage.Message, to *callbackReceiver, rec *storage.Record) (jobDecision, error) {
+func (c *callbackSender) deliver(ctx context.Context, m *storage.Message, to *callback.Receiver, rec *storage.Record) (jobDecision, error) {
 	c.metrics.inflight.Inc()
 	defer c.metrics.inflight.Dec()
 	rec.MaxAttempts = c.cfg.Retry.Attempts
 	switch {
-	case to.invalid != nil: // it was accepted with other settings, or by another instance
-		return failCallback(rec, to.invalid.Error()), nil
+	case to.Invalid != nil: // it was accepted with other settings, or by another instance
+		return failCallback(rec, to.Invalid.Error()), nil
 	case storage.CallbackDepthOf(m.Header) > maxCallbackDepth:
 		return failCallback(rec, fmt.Sprintf("%d callbacks have led to one another: this chain seems to have no end", storage.CallbackDepthOf(m.Header)-1)), nil
-	case to.own:
+	case to.Own:
 		return c.submitCall(ctx, m, to, rec)
 	}
 	return c.postAndDecide(m, to, rec), nil
 }
 
-func (c *callbackSender) postAndDecide(m *storage.Message, to *callbackReceiver, rec *storage.Record) jobDecision {
-	status, header, err := c.post(c.q.runCtx, to, m)
+func (c *callbackSender) postAndDecide(m *storage.Message, to *callback.Receiver, rec *storage.Record) jobDecision {
+	status, header, err := c.client.Post(c.q.runCtx, to, m)
 	switch {
 	case err != nil && c.q.runCtx.Err() != nil: // weir stops, so that this was no attempt
 		return jobDecision{action: actionRequeue}
-	case errors.Is(err, errRefused): // nothing was sent
-		return failCallback(rec, errorWithoutURL(err))
+	case errors.Is(err, callback.ErrRefused): // nothing was sent
+		return failCallback(rec, callback.ErrorWithoutURL(err))
 	}
 	a := Response{Began: true, Status: status, Header: header}
 	if err != nil {
-		a.Reason = errorWithoutURL(err)
+		a.Reason = callback.ErrorWithoutURL(err)
 	}
 	c.metrics.tries.WithLabelValues(statusClass(status)).Inc()
 	r := decide(rec, a, c.cfg.Retry, decisionInput{time.Now(), c.expiry(m), c.q.random, 0, "the receiver"})
 	if r.action == actionRetryLater {
 		c.q.cfg.Log.Info("callback will be sent again", "call_id", loggedCallID(rec.CallID), "function", rec.Function,
-			"receiver", to.key, "code", rec.Code, "reason", rec.Reason, "attempts", rec.Attempts, "wait", r.delay)
+			"receiver", to.Key, "code", rec.Code, "reason", rec.Reason, "attempts", rec.Attempts, "wait", r.delay)
 	}
 	return r
 }
@@ -80,20 +81,20 @@ func failCallback(r *storage.Record, why string) jobDecision {
 }
 
 // submitCall submits a callback to one of weir's own functions as a call.
-func (c *callbackSender) submitCall(ctx context.Context, callback *storage.Message, to *callbackReceiver, rec *storage.Record) (jobDecision, error) {
-	m := callbackAsCall(callback, to, time.Now())
+func (c *callbackSender) submitCall(ctx context.Context, result *storage.Message, to *callback.Receiver, rec *storage.Record) (jobDecision, error) {
+	m := to.AsCall(result, time.Now())
 	rec.Attempts++
 	if !c.admitCallback(m) {
 		rec.Code = http.StatusUnauthorized
 		return failCallback(rec, reasonNoKey), nil
 	}
 	if m.Callback != "" {
-		if err := c.checkURL(m.Callback); err != nil {
+		if err := c.client.CheckURL(m.Callback); err != nil {
 			rec.Code = http.StatusBadRequest
 			return failCallback(rec, contract.HeaderCallbackURL+" of the response: "+err.Error()), nil
 		}
 	}
-	id, _, err := c.submit(ctx, m, callbackKey(callback.ResultOf))
+	id, _, err := c.submit(ctx, m, callbackKey(result.ResultOf))
 	switch {
 	case errors.Is(err, storage.ErrTooLarge):
 		rec.Code = http.StatusRequestEntityTooLarge
@@ -107,7 +108,7 @@ func (c *callbackSender) submitCall(ctx context.Context, callback *storage.Messa
 }
 
 // countEnded counts and logs a callback whose outcome is stored. There is no dead letter: the result is kept with the call.
-func (c *callbackSender) countEnded(to *callbackReceiver, rec *storage.Record) {
+func (c *callbackSender) countEnded(to *callback.Receiver, rec *storage.Record) {
 	reason, _, _ := strings.Cut(rec.Reason, ":")
 	result := reason
 	switch {
@@ -122,7 +123,7 @@ func (c *callbackSender) countEnded(to *callbackReceiver, rec *storage.Record) {
 	c.metrics.seconds.Observe(time.Since(rec.Accepted).Seconds())
 	if rec.State != storage.StateSucceeded {
 		c.q.cfg.Log.Warn("callback given up", "call_id", loggedCallID(rec.CallID), "function", rec.Function,
-			"receiver", to.key, "code", rec.Code, "reason", rec.Reason, "attempts", rec.Attempts)
+			"receiver", to.Key, "code", rec.Code, "reason", rec.Reason, "attempts", rec.Attempts)
 	}
 }
 

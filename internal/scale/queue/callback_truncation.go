@@ -7,7 +7,7 @@ import (
 )
 
 // explainTruncation says which part of the response an encoded result lacks, and what to do. It is empty if nothing is
-// missing. limit is CallbackConfig.MaxBody.
+// missing. limit is callback.Config.MaxBody.
 func explainTruncation(r *storage.CallbackResult, limit int64) string {
 	text, kept := "", int64(len(r.Body))
 	if kept < r.Size {

@@ -3,11 +3,11 @@ package queue
 import (
 	"fmt"
 	"time"
+
+	"github.com/weir-run/weir/internal/scale/queue/callback"
 )
 
 const (
-	// defaultCallbackConcurrency spares a small receiver. As many more are fetched, so that the next one starts when another has ended.
-	defaultCallbackConcurrency = 8
 	// maxBusyReceivers can each get all their callbacks at once.
 	maxBusyReceivers = 16
 	// One receiver may have 1/receiverMemoryDivisor of the memory for callbacks. As many large ones as run and wait by default
@@ -23,7 +23,7 @@ const (
 
 // maxCallbacks returns how many are sent to all receivers at once.
 func maxCallbacks(perReceiver int) int {
-	return maxBusyReceivers * max(perReceiver, defaultCallbackConcurrency)
+	return maxBusyReceivers * max(perReceiver, callback.DefaultConcurrency)
 }
 
 // receiverLoad calculates the delays of further callbacks to a busy receiver.
@@ -48,7 +48,8 @@ func (r *receiverLoad) reserveNextDelay(now time.Time, longest time.Duration, ra
 	return r.nextSlot.Sub(now)
 }
 
-// callbackStarter starts the callbacks whose receivers are not busy.
+// callbackStarter starts the callbacks whose receivers are not busy. For each receiver, as many more are fetched as may
+// run, so that the next one starts when another has ended.
 type callbackStarter struct {
 	w     *worker
 	loads map[string]*receiverLoad // by the key of the receiver
@@ -62,9 +63,9 @@ func (s *callbackStarter) start(now time.Time) (fetch int, again time.Time) {
 	unused := (receiverMemoryDivisor - 1) * mostBytes
 	for j := range w.launched {
 		unused -= int64(len(j.m.Body))
-		bytes[j.receiver.key] += int64(len(j.m.Body))
-		running[j.receiver.key]++
-		longest[j.receiver.key] = max(longest[j.receiver.key], now.Sub(j.launched))
+		bytes[j.receiver.Key] += int64(len(j.m.Body))
+		running[j.receiver.Key]++
+		longest[j.receiver.Key] = max(longest[j.receiver.Key], now.Sub(j.launched))
 	}
 	for key, r := range s.loads {
 		if running[key] == 0 && r.nextSlot.Before(now.Add(-maxReceiverDelay)) {
@@ -73,12 +74,12 @@ func (s *callbackStarter) start(now time.Time) (fetch int, again time.Time) {
 	}
 	kept := w.prefetched[:0]
 	for _, j := range w.prefetched {
-		key := j.receiver.key
+		key := j.receiver.Key
 		if running[key] >= most {
 			w.q.callbacks.noteBusy(key, now)
 		}
 		size := int64(len(j.m.Body))
-		mayExceedShare := running[key]+waiting[key] < 2*defaultCallbackConcurrency && size <= unused
+		mayExceedShare := running[key]+waiting[key] < 2*callback.DefaultConcurrency && size <= unused
 		fits := bytes[key] <= mostBytes || mayExceedShare
 		bytes[key] += size
 		switch {
@@ -106,7 +107,7 @@ func (s *callbackStarter) start(now time.Time) (fetch int, again time.Time) {
 func (s *callbackStarter) suspend(time.Time) {}
 
 func (s *callbackStarter) returned(j *job, _ time.Time) {
-	r := s.loadOf(j.receiver.key)
+	r := s.loadOf(j.receiver.Key)
 	r.meanTime += (j.took - r.meanTime) / 4
 }
 
@@ -130,7 +131,7 @@ func (s *callbackStarter) fetchCount(now time.Time) (n int, again time.Time) {
 	}
 }
 
-// busyReceiver is the last one whose callbacks had to wait for CallbackConfig.Concurrency.
+// busyReceiver is the last one whose callbacks had to wait for callback.Config.Concurrency.
 type busyReceiver struct {
 	key string
 	at  time.Time

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/weir-run/weir/internal/scale/queue"
+	"github.com/weir-run/weir/internal/scale/queue/callback"
 	"github.com/weir-run/weir/internal/scale/queue/queuetest"
 	"github.com/weir-run/weir/internal/scale/queue/storage"
 )
@@ -17,7 +18,7 @@ import (
 //test:slow
 func TestUnresponsiveReceiverDoesNotDelayOthers(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		s := newSenderTest(t, queue.CallbackConfig{}, queuetest.Config{}, func(r *http.Request, _ int) (*http.Response, error) {
+		s := newSenderTest(t, callback.Config{}, queuetest.Config{}, func(r *http.Request, _ int) (*http.Response, error) {
 			if strings.HasPrefix(r.URL.Host, "unresponsive") {
 				return neverRespond(r)
 			}
@@ -39,11 +40,11 @@ func TestUnresponsiveReceiverDoesNotDelayOthers(t *testing.T) {
 		}
 		time.Sleep(10 * time.Minute)
 		for host, most := range s.network.maxAtOnce() {
-			if most > queue.MaxPerReceiver {
+			if most > callback.DefaultConcurrency {
 				t.Errorf("got %d callbacks at once to %s", most, host)
 			}
 		}
-		if most := s.network.maxAtOnce()["unresponsive-0.example"]; most != queue.MaxPerReceiver {
+		if most := s.network.maxAtOnce()["unresponsive-0.example"]; most != callback.DefaultConcurrency {
 			t.Errorf("got %d callbacks at once to an unresponsive receiver", most)
 		}
 	})
@@ -56,7 +57,7 @@ func TestUnresponsiveReceiverCausesFewRetries(t *testing.T) {
 	const many, hours = 300, 1
 	synctest.Test(t, func(t *testing.T) {
 		var retries atomic.Int64
-		s := newSenderTest(t, queue.CallbackConfig{}, queuetest.Config{FailBefore: func(method string, _ storage.Lane) error {
+		s := newSenderTest(t, callback.Config{}, queuetest.Config{FailBefore: func(method string, _ storage.Lane) error {
 			if method == "Retry" {
 				retries.Add(1)
 			}
@@ -82,7 +83,7 @@ func TestUnresponsiveReceiverCausesFewRetries(t *testing.T) {
 
 func TestCallbacksAtOnceAreLimited(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		s := newSenderTest(t, queue.CallbackConfig{}, queuetest.Config{}, func(r *http.Request, _ int) (*http.Response, error) { return neverRespond(r) })
+		s := newSenderTest(t, callback.Config{}, queuetest.Config{}, func(r *http.Request, _ int) (*http.Response, error) { return neverRespond(r) })
 		for i := range 250 {
 			s.putCallback(i, fmt.Sprintf("http://unresponsive-%d.example/", i/4))
 		}
@@ -97,7 +98,7 @@ func TestCallbacksAtOnceAreLimited(t *testing.T) {
 
 func TestAllCallbacksOfABusyReceiverAreDelivered(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		s := newSenderTest(t, queue.CallbackConfig{}, queuetest.Config{}, func(*http.Request, int) (*http.Response, error) {
+		s := newSenderTest(t, callback.Config{}, queuetest.Config{}, func(*http.Request, int) (*http.Response, error) {
 			time.Sleep(50 * time.Millisecond)
 			return response(200)
 		})
@@ -121,7 +122,7 @@ func TestAllCallbacksOfABusyReceiverAreDelivered(t *testing.T) {
 //test:slow
 func TestSlowCallbackIsSentOnce(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		s := newSenderTest(t, queue.CallbackConfig{}, queuetest.Config{}, func(*http.Request, int) (*http.Response, error) {
+		s := newSenderTest(t, callback.Config{}, queuetest.Config{}, func(*http.Request, int) (*http.Response, error) {
 			time.Sleep(29 * time.Second)
 			return response(200)
 		})
@@ -141,7 +142,7 @@ func TestSlowCallbackIsSentOnce(t *testing.T) {
 
 func TestDrainOfCallbacks(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		s := newSenderTest(t, queue.CallbackConfig{}, queuetest.Config{}, func(*http.Request, int) (*http.Response, error) {
+		s := newSenderTest(t, callback.Config{}, queuetest.Config{}, func(*http.Request, int) (*http.Response, error) {
 			time.Sleep(20 * time.Second)
 			return response(200)
 		})
@@ -175,7 +176,7 @@ func TestDrainOfCallbacks(t *testing.T) {
 //test:simulation
 func TestRaisedConcurrencyLetsCallbacksKeepUp(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		s := newSenderTest(t, queue.CallbackConfig{Concurrency: 250}, queuetest.Config{}, func(r *http.Request, _ int) (*http.Response, error) {
+		s := newSenderTest(t, callback.Config{Concurrency: 250}, queuetest.Config{}, func(r *http.Request, _ int) (*http.Response, error) {
 			if r.URL.Host == "unresponsive.example" {
 				return neverRespond(r)
 			}
@@ -199,12 +200,12 @@ func TestRaisedConcurrencyLetsCallbacksKeepUp(t *testing.T) {
 func TestLargeCallbacksKeepTheDefaultConcurrency(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const size = 8 << 20
-		s := newSenderTest(t, queue.CallbackConfig{MaxBody: size}, queuetest.Config{MaxData: 2 * size}, func(*http.Request, int) (*http.Response, error) {
+		s := newSenderTest(t, callback.Config{MaxBody: size}, queuetest.Config{MaxData: 2 * size}, func(*http.Request, int) (*http.Response, error) {
 			time.Sleep(6 * time.Second)
 			return response(200)
 		})
 		result := &queue.Response{Began: true, Status: 200, Body: make([]byte, size), Size: size}
-		for i := range queue.MaxPerReceiver + 2 {
+		for i := range callback.DefaultConcurrency + 2 {
 			if err := s.Put(t.Context(), &storage.Message{Function: fn, Callback: hook}, callID(i), &storage.Call{State: storage.StateSucceeded, Ended: time.Now()}, result); err != nil {
 				t.Fatal(err)
 			}
@@ -212,11 +213,11 @@ func TestLargeCallbacksKeepTheDefaultConcurrency(t *testing.T) {
 		_, kill := runSender(s.CallbackSender)
 		defer kill()
 		time.Sleep(5 * time.Second)
-		if n := s.network.sent(); n != queue.MaxPerReceiver {
-			t.Errorf("got %d callbacks at once, want %d", n, queue.MaxPerReceiver)
+		if n := s.network.sent(); n != callback.DefaultConcurrency {
+			t.Errorf("got %d callbacks at once, want %d", n, callback.DefaultConcurrency)
 		}
 		time.Sleep(time.Second + time.Millisecond)
-		if n := s.network.sent() - queue.MaxPerReceiver; n != 2 {
+		if n := s.network.sent() - callback.DefaultConcurrency; n != 2 {
 			t.Errorf("%d more callbacks started when the first had ended, want 2", n)
 		}
 	})

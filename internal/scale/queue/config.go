@@ -16,6 +16,7 @@ import (
 	"github.com/weir-run/weir/internal/base/function"
 	"github.com/weir-run/weir/internal/scale/fleet"
 	"github.com/weir-run/weir/internal/scale/memory"
+	"github.com/weir-run/weir/internal/scale/queue/callback"
 	"github.com/weir-run/weir/internal/scale/queue/concurrency"
 	"github.com/weir-run/weir/internal/scale/queue/progress"
 	"github.com/weir-run/weir/internal/scale/queue/space"
@@ -62,7 +63,7 @@ type Config struct {
 	Window time.Duration
 
 	// Callbacks are the settings for callback URLs.
-	Callbacks CallbackConfig
+	Callbacks callback.Config
 }
 
 // Defaults of Config.

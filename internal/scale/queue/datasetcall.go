@@ -79,7 +79,7 @@ func (j *job) waitingSince() time.Time {
 // expiry returns until when a callback is tried. One that takes a dataset to its next stage waits as long as that stage's lane
 // is full. That ends, because the calls in the lane run or expire.
 func (c *callbackSender) expiry(m *storage.Message) time.Time {
-	if m.IsInDatasetPipeline() && c.receiverOf(m.Path).own {
+	if m.IsInDatasetPipeline() && c.client.ReceiverOf(m.Path).Own {
 		return time.Now().Add(c.cfg.MaxAge)
 	}
 	return c.q.ageCountsFrom(m).Add(c.cfg.MaxAge)

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/weir-run/weir/internal/scale/queue"
+	"github.com/weir-run/weir/internal/scale/queue/callback"
 	"github.com/weir-run/weir/internal/scale/queue/queuetest"
 	"github.com/weir-run/weir/internal/scale/queue/storage"
 )
@@ -75,7 +76,7 @@ func TestLaterStageOfDatasetDoesNotExpire(t *testing.T) {
 				env.putStage(secondStage, 25*time.Second, 200, 0)
 				env.putFunction(secondStage, 1, nil)
 				weir := env.start(0, func(c *queue.Config) {
-					c.MaxAge, c.Callbacks = time.Minute, queue.CallbackConfig{Own: []string{"weir"}, Namespace: "fn"}
+					c.MaxAge, c.Callbacks = time.Minute, callback.Config{Own: []string{"weir"}, Namespace: "fn"}
 				})
 				submit := func(m storage.Message, key string) {
 					m.Method, m.Path = "POST", "/"

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/weir-run/weir/internal/base/function"
+	"github.com/weir-run/weir/internal/scale/queue/callback"
 	"github.com/weir-run/weir/internal/scale/queue/space"
 	"github.com/weir-run/weir/internal/scale/queue/storage"
 )
@@ -176,7 +177,7 @@ func decodeDeadLetter(letter *storage.StoredDeadLetter) (d DeadLetter, m *storag
 		d.Body, d.BodySize = data, len(data)
 		return d, nil
 	}
-	d.Method, d.Path, d.Host, d.CallbackURL, d.Header = m.Method, shownPath(m), m.Host, withoutSecrets(m.Callback), m.Header
+	d.Method, d.Path, d.Host, d.CallbackURL, d.Header = m.Method, shownPath(m), m.Host, callback.WithoutSecrets(m.Callback), m.Header
 	d.Body, d.BodySize = m.Body, len(m.Body)
 	return d, m
 }

@@ -11,6 +11,7 @@ import (
 
 	"github.com/weir-run/weir/internal/base/function"
 	"github.com/weir-run/weir/internal/scale/queue"
+	"github.com/weir-run/weir/internal/scale/queue/callback"
 	"github.com/weir-run/weir/internal/scale/queue/queuetest"
 	"github.com/weir-run/weir/internal/scale/queue/storage"
 )
@@ -26,7 +27,7 @@ const toSecondStage = "http://weir/async-function/second"
 func (env *testEnv) startWithCallbacks() *instance {
 	env.fleet.MarkSynced()
 	return env.start(0, func(c *queue.Config) {
-		c.Callbacks = queue.CallbackConfig{Own: []string{"weir"}, Namespace: "fn", MaxBody: 1 << 20}
+		c.Callbacks = callback.Config{Own: []string{"weir"}, Namespace: "fn", MaxBody: 1 << 20}
 		c.ResultSize = 16
 	})
 }

@@ -13,6 +13,7 @@ import (
 
 	"github.com/weir-run/weir/internal/base/contract"
 	"github.com/weir-run/weir/internal/scale/fleet"
+	"github.com/weir-run/weir/internal/scale/queue/callback"
 	"github.com/weir-run/weir/internal/scale/queue/concurrency"
 	"github.com/weir-run/weir/internal/scale/queue/retry"
 	"github.com/weir-run/weir/internal/scale/queue/storage"
@@ -31,7 +32,7 @@ type job struct {
 	id          storage.ID
 	m           *storage.Message
 	deliveredAt time.Time
-	receiver    *callbackReceiver // of a callback
+	receiver    *callback.Receiver // of a callback
 	memory      jobMemory
 	// waited is true if the call could not start immediately. It is set before it starts.
 	waited bool
@@ -476,7 +477,7 @@ func (f *functionQueue) newJob(d storage.Delivery) (j *job, unreadable error) {
 		j.m, j.id = m, storage.ID{Nonce: m.Nonce, Seq: it.Seq}
 		j.rec = storage.NewRecord(j.id, m)
 		if j.isCallback() {
-			j.receiver = q.callbacks.receiverOf(m.Path)
+			j.receiver = q.callbacks.client.ReceiverOf(m.Path)
 		}
 	}
 	if !q.jobs.add(j) {

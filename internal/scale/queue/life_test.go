@@ -16,6 +16,7 @@ import (
 
 	"github.com/weir-run/weir/internal/base/function"
 	"github.com/weir-run/weir/internal/scale/queue"
+	"github.com/weir-run/weir/internal/scale/queue/callback"
 	"github.com/weir-run/weir/internal/scale/queue/queuetest"
 	"github.com/weir-run/weir/internal/scale/queue/storage"
 )
@@ -124,7 +125,7 @@ func TestCallbackIsSentAfterTheCallHasEnded(t *testing.T) {
 			return queue.Response{Status: 200}
 		}
 		weir := env.start(0, func(c *queue.Config) {
-			c.Callbacks = queue.CallbackConfig{Own: []string{"weir.example:8080"}, Namespace: "ns", MaxBody: 1 << 10}
+			c.Callbacks = callback.Config{Own: []string{"weir.example:8080"}, Namespace: "ns", MaxBody: 1 << 10}
 		})
 		id := weir.submit(fn, func(m *storage.Message) { m.Callback = "http://weir.example:8080/function/receiver/x?y" })
 		time.Sleep(500 * time.Millisecond)
@@ -255,7 +256,7 @@ func TestNewRejectsInvalidConfig(t *testing.T) {
 		"empty": {},
 		"invalid callback network": {
 			Store: queuetest.NewMemory(queuetest.Config{}).Store(), Log: slog.New(slog.DiscardHandler),
-			Callbacks: queue.CallbackConfig{Allow: []string{"10.0.0.0/99"}},
+			Callbacks: callback.Config{Allow: []string{"10.0.0.0/99"}},
 		},
 	} {
 		if _, err := queue.New(cfg); err == nil {

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/weir-run/weir/internal/base/wait"
+	"github.com/weir-run/weir/internal/scale/queue/callback"
 	"github.com/weir-run/weir/internal/scale/queue/storage"
 )
 
@@ -84,7 +85,7 @@ func (j *job) complete(r jobDecision) (later time.Time) {
 	}
 	hasCallback := !wasParked && r.rec.Reason != reasonCancelled && j.m.Callback != "" && !r.rec.Undecodable
 	if hasCallback {
-		r.rec.Callback = &storage.CallbackStatus{URL: withoutSecrets(j.m.Callback), State: storage.StateQueued}
+		r.rec.Callback = &storage.CallbackStatus{URL: callback.WithoutSecrets(j.m.Callback), State: storage.StateQueued}
 	}
 	stored, full := true, false
 	if r.action == actionDeadLetter {

@@ -7,6 +7,7 @@ import (
 
 	"github.com/weir-run/weir/internal/base/function"
 	"github.com/weir-run/weir/internal/base/wait"
+	"github.com/weir-run/weir/internal/scale/queue/callback"
 	"github.com/weir-run/weir/internal/scale/queue/storage"
 )
 
@@ -63,7 +64,7 @@ func (q *Queue) presentState(ctx context.Context, id storage.ID) (storage.Call, 
 		rec.Reason = q.Retries(ref).explainDelay(rec.Reason)
 	}
 	if rec.Callback != nil {
-		state, err := q.callbacks.loadStatus(ctx, id, withoutSecrets(rec.Callback.URL))
+		state, err := q.callbacks.loadStatus(ctx, id, callback.WithoutSecrets(rec.Callback.URL))
 		if err != nil {
 			return storage.Call{}, err
 		}

@@ -139,7 +139,7 @@ func (c *callbackSender) describeOldest(ctx context.Context) string {
 		return ""
 	}
 	// The path of a URL can be a secret, as that of a chat's webhook is.
-	text := fmt.Sprintf("; the oldest goes from %s to %s", c.q.shortName(m.Function), c.receiverOf(m.Path).key)
+	text := fmt.Sprintf("; the oldest goes from %s to %s", c.q.shortName(m.Function), c.client.ReceiverOf(m.Path).Key)
 	if state, err := c.loadStatus(ctx, m.ResultOf, ""); err == nil && state.Attempts > 0 {
 		text += fmt.Sprintf(", and its attempt %d has failed: %s", state.Attempts, state.Reason)
 	}

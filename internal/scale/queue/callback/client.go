@@ -1,4 +1,4 @@
-package queue
+package callback
 
 import (
 	"bytes"
@@ -15,6 +15,7 @@ import (
 	"time"
 
 	"github.com/weir-run/weir/internal/base/contract"
+	"github.com/weir-run/weir/internal/scale/fleet"
 	"github.com/weir-run/weir/internal/scale/queue/storage"
 )
 
@@ -32,8 +33,36 @@ const (
 	idleConnTimeout    = 30 * time.Second
 )
 
+// Client checks callback URLs, and sends callbacks to them. Several goroutines can use it at once.
+type Client struct {
+	// Transport connects only to allowed addresses. A test may replace it before the first Post.
+	Transport http.RoundTripper
+
+	cfg       Config
+	functions *fleet.Fleet
+	guard     *addressGuard
+	own       map[string]bool
+}
+
+// NewClient returns a Client, or an error if cfg.Allow or cfg.Own is not valid. It looks in functions for those that
+// weir's own URLs name.
+func NewClient(cfg Config, functions *fleet.Fleet) (*Client, error) {
+	guard, err := newAddressGuard(cfg.Allow)
+	if err != nil {
+		return nil, err
+	}
+	guard.denyPrivate = cfg.DenyPrivate
+	own, err := parseOwnHosts(cfg.Own)
+	if err != nil {
+		return nil, err
+	}
+	c := &Client{cfg: cfg.WithDefaults(), functions: functions, guard: guard, own: own}
+	c.Transport = c.transport()
+	return c, nil
+}
+
 // transport returns a client for HTTP/1.1 that connects only to allowed addresses.
-func (c *callbackSender) transport() *http.Transport {
+func (c *Client) transport() *http.Transport {
 	return &http.Transport{
 		DialContext:            c.dial,
 		TLSClientConfig:        &tls.Config{RootCAs: c.cfg.RootCAs, MinVersion: tls.VersionTLS12},
@@ -49,7 +78,7 @@ func (c *callbackSender) transport() *http.Transport {
 
 // dial checks the address after the DNS lookup, so that a name cannot change its address between
 // the check and the connection.
-func (c *callbackSender) dial(ctx context.Context, network, address string) (net.Conn, error) {
+func (c *Client) dial(ctx context.Context, network, address string) (net.Conn, error) {
 	host, _, err := net.SplitHostPort(address)
 	if err != nil {
 		return nil, err
@@ -65,16 +94,16 @@ func (c *callbackSender) dial(ctx context.Context, network, address string) (net
 		if err == nil {
 			err = c.guard.check(addr.Addr())
 		}
-		if errors.Is(err, errRefused) {
+		if errors.Is(err, ErrRefused) {
 			refused.Store(&err)
 		} else {
 			allowed.Store(true)
 		}
 		return err
 	}
-	// The error is errRefused only if all addresses were refused. Otherwise another attempt may succeed.
+	// The error is ErrRefused only if all addresses were refused. Otherwise another attempt may succeed.
 	conn, err := d.DialContext(ctx, network, address)
-	if allowed.Load() && errors.Is(err, errRefused) {
+	if allowed.Load() && errors.Is(err, ErrRefused) {
 		err = errors.New("no connection to the allowed addresses")
 	} else if !allowed.Load() && refused.Load() != nil {
 		err = *refused.Load()
@@ -82,8 +111,9 @@ func (c *callbackSender) dial(ctx context.Context, network, address string) (net
 	return conn, err
 }
 
-// post sends the callback once, and returns the response of the receiver.
-func (c *callbackSender) post(ctx context.Context, to *callbackReceiver, m *storage.Message) (statusCode int, responseHeader http.Header, postErr error) {
+// Post sends the callback once, and returns the response of the receiver. The error wraps ErrRefused if no address of the
+// receiver is allowed, so that another attempt is pointless.
+func (c *Client) Post(ctx context.Context, to *Receiver, m *storage.Message) (statusCode int, responseHeader http.Header, postErr error) {
 	ctx, cancel := context.WithTimeout(ctx, c.cfg.Timeout)
 	defer cancel()
 	req, err := http.NewRequestWithContext(ctx, http.MethodPost, to.url.String(), bytes.NewReader(m.Body))
@@ -96,7 +126,7 @@ func (c *callbackSender) post(ctx context.Context, to *callbackReceiver, m *stor
 	if req.Header.Get("User-Agent") == "" {
 		req.Header.Set("User-Agent", "weir")
 	}
-	resp, err := c.send.RoundTrip(req)
+	resp, err := c.Transport.RoundTrip(req)
 	if err != nil {
 		return 0, nil, err
 	}
@@ -105,21 +135,21 @@ func (c *callbackSender) post(ctx context.Context, to *callbackReceiver, m *stor
 	return resp.StatusCode, resp.Header, nil
 }
 
-// callbackAsCall returns a callback as a call of weir's own function.
-func callbackAsCall(callback *storage.Message, to *callbackReceiver, now time.Time) *storage.Message {
+// AsCall returns a callback to one of weir's own functions as a call of that function.
+func (r *Receiver) AsCall(callback *storage.Message, now time.Time) *storage.Message {
 	m := &storage.Message{
-		Function: to.ref, Method: http.MethodPost, Path: to.path, Host: to.url.Host,
+		Function: r.Ref, Method: http.MethodPost, Path: r.path, Host: r.url.Host,
 		Header: callback.Header, Body: callback.Body, CallID: callback.CallID, Accepted: now,
 	}
-	if to.async {
+	if r.async {
 		m.Callback = m.Header.Get(contract.HeaderCallbackURL)
 	}
 	m.Header.Del(contract.HeaderCallbackURL) // functions log headers
 	return m
 }
 
-// errorWithoutURL returns the text of an error without the URL, whose query may be secret.
-func errorWithoutURL(err error) string {
+// ErrorWithoutURL returns the text of an error without the URL, whose query may be secret.
+func ErrorWithoutURL(err error) string {
 	if about, ok := errors.AsType[*url.Error](err); ok {
 		err = about.Err
 	}

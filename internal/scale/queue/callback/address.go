@@ -1,4 +1,4 @@
-package queue
+package callback
 
 import (
 	"errors"
@@ -8,8 +8,8 @@ import (
 	"strings"
 )
 
-// errRefused means that callbacks to this address are not allowed.
-var errRefused = errors.New("callback refused")
+// ErrRefused means that callbacks to this address are not allowed.
+var ErrRefused = errors.New("callback refused")
 
 // addressGuard decides to which addresses callbacks may be sent. Private networks such as
 // 10.0.0.0/8 are allowed unless denyPrivate is set.
@@ -91,7 +91,7 @@ func newAddressGuard(allow []string) (*addressGuard, error) {
 // allowsHost reports whether all addresses of a host are allowed.
 func (g *addressGuard) allowsHost(host string) bool { return g.hosts[canonicalHost(host)] }
 
-// check returns nil if a connection to addr is allowed. Errors other than errRefused are temporary.
+// check returns nil if a connection to addr is allowed. Errors other than ErrRefused are temporary.
 func (g *addressGuard) check(addr netip.Addr) error {
 	addr = addr.WithZone("").Unmap()
 	if g.allows(addr) {
@@ -143,7 +143,7 @@ func (g *addressGuard) checkDenylist(addr netip.Addr) error {
 }
 
 func refusedError(to, why string) error {
-	return fmt.Errorf("%w: %s %s; to allow it, add it to WEIR_CALLBACK_ALLOW", errRefused, to, why)
+	return fmt.Errorf("%w: %s %s; to allow it, add it to WEIR_CALLBACK_ALLOW", ErrRefused, to, why)
 }
 
 // embeddedIPv4 returns the IPv4 address in an IPv6 address.

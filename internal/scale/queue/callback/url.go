@@ -1,4 +1,4 @@
-package queue
+package callback
 
 import (
 	"errors"
@@ -13,8 +13,8 @@ import (
 	"github.com/weir-run/weir/internal/scale/fleet"
 )
 
-// maxCallbackURL is a length that most servers accept.
-const maxCallbackURL = 2048
+// maxURLLength is a length that most servers accept.
+const maxURLLength = 2048
 
 // Paths for callbacks to weir's own functions, as in the gateway.
 const (
@@ -22,52 +22,53 @@ const (
 	asyncPathPrefix = "/async-function/"
 )
 
-// callbackReceiver is the destination of a callback: url, or the function ref if own is true.
-type callbackReceiver struct {
+// Receiver is the destination of a callback: a URL, or the function Ref if Own is true.
+type Receiver struct {
+	// Key identifies the receiver: HOST:PORT, or the name of the function.
+	Key string
+	Own bool
+	Ref function.Ref
+	// Invalid says why a stored URL cannot be used. Then no other field is set.
+	Invalid error
+
 	url *url.URL
-	// key identifies the receiver: HOST:PORT, or the name of the function.
-	key string
-	own bool
 	// async is true if the path asks for an asynchronous call. Only then an X-Callback-Url is used.
 	async bool
-	ref   function.Ref
 	// path is the path for the function.
 	path string
-	// invalid says why a stored URL cannot be used. Then no other field is set.
-	invalid error
 }
 
-// receiverOf returns the destination of a stored URL.
-func (c *callbackSender) receiverOf(text string) *callbackReceiver {
+// ReceiverOf returns the destination of a stored URL.
+func (c *Client) ReceiverOf(text string) *Receiver {
 	r, err := c.parseReceiver(text)
 	if err != nil {
-		return &callbackReceiver{invalid: err}
+		return &Receiver{Invalid: err}
 	}
 	return r
 }
 
 // parseReceiver returns the destination of a callback URL. The error does not repeat the text.
-func (c *callbackSender) parseReceiver(text string) (*callbackReceiver, error) {
-	u, err := parseCallback(text)
+func (c *Client) parseReceiver(text string) (*Receiver, error) {
+	u, err := parseURL(text)
 	if err != nil {
 		return nil, err
 	}
-	r := &callbackReceiver{url: u, key: net.JoinHostPort(canonicalHost(u.Hostname()), portOf(u))}
-	if c.own[canonicalHost(u.Hostname())] || c.own[r.key] {
-		return r, r.parseFunctionPath(c.q.cfg.Fleet, c.cfg.Namespace)
+	r := &Receiver{url: u, Key: net.JoinHostPort(canonicalHost(u.Hostname()), portOf(u))}
+	if c.own[canonicalHost(u.Hostname())] || c.own[r.Key] {
+		return r, r.parseFunctionPath(c.functions, c.cfg.Namespace)
 	}
 	return r, nil
 }
 
-// checkURL validates a callback URL of a new call, including addresses in it. Names are resolved when
+// CheckURL validates a callback URL of a new call, including addresses in it. Names are resolved when
 // the callback is sent.
-func (c *callbackSender) checkURL(text string) error {
+func (c *Client) CheckURL(text string) error {
 	r, err := c.parseReceiver(text)
 	if err != nil {
 		return err
 	}
 	host := canonicalHost(r.url.Hostname())
-	if r.own || c.guard.allowsHost(host) {
+	if r.Own || c.guard.allowsHost(host) {
 		return nil
 	}
 	if host == "localhost" || strings.HasSuffix(host, ".localhost") {
@@ -79,9 +80,9 @@ func (c *callbackSender) checkURL(text string) error {
 	return nil
 }
 
-func parseCallback(text string) (*url.URL, error) {
-	if len(text) > maxCallbackURL {
-		return nil, fmt.Errorf("the URL is %d bytes long, expected at most %d", len(text), maxCallbackURL)
+func parseURL(text string) (*url.URL, error) {
+	if len(text) > maxURLLength {
+		return nil, fmt.Errorf("the URL is %d bytes long, expected at most %d", len(text), maxURLLength)
 	}
 	for i := range len(text) {
 		if text[i] <= ' ' || text[i] >= 0x7f {
@@ -111,8 +112,8 @@ func parseCallback(text string) (*url.URL, error) {
 	return u, nil
 }
 
-// withoutSecrets returns a callback URL without user, query and fragment, which may contain keys.
-func withoutSecrets(text string) string {
+// WithoutSecrets returns a callback URL without user, query and fragment, which may contain keys.
+func WithoutSecrets(text string) string {
 	u, err := url.Parse(text)
 	if err != nil {
 		return ""
@@ -165,7 +166,7 @@ func portOf(u *url.URL) string {
 }
 
 // parseFunctionPath parses the path of a callback to weir itself.
-func (r *callbackReceiver) parseFunctionPath(functions *fleet.Fleet, namespace string) error {
+func (r *Receiver) parseFunctionPath(functions *fleet.Fleet, namespace string) error {
 	target := r.url.RequestURI()
 	rest, ok := strings.CutPrefix(target, asyncPathPrefix)
 	r.async = ok
@@ -190,7 +191,7 @@ func (r *callbackReceiver) parseFunctionPath(functions *fleet.Fleet, namespace s
 	if e := functions.Find(ref, namespace); e != nil {
 		ref = e.Function().Ref
 	}
-	r.own, r.ref, r.path, r.key = true, ref, path, ref.String()
+	r.Own, r.Ref, r.path, r.Key = true, ref, path, ref.String()
 	return nil
 }
 
@@ -216,20 +217,4 @@ func parseOwnHosts(texts []string) (map[string]bool, error) {
 		own[net.JoinHostPort(host, port)] = true
 	}
 	return own, nil
-}
-
-// CheckCallback returns an error that explains what is wrong with an X-Callback-Url. Its host is
-// resolved when the callback is sent.
-func (q *Queue) CheckCallback(url string) error { return q.callbacks.checkURL(url) }
-
-// CheckAllowedHosts validates CallbackConfig.Allow.
-func CheckAllowedHosts(allow []string) error {
-	_, err := newAddressGuard(allow)
-	return err
-}
-
-// CheckOwnHosts validates CallbackConfig.Own.
-func CheckOwnHosts(own []string) error {
-	_, err := parseOwnHosts(own)
-	return err
 }

@@ -1,8 +1,7 @@
-package queue
+package callback
 
 import (
 	"errors"
-	"log/slog"
 	"net"
 	"net/netip"
 	"strings"
@@ -12,9 +11,9 @@ import (
 	"github.com/weir-run/weir/internal/scale/fleet"
 )
 
-func newTestCallbacks(t testing.TB, cfg CallbackConfig) *callbackSender {
+func newTestClient(t testing.TB, cfg Config) *Client {
 	t.Helper()
-	c, err := newCallbackSender(cfg, &Queue{cfg: Config{Log: slog.New(slog.DiscardHandler), Fleet: fleet.New(fleet.Config{})}})
+	c, err := NewClient(cfg, fleet.New(fleet.Config{}))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -28,7 +27,7 @@ func newTestCallbacks(t testing.TB, cfg CallbackConfig) *callbackSender {
 }
 
 func TestCheckCallback(t *testing.T) {
-	c := newTestCallbacks(t, CallbackConfig{
+	c := newTestClient(t, Config{
 		Allow: []string{"127.0.0.2", "169.254.9.0/24", "metadata.example", "[fd00:ec2::23]", "::ffff:127.1.0.0/112", "192.168.1.1"},
 		Own:   []string{"weir", "Weir.apps.SVC", "127.0.0.1:8080", "[::1]:8080"}, Namespace: "apps",
 	})
@@ -78,7 +77,7 @@ func TestCheckCallback(t *testing.T) {
 		{"http://*.example/", "not a valid name"},
 		{"http://" + strings.Repeat("a", 64) + ".example/", "not a valid name"},
 		{"http://" + strings.Repeat("a.", 130) + "example/", "too long"},
-		{"http://receiver.example/" + strings.Repeat("x", maxCallbackURL), "at most 2048"},
+		{"http://receiver.example/" + strings.Repeat("x", maxURLLength), "at most 2048"},
 
 		// Some resolvers interpret these as addresses.
 		{"http://2130706433/", "not a valid address"},
@@ -140,7 +139,7 @@ func TestCheckCallback(t *testing.T) {
 		{"http://weir/function/F", "expected NAME"},
 		{"http://weir/function/../system/functions", "expected NAME"},
 	} {
-		err := c.checkURL(row.url)
+		err := c.CheckURL(row.url)
 		switch {
 		case row.want == "" && err != nil:
 			t.Errorf("%s: %v", row.url, err)
@@ -149,7 +148,7 @@ func TestCheckCallback(t *testing.T) {
 		case row.want != "" && !strings.Contains(err.Error(), row.want):
 			t.Errorf("%s: got %v, want %q", row.url, err, row.want)
 		}
-		if err != nil && errors.Is(err, errRefused) != strings.Contains(err.Error(), "WEIR_CALLBACK_ALLOW") {
+		if err != nil && errors.Is(err, ErrRefused) != strings.Contains(err.Error(), "WEIR_CALLBACK_ALLOW") {
 			t.Errorf("%s: got %v, WEIR_CALLBACK_ALLOW must be named only for refused addresses", row.url, err)
 		}
 		if err != nil && strings.Contains(err.Error(), ":sec") {
@@ -162,19 +161,19 @@ func TestCheckCallback(t *testing.T) {
 }
 
 func TestDenyPrivate(t *testing.T) {
-	c := newTestCallbacks(t, CallbackConfig{DenyPrivate: true, Allow: []string{"10.5.0.0/16", "receiver.apps"}, Own: []string{"weir"}, Namespace: "apps"})
+	c := newTestClient(t, Config{DenyPrivate: true, Allow: []string{"10.5.0.0/16", "receiver.apps"}, Own: []string{"weir"}, Namespace: "apps"})
 	for addr, want := range map[string]bool{
 		"10.1.2.3": false, "172.16.0.1": false, "172.31.255.255": false, "192.168.4.5": false, "100.64.0.1": false, "100.127.255.255": false,
 		"198.18.0.1": false, "fd12:3456::1": false, "fc00::1": false, "fec0::1": false, "::ffff:10.1.2.3": false, "64:ff9b::10.1.2.3": false,
 		"2002:a01:203::": false, "127.0.0.1": false, "169.254.169.254": false, "0.0.0.0": false,
 		"10.5.6.7": true, "::ffff:10.5.6.7": true, "8.8.8.8": true, "172.32.0.1": true, "100.128.0.1": true, "2001:db8::8": true,
 	} {
-		if err := c.guard.check(netip.MustParseAddr(addr)); (err == nil) != want || err != nil && !errors.Is(err, errRefused) {
+		if err := c.guard.check(netip.MustParseAddr(addr)); (err == nil) != want || err != nil && !errors.Is(err, ErrRefused) {
 			t.Errorf("%s: got %v, want allowed: %t", addr, err, want)
 		}
 	}
 	for url, want := range map[string]bool{"http://10.1.2.3/": false, "http://weir/function/f": true, "http://receiver.apps/": true} {
-		if err := c.checkURL(url); (err == nil) != want {
+		if err := c.CheckURL(url); (err == nil) != want {
 			t.Errorf("%s: got %v, want allowed: %t", url, err, want)
 		}
 	}
@@ -187,53 +186,53 @@ func TestWithoutSecrets(t *testing.T) {
 		"http://receiver.example?secret":                        "http://receiver.example",
 		"http://user:sec/ret@receiver.example/":                 "",
 	} {
-		if got := withoutSecrets(url); got != want {
+		if got := WithoutSecrets(url); got != want {
 			t.Errorf("%s: got %q, want %q", url, got, want)
 		}
 	}
 }
 
 func TestParseOwnCallback(t *testing.T) {
-	c := newTestCallbacks(t, CallbackConfig{Own: []string{"weir"}, Namespace: "apps"})
-	for url, want := range map[string]callbackReceiver{
-		"http://weir/function/f":                    {ref: function.Ref{Name: "f", Namespace: "apps"}, path: "/"},
-		"http://weir/function/f/":                   {ref: function.Ref{Name: "f", Namespace: "apps"}, path: "/"},
-		"http://weir/function/f?x=%2F":              {ref: function.Ref{Name: "f", Namespace: "apps"}, path: "/?x=%2F"},
-		"http://weir:1/async-function/f.o/a%2Fb//?": {ref: function.Ref{Name: "f", Namespace: "o"}, path: "/a%2Fb//?", async: true},
+	c := newTestClient(t, Config{Own: []string{"weir"}, Namespace: "apps"})
+	for url, want := range map[string]Receiver{
+		"http://weir/function/f":                    {Ref: function.Ref{Name: "f", Namespace: "apps"}, path: "/"},
+		"http://weir/function/f/":                   {Ref: function.Ref{Name: "f", Namespace: "apps"}, path: "/"},
+		"http://weir/function/f?x=%2F":              {Ref: function.Ref{Name: "f", Namespace: "apps"}, path: "/?x=%2F"},
+		"http://weir:1/async-function/f.o/a%2Fb//?": {Ref: function.Ref{Name: "f", Namespace: "o"}, path: "/a%2Fb//?", async: true},
 	} {
 		got, err := c.parseReceiver(url)
 		if err != nil {
 			t.Errorf("%s: %v", url, err)
-		} else if !got.own || got.ref != want.ref || got.path != want.path || got.async != want.async || got.key != want.ref.String() {
+		} else if !got.Own || got.Ref != want.Ref || got.path != want.path || got.async != want.async || got.Key != want.Ref.String() {
 			t.Errorf("%s: got %+v, want %+v", url, got, want)
 		}
 	}
 }
 
 func TestInvalidCallbackConfig(t *testing.T) {
-	for _, cfg := range []CallbackConfig{
+	for _, cfg := range []Config{
 		{Allow: []string{"10.0.0.0/33"}}, {Allow: []string{"http://x/"}}, {Allow: []string{""}}, {Allow: []string{"*"}}, {Allow: []string{"fe80::1%eth0"}},
 		{Own: []string{"http://weir"}}, {Own: []string{"weir:x"}}, {Own: []string{"weir:0"}}, {Own: []string{""}}, {Own: []string{"127.1"}},
 	} {
-		_, err := newCallbackSender(cfg, &Queue{})
+		_, err := NewClient(cfg, nil)
 		if err == nil || !strings.Contains(err.Error(), "expected") {
 			t.Errorf("%+v: got %v", cfg, err)
 		}
 	}
 }
 
-// The error is temporary, not errRefused.
+// The error is temporary, not ErrRefused.
 func TestAddressIsNotAllowedIfOwnAddressesAreUnknown(t *testing.T) {
-	c := newTestCallbacks(t, CallbackConfig{})
+	c := newTestClient(t, Config{})
 	c.guard.local = func() ([]net.Addr, error) { return nil, errors.New("no netlink") }
-	if err := c.guard.check(netip.MustParseAddr("10.1.2.3")); err == nil || errors.Is(err, errRefused) {
+	if err := c.guard.check(netip.MustParseAddr("10.1.2.3")); err == nil || errors.Is(err, ErrRefused) {
 		t.Errorf("got %v", err)
 	}
 }
 
 // A proxy would connect to addresses that are not allowed.
 func TestCallbackUsesNoProxy(t *testing.T) {
-	if newTestCallbacks(t, CallbackConfig{}).transport().Proxy != nil {
+	if newTestClient(t, Config{}).transport().Proxy != nil {
 		t.Error("callbacks go through a proxy")
 	}
 }
@@ -242,7 +241,7 @@ func FuzzCheckCallback(f *testing.F) {
 	for _, url := range []string{"http://a.example/", "https://[::1]:1/x", "http://weir/function/f?x", "http://127.1/", "http://u:p@h/", "http://[fe80::1%25a]/", "http://h:00080/"} {
 		f.Add(url)
 	}
-	c := newTestCallbacks(f, CallbackConfig{Own: []string{"weir"}, Namespace: "fn"})
+	c := newTestClient(f, Config{Own: []string{"weir"}, Namespace: "fn"})
 	f.Fuzz(func(t *testing.T, url string) {
 		r, err := c.parseReceiver(url)
 		if err != nil {
@@ -255,12 +254,12 @@ func FuzzCheckCallback(f *testing.F) {
 			t.Errorf("%q: got URL %+v", url, r.url)
 		}
 		again, err := c.parseReceiver(r.url.String())
-		if err != nil || again.key != r.key || again.own != r.own || again.path != r.path {
+		if err != nil || again.Key != r.Key || again.Own != r.Own || again.path != r.path {
 			t.Errorf("%q: got %+v, but %q: got %+v, %v", url, r, r.url, again, err)
 		}
-		host, _, err := net.SplitHostPort(r.key)
-		if !r.own && (err != nil || host != canonicalHost(host)) {
-			t.Errorf("%q: got key %q", url, r.key)
+		host, _, err := net.SplitHostPort(r.Key)
+		if !r.Own && (err != nil || host != canonicalHost(host)) {
+			t.Errorf("%q: got key %q", url, r.Key)
 		}
 	})
 }

@@ -1,0 +1,54 @@
+package callback
+
+import (
+	"errors"
+	"io"
+	"net/http"
+	"net/http/httptest"
+	"testing"
+	"time"
+
+	"github.com/weir-run/weir/internal/base/contract"
+	"github.com/weir-run/weir/internal/base/function"
+	"github.com/weir-run/weir/internal/scale/queue/storage"
+)
+
+func TestPostKeepsWeirsOwnHeadersToItself(t *testing.T) {
+	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if body, _ := io.ReadAll(r.Body); string(body) != "result" || r.Header.Get("X-Of-The-Function") != "kept" {
+			t.Errorf("got the body %q and the header %v", body, r.Header)
+		}
+		if r.Header.Get(storage.HeaderDataset) != "" || r.Header.Get("X-Weir-Caller") != "" {
+			t.Errorf("the receiver got the header %v", r.Header)
+		}
+		w.WriteHeader(http.StatusTeapot)
+	}))
+	defer server.Close()
+	m := &storage.Message{Body: []byte("result"), Header: http.Header{"X-Of-The-Function": {"kept"}, storage.HeaderDataset: {"1"}}}
+	m.SetCaller(function.Caller{"somebody"})
+	c := newTestClient(t, Config{Allow: []string{"127.0.0.1", "::1"}})
+	if status, _, err := c.Post(t.Context(), c.ReceiverOf(server.URL), m); status != http.StatusTeapot || err != nil {
+		t.Errorf("got %d, %v, want the status of the receiver", status, err)
+	}
+}
+
+// A stored URL may have been accepted with other settings.
+func TestPostChecksTheAddressAgain(t *testing.T) {
+	server := httptest.NewServer(http.HandlerFunc(func(http.ResponseWriter, *http.Request) { t.Error("the receiver got a request") }))
+	defer server.Close()
+	c := newTestClient(t, Config{})
+	if _, _, err := c.Post(t.Context(), c.ReceiverOf(server.URL), &storage.Message{Header: http.Header{}}); !errors.Is(err, ErrRefused) {
+		t.Errorf("got %v, want ErrRefused", err)
+	}
+}
+
+func TestOnlyAnAsynchronousPathHasAFurtherCallback(t *testing.T) {
+	const next = "http://receiver.example/"
+	c := newTestClient(t, Config{Own: []string{"weir"}, Namespace: "apps"})
+	for url, want := range map[string]string{"http://weir/async-function/f/x": next, "http://weir/function/f/x": ""} {
+		call := c.ReceiverOf(url).AsCall(&storage.Message{Header: http.Header{contract.HeaderCallbackURL: {next}}}, time.Now())
+		if call.Function.String() != "f.apps" || call.Path != "/x" || call.Callback != want || len(call.Header) > 0 {
+			t.Errorf("%s: got %+v, want the callback %q and no header", url, call, want)
+		}
+	}
+}
