@@ -2,6 +2,7 @@ package jetstream
 
 import (
 	"math"
+	"slices"
 	"sort"
 	"strconv"
 
@@ -95,16 +96,33 @@ type streamNeed struct {
 // sizePlan has the sizes of the streams by name.
 type sizePlan map[string]int64
 
-// plan returns sizes that fit, or nil. It gives up size before copies, and shrinks no stream unless that is necessary.
+// plan returns sizes that fit, or nil. It gives up size before copies. It shrinks a stream only if that is necessary, or if
+// the stream crowds out the others, as the queue does that has kept the room for a backlog.
 func (q quota) plan(streams []streamNeed) (_ sizePlan, hasAllCopies bool) {
+	isNew := slices.ContainsFunc(streams, func(stream streamNeed) bool { return stream.size == 0 })
 	for _, allCopies := range []bool{true, false} {
-		for _, mayShrink := range []bool{false, true} {
-			if plan := (sizeSearch{quota: q, streams: streams, allCopies: allCopies, mayShrink: mayShrink}).run(); plan != nil {
-				return plan, allCopies
-			}
+		// A store that works gives up size only for all copies. Otherwise addReplicas would take the room for some that do not fit.
+		mayShrink := allCopies || isNew
+		kept := sizeSearch{quota: q, streams: streams, allCopies: allCopies}.run()
+		shrunk := sizeSearch{quota: q, streams: streams, allCopies: allCopies, mayShrink: mayShrink}.run()
+		if kept != nil && kept.hasHalfOf(shrunk) {
+			return kept, allCopies
+		}
+		if shrunk != nil {
+			return shrunk, allCopies
 		}
 	}
 	return nil, false
+}
+
+// hasHalfOf reports whether each stream has at least half the size that it has in the other plan.
+func (p sizePlan) hasHalfOf(other sizePlan) bool {
+	for name, size := range other {
+		if p[name] < size/2 {
+			return false
+		}
+	}
+	return true
 }
 
 // sizeSearch finds the largest sizes that fit under one set of conditions.

@@ -81,6 +81,20 @@ func TestSizesForQuota(t *testing.T) {
 			},
 			want: [3]int64{1672, 1024, 418},
 		},
+		"the room of a past backlog goes back to the other streams": {
+			account: jetstream.AccountInfo{Tier: limitedTo(10 * gib)},
+			change:  func(streams []streamNeed) { existing(streams, 3, 3276, 60, 60) },
+			want:    [3]int64{1988, 497, 497},
+		},
+		"a store does not shrink for copies that it cannot get": {
+			account: jetstream.AccountInfo{Tier: limitedTo(10 * gib)},
+			others:  []jetstream.StreamConfig{{MaxBytes: 2 * gib, Replicas: 3}},
+			change: func(streams []streamNeed) {
+				existing(streams, 1, 4096, 1024, 1024, 1)
+				streams[0].data = gib
+			},
+			lacksCopies: true,
+		},
 		"a backlog postpones the copies": {
 			account: jetstream.AccountInfo{Tier: limitedTo(10 * gib)},
 			change: func(streams []streamNeed) {

@@ -152,8 +152,8 @@ func (z *streamSizer) choose(ctx context.Context, streams []streamNeed) sizePlan
 	return plan
 }
 
-// readQuota lists the account's streams only if others have reserved a part of a limit. The account's own sum does not
-// count their copies.
+// readQuota lists the account's streams only if it has a limit, and others have streams in it. The account's own sum does
+// not count their copies.
 func (z *streamSizer) readQuota(ctx context.Context, own []streamNeed) (quota, error) {
 	ctx, cancel := withTimeout(ctx)
 	defer cancel()
@@ -161,21 +161,25 @@ func (z *streamSizer) readQuota(ctx context.Context, own []streamNeed) (quota, e
 	if err != nil {
 		return nil, err
 	}
-	reservedByOthers, hasLimit := int64(0), false
+	streamsOfOthers, hasLimit := 0, false
 	for _, tier := range tiersOf(account) {
-		reservedByOthers += int64(tier.ReservedStore)
+		streamsOfOthers += tier.Streams
 		hasLimit = hasLimit || tier.Limits.MaxStore >= 0
 	}
 	for _, stream := range own {
-		reservedByOthers -= stream.size
+		if stream.size > 0 {
+			streamsOfOthers--
+		}
 	}
-	if !hasLimit || reservedByOthers == 0 {
+	if !hasLimit || streamsOfOthers == 0 {
 		return newQuota(account, nil), nil
 	}
 	var others []jetstream.StreamConfig
 	list := z.store.js.ListStreams(ctx)
 	for info := range list.Info() {
 		if z.store.known[info.Config.Name] == nil {
+			// A stream without a size reserves nothing, but its data counts against the limit.
+			info.Config.MaxBytes = max(info.Config.MaxBytes, int64(info.State.Bytes))
 			others = append(others, info.Config)
 		}
 	}

@@ -4,6 +4,8 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/nats-io/nats.go/jetstream"
+
 	"github.com/weir-run/weir/internal/scale/queue/storage"
 	"github.com/weir-run/weir/test/support/natstest"
 )
@@ -99,6 +101,26 @@ func TestStreamsOfOthersKeepTheirSpace(t *testing.T) {
 }
 
 // The records would have to shrink below their data to make space for the queue, and the server would delete the oldest.
+// A stream without a size reserves nothing, but its data counts. A full account rejects the writes of all its users.
+func TestDataOfOthersIsNotFree(t *testing.T) {
+	t.Parallel()
+	cfg := inAccount(startNATS(t, accountWith("max_file: 200MB")))
+	s := open(t, cfg)
+	alone := queueSize(t, s)
+	if _, err := s.js.CreateStream(t.Context(), jetstream.StreamConfig{Name: "other"}); err != nil {
+		t.Fatal(err)
+	}
+	for range 80 {
+		if _, err := s.js.Publish(t.Context(), "other", make([]byte, mib/2)); err != nil {
+			t.Fatal(err)
+		}
+	}
+	if got := queueSize(t, open(t, cfg)); got >= alone {
+		t.Errorf("the queue has %d bytes beside 40 MiB of data, and had %d alone", got, alone)
+	}
+}
+
+// The records would have to shrink below their data to make room for the queue, and the server would delete the oldest.
 func TestStreamNeverShrinksBelowItsData(t *testing.T) {
 	t.Parallel()
 	cfg := inAccount(startNATS(t, accountWith("max_file: 200MB")))
