@@ -113,19 +113,38 @@ of Secrets is an object.
 {{- end -}}
 
 {{/*
-true if the RoleBinding .name has gone with its namespace. The other arguments are those of
-weir.wasListed. Helm gives up if it cannot create an object, so an upgrade leaves such a binding out.
+"gone" or "back" if the RoleBinding .name was deleted with its namespace. The other arguments are those of
+weir.wasListed. Helm gives up if it cannot create an object, so an upgrade leaves the binding out while its namespace is gone.
 That of a namespace that is new in the list stays: the name may be a typo, or a parent chart may be about
 to create it. The namespace is read last, because not everybody who upgrades may do that.
 */}}
-{{- define "weir.bindingWasDeleted" -}}
+{{- define "weir.deletedNamespace" -}}
 {{- if .root.Release.IsUpgrade -}}
   {{- if not (lookup "rbac.authorization.k8s.io/v1" "RoleBinding" .namespace .name) -}}
     {{- if include "weir.wasListed" . -}}
-      {{- if ne "Active" (dig "status" "phase" "" (lookup "v1" "Namespace" "" .namespace)) }}true{{ end -}}
+      {{- if eq "Active" (dig "status" "phase" "" (lookup "v1" "Namespace" "" .namespace)) }}back{{ else }}gone{{ end -}}
     {{- end -}}
   {{- end -}}
 {{- end -}}
+{{- end -}}
+
+{{/* the RoleBinding that lets weir serve the functions in .namespace */}}
+{{- define "weir.functionsBinding" -}}
+apiVersion: rbac.authorization.k8s.io/v1
+kind: RoleBinding
+metadata:
+  name: {{ include "weir.functions" .root }}
+  namespace: {{ .namespace }}
+  labels:
+    {{- include "weir.labels" .root | nindent 4 }}
+roleRef:
+  apiGroup: rbac.authorization.k8s.io
+  kind: {{ if include "weir.wide" .root }}ClusterRole{{ else }}Role{{ end }}
+  name: {{ include "weir.functions" .root }}
+subjects:
+  - kind: ServiceAccount
+    name: {{ include "weir.name" .root }}
+    namespace: {{ .root.Release.Namespace }}
 {{- end -}}
 
 {{/* the number of instances of weir */}}

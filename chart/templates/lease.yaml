@@ -4,8 +4,8 @@
 {{- $old := lookup "coordination.k8s.io/v1" "Lease" .namespace .name }}
 {{- $wanted := eq .root.Release.Name (dig "metadata" "annotations" "meta.helm.sh/release-name" "" $old) }}
 {{- if not $old }}
-{{- /* Its namespace was deleted. If that is back, the running weir creates the Lease, and Helm would fail if it came second. */}}
-{{- $wanted = not (include "weir.wasListed" (dict "root" .root "namespace" .namespace "setting" "WEIR_NAMESPACE")) }}
+{{- $binding := dict "root" .root "namespace" .namespace "name" (include "weir.functions" .root) "setting" "WEIR_NAMESPACE" }}
+{{- $wanted = ne "gone" (include "weir.deletedNamespace" $binding) }}
 {{- end }}
 {{- if $wanted }}
 ---

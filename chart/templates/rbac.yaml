@@ -106,29 +106,24 @@ subjects:
     namespace: {{ .Release.Namespace }}
 {{- else }}
 {{- range (default (list .Release.Namespace) .Values.namespaces) }}
-{{- if not (include "weir.bindingWasDeleted" (dict "root" $ "namespace" . "name" (include "weir.functions" $) "setting" "WEIR_NAMESPACE")) }}
+{{- $binding := dict "root" $ "namespace" . "name" (include "weir.functions" $) "setting" "WEIR_NAMESPACE" }}
+{{- $deleted := include "weir.deletedNamespace" $binding }}
+{{- if not $deleted }}
 ---
-apiVersion: rbac.authorization.k8s.io/v1
-kind: RoleBinding
-metadata:
-  name: {{ include "weir.functions" $ }}
-  namespace: {{ . }}
-  labels:
-    {{- include "weir.labels" $ | nindent 4 }}
-roleRef:
-  apiGroup: rbac.authorization.k8s.io
-  kind: {{ if include "weir.wide" $ }}ClusterRole{{ else }}Role{{ end }}
-  name: {{ include "weir.functions" $ }}
-subjects:
-  - kind: ServiceAccount
-    name: {{ include "weir.name" $ }}
-    namespace: {{ $.Release.Namespace }}
+{{ include "weir.functionsBinding" $binding }}
+{{- else if eq $deleted "back" }}
+---
+# Helm applies a List after the Leases. If the binding came first, the running weir could create its Lease, and Helm would fail.
+apiVersion: v1
+kind: List
+items:
+  - {{- include "weir.functionsBinding" $binding | nindent 4 }}
 {{- end }}
 {{- end }}
 {{- end }}
 {{- range .Values.prometheusNamespaces }}
 {{- $name := printf "%s-%s-prometheus" $.Release.Namespace (include "weir.name" $) }}
-{{- if not (include "weir.bindingWasDeleted" (dict "root" $ "namespace" . "name" $name "setting" "WEIR_PROMETHEUS_NAMESPACES")) }}
+{{- if ne "gone" (include "weir.deletedNamespace" (dict "root" $ "namespace" . "name" $name "setting" "WEIR_PROMETHEUS_NAMESPACES")) }}
 ---
 # Find the addresses of Prometheus, whose scrapes do not keep a function awake.
 apiVersion: rbac.authorization.k8s.io/v1

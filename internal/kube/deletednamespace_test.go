@@ -31,15 +31,20 @@ func (p *testNamespace) deleteNamespace(t *testing.T, whileTerminating func()) {
 	must(t, err)
 }
 
+// helm runs Helm as the administrator, for a release in this namespace.
+func (p *testNamespace) helm(t *testing.T, args ...string) (output string, err error) {
+	cmd := exec.Command(filepath.Join(os.Getenv(kubeBin), "helm"), append(args, "-n", p.namespace)...)
+	cmd.Env = append(os.Environ(), "HOME="+t.TempDir(), "KUBECONFIG="+p.cluster.kubeconfig(p.namespace+"-admin", adminToken, ""))
+	out, err := cmd.CombinedOutput()
+	return string(out), err
+}
+
 //test:slow
 func TestUpgradeOfChartWithDeletedNamespace(t *testing.T) {
 	t.Parallel()
 	home, team := newTestNamespace(t, kindDeployments), newTestNamespace(t, kindDeployments)
 	helm := func(args ...string) (string, error) {
-		cmd := exec.Command(filepath.Join(os.Getenv(kubeBin), "helm"), append(args, "weir-teams", "../../chart", "-n", home.namespace)...)
-		cmd.Env = append(os.Environ(), "HOME="+t.TempDir(), "KUBECONFIG="+home.cluster.kubeconfig(home.namespace+"-admin", adminToken, ""))
-		out, err := cmd.CombinedOutput()
-		return string(out), err
+		return home.helm(t, append(args, "weir-teams", "../../chart")...)
 	}
 	upgrade := func() {
 		t.Helper()
@@ -73,6 +78,10 @@ func TestUpgradeOfChartWithDeletedNamespace(t *testing.T) {
 	})
 	team.make(t, providertest.Function{Name: "f", Settings: settings()})
 	eventually(t, "the running weir to wake a function there", func() bool { return weir.Wake(t.Context(), team.ref("f"), 1) == nil })
+	// Helm refuses to go back to a revision with a Lease that weir has created since.
+	if out, err := home.helm(t, "rollback", "weir-teams", "1"); err != nil {
+		t.Errorf("rollback: %v: %s", err, out)
+	}
 	upgrade()
 
 	if out, err := helm("upgrade", "--set", "namespaces={"+team.namespace+",typo}"); err == nil || !strings.Contains(out, `"typo" not found`) {
