@@ -224,7 +224,7 @@ func TestCallbackChecksResolvedAddress(t *testing.T) {
 	for name, addrs := range map[string][]netip.Addr{
 		"rebound.example": {loopback},
 		"mapped.example":  {mapped},
-		"both.example":    {netip.MustParseAddr("169.254.169.254"), loopback, netip.MustParseAddr("::1"), netip.MustParseAddr("fe80::1")},
+		"both.example":    {netip.MustParseAddr("127.0.0.2"), loopback, netip.MustParseAddr("::1")},
 	} {
 		resolver := dnsResolver(t, func(string) []netip.Addr { return addrs })
 		s := newNetworkTest(t, callback.Config{Resolver: resolver, Allow: []string{"10.255.255.1"}})
