@@ -61,6 +61,17 @@ func TestDamagedDirectory(t *testing.T) {
 			os.Truncate(msgs+"/2.blk", fileSize(t, msgs+"/2.blk")-5)
 		}, "", 1},
 		{"a damaged description of the stream", func(t *testing.T, _, stream, _ string) { flipByte(t, stream+"/meta.inf", 20) }, "cannot be read", 0},
+		{"a damaged description of a killed server", func(t *testing.T, _, stream, dir string) {
+			os.WriteFile(filepath.Join(dir, inUseMarkerFile), nil, 0o600)
+			os.Truncate(stream+"/meta.inf", 20)
+		}, "cannot be read", 0},
+		{"a kill between a description and its checksum", func(t *testing.T, _, stream, dir string) {
+			os.WriteFile(filepath.Join(dir, inUseMarkerFile), nil, 0o600)
+			os.WriteFile(stream+"/meta.sum", []byte("0123456789abcdef"), 0o600)
+		}, "", 0},
+		{"a wrong checksum without a kill", func(t *testing.T, _, stream, _ string) {
+			os.WriteFile(stream+"/meta.sum", []byte("0123456789abcdef"), 0o600)
+		}, "cannot be read", 0},
 		{"no description of the stream", func(t *testing.T, _, stream, _ string) { os.Remove(stream + "/meta.inf") }, "cannot be read", 0},
 		{"no stream", func(t *testing.T, _, stream, _ string) { os.RemoveAll(stream) }, "is missing", 0},
 		{"a damaged index", func(t *testing.T, msgs, _, _ string) { flipByte(t, msgs+"/index.db", 20) }, "", 0},

@@ -59,6 +59,9 @@ func startEmbedded(ctx context.Context, cfg Config) (*embeddedServer, error) {
 	markerPath := filepath.Join(cfg.Dir, inUseMarkerFile)
 	if _, err := os.Stat(markerPath); err == nil {
 		e.killed = true
+		if err := completeStreamUpdates(cfg.Dir); err != nil {
+			return nil, err
+		}
 	}
 	incomplete, err := checkBlockFiles(cfg.Dir, e.killed)
 	if err != nil {
@@ -227,7 +230,7 @@ func (e *embeddedServer) restartAfterWriteFailures(ctx context.Context) {
 		}
 		e.cfg.Log.Error("the store of calls cannot write; asynchronous calls are rejected until it can", "dir", e.cfg.Dir, "error", e.log.text())
 		e.stop()
-		for e.disk.check(0, func() bool { return false }) != nil || e.start(ctx) != nil {
+		for e.disk.check(0, func() bool { return false }) != nil || completeStreamUpdates(e.cfg.Dir) != nil || e.start(ctx) != nil {
 			e.stop()
 			if wait.Sleep(ctx, writeFailureCheckInterval) != nil {
 				return
