@@ -46,6 +46,8 @@ type laneActivity struct {
 	FirstWorks bool `json:"firstWorks,omitempty"`
 	// LateSuccessAt is that of retry.Activity too, and is shared for the same reason.
 	LateSuccessAt int64 `json:"lateSuccessAt,omitempty"`
+	// PolledSince is that of retry.Activity.
+	PolledSince time.Time `json:"polledSince,omitzero"`
 	// OOMLimits is the result of oomLimits.report.
 	OOMLimits map[string]int `json:"oomLimits,omitempty"`
 }
@@ -57,6 +59,7 @@ func (a *laneActivity) setRetries(from retry.Activity) {
 	a.Delays = from.Delays
 	a.FirstWorks = from.FirstWorks
 	a.LateSuccessAt = from.LateSuccessAt
+	a.PolledSince = from.PolledSince
 }
 
 // activityReport is the notification in which an instance tells the others its activity.
@@ -87,6 +90,7 @@ func (q *Queue) receiveReport(text string) {
 	for lane, a := range r.Lanes {
 		q.queueOf(lane).ranAt.raise(a.RanAt)
 		q.queueOf(lane).pacer.RecordPeerSuccesses(a.FirstWorks, a.LateSuccessAt)
+		q.queueOf(lane).pacer.AdoptPolledOutage(a.PolledSince)
 		if e := q.queueOf(lane).entry(); e != nil {
 			oomLimits{entry: e, now: r.received}.adopt(a.OOMLimits)
 		}

@@ -162,6 +162,18 @@ func (p *Pacer) AdoptReportedOutage(since time.Time, status int) {
 	p.detector.adoptReportedOutage(since, status)
 }
 
+// AdoptPolledOutage takes PolledSince from the Activity of another instance. This one may have got too few first attempts to
+// notice the Outage, and would let the calls die whose last attempt it gets.
+func (p *Pacer) AdoptPolledOutage(since time.Time) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if d := &p.detector; d.outageSince.IsZero() && since.After(d.goodStart) {
+		d.outageSince = since
+		d.polled = true
+		d.lastStatus = http.StatusServiceUnavailable
+	}
+}
+
 // retriesPerSecond returns how many retries may start in a second. In a long Outage with few held calls, probes become
 // rarer, so that they do not use up the attempts of these calls.
 func (p *Pacer) retriesPerSecond(now time.Time, mode FailureMode) float64 {
@@ -364,6 +376,8 @@ type Activity struct {
 	FirstWorks bool
 	// LateSuccessAt is when a call has last succeeded after half of its attempts or in an Outage, in Unix milliseconds.
 	LateSuccessAt int64
+	// PolledSince is the beginning of an Outage that may only be calls that poll, or zero.
+	PolledSince time.Time
 }
 
 // Activity returns what the Pacer knows.
@@ -376,6 +390,9 @@ func (p *Pacer) Activity(now time.Time, rules *function.RetryPolicy) Activity {
 		PerSecond:     p.started * decayWeight(now.Sub(p.startedAt), rateTimeConstant) / rateTimeConstant.Seconds(),
 		FirstWorks:    p.detector.firstWorks,
 		LateSuccessAt: p.detector.lateSuccessAt,
+	}
+	if p.detector.polled {
+		a.PolledSince = p.detector.outageSince
 	}
 	if mode := p.detector.failureMode(now, rules); a.Held > 0 && mode != NoFailureMode {
 		a.Slowed, a.LastStatus = mode, p.detector.lastStatus
