@@ -1,14 +1,19 @@
 package jetstream
 
 import (
+	"context"
+	"errors"
 	"fmt"
 	"slices"
 	"strings"
+	"sync"
 	"testing"
 	"time"
 
 	"github.com/nats-io/nats.go"
+	"github.com/nats-io/nats.go/jetstream"
 
+	"github.com/weir-run/weir/internal/scale/queue/storage"
 	"github.com/weir-run/weir/test/support/natstest"
 	"github.com/weir-run/weir/test/support/programtest"
 )
@@ -100,14 +105,41 @@ func TestClusterDeliversOnce(t *testing.T) {
 //test:idle
 func TestDeadLetterNeedsQuorum(t *testing.T) {
 	t.Parallel()
+	s := openAtLeaderWithoutFollowers(t, func(s *Store) jetstream.Stream { return s.letters })
+	if err := s.AddDeadLetter(t.Context(), lane, newID(1), []byte("x")); err == nil {
+		t.Error("the dead letter counts as stored")
+	}
+}
+
+// The first calls with an Idempotency-Key all offer a secret. The leader rejects the later ones while it is still replicating
+// the first, which cannot be read yet. Here that lasts, because the followers are gone.
+//
+//test:idle
+func TestSecretThatIsBeingReplicatedIsNotMissing(t *testing.T) {
+	t.Parallel()
+	s := openAtLeaderWithoutFollowers(t, func(s *Store) jetstream.Stream { return s.meta })
+	ctx, cancel := context.WithTimeout(t.Context(), time.Second)
+	defer cancel()
+	var calls sync.WaitGroup
+	for range 2 {
+		calls.Go(func() {
+			if _, err := s.Secret(ctx); !errors.Is(err, storage.ErrUnavailable) {
+				t.Errorf("got %v, want an unavailable store", err)
+			}
+		})
+	}
+	calls.Wait()
+}
+
+// openAtLeaderWithoutFollowers connects to the leader of a stream in a new cluster, and kills the other servers.
+func openAtLeaderWithoutFollowers(t *testing.T, stream func(*Store) jetstream.Stream) *Store {
+	t.Helper()
 	url, servers := startCluster(t)
-	leader := openAt(t, Config{URL: url, Replicas: 3}).letters.CachedInfo().Cluster.Leader
+	leader := stream(openAt(t, Config{URL: url, Replicas: 3})).CachedInfo().Cluster.Leader
 	i := slices.IndexFunc(servers, func(s *natstest.Server) bool { return strings.HasSuffix(s.URL, ":"+strings.TrimPrefix(leader, "n")) })
 	i = max(i, 0) // during an election
 	s := openAt(t, Config{URL: servers[i].URL})
 	servers[(i+1)%3].Kill()
 	servers[(i+2)%3].Kill()
-	if err := s.AddDeadLetter(t.Context(), lane, newID(1), []byte("x")); err == nil {
-		t.Error("the dead letter counts as stored")
-	}
+	return s
 }

@@ -2,7 +2,6 @@ package jetstream
 
 import (
 	"context"
-	"crypto/rand"
 	"errors"
 	"fmt"
 	"strconv"
@@ -219,34 +218,6 @@ func (s *Store) parseDeadLetter(msg *jetstream.RawStreamMsg) (storage.StoredDead
 		return storage.StoredDeadLetter{}, fmt.Errorf("message %d of the dead letters was not created by weir: delete it", msg.Sequence)
 	}
 	return storage.StoredDeadLetter{Lane: s.deadLetterLane(msg.Subject), ID: id, Seq: msg.Sequence, Data: msg.Data}, nil
-}
-
-// Secret implements storage.Store. The first instance creates it.
-func (s *Store) Secret(ctx context.Context) ([32]byte, error) {
-	subject := s.cfg.Name + ".m.secret"
-	msg, err := s.lastMessage(ctx, s.meta, subject)
-	if errors.Is(err, jetstream.ErrMsgNotFound) {
-		var secret [32]byte
-		if known := s.secret.Load(); known != nil {
-			secret = *known
-		} else {
-			rand.Read(secret[:])
-		}
-		_, err = s.publishRetrying(ctx, &nats.Msg{Subject: subject, Data: secret[:],
-			Header: nats.Header{jetstream.ExpectedLastSubjSeqHeader: {"0"}}})
-		if err == nil || isWrongSequence(err) { // another instance may have created it first
-			msg, err = s.lastMessage(ctx, s.meta, subject)
-		}
-	}
-	if err != nil {
-		return [32]byte{}, wrapError("secret", err)
-	}
-	if len(msg.Data) != 32 {
-		return [32]byte{}, fmt.Errorf("secret: %s has %d bytes instead of 32: delete it; then earlier Idempotency-Keys are not recognized", subject, len(msg.Data))
-	}
-	secret := [32]byte(msg.Data)
-	s.secret.Store(&secret)
-	return secret, nil
 }
 
 // maxNotifications is the size of the channel. If it is full, notifications are dropped.
