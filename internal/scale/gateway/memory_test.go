@@ -5,6 +5,7 @@ import (
 	"context"
 	"io"
 	"net/http"
+	"net/http/httptest"
 	"strconv"
 	"strings"
 	"sync"
@@ -122,6 +123,21 @@ func TestFunctionWithoutPodsLeavesMemoryToOthers(t *testing.T) {
 	cancel()
 	clients.Wait()
 	programtest.Eventually(t, "all memory is free again", func() bool { return budget.Spare() == size })
+}
+
+// Lookups can wait for ten seconds, in which the store's cache may take most of the budget.
+func TestWaitingLookupsLeaveMemoryToRequests(t *testing.T) {
+	t.Parallel()
+	budget := memory.New(memory.Config{Measure: func() memory.Usage { return memory.Usage{Limit: 128 << 20, Free: 128 << 20} }})
+	s := newServerFixture(t, func(cfg *Config) { cfg.Memory = budget })
+	for fits := true; fits; {
+		_, fits = s.g.ReserveLookup(httptest.NewRecorder(), httptest.NewRequest(http.MethodGet, "/async-call/ID", nil), 64<<10)
+	}
+	cache := memory.Reservation{Account: budget.NewAccount(memory.Write)}
+	cache.Add(memory.Size{Heap: budget.Spare()})
+	if room := budget.NewAccount(memory.Request).Room(); room < 1<<20 {
+		t.Errorf("requests have room for %d bytes", room)
+	}
 }
 
 func TestFairQueueSharesTheMemoryForWaiting(t *testing.T) {

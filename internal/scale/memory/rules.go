@@ -6,7 +6,7 @@ type Kind int
 // The kinds.
 const (
 	Request      Kind = iota // a request, stream or TCP connection
-	Waiting                  // the same while it waits for a slot behind others
+	Waiting                  // the same while it waits for a slot behind others, and a request that reads from the store
 	Buffer                   // a larger buffer, without which a request is only slower
 	CallBuffer               // the same for a call
 	NewCall                  // the body of a call that is not stored yet
