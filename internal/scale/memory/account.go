@@ -4,12 +4,10 @@ import (
 	"context"
 	"sync/atomic"
 	"time"
-
-	"github.com/weir-run/weir/internal/base/wait"
 )
 
 const (
-	// The first waiter of an account looks for room at growing intervals, so that a release need not notify anybody.
+	// A release wakes the first waiter of its own account. For the room that others free, that waiter looks at growing intervals.
 	minPollInterval = time.Millisecond
 	maxPollInterval = 50 * time.Millisecond
 	// socketWeight is how many times the buffers of sockets count when a new request asks for room. Long transfers enlarge
@@ -28,11 +26,13 @@ type Account struct {
 	// turn has an element while the first of the waiters looks for room.
 	turn    chan struct{}
 	waiters atomic.Int64
+	// released has an element if a reservation was released since a waiter last looked for room.
+	released chan struct{}
 }
 
 // NewAccount returns an empty account. It needs no cleanup.
 func (b *Budget) NewAccount(k Kind) *Account {
-	return &Account{budget: b, kind: k, turn: make(chan struct{}, 1)}
+	return &Account{budget: b, kind: k, turn: make(chan struct{}, 1), released: make(chan struct{}, 1)}
 }
 
 // Used returns the bytes of the account's reservations.
@@ -199,11 +199,24 @@ func (r *Reservation) pollForRoom(ctx context.Context, bytes int64) error {
 func (a *Account) awaitRoom(ctx context.Context, bytes int64) error {
 	for pause := minPollInterval; a.Fits(bytes) == 0; pause = min(2*pause, maxPollInterval) {
 		a.CountHold(bytes)
-		if err := wait.Sleep(ctx, pause); err != nil {
-			return err
+		select {
+		case <-a.released:
+		case <-time.After(pause):
+		case <-ctx.Done():
+			return ctx.Err()
 		}
 	}
 	return nil
+}
+
+func (a *Account) wakeWaiter() {
+	if !a.HasWaiters() {
+		return
+	}
+	select {
+	case a.released <- struct{}{}:
+	default:
+	}
 }
 
 // inTurn calls do when all earlier waiters of the account have finished.
@@ -227,6 +240,7 @@ func (r *Reservation) Release() Size {
 	s := Size{Heap: r.heap.Swap(0), Sockets: r.sockets.Swap(0)}
 	if s != (Size{}) {
 		r.Account.add(Size{Heap: -s.Heap, Sockets: -s.Sockets})
+		r.Account.wakeWaiter()
 	}
 	return s
 }

@@ -115,8 +115,12 @@ func TestWaitEndsWithARelease(t *testing.T) {
 			t.Error("a second one has fit")
 		}
 		time.AfterFunc(time.Second, func() { first.Release() })
+		began := time.Now()
 		if err := second.Wait(t.Context(), mib); err != nil || a.Used() != mib {
 			t.Errorf("got %v and %d bytes", err, a.Used())
+		}
+		if took := time.Since(began); took != time.Second {
+			t.Errorf("the wait took %v, although the release came after a second", took)
 		}
 	})
 }
