@@ -94,7 +94,8 @@ func (w *Server) storeConfig() jetstream.Config {
 	s := w.config
 	return jetstream.Config{
 		Name: cmp.Or(s.NatsPrefix, s.Release), Log: w.log,
-		Dir: cmp.Or(s.DataDir, s.defaultStore), Sync: s.NatsSync == "always", Listen: s.NatsListen, MemoryLimit: w.memory.HardLimit, MemoryRemedy: w.memory.HardLimitRemedy(),
+		Dir: cmp.Or(s.DataDir, s.defaultStore), Sync: s.NatsSync == "always", Listen: s.NatsListen,
+		MemoryLimit: w.memory.HardLimit, MemoryRemedy: w.memory.HardLimitRemedy(), SpareMemory: w.memory.SpareForReads,
 		URL: s.NatsURL, Domain: s.NatsDomain, Replicas: s.NatsReplicas, Credentials: s.NatsCredentials,
 		User: s.NatsUser, Password: s.NatsPassword, CurrentPassword: w.natsPassword(), CA: s.NatsCa, Certificate: s.NatsCert, Key: s.NatsKey,
 		MaxData: int(s.AsyncMaxBody+s.MaxHeader) + maxMessageOverhead, MaxRecord: queue.RecordSize(s.AsyncResultSize),
@@ -110,7 +111,8 @@ const maxMessageOverhead = 64 << 10
 func (w *Server) queueConfig(store storage.Store) queue.Config {
 	s := w.config
 	config := queue.Config{
-		Store: store, Fleet: w.fleet, Log: w.log, Share: w.instanceRank, Memory: w.memory, OwnURL: w.instanceURL,
+		Store: store, StoreIsExternal: s.NatsURL != "",
+		Fleet: w.fleet, Log: w.log, Share: w.instanceRank, Memory: w.memory, OwnURL: w.instanceURL,
 		MayHoldSlots: func(ctx context.Context, pod *fleet.Pod) bool {
 			counters, err := w.scraper.Read(ctx, pod)
 			return err != nil || counters.Abandoned > 0

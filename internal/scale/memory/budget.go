@@ -63,6 +63,10 @@ func (b *Budget) SpareBeside(held int64) int64 {
 	return m.room - b.reserved(m) - max(0, held-m.unreserved)
 }
 
+// SpareForReads is SpareBeside for a cache of the store that holds so many bytes. The reservations of queries count as spare.
+// They would otherwise shrink the cache just when it is needed, and then last even longer.
+func (b *Budget) SpareForReads(held int64) int64 { return b.SpareBeside(held) + b.byKind[Read].Load() }
+
 // Limit returns the memory limit, or 0 if it is unknown. It includes Config.GoLimit.
 func (b *Budget) Limit() int64 { return b.measured.Load().Limit }
 

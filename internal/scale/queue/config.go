@@ -26,8 +26,10 @@ import (
 // Config has the settings of a Queue. Limits that are zero have their defaults.
 type Config struct {
 	Store storage.Store
-	Fleet *fleet.Fleet
-	Log   *slog.Logger
+	// StoreIsExternal is true if each read of the store crosses the network.
+	StoreIsExternal bool
+	Fleet           *fleet.Fleet
+	Log             *slog.Logger
 	// Memory is that of weir itself. Nil means no limit.
 	Memory *memory.Budget
 	// Share returns the rank of this instance among those with the same store, from 0, and their
@@ -145,8 +147,11 @@ func New(cfg Config) (*Queue, error) {
 	cfg.Window = cmp.Or(max(0, cfg.Window), DefaultDuplicateWindow)
 	q := &Queue{
 		cfg: cfg, random: rand.Float64, callIDs: newCallIDIndex(cfg.Store),
-		Inspector: Inspector{store: cfg.Store, fleet: cfg.Fleet, log: cfg.Log, reads: cfg.Memory.NewAccount(memory.Read), resultSize: cfg.ResultSize},
-		jobs:      newActiveJobs(), queues: map[storage.Lane]*functionQueue{},
+		Inspector: Inspector{
+			store: &readSizes{Store: cfg.Store, followsReads: cfg.StoreIsExternal},
+			fleet: cfg.Fleet, log: cfg.Log, reads: cfg.Memory.NewAccount(memory.Read), resultSize: cfg.ResultSize,
+		},
+		jobs: newActiveJobs(), queues: map[storage.Lane]*functionQueue{},
 		peers: peerActivity{instance: rand.Uint64(), reports: map[uint64]activityReport{}},
 	}
 	q.itemSpace = space.NewKeeper(cfg.Store.MaxItemSize, cfg.Store.ItemUsage)

@@ -13,7 +13,7 @@ import (
 
 // Inspector answers the questions that need only the store. It changes nothing.
 type Inspector struct {
-	store storage.Store
+	store *readSizes
 	fleet *fleet.Fleet
 	log   *slog.Logger
 	// reads is the memory of all queries, and resultSize is Config.ResultSize.

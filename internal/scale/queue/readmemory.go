@@ -41,9 +41,8 @@ const (
 )
 
 // ReserveRead waits for the memory that a client's query of the store and its response can need. The caller releases it.
-// Nobody knows the size of a message before it is read, so the largest possible one counts.
 func (in *Inspector) ReserveRead(ctx context.Context, extent Read) (*memory.Reservation, error) {
-	size := int64(in.store.MaxItemSize())
+	size := int64(in.store.expected())
 	if extent == ReadPage {
 		size += maxPageBytes
 	}
@@ -55,10 +54,10 @@ func (in *Inspector) ReserveRead(ctx context.Context, extent Read) (*memory.Rese
 }
 
 // reserveReaders returns how many goroutines a query may use to read messages of up to this size, and the memory for them. It
-// never waits: the query has its ReserveRead, which is enough for one of the largest messages.
+// never waits: the query has its ReserveRead, which is enough for one message of the expected size.
 func (in *Inspector) reserveReaders(wanted, size int) (readers int, _ *memory.Reservation) {
 	each := int64(memory.CopiesPerWrite * size)
-	included := max(1, in.store.MaxItemSize()/size)
+	included := max(1, in.store.expected()/size)
 	more := max(0, min(int64(wanted-included), in.reads.Room()/each))
 	r := &memory.Reservation{Account: in.reads}
 	r.Add(memory.Size{Heap: more * each})

@@ -114,6 +114,52 @@ func TestQueriesWaitForMemory(t *testing.T) {
 	})
 }
 
+// With a high WEIR_ASYNC_MAX_BODY, only three of the largest messages fit, and each read of external servers takes a while.
+func TestSmallReadsOfExternalServersRunSideBySide(t *testing.T) {
+	runTest(t, queuetest.Config{MaxData: 8 << 20}, func(env *testEnv) {
+		env.putFunction(fn, 0, nil)
+		weir := env.start(0, func(cfg *queue.Config) {
+			cfg.StoreIsExternal = true
+			cfg.Memory = memory.New(memory.Config{Measure: func() memory.Usage { return memory.Usage{Limit: 512 << 20, Free: 512 << 20} }})
+		})
+		queriesAtOnce := func() (n int) {
+			ctx, cancel := context.WithTimeout(env.t.Context(), time.Millisecond)
+			defer cancel()
+			for ; n < 100; n++ {
+				read, err := weir.ReserveRead(ctx, queue.ReadOne)
+				if err != nil {
+					break
+				}
+				defer read.Release()
+			}
+			return n
+		}
+		poll := func(bodySize int) {
+			id := weir.submit(fn, func(m *storage.Message) { m.Body = make([]byte, bodySize) })
+			for range 20 {
+				if _, err := weir.LookUpCall(env.t.Context(), id); err != nil {
+					t.Fatal(err)
+				}
+			}
+		}
+		for _, step := range []struct {
+			when        string
+			do          func()
+			least, most int
+		}{
+			{"at first", func() {}, 1, 3},
+			{"after small reads", func() { poll(100) }, 100, 100},
+			{"after large reads", func() { poll(7 << 20) }, 1, 8},
+			{"after small reads and a pause", func() { poll(100); time.Sleep(time.Minute) }, 1, 3},
+		} {
+			step.do()
+			if n := queriesAtOnce(); n < step.least || n > step.most {
+				t.Errorf("%s, %d queries run at once, want %d to %d", step.when, n, step.least, step.most)
+			}
+		}
+	})
+}
+
 func TestQueryLeavesMemoryToRequests(t *testing.T) {
 	runTest(t, queuetest.Config{MaxData: 32 << 20}, func(env *testEnv) {
 		var budget *memory.Budget

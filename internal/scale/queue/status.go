@@ -101,7 +101,7 @@ func (q *Queue) Calls(ctx context.Context, ref function.Ref, after uint64, n int
 	page := CallPage{Calls: []storage.Call{}}
 	var size pageSize
 	for read := 0; ; read++ {
-		it, err := q.cfg.Store.OldestItem(ctx, storage.LaneOf(ref), after)
+		it, err := q.store.OldestItem(ctx, storage.LaneOf(ref), after)
 		switch {
 		case errors.Is(err, storage.ErrNotFound):
 			return page, nil

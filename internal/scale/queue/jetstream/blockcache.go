@@ -27,6 +27,8 @@ const (
 	// The loaded blocks of one stream may take 1/blockCacheDivisor of the memory limit, but there can always be minLoadedBlocks.
 	blockCacheDivisor = 8
 	minLoadedBlocks   = 2
+	// Many clients read results, so their blocks may also borrow spare memory, but leave 1/spareDivisor of the limit to requests.
+	spareDivisor = 4
 	// maxLoadedItemBlocks applies to the queue however much memory there is, because only the lookups of clients read it at random.
 	maxLoadedItemBlocks = 8
 	// The block of a message above largeMessageSize is left to the garbage collector. Reading the message makes about as much
@@ -47,8 +49,9 @@ const (
 // are too many blocks, the server must unload the least recently used one. It unloads a block if its first two
 // items are read in reverse order, because that looks like the end of a scan.
 type loadedBlocks struct {
-	dir    string
-	most   func() int
+	dir string
+	// most returns how many blocks may be loaded. It gets their present number.
+	most   func(loaded int) int
 	unload func(ctx context.Context, start uint64) bool
 
 	mu        sync.Mutex
@@ -65,13 +68,22 @@ type loadedBlock struct {
 
 // limitLoadedBlocks is called once for the embedded server.
 func (s *Store) limitLoadedBlocks() {
-	fit := func() int { return max(minLoadedBlocks, int(s.cfg.MemoryLimit()/blockCacheDivisor/blockSize)) }
-	s.itemBlocks = s.newLoadedBlocks(s.queue, func() int { return min(fit(), maxLoadedItemBlocks) })
-	s.recordBlocks = s.newLoadedBlocks(s.recordsByID, fit)
-	s.letterBlocks = s.newLoadedBlocks(s.letters, func() int { return minLoadedBlocks }) // they are mostly read in order
+	s.itemBlocks = s.newLoadedBlocks(s.queue, func(int) int { return min(s.shareOfBlocks(), maxLoadedItemBlocks) })
+	s.recordBlocks = s.newLoadedBlocks(s.recordsByID, s.mostRecordBlocks)
+	s.letterBlocks = s.newLoadedBlocks(s.letters, func(int) int { return minLoadedBlocks }) // they are mostly read in order
 }
 
-func (s *Store) newLoadedBlocks(stream jetstream.Stream, most func() int) *loadedBlocks {
+func (s *Store) shareOfBlocks() int {
+	return max(minLoadedBlocks, int(s.cfg.MemoryLimit()/blockCacheDivisor/blockSize))
+}
+
+func (s *Store) mostRecordBlocks(loaded int) int {
+	spare := s.cfg.SpareMemory(s.index.bytes.Load() + int64(loaded)*blockSize)
+	borrowable := spare - s.cfg.MemoryLimit()/spareDivisor
+	return max(s.shareOfBlocks(), loaded+int(borrowable/blockSize))
+}
+
+func (s *Store) newLoadedBlocks(stream jetstream.Stream, most func(loaded int) int) *loadedBlocks {
 	return &loadedBlocks{
 		dir:    s.server.messageDir(stream.CachedInfo().Config.Name),
 		most:   most,
@@ -99,10 +111,11 @@ func (l *loadedBlocks) load(ctx context.Context, seq uint64) error {
 	if !ok {
 		return nil
 	}
+	most := l.most(len(l.blocks))
 	for {
 		now := time.Now()
 		l.blocks = slices.DeleteFunc(l.blocks, func(b loadedBlock) bool { return b.firstSeq == firstSeq || !now.Before(b.unloaded) })
-		if len(l.blocks) < l.most() || l.unloadOne(ctx) {
+		if len(l.blocks) < most || l.unloadDownTo(ctx, most-1) {
 			l.blocks = append(l.blocks, loadedBlock{firstSeq, now.Add(blockCacheTTL)})
 			return nil
 		}
@@ -115,14 +128,16 @@ func (l *loadedBlocks) load(ctx context.Context, seq uint64) error {
 	}
 }
 
-func (l *loadedBlocks) unloadOne(ctx context.Context) (unloaded bool) {
-	for i, b := range l.blocks {
-		if l.unload(ctx, b.firstSeq) {
-			l.blocks = slices.Delete(l.blocks, i, i+1)
-			return true
+// unloadDownTo unloads the least recently used blocks until n are left, and reports whether it has unloaded any.
+func (l *loadedBlocks) unloadDownTo(ctx context.Context, n int) (unloadedAny bool) {
+	for i := 0; i < len(l.blocks) && len(l.blocks) > n; {
+		if l.unload(ctx, l.blocks[i].firstSeq) {
+			l.blocks, unloadedAny = slices.Delete(l.blocks, i, i+1), true
+		} else {
+			i++
 		}
 	}
-	return false
+	return unloadedAny
 }
 
 // blockOf returns the first sequence number of an item's block. It returns false for the last

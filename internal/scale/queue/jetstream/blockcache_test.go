@@ -121,7 +121,8 @@ func TestLeastRecentlyUsedBlockIsUnloaded(t *testing.T) {
 	}
 	var unloaded []uint64
 	fails := map[uint64]bool{}
-	blocks := loadedBlocks{dir: dir, most: func() int { return 8 }, unload: func(_ context.Context, start uint64) bool {
+	most := 8
+	blocks := loadedBlocks{dir: dir, most: func(int) int { return most }, unload: func(_ context.Context, start uint64) bool {
 		unloaded = append(unloaded, start)
 		return !fails[start]
 	}}
@@ -143,5 +144,30 @@ func TestLeastRecentlyUsedBlockIsUnloaded(t *testing.T) {
 	load(950)
 	if want := []uint64{100, 200, 300}; !slices.Equal(unloaded, want) {
 		t.Errorf("got unloaded blocks %v, want %v", unloaded, want)
+	}
+	most = 3
+	load(950)
+	if len(blocks.blocks) != most {
+		t.Errorf("got %d loaded blocks after the limit has fallen to %d", len(blocks.blocks), most)
+	}
+}
+
+func TestResultsBorrowSpareMemory(t *testing.T) {
+	t.Parallel()
+	const limit, budget = 512 << 20, 400 << 20
+	var requests int64
+	s := open(t, Config{
+		Dir:         t.TempDir(),
+		MemoryLimit: func() int64 { return limit },
+		SpareMemory: func(held int64) int64 { return budget - requests - held },
+	})
+	for _, c := range []struct {
+		requests     int64
+		loaded, want int
+	}{{0, 0, 34}, {0, 34, 34}, {80 << 20, 34, 24}, {budget, 34, 8}} {
+		requests = c.requests
+		if got := s.recordBlocks.most(c.loaded); got != c.want {
+			t.Errorf("%d loaded blocks beside %d MiB of requests: got a limit of %d, want %d", c.loaded, c.requests>>20, got, c.want)
+		}
 	}
 }

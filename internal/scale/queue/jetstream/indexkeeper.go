@@ -23,6 +23,8 @@ type indexKeeper struct {
 	// keys counts the message IDs, and lacksKeyRoom is true while there are too many.
 	keys         keyCounter
 	lacksKeyRoom atomic.Bool
+	// bytes is the memory that the index and the keys take.
+	bytes atomic.Int64
 	// mu is held during an update, and guards excess.
 	mu sync.Mutex
 	// excess is how far the index is above its share since the store was opened. Opening thus deletes nothing, and the
@@ -60,6 +62,7 @@ func (k *indexKeeper) update(ctx context.Context) error {
 		deliveries: s.lanes.countLeases(),
 		keys:       k.keys.count(time.Now(), s.cfg.Window),
 	}
+	k.bytes.Store(use.bytes() + use.keys*keyCost)
 	limit := s.cfg.MemoryLimit()
 	k.lacksKeyRoom.Store(use.keys >= use.maxKeys(limit))
 	k.excess = min(k.excess, max(0, use.bytes()-indexShare(limit)))

@@ -61,6 +61,8 @@ type Config struct {
 	MemoryLimit func() int64
 	// MemoryRemedy says how the owner raises it.
 	MemoryRemedy string
+	// SpareMemory is memory.Budget.SpareForReads. If it is nil, the embedded server gets no more than its part of the limit.
+	SpareMemory func(held int64) int64
 
 	// URL has the external servers, separated by commas.
 	URL string
@@ -143,6 +145,9 @@ func (c *Config) applyDefaults() error {
 		c.Log = slog.New(slog.DiscardHandler)
 	}
 	c.MemoryLimit = orUnlimited(c.MemoryLimit)
+	if c.SpareMemory == nil {
+		c.SpareMemory = func(int64) int64 { return 0 }
+	}
 	c.MemoryRemedy = cmp.Or(c.MemoryRemedy, "raise the memory limit")
 	if c.Dir != "" && c.Replicas > 1 {
 		return errors.New("replicas require external NATS servers")
@@ -294,11 +299,11 @@ func (s *Store) open(ctx context.Context, sizer *streamSizer) error {
 		return wrapError("subscribe to notifications", err)
 	}
 	if s.server != nil {
-		s.limitLoadedBlocks()
 		s.index, err = startIndexKeeper(ctx, s)
 		if err != nil {
 			return err
 		}
+		s.limitLoadedBlocks()
 	}
 	s.creating = false
 	s.quorumAt.Store(new(time.Now()))
