@@ -141,6 +141,8 @@ var (
 	looseKeysName = regexp.MustCompile(`(?i)^(keys|(w(ei|ie)r[a-z.]*[/.]|com\.openfaas\.)(keys?|kyes?|auth|tokens?|hash|hashes))$`)
 	// looseOwnerKeysName is the same for weir/owner-keys.
 	looseOwnerKeysName = regexp.MustCompile(`(?i)^(owner[_-]?keys?|(w(ei|ie)r[a-z.]*[/.]|com\.openfaas\.)(owner|admin|team)[a-z_-]*)$`)
+	// looseWeirPrefix matches names that are meant for weir.
+	looseWeirPrefix = regexp.MustCompile(`(?i)^w(ei|ie)r`)
 	// keysWithValue matches a text that YAML has not split into name and value, as without a space after the colon.
 	keysWithValue = regexp.MustCompile(`(?is)(weir/[a-z-]*keys?[:= ]).+`)
 )
@@ -149,6 +151,11 @@ var (
 // In {weir/owner-keys: A,B}, B is a name. It does not say where it belongs, so it counts as weir/keys, which closes the function.
 func KeysAnnotationFor(name, text string) string {
 	if meant := spelling.Suggest(stripInvisible(name), []string{KeysAnnotation, OwnerKeysAnnotation}); meant != "" {
+		// The long name of weir/owner-keys allows two typing errors, so it also resembles web/owner-keys.
+		isOfOtherTool := meant == OwnerKeysAnnotation && !looseWeirPrefix.MatchString(stripInvisible(name))
+		if isOfOtherTool && !keyOrHash.MatchString(text) {
+			return ""
+		}
 		return meant
 	}
 	nameHasValue := HideKeys(name) != name
