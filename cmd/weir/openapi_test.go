@@ -94,7 +94,7 @@ func TestResponsesMatchOpenAPI(t *testing.T) {
 		{"DELETE /system/async-calls?function=paused&through=1000", 200, `"canceled":1`},
 		{"GET /async-call/" + reporting, 200, `"text":"frame 1"`},
 		{"DELETE /async-call/" + reporting, 200, "cancelled"},
-		{"POST /async-progress/unknown", 404, ""},
+		{"POST /weir-progress/unknown", 404, ""},
 		{"GET /async-call/unknown", 404, ""},
 		{"POST /async-function/missing", 404, ""},
 		{"POST /async-function/locked", 401, ""},

@@ -130,7 +130,7 @@ paths:
         "409": {$ref: "#/components/responses/Conflict"}
         5XX: {$ref: "#/components/responses/Unavailable"}
 
-  /async-progress/{token}:
+  /weir-progress/{token}:
     parameters:
       - name: token
         in: path

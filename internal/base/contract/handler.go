@@ -12,6 +12,6 @@ const (
 const (
 	// HeaderProgressURL is where the handler of an asynchronous call may post its progress. Only weir sets it.
 	HeaderProgressURL = "X-Weir-Progress-Url"
-	// ProgressPath is the path of that URL, before its token.
-	ProgressPath = "/async-progress/"
+	// ProgressPath is the path of that URL, before its token. It has weir's name, because a route takes its path away from web apps.
+	ProgressPath = "/weir-progress/"
 )

@@ -14,7 +14,7 @@ import (
 // publicPaths are the routes that need no credentials. A new public route must be added
 // here.
 var publicPaths = []string{
-	"/async-call/", "/async-function/", "/async-progress/", "/function/", "/healthz", "/status-function/", "/status-functions", "/status-functions-stream", "/wake-function/", "/wake-functions",
+	"/async-call/", "/async-function/", "/function/", "/healthz", "/status-function/", "/status-functions", "/status-functions-stream", "/wake-function/", "/wake-functions", "/weir-progress/",
 }
 
 var methods = []string{"GET", "HEAD", "POST", "PUT", "PATCH", "DELETE", "OPTIONS", "TRACE", "PROPFIND"}

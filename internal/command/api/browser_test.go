@@ -119,6 +119,7 @@ func TestBrowserStaysBelowPrefix(t *testing.T) {
 		{"", "/static/a%2Fb.css?v=1", page, 307, "/function/app.far/static/a%2Fb.css?v=1"},
 		{"POST", "/", page, 307, "/function/app.far/"},
 		{"", "//other.example/", page, 307, "/function/app.far//other.example/"},
+		{"", "/async-progress/7", page, 307, "/function/app.far/async-progress/7"}, // a new route of weir must not take an app's path
 		{"", "/healthz", page, 200, ""},
 		{"", "/system/none", page, 401, ""},
 		{"", "/a.css", page + "Forwarded: for=10.0.0.1", 404, ""},
