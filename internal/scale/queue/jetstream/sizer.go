@@ -7,6 +7,8 @@ import (
 	"slices"
 
 	"github.com/nats-io/nats.go/jetstream"
+
+	"github.com/weir-run/weir/internal/base/wait"
 )
 
 // streamSizer fits the streams on external servers into the account's quota while the store opens. It changes only the sizes that
@@ -174,6 +176,7 @@ func (z *streamSizer) readQuota(ctx context.Context, own []streamNeed) (quota, e
 	if !hasLimit || streamsOfOthers == 0 {
 		return newQuota(account, nil), nil
 	}
+	go z.cancelIfDenied(ctx, cancel)
 	var others []jetstream.StreamConfig
 	list := z.store.js.ListStreams(ctx)
 	for info := range list.Info() {
@@ -184,6 +187,16 @@ func (z *streamSizer) readQuota(ctx context.Context, own []streamNeed) (quota, e
 		}
 	}
 	return newQuota(account, others), list.Err()
+}
+
+// cancelIfDenied ends a request that the user has no permission for, because the server never answers it. The store opens
+// without that permission, so the denial must not explain later errors.
+func (z *streamSizer) cancelIfDenied(ctx context.Context, cancel context.CancelFunc) {
+	for wait.Sleep(ctx, retryInterval) == nil {
+		if z.store.permissionError.Swap(nil) != nil {
+			cancel()
+		}
+	}
 }
 
 // resize changes the size of a stream, and reports whether it has.

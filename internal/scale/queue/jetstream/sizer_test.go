@@ -3,6 +3,7 @@ package jetstream
 import (
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/nats-io/nats.go/jetstream"
 
@@ -100,7 +101,24 @@ func TestStreamsOfOthersKeepTheirSpace(t *testing.T) {
 	}
 }
 
-// The records would have to shrink below their data to make space for the queue, and the server would delete the oldest.
+func TestStoreOpensAtOnceForUserWhoMayNotListStreams(t *testing.T) {
+	t.Parallel()
+	cfg := inAccount(startNATS(t, `accounts { A { jetstream { max_file: 13GB },
+		users: [{user: a, password: a, permissions: {publish: {deny: "$JS.API.STREAM.LIST"}}}] } }`))
+	neighbor := cfg
+	neighbor.Name = "neighbor"
+	open(t, neighbor)
+
+	began := time.Now()
+	s, log := openLogged(t, cfg)
+	if took := time.Since(began); took >= serverRequestTimeout {
+		t.Errorf("the store has opened after %v", took)
+	}
+	if got := queueSize(t, s); got != defaultMaxExternalQueueBytes || !strings.Contains(log.String(), "the room in the NATS account is unknown") {
+		t.Errorf("the queue has %d bytes; log: %s", got, log)
+	}
+}
+
 // A stream without a size reserves nothing, but its data counts. A full account rejects the writes of all its users.
 func TestDataOfOthersIsNotFree(t *testing.T) {
 	t.Parallel()
