@@ -150,6 +150,7 @@ func New(cfg Config) (*Queue, error) {
 		Inspector: Inspector{
 			store: &readSizes{Store: cfg.Store, followsReads: cfg.StoreIsExternal},
 			fleet: cfg.Fleet, log: cfg.Log, reads: cfg.Memory.NewAccount(memory.Read), resultSize: cfg.ResultSize,
+			pageTurn: make(chan struct{}, 1),
 		},
 		jobs: newActiveJobs(), queues: map[storage.Lane]*functionQueue{},
 		peers: peerActivity{instance: rand.Uint64(), reports: map[uint64]activityReport{}},

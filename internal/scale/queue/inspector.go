@@ -19,6 +19,8 @@ type Inspector struct {
 	// reads is the memory of all queries, and resultSize is Config.ResultSize.
 	reads      *memory.Account
 	resultSize int64
+	// pageTurn has an element while a page waits for reads. Pages are slow, so further ones wait here, and lookups pass them.
+	pageTurn chan struct{}
 }
 
 // loadRecord returns the record of a call, or nil if there is none.

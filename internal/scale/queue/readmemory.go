@@ -42,10 +42,17 @@ const (
 
 // ReserveRead waits for the memory that a client's query of the store and its response can need. The caller releases it.
 func (in *Inspector) ReserveRead(ctx context.Context, extent Read) (*memory.Reservation, error) {
-	size := int64(in.store.expected())
+	var size int64
 	if extent == ReadPage {
-		size += maxPageBytes
+		select {
+		case in.pageTurn <- struct{}{}:
+			defer func() { <-in.pageTurn }()
+		case <-ctx.Done():
+			return nil, fmt.Errorf("%w: %w", ErrTooManyReads, ctx.Err())
+		}
+		size = maxPageBytes
 	}
+	size += int64(in.store.expected())
 	r := &memory.Reservation{Account: in.reads}
 	if err := r.WaitForUpTo(ctx, memory.CopiesPerWrite*size); err != nil {
 		return nil, fmt.Errorf("%w: %w", ErrTooManyReads, err)
@@ -54,10 +61,10 @@ func (in *Inspector) ReserveRead(ctx context.Context, extent Read) (*memory.Rese
 }
 
 // reserveReaders returns how many goroutines a query may use to read messages of up to this size, and the memory for them. It
-// never waits: the query has its ReserveRead, which is enough for one message of the expected size.
+// never waits: the query has its ReserveRead for a page, which is enough to read maxPageBytes or one message of the expected size.
 func (in *Inspector) reserveReaders(wanted, size int) (readers int, _ *memory.Reservation) {
 	each := int64(memory.CopiesPerWrite * size)
-	included := max(1, in.store.expected()/size)
+	included := max(1, max(maxPageBytes, in.store.expected())/size)
 	more := max(0, min(int64(wanted-included), in.reads.Room()/each))
 	r := &memory.Reservation{Account: in.reads}
 	r.Add(memory.Size{Heap: more * each})

@@ -6,7 +6,9 @@ import (
 	"net/http"
 	"strconv"
 	"strings"
+	"sync"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/weir-run/weir/internal/base/function"
@@ -115,6 +117,59 @@ func TestQueriesWaitForMemory(t *testing.T) {
 }
 
 // With a high WEIR_ASYNC_MAX_BODY, only three of the largest messages fit, and each read of external servers takes a while.
+// Each running dataset asks for one page after the other, and a page can take half a second.
+func TestLookupDoesNotWaitForAllPages(t *testing.T) {
+	runTest(t, queuetest.Config{}, func(env *testEnv) {
+		weir := env.start(0, withLittleMemory)
+		read := func(extent queue.Read, takes time.Duration) {
+			reserved, err := weir.ReserveRead(env.t.Context(), extent)
+			if err != nil {
+				t.Error(err)
+				return
+			}
+			time.Sleep(takes)
+			reserved.Release()
+		}
+		var datasets sync.WaitGroup
+		for range 10 {
+			datasets.Go(func() { read(queue.ReadPage, second/2) })
+		}
+		synctest.Wait()
+		began := time.Now()
+		read(queue.ReadOne, 0)
+		if took := time.Since(began); took > second {
+			t.Errorf("the lookup has waited for %v", took)
+		}
+		datasets.Wait()
+	})
+}
+
+func TestPageReadsSideBySideWhileOtherPagesHoldTheMemory(t *testing.T) {
+	runTest(t, queuetest.Config{MaxData: 1 << 20}, func(env *testEnv) {
+		const calls = 200
+		env.putFunction(fn, calls, nil)
+		budget := memory.New(memory.Config{Measure: func() memory.Usage { return memory.Usage{Limit: 512 << 20, Free: 512 << 20} }})
+		weir := env.start(0, func(cfg *queue.Config) {
+			cfg.StoreIsExternal = true
+			cfg.Memory = budget
+			cfg.ResultSize = queue.DefaultResultSize
+		})
+		for range calls {
+			weir.submit(fn, nil)
+		}
+		time.Sleep(minute)
+		others := memory.Reservation{Account: budget.NewAccount(memory.Read)}
+		others.Add(memory.Size{Heap: budget.Spare()})
+
+		env.setLatency(20 * time.Millisecond)
+		defer env.setLatency(0)
+		page, err := weir.Results(env.t.Context(), fn, "", 0)
+		if err != nil || len(page.Calls) != calls {
+			t.Errorf("got %v, and %d of %d results on the first page", err, len(page.Calls), calls)
+		}
+	})
+}
+
 func TestSmallReadsOfExternalServersRunSideBySide(t *testing.T) {
 	runTest(t, queuetest.Config{MaxData: 8 << 20}, func(env *testEnv) {
 		env.putFunction(fn, 0, nil)
