@@ -36,13 +36,16 @@ func (p *program) waitForSummary(name, pattern string) {
 }
 
 //test:slow
-func TestLeakIsNamed(t *testing.T) {
+func TestLeakIsNamedAndStallsNoRequest(t *testing.T) {
 	t.Parallel()
 	p := newLocal(t, "functions:\n"+faultyEntry("f"))
 	p.Write("faulty.py", faultyApp)
 	p.Launch().Ready()
 	p.get("/function/f/leak").check(t, http.StatusOK)
 	p.waitForSummary("f", `f-\w+ is short of file descriptors; raise ulimit -n, or for a leak set handler_max_requests`)
+	for range 10 { // at one trial in 15 s, they would time out
+		p.get("/function/f").check(t, http.StatusOK)
+	}
 }
 
 //test:slow

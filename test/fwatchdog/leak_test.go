@@ -7,7 +7,6 @@ import (
 	"testing"
 
 	"github.com/weir-run/weir/bench/cgroup"
-	"github.com/weir-run/weir/test/support/programtest"
 )
 
 // leakLimit is the limit of descriptors or of processes in these tests.
@@ -54,19 +53,18 @@ func startLeaking(t *testing.T, resource string, env ...string) *fwatchdog {
 
 //test:slow
 func TestLeakDoesNotStallTheHandler(t *testing.T) {
-	programtest.SkipUnlessSoak(t) // the guard waits for two minutes
 	t.Parallel()
 	for _, c := range []struct{ resource, env string }{{"fds", "max_queue=0"}, {"fds", "max_inflight=2 max_queue=5"}, {"pids", "max_queue=0"}} {
 		t.Run(c.resource+" "+c.env, func(t *testing.T) {
 			w := startLeaking(t, c.resource, strings.Fields(c.env)...)
 			first := w.do("GET", "/98.8", "").body
-			eventually(t, "the shortage has lasted a minute", func() bool {
-				return w.metric(`watchdog_resource_shortage_seconds{resource="`+c.resource+`"}`) >= 60
-			})
 			w.WaitLog("accepting one request at a time while they succeed")
 			w.ready()
 			for range 5 {
 				wantBody(t, w.do("GET", "/", ""), first)
+			}
+			if seconds := w.metric(`watchdog_resource_shortage_seconds{resource="` + c.resource + `"}`); !(seconds >= 10) {
+				t.Errorf("the shortage has lasted %g s", seconds)
 			}
 			if c.resource == "pids" { // fwatchdog may need a thread too
 				return

@@ -6,9 +6,9 @@ import "time"
 // only by the end of the handler, and a handler that gets no requests never crashes. So once they have stayed used up
 // for leakDelay, the guard stops protecting the handler from that crash: see Gate.isUsedUp.
 
-// leakDelay gives timers and pools the time to close what requests have left open. Common idle timeouts are 60 to 90 s.
-// A shorter delay would heal a leak sooner, but crash a healthy server that only waits for such a timer.
-const leakDelay = 2 * time.Minute
+// leakDelay gives timers and pools the time to close what requests have left open. With the kubelet's default of one probe
+// in ten seconds, the pod gets requests again within twenty.
+const leakDelay = 10 * time.Second
 
 // leakDetector tells a leak from a resource that running requests use, or that is about to be freed.
 type leakDetector struct {

@@ -33,7 +33,7 @@ func TestRequestsRunOneAtATimeAfterALeak(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			g, _, log := runLeakingGuard(t, kind, true)
 			advance(leakDelay - time.Second)
-			if servedInARow(g) != 1 || g.Gate.UnreadyReason(false) == "" {
+			if g.Gate.UnreadyReason(false) == "" || servedInARow(g) != 1 {
 				t.Errorf("%s: the handler has no time to free them", kind)
 			}
 			advance(2 * time.Second)
@@ -58,17 +58,6 @@ func TestRequestsRunOneAtATimeAfterALeak(t *testing.T) {
 			}
 		})
 	}
-}
-
-// Go's HTTP client closes its idle connections after 90 s. A handler with such a pool or timer must not run out before.
-func TestSlowTimerIsNoLeak(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		g, _, _ := runLeakingGuard(t, FileDescriptors, true)
-		advance(90 * time.Second)
-		if n := servedInARow(g); n != 1 {
-			t.Errorf("%d requests were served, want one trial", n)
-		}
-	})
 }
 
 func TestLeakingHandlerThatFailsGetsOnlyTrials(t *testing.T) {
@@ -103,9 +92,9 @@ func TestWhatIsNoLeakKeepsRejecting(t *testing.T) {
 		isDefault bool
 		play      func(*Guard, *fakeSource)
 	}{
-		"threshold that is set": {play: func(*Guard, *fakeSource) { advance(2 * leakDelay) }},
+		"threshold that is set": {play: func(*Guard, *fakeSource) { advance(time.Minute) }},
 		"freed meanwhile": {isDefault: true, play: func(g *Guard, source *fakeSource) {
-			advance(2 * leakDelay)
+			advance(time.Minute)
 			source.set(950, 1000)
 			advance(time.Second)
 			source.set(985, 1000)
@@ -116,7 +105,7 @@ func TestWhatIsNoLeakKeepsRejecting(t *testing.T) {
 			advance(2 * time.Second)
 			long := enter(g)
 			source.set(985, 1000)
-			advance(2 * leakDelay)
+			advance(time.Minute)
 			g.Gate.Release(long, time.Now())
 			advance(time.Second)
 		}},
