@@ -65,7 +65,7 @@ func New(cfg Config) (*Gateway, error) {
 	if err != nil {
 		return nil, err
 	}
-	g.lookups = g.dispatch.Memory().NewAccount(memory.Waiting) // they wait for each other, and for the store
+	g.lookups = g.dispatch.Memory().NewAccount(memory.Lookup)
 	g.metrics = newMetrics(g.dispatch.Metrics())
 	return g, nil
 }

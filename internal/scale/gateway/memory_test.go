@@ -130,13 +130,31 @@ func TestWaitingLookupsLeaveMemoryToRequests(t *testing.T) {
 	t.Parallel()
 	budget := memory.New(memory.Config{Measure: func() memory.Usage { return memory.Usage{Limit: 128 << 20, Free: 128 << 20} }})
 	s := newServerFixture(t, func(cfg *Config) { cfg.Memory = budget })
-	for fits := true; fits; {
-		_, fits = s.g.ReserveLookup(httptest.NewRecorder(), httptest.NewRequest(http.MethodGet, "/async-call/ID", nil), 64<<10)
-	}
+	reserveLookups(s.g)
 	cache := memory.Reservation{Account: budget.NewAccount(memory.Write)}
 	cache.Add(memory.Size{Heap: budget.Spare()})
 	if room := budget.NewAccount(memory.Request).Room(); room < 1<<20 {
 		t.Errorf("requests have room for %d bytes", room)
+	}
+}
+
+func TestColdStartsLeaveMemoryToLookups(t *testing.T) {
+	t.Parallel()
+	budget := memory.New(memory.Config{Measure: func() memory.Usage { return memory.Usage{Limit: 512 << 20, Free: 512 << 20} }})
+	s := newServerFixture(t, func(cfg *Config) { cfg.Memory = budget })
+	waiting := memory.Reservation{Account: budget.NewAccount(memory.Waiting)}
+	waiting.Add(memory.Size{Heap: waiting.Account.Room()})
+	if n := reserveLookups(s.g); n < 1000 {
+		t.Errorf("only %d lookups fit", n)
+	}
+}
+
+// reserveLookups returns how many lookups fit.
+func reserveLookups(g *Gateway) (n int) {
+	for ; ; n++ {
+		if _, fits := g.ReserveLookup(httptest.NewRecorder(), httptest.NewRequest(http.MethodGet, "/async-call/ID", nil), 64<<10); !fits {
+			return n
+		}
 	}
 }
 

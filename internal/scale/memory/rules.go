@@ -6,7 +6,8 @@ type Kind int
 // The kinds.
 const (
 	Request      Kind = iota // a request, stream or TCP connection
-	Waiting                  // the same while it waits for a slot behind others, and a request that reads from the store
+	Waiting                  // the same while it waits for a slot behind others
+	Lookup                   // a request that reads from the store
 	Buffer                   // a larger buffer, without which a request is only slower
 	CallBuffer               // the same for a call
 	NewCall                  // the body of a call that is not stored yet
@@ -49,6 +50,8 @@ var rules = [kinds]rule{
 	// 60 %. Functions without pods would fill the memory with requests that cannot run, so all of these together leave 30 %
 	// to those that can. In 512 MiB, one function still has room for the default of WEIR_HOLD_REQUESTS.
 	Waiting: {poolPercent: 70, percentOfFree: 600, mayOverdraw: true, work: workRequest},
+	// 86 %. All of these share one account. They can wait for seconds, so they must not use up the overdraft of requests.
+	Lookup: {poolPercent: 100, percentOfFree: 600, mayOverdraw: true, work: workRequest},
 	// 25 %. Speed must not take the memory that further requests need.
 	Buffer: {poolPercent: 50, percentOfFree: 100},
 	// 1.5 %. A call keeps its buffer while its response is paused, which is just when memory is short.
@@ -63,7 +66,7 @@ var rules = [kinds]rule{
 	LastResponse: {poolPercent: 100, percentOfFree: 100, work: workResponse},
 	// 8 %. A few writes at once keep the store busy.
 	Write: {poolPercent: 25, percentOfFree: 50},
-	// 25 %. All queries share one account. They can wait, so they never take more than they leave to requests.
+	// 25 %. Lists share one account, and other queries another. They can wait, so together they leave half to requests.
 	// A large response has its own account while its client receives it.
 	Read: {poolPercent: 50, percentOfFree: 100},
 	// 50 %. All callbacks share one account, and a slow receiver must not make them fill a large memory.

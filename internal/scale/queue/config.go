@@ -149,8 +149,8 @@ func New(cfg Config) (*Queue, error) {
 		cfg: cfg, random: rand.Float64, callIDs: newCallIDIndex(cfg.Store),
 		Inspector: Inspector{
 			store: &readSizes{Store: cfg.Store, followsReads: cfg.StoreIsExternal},
-			fleet: cfg.Fleet, log: cfg.Log, reads: cfg.Memory.NewAccount(memory.Read), resultSize: cfg.ResultSize,
-			pageTurn: make(chan struct{}, 1),
+			fleet: cfg.Fleet, log: cfg.Log, resultSize: cfg.ResultSize,
+			lookups: cfg.Memory.NewAccount(memory.Read), pages: cfg.Memory.NewAccount(memory.Read),
 		},
 		jobs: newActiveJobs(), queues: map[storage.Lane]*functionQueue{},
 		peers: peerActivity{instance: rand.Uint64(), reports: map[uint64]activityReport{}},

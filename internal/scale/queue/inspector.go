@@ -16,11 +16,10 @@ type Inspector struct {
 	store *readSizes
 	fleet *fleet.Fleet
 	log   *slog.Logger
-	// reads is the memory of all queries, and resultSize is Config.ResultSize.
-	reads      *memory.Account
+	// resultSize is Config.ResultSize.
 	resultSize int64
-	// pageTurn has an element while a page waits for reads. Pages are slow, so further ones wait here, and lookups pass them.
-	pageTurn chan struct{}
+	// lookups has the memory for ReadOne, and pages that for ReadPage. Pages are slow, so lookups do not wait behind them.
+	lookups, pages *memory.Account
 }
 
 // loadRecord returns the record of a call, or nil if there is none.

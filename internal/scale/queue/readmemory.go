@@ -42,18 +42,11 @@ const (
 
 // ReserveRead waits for the memory that a client's query of the store and its response can need. The caller releases it.
 func (in *Inspector) ReserveRead(ctx context.Context, extent Read) (*memory.Reservation, error) {
-	var size int64
+	r, size := &memory.Reservation{Account: in.lookups}, int64(in.store.expected())
 	if extent == ReadPage {
-		select {
-		case in.pageTurn <- struct{}{}:
-			defer func() { <-in.pageTurn }()
-		case <-ctx.Done():
-			return nil, fmt.Errorf("%w: %w", ErrTooManyReads, ctx.Err())
-		}
-		size = maxPageBytes
+		r.Account = in.pages
+		size += maxPageBytes
 	}
-	size += int64(in.store.expected())
-	r := &memory.Reservation{Account: in.reads}
 	if err := r.WaitForUpTo(ctx, memory.CopiesPerWrite*size); err != nil {
 		return nil, fmt.Errorf("%w: %w", ErrTooManyReads, err)
 	}
@@ -65,8 +58,8 @@ func (in *Inspector) ReserveRead(ctx context.Context, extent Read) (*memory.Rese
 func (in *Inspector) reserveReaders(wanted, size int) (readers int, _ *memory.Reservation) {
 	each := int64(memory.CopiesPerWrite * size)
 	included := max(1, max(maxPageBytes, in.store.expected())/size)
-	more := max(0, min(int64(wanted-included), in.reads.Room()/each))
-	r := &memory.Reservation{Account: in.reads}
+	more := max(0, min(int64(wanted-included), in.pages.Room()/each))
+	r := &memory.Reservation{Account: in.pages}
 	r.Add(memory.Size{Heap: more * each})
 	return min(wanted, included+int(more)), r
 }

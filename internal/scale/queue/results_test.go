@@ -100,7 +100,7 @@ func TestResultKeepsWhatFitsIntoTheStore(t *testing.T) {
 func TestQueriesWaitForMemory(t *testing.T) {
 	runTest(t, queuetest.Config{}, func(env *testEnv) {
 		weir := env.start(0, withLittleMemory)
-		first, err := weir.ReserveRead(env.t.Context(), queue.ReadPage)
+		first, err := weir.ReserveRead(env.t.Context(), queue.ReadOne)
 		if err != nil {
 			t.Fatal("the only query does not fit:", err)
 		}
@@ -118,7 +118,7 @@ func TestQueriesWaitForMemory(t *testing.T) {
 
 // With a high WEIR_ASYNC_MAX_BODY, only three of the largest messages fit, and each read of external servers takes a while.
 // Each running dataset asks for one page after the other, and a page can take half a second.
-func TestLookupDoesNotWaitForAllPages(t *testing.T) {
+func TestLookupDoesNotWaitForPages(t *testing.T) {
 	runTest(t, queuetest.Config{}, func(env *testEnv) {
 		weir := env.start(0, withLittleMemory)
 		read := func(extent queue.Read, takes time.Duration) {
@@ -137,7 +137,7 @@ func TestLookupDoesNotWaitForAllPages(t *testing.T) {
 		synctest.Wait()
 		began := time.Now()
 		read(queue.ReadOne, 0)
-		if took := time.Since(began); took > second {
+		if took := time.Since(began); took > 0 {
 			t.Errorf("the lookup has waited for %v", took)
 		}
 		datasets.Wait()
