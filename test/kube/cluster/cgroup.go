@@ -73,9 +73,11 @@ func (c cgroup) make() error {
 
 // enableControllers gives the group each controller on cgroup v2. The kubelet does not start without all that the
 // kernel offers, and systemd never enables hugetlb. They stay enabled in the root after the node has stopped.
+//
+// The group also enables them for its children. Otherwise, a reload of systemd would disable cpu and cpuset in the root.
 func (c cgroup) enableControllers() error {
 	parent := c.track
-	for name := range strings.SplitSeq(c.name, "/") {
+	for name := range strings.SplitSeq(c.name+"/programs", "/") {
 		offered, err := os.ReadFile(filepath.Join(parent, "cgroup.controllers"))
 		if errors.Is(err, fs.ErrNotExist) {
 			return nil // cgroup v1
