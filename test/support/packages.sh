@@ -19,12 +19,17 @@ need() {
   install_without_services "${missing[@]}"
 }
 
-# install_without_services PACKAGE... installs packages, and starts none of their services.
+# install_without_services PACKAGE... installs packages, and starts none of their services, now or at the next boot.
 install_without_services() (
+  # A new package enables its units unless a preset forbids it.
+  preset=/run/systemd/system-preset/00-weir-tests.preset
+  trap 'rm -f $preset' EXIT
+  mkdir -p "${preset%/*}"
+  echo 'disable *' >$preset
   # With systemd, only this file keeps a package from starting its service. An existing one stays.
   policy=/usr/sbin/policy-rc.d
   if [ ! -e $policy ] && [ ! -L $policy ]; then
-    trap 'rm -f $policy' EXIT
+    trap 'rm -f $preset $policy' EXIT
     printf '#!/bin/sh\nexit 101\n' >$policy
     chmod 755 $policy
   fi

@@ -99,6 +99,15 @@ func depsCommand(ctx context.Context, args []string) error {
 		}
 		defer os.Remove(policy)
 	}
+	// A new package enables its units for the next boot unless a preset forbids it.
+	const preset = "/run/systemd/system-preset/00-weir-tests.preset"
+	if err := os.MkdirAll(filepath.Dir(preset), 0o755); err != nil {
+		return err
+	}
+	if err := os.WriteFile(preset, []byte("disable *\n"), 0o644); err != nil {
+		return err
+	}
+	defer os.Remove(preset)
 	if err := apt(ctx, append([]string{"install", "-y", "-qq", "--no-install-recommends"}, pkgs...)...); err != nil {
 		return err
 	}
