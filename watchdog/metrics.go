@@ -144,11 +144,11 @@ func newMetrics(g gaugeSources) *metrics {
 		probes: prometheus.NewCounterVec(prometheus.CounterOpts{
 			Name: contract.MetricProbeRequests, Help: metricHelp(contract.MetricProbeRequests)}, []string{"code"}),
 	}
-	for _, reason := range []string{
-		contract.RejectInflight, contract.RejectQueue, contract.RejectDraining,
-		contract.RejectHandlerDown, contract.RejectMemory, contract.RejectFds, contract.RejectPids, contract.RejectDisk,
-	} {
+	for _, reason := range []string{contract.RejectInflight, contract.RejectQueue, contract.RejectDraining, contract.RejectHandlerDown} {
 		m.rejected.WithLabelValues(reason)
+	}
+	for r := range contract.Resources() {
+		m.rejected.WithLabelValues(string(r))
 	}
 	m.probes.WithLabelValues("200")
 	m.light.WithLabelValues("200")
@@ -341,7 +341,7 @@ func (c *gaugeCollector) Collect(out chan<- prometheus.Metric) {
 	counter(c.queuedSeconds, s.WaitingSeconds[admission.CauseSlot])
 	gauge(c.queueRatio, float64(s.Waiting[admission.CauseSlot])/float64(max(1, s.Limit)))
 	gauge(c.held, float64(s.WaitingForGuard()))
-	for cause := admission.CauseStart; cause <= admission.CauseDisk; cause++ {
+	for cause := admission.CauseStart; cause < admission.CausePause; cause++ {
 		counter(c.heldSeconds, s.WaitingSeconds[cause], cause.String())
 	}
 	ready := 0.0

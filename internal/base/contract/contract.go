@@ -139,7 +139,7 @@ const (
 	InternalHeaderMiddleware = "faas-middleware"
 )
 
-// Values of HeaderReject, and of the reason label of MetricRejected.
+// Values of HeaderReject, and of the reason label of MetricRejected. Each Resource is one too, if it is nearly used up.
 const (
 	RejectInflight = "inflight"
 	RejectQueue    = "queue"
@@ -151,11 +151,6 @@ const (
 	RejectRestart = "restart"
 	// RejectNoCapacity follows ControlDenyAdmission. weir passes the response on, with this value in HeaderError.
 	RejectNoCapacity = "room"
-	// The resource that is nearly used up.
-	RejectMemory = "memory"
-	RejectFds    = "fds"
-	RejectPids   = "pids"
-	RejectDisk   = "disk"
 )
 
 // InterruptedConnection is the value of HeaderInterrupted for an asynchronous call whose handler has only closed the connection: none

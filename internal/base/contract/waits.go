@@ -8,7 +8,7 @@ import (
 // HeaderServerTiming has an entry for each cause for which a request has waited, beside those of the handler.
 const HeaderServerTiming = "Server-Timing"
 
-// Causes of a wait, and values of the label cause. The others are the resources: RejectMemory and so on.
+// Causes of a wait, and values of the label cause. The others are the Resources.
 const (
 	WaitCauseSlot  = "slot"
 	WaitCauseStart = "start"

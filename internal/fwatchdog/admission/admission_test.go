@@ -75,7 +75,7 @@ func TestHeldRequestKeepsItsSlotUntilItGivesUp(t *testing.T) {
 		send(t, c, ClassRegular).want(t, contract.RejectInflight)
 		leaving.leave()
 		leaving.want(t, context.Canceled.Error())
-		staying.want(t, contract.RejectMemory)
+		staying.want(t, string(contract.ResourceMemory))
 		if s, waited := c.Stats(), staying.Waits.For(CauseMemory); s.RunningOrWaiting() != 0 || s.WaitingForGuard() != 0 || waited != maxGuardWait {
 			t.Errorf("after %s: %+v", waited, s)
 		}
@@ -90,7 +90,7 @@ func TestQueueTimeoutCoversSlotAndGuard(t *testing.T) {
 		time.Sleep(20 * time.Second)
 		g.SetSuspended(true)
 		c.Release(&first.Ticket)
-		if second.want(t, contract.RejectMemory); time.Since(second.Arrival) != time.Minute {
+		if second.want(t, string(contract.ResourceMemory)); time.Since(second.Arrival) != time.Minute {
 			t.Errorf("rejected after %s", time.Since(second.Arrival))
 		}
 	})

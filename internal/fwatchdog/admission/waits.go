@@ -16,20 +16,24 @@ type WaitCause int
 const (
 	CauseSlot WaitCause = iota
 	CauseStart
+	// CauseMemory is the first of the resources, which follow in the order of contract.Resources.
 	CauseMemory
-	CauseDescriptors
-	CauseProcesses
-	CauseDisk
-	CausePause
+	CausePause = CauseMemory + WaitCause(contract.NumResources)
 	// NumCauses is their number.
-	NumCauses
+	NumCauses = CausePause + 1
 
 	causeNone WaitCause = -1
 )
 
-var causeNames = [NumCauses]string{
-	contract.WaitCauseSlot, contract.WaitCauseStart, contract.RejectMemory, contract.RejectFds, contract.RejectPids, contract.RejectDisk, contract.WaitCausePause,
-}
+var causeNames = func() (names [NumCauses]string) {
+	names[CauseSlot] = contract.WaitCauseSlot
+	names[CauseStart] = contract.WaitCauseStart
+	names[CausePause] = contract.WaitCausePause
+	for i, r := range slices.Collect(contract.Resources()) {
+		names[CauseMemory+WaitCause(i)] = string(r)
+	}
+	return names
+}()
 
 // String returns the name in logs, headers and labels.
 func (c WaitCause) String() string { return causeNames[c] }
@@ -40,8 +44,11 @@ func causeOf(kind guard.ResourceKind) WaitCause {
 }
 
 // sumResourceCauses adds up the causes that come from the guard.
-func sumResourceCauses[T int | time.Duration](by [NumCauses]T) T {
-	return by[CauseMemory] + by[CauseDescriptors] + by[CauseProcesses] + by[CauseDisk]
+func sumResourceCauses[T int | time.Duration](by [NumCauses]T) (sum T) {
+	for _, n := range by[CauseMemory:CausePause] {
+		sum += n
+	}
+	return sum
 }
 
 // WaitTimes is how long a request has waited. It is safe for concurrent use, because a pause may end while the response begins.

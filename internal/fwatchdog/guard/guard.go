@@ -27,25 +27,20 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/weir-run/weir/internal/base/contract"
 	"github.com/weir-run/weir/internal/host/resource"
 )
 
-// ResourceKind is a kind of resource. Its text is a metric label and the reason of a
-// rejection.
-type ResourceKind string
+// ResourceKind is a kind of resource.
+type ResourceKind = contract.Resource
 
-// The kinds of resources.
+// Short names for the resources.
 const (
-	Memory          ResourceKind = "memory"
-	FileDescriptors ResourceKind = "fds"
-	Processes       ResourceKind = "pids"
-	Disk            ResourceKind = "disk"
+	Memory          = contract.ResourceMemory
+	FileDescriptors = contract.ResourceDescriptors
+	Processes       = contract.ResourceProcesses
+	Disk            = contract.ResourceDisk
 )
-
-// DisplayName returns the name of the resource in messages.
-func (k ResourceKind) DisplayName() string {
-	return map[ResourceKind]string{Memory: "memory", FileDescriptors: "file descriptors", Processes: "processes", Disk: "disk space"}[k]
-}
 
 // Config sets the thresholds. The zero Threshold turns the guard of a resource
 // off.

@@ -18,7 +18,7 @@ const minShortageSeconds = 5
 
 // resourceWait is when requests have last waited for a resource.
 type resourceWait struct {
-	resource policy.Resource
+	resource contract.Resource
 	at       time.Time
 }
 
@@ -30,11 +30,11 @@ func (c *demandCollector) resourceWait(previous resourceWait, memory MemoryWait)
 	}
 	for _, p := range c.pods {
 		if lacks := p.Status().Lacks; lacks != "" && p.State() == fleet.PodStarted {
-			return resourceWait{resource: policy.Resource(lacks), at: c.now}
+			return resourceWait{resource: lacks, at: c.now}
 		}
 	}
 	if memory.At.After(previous.at) {
-		previous = resourceWait{resource: contract.RejectMemory, at: memory.At}
+		previous = resourceWait{resource: contract.ResourceMemory, at: memory.At}
 	}
 	if c.now.Sub(previous.at) >= policy.PanicWindow {
 		return resourceWait{}
@@ -44,7 +44,7 @@ func (c *demandCollector) resourceWait(previous resourceWait, memory MemoryWait)
 
 // shortageProblem describes the pod that has been above a threshold for the longest time. If requests wait for memory, the
 // summary already says so, and how many replicas that takes.
-func (c *demandCollector) shortageProblem(waitsFor policy.Resource) []replicaProblem {
+func (c *demandCollector) shortageProblem(waitsFor contract.Resource) []replicaProblem {
 	var pod string
 	var longest podCounters
 	for _, p := range c.pods {
@@ -53,16 +53,16 @@ func (c *demandCollector) shortageProblem(waitsFor policy.Resource) []replicaPro
 			longest = counters
 		}
 	}
-	resource := policy.Resource(longest.Shortage)
-	explained := resource == contract.RejectMemory && waitsFor == resource
+	resource := longest.Shortage
+	explained := resource == contract.ResourceMemory && waitsFor == resource
 	if longest.ShortageSeconds < minShortageSeconds || explained {
 		return nil
 	}
 	return []replicaProblem{{
 		reason:   "ResourceShortage",
 		label:    "Shortage",
-		headline: fmt.Sprintf("%s is short of %s; %s", pod, resource.Name(), resource.Remedy()),
+		headline: fmt.Sprintf("%s is short of %s; %s", pod, resource.DisplayName(), resource.Remedy()),
 		text: fmt.Sprintf("%s is short of %s, so it runs at most one request at a time, and the others wait or get 503. "+
-			"Its log has the usage and the threshold. Unless you have set that threshold too low, %s.", pod, resource.Name(), resource.Remedy()),
+			"Its log has the usage and the threshold. Unless you have set that threshold too low, %s.", pod, resource.DisplayName(), resource.Remedy()),
 	}}
 }

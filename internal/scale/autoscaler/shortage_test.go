@@ -6,6 +6,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/weir-run/weir/internal/base/contract"
 	"github.com/weir-run/weir/internal/scale/fleet"
 )
 
@@ -22,7 +23,7 @@ func TestSummaryNamesWhatRequestsAtTheGatewayWaitFor(t *testing.T) {
 			c := newCluster(t, capacitySpec(), 1)
 			c.run(func(a *Autoscaler) {
 				play := func(lacks string, waiting int, d time.Duration) string {
-					c.entry().Pods()[0].SetStatus(fleet.PodStatus{State: fleet.PodStarted, Kind: fleet.KindWatchdog, LacksResources: lacks != "", Lacks: lacks})
+					c.entry().Pods()[0].SetStatus(fleet.PodStatus{State: fleet.PodStarted, Kind: fleet.KindWatchdog, LacksResources: lacks != "", Lacks: contract.Resource(lacks)})
 					for range d / time.Second {
 						c.mu.Lock()
 						demand := fleet.Demand{Function: c.fn.Ref.String(), Waiting: waiting}
@@ -59,7 +60,7 @@ func TestSummaryNamesALastingShortage(t *testing.T) {
 			c.run(func(a *Autoscaler) {
 				for _, seconds := range []float64{1, minShortageSeconds, 0} {
 					c.mu.Lock()
-					c.pods["f-0"].Shortage = resource
+					c.pods["f-0"].Shortage = contract.Resource(resource)
 					c.pods["f-0"].ShortageSeconds = seconds
 					c.mu.Unlock()
 					wait(2 * time.Second)

@@ -69,12 +69,12 @@ func (w *Waiter) AttemptTime() time.Duration { return time.Since(w.assigned) }
 
 // AddRejectedAttempt counts the time of an attempt as a wait, if the reason is one for which pods let requests wait.
 func (w *Waiter) AddRejectedAttempt(reason string, d time.Duration) {
-	switch reason {
-	case contract.RejectQueue:
+	switch {
+	case reason == contract.RejectQueue:
 		w.waits[waitForSlot] += d
-	case contract.RejectHandlerDown, contract.RejectRestart:
+	case reason == contract.RejectHandlerDown, reason == contract.RejectRestart:
 		w.waits[waitForStart] += d
-	case contract.RejectMemory, contract.RejectFds, contract.RejectPids, contract.RejectDisk:
+	case contract.IsResource(reason):
 		w.waits[waitForResources] += d
 	}
 }

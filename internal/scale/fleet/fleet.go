@@ -18,6 +18,7 @@ import (
 	"sync"
 	"sync/atomic"
 
+	"github.com/weir-run/weir/internal/base/contract"
 	"github.com/weir-run/weir/internal/base/function"
 	"github.com/weir-run/weir/internal/base/settings"
 )
@@ -348,7 +349,7 @@ type PodStatus struct {
 	// changes.
 	LacksResources bool
 	// Lacks is that resource, as the reason of a rejection names it.
-	Lacks string
+	Lacks contract.Resource
 	// MaxInflight and MaxQueue are the limits that a watchdog reports; 0 means no limit
 	// and no queue. For a pod without fwatchdog they are 0; see Pod.ConcurrencyLimit.
 	MaxInflight, MaxQueue int

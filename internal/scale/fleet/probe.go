@@ -343,11 +343,10 @@ func watchdogStatus(r readyResponse) PodStatus {
 // lackingResource returns the resource because of which a watchdog is not ready, or "". The body
 // begins with its name. A watchdog checks resources only after its handler has started;
 // any other reason means that the handler has not started.
-func lackingResource(body string) string {
+func lackingResource(body string) contract.Resource {
 	resource, _, _ := strings.Cut(body, ":")
-	switch resource {
-	case contract.RejectMemory, contract.RejectFds, contract.RejectPids, contract.RejectDisk:
-		return resource
+	if contract.IsResource(resource) {
+		return contract.Resource(resource)
 	}
 	return ""
 }

@@ -17,6 +17,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/weir-run/weir/internal/base/contract"
 	"github.com/weir-run/weir/test/support/programtest"
 )
 
@@ -242,7 +243,7 @@ func TestStatusAfter(t *testing.T) {
 	started := PodStatus{State: PodStarted, Kind: KindWatchdog, HasFreeSlot: true, MaxInflight: 4, MaxQueue: 2}
 	full, stopping := started, starting
 	full.HasFreeSlot, stopping.State = false, PodStopping
-	lacking := func(resource string) PodStatus {
+	lacking := func(resource contract.Resource) PodStatus {
 		s := full
 		s.LacksResources = true
 		s.Lacks = resource

@@ -15,6 +15,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/weir-run/weir/internal/base/contract"
 	"github.com/weir-run/weir/internal/base/function"
 	"github.com/weir-run/weir/test/support/programtest"
 )
@@ -161,7 +162,7 @@ func TestWatchdogWithoutResources(t *testing.T) {
 			e := f.Get(refOf(1))
 			p := e.Pods()[0]
 			waitFor(t, e, "started without resources", func() bool {
-				return *p.Status() == PodStatus{State: PodStarted, Kind: KindWatchdog, LacksResources: true, Lacks: name, MaxInflight: 3}
+				return *p.Status() == PodStatus{State: PodStarted, Kind: KindWatchdog, LacksResources: true, Lacks: contract.Resource(name), MaxInflight: 3}
 			})
 			if e.StartedPodCount() != 1 {
 				t.Errorf("%d started", e.StartedPodCount())

@@ -155,7 +155,10 @@ func codeLabel(code int) string {
 func rejectReasonLabel(reason string) string {
 	switch reason {
 	case contract.RejectInflight, contract.RejectQueue, contract.RejectDraining, contract.RejectNoCapacity,
-		contract.RejectHandlerDown, contract.RejectRestart, contract.RejectMemory, contract.RejectFds, contract.RejectPids, contract.RejectDisk:
+		contract.RejectHandlerDown, contract.RejectRestart:
+		return reason
+	}
+	if contract.IsResource(reason) {
 		return reason
 	}
 	return "other"

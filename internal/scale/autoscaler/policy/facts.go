@@ -1,6 +1,10 @@
 package policy
 
-import "slices"
+import (
+	"slices"
+
+	"github.com/weir-run/weir/internal/base/contract"
+)
 
 // SummaryRow is a labelled row below a summary. Both parts are for people, and their words may change.
 type SummaryRow struct {
@@ -43,7 +47,7 @@ type SummaryContext struct {
 	// OldPod is Function.AwaitedPod, and OldProcess the same for a local function.
 	OldPod, OldProcess string
 	// WaitsFor is the resource that a pod lacks while requests wait, or empty.
-	WaitsFor Resource
+	WaitsFor contract.Resource
 	// LostNodes are the nodes of lost pods. Exclusive is that of the Function.
 	LostNodes []string
 	Exclusive bool

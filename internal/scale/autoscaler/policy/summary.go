@@ -88,7 +88,7 @@ func (d Decision) runningSummary(s SummaryContext) (m Summary) {
 		return d.summaryWithConstraints(s)
 	}
 	if s.WaitsFor != "" {
-		m.OverrideHeadline(s.WaitsFor.waitHeadline())
+		m.OverrideHeadline(waitHeadline(s.WaitsFor))
 	}
 	return m
 }
@@ -98,7 +98,7 @@ func (d Decision) summaryWithConstraints(s SummaryContext) Summary {
 	m, needed := d.loadSummary(s)
 	count, needs, next := format.Replicas(d.Replicas), "needs "+format.Replicas(needed), d.scaleToZeroCountdown()
 	if s.WaitsFor != "" {
-		needs += " for lack of " + s.WaitsFor.Name()
+		needs += " for lack of " + s.WaitsFor.DisplayName()
 	}
 	switch {
 	case needed > d.Replicas && d.Replicas == d.Max:
@@ -124,7 +124,7 @@ func (d Decision) summaryWithConstraints(s SummaryContext) Summary {
 	case needed > d.Replicas:
 		m.Headline += "; " + s.WaitsFor.Remedy()
 	default:
-		m.OverrideHeadline(s.WaitsFor.waitHeadline())
+		m.OverrideHeadline(waitHeadline(s.WaitsFor))
 	}
 	return m
 }
@@ -305,4 +305,9 @@ func (d Decision) addStartDelays(m *Summary, s SummaryContext) {
 	if s.AwaitedDependency != "" {
 		m.OverrideHeadline("requests wait for the dependency " + s.AwaitedDependency + " to start")
 	}
+}
+
+// waitHeadline is the headline while requests wait for r.
+func waitHeadline(r contract.Resource) string {
+	return "requests wait for " + r.DisplayName() + "; " + r.Remedy()
 }

@@ -40,7 +40,7 @@ type Counters struct {
 	HeldSeconds, MemorySeconds float64
 	IdleBytes, RequestBytes    int64
 	// Shortage is the resource whose threshold has held requests back for the longest time, or "". ShortageSeconds is that time.
-	Shortage        string
+	Shortage        contract.Resource
 	ShortageSeconds float64
 	// Requests counts responses. Rejected counts those that the watchdog sent
 	// because it had no free slot or not enough resources.
@@ -73,9 +73,6 @@ type Counters struct {
 
 // drainRisks are the causes of contract.MetricDrainRisk. Of those that apply, the first is reported.
 var drainRisks = []string{contract.DrainRiskStreams, contract.DrainRiskNoExecTimeout, contract.DrainRiskShortShutdownTimeout, contract.DrainRiskWaiting}
-
-// guardedResources are the labels of contract.MetricShortageSeconds.
-var guardedResources = []string{contract.RejectMemory, contract.RejectFds, contract.RejectPids, contract.RejectDisk}
 
 // Scraper reads the counters of pods that run fwatchdog.
 type Scraper struct {
@@ -174,8 +171,8 @@ func ParseCounters(r io.Reader) (Counters, error) {
 			break
 		}
 	}
-	for _, resource := range guardedResources {
-		if seconds := sum(contract.MetricShortageSeconds, func(label string) bool { return label == resource }); seconds > c.ShortageSeconds {
+	for resource := range contract.Resources() {
+		if seconds := sum(contract.MetricShortageSeconds, func(label string) bool { return label == string(resource) }); seconds > c.ShortageSeconds {
 			c.Shortage = resource
 			c.ShortageSeconds = seconds
 		}
@@ -196,7 +193,7 @@ func ParseCounters(r io.Reader) (Counters, error) {
 	return c, nil
 }
 
-func isMemoryCause(cause string) bool { return cause == contract.RejectMemory }
+func isMemoryCause(cause string) bool { return cause == string(contract.ResourceMemory) }
 
 func isServerError(code string) bool { return strings.HasPrefix(code, "5") }
 
