@@ -38,17 +38,17 @@ func (b *balancerWatch) recordRequest() {
 	}
 }
 
-// awaitAbsence returns true once no request has arrived for balancerQuietTime, unless there was a recent probe. It returns
-// false when ctx is done.
-func (b *balancerWatch) awaitAbsence(ctx context.Context) (absent bool) {
+// awaitAbsence returns true once no request has arrived for balancerQuietTime and none runs, unless there was a recent probe.
+// Running requests count because the wait is part of their time to finish. It returns false when ctx is done.
+func (b *balancerWatch) awaitAbsence(ctx context.Context, requestsRun func() bool) (absent bool) {
 	began := time.Now()
 	b.quietSince.Store(&began)
-	for wait.Sleep(ctx, balancerQuietTime-time.Since(*b.quietSince.Load())) == nil {
+	for wait.Sleep(ctx, max(idlePollInterval, balancerQuietTime-time.Since(*b.quietSince.Load()))) == nil {
 		if probed := b.lastProbe.Load(); probed != nil && began.Sub(*probed) < balancerProbeMemory {
 			<-ctx.Done()
 			break
 		}
-		if time.Since(*b.quietSince.Load()) >= balancerQuietTime {
+		if time.Since(*b.quietSince.Load()) >= balancerQuietTime && !requestsRun() {
 			return true
 		}
 	}

@@ -19,12 +19,16 @@ func TestStopWaitsOnlyForABalancerThatIsThere(t *testing.T) {
 	for name, c := range map[string]struct {
 		event func(*balancerWatch)
 		at    []time.Duration // since the stop signal
+		busy  time.Duration // until then, a request runs
 		want  time.Duration
 	}{
 		"nobody":                  {want: time.Second},
 		"an earlier request":      {event: request, at: []time.Duration{-time.Millisecond}, want: time.Second},
 		"a later request":         {event: request, at: []time.Duration{700 * time.Millisecond}, want: 1700 * time.Millisecond},
 		"requests that go on":     {event: request, at: []time.Duration{step, 2 * step, 3 * step, 4 * step, 5 * step}, want: all},
+		"a short request":         {busy: 500 * time.Millisecond, want: time.Second},
+		"a longer request":        {busy: 3 * time.Second, want: 3 * time.Second},
+		"an event stream":         {busy: time.Hour, want: all},
 		"a recent probe":          {event: probe, at: []time.Duration{-59 * time.Second}, want: all},
 		"an old probe":            {event: probe, at: []time.Duration{-61 * time.Second}, want: time.Second},
 		"a probe during the stop": {event: probe, at: []time.Duration{500 * time.Millisecond}, want: all},
@@ -41,7 +45,7 @@ func TestStopWaitsOnlyForABalancerThatIsThere(t *testing.T) {
 				began := time.Now()
 				ctx, cancel := context.WithTimeout(t.Context(), all)
 				defer cancel()
-				absent := b.awaitAbsence(ctx)
+				absent := b.awaitAbsence(ctx, func() bool { return time.Since(began) < c.busy })
 				if took := time.Since(began); took != c.want || absent != (took < all) {
 					t.Errorf("the stop has waited %s, want %s", took, c.want)
 				}

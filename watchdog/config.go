@@ -86,7 +86,7 @@ type Config struct {
 	// upgraded connections.
 	ClientTimeout time.Duration `envconfig:"client_timeout" default:"60s"`
 	// How long new connections are still accepted after SIGTERM. Outside a pod, if neither this nor 'write_timeout' is set and
-	// there was no probe in the last minute, that ends after a second without requests.
+	// there was no probe in the last minute, that ends once no request runs, and none has arrived for a second.
 	HealthcheckInterval time.Duration `envconfig:"healthcheck_interval" derived:"the smaller of 'write_timeout' and 5s"`
 	// How long requests may take to finish after 'healthcheck_interval'. If it is unset, asynchronous calls get the pod's
 	// grace period.

@@ -31,7 +31,7 @@ func (w *Watchdog) drain(cause error, handlerExit <-chan error) error {
 	defer endInterval()
 	if w.cfg.waitsOnlyForBalancer() {
 		go func() {
-			if w.balancer.awaitAbsence(interval) {
+			if w.balancer.awaitAbsence(interval, w.probes.anyRequestRuns) {
 				w.log.printf("no load balancer has sent probes or requests, so the port closes now; to keep it open for longer, set healthcheck_interval")
 				endInterval()
 			}

@@ -56,12 +56,17 @@ func (w *Watchdog) newProbes() *probeEndpoints {
 	return p
 }
 
-// isBusyWithRequests reports whether requests are running, unless they have only timed out since that time. An upgraded
-// connection does not count, because no timeout would end it if the server hung.
+// isBusyWithRequests reports whether requests are running, unless they have only timed out since that time.
 func (p *probeEndpoints) isBusyWithRequests(since time.Time) bool {
 	if n, _, until := p.unanswered.Count(); n > 0 && until.After(since) {
 		return false
 	}
+	return p.anyRequestRuns()
+}
+
+// anyRequestRuns ignores health checks and upgraded connections. Such a connection stays open for as long as its tab does,
+// whatever the server does.
+func (p *probeEndpoints) anyRequestRuns() bool {
 	s := p.admission.Stats()
 	return s.InFlight+s.Light > int(p.upgraded.Load())
 }
