@@ -152,7 +152,6 @@ func (c *Call) releaseSlot() {
 		c.chain.Upgraded.Add(-1)
 	}
 	c.Ticket.Failed = c.Status >= http.StatusInternalServerError && !c.rejected
-	c.Ticket.Unanswered = c.Status == contract.StatusClientClosed && !c.ResponseStarted()
 	if c.lingering == nil {
 		c.End = c.chain.Admission.Release(&c.Ticket)
 		return

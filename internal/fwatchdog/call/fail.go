@@ -27,6 +27,7 @@ func (c *Call) fail(err error) {
 	status, body := errorResponse(shown, c.chain.Mode == ModeClassic)
 	c.Reason = shown.Error()
 	c.Ticket.TimedOut = errors.Is(err, context.DeadlineExceeded)
+	c.Ticket.Unanswered = status == contract.StatusClientClosed && !c.ResponseStarted()
 	c.recordFailure(err)
 	if l, _ := errors.AsType[TimeLimit](err); errors.Is(err, context.Canceled) || l.Name == contract.HeaderTimeout {
 		c.chain.Admission.RecordAbandoned(&c.Ticket, c.ResponseStarted() && l.Name != contract.HeaderTimeout)

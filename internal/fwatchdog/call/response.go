@@ -15,7 +15,7 @@ import (
 // A Call is a ResponseWriter that records the status and the length of the response. From responses of the handler,
 // it removes the headers that mark fwatchdog's own.
 
-// ResponseStarted reports whether the client may have received a part of the response.
+// ResponseStarted reports whether the client may have received a part of the response. It is valid until fail sets Status.
 func (c *Call) ResponseStarted() bool { return c.Status != 0 }
 
 // Succeeded implements handler.Response.
