@@ -19,7 +19,7 @@ func TestStopWaitsOnlyForABalancerThatIsThere(t *testing.T) {
 	for name, c := range map[string]struct {
 		event func(*balancerWatch)
 		at    []time.Duration // since the stop signal
-		busy  time.Duration // until then, a request runs
+		busy  time.Duration   // until then, a request runs
 		want  time.Duration
 	}{
 		"nobody":                  {want: time.Second},

@@ -161,8 +161,8 @@ type Config struct {
 	// 'min_disk' of it is free, one request runs at a time. 0 means none.
 	DiskSize int64 `envconfig:"disk_size" default:"0"`
 	// Fail '/_/health' once a resource has been past its threshold for this long with at most one request running, or once
-	// requests have only timed out for this long. Kubernetes then restarts the container. With 'handler_restart' or under a
-	// local weir, fwatchdog itself restarts a server that times out. Only 'handler_restart' makes it restart one that has
+	// the handler has hung for this long. Kubernetes then restarts the container. With 'handler_restart' or under a
+	// local weir, fwatchdog itself restarts a server that hangs. Only 'handler_restart' makes it restart one that has
 	// leaked descriptors or processes.
 	StuckTimeout time.Duration `envconfig:"stuck_timeout" default:"off"`
 	// thresholdsFromEnv distinguishes a threshold that is set to 90% from the default.

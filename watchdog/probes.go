@@ -26,7 +26,8 @@ type probeEndpoints struct {
 	admission  *admission.Controller
 	resources  *resourceGuards
 	supervisor *handler.Supervisor // nil except in mode http
-	unanswered *call.ConsecutiveTimeouts
+	unanswered *call.Unanswered
+	hang       hangCheck
 	readyPath  *readyPathCheck
 	lock       *lockFile
 	upgraded   *atomic.Int64
@@ -43,22 +44,28 @@ func (w *Watchdog) newProbes() *probeEndpoints {
 		upgraded: &w.chain.Upgraded,
 	}
 	target, _ := parseReadyPath(w.cfg.ReadyPath) // Config.Validate has checked it
+	run := func(rw http.ResponseWriter, r *http.Request) error {
+		defer p.supervisor.BeginOwnCheck()()
+		return w.chain.ServeReadinessCheck(rw, r)
+	}
 	p.readyPath = &readyPathCheck{
-		target: target,
-		run: func(rw http.ResponseWriter, r *http.Request) error {
-			defer p.supervisor.BeginOwnCheck()()
-			return w.chain.ServeReadinessCheck(rw, r)
-		},
+		target:     target,
+		run:        run,
 		timeout:    w.cfg.readyPathTimeout(),
 		busy:       p.isBusyWithRequests,
 		onResponse: p.onReadyPathResponse,
 	}
+	p.watchDepartures(run)
 	return p
 }
 
-// isBusyWithRequests reports whether requests are running, unless they have only timed out since that time.
+// isBusyWithRequests reports whether requests are running, unless one has timed out or lost its client since that
+// time, and the handler has not responded after that.
 func (p *probeEndpoints) isBusyWithRequests(since time.Time) bool {
 	if n, _, until := p.unanswered.Count(); n > 0 && until.After(since) {
+		return false
+	}
+	if _, last := p.unanswered.Departures.Times(); last.After(since) {
 		return false
 	}
 	return p.anyRequestRuns()

@@ -62,7 +62,7 @@ func newReadyPathRequest(ctx context.Context, target *url.URL) *http.Request {
 // is busy and silent. Any response replaces it, however late, and so does a failed connection.
 type readyPathCheck struct {
 	target  *url.URL
-	run     func(http.ResponseWriter, *http.Request) error
+	run     checkRunner
 	timeout time.Duration
 	// busy reports whether requests explain the silence of a handler whose check has passed at that time.
 	busy func(passed time.Time) bool
@@ -134,7 +134,7 @@ func (c *readyPathCheck) isOnlyBusy() bool {
 }
 
 func (c *readyPathCheck) refresh() {
-	code, timedOut := c.sendRequest()
+	code, timedOut := sendCheck(c.run, c.target, c.timeout)
 	if code != 0 {
 		c.onResponse(code)
 	}
@@ -155,9 +155,12 @@ func (c *readyPathCheck) refresh() {
 	close(c.finished)
 }
 
-// sendRequest returns the status 0 if there is no response.
-func (c *readyPathCheck) sendRequest() (httpStatus int, timedOut bool) {
-	ctx, cancel := context.WithTimeout(context.Background(), c.timeout)
+// A checkRunner passes a request of fwatchdog itself to the handler, without a slot.
+type checkRunner func(http.ResponseWriter, *http.Request) error
+
+// sendCheck returns the status 0 if there is no response.
+func sendCheck(run checkRunner, target *url.URL, timeout time.Duration) (httpStatus int, timedOut bool) {
+	ctx, cancel := context.WithTimeout(context.Background(), timeout)
 	defer cancel()
 	defer func() {
 		if recover() != nil { // an inproc handler may panic
@@ -165,7 +168,7 @@ func (c *readyPathCheck) sendRequest() (httpStatus int, timedOut bool) {
 		}
 	}()
 	w := statusRecorder{header: http.Header{}}
-	err := c.run(&w, newReadyPathRequest(ctx, c.target))
+	err := run(&w, newReadyPathRequest(ctx, target))
 	if err == nil {
 		return max(w.status, http.StatusOK), false
 	}

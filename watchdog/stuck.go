@@ -1,10 +1,14 @@
 package watchdog
 
 import (
+	"cmp"
 	"fmt"
 	"net/http"
+	"net/url"
+	"sync/atomic"
 	"time"
 
+	"github.com/weir-run/weir/health"
 	"github.com/weir-run/weir/internal/base/contract"
 	"github.com/weir-run/weir/internal/http/httpserver"
 )
@@ -34,7 +38,7 @@ func (p *probeEndpoints) stuckReason() string {
 		return ""
 	}
 	if p.allRequestsTimedOutFor(timeout) {
-		return fmt.Sprintf("stuck: requests time out, and the handler has answered none for %s", timeout)
+		return fmt.Sprintf("stuck: requests time out or lose their clients, and the handler has answered none for %s", timeout)
 	}
 	// With at most one request in flight, the cause is a leak and not the load. Only a restart releases the resource.
 	p.resources.SampleIfStale()
@@ -44,11 +48,116 @@ func (p *probeEndpoints) stuckReason() string {
 	return ""
 }
 
-// allRequestsTimedOutFor reports whether requests have only timed out for that long.
+// allRequestsTimedOutFor reports whether requests have only timed out for that long, or the hangCheck has.
 func (p *probeEndpoints) allRequestsTimedOutFor(timeout time.Duration) bool {
+	if p.hangs() {
+		return true
+	}
 	n, first, last := p.unanswered.Count()
 	// One timeout may be the fault of its request, unless no other can get a slot.
 	s := p.admission.Stats()
 	enough := n > 1 || n == 1 && s.Full() && s.LastStart.Before(first)
 	return enough && last.Sub(first) >= timeout && !p.supervisor.IsAsleep()
+}
+
+// A client that leaves without a response may have met a hang, or may have ended a long poll. To tell them apart, fwatchdog
+// then sends the server a request of its own. The server hangs if it responds to nothing for stuck_timeout. It may be busy
+// instead while a client still waits for a request that is older than the check.
+
+const (
+	// hangChecksPerTimeout limits the checks of a healthy server. It delays the verdict by that part of stuck_timeout at most.
+	hangChecksPerTimeout = 4
+	// minHangCheckTimeout lets a healthy server respond, however short stuck_timeout is.
+	minHangCheckTimeout = time.Second
+)
+
+// hangCheck is the state of these checks.
+type hangCheck struct {
+	target  *url.URL
+	run     checkRunner
+	running atomic.Bool
+	// failedFor is the first of the departures after which the server has been silent for stuck_timeout.
+	failedFor atomic.Pointer[time.Time]
+}
+
+// hangCheckPath returns what the check requests, or "" if there is no check. A server with a time limit and without
+// ready_path is judged by its timeouts alone: it is often a function, which does its work at every path.
+func (c *Config) hangCheckPath() string {
+	if c.StuckTimeout <= 0 || c.Mode != ModeHTTP {
+		return ""
+	}
+	if t := c.timeouts(); t.HandlerTimeout() > 0 {
+		return c.ReadyPath
+	}
+	return cmp.Or(c.ReadyPath, "/")
+}
+
+// watchDepartures has the departures recorded if a probe needs them.
+func (p *probeEndpoints) watchDepartures(run checkRunner) {
+	if path := p.cfg.hangCheckPath(); path != "" {
+		p.hang.target, _ = parseReadyPath(path)
+		p.hang.run = run
+		p.unanswered.Departures.Notify = p.startHangCheck
+	} else if p.cfg.ReadyPath != "" {
+		p.unanswered.Departures.Notify = func() {}
+	}
+}
+
+// startHangCheck checks the server in the background until no departure is left, unless that is already being done.
+func (p *probeEndpoints) startHangCheck() {
+	first, _ := p.unanswered.Departures.Times()
+	if first.IsZero() || p.health.State() >= health.Draining || p.hang.running.Swap(true) {
+		return
+	}
+	go func() {
+		p.checkForHang(first)
+		time.Sleep(p.hangCheckPause())
+		p.hang.running.Store(false)
+		p.startHangCheck()
+	}()
+}
+
+func (p *probeEndpoints) hangCheckTimeout() time.Duration {
+	return max(p.cfg.StuckTimeout, minHangCheckTimeout)
+}
+
+func (p *probeEndpoints) hangCheckPause() time.Duration {
+	return p.hangCheckTimeout() / hangChecksPerTimeout
+}
+
+// checkForHang returns when the silence that the departure at first has shown is over, or fwatchdog stops.
+func (p *probeEndpoints) checkForHang(first time.Time) {
+	began := time.Now()
+	p.unanswered.Departures.MarkAwaited()
+	for p.isSilentSince(first) && p.health.State() < health.Draining {
+		if !p.hangCheckTimesOut() {
+			p.unanswered.Departures.Reset()
+			return
+		}
+		if time.Since(began) >= p.cfg.StuckTimeout { // a full backlog ends a check sooner
+			p.hang.failedFor.Store(&first)
+		}
+		time.Sleep(p.hangCheckPause())
+	}
+}
+
+func (p *probeEndpoints) hangCheckTimesOut() bool {
+	if !p.supervisor.BeginProbe() { // it sleeps
+		return false
+	}
+	defer p.supervisor.EndProbe()
+	_, timedOut := sendCheck(p.hang.run, p.hang.target, p.hangCheckTimeout())
+	return timedOut
+}
+
+// isSilentSince reports whether the server has not responded since the departure at that time.
+func (p *probeEndpoints) isSilentSince(departure time.Time) bool {
+	first, _ := p.unanswered.Departures.Times()
+	return first.Equal(departure)
+}
+
+// hangs returns the verdict of the checks.
+func (p *probeEndpoints) hangs() bool {
+	first := p.hang.failedFor.Load()
+	return first != nil && p.isSilentSince(*first) && !p.unanswered.Departures.AnyMarkedIsAwaited() && !p.supervisor.IsAsleep()
 }

@@ -40,12 +40,15 @@ type Call struct {
 	lingering <-chan struct{}
 	// holdLimit is how long an abandoned request may linger in ModeProxy, and otherwise 0.
 	holdLimit time.Duration
+	// marksBefore is Departures.marks at the start of an awaited request.
+	marksBefore int
 
 	eventStream   bool
 	endless       bool // the response is counted in Chain.Streams
 	upgraded      bool // it counts in Chain.Upgraded
 	mayPoll       bool // the request is counted in Chain.Polls
 	awaitsPage    bool // it is a light navigation whose body has not begun
+	awaited       bool // it counts in Departures.awaited
 	writeTimedOut bool
 	rejected      bool // the handler has not received the request
 	aborted       bool // Status is that of the error, and not the one that the client has received

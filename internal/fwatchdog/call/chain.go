@@ -56,7 +56,7 @@ type Chain struct {
 	Streams    StreamCounter
 	Polls      *PollCounter // may be nil
 	AsyncCalls AsyncCalls
-	Unanswered ConsecutiveTimeouts
+	Unanswered Unanswered
 	// Abandoned counts the requests that have timed out or lost their client, and still have a slot of max_inflight.
 	Abandoned atomic.Int64
 	// Upgraded counts the open WebSockets and other upgraded connections.
@@ -173,6 +173,8 @@ func (c *Call) invoke() (repeat bool) {
 	defer c.endStream()
 	c.beginPoll()
 	defer c.endPoll()
+	c.beginAwaited()
+	defer c.endAwaited()
 	if c.Ticket.AsyncTime > 0 {
 		c.report = newFailureReport(c.chain, c.Request)
 		c.chain.AsyncCalls.begin(c.Request)

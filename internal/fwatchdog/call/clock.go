@@ -66,7 +66,7 @@ func (c *timeoutClock) start(call *Call) {
 		c.setWriteDeadline()
 	}
 	c.watching = t.Silence.Value > 0 && c.asyncTime == 0
-	if (c.watching || call.chain.WatchUploads) && r.Body != nil && r.Body != http.NoBody && call.progressTracker.body == nil {
+	if (c.watching || call.chain.WatchUploads || call.awaited) && r.Body != nil && r.Body != http.NoBody && call.progressTracker.body == nil {
 		call.progressTracker.body, r.Body = r.Body, (*progressBody)(&call.progressTracker)
 	}
 	if !c.watching {

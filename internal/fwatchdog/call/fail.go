@@ -29,6 +29,7 @@ func (c *Call) fail(err error) {
 	c.Ticket.TimedOut = errors.Is(err, context.DeadlineExceeded)
 	c.Ticket.Unanswered = status == contract.StatusClientClosed && !c.ResponseStarted()
 	c.recordFailure(err)
+	c.recordDeparture(err)
 	if l, _ := errors.AsType[TimeLimit](err); errors.Is(err, context.Canceled) || l.Name == contract.HeaderTimeout {
 		c.chain.Admission.RecordAbandoned(&c.Ticket, c.ResponseStarted() && l.Name != contract.HeaderTimeout)
 	}

@@ -40,6 +40,7 @@ func (c *Call) WriteHeader(status int) {
 		c.recordResponseStart()
 		if c.clock != nil && status >= 200 {
 			c.clock.beginResponse(h)
+			c.forgetDepartures()
 		}
 		c.RecordProgress()
 	}
@@ -125,6 +126,7 @@ func (c *Call) Hijack() (net.Conn, *bufio.ReadWriter, error) {
 		c.upgraded = true
 		c.chain.Upgraded.Add(1)
 		c.addServerTiming()
+		c.forgetDepartures()
 		c.markLongLived()
 		c.recordResponseStart()
 		c.beginWrite()

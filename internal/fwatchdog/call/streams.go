@@ -52,6 +52,7 @@ func (c *Call) endStream() {
 // markLongLived tells the admission that the handler has begun an endless stream, or has upgraded the connection.
 func (c *Call) markLongLived() {
 	c.endPoll()
+	c.endAwaited()
 	if c.fromHandler {
 		c.chain.Admission.MarkLongLived(&c.Ticket)
 	}

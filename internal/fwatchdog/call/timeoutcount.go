@@ -9,15 +9,17 @@ import (
 	"github.com/weir-run/weir/internal/fwatchdog/fork"
 )
 
-// ConsecutiveTimeouts counts the requests that have timed out since the handler last answered one.
-type ConsecutiveTimeouts struct {
+// Unanswered counts the requests that have timed out since the handler last answered one, and has those that have lost their client.
+type Unanswered struct {
+	Departures Departures
+
 	n           atomic.Int64
 	open        atomic.Int64 // abandoned requests that the handler has neither answered nor closed
 	mu          sync.Mutex
 	first, last time.Time
 }
 
-func (u *ConsecutiveTimeouts) add() {
+func (u *Unanswered) add() {
 	u.mu.Lock()
 	defer u.mu.Unlock()
 	u.last = time.Now()
@@ -26,15 +28,16 @@ func (u *ConsecutiveTimeouts) add() {
 	}
 }
 
-// Reset forgets the timeouts.
-func (u *ConsecutiveTimeouts) Reset() {
+// Reset forgets the timeouts and the departures.
+func (u *Unanswered) Reset() {
+	u.Departures.Reset()
 	if u.n.Load() > 0 { // most calls need not write
 		u.n.Store(0)
 	}
 }
 
 // Count returns the number of timeouts, the time of the first one, and until when the handler is known to have been silent.
-func (u *ConsecutiveTimeouts) Count() (n int64, first, until time.Time) {
+func (u *Unanswered) Count() (n int64, first, until time.Time) {
 	u.mu.Lock()
 	defer u.mu.Unlock()
 	if u.open.Load() > 0 { // otherwise, time without requests proves nothing
