@@ -146,14 +146,14 @@ type Config struct {
 	ExemptProbeUserAgents string `envconfig:"exempt_probe_user_agents"`
 
 	// Hold back or reject requests that would raise the memory in use above this. 'off' turns off every check of memory,
-	// including the pausing of requests and the check of buffered bodies.
+	// including the pausing of requests and the check of buffered bodies. The default keeps at most 4 GiB free.
 	MaxMemory Threshold `envconfig:"max_memory" default:"90%"`
 	// Hold back or reject requests while the handler or fwatchdog has more open file descriptors than this.
 	MaxFds Threshold `envconfig:"max_fds" default:"90%"`
 	// Hold back or reject requests while there are more processes and threads than this.
 	MaxPids Threshold `envconfig:"max_pids" default:"90%"`
 	// Hold back or reject requests while less disk space than this is free. A percentage also applies to inodes. A read-only
-	// file system is never full.
+	// file system is never full. The default keeps at most 256 MiB and 16,384 inodes free.
 	MinDisk Threshold `envconfig:"min_disk" default:"1%"`
 	// A directory on the file system that 'min_disk' applies to.
 	DiskPath string `envconfig:"disk_path" derived:"'TMPDIR', or '/tmp'"`

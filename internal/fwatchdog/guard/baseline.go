@@ -25,8 +25,9 @@ const (
 	// usableHeadroomFraction is how much of what is free above the idle baseline requests may use. The
 	// remainder is for errors of the estimate.
 	usableHeadroomFraction = 2.0 / 3
-	// maxRaisedThreshold is the highest share of the limit to which a threshold is raised.
-	maxRaisedThreshold = 0.99
+	// A raised threshold still keeps minFreeFraction of the limit free, or minReserveFraction of the largest reserve if that is less.
+	minFreeFraction    = 0.01
+	minReserveFraction = 0.1
 )
 
 // idleBaseline is the usage without requests.
@@ -48,10 +49,11 @@ func (b *idleBaseline) update(samples []resource.Sample, load requestLoad, idle 
 
 // raiseThreshold returns the threshold for sample i: threshold, or more if that leaves too
 // little above the idle baseline.
-func (b *idleBaseline) raiseThreshold(threshold float64, i int, limit float64) (raised float64) {
+func (b *idleBaseline) raiseThreshold(threshold float64, i int, limit, maxReserve float64) (raised float64) {
 	if i >= len(b.samples) {
 		return threshold
 	}
 	idle := float64(b.samples[i].Used)
-	return max(threshold, min(idle+usableHeadroomFraction*(limit-idle), maxRaisedThreshold*limit))
+	highest := limit - min(minFreeFraction*limit, minReserveFraction*maxReserve)
+	return max(threshold, min(idle+usableHeadroomFraction*(limit-idle), highest))
 }

@@ -31,6 +31,7 @@ type resourceMonitor struct {
 	known     bool    // a sample could be taken
 	idle      bool    // no request ran before or after it was taken
 	raised    float64 // highest share of a limit to which the threshold is raised, or 0
+	capped    bool    // maxReserve has replaced the threshold
 	usage     float64 // highest share of a limit
 	used      float64 // of the first sample
 	growth    float64 // of used since the previous sample
@@ -99,11 +100,35 @@ func (m *resourceMonitor) relevantSamples() []resource.Sample {
 	return m.samples
 }
 
+// maxReserve returns the most that the threshold keeps free. Descriptors and processes need no such bound, because their
+// limits do not say what the machine can bear, and only a leak comes near a large one.
+func (m *resourceMonitor) maxReserve() float64 {
+	switch {
+	case !m.isDefault:
+	case m.kind == Memory:
+		return resource.MaxMemoryReserve
+	case m.countsBytes():
+		return resource.MaxDiskReserve
+	case m.kind == Disk:
+		return resource.MaxInodeReserve
+	}
+	return math.Inf(1)
+}
+
+func (m *resourceMonitor) countsBytes() bool {
+	if m.kind == Disk {
+		return m.name != "inodes"
+	}
+	return m.kind == Memory
+}
+
 // compareWithThreshold compares the samples with the threshold. It returns false if there is
 // no sample for which both a limit and a threshold are known.
 func (m *resourceMonitor) compareWithThreshold() (known bool) {
 	usage, remaining, cleared := 0.0, math.Inf(1), true
 	m.raised = 0
+	m.capped = false
+	maxReserve := m.maxReserve()
 	for i, s := range m.relevantSamples() {
 		used, limit := float64(s.Used), float64(s.Limit)
 		if s.Limit > 0 {
@@ -113,7 +138,9 @@ func (m *resourceMonitor) compareWithThreshold() (known bool) {
 			if s.Limit == 0 {
 				continue
 			}
-			free, threshold := limit-used, float64(resource.MinFree(m.threshold, s.Limit))
+			free := limit - used
+			threshold := min(float64(resource.MinFree(m.threshold, s.Limit)), maxReserve)
+			m.capped = m.capped || threshold == maxReserve
 			remaining = min(remaining, free-threshold)
 			cleared = cleared && free >= recoveryFreeFactor*threshold
 		} else {
@@ -121,12 +148,14 @@ func (m *resourceMonitor) compareWithThreshold() (known bool) {
 			if !ok {
 				continue
 			}
-			threshold := m.baseline.raiseThreshold(float64(n), i, limit)
-			if threshold > float64(n) {
+			usual := max(float64(n), limit-maxReserve)
+			m.capped = m.capped || usual > float64(n)
+			threshold := m.baseline.raiseThreshold(usual, i, limit, maxReserve)
+			if threshold > usual {
 				m.raised = max(m.raised, threshold/limit)
 			}
 			remaining = min(remaining, threshold-used)
-			cleared = cleared && used <= recoveryUsedFactor*threshold
+			cleared = cleared && used <= max(recoveryUsedFactor*threshold, threshold-maxReserve)
 		}
 		known = true
 	}
@@ -223,10 +252,22 @@ func (m *resourceMonitor) reachesThresholdWithin(elapsed, d time.Duration) bool 
 }
 
 func (m *resourceMonitor) describeThreshold() string {
-	if m.raised > 0 {
+	switch {
+	case m.raised > 0:
 		return fmt.Sprintf("%.1f%% (raised from %s for what the handler holds without requests)", 100*m.raised, m.threshold)
+	case !m.capped:
+		return m.threshold.String()
+	case m.free:
+		return m.formatAmount(uint64(m.maxReserve()))
 	}
-	return m.threshold.String()
+	return "all but " + m.formatAmount(uint64(m.maxReserve()))
+}
+
+func (m *resourceMonitor) formatAmount(n uint64) string {
+	if m.countsBytes() {
+		return fmt.Sprintf("%d MiB", n>>20)
+	}
+	return fmt.Sprint(n)
 }
 
 // describe returns the sample with the highest usage as text for the log.
@@ -237,10 +278,7 @@ func (m *resourceMonitor) describe() string {
 			highest = s
 		}
 	}
-	amount := func(n uint64) string { return fmt.Sprint(n) }
-	if m.kind == Memory || m.kind == Disk && m.name != "inodes" {
-		amount = func(n uint64) string { return fmt.Sprintf("%d MiB", n>>20) }
-	}
+	amount := m.formatAmount
 	if m.free {
 		return fmt.Sprintf("%s of %s free", amount(highest.Limit-min(highest.Limit, highest.Used)), amount(highest.Limit))
 	}

@@ -19,6 +19,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/weir-run/weir/internal/host/diskfile"
+	"github.com/weir-run/weir/internal/host/resource"
 )
 
 const (
@@ -99,7 +100,7 @@ func (c *chunk) sameRestoreTarget(pid int, r pageRange) bool {
 // save writes the pages of the processes, and returns their size.
 func (s *pageStore) save(ctx context.Context, processes []*process) (savedBytes int64, _ error) {
 	s.planChunks(processes)
-	if !s.file.HasSpaceFor(s.size) {
+	if !resource.HasDiskSpaceFor(s.file.Dir, s.size) {
 		return 0, fmt.Errorf("the disk of the directory %q is too full", s.file.Dir)
 	}
 	all := slices.Concat(s.scattered, s.blocks)

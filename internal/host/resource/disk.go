@@ -61,6 +61,17 @@ func (d *diskSpace) statfs(stat *unix.Statfs_t) error {
 	return err
 }
 
+// HasDiskSpaceFor reports whether size more bytes leave as much free on the file system of path as the default of min_disk
+// does. It returns true if that is unknown.
+func HasDiskSpaceFor(path string, size uint64) bool {
+	samples, err := (&diskSpace{path: path}).Read(nil)
+	if err != nil {
+		return true
+	}
+	s := samples[0]
+	return s.Limit-s.Used >= size+min(s.Limit/100, MaxDiskReserve)
+}
+
 // localFileSystems are Linux's numbers for ext4, XFS, Btrfs, tmpfs and overlayfs, which know their free space without I/O.
 var localFileSystems = []uint32{0xef53, 0x58465342, 0x9123683e, 0x01021994, 0x794c7630}
 

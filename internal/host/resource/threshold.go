@@ -10,6 +10,17 @@ import (
 	"github.com/weir-run/weir/internal/base/spelling"
 )
 
+// A default in percent keeps at most this much free. On a large machine, the share would hold requests back long before
+// anything is scarce: 1% of a laptop's disk are 10 GB. A threshold that the user has set is exact.
+const (
+	// MaxDiskReserve is in bytes, and 1% of 25 GiB.
+	MaxDiskReserve = 256 << 20
+	// MaxInodeReserve is what ext4 provides for MaxDiskReserve.
+	MaxInodeReserve = 16 << 10
+	// MaxMemoryReserve is in bytes, and 10% of 40 GiB. It is more than many processors allocate between two samples.
+	MaxMemoryReserve = 4 << 30
+)
+
 // Threshold is a share of a limit or an absolute amount. The zero Threshold is
 // off.
 type Threshold struct {
