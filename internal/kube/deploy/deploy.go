@@ -150,6 +150,7 @@ func (dp *Deployer) changeDeployment(ctx context.Context, a *client.API, d *open
 			manifest.KeepProbeHeaders(config, &live.Spec.Template.Spec.Containers[i])
 		}
 		manifest.UpdateDeployment(config, container, d, pullSecrets)
+		manifest.KeepEvictableVolumes(config, live.Annotations, &live.Spec.Template)
 		manifest.AddDefaultVariable(config, container, gateway)
 		dp.setPullPolicy(config)
 		if !manifest.HasDigest(d.Image) {

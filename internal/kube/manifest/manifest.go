@@ -111,6 +111,9 @@ func UpdateDeployment(config *apps.DeploymentApplyConfiguration, containerName s
 		pod.WithNodeSelector(map[string]string{key: value})
 	}
 	setReadOnly(pod, c, d.ReadOnlyRootFilesystem)
+	if d.ReadOnlyRootFilesystem {
+		markTmpEvictable(config)
+	}
 	setSecrets(pod, c, d.Secrets, pullSecrets)
 }
 

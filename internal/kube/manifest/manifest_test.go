@@ -69,7 +69,7 @@ spec:
   template:
     metadata:
       labels: {team: x, faas_function: hello, app.kubernetes.io/managed-by: weir}
-      annotations: {com.openfaas.ready.http.path: /_/ready}
+      annotations: {com.openfaas.ready.http.path: /_/ready, cluster-autoscaler.kubernetes.io/safe-to-evict-local-volumes: weir-tmp}
     spec:
       automountServiceAccountToken: false
       enableServiceLinks: false

@@ -21,9 +21,10 @@ const originalRequestAnnotation = "weir.run/requested"
 type originalRequest struct {
 	// Amounts are those that Kubernetes spells differently, such as 0.5 for limits.cpu.
 	Amounts map[string]string `json:"amounts,omitempty"`
-	// Labels and Env are the names in the request that weir also sets by itself.
-	Labels []string `json:"labels,omitempty"`
-	Env    []string `json:"env,omitempty"`
+	// Labels, Annotations and Env are the names in the request that weir also sets by itself.
+	Labels      []string `json:"labels,omitempty"`
+	Annotations []string `json:"annotations,omitempty"`
+	Env         []string `json:"env,omitempty"`
 	// Pause is set if the annotation weir/stopped has become a label.
 	Pause *requestedPause `json:"pause,omitempty"`
 }
@@ -36,6 +37,7 @@ var (
 // annotationsWithOriginalRequest returns the annotations of the Deployment for d.
 func annotationsWithOriginalRequest(d *types.FunctionDeployment) map[string]string {
 	r := originalRequest{Amounts: map[string]string{}, Labels: presentKeys(deref(d.Labels), managedLabels), Env: presentKeys(d.EnvVars, managedEnvVars)}
+	r.Annotations = presentKeys(deref(d.Annotations), []string{evictableVolumesKey})
 	r.Pause = requestedPauseOf(d)
 	if hasKeys(deref(d.Labels)) && hasKeys(deref(d.Annotations)) {
 		r.Labels = append(r.Labels, function.KeysAnnotation)
@@ -84,6 +86,9 @@ func RestoreOriginalRequest(info *function.OpenFaaSInfo, pod *corev1.PodSpec, c 
 		if !slices.Contains(r.Labels, key) {
 			delete(info.Labels, key)
 		}
+	}
+	if info.Annotations[evictableVolumesKey] == tmpVolume && !slices.Contains(r.Annotations, evictableVolumesKey) {
+		delete(info.Annotations, evictableVolumesKey)
 	}
 	delete(info.EnvVars, contract.EnvGatewayURL)
 	for _, env := range c.Env {

@@ -98,6 +98,7 @@ spec:
   template:
     metadata:
       annotations:
+        cluster-autoscaler.kubernetes.io/safe-to-evict-local-volumes: weir-tmp
         com.openfaas.ready.http.path: /_/ready
       labels:
         app.kubernetes.io/managed-by: weir
