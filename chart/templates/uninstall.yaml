@@ -98,6 +98,7 @@ spec:
             allowPrivilegeEscalation: false
             readOnlyRootFilesystem: true
             capabilities: {drop: [ALL]}
-          resources: {requests: {cpu: 10m, memory: 32Mi}, limits: {memory: 128Mi}}
+          {{- /* A quota on limits.cpu, for which weir has got its own limit, would refuse this pod without one. */}}
+          resources: {requests: {cpu: 10m, memory: 32Mi}, limits: {memory: 128Mi{{ if (($.Values.resources).limits).cpu }}, cpu: 100m{{ end }}}}
         {{- end }}
 {{- end }}

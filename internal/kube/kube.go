@@ -196,7 +196,8 @@ func (p *Provider) Run(ctx context.Context, f *fleet.Fleet) error {
 	for _, w := range p.watches(a) {
 		all.Go(func() { w.Run(ctx) })
 	}
-	all.Go(func() { p.election.Run(ctx, a.Leases) })
+	candidacy, resign := context.WithCancel(context.WithoutCancel(ctx))
+	all.Go(func() { p.election.Run(candidacy, a.Leases) })
 	for _, ns := range p.scopes {
 		all.Go(func() {
 			client.NewWatch(p.watcher, a.Leases.Leases(ns), p.namespaceLeases.Store(ns, p.cache.hasListedWorkloadsAndPods)).Run(ctx)
@@ -210,6 +211,9 @@ func (p *Provider) Run(ctx context.Context, f *fleet.Fleet) error {
 	}
 	all.Go(func() { p.scaleOldVersions(ctx, a) })
 	all.Go(func() { p.diagnoseStuckWorkloads(ctx, a.Background) })
+	<-ctx.Done()
+	p.withdrawRefusedReplicas(candidacy)
+	resign()
 	all.Wait()
 	return nil
 }

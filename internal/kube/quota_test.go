@@ -1,0 +1,41 @@
+package kube
+
+import (
+	"testing"
+
+	"github.com/weir-run/weir/internal/scale/providertest"
+)
+
+//test:slow
+func TestRefusedReplicasLeaveWeirItsQuota(t *testing.T) {
+	for name, c := range map[string]struct {
+		pods, want int
+		zero       string
+	}{
+		"some pods":       {pods: 2, want: 2, zero: "true"},
+		"no pod":          {pods: 0, want: 0, zero: "true"},
+		"may not be at 0": {pods: 0, want: 1, zero: "false"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			p := newTestNamespace(t, kindDeployments)
+			ref := p.ref("f")
+			p.make(t, providertest.Function{Name: "f", Replicas: c.pods, Settings: map[string]string{"weir/function": "true", "weir/zero": c.zero}})
+			l := p.start(t).waitSynced(t)
+			eventually(t, "a complete rollout", func() bool {
+				fn := l.function(t, ref)
+				return len(fn.Pods) == c.pods && !fn.ZeroBlocker.Blocks() && l.IsLeader()
+			})
+			p.forbidPods(t)
+			p.resize(t, ref, 5)
+			eventually(t, "the refusal", func() bool { return isQuotaRefusal(l.function(t, ref).Message) })
+			if all := l.cache.withdrawals("other"); len(all) > 0 {
+				t.Errorf("a weir in another namespace withdraws %v", all)
+			}
+			l.stop()
+			if replicas, pods := int(*p.live(t, "f").Spec.Replicas), p.podCount(t, ref); replicas != c.want || pods != c.pods {
+				t.Errorf("%d replicas and %d pods, want %d and %d; the log: %q", replicas, pods, c.want, c.pods, l.log.all())
+			}
+		})
+	}
+}
