@@ -44,6 +44,14 @@ groups:
         annotations:
           summary: "Requests to {{ $labels.function_name }} have been waiting for pods for ten minutes."
           description: Raise weir/max or max_inflight, or find out what has become slow.
+      - alert: FunctionKeepsSurplus
+        # The reason is left out, so that the time goes on when it changes. A blocked zero counts too.
+        expr: max by (function_name) (weir_surplus_replicas) > 0
+        for: 30m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.function_name }} has had more replicas than it needs for 30 minutes, now {{ $value }} too many."
+          description: They hold their resources until the cause is removed. weir status NAME and the Event SurplusReplicas name it.
       - alert: AsyncQueueGrows
         expr: max by (function_name) (queue_worker_pending_messages) > 100 and max by (function_name) (deriv(queue_worker_pending_messages[15m])) >= 0
         for: 30m

@@ -106,8 +106,8 @@ scrape_configs:
 		t.Fatal(err)
 	}
 	for _, alert := range regexp.MustCompile(`alert: (\w+)`).FindAllStringSubmatch(string(text), -1) {
-		// See TestStoreAlerts and TestBacklogLeavesMemoryToOthers.
-		testedElsewhere := strings.HasPrefix(alert[1], "AsyncStore") || alert[1] == "WeirLacksMemory"
+		// See TestStoreAlerts, TestBacklogLeavesMemoryToOthers and TestSurplusAlertNeedsHalfAnHour.
+		testedElsewhere := strings.HasPrefix(alert[1], "AsyncStore") || alert[1] == "WeirLacksMemory" || alert[1] == "FunctionKeepsSurplus"
 		if alert[1] != "WeirHasNoLeader" && !testedElsewhere {
 			prometheus.waitFor(fmt.Sprintf("max_over_time(ALERTS{alertname=%q}[5m])", alert[1]))
 		}

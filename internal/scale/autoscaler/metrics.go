@@ -1,6 +1,9 @@
 package autoscaler
 
 import (
+	"maps"
+	"slices"
+
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/weir-run/weir/internal/base/function"
@@ -35,7 +38,7 @@ func newMetrics(a *Autoscaler) *metrics {
 
 // Metrics returns the autoscaler's metrics for registration.
 func (a *Autoscaler) Metrics() []prometheus.Collector {
-	return []prometheus.Collector{a.metrics.target, a.metrics.decisions, a.metrics.leading}
+	return []prometheus.Collector{a.metrics.target, a.metrics.decisions, a.metrics.leading, surplusCollector{a}}
 }
 
 func (m *metrics) setTarget(ref function.Ref, d policy.Decision) {
@@ -56,4 +59,36 @@ func (m *metrics) remove(ref function.Ref) {
 	labels := prometheus.Labels{"function_name": ref.String()}
 	m.target.DeletePartialMatch(labels)
 	m.decisions.DeletePartialMatch(labels)
+}
+
+var (
+	neededDesc  = prometheus.NewDesc("weir_needed_replicas", "Replicas that the load, the minimum, the working hours and the sessions need.", []string{"function_name"}, nil)
+	surplusDesc = prometheus.NewDesc("weir_surplus_replicas", "Replicas beyond the needed ones, with the reason that keeps them.", []string{"function_name", "reason"}, nil)
+)
+
+// surplusCollector has series only on the leader, because those of a former one would keep an alert firing.
+type surplusCollector struct{ a *Autoscaler }
+
+func (surplusCollector) Describe(descs chan<- *prometheus.Desc) {
+	descs <- neededDesc
+	descs <- surplusDesc
+}
+
+func (c surplusCollector) Collect(series chan<- prometheus.Metric) {
+	if !c.a.cfg.Provider.IsLeader() {
+		return
+	}
+	c.a.mu.Lock()
+	functions := slices.Collect(maps.Values(c.a.functions))
+	c.a.mu.Unlock()
+	for _, t := range functions {
+		t.mu.Lock()
+		s := t.surplus
+		decided := t.last.Reason != ""
+		t.mu.Unlock()
+		if decided {
+			series <- prometheus.MustNewConstMetric(neededDesc, prometheus.GaugeValue, float64(s.needed), t.ref.String())
+			series <- prometheus.MustNewConstMetric(surplusDesc, prometheus.GaugeValue, float64(s.replicas), t.ref.String(), string(s.reason))
+		}
+	}
 }
