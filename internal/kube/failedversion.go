@@ -105,7 +105,11 @@ func (ns *namespaceCache) fillFailedVersion(w *workload, fn *function.Function) 
 		}
 	}
 	v := &fn.FailedVersion
-	if i := slices.IndexFunc(updated, func(p *pod) bool { return p.startFailure() != "" && (p.Scheduled || !freesRoom) }); i >= 0 {
+	i := slices.IndexFunc(updated, func(p *pod) bool { return p.startFailure() != "" && p.startFailure() != function.ReasonUnschedulable })
+	if i < 0 && !freesRoom { // a wait for a node must not hide a failure
+		i = slices.IndexFunc(updated, func(p *pod) bool { return p.startFailure() != "" })
+	}
+	if i >= 0 {
 		info := &updated[i].Info
 		why := pods.WaitingReason{Reason: info.Reason, Message: info.Message}
 		v.Cause, v.Details = updated[i].startFailure(), "Pod "+info.Name+": "+cmp.Or(why.Text(info.LastExit), info.Failure)
@@ -114,22 +118,36 @@ func (ns *namespaceCache) fillFailedVersion(w *workload, fn *function.Function) 
 	} else {
 		return
 	}
-	v.Remedy = "Correct that, or go back with " + w.undoCommand() + "."
-	if lacksRoom := v.Cause == corev1.PodReasonUnschedulable || strings.Contains(v.Details, "exceeded quota"); lacksRoom && w.rollingUpdate != nil && len(w.pods) > len(updated) {
-		v.Remedy += " If the new pod needs the room of an old one, as with one GPU, give the Deployment the strategy Recreate."
-	}
-	if w.config.spec.Access.NeedsKey {
-		v.Remedy += " Check weir/keys afterwards, because that command restores the earlier annotations."
-	}
-	if len(w.config.spec.Access.OwnerHashes) > 0 {
-		v.Remedy += " That command also restores the earlier weir/owner-keys."
-	}
-	if w.kind == kindStatefulSets && len(updated) > 0 {
-		v.Remedy += " Then delete the pod, because a StatefulSet may keep waiting for it."
-	}
+	v.Remedy = w.failedVersionRemedy(v, len(updated))
 	for i, p := range w.pods {
 		fn.Pods[i].Outdated = ns.revisionOf(p) != newRevision
 	}
+}
+
+// failedVersionRemedy returns the Remedy of v. newPods is how many pods of w have that version.
+func (w *workload) failedVersionRemedy(v *function.FailedVersion, newPods int) string {
+	roomAdvice := ""
+	if w.rollingUpdate != nil && len(w.pods) > newPods {
+		roomAdvice = " If the new pod needs the room of an old one, as with one GPU, give the Deployment the strategy Recreate."
+	}
+	deleteAdvice := ""
+	if w.kind == kindStatefulSets && newPods > 0 {
+		deleteAdvice = " After a change, delete the pod, because a StatefulSet may keep waiting for it."
+	}
+	if v.Cause == function.ReasonUnschedulable { // nothing is known against the version, so going back is no remedy
+		return function.NodeWaitRemedy + roomAdvice + deleteAdvice
+	}
+	remedy := "Correct that, or go back with " + w.undoCommand() + "."
+	if isQuotaRefusal(v.Details) {
+		remedy += roomAdvice
+	}
+	if w.config.spec.Access.NeedsKey {
+		remedy += " Check weir/keys afterwards, because that command restores the earlier annotations."
+	}
+	if len(w.config.spec.Access.OwnerHashes) > 0 {
+		remedy += " That command also restores the earlier weir/owner-keys."
+	}
+	return remedy + deleteAdvice
 }
 
 // startFailure says in a few words what has failed in a pod that was never ready. It is "" if the pod may only be slow.

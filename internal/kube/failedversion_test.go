@@ -37,6 +37,7 @@ func TestWhichPodsMakeAFailedVersion(t *testing.T) {
 		"crash after the start":     {[][2]string{{"1", ready}, {"2", ready}, {"2", crashed}}, ""},
 		"another new pod has begun": {[][2]string{{"1", ready}, {"2a", crashed}, {"2b", ready}}, ""},
 		"no node":                   {[][2]string{{"1", ready}, {"2", unschedulable}}, "Unschedulable"},
+		"no node, and a crash":      {[][2]string{{"1", ready}, {"2a", unschedulable}, {"2b", crashed}}, "Error, exit code 3"},
 		"an old pod makes room":     {[][2]string{{"1-stopping", ready}, {"2", unschedulable}}, ""},
 	} {
 		v, f, _ := newTestCache("ns")
@@ -56,8 +57,12 @@ func TestWhichPodsMakeAFailedVersion(t *testing.T) {
 			v.putPod(readPod(p))
 			v.putReplicaSet(types.NamespacedName{Namespace: "ns", Name: "f-" + revision}, replicaSet{owner: workloadKey{kindDeployments, "f"}, revision: revision})
 		}
-		if got := f.Get(function.Ref{Name: "f", Namespace: "ns"}).Function().FailedVersion; got.Cause != c.want || strings.Contains(got.Remedy, "Recreate") != (name == "no node") {
+		got := f.Get(function.Ref{Name: "f", Namespace: "ns"}).Function().FailedVersion
+		if got.Cause != c.want || strings.Contains(got.Remedy, "Recreate") != (name == "no node") {
 			t.Errorf("%s: got %+v, want the cause %q", name, got, c.want)
+		}
+		if hasFailed := c.want != "" && name != "no node"; strings.Contains(got.Remedy, "go back") != hasFailed {
+			t.Errorf("%s: the remedy is %q", name, got.Remedy)
 		}
 	}
 }

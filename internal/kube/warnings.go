@@ -199,10 +199,14 @@ func (w *workload) updateStartWarning() {
 	for _, p := range w.pods {
 		if why := (pods.WaitingReason{Reason: p.Info.Reason, Message: p.Info.Message}); !p.Info.Ready && !p.Info.Stopping && !why.IsNormalStartup() && !p.RestartsAfterCrash() {
 			stage := "container"
+			state := " does not start: "
 			if !p.Scheduled {
 				stage = "scheduling"
 			}
-			report(stage, "Pod "+p.Info.Name+" does not start: "+why.Text(p.Info.LastExit))
+			if why.Reason == function.ReasonUnschedulable {
+				state = " waits for a node: "
+			}
+			report(stage, "Pod "+p.Info.Name+state+why.Text(p.Info.LastExit))
 			return
 		}
 	}

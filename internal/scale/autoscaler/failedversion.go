@@ -42,9 +42,13 @@ func failedVersionProblem(entry *fleet.Entry) []replicaProblem {
 	case v.NotBuilt && fn.Replicas == 0:
 		result = "the old one is scaled to zero"
 	}
+	state := fmt.Sprintf("does not %s (%s)", verb, excerpt(v.Cause, maxCauseLength))
+	if v.Cause == function.ReasonUnschedulable {
+		state = "waits for a node"
+	}
 	return []replicaProblem{{
 		label:    "New version",
-		headline: fmt.Sprintf("the new version does not %s (%s); %s", verb, excerpt(v.Cause, maxCauseLength), result),
+		headline: "the new version " + state + "; " + result,
 		text:     strings.TrimSuffix(excerpt(v.Details, maxDetailsLength), ".") + ". " + v.Remedy,
 	}}
 }
