@@ -111,7 +111,9 @@ type functionRow struct {
 	// Fixed: weir cannot scale the function.
 	Fixed bool `json:"fixed,omitempty"`
 	// Problem is why pods do not start, or else a recent OOM kill, or else the ReplicaProblem.
-	Problem   string                `json:"problem,omitempty"`
+	Problem string `json:"problem,omitempty"`
+	// Trouble is empty for a healthy function; see troubleOf.
+	Trouble   string                `json:"trouble,omitempty"`
 	Memory    function.MemoryStatus `json:"memory,omitzero"`
 	Async     api.AsyncStatus       `json:"async,omitzero"`
 	AsyncRows []api.Row             `json:"asyncRows,omitempty"`
@@ -146,6 +148,7 @@ func (cfg Config) serveOverview(w http.ResponseWriter, r *http.Request) {
 		if activity, known := activities[row.Name]; known {
 			row.Activity, row.Problem = &activity, cmp.Or(row.Problem, activity.ReplicaProblem)
 		}
+		row.Trouble = troubleOf(&row, fn, e.NotStartedReason(), time.Now())
 		o.Functions = append(o.Functions, row)
 	}
 	w.Header().Set("Content-Type", "application/json")

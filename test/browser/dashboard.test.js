@@ -67,6 +67,26 @@ test('failed requests show, and come first among the problems', async t => {
   await shows('[data-key=Failed] .problem', '75% (3 of 4)');
 });
 
+test('functions in trouble stand out, and one click puts them first', async t => {
+  const url = await serve(t, (request, response) => response.writeHead(request.url === '/bad' ? 500 : 200).end());
+  const unstartable = { fprocess: 'sh -c "exit 3"', environment: { mode: 'http' } };
+  const { weir, page, shows } = await open(t, { asleep: sample('hello', 2), good: { url }, shaky: { url }, unstartable });
+  for (const path of ['good', 'shaky/bad']) await weir.call(`/function/${path}`);
+  await shows('[data-key="shaky.default"] .badge', 'Failing');
+  await shows('[data-key="unstartable.default"] .badge', /Not running|Needs attention/);
+  await page.getByRole('button', { name: '2 in trouble' }).click();
+  assert.deepEqual(await page.locator('#functions a').allTextContents(), ['unstartable.default', 'shaky.default', 'asleep.default', 'good.default']);
+  for (const colorScheme of ['light', 'dark']) {
+    await page.emulateMedia({ colorScheme });
+    const tinted = await page.locator('#functions tr').evaluateAll(rows => rows.map(row => getComputedStyle(row).backgroundColor !== 'rgba(0, 0, 0, 0)'));
+    assert.deepEqual(tinted, [true, true, false, false]);
+  }
+
+  await page.route('**/overview*', route => route.fulfill({ json: { version: 'dev', functions: [{ name: 'shaky.default', replicas: 1, ready: 1 }] } }));
+  await page.locator('#troubled').waitFor({ state: 'hidden' });
+  assert.equal(await page.locator('tr.trouble, .badge:not(:empty)').count(), 0);
+});
+
 test('a function hibernates, and the button wakes it', { skip: process.platform !== 'linux' }, async t => {
   const hello = sample('hello', 2, { 'weir/zero-after': '1s' });
   hello.environment.handler_sleep = 'hibernate';

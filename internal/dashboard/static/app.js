@@ -152,10 +152,18 @@ function countHeldAsWaiting(load) {
   load.waiting += load.held;
 }
 
+// problemRank puts the functions in trouble first. Among equals, those that lack replicas precede those with the most failures.
+function problemRank(f) {
+  const moreThanAnyCount = 2 ** 40;
+  const urgent = f.problem || f.ready < f.replicas || f.async?.retries?.slowed;
+  const rank = urgent ? moreThanAnyCount : Math.max(f.rejected ?? 0, f.failures?.failed ?? 0);
+  return f.trouble ? rank + 2 * moreThanAnyCount : rank;
+}
+
 const ranks = {
   name: () => 0,
   load: f => f.running + f.waiting + f.backlog || 0,
-  problems: f => (f.problem || f.ready < f.replicas || f.async?.retries?.slowed ? Number.MAX_SAFE_INTEGER : Math.max(f.rejected ?? 0, f.failures?.failed ?? 0)),
+  problems: problemRank,
 };
 
 function showFunctions() {
@@ -166,6 +174,9 @@ function showFunctions() {
   setText($('#totals'), `Functions: ${all.length} · scaled to zero: ${all.filter(f => f.replicas === 0).length} · ` +
     `ready replicas: ${sum('ready')} · running: ${sum('running')} · waiting: ${sum('waiting')} · ` +
     `with failures: ${all.filter(f => f.failures?.failed).length}` + (memory ? ` · memory: ${mebibytes(memory)}` : ''));
+  const troubled = all.filter(f => f.trouble).length;
+  setText($('#troubled'), troubled ? `${troubled} in trouble` : '');
+  $('#troubled').hidden = !troubled;
 
   const filter = $('#filter').value.trim().toLowerCase();
   const rank = ranks[$('#order').value];
@@ -175,6 +186,8 @@ function showFunctions() {
   const shown = found.slice(first, first + functionsPerPage);
   setChildren($('#functions'), '#function', shown.map(f => ({ ...f, key: f.name })), (row, f) => {
     row.classList.toggle('selected', f.name === selectedName());
+    row.classList.toggle('trouble', Boolean(f.trouble));
+    setText($('.badge', row), f.trouble ?? '');
     $('a', row).href = `#${f.name}`;
     setText($('a', row), f.name);
     setText($('small', row), join('; ', f.summary ?? f.problem ?? f.why, f.asyncHint), f.problem || f.async?.retries?.slowed);
@@ -334,6 +347,11 @@ function showFunctionPage(n) {
 }
 
 $('#filter').oninput = $('#order').onchange = () => showFunctionPage(0);
+$('#troubled').onclick = () => {
+  $('#order').value = 'problems';
+  $('#filter').value = '';
+  showFunctionPage(0);
+};
 $('#previous').onclick = () => showFunctionPage(page - 1);
 $('#next').onclick = () => showFunctionPage(page + 1);
 $('#wake').onclick = () => change(`${selectedName()} is waking, unless it is awake already.`, 'POST', `wake-function/${selectedName()}`);
