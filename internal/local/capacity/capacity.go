@@ -135,6 +135,8 @@ const (
 	// A fifth of the memory stays free for requests and for the programs' code. Without half of that,
 	// fwatchdog's guard holds requests back.
 	memoryReserveDivisor = 5
+	// maxMemoryReserve is likewise twice the most that the guard keeps free by default.
+	maxMemoryReserve = 8 << 30
 	// A program that has never run gets an eighth of the memory, but at most maxSizeGuess.
 	sizeGuessDivisor, maxSizeGuess = 8, 128 << 20
 	// Such programs may all be far larger, so as many grow at a time as can get firstStartMemory each, but at least one.

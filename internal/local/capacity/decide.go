@@ -37,7 +37,7 @@ func Decide(s Snapshot) []Step {
 		p.all = append(p.all, &replicaEntry{r, i})
 		p.total += r.Used
 	}
-	p.reserve = p.total / memoryReserveDivisor
+	p.reserve = min(p.total/memoryReserveDivisor, maxMemoryReserve)
 	p.unseen = sum(p.filter(func(r *replicaEntry) bool { return r.Grows && r.Age < backfillDelay && !r.hasSteadyMemory() }), p.expectedGrowth)
 	queue := p.filter(func(r *replicaEntry) bool { return r.Waits })
 	slices.SortStableFunc(queue, func(a, b *replicaEntry) int { return cmp.Compare(a.queuePriority(), b.queuePriority()) })
