@@ -38,6 +38,9 @@ func (w *Watchdog) onCrash(c handler.CrashEvent) {
 // restartReason returns why the handler is to be restarted for stuck_timeout, and what to do about it, or "".
 func (w *Watchdog) restartReason() string {
 	timeout := fmt.Sprintf("%s (%s)", w.cfg.StuckTimeout, contract.SettingName("stuck_timeout"))
+	if w.probes.hangs() {
+		return fmt.Sprintf("clients have left without a response, and it has answered nothing for %s: starting it again. If its jobs need longer, raise that setting", timeout)
+	}
 	if w.probes.allRequestsTimedOutFor(w.cfg.StuckTimeout) {
 		return fmt.Sprintf("requests have only timed out for %s: starting it again. If they need longer, raise %s", timeout, contract.SettingName("exec_timeout"))
 	}

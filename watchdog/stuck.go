@@ -37,8 +37,11 @@ func (p *probeEndpoints) stuckReason() string {
 	if timeout <= 0 {
 		return ""
 	}
+	if p.hangs() {
+		return fmt.Sprintf("stuck: clients leave without a response, and the handler has answered nothing for %s", timeout)
+	}
 	if p.allRequestsTimedOutFor(timeout) {
-		return fmt.Sprintf("stuck: requests time out or lose their clients, and the handler has answered none for %s", timeout)
+		return fmt.Sprintf("stuck: requests time out, and the handler has answered none for %s", timeout)
 	}
 	// With at most one request in flight, the cause is a leak and not the load. Only a restart releases the resource.
 	p.resources.SampleIfStale()
@@ -48,11 +51,8 @@ func (p *probeEndpoints) stuckReason() string {
 	return ""
 }
 
-// allRequestsTimedOutFor reports whether requests have only timed out for that long, or the hangCheck has.
+// allRequestsTimedOutFor reports whether requests have only timed out for that long.
 func (p *probeEndpoints) allRequestsTimedOutFor(timeout time.Duration) bool {
-	if p.hangs() {
-		return true
-	}
 	n, first, last := p.unanswered.Count()
 	// One timeout may be the fault of its request, unless no other can get a slot.
 	s := p.admission.Stats()
