@@ -87,12 +87,6 @@ func (f *File) inMemory() bool {
 	return resident()
 }
 
-// HasSpaceFor reports whether size more bytes leave 1 % of the file system free, as the default of min_disk does.
-func (f *File) HasSpaceFor(size uint64) bool {
-	var fs unix.Statfs_t
-	return unix.Fstatfs(int(f.Fd()), &fs) != nil || fs.Bavail >= size/uint64(max(fs.Bsize, 1))+fs.Blocks/100
-}
-
 // Store writes data, and leaves none of it in the page cache.
 func (f *File) Store(data []byte, offset int64) error {
 	defer f.dropCache()
