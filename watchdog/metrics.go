@@ -13,6 +13,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/weir-run/weir/internal/base/contract"
+	"github.com/weir-run/weir/internal/base/oomlimit"
 	"github.com/weir-run/weir/internal/fwatchdog/activity"
 	"github.com/weir-run/weir/internal/fwatchdog/admission"
 	"github.com/weir-run/weir/internal/fwatchdog/call"
@@ -64,7 +65,7 @@ type gaugeSources struct {
 	// shortages returns how long each resource has been short, or 0.
 	shortages func() map[guard.ResourceKind]time.Duration
 	// memoryPeak is guard.Guard.MemoryPeak.
-	memoryPeak func() (cold, warm float64, ok bool)
+	memoryPeak func() oomlimit.Peak
 	// dropped is the number of lost log lines.
 	dropped func() uint64
 }
@@ -98,6 +99,9 @@ var metricFamilies = []metricFamily{
 	{contract.MetricIdleMemory, "gauge", "", "Memory in use that belongs to no request; 0 if it is unknown."},
 	{contract.MetricRequestMemory, "gauge", "", "The most memory that one request has needed; 0 if it is unknown."},
 	{contract.MetricMemoryPeak, "gauge", "base", "The most memory that requests have used, as a share of what was free before the first request (`cold`), or at the lowest usage after it (`warm`). Absent if it is unknown or `max_memory` is off."},
+	{contract.MetricOOMKills, "counter", "", "Processes in fwatchdog's cgroup that the kernel has killed for lack of memory. A kill that also ends fwatchdog is not included."},
+	{contract.MetricOOMLimit, "gauge", "", "Requests that may run at once after repeated OOM kills; 0 while no such limit applies."},
+	{contract.MetricSuggestedInflight, "gauge", "", "The `max_inflight` that avoids these kills, judging by the largest request so far; 0 while no such limit applies."},
 	{contract.MetricRequestsPaused, "gauge", "", "Requests whose processes are paused until memory returns."},
 	{contract.MetricPauses, "counter", "", "Times that a request was paused."},
 	{contract.MetricRequestsOutOfMemory, "counter", "", "Requests that were ended because pausing was not enough."},
@@ -207,8 +211,8 @@ func (m *metrics) registerThreadGauge(calls *call.AsyncCalls) {
 		}))
 }
 
-// registerGuardMetrics adds the metrics of the need for memory, and of pauses.
-func (m *metrics) registerGuardMetrics(g *resourceGuards) {
+// registerGuardMetrics adds the metrics of the need for memory, of OOM kills, and of pauses.
+func (m *metrics) registerGuardMetrics(g *resourceGuards, oomKills func() uint64) {
 	gauge := func(name string, read func() float64) prometheus.Collector {
 		return prometheus.NewGaugeFunc(prometheus.GaugeOpts{Name: name, Help: metricHelp(name)}, read)
 	}
@@ -218,6 +222,9 @@ func (m *metrics) registerGuardMetrics(g *resourceGuards) {
 	m.registry.MustRegister(
 		gauge(contract.MetricIdleMemory, func() float64 { idle, _ := g.Gate.MemoryEstimates(); return idle }),
 		gauge(contract.MetricRequestMemory, func() float64 { _, request := g.Gate.MemoryEstimates(); return request }),
+		counter(contract.MetricOOMKills, oomKills),
+		gauge(contract.MetricOOMLimit, func() float64 { return float64(g.Gate.OOMLimit(time.Now()).Allowed) }),
+		gauge(contract.MetricSuggestedInflight, func() float64 { return float64(g.Gate.OOMLimit(time.Now()).Suggested) }),
 		gauge(contract.MetricRequestsPaused, func() float64 { return float64(g.turns.Stats().Paused) }),
 		counter(contract.MetricPauses, func() uint64 { return g.turns.Stats().Pauses }),
 		counter(contract.MetricRequestsOutOfMemory, func() uint64 { return g.turns.Stats().Ended }))
@@ -366,9 +373,9 @@ func (c *gaugeCollector) Collect(out chan<- prometheus.Metric) {
 		}
 	}
 	if c.gaugeSources.memoryPeak != nil {
-		if cold, warm, ok := c.gaugeSources.memoryPeak(); ok {
-			gauge(c.memoryPeak, cold, contract.PeakBaseCold)
-			gauge(c.memoryPeak, warm, contract.PeakBaseWarm)
+		if peak := c.gaugeSources.memoryPeak(); peak.Known {
+			gauge(c.memoryPeak, peak.Cold, contract.PeakBaseCold)
+			gauge(c.memoryPeak, peak.Warm, contract.PeakBaseWarm)
 		}
 	}
 }

@@ -2,11 +2,16 @@ package fwatchdog_test
 
 import (
 	"fmt"
+	"os"
 	"path/filepath"
 	"strings"
+	"syscall"
 	"testing"
+	"time"
 
 	"github.com/weir-run/weir/bench/cgroup"
+	"github.com/weir-run/weir/internal/base/contract"
+	"github.com/weir-run/weir/test/support/programtest"
 )
 
 // fillMemory is a command that reads an endless line.
@@ -64,4 +69,93 @@ func TestOOMKillIsNamed(t *testing.T) {
 		w.wantExit(137)
 		w.WaitLog("handler exited: signal: killed\n")
 	})
+}
+
+//test:slow
+func TestSecondOOMKillLimitsRequests(t *testing.T) {
+	needsExactMemory(t)
+	t.Parallel()
+	exhaust := func(w *limitedWatchdog, _ string) {
+		if r, err := client.Get("http://" + w.handler + "/keep?mib=400"); err == nil {
+			r.Body.Close()
+			w.t.Fatal("the handler has survived")
+		}
+	}
+	killContainer := func(w *limitedWatchdog, tmp string) {
+		eventually(w.t, "fwatchdog has noted the requests", func() bool {
+			notes, _ := filepath.Glob(filepath.Join(tmp, ".fwatchdog-*"))
+			if len(notes) == 0 {
+				return false
+			}
+			text, _ := os.ReadFile(notes[0])
+			return strings.Contains(string(text), `"several":true`)
+		})
+		pids, _ := w.cgroup.Processes()
+		for _, pid := range append([]int{w.Pid()}, pids...) {
+			_ = syscall.Kill(pid, syscall.SIGKILL)
+		}
+	}
+	for name, c := range map[string]struct {
+		env      string
+		kill     func(w *limitedWatchdog, tmp string)
+		survives bool
+		limit    float64
+	}{
+		"handler_restart":     {env: "handler_restart=true", kill: exhaust, survives: true, limit: 1},
+		"fwatchdog exits":     {env: "handler_restart=false", kill: exhaust, limit: 1},
+		"fwatchdog is killed": {env: "handler_restart=false", kill: killContainer, limit: 1},
+		"max_memory=off":      {env: "max_memory=off", kill: exhaust},
+		"a local replica":     {env: "WEIR_REPLICA=1", kill: exhaust},
+	} {
+		t.Run(name, func(t *testing.T) {
+			group := newCgroup(t, cgroup.Limits{Memory: 128 << 20})
+			tmp := t.TempDir()
+			env := []string{"mode=http", "fprocess=" + child(t, "hog"), "max_memory=", "exec_timeout=10m", "write_timeout=10m",
+				"TMPDIR=" + tmp, fmt.Sprint("port=", programtest.FreePort(t)), c.env}
+			run := func() *limitedWatchdog {
+				return &limitedWatchdog{startCommand(t, group.Command(fwatchdogPath(t)), env...).ready(), group}
+			}
+			w := run()
+			// Two routes, because the guard may charge the first with its kill.
+			paths := []string{"/wait?", "/take?kib=1&"}
+			for kills, path := range paths {
+				wantBody(t, w.do("GET", "/kept", ""), "0")
+				if limit := w.metric(contract.MetricOOMLimit); limit != 0 {
+					t.Fatalf("after %d kills, the limit is %v", kills, limit)
+				}
+				for range 2 {
+					w.begin("GET", path+"file="+filepath.Join(tmp, "missing"), "")
+				}
+				w.waitMetric(contract.MetricInFlight, 2)
+				w.waitMetric(heldMetric, 0)
+				began := time.Now()
+				eventually(t, "a further kill is not the same one", func() bool { return time.Since(began) > time.Second })
+				c.kill(w, tmp)
+				if c.survives {
+					w.waitMetric(contract.MetricOOMKills, float64(kills+1))
+					continue
+				}
+				eventually(t, "fwatchdog has ended", w.Exited)
+				w = run()
+			}
+			w.waitMetric(contract.MetricOOMLimit, c.limit)
+			if c.limit == 0 {
+				return
+			}
+			w.WaitLog("running one request at a time, and more as they fit")
+			w.waitMetric(contract.MetricSuggestedInflight, 1)
+			eventually(t, "small requests have ended the limit", func() bool {
+				for _, path := range paths {
+					wantStatus(t, w.do("GET", path+"file="+tmp, ""), 200)
+				}
+				return strings.Contains(w.Log.String(), "the limit after the OOM kills has ended")
+			})
+			w.waitMetric(contract.MetricOOMLimit, 0)
+			w.Signal(syscall.SIGTERM)
+			w.wantExit(0)
+			if notes, _ := filepath.Glob(filepath.Join(tmp, ".fwatchdog-*")); len(notes) > 0 {
+				t.Errorf("the stop has left %v", notes)
+			}
+		})
+	}
 }

@@ -221,6 +221,12 @@ const (
 	MetricAbandonedRequests = "watchdog_abandoned_requests"
 	// MetricCrashes counts the exits of a serving handler that fwatchdog has restarted. It is present with handler_restart.
 	MetricCrashes = "watchdog_handler_crashes_total"
+	// MetricOOMKills counts the OOM kills that fwatchdog has survived.
+	MetricOOMKills = "watchdog_oom_kills_total"
+	// MetricOOMLimit is the limit on requests after repeated OOM kills, and MetricSuggestedInflight the max_inflight that avoids
+	// these kills. Both are 0 without such a limit.
+	MetricOOMLimit          = "watchdog_oom_limit"
+	MetricSuggestedInflight = "watchdog_suggested_max_inflight"
 )
 
 // The values of the label of MetricMemoryPeak.

@@ -17,6 +17,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/weir-run/weir/internal/base/function"
+	"github.com/weir-run/weir/internal/base/oomlimit"
 	"github.com/weir-run/weir/internal/base/wait"
 	"github.com/weir-run/weir/internal/host/proctable"
 	"github.com/weir-run/weir/internal/host/resource"
@@ -129,7 +130,7 @@ func (w *Server) queueConfig(store storage.Store) queue.Config {
 	}
 	if w.countRunnable == nil {
 		config.ReadStderr = newStderrReader(w.cluster).read
-		config.ReadMemoryPeak = func(ctx context.Context, pod *fleet.Pod) fleet.MemoryPeak {
+		config.ReadMemoryPeak = func(ctx context.Context, pod *fleet.Pod) oomlimit.Peak {
 			counters, _ := w.scraper.Read(ctx, pod) // after an error, the peak is unknown
 			return counters.MemoryPeak
 		}

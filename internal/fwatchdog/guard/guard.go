@@ -62,6 +62,8 @@ type Config struct {
 	// DiskSize is how many bytes the files in DiskPath may take, if the file system
 	// does not enforce that; otherwise 0. MinFreeDisk also applies to it.
 	DiskSize uint64
+	// MaxInflight is the highest limit on requests, or 0. The limit after OOM kills ends there.
+	MaxInflight int
 }
 
 // Guard limits the number of running requests by the resources that are left.
@@ -87,6 +89,8 @@ type Guard struct {
 
 	Gate Gate
 
+	maxInflight int
+
 	interval  atomic.Int64 // from the last sample to the next; 0 outside of Run
 	nearlyOut atomic.Bool  // see capacity.nearlyOut
 	samplers  [2]*sampler  // see newProcessSampler and newDiskSampler
@@ -103,7 +107,7 @@ type Guard struct {
 
 // New returns a Guard. Before its first sample it allows any number of requests.
 func New(cfg Config) *Guard {
-	g := &Guard{sampleNow: make(chan struct{}, 1)}
+	g := &Guard{sampleNow: make(chan struct{}, 1), maxInflight: cfg.MaxInflight}
 	g.Gate.allowed, g.Gate.estimate = allowAll, estimator{newRouteTable(), emptyUsageReading}
 	g.samplers = [2]*sampler{g.newProcessSampler(cfg), g.newDiskSampler(cfg)}
 	if runtime.GOOS != "linux" {
@@ -284,10 +288,12 @@ func (s *sampler) sample(now time.Time) {
 		statuses = append(statuses, monitorStatus{kind: m.kind, usage: m.usage, tripped: m.tripped, shortage: shortage})
 	}
 	after := g.Gate.currentLoad()
+	oomMessage := ""
 	g.mu.Lock()
 	for _, status := range statuses {
 		if status.kind == Memory {
 			g.peak.add(status.usage, o, after)
+			g.Gate.updateAndNotify(func() { oomMessage = g.Gate.updateOOMLimit(status.usage, g.peak.cold.base, now) })
 		}
 	}
 	s.allowed, s.statuses, s.urgent = allowed, statuses, urgent
@@ -307,6 +313,9 @@ func (s *sampler) sample(now time.Time) {
 	})
 	g.mu.Unlock()
 	g.notifyChange()
+	if oomMessage != "" {
+		g.log("%s", oomMessage)
+	}
 	if advice := g.Gate.memoryAdvice(now); advice != "" {
 		g.log("%s", advice)
 	}

@@ -1,5 +1,7 @@
 package guard
 
+import "github.com/weir-run/weir/internal/base/oomlimit"
+
 // memoryPeak has the extremes of the memory in use, as shares of the limit.
 type memoryPeak struct {
 	known bool
@@ -20,15 +22,27 @@ func (r usageRange) shareOfFree() float64 {
 	return (r.highest - r.base) / (1 - r.base)
 }
 
+// newMemoryPeak returns the peak before the first request.
+func newMemoryPeak(usage float64) memoryPeak {
+	idle := usageRange{base: usage, highest: usage}
+	return memoryPeak{known: true, cold: idle, warm: idle}
+}
+
 // add adds a sample that was taken between two loads.
 func (p *memoryPeak) add(usage float64, before, after requestLoad) {
-	p.known = true
 	if after.noRequestsYet() {
-		p.cold = usageRange{base: usage, highest: usage}
+		*p = newMemoryPeak(usage)
+		return
 	}
+	p.addUnderLoad(usage, before.finished > 0)
+}
+
+// addUnderLoad adds a sample that was taken after the start of the first request.
+func (p *memoryPeak) addUnderLoad(usage float64, firstHasEnded bool) {
+	p.known = true
 	p.cold.highest = max(p.cold.highest, usage)
 	switch {
-	case before.finished == 0:
+	case !firstHasEnded:
 		p.warm = p.cold
 	case !p.isWarm:
 		p.warm = usageRange{base: usage, highest: usage}
@@ -38,10 +52,13 @@ func (p *memoryPeak) add(usage float64, before, after requestLoad) {
 	}
 }
 
-// MemoryPeak returns the most memory that requests have used, as a share of what was free without them. cold compares it with
-// the usage before the first request, and warm with the lowest after that request. ok is false if memory is not watched, or cannot be read.
-func (g *Guard) MemoryPeak() (cold, warm float64, ok bool) {
+func (p *memoryPeak) shares() oomlimit.Peak {
+	return oomlimit.Peak{Known: p.known, Cold: p.cold.shareOfFree(), Warm: p.warm.shareOfFree()}
+}
+
+// MemoryPeak returns the most memory that requests have used. It is unknown if memory is not watched, or cannot be read.
+func (g *Guard) MemoryPeak() oomlimit.Peak {
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	return g.peak.cold.shareOfFree(), g.peak.warm.shareOfFree(), g.peak.known
+	return g.peak.shares()
 }

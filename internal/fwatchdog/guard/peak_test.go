@@ -9,8 +9,8 @@ import (
 func TestMemoryPeakLeavesOutWhatTheStartHasLoaded(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		unwatched, _ := runGuard(t)
-		if share, _, ok := unwatched.MemoryPeak(); ok {
-			t.Errorf("without a guard for memory, the peak is %v", share)
+		if peak := unwatched.MemoryPeak(); peak.Known {
+			t.Errorf("without a guard for memory, the peak is %v", peak)
 		}
 		memory := new(fakeSource)
 		memory.set(0, 1024)
@@ -19,8 +19,8 @@ func TestMemoryPeakLeavesOutWhatTheStartHasLoaded(t *testing.T) {
 			t.Helper()
 			memory.set(used, 1024)
 			g.SampleNow()
-			if cold, warm, ok := g.MemoryPeak(); !ok || cold != wantCold || warm != wantWarm {
-				t.Errorf("%s: the peaks are %v and %v (%v), want %v and %v", when, cold, warm, ok, wantCold, wantWarm)
+			if peak := g.MemoryPeak(); !peak.Known || peak.Cold != wantCold || peak.Warm != wantWarm {
+				t.Errorf("%s: the peaks are %+v, want %v and %v", when, peak, wantCold, wantWarm)
 			}
 		}
 		expect("while a model loads", 900, 0, 0)

@@ -29,6 +29,17 @@ func memoryLimit(source Source) (bytes int64) {
 	return int64(min(lowest, math.MaxInt64))
 }
 
+// HasMemoryLimit reports whether a cgroup limits the memory of this process to less than the machine has.
+func HasMemoryLimit() bool {
+	m, ok := newMemorySource(newHostFS()).(*memorySource)
+	if !ok {
+		return false
+	}
+	samples, _ := m.readCgroups(nil)
+	_, limit := NearestLimit(samples)
+	return limit > 0
+}
+
 // NewFreeMemoryFunc returns a function that measures how many bytes this process can still allocate, including caches
 // that the kernel would drop, and swap space.
 // The result is math.MaxInt64 if that is unknown. It must not be called concurrently.

@@ -2,6 +2,7 @@ package autoscaler
 
 import (
 	"fmt"
+	"slices"
 	"time"
 
 	"github.com/weir-run/weir/internal/base/contract"
@@ -40,6 +41,38 @@ func (c *demandCollector) resourceWait(previous resourceWait, memory MemoryWait)
 		return resourceWait{}
 	}
 	return previous
+}
+
+// resourceProblems describes the pods that hold requests back for lack of a resource.
+func (c *demandCollector) resourceProblems(waitsFor contract.Resource) []replicaProblem {
+	return slices.Concat(c.oomLimitProblem(), c.shortageProblem(waitsFor))
+}
+
+// oomLimitProblem describes the pod whose fwatchdog has the lowest limit after repeated OOM kills.
+func (c *demandCollector) oomLimitProblem() []replicaProblem {
+	var pod string
+	var lowest podCounters
+	for _, p := range c.pods {
+		counters := c.read[p.Info().UID]
+		if counters.OOMLimit == 0 {
+			continue
+		}
+		if pod == "" || counters.OOMLimit < lowest.OOMLimit {
+			pod = p.Info().Name
+			lowest = counters
+		}
+	}
+	if pod == "" {
+		return nil
+	}
+	return []replicaProblem{{
+		reason:   "OOMLimit",
+		label:    "Limited",
+		headline: pod + " limits its requests after repeated OOM kills; raise the memory limit, or set max_inflight",
+		text: fmt.Sprintf("%s has run out of memory repeatedly, so its fwatchdog limits requests to %d at once, and raises that as they fit. The others wait or get 503. "+
+			"To avoid these kills, raise the memory limit, or set max_inflight to %d, with max_queue so that the others wait.",
+			pod, lowest.OOMLimit, lowest.SuggestedInflight),
+	}}
 }
 
 // shortageProblem describes the pod that has been above a threshold for the longest time. If requests wait for memory, the

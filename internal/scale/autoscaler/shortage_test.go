@@ -1,6 +1,7 @@
 package autoscaler
 
 import (
+	"fmt"
 	"strings"
 	"testing"
 	"testing/synctest"
@@ -72,4 +73,25 @@ func TestSummaryNamesALastingShortage(t *testing.T) {
 			})
 		})
 	}
+}
+
+func TestSummaryNamesTheLimitAfterOOMKills(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := newCluster(t, capacitySpec(), 1)
+		c.run(func(a *Autoscaler) {
+			for _, limit := range []int{4, 0} {
+				c.mu.Lock()
+				c.pods["f-0"].OOMLimit = limit
+				c.pods["f-0"].SuggestedInflight = limit / 2
+				c.mu.Unlock()
+				wait(2 * time.Second)
+				got := fmt.Sprint(explain(a, c))
+				for _, text := range []string{"f-0 limits its requests after repeated OOM kills", "to 4 at once", "set max_inflight to 2"} {
+					if strings.Contains(got, text) != (limit > 0) {
+						t.Errorf("%q with a limit of %d: %s", text, limit, got)
+					}
+				}
+			}
+		})
+	})
 }

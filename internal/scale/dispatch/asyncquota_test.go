@@ -282,6 +282,7 @@ func TestPodThatRanOutOfMemoryGetsOneCallFromAllGateways(t *testing.T) {
 			fn.Spec.AsyncRate = c.rate
 			fn.Pods[0].OOMKilled = time.Now()
 			e := fleettest.Put(f, fn, c.status)
+			e.Pods()[0].AdoptOOMLimit(time.Now(), 1)
 			calls, withQuota := 0, 0
 			for rank := range gateways {
 				reg, _, _ := newRegistry(t, func(cfg *Config) {

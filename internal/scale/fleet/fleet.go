@@ -17,6 +17,7 @@ import (
 	"strings"
 	"sync"
 	"sync/atomic"
+	"time"
 
 	"github.com/weir-run/weir/internal/base/contract"
 	"github.com/weir-run/weir/internal/base/function"
@@ -252,7 +253,7 @@ func (e *Entry) put(fn *function.Function) {
 			p.setInfo(info)
 			pods[i] = p
 		} else {
-			pods[i] = newPod(e, info)
+			pods[i] = newPod(e, info, old)
 			added = append(added, pods[i])
 		}
 	}
@@ -376,6 +377,7 @@ type Pod struct {
 	Calls, LateRequests atomic.Int32
 
 	oomLimit       atomic.Pointer[OOMLimit] // nil unless it has run out of memory
+	lastFailedCall atomic.Pointer[time.Time]
 	learnedLimit   atomic.Int64
 	likeOfWatchdog atomic.Bool
 	served         atomic.Bool
@@ -385,12 +387,25 @@ type Pod struct {
 
 var unknownStatus PodStatus
 
-func newPod(e *Entry, info *function.Pod) *Pod {
+// newPod takes the function's earlier pods, one of which may be the same before a restart of its container.
+func newPod(e *Entry, info *function.Pod, earlier []*Pod) *Pod {
 	p := &Pod{entry: e}
 	p.info.Store(info)
 	p.status.Store(&unknownStatus)
-	p.noticeOOMKill(info)
+	if !info.OOMKilled.IsZero() {
+		p.noticeOOMKill(info, podNamed(earlier, info.Name))
+	}
 	return p
+}
+
+// podNamed returns nil if no pod has the name.
+func podNamed(pods []*Pod, name string) *Pod {
+	for _, p := range pods {
+		if p.Info().Name == name {
+			return p
+		}
+	}
+	return nil
 }
 
 // Entry returns the function of the pod.
@@ -538,7 +553,7 @@ func (p *Pod) probeSoon() {
 // setInfo stores newer information from the provider.
 func (p *Pod) setInfo(info *function.Pod) {
 	old, checksChanged := p.Info(), false
-	p.noticeOOMKill(info)
+	p.noticeOOMKill(info, p)
 	p.updateStatus(func(s *PodStatus) {
 		checksChanged = p.replaceInfo(info)
 		// Without a Prober only Fleet.Put changes the status.

@@ -5,13 +5,14 @@ import (
 	"time"
 
 	"github.com/weir-run/weir/internal/base/function"
+	"github.com/weir-run/weir/internal/base/oomlimit"
 	"github.com/weir-run/weir/internal/scale/fleet"
 	"github.com/weir-run/weir/test/support/fleettest"
 )
 
 var restartedAt = time.Date(2030, 1, 1, 12, 0, 0, 0, time.UTC)
 
-// putKilledPod puts a function whose pod has been running since restartedAt, after it was down for downtime.
+// putKilledPod puts a function whose pod has been running since restartedAt, after calls have killed it, and it was down for downtime.
 func putKilledPod(f *fleet.Fleet, downtime time.Duration, status fleet.PodStatus, change func(*function.Function)) *fleet.Pod {
 	fn := fleettest.NewFunction("a", 1, 1)
 	fn.Pods[0].OOMKilled = restartedAt.Add(-downtime)
@@ -19,7 +20,9 @@ func putKilledPod(f *fleet.Fleet, downtime time.Duration, status fleet.PodStatus
 	if change != nil {
 		change(fn)
 	}
-	return fleettest.Put(f, fn, status).Pods()[0]
+	p := fleettest.Put(f, fn, status).Pods()[0]
+	p.AdoptOOMLimit(restartedAt, 1)
+	return p
 }
 
 // oomLimitOf returns 0 if the pod has none.
@@ -74,7 +77,7 @@ func TestOOMLimitDoublesWhileMemoryHasRoom(t *testing.T) {
 			calls := l.Calls(restartedAt)
 			if l.CountEnded(restartedAt, c.instances) {
 				used := c.perCall * float64(calls)
-				l.DoubleIfRoom(restartedAt, calls, fleet.MemoryPeak{Known: true, Cold: used, Warm: used})
+				l.DoubleIfRoom(restartedAt, calls, oomlimit.Peak{Known: true, Cold: used, Warm: used})
 			}
 			if l.Calls(restartedAt) > calls {
 				ownCalls = ended
@@ -98,12 +101,12 @@ func TestOOMLimitOfLongCallsDoublesAfterEachRoundOfThem(t *testing.T) {
 				t.Fatalf("%d calls have ended no round", ended)
 			}
 		}
-		p.OOMLimit(now).DoubleIfRoom(now, want, fleet.MemoryPeak{Known: true})
+		p.OOMLimit(now).DoubleIfRoom(now, want, oomlimit.Peak{Known: true})
 	}
 }
 
 func TestUncertainOOMLimitDoublesMoreSlowlyAfterALongWait(t *testing.T) {
-	for name, peak := range map[string]fleet.MemoryPeak{"no fwatchdog": {}, "the first request has loaded a model": {Known: true, Cold: 0.6, Warm: 0.1}} {
+	for name, peak := range map[string]oomlimit.Peak{"no fwatchdog": {}, "the first request has loaded a model": {Known: true, Cold: 0.6, Warm: 0.1}} {
 		p := putKilledPod(fleet.New(fleet.Config{}), 80*time.Second, fleettest.NoWatchdogStatus, nil)
 		for _, step := range []struct{ second, want int }{{79, 1}, {80, 2}, {119, 2}, {120, 4}, {139, 4}, {140, 8}} {
 			now := restartedAt.Add(time.Duration(step.second) * time.Second)
@@ -118,11 +121,49 @@ func TestUncertainOOMLimitDoublesMoreSlowlyAfterALongWait(t *testing.T) {
 // Kubernetes reports a kill before the restart that gives the pod another UID.
 func TestOOMLimitBeginsAnewOnlyWithAnotherKill(t *testing.T) {
 	f, status := fleet.New(fleet.Config{}), fleettest.WatchdogStatus(0, 0)
-	putKilledPod(f, time.Minute, status, nil).OOMLimit(restartedAt).RaiseTo(restartedAt, 8)
+	putKilledPod(f, time.Minute, status, nil).AdoptOOMLimit(restartedAt, 8)
 	if got := oomLimitOf(putKilledPod(f, time.Minute, status, nil), restartedAt); got != 8 {
 		t.Errorf("after an update of the pod, the limit is %d", got)
 	}
 	if got := oomLimitOf(putKilledPod(f, 0, status, nil), restartedAt); got != 1 {
 		t.Errorf("after another kill, the limit is %d", got)
+	}
+}
+
+func TestOnlyAKillThatHitsCallsLimitsThem(t *testing.T) {
+	for name, c := range map[string]struct {
+		before func(*fleet.Pod)
+		want   int
+	}{
+		"no call":                 {before: func(*fleet.Pod) {}},
+		"a call still runs":       {before: func(p *fleet.Pod) { p.Calls.Store(1) }, want: 1},
+		"a call has just failed":  {before: func(p *fleet.Pod) { p.RecordFailedCall(time.Now()) }, want: 1},
+		"a call failed hours ago": {before: func(p *fleet.Pod) { p.RecordFailedCall(time.Now().Add(-2 * time.Hour)) }},
+	} {
+		for _, uids := range [][]string{{"uid", "uid/1"}, {"uid/1"}} { // with which the kill is reported
+			f := fleet.New(fleet.Config{})
+			put := func(uid string, killed time.Time) *fleet.Pod {
+				fn := fleettest.NewFunction("a", 1, 1)
+				fn.Pods[0].UID = uid
+				fn.Pods[0].OOMKilled = killed
+				return fleettest.Put(f, fn, fleettest.WatchdogStatus(0, 0)).Pods()[0]
+			}
+			p := put("uid", time.Time{})
+			c.before(p)
+			for _, uid := range uids {
+				p = put(uid, restartedAt)
+			}
+			p.RecordFailedCall(time.Now()) // in the new container
+			if got := oomLimitOf(put("uid/1", restartedAt), restartedAt); got != c.want {
+				t.Errorf("%s, reported with %v: the limit is %d, want %d", name, uids, got, c.want)
+			}
+		}
+	}
+}
+
+func TestDefaultEndIsTheUsualNumberOfCalls(t *testing.T) {
+	p := putKilledPod(fleet.New(fleet.Config{}), time.Second, fleettest.WatchdogStatus(0, 0), nil)
+	if usual, _ := p.CallLimit(); usual != oomlimit.DefaultEnd {
+		t.Errorf("weir's limit ends at %d, and fwatchdog's at %d", usual, oomlimit.DefaultEnd)
 	}
 }

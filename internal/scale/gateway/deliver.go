@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"net/http"
+	"time"
 	"runtime/debug"
 
 	"github.com/weir-run/weir/internal/base/contract"
@@ -53,7 +54,12 @@ func (g *Gateway) Deliver(e *fleet.Entry, r *http.Request, limit int64, setHasSl
 	}
 	if pod := inv.waiter.Pod(); pod != nil {
 		a.Pod = pod.Info().UID
-		a.PodWasOOMKilled = !pod.Info().OOMKilled.IsZero()
+		a.PodWasOOMKilled = pod.RaisedOOMLimit() > 0
+		defer func() { // a is final only then
+			if a.Began && a.Status >= http.StatusInternalServerError {
+				pod.RecordFailedCall(time.Now())
+			}
+		}()
 		if pod.Info().Stopping {
 			a.StoppingPod = pod.Info().Name
 		}

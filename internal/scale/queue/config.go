@@ -14,6 +14,7 @@ import (
 	"golang.org/x/time/rate"
 
 	"github.com/weir-run/weir/internal/base/function"
+	"github.com/weir-run/weir/internal/base/oomlimit"
 	"github.com/weir-run/weir/internal/scale/fleet"
 	"github.com/weir-run/weir/internal/scale/memory"
 	"github.com/weir-run/weir/internal/scale/queue/callback"
@@ -43,7 +44,7 @@ type Config struct {
 	// ReadStderr finds a contract.Failure's LogID in the log of the pod with this UID. It may be nil.
 	ReadStderr func(ctx context.Context, e *fleet.Entry, pod, logID string) string
 	// ReadMemoryPeak asks the fwatchdog of a pod for its peak. It may be nil.
-	ReadMemoryPeak func(context.Context, *fleet.Pod) fleet.MemoryPeak
+	ReadMemoryPeak func(context.Context, *fleet.Pod) oomlimit.Peak
 	// SampleThreads counts the runnable threads of a function. If it is nil, calls start regardless of the processors.
 	SampleThreads func(context.Context, *fleet.Entry) concurrency.Sample
 	// Processors is how many local replicas share. It is 0 if they cannot be sampled.

@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"time"
 
+	"github.com/weir-run/weir/internal/base/oomlimit"
 	"github.com/weir-run/weir/internal/scale/fleet"
 )
 
@@ -86,10 +87,10 @@ func (o oomLimits) report() (calls map[string]int) {
 	return calls
 }
 
-// adopt raises the limits to those that another instance has reported.
+// adopt begins or raises the limits to those that another instance has reported.
 func (o oomLimits) adopt(calls map[string]int) {
-	for p, l := range o.all {
-		l.RaiseTo(o.now, calls[p.Info().UID])
+	for _, p := range o.entry.Pods() {
+		p.AdoptOOMLimit(o.now, calls[p.Info().UID])
 	}
 }
 
@@ -112,7 +113,7 @@ func (q *Queue) countForOOMLimit(e *fleet.Entry, uid string) {
 }
 
 func (q *Queue) doubleOOMLimit(p *fleet.Pod, l *fleet.OOMLimit, calls int) {
-	var peak fleet.MemoryPeak
+	var peak oomlimit.Peak
 	if q.cfg.ReadMemoryPeak != nil && p.Status().Kind == fleet.KindWatchdog {
 		peak = q.cfg.ReadMemoryPeak(q.fetchCtx, p)
 	}

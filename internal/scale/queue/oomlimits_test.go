@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/weir-run/weir/internal/base/function"
+	"github.com/weir-run/weir/internal/base/oomlimit"
 	"github.com/weir-run/weir/internal/scale/fleet"
 	"github.com/weir-run/weir/internal/scale/queue"
 	"github.com/weir-run/weir/internal/scale/queue/queuetest"
@@ -46,10 +47,13 @@ func TestInstancesShareAndExplainTheOOMLimit(t *testing.T) {
 				for rank := range env.instances {
 					own := fleet.New(fleet.Config{})
 					pods = append(pods, env.putKilledPod(own, c.status))
+					if rank == 0 { // the kill has hit none of the other's calls
+						pods[0].AdoptOOMLimit(time.Now(), 1)
+					}
 					instances = append(instances, env.start(rank, func(cfg *queue.Config) {
 						cfg.Fleet = own
-						cfg.ReadMemoryPeak = func(context.Context, *fleet.Pod) fleet.MemoryPeak {
-							return fleet.MemoryPeak{Known: true, Cold: c.peak, Warm: c.peak}
+						cfg.ReadMemoryPeak = func(context.Context, *fleet.Pod) oomlimit.Peak {
+							return oomlimit.Peak{Known: true, Cold: c.peak, Warm: c.peak}
 						}
 					}))
 				}

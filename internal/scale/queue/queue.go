@@ -61,7 +61,7 @@ type Response struct {
 	Requeue bool
 	// Pod is the UID of the pod of the last attempt.
 	Pod string
-	// PodWasOOMKilled is true if that pod was known to have run out of memory before.
+	// PodWasOOMKilled is true if that pod was known to have run out of memory under calls before.
 	PodWasOOMKilled bool
 	// StoppingPod names the pod of the last attempt if its provider was stopping it by then, and is otherwise "". A pod that
 	// is restarted or evicted for its own faults does not count, because the call may be their cause.

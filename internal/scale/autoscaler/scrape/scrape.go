@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/weir-run/weir/internal/base/contract"
+	"github.com/weir-run/weir/internal/base/oomlimit"
 	"github.com/weir-run/weir/internal/scale/fleet"
 )
 
@@ -54,7 +55,9 @@ type Counters struct {
 	RestartSeconds float64
 	// Abandoned is how many of InFlight have timed out or lost their client. Crashes counts restarts by handler_restart.
 	Abandoned, Crashes float64
-	MemoryPeak         fleet.MemoryPeak
+	MemoryPeak         oomlimit.Peak
+	// OOMLimit is the limit on requests after repeated OOM kills, or 0. SuggestedInflight is the max_inflight that avoids these kills.
+	OOMLimit, SuggestedInflight int
 	// RunnableThreads is valid with CountsThreads.
 	RunnableThreads int
 	CountsThreads   bool
@@ -86,7 +89,7 @@ var metricFamilies = []string{
 	contract.MetricLastStart, contract.MetricReady, contract.MetricRequestsHeld, contract.MetricHeldSeconds,
 	contract.MetricIdleMemory, contract.MetricRequestMemory, contract.MetricMemoryPeak, contract.MetricLightRequests, contract.MetricLightInFlight,
 	contract.MetricDrainSeconds, contract.MetricDrainRisk, contract.MetricRestartSeconds, contract.MetricAbandonedRequests, contract.MetricCrashes,
-	contract.MetricCallDrainSeconds, contract.MetricRunnableThreads, contract.MetricShortageSeconds,
+	contract.MetricCallDrainSeconds, contract.MetricRunnableThreads, contract.MetricShortageSeconds, contract.MetricOOMLimit, contract.MetricSuggestedInflight,
 }
 
 var scrapeQuery = url.Values{"name[]": metricFamilies}.Encode()
@@ -178,11 +181,13 @@ func ParseCounters(r io.Reader) (Counters, error) {
 		}
 	}
 	c.RunnableThreads, c.CountsThreads = int(min(sum(contract.MetricRunnableThreads, nil), 1e9)), found.has(contract.MetricRunnableThreads)
-	c.MemoryPeak = fleet.MemoryPeak{
+	c.MemoryPeak = oomlimit.Peak{
 		Known: found.has(contract.MetricMemoryPeak),
 		Cold:  sum(contract.MetricMemoryPeak, func(base string) bool { return base == contract.PeakBaseCold }),
 		Warm:  sum(contract.MetricMemoryPeak, func(base string) bool { return base == contract.PeakBaseWarm }),
 	}
+	c.OOMLimit = int(min(sum(contract.MetricOOMLimit, nil), 1e9))
+	c.SuggestedInflight = int(min(sum(contract.MetricSuggestedInflight, nil), 1e9))
 	c.CallDrainSeconds = sum(contract.MetricCallDrainSeconds, nil)
 	c.ByShutdownTimeout = sum(contract.MetricCallDrainSeconds, func(limit string) bool { return limit == contract.DrainLimitShutdownTimeout }) > 0
 	c.Served = c.Requests - sum(contract.MetricRejected, nil)
