@@ -23,6 +23,8 @@ type lockingServer struct {
 	unlock   func()
 	received atomic.Int32 // requests of clients
 	checks   atomic.Int32 // requests for / and /ready
+
+	pollsEverywhere atomic.Bool
 }
 
 // With closes, the server ends a poll whose client has left, as Node does. Otherwise it does not notice that.
@@ -44,7 +46,7 @@ func startLockingServer(t *testing.T, closes bool, env ...string) *lockingServer
 		switch {
 		case r.URL.Path == "/events", r.URL.Path == "/poll" && !closes:
 			<-t.Context().Done()
-		case r.URL.Path == "/poll":
+		case r.URL.Path == "/poll", s.pollsEverywhere.Load():
 			<-r.Context().Done()
 			panic(http.ErrAbortHandler)
 		}
@@ -183,6 +185,20 @@ func TestLongPollsThatClientsEndAreNotStuck(t *testing.T) {
 			})
 		})
 	}
+}
+
+//test:slow
+func TestServerThatEndsItsPollsAtEveryPathIsNotStuck(t *testing.T) {
+	t.Parallel()
+	s := startLockingServer(t, true, "stuck_timeout=1ms")
+	s.pollsEverywhere.Store(true)
+	programtest.Eventually(t, "several checks have met a poll", func() bool {
+		s.leave(s.begin(rawGet("/poll")))
+		if reason := s.probes.stuckReason(); reason != "" {
+			t.Fatal(reason)
+		}
+		return s.checks.Load() > 2
+	})
 }
 
 //test:slow

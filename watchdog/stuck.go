@@ -146,9 +146,29 @@ func (p *probeEndpoints) hangCheckTimesOut() bool {
 		return false
 	}
 	defer p.supervisor.EndProbe()
-	_, timedOut := sendCheck(p.hang.run, p.hang.target, p.hangCheckTimeout())
-	return timedOut
+	if p.cfg.ReadyPath != "" {
+		_, timedOut := sendCheck(p.hang.run, p.hang.target, p.hangCheckTimeout())
+		return timedOut
+	}
+	// Nobody has promised that / responds quickly. It may be a long poll, which a healthy server ends when its client leaves.
+	var w reactionRecorder
+	_, timedOut := sendCheck(func(rw http.ResponseWriter, r *http.Request) error {
+		w.ResponseWriter = rw
+		return p.hang.run(&w, r)
+	}, p.hang.target, p.hangCheckTimeout())
+	return timedOut && !w.reacted
 }
+
+// reactionRecorder is a call.ReactionWatcher.
+type reactionRecorder struct {
+	http.ResponseWriter
+	reacted bool
+}
+
+func (r *reactionRecorder) SetReacted(reacted bool) { r.reacted = reacted }
+
+// Unwrap is for http.ResponseController.
+func (r *reactionRecorder) Unwrap() http.ResponseWriter { return r.ResponseWriter }
 
 // isSilentSince reports whether the server has not responded since the departure at that time.
 func (p *probeEndpoints) isSilentSince(departure time.Time) bool {

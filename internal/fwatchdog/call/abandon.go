@@ -25,7 +25,12 @@ const (
 	cancelGrace = 50 * time.Millisecond
 	// disconnectReactionWindow is how long an answer counts as a reaction to the disconnect, and not as the end of slow work.
 	disconnectReactionWindow = 250 * time.Millisecond
+	// maxCheckReactionTime is how long a ReactionWatcher waits. It is generous, because a busy server must not seem hung.
+	maxCheckReactionTime = time.Second
 )
+
+// A ReactionWatcher is the ResponseWriter of a check that was given up, and wants to know whether the handler notices that.
+type ReactionWatcher interface{ SetReacted(bool) }
 
 // AbandonedTracker is the proxy.AbandonedTracker for the Calls of one Chain.
 type AbandonedTracker struct {
@@ -48,6 +53,11 @@ func (f *AbandonedTracker) maxTrackingTime() time.Duration {
 
 // Track implements proxy.AbandonedTracker.
 func (f *AbandonedTracker) Track(rw http.ResponseWriter, r *http.Request, a *proxy.AbandonedRequest) {
+	if check, ok := rw.(ReactionWatcher); ok {
+		how := a.Wait(maxCheckReactionTime)
+		check.SetReacted(how == proxy.OutcomeClosed || how == proxy.OutcomeResponded)
+		return
+	}
 	c, ok := rw.(*Call)
 	if !ok || !c.hasInflightSlot() { // a readiness check is no Call
 		a.Drop()
