@@ -7,6 +7,7 @@ import (
 	"maps"
 	"slices"
 	"sync"
+	"time"
 
 	"k8s.io/apimachinery/pkg/types"
 
@@ -394,8 +395,9 @@ func (c *objectCache) publishFunction(ns *namespaceCache, name string) {
 	c.syncReadyAtZero(w)
 	fn := w.toFunction(ns.hpaCount[workloadKey{w.kind, name}] > 0)
 	w.zeroHPA = ns.scaleToZeroHPAOf(workloadKey{w.kind, name})
-	fn.ZeroBlocker, fn.OOMKill = c.scaleToZeroBlocker(w), w.lastOOMKill()
+	w.markOverduePods(time.Now())
 	ns.fillVersions(w, fn)
+	fn.ZeroBlocker, fn.OOMKill = c.scaleToZeroBlocker(w), w.lastOOMKill()
 	if w.published != nil && w.publishedConfig == w.config && w.published.OOMKill == fn.OOMKill && sameState(w.published, fn) {
 		return
 	}

@@ -35,6 +35,7 @@ func (p *Provider) diagnoseStuckWorkloads(ctx context.Context, api coreclient.Ev
 		case <-ticker.C:
 		}
 		p.cache.republishWithUnreportedPods()
+		p.cache.republishWithOverduePods()
 		for _, o := range p.cache.stuckObjects() {
 			if why := p.lastWarning(ctx, api, o); why.Reason != "" {
 				p.cache.setWaitingReason(o, why)

@@ -112,7 +112,7 @@ func (ns *namespaceCache) fillFailedVersion(w *workload, fn *function.Function) 
 	if i >= 0 {
 		info := &updated[i].Info
 		why := pods.WaitingReason{Reason: info.Reason, Message: info.Message}
-		v.Cause, v.Details = updated[i].startFailure(), "Pod "+info.Name+": "+cmp.Or(why.Text(info.LastExit), info.Failure)
+		v.Cause, v.Details = updated[i].startFailure(), "Pod "+info.Name+": "+cmp.Or(why.Text(info.LastExit), info.Failure, "not ready after "+w.progressDeadline.String())
 	} else if len(updated) == 0 && !freesRoom && w.creationFailure.Reason != "" {
 		v.Cause, v.Details = w.creationFailure.Reason, "Its pods cannot be created: "+w.creationFailure.Text("")
 	} else {
@@ -156,5 +156,9 @@ func (p *pod) startFailure() string {
 	case corev1.PodReasonUnschedulable, "FailedMount", "CreateContainerError":
 		return p.Info.Reason
 	}
-	return cmp.Or(p.Info.LastExit, p.Info.Failure) // LastExit stays during the next attempt
+	failure := cmp.Or(p.Info.LastExit, p.Info.Failure) // LastExit stays during the next attempt
+	if failure == "" && p.overdue {
+		return overdueReason
+	}
+	return failure
 }

@@ -157,7 +157,9 @@ func (c *objectCache) rebalancings() (all []rebalancing) {
 			r, ok := ns.stalledRolloutOf(w)
 			// One pod may fail by chance, as on a bad node. A smaller ReplicaSet might then lose the one that is about to be ready.
 			isStarting := func(p *pod) bool { return p.owner.name == r.latest.name && !p.Info.Stopping && p.startFailure() == "" }
-			if ok && !slices.ContainsFunc(w.pods, isStarting) && slices.ContainsFunc(w.pods, func(p *pod) bool { return p.Info.Ready && p.owner.name == r.good.name }) {
+			isOverdue := func(p *pod) bool { return p.owner.name == r.latest.name && !p.Info.Stopping && p.overdue }
+			fails := !slices.ContainsFunc(w.pods, isStarting) || slices.ContainsFunc(w.pods, isOverdue)
+			if ok && fails && slices.ContainsFunc(w.pods, func(p *pod) bool { return p.Info.Ready && p.owner.name == r.good.name }) {
 				all = append(all, rebalancing{ns.name, r.resized(w.replicas)})
 			}
 		}

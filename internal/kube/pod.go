@@ -12,6 +12,8 @@ import (
 // pod is a live pod, and its place in the cache.
 type pod struct {
 	pods.Pod
+	// overdue: it has not been ready within the progress deadline of its workload.
+	overdue      bool
 	labels       labelSet
 	owner        workloadKey // kind and name of the controller, or empty
 	workload     *workload   // nil if it belongs to none

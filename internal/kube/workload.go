@@ -63,6 +63,10 @@ type workload struct {
 	// rollingUpdate is nil unless that is the strategy of a Deployment.
 	rollingUpdate *appsv1.RollingUpdateDeployment
 	paused        bool
+	// progressDeadline is how long a new pod may take to become ready.
+	progressDeadline time.Duration
+	// hasOldPods: some pods have an earlier template.
+	hasOldPods bool
 	// wasCalled is scaleRecord.Called.
 	rollingOut, wasCalled bool
 	pods                  []*pod // by name
@@ -123,6 +127,8 @@ func readDeployment(d *appsv1.Deployment) parsedObject {
 		w.creationFailure, w.rollingOut = replicaFailureOf(d), isDeploymentRollingOut(d, w.replicas)
 		w.revision, w.newRevision = d.Annotations[revisionKey], newRevisionOfDeployment(d)
 		w.rollingUpdate, w.paused = d.Spec.Strategy.RollingUpdate, d.Spec.Paused
+		w.progressDeadline = progressDeadlineOf(d)
+		w.hasOldPods = d.Status.UpdatedReplicas < d.Status.Replicas
 	}
 	return parsed
 }
@@ -134,6 +140,8 @@ func readStatefulSet(s *appsv1.StatefulSet) parsedObject {
 	if w := parsed.workload; w != nil {
 		w.rollingOut, w.config.deletesPVCs = isStatefulSetRollingOut(s, w.replicas), deletesPVCs(s)
 		w.newRevision = newRevisionOfStatefulSet(s)
+		w.progressDeadline = defaultProgressDeadline
+		w.hasOldPods = s.Status.UpdatedReplicas < s.Status.Replicas
 	}
 	return parsed
 }
@@ -191,6 +199,8 @@ func (w *workload) update(latest *workload) (selectorChanged bool) {
 		w.untriedRevision = latest.revision
 	}
 	w.revision, w.newRevision, w.rollingUpdate, w.paused = latest.revision, latest.newRevision, latest.rollingUpdate, latest.paused
+	w.progressDeadline = latest.progressDeadline
+	w.hasOldPods = latest.hasOldPods
 	if w.pendingWrite != nil && !client.IsNewerVersion(w.pendingWrite.version, w.version) {
 		w.pendingWrite = nil
 	}

@@ -160,33 +160,3 @@ func (w *workload) startBlocker() function.ScaleToZeroBlocker {
 	}
 	return function.ScaleToZeroBlocker{}
 }
-
-// At zero, Kubernetes drops the old pods of a rollout and reports it as successful. The next start would have
-// only the new version, which may not work.
-var incompleteRolloutBlocker = function.ScaleToZeroBlocker{
-	Cause:  "its rollout is incomplete, and only the new version would start from zero",
-	Remedy: "this ends with the rollout, so if that is stuck, see kubectl rollout status, and fix it or roll it back",
-}
-
-// isDeploymentRollingOut reports whether a Deployment has old pods, or new ones that have never all been available.
-func isDeploymentRollingOut(d *appsv1.Deployment, replicas int) bool {
-	// Scaling does not change this condition. Nor, reliably, does a rollout that begins by removing all pods.
-	completed := d.Spec.Strategy.Type != appsv1.RecreateDeploymentStrategyType && slices.ContainsFunc(d.Status.Conditions, func(c appsv1.DeploymentCondition) bool {
-		return c.Type == appsv1.DeploymentProgressing && c.Reason == "NewReplicaSetAvailable"
-	})
-	return d.Status.UpdatedReplicas < d.Status.Replicas || !completed && int(d.Status.AvailableReplicas) < replicas
-}
-
-// isStatefulSetRollingOut is isDeploymentRollingOut for a StatefulSet.
-func isStatefulSetRollingOut(s *appsv1.StatefulSet, replicas int) bool {
-	completed := s.Status.CurrentRevision == s.Status.UpdateRevision
-	return !completed && (s.Status.UpdatedReplicas < s.Status.Replicas || int(s.Status.AvailableReplicas) < replicas)
-}
-
-// rolloutBlocker returns incompleteRolloutBlocker if it applies. A change that the controller has not seen may be a rollout.
-func (w *workload) rolloutBlocker() function.ScaleToZeroBlocker {
-	if w.replicas > 0 && (w.rollingOut || !w.generationObserved) {
-		return incompleteRolloutBlocker
-	}
-	return function.ScaleToZeroBlocker{}
-}

@@ -120,7 +120,7 @@ func TestOthersThatPreventZero(t *testing.T) {
 func TestPodOnLostNodePreventsZero(t *testing.T) {
 	t.Parallel()
 	for name, row := range map[string]struct{ kind, patch, unready, evicted string }{
-		"Recreate":    {kindDeployments, withRecreate, incompleteRolloutBlocker.String(), "still terminating"},
+		"Recreate":    {kindDeployments, withRecreate, "does not report", "still terminating"},
 		"claim":       {kindDeployments, withClaim, "does not report", "still terminating"},
 		"StatefulSet": {kindStatefulSets, "{}", "does not report", "still terminating"},
 		"stateless":   {kindDeployments, "{}", "", ""},
