@@ -24,6 +24,9 @@ func (s *simulation) startLoad() {
 			s.events.add(b.at, s.arriveAsync)
 		}
 	}
+	if s.cancelCalls > 0 {
+		s.events.add(s.cancelCalls, func() { s.queue = nil })
+	}
 	for range s.clients {
 		s.events.add(s.clientsFrom, s.arriveRandom)
 	}

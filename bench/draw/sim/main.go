@@ -73,7 +73,18 @@ func (o options) playScenarios() error {
 	for _, s := range scenarios {
 		results = append(results, simulate(s.withDefaults()))
 	}
-	return o.publish(content(results))
+	if err := o.publish(content(results)); err != nil {
+		return err
+	}
+	return o.publish(faultContent())
+}
+
+func faultContent() document.Content {
+	var results []*result
+	for _, s := range faultScenarios {
+		results = append(results, simulate(s.withDefaults()))
+	}
+	return document.Content{Marker: "faults", Table: faultTable(results)}
 }
 
 func content(results []*result) document.Content {

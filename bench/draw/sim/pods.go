@@ -16,9 +16,18 @@ type pod struct {
 	// responds: its fwatchdog does. started: its handler is ready.
 	responds, started, stopping bool
 
+	// startup is how long its handler takes from runningSince.
+	startup, runningSince time.Duration
+	// exited: its container waits for a restart. failure is function.Pod.Failure.
+	hasNode, exited bool
+	crashes         int
+	failure         string
+
 	running            gauge
 	finished, rejected int
+	abandoned          int // of running
 	lastStart          time.Time
+	lastSuccess        time.Time
 }
 
 func (p *pod) ready() bool { return p.started && !p.stopping }
@@ -94,15 +103,8 @@ func (s *simulation) addPod(created time.Duration) *pod {
 
 func (s *simulation) startPod() {
 	p := s.addPod(s.now)
-	s.after(s.watchdogStartup, func() {
-		p.responds = true
-		s.revision++
-	})
-	s.after(varyStartup(s.startup, s.random.Float64()), func() {
-		p.started = true
-		s.revision++
-		s.dispatch()
-	})
+	p.startup = varyStartup(s.startup, s.random.Float64())
+	s.schedule(p)
 }
 
 // stopPod stops the youngest pod of those with the lowest deletionCost. Its requests finish.

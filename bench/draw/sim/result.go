@@ -28,6 +28,8 @@ type snapshot struct {
 	replicas, started, needed int
 	// delayed is the part of the load since the last snapshot that waited or was rejected.
 	delayed float64
+	// hasWork: a client or the queue has had a request open since the last snapshot.
+	hasWork bool
 }
 
 // shortage is the longest time in which there were too few started pods for the load, even
@@ -95,6 +97,46 @@ func table(results []*result) string {
 		podSeconds, neededSeconds := r.podSeconds()
 		fmt.Fprintf(&b, "| %s | %d | %.2f %% | %.2f s, %.2f s | %s | %d, %d | %d | %.0f, %.0f |\n",
 			r.title, r.requests, 100*r.rejectedShare(), r.waitQuantile(0.5).Seconds(), r.waitQuantile(0.99).Seconds(), r.shortage(), replicas, needed, r.directionChanges(), podSeconds, neededSeconds)
+	}
+	return b.String()
+}
+
+// timeToRest is how long the function took after its last work to reach its minimum, or zero if it may, and to stay there.
+func (r *result) timeToRest() (_ time.Duration, rests bool) {
+	least := r.spec.Min
+	if r.spec.ScaleToZero {
+		least = 0
+	}
+	var lastSurplus time.Duration
+	for _, s := range r.snapshots {
+		rests = s.replicas <= least
+		if !rests {
+			lastSurplus = s.at
+		}
+	}
+	return max(0, lastSurplus-r.lastWork()), rests
+}
+
+func (r *result) lastWork() (at time.Duration) {
+	for _, s := range r.snapshots {
+		if s.hasWork {
+			at = s.at
+		}
+	}
+	return at
+}
+
+func faultTable(results []*result) string {
+	var b strings.Builder
+	b.WriteString("| fault | highest replicas | pod-seconds | from the last work to zero |\n|---|--:|--:|--:|\n")
+	for _, r := range results {
+		replicas, _ := r.peaks()
+		podSeconds, _ := r.podSeconds()
+		rest := "not reached"
+		if took, rests := r.timeToRest(); rests {
+			rest = took.String()
+		}
+		fmt.Fprintf(&b, "| %s | %d | %.0f | %s |\n", r.title, replicas, podSeconds, rest)
 	}
 	return b.String()
 }

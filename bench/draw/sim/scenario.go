@@ -3,6 +3,7 @@ package main
 import (
 	"maps"
 	"math"
+	"slices"
 	"time"
 
 	"github.com/weir-run/weir/internal/base/function"
@@ -33,9 +34,14 @@ type scenario struct {
 	bursts []burst
 	// asyncCalls are put into the queue.
 	asyncCalls []burst
+	// cancelCalls is when the queue is emptied, if it is not 0.
+	cancelCalls time.Duration
 	// clients send requests one after the other, from clientsFrom to clientsTo.
 	clients                int
 	clientsFrom, clientsTo time.Duration
+	// patience is how long a request waits for a pod, and for a hung handler.
+	patience time.Duration
+	faults   []fault
 
 	// service is the mean duration of a request. Each request takes between 0.5 and 1.5
 	// times as long.
@@ -44,7 +50,9 @@ type scenario struct {
 	startup time.Duration
 	// watchdogStartup is when its fwatchdog responds, although the handler may still be starting.
 	watchdogStartup time.Duration
-	maxInflight     int // of each pod
+	// startupCPU is the share of a processor that a handler uses until it is ready.
+	startupCPU  float64
+	maxInflight int // of each pod
 	// bypassGateway means that clients send requests directly to the pods, and do not
 	// repeat rejected requests.
 	bypassGateway bool
@@ -97,7 +105,9 @@ func trickle(interval, length time.Duration) []burst {
 }
 
 // scenarios are shown in bench/simulations.md, and have bounds in the tests.
-var scenarios = []scenario{
+var scenarios = slices.Concat(loadScenarios, gpuScenarios)
+
+var loadScenarios = []scenario{
 	{
 		name: "step", title: "Step: ten times the load for five minutes", drawn: true,
 		seed: 1, length: 12 * time.Minute, replicas: 3, load: step, peak: 200,
@@ -168,6 +178,7 @@ func (s scenario) withDefaults() scenario {
 	setDefault(&s.service, 200*time.Millisecond)
 	setDefault(&s.startup, 2*time.Second)
 	setDefault(&s.maxInflight, 10)
+	setDefault(&s.patience, waitTimeout)
 	setDefault(&s.watchdogStartup, 2*time.Second)
 	if s.newScaler == nil {
 		s.newScaler = newWeir

@@ -47,6 +47,7 @@ type simulation struct {
 	waitingSeconds               float64
 	arrived                      uint64
 	lastStart, lastEnd, lastWake time.Time
+	dependencyMissingSince       time.Duration
 
 	delayed int // requests that waited or were rejected since the last snapshot
 }
@@ -74,10 +75,13 @@ func simulate(sc scenario) *result {
 	r := &result{scenario: sc, spec: sc.labels.parse(), tally: tally{from: sc.warmUp, to: sc.length}}
 	s := &simulation{scenario: sc, result: r, random: rand.New(rand.NewPCG(sc.seed, 0x57e1))}
 	for range min(sc.replicas, r.spec.Max) {
-		s.addPod(-time.Hour).started = true
+		p := s.addPod(-time.Hour)
+		p.hasNode = true
+		p.started = true
 	}
 	s.scaler = sc.newScaler(s)
 	s.startLoad()
+	s.startFaults()
 	s.events.add(sc.firstTick, s.tick)
 	for e := s.events.next(); e.at <= sc.length || len(s.waiting) > 0; e = s.events.next() {
 		s.waitingSeconds += (e.at - s.now).Seconds() * float64(len(s.waiting))
@@ -145,9 +149,14 @@ func (s *simulation) arriveAsync() {
 
 // dispatch sends waiting requests, and then async calls, to pods with free slots.
 func (s *simulation) dispatch() {
-	for len(s.waiting) > 0 && s.now-s.waiting[0].at > waitTimeout {
+	for len(s.waiting) > 0 && s.now-s.waiting[0].at > s.patience {
 		s.result.addRejected(s.waiting[0])
 		s.waiting = s.waiting[1:]
+		s.lastEnd = s.clock()
+		s.after(0, s.continueClient)
+	}
+	if s.has(deadDependency) {
+		return
 	}
 	for len(s.waiting)+len(s.queue) > 0 {
 		p := s.freePod()
@@ -169,16 +178,30 @@ func (s *simulation) start(p *pod, r request) {
 	s.running.add(s.now, 1)
 	p.running.add(s.now, 1)
 	p.lastStart = s.clock()
+	if s.has(hungHandler) {
+		s.hang(p, r)
+		return
+	}
 	s.after(r.duration, func() { s.finish(p) })
 }
 
 func (s *simulation) finish(p *pod) {
 	s.running.add(s.now, -1)
+	s.lastEnd = s.clock()
+	p.lastSuccess = s.lastEnd
+	s.freeSlot(p)
+	s.continueClient()
+}
+
+func (s *simulation) freeSlot(p *pod) {
 	p.running.add(s.now, -1)
 	p.finished++
-	s.lastEnd = s.clock()
 	s.removeIfDrained(p)
 	s.dispatch()
+}
+
+// continueClient sends the next request of a client that has got a response, or has given up.
+func (s *simulation) continueClient() {
 	if s.now >= s.clientsFrom && s.now < s.clientsTo {
 		s.arriveRandom()
 	}
@@ -186,6 +209,9 @@ func (s *simulation) finish(p *pod) {
 
 func (s *simulation) tick() {
 	s.dispatch()
+	if !s.awaitsDependency() {
+		s.dependencyMissingSince = s.now
+	}
 	s.scaler.tick()
 	if s.load != nil && s.now < s.length {
 		s.takeSnapshot()
@@ -198,5 +224,6 @@ func (s *simulation) takeSnapshot() {
 	s.delayed = 0
 	s.result.snapshots = append(s.result.snapshots, snapshot{
 		at: s.now, load: s.currentLoad(), replicas: s.replicas, started: s.readyPods(), needed: s.neededReplicas(), delayed: delayed,
+		hasWork: s.running.value+len(s.waiting)+len(s.queue) > 0 || s.clock().Sub(s.lastEnd) < decisionInterval,
 	})
 }

@@ -2,6 +2,7 @@ package main
 
 import (
 	"context"
+	"errors"
 	"log/slog"
 
 	"github.com/weir-run/weir/internal/base/function"
@@ -9,6 +10,8 @@ import (
 	"github.com/weir-run/weir/internal/scale/autoscaler/scrape"
 	"github.com/weir-run/weir/internal/scale/fleet"
 )
+
+var errNoResponse = errors.New("the pod does not respond")
 
 var ref = function.Ref{Name: "trace", Namespace: "sim"}
 
@@ -54,10 +57,18 @@ func (w *weir) updateFleet() {
 	fn := &function.Function{Ref: ref, Kind: function.KindDeployment, Created: epoch, Spec: s.result.spec, Replicas: s.replicas}
 	for _, p := range s.pods {
 		w.pods[p.name] = p
-		fn.Pods = append(fn.Pods, function.Pod{
+		info := function.Pod{
 			Name: p.name, UID: p.name, Addr: p.name, MetricsAddr: p.name, MaxInflight: s.maxInflight,
 			Created: epoch.Add(p.created), Ready: p.started, Stopping: p.stopping,
-		})
+			Failure: p.failure, Pending: !p.hasNode || p.failure == imageFailure,
+		}
+		if p.crashes > 0 {
+			info.LastExit = "exit code 1"
+		}
+		if !p.hasNode {
+			info.Reason = function.ReasonUnschedulable
+		}
+		fn.Pods = append(fn.Pods, info)
 	}
 	w.fleet.Put(fn)
 	for _, known := range w.fleet.Get(ref).Pods() {
@@ -74,14 +85,14 @@ func (w *weir) updateFleet() {
 func (w *weir) report() fleet.DemandReport {
 	s := w.sim
 	report := fleet.DemandReport{Gateway: "sim", Now: s.clock()}
-	if s.arrived == 0 {
+	if s.arrived == 0 && !s.awaitsDependency() {
 		return report
 	}
 	pods := make(map[string]fleet.PodDemand, len(s.pods))
 	for _, p := range s.pods {
 		pods[p.name] = fleet.PodDemand{
 			UID: p.name, Attempts: uint64(p.finished + p.running.value),
-			Running: p.running.value, RunningSeconds: p.running.seconds(s.now),
+			Running: p.running.value - p.abandoned, RunningSeconds: p.running.seconds(s.now), LastSuccess: p.lastSuccess,
 		}
 	}
 	report.Functions = []fleet.Demand{{
@@ -89,6 +100,7 @@ func (w *weir) report() fleet.DemandReport {
 		Running: s.running.value, RunningSeconds: s.running.seconds(s.now),
 		Waiting: len(s.waiting), WaitingSeconds: s.waitingSeconds,
 		LastStart: s.lastStart, LastEnd: s.lastEnd, LastWake: s.lastWake,
+		DependencyDown: s.now-s.dependencyMissingSince >= waitTimeout,
 	}}
 	return report
 }
@@ -96,10 +108,14 @@ func (w *weir) report() fleet.DemandReport {
 // Read returns the counters of a pod's fwatchdog. It is called concurrently for different pods.
 func (w *weir) Read(_ context.Context, known *fleet.Pod) (scrape.Counters, error) {
 	s, p := w.sim, w.pods[known.Info().Name]
+	if p.exited || s.has(noMetrics) {
+		return scrape.Counters{}, errNoResponse
+	}
 	return scrape.Counters{
 		At: s.clock(), MaxInflight: s.maxInflight, LastStart: p.lastStart,
 		InFlight: float64(p.running.value), InFlightSeconds: p.running.seconds(s.now),
 		Requests: float64(p.finished + p.rejected), Rejected: float64(p.rejected),
+		Abandoned: float64(p.abandoned), CPUSeconds: s.startupCPU * min(s.now-p.runningSince, p.startup).Seconds(),
 	}, nil
 }
 

@@ -109,6 +109,7 @@ func (c *demandCollector) collect(ctx context.Context, all bool) {
 	}
 	d.Sessions = c.t.sessions.demand(c)
 	c.countLostPods()
+	c.findStall()
 	c.unhealthy = unhealthyPods(c.pods, c.gateways, d.Replicas-d.Lost)
 	d.Unhealthy, d.FixedOrder = len(c.unhealthy), c.fn.Kind == function.KindStatefulSet
 	if c.fn.Hibernation.Keeps && d.Started > 0 {
@@ -150,7 +151,7 @@ func (c *demandCollector) capMeansAtOpenRequests() {
 
 // classifyPods returns the pods whose counters can be read, and the UIDs of those that
 // only the gateways know. A watchdog at a URL is among the latter, because the
-// address of its metrics is unknown, and so is a lost pod. A pod that never responded has no load. Unless it
+// address of its metrics is unknown, and so is a pod that is lost or has failed. A pod that never responded has no load. Unless it
 // is pending, it prevents scaling down until it has had zero-after to start.
 func (c *demandCollector) classifyPods() (watchdogs []*fleet.Pod, others map[string]bool) {
 	others = map[string]bool{}
@@ -158,7 +159,7 @@ func (c *demandCollector) classifyPods() (watchdogs []*fleet.Pod, others map[str
 		info, status := p.Info(), p.Status()
 		switch {
 		case p.State() == fleet.PodStopping:
-		case info.Observer != nil, isOnUnreachableNode(p):
+		case info.Observer != nil, isOnUnreachableNode(p), info.Failure != "" && p.State() != fleet.PodStarted:
 			others[info.UID] = true
 		case status.Kind == fleet.KindWatchdog && info.MetricsAddr != "":
 			watchdogs = append(watchdogs, p)
@@ -282,6 +283,9 @@ func (c *demandCollector) addWatchdogLoad(ctx context.Context, watchdogs []*flee
 	d.Rejected += total.rejected * d.Service.Seconds()
 	d.Rate += total.started
 	d.CPU += total.cpu
+	if total.stuckPods >= minFailedPods {
+		d.Abandoned = total.abandoned
+	}
 }
 
 // readLoadRates reads the pods, and returns the load and the number of those that responded.
@@ -301,7 +305,13 @@ func (c *demandCollector) readLoadRates(ctx context.Context, picked []*fleet.Pod
 			r.counters.LastStart = last.LastStart
 		}
 		r.counters.asleep = r.pod.Info().Asleep && r.counters.InFlight+r.counters.Queued+r.counters.Light == 0
-		sum.add(c.ratesSinceLastReading(&r), 1)
+		r.counters.starting = r.pod.State() != fleet.PodStarted
+		rates := c.ratesSinceLastReading(&r)
+		rates.abandoned = r.counters.Abandoned
+		if c.isStuckFromStart(&r) {
+			rates.stuckPods = 1
+		}
+		sum.add(rates, 1)
 		c.read[r.pod.Info().UID] = r.counters
 		name := r.pod.Info().Name
 		open := int(math.Ceil(r.counters.InFlight + r.counters.Queued))
@@ -341,8 +351,8 @@ func (c *demandCollector) saveReadings() {
 
 // loadRates is the load of pods between two readings. running, held and queued are mean
 // numbers of requests, cpu is mean milli-CPU, rejected and started are requests
-// per second.
-type loadRates struct{ running, held, queued, rejected, started, cpu float64 }
+// per second. abandoned and stuckPods are present numbers; see isStuckFromStart.
+type loadRates struct{ running, held, queued, rejected, started, cpu, abandoned, stuckPods float64 }
 
 // add adds s, multiplied by scale.
 func (r *loadRates) add(s loadRates, scale float64) {
@@ -352,6 +362,8 @@ func (r *loadRates) add(s loadRates, scale float64) {
 	r.rejected += s.rejected * scale
 	r.started += s.started * scale
 	r.cpu += s.cpu * scale
+	r.abandoned += s.abandoned * scale
+	r.stuckPods += s.stuckPods * scale
 }
 
 // ratesSinceLastReading compares a reading with the previous one. If there is none, or if the
@@ -403,6 +415,9 @@ func (c *demandCollector) ratesSinceLastReading(r *podReading) loadRates {
 		started:  max(0, finished+now.InFlight-last.InFlight) / span,
 		cpu:      max(0, now.CPUSeconds-last.CPUSeconds) / span * 1000,
 	}
+	if last.starting || r.counters.starting { // each further pod would need as much for its own start
+		measured.cpu = 0
+	}
 	if slots := r.pod.Status().MaxInflight; slots > 0 { // span has the delays of two responses, so a full pod may seem overfull
 		measured.running = min(measured.running, max(float64(slots), last.InFlight, now.InFlight))
 	}
@@ -447,6 +462,8 @@ type podCounters struct {
 	scrape.Counters
 	restart restartLoadFilter
 	asleep  bool // the pod slept, and had no requests
+	// starting: the pod did not serve.
+	starting bool
 	// unclaimed is how many of Rejected do not count yet, because a gateway may still report them.
 	unclaimed float64
 }

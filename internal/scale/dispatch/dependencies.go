@@ -30,6 +30,8 @@ type dependencyTracker struct {
 	// state changes.
 	pending function.Ref
 	changed <-chan struct{}
+	// pendingSince is when the wait for pending began.
+	pendingSince time.Time
 }
 
 // reset is called when the function has no started pod.
@@ -66,6 +68,9 @@ func (s *dependencyTracker) ready(e *fleet.Entry) bool {
 				continue
 			}
 		}
+		if s.pending != ref {
+			s.pendingSince = time.Now()
+		}
 		s.pending, s.changed = ref, changed
 		return false
 	}
@@ -75,6 +80,12 @@ func (s *dependencyTracker) ready(e *fleet.Entry) bool {
 
 // hasWaiters reports whether requests wait for a dependency.
 func (s *dependencyTracker) hasWaiters() bool { return s.pending != (function.Ref{}) }
+
+// isStillPending looks at the pending dependency again, which only a request would do otherwise.
+func (s *dependencyTracker) isStillPending() bool {
+	dependency := s.fleet.Get(s.pending)
+	return dependency != nil && dependency.StartedPodCount() == 0
+}
 
 // listUnlessAllStarted returns the dependencies, until all have started.
 func (s *dependencyTracker) listUnlessAllStarted(e *fleet.Entry) []*fleet.Entry {

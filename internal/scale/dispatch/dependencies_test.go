@@ -323,3 +323,37 @@ func TestReportIgnoredDependencies(t *testing.T) {
 		t.Errorf("the same cycle again: %q", got)
 	}
 }
+
+func TestDependencyIsDownAfterAHoldTime(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		reg, f, p := newRegistry(t, func(c *Config) { c.HoldTime = time.Minute })
+		c := newFakeCluster(f, p, 0)
+		putDependent(f, "db")
+		a := putDependent(f, "a", "db")
+		p.OnWake = func(ctx context.Context, ref function.Ref, n int) error {
+			if ref.Name == "db" {
+				return nil
+			}
+			return c.wake(ctx, ref, n)
+		}
+		isDown := func() bool { return reg.DispatcherFor(a).demand(time.Now()).DependencyDown }
+		go sendAtOnce(t.Context(), reg, a, 1, 0)
+		time.Sleep(50 * time.Second)
+		if isDown() {
+			t.Error("a dependency is down although it may still start")
+		}
+		go sendAtOnce(t.Context(), reg, a, 1, 0)
+		time.Sleep(20 * time.Second)
+		if !isDown() {
+			t.Error("a dependency is not down after a hold time")
+		}
+		time.Sleep(time.Minute) // no request is left to notice the start
+		if err := c.wake(t.Context(), fleettest.RefOf("db"), 1); err != nil {
+			t.Fatal(err)
+		}
+		time.Sleep(time.Minute)
+		if isDown() {
+			t.Error("a dependency is down although it has started")
+		}
+	})
+}

@@ -139,10 +139,11 @@ func (d *Dispatcher) demand(now time.Time) fleet.Demand {
 	if d.waker.neededBy != (function.Ref{}) {
 		demand.NeededBy = d.waker.neededBy.String()
 	}
+	d.endpoints.update(d.entry.Load())
 	if d.dependencies.hasWaiters() {
 		demand.Awaits = d.dependencies.pending.String()
+		demand.DependencyDown = d.dependencies.isStillPending() && d.policy.holdTimeLeft(d.entry.Load(), d.dependencies.pendingSince, now) <= 0
 	}
-	d.endpoints.update(d.entry.Load())
 	for _, p := range d.endpoints.all {
 		if p.running.updated.IsZero() && p.sessions.queue.Len() == 0 {
 			continue // had no request yet

@@ -55,6 +55,8 @@ type Demand struct {
 	// Both are NAME.NAMESPACE or empty, and only displayed.
 	NeededBy string `json:"neededBy,omitempty"`
 	Awaits   string `json:"awaits,omitempty"`
+	// DependencyDown: requests have waited for Awaits for a whole hold time.
+	DependencyDown bool `json:"dependencyDown,omitempty"`
 	// LongestCallSeconds is the duration of the longest recent asynchronous call, which may still run. It is 0 if there was none.
 	LongestCallSeconds float64 `json:"longestCallSeconds,omitempty"`
 	// Tagged and Untagged are the parts of Running and Waiting that weir/sessions binds to one pod. Tagged requests name

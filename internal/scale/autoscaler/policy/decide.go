@@ -2,9 +2,9 @@
 // clock: Decide gets a Demand and the State of the last evaluation, and returns a Decision and the next State.
 //
 // Load is more than the running requests. Rejected requests of clients that bypass the gateway count as if they had
-// run, but at most double the load. Waiting requests all count until a replica has started. After that, they and the
-// queued calls count only as the capacity that would finish them in 6 seconds, because further pods would start after
-// the work is done.
+// run, but at most double the load. Waiting requests and queued calls count only as the capacity that would finish them in
+// 6 seconds, because further pods would start after the work is done. slowstart.go has the rule for the time before the
+// first pod, and futile.go those for work that more replicas would not do.
 package policy
 
 import (
@@ -163,6 +163,9 @@ type State struct {
 	inUse        maxWindow // see retainRecentlyUsedReplicas
 	idle         idleTracker
 	firstPod     firstPodState
+	line         startLine
+	batch        batch
+	stalled      bool // at the last evaluation
 	replacements replacementReplicas
 
 	// inPanicMode since the threshold was last exceeded at panicAt, with at least
@@ -197,14 +200,22 @@ func Decide(now time.Time, spec *function.Spec, all *Demand, s State) (Decision,
 	d := new(*all)
 	d.Replicas = s.replacements.subtractFromCurrent(all)
 	elapsed := s.advanceClock(now, d)
+	timed := timedDemand{now: now, at: s.at, elapsed: elapsed, demand: d}
+	s.observeStall(d)
+	s.batch = s.batch.observe(timed)
+	s.line = s.line.observe(timed)
+	d.line = s.line
 	load, target := d.load(spec), max(minTarget, sanitizeLoad(spec.TargetPerReplica(d.MaxInflight)*spec.Proportion))
 	extra := max(0, d.occupiedPods(spec)-load/target)
 	usable := d.Sessions.usableShare(load/target + extra)
-	load, extra = load*usable, extra*usable
+	smallBatch := spec.Type != function.ScaleTypeQueue && s.batch.isSmall(d.Service)
+	useful := d.usefulShare(spec, target, load/target+extra, smallBatch)
+	load *= min(usable, useful)
+	extra *= min(usable, useful)
 	if d.LoadKnown {
 		s.load, s.extra = s.load.record(s.at, load), s.extra.record(s.at, extra)
 	}
-	s.idle = s.idle.observe(timedDemand{now: now, at: s.at, elapsed: elapsed, demand: d})
+	s.idle = s.idle.observe(timed)
 	s.observeFirstPod(d)
 
 	out := Decision{
@@ -216,10 +227,15 @@ func Decide(now time.Time, spec *function.Spec, all *Demand, s State) (Decision,
 		UncountedShare: 1 - usable, Dependents: d.Dependents, Hibernates: d.HibernateAfter > 0, trace: newTrace(spec, d),
 	}
 	out.trace.inWorkingHours = spec.WorkingHours.Include(now)
+	if useful < 1 {
+		out.trace.smallBatch = smallBatch
+		out.trace.abandoned = d.Abandoned > 0
+	}
 	if spec.ScaleToZero {
 		out.IdleAfter = cmp.Or(d.HibernateAfter, spec.Schedule.IdleTimeout(now, spec.ZeroAfter))
-		if d.awaitsFirstPod() {
-			out.IdleAfter = max(out.IdleAfter, startTimeout)
+		if s.awaitsFirstPod(d) {
+			out.IdleAfter = max(out.IdleAfter, StartTimeout)
+			out.trace.awaitsFirstPod = true
 		}
 		out.Idle, out.BusyReason = s.idleFor(now, spec), d.BusyReason
 		if d.Sessions.Pods > 0 && !out.Hibernates { // hibernation keeps them
@@ -295,9 +311,8 @@ func (s *State) decideWhileRunning(now time.Time, spec *function.Spec, d *Demand
 	s.scheduled = now.Round(0)
 	idle := spec.ScaleToZero && s.idle.known && !d.active() && out.Idle >= out.IdleAfter
 	if d.HibernateAfter > 0 {
-		if idle && d.Replicas > out.Min { // and forget the load, as at zero
-			s.resetStabilization()
-			s.load, s.extra = loadWindow{}, loadWindow{}
+		if idle && d.Replicas > out.Min {
+			s.forgetLoad()
 			return out.Min, ReasonIdle
 		}
 		return s.replicasForDemand(spec, d, out)
@@ -317,6 +332,12 @@ func (s *State) decideWhileRunning(now time.Time, spec *function.Spec, d *Demand
 func (s *State) resetStabilization() {
 	s.inPanicMode = false
 	s.down, s.inUse = maxWindow{}, maxWindow{}
+}
+
+// forgetLoad also empties the windows, so that the next load counts in full at once.
+func (s *State) forgetLoad() {
+	s.resetStabilization()
+	s.load, s.extra = loadWindow{}, loadWindow{}
 }
 
 // replicasForDemand returns how many replicas a function needs that is not scaled to zero.

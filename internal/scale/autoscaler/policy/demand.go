@@ -50,6 +50,8 @@ type Demand struct {
 	NeverScaled bool
 	// Failing: no pod is expected to start; see function.Function.StartFailure. It is also set if all replicas are lost.
 	Failing bool
+	// Stalled is set while no replica could do the work that waits. That work is then no load.
+	Stalled Stall
 	// MaxInflight is the limit of one pod, 0 if unknown.
 	MaxInflight int
 	// SaturatedAt is how many requests run in a pod on average if all pods lack resources for
@@ -63,6 +65,8 @@ type Demand struct {
 	Running float64
 	// Held is how many of Running wait in their pods. It is only for explanations.
 	Held float64
+	// Abandoned is how many of Running have lost their client, if new pods have not helped against that. Otherwise it is 0.
+	Abandoned float64
 	// Rejected is the concurrency that rejected requests would have had (rate of
 	// rejections × mean service time), without those of weir's own gateways. At
 	// most Running is counted.
@@ -91,8 +95,7 @@ type Demand struct {
 	CPU float64
 
 	// Open is the present number of requests and connections that run, are queued
-	// or wait. A function with any is not scaled to zero. While no pod has started
-	// it is the load.
+	// or wait. A function with any is not scaled to zero.
 	Open int
 	// OpenLight is the part of Open that stands for light requests.
 	OpenLight int
@@ -109,6 +112,9 @@ type Demand struct {
 	// Dependents keep the function from being scaled to zero.
 	Dependents Dependents
 	Sessions   Sessions
+
+	// line is set by Decide, in its own copy.
+	line startLine
 }
 
 // sanitizeLoad returns v, or 0 if v is not a valid amount.
@@ -131,9 +137,9 @@ func (d *Demand) load(spec *function.Spec) float64 {
 		return sanitizeLoad(d.CPU)
 	case function.ScaleTypeQueue:
 		// Running calls have left the backlog but still need capacity.
-		return sanitizeLoad(d.Running) + sanitizeLoad(d.ObservedRunning) + d.totalWaitingLoad(spec, 0)
+		return sanitizeLoad(d.Running) + sanitizeLoad(d.ObservedRunning) + sanitizeLoad(d.Queued) + d.gatewayWaitingLoad() + d.runnableCalls(spec)
 	}
-	return d.runningAndRejected() + d.totalWaitingLoad(spec, d.Service)
+	return d.runningAndRejected() + d.totalWaitingLoad(spec)
 }
 
 // runningAndRejected is limited to twice the running requests, even if a client repeats
@@ -142,10 +148,9 @@ func (d *Demand) runningAndRejected() float64 {
 	return sanitizeLoad(d.Running) + sanitizeLoad(d.ObservedRunning) + min(sanitizeLoad(d.Rejected), sanitizeLoad(d.Running))
 }
 
-// totalWaitingLoad is the load of all requests and async calls that wait. service is that of an async
-// call, or 0 to count every call.
-func (d *Demand) totalWaitingLoad(spec *function.Spec, service time.Duration) float64 {
-	return sanitizeLoad(d.Queued) + d.gatewayWaitingLoad() + d.backlogLoad(spec, service)
+// totalWaitingLoad is the load of all requests and async calls that wait.
+func (d *Demand) totalWaitingLoad(spec *function.Spec) float64 {
+	return sanitizeLoad(d.Queued) + d.gatewayWaitingLoad() + d.backlogLoad(spec)
 }
 
 // occupiedPods is how many pods the running and waiting requests fill. It is the least that a
@@ -157,7 +162,7 @@ func (d *Demand) occupiedPods(spec *function.Spec) float64 {
 	}
 	pods := d.podsWithUsualLimits(spec)
 	if d.CallsAfterOOMKill > 0 {
-		calls := sanitizeLoad(d.Calls) + d.backlogLoad(spec, d.Service)
+		calls := sanitizeLoad(d.Calls) + d.backlogLoad(spec)
 		// A new pod has no such limit, and may be all that is needed. So this at most doubles the pods that have started.
 		pods = max(pods, min(calls/float64(d.CallsAfterOOMKill), 2*float64(max(1, d.Started))))
 	}
@@ -166,14 +171,14 @@ func (d *Demand) occupiedPods(spec *function.Spec) float64 {
 
 // podsWithUsualLimits is occupiedPods as long as no pod gets fewer calls after an OOM kill.
 func (d *Demand) podsWithUsualLimits(spec *function.Spec) float64 {
-	waiting, slots := d.totalWaitingLoad(spec, d.Service), cmp.Or(d.MaxInflight, spec.Concurrency)
+	waiting, slots := d.totalWaitingLoad(spec), cmp.Or(d.MaxInflight, spec.Concurrency)
 	if d.SaturatedAt > 0 && (slots <= 0 || d.SaturatedAt < slots) {
 		slots = d.SaturatedAt
 	}
 	if slots <= 0 {
 		calls := min(sanitizeLoad(d.Calls), sanitizeLoad(d.Running)+sanitizeLoad(d.ObservedRunning))
 		if d.CallsPerPod > 0 && d.CallsPerPod < function.DefaultRequestTarget {
-			backlog := d.backlogLoad(spec, d.Service)
+			backlog := d.backlogLoad(spec)
 			return (waiting-backlog)/function.DefaultRequestTarget + (calls+backlog)/float64(d.CallsPerPod)
 		}
 		if spec.Type == function.ScaleTypeRPS || spec.Type == function.ScaleTypeCPU { // the others have them in their load
@@ -184,32 +189,41 @@ func (d *Demand) podsWithUsualLimits(spec *function.Spec) float64 {
 	return (d.runningAndRejected() + waiting) / float64(slots)
 }
 
+// waitingAtGateways is the number of requests that wait there. While no pod has started, these are all open ones except light ones.
+func (d *Demand) waitingAtGateways() float64 {
+	if d.Started <= 0 {
+		return max(sanitizeLoad(d.Waiting), float64(d.Open-d.OpenLight))
+	}
+	return sanitizeLoad(d.Waiting)
+}
+
 // gatewayWaitingLoad is the load of the requests that wait at the gateways. Their number shows
 // for how long there were too few pods, not how many more are needed. So it is at most
 // the higher one of two numbers: the concurrency of new requests, and the concurrency
-// that finishes all waiting requests within a panic window. While no pod has started,
-// every open request counts, except light ones.
+// that finishes all waiting requests soon.
 func (d *Demand) gatewayWaitingLoad() float64 {
-	waiting, service := sanitizeLoad(d.Waiting), d.Service.Seconds()
+	if d.Stalled != "" {
+		return 0
+	}
+	waiting, arriving := d.waitingAtGateways(), sanitizeLoad(d.Arrivals)*d.Service.Seconds()
 	if d.Started <= 0 {
-		return max(waiting, float64(d.Open-d.OpenLight))
+		arriving = d.line.arrivingLoad(waiting, d.Service)
 	}
-	if service <= 0 {
-		return waiting
-	}
-	return min(waiting, max(sanitizeLoad(d.Arrivals)*service, waiting*service/PanicWindow.Seconds()))
+	return min(waiting, max(arriving, d.line.concurrencyFor(waiting, d.Service)))
 }
 
 // backlogLoad is the load of the async calls that are ready to run: the concurrency that
-// finishes all of them within a panic window, because more pods would hardly start before
-// the work is done. If the duration of a call is 0, each of them counts. Held calls and those beyond
-// AsyncRate cannot run and do not count.
-func (d *Demand) backlogLoad(spec *function.Spec, service time.Duration) float64 {
-	n := sanitizeLoad(d.Backlog)
-	if service > 0 {
-		n = min(n, n*service.Seconds()/PanicWindow.Seconds())
+// finishes all of them soon, because more pods would hardly start before the work is done.
+func (d *Demand) backlogLoad(spec *function.Spec) float64 {
+	return min(d.runnableCalls(spec), d.line.concurrencyFor(sanitizeLoad(d.Backlog), d.Service))
+}
+
+// runnableCalls is how many calls of the backlog further replicas could start. Held calls and those beyond AsyncRate cannot run.
+func (d *Demand) runnableCalls(spec *function.Spec) float64 {
+	if d.Stalled != "" {
+		return 0
 	}
-	n = min(n, sanitizeLoad(d.Backlog-sanitizeLoad(d.HeldBacklog)))
+	n := sanitizeLoad(sanitizeLoad(d.Backlog) - sanitizeLoad(d.HeldBacklog))
 	if spec.AsyncRate.IsSet() {
 		n = min(n, d.missingForRate(spec.AsyncRate.PerSecond))
 	}

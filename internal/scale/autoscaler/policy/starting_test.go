@@ -78,3 +78,21 @@ func TestRestartsAreNoActivity(t *testing.T) {
 	s.d.Started = 1
 	s.idleAfter(time.Second)
 }
+
+func TestReplacementOfAnIdlePodIsNotAwaited(t *testing.T) {
+	for _, startsAgain := range []int{0, 1} {
+		s := wokenSimulation(t)
+		s.d.Started = 1
+		s.stays(21 * time.Second)
+		s.d.Started = 0
+		s.stays(20 * time.Second)
+		s.d.Started = startsAgain
+		s.idleAfter(20 * time.Second)
+	}
+}
+
+func TestSummaryShowsTheRestOfTheStartTimeout(t *testing.T) {
+	s := wokenSimulation(t)
+	s.stays(10 * time.Minute)
+	s.wantFact("Start timeout", "scales to zero in 50m")
+}

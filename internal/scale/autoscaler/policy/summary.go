@@ -21,6 +21,7 @@ func (d Decision) Summary(s SummaryContext) Summary {
 		return d.unreachableNodeSummary(s)
 	}
 	m := d.runningSummary(s)
+	m.Add("Not counted", d.uncountedText())
 	m.Add("Remedy", d.remedy())
 	d.addStartDelays(&m, s)
 	return m
@@ -302,6 +303,7 @@ func (d Decision) addStartDelays(m *Summary, s SummaryContext) {
 	default:
 		m.Add("Starting", format.Replicas(missing))
 	}
+	m.Add("Start timeout", d.startCountdown())
 	if s.AwaitedDependency != "" {
 		m.OverrideHeadline("requests wait for the dependency " + s.AwaitedDependency + " to start")
 	}

@@ -15,6 +15,11 @@ type decisionTrace struct {
 	// rejected: the load includes rejected requests.
 	running, waiting float64
 	rejected         bool
+	// stall is Demand.Stalled. smallBatch and abandoned are set if such work has added no replicas.
+	stall                 Stall
+	smallBatch, abandoned bool
+	// awaitsFirstPod: IdleAfter is the time for a start.
+	awaitsFirstPod bool
 	// panicLeft is how long panic mode lasts if the load stays low.
 	panicLeft time.Duration
 	// downWindow is set if it keeps replicas, keptByHalving if maxScaleDownRate does, working if their work does.
@@ -32,13 +37,10 @@ type decisionTrace struct {
 
 func newTrace(spec *function.Spec, d *Demand) decisionTrace {
 	b := decisionTrace{
-		loadKnown: d.LoadKnown, zeroBlocked: d.ZeroBlocked, lost: d.Lost, unhealthy: d.Unhealthy,
+		loadKnown: d.LoadKnown, zeroBlocked: d.ZeroBlocked, lost: d.Lost, unhealthy: d.Unhealthy, stall: d.Stalled,
 		running:  sanitizeLoad(d.Running) + sanitizeLoad(d.ObservedRunning),
-		waiting:  sanitizeLoad(d.Queued) + sanitizeLoad(d.Waiting) + sanitizeLoad(d.Backlog),
+		waiting:  sanitizeLoad(d.Queued) + d.waitingAtGateways() + sanitizeLoad(d.Backlog),
 		rejected: spec.Type != function.ScaleTypeQueue && min(sanitizeLoad(d.Rejected), sanitizeLoad(d.Running)) > 0,
-	}
-	if d.Started <= 0 {
-		b.waiting = sanitizeLoad(d.Queued) + d.gatewayWaitingLoad() + sanitizeLoad(d.Backlog)
 	}
 	b.running, b.waiting = b.running-d.WaitingInPods(), b.waiting+d.WaitingInPods()
 	return b

@@ -82,9 +82,12 @@ func (d Decision) notReducedText(cause string) string {
 }
 
 func (d Decision) calculationText() string {
-	panicMode, extra, reserve := "", "", ""
+	panicMode, extra, notes := "", "", ""
 	if d.trace.reserve > 0 {
-		reserve = "; replicas stay " + d.retentionText()
+		notes = "; replicas stay " + d.retentionText()
+	}
+	if text := d.uncountedText(); text != "" {
+		notes += "; " + text
 	}
 	if d.InPanicMode {
 		panicMode = ", panic mode"
@@ -95,7 +98,7 @@ func (d Decision) calculationText() string {
 	}
 	return fmt.Sprintf("%.4g %s (%gs average %.4g, %gs average %.4g), target %.4g per replica%s: %d wanted (min %d, max %d), %d started%s%s%s%s",
 		d.Load, loadUnit(d.Type), StableWindow.Seconds(), d.Stable, PanicWindow.Seconds(), d.Panic, d.Target, extra,
-		d.Wanted, d.Min, d.Max, d.Started, d.replacementText(), panicMode, d.backlogText(), reserve)
+		d.Wanted, d.Min, d.Max, d.Started, d.replacementText(), panicMode, d.backlogText(), notes)
 }
 
 func (d Decision) backlogText() string {

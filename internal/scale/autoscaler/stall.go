@@ -1,0 +1,96 @@
+package autoscaler
+
+import (
+	"slices"
+	"time"
+
+	"github.com/weir-run/weir/internal/base/function"
+	"github.com/weir-run/weir/internal/scale/autoscaler/policy"
+	"github.com/weir-run/weir/internal/scale/fleet"
+)
+
+// This file finds the work that more replicas would not do.
+
+// minFailedPods is how many new pods must have failed until the next one is expected to. One may fail by chance, as on a bad node.
+const minFailedPods = 2
+
+// startFailures decides whether no pod can start. It remembers crashes, because each new attempt clears Pod.Failure.
+type startFailures struct {
+	pods        map[string]podStart // by name
+	cannotStart bool
+}
+
+type podStart struct {
+	// scheduled is when the pod was first seen with a node, or zero.
+	scheduled         time.Time
+	hasServed, failed bool
+}
+
+// observe reports whether no pod can start: none serves or is still loading, and several have failed, or all.
+func (s *startFailures) observe(now time.Time, pods []*fleet.Pod) (cannotStart bool) {
+	before := s.pods
+	s.pods = nil
+	var all, working, failed, crashed int
+	for _, p := range pods {
+		if p.State() == fleet.PodStopping {
+			continue
+		}
+		start := before[p.Info().Name].observe(now, p)
+		s.pods = setMapEntry(s.pods, p.Info().Name, start)
+		all++
+		switch {
+		case start.failed && start.hasServed: // a request may have caused that, and a new pod would start
+			crashed++
+		case start.failed:
+			failed++
+		case !start.scheduled.IsZero():
+			working++
+		}
+	}
+	switch {
+	case working > 0, failed+crashed == 0:
+		s.cannotStart = false
+	case failed >= min(minFailedPods, all):
+		s.cannotStart = true
+	}
+	return s.cannotStart
+}
+
+func (s podStart) observe(now time.Time, p *fleet.Pod) podStart {
+	info := p.Info()
+	if p.State() == fleet.PodStarted {
+		return podStart{scheduled: now, hasServed: true}
+	}
+	if s.scheduled.IsZero() && info.Reason != function.ReasonUnschedulable {
+		s.scheduled = now
+	}
+	hangs := !s.scheduled.IsZero() && now.Sub(s.scheduled) >= policy.StartTimeout
+	keepsCrashing := s.failed && info.LastExit != ""
+	s.failed = info.Failure != "" || keepsCrashing || hangs
+	s.hasServed = s.hasServed || info.Crashes.Count > 0
+	return s
+}
+
+// findStall sets Demand.Stalled.
+func (c *demandCollector) findStall() {
+	d := &c.demand
+	lacksDependency := slices.ContainsFunc(c.gateways, func(g gatewayDemand) bool { return g.demand.DependencyDown })
+	forwards := slices.ContainsFunc(c.gateways, func(g gatewayDemand) bool { return g.demand.Running > 0 })
+	switch {
+	case c.t.startFailures.observe(c.now, c.pods):
+		d.Stalled = policy.StallCannotStart
+		d.Failing = true
+	case lacksDependency && !forwards:
+		d.Stalled = policy.StallDependency
+	}
+}
+
+// isStuckFromStart reports whether a pod holds only abandoned requests, and has never answered one of a gateway.
+func (c *demandCollector) isStuckFromStart(r *podReading) bool {
+	if r.counters.Abandoned < max(1, r.counters.InFlight) {
+		return false
+	}
+	return !slices.ContainsFunc(c.gateways, func(g gatewayDemand) bool {
+		return !g.demand.Pods[r.pod.Info().Name].LastSuccess.IsZero()
+	})
+}

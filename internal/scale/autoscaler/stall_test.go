@@ -1,0 +1,69 @@
+package autoscaler
+
+import (
+	"fmt"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/weir-run/weir/internal/base/function"
+	"github.com/weir-run/weir/internal/scale/fleet"
+)
+
+// podsIn returns a pod for each letter: serving, loading, failed, restarted after a crash, or without a node.
+func podsIn(states string) []*fleet.Pod {
+	f, fn := fleet.New(fleet.Config{}), &function.Function{Ref: function.Ref{Name: "f", Namespace: "ns"}}
+	for i, state := range states {
+		p := function.Pod{Name: fmt.Sprint(i), UID: fmt.Sprint(i)}
+		switch state {
+		case 'f':
+			p.Failure = "CrashLoopBackOff"
+		case 'r':
+			p.LastExit = "exit code 1"
+		case 'n':
+			p.Reason = function.ReasonUnschedulable
+		}
+		fn.Pods = append(fn.Pods, p)
+	}
+	f.Put(fn)
+	pods := f.Get(fn.Ref).Pods()
+	for i, p := range pods {
+		if states[i] == 's' {
+			p.SetStatus(fleet.PodStatus{State: fleet.PodStarted})
+		}
+	}
+	return pods
+}
+
+func TestWhenNoPodCanStart(t *testing.T) {
+	// Each word has the pods of one evaluation. These are 40 minutes apart.
+	for name, c := range map[string]struct {
+		steps string
+		want  bool
+	}{
+		"the only pod fails":              {"l f", true},
+		"its next attempt":                {"f r", true},
+		"its image has come":              {"f l", false},
+		"one crash":                       {"l r", false},
+		"that attempt works":              {"f r s", false},
+		"others still load":               {"lll ffl", false},
+		"all have failed at some time":    {"fl rf", true},
+		"one bad node, and others coming": {"fnn", false},
+		"further nodes would not help":    {"ffn", true},
+		"a new pod gets its chance":       {"ff ffl", false},
+		"a request has killed the pod":    {"s f", false},
+		"its successors fail, and go":     {"s fff f", true},
+		"a pod hangs":                     {"l l l", true},
+		"a node takes long":               {"n n n l", false},
+	} {
+		var s startFailures
+		now, got := time.Now(), false
+		for step := range strings.FieldsSeq(c.steps) {
+			now = now.Add(40 * time.Minute)
+			got = s.observe(now, podsIn(step))
+		}
+		if got != c.want {
+			t.Errorf("%s: got %t", name, got)
+		}
+	}
+}
