@@ -19,7 +19,7 @@ func troubleOf(row *functionRow, fn *function.Function, notStarted string, now t
 	reasons := strings.Split(notStarted, ", ")
 	switch {
 	case slices.ContainsFunc(reasons, func(reason string) bool { return !slices.Contains(normalStartReasons, reason) }):
-		return "Not running"
+		return "Replica down"
 	case fn.OOMKill.IsRecent(now):
 		return "Out of memory"
 	case slices.Contains(reasons, function.ReasonUnschedulable):

@@ -24,7 +24,7 @@ func TestOnlyFunctionsInTroubleAreMarked(t *testing.T) {
 		"growing":        {ready: 1, activity: &activity{Waiting: 9}},
 		"batch":          {ready: 2, activity: &activity{Waiting: 9, Backlog: 500}},
 		"rare failures":  {activity: &activity{Failures: autoscaler.Failures{Share: 0.01}}},
-		"wrong image":    {notStarted: "Unschedulable, ImagePullBackOff", want: "Not running"},
+		"wrong image":    {notStarted: "Unschedulable, ImagePullBackOff", want: "Replica down"},
 		"no node":        {notStarted: "Unschedulable", activity: &activity{ReplicaProblem: "no node"}, want: "Waiting for a node"},
 		"killed":         {fn: function.Function{OOMKill: function.OOMKill{At: now}}, want: "Out of memory"},
 		"failures":       {activity: &activity{Failures: autoscaler.Failures{Share: 0.5}}, want: "Failing"},

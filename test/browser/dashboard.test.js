@@ -73,7 +73,7 @@ test('functions in trouble stand out, and one click puts them first', async t =>
   const { weir, page, shows } = await open(t, { asleep: sample('hello', 2), good: { url }, shaky: { url }, unstartable });
   for (const path of ['good', 'shaky/bad']) await weir.call(`/function/${path}`);
   await shows('[data-key="shaky.default"] .badge', 'Failing');
-  await shows('[data-key="unstartable.default"] .badge', /Not running|Needs attention/);
+  await shows('[data-key="unstartable.default"] .badge', /Replica down|Needs attention/);
   await page.getByRole('button', { name: '2 in trouble' }).click();
   assert.deepEqual(await page.locator('#functions a').allTextContents(), ['unstartable.default', 'shaky.default', 'asleep.default', 'good.default']);
   for (const colorScheme of ['light', 'dark']) {
