@@ -119,6 +119,7 @@ func (ns *namespaceCache) fillFailedVersion(w *workload, fn *function.Function) 
 		return
 	}
 	v.Remedy = w.failedVersionRemedy(v, len(updated))
+	v.Deadline = w.progressDeadline
 	for i, p := range w.pods {
 		fn.Pods[i].Outdated = ns.revisionOf(p) != newRevision
 	}

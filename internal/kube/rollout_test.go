@@ -92,7 +92,7 @@ func TestRolloutPreventsZeroOnlyForAVersionThatMayWork(t *testing.T) {
 func TestHangingVersionFailsAtItsDeadline(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		before, after := rollout{revision: "2", pods: map[string]string{"1": readyPod, "2": loadingPod}}.publish(t)
-		if v := after.FailedVersion; before.FailedVersion.Cause != "" || v.Cause != overdueReason || !strings.Contains(v.Details, "not ready after 1m") {
+		if v := after.FailedVersion; before.FailedVersion.Cause != "" || v.Cause != overdueReason || v.Deadline != time.Minute || !strings.Contains(v.Details, "not ready after 1m") {
 			t.Errorf("got %+v before the deadline, and %+v after it", before.FailedVersion, v)
 		}
 	})

@@ -1,7 +1,9 @@
 package function
 
+import "time"
+
 // FailedVersion says why the latest version of a function does not run. It is zero unless that version has failed, and has
-// never started. It is only displayed, and not to clients. Its texts come from outside: they may be long, and contain secrets.
+// never started. Its texts are only displayed, and not to clients. They come from outside: they may be long, and contain secrets.
 type FailedVersion struct {
 	// NotBuilt: it has failed before its start, so the provider still runs the version before it.
 	NotBuilt bool
@@ -9,4 +11,6 @@ type FailedVersion struct {
 	Cause, Details string
 	// Remedy says in sentences what to do.
 	Remedy string
+	// Deadline is how long a pod of this version may take to start, or 0 if the provider sets no limit.
+	Deadline time.Duration
 }

@@ -1,6 +1,7 @@
 package autoscaler
 
 import (
+	"cmp"
 	"slices"
 	"time"
 
@@ -27,7 +28,8 @@ type podStart struct {
 }
 
 // observe reports whether no pod can start: none serves or is still loading, and several have failed, or all.
-func (s *startFailures) observe(now time.Time, pods []*fleet.Pod) (cannotStart bool) {
+// One that has had a node for timeout has failed, too.
+func (s *startFailures) observe(now time.Time, pods []*fleet.Pod, timeout time.Duration) (cannotStart bool) {
 	before := s.pods
 	s.pods = nil
 	var all, working, failed, crashed int
@@ -35,7 +37,7 @@ func (s *startFailures) observe(now time.Time, pods []*fleet.Pod) (cannotStart b
 		if p.State() == fleet.PodStopping {
 			continue
 		}
-		start := before[p.Info().Name].observe(now, p)
+		start := before[p.Info().Name].observe(now, p, timeout)
 		s.pods = setMapEntry(s.pods, p.Info().Name, start)
 		all++
 		switch {
@@ -56,7 +58,7 @@ func (s *startFailures) observe(now time.Time, pods []*fleet.Pod) (cannotStart b
 	return s.cannotStart
 }
 
-func (s podStart) observe(now time.Time, p *fleet.Pod) podStart {
+func (s podStart) observe(now time.Time, p *fleet.Pod, timeout time.Duration) podStart {
 	info := p.Info()
 	if p.State() == fleet.PodStarted {
 		return podStart{scheduled: now, hasServed: true}
@@ -64,7 +66,7 @@ func (s podStart) observe(now time.Time, p *fleet.Pod) podStart {
 	if s.scheduled.IsZero() && info.Reason != function.ReasonUnschedulable {
 		s.scheduled = now
 	}
-	hangs := !s.scheduled.IsZero() && now.Sub(s.scheduled) >= policy.StartTimeout
+	hangs := !s.scheduled.IsZero() && now.Sub(s.scheduled) >= timeout
 	keepsCrashing := s.failed && info.LastExit != ""
 	s.failed = info.Failure != "" || keepsCrashing || hangs
 	s.hasServed = s.hasServed || info.Crashes.Count > 0
@@ -77,7 +79,7 @@ func (c *demandCollector) findStall() {
 	lacksDependency := slices.ContainsFunc(c.gateways, func(g gatewayDemand) bool { return g.demand.DependencyDown })
 	forwards := slices.ContainsFunc(c.gateways, func(g gatewayDemand) bool { return g.demand.Running > 0 })
 	switch {
-	case c.t.startFailures.observe(c.now, c.pods):
+	case c.t.startFailures.observe(c.now, c.pods, cmp.Or(c.fn.FailedVersion.Deadline, policy.StartTimeout)):
 		d.Stalled = policy.StallCannotStart
 		d.Failing = true
 	case lacksDependency && !forwards:

@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/weir-run/weir/internal/base/function"
@@ -60,10 +61,33 @@ func TestWhenNoPodCanStart(t *testing.T) {
 		now, got := time.Now(), false
 		for step := range strings.FieldsSeq(c.steps) {
 			now = now.Add(40 * time.Minute)
-			got = s.observe(now, podsIn(step))
+			got = s.observe(now, podsIn(step), time.Hour)
 		}
 		if got != c.want {
 			t.Errorf("%s: got %t", name, got)
 		}
 	}
+}
+
+func TestCallsKeepNoPodsOfAVersionPastItsDeadline(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := newCluster(t, capacitySpec(), 0)
+		c.fn.FailedVersion = function.FailedVersion{Cause: "ProgressDeadlineExceeded", Deadline: 10 * time.Minute}
+		c.change = func(p *function.Pod) *fleet.PodStatus {
+			p.Ready = false
+			return &fleet.PodStatus{Kind: fleet.KindWatchdog, State: fleet.PodStarting}
+		}
+		c.setReplicas(1)
+		c.setBacklog(10_000)
+		c.run(func(*Autoscaler) {
+			wait(9 * time.Minute)
+			if n := c.replicas(); n != c.fn.Spec.Max {
+				t.Errorf("%d replicas before the deadline", n)
+			}
+			wait(2 * time.Minute)
+			if n := c.replicas(); n != 1 {
+				t.Errorf("%d replicas after the deadline", n)
+			}
+		})
+	})
 }
