@@ -78,6 +78,16 @@ func (r *result) hasFault(kinds ...faultKind) bool {
 	return slices.ContainsFunc(r.faults, func(f fault) bool { return slices.Contains(kinds, f.kind) })
 }
 
+// lastActivity is lastWork, or the end of the last abandoned request if that is later.
+func (r *result) lastActivity() (at time.Duration) {
+	for _, s := range r.snapshots {
+		if s.hasWork || s.abandoned {
+			at = s.at
+		}
+	}
+	return at
+}
+
 // exceptions are all the rules that may delay the return to rest. Each returns by how much.
 var exceptions = map[string]func(r *result) time.Duration{
 	"a wake-up waits for its first pod": func(r *result) time.Duration {
@@ -88,12 +98,12 @@ var exceptions = map[string]func(r *result) time.Duration{
 		if r.hasFault(noNode, hangAtStart) {
 			limit = policy.StartTimeout
 		}
-		lastWork := r.lastWork()
-		i := slices.IndexFunc(r.snapshots, func(s snapshot) bool { return s.at > lastWork+decisionInterval && s.started > 0 })
+		last := r.lastActivity()
+		i := slices.IndexFunc(r.snapshots, func(s snapshot) bool { return s.at > last+decisionInterval && s.started > 0 })
 		if i < 0 {
 			return limit
 		}
-		return min(max(limit, r.spec.ZeroAfter), r.snapshots[i].at-lastWork) // the idle time begins anew with that pod
+		return min(limit+r.spec.ZeroAfter, r.snapshots[i].at-last) // the idle time begins anew with that pod
 	},
 	"pods whose metrics cannot be read may have work": func(r *result) (delay time.Duration) {
 		for _, f := range r.faults {
@@ -104,10 +114,7 @@ var exceptions = map[string]func(r *result) time.Duration{
 		return delay
 	},
 	"abandoned requests still run": func(r *result) time.Duration {
-		if r.hasFault(hungHandler) {
-			return abandonedTime
-		}
-		return 0
+		return r.lastActivity() - r.lastWork()
 	},
 	"replicas that start slowly stay after their last use": func(r *result) time.Duration {
 		switch {

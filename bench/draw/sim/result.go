@@ -30,6 +30,8 @@ type snapshot struct {
 	delayed float64
 	// hasWork: a client or the queue has had a request open since the last snapshot.
 	hasWork bool
+	// abandoned: a replica still runs a request whose client has left.
+	abandoned bool
 }
 
 // shortage is the longest time in which there were too few started pods for the load, even

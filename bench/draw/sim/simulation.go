@@ -224,6 +224,7 @@ func (s *simulation) takeSnapshot() {
 	s.delayed = 0
 	s.result.snapshots = append(s.result.snapshots, snapshot{
 		at: s.now, load: s.currentLoad(), replicas: s.replicas, started: s.readyPods(), needed: s.neededReplicas(), delayed: delayed,
-		hasWork: s.running.value+len(s.waiting)+len(s.queue) > 0 || s.clock().Sub(s.lastEnd) < decisionInterval,
+		hasWork:   s.running.value+len(s.waiting)+len(s.queue) > 0 || s.clock().Sub(s.lastEnd) < decisionInterval,
+		abandoned: slices.ContainsFunc(s.pods, func(p *pod) bool { return p.abandoned > 0 && !p.stopping }),
 	})
 }
