@@ -78,34 +78,44 @@ func replicasForLoad(d policy.Decision) int {
 	return min(d.Wanted, d.ReplicasForNewSessions()) // Wanted is only the next step, which removes at most half
 }
 
-// problem describes a surplus that has lasted for surplusReportDelay. It has no headline, so its Event is repeated only
-// by time, however the numbers change.
-func (s surplus) problem(d policy.Decision, now time.Time) []replicaProblem {
-	if s.replicas == 0 || now.Sub(s.since) < surplusReportDelay {
-		return nil
-	}
-	cause := d.Summary(policy.SummaryContext{}).Headline
-	remedy := cmp.Or(d.ZeroBlocker.Remedy, d.DrainAdvice, "remove that cause, and weir scales down")
+func (s surplus) isOverdue(now time.Time) bool {
+	return s.replicas > 0 && now.Sub(s.since) >= surplusReportDelay
+}
+
+// explain returns what the function keeps and why, and what to do about it.
+func (s surplus) explain(d policy.Decision, sc policy.SummaryContext) (cause, remedy string) {
+	keeps := "keeps " + format.Replicas(d.From)
 	switch s.reason {
 	case reasonScalingDown:
-		cause = "keeps " + format.Replicas(d.From) + " because reductions fail or are undone"
-		remedy = "look for the Event ScalingFailed, and for another tool that sets the replicas"
+		return keeps + " because reductions fail or are undone", "look for the Event ScalingFailed, and for another tool that sets the replicas"
 	case policy.ReasonStopped:
-		cause = "keeps " + format.Replicas(d.From) + " because asynchronous calls must finish first"
+		return keeps + " because asynchronous calls must finish first", "wait for the calls, or cancel them"
 	}
+	return d.Summary(sc).Headline, cmp.Or(d.ZeroBlocker.Remedy, d.DrainAdvice, "remove that cause, and weir scales down")
+}
+
+// eventProblem has no headline, so that its Event is repeated only by time, however the numbers change.
+func (s surplus) eventProblem(d policy.Decision, now time.Time) []replicaProblem {
+	if !s.isOverdue(now) {
+		return nil
+	}
+	cause, remedy := s.explain(d, policy.SummaryContext{})
 	return []replicaProblem{{
 		reason: "SurplusReplicas",
-		label:  "Surplus",
 		text: fmt.Sprintf("For over %s, the function has held the resources of more replicas than it needs. It needs %d, but %s. Remedy: %s.",
 			format.Duration(surplusReportDelay), s.needed, cause, remedy),
 	}}
 }
 
-// summaryProblem is problem for the summary, whose headline it only extends.
+// summaryProblem is shorter than the Event, because the other rows of the summary have the remedy.
 func (s surplus) summaryProblem(d policy.Decision, sc policy.SummaryContext, now time.Time) []replicaProblem {
-	problems := s.problem(d, now)
-	if len(problems) > 0 {
-		problems[0].headline = d.Summary(sc).Headline + "; surplus for over " + format.Duration(surplusReportDelay)
+	if !s.isOverdue(now) {
+		return nil
 	}
-	return problems
+	cause, _ := s.explain(d, sc)
+	return []replicaProblem{{
+		label:    "Surplus",
+		headline: cause + "; surplus for over " + format.Duration(surplusReportDelay),
+		text:     fmt.Sprintf("%s more than needed; the surplus began %s ago", format.Replicas(s.replicas), format.Duration(now.Sub(s.since))),
+	}}
 }

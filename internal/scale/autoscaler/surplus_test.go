@@ -158,7 +158,7 @@ func TestSurplusIsReportedAfterHalfAnHour(t *testing.T) {
 			if len(events) != 1 || !strings.Contains(events[0].Message, test.cause) {
 				t.Fatalf("Events %v, want one with %q", events, test.cause)
 			}
-			if shown.ReplicaProblem != events[0].Message || !strings.HasSuffix(shown.Summary, "; surplus for over 30m") {
+			if !strings.Contains(shown.ReplicaProblem, "more than needed") || !strings.HasSuffix(shown.Summary, "; surplus for over 30m") {
 				t.Errorf("the dashboard gets %q and %q", shown.Summary, shown.ReplicaProblem)
 			}
 		})
