@@ -28,6 +28,8 @@ type Limits struct {
 	// MemoryHigh is the usage in bytes above which the kernel throttles the processes. It
 	// requires cgroup v2. Swap is disabled.
 	MemoryHigh int64
+	// OOMGroup makes an OOM kill end all processes, as in a container of Kubernetes. It requires cgroup v2 and Memory.
+	OOMGroup bool
 	// Pids is the number of processes and threads.
 	Pids int
 	// CPU is a number of processors, such as 0.2.
@@ -119,6 +121,11 @@ func (c *Group) create(l Limits) error {
 	if l.MemoryHigh > 0 {
 		high := c.memory.write("memory.high", strconv.FormatInt(l.MemoryHigh, 10))
 		if err := errors.Join(high, optional(c.memory.write("memory.swap.max", "0"))); err != nil {
+			return err
+		}
+	}
+	if l.OOMGroup {
+		if err := c.memory.write("memory.oom.group", "1"); err != nil {
 			return err
 		}
 	}

@@ -90,6 +90,10 @@ func TestSecondOOMKillLimitsRequests(t *testing.T) {
 			text, _ := os.ReadFile(notes[0])
 			return strings.Contains(string(text), `"several":true`)
 		})
+		if hasCgroup2() {
+			exhaust(w, tmp)
+			return
+		}
 		pids, _ := w.cgroup.Processes()
 		for _, pid := range append([]int{w.Pid()}, pids...) {
 			_ = syscall.Kill(pid, syscall.SIGKILL)
@@ -99,16 +103,17 @@ func TestSecondOOMKillLimitsRequests(t *testing.T) {
 		env      string
 		kill     func(w *limitedWatchdog, tmp string)
 		survives bool
+		oomGroup bool
 		limit    float64
 	}{
 		"handler_restart":     {env: "handler_restart=true", kill: exhaust, survives: true, limit: 1},
 		"fwatchdog exits":     {env: "handler_restart=false", kill: exhaust, limit: 1},
-		"fwatchdog is killed": {env: "handler_restart=false", kill: killContainer, limit: 1},
+		"fwatchdog is killed": {env: "handler_restart=false", kill: killContainer, oomGroup: hasCgroup2(), limit: 1},
 		"max_memory=off":      {env: "max_memory=off", kill: exhaust},
 		"a local replica":     {env: "WEIR_REPLICA=1", kill: exhaust},
 	} {
 		t.Run(name, func(t *testing.T) {
-			group := newCgroup(t, cgroup.Limits{Memory: 128 << 20})
+			group := newCgroup(t, cgroup.Limits{Memory: 128 << 20, OOMGroup: c.oomGroup})
 			tmp := t.TempDir()
 			env := []string{"mode=http", "fprocess=" + child(t, "hog"), "max_memory=", "exec_timeout=10m", "write_timeout=10m",
 				"TMPDIR=" + tmp, fmt.Sprint("port=", programtest.FreePort(t)), c.env}
