@@ -189,6 +189,7 @@ func (w *Watchdog) onStateChange(c handler.StateChange) {
 		}
 		w.health.Set(health.Serving)
 		w.chain.Unanswered.Reset()
+		w.chain.Unanswered.Departures.ForgetOutput()
 		w.resources.SampleNow() // what the handler holds before its first request
 		w.handlerStarted = time.Now()
 		if c.From == handler.Waking {

@@ -9,22 +9,23 @@ import (
 	"sync"
 	"sync/atomic"
 	"testing"
+	"time"
 
 	"github.com/weir-run/weir/internal/base/contract"
 	"github.com/weir-run/weir/test/support/programtest"
 )
 
 // lockingServer is a Watchdog without exec_timeout, whose server answers nothing between lock and unlock.
-// It never answers /poll.
+// It never answers /poll and /.
 type lockingServer struct {
 	*instance
 	t        *testing.T
 	locked   sync.RWMutex
 	unlock   func()
 	received atomic.Int32 // requests of clients
-	checks   atomic.Int32 // requests for / and /ready
+	checks   atomic.Int32 // fwatchdog's own requests
 
-	pollsEverywhere atomic.Bool
+	pollsEverywhere, streamsEverywhere atomic.Bool
 }
 
 // With closes, the server ends a poll whose client has left, as Node does. Otherwise it does not notice that.
@@ -38,13 +39,23 @@ func startLockingServer(t *testing.T, closes bool, env ...string) *lockingServer
 		switch r.URL.Path {
 		case "*": // the test for HTTP/2
 			return
-		case "/", "/ready":
+		case "/", contract.HealthPath, "/ready":
 			s.checks.Add(1)
 		default:
 			s.received.Add(1)
 		}
 		switch {
-		case r.URL.Path == "/events", r.URL.Path == "/poll" && !closes:
+		case r.URL.Path == "/tokens":
+			rw.Header().Set("Content-Type", "text/event-stream")
+			for tick := time.Tick(10 * time.Millisecond); r.Context().Err() == nil; <-tick {
+				io.WriteString(rw, "data: token\n\n")
+				rw.(http.Flusher).Flush()
+			}
+			return
+		case s.streamsEverywhere.Load() && r.URL.Path != "/poll":
+			rw.(http.Flusher).Flush()
+			<-t.Context().Done()
+		case r.URL.Path == "/events", r.URL.Path == "/poll" && !closes, r.URL.Path == "/":
 			<-t.Context().Done()
 		case r.URL.Path == "/poll", s.pollsEverywhere.Load():
 			<-r.Context().Done()
@@ -199,6 +210,44 @@ func TestServerThatEndsItsPollsAtEveryPathIsNotStuck(t *testing.T) {
 		}
 		return s.checks.Load() > 2
 	})
+}
+
+//test:slow
+func TestSignsOfLifeAreNoHang(t *testing.T) {
+	t.Parallel()
+	for name, c := range map[string]struct {
+		stuckTimeout string
+		prepare      func(*lockingServer)
+	}{
+		"it still loads": {stuckTimeout: "2s", prepare: (*lockingServer).lock},
+		"its only worker sends a stream": {stuckTimeout: "1ms", prepare: func(s *lockingServer) {
+			go io.Copy(io.Discard, s.begin(rawGet("/tokens")))
+			s.lock()
+		}},
+		"the check gets an endless response": {stuckTimeout: "1ms", prepare: func(s *lockingServer) { s.streamsEverywhere.Store(true) }},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			s := startLockingServer(t, false, "stuck_timeout="+c.stuckTimeout)
+			c.prepare(s)
+			programtest.Eventually(t, "a check has ended", func() bool {
+				s.leave(s.begin(rawGet("/poll")))
+				if reason := s.probes.stuckReason(); reason != "" {
+					t.Fatal(reason)
+				}
+				return s.checks.Load() > 1
+			})
+		})
+	}
+}
+
+//test:slow
+func TestServerThatNeverAnswersIsStuckAtLast(t *testing.T) {
+	t.Parallel()
+	s := startLockingServer(t, false, "stuck_timeout=1ms")
+	s.lock()
+	s.leave(s.begin(rawGet("/job")))
+	s.awaitHealth(http.StatusServiceUnavailable)
 }
 
 //test:slow

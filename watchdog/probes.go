@@ -80,6 +80,7 @@ func (p *probeEndpoints) anyRequestRuns() bool {
 
 // onReadyPathResponse records that the handler is ready. Until it first is, each new status is reported.
 func (p *probeEndpoints) onReadyPathResponse(status int) {
+	p.unanswered.Departures.RecordOutput()
 	switch {
 	case status/100 == 2:
 		p.lock.setReady()

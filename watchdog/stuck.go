@@ -2,6 +2,7 @@ package watchdog
 
 import (
 	"cmp"
+	"context"
 	"fmt"
 	"net/http"
 	"net/url"
@@ -62,13 +63,15 @@ func (p *probeEndpoints) allRequestsTimedOutFor(timeout time.Duration) bool {
 
 // A client that leaves without a response may have met a hang, or may have ended a long poll. To tell them apart, fwatchdog
 // then sends the server a request of its own. The server hangs if it responds to nothing for stuck_timeout. It may be busy
-// instead while a client still waits for a request that is older than the check.
+// instead while it sends a stream, or while a client still waits for a request that is older than the check.
 
 const (
 	// hangChecksPerTimeout limits the checks of a healthy server. It delays the verdict by that part of stuck_timeout at most.
 	hangChecksPerTimeout = 4
 	// minHangCheckTimeout lets a healthy server respond, however short stuck_timeout is.
 	minHangCheckTimeout = time.Second
+	// loadingTimeFactor multiplies stuck_timeout for a server that has never responded. Many open their port before they load a model.
+	loadingTimeFactor = 10
 )
 
 // hangCheck is the state of these checks.
@@ -82,6 +85,8 @@ type hangCheck struct {
 
 // hangCheckPath returns what the check requests, or "" if there is no check. A server with a time limit and without
 // ready_path is judged by its timeouts alone: it is often a function, which does its work at every path.
+//
+// No client can reach the server's own /_/health, so it is no long poll and has no side effects. A 404 is a response too.
 func (c *Config) hangCheckPath() string {
 	if c.StuckTimeout <= 0 || c.Mode != ModeHTTP {
 		return ""
@@ -89,7 +94,7 @@ func (c *Config) hangCheckPath() string {
 	if t := c.timeouts(); t.HandlerTimeout() > 0 {
 		return c.ReadyPath
 	}
-	return cmp.Or(c.ReadyPath, "/")
+	return cmp.Or(c.ReadyPath, contract.HealthPath)
 }
 
 // watchDepartures has the departures recorded if a probe needs them.
@@ -146,29 +151,38 @@ func (p *probeEndpoints) hangCheckTimesOut() bool {
 		return false
 	}
 	defer p.supervisor.EndProbe()
-	if p.cfg.ReadyPath != "" {
-		_, timedOut := sendCheck(p.hang.run, p.hang.target, p.hangCheckTimeout())
-		return timedOut
-	}
-	// Nobody has promised that / responds quickly. It may be a long poll, which a healthy server ends when its client leaves.
-	var w reactionRecorder
+	var w checkRecorder
 	_, timedOut := sendCheck(func(rw http.ResponseWriter, r *http.Request) error {
-		w.ResponseWriter = rw
-		return p.hang.run(&w, r)
+		ctx, cancel := context.WithCancel(r.Context())
+		defer cancel()
+		w = checkRecorder{ResponseWriter: rw, end: cancel}
+		return p.hang.run(&w, r.WithContext(ctx))
 	}, p.hang.target, p.hangCheckTimeout())
-	return timedOut && !w.reacted
+	if w.responded {
+		p.unanswered.Departures.RecordOutput()
+		return false
+	}
+	// Without ready_path, the check may have met a long poll at every path, which a healthy server ends when its client leaves.
+	mayPoll := w.reacted && p.cfg.ReadyPath == ""
+	return timedOut && !mayPoll
 }
 
-// reactionRecorder is a call.ReactionWatcher.
-type reactionRecorder struct {
+// checkRecorder ends a check as soon as its response begins, which may be endless. It is a call.ReactionWatcher.
+type checkRecorder struct {
 	http.ResponseWriter
-	reacted bool
+	end                context.CancelFunc
+	responded, reacted bool
 }
 
-func (r *reactionRecorder) SetReacted(reacted bool) { r.reacted = reacted }
+func (r *checkRecorder) WriteHeader(int) {
+	r.responded = true
+	r.end()
+}
+
+func (r *checkRecorder) SetReacted(reacted bool) { r.reacted = reacted }
 
 // Unwrap is for http.ResponseController.
-func (r *reactionRecorder) Unwrap() http.ResponseWriter { return r.ResponseWriter }
+func (r *checkRecorder) Unwrap() http.ResponseWriter { return r.ResponseWriter }
 
 // isSilentSince reports whether the server has not responded since the departure at that time.
 func (p *probeEndpoints) isSilentSince(departure time.Time) bool {
@@ -178,6 +192,13 @@ func (p *probeEndpoints) isSilentSince(departure time.Time) bool {
 
 // hangs returns the verdict of the checks.
 func (p *probeEndpoints) hangs() bool {
+	departures := &p.unanswered.Departures
 	first := p.hang.failedFor.Load()
-	return first != nil && p.isSilentSince(*first) && !p.unanswered.Departures.AnyMarkedIsAwaited() && !p.supervisor.IsAsleep()
+	if first == nil || !p.isSilentSince(*first) || departures.AnyMarkedIsAwaited() || p.supervisor.IsAsleep() {
+		return false
+	}
+	if output := departures.LastOutput(); output != nil {
+		return time.Since(*output) >= p.hangCheckTimeout()
+	}
+	return time.Since(*first)/loadingTimeFactor >= p.cfg.StuckTimeout
 }

@@ -15,6 +15,7 @@ type Departures struct {
 	Notify func()
 
 	any         atomic.Bool
+	lastOutput  atomic.Pointer[time.Time]
 	mu          sync.Mutex
 	first, last time.Time
 	// awaited counts the requests in the handler whose clients still wait, except endless streams and upgraded connections.
@@ -48,6 +49,23 @@ func (d *Departures) Times() (first, last time.Time) {
 	}
 	return d.first, d.last
 }
+
+// RecordOutput records that the handler has sent something, which may also be a part of an older response.
+func (d *Departures) RecordOutput() {
+	if d.Notify == nil {
+		return
+	}
+	if d.any.Load() || d.lastOutput.Load() == nil { // most calls need not write
+		d.lastOutput.Store(new(time.Now()))
+	}
+}
+
+// ForgetOutput is called when the handler has a new process.
+func (d *Departures) ForgetOutput() { d.lastOutput.Store(nil) }
+
+// LastOutput returns when the handler has last sent something, or nil if its process never has. That time is exact only if it
+// is after a departure.
+func (d *Departures) LastOutput() *time.Time { return d.lastOutput.Load() }
 
 // MarkAwaited marks the requests that are in the handler now.
 func (d *Departures) MarkAwaited() {

@@ -41,6 +41,7 @@ func (c *Call) WriteHeader(status int) {
 		if c.clock != nil && status >= 200 {
 			c.clock.beginResponse(h)
 			c.forgetDepartures()
+			c.chain.Unanswered.Departures.RecordOutput()
 		}
 		c.RecordProgress()
 	}
@@ -73,6 +74,9 @@ func (c *Call) Write(p []byte) (int, error) {
 		c.chain.Polls.beginWrite()
 		c.endPageWait()
 		defer c.chain.Polls.endWrite(c.Bytes, len(p))
+	}
+	if c.endless { // no longer awaited, but it may be what keeps the only worker busy
+		c.chain.Unanswered.Departures.RecordOutput()
 	}
 	c.beginWrite()
 	n, err := c.ResponseWriter.Write(p)
