@@ -4,21 +4,21 @@ import "time"
 
 // OOMEvidence tells whether an OOM kill has hit requests, and whether a limit on their number could have prevented it.
 type OOMEvidence struct {
-	// SeveralRun means that more than one request runs, apart from light ones and streams.
+	// SeveralRun means that more than one request runs, apart from light ones, streams, and those that seem to be long polls.
 	SeveralRun bool
-	// LastFailure is when a request has last failed or got no response, and LastFailureOfSeveral when one of several has.
+	// LastFailure is when a request has last failed, and LastFailureOfSeveral when one of several has.
 	LastFailure, LastFailureOfSeveral time.Time
 	// Limited means that the limit of BeginOOMLimit applies.
 	Limited bool
 }
 
 // OOMEvidence returns the present evidence.
-func (g *Guard) OOMEvidence() OOMEvidence {
+func (g *Guard) OOMEvidence(now time.Time) OOMEvidence {
 	gate := &g.Gate
 	gate.mu.Lock()
 	defer gate.mu.Unlock()
 	return OOMEvidence{
-		SeveralRun: gate.running.hasSeveral(), Limited: gate.oom != nil,
+		SeveralRun: gate.runsSeveral(now), Limited: gate.oom != nil,
 		LastFailure: gate.lastLoss.any, LastFailureOfSeveral: gate.lastLoss.ofSeveral,
 	}
 }
@@ -26,19 +26,19 @@ func (g *Guard) OOMEvidence() OOMEvidence {
 // lossTimes has the times for OOMEvidence.
 type lossTimes struct{ any, ofSeveral time.Time }
 
-// add records the failure of a request that is still in the list.
-func (l *lossTimes) add(running *ticketList, now time.Time) {
-	l.any = now
-	if running.hasSeveral() {
-		l.ofSeveral = now
+// recordLoss records the failure of a request that still counts as running. The caller holds mu.
+func (g *Gate) recordLoss(now time.Time) {
+	g.lastLoss.any = now
+	if g.runsSeveral(now) {
+		g.lastLoss.ofSeveral = now
 	}
 }
 
-// hasSeveral reports whether a limit on the number of requests could have kept one of the list from starting.
-func (l *ticketList) hasSeveral() bool {
+// runsSeveral reports whether a limit on the number of requests could have kept one from starting. The caller holds mu.
+func (g *Gate) runsSeveral(now time.Time) bool {
 	n := 0
-	for t := l.first; t != nil && n < 2; t = t.next {
-		if t.mayBeLimited() {
+	for t := g.running.last; t != nil && n < 2; t = t.prev {
+		if t.mayBeLimited() && !g.estimate.onlyWaits(t, now) {
 			n++
 		}
 	}

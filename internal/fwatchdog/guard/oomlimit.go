@@ -20,11 +20,13 @@ import (
 type oomLimit struct {
 	rule  oomlimit.Limit
 	usual int // the number at which it ends
-	// firstStart and firstEnd belong to the first request under the limit. Until then, the usage is that of the load before it.
-	firstStart, firstEnd time.Time
-	peak                 memoryPeak
-	round                oomRound
-	logged               OOMLimitStatus
+	// firstStart is that of the first request under the limit. Until then, the usage is that of the load before it.
+	firstStart time.Time
+	// warmSince is when the first request of a route has last ended. Each such request may have loaded a model.
+	warmSince time.Time
+	peak      memoryPeak
+	round     oomRound
+	logged    OOMLimitStatus
 }
 
 // oomRound is what has happened since the limit was last judged.
@@ -127,8 +129,10 @@ func (l *oomLimit) countServed(t *Ticket, e *estimator, now time.Time) {
 	if !isUnderLimit || !t.mayBeLimited() || e.isSmallBesideLarge(t.route) {
 		return
 	}
-	if l.firstEnd.IsZero() {
-		l.firstEnd = now
+	if t.route.servedUnder != l {
+		t.route.servedUnder = l
+		l.warmSince = now
+		l.peak.isWarm = false
 	}
 	if l.rule.CountEnded(now, 1) {
 		l.round.hasEnded = true
@@ -139,7 +143,7 @@ func (l *oomLimit) countServed(t *Ticket, e *estimator, now time.Time) {
 // the limit. It reports whether a round has ended without room for more requests.
 func (l *oomLimit) update(usage, coldBase float64, now time.Time) (stays bool) {
 	if isAfter(now, l.firstStart) {
-		l.peak.addUnderLoad(usage, isAfter(now, l.firstEnd))
+		l.peak.addUnderLoad(usage, isAfter(now, l.warmSince))
 	} else {
 		l.peak = newMemoryPeak(coldBase)
 	}

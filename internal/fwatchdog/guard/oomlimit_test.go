@@ -63,10 +63,10 @@ func TestOOMLimitEndsWithTimeOrAtMaxInflight(t *testing.T) {
 			p.maxInflight = maxInflight
 			p.beginOOMLimit()
 			p.saturate(50)
-			if advance(end - time.Minute); !p.OOMEvidence().Limited {
+			if advance(end - time.Minute); !p.OOMEvidence(time.Now()).Limited {
 				t.Errorf("with max_inflight=%d, the limit has ended early", maxInflight)
 			}
-			if advance(2 * time.Minute); p.OOMEvidence().Limited {
+			if advance(2 * time.Minute); p.OOMEvidence(time.Now()).Limited {
 				t.Errorf("with max_inflight=%d, the limit outlasts %s", maxInflight, end)
 			}
 		})
@@ -88,10 +88,13 @@ func TestOOMLimitIgnoresThePeakOfEarlierRequests(t *testing.T) {
 	})
 }
 
-func TestOOMLimitRisesAfterTheFirstRequestHasLoadedAModel(t *testing.T) {
+func TestOOMLimitRisesAfterTheFirstRequestOfARouteHasLoadedAModel(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p := newPod(t, mib/8)
 		p.beginOOMLimit()
+		page := try(p.Guard, get("/page"), time.Now())
+		p.Gate.Release(page, time.Now())
+		look(p.Guard, time.Second)
 		p.start()
 		p.change(func() { p.base = 180 * mib })
 		p.SampleNow()
@@ -169,7 +172,7 @@ func TestPagesDoNotWaitBehindTheRouteThatFillsTheMemory(t *testing.T) {
 	})
 }
 
-func TestOOMEvidenceLeavesOutLightRequestsAndStreams(t *testing.T) {
+func TestOOMEvidenceLeavesOutWhatCannotHaveCausedAKill(t *testing.T) {
 	g := New(Config{})
 	now := time.Now()
 	fail := func() {
@@ -179,11 +182,18 @@ func TestOOMEvidenceLeavesOutLightRequestsAndStreams(t *testing.T) {
 	}
 	try(g, Request{Method: "GET", Path: "/", Light: true}, now)
 	try(g, get("/events"), now).MarkEndlessStream()
-	if fail(); g.OOMEvidence() != (OOMEvidence{LastFailure: now}) {
-		t.Errorf("after a single request: %+v", g.OOMEvidence())
+	try(g, get("/poll"), now)
+	now = now.Add(time.Minute)
+	left := try(g, get("/"), now)
+	left.MarkUnanswered()
+	if g.Gate.Release(left, now); g.OOMEvidence(now) != (OOMEvidence{}) {
+		t.Errorf("after a client has left: %+v", g.OOMEvidence(now))
+	}
+	if fail(); g.OOMEvidence(now) != (OOMEvidence{LastFailure: now}) {
+		t.Errorf("after a single request: %+v", g.OOMEvidence(now))
 	}
 	try(g, get("/"), now)
-	if fail(); g.OOMEvidence() != (OOMEvidence{LastFailure: now, LastFailureOfSeveral: now}) {
-		t.Errorf("after one of two: %+v", g.OOMEvidence())
+	if fail(); g.OOMEvidence(now) != (OOMEvidence{LastFailure: now, LastFailureOfSeveral: now}) {
+		t.Errorf("after one of two: %+v", g.OOMEvidence(now))
 	}
 }

@@ -2,6 +2,7 @@ package oomwatch
 
 import (
 	"encoding/json"
+	"errors"
 	"fmt"
 	"hash/fnv"
 	"io"
@@ -26,7 +27,11 @@ const noteSize = 256
 
 // NoteFiles keeps a note in several directories, because no single one outlives every kind of restart: a pod keeps /dev/shm,
 // even with a read-only root, and Docker keeps /tmp. A directory that cannot be used is ignored, and other users may share one.
-type NoteFiles struct{ paths []string }
+// A file is locked once it has been used, so that a twin with the same identity does not take it for that of a killed run.
+type NoteFiles struct {
+	paths []string
+	open  map[string]*os.File // by path
+}
 
 // NewNoteFiles returns the files of one fwatchdog. Its identity must stay the same through a restart, and differ from that of
 // others that share a directory.
@@ -34,7 +39,7 @@ func NewNoteFiles(identity string, directories ...string) *NoteFiles {
 	hash := fnv.New64a()
 	_, _ = io.WriteString(hash, identity)
 	name := fmt.Sprintf(".fwatchdog-%016x", hash.Sum64())
-	files := new(NoteFiles)
+	files := &NoteFiles{open: map[string]*os.File{}}
 	for _, directory := range directories {
 		files.paths = append(files.paths, filepath.Join(directory, name))
 	}
@@ -43,9 +48,9 @@ func NewNoteFiles(identity string, directories ...string) *NoteFiles {
 
 // read returns the newest note, or the zero value.
 func (n *NoteFiles) read() (newest note) {
-	n.each(os.O_RDONLY, func(f *os.File) {
+	n.each(0, func(f *os.File) {
 		var found note
-		if json.NewDecoder(io.LimitReader(f, noteSize)).Decode(&found) == nil && found.At.After(newest.At) {
+		if json.NewDecoder(io.NewSectionReader(f, 0, noteSize)).Decode(&found) == nil && found.At.After(newest.At) {
 			newest = found
 		}
 	})
@@ -58,25 +63,49 @@ func (n *NoteFiles) write(next note) {
 		return
 	}
 	text = fmt.Appendf(nil, "%-*s\n", noteSize-1, text)
-	n.each(os.O_WRONLY|os.O_CREATE, func(f *os.File) { _, _ = f.Write(text) })
+	n.each(os.O_CREATE, func(f *os.File) { _, _ = f.WriteAt(text, 0) })
 }
 
 func (n *NoteFiles) remove() {
-	n.each(os.O_RDONLY, func(f *os.File) { _ = os.Remove(f.Name()) })
+	n.each(0, func(f *os.File) { _ = os.Remove(f.Name()) })
+	n.close()
 }
 
-// each opens the files one after the other. It skips what another user may have put there, such as a link or a pipe.
+func (n *NoteFiles) close() {
+	for path, f := range n.open {
+		_ = f.Close()
+		delete(n.open, path)
+	}
+}
+
+// each calls use for the files that can be opened with these further flags.
 func (n *NoteFiles) each(flags int, use func(*os.File)) {
 	for _, path := range n.paths {
-		f, err := os.OpenFile(path, flags|syscall.O_NOFOLLOW|syscall.O_NONBLOCK, 0o600)
-		if err != nil {
-			continue
+		if f := n.open[path]; f != nil && !isOwnFile(f) { // the handler has cleaned the directory
+			_ = f.Close()
+			delete(n.open, path)
 		}
-		if isOwnFile(f) {
+		if n.open[path] == nil {
+			n.openAndLock(path, flags)
+		}
+		if f := n.open[path]; f != nil {
 			use(f)
 		}
-		_ = f.Close()
 	}
+}
+
+// openAndLock skips what another user may have put there, such as a link or a pipe.
+func (n *NoteFiles) openAndLock(path string, flags int) {
+	f, err := os.OpenFile(path, flags|os.O_RDWR|syscall.O_NOFOLLOW|syscall.O_NONBLOCK, 0o600)
+	if err != nil {
+		return
+	}
+	// Any other error means that the file system has no locks.
+	if !isOwnFile(f) || errors.Is(syscall.Flock(int(f.Fd()), syscall.LOCK_EX|syscall.LOCK_NB), syscall.EWOULDBLOCK) {
+		_ = f.Close()
+		return
+	}
+	n.open[path] = f
 }
 
 func isOwnFile(f *os.File) bool {

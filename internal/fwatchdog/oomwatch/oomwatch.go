@@ -23,12 +23,14 @@ const (
 	noteInterval = time.Second
 	// sameKillTime is the time within which kills count as one. The kernel may need several victims to free enough memory.
 	sameKillTime = 500 * time.Millisecond
+	// exitAfterKillTime is how long fwatchdog may take to exit after the kill of its handler.
+	exitAfterKillTime = 10 * time.Second
 )
 
 // Guard is the part of a guard.Guard that a Watcher needs.
 type Guard interface {
 	NextSample() <-chan struct{}
-	OOMEvidence() guard.OOMEvidence
+	OOMEvidence(now time.Time) guard.OOMEvidence
 	BeginOOMLimit(oomlimit.Restart)
 }
 
@@ -44,6 +46,7 @@ type Watcher struct {
 
 	lastCheck   time.Time
 	lastKill    time.Time // that has counted
+	lastRepeat  time.Time // the last kill in this run that has begun the limit
 	lastSeveral time.Time // when several requests were last seen running
 	// A kill between suspectFrom and suspectUntil counts once requests fail. Without that, its victim was not part of the handler.
 	suspectFrom, suspectUntil time.Time
@@ -58,6 +61,7 @@ func (w *Watcher) Start(stopping context.Context) (finish func()) {
 	done := make(chan struct{})
 	go func() {
 		defer close(done)
+		defer w.Notes.close()
 		w.run(stopping, finished)
 	}()
 	return func() {
@@ -109,7 +113,7 @@ func (w *Watcher) run(stopping context.Context, finished <-chan struct{}) {
 // check looks for a new kill, and brings the note up to date.
 func (w *Watcher) check(now time.Time) {
 	w.noticeKill(now)
-	evidence := w.Guard.OOMEvidence()
+	evidence := w.Guard.OOMEvidence(now)
 	if evidence.SeveralRun && w.HasMemoryLimit {
 		w.lastSeveral = now
 	}
@@ -139,7 +143,7 @@ func (w *Watcher) noticeKill(now time.Time) {
 	if w.suspectUntil.IsZero() {
 		return
 	}
-	evidence := w.Guard.OOMEvidence()
+	evidence := w.Guard.OOMEvidence(now)
 	isRepeated := false
 	switch {
 	case evidence.Limited && !evidence.LastFailure.Before(w.suspectFrom):
@@ -153,6 +157,7 @@ func (w *Watcher) noticeKill(now time.Time) {
 	}
 	w.suspectUntil = time.Time{}
 	if isRepeated {
+		w.lastRepeat = now
 		w.beginLimit(now, now, "the handler has run out of memory again (OOM kill)")
 	}
 }
@@ -177,11 +182,10 @@ func (w *Watcher) beginLimit(killed, now time.Time, cause string) {
 // leaveNote is called when fwatchdog exits by itself, as it does after the kill of its handler.
 func (w *Watcher) leaveNote(stopping context.Context, now time.Time) {
 	w.noticeKill(now)
-	limited := w.Guard.OOMEvidence().Limited
-	mayRepeat := limited || now.Sub(w.lastKill) < oomlimit.KillMemory
-	if stopping.Err() != nil || !mayRepeat {
+	if stopping.Err() != nil || now.Sub(w.lastKill) >= oomlimit.KillMemory {
 		w.Notes.remove()
 		return
 	}
-	w.write(note{At: now, Kill: w.lastKill, Limited: limited})
+	// After any other exit, the next run has no limit: a server that keeps crashing would never get rid of it.
+	w.write(note{At: now, Kill: w.lastKill, Limited: now.Sub(w.lastRepeat) < exitAfterKillTime})
 }

@@ -31,7 +31,7 @@ type container struct {
 
 func (c *container) NextSample() <-chan struct{} { return c.sampled }
 
-func (c *container) OOMEvidence() guard.OOMEvidence {
+func (c *container) OOMEvidence(time.Time) guard.OOMEvidence {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	return c.evidence
@@ -141,11 +141,11 @@ func TestSecondKillOfSeveralRequestsBeginsTheLimit(t *testing.T) {
 				{requests: 0, pause: 3 * time.Second},
 			} {
 				inContainer(t, false, func(c *container) {
-					if killFirst(c, load.requests); c.OOMEvidence().Limited {
+					if killFirst(c, load.requests); c.OOMEvidence(time.Now()).Limited {
 						t.Errorf("one kill of the %s begins a limit", first)
 					}
 					time.Sleep(load.pause)
-					if killSecond(c, load.requests); c.OOMEvidence().Limited != load.limited {
+					if killSecond(c, load.requests); c.OOMEvidence(time.Now()).Limited != load.limited {
 						t.Errorf("kills of the %s and the %s with %+v: limited is %v", first, second, load, !load.limited)
 					}
 				})
@@ -187,7 +187,7 @@ func TestKillsThatDoNotCount(t *testing.T) {
 			for range 3 {
 				c.kill(container)
 			}
-			if container.OOMEvidence().Limited {
+			if container.OOMEvidence(time.Now()).Limited {
 				t.Errorf("%s begins a limit", name)
 			}
 		})
@@ -197,7 +197,7 @@ func TestKillsThatDoNotCount(t *testing.T) {
 func TestVictimsOfOneShortageAreOneKill(t *testing.T) {
 	inContainer(t, false, func(c *container) {
 		c.killWorker(5)
-		if c.killAll(5); c.OOMEvidence().Limited {
+		if c.killAll(5); c.OOMEvidence(time.Now()).Limited {
 			t.Error("the limit applies")
 		}
 	})
@@ -217,6 +217,48 @@ func TestEachKillUnderTheLimitBeginsItAnew(t *testing.T) {
 			t.Errorf("after the kill of the container, the limits are %v", c.limits)
 		}
 	})
+}
+
+func TestCrashUnderTheLimitDoesNotRenewIt(t *testing.T) {
+	inContainer(t, false, func(c *container) {
+		c.killAll(5)
+		c.killAll(5)
+		c.finish()
+		if c.start(); len(c.limits) != 0 {
+			t.Error("the limit has begun anew")
+		}
+		if c.killAll(5); len(c.limits) != 1 {
+			t.Error("the earlier kills are forgotten")
+		}
+	})
+}
+
+func TestNoteOfARunningProgramIsLeftAlone(t *testing.T) {
+	dir := t.TempDir()
+	running := NewNoteFiles("a", dir)
+	want := note{At: time.Unix(2e9, 0).UTC(), Several: true}
+	running.write(want)
+	twin := NewNoteFiles("a", dir)
+	if found := twin.read(); found != (note{}) {
+		t.Errorf("the twin reads %+v", found)
+	}
+	twin.write(note{})
+	twin.remove()
+	running.close()
+	if found := twin.read(); found != want {
+		t.Errorf("afterwards, the note is %+v", found)
+	}
+}
+
+func TestNoteIsWrittenAgainAfterACleanUp(t *testing.T) {
+	files := NewNoteFiles("a", t.TempDir())
+	defer files.close()
+	files.write(note{})
+	os.Remove(files.paths[0])
+	files.write(note{})
+	if _, err := os.Stat(files.paths[0]); err != nil {
+		t.Error(err)
+	}
 }
 
 func TestNoteLeavesForeignFilesAlone(t *testing.T) {
@@ -254,6 +296,7 @@ func FuzzNote(f *testing.F) {
 		if err := os.WriteFile(files.paths[0], text, 0o600); err != nil {
 			t.Fatal(err)
 		}
+		defer files.close()
 		files.read()
 		want := note{At: time.Unix(2e9, 0).UTC(), Limited: true}
 		if files.write(want); files.read() != want {
