@@ -12,7 +12,7 @@ import (
 	"github.com/weir-run/weir/internal/local/stack"
 )
 
-// inheritedVariables are the environment variables of weir that replicas get.
+// inheritedVariables are the environment variables of weir that replicas get. See also inheritNetworkVariables.
 var inheritedVariables = []string{"PATH", "HOME", "LANG", "TZ"}
 
 // defaultHealthcheckInterval is the default of fwatchdog's healthcheck_interval for replicas. It can be short
@@ -41,6 +41,9 @@ func (c *Config) replicaEnviron(d *functionDefinition, ports ports, dir, secrets
 	}
 	if _, set := handler[contract.EnvGatewayURL]; !set && c.GatewayURL != nil {
 		handler[contract.EnvGatewayURL] = c.GatewayURL()
+	}
+	if c.Command == nil {
+		inheritNetworkVariables(handler, settings.ParseEnviron(c.Environ))
 	}
 	if len(d.secrets) > 0 {
 		handler[stack.SecretsVariable] = cmp.Or(handler[stack.SecretsVariable], secretsDir)
