@@ -4,8 +4,8 @@ import (
 	"errors"
 	"io/fs"
 	"os"
-	"regexp"
-	"strings"
+
+	"go.yaml.in/yaml/v3"
 )
 
 // variable is a variable of an environment file.
@@ -60,25 +60,10 @@ func (p *parser) findEnvironmentFile(key string, item entry) (foundPath string) 
 	return path
 }
 
-var (
-	// dotenvStartPattern matches a file that begins with NAME=VALUE.
-	dotenvStartPattern = regexp.MustCompile(`^(\s*#.*\n)*\s*(export[ \t]+)?[\w.-]+[ \t]*=`)
-	// In dotenvLine, # begins a comment only after a space, which may follow the = of an empty value.
-	dotenvLine = regexp.MustCompile(`^(?:export\s+)?([\w.-]+)\s*=(?:\s*(?:"([^"\\]*)"|'([^']*)'|([^"'\s].*?)))??(?:\s+#.*)?$`)
-)
-
 // parseEnvironmentFile reads the text of an environment file: YAML with the key environment, or NAME=VALUE.
 func (p *parser) parseEnvironmentFile(text string) (variables []variable) {
 	if dotenvStartPattern.MatchString(text) {
-		for i, line := range strings.Split(text, "\n") {
-			line = strings.TrimSpace(line)
-			if match := dotenvLine.FindStringSubmatch(line); match != nil {
-				variables = append(variables, variable{match[1], match[2] + match[3] + match[4], Position{p.path, i + 1}})
-			} else if line != "" && line[0] != '#' {
-				p.fail(i+1, `expected NAME=VALUE on one line, with no \ between double quotes; for other values use YAML, with the key environment`)
-			}
-		}
-		return variables
+		return p.parseDotenv(text)
 	}
 	root := p.parseDocument(text)
 	if root == nil {
@@ -90,7 +75,11 @@ func (p *parser) parseEnvironmentFile(text string) (variables []variable) {
 	}
 	for _, field := range p.knownFields(entry{value: root}, "environment") {
 		for _, pair := range p.keyValuePairs(field) {
-			variables = append(variables, variable{pair.key, p.scalarText(pair), Position{p.path, pair.line}})
+			value := p.scalarText(pair)
+			if pair.value.Style&yaml.SingleQuotedStyle == 0 {
+				p.checkLiteralVariables(pair.line, pair.key, value)
+			}
+			variables = append(variables, variable{name: pair.key, value: value, at: Position{p.path, pair.line}})
 		}
 	}
 	return variables

@@ -78,6 +78,9 @@ func Parse(data []byte, path string, o Options) (*File, error) {
 		return nil, fmt.Errorf("%s: an alias contains itself, or aliases and variables expand to more than %d MiB", path, maxExpandedBytes>>20)
 	}
 	if len(p.errs) > 0 {
+		if other := describeOtherFormat(path, text); other != "" && len(p.file.Functions) == 0 {
+			return nil, fmt.Errorf("%s: %s", path, other)
+		}
 		return p.file, errors.New(strings.Join(p.errs, "\n"))
 	}
 	return p.file, nil
@@ -267,8 +270,14 @@ func (p *parser) parseFunction(e entry) {
 	}
 	if command != nil {
 		f.Fprocess = p.scalarText(*command)
+		p.checkShellOperators(command.line, command.path, f.Fprocess)
 		if p.Cluster && strings.Contains(f.Fprocess, "$PORT") && !inlineScriptPattern.MatchString(f.Fprocess) {
 			p.warn(command.line, "%s: weir replaces $PORT only on this machine: for a cluster, write ${PORT:-5000} and set upstream_url to that port", quoteForMessage(command.path))
+		}
+	}
+	for _, pair := range environment {
+		if command == nil && isCommandKey(pair.key) {
+			p.checkShellOperators(pair.line, pair.path, f.Environment[pair.key])
 		}
 	}
 	if pageFile != nil {

@@ -240,7 +240,7 @@ func TestAliasExpansionIsLimited(t *testing.T) {
 
 func TestEnvironmentFiles(t *testing.T) {
 	dir := t.TempDir()
-	write(t, filepath.Join(dir, "a.yml"), "\ufeffenvironment:\r\n  a: first\r\n  a: 010\r\n  b: a.yml\r\n  c: ${SET}\r\n")
+	write(t, filepath.Join(dir, "a.yml"), "\ufeffenvironment:\r\n  a: first\r\n  a: 010\r\n  b: a.yml\r\n  c: '${SET}'\r\n")
 	dotenv := write(t, filepath.Join(dir, ".env"), "# comment\n\nexport b='x # y'\nd=x=y # comment\ne=\nf= # comment\ng=#fff\nh\t=\ti\n")
 	path := write(t, filepath.Join(dir, "s.yml"), "functions:\n  f:\n    environment_file: [a.yml, .env]\n    environment: {a: inline, z: inline}\n")
 	for _, cluster := range []bool{false, true} {
