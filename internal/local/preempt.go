@@ -75,9 +75,9 @@ func (sc *scheduler) applySteps(steps []capacity.Step, reservations []*memoryRes
 		case capacity.ActionAdmit:
 			sc.admit(s, now)
 		case capacity.ActionWait:
-			s.waiting, s.shortage = sc.explainWait(s, step.Shortage, other), step.Shortage
+			s.waiting, s.shortage = sc.explainWait(s, step.Shortage, reservations[step.For]), step.Shortage
 		case capacity.ActionRefuse:
-			s.waiting, s.shortage = sc.explainWait(s, step.Shortage, other), step.Shortage
+			s.waiting, s.shortage = sc.explainWait(s, step.Shortage, reservations[step.For]), step.Shortage
 			sc.refuse(s, step.Shortage, free, now)
 		case capacity.ActionReplace:
 			if old := s.replicaToReplace(); old != nil && !old.isStopRequested() && !old.hasStoppingDependent() { // it would linger, and free nothing
@@ -128,10 +128,10 @@ func (sc *scheduler) admit(s *memoryReservation, now time.Time) {
 }
 
 // explainWait returns function.MemoryStatus.Waiting.
-func (sc *scheduler) explainWait(s *memoryReservation, shortage capacity.Shortage, other function.Ref) string {
+func (sc *scheduler) explainWait(s *memoryReservation, shortage capacity.Shortage, other *memoryReservation) string {
 	switch shortage {
 	case capacity.ShortageGroupLock:
-		return fmt.Sprintf("it is the turn of %s in the group %s", other, s.replica.def.spec.Group)
+		return sc.explainGroupWait(s, other)
 	case capacity.ShortageRetryBackoff:
 		return "its last start has failed, and no other function sleeps for it before " + s.replica.workload.memory.failed.until.UTC().Format(time.RFC3339)
 	case capacity.ShortageReplicaQuota:

@@ -1,7 +1,6 @@
 package local
 
 import (
-	"cmp"
 	"slices"
 	"time"
 
@@ -169,7 +168,7 @@ func (sc *scheduler) replicaSnapshot(s *memoryReservation, now time.Time) capaci
 	w := s.replica.workload
 	use := sc.uses[w.def.ref]
 	r := capacity.Replica{
-		Function: w.def.ref.String(), Group: cmp.Or(s.replica.def.spec.Group, w.def.spec.Group),
+		Function: w.def.ref.String(), Group: s.group(), Share: capacity.ShareOf(s.replica.def.spec.GroupShare), Paused: w.memory.paused,
 		Phase: s.phase, Age: now.Sub(s.since), StartTime: s.startTime, Stopping: s.replica.stopping,
 		AwaitsFirstRequest: s.start.awaitsFirstRequest(), Grows: s.start.isMemoryGrowing(),
 		Steady: max(0, s.measured.Sub(s.changed)),
@@ -200,6 +199,7 @@ func (sc *scheduler) replicaSnapshot(s *memoryReservation, now time.Time) capaci
 		r.Urgent = slices.ContainsFunc(sc.reservations, func(other *memoryReservation) bool {
 			return other.phase.Awake() && slices.Contains(use.NeededBy, other.replica.def.ref)
 		})
+		r.AwaitedInGroup = r.Urgent && sc.isAwaitedInGroup(s, use.NeededBy)
 	}
 	return r
 }

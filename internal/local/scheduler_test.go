@@ -8,6 +8,7 @@ import (
 	"github.com/weir-run/weir/internal/base/contract"
 	"github.com/weir-run/weir/internal/base/function"
 	"github.com/weir-run/weir/internal/local/capacity"
+	"github.com/weir-run/weir/internal/local/stack"
 	"github.com/weir-run/weir/internal/scale/autoscaler"
 )
 
@@ -119,5 +120,17 @@ func TestMembersOfAGroupCannotNeedEachOther(t *testing.T) {
 `)
 	if _, err := New(s.config()); err == nil || !strings.Contains(err.Error(), "needs a and b at the same time") {
 		t.Errorf("got %v", err)
+	}
+}
+
+func TestMembersCanNeedEachOtherIfTheirSharesFit(t *testing.T) {
+	for share, fits := range map[float64]bool{0.7: true, 0.71: false, 0: false} {
+		b := &functionDefinition{ref: function.Ref{Name: "b"}, spec: function.Spec{Group: "gpu", GroupShare: share}}
+		a := &functionDefinition{ref: function.Ref{Name: "a"}, source: &stack.Function{}, spec: function.Spec{Group: "gpu", GroupShare: 0.3, DependsOn: []function.Ref{b.ref}}}
+		all := stackDefinitions{functions: []*functionDefinition{a, b}}
+		all.checkGroupConflicts()
+		if (len(all.errs) == 0) != fits {
+			t.Errorf("0.3 and %v: got %v", share, all.errs)
+		}
 	}
 }

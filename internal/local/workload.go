@@ -220,7 +220,8 @@ func (d *functionDefinition) sameProcess(other *functionDefinition) bool {
 	if d == other {
 		return true
 	}
-	return d.grace == other.grace && d.spec.Group == other.spec.Group && d.directory == other.directory && d.release.equal(other.release) &&
+	sameGroup := d.spec.Group == other.spec.Group && d.spec.GroupShare == other.spec.GroupShare
+	return sameGroup && d.grace == other.grace && d.directory == other.directory && d.release.equal(other.release) &&
 		maps.Equal(d.environment, other.environment) && slices.Equal(d.secrets, other.secrets)
 }
 

@@ -397,6 +397,21 @@ func (p *parser) readGroup(v rawValue) (expected string) {
 	return ""
 }
 
+// minGroupShare rejects 0.4%, which is probably meant as 0.4.
+const minGroupShare = 0.01
+
+func (p *parser) readGroupShare(v rawValue) (expected string) {
+	if p.Group == "" {
+		return "no share without a valid weir/group"
+	}
+	share, ok := spelling.ParseFraction(v.text)
+	if !ok || share < minGroupShare || share > 1 {
+		return "a percentage from 1% to 100%, or a number from 0.01 to 1"
+	}
+	p.GroupShare = share
+	return ""
+}
+
 func (p *parser) readScaleType(v rawValue) (expected string) {
 	t := ScaleType(strings.ToLower(v.text))
 	if !slices.Contains([]ScaleType{ScaleTypeCapacity, ScaleTypeRPS, ScaleTypeCPU, ScaleTypeQueue}, t) {

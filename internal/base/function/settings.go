@@ -36,7 +36,7 @@ const (
 	expectedDuration = "a duration such as 90s, 15m, 1h30m, or whole seconds"
 )
 
-// settings are read in this order: target depends on type, and starting-page overrides what page implies.
+// settings are read in this order: target depends on type, group-share on group, and starting-page overrides what page implies.
 var settings = []setting{
 	{perLabelSystem{weirPrefix + "min", "com.openfaas.scale.min", "SlimFaas/ReplicasMin"}, perLabelSystem{"1", "1", "0"}, (*parser).readMinReplicas},
 	{perLabelSystem{weirPrefix + "max", "com.openfaas.scale.max", "SlimFaas/Scale"}, perLabelSystem{"20", "20", "1"}, (*parser).readMaxReplicas},
@@ -62,6 +62,7 @@ var settings = []setting{
 	{perLabelSystem{weirPrefix + "retry-jitter", "com.openfaas.retry.jitter", ""}, perLabelSystem{string(FullJitter), string(FullJitter), string(NoJitter)}, (*parser).readRetryJitter},
 	{perLabelSystem{weirPrefix + "depends-on", "", "SlimFaas/DependsOn"}, perLabelSystem{}, (*parser).readDependsOn},
 	{perLabelSystem{weirPrefix + "group", "", ""}, perLabelSystem{}, (*parser).readGroup},
+	{perLabelSystem{weirPrefix + "group-share", "", ""}, perLabelSystem{}, (*parser).readGroupShare},
 	{perLabelSystem{weirPrefix + "schedule", "", "SlimFaas/Schedule"}, perLabelSystem{}, (*parser).readSchedule},
 	{perLabelSystem{AwakeAnnotation, "", ""}, perLabelSystem{}, (*parser).readWorkingHours},
 	{perLabelSystem{weirPrefix + "start-with-any", "", "SlimFaas/ReplicasStartAsSoonAsOneFunctionRetrieveARequest"}, perLabelSystem{}, (*parser).readStartWithAny},

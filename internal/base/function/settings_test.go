@@ -129,6 +129,9 @@ func TestEverySettingHasAnEffect(t *testing.T) {
 	before, _, _ := Parse(marked(systemWeir, nil))
 	for _, s := range settings {
 		key := s.keys[systemWeir]
+		if key == "weir/group-share" { // it needs a group; see TestGroupShare
+			continue
+		}
 		value, found := values[key]
 		if !found {
 			t.Errorf("this test has no value for %s", key)

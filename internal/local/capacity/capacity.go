@@ -1,5 +1,5 @@
 // Package capacity decides which replicas on one machine may start or wake, and which functions sleep early for them.
-// Replicas wait in one queue for three things: the lock of their group, the replica quota, and memory. Decide is a
+// Replicas wait in one queue for three things: their share of a group, the replica quota, and memory. Decide is a
 // pure function. docs/guides/many-apps.md describes its rules for users.
 //
 // Programs whose memory usage is unknown start one after another unless memory is plentiful, because each may need more
@@ -43,7 +43,9 @@ func (p Phase) Awake() bool { return p >= PhaseStarting }
 // Replica is a replica that has a process, or waits for one.
 type Replica struct {
 	Function, Group string
-	Phase           Phase
+	// Share is what it holds of its group. With 0, the replicas of its function hold the whole group together.
+	Share Share
+	Phase Phase
 	// Age is the time in this phase, and StartTime how long its start has taken, or 0 until it is ready.
 	Age, StartTime time.Duration
 	// Stopping: it ends. If it hibernates, it wakes first in order to save.
@@ -66,6 +68,10 @@ type Replica struct {
 	Preemptible, InUse bool
 	// Needed: a dependent has to sleep first. Urgent: a dependent is awake, and may wait for it.
 	Needed, Urgent bool
+	// AwaitedInGroup: a dependent in its group cannot serve its first request without it, and keeps its share until then.
+	AwaitedInGroup bool
+	// Paused: the new requests of its function are held back.
+	Paused bool
 	// JustUsed: its function has not had contract.MinIdleBeforePreempt since its last response, so it cannot be preempted yet.
 	JustUsed bool
 	// Idle is the time since the last use of its function.
@@ -118,7 +124,8 @@ const (
 type Step struct {
 	Action  Action
 	Replica int
-	// For is the replica that gains from the step. For one that waits for the ShortageGroupLock, it is the one that holds it.
+	// For is the replica that gains from the step. For one that waits for the ShortageGroupLock, it is one that holds the group
+	// or has its turn before, or the replica itself if it has no claim to a share.
 	For      int
 	Shortage Shortage
 }

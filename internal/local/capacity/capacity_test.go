@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"math/rand/v2"
 	"slices"
+	"strconv"
 	"strings"
 	"testing"
 	"time"
@@ -11,7 +12,7 @@ import (
 
 const mib = 1 << 20
 
-// replicas reads a list such as "a 300 busy, b 100 waits". The number is the size in MiB, and 0 is unknown. By default
+// replicas reads a list such as "a 300 busy, b 100 waits". The number is the size in MiB, and 0 is unknown. 40% is a share of a group. By default
 // a replica runs, is idle and has weir/zero. The first one is idle for longest.
 func replicas(text string) (all []Replica) {
 	for i, item := range strings.Split(text, ", ") {
@@ -41,12 +42,17 @@ func replicas(text string) (all []Replica) {
 			"failed":    func() { r.Failed, r.Took, r.Peak, r.Least = true, r.Peak, 0, 0 },
 			"broke":     func() { r.Failed = true },
 			"gpu":       func() { r.Group = "gpu" },
+			"paused":    func() { r.Paused = true },
+			"awaited":   func() { r.AwaitedInGroup = true },
 			"disk":      func() { r.Disk = 1 },
 			"needs-db":  func() { r.Dependencies = 400 * mib },
 		}
 		for _, word := range strings.Fields(item)[2:] {
 			if stalled, err := time.ParseDuration(word); err == nil {
 				r.Stalled = stalled
+			} else if percent, err := strconv.Atoi(strings.TrimSuffix(word, "%")); err == nil {
+				r.Group = "gpu"
+				r.Share = Share(percent) * WholeGroup / 100
 			} else {
 				options[word]()
 			}

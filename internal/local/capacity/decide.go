@@ -3,8 +3,6 @@ package capacity
 import (
 	"cmp"
 	"slices"
-
-	"github.com/weir-run/weir/internal/base/contract"
 )
 
 // plan is a decision in progress. Its replicas are copies, which show the effects of the steps so far.
@@ -84,49 +82,6 @@ func (p *plan) planQueuedReplica(w *replicaEntry) {
 	} else if slices.Contains(p.claims, w) && !w.Stopping {
 		p.quotaClaimed++
 	}
-}
-
-// hasGroupLock reports whether the group of w lets it run. Otherwise it adds the steps for w.
-func (p *plan) hasGroupLock(w *replicaEntry) bool {
-	if w.Group == "" || w.Stopping {
-		return true
-	}
-	if w.Replaces {
-		p.addStep(ActionReplace, w, w, ShortageGroupLock)
-		return false
-	}
-	if first := p.next[w.Group]; first != nil && first.Function != w.Function {
-		p.addStep(ActionWait, w, first, ShortageGroupLock)
-		return false
-	}
-	p.next[w.Group] = w
-	holders := p.groupLockHolders(w)
-	if len(holders) == 0 {
-		return true
-	}
-	action := ActionWait
-	for _, r := range holders {
-		switch lockTime := max(minGroupLockTime, r.StartTime); {
-		case w.Extra, r.Stopping:
-		case w.Stalled >= lockTime && r.hasStartTimedOut():
-			p.addStep(ActionDrain, r, w, ShortageGroupLock)
-		case r.Phase == PhaseStarting:
-		case w.Stalled >= lockTime+contract.MinIdleBeforePreempt+w.WaitTimeout:
-			action = ActionRefuse
-		case w.Stalled >= lockTime && !r.AwaitsFirstRequest:
-			p.addStep(ActionDrain, r, w, ShortageGroupLock)
-		case r.isIdle():
-			p.preempt(r, w, ShortageGroupLock)
-		}
-	}
-	p.addStep(action, w, holders[0], ShortageGroupLock)
-	return false
-}
-
-func (p *plan) groupLockHolders(w *replicaEntry) []*replicaEntry {
-	return p.filter(func(r *replicaEntry) bool {
-		return w.Group != "" && r.Group == w.Group && (r.Function != w.Function || r.Stopping) && (r.Phase.Awake() || r.Stored > 0)
-	})
 }
 
 func (p *plan) quotaHolders() []*replicaEntry {

@@ -6,7 +6,7 @@ import "slices"
 
 // requiresPreemption reports whether w can run only if another function is preempted.
 func (p *plan) requiresPreemption(w *replicaEntry) bool {
-	if len(p.groupLockHolders(w)) > 0 || len(p.quotaHolders())+p.quotaClaimed >= p.MaxAwake {
+	if len(p.groupBlockers(w)) > 0 || len(p.quotaHolders())+p.quotaClaimed >= p.MaxAwake {
 		return true
 	}
 	least := max(w.Took, w.Peak, p.requestedMemory(w)) - w.Used

@@ -1,0 +1,36 @@
+package local
+
+import (
+	"testing"
+
+	"github.com/weir-run/weir/internal/base/function"
+	"github.com/weir-run/weir/internal/local/capacity"
+)
+
+func TestStatusSaysWhoHoldsAGroupAndWhoWaits(t *testing.T) {
+	sc := &scheduler{}
+	add := func(name, group string, share float64, phase capacity.Phase) *memoryReservation {
+		def := &functionDefinition{ref: function.Ref{Name: name, Namespace: "n"}, spec: function.Spec{Group: group, GroupShare: share}}
+		s := &memoryReservation{scheduler: sc, replica: &replica{def: def, workload: &workload{def: def}}, phase: phase}
+		sc.reservations = append(sc.reservations, s)
+		if !phase.Awake() {
+			s.admission.enqueue()
+		}
+		return s
+	}
+	holder := add("a", "gpu", 0.2, capacity.PhaseRunning)
+	add("a", "gpu", 0.2, capacity.PhaseStarting)
+	add("b", "gpu", 0.075, capacity.PhaseRunning)
+	large := add("large", "gpu", 0, capacity.PhaseNoProcess)
+	small := add("small", "gpu", 0.1, capacity.PhaseNoProcess)
+	whole := add("whole", "other", 0, capacity.PhaseRunning)
+	for want, got := range map[string]string{
+		"it needs 100% of the group gpu, which is held by a.n (40%), b.n (7.5%)":             sc.explainGroupWait(large, holder),
+		"it is the turn of large.n in the group gpu, which is held by a.n (40%), b.n (7.5%)": sc.explainGroupWait(small, large),
+		"it is the turn of whole.n in the group other":                                       sc.explainGroupWait(add("next", "other", 0, capacity.PhaseNoProcess), whole),
+	} {
+		if got != want {
+			t.Errorf("got %q, want %q", got, want)
+		}
+	}
+}
