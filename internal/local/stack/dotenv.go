@@ -23,7 +23,7 @@ var (
 	// A # begins a comment only after a space, which may follow the = of an empty value.
 	dotenvCommentPattern = regexp.MustCompile(`\s#.*`)
 	// windowsPathPattern matches C:\new, whose \n is not meant as the end of a line.
-	windowsPathPattern = regexp.MustCompile(`^[A-Za-z]:\\[^\\]`)
+	windowsPathPattern = regexp.MustCompile(`^[A-Za-z]:\\[^\\"]`)
 
 	dotenvEscapes = map[byte]byte{'n': '\n', 'r': '\r', 't': '\t', '"': '"', '$': '$', '\\': '\\'}
 )
@@ -77,7 +77,7 @@ func cutAssignment(text string) (name string, value dotenvValue, rest string, er
 		return "", value, rest, errNoAssignment
 	}
 	written := content[len(match[0]):]
-	plain := strings.Trim(dotenvCommentPattern.ReplaceAllString(written, ""), " \t\f")
+	plain := strings.Trim(dotenvCommentPattern.ReplaceAllString(written, ""), " \t\f\r")
 	if !strings.HasPrefix(plain, `"`) && !strings.HasPrefix(plain, "'") {
 		return match[1], dotenvValue{text: plain, source: plain}, rest, nil
 	}

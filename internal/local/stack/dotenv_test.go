@@ -72,7 +72,7 @@ var releasedDotenvLine = regexp.MustCompile(`^(?:export\s+)?([\w.-]+)\s*=(?:\s*(
 
 // FuzzDotenv checks that those lines keep their values, and that any value can be written in double quotes.
 func FuzzDotenv(f *testing.F) {
-	for _, seed := range []string{"export a = b # c", "a= #b", "a=#b", `a="b" # "c"`, "a='\\'", "a=\"b\nc\\", "a=b\u00a0 # c"} {
+	for _, seed := range []string{"export a = b # c", "a= #b", "a=#b", `A:"`, "a=\rb", `a="b" # "c"`, "a='\\'", "a=\"b\nc\\", "a=b\u00a0 # c"} {
 		f.Add(seed)
 	}
 	escape := strings.NewReplacer(`\`, `\\`, `"`, `\"`)
