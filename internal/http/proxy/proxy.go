@@ -109,8 +109,8 @@ type Proxy struct {
 	IdleTimeout time.Duration
 	// MaxIdle limits the number of unused connections; 0 means no limit.
 	MaxIdle int
-	// DialTimeout limits a dial; 0 is the request's deadline, or 30 seconds if it
-	// has none.
+	// DialTimeout limits a dial, without the lookup of a name; 0 is the request's deadline,
+	// or 30 seconds if it has none.
 	DialTimeout time.Duration
 	// UnacknowledgedTimeout is how long data and keep-alive probes may remain
 	// unacknowledged before the connection counts as broken. This detects machines
@@ -313,7 +313,7 @@ func (p *Proxy) dialVerified(ctx context.Context, d *net.Dialer, other string) (
 			}
 		}
 		p.Dials.Begun.Add(1)
-		c, err = d.DialContext(ctx, network, cmp.Or(other, address))
+		c, err = Dial(ctx, *d, network, cmp.Or(other, address))
 		p.Dials.Ended.Add(1)
 		if err != nil || holds == nil || holds() {
 			return c, err

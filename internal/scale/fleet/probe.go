@@ -16,6 +16,7 @@ import (
 	"time"
 
 	"github.com/weir-run/weir/internal/base/contract"
+	"github.com/weir-run/weir/internal/http/proxy"
 )
 
 // Limits for what a probe reads. Any program may listen at the address.
@@ -102,11 +103,11 @@ func isLocalError(err error) bool {
 
 // probePod makes one probe. If the pod has closed the connection of the last probe, it
 // opens a new one.
-func probePod(ctx context.Context, r *probeRequest) probeResult {
+func probePod(parent context.Context, r *probeRequest) probeResult {
 	if r.checksOnly {
 		return probeResult{outcome: outcomeSkipped, conn: r.conn}
 	}
-	ctx, cancel := context.WithTimeout(ctx, r.timeout)
+	ctx, cancel := context.WithTimeout(parent, r.timeout)
 	defer cancel()
 	if r.conn != nil {
 		if r.connectOnly {
@@ -115,7 +116,17 @@ func probePod(ctx context.Context, r *probeRequest) probeResult {
 			return out
 		}
 	}
-	conn, err := dialer.DialContext(ctx, "tcp", r.addr)
+	var conn net.Conn
+	var err error
+	if proxy.NeedsLookup(r.addr) { // the lookup must not use up the time for the connection and the response
+		named := dialer
+		named.Timeout = r.timeout
+		conn, err = proxy.Dial(parent, named, "tcp", r.addr)
+		ctx, cancel = context.WithTimeout(parent, r.timeout)
+		defer cancel()
+	} else {
+		conn, err = dialer.DialContext(ctx, "tcp", r.addr)
+	}
 	if err != nil {
 		if isLocalError(err) {
 			return probeResult{err: err}
