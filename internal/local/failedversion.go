@@ -23,12 +23,12 @@ func (v *newVersion) recordExit(replica string, exit *function.ProcessExit) {
 	v.failure = function.FailedVersion{Cause: "its process exits", Details: strings.Join(lines, "\n"), Remedy: "Correct or undo the change; weir logs has the whole output."}
 }
 
-// reportMissingProgram is called if a replica cannot start its command. Requests still wait, because a compiler may be about to write it.
+// reportMissingProgram is called if a replica cannot start its command. watchOutages decides when requests fail.
 func (p *Provider) reportMissingProgram(r *replica, problem string) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if w := r.workload; r.def.sameProcess(w.def) && !w.isStarted(r) {
-		w.newVersion = newVersion{pending: true, failure: function.FailedVersion{Cause: "its command cannot be run", Details: r.name + ": " + problem, Remedy: "Correct the command, or install the program."}}
+		w.newVersion = newVersion{pending: true, failure: function.FailedVersion{Cause: "its command cannot be run", Details: r.name + ": " + problem, Remedy: r.missingProgramAdvice() + "."}}
 		w.publish()
 	}
 }

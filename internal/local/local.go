@@ -325,6 +325,7 @@ func (p *Provider) setProcess(r *replica, uid string, process *watchdogSession) 
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	r.uid, r.ports, r.backOff, r.failure = uid, nil, false, ""
+	r.problem = startProblem{}
 	r.runningSince = time.Now()
 	r.reservation.onProcessStart(process)
 	r.workload.publish()

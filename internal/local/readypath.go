@@ -25,7 +25,7 @@ func (s *watchdogSession) pollReadyPath(done <-chan struct{}) {
 		}
 		s.reportNotReady(path, time.Since(start))
 		p.mu.Lock()
-		ready = r.workload.isStarted(r)
+		ready = r.workload.isStarted(r) || p.hasServed(r.def.ref, r.uid) // it may have crashed since
 		if ready && r.problem.reason != "" {
 			r.problem = startProblem{}
 			r.failure = ""

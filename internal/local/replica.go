@@ -259,9 +259,13 @@ func (r *replica) waitForExit(process *watchdogProcess, start *watchdogSession, 
 	if command != nil && r.def.server {
 		startTimer = time.After(command.StartTimeout)
 	}
-	if r.def.server {
-		go start.pollReadyPath(process.done)
-	}
+	began := time.Now()
+	go func() {
+		if r.def.server {
+			start.pollReadyPath(process.done)
+		}
+		start.watchOutages(began, process.done)
+	}()
 	stop := r.stop
 	for {
 		select {

@@ -2,6 +2,7 @@ package local
 
 import (
 	"bytes"
+	"cmp"
 	"encoding/json"
 	"fmt"
 	"os"
@@ -34,6 +35,8 @@ type watchdogSession struct {
 	open          bool     // fwatchdog has opened its own ports
 	given         int      // PORT
 	listens       bool     // fwatchdog has found the server
+	starting      bool     // between EventStarting and EventServing
+	missing       string   // of the last EventProgramMissing, until the replica is ready again
 	slowToListen  bool     // the status has said that it does not listen
 	readyStatus   int      // of the last EventNotReady
 	addressTaken  bool     // by another replica
@@ -89,11 +92,13 @@ func (s *watchdogSession) handleEvent(e contract.Event) {
 		p.setStderrToken(s.r, e.Text)
 		s.publish.Reset(time.Until(s.trusted))
 	case e.Kind == contract.EventProgramMissing:
-		p.reportMissingProgram(s.r, fmt.Sprintf("%.300s", e.Text))
+		s.missing = fmt.Sprintf("%.300s", e.Text)
+		p.reportMissingProgram(s.r, s.missing)
 	case e.Kind == contract.EventOutOfMemory:
 		s.oomKilled = true
 	case e.Kind == contract.EventStarting:
 		s.given, s.beforeHandler = e.Port, e.Text
+		s.starting = true
 	case e.Kind == contract.EventSlowStart:
 		s.unusable, s.elsewhere = e.Unusable, e.Elsewhere
 		s.slowToListen = true
@@ -105,6 +110,7 @@ func (s *watchdogSession) handleEvent(e contract.Event) {
 		_ = s.process.Kill()
 	case e.Kind == contract.EventServing:
 		s.listens = true
+		s.starting = false
 		if e.Port == 0 {
 			break // upstream_url has told the port already
 		}
@@ -166,7 +172,11 @@ func (s *watchdogSession) reportStartTimeout(after time.Duration) {
 }
 
 // startProblem is why a running process does not serve. The zero value means that no reason is known.
-type startProblem struct{ reason, text string }
+type startProblem struct {
+	reason, text string
+	// public replaces text for clients, if that has paths.
+	public string
+}
 
 const (
 	reasonNotListening = "NotListening"
@@ -183,7 +193,8 @@ func (p *Provider) setStartProblem(r *replica, problem startProblem, fail bool) 
 	if r.failure != "" && !fail {
 		return
 	}
-	newFailure := fail && r.failure != problem.text
+	failure := cmp.Or(problem.public, problem.text)
+	newFailure := fail && r.failure != failure
 	if newFailure || r.problem.reason != problem.reason {
 		p.Event(r.def.ref, function.Event{Warning: true, Reason: problem.reason, Message: r.name + ": " + problem.text})
 	} else if r.problem == problem {
@@ -191,7 +202,7 @@ func (p *Provider) setStartProblem(r *replica, problem startProblem, fail bool) 
 	}
 	r.problem = problem
 	if fail {
-		r.failure = problem.text
+		r.failure = failure
 	}
 	r.workload.publish()
 }
@@ -210,6 +221,12 @@ func (s *watchdogSession) hasReportedOOMKill() bool {
 	defer s.mu.Unlock()
 	return s.oomKilled
 }
+
+// The exit codes of fwatchdog and of shells for a program that cannot be started.
+const (
+	exitNotExecutable = 126
+	exitNotFound      = 127
+)
 
 // exitError is the end of a process, with what the user can do about it. Clients may see it.
 type exitError struct {
@@ -245,6 +262,8 @@ func (s *watchdogSession) explainExit(status process.Status) *exitError {
 	case e.served: // whatever it has printed, it has got its port
 	case s.r.sawAddrInUse.Load():
 		e.inUse, e.advice = true, s.r.portAdvice(s.wanted)
+	case status.Code == exitNotFound, status.Code == exitNotExecutable:
+		e.advice = "A program is missing or not executable. " + s.r.missingProgramAdvice()
 	case s.namesOwnPort:
 		e.advice = s.r.workload.provider.cfg.Command.ownPortAdvice()
 	case status.ExitCode() == 0:

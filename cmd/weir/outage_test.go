@@ -1,0 +1,98 @@
+package main_test
+
+import (
+	"net/http"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+)
+
+//test:slow
+func TestMissingProgramFailsRequestsUntilItIsRepaired(t *testing.T) {
+	t.Parallel()
+	p := newLocal(t, "functions:\n  script: {fprocess: ./script.sh}\n  typo: {fprocess: pyhton3 app.py}\n"+
+		"  variable: {fprocess: KEY=hidden cat}\n  server: {fprocess: PORT=4000 app, environment: {mode: http}}\n")
+	p.Write("script.sh", "#!/bin/sh\necho repaired\n")
+	p.Launch().Ready()
+	p.get("/function/server").check(t, http.StatusServiceUnavailable, "missing or not executable", "set variables under environment")
+	p.get("/function/typo").check(t, http.StatusServiceUnavailable, "missing or not executable")
+	p.get("/function/script").check(t, http.StatusServiceUnavailable, "chmod +x")
+	r := p.get("/function/variable")
+	r.check(t, http.StatusServiceUnavailable, "set variables under environment")
+	if strings.Contains(r.text, "hidden") {
+		t.Errorf("a client sees the command: %s", r.text)
+	}
+	p.get("/system/function/typo").check(t, http.StatusOK, "pyhton3")
+	if err := os.Chmod(filepath.Join(p.Dir, "script.sh"), 0o755); err != nil {
+		t.Fatal(err)
+	}
+	p.waitResponse("/function/script", "", "repaired\n")
+}
+
+// reloader runs a server while the file broken is empty or missing, and outlives it, as nodemon does.
+const reloader = `while :; do
+  python3 -m http.server -b 127.0.0.1 $PORT 2>/dev/null & server=$!
+  until [ -s broken ]; do sleep 0.05; done
+  kill $server; wait $server; echo "waiting for changes"
+  while [ -s broken ]; do sleep 0.05; done
+done`
+
+func startReloader(t *testing.T, flags ...string) *program {
+	p := newRun(t, append(flags, "--", "sh", "-c", reloader)...)
+	p.Env = append(p.Env, "PATH="+languagePath(t))
+	p.Write("page", "served")
+	p.launchRun().waitPage()
+	return p
+}
+
+func (p *program) waitPage() {
+	p.t.Helper()
+	p.Until("the page is served", func() bool { return p.get("/function/f/page").text == "served" })
+}
+
+//test:slow
+func TestCrashUnderAReloaderFailsRequestsUntilItIsRepaired(t *testing.T) {
+	t.Parallel()
+	for _, flags := range [][]string{{"--idle", "1h"}, {"--idle", "1h", "--ready-path", "/page"}} {
+		p := startReloader(t, append(flags, "--start-timeout", "1s")...)
+		p.Write("broken", "yes")
+		p.WaitLog("waiting for changes")
+		p.get("/function/f/page").check(t, http.StatusServiceUnavailable, "probably crashed")
+		p.waitStatus(newTerminal(t, p.Dir), "f", "no replica can start: the server has not listened")
+		p.Write("broken", "")
+		p.waitPage()
+		p.Until("the status forgets the crash", func() bool {
+			return !strings.Contains(p.get("/system/function/f").text, "no replica can start")
+		})
+	}
+}
+
+//test:slow
+func TestCrashedServerIsStoppedWhenIdle(t *testing.T) {
+	t.Parallel()
+	p := startReloader(t, "--start-timeout", "1s", "--idle", "5s")
+	p.Write("broken", "yes")
+	p.WaitLog("waiting for changes")
+	p.get("/function/f/page").check(t, http.StatusServiceUnavailable)
+	p.WaitLog("scaled to zero")
+}
+
+//test:slow
+func TestRequestWaitsForAReload(t *testing.T) {
+	t.Parallel()
+	p := startReloader(t, "--start-timeout", "10m")
+	p.Write("broken", "yes")
+	p.WaitLog("waiting for changes")
+	text := make(chan string, 1)
+	go func() {
+		r, _ := p.do(http.MethodGet, "/function/f/page", nil)
+		text <- r.text
+	}()
+	c := newTerminal(t, p.Dir)
+	p.Until("weir has noticed the closed port", func() bool { return strings.Contains(c.run("status", 0), "0/1") })
+	p.Write("broken", "")
+	if got := <-text; got != "served" {
+		t.Errorf("the request has got %q", got)
+	}
+}
