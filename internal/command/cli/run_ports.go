@@ -69,7 +69,7 @@ func (r *runSession) openPorts(f runFlags, args []string) error {
 	case f.port >= 0:
 		port, err = open("WEIR_LISTEN", f.port)
 		if err != nil {
-			return fmt.Errorf("--port %d: %w; choose another port, or leave out --port", f.port, err)
+			return fmt.Errorf("--port %d: %w; choose another port, or leave out --port", f.port, namePortOwner(err, os.Getenv("WEIR_DATA_DIR")))
 		}
 	case address != "":
 		host, text, _ := net.SplitHostPort(address) // serve reports an invalid address

@@ -14,6 +14,7 @@ import (
 	"github.com/weir-run/weir/internal/base/mask"
 	"github.com/weir-run/weir/internal/base/settings"
 	"github.com/weir-run/weir/internal/command/server"
+	"github.com/weir-run/weir/internal/host/process"
 )
 
 // serverLaunch is the start of a server. runWithConfigAndLog sets config and the log; a command sets the other fields and calls serve.
@@ -71,7 +72,7 @@ func (l *serverLaunch) loadConfigAndLogger(env map[string]string) (err error) {
 }
 
 // serve runs weir and handles the signals: the first TERM or INT shuts down gracefully, the second
-// immediately; HUP reloads the stack.
+// immediately; HUP reloads the stack, unless the terminal was closed.
 func (l *serverLaunch) serve() (err error) {
 	if l.config.Provider == "local" {
 		l.config.Fwatchdog, err = findFwatchdog(l.config.Fwatchdog, l.Version, l.Commit)
@@ -81,21 +82,27 @@ func (l *serverLaunch) serve() (err error) {
 	}
 	w, err := server.New(l.config, l.Options)
 	if err != nil {
-		return err
+		return nameDataDirOwner(err, l.config.DataDir)
 	}
 	defer w.Close()
 	if err := w.Listen(); err != nil {
-		return err
+		return namePortOwner(err, l.config.DataDir)
 	}
 	stop := make(chan os.Signal, 2)
 	signal.Notify(stop, syscall.SIGTERM, syscall.SIGINT)
 	reload := make(chan os.Signal, 1)
+	underNohup := signal.Ignored(syscall.SIGHUP)
 	if !l.hangupStops {
 		signal.Notify(reload, syscall.SIGHUP)
-	} else if !signal.Ignored(syscall.SIGHUP) {
+	} else if !underNohup {
 		signal.Notify(stop, syscall.SIGHUP)
 	}
+	watchesTerminal := !l.hangupStops && !underNohup && process.HasTerminal()
 	go func() {
+		if watchesTerminal && reloadUntilTerminalCloses(reload, process.HasTerminal, w.Reload) {
+			stop <- syscall.SIGHUP
+			return
+		}
 		for range reload {
 			w.Reload()
 		}
@@ -113,8 +120,7 @@ func (l *serverLaunch) serve() (err error) {
 		} else {
 			startDrain(server.ErrInterrupted)
 		}
-		for <-stop == syscall.SIGHUP { // a closed terminal can send it twice
-		}
+		process.AwaitSecondSignal(stop)
 		startForce()
 	}()
 	if l.started != nil {

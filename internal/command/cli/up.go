@@ -67,13 +67,9 @@ Asynchronous calls are stored in your home directory, and continue when you star
 // buildAndServe builds and serves the functions of a stack file, and builds them again whenever their sources change.
 func (l *serverLaunch) buildAndServe(file string) error {
 	file = stack.AnchorPath(file) // before the build, during which a link may move
-	dir, err := buildDir(file)
+	dir, unlock, err := lockBuildDir(file)
 	if err != nil {
 		return err
-	}
-	unlock, err := server.LockDir(dir)
-	if err != nil {
-		return fmt.Errorf("weir up may already be running for %s: %w", file, err)
 	}
 	defer unlock()
 	project, err := build.New(build.Config{Stack: file, Dir: dir, Output: l.Output, Weir: weirModuleSource(l.Version, l.Commit)})

@@ -33,6 +33,8 @@ type Instance struct {
 	Token string `json:"token"`
 	// Dir is the working directory.
 	Dir string `json:"dir"`
+	// PID is its process. It is 0 in the record of an older version.
+	PID int `json:"pid"`
 	// Network identifies the network in which Listen is valid: containers and machines may share a home directory.
 	Network string `json:"network"`
 }
@@ -61,6 +63,7 @@ func (i Instance) Register(dir string) (remove func(), err error) {
 		return nil, err
 	}
 	i.Network = networkNamespaceID()
+	i.PID = os.Getpid()
 	file := filepath.Join(dir, instanceFilePrefix+rand.Text()+".json")
 	// The file gets its name when it is locked and complete.
 	if err = errors.Join(unix.Flock(int(f.Fd()), unix.LOCK_EX|unix.LOCK_NB), json.NewEncoder(f).Encode(i)); err == nil {

@@ -21,6 +21,7 @@ import (
 	"github.com/weir-run/weir/internal/base/mask"
 	"github.com/weir-run/weir/internal/fwatchdog/observe"
 	"github.com/weir-run/weir/internal/fwatchdog/parent"
+	"github.com/weir-run/weir/internal/host/process"
 	"github.com/weir-run/weir/internal/http/socket"
 	"github.com/weir-run/weir/watchdog"
 )
@@ -166,7 +167,7 @@ func run(version, commit string, wrap *string, defaultMode watchdog.Mode) error 
 	ctx, drain := context.WithCancelCause(context.Background())
 	go func() {
 		drain(watchdog.StopSignal((<-signals).(syscall.Signal)))
-		<-signals
+		process.AwaitSecondSignal(signals)
 		w.Kill()
 	}()
 	if err := w.Listen(); err != nil {

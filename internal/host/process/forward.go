@@ -3,6 +3,7 @@ package process
 import (
 	"os"
 	"os/signal"
+	"slices"
 	"syscall"
 
 	"golang.org/x/sys/unix"
@@ -11,6 +12,9 @@ import (
 // StopSignals returns the signals that stop this process. Container images inherit STOPSIGNAL QUIT from nginx
 // and php-fpm. WINCH, that of Apache, is not one for other handlers.
 func StopSignals() []os.Signal { return []os.Signal{syscall.SIGTERM, syscall.SIGINT, syscall.SIGQUIT} }
+
+// underNohup is true if this process has inherited that HUP is ignored. Its children inherit that only while it does not catch HUP.
+var underNohup = signal.Ignored(syscall.SIGHUP)
 
 // forwardedSignals returns the signals that are for the child. These are not all others: the Go runtime sends
 // itself SIGURG, and the Reaper needs SIGCHLD. Without a terminal, the child has no use for WINCH.
@@ -29,6 +33,17 @@ func HasTerminal() bool {
 		_ = terminal.Close()
 	}
 	return err == nil
+}
+
+// isForegroundJob reports whether this process gets the Ctrl-C of a terminal.
+func isForegroundJob() bool {
+	terminal, err := unix.Open("/dev/tty", unix.O_RDONLY|unix.O_NONBLOCK|unix.O_CLOEXEC, 0)
+	if err != nil {
+		return false
+	}
+	defer unix.Close(terminal)
+	group, err := unix.IoctlGetInt(terminal, unix.TIOCGPGRP)
+	return err == nil && group == syscall.Getpgrp()
 }
 
 // ForwardSignals forwards HUP, USR1 and USR2, and WINCH if this process has a controlling
@@ -58,6 +73,9 @@ func (r *Reaper) ForwardSignals(c *Child) (stop func()) {
 // is called: without a child they would terminate this process.
 func DiscardForwardedSignals() (stop func()) {
 	forwarded := forwardedSignals()
+	if underNohup {
+		forwarded = slices.DeleteFunc(forwarded, func(s os.Signal) bool { return s == syscall.SIGHUP })
+	}
 	ch := make(chan os.Signal, 1)
 	signal.Notify(ch, forwarded...)
 	return func() { signal.Stop(ch) }

@@ -34,7 +34,13 @@ func (r *Reaper) signalServer(c *Child, sig syscall.Signal) {
 	if len(receivers) == 0 && r.orphans { // a daemon
 		add(func(p proctable.Process) bool { return p.Parent == os.Getpid() })
 	}
-	if len(receivers) == 0 {
+	if sig == syscall.SIGHUP && underNohup {
+		// Only a server that reloads needs it. Node would die, because it resets the signals that it inherits as ignored.
+		if len(receivers) == 0 {
+			receivers = slices.DeleteFunc(all, func(p proctable.Process) bool { return p.Group != c.pid })
+		}
+		receivers = slices.DeleteFunc(receivers, func(p proctable.Process) bool { return !p.CatchesSignal(sig) })
+	} else if len(receivers) == 0 {
 		_ = c.Signal(sig) // fails if the group has exited
 		r.reportDenied(sig, c.checkSignalPermission())
 	}

@@ -1,0 +1,41 @@
+package cli
+
+import (
+	"os"
+	"time"
+)
+
+const (
+	// terminalCheckInterval is how often weir checks that it still has its terminal.
+	terminalCheckInterval = time.Second
+	// hangupWindow is how far apart a terminal's end and its HUP may be. Either can come first.
+	hangupWindow = 2 * terminalCheckInterval
+)
+
+// reloadUntilTerminalCloses calls reload for each HUP, and returns true at the one that comes with the terminal's end.
+// It returns false if the terminal has ended without one, as after disown: all later ones then ask for a reload.
+func reloadUntilTerminalCloses(hangups <-chan os.Signal, hasTerminal func() bool, reload func()) (hungUp bool) {
+	check := time.NewTicker(terminalCheckInterval)
+	defer check.Stop()
+	var lastHangup time.Time
+	for hasTerminal() {
+		select {
+		case <-check.C:
+		case <-hangups:
+			if !hasTerminal() {
+				return true
+			}
+			lastHangup = time.Now()
+			reload()
+		}
+	}
+	if time.Since(lastHangup) < hangupWindow {
+		return true
+	}
+	select {
+	case <-hangups:
+		return true
+	case <-time.After(hangupWindow):
+		return false
+	}
+}
