@@ -64,8 +64,6 @@ type response struct {
 	mu     sync.Mutex
 	onWait WriteWaitListener // see SetWriteWaitListener
 	next   socket.WriteHint  // after the current write
-	// sentEarly is how many bytes of the next status line ProbeClient has sent.
-	sentEarly int
 }
 
 // Header implements http.ResponseWriter.
@@ -90,13 +88,10 @@ func (w *response) WriteHeader(status int) {
 	w.out.head = w.appendHeader(append(w.appendStatus(w.out.head[:0], status), w.lines.text...))
 }
 
-// appendProtocol appends what precedes the code in a status line.
-func (w *response) appendProtocol(b []byte) []byte {
-	return append(append(b, "HTTP/1."...), byte('0'+w.head.minor), ' ')
-}
-
 func (w *response) appendStatus(b []byte, status int) []byte {
-	b = strconv.AppendInt(w.appendProtocol(b), int64(status), 10)
+	b = append(b, "HTTP/1."...)
+	b = append(b, byte('0'+w.head.minor), ' ')
+	b = strconv.AppendInt(b, int64(status), 10)
 	b = append(b, ' ')
 	b = append(b, http.StatusText(status)...)
 	return append(b, "\r\n"...)
@@ -227,8 +222,6 @@ func (w *response) writeContinue() {
 
 // send writes to the client. The caller holds mu.
 func (w *response) send(data ...[]byte) {
-	data[0] = data[0][w.sentEarly:]
-	w.sentEarly = 0
 	if w.failed == nil {
 		w.recordWriteError(w.conn.write(data, w.next, w.onWait))
 	}

@@ -10,6 +10,3 @@ func unsentBytes(fd uintptr) int { return -1 }
 func awaitReadableBytes(s *socket.Conn, n int) (arrived int, err error) { return 0, nil }
 
 func growReceiveBuffer(s *socket.Conn, n int) {}
-
-// bytesToRead is unknown on this operating system.
-func bytesToRead(fd uintptr) int { return 0 }

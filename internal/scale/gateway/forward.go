@@ -194,9 +194,6 @@ func (inv *invocation) awaitEndpoint() error {
 			return noMemoryError(inv.w, inv.r)
 		}
 		defer inv.memory.endWait(d)
-		if !proxy.IsUpgrade(inv.r) {
-			defer httpserver.ProbeClient(inv.w)()
-		}
 	}
 	err := inv.waitForSlot()
 	inv.waited = time.Since(inv.start)
