@@ -10,8 +10,10 @@ import (
 )
 
 const (
-	// defaultProgressDeadline is Kubernetes' default for a Deployment. A StatefulSet has no such setting.
+	// defaultProgressDeadline is Kubernetes' default for a Deployment.
 	defaultProgressDeadline = 10 * time.Minute
+	// statefulSetProgressDeadline is as long as the wait of a wake-up, because its owner has no setting to raise it.
+	statefulSetProgressDeadline = time.Hour
 	// overdueReason is also the name that Kubernetes has for a rollout without progress.
 	overdueReason = "ProgressDeadlineExceeded"
 )

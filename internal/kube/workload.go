@@ -140,7 +140,7 @@ func readStatefulSet(s *appsv1.StatefulSet) parsedObject {
 	if w := parsed.workload; w != nil {
 		w.rollingOut, w.config.deletesPVCs = isStatefulSetRollingOut(s, w.replicas), deletesPVCs(s)
 		w.newRevision = newRevisionOfStatefulSet(s)
-		w.progressDeadline = defaultProgressDeadline
+		w.progressDeadline = statefulSetProgressDeadline
 		w.hasOldPods = s.Status.UpdatedReplicas < s.Status.Replicas
 	}
 	return parsed

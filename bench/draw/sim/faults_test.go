@@ -23,7 +23,7 @@ func TestFaultBounds(t *testing.T) {
 		"bad-image":       {20, 3200},
 		"dead-dependency": {20, 5500},
 		"hung-handler":    {3, 3000},
-		"crash":           {5, 500},
+		"crash":           {5, 750}, // they stay for the minute in which a pod may crash at its start
 		"eviction":        {2, 330},
 		"startup-cpu":     {1, 170},
 	}

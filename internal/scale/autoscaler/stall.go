@@ -15,6 +15,14 @@ import (
 // minFailedPods is how many new pods must have failed until the next one is expected to. One may fail by chance, as on a bad node.
 const minFailedPods = 2
 
+const (
+	// crashPatience is how long a new pod may keep crashing before it has failed. Many exit a few times until a sidecar or a database is there.
+	crashPatience = time.Minute
+	// An attempt is loading once it has run for loadingFactor times the longest one that has crashed, and for minLoadingTime.
+	loadingFactor  = 2
+	minLoadingTime = 10 * time.Second
+)
+
 // startFailures decides whether no pod can start. It remembers crashes, because each new attempt clears Pod.Failure.
 type startFailures struct {
 	pods        map[string]podStart // by name
@@ -25,6 +33,10 @@ type podStart struct {
 	// scheduled is when the pod was first seen with a node, or zero.
 	scheduled         time.Time
 	hasServed, failed bool
+	// crashingSince is when it was first seen down after a crash. attempt is how long its present process has run, and
+	// longestCrashed the longest that an earlier one has.
+	crashingSince           time.Time
+	attempt, longestCrashed time.Duration
 }
 
 // observe reports whether no pod can start: none serves or is still loading, and several have failed, or all.
@@ -67,10 +79,33 @@ func (s podStart) observe(now time.Time, p *fleet.Pod, timeout time.Duration) po
 		s.scheduled = now
 	}
 	hangs := !s.scheduled.IsZero() && now.Sub(s.scheduled) >= timeout
-	keepsCrashing := s.failed && info.LastExit != ""
-	s.failed = info.Failure != "" || keepsCrashing || hangs
+	s.observeAttempt(now, info)
+	if info.LastExit == "" {
+		s.failed = info.Failure != "" || hangs
+	} else {
+		s.failed = s.keepsCrashing(now) || hangs
+	}
 	s.hasServed = s.hasServed || info.Crashes.Count > 0
 	return s
+}
+
+func (s *podStart) observeAttempt(now time.Time, info *function.Pod) {
+	var attempt time.Duration
+	if info.Failure == "" && !info.RunningSince.IsZero() {
+		attempt = now.Sub(info.RunningSince)
+	}
+	if attempt < s.attempt {
+		s.longestCrashed = max(s.longestCrashed, s.attempt)
+	}
+	s.attempt = attempt
+	if s.crashingSince.IsZero() && info.Failure != "" && info.LastExit != "" {
+		s.crashingSince = now
+	}
+}
+
+func (s *podStart) keepsCrashing(now time.Time) bool {
+	isLoading := s.attempt >= max(minLoadingTime, loadingFactor*s.longestCrashed)
+	return !s.crashingSince.IsZero() && now.Sub(s.crashingSince) >= crashPatience && !isLoading
 }
 
 // findStall sets Demand.Stalled.

@@ -77,6 +77,8 @@ type Demand struct {
 	// one takes in a pod, 0 if unknown. They limit how much Waiting counts.
 	Arrivals float64
 	Service  time.Duration
+	// ServiceIsGuess means that only a few requests have been timed.
+	ServiceIsGuess bool
 	// Backlog is how many async calls are ready to run; running ones are in
 	// Running. It does not come from the pods, so it is valid even if LoadKnown is
 	// false.
@@ -206,6 +208,9 @@ func (d *Demand) gatewayWaitingLoad() float64 {
 		return 0
 	}
 	waiting, arriving := d.waitingAtGateways(), sanitizeLoad(d.Arrivals)*d.Service.Seconds()
+	if d.Started <= 0 && d.ServiceIsGuess {
+		return waiting
+	}
 	if d.Started <= 0 {
 		arriving = d.line.arrivingLoad(waiting, d.Service)
 	}

@@ -1,7 +1,6 @@
 package policy
 
 import (
-	"cmp"
 	"math"
 	"time"
 )
@@ -9,7 +8,7 @@ import (
 // While the first pod starts, even a light load builds a long line. Its length tells how slow the start is, not how many pods
 // the load needs. So the line counts as the requests that arrived together, or as the pods that finish it in a sixth of
 // the time that it took to build, whichever is more. A request of 0.2 s every 3 s thus counts as 2 however long it waits, and
-// 15 clients that begin at once count as 15.
+// 15 clients that begin at once count as 15. Until several requests have been timed, the whole line counts.
 
 const (
 	// burstSpan is the time within which requests arrive together.
@@ -60,11 +59,8 @@ func (l *startLine) arrivingLoad(waiting float64, service time.Duration) float64
 }
 
 // concurrencyFor returns how many of so many waiting requests must run at once to finish them in time. service is 0 if none has
-// been timed. Each then counts, except that in a start they are taken to last a PanicWindow, or as long as the first ones have run.
+// been timed, and each then counts.
 func (l *startLine) concurrencyFor(waiting float64, service time.Duration) float64 {
-	if l.exists {
-		service = cmp.Or(service, max(PanicWindow, l.served))
-	}
 	if service <= 0 {
 		return waiting
 	}

@@ -39,7 +39,7 @@ func TestRequestsDuringASlowStart(t *testing.T) {
 	}{
 		"trickle":                  {200 * time.Millisecond, trickle, 2},
 		"trickle of long requests": {time.Minute, trickle, 20},
-		"trickle without a timing": {0, func(second int) int { return 1 + second/10 }, 5},
+		"trickle without a timing": {0, func(second int) int { return 1 + second/10 }, 10},
 		"burst":                    {200 * time.Millisecond, func(int) int { return 15 }, 15},
 		"burst of three seconds":   {200 * time.Millisecond, func(second int) int { return 5 * min(3, 1+second) }, 15},
 		"burst in a trickle":       {200 * time.Millisecond, func(second int) int { return trickle(second) + 10*min(1, second/50) }, 12},
@@ -49,6 +49,29 @@ func TestRequestsDuringASlowStart(t *testing.T) {
 		if got := s.peakDuring(100, func(second int) { s.setWaiting(c.waiting(second)) }); got != c.want {
 			t.Errorf("%s: %d replicas, want %d: %s", name, got, c.want, s.last.Explain())
 		}
+	}
+}
+
+func TestFewTimedRequestsDoNotShortenTheLineOfAStart(t *testing.T) {
+	s := oneSlotSimulation(t, time.Millisecond)
+	s.d.Started = 0
+	s.d.ServiceIsGuess = true
+	if got := s.peakDuring(50, func(second int) { s.setWaiting(1 + second/5) }); got != 10 {
+		t.Errorf("%d replicas: %s", got, s.last.Explain())
+	}
+}
+
+func TestBatchThatTurnsOutSlowGetsItsReplicas(t *testing.T) {
+	s := oneSlotSimulation(t, 100*time.Millisecond)
+	s.d.StartTime = time.Minute
+	got := s.peakDuring(15, func(second int) {
+		s.d.Backlog = 4
+		s.d.Calls = 1
+		s.d.Running = 1
+		s.d.Service = max(100*time.Millisecond, time.Duration(second)*time.Second)
+	})
+	if got < 3 {
+		t.Errorf("%d replicas: %s", got, s.last.Explain())
 	}
 }
 

@@ -23,6 +23,8 @@ type batch struct {
 	// backlog is that of the last evaluation, and size the highest one, which it had at the age grownAt.
 	backlog, size float64
 	grownAt       time.Duration
+	// movedAt is the age at which the backlog last changed.
+	movedAt time.Duration
 	// service is the duration of a call when it began, 0 if that was unknown.
 	service time.Duration
 }
@@ -44,12 +46,16 @@ func (b batch) observe(o timedDemand) batch {
 		return batch{}
 	}
 	keepsGrowing := backlog > b.backlog && b.age > min(burstSpan, d.StartTime/batchArrivalShare)
+	if backlog != b.backlog {
+		b.movedAt = b.age
+	}
 	b.backlog = backlog
 	if backlog > b.size {
 		b.size = backlog
 		b.grownAt = b.age
 	}
-	isPredictable := d.Started > 0 && b.service > 0
+	isOverdue := d.Calls > 0 && b.age-b.movedAt > max(burstSpan, TickInterval+lastCallsFactor*b.service)
+	isPredictable := d.Started > 0 && b.service > 0 && !isOverdue
 	if keepsGrowing || !isPredictable || b.age.Seconds()+b.secondsLeft(d) >= d.StartTime.Seconds() {
 		b.isLarge = true
 	}
