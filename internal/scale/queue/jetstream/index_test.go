@@ -124,9 +124,11 @@ func TestOverfullStoreOpensWholeOrNotAtAll(t *testing.T) {
 	var limit atomic.Int64
 	cfg := withLimit(t.TempDir(), &limit)
 	s := open(t, cfg)
-	addRecords(t, s, 900)
+	addMany(t, s, 900, func(id storage.ID) *nats.Msg { // with fixed IDs, because their number is estimated from their hashes
+		return s.recordMessage(storage.ID{Seq: id.Seq}, make([]byte, 300), time.Hour)
+	})
 	addLetters(t, s, lane, 600)
-	replaced := randomID(0)
+	replaced := storage.ID{Seq: 901}
 	for range 1000 { // these stay in the files
 		if err := s.Save(t.Context(), replaced, []byte("running"), time.Hour); err != nil {
 			t.Fatal(err)
