@@ -50,8 +50,12 @@ func TestOneEventForEachOOMKill(t *testing.T) {
 		}
 	}
 	for _, p := range f.Get(function.Ref{Name: "f", Namespace: "ns"}).Pods() {
+		if p.OOMLimit(now) != nil {
+			t.Errorf("pod %s gets fewer calls, although it had none", p.Info().Name)
+		}
+		p.AdoptOOMLimit(now, 1)
 		if p.OOMLimit(now) == nil {
-			t.Errorf("pod %s gets as many calls as before", p.Info().Name)
+			t.Errorf("pod %s gets as many calls as before, although the kill has hit some", p.Info().Name)
 		}
 	}
 	v.deletePod(types.NamespacedName{Namespace: "ns", Name: "a"})
