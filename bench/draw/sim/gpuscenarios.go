@@ -35,16 +35,6 @@ func every(interval, length time.Duration) []burst {
 	return all
 }
 
-// forFiveMinutes is a constant load from gpuBegin.
-func forFiveMinutes(load float64) func(time.Duration) float64 {
-	return func(at time.Duration) float64 {
-		if at >= gpuBegin && at < gpuBegin+5*time.Minute {
-			return load
-		}
-		return 0
-	}
-}
-
 // timingRequests follow the early request, because weir shortens the line of a start only after it has timed five.
 var timingRequests = []burst{{80 * time.Second, 1}, {82 * time.Second, 1}, {84 * time.Second, 1}, {86 * time.Second, 1}}
 
