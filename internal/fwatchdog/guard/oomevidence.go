@@ -4,7 +4,7 @@ import "time"
 
 // OOMEvidence tells whether an OOM kill has hit requests, and whether a limit on their number could have prevented it.
 type OOMEvidence struct {
-	// SeveralRun means that more than one request runs, apart from light ones, streams, and those that seem to be long polls.
+	// SeveralRun means that more than one request runs, apart from light ones, streams, and a lone long poll.
 	SeveralRun bool
 	// LastFailure is when a request has last failed, and LastFailureOfSeveral when one of several has.
 	LastFailure, LastFailureOfSeveral time.Time
@@ -38,9 +38,14 @@ func (g *Gate) recordLoss(now time.Time) {
 func (g *Gate) runsSeveral(now time.Time) bool {
 	n := 0
 	for t := g.running.last; t != nil && n < 2; t = t.prev {
-		if t.mayBeLimited() && !g.estimate.onlyWaits(t, now) {
+		if t.mayBeLimited() && !g.estimate.isLonePoll(t, now) {
 			n++
 		}
 	}
 	return n == 2
+}
+
+// isLonePoll is stricter than onlyWaits, because slow jobs that allocate at their end look like polls until the kill, and after it.
+func (e *estimator) isLonePoll(t *Ticket, now time.Time) bool {
+	return e.onlyWaits(t, now) && t.route.running == 1 && !e.hasLargeUsage(t.route)
 }

@@ -197,3 +197,16 @@ func TestOOMEvidenceLeavesOutWhatCannotHaveCausedAKill(t *testing.T) {
 		t.Errorf("after one of two: %+v", g.OOMEvidence(now))
 	}
 }
+
+// The kill has freed their memory before they fail, and no sample may have seen it.
+func TestOOMEvidenceCountsLongRequests(t *testing.T) {
+	g := New(Config{})
+	began := time.Now()
+	try(g, get("/export"), began)
+	second := try(g, get("/export"), began)
+	second.MarkFailed()
+	now := began.Add(time.Minute)
+	if g.Gate.Release(second, now); !g.OOMEvidence(now).LastFailureOfSeveral.Equal(now) {
+		t.Errorf("got %+v", g.OOMEvidence(now))
+	}
+}
