@@ -147,7 +147,7 @@ func TestFailingFunctions(t *testing.T) {
 		"  remote:\n    url: http://127.0.0.1:1\n", "WEIR_HOLD_TIMEOUT=3s")
 	t.Run("requests", func(t *testing.T) {
 		for name, want := range map[string]string{
-			"crash": "cannot start: BackOff (ended with exit status 3)", "missing": "cannot start: BackOff (ended with exit status 127)",
+			"crash": "cannot start: BackOff (ended with exit status 3)", "missing": "cannot start: BackOff (ended with exit status 127. A program is missing or not executable",
 			"deaf": "within 3s", "remote": "within 3s",
 		} {
 			t.Run(name, func(t *testing.T) {
