@@ -276,9 +276,7 @@ func (c *demandCollector) addWatchdogLoad(ctx context.Context, watchdogs []*flee
 		c.useGatewayLoad(watchdogs)
 	}
 	d.LastEnd = order.Latest(d.LastEnd, c.t.lastEnd)
-	service := c.t.service.withProgress(c.progress)
-	d.Service = service.duration()
-	d.ServiceIsGuess = service.weight < minTimedRequests
+	d.Service = c.t.service.withProgress(c.progress).duration()
 	d.Running += total.running
 	d.Held += total.held
 	d.Queued += total.queued

@@ -77,8 +77,6 @@ type Demand struct {
 	// one takes in a pod, 0 if unknown. They limit how much Waiting counts.
 	Arrivals float64
 	Service  time.Duration
-	// ServiceIsGuess means that only a few requests have been timed.
-	ServiceIsGuess bool
 	// Backlog is how many async calls are ready to run; running ones are in
 	// Running. It does not come from the pods, so it is valid even if LoadKnown is
 	// false.
@@ -114,9 +112,6 @@ type Demand struct {
 	// Dependents keep the function from being scaled to zero.
 	Dependents Dependents
 	Sessions   Sessions
-
-	// line is set by Decide, in its own copy.
-	line startLine
 }
 
 // sanitizeLoad returns v, or 0 if v is not a valid amount.
@@ -202,25 +197,30 @@ func (d *Demand) waitingAtGateways() float64 {
 // gatewayWaitingLoad is the load of the requests that wait at the gateways. Their number shows
 // for how long there were too few pods, not how many more are needed. So it is at most
 // the higher one of two numbers: the concurrency of new requests, and the concurrency
-// that finishes all waiting requests soon.
+// that finishes all waiting requests soon. While no pod has started, each one counts.
 func (d *Demand) gatewayWaitingLoad() float64 {
 	if d.Stalled != "" {
 		return 0
 	}
-	waiting, arriving := d.waitingAtGateways(), sanitizeLoad(d.Arrivals)*d.Service.Seconds()
-	if d.Started <= 0 && d.ServiceIsGuess {
+	waiting := d.waitingAtGateways()
+	if d.Started <= 0 {
 		return waiting
 	}
-	if d.Started <= 0 {
-		arriving = d.line.arrivingLoad(waiting, d.Service)
+	return min(waiting, max(sanitizeLoad(d.Arrivals)*d.Service.Seconds(), d.concurrencyFor(waiting)))
+}
+
+// concurrencyFor returns how many of n requests must run at once to finish all within a PanicWindow. Until one has been timed, each counts.
+func (d *Demand) concurrencyFor(n float64) float64 {
+	if d.Service <= 0 {
+		return n
 	}
-	return min(waiting, max(arriving, d.line.concurrencyFor(waiting, d.Service)))
+	return min(n, n*d.Service.Seconds()/PanicWindow.Seconds())
 }
 
 // backlogLoad is the load of the async calls that are ready to run: the concurrency that
 // finishes all of them soon, because more pods would hardly start before the work is done.
 func (d *Demand) backlogLoad(spec *function.Spec) float64 {
-	return min(d.runnableCalls(spec), d.line.concurrencyFor(sanitizeLoad(d.Backlog), d.Service))
+	return min(d.runnableCalls(spec), d.concurrencyFor(sanitizeLoad(d.Backlog)))
 }
 
 // runnableCalls is how many calls of the backlog further replicas could start. Held calls and those beyond AsyncRate cannot run.
