@@ -164,6 +164,7 @@ type State struct {
 	idle         idleTracker
 	firstPod     firstPodState
 	line         startLine
+	peak         recentPeak
 	batch        batch
 	stalled      bool // at the last evaluation
 	replacements replacementReplicas
@@ -204,7 +205,9 @@ func Decide(now time.Time, spec *function.Spec, all *Demand, s State) (Decision,
 	s.observeStall(d)
 	s.batch = s.batch.observe(timed)
 	s.line = s.line.observe(timed)
+	s.peak = s.peak.observe(timed)
 	d.line = s.line
+	d.recentPeak = s.peak.highest.max()
 	load, target := d.load(spec), max(minTarget, sanitizeLoad(spec.TargetPerReplica(d.MaxInflight)*spec.Proportion))
 	extra := max(0, d.occupiedPods(spec)-load/target)
 	usable := d.Sessions.usableShare(load/target + extra)

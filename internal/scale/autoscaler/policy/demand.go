@@ -117,8 +117,9 @@ type Demand struct {
 	Dependents Dependents
 	Sessions   Sessions
 
-	// line is set by Decide, in its own copy.
-	line startLine
+	// Decide sets these in its own copy.
+	line       startLine
+	recentPeak int
 }
 
 // sanitizeLoad returns v, or 0 if v is not a valid amount.

@@ -10,17 +10,37 @@ import (
 // time, whichever is more. Until several requests have been timed, the whole line counts.
 //
 // Clients that join one by one, and then send request after request, look the same until their first responses. Pods that
-// they lack take a second start. So the whole line also counts unless each further pod would need a node.
+// they lack take a second start. So the line also counts up to the load that the function has had lately, unless each
+// further pod would need a node.
 
 const (
-	// minCatchUpTime lets every request count that takes at least as long.
+	// minCatchUpTime applies to the first seconds of a start.
 	minCatchUpTime = time.Second
-	// catchUpFactor is how many times faster a line that has waited for a node is finished than it has built up.
+	// catchUpFactor is how many times faster a line is finished than it has built up.
 	// With less, requests wait noticeably longer in the simulator.
 	catchUpFactor = 6
 	// maxCatchUpTime keeps a start of hours from making the work take hours, too.
 	maxCatchUpTime = StableWindow
+	// peakMemory is how long a load is remembered. It includes the last run of a weekly job.
+	peakMemory = 8 * 24 * time.Hour
+	// peakSmoothing is the time constant of that load's moving average.
+	peakSmoothing = StableWindow / 2
 )
+
+// recentPeak is the most requests that have run at once within peakMemory. It takes their moving average, so that
+// the pods that finish one line in a moment do not justify those for the next.
+type recentPeak struct {
+	average float64
+	highest maxWindow
+}
+
+func (p recentPeak) observe(o timedDemand) recentPeak {
+	running := min(sanitizeLoad(o.demand.Running), maxDesiredReplicas)
+	weight := min(1, o.elapsed.Seconds()/peakSmoothing.Seconds())
+	p.average += weight * (running - p.average)
+	p.highest = p.highest.record(o.at, int(math.Round(p.average)), peakMemory)
+	return p
+}
 
 // startLine is the work that has waited for the first pod. It lasts until nothing waits any more.
 type startLine struct {
@@ -59,16 +79,17 @@ func (l startLine) observe(o timedDemand) startLine {
 }
 
 func (l *startLine) catchUpTime() time.Duration {
-	if !l.lackedNode {
-		return minCatchUpTime
-	}
 	return min(max(minCatchUpTime, l.waited/catchUpFactor), maxCatchUpTime)
 }
 
 // loadBeforeFirstPod is how many of the waiting requests count while no pod has started.
 func (d *Demand) loadBeforeFirstPod(waiting float64) float64 {
-	if d.ServiceIsGuess || !d.line.lackedNode {
+	if d.ServiceIsGuess {
 		return waiting
 	}
-	return min(waiting, max(float64(d.line.together), d.concurrencyFor(waiting, d.line.catchUpTime())))
+	counted := max(float64(d.line.together), d.concurrencyFor(waiting, d.line.catchUpTime()))
+	if !d.line.lackedNode {
+		counted = max(counted, float64(d.recentPeak))
+	}
+	return min(waiting, counted)
 }
