@@ -606,10 +606,11 @@ func asyncLongQueue(ctx context.Context, s settings, r *report) error {
 	r.addRequirement("peak resident memory, including the time in which calls were submitted", queuedBound, megabytes(peak), peak <= maxQueuedMemory)
 	weir.kill()
 	began = time.Now()
-	weir, err = async.start(ctx)
+	restarted, err := async.start(ctx)
 	if err != nil {
 		return err
 	}
+	weir = restarted
 	r.note("after kill -9: from the start until calls are accepted, s", fmt.Sprintf("%.2f", time.Since(began).Seconds()))
 	again, err := pendingCalls(ctx, weir)
 	if err != nil {
