@@ -70,6 +70,19 @@ func ListenerAt(address netip.AddrPort) (inode uint32, err error) {
 
 // SocketAt returns the inode and the user of the connection from local to peer; for the zero peer, of a listener.
 func SocketAt(local, peer netip.AddrPort) (inode, user uint32, err error) {
+	err = findTCP(local, peer, func(m inetReport) { inode, user = m.inode(), m.user() })
+	return inode, user, err
+}
+
+// IsOrphan reports whether the program has closed its connection from local to peer, but the kernel still has data to send.
+// It returns false if there is no such socket in this network namespace, or the system does not tell.
+func IsOrphan(local, peer netip.AddrPort) (isOrphan bool) {
+	_ = findTCP(unmap(local), unmap(peer), func(m inetReport) { isOrphan = m.state() == StateFinWait1 && m.inode() == 0 })
+	return isOrphan
+}
+
+// findTCP calls visit with the report of the socket from local to peer, or returns an error.
+func findTCP(local, peer netip.AddrPort, visit func(inetReport)) error {
 	body := [56]byte{familyIPv6, syscall.IPPROTO_TCP} // inet_diag_req_v2
 	if local.Addr().Is4() {
 		body[0] = familyIPv4
@@ -80,15 +93,14 @@ func SocketAt(local, peer netip.AddrPort) (inode, user uint32, err error) {
 	copy(body[28:], peer.Addr().AsSlice())
 	nativeEndian.PutUint64(body[48:], math.MaxUint64) // any cookie
 	var buffer [1 << 10]byte
-	err = query{kind: messageByFamily, body: body[:], single: true}.run(buffer[:], func(report []byte) error {
+	return query{kind: messageByFamily, body: body[:], single: true}.run(buffer[:], func(report []byte) error {
 		if !inetReport(report).valid() {
 			return errMalformed
 		}
 		if inetReport(report).peer().Port() != peer.Port() { // the kernel falls back to a listener
 			return syscall.ENOENT
 		}
-		inode, user = inetReport(report).inode(), inetReport(report).user()
+		visit(report)
 		return nil
 	})
-	return inode, user, err
 }

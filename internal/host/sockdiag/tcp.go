@@ -70,6 +70,7 @@ func (m inetReport) valid() bool {
 
 func (m inetReport) local() netip.AddrPort { return m.address(m[8:], m[4:]) }
 func (m inetReport) peer() netip.AddrPort  { return m.address(m[24:], m[6:]) }
+func (m inetReport) state() uint8          { return m[1] }
 func (m inetReport) user() uint32          { return nativeEndian.Uint32(m[64:]) }
 func (m inetReport) inode() uint32         { return nativeEndian.Uint32(m[68:]) }
 
@@ -96,7 +97,7 @@ func (s *TCPSocket) parse(m inetReport, visit func(*TCPSocket)) error {
 	ms := func(at int) time.Duration { return time.Duration(max(0, int32(u32(at)))) * time.Millisecond }
 	*s = TCPSocket{
 		Cookie: uint64(nativeEndian.Uint32(m[44:])) | uint64(nativeEndian.Uint32(m[48:]))<<32,
-		Local:  unmap(m.local()), Peer: unmap(m.peer()), State: m[1], Inode: m.inode(), User: m.user(),
+		Local:  unmap(m.local()), Peer: unmap(m.peer()), State: m.state(), Inode: m.inode(), User: m.user(),
 		Unread: nativeEndian.Uint32(m[56:]), Unacked: nativeEndian.Uint32(m[60:]), Acked: u64(120),
 		Counters: Counters{In: u64(128), Out: u64(200) - u64(208), AllOut: u32(136), AllIn: u32(140), DataIn: u32(152), DataOut: u32(156)},
 		SinceOut: ms(44), SinceIn: ms(52), SinceAck: ms(56), RTT: time.Duration(u32(68)) * time.Microsecond,

@@ -3,6 +3,7 @@ package httpserver
 import (
 	"context"
 	"net/http"
+	"net/netip"
 	"sync"
 )
 
@@ -130,4 +131,15 @@ func ExpireContext(w http.ResponseWriter) {
 func ClientDisconnected(w http.ResponseWriter) bool {
 	r := unwrapResponse(w)
 	return r != nil && r.conn.socket.ClosedByPeer()
+}
+
+// Addresses returns the two ends of the TCP connection that w responds on. If w does not come from a Server, ok is false.
+func Addresses(w http.ResponseWriter) (client, server netip.AddrPort, ok bool) {
+	r := unwrapResponse(w)
+	if r == nil {
+		return client, server, false
+	}
+	client, clientErr := netip.ParseAddrPort(r.conn.remote)
+	server, serverErr := netip.ParseAddrPort(r.conn.socket.LocalAddr().String())
+	return client, server, clientErr == nil && serverErr == nil
 }

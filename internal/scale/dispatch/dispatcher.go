@@ -186,8 +186,11 @@ func (d *Dispatcher) endpointWithSlotFor(w *Waiter, e *fleet.Entry, now time.Tim
 	return cmp.Or(d.endpoints.chooseEjectedForTrial(w, e, now, class, urgencyHasOtherSlot), p)
 }
 
+// clientCheckInterval is the time between two calls of Waiter.ClientHasLeft.
+const clientCheckInterval = 500 * time.Millisecond
+
 // Wait blocks until the request has a slot. A request that a pod rejected keeps
-// its position in the queue. The error is that of ctx, ErrStarting, ErrAtZero, or an *Error.
+// its position in the queue. The error is that of ctx, context.Canceled, ErrStarting, ErrAtZero, or an *Error.
 func (d *Dispatcher) Wait(ctx context.Context, w *Waiter) error {
 	if w.ready == nil {
 		w.ready = make(chan struct{}, 1)
@@ -195,9 +198,12 @@ func (d *Dispatcher) Wait(ctx context.Context, w *Waiter) error {
 	if !d.enqueue(w) {
 		return w.err
 	}
-	var impatient <-chan time.Time
+	var impatient, clientCheck <-chan time.Time
 	if w.Kind == KindBrowserPage && !w.retrying {
 		impatient = time.Tick(startingPageDelay)
+	}
+	if w.ClientHasLeft != nil {
+		clientCheck = time.Tick(clientCheckInterval)
 	}
 	for {
 		select {
@@ -205,6 +211,11 @@ func (d *Dispatcher) Wait(ctx context.Context, w *Waiter) error {
 			return w.err
 		case <-impatient:
 			d.dequeueIfStarting(w)
+		case <-clientCheck:
+			if w.ClientHasLeft() {
+				d.Cancel(w)
+				return context.Canceled
+			}
 		case <-ctx.Done():
 			d.Cancel(w)
 			return ctx.Err()

@@ -195,6 +195,9 @@ func (inv *invocation) awaitEndpoint() error {
 			return noMemoryError(inv.w, inv.r)
 		}
 		defer inv.memory.endWait(d)
+		if inv.mayHideDisconnect() {
+			inv.waiter.ClientHasLeft = inv.localClientHasLeft
+		}
 	}
 	err := inv.waitForSlot()
 	inv.waited = time.Since(inv.start)
