@@ -133,13 +133,16 @@ func ClientDisconnected(w http.ResponseWriter) bool {
 	return r != nil && r.conn.socket.ClosedByPeer()
 }
 
-// Addresses returns the two ends of the TCP connection that w responds on. If w does not come from a Server, ok is false.
-func Addresses(w http.ResponseWriter) (client, server netip.AddrPort, ok bool) {
+// CheckClient cancels the context of the request that w responds to, like a disconnect, if hasLeft is true for the two ends
+// of its connection. If w does not come from a Server, CheckClient does nothing.
+func CheckClient(w http.ResponseWriter, hasLeft func(client, server netip.AddrPort) bool) {
 	r := unwrapResponse(w)
 	if r == nil {
-		return client, server, false
+		return
 	}
 	client, clientErr := netip.ParseAddrPort(r.conn.remote)
 	server, serverErr := netip.ParseAddrPort(r.conn.socket.LocalAddr().String())
-	return client, server, clientErr == nil && serverErr == nil
+	if clientErr == nil && serverErr == nil && hasLeft(client, server) {
+		r.ctx.Disconnected()
+	}
 }

@@ -186,11 +186,11 @@ func (d *Dispatcher) endpointWithSlotFor(w *Waiter, e *fleet.Entry, now time.Tim
 	return cmp.Or(d.endpoints.chooseEjectedForTrial(w, e, now, class, urgencyHasOtherSlot), p)
 }
 
-// clientCheckInterval is the time between two calls of Waiter.ClientHasLeft.
+// clientCheckInterval is the time between two calls of Waiter.CheckClient.
 const clientCheckInterval = 500 * time.Millisecond
 
 // Wait blocks until the request has a slot. A request that a pod rejected keeps
-// its position in the queue. The error is that of ctx, context.Canceled, ErrStarting, ErrAtZero, or an *Error.
+// its position in the queue. The error is that of ctx, ErrStarting, ErrAtZero, or an *Error.
 func (d *Dispatcher) Wait(ctx context.Context, w *Waiter) error {
 	if w.ready == nil {
 		w.ready = make(chan struct{}, 1)
@@ -202,7 +202,7 @@ func (d *Dispatcher) Wait(ctx context.Context, w *Waiter) error {
 	if w.Kind == KindBrowserPage && !w.retrying {
 		impatient = time.Tick(startingPageDelay)
 	}
-	if w.ClientHasLeft != nil {
+	if w.CheckClient != nil {
 		clientCheck = time.Tick(clientCheckInterval)
 	}
 	for {
@@ -212,10 +212,7 @@ func (d *Dispatcher) Wait(ctx context.Context, w *Waiter) error {
 		case <-impatient:
 			d.dequeueIfStarting(w)
 		case <-clientCheck:
-			if w.ClientHasLeft() {
-				d.Cancel(w)
-				return context.Canceled
-			}
+			w.CheckClient()
 		case <-ctx.Done():
 			d.Cancel(w)
 			return ctx.Err()

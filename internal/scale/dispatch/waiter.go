@@ -40,8 +40,8 @@ type Waiter struct {
 	Session Session
 	// OnPlaced is called with whether the request has a slot, while the dispatcher is locked. It may be nil.
 	OnPlaced func(bool)
-	// ClientHasLeft finds a disconnect that does not end the context. Wait calls it regularly, unless it is nil.
-	ClientHasLeft func() bool
+	// CheckClient ends the request's context after a disconnect that TCP hides. Wait calls it regularly, unless it is nil.
+	CheckClient func()
 
 	// Abandoned is set before Release if the client has left before the end of a finite response, and Answered if that
 	// response had begun.

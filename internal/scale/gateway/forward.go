@@ -196,7 +196,7 @@ func (inv *invocation) awaitEndpoint() error {
 		}
 		defer inv.memory.endWait(d)
 		if inv.mayHideDisconnect() {
-			inv.waiter.ClientHasLeft = inv.localClientHasLeft
+			inv.waiter.CheckClient = inv.checkLocalClient
 		}
 	}
 	err := inv.waitForSlot()

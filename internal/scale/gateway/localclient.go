@@ -6,7 +6,8 @@ import (
 )
 
 // TCP delivers the end of a connection after all data. So a client that leaves a long upload goes unnoticed while its request
-// waits, until its kernel gives up after some minutes. If the client or its proxy runs on this machine, Linux tells at once.
+// waits, until its kernel gives up after some minutes. If its socket is in weir's network namespace, Linux tells at once.
+// A proxy that streams the body has the same difficulty, and keeps its socket open.
 //
 // For other clients, each way to find out harms some that stay. An interim response is an error for Node's fetch, early bytes
 // of the response restart read timeouts, and reading the body starts the client's timeout for the response.
@@ -19,8 +20,5 @@ func (inv *invocation) mayHideDisconnect() bool {
 	return inv.r.ContentLength < 0 || inv.r.ContentLength >= minBlockingBodySize
 }
 
-// localClientHasLeft is for dispatch.Waiter.ClientHasLeft.
-func (inv *invocation) localClientHasLeft() bool {
-	client, server, ok := httpserver.Addresses(inv.w)
-	return ok && sockdiag.IsOrphan(client, server)
-}
+// checkLocalClient is for dispatch.Waiter.CheckClient.
+func (inv *invocation) checkLocalClient() { httpserver.CheckClient(inv.w, sockdiag.IsOrphan) }
