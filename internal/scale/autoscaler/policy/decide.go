@@ -205,8 +205,8 @@ func Decide(now time.Time, spec *function.Spec, all *Demand, s State) (Decision,
 	s.observeStall(d)
 	s.batch = s.batch.observe(timed)
 	s.line = s.line.observe(timed)
-	s.peak = s.peak.observe(timed)
 	d.line = s.line
+	s.peak = s.peak.observe(timed)
 	d.recentPeak = s.peak.highest.max()
 	load, target := d.load(spec), max(minTarget, sanitizeLoad(spec.TargetPerReplica(d.MaxInflight)*spec.Proportion))
 	extra := max(0, d.occupiedPods(spec)-load/target)

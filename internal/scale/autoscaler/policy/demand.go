@@ -61,6 +61,8 @@ type Demand struct {
 	SaturatedAt int
 	// StartTime is how long a new pod takes until it serves, 0 if unknown.
 	StartTime time.Duration
+	// HoldTimeout is how long a request may wait at a gateway, 0 if unknown.
+	HoldTimeout time.Duration
 
 	// Running is the mean number of requests in the pods. If only a sample was
 	// read, it is scaled to all pods.

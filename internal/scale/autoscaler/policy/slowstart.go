@@ -9,9 +9,9 @@ import (
 // the load needs. So the line counts as the requests that arrived together, or as the pods that finish it in the catch-up
 // time, whichever is more. Until several requests have been timed, the whole line counts.
 //
-// Clients that join one by one, and then send request after request, look the same until their first responses. Pods that
-// they lack take a second start. So the line also counts up to the load that the function has had lately, unless each
-// further pod would need a node.
+// Unusually long requests look the same until they run, and so do clients that join one by one and then send request after
+// request. Pods that they lack take a second start. So as long as nodes are free, the line also counts up to the function's
+// recent peak, and requests count that could not wait that long.
 
 const (
 	// minCatchUpTime applies to the first seconds of a start.
@@ -21,26 +21,7 @@ const (
 	catchUpFactor = 6
 	// maxCatchUpTime keeps a start of hours from making the work take hours, too.
 	maxCatchUpTime = StableWindow
-	// peakMemory is how long a load is remembered. It includes the last run of a weekly job.
-	peakMemory = 8 * 24 * time.Hour
-	// peakSmoothing is the time constant of that load's moving average.
-	peakSmoothing = StableWindow / 2
 )
-
-// recentPeak is the most requests that have run at once within peakMemory. It takes their moving average, so that
-// the pods that finish one line in a moment do not justify those for the next.
-type recentPeak struct {
-	average float64
-	highest maxWindow
-}
-
-func (p recentPeak) observe(o timedDemand) recentPeak {
-	running := min(sanitizeLoad(o.demand.Running), maxDesiredReplicas)
-	weight := min(1, o.elapsed.Seconds()/peakSmoothing.Seconds())
-	p.average += weight * (running - p.average)
-	p.highest = p.highest.record(o.at, int(math.Round(p.average)), peakMemory)
-	return p
-}
 
 // startLine is the work that has waited for the first pod. It lasts until nothing waits any more.
 type startLine struct {
@@ -53,6 +34,8 @@ type startLine struct {
 	shortest maxWindow
 	// together is the most that the line has grown within burstSpan.
 	together int
+	// urgent is how many requests arrived so early that their hold timeout would end before a second start.
+	urgent int
 }
 
 func (l startLine) observe(o timedDemand) startLine {
@@ -75,12 +58,18 @@ func (l startLine) observe(o timedDemand) startLine {
 	l.lackedNode = l.lackedNode || d.LacksNode
 	l.shortest = l.shortest.record(o.at, -length, burstSpan+TickInterval/2) // ticks are not exactly on time
 	l.together = max(l.together, length+l.shortest.max())
+	if d.HoldTimeout > 0 && l.waited+d.HoldTimeout <= 2*d.StartTime {
+		l.urgent = length
+	}
 	return l
 }
 
 func (l *startLine) catchUpTime() time.Duration {
 	return min(max(minCatchUpTime, l.waited/catchUpFactor), maxCatchUpTime)
 }
+
+// isCatchingUp reports whether the requests that wait can still be those of the start.
+func (l *startLine) isCatchingUp() bool { return l.exists && l.served <= l.catchUpTime() }
 
 // loadBeforeFirstPod is how many of the waiting requests count while no pod has started.
 func (d *Demand) loadBeforeFirstPod(waiting float64) float64 {
@@ -89,7 +78,7 @@ func (d *Demand) loadBeforeFirstPod(waiting float64) float64 {
 	}
 	counted := max(float64(d.line.together), d.concurrencyFor(waiting, d.line.catchUpTime()))
 	if !d.line.lackedNode {
-		counted = max(counted, float64(d.recentPeak))
+		counted = max(counted, float64(d.recentPeak), float64(d.line.urgent))
 	}
 	return min(waiting, counted)
 }

@@ -62,6 +62,43 @@ func TestClientsThatJoinOneByOneGetThePodsThatTheyHaveNeededBefore(t *testing.T)
 	}
 }
 
+func TestClientsThatLackedPodsGetThemAtTheNextStart(t *testing.T) {
+	for name, c := range map[string]struct {
+		// waiting is the line in the seconds after the first pod has started.
+		waiting func(second int) int
+		want    int
+	}{
+		"clients that go on":   {func(int) int { return 8 }, 10},
+		"a line that finishes": {func(second int) int { return max(0, 8-second) }, 2},
+	} {
+		s := oneSlotSimulation(t, 300*time.Millisecond)
+		start := func() int {
+			s.d.Replicas, s.d.Started = 1, 0
+			return s.peakDuring(30, func(second int) { s.setWaiting(trickle(second)) })
+		}
+		s.d.Started = start()
+		s.peakDuring(20, func(second int) {
+			s.d.Running = 2
+			s.setWaiting(c.waiting(second))
+		})
+		s.setWaiting(0)
+		s.peakDuring(180, func(int) { s.d.Running = 0 })
+		if got := start(); got != c.want {
+			t.Errorf("%s: %d replicas, want %d: %s", name, got, c.want, s.last.Explain())
+		}
+	}
+}
+
+func TestRequestsThatCannotWaitForASecondStartCount(t *testing.T) {
+	for hold, want := range map[time.Duration]int{2 * time.Minute: 11, 3 * time.Minute: 2} {
+		s := oneSlotSimulation(t, 200*time.Millisecond)
+		s.d.Started, s.d.StartTime, s.d.HoldTimeout = 0, 75*time.Second, hold
+		if got := s.peakDuring(75, func(second int) { s.setWaiting(trickle(second)) }); got != want {
+			t.Errorf("hold timeout %v: %d replicas, want %d: %s", hold, got, want, s.last.Explain())
+		}
+	}
+}
+
 func TestFewTimedRequestsDoNotShortenTheLineOfAStart(t *testing.T) {
 	s := oneSlotSimulation(t, time.Millisecond)
 	s.d.Started = 0
