@@ -47,11 +47,6 @@ var gpuScenarios = []scenario{
 		seed: 20, service: 200 * time.Millisecond, bursts: slices.Concat(timingRequests, every(3*time.Second, 5*time.Minute)),
 	}),
 	onGPU(scenario{
-		name: "gpu-trickle-held", title: "GPU: the same with a hold timeout of 15 minutes",
-		seed: 20, service: 200 * time.Millisecond, bursts: slices.Concat(timingRequests, every(3*time.Second, 5*time.Minute)),
-		labels: labels{"weir/hold-timeout": "15m"},
-	}),
-	onGPU(scenario{
 		name: "gpu-steady", title: "GPU: requests of 5 s that keep three pods busy, from zero",
 		seed: 21, service: 5 * time.Second, bursts: every(5*time.Second/3, 5*time.Minute),
 	}),

@@ -73,9 +73,7 @@ func TestScalingBounds(t *testing.T) {
 		// A Service sends requests to full pods although others have free slots.
 		"bypass": {1.1, 3, 0.12, 15 * time.Second, 0, 1.2},
 		// Every waiting request counts as needed here, so it is a success to stay far below that.
-		"gpu-trickle-held": {0.25, 3, 0, 70 * time.Second, 64 * time.Second, 1.3},
-		// With the default hold timeout, the first requests could not wait for a second start, and get a pod each.
-		"gpu-trickle":     {0.5, 3, 0, 70 * time.Second, 64 * time.Second, 1.8},
+		"gpu-trickle":     {1, 3, 0, 70 * time.Second, 64 * time.Second, 2.6},
 		"gpu-steady":      {1, 3, 0, 97 * time.Second, 65 * time.Second, 2.8},
 		"gpu-burst":       {1, 3, 0, 94 * time.Second, 93 * time.Second, 1.8},
 		"gpu-warm-burst":  {1, 1, 0, 82 * time.Second, 81 * time.Second, 2.9},

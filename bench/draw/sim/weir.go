@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"log/slog"
-	"time"
 
 	"github.com/weir-run/weir/internal/base/function"
 	"github.com/weir-run/weir/internal/scale/autoscaler"
@@ -30,7 +29,7 @@ func newWeir(s *simulation) scaler {
 	log := slog.New(slog.DiscardHandler)
 	w := &weir{sim: s, fleet: fleet.New(fleet.Config{Log: log})}
 	w.autoscaler = autoscaler.New(autoscaler.Config{
-		Fleet: w.fleet, Provider: w, Counters: w, LocalDemand: w.report, HoldTimeout: 2 * time.Minute, Now: s.clock, Log: log,
+		Fleet: w.fleet, Provider: w, Counters: w, LocalDemand: w.report, Now: s.clock, Log: log,
 		Backlog: func(function.Ref) fleet.Backlog { return fleet.Backlog{Ready: len(s.queue)} },
 	})
 	w.updateFleet()

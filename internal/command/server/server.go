@@ -141,7 +141,6 @@ func New(s *Config, o Options) (_ *Server, err error) {
 		w.cluster.CountRequestsWith(w.gateway.Dispatchers().RequestCount)
 	}
 	autoscalerConfig := autoscaler.Config{Fleet: w.fleet, Provider: w.provider, DrainPods: w.provider.DrainPods, Counters: w.scraper, Observers: w.scraper, Log: log}
-	autoscalerConfig.HoldTimeout = s.HoldTimeout
 	if w.cluster != nil {
 		autoscalerConfig.IgnoredPeers, autoscalerConfig.PodAt = w.cluster.IgnoredPeers, w.cluster.PodNameByIP
 		autoscalerConfig.PrepareZero = w.cluster.PrepareScaleToZero

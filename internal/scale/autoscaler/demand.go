@@ -1,7 +1,6 @@
 package autoscaler
 
 import (
-	"cmp"
 	"context"
 	"math"
 	"time"
@@ -61,7 +60,7 @@ func (c *demandCollector) collect(ctx context.Context, all bool) {
 		Replicas: c.fn.Replicas, PeersRead: c.peersRead, ExternallyScaled: c.fn.ExternallyScaled, Fixed: c.fn.Fixed, NeverScaled: c.fn.NeverScaled,
 		Created: c.fn.Created, LastEnd: c.t.lastEnd, Failing: c.fn.StartFailure() != "", Dependents: c.dependents,
 		StartTime: c.t.starts.typical, Backlog: float64(backlog.Ready), HeldBacklog: float64(backlog.Held), CallsPerPod: backlog.PerPod,
-		CallsAfterOOMKill: backlog.AfterOOMKill, HoldTimeout: cmp.Or(c.fn.Spec.HoldTimeout, c.a.cfg.HoldTimeout),
+		CallsAfterOOMKill: backlog.AfterOOMKill,
 	}
 	c.inFlight, c.rejected = make(map[string]int, len(c.pods)), 0
 	c.progress, c.hasLight, c.failedScrape = podProgress{}, map[string]bool{}, nil

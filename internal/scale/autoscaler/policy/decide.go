@@ -164,7 +164,6 @@ type State struct {
 	idle         idleTracker
 	firstPod     firstPodState
 	line         startLine
-	peak         recentPeak
 	batch        batch
 	stalled      bool // at the last evaluation
 	replacements replacementReplicas
@@ -206,8 +205,6 @@ func Decide(now time.Time, spec *function.Spec, all *Demand, s State) (Decision,
 	s.batch = s.batch.observe(timed)
 	s.line = s.line.observe(timed)
 	d.line = s.line
-	s.peak = s.peak.observe(timed)
-	d.recentPeak = s.peak.highest.max()
 	load, target := d.load(spec), max(minTarget, sanitizeLoad(spec.TargetPerReplica(d.MaxInflight)*spec.Proportion))
 	extra := max(0, d.occupiedPods(spec)-load/target)
 	usable := d.Sessions.usableShare(load/target + extra)

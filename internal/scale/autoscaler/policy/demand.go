@@ -61,8 +61,6 @@ type Demand struct {
 	SaturatedAt int
 	// StartTime is how long a new pod takes until it serves, 0 if unknown.
 	StartTime time.Duration
-	// HoldTimeout is how long a request may wait at a gateway, 0 if unknown.
-	HoldTimeout time.Duration
 
 	// Running is the mean number of requests in the pods. If only a sample was
 	// read, it is scaled to all pods.
@@ -119,9 +117,8 @@ type Demand struct {
 	Dependents Dependents
 	Sessions   Sessions
 
-	// Decide sets these in its own copy.
-	line       startLine
-	recentPeak int
+	// line is set by Decide, in its own copy.
+	line startLine
 }
 
 // sanitizeLoad returns v, or 0 if v is not a valid amount.

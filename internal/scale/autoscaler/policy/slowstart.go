@@ -9,14 +9,13 @@ import (
 // the load needs. So the line counts as the requests that arrived together, or as the pods that finish it in the catch-up
 // time, whichever is more. Until several requests have been timed, the whole line counts.
 //
-// Unusually long requests look the same until they run, and so do clients that join one by one and then send request after
-// request. Pods that they lack take a second start. So as long as nodes are free, the line also counts up to the function's
-// recent peak, and requests count that could not wait that long.
+// Clients that join one by one, and then send request after request, look the same until their first responses. Pods that
+// they lack take a second start. So the whole line also counts unless each further pod would need a node.
 
 const (
-	// minCatchUpTime applies to the first seconds of a start.
+	// minCatchUpTime lets every request count that takes at least as long.
 	minCatchUpTime = time.Second
-	// catchUpFactor is how many times faster a line is finished than it has built up.
+	// catchUpFactor is how many times faster a line that has waited for a node is finished than it has built up.
 	// With less, requests wait noticeably longer in the simulator.
 	catchUpFactor = 6
 	// maxCatchUpTime keeps a start of hours from making the work take hours, too.
@@ -34,8 +33,6 @@ type startLine struct {
 	shortest maxWindow
 	// together is the most that the line has grown within burstSpan.
 	together int
-	// urgent is how many requests arrived so early that their hold timeout would end before a second start.
-	urgent int
 }
 
 func (l startLine) observe(o timedDemand) startLine {
@@ -58,27 +55,20 @@ func (l startLine) observe(o timedDemand) startLine {
 	l.lackedNode = l.lackedNode || d.LacksNode
 	l.shortest = l.shortest.record(o.at, -length, burstSpan+TickInterval/2) // ticks are not exactly on time
 	l.together = max(l.together, length+l.shortest.max())
-	if d.HoldTimeout > 0 && l.waited+d.HoldTimeout <= 2*d.StartTime {
-		l.urgent = length
-	}
 	return l
 }
 
 func (l *startLine) catchUpTime() time.Duration {
+	if !l.lackedNode {
+		return minCatchUpTime
+	}
 	return min(max(minCatchUpTime, l.waited/catchUpFactor), maxCatchUpTime)
 }
 
-// isCatchingUp reports whether the requests that wait can still be those of the start.
-func (l *startLine) isCatchingUp() bool { return l.exists && l.served <= l.catchUpTime() }
-
 // loadBeforeFirstPod is how many of the waiting requests count while no pod has started.
 func (d *Demand) loadBeforeFirstPod(waiting float64) float64 {
-	if d.ServiceIsGuess {
+	if d.ServiceIsGuess || !d.line.lackedNode {
 		return waiting
 	}
-	counted := max(float64(d.line.together), d.concurrencyFor(waiting, d.line.catchUpTime()))
-	if !d.line.lackedNode {
-		counted = max(counted, float64(d.recentPeak), float64(d.line.urgent))
-	}
-	return min(waiting, counted)
+	return min(waiting, max(float64(d.line.together), d.concurrencyFor(waiting, d.line.catchUpTime())))
 }
