@@ -22,9 +22,9 @@ type Ticket struct {
 	Timeout, AsyncTime time.Duration
 	// The caller sets these before Release: a time limit has ended the request, or the handler has failed it with 500 or more.
 	TimedOut, Failed bool
-	// The caller sets Unanswered too, if the client has left before the response.
-	Unanswered bool
-	Waits      WaitTimes
+	// The caller sets these too: the client has left before the response, or the connection to the handler has broken.
+	Unanswered, Interrupted bool
+	Waits                   WaitTimes
 
 	longLived, abandoned bool
 

@@ -28,6 +28,7 @@ func (c *Call) fail(err error) {
 	c.Reason = shown.Error()
 	c.Ticket.TimedOut = errors.Is(err, context.DeadlineExceeded)
 	c.Ticket.Unanswered = status == contract.StatusClientClosed && !c.ResponseStarted()
+	c.Ticket.Interrupted = status >= http.StatusInternalServerError && !c.Ticket.TimedOut
 	c.recordFailure(err)
 	c.recordDeparture(err)
 	if l, _ := errors.AsType[TimeLimit](err); errors.Is(err, context.Canceled) || l.Name == contract.HeaderTimeout {

@@ -2,33 +2,49 @@ package guard
 
 import "time"
 
+// muchMemoryShare is the share of the free memory for UsedMuchMemory. It is low, because the last sample before a kill may be
+// taken long before the memory is full.
+const muchMemoryShare = 1.0 / 4
+
 // OOMEvidence tells whether an OOM kill has hit requests, and whether a limit on their number could have prevented it.
 type OOMEvidence struct {
 	// SeveralRun means that more than one request runs, apart from light ones, streams, and a lone long poll.
 	SeveralRun bool
+	// UsedMuchMemory means that requests have taken a good part of the free memory at some time.
+	UsedMuchMemory bool
 	// LastFailure is when a request has last failed, and LastFailureOfSeveral when one of several has.
 	LastFailure, LastFailureOfSeveral time.Time
+	// LastInterruption is the last failure that was not an error status of the handler itself.
+	LastInterruption time.Time
 	// Limited means that the limit of BeginOOMLimit applies.
 	Limited bool
 }
 
 // OOMEvidence returns the present evidence.
 func (g *Guard) OOMEvidence(now time.Time) OOMEvidence {
+	peak := g.MemoryPeak()
 	gate := &g.Gate
 	gate.mu.Lock()
 	defer gate.mu.Unlock()
 	return OOMEvidence{
-		SeveralRun: gate.runsSeveral(now), Limited: gate.oom != nil,
-		LastFailure: gate.lastLoss.any, LastFailureOfSeveral: gate.lastLoss.ofSeveral,
+		SeveralRun:           gate.runsSeveral(now),
+		UsedMuchMemory:       peak.Cold >= muchMemoryShare,
+		LastFailure:          gate.lastLoss.any,
+		LastFailureOfSeveral: gate.lastLoss.ofSeveral,
+		LastInterruption:     gate.lastLoss.interruption,
+		Limited:              gate.oom != nil,
 	}
 }
 
 // lossTimes has the times for OOMEvidence.
-type lossTimes struct{ any, ofSeveral time.Time }
+type lossTimes struct{ any, ofSeveral, interruption time.Time }
 
 // recordLoss records the failure of a request that still counts as running. The caller holds mu.
-func (g *Gate) recordLoss(now time.Time) {
+func (g *Gate) recordLoss(t *Ticket, now time.Time) {
 	g.lastLoss.any = now
+	if t.interrupted {
+		g.lastLoss.interruption = now
+	}
 	if g.runsSeveral(now) {
 		g.lastLoss.ofSeveral = now
 	}

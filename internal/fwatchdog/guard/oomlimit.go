@@ -15,6 +15,7 @@ import (
 //   - Those of a small route do not once another route is known to be large, so that a page does not wait behind exports.
 //   - A request that has run for some seconds without much memory may be a long poll, and stops counting. It may also be a
 //     slow download that allocates later, so further ones of its route still start one by one. They only compete with each other.
+//   - One that has run for that long with much memory may wait for a call to its own server. It only holds back large routes.
 
 // oomLimit is the limit after repeated OOM kills. Gate.mu guards it.
 type oomLimit struct {
@@ -85,6 +86,7 @@ func (l *oomLimit) holds(r *route, running *ticketList, e *estimator, now time.T
 			t.route.hasLongWaits = true
 		case t.route == r:
 			free--
+		case now.Sub(t.start) >= smallRequestSettleTime && !e.hasLargeUsage(r): // t may have sent the request
 		case !e.mayPoll(r) && !e.mayPoll(t.route) && !e.isSmallBesideLarge(t.route):
 			free--
 		}

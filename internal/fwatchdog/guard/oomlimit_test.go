@@ -172,6 +172,46 @@ func TestPagesDoNotWaitBehindTheRouteThatFillsTheMemory(t *testing.T) {
 	})
 }
 
+// A server that renders a PDF fetches its own style sheet, for example.
+func TestLargeRequestCanCallItsOwnServer(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		p := newPod(t, 60*mib)
+		p.beginOOMLimit()
+		p.saturate(1)
+		advance(time.Second)
+		p.start()
+		p.SampleNow()
+		look(p.Guard, smallRequestSettleTime)
+		if p.start() {
+			t.Error("two large requests run")
+		}
+		if try(p.Guard, get("/style"), time.Now()) == nil {
+			t.Error("the request waits for the one that has sent it")
+		}
+	})
+}
+
+func TestOOMEvidenceTellsWhetherRequestsHaveUsedMuchMemory(t *testing.T) {
+	for name, c := range map[string]struct {
+		base, need uint64
+		want       bool
+	}{
+		"large request":          {base: 10 * mib, need: 80 * mib, want: true},
+		"small request":          {base: 10 * mib, need: 10 * mib},
+		"small one beside a JVM": {base: 190 * mib, need: mib},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			p := newPod(t, c.need)
+			p.change(func() { p.base = c.base })
+			p.SampleNow()
+			p.saturate(1)
+			if got := p.OOMEvidence(time.Now()).UsedMuchMemory; got != c.want {
+				t.Errorf("%s: got %v", name, got)
+			}
+		})
+	}
+}
+
 func TestOOMEvidenceLeavesOutWhatCannotHaveCausedAKill(t *testing.T) {
 	g := New(Config{})
 	now := time.Now()

@@ -4,9 +4,12 @@
 // a leak or a rare huge input costs no speed. The second within oomlimit.KillMemory begins the limit, and while that applies,
 // each further kill begins it anew.
 //
+// The victim may also be a background job. So requests must fail right after the kill, and an error status that the server has
+// been sending anyway is no evidence.
+//
 // With memory.oom.group, as is usual on Kubernetes, the kernel kills fwatchdog too, and the next container cannot see why.
-// So fwatchdog keeps a note in a file while several requests run, and removes it as soon as it is told to stop. Under a memory
-// limit, a note that is there at the start counts as a kill.
+// So fwatchdog keeps a note in a file while several requests run, if requests have used much of a memory limit. It removes the
+// note as soon as it is told to stop. A note that is there at the start counts as a kill.
 package oomwatch
 
 import (
@@ -23,6 +26,8 @@ const (
 	noteInterval = time.Second
 	// sameKillTime is the time within which kills count as one. The kernel may need several victims to free enough memory.
 	sameKillTime = 500 * time.Millisecond
+	// usualFailureTime is how long a failure without a kill makes error statuses no evidence.
+	usualFailureTime = 10 * time.Second
 	// exitAfterKillTime is how long fwatchdog may take to exit after the kill of its handler.
 	exitAfterKillTime = 10 * time.Second
 )
@@ -48,6 +53,8 @@ type Watcher struct {
 	lastKill    time.Time // that has counted
 	lastRepeat  time.Time // the last kill in this run that has begun the limit
 	lastSeveral time.Time // when several requests were last seen running
+	// lastAnyKill is the last kill, even if it has not counted. lastUsualFailure is the last failure that no kill explains.
+	lastAnyKill, lastUsualFailure time.Time
 	// A kill between suspectFrom and suspectUntil counts once requests fail. Without that, its victim was not part of the handler.
 	suspectFrom, suspectUntil time.Time
 	written                   note
@@ -114,7 +121,7 @@ func (w *Watcher) run(stopping context.Context, finished <-chan struct{}) {
 func (w *Watcher) check(now time.Time) {
 	w.noticeKill(now)
 	evidence := w.Guard.OOMEvidence(now)
-	if evidence.SeveralRun && w.HasMemoryLimit {
+	if evidence.SeveralRun && evidence.UsedMuchMemory && w.HasMemoryLimit {
 		w.lastSeveral = now
 	}
 	next := note{At: now, Kill: w.lastKill, Limited: evidence.Limited, Several: now.Sub(w.lastSeveral) < noteInterval}
@@ -135,22 +142,27 @@ func (w *Watcher) write(n note) {
 
 // noticeKill counts the kill of a worker or of the handler, which fwatchdog has survived.
 func (w *Watcher) noticeKill(now time.Time) {
+	lastFailure := w.Guard.OOMEvidence(now).LastFailure // before the kills, so that they include its cause
 	if w.NewKills() > 0 {
+		w.lastAnyKill = now
 		w.suspectFrom = w.lastCheck
 		w.suspectUntil = now.Add(noteInterval)
+	} else if lastFailure.Sub(w.lastAnyKill) > noteInterval {
+		w.lastUsualFailure = lastFailure
 	}
 	w.lastCheck = now
 	if w.suspectUntil.IsZero() {
 		return
 	}
 	evidence := w.Guard.OOMEvidence(now)
+	isUnusual := w.suspectFrom.Sub(w.lastUsualFailure) > usualFailureTime || !evidence.LastInterruption.Before(w.suspectFrom)
 	isRepeated := false
 	switch {
-	case evidence.Limited && !evidence.LastFailure.Before(w.suspectFrom):
+	case isUnusual && evidence.Limited && !evidence.LastFailure.Before(w.suspectFrom):
 		// Also if it has hit a single request, because the limit would never rise after that request's peak.
 		w.countKill(now)
 		isRepeated = true
-	case !evidence.LastFailureOfSeveral.Before(w.suspectFrom):
+	case isUnusual && !evidence.LastFailureOfSeveral.Before(w.suspectFrom):
 		isRepeated = w.countKill(now)
 	case now.Before(w.suspectUntil):
 		return

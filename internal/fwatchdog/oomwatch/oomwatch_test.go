@@ -19,6 +19,8 @@ type container struct {
 	t         *testing.T
 	dir       string
 	unlimited bool // it has no memory limit
+	modest    bool // its requests need little memory
+	answers   bool // it responds with an error status after a kill, as nginx does for PHP
 	stop      context.CancelFunc
 	finish    func()
 
@@ -74,7 +76,15 @@ func (c *container) sample(change func(*guard.OOMEvidence)) {
 }
 
 func (c *container) run(requests int) {
-	c.sample(func(e *guard.OOMEvidence) { e.SeveralRun = requests > 1 })
+	c.sample(func(e *guard.OOMEvidence) {
+		e.SeveralRun = requests > 1
+		e.UsedMuchMemory = !c.modest
+	})
+}
+
+// sendError lets one of several requests end with an error status of the handler.
+func (c *container) sendError() {
+	c.sample(func(e *guard.OOMEvidence) { e.LastFailure, e.LastFailureOfSeveral = time.Now(), time.Now() })
 }
 
 // killWorker reports the kill before the requests fail, which is the harder order.
@@ -85,6 +95,9 @@ func (c *container) killWorker(requests int) {
 		e.SeveralRun = false
 		if requests > 0 {
 			e.LastFailure = time.Now()
+		}
+		if requests > 0 && !c.answers {
+			e.LastInterruption = time.Now()
 		}
 		if requests > 1 {
 			e.LastFailureOfSeveral = time.Now()
@@ -160,6 +173,10 @@ func TestKillsThatDoNotCount(t *testing.T) {
 		kill      func(*container)
 	}{
 		"kill -9 without a memory limit": {unlimited: true, kill: func(c *container) { c.killAll(5) }},
+		"a forced restart with plenty of memory": {kill: func(c *container) {
+			c.modest = true
+			c.killAll(5)
+		}},
 		"after the grace period": {kill: func(c *container) {
 			c.run(5)
 			c.stop()
@@ -192,6 +209,43 @@ func TestKillsThatDoNotCount(t *testing.T) {
 			}
 		})
 	}
+}
+
+func TestErrorStatusConfirmsAKillOnlyIfItIsUnusual(t *testing.T) {
+	for name, test := range map[string]struct {
+		answers         bool
+		sinceUsualError time.Duration
+		limited         bool
+	}{
+		"errors are usual":              {answers: true, sinceUsualError: time.Second},
+		"errors are rare":               {answers: true, sinceUsualError: time.Minute, limited: true},
+		"the kills have cut off others": {sinceUsualError: time.Second, limited: true},
+	} {
+		inContainer(t, false, func(c *container) {
+			c.answers = test.answers
+			for range 2 {
+				time.Sleep(3 * noteInterval)
+				c.sendError()
+				time.Sleep(test.sinceUsualError)
+				c.killWorker(5)
+			}
+			if c.OOMEvidence(time.Now()).Limited != test.limited {
+				t.Errorf("%s: limited is %v", name, !test.limited)
+			}
+		})
+	}
+}
+
+func TestErrorsAfterAKillDoNotHideTheNext(t *testing.T) {
+	inContainer(t, false, func(c *container) {
+		c.answers = true
+		c.killWorker(5)
+		c.sendError()
+		time.Sleep(3 * noteInterval)
+		if c.killWorker(5); !c.OOMEvidence(time.Now()).Limited {
+			t.Error("there is no limit")
+		}
+	})
 }
 
 func TestVictimsOfOneShortageAreOneKill(t *testing.T) {
