@@ -12,10 +12,11 @@ import (
 // A handler may run in a container or on another machine, and weir cannot tell. There, the gateway's address on loopback
 // often leads to the function itself, which would take each report for a job. A random port leads nowhere.
 func (w *Server) listenForProgress() error {
-	ip := dialAddress(w.listener).Addr()
-	if w.async == nil || !ip.IsLoopback() {
+	if w.async == nil || !dialAddress(w.listener).Addr().IsLoopback() {
 		return nil
 	}
+	// If the gateway listens on all addresses, so does this port: a handler in a container may replace the URL's host.
+	ip := w.listener.Addr().(*net.TCPAddr).AddrPort().Addr()
 	l, err := ListenTCP(netip.AddrPortFrom(ip, 0).String())
 	if err != nil {
 		return fmt.Errorf("open a port for progress reports: %w", err)
