@@ -93,6 +93,7 @@ func (w *Watchdog) limitAfterOOMKills(stopping context.Context) (finish func()) 
 			return taken
 		},
 		HasMemoryLimit: resource.HasMemoryLimit(),
+		InPod:          w.cfg.inPod(),
 		Notes:          oomwatch.NewNoteFiles(w.identity(), "/dev/shm", tempDir(w.cfg.Environ)),
 		Warnf:          w.log.warnf,
 	}

@@ -82,7 +82,7 @@ func TestSecondOOMKillLimitsRequests(t *testing.T) {
 		}
 	}
 	killContainer := func(w *limitedWatchdog, tmp string) {
-		w.keep(48)
+		w.keep(100)
 		eventually(w.t, "fwatchdog has noted the requests", func() bool {
 			notes, _ := filepath.Glob(filepath.Join(tmp, ".fwatchdog-*"))
 			if len(notes) == 0 {

@@ -2,16 +2,15 @@ package guard
 
 import "time"
 
-// muchMemoryShare is the share of the free memory for UsedMuchMemory. It is low, because the last sample before a kill may be
-// taken long before the memory is full.
-const muchMemoryShare = 1.0 / 4
+// nearlyFullShare is how much of the memory that was free before the first request must be in use for NearlyFull.
+const nearlyFullShare = 3.0 / 4
 
 // OOMEvidence tells whether an OOM kill has hit requests, and whether a limit on their number could have prevented it.
 type OOMEvidence struct {
 	// SeveralRun means that more than one request runs, apart from light ones, streams, and a lone long poll.
 	SeveralRun bool
-	// UsedMuchMemory means that requests have taken a good part of the free memory at some time.
-	UsedMuchMemory bool
+	// NearlyFull means that in the last sample, most of the memory that was left for requests was in use.
+	NearlyFull bool
 	// LastFailure is when a request has last failed, and LastFailureOfSeveral when one of several has.
 	LastFailure, LastFailureOfSeveral time.Time
 	// LastInterruption is the last failure that was not an error status of the handler itself.
@@ -22,13 +21,15 @@ type OOMEvidence struct {
 
 // OOMEvidence returns the present evidence.
 func (g *Guard) OOMEvidence(now time.Time) OOMEvidence {
-	peak := g.MemoryPeak()
+	g.mu.Lock()
+	used := g.peak.lastShare()
+	g.mu.Unlock()
 	gate := &g.Gate
 	gate.mu.Lock()
 	defer gate.mu.Unlock()
 	return OOMEvidence{
 		SeveralRun:           gate.runsSeveral(now),
-		UsedMuchMemory:       peak.Cold >= muchMemoryShare,
+		NearlyFull:           used >= nearlyFullShare,
 		LastFailure:          gate.lastLoss.any,
 		LastFailureOfSeveral: gate.lastLoss.ofSeveral,
 		LastInterruption:     gate.lastLoss.interruption,

@@ -15,7 +15,7 @@ import (
 //   - Those of a small route do not once another route is known to be large, so that a page does not wait behind exports.
 //   - A request that has run for some seconds without much memory may be a long poll, and stops counting. It may also be a
 //     slow download that allocates later, so further ones of its route still start one by one. They only compete with each other.
-//   - One that has run for that long with much memory may wait for a call to its own server. It only holds back large routes.
+//   - One that has run for that long with much memory may wait for a call to its own server. Other routes pass it if there is room.
 
 // oomLimit is the limit after repeated OOM kills. Gate.mu guards it.
 type oomLimit struct {
@@ -86,7 +86,7 @@ func (l *oomLimit) holds(r *route, running *ticketList, e *estimator, now time.T
 			t.route.hasLongWaits = true
 		case t.route == r:
 			free--
-		case now.Sub(t.start) >= smallRequestSettleTime && !e.hasLargeUsage(r): // t may have sent the request
+		case e.mayHaveSent(t, r, now):
 		case !e.mayPoll(r) && !e.mayPoll(t.route) && !e.isSmallBesideLarge(t.route):
 			free--
 		}
@@ -99,6 +99,12 @@ func (t *Ticket) mayBeLimited() bool { return !t.Light && !t.Stream && !t.endles
 
 func (e *estimator) onlyWaits(t *Ticket, now time.Time) bool {
 	return now.Sub(t.start) >= smallRequestSettleTime && !e.holdsMuchMemory(t.route)
+}
+
+// mayHaveSent reports whether t may be waiting for a request of r, and that request would fit even if it were as large as t.
+func (e *estimator) mayHaveSent(t *Ticket, r *route, now time.Time) bool {
+	fits := t.route.held[memoryIndex] <= float64(t.route.running)*e.remaining[memoryIndex]
+	return fits && now.Sub(t.start) >= smallRequestSettleTime && !e.hasLargeUsage(r)
 }
 
 func (e *estimator) mayPoll(r *route) bool { return r.hasLongWaits && !e.holdsMuchMemory(r) }

@@ -173,40 +173,46 @@ func TestPagesDoNotWaitBehindTheRouteThatFillsTheMemory(t *testing.T) {
 }
 
 // A server that renders a PDF fetches its own style sheet, for example.
-func TestLargeRequestCanCallItsOwnServer(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		p := newPod(t, 60*mib)
-		p.beginOOMLimit()
-		p.saturate(1)
-		advance(time.Second)
-		p.start()
-		p.SampleNow()
-		look(p.Guard, smallRequestSettleTime)
-		if p.start() {
-			t.Error("two large requests run")
-		}
-		if try(p.Guard, get("/style"), time.Now()) == nil {
-			t.Error("the request waits for the one that has sent it")
-		}
-	})
+func TestLargeRequestCanCallItsOwnServerIfThereIsRoom(t *testing.T) {
+	for need, hasRoom := range map[uint64]bool{60 * mib: true, 140 * mib: false} {
+		synctest.Test(t, func(t *testing.T) {
+			p := newPod(t, need)
+			p.beginOOMLimit()
+			p.saturate(1)
+			advance(time.Second)
+			p.start()
+			p.SampleNow()
+			look(p.Guard, smallRequestSettleTime)
+			if p.start() {
+				t.Error("two large requests run")
+			}
+			if starts := try(p.Guard, get("/style"), time.Now()) != nil; starts != hasRoom {
+				t.Errorf("beside %d MiB, a request of another route starts: %v", need/mib, starts)
+			}
+		})
+	}
 }
 
-func TestOOMEvidenceTellsWhetherRequestsHaveUsedMuchMemory(t *testing.T) {
+func TestOOMEvidenceTellsWhetherTheMemoryIsNearlyFull(t *testing.T) {
 	for name, c := range map[string]struct {
 		base, need uint64
 		want       bool
 	}{
-		"large request":          {base: 10 * mib, need: 80 * mib, want: true},
-		"small request":          {base: 10 * mib, need: 10 * mib},
-		"small one beside a JVM": {base: 190 * mib, need: mib},
+		"huge request":           {base: 10 * mib, need: 200 * mib, want: true},
+		"large request":          {base: 10 * mib, need: 120 * mib},
+		"small one beside a JVM": {base: 210 * mib, need: mib},
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			p := newPod(t, c.need)
 			p.change(func() { p.base = c.base })
 			p.SampleNow()
-			p.saturate(1)
-			if got := p.OOMEvidence(time.Now()).UsedMuchMemory; got != c.want {
-				t.Errorf("%s: got %v", name, got)
+			p.start()
+			if p.SampleNow(); p.OOMEvidence(time.Now()).NearlyFull != c.want {
+				t.Errorf("%s: got %v", name, !c.want)
+			}
+			p.end()
+			if p.SampleNow(); p.OOMEvidence(time.Now()).NearlyFull {
+				t.Errorf("%s: the memory is still nearly full after its end", name)
 			}
 		})
 	}

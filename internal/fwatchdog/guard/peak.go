@@ -10,6 +10,7 @@ type memoryPeak struct {
 	// warm begins after the first request has ended. It also leaves out what that request has kept, which may be a model, or garbage.
 	warm   usageRange
 	isWarm bool
+	last   float64 // the usage in the last sample
 }
 
 type usageRange struct{ base, highest float64 }
@@ -40,6 +41,7 @@ func (p *memoryPeak) add(usage float64, before, after requestLoad) {
 // addUnderLoad adds a sample that was taken after the start of the first request.
 func (p *memoryPeak) addUnderLoad(usage float64, firstHasEnded bool) {
 	p.known = true
+	p.last = usage
 	p.cold.highest = max(p.cold.highest, usage)
 	switch {
 	case !firstHasEnded:
@@ -54,6 +56,11 @@ func (p *memoryPeak) addUnderLoad(usage float64, firstHasEnded bool) {
 
 func (p *memoryPeak) shares() oomlimit.Peak {
 	return oomlimit.Peak{Known: p.known, Cold: p.cold.shareOfFree(), Warm: p.warm.shareOfFree()}
+}
+
+// lastShare returns the last usage as a share of what was free before the first request.
+func (p *memoryPeak) lastShare() float64 {
+	return usageRange{base: p.cold.base, highest: p.last}.shareOfFree()
 }
 
 // MemoryPeak returns the most memory that requests have used. It is unknown if memory is not watched, or cannot be read.

@@ -15,7 +15,7 @@ import (
 // note is what one run of fwatchdog leaves for the next. It holds nothing of a request.
 type note struct {
 	At time.Time `json:"at"`
-	// Several means that several requests were running then, after requests had used much memory. Limited means that the limit applied.
+	// Several means that several requests were running then, and a sudden end would be an OOM kill. Limited means that the limit applied.
 	Several bool `json:"several"`
 	Limited bool `json:"limited"`
 	// Kill is the last kill that has counted.

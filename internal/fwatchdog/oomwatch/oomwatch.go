@@ -8,8 +8,9 @@
 // been sending anyway is no evidence.
 //
 // With memory.oom.group, as is usual on Kubernetes, the kernel kills fwatchdog too, and the next container cannot see why.
-// So fwatchdog keeps a note in a file while several requests run, if requests have used much of a memory limit. It removes the
-// note as soon as it is told to stop. A note that is there at the start counts as a kill.
+// So under a memory limit, fwatchdog keeps a note in a file while several requests run, and removes it as soon as it is told to
+// stop. A note that is there at the start counts as a kill. Outside a pod, such an end is more often a forced restart, so
+// the memory must also have been nearly full.
 package oomwatch
 
 import (
@@ -46,8 +47,10 @@ type Watcher struct {
 	NewKills func() uint64
 	// HasMemoryLimit means that the container has one. Otherwise, whatever has killed fwatchdog was hardly a lack of memory.
 	HasMemoryLimit bool
-	Notes          *NoteFiles
-	Warnf          func(format string, args ...any)
+	// InPod means that Kubernetes runs the container. It sends a signal before it kills one.
+	InPod bool
+	Notes *NoteFiles
+	Warnf func(format string, args ...any)
 
 	lastCheck   time.Time
 	lastKill    time.Time // that has counted
@@ -121,7 +124,7 @@ func (w *Watcher) run(stopping context.Context, finished <-chan struct{}) {
 func (w *Watcher) check(now time.Time) {
 	w.noticeKill(now)
 	evidence := w.Guard.OOMEvidence(now)
-	if evidence.SeveralRun && evidence.UsedMuchMemory && w.HasMemoryLimit {
+	if evidence.SeveralRun && w.HasMemoryLimit && (w.InPod || evidence.NearlyFull) {
 		w.lastSeveral = now
 	}
 	next := note{At: now, Kill: w.lastKill, Limited: evidence.Limited, Several: now.Sub(w.lastSeveral) < noteInterval}

@@ -20,6 +20,7 @@ type container struct {
 	dir       string
 	unlimited bool // it has no memory limit
 	modest    bool // its requests need little memory
+	inPod     bool
 	answers   bool // it responds with an error status after a kill, as nginx does for PHP
 	stop      context.CancelFunc
 	finish    func()
@@ -60,7 +61,7 @@ func (c *container) start() {
 	c.sampled = make(chan struct{}, 1)
 	var stopping context.Context
 	stopping, c.stop = context.WithCancel(c.t.Context())
-	w := &Watcher{Guard: c, NewKills: c.newKills, HasMemoryLimit: !c.unlimited, Warnf: c.t.Logf,
+	w := &Watcher{Guard: c, NewKills: c.newKills, HasMemoryLimit: !c.unlimited, InPod: c.inPod, Warnf: c.t.Logf,
 		Notes: NewNoteFiles("a", filepath.Join(c.dir, "missing"), c.dir)}
 	c.finish = w.Start(stopping)
 }
@@ -78,7 +79,7 @@ func (c *container) sample(change func(*guard.OOMEvidence)) {
 func (c *container) run(requests int) {
 	c.sample(func(e *guard.OOMEvidence) {
 		e.SeveralRun = requests > 1
-		e.UsedMuchMemory = !c.modest
+		e.NearlyFull = !c.modest
 	})
 }
 
@@ -243,6 +244,18 @@ func TestErrorsAfterAKillDoNotHideTheNext(t *testing.T) {
 		c.sendError()
 		time.Sleep(3 * noteInterval)
 		if c.killWorker(5); !c.OOMEvidence(time.Now()).Limited {
+			t.Error("there is no limit")
+		}
+	})
+}
+
+// The last sample may be taken long before the memory is full.
+func TestSuddenEndOfAPodNeedsNoFullMemory(t *testing.T) {
+	inContainer(t, false, func(c *container) {
+		c.inPod, c.modest = true, true
+		c.killAll(0)
+		c.killAll(5)
+		if c.killAll(5); !c.OOMEvidence(time.Now()).Limited {
 			t.Error("there is no limit")
 		}
 	})
