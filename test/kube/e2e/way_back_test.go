@@ -116,6 +116,20 @@ func (a *app) reported(t *testing.T, reason string, words *regexp.Regexp) error 
 	return nil
 }
 
+// waitUntilZeroIsForgotten waits until weir has dropped its record that it has scaled the app to zero. It looks once a second.
+func (a *app) waitUntilZeroIsForgotten(t *testing.T) {
+	t.Helper()
+	uid := strings.TrimSpace(a.k(t, "get", "deployment", a.name, "-o", "jsonpath={.metadata.uid}"))
+	key := uid[strings.LastIndex(uid, "-")+1:]
+	eventually(t, "weir has seen that "+a.name+" runs", func() error {
+		records := a.r.c.k(t, "get", "leases", "-A", "-o", "jsonpath={.items[*].metadata.annotations.weir/workloads-v1}")
+		if strings.Contains(records, key+`":{"r"`) {
+			return fmt.Errorf("the records are %s", records)
+		}
+		return nil
+	})
+}
+
 // testReplicasReturn ends the life of functions at zero in several ways. around calls its argument to make these changes.
 func testReplicasReturn(t *testing.T, r *release, around func(change func())) {
 	upgraded, upgrade := installInjectedChart(t, r, "upgraded")
@@ -127,6 +141,7 @@ func testReplicasReturn(t *testing.T, r *release, around func(change func())) {
 			paused.waitUntilZero(t)
 			paused.annotate(t, "weir/"+neverZero)
 			paused.wake(t)
+			paused.waitUntilZeroIsForgotten(t)
 			paused.scale(t, 0)
 		},
 		"inject": func(t *testing.T) {
