@@ -4,6 +4,7 @@ import (
 	"context"
 	"encoding/json"
 	"log/slog"
+	"slices"
 	"strings"
 	"sync/atomic"
 	"testing"
@@ -113,8 +114,8 @@ func TestRolloutPreventsZero(t *testing.T) {
 				seen, _ := l.cache.latestTarget(ref)
 				meta, _ := p.get(t, "f")
 				fn := l.function(t, ref)
-				unready := len(fn.Pods) > 0 && !(fn.Pods[0].Ready && fn.Pods[len(fn.Pods)-1].Ready)
-				return seen.version == meta.ResourceVersion && (unready || name == "OnDelete")
+				hasNewPod := slices.ContainsFunc(fn.Pods, func(pod function.Pod) bool { return !pod.Ready && !pod.Stopping })
+				return seen.version == meta.ResourceVersion && (hasNewPod || name == "OnDelete")
 			})
 			if reason := l.function(t, ref).ZeroBlocker.String(); reason != incompleteRolloutBlocker.String() {
 				t.Errorf("ZeroBlocker %q during a failed rollout", reason)
