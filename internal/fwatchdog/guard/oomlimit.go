@@ -15,7 +15,8 @@ import (
 //   - Those of a small route do not once another route is known to be large, so that a page does not wait behind exports.
 //   - A request that has run for some seconds without much memory may be a long poll, and stops counting. It may also be a
 //     slow download that allocates later, so further ones of its route still start one by one. They only compete with each other.
-//   - One that has run for that long with much memory may wait for a call to its own server. Other routes pass it if there is room.
+//   - One that has run for that long with much memory may wait for a call to its own server. Other routes pass it if there is room,
+//     or if they have been small so far.
 
 // oomLimit is the limit after repeated OOM kills. Gate.mu guards it.
 type oomLimit struct {
@@ -101,10 +102,11 @@ func (e *estimator) onlyWaits(t *Ticket, now time.Time) bool {
 	return now.Sub(t.start) >= smallRequestSettleTime && !e.holdsMuchMemory(t.route)
 }
 
-// mayHaveSent reports whether t may be waiting for a request of r, and that request would fit even if it were as large as t.
+// mayHaveSent reports whether t may be waiting for a request of r, and that request is small, or would fit even if it were
+// as large as t.
 func (e *estimator) mayHaveSent(t *Ticket, r *route, now time.Time) bool {
 	fits := t.route.held[memoryIndex] <= float64(t.route.running)*e.remaining[memoryIndex]
-	return fits && now.Sub(t.start) >= smallRequestSettleTime && !e.hasLargeUsage(r)
+	return (fits || e.hasBeenSmall(r)) && now.Sub(t.start) >= smallRequestSettleTime && !e.hasLargeUsage(r)
 }
 
 func (e *estimator) mayPoll(r *route) bool { return r.hasLongWaits && !e.holdsMuchMemory(r) }
@@ -116,13 +118,15 @@ func (e *estimator) holdsMuchMemory(r *route) bool {
 
 // isSmallBesideLarge reports whether a round of requests has shown r to be small, while another route explains the kills.
 func (e *estimator) isSmallBesideLarge(r *route) bool {
-	wasLarge := func(r *route) bool {
-		return r != nil && e.exceedsThresholdShare(memoryIndex, r.peakRequestMemory(), largeUsageFraction)
-	}
-	if r.served < oomlimit.RequestsPerRound || e.hasSignificantUsage(r) || wasLarge(r) {
-		return false
-	}
-	return wasLarge(e.largestRoute())
+	return r.served >= oomlimit.RequestsPerRound && e.hasBeenSmall(r) && e.hasBeenLarge(e.largestRoute())
+}
+
+func (e *estimator) hasBeenSmall(r *route) bool {
+	return r.served > 0 && !e.hasSignificantUsage(r) && !e.hasBeenLarge(r)
+}
+
+func (e *estimator) hasBeenLarge(r *route) bool {
+	return r != nil && e.exceedsThresholdShare(memoryIndex, r.peakRequestMemory(), largeUsageFraction)
 }
 
 func (l *oomLimit) countStart(t *Ticket) {

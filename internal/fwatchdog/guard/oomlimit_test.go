@@ -193,6 +193,22 @@ func TestLargeRequestCanCallItsOwnServerIfThereIsRoom(t *testing.T) {
 	}
 }
 
+// A health check with curl is such a route, and takes long to complete a round.
+func TestRouteThatWasSmallPassesALongRequest(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		p := newPod(t, 140*mib)
+		p.beginOOMLimit()
+		p.Gate.Release(try(p.Guard, get("/page"), time.Now()), time.Now())
+		look(p.Guard, time.Second)
+		p.start()
+		p.SampleNow()
+		look(p.Guard, smallRequestSettleTime)
+		if try(p.Guard, get("/page"), time.Now()) == nil {
+			t.Error("a page waits behind the large request")
+		}
+	})
+}
+
 func TestOOMEvidenceTellsWhetherTheMemoryIsNearlyFull(t *testing.T) {
 	for name, c := range map[string]struct {
 		base, need uint64
