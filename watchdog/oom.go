@@ -80,6 +80,12 @@ func (c *Config) limitsAfterOOMKills() bool {
 	return isServer && !c.replica && !c.MaxMemory.Off() && runtime.GOOS == "linux"
 }
 
+// onlyOOMIsSudden is true for the first process of a pod's container, which Kubernetes signals before it kills the container.
+// A shell above fwatchdog may end without passing that on, and a handler in fwatchdog's own process may panic or exit.
+func (c *Config) onlyOOMIsSudden() bool {
+	return c.inPod() && os.Getpid() == 1 && c.Mode != ModeInproc
+}
+
 // limitAfterOOMKills starts an oomwatch.Watcher. Call it before the first request, and finish after the last.
 func (w *Watchdog) limitAfterOOMKills(stopping context.Context) (finish func()) {
 	if !w.cfg.limitsAfterOOMKills() {
@@ -92,10 +98,10 @@ func (w *Watchdog) limitAfterOOMKills(stopping context.Context) (finish func()) 
 			taken, _ := kills.TakeUnattributed(math.MaxUint64)
 			return taken
 		},
-		HasMemoryLimit: resource.HasMemoryLimit(),
-		InPod:          w.cfg.inPod(),
-		Notes:          oomwatch.NewNoteFiles(w.identity(), "/dev/shm", tempDir(w.cfg.Environ)),
-		Warnf:          w.log.warnf,
+		HasMemoryLimit:  resource.HasMemoryLimit(),
+		OnlyOOMIsSudden: w.cfg.onlyOOMIsSudden(),
+		Notes:           oomwatch.NewNoteFiles(w.identity(), "/dev/shm", tempDir(w.cfg.Environ)),
+		Warnf:           w.log.warnf,
 	}
 	return watcher.Start(stopping)
 }

@@ -81,6 +81,12 @@ func TestSecondOOMKillLimitsRequests(t *testing.T) {
 			w.t.Fatal("the handler has survived")
 		}
 	}
+	killAll := func(w *limitedWatchdog, _ string) {
+		pids, _ := w.cgroup.Processes()
+		for _, pid := range append([]int{w.Pid()}, pids...) {
+			_ = syscall.Kill(pid, syscall.SIGKILL)
+		}
+	}
 	killContainer := func(w *limitedWatchdog, tmp string) {
 		w.keep(100)
 		eventually(w.t, "fwatchdog has noted the requests", func() bool {
@@ -95,10 +101,7 @@ func TestSecondOOMKillLimitsRequests(t *testing.T) {
 			exhaust(w, tmp)
 			return
 		}
-		pids, _ := w.cgroup.Processes()
-		for _, pid := range append([]int{w.Pid()}, pids...) {
-			_ = syscall.Kill(pid, syscall.SIGKILL)
-		}
+		killAll(w, tmp)
 	}
 	for name, c := range map[string]struct {
 		env      string
@@ -112,6 +115,7 @@ func TestSecondOOMKillLimitsRequests(t *testing.T) {
 		"fwatchdog is killed": {env: "handler_restart=false", kill: killContainer, oomGroup: hasCgroup2(), limit: 1},
 		"max_memory=off":      {env: "max_memory=off", kill: exhaust},
 		"a local replica":     {env: "WEIR_REPLICA=1", kill: exhaust},
+		"a pod's shell ends":  {env: "KUBERNETES_SERVICE_HOST=127.0.0.1", kill: killAll},
 	} {
 		t.Run(name, func(t *testing.T) {
 			group := newCgroup(t, cgroup.Limits{Memory: 128 << 20, OOMGroup: c.oomGroup})

@@ -9,8 +9,8 @@
 //
 // With memory.oom.group, as is usual on Kubernetes, the kernel kills fwatchdog too, and the next container cannot see why.
 // So under a memory limit, fwatchdog keeps a note in a file while several requests run, and removes it as soon as it is told to
-// stop. A note that is there at the start counts as a kill. Outside a pod, such an end is more often a forced restart, so
-// the memory must also have been nearly full.
+// stop. A note that is there at the start counts as a kill. Where a forced restart or a crash looks the same, the memory must
+// also have been nearly full.
 package oomwatch
 
 import (
@@ -47,10 +47,10 @@ type Watcher struct {
 	NewKills func() uint64
 	// HasMemoryLimit means that the container has one. Otherwise, whatever has killed fwatchdog was hardly a lack of memory.
 	HasMemoryLimit bool
-	// InPod means that Kubernetes runs the container. It sends a signal before it kills one.
-	InPod bool
-	Notes *NoteFiles
-	Warnf func(format string, args ...any)
+	// OnlyOOMIsSudden means that fwatchdog gets notice of any other end.
+	OnlyOOMIsSudden bool
+	Notes           *NoteFiles
+	Warnf           func(format string, args ...any)
 
 	lastCheck   time.Time
 	lastKill    time.Time // that has counted
@@ -124,7 +124,7 @@ func (w *Watcher) run(stopping context.Context, finished <-chan struct{}) {
 func (w *Watcher) check(now time.Time) {
 	w.noticeKill(now)
 	evidence := w.Guard.OOMEvidence(now)
-	if evidence.SeveralRun && w.HasMemoryLimit && (w.InPod || evidence.NearlyFull) {
+	if evidence.SeveralRun && w.HasMemoryLimit && (w.OnlyOOMIsSudden || evidence.NearlyFull) {
 		w.lastSeveral = now
 	}
 	next := note{At: now, Kill: w.lastKill, Limited: evidence.Limited, Several: now.Sub(w.lastSeveral) < noteInterval}

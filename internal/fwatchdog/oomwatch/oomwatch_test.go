@@ -61,7 +61,7 @@ func (c *container) start() {
 	c.sampled = make(chan struct{}, 1)
 	var stopping context.Context
 	stopping, c.stop = context.WithCancel(c.t.Context())
-	w := &Watcher{Guard: c, NewKills: c.newKills, HasMemoryLimit: !c.unlimited, InPod: c.inPod, Warnf: c.t.Logf,
+	w := &Watcher{Guard: c, NewKills: c.newKills, HasMemoryLimit: !c.unlimited, OnlyOOMIsSudden: c.inPod, Warnf: c.t.Logf,
 		Notes: NewNoteFiles("a", filepath.Join(c.dir, "missing"), c.dir)}
 	c.finish = w.Start(stopping)
 }
