@@ -71,27 +71,29 @@ func TestRunNamesItsPortToServerThatComplainsOnStdout(t *testing.T) {
 	p.get("/function/f").check(t, http.StatusServiceUnavailable, "weir run with --port")
 }
 
-// runLoadingServer serves a program whose /health fails until the file loaded exists, while it answers all else.
-func runLoadingServer(t *testing.T, flags ...string) *program {
+// newLoadingServer prepares a server that opens its port when the file listen exists. All its paths fail until the file loaded exists.
+func newLoadingServer(t *testing.T, flags ...string) *program {
 	if _, err := exec.LookPath("python3"); err != nil {
 		t.Skip("python3 is not installed")
 	}
 	p := newRun(t, append(flags, "--ready-path", "/health", "python3", "server.py")...)
-	p.Write("server.py", `import http.server, os
+	p.Write("server.py", `import http.server, os, time
 class H(http.server.BaseHTTPRequestHandler):
     def do_GET(self):
         self.send_response(200 if os.path.exists("loaded") else 503)
         self.end_headers()
     do_POST = do_GET
+while not os.path.exists("listen"): time.sleep(0.05)
 http.server.HTTPServer(("127.0.0.1", int(os.environ["PORT"])), H).serve_forever()
 `)
-	return p.launchRun()
+	return p
 }
 
 //test:slow
 func TestRunHoldsPostUntilReadyPathSucceeds(t *testing.T) {
 	t.Parallel()
-	p := runLoadingServer(t)
+	p := newLoadingServer(t).launchRun()
+	p.Write("listen", "")
 	var sending sync.WaitGroup
 	sending.Go(func() { p.request("POST", "/function/f/job", "").check(t, http.StatusOK) })
 	p.Until("the path has failed twice", func() bool { return strings.Count(p.Log.String(), `/health HTTP/1.1" 503`) >= 2 })
@@ -102,13 +104,19 @@ func TestRunHoldsPostUntilReadyPathSucceeds(t *testing.T) {
 //test:slow
 func TestRunExplainsServerThatLoadsTooLong(t *testing.T) {
 	t.Parallel()
-	p := runLoadingServer(t, "--start-timeout", "1s")
+	p := newLoadingServer(t, "--start-timeout", "1s").launchRun()
+	p.get("/function/f").check(t, http.StatusServiceUnavailable, "has opened no port")
+	p.Until("the summary names the closed port", func() bool {
+		return strings.Contains(p.get("/system/function/f").text, "no replica can start: the program has opened no port")
+	})
+	p.Write("listen", "")
 	p.Until("a request fails for the path", func() bool {
 		return strings.Contains(p.get("/function/f").text, "/health has not returned 200 yet after 1s (last status: 503). If it needs more time, raise --start-timeout")
 	})
-	if status := p.get("/system/function/f").text; !strings.Contains(status, "NotReady") || strings.Contains(status, "NotListening") {
-		t.Errorf("the server listens, but its status is %s", status)
-	}
+	p.Until("the status says that the server listens", func() bool { // its summary follows at the autoscaler's next decision
+		status := p.get("/system/function/f").text
+		return strings.Contains(status, "NotReady") && !strings.Contains(status, "NotListening") && !strings.Contains(status, "opened no port")
+	})
 	p.Write("loaded", "")
 	p.Until("the server is ready", func() bool { return !strings.Contains(p.get("/system/function/f").text, "has not returned") })
 	p.get("/function/f").check(t, http.StatusOK)
