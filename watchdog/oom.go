@@ -100,6 +100,7 @@ func (w *Watchdog) limitAfterOOMKills(stopping context.Context) (finish func()) 
 		},
 		HasMemoryLimit:  resource.HasMemoryLimit(),
 		OnlyOOMIsSudden: w.cfg.onlyOOMIsSudden(),
+		MayBeVictim:     kills.MayHitSelf,
 		Notes:           oomwatch.NewNoteFiles(w.identity(), "/dev/shm", tempDir(w.cfg.Environ)),
 		Warnf:           w.log.warnf,
 	}

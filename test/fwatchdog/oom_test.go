@@ -88,6 +88,9 @@ func TestSecondOOMKillLimitsRequests(t *testing.T) {
 		}
 	}
 	killContainer := func(w *limitedWatchdog, tmp string) {
+		if !hasCgroup2() { // there is no memory.oom.group
+			writeFile(w.t, fmt.Sprintf("/proc/%d/oom_score_adj", w.Pid()), "1000")
+		}
 		w.keep(100)
 		eventually(w.t, "fwatchdog has noted the requests", func() bool {
 			notes, _ := filepath.Glob(filepath.Join(tmp, ".fwatchdog-*"))
@@ -97,10 +100,12 @@ func TestSecondOOMKillLimitsRequests(t *testing.T) {
 			text, _ := os.ReadFile(notes[0])
 			return strings.Contains(string(text), `"several":true`)
 		})
-		if hasCgroup2() {
-			exhaust(w, tmp)
-			return
-		}
+		exhaust(w, tmp)
+	}
+	forceRestart := func(w *limitedWatchdog, tmp string) {
+		w.keep(100)
+		began := time.Now()
+		eventually(w.t, "fwatchdog has had time for a note", func() bool { return time.Since(began) > 2*time.Second })
 		killAll(w, tmp)
 	}
 	for name, c := range map[string]struct {
@@ -115,6 +120,7 @@ func TestSecondOOMKillLimitsRequests(t *testing.T) {
 		"fwatchdog is killed": {env: "handler_restart=false", kill: killContainer, oomGroup: hasCgroup2(), limit: 1},
 		"max_memory=off":      {env: "max_memory=off", kill: exhaust},
 		"a local replica":     {env: "WEIR_REPLICA=1", kill: exhaust},
+		"docker kill":         {env: "handler_restart=false", kill: forceRestart},
 		"a pod's shell ends":  {env: "KUBERNETES_SERVICE_HOST=127.0.0.1", kill: killAll},
 	} {
 		t.Run(name, func(t *testing.T) {

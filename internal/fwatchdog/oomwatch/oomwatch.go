@@ -10,7 +10,8 @@
 // With memory.oom.group, as is usual on Kubernetes, the kernel kills fwatchdog too, and the next container cannot see why.
 // So under a memory limit, fwatchdog keeps a note in a file while several requests run, and removes it as soon as it is told to
 // stop. A note that is there at the start counts as a kill. Where a forced restart or a crash looks the same, the memory must
-// also have been nearly full.
+// also have been nearly full, and fwatchdog must have been a possible victim: by default, Docker's containers lose only their
+// largest process.
 package oomwatch
 
 import (
@@ -49,8 +50,10 @@ type Watcher struct {
 	HasMemoryLimit bool
 	// OnlyOOMIsSudden means that fwatchdog gets notice of any other end.
 	OnlyOOMIsSudden bool
-	Notes           *NoteFiles
-	Warnf           func(format string, args ...any)
+	// MayBeVictim reports whether an OOM kill could end fwatchdog itself now.
+	MayBeVictim func() bool
+	Notes       *NoteFiles
+	Warnf       func(format string, args ...any)
 
 	lastCheck   time.Time
 	lastKill    time.Time // that has counted
@@ -61,6 +64,9 @@ type Watcher struct {
 	// A kill between suspectFrom and suspectUntil counts once requests fail. Without that, its victim was not part of the handler.
 	suspectFrom, suspectUntil time.Time
 	written                   note
+	// mayBeVictim is the result of MayBeVictim at victimChecked.
+	mayBeVictim   bool
+	victimChecked time.Time
 }
 
 // Start reads the note of the last run, and then watches in the background. stopping must end when fwatchdog is told to stop.
@@ -124,7 +130,7 @@ func (w *Watcher) run(stopping context.Context, finished <-chan struct{}) {
 func (w *Watcher) check(now time.Time) {
 	w.noticeKill(now)
 	evidence := w.Guard.OOMEvidence(now)
-	if evidence.SeveralRun && w.HasMemoryLimit && (w.OnlyOOMIsSudden || evidence.NearlyFull) {
+	if evidence.SeveralRun && w.suddenEndMeansOOM(now, evidence) {
 		w.lastSeveral = now
 	}
 	next := note{At: now, Kill: w.lastKill, Limited: evidence.Limited, Several: now.Sub(w.lastSeveral) < noteInterval}
@@ -136,6 +142,22 @@ func (w *Watcher) check(now time.Time) {
 	} else if needsTime && isOld {
 		w.write(next)
 	}
+}
+
+// suddenEndMeansOOM reports whether the next run is to take a sudden end of this one for an OOM kill.
+func (w *Watcher) suddenEndMeansOOM(now time.Time, evidence guard.OOMEvidence) bool {
+	switch {
+	case !w.HasMemoryLimit:
+		return false
+	case w.OnlyOOMIsSudden:
+		return true
+	case !evidence.NearlyFull:
+		return false
+	case now.Sub(w.victimChecked) >= noteInterval: // it reads too many files for each sample
+		w.mayBeVictim = w.MayBeVictim()
+		w.victimChecked = now
+	}
+	return w.mayBeVictim
 }
 
 func (w *Watcher) write(n note) {

@@ -20,6 +20,7 @@ type container struct {
 	dir       string
 	unlimited bool // it has no memory limit
 	modest    bool // its requests need little memory
+	spared    bool // the kernel would kill only the handler
 	inPod     bool
 	answers   bool // it responds with an error status after a kill, as nginx does for PHP
 	stop      context.CancelFunc
@@ -62,7 +63,7 @@ func (c *container) start() {
 	var stopping context.Context
 	stopping, c.stop = context.WithCancel(c.t.Context())
 	w := &Watcher{Guard: c, NewKills: c.newKills, HasMemoryLimit: !c.unlimited, OnlyOOMIsSudden: c.inPod, Warnf: c.t.Logf,
-		Notes: NewNoteFiles("a", filepath.Join(c.dir, "missing"), c.dir)}
+		MayBeVictim: func() bool { return !c.spared }, Notes: NewNoteFiles("a", filepath.Join(c.dir, "missing"), c.dir)}
 	c.finish = w.Start(stopping)
 }
 
@@ -176,6 +177,10 @@ func TestKillsThatDoNotCount(t *testing.T) {
 		"kill -9 without a memory limit": {unlimited: true, kill: func(c *container) { c.killAll(5) }},
 		"a forced restart with plenty of memory": {kill: func(c *container) {
 			c.modest = true
+			c.killAll(5)
+		}},
+		"a forced restart where the kernel would spare fwatchdog": {kill: func(c *container) {
+			c.spared = true
 			c.killAll(5)
 		}},
 		"after the grace period": {kill: func(c *container) {
