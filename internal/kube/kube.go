@@ -199,8 +199,8 @@ func (p *Provider) Run(ctx context.Context, f *fleet.Fleet) error {
 	candidacy, resign := context.WithCancel(context.WithoutCancel(ctx))
 	all.Go(func() { p.election.Run(candidacy, a.Leases) })
 	for _, ns := range p.scopes {
-		all.Go(func() {
-			client.NewWatch(p.watcher, a.Leases.Leases(ns), p.namespaceLeases.Store(ns, p.cache.hasListedWorkloadsAndPods)).Run(ctx)
+		all.Go(func() { // withdrawRefusedReplicas still writes to these Leases, and needs their current versions
+			client.NewWatch(p.watcher, a.Leases.Leases(ns), p.namespaceLeases.Store(ns, p.cache.hasListedWorkloadsAndPods)).Run(candidacy)
 		})
 		all.Go(func() { p.reconcileScaleRecords(ctx, a, ns) })
 	}
