@@ -222,11 +222,14 @@ func (r *replica) runProcess() error {
 	env := p.cfg.replicaEnviron(r.def, ports, tempDir, secretsDir)
 	r.sawAddrInUse.Store(false)
 	start := &watchdogSession{r: r, trusted: time.Now().Add(delay), publish: time.NewTimer(listenTimeout + delay)}
+	start.mu.Lock() // its events wait for setProcess, which clears what the last process has reported
 	process, err := start.startProcess(p.fwatchdog, r.workingDirectory(), env)
 	if err != nil {
+		start.mu.Unlock()
 		return fmt.Errorf("start %s in %s: %w", p.fwatchdog, r.def.directory, err)
 	}
 	p.setProcess(r, uid, start)
+	start.mu.Unlock()
 	r.waitForExit(process, start, ports)
 	process.finish()
 	// The kernel counts the kills of all replicas together. weir's count may include an old kill of some worker, and
