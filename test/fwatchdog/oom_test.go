@@ -76,7 +76,7 @@ func TestSecondOOMKillLimitsRequests(t *testing.T) {
 	needsExactMemory(t)
 	t.Parallel()
 	exhaust := func(w *limitedWatchdog, _ string) {
-		if r, err := client.Get("http://" + w.handler + "/keep?mib=400"); err == nil {
+		if r, err := client.Get("http://" + w.handler + "/take?mib=400"); err == nil { // on top of what it has kept
 			r.Body.Close()
 			w.t.Fatal("the handler has survived")
 		}

@@ -61,7 +61,8 @@ func (k *OOMKills) MayHitSelf() bool {
 		return true
 	}
 	self := readOOMRank(os.Getpid())
-	return !slices.ContainsFunc(proctable.Descendants(os.DirFS("/"), os.Getpid(), maxRankedTasks, maxRankedTasks), func(pid int) bool {
+	others := proctable.Descendants(os.DirFS("/"), os.Getpid(), maxRankedTasks, maxRankedTasks)[1:]
+	return !slices.ContainsFunc(others, func(pid int) bool {
 		other := readOOMRank(pid)
 		return other.residentKiB > self.residentKiB && other.adjustment >= self.adjustment
 	})
