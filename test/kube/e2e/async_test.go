@@ -405,7 +405,7 @@ func asyncRelease(t *testing.T) *release {
 	c := requireNode(t)
 	if sharedAsyncRelease == nil {
 		r := c.installWithEmbeddedStore(t, "async")
-		sharedAsyncRelease = r
+		sharedAsyncRelease = r.share()
 		return r
 	}
 	sharedAsyncRelease.instances(t, 1)

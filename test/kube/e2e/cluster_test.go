@@ -15,6 +15,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -53,6 +54,8 @@ type cluster struct {
 	volumes    []string
 	shared     *release
 	services   *release // see serviceRelease
+	// sharedNamespaces outlive the test that has created them.
+	sharedNamespaces []string
 }
 
 // requireCluster skips the test if there is no cluster.
@@ -251,7 +254,8 @@ func (c *cluster) nodeIP(t *testing.T) string {
 	return nodes.Items[0].Status.Addresses[0].Address
 }
 
-// namespace creates a namespace whose name starts with prefix.
+// namespace creates a namespace whose name starts with prefix. On the tests' own node, it is
+// deleted after the test, because the pods of all tests together would overload the node.
 func (c *cluster) namespace(t *testing.T, prefix string) string {
 	t.Helper()
 	if c.dir == "" && len(c.namespaces) > 0 {
@@ -260,15 +264,24 @@ func (c *cluster) namespace(t *testing.T, prefix string) string {
 	name := fmt.Sprintf("%s-%04x", prefix, rand.IntN(1<<16))
 	c.namespaces = append(c.namespaces, name)
 	c.k(t, "create", "namespace", name)
+	t.Cleanup(func() {
+		if c.dir != "" && !slices.Contains(c.sharedNamespaces, name) {
+			c.deleteNamespace(name)
+		}
+	})
 	return name
+}
+
+func (c *cluster) deleteNamespace(name string) {
+	if _, err := c.kubectl("", "delete", "namespace", name, "--wait=false", "--ignore-not-found"); err != nil {
+		fmt.Fprintln(os.Stderr, "e2e:", err)
+	}
 }
 
 // remove deletes the namespaces and volumes that the tests created.
 func (c *cluster) remove() {
 	for _, name := range c.namespaces {
-		if _, err := c.kubectl("", "delete", "namespace", name, "--wait=false", "--ignore-not-found"); err != nil {
-			fmt.Fprintln(os.Stderr, "e2e:", err)
-		}
+		c.deleteNamespace(name)
 	}
 	for _, name := range c.volumes {
 		if _, err := c.kubectl("", "delete", "persistentvolume", name, "--wait=false", "--ignore-not-found"); err != nil {

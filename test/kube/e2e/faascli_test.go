@@ -93,7 +93,7 @@ func faasCLIRelease(t *testing.T) *release {
 		t.Skip("the golden files name images that only the tests' own node has")
 	}
 	if sharedFaasCLIRelease == nil {
-		sharedFaasCLIRelease = c.install(t, "faas-cli", "deploy.enabled=true")
+		sharedFaasCLIRelease = c.install(t, "faas-cli", "deploy.enabled=true").share()
 	} else {
 		sharedFaasCLIRelease.saveLogsOnFailure(t)
 	}

@@ -31,7 +31,7 @@ func faultRelease(t *testing.T) *release {
 		r := &release{c: c, namespace: c.namespace(t, "faults")}
 		r.podLogs = followPodLogs(c, r.namespace)
 		r.helm(t, "install")
-		sharedFaultRelease = r
+		sharedFaultRelease = r.share()
 	}
 	r := sharedFaultRelease
 	r.instances(t, 2)

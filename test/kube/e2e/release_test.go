@@ -43,11 +43,17 @@ func sharedRelease(t *testing.T) *release {
 	t.Helper()
 	c := requireCluster(t)
 	if c.shared == nil {
-		c.shared = c.install(t, "e2e")
+		c.shared = c.install(t, "e2e").share()
 		return c.shared
 	}
 	c.shared.saveLogsOnFailure(t)
 	return c.shared
+}
+
+// share keeps the release for later tests.
+func (r *release) share() *release {
+	r.c.sharedNamespaces = append(r.c.sharedNamespaces, r.namespace)
+	return r
 }
 
 // install installs weir into a new namespace. values are arguments of --set.

@@ -27,7 +27,7 @@ func restrictedRelease(t *testing.T) *release {
 	r.saveLogsOnFailure(t)
 	r.helm(t, "install")
 	r.instances(t, 2)
-	sharedRestrictedRelease = r
+	sharedRestrictedRelease = r.share()
 	return r
 }
 

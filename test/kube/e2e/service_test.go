@@ -23,7 +23,7 @@ func serviceRelease(t *testing.T) *release {
 	t.Helper()
 	c := requireNode(t)
 	if c.services == nil {
-		c.services = c.install(t, "e2e-service", "services.enabled=true")
+		c.services = c.install(t, "e2e-service", "services.enabled=true").share()
 		return c.services
 	}
 	c.services.saveLogsOnFailure(t)
