@@ -39,6 +39,11 @@ func startServer(t testing.TB, handler http.HandlerFunc, set ...func(*Server)) (
 			t.Errorf("%d bytes are still reserved", n)
 		}
 	})
+	programtest.Eventually(t, "Serve has begun", func() bool {
+		s.mu.Lock()
+		defer s.mu.Unlock()
+		return s.listener != nil
+	})
 	return s, l.Addr().String()
 }
 
