@@ -80,7 +80,7 @@ func (ns *namespaceCache) fillVersions(w *workload, fn *function.Function) {
 		fn.UndoUntried = w.undoCommand()
 	}
 	if r, ok := ns.stalledRolloutOf(w); ok {
-		fn.FewestReplicas = r.fewestReplicas(w.replicas)
+		fn.OldVersion = r
 	}
 	ns.fillFailedVersion(w, fn)
 }

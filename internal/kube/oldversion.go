@@ -17,7 +17,7 @@ import (
 )
 
 // During a rollout, a Deployment spreads a change of replicas over its ReplicaSets, and rounds. If the new version fails, added
-// pods may then all be broken, and a reduction may take the last good one.
+// pods may then all be broken, and a reduction may take the good ones.
 //
 // So weir moves replicas to the old ReplicaSet until both have the sizes at which a rollout stalls by itself: replicas minus
 // maxUnavailable for the old one, and the rest up to maxSurge for the new one. The controller leaves these alone, and goes
@@ -68,9 +68,10 @@ type stalledRollout struct {
 	strategy *appsv1.RollingUpdateDeployment
 	// good is the old ReplicaSet with the most ready pods, and latest the new one, which may be zero.
 	good, latest replicaSet
-	// total counts the replicas of all ReplicaSets. settled means that the controller has sized them for the present replicas.
-	total   int
-	settled bool
+	// replicas are those of the Deployment, and total those of all ReplicaSets. settled means that the controller has sized
+	// them for these replicas.
+	replicas, total int
+	settled         bool
 }
 
 func (ns *namespaceCache) stalledRolloutOf(w *workload) (r stalledRollout, ok bool) {
@@ -84,7 +85,7 @@ func (ns *namespaceCache) stalledRolloutOf(w *workload) (r stalledRollout, ok bo
 			ready[p.owner.name]++
 		}
 	}
-	r.strategy, r.settled = w.rollingUpdate, w.generationObserved
+	r.strategy, r.replicas, r.settled = w.rollingUpdate, w.replicas, w.generationObserved
 	for _, name := range slices.Sorted(maps.Keys(ns.replicaSets)) {
 		s := ns.replicaSets[name]
 		if s.owner != keyOf(w.objectRef()) || s.replicas == 0 {
@@ -101,7 +102,7 @@ func (ns *namespaceCache) stalledRolloutOf(w *workload) (r stalledRollout, ok bo
 }
 
 // bounds returns how many old pods the controller keeps for so many replicas, and how many pods it allows in all.
-func (r *stalledRollout) bounds(replicas int) (old, total int) {
+func (r stalledRollout) bounds(replicas int) (old, total int) {
 	surge, _ := intstr.GetScaledValueFromIntOrPercent(r.strategy.MaxSurge, replicas, true) // the API server has validated both
 	unavailable, _ := intstr.GetScaledValueFromIntOrPercent(r.strategy.MaxUnavailable, replicas, false)
 	if surge == 0 && unavailable == 0 {
@@ -110,11 +111,12 @@ func (r *stalledRollout) bounds(replicas int) (old, total int) {
 	return replicas - unavailable, replicas + surge
 }
 
-// fewestReplicas returns function.Function.FewestReplicas. It does not rely on the controller's rounding: a good pod must
-// remain even if the whole reduction falls on its ReplicaSet.
-func (r *stalledRollout) fewestReplicas(replicas int) int {
+// FewestReplicas implements function.OldVersion. It does not rely on the controller's rounding: the pods must remain even
+// if the whole reduction falls on their ReplicaSet. Moving replicas back afterwards would cost them a new start.
+func (r stalledRollout) FewestReplicas(pods int) int {
+	replicas := r.replicas
 	for r.settled && replicas > 1 {
-		if old, total := r.bounds(replicas - 1); old < 1 || r.total-total >= r.good.replicas {
+		if old, total := r.bounds(replicas - 1); old < pods || r.good.replicas-(r.total-total) < pods {
 			break
 		}
 		replicas--
@@ -123,11 +125,11 @@ func (r *stalledRollout) fewestReplicas(replicas int) int {
 }
 
 // resized returns the ReplicaSets that need another size. The old one grows first, or the controller would fill the gap with new pods.
-func (r *stalledRollout) resized(replicas int) (changes []replicaSet) {
+func (r stalledRollout) resized() (changes []replicaSet) {
 	if !r.settled {
 		return nil
 	}
-	old, total := r.bounds(replicas)
+	old, total := r.bounds(r.replicas)
 	if missing := old - (r.total - r.latest.replicas); missing > 0 {
 		good := r.good
 		good.replicas += missing
@@ -160,7 +162,7 @@ func (c *objectCache) rebalancings() (all []rebalancing) {
 			isOverdue := func(p *pod) bool { return p.owner.name == r.latest.name && !p.Info.Stopping && p.overdue }
 			fails := !slices.ContainsFunc(w.pods, isStarting) || slices.ContainsFunc(w.pods, isOverdue)
 			if ok && fails && slices.ContainsFunc(w.pods, func(p *pod) bool { return p.Info.Ready && p.owner.name == r.good.name }) {
-				all = append(all, rebalancing{ns.name, r.resized(w.replicas)})
+				all = append(all, rebalancing{ns.name, r.resized()})
 			}
 		}
 	}

@@ -36,6 +36,13 @@ func failNewPods(t *testing.T, p *testNamespace) {
 	}
 }
 
+func fewestReplicas(fn *function.Function, pods int) int {
+	if fn.OldVersion == nil {
+		return 0
+	}
+	return fn.OldVersion.FewestReplicas(pods)
+}
+
 //test:slow
 func TestOldVersionFollowsTheReplicas(t *testing.T) {
 	type state struct{ replicas, good, bad, fewest int }
@@ -55,7 +62,7 @@ func TestOldVersionFollowsTheReplicas(t *testing.T) {
 			observe := func() state {
 				failNewPods(t, p)
 				fn := l.function(t, p.ref("f"))
-				s := state{replicas: fn.Replicas, fewest: fn.FewestReplicas}
+				s := state{replicas: fn.Replicas, fewest: fewestReplicas(fn, 1)}
 				for _, pod := range fn.Pods {
 					if pod.Ready && !pod.Stopping {
 						s.good++
@@ -79,6 +86,52 @@ func TestOldVersionFollowsTheReplicas(t *testing.T) {
 }
 
 //test:slow
+func TestReductionsLeaveTheNeededOldPods(t *testing.T) {
+	for _, c := range []struct{ from, needed, to int }{{4, 3, 4}, {5, 3, 5}, {5, 2, 2}, {8, 4, 5}} {
+		t.Run(fmt.Sprintf("%+v", c), func(t *testing.T) {
+			t.Parallel()
+			p := newTestNamespace(t, kindDeployments)
+			p.make(t, providertest.Function{Name: "f", Replicas: c.from, Settings: settings()})
+			l := p.start(t).waitSynced(t)
+			now := func() *function.Function { return l.function(t, p.ref("f")) }
+			ready := func() (names []string) {
+				for _, pod := range now().Pods {
+					if pod.Ready && !pod.Stopping {
+						names = append(names, pod.Name)
+					}
+				}
+				return names
+			}
+			eventually(t, "the first version", func() bool { return len(ready()) == c.from })
+			deployBadVersion(t, p, "")
+			stallsAt := func(replicas int) (r stalledRollout) {
+				eventually(t, fmt.Sprintf("the rollout stalls at %d replicas", replicas), func() bool {
+					failNewPods(t, p)
+					if r, _ = now().OldVersion.(stalledRollout); r.replicas != replicas || !r.settled {
+						return false
+					}
+					old, total := r.bounds(replicas)
+					return r.good.replicas == old && r.total == total && len(ready()) == old
+				})
+				return r
+			}
+			r := stallsAt(c.from)
+			for r.FewestReplicas(c.needed) < r.replicas {
+				before, next := ready(), r.FewestReplicas(c.needed)
+				p.resize(t, p.ref("f"), next)
+				r = stallsAt(next)
+				if kept := slices.DeleteFunc(ready(), func(name string) bool { return !slices.Contains(before, name) }); len(kept) < c.needed {
+					t.Fatalf("the reduction to %d replicas has left %v of %v", next, kept, before)
+				}
+			}
+			if r.replicas != c.to {
+				t.Errorf("the reductions end at %d replicas", r.replicas)
+			}
+		})
+	}
+}
+
+//test:slow
 func TestStartingPodsAreNotMovedToTheOldVersion(t *testing.T) {
 	t.Parallel()
 	p := newTestNamespace(t, kindDeployments, without("replicasets/scale", "update")) // so that a plan stays visible
@@ -95,7 +148,7 @@ func TestStartingPodsAreNotMovedToTheOldVersion(t *testing.T) {
 		return now().FailedVersion.Cause != ""
 	})
 	p.resize(t, p.ref("f"), 3)
-	eventually(t, "a second new pod", func() bool { return len(now().Pods) == 4 && now().FewestReplicas == 2 })
+	eventually(t, "a second new pod", func() bool { return len(now().Pods) == 4 && fewestReplicas(now(), 1) == 2 })
 	if movesReplicas() {
 		t.Error("the new version loses a pod while one is still starting")
 	}

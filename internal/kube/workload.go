@@ -233,7 +233,7 @@ func (w *workload) toFunction(hasHPA bool) *function.Function {
 // sameState compares two functions that have the same config.
 func sameState(a, b *function.Function) bool {
 	return a.Replicas == b.Replicas && a.Version == b.Version && a.ExternallyScaled == b.ExternallyScaled && a.ZeroBlocker == b.ZeroBlocker && a.FailedVersion == b.FailedVersion &&
-		a.FewestReplicas == b.FewestReplicas && a.UndoUntried == b.UndoUntried &&
+		a.OldVersion == b.OldVersion && a.UndoUntried == b.UndoUntried &&
 		a.AwaitedPod == b.AwaitedPod && a.Reason == b.Reason && a.Message == b.Message && slices.Equal(a.Pods, b.Pods) && slices.Equal(a.ServicePorts, b.ServicePorts)
 }
 

@@ -31,7 +31,7 @@ type drainState struct {
 
 func (c *demandCollector) planScaleDown(d policy.Decision) (policy.Decision, drainPlan) {
 	r := policy.Replicas{
-		Fewest: c.fn.FewestReplicas, Requests: c.inFlight, Ejected: c.unhealthy, Sessions: c.sessions.enabled, MayEndSessions: c.sessions.blocker != "",
+		OldVersion: c.fn.OldVersion, Requests: c.inFlight, Ejected: c.unhealthy, Sessions: c.sessions.enabled, MayEndSessions: c.sessions.blocker != "",
 		MayCutCalls: c.fn.Kind != function.KindProcess && !c.fn.Fixed && c.deletionMayCutCalls(), Drained: c.t.drain.drained, CannotMark: c.t.drain.forbidden,
 	}
 	if r.Sessions || r.MayCutCalls {

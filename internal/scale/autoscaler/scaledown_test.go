@@ -239,11 +239,41 @@ func TestStatusNamesTheSettingForUpdatesOfWeir(t *testing.T) {
 	}
 }
 
+// sparePods is an old version that needs so many replicas beyond the pods that it is to keep.
+type sparePods int
+
+func (n sparePods) FewestReplicas(pods int) int { return pods + int(n) }
+
+func TestScaleDownKeepsTheOldPodsThatAreNeeded(t *testing.T) {
+	for name, test := range map[string]struct{ load, min, max, want int }{
+		"load":                  {load: 3, min: 1, max: 8, want: 5},
+		"load at the minimum":   {load: 3, min: 3, max: 8, want: 5},
+		"minimum without load":  {load: 0, min: 4, max: 8, want: 4},
+		"load over the maximum": {load: 6, min: 1, max: 4, want: 4},
+	} {
+		t.Run(name, func(t *testing.T) {
+			c := newCallCluster(t, function.KindDeployment, 8, 0)
+			c.fn.OldVersion, c.longest = sparePods(2), 0
+			c.fn.Spec.Min, c.fn.Spec.Max, c.fn.Spec.Target, c.fn.Spec.Proportion = test.min, test.max, 1, 1
+			for range 300 {
+				clear(c.calls) // a reduction may take any pod, so the load moves to one that is left
+				for range test.load {
+					c.call(c.live[0].Name, minute)
+				}
+				c.step(1)
+			}
+			if len(c.live) != test.want {
+				t.Errorf("%d pods, want %d: %s", len(c.live), test.want, explain(c.a, c.cluster).Summary)
+			}
+		})
+	}
+}
+
 func TestScaleDownKeepsTheOldVersion(t *testing.T) {
 	c := newCallCluster(t, function.KindDeployment, 4, 0)
-	c.fn.FewestReplicas, c.longest = 3, 0
+	c.fn.OldVersion, c.longest = sparePods(2), 0
 	c.step(300)
-	if summary := explain(c.a, c.cluster).Summary; len(c.live) != 3 || !strings.Contains(summary, "last pod of the old version") {
+	if summary := explain(c.a, c.cluster).Summary; len(c.live) != 3 || !strings.Contains(summary, "needed pods of the old version") {
 		t.Errorf("%d pods: %s", len(c.live), summary)
 	}
 	c.fn.Spec.Stopped = true

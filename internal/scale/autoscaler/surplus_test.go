@@ -70,8 +70,8 @@ func TestSurplusIsReportedAfterHalfAnHour(t *testing.T) {
 		metrics, cause string
 	}{
 		"old version": {
-			start:   withPods(8, func(c *callCluster) { c.fn.FewestReplicas = 8 }),
-			metrics: "1 +7 old-version", cause: "It needs 1, but keeps 8 replicas because Kubernetes might remove the last pod",
+			start:   withPods(8, func(c *callCluster) { c.fn.OldVersion = sparePods(7) }),
+			metrics: "1 +7 old-version", cause: "It needs 1, but keeps 8 replicas because Kubernetes might remove needed pods",
 		},
 		"blocked zero": {
 			start: withPods(1, func(c *callCluster) {
@@ -168,7 +168,7 @@ func TestSurplusIsReportedAfterHalfAnHour(t *testing.T) {
 func TestSurplusLastsThroughOtherReasonsAndEndsWithItsCause(t *testing.T) {
 	c := newCallCluster(t, function.KindDeployment, 4, 0)
 	c.longest = 0
-	c.fn.FewestReplicas = 4
+	c.fn.OldVersion = sparePods(3)
 	c.step(20 * minute)
 	c.a.cfg.Counters = unreadablePods{}
 	c.step(15 * minute)
@@ -180,7 +180,7 @@ func TestSurplusLastsThroughOtherReasonsAndEndsWithItsCause(t *testing.T) {
 	if events := c.surplusEvents(); len(events) != 2 {
 		t.Fatalf("Kubernetes deletes an Event after an hour, but weir has sent %v", events)
 	}
-	c.fn.FewestReplicas = 0
+	c.fn.OldVersion = nil
 	c.step(minute)
 	if metrics, summary := surplusMetrics(t, c.a), explain(c.a, c.cluster).Summary; metrics != "1 +0" || strings.Contains(summary, "surplus") {
 		t.Errorf("after the repair: %q, %q", metrics, summary)

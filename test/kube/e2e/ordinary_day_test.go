@@ -103,7 +103,11 @@ func runOrdinaryDay(t *testing.T, r *release, store string, maintain func(*ledge
 			return run.Version == "slow" && !slices.Contains(before, run.Replica)
 		})
 		records.Feed(busy, durations...)
-		visits.waitForMore(t, 120) // the load falls meanwhile
+		f.waitForStatus(t, "wants fewer replicas", func(s string) bool {
+			replicas, err := f.replicas()
+			return strings.Contains(s, "needed pods of the old version") || err == nil && replicas <= pods
+		})
+		visits.waitForMore(t, 10) // a reduction would take effect meanwhile
 		if now := f.readyPodNames(t); len(now) < pods {
 			t.Errorf("the ready pods are %v, and were %v", now, before)
 		}

@@ -82,7 +82,7 @@ const (
 	ReasonUnready           Reason = "unready"     // Demand.UnreadyBusy
 	ReasonCallsRunning      Reason = "calls"       // fewer replicas might cut an asynchronous call
 	ReasonSessions          Reason = "sessions"    // fewer replicas might end a session
-	ReasonOldVersion        Reason = "old-version" // fewer replicas might all be of a version that has not started
+	ReasonOldVersion        Reason = "old-version" // fewer replicas might leave too few of the only version that serves
 )
 
 // allReasons are those of Decide. The first eight change replicas.
@@ -141,7 +141,9 @@ type Decision struct {
 	// UncountedShare is the share of the real load that Load leaves out, because it belongs to sessions that cannot move.
 	UncountedShare float64
 
-	trace decisionTrace
+	// needed is how many pods the function has a use for. Unlike Wanted, it leaves out those that only Min or maxScaleDownRate keep.
+	needed int
+	trace  decisionTrace
 }
 
 // ChangesReplicas reports whether the replicas have to be changed.
@@ -352,6 +354,7 @@ func (s *State) replicasForDemand(spec *function.Spec, d *Demand, out *Decision)
 		return d.Replicas, ReasonNoData
 	}
 	wanted := s.replicasForLoad(d.Replicas, out)
+	out.needed = max(wanted, d.Working)
 	wanted = s.retainRecentlyUsedReplicas(spec, d, out, wanted)
 	if spec.DownWindow > 0 {
 		s.down = s.down.record(s.at, min(max(wanted, out.Min), out.Max), spec.DownWindow)
@@ -360,6 +363,9 @@ func (s *State) replicasForDemand(spec *function.Spec, d *Demand, out *Decision)
 		}
 	} else {
 		s.down = maxWindow{}
+	}
+	if wanted > out.Min {
+		out.needed = max(out.needed, wanted)
 	}
 	// maxScaleDownRate is applied after the down-window, otherwise each of its steps would
 	// last a down-window. Pods that are stopping may still count as started; they

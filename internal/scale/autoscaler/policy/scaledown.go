@@ -48,8 +48,8 @@ type Replicas struct {
 	MayCutCalls bool
 	// InRollout: a Deployment would spread a reduction over its ReplicaSets, whatever the costs.
 	InRollout bool
-	// Fewest is function.Function.FewestReplicas.
-	Fewest int
+	// OldVersion is that of the function.
+	OldVersion function.OldVersion
 	// Drained is that of the last ScaleDown that was written. With CannotMark, a reduction waits for a moment without calls.
 	Drained    []string
 	CannotMark bool
@@ -66,8 +66,10 @@ type ScaleDown struct {
 // PlanScaleDown follows Decide, and is as pure. It limits a reduction to the pods that can go now, and gives the Decision the reason.
 func PlanScaleDown(d Decision, spec *function.Spec, demand *Demand, r *Replicas) (Decision, ScaleDown) {
 	var plan ScaleDown
-	if !spec.Stopped {
-		d.keep(r.Fewest, ReasonOldVersion)
+	if r.OldVersion != nil && !spec.Stopped {
+		// The old version keeps the pods that are needed, as far as the maximum allows, and always one.
+		d.keep(min(r.OldVersion.FewestReplicas(d.needed), d.Max), ReasonOldVersion)
+		d.keep(r.OldVersion.FewestReplicas(1), ReasonOldVersion)
 	}
 	if r.MayEndSessions {
 		d.keep(d.From, ReasonSessions)
@@ -94,7 +96,7 @@ func PlanScaleDown(d Decision, spec *function.Spec, demand *Demand, r *Replicas)
 var blockers = map[Reason]string{
 	ReasonCallsRunning: "asynchronous calls must finish first",
 	ReasonSessions:     "sessions must end first",
-	ReasonOldVersion:   "Kubernetes might remove the last pod of the old version",
+	ReasonOldVersion:   "Kubernetes might remove needed pods of the old version",
 }
 
 // keep limits a reduction to so many replicas.
