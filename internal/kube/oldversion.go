@@ -1,6 +1,7 @@
 package kube
 
 import (
+	"cmp"
 	"context"
 	"maps"
 	"slices"
@@ -72,6 +73,8 @@ type stalledRollout struct {
 	// them for these replicas.
 	replicas, total int
 	settled         bool
+	// crashes: a new pod has a node and an image, and its process has exited.
+	crashes bool
 }
 
 func (ns *namespaceCache) stalledRolloutOf(w *workload) (r stalledRollout, ok bool) {
@@ -83,6 +86,9 @@ func (ns *namespaceCache) stalledRolloutOf(w *workload) (r stalledRollout, ok bo
 		// A pod that is full, or has failed one probe, still shows that its version is good.
 		if !p.Info.Stopping && (p.Info.Ready || p.WasReady() && p.startFailure() == "") {
 			ready[p.owner.name]++
+		}
+		if !p.Info.Stopping && !p.Info.Pending && ns.revisionOf(p) == w.newRevision && cmp.Or(p.Info.LastExit, p.Info.Failure) != "" {
+			r.crashes = true
 		}
 	}
 	r.strategy, r.replicas, r.settled = w.rollingUpdate, w.replicas, w.generationObserved
@@ -113,8 +119,14 @@ func (r stalledRollout) bounds(replicas int) (old, total int) {
 
 // FewestReplicas implements function.OldVersion. It does not rely on the controller's rounding: the pods must remain even
 // if the whole reduction falls on their ReplicaSet. Moving replicas back afterwards would cost them a new start.
-func (r stalledRollout) FewestReplicas(pods int) int {
-	replicas := r.replicas
+//
+// That margin keeps more pods than are needed. So unless the new version crashes, only one old pod is protected: a healthy
+// version may be waiting for the room that the reduction frees.
+func (r stalledRollout) FewestReplicas(needed int) int {
+	replicas, pods := r.replicas, 1
+	if r.crashes {
+		pods = max(1, needed)
+	}
 	for r.settled && replicas > 1 {
 		if old, total := r.bounds(replicas - 1); old < pods || r.good.replicas-(r.total-total) < pods {
 			break

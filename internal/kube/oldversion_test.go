@@ -23,24 +23,34 @@ func deployBadVersion(t *testing.T, p *testNamespace, strategy string) {
 	must(t, err)
 }
 
-// failNewPods gives the pods of the bad version their status.
+// failNewPods gives the pods of the bad version the status of a missing image.
 func failNewPods(t *testing.T, p *testNamespace) {
+	setNewPods(t, p, corev1.PodPending, podtest.Waiting("main", "ImagePullBackOff", "not found"))
+}
+
+func crashNewPods(t *testing.T, p *testNamespace) {
+	status := podtest.Waiting("main", "CrashLoopBackOff", "back-off")
+	status.RestartCount, status.LastTerminationState.Terminated = 2, &corev1.ContainerStateTerminated{ExitCode: 1}
+	setNewPods(t, p, corev1.PodRunning, status)
+}
+
+func setNewPods(t *testing.T, p *testNamespace, phase corev1.PodPhase, status corev1.ContainerStatus) {
 	api := p.admin.CoreV1().Pods(p.namespace)
 	list, err := api.List(t.Context(), metav1.ListOptions{LabelSelector: manualStatus})
 	must(t, err)
 	for _, pod := range list.Items {
 		if pod.Status.ContainerStatuses == nil {
-			pod.Status.ContainerStatuses = []corev1.ContainerStatus{podtest.Waiting("main", "ImagePullBackOff", "not found")}
+			pod.Status.Phase, pod.Status.ContainerStatuses = phase, []corev1.ContainerStatus{status}
 			_, _ = api.UpdateStatus(t.Context(), &pod, metav1.UpdateOptions{}) // the caller tries again
 		}
 	}
 }
 
-func fewestReplicas(fn *function.Function, pods int) int {
+func fewestReplicas(fn *function.Function, needed int) int {
 	if fn.OldVersion == nil {
 		return 0
 	}
-	return fn.OldVersion.FewestReplicas(pods)
+	return fn.OldVersion.FewestReplicas(needed)
 }
 
 //test:slow
@@ -62,7 +72,8 @@ func TestOldVersionFollowsTheReplicas(t *testing.T) {
 			observe := func() state {
 				failNewPods(t, p)
 				fn := l.function(t, p.ref("f"))
-				s := state{replicas: fn.Replicas, fewest: fewestReplicas(fn, 1)}
+				// No pod crashes, so the needed pods do not hold a reduction back.
+				s := state{replicas: fn.Replicas, fewest: fewestReplicas(fn, fn.Replicas)}
 				for _, pod := range fn.Pods {
 					if pod.Ready && !pod.Stopping {
 						s.good++
@@ -86,7 +97,7 @@ func TestOldVersionFollowsTheReplicas(t *testing.T) {
 }
 
 //test:slow
-func TestReductionsLeaveTheNeededOldPods(t *testing.T) {
+func TestReductionsLeaveTheNeededOldPodsIfTheNewOnesCrash(t *testing.T) {
 	for _, c := range []struct{ from, needed, to int }{{4, 3, 4}, {5, 3, 5}, {5, 2, 2}, {8, 4, 5}} {
 		t.Run(fmt.Sprintf("%+v", c), func(t *testing.T) {
 			t.Parallel()
@@ -106,8 +117,8 @@ func TestReductionsLeaveTheNeededOldPods(t *testing.T) {
 			deployBadVersion(t, p, "")
 			stallsAt := func(replicas int) (r stalledRollout) {
 				eventually(t, fmt.Sprintf("the rollout stalls at %d replicas", replicas), func() bool {
-					failNewPods(t, p)
-					if r, _ = now().OldVersion.(stalledRollout); r.replicas != replicas || !r.settled {
+					crashNewPods(t, p)
+					if r, _ = now().OldVersion.(stalledRollout); r.replicas != replicas || !r.settled || !r.crashes {
 						return false
 					}
 					old, total := r.bounds(replicas)

@@ -67,7 +67,7 @@ type ScaleDown struct {
 func PlanScaleDown(d Decision, spec *function.Spec, demand *Demand, r *Replicas) (Decision, ScaleDown) {
 	var plan ScaleDown
 	if r.OldVersion != nil && !spec.Stopped {
-		// The old version keeps the pods that are needed, as far as the maximum allows, and always one.
+		// Only the last pod of the old version outranks the maximum.
 		d.keep(min(r.OldVersion.FewestReplicas(d.needed), d.Max), ReasonOldVersion)
 		d.keep(r.OldVersion.FewestReplicas(1), ReasonOldVersion)
 	}
