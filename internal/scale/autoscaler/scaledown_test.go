@@ -245,20 +245,22 @@ type sparePods int
 func (n sparePods) FewestReplicas(pods int) int { return pods + int(n) }
 
 func TestScaleDownKeepsTheOldPodsThatAreNeeded(t *testing.T) {
-	for name, test := range map[string]struct{ load, min, max, want int }{
-		"load":                  {load: 3, min: 1, max: 8, want: 5},
-		"load at the minimum":   {load: 3, min: 3, max: 8, want: 5},
-		"minimum without load":  {load: 0, min: 4, max: 8, want: 4},
-		"load over the maximum": {load: 6, min: 1, max: 4, want: 4},
+	// The autoscaler reads a sample of the pods, so each must have the same load. Any number up to 8 divides a share.
+	const share, target = 840, 1000
+	for name, test := range map[string]struct{ shares, min, max, want int }{
+		"load":                  {shares: 3, min: 1, max: 8, want: 5},
+		"load at the minimum":   {shares: 3, min: 3, max: 8, want: 5},
+		"minimum without load":  {shares: 0, min: 4, max: 8, want: 4},
+		"load over the maximum": {shares: 6, min: 1, max: 4, want: 4},
 	} {
 		t.Run(name, func(t *testing.T) {
 			c := newCallCluster(t, function.KindDeployment, 8, 0)
 			c.fn.OldVersion, c.longest = sparePods(2), 0
-			c.fn.Spec.Min, c.fn.Spec.Max, c.fn.Spec.Target, c.fn.Spec.Proportion = test.min, test.max, 1, 1
+			c.fn.Spec.Min, c.fn.Spec.Max, c.fn.Spec.Target, c.fn.Spec.Proportion = test.min, test.max, target, 1
 			for range 300 {
-				clear(c.calls) // a reduction may take any pod, so the load moves to one that is left
-				for range test.load {
-					c.call(c.live[0].Name, minute)
+				clear(c.calls) // a reduction may take any pod, so the load moves to those that are left
+				for range test.shares * share / len(c.live) {
+					c.callEach(minute)
 				}
 				c.step(1)
 			}
