@@ -1,6 +1,6 @@
 # The image of weir: gateway and autoscaler, built by `make image-weir`.
 # Dockerfile.watchdog explains the build arguments.
-ARG GO_IMAGE=docker.io/library/golang:1.26.9-alpine@sha256:3082400e369fa24d5fc60bca20edab3f6d604e0c5a690ec66b295eff4dd87ade
+ARG GO_IMAGE=docker.io/library/golang:1.27.5-alpine
 
 FROM --platform=${BUILDPLATFORM} ${GO_IMAGE} AS build
 ARG GOPROXY=

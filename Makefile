@@ -51,17 +51,21 @@ TEST_E2E   = CGO_ENABLED=0 $(GO) test -trimpath -vet=off -count=1 -v
 CPUS          := $(shell nproc 2>/dev/null || getconf _NPROCESSORS_ONLN)
 TEST_JOBS     ?= $(shell echo $$(($(CPUS) / 2 + 2)))
 TEST_PARALLEL ?= $(shell echo $$(($(CPUS) < 4 ? 2 * $(CPUS) + 1 : 8)))
-STATICCHECK = CGO_ENABLED=0 $(TRIMPATH) $(GO) run honnef.co/go/tools/cmd/staticcheck@v0.7.0
+STATICCHECK = CGO_ENABLED=0 $(TRIMPATH) $(GO) run honnef.co/go/tools/cmd/staticcheck@v0.8.2
 GOVULNCHECK = CGO_ENABLED=0 $(TRIMPATH) $(GO) run golang.org/x/vuln/cmd/govulncheck@v1.11.0
 FUZZTIME  ?= 20s
 IMAGE      ?= ghcr.io/weir-run/fwatchdog:latest
 IMAGE_WEIR ?= ghcr.io/weir-run/weir:latest
 PLATFORM  ?= linux/$(shell $(GO) env GOHOSTARCH)
 
+# The version of Node for the linters and tests. If yours is older, make node-deps installs it here.
+NODE       = 26
+export PATH := $(CURDIR)/bin/node$(NODE)/bin:$(PATH)
+
 # The one that e2e-smoke-deps installs, else the one in PATH.
 HELM      ?= $(firstword $(wildcard bin/kube/helm) helm)
 
-.PHONY: help build samples check test prebuild test-slow test-load test-race test-install test-diagrams browser test-oldest-nats test-helm4 test-node test-cgroup2 test-containers test-interop test-programs soak faults vulncheck lint lint-deps draw-deps e2e-smoke-deps e2e-deps e2e-smoke e2e e2e-long e2e-nodes cluster-test bench bench-deps bench-functions sweep plots sim fuzz run image image-weir kube-install kube-images deb release-snapshot release-check deploy docs tidy screenshot clean
+.PHONY: help build samples check test prebuild test-slow test-load test-race test-install test-diagrams browser test-oldest-nats test-helm4 test-node test-cgroup2 test-containers test-interop test-programs soak faults vulncheck lint lint-deps node-deps pm2 draw-deps e2e-smoke-deps e2e-deps e2e-smoke e2e e2e-long e2e-nodes cluster-test bench bench-deps bench-functions sweep plots sim fuzz run image image-weir kube-install kube-images deb release-snapshot release-check deploy docs tidy screenshot clean
 
 help:
 	@awk -F ':.*## ' '/^##@ / {print "\n" substr($$0, 5)} /^[a-z0-9-]+:.*## / {printf "  %-17s %s\n", $$1, $$2}' $(MAKEFILE_LIST)
@@ -167,7 +171,7 @@ draw-deps:
 browser: samples test/browser/node_modules ## Test the dashboard and the starting page in Chromium; with SOAK=1, under load for ten minutes
 	node --test --test-reporter=spec --test-concurrency=1 test/browser/*.test.js
 
-test/browser/node_modules: test/browser/package-lock.json
+test/browser/node_modules: test/browser/package-lock.json | node-deps
 	cd test/browser && npm ci --no-audit --no-fund
 
 test-oldest-nats: ## Test the store with the oldest nats-server that docs/guides/store.md allows
@@ -180,12 +184,19 @@ test-helm4: bin/helm4/bin/helm ## Test the chart with Helm 4 (with micromamba); 
 bin/helm4/bin/helm:
 	$(call conda,bin/helm4,kubernetes-helm=4.2.0)
 
-NODE_VERSIONS = 22 24
+NODE_VERSIONS = 22 24 $(NODE)
 test-node: $(NODE_VERSIONS:%=bin/node%/bin/node) ## Test the Node template with each of NODE_VERSIONS (with micromamba)
 	for version in $(NODE_VERSIONS); do \
 	  export PATH="$(CURDIR)/bin/node$$version/bin:$$PATH"; node --version; \
 	  $(TEST_PLAIN) -count=1 -v -run '^TestNodeTemplate|^TestTemplate/node' ./test/fwatchdog || exit 1; \
 	done
+
+node-deps:
+	@[ "$$(node -p 'parseInt(process.versions.node) >= $(NODE)' 2>/dev/null)" = true ] || $(MAKE) bin/node$(NODE)/bin/node
+
+# Debian has no pm2.
+pm2: node-deps
+	@command -v pm2-runtime >/dev/null || npm install --global --ignore-scripts --no-audit --no-fund pm2@7.1.4 >/dev/null
 
 bin/node%/bin/node:
 	$(call conda,bin/node$*,nodejs=$*)
@@ -193,7 +204,7 @@ bin/node%/bin/node:
 test-cgroup2: ## Test the guards, PID 1, sleep, hibernation and the sidecar on cgroup v2: as root on this machine if it has that, else in qemu
 	test/system/cgroup2/run.sh
 
-test-containers: ## Build the images with podman, and run them, the README's lines on real programs, and examples/compose (as root, with micromamba)
+test-containers: node-deps ## Build the images with podman, and run them, the README's lines on real programs, and examples/compose (as root, with micromamba)
 	test/system/containers/run.sh
 
 bin/ollama/bin/ollama:
@@ -206,7 +217,7 @@ test-interop: ## Run grpc-go's interop client against fwatchdog and weir
 	GOGC=400 CGO_ENABLED=0 $(GO) build -C test/system/interop -trimpath -buildvcs=false -ldflags '-s -w' -o $(CURDIR)/bin/interop/ tool
 	INTEROP=$(CURDIR)/bin/interop $(GO) test -ldflags=-w -count=1 -v -run '^TestGRPCInterop$$' ./test/fwatchdog
 
-test-programs: ## Serve real programs, such as PHP and Streamlit, with sleep and limits, and follow the recipes with other tools (with micromamba)
+test-programs: node-deps ## Serve real programs, such as PHP and Streamlit, with sleep and limits, and follow the recipes with other tools (with micromamba)
 	test/system/programs/run.sh
 
 # With only the plugins of examples/other-tools/telegraf.conf.
@@ -235,13 +246,10 @@ faults: ## Inject the faults of test/faults one at a time, and check that tests 
 	WEIR_KUBE_BIN=$(CURDIR)/bin/kube CGO_ENABLED=0 $(TRIMPATH) $(GO) run ./test/faults
 
 fuzz: draw-deps ## Run every fuzz target for FUZZTIME (20s) each
-	@# Go 1.26 can report the end of -fuzztime as a failure (go.dev/issue/75804). So a run that fails and saves no input is repeated.
-	@fuzz() { (cd $$dir && $(TEST_PLAIN) -parallel $(CPUS) -run '^$$' -fuzz "^$$target\$$" -fuzztime $(FUZZTIME)); }; \
-	inputs() { ls $$dir/testdata/fuzz/$$target 2>/dev/null; }; \
-	failed=; for dir in $$($(GO) list -f '{{.Dir}}' $(PACKAGES)) $$($(GO) list -C $(DRAW) -f '{{.Dir}}' ./...); do \
+	@failed=; for dir in $$($(GO) list -f '{{.Dir}}' $(PACKAGES)) $$($(GO) list -C $(DRAW) -f '{{.Dir}}' ./...); do \
 	  for target in $$(grep -ho '^func Fuzz[A-Za-z0-9_]*' $$dir/*_test.go 2>/dev/null | sed 's/func //'); do \
-	    echo "$$target in $$dir"; before=$$(inputs); \
-	    fuzz || { [ "$$(inputs)" = "$$before" ] && fuzz; } || failed="$$failed $$target"; \
+	    echo "$$target in $$dir"; \
+	    (cd $$dir && $(TEST_PLAIN) -parallel $(CPUS) -run '^$$' -fuzz "^$$target\$$" -fuzztime $(FUZZTIME)) || failed="$$failed $$target"; \
 	  done; done; [ -z "$$failed" ] || { echo "Failed, with the output above:$$failed"; exit 1; }
 
 vulncheck: ## Look for known vulnerabilities in the code that the programs can call; needs the internet
@@ -341,11 +349,10 @@ bench-deps: bin/express/server.js bin/jupyterlab/bin/jupyter-lab ## Install the 
 	bash -c '. test/support/packages.sh && need django-admin:python3-django fincore:util-linux-extra java:default-jre-headless \
 	  $$(test -d /usr/lib/python3/dist-packages/PIL || echo pillow:python3-pil) \
 	  parallel:parallel xz:xz-utils wrk:wrk nginx:nginx-light haproxy:haproxy ip:iproute2 nsenter:util-linux \
-	  convert:imagemagick ffmpeg:ffmpeg gunicorn:gunicorn /usr/bin/flask:python3-flask javac:default-jdk-headless node:nodejs \
+	  convert:imagemagick ffmpeg:ffmpeg gunicorn:gunicorn /usr/bin/flask:python3-flask javac:default-jdk-headless \
 	  /usr/share/tomcat10/bin/catalina.sh:tomcat10 $$(test -d /usr/share/tomcat10-examples || echo tomcat10-examples:tomcat10-examples)'
 
-bin/express/server.js: $(wildcard bench/testdata/express/*)
-	bash -c '. test/support/packages.sh && need node:nodejs npm:npm'
+bin/express/server.js: $(wildcard bench/testdata/express/*) | node-deps
 	mkdir -p $(@D) && cp $(filter %.json,$^) $(@D) && cd $(@D) && npm ci --no-audit --no-fund --ignore-scripts
 	cp $^ $(@D)
 
@@ -384,8 +391,7 @@ tidy: ## Update go.mod and go.sum of weir, bench/draw, test/kube/cluster and tes
 
 lint-deps: .ci/lint/node_modules bin/lint/bin/ruff ## Install the linters into the checkout, with npm and micromamba
 
-.ci/lint/node_modules: .ci/lint/package-lock.json
-	@command -v npm >/dev/null || { echo 'ESLint and tsc need Node and npm: apt-get install nodejs npm' >&2; exit 1; }
+.ci/lint/node_modules: .ci/lint/package-lock.json | node-deps
 	cd .ci/lint && npm ci --no-audit --no-fund
 
 bin/lint/bin/ruff: .ci/lint/environment.yml

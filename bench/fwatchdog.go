@@ -408,7 +408,7 @@ func exchange(ctx context.Context, method, url string, n int64) (int64, error) {
 }
 
 const (
-	maxBinary = 14_000_000 // size of the program file
+	maxBinary = 14_500_000 // size of the program file
 	// maxIdle is the limit for the resident memory with a running handler, idleTime after
 	// one read of the metrics.
 	maxIdle  = 10 << 20

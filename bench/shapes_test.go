@@ -122,7 +122,8 @@ func TestBenchDepsInstallsWhatCasesNeed(t *testing.T) {
 	recipe, _, _ = strings.Cut(recipe, "\n\n")
 	for _, c := range cases {
 		for program := range strings.FieldsSeq(c.needs) {
-			if program != "weir" && !strings.Contains(recipe, " "+program+":") {
+			// bin/express/server.js brings Node.
+			if program != "weir" && program != "node" && !strings.Contains(recipe, " "+program+":") {
 				t.Errorf("make bench-deps does not install %s, which the case %q needs", program, c.name)
 			}
 		}

@@ -59,8 +59,7 @@ func TestAutoLimitRun(t *testing.T) {
 			}
 			synctest.Wait()
 		}
-		time.Sleep(time.Minute + time.Millisecond) // so that work never runs at the same time as a tick of Run
-		synctest.Wait()
+		synctest.Sleep(time.Minute + time.Millisecond) // so that work never runs at the same time as a tick of Run
 		if len(changes) > 0 {
 			t.Fatalf("%+v without traffic", changes)
 		}

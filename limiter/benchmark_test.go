@@ -132,8 +132,7 @@ func BenchmarkRejected(b *testing.B) {
 
 // Sixteen goroutines per processor and two slots: most requests wait.
 func BenchmarkWaiters(b *testing.B) {
-	ctx, cancel := context.WithCancel(context.Background())
-	defer cancel()
+	ctx := b.Context()
 	each(b, 2, func(b *testing.B, r alternative) {
 		b.SetParallelism(16)
 		b.RunParallel(func(pb *testing.PB) {

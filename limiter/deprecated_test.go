@@ -78,8 +78,7 @@ func runHandler(a *AutoLimit, workers int, d time.Duration) {
 			n++
 		}
 		took := 10 * time.Millisecond * time.Duration(max(n, workers)) / time.Duration(workers)
-		time.Sleep(took)
-		synctest.Wait()
+		synctest.Sleep(took)
 		for range n {
 			a.Observe(took)
 			a.l.Release()

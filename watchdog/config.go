@@ -111,7 +111,7 @@ type Config struct {
 	HibernateDir string `envconfig:"hibernate_dir" derived:"the first of 'TMPDIR', '/var/tmp' and '/tmp' that is writable and on a disk" modes:"http"`
 	// Stop a handler that has hibernated for this long. It is woken first, so that it can save its data.
 	HibernateTimeout time.Duration `envconfig:"hibernate_timeout" default:"off" modes:"http"`
-	// Make io_uring unavailable to fwatchdog and the handler, so that Node 22 and 24 can hibernate outside a container. This
+	// Make io_uring unavailable to fwatchdog and the handler, so that Node 22 to 26 can hibernate outside a container. This
 	// also sets no_new_privs, so programs such as sudo gain no privileges.
 	DenyIOUring bool `envconfig:"deny_io_uring" default:"false" modes:"http"`
 	// unset has the timeouts that were not set. One counts as set when a program assigns another

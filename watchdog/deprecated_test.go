@@ -39,6 +39,7 @@ func TestFaultHasWant(t *testing.T) {
 			}
 		}
 	}
+	//lint:ignore SA1019 the deprecated field is what is tested
 	own := &Fault{Name: "colour", Value: "7", Want: "a word"}
 	if got, want := own.Error(), `colour="7": expected a word`; got != want {
 		t.Errorf("got %q, want %q", got, want)

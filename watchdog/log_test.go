@@ -16,7 +16,7 @@ func TestJSONLog(t *testing.T) {
 	get(t, w.url+"/x?y=2", contract.HeaderCallID, "no\"good")
 	programtest.Eventually(t, "both requests are logged", func() bool { return strings.Count(w.output.String(), `"msg":"request"`) == 2 })
 	log := w.output.String()
-	for _, line := range strings.Split(strings.TrimSpace(log), "\n") {
+	for line := range strings.SplitSeq(strings.TrimSpace(log), "\n") {
 		if !strings.HasPrefix(line, "{") || !strings.HasSuffix(line, "}") {
 			t.Errorf("not JSON: %s", line)
 		}

@@ -32,7 +32,7 @@ run_actionlint() { actionlint "$@"; }
 # tsc also checks the files that its arguments import. Errors in exempt files are left out.
 run_tsc() {
   local output
-  output=$(tsc --allowJs --checkJs --strict --noEmit --pretty false --skipLibCheck --target es2023 --module nodenext \
+  output=$(tsc --allowJs --checkJs --strict --noEmit --pretty false --skipLibCheck --target es2025 --module nodenext \
     --moduleDetection force --typeRoots .ci/lint/node_modules/@types --types node "$@" 2>&1) && return
   awk -F '(' 'NR == FNR { exempt[$0]; next }
     !/^ / { shown = !($1 in exempt) }

@@ -26,7 +26,7 @@ jobs:
         run: echo ${{ matrix.part }} >.git/ci-part
       - uses: actions/setup-go@b7ad1dad31e06c5925ef5d2fc7ad053ef454303e # v7.0.0
         with:
-          go-version: "1.26"
+          go-version: "1.27"
           check-latest: true
           cache-dependency-path: |
             **/go.sum

@@ -32,7 +32,7 @@ type replicasWriter struct {
 
 func replicasWriterOf(meta *metav1.ObjectMeta) replicasWriter {
 	for _, entry := range meta.ManagedFields {
-		if entry.Subresource == "status" || entry.FieldsV1 == nil || !bytes.Contains(entry.FieldsV1.Raw, []byte(`"f:replicas"`)) {
+		if entry.Subresource == "status" || entry.FieldsV1 == nil || !bytes.Contains(entry.FieldsV1.GetRawBytes(), []byte(`"f:replicas"`)) {
 			continue
 		}
 		var set struct {
@@ -40,7 +40,7 @@ func replicasWriterOf(meta *metav1.ObjectMeta) replicasWriter {
 				Replicas *struct{} `json:"f:replicas"`
 			} `json:"f:spec"`
 		}
-		if json.Unmarshal(entry.FieldsV1.Raw, &set) == nil && set.Spec.Replicas != nil {
+		if json.Unmarshal(entry.FieldsV1.GetRawBytes(), &set) == nil && set.Spec.Replicas != nil {
 			return replicasWriter{entry.Manager, entry.Subresource == "scale"}
 		}
 	}

@@ -83,7 +83,7 @@ func (t *serviceIndex) portsOf(w *workload) (ports []pods.ServicePort) {
 	slices.SortFunc(services, func(a, b *indexedService) int {
 		return cmp.Or(order.TrueFirst(a.name == w.ref.Name, b.name == w.ref.Name), cmp.Compare(a.name, b.name))
 	})
-	metrics := intstr.FromInt(w.config.metricsPort)
+	metrics := intstr.FromInt32(int32(w.config.metricsPort))
 	for _, s := range services {
 		for _, p := range s.ports {
 			if !pods.IsAuxiliaryPort(p.Name) && (p.Target != metrics || len(s.ports) == 1) {

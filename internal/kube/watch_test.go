@@ -47,7 +47,7 @@ func (b *largeCluster) meta(name string, uid int) metav1.ObjectMeta {
 	return metav1.ObjectMeta{
 		Namespace: "functions", Name: name, UID: types.UID(fmt.Sprintf("00000000-0000-4000-8000-%012d", uid)),
 		ResourceVersion: strconv.Itoa(uid + 1), Generation: 1, CreationTimestamp: metav1.Now(),
-		ManagedFields: []metav1.ManagedFieldsEntry{{Manager: "kubectl", FieldsV1: &metav1.FieldsV1{Raw: make([]byte, 2048)}}},
+		ManagedFields: []metav1.ManagedFieldsEntry{{Manager: "kubectl", FieldsV1: metav1.NewFieldsV1(strings.Repeat(" ", 2048))}},
 	}
 }
 

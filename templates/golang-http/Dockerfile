@@ -1,5 +1,5 @@
 ARG WATCHDOG_IMAGE=ghcr.io/weir-run/fwatchdog:latest
-ARG GO_IMAGE=docker.io/library/golang:1.26-alpine
+ARG GO_IMAGE=docker.io/library/golang:1.27-alpine
 ARG BASE_IMAGE=alpine:3
 
 FROM ${WATCHDOG_IMAGE} AS watchdog
@@ -11,6 +11,8 @@ ARG TARGETARCH
 ARG GOPROXY=
 WORKDIR /src
 COPY . .
+# GO_IMAGE may have an older Go than the template asks for. The handler's own go.mod still applies.
+RUN go mod edit -go="$(go env GOVERSION | grep -Eo '^go[0-9.]+' | cut -c3-)"
 RUN CGO_ENABLED=0 go run -trimpath -exec "env GOOS=$TARGETOS GOARCH=$TARGETARCH" buildhandler.go handler -trimpath -ldflags "-s -w"
 
 FROM ${BASE_IMAGE}

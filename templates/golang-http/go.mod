@@ -1,6 +1,6 @@
 module handler
 
-go 1.26
+go 1.27
 
 require handler/function v0.0.0
 

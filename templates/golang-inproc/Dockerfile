@@ -1,4 +1,4 @@
-ARG GO_IMAGE=docker.io/library/golang:1.26-alpine
+ARG GO_IMAGE=docker.io/library/golang:1.27-alpine
 ARG BASE_IMAGE=alpine:3
 
 FROM --platform=${BUILDPLATFORM} ${GO_IMAGE} AS build

@@ -1,6 +1,6 @@
 module handler
 
-go 1.26
+go 1.27
 
 require (
 	github.com/weir-run/weir v0.1.0

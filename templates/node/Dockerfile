@@ -1,5 +1,5 @@
 ARG WATCHDOG_IMAGE=ghcr.io/weir-run/fwatchdog:latest
-ARG BASE_IMAGE=node:22-alpine
+ARG BASE_IMAGE=node:26-alpine
 
 FROM ${WATCHDOG_IMAGE} AS watchdog
 FROM ${BASE_IMAGE}

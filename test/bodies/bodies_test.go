@@ -5,7 +5,6 @@ import (
 	"bufio"
 	"bytes"
 	"fmt"
-	"go/version"
 	"io"
 	"math/rand/v2"
 	"net"
@@ -14,7 +13,6 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
-	"runtime"
 	"strconv"
 	"strings"
 	"testing"
@@ -169,7 +167,7 @@ func TestEveryBodyArrives(t *testing.T) {
 				t.Run(r.name, func(t *testing.T) {
 					t.Parallel()
 					for _, u := range uploads(h.orders) {
-						if name == "Go" && u.expect && u.order != "read-first" && version.Compare(runtime.Version(), "go1.27") >= 0 {
+						if name == "Go" && u.expect && u.order != "read-first" {
 							continue // the server itself drops such a body
 						}
 						if !strings.HasPrefix(r.name, "queue") || !u.late && !u.expect {

@@ -2,6 +2,7 @@ package fwatchdog_test
 
 import (
 	"fmt"
+	"maps"
 	"net/http"
 	"net/http/httptest"
 	"net/url"
@@ -195,9 +196,7 @@ func TestHealthcheckNeedsNoOtherProbe(t *testing.T) {
 func TestHealthcheckIsNotFooledByAnotherServer(t *testing.T) {
 	t.Parallel()
 	other := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		for name, values := range r.Header {
-			w.Header()[name] = values
-		}
+		maps.Copy(w.Header(), r.Header)
 		fmt.Fprint(w, "OK")
 	}))
 	defer other.Close()

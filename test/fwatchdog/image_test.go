@@ -19,10 +19,10 @@ import (
 )
 
 // maxSize is the maximum size of fwatchdog in bytes, in the image that Dockerfile.watchdog builds.
-const maxSize = 14_000_000
+const maxSize = 14_500_000
 
 // buildsAsShipped reports whether this machine's Go is the release that the Dockerfile pins. With another
-// one the size is that of a file which nobody gets: Go 1.27 alone adds 450 kB.
+// one the size is that of a file which nobody gets.
 func buildsAsShipped(t *testing.T) bool {
 	t.Helper()
 	dockerfile, err := os.ReadFile(programtest.File("Dockerfile.watchdog"))
@@ -81,7 +81,7 @@ func (b *buildah) base(t testing.TB, tag string, programs ...string) {
 		if err != nil {
 			t.Fatalf("ldd %s: %v", path, err)
 		}
-		for _, library := range strings.Fields(string(out)) {
+		for library := range strings.FieldsSeq(string(out)) {
 			if filepath.IsAbs(library) {
 				copyTree(t, library, filepath.Join(context, library))
 			}

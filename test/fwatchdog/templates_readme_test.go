@@ -74,7 +74,7 @@ func buildExample(t *testing.T, tpl template, files map[string]string) *image {
 		delete(files, "requirements.txt")
 		env = append(env, "fprocess="+pythonWithFlask(t)+" index.py")
 	case "node":
-		if err := exec.Command(interpreter(t, "npm"), "cache", "add", "--prefer-offline", "--fetch-retries=0", "pretty-bytes@6.1.1").Run(); err != nil {
+		if err := exec.Command(interpreter(t, "npm"), "cache", "add", "--prefer-offline", "--fetch-retries=0", "pretty-bytes@7.2.0").Run(); err != nil {
 			t.Skip("npm cannot reach its registry")
 		}
 	case "golang-http", "golang-inproc":

@@ -56,6 +56,7 @@ var watchdogModules = map[string]string{
 	"github.com/beorn7/perks":              "used by client_golang",
 	"github.com/cespare/xxhash/v2":         "used by client_golang",
 	"github.com/munnerz/goautoneg":         "used by client_golang",
+	"github.com/pandatix/go-abnf":          "used by prometheus/common",
 	"google.golang.org/protobuf":           "used by client_golang",
 	"github.com/openfaas/faas-middleware":  "JWT, the Limiter interface",
 	"github.com/golang-jwt/jwt/v5":         "used by faas-middleware",

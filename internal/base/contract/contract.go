@@ -3,9 +3,9 @@
 package contract
 
 import (
-	"encoding/hex"
 	"strings"
 	"time"
+	"uuid"
 )
 
 // Paths that the watchdog serves itself. Requests for other paths go to the handler.
@@ -123,14 +123,7 @@ func ValidCallID(id string) bool {
 // FormatCallID returns a random UUID (RFC 9562, version 4) made of random bytes.
 func FormatCallID(b [16]byte) string {
 	b[6], b[8] = b[6]&0x0f|0x40, b[8]&0x3f|0x80
-	var s [36]byte
-	hex.Encode(s[0:8], b[0:4])
-	hex.Encode(s[9:13], b[4:6])
-	hex.Encode(s[14:18], b[6:8])
-	hex.Encode(s[19:23], b[8:10])
-	hex.Encode(s[24:36], b[10:16])
-	s[8], s[13], s[18], s[23] = '-', '-', '-', '-'
-	return string(s[:])
+	return uuid.UUID(b).String()
 }
 
 // Values of HeaderInternalResponse.

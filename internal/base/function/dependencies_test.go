@@ -11,7 +11,7 @@ import (
 // graph parses "a>b,c d>a": a depends on b and c, d depends on a.
 func graph(text string) map[Ref]*Spec {
 	g := map[Ref]*Spec{}
-	for _, part := range strings.Fields(text) {
+	for part := range strings.FieldsSeq(text) {
 		from, to, _ := strings.Cut(part, ">")
 		s := &Spec{}
 		for name := range strings.SplitSeq(to, ",") {

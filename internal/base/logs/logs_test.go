@@ -65,8 +65,7 @@ func TestLinesAreWrittenTogether(t *testing.T) {
 		if s.text() != "" {
 			t.Error("Write has called the sink")
 		}
-		time.Sleep(10 * time.Millisecond)
-		synctest.Wait()
+		synctest.Sleep(10 * time.Millisecond)
 		if lines := strings.Count(s.text(), "\n"); lines != 100 || s.writes != 1 {
 			t.Errorf("%d lines in %d writes", lines, s.writes)
 		}
@@ -80,8 +79,7 @@ func TestBusyLogIsWrittenLessOften(t *testing.T) {
 		defer func() { _ = w.Close() }()
 		for i := range 1000 {
 			_, _ = io.WriteString(w, "line\n")
-			time.Sleep(time.Millisecond)
-			synctest.Wait()
+			synctest.Sleep(time.Millisecond)
 			if lines := strings.Count(s.text(), "\n"); i-lines >= 50 {
 				t.Fatalf("%d lines after %d ms", lines, i+1)
 			}
@@ -102,8 +100,7 @@ func TestBatchedLinesWaitOnlyWhileTheyKeepComing(t *testing.T) {
 			line := fmt.Sprintln(len(want))
 			want += line
 			_, _ = io.WriteString(to, line)
-			time.Sleep(pause)
-			synctest.Wait()
+			synctest.Sleep(pause)
 			rest, ok := strings.CutPrefix(want, s.text())
 			if !ok {
 				t.Fatalf("out of order: %q", s.text())

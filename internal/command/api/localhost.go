@@ -19,11 +19,8 @@ func parseLocalhost(host string) (ref function.Ref, ok bool) {
 	if !ok {
 		return function.Ref{}, false
 	}
-	i := strings.LastIndexByte(host, '.')
-	if i < 0 {
-		return function.Ref{Name: host}, host != ""
-	}
-	return function.Ref{Name: host[:i], Namespace: host[i+1:]}, i > 0 && i < len(host)-1
+	name, namespace, _ := strings.CutLast(host, ".")
+	return function.Ref{Name: name, Namespace: namespace}, name != "" && !strings.HasSuffix(host, ".")
 }
 
 // resolveSubdomain returns the function that a result of parseLocalhost may name. An app may have subdomains, such as

@@ -155,8 +155,7 @@ func TestIdleLogs(t *testing.T) {
 		for range maxLogStreams - 1 {
 			all.Go(func() { handler.ServeHTTP(&streamRecorder{header: http.Header{}}, request()) })
 		}
-		time.Sleep(2*keepAliveInterval + 2*time.Second)
-		synctest.Wait()
+		synctest.Sleep(2*keepAliveInterval + 2*time.Second)
 		if got := client.take(); len(got) != 3 || got[1] != "\n" || got[2] != "\n" {
 			t.Errorf("writes: %q", got)
 		}

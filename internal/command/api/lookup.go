@@ -14,9 +14,7 @@ import (
 
 // hostName returns a Host in lower case, without its port and final dot.
 func hostName(host string) string {
-	if i := strings.LastIndexByte(host, ':'); i >= 0 {
-		host = host[:i]
-	}
+	host, _, _ = strings.CutLast(host, ":")
 	return strings.ToLower(strings.TrimSuffix(host, "."))
 }
 

@@ -128,8 +128,7 @@ func TestStatusStreamInterval(t *testing.T) {
 			f.Put(fleettest.NewFunction("a", i, 0))
 			synctest.Wait()
 		}
-		time.Sleep(3 * minEventInterval)
-		synctest.Wait()
+		synctest.Sleep(3 * minEventInterval)
 		for _, c := range clients {
 			got := c.take()
 			if len(got) < 2 || len(got) > 4 || !strings.Contains(got[len(got)-1], `"numberRequested":999`) {
@@ -141,8 +140,7 @@ func TestStatusStreamInterval(t *testing.T) {
 		if got := clients[0].take(); len(got) != 0 {
 			t.Errorf("after no change: %q", got)
 		}
-		time.Sleep(keepAliveInterval + time.Second)
-		synctest.Wait()
+		synctest.Sleep(keepAliveInterval + time.Second)
 		if got := clients[0].take(); len(got) != 1 || !strings.HasPrefix(got[0], ":") {
 			t.Errorf("after keepAliveInterval: %q", got)
 		}

@@ -8,7 +8,7 @@ import (
 
 func TestEmptyLineEndsATitle(t *testing.T) {
 	for _, title := range []string{"Sales", "Customers,", "Acme,Sales,Confidential,", "Sales, May", "Report\n\nAcme,Sales,Confidential,"} {
-		for _, separator := range strings.Split(separators, "") {
+		for separator := range strings.SplitSeq(separators, "") {
 			input := strings.ReplaceAll(title+"\n\nproduct,Q1,Q2,Q3\ntea,a,b,c", ",", separator)
 			checkFile(t, "table", input, FormatCSV, fmt.Sprintf(`%d:{"product":"tea","Q1":"a","Q2":"b","Q3":"c"}`, strings.Count(title, "\n")+4))
 		}
@@ -26,7 +26,7 @@ func TestAdvisedEmptyLineWorks(t *testing.T) {
 	}
 	for _, title := range titles {
 		for _, table := range tables {
-			for _, separator := range strings.Split(separators, "") {
+			for separator := range strings.SplitSeq(separators, "") {
 				table := strings.ReplaceAll(table, ",", separator)
 				if _, messages := readInRun(Config{}, title+"\n"+table); !strings.Contains(fmt.Sprint(messages), "put an empty line") {
 					continue

@@ -4,6 +4,7 @@ import (
 	"bufio"
 	"context"
 	"errors"
+	"maps"
 	"net"
 	"net/http"
 	"sync"
@@ -83,9 +84,7 @@ func (i *inprocWriter) writeHeader(status int) {
 		return
 	}
 	h := i.call.Header()
-	for k, v := range i.header {
-		h[k] = v
-	}
+	maps.Copy(h, i.header)
 	i.begun = status >= 200 || status == http.StatusSwitchingProtocols
 	i.call.WriteHeader(status)
 }
@@ -181,8 +180,6 @@ func (i *inprocWriter) finish() error {
 	}
 	i.writeHeader(http.StatusOK)
 	h := i.call.Header()
-	for k, v := range i.header {
-		h[k] = v // only trailers still have an effect
-	}
+	maps.Copy(h, i.header) // only trailers still have an effect
 	return nil
 }

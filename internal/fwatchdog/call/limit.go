@@ -87,8 +87,8 @@ func (l uploadTimeoutError) Error() string { return TimeLimit(l).Error() }
 
 // annotateUploadTimeout adds the limit to the error of a body that has not arrived in time.
 func (c *Call) annotateUploadTimeout(err error) error {
-	var request *requestbody.Error
-	if !errors.As(err, &request) || request.Status != http.StatusRequestTimeout {
+	request, ok := errors.AsType[*requestbody.Error](err)
+	if !ok || request.Status != http.StatusRequestTimeout {
 		return err
 	}
 	if stall := httpserver.ExceededStallTimeout(c); stall > 0 {

@@ -252,7 +252,7 @@ func (f pidFile) read(t *testing.T) (pid int) {
 
 // killPids kills the processes whose pids are in text.
 func killPids(text string) {
-	for _, field := range strings.Fields(text) {
+	for field := range strings.FieldsSeq(text) {
 		if pid, _ := strconv.Atoi(field); pid > 1 {
 			_ = syscall.Kill(pid, syscall.SIGKILL)
 		}

@@ -42,7 +42,7 @@ func (s *Server) EnableHTTP2(handler http.Handler, maxStreams, window int, error
 			}
 			s.serveStream(handler, w, r)
 		}),
-		Protocols: protocols, ErrorLog: errorLog, MaxHeaderBytes: s.maxHeaderBytes(),
+		Protocols: protocols, ErrorLog: errorLog, MaxHeaderBytes: s.maxHeaderBytes(), MaxHeaderValueCount: maxFields,
 		ReadHeaderTimeout: s.HeaderTimeout, IdleTimeout: s.IdleTimeout,
 		HTTP2: &http.HTTP2Config{
 			MaxConcurrentStreams: maxStreams, MaxReadFrameSize: maxFrameSize, WriteByteTimeout: s.StallTimeout,

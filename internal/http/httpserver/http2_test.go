@@ -7,6 +7,7 @@ import (
 	"net"
 	"net/http"
 	"os"
+	"slices"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -25,6 +26,30 @@ func startHTTP2(t *testing.T, handler http.HandlerFunc, change func(*Server)) (*
 	transport := &http.Transport{Protocols: protocols}
 	t.Cleanup(transport.CloseIdleConnections)
 	return s, addr, &http.Client{Transport: transport, Timeout: programtest.WaitTimeout}
+}
+
+// net/http's default is 500 values.
+func TestBothProtocolsAcceptManyHeaderValues(t *testing.T) {
+	t.Parallel()
+	const values = 1000
+	_, addr, http2 := startHTTP2(t, func(w http.ResponseWriter, r *http.Request) {
+		if got := len(r.Header["X"]); got != values {
+			t.Errorf("%s: the handler got %d values, want %d", r.Proto, got, values)
+		}
+	}, func(*Server) {})
+	http1 := &http.Client{Transport: &http.Transport{DisableKeepAlives: true}}
+	for _, client := range []*http.Client{http1, http2} {
+		request, _ := http.NewRequest("GET", "http://"+addr, nil)
+		request.Header["X"] = slices.Repeat([]string{"y"}, values)
+		response, err := client.Do(request)
+		if err != nil {
+			t.Fatal(err)
+		}
+		response.Body.Close()
+		if response.StatusCode != http.StatusOK {
+			t.Errorf("%s: got %s, want 200", response.Proto, response.Status)
+		}
+	}
 }
 
 func TestStalledStreamIsEnded(t *testing.T) {

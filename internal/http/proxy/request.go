@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"maps"
 	"net/http"
 	"strconv"
 	"sync/atomic"
@@ -471,9 +472,7 @@ func (resp *Response) Write(p []byte) (int, error) {
 // further attempt. It calls ModifyResponse.
 func (req *Request) WriteResponse(resp *Response) {
 	h := req.w.Header()
-	for name, values := range resp.header {
-		h[name] = values
-	}
+	maps.Copy(h, resp.header)
 	if req.r.Method != http.MethodHead {
 		h["Content-Length"] = []string{strconv.Itoa(len(resp.Body))}
 	}

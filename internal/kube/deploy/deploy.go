@@ -228,7 +228,7 @@ func takeFieldOwnership(ctx context.Context, a *client.API, live *appsv1.Deploym
 	}
 	entry := &fields[creator]
 	var set map[string]map[string]any
-	if err := json.Unmarshal(entry.FieldsV1.Raw, &set); err != nil {
+	if err := json.Unmarshal(entry.FieldsV1.GetRawBytes(), &set); err != nil {
 		return nil, fmt.Errorf("managedFields of %s: %w", live.Name, err)
 	}
 	delete(set["f:spec"], "f:replicas")
@@ -236,7 +236,7 @@ func takeFieldOwnership(ctx context.Context, a *client.API, live *appsv1.Deploym
 	if err != nil {
 		return nil, err
 	}
-	entry.Manager, entry.Operation, entry.FieldsV1 = client.FieldManager, metav1.ManagedFieldsOperationApply, &metav1.FieldsV1{Raw: raw}
+	entry.Manager, entry.Operation, entry.FieldsV1 = client.FieldManager, metav1.ManagedFieldsOperationApply, metav1.NewFieldsV1(string(raw))
 	patch, err := json.Marshal([]map[string]any{
 		{"op": "replace", "path": "/metadata/managedFields", "value": fields},
 		{"op": "replace", "path": "/metadata/resourceVersion", "value": live.ResourceVersion},
@@ -254,7 +254,7 @@ func setsFunctionLabel(entry metav1.ManagedFieldsEntry) bool {
 			Labels map[string]any `json:"f:labels"`
 		} `json:"f:metadata"`
 	}
-	if entry.FieldsV1 == nil || json.Unmarshal(entry.FieldsV1.Raw, &set) != nil {
+	if entry.FieldsV1 == nil || json.Unmarshal(entry.FieldsV1.GetRawBytes(), &set) != nil {
 		return false
 	}
 	_, sets := set.Metadata.Labels["f:"+manifest.FunctionLabel]

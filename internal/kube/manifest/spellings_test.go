@@ -7,7 +7,7 @@ import (
 
 	"github.com/openfaas/faas-provider/types"
 	"k8s.io/apimachinery/pkg/api/resource"
-	"k8s.io/apimachinery/pkg/util/validation"
+	"k8s.io/apimachinery/pkg/api/validate/content"
 
 	"github.com/weir-run/weir/internal/base/function"
 	"github.com/weir-run/weir/internal/base/quantity"
@@ -63,10 +63,10 @@ func FuzzChecksAgreeWithKubernetes(f *testing.F) {
 		f.Add(seed)
 	}
 	f.Fuzz(func(t *testing.T, text string) {
-		if err := function.CheckLabel(text, ""); (err == nil) != (len(validation.IsQualifiedName(text)) == 0) {
+		if err := function.CheckLabel(text, ""); (err == nil) != (len(content.IsLabelKey(text)) == 0) {
 			t.Errorf("key %q: %v", text, err)
 		}
-		if err := function.CheckLabel("weir/zero-after", text); (err == nil) != (len(validation.IsValidLabelValue(text)) == 0) {
+		if err := function.CheckLabel("weir/zero-after", text); (err == nil) != (len(content.IsLabelValue(text)) == 0) {
 			t.Errorf("value %q: %v", text, err)
 		}
 		for _, m := range []*quantity.ValidationError{quantity.CheckMemory(text, false), quantity.CheckCPU(text)} {

@@ -10,6 +10,7 @@ import (
 	"github.com/openfaas/faas-provider/types"
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/api/resource"
+	"k8s.io/apimachinery/pkg/api/validate/content"
 	apivalidation "k8s.io/apimachinery/pkg/api/validation"
 	"k8s.io/apimachinery/pkg/util/validation"
 
@@ -90,7 +91,7 @@ func Validate(d *types.FunctionDeployment) error {
 func (p *fieldErrors) checkConstraints(constraints []string) {
 	for _, constraint := range constraints {
 		key, value, found := strings.Cut(constraint, "=")
-		if !found || len(validation.IsQualifiedName(key))+len(validation.IsValidLabelValue(value)) > 0 {
+		if !found || len(content.IsLabelKey(key))+len(content.IsLabelValue(value)) > 0 {
 			p.add(fieldPath("constraints", constraint), "constraint", constraint, "expected key=value with a label of the nodes, such as kubernetes.io/arch=amd64")
 		}
 	}

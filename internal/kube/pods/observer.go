@@ -97,7 +97,7 @@ func (p *Pod) setObserverPorts() {
 	if p.Info.Observer == nil {
 		return
 	}
-	o, port := *p.Info.Observer, intstr.FromInt(p.port)
+	o, port := *p.Info.Observer, intstr.FromInt32(int32(p.port))
 	o.HTTPPorts, o.AwaitPort = nil, 0
 	for _, c := range p.containers {
 		for _, declared := range c.ports {

@@ -42,7 +42,7 @@ func TestObserverOf(t *testing.T) {
 func TestObserverPorts(t *testing.T) {
 	const probe = "readinessProbe: {exec: {command: [x]}}"
 	service := func(name string, port int) PortSelectionRule {
-		return PortSelectionRule{Targets: []ServicePort{{Name: name, Target: intstr.FromInt(port), Undeclared: name == ""}}}
+		return PortSelectionRule{Targets: []ServicePort{{Name: name, Target: intstr.FromInt32(int32(port)), Undeclared: name == ""}}}
 	}
 	for _, tc := range []struct {
 		name, containers string

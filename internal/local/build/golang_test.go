@@ -39,6 +39,7 @@ func TestGoHandlerModules(t *testing.T) {
 			"vendor/modules.txt", "# example.com/rates v1.0.0\n## explicit; go 1.22\nexample.com/rates\n"}},
 		"workspace": {files: []string{"go.mod", own, "go.work", "go 1.22\n\nuse (\n.\n./rates\n)\n", "rates/go.mod", rates, "rates/rates.go", full, "handler.go", usesRates}},
 		"no go.mod": {files: []string{"rates/rates.go", full, "handler.go", goHandler(`"handler/function/rates"`, "rates.Full")}},
+		"Go 1.26":   {files: []string{"go.mod", "module handler/function\n\ngo 1.26\n", "handler.go", plain}},
 		// With the defaults of Go 1.16, a pattern could have no method.
 		"old Go": {files: []string{"go.mod", "module handler/function\n\ngo 1.16\n", "handler.go", goHandler(`"net/http/httptest"`, `func() string {
 			mux := http.NewServeMux()

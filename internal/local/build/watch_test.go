@@ -33,8 +33,7 @@ func TestWatchWaitsForRestOfFile(t *testing.T) {
 			functions, reloads int
 		}{{start, 2 * time.Second, 2, 0}, {start + rest, time.Minute, 2, 0}, {start, 4 * time.Second, 1, 1}, {start + rest, time.Second, 2, 2}} {
 			write(t, sources, "stack.yaml", step.text)
-			time.Sleep(step.wait + time.Millisecond) // between two ticks
-			synctest.Wait()
+			synctest.Sleep(step.wait + time.Millisecond) // between two ticks
 			if file, _ := p.Load(); len(file.Functions) != step.functions || int(reloads.Load()) != step.reloads {
 				t.Errorf("step %d: got %d functions after %d reloads, want %+v", i, len(file.Functions), reloads.Load(), step)
 			}

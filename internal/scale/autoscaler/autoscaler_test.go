@@ -200,8 +200,7 @@ func zeroSpec() function.Spec {
 
 // wait lets time pass in a synctest bubble.
 func wait(d time.Duration) {
-	time.Sleep(d)
-	synctest.Wait()
+	synctest.Sleep(d)
 }
 
 func explain(a *Autoscaler, c *cluster) Explanation { return a.Explain(c.fn.Ref).(Explanation) }

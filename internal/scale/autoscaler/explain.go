@@ -6,6 +6,7 @@ import (
 	"encoding/json"
 	"net/http"
 	"net/url"
+	"slices"
 	"time"
 
 	"github.com/weir-run/weir/internal/base/contract"
@@ -122,8 +123,8 @@ func (a *Autoscaler) ownExplanation(ref function.Ref) Explanation {
 		return e
 	}
 	t.mu.Lock()
-	for i := len(t.history) - 1; i >= 0; i-- {
-		e.Changes = append(e.Changes, t.history[i])
+	for _, change := range slices.Backward(t.history) {
+		e.Changes = append(e.Changes, change)
 	}
 	e.Failures, e.MemoryWait = t.failures, t.memoryWait
 	d, awake, sc := t.last, t.awakeReasons, t.summaryContext

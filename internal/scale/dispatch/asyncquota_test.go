@@ -132,8 +132,7 @@ func TestPlaced(t *testing.T) {
 		}
 		waiting.release(ResultHandled)
 		f.Delete(e.Function().Ref)
-		time.Sleep(10 * time.Second)
-		synctest.Wait()
+		synctest.Sleep(10 * time.Second)
 		checkIdle(t, d)
 	})
 }

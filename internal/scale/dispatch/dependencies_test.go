@@ -79,8 +79,7 @@ func TestDependencies(t *testing.T) {
 		if got := reg.DispatcherFor(db).demand(time.Now()).LastWake; !got.Equal(start) {
 			t.Errorf("the request does not keep the dependency awake: LastWake is %v, want %v", got, start)
 		}
-		time.Sleep(2 * time.Hour)
-		synctest.Wait()
+		synctest.Sleep(2 * time.Hour)
 	})
 }
 
@@ -96,8 +95,7 @@ func TestStopped(t *testing.T) {
 		waiting := make(chan []error)
 		go func() { waiting <- sendAtOnce(t.Context(), reg, f.Get(fleettest.RefOf("running")), 3, 0) }()
 		go func() { waiting <- sendAtOnce(t.Context(), reg, db, 3, 0) }()
-		time.Sleep(time.Second)
-		synctest.Wait()
+		synctest.Sleep(time.Second)
 		stopped := *db.Function()
 		stopped.Spec.Stopped = true
 		f.Put(&stopped)

@@ -78,8 +78,7 @@ func TestRejectedRequestKeepsPosition(t *testing.T) {
 		}
 		checkQueues(t, d)
 		e.Pods()[0].SetStatus(fleettest.WatchdogStatus(2, 0))
-		time.Sleep(time.Second)
-		synctest.Wait()
+		synctest.Sleep(time.Second)
 		if want := []string{"one", "two", "three"}; !slices.Equal(order, want) {
 			t.Errorf("served in the order %v, want %v", order, want)
 		}
@@ -467,8 +466,7 @@ func TestRandomRequests(t *testing.T) {
 					synctest.Wait()
 					checkQueues(t, rt.d)
 				}
-				time.Sleep(10 * time.Minute)
-				synctest.Wait()
+				synctest.Sleep(10 * time.Minute)
 				if rt.finished != requests {
 					t.Errorf("%d of %d requests finished", rt.finished, requests)
 				}

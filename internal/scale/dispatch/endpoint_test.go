@@ -189,19 +189,16 @@ func TestRamp(t *testing.T) {
 		}
 		for range 4 {
 			before := sent.Load()
-			time.Sleep(rampUpInterval + time.Millisecond)
-			synctest.Wait()
+			synctest.Sleep(rampUpInterval + time.Millisecond)
 			if got := sent.Load(); got <= before {
 				t.Errorf("after one more step still %d requests", got)
 			}
 		}
-		time.Sleep(time.Second)
-		synctest.Wait()
+		synctest.Sleep(time.Second)
 		if got := sent.Load(); got != 50 {
 			t.Errorf("after a second %d of 50 requests", got)
 		}
-		time.Sleep(time.Minute)
-		synctest.Wait()
+		synctest.Sleep(time.Minute)
 		checkIdle(t, d)
 	})
 }
@@ -242,8 +239,7 @@ func TestFullRetry(t *testing.T) {
 					t.Errorf("%d attempts, want %d to %d", got, c.min, c.max)
 				}
 				leave()
-				time.Sleep(2 * time.Minute)
-				synctest.Wait()
+				synctest.Sleep(2 * time.Minute)
 				checkIdle(t, d)
 			})
 		})

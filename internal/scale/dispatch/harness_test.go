@@ -80,8 +80,7 @@ func acquireNow(t testing.TB, d *Dispatcher) *testRequest {
 // errorReason returns the reason of an Error, or the text of any other
 // error.
 func errorReason(err error) string {
-	var e *Error
-	if errors.As(err, &e) {
+	if e, ok := errors.AsType[*Error](err); ok {
 		return string(e.Reason)
 	}
 	return fmt.Sprint(err)

@@ -47,8 +47,7 @@ func TestStartAfterOldPods(t *testing.T) {
 				fn := fleettest.NewFunction("a", 0, 0)
 				f.Put(fn)
 				row.start(t, reg, f.Get(fn.Ref))
-				time.Sleep(time.Until(end) + oldPodsPollInterval)
-				synctest.Wait()
+				synctest.Sleep(time.Until(end) + oldPodsPollInterval)
 				if got := f.Get(fn.Ref).Function().Replicas; got != row.want {
 					t.Errorf("%d replicas, want %d", got, row.want)
 				}

@@ -34,8 +34,7 @@ func TestReport(t *testing.T) {
 				d.CountFinished(false)
 			}()
 		}
-		time.Sleep(5 * time.Second)
-		synctest.Wait()
+		synctest.Sleep(5 * time.Second)
 		got := reg.Report().Functions[0]
 		if got.Function != "a.ns" || got.Running != 2 || got.Waiting != 3 || got.Requests != 5 || !got.LastEnd.IsZero() || !got.LastWake.IsZero() {
 			t.Errorf("after 5 s: %+v", got)

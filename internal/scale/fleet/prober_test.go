@@ -207,8 +207,7 @@ func TestFullPodIsProbedOftenOnlyWhileRequestsWait(t *testing.T) {
 	testProber(t, func(string, int) (probeResult, time.Duration) { return response(429, ""), 0 }, func(f *Fleet, pods *fakePods) {
 		probesIn := func(d time.Duration) int {
 			before := len(pods.times(addr1))
-			time.Sleep(d)
-			synctest.Wait()
+			synctest.Sleep(d)
 			return len(pods.times(addr1)) - before
 		}
 		f.Put(functionOf(refOf(1), podOf(1)))

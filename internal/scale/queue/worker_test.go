@@ -331,8 +331,7 @@ func TestDrainInterruptsCallsAtItsDeadline(t *testing.T) {
 				t.Errorf("got %s after %d attempts, want running after 0", call.State, call.Attempts)
 			}
 		}
-		time.Sleep(time.Minute)
-		synctest.Wait()
+		synctest.Sleep(time.Minute)
 		for _, id := range ids {
 			next.checkCall(id, storage.StateSucceeded, 1, "")
 		}

@@ -2,6 +2,7 @@ package e2e
 
 import (
 	"fmt"
+	"maps"
 	"testing"
 	"time"
 )
@@ -10,9 +11,7 @@ import (
 // request.
 func scaleToZero(name string, annotations map[string]string) functionSpec {
 	a := map[string]string{"weir/function": "true", "weir/zero": "true", "weir/zero-after": "1h"}
-	for k, v := range annotations {
-		a[k] = v
-	}
+	maps.Copy(a, annotations)
 	return functionSpec{Name: name, Annotations: a}
 }
 

@@ -64,7 +64,7 @@ func withLibraries(t *testing.T, name string) []string {
 // librariesOf returns the arguments that add the shared libraries of a file to an image.
 func librariesOf(path string) (files []string) {
 	libraries, _ := exec.Command("ldd", path).Output() // fails for static programs
-	for _, word := range strings.Fields(string(libraries)) {
+	for word := range strings.FieldsSeq(string(libraries)) {
 		if strings.HasPrefix(word, "/") {
 			files = append(files, word+"="+word)
 		}

@@ -64,7 +64,7 @@ func (c *cluster) remaining(t *testing.T, namespace string) []string {
 	t.Helper()
 	kinds := strings.Join(strings.Fields(c.k(t, "api-resources", "--namespaced", "--verbs=list", "-o", "name")), ",")
 	var rest []string
-	for _, name := range strings.Fields(c.k(t, "-n", namespace, "get", kinds, "-o", "name", "--ignore-not-found")) {
+	for name := range strings.FieldsSeq(c.k(t, "-n", namespace, "get", kinds, "-o", "name", "--ignore-not-found")) {
 		if !strings.HasPrefix(name, "event") && name != "configmap/kube-root-ca.crt" && name != "serviceaccount/default" {
 			rest = append(rest, name)
 		}

@@ -6,6 +6,7 @@ import (
 	"crypto/sha256"
 	"fmt"
 	"io"
+	"maps"
 	"math/rand/v2"
 	"net"
 	"net/http"
@@ -165,9 +166,7 @@ func (r *result) send(transport http.RoundTripper, base string, n int64, s reque
 	if s.Body == nil {
 		req.Body, req.ContentLength = nil, 0
 	}
-	for name, values := range s.Header {
-		req.Header[name] = values
-	}
+	maps.Copy(req.Header, s.Header)
 	resp, err := transport.RoundTrip(req)
 	f.At, f.Wrote, f.Reused = time.Now(), wrote.Load(), reused.Load()
 	if err != nil {

@@ -83,7 +83,7 @@ print(*(getattr(m, "__file__", "") for m in sys.modules.values()))`).Output()
 	args := append([]string{"-entrypoint", "/bin/python3 -S /ledger.py", "-env", "PYTHONHOME=/usr",
 		"-env", "PYTHONPYCACHEPREFIX=/data/cache", // only the first pod compiles the modules
 		"testdata/programs/ledger.py=/ledger.py"}, withLibraries(t, python)...)
-	for _, path := range strings.Fields(string(modules)) {
+	for path := range strings.FieldsSeq(string(modules)) {
 		args = append(args, path+"="+path)
 		if strings.HasSuffix(path, ".so") {
 			args = append(args, librariesOf(path)...)

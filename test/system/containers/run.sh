@@ -24,7 +24,7 @@ make_base() {
 
 prepare() {
   need podman:podman runc:runc iptables:iptables ip:iproute2 unshare:util-linux curl:curl
-  need node:nodejs npm:npm "${CHROMIUM:-chromium}:chromium"
+  need "${CHROMIUM:-chromium}:chromium"
   if [ "$(id -u)" != 0 ]; then
     echo "These tests need root, for namespaces and cgroups: sudo env \"PATH=\$PATH\" make test-containers" >&2
     exit 1

@@ -5,7 +5,7 @@ cd "$(dirname "$0")/../../.."
 . test/support/packages.sh
 
 need django-admin:python3-django /usr/share/tomcat10/bin/catalina.sh:tomcat10 java:default-jre-headless
-need node:nodejs npm:npm python3:python3 php:php-cli
+need python3:python3 php:php-cli
 need apache2:apache2-bin nginx:nginx gunicorn:gunicorn busybox:busybox-static
 need haproxy:haproxy pg_createcluster:postgresql caddy:caddy redis-server:redis-server
 /usr/bin/python3 -c 'import psycopg2, sqlalchemy' 2>/dev/null || need python3-psycopg2:python3-psycopg2 python3-sqlalchemy:python3-sqlalchemy

@@ -62,10 +62,10 @@ func (l *sampleList) read(r io.Reader) error {
 
 func parseSample(line []byte) (s sample, ok bool) {
 	s.name, line = splitAtAny(line, "{ \t")
-	if end := bytes.LastIndexByte(line, '}'); end >= 0 {
-		_, quoted, _ := bytes.Cut(line[:end], []byte(`"`))
+	if labels, rest, found := bytes.CutLast(line, []byte("}")); found {
+		_, quoted, _ := bytes.Cut(labels, []byte(`"`))
 		s.label, _ = splitAtAny(quoted, `"`)
-		line = line[end+1:]
+		line = rest
 	}
 	number, _ := splitAtAny(bytes.TrimSpace(line), " \t") // a timestamp may follow
 	var err error

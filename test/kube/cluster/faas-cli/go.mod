@@ -2,7 +2,7 @@
 // weir's.
 module github.com/weir-run/weir/test/kube/cluster/faas-cli
 
-go 1.26.0
+go 1.27.0
 
 require github.com/openfaas/faas-cli v0.0.0-20250116111659-b368a1ccedbb
 

@@ -2,7 +2,7 @@
 // from weir's.
 module github.com/weir-run/weir/test/kube/cluster/hey
 
-go 1.26.0
+go 1.27.0
 
 require github.com/rakyll/hey v0.1.4
 

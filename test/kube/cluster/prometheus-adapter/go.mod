@@ -1,7 +1,7 @@
 // prometheus-adapter (Apache 2.0), for examples/hpa. It is built from its own module, apart from weir's.
 module github.com/weir-run/weir/test/kube/cluster/prometheus-adapter
 
-go 1.26.0
+go 1.27.0
 
 tool sigs.k8s.io/prometheus-adapter/cmd/adapter
 

@@ -1,7 +1,7 @@
 // Prometheus (Apache 2.0), for the tests in test/kube/e2e. It is built from its own module, apart from weir's.
 module github.com/weir-run/weir/test/kube/cluster/prometheus
 
-go 1.26.0
+go 1.27.0
 
 tool github.com/prometheus/prometheus/cmd/prometheus
 

@@ -84,6 +84,8 @@ func Start(ctx context.Context, cfg Config) (*Server, error) {
 		MaxPending: 1 << 32, WriteDeadline: time.Minute,
 		// Most subjects are used once, and each fetch would search the whole cache twice.
 		NoSublistCache: true,
+		// Each function with queued calls has a consumer, and the default would allow 1,000.
+		JetStreamLimits: server.JSLimitOpts{DefaultMaxConsumers: -1},
 
 		Username: cfg.User, Password: cfg.Password,
 	}
@@ -224,7 +226,7 @@ func (e *Server) restartAfterWriteFailures(ctx context.Context) {
 		}
 		e.cfg.Log.Error("the store of calls cannot write; asynchronous calls are rejected until it can", "dir", e.cfg.Dir, "error", e.log.text())
 		e.stop()
-		for e.disk.check(0, func() bool { return false }) != nil || natsfile.CompleteStreamUpdates(e.cfg.Dir) != nil || e.start(ctx) != nil {
+		for e.disk.check(0, func() bool { return false }) != nil || e.start(ctx) != nil {
 			e.stop()
 			if wait.Sleep(ctx, writeFailureCheckInterval) != nil {
 				return

@@ -3,9 +3,12 @@ package embedded
 import (
 	"errors"
 	"log/slog"
+	"strconv"
 	"testing"
 
+	"github.com/nats-io/nats-server/v2/server"
 	"github.com/nats-io/nats.go"
+	"github.com/nats-io/nats.go/jetstream"
 )
 
 // The tests of package jetstream use a Server with real streams: index_test.go, blockcache_test.go, damage_test.go and
@@ -44,6 +47,26 @@ func TestListen(t *testing.T) {
 		t.Fatalf("connect within the process: %v", err)
 	}
 	conn.Close()
+}
+
+// The server's default is 1,000 consumers, and weir needs one for each function with queued calls.
+func TestConsumersHaveNoLimit(t *testing.T) {
+	t.Parallel()
+	conn, err := start(t, Config{}).Connect()
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer conn.Close()
+	js, _ := jetstream.New(conn)
+	stream, err := js.CreateStream(t.Context(), jetstream.StreamConfig{Name: "queue"})
+	if err != nil {
+		t.Fatal(err)
+	}
+	for i := range server.JSDefaultMaxConsumersPerStream + 1 {
+		if _, err := stream.CreateConsumer(t.Context(), jetstream.ConsumerConfig{Durable: strconv.Itoa(i), MemoryStorage: true}); err != nil {
+			t.Fatalf("consumer %d: %v", i+1, err)
+		}
+	}
 }
 
 func TestSyncOption(t *testing.T) {

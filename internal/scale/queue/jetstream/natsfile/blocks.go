@@ -19,7 +19,7 @@ import (
 // file, up to 8 MiB of calls. weir therefore checks the files first. Only the end of the last file
 // may be invalid, because a killed server leaves an incomplete record.
 //
-// A record of nats-server 2.14: length with a bit for headers, sequence number, time, length of the
+// A record of nats-server 2.15: length with a bit for headers, sequence number, time, length of the
 // subject; subject, length of the headers (if there are any), headers, data; checksum.
 
 const (

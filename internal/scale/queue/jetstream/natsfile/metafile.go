@@ -12,10 +12,10 @@ import (
 	"github.com/nats-io/nats-server/v2/server"
 )
 
-// The server changes the limits of a stream in two steps: it replaces the stream's description, and then the checksum of that.
-// After a crash between them, it would never open the stream again. weir changes a limit up to once a second.
+// Up to 2.14, the server changed the limits of a stream in two steps: it replaced the stream's description, and then the
+// checksum of that. No version opens a stream that a crash has left between them, and weir changes a limit up to once a second.
 
-// CompleteStreamUpdates writes the checksums that a server has not written before it was killed, or before its disk was full.
+// CompleteStreamUpdates writes the checksums that such a server has not written before it was killed.
 // It leaves a description that is incomplete, which the server then reports.
 func CompleteStreamUpdates(dir string) error {
 	streams, err := streamsIn(dir)

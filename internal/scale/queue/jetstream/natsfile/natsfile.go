@@ -16,7 +16,7 @@ import (
 // KnownVersions has the versions of nats-server whose files this package has been checked against. A test fails if go.mod has
 // another one. Before you add it, read the changes of the server's filestore.go, run the slow tests of package jetstream, and
 // remove the workarounds that it makes unnecessary. The block cache and the costs in package embedded depend on the version too.
-var KnownVersions = []string{"v2.14.9"}
+var KnownVersions = []string{"v2.15.4"}
 
 // Stream is the directory of a stream.
 type Stream string
