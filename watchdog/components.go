@@ -136,7 +136,7 @@ func (w *Watchdog) openPorts() (err error) {
 
 func (w *Watchdog) newServer() *httpserver.Server {
 	server := &httpserver.Server{
-		Handler:        routeRequests(w.probes, w.chain, &w.balancer),
+		Handler:        routeRequests(w.probes, w.chain),
 		HeaderTimeout:  w.cfg.ReadTimeout,
 		ReadTimeout:    w.timeouts.Read,
 		WriteTimeout:   w.timeouts.ServerWriteTimeout(),

@@ -79,20 +79,19 @@ type Config struct {
 	// Maximum time from passing a request to the handler until the end of the response. It does not apply to upgraded
 	// connections and event streams.
 	WriteTimeout time.Duration `envconfig:"write_timeout" default:"30s"`
-	// Maximum time that a request may run in the handler; 0 means no limit, which is the default with '-wrap'. It does not
-	// apply to upgraded connections.
+	// Maximum time that a request may run in the handler; 0 means no limit, which is the default for a command after '--'.
+	// It does not apply to upgraded connections.
 	ExecTimeout time.Duration `envconfig:"exec_timeout" default:"30s" classic:"0"`
 	// How long a client may stall while it sends its request or reads the response; 0 means no limit. It does not apply to
 	// upgraded connections.
 	ClientTimeout time.Duration `envconfig:"client_timeout" default:"60s"`
-	// How long new connections are still accepted after SIGTERM. Outside a pod, if neither this nor 'write_timeout' is set and
-	// there was no probe in the last minute, that ends once no request runs, and none has arrived for a second.
-	HealthcheckInterval time.Duration `envconfig:"healthcheck_interval" derived:"the smaller of 'write_timeout' and 5s"`
+	// How long new connections are still accepted after SIGTERM. A load balancer needs that time to notice the stop.
+	HealthcheckInterval time.Duration `envconfig:"healthcheck_interval" derived:"5s in a pod, else 1s; at most 'write_timeout'"`
 	// How long requests may take to finish after 'healthcheck_interval'. If it is unset, asynchronous calls get the pod's
-	// grace period.
+	// grace period, and outside a pod a server may get its stop signal while requests still run.
 	ShutdownTimeout time.Duration `envconfig:"shutdown_timeout" derived:"'write_timeout' if it is set, else the longest of 30s, 'exec_timeout' and 'read_timeout'"`
-	// Time between the stop signal and SIGKILL to the handler. If it is unset, an idle handler gets 30s, and with '-wrap' a
-	// stopping one also gets what is left of 'shutdown_timeout'.
+	// Time between the stop signal and SIGKILL to the handler. If it is unset, a server gets 30s when it goes to sleep, and at
+	// a stop also what requests have left of 'shutdown_timeout'.
 	KillGrace time.Duration `envconfig:"kill_grace" default:"5s" modes:"streaming, serializing, http, classic"`
 	// Stop the handler after this time without requests, and start it again for the next one. 'off' or 0 keeps it running.
 	HandlerIdleTimeout time.Duration `envconfig:"handler_idle_timeout" default:"off" modes:"http"`

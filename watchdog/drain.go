@@ -27,18 +27,8 @@ func (w *Watchdog) drain(cause error, handlerExit <-chan error) error {
 	}
 	w.health.Set(health.Draining)
 	w.lock.close()
-	interval, endInterval := context.WithTimeout(context.Background(), w.cfg.HealthcheckInterval)
-	defer endInterval()
-	if w.cfg.waitsOnlyForBalancer() {
-		go func() {
-			if w.balancer.awaitAbsence(interval, w.probes.anyRequestRuns) {
-				w.log.printf("no load balancer has sent probes or requests, so the port closes now; to keep it open for longer, set healthcheck_interval")
-				endInterval()
-			}
-		}()
-	}
 	select {
-	case <-interval.Done():
+	case <-time.After(w.cfg.HealthcheckInterval):
 	case err := <-handlerExit:
 		w.failRequests()
 		return err
@@ -54,8 +44,11 @@ func (w *Watchdog) drain(cause error, handlerExit <-chan error) error {
 		w.killAt = requestsEnd.Add(w.cfg.KillGrace)
 	}
 	closed, closedAt, pagesEnd := w.shutdownServer(timeout), time.Now(), w.pageDeadline(began)
-	for timeout.Err() == nil && !w.onlyStreamsLeft(closed, closedAt, pagesEnd) {
+	signalDue, late := w.signalDue(), false
+	for !late && timeout.Err() == nil && !w.onlyStreamsLeft(closed, closedAt, pagesEnd) {
 		select {
+		case <-signalDue:
+			late = w.reaper.AnyHandlesStopSignal() // any other server has nothing to save, and would only cut its requests
 		case <-time.After(idlePollInterval):
 		case err := <-handlerExit:
 			w.failRequests()
@@ -67,11 +60,11 @@ func (w *Watchdog) drain(cause error, handlerExit <-chan error) error {
 	if !w.killAt.IsZero() && time.Now().After(requestsEnd) { // calls have taken longer, which must not cost the server its time
 		w.killAt = time.Now().Add(w.cfg.KillGrace)
 	}
+	if late {
+		w.rejectWaiting()
+	}
 	if timeout.Err() == nil && w.runningCount() > 0 && w.reaper.AnyRunning() {
-		w.log.printf("only %d endless streams, long polls and upgraded connections are open: stopping the handler, so that it can end them", w.runningCount())
-		if w.chain.Polls != nil && w.chain.Polls.Count(0) > 0 {
-			w.log.printf("a slow request looks like a long poll; to let light requests finish before the stop signal, set shutdown_timeout")
-		}
+		w.logSignalDespiteRequests(late)
 		if err := w.terminateAndWait(timeout); err != nil {
 			return err
 		}
@@ -96,6 +89,26 @@ func (w *Watchdog) drain(cause error, handlerExit <-chan error) error {
 	return w.terminateAndWait(grace)
 }
 
+// signalDue returns a channel that receives after signalDelayLimit, or never if there is none.
+func (w *Watchdog) signalDue() <-chan time.Time {
+	if limit, ok := w.cfg.signalDelayLimit(); ok {
+		return time.After(limit)
+	}
+	return nil
+}
+
+func (w *Watchdog) logSignalDespiteRequests(late bool) {
+	if late {
+		w.log.printf("%d requests still run: stopping the handler, so that it can save its data before the platform kills it; "+
+			"to let requests finish first, set shutdown_timeout", w.runningCount())
+		return
+	}
+	w.log.printf("only %d endless streams, long polls and upgraded connections are open: stopping the handler, so that it can end them", w.runningCount())
+	if w.chain.Polls != nil && w.chain.Polls.Count(0) > 0 {
+		w.log.printf("a slow request looks like a long poll; to let light requests finish before the stop signal, set shutdown_timeout")
+	}
+}
+
 // runningCount returns the number of requests and probes that have a slot.
 func (w *Watchdog) runningCount() int { return w.admission.Stats().SlotsInUse() }
 
@@ -104,7 +117,7 @@ func (w *Watchdog) runningCount() int { return w.admission.Stats().SlotsInUse() 
 func (w *Watchdog) onlyStreamsLeft(closed <-chan struct{}, closedAt, pagesEnd time.Time) bool {
 	streams, http1Streams := w.chain.Streams.Count()
 	upgraded, polls := 0, 0
-	if w.chain.Polls != nil && time.Since(closedAt) >= pollDrainTime && (!w.chain.Polls.AnyAwaitsPage(pollDrainTime) || time.Now().After(pagesEnd)) {
+	if w.chain.Polls != nil && time.Since(closedAt) >= w.cfg.pollDelayLimit() && (!w.chain.Polls.AnyAwaitsPage(pollDrainTime) || time.Now().After(pagesEnd)) {
 		polls = w.chain.Polls.Count(pollDrainTime)
 	}
 	if w.proxy != nil {
@@ -163,7 +176,7 @@ func (w *Watchdog) awaitResponses(ctx context.Context, handlerRuns func() bool) 
 }
 
 const (
-	// pollDrainTime is enough for most pages. After the default of healthcheck_interval, it ends within the 10 s of docker stop.
+	// pollDrainTime is enough for most pages. After podHealthcheckInterval, it ends within the 10 s of docker stop.
 	pollDrainTime = 3 * time.Second
 	// podPageDrainTime counts from the stop signal. It ends well within the 30 s that a pod has by default.
 	podPageDrainTime = 20 * time.Second

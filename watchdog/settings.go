@@ -1,6 +1,7 @@
 package watchdog
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"os"
@@ -91,7 +92,7 @@ func FromEnv(environ []string, defaultMode Mode) (Config, error) {
 }
 
 // FromCommand is FromEnv for a program that has the handler's command as its arguments. Unless
-// command is empty, it replaces fprocess, and a defaultMode of ModeStreaming becomes ModeHTTP.
+// command is empty, it replaces fprocess, exec_timeout has the default 0, and a defaultMode of ModeStreaming becomes ModeHTTP.
 func FromCommand(command, environ []string, defaultMode Mode) (Config, error) {
 	return configFromEnvMap(command, environ, settings.ParseEnviron(environ), defaultMode)
 }
@@ -112,6 +113,9 @@ func configFromEnvMap(command, environ []string, env map[string]string, defaultM
 	}
 	var ignored []*ConfigError
 	for { // a default that replaces a value can make another setting invalid
+		if len(command) > 0 {
+			env["exec_timeout"] = cmp.Or(env["exec_timeout"], "0") // a name with the prefix comes first in any case
+		}
 		cfg, invalid := loadConfig(command, environ, env, defaultMode)
 		var errs []error
 		for _, e := range invalid {
@@ -175,10 +179,10 @@ func loadConfig(command, environ []string, env map[string]string, defaultMode Mo
 	if len(command) > 0 {
 		v.FunctionProcess = slices.Clone(command)
 	}
+	v.Environ = handlerEnviron(environ)
 	cfg := v.config(used, defaultMode)
 	cfg.fillLogDebug()
 	cfg.fromArguments = len(command) > 0
-	cfg.Environ = handlerEnviron(environ)
 	cfg.replica, cfg.serverPort = env[contract.EnvReplica] != "", env[contract.EnvServerPort]
 	cfg.parentIdleTime, _ = time.ParseDuration(env[contract.EnvIdleTime])
 	cfg.refuseServers = cfg.replica && used["mode"].Value == ""
@@ -209,10 +213,6 @@ func DefaultConfig(m Mode) Config {
 	return c
 }
 
-// maxDefaultHealthcheckInterval is the maximum default of healthcheck_interval. OpenFaaS's 30 s would
-// use up the whole grace period of Kubernetes.
-const maxDefaultHealthcheckInterval = 5 * time.Second
-
 // config returns the Config with the defaults that depend on the mode or on other settings.
 func (v *envSettings) config(used map[string]settings.Variable, defaultMode Mode) Config {
 	c := v.Config
@@ -229,7 +229,7 @@ func (v *envSettings) config(used map[string]settings.Variable, defaultMode Mode
 		c.ContentType = ""
 	}
 	if unset("healthcheck_interval") {
-		c.HealthcheckInterval = min(c.WriteTimeout, maxDefaultHealthcheckInterval)
+		c.HealthcheckInterval = c.defaultHealthcheckInterval()
 	}
 	if unset("shutdown_timeout") {
 		c.ShutdownTimeout = c.WriteTimeout

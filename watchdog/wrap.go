@@ -1,6 +1,7 @@
 package watchdog
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"net/url"
@@ -13,13 +14,10 @@ import (
 
 // fwatchdog -wrap PORT: a server that was not written for fwatchdog behaves as it does behind tini.
 
-// wrapFlagDefaults replace the defaults of these settings.
-var wrapFlagDefaults = map[string]string{"exec_timeout": "0", "prefix_logs": "false"}
-
 // Wrap is FromCommand for an HTTP server that was not written for the watchdog, and listens on port: "80", or "80/tcp" as in
 // a Dockerfile. The Watchdog looks for no other port, and leaves the variable PORT alone. Unless environ says otherwise,
-// requests have no timeout, the server's log has no prefix, and a stopping server gets the time that requests have not
-// used. The server gets the [StopSignal] in place of SIGTERM, and Run returns an *ExitError if it does not exit with 0.
+// the server's log has no prefix. The server gets the [StopSignal] in place of SIGTERM, and Run returns an *ExitError if it
+// does not exit with 0.
 func Wrap(port string, command, environ []string) (Config, error) {
 	number, err := strconv.ParseUint(strings.TrimSuffix(strings.TrimSpace(port), "/tcp"), 10, 16)
 	if err != nil || number == 0 {
@@ -29,11 +27,7 @@ func Wrap(port string, command, environ []string) (Config, error) {
 		return Config{}, errors.New("-wrap needs the server's command, as in: fwatchdog -wrap 80 -- COMMAND")
 	}
 	env := settings.ParseEnviron(environ)
-	for name, value := range wrapFlagDefaults {
-		if env[name] == "" { // a name with the prefix comes first in any case
-			env[name] = value
-		}
-	}
+	env["prefix_logs"] = cmp.Or(env["prefix_logs"], "false") // a name with the prefix comes first in any case
 	cfg, err := configFromEnvMap(command, environ, env, ModeHTTP)
 	if err != nil {
 		return Config{}, err
@@ -50,12 +44,7 @@ func Wrap(port string, command, environ []string) (Config, error) {
 
 func (c *Config) wrapsServer() bool { return c.wrapPort != 0 }
 
-// killGraceUsesShutdownTimeout reports whether a stopping server gets what requests have left of ShutdownTimeout.
-func (c *Config) killGraceUsesShutdownTimeout() bool {
-	return c.wrapsServer() && c.unset.kill.matches(c.KillGrace)
-}
-
-// signalsDespitePolls reports whether light requests delay the server's stop signal only for pollDrainTime, or until pageDeadline.
+// signalsDespitePolls reports whether light requests delay the server's stop signal only for pollDelayLimit, or until pageDeadline.
 func (c *Config) signalsDespitePolls() bool {
 	return c.wrapsServer() && c.unset.shutdown.matches(c.ShutdownTimeout)
 }

@@ -19,9 +19,10 @@ var inheritedVariables = []string{"PATH", "HOME", "LANG", "TZ"}
 // because weir stops sending requests before it stops a replica.
 const defaultHealthcheckInterval = "250ms"
 
-// serverKillGrace is the default of kill_grace in mode http, like the grace period of Kubernetes. In other
-// modes, that setting also prolongs requests.
-const serverKillGrace = "30s"
+// serverKillGrace is the default of kill_grace in mode http: what an idle server has at a stop without weir. It does not follow
+// shutdown_timeout, which can be an hour, because no platform ends a server that ignores its signal. In other modes, the
+// setting also prolongs requests.
+const serverKillGrace = "35s"
 
 // replicaEnviron returns the environment of a replica's fwatchdog, including the variables for its handler.
 // Only fwatchdog has dir as TMPDIR, for its lock file. The handler's temporary files outlast the replica.

@@ -265,27 +265,6 @@ func TestSecondSignalEndsTheDrain(t *testing.T) {
 	}
 }
 
-// Fly and Nomad kill after 5 s, which is the whole default of healthcheck_interval.
-//
-//test:slow
-func TestStopWithoutBalancerEndsItsWaitEarly(t *testing.T) {
-	t.Parallel()
-	const early = "no load balancer has sent probes or requests"
-	for path, want := range map[string]bool{"/status": true, "/_/health": false, "/_/ready": false} {
-		t.Run(path, func(t *testing.T) {
-			t.Parallel()
-			w := start(t, "mode=http", "fprocess="+child(t, "http"), "healthcheck_interval=")
-			w.WaitLog("Writing lock-file")
-			w.waitStatus(path, 200)
-			w.Signal(sigterm)
-			w.wantExit(0)
-			if got := strings.Contains(w.FinalLog(), early); got != want {
-				t.Errorf("the wait has ended early: %v, want %v", got, want)
-			}
-		})
-	}
-}
-
 // shutdown_timeout ends a drain whose requests do not end.
 func TestShutdownTimeout(t *testing.T) {
 	t.Parallel()

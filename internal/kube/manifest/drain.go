@@ -15,7 +15,8 @@ func (d *DrainTimes) Total() time.Duration { return d.Interval + d.Shutdown + d.
 
 // DrainTimesOf returns how a fwatchdog with these variables stops, or nil if one of its times is invalid.
 func DrainTimesOf(env map[string]string) *DrainTimes {
-	var times []string // other settings may need variables of the image to be valid
+	// Other settings may need variables of the image to be valid. The first variable gives the defaults of a pod.
+	times := []string{"KUBERNETES_SERVICE_HOST=kubernetes"}
 	for _, name := range []string{"read_timeout", "write_timeout", "exec_timeout", "healthcheck_interval", "shutdown_timeout", "kill_grace"} {
 		times = append(times, name+"="+settings.Lookup(env, name).Value)
 	}
