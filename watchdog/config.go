@@ -102,8 +102,8 @@ type Config struct {
 	// requests go to the new process. Otherwise fwatchdog exits with the handler.
 	HandlerRestart bool `envconfig:"handler_restart" default:"false" modes:"http"`
 	// Do not stop a handler as idle while its processes compute, or clients use its own ports or Unix sockets, and do not
-	// hibernate it during a transaction. It also applies to the replicas of a local weir.
-	AwakeWhileBusy bool `envconfig:"awake_while_busy" default:"true" modes:"http"`
+	// hibernate it during a transaction. It also applies to the replicas of a local weir, and there to a script's background jobs.
+	AwakeWhileBusy bool `envconfig:"awake_while_busy" default:"true" modes:"streaming, serializing, http, classic"`
 	// How an idle handler sleeps: 'stop', or 'hibernate' to keep its memory in a file.
 	HandlerSleep string `envconfig:"handler_sleep" default:"stop" modes:"http"`
 	// Directory for the file that holds the memory of a hibernated handler. It must be on a disk, and not in memory (tmpfs).

@@ -59,6 +59,8 @@ func (w *Watchdog) handlePreemptRequest() {
 	switch {
 	case inFlight():
 		w.onEvent(handler.PreemptRefused{Reason: "a request is in flight"})
+	case w.hasBackgroundJobs.Load():
+		w.onEvent(handler.PreemptRefused{Reason: backgroundJobText})
 	case w.supervisor == nil:
 		w.onEvent(handler.PreemptAllowed{})
 	default:

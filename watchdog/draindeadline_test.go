@@ -21,7 +21,7 @@ func TestCallDrainTime(t *testing.T) {
 		{"shutdown_timeout=30s", 600, 35, "shutdown_timeout"},
 		{"shutdown_timeout=10m", 60, 55, "grace_period"},
 	} {
-		cfg, err := FromCommand([]string{"server"}, strings.Fields(test.env), ModeHTTP)
+		cfg, err := FromCommand([]string{"server"}, append(strings.Fields(test.env), podVariable), ModeHTTP)
 		if err != nil {
 			t.Fatal(err)
 		}

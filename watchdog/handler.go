@@ -72,6 +72,9 @@ func (w *Watchdog) newForkHandler() *fork.Handler {
 		Examine:        newWrongModeDetector(w.log),
 	}
 	h.Memory.Free = w.cfg.newFreeMemoryFunc()
+	if w.cfg.replica && w.cfg.AwakeWhileBusy {
+		h.OnJobs = w.reportBackgroundJobs
+	}
 	if w.cfg.refuseServers {
 		failRequestsIfProgramIsServer(h)
 	}

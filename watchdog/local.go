@@ -13,6 +13,7 @@ import (
 	"github.com/weir-run/weir/internal/fwatchdog/call"
 	"github.com/weir-run/weir/internal/fwatchdog/fork"
 	"github.com/weir-run/weir/internal/fwatchdog/handler"
+	"github.com/weir-run/weir/internal/fwatchdog/parent"
 	"github.com/weir-run/weir/internal/host/proctable"
 )
 
@@ -31,6 +32,19 @@ func handlerEnviron(environ []string) (own []string) {
 	return slices.DeleteFunc(slices.Clone(environ), func(v string) bool {
 		return strings.HasPrefix(v, contract.EnvReplica+"=") || strings.HasPrefix(v, contract.EnvIdleTime+"=")
 	})
+}
+
+// backgroundJobText can follow "because".
+const backgroundJobText = "a background job of an earlier request still runs"
+
+// reportBackgroundJobs keeps weir from stopping the replica as idle while a script's job runs.
+func (w *Watchdog) reportBackgroundJobs(anyRuns bool) {
+	w.hasBackgroundJobs.Store(anyRuns)
+	event := contract.Event{Kind: contract.EventBusy}
+	if anyRuns {
+		event.Text = backgroundJobText
+	}
+	parent.Send(event)
 }
 
 const (

@@ -84,11 +84,9 @@ func TestDefaults(t *testing.T) {
 		{"library, mode unset", ModeInproc, nil, inproc},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			got := mustConfig(t, c.defaultMode, c.environ...)
-			c.want.Environ, c.want.unset = c.environ, got.unset
-			if len(got.Environ) == 0 {
-				got.Environ, c.want.Environ = nil, nil
-			}
+			environ := append(c.environ, podVariable)
+			got := mustConfig(t, c.defaultMode, environ...)
+			c.want.Environ, c.want.unset = environ, got.unset
 			if !reflect.DeepEqual(got, c.want) {
 				t.Errorf("got  %+v\nwant %+v", got, c.want)
 			}
@@ -200,7 +198,7 @@ func TestEverySetting(t *testing.T) {
 			case "Command", "UpstreamURL", "Mode", "JWTAuth", "ReadyQueue":
 				return // these must be set, or change other settings
 			}
-			got := mustConfig(t, ModeStreaming, append(slices.Clone(base), c.name+"=", prefixed+"=", strings.ToUpper(c.name)+"="+c.value)...)
+			got := mustConfig(t, ModeStreaming, append(slices.Clone(base), podVariable, c.name+"=", prefixed+"=", strings.ToUpper(c.name)+"="+c.value)...)
 			if def := get(DefaultConfig(ModeStreaming), c.field); !reflect.DeepEqual(get(got, c.field), def) {
 				t.Errorf("empty: %s is %#v, want the default %#v", c.field, get(got, c.field), def)
 			}
@@ -260,8 +258,9 @@ func TestDerivedDefaults(t *testing.T) {
 		environ            []string
 		interval, shutdown time.Duration
 	}{
-		{[]string{"write_timeout=2s"}, 2 * time.Second, 2 * time.Second},
-		{[]string{"write_timeout=2m"}, 5 * time.Second, 2 * time.Minute},
+		{[]string{"write_timeout=2s", podVariable}, 2 * time.Second, 2 * time.Second},
+		{[]string{"write_timeout=2m", podVariable}, 5 * time.Second, 2 * time.Minute},
+		{[]string{"write_timeout=2m"}, time.Second, 2 * time.Minute},
 		{[]string{"write_timeout=2m", "healthcheck_interval=1m", "shutdown_timeout=3s"}, time.Minute, 3 * time.Second},
 		{[]string{"healthcheck_interval=0", "shutdown_timeout=0"}, 0, 0},
 	} {
@@ -338,7 +337,7 @@ func TestVariablesThatAreNotSettings(t *testing.T) {
 
 // envconfig reads PORT or MODE for a field that has an envconfig tag.
 func TestUpperCaseNamesWithoutPrefixAreIgnored(t *testing.T) {
-	environ := []string{"fprocess=cat"}
+	environ := []string{"fprocess=cat", podVariable}
 	for _, setting := range settings.List(new(envSettings)) {
 		for _, name := range setting.Names {
 			name = strings.ToUpper(name)

@@ -6,20 +6,23 @@ import (
 	"time"
 )
 
+// podVariable gives the defaults of a pod, which are also those of DefaultConfig.
+const podVariable = "KUBERNETES_SERVICE_HOST=192.0.2.1"
+
 func TestStopTimes(t *testing.T) {
 	const none, s = -1, time.Second
 	for variables, want := range map[string]struct{ interval, signal time.Duration }{
-		"":                                  {s, 5 * s},
-		"FLY_MACHINE_ID=1":                  {s, 2500 * time.Millisecond},
-		"NOMAD_ALLOC_ID=1":                  {s, 2500 * time.Millisecond},
-		"ECS_CONTAINER_METADATA_URI_V4=x":   {s, 15 * s},
-		"healthcheck_interval=150s":         {150 * s, 155 * s},
-		"exec_timeout=0":                    {s, 5 * s},
-		"exec_timeout=10m":                  {s, none},
-		"write_timeout=500ms":               {s / 2, none},
-		"shutdown_timeout=30s":              {s, none},
-		"mode=streaming":                    {s, none},
-		"KUBERNETES_SERVICE_HOST=192.0.2.1": {5 * s, none},
+		"":                                {s, 5 * s},
+		"FLY_MACHINE_ID=1":                {s, 2500 * time.Millisecond},
+		"NOMAD_ALLOC_ID=1":                {s, 2500 * time.Millisecond},
+		"ECS_CONTAINER_METADATA_URI_V4=x": {s, 15 * s},
+		"healthcheck_interval=150s":       {150 * s, 155 * s},
+		"exec_timeout=0":                  {s, 5 * s},
+		"exec_timeout=10m":                {s, none},
+		"write_timeout=500ms":             {s / 2, none},
+		"shutdown_timeout=30s":            {s, none},
+		"mode=streaming":                  {s, none},
+		podVariable:                       {5 * s, none},
 	} {
 		cfg, err := FromCommand([]string{"server"}, append(strings.Fields(variables), "PATH=/bin"), ModeHTTP)
 		if err != nil {

@@ -269,3 +269,18 @@ func TestSilenceEndsAStreamOfHTTP2(t *testing.T) {
 		return flowing == "200 "+strings.Repeat("line\n", 10) && strings.HasPrefix(silent, "504 exec_timeout of "+d.String())
 	})
 }
+
+// The context of the request has ended with its client, so the limit needs another way to the script.
+func TestSilenceEndsAScriptWithoutClient(t *testing.T) {
+	t.Parallel()
+	w := startPaced(t, ModeStreaming, time.Second)
+	timedOut := func() bool { return strings.Contains(w.output.String(), " 504 ") }
+	conn, err := net.Dial("tcp", strings.TrimPrefix(w.url, "http://"))
+	if err != nil {
+		t.Fatal(err)
+	}
+	fmt.Fprint(conn, "POST / HTTP/1.1\r\nHost: a\r\nX-Lines: 1\r\nX-Pause: 3600\r\n\r\n")
+	programtest.Eventually(t, "the script has started", func() bool { return w.reaper.AnyRunning() || timedOut() })
+	conn.Close()
+	programtest.Eventually(t, "the script has timed out", timedOut)
+}

@@ -38,8 +38,8 @@ func TestForkModes(t *testing.T) {
 				wantBody(t, run("exit 0", ""), "")
 				forkFailures(t, w, mode)
 
-				// A client that disconnects ends the process and its descendants.
-				leaving := w.begin("POST", "/", "grandchild 1h\n")
+				// The client of a GET that disconnects ends the process and its descendants.
+				leaving := w.begin("GET", "/", "grandchild 1h\n")
 				w.waitProcesses(2)
 				leaving.cancel()
 				w.waitProcesses(0)

@@ -101,16 +101,19 @@ func TestRequestIsEndedIfPausingIsNotEnough(t *testing.T) {
 	w.waitMetric("watchdog_requests_out_of_memory_total", 1)
 }
 
-// The larger request ends only after the smaller one, as if that held a lock.
+// The larger request ends only after the smaller ones, as if they held a lock.
 //
 //test:slow
 func TestPauseEndsIfLargestRequestWaits(t *testing.T) {
 	needsExactMemory(t)
 	w := startJobs(t)
-	all := w.together("$HOG 'mib=140&file=end' </dev/null", "until [ -e grow ]; do sleep 0.05; done; $HOG 'mib=55&ramp=1s' </dev/null; : >end")
-	eventually(t, "the first request has its memory", func() bool { return w.ratio("memory") > 0.55 })
+	const smaller = "until [ -e grow ]; do sleep 0.05; done; $HOG 'mib=62&ramp=2s&ms=500' </dev/null"
+	all := w.together("$HOG 'mib=80&file=end' </dev/null", smaller, smaller)
+	eventually(t, "the first request has its memory", func() bool { return w.ratio("memory") > 0.32 })
 	w.create("grow")
-	w.wantServed(all...)
+	w.wantServed(all[1:]...)
+	w.create("end")
+	w.wantServed(all[0])
 	if w.metric(pausesMetric) == 0 {
 		t.Error("no request was paused")
 	}

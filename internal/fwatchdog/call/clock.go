@@ -38,6 +38,7 @@ type clockState struct {
 	watching     bool                    // the limit on silence applies
 	frozen       time.Time               // since when the request is paused, or zero
 	silence      error                   // not nil if silence has ended the request
+	silenced     chan struct{}           // closed then; nil until SilenceExceeded is called
 }
 
 var timeoutClockPool = sync.Pool{New: func() any { return new(timeoutClock) }}
@@ -191,6 +192,9 @@ func (c *timeoutClock) checkIdleTimeout() {
 	c.silence = l
 	if reading {
 		c.silence = newUploadTimeoutError(l)
+	}
+	if c.silenced != nil {
+		close(c.silenced)
 	}
 	if c.cancel != nil {
 		c.cancel(context.DeadlineExceeded)

@@ -57,6 +57,20 @@ func (c *Call) SetPaused(paused bool) (deadline time.Time) {
 	return c.processDeadline(exec, write)
 }
 
+// SilenceExceeded implements fork.Response.
+func (c *Call) SilenceExceeded() <-chan struct{} {
+	clock := c.clock
+	clock.mu.Lock()
+	defer clock.mu.Unlock()
+	if clock.silenced == nil {
+		clock.silenced = make(chan struct{})
+		if clock.silence != nil {
+			close(clock.silenced)
+		}
+	}
+	return clock.silenced
+}
+
 // writeLargeErrorOutput sends the response that fail sends for exit, without a copy of the output.
 func (c *Call) writeLargeErrorOutput(exit *fork.ExitError) {
 	defer exit.LongOutput.Close()

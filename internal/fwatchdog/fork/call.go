@@ -33,7 +33,7 @@ const bodyDrainTimeout = 500 * time.Millisecond
 var expiredDeadline = time.Unix(1, 0)
 
 // call is a request and its process. Apart from the goroutine of Serve it has at most
-// three: watch, streamBodyToStdin or writeBufferedInput, and logStderr.
+// four: watch, streamBodyToStdin or writeBufferedInput, logStderr, and limitUnattendedTime.
 type call struct {
 	h       *Handler
 	w       Response
@@ -63,6 +63,7 @@ type call struct {
 	responding bool
 	mu         sync.Mutex
 	err        error // why the process was killed or its output is not used
+	clientErr  error // why the process runs without its client
 	// bodyAbandoned is set when the rest of the body is not read any more.
 	bodyAbandoned bool
 }
@@ -161,14 +162,18 @@ func (c *call) openPipes(spec *process.Spec, stderr stderrTarget) (err error) {
 }
 
 func (c *call) closePipes() {
+	c.closePipesExceptStderr()
+	if c.stderr != nil {
+		_ = c.stderr.Close()
+	}
+}
+
+func (c *call) closePipesExceptStderr() {
 	if c.stdin != nil {
 		_ = c.stdin.Close()
 	}
 	if c.stdout != nil {
 		_ = c.stdout.Close()
-	}
-	if c.stderr != nil {
-		_ = c.stderr.Close()
 	}
 }
 
@@ -229,7 +234,7 @@ func (c *call) writeBufferedInput() {
 
 const inspectProcessDelay = 5 * time.Second
 
-// watchDeadlineAndDisconnect stops the call at the deadline or when the client disconnects.
+// watchDeadlineAndDisconnect stops the call at the deadline, and notices when the client disconnects.
 func (c *call) watchDeadlineAndDisconnect(deadline time.Time) {
 	defer c.goroutines.Done()
 	expired, paused := deadlineChannel(deadline), false
@@ -250,6 +255,7 @@ func (c *call) watchDeadlineAndDisconnect(deadline time.Time) {
 		check = ticker.C
 	}
 	var reason error
+	disconnected := c.r.Context().Done()
 	for exited := c.child.Done(); reason == nil; {
 		select {
 		case <-check:
@@ -263,8 +269,13 @@ func (c *call) watchDeadlineAndDisconnect(deadline time.Time) {
 			return
 		case <-expired:
 			reason = context.DeadlineExceeded
-		case <-c.r.Context().Done():
-			reason = c.r.Context().Err()
+		case <-disconnected:
+			disconnected = nil
+			if c.outlivesClient() {
+				c.continueWithoutClient(c.r.Context().Err())
+			} else {
+				reason = c.r.Context().Err()
+			}
 		}
 	}
 	if examination != nil && examination.Stop() {
@@ -399,7 +410,7 @@ func (c *call) readOutput(out *requestbody.Buffer, limit int64) {
 }
 
 // finish waits until the process has exited or the call has failed, stops the remaining
-// processes, and returns the result of the call.
+// processes except for jobs, and returns the result of the call.
 func (c *call) finish() error {
 	select {
 	case <-c.child.Done():
@@ -430,7 +441,7 @@ func (c *call) finish() error {
 	if status := c.child.Status(); status.ExitCode() != 0 {
 		return &ExitError{Text: status.String(), Code: status.ExitCode()}
 	}
-	return nil
+	return c.clientErr
 }
 
 // stopBodyCopy stops streamBodyToStdin, which may be waiting for the client.

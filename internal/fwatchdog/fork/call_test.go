@@ -188,14 +188,13 @@ func TestTimeout(t *testing.T) {
 	})
 }
 
-// of-watchdog let the process run.
-func TestDisconnectKillsGroup(t *testing.T) {
+func TestDisconnectKillsGroupOfGET(t *testing.T) {
 	t.Parallel()
 	inAllModes(t, func(t *testing.T, m Mode) {
 		for _, output := range []string{"", "echo text;"} {
 			pid := newPidFile(t)
 			s := serveShell(t, output+"sleep 600 & echo $! >"+string(pid)+"; wait", mode(m))
-			conn, _ := s.dial("POST / HTTP/1.1\r\nHost: x\r\nContent-Length: 4\r\n\r\nbody")
+			conn, _ := s.dial("GET / HTTP/1.1\r\nHost: x\r\n\r\n")
 			pid.read(t)
 			conn.Close()
 			if err := s.result(); !errors.Is(err, context.Canceled) {

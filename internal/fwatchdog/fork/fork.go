@@ -4,8 +4,8 @@
 //
 // The process leads its own process group. The response ends when it has exited and its
 // output is at EOF, so that filters such as tee and gzip can finish. Only background
-// processes that are idle do not count. The rest of the group then gets SIGTERM, and SIGKILL
-// after a grace period, as the whole group does if the call fails.
+// processes that are idle do not count. They then get SIGTERM, and SIGKILL after a grace
+// period, as the whole group does if the call fails. Other background processes go on; see jobs.go.
 package fork
 
 import (
@@ -62,8 +62,10 @@ func (e *ExitError) Error() string { return e.Text }
 // Response is the ResponseWriter of a request, which also learns what the processes of the request do.
 type Response interface {
 	http.ResponseWriter
-	// RecordProgress is called when the process has written output that is buffered.
+	// RecordProgress is called when the process has written output that is buffered or dropped.
 	RecordProgress()
+	// SilenceExceeded returns a channel that is closed when the request has made no progress for too long. It may be nil.
+	SilenceExceeded() <-chan struct{}
 	// SetPaused is called at the start and the end of each pause, and returns the deadline that applies from then on.
 	SetPaused(paused bool) time.Time
 	// HoldSlotUntil is called if Serve returns while processes still run. done is closed when they have exited.
@@ -118,6 +120,8 @@ type Handler struct {
 	ErrorLog io.Writer
 	// Logf, if set, logs warnings.
 	Logf func(format string, args ...any)
+	// OnJobs, if set, is called when the first background job begins to run on its own, and when the last one has ended.
+	OnJobs func(anyRuns bool)
 
 	// Stderr receives the standard error of the processes, one Write per line; nil
 	// drops it.
@@ -149,13 +153,15 @@ type Handler struct {
 	// MarshalRequest changes the input to {"header":{…},"body":{"raw":BASE64}}.
 	MarshalRequest bool
 
-	quietTime time.Duration // 0 means defaultOutputIdleTimeout
-	holdTime  time.Duration // 0 means defaultFirstOutputDelay
-	once      sync.Once
-	baseEnv   []string // variables in Environ that a request cannot replace
-	headerEnv []string // Http_… in Environ: a request header replaces them
-	logger    *log.Logger
-	failures  *log.Logger
+	quietTime      time.Duration // 0 means defaultOutputIdleTimeout
+	holdTime       time.Duration // 0 means defaultFirstOutputDelay
+	unattendedTime time.Duration // 0 means defaultMaxUnattendedTime
+	jobs           jobCount
+	once           sync.Once
+	baseEnv        []string // variables in Environ that a request cannot replace
+	headerEnv      []string // Http_… in Environ: a request header replaces them
+	logger         *log.Logger
+	failures       *log.Logger
 }
 
 func (h *Handler) init() {
@@ -174,9 +180,15 @@ func (h *Handler) init() {
 	}
 }
 
+func (h *Handler) logf(format string, args ...any) {
+	if h.Logf != nil {
+		h.Logf(format, args...)
+	}
+}
+
 // Serve starts a process for r and writes its output to w. The process is stopped at the
-// deadline, unless that is zero, and when the client disconnects. When Serve returns, its
-// group has exited, or w.HoldSlotUntil was called.
+// deadline, unless that is zero; disconnect.go says what happens when the client leaves. When Serve
+// returns, its group has exited except for jobs, or w.HoldSlotUntil was called.
 //
 // The error is context.DeadlineExceeded, context.Canceled, ErrInterrupted, ErrOutOfMemory, an *ExitError, a
 // *requestbody.Error, or wraps ErrNotStarted, ErrResponseTooLarge or ErrBadCGIHeader. If Serve has

@@ -95,6 +95,8 @@ type wrappedWriter struct {
 func (w *wrappedWriter) RecordProgress()        {}
 func (w *wrappedWriter) AsyncStderr() io.Writer { return nil }
 
+func (w *wrappedWriter) SilenceExceeded() <-chan struct{} { return nil }
+
 func (w *wrappedWriter) SetPaused(bool) time.Time { return time.Time{} }
 func (w *wrappedWriter) HoldSlotUntil(done <-chan struct{}) {
 	if w.lingering != nil {

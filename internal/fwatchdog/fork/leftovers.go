@@ -98,52 +98,78 @@ func (c *call) checkBackgroundProcesses(now time.Time) {
 }
 
 func (c *call) logIdleBackgroundProcess(quiet time.Duration) {
-	if c.h.Logf != nil && c.leftovers.terminated.IsZero() {
-		c.h.Logf("the handler has exited, and a background process with its stdout has written nothing for %s: "+
-			"ending the response; wait for that process, or redirect its output", quiet.Round(time.Millisecond))
+	if c.leftovers.terminated.IsZero() {
+		c.h.logf("the handler has exited, and a background process with its stdout has written nothing for %s: "+
+			"stopping it, and ending the response; wait for that process, or redirect its output to let it go on", quiet.Round(time.Millisecond))
 	}
 }
 
-// cleanUp stops the remaining processes and closes the pipes. If that takes longer than
-// exitWaitTimeout, it continues in the background.
+// cleanUp stops the remaining processes, except for the jobs of a successful one, and closes the pipes.
 func (c *call) cleanUp(failed bool) {
-	if c.child.GroupExited() && (c.stderr == nil || !c.stderr.hasWriters()) && !(failed && c.stdout.hasWriters()) {
+	succeeded := !failed && c.child.Status().ExitCode() == 0
+	switch {
+	case succeeded && c.stdout.hasWriters():
+		c.stopInSlot(func() {
+			c.child.StopStdoutWriters(c.h.KillGrace)
+			c.releaseJobs()
+		})
+	case succeeded:
+		c.job.Done()
+		c.releaseJobs()
+	case c.hasLeftovers(failed):
+		c.stopInSlot(func() { c.stopAllProcesses(failed) })
+	default:
 		c.job.Done()
 		c.flushStderrLog()
 		c.closePipes()
-		return
 	}
+}
+
+func (c *call) hasLeftovers(failed bool) bool {
+	if failed && c.stdout.hasWriters() {
+		return true
+	}
+	hasStderrWriters := c.stderr != nil && c.stderr.hasWriters()
+	return hasStderrWriters || !c.child.GroupExited()
+}
+
+// stopInSlot calls stop, which must close stdout. If that takes longer than exitWaitTimeout, it continues in the background.
+func (c *call) stopInSlot(stop func()) {
 	done := make(chan struct{})
 	go func() {
 		defer close(done)
 		defer c.job.Done()
 		c.job.MarkStopping()
 		var discarding sync.WaitGroup
-		defer discarding.Wait()
-		defer c.closePipes()
 		discarding.Go(c.stdout.discard)
-		filterTime := c.h.KillGrace / 2
-		if !failed {
-			c.child.TerminateBackground()
-			if c.stderr != nil && c.stderr.hasWriters() {
-				filterTime = max(c.h.KillGrace, c.timeLeft())
-			}
-		}
-		c.child.Stop(c.h.KillGrace, filterTime)
-		if stdin := c.stdin; stdin != nil { // a process that may not be signaled must not see an incomplete body end
-			c.stdin = nil
-			go func() { <-c.child.Done(); _ = stdin.Close() }()
-		}
-		if failed && c.stdout.hasWriters() {
-			c.child.StopDetachedWriters(c.h.KillGrace)
-		}
-		c.flushStderrLog()
+		stop()
+		discarding.Wait()
 	}()
 	select {
 	case <-done:
 	case <-time.After(exitWaitTimeout):
 		c.w.HoldSlotUntil(done)
 	}
+}
+
+func (c *call) stopAllProcesses(failed bool) {
+	defer c.closePipes()
+	filterTime := c.h.KillGrace / 2
+	if !failed {
+		c.child.TerminateBackground()
+		if c.stderr != nil && c.stderr.hasWriters() {
+			filterTime = max(c.h.KillGrace, c.timeLeft())
+		}
+	}
+	c.child.Stop(c.h.KillGrace, filterTime)
+	if stdin := c.stdin; stdin != nil { // a process that may not be signaled must not see an incomplete body end
+		c.stdin = nil
+		go func() { <-c.child.Done(); _ = stdin.Close() }()
+	}
+	if failed && c.stdout.hasWriters() {
+		c.child.StopDetachedWriters(c.h.KillGrace)
+	}
+	c.flushStderrLog()
 }
 
 // flushStderrLog waits until the standard error that was written so far is in the log.

@@ -109,11 +109,12 @@ func TestIdleBackgroundProcessCausesNoTimeout(t *testing.T) {
 func TestTermComesBeforeKill(t *testing.T) {
 	t.Parallel()
 	for name, script := range map[string]string{
-		"plain":       `work`,
-		"filter":      `exec > >(tee /dev/null) 2>&1; work`,
-		"pipeline":    `sleep 600 | work`,
-		"other group": `export -f work; export started; setsid bash -c work & wait`,
-		"leftover":    `work >/dev/null & until [ -s $started ]; do sleep 0.01; done`,
+		"plain":                 `work`,
+		"filter":                `exec > >(tee /dev/null) 2>&1; work`,
+		"pipeline":              `sleep 600 | work`,
+		"other group":           `export -f work; export started; setsid bash -c work & wait`,
+		"leftover":              `work & until [ -s $started ]; do sleep 0.01; done`,
+		"leftover of a failure": `work >/dev/null & until [ -s $started ]; do sleep 0.01; done; exit 1`,
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
@@ -123,7 +124,7 @@ func TestTermComesBeforeKill(t *testing.T) {
 				sh -c 'echo $$ >'$started'; exec sleep 600' & wait; }; `+script, grace(time.Hour))
 			conn, _ := s.dial("GET / HTTP/1.1\r\nHost: x\r\n\r\n")
 			pid := started.read(t)
-			if name != "leftover" {
+			if !strings.HasPrefix(name, "leftover") {
 				conn.Close()
 			}
 			cleaned.read(t)

@@ -111,12 +111,17 @@ func (c *call) readRemainingOutput(first, buf []byte) []byte {
 	}
 }
 
-// copyOutput sends part and the further output to the client, until that ends or the client disconnects.
+// copyOutput sends part and the further output to the client, until that ends or the process is stopped.
 func (c *call) copyOutput(h responseHead, part, buf []byte) {
 	for body := h.bodyWriter(c.w); ; {
 		_, err := body.Write(part)
 		if err == nil {
 			err = c.control.Flush()
+		}
+		if err != nil && c.outlivesClient() {
+			c.continueWithoutClient(translateWriteError(err))
+			c.dropOutput(buf)
+			return
 		}
 		if err != nil {
 			c.kill(translateWriteError(err))

@@ -40,6 +40,16 @@ const (
 // the ImageMagick load of bench comes close to the limit; from 70 %, some of six Ghostscript jobs fail.
 func (s memorySnapshot) hasAmpleMemory() bool { return s.free > s.limit/2 }
 
+// largestSharePercent is the part of the limit that is kept for the largest request while nobody knows its final size.
+const largestSharePercent = 55
+
+// hasRoomFor reports whether the largest request could still grow to that share, and to the size of all recent ones. No
+// request is paused then, because its own timers would run on. Two equal requests thus run until the reserve, three until
+// two thirds of the limit, and many until half of it.
+func (s memorySnapshot) hasRoomFor(largest jobState) bool {
+	return s.free+largest.size > max(s.limit/100*largestSharePercent, s.known+s.reservedBytes())
+}
+
 // reservedBytes is the memory that only the largest request may use. It must last until the next look.
 func (s memorySnapshot) reservedBytes() int64 { return min(s.limit/10, 512<<20) }
 
@@ -79,6 +89,9 @@ func (s memorySnapshot) chooseJobsToPause(all []jobState) (pause []bool) {
 		for _, i := range others {
 			pause[i] = all[i].paused || s.step > 0
 		}
+		return pause
+	}
+	if s.hasRoomFor(largest) {
 		return pause
 	}
 	others = slices.DeleteFunc(others, func(i int) bool { return !all[i].growing || all[i].stopping })

@@ -176,11 +176,26 @@ func (c *Child) Stop(grace, filterTime time.Duration) (killed bool) {
 // StopDetachedWriters stops the processes that have left the child's group and still write to its output,
 // such as the command of timeout(1). Call it after Stop.
 func (c *Child) StopDetachedWriters(grace time.Duration) {
+	stopProcesses(c.groupAndOutputWriters, grace)
+}
+
+// StopStdoutWriters stops the processes of an exited child's group that have its stdout as theirs, or as their stderr.
+func (c *Child) StopStdoutWriters(grace time.Duration) {
+	stopProcesses(func() []proctable.Process {
+		return slices.DeleteFunc(c.groupAndOutputWriters(), func(p proctable.Process) bool {
+			writes := proctable.PipeAt(p.PID, 1).IsOneOf(c.pipes[1]) || proctable.PipeAt(p.PID, 2).IsOneOf(c.pipes[1])
+			return p.Group != c.pid || !writes
+		})
+	}, grace)
+}
+
+// stopProcesses sends SIGTERM to the processes that find returns, and SIGKILL to those that it returns after grace.
+func stopProcesses(find func() []proctable.Process, grace time.Duration) {
 	for _, sig := range []syscall.Signal{syscall.SIGTERM, syscall.SIGKILL} {
-		for _, p := range c.groupAndOutputWriters() {
+		for _, p := range find() {
 			_ = syscall.Kill(p.PID, sig)
 		}
-		if pollUntil(grace, nil, func() bool { return len(c.groupAndOutputWriters()) == 0 }) {
+		if pollUntil(grace, nil, func() bool { return len(find()) == 0 }) {
 			return
 		}
 		grace = killTimeout
