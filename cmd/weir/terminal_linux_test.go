@@ -39,7 +39,7 @@ const catStack = "functions: {f: {fprocess: cat}}\n"
 func TestUpStopsWithItsTerminal(t *testing.T) {
 	t.Parallel()
 	p := newUp(t, catStack)
-	keyboard := p.launchInTerminal(t)
+	keyboard := p.launchInTerminal(t, "sh", "-c", `exec "$0" "$@" >&0`)
 	p.get("/function/f").check(t, http.StatusOK)
 	_ = keyboard.Close()
 	if code := p.Wait(); code != 0 {
@@ -53,6 +53,7 @@ func TestUpUnderNohupOutlivesItsTerminal(t *testing.T) {
 	for name, script := range map[string]string{
 		"directly":    `trap '' HUP; exec "$0" "$@"`,
 		"through npm": `exec "$0" "$@" </dev/null`,
+		"on macOS":    `exec "$0" "$@"`, // also through npm; that nohup leaves the input on the terminal
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()

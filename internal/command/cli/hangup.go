@@ -14,10 +14,11 @@ const (
 	hangupWindow = 2 * terminalCheckInterval
 )
 
-// usesTerminal is false under nohup, which redirects all three streams. That also holds behind a parent such as npm, whose
-// children do not ignore HUP.
+// usesTerminal is false under nohup, which redirects the output. That also holds behind a parent such as npm, whose
+// children do not ignore HUP. The input says nothing, because the nohup of macOS leaves it on the terminal.
 func usesTerminal() bool {
-	return process.HasTerminal() && (isTerminal(os.Stdin) || isTerminal(os.Stdout) || isTerminal(os.Stderr))
+	writesToTerminal := isTerminal(os.Stdout) || isTerminal(os.Stderr)
+	return writesToTerminal && process.HasTerminal()
 }
 
 // reloadUntilTerminalCloses calls reload for each HUP, and returns true at the one that comes with the terminal's end.
