@@ -1,7 +1,7 @@
 # Three functions as processes. Commands are relative to this file; `make run` builds
 # them. All functions start at zero replicas.
 functions:
-  # An HTTP server on $PORT. weir chooses the port of each replica.
+  # An HTTP server on $PORT, which weir chooses. Without weir/max, one copy of it runs.
   hello:
     fprocess: ../bin/functions/hello
     environment:
@@ -21,7 +21,7 @@ functions:
       weir/zero-after: 1m
 
   # Each replica processes up to five requests at the same time. weir starts more when
-  # there are more than four per replica.
+  # there are more than four per replica, because weir/max allows copies.
   slow:
     fprocess: ../bin/functions/slow
     environment:

@@ -10,6 +10,7 @@ import (
 	"net/http"
 	"os"
 	"os/signal"
+	"slices"
 	"strconv"
 	"strings"
 	"sync"
@@ -315,6 +316,7 @@ func function(t testing.TB, name string, environment, annotations []string) stri
 	return stackEntry(name, self, append([]string{handlerMark + `: "1"`, "GORACE: atexit_sleep_ms=0"}, environment...), annotations)
 }
 
+// stackEntry returns a server that may have copies, as on Kubernetes.
 func stackEntry(name, program string, environment, annotations []string) string {
 	var b strings.Builder
 	fmt.Fprintf(&b, "  %s:\n    fprocess: %s\n    environment:\n      mode: http\n", name, program)
@@ -322,6 +324,9 @@ func stackEntry(name, program string, environment, annotations []string) string 
 		fmt.Fprintf(&b, "      %s\n", line)
 	}
 	b.WriteString("    annotations:\n      weir/type: capacity\n")
+	if !slices.ContainsFunc(annotations, func(line string) bool { return strings.HasPrefix(line, "weir/max:") }) {
+		b.WriteString("      weir/max: 20\n")
+	}
 	for _, line := range annotations {
 		fmt.Fprintf(&b, "      %s\n", line)
 	}

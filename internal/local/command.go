@@ -18,9 +18,6 @@ type RunCommand struct {
 	Variables []string
 	// ServerPort is the fixed port of the server, or 0 to find it.
 	ServerPort int
-	// OneCopy keeps load from adding replicas, because copies of a server may overwrite each other's files.
-	// Scale still adds them, up to the function's maximum.
-	OneCopy bool
 	// StartTimeout is how long requests wait for the server to listen.
 	StartTimeout time.Duration
 	// ShowErrors gives callers the last lines of stderr after a failed start.
@@ -41,11 +38,6 @@ func (c *RunCommand) serverPort() int {
 }
 
 func (c *RunCommand) hasBriefOutput() bool { return c != nil && c.Brief != nil }
-
-func (c *RunCommand) isSingleReplica() bool { return c != nil && c.OneCopy }
-
-const singleReplicaAdvice = "requests may have to wait, because only one copy of the server runs. To allow more, start weir run with --max-replicas 3. " +
-	"All copies share this directory, so they must not write the same files, and each must listen on $PORT"
 
 // settingAdvice tells the user how to change a setting of fwatchdog. c may be nil.
 func (c *RunCommand) settingAdvice(name, value string) string {

@@ -41,6 +41,8 @@ type functionDefinition struct {
 	grace, shutdownTimeout, killGrace time.Duration
 	// server is true if replicas start an HTTP server.
 	server bool
+	// oneCopy is true if weir adds no copies of that server by itself; see onecopy.go.
+	oneCopy bool
 	// hibernateAfter is the idle time after which that server hibernates, or 0.
 	hibernateAfter time.Duration
 	// ownIdleTime means that the user has set it with handler_idle_timeout.
@@ -81,6 +83,7 @@ func (r *stackDefinitions) readProcessSettings(d *functionDefinition, e *stack.F
 		return
 	}
 	d.server = isHTTP && command != ""
+	d.oneCopy = d.runsOnce()
 	if d.server {
 		if port := env["http_port"]; upstream == "" && port != "" {
 			upstream = "http://127.0.0.1:" + port
@@ -94,7 +97,7 @@ func (r *stackDefinitions) readProcessSettings(d *functionDefinition, e *stack.F
 		} else {
 			d.port.fixed = localPortOfURL(upstream)
 		}
-		if d.port.fixed != 0 && !e.BuildPort && e.Annotations["weir/max"] != "1" {
+		if d.port.fixed != 0 && !e.BuildPort && !d.oneCopy && d.spec.Max > 1 {
 			r.notes = append(r.notes, fmt.Sprintf("%s: upstream_url %.100q has a fixed port, so the function runs as one replica: for more, let the handler listen on $PORT", name, upstream))
 		}
 	}

@@ -130,13 +130,10 @@ func (w *workload) stopAllExcept(r *replica, why string) {
 	if r.def.port != w.def.port || w.deleted {
 		return
 	}
-	if w.def.spec.Max > 1 {
-		advice := "let it listen only on $PORT"
-		if w.provider.cfg.Command.isSingleReplica() {
-			advice += ", and add --max-replicas"
-		}
+	wantsOne := w.def.oneCopy && w.want <= 1
+	if w.def.spec.Max > 1 && !wantsOne {
 		w.provider.Event(w.def.ref, function.Event{Warning: true, Reason: "FixedPort",
-			Message: why + ", so it runs as one replica; for more, " + advice})
+			Message: why + ", so it runs as one replica; for more, let it listen only on $PORT"})
 	}
 	for _, other := range slices.Clone(w.active) {
 		if other != r && !r.isStopRequested() {

@@ -14,7 +14,7 @@ import (
 
 // fixedServer returns a stack whose server ignores $PORT. It keeps its port for a moment after SIGTERM.
 func fixedServer(t *testing.T, port int, environment string) string {
-	return fmt.Sprintf("functions:\n  f:\n    fprocess: %s 127.0.0.1:%d\n    environment: {%s}\n", programtest.Build(t, "testdata/functions/fixed"), port, environment)
+	return fmt.Sprintf("functions:\n  f:\n    fprocess: %s 127.0.0.1:%d\n    environment: {%s}\n    annotations: {weir/max: 20}\n", programtest.Build(t, "testdata/functions/fixed"), port, environment)
 }
 
 func (s *fixture) function() *function.Function { return s.fleet.Get(ref("f")).Function() }

@@ -290,7 +290,7 @@ func TestStoppedReplicaIsKilledAfterTimeout(t *testing.T) {
 
 // greetingStack returns a stack file whose replicas have GREETING in their environment.
 func greetingStack(t *testing.T, greeting string) string {
-	return "functions:\n  f:\n    fprocess: " + hello(t) + "\n    environment: {mode: http, GREETING: " + greeting + "}\n"
+	return "functions:\n  f:\n    fprocess: " + hello(t) + "\n    environment: {mode: http, GREETING: " + greeting + "}\n    annotations: {weir/max: 3}\n"
 }
 
 //test:slow
@@ -387,7 +387,7 @@ func TestReloadWithFailingReplicas(t *testing.T) {
 	s := newFixture(t, greetingStack(t, "one")).open()
 	s.scale("f", 2)
 	before := s.waitReplicas("f", 2)
-	s.write("functions: {f: {fprocess: sh -c 'exit 1', environment: {mode: http}}}")
+	s.write("functions: {f: {fprocess: sh -c 'exit 1', environment: {mode: http}, annotations: {weir/max: 3}}}")
 	if err := s.Reload(); err != nil {
 		t.Fatal(err)
 	}

@@ -21,8 +21,8 @@ func (w *workload) maxReplicas() int {
 func (w *workload) spec() function.Spec {
 	spec := w.def.spec
 	spec.Max = w.maxReplicas()
-	if w.provider.cfg.Command.isSingleReplica() {
-		spec.Max = min(spec.Max, max(spec.ReplicasOnWake(), w.want))
+	if w.def.oneCopy {
+		spec.Max = min(spec.Max, max(1, w.want))
 	}
 	spec.Min, spec.AtStart = min(spec.Min, spec.Max), min(spec.AtStart, spec.Max)
 	return spec
@@ -30,7 +30,7 @@ func (w *workload) spec() function.Spec {
 
 // maxProcesses returns how many replicas may have a process, including those that are stopping.
 func (w *workload) maxProcesses() int {
-	if w.def.source.BuildPort { // the user has not asked for one copy, so an old build serves until the new one is ready
+	if w.def.source.BuildPort && !w.def.oneCopy { // only the port limits it, so an old build serves until the new one is ready
 		return w.def.spec.Max
 	}
 	return w.spec().Max

@@ -17,7 +17,7 @@ import (
 // greeter returns an entry of a stack file. Its server responds with its name, and starts after the shell's commands before.
 func greeter(t *testing.T, name, before, address, settings string) string {
 	server := programtest.Build(t, "testdata/functions/fixed")
-	return fmt.Sprintf("  %s:\n    fprocess: sh -c '%s exec %s %s'\n    environment: {mode: http, GREETING: %[1]s, %[5]s}\n    annotations: {weir/zero: 'true'}\n",
+	return fmt.Sprintf("  %s:\n    fprocess: sh -c '%s exec %s %s'\n    environment: {mode: http, GREETING: %[1]s, %[5]s}\n    annotations: {weir/zero: 'true', weir/max: 20}\n",
 		name, before, server, address, settings)
 }
 

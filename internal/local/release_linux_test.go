@@ -26,7 +26,7 @@ func TestReloadFollowsALinkOnlyToAReleaseThatStarts(t *testing.T) {
 	link := filepath.Join(root, "current")
 	move := func(to string) { check(os.Symlink(to, link+".new"), os.Rename(link+".new", link)) }
 	move("one")
-	s := newFixture(t, "functions: {f: {fprocess: ./server, directory: "+link+", environment: {mode: http}}}\n").open()
+	s := newFixture(t, "functions: {f: {fprocess: ./server, directory: "+link+", environment: {mode: http}, annotations: {weir/max: 2}}}\n").open()
 	waitIn := func(release string, except int) (found int) {
 		t.Helper()
 		eventually(t, "a replica runs in "+release, func() string {

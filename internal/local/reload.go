@@ -98,6 +98,7 @@ func (p *Provider) redefine(w *workload, d *functionDefinition) {
 	if !d.sameProcess(w.def) {
 		w.newVersion = newVersion{pending: true}
 	}
+	limitedToOne := d.oneCopy && !w.def.oneCopy
 	w.def = d
 	for _, r := range w.active {
 		if r.def.sameProcess(d) {
@@ -109,8 +110,12 @@ func (p *Provider) redefine(w *workload, d *functionDefinition) {
 	if changed {
 		p.reportInvalidSettings(w)
 	}
-	if w.want > w.maxReplicas() && p.running {
-		w.resize(w.maxReplicas()) // a new replica could not start beside the others
+	limit := w.maxReplicas()
+	if limitedToOne {
+		limit = 1
+	}
+	if w.want > limit && p.running {
+		w.resize(limit) // a new replica could not start beside the others
 	}
 	w.publish()
 	if !w.replaceOutdatedReplicas() {

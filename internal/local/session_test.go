@@ -17,7 +17,7 @@ const complain = "echo metrics are off: Address already in use >&2; "
 
 // newScriptFixture returns a fixture whose function f runs a script, in which $SERVER is testdata/functions/fixed.
 func newScriptFixture(t *testing.T, script, environment string) *fixture {
-	s := newFixture(t, fmt.Sprintf("functions:\n  f:\n    fprocess: sh f.sh\n    environment: {mode: http, SERVER: %s, %s}\n",
+	s := newFixture(t, fmt.Sprintf("functions:\n  f:\n    fprocess: sh f.sh\n    environment: {mode: http, SERVER: %s, %s}\n    annotations: {weir/max: 20}\n",
 		programtest.Build(t, "testdata/functions/fixed"), environment))
 	s.writeBeside("f.sh", script)
 	return s

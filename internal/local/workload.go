@@ -179,8 +179,8 @@ func (w *workload) publish() {
 		Created: w.created, Info: w.def.info, Hibernation: w.hibernationStatus(),
 		BusyAdvice: "To " + verb + " it anyway, " + w.provider.cfg.Command.settingAdvice("awake_while_busy", "false"),
 	}
-	if w.provider.cfg.Command.isSingleReplica() {
-		fn.MaxAdvice = singleReplicaAdvice
+	if w.def.oneCopy {
+		fn.MaxAdvice = oneCopyAdvice()
 	}
 	if old, now := w.blockingReplica(), time.Now(); old != nil {
 		fn.AwaitedPod, w.holdFrom = old.name, now.Add(old.maxStopDuration())

@@ -15,7 +15,7 @@ export function sample(name, maxInflight, annotations = {}) {
   return {
     fprocess: `${bin}/functions/${name}`,
     environment: { mode: 'http', max_inflight: maxInflight, exec_timeout: '2m', write_timeout: '2m' },
-    annotations: { 'weir/zero': 'true', 'weir/type': 'capacity', ...annotations },
+    annotations: { 'weir/zero': 'true', 'weir/type': 'capacity', 'weir/max': '20', ...annotations },
   };
 }
 

@@ -49,3 +49,4 @@ functions:
     environment: {mode: static, static_path: ., TMPDIR: /nowhere, port: 8080}
   fifth:
     environment: {mode: http, fprocess: ./server, upstream_url: "http://127.0.0.1:3000", healthcheck_interval: 1s, shutdown_timeout: 2s, kill_grace: 3s}
+    labels: {weir/max: 20}

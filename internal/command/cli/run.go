@@ -34,7 +34,7 @@ func newRunCommand(o server.Options) *cobra.Command {
 		Long: `Serves an HTTP server as a function: the first request starts COMMAND, and idle time stops it.
 weir prints the URLs of the function, the metrics and the dashboard. Ctrl-C stops everything.
 
-One copy of a server runs. With --max-replicas or --max-inflight, load adds replicas, which share this directory.
+One copy of a server runs. With --max-replicas, load adds replicas, which share this directory.
 
 weir finds the port that the server opens. Each replica gets a free port in the variable PORT, and in place of
 '$PORT' in its arguments; quote that, or your shell replaces it. A server with a fixed port runs as one replica.
@@ -86,7 +86,7 @@ func (f *runFlags) register(flags *pflag.FlagSet) {
 	flags.StringVar(&f.fairQueue, "fair-queue", "", "let waiting clients take turns; the `KEY` is address, or a header that identifies a client, such as Authorization")
 	flags.StringVar(&f.sessions, "sessions", "", "keep each client with one replica, and that replica until it has been unused for this `DURATION`")
 	flags.StringArrayVar(&f.keys, "keys", nil, "only callers with a key can call or wake it; \"weir key\" prints a key and one of these `HASHES`")
-	flags.IntVar(&f.maxReplicas, "max-replicas", function.DefaultMaxReplicas, "the maximum `NUMBER` of replicas (default 1 for a server without --max-inflight, else 20)")
+	flags.IntVar(&f.maxReplicas, "max-replicas", function.DefaultMaxReplicas, "the maximum `NUMBER` of replicas (default 1 for a server, else 20)")
 	flags.Lookup("max-replicas").DefValue = "0"
 	flags.IntVarP(&f.port, "port", "p", -1, "weir's own `PORT`, 0 for any (default 8080, or a free one if that is taken)")
 	flags.Lookup("port").DefValue = "0" // keeps -1 out of the help
@@ -132,7 +132,8 @@ func (f *runFlags) prepareRun(args []string, stdout io.Writer) (*runSession, err
 	if err != nil {
 		return nil, &exitError{code: 2, err: err}
 	}
-	r.spec, r.command.ServerPort, r.command.OneCopy = f.spec, f.serverPort, f.isSingleReplica(r.function)
+	r.spec = f.spec
+	r.command.ServerPort = f.serverPort
 	// Python would keep its output in a buffer, because it writes to a pipe.
 	r.command.Environ = slices.DeleteFunc(append([]string{"PYTHONUNBUFFERED=1"}, os.Environ()...), func(v string) bool {
 		return strings.HasPrefix(v, server.EnvPrefix+"_")

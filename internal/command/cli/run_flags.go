@@ -57,7 +57,7 @@ func (f *runFlags) toFunction(args []string, dir string) (_ *stack.Function, sta
 		Command: args, Directory: dir, Labels: map[string]string{},
 		// As without weir, a request may take as long as its client waits, also on a replica that is being removed.
 		Environment: map[string]string{"mode": f.mode, "exec_timeout": "0", "shutdown_timeout": "1h"},
-		Annotations: map[string]string{"weir/function": "true", "weir/zero": "true", "weir/zero-after": f.idle, "weir/max": strconv.Itoa(f.maxReplicas)},
+		Annotations: map[string]string{"weir/function": "true", "weir/zero": "true", "weir/zero-after": f.idle},
 	}
 	check := func(ok bool, flag string, value any, expected string) {
 		if !ok && err == nil {
@@ -75,6 +75,9 @@ func (f *runFlags) toFunction(args []string, dir string) (_ *stack.Function, sta
 	check(f.maxReplicas >= 1 && f.maxReplicas <= local.DefaultMaxReplicas, "max-replicas", f.maxReplicas, fmt.Sprint("1 to ", local.DefaultMaxReplicas))
 	check(f.port >= -1 && f.port <= math.MaxUint16, "port", f.port, "0 to 65535")
 	duration("idle", f.idle)
+	if f.changed("max-replicas") {
+		fn.Annotations["weir/max"] = strconv.Itoa(f.maxReplicas)
+	}
 	if f.changed("sessions") {
 		duration("sessions", f.sessions)
 		fn.Annotations["weir/sessions"] = f.sessions
@@ -161,13 +164,6 @@ func (f *runFlags) toFunction(args []string, dir string) (_ *stack.Function, sta
 		fn.Name = cmp.Or(f.name, defaultFunctionName(args[0], dir, mode == "http"))
 	}
 	return fn, startTimeout, cmp.Or(err, f.applyLabels(fn))
-}
-
-// isSingleReplica reports whether fn is a server, and no flag asks for more than one replica of it.
-func (f *runFlags) isSingleReplica(fn *stack.Function) bool {
-	limit, err := strconv.Atoi(cmp.Or(fn.Environment["max_inflight"], "0")) // an error for auto
-	return fn.Environment["mode"] == "http" && err == nil && limit <= 0 && max(f.spec.Min, f.spec.AtStart, f.spec.WorkingHours.HighestMin()) <= 1 &&
-		!f.changed("max-replicas") && function.SpecSources{Labels: fn.Labels}.EffectiveKey("weir/max") == ""
 }
 
 // genericProgramPattern matches programs whose name says nothing about the application.

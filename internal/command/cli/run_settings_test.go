@@ -1,13 +1,13 @@
 package cli
 
 import (
-	"slices"
 	"strings"
 	"testing"
 
 	"github.com/spf13/pflag"
 
 	"github.com/weir-run/weir/internal/base/contract"
+	"github.com/weir-run/weir/internal/base/function"
 	"github.com/weir-run/weir/internal/local/stack"
 )
 
@@ -56,16 +56,19 @@ func TestRunErrorsNameTheFlag(t *testing.T) {
 	}
 }
 
-func TestRunKeepsOneCopyUnlessAskedForMore(t *testing.T) {
-	one := []string{"", "--idle 5s", "--max-inflight 0", "-e max_inflight=0", "-l weir/target=1", "-e upstream_url=http://127.0.0.1:$PORT/base"}
-	more := []string{"--max-replicas 20", "--max-inflight 4", "--max-inflight auto", "-e WATCHDOG_MAX_INFLIGHT=4", "-l weir/max=3",
-		"-l com.openfaas.scale.max=3", "-l weir/min=2", "--mode streaming", "-e mode=classic", "--max-replicas 3 -l weir/max=3"}
-	for _, line := range slices.Concat(one, more) {
-		f, fn, err := parseRun(t, line)
+// Without a maximum, the local provider runs one copy of a server.
+func TestRunSetsAMaximumOnlyOnRequest(t *testing.T) {
+	for line, want := range map[string]bool{
+		"": false, "--max-inflight 4": false, "--max-inflight auto": false, "--sessions 1m": false,
+		"--max-replicas 20": true, "-l weir/max=3": true, "-l com.openfaas.scale.max=3": true, "--max-replicas 3 -l weir/max=3": true,
+	} {
+		_, fn, err := parseRun(t, line)
 		if err != nil {
-			t.Errorf("%s: %v", line, err)
-		} else if got := f.isSingleReplica(fn); got != slices.Contains(one, line) {
-			t.Errorf("%s: one copy is %t", line, got)
+			t.Fatalf("%s: %v", line, err)
+		}
+		key := function.SpecSources{Annotations: fn.Annotations, Labels: fn.Labels}.EffectiveKey("weir/max")
+		if got := key != ""; got != want {
+			t.Errorf("%s: a maximum is set: %t, want %t", line, got, want)
 		}
 	}
 }

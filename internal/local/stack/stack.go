@@ -73,6 +73,11 @@ type Function struct {
 	Keys map[string]Position
 }
 
+// UsesTemplate reports whether a template wraps the function's handler. With lang: dockerfile, the whole program is the user's.
+func (f *Function) UsesTemplate() bool {
+	return f.Lang != "" && f.Lang != "dockerfile" && f.Handler != ""
+}
+
 // DefaultTemplateSource is the source of a template that is listed without one: the store of OpenFaaS.
 const DefaultTemplateSource = "store"
 

@@ -16,7 +16,7 @@ func (c *demandCollector) adviseOnMaxReplicas(d policy.Decision) {
 	}
 	if c.fn.MaxAdvice != "" && !c.t.maxReported && d.Started > 0 && d.Max == 1 && d.ReplicasForCurrentLoad() > 1 {
 		c.t.maxReported = true
-		warn("MaxReached", c.fn.MaxAdvice)
+		warn("MaxReached", "requests may have to wait, because only one copy of the server runs. "+c.fn.MaxAdvice)
 	}
 	if d.BusyReason == "" || d.IdleAfter == 0 {
 		return

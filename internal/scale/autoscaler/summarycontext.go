@@ -19,6 +19,7 @@ type summaryContext struct {
 
 func (a *Autoscaler) summaryContextOf(ev evaluation, fn *function.Function, d *policy.Demand) summaryContext {
 	s := policy.SummaryContext{Open: d.Open, OldPod: fn.AwaitedPod, LostNodes: unreachableNodes(ev.entry.Pods()), Exclusive: fn.Exclusive}
+	s.MaxAdvice = fn.MaxAdvice
 	if fn.Kind == function.KindProcess {
 		s.OldPod, s.OldProcess = "", fn.AwaitedPod
 	}

@@ -44,7 +44,7 @@ func useWithOneSlot(t *testing.T, client string, server ...string) {
 		runClient(t, client, w.URL, w.URL)
 	})
 	t.Run("weir", func(t *testing.T) {
-		w := launchWeirRun(t, append([]string{"--max-inflight", "1", "--max-replicas", "1", "--light-requests", "GET",
+		w := launchWeirRun(t, append([]string{"--max-inflight", "1", "--light-requests", "GET",
 			"--start-timeout", "2m"}, server...)...)
 		runClient(t, client, w.URL, browserURL.FindStringSubmatch(w.Log.String())[1])
 	})

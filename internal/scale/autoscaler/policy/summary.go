@@ -104,6 +104,10 @@ func (d Decision) summaryWithConstraints(s SummaryContext) Summary {
 	switch {
 	case needed > d.Replicas && d.Replicas == d.Max:
 		m.Headline = fmt.Sprintf("%s, but the maximum is %d", needs, d.Max)
+		if s.MaxAdvice != "" {
+			m.Headline += " until you set " + contract.SettingName("weir/max")
+			m.Add("Copies", s.MaxAdvice)
+		}
 	case needed > d.Replicas:
 		m.Headline = fmt.Sprintf("%s, and gets %d in this step", needs, d.Replicas)
 	case needed == d.Replicas:
