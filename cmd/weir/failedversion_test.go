@@ -117,9 +117,10 @@ exit 4
 	p.Until("the rollback shows", func() bool { return !p.showsFailedVersion("f") })
 
 	deploy("next", "1")
-	p.waitStatus(c, "f", "does not start (its process exits); no replica serves")
+	p.waitStatus(c, "f", "does not start (its process exits); the last working one serves")
 	p.Write("next", "works")
-	p.Until("it starts without a reload", func() bool { return p.get("/function/f/version").text == "next" })
+	p.Signal(syscall.SIGHUP)
+	p.Until("it starts", func() bool { return p.get("/function/f/version").text == "next" })
 	p.Write("next", "exits")
 	p.Until("it has crashed", func() bool { return strings.Contains(p.get("/system/function/f").text, "BackOff") })
 	if p.showsFailedVersion("f") {

@@ -30,6 +30,9 @@ func (f *failedStarts) add(took int64, now time.Time) {
 // recordStartSuccess is called when the program is ready.
 func (s *memoryReservation) recordStartSuccess() {
 	s.outcome = startOutcomeKnown
+	if r := s.replica; r.startTime == 0 {
+		r.startTime = time.Since(r.runningSince)
+	}
 	if w := s.replica.workload; s.replica.def.sameProcess(w.def) {
 		w.memory.failed = failedStarts{}
 		w.confirmNewVersion()

@@ -16,11 +16,18 @@ type newVersion struct {
 
 // recordExit is called when a process of the latest definition has exited by itself.
 func (v *newVersion) recordExit(replica string, exit *function.ProcessExit) {
-	if !v.pending {
-		return
+	if v.pending {
+		v.failure = exitFailure(replica, exit)
 	}
+}
+
+func exitFailure(replica string, exit *function.ProcessExit) function.FailedVersion {
 	lines := append([]string{replica + " at " + exit.Summary}, briefOutput(exit.Output)...)
-	v.failure = function.FailedVersion{Cause: "its process exits", Details: strings.Join(lines, "\n"), Remedy: "Correct or undo the change; weir logs has the whole output."}
+	return function.FailedVersion{Cause: "its process exits", Details: strings.Join(lines, "\n"), Remedy: "Correct or undo the change; weir logs has the whole output."}
+}
+
+func (r *replica) missingProgramFailure(problem string) function.FailedVersion {
+	return function.FailedVersion{Cause: "its command cannot be run", Details: r.name + ": " + problem, Remedy: r.missingProgramAdvice() + "."}
 }
 
 // reportMissingProgram is called if a replica cannot start its command. watchOutages decides when requests fail.
@@ -28,7 +35,7 @@ func (p *Provider) reportMissingProgram(r *replica, problem string) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if w := r.workload; r.def.sameProcess(w.def) && !w.isStarted(r) {
-		w.newVersion = newVersion{pending: true, failure: function.FailedVersion{Cause: "its command cannot be run", Details: r.name + ": " + problem, Remedy: r.missingProgramAdvice() + "."}}
+		w.newVersion = newVersion{pending: true, failure: r.missingProgramFailure(problem)}
 		w.publish()
 	}
 }
@@ -53,13 +60,20 @@ func (w *workload) fillFailedVersion(fn *function.Function) {
 	case w.def.source.BuildError != "":
 		cause, _, _ := strings.Cut(w.def.source.BuildError, "\n")
 		fn.FailedVersion = function.FailedVersion{NotBuilt: true, Cause: cause, Details: w.def.source.BuildError, Remedy: "Correct or undo the change; weir up has printed the whole output."}
+	case w.fallback.rejected != nil:
+		fn.FailedVersion = w.fallback.failure
 	case w.newVersion.failure.Cause != "":
 		fn.FailedVersion = w.newVersion.failure
+		if w.fallback.exhausted {
+			fn.FailedVersion.Remedy = "The last working version does not start either. " + fn.FailedVersion.Remedy
+		}
 	default:
 		return
 	}
+	fn.FailedVersion.FellBack = w.fallback.rejected != nil
+	allOutdated := fn.FailedVersion.NotBuilt || fn.FailedVersion.FellBack
 	for i := range fn.Pods {
-		fn.Pods[i].Outdated = fn.FailedVersion.NotBuilt || i >= len(w.active) || !w.active[i].def.sameProcess(w.def)
+		fn.Pods[i].Outdated = allOutdated || i >= len(w.active) || !w.active[i].def.sameProcess(w.def)
 	}
 }
 

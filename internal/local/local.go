@@ -78,6 +78,8 @@ type Provider struct {
 	done      chan struct{} // closed when the context of Run ends
 	forceStop chan struct{} // closed by ForceStop
 
+	minTrialPatience time.Duration // tests shorten it
+
 	tempDir        instanceDir  // has the temporary directories of the fwatchdogs
 	secretsDir     *instanceDir // has the links to the secrets; nil without Config.CacheDir
 	secretsWarning sync.Once    // says that secretsDir cannot be written
@@ -136,6 +138,7 @@ func New(cfg Config) (*Provider, error) {
 		cfg: cfg, id: hex.EncodeToString(random), fwatchdog: fwatchdog,
 		functions: map[function.Ref]*workload{}, first: s,
 		done: make(chan struct{}), forceStop: make(chan struct{}),
+		minTrialPatience: minTrialPatience,
 	}
 	p.cfg.Uses = func() map[function.Ref]autoscaler.Usage { return p.usageWithPendingStops(cfg.Uses()) }
 	p.tempDir.parent, p.secretsDir = cfg.TempDir, newSecretsDir(cfg.CacheDir)
@@ -327,6 +330,7 @@ func (p *Provider) setProcess(r *replica, uid string, process *watchdogSession) 
 	r.uid, r.ports, r.backOff, r.failure = uid, nil, false, ""
 	r.problem = startProblem{}
 	r.runningSince = time.Now()
+	r.startTime = 0
 	r.reservation.onProcessStart(process)
 	r.workload.publish()
 }

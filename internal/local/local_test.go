@@ -304,7 +304,7 @@ func TestReload(t *testing.T) {
 
 	// Invalid files change nothing.
 	s.write(greetingStack(t, "two") + "  new: {fproces: cat}\n")
-	if err := s.Reload(); err == nil || !strings.Contains(err.Error(), s.stack+":5: new.fproces") {
+	if err := s.Reload(); err == nil || !strings.Contains(err.Error(), s.stack+":6: new.fproces") {
 		t.Errorf("Reload of an invalid file: got %v", err)
 	}
 	if err := os.Remove(s.stack); err != nil {

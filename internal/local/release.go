@@ -53,7 +53,8 @@ func (r *replica) workingDirectory() string {
 	}
 	r.workload.provider.mu.Lock()
 	defer r.workload.provider.mu.Unlock()
-	if present == nil || !r.def.sameProcess(r.workload.def) {
+	isOutdated := !r.def.sameProcess(r.workload.def) || r.workload.fallback.rejected != nil
+	if present == nil || isOutdated {
 		return own.path
 	}
 	own.mixed.Store(true)

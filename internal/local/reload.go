@@ -8,8 +8,13 @@ import (
 
 // Reload reads the stack file again. It adds and removes functions, and replaces replicas with
 // changed settings one by one. If the file has mistakes, nothing changes, and the error is like
-// that of New.
-func (p *Provider) Reload() error {
+// that of New. A version that did not start gets another attempt.
+func (p *Provider) Reload() error { return p.reload(true) }
+
+// ApplyChanges is Reload for files that have changed: a version that did not start stays out until its own definition changes.
+func (p *Provider) ApplyChanges() error { return p.reload(false) }
+
+func (p *Provider) reload(retry bool) error {
 	p.reloading.Lock()
 	defer p.reloading.Unlock()
 	s, err := p.cfg.load()
@@ -21,11 +26,11 @@ func (p *Provider) Reload() error {
 	defer p.mu.Unlock()
 	p.stackError = nil
 	p.logMessages(s)
-	p.batchStops(func() { p.applyStackDefinitions(s) })
+	p.batchStops(func() { p.applyStackDefinitions(s, retry) })
 	return nil
 }
 
-func (p *Provider) applyStackDefinitions(s *stackDefinitions) {
+func (p *Provider) applyStackDefinitions(s *stackDefinitions, retry bool) {
 	var changed []*workload
 	known := map[function.Ref]bool{}
 	for _, d := range s.functions {
@@ -33,6 +38,7 @@ func (p *Provider) applyStackDefinitions(s *stackDefinitions) {
 		w := p.functions[d.ref]
 		if w != nil && (w.def.addr != "") == (d.addr != "") {
 			d.inheritRelease(w.def)
+			d = w.definitionAfterReload(d, retry)
 			if !d.sameProcess(w.def) {
 				changed = append(changed, w)
 			}
@@ -91,7 +97,7 @@ func (p *Provider) redefine(w *workload, d *functionDefinition) {
 		d.port = w.def.port
 	} else {
 		w.memory.least, w.memory.insufficientSize = 0, 0 // the new program may be smaller
-		if d.spec.ScaleToZero && w.want > 0 && w.countSleepers() == len(w.active) {
+		if d.spec.ScaleToZero && len(w.active) > 0 && w.countSleepers() == len(w.active) {
 			w.resize(0) // the next request starts it
 		}
 	}

@@ -71,7 +71,8 @@ type replica struct {
 	uid               string // of the current or the last process
 	stderrAccessToken string // with it, its fwatchdog tells weir what a failed call has written to stderr
 	runningSince      time.Time
-	ports             *ports // nil if it does not listen
+	startTime         time.Duration // until that process was ready, or 0 if it has not been
+	ports             *ports        // nil if it does not listen
 	// backOff is true during the delay after an exit. lastExit and exit describe the last exit.
 	backOff  bool
 	lastExit string
@@ -117,6 +118,9 @@ func (r *replica) run() {
 		if exit, ok := errors.AsType[*exitError](err); ok && exit.succeeded {
 			delay = restartDelayAfterServing
 		}
+		if r.workload.provider.judgeExit(r, err, runTime, delay) {
+			return
+		}
 		failedCommand := r.reportExit(err, runTime, delay)
 		select {
 		case <-time.After(delay):
@@ -133,14 +137,14 @@ func (r *replica) run() {
 func (r *replica) reportExit(err error, runTime, delay time.Duration) (failedCommand bool) {
 	p := r.workload.provider
 	// Clients must not see paths, which other errors have.
-	public, advice, output, last := "no process was started", "", "", &function.ProcessExit{}
+	public := "no process was started"
+	var advice, output string
 	exit, exited := errors.AsType[*exitError](err)
 	if exited {
 		if exit.advice != "" {
 			advice = ". " + exit.advice
 		}
 		public = exit.Error() + advice
-		last.Output = exit.output
 		if len(exit.output) > 0 {
 			output = "; last output: " + strings.Join(exit.output, " | ")
 		}
@@ -164,7 +168,7 @@ func (r *replica) reportExit(err error, runTime, delay time.Duration) (failedCom
 		}
 	}
 	p.Event(r.def.ref, function.Event{Warning: true, Reason: "ReplicaEnded", Message: message})
-	last.Summary = time.Now().UTC().Format(time.RFC3339) + ": " + ended + advice
+	last := describeExit(err, runTime)
 	switch {
 	case !exited:
 	case exit.oomKilled:
@@ -174,6 +178,18 @@ func (r *replica) reportExit(err error, runTime, delay time.Duration) (failedCom
 	}
 	p.setExited(r, failure, last.Summary+output, last)
 	return failedCommand
+}
+
+// describeExit converts an error of runProcess for the status.
+func describeExit(err error, runTime time.Duration) *function.ProcessExit {
+	last := &function.ProcessExit{Summary: fmt.Sprintf("%s: %v after %s", time.Now().UTC().Format(time.RFC3339), err, runTime.Round(time.Millisecond))}
+	if exit, exited := errors.AsType[*exitError](err); exited {
+		last.Output = exit.output
+		if exit.advice != "" {
+			last.Summary += ". " + exit.advice
+		}
+	}
+	return last
 }
 
 // nextRestartDelay returns the delay after a process that has run for runTime. delay is the previous
@@ -263,6 +279,7 @@ func (r *replica) waitForExit(process *watchdogProcess, start *watchdogSession, 
 		startTimer = time.After(command.StartTimeout)
 	}
 	began := time.Now()
+	go start.watchTrial(process.done)
 	go func() {
 		if r.def.server {
 			start.pollReadyPath(process.done)

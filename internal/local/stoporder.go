@@ -16,6 +16,9 @@ import (
 // stop retires a replica, which then stops as soon as the rule allows.
 func (w *workload) stop(r *replica) {
 	p := w.provider
+	if w.isStarted(r) || p.hasServed(r.def.ref, r.uid) {
+		r.recordWorking()
+	}
 	r.retired = time.Now()
 	w.active = slices.DeleteFunc(w.active, func(other *replica) bool { return other == r })
 	w.stopping = append(w.stopping, r)

@@ -45,6 +45,7 @@ type workload struct {
 	toldStop    string
 	memory      memoryState
 	newVersion  newVersion
+	fallback    fallbackState
 }
 
 // resize sets the number of replicas.

@@ -7,6 +7,8 @@ import "time"
 type FailedVersion struct {
 	// NotBuilt: it has failed before its start, so the provider still runs the version before it.
 	NotBuilt bool
+	// FellBack: the provider has gone back to the last version that has worked, and no longer tries this one.
+	FellBack bool
 	// Cause has a few words, such as ImagePullBackOff. Details has the message or output behind it.
 	Cause, Details string
 	// Remedy says in sentences what to do.

@@ -84,7 +84,7 @@ func (l *serverLaunch) buildAndServe(file string) error {
 	l.started = func(ctx context.Context, w *server.Server) {
 		go w.LogFunctionURLs(ctx)
 		go pruneOtherProjects(dir)
-		project.Watch(ctx, w.Reload, w.RejectStack)
+		project.Watch(ctx, w.ApplyChanges, w.RejectStack)
 	}
 	return l.serve()
 }

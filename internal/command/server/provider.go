@@ -57,12 +57,13 @@ type clusterProvider interface {
 // backend is a provider with its optional abilities. They are assigned where the provider is
 // created, not found by type assertion, so that the compiler notices a missing method.
 type backend struct {
-	provider provider
-	logs     api.LogReader   // nil if cluster reads them
-	cluster  clusterProvider // nil for the local provider
-	reload   func() error    // reads the stack file again; nil for Kubernetes
-	reject   func(error)     // reports an invalid stack file; nil for Kubernetes
-	hurry    func()          // ends the wait for stopping replicas; nil for Kubernetes
+	provider     provider
+	logs         api.LogReader   // nil if cluster reads them
+	cluster      clusterProvider // nil for the local provider
+	reload       func() error    // reads the stack file again; nil for Kubernetes
+	applyChanges func() error    // likewise, after files have changed
+	reject       func(error)     // reports an invalid stack file; nil for Kubernetes
+	hurry        func()          // ends the wait for stopping replicas; nil for Kubernetes
 	// countRunnable is that of the local provider, or nil.
 	countRunnable func(function.Ref) (threads, handlers int)
 	namespace     string // of functions that are called without one
@@ -87,7 +88,7 @@ func (w *Server) newBackend() (backend, error) {
 	if err != nil {
 		return backend{}, err
 	}
-	return backend{provider: p, logs: p, reload: p.Reload, reject: p.RejectStack, hurry: p.ForceStop, countRunnable: p.CountRunnable, namespace: namespace}, nil
+	return backend{provider: p, logs: p, reload: p.Reload, applyChanges: p.ApplyChanges, reject: p.RejectStack, hurry: p.ForceStop, countRunnable: p.CountRunnable, namespace: namespace}, nil
 }
 
 // RejectStack is local.Provider.RejectStack. It needs the local provider.

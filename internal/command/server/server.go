@@ -340,7 +340,14 @@ func (w *Server) Reload() {
 		w.log.Info("SIGHUP ignored: only WEIR_PROVIDER=local has a file to reload")
 		return
 	}
-	if err := w.reload(); err != nil {
+	w.logReload(w.reload())
+}
+
+// ApplyChanges is Reload for the watcher of weir up. It leaves out the versions that did not start, and have not changed.
+func (w *Server) ApplyChanges() { w.logReload(w.applyChanges()) }
+
+func (w *Server) logReload(err error) {
+	if err != nil {
 		w.log.Error("stack not reloaded; the old one stays in use", "error", err)
 		return
 	}

@@ -37,6 +37,12 @@ func failedVersionProblem(entry *fleet.Entry) []replicaProblem {
 	switch {
 	case serves(false): // the Fleet may know that before the provider
 		return nil
+	case v.FellBack && fn.Replicas == 0:
+		result = "the last working one starts with the next request"
+	case v.FellBack && serves(true):
+		result = "the last working one serves"
+	case v.FellBack:
+		result = "the last working one starts again"
 	case serves(true):
 		result = "the old one serves"
 	case v.NotBuilt && fn.Replicas == 0:
