@@ -54,7 +54,7 @@ func TestRunScalesToZeroAndBack(t *testing.T) {
 	}
 	p.Signal(syscall.SIGHUP) // as when the terminal is closed
 	if code, log := p.Wait(), p.Log.String(); code != 0 || !strings.Contains(log, "f-1 | hello there\n") ||
-		!strings.Contains(log, "one replica") || strings.Contains(log, "level=") || strings.Count(log, "\n") > 20 {
+		strings.Contains(log, "one replica") || strings.Contains(log, "level=") || strings.Count(log, "\n") > 20 {
 		t.Errorf("exit code %d", code)
 	}
 }
