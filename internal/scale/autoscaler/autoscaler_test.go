@@ -22,7 +22,8 @@ import (
 // cluster is a provider of one function whose pods start immediately. Tests run it
 // in a synctest bubble.
 type cluster struct {
-	onProtect func() // called by ProtectPods; may be nil
+	onProtect  func() // called by ProtectPods; may be nil
+	protectErr error  // returned by ProtectPods
 
 	t     *testing.T
 	fleet *fleet.Fleet
@@ -152,7 +153,7 @@ func (c *cluster) ProtectPods(_ context.Context, _ function.Ref, busy map[string
 	if c.onProtect != nil {
 		c.onProtect()
 	}
-	return nil
+	return c.protectErr
 }
 
 func (c *cluster) Event(_ function.Ref, e function.Event) {

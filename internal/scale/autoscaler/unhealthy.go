@@ -43,11 +43,32 @@ func unhealthyPods(pods []*fleet.Pod, gateways []gatewayDemand, replicas int) (n
 	return names[:min(len(names), max(0, replicas/2))]
 }
 
+// markRetryDelay is the pause after a failed write of the marks. The function is not evaluated during a write, so
+// writes that time out must leave room for its scaling.
+const markRetryDelay = 5 * time.Second
+
+// unhealthyMarks is the last attempt to tell the provider which pods are unhealthy.
+type unhealthyMarks struct {
+	pods []string
+	// retryAt is zero unless the attempt has failed.
+	retryAt time.Time
+}
+
+func (m unhealthyMarks) needWrite(now time.Time, unhealthy []string) bool {
+	isRetryDue := !m.retryAt.IsZero() && !now.Before(m.retryAt)
+	return isRetryDue || !slices.Equal(unhealthy, m.pods)
+}
+
 // markUnhealthy tells the provider which pods are unhealthy, for reductions by a user or another autoscaler.
 func (a *Autoscaler) markUnhealthy(ctx context.Context, c pendingScale) {
 	ref := c.fn.Ref
-	if err := a.protectPods(ctx, c); err != nil && ctx.Err() == nil {
-		a.warnRateLimited(ref.String()+" sick", "cannot mark the avoided replicas, so scaling down may remove working ones first", fmt.Errorf("%s: %w", ref, err))
+	err := a.protectPods(ctx, c)
+	if err == nil {
+		return
+	}
+	c.t.unhealthyMarks.retryAt = a.cfg.Now().Add(markRetryDelay)
+	if ctx.Err() == nil {
+		a.warnRateLimited(ref.String()+" sick", "cannot mark the avoided replicas, so scaling down may remove working ones first; retrying", fmt.Errorf("%s: %w", ref, err))
 	}
 }
 

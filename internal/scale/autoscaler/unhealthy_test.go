@@ -1,6 +1,7 @@
 package autoscaler
 
 import (
+	"errors"
 	"slices"
 	"strings"
 	"testing"
@@ -116,4 +117,34 @@ func TestExtraReplicaForAnUnhealthyPodObeysALowerMaximum(t *testing.T) {
 			t.Errorf("wrote %q", c.written())
 		}
 	})
+}
+
+func TestFailedMarkOfAnUnhealthyPodIsWrittenAgain(t *testing.T) {
+	// A write that has failed may still have reached a pod, so the mark must also go if the pod recovers meanwhile.
+	for _, recovers := range []bool{false, true} {
+		testMinimum(t, 2, 2, function.KindDeployment, func(t *testing.T, c *cluster, _ *Autoscaler) {
+			answerWith := func(err error) (writes []map[string]int) {
+				c.mu.Lock()
+				c.protectErr = err
+				c.busy = nil
+				c.mu.Unlock()
+				wait(time.Minute)
+				c.mu.Lock()
+				defer c.mu.Unlock()
+				return c.busy
+			}
+			c.setUnhealthy("f-0")
+			if n := len(answerWith(errors.New("timeout"))); n < 2 || n > 15 {
+				t.Errorf("%d attempts in a minute", n)
+			}
+			want := function.DeletionCostStopFirst
+			if recovers {
+				c.setUnhealthy()
+				want = 0
+			}
+			if writes := answerWith(nil); len(writes) != 1 || writes[0]["f-0"] != want {
+				t.Errorf("wrote %v, want the cost %d once", writes, want)
+			}
+		})
+	}
 }
