@@ -83,8 +83,7 @@ func (ns *namespaceCache) stalledRolloutOf(w *workload) (r stalledRollout, ok bo
 	}
 	ready := map[string]int{}
 	for _, p := range w.pods {
-		// A pod that is full, or has failed one probe, still shows that its version is good.
-		if !p.Info.Stopping && (p.Info.Ready || p.WasReady() && p.startFailure() == "") {
+		if p.serves() {
 			ready[p.owner.name]++
 		}
 		if !p.Info.Stopping && !p.Info.Pending && ns.revisionOf(p) == w.newRevision && cmp.Or(p.Info.LastExit, p.Info.Failure) != "" {

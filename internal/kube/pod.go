@@ -12,7 +12,7 @@ import (
 // pod is a live pod, and its place in the cache.
 type pod struct {
 	pods.Pod
-	// overdue: it has not been ready within the progress deadline of its workload.
+	// overdue: it has not been ready in time; see markOverduePods.
 	overdue      bool
 	labels       labelSet
 	owner        workloadKey // kind and name of the controller, or empty
@@ -24,6 +24,13 @@ func readPod(p *corev1.Pod) (namespace string, parsed *pod) {
 	parsed = &pod{Pod: pods.Read(p), labels: labelSetOf(p.Labels), owner: controllerOf(p), deletionCost: p.Annotations[deletionCostKey]}
 	parsed.Info.Controller, parsed.Info.Draining = parsed.owner.name, p.Annotations[drainingKey] == string(p.UID) && p.UID != ""
 	return p.Namespace, parsed
+}
+
+// serves reports whether the pod shows that its version is good. It still does if it is full, or has failed one probe.
+func (p *pod) serves() bool {
+	isOnlyUnready := p.WasReady() && p.startFailure() == ""
+	works := p.Info.Ready || isOnlyUnready
+	return works && !p.Info.Stopping
 }
 
 // label is one label. Labels repeat in every pod of a function, so each string is

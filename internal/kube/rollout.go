@@ -79,9 +79,15 @@ func progressDeadlineOf(d *appsv1.Deployment) time.Duration {
 
 // markOverduePods sets pod.overdue, and reports whether that has changed any. The Deployment's own condition would not do,
 // because each added replica begins its deadline anew.
+//
+// While no pod serves, a startup probe can allow more time. Giving up would then only delete a pod that may be healthy,
+// whereas beside an old version it lets that one follow the load.
 func (w *workload) markOverduePods(now time.Time) (changed bool) {
+	anyServes := slices.ContainsFunc(w.pods, (*pod).serves)
 	for _, p := range w.pods {
-		overdue := !p.WasReady() && !p.Info.Created.IsZero() && now.Sub(p.Info.Created) >= w.progressDeadline
+		isLate := !p.WasReady() && !p.Info.Created.IsZero() && now.Sub(p.Info.Created) >= w.progressDeadline
+		mayStillStart := !anyServes && now.Before(p.Info.StartupDeadline)
+		overdue := isLate && !mayStillStart
 		changed = changed || overdue != p.overdue
 		p.overdue = overdue
 	}

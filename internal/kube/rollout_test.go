@@ -1,6 +1,7 @@
 package kube
 
 import (
+	"cmp"
 	"strings"
 	"testing"
 	"testing/synctest"
@@ -30,6 +31,8 @@ type rollout struct {
 	complete bool
 	// pods has the status of one pod for each revision.
 	pods map[string]string
+	// startupProbe is that of their container, or "".
+	startupProbe string
 }
 
 // publish returns what a cache says about the rollout at once, and after its deadline.
@@ -51,10 +54,18 @@ func (r rollout) publish(t *testing.T) (before, after *function.Function) {
 	d.Status = appsv1.DeploymentStatus{ObservedGeneration: d.Generation, Replicas: int32(len(r.pods)), UpdatedReplicas: 1, Conditions: []appsv1.DeploymentCondition{progress}}
 	v.putWorkload(readDeployment(d))
 	for revision, status := range r.pods {
-		p := podtest.FromYAML(t, "containers: [{name: f}]", status)
+		p := podtest.FromYAML(t, "containers: [{name: f, startupProbe: "+cmp.Or(r.startupProbe, "null")+"}]", status)
+		if status != nodelessPod {
+			p.Spec.NodeName = "node"
+		}
 		p.ObjectMeta = livePod("ns", revision, revision, app, workloadKey{kindReplicaSets, "f-" + revision}).ObjectMeta
 		p.Labels["pod-template-hash"] = revision
 		p.CreationTimestamp = metav1.Now()
+		for _, s := range p.Status.ContainerStatuses {
+			if s.State.Running != nil {
+				s.State.Running.StartedAt = metav1.Now()
+			}
+		}
 		v.putPod(readPod(p))
 		v.putReplicaSet(types.NamespacedName{Namespace: "ns", Name: "f-" + revision}, replicaSet{owner: workloadKey{kindDeployments, "f"}, revision: revision})
 	}
@@ -96,4 +107,28 @@ func TestHangingVersionFailsAtItsDeadline(t *testing.T) {
 			t.Errorf("got %+v before the deadline, and %+v after it", before.FailedVersion, v)
 		}
 	})
+}
+
+func TestStartupProbeOutlastsTheDeadlineUnlessAnotherPodServes(t *testing.T) {
+	type pods = map[string]string
+	const long, short = "{periodSeconds: 10, failureThreshold: 180}", "{periodSeconds: 10, failureThreshold: 3}"
+	for name, c := range map[string]struct {
+		rollout
+		fails bool
+	}{
+		"woken from zero":    {rollout{revision: "2", startupProbe: long, pods: pods{"2": loadingPod}}, false},
+		"Recreate":           {rollout{recreates: true, revision: "2", startupProbe: long, pods: pods{"2": loadingPod}}, false},
+		"its probe is short": {rollout{revision: "2", startupProbe: short, pods: pods{"2": loadingPod}}, true},
+		"old version serves": {rollout{revision: "2", startupProbe: long, pods: pods{"1": readyPod, "2": loadingPod}}, true},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			_, after := c.publish(t)
+			if fails := after.FailedVersion.Cause != ""; fails != c.fails {
+				t.Errorf("%s: got %+v", name, after.FailedVersion)
+			}
+			if !c.fails && !after.ZeroBlocker.Blocks() {
+				t.Errorf("%s: it may be scaled to zero", name)
+			}
+		})
+	}
 }

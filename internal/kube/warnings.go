@@ -200,7 +200,7 @@ func (w *workload) updateStartWarning() {
 		if why := (pods.WaitingReason{Reason: p.Info.Reason, Message: p.Info.Message}); !p.Info.Ready && !p.Info.Stopping && !why.IsNormalStartup() && !p.RestartsAfterCrash() {
 			stage := "container"
 			state := " does not start: "
-			if !p.Scheduled {
+			if p.Info.Unscheduled {
 				stage = "scheduling"
 			}
 			if why.Reason == function.ReasonUnschedulable {

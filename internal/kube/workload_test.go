@@ -118,7 +118,7 @@ func TestReadPod(t *testing.T) {
 			Annotations:     map[string]string{deletionCostKey: "7"},
 			OwnerReferences: []metav1.OwnerReference{{Kind: "ReplicaSet", Name: "f-abc", Controller: &yes}, {Kind: "Other", Name: "x"}},
 		},
-		Spec: corev1.PodSpec{Containers: []corev1.Container{podtest.Container("f"), podtest.Container("side")}, TerminationGracePeriodSeconds: &grace},
+		Spec: corev1.PodSpec{NodeName: "node", Containers: []corev1.Container{podtest.Container("f"), podtest.Container("side")}, TerminationGracePeriodSeconds: &grace},
 	}
 	podtest.SetRunning(p, "198.51.100.7")
 	p.Status.ContainerStatuses[1].RestartCount = 5 // restarts of a sidecar do not matter

@@ -67,6 +67,7 @@ func (w *weir) updateFleet() {
 		}
 		if !p.hasNode {
 			info.Reason = function.ReasonUnschedulable
+			info.Unscheduled = true
 		}
 		fn.Pods = append(fn.Pods, info)
 	}

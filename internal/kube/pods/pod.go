@@ -34,10 +34,8 @@ const LiveFieldSelector = "status.phase!=Succeeded,status.phase!=Failed"
 
 // Pod contains the parts of a live pod that weir needs.
 type Pod struct {
-	UID types.UID
-	IP  string
-	// Scheduled: it has a node.
-	Scheduled   bool
+	UID         types.UID
+	IP          string
 	HostNetwork bool
 	// LoadBalanced: it has the readiness gate of a load balancer that cannot start a function.
 	LoadBalanced    bool
@@ -61,7 +59,7 @@ type Pod struct {
 func Read(p *corev1.Pod) Pod {
 	parsed := Pod{
 		UID: p.UID, IP: strings.Clone(p.Status.PodIP),
-		port: defaultPort, container: unique.Make(""), Scheduled: p.Spec.NodeName != "",
+		port: defaultPort, container: unique.Make(""),
 		HostNetwork: p.Spec.HostNetwork, LoadBalanced: hasLoadBalancerGate(p), UnreachableNode: unreachableNodeOf(p),
 		Info: function.Pod{
 			Name: p.Name, UID: string(p.UID), Created: p.CreationTimestamp.Time, Stopping: p.DeletionTimestamp != nil,
@@ -73,6 +71,8 @@ func Read(p *corev1.Pod) Pod {
 	parsed.Info.PreStop, parsed.Info.MayStopEarly = terminationSettings(&p.Spec)
 	parsed.Info.StopTime = stopTime(&p.Spec, parsed.Info.GracePeriod)
 	parsed.Info.Pending = p.Status.Phase == corev1.PodPending
+	parsed.Info.Unscheduled = p.Spec.NodeName == ""
+	parsed.Info.StartupDeadline = startupDeadline(p)
 	parsed.Info.Ready, parsed.Info.Checks, parsed.Info.Observer = IsReady(p), pendingProbeChecks(p), observerOf(p)
 	parsed.wasReady = parsed.Info.Ready
 	parsed.containers = ContainersOf(p.Annotations, p.Spec.Containers, p.Spec.InitContainers)

@@ -96,6 +96,9 @@ func (c *demandCollector) collect(ctx context.Context, all bool) {
 			lacking, running = lacking+1, running+c.inFlight[p.Info().Name]-int(c.read[p.Info().UID].Held)
 		}
 		d.LacksNode = d.LacksNode || p.Info().Reason == function.ReasonUnschedulable
+		if p.State() == fleet.PodStarting {
+			d.StartupLeft = max(d.StartupLeft, p.Info().StartupDeadline.Sub(c.now))
+		}
 		if work := p.Info().BusyReason; work != "" && p.State() != fleet.PodStopping {
 			d.Working, d.BusyReason = d.Working+1, work
 		}

@@ -26,7 +26,7 @@ func TestStatusNamesAWaitForANode(t *testing.T) {
 			c := newCluster(t, spec, 0)
 			c.fn.FailedVersion = test.version
 			c.change = func(p *function.Pod) *fleet.PodStatus {
-				*p = function.Pod{Name: p.Name, UID: p.UID, Pending: true, Reason: function.ReasonUnschedulable, Message: "0/1 nodes: Insufficient nvidia.com/gpu."}
+				*p = function.Pod{Name: p.Name, UID: p.UID, Pending: true, Unscheduled: true, Reason: function.ReasonUnschedulable, Message: "0/1 nodes: Insufficient nvidia.com/gpu."}
 				if p.Name == "f-0" && test.failure != "" {
 					p.Reason = test.failure
 					p.Failure = test.failure

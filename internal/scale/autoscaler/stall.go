@@ -40,7 +40,7 @@ type podStart struct {
 }
 
 // observe reports whether no pod can start: none serves or is still loading, and several have failed, or all.
-// One that has had a node for timeout has failed, too.
+// One that has had a node for timeout has failed, too, unless its startup probes allow it more.
 func (s *startFailures) observe(now time.Time, pods []*fleet.Pod, timeout time.Duration) (cannotStart bool) {
 	before := s.pods
 	s.pods = nil
@@ -75,10 +75,10 @@ func (s podStart) observe(now time.Time, p *fleet.Pod, timeout time.Duration) po
 	if p.State() == fleet.PodStarted {
 		return podStart{scheduled: now, hasServed: true}
 	}
-	if s.scheduled.IsZero() && info.Reason != function.ReasonUnschedulable {
+	if s.scheduled.IsZero() && !info.Unscheduled {
 		s.scheduled = now
 	}
-	hangs := !s.scheduled.IsZero() && now.Sub(s.scheduled) >= timeout
+	hangs := !s.scheduled.IsZero() && now.Sub(s.scheduled) >= timeout && !now.Before(info.StartupDeadline)
 	s.observeAttempt(now, info)
 	if info.LastExit == "" {
 		s.failed = info.Failure != "" || hangs

@@ -11,7 +11,8 @@ import (
 	"github.com/weir-run/weir/internal/scale/fleet"
 )
 
-// podsIn returns a pod for each letter: serving, loading, failed, crashed, restarted after a crash, or without a node.
+// podsIn returns a pod for each letter: serving, loading, failed, crashed, restarted after a crash, without a node,
+// gated, or unseen by the scheduler.
 func podsIn(states string) []*fleet.Pod {
 	f, fn := fleet.New(fleet.Config{}), &function.Function{Ref: function.Ref{Name: "f", Namespace: "ns"}}
 	for i, state := range states {
@@ -26,6 +27,12 @@ func podsIn(states string) []*fleet.Pod {
 			p.LastExit = "exit code 1"
 		case 'n':
 			p.Reason = function.ReasonUnschedulable
+			p.Unscheduled = true
+		case 'g':
+			p.Reason = "SchedulingGated"
+			p.Unscheduled = true
+		case 'u':
+			p.Unscheduled = true
 		}
 		fn.Pods = append(fn.Pods, p)
 	}
@@ -58,6 +65,8 @@ func TestWhenNoPodCanStart(t *testing.T) {
 		"a request has killed the pod":    {"s f", false},
 		"its successors fail, and go":     {"s fff f", true},
 		"a pod hangs":                     {"l l l", true},
+		"a gate holds it back":            {"g g g l", false},
+		"the scheduler has not decided":   {"u n n l", false},
 		"a node takes long":               {"n n n l", false},
 	} {
 		var s startFailures
@@ -125,6 +134,38 @@ func TestCallsKeepNoPodsOfAVersionPastItsDeadline(t *testing.T) {
 			}
 		})
 	})
+}
+
+func TestPodStaysWhileItsStartupProbeAllowsIt(t *testing.T) {
+	for name, version := range map[string]function.FailedVersion{
+		"no new version":          {},
+		"it has crashed at first": {Cause: "Error, exit code 1", Deadline: 10 * time.Minute},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			spec := capacitySpec()
+			spec.ScaleToZero = true
+			spec.ZeroAfter = time.Minute
+			c := newCluster(t, spec, 0)
+			c.fn.FailedVersion = version
+			deadline := time.Now().Add(90 * time.Minute)
+			c.change = func(p *function.Pod) *fleet.PodStatus {
+				p.Ready = false
+				p.StartupDeadline = deadline
+				return &fleet.PodStatus{Kind: fleet.KindWatchdog, State: fleet.PodStarting}
+			}
+			c.setReplicas(1)
+			c.run(func(*Autoscaler) {
+				wait(89 * time.Minute)
+				if c.replicas() != 1 {
+					t.Errorf("%s: wrote %q while the probe allows the start", name, c.written())
+				}
+				wait(2 * time.Minute)
+				if c.replicas() != 0 {
+					t.Errorf("%s: the pod stays after its probe has failed", name)
+				}
+			})
+		})
+	}
 }
 
 func TestAbandonedRequestsCountInPodsThatCompleteThem(t *testing.T) {

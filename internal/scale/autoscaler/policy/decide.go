@@ -235,11 +235,11 @@ func Decide(now time.Time, spec *function.Spec, all *Demand, s State) (Decision,
 	}
 	if spec.ScaleToZero {
 		out.IdleAfter = cmp.Or(d.HibernateAfter, spec.Schedule.IdleTimeout(now, spec.ZeroAfter))
+		out.Idle, out.BusyReason = s.idleFor(now, spec), d.BusyReason
 		if s.awaitsFirstPod(d) {
-			out.IdleAfter = max(out.IdleAfter, StartTimeout)
+			out.IdleAfter = max(out.IdleAfter, d.firstPodTimeout(out.Idle))
 			out.trace.awaitsFirstPod = true
 		}
-		out.Idle, out.BusyReason = s.idleFor(now, spec), d.BusyReason
 		if d.Sessions.Pods > 0 && !out.Hibernates { // hibernation keeps them
 			out.IdleAfter = max(out.IdleAfter, out.Idle+d.Sessions.Left)
 		}

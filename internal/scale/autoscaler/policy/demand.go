@@ -50,6 +50,8 @@ type Demand struct {
 	NeverScaled bool
 	// Failing: no pod is expected to start; see function.Function.StartFailure. It is also set if all replicas are lost.
 	Failing bool
+	// StartupLeft is the longest time that the startup probes of a pod still allow it, or 0.
+	StartupLeft time.Duration
 	// LacksNode: no node has room for one of the pods.
 	LacksNode bool
 	// Stalled is set while no replica could do the work that waits. That work is then no load.

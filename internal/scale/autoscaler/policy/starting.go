@@ -27,6 +27,14 @@ func (s *State) awaitsFirstPod(d *Demand) bool {
 	return s.firstPod.awaited && d.Replicas > 0 && !d.Failing && !d.ZeroBlocked
 }
 
+// firstPodTimeout returns the idle time at which a function gives up on its first pod. idle is the present one.
+func (d *Demand) firstPodTimeout(idle time.Duration) time.Duration {
+	if d.StartupLeft > 0 {
+		return max(StartTimeout, idle+d.StartupLeft)
+	}
+	return StartTimeout
+}
+
 // observeFirstPod begins the idle time again if the first pod has started. It does so only once
 // after each activity, or a pod that restarts often would never be idle.
 func (s *State) observeFirstPod(d *Demand) {
