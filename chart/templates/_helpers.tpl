@@ -170,3 +170,29 @@ subjects:
     helm.sh/hook: post-delete
     helm.sh/hook-delete-policy: before-hook-creation,hook-succeeded
 {{- end }}
+
+{{/* the seconds that weir's pod may take to stop */}}
+{{- define "weir.gracePeriod" -}}
+{{ add .Values.drainInterval .Values.shutdownTimeout (ternary 40 10 .Values.services.enabled) }}
+{{- end -}}
+
+{{/* a container of the Job in uninstall.yaml, for a list of the chart's context and a command of weir */}}
+{{- define "weir.cleanupContainer" -}}
+{{- $command := last . -}}
+{{- with first . -}}
+- name: {{ $command }}
+  image: "{{ .Values.image.repository }}:{{ .Values.image.tag | default .Chart.AppVersion }}"
+  imagePullPolicy: {{ .Values.image.pullPolicy }}
+  args: [{{ $command }}]
+  env:
+    - {name: WEIR_PROVIDER, value: kubernetes}
+    {{- with .Values.namespaces }}
+    - {name: WEIR_NAMESPACE, value: {{ join "," . | quote }}}
+    {{- end }}
+  securityContext:
+    allowPrivilegeEscalation: false
+    readOnlyRootFilesystem: true
+    capabilities: {drop: [ALL]}
+  resources: {{ toYaml .Values.resources | nindent 4 }}
+{{- end -}}
+{{- end -}}

@@ -67,13 +67,21 @@ metadata:
   {{- include "weir.uninstall" . }}
 spec:
   backoffLimit: 3
-  activeDeadlineSeconds: 120
+  {{- /* Under a quota, the pod is created only after weir's own has ended. */}}
+  activeDeadlineSeconds: {{ add 120 (include "weir.gracePeriod" .) }}
   template:
+    {{- with .Values.podLabels }}
+    metadata:
+      labels: {{ toYaml . | nindent 8 }}
+    {{- end }}
     spec:
       serviceAccountName: {{ $name }}
       restartPolicy: Never
       {{- with .Values.imagePullSecrets }}
       imagePullSecrets: {{ toYaml . | nindent 8 }}
+      {{- end }}
+      {{- with .Values.priorityClassName }}
+      priorityClassName: {{ . }}
       {{- end }}
       {{- with .Values.nodeSelector }}
       nodeSelector: {{ toYaml . | nindent 8 }}
@@ -81,24 +89,22 @@ spec:
       {{- with .Values.tolerations }}
       tolerations: {{ toYaml . | nindent 8 }}
       {{- end }}
+      {{- with (.Values.affinity).nodeAffinity }}
+      affinity:
+        nodeAffinity: {{ toYaml . | nindent 10 }}
+      {{- end }}
       securityContext:
         {{- include "weir.podSecurityContext" . | nindent 8 }}
-      containers:
-        {{- range $commands }}
-        - name: {{ . }}
-          image: "{{ $.Values.image.repository }}:{{ $.Values.image.tag | default $.Chart.AppVersion }}"
-          imagePullPolicy: {{ $.Values.image.pullPolicy }}
-          args: [{{ . }}]
-          env:
-            - {name: WEIR_PROVIDER, value: kubernetes}
-            {{- with $.Values.namespaces }}
-            - {name: WEIR_NAMESPACE, value: {{ join "," . | quote }}}
-            {{- end }}
-          securityContext:
-            allowPrivilegeEscalation: false
-            readOnlyRootFilesystem: true
-            capabilities: {drop: [ALL]}
-          {{- /* A quota on limits.cpu, for which weir has got its own limit, would refuse this pod without one. */}}
-          resources: {requests: {cpu: 10m, memory: 32Mi}, limits: {memory: 128Mi{{ if (($.Values.resources).limits).cpu }}, cpu: 100m{{ end }}}}
+      {{- /*
+      With weir's resources, the pod passes every LimitRange and quota that weir's own does. The commands run
+      one after the other, because the resources of ordinary containers would add up.
+      */}}
+      {{- with initial $commands }}
+      initContainers:
+        {{- range . }}
+        {{- include "weir.cleanupContainer" (list $ .) | nindent 8 }}
         {{- end }}
+      {{- end }}
+      containers:
+        {{- include "weir.cleanupContainer" (list $ (last $commands)) | nindent 8 }}
 {{- end }}

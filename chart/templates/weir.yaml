@@ -42,7 +42,7 @@ spec:
     spec:
       serviceAccountName: {{ include "weir.name" . }}
       enableServiceLinks: false
-      terminationGracePeriodSeconds: {{ add .Values.drainInterval .Values.shutdownTimeout (ternary 40 10 .Values.services.enabled) }}
+      terminationGracePeriodSeconds: {{ include "weir.gracePeriod" . }}
       {{- with .Values.imagePullSecrets }}
       imagePullSecrets: {{ toYaml . | nindent 8 }}
       {{- end }}
