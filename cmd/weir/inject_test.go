@@ -93,6 +93,16 @@ func TestInjectNamesReplicas(t *testing.T) {
 	}
 }
 
+func TestInjectSaysThatItChangesTheStrategy(t *testing.T) {
+	t.Parallel()
+	const writer = `{apiVersion: apps/v1, kind: Deployment, metadata: {name: db}, spec: {selector: {}, template: {spec: {
+  volumes: [{name: v, persistentVolumeClaim: {claimName: c}}], containers: [{name: db, image: postgres, volumeMounts: [{name: v, mountPath: /data}]}]}}}}`
+	_, stdout, stderr := runInject(t, strings.NewReader(writer))
+	if !strings.Contains(stdout, "strategy: {type: Recreate}") || !strings.Contains(stderr, `note: the strategy is now Recreate in "db"`) {
+		t.Errorf("%s\n%s", stdout, stderr)
+	}
+}
+
 func TestInjectAsPostRenderer(t *testing.T) {
 	t.Parallel()
 	helm, err := exec.LookPath(filepath.Join(os.Getenv("WEIR_KUBE_BIN"), "helm"))

@@ -97,7 +97,7 @@ func TestObserverInCluster(t *testing.T) {
 	const redis = `{apiVersion: apps/v1, kind: Deployment, metadata: {name: f, annotations: {weir/type: cpu, weir/max: "3"}}, spec: {selector: {matchLabels: {app: f}},
   template: {metadata: {labels: {app: f}}, spec: {containers: [{name: redis, image: redis, ports: [{containerPort: 6379}], livenessProbe: {exec: {command: [x]}}}]}}}}`
 	injected, _, err := inject.Run([]inject.Input{{Name: "redis", Open: func() (io.ReadCloser, error) { return io.NopCloser(strings.NewReader(redis)), nil }}},
-		inject.Options{Image: "example.test/fwatchdog:1"})
+		inject.Options{Image: "example.test/fwatchdog:1", Only: []string{"f"}})
 	must(t, err)
 	var d appsv1.Deployment
 	must(t, yaml.UnmarshalStrict([]byte(injected), &d))

@@ -16,10 +16,12 @@ import (
 const injectHelp = `Prints Kubernetes manifests with what lets weir scale their Deployments and StatefulSets to zero:
 the sidecar weir-observer, a preStop sleep for each container without a hook, and weir's annotations.
 A workload with one writer (the strategy Recreate, or a shared, persistent volume) gets no sleep.
+weir/max is the workload's own number of replicas, unless its settings ask for more. A Deployment
+with at most one pod that writes to a persistent volume gets the strategy Recreate.
 Everything else stays as it is, and a second run changes nothing. It needs no cluster.
 
-Of several workloads, it leaves out those that nothing would wake, such as workers and controllers, and
-databases without a persistent volume. A single workload, or one in --only, is injected with a warning.
+It leaves out workloads that keep data in their pods, workers and controllers. Of several workloads,
+it also leaves out those that no Service would wake. One in --only is injected with a warning.
 Give it the Services, NetworkPolicies, LimitRanges and HPAs too, and it warns of conflicts with them.
 
 It reads YAML or JSON, at most %d MiB, from the files or else from stdin. After an error it prints
@@ -68,7 +70,7 @@ func newInjectCommand(version string) *cobra.Command {
 	value("sidecar-cpu-limit", "", "the sidecar's limit of `CPU` (usually 100m, if all containers have one)", func(v string) { o.CPU.Limit = v })
 	value("sidecar-memory-request", "", "the `MEMORY` that the sidecar requests (usually 16Mi)", func(v string) { o.Memory.Request = v })
 	value("sidecar-memory-limit", "", "the sidecar's limit of `MEMORY` (usually 128Mi)", func(v string) { o.Memory.Limit = v })
-	flags.BoolVar(&o.Remove, "remove", false, "take away what weir inject has added")
+	flags.BoolVar(&o.Remove, "remove", false, "take away what weir inject has added, except for the strategy Recreate")
 	flags.BoolFunc("busy-while-connected", "count every open connection as work, as for long, silent calls (default for databases and brokers)", func(v string) error {
 		busy, err := strconv.ParseBool(v)
 		o.BusyWhileConnected = strconv.FormatBool(busy)

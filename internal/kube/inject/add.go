@@ -19,7 +19,7 @@ const (
 	keyBusyWhileConnected = "weir/busy-while-connected"
 )
 
-// withInjection returns the workload with the sidecar, the hooks and the annotations.
+// withInjection returns the workload with the sidecar, the hooks, the annotations and the strategy.
 func (w *workload) withInjection() *node {
 	w.handled++
 	old := w.node.get(containersPath...)
@@ -34,6 +34,7 @@ func (w *workload) withInjection() *node {
 		w.record.Sidecar = true
 	}
 	result := w.node.withValueAt(old.withItems(containers), containersPath...).withValueAt(w.addAnnotations(), annotationsPath...)
+	result = w.withSafeStrategy(result, labelsAndAnnotations(result))
 	if repaired {
 		return w.prepareForKubectlApply(result)
 	}
@@ -62,6 +63,9 @@ func (w *workload) addAnnotations() *node {
 	set(keyZeroAfter, w.ZeroAfter)
 	set(function.AwakeAnnotation, w.Awake)
 	set(keyBusyWhileConnected, w.BusyWhileConnected)
+	if most := w.defaultMax(labelsAndAnnotations(w.node.withValueAt(annotations, annotationsPath...))); most > 0 {
+		set(keyMax, strconv.Itoa(most))
+	}
 	return annotations.withValueAt(quotedStringNode(w.record.String()), keyInjectionRecord)
 }
 
@@ -72,7 +76,6 @@ func (w *workload) setDefaults(set func(key, value string)) {
 		set(keyFunction, "true")
 		src.Annotations[keyFunction] = "true"
 	}
-	spec, _, _ := function.Parse(src)
 	// In SlimFaas, the minimum says whether a function is scaled to zero.
 	if src.EffectiveKey(keyScaleToZero) == "" && !strings.HasPrefix(src.EffectiveKey(keyMin), "SlimFaas/") {
 		set(keyScaleToZero, "true")
@@ -83,14 +86,7 @@ func (w *workload) setDefaults(set func(key, value string)) {
 	if src.EffectiveKey(keyBusyWhileConnected) == "" && w.hasLongLivedConnections() {
 		set(keyBusyWhileConnected, "true")
 	}
-	replicas := min(w.node.get("spec", "replicas").int(), function.MaxReplicas)
-	if src.EffectiveKey(keyMax) != "" {
-		replicas = min(replicas, spec.Max)
-	}
-	if src.EffectiveKey(keyMin) == "" && replicas > 1 {
-		set(keyMin, strconv.Itoa(replicas))
-	}
-	if src.EffectiveKey(keyMax) == "" && w.mayHoldData() {
-		set(keyMax, strconv.Itoa(max(replicas, spec.Min, spec.AtStart, 1)))
+	if fewest := w.defaultMin(src); fewest > 0 {
+		set(keyMin, strconv.Itoa(fewest))
 	}
 }

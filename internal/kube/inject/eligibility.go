@@ -76,24 +76,33 @@ func needsWindows(pod *node) bool {
 
 // scaleToZeroRisk returns what scaling to zero would do to the workload, and why, or "".
 func (w *workload) scaleToZeroRisk() (why string) {
+	// The update that adds the sidecar deletes the pods too, so no setting avoids this.
+	if reason := w.whyDataIsLost(); reason != "" {
+		return "it would lose its data with its pods, because " + reason
+	}
 	src := labelsAndAnnotations(w.node)
 	src.Annotations[keyFunction] = "true"
-	spec, _, _ := function.Parse(src)
-	if src.EffectiveKey(keyScaleToZero) != "" && !spec.ScaleToZero {
-		return ""
-	}
-	if reason := w.whyDataIsLost(); reason != "" {
-		return "it would lose its data at zero, because " + reason
-	}
-	if spec.GatewayOnly || spec.Schedule != nil {
+	spec := specOf(src)
+	staysAwake := src.EffectiveKey(keyScaleToZero) != "" && !spec.ScaleToZero
+	if staysAwake || spec.GatewayOnly || spec.Schedule != nil {
 		return ""
 	}
 	return w.whyMayNotWake()
 }
 
-// isRequestedByUser reports whether the user has asked for this workload in particular.
-func (w *workload) isRequestedByUser() bool {
-	return len(w.workloads) == 1 || len(w.Only) > 0 || w.injected() || labelsAndAnnotations(w.node).EffectiveKey(keyScaleToZero) != ""
+// isRiskAccepted reports whether the workload gets the sidecar despite its scaleToZeroRisk. A warning is no protection,
+// because Helm hides it.
+func (w *workload) isRiskAccepted() bool {
+	switch {
+	case len(w.Only) > 0, w.injected():
+		return true
+	case w.whyDataIsLost() != "":
+		return false
+	case labelsAndAnnotations(w.node).EffectiveKey(keyScaleToZero) != "":
+		return true
+	}
+	// The input may only lack its Service. If there is none in the cluster either, weir keeps it running.
+	return len(w.workloads) == 1 && w.whyLooksLikeController() == ""
 }
 
 // warnOfRisks warns of what endangers a workload that has the sidecar.
@@ -106,7 +115,6 @@ func (w *workload) warnOfRisks() {
 		if gap := w.serviceBlocker(spec.Service); gap != "" {
 			w.warn("will not be scaled to zero, because %.2000s", gap)
 		}
-		w.warnOfEphemeralData()
 		w.warnOfProbeDelay()
 		if w.hasLongLivedConnections() && src.EffectiveKey(keyBusyWhileConnected) == "" {
 			w.warn("may be stopped under the idle connections of its clients: add --busy-while-connected")
@@ -119,7 +127,6 @@ func (w *workload) warnOfRisks() {
 	if class := w.podSpec().get("runtimeClassName").String(); sandboxRuntimePattern.MatchString(class) {
 		w.warn("has the runtimeClassName %.80q: in such a sandbox the sidecar may see no connections, and then weir keeps the pods running", class)
 	}
-	w.warnOfConcurrentWriters()
 	sidecar := filter(w.node.get(containersPath...).list(), isSidecar)[0]
 	w.warnOfNetworkPolicies(sidecar)
 	w.warnOfLimitRanges(sidecar)

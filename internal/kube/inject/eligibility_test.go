@@ -43,6 +43,10 @@ func recreating(manifest string) string {
 	return strings.Replace(manifest, "\nspec:\n", "\nspec:\n  strategy: {type: Recreate}\n", 1)
 }
 
+func withPodAnnotations(entries, manifest string) string {
+	return strings.Replace(manifest, "{labels:", "{annotations: {"+entries+"}, labels:", 1)
+}
+
 const (
 	http     = "ports: [{name: http, containerPort: 8080}]"
 	postgres = "image: postgres:17, ports: [{containerPort: 5432}]"
@@ -54,13 +58,6 @@ const (
 func annotationsOf(t *testing.T, stream string) map[string]any {
 	annotations, _ := objects(t, stream)[0]["metadata"].(map[string]any)["annotations"].(map[string]any)
 	return annotations
-}
-
-func TestRollingUpdateOfDatabase(t *testing.T) {
-	output, warnings := must(t, Options{}, mounting(claim, "/pg", postgres)+app("front", "", http))
-	if strings.Count(output, keyInjectionRecord) != 2 || !regexp.MustCompile(`^[^\n]*"x" starts a new pod beside the old one.*Recreate.*$`).MatchString(warnings) {
-		t.Errorf("want both injected, and one warning: %s", warnings)
-	}
 }
 
 // TestLeftOut: each input begins with the workload x, and gets a web server as a second one.
@@ -139,10 +136,16 @@ func TestLeftOut(t *testing.T) {
 				t.Errorf("want only front injected, and one line with %q: %s", c.reason, warnings)
 			}
 			forced, _ := must(t, Options{Only: []string{"x"}}, bundle)
+			// Alone, it is injected unless the harm is evident. weir itself notices if no Service would wake it.
+			alone, warnings := must(t, Options{}, c.input)
+			isEvident := regexp.MustCompile("would lose its data|work would stop").MatchString(warnings)
+			if (alone == c.input) != isEvident || !strings.Contains(warnings, c.reason) {
+				t.Errorf("alone: %s\n%s", warnings, alone)
+			}
 			for how, run := range map[string]struct {
 				only  []string
 				input string
-			}{"alone": {nil, c.input}, "in --only": {[]string{"x"}, bundle}, "injected before": {nil, forced}} {
+			}{"in --only": {[]string{"x"}, bundle}, "injected before": {nil, forced}} {
 				output, warnings := must(t, Options{Only: run.only}, run.input)
 				if annotationsOf(t, output)[keyScaleToZero] != "true" || !regexp.MustCompile(`"x" is injected, but .*`+c.reason).MatchString(warnings) {
 					t.Errorf("%s: want it injected with the warning: %s", how, warnings)
@@ -166,45 +169,46 @@ func TestServicesInOtherFiles(t *testing.T) {
 	}
 }
 
-func TestDataLimitsReplicas(t *testing.T) {
+func TestDataInThePodIsLeftOut(t *testing.T) {
 	prepared := func(path string) string {
 		return app("x", "volumes: [{name: v}], initContainers: [{name: i, volumeMounts: [{name: v, mountPath: /v}]}]", http+", volumeMounts: [{name: v, mountPath: "+path+"}]")
 	}
-	const lost, rolls = "loses the data in", "Recreate"
-	for _, c := range []struct {
-		input   string
-		limited bool
-		warning string
-	}{
-		{mounting(emptyDir, "/var/lib/boards", http), true, lost + ` "/var/lib/boards"`},
-		{mounting(emptyDir, "/srv/blog", http), true, lost},
-		{mounting(emptyDir, "/tmp/uploads", http), true, lost},
-		{mounting("emptyDir: {medium: Memory}", "/data", http), true, lost},
-		{mounting("ephemeral: {}", "/data", http), true, lost},
-		{mounting("csi: {driver: lvm}", "/data", http), true, lost},
-		{prepared("/data"), true, lost},
-		{mounting(claim, "/data", http), true, rolls},
-		{mounting("nfs: {server: a}", "/data", http), true, rolls},
-		{mounting("hostPath: {path: /mnt/a}", "/data", http), true, rolls},
-		{mounting("awsElasticBlockStore: {volumeID: a}", "/data", http), true, rolls},
-		{mounting(emptyDir, "/tmp", http), false, ""},
-		{mounting(emptyDir, "/var/run", http), false, ""},
-		{mounting(emptyDir, "/var/cache/nginx", http), false, ""},
-		{mounting(emptyDir, "/data/cache/", http), false, ""},
-		{mounting(emptyDir, "/app/.next/cache", http), false, ""},
-		{mounting(emptyDir, "/var/log/shop", http), false, ""},
-		{mounting(emptyDir, "/sockets", http), false, ""},
-		{mounting(emptyDir, "/dev/shm", http), false, ""},
-		{mounting(emptyDir, "/opt/bitnami/php/var, subPath: app-tmp-dir", http), false, ""},
-		{prepared("/opt/bitnami/shop"), false, ""},
-		{mounting("configMap: {name: a}", "/data", http), false, ""},
-		{mounting("secret: {secretName: a}", "/data", http), false, ""},
-		{mounting("hostPath: {path: /var/run/datadog}", "/agent", http), false, ""},
-		{mounting("csi: {driver: secrets-store.csi.k8s.io}", "/mnt", http), false, ""},
+	const lost = "is left out: it would lose"
+	for input, want := range map[string]string{
+		mounting(emptyDir, "/var/lib/boards", http):           lost + ` its data with its pods, because it writes to "/var/lib/boards"`,
+		mounting(emptyDir, "/srv/blog", http):                 lost,
+		mounting(emptyDir, "/tmp/uploads", http):              lost,
+		mounting("emptyDir: {medium: Memory}", "/data", http): lost,
+		mounting("ephemeral: {}", "/data", http):              lost,
+		mounting("csi: {driver: lvm}", "/data", http):         lost,
+		prepared("/data"): lost,
+		// A chart may give these to all of its pods.
+		withPodAnnotations("weir/zero: 'true'", mounting(emptyDir, "/data", http)):  lost,
+		withPodAnnotations("weir/zero: 'false'", mounting(emptyDir, "/data", http)): lost,
+
+		recreating(mounting(claim, "/data", http)):                             "",
+		mounting(emptyDir, "/tmp", http):                                       "",
+		mounting(emptyDir, "/var/run", http):                                   "",
+		mounting(emptyDir, "/var/cache/nginx", http):                           "",
+		mounting(emptyDir, "/data/cache/", http):                               "",
+		mounting(emptyDir, "/app/.next/cache", http):                           "",
+		mounting(emptyDir, "/var/log/shop", http):                              "",
+		mounting(emptyDir, "/sockets", http):                                   "",
+		mounting(emptyDir, "/dev/shm", http):                                   "",
+		mounting(emptyDir, "/opt/bitnami/php/var, subPath: app-tmp-dir", http): "",
+		prepared("/opt/bitnami/shop"):                                          "",
+		mounting("configMap: {name: a}", "/data", http):                        "",
+		mounting("secret: {secretName: a}", "/data", http):                     "",
+		mounting("hostPath: {path: /var/run/datadog}", "/agent", http):         "",
+		mounting("csi: {driver: secrets-store.csi.k8s.io}", "/mnt", http):      "",
 	} {
-		output, warnings := roundTrip(t, Options{}, strings.Replace(c.input, "\nspec:\n", "\nspec:\n  replicas: 2\n", 1))
-		if got := annotationsOf(t, output)[keyMax]; (got == "2") != c.limited || !strings.Contains(warnings, c.warning) || c.warning == "" && warnings != "" {
-			t.Errorf("%s is %v, warnings %q, want a limit: %v, and %q, for\n%s", keyMax, got, warnings, c.limited, c.warning, c.input)
+		output, warnings := roundTrip(t, Options{}, input)
+		wantWarning(t, warnings, want)
+		if leftOut := output == input; leftOut != (want != "") {
+			t.Errorf("left out: %t, for\n%s", leftOut, input)
+		}
+		if named, _ := must(t, Options{Only: []string{"x"}}, input); named == input {
+			t.Errorf("--only does not inject\n%s", input)
 		}
 	}
 }

@@ -16,10 +16,10 @@ func TestOneWriterGetsNoSleep(t *testing.T) {
 		warning string
 	}{
 		"Recreate":         {recreating(app("x", "terminationGracePeriodSeconds: 3", http)), false, ""},
-		"claim":            {mounting(claim, "/d", http), false, "Recreate"},
-		"data in /etc":     {mounting("hostPath: {path: /etc/pihole}", "/d", http), false, "Recreate"},
-		"disk":             {mounting("hostPath: {path: /dev/sdb}", "/d", http), false, "Recreate"},
-		"init container":   {initContainer(""), false, "Recreate"},
+		"claim":            {mounting(claim, "/d", http), false, ""},
+		"data in /etc":     {mounting("hostPath: {path: /etc/pihole}", "/d", http), false, ""},
+		"disk":             {mounting("hostPath: {path: /dev/sdb}", "/d", http), false, ""},
+		"init container":   {initContainer(""), false, ""},
 		"native sidecar":   {recreating(initContainer("restartPolicy: Always")), false, ""},
 		"StatefulSet":      {strings.Replace(mounting(claim, "/d", http), "Deployment", "StatefulSet", 1), false, ""},
 		"claim template":   {statefulSet(app("x", "", http+", volumeMounts: [{name: v, mountPath: /d}]"), ""), true, ""},

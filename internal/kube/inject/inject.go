@@ -95,6 +95,10 @@ func (r *injector) notes() (notes []string) {
 		notes = append(notes, "remove spec.replicas from "+formatNameList(r.withReplicas)+", and set "+keyMin+" if you need more than one pod: "+
 			"applying the field undoes weir's scaling, and with Helm 4 an upgrade or rollback fails with a conflict unless it has --force-conflicts")
 	}
+	if len(r.recreated) > 0 {
+		notes = append(notes, "the strategy is now Recreate in "+formatNameList(r.recreated)+", so that an update stops the old pod before the new one writes to its volume; "+
+			"if a server-side apply, as with Helm 4, refuses that, first run kubectl patch deployment NAME -p '"+recreatePatch+"'")
+	}
 	if len(r.stopping) > 0 {
 		notes = append(notes, "timers and the work on queues stop at zero, and manifests do not show them: make sure that none are needed in "+formatNameList(r.stopping))
 	}
@@ -217,6 +221,8 @@ type injector struct {
 	stopping  []string // names of the workloads that are to be scaled to zero
 	// withReplicas are the names of the injected workloads whose authors have set spec.replicas.
 	withReplicas []string
+	// recreated are the names of the Deployments that have got the strategy Recreate.
+	recreated []string
 
 	name, source  string // of the current file
 	line, counted int    // the line at the offset counted
@@ -379,7 +385,7 @@ func (w *workload) injectOrRemove(apiVersion string) (*node, error) {
 // inject returns the workload with the sidecar, unless that would harm it and the user has not chosen it.
 func (w *workload) inject() (*node, error) {
 	harm := w.scaleToZeroRisk()
-	if harm != "" && !w.isRequestedByUser() && len(w.appContainers()) > 0 {
+	if harm != "" && !w.isRiskAccepted() && len(w.appContainers()) > 0 {
 		w.warn("is left out: %s; to inject it anyway, name it in --only", harm)
 		return w.node, nil
 	}

@@ -106,14 +106,16 @@ func decode(t testing.TB, manifest string) (d appsv1.Deployment, sidecar corev1.
 	return d, containers[len(containers)-1]
 }
 
-// roundTrip injects, and checks that a second run changes nothing and that --remove gives the input back.
+// roundTrip injects, and checks that a second run changes nothing and that --remove gives the input back,
+// unless it has got the strategy Recreate.
 func roundTrip(t testing.TB, o Options, input string) (output, warnings string) {
 	t.Helper()
 	output, warnings = must(t, o, input)
 	if again, _ := must(t, o, output); again != output {
 		t.Errorf("a second run changes\n%s\nto\n%s", output, again)
 	}
-	if back, _ := must(t, Options{Remove: true}, output); back != input {
+	getsRecreate := strings.Count(output, recreateStrategy) > strings.Count(input, recreateStrategy)
+	if back, _ := must(t, Options{Remove: true}, output); back != input && !getsRecreate {
 		t.Errorf("--remove changes\n%s\nto\n%q, want\n%q", output, back, input)
 	}
 	return output, warnings
@@ -351,28 +353,31 @@ func TestSeveralFiles(t *testing.T) {
 }
 
 func TestAnnotations(t *testing.T) {
-	const usual = "function=true service=auto zero=true"
 	const single = "function=true max=1 service=auto zero=true"
+	hpa := func(spec string) string {
+		return object("HorizontalPodAutoscaler", "h", "spec: {scaleTargetRef: {kind: Deployment, name: shop}, "+spec+"}")
+	}
 	for name, c := range map[string]struct{ manifest, want, warning string }{
-		"usual port":     {basic, usual, ""},
-		"port name":      {deployment("", "", "", "ports: [{name: grpc-api, containerPort: 7}]"), usual, ""},
-		"probe":          {deployment("", "", "", "ports: [{containerPort: 7}];livenessProbe: {httpGet: {port: 7}}"), usual, ""},
-		"no HTTP":        {deployment("", "", "", "ports: [{containerPort: 7}]"), single, ""},
+		"no replicas":    {basic, single, ""},
+		"zero replicas":  {deployment("", "replicas: 0", "", web), single, ""},
 		"only metrics":   {deployment("", "", "", "ports: [{name: http-metrics, containerPort: 7}];livenessProbe: {httpGet: {port: 7}}"), single, "the input has no Services"},
-		"database":       {deployment("", "", "", "ports: [{containerPort: 6379}, {containerPort: 80}]"), "busy-while-connected=true " + single, "lose its data"},
-		"Recreate":       {deployment("", "strategy: {type: Recreate};replicas: 0", "", web), single, ""},
-		"claim":          {deployment("", "", "volumes: [{name: a, persistentVolumeClaim: {claimName: a}}]", web), single, ""},
 		"StatefulSet":    {strings.Replace(deployment("", "replicas: 3", "", web), "Deployment", "StatefulSet", 1), "function=true max=3 min=3 service=auto zero=true", ""},
-		"replicas":       {deployment("", "replicas: 30", "", web), "function=true min=30 service=auto zero=true", ""},
-		"own max":        {deployment("labels: {weir/max: '2'}", "replicas: 3", "", "ports: [{containerPort: 7}]"), "function=true min=2 service=auto zero=true", ""},
-		"own min":        {deployment("labels: {weir/min: '4'}", "replicas: 3", "", "ports: [{containerPort: 7}]"), "function=true max=4 service=auto zero=true", ""},
-		"own zero":       {deployment("labels: {weir/zero: 'false'}", "", "", web), "function=true service=auto", "will not be scaled to zero"},
-		"in the pod":     {strings.Replace(basic, "  template:\n", "  template:\n    metadata: {annotations: {weir/service: none}}\n", 1), "function=true zero=true", ""},
-		"OpenFaaS":       {deployment("labels: {faas_function: '', com.openfaas.scale.zero: 'true', com.openfaas.scale.min: '2'}", "replicas: 3", "", web), "service=auto", ""},
-		"SlimFaas stays": {deployment("labels: {SlimFaas/Function: 'true', SlimFaas/ReplicasMin: '1'}", "", "", web), "service=auto", "will not be scaled to zero"},
+		"replicas":       {deployment("", "replicas: 30", "", web), "function=true max=30 min=30 service=auto zero=true", ""},
+		"HPA":            {deployment("", "replicas: 7", "", web) + hpa("minReplicas: 2, maxReplicas: 9"), "function=true max=9 min=2 service=auto zero=true", ""},
+		"HPA from one":   {deployment("", "replicas: 7", "", web) + hpa("maxReplicas: 9"), "function=true max=9 service=auto zero=true", ""},
+		"own max":        {deployment("labels: {weir/max: '2'}", "replicas: 3", "", web), "function=true min=2 service=auto zero=true", ""},
+		"own min":        {deployment("labels: {weir/min: '4'}", "replicas: 3", "", web), "function=true max=4 service=auto zero=true", ""},
+		"own at-start":   {deployment("labels: {weir/at-start: '30'}", "", "", web), "function=true max=30 service=auto zero=true", ""},
+		"own hours":      {deployment("annotations: {weir/awake: '8-18 min 3'}", "", "", web), "awake=8-18 min 3 function=true max=3 service=auto zero=true", ""},
+		"own zero":       {deployment("labels: {weir/zero: 'false'}", "", "", web), "function=true max=1 service=auto", "will not be scaled to zero"},
+		"in the pod":     {strings.Replace(basic, "  template:\n", "  template:\n    metadata: {annotations: {weir/service: none, weir/max: '5'}}\n", 1), "function=true zero=true", ""},
+		"OpenFaaS":       {deployment("labels: {faas_function: '', com.openfaas.scale.zero: 'true', com.openfaas.scale.min: '2'}", "replicas: 3", "", web), "max=3 service=auto", ""},
+		"OpenFaaS's max": {deployment("labels: {faas_function: '', com.openfaas.scale.zero: 'true', com.openfaas.scale.max: '8'}", "", "", web), "service=auto", ""},
+		"SlimFaas stays": {deployment("labels: {SlimFaas/Function: 'true', SlimFaas/ReplicasMin: '1'}", "", "", web), "max=1 service=auto", "will not be scaled to zero"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			output, warnings := roundTrip(t, Options{}, c.manifest)
+			output, _, _ = strings.Cut(output, "---")
 			d, _ := decode(t, output)
 			var got []string
 			for _, key := range slices.Sorted(maps.Keys(d.Annotations)) {
@@ -496,6 +501,26 @@ func TestLaterRuns(t *testing.T) {
 	}
 	if back, _ := must(t, Options{Remove: true}, third); back != input {
 		t.Errorf("--remove leaves:\n%s", back)
+	}
+}
+
+func TestLaterRunRaisesOnlyItsOwnMaximum(t *testing.T) {
+	first, _ := must(t, Options{}, basic)
+	const ours = `weir/max: "1"`
+	for name, c := range map[string]struct {
+		input, awake string
+		want         any
+	}{
+		"first run":       {basic, "8-18 min 3", "3"},
+		"later run":       {first, "8-18 min 3", "3"},
+		"new minimum":     {strings.Replace(first, ours, ours+"\n    weir/min: '2'", 1), "", "2"},
+		"the user's own":  {strings.Replace(first, ours, `weir/max: "2"`, 1), "8-18 min 3", "2"},
+		"deleted by hand": {strings.Replace(first, ours, "", 1), "8-18 min 3", nil},
+	} {
+		output, _ := must(t, Options{Awake: c.awake}, c.input)
+		if got := annotationsOf(t, output)[keyMax]; got != c.want {
+			t.Errorf("%s: got %v, want %v", name, got, c.want)
+		}
 	}
 }
 

@@ -39,6 +39,7 @@ func (w *workload) removeInjection() (*node, error) {
 		}
 	}
 	result := w.node.withValueAt(old.withItems(containers), containersPath...).withValueAt(w.originalValue("annotations", annotations), annotationsPath...)
+	result = w.withSafeStrategy(result, labelsAndAnnotations(w.node))
 	if replicas, set := w.node.get("spec", "replicas").wholeNumber(); set && replicas == 0 {
 		w.warn("has 0 replicas: weir gives them back if it has scaled it to zero and still runs; otherwise use kubectl scale")
 	}

@@ -8,6 +8,8 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+
+	"github.com/weir-run/weir/internal/base/function"
 )
 
 // Amounts are in thousandths of a core or a byte, and 0 if they are not set.
@@ -199,12 +201,12 @@ const (
 
 // warnOfHPAUtilization warns if the application at its limit makes an HPA add pods without the sidecar, but not with it.
 func (w *workload) warnOfHPAUtilization(sidecar *node) {
-	hpas := w.relatedObjects("HorizontalPodAutoscaler", w.kind+"/"+w.name)
+	hpas := w.hpas()
 	for _, r := range sidecarResources {
 		who, target := "an HPA", defaultHPAUtilization
 		if len(hpas) > 0 {
 			who, target = fmt.Sprintf("the HPA %.253q", nameOf(hpas[0])), r.hpaTargetUtilization(hpas[0].get("spec"))
-		} else if w.mayHoldData() {
+		} else if w.kind == function.KindStatefulSet || w.needsSingleWriter() || w.hasLongLivedConnections() {
 			return // such workloads rarely have one
 		}
 		request, limit := r.sumOf(w.longRunningContainers()...)

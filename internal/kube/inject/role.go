@@ -20,7 +20,6 @@ func wholeWordPattern(alternatives ...string) *regexp.Regexp {
 
 var (
 	httpPortName = wholeWordPattern(kubespec.HTTPPorts...)
-	httpPorts    = []int{80, 443, 3000, 5000, 8000, 8080, 8443, 50051}
 	// auxiliaryPortPattern matches the ports that are not for the application's clients.
 	auxiliaryPortPattern = wholeWordPattern(slices.Concat(kubespec.AuxiliaryPorts, kubespec.LikelyAuxiliaryPorts)...)
 
@@ -89,19 +88,6 @@ func (w *workload) databaseContainers() []*node {
 func (w *workload) hasLongLivedConnections() bool {
 	others := filter(w.longRunningContainers(), func(c *node) bool { return !hasDatabasePort(c) && len(clientPorts(c)) > 0 })
 	return len(w.databaseContainers()) > 0 || len(others) == 0 && slices.ContainsFunc(w.appContainers()[:1], hasDatabasePort)
-}
-
-// servesHTTP looks for signs of HTTP or gRPC. The exporter beside another server is none.
-func servesHTTP(c *node) bool {
-	ports := clientPorts(c)
-	if len(ports) == 0 && len(c.get("ports").list()) > 0 || strings.Contains(c.get("name").String()+imageName(c), "exporter") {
-		return false
-	}
-	return slices.ContainsFunc(ports, func(port *node) bool {
-		return httpPortName.MatchString(port.get("name").String()) || slices.Contains(httpPorts, port.get("containerPort").int())
-	}) || slices.ContainsFunc(probeFields, func(probe string) bool {
-		return !c.get(probe, "httpGet").isMissingOrNull() || !c.get(probe, "grpc").isMissingOrNull()
-	})
 }
 
 // whyMayNotWake says why connections may not start the workload again when it has work, or returns "".

@@ -7,7 +7,6 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/weir-run/weir/internal/base/function"
 	"github.com/weir-run/weir/internal/kube/kubespec"
 )
 
@@ -83,7 +82,7 @@ func (w *workload) ephemeralDataMounts(c *node) (mounts []*node, certain bool) {
 	return mounts, certain
 }
 
-// whyDataIsLost returns why the workload certainly loses data at zero, or "".
+// whyDataIsLost returns why the workload has data that ends with its pods, or "".
 func (w *workload) whyDataIsLost() string {
 	if w.node.get("spec", "persistentVolumeClaimRetentionPolicy", "whenScaled").String() == "Delete" && len(w.node.get("spec", "volumeClaimTemplates").list()) > 0 {
 		return "persistentVolumeClaimRetentionPolicy.whenScaled is Delete, which deletes its volumes, so weir keeps it running"
@@ -94,12 +93,14 @@ func (w *workload) whyDataIsLost() string {
 			return fmt.Sprintf("the container %.80q is a database or broker without a lasting volume", c.get("name"))
 		}
 	}
+	if dirs := w.ephemeralDataPaths(); len(dirs) > 0 {
+		return fmt.Sprintf("it writes to %.1000s, and only a volume such as a PersistentVolumeClaim outlasts a pod", strings.Join(dirs, ", "))
+	}
 	return ""
 }
 
-// warnOfEphemeralData warns once of all mounts whose data ends with the pod, unless whyDataIsLost says more.
-func (w *workload) warnOfEphemeralData() {
-	var dirs []string
+// ephemeralDataPaths returns the quoted paths of all mounts whose data ends with the pod.
+func (w *workload) ephemeralDataPaths() (dirs []string) {
 	for _, c := range w.longRunningContainers() {
 		mounts, _ := w.ephemeralDataMounts(c)
 		for _, m := range mounts {
@@ -108,10 +109,7 @@ func (w *workload) warnOfEphemeralData() {
 			}
 		}
 	}
-	if len(dirs) > 0 && w.whyDataIsLost() == "" {
-		w.warn("loses the data in %.1000s each time it is scaled to zero, because an emptyDir or ephemeral volume is deleted with its pod: "+
-			"use a PersistentVolumeClaim if the data must last", strings.Join(dirs, ", "))
-	}
+	return dirs
 }
 
 // writesSharedVolume reports whether a container can write to data that the pod's replacement also gets. The claim
@@ -126,27 +124,4 @@ func (w *workload) writesSharedVolume(c *node) bool {
 // needsSingleWriter reports whether a pod must not run beside its replacement.
 func (w *workload) needsSingleWriter() bool {
 	return w.usesRecreateStrategy() || slices.ContainsFunc(w.allContainers(), w.writesSharedVolume)
-}
-
-// warnOfConcurrentWriters warns of what runs two pods on one volume.
-func (w *workload) warnOfConcurrentWriters() {
-	if w.kind == function.KindDeployment && !w.usesRecreateStrategy() && w.needsSingleWriter() {
-		w.warn("starts a new pod beside the old one at each update, including this one, and two servers can corrupt the files that they share: " +
-			"set spec.strategy to {type: Recreate} first")
-	}
-}
-
-func (w *workload) usesRecreateStrategy() bool {
-	return w.node.get("spec", "strategy", "type").String() == "Recreate"
-}
-
-// mayHoldData reports whether more replicas could split the application's data.
-func (w *workload) mayHoldData() bool {
-	return w.kind == function.KindStatefulSet || w.usesRecreateStrategy() ||
-		slices.ContainsFunc(w.podSpec().get("volumes").list(), func(v *node) bool {
-			s := volumeSourceOf(v)
-			return s.Lifetime() != kubespec.NoDataLifetime && s.Kind != "emptyDir"
-		}) ||
-		slices.ContainsFunc(w.longRunningContainers(), func(c *node) bool { mounts, _ := w.ephemeralDataMounts(c); return len(mounts) > 0 }) ||
-		w.hasLongLivedConnections() || !slices.ContainsFunc(w.longRunningContainers(), servesHTTP)
 }

@@ -67,6 +67,12 @@ func labelsAndAnnotations(o *node) function.SpecSources {
 	}
 }
 
+// specOf returns what weir makes of these settings.
+func specOf(settings function.SpecSources) function.Spec {
+	spec, _, _ := function.Parse(settings)
+	return spec
+}
+
 // wholeNumber returns the value of a number, in any spelling of YAML 1.1.
 func (n *node) wholeNumber() (value int, ok bool) {
 	if i, err := strconv.ParseInt(n.String(), 0, 64); err == nil {
@@ -93,6 +99,7 @@ var expectedFieldTypes = []struct {
 	{"metadata.annotations.*", kindString},
 	{"metadata.labels.*", kindString},
 	{"spec.replicas", kindNumber},
+	{"spec.strategy.type", kindString},
 	{"spec.template.metadata.annotations.*", kindString},
 	{"spec.template.metadata.labels.*", kindString},
 	{"spec.template.spec.hostNetwork", kindBool},

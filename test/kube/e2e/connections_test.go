@@ -31,6 +31,7 @@ func TestConnectionsThroughWeir(t *testing.T) {
 // Idle WebSockets that were opened at zero need one replica, and none after the idle time.
 func testIdleWebSockets(t *testing.T, a *app) {
 	a.inject(t, "--zero-after=6s")
+	a.annotate(t, "weir/max=20")
 	a.waitUntilZero(t)
 	addresses := []string{a.service, strings.TrimPrefix(a.r.service(t, "weir"), "http://")}
 	var all sync.WaitGroup

@@ -20,6 +20,8 @@ type ordinaryProgram struct {
 	port     string // of the pod
 	call     programClient
 	upstream string // replaces UPSTREAM in the manifest
+	// losesData: it keeps its data in the pod, so weir inject takes it only by name.
+	losesData bool
 }
 
 var plainEcho = ordinaryProgram{manifest: "echo", port: "8080", call: callEcho}
@@ -80,6 +82,9 @@ func (a *app) waitForRollout(t *testing.T) {
 func (a *app) inject(t *testing.T, flags ...string) {
 	t.Helper()
 	c := a.r.c
+	if a.program.losesData {
+		flags = append(flags, "--only="+a.name)
+	}
 	cmd := exec.Command("bash", "-o", "pipefail", "-c", fmt.Sprintf("kubectl -n %[1]s get %s %s -o yaml | weir inject %s | kubectl -n %[1]s apply -f -",
 		a.r.namespace, a.resource(), a.name, strings.Join(flags, " ")))
 	cmd.Env = append(os.Environ(), "KUBECONFIG="+c.kubeconfig, "PATH="+filepath.Dir(c.kubectlBin)+":"+filepath.Join(c.dir, programsDir))

@@ -120,7 +120,6 @@ func replacePods(t *testing.T, r *release, d database, name string, inject bool)
 }
 
 func testLedger(t *testing.T, r *release, d database, k *weirKiller, random *rand.Rand) {
-	// The manifests have no replicas: with the default strategy, the rollout of the sidecar would itself run two pods.
 	r.volume(t, d.manifest)
 	a := ordinaryProgram{manifest: d.manifest}.start(t, r, d.manifest)
 	a.inject(t, "--zero-after=1s")
@@ -338,4 +337,21 @@ func textOf(resp *http.Response, text string, err error) (string, error) {
 		err = fmt.Errorf("%s: %.300q", resp.Status, text)
 	}
 	return text, err
+}
+
+// Adding and removing the sidecar are updates, and the Deployment has the default strategy.
+func TestInjectStopsTheOldWriterFirst(t *testing.T) {
+	requireNode(t).importPrograms(t)
+	r := serviceRelease(t)
+	name := r.unused("writer")
+	r.volume(t, name)
+	a := ordinaryProgram{manifest: "ledger-redis"}.start(t, r, name)
+	a.scale(t, 1)
+	a.waitForRollout(t)
+	a.expectOnePodAtATime(t)
+	for _, flag := range []string{"--zero-after=1h", "--remove"} {
+		old := a.onlyPod(t)
+		a.inject(t, flag)
+		a.successor(t, old)
+	}
 }

@@ -36,7 +36,7 @@ func TestUnchangedPrograms(t *testing.T) {
 	t.Cleanup(func() { c.helm(t, "uninstall", "weir", "-n", restricted.namespace) })
 	var (
 		nginx    = ordinaryProgram{manifest: "nginx", port: "8080", call: callNginx, upstream: startSlowUpstream(t, c)}
-		redis    = ordinaryProgram{manifest: "redis", port: "6379", call: callRedis}
+		redis    = ordinaryProgram{manifest: "redis", port: "6379", call: callRedis, losesData: true}
 		postgres = ordinaryProgram{manifest: "postgres", kind: "statefulset", port: "5432", call: postgresClient(t)}
 		grpcGo   = ordinaryProgram{manifest: "grpc", port: "50051", call: callGRPC}
 		greeter  = ordinaryProgram{manifest: "greeter", port: "2525", call: callGreeter}

@@ -18,7 +18,8 @@ metadata:
         weir/zero: "true"
         weir/service: "auto"
         weir/min: "2"
-        inject.weir/added: '{"sidecar":true,"preStop":{"web":5},"annotations":{"weir/function":"true","weir/min":"2","weir/service":"auto","weir/zero":"true"}}'
+        weir/max: "2"
+        inject.weir/added: '{"sidecar":true,"preStop":{"web":5},"annotations":{"weir/function":"true","weir/max":"2","weir/min":"2","weir/service":"auto","weir/zero":"true"}}'
 spec:
     replicas: 2
     selector:
