@@ -94,8 +94,13 @@ spec:
     spec: {schedulingGates: [{name: never}], containers: [{name: none, image: none}]}
 `, w.kind, name, w.annotations, w.replicas))
 	}
-	// The pods of weir cannot be created, so only the Job changes replicas.
-	c.helm(t, "install", "weir", root+"/chart", "-n", namespace, "--set", "uninstall.startFunctions=true,services.enabled=true,priorityClassName=missing")
+	// This admits exactly the chart's resources.
+	c.apply(t, namespace, `{apiVersion: v1, kind: LimitRange, metadata: {name: exact}, spec: {limits: [
+  {type: Container, min: {cpu: 100m, memory: 64Mi}}, {type: Pod, max: {memory: 512Mi}}]}}`)
+	// The pods of weir wait for a neighbor that never comes, so only the Job changes replicas.
+	const neighbor = "affinity.podAffinity.requiredDuringSchedulingIgnoredDuringExecution[0]"
+	c.helm(t, "install", "weir", root+"/chart", "-n", namespace, "--set", "uninstall.startFunctions=true,services.enabled=true",
+		"--set", neighbor+".topologyKey=kubernetes.io/hostname,"+neighbor+".labelSelector.matchLabels.app=missing")
 	if c.k(t, "-n", namespace, "get", "secret", "weir-auth", "-o", "jsonpath={.data.password}") == "" {
 		t.Error("no password after helm install")
 	}

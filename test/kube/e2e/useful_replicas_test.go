@@ -76,6 +76,28 @@ func TestFaultyFunctionsComeToRest(t *testing.T) {
 	})
 }
 
+// A version that loads for longer than its progress deadline and its idle time starts at the first wake-up.
+func TestSlowVersionStartsFromZero(t *testing.T) {
+	requireNode(t)
+	r := sharedRelease(t)
+	spec := scaleToZero(r.unused("slow-version"), map[string]string{"weir/zero-after": "3s", "weir/gateway-only": "true"})
+	spec.Image = "echo-plain"
+	spec.Patch = func(d map[string]any) {
+		d["spec"].(map[string]any)["progressDeadlineSeconds"] = 5
+		container(d)["readinessProbe"] = nil
+		container(d)["startupProbe"] = map[string]any{"tcpSocket": map[string]any{"port": 8080}, "periodSeconds": 1, "failureThreshold": 600}
+	}
+	f := r.deploy(t, spec)
+	r.c.k(t, "-n", r.namespace, "rollout", "status", "deployment/"+f.name)
+	r.c.k(t, "-n", r.namespace, "set", "env", "deployment/"+f.name, "listen_after=30s")
+	r.c.k(t, "-n", r.namespace, "rollout", "status", "deployment/"+f.name)
+	if a := send(t, "POST", r.instances(t, r.count())[0].url+"/wake-function/"+f.name, "", nil); a.status >= 300 {
+		t.Fatalf("%d %s", a.status, a.body)
+	}
+	r.c.k(t, "-n", r.namespace, "wait", "deployment/"+f.name, "--for=jsonpath={.status.readyReplicas}=1", "--timeout", waitTimeout.String())
+	f.waitUntilZero(t)
+}
+
 // needConfigMap keeps the pods of a Deployment from starting until there is a ConfigMap with this name.
 func needConfigMap(deployment map[string]any, name string) {
 	container(deployment)["envFrom"] = []map[string]any{{"configMapRef": map[string]any{"name": name}}}
