@@ -70,7 +70,15 @@ spec:
   {{- /* Under a quota, the pod is created only after weir's own has ended. */}}
   activeDeadlineSeconds: {{ add 120 (include "weir.gracePeriod" .) }}
   template:
-    {{- with .Values.podLabels }}
+    {{- /* A label that asks a service mesh for its sidecar would keep the Job from ending. */}}
+    {{- $labels := dict }}
+    {{- range $key, $value := .Values.podLabels }}
+      {{- $isForMesh := or (contains "inject" $key) (eq $key "istio.io/rev") }}
+      {{- if or (not $isForMesh) (has (toString $value) (list "false" "disabled")) }}
+        {{- $_ := set $labels $key $value }}
+      {{- end }}
+    {{- end }}
+    {{- with $labels }}
     metadata:
       labels: {{ toYaml . | nindent 8 }}
     {{- end }}

@@ -65,3 +65,14 @@ func TestCleanupJobFitsWhereWeirDoes(t *testing.T) {
 		}
 	}
 }
+
+// With a sidecar that never exits, the Job would not end.
+func TestCleanupJobAsksForNoSidecar(t *testing.T) {
+	const key = "sidecar.istio.io/inject"
+	for value, want := range map[string]string{"yes": "", "disabled": "disabled"} {
+		templates := podTemplatesByKind(t, render(t, chartDir, `podLabels.sidecar\.istio\.io/inject=`+value, "services.enabled=true"))
+		if got := templates["Job"].Metadata.Labels[key]; got != want {
+			t.Errorf("podLabels has %s=%s: the Job has %q, want %q", key, value, got, want)
+		}
+	}
+}
