@@ -1,7 +1,6 @@
 package watchdog
 
 import (
-	"cmp"
 	"errors"
 	"fmt"
 	"os"
@@ -113,10 +112,12 @@ func configFromEnvMap(command, environ []string, env map[string]string, defaultM
 	}
 	var ignored []*ConfigError
 	for { // a default that replaces a value can make another setting invalid
-		if len(command) > 0 {
-			env["exec_timeout"] = cmp.Or(env["exec_timeout"], "0") // a name with the prefix comes first in any case
-		}
 		cfg, invalid := loadConfig(command, environ, env, defaultMode)
+		// A hung Node server shows only in its timeouts, so stuck_timeout keeps them.
+		if len(command) > 0 && cfg.StuckTimeout == 0 && env["exec_timeout"] == "" {
+			env["exec_timeout"] = "0" // a name with the prefix comes first in any case
+			continue
+		}
 		var errs []error
 		for _, e := range invalid {
 			if mayBeHandlerVariable(e, cfg.Mode) && env[e.Name] != "" {

@@ -41,7 +41,7 @@ func TestStopTimes(t *testing.T) {
 	}
 }
 
-func TestOnlyFprocessHasALimitOnSilence(t *testing.T) {
+func TestCommandHasNoLimitOnSilence(t *testing.T) {
 	for _, mode := range []Mode{ModeStreaming, ModeClassic} {
 		for _, variable := range []string{"PATH=/bin", "mode=serializing"} {
 			cfg, err := FromCommand([]string{"program"}, []string{variable}, mode)
@@ -50,8 +50,10 @@ func TestOnlyFprocessHasALimitOnSilence(t *testing.T) {
 			}
 		}
 	}
-	cfg, err := FromEnv([]string{"fprocess=program"}, ModeStreaming)
-	if limits := cfg.timeouts(); err != nil || limits.HandlerTimeout() != 30*time.Second {
-		t.Errorf("fprocess has the limits %+v (%v)", limits, err)
+	for variable, command := range map[string][]string{"fprocess=program": nil, "stuck_timeout=1m": {"program"}} {
+		cfg, err := FromCommand(command, []string{variable}, ModeStreaming)
+		if limits := cfg.timeouts(); err != nil || limits.Silence.Value != 30*time.Second {
+			t.Errorf("%s: the limits are %+v (%v)", variable, limits, err)
+		}
 	}
 }

@@ -27,7 +27,9 @@ func Wrap(port string, command, environ []string) (Config, error) {
 		return Config{}, errors.New("-wrap needs the server's command, as in: fwatchdog -wrap 80 -- COMMAND")
 	}
 	env := settings.ParseEnviron(environ)
-	env["prefix_logs"] = cmp.Or(env["prefix_logs"], "false") // a name with the prefix comes first in any case
+	// A name with the prefix comes first in any case.
+	env["exec_timeout"] = cmp.Or(env["exec_timeout"], "0")
+	env["prefix_logs"] = cmp.Or(env["prefix_logs"], "false")
 	cfg, err := configFromEnvMap(command, environ, env, ModeHTTP)
 	if err != nil {
 		return Config{}, err

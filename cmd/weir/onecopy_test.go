@@ -3,7 +3,9 @@ package main_test
 import (
 	"net/http"
 	"os"
+	"os/exec"
 	"strings"
+	"syscall"
 	"testing"
 )
 
@@ -34,4 +36,43 @@ func TestOverloadedServerRunsOnceAndNamesTheSetting(t *testing.T) {
 			p.WaitLog("To allow copies of the server, set " + setting)
 		})
 	}
+}
+
+// The running request might be waiting for that call.
+//
+//test:slow
+func TestOnlyCopyServesWhileARequestFromBeforeTheReloadRuns(t *testing.T) {
+	t.Parallel()
+	stack := func(version string) string {
+		return "functions: {f: {fprocess: python3 app.py, environment: {mode: http, exec_timeout: 1h, VERSION: " + version + "}}}\n"
+	}
+	p := newLocal(t, stack("one"))
+	p.Write("app.py", `import http.server, os, threading
+released = threading.Event()
+class Handler(http.server.BaseHTTPRequestHandler):
+    def do_GET(self):
+        if self.path == "/outer":
+            print("outer", "waits", flush=True)
+            released.wait()
+        elif self.path == "/inner":
+            released.set()
+        self.send_response(200)
+        self.end_headers()
+        self.wfile.write(os.environ["VERSION"].encode())
+http.server.ThreadingHTTPServer(("127.0.0.1", int(os.environ["PORT"])), Handler).serve_forever()
+`)
+	if _, err := exec.LookPath("python3"); err != nil {
+		t.Skip("python3 is not installed")
+	}
+	p.Launch().Ready()
+	outer := p.startGet("/function/f/outer")
+	p.WaitLog("outer waits")
+	p.Write("stack.yaml", stack("two"))
+	p.Signal(syscall.SIGHUP)
+	p.WaitLog("stack reloaded")
+	p.get("/function/f/inner").check(t, http.StatusOK, "one")
+	if status := outer(); status != http.StatusOK {
+		t.Errorf("the running request has got %d", status)
+	}
+	p.Until("the new version serves", func() bool { return p.get("/function/f").text == "two" })
 }

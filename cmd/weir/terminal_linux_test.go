@@ -38,14 +38,19 @@ const catStack = "functions: {f: {fprocess: cat}}\n"
 
 func TestUpStopsWithItsTerminal(t *testing.T) {
 	t.Parallel()
-	p := newUp(t, catStack)
-	keyboard := p.launchInTerminal(t, "sh", "-c", `exec "$0" "$@" >&0`)
-	p.get("/function/f").check(t, http.StatusOK)
-	_ = keyboard.Close()
-	if code := p.Wait(); code != 0 {
-		t.Errorf("exit code %d", code)
+	for name, script := range map[string]string{"output on the terminal": `exec "$0" "$@" >&0`, "output in a pipe": `exec "$0" "$@"`} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			p := newUp(t, catStack)
+			keyboard := p.launchInTerminal(t, "sh", "-c", script)
+			p.get("/function/f").check(t, http.StatusOK)
+			_ = keyboard.Close()
+			if code := p.Wait(); code != 0 {
+				t.Errorf("exit code %d", code)
+			}
+			p.CheckLeftovers()
+		})
 	}
-	p.CheckLeftovers()
 }
 
 func TestUpUnderNohupOutlivesItsTerminal(t *testing.T) {
@@ -53,7 +58,7 @@ func TestUpUnderNohupOutlivesItsTerminal(t *testing.T) {
 	for name, script := range map[string]string{
 		"directly":    `trap '' HUP; exec "$0" "$@"`,
 		"through npm": `exec "$0" "$@" </dev/null`,
-		"on macOS":    `exec "$0" "$@"`, // also through npm; that nohup leaves the input on the terminal
+		"on macOS":    `exec "$0" "$@" >nohup.out`, // also through npm; that nohup leaves the input on the terminal
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()

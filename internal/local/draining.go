@@ -37,7 +37,7 @@ func (p *Provider) DrainPods(_ context.Context, ref function.Ref, names []string
 // drainState has the fields of a retired function.Pod with the same names.
 type drainState struct{ draining, superseded bool }
 
-// drainCalls keeps new calls from a retired replica, and reports whether it must wait for its running ones. As long as
+// drainCalls keeps new calls from a retired replica, and reports whether it must wait for its running work. As long as
 // it has stopping dependents and no successor, it still takes calls, because theirs may wait for them.
 func (r *replica) drainCalls() (mustWait bool) {
 	w, p := r.workload, r.workload.provider
@@ -50,7 +50,7 @@ func (r *replica) drainCalls() (mustWait bool) {
 			p.cfg.Log.Info("replica stops when its asynchronous calls have ended; to stop it now, cancel them", "function", r.def.ref.String(), "replica", r.name)
 		}
 	}
-	if !r.finishesCalls() {
+	if !r.finishesCalls() && !r.finishesRequests() {
 		return false
 	}
 	if !p.pollsCalls {
@@ -88,6 +88,20 @@ func (r *replica) finishesCalls() bool {
 		}
 		return pod.LateRequests.Load() > 0 && time.Since(r.lastCall) < lateRequestTime && !limited
 	})
+}
+
+// finishesRequests reports whether the only copy of a function serves on, because requests from before the reload still run.
+// New ones would otherwise wait for these, which may in turn be waiting for a call to their own function.
+func (r *replica) finishesRequests() bool {
+	w := r.workload
+	if !w.provider.running || w.deleted || !r.hasProcess() || w.maxProcesses() > 1 || !r.servesForNewVersion() {
+		return false
+	}
+	e := w.provider.fleet.Get(r.def.ref)
+	if e == nil || time.Since(r.retired) >= r.def.shutdownTimeout {
+		return false
+	}
+	return slices.ContainsFunc(e.Pods(), func(pod *fleet.Pod) bool { return pod.Info().UID == r.uid && pod.EarlyRequests.Load() > 0 })
 }
 
 // servesForNewVersion reports whether a new version is to replace the retired replica, and no active replica has started.

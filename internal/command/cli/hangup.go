@@ -14,11 +14,18 @@ const (
 	hangupWindow = 2 * terminalCheckInterval
 )
 
-// usesTerminal is false under nohup, which redirects the output. That also holds behind a parent such as npm, whose
-// children do not ignore HUP. The input says nothing, because the nohup of macOS leaves it on the terminal.
+// usesTerminal is false under nohup, which sends the output to a file. That also holds behind a parent such as npm, whose
+// children do not ignore HUP. The input alone says nothing, because the nohup of macOS leaves it on the terminal.
 func usesTerminal() bool {
-	writesToTerminal := isTerminal(os.Stdout) || isTerminal(os.Stderr)
-	return writesToTerminal && process.HasTerminal()
+	if !process.HasTerminal() {
+		return false
+	}
+	if isTerminal(os.Stdout) || isTerminal(os.Stderr) {
+		return true
+	}
+	output, err := os.Stdout.Stat()
+	isPiped := err == nil && output.Mode()&os.ModeNamedPipe != 0 // as to tee
+	return isPiped && isTerminal(os.Stdin)
 }
 
 // reloadUntilTerminalCloses calls reload for each HUP, and returns true at the one that comes with the terminal's end.

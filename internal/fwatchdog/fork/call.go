@@ -428,7 +428,7 @@ func (c *call) finish() error {
 	}
 	c.mu.Unlock()
 	if c.stdin != nil {
-		_ = c.stdin.SetWriteDeadline(expiredDeadline)
+		_ = c.stdin.SetWriteDeadline(c.inputDeadline())
 	}
 	if c.bodyDone != nil {
 		c.stopBodyCopy()

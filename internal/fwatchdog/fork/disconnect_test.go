@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"os"
+	"strings"
 	"testing"
 	"time"
 
@@ -94,4 +95,18 @@ func TestJobOfASuccessfulScriptGoesOn(t *testing.T) {
 			}
 		})
 	}
+}
+
+func TestJobNeverTakesAPartOfTheBodyForTheWhole(t *testing.T) {
+	t.Parallel()
+	inAllModes(t, func(t *testing.T, m Mode) {
+		job, answered, length := newPidFile(t), newPidFile(t), newPidFile(t)
+		s := serveShell(t, "exec 3<&0; ("+answered.await()+"; wc -c >"+string(length)+") <&3 >/dev/null 2>&1 & echo $! >"+string(job), mode(m))
+		s.want(strings.NewReader(strings.Repeat("x", 100_000)), 200, "")
+		answered.open(t)
+		programtest.Eventually(t, "the job has ended", func() bool { return !running(job.read(t)) })
+		if length.written() && length.read(t) != 100_000 {
+			t.Errorf("the job has read %d bytes", length.read(t))
+		}
+	})
 }

@@ -3,6 +3,8 @@ package fork
 import (
 	"sync"
 	"time"
+
+	"golang.org/x/sys/unix"
 )
 
 // A job is a background process that a successful script has let go, as in "nohup job >/dev/null &". It runs on without a
@@ -15,6 +17,34 @@ const jobPollInterval = 250 * time.Millisecond
 type jobCount struct {
 	mu      sync.Mutex
 	running int
+}
+
+// inputDeadline returns until when the rest of the input is written after the script has ended.
+func (c *call) inputDeadline() time.Time {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.err == nil && c.jobAwaitsInput() {
+		return time.Now().Add(bodyDrainTimeout)
+	}
+	return expiredDeadline
+}
+
+// jobAwaitsInput reports whether a process has stdin open while a part of the input is still unwritten. It must not be let go
+// then, because it would take the closing of the pipe for the end of the body.
+func (c *call) jobAwaitsInput() (awaits bool) {
+	if c.stdin == nil {
+		return false
+	}
+	raw, err := c.stdin.SyscallConn()
+	if err != nil {
+		return false
+	}
+	_ = raw.Control(func(fd uintptr) { // fails if the input is complete, and the pipe closed
+		poll := []unix.PollFd{{Fd: int32(fd), Events: unix.POLLOUT}}
+		_, _ = unix.Poll(poll, 0)
+		awaits = poll[0].Revents&(unix.POLLERR|unix.POLLHUP) == 0
+	})
+	return awaits
 }
 
 // releaseJobs closes the pipes of a successful call, except that stderr is logged for as long as a job has it open.

@@ -108,6 +108,10 @@ func (c *call) logIdleBackgroundProcess(quiet time.Duration) {
 func (c *call) cleanUp(failed bool) {
 	succeeded := !failed && c.child.Status().ExitCode() == 0
 	switch {
+	case succeeded && c.jobAwaitsInput():
+		c.h.logf("the handler has exited, and a background process with its stdin has not taken the whole request body: " +
+			"stopping the background processes; save the body to a file first, or redirect their input")
+		c.stopInSlot(func() { c.stopAllProcesses(false) })
 	case succeeded && c.stdout.hasWriters():
 		c.stopInSlot(func() {
 			c.child.StopStdoutWriters(c.h.KillGrace)

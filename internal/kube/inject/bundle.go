@@ -1,6 +1,7 @@
 package inject
 
 import (
+	"cmp"
 	"slices"
 	"strings"
 
@@ -49,7 +50,10 @@ func (b *manifestSet) add(kind string, o *node) {
 	case "HorizontalPodAutoscaler":
 		target := o.get("spec", "scaleTargetRef")
 		b.index.add(kind, namespaceOf(o), target.get("kind").String()+"/"+target.get("name").String(), o)
-	case "Role", "ClusterRole":
+	case "ScaledObject": // of KEDA
+		target := o.get("spec", "scaleTargetRef")
+		b.index.add(kind, namespaceOf(o), cmp.Or(target.get("kind").String(), "Deployment")+"/"+target.get("name").String(), o)
+	case "Role", "ClusterRole", "PersistentVolumeClaim":
 		addReference(kind, o.get("metadata"))
 	case "RoleBinding", "ClusterRoleBinding":
 		for _, subject := range o.get("subjects").list() {

@@ -10,12 +10,22 @@ import (
 // How many pods weir may run. No manifest shows whether further copies of a program would share its logins and files,
 // so it gets no more than it has without weir, unless its settings ask for more.
 
-// ownReplicas returns the fewest and the most pods that the workload has without weir, while it runs. With an HPA,
+// kedaDefaultMax is the default of a ScaledObject's maxReplicaCount.
+const kedaDefaultMax = 100
+
+// ownReplicas returns the fewest and the most pods that the workload has without weir, while it runs. With an HPA or KEDA,
 // spec.replicas is only the number of the moment.
 func (w *workload) ownReplicas() (fewest, most int) {
 	count := func(n *node) int { return min(max(1, n.int()), function.MaxReplicas) }
 	if hpas := w.hpas(); len(hpas) > 0 {
 		return count(hpas[0].get("spec", "minReplicas")), count(hpas[0].get("spec", "maxReplicas"))
+	}
+	if scalers := w.relatedObjects("ScaledObject", w.kind+"/"+w.name); len(scalers) > 0 {
+		spec := scalers[0].get("spec")
+		if spec.get("maxReplicaCount").isMissingOrNull() {
+			return count(spec.get("minReplicaCount")), kedaDefaultMax
+		}
+		return count(spec.get("minReplicaCount")), count(spec.get("maxReplicaCount"))
 	}
 	replicas := count(w.node.get("spec", "replicas"))
 	return replicas, replicas

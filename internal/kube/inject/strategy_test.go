@@ -39,12 +39,16 @@ func TestOnlyASingleWriterGetsRecreate(t *testing.T) {
 		"alias":         {withSpec("x: &s {rollingUpdate: {maxSurge: 1}}\n  strategy: *s", writer), true},
 		"merge key":     {withSpec("x: &s {rollingUpdate: {maxSurge: 1}}\n  strategy: {<<: *s}", writer), true},
 
-		"no volume":       {app("x", "", http), false},
-		"read-only":       {mounting(claim, "/files, readOnly: true", http), false},
-		"two replicas":    {withSpec("replicas: 2", writer), false},
-		"HPA":             {writer + hpa, false},
-		"its own maximum": {withPodAnnotations("weir/max: '2'", writer), false},
-		"StatefulSet":     {strings.Replace(writer, "Deployment", "StatefulSet", 1), false},
+		"no volume":    {app("x", "", http), false},
+		"read-only":    {mounting(claim, "/files, readOnly: true", http), false},
+		"two replicas": {withSpec("replicas: 2", writer), false},
+		"HPA":          {writer + hpa, false},
+		"KEDA":         {writer + object("ScaledObject", "s", "spec: {scaleTargetRef: {name: x}}"), false},
+		"a read-only claim": {mounting("persistentVolumeClaim: {claimName: models}", "/files", http) +
+			object("PersistentVolumeClaim", "models", "spec: {accessModes: [ReadOnlyMany]}"), false},
+		"sockets of a driver": {mounting("csi: {driver: k8s.csi.datadoghq.com}", "/var/run/datadog", http), false},
+		"its own maximum":     {withPodAnnotations("weir/max: '2'", writer), false},
+		"StatefulSet":         {strings.Replace(writer, "Deployment", "StatefulSet", 1), false},
 	} {
 		t.Run(name, func(t *testing.T) {
 			output, warnings := roundTrip(t, Options{}, c.input)

@@ -265,6 +265,18 @@ func (p *endpoint) addInFlight(w *Waiter, n int, now time.Time) {
 	if w.late {
 		p.pod.LateRequests.Add(int32(n))
 	}
+	p.setEarly(w, n > 0 && w.isClient() && !p.pod.Info().Retired)
+}
+
+// setEarly keeps fleet.Pod.EarlyRequests.
+func (p *endpoint) setEarly(w *Waiter, early bool) {
+	switch {
+	case early && !w.early:
+		p.pod.EarlyRequests.Add(1)
+	case w.early && !early:
+		p.pod.EarlyRequests.Add(-1)
+	}
+	w.early = early
 }
 
 // release ends an attempt in the pod.

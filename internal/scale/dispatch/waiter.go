@@ -79,6 +79,8 @@ type Waiter struct {
 	sessionStream bool
 	// late: the request counts in fleet.Pod.LateRequests.
 	late bool
+	// early: the request counts in fleet.Pod.EarlyRequests.
+	early bool
 	// retrying: the request is in WaitForOtherPod.
 	retrying bool
 	// listed: the request matches the light_requests of a pod; see light.go.

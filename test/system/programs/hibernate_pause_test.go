@@ -68,7 +68,7 @@ func TestHibernationOfFortySeconds(t *testing.T) {
 	const pause = 40 * time.Second // gunicorn kills a worker after 30
 	const gunicorn, ignoreErrors = "gunicorn app:app --bind 127.0.0.1:$PORT", `pool.on("error", () => {})`
 	postgres, env := startPostgres(t)
-	env = append(env, "NODE_PATH="+programtest.File("test/system/programs/node_modules"), "PATH="+os.Getenv("PATH"))
+	env = append(env, "NODE_PATH="+programtest.File("test/system/programs/node_modules"), "PATH="+os.Getenv("PATH"), "deny_io_uring=true")
 	cases := []*struct {
 		name, file, text, command string
 		processes                 int
