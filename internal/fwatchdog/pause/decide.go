@@ -19,6 +19,7 @@ type memorySnapshot struct {
 
 type jobState struct {
 	size int64
+	age  time.Duration
 	// growing means that it has grown lately, or was paused while it grew.
 	growing bool
 	paused  bool
@@ -40,12 +41,16 @@ const (
 // the ImageMagick load of bench comes close to the limit; from 70 %, some of six Ghostscript jobs fail.
 func (s memorySnapshot) hasAmpleMemory() bool { return s.free > s.limit/2 }
 
-// largestSharePercent is the part of the limit that is kept for the largest request while nobody knows its final size.
-const largestSharePercent = 55
+// A pause from half of the limit is a precaution, during which the request's own timers run on. So it lasts only until the
+// largest request is precautionTime old, which is enough for quick jobs, such as those of ImageMagick. From then on,
+// only largestSharePercent of the limit is kept for that request.
+const (
+	precautionTime      = 2 * time.Second
+	largestSharePercent = 55
+)
 
-// hasRoomFor reports whether the largest request could still grow to that share, and to the size of all recent ones. No
-// request is paused then, because its own timers would run on. Two equal requests thus run until the reserve, three until
-// two thirds of the limit, and many until half of it.
+// hasRoomFor reports whether the largest request could still grow to that share, and to the size of all recent ones. Two
+// equal requests thus run until the reserve, three until two thirds of the limit, and many until half of it.
 func (s memorySnapshot) hasRoomFor(largest jobState) bool {
 	return s.free+largest.size > max(s.limit/100*largestSharePercent, s.known+s.reservedBytes())
 }
@@ -91,7 +96,7 @@ func (s memorySnapshot) chooseJobsToPause(all []jobState) (pause []bool) {
 		}
 		return pause
 	}
-	if s.hasRoomFor(largest) {
+	if largest.age >= precautionTime && s.hasRoomFor(largest) {
 		return pause
 	}
 	others = slices.DeleteFunc(others, func(i int) bool { return !all[i].growing || all[i].stopping })

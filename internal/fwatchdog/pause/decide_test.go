@@ -6,7 +6,8 @@ import (
 )
 
 func TestDecide(t *testing.T) {
-	grows := func(size int64) jobState { return jobState{size: size, growing: true} }
+	grows := func(size int64) jobState { return jobState{size: size, growing: true, age: precautionTime} }
+	young := func(size int64) jobState { return jobState{size: size, growing: true} }
 	waits := func(size int64) jobState { return jobState{size: size, growing: true, paused: true} }
 	for name, c := range map[string]struct {
 		memorySnapshot // of 1000
@@ -18,6 +19,7 @@ func TestDecide(t *testing.T) {
 		"plenty of memory":                {memorySnapshot{step: 9}, []jobState{grows(90), grows(90)}, nil, -1},
 		"known to fit":                    {memorySnapshot{step: 9, known: 280}, []jobState{grows(250), grows(200), grows(100)}, nil, -1},
 		"a pair of unknown size":          {memorySnapshot{step: 9}, []jobState{grows(400), grows(390)}, nil, -1},
+		"a pair that has just begun":      {memorySnapshot{step: 9}, []jobState{young(400), young(390)}, []int{1}, -1},
 		"a pair that is known not to fit": {memorySnapshot{step: 9, known: 700}, []jobState{grows(300), grows(290)}, []int{1}, -1},
 		"two of three fit":                {memorySnapshot{step: 9, known: 330}, []jobState{grows(220), grows(270), grows(240)}, []int{0}, -1},
 		"unknown size":                    {memorySnapshot{step: 9}, []jobState{grows(225), grows(230), grows(220), {size: 5}}, []int{0, 2}, -1},

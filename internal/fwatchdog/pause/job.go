@@ -16,6 +16,7 @@ type Job struct {
 	scheduler *Scheduler
 	child     *process.Child
 	changed   chan struct{}
+	began     time.Time
 
 	paused, ended, stopping atomic.Bool
 
@@ -74,7 +75,7 @@ func (j *Job) setSize(size int64, now time.Time) {
 func (j *Job) state(now time.Time) jobState {
 	return jobState{
 		size: j.size, growing: j.Paused() || now.Sub(j.grown) < growthWindow,
-		paused: j.Paused(), stopping: j.stopping.Load() || j.child.Interrupted(),
+		age: now.Sub(j.began), paused: j.Paused(), stopping: j.stopping.Load() || j.child.Interrupted(),
 	}
 }
 

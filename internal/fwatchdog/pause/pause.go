@@ -59,7 +59,7 @@ func (s *Scheduler) Add(child *process.Child) *Job {
 	if s == nil {
 		return nil
 	}
-	j := &Job{scheduler: s, child: child, changed: make(chan struct{}, 1)}
+	j := &Job{began: time.Now(), scheduler: s, child: child, changed: make(chan struct{}, 1)}
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.jobs = append(s.jobs, j)
