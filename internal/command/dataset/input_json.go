@@ -3,7 +3,9 @@ package dataset
 import (
 	"bufio"
 	"bytes"
+	"cmp"
 	"encoding/json"
+	"encoding/json/jsontext"
 	"errors"
 	"fmt"
 	"io"
@@ -12,7 +14,7 @@ import (
 // jsonReader reads a sequence of JSON values, and of an array its elements.
 type jsonReader struct {
 	source  *jsonSource
-	decoder *json.Decoder
+	decoder *jsontext.Decoder
 	utf8    utf8Converter
 	inArray bool
 	count   int
@@ -26,6 +28,9 @@ type jsonSource struct {
 
 // jsonReadSize keeps what the decoder has read ahead short, because its line breaks are counted for each value.
 const jsonReadSize = 1 << 10
+
+// betweenValues are the characters that can precede an element of an array.
+const betweenValues = ", \t\r\n"
 
 var errValueTooLong = fmt.Errorf("it has more than %d bytes; if the records lie inside it, pipe them in with jq -c '.NAME[]'", maxLineSize)
 
@@ -43,26 +48,28 @@ func newJSONReader(from *bufio.Reader, note noteFunc) *jsonReader {
 		_, _ = from.Discard(len(start))
 	}
 	source := &jsonSource{from: from}
-	return &jsonReader{source: source, decoder: json.NewDecoder(source), utf8: utf8Converter{note: note}}
+	decoder := jsontext.NewDecoder(source, jsontext.AllowInvalidUTF8(true), jsontext.AllowDuplicateNames(true))
+	return &jsonReader{source: source, decoder: decoder, utf8: utf8Converter{note: note}}
 }
 
 func (in *jsonReader) next() (record, error) {
 	in.source.left = maxLineSize
-	var value json.RawMessage
+	var value jsontext.Value
 	err := in.skipBrackets()
 	if err == nil {
-		err = in.decoder.Decode(&value)
+		value, err = in.decoder.ReadValue()
 	}
-	_, isSyntax := errors.AsType[*json.SyntaxError](err)
+	_, isSyntax := errors.AsType[*jsontext.SyntacticError](err)
+	err = cmp.Or(errors.Unwrap(err), err) // without the decoder's prefix and offset
 	switch {
 	case err == io.EOF && !in.inArray:
 		return record{}, err
 	case err == io.EOF, err == io.ErrUnexpectedEOF:
 		return record{}, fmt.Errorf("the JSON is incomplete: it ends in line %d, within a value or an array", in.source.breaks+1)
 	case isSyntax:
-		return record{}, fmt.Errorf("the value that begins in line %d is not valid JSON (%w): correct it, or send each line as it is with --format lines", in.line(" \t\r\n"), err)
+		return record{}, fmt.Errorf("the value that begins in line %d is not valid JSON (%w): correct it, or send each line as it is with --format lines", in.line(betweenValues), err)
 	case err != nil:
-		return record{}, fmt.Errorf("the value that begins in line %d: %w", in.line(" \t\r\n"), err)
+		return record{}, fmt.Errorf("the value that begins in line %d: %w", in.line(betweenValues), err)
 	}
 	var compact bytes.Buffer
 	_ = json.Compact(&compact, value) // it is valid
@@ -74,13 +81,14 @@ func (in *jsonReader) next() (record, error) {
 // skipBrackets enters and leaves the outermost arrays, until a record is next.
 func (in *jsonReader) skipBrackets() error {
 	for {
-		more := in.decoder.More() // which skips white space
-		var first [1]byte
-		_, _ = in.decoder.Buffered().Read(first[:])
-		if in.inArray && more || !in.inArray && first[0] != '[' {
+		bracket := jsontext.Kind('[')
+		if in.inArray {
+			bracket = ']'
+		}
+		if in.decoder.PeekKind() != bracket {
 			return nil
 		}
-		if _, err := in.decoder.Token(); err != nil {
+		if _, err := in.decoder.ReadToken(); err != nil {
 			return err
 		}
 		in.inArray = !in.inArray
@@ -89,6 +97,6 @@ func (in *jsonReader) skipBrackets() error {
 
 // line returns that of the decoder's next character which is not in skip.
 func (in *jsonReader) line(skip string) int {
-	ahead, _ := io.ReadAll(in.decoder.Buffered()) // it is in memory
+	ahead := in.decoder.UnreadBuffer()
 	return 1 + in.source.breaks - bytes.Count(bytes.TrimLeft(ahead, skip), []byte("\n"))
 }

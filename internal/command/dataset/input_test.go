@@ -52,6 +52,8 @@ func TestFilesAreReadAsWhatTheyAre(t *testing.T) {
 		{"a.json", "\ufeff[\r\n {\"a\":\r\n 1}\r\n]\r\n[2]", `1:{"a":1}|2:2`},
 		{"a.json", "{\n \"a\": \"M\xfcller\"\n}\n{\n}", `1:{"a":"Müller"}|2:{}`},
 		{"a.json", "[]", ""},
+		{"a.json", "\n [\n{\"a\": 1, \"a\": 2}\n]\n", `1:{"a":1,"a":2}`},
+		{"a.json", "[\n1,\n]", "!is not valid JSON"},
 		{"a.json", "{'a': NaN}\n{'a': NaN}", "1:{'a': NaN}|2:{'a': NaN}"},
 		{"a.json", longArray + "\n[2]", "1:" + longArray + "|2:[2]"},
 		{"a.json", longArray + "\n", "1:1"},
