@@ -23,7 +23,7 @@ func TestLongRequestLeavesTheServerTimeToSave(t *testing.T) {
 	t.Parallel()
 	w := startNoteServer(t, "FLY_MACHINE_ID=1", "SAVE_MS=0", "max_inflight=1", "max_queue=1")
 	running := w.begin("POST", "/hang", "")
-	w.WaitLog("holding")
+	w.WaitLog("stdout: holding")
 	waiting := w.begin("POST", "/hang", "")
 	w.waitMetric("watchdog_queue_depth", 1)
 	w.Signal(sigterm)
@@ -34,7 +34,7 @@ func TestLongRequestLeavesTheServerTimeToSave(t *testing.T) {
 	if r, err := waiting.result(); err != nil || r.StatusCode != 503 {
 		t.Errorf("the waiting request: %+v, %v", r, err)
 	}
-	if log := w.FinalLog(); !strings.Contains(log, "saved") || strings.Contains(log, "shutdown_timeout of") {
+	if log := w.FinalLog(); !strings.Contains(log, "stdout: saved") || strings.Contains(log, "shutdown_timeout of") {
 		t.Errorf("the server has got its signal too late:\n%s", log)
 	}
 }
@@ -45,7 +45,7 @@ func TestServerWithoutWrapMaySaveForLongerThanKillGrace(t *testing.T) {
 	w := startNoteServer(t, "SAVE_MS=5500")
 	w.Signal(sigterm)
 	w.wantExit(0)
-	if log := w.FinalLog(); !strings.Contains(log, "saved") {
+	if log := w.FinalLog(); !strings.Contains(log, "stdout: saved") {
 		t.Errorf("the server has not saved:\n%s", log)
 	}
 }
