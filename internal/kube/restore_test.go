@@ -117,9 +117,13 @@ func TestRolloutPreventsZero(t *testing.T) {
 				hasNewPod := slices.ContainsFunc(fn.Pods, func(pod function.Pod) bool { return !pod.Ready && !pod.Stopping })
 				return seen.version == meta.ResourceVersion && (hasNewPod || name == "OnDelete")
 			})
-			if reason := l.function(t, ref).ZeroBlocker.String(); reason != incompleteRolloutBlocker.String() {
-				t.Errorf("ZeroBlocker %q during a failed rollout", reason)
+			if !l.function(t, ref).ZeroBlocker.Blocks() {
+				t.Error("it may be scaled to zero during a failed rollout")
 			}
+			// The controller writes the workload's status after it has created the pod, which is a reason of its own until then.
+			eventually(t, "the rollout as the reason", func() bool {
+				return l.function(t, ref).ZeroBlocker.String() == incompleteRolloutBlocker.String()
+			})
 			p.patch(t, "f", working)
 			if name == "StatefulSet" { // its controller does not replace a pod that is not ready
 				must(t, p.admin.CoreV1().Pods(p.namespace).Delete(t.Context(), "f-0", metav1.DeleteOptions{}))
