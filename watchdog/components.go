@@ -136,7 +136,7 @@ func (w *Watchdog) openPorts() (err error) {
 
 func (w *Watchdog) newServer() *httpserver.Server {
 	server := &httpserver.Server{
-		Handler:        routeRequests(w.probes, w.chain),
+		Handler:        w.cfg.refuseReboundHosts(routeRequests(w.probes, w.chain), w.cfg.Port),
 		HeaderTimeout:  w.cfg.ReadTimeout,
 		ReadTimeout:    w.timeouts.Read,
 		WriteTimeout:   w.timeouts.ServerWriteTimeout(),
@@ -192,7 +192,7 @@ func (w *Watchdog) newMetricsServer() *http.Server {
 		}
 	})
 	return &http.Server{
-		Handler: mux, ErrorLog: w.log.stdLogger(), MaxHeaderBytes: httpserver.DefaultMaxHeaderBytes,
+		Handler: w.cfg.refuseReboundHosts(mux, w.cfg.MetricsPort), ErrorLog: w.log.stdLogger(), MaxHeaderBytes: httpserver.DefaultMaxHeaderBytes,
 		ReadTimeout: metricsTimeout, WriteTimeout: metricsTimeout, IdleTimeout: contract.IdleConnectionTimeout,
 	}
 }

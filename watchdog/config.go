@@ -185,8 +185,10 @@ type Config struct {
 	// CGI's variables.
 	CGIResponse bool `envconfig:"cgi_response" default:"false" modes:"streaming, serializing, classic"`
 
-	// AvoidLoopback is upstream_loopback=false: connect to the container's own address if the handler listens there.
+	// AvoidLoopback is upstream_loopback=false: not even a caller on loopback reaches the handler from there.
 	AvoidLoopback bool `ignored:"true"`
+	// alwaysLoopback is upstream_loopback=true.
+	alwaysLoopback bool `ignored:"true"`
 
 	// Do not tell the handler that a client has left or timed out before the response. Set it for servers that close the
 	// connection but keep working, such as Node.js, so that 'max_inflight' and the guards count that work.

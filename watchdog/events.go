@@ -51,7 +51,7 @@ func (w *Watchdog) onEvent(event handler.Event) {
 	case handler.PortAmbiguous:
 		w.warnOfAmbiguousPort(e)
 	case handler.LoopbackUsed:
-		w.warnOfLoopback(fmt.Sprintf("the handler can be reached only at %s", e.Address), "let it listen on all addresses of the container")
+		w.warnOfLoopback(fmt.Sprintf("no other address of this machine reaches it at %s", e.Address), "let it listen on 127.0.0.1 or 0.0.0.0")
 	case handler.StartSlow:
 		elsewhere := strings.Join(e.Elsewhere, " or ")
 		parent.Send(contract.Event{Kind: contract.EventSlowStart, Seconds: int(e.After.Seconds()), Unusable: e.Unusable, Elsewhere: elsewhere})

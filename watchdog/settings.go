@@ -33,9 +33,9 @@ type envSettings struct {
 	// Maximum concurrent requests. Further ones get 429, or wait if there is a queue. 0 or less means no limit. 'auto:64'
 	// finds the best limit up to 64, and 'auto' up to 1000.
 	InflightLimit maxInflightSetting `envconfig:"max_inflight" default:"0"`
-	// With 'false', connect to the container's own address if the handler listens there, so that it does not take every caller
-	// for localhost.
-	UpstreamLoopback bool `envconfig:"upstream_loopback" default:"true" modes:"http"`
+	// With 'true', all callers reach the server from loopback, so that it takes them for localhost. With 'false', none does,
+	// and they go to the container's own address if the server listens there. It has no effect with 'upstream_url'.
+	UpstreamLoopback bool `envconfig:"upstream_loopback" derived:"only callers on loopback do" modes:"http"`
 	Config
 }
 
@@ -218,8 +218,9 @@ func DefaultConfig(m Mode) Config {
 func (v *envSettings) config(used map[string]settings.Variable, defaultMode Mode) Config {
 	c := v.Config
 	c.Command, c.MaxInflight, c.AutoInflight = v.FunctionProcess, v.InflightLimit.limit, v.InflightLimit.auto
-	c.AvoidLoopback = !v.UpstreamLoopback
 	unset := func(name string) bool { return used[name].Value == "" }
+	c.alwaysLoopback = v.UpstreamLoopback
+	c.AvoidLoopback = !v.UpstreamLoopback && !unset("upstream_loopback")
 	if unset("mode") {
 		c.Mode = defaultMode
 	}

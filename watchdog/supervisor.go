@@ -110,6 +110,7 @@ func (w *Watchdog) httpRunner() (_ call.Runner, err error) {
 		cfg.AwaitAdmission = w.parentAdmission.Await
 	}
 	cfg.HasNeighbors, cfg.AvoidLoopback = c.replica, c.AvoidLoopback
+	cfg.AlwaysLoopback = c.alwaysLoopback && !c.AvoidLoopback
 	w.warnOfLoopbackURL()
 	cfg.Restart, cfg.FaultGrace = c.restartsOnCrash(), c.KillGrace
 	if c.restartsWhenStuck() {

@@ -100,14 +100,14 @@ func listenerCoversAddress(own, to netip.Addr) bool {
 	})
 }
 
-// warnOfLoopback says why upstream_loopback=false does not apply.
+// warnOfLoopback says why callers from outside reach the handler from loopback.
 func (w *Watchdog) warnOfLoopback(cause, remedy string) {
-	w.log.warnf("warning: upstream_loopback=false has no effect, because %s. The handler sees every caller as localhost; to change that, %s", cause, remedy)
+	w.log.warnf("warning: the handler sees every caller as localhost, because %s; to change that, %s", cause, remedy)
 }
 
 // warnOfLoopbackURL is for an upstream_url, which is always used as it is.
 func (w *Watchdog) warnOfLoopbackURL() {
 	if u, err := url.Parse(w.cfg.UpstreamURL); err == nil && w.cfg.AvoidLoopback && w.cfg.wrappedServerPort() == 0 && (isLoopback(u.Hostname()) || u.Scheme == "unix") {
-		w.warnOfLoopback("upstream_url names the address", "use -wrap PORT instead")
+		w.warnOfLoopback("upstream_loopback=false has no effect with upstream_url", "use -wrap PORT instead")
 	}
 }

@@ -7,7 +7,6 @@ services:
     environment:
       handler_idle_timeout: 30s
       # The server does not take every caller for localhost.
-      upstream_loopback: "false"
     ports:
       - 127.0.0.1:8080:8080 # requests
       - 127.0.0.1:8081:8081 # metrics

@@ -41,6 +41,8 @@ type functionDefinition struct {
 	grace, shutdownTimeout, killGrace time.Duration
 	// server is true if replicas start an HTTP server.
 	server bool
+	// upstreamPort is the port of this machine that upstream_url names by its number, or 0.
+	upstreamPort int
 	// oneCopy is true if weir adds no copies of that server by itself; see onecopy.go.
 	oneCopy bool
 	// hibernateAfter is the idle time after which that server hibernates, or 0.
@@ -95,7 +97,8 @@ func (r *stackDefinitions) readProcessSettings(d *functionDefinition, e *stack.F
 		} else if strings.HasPrefix(upstream, "unix:") {
 			d.port.socket = upstream
 		} else {
-			d.port.fixed = localPortOfURL(upstream)
+			d.upstreamPort = localPortOfURL(upstream)
+			d.port.fixed = d.upstreamPort
 		}
 		if d.port.fixed != 0 && !e.BuildPort && !d.oneCopy && d.spec.Max > 1 {
 			r.notes = append(r.notes, fmt.Sprintf("%s: upstream_url %.100q has a fixed port, so the function runs as one replica: for more, let the handler listen on $PORT", name, upstream))

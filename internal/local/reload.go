@@ -110,6 +110,10 @@ func (p *Provider) redefine(w *workload, d *functionDefinition) {
 		if r.def.sameProcess(d) {
 			r.needs = d.needs
 		}
+		select {
+		case r.reloaded <- struct{}{}:
+		default:
+		}
 	}
 	w.applySchedule()
 	w.bumpVersion()

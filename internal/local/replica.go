@@ -53,6 +53,8 @@ type replica struct {
 	stop chan struct{}
 	// wake has a value if its handler is to be woken.
 	wake chan struct{}
+	// reloaded has a value if the stack file has been read again.
+	reloaded chan struct{}
 	// sawAddrInUse is true if the current or the last process has said that an address is in use.
 	sawAddrInUse atomic.Bool
 
@@ -110,6 +112,12 @@ func (r *replica) run() {
 			continue
 		}
 		attempts = 1
+		if exit, ok := errors.AsType[*exitError](err); ok && exit.exposure != "" {
+			if !r.awaitReloadAfterExposure(exit.exposure) {
+				return
+			}
+			continue
+		}
 		runTime := time.Since(start)
 		if r.workload.provider.scheduler.killedDuringBackoff(r) { // it may be repaired, so its requests wait for a start with enough memory
 			delay = 0
@@ -237,7 +245,7 @@ func (r *replica) runProcess() error {
 
 	env := p.cfg.replicaEnviron(r.def, ports, tempDir, secretsDir)
 	r.sawAddrInUse.Store(false)
-	start := &watchdogSession{r: r, trusted: time.Now().Add(delay), publish: time.NewTimer(listenTimeout + delay)}
+	start := &watchdogSession{r: r, handlerPort: ports.handler, trusted: time.Now().Add(delay), publish: time.NewTimer(listenTimeout + delay)}
 	start.mu.Lock() // its events wait for setProcess, which clears what the last process has reported
 	process, err := start.startProcess(p.fwatchdog, r.workingDirectory(), env)
 	if err != nil {
@@ -295,6 +303,8 @@ func (r *replica) waitForExit(process *watchdogProcess, start *watchdogSession, 
 			r.workload.provider.setPorts(r, &ports)
 		case <-r.wake:
 			_ = start.events.Control(func(fd uintptr) { _, _ = unix.Write(int(fd), []byte{0}) }) // never blocks
+		case <-r.reloaded:
+			start.checkExposure()
 		case <-startTimer:
 			start.reportStartTimeout(command.StartTimeout)
 		case <-stop:

@@ -34,6 +34,9 @@ type watchdogSession struct {
 	partial       []byte   // the beginning of the next event
 	open          bool     // fwatchdog has opened its own ports
 	given         int      // PORT
+	handlerPort   int      // the PORT that weir has reserved
+	serverPort    int      // where the server gets its requests, once it listens on a TCP port of this machine
+	exposure      string   // why stopIfExposed has stopped the process
 	listens       bool     // fwatchdog has found the server
 	starting      bool     // between EventStarting and EventServing
 	missing       string   // of the last EventProgramMissing, until EventProgramFound or until the replica is ready again
@@ -113,6 +116,8 @@ func (s *watchdogSession) handleEvent(e contract.Event) {
 	case e.Kind == contract.EventServing:
 		s.listens = true
 		s.starting = false
+		s.serverPort = cmp.Or(e.Port, s.r.def.upstreamPort, s.handlerPort)
+		s.stopIfExposed()
 		if e.Port == 0 {
 			break // upstream_url has told the port already
 		}
@@ -234,6 +239,8 @@ const (
 type exitError struct {
 	status string
 	advice string
+	// exposure is not empty if weir has stopped the process; see exposure.go.
+	exposure string
 	// early is true if fwatchdog has failed before it opened its ports, served if the server had listened, and
 	// inUse if it has failed to listen because of an address.
 	early, served, inUse bool
@@ -256,6 +263,7 @@ func (s *watchdogSession) explainExit(status process.Status) *exitError {
 		e.errors = s.errors
 	}
 	e.oomKilled = status.OOM
+	e.exposure = s.exposure
 	e.served = s.listens && time.Now().After(s.trusted) || !s.r.def.server
 	switch {
 	case s.addressTaken:

@@ -82,7 +82,7 @@ func (w *workload) startReplica() {
 	w.started++
 	w.failedStart, w.memory.oomKilled = "", false
 	r := &replica{
-		workload: w, def: w.def, needs: w.def.needs, created: time.Now(), stop: make(chan struct{}), wake: make(chan struct{}, 1),
+		workload: w, def: w.def, needs: w.def.needs, created: time.Now(), stop: make(chan struct{}), wake: make(chan struct{}, 1), reloaded: make(chan struct{}, 1),
 		name: w.def.ref.Name + "-" + strconv.Itoa(w.started),
 	}
 	r.uid = w.provider.nextProcessUID()

@@ -52,7 +52,7 @@ func TestComposeExample(t *testing.T) {
 	cmd := exec.Command(fwatchdogPath(t), args...)
 	cmd.Dir = t.TempDir()
 	writeFile(t, filepath.Join(cmd.Dir, "index.html"), "Awake")
-	w := startCommand(t, cmd, append(env, "upstream_url=", "upstream_loopback=true", shortIdle)...).ready()
+	w := startCommand(t, cmd, append(env, "upstream_url=", shortIdle)...).ready()
 	for range 2 {
 		w.waitAsleep()
 		check := exec.Command(fwatchdogPath(t), app.Healthcheck.Test[2:]...)

@@ -2,6 +2,8 @@ package fwatchdog_test
 
 import (
 	"os/exec"
+	"regexp"
+	"slices"
 	"strings"
 	"testing"
 )
@@ -14,33 +16,62 @@ func skipWithoutOwnNetwork(t *testing.T) {
 	}
 }
 
-// Each server runs in a network of its own, calls itself through fwatchdog, and logs whom it sees.
-//
+// whoServer logs both ends of each connection, by the path of its request. Once it listens, it calls itself through fwatchdog at
+// each address of CALLERS in turn, so that each call finds the idle connection of the last one.
+const whoServer = `const http = require('http'), http2 = require('http2'), env = process.env;
+	const call = at => new Promise(done => env.H2
+		? http2.connect('http://' + at + ':' + env.port).request({':path': '/' + at}).resume().on('end', done)
+		: http.get('http://' + at + ':' + env.port + '/' + at, r => r.resume().on('end', done)));
+	(env.H2 ? http2 : http).createServer((q, r) => {
+		if (/^.[0-9]/.test(q.url)) console.log('seen', q.url, q.socket.remoteAddress, q.socket.localAddress);
+		r.end();
+	}).listen({port: 3000, host: env.HOST, ipv6Only: !!env.ONLY}, async () => {
+		for (const at of env.CALLERS.split(',')) at == 'move'
+			? require('child_process').execSync('ip address del 192.0.2.2/24 dev eth0 && ip address add 192.0.2.3/24 dev eth0')
+			: await call(at);
+		console.log('all', 'called');
+	})`
+
+// callersSeen runs whoServer in a network of its own, and returns the rest of its lines, and fwatchdog's whole log.
+func callersSeen(t *testing.T, flags, env string) (seen []string, log string) {
+	t.Helper()
+	cmd := exec.Command("unshare", "-rn", "sh", "-c", ownNetwork+` && exec "$0" `+flags+` "$@"`, fwatchdogPath(t), interpreter(t, "node"), "-e", whoServer)
+	w := startCommand(t, cmd, strings.Fields("upstream_url= "+env)...)
+	w.WaitLog("all called")
+	log = w.FinalLog()
+	for _, match := range regexp.MustCompile(`(?m)seen /(\S+ \S+ \S+)$`).FindAllStringSubmatch(log, -1) {
+		seen = append(seen, match[1])
+	}
+	return seen, log
+}
+
 //test:slow
-func TestAddressThatTheServerSees(t *testing.T) {
+func TestOnlyALocalCallerLooksLocal(t *testing.T) {
 	t.Parallel()
 	skipWithoutOwnNetwork(t)
-	const server = `const http = require('http'), env = process.env;
-		http.createServer((q, r) => { if (q.url == '/who') console.log('it', 'sees', q.socket.remoteAddress + '.'); r.end() })
-			.listen({port: 3000, host: env.HOST, ipv6Only: !!env.ONLY}, () => http.get('http://127.0.0.1:' + env.port + '/who'))`
+	const loopback, own = "127.0.0.1 127.0.0.1", "192.0.2.2 192.0.2.2"
 	for _, c := range []struct {
-		env, sees string
-		warnings  int
+		env            string
+		local, visitor string // the source and the destination that the server sees
+		warnings       int
 	}{
-		{"HOST=::", "::1", 0}, // ::ffff:127.0.0.1 would match no usual list of trusted proxies
-		{"HOST=:: ONLY=6", "::1", 0},
-		{"HOST=0.0.0.0 upstream_loopback=false", "192.0.2.2", 0},
-		{"HOST=:: upstream_loopback=false", "::ffff:192.0.2.2", 0},
-		{"HOST=127.0.0.1 upstream_loopback=false", "127.0.0.1", 1},
-		{"HOST=0.0.0.0 upstream_loopback=false upstream_url=http://127.0.0.1:3000/", "127.0.0.1", 1},
+		{"HOST=0.0.0.0", loopback, "192.0.2.2 127.0.0.2", 0},
+		{"HOST=0.0.0.0 H2=1", loopback, "192.0.2.2 127.0.0.2", 0},
+		{"HOST=127.0.0.1", loopback, "192.0.2.2 127.0.0.1", 0},
+		{"HOST=::", "::1 ::1", "::ffff:192.0.2.2 ::ffff:127.0.0.2", 0}, // ::ffff:127.0.0.1 would match no usual list of trusted proxies
+		{"HOST=:: ONLY=6", "::1 ::1", "::1 ::1", 1},                    // the network has no other address of IPv6
+		{"HOST=0.0.0.0 upstream_loopback=true", loopback, loopback, 0},
+		{"HOST=0.0.0.0 upstream_loopback=false", own, own, 0},
+		{"HOST=127.0.0.1 upstream_loopback=false", "192.0.2.2 127.0.0.1", "192.0.2.2 127.0.0.1", 0},
+		{"HOST=0.0.0.0 upstream_url=http://127.0.0.1:3000/", loopback, loopback, 0},
+		{"HOST=0.0.0.0 upstream_url=http://127.0.0.1:3000/ upstream_loopback=false", loopback, loopback, 1},
 	} {
 		for _, flags := range []string{"-wrap 3000 --", "--"} {
 			t.Run(c.env+" "+flags, func(t *testing.T) {
-				cmd := exec.Command("unshare", "-rn", "sh", "-c", ownNetwork+` && exec "$0" `+flags+` "$@"`, fwatchdogPath(t), interpreter(t, "node"), "-e", server)
-				w := startCommand(t, cmd, strings.Fields("upstream_url= "+c.env)...)
-				w.WaitLog("it sees")
-				if log := w.FinalLog(); !strings.Contains(log, "it sees "+c.sees+".") || strings.Count(log, "upstream_loopback=false has no effect") != c.warnings {
-					t.Errorf("want %s and %d warnings", c.sees, c.warnings)
+				seen, log := callersSeen(t, flags, c.env+" CALLERS=192.0.2.2,127.0.0.1,192.0.2.2,127.0.0.1")
+				want := slices.Repeat([]string{"192.0.2.2 " + c.visitor, "127.0.0.1 " + c.local}, 2)
+				if !slices.Equal(seen, want) || strings.Count(log, "sees every caller as localhost") != c.warnings {
+					t.Errorf("got %q, want %q and %d warnings", seen, want, c.warnings)
 				}
 			})
 		}
@@ -49,15 +80,10 @@ func TestAddressThatTheServerSees(t *testing.T) {
 
 //test:slow
 func TestOwnAddressMayChange(t *testing.T) {
-	const server = `const http = require('http'); let moved;
-		http.createServer((q, r) => {
-			if (q.url != '/who') return r.end();
-			console.log('it', 'sees', q.socket.remoteAddress);
-			moved ||= require('child_process').execSync('ip address del 192.0.2.2/24 dev eth0 && ip address add 192.0.2.3/24 dev eth0');
-			r.end();
-		}).listen(3000, '0.0.0.0', () => setInterval(() => http.get('http://127.0.0.1:' + process.env.port + '/who', r => r.resume()).on('error', () => {}), 200))`
 	t.Parallel()
 	skipWithoutOwnNetwork(t)
-	cmd := exec.Command("unshare", "-rn", "sh", "-c", ownNetwork+` && exec "$0" -wrap 3000 -- "$@"`, fwatchdogPath(t), interpreter(t, "node"), "-e", server)
-	startCommand(t, cmd, "upstream_url=", "upstream_loopback=false", "shutdown_timeout=100ms").WaitLog("it sees 192.0.2.3")
+	seen, _ := callersSeen(t, "-wrap 3000 --", "HOST=0.0.0.0 upstream_reuse=off CALLERS=192.0.2.2,move,192.0.2.3")
+	if want := []string{"192.0.2.2 192.0.2.2 127.0.0.2", "192.0.2.3 192.0.2.3 127.0.0.2"}; !slices.Equal(seen, want) {
+		t.Errorf("got %q, want %q", seen, want)
+	}
 }

@@ -80,6 +80,9 @@ const (
 	HeaderForwardedFor = "X-Forwarded-For"
 	// HeaderPeerAddress is the address from which the watchdog received a request that already named a client.
 	HeaderPeerAddress = "X-Watchdog-Peer"
+	// HeaderVisitor has the IP address of a caller of a local weir who is not on loopback. The replica's fwatchdog removes it,
+	// and treats the request as one from there. It needs no secret, because it can only take trust away.
+	HeaderVisitor = "X-Weir-Visitor"
 	// HeaderAttemptNumber is the number of the attempt. It is only set if a pod may already
 	// have received the request in an earlier attempt.
 	HeaderAttemptNumber = "X-Weir-Try"

@@ -52,7 +52,7 @@ func newRootCommand(o server.Options) *cobra.Command {
 
 Without a command, weir runs as the gateway and autoscaler of a cluster. It then reads its settings from
 environment variables: "weir help settings" lists them.`,
-		Example: `  weir run -- python3 -m http.server
+		Example: `  weir run -- python3 -m http.server --bind 127.0.0.1
   weir status
   kubectl get deployment,service shop -o yaml | weir inject | kubectl apply -f -`,
 		Version:       o.Version,

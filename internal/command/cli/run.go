@@ -47,7 +47,7 @@ continue when you run the same command, or the same --name, here again.`,
 		Example: `  weir run -- flask run
   weir run --name shop --idle 30s -- node app.js
   weir run --sleep hibernate -- python3 manage.py runserver --noreload
-  weir run --max-inflight 4 --max-replicas 3 -- python3 -m http.server '$PORT'
+  weir run --max-inflight 4 --max-replicas 3 -- python3 -m http.server --bind 127.0.0.1 '$PORT'
   weir run --ready-path /health --env kill_grace=2m --label weir/cors=true -- ./model-server
   weir run --mode streaming -- wc -w`,
 		DisableFlagsInUseLine: true,

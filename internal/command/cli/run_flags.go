@@ -159,7 +159,7 @@ func (f *runFlags) toFunction(args []string, dir string) (_ *stack.Function, sta
 		check(len(args) == 0, "mode", mode, "no command: it serves the files of this directory, or of --env static_path")
 		fn.Name, fn.Environment["static_path"] = cmp.Or(f.name, toFunctionName(filepath.Base(dir)), "app"), cmp.Or(fn.Environment["static_path"], dir)
 	case len(args) == 0:
-		return nil, 0, errors.New("no command: expected weir run -- COMMAND, such as weir run -- python3 -m http.server")
+		return nil, 0, errors.New("no command: expected weir run -- COMMAND, such as weir run -- python3 -m http.server --bind 127.0.0.1")
 	default:
 		fn.Name = cmp.Or(f.name, defaultFunctionName(args[0], dir, mode == "http"))
 	}

@@ -29,7 +29,7 @@ A stack.yaml can be as short as this:
 
     functions:
       site:
-        fprocess: python3 -m http.server $PORT
+        fprocess: python3 -m http.server --bind 127.0.0.1 $PORT
         environment: {mode: http}
       shout:
         fprocess: tr a-z A-Z

@@ -29,6 +29,14 @@ func (c *Call) addCallerAddress() {
 	}
 }
 
+// takeVisitorAddress puts the address of contract.HeaderVisitor in the place of the gateway's.
+func (c *Call) takeVisitorAddress() {
+	if given := c.Request.Header[contract.HeaderVisitor]; given != nil {
+		c.Request.RemoteAddr = net.JoinHostPort(given[0], "0")
+		delete(c.Request.Header, contract.HeaderVisitor)
+	}
+}
+
 func hasValue(values []string) bool { return len(values) > 1 || len(values) == 1 && values[0] != "" }
 
 // withoutToken returns the items of comma-separated lists, except for token.

@@ -38,6 +38,8 @@ type Chain struct {
 	ContentType string
 	// WatchUploads tells a stalled upload from a hung handler, for Unanswered, even without a limit on silence.
 	WatchUploads bool
+	// IsReplica means that a weir on this machine sends the requests.
+	IsReplica bool
 
 	// While Draining returns true, connections are closed after their response.
 	Draining func() bool
@@ -92,6 +94,9 @@ func (ch *Chain) ServeHTTP(rw http.ResponseWriter, r *http.Request) {
 		delete(r.Header, contract.HeaderHealthCheck) // the handler might pass it on to other functions
 	}
 	c.addCallerAddress()
+	if ch.IsReplica {
+		c.takeVisitorAddress()
+	}
 	defer c.finish()
 	if ch.authenticated != nil {
 		httpserver.MarkBlocking(c) // the middleware computes for long, and its log is not buffered

@@ -209,9 +209,6 @@ func (s *Supervisor) serve(ctx context.Context) error {
 	if s.cfg.FindPort {
 		helpers.Go(func() { s.launch.finder.watch(ctx, s.refusals) })
 	}
-	if s.cfg.AvoidLoopback {
-		helpers.Go(func() { s.addresses.watch(ctx, s.cfg.Proxy.SetAddress) })
-	}
 	watch := s.newIdleWatcher(work)
 	if s.cfg.BusyWithin > 0 {
 		helpers.Go(func() { work.run(ctx) })

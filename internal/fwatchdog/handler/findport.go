@@ -90,9 +90,9 @@ func (s *Supervisor) preparePortFinder(l *launchedProcess) (port uint16, environ
 		owners:  func() map[uint16][]int { return proctable.AncestorsByPort(l.Pid(), s.cfg.OwnsProcess) },
 		stated:  append(strings.FieldsFunc(strings.Join(slices.Concat(s.cfg.Command, s.cfg.Environ), " "), notDigit), strconv.Itoa(int(port))),
 		use: func(known netip.AddrPort) netip.AddrPort {
-			address := s.addresses.choose(known, l.finder.listeners)
-			s.cfg.Proxy.SetAddress(address.String())
-			return address
+			s.outside.setListeners(l.finder.listeners)
+			s.cfg.Proxy.SetAddress(known.String())
+			return known
 		},
 		report: s.cfg.OnEvent,
 		dials:  &s.cfg.Proxy.Dials,

@@ -49,9 +49,10 @@ func (s *Supervisor) namedPortAddress() (_ netip.AddrPort, listeners []netip.Add
 // settleNamedPortAddress is called when the handler has accepted a connection. It scans again, because the port may have opened
 // only after the last scan.
 func (s *Supervisor) settleNamedPortAddress() {
-	chosen := s.addresses.choose(s.namedPortAddress()).String()
-	if _, address := s.cfg.Proxy.Address(); address != chosen {
-		s.cfg.Proxy.SetAddress(chosen)
+	chosen, listeners := s.namedPortAddress()
+	s.outside.setListeners(listeners)
+	if _, address := s.cfg.Proxy.Address(); address != chosen.String() {
+		s.cfg.Proxy.SetAddress(chosen.String())
 	}
 }
 

@@ -122,7 +122,7 @@ type PortChosen struct {
 // PortAmbiguous follows a PortChosen once if the Other port serves an application too.
 type PortAmbiguous struct{ Chosen, Other netip.AddrPort }
 
-// LoopbackUsed reports once that requests go to this Address in spite of Config.AvoidLoopback.
+// LoopbackUsed reports once that a caller from outside reaches the handler from loopback, at this Address.
 type LoopbackUsed struct{ Address netip.AddrPort }
 
 // StartSlow reports that the handler does not accept connections After its start, and again each time that has doubled.

@@ -120,9 +120,9 @@ func (x *exchange) roundTripHTTP2(out *http.Request) (response *http.Response, e
 	p, ctx := x.proxy, out.Context()
 	var working *detachedStream
 	if p.HideDisconnect {
-		response, working, err = roundTripDetached(p.transport(), out)
+		response, working, err = roundTripDetached(p.transport(x.route), out)
 	} else {
-		response, err = p.transport().RoundTrip(out)
+		response, err = p.transport(x.route).RoundTrip(out)
 	}
 	if err != nil && ctx.Err() != nil && p.Follower != nil {
 		// HTTP/2 can show a disconnect only by resetting the stream, and no answer follows that.

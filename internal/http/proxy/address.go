@@ -30,9 +30,7 @@ func (p *Proxy) Reset() {
 func (p *Proxy) SetAddress(address string) {
 	p.moved.Store(&address)
 	p.pool.closeIdle()
-	if t := p.http2.Swap(nil); t != nil {
-		t.CloseIdleConnections() // the others end after http2IdleTimeout without streams
-	}
+	closeIdleConnections(p.http2.Swap(nil), p.outsideHTTP2.Swap(nil)) // the others end after http2IdleTimeout without streams
 	p.server.markUnreachable()
 	p.protocols.reset()
 }

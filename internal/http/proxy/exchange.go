@@ -56,7 +56,7 @@ var (
 // exchange is one request to one upstream and its response. Only one goroutine uses
 // it at a time. Exchanges are reused.
 type exchange struct {
-	diverted string // the result of Proxy.Divert
+	route route
 
 	proxy   *Proxy
 	w       http.ResponseWriter
@@ -409,7 +409,7 @@ func (x *exchange) connect() error {
 	if x.request.Reuse == ReuseNever {
 		x.proxy.pool.closeIdle() // that of Probe
 	} else if first && (x.isRetryable() || x.serverKeepsAlive()) {
-		x.conn = x.proxy.pool.get(x.start, x.maxIdle(), !x.requestFitsSendBuffer(), x.task.Affinity())
+		x.conn = x.proxy.pool.get(x.start, x.maxIdle(), !x.requestFitsSendBuffer(), x.task.Affinity(), x.route.outside)
 		if x.conn != nil && x.single && x.streamed {
 			// A server may respond and close the connection without reading the upload. What it has held back
 			// for an acknowledgement is then lost. On a new connection, the kernel does not delay the first ones.
@@ -419,7 +419,10 @@ func (x *exchange) connect() error {
 		x.reused = x.conn != nil
 	}
 	if x.conn == nil {
-		c, err := x.proxy.dialAt(x.ctx, x.diverted, deadline)
+		if x.proxy.Outside != nil && !x.proxy.server.hasLongKeepAlive() {
+			x.proxy.pool.closeOneOf(!x.route.outside) // a server with one thread may be waiting on it
+		}
+		c, err := x.proxy.dialAt(x.ctx, x.route, deadline)
 		if err != nil {
 			return err
 		}

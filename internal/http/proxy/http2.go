@@ -33,8 +33,12 @@ const (
 )
 
 // transport returns the client for HTTP/2, which only exists if it is used.
-func (p *Proxy) transport() *http.Transport {
-	if t := p.http2.Load(); t != nil {
+func (p *Proxy) transport(via route) *http.Transport {
+	stored := &p.http2
+	if via.outside {
+		stored = &p.outsideHTTP2
+	}
+	if t := stored.Load(); t != nil {
 		return t
 	}
 	protocols := new(http.Protocols)
@@ -43,22 +47,28 @@ func (p *Proxy) transport() *http.Transport {
 		Protocols: protocols, DisableCompression: true, IdleConnTimeout: http2IdleTimeout, MaxResponseHeaderBytes: maxHeadSize,
 		HTTP2: &http.HTTP2Config{MaxReadFrameSize: maxHTTP2FrameSize, MaxReceiveBufferPerStream: http2ReceiveWindow},
 		DialContext: func(ctx context.Context, _, _ string) (net.Conn, error) {
-			c, err := p.dial(ctx, time.Time{})
+			c, err := p.dialAt(ctx, route{outside: via.outside}, time.Time{})
 			if err != nil {
 				return nil, err
 			}
 			return c.Conn.Conn, nil
 		},
 	}
-	if !p.http2.CompareAndSwap(nil, t) {
-		return p.transport()
+	if !stored.CompareAndSwap(nil, t) {
+		return p.transport(via)
 	}
 	return t
 }
 
 func (p *Proxy) closeIdleHTTP2() {
-	if t := p.http2.Load(); t != nil {
-		t.CloseIdleConnections()
+	closeIdleConnections(p.http2.Load(), p.outsideHTTP2.Load())
+}
+
+func closeIdleConnections(transports ...*http.Transport) {
+	for _, t := range transports {
+		if t != nil {
+			t.CloseIdleConnections()
+		}
 	}
 }
 

@@ -24,12 +24,16 @@ type idleConnPool struct {
 }
 
 // get returns a connection that has been idle for less than maxIdle, or nil. If check is true, it
-// skips connections that the upstream has closed. It prefers one at place.
-func (p *idleConnPool) get(now time.Time, maxIdle time.Duration, check bool, place socket.LoopAffinity) *conn {
+// skips connections that the upstream has closed. It prefers one at place, and takes only those whose route has that value of outside.
+func (p *idleConnPool) get(now time.Time, maxIdle time.Duration, check bool, place socket.LoopAffinity, outside bool) *conn {
+	isUsable := func(c *conn) bool {
+		mayBeClosing := p.proxy.server.unsteady.Load() && now.Sub(c.idleSince) < closeDetectionDelay
+		return c.outside == outside && !mayBeClosing
+	}
 	for {
 		p.mu.Lock()
 		last := len(p.idle) - 1
-		for last >= 0 && p.proxy.server.unsteady.Load() && now.Sub(p.idle[last].idleSince) < closeDetectionDelay {
+		for last >= 0 && !isUsable(p.idle[last]) {
 			last--
 		}
 		if last < 0 {
@@ -37,7 +41,7 @@ func (p *idleConnPool) get(now time.Time, maxIdle time.Duration, check bool, pla
 			return nil
 		}
 		for i := last; i >= 0 && last-i < maxIdleConnsSearched; i-- {
-			if p.idle[i].place == place {
+			if p.idle[i].place == place && p.idle[i].outside == outside {
 				if i < last && now.Sub(p.idle[i].idleSince) < maxIdle {
 					last = i
 				}
@@ -126,6 +130,16 @@ func (p *idleConnPool) closeExpired() {
 	}
 	if p.timerActive {
 		p.timer.Reset(p.idleTimeout() - now.Sub(p.idle[0].idleSince))
+	}
+}
+
+// closeOneOf closes the oldest connection whose route has that value of outside, if there is one.
+func (p *idleConnPool) closeOneOf(outside bool) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if i := slices.IndexFunc(p.idle, func(c *conn) bool { return c.outside == outside }); i >= 0 {
+		p.idle[i].Close()
+		p.idle = slices.Delete(p.idle, i, i+1)
 	}
 }
 

@@ -19,7 +19,6 @@
 package proxy
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -96,6 +95,8 @@ type Proxy struct {
 	// Divert, if set, may name another address than the upstream's for a request of Serve, which then gets a connection
 	// of its own. It returns "" for all others.
 	Divert func(http.ResponseWriter, *http.Request) string
+	// Outside, if set, opens the connections for some requests of Serve.
+	Outside OutsideDialer
 	// Follower, if set, gets the requests that Serve gives up while the upstream may be working on them. The
 	// upstream sees the disconnect, but can still answer.
 	Follower AbandonedTracker
@@ -136,7 +137,8 @@ type Proxy struct {
 	interrupted  atomic.Bool // see MarkUpstreamStopping
 
 	protocols protocolProbes
-	http2     atomic.Pointer[http.Transport] // nil until it is used
+	// The clients for HTTP/2 are nil until they are used.
+	http2, outsideHTTP2 atomic.Pointer[http.Transport]
 }
 
 // DialCounter counts attempts to connect.
@@ -197,11 +199,9 @@ func (p *Proxy) ServeIfAccepted(w http.ResponseWriter, r *http.Request, exec, wr
 	req := &x.own
 	req.w, req.r, req.MaxBody, req.HTTP2 = w, r, p.MaxBody, p.HTTP2
 	req.Reuse, req.AcceptResponse = p.Reuse, accept
-	if p.Divert != nil {
-		x.diverted = p.Divert(w, r)
-		if x.diverted != "" {
-			req.Reuse, req.HTTP2 = ReuseNever, false
-		}
+	x.route = p.routeOf(w, r)
+	if x.route.diverted != "" {
+		req.Reuse, req.HTTP2 = ReuseNever, false
 	}
 	if p.BufferBody && hasBody(r) && !grpccall.IsGRPC(r) {
 		body := p.Memory.NewBuffer(nil)
@@ -256,11 +256,11 @@ func (p *Proxy) Close() {
 
 // dial opens a connection. deadline may be zero.
 func (p *Proxy) dial(ctx context.Context, deadline time.Time) (*conn, error) {
-	return p.dialAt(ctx, "", deadline)
+	return p.dialAt(ctx, route{}, deadline)
 }
 
-// dialAt is dial with another address than the upstream's, unless that is "".
-func (p *Proxy) dialAt(ctx context.Context, address string, deadline time.Time) (*conn, error) {
+// dialAt is dial for any route.
+func (p *Proxy) dialAt(ctx context.Context, via route, deadline time.Time) (*conn, error) {
 	d := net.Dialer{Deadline: deadline, Timeout: p.DialTimeout}
 	if p.UnacknowledgedTimeout > 0 && p.network == "tcp" {
 		d.KeepAliveConfig = net.KeepAliveConfig{Enable: true, Idle: p.UnacknowledgedTimeout / 3, Interval: p.UnacknowledgedTimeout / 3, Count: 3}
@@ -275,7 +275,7 @@ func (p *Proxy) dialAt(ctx context.Context, address string, deadline time.Time) 
 		d.Timeout = defaultDialTimeout
 	}
 	moved := p.moved.Load()
-	nc, err := p.dialVerified(ctx, &d, address)
+	nc, err := p.dialVerified(ctx, &d, via)
 	if err == nil {
 		p.server.countConnection()
 		if p.OnConnect != nil {
@@ -285,6 +285,7 @@ func (p *Proxy) dialAt(ctx context.Context, address string, deadline time.Time) 
 		if err == nil {
 			c.moved, c.followed, c.hidden = moved, p.Follower != nil, p.HideDisconnect
 			c.timeouts = &p.userTimeouts
+			c.outside = via.outside
 		}
 		return c, err
 	}
@@ -302,8 +303,7 @@ func (p *Proxy) dialAt(ctx context.Context, address string, deadline time.Time) 
 }
 
 // dialVerified returns the first connection that Vet accepts.
-func (p *Proxy) dialVerified(ctx context.Context, d *net.Dialer, other string) (c net.Conn, err error) {
-	network, address := p.Address()
+func (p *Proxy) dialVerified(ctx context.Context, d *net.Dialer, via route) (c net.Conn, err error) {
 	for {
 		var holds func() bool
 		if p.Vet != nil {
@@ -313,7 +313,7 @@ func (p *Proxy) dialVerified(ctx context.Context, d *net.Dialer, other string) (
 			}
 		}
 		p.Dials.Begun.Add(1)
-		c, err = Dial(ctx, *d, network, cmp.Or(other, address))
+		c, err = p.dialRoute(ctx, *d, via)
 		p.Dials.Ended.Add(1)
 		if err != nil || holds == nil || holds() {
 			return c, err
@@ -326,6 +326,7 @@ func (p *Proxy) dialVerified(ctx context.Context, d *net.Dialer, other string) (
 type conn struct {
 	*socket.Conn
 	moved     *string // Proxy.moved before the dial
+	outside   bool    // of its route
 	idleSince time.Time
 	place     socket.LoopAffinity // when it last became idle
 	sent      int64               // bytes written, except those of Conn.WriteBeforeNextRead

@@ -473,10 +473,10 @@ func TestUnsteadyServer(t *testing.T) {
 	}
 	c := f.p.pool.idle[0]
 	defer c.Close()
-	if f.p.pool.get(c.idleSince.Add(closeDetectionDelay/2), time.Hour, false, c.place) != nil {
+	if f.p.pool.get(c.idleSince.Add(closeDetectionDelay/2), time.Hour, false, c.place, false) != nil {
 		t.Fatal("the connection was used before settleTime")
 	}
-	if f.p.pool.get(c.idleSince.Add(closeDetectionDelay), time.Hour, false, c.place) != c {
+	if f.p.pool.get(c.idleSince.Add(closeDetectionDelay), time.Hour, false, c.place, false) != c {
 		t.Error("the connection was not used after settleTime")
 	}
 }

@@ -254,6 +254,7 @@ func (inv *invocation) prepareAttempt() {
 	inv.setAsyncTimeoutHeader()
 	inv.setGracePeriodHeader()
 	inv.setStderrTokenHeader()
+	inv.setVisitorHeader()
 	inv.setHealthCheckHeader()
 	inv.setRequeueHeader()
 	inv.setHasOtherPodHeader()

@@ -291,7 +291,7 @@ func testAssignedPort(t *testing.T) {
 
 const throughLoopback = "--env=upstream_loopback=true"
 
-// nginx's "allow 127.0.0.1" holds behind the guide's lines. With fwatchdog's default, it needs those of the reference.
+// nginx's "allow 127.0.0.1" holds behind the guide's lines. With upstream_loopback=true, it needs those of the reference.
 func testPageForLocalhost(t *testing.T) {
 	want := func(t *testing.T, status int) {
 		waitStatus(t, function, 200)

@@ -1,0 +1,186 @@
+package handler
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net"
+	"net/http"
+	"net/netip"
+	"runtime"
+	"slices"
+	"sync"
+	"syscall"
+	"time"
+
+	"github.com/weir-run/weir/internal/host/proctable"
+	"github.com/weir-run/weir/internal/http/socket"
+)
+
+// Servers show more to a caller that looks local: one from a loopback address, or, for Apache and ASP.NET, from the address
+// that it has connected to. So a caller from outside reaches the handler from the container's own address, and if possible
+// at another one. That needs no privilege, and also reaches a server that listens only on loopback.
+//
+//	the handler listens on   the connection goes
+//	0.0.0.0                  from 10.0.0.2 to 127.0.0.2
+//	10.0.0.2 and 127.0.0.1   from 10.0.0.2 to 10.0.0.2
+//	127.0.0.1                from 10.0.0.2 to 127.0.0.1
+
+// secondLoopback reaches a server on all addresses without selecting the site that it may have only on 127.0.0.1. Only Linux has it.
+var secondLoopback = netip.AddrFrom4([4]byte{127, 0, 0, 2})
+
+// pathTrialTimeout limits the first connection on a path, which a firewall may drop. It allows for one repeated SYN.
+const pathTrialTimeout = 1500 * time.Millisecond
+
+var errPathsDropped = errors.New("connections from the container's own address time out; " +
+	"allow them in the firewall, or set upstream_loopback=true if the server may take every caller for localhost")
+
+// path has the two ends of a connection to the handler.
+type path struct {
+	from netip.Addr
+	to   netip.AddrPort
+}
+
+func (p path) dial(ctx context.Context, d net.Dialer) (net.Conn, error) {
+	socket.SetSource(&d, p.from)
+	return d.DialContext(ctx, "tcp", p.to.String())
+}
+
+// outsideDialer is the proxy.OutsideDialer. It finds its path with the first caller that needs one.
+type outsideDialer struct {
+	// forAll is Config.AvoidLoopback.
+	forAll   bool
+	report   func(Event)
+	reported sync.Once
+
+	mu        sync.Mutex
+	listeners []netip.AddrPort
+	// found is the path that has worked for the handler at address, or zero.
+	found   path
+	address string
+}
+
+// setListeners takes all addresses at which the handler is known to listen.
+func (o *outsideDialer) setListeners(listeners []netip.AddrPort) {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	o.listeners = slices.Clone(listeners)
+	o.found = path{}
+}
+
+// IsOutside is false for the checks of fwatchdog itself, which have no address.
+func (o *outsideDialer) IsOutside(r *http.Request) bool {
+	if o.forAll {
+		return true
+	}
+	return r.RemoteAddr != "" && !socket.IsLoopback(r.RemoteAddr)
+}
+
+func (o *outsideDialer) DialOutside(ctx context.Context, d net.Dialer, address string) (net.Conn, error) {
+	o.mu.Lock()
+	found, isCurrent := o.found, o.found.from.IsValid() && o.address == address
+	o.mu.Unlock()
+	if isCurrent {
+		c, err := found.dial(ctx, d)
+		if !errors.Is(err, syscall.EADDRNOTAVAIL) { // the own address may change, as with DHCP
+			return c, err
+		}
+	}
+	return o.findPath(ctx, d, address)
+}
+
+// findPath returns the first connection that works. It comes from loopback only if the handler accepts no other.
+func (o *outsideDialer) findPath(ctx context.Context, d net.Dialer, address string) (net.Conn, error) {
+	known, err := netip.ParseAddrPort(address)
+	if err != nil || !known.Addr().IsLoopback() {
+		return d.DialContext(ctx, "tcp", address)
+	}
+	paths := o.candidates(known)
+	if c, err := o.tryPaths(ctx, d, paths, address); c != nil || err != nil {
+		return c, err
+	}
+	local, err := d.DialContext(ctx, "tcp", address)
+	if err != nil {
+		return nil, err
+	}
+	if c, err := o.tryPaths(ctx, d, paths, address); c != nil || err != nil { // the port may have opened just now
+		_ = local.Close()
+		return c, err
+	}
+	o.reported.Do(func() { o.report(LoopbackUsed{known}) })
+	return local, nil
+}
+
+// tryPaths returns neither a connection nor an error if all paths are refused.
+func (o *outsideDialer) tryPaths(ctx context.Context, d net.Dialer, paths []path, address string) (_ net.Conn, failure error) {
+	d.Timeout = pathTrialTimeout
+	for _, p := range paths {
+		c, err := p.dial(ctx, d)
+		if err == nil {
+			o.mu.Lock()
+			defer o.mu.Unlock()
+			o.found = p
+			o.address = address
+			return c, nil
+		}
+		if ctx.Err() != nil {
+			return nil, err
+		}
+		if cause, ok := errors.AsType[net.Error](err); ok && cause.Timeout() {
+			failure = fmt.Errorf("%w: %w", errPathsDropped, err)
+		}
+	}
+	return nil, failure
+}
+
+// candidates returns the paths to the handler at the loopback address known, the best first.
+func (o *outsideDialer) candidates(known netip.AddrPort) (paths []path) {
+	o.mu.Lock()
+	listeners := o.listeners
+	o.mu.Unlock()
+	for _, own := range ownAddresses() {
+		// With forAll, the destination is no loopback address either, because some servers refuse public host names there.
+		var destinations []netip.Addr
+		if runtime.GOOS == "linux" && !o.forAll {
+			destinations = append(destinations, secondLoopback)
+		}
+		destinations = append(destinations, own, known.Addr(), proctable.Loopback4)
+		for _, addr := range destinations {
+			p := path{from: own, to: netip.AddrPortFrom(addr, known.Port())}
+			if addr.Is4() != own.Is4() || slices.Contains(paths, p) {
+				continue
+			}
+			if p.to == known || mayReach(p.to, listeners) {
+				paths = append(paths, p)
+			}
+		}
+	}
+	return paths
+}
+
+// ownAddresses returns those of the container or machine that are not loopback, IPv4 first.
+func ownAddresses() (own []netip.Addr) {
+	addresses, _ := net.InterfaceAddrs() // without any, the handler is reached through loopback, and the log says so
+	for _, a := range addresses {
+		prefix, err := netip.ParsePrefix(a.String())
+		if err != nil {
+			continue
+		}
+		isLinkLocal4 := prefix.Addr().Is4() && prefix.Addr().IsLinkLocalUnicast() // the only kind on Cloud Run
+		if prefix.Addr().IsGlobalUnicast() || isLinkLocal4 {
+			own = append(own, prefix.Addr())
+		}
+	}
+	slices.SortStableFunc(own, func(a, b netip.Addr) int { return a.BitLen() - b.BitLen() })
+	return own
+}
+
+// mayReach reports whether one of the listeners may get a connection to an address, and no other program can.
+func mayReach(to netip.AddrPort, listeners []netip.AddrPort) bool {
+	covers := func(l netip.AddrPort) bool {
+		addr := l.Addr().Unmap()
+		return l.Port() == to.Port() && (addr == to.Addr() || addr.IsUnspecified() && (addr.Is6() || to.Addr().Is4()))
+	}
+	isForeign := func(l proctable.Listener) bool { return covers(l.Address) && !slices.Contains(listeners, l.Address) }
+	return slices.ContainsFunc(listeners, covers) && !slices.ContainsFunc(proctable.TCPListeners(to.Port()), isForeign)
+}
