@@ -17,6 +17,8 @@ const (
 	callPollInterval = 50 * time.Millisecond
 	// lateRequestTime is how long it waits after its last call for the requests that it has taken meanwhile.
 	lateRequestTime = 5 * time.Minute
+	// idleMomentPatience is how long the only copy of a function looks for a moment without requests, in which to stop.
+	idleMomentPatience = 2 * time.Second
 )
 
 // DrainPods marks exactly the active replicas with these names as draining.
@@ -90,8 +92,9 @@ func (r *replica) finishesCalls() bool {
 	})
 }
 
-// finishesRequests reports whether the only copy of a function serves on, because requests from before the reload still run.
-// New ones would otherwise wait for these, which may in turn be waiting for a call to their own function.
+// finishesRequests reports whether the only copy of a function serves on at a reload. Once it stops, new requests wait for its
+// running ones, which may in turn be waiting for a call to their own function. So it outlasts those from before the reload, and
+// then stops at an idle moment, if one comes soon.
 func (r *replica) finishesRequests() bool {
 	w := r.workload
 	if !w.provider.running || w.deleted || !r.hasProcess() || w.maxProcesses() > 1 || !r.servesForNewVersion() {
@@ -101,7 +104,16 @@ func (r *replica) finishesRequests() bool {
 	if e == nil || time.Since(r.retired) >= r.def.shutdownTimeout {
 		return false
 	}
-	return slices.ContainsFunc(e.Pods(), func(pod *fleet.Pod) bool { return pod.Info().UID == r.uid && pod.EarlyRequests.Load() > 0 })
+	return slices.ContainsFunc(e.Pods(), func(pod *fleet.Pod) bool {
+		if pod.Info().UID != r.uid {
+			return false
+		}
+		if pod.RequestsBeforeRetired.Load() > 0 {
+			r.lastEarlyRequest = time.Now()
+			return true
+		}
+		return pod.RequestsAfterRetired.Load() > 0 && time.Since(r.lastEarlyRequest) < idleMomentPatience
+	})
 }
 
 // servesForNewVersion reports whether a new version is to replace the retired replica, and no active replica has started.

@@ -64,6 +64,8 @@ type replica struct {
 	surplus  bool      // see Provider.DrainPods
 	lastCall time.Time // when it last had an asynchronous call after it was retired
 	stopping bool      // stop is closed
+	// lastEarlyRequest is when it last had a request from before it was retired.
+	lastEarlyRequest time.Time
 	// needs are those of the last definition that has described its process.
 	needs []function.Ref
 	// stopsAfter are the dependents for which it lingers. hadDependents stays true when they have ended.

@@ -265,18 +265,25 @@ func (p *endpoint) addInFlight(w *Waiter, n int, now time.Time) {
 	if w.late {
 		p.pod.LateRequests.Add(int32(n))
 	}
-	p.setEarly(w, n > 0 && w.isClient() && !p.pod.Info().Retired)
+	switch {
+	case n < 0, !w.isClient():
+		w.countIn(nil)
+	case p.pod.Info().Retired:
+		w.countIn(&p.pod.RequestsAfterRetired)
+	default:
+		w.countIn(&p.pod.RequestsBeforeRetired)
+	}
 }
 
-// setEarly keeps fleet.Pod.EarlyRequests.
-func (p *endpoint) setEarly(w *Waiter, early bool) {
-	switch {
-	case early && !w.early:
-		p.pod.EarlyRequests.Add(1)
-	case w.early && !early:
-		p.pod.EarlyRequests.Add(-1)
+// countIn moves the request to a counter, or with nil out of its present one.
+func (w *Waiter) countIn(counter *atomic.Int32) {
+	if w.countedIn != nil {
+		w.countedIn.Add(-1)
 	}
-	w.early = early
+	if counter != nil {
+		counter.Add(1)
+	}
+	w.countedIn = counter
 }
 
 // release ends an attempt in the pod.

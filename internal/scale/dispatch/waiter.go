@@ -1,6 +1,7 @@
 package dispatch
 
 import (
+	"sync/atomic"
 	"time"
 
 	"github.com/weir-run/weir/internal/base/light"
@@ -79,8 +80,8 @@ type Waiter struct {
 	sessionStream bool
 	// late: the request counts in fleet.Pod.LateRequests.
 	late bool
-	// early: the request counts in fleet.Pod.EarlyRequests.
-	early bool
+	// countedIn is fleet.Pod.RequestsBeforeRetired, RequestsAfterRetired, or nil.
+	countedIn *atomic.Int32
 	// retrying: the request is in WaitForOtherPod.
 	retrying bool
 	// listed: the request matches the light_requests of a pod; see light.go.

@@ -368,9 +368,9 @@ type Pod struct {
 	// Calls is the number of asynchronous calls that this instance of weir has in the pod. LateRequests are the running
 	// requests that the pod has got while it drained its calls. The dispatcher counts both.
 	Calls, LateRequests atomic.Int32
-	// EarlyRequests are the running requests of clients that it has got before it was retired, without event streams and
+	// These are the running requests of clients that it has got before and after it was retired, without event streams and
 	// upgraded connections. The dispatcher counts them too.
-	EarlyRequests atomic.Int32
+	RequestsBeforeRetired, RequestsAfterRetired atomic.Int32
 
 	oomLimit       atomic.Pointer[OOMLimit] // nil unless it has run out of memory
 	lastFailedCall atomic.Pointer[time.Time]
