@@ -115,7 +115,7 @@ func (p *parser) checkKeys() {
 		all := place.of(p.src)
 		for _, name := range slices.Sorted(maps.Keys(all)) {
 			v := rawValue{name, all[name], place.name, systemWeir}
-			if meant := KeysAnnotationFor(name, v.text); meant == name {
+			if meant := KeysAnnotationFor(name, v.text); meant != "" && meant == name {
 				if _, valid := parseKeyHashes(v.text); !valid {
 					p.reject(v, expectedKeys)
 				}
