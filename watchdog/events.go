@@ -49,7 +49,7 @@ func (w *Watchdog) onEvent(event handler.Event) {
 		}
 		w.log.printf("forwarding requests to the handler at %s%s", e.Address, e.Others)
 	case handler.PortAmbiguous:
-		w.warnOfAmbiguousPort(e)
+		w.onPortAmbiguous(e)
 	case handler.LoopbackUsed:
 		w.warnOfLoopback(fmt.Sprintf("the handler can be reached only at %s", e.Address), "let it listen on all addresses of the container")
 	case handler.StartSlow:
@@ -115,15 +115,23 @@ func (w *Watchdog) onEvent(event handler.Event) {
 	}
 }
 
-// warnOfAmbiguousPort also reaches the user of weir run.
-func (w *Watchdog) warnOfAmbiguousPort(a handler.PortAmbiguous) {
-	remedy := "start fwatchdog with -wrap PORT"
-	if w.cfg.replica {
-		remedy = "set " + contract.SettingName("http_upstream_url")
+func (w *Watchdog) onPortAmbiguous(a handler.PortAmbiguous) {
+	var addresses []string
+	for _, address := range a.Addresses {
+		addresses = append(addresses, address.String())
 	}
-	text := fmt.Sprintf("warning: the handler serves HTTP at both %s and %s. All requests go to the first, which is a guess; to name the port, %s", a.Chosen, a.Other, remedy)
-	parent.Send(contract.Event{Kind: contract.EventFailure, Text: text})
-	w.log.warnf("%s", text)
+	list := strings.Join(addresses, " and ")
+	parent.Send(contract.Event{Kind: contract.EventServing})
+	parent.Send(contract.Event{Kind: contract.EventPortAmbiguous, Text: list})
+	w.log.errorf("error: the handler serves HTTP at %s, and one may be an admin page. All requests get 502; %s", list, w.portAdvice())
+}
+
+// portAdvice says how to end a handler.PortAmbiguous. Callers see it too.
+func (w *Watchdog) portAdvice() string {
+	if w.cfg.replica {
+		return contract.PortAdvice()
+	}
+	return "name the application's port with fwatchdog -wrap PORT -- COMMAND, or with upstream_url"
 }
 
 func (w *Watchdog) warnOfKill(grace time.Duration) {

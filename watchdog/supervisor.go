@@ -111,6 +111,7 @@ func (w *Watchdog) httpRunner() (_ call.Runner, err error) {
 	}
 	cfg.HasNeighbors, cfg.AvoidLoopback = c.replica, c.AvoidLoopback
 	w.warnOfLoopbackURL()
+	cfg.PortAdvice = w.portAdvice()
 	cfg.Restart, cfg.FaultGrace = c.restartsOnCrash(), c.KillGrace
 	if c.restartsWhenStuck() {
 		cfg.Stuck = w.restartReason
@@ -138,6 +139,8 @@ func (w *Watchdog) httpRunner() (_ call.Runner, err error) {
 	}
 	if cfg.Restart {
 		w.metrics.registerCrashMetrics()
+	}
+	if cfg.Restart || cfg.FindPort {
 		w.chain.Responds = w.supervisor.RecordResponse
 	}
 	return call.ProxyRunner(w.supervisor, p), nil

@@ -109,12 +109,13 @@ func TestRunServerPort(t *testing.T) {
 }
 
 //test:slow
-func TestRunWarnsOfAGuessedPort(t *testing.T) {
+func TestRunRefusesToGuessAPort(t *testing.T) {
 	t.Parallel()
-	script := fmt.Sprintf("%s %s & %[1]s %[3]s", fixedServer(t), programtest.FreeAddr(t), programtest.FreeAddr(t))
-	p := newRun(t, "--", "sh", "-c", script).launchRun()
+	p := newRun(t, "--", fixedServer(t), programtest.FreeAddr(t), programtest.FreeAddr(t)).launchRun()
 	p.get("/function/f")
-	p.WaitLog("which is a guess; to name the port, set --server-port")
+	p.WaitLog("name the application's port with --server-port")
+	p.get("/function/f").check(t, http.StatusServiceUnavailable, "--server-port")
+	p.waitStatus(newTerminal(t, p.Dir), "f", "no replica can start: the server has several HTTP ports")
 }
 
 //test:slow

@@ -11,6 +11,7 @@ import (
 	"strconv"
 	"time"
 
+	"github.com/weir-run/weir/internal/base/contract"
 	"github.com/weir-run/weir/internal/host/proctable"
 	"github.com/weir-run/weir/internal/scale/fleet"
 )
@@ -30,7 +31,10 @@ const (
 	outagePollInterval = 100 * time.Millisecond
 )
 
-const reasonProgramMissing = "ProgramMissing"
+const (
+	reasonProgramMissing = "ProgramMissing"
+	reasonPortAmbiguous  = "PortAmbiguous"
+)
 
 // outageClock measures an outage without the time in which the command works, as a compiler does. The zero value means no outage.
 type outageClock struct {
@@ -123,6 +127,7 @@ func (s *watchdogSession) findOutage(isDown bool, firstStart time.Duration) (_ s
 	}
 	s.mu.Lock()
 	missing := s.missing
+	rivalPorts := s.rivalPorts
 	s.mu.Unlock()
 	p := s.r.workload.provider
 	p.mu.Lock()
@@ -135,6 +140,10 @@ func (s *watchdogSession) findOutage(isDown bool, firstStart time.Duration) (_ s
 	}
 	if !s.isServerFound() {
 		return startProblem{}, 0
+	}
+	if rivalPorts != "" {
+		advice := ", and one may be an admin page; " + contract.PortAdvice()
+		return startProblem{reason: reasonPortAmbiguous, text: "the server has HTTP ports at " + rivalPorts + advice, public: "the server has several HTTP ports" + advice}, 0
 	}
 	setting := "weir/hold-timeout"
 	patience = closedPortPatience

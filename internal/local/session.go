@@ -37,6 +37,7 @@ type watchdogSession struct {
 	listens       bool     // fwatchdog has found the server
 	starting      bool     // between EventStarting and EventServing
 	missing       string   // of the last EventProgramMissing, until EventProgramFound or until the replica is ready again
+	rivalPorts    string   // of the last EventPortAmbiguous, until EventServing
 	slowToListen  bool     // the status has said that it does not listen
 	readyStatus   int      // of the last EventNotReady
 	addressTaken  bool     // by another replica
@@ -113,6 +114,7 @@ func (s *watchdogSession) handleEvent(e contract.Event) {
 	case e.Kind == contract.EventServing:
 		s.listens = true
 		s.starting = false
+		s.rivalPorts = ""
 		if e.Port == 0 {
 			break // upstream_url has told the port already
 		}
@@ -120,6 +122,8 @@ func (s *watchdogSession) handleEvent(e contract.Event) {
 			e.Port = 0
 		}
 		p.setServerPort(s.r, e.Port)
+	case e.Kind == contract.EventPortAmbiguous:
+		s.rivalPorts = fmt.Sprintf("%.200s", e.Text)
 	case e.Kind == contract.EventNotReady:
 		s.readyStatus = e.Status
 	case e.Kind == contract.EventBusy:

@@ -23,6 +23,7 @@ def listen(name, port, host="127.0.0.1", status=200):
         def do_GET(self):
             self.send_response(status); self.send_header("Content-Length", len(name)); self.end_headers(); self.wfile.write(name.encode())
             print(name, "has answered", self.path, flush=True)
+        do_POST = do_GET
     return ThreadingHTTPServer((host, port), Handler)
 def serve(s):
     threading.Thread(target=s.serve_forever, args=[.005]).start()
@@ -105,7 +106,7 @@ func TestReloadDoesNotLoseRequestsToAHelper(t *testing.T) {
 until("close"); close(s); until("open"); serve(listen("server", FIXED))`)
 	w.ready()
 	pass("run")
-	w.WaitLog("helper has answered /metrics")
+	w.WaitLog("it also listens on")
 	pass("close")
 	w.waitStatus("/", 502)
 	for range 200 { // gives fwatchdog time for the wrong choice
@@ -113,7 +114,7 @@ until("close"); close(s); until("open"); serve(listen("server", FIXED))`)
 	}
 	pass("open")
 	w.waitAnswerFrom(t, "server")
-	if strings.Contains(w.Log.String(), "helper has answered /\n") {
+	if strings.Contains(w.Log.String(), "helper has answered") {
 		t.Error("the helper has got a request")
 	}
 }
@@ -122,7 +123,7 @@ until("close"); close(s); until("open"); serve(listen("server", FIXED))`)
 func TestSidePortNeverStandsIn(t *testing.T) {
 	w, pass := startWithHelpers(t, `s = serve(listen("server", FIXED))
 until("other"); serve(listen("other", OTHER)); until("close"); close(s); until("open"); serve(listen("server", FIXED))`)
-	w.ready()
+	wantBody(t, w.ready().do("POST", "/", ""), "server")
 	pass("other")
 	w.WaitLog("it also listens on")
 	pass("close")
@@ -153,8 +154,8 @@ func TestClosedPortIsChosenAnew(t *testing.T) {
 func TestSidePortDoesNotStandInAfterARestart(t *testing.T) {
 	w, pass := startWithHelpers(t, `
 if os.path.exists("again"): serve(listen("other", OTHER)); until("loaded"); serve(listen("server", FIXED))
-else: serve(listen("server", FIXED)); until("other"); serve(listen("other", OTHER))`, "handler_max_requests=1")
-	w.ready()
+else: serve(listen("server", FIXED)); until("other"); serve(listen("other", OTHER))`, "handler_max_requests=2")
+	wantBody(t, w.ready().do("POST", "/", ""), "server")
 	pass("other")
 	w.WaitLog("it also listens on")
 	pass("again")
@@ -168,20 +169,53 @@ else: serve(listen("server", FIXED)); until("other"); serve(listen("other", OTHE
 }
 
 //test:slow
-func TestTwoCandidatesAreNamed(t *testing.T) {
-	w, _ := startWithHelpers(t, `serve(listen("one", FIXED)); serve(listen("two", OTHER)); print("ports", FIXED, OTHER, flush=True)`)
-	w.WaitLog("which is a guess")
-	w.WaitLog("stdout: ports ")
-	_, rest, _ := strings.Cut(w.Log.String(), "stdout: ports ")
-	if ports := strings.Fields(rest); w.logLines("warning", ":"+ports[0], ":"+ports[1], "-wrap PORT") != 1 {
-		t.Error("want one warning with both ports and the remedy")
+func TestTwoCandidatesAreRefused(t *testing.T) {
+	for name, env := range map[string][]string{"default": nil, "with ready_path": {"ready_path=/"}} {
+		t.Run(name, func(t *testing.T) {
+			w, pass := startWithHelpers(t, `one, two = listen("one", FIXED), listen("two", OTHER); print("ports", FIXED, OTHER, flush=True)
+serve(one); serve(two); until("close"); close(two); print("closed", flush=True)`, env...)
+			w.WaitLog("All requests get 502")
+			pass("close")
+			w.WaitLog("stdout: closed")
+			if r := w.do("GET", "/", ""); r.StatusCode != 502 || !strings.Contains(r.body, "-wrap PORT") {
+				t.Errorf("got %d %q, want 502 with the remedy", r.StatusCode, r.body)
+			}
+			if w.status("/_/ready") == 200 {
+				t.Error("fwatchdog is ready")
+			}
+			_, rest, _ := strings.Cut(w.Log.String(), "stdout: ports ")
+			if ports := strings.Fields(rest); w.logLines("error", ":"+ports[0], ":"+ports[1], "-wrap PORT") != 1 {
+				t.Error("want one error with both ports and the remedy")
+			}
+		})
+	}
+}
+
+//test:slow
+func TestRefusalEndsWhenPORTOpens(t *testing.T) {
+	w, pass := startWithHelpers(t, `serve(listen("one", FIXED)); serve(listen("two", OTHER)); until("loaded"); serve(listen("server", int(os.environ["PORT"])))`)
+	w.WaitLog("All requests get 502")
+	pass("loaded")
+	w.waitAnswerFrom(t, "server")
+	w.ready()
+}
+
+//test:slow
+func TestLaterPortGetsNoBytes(t *testing.T) {
+	w, pass := startWithHelpers(t, `serve(listen("server", FIXED)); until("deployed"); serve(listen("input", OTHER))`)
+	wantBody(t, w.ready().do("POST", "/deploy", ""), "server")
+	pass("deployed")
+	w.WaitLog("it also listens on")
+	wantBody(t, w.do("GET", "/", ""), "server")
+	if w.logLines("input has answered")+w.logLines("it also listens on", "(") > 0 {
+		t.Error("the later port was examined")
 	}
 }
 
 // Each program runs in a network of its own, where it may listen on port 80 and on all addresses.
 //
 //test:slow
-func TestGuessKeepsTheProtectionOfTheImage(t *testing.T) {
+func TestChoiceKeepsTheProtectionOfTheImage(t *testing.T) {
 	t.Parallel()
 	if out, err := exec.Command("unshare", "-rn", "ip", "link", "set", "lo", "up").CombinedOutput(); err != nil {
 		t.Skipf("network namespaces are not available: %v %s", err, out)
@@ -189,8 +223,8 @@ func TestGuessKeepsTheProtectionOfTheImage(t *testing.T) {
 	const prelude = `
 import urllib.error, urllib.request
 PORT, ALL, URL = int(os.environ.get("PORT", 0)), "0.0.0.0", "http://127.0.0.1:" + os.environ["port"]
-def get(path):
-    try: return urllib.request.urlopen(URL + path)
+def get(path, body=None):
+    try: return urllib.request.urlopen(URL + path, body)
     except urllib.error.HTTPError as e: return e
 def front(respond):
     class Handler(BaseHTTPRequestHandler):
@@ -202,36 +236,44 @@ def front(respond):
     s = ThreadingHTTPServer((ALL, 80), Handler)
     if os.fork() == 0: s.serve_forever()
     s.socket.close()
+def child(*args):
+    if os.fork() == 0: listen(*args).serve_forever()
 def logged(text):
     while text not in open("log").read(): time.sleep(.005)
 def forward(path):
     r = get(path)
     return r.status, r.headers.items(), r.read()
 `
+	const refusal = "a refusal"
 	for name, c := range map[string]struct{ program, want string }{
 		"front with a password":                       {`front(lambda _: (401, [], b"front")); serve(listen("app", PORT, ALL))`, "front"},
 		"front that redirects":                        {`front(lambda p: (301, [("Location", "https://localhost" + p)], b"")); serve(listen("app", PORT, ALL))`, "app"},
 		"front before fwatchdog":                      {`front(forward); serve(listen("app", 9000, ALL))`, "app"},
 		"front that forwards some paths to fwatchdog": {`front(lambda p: forward("/api") if p == "/" else (404, [], b"front")); serve(listen("app", PORT, ALL))`, "app"},
 		"socket for reloads":                          {`serve(listen("side", 24678, ALL, 426)); serve(listen("app", 3001)); logged(":24678")`, "app"},
-		"side port after a request":                   {`serve(listen("app", 3001)); get("/").read(); serve(listen("side", 9000, ALL)); logged("which is a guess")`, "app"},
+		"side port after a request":                   {`serve(listen("app", 3001)); get("/").read(); serve(listen("side", 9000, ALL)); logged("get 502")`, refusal},
 		"API without a home page":                     {`serve(listen("app", 7000, ALL, 404)); serve(listen("admin", 8000)); logged(":8000")`, "app"},
 		"admin port after a request":                  {`serve(listen("admin", 9001)); get("/").read(); serve(listen("app", 3000, ALL)); logged("handler at 127.0.0.1:3000")`, "app"},
-		"public admin port after a request":           {`serve(listen("app", 7860, ALL)); get("/").read(); serve(listen("admin", 8000, ALL)); logged("which is a guess")`, "app"},
+		"public admin port after a request":           {`serve(listen("app", 7860, ALL)); get("/").read(); serve(listen("admin", 8000, ALL)); logged("get 502")`, refusal},
 		"front after a request":                       {`serve(listen("app", 3001)); get("/"); front(lambda _: (401, [], b"front")); logged("handler at 127.0.0.1:80")`, "front"},
+		"two public ports":                            {`serve(listen("statistics", 8404, ALL)); serve(listen("site", 3000, ALL)); logged("get 502")`, refusal},
+		"public page of a supervisor":                 {`serve(listen("page", 9001, ALL)); get("/").read(); child("app", PORT, ALL); logged("get 502")`, refusal},
+		"private page of a supervisor":                {`serve(listen("page", 9001)); get("/").read(); child("app", PORT); logged("handler at 127.0.0.1:%d" % PORT)`, "app"},
+		"cell of a notebook":                          {`serve(listen("notebook", 8888)); get("/", b"run").read(); child("files", PORT, ALL); logged("also listens")`, "notebook"},
 		"private admin port":                          {`serve(listen("site", 9000, ALL)); serve(listen("admin", 3000))`, "site"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			dir := t.TempDir()
 			writeFile(t, filepath.Join(dir, "server.py"), helperPrelude+prelude+c.program+`
-print("fwatchdog gives", get("/").read().decode(), "to clients", flush=True); threading.Event().wait()`)
+body = get("/").read().decode()
+print("fwatchdog gives", "a refusal" if "-wrap PORT" in body else body, "to clients", flush=True); threading.Event().wait()`)
 			cmd := exec.Command("unshare", "-rn", "bash", "-c", `ip link set lo up && exec "$0" -- "$1" server.py > >(tee log) 2>&1`, fwatchdogPath(t), interpreter(t, "python3"))
 			cmd.Dir = dir
 			w := startCommand(t, cmd, "upstream_url=", "FIXED=0", "OTHER=0")
 			w.WaitLog("to clients")
 			if w.logLines("fwatchdog gives "+c.want+" to clients") != 1 {
-				t.Errorf("the answer does not come from the %s", c.want)
+				t.Errorf("clients do not get: %s", c.want)
 			}
 		})
 	}

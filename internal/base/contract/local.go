@@ -53,13 +53,16 @@ const (
 	// lists the URLs of the TCP ports on which the handler listens, if there are any.
 	EventSlowStart = "waiting"
 	// EventServing means that the handler listens, and precedes its first request. Port is the one that fwatchdog
-	// has chosen, and 0 with upstream_url. It follows each new choice, and may be repeated without one.
+	// has chosen, and 0 with upstream_url or before EventPortAmbiguous. It follows each new choice, and may be repeated without one.
 	EventServing = "serving"
+	// EventPortAmbiguous means that fwatchdog refuses requests until the next EventServing, because each of the addresses
+	// in Text may be the application's.
+	EventPortAmbiguous = "portAmbiguous"
 	// EventNotReady means that ready_path has not passed yet, and has responded with a new Status. It is sent in every mode.
 	EventNotReady = "notReady"
 	// EventFailure precedes a line of the log that a user of weir run must see, and has it in Text, without the
 	// time. In every mode, these are a request with the status 500 or 504, a handler that cannot sleep or
-	// hibernate, a guess between two ports, and a command that is not found or not executable. With Repeats,
+	// hibernate, and a command that is not found or not executable. With Repeats,
 	// an EventStopping has told the cause.
 	EventFailure = "failure"
 	// EventAddressTaken precedes fwatchdog's exit if another replica has the handler's address.
@@ -80,3 +83,11 @@ const (
 	// follow "because". The next request starts it again.
 	EventStopping = "stopping"
 )
+
+// PortAdvice tells the user of a local weir how to end an EventPortAmbiguous.
+func PortAdvice() string {
+	if flagNamesInMessages.Load() {
+		return "name the application's port with --server-port"
+	}
+	return "name the application's port in the function's environment, as in upstream_url: http://127.0.0.1:3000"
+}

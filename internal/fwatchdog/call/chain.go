@@ -50,7 +50,7 @@ type Chain struct {
 	// Failure returns why the handler cannot start again, or nil. The field may be nil.
 	Failure func() error
 	// Responds is called when the handler begins a response. The field may be nil.
-	Responds func()
+	Responds func(r *http.Request, status int)
 
 	// The Chain counts these for the drain and the liveness probe.
 	Streams    StreamCounter

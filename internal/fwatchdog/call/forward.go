@@ -14,6 +14,9 @@ import (
 func ProxyRunner(s *handler.Supervisor, p *proxy.Proxy) Runner {
 	survival := &handler.SurvivalCheck{Proxy: p}
 	return func(c *Call) (err error) {
+		if err := s.CheckPort(); err != nil {
+			return err
+		}
 		exec, write := c.deadlines()
 		switch {
 		case c.clock == nil: // a readiness check must not wake the handler

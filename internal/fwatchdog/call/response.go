@@ -18,9 +18,6 @@ import (
 // ResponseStarted reports whether the client may have received a part of the response. It is valid until fail sets Status.
 func (c *Call) ResponseStarted() bool { return c.Status != 0 }
 
-// Succeeded implements handler.Response.
-func (c *Call) Succeeded() bool { return c.Status < http.StatusBadRequest }
-
 // Unwrap makes http.ResponseController work.
 func (c *Call) Unwrap() http.ResponseWriter { return c.ResponseWriter }
 
@@ -37,7 +34,7 @@ func (c *Call) WriteHeader(status int) {
 		delete(h, contract.HeaderSlotHeld)
 		delete(h, contract.HeaderDeadline)
 		delete(h, contract.HeaderFailure)
-		c.recordResponseStart()
+		c.recordResponseStart(status)
 		if c.clock != nil && status >= 200 {
 			c.clock.beginResponse(h)
 			c.forgetDepartures()
@@ -132,7 +129,7 @@ func (c *Call) Hijack() (net.Conn, *bufio.ReadWriter, error) {
 		c.addServerTiming()
 		c.forgetDepartures()
 		c.markLongLived()
-		c.recordResponseStart()
+		c.recordResponseStart(http.StatusSwitchingProtocols)
 		c.beginWrite()
 		if c.Status == 0 {
 			c.Status = http.StatusSwitchingProtocols
@@ -141,9 +138,9 @@ func (c *Call) Hijack() (net.Conn, *bufio.ReadWriter, error) {
 	return conn, rw, err
 }
 
-func (c *Call) recordResponseStart() {
+func (c *Call) recordResponseStart(status int) {
 	if c.chain.Responds != nil {
-		c.chain.Responds()
+		c.chain.Responds(c.Request, status)
 	}
 }
 

@@ -15,10 +15,9 @@ import (
 	"github.com/weir-run/weir/internal/fwatchdog/activity"
 	"github.com/weir-run/weir/internal/host/proctable"
 	"github.com/weir-run/weir/internal/host/sockdiag"
-	"github.com/weir-run/weir/internal/http/proxy"
 )
 
-// Without upstream_url, the Supervisor finds the port on which the handler listens.
+// Without upstream_url, the Supervisor finds the ports on which the handler listens. portchoice.go decides between them.
 
 const (
 	// uncertainPortDelay is how long a port that may not be the handler's main port is passed over.
@@ -30,7 +29,7 @@ const (
 	unacceptingPortDelay = 25 * time.Second
 	// portIdentifyTimeout is how long the responses of new ports are awaited before the choice.
 	portIdentifyTimeout = 100 * time.Millisecond
-	// portWatchDuration is how long after the choice a better port is still looked for.
+	// portWatchDuration is how long the chosen port may give way to a better one.
 	portWatchDuration = 2 * time.Minute
 	// maxRescanInterval is the longest pause between scans after the choice.
 	maxRescanInterval = 5 * time.Second
@@ -49,29 +48,31 @@ type portFinder struct {
 	offered    uint16                              // the value of PORT
 	given      uint16                              // the same, or the choice of the last start
 	named      bool                                // the command has that value
-	only       bool                                // no other port may be chosen
+	only       bool                                // all other ports are ignored
 	scan       func() []netip.AddrPort             // where the handler listens
 	owners     func() map[uint16][]int             // the lineage of each port
 	stated     []string                            // the numbers in the command and its environment
 	use        func(netip.AddrPort) netip.AddrPort // sends requests to that port, and returns at which address
 	report     func(Event)
-	dials      *proxy.DialCounter // also counts the connections of identify
-	began      time.Time          // the start
-	fixedUntil time.Time          // if the last start has chosen a fixed port, random ones are passed over until then
+	identify   func(context.Context, netip.AddrPort) portKind
+	began      time.Time // the start
+	fixedUntil time.Time // if the last start has chosen a fixed port, random ones are passed over until then
 
 	listeners []netip.AddrPort // of the last scan
+	scanned   time.Time        // its time
 	used      netip.AddrPort   // the last result of use
 	ports     map[uint16]*handlerPort
 	side      []uint16     // the ports that have been open beside the chosen one, also in the last start
 	chosen    *handlerPort // nil before the choice; may be closed
-	lost      uint16       // the first fixed port that was replaced because it had closed; it is chosen again if it returns
+	lost      uint16       // the first fixed port that was replaced because it had closed; it counts as named if it returns
 	watched   time.Time    // the beginning of portWatchDuration
 	nextScan  time.Time
-	logged    int  // the number of ports in the last PortChosen; -1 after a new choice
-	warned    bool // a PortAmbiguous has been reported for the choice
+	logged    int // the number of ports in the last PortChosen; -1 after a new choice
 
-	front   atomic.Pointer[frontProxy]  // nil unless the chosen port is one; any goroutine may read it
-	current atomic.Pointer[handlerPort] // chosen, for any goroutine
+	// Any goroutine may read these.
+	front     atomic.Pointer[frontProxy]  // nil unless the chosen port is one
+	current   atomic.Pointer[handlerPort] // chosen
+	ambiguous atomic.Bool                 // requests are refused
 }
 
 // preparePortFinder sets l.finder, and returns the handler's PORT and its environment. Call it before the handler starts.
@@ -94,10 +95,10 @@ func (s *Supervisor) preparePortFinder(l *launchedProcess) (port uint16, environ
 			s.cfg.Proxy.SetAddress(address.String())
 			return address
 		},
-		report: s.cfg.OnEvent,
-		dials:  &s.cfg.Proxy.Dials,
-		began:  time.Now(),
-		side:   slices.Clone(s.history.others),
+		report:   s.cfg.OnEvent,
+		identify: func(ctx context.Context, a netip.AddrPort) portKind { return identifyPort(ctx, a, &s.cfg.Proxy.Dials) },
+		began:    time.Now(),
+		side:     slices.Clone(s.history.others),
 	}
 	s.finder.Store(l.finder)
 	if s.history.fixed {
@@ -111,7 +112,7 @@ func notDigit(r rune) bool { return r < '0' || r > '9' }
 
 // isEphemeral reports whether a port is in the kernel's ephemeral range, and nothing shows that somebody has asked for it.
 func (f *portFinder) isEphemeral(port uint16) bool {
-	return activity.IsEphemeral(port) && !slices.Contains(wellKnownPorts, port) && !slices.Contains(f.stated, strconv.Itoa(int(port)))
+	return activity.IsEphemeral(port) && !slices.Contains(defaultPorts, port) && !slices.Contains(f.stated, strconv.Itoa(int(port)))
 }
 
 // chosenPortClosed reports whether the chosen port has closed.
@@ -130,27 +131,37 @@ func (f *portFinder) updateChoice(ctx context.Context) (found bool) {
 		f.classifyPorts(ctx)
 	}
 	f.choose()
-	return f.chosen != nil
+	if f.chosen == nil || f.chosenPortClosed() {
+		return f.chosen != nil
+	}
+	f.front.Store(newFrontProxy(f.chosen, f.ports[f.offered]))
+	f.recordSecondaryPorts()
+	if len(f.ports) > f.logged && !f.ambiguous.Load() {
+		f.logged = len(f.ports)
+		f.report(PortChosen{Address: f.used, Others: f.describePorts(f.chosen.address.Port())})
+	}
+	return true
 }
 
-// watch calls find for portWatchDuration after the choice and after each refused connection, because a handler may open its
-// main port after another one. It goes on while the choice may be a helper's port. The pauses grow, because scans
-// take CPU that a new pod may lack.
+// watch updates the choice until ctx is done. The pauses grow, because scans take CPU that a new pod may lack, and begin anew
+// after a refused connection. Only the given port needs no scans after portWatchDuration: beside another one, a port that is
+// first seen after the chosen one has closed would pass for its successor.
 func (f *portFinder) watch(ctx context.Context, refusals <-chan struct{}) {
 	for f.watched = cmp.Or(f.watched, time.Now()); ; {
 		age := time.Since(f.watched)
+		pause := min(age+minProbeInterval, max(maxScanPause, age/portScanPauseFactor), maxRescanInterval)
+		if left := rivalPeriod - time.Since(f.chosen.opened); left > 0 {
+			pause = min(pause, left) // this scan tells rivals from later ports
+		}
 		select {
 		case <-ctx.Done():
 			return
 		case <-refusals:
 			f.watched = time.Now()
-		case <-time.After(min(age+minProbeInterval, max(maxScanPause, age/portScanPauseFactor), maxRescanInterval)):
+		case <-time.After(pause):
 		}
-		if time.Since(f.watched) < portWatchDuration || f.chosen.random {
+		if time.Since(f.watched) < portWatchDuration || f.chosen.address.Port() != f.given || f.chosen.random {
 			f.updateChoice(ctx)
-		} else if f.chosen.kind != portFromEnv {
-			f.update()
-			f.recordSecondaryPorts() // one that is first seen after the chosen port has closed would pass for its successor
 		}
 	}
 }
@@ -162,7 +173,9 @@ func (f *portFinder) update() {
 	})
 	// Of several addresses with one port, IPv4 comes first.
 	slices.SortFunc(listeners, netip.AddrPort.Compare)
-	open, added := map[uint16]*handlerPort{}, false
+	now := time.Now()
+	open := map[uint16]*handlerPort{}
+	var added []*handlerPort
 	for _, l := range listeners {
 		port := l.Port()
 		if open[port] == nil && len(open) >= maxPorts && port != f.given {
@@ -170,39 +183,83 @@ func (f *portFinder) update() {
 		}
 		p := cmp.Or(open[port], f.ports[port])
 		if p == nil {
-			p, added = &handlerPort{address: connectAddress(l), kind: portUnresponsive, opened: time.Now(), loading: time.Now(), random: f.isEphemeral(port), private: true}, true
-			if port == f.given {
-				p.kind = portFromEnv
-			} else if f.chosen != nil && f.chosen.address == p.address && f.chosen.kind <= portDebugTool {
-				p = f.chosen
-			} else if slices.Contains(toolPorts, port) {
-				p.kind = portReserved
-			}
+			p = f.newPort(l, now)
+			added = append(added, p)
 		}
-		open[port], p.private = p, p.private && l.Addr().Unmap().IsLoopback()
+		p.private = p.private && l.Addr().Unmap().IsLoopback()
+		open[port] = p
 	}
-	f.ports, f.listeners = open, listeners
-	if added && (len(open) > 1 || open[f.given] == nil) { // the usual start, with PORT alone, does not pay for this
+	f.ports = open
+	f.listeners = listeners
+	onlyGiven := len(open) == 1 && open[f.given] != nil // the usual start does not pay for the lineages
+	if len(added) > 0 && !onlyGiven {
 		lineages := f.owners()
 		for port, p := range open {
 			p.lineage = lineages[port]
 		}
 	}
+	for _, p := range added {
+		if f.only {
+			p.ignored = p.kind != portNamed
+		} else if f.chosen != nil && p != f.chosen {
+			p.ignored = f.chosen.ignores(p, f.scanned.Sub(f.chosen.opened))
+		}
+	}
+	for _, p := range open {
+		p.ignored = p.ignored && !f.isSuccessor(p)
+	}
+	f.scanned = now
+}
+
+// newPort returns the chosen port if that has opened again, as after a reload.
+func (f *portFinder) newPort(l netip.AddrPort, now time.Time) *handlerPort {
+	port := l.Port()
+	p := &handlerPort{address: connectAddress(l), kind: portUnresponsive, opened: now, loading: now, random: f.isEphemeral(port), private: true}
+	switch {
+	case f.chosen != nil && f.chosen.address == p.address && f.chosen.kind <= portUnresponsive:
+		return f.chosen
+	case port == f.given, port == f.lost:
+		p.kind = portNamed
+	case slices.Contains(toolPorts, port):
+		p.kind = portReserved
+	}
+	return p
+}
+
+// needsExamination reports whether p is to get a request now. Beside PORT, only a proxy before it can matter.
+func (f *portFinder) needsExamination(p *handlerPort) bool {
+	given := f.ports[f.given]
+	helperEnded := f.chosenPortClosed() && f.chosen.random
+	undecided := f.chosen == nil || helperEnded
+	age := time.Since(p.opened)
+	switch {
+	case p.ignored, p.kind == portNamed, p.result != nil:
+		return false
+	case given != nil && !given.ignored && p.address.Port() != frontProxyPort:
+		return false
+	case p.kind == portReserved:
+		return undecided && age >= uncertainPortDelay
+	case p.kind == portNotHTTP: // a server may close connections while it starts
+		mayBeServer := !undecided && f.chosen.random && f.chosen.isDescendantOf(p) && age < portWatchDuration
+		due := time.Since(p.examined) >= min(age/2+maxProbeInterval, uncertainPortDelay)
+		wanted := undecided || mayBeServer
+		return wanted && due
+	}
+	return p.examined.IsZero()
 }
 
 // classifyPorts finds out the kinds of new ports, and reports whether it has waited for any. Ports
-// that respond later get their kind in a later call. Beside PORT, only wellKnownPorts are examined.
+// that respond later get their kind in a later call.
 func (f *portFinder) classifyPorts(ctx context.Context) (waited bool) {
 	for _, p := range f.ports {
-		undecided := f.chosen == nil || f.chosen.random && f.chosenPortClosed()
-		due := p.examined.IsZero() && (p.kind != portReserved || undecided && time.Since(p.opened) >= uncertainPortDelay)
-		// A server may close connections while it starts.
-		wanted := undecided || f.chosen.random && f.chosen.isDescendantOf(p) && time.Since(p.opened) < portWatchDuration
-		again := p.kind == portNotHTTP && wanted && time.Since(p.examined) >= min(time.Since(p.opened)/2+maxProbeInterval, uncertainPortDelay)
-		matters := f.ports[f.given] == nil || !f.only && p.kind != portFromEnv && slices.Contains(wellKnownPorts, p.address.Port())
-		if p.result == nil && matters && (due || again) {
-			p.examined, p.result, waited = time.Now(), make(chan portKind, 1), true
-			go func(result chan<- portKind) { result <- identifyPort(ctx, p.address, f.dials) }(p.result)
+		if p.kind == portUnresponsive && !p.ignored && len(f.ports) > 1 && time.Since(p.opened) < portWatchDuration && hasBacklog(p.address.Port()) {
+			p.loading = time.Now()
+		}
+		if f.needsExamination(p) {
+			waited = true
+			p.examined = time.Now()
+			p.result = make(chan portKind, 1)
+			go func(result chan<- portKind) { result <- f.identify(ctx, p.address) }(p.result)
 		}
 	}
 	deadline := time.Now().Add(portIdentifyTimeout)
@@ -219,78 +276,16 @@ func (f *portFinder) classifyPorts(ctx context.Context) (waited bool) {
 	return waited
 }
 
-// choose uses the best port. It changes an earlier choice only as replaces says.
-func (f *portFinder) choose() {
-	all := f.portsBestFirst()
-	for _, p := range all {
-		if p.kind == portUnresponsive && len(all) > 1 && time.Since(p.opened) < portWatchDuration && hasBacklog(p.address.Port()) {
-			p.loading = time.Now()
-		}
-	}
-	for _, p := range all {
-		if slices.ContainsFunc(all, func(o *handlerPort) bool { return p.isHelperOf(o) || !f.only && o.isProxyFor(p) }) {
-			continue
-		}
-		if p.kind > portUnresponsive || p.kind >= portMaybeMetrics && time.Since(p.opened) < uncertainPortDelay {
-			continue
-		}
-		if p.kind != portFromEnv && (f.only || f.named && f.ports[f.given] == nil && time.Since(p.opened) < envPortWaitTimeout) {
-			continue
-		}
-		if p.kind == portUnresponsive && f.chosen == nil && time.Since(f.began) < unacceptingPortDelay && hasBacklog(p.address.Port()) {
-			continue // a request would only wait behind that of identify, and miss a port that opens later
-		}
-		if f.chosen == nil || f.shouldSwitchTo(p) {
-			if f.chosenPortClosed() && !f.chosen.random {
-				f.lost = cmp.Or(f.lost, f.chosen.address.Port())
-			}
-			f.chosen, f.logged, f.warned = p, -1, false
-			f.used = f.use(p.address)
-			f.current.Store(p)
-			break
-		}
-	}
-	if f.chosen == nil || f.chosenPortClosed() {
-		return
-	}
-	f.front.Store(newFrontProxy(f.chosen, f.ports[f.offered]))
-	f.recordSecondaryPorts()
-	if len(f.ports) > f.logged {
-		f.logged = len(f.ports)
-		f.report(PortChosen{f.used, f.describePorts(f.chosen.address.Port())})
-	}
-	for _, p := range all {
-		if !f.warned && p != f.chosen && (p.kind <= portHTTP2 || p.kind == portProxyLoop) && p.kind != portRedirect && !p.isHelperOf(f.chosen) {
-			f.warned = true
-			f.report(PortAmbiguous{f.used, p.address})
-		}
-	}
-}
-
 // recordSecondaryPorts adds to f.side. A server on a random port may open the next one just before it closes the last.
 func (f *portFinder) recordSecondaryPorts() {
 	f.side = slices.DeleteFunc(f.side, func(port uint16) bool {
 		return port == f.chosen.address.Port() || f.ports[port] == nil && f.isEphemeral(port)
 	})
 	for port, p := range f.ports {
-		if !f.chosenPortClosed() && p != f.chosen && !slices.Contains(f.side, port) && (!p.random || !f.chosen.random || time.Since(p.opened) >= uncertainPortDelay) {
+		if p != f.chosen && !slices.Contains(f.side, port) && (!p.random || !f.chosen.random || time.Since(p.opened) >= uncertainPortDelay) {
 			f.side = append(f.side, port)
 		}
 	}
-}
-
-// shouldSwitchTo reports whether p is better than the chosen port, or has opened in its place. While a server is down, no
-// request goes to its side ports, to its helpers or to what it protects.
-func (f *portFinder) shouldSwitchTo(p *handlerPort) bool {
-	side := slices.Contains(f.side, p.address.Port())
-	switch {
-	case side && f.chosen.isProxyFor(p), p.isHelperOf(f.chosen) && (side || p.isDescendantOf(f.chosen)):
-		return false
-	case f.chosenPortClosed() && !side && (f.chosen.kind != portFromEnv || p.kind == portFromEnv):
-		return true
-	}
-	return p.rank() < f.chosen.rank() && !f.chosen.isProvenAgainst(p) || p.isProxyFor(f.chosen) || f.chosen.isHelperOf(p) ||
-		p != f.chosen && p.address.Port() == f.lost && p.rank() == f.chosen.rank()
 }
 
 // hasBacklog reports whether connections to a port wait to be accepted. It is false where the kernel does not tell.

@@ -30,6 +30,8 @@ var (
 	// redirectPattern matches a redirect of the request for contract.ReadyPath that keeps or drops the path, as one to
 	// HTTPS does, and captures its origin. A redirect to a login page has another path, or a query.
 	redirectPattern = regexp.MustCompile(`(?i)\nlocation: *(https?://[^/?\s]+)(/|` + contract.ReadyPath + `)?\r\n`)
+	// tlsPattern matches what Apache, nginx, Tomcat and Go answer on a port for HTTPS.
+	tlsPattern = regexp.MustCompile(`(?s)^HTTP/1\.. 400 .*(HTTPS (port|server)|SSL-enabled server port|requires TLS)`)
 	// metricsLinkPattern matches the home page of an exporter.
 	metricsLinkPattern = regexp.MustCompile(`(?i)(href=["']?|\nlocation: *)[./]*metrics\b`)
 )
@@ -66,8 +68,10 @@ func identifyPort(ctx context.Context, address netip.AddrPort, dials *proxy.Dial
 	switch {
 	case isHTTP2Settings(response):
 		return portHTTP2
-	case !bytes.HasPrefix(response, []byte("HTTP/1.")):
+	case !bytes.HasPrefix(response, []byte("HTTP/1.")), tlsPattern.Match(response):
 		return portNotHTTP
+	case bytes.Contains(response, []byte("\nServer: Medusa/")): // its page accepts a POST, and so would pass for the application
+		return portSupervisor
 	case bytes.Contains(response, []byte("WebSockets request was expected")): // node --inspect
 		return portDebugger
 	case isMetrics(response):
@@ -79,10 +83,7 @@ func identifyPort(ctx context.Context, address netip.AddrPort, dials *proxy.Dial
 			return portMaybeMetrics
 		}
 	}
-	switch {
-	case slices.Contains(wellKnownPorts, address.Port()):
-		return portWellKnown
-	case slices.Contains(toolPorts, address.Port()):
+	if slices.Contains(toolPorts, address.Port()) {
 		return portDebugTool
 	}
 	return portHTTP

@@ -206,7 +206,7 @@ func (s *Supervisor) wake(ctx context.Context) error {
 func (s *Supervisor) awaitReadyPath(ctx context.Context) (lastStatus int, _ error) {
 	for {
 		status, ok := s.probeReadyPath(ctx)
-		if ok {
+		if ok || s.CheckPort() != nil { // requests get that error
 			return status, nil
 		}
 		if ctx.Err() == nil {
@@ -221,7 +221,11 @@ func (s *Supervisor) awaitReadyPath(ctx context.Context) (lastStatus int, _ erro
 
 // recordPorts remembers the choice of f, which may be nil, unless the server's port may be another one.
 func (h *startHistory) recordPorts(f *portFinder) {
-	if f == nil || f.chosenPortClosed() || f.chosen.random && slices.ContainsFunc(f.portsBestFirst(), func(p *handlerPort) bool { return p.kind == portUnresponsive || f.chosen.isDescendantOf(p) }) {
+	if f == nil || f.chosenPortClosed() || f.ambiguous.Load() {
+		return
+	}
+	mayBeServer := func(p *handlerPort) bool { return p.result != nil || f.chosen.isDescendantOf(p) }
+	if f.chosen.random && slices.ContainsFunc(f.portsBestFirst(), mayBeServer) {
 		return
 	}
 	h.fixed = !f.chosen.random

@@ -119,8 +119,8 @@ type PortChosen struct {
 	Others  string
 }
 
-// PortAmbiguous follows a PortChosen once if the Other port serves an application too.
-type PortAmbiguous struct{ Chosen, Other netip.AddrPort }
+// PortAmbiguous reports that requests are refused until the next PortChosen, because each of the Addresses may be the application's.
+type PortAmbiguous struct{ Addresses []netip.AddrPort }
 
 // LoopbackUsed reports once that requests go to this Address in spite of Config.AvoidLoopback.
 type LoopbackUsed struct{ Address netip.AddrPort }

@@ -143,5 +143,4 @@ type recorder struct{ *httptest.ResponseRecorder }
 
 func (r recorder) ResponseStarted() bool       { return r.Body.Len() > 0 }
 func (recorder) RecordProgress()               {}
-func (recorder) Succeeded() bool               { return true }
 func (recorder) RecordStartWait(time.Duration) {}

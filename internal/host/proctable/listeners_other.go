@@ -36,22 +36,32 @@ func ListenersOfTree(root int, _ bool) (found []Listener) {
 func AncestorsByPort(root int, orphans bool) (pidsByPort map[uint16][]int) { return nil }
 
 // ListenerScanner is a faster ListenersOfTree.
-type ListenerScanner struct{ given uint16 }
+type ListenerScanner struct {
+	given     uint16
+	hasOthers bool // the last scan has found another port
+}
 
 // NewListenerScanner returns a ListenerScanner for which whoever listens on the port given counts as the server.
 func NewListenerScanner(given uint16) *ListenerScanner { return &ListenerScanner{given: given} }
 
 // Scan returns only the given port if that accepts connections: this takes microseconds, while lsof takes tenths of a second.
+// Other ports that it has found before stay in the result, or the given port would seem to have replaced them.
 func (s *ListenerScanner) Scan(root int, orphans bool) (found []netip.AddrPort) {
 	for _, ip := range []netip.Addr{Loopback4, netip.IPv6Loopback()} {
 		address := netip.AddrPortFrom(ip, s.given)
 		if c, err := net.DialTimeout("tcp", address.String(), 100*time.Millisecond); err == nil {
 			_ = c.Close()
-			return []netip.AddrPort{address}
+			found = append(found, address)
+			break
 		}
 	}
+	if found != nil && !s.hasOthers {
+		return found
+	}
+	s.hasOthers = false
 	for _, l := range ListenersOfTree(root, orphans) {
 		found = append(found, l.Address)
+		s.hasOthers = s.hasOthers || l.Address.Port() != s.given
 	}
 	return found
 }
