@@ -98,7 +98,7 @@ run: ## Start weir with three sample functions, all at zero, and print the URLs 
 	  '  bin/weir-local calls ID     # the ID in its Location header' \
 	  '  curl -s localhost:8082/metrics | grep weir_' \
 	  'Ctrl-C drains and stops it.' ''
-	@exec env WEIR_PROVIDER=local WEIR_STACK=testdata/stack.yaml WEIR_DATA_DIR=bin/data WEIR_LISTEN=127.0.0.1:8080 WEIR_METRICS_LISTEN=127.0.0.1:8082 \
+	@exec env WEIR_PROVIDER=local WEIR_STACK=testdata/stack.yaml WEIR_DATA_DIR=bin/data \
 	  WEIR_DASHBOARD_LISTEN=127.0.0.1:8083 bin/weir-local </dev/null
 
 check: ## Vet the code and run the quick tests that a change affects: about a minute on two cores, and longer the first time

@@ -50,12 +50,10 @@ Asynchronous calls are stored in your home directory, and continue when you star
 					return err
 				}
 			}
-			values := map[string]string{
-				"WEIR_PROVIDER": "local", "WEIR_STACK": file, "WEIR_METRICS_LISTEN": cmp.Or(os.Getenv("WEIR_METRICS_LISTEN"), "127.0.0.1:8082"),
-			}
+			values := map[string]string{"WEIR_PROVIDER": "local", "WEIR_STACK": file}
 			// Users change the address of weir to run several, which cannot share the port of the dashboard.
 			if os.Getenv("WEIR_LISTEN") == "" {
-				values["WEIR_LISTEN"], values["WEIR_DASHBOARD_LISTEN"] = "127.0.0.1:8080", cmp.Or(os.Getenv("WEIR_DASHBOARD_LISTEN"), "127.0.0.1:8083")
+				values["WEIR_DASHBOARD_LISTEN"] = cmp.Or(os.Getenv("WEIR_DASHBOARD_LISTEN"), "127.0.0.1:8083")
 			}
 			return runWithConfigAndLog(o, values, func(l *serverLaunch) error { return l.buildAndServe(file) })
 		},

@@ -161,7 +161,8 @@ func New(s *Config, o Options) (_ *Server, err error) {
 	w.autoscaler = autoscaler.New(autoscalerConfig)
 	routes := api.New(w.gateway, apiConfig)
 	w.followPasswordFile(routes.SetPassword)
-	w.routes, w.server = routes, w.newServer(routes)
+	w.routes = routes
+	w.server = w.newServer(w.refuseForeignHosts(routes, &w.listener))
 	w.servicePorts = w.gateway.NewServicePorts(w.newServer)
 	mux := http.NewServeMux()
 	collectors := append(w.autoscaler.Metrics(), prometheus.NewCounterFunc(prometheus.CounterOpts{
@@ -185,10 +186,11 @@ func New(s *Config, o Options) (_ *Server, err error) {
 	})
 	// For the liveness probe: weir also responds with 200 while it drains.
 	mux.HandleFunc("GET /healthz", func(rw http.ResponseWriter, _ *http.Request) { _, _ = rw.Write([]byte("ok\n")) })
-	w.metrics, w.progress = w.newAdminServer(mux), w.newAdminServer(routes.ProgressHandler())
+	w.metrics = w.newAdminServer(mux, &w.metricsListener)
+	w.progress = w.newAdminServer(routes.ProgressHandler(), &w.progressListener)
 	w.dashboard = w.newAdminServer(dashboard.Handler(dashboard.Config{
 		API: routes, Ready: w.gateway.Ready, Activities: w.autoscaler.Activities, Version: o.Version, Async: s.hasStore(),
-	}))
+	}), &w.dashboardListener)
 	return w, nil
 }
 
@@ -200,7 +202,8 @@ func (w *Server) Close() {
 }
 
 // newAdminServer returns a server for the metrics, the dashboard or progress reports.
-func (w *Server) newAdminServer(handler http.Handler) *http.Server {
+func (w *Server) newAdminServer(handler http.Handler, listener *net.Listener) *http.Server {
+	handler = w.refuseForeignHosts(handler, listener)
 	return &http.Server{
 		Handler: gateway.WithErrorCodes(handler), ReadHeaderTimeout: readHeaderTimeout, ReadTimeout: readHeaderTimeout, WriteTimeout: adminTimeout,
 		MaxHeaderBytes: httpserver.DefaultMaxHeaderBytes, ErrorLog: slog.NewLogLogger(w.log.Handler(), slog.LevelWarn),

@@ -14,6 +14,9 @@ import (
 // WEIR_PORT, WEIR_SERVICE_HOST and others: no setting may have such a name.
 const EnvPrefix = "WEIR"
 
+// loopbackHost is where a local weir opens its default ports.
+const loopbackHost = "127.0.0.1"
+
 // Config is the configuration from the environment. internal/base/settings explains the tags, which are also
 // the source of docs/reference/weir-settings.md.
 type Config struct {
@@ -22,8 +25,8 @@ type Config struct {
 	Stack     string `envconfig:"STACK" desc:"The stack file that defines the functions. Only the local provider uses it."`
 	Fwatchdog string `envconfig:"FWATCHDOG" desc:"The path of fwatchdog, which only the local provider needs. By default, weir looks next to its own executable, and then in PATH."`
 
-	Listen          string `envconfig:"LISTEN" default:":8080" desc:"The address of the gateway and the API."`
-	MetricsListen   string `envconfig:"METRICS_LISTEN" default:":8082" desc:"The address for /metrics, for profiles, and for other instances of weir. Do not make it public."`
+	Listen          string `envconfig:"LISTEN" default:":8080" desc:"The address of the gateway and the API. With the local provider, the default is 127.0.0.1:8080."`
+	MetricsListen   string `envconfig:"METRICS_LISTEN" default:":8082" desc:"The address for /metrics, for profiles, and for other instances of weir. Do not make it public. With the local provider, the default is 127.0.0.1:8082."`
 	DashboardListen string `envconfig:"DASHBOARD_LISTEN" desc:"The address of the dashboard. If it is unset, the dashboard is off. The chart, the packages and weir up set 127.0.0.1:8083."`
 
 	BasicAuthUser         string `envconfig:"BASIC_AUTH_USER" default:"admin" desc:"The user name for protected routes and the dashboard."`
@@ -71,7 +74,7 @@ type Config struct {
 	CallbackConcurrency int           `envconfig:"CALLBACK_CONCURRENCY" min:"1" max:"1024" default:"8" desc:"How many callbacks each instance of weir sends to one host at once. It sends fewer if they are large."`
 	CallbackAttempts    int           `envconfig:"CALLBACK_ATTEMPTS" min:"1" default:"10" desc:"How many times weir tries to deliver a callback."`
 	CorsOrigins         string        `envconfig:"CORS_ORIGINS" default:"*" desc:"The origins (https://HOST, separated by commas) whose pages may use weir's public routes and functions with weir/cors. * allows all. If you set it, even to *, these pages may also call every other function asynchronously and read its results."`
-	Hosts               string        `envconfig:"HOSTS" desc:"Additional host names under which weir is reached, such as an Ingress host, as host or host:port and separated by commas. weir never treats them as the name of a function, and turns a callback to one of them directly into a call. It already knows its own host name, loopback and its addresses, and the chart adds its Service."`
+	Hosts               string        `envconfig:"HOSTS" desc:"Additional host names under which weir is reached, such as an Ingress host, as host or host:port and separated by commas. weir never treats them as the name of a function, and turns a callback to one of them directly into a call. A local weir needs each public name under which its own machine calls its ports. It already knows its own host name, loopback and its addresses, and the chart adds its Service."`
 
 	DrainInterval   time.Duration `envconfig:"DRAIN_INTERVAL" desc:"How long weir still accepts requests after SIGTERM, while /healthz returns 503. The default is 5s, or 0 with the local provider."`
 	ShutdownTimeout time.Duration `envconfig:"SHUTDOWN_TIMEOUT" default:"60s" desc:"How long unfinished requests and asynchronous calls may take after WEIR_DRAIN_INTERVAL."`
@@ -115,6 +118,12 @@ func ReadConfig(env map[string]string) (*Config, error) {
 	used, invalid := settings.LoadFromProcessEnv(s, EnvPrefix, false, env)
 	if used["drain_interval"].Value == "" && s.Provider == "kubernetes" {
 		s.DrainInterval = defaultDrainInterval
+	}
+	if used["listen"].Value == "" && s.Provider == "local" {
+		s.Listen = loopbackHost + s.Listen
+	}
+	if used["metrics_listen"].Value == "" && s.Provider == "local" {
+		s.MetricsListen = loopbackHost + s.MetricsListen
 	}
 	s.corsOriginsSet = used["cors_origins"].Value != ""
 	var errs []error

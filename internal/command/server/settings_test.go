@@ -43,6 +43,19 @@ func TestDefaults(t *testing.T) {
 	}
 }
 
+func TestLocalWeirListensOnLoopbackUnlessToldOtherwise(t *testing.T) {
+	for env, want := range map[string]string{
+		"":                     "127.0.0.1:8080 127.0.0.1:8082",
+		"LISTEN=:8080":         ":8080 127.0.0.1:8082",
+		"METRICS_LISTEN=:8082": "127.0.0.1:8080 :8082",
+	} {
+		s, err := ReadConfig(variables("PROVIDER=local STACK=stack.yaml " + env))
+		if got := s.Listen + " " + s.MetricsListen; err != nil || got != want {
+			t.Errorf("%q: got %s, %v, want %s", env, got, err, want)
+		}
+	}
+}
+
 // TestInvalidValues: one error names all invalid values.
 func TestInvalidValues(t *testing.T) {
 	vars := variables("PROVIDER=nomad LISTEN=8080 METRICS_LISTEN=1.2.3.4:99999 HOLD_REQUESTS=-1 HOLD_BYTES=9x HOLD_TIMEOUT=soon MAX_BODY=1MB " +

@@ -108,6 +108,7 @@ func testWeir(t *testing.T) {
 		// Without Kubernetes, weir needs fwatchdog, which is not in its image.
 		"--mount=type=image,source=ghcr.io/weir-run/fwatchdog,destination=/watchdog", "--env=WEIR_FWATCHDOG=/watchdog/fwatchdog",
 		"--env=WEIR_PROVIDER=local", "--env=WEIR_STACK=/stack.yaml", "--env=WEIR_DATA_DIR=/tmp/data",
+		"--env=WEIR_LISTEN=:8080", "--env=WEIR_METRICS_LISTEN=:8082",
 		"--publish=127.0.0.1:9080:8080", "--publish=127.0.0.1:9082:8082", "ghcr.io/weir-run/weir")
 	waitStatus(t, weir+"/healthz", 200)
 	wantBody(t, get(weir+"/function/app"), pid1)
