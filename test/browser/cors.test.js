@@ -103,9 +103,12 @@ test('with default settings, a page', async t => {
     await until(call, ({ state }) => state === 'running');
   });
 
-  await t.test('lists and wakes functions', async () => {
-    for (const path of ['/status-functions', '/status-function/closed', '/healthz']) assert.equal((await send(path)).status, 200);
-    for (const path of ['/wake-functions', '/wake-function/closed']) assert.equal((await send(path, { method: 'POST' })).status, 204);
+  await t.test('lists and wakes only functions with weir/cors', async () => {
+    for (const path of ['/status-functions', '/status-function/open', '/healthz']) assert.equal((await send(path)).status, 200);
+    for (const path of ['/wake-functions', '/wake-function/open']) assert.equal((await send(path, { method: 'POST' })).status, 204);
+    assert.doesNotMatch(JSON.stringify(await send('/status-functions')), /closed/);
+    assert.equal((await send('/status-function/closed')).status, 404);
+    assert.equal((await send('/wake-function/closed', { method: 'POST' })).status, 404);
   });
 
   await t.test("of weir's own origin uses every function", async () => {

@@ -35,11 +35,27 @@ func HashKey(key string) string {
 	return keyHashPrefix + hex.EncodeToString(sum[:])
 }
 
-// Caller has the results of HashKey for the keys in a request, and CallerWithPassword if it has weir's password.
+// Caller has the results of HashKey for the keys in a request, and the two constants below if they apply.
 type Caller []string
 
-// CallerWithPassword may use every function.
-const CallerWithPassword = "password"
+const (
+	// CallerWithPassword has weir's password, and may use every function.
+	CallerWithPassword = "password"
+	// CallerIsStranger is the verdict of gateway.Identify. Calls are stored with it. It marks strangers and not the others, so
+	// that a stored call without a Caller keeps its callback.
+	CallerIsStranger = "stranger"
+)
+
+// HasPassword reports whether c has CallerWithPassword.
+func (c Caller) HasPassword() bool { return slices.Contains(c, CallerWithPassword) }
+
+// IsStranger reports whether c has CallerIsStranger.
+func (c Caller) IsStranger() bool { return slices.Contains(c, CallerIsStranger) }
+
+// HasCredentials reports whether c has sent a password, or anything that may be a key.
+func (c Caller) HasCredentials() bool {
+	return slices.ContainsFunc(c, func(item string) bool { return item != CallerIsStranger })
+}
 
 // Access says who may call, wake and list a function, and who owns it. Its zero value admits everybody, and has no owner.
 type Access struct {
@@ -51,11 +67,27 @@ type Access struct {
 	// OwnerHashes and HasOwnerMistake are the same for weir/owner-keys.
 	OwnerHashes     []string
 	HasOwnerMistake bool
+
+	Visibility Visibility
 }
 
-// Admits compares hashes, so its duration reveals no key.
-func (a *Access) Admits(c Caller) bool {
-	return !a.NeedsKey || slices.ContainsFunc(c, func(hash string) bool { return hash == CallerWithPassword || a.Lists(hash) })
+// IsRestricted reports whether any request may be refused.
+func (a *Access) IsRestricted() bool { return a.NeedsKey || a.Visibility.HasPrivatePaths() }
+
+// Admits reports whether weir/keys lets a caller in.
+func (a *Access) Admits(c Caller) bool { return !a.NeedsKey || a.Knows(c) }
+
+// Knows reports whether a caller has weir's password or a key of the function. It compares hashes, so its duration reveals no key.
+func (a *Access) Knows(c Caller) bool { return c.HasPassword() || slices.ContainsFunc(c, a.Lists) }
+
+// HidesPath reports whether a raw path and query is private, and the caller a stranger to the function.
+func (a *Access) HidesPath(c Caller, target string) bool {
+	return c.IsStranger() && !a.Knows(c) && a.Visibility.isPrivate(target)
+}
+
+// HidesFunction reports whether HidesPath is true for all paths. The caller then may not list or wake the function either.
+func (a *Access) HidesFunction(c Caller) bool {
+	return c.IsStranger() && !a.Knows(c) && a.Visibility.isAllPrivate()
 }
 
 // Lists reports whether a key is that of a caller or an owner.

@@ -79,7 +79,7 @@ func Parse(src SpecSources) (spec Spec, isFunction bool, invalid []InvalidSettin
 	if _, given := p.given[weirPrefix+"gateway-only"]; !given {
 		p.GatewayOnly = p.isTrue(functionMarkerKeys[systemSlimFaas], systemSlimFaas) || p.isTrue("com.openfaas.scale.zero", systemOpenFaaS)
 	}
-	p.checkVisibility()
+	p.readVisibility()
 	p.checkKeys()
 	return p.Spec, true, p.invalid
 }
@@ -267,20 +267,6 @@ func similarKey(key string) string {
 		}
 	}
 	return ""
-}
-
-// checkVisibility warns that weir does not hide private functions and paths as SlimFaas does.
-func (p *parser) checkVisibility() {
-	v, found := p.findValue("SlimFaas/DefaultVisibility", systemSlimFaas)
-	if found && strings.EqualFold(v.text, "private") && !p.src.has(KeysAnnotation) {
-		p.reject(v, "Public: weir does not restrict clients by their address; set weir/keys, or limit them in the ingress, or in weir's NetworkPolicy with the chart's value networkPolicy.from")
-	}
-	paths, _ := p.findValue("SlimFaas/PathsStartWithVisibility", systemSlimFaas)
-	for rule := range strings.SplitSeq(paths.text, ",") {
-		if visibility, _, found := strings.Cut(rule, ":"); found && strings.EqualFold(strings.TrimSpace(visibility), "private") {
-			p.reject(paths, "only Public paths: everybody who can reach weir can call the Private ones; close the whole function with weir/keys, or block them in the ingress or in the function")
-		}
-	}
 }
 
 // reject records an invalid setting, once per place and key.

@@ -387,9 +387,6 @@ func TestParseInvalid(t *testing.T) {
 		{systemOpenFaaS, "com.openfass.scale.min", "1", "the key com.openfaas.scale.min"},
 		{systemOpenFaaS, "zero_duration", "5m", "the key com.openfaas.scale.zero-duration"},
 		{systemSlimFaas, "Slimfaas/ReplicaMin", "1", "the key SlimFaas/ReplicasMin"},
-		{systemSlimFaas, "SlimFaas/DefaultVisibility", "Private", "NetworkPolicy"},
-		{systemSlimFaas, "SlimFaas/PathsStartWithVisibility", "Private:/admin", "ingress"},
-		{systemSlimFaas, "SlimFaas/PathsStartWithVisibility", "Public:/a, private :/b", "ingress"},
 	} {
 		// A second setting, at-start, must still be read.
 		annotations := map[string]string{row.key: row.value}

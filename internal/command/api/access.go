@@ -2,6 +2,7 @@ package api
 
 import (
 	"cmp"
+	"errors"
 	"iter"
 	"net/http"
 	"strings"
@@ -10,50 +11,79 @@ import (
 	"github.com/weir-run/weir/internal/base/function"
 	"github.com/weir-run/weir/internal/scale/fleet"
 	"github.com/weir-run/weir/internal/scale/gateway"
+	"github.com/weir-run/weir/internal/scale/queue"
 	"github.com/weir-run/weir/internal/scale/queue/storage"
 )
 
-// A public route gets its function from admit, or its functions from functionsOf. Both apply weir/keys.
+// A public route gets its function from admit, or its functions from functionsOf. Both apply weir/keys and function.Visibility.
 
 // admit makes e the function of a request, or responds and returns false.
 func (a *API) admit(w http.ResponseWriter, r *request, e *fleet.Entry) (admitted bool) {
-	if access := &e.Function().Spec.Access; access.NeedsKey && !access.Admits(a.auth.callerOf(r.Request)) {
-		hasToken := strings.HasPrefix(strings.ToLower(r.Header.Get(headerAuthorization)), "bearer")
-		a.gateway.RefuseWithoutKey(w, r.Request, e, !hasToken && !a.auth.isFromOtherPage(r.Request))
+	if e.Function().Spec.Access.IsRestricted() && !a.checkAccess(w, r, e) {
 		return false
 	}
 	r.entry = e
 	return true
 }
 
+// checkAccess reports whether a request may use a function. If not, it responds.
+func (a *API) checkAccess(w http.ResponseWriter, r *request, e *fleet.Entry) (allowed bool) {
+	access, caller := &e.Function().Spec.Access, a.callerOf(r.Request)
+	if !access.Admits(caller) {
+		hasToken := strings.HasPrefix(strings.ToLower(r.Header.Get(headerAuthorization)), "bearer")
+		a.gateway.RefuseWithoutKey(w, r.Request, e, !hasToken && !a.auth.isFromOtherPage(r.Request))
+		return false
+	}
+	isHidden := access.HidesFunction(caller)
+	if r.isCall {
+		isHidden = access.HidesPath(caller, r.rest)
+	}
+	if isHidden {
+		a.gateway.RefusePrivate(w, r.Request, e)
+	}
+	return !isHidden
+}
+
 // functionsOf returns the functions of a scope that a caller may use.
 func (a *API) functionsOf(scope Scope, caller function.Caller) iter.Seq[*fleet.Entry] {
 	return func(yield func(*fleet.Entry) bool) {
 		for e := range a.FunctionsIn(scope) {
-			if e.Function().Spec.Access.Admits(caller) && !yield(e) {
+			access := &e.Function().Spec.Access
+			mayUse := access.Admits(caller) && !access.HidesFunction(caller) && scope.page.allows(e)
+			if mayUse && !yield(e) {
 				return
 			}
 		}
 	}
 }
 
-// callbackCaller returns the caller of a request whose callback goes to one of weir's own functions. The queue checks each
-// link of the chain against it. The first is checked here too, so that the client learns of a mistake.
+// callbackCaller checks the callback of a call, so that the client learns of a mistake, and returns the caller to store with the
+// call. The queue checks each link of the chain against that. Only weir's own functions need its keys.
 func (a *API) callbackCaller(q AsyncQueue, r *request) (function.Caller, error) {
 	url := r.Header.Get(contract.HeaderCallbackURL)
 	if url == "" {
 		return nil, nil
 	}
+	called := []*function.Access{&r.entry.Function().Spec.Access}
 	ref, own := q.CallbackFunction(url)
-	if !own {
-		return nil, nil
+	if e := a.findFunction(ref); own && e != nil {
+		called = append(called, &e.Function().Spec.Access)
 	}
-	caller := a.auth.callerOf(r.Request)
-	if e := a.findFunction(ref); e != nil && !e.Function().Spec.Access.Admits(caller) {
+	caller := gateway.Identify(r.Request, a.auth.credentialsOf(r.Request), called...)
+	switch err := q.CheckCallback(url, caller); {
+	case errors.Is(err, queue.ErrCallbackNeedsKey):
 		return nil, &gateway.ErrorResponse{Status: http.StatusForbidden, Reason: contract.ErrorNoKey,
 			Text: "the callback goes to " + ref.String() + ", so the request also needs a key of that function; a second key fits into X-Api-Key"}
+	case errors.Is(err, queue.ErrCallbackIsPrivate):
+		return nil, &gateway.ErrorResponse{Status: http.StatusForbidden, Reason: contract.ErrorPrivate, Text: err.Error()}
+	case err != nil:
+		return nil, &gateway.ErrorResponse{Status: http.StatusBadRequest, Reason: "callback", Text: contract.HeaderCallbackURL + ": " + err.Error()}
+	case own:
+		return caller, nil
+	case caller.IsStranger():
+		return function.Caller{function.CallerIsStranger}, nil
 	}
-	return caller, nil
+	return nil, nil
 }
 
 // mayFollowCallback reports whether a request may learn the ID of the call that a callback has become. Owners list the IDs of
@@ -68,11 +98,23 @@ func (a *API) mayFollowCallback(q CallManager, r *request, call *storage.Call) b
 	if e := a.findFunction(to); e != nil {
 		access = &e.Function().Spec.Access
 	}
-	return access.Admits(a.auth.callerOf(r.Request))
+	return access.Admits(a.callerOf(r.Request))
 }
 
-// callerOf returns the credentials of a request.
-func (a *authenticator) callerOf(r *http.Request) (c function.Caller) {
+// callerOf returns the caller of a request. If it is a stranger, a function that lists one of its keys still knows it.
+func (a *API) callerOf(r *http.Request) function.Caller {
+	return gateway.Identify(r, a.auth.credentialsOf(r))
+}
+
+// TakeCredentials is for gateway.ServicePorts.
+func (a *API) TakeCredentials(r *http.Request) function.Caller {
+	credentials := a.auth.credentialsOf(r)
+	a.auth.removePassword(r)
+	return credentials
+}
+
+// credentialsOf returns the keys and the password of a request.
+func (a *authenticator) credentialsOf(r *http.Request) (c function.Caller) {
 	add := func(key string) {
 		key = strings.TrimSpace(key)
 		if key != "" {

@@ -76,7 +76,9 @@ func TestNoRouteServesWakesOrListsWithoutAKey(t *testing.T) {
 
 func TestWhereAKeyCounts(t *testing.T) {
 	a := newAPIFixture(t, nil)
-	a.lock(a.put(lockedRef, true))
+	open := *a.put(lockedRef, true).Function()
+	open.Spec.CORS = true // or no other page could list it
+	a.lock(fleettest.Put(a.fleet, &open, fleettest.NoWatchdogStatus))
 	const basic, owner = "Authorization: Basic bWU6cmlnaHQ=", "Authorization: Basic YWRtaW46b3BlbiBzZXNhbWU="
 	for headers, want := range map[string]bool{
 		"Authorization: bearer  right": true, "Authorization: Bearer other|X-Api-Key: right": true, basic: true, owner: true,
@@ -111,7 +113,7 @@ func TestOnlyLinksOfOtherPagesUseTheLogin(t *testing.T) {
 		r := httptest.NewRequest(words[0], "/", nil)
 		r.Header = http.Header{"Sec-Fetch-Site": {"cross-site"}, "Sec-Fetch-Mode": {words[1]}, "Sec-Fetch-Dest": {words[2]}}
 		r.SetBasicAuth("me", "right")
-		if got := len(a.callerOf(r)) > 0; got != want {
+		if got := len(a.credentialsOf(r)) > 0; got != want {
 			t.Errorf("%s: got admitted %v", request, got)
 		}
 	}

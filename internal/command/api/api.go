@@ -7,6 +7,7 @@ import (
 	"context"
 	"log/slog"
 	"net/http"
+	"sync"
 	"sync/atomic"
 
 	"github.com/weir-run/weir/internal/base/contract"
@@ -79,8 +80,9 @@ type API struct {
 	own map[function.Ref]bool
 	// ownLocal are its names below localhost, without that domain.
 	ownLocal map[function.Ref]bool
-	feed     statusFeed
-	logSlots streamSlots
+	// feeds has the *statusFeed of each audience that has had a stream.
+	feeds                sync.Map
+	eventSlots, logSlots streamSlots
 	// waiting counts the requests that wait until the fleet is synced.
 	waiting atomic.Int64
 }
@@ -98,7 +100,7 @@ func New(g *gateway.Gateway, cfg Config) *API {
 	}
 	a := &API{cfg: cfg, gateway: g, closed: g.Dispatchers().Context(), auth: newAuthenticator(cfg.User, cfg.Password, cfg.Token),
 		own: map[function.Ref]bool{{Name: "localhost"}: true}, ownLocal: map[function.Ref]bool{}, logSlots: make(streamSlots, maxLogStreams)}
-	a.feed = statusFeed{api: a, slots: make(streamSlots, maxEventStreams)}
+	a.eventSlots = make(streamSlots, maxEventStreams)
 	for _, host := range cfg.Hosts {
 		host = hostName(host)
 		if ref, ok := parseLocalhost(host); ok {
@@ -141,7 +143,7 @@ func (a *API) wakeAll(w http.ResponseWriter, r *request) {
 		writeNotSyncedError(w)
 		return
 	}
-	for e := range a.functionsOf(r.scope, a.auth.callerOf(r.Request)) {
+	for e := range a.functionsOf(r.scope, a.callerOf(r.Request)) {
 		if !e.Function().Spec.Stopped {
 			a.gateway.Dispatchers().Wake(e)
 		}

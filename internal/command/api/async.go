@@ -20,7 +20,7 @@ import (
 
 // AsyncQueue is the queue of asynchronous calls. queue.Queue implements it and describes the methods.
 type AsyncQueue interface {
-	CheckCallback(url string) error
+	CheckCallback(url string, caller function.Caller) error
 	Submit(ctx context.Context, m *storage.Message, key string) (id storage.ID, duplicate bool, err error)
 	ReportProgress(token string, readText func() (string, error)) error
 	ViewOf(owner string, caller function.Caller) *queue.OwnerView
@@ -79,7 +79,7 @@ func withQueue(handle queueHandler) handlerFunc {
 		}
 		calls := CallManager(q)
 		if r.scope.IsOwner() {
-			calls = q.ViewOf(r.scope.owner, a.auth.callerOf(r.Request))
+			calls = q.ViewOf(r.scope.owner, a.auth.credentialsOf(r.Request))
 		}
 		handle(a, ctx, calls, w, r)
 	}

@@ -136,7 +136,7 @@ func (a *fakeAsync) DeleteDeadLetter(_ context.Context, id storage.ID) error {
 	return a.record("delete %s", id)
 }
 
-func (*fakeAsync) CheckCallback(url string) error {
+func (*fakeAsync) CheckCallback(url string, _ function.Caller) error {
 	if !strings.HasPrefix(url, "http") {
 		return errors.New("expected http:// or https://")
 	}
@@ -207,7 +207,7 @@ func TestSubmit(t *testing.T) {
 		Header: http.Header{
 			"X-Many": {"one", "", "two"}, "Authorization": {"Bearer x"}, "X-Call-Id": {"mine.1"},
 			"X-Forwarded-For": {"10.1.1.1, 10.1.1.2, 192.0.2.7"}, "X-Forwarded-Host": {"some.host:81"}, "Traceparent": {"00-1-2-3"},
-			"Idempotency-Key": {"k:1"}, "X-Forwarded-Prefix": {"/function/echo.far"},
+			"Idempotency-Key": {"k:1"}, "X-Forwarded-Prefix": {"/function/echo.far"}, "X-Weir-Caller": {"stranger"},
 		},
 		Body: []byte("the \x00 body"), CallID: "mine.1", Callback: "http://cb/x",
 	}

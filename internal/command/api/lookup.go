@@ -156,7 +156,7 @@ func (a *API) findFunctionAfterSync(r *http.Request, ref function.Ref) *fleet.En
 }
 
 // resolveFunctionOrWriteError sets r.entry to the function r.name. namespace applies if the name has
-// none. If its scope has no such function, or the request lacks its key, it writes an error and returns its
+// none. If its scope has no such function, or the request may not use it, it writes an error and returns its
 // status, otherwise 0.
 func (a *API) resolveFunctionOrWriteError(w http.ResponseWriter, r *request, namespace string) (errorStatus int) {
 	ref, err := function.ParseRef(r.name, namespace)
@@ -181,7 +181,11 @@ func (a *API) resolveFunctionOrWriteError(w http.ResponseWriter, r *request, nam
 		gateway.WriteText(w, http.StatusServiceUnavailable, conflict)
 		return http.StatusServiceUnavailable
 	}
-	gateway.WriteText(w, http.StatusNotFound, function.ErrNotFound.Error()+": "+ref.String())
+	text := function.ErrNotFound.Error() + ": " + ref.String()
+	if r.scope.page != allFunctions {
+		text += ". If it exists, pages of this origin may not see it: " + enableCORSAdvice
+	}
+	gateway.WriteText(w, http.StatusNotFound, text)
 	return http.StatusNotFound
 }
 

@@ -26,7 +26,7 @@ type route struct {
 	// forOwners opens the route to an owner's key, and limits such a request to that owner's functions; see scope.go. Without
 	// it, a protected route refuses the key, and a public one treats it like a caller's key.
 	forOwners bool
-	// subpaths: a longer path may follow the name.
+	// subpaths: a longer path may follow the name, and is for the function.
 	subpaths bool
 	handle   handlerFunc
 }
@@ -101,6 +101,8 @@ type request struct {
 	// name is what follows the route's path, up to the next slash or the query.
 	// rest is the remaining path and query, unchanged.
 	name, rest string
+	// isCall: the function is to get rest.
+	isCall bool
 	// prefix is zero except for the route of functionPath.
 	prefix gateway.PathPrefix
 	// entry is the function, if the route names one. Only admit sets it.
@@ -187,6 +189,7 @@ func (a *API) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	req := &request{Request: r}
 	if e := a.functionByHost(r, target); e != nil {
 		req.rest = target
+		req.isCall = true
 		if a.admit(w, req, e) {
 			a.invoke(w, req)
 		}
@@ -211,6 +214,7 @@ func (a *API) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 			continue
 		}
 		req.name, req.rest = name, rest
+		req.isCall = t.subpaths
 		if t.path == functionPath {
 			req.prefix = gateway.PathPrefix{Path: target[:len(target)-len(rest)], HasRoute: isRoutePath}
 		}
@@ -252,6 +256,7 @@ func (a *API) ManagementHandler() http.Handler {
 			}
 			t.public = false
 			req.name, req.rest = name, rest
+			req.isCall = t.subpaths
 			if a.authorize(w, req, &t) {
 				t.handle(a, w, req)
 			}

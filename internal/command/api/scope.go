@@ -11,7 +11,7 @@ import (
 )
 
 // Scope says which functions exist for a request. A request with an owner's key in place of the password has those that list the key
-// in weir/owner-keys. For any other, the Scope is zero, and has all.
+// in weir/owner-keys. Any other has all, unless a page of another origin has caused it.
 //
 // A route with forOwners gets its function from resolveFunctionOrWriteError, its lists from FunctionsIn, and its calls from
 // withQueue. These three apply the scope, so a handler needs no check of its own.
@@ -21,6 +21,8 @@ type Scope struct {
 	// isPublicRoute lets the request also name a function that lists the key in weir/keys. Hashes are not secret, so a stranger
 	// could otherwise lock a function's callers out by making their key the owner of another function.
 	isPublicRoute bool
+	// page limits what the public routes list and wake. functionsOf and reaches apply it.
+	page pageLimit
 }
 
 // IsOwner reports whether the scope is that of an owner's key.
@@ -29,6 +31,8 @@ func (s Scope) IsOwner() bool { return s.owner != "" }
 // reaches reports whether a request may name a function. e is nil for one that does not exist, which no owner has.
 func (s Scope) reaches(e *fleet.Entry) bool {
 	switch {
+	case !s.page.allows(e):
+		return false
 	case !s.IsOwner():
 		return true
 	case e == nil:
@@ -51,7 +55,7 @@ func (a *API) FunctionsIn(s Scope) iter.Seq[*fleet.Entry] {
 func (a *API) authorize(w http.ResponseWriter, r *request, t *route) (allowed bool) {
 	if t.public {
 		if t.forOwners {
-			r.scope = Scope{owner: a.ownerOf(r.Request), isPublicRoute: true}
+			r.scope = Scope{owner: a.ownerOf(r.Request), isPublicRoute: true, page: a.pageLimitOf(r.Request)}
 		}
 		return true
 	}

@@ -42,7 +42,11 @@ func (a *API) functionReadinessOf(e *fleet.Entry) functionReadiness {
 	if fn.Namespace != a.cfg.Namespace {
 		name = fn.Ref.String()
 	}
-	return functionReadiness{ready, ready.Requested, fn.Kind, "Public", name}
+	visibility := "Public"
+	if fn.Spec.Access.Visibility.PrivateByDefault {
+		visibility = "Private"
+	}
+	return functionReadiness{readiness: ready, RequestedUpper: ready.Requested, PodType: fn.Kind, Visibility: visibility, Name: name}
 }
 
 func (a *API) serveStatus(w http.ResponseWriter, r *request) {
@@ -54,7 +58,7 @@ func (a *API) serveAllStatuses(w http.ResponseWriter, r *request) {
 		writeNotSyncedError(w)
 		return
 	}
-	writeJSON(w, a.readinessOfAll(r.scope, a.auth.callerOf(r.Request)))
+	writeJSON(w, a.readinessOfAll(r.scope, a.callerOf(r.Request)))
 }
 
 // readinessOfAll returns the state of the functions of a scope that a caller may use, sorted by name.

@@ -6,7 +6,6 @@ import (
 	"encoding/json"
 	"fmt"
 	"net/http"
-	"slices"
 	"sync"
 	"time"
 
@@ -30,12 +29,10 @@ const (
 	streamWriteTimeout = 10 * time.Second
 )
 
-// statusFeed creates the events of all status streams. An event contains the
-// state of all functions, and is created once for all streams.
+// statusFeed creates the events of the status streams that show the same functions. An event contains the
+// state of all these functions, and is created once for all streams.
 type statusFeed struct {
-	api   *API
-	slots streamSlots
-	// scope and caller are set in the feed of a single stream, which shows other functions than everybody sees.
+	api    *API
 	scope  Scope
 	caller function.Caller
 
@@ -71,10 +68,10 @@ func (a *API) serveStatusStream(w http.ResponseWriter, r *request) {
 		writeNotSyncedError(w)
 		return
 	}
-	if !a.feed.slots.acquire(w) {
+	if !a.eventSlots.acquire(w) {
 		return
 	}
-	defer a.feed.slots.release()
+	defer a.eventSlots.release()
 	h := w.Header()
 	h.Set("Content-Type", "text/event-stream")
 	h.Set("Cache-Control", "no-cache")
@@ -83,19 +80,30 @@ func (a *API) serveStatusStream(w http.ResponseWriter, r *request) {
 	if r.Method == http.MethodHead {
 		return
 	}
-	a.feed.forCaller(r.scope, a.auth.callerOf(r.Request)).streamEvents(r.Context(), newEventWriter(w))
+	a.feedFor(r.scope, a.callerOf(r.Request)).streamEvents(r.Context(), newEventWriter(w))
 }
 
-// forCaller returns the shared feed, unless the caller may see more than everybody, or is an owner.
-func (f *statusFeed) forCaller(scope Scope, caller function.Caller) *statusFeed {
-	seesMore := slices.Contains(caller, function.CallerWithPassword)
-	for e := range f.api.functionsOf(scope, caller) {
-		seesMore = seesMore || e.Function().Spec.Access.NeedsKey
+// audience stands for the callers without a valid key or the password who see the same functions.
+type audience struct {
+	page       pageLimit
+	isStranger bool
+}
+
+// feedFor returns the shared feed of a caller's audience, or one of its own if it has a valid key or the password.
+func (a *API) feedFor(scope Scope, caller function.Caller) *statusFeed {
+	isKnown := scope.IsOwner() || caller.HasPassword()
+	for e := range a.FunctionsIn(scope) {
+		isKnown = isKnown || e.Function().Spec.Access.Knows(caller)
 	}
-	if !seesMore && !scope.IsOwner() {
-		return f
+	if isKnown {
+		return &statusFeed{api: a, scope: scope, caller: caller}
 	}
-	return &statusFeed{api: f.api, scope: scope, caller: caller}
+	feed := &statusFeed{api: a, scope: scope}
+	if caller.IsStranger() {
+		feed.caller = function.Caller{function.CallerIsStranger}
+	}
+	shared, _ := a.feeds.LoadOrStore(audience{page: scope.page, isStranger: caller.IsStranger()}, feed)
+	return shared.(*statusFeed)
 }
 
 // streamEvents writes events until ctx is canceled, the gateway drains or closes, or

@@ -153,10 +153,10 @@ func TestStatusStreamInterval(t *testing.T) {
 func TestStatusEventIsShared(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		a, f := newAPI(t, nil)
-		feed := &a.feed
+		feed := a.feedFor(Scope{}, nil)
 		first, changed := feed.currentEvent()
 		f.Put(fleettest.NewFunction("a", 1, 0))
-		second, sameChanged := feed.currentEvent()
+		second, sameChanged := a.feedFor(Scope{}, nil).currentEvent()
 		if &second[0] != &first[0] || sameChanged != changed {
 			t.Error("a new event was created within streamInterval")
 		}

@@ -91,9 +91,6 @@ func (a *API) checkSubmitHeaders(q AsyncQueue, r *request) (key string, err erro
 	case !ok:
 		return bad("callback", "%s: expected one value", contract.HeaderCallbackURL)
 	case callback != "":
-		if err := q.CheckCallback(callback); err != nil {
-			return bad("callback", "%s: %v", contract.HeaderCallbackURL, err)
-		}
 		if err := a.checkCrossOriginCallback(q, r, callback); err != nil {
 			return "", err
 		}

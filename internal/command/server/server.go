@@ -164,6 +164,7 @@ func New(s *Config, o Options) (_ *Server, err error) {
 	w.routes = routes
 	w.server = w.newServer(w.refuseForeignHosts(routes, &w.listener))
 	w.servicePorts = w.gateway.NewServicePorts(w.newServer)
+	w.servicePorts.TakeCredentials = routes.TakeCredentials
 	mux := http.NewServeMux()
 	collectors := append(w.autoscaler.Metrics(), prometheus.NewCounterFunc(prometheus.CounterOpts{
 		Name: "weir_log_lines_dropped_total", Help: "Log lines that were dropped because nobody read them.",

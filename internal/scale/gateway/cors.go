@@ -45,6 +45,11 @@ func (g *Gateway) SetCORSHeaders(h http.Header, r *http.Request) {
 	h.Set(headerExposeHeaders, "*")
 }
 
+// AllowsOrigin reports whether Config.CORSOrigins has the origin of the page that has caused a request.
+func (g *Gateway) AllowsOrigin(r *http.Request) bool {
+	return slices.Contains(g.cfg.CORSOrigins, "*") || slices.Contains(g.cfg.CORSOrigins, r.Header.Get(headerOrigin))
+}
+
 // RemoveCORSHeaders takes back what SetCORSHeaders has allowed.
 func RemoveCORSHeaders(h http.Header) {
 	delete(h, headerAllowOrigin)

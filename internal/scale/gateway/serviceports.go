@@ -21,6 +21,10 @@ import (
 // ready. Each port of a Service has its own port here, so that the connection identifies the
 // function: the Host of a request may be any name.
 type ServicePorts struct {
+	// TakeCredentials returns the credentials of a request, and removes weir's password from it. It is called only for a
+	// function with private paths, and may be replaced before Run. By default, no request has any.
+	TakeCredentials func(*http.Request) function.Caller
+
 	g         *Gateway
 	newServer func(http.Handler) *httpserver.Server
 
@@ -60,6 +64,7 @@ const (
 // port. Run opens the ports. NewServicePorts must be called once, before requests arrive.
 func (g *Gateway) NewServicePorts(newServer func(http.Handler) *httpserver.Server) *ServicePorts {
 	g.servicePorts = &ServicePorts{g: g, newServer: newServer, open: map[int]*openPort{}, failed: map[int]bool{}}
+	g.servicePorts.TakeCredentials = func(*http.Request) function.Caller { return nil }
 	return g.servicePorts
 }
 
@@ -137,7 +142,7 @@ func (s *ServicePorts) listen(p openPort) (listening bool) {
 		return false
 	}
 	delete(s.failed, p.Listen)
-	switch h := (&serviceHandler{g: s.g, ref: p.ref, port: p.Target, hostSuffix: ":" + strconv.Itoa(p.Listen)}); {
+	switch h := (&serviceHandler{g: s.g, ref: p.ref, port: p.Target, hostSuffix: ":" + strconv.Itoa(p.Listen), takeCredentials: s.TakeCredentials}); {
 	case p.TCP:
 		p.server = newProtocolDetectingServer(s.newServer(h), newTCPServer(s.g, p.ref, p.Target), scrapeDetectBytes, h.beginsEndpointScrape)
 	case p.Detect:
@@ -203,13 +208,14 @@ func (s *ServicePorts) Close() error {
 }
 
 // serviceHandler serves the requests to one port of a function's own Service. They get the same
-// responses as from a pod, so weir's routes, password and CORS settings do not apply.
+// responses as from a pod, so weir's routes, weir/keys and CORS settings do not apply. Private paths stay private.
 type serviceHandler struct {
 	g    *Gateway
 	ref  function.Ref
 	port int // of the pods, 0 for the function's own port
 	// hostSuffix is the end of the Host of a request for this port of weir.
-	hostSuffix string
+	hostSuffix      string
+	takeCredentials func(*http.Request) function.Caller
 
 	isHTTP   atomic.Bool               // a request has arrived
 	reported atomic.Pointer[time.Time] // the last Event NotHTTP
@@ -234,6 +240,10 @@ func (h *serviceHandler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 	if h.port == 0 && ServeHealthCheck(w, r, e, target) {
+		return
+	}
+	if h.hidesRequest(r, &e.Function().Spec.Access, target) {
+		h.g.writePrivateError(w, r, e)
 		return
 	}
 	inv := h.g.newInvocation(w, r, e, target)

@@ -64,6 +64,10 @@ func (s *tcpServer) forward(client net.Conn) error {
 	if e == nil {
 		return function.ErrNotFound
 	}
+	if s.hidesConnection(client, &e.Function().Spec.Access) {
+		s.g.RecordError(s.ref, errPrivate)
+		return nil
+	}
 	d, w, start := s.g.dispatch.DispatcherFor(e), dispatch.Waiter{Port: s.port}, time.Now()
 	status := http.StatusServiceUnavailable
 	defer func() {

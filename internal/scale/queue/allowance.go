@@ -56,8 +56,8 @@ func (f *functionQueue) allowance(now time.Time) allowance {
 	case !f.q.pods.HasAsyncQuota(e):
 		a.hold = slotsHold
 	}
-	if e != nil && e.Function().Spec.Access.NeedsKey && e.Function().Replicas == 0 {
-		a.backlog.Ready = 0 // a call without a key must not wake it; the gateway wakes it after refuseUnchecked
+	if e != nil && e.Function().Spec.Access.IsRestricted() && e.Function().Replicas == 0 {
+		a.backlog.Ready = 0 // a call that it refuses must not wake it; the gateway wakes it after refuseUnchecked
 	}
 	if e == nil {
 		return a

@@ -106,9 +106,15 @@ func (c *callbackSender) collectors() []prometheus.Collector {
 	return []prometheus.Collector{c.metrics.tries, c.metrics.ends, c.metrics.inflight, c.metrics.seconds}
 }
 
-// CheckCallback returns an error that explains what is wrong with an X-Callback-Url. Its host is
-// resolved when the callback is sent.
-func (q *Queue) CheckCallback(url string) error { return q.callbacks.client.CheckURL(url) }
+// CheckCallback returns an error that explains what is wrong with a caller's X-Callback-Url. For one of weir's own functions,
+// that may be ErrCallbackNeedsKey or ErrCallbackIsPrivate. The host is resolved when the callback is sent.
+func (q *Queue) CheckCallback(url string, caller function.Caller) error {
+	to := q.callbacks.client.ReceiverOf(url)
+	if e := q.cfg.Fleet.Get(to.Ref); to.Own && e != nil {
+		return checkAccess(&e.Function().Spec.Access, caller, to.Path)
+	}
+	return q.callbacks.client.CheckURL(url, caller)
+}
 
 // CallbackFunction returns the function that receives the callbacks to a URL, if that is one of weir's own.
 func (q *Queue) CallbackFunction(url string) (ref function.Ref, own bool) {

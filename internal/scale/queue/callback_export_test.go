@@ -45,7 +45,7 @@ func NewCallbackSender(cfg callback.Config, parts CallbackParts) (*CallbackSende
 	return &CallbackSender{q}, nil
 }
 
-func (s *CallbackSender) Check(url string) error { return s.callbacks.client.CheckURL(url) }
+func (s *CallbackSender) Check(url string) error { return s.callbacks.client.CheckURL(url, nil) }
 
 func (s *CallbackSender) Put(ctx context.Context, m *storage.Message, id storage.ID, state *storage.Call, a *Response) error {
 	_, err := s.callbacks.enqueue(ctx, m, id, state, a)

@@ -84,12 +84,15 @@ func failCallback(r *storage.Record, why string) jobDecision {
 func (c *callbackSender) submitCall(ctx context.Context, result *storage.Message, to *callback.Receiver, rec *storage.Record) (jobDecision, error) {
 	m := to.AsCall(result, time.Now())
 	rec.Attempts++
-	if !c.admitCallback(m) {
-		rec.Code = http.StatusUnauthorized
-		return failCallback(rec, reasonNoKey), nil
+	if err := c.admitCallback(m); err != nil {
+		rec.Code = http.StatusForbidden
+		if errors.Is(err, ErrCallbackNeedsKey) {
+			rec.Code = http.StatusUnauthorized
+		}
+		return failCallback(rec, err.Error()), nil
 	}
 	if m.Callback != "" {
-		if err := c.client.CheckURL(m.Callback); err != nil {
+		if err := c.client.CheckURL(m.Callback, m.Caller()); err != nil {
 			rec.Code = http.StatusBadRequest
 			return failCallback(rec, contract.HeaderCallbackURL+" of the response: "+err.Error()), nil
 		}

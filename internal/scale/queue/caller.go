@@ -1,6 +1,7 @@
 package queue
 
 import (
+	"errors"
 	"slices"
 	"strings"
 	"time"
@@ -10,26 +11,46 @@ import (
 	"github.com/weir-run/weir/internal/scale/queue/storage"
 )
 
-const reasonNoKey = "the caller who asked for the callback has no key of this function (weir/keys)"
+var (
+	// ErrCallbackNeedsKey means that a callback goes to a function with weir/keys, and the caller has none of them.
+	ErrCallbackNeedsKey = errors.New("the caller who asked for the callback has no key of this function (weir/keys)")
+	// ErrCallbackIsPrivate means that a stranger's callback goes to a private function or path.
+	ErrCallbackIsPrivate = errors.New("the callback goes to a private function or path: from a public address or through a proxy, that needs a key or weir's password")
+)
+
+// checkAccess returns why a caller's callback may not become a call of a raw path and query, or nil.
+func checkAccess(access *function.Access, caller function.Caller, target string) error {
+	switch {
+	case !access.Admits(caller):
+		return ErrCallbackNeedsKey
+	case access.HidesPath(caller, target):
+		return ErrCallbackIsPrivate
+	}
+	return nil
+}
 
 // admitCallback checks the call that a callback becomes, or marks it for a check before it runs.
-func (c *callbackSender) admitCallback(m *storage.Message) (admitted bool) {
+func (c *callbackSender) admitCallback(m *storage.Message) error {
 	e := c.q.cfg.Fleet.Get(m.Function)
 	if e == nil {
 		m.Header.Set(storage.HeaderUnchecked, "true")
-		return true
+		return nil
 	}
-	return e.Function().Spec.Access.Admits(m.Caller())
+	return checkAccess(&e.Function().Spec.Access, m.Caller(), m.Path)
 }
 
-// refuseUnchecked ends a call with storage.HeaderUnchecked if its caller has no key of the function. The call becomes a dead
+// refuseUnchecked ends a call with storage.HeaderUnchecked if its caller may not use the function. The call becomes a dead
 // letter, so that the owner can resend it.
 func (j *job) refuseUnchecked(access *function.Access) (r jobDecision, refused bool) {
-	if j.m.Header[storage.HeaderUnchecked] == nil || j.m.Resent != (storage.ID{}) || access.Admits(j.m.Caller()) {
+	if j.m.Header[storage.HeaderUnchecked] == nil || j.m.Resent != (storage.ID{}) {
+		return r, false
+	}
+	err := checkAccess(access, j.m.Caller(), j.m.Path)
+	if err == nil {
 		return r, false
 	}
 	rec := *j.record()
-	rec.State, rec.Reason, rec.Next, rec.Ended = storage.StateFailed, withCause(reasonRefused, reasonNoKey), time.Time{}, time.Now()
+	rec.State, rec.Reason, rec.Next, rec.Ended = storage.StateFailed, withCause(reasonRefused, err.Error()), time.Time{}, time.Now()
 	return jobDecision{action: actionDeadLetter, rec: &rec}, true
 }
 
@@ -37,7 +58,7 @@ func (j *job) refuseUnchecked(access *function.Access) (r jobDecision, refused b
 // receiver of a callback, for which the caller was stored.
 func (in *Inspector) hideKeys(m *storage.Message) {
 	e := in.fleet.Get(m.Function)
-	mayHaveKey := e == nil || e.Function().Spec.Access.NeedsKey || len(m.Caller()) > 0
+	mayHaveKey := e == nil || e.Function().Spec.Access.NeedsKey || m.Caller().HasCredentials()
 	storage.RemoveCaller(m.Header)
 	for _, name := range []string{"Authorization", contract.HeaderAPIKey} {
 		if values := m.Header.Values(name); len(values) > 0 && (mayHaveKey || slices.ContainsFunc(values, in.containsKey)) {

@@ -12,9 +12,6 @@ import (
 	"github.com/weir-run/weir/internal/scale/queue/storage"
 )
 
-// ErrCallbackNeedsKey means that an owner may not resend a dead letter, because its callback goes to a function with other keys.
-var ErrCallbackNeedsKey = errors.New("the callback goes to a function with other keys")
-
 // OwnerView is the queue as it looks to a key in weir/owner-keys. Its methods are those of Queue, but behave as if the store had
 // only the calls of the functions that list the key. It does not embed the Queue, so that owners get no new method by accident.
 type OwnerView struct {
@@ -204,7 +201,8 @@ func (v *OwnerView) DeadLetter(ctx context.Context, id storage.ID) (DeadLetter, 
 }
 
 // ResendDeadLetter makes the owner the caller of the new call. With the keys of the first caller, which may be weir's password,
-// its callbacks would lead into functions that are closed to the owner.
+// its callbacks would lead into functions that are closed to the owner. A stranger's call stays one, because the stranger has
+// chosen its callback.
 func (v *OwnerView) ResendDeadLetter(ctx context.Context, id storage.ID) (storage.ID, error) {
 	if _, err := v.DeadLetter(ctx, id); err != nil {
 		return storage.ID{}, err
@@ -217,7 +215,11 @@ func (v *OwnerView) ResendDeadLetter(ctx context.Context, id storage.ID) (storag
 		if e := v.q.cfg.Fleet.Find(to, v.q.cfg.Callbacks.Namespace); e != nil && !e.Function().Spec.Access.Admits(v.caller) {
 			return storage.ID{}, ErrCallbackNeedsKey
 		}
-		m.SetCaller(v.caller)
+		caller := slices.Clone(v.caller)
+		if m.Caller().IsStranger() {
+			caller = append(caller, function.CallerIsStranger)
+		}
+		m.SetCaller(caller)
 	}
 	return v.q.resend(ctx, id, m)
 }

@@ -6,13 +6,15 @@ import (
 	"net"
 	"net/netip"
 	"strings"
+
+	"github.com/weir-run/weir/internal/base/network"
 )
 
 // ErrRefused means that callbacks to this address are not allowed.
 var ErrRefused = errors.New("callback refused")
 
 // addressGuard decides to which addresses callbacks may be sent. Private networks such as
-// 10.0.0.0/8 are allowed unless denyPrivate is set.
+// 10.0.0.0/8 are allowed, except for strangers or with denyPrivate.
 type addressGuard struct {
 	denyPrivate bool
 	hosts       map[string]bool // allowed by name, in lower case
@@ -45,15 +47,6 @@ var refusedNets = []struct {
 	{netip.MustParsePrefix("fd00:42::42/128"), "is a cloud's metadata"},    // Scaleway
 	{netip.MustParsePrefix("2001::/32"), "is a tunnel (Teredo)"},           // RFC 4380
 	{netip.MustParsePrefix("64:ff9b:1::/48"), "is a translator's (NAT64)"}, // RFC 8215: the IPv4 address in it depends on the network
-}
-
-// privateNets are not reachable from the internet.
-var privateNets = []netip.Prefix{
-	netip.MustParsePrefix("10.0.0.0/8"), netip.MustParsePrefix("172.16.0.0/12"), netip.MustParsePrefix("192.168.0.0/16"), // RFC 1918
-	netip.MustParsePrefix("100.64.0.0/10"), // RFC 6598: carriers, and pods of some clouds
-	netip.MustParsePrefix("198.18.0.0/15"), // RFC 2544: tests
-	netip.MustParsePrefix("fc00::/7"),      // RFC 4193
-	netip.MustParsePrefix("fec0::/10"),     // RFC 3879
 }
 
 // IPv6 networks that translate to the IPv4 address in their addresses.
@@ -92,16 +85,16 @@ func newAddressGuard(allow []string) (*addressGuard, error) {
 func (g *addressGuard) allowsHost(host string) bool { return g.hosts[canonicalHost(host)] }
 
 // check returns nil if a connection to addr is allowed. Errors other than ErrRefused are temporary.
-func (g *addressGuard) check(addr netip.Addr) error {
+func (g *addressGuard) check(addr netip.Addr, forStranger bool) error {
 	addr = addr.WithZone("").Unmap()
 	if g.allows(addr) {
 		return nil
 	}
-	if err := g.checkDenylist(addr); err != nil {
+	if err := g.checkDenylist(addr, forStranger); err != nil {
 		return err
 	}
 	if inner, ok := embeddedIPv4(addr); ok && !g.allows(inner) {
-		if err := g.checkDenylist(inner); err != nil {
+		if err := g.checkDenylist(inner, forStranger); err != nil {
 			return fmt.Errorf("%w (as %s)", err, addr)
 		}
 	}
@@ -117,16 +110,17 @@ func (g *addressGuard) allows(addr netip.Addr) bool {
 	return false
 }
 
-func (g *addressGuard) checkDenylist(addr netip.Addr) error {
+func (g *addressGuard) checkDenylist(addr netip.Addr, forStranger bool) error {
 	for _, r := range refusedNets {
 		if r.net.Contains(addr) {
 			return refusedError(addr.String(), r.why)
 		}
 	}
-	for _, private := range privateNets {
-		if g.denyPrivate && private.Contains(addr) {
-			return refusedError(addr.String(), "is private (WEIR_CALLBACK_DENY_PRIVATE)")
-		}
+	if g.denyPrivate && network.IsPrivate(addr) {
+		return refusedError(addr.String(), "is private (WEIR_CALLBACK_DENY_PRIVATE)")
+	}
+	if forStranger && network.IsPrivate(addr) { // the stranger reads the error, and must not learn the address of a name
+		return refusedError("the receiver", "is private, and the caller has come from a public address or through a proxy without a key")
 	}
 	local, err := g.local()
 	if err != nil {

@@ -37,6 +37,8 @@ const (
 type Client struct {
 	// Transport connects only to allowed addresses. A test may replace it before the first Post.
 	Transport http.RoundTripper
+	// strangerTransport has its own connections, because an address is checked only when one is opened.
+	strangerTransport http.RoundTripper
 
 	cfg       Config
 	functions *fleet.Fleet
@@ -57,14 +59,17 @@ func NewClient(cfg Config, functions *fleet.Fleet) (*Client, error) {
 		return nil, err
 	}
 	c := &Client{cfg: cfg.WithDefaults(), functions: functions, guard: guard, own: own}
-	c.Transport = c.transport()
+	c.Transport = c.transport(false)
+	c.strangerTransport = c.transport(true)
 	return c, nil
 }
 
 // transport returns a client for HTTP/1.1 that connects only to allowed addresses.
-func (c *Client) transport() *http.Transport {
+func (c *Client) transport(forStranger bool) *http.Transport {
 	return &http.Transport{
-		DialContext:            c.dial,
+		DialContext: func(ctx context.Context, network, address string) (net.Conn, error) {
+			return c.dial(ctx, network, address, forStranger)
+		},
 		TLSClientConfig:        &tls.Config{RootCAs: c.cfg.RootCAs, MinVersion: tls.VersionTLS12},
 		TLSNextProto:           map[string]func(string, *tls.Conn) http.RoundTripper{},
 		TLSHandshakeTimeout:    c.cfg.Timeout,
@@ -78,7 +83,7 @@ func (c *Client) transport() *http.Transport {
 
 // dial checks the address after the DNS lookup, so that a name cannot change its address between
 // the check and the connection.
-func (c *Client) dial(ctx context.Context, network, address string) (net.Conn, error) {
+func (c *Client) dial(ctx context.Context, network, address string, forStranger bool) (net.Conn, error) {
 	host, _, err := net.SplitHostPort(address)
 	if err != nil {
 		return nil, err
@@ -92,7 +97,7 @@ func (c *Client) dial(ctx context.Context, network, address string) (net.Conn, e
 	d.ControlContext = func(_ context.Context, _, address string, _ syscall.RawConn) error {
 		addr, err := netip.ParseAddrPort(address)
 		if err == nil {
-			err = c.guard.check(addr.Addr())
+			err = c.guard.check(addr.Addr(), forStranger)
 		}
 		if errors.Is(err, ErrRefused) {
 			refused.Store(&err)
@@ -126,7 +131,12 @@ func (c *Client) Post(ctx context.Context, to *Receiver, m *storage.Message) (st
 	if req.Header.Get("User-Agent") == "" {
 		req.Header.Set("User-Agent", "weir")
 	}
-	resp, err := c.Transport.RoundTrip(req)
+	transport := c.Transport
+	if m.Caller().IsStranger() {
+		transport = c.strangerTransport
+		req.Header.Add("Via", "1.1 weir") // if the receiver is a weir, such as this one by another name, the caller stays a stranger
+	}
+	resp, err := transport.RoundTrip(req)
 	if err != nil {
 		return 0, nil, err
 	}
@@ -138,7 +148,7 @@ func (c *Client) Post(ctx context.Context, to *Receiver, m *storage.Message) (st
 // AsCall returns a callback to one of weir's own functions as a call of that function.
 func (r *Receiver) AsCall(callback *storage.Message, now time.Time) *storage.Message {
 	m := &storage.Message{
-		Function: r.Ref, Method: http.MethodPost, Path: r.path, Host: r.url.Host,
+		Function: r.Ref, Method: http.MethodPost, Path: r.Path, Host: r.url.Host,
 		Header: callback.Header, Body: callback.Body, CallID: callback.CallID, Accepted: now,
 	}
 	if r.async {

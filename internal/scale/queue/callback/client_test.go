@@ -42,6 +42,44 @@ func TestPostChecksTheAddressAgain(t *testing.T) {
 	}
 }
 
+func TestStrangersCallbackUsesNoConnectionOfOthers(t *testing.T) {
+	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		w.Header().Set("X-Peer", r.RemoteAddr)
+		w.Header()["Via"] = r.Header["Via"]
+	}))
+	defer server.Close()
+	c := newTestClient(t, Config{Allow: []string{"127.0.0.1", "::1"}})
+	post := func(caller ...string) http.Header {
+		m := &storage.Message{Header: http.Header{}}
+		m.SetCaller(caller)
+		_, header, err := c.Post(t.Context(), c.ReceiverOf(server.URL), m)
+		if err != nil {
+			t.Fatal(err)
+		}
+		return header
+	}
+	insider, stranger := post(), post(function.CallerIsStranger)
+	if insider.Get("X-Peer") == stranger.Get("X-Peer") || insider.Get("Via") != "" || stranger.Get("Via") == "" {
+		t.Errorf("the receiver saw %v, and for the stranger %v", insider, stranger)
+	}
+}
+
+func TestPrivateAddressIsRefusedOnlyForStrangers(t *testing.T) {
+	c := newTestClient(t, Config{Allow: []string{"10.7.0.0/16"}})
+	for host, isForAll := range map[string]bool{"10.1.2.3": false, "[fd00::2]": false, "[64:ff9b::a01:203]": false, "10.7.0.1": true, "203.0.113.9": true} {
+		url := "http://" + host + "/"
+		forInsider, forStranger := c.CheckURL(url, nil), c.CheckURL(url, function.Caller{function.CallerIsStranger})
+		if forInsider != nil || (forStranger == nil) != isForAll {
+			t.Errorf("%s: got %v, and for a stranger %v", host, forInsider, forStranger)
+		}
+	}
+	m := &storage.Message{Header: http.Header{}}
+	m.SetCaller(function.Caller{function.CallerIsStranger})
+	if _, _, err := c.Post(t.Context(), c.ReceiverOf("http://10.1.2.3/"), m); !errors.Is(err, ErrRefused) {
+		t.Errorf("a stored callback: got %v, want ErrRefused", err)
+	}
+}
+
 func TestOnlyAnAsynchronousPathHasAFurtherCallback(t *testing.T) {
 	const next = "http://receiver.example/"
 	c := newTestClient(t, Config{Own: []string{"weir"}, Namespace: "apps"})

@@ -17,12 +17,12 @@ const DefaultConcurrency = 8
 //
 // Only http and https are supported. Redirects are not followed, and no proxy is used. Addresses of
 // this host, loopback, link-local, metadata services, multicast and reserved ones are refused.
-// Private networks such as 10.0.0.0/8 are allowed, because receivers are usually in the cluster.
+// Private networks such as 10.0.0.0/8 are allowed, because receivers are usually in the cluster, but not for strangers.
 type Config struct {
 	// Allow has hosts, addresses and networks (CIDR) that are allowed in addition, with all
 	// addresses of a host.
 	Allow []string
-	// DenyPrivate also refuses private networks.
+	// DenyPrivate refuses private networks for all callers.
 	DenyPrivate bool
 	// Own has the names of weir itself, as HOST or HOST:PORT. A callback to one of them becomes a
 	// call of the function in its path.

@@ -28,14 +28,14 @@ type Receiver struct {
 	Key string
 	Own bool
 	Ref function.Ref
+	// Path is the raw path and query for that function.
+	Path string
 	// Invalid says why a stored URL cannot be used. Then no other field is set.
 	Invalid error
 
 	url *url.URL
 	// async is true if the path asks for an asynchronous call. Only then an X-Callback-Url is used.
 	async bool
-	// path is the path for the function.
-	path string
 }
 
 // ReceiverOf returns the destination of a stored URL.
@@ -62,7 +62,7 @@ func (c *Client) parseReceiver(text string) (*Receiver, error) {
 
 // CheckURL validates a callback URL of a new call, including addresses in it. Names are resolved when
 // the callback is sent.
-func (c *Client) CheckURL(text string) error {
+func (c *Client) CheckURL(text string, caller function.Caller) error {
 	r, err := c.parseReceiver(text)
 	if err != nil {
 		return err
@@ -75,7 +75,7 @@ func (c *Client) CheckURL(text string) error {
 		return refusedError(host, "is loopback")
 	}
 	if addr, err := netip.ParseAddr(host); err == nil {
-		return c.guard.check(addr)
+		return c.guard.check(addr, caller.IsStranger())
 	}
 	return nil
 }
@@ -191,7 +191,7 @@ func (r *Receiver) parseFunctionPath(functions *fleet.Fleet, namespace string) e
 	if e := functions.Find(ref, namespace); e != nil {
 		ref = e.Function().Ref
 	}
-	r.Own, r.Ref, r.path, r.Key = true, ref, path, ref.String()
+	r.Own, r.Ref, r.Path, r.Key = true, ref, path, ref.String()
 	return nil
 }
 

@@ -139,7 +139,7 @@ func TestCheckCallback(t *testing.T) {
 		{"http://weir/function/F", "expected NAME"},
 		{"http://weir/function/../system/functions", "expected NAME"},
 	} {
-		err := c.CheckURL(row.url)
+		err := c.CheckURL(row.url, nil)
 		switch {
 		case row.want == "" && err != nil:
 			t.Errorf("%s: %v", row.url, err)
@@ -168,12 +168,12 @@ func TestDenyPrivate(t *testing.T) {
 		"2002:a01:203::": false, "127.0.0.1": false, "169.254.169.254": false, "0.0.0.0": false,
 		"10.5.6.7": true, "::ffff:10.5.6.7": true, "8.8.8.8": true, "172.32.0.1": true, "100.128.0.1": true, "2001:db8::8": true,
 	} {
-		if err := c.guard.check(netip.MustParseAddr(addr)); (err == nil) != want || err != nil && !errors.Is(err, ErrRefused) {
+		if err := c.guard.check(netip.MustParseAddr(addr), false); (err == nil) != want || err != nil && !errors.Is(err, ErrRefused) {
 			t.Errorf("%s: got %v, want allowed: %t", addr, err, want)
 		}
 	}
 	for url, want := range map[string]bool{"http://10.1.2.3/": false, "http://weir/function/f": true, "http://receiver.apps/": true} {
-		if err := c.CheckURL(url); (err == nil) != want {
+		if err := c.CheckURL(url, nil); (err == nil) != want {
 			t.Errorf("%s: got %v, want allowed: %t", url, err, want)
 		}
 	}
@@ -195,15 +195,15 @@ func TestWithoutSecrets(t *testing.T) {
 func TestParseOwnCallback(t *testing.T) {
 	c := newTestClient(t, Config{Own: []string{"weir"}, Namespace: "apps"})
 	for url, want := range map[string]Receiver{
-		"http://weir/function/f":                    {Ref: function.Ref{Name: "f", Namespace: "apps"}, path: "/"},
-		"http://weir/function/f/":                   {Ref: function.Ref{Name: "f", Namespace: "apps"}, path: "/"},
-		"http://weir/function/f?x=%2F":              {Ref: function.Ref{Name: "f", Namespace: "apps"}, path: "/?x=%2F"},
-		"http://weir:1/async-function/f.o/a%2Fb//?": {Ref: function.Ref{Name: "f", Namespace: "o"}, path: "/a%2Fb//?", async: true},
+		"http://weir/function/f":                    {Ref: function.Ref{Name: "f", Namespace: "apps"}, Path: "/"},
+		"http://weir/function/f/":                   {Ref: function.Ref{Name: "f", Namespace: "apps"}, Path: "/"},
+		"http://weir/function/f?x=%2F":              {Ref: function.Ref{Name: "f", Namespace: "apps"}, Path: "/?x=%2F"},
+		"http://weir:1/async-function/f.o/a%2Fb//?": {Ref: function.Ref{Name: "f", Namespace: "o"}, Path: "/a%2Fb//?", async: true},
 	} {
 		got, err := c.parseReceiver(url)
 		if err != nil {
 			t.Errorf("%s: %v", url, err)
-		} else if !got.Own || got.Ref != want.Ref || got.path != want.path || got.async != want.async || got.Key != want.Ref.String() {
+		} else if !got.Own || got.Ref != want.Ref || got.Path != want.Path || got.async != want.async || got.Key != want.Ref.String() {
 			t.Errorf("%s: got %+v, want %+v", url, got, want)
 		}
 	}
@@ -225,14 +225,14 @@ func TestInvalidCallbackConfig(t *testing.T) {
 func TestAddressIsNotAllowedIfOwnAddressesAreUnknown(t *testing.T) {
 	c := newTestClient(t, Config{})
 	c.guard.local = func() ([]net.Addr, error) { return nil, errors.New("no netlink") }
-	if err := c.guard.check(netip.MustParseAddr("10.1.2.3")); err == nil || errors.Is(err, ErrRefused) {
+	if err := c.guard.check(netip.MustParseAddr("10.1.2.3"), false); err == nil || errors.Is(err, ErrRefused) {
 		t.Errorf("got %v", err)
 	}
 }
 
 // A proxy would connect to addresses that are not allowed.
 func TestCallbackUsesNoProxy(t *testing.T) {
-	if newTestClient(t, Config{}).transport().Proxy != nil {
+	if newTestClient(t, Config{}).transport(false).Proxy != nil {
 		t.Error("callbacks go through a proxy")
 	}
 }
@@ -254,7 +254,7 @@ func FuzzCheckCallback(f *testing.F) {
 			t.Errorf("%q: got URL %+v", url, r.url)
 		}
 		again, err := c.parseReceiver(r.url.String())
-		if err != nil || again.Key != r.Key || again.Own != r.Own || again.path != r.path {
+		if err != nil || again.Key != r.Key || again.Own != r.Own || again.Path != r.Path {
 			t.Errorf("%q: got %+v, but %q: got %+v, %v", url, r, r.url, again, err)
 		}
 		host, _, err := net.SplitHostPort(r.Key)

@@ -6,8 +6,9 @@ import (
 	"github.com/weir-run/weir/internal/base/function"
 )
 
-// A callback to a function with weir/keys is accepted only if the client of the original call had one of its keys. The
-// client's identity is therefore passed along a chain of callbacks, in headers that are stored but never sent.
+// A callback to a function with weir/keys is accepted only if the client of the original call had one of its keys, and a
+// stranger's callback goes to nothing private. The client's identity is therefore passed along a chain of callbacks, in headers
+// that are stored but never sent.
 const (
 	headerCaller = "X-Weir-Caller"
 	// HeaderUnchecked marks a call from a callback whose function did not exist yet.
