@@ -127,7 +127,7 @@ func TestRunExplainsFailedStarts(t *testing.T) {
 	t.Cleanup(func() { _ = other.Close() })
 	own, taken := fmt.Sprint(programtest.FreePort(t)), fmt.Sprint(other.Addr().(*net.TCPAddr).Port)
 	for want, args := range map[string][]string{
-		"no database":                      {"sh", "-c", "echo no database >&2; exit 3"},
+		"exit status 3":                    {"sh", "-c", "exit 3"},
 		"add --mode streaming":             {"true"},
 		"raise --start-timeout":            {"--start-timeout", "1s", "cat"},
 		"weir has it: start weir run":      {"--port", own, fixedServer(t), "127.0.0.1:" + own},
@@ -144,6 +144,22 @@ func TestRunExplainsFailedStarts(t *testing.T) {
 	}
 }
 
+func TestCallersDoNotSeeTheOutputOfAFailedStart(t *testing.T) {
+	t.Parallel()
+	for _, accept := range []string{"*/*", "text/html"} {
+		p := newRun(t, "--label", "weir/starting-page=true", "sh", "-c", "echo no $((6*7)) databases >&2; exit 3").launchRun()
+		var r result
+		p.Until("the start fails", func() bool {
+			r = p.get("/function/f/", "Accept: "+accept)
+			return strings.Contains(r.text, "exit status 3")
+		})
+		if strings.Contains(r.text, "databases") {
+			t.Errorf("Accept: %s: got %q", accept, r.text)
+		}
+		p.WaitLog("no 42 databases")
+	}
+}
+
 // Node and others take localhost for ::1, where weir does not listen.
 func TestRunExplainsServerOnItsPortAtIPv6(t *testing.T) {
 	t.Parallel()
@@ -152,7 +168,8 @@ func TestRunExplainsServerOnItsPortAtIPv6(t *testing.T) {
 	}
 	own := fmt.Sprint(programtest.FreePort(t))
 	p := newRun(t, "--port", own, fixedServer(t), "[::1]:"+own).launchRun()
-	p.get("/function/f").check(t, http.StatusServiceUnavailable, "weir has it: start weir run", "address already in use")
+	p.get("/function/f").check(t, http.StatusServiceUnavailable, "weir has it: start weir run")
+	p.WaitLog("address already in use")
 	if c, err := net.Dial("tcp", "[::1]:"+own); err == nil {
 		t.Error("a browser that tries ::1 first does not go on to weir", c.Close())
 	}

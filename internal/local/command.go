@@ -1,6 +1,7 @@
 package local
 
 import (
+	"errors"
 	"slices"
 	"strings"
 	"time"
@@ -20,8 +21,6 @@ type RunCommand struct {
 	ServerPort int
 	// StartTimeout is how long requests wait for the server to listen.
 	StartTimeout time.Duration
-	// ShowErrors gives callers the last lines of stderr after a failed start.
-	ShowErrors bool
 	// Brief, if it is set, gets the Events. The output then has only the command's lines and fwatchdog's failures.
 	Brief func(function.Event)
 	// OwnPorts are the ports of weir, and SparePort is one to suggest in their place.
@@ -80,12 +79,20 @@ const ReasonStartFailed = "StartFailed"
 
 // scaleToZeroAfterFailure scales a Command's function to zero after a failed start, so that the next request tries the
 // user's correction at once, and the terminal does not fill with the same error.
-func (p *Provider) scaleToZeroAfterFailure(r *replica, delay time.Duration) {
+// Only the status gets the command's errors in cause.
+func (p *Provider) scaleToZeroAfterFailure(r *replica, cause error, delay time.Duration) {
+	var lastErrors []string
+	if exit, exited := errors.AsType[*exitError](cause); exited {
+		lastErrors = exit.errors
+	}
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if !r.stopping && !slices.ContainsFunc(r.workload.active, r.workload.isStarted) {
 		r.workload.zeroedAt, r.workload.zeroedDelay = time.Now(), delay
 		r.workload.failedStart = r.workload.zeroedAt.UTC().Format(time.RFC3339) + ": " + r.failure
+		if len(lastErrors) > 0 {
+			r.workload.failedStart += ". Its last errors: " + strings.Join(lastErrors, " | ")
+		}
 		r.workload.resize(0)
 	}
 }

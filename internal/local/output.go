@@ -15,7 +15,7 @@ const maxLineLength = 128 << 10
 const (
 	maxOutputTailLines      = 10
 	maxOutputTailLineLength = 300
-	// maxErrorLines is how many lines of a Command's stderr its callers get.
+	// maxErrorLines is how many lines of a Command's stderr the status shows after a failed start.
 	maxErrorLines = 5
 )
 

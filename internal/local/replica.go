@@ -128,7 +128,7 @@ func (r *replica) run() {
 			return
 		}
 		if failedCommand {
-			r.workload.provider.scaleToZeroAfterFailure(r, delay)
+			r.workload.provider.scaleToZeroAfterFailure(r, err, delay)
 		}
 	}
 }
@@ -156,9 +156,6 @@ func (r *replica) reportExit(err error, runTime, delay time.Duration) (failedCom
 	case failedCommand:
 		failure = "the command " + public
 		message = failure + ". The next request starts it again"
-		if len(exit.errors) > 0 {
-			failure += ". Its last errors: " + strings.Join(exit.errors, " | ")
-		}
 	case p.cfg.Command != nil: // the user has seen the output
 		message = fmt.Sprintf("%s: %s; the next one starts in %s", r.name, ended, delay)
 		fallthrough

@@ -241,7 +241,7 @@ type exitError struct {
 	succeeded, clean bool
 	// oomKilled is true if the kernel has killed the handler for lack of memory.
 	oomKilled bool
-	// output has the last lines of stderr, and errors those of the handler, if clients may see them.
+	// output has the last lines of stderr, and errors those of a Command. Clients must see neither.
 	output, errors []string
 }
 
@@ -252,9 +252,7 @@ func (s *watchdogSession) explainExit(status process.Status) *exitError {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	e := &exitError{status: "ended with " + status.String(), output: s.lastOutput(), early: !s.open && status.Code == 1, clean: status.ExitCode() == 0}
-	if command := s.r.workload.provider.cfg.Command; command != nil && command.ShowErrors {
-		e.errors = s.errors
-	}
+	e.errors = s.errors
 	e.oomKilled = status.OOM
 	e.served = s.listens && time.Now().After(s.trusted) || !s.r.def.server
 	switch {

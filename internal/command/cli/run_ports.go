@@ -10,7 +10,6 @@ import (
 	"runtime"
 	"slices"
 	"strconv"
-	"strings"
 	"syscall"
 
 	"github.com/weir-run/weir/internal/command/server"
@@ -64,7 +63,6 @@ func (r *runSession) openPorts(f runFlags, args []string) error {
 	}
 	var port int
 	var err error
-	r.command.ShowErrors = true
 	switch address := os.Getenv("WEIR_LISTEN"); {
 	case f.port >= 0:
 		port, err = open("WEIR_LISTEN", f.port)
@@ -72,9 +70,8 @@ func (r *runSession) openPorts(f runFlags, args []string) error {
 			return fmt.Errorf("--port %d: %w; choose another port, or leave out --port", f.port, namePortOwner(err, os.Getenv("WEIR_DATA_DIR")))
 		}
 	case address != "":
-		host, text, _ := net.SplitHostPort(address) // serve reports an invalid address
+		_, text, _ := net.SplitHostPort(address) // serve reports an invalid address
 		port, _ = strconv.Atoi(text)
-		r.command.ShowErrors = strings.EqualFold(host, "localhost") || net.ParseIP(host).IsLoopback()
 	default:
 		port, err = open("WEIR_LISTEN", append(usual, 0)...)
 		if err != nil {
