@@ -49,11 +49,13 @@ func TestNoRouteGivesAStrangerAPrivateFunction(t *testing.T) {
 	a.change(hiddenRef, withVisibility("Private", ""))
 	for _, route := range routes {
 		target, namesIt := route.path, strings.HasSuffix(route.path, "/")
+		change := leavingAtOnce
 		if namesIt {
 			target += "hidden"
+			change = nil
 		}
 		for _, method := range []string{"GET", "POST", "DELETE"} {
-			got := a.request(method, target, "", leavingAtOnce)
+			got := a.request(method, target, "", change)
 			isRefused := got.Code/100 == 4
 			isShown := namesIt || strings.Contains(got.Body.String(), "hidden")
 			if isShown && !isRefused {
