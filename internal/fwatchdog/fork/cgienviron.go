@@ -54,11 +54,7 @@ func (h *Handler) appendCGIEnv(env []string, r *http.Request, length int64) []st
 		if strings.ContainsAny(field, "_=\x00") || slices.Contains([]string{"Proxy", "Host", "Content-Length", "Content-Type"}, field) {
 			continue
 		}
-		separator := ", "
-		if field == "Cookie" {
-			separator = "; "
-		}
-		add("HTTP_"+strings.ToUpper(strings.ReplaceAll(field, "-", "_")), strings.Join(r.Header[field], separator))
+		add("HTTP_"+strings.ToUpper(strings.ReplaceAll(field, "-", "_")), joinLines(field, r.Header[field]))
 	}
 	return env
 }

@@ -8,7 +8,7 @@ import (
 )
 
 // The environment contains each request header as Http_NAME, with the name in canonical
-// case, "_" instead of "-", and the first value. The following variables describe the
+// case, "_" instead of "-", and all its lines. The following variables describe the
 // request, and no header can set them.
 const (
 	envPrefix           = "Http_"
@@ -94,9 +94,17 @@ func (h *Handler) appendHeaderEnv(env []string, header http.Header) []string {
 		if h.isReservedVariable(name) || strings.Contains(field, "_") && hasVariable(env[first:], name) {
 			continue
 		}
-		env = appendVariable(env, name, values[0])
+		env = appendVariable(env, name, joinLines(field, values))
 	}
 	return env
+}
+
+// joinLines returns the lines of a repeated header as if they had been sent as one.
+func joinLines(field string, values []string) string {
+	if field == "Cookie" {
+		return strings.Join(values, "; ")
+	}
+	return strings.Join(values, ", ")
 }
 
 // isReservedVariable reports whether headers cannot set this variable, in any case.

@@ -27,8 +27,8 @@ func TestEnviron(t *testing.T) {
 	}{
 		{"plain", "GET / HTTP/1.1\r\nHost: h\r\n\r\n", Streaming,
 			[]string{"Http_Method=GET", "Http_Path=/", "Http_X_Mine=mine"}},
-		{"all", "POST /a%20b//c?q=%20&r HTTP/1.1\r\nHost: h\r\nx-tRACE-id: one\r\nX-Trace-Id: two\r\nX-Mine: theirs\r\nTransfer-Encoding: chunked\r\n\r\n0\r\n\r\n", Serializing,
-			[]string{"Http_Method=POST", "Http_Query=q=%20&r", "Http_Path=/a b//c", "Http_Transfer_Encoding=chunked", "Http_X_Mine=theirs", "Http_X_Trace_Id=one"}},
+		{"all", "POST /a%20b//c?q=%20&r HTTP/1.1\r\nHost: h\r\nx-tRACE-id: one\r\nX-Trace-Id: two\r\nCookie: a=1\r\nCookie: b=2\r\nX-Mine: theirs\r\nTransfer-Encoding: chunked\r\n\r\n0\r\n\r\n", Serializing,
+			[]string{"Http_Method=POST", "Http_Query=q=%20&r", "Http_Path=/a b//c", "Http_Transfer_Encoding=chunked", "Http_Cookie=a=1; b=2", "Http_X_Mine=theirs", "Http_X_Trace_Id=one, two"}},
 		{"length", "POST / HTTP/1.1\r\nHost: h\r\nContent-Length: 2\r\n\r\nab", Streaming,
 			[]string{"Http_Method=POST", "Http_Path=/", "Http_Content_Length=2", "Http_X_Mine=mine"}},
 		{"httpoxy", "GET / HTTP/1.1\r\nHost: h\r\npRoXy: http://evil\r\nProxy: http://evil\r\nX-Proxy: fine\r\n\r\n", Streaming,
