@@ -2,6 +2,7 @@ package queue
 
 import (
 	"errors"
+	"net/http"
 	"slices"
 	"strings"
 	"time"
@@ -63,6 +64,16 @@ func (in *Inspector) hideKeys(m *storage.Message) {
 	for _, name := range []string{"Authorization", contract.HeaderAPIKey} {
 		if values := m.Header.Values(name); len(values) > 0 && (mayHaveKey || slices.ContainsFunc(values, in.containsKey)) {
 			m.Header.Set(name, function.HiddenValue)
+		}
+	}
+}
+
+// hideCookies removes the cookies from the header of a dead letter, because they are logins. The call that a callback has
+// become has those of a response.
+func hideCookies(h http.Header) {
+	for _, name := range []string{"Cookie", "Set-Cookie"} {
+		if h[name] != nil {
+			h.Set(name, function.HiddenValue)
 		}
 	}
 }

@@ -3,6 +3,7 @@ package queue_test
 import (
 	"encoding/base64"
 	"net/http"
+	"reflect"
 	"testing"
 	"testing/synctest"
 
@@ -39,5 +40,21 @@ func TestDeadLetterOfPublicFunctionShowsNoKey(t *testing.T) {
 			check(submit("Authorization", nil, value), function.HiddenValue)
 		}
 		check(submit("Authorization", nil, "Bearer own"), "Bearer own")
+	})
+}
+
+func TestDeadLetterShowsNoCookie(t *testing.T) {
+	runTest(t, queuetest.Config{}, func(env *testEnv) {
+		env.putFunction(fn, 1, func(s *function.Spec) { s.Retry.Attempts = 1 }).respond = respondWith(500)
+		weir := env.start(0, nil)
+		id := weir.submit(fn, func(m *storage.Message) {
+			m.Header = http.Header{"Cookie": {"a=1", "b=2"}, "Set-Cookie": {"c=3"}, "Accept": {"*/*"}}
+		})
+		synctest.Wait()
+		d, err := weir.DeadLetter(ctx, id)
+		want := http.Header{"Cookie": {function.HiddenValue}, "Set-Cookie": {function.HiddenValue}, "Accept": {"*/*"}}
+		if err != nil || !reflect.DeepEqual(d.Header, want) {
+			t.Errorf("got %v, %v, want %v", d.Header, err, want)
+		}
 	})
 }
