@@ -181,7 +181,7 @@ func TestRequests(t *testing.T) {
 	})
 	t.Run("headers that are not forwarded", func(t *testing.T) {
 		r := p.get("/function/echo/dump", "X-Weir-Try: 7", "X-Forwarded-For: 192.0.2.1", "Connection: X-Secret", "X-Secret: 1", "X-Start-Time: 1")
-		r.check(t, http.StatusOK, "X-Forwarded-For: 192.0.2.1, 127.0.0.1")
+		r.check(t, http.StatusOK, "X-Forwarded-For: 192.0.2.1\r\n", "X-Weir-Local-Proxy: 127.0.0.1")
 		for _, header := range []string{"X-Weir-Try", "X-Secret", "X-Start-Time: 1\r"} {
 			if strings.Contains(r.text, header) {
 				t.Errorf("%s was forwarded: %q", header, r.text)

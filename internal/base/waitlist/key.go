@@ -71,7 +71,7 @@ func isInvalidInName(c rune) bool {
 }
 
 // ClientOf returns the sender of r. viaGateway says that r comes from weir, which has appended the address of its own
-// caller to X-Forwarded-For. A request thus has the same client in the gateway and in the pod.
+// caller to X-Forwarded-For, or put it into contract.HeaderLocalProxy. A request thus has the same client in the gateway and in the pod.
 //
 // Of X-Forwarded-For, only the entry of the nearest proxy counts, because a client can write all earlier entries.
 func (k FairQueueKey) ClientOf(r *http.Request, viaGateway bool) ClientID {
@@ -105,6 +105,9 @@ func hashClientName(name string) ClientID {
 func (k FairQueueKey) clientAddress(r *http.Request, viaGateway bool) string {
 	caller, proxied := r.RemoteAddr, strings.Join(r.Header[contract.HeaderForwardedFor], ",")
 	if viaGateway {
+		caller = r.Header.Get(contract.HeaderLocalProxy)
+	}
+	if viaGateway && caller == "" {
 		proxied, caller = cutLast(proxied)
 	}
 	if _, last := cutLast(proxied); k != FairQueueByAddress && last != "" {

@@ -152,6 +152,16 @@ func TestGatewayAndPodSeeTheSameClient(t *testing.T) {
 	}
 }
 
+func TestVisitorOfALocalProxyCannotChooseItsClient(t *testing.T) {
+	atGateway := &http.Request{RemoteAddr: "127.0.0.1:5", Header: http.Header{"X-Forwarded-For": {"forged, 192.0.2.2"}}}
+	inPod := &http.Request{RemoteAddr: "10.0.0.1:9", Header: http.Header{"X-Forwarded-For": {"forged, 192.0.2.2"}, "X-Weir-Local-Proxy": {"127.0.0.1"}}}
+	for _, key := range []FairQueueKey{FairQueueByAddress, "X-Forwarded-For"} {
+		if key.ClientOf(atGateway, false) != key.ClientOf(inPod, true) {
+			t.Errorf("%s: the pod sees another client than the gateway", key)
+		}
+	}
+}
+
 func FuzzParseKey(f *testing.F) {
 	for text, want := range map[string]FairQueueKey{
 		"": FairQueueOff, " Address ": FairQueueByAddress, "x-api-key": "X-Api-Key", "true": FairQueueOff, "off": FairQueueOff, "a b": FairQueueOff, "a,b": FairQueueOff, "host": FairQueueOff, "X-Call-Id": FairQueueOff,

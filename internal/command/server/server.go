@@ -113,13 +113,14 @@ func New(s *Config, o Options) (_ *Server, err error) {
 		return nil, err
 	}
 	w.scraper, w.memory = scrape.New(), w.newMemoryBudget()
+	listenHost, _, _ := net.SplitHostPort(s.Listen) // ReadConfig has checked it
 	gatewayConfig := gateway.Config{
 		Config: dispatch.Config{
 			Fleet: w.fleet, Provider: w.provider, Log: log, Share: w.instanceRank, Memory: w.memory,
 			HoldRequests: s.HoldRequests, HoldBytes: s.HoldBytes, HoldTime: s.HoldTimeout,
 			Trigger: func(ref function.Ref) { w.autoscaler.Trigger(ref) }, // which is created later
 		},
-		AsyncMaxTime: s.AsyncMaxTime, CORSOrigins: splitList(s.CorsOrigins), MaxBody: s.MaxBody,
+		AsyncMaxTime: s.AsyncMaxTime, CORSOrigins: splitList(s.CorsOrigins), MaxBody: s.MaxBody, ListenHost: listenHost,
 		AccessLevel: slog.LevelDebug, Tracer: traces.Tracer, Propagator: traces.Propagator,
 	}
 	if w.cluster != nil {

@@ -66,7 +66,7 @@ func TestHeaders(t *testing.T) {
 	if got.Header.Get("X-Call-Id") != "mine_1.a-Z" || res.header.Get("X-Call-Id") != "mine_1.a-Z" {
 		t.Errorf("the client's X-Call-Id became %q and %q", got.Header.Get("X-Call-Id"), res.header.Get("X-Call-Id"))
 	}
-	if v := got.Header["X-Forwarded-For"]; len(v) != 1 || v[0] != "10.0.0.1, 10.0.0.2, 127.0.0.1" {
+	if v := got.Header["X-Forwarded-For"]; len(v) != 1 || v[0] != "10.0.0.1, 10.0.0.2" {
 		t.Errorf("X-Forwarded-For behind a proxy: %q", v)
 	}
 	if v := got.Header.Get("X-Forwarded-Host"); v != "front" {

@@ -30,6 +30,8 @@ type Config struct {
 	// CORSOrigins are the origins whose pages may use the public routes, and functions
 	// with Spec.CORS. "*" allows all.
 	CORSOrigins []string
+	// ListenHost is the host of the address on which weir listens. Programs on this machine that connect to it have it as their own.
+	ListenHost string
 	// MaxBody limits a request body, in bytes. 0 is no limit.
 	MaxBody int64
 	// SameVersionSince returns since when all instances of weir are known to have this one's version. Nil means a single instance.

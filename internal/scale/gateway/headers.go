@@ -3,9 +3,7 @@ package gateway
 import (
 	"encoding/binary"
 	"math/rand/v2"
-	"net"
 	"net/http"
-	"strings"
 
 	"github.com/weir-run/weir/internal/base/contract"
 )
@@ -51,9 +49,7 @@ func (inv *invocation) setRequestHeaders() {
 	if inv.prefix.Path != "" && given[headerForwardedPrefix] == nil {
 		h.Set(headerForwardedPrefix, inv.prefix.Path)
 	}
-	if clients := forwardedFor(inv.r); clients != "" { // empty for callbacks that weir sends to one of its functions
-		h.Set(contract.HeaderForwardedFor, clients)
-	}
+	inv.setForwardedFor()
 	if s := &inv.session; s.serverID != s.clientID {
 		h.Set(headerMCPSession, s.serverID)
 	}
@@ -63,21 +59,6 @@ func (inv *invocation) setRequestHeaders() {
 	if given[contract.HeaderProgressURL] != nil && !inv.isAsync() { // a client must not choose where the handler sends requests
 		h.Set(contract.HeaderProgressURL, "")
 	}
-}
-
-// forwardedFor returns the X-Forwarded-For of a request with the client's
-// address appended. The request of an asynchronous call has no address, since
-// the header was complete when the call was submitted.
-func forwardedFor(r *http.Request) string {
-	peer, _, err := net.SplitHostPort(r.RemoteAddr)
-	if err != nil {
-		peer = r.RemoteAddr
-	}
-	before := strings.Join(r.Header[contract.HeaderForwardedFor], ", ")
-	if before == "" || peer == "" {
-		return before + peer
-	}
-	return before + ", " + peer
 }
 
 var connectionCloseValue = []string{"close"}

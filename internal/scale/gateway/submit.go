@@ -24,7 +24,7 @@ func (g *Gateway) ReadAsyncCall(w http.ResponseWriter, r *http.Request, e *fleet
 	g.removeOwnerKeys(r.Header) // the store must not have them either
 	return &storage.Message{
 		Function: e.Function().Ref, Method: r.Method, Path: withLeadingSlash(path), Host: r.Host,
-		Header: storedHeader(r, prefix), Body: body, CallID: clientCallID(r), Callback: r.Header.Get(contract.HeaderCallbackURL),
+		Header: g.storedHeader(r, prefix), Body: body, CallID: clientCallID(r), Callback: r.Header.Get(contract.HeaderCallbackURL),
 	}, nil
 }
 
@@ -54,7 +54,7 @@ func (g *Gateway) readBody(w http.ResponseWriter, r *http.Request, e *fleet.Entr
 // storedHeader returns the request's header without hop-by-hop headers, and with
 // the X-Forwarded headers that weir adds. The function does not get the callback URL,
 // because functions log headers, and the URL may contain a secret.
-func storedHeader(r *http.Request, prefix string) http.Header {
+func (g *Gateway) storedHeader(r *http.Request, prefix string) http.Header {
 	stored := make(http.Header, len(r.Header)+3)
 	connection := r.Header["Connection"]
 	for name, values := range r.Header {
@@ -62,8 +62,13 @@ func storedHeader(r *http.Request, prefix string) http.Header {
 			stored[name] = values
 		}
 	}
-	v := []string{forwardedFor(r), r.Host, prefix} // one allocation for all
+	clients, localProxy := g.forwardedFor(r)
+	v := []string{clients, r.Host, prefix, localProxy} // one allocation for all
 	stored[contract.HeaderForwardedFor] = v[0:1:1]
+	delete(stored, contract.HeaderLocalProxy)
+	if localProxy != "" {
+		stored[contract.HeaderLocalProxy] = v[3:4:4]
+	}
 	if r.Host != "" && stored[headerForwardedHost] == nil {
 		stored[headerForwardedHost] = v[1:2:2]
 	}

@@ -51,12 +51,14 @@ func replaceEach(t *testing.T, text string, pairs ...string) string {
 	return strings.NewReplacer(pairs...).Replace(text)
 }
 
-// mirrorApp responds with the host and path that it sees, and echoes on a WebSocket.
+// mirrorApp responds with the host and path or the caller that it sees, and echoes on a WebSocket.
 const mirrorApp = `
 import os
 from aiohttp import web
 async def serve(request):
     socket = web.WebSocketResponse()
+    if request.path == '/caller':
+        return web.Response(text=str([request.headers.getall(name, []) for name in ('X-Forwarded-For', 'X-Real-IP', 'Forwarded')]))
     if not socket.can_prepare(request):
         return web.Response(text=f"shop {request.host} {request.headers['X-Forwarded-Prefix']} {request.raw_path}")
     await socket.prepare(request)
@@ -149,6 +151,10 @@ func TestGuideGivesAnAppAHostName(t *testing.T) {
 						t.Errorf("%s at %s has left the app: %d %q", target, host, status, body)
 					}
 				}
+			}
+			const claims = "\r\nX-Forwarded-For: 192.0.2.9\r\nX-Real-IP: 192.0.2.9\r\nForwarded: for=192.0.2.9"
+			if status, body := getAsTyped(t, address, shopHost+claims, "/caller"); body != "[['127.0.0.1'], ['127.0.0.1'], []]" {
+				t.Errorf("the caller: got %d %q", status, body)
 			}
 			if out, err := exec.Command("/usr/bin/python3", "-c", echoClient, "http://"+address+"/chat", shopHost).CombinedOutput(); err != nil {
 				t.Errorf("WebSocket: %v: %s", err, out)
