@@ -481,7 +481,7 @@ components:
       headers:
         X-Weir-Error: {$ref: "#/components/headers/Error"}
     Forbidden:
-      description: A page of another origin has sent the request, an owner's key is not enough, or the caller has no key for the function that receives the callback.
+      description: A page of another origin has sent the request, an owner's key is not enough, the caller has no key for the function that receives the callback, or a stranger has named a private path.
       content: {text/plain: {schema: {type: string}}}
       headers:
         X-Weir-Error: {$ref: "#/components/headers/Error"}
@@ -749,7 +749,7 @@ components:
             header:
               type: object
               additionalProperties: {type: array, items: {type: string}}
-              description: The headers of the request. Those that may contain a key of a function are hidden.
+              description: The headers of the request. Cookies, and those that may contain a key of a function, are hidden.
             body:
               type: string
               format: byte
