@@ -7,6 +7,7 @@ import (
 	"testing"
 
 	"github.com/weir-run/weir/internal/base/function"
+	"github.com/weir-run/weir/test/support/programtest"
 )
 
 func TestWhoIsAStranger(t *testing.T) {
@@ -42,7 +43,7 @@ func TestStrangerDoesNotWakeAPrivateFunctionThroughItsService(t *testing.T) {
 	}
 	r.Header.Set("X-Forwarded-For", "203.0.113.9")
 	r.Close = true
-	response, err := http.DefaultClient.Do(r)
+	response, err := (&http.Client{Timeout: programtest.WaitTimeout}).Do(r)
 	if err != nil {
 		t.Fatal(err)
 	}
