@@ -14,6 +14,9 @@ import (
 // WEIR_PORT, WEIR_SERVICE_HOST and others: no setting may have such a name.
 const EnvPrefix = "WEIR"
 
+// loopbackHost is where a local weir opens its default ports.
+const loopbackHost = "127.0.0.1"
+
 // Config is the configuration from the environment. internal/base/settings explains the tags, which are also
 // the source of docs/reference/weir-settings.md.
 type Config struct {
@@ -22,8 +25,8 @@ type Config struct {
 	Stack     string `envconfig:"STACK" desc:"The stack file that defines the functions. Only the local provider uses it."`
 	Fwatchdog string `envconfig:"FWATCHDOG" desc:"The path of fwatchdog, which only the local provider needs. By default, weir looks next to its own executable, and then in PATH."`
 
-	Listen          string `envconfig:"LISTEN" default:":8080" desc:"The address of the gateway and the API."`
-	MetricsListen   string `envconfig:"METRICS_LISTEN" default:":8082" desc:"The address for /metrics, for profiles, and for other instances of weir. Do not make it public."`
+	Listen          string `envconfig:"LISTEN" default:":8080" desc:"The address of the gateway and the API. With the local provider, the default is 127.0.0.1:8080."`
+	MetricsListen   string `envconfig:"METRICS_LISTEN" default:":8082" desc:"The address for /metrics, for profiles, and for other instances of weir. Do not make it public. With the local provider, the default is 127.0.0.1:8082."`
 	DashboardListen string `envconfig:"DASHBOARD_LISTEN" desc:"The address of the dashboard. If it is unset, the dashboard is off. The chart, the packages and weir up set 127.0.0.1:8083."`
 
 	BasicAuthUser         string `envconfig:"BASIC_AUTH_USER" default:"admin" desc:"The user name for protected routes and the dashboard."`
@@ -64,14 +67,14 @@ type Config struct {
 	AsyncResultTime time.Duration `envconfig:"ASYNC_RESULT_TIME" min:"1s" default:"1h" desc:"How long weir keeps a call's result."`
 	AsyncResultSize int64         `envconfig:"ASYNC_RESULT_SIZE" min:"0" max:"8Mi" default:"64Ki" desc:"How much of the response body weir stores as the result of a call. The rest is cut off."`
 
-	CallbackAllow       string        `envconfig:"CALLBACK_ALLOW" desc:"Hosts and networks (CIDR), separated by commas, that may receive callbacks although weir would refuse them, such as loopback."`
-	CallbackDenyPrivate bool          `envconfig:"CALLBACK_DENY_PRIVATE" default:"false" desc:"Also refuse callbacks to private networks (10.0.0.0/8, 172.16.0.0/12, 192.168.0.0/16, 100.64.0.0/10, fc00::/7). Set it if you do not trust your clients. Callbacks to weir's own functions still work."`
+	CallbackAllow       string        `envconfig:"CALLBACK_ALLOW" desc:"Hosts and networks (CIDR), separated by commas, that may receive callbacks although weir would refuse them, such as loopback, or a private network for strangers."`
+	CallbackDenyPrivate bool          `envconfig:"CALLBACK_DENY_PRIVATE" default:"false" desc:"Refuse callbacks to private networks (10.0.0.0/8, 172.16.0.0/12, 192.168.0.0/16, 100.64.0.0/10, fc00::/7) for all callers, not only for strangers. Callbacks to weir's own functions still work."`
 	CallbackTimeout     time.Duration `envconfig:"CALLBACK_TIMEOUT" min:"1ms" default:"30s" desc:"The timeout of one callback request."`
 	CallbackMaxBody     int64         `envconfig:"CALLBACK_MAX_BODY" min:"0" max:"8Mi" default:"1Mi" desc:"How much of the response body a callback contains. If the body is cut off, the log and the state of the call say so."`
 	CallbackConcurrency int           `envconfig:"CALLBACK_CONCURRENCY" min:"1" max:"1024" default:"8" desc:"How many callbacks each instance of weir sends to one host at once. It sends fewer if they are large."`
 	CallbackAttempts    int           `envconfig:"CALLBACK_ATTEMPTS" min:"1" default:"10" desc:"How many times weir tries to deliver a callback."`
-	CorsOrigins         string        `envconfig:"CORS_ORIGINS" default:"*" desc:"The origins (https://HOST, separated by commas) whose pages may use weir's public routes and functions with weir/cors. * allows all. If you set it, even to *, these pages may also call every other function asynchronously and read its results."`
-	Hosts               string        `envconfig:"HOSTS" desc:"Additional host names under which weir is reached, such as an Ingress host, as host or host:port and separated by commas. weir never treats them as the name of a function, and turns a callback to one of them directly into a call. It already knows its own host name, loopback and its addresses, and the chart adds its Service."`
+	CorsOrigins         string        `envconfig:"CORS_ORIGINS" default:"*" desc:"The origins (https://HOST, separated by commas) whose pages may use weir's public routes and functions with weir/cors. * allows all. If you set it, even to *, these pages may also list and wake every other function, call it asynchronously and read its results."`
+	Hosts               string        `envconfig:"HOSTS" desc:"Additional host names under which weir is reached, such as an Ingress host, as host or host:port and separated by commas. weir never treats them as the name of a function, and turns a callback to one of them directly into a call. A local weir needs each public name under which its own machine calls its ports. It already knows its own host name, loopback and its addresses, and the chart adds its Service."`
 
 	DrainInterval   time.Duration `envconfig:"DRAIN_INTERVAL" desc:"How long weir still accepts requests after SIGTERM, while /healthz returns 503. The default is 5s, or 0 with the local provider."`
 	ShutdownTimeout time.Duration `envconfig:"SHUTDOWN_TIMEOUT" default:"60s" desc:"How long unfinished requests and asynchronous calls may take after WEIR_DRAIN_INTERVAL."`
@@ -115,6 +118,12 @@ func ReadConfig(env map[string]string) (*Config, error) {
 	used, invalid := settings.LoadFromProcessEnv(s, EnvPrefix, false, env)
 	if used["drain_interval"].Value == "" && s.Provider == "kubernetes" {
 		s.DrainInterval = defaultDrainInterval
+	}
+	if used["listen"].Value == "" && s.Provider == "local" {
+		s.Listen = loopbackHost + s.Listen
+	}
+	if used["metrics_listen"].Value == "" && s.Provider == "local" {
+		s.MetricsListen = loopbackHost + s.MetricsListen
 	}
 	s.corsOriginsSet = used["cors_origins"].Value != ""
 	var errs []error
