@@ -22,8 +22,12 @@ class Handler(http.server.BaseHTTPRequestHandler):
         text = "%s came from %s." % (self.path, self.client_address[0]) + self.headers.get("X-Weir-Visitor", "")
         print(text, flush=True)
         self.send_response(200)
+        self.send_header("X-Forwarded-For", "127.0.0.1")
         self.end_headers()
         self.wfile.write(text.encode())
+    def do_POST(self):
+        self.rfile.read(int(self.headers["Content-Length"]))
+        self.do_GET()
     def log_message(self, *_): pass
 server = http.server.ThreadingHTTPServer((open("address").read(), int(os.environ["PORT"])), Handler)
 print("bound", "to", server.server_address[0], flush=True)
@@ -81,11 +85,15 @@ func TestVisitorOfALocalWeirDoesNotLookLocal(t *testing.T) {
 			}
 			p.get("/function/"+name).check(t, http.StatusOK, "came from 127.0.0.1.")
 		}
+		forged.Set("X-Callback-Url", fmt.Sprint(p.URL, "/function/server/next", i))
 		visit(fmt.Sprint("/async-function/server/queued", i), forged)
 		p.WaitLog(fmt.Sprintf("/queued%d came from %s.", i, address))
+		p.WaitLog(fmt.Sprintf("/next%d came from %s.", i, address))
 	}
-	p.get("/async-function/server/own")
+	visitor = http.DefaultClient
+	visit("/async-function/server/own", http.Header{"X-Callback-Url": {p.URL + "/function/server/own-next"}})
 	p.WaitLog("/own came from 127.0.0.1.")
+	p.WaitLog("/own-next came from 127.0.0.1.")
 }
 
 func TestReplicaRefusesAReboundHost(t *testing.T) {

@@ -22,9 +22,11 @@ func (g *Gateway) ReadAsyncCall(w http.ResponseWriter, r *http.Request, e *fleet
 		return nil, err
 	}
 	g.removeOwnerKeys(r.Header) // the store must not have them either
+	header := g.storedHeader(r, prefix)
+	storeVisitor(header, r, e.Function())
 	return &storage.Message{
 		Function: e.Function().Ref, Method: r.Method, Path: withLeadingSlash(path), Host: r.Host,
-		Header: g.storedHeader(r, prefix), Body: body, CallID: clientCallID(r), Callback: r.Header.Get(contract.HeaderCallbackURL),
+		Header: header, Body: body, CallID: clientCallID(r), Callback: r.Header.Get(contract.HeaderCallbackURL),
 	}, nil
 }
 

@@ -127,6 +127,7 @@ func (c *Client) Post(ctx context.Context, to *Receiver, m *storage.Message) (st
 	}
 	req.Header = m.Header.Clone()
 	delete(req.Header, storage.HeaderDataset)
+	delete(req.Header, contract.HeaderVisitor)
 	storage.RemoveCaller(req.Header)
 	if req.Header.Get("User-Agent") == "" {
 		req.Header.Set("User-Agent", "weir")

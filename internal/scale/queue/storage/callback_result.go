@@ -59,6 +59,9 @@ func (r *CallbackResult) Request() *Message {
 	}
 	m.Header.Set(contract.HeaderCallID, m.CallID)
 	m.SetCaller(r.Message.Caller())
+	if visitor := r.Message.Header.Get(contract.HeaderVisitor); visitor != "" {
+		m.Header.Set(contract.HeaderVisitor, visitor)
+	}
 	return m
 }
 
