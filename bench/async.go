@@ -150,12 +150,11 @@ func asyncEnqueue(ctx context.Context, s settings, r *report) error {
 	return pacedEnqueue(ctx, r, weir.addr, processingPath, "calls run in "+processingSizes[0].String()+" slots", false)
 }
 
-// asyncSynced is like asyncEnqueue, but weir syncs each call to the disk before it returns
-// the 202. This mostly measures the disk.
-func asyncSynced(ctx context.Context, s settings, r *report) error {
+// asyncUnsynced is like asyncEnqueue, but weir does not wait for the disk before it returns the 202.
+func asyncUnsynced(ctx context.Context, s settings, r *report) error {
 	g := &group{}
 	defer g.stop()
-	async, err := s.newAsyncWeir(blockedStack(s), "WEIR_NATS_SYNC=always")
+	async, err := s.newAsyncWeir(blockedStack(s), "WEIR_NATS_SYNC=interval")
 	if err != nil {
 		return err
 	}
@@ -175,7 +174,7 @@ func asyncSynced(ctx context.Context, s settings, r *report) error {
 			return fmt.Errorf("%d succeeded, %d rejected, %d failed; expected only successful responses", x.succeeded, x.rejected, x.failed)
 		}
 	}
-	r.addMeasurements(weirName+", synced to disk", results[weirName])
+	r.addMeasurements(weirName+", not synced", results[weirName])
 	r.note(fmt.Sprintf("%d clients, 1 KiB: calls/s", asyncClients), formatMedianInt(values(results[weirName], result.rate)))
 	one, err := loadGenerator{addr: weir.addr, conns: 1, request: asyncRequest(blockedPath), warmUp: warmUpTime, time: pacedTime}.run(ctx)
 	if err != nil {

@@ -122,7 +122,7 @@ var cases = []benchCase{
 	{"gateway waiting requests", 0, "weir", gatewayWaiting},
 	{"gateway wake-up", 0, "weir", gatewayWakeUp},
 	{"async enqueue", 5, "weir", asyncEnqueue},
-	{"async enqueue, synced to disk", 5, "weir", asyncSynced},
+	{"async enqueue, not synced", 5, "weir", asyncUnsynced},
 	{"async processing", 3, "weir", asyncProcessing},
 	{"async long queue", 0, "weir", asyncLongQueue},
 	{"async retries", 0, "weir", asyncRetries},

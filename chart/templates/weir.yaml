@@ -1,6 +1,6 @@
 {{- include "weir.completeValues" . -}}
 {{- if and (eq (toString .Values.store.sync) "always") (or .Values.store.nats.url (.Values.env).WEIR_NATS_URL) -}}
-{{- fail "store.sync=always with an external NATS: weir cannot make these servers write each call to disk; set sync_interval: always in their jetstream configuration, and store.sync to interval" -}}
+{{- fail "store.sync=always with an external NATS: weir cannot make these servers write each call to disk; set sync_interval: always in their jetstream configuration, and remove store.sync" -}}
 {{- end -}}
 apiVersion: apps/v1
 kind: {{ if .Values.store.embedded }}StatefulSet{{ else }}Deployment{{ end }}
@@ -95,7 +95,7 @@ spec:
               value: {{ $hosts := .Values.hosts }}{{ range list "" (printf ".%s" .Release.Namespace) (printf ".%s.svc" .Release.Namespace) (printf ".%s.svc.cluster.local" .Release.Namespace) }}{{ $hosts = concat $hosts (list (printf "%s%s:%d" $name . $port) (printf "%s-metrics%s:8080" $name .)) }}{{ end }}{{ join "," $hosts | quote }}
             {{- if .Values.store.embedded }}
             - {name: WEIR_DATA_DIR, value: /var/lib/weir}
-            - {name: WEIR_NATS_SYNC, value: {{ .Values.store.sync | quote }}}
+            - {name: WEIR_NATS_SYNC, value: {{ .Values.store.sync | default "always" | quote }}}
             {{- end }}
             {{- with .Values.store.nats }}
             {{- if .url }}

@@ -54,7 +54,7 @@ type Config struct {
 	NatsKey          string `envconfig:"NATS_KEY" desc:"A PEM file with the private key for WEIR_NATS_CERT."`
 	NatsDomain       string `envconfig:"NATS_DOMAIN" desc:"The JetStream domain, if WEIR_NATS_URL is a leaf node. The default is the domain of that server."`
 	NatsReplicas     int    `envconfig:"NATS_REPLICAS" oneof:"0,1,3,5" default:"0" desc:"How many servers store each call: 1, 3 or 5. With 0, new streams get 3 where the servers allow it, and existing ones keep their number."`
-	NatsSync         string `envconfig:"NATS_SYNC" oneof:"interval,always" default:"interval" desc:"When the store in WEIR_DATA_DIR is synced to disk. With interval, that happens every 10 seconds. With always, it happens before each 202, so that accepted calls survive a power failure."`
+	NatsSync         string `envconfig:"NATS_SYNC" oneof:"interval,always" default:"always" desc:"When the store in WEIR_DATA_DIR is synced to disk. With always, that happens before each 202, so that accepted calls survive a power failure. With interval, it happens every 10 seconds."`
 	NatsListen       string `envconfig:"NATS_LISTEN" desc:"An address at which the nats command can reach the store in WEIR_DATA_DIR, without a password."`
 	NatsPrefix       string `envconfig:"NATS_PREFIX" desc:"The prefix of streams and subjects. Installations that share NATS servers need different ones. The default is WEIR_RELEASE."`
 
@@ -124,6 +124,9 @@ func ReadConfig(env map[string]string) (*Config, error) {
 	}
 	if used["metrics_listen"].Value == "" && s.Provider == "local" {
 		s.MetricsListen = loopbackHost + s.MetricsListen
+	}
+	if used["nats_sync"].Value == "" && s.NatsURL != "" {
+		s.NatsSync = "" // external servers have their own setting
 	}
 	s.corsOriginsSet = used["cors_origins"].Value != ""
 	var errs []error
