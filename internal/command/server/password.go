@@ -90,5 +90,5 @@ func StoredPassword(dir string) (file, password string, err error) {
 	}
 	password = rand.Text()
 	_, err = f.WriteString(password)
-	return file, password, err
+	return file, password, errors.Join(err, f.Sync())
 }

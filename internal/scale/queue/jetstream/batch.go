@@ -52,6 +52,9 @@ func (s *Store) AckAll(ctx context.Context, deliveries []storage.Delivery) error
 		all.Wait()
 		return errors.Join(errs...)
 	}
+	if err := s.commitRecords(ctx); err != nil {
+		return err
+	}
 	messages := make([]*nats.Msg, len(deliveries))
 	for i, d := range deliveries {
 		messages[i] = &nats.Msg{Subject: d.(*delivery).msg.Reply, Data: []byte("+ACK")}

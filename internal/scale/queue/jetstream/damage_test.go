@@ -62,6 +62,14 @@ func TestDamagedDirectory(t *testing.T) {
 			os.WriteFile(filepath.Join(dir, embedded.InUseMarkerFile), nil, 0o600)
 			os.Truncate(msgs+"/2.blk", fileSize(t, msgs+"/2.blk")-5)
 		}, "", 1},
+		{"a short file of a killed server", func(t *testing.T, msgs, _, dir string) {
+			os.WriteFile(filepath.Join(dir, embedded.InUseMarkerFile), nil, 0o600)
+			os.Truncate(msgs+"/1.blk", fileSize(t, msgs+"/1.blk")&^4095-1)
+		}, "1.blk is damaged", 0},
+		{"a file whose last page was not written", func(t *testing.T, msgs, _, dir string) {
+			os.WriteFile(filepath.Join(dir, embedded.InUseMarkerFile), nil, 0o600)
+			os.Truncate(msgs+"/1.blk", fileSize(t, msgs+"/1.blk")&^4095)
+		}, "", 1},
 		{"a damaged description of the stream", func(t *testing.T, _, stream, _ string) { flipByte(t, stream+"/meta.inf", 20) }, "cannot be read", 0},
 		{"a damaged description of a killed server", func(t *testing.T, _, stream, dir string) {
 			os.WriteFile(filepath.Join(dir, embedded.InUseMarkerFile), nil, 0o600)

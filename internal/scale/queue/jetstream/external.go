@@ -174,4 +174,5 @@ func (noLocalResources) AfterLookUp(context.Context, jetstream.Stream, *jetstrea
 func (noLocalResources) DiskSpace() (free, reserve int64, _ error) { return math.MaxInt64, 0, nil }
 func (noLocalResources) CheckDisk(context.Context, int) error      { return nil }
 func (noLocalResources) BeforeSave(context.Context, int)           {}
+func (noLocalResources) Commit(context.Context, string) error      { return nil }
 func (noLocalResources) Files(string) (natsfile.Stream, bool)      { return "", false }

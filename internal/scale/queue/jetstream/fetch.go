@@ -327,6 +327,9 @@ func (d *delivery) WasLeased() bool { return d.leased }
 // after its slot is free again. A single external server pays it too, because the number of replicas can
 // change, and the policy cannot. The embedded server has no replicas, and uses a work queue.
 func (d *delivery) Ack(ctx context.Context) error {
+	if err := d.store.commitRecords(ctx); err != nil {
+		return err
+	}
 	if d.store.traits.ackDeletes {
 		if err := d.store.requestRetrying(ctx, d.store.windows.removals, d.msg.Reply, []byte("+ACK")); err != nil {
 			return natserr.Wrap(fmt.Sprintf("acknowledge item %d", d.item.Seq), err)

@@ -45,8 +45,7 @@ type Config struct {
 
 	// Dir is the directory of the embedded server. Only one process can use it.
 	Dir string
-	// Sync makes the embedded server write to the disk before it acknowledges an item. Then a power
-	// failure loses no calls.
+	// Sync makes the embedded store survive a power failure; see commit.go.
 	Sync bool
 	// Listen is the HOST:PORT at which the embedded server accepts connections, for example of the
 	// nats command. If it is empty, the server opens no port. Addresses other than loopback require
@@ -202,6 +201,8 @@ type Store struct {
 	maxWindow atomic.Int64
 	// slowUntil is the time, in Unix seconds, until which FetchWithin asks for at most slowLinkPullBytes.
 	slowUntil atomic.Int64
+	// committedRecord is the number of a record that is on the disk, like all before it.
+	committedRecord atomic.Uint64
 	// secret is kept in case the server loses it.
 	secret atomic.Pointer[[32]byte]
 	// suspected is signaled if a stream may be lost.

@@ -42,6 +42,9 @@ func (s *Store) RemoveOldest(ctx context.Context, lane storage.Lane, first, last
 	}
 	ctx, cancel := withTimeout(ctx)
 	defer cancel()
+	if err := s.commitRecords(ctx); err != nil {
+		return false, err
+	}
 	_, err := s.purge(ctx, s.queueName(), s.subject(lane), last)
 	return err == nil, natserr.Wrap("remove items of "+string(lane), err)
 }

@@ -21,7 +21,15 @@ const retryInterval = 100 * time.Millisecond
 
 // Put implements storage.Store. With external servers it retries until ctx ends. A message ID
 // prevents duplicates.
-func (s *Store) Put(ctx context.Context, lane storage.Lane, data []byte, key string) (seq uint64, duplicate bool, _ error) {
+func (s *Store) Put(ctx context.Context, lane storage.Lane, data []byte, key string) (seq uint64, duplicate bool, err error) {
+	seq, duplicate, err = s.putUnsynced(ctx, lane, data, key)
+	if err != nil {
+		return 0, false, err
+	}
+	return seq, duplicate, s.commitItems(ctx)
+}
+
+func (s *Store) putUnsynced(ctx context.Context, lane storage.Lane, data []byte, key string) (seq uint64, duplicate bool, _ error) {
 	action := "put into " + string(lane)
 	if err := checkLane(lane); err != nil {
 		return 0, false, err
@@ -117,6 +125,9 @@ func (s *Store) OldestItem(ctx context.Context, lane storage.Lane, after uint64)
 
 // Remove implements storage.Store.
 func (s *Store) Remove(ctx context.Context, seq uint64) error {
+	if err := s.commitRecords(ctx); err != nil {
+		return err
+	}
 	return s.remove(ctx, seq, s.knownQueue.position().losses)
 }
 

@@ -76,6 +76,14 @@ func (s *Store) CanPutOnce() bool { return !s.traits.isShared }
 func (s *Store) PutOnce(ctx context.Context, lane storage.Lane, call []byte, nonce storage.Nonce, ahead storage.Ahead) (seq uint64, duplicate bool, err error) {
 	ctx, cancel := withTimeout(ctx)
 	defer cancel()
+	seq, duplicate, err = s.putOnceUnsynced(ctx, lane, call, nonce, ahead)
+	if err != nil {
+		return 0, false, err
+	}
+	return seq, duplicate, s.commitItems(ctx)
+}
+
+func (s *Store) putOnceUnsynced(ctx context.Context, lane storage.Lane, call []byte, nonce storage.Nonce, ahead storage.Ahead) (seq uint64, duplicate bool, err error) {
 	turn := &s.nonces.putting[nonce[0]]
 	turn.Lock()
 	defer turn.Unlock()
@@ -95,7 +103,7 @@ func (s *Store) PutOnce(ctx context.Context, lane storage.Lane, call []byte, non
 	if key != "" && s.backend.Limits().TooManyKeys {
 		return 0, false, queued.refuse()
 	}
-	seq, duplicate, err = s.Put(ctx, lane, call, key)
+	seq, duplicate, err = s.putUnsynced(ctx, lane, call, key)
 	queued.mu.Lock()
 	defer queued.mu.Unlock()
 	if err != nil {

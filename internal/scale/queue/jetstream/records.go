@@ -129,7 +129,8 @@ func (s *Store) LastRecordSequence(ctx context.Context) (uint64, error) {
 	if err != nil {
 		return 0, natserr.Wrap("last record", err)
 	}
-	return stream.CachedInfo().State.LastSeq, nil
+	last := stream.CachedInfo().State.LastSeq
+	return last, s.commitRecordsThrough(ctx, last)
 }
 
 // lastMessage returns the last message of a subject, which may be in any block of the stream.
@@ -168,10 +169,13 @@ func (s *Store) AddDeadLetter(ctx context.Context, lane storage.Lane, id storage
 	if natserr.IsWrongSequence(err) {
 		// It was stored before, or an earlier attempt waits for a quorum that it may never get.
 		if _, loadErr := s.lastMessage(ctx, s.letters, msg.Subject); loadErr == nil {
-			return nil
+			err = nil
 		}
 	}
-	return natserr.Wrap("store dead letter of "+itemName(id), err)
+	if err != nil {
+		return natserr.Wrap("store dead letter of "+itemName(id), err)
+	}
+	return s.commitDeadLetters(ctx)
 }
 
 // OldestDeadLetter implements storage.Store.

@@ -1,6 +1,7 @@
 // Package embedded runs the NATS server of a store in this process, and keeps it within weir's memory and disk:
 //
 //   - server.go and directory.go check the directory, start the server, and restart it after a failed write.
+//   - commit.go lets concurrent writers share their syncs.
 //   - indexshare.go says how much memory its index gets, and indexkeeper.go applies that.
 //   - blockcache.go limits the memory for the files that it has read.
 //   - disk.go keeps it from filling the disk.

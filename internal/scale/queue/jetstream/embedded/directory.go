@@ -38,6 +38,14 @@ func migrateDirectory(dir string, queue natsfile.Stream, consumerPrefix string) 
 	return os.Rename(path+".new", path)
 }
 
+// syncDirectories makes the names in dir, and those that lead to it, survive a power failure. It ignores errors, because weir may
+// not be allowed to read the directories that it has not created.
+func syncDirectories(dir string) {
+	for dir, _ = filepath.Abs(dir); dir != filepath.Dir(dir); dir = filepath.Dir(dir) {
+		_ = natsfile.SyncPath(dir)
+	}
+}
+
 // createdStreamsFile lists the streams that were created in the directory.
 const createdStreamsFile = "weir-streams"
 

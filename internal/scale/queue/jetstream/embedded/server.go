@@ -35,6 +35,8 @@ type Server struct {
 	options server.Options
 	log     *serverLog
 	disk    *diskGuard
+	// committers is nil without Config.Sync.
+	committers map[string]*committer
 
 	// Attach sets these.
 	streams                                Streams
@@ -52,6 +54,7 @@ type Server struct {
 func Start(ctx context.Context, cfg Config) (*Server, error) {
 	cfg.applyDefaults()
 	e := &Server{cfg: cfg, log: &serverLog{log: cfg.Log}, disk: &diskGuard{cfg: cfg}}
+	e.committers = e.newCommitters()
 	if err := os.MkdirAll(cfg.Dir, 0o700); err != nil {
 		return nil, err
 	}
@@ -92,6 +95,7 @@ func Start(ctx context.Context, cfg Config) (*Server, error) {
 	if err := os.WriteFile(markerPath, nil, 0o600); err != nil {
 		return nil, err
 	}
+	syncDirectories(cfg.Dir)
 	if cfg.Listen != "" {
 		if err := e.setListenAddress(cfg.Listen); err != nil {
 			return nil, err
@@ -163,7 +167,9 @@ const InUseMarkerFile = "weir-store-in-use"
 // Close stops the server and removes the InUseMarkerFile.
 func (e *Server) Close() {
 	e.stop()
-	os.Remove(filepath.Join(e.cfg.Dir, InUseMarkerFile))
+	if e.commitAll() == nil {
+		os.Remove(filepath.Join(e.cfg.Dir, InUseMarkerFile))
+	}
 }
 
 func (e *Server) stop() {
@@ -195,6 +201,7 @@ func (e *Server) Attach(ctx context.Context, streams Streams) error {
 	e.streams = streams
 	e.index = &indexKeeper{server: e, excess: unlimitedMemory}
 	e.limitLoadedBlocks()
+	e.takeOverSyncs()
 	return e.UpdateLimits(ctx)
 }
 
@@ -226,12 +233,14 @@ func (e *Server) restartAfterWriteFailures(ctx context.Context) {
 		}
 		e.cfg.Log.Error("the store of calls cannot write; asynchronous calls are rejected until it can", "dir", e.cfg.Dir, "error", e.log.text())
 		e.stop()
+		_ = e.commitAll() // the next start finds what is missing
 		for e.disk.check(0, func() bool { return false }) != nil || e.start(ctx) != nil {
 			e.stop()
 			if wait.Sleep(ctx, writeFailureCheckInterval) != nil {
 				return
 			}
 		}
+		e.takeOverSyncs()
 		e.cfg.Log.Info("the store of calls can write again", "dir", e.cfg.Dir)
 	}
 }

@@ -16,8 +16,8 @@ import (
 )
 
 // When the server starts, it silently deletes an invalid record and everything after it in the
-// file, up to 8 MiB of calls. weir therefore checks the files first. Only the end of the last file
-// may be invalid, because a killed server leaves an incomplete record.
+// file, up to 8 MiB of calls. weir therefore checks the files first. Only the end of a file may be
+// invalid: a killed server leaves an incomplete record in the last one, and a power failure in any that was not synced yet.
 //
 // A record of nats-server 2.15: length with a bit for headers, sequence number, time, length of the
 // subject; subject, length of the headers (if there are any), headers, data; checksum.
@@ -30,10 +30,11 @@ const (
 	seqFlagBits = 3 << 62
 	// maxRecordSize is more than the size of any record.
 	maxRecordSize = 64 << 20
+	sectorSize    = 512
 )
 
 // CheckBlocks checks all streams of a directory. It returns the incomplete records, which are only
-// allowed after a server was killed.
+// allowed after a server was killed. It then also syncs the files, in that server's place.
 func CheckBlocks(dir string, killed bool) (incomplete []string, err error) {
 	streams, err := streamsIn(dir)
 	if err != nil {
@@ -62,6 +63,9 @@ func (s Stream) checkBlocks(killed bool) (incomplete string, err error) {
 	for i, n := range numbers {
 		path := s.blockPath(n)
 		data, err := os.ReadFile(path)
+		if err == nil && killed {
+			err = SyncPath(path)
+		}
 		if err != nil {
 			return "", err
 		}
@@ -73,13 +77,23 @@ func (s Stream) checkBlocks(killed bool) (incomplete string, err error) {
 		if valid == len(data) {
 			continue
 		}
-		last := i == len(numbers)-1
-		if !last || !killed || hasRecordAfter(data, valid, key) {
+		mayBeIncomplete := killed && (i == len(numbers)-1 || lacksLastSector(data))
+		if !mayBeIncomplete || hasRecordAfter(data, valid, key) {
 			return "", fmt.Errorf("%s is damaged at byte %d of %d", path, valid, len(data))
 		}
 		incomplete = fmt.Sprintf("%s: the last %d bytes", path, len(data)-valid)
+		// The server's index may count the missing records. Without one, it reads the files.
+		if err := os.RemoveAll(filepath.Join(s.messageDir(), "index.db")); err != nil {
+			return "", err
+		}
 	}
 	return incomplete, nil
+}
+
+// lacksLastSector reports whether a file ends as a power failure leaves it: with a whole sector, or with zeros after one.
+func lacksLastSector(data []byte) bool {
+	rest := data[len(data)-len(data)%sectorSize:]
+	return len(bytes.Trim(rest, "\x00")) == 0
 }
 
 func blockNumbers(entries []fs.DirEntry) (numbers []int) {

@@ -1,0 +1,172 @@
+package main_test
+
+import (
+	"fmt"
+	"math/rand/v2"
+	"net/http"
+	"net/http/httptest"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"strings"
+	"sync"
+	"testing"
+
+	"golang.org/x/sys/unix"
+
+	"github.com/weir-run/weir/internal/scale/queue/storage"
+	"github.com/weir-run/weir/test/support/programtest"
+)
+
+// loopDisk is a file system in an image.
+type loopDisk struct {
+	t          *testing.T
+	image, dir string
+}
+
+func newLoopDisk(t *testing.T, fileSystem string) *loopDisk {
+	if _, err := exec.LookPath("mkfs." + fileSystem); err != nil || os.Getuid() != 0 {
+		t.Skipf("needs root and mkfs.%s", fileSystem)
+	}
+	d := &loopDisk{t: t, image: filepath.Join(t.TempDir(), "image"), dir: t.TempDir()}
+	script := `truncate -s 2G "$1" && mkfs.$0 -q "$1" && mount -o loop "$1" "$2"`
+	if out, err := exec.Command("sh", "-c", script, fileSystem, d.image, d.dir).CombinedOutput(); err != nil {
+		t.Skipf("cannot mount %s: %v: %s", fileSystem, err, out)
+	}
+	t.Cleanup(func() { _ = unix.Unmount(d.dir, unix.MNT_DETACH) })
+	return d
+}
+
+// cutPower makes the file system drop what it has not written, as xfstests does. With journal, the latest changes of names
+// survive without the data that belong to them.
+func (d *loopDisk) cutPower(journal bool) {
+	const shutDown, flushJournal, flushNothing = 0x8004587d, 1, 2 // EXT4_IOC_SHUTDOWN and XFS_IOC_GOINGDOWN
+	mode := flushNothing
+	if journal {
+		mode = flushJournal
+	}
+	root, err := os.Open(d.dir)
+	if err != nil {
+		d.t.Fatal(err)
+	}
+	defer root.Close()
+	if err := unix.IoctlSetPointerInt(int(root.Fd()), shutDown, mode); err != nil {
+		d.t.Fatal(err)
+	}
+}
+
+func (d *loopDisk) mountAgain() {
+	if out, err := exec.Command("sh", "-c", `umount "$1" && mount -o loop "$0" "$1"`, d.image, d.dir).CombinedOutput(); err != nil {
+		d.t.Fatalf("mount again: %v: %s", err, out)
+	}
+}
+
+// acceptedCall is a call that has got its 202.
+type acceptedCall struct {
+	id, path, body, callback string
+}
+
+// mixedLoad submits calls until weir fails. Large ones fill blocks, in which those for the function "later" remain, so
+// that the server compacts them.
+type mixedLoad struct {
+	p        *program
+	receiver string
+	clients  sync.WaitGroup
+
+	mu       sync.Mutex
+	accepted []acceptedCall
+}
+
+func (l *mixedLoad) count() int {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return len(l.accepted)
+}
+
+func (l *mixedLoad) start(round int) {
+	for client := range 16 {
+		random := rand.New(rand.NewPCG(uint64(round), uint64(client)))
+		l.clients.Go(func() {
+			for l.submit(random) {
+			}
+		})
+	}
+}
+
+func (l *mixedLoad) submit(random *rand.Rand) (accepted bool) {
+	call := acceptedCall{path: "echo", body: fmt.Sprint(random.Uint64())}
+	var headers []string
+	switch random.IntN(8) {
+	case 0:
+		call.path = "later"
+	case 1:
+		call.path = "echo?status=400"
+	case 2:
+		call.callback = l.receiver
+		headers = append(headers, "X-Callback-Url: "+call.callback)
+	case 3:
+		call.path = "echo?size=100000"
+		call.body += strings.Repeat("x", 200<<10)
+	case 4:
+		headers = append(headers, "Idempotency-Key: "+call.body)
+	}
+	call.id, _, _ = l.p.submit(http.MethodPost, call.path, call.body, headers...)
+	if call.id == "" {
+		return false
+	}
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.accepted = append(l.accepted, call)
+	return true
+}
+
+//test:slow
+func TestPowerCutsLoseNothing(t *testing.T) {
+	t.Parallel()
+	for _, fileSystem := range []string{"ext4", "xfs"} {
+		t.Run(fileSystem, func(t *testing.T) { testPowerCuts(t, newLoopDisk(t, fileSystem)) })
+	}
+}
+
+func testPowerCuts(t *testing.T, disk *loopDisk) {
+	var received sync.Map
+	receiver := httptest.NewServer(http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) {
+		received.Store(r.Header.Get("X-Call-Id"), true)
+	}))
+	defer receiver.Close()
+	requests := newRequestLog(t)
+	stack := func(paused bool) string {
+		return "functions:\n" + loggingFunction(t, "echo", requests, nil, nil) +
+			loggingFunction(t, "later", requests, nil, []string{fmt.Sprintf(`weir/stopped: "%v"`, paused)})
+	}
+	p := newLocal(t, stack(true), "WEIR_DATA_DIR="+filepath.Join(disk.dir, "data"), "WEIR_CALLBACK_ALLOW=127.0.0.1", "WEIR_ASYNC_RESULT_SIZE=1Mi")
+	load := &mixedLoad{p: p, receiver: receiver.URL}
+	for round := range programtest.Rounds(1, 3, 20) {
+		p.Launch().Ready()
+		p.waitStore()
+		enough := load.count() + 500 + 50*round
+		load.start(round)
+		p.Until("enough calls are accepted", func() bool { return load.count() >= enough })
+		disk.cutPower(round%2 == 0)
+		p.Kill()
+		load.clients.Wait()
+		disk.mountAgain()
+	}
+
+	p.Write("stack.yaml", stack(false))
+	p.Launch().Ready()
+	p.waitStore()
+	for _, sent := range load.accepted {
+		call := p.waitAllEnded([]string{sent.id})[sent.id]
+		if strings.Contains(sent.path, "status=400") {
+			p.get("/system/dead-letters/"+sent.id).check(t, http.StatusOK)
+		} else if call.State != storage.StateSucceeded || len(call.Result.Body) == 0 {
+			t.Fatalf("%s lacks its result: %s %s", sent.id, call.State, call.Reason)
+		}
+		if sent.callback != "" {
+			p.Until("the callback of "+sent.id+" arrives", func() bool { _, ok := received.Load(callIDOf(sent.id)); return ok })
+		}
+	}
+	t.Logf("%d calls", len(load.accepted))
+	p.stopGracefully()
+}

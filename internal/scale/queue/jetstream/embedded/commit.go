@@ -1,0 +1,125 @@
+package embedded
+
+import (
+	"context"
+	"fmt"
+	"sync"
+	"time"
+
+	"github.com/weir-run/weir/internal/scale/queue/jetstream/natsfile"
+	"github.com/weir-run/weir/internal/scale/queue/storage"
+)
+
+// recordCommitPause is the least time between two syncs of the records. No client waits for them before its 202.
+const recordCommitPause = 20 * time.Millisecond
+
+// committer lets all who wait for a stream share one sync.
+type committer struct {
+	pause time.Duration
+	// first is synced before the stream itself. It may be nil.
+	first *committer
+	// failed is called when a sync has failed.
+	failed func(error)
+
+	syncing sync.Mutex // guards tail and began
+	tail    *natsfile.Tail
+	began   time.Time
+
+	mu   sync.Mutex
+	next *commit // has not begun, so it covers all that has been written
+}
+
+type commit struct {
+	done chan struct{}
+	err  error
+}
+
+// newCommitters returns the committers by stream. The server itself syncs each message of the other streams.
+func (e *Server) newCommitters() map[string]*committer {
+	if !e.cfg.Sync {
+		return nil
+	}
+	// After a failed sync, the kernel may have dropped the data, so the server must read its files again.
+	failed := func(err error) { e.log.Errorf("Critical write error: %v", err) }
+	items := &committer{failed: failed}
+	return map[string]*committer{
+		e.cfg.Queue:   items,
+		e.cfg.Letters: {failed: failed},
+		// A call starts before it is synced. If only its record survived, a repetition with its key would count as a duplicate.
+		e.cfg.Records: {failed: failed, pause: recordCommitPause, first: items},
+	}
+}
+
+// takeOverSyncs must follow each start of the server, once the streams exist. Until then, the server syncs each message.
+func (e *Server) takeOverSyncs() {
+	e.mu.Lock()
+	srv := e.running
+	e.mu.Unlock()
+	for stream, c := range e.committers {
+		c.syncing.Lock()
+		c.tail = natsfile.NewTail(e.files(stream))
+		c.syncing.Unlock()
+		natsfile.DeferSyncs(srv, stream)
+	}
+}
+
+// Commit returns when all that a stream has acknowledged is on the disk. It does nothing without Config.Sync.
+func (e *Server) Commit(ctx context.Context, stream string) error {
+	c := e.committers[stream]
+	if c == nil {
+		return nil
+	}
+	mine := c.join()
+	select {
+	case <-mine.done:
+		return mine.err
+	case <-ctx.Done():
+		return fmt.Errorf("sync the store: %w: %w", storage.ErrUnavailable, ctx.Err())
+	}
+}
+
+// join returns the next commit.
+func (c *committer) join() *commit {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.next == nil {
+		c.next = &commit{done: make(chan struct{})}
+		go c.run(c.next)
+	}
+	return c.next
+}
+
+func (c *committer) run(this *commit) {
+	defer close(this.done)
+	c.syncing.Lock()
+	defer c.syncing.Unlock()
+	time.Sleep(c.pause - time.Since(c.began))
+	c.mu.Lock()
+	c.next = nil
+	c.mu.Unlock()
+	c.began = time.Now()
+	if c.first != nil {
+		earlier := c.first.join()
+		<-earlier.done
+		this.err = earlier.err
+	}
+	if c.tail == nil || this.err != nil {
+		return
+	}
+	if err := c.tail.Sync(); err != nil {
+		c.failed(err)
+		this.err = fmt.Errorf("sync the store: %w: %w", storage.ErrUnavailable, err)
+	}
+}
+
+// commitAll follows a stop, at which the server syncs only the files that it has open.
+func (e *Server) commitAll() error {
+	ctx, cancel := withTimeout(context.Background())
+	defer cancel()
+	for stream := range e.committers {
+		if err := e.Commit(ctx, stream); err != nil {
+			return err
+		}
+	}
+	return nil
+}
