@@ -139,7 +139,7 @@ func testPowerCuts(t *testing.T, disk *loopDisk) {
 		return "functions:\n" + loggingFunction(t, "echo", requests, nil, nil) +
 			loggingFunction(t, "later", requests, nil, []string{fmt.Sprintf(`weir/stopped: "%v"`, paused)})
 	}
-	p := newLocal(t, stack(true), "WEIR_DATA_DIR="+filepath.Join(disk.dir, "data"), "WEIR_CALLBACK_ALLOW=127.0.0.1", "WEIR_ASYNC_RESULT_SIZE=1Mi")
+	p := newLocal(t, stack(true), "WEIR_DATA_DIR="+filepath.Join(disk.dir, "data"), "WEIR_CALLBACK_ALLOW=127.0.0.1")
 	load := &mixedLoad{p: p, receiver: receiver.URL}
 	for round := range programtest.Rounds(1, 3, 20) {
 		p.Launch().Ready()
@@ -159,7 +159,9 @@ func testPowerCuts(t *testing.T, disk *loopDisk) {
 	for _, sent := range load.accepted {
 		call := p.waitAllEnded([]string{sent.id})[sent.id]
 		if strings.Contains(sent.path, "status=400") {
-			p.get("/system/dead-letters/"+sent.id).check(t, http.StatusOK)
+			if r := p.get("/system/dead-letters/" + sent.id); r.StatusCode != http.StatusOK {
+				t.Fatalf("%s lacks its dead letter: %s", sent.id, r.Status)
+			}
 		} else if call.State != storage.StateSucceeded || len(call.Result.Body) == 0 {
 			t.Fatalf("%s lacks its result: %s %s", sent.id, call.State, call.Reason)
 		}

@@ -9,7 +9,7 @@ import (
 )
 
 // smallResponseSize is the response that each query of the store reserves as a request, beside the memory for reading.
-const smallResponseSize = queue.DefaultResultSize
+const smallResponseSize = 64 << 10
 
 // queueHandler is a handler for withQueue.
 type queueHandler = func(*API, context.Context, CallManager, http.ResponseWriter, *request)

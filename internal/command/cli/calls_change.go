@@ -25,7 +25,7 @@ func newRetryCommand() *cobra.Command {
 		Use:   "retry ID...",
 		Short: "Queue failed calls again",
 		Long: `Queue calls that have failed (dead letters) again, with their original request. Each becomes a new call
-with a new ID. "weir calls --failed" lists them.`,
+with a new ID. "weir calls --failed" lists them. A callback that has failed is sent again, and its call does not run.`,
 		Example: "  weir calls retry ID\n  weir calls retry --all wc",
 		Args:    cobra.ArbitraryArgs,
 		ValidArgsFunction: func(cmd *cobra.Command, args []string, prefix string) ([]string, cobra.ShellCompDirective) {

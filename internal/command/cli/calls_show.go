@@ -112,16 +112,17 @@ func printResult(to io.Writer, call storage.Call) error {
 	case call.Result == nil:
 		return nil
 	}
+	if r := call.Result; isTruncated(r) {
+		return fmt.Errorf("the result has %d bytes, which was too large to be stored: %s", r.Size, r.CutRemedy())
+	}
 	body := string(call.Result.Body)
 	if f, ok := to.(*os.File); ok {
 		if info, err := f.Stat(); err == nil && info.Mode()&os.ModeCharDevice != 0 {
 			body = sanitizeLinesForTerminal(body)
 		}
 	}
-	if _, err := io.WriteString(to, body); err != nil || !isTruncated(call.Result) {
-		return err
-	}
-	return fmt.Errorf("the result is incomplete: weir has stored %d of %d bytes; %s, or use a callback, which gets up to WEIR_CALLBACK_MAX_BODY", len(call.Result.Body), call.Result.Size, call.Result.CutRemedy())
+	_, err := io.WriteString(to, body)
+	return err
 }
 
 // requestBody returns the start of a body for one line of a table, which escapes its control characters.
@@ -168,14 +169,17 @@ func callDetails(call storage.Call, request *queue.RequestPreview) *table {
 	}
 	if callback := call.Callback; callback != nil {
 		t.addField("Callback", joinNonEmpty(", ", callback.URL, string(callback.State), callback.Reason))
+		if callback.DeadLetter != "" {
+			t.addRow("", "send it again with: weir calls retry "+callback.DeadLetter)
+		}
 		t.addField("Callback cut", callback.Cut)
 	}
 	if r := call.Result; r != nil {
 		cut := ""
 		if isTruncated(r) {
-			cut = fmt.Sprintf("only the first %d are stored", len(r.Body))
+			cut = "too large to be stored: " + r.CutRemedy()
 		}
-		t.addField("Result", joinNonEmpty(", ", r.ContentType, format.Count(int(r.Size), "byte"), cut))
+		t.addField("Result", joinNonEmpty(", ", r.ContentType, r.ContentEncoding, format.Count(int(r.Size), "byte"), cut))
 	}
 	return t
 }

@@ -226,7 +226,7 @@ func failureCounts(failures []dataset.FailureCount) string {
 func noteRetention(cmd *cobra.Command, weir *client.Client) {
 	s, err := weir.StoreStatus(cmd.Context())
 	if err != nil { // it may be older
-		printNote(cmd, "a call is kept for WEIR_ASYNC_MAX_AGE (by default 24h), and its result for WEIR_ASYNC_RESULT_TIME (1h)")
+		printNote(cmd, "a call is kept for WEIR_ASYNC_MAX_AGE (by default 24h), and its result for WEIR_ASYNC_RESULT_TIME (24h)")
 		return
 	}
 	printNote(cmd, "the calls are kept until the function has run none for %s (WEIR_ASYNC_MAX_AGE). Each result is kept for %s (WEIR_ASYNC_RESULT_TIME), or less if the results fill their store",

@@ -221,7 +221,7 @@ func (r *Run) writeResult(result Result) (err error) {
 	case result.State != statusSucceeded:
 		r.noteOnce("line %d is the first that has failed: %s", result.Line, result.explain())
 	case result.Cut:
-		r.noteOnce(`the response to line %d has %d bytes, and was cut: %s. All such results have "cut":true`, result.Line, result.Size, result.cutRemedy)
+		r.noteOnce(`the response to line %d has %d bytes, which is too large to be stored: %s. All such results have "cut":true`, result.Line, result.Size, result.cutRemedy)
 	}
 	return r.Encode(r.Output, result)
 }

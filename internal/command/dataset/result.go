@@ -32,7 +32,7 @@ type Result struct {
 	// Response is the body if that is UTF-8, and ResponseBase64 otherwise.
 	Response       *string `json:"response,omitempty"`
 	ResponseBase64 []byte  `json:"responseBase64,omitempty"`
-	// Cut means that only the beginning of Size bytes was stored.
+	// Cut means that the body of Size bytes was too large to be stored.
 	Cut  bool  `json:"cut,omitempty"`
 	Size int64 `json:"size,omitempty"`
 	InputCopy
@@ -110,9 +110,7 @@ func resultOf(line int, call *storage.Call) Result {
 	if r.Cut {
 		r.Size = call.Result.Size
 		r.cutRemedy = call.Result.CutRemedy()
-		for i := 1; i < utf8.UTFMax && len(text) > 0 && !utf8.Valid(text); i++ { // it may end within a character
-			text = text[:len(text)-1]
-		}
+		return r
 	}
 	if utf8.Valid(text) {
 		r.Response = new(string(text))

@@ -122,7 +122,7 @@ func (w *Server) queueConfig(store storage.Store) queue.Config {
 		ResultTTL: s.AsyncResultTime, ResultSize: s.AsyncResultSize,
 		Callbacks: callback.Config{
 			Allow: splitList(s.CallbackAllow), DenyPrivate: s.CallbackDenyPrivate, Own: w.ownHosts(), Namespace: w.namespace,
-			Timeout: s.CallbackTimeout, MaxBody: s.CallbackMaxBody, Concurrency: s.CallbackConcurrency,
+			Timeout: s.CallbackTimeout, MaxBody: max(s.AsyncMaxBody, s.AsyncResultSize), Concurrency: s.CallbackConcurrency,
 		},
 	}
 	if w.cluster != nil { // on one machine, an Event is a line of the log, which has one for each dead letter already

@@ -58,19 +58,18 @@ type Config struct {
 	NatsListen       string `envconfig:"NATS_LISTEN" desc:"An address at which the nats command can reach the store in WEIR_DATA_DIR, without a password."`
 	NatsPrefix       string `envconfig:"NATS_PREFIX" desc:"The prefix of streams and subjects. Installations that share NATS servers need different ones. The default is WEIR_RELEASE."`
 
-	AsyncMaxBody    int64         `envconfig:"ASYNC_MAX_BODY" min:"1" max:"32Mi" default:"1Mi" desc:"The largest body of an asynchronous call. Larger ones get 413."`
+	AsyncMaxBody    int64         `envconfig:"ASYNC_MAX_BODY" min:"1" max:"32Mi" default:"1Mi" desc:"The largest body of an asynchronous call. Larger ones get 413. A callback can be as large as a call or a result; a call whose response does not fit into its callback fails."`
 	AsyncMaxAge     time.Duration `envconfig:"ASYNC_MAX_AGE" min:"1s" default:"24h" desc:"How long a call may wait for a replica before it becomes a dead letter."`
 	AsyncMaxTime    time.Duration `envconfig:"ASYNC_MAX_TIME" min:"1s" default:"1h" desc:"The timeout of one attempt. It replaces fwatchdog's default timeouts, but not those that you have set."`
 	AsyncMaxCalls   int           `envconfig:"ASYNC_MAX_CALLS" min:"1" default:"2000000" desc:"How many calls may be queued for one function. Further ones get 503."`
 	AsyncMaxStore   int64         `envconfig:"ASYNC_MAX_STORE" min:"64Mi" desc:"The total size of all queued calls. A single function can use about nine tenths of it, and calls that do not fit get 503. In addition, dead letters may use a quarter of this size, and results may use 1Gi. The default is 10Gi, or 4Gi with WEIR_NATS_URL. Sizes that you have not set shrink if the NATS account has no room for all their copies."`
 	AsyncWindow     time.Duration `envconfig:"ASYNC_WINDOW" min:"1s" default:"10m" desc:"How long weir remembers an Idempotency-Key."`
-	AsyncResultTime time.Duration `envconfig:"ASYNC_RESULT_TIME" min:"1s" default:"1h" desc:"How long weir keeps a call's result."`
-	AsyncResultSize int64         `envconfig:"ASYNC_RESULT_SIZE" min:"0" max:"8Mi" default:"64Ki" desc:"How much of the response body weir stores as the result of a call. The rest is cut off."`
+	AsyncResultTime time.Duration `envconfig:"ASYNC_RESULT_TIME" min:"1s" desc:"How long weir keeps a call's result, if the store has room. The default is WEIR_ASYNC_MAX_AGE, and at least 1h."`
+	AsyncResultSize int64         `envconfig:"ASYNC_RESULT_SIZE" min:"0" max:"32Mi" desc:"The largest response body that weir stores as the result of a call. The default is WEIR_ASYNC_MAX_BODY, and at least 1Mi."`
 
 	CallbackAllow       string        `envconfig:"CALLBACK_ALLOW" desc:"Hosts and networks (CIDR), separated by commas, that may receive callbacks although weir would refuse them, such as loopback, or a private network for strangers."`
 	CallbackDenyPrivate bool          `envconfig:"CALLBACK_DENY_PRIVATE" default:"false" desc:"Refuse callbacks to private networks (10.0.0.0/8, 172.16.0.0/12, 192.168.0.0/16, 100.64.0.0/10, fc00::/7) for all callers, not only for strangers. Callbacks to weir's own functions still work."`
 	CallbackTimeout     time.Duration `envconfig:"CALLBACK_TIMEOUT" min:"1ms" default:"30s" desc:"The timeout of one callback request."`
-	CallbackMaxBody     int64         `envconfig:"CALLBACK_MAX_BODY" min:"0" max:"8Mi" default:"1Mi" desc:"How much of the response body a callback contains. If the body is cut off, the log and the state of the call say so."`
 	CallbackConcurrency int           `envconfig:"CALLBACK_CONCURRENCY" min:"1" max:"1024" default:"8" desc:"How many callbacks each instance of weir sends to one host at once. It sends fewer if they are large."`
 	CallbackAttempts    int           `envconfig:"CALLBACK_ATTEMPTS" min:"1" default:"10" desc:"How many times weir tries to deliver a callback."`
 	CorsOrigins         string        `envconfig:"CORS_ORIGINS" default:"*" desc:"The origins (https://HOST, separated by commas) whose pages may use weir's public routes and functions with weir/cors. * allows all. If you set it, even to *, these pages may also list and wake every other function, call it asynchronously and read its results."`
@@ -110,6 +109,12 @@ func (l *logLevel) UnmarshalText(text []byte) error {
 	return nil
 }
 
+// Those who lower the limits of calls do not mean those of results.
+const (
+	minDefaultResultTime = time.Hour
+	minDefaultResultSize = 1 << 20
+)
+
 // ReadConfig reads the settings of this process at its start. The error has a line for every invalid
 // variable, with its value and what was expected.
 func ReadConfig(env map[string]string) (*Config, error) {
@@ -127,6 +132,12 @@ func ReadConfig(env map[string]string) (*Config, error) {
 	}
 	if used["nats_sync"].Value == "" && s.NatsURL != "" {
 		s.NatsSync = "" // external servers have their own setting
+	}
+	if used["async_result_time"].Value == "" {
+		s.AsyncResultTime = max(s.AsyncMaxAge, minDefaultResultTime)
+	}
+	if used["async_result_size"].Value == "" {
+		s.AsyncResultSize = max(s.AsyncMaxBody, minDefaultResultSize)
 	}
 	s.corsOriginsSet = used["cors_origins"].Value != ""
 	var errs []error

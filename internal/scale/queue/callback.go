@@ -59,7 +59,7 @@ func callbackRecordID(id storage.ID) storage.ID {
 
 // loadStatus returns the state of the callback of an ended call. url is shown as its receiver.
 func (c *callbackSender) loadStatus(ctx context.Context, id storage.ID, url string) (*storage.CallbackStatus, error) {
-	rec, err := c.q.loadRecord(ctx, callbackRecordID(id))
+	rec, err := c.loadLatestRecord(ctx, id)
 	if err != nil {
 		return nil, fmt.Errorf("callback of item %d: %w", id.Seq, err)
 	}
@@ -70,7 +70,10 @@ func (c *callbackSender) loadStatus(ctx context.Context, id storage.ID, url stri
 	if state == storage.StateDead {
 		state = storage.StateFailed
 	}
-	return &storage.CallbackStatus{URL: url, State: state, Code: rec.Code, Attempts: rec.Attempts, Next: rec.Next, Reason: rec.Reason, Call: rec.Became}, nil
+	return &storage.CallbackStatus{
+		URL: url, State: state, Code: rec.Code, Attempts: rec.Attempts, Next: rec.Next, Reason: rec.Reason,
+		Call: rec.Became, DeadLetter: rec.DeadLetter,
+	}, nil
 }
 
 // callbackMetrics have no label for the receiver, because clients could create any number of
@@ -87,13 +90,13 @@ func newCallbackMetrics() callbackMetrics {
 		tries: prometheus.NewCounterVec(prometheus.CounterOpts{Name: "weir_callback_tries_total",
 			Help: "Attempts to send callbacks, by response status: 2xx, 3xx, 4xx, 5xx, or none."}, []string{"answer"}),
 		ends: prometheus.NewCounterVec(prometheus.CounterOpts{Name: "weir_callbacks_total",
-			Help: "Callbacks by result: delivered, called (a function of weir itself), rejected by the receiver, refused by weir, attempts or expired (given up)."}, []string{"result"}),
+			Help: "Callbacks by result: delivered, called (a function of weir itself), or kept as a dead letter: refused by weir, attempts or expired."}, []string{"result"}),
 		inflight: prometheus.NewGauge(prometheus.GaugeOpts{Name: "weir_callbacks_in_flight",
 			Help: "Callbacks that are being sent."}),
 		seconds: prometheus.NewHistogram(prometheus.HistogramOpts{Name: "weir_callback_seconds",
 			Help: "From the end of a call to the end of its callback.", Buckets: []float64{.01, .05, .1, .5, 1, 5, 10, 60, 300, 1800, 7200, 86400}}),
 	}
-	for _, result := range []string{"delivered", "called", "rejected", "refused", "attempts", "expired", "undecodable"} {
+	for _, result := range []string{"delivered", "called", "refused", "attempts", "expired", "undecodable"} {
 		m.ends.WithLabelValues(result)
 	}
 	for _, answer := range []string{"2xx", "3xx", "4xx", "5xx", "none"} {

@@ -48,8 +48,7 @@ func NewCallbackSender(cfg callback.Config, parts CallbackParts) (*CallbackSende
 func (s *CallbackSender) Check(url string) error { return s.callbacks.client.CheckURL(url, nil) }
 
 func (s *CallbackSender) Put(ctx context.Context, m *storage.Message, id storage.ID, state *storage.Call, a *Response) error {
-	_, err := s.callbacks.enqueue(ctx, m, id, state, a)
-	return err
+	return s.callbacks.enqueue(ctx, m, id, state, a)
 }
 
 // Run sends callbacks until ctx ends. Then it waits for the running ones until abort ends.

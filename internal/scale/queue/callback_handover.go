@@ -51,7 +51,7 @@ func (j *job) passOnResult(r jobDecision) (passed bool) {
 	for {
 		isLastTry, full := until.Err() != nil, false
 		ok := j.retryStoreWrite("callback", func(ctx context.Context) (err error) {
-			r.rec.Callback.Reason, err = j.q.callbacks.enqueue(space.WithPatience(ctx, until, waiting), j.m, j.id, &r.rec.Call, r.response)
+			err = j.q.callbacks.enqueue(space.WithPatience(ctx, until, waiting), j.m, j.id, &r.rec.Call, r.response)
 			full = errors.Is(err, storage.ErrFull)
 			if full {
 				return nil
@@ -73,40 +73,36 @@ func (j *job) passOnResult(r jobDecision) (passed bool) {
 }
 
 // enqueue tries once to pass on the result of an ended call, if it has a callback URL. a is its last response, or nil.
-// Repeating it within the store's duplicate window stores nothing. cut is the value for CallbackStatus.Cut.
-func (c *callbackSender) enqueue(ctx context.Context, m *storage.Message, id storage.ID, state *storage.Call, a *Response) (cut string, err error) {
+// Repeating it within the store's duplicate window stores nothing.
+func (c *callbackSender) enqueue(ctx context.Context, m *storage.Message, id storage.ID, state *storage.Call, a *Response) (err error) {
 	if m.Callback == "" {
-		return "", nil
+		return nil
 	}
-	r := newCallbackResult(m, id, state, a, c.bodyLimit(m))
-	data := r.EncodeWithin(c.q.cfg.Store.MaxItemSize())
+	request := newCallbackResult(m, id, state, a).Request()
+	data := request.Encode()
 	to := c.client.ReceiverOf(m.Callback)
 	if to.Own {
-		err = c.sendNow(ctx, r.Request(), to)
-		// The function's lane has reached its maximum number of calls. Use the callback lane, or a function that sends
-		// callbacks to itself would deadlock.
-		if errors.Is(err, storage.ErrFull) && !errors.Is(err, space.ErrShareUsed) {
-			err = c.put(ctx, id, data)
+		err = c.sendNow(ctx, request, to)
+		// The function has refused the callback, or its lane has reached its maximum number of calls. Use the callback lane, or
+		// a function that sends callbacks to itself would deadlock.
+		if errors.Is(err, errNotDelivered) || errors.Is(err, storage.ErrFull) && !errors.Is(err, space.ErrShareUsed) {
+			err = c.put(ctx, id, data, space.CallbackShare)
 		}
 	} else {
-		err = c.put(ctx, id, data)
+		err = c.put(ctx, id, data, space.CallbackShare)
 		if errors.Is(err, storage.ErrFull) {
-			err = c.bypassLane(ctx, r.Request(), to, data)
+			err = c.bypassLane(ctx, request, to, data)
 		}
 	}
 	if err != nil {
-		return "", fmt.Errorf("callback of item %d: %w", id.Seq, err)
+		return fmt.Errorf("callback of item %d: %w", id.Seq, err)
 	}
-	cut = explainTruncation(r, c.bodyLimit(m))
-	if cut != "" {
-		c.q.cfg.Log.Warn("callback is incomplete", "call_id", loggedCallID(state.CallID), "function", state.Function, "reason", cut)
-	}
-	return cut, nil
+	return nil
 }
 
 // put adds a callback to the lane.
-func (c *callbackSender) put(ctx context.Context, id storage.ID, data []byte) error {
-	done, ok := c.q.itemSpace.Take(storage.CallbackLane, len(data), c.q.shareFor(space.CallbackShare))
+func (c *callbackSender) put(ctx context.Context, id storage.ID, data []byte, s space.Share) error {
+	done, ok := c.q.itemSpace.Take(storage.CallbackLane, len(data), c.q.shareFor(s))
 	if !ok {
 		return space.ErrShareUsed
 	}
@@ -125,7 +121,7 @@ func (c *callbackSender) bypassLane(ctx context.Context, m *storage.Message, to 
 	defer cancel()
 	err := space.ErrShareUsed
 	c.bypasses.Do(waiting, to.Key, func() {
-		err = c.put(ctx, m.ResultOf, data)
+		err = c.put(ctx, m.ResultOf, data, space.CallbackShare)
 		if errors.Is(err, storage.ErrFull) {
 			err = c.sendNow(ctx, m, to)
 		}
@@ -138,14 +134,17 @@ func (c *callbackSender) bypassLane(ctx context.Context, m *storage.Message, to 
 	return err
 }
 
-// sendNow delivers a callback that is not in the lane, and stores its record if that has ended it.
+// errNotDelivered is for a callback that needs room in the lane, because only there can it be tried again or become a dead letter.
+var errNotDelivered = fmt.Errorf("the callback has failed: %w", space.ErrShareUsed)
+
+// sendNow delivers a callback that is not in the lane, and stores its record.
 func (c *callbackSender) sendNow(ctx context.Context, m *storage.Message, to *callback.Receiver) error {
 	r, err := c.deliver(ctx, m, to, storage.NewRecord(m.ResultOf, m))
 	if err != nil {
 		return err
 	}
-	if r.action != actionComplete && r.action != actionDeadLetter {
-		return space.ErrShareUsed
+	if r.rec == nil || r.rec.State != storage.StateSucceeded {
+		return errNotDelivered
 	}
 	ctx, cancel := context.WithTimeout(c.q.writeCtx, storeTimeout) // the receiver may have used up the time of ctx
 	defer cancel()

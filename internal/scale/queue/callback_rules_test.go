@@ -23,10 +23,10 @@ const hook = "http://receiver.example/hook?k=v"
 
 func TestCallbackHasTheResponse(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		s := newSenderTest(t, callback.Config{MaxBody: 10}, queuetest.Config{}, func(*http.Request, int) (*http.Response, error) { return response(202) })
+		s := newSenderTest(t, callback.Config{}, queuetest.Config{}, func(*http.Request, int) (*http.Response, error) { return response(202) })
 		m := &storage.Message{Function: function.Ref{Name: "figlet", Namespace: "fn"}, CallID: "trace-1", Callback: hook, Header: http.Header{queue.HeaderDepth: {"3"}}}
 		state := &storage.Call{State: storage.StateDead, Reason: "attempts\r\n", Code: 503, Attempts: 4, MaxAttempts: 4, Ended: time.Now()}
-		answer := &queue.Response{Began: true, Status: 503, Body: []byte("a long result"), Size: 5000, Took: 1500 * time.Millisecond, Header: http.Header{
+		answer := &queue.Response{Began: true, Status: 503, Body: []byte("a long result"), Took: 1500 * time.Millisecond, Header: http.Header{
 			"Content-Type": {"a/b"}, "X-Own": {"1", "2"}, "Connection": {"X-Hop"}, "X-Hop": {"1"}, "Content-Length": {"5000"},
 			"X-Function-Name": {"forged"}, "X-Weir-State": {"forged"}, "X-Call-Id": {"forged"}, "X-Watchdog-Reject": {"inflight"}}}
 		id := callID(1)
@@ -45,13 +45,13 @@ func TestCallbackHasTheResponse(t *testing.T) {
 			t.Fatalf("got %d requests, want 1", s.network.sent())
 		}
 		got := s.network.first()
-		if got.target != "POST "+hook || got.body != "a long res" {
+		if got.target != "POST "+hook || got.body != "a long result" {
 			t.Errorf("got %s with body %q", got.target, got.body)
 		}
 		want := http.Header{"Content-Type": {"a/b"}, "X-Own": {"1", "2"}, "User-Agent": {"weir"},
 			"X-Call-Id": {"trace-1"}, "X-Duration-Seconds": {"1.500000"}, "X-Function-Status": {"503"}, "X-Function-Name": {"figlet"},
 			"X-Function-Namespace": {"fn"}, "X-Retry": {"3"}, "X-Retry-Max": {"4"}, "X-Weir-State": {"dead"}, "X-Weir-Reason": {"attempts  "},
-			"X-Weir-Cut": {"body"}, "X-Weir-Body-Size": {"5000"}, queue.HeaderDepth: {"4"}}
+			queue.HeaderDepth: {"4"}}
 		for name := range want {
 			if !slices.Equal(got.header[name], want[name]) {
 				t.Errorf("%s: got %q, want %q", name, got.header[name], want[name])

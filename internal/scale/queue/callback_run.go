@@ -110,7 +110,7 @@ func (c *callbackSender) submitCall(ctx context.Context, result *storage.Message
 	return jobDecision{action: actionComplete, rec: rec}, nil
 }
 
-// countEnded counts and logs a callback whose outcome is stored. There is no dead letter: the result is kept with the call.
+// countEnded counts and logs a callback whose outcome is stored.
 func (c *callbackSender) countEnded(to *callback.Receiver, rec *storage.Record) {
 	reason, _, _ := strings.Cut(rec.Reason, ":")
 	result := reason
@@ -119,13 +119,11 @@ func (c *callbackSender) countEnded(to *callback.Receiver, rec *storage.Record) 
 		result = "called"
 	case rec.State == storage.StateSucceeded:
 		result = "delivered"
-	case reason == reasonNonRetryableStatus:
-		result = "rejected"
 	}
 	c.metrics.ends.WithLabelValues(result).Inc()
 	c.metrics.seconds.Observe(time.Since(rec.Accepted).Seconds())
 	if rec.State != storage.StateSucceeded {
-		c.q.cfg.Log.Warn("callback given up", "call_id", loggedCallID(rec.CallID), "function", rec.Function,
+		c.q.cfg.Log.Warn("callback given up; weir calls --failed lists it", "call_id", loggedCallID(rec.CallID), "function", rec.Function,
 			"receiver", to.Key, "code", rec.Code, "reason", rec.Reason, "attempts", rec.Attempts)
 	}
 }

@@ -58,8 +58,8 @@ type Config struct {
 	MaxAge time.Duration
 	// MaxRun limits one request to a pod, without the wait for a slot.
 	MaxRun time.Duration
-	// ResultTTL is how long the result of a call is stored, and ResultSize how much of the body of
-	// the response. A negative size stores none.
+	// ResultTTL is how long the result of a call is stored, and ResultSize the largest body of
+	// a response that is stored with it. A negative size stores none.
 	ResultTTL  time.Duration
 	ResultSize int64
 	// Window is how long an Idempotency-Key is remembered.
@@ -73,8 +73,8 @@ type Config struct {
 const (
 	DefaultMaxAge          = 24 * time.Hour
 	DefaultMaxRunTime      = 12 * time.Hour
-	DefaultResultTTL       = time.Hour
-	DefaultResultSize      = 64 << 10
+	DefaultResultTTL       = DefaultMaxAge
+	DefaultResultSize      = 1 << 20
 	DefaultDuplicateWindow = time.Hour
 )
 

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"net/http"
+	"strings"
 	"time"
 
 	"github.com/weir-run/weir/internal/base/function"
@@ -13,7 +14,7 @@ import (
 	"github.com/weir-run/weir/internal/scale/queue/storage"
 )
 
-// DeadLetter is a call that has failed, as /system/dead-letters returns it. If its message could
+// DeadLetter is a call or a callback that has failed, as /system/dead-letters returns it. If its message could
 // not be read, only ID, Function, State, Reason and Body are set, and Body is the stored data.
 type DeadLetter struct {
 	storage.Call
@@ -24,6 +25,8 @@ type DeadLetter struct {
 	Method string `json:"method,omitempty"`
 	Path   string `json:"path,omitempty"`
 	Host   string `json:"host,omitempty"`
+	// CallbackOf is the ID of the call if this is its callback. Path is then the URL of the receiver, without its query.
+	CallbackOf string `json:"callbackOf,omitempty"`
 	// CallbackURL has no query.
 	CallbackURL string      `json:"callbackUrl,omitempty"`
 	Header      http.Header `json:"header,omitempty"`
@@ -54,12 +57,16 @@ func (j *job) addDeadLetter(rec *storage.Record) (stored, full bool) {
 			letter = storage.EncodeDeadLetter(&kept, message[:max(0, len(message)-over)])
 		}
 	}
-	done, ok := j.q.deadLetterSpace.Take(j.lane, len(letter), space.NewCallShare)
+	lane := j.lane
+	if j.isCallback() {
+		lane = storage.LaneOf(j.m.Function)
+	}
+	done, ok := j.q.deadLetterSpace.Take(lane, len(letter), space.NewCallShare)
 	if !ok {
 		return false, true
 	}
 	stored = j.retryStoreWrite("dead letter", func(ctx context.Context) error {
-		err := j.q.cfg.Store.AddDeadLetter(ctx, j.lane, j.id, letter)
+		err := j.q.cfg.Store.AddDeadLetter(ctx, lane, j.id, letter)
 		full = errors.Is(err, storage.ErrFull)
 		if full {
 			return nil
@@ -68,7 +75,7 @@ func (j *job) addDeadLetter(rec *storage.Record) (stored, full bool) {
 	}) && !full
 	done(stored)
 	if stored {
-		j.queue.deadLetters.hasNew.Store(true) // the count stays the same if a resent one fails again
+		j.q.queueOf(lane).deadLetters.hasNew.Store(true) // the count stays the same if a resent one fails again
 	}
 	return stored, full
 }
@@ -77,7 +84,7 @@ func (j *job) addDeadLetter(rec *storage.Record) (stored, full bool) {
 const ReasonDeadLettersFull = "it has failed and does not run again, but the dead letters are full: retry or delete some"
 
 // A parked call tries again to become a dead letter after minParkingTime, plus parkingTimePerCall for each delayed call
-// of its function.
+// of its lane.
 const (
 	minParkingTime     = 10 * time.Second
 	parkingTimePerCall = 20 * time.Millisecond
@@ -87,11 +94,11 @@ const (
 // park delays a failed call in its lane while the dead letters are full, so that it does not block other calls. Its state
 // is StateRetrying, because an older weir would remove a call whose state is final.
 func (j *job) park(ended *storage.Record) (later time.Time) {
-	delay := min(minParkingTime+time.Duration(j.q.Retries(j.queue.ref).Waiting)*parkingTimePerCall, maxParkingTime)
+	delay := min(minParkingTime+time.Duration(j.queue.delivered.Load())*parkingTimePerCall, maxParkingTime)
 	rec := *ended
 	rec.State, rec.Reason, rec.Next, rec.Result, rec.Parked = storage.StateRetrying, ReasonDeadLettersFull, time.Now().Add(delay), nil, &ended.Call
-	if over := len(rec.Encode()) - j.q.cfg.Store.MaxItemSize(); over > 0 && ended.Result != nil {
-		ended.Result = ended.Result.Shortened(over)
+	if ended.Result != nil && len(rec.Encode()) > j.q.cfg.Store.MaxItemSize() {
+		ended.Result = ended.Result.RefusedByStore()
 	}
 	return j.retryLater(&rec, delay)
 }
@@ -173,19 +180,27 @@ func decodeDeadLetter(letter *storage.StoredDeadLetter) (d DeadLetter, m *storag
 	d.Call = rec.ForOwner()
 	d.Callback = nil // its state is outdated; LookUpCall returns the current one
 	// Try this even if rec.Undecodable is set, because another version of weir may have failed to read a valid message.
-	m, err = storage.DecodeItem(storage.Item{Lane: letter.Lane, Seq: letter.ID.Seq, Data: data})
+	item := storage.Item{Lane: letter.Lane, Seq: letter.ID.Seq, Data: data}
+	if strings.HasPrefix(rec.Reason, reasonCallback) {
+		item.Lane = storage.CallbackLane
+	}
+	m, err = storage.DecodeItem(item)
 	if err != nil {
 		d.Body, d.BodySize = data, len(data)
 		return d, nil
 	}
 	d.Method, d.Path, d.Host, d.CallbackURL, d.Header = m.Method, shownPath(m), m.Host, callback.WithoutSecrets(m.Callback), m.Header
 	d.Body, d.BodySize = m.Body, len(m.Body)
+	if m.Lane() == storage.CallbackLane {
+		d.CallbackOf = callOf(m).String()
+	}
 	return d, m
 }
 
 // ResendDeadLetter sends a dead letter again as a new call, and deletes the dead letter when the call is
 // stored. Repeated within the store's window, it creates only one call. The errors also wrap
-// ErrUndecodable, and function.ErrNotFound if the function does not exist.
+// ErrUndecodable, and function.ErrNotFound if the function does not exist. For a callback, it returns the ID of its call, which
+// does not run again.
 func (q *Queue) ResendDeadLetter(ctx context.Context, id storage.ID) (newCallID storage.ID, resendErr error) {
 	m, err := q.deadLetterMessage(ctx, id)
 	if err != nil {
@@ -206,8 +221,23 @@ func (in *Inspector) deadLetterMessage(ctx context.Context, id storage.ID) (*sto
 	return m, nil
 }
 
-// resend replaces the dead letter id by a call with its message.
-func (q *Queue) resend(ctx context.Context, id storage.ID, m *storage.Message) (newCallID storage.ID, err error) {
+// resend replaces the dead letter id by a call or a callback with its message.
+func (q *Queue) resend(ctx context.Context, id storage.ID, m *storage.Message) (call storage.ID, err error) {
+	if m.Lane() == storage.CallbackLane {
+		call, err = callOf(m), q.callbacks.resend(ctx, id, m)
+	} else {
+		call, err = q.resendCall(ctx, id, m)
+	}
+	if err != nil {
+		return storage.ID{}, err
+	}
+	if err := q.cfg.Store.DeleteDeadLetter(ctx, id); err != nil && !errors.Is(err, storage.ErrNotFound) {
+		q.cfg.Log.Warn("a dead letter was sent again but could not be deleted", "item", id.Seq, "again", call.Seq, "error", err)
+	}
+	return call, nil
+}
+
+func (q *Queue) resendCall(ctx context.Context, id storage.ID, m *storage.Message) (newCallID storage.ID, err error) {
 	if !q.queueOf(m.Lane()).canDeliver() {
 		return storage.ID{}, fmt.Errorf("%w: %s", function.ErrNotFound, m.Function)
 	}
@@ -220,14 +250,8 @@ func (q *Queue) resend(ctx context.Context, id storage.ID, m *storage.Message) (
 	if err != nil {
 		return storage.ID{}, err
 	}
-	fresh, _, err := q.put(ctx, &again, "resend-"+id.String(), space.ResendShare)
-	if err != nil {
-		return storage.ID{}, err
-	}
-	if err := q.cfg.Store.DeleteDeadLetter(ctx, id); err != nil && !errors.Is(err, storage.ErrNotFound) {
-		q.cfg.Log.Warn("a dead letter was sent again but could not be deleted", "item", id.Seq, "again", fresh.Seq, "error", err)
-	}
-	return fresh, nil
+	newCallID, _, err = q.put(ctx, &again, "resend-"+id.String(), space.ResendShare)
+	return newCallID, err
 }
 
 // DeleteDeadLetter deletes a dead letter.

@@ -24,6 +24,7 @@ const (
 	reasonAttemptsExhausted  = "attempts"
 	reasonExpired            = "expired"
 	reasonUndecodable        = "undecodable"
+	reasonCallback           = "callback" // of a dead letter that is a callback, before the callback's own reason
 )
 
 // jobAction is what happens to a job.

@@ -53,6 +53,8 @@ type functionQueue struct {
 	cannotFetch atomic.Bool
 	// isWithheld is true while the lane has Backlog.Withheld items.
 	isWithheld atomic.Bool
+	// delivered is the last known Backlog.Delivered.
+	delivered atomic.Int64
 
 	mu                sync.Mutex // is locked after that of the Queue
 	working, sweeping bool
@@ -122,6 +124,7 @@ func (f *functionQueue) readyCount() int {
 // observe updates f with the lane's backlog in the store, and starts the worker or an expiry sweep if one is needed.
 func (f *functionQueue) observe(b storage.Backlog) {
 	f.isWithheld.Store(b.Withheld > 0)
+	f.delivered.Store(int64(b.Delivered))
 	f.mu.Lock()
 	ready := max(0, b.Items-b.Delivered-b.Withheld)
 	f.ready = ready

@@ -414,6 +414,7 @@ func (j *job) request(ctx context.Context, rec *storage.Record) (*http.Request, 
 	}
 	prepareDatasetHeader(r.Header)
 	storage.RemoveCaller(r.Header)
+	delete(r.Header, "Accept-Encoding") // whoever reads the result is not the client that could decode it
 	r.Header[contract.HeaderCallID] = []string{rec.CallID}
 	r.Header[contract.HeaderStartTime] = []string{strconv.FormatInt(m.Accepted.UnixNano(), 10)}
 	r.Header[storage.HeaderRetry] = []string{strconv.Itoa(rec.Attempts)}

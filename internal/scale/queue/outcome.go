@@ -3,6 +3,7 @@ package queue
 import (
 	"context"
 	"errors"
+	"strings"
 	"time"
 
 	"github.com/weir-run/weir/internal/base/wait"
@@ -74,10 +75,7 @@ func (j *job) retryLater(rec *storage.Record, delay time.Duration) (later time.T
 // complete.
 func (j *job) complete(r jobDecision) (later time.Time) {
 	if j.isCallback() {
-		if j.saveResult(r.rec) && j.ack() {
-			j.q.callbacks.countEnded(j.receiver, r.rec)
-		}
-		return time.Time{}
+		return j.completeCallback(r.rec)
 	}
 	wasParked := j.record().Parked != nil // then it has its result, and its callback is on the way
 	if !wasParked {
@@ -85,6 +83,7 @@ func (j *job) complete(r jobDecision) (later time.Time) {
 	}
 	hasCallback := !wasParked && r.rec.Reason != reasonCancelled && j.m.Callback != "" && !r.rec.Undecodable
 	if hasCallback {
+		r = j.withCallbackThatFits(r)
 		r.rec.Callback = &storage.CallbackStatus{URL: callback.WithoutSecrets(j.m.Callback), State: storage.StateQueued}
 	}
 	stored, full := true, false
@@ -111,29 +110,36 @@ func (j *job) complete(r jobDecision) (later time.Time) {
 	return time.Time{}
 }
 
-// resultToStore returns the part of the response that is stored.
+// resultToStore returns what is stored of a response. It has the whole body, or none.
 func (q *Queue) resultToStore(a *Response) *storage.Result {
 	if a == nil || a.Status == 0 {
 		return nil
 	}
-	body := a.Body[:min(int64(len(a.Body)), q.cfg.ResultSize)]
-	return &storage.Result{ContentType: storage.TruncateReason(a.Header.Get("Content-Type")), Body: body, Size: max(a.Size, int64(len(a.Body)))}
+	r := &storage.Result{
+		ContentType:     storage.TruncateReason(a.Header.Get("Content-Type")),
+		ContentEncoding: storage.TruncateReason(strings.Join(a.Header.Values("Content-Encoding"), ", ")),
+		Size:            a.bodySize(),
+	}
+	if r.Size <= q.cfg.ResultSize {
+		r.Body = a.Body
+	}
+	return r
 }
 
-// saveResult stores the last record of a call, with as much of the response as the store takes.
+// saveResult stores the last record of a call, with the body of the response if the store takes that.
 func (j *job) saveResult(rec *storage.Record) (saved bool) {
 	j.setRecord(rec)
 	return j.retryStoreWrite("record", func(ctx context.Context) error {
 		kept := *rec
 		data := kept.Encode()
 		hasBody := kept.Result != nil && len(kept.Result.Body) > 0
-		if over := len(data) - j.q.cfg.Store.MaxItemSize(); over > 0 && hasBody {
-			kept.Result = kept.Result.Shortened(over)
+		if len(data) > j.q.cfg.Store.MaxItemSize() && hasBody {
+			kept.Result = kept.Result.RefusedByStore()
 			data = kept.Encode()
 		}
 		err := j.q.cfg.Store.Save(ctx, j.recordID(), data, j.q.cfg.ResultTTL)
 		if errors.Is(err, storage.ErrTooLarge) && hasBody { // the stream has a limit of its own
-			kept.Result = kept.Result.Shortened(len(data))
+			kept.Result = kept.Result.RefusedByStore()
 			err = j.q.cfg.Store.Save(ctx, j.recordID(), kept.Encode(), j.q.cfg.ResultTTL)
 		}
 		return err

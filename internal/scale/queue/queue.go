@@ -71,3 +71,6 @@ type Response struct {
 	Refused bool
 	Took    time.Duration
 }
+
+// bodySize returns the length of the complete body.
+func (a *Response) bodySize() int64 { return max(a.Size, int64(len(a.Body))) }

@@ -4,6 +4,7 @@ import (
 	"context"
 	"strings"
 
+	"github.com/weir-run/weir/internal/scale/queue/callback"
 	"github.com/weir-run/weir/internal/scale/queue/storage"
 )
 
@@ -48,6 +49,9 @@ func (in *Inspector) RequestPreview(ctx context.Context, id storage.ID) (Request
 
 // shownPath returns Path, but that of a callback URL without its query, which may contain a key.
 func shownPath(m *storage.Message) string {
+	if m.Lane() == storage.CallbackLane {
+		return callback.WithoutSecrets(m.Path)
+	}
 	if storage.CallbackDepthOf(m.Header) == 0 {
 		return m.Path
 	}

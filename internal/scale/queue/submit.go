@@ -16,6 +16,9 @@ import (
 // deadLetterOverhead is the size of a dead letter without its message and without the response.
 const deadLetterOverhead = 8 << 10
 
+// maxMessageSize returns how large a call or a callback may be, so that it also fits into a dead letter.
+func (q *Queue) maxMessageSize() int { return q.cfg.Store.MaxItemSize() - deadLetterOverhead }
+
 // Submit stores a call, and returns when the store has it. It sets m.Nonce, and m.Accepted if it is
 // zero. Calls of the same function with the same key within Config.Window are stored once;
 // duplicate is true if id is that of an earlier call. It may wait some seconds for space.
@@ -68,7 +71,7 @@ func (q *Queue) submit(ctx context.Context, m *storage.Message, key string, s sp
 // put stores a message, and wakes the instances.
 func (q *Queue) put(ctx context.Context, m *storage.Message, key string, s space.Share) (id storage.ID, duplicate bool, err error) {
 	data := q.encodeCall(m)
-	if most := q.cfg.Store.MaxItemSize() - deadLetterOverhead; len(data) > most {
+	if most := q.maxMessageSize(); len(data) > most {
 		return storage.ID{}, false, fmt.Errorf("%w: it has %d bytes with its headers, the maximum is %d", storage.ErrTooLarge, len(data), most)
 	}
 	done, ok := q.spaceWaiters.Take(ctx, m.Lane(), len(data), q.shareFor(s))

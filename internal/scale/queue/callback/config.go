@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"crypto/x509"
 	"net"
-	"net/http"
 	"time"
 
 	"github.com/weir-run/weir/internal/base/function"
@@ -34,9 +33,9 @@ type Config struct {
 	Timeout time.Duration
 	// Concurrency is how many callbacks one host gets at once. The default is 8.
 	Concurrency int
-	// MaxBody is the maximum size of a result's body. X-Weir-Cut says that it was cut.
+	// MaxBody is the maximum size of a result's body. A call with a larger one fails.
 	MaxBody int64
-	// Retry has the limits for retries after 408, 429, 5xx, and if there was no response. Codes is
+	// Retry has the limits for retries after any status but 2xx, and if there was no response. Codes is
 	// ignored. The default is 10 attempts within half an hour, with waits from 5 seconds to 10
 	// minutes.
 	Retry function.RetryPolicy
@@ -58,9 +57,11 @@ func (cfg Config) WithDefaults() Config {
 	if cfg.Retry.MinWait == 0 && cfg.Retry.MaxWait == 0 {
 		cfg.Retry.MinWait, cfg.Retry.MaxWait = 5*time.Second, 10*time.Minute
 	}
-	cfg.Retry.Codes = []int{http.StatusRequestTimeout, http.StatusTooManyRequests}
-	for code := 500; code < 600; code++ {
-		cfg.Retry.Codes = append(cfg.Retry.Codes, code)
+	cfg.Retry.Codes = nil
+	for code := 100; code < 1000; code++ {
+		if code/100 != 2 {
+			cfg.Retry.Codes = append(cfg.Retry.Codes, code)
+		}
 	}
 	return cfg
 }

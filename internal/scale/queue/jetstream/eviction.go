@@ -2,6 +2,7 @@ package jetstream
 
 import (
 	"context"
+	"log/slog"
 	"time"
 
 	"github.com/nats-io/nats.go/jetstream"
@@ -12,6 +13,8 @@ import (
 const (
 	evictionCheckInterval = 5 * time.Second
 	evictionLogInterval   = 10 * time.Minute
+	// A busy weir has no room for the results of a whole day. While they last longEnough, that deserves no warning.
+	longEnough = time.Hour
 )
 
 // evictionWatch logs that new records displace the oldest ones. The server does not report that, so it is inferred: the
@@ -41,15 +44,22 @@ func (w *evictionWatch) observe(now time.Time, state jetstream.StreamState) {
 		return
 	}
 	keptFor := now.Sub(state.FirstTime).Round(time.Second)
+	level := slog.LevelWarn
+	if keptFor >= longEnough {
+		level = slog.LevelInfo
+	}
+	log := func(cause string, args ...any) {
+		w.cfg.Log.Log(context.Background(), level, "results are deleted before WEIR_ASYNC_RESULT_TIME, because "+cause, args...)
+	}
 	switch {
 	case isFull(state.Bytes, w.cfg.RecordBytes):
-		w.cfg.Log.Warn("results are deleted before WEIR_ASYNC_RESULT_TIME, because they take too much space; read them sooner, use callbacks, or lower WEIR_ASYNC_RESULT_SIZE",
+		log("they take too much space; read them sooner, use callbacks, or lower WEIR_ASYNC_RESULT_SIZE",
 			"kept_for", keptFor, "max_bytes", w.cfg.RecordBytes)
 	case isFull(state.Msgs, w.cfg.MaxRecords):
-		w.cfg.Log.Warn("results are deleted before WEIR_ASYNC_RESULT_TIME, because there are too many; read them sooner, or use callbacks",
+		log("there are too many; read them sooner, or use callbacks",
 			"kept_for", keptFor, "max_results", w.cfg.MaxRecords)
 	case w.maxRecords > 0 && isFull(state.Msgs, w.maxRecords):
-		w.cfg.Log.Warn("results are deleted before WEIR_ASYNC_RESULT_TIME, because weir's memory has no room for more; read them sooner, delete dead letters, or "+w.cfg.MemoryRemedy,
+		log("weir's memory has no room for more; read them sooner, delete dead letters, or "+w.cfg.MemoryRemedy,
 			"kept_for", keptFor, "max_results", w.maxRecords)
 	default:
 		return

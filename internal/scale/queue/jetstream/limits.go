@@ -54,7 +54,7 @@ func (s *Store) checkMaxPayload() {
 			"max_payload", s.conn.MaxPayload(), "needed", s.cfg.MaxData+maxHeaderSize)
 	}
 	if s.MaxItemSize() < s.cfg.MaxRecord {
-		s.log.Warn("the largest results do not fit into a NATS message, and are cut; raise max_payload on the servers, or lower WEIR_ASYNC_RESULT_SIZE",
+		s.log.Warn("the largest results do not fit into a NATS message, and are not stored; raise max_payload on the servers, or lower WEIR_ASYNC_RESULT_SIZE",
 			"max_payload", s.conn.MaxPayload(), "needed", s.cfg.MaxRecord+maxHeaderSize)
 	}
 }

@@ -25,10 +25,10 @@ type Message struct {
 	Nonce    Nonce
 	// Keyed is true if the call had an Idempotency-Key, from which Nonce was calculated.
 	Keyed bool
-	// Resent is the dead letter that was sent again as this call.
+	// Resent is the dead letter that was sent again as this call. For a callback that was sent again, it is the call.
 	Resent ID
 	// ResultOf is the call whose result this message sends to a callback URL, which is in Path.
-	// It is zero for calls.
+	// For a callback that was sent again, it is that callback's dead letter. It is zero for calls.
 	ResultOf ID
 }
 
@@ -88,39 +88,39 @@ type Call struct {
 	Stderr string `json:"stderr,omitempty"`
 }
 
-// Result is the stored part of the last response.
+// Result is the last response.
 type Result struct {
-	ContentType string `json:"contentType,omitempty"`
+	ContentType     string `json:"contentType,omitempty"`
+	ContentEncoding string `json:"contentEncoding,omitempty"`
 	// Body is base64 in JSON. Size is that of the complete body.
 	Body []byte `json:"body,omitempty"`
 	Size int64  `json:"size"`
-	// Cut is true if only the beginning of the body was stored, or none of it. It is not stored itself.
+	// Cut is true if the body was too large to be stored. A record of 96807b5 then has its beginning. It is not stored itself.
 	Cut bool `json:"cut,omitempty"`
 	// CutByNATS is true if the limit was max_payload of external servers. Versions that do not know it may drop it.
 	CutByNATS bool `json:"cutByNats,omitempty"`
 }
 
 // MaxResultSize is the highest value of WEIR_ASYNC_RESULT_SIZE.
-const MaxResultSize = 8 << 20
+const MaxResultSize = 32 << 20
 
-// CutRemedy says how to get the whole of a result that was cut.
+// CutRemedy says how to get a result that was too large.
 func (r *Result) CutRemedy() string {
 	switch {
+	case r.Size > MaxResultSize:
+		return "weir stores no more than 32 MiB, so let the function save its output elsewhere"
 	case r.CutByNATS:
 		return "raise max_payload on the NATS servers"
-	case len(r.Body) >= MaxResultSize:
-		return "weir stores no more than 8 MiB, so let the function save its output elsewhere"
 	}
 	return "raise WEIR_ASYNC_RESULT_SIZE"
 }
 
-// Shortened returns a copy whose encoding is at least so many bytes shorter, as far as its body allows.
-func (r *Result) Shortened(bytes int) *Result {
-	const slack = 32 // for the name of CutByNATS, and the padding of base64
-	shorter := *r
-	shorter.Body = r.Body[:max(0, len(r.Body)-bytes*3/4-slack)]
-	shorter.CutByNATS = true // the embedded store has space for each result
-	return &shorter
+// RefusedByStore returns a copy without the body, for a record that the store does not take.
+func (r *Result) RefusedByStore() *Result {
+	empty := *r
+	empty.Body = nil
+	empty.CutByNATS = len(r.Body) > 0 || r.CutByNATS // the embedded store has space for each result
+	return &empty
 }
 
 // CallbackStatus is the state of a callback.
@@ -133,7 +133,8 @@ type CallbackStatus struct {
 	Reason   string    `json:"reason,omitempty"`
 	// Call is the ID of the call that a callback to one of weir's own functions has become.
 	Call string `json:"call,omitempty"`
-	// Cut says which part of the response the receiver does not get, and what to do. The record of the call
-	// stores it as Reason, because the callback's own reason is in a separate record.
+	// DeadLetter is the ID under which a failed callback was kept.
+	DeadLetter string `json:"deadLetter,omitempty"`
+	// Cut says which part of the response the receiver has not got. Only a record of 96807b5 has that, as its callback's Reason.
 	Cut string `json:"cut,omitempty"`
 }

@@ -23,10 +23,6 @@ const (
 	// headerState and headerReason have the final state of the call.
 	headerState  = "X-Weir-State"
 	headerReason = "X-Weir-Reason"
-	// headerTruncated says that the body or the header is incomplete, and headerBodySize has the size of
-	// the complete body.
-	headerTruncated = "X-Weir-Cut"
-	headerBodySize  = "X-Weir-Body-Size"
 	// HeaderCallbackDepth counts callbacks that have led to one another.
 	HeaderCallbackDepth = "X-Weir-Callbacks"
 )
@@ -38,14 +34,11 @@ type CallbackResult struct {
 	Message *Message
 	Call    *Call
 	Ended   time.Time
-	// The last response. Size is the size of the complete body; Body may have only its beginning.
-	// HeaderCut is true if Header is incomplete.
-	Status    int
-	Header    http.Header
-	HeaderCut bool
-	Body      []byte
-	Size      int64
-	Took      time.Duration
+	// The last response.
+	Status int
+	Header http.Header
+	Body   []byte
+	Took   time.Duration
 }
 
 // Request returns the request to the receiver, as it is stored.
@@ -87,13 +80,6 @@ func (r *CallbackResult) requestHeader() http.Header {
 	if reason := TruncateReason(r.Call.Reason); reason != "" {
 		h.Set(headerReason, reason)
 	}
-	if r.Size > int64(len(r.Body)) {
-		h.Add(headerTruncated, "body")
-		h.Set(headerBodySize, strconv.FormatInt(r.Size, 10))
-	}
-	if r.HeaderCut {
-		h.Add(headerTruncated, "header")
-	}
 	if r.Message.IsInDatasetPipeline() {
 		h.Set(HeaderDataset, laterStage)
 	}
@@ -101,20 +87,12 @@ func (r *CallbackResult) requestHeader() http.Header {
 	return h
 }
 
-// EncodeWithin returns the stored request in at most size bytes: it cuts the body, and then leaves
-// the header of the response out. The rest is short.
-func (r *CallbackResult) EncodeWithin(size int) []byte {
-	data := r.Request().Encode()
-	if over := len(data) - size; over > 0 && len(r.Body) > 0 {
-		const note = 64 // for X-Weir-Cut and X-Weir-Body-Size
-		r.Body = r.Body[:max(0, len(r.Body)-over-note)]
-		data = r.Request().Encode()
-	}
-	if len(data) > size && len(r.Header) > 0 {
-		r.Header, r.HeaderCut = nil, true
-		data = r.Request().Encode()
-	}
-	return data
+// EncodedSize returns an upper limit of the size of the encoded Request, without copying the body.
+func (r *CallbackResult) EncodedSize() int {
+	const lengthDigits = 8
+	head := r.Request()
+	head.Body = nil
+	return len(head.Encode()) + lengthDigits + len(r.Body)
 }
 
 // IsReservedHeader reports whether a header of the response must not be passed on: it describes the

@@ -16,7 +16,7 @@ func failedResult() *CallbackResult {
 		Message: &Message{Function: function.Ref{Name: "figlet", Namespace: "fn"}, CallID: "trace-1", Callback: "https://receiver.example/hook?x=1"},
 		Call:    &Call{State: StateFailed, Reason: "it answered 418", Attempts: 3, MaxAttempts: 10},
 		Status:  418, Header: http.Header{"Content-Type": {"text/plain"}, "X-Many": {"b", "a", "", "\xe9t\xe9"}, "X-Weir-State": {"forged"}},
-		Body: []byte("a \x00 body"), Size: 8, Took: 1234567 * time.Microsecond, Ended: time.Unix(1763700000, 123).UTC(),
+		Body: []byte("a \x00 body"), Took: 1234567 * time.Microsecond, Ended: time.Unix(1763700000, 123).UTC(),
 	}
 }
 
@@ -30,27 +30,17 @@ func TestCallbackRequest(t *testing.T) {
 			"X-Weir-State": {"failed"}, "X-Weir-Reason": {"it answered 418"}, "X-Weir-Callbacks": {"1"},
 		},
 	}
-	if got, err := Decode(failedResult().EncodeWithin(1 << 20)); err != nil || !reflect.DeepEqual(got, want) {
+	if got, err := Decode(failedResult().Request().Encode()); err != nil || !reflect.DeepEqual(got, want) {
 		t.Errorf("%v\n got %+v\nwant %+v", err, got, want)
 	}
 }
 
-func TestCallbackIsTruncatedToFitTheStore(t *testing.T) {
-	long := func() *CallbackResult {
+func TestEncodedSizeOfACallback(t *testing.T) {
+	for _, size := range []int{0, 1, 10_000, MaxResultSize} {
 		r := failedResult()
-		r.Body, r.Size = bytes.Repeat([]byte("x"), 10_000), 10_000
-		return r
-	}
-	whole := len(long().EncodeWithin(1 << 20))
-	for _, size := range []int{whole, whole - 1, 5_000, 900, 750} {
-		data := long().EncodeWithin(size)
-		got, err := Decode(data)
-		if err != nil || len(data) > size {
-			t.Errorf("limit %d: got %d bytes, %v", size, len(data), err)
-			continue
-		}
-		if cut := got.Header.Get(headerTruncated) == "body"; cut != (size < whole) || cut && got.Header.Get(headerBodySize) != "10000" {
-			t.Errorf("limit %d: got %d bytes of the body, header %v", size, len(got.Body), got.Header)
+		r.Body = bytes.Repeat([]byte("x"), size)
+		if over := r.EncodedSize() - len(r.Request().Encode()); over < 0 || over > 8 {
+			t.Errorf("with %d bytes, the limit is %d above the size", size, over)
 		}
 	}
 }

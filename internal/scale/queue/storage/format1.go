@@ -79,12 +79,13 @@ func decodeCallbackV1(data []byte) (*Message, error) {
 	res := CallbackResult{ID: r.id(), Message: call, Call: state, Header: http.Header{}}
 	call.CallID, call.Function.Name, call.Function.Namespace, call.Callback = r.text(), r.text(), r.text(), r.text()
 	state.State, state.Reason = State(r.text()), r.text()
-	res.Status, res.Size, res.Took = int(r.number()), int64(r.number()), time.Duration(r.number())
+	res.Status = int(r.number())
+	size := r.number()
+	res.Took = time.Duration(r.number())
 	state.Attempts, state.MaxAttempts = int(r.number()), int(r.number())
 	call.Header = http.Header{HeaderCallbackDepth: {strconv.FormatUint(r.number()-1, 10)}}
 	res.Ended = time.Unix(0, r.signed()).UTC()
 	lines := r.number()
-	res.HeaderCut = lines%2 == 1
 	for n := lines / 2; n > 0 && r.err == nil; n-- {
 		name := r.text()
 		res.Header[name] = append(res.Header[name], r.text())
@@ -93,7 +94,15 @@ func decodeCallbackV1(data []byte) (*Message, error) {
 	if err := checkDecodedV1(call, &r); err != nil {
 		return nil, fmt.Errorf("callback in format 1: %w", err)
 	}
-	return res.Request(), nil
+	m := res.Request()
+	if size > uint64(len(m.Body)) { // a callback of that time may lack a part of the response
+		m.Header.Add("X-Weir-Cut", "body")
+		m.Header.Set("X-Weir-Body-Size", strconv.FormatUint(size, 10))
+	}
+	if lines%2 == 1 {
+		m.Header.Add("X-Weir-Cut", "header")
+	}
+	return m, nil
 }
 
 // checkDecodedV1 returns an error unless the readers have read all their data, and m names a function.

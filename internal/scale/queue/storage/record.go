@@ -37,6 +37,8 @@ type Record struct {
 	Parked *Call `json:"parked,omitempty"`
 	// Became is the ID of the call that a callback to one of weir's own functions has become.
 	Became string `json:"became,omitempty"`
+	// DeadLetter is the ID of the dead letter that a callback has become.
+	DeadLetter string `json:"deadLetter,omitempty"`
 }
 
 // Encode returns the record as a Store keeps it.

@@ -1,0 +1,66 @@
+package queue
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"time"
+
+	"github.com/weir-run/weir/internal/scale/queue/space"
+	"github.com/weir-run/weir/internal/scale/queue/storage"
+)
+
+// A callback that has failed becomes a dead letter of its function, with an ID of its own, because its call may be one too.
+// Sending it again creates a new callback, whose record belongs to that ID. So no ended record is ever reopened, and the
+// records of a call's callbacks form a chain through Record.DeadLetter.
+
+// completeCallback stores the outcome of a callback.
+func (j *job) completeCallback(rec *storage.Record) (later time.Time) {
+	if rec.State != storage.StateSucceeded {
+		letter := *rec
+		letter.ID, letter.Reason = j.id.String(), withCause(reasonCallback, rec.Reason)
+		switch stored, full := j.addDeadLetter(&letter); {
+		case full:
+			return j.park(rec)
+		case !stored:
+			return time.Time{}
+		}
+		rec.DeadLetter = letter.ID
+	}
+	if j.saveResult(rec) && j.ack() {
+		j.q.callbacks.countEnded(j.receiver, rec)
+	}
+	return time.Time{}
+}
+
+// callOf returns the call whose result a callback has.
+func callOf(m *storage.Message) storage.ID { return cmp.Or(m.Resent, m.ResultOf) }
+
+// resend queues the callback of a dead letter again.
+func (c *callbackSender) resend(ctx context.Context, letter storage.ID, m *storage.Message) error {
+	again := *m
+	again.Accepted, again.ResultOf, again.Resent = time.Now(), letter, callOf(m)
+	if err := c.put(ctx, letter, again.Encode(), space.ResendShare); err != nil {
+		return err
+	}
+	queued := storage.NewRecord(letter, &again).Encode()
+	err := c.q.cfg.Store.SaveUnlessEnded(ctx, callbackRecordID(letter), queued, c.q.pendingRecordTTL(), func([]byte) bool { return true })
+	if errors.Is(err, storage.ErrEnded) { // it has a record already
+		return nil
+	}
+	return err
+}
+
+// loadLatestRecord returns the record of a call's latest callback, or nil.
+func (c *callbackSender) loadLatestRecord(ctx context.Context, id storage.ID) (latest *storage.Record, _ error) {
+	for {
+		rec, err := c.q.loadRecord(ctx, callbackRecordID(id))
+		if err != nil || rec == nil {
+			return latest, err
+		}
+		latest = rec
+		if id, err = storage.ParseID(rec.DeadLetter); err != nil {
+			return latest, nil
+		}
+	}
+}
