@@ -16,7 +16,7 @@ import (
 )
 
 // peerServer answers and logs the address of its peer. It listens on the address in the file "address".
-const peerServer = `import http.server, os
+const peerServer = `import http.server, os, threading, time
 class Handler(http.server.BaseHTTPRequestHandler):
     def do_GET(self):
         text = "%s came from %s." % (self.path, self.client_address[0]) + self.headers.get("X-Weir-Visitor", "")
@@ -31,6 +31,14 @@ class Handler(http.server.BaseHTTPRequestHandler):
     def log_message(self, *_): pass
 server = http.server.ThreadingHTTPServer((open("address").read(), int(os.environ["PORT"])), Handler)
 print("bound", "to", server.server_address[0], flush=True)
+if os.path.exists("move"):
+    os.remove("move")
+    threading.Thread(target=server.serve_forever, daemon=True).start()
+    while not os.path.exists("now"): time.sleep(0.01)
+    server.shutdown()
+    server.server_close()
+    server = http.server.ThreadingHTTPServer(("0.0.0.0", int(os.environ["PORT"])), Handler)
+    print("bound", "to", server.server_address[0], flush=True)
 server.serve_forever()
 `
 
@@ -130,16 +138,22 @@ func TestServerWithKeysMustListenOnLoopback(t *testing.T) {
 		return "functions: {f: {fprocess: python3 app.py, environment: {mode: http}, annotations: {" + annotations + "}}}\n"
 	}
 	keys := "weir/keys: '" + weirfunction.HashKey("made-up") + "'"
-	for name, atFirst := range map[string]string{"from the start": keys, "after a reload": ""} {
+	const moves = "after a restart of its own"
+	for name, atFirst := range map[string]string{"from the start": keys, "after a reload": "", moves: keys} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			p := newLocal(t, stack(atFirst))
 			writePeerServer(t, p, "0.0.0.0")
+			if name == moves {
+				p.Write("address", "127.0.0.2")
+				p.Write("move", "")
+			}
 			cmd := exec.Command("unshare", "-rn", "sh", "-c", `ip link set lo up && exec "$0"`, programtest.BuildWeir(t))
 			cmd.Dir = p.Dir
 			cmd.Env = p.Env
 			p.Program = programtest.Start(t, cmd)
 			p.WaitLog("forwarding requests to the handler")
+			p.Write("now", "")
 			if atFirst == "" {
 				p.Write("stack.yaml", stack(keys))
 				p.Signal(syscall.SIGHUP)
@@ -156,4 +170,25 @@ func TestServerWithKeysMustListenOnLoopback(t *testing.T) {
 			}
 		})
 	}
+}
+
+//test:slow
+func TestGunicornStaysOnLoopback(t *testing.T) {
+	t.Parallel()
+	if _, err := exec.LookPath("gunicorn"); err != nil {
+		t.Skip("gunicorn is not installed")
+	}
+	p := newLocal(t, `functions: {f: {fprocess: "gunicorn app:app", environment: {mode: http}}}`)
+	p.Write("app.py", "def app(environ, start):\n start('200 OK', []); return [environ['gunicorn.socket'].getsockname()[0].encode()]\n")
+	p.Launch().Ready()
+	p.get("/function/f").check(t, http.StatusOK, "127.0.0.1")
+	p.WaitLog("Listening at: http://127.0.0.1:")
+}
+
+func TestSubmitSendsThePasswordOfAStranger(t *testing.T) {
+	t.Parallel()
+	p := startAsync(t, `functions: {f: {fprocess: cat, annotations: {SlimFaas/DefaultVisibility: Private}}}`)
+	c := newTerminal(t, p.Dir)
+	c.stdin = "hello\n"
+	c.run("calls submit f -H Via:proxy", 0, `"response":"hello`)
 }

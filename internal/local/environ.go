@@ -37,6 +37,9 @@ func (c *Config) replicaEnviron(d *functionDefinition, ports ports, dir, secrets
 		}
 	}
 	handler["PORT"], handler[replicaVariable] = env["PORT"], dir
+	if c.Command.serverPort() == 0 && d.upstreamPort == 0 {
+		d.keepGunicornOnLoopback(handler)
+	}
 	if _, set := handler[contract.EnvFunctionName]; !set {
 		handler[contract.EnvFunctionName] = d.ref.Name
 	}

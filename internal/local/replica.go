@@ -293,7 +293,7 @@ func (r *replica) waitForExit(process *watchdogProcess, start *watchdogSession, 
 		}
 		start.watchOutages(began, ports, process.done)
 	}()
-	stop := r.stop
+	stop, exposureTimer := r.stop, start.checkExposure()
 	for {
 		select {
 		case <-process.done:
@@ -303,7 +303,9 @@ func (r *replica) waitForExit(process *watchdogProcess, start *watchdogSession, 
 		case <-r.wake:
 			_ = start.events.Control(func(fd uintptr) { _, _ = unix.Write(int(fd), []byte{0}) }) // never blocks
 		case <-r.reloaded:
-			start.checkExposure()
+			exposureTimer = start.checkExposure()
+		case <-exposureTimer:
+			exposureTimer = start.checkExposure()
 		case <-startTimer:
 			start.reportStartTimeout(command.StartTimeout)
 		case <-stop:

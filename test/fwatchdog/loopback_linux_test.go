@@ -22,12 +22,13 @@ const whoServer = `const http = require('http'), http2 = require('http2'), env =
 	const call = at => new Promise(done => env.H2
 		? http2.connect('http://' + at + ':' + env.port).request({':path': '/' + at}).resume().on('end', done)
 		: http.get('http://' + at + ':' + env.port + '/' + at, r => r.resume().on('end', done)));
-	(env.H2 ? http2 : http).createServer((q, r) => {
+	const server = (env.H2 ? http2 : http).createServer((q, r) => {
 		if (/^.[0-9]/.test(q.url)) console.log('seen', q.url, q.socket.remoteAddress, q.socket.localAddress);
 		r.end();
 	}).listen({port: 3000, host: env.HOST, ipv6Only: !!env.ONLY}, async () => {
 		for (const at of env.CALLERS.split(',')) at == 'move'
 			? require('child_process').execSync('ip address del 192.0.2.2/24 dev eth0 && ip address add 192.0.2.3/24 dev eth0')
+			: at == 'rebind' ? await new Promise(done => server.close().listen(3000, '127.0.0.1', done))
 			: await call(at);
 		console.log('all', 'called');
 	})`
@@ -84,6 +85,16 @@ func TestOwnAddressMayChange(t *testing.T) {
 	skipWithoutOwnNetwork(t)
 	seen, _ := callersSeen(t, "-wrap 3000 --", "HOST=0.0.0.0 upstream_reuse=off CALLERS=192.0.2.2,move,192.0.2.3")
 	if want := []string{"192.0.2.2 192.0.2.2 127.0.0.2", "192.0.2.3 192.0.2.3 127.0.0.2"}; !slices.Equal(seen, want) {
+		t.Errorf("got %q, want %q", seen, want)
+	}
+}
+
+//test:slow
+func TestServerMayMoveToLoopback(t *testing.T) {
+	t.Parallel()
+	skipWithoutOwnNetwork(t)
+	seen, _ := callersSeen(t, "-wrap 3000 --", "HOST=0.0.0.0 upstream_reuse=off CALLERS=192.0.2.2,rebind,192.0.2.2")
+	if want := []string{"192.0.2.2 192.0.2.2 127.0.0.2", "192.0.2.2 192.0.2.2 127.0.0.1"}; !slices.Equal(seen, want) {
 		t.Errorf("got %q, want %q", seen, want)
 	}
 }

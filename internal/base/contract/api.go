@@ -14,6 +14,7 @@ const (
 	ErrorFunctionStopped = "stopped"        // the function's owner has stopped it
 	ErrorNoKey           = "no_key"         // the request has no key of the function, or of its callback's receiver
 	ErrorPrivate         = "private"        // a stranger has asked for a private function or path
+	ErrorCallback        = "callback"       // the callback URL is invalid, or not allowed
 	ErrorNoQueue         = "no_queue"       // weir has no store for asynchronous calls
 	ErrorQueueFull       = "queue_full"     // the store has no room for the call
 	ErrorQueueAway       = "queue_away"     // the store cannot be used at present

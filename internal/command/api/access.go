@@ -77,7 +77,7 @@ func (a *API) callbackCaller(q AsyncQueue, r *request) (function.Caller, error) 
 	case errors.Is(err, queue.ErrCallbackIsPrivate):
 		return nil, &gateway.ErrorResponse{Status: http.StatusForbidden, Reason: contract.ErrorPrivate, Text: err.Error()}
 	case err != nil:
-		return nil, &gateway.ErrorResponse{Status: http.StatusBadRequest, Reason: "callback", Text: contract.HeaderCallbackURL + ": " + err.Error()}
+		return nil, &gateway.ErrorResponse{Status: http.StatusBadRequest, Reason: contract.ErrorCallback, Text: contract.HeaderCallbackURL + ": " + err.Error()}
 	case own:
 		return caller, nil
 	case caller.IsStranger():

@@ -89,7 +89,7 @@ func (a *API) checkSubmitHeaders(q AsyncQueue, r *request) (key string, err erro
 	callback, ok := singleHeaderValue(r.Request, contract.HeaderCallbackURL)
 	switch {
 	case !ok:
-		return bad("callback", "%s: expected one value", contract.HeaderCallbackURL)
+		return bad(contract.ErrorCallback, "%s: expected one value", contract.HeaderCallbackURL)
 	case callback != "":
 		if err := a.checkCrossOriginCallback(q, r, callback); err != nil {
 			return "", err

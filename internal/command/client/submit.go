@@ -8,6 +8,7 @@ import (
 	"io"
 	"net/http"
 	"net/url"
+	"slices"
 	"strings"
 
 	"github.com/weir-run/weir/internal/base/contract"
@@ -27,8 +28,11 @@ const (
 // ErrNoResults means that weir lacks the route of Results.
 var ErrNoResults = errors.New("this weir cannot list the results of calls: update it, or let its Ingress publish /system/async-results")
 
+// passwordMayHelp has the errors for a caller who has no key, or is a stranger.
+var passwordMayHelp = []string{contract.ErrorNoKey, contract.ErrorPrivate, contract.ErrorCallback}
+
 // Submit queues a POST to a path of a function, and returns the ID of the call. It sends the password only after weir has
-// asked for a key, and never in place of the caller's Authorization. weir removes it from the call.
+// refused the call for lack of one, and never in place of the caller's Authorization. weir removes it from the call.
 func (c *Client) Submit(ctx context.Context, function, path string, header http.Header, body []byte) (id string, err error) {
 	ctx, cancel := context.WithTimeout(ctx, submitTimeout)
 	defer cancel()
@@ -51,7 +55,7 @@ func (c *Client) Submit(ctx context.Context, function, path string, header http.
 		return "", err
 	}
 	defer response.Body.Close()
-	if mayUsePassword && !withPassword && response.Header.Get(contract.HeaderError) == contract.ErrorNoKey {
+	if mayUsePassword && !withPassword && slices.Contains(passwordMayHelp, response.Header.Get(contract.HeaderError)) {
 		c.submitNeedsPassword.Store(true)
 		return c.Submit(ctx, function, path, header, body)
 	}

@@ -141,8 +141,9 @@ func (p *handlerPort) isDescendantOf(o *handlerPort) bool {
 }
 
 // isPrivateChildOf reports whether the server at o has started a program for itself, such as a browser, that has the port p.
+// A random port above a fixed one may as well be that of a launcher.
 func (p *handlerPort) isPrivateChildOf(o *handlerPort) bool {
-	return p.private && p.rank() == o.rank() && p.isDescendantOf(o) && !p.opened.Before(o.opened)
+	return p.private && p.rank() == o.rank() && p.isDescendantOf(o) && !p.opened.Before(o.opened) && (p.random || !o.random)
 }
 
 // isHelperOf reports whether p is taken for a helper of the server at o. A helper has a random port. Its server is a

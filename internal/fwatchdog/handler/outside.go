@@ -82,7 +82,8 @@ func (o *outsideDialer) DialOutside(ctx context.Context, d net.Dialer, address s
 	o.mu.Unlock()
 	if isCurrent {
 		c, err := found.dial(ctx, d)
-		if !errors.Is(err, syscall.EADDRNOTAVAIL) { // the own address may change, as with DHCP
+		// The own address may change, as with DHCP, and a server may restart itself on another.
+		if !errors.Is(err, syscall.EADDRNOTAVAIL) && !errors.Is(err, syscall.ENETUNREACH) && !errors.Is(err, syscall.ECONNREFUSED) {
 			return c, err
 		}
 	}

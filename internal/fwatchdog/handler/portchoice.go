@@ -116,8 +116,10 @@ func (p *handlerPort) givesWayTo(o *handlerPort) bool {
 		return false
 	case !p.private && !unusual:
 		return false
-	case o.kind == portNamed: // every child of a server inherits PORT
-		return unusual || !o.isDescendantOf(p)
+	case o.isDescendantOf(p): // a tool that the server has started, unless p is the page of a supervisor
+		return unusual
+	case o.kind == portNamed:
+		return true
 	case o.hasSameProcess(p) && !p.random: // a server may have a public port for WebSockets
 		return unusual && !o.private && o.hasDefaultNumber()
 	}

@@ -6,6 +6,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"regexp"
 	"strings"
 	"testing"
 
@@ -121,6 +122,26 @@ func TestUpstreamWithPortVariable(t *testing.T) {
 			"hello/Dockerfile", shellDockerfile+"ENV mode=http http_port=5000\n", "hello/index.sh", "serve $http_port")
 		if stack, output := buildProject(t, sources); !strings.Contains(stack, "http_port: $PORT") {
 			t.Errorf("%s\n%s", stack, output)
+		}
+	}
+}
+
+func TestServerOfATemplateListensOnLoopback(t *testing.T) {
+	for _, server := range []string{
+		"const port = process.env.http_port || 3000\napp.listen(port, () => {})",
+		"serve(app, host='0.0.0.0', port=3000)",
+		`Addr: fmt.Sprintf(":%d", 3000),`,
+	} {
+		sources := t.TempDir()
+		write(t, sources, "stack.yaml", "functions:\n  hello: {lang: dockerfile, handler: ./hello}\n",
+			"hello/Dockerfile", shellDockerfile+"ENV mode=http upstream_url=http://127.0.0.1:3000\n", "hello/index.sh", server)
+		stack, output := buildProject(t, sources)
+		dir := regexp.MustCompile(`directory: (.*)`).FindStringSubmatch(stack)
+		if dir == nil {
+			t.Fatalf("%s\n%s", stack, output)
+		}
+		if built, _ := os.ReadFile(filepath.Join(dir[1], "index.sh")); !strings.Contains(string(built), "127.0.0.1") {
+			t.Errorf("%q has become %q", server, built)
 		}
 	}
 }

@@ -21,6 +21,12 @@ var fixedPortPool = portlock.NewPortPool(30000, 32699, 1)
 // maxSourceSize is the maximum size of a template's file that may contain the port of the server.
 const maxSourceSize = 1 << 20
 
+// The servers of OpenFaaS's templates listen on all addresses, but only fwatchdog connects to them.
+var (
+	nodeOnLoopback  = strings.NewReplacer("app.listen(port, () =>", `app.listen(port, "127.0.0.1", () =>`)
+	fixedOnLoopback = strings.NewReplacer("0.0.0.0", "127.0.0.1", `fmt.Sprintf(":%d"`, `fmt.Sprintf("127.0.0.1:%d"`)
+)
+
 // configureServerPort makes the server of the template listen on a port of its own. Most servers read http_port:
 // then weir chooses a port for each replica. In others, configureServerPort replaces the number in the copy of
 // the template. All replicas would then use the same port, and so there is only one.
@@ -46,7 +52,7 @@ func (b *builder) configureServerPort() error {
 	for path, text := range files {
 		if bytes.Contains(text, []byte("http_port")) {
 			b.env["http_port"], b.env[name] = "$PORT", "http://127.0.0.1:$PORT"
-			return nil
+			return os.WriteFile(path, []byte(nodeOnLoopback.Replace(string(text))), 0o600)
 		}
 		if port.Match(text) {
 			fixed[path] = text
@@ -63,9 +69,7 @@ func (b *builder) configureServerPort() error {
 	free := strconv.Itoa(reserved.Number)
 	for path, text := range fixed {
 		text = port.ReplaceAll(text, []byte(free))
-		// Only fwatchdog connects to the server.
-		text = bytes.ReplaceAll(text, []byte("0.0.0.0"), []byte("127.0.0.1"))
-		if err := os.WriteFile(path, text, 0o600); err != nil {
+		if err := os.WriteFile(path, []byte(fixedOnLoopback.Replace(string(text))), 0o600); err != nil {
 			return err
 		}
 	}
