@@ -104,6 +104,7 @@ func TestResponsesMatchOpenAPI(t *testing.T) {
 	}
 	api.send("POST /async-function/echo", strings.Repeat("x", 1025)).check(t, 413)
 	api.send("POST /async-function/echo", "", "Idempotency-Key: two words").check(t, 400)
+	api.send("POST /async-function/echo", "", "Idempotency-Key: one").check(t, 422)
 	api.send("GET /system/async-store", "", "Authorization: none").check(t, 401)
 	api.send("POST /system/dead-letters", "", "Sec-Fetch-Site: cross-site").check(t, 403)
 

@@ -43,6 +43,7 @@ paths:
         "404": {$ref: "#/components/responses/NotFound"}
         "408": {$ref: "#/components/responses/TooSlow"}
         "413": {$ref: "#/components/responses/TooLarge"}
+        "422": {$ref: "#/components/responses/KeyReused"}
         5XX: {$ref: "#/components/responses/Unavailable"}
       callbacks:
         result: {$ref: "#/components/callbacks/Result"}
@@ -433,8 +434,8 @@ components:
       name: Idempotency-Key
       in: header
       description: |
-        Within `WEIR_ASYNC_WINDOW`, a function's calls with the same key all refer to the first one.
-        The key gives access to the result, so make it random.
+        Within `WEIR_ASYNC_WINDOW`, a repeat of a request with the same key refers to the first call.
+        Another request to the function with this key gets 422. The call's ID follows from the key, so make it random.
       schema: {type: string, maxLength: 255, pattern: "^[!-~]+$"}
 
   requestBodies:
@@ -502,6 +503,11 @@ components:
         X-Weir-Error: {$ref: "#/components/headers/Error"}
     TooLarge:
       description: The body or the headers of the call are too large.
+      content: {text/plain: {schema: {type: string}}}
+      headers:
+        X-Weir-Error: {$ref: "#/components/headers/Error"}
+    KeyReused:
+      description: The `Idempotency-Key` belongs to a request with another method, path, body or credentials. The call was not stored.
       content: {text/plain: {schema: {type: string}}}
       headers:
         X-Weir-Error: {$ref: "#/components/headers/Error"}

@@ -209,7 +209,7 @@ func TestSubmit(t *testing.T) {
 			"X-Forwarded-For": {"10.1.1.1, 10.1.1.2, 192.0.2.7"}, "X-Forwarded-Host": {"some.host:81"}, "Traceparent": {"00-1-2-3"},
 			"Idempotency-Key": {"k:1"}, "X-Forwarded-Prefix": {"/function/echo.far"}, "X-Weir-Caller": {"stranger"},
 		},
-		Body: []byte("the \x00 body"), CallID: "mine.1", Callback: "http://cb/x",
+		Body: []byte("the \x00 body"), CallID: "mine.1", Callback: "http://cb/x", Credentials: `["Bearer x"] [] []`,
 	}
 	if !reflect.DeepEqual(m, want) {
 		t.Errorf("stored\n%+v, want\n%+v", m, want)

@@ -23,6 +23,9 @@ func (a *API) queueErrorResponse(err error) *gateway.ErrorResponse {
 		return &gateway.ErrorResponse{Status: http.StatusNotFound, Reason: "not_found", Text: "no such call; results expire (WEIR_ASYNC_RESULT_TIME)"}
 	case errors.Is(err, storage.ErrEnded):
 		return &gateway.ErrorResponse{Status: http.StatusConflict, Reason: "ended", Text: "the call has ended; GET shows its result"}
+	case errors.Is(err, queue.ErrKeyReused):
+		return &gateway.ErrorResponse{Status: http.StatusUnprocessableEntity, Reason: "key_reused",
+			Text: "the call was not accepted because its Idempotency-Key belongs to a request with another method, path, body or credentials; give each call its own key"}
 	case errors.Is(err, storage.ErrTooLarge):
 		return &gateway.ErrorResponse{Status: http.StatusRequestEntityTooLarge, Reason: "body", Text: "the call with its headers is too large for the store of asynchronous calls; with WEIR_NATS_URL, raise max_payload on the NATS servers"}
 	case errors.Is(err, storage.ErrFull):

@@ -28,7 +28,7 @@ func (a *API) submit(w http.ResponseWriter, r *request) {
 		return
 	}
 	start := time.Now()
-	var key string
+	var key, credentials string
 	var caller function.Caller
 	var m *storage.Message
 	q, err := a.cfg.Async(r.Context())
@@ -37,6 +37,9 @@ func (a *API) submit(w http.ResponseWriter, r *request) {
 	}
 	if err == nil {
 		caller, err = a.callbackCaller(q, r)
+	}
+	if key != "" {
+		credentials = credentialHeaders(r.Header) // before the password and the owners' keys are removed
 	}
 	var memory gateway.SubmitMemory
 	defer memory.Release()
@@ -55,6 +58,7 @@ func (a *API) submit(w http.ResponseWriter, r *request) {
 		return
 	}
 	m.Accepted = start
+	m.Credentials = credentials
 	m.SetCaller(caller)
 
 	ctx, cancel := context.WithTimeout(r.Context(), queueOperationTimeout)
@@ -102,6 +106,11 @@ func (a *API) checkSubmitHeaders(q AsyncQueue, r *request) (key string, err erro
 		return "", asyncBodyError(limit)
 	}
 	return key, nil
+}
+
+// credentialHeaders returns a text that differs if one of the usual headers for keys, passwords and logins does.
+func credentialHeaders(h http.Header) string {
+	return fmt.Sprintf("%q %q %q", h[headerAuthorization], h[contract.HeaderAPIKey], h["Cookie"])
 }
 
 // singleHeaderValue returns the value of a header, or "" without one. ok is false if

@@ -18,10 +18,17 @@ const deadLetterOverhead = 8 << 10
 
 // Submit stores a call, and returns when the store has it. It sets m.Nonce, and m.Accepted if it is
 // zero. Calls of the same function with the same key within Config.Window are stored once;
-// duplicate is true if id is that of an earlier call. It may wait some seconds for space.
+// duplicate is true if id is that of an earlier call. If that call has another request, the error is
+// ErrKeyReused. It may wait some seconds for space.
 func (q *Queue) Submit(ctx context.Context, m *storage.Message, key string) (id storage.ID, duplicate bool, err error) {
 	if storage.IsRecordKey(key) {
 		return q.submitForwarded(ctx, m, key)
+	}
+	if key != "" {
+		m.Fingerprint, err = q.fingerprintOf(ctx, m)
+		if err != nil {
+			return storage.ID{}, false, err
+		}
 	}
 	if key != "" && m.IsOfDataset() {
 		m.SetRecordKey(key)
@@ -47,11 +54,9 @@ func (q *Queue) submit(ctx context.Context, m *storage.Message, key string, s sp
 	if q.putsOnce(m) {
 		return q.put(ctx, m, "", s)
 	}
-	// The key has its own record, because that of the call may already have the outcome.
-	known := idempotencyRecordNonce(m.Nonce)
-	switch found, err := q.cfg.Store.FindByNonce(ctx, known); {
+	switch id, err := q.findRepeatedCall(ctx, m); {
 	case err == nil:
-		return storage.ID{Nonce: m.Nonce, Seq: found.Seq}, true, nil
+		return id, true, nil
 	case !errors.Is(err, storage.ErrNotFound):
 		return storage.ID{}, false, err
 	}
@@ -59,8 +64,8 @@ func (q *Queue) submit(ctx context.Context, m *storage.Message, key string, s sp
 	if err != nil {
 		return storage.ID{}, false, err
 	}
-	if err := q.cfg.Store.Save(ctx, storage.ID{Nonce: known, Seq: id.Seq}, []byte{storage.RecordVersion}, q.cfg.Window); err != nil {
-		return storage.ID{}, false, fmt.Errorf("remember the Idempotency-Key: %w", err)
+	if err := q.rememberKey(ctx, m, id); err != nil {
+		return storage.ID{}, false, err
 	}
 	return id, duplicate, nil
 }
@@ -85,11 +90,14 @@ func (q *Queue) put(ctx context.Context, m *storage.Message, key string, s space
 	if err != nil {
 		return storage.ID{}, false, err
 	}
+	id = storage.ID{Nonce: m.Nonce, Seq: seq}
 	if !duplicate {
 		q.metrics.submitted.WithLabelValues(q.metrics.ensureSeries(m.Function)).Inc()
 		f.announceItem()
+	} else if err := q.checkRepeatOfCall(ctx, m, id); err != nil {
+		return storage.ID{}, false, err
 	}
-	return storage.ID{Nonce: m.Nonce, Seq: seq}, duplicate, nil
+	return id, duplicate, nil
 }
 
 // putsOnce reports whether m is to be stored with PutOnce. That remembers a key for as long as the result, which can exceed
@@ -123,11 +131,6 @@ func (q *Queue) deriveNonce(ctx context.Context, lane, text string) (n storage.N
 	mac.Write([]byte(text))
 	copy(n[:], mac.Sum(nil))
 	return n, nil
-}
-
-// idempotencyRecordNonce returns the nonce of the record of an Idempotency-Key.
-func idempotencyRecordNonce(n storage.Nonce) storage.Nonce {
-	return storage.HashToNonce(append([]byte("key\x00"), n[:]...))
 }
 
 // shareFor returns s, unless weir is stopping.

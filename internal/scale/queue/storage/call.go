@@ -25,6 +25,11 @@ type Message struct {
 	Nonce    Nonce
 	// Keyed is true if the call had an Idempotency-Key, from which Nonce was calculated.
 	Keyed bool
+	// Fingerprint tells a repeat of a Keyed call from another request with its key. It may be empty.
+	Fingerprint string
+	// Credentials are those that the client of a Keyed call has sent, including the ones that the function must not get. They
+	// are only for the Fingerprint, and are never stored.
+	Credentials string
 	// Resent is the dead letter that was sent again as this call.
 	Resent ID
 	// ResultOf is the call whose result this message sends to a callback URL, which is in Path.

@@ -11,7 +11,8 @@ import "strings"
 //   - The beginning of a failed attempt's response is stored, so that the command can show it.
 const HeaderDataset = "X-Weir-Dataset"
 
-// laterStage is the value of HeaderDataset for the callbacks and calls that follow from such a call. It affects only their expiry.
+// laterStage is the value of HeaderDataset for the callbacks and calls that follow from such a call. It affects their expiry,
+// and leaves the body out of their Fingerprint.
 const laterStage = "stage"
 
 const (
@@ -25,6 +26,9 @@ func (m *Message) IsOfDataset() bool {
 	values := m.Header[HeaderDataset]
 	return len(values) > 0 && values[0] != laterStage
 }
+
+// IsOfLaterStage reports whether the call or callback is marked as following from another call.
+func (m *Message) IsOfLaterStage() bool { return m.Header.Get(HeaderDataset) == laterStage }
 
 // IsInDatasetPipeline reports whether the call or callback belongs to any stage of a dataset.
 func (m *Message) IsInDatasetPipeline() bool {

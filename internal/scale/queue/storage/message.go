@@ -1,6 +1,7 @@
 package storage
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"maps"
@@ -41,11 +42,14 @@ const (
 	metadataContentLength = "Content-Length"
 )
 
+// noFingerprint is the value of metadataIdempotent without a Message.Fingerprint. Versions that know none ignore the value.
+const noFingerprint = "true"
+
 // metadataLines returns the lines before Content-Length. Those without a value are not stored.
 func (m *Message) metadataLines() [9][2]string {
 	idempotent, resent, resultOf := "", "", ""
 	if m.Keyed {
-		idempotent = "true"
+		idempotent = cmp.Or(m.Fingerprint, noFingerprint)
 	}
 	if m.Resent != (ID{}) {
 		resent = m.Resent.String()
@@ -180,6 +184,9 @@ func (m *Message) setMetadata(name, value string) (err error) {
 		m.Callback = value
 	case metadataIdempotent:
 		m.Keyed = true
+		if value != noFingerprint {
+			m.Fingerprint = value
+		}
 	case metadataResent:
 		m.Resent, err = ParseID(value)
 	case metadataResultOf:

@@ -33,7 +33,9 @@ func messages() map[string]*Message {
 			},
 			Body: everything, CallID: "order-17.4", Callback: "https://shop.example/done?id=1",
 			Accepted: accepted, Nonce: Nonce{0: 1, 15: 255}, Keyed: true, Resent: ID{Nonce{3: 9}, 1 << 60}, ResultOf: ID{Nonce{4: 9}, 1},
+			Fingerprint: Nonce{5: 9}.String(),
 		},
+		"key without a fingerprint": {Function: ref, Method: "GET", Path: "/", Header: http.Header{}, Accepted: accepted, Keyed: true},
 	}
 }
 
@@ -54,9 +56,17 @@ func TestEncodeAndDecode(t *testing.T) {
 	}
 	most := reflect.ValueOf(*messages()["most"])
 	for i := range most.NumField() {
-		if most.Field(i).IsZero() {
-			t.Errorf("this test has no value for the field %s", most.Type().Field(i).Name)
+		if name := most.Type().Field(i).Name; most.Field(i).IsZero() && name != "Credentials" {
+			t.Errorf("this test has no value for the field %s", name)
 		}
+	}
+}
+
+func TestCredentialsAreNotStored(t *testing.T) {
+	m := messages()["most"]
+	m.Credentials = "the password"
+	if bytes.Contains(m.Encode(), []byte(m.Credentials)) {
+		t.Errorf("stored %q", m.Encode())
 	}
 }
 

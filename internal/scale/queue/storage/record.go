@@ -13,6 +13,8 @@ const RecordVersion = 1
 type Record struct {
 	Version int `json:"v"`
 	Call
+	// Fingerprint is that of the Message. Versions that do not know it may drop it.
+	Fingerprint string `json:"fingerprint,omitempty"`
 	// Refusals counts consecutive deliveries that no handler has started.
 	Refusals int `json:"refusals,omitempty"`
 	// Crashes counts the attempts in which the handler has crashed, and Hangs those that have kept their slot after a
@@ -80,6 +82,7 @@ func DecodeRecord(data []byte) (*Record, error) {
 // NewRecord returns the record of a queued call.
 func NewRecord(id ID, m *Message) *Record {
 	r := &Record{Call: Call{ID: id.String(), CallID: m.CallID, Function: m.Function.String(), State: StateQueued, Accepted: m.Accepted}}
+	r.Fingerprint = m.Fingerprint
 	if r.CallID == "" {
 		r.CallID = id.CallID()
 	}
