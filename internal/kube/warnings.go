@@ -30,8 +30,8 @@ func (c *objectCache) warnings(w *workload) (all []warning) {
 	if w.config.spec.Access.NeedsKey && len(w.services.Ports) > 0 {
 		all = append(all, warning{"KeysBypassed", function.KeysBypassedText})
 	}
-	for _, connector := range function.ConnectorWarnings(w.config.info.Annotations) {
-		all = append(all, warning{"NeedsConnector", connector.Text})
+	for _, ignored := range function.AnnotationWarnings(w.config.info.Annotations) {
+		all = append(all, warning{ignored.Reason, ignored.Text})
 	}
 	if text := w.config.containers.PortWarning(w.rule, w.config.metricsPort); text != "" {
 		all = append(all, warning{"PortGuessed", text})

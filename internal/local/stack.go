@@ -83,7 +83,7 @@ func (r *stackDefinitions) addFunction(e *stack.Function, namespace string) {
 		}
 	}
 	d.applySettings(e)
-	for _, w := range function.ConnectorWarnings(e.Annotations) {
+	for _, w := range function.AnnotationWarnings(e.Annotations) {
 		r.warnings = append(r.warnings, e.PositionOf("annotations", w.Key).Sprintf("%s: %s", name, w.Text))
 	}
 	switch {

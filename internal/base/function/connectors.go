@@ -8,15 +8,13 @@ import (
 // cronTopic is the topic of OpenFaaS's connector for schedules.
 const cronTopic = "cron-function"
 
-// ConnectorWarning is about an annotation that only OpenFaaS's connectors act on. It is no InvalidSetting,
-// because a connector may run, which weir cannot know.
-type ConnectorWarning struct{ Key, Text string }
-
-// ConnectorWarnings returns at most one warning about a schedule, and one about a broker's topics.
-func ConnectorWarnings(annotations map[string]string) (all []ConnectorWarning) {
+// connectorWarnings returns at most one warning about a schedule, and one about a broker's topics. Only OpenFaaS's
+// connectors act on these annotations, and weir cannot know whether one runs.
+func connectorWarnings(annotations map[string]string) (all []AnnotationWarning) {
 	add := func(key, when, recipe string) {
-		all = append(all, ConnectorWarning{key, "weir itself makes no calls for the annotation " + key + ". Unless you run a connector for it, " +
-			"nothing calls the function " + when + ": see docs/guides/other-tools.md#" + recipe})
+		text := "weir itself makes no calls for the annotation " + key + ". Unless you run a connector for it, " +
+			"nothing calls the function " + when + ": see docs/guides/other-tools.md#" + recipe
+		all = append(all, AnnotationWarning{Key: key, Reason: "NeedsConnector", Text: text})
 	}
 	topics := strings.Fields(strings.ReplaceAll(annotations["topic"], ",", " "))
 	switch {

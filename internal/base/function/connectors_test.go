@@ -21,7 +21,7 @@ func TestConnectorWarnings(t *testing.T) {
 		{"orders, cron-function", "0 2 * * *", "schedule#calls-on-a-schedule topic#messages-from-a-broker"},
 	} {
 		var got []string
-		for _, w := range ConnectorWarnings(map[string]string{"topic": c.topic, "schedule": c.schedule}) {
+		for _, w := range AnnotationWarnings(map[string]string{"topic": c.topic, "schedule": c.schedule}) {
 			_, anchor, _ := strings.Cut(w.Text, "docs/guides/other-tools.md#")
 			got = append(got, w.Key+"#"+anchor)
 			if !strings.Contains(strings.ToLower(string(guide)), "\n## "+strings.ReplaceAll(anchor, "-", " ")+"\n") {

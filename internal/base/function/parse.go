@@ -74,10 +74,11 @@ func Parse(src SpecSources) (spec Spec, isFunction bool, invalid []InvalidSettin
 		p.readSetting(&settings[i], by)
 	}
 	p.reconcileReplicas(by)
+	p.readSlimFaas()
 	p.checkWindowMinimum()
 	p.reconcileRetryWaits(by)
 	if _, given := p.given[weirPrefix+"gateway-only"]; !given {
-		p.GatewayOnly = p.isTrue(functionMarkerKeys[systemSlimFaas], systemSlimFaas) || p.isTrue("com.openfaas.scale.zero", systemOpenFaaS)
+		p.GatewayOnly = p.SlimFaas.IsFunction || p.isTrue("com.openfaas.scale.zero", systemOpenFaaS)
 	}
 	p.readVisibility()
 	p.checkKeys()
@@ -125,7 +126,7 @@ func (p *parser) readSetting(s *setting, marked labelSystem) {
 			return
 		}
 		cause := invalidValueCause(s.keys[systemWeir], v)
-		if v.key == "SlimFaas/Scale" { // JSON
+		if v.key == slimFaasScaleKey { // JSON
 			cause = spelling.DescribeInvisibleRune(v.text)
 		}
 		p.reject(v, spelling.WithCause(expected, cause))
@@ -235,7 +236,7 @@ var knownKeys = sync.OnceValue(func() (keys []string) {
 })
 
 // checkUnknownKeys reports misspelled keys, and all unknown keys that begin with weir/. The
-// other systems have more keys than weir reads, so their unknown keys are ignored.
+// other systems have more keys than weir reads, so their unknown keys are at most an AnnotationWarning.
 func (p *parser) checkUnknownKeys() {
 	for _, place := range sourcesByPrecedence {
 		for key, text := range place.of(p.src) {

@@ -52,8 +52,12 @@ func TestParse(t *testing.T) {
 			s.Retry = slimFaasRetry()
 			s.CORS = true
 			s.GatewayOnly = true
+			s.SlimFaas.IsFunction = true
 			change(s)
 		})
+	}
+	withTriggers := func(most int) Spec {
+		return slimFaaSSpec(func(s *Spec) { s.Max, s.ScaleToZero, s.SlimFaas.HasTriggers = most, false, true })
 	}
 	same := func(*Spec) {}
 	for _, row := range []struct {
@@ -76,8 +80,8 @@ func TestParse(t *testing.T) {
 		{systemWeir, "weir/max", "7", weirSpec(func(s *Spec) { s.Max = 7 })},
 		{systemOpenFaaS, "com.openfaas.scale.max", "40", openFaaSSpec(func(s *Spec) { s.Max = 40 })},
 		{systemSlimFaas, "weir/max", "40", slimFaaSSpec(func(s *Spec) { s.Max = 40 })},
-		{systemSlimFaas, "SlimFaas/Scale", `{"ReplicaMax":7,"Triggers":[{"Query":"up"}]}`, slimFaaSSpec(func(s *Spec) { s.Max = 7 })},
-		{systemSlimFaas, "SlimFaas/Scale", `{"Triggers":[{"Query":"up"}],"Behavior":{}}`, slimFaaSSpec(func(s *Spec) { s.Max = 20 })},
+		{systemSlimFaas, "SlimFaas/Scale", `{"ReplicaMax":7,"Triggers":[{"Query":"up"}]}`, withTriggers(7)},
+		{systemSlimFaas, "SlimFaas/Scale", `{"Triggers":[{"Query":"up"}],"Behavior":{}}`, withTriggers(20)},
 		{systemSlimFaas, "SlimFaas/Scale", `{"ReplicaMax":7,"Triggers":[]}`, slimFaaSSpec(same)},
 
 		{systemWeir, "weir/type", "rps", weirSpec(func(s *Spec) { s.Type = ScaleTypeRPS })},
@@ -97,7 +101,7 @@ func TestParse(t *testing.T) {
 		{systemOpenFaaS, "com.openfaas.scale.zero", "true", openFaaSSpec(func(s *Spec) { s.ScaleToZero, s.GatewayOnly = true, true })},
 		{systemOpenFaaS, "com.openfaas.scale.zero", "false", openFaaSSpec(same)},
 		{systemWeir, "com.openfaas.scale.zero", "1", weirSpec(func(s *Spec) { s.ScaleToZero, s.GatewayOnly = true, true })},
-		{systemWeir, "SlimFaas/Function", "true", weirSpec(func(s *Spec) { s.GatewayOnly = true })},
+		{systemWeir, "SlimFaas/Function", "true", weirSpec(func(s *Spec) { s.GatewayOnly, s.SlimFaas.IsFunction = true, true })},
 		{systemWeir, "weir/gateway-only", "true", weirSpec(func(s *Spec) { s.GatewayOnly = true })},
 		{systemSlimFaas, "weir/gateway-only", "false", slimFaaSSpec(func(s *Spec) { s.GatewayOnly = false })},
 		{systemSlimFaas, "weir/zero", "false", slimFaaSSpec(func(s *Spec) { s.ScaleToZero = false })},
@@ -116,7 +120,7 @@ func TestParse(t *testing.T) {
 		{systemOpenFaaS, "com.openfaas.scale.down.window", "5m", openFaaSSpec(func(s *Spec) { s.DownWindow = 5 * time.Minute })},
 
 		{systemWeir, "weir/at-start", "3", weirSpec(func(s *Spec) { s.AtStart = 3 })},
-		{systemSlimFaas, "SlimFaas/ReplicasAtStart", "2", slimFaaSSpec(func(s *Spec) { s.AtStart, s.Max = 2, 2 })},
+		{systemSlimFaas, "SlimFaas/ReplicasAtStart", "2", slimFaaSSpec(func(s *Spec) { s.AtStart, s.Max, s.SlimFaas.KeepsAtStart = 2, 2, true })},
 
 		{systemWeir, "weir/concurrency", "8", weirSpec(func(s *Spec) { s.Concurrency = 8 })},
 		{systemWeir, "weir/concurrency", "0", weirSpec(same)},
@@ -231,6 +235,7 @@ func TestParseManifests(t *testing.T) {
 	want := Spec{
 		Min: 1, Max: 1, AtStart: 1, ScaleToZero: true, ZeroAfter: 300 * time.Second,
 		Type: ScaleTypeCapacity, Proportion: 0.9, AsyncConcurrency: 10, AsyncPerReplica: 10, Retry: slimFaasRetry(), CORS: true, GatewayOnly: true,
+		SlimFaas: SlimFaasSpec{IsFunction: true},
 	}
 	if !is || len(invalid) > 0 || !reflect.DeepEqual(got, want) {
 		t.Errorf("fibonacci1: %+v, %t, %v", got, is, invalid)

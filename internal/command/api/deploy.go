@@ -53,7 +53,7 @@ func (a *API) deployFunction(w http.ResponseWriter, r *request) {
 	ctx, warnings := function.CollectWarnings(r.Context())
 	if d.Annotations != nil {
 		delete(*d.Annotations, notStartedAnnotation) // from an earlier response
-		for _, warning := range function.ConnectorWarnings(*d.Annotations) {
+		for _, warning := range function.AnnotationWarnings(*d.Annotations) {
 			warnings.Add(warning.Text)
 		}
 	}

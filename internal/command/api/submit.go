@@ -74,6 +74,9 @@ func (a *API) submit(w http.ResponseWriter, r *request) {
 	h["Location"] = []string{asyncCallPath + id.String()}
 	h[contract.HeaderCallID] = []string{cmp.Or(m.CallID, id.CallID())}
 	h[contract.HeaderStartTime] = []string{strconv.FormatInt(m.Accepted.UnixNano(), 10)}
+	if r.entry.Function().Spec.SlimFaas.IsFunction {
+		h[contract.HeaderSlimFaasElementID] = []string{id.CallID()}
+	}
 	if duplicate {
 		h[headerDuplicate] = []string{"true"}
 	}

@@ -107,7 +107,7 @@ func (o generateOptions) writeManifests(out, warnings io.Writer) error {
 			src.EffectiveKey("weir/type") == "" && src.EffectiveKey("weir/function") == "" {
 			fmt.Fprintln(warnings, "warning:", f.PositionOf().Sprintf("%s: weir/target counts requests per second in a cluster, but concurrent requests under weir up; set weir/type to rps or capacity", f.Name))
 		}
-		for _, w := range function.ConnectorWarnings(f.Annotations) {
+		for _, w := range function.AnnotationWarnings(f.Annotations) {
 			fmt.Fprintln(warnings, "warning:", f.PositionOf("annotations", w.Key).Sprintf("%s: %s", f.Name, w.Text))
 		}
 		if settings.Lookup(f.Environment, "handler_sleep").Value == "hibernate" && settings.Lookup(f.Environment, "handler_idle_timeout").Value == "" {

@@ -76,8 +76,9 @@ func (w *workload) setDefaults(set func(key, value string)) {
 		set(keyFunction, "true")
 		src.Annotations[keyFunction] = "true"
 	}
-	// In SlimFaas, the minimum says whether a function is scaled to zero.
-	if src.EffectiveKey(keyScaleToZero) == "" && !strings.HasPrefix(src.EffectiveKey(keyMin), "SlimFaas/") {
+	// In SlimFaas, the minimum and the triggers say whether a function is scaled to zero.
+	isSaidBySlimFaas := strings.HasPrefix(src.EffectiveKey(keyMin), "SlimFaas/") || specOf(src).SlimFaas.HasTriggers
+	if src.EffectiveKey(keyScaleToZero) == "" && !isSaidBySlimFaas {
 		set(keyScaleToZero, "true")
 	}
 	if src.EffectiveKey(keyService) == "" {

@@ -373,6 +373,7 @@ func TestAnnotations(t *testing.T) {
 		"in the pod":     {strings.Replace(basic, "  template:\n", "  template:\n    metadata: {annotations: {weir/service: none, weir/max: '5'}}\n", 1), "function=true zero=true", ""},
 		"OpenFaaS":       {deployment("labels: {faas_function: '', com.openfaas.scale.zero: 'true', com.openfaas.scale.min: '2'}", "replicas: 3", "", web), "max=3 service=auto", ""},
 		"OpenFaaS's max": {deployment("labels: {faas_function: '', com.openfaas.scale.zero: 'true', com.openfaas.scale.max: '8'}", "", "", web), "service=auto", ""},
+		"triggers":       {deployment(`annotations: {SlimFaas/Function: 'true', SlimFaas/Scale: '{"Triggers": [{}]}'}`, "", "", web), "service=auto", "will not be scaled to zero"},
 		"SlimFaas stays": {deployment("labels: {SlimFaas/Function: 'true', SlimFaas/ReplicasMin: '1'}", "", "", web), "max=1 service=auto", "will not be scaled to zero"},
 	} {
 		t.Run(name, func(t *testing.T) {

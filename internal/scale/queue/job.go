@@ -283,7 +283,7 @@ func (j *job) deliver(e *fleet.Entry) jobDecision {
 		return j.undecodableDecision(err)
 	}
 	token := j.q.reporters.begin(j, req.Header)
-	a := j.q.pods.Deliver(e, req, j.bodyLimit(), j.setHasSlot)
+	a := j.send(e, req, &rec)
 	j.q.reporters.end(token)
 	j.mu.Lock()
 	if j.hasSlot {

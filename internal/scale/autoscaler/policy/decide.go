@@ -364,6 +364,9 @@ func (s *State) replicasForDemand(spec *function.Spec, d *Demand, out *Decision)
 	} else {
 		s.down = maxWindow{}
 	}
+	if kept := s.replicasKeptAtStart(spec, d); kept > 0 && kept >= wanted {
+		wanted, out.trace.keptAtStart = kept, true
+	}
 	if wanted > out.Min {
 		out.needed = max(out.needed, wanted)
 	}
@@ -373,6 +376,7 @@ func (s *State) replicasForDemand(spec *function.Spec, d *Demand, out *Decision)
 	if half := min(out.Started/maxScaleDownRate, d.Replicas); half > wanted {
 		wanted, out.trace.keptByHalving = half, half-wanted
 		out.trace.downWindow, out.trace.reserve = 0, 0
+		out.trace.keptAtStart = false
 	}
 	if working := min(d.Working, d.Replicas); working > max(wanted, out.Min) {
 		wanted, out.trace.working, out.BusyReason = working, true, d.BusyReason

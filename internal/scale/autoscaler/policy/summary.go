@@ -252,6 +252,8 @@ func (d Decision) surplusReason() string {
 		return "because " + d.scaleDownBlocker()
 	case b.working:
 		return "because " + cmp.Or(d.BusyReason, "they work")
+	case b.keptAtStart:
+		return "while requests come (SlimFaas/ReplicasAtStart)"
 	case b.downWindow > 0:
 		return "because they were needed in the last " + format.Duration(b.downWindow) + " (" + contract.SettingName("weir/down-window") + ")"
 	case b.reserve > 0:

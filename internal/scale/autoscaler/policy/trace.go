@@ -26,6 +26,8 @@ type decisionTrace struct {
 	downWindow    time.Duration
 	keptByHalving int
 	working       bool
+	// keptAtStart: replicasKeptAtStart keeps the replicas.
+	keptAtStart bool
 	// reserve is the replicaRetentionTime if it keeps replicas.
 	reserve time.Duration
 	// idleSinceSchedule: the last activity was a wake-up time of the schedule.

@@ -86,6 +86,9 @@ func (d Decision) calculationText() string {
 	if d.trace.reserve > 0 {
 		notes = "; replicas stay " + d.retentionText()
 	}
+	if d.trace.keptAtStart {
+		notes = "; replicas stay while requests come (SlimFaas/ReplicasAtStart)"
+	}
 	if text := d.uncountedText(); text != "" {
 		notes += "; " + text
 	}
