@@ -199,6 +199,10 @@ func statusDetails(f client.Function, d *client.Description) *table {
 		}
 		t.addField("Failed", text)
 	}
+	if n := e.Failures.LeftDuringStart; n > 0 {
+		t.addField("Not run", fmt.Sprintf("%s whose client left during a start, last %s; send webhooks to /async-function/%s",
+			format.Count(n, "request"), relativeTime(e.Failures.LastLeftDuringStart), f.Name))
+	}
 	addKeyRows(t, d.Keys, d.OwnerKeys)
 	t.addField("Memory", memoryDetails(d.Memory))
 	if w := e.MemoryWait; !w.At.IsZero() {

@@ -43,6 +43,8 @@ func mergeFailures(now time.Time, gateways []gatewayDemand, pods fleet.Failures)
 	sum := fleet.Failures{LastRequest: pods.LastRequest}
 	for _, g := range gateways {
 		sum.LastRequest = order.Latest(sum.LastRequest, g.demand.Failures.LastRequest)
+		sum.LeftDuringStart += g.demand.Failures.LeftDuringStart
+		sum.LastLeftDuringStart = order.Latest(sum.LastLeftDuringStart, g.demand.Failures.LastLeftDuringStart)
 	}
 	from := sum.LastRequest.Add(-fleet.FailureWindow)
 	for _, g := range gateways {

@@ -214,6 +214,7 @@ func (d *Dispatcher) Wait(ctx context.Context, w *Waiter) error {
 		case <-clientCheck:
 			w.CheckClient()
 		case <-ctx.Done():
+			d.markIfLeftDuringStart(w)
 			d.Cancel(w)
 			return ctx.Err()
 		}

@@ -39,6 +39,13 @@ func (d *Dispatcher) CountOutcome(now time.Time, failed bool) {
 	}
 }
 
+// CountLeftDuringStart counts a request for fleet.Failures.LeftDuringStart.
+func (d *Dispatcher) CountLeftDuringStart(now time.Time) {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	d.outcomes.AddLeftDuringStart(now)
+}
+
 // RequestCount returns how many requests a function got through this gateway.
 func (r *Registry) RequestCount(ref function.Ref) uint64 {
 	r.mu.RLock()

@@ -18,11 +18,23 @@ const startingPageDelay = 1500 * time.Millisecond
 func (d *Dispatcher) dequeueIfStarting(w *Waiter) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	if w.isQueued() && (!isRunning(d.entry.Load()) || d.dependencies.hasWaiters()) {
+	if w.isQueued() && d.isStarting() {
 		now := time.Now()
 		d.waker.wantedUntil = now.Add(wakeRetryWindow)
 		d.failQueued(w, ErrStarting, now)
 	}
+}
+
+// isStarting reports whether requests wait for the first pod or a dependency. The caller holds the lock.
+func (d *Dispatcher) isStarting() bool {
+	return !isRunning(d.entry.Load()) || d.dependencies.hasWaiters()
+}
+
+// markIfLeftDuringStart sets Waiter.LeftDuringStart for a request whose context has ended while it waits.
+func (d *Dispatcher) markIfLeftDuringStart(w *Waiter) {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	w.LeftDuringStart = d.isStarting()
 }
 
 // StartStatus is what a function's start waits for. Clients may see all of it.

@@ -47,6 +47,8 @@ type Waiter struct {
 	// Abandoned is set before Release if the client has left before the end of a finite response, and Answered if that
 	// response had begun.
 	Abandoned, Answered bool
+	// LeftDuringStart is set by Wait if the request's context ends while the function has no started pod, or awaits a dependency.
+	LeftDuringStart bool
 	// Outcome may be set before Release or ConvertToLongLived, which reset it.
 	Outcome Outcome
 

@@ -15,12 +15,19 @@ type Failures struct {
 	Requests    int       `json:"requests"`
 	Failed      int       `json:"failed"`
 	LastRequest time.Time `json:"lastRequest,omitzero"`
+	// LeftDuringStart counts the requests that were not run because their client left while the function was starting. It
+	// has no window, so that the requests after the start do not hide them.
+	LeftDuringStart     int       `json:"leftDuringStart,omitempty"`
+	LastLeftDuringStart time.Time `json:"lastLeftDuringStart,omitzero"`
 }
 
 // FailureLog records Failures. The zero value is empty.
 type FailureLog struct {
 	steps [FailureWindow/failureBucketWidth + 1]failureCounts // a ring
 	last  time.Time
+
+	leftDuringStart     int
+	lastLeftDuringStart time.Time
 }
 
 type failureCounts struct {
@@ -44,9 +51,15 @@ func (l *FailureLog) Add(now time.Time, requests, failed int) {
 	}
 }
 
+// AddLeftDuringStart counts a request for Failures.LeftDuringStart. It also needs an Add.
+func (l *FailureLog) AddLeftDuringStart(now time.Time) {
+	l.leftDuringStart++
+	l.lastLeftDuringStart = now
+}
+
 // Read returns the sums of the window.
 func (l *FailureLog) Read() Failures {
-	f := Failures{LastRequest: l.last}
+	f := Failures{LastRequest: l.last, LeftDuringStart: l.leftDuringStart, LastLeftDuringStart: l.lastLeftDuringStart}
 	expired := bucketOf(l.last) - int64(len(l.steps))
 	for _, counts := range l.steps {
 		if counts.step > expired {

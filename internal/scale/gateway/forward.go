@@ -209,6 +209,9 @@ func (inv *invocation) waitForSlot() error {
 	start := time.Now()
 	err := inv.dispatcher.Wait(inv.r.Context(), &inv.waiter)
 	inv.traceWait(start, err)
+	if inv.waiter.LeftDuringStart {
+		inv.reportLeftDuringStart()
+	}
 	return err
 }
 

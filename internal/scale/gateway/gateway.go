@@ -50,6 +50,7 @@ type Gateway struct {
 	dispatch                   *dispatch.Registry
 	metrics                    *metrics
 	errorLog, deliveryErrorLog errorLog
+	leftDuringStartLog         errorLog
 	draining                   atomic.Bool
 	lookups                    *memory.Account
 	// servicePorts is nil before NewServicePorts.
@@ -80,6 +81,7 @@ func (g *Gateway) forget(ref function.Ref) {
 	g.metrics.forget(ref)
 	g.errorLog.forget(ref)
 	g.deliveryErrorLog.forget(ref)
+	g.leftDuringStartLog.forget(ref)
 }
 
 // Run follows changes of the fleet until ctx is canceled.
