@@ -38,7 +38,7 @@ func TestResponsesMatchOpenAPI(t *testing.T) {
 		loggingFunction(t, "once", requests, nil, []string{`com.openfaas.retry.attempts: "1"`})+
 		loggingFunction(t, "paused", requests, nil, []string{`weir/stopped: "true"`})+
 		loggingFunction(t, "locked", requests, nil, []string{`weir/keys: none`}),
-		"WEIR_ASYNC_MAX_BODY=1Ki", "WEIR_ASYNC_RESULT_SIZE=100", "WEIR_CALLBACK_MAX_BODY=100", "WEIR_CALLBACK_ALLOW=127.0.0.1")
+		"WEIR_ASYNC_MAX_BODY=1Ki", "WEIR_ASYNC_RESULT_SIZE=100", "WEIR_CALLBACK_ALLOW=127.0.0.1")
 	api := newOpenAPIClient(t, p)
 
 	// A call in each state.

@@ -56,7 +56,6 @@ func TestPipelineGuideThreeStages(t *testing.T) {
 		p.waitOutput(c, "logs save", strings.TrimSpace(line))
 	}
 	p.waitOutput(c, "calls --failed", "square")
-	p.request(http.MethodPost, "/function/save", "1", "X-Weir-State: succeeded", "X-Weir-Cut: body").check(t, http.StatusBadRequest)
 }
 
 //test:slow

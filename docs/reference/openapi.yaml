@@ -572,14 +572,6 @@ components:
               in: header
               description: Why the call has not succeeded.
               schema: {type: string}
-            - name: X-Weir-Cut
-              in: header
-              description: The part of the response that is incomplete, which is `body`, `header` or both.
-              schema: {type: string}
-            - name: X-Weir-Body-Size
-              in: header
-              description: The size of the complete body, if it was cut off.
-              schema: {type: integer}
             - name: X-Weir-Callbacks
               in: header
               required: true
@@ -679,20 +671,23 @@ components:
         contentType:
           type: string
           description: The `Content-Type` of the response.
+        contentEncoding:
+          type: string
+          description: The `Content-Encoding` of a response that was compressed without being asked.
         body:
           type: string
           format: byte
-          description: The body in base64, up to `WEIR_ASYNC_RESULT_SIZE`.
+          description: The whole body in base64. It is missing if it exceeds `WEIR_ASYNC_RESULT_SIZE`.
         size:
           type: integer
           format: int64
           description: The size of the complete body in bytes.
         cut:
           type: boolean
-          description: This is true if the body was not stored completely.
+          description: This is true if the body was too large to be stored.
         cutByNats:
           type: boolean
-          description: This is true if the body was cut to fit into `max_payload` of the NATS servers.
+          description: This is true if the body did not fit into `max_payload` of the NATS servers.
 
     Callback:
       description: The state of the callback. It appears once the call has ended.
@@ -721,12 +716,15 @@ components:
           description: |
             The ID of the new call, if the callback went to one of weir's own functions. If the first function has
             `weir/owner-keys` and the receiver has `weir/keys`, only a request with a key of the receiver or the password gets it.
+        deadLetter:
+          type: string
+          description: The ID of the dead letter that a failed callback has become.
         cut:
           type: string
-          description: Which part of the response the receiver does not get, and which setting to raise.
+          description: Which part of the response the receiver has not got. Only a call that an older weir has run can have it.
 
     DeadLetter:
-      description: A call that has failed, together with its request.
+      description: A call or a callback that has failed, together with its request.
       allOf:
         - $ref: "#/components/schemas/Call"
         - type: object
@@ -749,6 +747,9 @@ components:
             host:
               type: string
               description: The `Host` of the request.
+            callbackOf:
+              type: string
+              description: The ID of the call if this is its callback. `path` is then the URL of the receiver, without its query.
             callbackUrl:
               type: string
               description: The callback URL without its query.

@@ -45,7 +45,7 @@ func newListCallsCommand(use string) *cobra.Command {
 A request to /async-function/NAME makes such a call, and its header Location has the ID.
 
 A call that has failed (a dead letter) is kept for "weir calls retry". Calls that have succeeded or were canceled
-are not listed, but "weir calls show ID" finds them until their result expires, by default after an hour.`,
+are not listed, but "weir calls show ID" finds them until their result expires, by default after a day.`,
 		Example:           "  weir calls list\n  weir calls list wc --failed -o json",
 		Args:              cobra.ArbitraryArgs,
 		ValidArgsFunction: c.completeFunctionNames(1),

@@ -10,6 +10,7 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/weir-run/weir/internal/base/contract"
 	"github.com/weir-run/weir/internal/base/settings"
@@ -302,9 +303,19 @@ func TestOwnHosts(t *testing.T) {
 	}
 }
 
+func TestResultLastsAsLongAsACallMayWait(t *testing.T) {
+	for text, want := range map[string]time.Duration{
+		"": 24 * time.Hour, "ASYNC_MAX_AGE=72h": 72 * time.Hour, "ASYNC_MAX_AGE=1m": time.Hour, "ASYNC_RESULT_TIME=1m": time.Minute,
+	} {
+		if s, err := ReadConfig(variables("PROVIDER=local STACK=stack.yaml " + text)); err != nil || s.AsyncResultTime != want {
+			t.Errorf("%q: %v, %v, want %v", text, s.AsyncResultTime, err, want)
+		}
+	}
+}
+
 // TestResultSize: 0 means that no body is stored, not the queue's default.
 func TestResultSize(t *testing.T) {
-	for text, want := range map[string]int64{"": 64 << 10, "0": -1, "7": 7} {
+	for text, want := range map[string]int64{"": 1 << 20, "0": -1, "7": 7, " ASYNC_MAX_BODY=1Ki": 1 << 20, " ASYNC_MAX_BODY=32Mi": 32 << 20} {
 		vars := variables("PROVIDER=local STACK=stack.yaml ASYNC_RESULT_SIZE=" + text)
 		s, err := ReadConfig(vars)
 		if err != nil {

@@ -47,7 +47,7 @@ func (c *callbackSender) bodyLimit(m *storage.Message) int64 {
 	if m.Callback == "" {
 		return 0
 	}
-	return max(c.cfg.MaxBody, 0)
+	return c.cfg.MaxBody
 }
 
 func callbackKey(id storage.ID) string { return "callback-" + id.String() }

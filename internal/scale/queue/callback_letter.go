@@ -59,8 +59,10 @@ func (c *callbackSender) loadLatestRecord(ctx context.Context, id storage.ID) (l
 			return latest, err
 		}
 		latest = rec
-		if id, err = storage.ParseID(rec.DeadLetter); err != nil {
+		next, _ := storage.ParseID(rec.DeadLetter) // zero without one
+		if next.Seq <= id.Seq {
 			return latest, nil
 		}
+		id = next
 	}
 }

@@ -172,7 +172,7 @@ func TestCallbackURLOfResponseIsChecked(t *testing.T) {
 
 func TestCallbackToOwnFunctionTooLarge(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		s, _ := newOwnCallTest(t, queuetest.Config{}, fmt.Errorf("%w: 9 bytes", storage.ErrTooLarge))
+		s, _ := newOwnCallTest(t, queuetest.Config{}, storage.ErrTooLarge, storage.ErrTooLarge)
 		drain, _ := runSender(s.CallbackSender)
 		defer drain()
 		id := s.putCallback(1, "http://weir.apps:8080/function/sink")

@@ -149,7 +149,7 @@ func TestDefaultWaitsBetweenCallbackRetries(t *testing.T) {
 }
 
 //test:slow
-func TestCallbackIsNotRetried(t *testing.T) {
+func TestEveryStatusBut2xxIsRetried(t *testing.T) {
 	for _, code := range []int{301, 307, 304, 400, 404, 410, 101, 499} {
 		synctest.Test(t, func(t *testing.T) {
 			s := newSenderTest(t, callback.Config{}, queuetest.Config{}, func(*http.Request, int) (*http.Response, error) {
@@ -159,8 +159,8 @@ func TestCallbackIsNotRetried(t *testing.T) {
 			defer drain()
 			id := s.putCallback(1, hook)
 			time.Sleep(time.Hour)
-			if got := s.callbackState(id); got.State != storage.StateFailed || got.Code != code || got.Attempts != 1 || got.Reason != fmt.Sprintf("status: the receiver answered %d", code) || s.network.sent() != 1 || s.memory.Items() != 0 {
-				t.Errorf("%d: got %+v, %d requests, %d items, want failed, 1, 0", code, got, s.network.sent(), s.memory.Items())
+			if got := s.callbackState(id); got.State != storage.StateFailed || got.Code != code || got.DeadLetter == "" || got.Reason != fmt.Sprintf("attempts: the receiver answered %d", code) || s.network.sent() != 10 || s.memory.Items() != 0 {
+				t.Errorf("%d: got %+v, %d requests, %d items, want failed, 10, 0", code, got, s.network.sent(), s.memory.Items())
 			}
 		})
 	}

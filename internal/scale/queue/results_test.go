@@ -79,7 +79,7 @@ func TestPagesOfLargeDeadLettersEndEarly(t *testing.T) {
 	})
 }
 
-func TestResultKeepsWhatFitsIntoTheStore(t *testing.T) {
+func TestResultThatDoesNotFitIntoTheStoreIsAbsent(t *testing.T) {
 	runTest(t, queuetest.Config{MaxData: 100_000}, func(env *testEnv) {
 		env.putFunction(fn, 1, nil).respond = func(*http.Request) queue.Response { return queue.Response{Status: 200, Body: make([]byte, 90_000)} }
 		weir := env.start(0, func(cfg *queue.Config) { cfg.ResultSize = 1 << 20 })
@@ -91,7 +91,7 @@ func TestResultKeepsWhatFitsIntoTheStore(t *testing.T) {
 		}
 		stored, _ := env.memory.Store().Load(env.t.Context(), id)
 		r := call.Result
-		if len(stored) > 100_000 || len(r.Body) < 74_000 || !r.Cut || !strings.Contains(r.CutRemedy(), "max_payload") {
+		if len(stored) > 100_000 || len(r.Body) > 0 || !r.Cut || !strings.Contains(r.CutRemedy(), "max_payload") {
 			t.Errorf("the record has %d bytes, its body %d, and the remedy is %q", len(stored), len(r.Body), r.CutRemedy())
 		}
 	})
@@ -152,7 +152,7 @@ func TestPageReadsSideBySideWhileOtherPagesHoldTheMemory(t *testing.T) {
 		weir := env.start(0, func(cfg *queue.Config) {
 			cfg.StoreIsExternal = true
 			cfg.Memory = budget
-			cfg.ResultSize = queue.DefaultResultSize
+			cfg.ResultSize = 64 << 10
 		})
 		for range calls {
 			weir.submit(fn, nil)

@@ -384,7 +384,7 @@ func TestPodGetsTheRequestOfTheClient(t *testing.T) {
 	})
 }
 
-func TestResultBodyIsTruncated(t *testing.T) {
+func TestResultThatIsTooLargeIsAbsent(t *testing.T) {
 	runTest(t, queuetest.Config{}, func(env *testEnv) {
 		env.putFunction(fn, 1, nil).respond = func(*http.Request) queue.Response {
 			return queue.Response{Status: 200, Body: []byte("0123456789")}
@@ -392,8 +392,8 @@ func TestResultBodyIsTruncated(t *testing.T) {
 		weir := env.start(0, func(c *queue.Config) { c.ResultSize = 4 })
 		id := weir.submit(fn, nil)
 		synctest.Wait()
-		if r := weir.checkCall(id, storage.StateSucceeded, 1, "").Result; string(r.Body) != "0123" || r.Size != 10 || !r.Cut {
-			t.Errorf("got result %+v, want 4 of 10 bytes, marked as cut", r)
+		if r := weir.checkCall(id, storage.StateSucceeded, 1, "").Result; len(r.Body) > 0 || r.Size != 10 || !r.Cut {
+			t.Errorf("got result %+v, want none of 10 bytes, marked as cut", r)
 		}
 	})
 }

@@ -33,7 +33,7 @@ type Config struct {
 	Timeout time.Duration
 	// Concurrency is how many callbacks one host gets at once. The default is 8.
 	Concurrency int
-	// MaxBody is the maximum size of a result's body. A call with a larger one fails.
+	// MaxBody is the maximum size of a result's body. A call with a larger one fails. The default is 1 MiB.
 	MaxBody int64
 	// Retry has the limits for retries after any status but 2xx, and if there was no response. Codes is
 	// ignored. The default is 10 attempts within half an hour, with waits from 5 seconds to 10
@@ -51,6 +51,7 @@ type Config struct {
 func (cfg Config) WithDefaults() Config {
 	cfg.Timeout = cmp.Or(max(0, cfg.Timeout), 30*time.Second)
 	cfg.Concurrency = cmp.Or(max(0, cfg.Concurrency), DefaultConcurrency)
+	cfg.MaxBody = cmp.Or(max(0, cfg.MaxBody), 1<<20)
 	cfg.MaxAge = cmp.Or(max(0, cfg.MaxAge), 24*time.Hour)
 	cfg.Retry.Attempts = cmp.Or(cfg.Retry.Attempts, 10)
 	cfg.Retry.Jitter = cmp.Or(cfg.Retry.Jitter, function.EqualJitter)
