@@ -59,7 +59,7 @@ func TestAsyncRequest(t *testing.T) {
 		}
 	}
 	large := p.waitEnded(p.submitAccepted("echo?size=5000000", ""))
-	if large.Result == nil || len(large.Result.Body) != 1024 || large.Result.Size != 5_000_000 {
+	if large.Result == nil || len(large.Result.Body) != 0 || large.Result.Size != 5_000_000 {
 		t.Errorf("%+v", large)
 	}
 	first := p.submitAccepted("echo?n=key", "x", "Idempotency-Key: order-1")

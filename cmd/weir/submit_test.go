@@ -153,10 +153,10 @@ func TestSubmitNamesWhatIsCutOrTooLong(t *testing.T) {
 	t.Parallel()
 	s := newSubmitTest(t, "WEIR_ASYNC_MAX_BODY=100Ki", "WEIR_ASYNC_RESULT_SIZE=50", "WEIR_ASYNC_MAX_CALLS=2")
 	s.write("in", "\ufeffrequest\r\n\r\n"+strings.Repeat("x", 3<<20)+"\r\na"+strings.Repeat("ä", 50)+"\r\n\x1b[2J\u009b\r\n\xff")
-	s.run(submitToFile+" --path a?b=c -H X-Tenant:shop", 1, `line 3 was not queued: .*WEIR_ASYNC_MAX_BODY`, `line 4 has 101 bytes, and was cut: raise WEIR_ASYNC_RESULT_SIZE`)
+	s.run(submitToFile+" --path a?b=c -H X-Tenant:shop", 1, `line 3 was not queued: .*WEIR_ASYNC_MAX_BODY`, `line 4 has 101 bytes, which is too large to be stored: raise WEIR_ASYNC_RESULT_SIZE`)
 	r := s.results()
 	if len(r) != 5 || *r[1].Response != "/a?b=c shop text/plain; charset=utf-8" || r[3].State != "rejected" ||
-		!r[4].Cut || *r[4].Response != "a"+strings.Repeat("ä", 24) || *r[5].Response != "\x1b[2J\u009b" || string(r[6].ResponseBase64) != "\xff" {
+		!r[4].Cut || r[4].Response != nil || *r[5].Response != "\x1b[2J\u009b" || string(r[6].ResponseBase64) != "\xff" {
 		t.Errorf("got:\n%s", s.output())
 	}
 	if strings.ContainsAny(s.output(), "\x1b\u009b") {

@@ -107,9 +107,6 @@ func newRig(t *testing.T, mib int, store string, functions ...string) *rig {
 		r.natsAddress = programtest.FreeAddr(t)
 		r.Env = append(r.Env, "WEIR_NATS_LISTEN="+r.natsAddress)
 	}
-	if slices.Contains(functions, "readers") {
-		r.Env = append(r.Env, "WEIR_ASYNC_RESULT_SIZE=1Mi")
-	}
 	argv := r.group.Argv(programtest.BuildWeir(t))
 	r.Binary, r.Args, r.Env = argv[0], argv[1:], append(r.Env, setting, "WEIR_FWATCHDOG="+filepath.Join(r.Dir, "fwatchdog"))
 	t.Cleanup(func() { r.release(); server.Close(); r.clients.Wait(); r.client.CloseIdleConnections() })
