@@ -344,10 +344,10 @@ func getWith(url string, header http.Header) response {
 // guideText returns the first match of a pattern in the guide.
 func guideText(t *testing.T, pattern string) string {
 	t.Helper()
-	text, err := os.ReadFile(programtest.File(guide))
+	text, err := os.ReadFile(programtest.File(existingImageGuide))
 	found := regexp.MustCompile(pattern).Find(text)
 	if found == nil {
-		t.Fatalf("%s has no %s: %v", guide, pattern, err)
+		t.Fatalf("%s has no %s: %v", existingImageGuide, pattern, err)
 	}
 	return string(found)
 }
