@@ -12,7 +12,7 @@ ARG GOPROXY=
 WORKDIR /src
 COPY . .
 # GO_IMAGE may have an older Go than the template asks for. The handler's own go.mod still applies.
-RUN go mod edit -go="$(go env GOVERSION | grep -Eo '^go[0-9.]+' | cut -c3-)"
+RUN version=$(go env GOVERSION) && version=${version#go} && go mod edit -go="${version%%[!0-9.]*}"
 RUN CGO_ENABLED=0 go run -trimpath -exec "env GOOS=$TARGETOS GOARCH=$TARGETARCH" buildhandler.go handler -trimpath -ldflags "-s -w"
 
 FROM ${BASE_IMAGE}

@@ -28,11 +28,11 @@ func stopDuringRequest(t *testing.T, stop func()) {
 	wantBody(t, <-result, "done")
 }
 
-// TestStopCutsNoRequest checks the flags of the guide, in a container without a writable directory.
+// TestStopCutsNoRequest checks the flags of the guide for long requests, in a container without a writable directory.
 func TestStopCutsNoRequest(t *testing.T) {
 	useEmptyStore(t)
 	flags := regexp.MustCompile(`--stop-timeout \d+`).FindAllString(codeBlocks(t, "docs/start/container.md", "sh")[1], -1)
-	args := append(strings.Fields(strings.Join(flags, " ")), "--network=host", "--user=12000", "--volume", t.TempDir()+":/data:U", "--workdir=/data")
+	args := append(strings.Fields(strings.Join(flags, " ")), "--env=shutdown_timeout=30s", "--network=host", "--user=12000", "--volume", t.TempDir()+":/data:U", "--workdir=/data")
 	id := startContainer(t, append(append(args, serverMounts(t)...), "fwatchdog", "--", "python", "/servers/saver.py", "0")...)
 	stopDuringRequest(t, func() {
 		podman(t, "exec", id, "fwatchdog", "-run-healthcheck")
