@@ -53,7 +53,7 @@ func TestCallbackHasTheWholeResponseOrAnError(t *testing.T) {
 		t.Errorf("%.200q", got)
 	}
 	p.waitEnded(failed)
-	c.run("calls show "+failed, 0, `^State: +failed`, `^Reason: +size: .*raise WEIR_ASYNC_MAX_BODY`, `^Attempts: +1 `)
+	c.run("calls show "+failed, 0, `^State: +failed`, `^Reason: +size: .*raise WEIR_ASYNC_RESULT_SIZE`, `^Attempts: +1 `)
 
 	unstored := p.waitEnded(p.submitAccepted("f", "1048577"))
 	if r := unstored.Result; unstored.State != storage.StateSucceeded || !r.Cut || r.Body != nil {
@@ -107,16 +107,36 @@ func TestFailedCallbackIsSentAgainWithoutItsCall(t *testing.T) {
 	}
 }
 
+//test:slow
+func TestRetryOfACallDropsTheCallbackOfItsFailure(t *testing.T) {
+	t.Parallel()
+	var status atomic.Int64
+	status.Store(http.StatusNotFound)
+	url, accepted := newCallbackReceiver(t, &status)
+	p := startAsync(t, "functions:\n"+loggingFunction(t, "f", newRequestLog(t), nil, nil), "WEIR_CALLBACK_ALLOW=127.0.0.1", "WEIR_CALLBACK_ATTEMPTS=1")
+	id := p.submitAccepted("f?status=400", "", "X-Callback-Url: "+url)
+	p.waitCall(id, "has a dead callback", func(c storage.Call) bool { return c.Callback != nil && c.Callback.DeadLetter != "" })
+	status.Store(0)
+	newTerminal(t, p.Dir).run("calls retry --all f", 0, "^1 failed call")
+	p.waitCallback(accepted)
+	if all := p.deadLetters(); len(all) != 1 || all[0].Resent != id {
+		t.Errorf("want only the new call: %+v", all)
+	}
+}
+
 func TestResultIsReadableAsItIsLabeled(t *testing.T) {
 	t.Parallel()
-	p := startAsync(t, "functions: {f: {fprocess: sh f.sh, environment: {cgi_response: true}}}")
-	p.Write("f.sh", `case "$HTTP_ACCEPT_ENCODING$QUERY_STRING" in
+	p := startAsync(t, "functions: {f: {fprocess: sh f.sh, environment: {cgi_response: true}}}", "WEIR_CALLBACK_ALLOW=127.0.0.1")
+	p.Write("f.sh", `case "$HTTP_ACCEPT_ENCODING" in
 		*gzip*) printf 'Content-Type: text/plain\nContent-Encoding: gzip\n\n'; echo hello | gzip;;
 		*) printf 'Content-Type: text/plain\n\nhello';; esac`)
 	if r := p.waitEnded(p.submitAccepted("f", "", "Accept-Encoding: gzip")).Result; string(r.Body) != "hello" || r.ContentEncoding != "" {
 		t.Errorf("%+v", r)
 	}
-	if r := p.waitEnded(p.submitAccepted("f?gzip", "")).Result; r.ContentEncoding != "gzip" {
-		t.Errorf("%+v", r)
+	url, accepted := newCallbackReceiver(t, new(atomic.Int64))
+	packed := p.waitEnded(p.submitAccepted("f", "", "Accept-Encoding: gzip", "X-Callback-Url: "+url))
+	if got := p.waitCallback(accepted); packed.Result.ContentEncoding != "gzip" || got.body != string(packed.Result.Body) {
+		t.Errorf("%+v, and the callback has %q", packed.Result, got.body)
 	}
+	newTerminal(t, p.Dir).run("calls show --result "+packed.ID, 0, "^hello$")
 }

@@ -70,7 +70,7 @@ func TestHandlerMayForwardItsHeaders(t *testing.T) {
 		return http.StatusBadRequest
 	})
 	s.write("in", "a\n")
-	if out, err := s.command(submitToFile + " --no-wait").CombinedOutput(); err != nil || !strings.Contains(string(out), "Each result is kept for 1h") {
+	if out, err := s.command(submitToFile + " --no-wait").CombinedOutput(); err != nil || !strings.Contains(string(out), "Each result is kept for 24h") {
 		t.Errorf("--no-wait: %v\n%s", err, out)
 	}
 	s.write("in", "a\nb\n")

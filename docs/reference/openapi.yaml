@@ -673,7 +673,7 @@ components:
           description: The `Content-Type` of the response.
         contentEncoding:
           type: string
-          description: The `Content-Encoding` of a response that was compressed without being asked.
+          description: The `Content-Encoding` of the response.
         body:
           type: string
           format: byte

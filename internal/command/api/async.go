@@ -248,7 +248,9 @@ func (a *API) resendDeadLetters(ctx context.Context, q CallManager, ref function
 		if err == nil {
 			_, err = q.ResendDeadLetter(ctx, id)
 		}
-		if err != nil {
+		if errors.Is(err, storage.ErrNotFound) { // a callback has gone with its call
+			continue
+		} else if err != nil {
 			result.Failed[text] = a.lookupErrorResponse(err).Text
 			continue
 		}

@@ -1,8 +1,11 @@
 package cli
 
 import (
+	"bytes"
+	"compress/gzip"
 	"fmt"
 	"io"
+	"net/http"
 	"os"
 	"strconv"
 	"strings"
@@ -104,7 +107,7 @@ func isText(r *storage.Result) bool {
 
 func isTruncated(r *storage.Result) bool { return r.Cut || int64(len(r.Body)) < r.Size }
 
-// printResult writes the body of the response unchanged, except to a terminal.
+// printResult writes the body of the response, and changes its text only for a terminal.
 func printResult(to io.Writer, call storage.Call) error {
 	switch {
 	case call.State != storage.StateSucceeded:
@@ -115,14 +118,36 @@ func printResult(to io.Writer, call storage.Call) error {
 	if r := call.Result; isTruncated(r) {
 		return fmt.Errorf("the result has %d bytes, which was too large to be stored: %s", r.Size, r.CutRemedy())
 	}
-	body := string(call.Result.Body)
+	body, err := unpackedBody(call.Result)
+	if err != nil {
+		return err
+	}
 	if f, ok := to.(*os.File); ok {
 		if info, err := f.Stat(); err == nil && info.Mode()&os.ModeCharDevice != 0 {
 			body = sanitizeLinesForTerminal(body)
 		}
 	}
-	_, err := io.WriteString(to, body)
+	_, err = io.WriteString(to, body)
 	return err
+}
+
+// maxUnpackedSize limits the memory for a compressed result.
+const maxUnpackedSize = 1 << 30
+
+// unpackedBody returns the body of a result as its Content-Type describes it.
+func unpackedBody(r *storage.Result) (string, error) {
+	if r.ContentEncoding == "" || r.ContentEncoding == "identity" || len(r.Body) == 0 {
+		return string(r.Body), nil
+	}
+	var body []byte
+	unpacked, err := gzip.NewReader(bytes.NewReader(r.Body))
+	if err == nil {
+		body, err = io.ReadAll(http.MaxBytesReader(nil, unpacked, maxUnpackedSize))
+	}
+	if err != nil {
+		return "", fmt.Errorf("the result has the encoding %q, and cannot be unpacked as gzip (%w); -o json has its bytes in base64", r.ContentEncoding, err)
+	}
+	return string(body), nil
 }
 
 // requestBody returns the start of a body for one line of a table, which escapes its control characters.

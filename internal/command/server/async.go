@@ -93,13 +93,14 @@ func (w *Server) awaitSoleInstance(ctx context.Context) error {
 
 func (w *Server) storeConfig() jetstream.Config {
 	s := w.config
+	_, largestResponse := s.bodyLimits(w.memory.HardLimit())
 	return jetstream.Config{
 		Name: cmp.Or(s.NatsPrefix, s.Release), Log: w.log,
 		Dir: cmp.Or(s.DataDir, s.defaultStore), Sync: s.NatsSync == "always", Listen: s.NatsListen,
 		MemoryLimit: w.memory.HardLimit, MemoryRemedy: w.memory.HardLimitRemedy(), SpareMemory: w.memory.SpareForReads,
 		URL: s.NatsURL, Domain: s.NatsDomain, Replicas: s.NatsReplicas, Credentials: s.NatsCredentials,
 		User: s.NatsUser, Password: s.NatsPassword, CurrentPassword: w.natsPassword(), CA: s.NatsCa, Certificate: s.NatsCert, Key: s.NatsKey,
-		MaxData: int(s.AsyncMaxBody+s.MaxHeader) + maxMessageOverhead, MaxRecord: queue.RecordSize(s.AsyncResultSize),
+		MaxData: int(s.AsyncMaxBody+s.MaxHeader) + maxMessageOverhead, MaxRecord: queue.RecordSize(largestResponse),
 		MaxBytes: s.maxStoreBytes(), MaxLane: int64(s.AsyncMaxCalls), LetterBytes: s.maxStoreBytes() / 4,
 		Window: s.AsyncWindow,
 	}
@@ -111,6 +112,7 @@ const maxMessageOverhead = 64 << 10
 
 func (w *Server) queueConfig(store storage.Store) queue.Config {
 	s := w.config
+	resultSize, callbackSize := s.bodyLimits(w.memory.HardLimit())
 	config := queue.Config{
 		Store: store, StoreIsExternal: s.NatsURL != "",
 		Fleet: w.fleet, Log: w.log, Share: w.instanceRank, Memory: w.memory, OwnURL: w.progressURL,
@@ -119,10 +121,10 @@ func (w *Server) queueConfig(store storage.Store) queue.Config {
 			return err != nil || counters.Abandoned > 0
 		},
 		MaxAge: s.AsyncMaxAge, MaxRun: s.AsyncMaxTime, Window: s.AsyncWindow,
-		ResultTTL: s.AsyncResultTime, ResultSize: s.AsyncResultSize,
+		ResultTTL: s.AsyncResultTime, ResultSize: resultSize,
 		Callbacks: callback.Config{
 			Allow: splitList(s.CallbackAllow), DenyPrivate: s.CallbackDenyPrivate, Own: w.ownHosts(), Namespace: w.namespace,
-			Timeout: s.CallbackTimeout, MaxBody: max(s.AsyncMaxBody, s.AsyncResultSize), Concurrency: s.CallbackConcurrency,
+			Timeout: s.CallbackTimeout, MaxBody: callbackSize, Concurrency: s.CallbackConcurrency,
 		},
 	}
 	if w.cluster != nil { // on one machine, an Event is a line of the log, which has one for each dead letter already

@@ -58,14 +58,14 @@ type Config struct {
 	NatsListen       string `envconfig:"NATS_LISTEN" desc:"An address at which the nats command can reach the store in WEIR_DATA_DIR, without a password."`
 	NatsPrefix       string `envconfig:"NATS_PREFIX" desc:"The prefix of streams and subjects. Installations that share NATS servers need different ones. The default is WEIR_RELEASE."`
 
-	AsyncMaxBody    int64         `envconfig:"ASYNC_MAX_BODY" min:"1" max:"32Mi" default:"1Mi" desc:"The largest body of an asynchronous call. Larger ones get 413. A callback can be as large as a call or a result; a call whose response does not fit into its callback fails."`
+	AsyncMaxBody    int64         `envconfig:"ASYNC_MAX_BODY" min:"1" max:"32Mi" default:"1Mi" desc:"The largest body of an asynchronous call. Larger ones get 413."`
 	AsyncMaxAge     time.Duration `envconfig:"ASYNC_MAX_AGE" min:"1s" default:"24h" desc:"How long a call may wait for a replica before it becomes a dead letter."`
 	AsyncMaxTime    time.Duration `envconfig:"ASYNC_MAX_TIME" min:"1s" default:"1h" desc:"The timeout of one attempt. It replaces fwatchdog's default timeouts, but not those that you have set."`
 	AsyncMaxCalls   int           `envconfig:"ASYNC_MAX_CALLS" min:"1" default:"2000000" desc:"How many calls may be queued for one function. Further ones get 503."`
 	AsyncMaxStore   int64         `envconfig:"ASYNC_MAX_STORE" min:"64Mi" desc:"The total size of all queued calls. A single function can use about nine tenths of it, and calls that do not fit get 503. In addition, dead letters may use a quarter of this size, and results may use 1Gi. The default is 10Gi, or 4Gi with WEIR_NATS_URL. Sizes that you have not set shrink if the NATS account has no room for all their copies."`
 	AsyncWindow     time.Duration `envconfig:"ASYNC_WINDOW" min:"1s" default:"10m" desc:"How long weir remembers an Idempotency-Key."`
 	AsyncResultTime time.Duration `envconfig:"ASYNC_RESULT_TIME" min:"1s" desc:"How long weir keeps a call's result, if the store has room. The default is WEIR_ASYNC_MAX_AGE, and at least 1h."`
-	AsyncResultSize int64         `envconfig:"ASYNC_RESULT_SIZE" min:"0" max:"32Mi" desc:"The largest response body that weir stores as the result of a call. The default is WEIR_ASYNC_MAX_BODY, and at least 1Mi."`
+	AsyncResultSize int64         `envconfig:"ASYNC_RESULT_SIZE" min:"0" max:"8Mi" desc:"The largest response body that weir stores as a result, or sends as a callback. The default is WEIR_ASYNC_MAX_BODY, but at least 1Mi, and at most 8Mi or 1/32 of weir's memory limit. A lower value does not apply to callbacks."`
 
 	CallbackAllow       string        `envconfig:"CALLBACK_ALLOW" desc:"Hosts and networks (CIDR), separated by commas, that may receive callbacks although weir would refuse them, such as loopback, or a private network for strangers."`
 	CallbackDenyPrivate bool          `envconfig:"CALLBACK_DENY_PRIVATE" default:"false" desc:"Refuse callbacks to private networks (10.0.0.0/8, 172.16.0.0/12, 192.168.0.0/16, 100.64.0.0/10, fc00::/7) for all callers, not only for strangers. Callbacks to weir's own functions still work."`
@@ -93,6 +93,8 @@ type Config struct {
 
 	// corsOriginsSet tells a * that the user has chosen from the default.
 	corsOriginsSet bool
+	// resultSizeSet is false if AsyncResultSize has no value; see bodyLimits.
+	resultSizeSet bool
 	// defaultStore is the directory of UseDefaultStore, if it is in use.
 	defaultStore string
 }
@@ -109,11 +111,8 @@ func (l *logLevel) UnmarshalText(text []byte) error {
 	return nil
 }
 
-// Those who lower the limits of calls do not mean those of results.
-const (
-	minDefaultResultTime = time.Hour
-	minDefaultResultSize = 1 << 20
-)
+// minDefaultResultTime applies if WEIR_ASYNC_MAX_AGE is lower, because whoever limits calls does not mean their results.
+const minDefaultResultTime = time.Hour
 
 // ReadConfig reads the settings of this process at its start. The error has a line for every invalid
 // variable, with its value and what was expected.
@@ -136,9 +135,7 @@ func ReadConfig(env map[string]string) (*Config, error) {
 	if used["async_result_time"].Value == "" {
 		s.AsyncResultTime = max(s.AsyncMaxAge, minDefaultResultTime)
 	}
-	if used["async_result_size"].Value == "" {
-		s.AsyncResultSize = max(s.AsyncMaxBody, minDefaultResultSize)
-	}
+	s.resultSizeSet = used["async_result_size"].Value != ""
 	s.corsOriginsSet = used["cors_origins"].Value != ""
 	var errs []error
 	for _, err := range invalid {

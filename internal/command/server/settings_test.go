@@ -15,6 +15,7 @@ import (
 	"github.com/weir-run/weir/internal/base/contract"
 	"github.com/weir-run/weir/internal/base/settings"
 	"github.com/weir-run/weir/internal/base/settings/settingstest"
+	"github.com/weir-run/weir/internal/scale/memory"
 	"github.com/weir-run/weir/internal/scale/queue/callback"
 )
 
@@ -313,15 +314,22 @@ func TestResultLastsAsLongAsACallMayWait(t *testing.T) {
 	}
 }
 
+func TestDefaultResultFitsIntoTheMemory(t *testing.T) {
+	s := Config{AsyncMaxBody: 32 << 20}
+	if result, callback := s.bodyLimits(128 << 20); result != 4<<20 || callback != 4<<20 {
+		t.Errorf("a result has %d bytes, and a callback %d", result, callback)
+	}
+}
+
 // TestResultSize: 0 means that no body is stored, not the queue's default.
 func TestResultSize(t *testing.T) {
-	for text, want := range map[string]int64{"": 1 << 20, "0": -1, "7": 7, " ASYNC_MAX_BODY=1Ki": 1 << 20, " ASYNC_MAX_BODY=32Mi": 32 << 20} {
+	for text, want := range map[string]int64{"": 1 << 20, "0": -1, "7": 7, " ASYNC_MAX_BODY=1Ki": 1 << 20, " ASYNC_MAX_BODY=32Mi": 8 << 20} {
 		vars := variables("PROVIDER=local STACK=stack.yaml ASYNC_RESULT_SIZE=" + text)
 		s, err := ReadConfig(vars)
 		if err != nil {
 			t.Fatal(err)
 		}
-		if got := (&Server{config: s}).queueConfig(nil).ResultSize; got != want {
+		if got := (&Server{config: s, memory: memory.New(memory.Config{})}).queueConfig(nil).ResultSize; got != want {
 			t.Errorf("%q: %d, want %d", text, got, want)
 		}
 	}

@@ -66,3 +66,19 @@ func (c *callbackSender) loadLatestRecord(ctx context.Context, id storage.ID) (l
 		id = next
 	}
 }
+
+// deleteLetterOf deletes the dead letter that the callback of a call has become, if its record still names one.
+func (c *callbackSender) deleteLetterOf(ctx context.Context, call storage.ID) error {
+	rec, err := c.loadLatestRecord(ctx, call)
+	if err != nil || rec == nil || rec.DeadLetter == "" {
+		return err
+	}
+	letter, err := storage.ParseID(rec.DeadLetter)
+	if err == nil {
+		err = c.q.cfg.Store.DeleteDeadLetter(ctx, letter)
+	}
+	if errors.Is(err, storage.ErrNotFound) {
+		return nil
+	}
+	return err
+}

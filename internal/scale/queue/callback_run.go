@@ -123,7 +123,7 @@ func (c *callbackSender) countEnded(to *callback.Receiver, rec *storage.Record) 
 	c.metrics.ends.WithLabelValues(result).Inc()
 	c.metrics.seconds.Observe(time.Since(rec.Accepted).Seconds())
 	if rec.State != storage.StateSucceeded {
-		c.q.cfg.Log.Warn("callback given up; weir calls --failed lists it", "call_id", loggedCallID(rec.CallID), "function", rec.Function,
+		c.q.cfg.Log.Warn("callback given up", "call_id", loggedCallID(rec.CallID), "function", rec.Function,
 			"receiver", to.Key, "code", rec.Code, "reason", rec.Reason, "attempts", rec.Attempts)
 	}
 }

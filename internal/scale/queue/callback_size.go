@@ -36,14 +36,14 @@ func (j *job) whyCallbackIsTooLarge(r jobDecision) string {
 		return ""
 	}
 	if size, limit := a.bodySize(), j.q.callbacks.cfg.MaxBody; size > limit {
-		return fmt.Sprintf("the response has %d bytes, but a callback can have only %d; raise WEIR_ASYNC_MAX_BODY, or let the function save its output elsewhere", size, limit)
+		return fmt.Sprintf("the response has %d bytes, but a callback can have only %d; %s", size, limit, (&storage.Result{Size: size}).CutRemedy())
 	}
 	result := newCallbackResult(j.m, j.id, &r.rec.Call, a)
 	if !isSmallHeader(result.Header) {
 		return fmt.Sprintf("the headers of the response are too large for a callback; keep them below %d KiB and %d lines", maxResultHeader>>10, maxResultLines)
 	}
 	if size, limit := result.EncodedSize(), j.q.maxMessageSize(); size > limit {
-		return fmt.Sprintf("the callback has %d bytes with its headers, but the store takes only %d; raise WEIR_ASYNC_MAX_BODY, and max_payload on external NATS servers", size, limit)
+		return fmt.Sprintf("the callback has %d bytes with its headers, but the store takes only %d; raise max_payload on the NATS servers", size, limit)
 	}
 	return ""
 }

@@ -223,7 +223,9 @@ func (in *Inspector) deadLetterMessage(ctx context.Context, id storage.ID) (*sto
 
 // resend replaces the dead letter id by a call or a callback with its message.
 func (q *Queue) resend(ctx context.Context, id storage.ID, m *storage.Message) (call storage.ID, err error) {
+	deleteLetter := q.DeleteDeadLetter
 	if m.Lane() == storage.CallbackLane {
+		deleteLetter = q.cfg.Store.DeleteDeadLetter // the new callback may have failed already, and its dead letter must stay
 		call, err = callOf(m), q.callbacks.resend(ctx, id, m)
 	} else {
 		call, err = q.resendCall(ctx, id, m)
@@ -231,7 +233,7 @@ func (q *Queue) resend(ctx context.Context, id storage.ID, m *storage.Message) (
 	if err != nil {
 		return storage.ID{}, err
 	}
-	if err := q.cfg.Store.DeleteDeadLetter(ctx, id); err != nil && !errors.Is(err, storage.ErrNotFound) {
+	if err := deleteLetter(ctx, id); err != nil && !errors.Is(err, storage.ErrNotFound) {
 		q.cfg.Log.Warn("a dead letter was sent again but could not be deleted", "item", id.Seq, "again", call.Seq, "error", err)
 	}
 	return call, nil
@@ -254,7 +256,11 @@ func (q *Queue) resendCall(ctx context.Context, id storage.ID, m *storage.Messag
 	return newCallID, err
 }
 
-// DeleteDeadLetter deletes a dead letter.
+// DeleteDeadLetter deletes a dead letter. That of a call takes the one of its callback along, which would otherwise report the
+// failure after the call has run again.
 func (q *Queue) DeleteDeadLetter(ctx context.Context, id storage.ID) error {
-	return q.cfg.Store.DeleteDeadLetter(ctx, id)
+	if err := q.cfg.Store.DeleteDeadLetter(ctx, id); err != nil {
+		return err
+	}
+	return q.callbacks.deleteLetterOf(ctx, id)
 }

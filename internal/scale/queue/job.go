@@ -414,7 +414,10 @@ func (j *job) request(ctx context.Context, rec *storage.Record) (*http.Request, 
 	}
 	prepareDatasetHeader(r.Header)
 	storage.RemoveCaller(r.Header)
-	delete(r.Header, "Accept-Encoding") // whoever reads the result is not the client that could decode it
+	// The client that could decode the response does not get it. A receiver elsewhere gets its Content-Encoding, and may need the smaller size.
+	if m.Callback == "" || j.q.callbacks.client.ReceiverOf(m.Callback).Own {
+		delete(r.Header, "Accept-Encoding")
+	}
 	r.Header[contract.HeaderCallID] = []string{rec.CallID}
 	r.Header[contract.HeaderStartTime] = []string{strconv.FormatInt(m.Accepted.UnixNano(), 10)}
 	r.Header[storage.HeaderRetry] = []string{strconv.Itoa(rec.Attempts)}

@@ -211,7 +211,11 @@ func (v *OwnerView) ResendDeadLetter(ctx context.Context, id storage.ID) (storag
 	if err != nil {
 		return storage.ID{}, err
 	}
-	if to, own := v.q.CallbackFunction(m.Callback); own {
+	receiver := m.Callback
+	if m.Lane() == storage.CallbackLane {
+		receiver = m.Path
+	}
+	if to, own := v.q.CallbackFunction(receiver); own {
 		if e := v.q.cfg.Fleet.Find(to, v.q.cfg.Callbacks.Namespace); e != nil && !e.Function().Spec.Access.Admits(v.caller) {
 			return storage.ID{}, ErrCallbackNeedsKey
 		}

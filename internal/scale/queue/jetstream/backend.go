@@ -40,7 +40,7 @@ type localResources interface {
 	DiskSpace() (free, reserve int64, _ error)
 	CheckDisk(ctx context.Context, size int) error
 	BeforeSave(ctx context.Context, size int)
-	Commit(ctx context.Context, stream string) error
+	Commit(ctx context.Context, stream string, urgent bool) error
 	Files(stream string) (_ natsfile.Stream, ok bool)
 }
 

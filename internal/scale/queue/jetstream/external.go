@@ -171,8 +171,8 @@ func (noLocalResources) BeforeGet(context.Context, uint64) error { return nil }
 
 func (noLocalResources) AfterLookUp(context.Context, jetstream.Stream, *jetstream.RawStreamMsg) {}
 
-func (noLocalResources) DiskSpace() (free, reserve int64, _ error) { return math.MaxInt64, 0, nil }
-func (noLocalResources) CheckDisk(context.Context, int) error      { return nil }
-func (noLocalResources) BeforeSave(context.Context, int)           {}
-func (noLocalResources) Commit(context.Context, string) error      { return nil }
-func (noLocalResources) Files(string) (natsfile.Stream, bool)      { return "", false }
+func (noLocalResources) DiskSpace() (free, reserve int64, _ error)  { return math.MaxInt64, 0, nil }
+func (noLocalResources) CheckDisk(context.Context, int) error       { return nil }
+func (noLocalResources) BeforeSave(context.Context, int)            {}
+func (noLocalResources) Commit(context.Context, string, bool) error { return nil }
+func (noLocalResources) Files(string) (natsfile.Stream, bool)       { return "", false }

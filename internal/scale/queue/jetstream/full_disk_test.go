@@ -82,6 +82,26 @@ func TestRecordsDoNotFillTheDisk(t *testing.T) {
 }
 
 //test:slow
+func TestOldResultsKeepNoCallOut(t *testing.T) {
+	t.Parallel()
+	dir := mountSmallDisk(t)
+	if out, err := exec.Command("mount", "-o", "remount,size=200m", dir).CombinedOutput(); err != nil {
+		t.Fatalf("%s", out)
+	}
+	s := open(t, Config{Dir: dir})
+	for range 250 {
+		seq := put(t, s, lane, "a call")
+		if err := s.Save(t.Context(), newID(seq), make([]byte, 1<<20), time.Hour); err != nil {
+			t.Fatal(err)
+		}
+		ack(t, fetch(t, s, lane, 1)[0])
+	}
+	if info, _ := s.records.Info(t.Context()); info.State.Msgs < 50 {
+		t.Errorf("only %d results are left", info.State.Msgs)
+	}
+}
+
+//test:slow
 func TestFullDiskLosesNothing(t *testing.T) {
 	t.Parallel()
 	dir := mountSmallDisk(t)

@@ -51,9 +51,8 @@ func (s *Store) duplicateWindow() time.Duration {
 func (s *Store) checkMaxPayload() {
 	if s.MaxItemSize() < s.cfg.MaxData {
 		s.log.Warn("the largest asynchronous calls do not fit into a NATS message, and get 413; raise max_payload on the servers, or lower WEIR_ASYNC_MAX_BODY",
-			"max_payload", s.conn.MaxPayload(), "needed", s.cfg.MaxData+maxHeaderSize)
-	}
-	if s.MaxItemSize() < s.cfg.MaxRecord {
+			"max_payload", s.conn.MaxPayload(), "needed", s.cfg.maxMessage()+maxHeaderSize)
+	} else if s.MaxItemSize() < s.cfg.MaxRecord {
 		s.log.Warn("the largest results do not fit into a NATS message, and are not stored; raise max_payload on the servers, or lower WEIR_ASYNC_RESULT_SIZE",
 			"max_payload", s.conn.MaxPayload(), "needed", s.cfg.MaxRecord+maxHeaderSize)
 	}

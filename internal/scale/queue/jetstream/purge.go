@@ -42,7 +42,7 @@ func (s *Store) RemoveOldest(ctx context.Context, lane storage.Lane, first, last
 	}
 	ctx, cancel := withTimeout(ctx)
 	defer cancel()
-	if err := s.commitRecords(ctx); err != nil {
+	if err := s.commitRecordsNow(ctx); err != nil {
 		return false, err
 	}
 	_, err := s.purge(ctx, s.queueName(), s.subject(lane), last)

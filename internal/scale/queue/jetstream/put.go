@@ -125,7 +125,7 @@ func (s *Store) OldestItem(ctx context.Context, lane storage.Lane, after uint64)
 
 // Remove implements storage.Store.
 func (s *Store) Remove(ctx context.Context, seq uint64) error {
-	if err := s.commitRecords(ctx); err != nil {
+	if err := s.commitRecordsNow(ctx); err != nil {
 		return err
 	}
 	return s.remove(ctx, seq, s.knownQueue.position().losses)

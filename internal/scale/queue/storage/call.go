@@ -107,13 +107,13 @@ type Result struct {
 }
 
 // MaxResultSize is the highest value of WEIR_ASYNC_RESULT_SIZE.
-const MaxResultSize = 32 << 20
+const MaxResultSize = 8 << 20
 
 // CutRemedy says how to get a result that was too large.
 func (r *Result) CutRemedy() string {
 	switch {
 	case r.Size > MaxResultSize:
-		return "weir stores no more than 32 MiB, so let the function save its output elsewhere"
+		return "weir stores no more than 8 MiB, so let the function save its output elsewhere"
 	case r.CutByNATS:
 		return "raise max_payload on the NATS servers"
 	}

@@ -10,7 +10,7 @@ import (
 	"github.com/weir-run/weir/internal/scale/queue/storage"
 )
 
-// recordCommitPause is the least time between two syncs of the records. No client waits for them before its 202.
+// recordCommitPause is the least time between two syncs of the records, unless one is urgent.
 const recordCommitPause = 20 * time.Millisecond
 
 // committer lets all who wait for a stream share one sync.
@@ -30,8 +30,10 @@ type committer struct {
 }
 
 type commit struct {
-	done chan struct{}
-	err  error
+	// hurry ends the pause.
+	hurry chan struct{}
+	done  chan struct{}
+	err   error
 }
 
 // newCommitters returns the committers by stream. The server itself syncs each message of the other streams.
@@ -64,12 +66,19 @@ func (e *Server) takeOverSyncs() {
 }
 
 // Commit returns when all that a stream has acknowledged is on the disk. It does nothing without Config.Sync.
-func (e *Server) Commit(ctx context.Context, stream string) error {
+// urgent is for a client that waits.
+func (e *Server) Commit(ctx context.Context, stream string, urgent bool) error {
 	c := e.committers[stream]
 	if c == nil {
 		return nil
 	}
 	mine := c.join()
+	if urgent {
+		select {
+		case mine.hurry <- struct{}{}:
+		default:
+		}
+	}
 	select {
 	case <-mine.done:
 		return mine.err
@@ -83,7 +92,7 @@ func (c *committer) join() *commit {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if c.next == nil {
-		c.next = &commit{done: make(chan struct{})}
+		c.next = &commit{hurry: make(chan struct{}, 1), done: make(chan struct{})}
 		go c.run(c.next)
 	}
 	return c.next
@@ -93,7 +102,12 @@ func (c *committer) run(this *commit) {
 	defer close(this.done)
 	c.syncing.Lock()
 	defer c.syncing.Unlock()
-	time.Sleep(c.pause - time.Since(c.began))
+	if pause := c.pause - time.Since(c.began); pause > 0 {
+		select {
+		case <-time.After(pause):
+		case <-this.hurry:
+		}
+	}
 	c.mu.Lock()
 	c.next = nil
 	c.mu.Unlock()
@@ -117,7 +131,7 @@ func (e *Server) commitAll() error {
 	ctx, cancel := withTimeout(context.Background())
 	defer cancel()
 	for stream := range e.committers {
-		if err := e.Commit(ctx, stream); err != nil {
+		if err := e.Commit(ctx, stream, true); err != nil {
 			return err
 		}
 	}

@@ -89,7 +89,8 @@ func (e *Server) CheckDisk(ctx context.Context, size int) error {
 	})
 }
 
-// BeforeSave is called before a record is saved. When the disk is about to fill up, new records replace the oldest.
+// BeforeSave is called before a record is saved. When the disk is about to fill up, or the records have half of
+// the room that they share with the queue, new records replace the oldest. Old results would otherwise keep new calls out.
 func (e *Server) BeforeSave(ctx context.Context, size int) {
 	if e.disk.recordBytes.Add(int64(size)) < recordCheckBytes {
 		return
@@ -104,7 +105,10 @@ func (g *diskGuard) resizeRecords(ctx context.Context, e *Server) error {
 	defer g.mu.Unlock()
 	defer g.recordBytes.Store(0) // other writers wait until then
 	space, err := g.measure()
-	limit := space.free < space.recordFloor || g.recordsLimited && space.free < 2*space.recordFloor
+	if err != nil {
+		return err
+	}
+	limit, err := g.mustLimitRecords(ctx, e, space)
 	if err != nil || limit == g.recordsLimited {
 		return err
 	}
@@ -112,7 +116,7 @@ func (g *diskGuard) resizeRecords(ctx context.Context, e *Server) error {
 		info.Config.MaxBytes = g.cfg.RecordBytes
 		if limit {
 			info.Config.MaxBytes = min(g.cfg.RecordBytes, max(int64(info.State.Bytes), minRecordBytes))
-			g.cfg.Log.Warn("the disk is full, so new results replace the oldest ones; free some space", "dir", g.cfg.Dir, "free", space.free)
+			g.cfg.Log.Warn("the disk has no room for more results, so new results replace the oldest ones; free some space", "dir", g.cfg.Dir, "free", space.free)
 		}
 	})
 	if err != nil {
@@ -120,4 +124,26 @@ func (g *diskGuard) resizeRecords(ctx context.Context, e *Server) error {
 	}
 	g.recordsLimited = limit
 	return nil
+}
+
+// mustLimitRecords wants twice the room before it lifts a limit. The caller holds mu.
+func (g *diskGuard) mustLimitRecords(ctx context.Context, e *Server, space diskSpace) (bool, error) {
+	margin := int64(1)
+	if g.recordsLimited {
+		margin = 2
+	}
+	room := space.free - space.reserve
+	if isFull := space.free < margin*space.recordFloor; isFull || room >= margin*g.cfg.RecordBytes {
+		return isFull, nil
+	}
+	records, err := e.streams.JetStream.Stream(ctx, e.cfg.Records)
+	if err != nil {
+		return false, err
+	}
+	queue, err := e.streams.JetStream.Stream(ctx, e.cfg.Queue)
+	if err != nil {
+		return false, err
+	}
+	room += int64(queue.CachedInfo().State.Bytes)
+	return margin*int64(records.CachedInfo().State.Bytes) > max(room, MinDiskReserve/2), nil
 }
