@@ -80,12 +80,12 @@ func TestOnlyNewDeadLettersRaiseAnEvent(t *testing.T) {
 		weir := env.start(0, events.configure)
 		time.Sleep(2 * time.Minute)
 		events.expect(t, "after a restart")
-		if err := weir.DeleteDeadLetter(t.Context(), first); err != nil {
+		if err := weir.DeleteDeadLetter(env.t.Context(), first); err != nil {
 			t.Fatal(err)
 		}
 		time.Sleep(2*time.Minute + time.Second/2) // between two counts
 		events.expect(t, "after a deletion")
-		if _, err := weir.ResendDeadLetter(t.Context(), second); err != nil {
+		if _, err := weir.ResendDeadLetter(env.t.Context(), second); err != nil {
 			t.Fatal(err)
 		}
 		time.Sleep(5 * time.Second)

@@ -120,7 +120,7 @@ func TestReleasedValuesRemain(t *testing.T) {
 	inValues, isRead := defaults(t, chartDir), readByTemplates(t)
 	for path, s := range schemas(t) {
 		for _, what := range s.accepts() {
-			offered[path+" accepts "+what] = true
+			offered[strings.TrimSpace(path+" accepts "+what)] = true // a choice may be empty
 		}
 		if _, ok := inValues[path]; ok {
 			offered[path+" is in values.yaml"] = true
