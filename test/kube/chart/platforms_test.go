@@ -97,6 +97,12 @@ func TestNetworkPolicyAdmitsNamedSources(t *testing.T) {
 	}
 }
 
+func TestEmbeddedStoreSyncsByDefault(t *testing.T) {
+	if !strings.Contains(render(t, chartDir, "store.embedded=true"), `{name: WEIR_NATS_SYNC, value: "always"}`) {
+		t.Error("WEIR_NATS_SYNC is not always")
+	}
+}
+
 // Only the configuration of an external server decides when it writes to disk.
 func TestSyncAlwaysNeedsTheEmbeddedStore(t *testing.T) {
 	for _, url := range []string{"store.nats.url", "env.WEIR_NATS_URL"} {

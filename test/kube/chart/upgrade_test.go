@@ -108,6 +108,9 @@ func TestReusedValuesRenderLikeNewOnes(t *testing.T) {
 			}
 		}
 	}
+	for _, name := range []string{"all on", "store.embedded"} {
+		cases[name] = append(cases[name], "store.sync=interval") // the earlier default, which Helm passes on like a choice
+	}
 	for _, name := range slices.Sorted(maps.Keys(cases)) {
 		t.Run(name, func(t *testing.T) {
 			want := render(t, chartDir, cases[name]...)
