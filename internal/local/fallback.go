@@ -55,6 +55,21 @@ func (w *workload) hasAlternative() bool {
 	return f.working.hasOneReplicaAtMost() || w.def.hasOneReplicaAtMost()
 }
 
+// pendingAlternative returns the definition that may yet start in place of the present one, or nil. A process that has
+// run for long counts as working however it ends, so the one before it is not needed again.
+func (w *workload) pendingAlternative() *functionDefinition {
+	hasRunLong := func(r *replica) bool {
+		return r.def.sameProcess(w.def) && w.isStarted(r) && time.Since(r.runningSince) >= restartBackoffResetTime
+	}
+	switch {
+	case w.fallback.rejected != nil:
+		return w.fallback.rejected
+	case w.hasAlternative() && !slices.ContainsFunc(w.active, hasRunLong):
+		return w.fallback.working
+	}
+	return nil
+}
+
 // abandonVersion replaces the definition of r, whose start has failed, by its alternative. It changes nothing while
 // another replica can serve, or while the cause may be a dependency that has yet to start.
 func (r *replica) abandonVersion(failure function.FailedVersion) (abandoned bool) {

@@ -30,6 +30,26 @@ func (p *Provider) reload(retry bool) error {
 	return nil
 }
 
+// DirectoriesInUse returns the working directories in which a replica runs, or may start without another reload.
+func (p *Provider) DirectoriesInUse() (dirs []string) {
+	p.reloading.Lock() // a reload that has read its functions is about to use them
+	defer p.reloading.Unlock()
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	replicas := slices.Clone(p.retired)
+	for _, w := range p.functions {
+		replicas = append(replicas, w.active...)
+		dirs = append(dirs, w.def.directory)
+		if d := w.pendingAlternative(); d != nil {
+			dirs = append(dirs, d.directory)
+		}
+	}
+	for _, r := range replicas {
+		dirs = append(dirs, r.def.directory)
+	}
+	return dirs
+}
+
 func (p *Provider) applyStackDefinitions(s *stackDefinitions, retry bool) {
 	var changed []*workload
 	known := map[function.Ref]bool{}

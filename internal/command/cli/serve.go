@@ -25,6 +25,8 @@ type serverLaunch struct {
 	started func(context.Context, *server.Server)
 	// stopping, if not nil, is called at the first signal to stop.
 	stopping func()
+	// reloading, if not nil, is called at HUP, before the server reloads.
+	reloading func()
 	// hangupStops makes HUP mean that the terminal was closed, not that a file has changed.
 	hangupStops bool
 }
@@ -98,13 +100,19 @@ func (l *serverLaunch) serve() (err error) {
 		signal.Notify(stop, syscall.SIGHUP)
 	}
 	watchesTerminal := !l.hangupStops && !underNohup && usesTerminal()
+	reloadStack := func() {
+		if l.reloading != nil {
+			l.reloading()
+		}
+		w.Reload()
+	}
 	go func() {
-		if watchesTerminal && reloadUntilTerminalCloses(reload, process.HasTerminal, w.Reload) {
+		if watchesTerminal && reloadUntilTerminalCloses(reload, process.HasTerminal, reloadStack) {
 			stop <- syscall.SIGHUP
 			return
 		}
 		for range reload {
-			w.Reload()
+			reloadStack()
 		}
 	}()
 	drain, startDrain := context.WithCancelCause(context.Background())

@@ -70,21 +70,38 @@ func (l *serverLaunch) buildAndServe(file string) error {
 		return err
 	}
 	defer unlock()
-	project, err := build.New(build.Config{Stack: file, Dir: dir, Output: l.Output, Weir: weirModuleSource(l.Version, l.Commit)})
+	project, err := build.New(build.Config{
+		Stack: file, Dir: dir, OwnFiles: l.ownFiles(dir), Output: l.Output, Weir: weirModuleSource(l.Version, l.Commit),
+	})
 	if err != nil {
 		return err
 	}
+	defer project.Close()
 	if err := project.Build(context.Background()); err != nil {
 		return err
 	}
 	defer l.useProjectStore(file, project.FunctionNames())()
 	l.Local = func(c *local.Config) { c.Load = project.Load }
+	l.reloading = project.Refresh
 	l.started = func(ctx context.Context, w *server.Server) {
 		go w.LogFunctionURLs(ctx)
 		go pruneOtherProjects(dir)
-		project.Watch(ctx, w.ApplyChanges, w.RejectStack)
+		project.Watch(ctx, w)
 	}
 	return l.serve()
+}
+
+// ownFiles returns the places to which weir writes. They may be in the project, as nohup.out is.
+func (l *serverLaunch) ownFiles(buildDir string) []string {
+	state, _ := server.StateDir() // without one, weir writes nothing there
+	own := []string{"/dev/stdout", "/dev/stderr", filepath.Dir(buildDir), state, os.TempDir()}
+	if data := l.config.DataDir; data != "" {
+		own = append(own, data)
+		for _, name := range []string{"jetstream", "password", "secret-links", "sizes"} { // data may be a handler's folder itself
+			own = append(own, filepath.Join(data, name))
+		}
+	}
+	return own
 }
 
 // pruneOtherProjects deletes the unused dependencies of the projects that are not running, and may never run again.

@@ -64,6 +64,8 @@ type backend struct {
 	applyChanges func() error    // likewise, after files have changed
 	reject       func(error)     // reports an invalid stack file; nil for Kubernetes
 	hurry        func()          // ends the wait for stopping replicas; nil for Kubernetes
+	// directoriesInUse is that of the local provider, or nil.
+	directoriesInUse func() []string
 	// countRunnable is that of the local provider, or nil.
 	countRunnable func(function.Ref) (threads, handlers int)
 	namespace     string // of functions that are called without one
@@ -88,11 +90,17 @@ func (w *Server) newBackend() (backend, error) {
 	if err != nil {
 		return backend{}, err
 	}
-	return backend{provider: p, logs: p, reload: p.Reload, applyChanges: p.ApplyChanges, reject: p.RejectStack, hurry: p.ForceStop, countRunnable: p.CountRunnable, namespace: namespace}, nil
+	return backend{
+		provider: p, logs: p, reload: p.Reload, applyChanges: p.ApplyChanges, reject: p.RejectStack, hurry: p.ForceStop,
+		directoriesInUse: p.DirectoriesInUse, countRunnable: p.CountRunnable, namespace: namespace,
+	}, nil
 }
 
 // RejectStack is local.Provider.RejectStack. It needs the local provider.
 func (w *Server) RejectStack(err error) { w.reject(err) }
+
+// DirectoriesInUse is local.Provider.DirectoriesInUse. It needs the local provider.
+func (w *Server) DirectoriesInUse() []string { return w.directoriesInUse() }
 
 // IsHibernationEnabled reports whether the idle handlers of a function hibernate.
 func (w *Server) IsHibernationEnabled(ref function.Ref) bool {

@@ -11,8 +11,6 @@ import (
 	"testing"
 
 	"go.yaml.in/yaml/v3"
-
-	"github.com/weir-run/weir/internal/local/stack"
 )
 
 // write writes files below dir: path, text, path, text …
@@ -37,8 +35,8 @@ func buildStack(t *testing.T, functions string) (stack, output string) {
 	sources := t.TempDir()
 	write(t, sources, "stack.yaml", "functions:\n"+functions,
 		"template/sh/template.yml", "language: sh\n", "template/sh/Dockerfile", shellDockerfile, "template/sh/index.sh", "",
-		"hello/handler.sh", "", "escape/handler.sh", "")
-	if err := os.Symlink("/etc", filepath.Join(sources, "escape", "etc")); err != nil {
+		"hello/handler.sh", "")
+	if err := os.Symlink(t.TempDir(), filepath.Join(sources, "escape")); err != nil {
 		t.Fatal(err)
 	}
 	return buildProject(t, sources)
@@ -53,6 +51,7 @@ func buildProject(t *testing.T, sources string) (stack, output string) {
 	if err != nil {
 		t.Fatal(err)
 	}
+	t.Cleanup(p.Close)
 	if err := p.Build(context.Background()); err != nil {
 		return "", err.Error()
 	}
@@ -104,13 +103,8 @@ func TestVirtualEnvironmentIsSkipped(t *testing.T) {
 	if err := os.Symlink("/bin/sh", filepath.Join(sources, "hello", "env", "python")); err != nil {
 		t.Fatal(err)
 	}
-	if stack, output := buildProject(t, sources); !strings.Contains(stack, "fprocess: sh ./index.sh") {
+	if stack, output := buildProject(t, sources); !strings.Contains(stack, "fprocess: sh ./index.sh") || strings.Contains(output, "left out") {
 		t.Errorf("%s\n%s", stack, output)
-	}
-	p, f := &Project{sources: sources}, &stack.Function{Lang: "dockerfile", Handler: "hello"}
-	before := p.functionChecksum(f, nil)
-	if write(t, sources, "hello/env/lib/package.py", ""); p.functionChecksum(f, nil) != before {
-		t.Error("a new package in the virtual environment causes a build")
 	}
 }
 

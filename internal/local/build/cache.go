@@ -1,6 +1,7 @@
 package build
 
 import (
+	"context"
 	"errors"
 	"io/fs"
 	"os"
@@ -10,6 +11,10 @@ import (
 )
 
 const (
+	// buildDirPattern matches the directories of builds in the directory of a function.
+	buildDirPattern = "build-*"
+	// pruneBuildsInterval is how often Watch deletes the builds from which nothing runs.
+	pruneBuildsInterval = 2 * time.Second
 	// rebuildInterval is the time between attempts to replace a deleted build. They may need a network that is down.
 	rebuildInterval = 30 * time.Second
 	// usedMarkerFile has the time of the last use of a set of dependencies as its modification time.
@@ -34,27 +39,70 @@ func (b cachedBuild) isDeleted() bool {
 	return lacksMarker(b.dir) || slices.ContainsFunc(b.dependencies, lacksMarker)
 }
 
-// forgetDeletedBuilds makes Watch build the functions again whose files are gone.
-func (p *Project) forgetDeletedBuilds(now time.Time) {
-	for name, f := range p.functions {
-		if f.entry == nil || !needsBuild(f.entry) || now.Before(f.rebuildAt) {
-			continue
+// removeAllBuilds deletes the builds in a Config.Dir, but not their dependencies.
+func removeAllBuilds(projectDir string) error {
+	names, _ := fs.Glob(os.DirFS(projectDir), "*/"+buildDirPattern) // the pattern is valid
+	for _, name := range names {
+		if err := os.RemoveAll(filepath.Join(projectDir, name)); err != nil {
+			return err
 		}
-		if f.builds[len(f.builds)-1].isDeleted() {
-			p.printPrefixed(name, "its build was deleted from the cache; building it again")
-			p.sum, f.sum, f.rebuildAt = "", "", now.Add(rebuildInterval)
+	}
+	return nil
+}
+
+// prune deletes what is no longer needed, until ctx is done.
+func (p *Project) prune(ctx context.Context, directoriesInUse func() []string) {
+	p.pruneDependencies()
+	builds, dependencies := time.Tick(pruneBuildsInterval), time.Tick(pruneInterval)
+	for {
+		select {
+		case <-ctx.Done():
+			return
+		case <-builds:
+			p.pruneBuilds(directoriesInUse)
+		case <-dependencies:
+			p.pruneDependencies()
 		}
+	}
+}
+
+// pruneBuilds deletes the builds that Load no longer returns, and that the server does not use.
+func (p *Project) pruneBuilds(directoriesInUse func() []string) {
+	var unused []string
+	p.mu.Lock()
+	for _, f := range p.functions {
+		for _, b := range f.builds {
+			if f.built == nil || b.dir != f.built.Directory {
+				unused = append(unused, b.dir)
+			}
+		}
+	}
+	p.mu.Unlock()
+	if len(unused) == 0 {
+		return
+	}
+	inUse := directoriesInUse() // only now, because the server may have loaded one of them a moment ago
+	unused = slices.DeleteFunc(unused, func(dir string) bool { return slices.Contains(inUse, dir) })
+	for _, dir := range unused {
+		_ = os.RemoveAll(dir) // Close tries again
+	}
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	for _, f := range p.functions {
+		f.builds = slices.DeleteFunc(f.builds, func(b cachedBuild) bool { return slices.Contains(unused, b.dir) })
 	}
 }
 
 // pruneDependencies deletes the sets of dependencies that no build has needed for maxUnusedTime.
 func (p *Project) pruneDependencies() {
 	var needed []string
+	p.mu.Lock()
 	for _, f := range p.functions {
 		for _, b := range f.builds {
 			needed = append(needed, b.dependencies...)
 		}
 	}
+	p.mu.Unlock()
 	for _, dir := range needed {
 		markUsed(dir)
 	}

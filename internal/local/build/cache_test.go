@@ -17,7 +17,7 @@ func TestOnlyLongUnusedDependenciesAreDeleted(t *testing.T) {
 	}
 	write(t, dir, "f/node-unmarked/"+completeMarkerFile, "")
 	builds := []cachedBuild{{dependencies: []string{filepath.Join(dir, "f/python-needed")}}}
-	(&Project{cfg: Config{Dir: dir}, functions: map[string]*builtFunction{"f": {builds: builds}}}).pruneDependencies()
+	(&Project{cfg: Config{Dir: dir}, functions: map[string]*projectFunction{"f": {builds: builds}}}).pruneDependencies()
 	left, _ := filepath.Glob(filepath.Join(dir, "*/*"))
 	old, _ := filepath.Glob(filepath.Join(dir, "*/*-old"))
 	if len(left) != 3 || len(old) > 0 || len(UnusedDependencies(dir)) > 0 {

@@ -9,6 +9,7 @@ import (
 	"path/filepath"
 
 	"github.com/weir-run/weir/internal/base/buildinfo"
+	"github.com/weir-run/weir/internal/local/sources"
 )
 
 // WeirModuleSource is where builds get weir's Go module for the handlers that import it.
@@ -61,7 +62,7 @@ func (b *builder) setWeirModuleVersion(ctx context.Context) error {
 		return err
 	}
 	defer func() { _ = sums.Close() }()
-	if err := copyFile(sums, filepath.Join(b.dir, "go.sum"), 0o600); err != nil {
+	if err := sources.WriteFile(filepath.Join(b.dir, "go.sum"), sums, 0o600); err != nil {
 		return err
 	}
 	return b.run(ctx, b.dir, "go", "mod", "edit", "-replace="+buildinfo.Module+"="+source.Checkout)

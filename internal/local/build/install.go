@@ -102,6 +102,10 @@ func (b *builder) cachedDependencyDir(kind string, content []byte, install func(
 	if err := install(dir); err != nil {
 		return "", err
 	}
+	// Dependencies outlast a power cut, after which the marker must not be there without them.
+	if err := syncFileSystem(dir); err != nil {
+		return "", err
+	}
 	return dir, os.WriteFile(filepath.Join(dir, completeMarkerFile), nil, 0o600)
 }
 

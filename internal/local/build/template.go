@@ -1,6 +1,7 @@
 package build
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -11,6 +12,7 @@ import (
 	"strings"
 
 	"github.com/weir-run/weir/internal/base/buildinfo"
+	"github.com/weir-run/weir/internal/local/sources"
 )
 
 // openFaaSTemplateNames are the built-in templates whose names OpenFaaS uses too, in part for other handlers.
@@ -18,10 +20,10 @@ var openFaaSTemplateNames = []string{"bash-streaming", "golang-http", "node", "p
 
 // findTemplate returns the template.yml of the function's template, and a function that copies the
 // template to the build. dir is where the project may have it; otherwise it is a built-in one.
-func (b *builder) findTemplate(root *os.Root, dir string) (settings []byte, copyTemplate func() error, err error) {
+func (b *builder) findTemplate(ctx context.Context, root *os.Root, dir string) (settings []byte, copyTemplate func() error, err error) {
 	if _, err := root.Lstat(dir); !errors.Is(err, fs.ErrNotExist) {
 		settings, err := root.ReadFile(filepath.Join(dir, "template.yml"))
-		return settings, func() error { return copyTree(root, dir, b.dir) }, err
+		return settings, func() error { return b.copier.Copy(ctx, sources.Folder{Path: dir}, b.dir) }, err
 	}
 	lang := filepath.Base(dir)
 	builtIn := slices.Contains(BuiltInNames(), lang)
@@ -41,7 +43,7 @@ func (b *builder) findTemplate(root *os.Root, dir string) (settings []byte, copy
 	if _, noted := b.project.noted.LoadOrStore(b.name+" "+lang, true); !noted {
 		b.project.printPrefixed(b.name, note)
 	}
-	if err := checkHandlerFile(root, lang, b.entry.Handler); err != nil {
+	if err := checkHandlerFile(b.copier.Listing, lang, b.entry.Handler); err != nil {
 		return nil, nil, err
 	}
 	settings, err = fs.ReadFile(BuiltInTemplates(), path.Join(lang, "template.yml"))
@@ -56,15 +58,12 @@ var handlerFiles = map[string][]string{
 	"python3-http":   {"handler.py", "handler"},
 }
 
-func checkHandlerFile(root *os.Root, lang, handler string) error {
-	if _, err := root.Stat(handler); err != nil {
+func checkHandlerFile(listing *sources.Listing, lang, handler string) error {
+	if err := listing.Err(sources.Folder{Path: handler, IsHandler: true}); err != nil {
 		return fmt.Errorf("handler: %w", err)
 	}
 	names := handlerFiles[lang]
-	exists := func(name string) bool {
-		_, err := root.Stat(filepath.Join(handler, name))
-		return err == nil
-	}
+	exists := func(name string) bool { return listing.Has(filepath.Join(handler, name)) }
 	if len(names) > 0 && !slices.ContainsFunc(names, exists) {
 		return fmt.Errorf("%s has no %s, which the template %s runs: create it, or rename your file", handler, names[0], lang)
 	}
@@ -96,5 +95,8 @@ func copyBuiltInFile(name, to string) error {
 	if err != nil {
 		return err
 	}
-	return copyFile(f, to, info.Mode().Perm())
+	if err := os.MkdirAll(filepath.Dir(to), 0o700); err != nil {
+		return err
+	}
+	return sources.WriteFile(to, f, info.Mode().Perm())
 }

@@ -10,6 +10,16 @@ import (
 	"time"
 )
 
+// testServer runs nothing, and expects valid stack files.
+type testServer struct {
+	t     *testing.T
+	apply func()
+}
+
+func (s testServer) ApplyChanges()              { s.apply() }
+func (s testServer) RejectStack(err error)      { s.t.Error(err) }
+func (s testServer) DirectoriesInUse() []string { return nil }
+
 // A file that has lost its last lines is used only when the rest does not follow.
 func TestWatchWaitsForRestOfFile(t *testing.T) {
 	const start, rest = "functions:\n  a: {fprocess: cat}\n", "  b: {fprocess: cat}\n"
@@ -26,7 +36,7 @@ func TestWatchWaitsForRestOfFile(t *testing.T) {
 			t.Fatal(err)
 		}
 		var reloads atomic.Int32
-		go p.Watch(ctx, func() { reloads.Add(1) }, func(err error) { t.Error(err) })
+		go p.Watch(ctx, testServer{t, func() { reloads.Add(1) }})
 		for i, step := range []struct {
 			text               string
 			wait               time.Duration

@@ -58,7 +58,7 @@ func (r *Reader) CurrentChecksum() (sum string, shortened bool) {
 			continue // it would take the content away from Read
 		}
 		now[path] = decodeText(readRegularFile(path))
-		writing = writing || r.writing && isBeingWritten(path)
+		writing = writing || r.writing && IsBeingWritten(path)
 		if r.last != nil && strings.TrimSpace(now[path]) != "" {
 			rest, isStart := strings.CutPrefix(r.last.sources[path], now[path])
 			shortened = shortened || isStart && strings.TrimSpace(rest) != ""
@@ -89,7 +89,7 @@ func (f *File) checkNotTruncated(last *File) error {
 		switch {
 		case strings.TrimSpace(text) == "":
 			return fmt.Errorf("%s is empty or missing. To remove its variables, remove it from environment_file", path)
-		case lost && isBeingWritten(path):
+		case lost && IsBeingWritten(path):
 			return fmt.Errorf("%s %w", path, errStillBeingWritten)
 		case lost && strings.HasPrefix(old, text) && strings.HasSuffix(strings.TrimSpace(text), ":"):
 			return at.Errorf("the file seems to be cut off after this key. If it is complete, remove the key")

@@ -7,9 +7,9 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// isBeingWritten reports whether a process is known to have a regular file open for writing. Linux
+// IsBeingWritten reports whether a process is known to have a regular file open for writing. Linux
 // then refuses a read lease.
-func isBeingWritten(path string) bool {
+func IsBeingWritten(path string) bool {
 	if info, err := os.Stat(path); err != nil || !info.Mode().IsRegular() {
 		return false
 	}

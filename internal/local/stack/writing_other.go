@@ -2,5 +2,5 @@
 
 package stack
 
-// isBeingWritten reports whether a process is known to have a file open for writing.
-func isBeingWritten(path string) bool { return false }
+// IsBeingWritten reports whether a process is known to have a file open for writing.
+func IsBeingWritten(path string) bool { return false }

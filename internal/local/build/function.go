@@ -1,0 +1,230 @@
+package build
+
+import (
+	"context"
+	"encoding/json"
+	"fmt"
+	"os"
+	"path/filepath"
+	"slices"
+	"time"
+
+	"github.com/weir-run/weir/internal/local/sources"
+	"github.com/weir-run/weir/internal/local/stack"
+)
+
+// maxNotes limits what one function says about files that it leaves out or does not follow.
+const maxNotes = 10
+
+// projectFunction is a function of the stack file with its builds.
+type projectFunction struct {
+	project *Project
+	name    string
+	watcher *sources.Watcher
+
+	// The Project's mu guards these fields.
+	wanted  *stack.Function // the entry in the stack file, or nil if it was removed
+	built   *stack.Function // the result of the last successful build, or nil
+	failure string          // of the last attempt, or ""
+	builds  []cachedBuild   // those on the disk, oldest first
+	// keyed is the last entry with weir/keys, until the function is built without them.
+	keyed *stack.Function
+	// refresh asks for a build even if only output has changed, or if the last attempt has failed.
+	refresh bool
+
+	// Only update uses these.
+	settings  string // of the last attempt
+	latest    cachedBuild
+	copies    sources.Copies // of latest
+	rebuildAt time.Time      // the earliest time for another attempt to replace a deleted build
+	notes     []string
+}
+
+// want sets the entry of the stack file. The caller holds the Project's mu.
+func (f *projectFunction) want(e *stack.Function) {
+	f.wanted = e
+	if e != nil && hasKeys(e) {
+		f.keyed = e
+	}
+	f.watcher.Hurry()
+}
+
+// runnable returns what the provider is to run, or nil if there is no build yet. The caller holds the Project's mu.
+func (f *projectFunction) runnable() *stack.Function {
+	if !needsBuild(f.wanted) {
+		return f.wanted.Clone()
+	}
+	if f.built == nil {
+		return nil
+	}
+	e := f.built.Clone()
+	e.Position, e.Keys = f.wanted.Position, f.wanted.Keys // lines move without a new build
+	e.Labels, e.Annotations = f.wanted.Labels, f.wanted.Annotations
+	if f.keyed != nil && !hasKeys(e) {
+		e.Labels = withKeysOf(f.keyed.Labels, e.Labels)
+		e.Annotations = withKeysOf(f.keyed.Annotations, e.Annotations)
+	}
+	e.BuildError = f.failure
+	return e
+}
+
+// follow builds the function after each change, until ctx is done.
+func (f *projectFunction) follow(ctx context.Context) {
+	for f.watcher.Wait(ctx) {
+		f.update(ctx, true)
+	}
+}
+
+// update looks at the function's files, and builds it if there is a reason.
+func (f *projectFunction) update(ctx context.Context, waitForRest bool) {
+	p := f.project
+	p.mu.Lock()
+	e, extra := f.wanted, p.file.Copy
+	p.mu.Unlock()
+	stackFile := filepath.Join(p.dir, filepath.Base(p.cfg.Stack))
+	listing, changes, ready := f.watcher.Look(sources.Selection{Stack: stackFile, Folders: foldersOf(e, extra), Own: p.cfg.OwnFiles})
+	if waitForRest && !ready {
+		return
+	}
+	if waitForRest && len(changes.Sources) > 0 {
+		p.awaitStack(ctx)
+	}
+	if f.isOutdated(e) { // want has asked for another look
+		return
+	}
+	settings := buildSettings(e, extra)
+	if f.hasReasonToBuild(changes) || settings != f.settings {
+		f.settings = settings
+		f.watcher.MarkBuilt()
+		f.build(ctx, e, listing, extra)
+	}
+	f.removeKeys(e)
+}
+
+func (f *projectFunction) isOutdated(e *stack.Function) bool {
+	f.project.mu.Lock()
+	defer f.project.mu.Unlock()
+	return e != f.wanted
+}
+
+// buildSettings returns all that a build reads from the stack file.
+func buildSettings(e *stack.Function, extra []string) string {
+	if e == nil {
+		return ""
+	}
+	settings := *e
+	settings.Position, settings.Keys = stack.Position{}, nil
+	settings.Labels, settings.Annotations = nil, nil
+	text, _ := json.Marshal([]any{settings, extra}) // they have only text and booleans
+	return string(text)
+}
+
+// hasReasonToBuild reports whether the files need a build, and prints why.
+func (f *projectFunction) hasReasonToBuild(changes sources.Changes) bool {
+	p := f.project
+	p.mu.Lock()
+	refresh, failed, removed := f.refresh, f.failure != "", f.wanted == nil
+	f.refresh = false
+	p.mu.Unlock()
+	changed := changes.Sources
+	if refresh {
+		changed = slices.Concat(changed, changes.Output, changes.Unfinished)
+	}
+	switch {
+	case removed:
+		return false
+	case len(changed) == 1:
+		p.printPrefixed(f.name, fmt.Sprintf("building again, because %q has changed", changed[0]))
+		return true
+	case len(changed) > 1:
+		p.printPrefixed(f.name, fmt.Sprintf("building again, because %d files have changed, such as %q", len(changed), changed[0]))
+		return true
+	case f.latest.dir != "" && time.Now().After(f.rebuildAt) && f.latest.isDeleted():
+		p.printPrefixed(f.name, "its build was deleted from the cache; building it again")
+		f.rebuildAt = time.Now().Add(rebuildInterval)
+		return true
+	}
+	for _, path := range changes.Output {
+		f.note(fmt.Sprintf("%q has changed, but is no source, so it starts no build; if the function reads it, send SIGHUP to weir", path))
+	}
+	return refresh && failed
+}
+
+// note prints a message once.
+func (f *projectFunction) note(message string) {
+	if len(f.notes) < maxNotes && !slices.Contains(f.notes, message) {
+		f.notes = append(f.notes, message)
+		f.project.printPrefixed(f.name, message)
+	}
+}
+
+// build makes the function's next version, and publishes it or its failure. For a removed function, e is nil.
+func (f *projectFunction) build(ctx context.Context, e *stack.Function, listing *sources.Listing, extra []string) {
+	p := f.project
+	hasFiles := e != nil && needsBuild(e)
+	var err error
+	if hasFiles {
+		e = e.Clone()
+		err = f.buildFiles(ctx, e, listing, extra)
+	} else {
+		f.latest, f.copies = cachedBuild{}, nil
+	}
+	if ctx.Err() != nil {
+		return
+	}
+	if err != nil {
+		p.printPrefixed(f.name, "not built: "+err.Error()+"\nit is defined in "+e.Position.String())
+	}
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if err != nil {
+		f.failure = err.Error()
+	} else {
+		f.built, f.failure = e, ""
+	}
+	if hasFiles && err == nil {
+		f.builds = append(f.builds, f.latest)
+	}
+	if hasFiles {
+		p.publish()
+	}
+}
+
+// buildFiles builds in a new directory, because the last build may still be running. It completes e.
+func (f *projectFunction) buildFiles(ctx context.Context, e *stack.Function, listing *sources.Listing, extra []string) error {
+	parent := filepath.Join(f.project.cfg.Dir, f.name)
+	if err := os.MkdirAll(parent, 0o700); err != nil {
+		return err
+	}
+	dir, err := os.MkdirTemp(parent, buildDirPattern)
+	if err != nil {
+		return err
+	}
+	copier := &sources.Copier{Listing: listing, Previous: f.copies, Made: sources.Copies{}}
+	b := &builder{project: f.project, name: f.name, dir: dir, entry: e, copier: copier}
+	err = b.build(ctx, extra)
+	for _, message := range slices.Concat(listing.Skipped, copier.Skipped) {
+		f.note(message)
+	}
+	if err != nil {
+		_ = os.RemoveAll(dir) // Close tries again
+		return err
+	}
+	f.latest = cachedBuild{dir: dir, dependencies: b.dependencies}
+	f.copies = copier.Made
+	f.rebuildAt = time.Time{}
+	return nil
+}
+
+// removeKeys opens the function if e, which is built from the present sources, has no keys.
+func (f *projectFunction) removeKeys(e *stack.Function) {
+	p := f.project
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	isCurrent := e == f.wanted && f.failure == ""
+	if f.keyed == nil || !isCurrent || (e != nil && hasKeys(e)) {
+		return
+	}
+	f.keyed = nil
+	p.publish()
+}
