@@ -21,7 +21,7 @@ const (
 	// minLookInterval is the time between two looks without a notification. It grows by lookIntervalPerEntry for each
 	// file of the project, so that looking takes about 0.5 % of a processor.
 	minLookInterval      = time.Second
-	lookIntervalPerEntry = time.Millisecond
+	lookIntervalPerEntry = 2 * time.Millisecond
 	// entriesPerDirectory is how many files take as long to list as a directory.
 	entriesPerDirectory = 5
 	// notificationDelay collects the notifications of a file that is written very often.
