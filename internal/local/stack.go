@@ -39,6 +39,7 @@ func (cfg Config) load() (*stackDefinitions, error) {
 		}
 	}
 	r.checkGroupConflicts()
+	r.checkOwnPorts()
 	r.resolveDependencies()
 	if errors.Join(r.errs...) != nil {
 		for _, warning := range r.warnings { // it may be the cause

@@ -72,6 +72,7 @@ var settings = []setting{
 	{perLabelSystem{weirPrefix + "upstream-reuse", "", ""}, perLabelSystem{}, (*parser).readUpstreamReuse},
 	{perLabelSystem{weirPrefix + "port", "", ""}, perLabelSystem{}, (*parser).readPort},
 	{perLabelSystem{weirPrefix + "metrics-port", "", ""}, perLabelSystem{}, (*parser).readMetricsPort},
+	{perLabelSystem{ListenAnnotation, "", ""}, perLabelSystem{}, (*parser).readListen},
 	{perLabelSystem{weirPrefix + "service", "", ""}, perLabelSystem{}, (*parser).readService},
 	{perLabelSystem{weirPrefix + "ready-at-zero", "", ""}, perLabelSystem{}, (*parser).readReadyAtZero},
 	{perLabelSystem{PageAnnotation, "", ""}, perLabelSystem{}, (*parser).readPage},

@@ -114,6 +114,7 @@ func TestEverySettingHasAnEffect(t *testing.T) {
 		"weir/owner-keys":           HashKey("owner"),
 		"weir/cors":                 "true",
 		"weir/port":                 "3000",
+		"weir/listen":               "4873",
 		"weir/metrics-port":         "9081",
 		"weir/service":              "auto",
 		"weir/ready-at-zero":        "true",

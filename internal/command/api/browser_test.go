@@ -69,8 +69,8 @@ func TestForwardedPrefix(t *testing.T) {
 	}
 }
 
-// TestBrowserStaysBelowPrefix: a browser is kept at the path of a function. Nothing changes for other
-// clients, or behind a proxy, which may have changed the path.
+// TestBrowserStaysBelowPrefix: a browser is kept at the path of a function, and so is any client at a redirect. Nothing
+// changes behind a proxy, which may have changed the path.
 func TestBrowserStaysBelowPrefix(t *testing.T) {
 	t.Parallel()
 	a := newWebApp(t)
@@ -102,7 +102,14 @@ func TestBrowserStaysBelowPrefix(t *testing.T) {
 		{"", "/function/app/?to=//gateway.example.com/home", navigation, 303, "/function/app/home"},
 		{"", "/function/app/?to=//gateway.example.com.other.example", navigation, 303, "//gateway.example.com.other.example"},
 		{"", "/function/app/?to=%3Fpage=2", navigation, 303, "?page=2"},
-		{"", "/function/app/?to=/home", "", 303, "/home"},
+		{"", "/function/app/?to=/home", "", 303, "/function/app/home"},
+		{"POST", "/function/app/orders?to=http://gateway.example.com/orders/", "", 303, "/function/app/orders/"},
+		{"", "/function/app?to=login", "", 303, "/function/app/login"},
+		{"", "/function/app?to=../function/echo", "", 303, "../function/echo"},
+		{"", "/function/app?to=mailto:a", "", 303, "mailto:a"},
+		{"", "/function/app?to=%5C%5Cother.example", "", 303, `\\other.example`},
+		{"", "/function/app/?to=/home", "X-Real-IP: 10.0.0.1", 303, "/home"},
+		{"", "/function/app/?to=/home", "X-Forwarded-Proto: https", 303, "/home"},
 		{"", "/function/app/?to=/home", navigation + "X-Forwarded-Host: shop.example", 303, "/home"},
 		{"", "/?to=/home", navigation + "Host: app.localhost", 303, "/home"},
 		{"", "/function/app/new?to=/home", navigation, 201, "/home"},
@@ -131,6 +138,15 @@ func TestBrowserStaysBelowPrefix(t *testing.T) {
 		if location := rec.Header().Get("Location"); rec.Code != c.status || location != c.location {
 			t.Errorf("%+v: %d to %q", c, rec.Code, location)
 		}
+	}
+}
+
+// nginx adds no header unless it is told to, but its HTTP/1.0 gives it away.
+func TestRedirectBehindBareProxyStays(t *testing.T) {
+	t.Parallel()
+	rec := newWebApp(t).request("GET", "/function/app/?to=/home", "", func(r *http.Request) { r.ProtoMinor = 0 })
+	if location := rec.Header().Get("Location"); location != "/home" {
+		t.Errorf("got %d to %q", rec.Code, location)
 	}
 }
 

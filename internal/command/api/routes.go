@@ -5,6 +5,7 @@ import (
 	"strings"
 
 	"github.com/weir-run/weir/internal/base/contract"
+	"github.com/weir-run/weir/internal/base/function"
 	"github.com/weir-run/weir/internal/http/httpserver"
 	"github.com/weir-run/weir/internal/scale/fleet"
 	"github.com/weir-run/weir/internal/scale/gateway"
@@ -178,7 +179,7 @@ func isRoutePath(target string) bool {
 }
 
 // ServeHTTP routes a request to the function that its Host names, else to the
-// first route that matches its path and method. Paths are compared as they were
+// first route that matches its path and method, else to Config.Root. Paths are compared as they were
 // sent. They are not decoded, cleaned or redirected, so a protected path has
 // only one spelling, and a function gets its path unchanged.
 func (a *API) ServeHTTP(w http.ResponseWriter, r *http.Request) {
@@ -232,6 +233,8 @@ func (a *API) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	case allow != nil:
 		w.Header().Set("Allow", strings.Join(allow, ", "))
 		gateway.WriteText(w, http.StatusMethodNotAllowed, "method not allowed; use "+strings.Join(allow, ", "))
+	case a.cfg.Root != "":
+		a.serveAtRoot(w, r, function.Ref{Name: a.cfg.Root, Namespace: a.cfg.Namespace}, target)
 	case a.handleBeforeFleetSync(w, r, target):
 	case strings.HasPrefix(target, protectedPrefix) && !a.authorize(w, req, closedRoute):
 	case a.redirectToReferer(w, r, target):

@@ -161,6 +161,7 @@ func (r *runSession) serve(l *serverLaunch) error {
 		l.Log, l.stopping, r.command.Brief = slog.New(brief), brief.printStopping, brief.printEvent
 	}
 	l.Listeners, l.Local, l.hangupStops = r.listeners, r.configureLocalProvider, true
+	l.RootFunction = r.function.Name
 	l.started = func(ctx context.Context, w *server.Server) { r.printURLs(ctx, w, l.config.BasicAuthUser) }
 	return l.serve()
 }
@@ -197,6 +198,7 @@ func (r *runSession) printURLs(ctx context.Context, w *server.Server, user strin
 			text += fmt.Sprintf("  %-10s %s\n", label, value)
 		}
 	}
+	line("URL", w.GatewayURL()+"/")
 	line("Browser", w.AppURL(ref))
 	line("API", w.FunctionURL(ref))
 	line("Async", "curl -i -d DATA "+w.GatewayURL()+"/async-function/"+ref.Name)

@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"net"
 	"os"
 	"path/filepath"
 
@@ -35,6 +36,7 @@ A stack.yaml can be as short as this:
         fprocess: tr a-z A-Z
 
 weir listens on 127.0.0.1:8080, with its metrics on port 8082 and its dashboard on 8083. Ctrl-C stops it.
+For a second weir up, set WEIR_LISTEN; its metrics then take a free port.
 Asynchronous calls are stored in your home directory, and continue when you start the same stack file again.`,
 		Example: `  weir up
   WEIR_LISTEN=127.0.0.1:9000 weir up -f shop.yml`,
@@ -81,6 +83,7 @@ func (l *serverLaunch) buildAndServe(file string) error {
 		return err
 	}
 	defer l.useProjectStore(file, project.FunctionNames())()
+	l.openMetricsPort()
 	l.Local = func(c *local.Config) { c.Load = project.Load }
 	l.reloading = project.Refresh
 	l.started = func(ctx context.Context, w *server.Server) {
@@ -89,6 +92,20 @@ func (l *serverLaunch) buildAndServe(file string) error {
 		project.Watch(ctx, w)
 	}
 	return l.serve()
+}
+
+// openMetricsPort moves the metrics to any free port if the user has chosen none, and another weir up has the usual one.
+func (l *serverLaunch) openMetricsPort() {
+	if os.Getenv("WEIR_METRICS_LISTEN") != "" {
+		return
+	}
+	listener, err := server.ListenTCP(l.config.MetricsListen)
+	if err != nil {
+		l.Log.Warn("the metrics get another port; to choose it, set WEIR_METRICS_LISTEN", "error", err)
+		l.config.MetricsListen = loopbackAddress(0)
+		return
+	}
+	l.Listeners = map[string]net.Listener{l.config.MetricsListen: listener}
 }
 
 // ownFiles returns the places to which weir writes. They may be in the project, as nohup.out is.

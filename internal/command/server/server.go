@@ -47,6 +47,8 @@ type Options struct {
 	Output *logs.Writer
 	// Listeners are used for the addresses that are their keys, instead of new ones.
 	Listeners map[string]net.Listener
+	// RootFunction is the name of the function that gets all paths without a route, or "".
+	RootFunction string
 	// Local and Queue, if not nil, complete the configuration of the local provider and of the queue.
 	Local func(*local.Config)
 	Queue func(*queue.Config)
@@ -134,7 +136,7 @@ func New(s *Config, o Options) (_ *Server, err error) {
 		Fleet: w.fleet, Scaler: w.provider, Log: log, Namespace: w.namespace, AsyncMaxBody: s.AsyncMaxBody,
 		Version: o.Version, Commit: o.Commit, Orchestration: s.Provider,
 		User: s.BasicAuthUser, Password: s.BasicAuthPassword, Token: w.token, Logs: w.logs, Hosts: append(w.ownHosts(), s.Release),
-		Explain: w.explainReplicas, AsyncCORS: s.corsOriginsSet,
+		Explain: w.explainReplicas, AsyncCORS: s.corsOriginsSet, Root: o.RootFunction,
 	}
 	if w.cluster != nil {
 		apiConfig.Deployer = w.cluster
@@ -166,6 +168,8 @@ func New(s *Config, o Options) (_ *Server, err error) {
 	w.server = w.newServer(w.refuseForeignHosts(routes, &w.listener))
 	w.servicePorts = w.gateway.NewServicePorts(w.newServer)
 	w.servicePorts.TakeCredentials = routes.TakeCredentials
+	w.servicePorts.OwnHandler = w.ownPortHandler
+	w.servicePorts.OwnHost = listenHost
 	mux := http.NewServeMux()
 	collectors := append(w.autoscaler.Metrics(), prometheus.NewCounterFunc(prometheus.CounterOpts{
 		Name: "weir_log_lines_dropped_total", Help: "Log lines that were dropped because nobody read them.",

@@ -3,6 +3,7 @@ package server
 import (
 	"context"
 	"net"
+	"net/http"
 	"net/netip"
 	"slices"
 	"strconv"
@@ -71,6 +72,12 @@ func (w *Server) AppURL(ref function.Ref) string {
 		return ""
 	}
 	return "http://" + net.JoinHostPort(host, strconv.Itoa(int(address.Port()))) + "/"
+}
+
+// ownPortHandler logs the URL of a function's own port, and returns its handler.
+func (w *Server) ownPortHandler(ref function.Ref, l net.Listener) http.Handler {
+	w.log.Info("function has its own port", "name", w.functionNameInPath(ref), "url", listenerURL(l)+"/")
+	return w.refuseForeignHosts(w.routes.FunctionHandler(ref), &l)
 }
 
 // LogFunctionURLs logs the URLs of each function as soon as they work, also of those that a reload adds,

@@ -2,13 +2,14 @@ package gateway
 
 import (
 	"net/http"
+	"net/url"
 	"strings"
 )
 
 // PathPrefix is the part of a request's path that names the function. It is zero if the Host names the function.
 //
-// Most web apps ignore X-Forwarded-Prefix, so weir keeps a browser below the prefix itself. It does not
-// behind a proxy, where the browser may see other paths than weir.
+// Most web apps ignore X-Forwarded-Prefix, so weir keeps their clients below the prefix itself. It does not
+// behind a proxy, where the client may see other paths than weir.
 type PathPrefix struct {
 	// Path is /function/NAME.
 	Path string
@@ -34,12 +35,21 @@ func (p PathPrefix) needsTrailingSlash(r *http.Request, path string) bool {
 	return !strings.HasPrefix(path, "/") && r.Method == http.MethodGet && p.isBrowserNavigation(r)
 }
 
-// fixRedirect adds the prefix to a function's redirect that would lead a browser to weir's 404.
+// isDirect reports whether a request has no sign of a proxy. nginx adds no header by default, but speaks HTTP/1.0.
+func isDirect(r *http.Request) bool {
+	return !hasProxyHeader(r) && r.Header["X-Forwarded-Proto"] == nil && r.ProtoAtLeast(1, 1)
+}
+
+// fixRedirect adds the prefix to a function's redirect that would lead its client to weir's 404.
 func (p PathPrefix) fixRedirect(r *http.Request, status int, h http.Header) {
-	if status/100 != 3 || !p.isBrowserNavigation(r) {
+	if status/100 != 3 || p.Path == "" || !isDirect(r) {
 		return
 	}
 	location := withoutOrigin(h.Get("Location"), r.Host)
+	if r.URL.Path == p.Path && isRelativePath(location) { // without a slash after the name, it would replace the name
+		h.Set("Location", p.Path+"/"+location)
+		return
+	}
 	target, _, _ := strings.Cut(location, "#")
 	otherHost := strings.HasPrefix(target, "//") || strings.HasPrefix(target, `/\`) // browsers read \ as /
 	if strings.HasPrefix(target, "/") && !otherHost && !p.HasRoute(target) {
@@ -47,11 +57,17 @@ func (p PathPrefix) fixRedirect(r *http.Request, status int, h http.Header) {
 	}
 }
 
+// isRelativePath reports whether a URL begins with a name in the present directory, like login or ./login.
+func isRelativePath(location string) bool {
+	u, err := url.Parse(location)
+	return err == nil && u.Scheme == "" && u.Path != "" && !strings.ContainsAny(u.Path[:1], `/\`) && !strings.HasPrefix(u.Path, "..")
+}
+
 // withoutOrigin returns a URL of http://host from its path on, which may be implied, and any other unchanged.
-func withoutOrigin(url, host string) string {
-	rest, ok := strings.CutPrefix(strings.TrimPrefix(url, "http:"), "//"+host)
+func withoutOrigin(location, host string) string {
+	rest, ok := strings.CutPrefix(strings.TrimPrefix(location, "http:"), "//"+host)
 	if !ok || rest != "" && !strings.ContainsAny(rest[:1], "/?#") {
-		return url
+		return location
 	}
 	return withLeadingSlash(rest)
 }

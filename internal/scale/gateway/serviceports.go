@@ -1,6 +1,7 @@
 package gateway
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"net"
@@ -13,17 +14,23 @@ import (
 	"github.com/weir-run/weir/internal/base/function"
 	"github.com/weir-run/weir/internal/base/wait"
 	"github.com/weir-run/weir/internal/http/httpserver"
+	"github.com/weir-run/weir/internal/http/socket"
 	"github.com/weir-run/weir/internal/scale/dispatch"
 	"github.com/weir-run/weir/internal/scale/fleet"
 )
 
 // ServicePorts accepts connections to the functions' own Services, which reach weir while no pod is
 // ready. Each port of a Service has its own port here, so that the connection identifies the
-// function: the Host of a request may be any name.
+// function: the Host of a request may be any name. On one machine, it opens the ports of weir/listen in the same way.
 type ServicePorts struct {
 	// TakeCredentials returns the credentials of a request, and removes weir's password from it. It is called only for a
 	// function with private paths, and may be replaced before Run. By default, no request has any.
 	TakeCredentials func(*http.Request) function.Caller
+
+	// OwnHandler returns the handler for a port of weir/listen that has just been opened. OwnHost is where that port is opened,
+	// unless the function names an address. Set both before Run if a function can have that label.
+	OwnHandler func(function.Ref, net.Listener) http.Handler
+	OwnHost    string
 
 	g         *Gateway
 	newServer func(http.Handler) *httpserver.Server
@@ -39,6 +46,8 @@ type ServicePorts struct {
 
 type openPort struct {
 	function.ServicePort
+	// own is set for the port of weir/listen, and ServicePort for that of a Service.
+	own    function.OwnAddress
 	ref    function.Ref
 	server portServer
 }
@@ -108,6 +117,9 @@ func (s *ServicePorts) syncListeners() (ok bool) {
 		for _, p := range fn.ServicePorts {
 			wanted[p.Listen] = openPort{ServicePort: p, ref: fn.Ref}
 		}
+		if own := fn.Spec.Listen; own.Port != 0 {
+			wanted[own.Port] = openPort{own: own, ref: fn.Ref}
+		}
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -115,14 +127,14 @@ func (s *ServicePorts) syncListeners() (ok bool) {
 		return true
 	}
 	for port, p := range s.open {
-		if w, found := wanted[port]; !found || w.ServicePort != p.ServicePort || w.ref != p.ref {
+		if w, found := wanted[port]; !found || w.ServicePort != p.ServicePort || w.own != p.own || w.ref != p.ref {
 			delete(s.open, port)
 			go p.stop()
 		}
 	}
 	ok = true
 	for port, w := range wanted {
-		if s.open[port] == nil && !s.listen(w) {
+		if s.open[port] == nil && !s.listen(port, w) {
 			ok = false
 		}
 	}
@@ -132,16 +144,45 @@ func (s *ServicePorts) syncListeners() (ok bool) {
 	return ok
 }
 
-func (s *ServicePorts) listen(p openPort) (listening bool) {
-	l, err := net.Listen("tcp", ":"+strconv.Itoa(p.Listen))
+func (s *ServicePorts) listen(port int, p openPort) (listening bool) {
+	name, open := "port for a function's Service", s.openServicePort
+	if p.own.Port != 0 {
+		name, open = "port of "+function.ListenAnnotation, s.openOwnPort
+	}
+	l, err := open(&p)
 	if err != nil {
-		if !s.failed[p.Listen] {
-			s.failed[p.Listen] = true
-			s.g.cfg.Log.Warn("port for a function's Service not opened; trying again", "function", p.ref.String(), "port", p.Listen, "error", err)
+		if !s.failed[port] {
+			s.failed[port] = true
+			s.g.cfg.Log.Warn(name+" not opened; trying again", "function", p.ref.String(), "port", port, "error", err)
 		}
 		return false
 	}
-	delete(s.failed, p.Listen)
+	delete(s.failed, port)
+	s.open[port] = &p
+	go func() {
+		if err := p.server.Serve(l); !errors.Is(err, http.ErrServerClosed) {
+			s.g.cfg.Log.Error(name+" failed", "function", p.ref.String(), "port", port, "error", err)
+		}
+	}()
+	return true
+}
+
+// openOwnPort listens on the port of weir/listen, and sets its server.
+func (s *ServicePorts) openOwnPort(p *openPort) (net.Listener, error) {
+	l, err := socket.ListenHTTP(net.JoinHostPort(cmp.Or(p.own.Host, s.OwnHost), strconv.Itoa(p.own.Port)))
+	if err != nil {
+		return nil, err
+	}
+	p.server = s.newServer(s.OwnHandler(p.ref, l))
+	return l, nil
+}
+
+// openServicePort listens on the port for a Service, and sets its server.
+func (s *ServicePorts) openServicePort(p *openPort) (net.Listener, error) {
+	l, err := net.Listen("tcp", ":"+strconv.Itoa(p.Listen))
+	if err != nil {
+		return nil, err
+	}
 	switch h := (&serviceHandler{g: s.g, ref: p.ref, port: p.Target, hostSuffix: ":" + strconv.Itoa(p.Listen), takeCredentials: s.TakeCredentials}); {
 	case p.TCP:
 		p.server = newProtocolDetectingServer(s.newServer(h), newTCPServer(s.g, p.ref, p.Target), scrapeDetectBytes, h.beginsEndpointScrape)
@@ -152,13 +193,7 @@ func (s *ServicePorts) listen(p openPort) (listening bool) {
 		server.OnNotHTTP = h.reportNotHTTP
 		p.server = server
 	}
-	s.open[p.Listen] = &p
-	go func() {
-		if err := p.server.Serve(l); !errors.Is(err, http.ErrServerClosed) {
-			s.g.cfg.Log.Error("port for a function's Service failed", "function", p.ref.String(), "port", p.Listen, "error", err)
-		}
-	}()
-	return true
+	return l, nil
 }
 
 // stop finishes the requests to a port that is no longer in use.

@@ -59,6 +59,8 @@ async def serve(request):
     socket = web.WebSocketResponse()
     if request.path == '/caller':
         return web.Response(text=str([request.headers.getall(name, []) for name in ('X-Forwarded-For', 'X-Real-IP', 'Forwarded')]))
+    if request.path == '/upload':
+        return web.Response(text=str(sum([len(part) async for part in request.content.iter_any()])))
     if not socket.can_prepare(request):
         return web.Response(text=f"shop {request.host} {request.headers['X-Forwarded-Prefix']} {request.raw_path}")
     await socket.prepare(request)
@@ -155,6 +157,11 @@ func TestGuideGivesAnAppAHostName(t *testing.T) {
 			const claims = "\r\nX-Forwarded-For: 192.0.2.9\r\nX-Real-IP: 192.0.2.9\r\nForwarded: for=192.0.2.9"
 			if status, body := getAsTyped(t, address, shopHost+claims, "/caller"); body != "[['127.0.0.1'], ['127.0.0.1'], []]" {
 				t.Errorf("the caller: got %d %q", status, body)
+			}
+			upload := exec.Command("curl", "-sS", "-m", "60", "-H", "Host: "+shopHost, "--data-binary", "@-", "http://"+address+"/upload")
+			upload.Stdin = strings.NewReader(strings.Repeat("x", 30_000_000))
+			if out, err := upload.CombinedOutput(); string(out) != "30000000" {
+				t.Errorf("a large upload: %v: %.200s", err, out)
 			}
 			if out, err := exec.Command("/usr/bin/python3", "-c", echoClient, "http://"+address+"/chat", shopHost).CombinedOutput(); err != nil {
 				t.Errorf("WebSocket: %v: %s", err, out)
