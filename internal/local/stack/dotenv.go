@@ -4,7 +4,6 @@ import (
 	"errors"
 	"regexp"
 	"strings"
-	"unicode/utf8"
 )
 
 // These errors show no part of a value, because it may be a secret.
@@ -13,7 +12,6 @@ var (
 	errOpenQuote    = errors.New("the quote is not closed: add one of the same kind at the end of the value")
 	errAfterQuote   = errors.New("text follows the closing quote: put the whole value in quotes, of another kind than those in it")
 	errBackslash    = errors.New(`between double quotes, \ must begin \n, \r, \t, \", \$ or \\: put single quotes around a value such as a Windows path`)
-	errNUL          = errors.New("the line has a NUL byte, as when a part of the file is in UTF-16: save the whole file as UTF-8")
 )
 
 var (
@@ -32,33 +30,28 @@ var (
 type dotenvValue struct {
 	text string
 	// source is the text as it is written, without its quotes.
-	source       string
-	singleQuoted bool
+	source                     string
+	singleQuoted, doubleQuoted bool
 }
 
 // parseDotenv reads lines of NAME=VALUE. A value in quotes may have several lines.
 func (p *parser) parseDotenv(text string) (variables []variable) {
+	if !p.checkEncoding(text) {
+		return nil
+	}
+	earlier := map[string]string{}
 	for line := 1; text != ""; {
 		name, value, rest, err := cutAssignment(text)
 		if err != nil {
 			p.fail(line, "%v", err)
 		} else if name != "" {
-			p.checkDotenvValue(line, name, value)
-			variables = append(variables, variable{name: name, value: value.text, at: Position{p.path, line}})
+			earlier[name] = p.expandDotenvValue(line, name, value, earlier)
+			variables = append(variables, variable{name: name, value: earlier[name], at: Position{p.path, line}})
 		}
 		line += strings.Count(text[:len(text)-len(rest)], "\n")
 		text = rest
 	}
 	return variables
-}
-
-func (p *parser) checkDotenvValue(line int, name string, value dotenvValue) {
-	if !utf8.ValidString(value.text) {
-		p.warn(line, "%s: the value is not in UTF-8, so the handler may misread it: save the file as UTF-8", quoteForMessage(name))
-	}
-	if !value.singleQuoted {
-		p.checkLiteralVariables(line, name, value.source)
-	}
 }
 
 // cutAssignment reads the assignment with which text begins. The name is empty for a comment or an empty line.
@@ -68,9 +61,6 @@ func cutAssignment(text string) (name string, value dotenvValue, rest string, er
 	content := strings.TrimSpace(line)
 	if content == "" || content[0] == '#' {
 		return "", value, rest, nil
-	}
-	if strings.Contains(content, "\x00") {
-		return "", value, rest, errNUL
 	}
 	match := dotenvNamePattern.FindStringSubmatch(content)
 	if match == nil {
@@ -94,12 +84,9 @@ func cutQuotedValue(text string) (value dotenvValue, rest string, err error) {
 		}
 		return value, "", errOpenQuote
 	}
-	value = dotenvValue{text: text[1:end], source: text[1:end], singleQuoted: text[0] == '\''}
+	value = dotenvValue{text: text[1:end], source: text[1:end], singleQuoted: text[0] == '\'', doubleQuoted: text[0] == '"'}
 	after, rest, _ := strings.Cut(text[end+1:], "\n")
-	if strings.Contains(value.source, "\x00") {
-		return value, rest, errNUL
-	}
-	if !value.singleQuoted {
+	if value.doubleQuoted {
 		value.text, err = unescapeDotenv(value.source)
 		if err != nil {
 			return value, rest, err

@@ -3,7 +3,9 @@ package stack
 import (
 	"fmt"
 	"maps"
+	"path/filepath"
 	"regexp"
+	"runtime"
 	"strings"
 	"testing"
 )
@@ -53,9 +55,11 @@ func TestDotenvMessages(t *testing.T) {
 		{text: `A="C:\secret\"`, err: "put single quotes around"},
 		{text: `A="secret\d"`, err: "put single quotes around"},
 		{text: "A=1\n" + inUTF16("B=secret\r\n", false), err: ".env:2: the line has a NUL byte"},
-		{text: "A=secret\xe4", warning: ".env:1: A: the value is not in UTF-8"},
-		{text: "A=1\nB=\"${secret}\"", warning: ".env:2: B: weir replaces no variables"},
-		{text: "environment:\n  B: a${secret:-b}", warning: ".env:2: B: weir replaces no variables"},
+		{text: "A=1\nB=secret\xe4", err: ".env:2: the text is not in UTF-8"},
+		{text: inUTF16("A=secret", false), err: ".env:1: the line has a NUL byte"},
+		{text: "A=1\nB=${A:-secret}", err: ".env:2: B: only $NAME and ${NAME} are replaced"},
+		{text: "A=1\nB=\"${secret}\"", warning: ".env:2: B: the handler gets ${…} as text"},
+		{text: "environment:\n  B: a${secret:-b}", warning: ".env:2: B: the handler gets ${…} as text"},
 		{text: "environment:\n  B: '${A}'\n  fprocess: sh -c 'echo ${B}'"},
 	} {
 		_, errs, warnings := readDotenv(c.text)
@@ -91,4 +95,36 @@ func FuzzDotenv(f *testing.F) {
 			}
 		}
 	})
+}
+
+func TestDotenvReplacesEarlierVariables(t *testing.T) {
+	for written, want := range map[string]string{
+		`pg://$USER@db`: "pg://ada@db", `${USER}s`: "adas", `"$USER\n${USER}"`: "ada\nada", `"\\$USER"`: `\ada`, `$RAW`: `$USER\n`, `"$RAW"`: `$USER\n`,
+		`'$USER ${USER}'`: "$USER ${USER}", `"\$USER"`: "$USER", `\$USER`: `\$USER`, `pa$$USER`: "pa$$USER", `pa$WORD1`: "pa$WORD1",
+		`$USERS`: "$USERS", `$LATER`: "$LATER", `5$`: "5$", `:$PORT:${PORT}`: ":$PORT:${PORT}",
+	} {
+		got, errs, warnings := readDotenv("USER=ada\nPORT=1\nRAW='$USER\\n'\nA=" + written + "\nLATER=x")
+		if got["A"] != want || errs+warnings != "" {
+			t.Errorf("%s: got %q, want %q\n%s%s", written, got["A"], want, errs, warnings)
+		}
+	}
+}
+
+func TestDotenvVariablesCannotFillTheMemory(t *testing.T) {
+	_, errs, _ := readDotenv("A=xx\n" + strings.Repeat("A=$A$A$A$A\n", 14))
+	if !strings.Contains(errs, "its variables make the value") {
+		t.Errorf("got %.200q", errs)
+	}
+}
+
+func TestVariableThatNoProcessCanGetIsNamed(t *testing.T) {
+	if runtime.GOOS != "linux" {
+		t.Skip("needs Linux, whose limit this is")
+	}
+	dir := t.TempDir()
+	write(t, filepath.Join(dir, ".env"), "A=1\nBIG="+strings.Repeat("x", 200_000))
+	_, err := Read(write(t, filepath.Join(dir, "stack.yaml"), "functions: {f: {fprocess: cat, environment_file: [.env]}}"), options(false))
+	if got := fmt.Sprint(err); !strings.Contains(got, ".env:2: BIG: ") || len(got) > 500 {
+		t.Errorf("got %.500s", got)
+	}
 }

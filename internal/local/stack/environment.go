@@ -3,15 +3,43 @@ package stack
 import (
 	"errors"
 	"io/fs"
+	"maps"
 	"os"
+	"runtime"
+	"slices"
 
 	"go.yaml.in/yaml/v3"
+
+	"github.com/weir-run/weir/internal/base/contract"
 )
 
 // variable is a variable of an environment file.
 type variable struct {
 	name, value string
 	at          Position
+}
+
+// maxVariableSize is for a name and its value. Linux passes a process no longer NAME=VALUE than 128 KiB, and a local
+// replica gets each variable also with a prefix.
+const maxVariableSize = 128<<10 - len(contract.HandlerEnvPrefix+"=\x00")
+
+// checkVariableSizes names the variables with which no process of f could start.
+func (p *parser) checkVariableSizes(f *Function) {
+	if !p.Cluster && runtime.GOOS != "linux" {
+		return
+	}
+	messages := &p.errs
+	if p.Cluster {
+		messages = &p.file.Warnings
+	}
+	for _, name := range slices.Sorted(maps.Keys(f.Environment)) {
+		if size := len(f.Environment[name]); len(name)+size > maxVariableSize {
+			at := f.Keys["environment."+name]
+			p.path = at.File
+			p.addMessage(messages, at.Line, "%s: the value has %d bytes, but a process cannot start with a variable of 128 KiB: put the value into a file, and pass its path", quoteForMessage(name), size)
+			p.path = p.file.Path
+		}
+	}
 }
 
 // readEnvironmentFile returns the variables of the file that is item of the list with the path key.
@@ -77,7 +105,7 @@ func (p *parser) parseEnvironmentFile(text string) (variables []variable) {
 		for _, pair := range p.keyValuePairs(field) {
 			value := p.scalarText(pair)
 			if pair.value.Style&yaml.SingleQuotedStyle == 0 {
-				p.checkLiteralVariables(pair.line, pair.key, value)
+				p.checkLiteralVariables(pair.line, pair.key, value, nil)
 			}
 			variables = append(variables, variable{name: pair.key, value: value, at: Position{p.path, pair.line}})
 		}

@@ -26,14 +26,15 @@ func (p *parser) checkShellOperators(line int, path, command string) {
 	}
 }
 
-// checkLiteralVariables warns of ${NAME} in a value of an environment file. It does not show NAME, which may be part of a password.
-func (p *parser) checkLiteralVariables(line int, name, value string) {
-	if isCommandKey(name) && inlineScriptPattern.MatchString(value) { // the script replaces it
+// checkLiteralVariables warns of ${NAME} in a value of an environment file, unless NAME is among the replaced ones.
+// It does not show NAME, which may be part of a password.
+func (p *parser) checkLiteralVariables(line int, name, value string, replaced map[string]string) {
+	if isInlineScript(name, value) { // the script replaces it
 		return
 	}
 	for _, match := range bracedVariablePattern.FindAllStringSubmatch(value, -1) {
-		if match[1] != "PORT" || p.Cluster {
-			p.warn(line, "%s: weir replaces no variables in an environment file, so the handler gets ${…} as text: write out the value, or put it in single quotes if that text is meant", quoteForMessage(name))
+		if _, isReplaced := replaced[match[1]]; !isReplaced && !p.isReplicaPort(match[1]) {
+			p.warn(line, "%s: the handler gets ${…} as text, because weir replaces only variables of earlier lines in a .env file: write out the value, or put it in single quotes if that text is meant", quoteForMessage(name))
 			return
 		}
 	}

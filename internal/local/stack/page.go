@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"strings"
+	"unicode/utf8"
 
 	"github.com/weir-run/weir/internal/base/function"
 )
@@ -17,8 +18,11 @@ func ReadPage(path string) (html string, _ error) {
 		return "", err
 	}
 	html = string(data)
-	if strings.ContainsRune(html, 0) { // UTF-16
+	if !utf8.Valid(data) { // as with the byte order mark of UTF-16
 		html = decodeText(data)
+	}
+	if strings.ContainsRune(html, 0) {
+		return "", fmt.Errorf("%s: expected HTML in UTF-8, without NUL bytes", path)
 	}
 	if err := function.CheckPage(html); err != nil {
 		return "", fmt.Errorf("%s: expected %w", path, err)

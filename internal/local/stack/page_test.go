@@ -12,13 +12,13 @@ func TestPageFile(t *testing.T) {
 	const html = "<script>`${name}`</script>\n<h1>Gleich zurück</h1>\n"
 	dir := t.TempDir()
 	reader := Reader{Path: write(t, filepath.Join(dir, "stack.yaml"), "functions:\n  shop:\n    page_file: wait.html\n"), Options: options(false)}
-	for _, saved := range []string{html, inUTF16(html, false)} {
+	for _, saved := range []string{html, inUTF16("\ufeff"+html, false)} {
 		write(t, filepath.Join(dir, "wait.html"), saved)
 		if file, err := reader.Read(); err != nil || file.Functions[0].Annotations[function.PageAnnotation] != html {
 			t.Fatalf("%+v, %v", file, err)
 		}
 	}
-	for saved, advice := range map[string]string{"": "it is empty", "zur\xfcck": "UTF-8", strings.Repeat("x", 2<<20): "at most 64 KiB"} {
+	for saved, advice := range map[string]string{"": "it is empty", "zur\xfcck": "UTF-8", inUTF16("<p>", false): "UTF-8", strings.Repeat("x", 2<<20): "at most 64 KiB"} {
 		write(t, filepath.Join(dir, "wait.html"), html)
 		_, _ = reader.Read()
 		write(t, filepath.Join(dir, "wait.html"), saved)

@@ -268,6 +268,7 @@ func (p *parser) parseFunction(e entry) {
 	for _, v := range fromFiles {
 		f.Environment[v.name], f.Keys["environment."+v.name] = v.value, v.at
 	}
+	p.checkVariableSizes(f)
 	if command != nil {
 		f.Fprocess = p.scalarText(*command)
 		p.checkShellOperators(command.line, command.path, f.Fprocess)

@@ -49,7 +49,7 @@ func TestFormsOfAFile(t *testing.T) {
 	const plain = head + "      a: 1.10\n      b: 0123 ü=x\n"
 	for name, text := range map[string]string{
 		"plain": plain, "BOM": "\ufeff" + plain, "CRLF": strings.ReplaceAll(plain, "\n", "\r\n"), "CR": strings.ReplaceAll(plain, "\n", "\r"),
-		"UTF-16": inUTF16("\ufeff"+plain, false), "UTF-16BE": inUTF16("\ufeff"+plain, true), "UTF-16 without BOM": inUTF16(plain, false),
+		"UTF-16": inUTF16("\ufeff"+plain, false), "UTF-16BE": inUTF16("\ufeff"+plain, true),
 		"old provider": "provider: {name: faas, network: func_functions}\nversion: 1.0\n" + plain,
 		"markers":      "---\n" + plain + "---\n",
 		"Compose":      head + "      - a=1.10\n      - b=0123 ü=x\n",
@@ -190,6 +190,7 @@ func TestMessages(t *testing.T) {
 		{head + "    fprocess: “echo a: b”\n", "f.yml:3: the line has a typographic quote", both},
 		{head + "    labels:\n      a: “true”\n", "f.yml:4: f.labels.a: the value begins with a typographic quote", nowhere},
 		{head + "    fprocess: tr\u00a0a b\n", "f.yml:3: f.fprocess: the command has a no-break space", nowhere},
+		{inUTF16(head, false), "f.yml:1: the line has a NUL byte", both},
 		{head + "    image: \xe4\n", "f.yml:3: the text is not in UTF-8", both},
 		{"```yaml\n" + head + "```\n", "f.yml:1: the line is a code fence of Markdown", both},
 		{head + "    labels: {\"weir/\\e\": a}\n", "f.yml:3: the key \"weir/\\x1b\" has a control character", both},

@@ -1,18 +1,17 @@
 package stack
 
 import (
-	"bytes"
-	"encoding/binary"
 	"errors"
 	"fmt"
 	"io"
 	"regexp"
 	"strings"
 	"unicode"
-	"unicode/utf16"
 	"unicode/utf8"
 
 	"go.yaml.in/yaml/v3"
+	textunicode "golang.org/x/text/encoding/unicode"
+	"golang.org/x/text/transform"
 
 	"github.com/weir-run/weir/internal/base/function"
 	"github.com/weir-run/weir/internal/base/spelling"
@@ -20,30 +19,34 @@ import (
 
 var lineEnds = strings.NewReplacer("\r\n", "\n", "\r", "\n")
 
-// decodeText returns the text of a file in UTF-8 or UTF-16, without a byte order mark and with \n as
-// the end of lines.
+// decodeText returns the text of a file in UTF-8, or in what its byte order mark says, without that mark and with \n as
+// the end of lines. Other bytes stay as they are, for checkEncoding.
 func decodeText(data []byte) string {
-	var order binary.ByteOrder
-	switch {
-	case len(data) < 2:
-	case bytes.HasPrefix(data, []byte{0xff, 0xfe}), data[0] != 0 && data[1] == 0:
-		order = binary.LittleEndian
-	case bytes.HasPrefix(data, []byte{0xfe, 0xff}), data[0] == 0 && data[1] != 0:
-		order = binary.BigEndian
-	}
-	text := string(data)
-	if order != nil {
-		units := make([]uint16, len(data)/2)
-		for i := range units {
-			units[i] = order.Uint16(data[2*i:])
+	text, _, _ := transform.Bytes(textunicode.BOMOverride(transform.Nop), data) // neither decoder fails
+	return lineEnds.Replace(strings.TrimLeft(string(text), "\ufeff"))
+}
+
+// checkEncoding reports the first line of the current file that is not text in UTF-8.
+func (p *parser) checkEncoding(text string) (ok bool) {
+	for i, line := range strings.Split(text, "\n") {
+		switch {
+		case strings.Contains(line, "\x00"):
+			p.fail(i+1, "the line has a NUL byte, as in a binary file or in UTF-16 without a byte order mark: save the whole file as UTF-8")
+		case !utf8.ValidString(line):
+			p.fail(i+1, "the text is not in UTF-8: save the file as UTF-8")
+		default:
+			continue
 		}
-		text = string(utf16.Decode(units))
+		return false
 	}
-	return lineEnds.Replace(strings.TrimLeft(text, "\ufeff"))
+	return true
 }
 
 // parseDocument returns the top node of the current file. It is nil after an error.
 func (p *parser) parseDocument(text string) *yaml.Node {
+	if !p.checkEncoding(text) {
+		return nil
+	}
 	parsed := text
 	root, more, err := firstDocument(parsed)
 	if err != nil && strings.Contains(text, "${") {
@@ -151,8 +154,6 @@ func (p *parser) reportSuspiciousCharacter(text string, invalid bool) (number in
 		content := strings.TrimLeft(line, " \t")
 		isControl := func(r rune) bool { return unicode.IsControl(r) && r != '\t' && r != '\u0085' }
 		switch problem := describeFirstRune(valueStartPattern.FindString(line)); {
-		case !utf8.ValidString(line):
-			p.fail(i+1, "the text is not in UTF-8: save the file as UTF-8")
 		case strings.ContainsFunc(line, isControl):
 			r, _ := utf8.DecodeRuneInString(line[strings.IndexFunc(line, isControl):])
 			p.fail(i+1, "the line has a control character (%U): expected text in UTF-8", r)

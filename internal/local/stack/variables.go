@@ -46,6 +46,10 @@ func isCommandKey(path string) bool {
 	return strings.HasSuffix(path, "fprocess") || strings.HasSuffix(path, "function_process")
 }
 
+func isInlineScript(name, value string) bool {
+	return isCommandKey(name) && inlineScriptPattern.MatchString(value)
+}
+
 // leadingVariableLength returns the length of the ${…} with which text begins, or 0 if it is not closed.
 func leadingVariableLength(text string) int {
 	depth, nested := 0, 0
@@ -126,8 +130,11 @@ func (p *parser) isScriptVariable(variable string, assigned map[string]bool) boo
 	return !isSet && (operator != ":-" || strings.Count(variable, "$") > 1 && !p.Cluster)
 }
 
+// isReplicaPort reports whether a variable is replaced only when a replica starts.
+func (p *parser) isReplicaPort(name string) bool { return name == "PORT" && !p.Cluster }
+
 func (p *parser) lookupVariable(name string) (string, bool) {
-	if name == "PORT" && !p.Cluster {
+	if p.isReplicaPort(name) {
 		return "${PORT}", true // each replica has its own
 	}
 	if p.LookupEnv == nil {
