@@ -12,6 +12,9 @@ import (
 	"strings"
 	"testing"
 	"testing/fstest"
+
+	appsv1 "k8s.io/api/apps/v1"
+	kubeyaml "sigs.k8s.io/yaml"
 )
 
 var update = flag.Bool("update", false, "write the golden files")
@@ -179,5 +182,28 @@ func TestGenerateWarnings(t *testing.T) {
 		"/s.yml:8: b: weir itself makes no calls for the annotation topic", "/s.yml:8: b: weir/target counts requests per second")
 	if code, _, log := generate(t, t.TempDir(), "-f", server.URL+"/none.yml"); code != 1 || !strings.Contains(log, "status 404") {
 		t.Errorf("exit code %d: %s", code, log)
+	}
+}
+
+func TestGenerateKeepsValuesAsTheyAreWritten(t *testing.T) {
+	t.Parallel()
+	for value, want := range map[string]string{
+		"pa$$word": "pa$$$$word", "$(CC) -c": "$$(CC) -c", "$$(A)$": "$$$$(A)$", "5$ $HOME": "5$ $HOME",
+		"a\x7fb\u0092c\uffff": "a\x7fb\u0092c\uffff", "a\u0085b": "a\u0085b", "a\u0085b\nc": "a\u0085b\nc",
+	} {
+		dir := t.TempDir()
+		if err := os.CopyFS(dir, fstest.MapFS{
+			"stack.yaml": {Data: []byte("functions: {f: {image: a, environment_file: [.env]}}")},
+			".env":       {Data: []byte("A='" + value + "'")},
+		}); err != nil {
+			t.Fatal(err)
+		}
+		_, out, log := generate(t, dir)
+		var deployment appsv1.Deployment
+		if err := kubeyaml.Unmarshal([]byte(out), &deployment); err != nil || log != "" {
+			t.Errorf("%q: %v: %s", value, err, log)
+		} else if got := deployment.Spec.Template.Spec.Containers[0].Env[0].Value; got != want {
+			t.Errorf("%q: got %q, want %q", value, got, want)
+		}
 	}
 }

@@ -183,8 +183,9 @@ func (o generateOptions) writeFunction(out io.Writer, f *stack.Function) error {
 	if o.restricted {
 		manifest.ApplyRestrictedPolicy(deployment, f.Name, nil)
 	}
+	manifest.EscapeVariables(deployment, f.Name)
 	for _, object := range []any{deployment, manifest.Service(d)} {
-		text, err := kubeyaml.Marshal(object)
+		text, err := marshalManifest(object)
 		if err != nil {
 			return err
 		}
