@@ -92,6 +92,7 @@ func injectFiles(o inject.Options, files []string, stdin io.Reader, stdout, stde
 		}
 		inputs = append(inputs, input)
 	}
+	limitGarbage()
 	output, report, err := inject.Run(inputs, o)
 	if err != nil {
 		return fmt.Errorf("inject: %w", err)

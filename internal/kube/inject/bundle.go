@@ -16,6 +16,37 @@ type manifestSet struct {
 	allServices, policies []*node
 	index                 objectIndex
 	verdicts              map[*node]kubespec.ServiceVerdict // of allServices
+	remembered            int                               // the values in all of these
+}
+
+// maxRememberedValues limits the memory of a manifestSet, which is about 300 bytes for each value.
+const maxRememberedValues = 500_000
+
+// remember counts a value that the set keeps, and frees what only an edit of it would need.
+func (b *manifestSet) remember(n *node) error {
+	if n == nil {
+		return nil
+	}
+	b.strip(n)
+	if b.remembered > maxRememberedValues {
+		return errorAt(n.start, "the Services, policies, roles and other objects that concern workloads have more than %d values together: split the input", maxRememberedValues)
+	}
+	return nil
+}
+
+func (b *manifestSet) strip(n *node) {
+	b.remembered++
+	if b.remembered > maxRememberedValues { // aliases can make the rest long
+		return
+	}
+	n.written, n.inherited = nil, nil
+	for i, f := range n.fields {
+		n.fields[i].key = nil
+		b.strip(f.value)
+	}
+	for _, item := range n.items {
+		b.strip(item)
+	}
 }
 
 type workloadLabels struct {
@@ -30,10 +61,17 @@ const (
 	indexCalledByAPIServer = "Service that the API server calls"
 )
 
-func (b *manifestSet) add(kind string, o *node) {
+// add reports whether the set may have kept o.
+func (b *manifestSet) add(kind string, o *node) (isKept bool) {
 	addReference := func(as string, to *node) {
 		if to != nil {
 			b.index.add(as, to.get("namespace").String(), to.get("name").String(), o)
+		}
+	}
+	// The callers are not kept, because they have large schemas, and only their existence matters.
+	addCalledService := func(to *node) {
+		if to != nil {
+			b.index.add(indexCalledByAPIServer, to.get("namespace").String(), to.get("name").String(), nil)
 		}
 	}
 	switch kind {
@@ -63,13 +101,19 @@ func (b *manifestSet) add(kind string, o *node) {
 		}
 	case "ValidatingWebhookConfiguration", "MutatingWebhookConfiguration":
 		for _, webhook := range o.get("webhooks").list() {
-			addReference(indexCalledByAPIServer, webhook.get("clientConfig", "service"))
+			addCalledService(webhook.get("clientConfig", "service"))
 		}
+		return false
 	case "CustomResourceDefinition":
-		addReference(indexCalledByAPIServer, o.get("spec", "conversion", "webhook", "clientConfig", "service"))
+		addCalledService(o.get("spec", "conversion", "webhook", "clientConfig", "service"))
+		return false
 	case "APIService":
-		addReference(indexCalledByAPIServer, o.get("spec", "service"))
+		addCalledService(o.get("spec", "service"))
+		return false
+	default:
+		return false
 	}
+	return true
 }
 
 // finishIndexing does what needs all workloads: it files the objects with selectors, and checks the Services.

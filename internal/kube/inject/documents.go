@@ -12,9 +12,10 @@ import (
 
 const (
 	byteOrderMark = "\uFEFF"
-	// These limit the time and memory for input that is much denser than manifests are.
-	maxDocuments         = 50_000
-	maxValuesPerDocument = 2_000_000
+	// maxDocuments limits the time for input that is much denser than manifests are. It also applies to the items of a large List.
+	maxDocuments = 50_000
+	// maxValuesPerDocument limits the memory for what is parsed at once, which is up to 1.5 KB for each value.
+	maxValuesPerDocument = 150_000
 )
 
 // document is a YAML document or a JSON object at an offset of a file.
@@ -22,9 +23,27 @@ type document struct {
 	text   string
 	offset int
 	json   bool
+	// indent is the column of the object's keys, if the document is an item of a List in YAML.
+	indent int
+}
+
+// isTooLarge estimates the number of values without parsing them.
+func (d document) isTooLarge() bool {
+	values := 0
+	for _, separator := range []string{",", ": ", "- ", "? ", "[", "{", "\n"} {
+		values += strings.Count(d.text, separator)
+	}
+	return values > maxValuesPerDocument
 }
 
 func (d document) parse() (*node, error) {
+	if d.isTooLarge() {
+		return nil, errorAt(0, "the document has more than %d lines and values: split it", maxValuesPerDocument)
+	}
+	return d.parseAnySize()
+}
+
+func (d document) parseAnySize() (*node, error) {
 	if d.json {
 		return parseJSON(d.text)
 	}
@@ -34,12 +53,21 @@ func (d document) parse() (*node, error) {
 	return parseYAML(d.text)
 }
 
-var kindLine = regexp.MustCompile(`(?m)^["']?kind["']?: +["']?(\w+)`)
+var kindLine = regexp.MustCompile(`^([ -]*)["']?kind["']?: +["']?(\w+)`)
 
 // clearlyHasNoWorkload reports whether the text of a document that cannot be parsed shows that it has no workload.
 func (d document) clearlyHasNoWorkload() bool {
-	kinds := kindLine.FindAllStringSubmatch(d.text, -1)
-	return len(kinds) > 0 && !slices.ContainsFunc(kinds, func(match []string) bool { return isWorkload(match[1]) || strings.HasSuffix(match[1], "List") })
+	var kinds []string
+	var object struct{ Kind string }
+	if d.json && json.Unmarshal([]byte(d.text), &object) == nil && object.Kind != "" {
+		kinds = append(kinds, object.Kind)
+	}
+	for line := range strings.Lines(d.text) {
+		if match := kindLine.FindStringSubmatch(line); match != nil && len(match[1]) == d.indent {
+			kinds = append(kinds, match[2])
+		}
+	}
+	return len(kinds) > 0 && !slices.ContainsFunc(kinds, func(kind string) bool { return isWorkload(kind) || strings.HasSuffix(kind, "List") })
 }
 
 // checkUTF8 rejects what is not text in UTF-8.
@@ -107,13 +135,6 @@ func isDocumentMarker(line, marker string) bool {
 
 // splitJSON returns the JSON objects of which d consists, or else d.
 func splitJSON(d document) ([]document, error) {
-	values := 0
-	for _, separator := range []string{",", ": ", "- ", "[", "{"} {
-		values += strings.Count(d.text, separator)
-	}
-	if values+strings.Count(d.text, "\n") > maxValuesPerDocument {
-		return nil, errorAt(d.offset, "the document has more than %d lines and values: split it", maxValuesPerDocument)
-	}
 	first := skipSpace(d.text, 0)
 	if isDocumentMarker(d.text[first:], "---") {
 		first = skipSpace(d.text, first+len("---"))
@@ -127,13 +148,14 @@ func splitJSON(d document) ([]document, error) {
 		var object json.RawMessage
 		err := decoder.Decode(&object)
 		end := first + int(decoder.InputOffset())
-		if errors.Is(err, io.EOF) {
+		if errors.Is(err, io.EOF) || len(objects) > maxDocuments {
 			return objects, nil
 		} else if err == nil {
-			objects = append(objects, document{d.text[end-len(object) : end], d.offset + end - len(object), true})
+			objects = append(objects, document{text: d.text[end-len(object) : end], offset: d.offset + end - len(object), json: true})
 			continue
 		}
-		if _, yamlErr := decodeYAML(d.text); yamlErr == nil || len(objects) == 0 && !strings.HasPrefix(d.text[skipSpace(d.text, first+1):], `"`) {
+		beginsLikeYAML := len(objects) == 0 && !strings.HasPrefix(d.text[skipSpace(d.text, first+1):], `"`)
+		if beginsLikeYAML || !d.isTooLarge() && isYAML(d.text) {
 			return []document{d}, nil // YAML in flow style
 		}
 		// The offsets of a decoder's errors do not count all bytes.
@@ -143,4 +165,9 @@ func splitJSON(d document) ([]document, error) {
 		}
 		return nil, errorAt(d.offset+max(at-1, 0), "invalid JSON: %v", err)
 	}
+}
+
+func isYAML(text string) bool {
+	_, err := decodeYAML(text)
+	return err == nil
 }

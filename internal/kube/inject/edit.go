@@ -27,7 +27,7 @@ func rewriteDocument(d document, old, want *node, newline string) (string, error
 	e.renderStyle = renderStyle{json: old.flow && d.text[old.written[0].key.start] == '"', step: "  "}
 	e.changeValue(old, want, nil, old.flow)
 	result := document{text: applyEdits(d.text, e.edits, newline), json: d.json}
-	if got, err := result.parse(); err != nil || !equal(got, want) {
+	if got, err := result.parseAnySize(); err != nil || !equal(got, want) {
 		return "", errorAt(old.start, "cannot edit this object without changing something else: write it without anchors, merge keys, tags and explicit keys (?)")
 	}
 	return result.text, nil

@@ -227,8 +227,8 @@ type injector struct {
 	name, source  string // of the current file
 	line, counted int    // the line at the offset counted
 	document      document
-	// adopted are the objects of the document that are also printed unchanged, see needsKubectlAdoption.
-	adopted []*node
+	// adopted are the manifests of the objects in the document that are also printed unchanged, see needsKubectlAdoption.
+	adopted []string
 }
 
 // position returns FILE:LINE for an offset of the current file.
@@ -283,6 +283,7 @@ func (r *injector) processFile() (newText string, _ error) {
 	}
 	var edits []edit
 	for _, d := range documents {
+		r.adopted = nil
 		result, err := r.processDocument(d, newline)
 		if p, ok := errors.AsType[*offsetError](err); ok {
 			p.offset += d.offset
@@ -290,6 +291,7 @@ func (r *injector) processFile() (newText string, _ error) {
 		if err != nil {
 			return "", err
 		}
+		result = strings.ReplaceAll(adoptionManifests(r.adopted, d), "\n", newline) + result
 		edits = append(edits, edit{d.offset, d.offset + len(d.text), result})
 	}
 	return strings.TrimSuffix(applyEdits(source, edits, "\n"), missing), nil
@@ -297,12 +299,10 @@ func (r *injector) processFile() (newText string, _ error) {
 
 // processDocument returns the new text of a document.
 func (r *injector) processDocument(d document, newline string) (newText string, _ error) {
-	r.document, r.adopted = d, nil
-	old, err := d.parse()
-	if p, ok := errors.AsType[*offsetError](err); ok && d.clearlyHasNoWorkload() {
-		r.warnAt(p.offset, "the object is unchanged, and was not read: %v", err)
-		return d.text, nil
+	if list, found := splitLargeList(d); found {
+		return r.processLargeList(list, newline)
 	}
+	old, err := r.parseOrSkip(d)
 	if err != nil || old.isMissingOrNull() {
 		return d.text, err
 	}
@@ -314,8 +314,18 @@ func (r *injector) processDocument(d document, newline string) (newText string, 
 	if err != nil || want == old {
 		return d.text, err
 	}
-	result, err := rewriteDocument(d, old, want, newline)
-	return strings.ReplaceAll(adoptionManifests(r.adopted, d), "\n", newline) + result, err
+	return rewriteDocument(d, old, want, newline)
+}
+
+// parseOrSkip makes d the current document. It returns nil for one that cannot be parsed, but need not be.
+func (r *injector) parseOrSkip(d document) (*node, error) {
+	r.document = d
+	parsed, err := d.parse()
+	if p, ok := errors.AsType[*offsetError](err); ok && d.clearlyHasNoWorkload() {
+		r.warnAt(p.offset, "the object is unchanged, and was not read: %v", err)
+		return nil, nil
+	}
+	return parsed, err
 }
 
 func isWorkload(kind string) bool {
@@ -325,25 +335,23 @@ func isWorkload(kind string) bool {
 // processObject returns the new value of an object. The items of a typed list may lack apiVersion and kind.
 func (r *injector) processObject(o *node, apiVersion, kind string) (*node, error) {
 	apiVersion, kind = cmp.Or(o.get("apiVersion").String(), apiVersion), cmp.Or(o.get("kind").String(), kind)
-	itemKind, isList := strings.CutSuffix(kind, "List")
+	itemVersion, itemKind, isList := itemType(apiVersion, kind)
 	switch {
-	case isList && (itemKind == "" && apiVersion == "v1" || apiVersion == "apps/v1"):
+	case isList:
 		if err := checkKindAtPath(o, kindList, "items"); err != nil {
 			return nil, err
 		}
-		items := slices.Clone(o.get("items").list())
-		for i, item := range items {
-			var err error
-			items[i], err = r.processObject(item, strings.TrimPrefix(apiVersion, "v1"), itemKind)
-			if err != nil {
-				return nil, err
-			}
+		items, err := r.processItems(o.get("items"), itemVersion, itemKind)
+		if err != nil {
+			return nil, err
 		}
-		return o.withValueAt(o.get("items").withItems(items), "items"), nil
+		return o.withValueAt(items, "items"), nil
 	case isWorkload(kind):
 		return (&workload{injector: r, node: o, kind: kind, name: nameOf(o)}).injectOrRemove(apiVersion)
 	case r.surveying:
-		r.manifestSet.add(kind, o)
+		if r.manifestSet.add(kind, o) {
+			return o, r.remember(o)
+		}
 	case apiVersion == "apps/v1" && !slices.Contains([]string{"DaemonSet", "ReplicaSet", "ControllerRevision"}, kind):
 		r.warnAt(o.start, "the object is unchanged: its kind is %.80q, expected Deployment or StatefulSet", kind)
 	}
@@ -364,6 +372,7 @@ func (w *workload) injectOrRemove(apiVersion string) (*node, error) {
 	case w.surveying:
 		if patch == "" {
 			w.workloads = append(w.workloads, workloadLabels{w.kind, namespaceOf(w.node), w.name, w.podLabels()})
+			return w.node, w.remember(w.podLabels())
 		}
 		return w.node, nil
 	}

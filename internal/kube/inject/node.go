@@ -17,7 +17,7 @@ const (
 	kindList    nodeKind = "a list"
 )
 
-// node is a value of YAML or JSON. It is never modified: a change makes a copy, which shares what is
+// node is a value of YAML or JSON. Only manifestSet.strip modifies one: a change makes a copy, which shares what is
 // unchanged. A nil node is a missing value.
 type node struct {
 	kind   nodeKind

@@ -50,7 +50,7 @@ func (w *workload) removeInjection() (*node, error) {
 func (w *workload) prepareForKubectlApply(result *node) *node {
 	if w.needsKubectlAdoption() {
 		w.warn("is printed twice, first unchanged, because kubectl apply only removes what it has applied before")
-		w.adopted = append(w.adopted, w.node)
+		w.adopted = append(w.adopted, adoptionManifest(w.node, w.document))
 		result = result.withValueAt(nil, "metadata", "resourceVersion") // applying the first copy changes it
 	}
 	return result
@@ -68,18 +68,18 @@ func (w *workload) needsKubectlAdoption() bool {
 }
 
 // adoptionManifests returns the text of objects, to be put before the document d.
-func adoptionManifests(objects []*node, d document) string {
-	var b strings.Builder
+func adoptionManifests(manifests []string, d document) string {
+	text := strings.Join(manifests, "")
+	if text != "" && !d.json && !isDocumentMarker(d.text[skipSpace(d.text, 0):], "---") {
+		text += "---\n"
+	}
+	return text
+}
+
+func adoptionManifest(o *node, d document) string {
 	s := renderStyle{json: d.json, step: "  "}
-	for _, o := range objects {
-		if d.json {
-			b.WriteString(s.renderFlow(o, "") + "\n")
-		} else {
-			b.WriteString("---\n# Unchanged, so that kubectl apply can remove what the next copy lacks.\n" + s.renderBlock(o, ""))
-		}
+	if d.json {
+		return s.renderFlow(o, "") + "\n"
 	}
-	if len(objects) > 0 && !d.json && !isDocumentMarker(d.text[skipSpace(d.text, 0):], "---") {
-		b.WriteString("---\n")
-	}
-	return b.String()
+	return "---\n# Unchanged, so that kubectl apply can remove what the next copy lacks.\n" + s.renderBlock(o, "")
 }
