@@ -46,6 +46,8 @@ func (s *recordServer) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		return
 	case strings.HasSuffix(text, "00"):
 		w.WriteHeader(http.StatusBadRequest)
+	case text == "binary":
+		body = []byte("\xff")
 	case text == "request":
 		body = fmt.Appendf(nil, "%s %s %s", r.RequestURI, r.Header.Get("X-Tenant"), r.Header.Get("Content-Type"))
 	}
@@ -152,7 +154,7 @@ func TestDatasetSurvivesKills(t *testing.T) {
 func TestSubmitNamesWhatIsCutOrTooLong(t *testing.T) {
 	t.Parallel()
 	s := newSubmitTest(t, "WEIR_ASYNC_MAX_BODY=100Ki", "WEIR_ASYNC_RESULT_SIZE=50", "WEIR_ASYNC_MAX_CALLS=2")
-	s.write("in", "\ufeffrequest\r\n\r\n"+strings.Repeat("x", 3<<20)+"\r\na"+strings.Repeat("ä", 50)+"\r\n\x1b[2J\u009b\r\n\xff")
+	s.write("in", "\ufeffrequest\r\n\r\n"+strings.Repeat("x", 3<<20)+"\r\na"+strings.Repeat("ä", 50)+"\r\n\x1b[2J\u009b\r\nbinary")
 	s.run(submitToFile+" --path a?b=c -H X-Tenant:shop", 1, `line 3 was not queued: .*WEIR_ASYNC_MAX_BODY`, `line 4 has 101 bytes, which is too large to be stored: raise WEIR_ASYNC_RESULT_SIZE`)
 	r := s.results()
 	if len(r) != 5 || *r[1].Response != "/a?b=c shop text/plain; charset=utf-8" || r[3].State != "rejected" ||
@@ -211,7 +213,7 @@ func TestSubmitGoesOnOnlyWithTheSameInput(t *testing.T) {
 		t.Errorf("%d results of %d runs, want 4", len(results), runs)
 	}
 	s.write("precious", "data\n")
-	s.run("calls submit f in --results precious", 1, "cannot be continued")
+	s.run("calls submit f in --results precious", 1, "no results that can be continued")
 }
 
 //test:slow
@@ -246,5 +248,40 @@ func TestSubmitWithHeaderLine(t *testing.T) {
 	s.run(submitToFile, 0)
 	if runs := s.server.runs.Load(); runs != 1 || !strings.Contains(s.output(), `\"name\":\"Ann\"`) {
 		t.Errorf("got %d runs and %s", runs, s.output())
+	}
+}
+
+func TestSubmitNeverWritesIntoItsInput(t *testing.T) {
+	t.Parallel()
+	s := newSubmitTest(t)
+	s.write("out", "a\n")
+	if err := os.Symlink("out", filepath.Join(s.dir, "link")); err != nil {
+		t.Fatal(err)
+	}
+	s.run("calls submit f link --results out", 2, "out is the input")
+	input, err := os.OpenFile(filepath.Join(s.dir, "out"), os.O_WRONLY|os.O_APPEND, 0)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer input.Close()
+	cmd := s.command("calls submit f out")
+	cmd.Stdout = input
+	if code := programtest.Start(t, cmd).Wait(); code != 2 || s.output() != "a\n" {
+		t.Errorf("got exit code %d, and the input is %.200q", code, s.output())
+	}
+}
+
+func TestSubmitWithDialect(t *testing.T) {
+	t.Parallel()
+	s := newSubmitTest(t)
+	s.write("in", "city:size\n\"\xd2\xf3\xeb\xe0:5\n")
+	s.run(submitToFile+" --format csv", 1, "line 2 is not UTF-8")
+	s.run(submitToFile+" --encoding klingon", 2, "expected a name")
+	s.run(submitToFile+" --separator ::", 2, "one ASCII character")
+	s.run(submitToFile+" --encoding cp1251 --quotes text", 1, "is for tables")
+	s.run(submitToFile+" --encoding cp1251 --quotes text --separator :", 0)
+	s.run(submitToFile, 0)
+	if got := s.results()[2].Response; s.server.runs.Load() != 1 || *got != `{"city":"\"Тула","size":"5"}` {
+		t.Errorf("got %s", s.output())
 	}
 }

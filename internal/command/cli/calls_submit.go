@@ -33,7 +33,7 @@ func newSubmitCommand() *cobra.Command {
 	var c connection
 	var cfg dataset.Config
 	var headers []string
-	var columns string
+	var columns, separator string
 	cmd := &cobra.Command{
 		Use:        "submit NAME [FILE]",
 		SuggestFor: []string{"send", "batch", "map"},
@@ -68,6 +68,11 @@ have no such result. Without it, the calls go on, but nobody collects their resu
 	_ = cmd.RegisterFlagCompletionFunc("format", cobra.FixedCompletions(formats, cobra.ShellCompDirectiveNoFileComp)) // the flag exists
 	flags.StringVar(&columns, "columns", "", "the `names` of the columns of a table without a header, such as id,text; implies --format csv")
 	flags.IntVar(&cfg.HeaderLine, "header-line", 0, "the `number` of the line with a table's header, from 1; the lines above it are skipped; implies --format csv")
+	flags.StringVar(&separator, "separator", "", "the `character` between the cells of a table, or tab; implies --format csv")
+	quotes := []string{string(dataset.QuotesCSV), string(dataset.QuotesText)}
+	flags.StringVar((*string)(&cfg.Dialect.Quotes), "quotes", "", "the `meaning` of quotes in a table: csv (they enclose cells, also of several lines) or text (they are part of the values)")
+	_ = cmd.RegisterFlagCompletionFunc("quotes", cobra.FixedCompletions(quotes, cobra.ShellCompDirectiveNoFileComp)) // the flag exists
+	flags.StringVar(&cfg.Dialect.Encoding, "encoding", "", "the `name` of the input's encoding if it is not UTF-8 and has no byte order mark, such as windows-1252, shift_jis or utf-16le")
 	flags.StringVar(&cfg.Path, "path", "", "the `path` and query of each request")
 	flags.StringArrayVarP(&headers, "header", "H", nil, "a `header` of each request, as 'Name: value'")
 	flags.BoolVar(&cfg.NoWait, "no-wait", false, "end when all calls are queued, and print their IDs; with --results, a later run collects the results")
@@ -77,6 +82,8 @@ have no such result. Without it, the calls go on, but nobody collects their resu
 			return usageError("expected weir calls submit NAME [FILE]")
 		case cfg.Format != "" && !slices.Contains(formats, string(cfg.Format)):
 			return usageError("--format %.32q: expected lines (also for JSON lines), csv (also for tabs and semicolons) or json", cfg.Format)
+		case cfg.Dialect.Quotes != "" && !slices.Contains(quotes, string(cfg.Dialect.Quotes)):
+			return usageError("--quotes %.32q: expected csv or text", cfg.Dialect.Quotes)
 		case cfg.RetryFailed && cfg.ResultsFile == "":
 			return usageError("--retry-failed needs the results of the earlier run: add --results FILE")
 		}
@@ -101,6 +108,21 @@ have no such result. Without it, the calls go on, but nobody collects their resu
 				return usageError("--columns: %v", err)
 			}
 		}
+		if flags.Changed("separator") {
+			cfg.Format = cmp.Or(cfg.Format, dataset.FormatCSV)
+			if cfg.Format != dataset.FormatCSV {
+				return usageError("--separator is for tables: omit it, or --format %s", cfg.Format)
+			}
+			cfg.Dialect.Separator, err = dataset.ParseSeparator(separator)
+			if err != nil {
+				return usageError("--separator %.32q: %v", separator, err)
+			}
+		}
+		if flags.Changed("encoding") {
+			if err := dataset.CheckEncoding(cfg.Dialect.Encoding); err != nil {
+				return usageError("--encoding %.32q: %v", cfg.Dialect.Encoding, err)
+			}
+		}
 		cfg.Header, err = parseHeaders(headers)
 		if err == nil {
 			cfg.Path, err = parsePath(cfg.Path)
@@ -119,6 +141,9 @@ have no such result. Without it, the calls go on, but nobody collects their resu
 		} else if c.passwordStdin {
 			return usageError("stdin cannot have both the password and the records: name a FILE, or use --password-file")
 		}
+		if err := checkInputIsNoOutput(cmd, cfg); err != nil {
+			return err
+		}
 		functions, err := c.resolveFunctions(cmd, args[0])
 		if err != nil {
 			return err
@@ -128,6 +153,35 @@ have no such result. Without it, the calls go on, but nobody collects their resu
 		}
 		return submit(cmd, functions[0], cfg)
 	})
+}
+
+// checkInputIsNoOutput refuses a command that would write into its own input, under whatever name.
+func checkInputIsNoOutput(cmd *cobra.Command, cfg dataset.Config) error {
+	input := regularFileInfo(cfg.Input)
+	if input == nil {
+		return nil
+	}
+	if cfg.ResultsFile != "" {
+		for _, name := range []string{cfg.ResultsFile, cfg.ResultsFile + dataset.JournalSuffix} {
+			if info, err := os.Stat(name); err == nil && os.SameFile(input, info) {
+				return usageError("%s is the input, so nothing may be written to it: use another file for --results", name)
+			}
+		}
+	}
+	if os.SameFile(input, regularFileInfo(cmd.OutOrStdout())) || os.SameFile(input, regularFileInfo(cmd.ErrOrStderr())) {
+		return usageError("the output is redirected into the input file: send it to another file, as with --results FILE")
+	}
+	return nil
+}
+
+// regularFileInfo returns nil unless stream is a regular file.
+func regularFileInfo(stream any) os.FileInfo {
+	if file, ok := stream.(*os.File); ok {
+		if info, err := file.Stat(); err == nil && info.Mode().IsRegular() {
+			return info
+		}
+	}
+	return nil
 }
 
 func parseHeaders(lines []string) (http.Header, error) {
@@ -169,6 +223,7 @@ func submit(cmd *cobra.Command, f client.Function, cfg dataset.Config) error {
 	}
 	cfg.Function, cfg.Weir, cfg.Notef, cfg.Output = f.Ref.String(), restartedInstanceFinder(f.Client), screen.notef, screen.barClearingWriter(cmd.OutOrStdout())
 	cfg.Encode = func(to io.Writer, r dataset.Result) error { return printJSON(to, r, "") }
+	limitGarbage()
 	run := dataset.New(cfg)
 	stopShowing := screen.show(run.Progress)
 	stopNoting := noteHolds(ctx, f, screen.notef)

@@ -31,10 +31,12 @@ type Config struct {
 	// Function is NAME.NAMESPACE. Path is empty, or begins with / or ?.
 	Function, Path string
 	Header         http.Header
-	// Input is read twice if it is a regular file: first to count and check it.
+	// Input is read twice if it is a regular file: first to count and check it. What is added to it meanwhile is not read.
 	Input io.Reader
 	// Format is empty unless the user has chosen one.
 	Format Format
+	// Dialect replaces that of an earlier run, field by field.
+	Dialect Dialect
 	// Columns is nil, or names the columns of a table without a header. It needs FormatCSV.
 	Columns []string
 	// HeaderLine is 0, or the line of a table's header, from 1. It needs FormatCSV, and excludes Columns.
@@ -70,7 +72,7 @@ type Run struct {
 	Config
 	link  retryingClient
 	noted sync.Map     // the formats of noteOnce
-	table tableOptions // only for the goroutine that reads the input
+	input inputOptions // only for the goroutine that reads the input
 
 	mu        sync.Mutex // guards the fields below, and the writes to the files
 	journal   journal
@@ -104,9 +106,14 @@ func (r *Run) Progress() Progress {
 func (r *Run) Execute(ctx context.Context) (err error) {
 	defer func() { err = errors.Join(cmp.Or(err, r.locked(r.dropStaleResults)), r.close()) }()
 	c := &resultCollector{Run: r}
-	if err := r.prepare(ctx, c); err != nil {
+	file, err := asInputFile(r.Input)
+	if err != nil {
 		return err
 	}
+	if err := r.prepare(ctx, c, file); err != nil {
+		return err
+	}
+	defer r.noteGrowth(file)
 	group, ctx := errgroup.WithContext(ctx)
 	group.Go(func() error { return r.submitAll(ctx) })
 	if !r.NoWait {
@@ -121,12 +128,18 @@ func (r *Run) locked(do func() error) error {
 	return do()
 }
 
-// prepare does all that comes before the first call.
-func (r *Run) prepare(ctx context.Context, c *resultCollector) error {
-	file, err := asInputFile(r.Input)
-	if err != nil {
-		return err
+// noteGrowth says so if the input, which is nil for a pipe, has more than was read.
+func (r *Run) noteGrowth(file *inputFile) {
+	if file == nil {
+		return
 	}
+	if info, err := file.file.Stat(); err == nil && info.Size() > file.size {
+		r.Notef("%s has grown during the run, and what was added is not sent; with --results, the same command sends it", file.file.Name())
+	}
+}
+
+// prepare does all that comes before the first call. The file is nil for a pipe.
+func (r *Run) prepare(ctx context.Context, c *resultCollector, file *inputFile) error {
 	if err := r.locked(r.openFiles); err != nil {
 		return err
 	}
@@ -134,12 +147,13 @@ func (r *Run) prepare(ctx context.Context, c *resultCollector) error {
 		return err
 	}
 	// What has failed since the last run must be known before the input is compared.
-	err = c.readNewResults(ctx)
+	err := c.readNewResults(ctx)
 	if err == nil && r.RetryFailed {
 		err = c.lookUpMissingResults(ctx, maxUnfinishedBeforeRetry)
 	}
 	if err == nil && file != nil {
 		err = r.locked(func() error { return r.checkFile(ctx, file) })
+		r.Input = file.reader()
 	}
 	if err == nil && r.RetryFailed {
 		err = r.forgetFailures(ctx)
@@ -153,7 +167,7 @@ func (r *Run) prepare(ctx context.Context, c *resultCollector) error {
 	return r.dropStaleResults()
 }
 
-// chooseFormat sets Format, WithInput and table. A run that has begun keeps them.
+// chooseFormat sets Format, WithInput and input. A run that has begun keeps them.
 func (r *Run) chooseFormat(file *inputFile) (err error) {
 	begun, chosen := r.journal.format, r.Format
 	switch {
@@ -167,25 +181,48 @@ func (r *Run) chooseFormat(file *inputFile) (err error) {
 		return errors.New("the results were begun without --with-input: omit the flag, or use another file for --results")
 	}
 	r.WithInput = r.WithInput || r.journal.hasInputs
-	r.table = tableOptions{columns: r.Columns, headerLine: r.HeaderLine}
-	if begun != "" {
-		r.table.columns, r.table.layout = r.journal.columns, r.journal.layout
+	r.input = r.inputOptions()
+	r.Format = cmp.Or(begun, chosen)
+	if file != nil && begun == "" {
+		r.Format, err = file.format(chosen, &r.input)
+		if err != nil {
+			return err
+		}
+		if chosen == "" && file.isTable() && r.Format != FormatJSON {
+			r.Notef("each row is sent as text, and so is the header; with --format csv, each row becomes a JSON object")
+		}
 	}
-	if file == nil {
-		r.Format = cmp.Or(begun, chosen, FormatLines)
-		return nil
+	r.Format = cmp.Or(r.Format, FormatLines)
+	if r.Dialect.Quotes != "" && r.Format != FormatCSV && r.Format != formatRows {
+		return errors.New("--quotes is for tables: omit it, or add --format csv")
 	}
-	r.Format, err = file.format(cmp.Or(begun, chosen))
-	if err == nil && begun == "" && chosen == "" && file.isTable() && r.Format != FormatJSON {
-		r.Notef("each row is sent as text, and so is the header; with --format csv, each row becomes a JSON object")
+	return nil
+}
+
+// inputOptions combines the flags with the journal. If another dialect changes a queued record, the check of the input notices.
+func (r *Run) inputOptions() inputOptions {
+	o := inputOptions{Dialect: r.Dialect, columns: r.Columns, headerLine: r.HeaderLine}
+	j := &r.journal
+	if j.format == "" {
+		return o
 	}
-	return err
+	o.columns, o.layout, o.queued = j.columns, j.layout, j.queued
+	o.Encoding = cmp.Or(o.Encoding, j.dialect.Encoding)
+	o.Separator = cmp.Or(o.Separator, j.dialect.Separator)
+	o.Quotes = cmp.Or(o.Quotes, j.dialect.Quotes)
+	if o.Dialect != j.dialect {
+		o.forgetLayout()
+	}
+	if j.Version < firstVersionWithDialect {
+		o.olderVersion = j.Version
+	}
+	return o
 }
 
 // checkFile reads the whole input, and counts its records. It needs mu.
 func (r *Run) checkFile(ctx context.Context, file *inputFile) error {
 	check := inputCheck{ledger: &r.ledger, failedMayChange: r.RetryFailed}
-	err := eachRecord(file.reader(), r.Format, &r.table, r.noteOnce, func(rec record) error {
+	err := eachRecord(file.reader(), r.Format, &r.input, r.noteOnce, func(rec record) error {
 		r.total++
 		noteDoubts(rec, file.extension, r.noteOnce)
 		return cmp.Or(check.next(rec), ctx.Err())

@@ -9,12 +9,13 @@ import (
 	"strings"
 	"testing"
 	"testing/iotest"
+	"unicode/utf8"
 
 	"golang.org/x/text/encoding/unicode"
 )
 
 func readAs(from io.Reader, format Format) (all []string, err error) {
-	err = eachRecord(from, format, &tableOptions{}, func(string, ...any) {}, func(r record) error {
+	err = eachRecord(from, format, &inputOptions{}, func(string, ...any) {}, func(r record) error {
 		all = append(all, fmt.Sprint(r.line, ":", string(r.body)))
 		return nil
 	})
@@ -36,9 +37,7 @@ func TestInputAsPeopleSaveIt(t *testing.T) {
 		"CRLF": strings.ReplaceAll(clean, "\n", "\r\n"), "CR": strings.ReplaceAll(clean, "\n", "\r"), "joined": strings.Replace(clean, `"`, "\ufeff\"", 1),
 	}
 	for _, order := range []unicode.Endianness{unicode.LittleEndian, unicode.BigEndian} {
-		for _, bom := range []unicode.BOMPolicy{unicode.UseBOM, unicode.IgnoreBOM} {
-			files[fmt.Sprint("UTF-16 ", order, bom)], _ = unicode.UTF16(order, bom).NewEncoder().String(files["CRLF"])
-		}
+		files[fmt.Sprint("UTF-16 ", order)], _ = unicode.UTF16(order, unicode.UseBOM).NewEncoder().String(files["CRLF"])
 	}
 	for name, text := range files {
 		for _, from := range []io.Reader{strings.NewReader(text), iotest.OneByteReader(strings.NewReader(text))} {
@@ -53,8 +52,9 @@ func FuzzInput(f *testing.F) {
 	f.Add("a\r\n\rb\n\xff")
 	f.Add("\xff\xfea\x00\n\x00")
 	f.Fuzz(func(t *testing.T, text string) {
-		whole, bytewise := readAll(t, strings.NewReader(text)), readAll(t, iotest.OneByteReader(strings.NewReader(text)))
-		if got := strings.Join(whole, "|"); got != strings.Join(bytewise, "|") || strings.ContainsAny(got, "\r\n") {
+		whole, wholeErr := readAs(strings.NewReader(text), formatRawLines)
+		bytewise, bytewiseErr := readAs(iotest.OneByteReader(strings.NewReader(text)), formatRawLines)
+		if got := fmt.Sprint(whole, wholeErr); got != fmt.Sprint(bytewise, bytewiseErr) || strings.ContainsAny(got, "\r\n\x00") || !utf8.ValidString(got) {
 			t.Errorf("got %q, and byte by byte %q", whole, bytewise)
 		}
 	})
@@ -68,7 +68,7 @@ func TestFilesOfVersion1Open(t *testing.T) {
 	}
 	const result = `{"line":1,"id":"pnbiqibqacsx5ero72o6fzmimq-1","state":"dead"}` + "\n"
 	r := &Run{Config: Config{Function: "wc.default", Path: "/path", ResultsFile: filepath.Join(t.TempDir(), "out")}}
-	for name, text := range map[string]string{r.ResultsFile: result + `{"line":3,`, r.ResultsFile + journalSuffix: string(fixture) + "r 9"} {
+	for name, text := range map[string]string{r.ResultsFile: result + `{"line":3,`, r.ResultsFile + JournalSuffix: string(fixture) + "r 9"} {
 		if err := os.WriteFile(name, []byte(text), 0o600); err != nil {
 			t.Fatal(err)
 		}
@@ -100,7 +100,7 @@ func TestFilesOfVersion2Open(t *testing.T) {
 		t.Fatal(err)
 	}
 	text, _ := os.ReadFile(r.ResultsFile)
-	if strings.Count(string(text), "\n") != 1 || !r.ledger.at(2).done || *r.ledger.at(3) != (lineState{round: 1}) || r.Format != formatVotedCSV || !r.WithInput {
+	if strings.Count(string(text), "\n") != 1 || !r.ledger.at(2).done || *r.ledger.at(3) != (lineState{round: 1}) || r.Format != FormatCSV || !r.WithInput {
 		t.Errorf("results %q, line 3 %+v, %+v", text, r.ledger.at(3), r.Config)
 	}
 	if c, err := r.journal.input(4); string(c.Input) != `{"n":"c"}` || !r.ledger.awaits(4, "pnbiqibqacsx5ero72o6fzmimq-3") {

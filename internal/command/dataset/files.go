@@ -26,13 +26,13 @@ func (r *Run) openFiles() (err error) {
 		return errors.Join(os.Remove(r.journal.file.Name()), r.journal.reset(request))
 	}
 	info, err := os.Stat(r.ResultsFile)
-	isNew, journalName := errors.Is(err, fs.ErrNotExist), r.ResultsFile+journalSuffix
+	isNew, journalName := errors.Is(err, fs.ErrNotExist), r.ResultsFile+JournalSuffix
 	if err == nil && !info.Mode().IsRegular() {
 		return fmt.Errorf("--results %s: expected a regular file; without the flag, the results go to stdout", r.ResultsFile)
 	}
 	if _, journalErr := os.Stat(journalName); err == nil && journalErr != nil {
 		if info.Size() > 0 {
-			return fmt.Errorf("%s exists, but %s does not, so it cannot be continued: delete it, or use another file for --results", r.ResultsFile, journalName)
+			return fmt.Errorf("%s exists, but %s does not, so it has no results that can be continued: use another file for --results", r.ResultsFile, journalName)
 		}
 		isNew = true
 	}

@@ -8,11 +8,6 @@ import (
 	"fmt"
 	"hash/crc32"
 	"io"
-	"unicode/utf8"
-
-	"golang.org/x/text/encoding/charmap"
-	"golang.org/x/text/encoding/unicode"
-	"golang.org/x/text/transform"
 )
 
 // Format says how the input is divided into records.
@@ -30,26 +25,19 @@ const (
 	formatRows Format = "rows"
 	// formatRawLines is that of a journal of version 1, which did not unpack gzip.
 	formatRawLines Format = "raw lines"
-	// formatVotedCSV is FormatCSV in a journal of version 2, where the majority of the rows decides on the separator and the header.
-	formatVotedCSV Format = "voted csv"
-	// formatVersion3CSV is FormatCSV in a journal of version 3, which has no layout. guessHeader alone finds it again.
-	formatVersion3CSV Format = "version 3 csv"
 )
 
 // flagValue returns the format that the user has chosen to get f.
 func (f Format) flagValue() Format {
-	switch f {
-	case formatRawLines:
+	if f == formatRawLines {
 		return FormatLines
-	case formatVotedCSV, formatVersion3CSV:
-		return FormatCSV
 	}
 	return f
 }
 
 const (
-	// maxLineSize is more than any store accepts. Of a longer record, nothing is kept in memory.
-	maxLineSize    = 64 << 20
+	// maxLineSize is the most that WEIR_ASYNC_MAX_BODY allows. Of a longer record, nothing is kept in memory.
+	maxLineSize    = 32 << 20
 	readBufferSize = 64 << 10
 	byteOrderMark  = "\ufeff"
 )
@@ -85,46 +73,78 @@ type recordReader interface {
 // noteFunc tells the user something, but only once for each format string.
 type noteFunc func(format string, args ...any)
 
-func newRecordReader(from io.Reader, format Format, table *tableOptions, note noteFunc) (recordReader, error) {
-	text, err := openText(from, format != formatRawLines)
+// inputOptions is what the user or an earlier reading has said about the input.
+type inputOptions struct {
+	Dialect
+	// columns and headerLine are those of Config.
+	columns    []string
+	headerLine int
+	// layout is nil until a reader has found it.
+	layout *tableLayout
+	// olderVersion is that of a run's journal if it is below firstVersionWithDialect, and otherwise 0.
+	olderVersion int
+	// queued has the checksums of the first records that the run has queued, by their numbers.
+	queued map[int]uint32
+}
+
+// Dialect is what the user says about how the input is written. Each field may be zero. The journal stores it.
+type Dialect struct {
+	// Encoding is a name that CheckEncoding accepts.
+	Encoding string `json:"encoding,omitempty"`
+	// Separator needs FormatCSV.
+	Separator byte   `json:"separator,omitempty"`
+	Quotes    Quotes `json:"quotes,omitempty"`
+}
+
+func newRecordReader(from io.Reader, format Format, o *inputOptions, note noteFunc) (recordReader, error) {
+	text, err := openText(from, format, o)
 	if err != nil {
 		return nil, err
 	}
 	switch format {
 	case FormatJSON:
-		return newJSONReader(text, note), nil
-	case FormatCSV, formatVotedCSV, formatVersion3CSV:
-		return newCSVReader(&lineReader{from: text}, format, table, note)
+		return newJSONReader(text, o.converter(note)), nil
+	case FormatCSV:
+		return newCSVReader(&lineReader{from: text}, o, note)
 	case formatRows:
-		sample, err := readTableSample(&lineReader{from: text})
-		separator, _ := sample.voteOnSeparator() // a wrong one does no harm unless a quote follows it
-		return sample.allRows(separator), err
+		sample, err := readTableSample(&lineReader{from: text}, o)
+		separator, _ := sample.findSeparator(sample.possibleSeparators(separators)) // a wrong one does no harm unless a quote follows it
+		rows := sample.allRows(separator)
+		rows.checksQuotes = o.checksQuotes()
+		return rows, err
 	}
 	return &lineReader{from: text}, nil
 }
 
-// openText unpacks gzip, and turns UTF-16 into UTF-8. All other bytes stay as they are.
-func openText(from io.Reader, unpack bool) (*bufio.Reader, error) {
+// openText unpacks and decodes the input.
+func openText(from io.Reader, format Format, o *inputOptions) (text *bufio.Reader, err error) {
 	raw := bufio.NewReaderSize(from, readBufferSize)
-	order := unicode.LittleEndian
-	switch start, err := raw.Peek(2); {
-	case err == io.EOF:
-		return raw, nil
+	if format != formatRawLines {
+		raw, err = unpack(raw)
+	}
+	switch {
 	case err != nil:
 		return nil, err
-	case unpack && string(start) == "\x1f\x8b":
-		unpacked, err := gzip.NewReader(raw)
-		if err != nil {
-			return nil, damagedGzipError(err)
-		}
-		return openText(gzipReader{unpacked}, false)
-	case start[0] == 0xff && start[1] == 0xfe, start[0] != 0 && start[1] == 0:
-	case start[0] == 0xfe && start[1] == 0xff, start[0] == 0 && start[1] != 0:
-		order = unicode.BigEndian
-	default:
+	case o.hasVersion4Text():
+		return decodeVersion4(raw), nil
+	}
+	return decode(raw, o.Encoding)
+}
+
+// unpack returns raw itself unless it is packed with gzip.
+func unpack(raw *bufio.Reader) (*bufio.Reader, error) {
+	start, err := raw.Peek(2)
+	if err != nil && err != io.EOF {
+		return nil, err
+	}
+	if string(start) != "\x1f\x8b" {
 		return raw, nil
 	}
-	return bufio.NewReaderSize(transform.NewReader(raw, unicode.UTF16(order, unicode.UseBOM).NewDecoder()), readBufferSize), nil
+	unpacked, err := gzip.NewReader(raw)
+	if err != nil {
+		return nil, damagedGzipError(err)
+	}
+	return bufio.NewReaderSize(gzipReader{unpacked}, readBufferSize), nil
 }
 
 // gzipReader explains the errors of package gzip.
@@ -142,34 +162,9 @@ func damagedGzipError(err error) error {
 	return fmt.Errorf("the gzip file is incomplete or damaged (%s): get it again", err.Error())
 }
 
-// utf8Converter is for the formats whose records are JSON. It takes text that is not UTF-8 for Windows-1252.
-type utf8Converter struct {
-	note noteFunc
-	// These are the last lines with special characters in each encoding, or 0.
-	utf8Line, windowsLine int
-}
-
-func (c *utf8Converter) convert(text []byte, line int) ([]byte, error) {
-	switch {
-	case !utf8.Valid(text):
-		c.windowsLine = line
-		text, _ = charmap.Windows1252.NewDecoder().Bytes(text) // it replaces what it does not know
-		if bytes.ContainsRune(text, utf8.RuneError) {
-			return nil, fmt.Errorf("line %d is neither UTF-8 nor Windows-1252: save the file as UTF-8", line)
-		}
-		c.note("line %d is not UTF-8, so the file is read as Windows-1252; if it has another encoding, save it as UTF-8", line)
-	case utf8.RuneCount(text) < len(text):
-		c.utf8Line = line
-	}
-	if c.utf8Line > 0 && c.windowsLine > 0 {
-		return nil, fmt.Errorf("line %d is UTF-8, but line %d is not: save the whole file as UTF-8", c.utf8Line, c.windowsLine)
-	}
-	return text, nil
-}
-
-// eachRecord passes all records to do. Only the CSV formats need table, and set its layout if it has none for this input.
-func eachRecord(from io.Reader, format Format, table *tableOptions, note noteFunc, do func(record) error) error {
-	in, err := newRecordReader(from, format, table, note)
+// eachRecord passes all records to do. FormatCSV sets the layout of o if it has none for this input.
+func eachRecord(from io.Reader, format Format, o *inputOptions, note noteFunc, do func(record) error) error {
+	in, err := newRecordReader(from, format, o, note)
 	for err == nil {
 		var rec record
 		rec, err = in.next()

@@ -14,16 +14,17 @@ import (
 const (
 	headerLineAdvice = "to choose the header, use --header-line N"
 	headerAdvice     = headerLineAdvice + "; if the file has no header, name its columns with --columns"
-	titleNote        = "line %d is the header, and the lines above it are skipped as a title; " + headerLineAdvice
+	// maxListedColumns keeps a note about the columns to a few lines.
+	maxListedColumns = 20
 )
 
-var errSpaceBeforeQuote = errors.New("a space between a separator and a quote, so the quote could be text: remove these spaces")
+var errSpaceBeforeQuote = errors.New("a space between a separator and a quote, so the quote could be text: remove these spaces, or add --quotes text")
 
 // csvReader makes a JSON object of each row below the header. All values are strings, because 007 or 1,234 may be anything.
 type csvReader struct {
-	rows *rowReader
-	utf8 utf8Converter
-	note noteFunc
+	rows  *rowReader
+	older *version4Converter
+	note  noteFunc
 	// header has the names of the columns once they are known.
 	header []string
 	layout *tableLayout
@@ -31,35 +32,47 @@ type csvReader struct {
 	advice string
 	// isSpaced is true if a space follows each separator of the header. Then it is no part of a value either.
 	isSpaced bool
+	// quotedLine is the first in which quotes between tabs have enclosed a cell, or 0.
+	quotedLine int
 }
 
-func newCSVReader(from *lineReader, format Format, table *tableOptions, note noteFunc) (*csvReader, error) {
-	sample, err := readTableSample(from)
+func newCSVReader(from *lineReader, o *inputOptions, note noteFunc) (*csvReader, error) {
+	sample, err := readTableSample(from, o)
 	if err != nil {
 		return nil, err
 	}
-	table.forgetOutdatedLayout(sample)
-	layout := table.layout
-	if layout == nil {
+	o.forgetOutdatedLayout(sample)
+	if o.layout == nil {
 		source := sample.fingerprint(len(sample.lines))
-		layout, err = sample.findLayout(format, table, note)
+		layout, err := sample.findLayout(o)
 		if err != nil {
 			return nil, err
 		}
-		layout.Source, table.layout = source, layout
+		layout.Source, o.layout = source, layout
 	}
-	if table.headerLine > 0 && table.headerLine != layout.HeaderLine {
-		return nil, otherHeaderError(table.headerLine)
+	line := o.layout.HeaderLine
+	switch {
+	case o.headerLine > 0 && o.headerLine != line:
+		return nil, otherHeaderError(o.headerLine)
+	case o.columns != nil:
+		note("the columns are %s", listColumns(o.columns))
+	case line > sample.firstLine() && !o.layout.IsChosen:
+		note("line %d is the header, and the lines above it are skipped as a title; %s", line, headerLineAdvice)
 	}
-	if table.columns != nil {
-		note("the columns are %s", listColumns(table.columns))
-	}
-	_, sample = sample.cut(layout.HeaderLine)
+	_, sample = sample.cut(line)
 	if len(sample.lines) == 0 {
-		err = sample.readFrom(layout.HeaderLine)
+		err = sample.readFrom(line)
 	}
-	rows := &rowReader{ahead: sample.lines, rest: sample.rest, separator: layout.Separator, row: layout.HeaderRow - 1, quoteMode: layout.quoteMode}
-	return &csvReader{rows: rows, utf8: utf8Converter{note: note}, note: note, header: table.columns, layout: layout}, err
+	return sample.csvReader(o.layout, o, note), err
+}
+
+// csvReader needs a sample that begins with the header.
+func (s tableSample) csvReader(layout *tableLayout, o *inputOptions, note noteFunc) *csvReader {
+	rows := &rowReader{
+		ahead: s.lines, rest: s.rest, separator: layout.Separator, row: layout.HeaderRow - 1,
+		quoteMode: layout.quoteMode, quotesAreText: o.Quotes == QuotesText, checksQuotes: o.checksQuotes(),
+	}
+	return &csvReader{rows: rows, older: o.converter(note), note: note, header: o.columns, layout: layout}
 }
 
 func (in *csvReader) next() (record, error) {
@@ -78,59 +91,80 @@ func (in *csvReader) nextObject() (record, error) {
 			return r, err
 		}
 		line := in.rows.firstLine
-		text, err := in.utf8.convert(r.body, line)
+		text, err := in.older.convert(r.body, line)
 		if err != nil {
 			return record{}, err
 		}
 		cells, err := in.rows.cells(text)
-		in.noteQuotes(cells)
+		if err == nil {
+			err = in.checkBareQuotes(text)
+		}
 		switch {
 		case err != nil:
 			return record{}, err
 		case filledWidth(cells) == 0:
-		case (in.isSpaced || in.header == nil) && slices.ContainsFunc(cells, func(cell string) bool { return strings.HasPrefix(cell, ` "`) }):
+		case in.hasSpaceBeforeQuote(cells):
 			return record{}, fmt.Errorf("line %d has %w", line, errSpaceBeforeQuote)
 		case in.header == nil && in.rows.BareQuoteLine > line && strings.HasPrefix(cells[0], `"`): // this table does quote its cells
 			return record{}, fmt.Errorf("line %d: %w", in.rows.BareQuoteLine, errOpenQuote)
 		case in.header == nil:
 			in.header, in.advice = cells, "; "+headerLineAdvice
 			in.isSpaced = len(cells) > 1 && !slices.ContainsFunc(cells[1:], func(name string) bool { return !strings.HasPrefix(name, " ") })
-			if err := checkHeader(cells, line, in.layout.IsChosen); err != nil {
+			if err := checkHeader(cells, line); err != nil {
 				return record{}, err
 			}
 			in.note("line %d names the columns %s; %s", line, listColumns(cells), headerAdvice)
 		case len(cells) > 1 && slices.Equal(cells, in.header):
 			in.note("line %d repeats the header; such lines are skipped%s", line, in.advice)
+		case len(in.header) > 1 && string(text) == "```":
+			return record{}, fmt.Errorf("line %d is a code fence of Markdown: remove it, and the one at the start", line)
 		case filledWidth(cells) > len(in.header):
 			return record{}, fmt.Errorf("line %d has %d cells, but the table has %d columns: correct or delete the line, and quote cells that contain %q or a line break%s", line, len(cells), len(in.header), in.rows.separator, in.advice)
 		case len(cells) < filledWidth(in.header) && in.rows.BareQuoteLine > 0 && bytes.Count(text, []byte(`"`))%2 == 1:
-			return record{}, fmt.Errorf(`line %d may be part of a cell in quotes, but line %d has a " as text: correct one of them`, line, in.rows.BareQuoteLine)
+			return record{}, fmt.Errorf(`line %d may be part of a cell in quotes, but line %d has a " as text: correct one of them, or add --quotes text`, line, in.rows.BareQuoteLine)
 		default:
 			if missing := filledWidth(in.header) - len(cells); missing > 0 {
 				in.note("line %d has only %d of %d cells; the missing cells of such rows are sent as empty", line, len(cells), len(cells)+missing)
 				cells = append(cells, make([]string, missing)...)
 			}
-			return record{line: r.line, body: in.object(cells), isValue: true}, nil
+			body := in.object(cells)
+			return record{line: r.line, body: body, tooLong: body == nil, isValue: true}, nil
 		}
 	}
 }
 
-// noteQuotes says how quotes between tabs are read, where it matters.
-func (in *csvReader) noteQuotes(cells []string) {
-	mayBeRows := func(cell string) bool { return strings.Contains(cell, "\n") && strings.Contains(cell, "\t") }
-	if line := in.rows.BareQuoteLine; line > 0 {
-		in.note(`line %d has a " that does not enclose a cell, so quotes are read as text from line %d on`, line, in.rows.firstLine)
-	} else if in.rows.separator == '\t' && slices.ContainsFunc(cells, mayBeRows) {
-		in.note("line %d begins a cell in quotes with tabs and line breaks; if these lines are rows, use --format lines", in.rows.firstLine)
+func (in *csvReader) hasSpaceBeforeQuote(cells []string) bool {
+	if in.rows.quotesAreText || in.header != nil && !in.isSpaced {
+		return false
 	}
+	return slices.ContainsFunc(cells, func(cell string) bool { return strings.HasPrefix(cell, ` "`) })
+}
+
+// checkBareQuotes refuses a table with tabs whose quotes turn out to be text after an earlier row has lost its own.
+func (in *csvReader) checkBareQuotes(row []byte) error {
+	switch line := in.rows.BareQuoteLine; {
+	case line > 0 && in.quotedLine > 0 && in.rows.checksQuotes:
+		return fmt.Errorf(`line %d has a " as text, but line %d has a cell in quotes: correct one of them, or add --quotes text`, line, in.quotedLine)
+	case line > 0:
+		in.note(`line %d has a " that does not enclose a cell, so quotes are read as text from line %d on`, line, in.rows.firstLine)
+	case in.rows.AllowBareQuotes && in.quotedLine == 0:
+		if bytes.HasPrefix(row, []byte(`"`)) || bytes.Contains(row, []byte("\t\"")) {
+			in.quotedLine = in.rows.firstLine
+		}
+	}
+	return nil
 }
 
 func listColumns(header []string) string {
-	names := make([]string, len(header))
-	for i := range header {
-		names[i] = fmt.Sprintf("%.64q", columnName(header, i))
+	var names []string
+	for i := range min(len(header), maxListedColumns) {
+		names = append(names, fmt.Sprintf("%.64q", columnName(header, i)))
 	}
-	return strings.Join(names, ", ")
+	list := strings.Join(names, ", ")
+	if more := len(header) - len(names); more > 0 {
+		list += fmt.Sprintf(" and %d more", more)
+	}
+	return list
 }
 
 // ParseColumns splits names that are written as a row of a CSV file.
@@ -152,10 +186,7 @@ func ParseColumns(row string) ([]string, error) {
 	return names, nil
 }
 
-func checkHeader(cells []string, line int, allowNumbers bool) error {
-	if !allowNumbers && cells[0] != "" && strings.Trim(strings.Join(cells, ""), "0123456789.,+- ") == "" {
-		return fmt.Errorf("line %d should be the header, but has only numbers: %s", line, headerAdvice)
-	}
+func checkHeader(cells []string, line int) error {
 	seen := map[string]bool{}
 	for i := range cells {
 		name := columnName(cells, i)
@@ -175,8 +206,14 @@ func columnName(header []string, i int) string {
 }
 
 // object keeps the order of the columns. It omits an empty cell whose column has no name.
+// It returns nil for an object that would be longer than maxLineSize.
 func (in *csvReader) object(cells []string) []byte {
-	text := bytes.NewBufferString("{")
+	size := escapedSize(in.header) + escapedSize(cells)
+	if size > maxLineSize {
+		return nil
+	}
+	text := bytes.NewBuffer(make([]byte, 0, size+len(`"":"",`)*len(cells)+1))
+	text.WriteByte('{')
 	encoder := json.NewEncoder(text)
 	encoder.SetEscapeHTML(false)
 	add := func(value string, end byte) {
@@ -198,4 +235,20 @@ func (in *csvReader) object(cells []string) []byte {
 	}
 	text.Bytes()[text.Len()-1] = '}'
 	return text.Bytes()
+}
+
+// escapedSize estimates the size of cells in JSON, where a control character takes up to six bytes.
+func escapedSize(cells []string) (size int) {
+	for _, cell := range cells {
+		size += len(cell)
+		for _, c := range []byte(cell) {
+			switch {
+			case c == '"', c == '\\', c == '\n', c == '\t':
+				size++
+			case c < ' ':
+				size += len(`u0000`)
+			}
+		}
+	}
+	return size
 }

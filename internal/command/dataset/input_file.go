@@ -10,7 +10,6 @@ import (
 	"os"
 	"path/filepath"
 	"strings"
-	"unicode/utf8"
 )
 
 // inputFile is an input that can be read more than once, and therefore be checked before the first call.
@@ -40,30 +39,27 @@ func asInputFile(input io.Reader) (*inputFile, error) {
 
 func (f *inputFile) reader() io.Reader { return io.NewSectionReader(f.file, f.start, f.size) }
 
-// format returns the chosen one, or without one that of the file. It refuses a binary file, unless lines were chosen.
-func (f *inputFile) format(chosen Format) (Format, error) {
-	if chosen == FormatLines || chosen == formatRawLines {
+// format returns the chosen one, or without one that of the file. It names a known binary file, unless lines were chosen.
+func (f *inputFile) format(chosen Format, o *inputOptions) (Format, error) {
+	if chosen == FormatLines {
 		return chosen, nil
 	}
-	text, err := openText(f.reader(), true)
+	if err := f.refuseBinary(); err != nil {
+		return "", err
+	}
+	text, err := openText(f.reader(), chosen, o)
 	if err != nil {
 		return "", err
 	}
-	head, err := io.ReadAll(io.LimitReader(text, sampleBytes))
-	switch advice := binaryAdvice(head); {
-	case err != nil:
-		return "", err
-	case advice != "":
-		return "", fmt.Errorf("%s is %s", f.file.Name(), advice)
-	case chosen.flagValue() == FormatCSV && f.hasEqualLines("\t") && f.firstJoinedRow(chosen) > 0:
-		return "", fmt.Errorf(`line %d: a " could begin a cell of several lines, or be text: export the table as CSV, or send each line as it is with --format lines`, f.firstJoinedRow(chosen))
+	head, _ := io.ReadAll(io.LimitReader(text, sampleBytes)) // the check of the file reports errors, with their lines
+	switch {
 	case chosen == FormatCSV && beginsWithMultilineJSON(head):
 		return "", fmt.Errorf("%s is a JSON document, not a table: use --format json", f.file.Name())
 	case chosen != "":
 		return chosen, nil
 	case beginsWithMultilineJSON(head), f.extension == ".json" && isJSONDocument(withNextLine(head, text)):
 		return FormatJSON, nil
-	case f.isTable() && !f.hasQuotesAsText():
+	case f.isTable() && (o.Quotes != "" || !f.hasQuotesAsText(o)):
 		return formatRows, nil
 	}
 	return FormatLines, nil
@@ -73,47 +69,28 @@ func (f *inputFile) isTable() bool { return f.extension == ".csv" || f.extension
 
 // hasQuotesAsText reports whether each line is a row, whatever its quotes. Cells often contain commas, so the same number of
 // these in each line counts only if the file is no valid CSV.
-func (f *inputFile) hasQuotesAsText() bool {
-	if f.hasEqualLines("\t") {
+func (f *inputFile) hasQuotesAsText(o *inputOptions) bool {
+	if f.hasEqualLines("\t", o) {
 		return true
 	}
 	oneColumn := true
-	err := eachRecord(f.reader(), formatRows, nil, nil, func(r record) error {
+	err := eachRecord(f.reader(), formatRows, o, nil, func(r record) error {
 		oneColumn = oneColumn && (r.line > 1 || !bytes.ContainsAny(r.body, ",;\t|")) && !bytes.Contains(r.body, []byte("\n"))
 		return nil
 	})
-	return errors.Is(err, errOpenQuote) && (oneColumn || f.hasEqualLines(",") || f.hasEqualLines(";"))
+	return errors.Is(err, errOpenQuote) && (oneColumn || f.hasEqualLines(",", o) || f.hasEqualLines(";", o))
 }
 
 // hasEqualLines reports whether each line has a separator equally often.
-func (f *inputFile) hasEqualLines(separator string) bool {
+func (f *inputFile) hasEqualLines(separator string, o *inputOptions) bool {
 	count, equal := 0, true
-	_ = eachRecord(f.reader(), FormatLines, nil, nil, func(r record) error { // the check of the file reports errors
+	_ = eachRecord(f.reader(), FormatLines, o, nil, func(r record) error { // the check of the file reports errors
 		before := count
 		count = bytes.Count(r.body, []byte(separator))
 		equal = count > 0 && (before == 0 || count == before)
 		return stopIf(!equal)
 	})
 	return equal
-}
-
-// firstJoinedRow returns the first row that has several lines, or 0.
-func (f *inputFile) firstJoinedRow(format Format) int {
-	text, err := openText(f.reader(), true)
-	if err != nil {
-		return 0 // the check of the file reports errors
-	}
-	sample, err := readTableSample(&lineReader{from: text})
-	sample.allowBareQuotes = format != formatVotedCSV
-	separator, _ := sample.voteOnSeparator()
-	for rows := sample.allRows(separator); err == nil; {
-		var r record
-		r, err = rows.next()
-		if bytes.Contains(r.body, []byte("\n")) {
-			return r.line
-		}
-	}
-	return 0
 }
 
 // stopIf ends eachRecord without an error.
@@ -188,46 +165,42 @@ func firstJSONValue(text []byte) (value json.RawMessage, err error) {
 	return value, err
 }
 
-const sendPathAdvice = "to process it as a whole, send its path or URL as a line"
-
 // binaryKinds has the first bytes of files that people take for datasets.
 var binaryKinds = map[string]string{
 	"PK\x03\x04":       "a workbook or a ZIP archive: save the sheet as CSV and use --format csv, or unpack the archive",
 	"\xd0\xcf\x11\xe0": "a workbook or another Office file: save the sheet as CSV, and use --format csv",
 	"PAR1\x15":         "a Parquet file: export it as JSON lines or CSV",
-	"%PDF-":            "a PDF file: " + sendPathAdvice,
+	"%PDF-":            "a PDF file: to process it as a whole, send its path or URL as a line",
 	"\x28\xb5\x2f\xfd": "packed with zstd: pipe it in with zstdcat",
 	"\xfd7zXZ":         "packed with xz: pipe it in with xzcat",
 	"BZh91AY&SY":       "packed with bzip2: pipe it in with bzcat",
 }
 
-// binaryAdvice says what a file is and what to do, or "" for text.
-func binaryAdvice(head []byte) string {
+// tarMagicOffset is where a tar archive has the word ustar.
+const tarMagicOffset = 257
+
+// refuseBinary says what a file of a known kind is, and what to do. Decoding refuses the others.
+func (f *inputFile) refuseBinary() error {
+	raw, err := unpack(bufio.NewReader(f.reader()))
+	if err != nil {
+		return err
+	}
+	head, _ := raw.Peek(2 * tarMagicOffset) // it may be shorter
 	for start, advice := range binaryKinds {
 		if bytes.HasPrefix(head, []byte(start)) {
-			return advice
+			return fmt.Errorf("%s is %s", f.file.Name(), advice)
 		}
 	}
-	// A tenth of random bytes are control characters. Text may have them too, as separators, but is then UTF-8 without NUL.
-	controls := 0
-	for _, c := range head {
-		if c < '\a' || c > '\r' && c < ' ' && c != 0x1a && c != 0x1b {
-			controls++
-		}
+	if bytes.Index(head, []byte("\x00ustar")) == tarMagicOffset-1 {
+		return fmt.Errorf("%s is a tar archive: unpack it, or pipe one of its files in with tar -xOf ARCHIVE FILE", f.file.Name())
 	}
-	if 50*controls > len(head) && (bytes.IndexByte(head, 0) >= 0 || len(head)-len(bytes.ToValidUTF8(head, nil)) >= utf8.UTFMax) {
-		return "a binary file: " + sendPathAdvice + "; if it does have lines, add --format lines"
-	}
-	return ""
+	return nil
 }
 
 // noteDoubts warns of a line that is probably not what the function expects.
 func noteDoubts(r record, extension string, note noteFunc) {
 	if r.isValue || r.tooLong {
 		return
-	}
-	if !utf8.Valid(r.body) {
-		note("line %d is not UTF-8; such lines are sent as they are, so unpack or convert the input if the function expects UTF-8", r.line)
 	}
 	if (extension == ".jsonl" || extension == ".ndjson" || extension == ".json" || string(r.body) == "[" || string(r.body) == "{" ||
 		r.line <= sampleLines && opensJSON(r.body)) && !json.Valid(r.body) {

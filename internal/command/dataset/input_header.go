@@ -1,194 +1,160 @@
 package dataset
 
 import (
+	"cmp"
 	"fmt"
-	"math"
 	"slices"
 	"strings"
 )
 
-// maxWideTitleRows is how many rows of a title may have several cells. More could be a table of their own.
-const maxWideTitleRows = 2
+// The header is the first row with several cells. It has a rival if a row soon after it follows an empty row, or fills columns
+// for which it has no name. Unless the kinds of the cells plainly say which of the two is the header, the table is refused.
 
-// guessHeader returns the separator and the row of the header. That is the first row, unless it is plainly a title.
-// Journals of version 3 depend on its results.
-func (s tableSample) guessHeader(note noteFunc) (separator byte, header sampleRow, err error) {
-	separator, err = s.findSeparator()
+const (
+	// maxTitleRows is how far below the first row with several cells a rival is sought.
+	maxTitleRows = 20
+	// maxWideTitleRows is how many rows of a title may have several cells. More could be a table of their own.
+	maxWideTitleRows = 2
+)
+
+func headerDoubt(upper, lower sampleRow) error {
+	return fmt.Errorf("line %d could be a title or the header: add --header-line %[1]d if it is the header, or --header-line %d if that line is; if the file has no header, name its columns with --columns", upper.line, lower.line)
+}
+
+// findHeader returns the separator and the header, which is the first line if the table has no rows.
+func (s tableSample) findHeader() (separator byte, header sampleRow, err error) {
+	separator, err = s.findSeparator(s.possibleSeparators(separators))
 	rows := s.rows(separator)
-	if len(rows) > 0 && s.declared == 0 && isOneColumn(rows, separator) {
-		if whole, unreadable := s.readRows(noSeparator); unreadable == 0 || len(whole) >= len(rows) { // a separator after a closing quote is not text
-			separator, rows, err = noSeparator, whole, nil
+	if len(rows) == 0 {
+		return separator, sampleRow{row: s.firstLine(), line: s.firstLine()}, err
+	}
+	if s.declared == 0 && isOneColumn(rows, separator) {
+		separator, rows, err = noSeparator, s.rows(noSeparator), nil
+	}
+	first := max(0, slices.IndexFunc(rows, sampleRow.hasSeveralCells))
+	repeatsFirst := func(r sampleRow) bool { return r.row > rows[first].row && slices.Equal(r.cells, rows[first].cells) }
+	rows = slices.DeleteFunc(slices.Clone(rows), repeatsFirst)
+	i, doubt := settleRival(rows[first:])
+	i += first
+	for _, r := range rows[:i+1] {
+		if r.err != nil { // it may be the header
+			return 0, header, fmt.Errorf("%w; %s", r.err, headerLineAdvice)
 		}
 	}
-	if err != nil || len(rows) == 0 {
-		return separator, header, err
-	}
-	i := firstFullRow(rows)
-	switch {
-	case i > 1 && rows[i-1].row > rows[i-2].row+1 && rows[i].row == rows[i-1].row+1 && lacksOnlyNames(rows[i-1], rows[i]): // below a title
-		i--
-	case namesNumbers(rows[i], rows[i+1:]), rows[i].row > rows[0].row+1 && !namesAllButLast(rows[0], rows[i]): // a title
-	case lacksOnlyNames(rows[0], rows[i]):
-		i = 0
-	}
-	return separator, rows[i], checkTitle(rows, i, s.declared != 0, note)
-}
-
-// voteOnHeader is guessHeader for formatVotedCSV. Its results must not change.
-func (s tableSample) voteOnHeader(note noteFunc) (separator byte, header sampleRow, err error) {
-	separator, err = s.voteOnSeparator()
-	rows := s.rows(separator)
-	if err != nil || len(rows) == 0 {
-		return separator, header, err
-	}
-	i := firstFullRow(rows)
-	return separator, rows[i], checkTitle(rows, i, s.declared != 0, note)
-}
-
-// findSeparator returns the one that the fewest rows lack, if it gives no row more cells than the first. Otherwise the rows vote.
-func (s tableSample) findSeparator() (byte, error) {
-	best, fewest := byte(0), math.MaxInt
-	for _, separator := range []byte(separators) {
-		rows, lacking := s.readRows(separator)
-		split, fits := 0, true
-		for i, r := range rows {
-			fits = fits && len(rows[0].cells) >= max(2, filledWidth(r.cells))
-			if len(r.cells) > 1 {
-				split++
-			} else {
-				lacking++
-				mayBeHeader := i > 0 && r.row > rows[i-1].row+1 && strings.ContainsAny(r.cells[0], separators) // below a title
-				fits = fits && !mayBeHeader
-			}
-		}
-		switch {
-		case lacking < fewest && fits && split > 1 && !strings.HasPrefix(rows[0].cells[1], " "): // as in the title "Sales, May"
-			best, fewest = separator, lacking
-		case lacking <= fewest:
-			best, fewest = 0, lacking
-		}
-	}
-	if best == 0 || s.declared != 0 {
-		return s.voteOnSeparator()
-	}
-	return best, nil
-}
-
-// separatorForColumns is findSeparator for a table whose number of columns is known.
-func (s tableSample) separatorForColumns(count int) (byte, error) {
-	fitting := slices.DeleteFunc([]byte(separators), func(separator byte) bool {
-		width, _ := commonWidth(s.rows(separator), func(cells []string) int { return len(cells) })
-		return width != count
-	})
-	switch {
-	case s.declared != 0:
-	case count == 1:
-		return noSeparator, nil
-	case len(fitting) == 1:
-		return fitting[0], nil
-	}
-	return s.findSeparator()
+	return separator, rows[i], cmp.Or(err, doubt, checkTitle(rows, first), checkIsNoRecord(rows[i:]))
 }
 
 // isOneColumn reports whether the first row has no separator, and those in the other rows are text.
 func isOneColumn(rows []sampleRow, separator byte) bool {
 	mayBeText := separator == ';' || separator == '|' // CSV need not quote these
-	i := slices.IndexFunc(rows, func(r sampleRow) bool { return filledWidth(r.cells) > 1 })
-	// A comma or tab at the end of every row begins an empty cell.
-	endsInText := mayBeText || slices.ContainsFunc(rows[1:], func(r sampleRow) bool { return len(r.cells) == 1 })
+	i := slices.IndexFunc(rows, sampleRow.hasSeveralCells)
 	switch {
 	case len(rows[0].cells) > 1:
 		return false
-	case i < 0:
-		return endsInText
-	case rows[i].row > rows[0].row+i: // an empty line ends a title
+	case i < 0: // a comma or tab at the end of every row begins an empty cell
+		return mayBeText || len(rows) == 1 || slices.ContainsFunc(rows[1:], sampleRow.isUndivided)
+	case i < maxTitleRows && rows[i].followsEmptyRow, compareFirst(rows[i:]).suggestsHeader() && !rows[i].isSpaced():
 		return false
 	}
-	full := firstFullRow(rows)
-	if full > i && rows[full].row > rows[0].row+full {
-		return false
+	isUneven := slices.ContainsFunc(rows, func(r sampleRow) bool { return filledWidth(r.cells) > len(rows[i].cells) })
+	if isUneven && (mayBeText || rows[i].isSpaced()) {
+		return true
 	}
-	if full == 0 {
-		return endsInText
-	}
-	// Below a title, most rows would have the separator, and none more often than the header.
-	hasWiderRow := slices.ContainsFunc(rows, func(r sampleRow) bool { return filledWidth(r.cells) > len(rows[full].cells) })
-	return hasWiderRow && (strings.HasPrefix(rows[full].cells[1], " ") || full == 1 && isWord(rows[0].cells[0]) && mayBeText)
+	return count(rows[1:], sampleRow.isUndivided) >= count(rows[i:], sampleRow.hasSeveralCells)
 }
 
-func isWord(cell string) bool { return !strings.Contains(cell, " ") }
-
-// firstFullRow returns the index of the first row that is as wide as most are.
-func firstFullRow(rows []sampleRow) int {
-	width := tableWidth(rows)
-	return slices.IndexFunc(rows, func(r sampleRow) bool { return filledWidth(r.cells) >= width })
-}
-
-func tableWidth(rows []sampleRow) int {
-	width, _ := commonWidth(rows, filledWidth)
-	if len(rows) > 1 && filledWidth(rows[0].cells) == 1 && len(rows[0].cells) > 1 { // the rows may leave their last cells empty
-		width = max(width, filledWidth(rows[1].cells))
-	}
-	return width
-}
-
-// lacksOnlyNames tells a header whose last columns have no names from a title above the row full.
-func lacksOnlyNames(r, full sampleRow) bool {
-	names, width := filledWidth(r.cells), filledWidth(full.cells)
-	return len(r.cells) >= width && (2*names > width || 2*names == width && full.row == r.row+1 && isWord(r.cells[0]))
-}
-
-// namesAllButLast reports whether r has a single word for each cell of full except the last. Two words may be a label and
-// its value, so they count only above numbers. Without any digit, full is more likely the header.
-func namesAllButLast(r, full sampleRow) bool {
-	names := filledWidth(r.cells)
-	hasText := slices.ContainsFunc(full.cells, func(cell string) bool { return !beginsWithDigit(cell) })
-	hasDigit := strings.ContainsAny(strings.Join(full.cells, ""), digits)
-	return hasDigit && (names > 2 || !hasText) && names == filledWidth(full.cells)-1 &&
-		!slices.ContainsFunc(r.cells[:names], func(cell string) bool { return cell == "" || !isWord(cell) || beginsWithDigit(cell) })
-}
-
-// namesNumbers reports whether r has no number, but a name above a column of numbers. Then it is a header.
-func namesNumbers(r sampleRow, below []sampleRow) bool {
-	if len(below) == 0 || slices.ContainsFunc(r.cells, beginsWithDigit) {
-		return false
-	}
-	for i, name := range r.cells {
-		if name != "" && !slices.ContainsFunc(below, func(b sampleRow) bool { return i >= len(b.cells) || !beginsWithDigit(b.cells[i]) }) {
-			return true
+// settleRival returns the index of the header, given that rows[0] is the first row that can be one.
+func settleRival(rows []sampleRow) (int, error) {
+	first := rows[0]
+	isWider := func(r sampleRow) bool { return r.fillsUnnamedColumn(first) }
+	isDoubleSpaced := len(rows) > 2 && count(rows[1:], func(r sampleRow) bool { return r.followsEmptyRow }) == len(rows)-1
+	for i := 1; i < min(len(rows), maxTitleRows); i++ {
+		rival := rows[i]
+		isApart := rival.followsEmptyRow && !isDoubleSpaced
+		isMostlyWider := isWider(rival) && 2*count(rows[i:], isWider) > max(len(rows[i:]), min(i, 2))
+		if !isApart && !isMostlyWider {
+			continue
+		}
+		c := compareFirst(rows[i:])
+		switch {
+		case c.suggestsRecord() && (c.beginsAlike || !isApart):
+			return 0, nil
+		case isWider(rival) && isPlainTitle(rows[:i], rival, c):
+			return i, nil
+		case isWider(rival), mayBeHeader(rows, i, c):
+			return 0, headerDoubt(first, rival)
 		}
 	}
-	return false
+	return 0, nil
 }
 
-const digits = "0123456789"
-
-func beginsWithDigit(cell string) bool { return strings.IndexAny(cell, digits) == 0 }
-
-// noteEmptyLine warns if one follows the header, which is rows[0].
-func noteEmptyLine(rows []sampleRow, note noteFunc) {
-	if len(rows) > 1 && rows[1].row > rows[0].row+1 {
-		next := rows[1+max(0, slices.IndexFunc(rows[1:], func(r sampleRow) bool { return filledWidth(r.cells) > 1 }))] // below a subtitle
-		note("line %d is taken as the header, although an empty line follows; if it is a title, add --header-line %d", rows[0].line, next.line)
+// mayBeHeader reports whether anything besides the empty row above it speaks for rows[i], and against rows[0].
+func mayBeHeader(rows []sampleRow, i int, c comparison) bool {
+	first, rival := rows[0], rows[i]
+	fillsLastColumn := func(r sampleRow) bool { return filledWidth(r.cells) >= filledWidth(first.cells) }
+	switch {
+	case rival.isProse():
+		return c.suggestsHeader() && (i == 1 || !rival.hasDigits())
+	case c.suggestsHeader(), !slices.ContainsFunc(rows[i:], fillsLastColumn) && i+1 < len(rows):
+		return true
+	case i == 1 && (first.isProse() || first.isSpaced() != rival.isSpaced()):
+		return true
 	}
+	isNear := i <= maxWideTitleRows && i+1 < len(rows)
+	return isNear && first.hasCapitals() && !rival.hasCapitals() && rows[i+1].hasCapitals()
 }
 
-// checkTitle checks that the rows above rows[i] are plainly a title, because a wrong guess would drop records.
-func checkTitle(rows []sampleRow, i int, isSeparatorKnown bool, note noteFunc) error {
-	header := rows[i]
+// isPlainTitle reports whether rows that are narrower than header can only be its title.
+func isPlainTitle(title []sampleRow, header sampleRow, c comparison) bool {
+	hasEnded := header.followsEmptyRow || !title[len(title)-1].hasSeveralCells()
+	if !hasEnded || count(title, sampleRow.hasSeveralCells) > maxWideTitleRows {
+		return false
+	}
+	if len(title[0].cells) < filledWidth(header.cells) { // as a header, it would lack cells
+		return !c.suggestsRecord()
+	}
+	// A single cell with a digit above words may be an address.
+	return c.suggestsHeader() && c.alike == 0 && (c.unlike > 1 || !header.hasDigits())
+}
+
+// checkTitle refuses single cells above rows[i] that could also be the header of one column, or one that lacks a name.
+func checkTitle(rows []sampleRow, i int) error {
 	if i == 0 {
-		noteEmptyLine(rows, note)
 		return nil
 	}
-	if wide := slices.DeleteFunc(slices.Clone(rows[:i]), func(r sampleRow) bool { return filledWidth(r.cells) < 2 }); len(wide) > maxWideTitleRows {
-		return fmt.Errorf("lines %d and %d could each begin a table: delete what is not part of yours, or skip to the second with --header-line %[2]d", wide[0].line, header.line)
+	above, header, c := rows[i-1], rows[i], compareFirst(rows[i:])
+	isPadded := len(above.cells) > 1
+	isPair := filledWidth(header.cells) == 2
+	isEven := !slices.ContainsFunc(rows[i:], func(r sampleRow) bool { return len(r.cells) != len(header.cells) })
+	switch {
+	case 2*count(rows[i:], sampleRow.isUndivided) >= len(rows[i:]):
+	case c.suggestsHeader() && header.followsEmptyRow:
+		return nil
+	case header.isSpaced() && !isPadded: // "name" above "Doe, Jane"
+	case c.suggestsHeader() && !header.hasDigits():
+		return nil
+	case isPair && c.suggestsRecord():
+	case header.followsEmptyRow, !isPair && isPadded, !isPair && isEven && above.isProse():
+		return nil
 	}
-	above := rows[i-1]
-	// "name" above "Doe, Jane" may be a table with one column, and "text," a header that lacks a name.
-	mayBeOneColumn := !isSeparatorKnown && len(above.cells) == 1 && (isWord(above.cells[0]) || strings.HasPrefix(header.cells[1], " "))
-	if above.row == header.row-1 && (filledWidth(above.cells) > 1 || tableWidth(rows) == 2 || mayBeOneColumn) {
-		return fmt.Errorf("line %d has fewer cells than the rows below it, so it could be a title or the header: put an empty line below a title, name each column, and quote cells that contain the separator; %s", above.line, headerAdvice)
+	return headerDoubt(above, header)
+}
+
+// checkIsNoRecord refuses a header, rows[0], that has only numbers, or begins with one and is like the rows below it.
+func checkIsNoRecord(rows []sampleRow) error {
+	header, c := rows[0], compareFirst(rows)
+	hasNames := slices.ContainsFunc(header.cells, func(cell string) bool { return strings.Trim(cell, "0123456789.,+- ") != "" })
+	if len(header.cells) == 0 || !kindOf(header.cells[0]).isNumber() || hasNames && (!c.beginsAlike || c.unlike > 0) {
+		return nil
 	}
-	note(titleNote, header.line)
-	return nil
+	return fmt.Errorf("line %d should be the header, but looks like a record: %s", header.line, headerAdvice)
+}
+
+func count(rows []sampleRow, matches func(sampleRow) bool) (n int) {
+	for _, r := range rows {
+		if matches(r) {
+			n++
+		}
+	}
+	return n
 }

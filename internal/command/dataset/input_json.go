@@ -15,7 +15,7 @@ import (
 type jsonReader struct {
 	source  *jsonSource
 	decoder *jsontext.Decoder
-	utf8    utf8Converter
+	older   *version4Converter
 	inArray bool
 	count   int
 }
@@ -43,13 +43,13 @@ func (s *jsonSource) Read(p []byte) (int, error) {
 	return n, err
 }
 
-func newJSONReader(from *bufio.Reader, note noteFunc) *jsonReader {
+func newJSONReader(from *bufio.Reader, older *version4Converter) *jsonReader {
 	if start, _ := from.Peek(len(byteOrderMark)); string(start) == byteOrderMark { // next reports an error
 		_, _ = from.Discard(len(start))
 	}
 	source := &jsonSource{from: from}
 	decoder := jsontext.NewDecoder(source, jsontext.AllowInvalidUTF8(true), jsontext.AllowDuplicateNames(true))
-	return &jsonReader{source: source, decoder: decoder, utf8: utf8Converter{note: note}}
+	return &jsonReader{source: source, decoder: decoder, older: older}
 }
 
 func (in *jsonReader) next() (record, error) {
@@ -59,6 +59,7 @@ func (in *jsonReader) next() (record, error) {
 	if err == nil {
 		value, err = in.decoder.ReadValue()
 	}
+	notText := encodingError(err, in.source.breaks+1)
 	_, isSyntax := errors.AsType[*jsontext.SyntacticError](err)
 	err = cmp.Or(errors.Unwrap(err), err) // without the decoder's prefix and offset
 	switch {
@@ -66,6 +67,8 @@ func (in *jsonReader) next() (record, error) {
 		return record{}, err
 	case err == io.EOF, err == io.ErrUnexpectedEOF:
 		return record{}, fmt.Errorf("the JSON is incomplete: it ends in line %d, within a value or an array", in.source.breaks+1)
+	case notText != nil:
+		return record{}, notText
 	case isSyntax:
 		return record{}, fmt.Errorf("the value that begins in line %d is not valid JSON (%w): correct it, or send each line as it is with --format lines", in.line(betweenValues), err)
 	case err != nil:
@@ -74,7 +77,7 @@ func (in *jsonReader) next() (record, error) {
 	var compact bytes.Buffer
 	_ = json.Compact(&compact, value) // it is valid
 	in.count++
-	body, err := in.utf8.convert(compact.Bytes(), in.line(""))
+	body, err := in.older.convert(compact.Bytes(), in.line(""))
 	return record{line: in.count, body: body, isValue: true}, err
 }
 

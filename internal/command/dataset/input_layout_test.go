@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
 )
@@ -18,7 +19,7 @@ func readInRun(cfg Config, input string) (records string, messages []string) {
 	err := cmp.Or(r.openFiles(), r.chooseFormat(nil))
 	if err == nil {
 		check := &inputCheck{ledger: &r.ledger}
-		err = eachRecord(strings.NewReader(input), r.Format, &r.table, note, func(rec record) error {
+		err = eachRecord(strings.NewReader(input), r.Format, &r.input, note, func(rec record) error {
 			records += fmt.Sprintf("%d:%s", rec.line, rec.body)
 			_, err := r.recordInput(check, rec)
 			return err
@@ -39,7 +40,7 @@ func TestHeaderLineOverridesTheGuess(t *testing.T) {
 		{1, "a,,\n\nx,y,z", `3:{"a":"x","column2":"y","column3":"z"}`},
 		{1, "name\nDoe, Jane", `2:{"name":"Doe, Jane"}`},
 		{1, "2023,2024\n1,2", `2:{"2023":"1","2024":"2"}`},
-		{2, "\"open\t\x81\na\tb\n1\t\"x\"", `3:{"a":"1","b":"x"}`},
+		{2, "\"open\t\na\tb\n1\t\"x\"", `3:{"a":"1","b":"x"}`},
 		{3, "\"two\nlines\",\na,b\n1,2", `3:{"a":"1","b":"2"}`},
 		{3, "sep=:\nx:y\na:b\n1:2", `4:{"a":"1","b":"2"}`},
 		{2001, strings.Repeat("x,y\n", 2000) + "a;b\n1,5;2", `2002:{"a":"1,5","b":"2"}`},
@@ -65,7 +66,7 @@ func TestMessagesAboutTheHeaderNameTheFlag(t *testing.T) {
 		"a,b\n1,2\n3,4\n\nc,d,e\n1,2,3\n4,5,6", "a,b;c\n1,2;3", "\"Best\" films\na,b\n1,2", "a, \"b\"\n1,2",
 	} {
 		_, messages := readInRun(Config{}, input)
-		if len(messages) == 0 || strings.Count(fmt.Sprint(messages), "--header-line") != len(messages) {
+		if len(messages) == 0 || slices.ContainsFunc(messages, func(m string) bool { return !strings.Contains(m, "--header-line") }) {
 			t.Errorf("%q: got %q", input, messages)
 		}
 	}
@@ -73,7 +74,7 @@ func TestMessagesAboutTheHeaderNameTheFlag(t *testing.T) {
 
 func TestAddedLinesDoNotChangeTheLayout(t *testing.T) {
 	for _, c := range [][3]string{
-		{"a\tb\n1\t\"x\"", "\n2\t\"y\" z", `2:{"a":"1","b":"x"}3:{"a":"2","b":"\"y\" z"}`},
+		{"a\tb\n1\t\"x\"", "\n2\t\"y\" z", "error"},
 		{"a\nx", "\nb;c\nd;e\nf;g", `2:{"a":"x"}3:{"a":"b;c"}4:{"a":"d;e"}5:{"a":"f;g"}`},
 		{"a,\n\nx,y", "\nz,1", `4:{"x":"z","y":"1"}`}, // no record was sent
 		{"a,b\n\nx,y", "\nz,1", `3:{"a":"x","b":"y"}4:{"a":"z","b":"1"}`},

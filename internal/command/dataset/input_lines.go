@@ -3,6 +3,7 @@ package dataset
 import (
 	"bufio"
 	"bytes"
+	"cmp"
 	"io"
 )
 
@@ -36,7 +37,7 @@ func (in *lineReader) readLine() (r record, err error) {
 	r.line = in.line
 	for {
 		if _, err := in.from.Peek(1); err != nil {
-			return r, err
+			return r, cmp.Or(encodingError(err, in.line), err)
 		}
 		data, _ := in.from.Peek(in.from.Buffered())
 		if in.afterCR && data[0] == '\n' {

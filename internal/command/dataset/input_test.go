@@ -31,7 +31,7 @@ func checkFile(t *testing.T, name, text string, chosen Format, want string) {
 	defer f.Close()
 	file, _ := asInputFile(f)
 	var all []string
-	format, err := file.format(chosen)
+	format, err := file.format(chosen, &inputOptions{})
 	if err == nil {
 		all, err = readAs(f, format)
 	}
@@ -50,7 +50,7 @@ func TestFilesAreReadAsWhatTheyAre(t *testing.T) {
 		{"a.gz", packed("a\nb")[:20], "!gzip file is incomplete"},
 		{"a.JSON.gz", packed(`[1, "a", [2], {"b": 1e400}]`), `1:1|2:"a"|3:[2]|4:{"b":1e400}`},
 		{"a.json", "\ufeff[\r\n {\"a\":\r\n 1}\r\n]\r\n[2]", `1:{"a":1}|2:2`},
-		{"a.json", "{\n \"a\": \"M\xfcller\"\n}\n{\n}", `1:{"a":"Müller"}|2:{}`},
+		{"a.json", "{\n \"a\": \"Müller\"\n}\n{\n}", `1:{"a":"Müller"}|2:{}`},
 		{"a.json", "[]", ""},
 		{"a.json", "\n [\n{\"a\": 1, \"a\": 2}\n]\n", `1:{"a":1,"a":2}`},
 		{"a.json", "[\n1,\n]", "!is not valid JSON"},
@@ -70,8 +70,9 @@ func TestFilesAreReadAsWhatTheyAre(t *testing.T) {
 		{"a.tsv", "a\tb\n1\t\"x\n2\t\"y\" z", "1:a\tb|2:1\t\"x|3:2\t\"y\" z"},
 		{"a.csv", "a,b\n1,\"x\ny\n2,z", "!line 2: a cell begins with"},
 		{"a.csv", "PK\x03\x04", "!save the sheet as CSV"},
+		{"a.tar.gz", packed(strings.Repeat("\x00", tarMagicOffset) + "ustar  \x00a,b\n"), "!is a tar archive"},
 		{"a", "%PDF-1.4\n", "!send its path"},
-		{"a", "\x89PNG\r\n\x1a\n\x00\x00\x00\rIHDR", "!binary file"},
+		{"a", "\x89PNG\r\n\x1a\n\x00\x00\x00\rIHDR", "!line 1 is not UTF-8"},
 	} {
 		checkFile(t, c[0], c[1], "", c[2])
 	}
@@ -83,7 +84,7 @@ func TestCSVAsExcelSavesIt(t *testing.T) {
 	utf16, _ := unicode.UTF16(unicode.LittleEndian, unicode.UseBOM).NewEncoder().String("name\tprice\r\nMüller\t1,5\r\n")
 	for _, c := range [][2]string{
 		{"\ufeffname,price\rMüller,\"1,5\"\r\x1a", "2" + row},
-		{"name;price\r\nM\xfcller;1,5\r\n;\r\n", "2" + row},
+		{"name;price\r\nMüller;1,5\r\n;\r\n", "2" + row},
 		{utf16, "2" + row},
 		{"sep=:\nname:price\nMüller:1,5", "3" + row},
 		{"Prices, net;;\n;;\nname;price;\n\nMüller;1,5;\nname;price;", "5" + row},
@@ -94,15 +95,16 @@ func TestCSVAsExcelSavesIt(t *testing.T) {
 		{"", ""},
 		{"Staff,,\na,b,c\n1,,\n2,,", `3:{"a":"1","b":"","c":""}|4:{"a":"2","b":"","c":""}`},
 		{",0\n1,2", `2:{"column1":"1","0":"2"}`},
-		{"a,b\n1,2\n3,4\n\nc,d,e\n1,2,3\n4,5,6", "!lines 1 and 5"},
+		{"a,b\n1,2\n3,4\n\nc,d,e\n1,2,3\n4,5,6", "!--header-line 5"},
 		{"a, b;c, d\n1, 2;3,4", "!could separate"},
 		{"\"a\", \"b\"\n1, 2", "!space between"},
-		{"a,b\n1,2,3\n4,5,6", "!line 1 has fewer cells"},
+		{"a,b\n1,2,3\n4,5,6", "!line 2 has 3 cells"},
 		{"a,b;c\n1,2;3", "!line 1: both ',' and ';'"},
 		{"a,b\n\"1\n\",2\n3,4,5", "!line 4 has 3 cells"},
+		{"```csv\na,b\n1,2\n```", "!line 4 is a code fence"},
 		{"a,a\n1,2", "!two columns named"},
-		{"1,2\n3,4", "!has only numbers"},
-		{"a,b\nü,1\n\xfc,2", "!line 2 is UTF-8, but line 3 is not"},
+		{"1,2\n3,4", "!looks like a record"},
+		{"a,b\nü,1\n\xfc,2", "!line 3 is not UTF-8"},
 	} {
 		checkFile(t, "table", c[0], FormatCSV, c[1])
 	}
@@ -112,8 +114,8 @@ func TestLine1IsTheHeaderUnlessItIsATitle(t *testing.T) {
 	for _, c := range [][2]string{
 		{"a,b,c,\n,,,\n1,2,3,x\n4,5,6,y", `3:{"a":"1","b":"2","c":"3","column4":"x"}|4:{"a":"4","b":"5","c":"6","column4":"y"}`},
 		{"a,b,c,\n,,,\nA1,x,y,z\nB2,x,y,z", `3:{"a":"A1","b":"x","c":"y","column4":"z"}|4:{"a":"B2","b":"x","c":"y","column4":"z"}`},
-		{"text,\nhello,pos", `2:{"text":"hello","column2":"pos"}`},
-		{"Staff\n\na,b,\n1,2,x", `4:{"a":"1","b":"2","column3":"x"}`},
+		{"text,\nhello,pos", "!could be a title or the header"},
+		{"Staff\n\na,b,\n1,2,x\n3,4,y", `4:{"a":"1","b":"2","column3":"x"}|5:{"a":"3","b":"4","column3":"y"}`},
 		{"query\nSELECT 1;\nSELECT 2;", `2:{"query":"SELECT 1;"}|3:{"query":"SELECT 2;"}`},
 		{"my query\nSELECT a, b;\n\"x\n\"\"y\"", `2:{"my query":"SELECT a, b;"}|3:{"my query":"x\n\"y"}`},
 		{"to\na;b\nc;d\ne;f;g", `2:{"to":"a;b"}|3:{"to":"c;d"}|4:{"to":"e;f;g"}`},
@@ -123,10 +125,10 @@ func TestLine1IsTheHeaderUnlessItIsATitle(t *testing.T) {
 		{"a,b\n1,\"x\n\ty\n\tz\n\t\"", `2:{"a":"1","b":"x\n\ty\n\tz\n\t"}`},
 		{"Prices, net\na;b;c\n1,5;2;3\n4;5;6", `3:{"a":"1,5","b":"2","c":"3"}|4:{"a":"4","b":"5","c":"6"}`},
 		{"Year,2024,,\n,,,\na,b,c,d\n1,2,3,4", `4:{"a":"1","b":"2","c":"3","d":"4"}`},
-		{"Staff\na,b\n1,2", "!could be a title or the header"},
+		{"Staff\na,b\n1,2", `3:{"a":"1","b":"2"}`},
 		{"\"a\"\t\"b\"\n1\t\"x\\\"y\"", "!line 2: a cell begins with"},
 		{"a\tb\n1\t\"x\"\x1a", `2:{"a":"1","b":"x"}`},
-		{"a\n\"x\";\ny;", `2:{"a":"x"}|3:{"a":"y"}`},
+		{"a\n\"x\";\ny;", "!line 2: a cell begins with"},
 		{"a\nx,\ny,", `2:{"a":"x"}|3:{"a":"y"}`},
 		{"Year,2024,\n,,\na,b,c\n1,2,3", `4:{"a":"1","b":"2","c":"3"}`},
 		{"a,b,\n,,\n1,2,3\n4,5,6", `3:{"a":"1","b":"2","column3":"3"}|4:{"a":"4","b":"5","column3":"6"}`},
@@ -139,18 +141,18 @@ func TestLine1IsTheHeaderUnlessItIsATitle(t *testing.T) {
 
 func TestTitleIsNotTakenForTheHeader(t *testing.T) {
 	for _, c := range [][2]string{
-		{"Report\nid;name;city\n1;A;B", "!could be a title or the header"},
+		{"Report\nid;name;city\n1;A;B", `3:{"id":"1","name":"A","city":"B"}`},
 		{"Sales report\nid, name, city\n1, A, B", "!could be a title or the header"},
-		{"Sales,Q1,\n,,\nname,team,city\nA,x,B", `4:{"name":"A","team":"x","city":"B"}`},
-		{"Staff list,North,May,\n,,,\na,b,c,d\nw,x,y,z", `4:{"a":"w","b":"x","c":"y","d":"z"}`},
-		{"Staff,North,May,,\n,,,,\na,b,c,d,e\nv,w,x,y,z", `4:{"a":"v","b":"w","c":"x","d":"y","e":"z"}`},
-		{"Report,ACME Ltd,\nAll staff,,\na,b,c\nx,y,z", `4:{"a":"x","b":"y","c":"z"}`},
+		{"Sales,Q1,\n,,\nname,team,city\nA,x,B", "!could be a title or the header"},
+		{"Staff list,North,May,\n,,,\na,b,c,d\nw,x,y,z", "!could be a title or the header"},
+		{"Staff,North,May,,\n,,,,\na,b,c,d,e\nv,w,x,y,z", "!could be a title or the header"},
+		{"Report,ACME Ltd,\nAll staff,,\na,b,c\nx,y,z", "!could be a title or the header"},
 		{"Sales report,ACME,EUR,\n,,,\n2024,a,b,c\nN,1,2,3", `4:{"2024":"N","a":"1","b":"2","c":"3"}`},
-		{"Export, May, 2024\na;b, EUR;c\nA;1,5;2\nB;2,5;3", "!line 1: both"},
+		{"Export, May, 2024\na;b, EUR;c\nA;1,5;2\nB;2,5;3", "!choose one with --separator"},
 		{"\"Best\" films\n\na\tb\n1\t\"x, y\"\n2\tz", "!line 1: a cell begins"},
-		{"Staff,North,May,\n,,,\na,b,c,d\nw,x,y,z", `4:{"a":"w","b":"x","c":"y","d":"z"}`},
+		{"Staff,North,May,\n,,,\na,b,c,d\nw,x,y,z", "!could be a title or the header"},
 		{"Sales report,May 2024,\nname,city,price\nA,B,1\nC,D,2", "!could be a title or the header"},
-		{"My list\na,b,c\nA,,\nB,,\nC,x,y", "!line 2"},
+		{"My list\na,b,c\nA,,\nB,,\nC,x,y", `3:{"a":"A","b":"","c":""}|4:{"a":"B","b":"","c":""}|5:{"a":"C","b":"x","c":"y"}`},
 		{"Sales,Q1,\n,,\nname,id,city\nA,1,B", `4:{"name":"A","id":"1","city":"B"}`},
 		{"Prices, net, EUR\nBerlin, May\n\na;b\n1,5;2\n1,5;2,5\n3;4,5\n5,5;6,5", `5:{"a":"1,5","b":"2"}|6:{"a":"1,5","b":"2,5"}|7:{"a":"3","b":"4,5"}|8:{"a":"5,5","b":"6,5"}`},
 	} {
@@ -160,11 +162,8 @@ func TestTitleIsNotTakenForTheHeader(t *testing.T) {
 
 func TestQuotedCellWithTabsIsNotSplit(t *testing.T) {
 	const table = "a\tb\n1\t\"x\n2\ty\""
-	checkFile(t, "table", table, FormatCSV, `!line 2: a " could begin`)
+	checkFile(t, "table", table, FormatCSV, `!line 2: a " begins a cell that ends in line`)
 	checkFile(t, "table", table+"\n3\t\"z\" z", FormatCSV, `2:{"a":"1","b":"\"x"}|3:{"a":"2","b":"y\""}|4:{"a":"3","b":"\"z\" z"}`)
-	if got, err := readAs(strings.NewReader(table), FormatCSV); err != nil || strings.Join(got, "|") != `2:{"a":"1","b":"x\n2\ty"}` {
-		t.Errorf("from a pipe: got %s, %v", got, err)
-	}
 }
 
 func TestTextThatBeginsWithJSONIsSentAsLines(t *testing.T) {
@@ -176,7 +175,7 @@ func TestBareQuotesBetweenTabsAreText(t *testing.T) {
 		{"1\t\"Hi\"\n2\t\"No,\" she said", `2:{"a":"1","b":"\"Hi\""}|3:{"a":"2","b":"\"No,\" she said"}`},
 		{"1\t\"cut\n\n2\tx", `2:{"a":"1","b":"\"cut"}|4:{"a":"2","b":"x"}`},
 		{"\"\tO\n\"\tO", `2:{"a":"\"","b":"O"}|3:{"a":"\"","b":"O"}`},
-		{strings.Repeat("\n", sampleLines) + "1\t\"x\n2\ty\"", `!line 1002: a " could begin`},
+		{strings.Repeat("\n", sampleLines) + "1\t\"x\n2\ty\"", `!line 1002: a " begins a cell that ends in line`},
 		{strings.Repeat("\n", sampleLines-2) + "1\t\"x\ny\"", `1000:{"a":"1","b":"x\ny"}`},
 		{"1\t\"x\ny\"\n2\t\"No\" z", "!line 3 may be part of a cell"},
 	} {
@@ -209,8 +208,8 @@ func FuzzFormats(f *testing.F) {
 		beginsWithMultilineJSON([]byte(text))
 		opensJSON([]byte(text))
 		_, _ = ParseColumns(text)
-		for _, format := range []Format{FormatCSV, formatVotedCSV, formatVersion3CSV, FormatJSON, formatRows} {
-			_ = eachRecord(strings.NewReader(text), format, &tableOptions{headerLine: int(headerLine)}, func(string, ...any) {}, func(r record) error {
+		for _, format := range []Format{FormatCSV, FormatJSON, formatRows} {
+			_ = eachRecord(strings.NewReader(text), format, &inputOptions{headerLine: int(headerLine)}, func(string, ...any) {}, func(r record) error {
 				if r.isValue && !json.Valid(r.body) {
 					t.Errorf("%s: got %q", format, r.body)
 				}

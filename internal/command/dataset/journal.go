@@ -21,11 +21,12 @@ import (
 //	f FORMAT              the records that follow were read in this format
 //	c JSON                the names of --columns, which count only if f follows
 //	l JSON                the tableLayout, likewise; the last one counts
+//	d JSON                the Dialect, likewise
 //	i LINE JSON           the InputCopy of the line's next call
 //	x LINE                the line's call and result no longer count, so that it can run again
 //
-// Version 1 had only a and r, and always read lines. Version 2 had no c, and its csv is formatVotedCSV.
-// Version 3 had no l, and its csv is formatVersion3CSV.
+// Version 1 had only a and r, and always read lines. Version 2 had no c, and took no quote between tabs for text.
+// Version 3 had no l. Version 4 had no d, and read text as decodeVersion4 and version4Converter do.
 // A journal contains the IDs of calls, so only its owner may read it.
 type journal struct {
 	file *os.File
@@ -37,6 +38,9 @@ type journal struct {
 	format  Format
 	columns []string
 	layout  *tableLayout
+	dialect Dialect
+	// queued has the checksums of the accepted records within a table's sample, by their numbers.
+	queued map[int]uint32
 	// inputs has where the InputCopy of each line without a successful result is. hasInputs is true if there ever was one.
 	inputs    map[int]fileSection
 	hasInputs bool
@@ -46,8 +50,10 @@ type journal struct {
 type fileSection struct{ offset, length int64 }
 
 const (
-	journalVersion = 4
-	journalSuffix  = ".journal"
+	journalVersion          = 5
+	firstVersionWithDialect = 5
+	// JournalSuffix makes the name of the journal from that of the results.
+	JournalSuffix = ".journal"
 )
 
 type journalHeader struct {
@@ -63,6 +69,7 @@ type journalHeader struct {
 func (j *journal) reset(request string) error {
 	j.journalHeader = journalHeader{journalVersion, strings.ToLower(rand.Text()[:16]), rand.Text(), request}
 	j.position, j.hasPosition, j.columns, j.layout = 0, false, nil, nil
+	j.dialect = Dialect{}
 	if err := j.file.Truncate(0); err != nil {
 		return err
 	}
@@ -84,6 +91,7 @@ func (j *journal) load(request string, l *lineTracker) error {
 	case j.Version == 1:
 		j.format = formatRawLines
 	}
+	j.queued = map[int]uint32{}
 	return eachLine(j.file, 0, func(text []byte, offset int64) bool {
 		kind, rest, _ := strings.Cut(strings.TrimSpace(string(text)), " ")
 		first, _, _ := strings.Cut(rest, " ")
@@ -92,14 +100,16 @@ func (j *journal) load(request string, l *lineTracker) error {
 		case isAccepted:
 			l.recordAccepted(c)
 			j.hasCalls = true
+			if c.line <= sampleLines {
+				j.queued[c.line] = c.checksum
+			}
 		case kind == "l":
 			_ = json.Unmarshal([]byte(rest), &j.layout) // another layout would change the checksums
 		case kind == "c":
 			_ = json.Unmarshal([]byte(rest), &j.columns) // other columns would change the checksums
-		case kind == "f" && j.Version == 2 && Format(rest) == FormatCSV:
-			j.format = formatVotedCSV
-		case kind == "f" && j.Version == 3 && Format(rest) == FormatCSV:
-			j.format = formatVersion3CSV
+		case kind == "d":
+			j.dialect = Dialect{}
+			_ = json.Unmarshal([]byte(rest), &j.dialect) // another dialect would change the checksums
 		case kind == "f":
 			j.format = Format(rest)
 		case err != nil:
@@ -133,12 +143,18 @@ func (j *journal) addResultPosition(position uint64) error {
 	return err
 }
 
-func (j *journal) addFormat(format Format, table tableOptions) error {
-	isLayoutReplaced := j.layout != nil && j.layout != table.layout
-	if j.format != "" && !isLayoutReplaced {
+// addFormat writes how the input is read, unless the journal already says that.
+func (j *journal) addFormat(format Format, o *inputOptions) error {
+	if j.format != "" && j.layout == o.layout && j.dialect == o.Dialect {
 		return nil
 	}
-	j.format, j.columns, j.layout = format, table.columns, table.layout
+	if j.dialect != o.Dialect {
+		text, _ := json.Marshal(o.Dialect) // strings and a number
+		if _, err := fmt.Fprintf(j.file, "d %s\n", text); err != nil {
+			return err
+		}
+	}
+	j.format, j.columns, j.layout, j.dialect = format, o.columns, o.layout, o.Dialect
 	if j.layout != nil {
 		text, _ := json.Marshal(j.layout) // numbers and booleans
 		if _, err := fmt.Fprintf(j.file, "l %s\n", text); err != nil {

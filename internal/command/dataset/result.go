@@ -42,7 +42,8 @@ type Result struct {
 
 // InputCopy is the record of a Result, with Config.WithInput.
 type InputCopy struct {
-	// Input is the record itself if that is JSON, and otherwise a string. InputBase64 is for one that is not UTF-8.
+	// Input is the record itself if that is JSON, and otherwise a string. InputBase64 is for one that is not UTF-8,
+	// or whose escapes would take too much memory.
 	Input       json.RawMessage `json:"input,omitempty"`
 	InputBase64 []byte          `json:"inputBase64,omitempty"`
 }
@@ -50,7 +51,7 @@ type InputCopy struct {
 func copyOf(r record) (c InputCopy) {
 	switch {
 	case r.tooLong:
-	case !utf8.Valid(r.body):
+	case !utf8.Valid(r.body), growsTooLarge(r.body):
 		c.InputBase64 = r.body
 	case r.isJSON():
 		c.Input = r.body
@@ -58,6 +59,17 @@ func copyOf(r record) (c InputCopy) {
 		c.Input, _ = json.Marshal(string(r.body)) // a string
 	}
 	return c
+}
+
+// growsTooLarge reports whether json.Marshal could make text longer than a record may be.
+func growsTooLarge(text []byte) bool {
+	size := len(text)
+	for _, c := range text {
+		if c < ' ' || c == '<' || c == '>' || c == '&' {
+			size += len(`u0000`)
+		}
+	}
+	return size > maxLineSize
 }
 
 // failureKind follows a number in the summary. It is empty for a whole, successful result.

@@ -71,7 +71,7 @@ func (r record) semaphoreWeight() int64 { return min(int64(len(r.body)), maxInFl
 // readAll sends the new records of the input to a channel.
 func (r *Run) readAll(ctx context.Context, to chan<- record, memory *semaphore.Weighted) error {
 	check := inputCheck{ledger: &r.ledger}
-	err := eachRecord(r.Input, r.Format, &r.table, r.noteOnce, func(rec record) error {
+	err := eachRecord(r.Input, r.Format, &r.input, r.noteOnce, func(rec record) error {
 		noteDoubts(rec, "", r.noteOnce)
 		if isNew, err := r.recordInput(&check, rec); err != nil || !isNew {
 			return err
@@ -110,7 +110,7 @@ func (r *Run) recordInput(check *inputCheck, rec record) (isNew bool, err error)
 	if err := check.next(rec); err != nil || !r.ledger.recordInput(rec) {
 		return false, err
 	}
-	err = r.journal.addFormat(r.Format, r.table)
+	err = r.journal.addFormat(r.Format, &r.input)
 	if err == nil && r.WithInput {
 		err = r.journal.addInput(rec.line, copyOf(rec))
 	}

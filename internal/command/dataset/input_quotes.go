@@ -1,0 +1,71 @@
+package dataset
+
+import (
+	"bytes"
+	"fmt"
+	"slices"
+	"strings"
+)
+
+// Quotes says what a " at the start of a cell means. If it is empty, a table in which that is in doubt is refused.
+type Quotes string
+
+// The meanings that a user can choose.
+const (
+	// QuotesCSV enclose a cell, which may have several lines.
+	QuotesCSV Quotes = "csv"
+	// QuotesText are characters like any other, so each line is a row.
+	QuotesText Quotes = "text"
+)
+
+const quotesAdvice = "add --quotes text if each line is a row and quotes are part of the values, or --quotes csv if quotes enclose cells"
+
+// checksQuotes is false for an older run, which keeps its records.
+func (o *inputOptions) checksQuotes() bool { return o.Quotes == "" && o.olderVersion == 0 }
+
+// checkJoinedLines refuses a row of several lines if most of them look like rows of their own. An opening quote that was meant
+// as text has then been closed by another, as in 27".
+func (in *rowReader) checkJoinedLines(row []byte) error {
+	first, rest, isJoined := bytes.Cut(row, []byte("\n"))
+	if !isJoined {
+		return nil
+	}
+	cells, _ := in.cells(row) // the row's user reports the error
+	separators := func(line []byte) int { return bytes.Count(line, []byte{in.separator}) }
+	if len(cells) < 2 || separators(first) < len(cells)-1 {
+		in.hasMultilineCells = true
+		return nil
+	}
+	// Among many cells of several lines, some have the right number of commas by chance. Only IDs are evidence there.
+	mayBeChance := in.hasMultilineCells && !kindOf(cells[0]).hasDigits()
+	var lines, rows int
+	for line := range bytes.FieldsFuncSeq(rest, func(c rune) bool { return c == '\n' }) {
+		lines++
+		if separators(line) == len(cells)-1 && isLikeRow(strings.Split(string(line), string(in.separator)), cells) {
+			rows++
+		}
+	}
+	if mayBeChance || 2*rows <= lines {
+		in.hasMultilineCells = true
+		return nil
+	}
+	lastLine := in.firstLine + bytes.Count(row, []byte("\n"))
+	return fmt.Errorf(`line %d: a " begins a cell that ends in line %d, but the lines in it look like rows: correct the quote, or %s`, in.firstLine, lastLine, quotesAdvice)
+}
+
+// isLikeRow reports whether the parts of a line have numbers where the cells of a row have them, and are no sentence.
+func isLikeRow(parts, cells []string) bool {
+	isSentence := !slices.ContainsFunc(parts[1:], func(part string) bool { return !strings.HasPrefix(part, " ") })
+	if isSentence && !strings.HasPrefix(cells[1], " ") {
+		return false
+	}
+	for i, cell := range cells {
+		if strings.Contains(cell, "\n") || isEmptyCell(cell) || isEmptyCell(parts[i]) {
+			continue
+		}
+		if kindOf(cell).isNumber() != kindOf(parts[i]).isNumber() {
+			return false
+		}
+	}
+	return true
+}
