@@ -10,18 +10,14 @@ import (
 	"github.com/weir-run/weir/internal/scale/autoscaler/policy"
 )
 
-// metrics has series only for functions that exist.
+// metrics has series only for functions that exist, and only on the leader.
 type metrics struct {
-	target    *prometheus.GaugeVec
 	decisions *prometheus.CounterVec
 	leading   prometheus.GaugeFunc
 }
 
 func newMetrics(a *Autoscaler) *metrics {
 	return &metrics{
-		target: prometheus.NewGaugeVec(prometheus.GaugeOpts{
-			Name: "gateway_service_target_load", Help: "Load per replica at which another replica is added: target multiplied by target-proportion.",
-		}, []string{"function_name", "scaling_type"}),
 		decisions: prometheus.NewCounterVec(prometheus.CounterOpts{
 			Name: "weir_scale_decisions_total", Help: "Changes of the number of replicas.",
 		}, []string{"function_name", "direction", "reason"}),
@@ -38,13 +34,7 @@ func newMetrics(a *Autoscaler) *metrics {
 
 // Metrics returns the autoscaler's metrics for registration.
 func (a *Autoscaler) Metrics() []prometheus.Collector {
-	return []prometheus.Collector{a.metrics.target, a.metrics.decisions, a.metrics.leading, surplusCollector{a}}
-}
-
-func (m *metrics) setTarget(ref function.Ref, d policy.Decision) {
-	if d.Type != "" && d.Target > 0 {
-		m.target.WithLabelValues(ref.String(), string(d.Type)).Set(d.Target)
-	}
+	return []prometheus.Collector{a.metrics.decisions, a.metrics.leading, decisionCollector{a}}
 }
 
 func (m *metrics) countChange(ref function.Ref, d policy.Decision) {
@@ -56,25 +46,26 @@ func (m *metrics) countChange(ref function.Ref, d policy.Decision) {
 }
 
 func (m *metrics) remove(ref function.Ref) {
-	labels := prometheus.Labels{"function_name": ref.String()}
-	m.target.DeletePartialMatch(labels)
-	m.decisions.DeletePartialMatch(labels)
+	m.decisions.DeletePartialMatch(prometheus.Labels{"function_name": ref.String()})
 }
 
 var (
+	targetDesc  = prometheus.NewDesc("gateway_service_target_load", "Load per replica at which another replica is added: target multiplied by target-proportion.", []string{"function_name", "scaling_type"}, nil)
 	neededDesc  = prometheus.NewDesc("weir_needed_replicas", "Replicas that the load, the minimum, the working hours and the sessions need.", []string{"function_name"}, nil)
 	surplusDesc = prometheus.NewDesc("weir_surplus_replicas", "Replicas beyond the needed ones, with the reason that keeps them.", []string{"function_name", "reason"}, nil)
 )
 
-// surplusCollector has series only on the leader, because those of a former one would keep an alert firing.
-type surplusCollector struct{ a *Autoscaler }
+// decisionCollector makes its series from each function's last decision, so that none outlasts a value of its labels.
+// It has them only on the leader, because those of a former one would keep an alert firing.
+type decisionCollector struct{ a *Autoscaler }
 
-func (surplusCollector) Describe(descs chan<- *prometheus.Desc) {
+func (decisionCollector) Describe(descs chan<- *prometheus.Desc) {
+	descs <- targetDesc
 	descs <- neededDesc
 	descs <- surplusDesc
 }
 
-func (c surplusCollector) Collect(series chan<- prometheus.Metric) {
+func (c decisionCollector) Collect(series chan<- prometheus.Metric) {
 	if !c.a.cfg.Provider.IsLeader() {
 		return
 	}
@@ -84,9 +75,12 @@ func (c surplusCollector) Collect(series chan<- prometheus.Metric) {
 	for _, t := range functions {
 		t.mu.Lock()
 		s := t.surplus
-		decided := t.last.Reason != ""
+		d := t.last
 		t.mu.Unlock()
-		if decided {
+		if d.Type != "" && d.Target > 0 {
+			series <- prometheus.MustNewConstMetric(targetDesc, prometheus.GaugeValue, d.Target, t.ref.String(), string(d.Type))
+		}
+		if d.Reason != "" {
 			series <- prometheus.MustNewConstMetric(neededDesc, prometheus.GaugeValue, float64(s.needed), t.ref.String())
 			series <- prometheus.MustNewConstMetric(surplusDesc, prometheus.GaugeValue, float64(s.replicas), t.ref.String(), string(s.reason))
 		}
