@@ -77,16 +77,19 @@ func (h WorkingHours) outlook(now time.Time) (until, next time.Time) {
 }
 
 // Describe puts the outlook into words, such as "awake until Mon 18:00 CET, and again from Tue 08:00 CET".
-func (h WorkingHours) Describe(now time.Time) string {
+func (h WorkingHours) Describe(now time.Time) string { return "awake " + h.DescribeTimes(now) }
+
+// DescribeTimes is Describe without its first word.
+func (h WorkingHours) DescribeTimes(now time.Time) string {
 	const layout = "Mon 15:04 MST"
 	until, next := h.outlook(now)
 	switch {
 	case next.IsZero():
-		return "awake all week"
+		return "all week"
 	case until.IsZero():
-		return "awake from " + next.Format(layout)
+		return "from " + next.Format(layout)
 	}
-	return "awake until " + until.Format(layout) + ", and again from " + next.Format(layout)
+	return "until " + until.Format(layout) + ", and again from " + next.Format(layout)
 }
 
 // At returns the settings that apply at now. In its working hours, a function is not scaled to zero, and has at

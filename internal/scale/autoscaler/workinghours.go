@@ -23,10 +23,15 @@ func (a *Autoscaler) keepHandlersAwake(ctx context.Context, e *fleet.Entry, now 
 	_ = a.cfg.Provider.Wake(ctx, fn.Ref, fn.Replicas) // it restarts the idle time, and the next tick repeats it
 }
 
-// withWorkingHours adds to m until when they last, and when the next ones begin.
+// withWorkingHours adds to m until when they last, and when the next ones begin. For a function that never sleeps, they
+// can only raise the minimum.
 func withWorkingHours(m policy.Summary, fn *function.Function, now time.Time) policy.Summary {
-	if len(fn.Spec.WorkingHours) > 0 && !fn.Spec.Stopped && !fn.Fixed {
-		m.Headline += "; " + fn.Spec.WorkingHours.Describe(now)
+	switch spec := &fn.Spec; {
+	case len(spec.WorkingHours) == 0, spec.Stopped, fn.Fixed:
+	case spec.ScaleToZero:
+		m.Headline += "; " + spec.WorkingHours.Describe(now)
+	case spec.WorkingHours.HighestMin() > spec.Min:
+		m.Headline += "; working hours " + spec.WorkingHours.DescribeTimes(now)
 	}
 	return m
 }

@@ -134,6 +134,9 @@ func (d Decision) summaryWithConstraints(s SummaryContext) Summary {
 	return m
 }
 
+// lightLoad is the number of requests below which the digits tell a reader nothing.
+const lightLoad = 0.1
+
 // loadSummary describes the load, and returns the replicas that it needs. It prefers the present load, which the
 // reader can see elsewhere, to an average that leads to the same replicas. Without load, there is no headline.
 func (d Decision) loadSummary(s SummaryContext) (m Summary, needed int) {
@@ -158,10 +161,14 @@ func (d Decision) loadSummary(s SummaryContext) (m Summary, needed int) {
 	forLoad := replicasFor(load, d.Target)
 	shown, target := roundForDisplay(load, d.Target, 0)
 	total := formatLoad(shown, d.Type, "at once")
-	if present {
+	switch isLight := needed == 1 && load < lightLoad && extra < negligibleLoad && d.Type != function.ScaleTypeCPU; {
+	case present && isLight:
+		m.Headline = "1 replica for a light load"
+		m.Add("Load", "less than "+formatLoad(lightLoad, d.Type, "at once"))
+	case present:
 		m.Headline = format.Replicas(needed) + " for " + total
 		m.Add("Load", d.currentLoadText(shown))
-	} else {
+	default:
 		m.Headline = format.Replicas(needed) + " for the load of the last " + window
 		m.Add("Load", "on average "+total+" in the last "+window)
 	}

@@ -39,7 +39,8 @@ func TestSummary(t *testing.T) {
 		{want: "3 replicas for 23 requests at once | Load: 23 requests running | Target: 9 per replica", play: running(22.7)},
 		{want: "1 replica for 1 request at once | Load: 1 request running | Target: 9 per replica", play: running(1)},
 		{want: "3 replicas for 18.04 requests at once | Load: on average 18.04 requests running | Target: 9 per replica", play: running(18.04)},
-		{want: "1 replica for 0.03 requests at once | Load: on average 0.03 requests running | Target: 9 per replica", play: running(0.03)},
+		{want: "1 replica for 0.3 requests at once | Load: on average 0.3 requests running | Target: 9 per replica", play: running(0.3)},
+		{want: "1 replica for a light load | Load: less than 0.1 requests at once | Target: 9 per replica", play: running(0.0007)},
 		{want: "1 replica, the minimum | Load: no requests running", play: running(0)},
 		{want: "3 replicas, the minimum | Load: 2 requests running | Target: 9 per replica", play: func(s *simulation) { s.spec.Min = 3; running(2)(s) }},
 		{want: "needs 26 replicas, but the maximum is 20 | Load: 230 requests running | Target: 9 per replica", play: running(230)},
@@ -181,4 +182,16 @@ func summaryViolations(d Decision) (all []string) {
 		all = append(all, "the replicas are missing: "+text)
 	}
 	return all
+}
+
+func TestPanicModeIsNamedOnlyIfItDecides(t *testing.T) {
+	d := Decision{Reason: ReasonPanic, InPanicMode: true, Load: 2, Stable: 0.1, Panic: 2, Target: 9, Wanted: 1, Min: 1, Max: 20}
+	if why := d.Explain(); strings.Contains(why, "panic") {
+		t.Errorf("for two requests: %s", why)
+	}
+	d.Panic = 20
+	d.Wanted = 3
+	if why := d.Explain(); !strings.Contains(why, "panic mode") {
+		t.Errorf("for a burst: %s", why)
+	}
 }

@@ -92,7 +92,7 @@ func (d Decision) calculationText() string {
 	if text := d.uncountedText(); text != "" {
 		notes += "; " + text
 	}
-	if d.InPanicMode {
+	if d.InPanicMode && d.Wanted > max(d.Min, d.stableReplicas()) { // every wake-up begins it, mostly without an effect
 		panicMode = ", panic mode"
 	}
 	if max(d.Extra, d.ExtraStable, d.ExtraPanic) > 0 {
