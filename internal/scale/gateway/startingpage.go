@@ -22,10 +22,13 @@ const startingStyle = `:root{color-scheme:light dark}` +
 	`main{max-width:32rem;padding:1.5rem;overflow-wrap:anywhere}` +
 	`h1{font-size:1.6rem;line-height:1.25}small{opacity:.75}`
 
-// reloadScript is only for a URL with a fragment, where a refresh scrolls instead of reloading. A refresh
-// to another URL would lose the fragment, which weir does not know. seconds is an expression.
+// reloadScript is only for a URL with a fragment, where a refresh scrolls instead of reloading. A refresh to another URL
+// would lose the fragment, which weir does not know, and a reload would stay at the top of the application's page. So the script
+// gives the page an equivalent address, from which the real one is a new navigation. seconds is an expression.
 func reloadScript(seconds string) string {
-	return `if(location.href.includes("#"))setTimeout(()=>location.reload(),1000*` + seconds + `)`
+	return `if(location.href.includes("#"))setTimeout(()=>{const url=location.href;` +
+		`try{history.replaceState(null,"",url.replace("#",/^[^#]*\?/.test(url)?"&#":"?#"));location.replace(url)}catch{location.reload()}` +
+		`},1000*` + seconds + `)`
 }
 
 var startingScript = reloadScript(`document.querySelector("[http-equiv]").content`)
@@ -43,7 +46,7 @@ var startingPage = template.Must(template.New("").Parse(`<!DOCTYPE html>
 <main>
 <h1>{{.Title}}</h1>
 <p>{{.Why}}</p>
-{{with .Reason}}<p><small>Reason: {{.}}</small></p>
+{{if .Failed}}<p><small>If it is yours, weir status or the dashboard shows the cause.</small></p>
 {{end}}<p><small>This page reloads itself, and shows the application as soon as it runs.</small></p>
 </main>
 </html>
@@ -95,17 +98,20 @@ func acceptsHTML(values []string) bool {
 	return false
 }
 
-// writeStartingPage responds with a page that says what the start waits for, and reloads itself.
+// writeStartingPage responds with a page that says what the start waits for, and reloads itself. It is for
+// visitors, so it has none of the provider's codes and remedies.
 func (inv *invocation) writeStartingPage() {
 	start, name := inv.dispatcher.StartStatus(), inv.dispatcher.Ref().Name
 	page := struct {
-		Title, Why, Reason string
-		Reload             int
-	}{name + " is starting", explainStart(start), start.Reason, startingReloadSeconds}
+		Title, Why string
+		Failed     bool
+		Reload     int
+	}{Title: name + " is starting", Why: explainStart(start), Failed: start.Failure != "", Reload: startingReloadSeconds}
 	code := errorCodeStarting
-	if start.Failure != "" {
+	if page.Failed {
 		code = string(dispatch.ReasonNotStarted)
-		page.Title, page.Reason, page.Reload = name+" cannot start", start.Failure, retryAfterStartSeconds
+		page.Title = name + " cannot start"
+		page.Reload = retryAfterStartSeconds
 	}
 	inv.status, inv.standIn = http.StatusServiceUnavailable, true
 	h := inv.w.Header()
@@ -131,6 +137,7 @@ func setPageHeaders(h http.Header, reloadSeconds int) {
 // startExplanations has plain words for parts of the providers' reasons. The first match applies.
 var startExplanations = []struct{ part, text string }{
 	{"BackOff (no process", "Its program cannot be run."},
+	{"missing or not executable", "Its program cannot be run."},
 	{"Image", "Its image cannot be pulled."},
 	{"BackOff", "It keeps crashing."},
 	{"RunContainerError", "It keeps crashing."},
@@ -141,6 +148,7 @@ var startExplanations = []struct{ part, text string }{
 	{"FailedMount", "It is waiting for a volume."},
 	{"FailedAttachVolume", "It is waiting for a volume."},
 	{"ContainerCreating", "The cluster is pulling its image and creating its container."},
+	{"WaitingForRoom", "It is waiting for its turn."},
 	{"PodInitializing", "It is being prepared, and is not ready yet."},
 }
 
@@ -161,7 +169,7 @@ func explainStart(s dispatch.StartStatus) string {
 	}
 	switch {
 	case s.Failure != "":
-		return "It keeps crashing."
+		return "Its last start has failed."
 	case s.HasPod:
 		return "It has been started, but is not ready yet."
 	}

@@ -31,7 +31,8 @@ func TestStartingPage(t *testing.T) {
 		"node":       {function.Pod{Reason: "Unschedulable", Message: "secret"}, "node"},
 		"slow":       {function.Pod{}, "not ready yet"},
 		"crash":      {function.Pod{Reason: "CrashLoopBackOff", Failure: "<b>exit</b>", LastExit: "secret"}, "cannot start"},
-		"odd":        {function.Pod{Reason: "<b>"}, "&lt;b&gt;"},
+		"missing":    {function.Pod{Reason: "ProgramMissing", Failure: "its program is missing or not executable. A secret remedy"}, "cannot be run"},
+		"odd":        {function.Pod{Reason: "secret"}, "not ready yet"},
 		"dependency": {running, "db.ns"},
 	} {
 		c.pod.Name, c.pod.UID = "p", "p"
