@@ -76,6 +76,11 @@ are not listed, but "weir calls show ID" finds them until their result expires, 
 		if errors.Is(err, errNoFunction) && len(cmd.SuggestionsFor(args[0])) > 0 {
 			return rejectUnknownCommand(cmd, args)
 		}
+		if errors.Is(err, errNoFunction) {
+			if ids, notFound := c.resolveIDs(cmd, args); notFound == nil {
+				return c.showCall(cmd, ids[0], format, false)
+			}
+		}
 		if err != nil {
 			return err
 		}
@@ -207,19 +212,6 @@ func callIDFromArg(arg string) string {
 		arg = id
 	}
 	return strings.TrimSpace(arg) // a header that is cut from curl's output ends in \r
-}
-
-// checkIDs returns an error unless there are arguments, and all are IDs of calls.
-func checkIDs(cmd *cobra.Command, args []string) error {
-	if len(args) == 0 {
-		return usageError("expected %s ID; weir calls lists the IDs", cmd.CommandPath())
-	}
-	for _, arg := range args {
-		if _, err := storage.ParseID(callIDFromArg(arg)); err != nil {
-			return usageError("%.64q: %w, or from weir calls", arg, err)
-		}
-	}
-	return nil
 }
 
 // tryInstancesForCall calls do for one instance after another, until one knows the call.

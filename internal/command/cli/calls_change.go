@@ -40,10 +40,11 @@ with a new ID. "weir calls --failed" lists them. A callback that has failed is s
 		if all {
 			return c.retryDeadLetters(cmd, args)
 		}
-		if err := checkIDs(cmd, args); err != nil {
+		ids, err := c.resolveIDs(cmd, args)
+		if err != nil {
 			return err
 		}
-		return c.applyToCalls(cmd, args, func(ctx context.Context, weir *client.Client, id string) (string, error) {
+		return c.applyToCalls(cmd, ids, func(ctx context.Context, weir *client.Client, id string) (string, error) {
 			again, err := weir.RetryDeadLetter(ctx, id)
 			return "queued again as " + again, explainNoDeadLetter(ctx, weir, id, err)
 		})
@@ -112,7 +113,7 @@ With --all, cancel all calls of a function, except those that arrive after the c
 			return c.cancelAllCalls(cmd, args, &flags)
 		}
 		if len(args) == 0 {
-			return checkIDs(cmd, args)
+			return missingIDError(cmd)
 		}
 		return c.applyToCalls(cmd, args, func(ctx context.Context, weir *client.Client, id string) (string, error) {
 			err := weir.Cancel(ctx, id)
@@ -140,10 +141,11 @@ func newDeleteCallCommand() *cobra.Command {
 		if flags.all {
 			return c.deleteDeadLetters(cmd, args, &flags)
 		}
-		if err := checkIDs(cmd, args); err != nil {
+		ids, err := c.resolveIDs(cmd, args)
+		if err != nil {
 			return err
 		}
-		return c.applyToCalls(cmd, args, func(ctx context.Context, weir *client.Client, id string) (string, error) {
+		return c.applyToCalls(cmd, ids, func(ctx context.Context, weir *client.Client, id string) (string, error) {
 			return "deleted", explainNoDeadLetter(ctx, weir, id, weir.DeleteDeadLetter(ctx, id))
 		})
 	})

@@ -29,7 +29,8 @@ func newShowCallCommand() *cobra.Command {
 		SuggestFor: []string{"get", "describe", "status", "result"},
 		Short:      "Show the state and the result of a call",
 		Long: `Show the state of an asynchronous call, its attempts, and the response of the function. The ID is in the
-header Location of the response to /async-function/NAME, and in the list of "weir calls".
+header Location of the response to /async-function/NAME, and in the list of "weir calls". A call in that list
+is also found by its X-Call-Id.
 
 Until the call ends, and while it is kept as a failed call, the path and the start of its request are shown too.
 So is an excerpt of a failed attempt's standard error, if the function runs a process for each request.`,
@@ -39,15 +40,17 @@ So is an excerpt of a failed attempt's standard error, if the function runs a pr
 	cmd.Flags().BoolVar(&onlyResult, "result", false, "print only the body of the response; fail unless the call has succeeded and the body is complete")
 	format.addTo(cmd)
 	return c.setUpCommand(cmd, func(cmd *cobra.Command, args []string) error {
-		switch err := checkIDs(cmd, args); {
-		case err != nil:
-			return err
+		switch {
 		case len(args) > 1:
 			return usageError("too many arguments: expected weir calls show ID")
 		case onlyResult && format.json:
 			return usageError("--result and -o json exclude each other: use one")
 		}
-		return c.showCall(cmd, args[0], format, onlyResult)
+		ids, err := c.resolveIDs(cmd, args)
+		if err != nil {
+			return err
+		}
+		return c.showCall(cmd, ids[0], format, onlyResult)
 	})
 }
 

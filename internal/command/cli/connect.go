@@ -93,8 +93,12 @@ func localInstances() (all []client.Instance, denied string) {
 	return client.Instances(append(server.InstanceDirs(os.Getenv("WEIR_DATA_DIR")), systemdDataDir)...)
 }
 
-// connect sets clients: the weir at the URL, or else all that run on this machine.
+// connect sets clients: the weir at the URL, or else all that run on this machine. It does so only once, because
+// the password may come from stdin.
 func (c *connection) connect(cmd *cobra.Command) error {
+	if len(c.clients) > 0 {
+		return nil
+	}
 	instances, denied := localInstances()
 	address := cmp.Or(c.url, os.Getenv(urlVariable))
 	password, err := c.password(cmd, address != "")
