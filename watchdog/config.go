@@ -53,6 +53,8 @@ type Config struct {
 	replica       bool   `ignored:"true"`
 	refuseServers bool   `ignored:"true"`
 	serverPort    string `ignored:"true"`
+	// logMark is contract.EnvLogMark.
+	logMark string `ignored:"true"`
 	// parentIdleTime is contract.EnvIdleTime.
 	parentIdleTime time.Duration `ignored:"true"`
 

@@ -30,7 +30,8 @@ func handlerEnviron(environ []string) (own []string) {
 		return own
 	}
 	return slices.DeleteFunc(slices.Clone(environ), func(v string) bool {
-		return strings.HasPrefix(v, contract.EnvReplica+"=") || strings.HasPrefix(v, contract.EnvIdleTime+"=")
+		name, _, _ := strings.Cut(v, "=")
+		return name == contract.EnvReplica || name == contract.EnvIdleTime || name == contract.EnvLogMark
 	})
 }
 

@@ -186,6 +186,7 @@ func loadConfig(command, environ []string, env map[string]string, defaultMode Mo
 	cfg.fromArguments = len(command) > 0
 	cfg.replica, cfg.serverPort = env[contract.EnvReplica] != "", env[contract.EnvServerPort]
 	cfg.parentIdleTime, _ = time.ParseDuration(env[contract.EnvIdleTime])
+	cfg.logMark = env[contract.EnvLogMark]
 	cfg.refuseServers = cfg.replica && used["mode"].Value == ""
 	cfg.LockPath = LockPath(environ)
 	if cfg.DiskPath == "" {

@@ -78,13 +78,13 @@ func TestStatusWakeAndScale(t *testing.T) {
 	p := startLocal(t, "functions:\n"+catFunction("hello")+catFunction("shop", "    namespace: team")+
 		"  paused:\n    fprocess: cat\n    annotations:\n      weir/stopped: \"true\"\n")
 	c := newTerminal(t, p.Dir)
-	c.run("status", 0, `^NAME +READY +REQUESTS +FAILED +STATUS`, `^hello +0/0 +0 +- +\w`, `^shop\.team +0/0`)
+	c.run("status", 0, `^NAME +READY +REQUESTS +FAILED +STATUS`, `^hello +0/0 +0 +- +\[Invalid setting\] \w`, `^paused +0/0 +0 +- +\w`, `^shop\.team +0/0`)
 	var all []struct{ Name, Namespace string }
 	if err := json.Unmarshal([]byte(c.run("status -n team -o json", 0)), &all); err != nil || len(all) != 1 || all[0].Name != "shop" {
 		t.Errorf("%v, %v", all, err)
 	}
 	c.run("wake shop -n team --wait", 0, `shop\.team is ready`)
-	c.run("status shop.team", 0, `\Ashop\.team: \w`, `1 of 1 ready`, `^ +shop-1 +started`, `weir/min="many": expected`)
+	c.run("status shop.team", 0, `\Ashop\.team: \[Invalid setting\] \w`, `1 of 1 ready`, `^ +shop-1 +started`, `weir/min="many": expected`)
 	c.run("scale hello 2", 0, `2 replicas`)
 	c.run("status hello -o json", 0, `\A\{`, `"replicas": 2`)
 	c.run("scale hello 4", 1, `max of 3`)
@@ -108,7 +108,7 @@ func TestWakeSaysWhyFunctionDoesNotStart(t *testing.T) {
 	c := newTerminal(t, p.Dir)
 	c.run("wake broken --timeout 1ms", 1, `not ready`, `weir logs broken`)
 	p.Until("the replica has exited", func() bool { return strings.Contains(p.get("/system/function/broken").text, "lastExit") })
-	c.run("status broken", 0, `^ +last exit: .*exit status 3`, `^ {6}[^|]*boom$`, `^ {6}[^|]*a \| b$`)
+	c.run("status broken", 0, `^ +last exit: .*exit status 3`, `^ +boom$`, `^ +a \| b$`)
 }
 
 //test:slow

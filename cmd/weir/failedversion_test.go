@@ -1,13 +1,10 @@
 package main_test
 
 import (
-	"encoding/base64"
 	"net/http"
 	"strings"
 	"syscall"
 	"testing"
-
-	"github.com/weir-run/weir/test/support/programtest"
 )
 
 // waitStatus waits until weir status NAME has all texts. The first must also be in the table.
@@ -46,7 +43,7 @@ func TestUpShowsFailedVersion(t *testing.T) {
 	p.waitResponse("/function/shout", "a", "A")
 
 	p.Write("greet/handler.py", "def handle(:\n")
-	p.waitStatus(c, "greet", "the new version does not start (its process exits); the old one serves", "| SyntaxError: invalid syntax | handler exited")
+	p.waitStatus(c, "greet", "the new version does not start (its process exits); the old one serves", "  SyntaxError: invalid syntax")
 	p.get("/function/greet").check(t, http.StatusOK, "hello one")
 	p.Write("shout/package.json", "{")
 	p.waitStatus(c, "shout", "the new version does not build (package.json: unexpected end of JSON input); the old one serves")
@@ -60,26 +57,12 @@ func TestUpShowsFailedVersion(t *testing.T) {
 	p.Until("shout is repaired", func() bool { return !p.showsFailedVersion("shout") })
 
 	p.Write("stack.yml", "functions: [\n")
-	p.waitStatus(c, "shout", "the new version does not build (invalid stack file); the old one serves", "stack.yml:")
+	isRejected := func() bool { return strings.Contains(p.get("/system/info").text, "stack.yml:") }
+	p.Until("the stack file is rejected", isRejected)
 	p.Signal(syscall.SIGHUP)
 	p.WaitLog("stack not reloaded")
 	p.Write("stack.yml", "functions: {shout: {fprocess: cat}}\n")
-	p.Until("the stack file is repaired", func() bool { return !p.showsFailedVersion("shout") })
-}
-
-//test:slow
-func TestDashboardShowsFailedVersion(t *testing.T) {
-	t.Parallel()
-	addr := programtest.FreeAddr(t)
-	p := startLocal(t, "functions:\n"+function(t, "f", nil, scaledToZero), "WEIR_DASHBOARD_LISTEN="+addr)
-	p.Write("stack.yaml", "functions: [\n")
-	p.Signal(syscall.SIGHUP)
-	p.URL = "http://" + addr
-	login := "Authorization: Basic " + base64.StdEncoding.EncodeToString([]byte("admin:"+programtest.WeirPassword))
-	p.Until("the overview marks the function", func() bool {
-		text := p.get("/overview", login, "X-Weir-Dashboard: 1").text
-		return strings.Contains(text, `"problem":`) && strings.Contains(text, "does not build (invalid stack file); the old one is scaled to zero")
-	})
+	p.Until("the stack file is repaired", func() bool { return !isRejected() })
 }
 
 //test:slow

@@ -152,7 +152,7 @@ func TestCallersDoNotSeeTheOutputOfAFailedStart(t *testing.T) {
 		var r result
 		p.Until("the start fails", func() bool {
 			r = p.get("/function/f/", "Accept: "+accept)
-			return strings.Contains(r.text, "exit status 3")
+			return strings.Contains(r.text, "cannot start")
 		})
 		if strings.Contains(r.text, "databases") {
 			t.Errorf("Accept: %s: got %q", accept, r.text)
@@ -182,14 +182,12 @@ func TestCommandsExplainFailedRun(t *testing.T) {
 	p := newRun(t, "sh", "-c", "test -e fixed && exec "+fixedServer(t)+" 127.0.0.1:$PORT; echo no database >&2; exit 3").launchRun()
 	c := newTerminal(t, p.Dir)
 	c.run("wake f --timeout 1h", 1, `f has not started: .*exit status 3.*no database`)
-	c.run("status", 0, `^f +0/0 +0 +- +(\S+ +)?the last start has failed`)
-	c.run("status f", 0, `^Problem: .*exit status 3.*no database`)
+	c.run("status", 0, `^f +0/0 +0 +- +(\S+ +)?(\[Cannot start\] )?the last start has failed`)
+	c.run("status f", 0, `^Problem: .*exit status 3`, `^  no database$`)
 	p.Write("fixed", "")
 	c.run("wake f --wait", 0, `f is ready`)
 	c.run("scale f 0", 0)
-	if out := c.run("status f", 0); strings.Contains(out, "exit status") {
-		t.Error(out)
-	}
+	p.Until("the failure is gone", func() bool { return !strings.Contains(c.run("status f", 0), "exit status") })
 }
 
 func TestRunPrintsIdleTimeWithUnit(t *testing.T) {

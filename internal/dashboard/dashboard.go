@@ -3,7 +3,6 @@
 package dashboard
 
 import (
-	"cmp"
 	"compress/gzip"
 	"context"
 	"embed"
@@ -11,11 +10,11 @@ import (
 	"io"
 	"net/http"
 	"strings"
-	"time"
 
 	"github.com/weir-run/weir/internal/base/function"
 	"github.com/weir-run/weir/internal/command/api"
 	"github.com/weir-run/weir/internal/scale/autoscaler"
+	"github.com/weir-run/weir/internal/scale/fleet"
 )
 
 //go:embed static
@@ -98,6 +97,8 @@ type overview struct {
 	Owner bool `json:"owner,omitempty"`
 	// Warning says why the functions are incomplete.
 	Warning string `json:"warning,omitempty"`
+	// RejectedStack is api.StackHealth.Rejected.
+	RejectedStack string `json:"rejectedStack,omitempty"`
 	// StoreProblems are those of api.API, and its MemoryNotice.
 	StoreProblems []string      `json:"storeProblems,omitempty"`
 	Functions     []functionRow `json:"functions"`
@@ -109,11 +110,8 @@ type functionRow struct {
 	Ready    int    `json:"ready"`
 	Max      int    `json:"max"`
 	// Fixed: weir cannot scale the function.
-	Fixed bool `json:"fixed,omitempty"`
-	// Problem is why pods do not start, or else a recent OOM kill, or else the ReplicaProblem.
-	Problem string `json:"problem,omitempty"`
-	// Trouble is empty for a healthy function; see troubleOf.
-	Trouble   string                `json:"trouble,omitempty"`
+	Fixed     bool                  `json:"fixed,omitempty"`
+	Health    api.Health            `json:"health,omitzero"`
 	Memory    function.MemoryStatus `json:"memory,omitzero"`
 	Async     api.AsyncStatus       `json:"async,omitzero"`
 	AsyncRows []api.Row             `json:"asyncRows,omitempty"`
@@ -131,7 +129,8 @@ func (cfg Config) serveOverview(w http.ResponseWriter, r *http.Request) {
 	if notice := cfg.API.MemoryNotice(); notice != "" && !scope.IsOwner() {
 		o.StoreProblems = append(o.StoreProblems, notice)
 	}
-	activities, err := cfg.Activities(r.Context(), r.URL.Query().Get("details"))
+	details := r.URL.Query().Get("details")
+	activities, err := cfg.Activities(r.Context(), details)
 	if !cfg.Ready() {
 		o.Warning = "weir has not read the list of functions yet. See its log if this persists."
 	} else if err != nil {
@@ -140,16 +139,24 @@ func (cfg Config) serveOverview(w http.ResponseWriter, r *http.Request) {
 	for e := range cfg.API.FunctionsIn(scope) {
 		fn := e.Function()
 		row := functionRow{Name: fn.Ref.String(), Replicas: fn.Replicas, Ready: e.StartedPodCount(), Max: fn.Spec.Max, Fixed: fn.Fixed,
-			Problem: e.NotStartedReason(), Memory: fn.Memory, Async: cfg.API.AsyncStatus(fn.Ref)}
-		row.AsyncRows, row.AsyncHint = row.Async.Rows(row.Name), row.Async.Hint()
-		if row.Problem == "" && fn.OOMKill.IsRecent(time.Now()) {
-			row.Problem = fn.OOMKill.String()
+			Memory: fn.Memory, Async: cfg.API.AsyncStatus(fn.Ref)}
+		activity, known := activities[row.Name]
+		row.Health = cfg.API.Health(fn, activity.Symptoms, row.Name == details)
+		if known {
+			activity.Symptoms = fleet.Symptoms{} // the page gets the verdict
+			row.Activity = &activity
 		}
-		if activity, known := activities[row.Name]; known {
-			row.Activity, row.Problem = &activity, cmp.Or(row.Problem, activity.ReplicaProblem)
-		}
-		row.Trouble = troubleOf(&row, fn, e.NotStartedReason(), time.Now())
+		row.AsyncRows = row.Async.Rows(row.Name)
+		row.AsyncHint = row.Async.Hint(row.Health.Trouble)
 		o.Functions = append(o.Functions, row)
+	}
+	stack := cfg.API.StackHealth(scope)
+	o.RejectedStack = stack.Rejected
+	for _, f := range stack.Unbuilt {
+		if f.Name != details {
+			f.Health.Output = nil
+		}
+		o.Functions = append(o.Functions, functionRow{Name: f.Name, Fixed: true, Health: f.Health, Activity: &autoscaler.Activity{Summary: f.Summary}})
 	}
 	w.Header().Set("Content-Type", "application/json")
 	out := io.Writer(w)

@@ -58,6 +58,8 @@ type workload struct {
 	creationFailure pods.WaitingReason
 	// newRevision identifies the pod template while it replaces an earlier one, and is otherwise "".
 	newRevision string
+	// updateRevision identifies the pod template of a StatefulSet.
+	updateRevision string
 	// revision is that of a Deployment's present template. untriedRevision is the same if this instance has seen it deployed, but no pod of it ready.
 	revision, untriedRevision string
 	// rollingUpdate is nil unless that is the strategy of a Deployment.
@@ -140,6 +142,7 @@ func readStatefulSet(s *appsv1.StatefulSet) parsedObject {
 	if w := parsed.workload; w != nil {
 		w.rollingOut, w.config.deletesPVCs = isStatefulSetRollingOut(s, w.replicas), deletesPVCs(s)
 		w.newRevision = newRevisionOfStatefulSet(s)
+		w.updateRevision = s.Status.UpdateRevision
 		w.progressDeadline = statefulSetProgressDeadline
 		w.hasOldPods = s.Status.UpdatedReplicas < s.Status.Replicas
 	}
@@ -199,6 +202,7 @@ func (w *workload) update(latest *workload) (selectorChanged bool) {
 		w.untriedRevision = latest.revision
 	}
 	w.revision, w.newRevision, w.rollingUpdate, w.paused = latest.revision, latest.newRevision, latest.rollingUpdate, latest.paused
+	w.updateRevision = latest.updateRevision
 	w.progressDeadline = latest.progressDeadline
 	w.hasOldPods = latest.hasOldPods
 	if w.pendingWrite != nil && !client.IsNewerVersion(w.pendingWrite.version, w.version) {
@@ -217,6 +221,7 @@ func (w *workload) toFunction(hasHPA bool) *function.Function {
 		Replicas: w.replicas, Version: specVersionOf(w.uid, w.generation), ExternallyScaled: hasHPA,
 		Created: w.created, Info: w.config.info, Reason: w.creationFailure.Reason, Message: w.creationFailure.Message,
 		ServicePorts: w.services.Ports, Observed: w.config.hasObserver, AwaitedPod: w.podBlockingStart(),
+		Revision:  cmp.Or(w.revision, w.updateRevision),
 		Exclusive: w.oneWriter || w.kind == kindStatefulSets, FromStackFile: w.config.fromStackFile,
 	}
 	if len(w.pods) > 0 {
@@ -233,7 +238,7 @@ func (w *workload) toFunction(hasHPA bool) *function.Function {
 // sameState compares two functions that have the same config.
 func sameState(a, b *function.Function) bool {
 	return a.Replicas == b.Replicas && a.Version == b.Version && a.ExternallyScaled == b.ExternallyScaled && a.ZeroBlocker == b.ZeroBlocker && a.FailedVersion == b.FailedVersion &&
-		a.OldVersion == b.OldVersion && a.UndoUntried == b.UndoUntried &&
+		a.OldVersion == b.OldVersion && a.UndoUntried == b.UndoUntried && a.Revision == b.Revision &&
 		a.AwaitedPod == b.AwaitedPod && a.Reason == b.Reason && a.Message == b.Message && slices.Equal(a.Pods, b.Pods) && slices.Equal(a.ServicePorts, b.ServicePorts)
 }
 

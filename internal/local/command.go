@@ -1,7 +1,6 @@
 package local
 
 import (
-	"errors"
 	"slices"
 	"strings"
 	"time"
@@ -79,20 +78,16 @@ const ReasonStartFailed = "StartFailed"
 
 // scaleToZeroAfterFailure scales a Command's function to zero after a failed start, so that the next request tries the
 // user's correction at once, and the terminal does not fill with the same error.
-// Only the status gets the command's errors in cause.
-func (p *Provider) scaleToZeroAfterFailure(r *replica, cause error, delay time.Duration) {
-	var lastErrors []string
-	if exit, exited := errors.AsType[*exitError](cause); exited {
-		lastErrors = exit.errors
-	}
+func (p *Provider) scaleToZeroAfterFailure(r *replica, delay time.Duration) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if !r.stopping && !slices.ContainsFunc(r.workload.active, r.workload.isStarted) {
 		r.workload.zeroedAt, r.workload.zeroedDelay = time.Now(), delay
 		r.workload.failedStart = r.workload.zeroedAt.UTC().Format(time.RFC3339) + ": " + r.failure
-		if len(lastErrors) > 0 {
-			r.workload.failedStart += ". Its last errors: " + strings.Join(lastErrors, " | ")
+		if len(r.exit.Output) > 0 {
+			r.workload.failedStart += "; last output: " + oneLine(r.exit.Output)
 		}
+		r.workload.failedExit = r.exit
 		r.workload.resize(0)
 	}
 }

@@ -69,6 +69,7 @@ func (c *Config) replicaEnviron(d *functionDefinition, ports ports, dir, secrets
 		env[contract.EnvServerPort] = strconv.Itoa(port)
 	}
 	env["TMPDIR"], env[contract.EnvReplica], env[contract.EnvIdleTime] = dir, "true", d.spec.ZeroAfter.String()
+	env[contract.EnvLogMark] = watchdogLineMark
 	return sortedEnv(env)
 }
 

@@ -35,6 +35,7 @@ func (s *memoryReservation) recordStartSuccess() {
 	}
 	if w := s.replica.workload; s.replica.def.sameProcess(w.def) {
 		w.memory.failed = failedStarts{}
+		w.lastReady = time.Now()
 		w.confirmNewVersion()
 	}
 }

@@ -22,8 +22,12 @@ func (v *newVersion) recordExit(replica string, exit *function.ProcessExit) {
 }
 
 func exitFailure(replica string, exit *function.ProcessExit) function.FailedVersion {
-	lines := append([]string{replica + " at " + exit.Summary}, briefOutput(exit.Output)...)
-	return function.FailedVersion{Cause: "its process exits", Details: strings.Join(lines, "\n"), Remedy: "Correct or undo the change; weir logs has the whole output."}
+	return function.FailedVersion{Cause: "its process exits", Details: replica + " at " + exit.Summary, Exit: exit, Remedy: "Correct or undo the change; weir logs has the whole output."}
+}
+
+func buildFailure(buildError string) function.FailedVersion {
+	cause, _, _ := strings.Cut(buildError, "\n")
+	return function.FailedVersion{NotBuilt: true, Cause: cause, Details: buildError, Remedy: "Correct or undo the change; weir up has printed the whole output."}
 }
 
 func (r *replica) missingProgramFailure(problem string) function.FailedVersion {
@@ -34,8 +38,8 @@ func (r *replica) missingProgramFailure(problem string) function.FailedVersion {
 func (p *Provider) reportMissingProgram(r *replica, problem string) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if w := r.workload; r.def.sameProcess(w.def) && !w.isStarted(r) {
-		w.newVersion = newVersion{pending: true, failure: r.missingProgramFailure(problem)}
+	if w := r.workload; w.newVersion.pending && r.def.sameProcess(w.def) && !w.isStarted(r) {
+		w.newVersion.failure = r.missingProgramFailure(problem)
 		w.publish()
 	}
 }
@@ -55,11 +59,8 @@ func (w *workload) fillFailedVersion(fn *function.Function) {
 		w.newVersion = newVersion{} // after a rollback, it has started long ago
 	}
 	switch {
-	case w.provider.stackError != nil:
-		fn.FailedVersion = function.FailedVersion{NotBuilt: true, Cause: "invalid stack file", Details: w.provider.stackError.Error(), Remedy: "Correct the file; until then, weir applies no change."}
 	case w.def.source.BuildError != "":
-		cause, _, _ := strings.Cut(w.def.source.BuildError, "\n")
-		fn.FailedVersion = function.FailedVersion{NotBuilt: true, Cause: cause, Details: w.def.source.BuildError, Remedy: "Correct or undo the change; weir up has printed the whole output."}
+		fn.FailedVersion = buildFailure(w.def.source.BuildError)
 	case w.fallback.rejected != nil:
 		fn.FailedVersion = w.fallback.failure
 	case w.newVersion.failure.Cause != "":
@@ -77,12 +78,16 @@ func (w *workload) fillFailedVersion(fn *function.Function) {
 	}
 }
 
-// RejectStack shows in the status of all functions why the stack file cannot be used, until a Reload succeeds.
+// RejectStack shows in the StackStatus why the stack file cannot be used, until a Reload succeeds.
 func (p *Provider) RejectStack(err error) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	p.stackError = err
-	for _, w := range p.functions {
-		w.publish()
-	}
+	p.stackStatus.Rejected = err.Error()
+}
+
+// StackStatus implements api.LocalReader.
+func (p *Provider) StackStatus() function.StackStatus {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	return p.stackStatus
 }

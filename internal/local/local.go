@@ -86,14 +86,13 @@ type Provider struct {
 
 	reloading sync.Mutex // held during Reload
 
-	mu        sync.Mutex
-	functions map[function.Ref]*workload
-	first     *stackDefinitions // those of New, whose messages Run logs
-	fleet     *fleet.Fleet      // nil before Run
-	scheduler *scheduler
-	sizes     *peakMemoryCache
-	// stackError is why the latest stack file is not in use, or nil.
-	stackError error
+	mu          sync.Mutex
+	functions   map[function.Ref]*workload
+	first       *stackDefinitions // those of New, whose messages Run logs
+	fleet       *fleet.Fleet      // nil before Run
+	scheduler   *scheduler
+	sizes       *peakMemoryCache
+	stackStatus function.StackStatus
 	// started are the replicas that have a process. changed wakes those that wait to start one.
 	started []*replica
 	changed sync.Cond
@@ -136,7 +135,7 @@ func New(cfg Config) (*Provider, error) {
 	_, _ = rand.Read(random) // never fails
 	p := &Provider{
 		cfg: cfg, id: hex.EncodeToString(random), fwatchdog: fwatchdog,
-		functions: map[function.Ref]*workload{}, first: s,
+		functions: map[function.Ref]*workload{}, first: s, stackStatus: function.StackStatus{Unbuilt: s.unbuilt},
 		done: make(chan struct{}), forceStop: make(chan struct{}),
 		minTrialPatience: minTrialPatience,
 	}

@@ -33,6 +33,7 @@ func (p *Provider) Logs(ctx context.Context, r logs.Request, yield func(logs.Mes
 type logLine struct {
 	at            time.Time
 	replica, text string
+	source        lineSource
 }
 
 // logHistory stores the last output of a function. Readers never delay the replicas. Its zero value is empty.
@@ -45,15 +46,22 @@ type logHistory struct {
 	changed chan struct{} // closed at the next change; nil if nobody waits
 }
 
-func (h *logHistory) add(replica, text string) {
+func (h *logHistory) add(replica string, source lineSource, text string) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	h.lines = append(h.lines, logLine{time.Now(), replica, text})
+	h.lines = append(h.lines, logLine{at: time.Now(), replica: replica, text: text, source: source})
 	for h.size += len(text) + logLineOverheadBytes; h.size > maxLogHistoryBytes; h.dropped++ {
 		h.size -= len(h.lines[0].text) + logLineOverheadBytes
 		h.lines[0], h.lines = logLine{}, h.lines[1:]
 	}
 	h.notify()
+}
+
+// nextLine returns the number that the next line will have.
+func (h *logHistory) nextLine() int {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	return h.dropped + len(h.lines)
 }
 
 // close ends the readers that follow the history.

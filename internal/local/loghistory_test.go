@@ -14,13 +14,13 @@ import (
 func TestHistoryIsBoundedAndReportsGaps(t *testing.T) {
 	t.Parallel()
 	var h logHistory
-	h.add("f-1", "first")
+	h.add("f-1", sourceStdout, "first")
 	const n = 3000
 	var got []string
 	err := h.read(t.Context(), logs.Request{Follow: true}, func(m logs.Message) error {
 		if got = append(got, m.Text); m.Text == "first" { // a reader that is slow
 			for i := range n {
-				h.add("f-1", fmt.Sprintf("%01000d", i))
+				h.add("f-1", sourceStdout, fmt.Sprintf("%01000d", i))
 			}
 			h.close()
 		}

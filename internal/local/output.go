@@ -11,13 +11,8 @@ import (
 // maxLineLength is more than the length of fwatchdog's lines by default. Longer lines are split.
 const maxLineLength = 128 << 10
 
-// Limits for the last output of a replica, which is logged when it exits.
-const (
-	maxOutputTailLines      = 10
-	maxOutputTailLineLength = 300
-	// maxErrorLines is how many lines of a Command's stderr the status shows after a failed start.
-	maxErrorLines = 5
-)
+// watchdogLineMark is the value of contract.EnvLogMark. No program begins a line like this by chance.
+const watchdogLineMark = "\x1ffwatchdog\x1f"
 
 // lineWriter is an io.Writer for one complete line at a time.
 type lineWriter func(line string)
@@ -30,15 +25,14 @@ func (w lineWriter) Write(line []byte) (int, error) {
 // linePrefix matches what the setting prefix_logs puts before a line: the time, and for the handler its stream.
 var linePrefix = regexp.MustCompile(`^\d{4}/\d\d/\d\d \d\d:\d\d:\d\d (?:(stdout|stderr): )?`)
 
-// copyLine records a line of the process, and copies it to weir's output. For a Command, it returns the text of
-// a line that the command has written. The caller holds mu.
-func (s *watchdogSession) copyLine(line string) (text string) {
+// copyLine records a line of the process, and copies it to weir's output. The caller holds mu.
+func (s *watchdogSession) copyLine(line string, source lineSource) {
 	cfg := &s.r.workload.provider.cfg
-	s.r.workload.history.add(s.r.name, line)
+	s.r.workload.history.add(s.r.name, source, line)
 	if cfg.Command != nil {
 		prefix := linePrefix.FindStringSubmatch(line)
 		if prefix != nil && prefix[1] != "" {
-			text = line[len(prefix[0]):]
+			text := line[len(prefix[0]):]
 			// Servers word the error of a port in many ways, and some write it to stdout.
 			s.namesOwnPort = s.namesOwnPort || !s.listens && slices.ContainsFunc(cfg.Command.OwnPorts, func(port int) bool {
 				return strings.Contains(text, strconv.Itoa(port))
@@ -47,12 +41,11 @@ func (s *watchdogSession) copyLine(line string) (text string) {
 		if prefix != nil && cfg.Command.hasBriefOutput() {
 			line = line[len(prefix[0]):]
 			if prefix[1] == "" && !s.takeAnnouncedFailure(line) {
-				return ""
+				return
 			}
 		}
 	}
 	_, _ = io.WriteString(cfg.Output, s.r.name+" | "+line+"\n")
-	return text
 }
 
 // takeAnnouncedFailure reports whether an event has announced a message. Printing the event itself would put it before
@@ -69,48 +62,27 @@ func (s *watchdogSession) takeAnnouncedFailure(message string) (wasAnnounced boo
 func (s *watchdogSession) readStdout(line string) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.copyLine(line)
+	s.copyLine(line, sourceStdout)
 }
 
 // portInErrorPattern matches the port in the errors of Node and Go (:3000), Ruby (port 3000) and Python ('::', 3000).
 var portInErrorPattern = regexp.MustCompile(`(?::|port |', )(\d{4,5})\b`)
 
-// readStderr copies a line of stderr, and keeps what may explain a failure.
+// readStderr copies a line of stderr, and notes an address that is in use.
 func (s *watchdogSession) readStderr(line string) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.readLegacyEvent(line)
-	text := s.copyLine(line)
-	s.last = appendToTail(s.last, line, maxOutputTailLines)
-	if text != "" && text[0] != ' ' && text[0] != '\t' { // not the frames of a stack trace
-		s.errors = appendToTail(s.errors, text, maxErrorLines)
+	source := sourceStderr
+	line, isMarked := strings.CutPrefix(line, watchdogLineMark)
+	if isMarked {
+		source = sourceWatchdog
 	}
+	s.readLegacyEvent(line)
+	s.copyLine(line, source)
 	if strings.Contains(line, "ddress already in use") || strings.Contains(line, "EADDRINUSE") {
 		s.r.sawAddrInUse.Store(true)
 		if found := portInErrorPattern.FindStringSubmatch(line); found != nil {
 			s.wanted, _ = strconv.Atoi(found[1])
 		}
 	}
-}
-
-func appendToTail(lines []string, line string, limit int) []string {
-	return append(lines[max(0, len(lines)+1-limit):], line[:min(len(line), maxOutputTailLineLength)])
-}
-
-// briefOutput returns lines without their prefixes, and without those that fwatchdog writes at every exit.
-func briefOutput(lines []string) (brief []string) {
-	for _, line := range lines {
-		text := linePrefix.ReplaceAllString(line, "")
-		if !strings.HasPrefix(text, "Removing lock-file") && !strings.HasPrefix(text, "Exiting. Active connections") {
-			brief = append(brief, text)
-		}
-	}
-	return brief
-}
-
-// lastOutput returns the last lines of stderr, without those before the handler's start. The caller holds mu.
-func (s *watchdogSession) lastOutput() []string {
-	text := s.beforeHandler[:min(len(s.beforeHandler), maxOutputTailLineLength/2)] // the lines are cut
-	i := slices.IndexFunc(s.last, func(line string) bool { return text != "" && strings.Contains(line, text) })
-	return s.last[min(i+1, max(0, len(s.last)-1)):]
 }

@@ -24,7 +24,7 @@ func (p *Provider) reload(retry bool) error {
 	}
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	p.stackError = nil
+	p.stackStatus = function.StackStatus{Unbuilt: s.unbuilt}
 	p.logMessages(s)
 	p.batchStops(func() { p.applyStackDefinitions(s, retry) })
 	return nil
@@ -123,6 +123,8 @@ func (p *Provider) redefine(w *workload, d *functionDefinition) {
 	}
 	if !d.sameProcess(w.def) {
 		w.newVersion = newVersion{pending: true}
+		w.revision++
+		w.revisionFirstLine = w.history.nextLine()
 	}
 	limitedToOne := d.oneCopy && !w.def.oneCopy
 	w.def = d

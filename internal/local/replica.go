@@ -82,6 +82,9 @@ type replica struct {
 	lastExit string
 	crashes  function.Crashes
 	exit     *function.ProcessExit
+	// endedBadly is true if the last process has crashed, or failed to start.
+	endedBadly bool
+	crashLoop  function.CrashLoop
 	// problem says why the process does not serve yet.
 	problem startProblem
 	// failure is function.Pod.Failure during that delay, or with a problem.
@@ -138,7 +141,7 @@ func (r *replica) run() {
 			return
 		}
 		if failedCommand {
-			r.workload.provider.scaleToZeroAfterFailure(r, err, delay)
+			r.workload.provider.scaleToZeroAfterFailure(r, delay)
 		}
 	}
 }
@@ -156,7 +159,7 @@ func (r *replica) reportExit(err error, runTime, delay time.Duration) (failedCom
 		}
 		public = exit.Error() + advice
 		if len(exit.output) > 0 {
-			output = "; last output: " + strings.Join(exit.output, " | ")
+			output = "; last output: " + oneLine(exit.output)
 		}
 	}
 	ended := fmt.Sprintf("%v after %s", err, runTime.Round(time.Millisecond))
@@ -183,8 +186,20 @@ func (r *replica) reportExit(err error, runTime, delay time.Duration) (failedCom
 	case exit.served && !exit.clean:
 		p.countCrash(r, exit.Error())
 	}
+	p.recordCrashLoop(r, err, runTime)
 	p.setExited(r, failure, last.Summary+output, last)
 	return failedCommand
+}
+
+// oneLine returns output for a message.
+func oneLine(output function.Output) string {
+	var lines []string
+	for _, line := range output.Lines() {
+		if text := strings.TrimSpace(line); text != "" {
+			lines = append(lines, text)
+		}
+	}
+	return strings.Join(lines, " | ")
 }
 
 // describeExit converts an error of runProcess for the status.
@@ -192,6 +207,7 @@ func describeExit(err error, runTime time.Duration) *function.ProcessExit {
 	last := &function.ProcessExit{Summary: fmt.Sprintf("%s: %v after %s", time.Now().UTC().Format(time.RFC3339), err, runTime.Round(time.Millisecond))}
 	if exit, exited := errors.AsType[*exitError](err); exited {
 		last.Output = exit.output
+		last.Lines = exit.output.Lines()
 		if exit.advice != "" {
 			last.Summary += ". " + exit.advice
 		}
@@ -245,6 +261,7 @@ func (r *replica) runProcess() error {
 	env := p.cfg.replicaEnviron(r.def, ports, tempDir, secretsDir)
 	r.sawAddrInUse.Store(false)
 	start := &watchdogSession{r: r, handlerPort: ports.handler, trusted: time.Now().Add(delay), publish: time.NewTimer(listenTimeout + delay)}
+	start.firstLine = r.workload.history.nextLine()
 	start.mu.Lock() // its events wait for setProcess, which clears what the last process has reported
 	process, err := start.startProcess(p.fwatchdog, r.workingDirectory(), env)
 	if err != nil {
@@ -354,6 +371,7 @@ func (r *replica) pod() function.Pod {
 		Name: r.name, UID: r.uid, Created: r.created, RunningSince: r.runningSince, GracePeriod: r.def.grace, Asleep: r.sleep.hibernates,
 		Draining: r.drain.draining || r.surplus && !r.isStopRequested(), Retired: r.drain.draining, Superseded: r.drain.superseded, StderrToken: r.stderrAccessToken,
 		Stopping: r.stopping, BusyReason: r.work, Ready: r.ports != nil && !r.stopping, LastExit: r.lastExit, Exit: r.exit, Crashes: r.crashes, Message: r.sleep.message,
+		CrashLoop: r.crashLoop,
 	}
 	if r.reservation != nil && r.reservation.waiting != "" {
 		pod.Reason, pod.Message = "WaitingForRoom", r.reservation.waiting

@@ -28,31 +28,31 @@ type watchdogSession struct {
 	// trusted is when the replica may get requests, and publish fires when it does: see checkUpstreamPortFree.
 	trusted time.Time
 	publish *time.Timer
+	// firstLine is where the output of the process begins in the logHistory.
+	firstLine int
 
-	mu            sync.Mutex
-	hasEvents     bool
-	partial       []byte   // the beginning of the next event
-	open          bool     // fwatchdog has opened its own ports
-	given         int      // PORT
-	handlerPort   int      // the PORT that weir has reserved
-	serverPort    int      // where the server gets its requests, once it listens on a TCP port of this machine
-	exposure      string   // why stopIfExposed has stopped the process
-	listens       bool     // fwatchdog has found the server
-	starting      bool     // between EventStarting and EventServing
-	missing       string   // of the last EventProgramMissing, until EventProgramFound or until the replica is ready again
-	rivalPorts    string   // of the last EventPortAmbiguous, until EventServing
-	slowToListen  bool     // the status has said that it does not listen
-	readyStatus   int      // of the last EventNotReady
-	addressTaken  bool     // by another replica
-	oomKilled     bool     // fwatchdog has sent EventOutOfMemory
-	wanted        int      // the port that the handler has named as in use, or 0
-	namesOwnPort  bool     // its output has named a port of weir run
-	unusable      string   // of the last EventSlowStart
-	elsewhere     string   // likewise
-	stopReason    string   // of the last EventStopping, for completeLegacyEvent
-	beforeHandler string   // fwatchdog's last message before the handler's start
-	failures      []string // messages that are to be printed when their line arrives
-	last, errors  []string // the last lines of stderr: all, and those of a Command
+	mu           sync.Mutex
+	hasEvents    bool
+	partial      []byte   // the beginning of the next event
+	open         bool     // fwatchdog has opened its own ports
+	given        int      // PORT
+	handlerPort  int      // the PORT that weir has reserved
+	serverPort   int      // where the server gets its requests, once it listens on a TCP port of this machine
+	exposure     string   // why stopIfExposed has stopped the process
+	listens      bool     // fwatchdog has found the server
+	starting     bool     // between EventStarting and EventServing
+	missing      string   // of the last EventProgramMissing, until EventProgramFound or until the replica is ready again
+	rivalPorts   string   // of the last EventPortAmbiguous, until EventServing
+	slowToListen bool     // the status has said that it does not listen
+	readyStatus  int      // of the last EventNotReady
+	addressTaken bool     // by another replica
+	oomKilled    bool     // fwatchdog has sent EventOutOfMemory
+	wanted       int      // the port that the handler has named as in use, or 0
+	namesOwnPort bool     // its output has named a port of weir run
+	unusable     string   // of the last EventSlowStart
+	elsewhere    string   // likewise
+	stopReason   string   // of the last EventStopping, for completeLegacyEvent
+	failures     []string // messages that are to be printed when their line arrives
 }
 
 // readEvents handles the events that have arrived, and reports whether there can be no more. The caller holds mu.
@@ -103,7 +103,7 @@ func (s *watchdogSession) handleEvent(e contract.Event) {
 	case e.Kind == contract.EventOutOfMemory:
 		s.oomKilled = true
 	case e.Kind == contract.EventStarting:
-		s.given, s.beforeHandler = e.Port, e.Text
+		s.given = e.Port
 		s.starting = true
 	case e.Kind == contract.EventSlowStart:
 		s.unusable, s.elsewhere = e.Unusable, e.Elsewhere
@@ -252,8 +252,8 @@ type exitError struct {
 	succeeded, clean bool
 	// oomKilled is true if the kernel has killed the handler for lack of memory.
 	oomKilled bool
-	// output has the last lines of stderr, and errors those of a Command. Clients must see neither.
-	output, errors []string
+	// output is the end of what it has written. Clients must not see it.
+	output function.Output
 }
 
 func (e *exitError) Error() string { return e.status }
@@ -262,8 +262,8 @@ func (e *exitError) Error() string { return e.status }
 func (s *watchdogSession) explainExit(status process.Status) *exitError {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	e := &exitError{status: "ended with " + status.String(), output: s.lastOutput(), early: !s.open && status.Code == 1, clean: status.ExitCode() == 0}
-	e.errors = s.errors
+	e := &exitError{status: "ended with " + status.String(), early: !s.open && status.Code == 1, clean: status.ExitCode() == 0}
+	e.output = s.r.workload.history.lastOutput(s.r.name, s.firstLine)
 	e.oomKilled = status.OOM
 	e.exposure = s.exposure
 	e.served = s.listens && time.Now().After(s.trusted) || !s.r.def.server

@@ -19,6 +19,8 @@ import (
 // stackDefinitions are the functions of a stack file, ready to run.
 type stackDefinitions struct {
 	functions []*functionDefinition
+	// unbuilt is function.StackStatus.Unbuilt.
+	unbuilt []*function.Function
 	// notes has a message for each setting that has no effect, and warnings one for each likely mistake.
 	notes, warnings []string
 	errs            []error
@@ -37,6 +39,10 @@ func (cfg Config) load() (*stackDefinitions, error) {
 		for i := first; i < len(r.notes); i++ {
 			r.notes[i] = f.Position.Sprintf("%s", r.notes[i])
 		}
+	}
+	for _, f := range file.Unbuilt {
+		ref := function.Ref{Name: f.Name, Namespace: cmp.Or(f.Namespace, cfg.Namespace)}
+		r.unbuilt = append(r.unbuilt, &function.Function{Ref: ref, FailedVersion: buildFailure(f.BuildError)})
 	}
 	r.checkGroupConflicts()
 	r.checkOwnPorts()

@@ -34,8 +34,13 @@ type workload struct {
 	// zeroedAt is when a Command was last scaled to zero because it had failed, after zeroedDelay.
 	zeroedAt    time.Time
 	zeroedDelay time.Duration
-	// failedStart describes that failure, until the next replica starts.
+	// failedStart and failedExit describe that failure, until the next replica starts.
 	failedStart string
+	failedExit  *function.ProcessExit
+	// revision counts the changes of the process. The output of the present one begins at revisionFirstLine of history.
+	revision, revisionFirstLine int
+	// lastReady is function.Function.LastReady.
+	lastReady time.Time
 	// holdFrom is function.Function.HoldFrom.
 	holdFrom time.Time
 	// followsSchedule means that a timer will call applySchedule.
@@ -177,7 +182,7 @@ func (w *workload) publish() {
 	fn := &function.Function{
 		Ref: w.def.ref, Kind: function.KindProcess, Spec: w.spec(), InvalidSettings: w.def.invalidSettings,
 		Replicas: w.want, Version: w.versionText(), NeverScaled: !w.scaled, ManualMax: w.maxReplicas(),
-		Created: w.created, Info: w.def.info, Hibernation: w.hibernationStatus(),
+		Revision: strconv.Itoa(w.revision), LastReady: w.lastReady, Created: w.created, Info: w.def.info, Hibernation: w.hibernationStatus(),
 		BusyAdvice: "To " + verb + " it anyway, " + w.provider.cfg.Command.settingAdvice("awake_while_busy", "false"),
 	}
 	if w.def.oneCopy {
@@ -192,6 +197,7 @@ func (w *workload) publish() {
 	fn.HoldFrom = w.holdFrom
 	if w.failedStart != "" {
 		fn.Reason, fn.Message = ReasonStartFailed, w.failedStart
+		fn.Exit = w.failedExit
 	}
 	for _, list := range [][]*replica{w.active, w.stopping} {
 		for _, r := range list {

@@ -73,7 +73,7 @@ test('functions in trouble stand out, and one click puts them first', async t =>
   const { weir, page, shows } = await open(t, { asleep: sample('hello', 2), good: { url }, shaky: { url }, unstartable });
   for (const path of ['good', 'shaky/bad']) await weir.call(`/function/${path}`);
   await shows('[data-key="shaky.default"] .badge', 'Failing');
-  await shows('[data-key="unstartable.default"] .badge', /Replica down|Needs attention/);
+  await shows('[data-key="unstartable.default"] .badge', 'Cannot start');
   await page.getByRole('button', { name: '2 in trouble' }).click();
   assert.deepEqual(await page.locator('#functions a').allTextContents(), ['unstartable.default', 'shaky.default', 'asleep.default', 'good.default']);
   for (const colorScheme of ['light', 'dark']) {
@@ -169,7 +169,7 @@ test('long names and reasons fit the window in full, and processes are called re
   };
   for (const width of [400, 1100, 2000]) await check('list', width);
   await page.getByRole('link', { name }).click();
-  await shows('#pods .problem', /last exit: .*\n.*long_path is missing/s);
+  await shows('#output pre', /long_path is missing/);
   for (const width of [400, 1100, 2000]) await check('details', width);
 
   // The reasons of Kubernetes can be much longer than those of a process.
@@ -214,7 +214,7 @@ test('cancel async calls, retry and delete dead letters', async t => {
 
   await page.getByRole('link', { name: 'Close' }).click();
   await submit('once');
-  await shows('#dead-letters li', /once.default: dead/);
+  await shows('#dead-letters li', /once.default: no attempt is left/);
   assert.equal(await page.locator('main img').count(), 0);
   await page.getByRole('button', { name: 'Delete' }).click();
   await shows('#dead-letters ul:empty');
@@ -235,7 +235,7 @@ test("an owner's key shows and changes only its own functions", async t => {
     const call = (await fetch(`${weir.gateway}/async-function/${name}`)).headers.get('Location');
     for (let i = 0; !(await weir.call(call)).includes('"state":"dead"'); i++, await sleep(50)) assert.ok(i < 1200, 'the call did not fail');
   }
-  await shows('#dead-letters li', /orders.default: dead/);
+  await shows('#dead-letters li', /orders.default: no attempt is left/);
   await shows('#totals', 'Functions: 2');
   assert.doesNotMatch(await page.locator('body').textContent(), /payroll/);
 

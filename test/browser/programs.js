@@ -1,10 +1,12 @@
 // Starts the programs of bin/ and Chromium. CHROMIUM is the path of the browser if it is not in PATH.
-import { execSync, spawn } from 'node:child_process';
+import { execFile, execSync, spawn } from 'node:child_process';
 import { once } from 'node:events';
-import { mkdtempSync, rmSync, writeFileSync } from 'node:fs';
+import { mkdirSync, mkdtempSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
+import { dirname } from 'node:path';
 import { createInterface } from 'node:readline';
 import { fileURLToPath } from 'node:url';
+import { promisify } from 'node:util';
 import { chromium } from 'playwright-core';
 
 export const bin = fileURLToPath(new URL('../../bin', import.meta.url));
@@ -20,14 +22,18 @@ export function sample(name, maxInflight, annotations = {}) {
 }
 
 // startWeir returns the URLs of the gateway and the dashboard, and functions to call and to stop weir.
-export async function startWeir(functions, env = {}) {
+// files are written beside the stack file, and args are those of weir, such as up.
+export async function startWeir(functions, env = {}, { files = {}, args = [] } = {}) {
   const dir = mkdtempSync(`${tmpdir()}/weir-browser-`);
-  writeFileSync(`${dir}/stack.yaml`, JSON.stringify({ functions }));
-  const weir = spawn(`${bin}/weir-local`, {
+  for (const [name, text] of Object.entries({ 'stack.yaml': JSON.stringify({ functions }), ...files })) {
+    mkdirSync(dirname(`${dir}/${name}`), { recursive: true });
+    writeFileSync(`${dir}/${name}`, text);
+  }
+  const weir = spawn(`${bin}/weir-local`, args, {
     cwd: dir,
     stdio: ['ignore', 'ignore', 'pipe'],
     env: {
-      PATH: process.env.PATH, WEIR_PROVIDER: 'local', WEIR_STACK: 'stack.yaml', WEIR_DATA_DIR: 'data', WEIR_BASIC_AUTH_PASSWORD: password,
+      PATH: process.env.PATH, HOME: `${dir}/home`, WEIR_PROVIDER: 'local', WEIR_STACK: 'stack.yaml', WEIR_DATA_DIR: 'data', WEIR_BASIC_AUTH_PASSWORD: password,
       WEIR_LISTEN: '127.0.0.1:0', WEIR_METRICS_LISTEN: '127.0.0.1:0', WEIR_DASHBOARD_LISTEN: '127.0.0.1:0', WEIR_SHUTDOWN_TIMEOUT: '1s', ...env,
     },
   });
@@ -46,6 +52,16 @@ export async function startWeir(functions, env = {}) {
     dashboard: log.match(/msg=dashboard url=(\S+)/)[1],
     // call returns the body of the response, or the error.
     call: path => fetch(gateway + path).then(response => response.text()).catch(String),
+    // command returns the output of a command such as status, and rejects if that fails.
+    async command(...args) {
+      const options = { env: { HOME: dir, WEIR_URL: gateway, WEIR_PASSWORD: password } };
+      const { stdout, stderr } = await promisify(execFile)(`${bin}/weir-local`, args, options);
+      return stdout + stderr;
+    },
+    reload(changed) {
+      writeFileSync(`${dir}/stack.yaml`, JSON.stringify({ functions: changed }));
+      weir.kill('SIGHUP');
+    },
     async stop() {
       weir.kill();
       await exited;

@@ -1,7 +1,7 @@
 // Tests of the starting page in Chromium, with the real programs: make browser
 import assert from 'node:assert/strict';
 import { writeFileSync } from 'node:fs';
-import { test } from 'node:test';
+import { describe, test } from 'node:test';
 import { bin, sample, startBrowser, startWeir } from './programs.js';
 
 // open starts weir with the function shop, which runs a script, and opens the function on a phone. The test
@@ -23,46 +23,72 @@ async function open(t, script, { fragment = '', ...device }) {
   return { weir, page, url };
 }
 
-for (const [name, fragment, javaScriptEnabled] of [['without scripts', '', false], ['at a URL with a fragment', '#top', true]]) {
-  test(`the page turns into the application, ${name}`, async t => {
-    const script = dir => `until [ -e ${dir}/go ]; do sleep 0.1; done; exec ${bin}/functions/hello`;
-    const { weir, page, url } = await open(t, script, { fragment, javaScriptEnabled });
-    await page.getByRole('heading', { name: 'shop is starting' }).waitFor();
-    await page.getByText('not ready yet').waitFor();
-    assert.equal(await page.locator('link[rel=icon]').getAttribute('href'), 'data:,');
-    await page.waitForResponse(response => response.status() === 503);
-    writeFileSync(`${weir.dir}/go`, '');
-    await page.getByText(/hello/i).waitFor();
-    assert.equal(page.url(), url + fragment);
-  });
-}
+const longPage = `require('http').createServer((_, response) => response.setHeader('Content-Type', 'text/html')
+  .end('<div style="height:3000px"></div><h2 id=section>The section</h2><div style="height:3000px"></div>')).listen(process.env.PORT, '127.0.0.1')`;
 
-test('the page says that a function cannot start, and fits a phone in the dark', async t => {
-  const { page } = await open(t, () => 'exit 3', { colorScheme: 'dark' });
-  await page.getByRole('heading', { name: 'shop cannot start' }).waitFor();
-  await page.getByText('keeps crashing').waitFor();
-  const look = await page.locator('body').evaluate(body => ({ width: body.scrollWidth, color: body.computedStyleMap().get('color').toString() }));
-  assert.deepEqual(look, { width: 360, color: 'rgb(255, 255, 255)' });
+describe('the starting page', { concurrency: 4 }, () => {
+  for (const [name, fragment, javaScriptEnabled] of [['without scripts', '', false], ['at a URL with a fragment', '#top', true]]) {
+    test(`the page turns into the application, ${name}`, async t => {
+      const script = dir => `until [ -e ${dir}/go ]; do sleep 0.1; done; exec ${bin}/functions/hello`;
+      const { weir, page, url } = await open(t, script, { fragment, javaScriptEnabled });
+      await page.getByRole('heading', { name: 'shop is starting' }).waitFor();
+      await page.getByText('not ready yet').waitFor();
+      assert.equal(await page.locator('link[rel=icon]').getAttribute('href'), 'data:,');
+      await page.waitForResponse(response => response.status() === 503);
+      writeFileSync(`${weir.dir}/go`, '');
+      await page.getByText(/hello/i).waitFor();
+      assert.equal(page.url(), url + fragment);
+    });
+  }
+
+  test('the page says that a function cannot start, and fits a phone in the dark', async t => {
+    const { page } = await open(t, () => 'exit 3', { colorScheme: 'dark' });
+    await page.getByRole('heading', { name: 'shop cannot start' }).waitFor();
+    await page.getByText('keeps crashing').waitFor();
+    assert.doesNotMatch(await page.locator('body').innerText(), /BackOff|exit status/);
+    const look = await page.locator('body').evaluate(body => ({ width: body.scrollWidth, color: body.computedStyleMap().get('color').toString() }));
+    assert.deepEqual(look, { width: 360, color: 'rgb(255, 255, 255)' });
+  });
+
+  for (const fragment of ['', '#top']) {
+    test(`a function's own page turns into the application at /cart?item=1${fragment}`, async t => {
+      const browser = await startBrowser();
+      t.after(() => browser.close());
+      const html = '<style>h1{color:green}</style><h1>Gleich geöffnet</h1><script>document.title="ours"</script>';
+      const weir = await startWeir({ shop: { ...sample('hello', 5, { 'weir/page': html }), fprocess: 'sh start.sh' } });
+      t.after(weir.stop);
+      writeFileSync(`${weir.dir}/start.sh`, `until [ -e go ]; do sleep 0.1; done; exec ${bin}/functions/hello`);
+      const page = await browser.newPage();
+      page.setDefaultTimeout(60000);
+      const url = `${weir.gateway}/function/shop/cart?item=1`;
+      const response = await page.goto(url + fragment);
+      assert.equal(response.status(), 503);
+      await page.getByRole('heading', { name: 'Gleich geöffnet' }).waitFor();
+      await page.waitForFunction('document.title === "ours"');
+      await page.waitForResponse(next => next.url() === url && next.status() === 503);
+      writeFileSync(`${weir.dir}/go`, '');
+      await page.getByText(/hello/i).waitFor();
+      assert.equal(page.url(), url + fragment);
+    });
+  }
+
+  for (const [annotations, path] of [[{ 'weir/starting-page': 'true' }, '/docs#section'], [{ 'weir/page': '<h1>Soon</h1>' }, '/docs?a=1#section']]) {
+    test(`a link to ${path} lands at its section after ${Object.keys(annotations)}`, async t => {
+      const browser = await startBrowser();
+      t.after(() => browser.close());
+      const files = { 'app.js': longPage, 'start.sh': `until [ -e go ]; do sleep 0.1; done; exec ${process.execPath} app.js` };
+      const weir = await startWeir({ shop: { ...sample('', 5, annotations), fprocess: 'sh start.sh' } }, {}, { files });
+      t.after(weir.stop);
+      const page = await browser.newPage();
+      page.setDefaultTimeout(60000);
+      const url = `${weir.gateway}/function/shop${path}`;
+      assert.equal((await page.goto(url)).status(), 503);
+      await page.waitForResponse(response => response.status() === 503);
+      writeFileSync(`${weir.dir}/go`, '');
+      await page.getByText('The section').waitFor();
+      await page.waitForFunction('scrollY > 2900', null, { timeout: 10000 });
+      assert.equal(page.url(), url);
+      assert.equal(await page.evaluate('history.length'), 2, 'the wait has added entries to the history');
+    });
+  }
 });
-
-for (const fragment of ['', '#top']) {
-  test(`a function's own page turns into the application at /cart?item=1${fragment}`, async t => {
-    const browser = await startBrowser();
-    t.after(() => browser.close());
-    const html = '<style>h1{color:green}</style><h1>Gleich geöffnet</h1><script>document.title="ours"</script>';
-    const weir = await startWeir({ shop: { ...sample('hello', 5, { 'weir/page': html }), fprocess: 'sh start.sh' } });
-    t.after(weir.stop);
-    writeFileSync(`${weir.dir}/start.sh`, `until [ -e go ]; do sleep 0.1; done; exec ${bin}/functions/hello`);
-    const page = await browser.newPage();
-    page.setDefaultTimeout(60000);
-    const url = `${weir.gateway}/function/shop/cart?item=1`;
-    const response = await page.goto(url + fragment);
-    assert.equal(response.status(), 503);
-    await page.getByRole('heading', { name: 'Gleich geöffnet' }).waitFor();
-    await page.waitForFunction('document.title === "ours"');
-    await page.waitForResponse(next => next.url() === url && next.status() === 503);
-    writeFileSync(`${weir.dir}/go`, '');
-    await page.getByText(/hello/i).waitFor();
-    assert.equal(page.url(), url + fragment);
-  });
-}

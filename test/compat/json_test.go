@@ -29,6 +29,7 @@ var documents = []struct{ name, pkg, typeName string }{
 	{"log-line", "github.com/openfaas/faas-provider/logs", "Message"},
 	{"log-end", "internal/command/api", "logErrorMessage"},
 	{"status-row", "internal/command/api", "Row"},
+	{"info-stack", "internal/command/api", "StackHealth"},
 }
 
 // TestJSON lists the fields of JSON documents by their Go types. It includes those that

@@ -15,6 +15,9 @@ const (
 	EnvReplica = "WEIR_REPLICA"
 	// EnvIdleTime is the function's weir/zero-after, as Go writes a duration. fwatchdog reports EventBusy within it.
 	EnvIdleTime = "WEIR_IDLE_TIME"
+	// EnvLogMark is a text that fwatchdog writes before each line of its own log. weir removes it, and so tells these lines from the
+	// handler's. A second pipe would lose their order.
+	EnvLogMark = "WEIR_LOG_MARK"
 )
 
 // Event is what the fwatchdog of a local replica tells weir. It writes each as one line of JSON to the descriptor

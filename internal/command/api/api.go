@@ -39,8 +39,8 @@ type Config struct {
 	// for it, or "". An empty namespace asks for all of them. May be nil.
 	Conflict func(namespace string) string
 	// Explain returns the autoscaler's last decision about a function and the
-	// reason, as a value for encoding/json, or nil. May be nil.
-	Explain func(function.Ref) any
+	// reason, as a value for encoding/json, and the symptoms that it has found. May be nil.
+	Explain func(function.Ref) (any, fleet.Symptoms)
 	// Deployer creates and deletes functions. If nil, such requests get a 501.
 	Deployer Deployer
 	// Logs reads the logs of functions. The default is Deployer.

@@ -3,9 +3,11 @@ package api
 import (
 	"fmt"
 	"strconv"
+	"strings"
 	"time"
 
 	"github.com/weir-run/weir/internal/base/contract"
+	"github.com/weir-run/weir/internal/scale/autoscaler/format"
 	"github.com/weir-run/weir/internal/scale/queue"
 )
 
@@ -43,17 +45,21 @@ func (s AsyncStatus) Rows(name string) (rows []Row) {
 	return rows
 }
 
-// Hint is for the table of all functions. It is empty if no call waits for a retry.
-func (s AsyncStatus) Hint() string {
-	switch r := s.Retries; {
-	case r.Waiting == 0:
-		return ""
-	case r.Slowed == "":
-		return r.waitingText()
-	default:
-		return fmt.Sprintf("%s (%s)", r.waitingText(), r.Slowed)
+// Hint is for the table of all functions. It names the calls that wait for a retry, and the dead letters unless trouble does.
+func (s AsyncStatus) Hint(trouble string) string {
+	var hints []string
+	if r := s.Retries; r.Slowed != "" {
+		hints = append(hints, fmt.Sprintf("%s (%s)", r.waitingText(), r.Slowed))
+	} else if r.Waiting > 0 {
+		hints = append(hints, r.waitingText())
 	}
+	if dead := s.deadLettersText(); s.Calls.Dead > 0 && dead != trouble {
+		hints = append(hints, dead)
+	}
+	return strings.Join(hints, "; ")
 }
+
+func (s AsyncStatus) deadLettersText() string { return format.Count(s.Calls.Dead, "dead letter") }
 
 func (r RetryStatus) waitingText() string {
 	if r.Waiting == 1 {

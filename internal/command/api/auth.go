@@ -8,6 +8,7 @@ import (
 	"strings"
 	"sync/atomic"
 
+	"github.com/weir-run/weir/internal/base/function"
 	"github.com/weir-run/weir/internal/scale/gateway"
 )
 
@@ -62,10 +63,19 @@ func (a *API) RequireAuth(next http.Handler) http.Handler {
 func (a *authenticator) authorize(w http.ResponseWriter, r *http.Request) (allowed bool) {
 	if !a.validCredentials(r) {
 		w.Header().Set("WWW-Authenticate", `Basic realm="weir"`)
-		gateway.WriteText(w, http.StatusUnauthorized, "send weir's user and password (curl -u, faas-cli login): those of WEIR_BASIC_AUTH_USER and WEIR_BASIC_AUTH_PASSWORD, those in the chart's Secret (see helm get notes), or the password in the file that weir's log names")
+		gateway.WriteText(w, http.StatusUnauthorized, loginAdvice(r))
 		return false
 	}
 	return a.checkOrigin(w, r)
+}
+
+// loginAdvice depends only on what the client has sent, so it reveals nothing.
+func loginAdvice(r *http.Request) string {
+	if _, password, _ := r.BasicAuth(); strings.HasPrefix(strings.TrimSpace(password), function.KeyPrefix) {
+		return "this key is not valid here: check that you have copied all of it, and ask weir's operator whether your function lists it in weir/owner-keys"
+	}
+	return "send weir's user and password (curl -u, faas-cli login): those of WEIR_BASIC_AUTH_USER and WEIR_BASIC_AUTH_PASSWORD, those in the chart's Secret (see helm get notes), " +
+		"or the password in the file that weir's log names. If you own a function, send your key as the password"
 }
 
 // checkOrigin refuses a change that a page of another origin asks for. A browser adds a password that it knows to requests of any page.

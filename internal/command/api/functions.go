@@ -46,6 +46,7 @@ type functionDescription struct {
 	functionStatus
 	// Autoscaling is the autoscaler's last decision and its reason.
 	Autoscaling     any                       `json:"autoscaling,omitempty"`
+	Health          Health                    `json:"health,omitzero"`
 	InvalidSettings []function.InvalidSetting `json:"faults,omitempty"`
 	Pods            []podStatus               `json:"pods,omitempty"`
 	Hibernation     function.Hibernation      `json:"hibernation,omitzero"`
@@ -148,12 +149,14 @@ func (a *API) describeFunction(w http.ResponseWriter, r *request) {
 		d.Annotations = maps.Clone(d.Annotations)
 		d.Annotations[notStartedAnnotation] = why
 	}
+	var symptoms fleet.Symptoms
 	if explain := a.cfg.Explain; explain != nil {
-		d.Autoscaling = explain(fn.Ref)
+		d.Autoscaling, symptoms = explain(fn.Ref)
 	}
+	d.Health = a.Health(fn, symptoms, true)
 	d.Async, d.Keys = a.AsyncStatus(fn.Ref), a.keyStatus(fn)
 	d.OwnerKeys = len(fn.Spec.Access.OwnerHashes)
-	d.InvalidSettings = slices.Concat(fn.InvalidSettings, a.gateway.Dispatchers().IgnoredDependencies(fn.Ref))
+	d.InvalidSettings = a.invalidSettings(fn)
 	writeJSON(w, d)
 }
 
@@ -214,6 +217,9 @@ func (a *API) serveInfo(w http.ResponseWriter, _ *request) {
 	}
 	if notice := a.MemoryNotice(); notice != "" {
 		info["memoryNotice"] = notice
+	}
+	if stack := a.StackHealth(Scope{}); !stack.IsZero() {
+		info["stack"] = stack
 	}
 	writeJSON(w, info)
 }

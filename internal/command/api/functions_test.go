@@ -17,6 +17,7 @@ import (
 	"github.com/openfaas/faas-provider/logs"
 
 	"github.com/weir-run/weir/internal/base/function"
+	"github.com/weir-run/weir/internal/scale/fleet"
 	"github.com/weir-run/weir/test/support/fleettest"
 )
 
@@ -59,7 +60,9 @@ func checkJSON(t *testing.T, what, got, want string) {
 func TestReadRoutes(t *testing.T) {
 	t.Parallel()
 	a := newAPIFixture(t, func(c *testConfig) {
-		c.Explain = func(ref function.Ref) any { return map[string]string{"why": "of " + ref.String()} }
+		c.Explain = func(ref function.Ref) (any, fleet.Symptoms) {
+			return map[string]string{"why": "of " + ref.String()}, fleet.Symptoms{}
+		}
 	})
 	a.fleet.Put(figlet())
 	const asleep = `{"name":"asleep","image":"","namespace":"fn","labels":{},"annotations":{}}`
@@ -71,7 +74,7 @@ func TestReadRoutes(t *testing.T) {
 		"/system/functions?namespace=fn":      "[" + asleep + "," + echo + "," + figletJSON + "}]",
 		"/system/functions?namespace=far":     "[" + far + "]",
 		"/system/functions?namespace=nowhere": "[]",
-		"/system/function/figlet": figletJSON + `,"autoscaling":{"why":"of figlet.fn"},` +
+		"/system/function/figlet": figletJSON + `,"autoscaling":{"why":"of figlet.fn"},"health":{"trouble":"Invalid setting"},` +
 			`"faults":[{"object":"Deployment fn/figlet, label","key":"weir/min","value":"x","expected":"a number"}]}`,
 		"/system/function/echo?namespace=far&usage=1": strings.TrimSuffix(far, "}") + `,"autoscaling":{"why":"of echo.far"},"pods":[` + farPod + `]}`,
 		"/system/function/echo.far?namespace=fn":      strings.TrimSuffix(far, "}") + `,"autoscaling":{"why":"of echo.far"},"pods":[` + farPod + `]}`,

@@ -28,11 +28,12 @@ func newStatusCommand() *cobra.Command {
 		Short:      "Show the functions, their replicas, and why they have that many",
 		Long: `Show a table of the functions of all namespaces: how many of their replicas are ready, how many requests
 they have had, the share that failed in the minute up to the last one, and the reason for the number of replicas.
+If somebody must act, that reason begins with the trouble in brackets, such as [Cannot start].
 For functions that weir runs as processes, it also shows their memory. Notes below the table name waiting callbacks,
-calls whose function does not exist, and what is full in the store.
+calls whose function does not exist, what is full in the store, and a stack file that weir has rejected.
 
 With a name, show that reason with its details, the asynchronous calls with their rate and the time left,
-each replica, the settings that weir has rejected, and the last changes.`,
+the last output of a program in trouble, each replica, the settings that weir has rejected, and the last changes.`,
 		Example: `  weir status
   weir status hello
   weir status -n team -o json
@@ -46,9 +47,14 @@ each replica, the settings that weir has rejected, and the last changes.`,
 			return usageError("too many arguments: expected weir status [NAME]")
 		}
 		functions, err := c.resolveFunctions(cmd, args...)
+		var instances instanceStatus
 		if !format.json && (err == nil || errors.Is(err, errNoFunction)) {
+			instances = c.readInstanceStatus(cmd, args)
 			defer func() { c.readStoreNotices(cmd).print(cmd) }()
-			defer c.printMemoryNotices(cmd)
+			defer instances.printNotes(cmd)
+		}
+		if errors.Is(err, errNoFunction) && len(instances.unbuilt) > 0 {
+			return cmp.Or(instances.unbuilt[0].details().print(cmd.ErrOrStderr()), err)
 		}
 		if err != nil {
 			return err
@@ -72,11 +78,11 @@ each replica, the settings that weir has rejected, and the last changes.`,
 			return statusDetails(functions[0], states[0]).print(out)
 		case format.json:
 			return printJSON(out, documents, "  ")
-		case len(documents) == 0:
+		case len(documents)+len(instances.unbuilt) == 0:
 			printNote(cmd, noFunctionsAdvice)
 			return nil
 		default:
-			return statusTable(functions, states, len(c.clients) > 1).print(out)
+			return statusTable(functions, states, instances.unbuilt, len(c.clients) > 1).print(out)
 		}
 	})
 }
@@ -111,7 +117,7 @@ func startProblem(d *client.Description) string {
 // hasAbortedStart reports whether weir run has returned to zero because its command does not start.
 func hasAbortedStart(d *client.Description) bool { return d.MissingReason == local.ReasonStartFailed }
 
-func statusTable(functions []client.Function, states []*client.Description, severalInstances bool) *table {
+func statusTable(functions []client.Function, states []*client.Description, unbuilt []unbuiltFunction, severalInstances bool) *table {
 	t := new(table)
 	hasMemory := slices.ContainsFunc(states, func(d *client.Description) bool { return d != nil && !d.Memory.IsZero() })
 	row := func(name, ready, requests, failed, memory, gateway, status string) {
@@ -129,17 +135,17 @@ func statusTable(functions []client.Function, states []*client.Description, seve
 		if d == nil {
 			continue
 		}
-		status := joinNonEmpty("; ", explainReplicas(d), d.Async.Hint(), keysHint(d.Keys))
-		if hasAbortedStart(d) || d.Async.Retries.Slowed != "" {
-			status += "; see weir status " + functions[i].Name
-		}
-		if n := d.Async.Calls.Dead; n > 0 {
-			status += "; " + format.Count(n, "dead letter")
-		}
+		status := joinNonEmpty("; ", withTrouble(d.Health, explainReplicas(d)), d.Async.Hint(d.Health.Trouble), keysHint(d.Keys))
 		if len(d.Faults) > 0 {
 			status += "; " + format.Count(len(d.Faults), "setting") + " rejected"
 		}
+		if d.Health.Trouble != "" {
+			status += "; see weir status " + functions[i].Name
+		}
 		row(functions[i].Name, fmt.Sprintf("%d/%d", d.AvailableReplicas, d.Replicas), requestCount(d), failureRateText(d), usedMemory(d.Memory), functions[i].Client.URL, status)
+	}
+	for _, f := range unbuilt {
+		row(f.shortName, "0/0", "0", "-", "-", f.gateway, withTrouble(f.Health, f.Summary)+"; see weir status "+f.shortName)
 	}
 	return t
 }
@@ -184,12 +190,12 @@ func memoryDetails(m function.MemoryStatus) string {
 
 func statusDetails(f client.Function, d *client.Description) *table {
 	t, e := new(table), &d.Autoscaling
-	t.addRow(f.Name + ": " + explainReplicas(d))
+	t.addRow(f.Name + ": " + withTrouble(d.Health, explainReplicas(d)))
 	t.addRow()
+	t.addField("Problem", cmp.Or(d.Health.Cause, d.Missing))
 	for _, fact := range e.Facts {
 		t.addField(fact.Label, fact.Text)
 	}
-	t.addField("Problem", d.Missing)
 	t.addField("Kept awake", e.KeptAwake)
 	t.addField("Requests", requestCount(d))
 	if recent := e.Failures; recent.Requests > 0 {
@@ -234,6 +240,7 @@ func statusDetails(f client.Function, d *client.Description) *table {
 			t.addRow(title + ":")
 		}
 	}
+	addOutput(t, d.Health.Output)
 	t.addRow()
 	t.addRow(fmt.Sprintf("Replicas: %d of %d ready", d.AvailableReplicas, d.Replicas))
 	for _, p := range d.Pods {
@@ -246,6 +253,9 @@ func statusDetails(f client.Function, d *client.Description) *table {
 		t.addRow("  "+p.Name, state, joinNonEmpty(": ", p.Reason, p.Message))
 		if p.LastExit != "" {
 			t.addRow("    last exit: " + cmp.Or(p.Exit, p.LastExit))
+		}
+		if slices.Equal(p.LastOutput, d.Health.Output.Lines()) { // it is shown above
+			continue
 		}
 		for _, line := range p.LastOutput {
 			t.addRow("      " + line)

@@ -23,6 +23,7 @@ import (
 
 	"github.com/weir-run/weir/internal/base/contract"
 	"github.com/weir-run/weir/internal/base/function"
+	"github.com/weir-run/weir/internal/command/api"
 )
 
 const (
@@ -139,13 +140,17 @@ func (c *Client) VerifyServer(ctx context.Context) error {
 	return c.notWeirError(fmt.Sprintf("/system/info has status %d", response.StatusCode))
 }
 
-// MemoryNotice says that the instance's own memory holds work back, and is otherwise empty.
-func (c *Client) MemoryNotice(ctx context.Context) (string, error) {
-	var info struct {
-		MemoryNotice string `json:"memoryNotice"`
-	}
-	err := c.get(ctx, "/system/info", &info)
-	return info.MemoryNotice, err
+// Info is what an instance says about itself.
+type Info struct {
+	// MemoryNotice is not empty if the instance's own memory holds work back.
+	MemoryNotice string
+	Stack        api.StackHealth
+}
+
+// Info needs weir's password.
+func (c *Client) Info(ctx context.Context) (info Info, err error) {
+	err = c.get(ctx, "/system/info", &info)
+	return info, err
 }
 
 func (c *Client) notWeirError(why string) error {

@@ -33,6 +33,7 @@ type Description struct {
 	AvailableReplicas int
 	InvocationCount   float64
 	Autoscaling       autoscaler.Explanation
+	Health            api.Health
 	Faults            []function.InvalidSetting
 	Missing           string
 	MissingReason     string

@@ -371,7 +371,10 @@ func (w *Server) instanceRank() (rank, instances int) {
 	return 0, 1
 }
 
-// explainReplicas returns the autoscaler's explanation of a function's replicas.
-func (w *Server) explainReplicas(ref function.Ref) any {
-	return w.autoscaler.Explain(ref)
+// explainReplicas returns the autoscaler's explanation of a function's replicas. Its symptoms are not for clients, who get the verdict.
+func (w *Server) explainReplicas(ref function.Ref) (any, fleet.Symptoms) {
+	e := w.autoscaler.Explain(ref)
+	symptoms := e.Symptoms
+	e.Symptoms = fleet.Symptoms{}
+	return e, symptoms
 }

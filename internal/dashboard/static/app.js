@@ -1,11 +1,13 @@
 // The dashboard reads the state of weir once a second, and changes only the elements that differ, so that
 // focus and selected text stay. Texts from weir are never parsed as HTML.
+import { exclusively } from './clicks.js';
 
 const refreshInterval = 1000; // ms
 const requestTimeout = 15000; // ms
 const functionsPerPage = 50;
 const callsPerPage = 10;
 const graphSeconds = 120;
+const maxUnfoldedLines = 8;
 
 const $ = (selector, parent = document) => parent.querySelector(selector);
 const selectedName = () => location.hash.slice(1).replace(/[^\w.-]/g, '');
@@ -29,7 +31,7 @@ async function request(method, path, body) {
     signal: AbortSignal.timeout(requestTimeout),
   });
   const text = await response.text();
-  if (!response.ok) throw new Error(text.trim() || `status ${response.status}`);
+  if (!response.ok) throw Object.assign(new Error(text.trim() || `status ${response.status}`), { status: response.status });
   return method === 'GET' ? JSON.parse(text) : undefined;
 }
 
@@ -45,7 +47,7 @@ function poll(path, show, showError) {
       const response = !document.hidden && path() && (await request('GET', path()));
       if (response && own === latest) show(response);
     } catch (error) {
-      if (own === latest) showError(error.message);
+      if (own === latest) showError(error);
     }
     if (own === latest) timer = setTimeout(refresh, refreshInterval);
   };
@@ -53,13 +55,13 @@ function poll(path, show, showError) {
 
 let messageTimer;
 
-// change sends a request, and tells the user the result.
+// change sends a request, and tells the user the result. It returns when the page shows the new state.
 async function change(done, method, path, body) {
   const error = await request(method, path, body).catch(error => error);
   setText($('#message'), error ? `Failed: ${error.message}` : done, error);
   clearTimeout(messageTimer);
   messageTimer = setTimeout(() => setText($('#message'), ''), error ? 20000 : 6000);
-  refreshAll();
+  await refreshAll();
 }
 
 // Elements
@@ -84,6 +86,21 @@ function setChildren(parent, template, items, update) {
   if (document.activeElement !== focused) focused.focus({ preventScroll: true }); // it was moved
 }
 
+/**
+ * setOutput shows the output of a program in parts that fold. Long ones begin folded, unless isCause.
+ * @param {Element} parent
+ * @param {{source: string, text?: string}[]} parts
+ * @param {boolean} [isCause]
+ */
+function setOutput(parent, parts, isCause = false) {
+  setChildren(parent, '#output-part', parts.filter(part => part.text).map(part => ({ ...part, key: part.source })), (fold, { source, text }) => {
+    const lines = text.split('\n').length;
+    if (!$('pre', fold).textContent) fold.open = isCause || lines <= maxUnfoldedLines; // later the reader decides
+    setText($('summary', fold), lines > 1 ? `${source}, ${lines} lines` : source);
+    setText($('pre', fold), text);
+  });
+}
+
 // setList shows items of the form {key, title, summary, text, output, tooltip, isProblem, buttons: {label: onclick}}.
 function setList(list, items) {
   setChildren(list, '#item', items, (element, item) => {
@@ -91,7 +108,7 @@ function setList(list, items) {
     setText($('b', element), item.title);
     setText($('span', element), item.summary ?? '');
     setText($('small', element), item.text, item.isProblem);
-    setText($('pre', element), item.output ?? '');
+    setOutput($('.output', element), item.output ?? []);
     if ($('button', element)) return;
     for (const [textContent, onclick] of Object.entries(item.buttons ?? {})) {
       $('.buttons', element).append(Object.assign(document.createElement('button'), { textContent, onclick }));
@@ -155,9 +172,9 @@ function countHeldAsWaiting(load) {
 // problemRank puts the functions in trouble first. Among equals, those that lack replicas precede those with the most failures.
 function problemRank(f) {
   const moreThanAnyCount = 2 ** 40;
-  const urgent = f.problem || f.ready < f.replicas || f.async?.retries?.slowed;
+  const urgent = f.ready < f.replicas || f.async?.retries?.slowed;
   const rank = urgent ? moreThanAnyCount : Math.max(f.rejected ?? 0, f.failures?.failed ?? 0);
-  return f.trouble ? rank + 2 * moreThanAnyCount : rank;
+  return f.health ? rank + 2 * moreThanAnyCount : rank;
 }
 
 const ranks = {
@@ -174,7 +191,7 @@ function showFunctions() {
   setText($('#totals'), `Functions: ${all.length} · scaled to zero: ${all.filter(f => f.replicas === 0).length} · ` +
     `ready replicas: ${sum('ready')} · running: ${sum('running')} · waiting: ${sum('waiting')} · ` +
     `with failures: ${all.filter(f => f.failures?.failed).length}` + (memory ? ` · memory: ${mebibytes(memory)}` : ''));
-  const troubled = all.filter(f => f.trouble).length;
+  const troubled = all.filter(f => f.health).length;
   setText($('#troubled'), troubled ? `${troubled} in trouble` : '');
   $('#troubled').hidden = !troubled;
 
@@ -186,16 +203,16 @@ function showFunctions() {
   const shown = found.slice(first, first + functionsPerPage);
   setChildren($('#functions'), '#function', shown.map(f => ({ ...f, key: f.name })), (row, f) => {
     row.classList.toggle('selected', f.name === selectedName());
-    row.classList.toggle('trouble', Boolean(f.trouble));
-    setText($('.badge', row), f.trouble ?? '');
+    row.classList.toggle('trouble', Boolean(f.health));
+    setText($('.badge', row), f.health?.trouble ?? '');
     $('a', row).href = `#${f.name}`;
     setText($('a', row), f.name);
-    setText($('small', row), join('; ', f.summary ?? f.problem ?? f.why, f.asyncHint), f.problem || f.async?.retries?.slowed);
-    setText(row.cells[2], `${f.ready}/${f.replicas}`, f.problem);
+    setText($('small', row), join('; ', f.summary ?? f.why, f.asyncHint), f.health);
+    setText(row.cells[2], `${f.ready}/${f.replicas}`, f.health && f.ready < f.replicas);
     setText(row.cells[3], number(f.running));
     setText(row.cells[4], number(f.waiting));
-    setText(row.cells[5], number(f.rejected), f.rejected);
-    setText(row.cells[6], failedShare(f.failures), f.failures?.failed);
+    setText(row.cells[5], number(f.rejected), f.health && f.rejected);
+    setText(row.cells[6], failedShare(f.failures), f.health && f.failures?.failed);
     setText(row.cells[7], number(f.backlog));
     setText(row.cells[8], f.memory?.usedBytes ? mebibytes(f.memory.usedBytes) : '–');
   });
@@ -226,7 +243,14 @@ function showSelected() {
   $('#scale').hidden = !f || Boolean(f.fixed);
   for (const control of document.querySelectorAll('#scale > :not(#wake)')) control.toggleAttribute('hidden', Boolean(overview.owner));
   setText($('#name'), name);
-  setText($('#summary'), f?.summary ?? '', f?.problem);
+  $('#details').classList.toggle('unknown', !f);
+  $('#details').classList.toggle('healthy', !f?.health);
+  setText($('#trouble'), f?.health?.trouble ?? '');
+  setText($('#summary'), f?.summary ?? '', f?.health);
+  setText($('#cause'), f?.health?.cause ?? '', true);
+  setOutput($('#output'), f?.health?.output ?? [], true);
+  const dead = (name ? [f] : overview.functions).reduce((total, f) => total + (f?.async?.calls?.dead ?? 0), 0);
+  setText($('#dead-total'), dead ? `(${number(dead)})` : '');
   setText($('#why'), f?.why ?? '');
   const failures = f?.failures;
   const failed = failures && `${failedShare(failures)} (${number(failures.failed)} of ${number(failures.requests)}) ` +
@@ -264,7 +288,8 @@ function showClients({ activePeers = [] }) {
   })));
 }
 
-function showPods({ pods = [], faults = [], missing, autoscaling = { keptAwake: '', activePeers: [] }, hibernation = { wakes: 0, lastWakeSeconds: 0 } }) {
+function showPods({ name, namespace, health, pods = [], faults = [], missing, autoscaling = { keptAwake: '', activePeers: [] }, hibernation = { wakes: 0, lastWakeSeconds: 0 } }) {
+  if (name === selectedName()) location.replace(`#${name}.${namespace}`); // the overview knows only full names
   const { wakes, lastWakeSeconds } = hibernation;
   showClients(autoscaling);
   setFacts($('#sleep'), [
@@ -272,41 +297,71 @@ function showPods({ pods = [], faults = [], missing, autoscaling = { keptAwake: 
     { label: 'Wake-ups', text: wakes && `${wakes} from hibernation; the last took ${Math.round(1000 * lastWakeSeconds)} ms` },
   ]);
   const invalid = faults.map(f => `${f.key}="${f.value}" is invalid: expected ${f.expected}`);
-  setText($('#problems'), join('\n', missing, ...invalid), true);
+  setText($('#problems'), join('\n', !health?.cause && missing, ...invalid), true);
+  const shownAsCause = health?.output?.map(part => part.text).join('\n');
   setList($('#pods'), pods.map(pod => {
     const full = pod.guarded ? 'short of memory or another resource' : pod.state === 'started' && !pod.room && 'full';
     const state = join(' · ', pod.state, full, pod.reason, pod.message, pod.lastExit && `last exit: ${pod.exit ?? pod.lastExit}`);
-    const text = join('\n', state, ...(pod.lastOutput ?? []));
-    return { key: pod.name, title: pod.name, text, isProblem: pod.reason || pod.guarded };
+    const text = pod.lastOutput?.join('\n');
+    const output = text === shownAsCause ? [] : [{ source: 'Last output', text }];
+    return { key: pod.name, title: pod.name, text: state, output, isProblem: pod.reason || pod.guarded };
   }));
 }
 
 // Async calls
 
+// reasonsOfFailure has words for the codes with which the reason of a failed call begins.
+const reasonsOfFailure = new Map([
+  ['attempts', 'no attempt is left'],
+  ['status', 'this status is not retried'],
+  ['expired', 'it has waited too long'],
+  ['undecodable', 'it cannot be read'],
+  ['callback', 'its callback has failed'],
+]);
+
+/**
+ * describeCall says what has become of a call.
+ * @param {{state: string, reason?: string, progress?: {text: string, ageSeconds: number}}} call
+ * @returns {string}
+ */
+function describeCall({ state, reason = '', progress }) {
+  const [code, ...cause] = reason.split(': ');
+  if (reasonsOfFailure.has(code)) return join(': ', reasonsOfFailure.get(code), ...cause);
+  return join(': ', state, reason, progress && `${progress.text} (${Math.round(progress.ageSeconds)}s ago)`);
+}
+
+// changeCall is change for the buttons of both lists, because a change of one list moves the other.
+const changeCall = (...request) => exclusively($('#async'), () => change(...request));
+
 // pollCalls shows pages of a list of calls in a section, and returns a function that refreshes it.
 function pollCalls(section, path, field, buttons) {
   let name = '';
-  let after = 0;
+  let starts = [0]; // the parameter after of each page up to the shown one
+  // A full page of dead letters always names a next one. Only one more letter shows that there is any.
+  const limit = field === 'deadLetters' ? callsPerPage + 1 : callsPerPage;
   const refresh = poll(() => {
-    if (name !== selectedName()) [name, after] = [selectedName(), 0];
-    return !section.hidden && `${path}?function=${name}&after=${after}&limit=${callsPerPage}`;
+    if (name !== selectedName()) [name, starts] = [selectedName(), [0]];
+    return !section.hidden && `${path}?function=${name}&after=${starts.at(-1)}&limit=${limit}`;
   }, response => {
+    const calls = response[field].slice(0, callsPerPage);
+    const next = response[field].length > callsPerPage ? calls.at(-1).number : response.next;
+    if (calls.length === 0 && !next && starts.length > 1) return showPage(starts.slice(0, -1));
     setText($('p', section), '');
-    setList($('ul', section), response[field].map(call => ({
+    setList($('ul', section), calls.map(call => ({
       key: call.id,
-      title: join(': ', !name && call.function, call.state, call.reason,
-        call.progress && `${call.progress.text} (${Math.round(call.progress.ageSeconds)}s ago)`),
-      text: join(' · ', call.callId, call.accepted && `accepted ${time(call.accepted)}`,
+      title: join(': ', !name && call.function, describeCall(call)),
+      text: join(' · ', `ID ${call.id}`, call.callId && `X-Call-Id ${call.callId}`, call.accepted && `accepted ${time(call.accepted)}`,
         join(' of ', `attempts: ${call.attempts}`, call.maxAttempts), call.next && `next ${time(call.next)}`),
-      output: call.stderr,
+      output: [{ source: 'Standard error', text: call.stderr }],
       buttons: buttons(encodeURIComponent(call.id)),
     })));
-    Object.assign($('.first', section), { hidden: !after, onclick: () => showPage(0) });
-    Object.assign($('.next', section), { hidden: !response.next, onclick: () => showPage(response.next) });
-  }, error => setText($('p', section), error, true));
+    Object.assign($('.first', section), { hidden: starts.length === 1, onclick: () => showPage([0]) });
+    const following = [...starts, next];
+    Object.assign($('.next', section), { hidden: !next, onclick: () => showPage(following) });
+  }, error => error.status && setText($('p', section), error.message, true)); // the banner says if weir is away
 
-  function showPage(start) {
-    after = start;
+  function showPage(pages) {
+    starts = pages;
     refresh();
   }
   return refresh;
@@ -319,26 +374,30 @@ const polls = [
     overview = response;
     overview.functions.flatMap(f => [f, ...(f.samples ?? [])]).forEach(countHeldAsWaiting);
     $('main').classList.remove('stale');
-    setText($('#warning'), join('\n', overview.warning, ...(overview.storeProblems ?? [])));
+    setText($('#warning'), join('\n', overview.warning, overview.rejectedStack, ...(overview.storeProblems ?? [])));
     setText($('#version'), overview.version);
     showFunctions();
     showSelected();
   }, error => {
     $('main').classList.add('stale');
-    setText($('#warning'), `These values are out of date because the request to weir failed (${error}). Trying again.`);
+    setText($('#warning'), `These values are out of date because the request to weir failed (${error.message}). Trying again.`);
   }),
-  poll(() => selectedName() && `system/function/${selectedName()}`, showPods, error => showPods({ missing: error })),
+  poll(() => selectedName() && `system/function/${selectedName()}`, showPods, error => {
+    // While weir is away, the last state stays, as in the overview.
+    const hasRow = overview.functions.some(f => f.name === selectedName()); // as one that has never been built
+    if (error.status === 400 || error.status === 404) showPods({ missing: !hasRow && error.message });
+  }),
   pollCalls($('#calls'), 'system/async-calls', 'calls', id => ({
-    Cancel: () => confirm('Cancel this call? It cannot be sent again.') && change('The call was canceled.', 'DELETE', `async-call/${id}`),
+    Cancel: () => confirm('Cancel this call? It cannot be sent again.') && changeCall('The call was canceled.', 'DELETE', `async-call/${id}`),
   })),
   pollCalls($('#dead-letters'), 'system/dead-letters', 'deadLetters', id => ({
-    Retry: () => change('The call was queued again.', 'POST', `system/dead-letters/${id}`),
-    Delete: () => confirm('Delete this dead letter? It cannot be restored.') && change('The dead letter was deleted.', 'DELETE', `system/dead-letters/${id}`),
+    Retry: () => changeCall('The call was queued again.', 'POST', `system/dead-letters/${id}`),
+    Delete: () => confirm('Delete this dead letter? It cannot be restored.') && changeCall('The dead letter was deleted.', 'DELETE', `system/dead-letters/${id}`),
   })),
 ];
 
 function refreshAll() {
-  for (const refresh of polls) refresh();
+  return Promise.all(polls.map(refresh => refresh()));
 }
 
 function showFunctionPage(n) {
@@ -354,19 +413,21 @@ $('#troubled').onclick = () => {
 };
 $('#previous').onclick = () => showFunctionPage(page - 1);
 $('#next').onclick = () => showFunctionPage(page + 1);
-$('#wake').onclick = () => change(`${selectedName()} is waking, unless it is awake already.`, 'POST', `wake-function/${selectedName()}`);
+$('#wake').onclick = () => exclusively($('#wake'), () => change(`${selectedName()} is waking, unless it is awake already.`, 'POST', `wake-function/${selectedName()}`));
 $('#scale').onsubmit = event => {
   event.preventDefault();
   const replicas = $('#replicas').valueAsNumber;
-  change(`${selectedName()} was scaled to ${replicas}. The autoscaler may change this again.`, 'POST', `system/scale-function/${selectedName()}`, { replicas });
-  $('#scale').reset();
+  exclusively($('#scale button'), async () => {
+    await change(`${selectedName()} was scaled to ${replicas}. The autoscaler may change this again.`, 'POST', `system/scale-function/${selectedName()}`, { replicas });
+    if ($('#replicas').valueAsNumber === replicas) $('#scale').reset(); // unless the user has typed the next number
+  });
 };
 addEventListener('keydown', event => {
   if (event.key === 'Escape' && selectedName()) location.hash = '';
 });
 addEventListener('hashchange', () => {
   const previous = $('tr.selected a');
-  for (const list of document.querySelectorAll('#side ul, #side dl, #side p')) list.replaceChildren(); // of the previous function
+  for (const list of document.querySelectorAll('#side ul, #side dl, #side p, #output')) list.replaceChildren(); // of the previous function
   $('#scale').reset();
   showFunctions();
   showSelected();

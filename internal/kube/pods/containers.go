@@ -9,6 +9,7 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 
+	"github.com/weir-run/weir/internal/base/function"
 	"github.com/weir-run/weir/internal/kube/manifest"
 )
 
@@ -28,11 +29,12 @@ type container struct {
 	processors  int // the CPU limit, rounded up
 
 	// The state of the container is empty in a template.
-	ready    bool
-	restarts int
-	waiting  WaitingReason
-	lastExit string
-	failure  string // see podFailure
+	ready     bool
+	restarts  int32
+	crashLoop function.CrashLoop
+	waiting   WaitingReason
+	lastExit  string
+	failure   string // see podFailure
 	// oomKilled: see oomKillTime.
 	oomKilled    time.Time
 	lastCrash    crash
@@ -176,7 +178,8 @@ func (all Containers) readContainerStatuses(status *corev1.PodStatus) (failure W
 			if s.Name != c.name.Value() {
 				continue
 			}
-			c.ready, c.restarts, c.oomKilled, c.lastCrash = s.Ready, int(s.RestartCount), oomKillTime(s), lastCrashOf(s)
+			c.ready, c.restarts, c.oomKilled, c.lastCrash = s.Ready, s.RestartCount, oomKillTime(s), lastCrashOf(s)
+			c.crashLoop = crashLoopOf(s)
 			if running := s.State.Running; running != nil {
 				c.runningSince = running.StartedAt.Time
 			}

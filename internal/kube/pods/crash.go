@@ -4,6 +4,8 @@ import (
 	"time"
 
 	corev1 "k8s.io/api/core/v1"
+
+	"github.com/weir-run/weir/internal/base/function"
 )
 
 // exitCodeSIGKILL is the exit code of a process that SIGKILL has ended.
@@ -28,6 +30,26 @@ func lastCrashOf(c *corev1.ContainerStatus) crash {
 		text += ": SIGKILL, possibly an OOM kill"
 	}
 	return crash{end.FinishedAt.UTC(), text}
+}
+
+// crashLoopOf describes a container that has failed soon after a restart. Kubernetes does not say whether it was ready.
+func crashLoopOf(c *corev1.ContainerStatus) function.CrashLoop {
+	end := c.State.Terminated
+	earlierEnds := c.RestartCount
+	if end == nil {
+		end = c.LastTerminationState.Terminated
+		if c.State.Running != nil {
+			earlierEnds-- // the last restart has followed end itself
+		}
+	}
+	if end == nil || end.ExitCode == 0 || earlierEnds < 1 {
+		return function.CrashLoop{}
+	}
+	ran := end.FinishedAt.Sub(end.StartedAt.Time)
+	if ran >= crashLoopResetTime {
+		return function.CrashLoop{}
+	}
+	return function.NewCrashLoop(ran, true)
 }
 
 // RestartsAfterCrash reports whether the pod only waits for the next start of a container that has served.

@@ -99,6 +99,7 @@ func (p *Pod) ApplyPortRule(r *PortSelectionRule) {
 	p.container, p.Info.MaxInflight, p.Info.RunningSince = c.name, c.maxInflight, c.runningSince
 	p.Info.Processors = c.processors
 	p.Info.OOMKilled = c.oomKilled
+	p.Info.CrashLoop = c.crashLoop
 	p.setObserverPorts()
 	restarts := c.restarts
 	p.Info.Failure = c.failure
@@ -112,7 +113,7 @@ func (p *Pod) ApplyPortRule(r *PortSelectionRule) {
 	p.Info.Failure = cmp.Or(p.Info.Failure, p.containers.sidecarFailure(c))
 	p.Info.UID = string(p.UID)
 	if restarts > 0 {
-		p.Info.UID += "/" + strconv.Itoa(restarts)
+		p.Info.UID += "/" + strconv.Itoa(int(restarts))
 	}
 	why := c.waiting
 	if why.IsNormalStartup() && p.failure.Reason != "" && !p.Info.Ready {

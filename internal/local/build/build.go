@@ -107,8 +107,11 @@ func (p *Project) Load() (*stack.File, error) {
 	defer p.mu.Unlock()
 	result := &stack.File{Path: p.file.Path, Warnings: p.file.Warnings, Notes: p.file.Notes}
 	for _, e := range p.file.Functions {
-		if runnable := p.functions[e.Name].runnable(); runnable != nil {
+		f := p.functions[e.Name]
+		if runnable := f.runnable(); runnable != nil {
 			result.Functions = append(result.Functions, runnable)
+		} else if f.failure != "" {
+			result.Unbuilt = append(result.Unbuilt, &stack.Function{Name: e.Name, Namespace: e.Namespace, BuildError: f.failure})
 		}
 	}
 	return result, p.rejected

@@ -22,6 +22,8 @@ type File struct {
 	// Warnings are about what is probably a mistake, and Notes about keys that have no effect here.
 	// Each begins with its position.
 	Warnings, Notes []string
+	// Unbuilt are the functions whose first build has failed. They are not among Functions.
+	Unbuilt []*Function
 
 	// sources has the text of the stack file and its environment files by path, "" for a missing one.
 	sources map[string]string

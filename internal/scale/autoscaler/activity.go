@@ -13,6 +13,7 @@ import (
 
 	"github.com/weir-run/weir/internal/base/contract"
 	"github.com/weir-run/weir/internal/scale/autoscaler/policy"
+	"github.com/weir-run/weir/internal/scale/fleet"
 )
 
 const activityRetentionSeconds = 120
@@ -36,8 +37,7 @@ type Activity struct {
 	// Summary explains the last decision in a plain sentence, and Why has the details.
 	Summary string `json:"summary"`
 	Why     string `json:"why"`
-	// ReplicaProblem describes a failed version, or else the most urgent fault of replicas that have started, with its remedy.
-	ReplicaProblem string `json:"replicaProblem,omitempty"`
+	fleet.Symptoms
 	// Facts are the figures behind Summary, only for the function that was asked for.
 	Facts []policy.SummaryRow `json:"facts,omitempty"`
 	// Samples has one element for each second, oldest first. Changes, newest first, includes those
@@ -169,9 +169,7 @@ func (a *Autoscaler) ownActivities(details string) map[string]Activity {
 			activity.Why, activity.Backlog = decision.Explain(), decision.Backlog
 			m := a.currentSummary(t.ref, decision, sc)
 			activity.Summary = m.Headline
-			if problems := append(failedVersionProblem(a.cfg.Fleet.Get(t.ref)), sc.problems...); len(problems) > 0 {
-				activity.ReplicaProblem = problems[0].text
-			}
+			activity.Symptoms = a.currentSymptoms(t.ref, sc)
 			if name == details {
 				activity.Facts = m.Facts
 			}

@@ -204,7 +204,7 @@ func wait(d time.Duration) {
 	synctest.Sleep(d)
 }
 
-func explain(a *Autoscaler, c *cluster) Explanation { return a.Explain(c.fn.Ref).(Explanation) }
+func explain(a *Autoscaler, c *cluster) Explanation { return a.Explain(c.fn.Ref) }
 
 func TestAutoscalerFollowsLoad(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {

@@ -14,6 +14,7 @@ import (
 	"github.com/weir-run/weir/internal/scale/autoscaler/format"
 	"github.com/weir-run/weir/internal/scale/autoscaler/policy"
 	"github.com/weir-run/weir/internal/scale/autoscaler/scrape"
+	"github.com/weir-run/weir/internal/scale/fleet"
 )
 
 // ReplicaChange is a change of replicas that was made.
@@ -55,6 +56,8 @@ type Explanation struct {
 	Failures Failures `json:"failures,omitzero"`
 	// MemoryWait is zero unless requests have waited for memory in the last minute.
 	MemoryWait MemoryWait `json:"memoryWait,omitzero"`
+	// Symptoms are only for other instances of weir, and for api.API.Health.
+	Symptoms fleet.Symptoms `json:"symptoms,omitzero"`
 	// Backlog is how many async calls were ready to run.
 	Backlog int `json:"backlog"`
 	// StartSeconds is how long recent replicas took to start, in whole seconds.
@@ -74,7 +77,7 @@ type Explanation struct {
 const explainTimeout = time.Second
 
 // Explain returns the function's Explanation. If this instance is not the leader, it asks the leader.
-func (a *Autoscaler) Explain(ref function.Ref) any {
+func (a *Autoscaler) Explain(ref function.Ref) Explanation {
 	if a.cfg.Provider.IsLeader() {
 		return a.ownExplanation(ref)
 	}
@@ -137,6 +140,7 @@ func (a *Autoscaler) ownExplanation(ref function.Ref) Explanation {
 	e.Wanted, e.Replicas, e.Started, e.Min, e.Max = d.Wanted, d.Replicas, d.Started, d.Min, d.Max
 	m := a.currentSummary(ref, d, sc)
 	e.Summary, e.Facts, e.Backlog = m.Headline, m.Facts, d.Backlog
+	e.Symptoms = a.currentSymptoms(ref, sc)
 	e.StartSeconds = format.RoundToSeconds(d.StartTime).Seconds()
 	e.KeptAwake, e.ActivePeers = a.explainAwake(awake, d, time.Now())
 	e.IdleSeconds = d.Idle.Seconds()

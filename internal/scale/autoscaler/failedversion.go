@@ -52,10 +52,14 @@ func failedVersionProblem(entry *fleet.Entry) []replicaProblem {
 	if v.Cause == function.ReasonUnschedulable {
 		state = "waits for a node"
 	}
+	text := v.Remedy
+	if !v.NotBuilt { // the status has the output of a build in a place of its own
+		text = strings.TrimSuffix(excerpt(v.Details, maxDetailsLength), ".") + ". " + text
+	}
 	return []replicaProblem{{
 		label:    "New version",
 		headline: "the new version " + state + "; " + result,
-		text:     strings.TrimSuffix(excerpt(v.Details, maxDetailsLength), ".") + ". " + v.Remedy,
+		text:     text,
 	}}
 }
 

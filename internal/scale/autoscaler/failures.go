@@ -51,9 +51,17 @@ func mergeFailures(now time.Time, gateways []gatewayDemand, pods fleet.Failures)
 		if f := g.demand.Failures; f.LastRequest.After(from) {
 			sum.Requests += f.Requests
 			sum.Failed += f.Failed
+			if f.LastFailure.After(sum.LastFailure) {
+				sum.LastFailure = f.LastFailure
+				sum.SucceededSince = f.SucceededSince
+			}
 		}
 	}
 	if pods.LastRequest.After(from) {
+		if pods.Failed > sum.Failed { // otherwise the gateways know the same failures, and their exact times
+			sum.LastFailure = pods.LastFailure
+			sum.SucceededSince = pods.SucceededSince
+		}
 		sum.Failed = max(sum.Failed, pods.Failed)
 		sum.Requests = max(sum.Requests, pods.Requests, sum.Failed)
 	}

@@ -9,6 +9,7 @@ import (
 	"github.com/weir-run/weir/internal/base/function"
 	"github.com/weir-run/weir/internal/scale/autoscaler/format"
 	"github.com/weir-run/weir/internal/scale/autoscaler/policy"
+	"github.com/weir-run/weir/internal/scale/fleet"
 )
 
 // Crashes, and slots that abandoned requests hold, change no decision. They are shown, so that the user can find the
@@ -27,7 +28,9 @@ const (
 type faultSummary struct {
 	crashes   int
 	lastCrash crash
-	held      abandonedSlots
+	// crashBefore is when the one before lastCrash was, or zero.
+	crashBefore time.Time
+	held        abandonedSlots
 }
 
 type crash struct {
@@ -79,6 +82,9 @@ func (l *faultLog) update(now time.Time, fn *function.Function, read, before map
 	}
 	l.times = slices.DeleteFunc(l.times, func(at time.Time) bool { return now.Sub(at) >= crashRetention })
 	f.crashes, f.lastCrash = len(l.times), l.lastCrash
+	if f.crashes > 1 {
+		f.crashBefore = l.times[f.crashes-2]
+	}
 	return f
 }
 
@@ -127,6 +133,17 @@ func (f faultSummary) crashProblem(now time.Time) []replicaProblem {
 		return nil
 	}
 	return []replicaProblem{{reason: "Crashed", headline: f.lastCrash.pod + " has crashed", text: f.lastCrash.String()}}
+}
+
+// handlerFault is for a handler that fwatchdog keeps starting again, of which the provider sees nothing. It has crashed twice within
+// maxOutlivingTime, and not run for that long since.
+func (f faultSummary) handlerFault(now, repairedAt time.Time) *fleet.Fault {
+	last := f.lastCrash
+	repeats := last.inPlace && f.crashBefore.After(repairedAt) && last.at.Sub(f.crashBefore) < maxOutlivingTime
+	if !repeats || now.Sub(last.at) >= maxOutlivingTime {
+		return nil
+	}
+	return newFault(fleet.FaultCrashes, nil, last.String())
 }
 
 // addCrashes adds the recent crashes to a summary.

@@ -15,6 +15,7 @@ func (a *Autoscaler) currentSummary(ref function.Ref, d policy.Decision, s summa
 	}
 	fn := entry.Function()
 	// This is the order of urgency, from low to high. A row that applies takes the headline or appends to it.
+	m = withFaultAtZero(m, fn, s.symptoms.Fault)           // takes it
 	m = withProblems(m, s.problems)                        // takes it: a shortage, then ejected pods, then abandoned slots
 	m = s.calls.addTo(m)                                   // appends
 	m = withWorkingHours(m, fn, a.cfg.Now())               // appends

@@ -6,6 +6,7 @@ import (
 	"github.com/weir-run/weir/internal/base/order"
 	"github.com/weir-run/weir/internal/scale/autoscaler/format"
 	"github.com/weir-run/weir/internal/scale/autoscaler/policy"
+	"github.com/weir-run/weir/internal/scale/fleet"
 )
 
 // summaryContext adds the faults of replicas, which the policy does not know.
@@ -15,6 +16,7 @@ type summaryContext struct {
 	calls    callSummary
 	sessions sessionState
 	problems []replicaProblem
+	symptoms fleet.Symptoms
 }
 
 func (a *Autoscaler) summaryContextOf(ev evaluation, fn *function.Function, d *policy.Demand) summaryContext {

@@ -39,6 +39,13 @@ func (d *Dispatcher) CountOutcome(now time.Time, failed bool) {
 	}
 }
 
+// CountUnanswered is CountOutcome for a request whose client has left before the response.
+func (d *Dispatcher) CountUnanswered(now time.Time) {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	d.outcomes.AddUnanswered(now)
+}
+
 // CountLeftDuringStart counts a request for fleet.Failures.LeftDuringStart.
 func (d *Dispatcher) CountLeftDuringStart(now time.Time) {
 	d.mu.Lock()

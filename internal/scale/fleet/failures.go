@@ -15,6 +15,9 @@ type Failures struct {
 	Requests    int       `json:"requests"`
 	Failed      int       `json:"failed"`
 	LastRequest time.Time `json:"lastRequest,omitzero"`
+	// SucceededSince counts the requests that have succeeded after LastFailure.
+	LastFailure    time.Time `json:"lastFailure,omitzero"`
+	SucceededSince int       `json:"succeededSince,omitempty"`
 	// LeftDuringStart counts the requests that were not run because their client left while the function was starting. It
 	// has no window, so that the requests after the start do not hide them.
 	LeftDuringStart     int       `json:"leftDuringStart,omitempty"`
@@ -25,6 +28,9 @@ type Failures struct {
 type FailureLog struct {
 	steps [FailureWindow/failureBucketWidth + 1]failureCounts // a ring
 	last  time.Time
+
+	lastFailure    time.Time
+	succeededSince int
 
 	leftDuringStart     int
 	lastLeftDuringStart time.Time
@@ -39,6 +45,19 @@ func bucketOf(t time.Time) int64 { return t.Unix() / int64(failureBucketWidth/ti
 
 // Add counts requests that have just ended, and those of them that have failed.
 func (l *FailureLog) Add(now time.Time, requests, failed int) {
+	l.count(now, requests, failed)
+	if failed > 0 {
+		l.lastFailure = now
+		l.succeededSince = 0
+	} else if !l.lastFailure.IsZero() {
+		l.succeededSince += requests
+	}
+}
+
+// AddUnanswered counts a request whose client has left before the response. It has neither failed nor succeeded.
+func (l *FailureLog) AddUnanswered(now time.Time) { l.count(now, 1, 0) }
+
+func (l *FailureLog) count(now time.Time, requests, failed int) {
 	step := bucketOf(now)
 	counts := &l.steps[uint64(step)%uint64(len(l.steps))]
 	if counts.step != step {
@@ -51,7 +70,7 @@ func (l *FailureLog) Add(now time.Time, requests, failed int) {
 	}
 }
 
-// AddLeftDuringStart counts a request for Failures.LeftDuringStart. It also needs an Add.
+// AddLeftDuringStart counts a request for Failures.LeftDuringStart. It also needs an AddUnanswered.
 func (l *FailureLog) AddLeftDuringStart(now time.Time) {
 	l.leftDuringStart++
 	l.lastLeftDuringStart = now
@@ -60,6 +79,8 @@ func (l *FailureLog) AddLeftDuringStart(now time.Time) {
 // Read returns the sums of the window.
 func (l *FailureLog) Read() Failures {
 	f := Failures{LastRequest: l.last, LeftDuringStart: l.leftDuringStart, LastLeftDuringStart: l.lastLeftDuringStart}
+	f.LastFailure = l.lastFailure
+	f.SucceededSince = l.succeededSince
 	expired := bucketOf(l.last) - int64(len(l.steps))
 	for _, counts := range l.steps {
 		if counts.step > expired {

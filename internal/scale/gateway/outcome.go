@@ -18,6 +18,8 @@ func (inv *invocation) countOutcome(now time.Time) {
 	case inv.isHealthCheck():
 	case inv.standIn && inv.dispatcher.StartStatus().Failure == "": // the browser is still waiting
 	case inv.isAsync() && !inv.reachedHandler(): // the queue counts no attempt either
+	case inv.unanswered && !inv.isAsync(): // browsers drop their requests at every reload
+		inv.dispatcher.CountUnanswered(now)
 	default:
 		inv.dispatcher.CountOutcome(now, inv.hasFailed())
 	}

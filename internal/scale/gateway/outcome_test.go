@@ -116,15 +116,12 @@ func TestCallThatRunsTooLongHasFailed(t *testing.T) {
 	}
 }
 
-func TestClientThatLeavesWithoutAResponseHasFailed(t *testing.T) {
+func TestClientThatLeavesIsNoFailure(t *testing.T) {
 	t.Parallel()
-	for name, c := range map[string]struct {
-		request string
-		failed  int
-	}{
-		"before the response": {"GET /function/f/hang HTTP/1.1\r\nHost: x\r\n\r\n", 1},
-		"during the response": {"GET /function/f/stream HTTP/1.1\r\nHost: x\r\n\r\n", 0},
-		"during its upload":   {"POST /function/f/hang HTTP/1.1\r\nHost: x\r\nContent-Length: 9\r\n\r\nhalf", 0},
+	for name, request := range map[string]string{
+		"before the response": "GET /function/f/hang HTTP/1.1\r\nHost: x\r\n\r\n",
+		"during the response": "GET /function/f/stream HTTP/1.1\r\nHost: x\r\n\r\n",
+		"during its upload":   "POST /function/f/hang HTTP/1.1\r\nHost: x\r\nContent-Length: 9\r\n\r\nhalf",
 	} {
 		s, arrived := newServerFixture(t, nil), make(chan struct{})
 		s.start("f", noWatchdogPod(t, "p", http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
@@ -138,7 +135,7 @@ func TestClientThatLeavesWithoutAResponseHasFailed(t *testing.T) {
 				<-r.Context().Done()
 			}
 		})))
-		conn := s.dial(c.request)
+		conn := s.dial(request)
 		switch name {
 		case "before the response":
 			<-arrived
@@ -147,8 +144,8 @@ func TestClientThatLeavesWithoutAResponseHasFailed(t *testing.T) {
 		}
 		conn.Close()
 		programtest.Eventually(t, "the request is counted", func() bool { return s.demand("f").Failures.Requests == 1 })
-		if got := s.demand("f").Failures.Failed; got != c.failed {
-			t.Errorf("%s: %d have failed, want %d", name, got, c.failed)
+		if got := s.demand("f").Failures.Failed; got != 0 {
+			t.Errorf("%s: %d have failed", name, got)
 		}
 	}
 }
