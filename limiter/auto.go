@@ -31,15 +31,6 @@ type AutoLimit struct {
 	// wait for something else. Leave that wait out of the duration for Observe.
 	Unused func() int
 
-	// Changed is called like OnChange, and after it if both are set.
-	//
-	// Deprecated: Use OnChange.
-	Changed func(Change)
-	// Tripped is called like GuardTripped. If both are set, either one counts.
-	//
-	// Deprecated: Use GuardTripped.
-	Tripped func() bool
-
 	l      *Limiter
 	search limitSearch
 
@@ -63,10 +54,6 @@ type Change struct {
 	// timed out count towards the duration of the successful ones.
 	InFlight float64
 	Duration time.Duration
-	// Took has the value of Duration.
-	//
-	// Deprecated: Use Duration.
-	Took time.Duration
 }
 
 // Cause is the reason for a change of the limit.
@@ -161,7 +148,7 @@ func (a *AutoLimit) decideLimit(s sample) limitDecision {
 		unused = a.Unused()
 	}
 	s.running = max(0, s.running-float64(longLived+unused)*s.seconds)
-	d := a.search.tick(s, a.guardTripped())
+	d := a.search.tick(s, a.GuardTripped != nil && a.GuardTripped())
 	d.limit, d.cause = min(d.limit+longLived, a.search.highest), cmp.Or(d.cause, CauseLasting)
 	return d
 }
@@ -189,7 +176,10 @@ func (a *AutoLimit) apply(d limitDecision) {
 		return
 	}
 	a.l.Resize(d.limit)
-	a.notify(Change{
+	if a.OnChange == nil {
+		return
+	}
+	a.OnChange(Change{
 		From: from, To: d.limit, Cause: d.cause,
 		InFlight: d.seen.meanInFlight(),
 		Duration: time.Duration(d.seen.slotSecondsPerResponse() * float64(time.Second)),

@@ -75,7 +75,7 @@ func (w *Watchdog) initComponents() (err error) {
 }
 
 func (w *Watchdog) newReaper() *process.Reaper {
-	reaper := process.NewReaper(w.ownsProcess())
+	reaper := process.NewReaper(w.OwnsProcess)
 	if w.parentAdmission != nil {
 		reaper.RaiseChildOOMScore()
 	}

@@ -217,13 +217,6 @@ type Config struct {
 	// Level of the log: 'info' or 'debug'. With 'debug', fwatchdog also logs each change of the limit that 'max_inflight=auto'
 	// chooses.
 	LogLevel string `envconfig:"log_level" default:"info"`
-	// LogDebug has the effect of LogLevel "debug". FromEnv sets both for log_level=debug; a program
-	// can then change either one to turn debug logging off.
-	//
-	// Deprecated: Use LogLevel.
-	LogDebug bool `ignored:"true"`
-	// debugFromEnv is true if FromEnv has set both LogLevel and LogDebug.
-	debugFromEnv bool `ignored:"true"`
 
 	// Require a token from OpenFaaS's issuer for each request.
 	JWTAuth bool `envconfig:"jwt_auth" default:"false"`

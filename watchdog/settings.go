@@ -182,7 +182,6 @@ func loadConfig(command, environ []string, env map[string]string, defaultMode Mo
 	}
 	v.Environ = handlerEnviron(environ)
 	cfg := v.config(used, defaultMode)
-	cfg.fillLogDebug()
 	cfg.fromArguments = len(command) > 0
 	cfg.replica, cfg.serverPort = env[contract.EnvReplica] != "", env[contract.EnvServerPort]
 	cfg.parentIdleTime, _ = time.ParseDuration(env[contract.EnvIdleTime])

@@ -99,7 +99,7 @@ func (w *Watchdog) httpRunner() (_ call.Runner, err error) {
 	}
 	only, _ := strconv.ParseUint(c.serverPort, 10, 16)
 	cfg := handler.Config{
-		Command: c.Command, Environ: c.Environ, FindPort: c.UpstreamURL == "", OnlyPort: uint16(only), NamedPort: c.wrappedServerPort(), OwnsProcess: w.ownsProcess(),
+		Command: c.Command, Environ: c.Environ, FindPort: c.UpstreamURL == "", OnlyPort: uint16(only), NamedPort: c.wrappedServerPort(), OwnsProcess: w.OwnsProcess,
 		IdleTimeout: c.HandlerIdleTimeout, WakeTimeout: cmp.Or(w.timeouts.Exec, w.timeouts.Silence.Value), IdleGrace: c.idleKillGrace(), Abort: w.kill, HibernateTimeout: c.HibernateTimeout,
 		BusyWithin: cmp.Or(c.HandlerIdleTimeout, c.parentIdleTime), MeasureWork: c.AwakeWhileBusy, OnDemand: c.HandlerIdleTimeout > 0 || c.replica,
 		MaxRequests: c.HandlerMaxRequests, JobTimeout: w.timeouts.HandlerTimeout(),
@@ -118,7 +118,7 @@ func (w *Watchdog) httpRunner() (_ call.Runner, err error) {
 		cfg.Stuck = w.restartReason
 	}
 	p.KeepUnsent = cfg.Restart || cfg.Stuck != nil
-	if w.ownsProcess() {
+	if w.OwnsProcess {
 		cfg.Streams = c.inheritedStdio(w.Stdout, w.Stderr)
 	}
 	w.interactive = cfg.Streams.Stderr != nil

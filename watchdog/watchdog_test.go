@@ -214,3 +214,14 @@ func TestCloseReturnsIfNobodyReadsTheLog(t *testing.T) {
 type writerFunc func(p []byte) (int, error)
 
 func (f writerFunc) Write(p []byte) (int, error) { return f(p) }
+
+// A program that fills a Config itself does not set the fields that it does not know.
+func TestConfigWithoutLogLevel(t *testing.T) {
+	i := start(t, Config{
+		Mode: ModeInproc, Handler: http.NotFoundHandler(), WriteTimeout: time.Minute, SuppressLock: true,
+		LogBufferSize: -1, LogFormat: "text",
+	})
+	if resp, _ := get(t, i.url); resp.StatusCode != http.StatusNotFound {
+		t.Errorf("status %d, want that of the handler", resp.StatusCode)
+	}
+}

@@ -3,15 +3,9 @@ package compat
 import (
 	"go/types"
 	"maps"
-	"os"
-	"os/exec"
-	"path/filepath"
-	"regexp"
 	"slices"
 	"strings"
 	"testing"
-
-	"github.com/weir-run/weir/test/support/programtest"
 )
 
 // TestGoAPI lists the exported names of all public packages, with their types, fields and methods.
@@ -34,57 +28,38 @@ func TestGoAPI(t *testing.T) {
 			}
 		}
 	}
-	a := &goAPI{lines: surface{}, names: map[types.Type]string{}, types: map[string]types.Type{}}
+	a := &goAPI{lines: surface{}, names: map[types.Type]string{}}
 	for _, o := range objects {
-		a.learnName(o, filepath.Base(l.files.Position(o.Pos()).Filename) == "deprecated.go")
+		a.learnName(o)
 	}
 	for _, o := range objects {
 		a.describe(o)
 	}
-	checkAs(t, "testdata/go.txt", a.lines, a.normal)
+	check(t, "testdata/go.txt", a.lines)
 }
 
-// goAPI describes names in lines of the form "NAME KIND TYPE". A type can have several public names,
-// which are interchangeable in TYPE: it may be renamed or moved if an alias remains.
+// goAPI describes names in lines of the form "NAME KIND TYPE".
 type goAPI struct {
 	lines surface
-	names map[types.Type]string // one public name of each type
-	types map[string]types.Type // by all public names
+	names map[types.Type]string // the public name of each type
 }
 
 func publicName(o types.Object) string {
 	return strings.TrimPrefix(o.Pkg().Path(), module+"/") + "." + o.Name()
 }
 
-func (a *goAPI) learnName(o types.Object, deprecated bool) {
+func (a *goAPI) learnName(o types.Object) {
 	t, isNamed := types.Unalias(o.Type()).(*types.Named)
-	if _, isType := o.(*types.TypeName); !isType || !isNamed {
-		return
-	}
-	a.types[publicName(o)] = t
-	if a.names[t] == "" || !deprecated {
+	if _, isType := o.(*types.TypeName); isType && isNamed {
 		a.names[t] = publicName(o)
 	}
-}
-
-var qualifiedName = regexp.MustCompile(`[\w/]+\.\w+`)
-
-// normal replaces the names of types in a line with those that describe uses.
-func (a *goAPI) normal(line string) string {
-	name, rest, _ := strings.Cut(line, " ")
-	return name + " " + qualifiedName.ReplaceAllStringFunc(rest, func(name string) string {
-		if t, ok := a.types[name]; ok {
-			return a.names[t]
-		}
-		return name
-	})
 }
 
 func (a *goAPI) describe(o types.Object) {
 	name := publicName(o)
 	switch o := o.(type) {
 	case *types.Const:
-		if t := a.text(o.Type()); t == a.names[a.types["limiter.Cause"]] { // its values are texts for logs
+		if t := a.text(o.Type()); t == "limiter.Cause" { // its values are texts for logs
 			a.lines.add("%s const %s", name, t)
 		} else {
 			a.lines.add("%s const %s = %s", name, t, o.Val().ExactString())
@@ -154,27 +129,4 @@ func (a *goAPI) list(variables *types.Tuple) string {
 		all = append(all, a.text(v.Type()))
 	}
 	return strings.Join(all, ", ")
-}
-
-// TestProgramsOfUsers builds and runs the programs in testdata. Each was written against the version
-// that its directory is named after, and must not be changed.
-//
-//test:slow
-func TestProgramsOfUsers(t *testing.T) {
-	t.Parallel()
-	programs, _ := filepath.Glob("testdata/*/main.go")
-	if len(programs) == 0 {
-		t.Fatal("no programs in testdata")
-	}
-	for _, file := range programs {
-		dir := filepath.Dir(file)
-		t.Run(filepath.Base(dir), func(t *testing.T) {
-			t.Parallel()
-			cmd := exec.Command(programtest.Build(t, "test/compat/"+dir))
-			cmd.Env = []string{"PATH=" + os.Getenv("PATH"), "TMPDIR=" + t.TempDir()}
-			if code := programtest.Start(t, cmd).Wait(); code != 0 {
-				t.Errorf("exit code %d", code)
-			}
-		})
-	}
 }

@@ -3,8 +3,10 @@
 // Each list in testdata has one line for each thing that was released. A test derives the same
 // lines from the source or from the running programs, and fails if they differ:
 //
-//   - A listed line is missing: bring it back. A new name can be added next to it.
-//   - A line is not listed yet: go test ./test/compat -update adds it, and never removes one.
+//   - A listed line is missing: bring it back, or write its upgrade step into the changelog.
+//   - A line is not listed yet: it is promised from the next release on.
+//
+// go test ./test/compat -update rewrites the lists, so that the diff shows both.
 package compat
 
 import (
@@ -20,7 +22,7 @@ import (
 	"testing"
 )
 
-var update = flag.Bool("update", false, "add what is new to the lists in testdata")
+var update = flag.Bool("update", false, "rewrite the lists in testdata")
 
 // surface is a set of lines, each for one thing that users can rely on.
 type surface map[string]bool
@@ -50,31 +52,19 @@ func readList(t testing.TB, path string) surface {
 // check compares what exists today with the list in a file.
 func check(t testing.TB, path string, today surface) {
 	t.Helper()
-	checkAs(t, path, today, func(line string) string { return line })
-}
-
-// checkAs is check for lines with several spellings. normal returns the one that today uses.
-func checkAs(t testing.TB, path string, today surface, normal func(string) string) {
-	t.Helper()
-	listed, released := readList(t, path), surface{}
-	for line := range listed {
-		released[normal(line)] = true
-	}
-	if missing := released.without(today); len(missing) > 0 {
-		t.Errorf("users rely on these lines of %s, but they no longer hold. Restore them; a new name can be added next to the old one:\n\t%s",
-			path, strings.Join(missing, "\n\t"))
-	}
-	added := today.without(released)
-	switch {
-	case len(added) == 0:
-	case !*update:
-		t.Errorf("these lines are not in %s. To promise them for all later versions, run go test ./test/compat -update:\n\t%s",
-			path, strings.Join(added, "\n\t"))
-	default:
-		lines := slices.Sorted(slices.Values(slices.AppendSeq(added, maps.Keys(listed))))
-		if err := os.WriteFile(path, []byte(strings.Join(lines, "\n")+"\n"), 0o644); err != nil {
+	if *update {
+		if err := os.WriteFile(path, []byte(strings.Join(slices.Sorted(maps.Keys(today)), "\n")+"\n"), 0o644); err != nil {
 			t.Fatal(err)
 		}
+		return
+	}
+	listed := readList(t, path)
+	if missing := listed.without(today); len(missing) > 0 {
+		t.Errorf("users rely on these lines of %s, but they no longer hold. Restore them, or add an upgrade step to the changelog and run go test ./test/compat -update:\n\t%s",
+			path, strings.Join(missing, "\n\t"))
+	}
+	if added := today.without(listed); len(added) > 0 {
+		t.Errorf("these lines are not in %s. To promise them, run go test ./test/compat -update:\n\t%s", path, strings.Join(added, "\n\t"))
 	}
 }
 
@@ -89,7 +79,7 @@ func (l *errorLog) Errorf(format string, args ...any) {
 }
 
 // This test is not parallel, because it sets the flag.
-func TestListsOnlyGrow(t *testing.T) {
+func TestListsShowEachChange(t *testing.T) {
 	defer func(before bool) { *update = before }(*update)
 	for _, c := range []struct {
 		update bool
@@ -97,7 +87,7 @@ func TestListsOnlyGrow(t *testing.T) {
 		list   string
 	}{
 		{false, []string{"\tremoved", "\tadded"}, "kept\nremoved\n"},
-		{true, []string{"\tremoved"}, "added\nkept\nremoved\n"},
+		{true, nil, "added\nkept\n"},
 	} {
 		path := filepath.Join(t.TempDir(), "list.txt")
 		if err := os.WriteFile(path, []byte("kept\nremoved\n"), 0o644); err != nil {

@@ -10,7 +10,6 @@
 package settings
 
 import (
-	"cmp"
 	"encoding"
 	"errors"
 	"fmt"
@@ -68,30 +67,25 @@ type Error struct {
 	Name     string // of the variable, or of the setting if none is set
 	Value    string // "" if the setting is missing
 	Expected string // describes valid values
-	// Want has the value of Expected, and replaces it in the message if Expected is empty.
-	//
-	// Deprecated: Use Expected.
-	Want string
 }
 
 // NewError returns an Error with all fields set.
 func NewError(name, value, expected string) *Error {
-	return &Error{Name: name, Value: value, Expected: expected, Want: expected}
+	return &Error{Name: name, Value: value, Expected: expected}
 }
 
 // maxErrorValueLength is the maximum length in bytes of a value in an error message.
 const maxErrorValueLength = 100
 
 func (e *Error) Error() string {
-	expected := cmp.Or(e.Expected, e.Want)
 	if e.Value == "" {
-		return fmt.Sprintf("%s is not set: expected %s", e.Name, expected)
+		return fmt.Sprintf("%s is not set: expected %s", e.Name, e.Expected)
 	}
 	value, more := mask.Secrets(e.Value), ""
 	if len(value) > maxErrorValueLength {
 		value, more = value[:maxErrorValueLength], "…"
 	}
-	return fmt.Sprintf("%s=%q%s: expected %s", e.Name, value, more, expected)
+	return fmt.Sprintf("%s=%q%s: expected %s", e.Name, value, more, e.Expected)
 }
 
 // Load sets the fields of the struct that spec points to. Variables are named PREFIX_NAME;
