@@ -31,7 +31,7 @@ read -r prefix tag <<<"$images"
 NAMESPACE=${NAMESPACE:-$(kubectl config view --minify -o 'jsonpath={..namespace}')}
 NAMESPACE=${NAMESPACE:-default}
 
-helm=("$HELM" upgrade --install weir ./chart --namespace "$NAMESPACE" --reuse-values --wait --timeout "$TIMEOUT"
+helm=("$HELM" upgrade --install weir ./chart --namespace "$NAMESPACE" --reset-then-reuse-values --wait --timeout "$TIMEOUT"
   --set-string "image.repository=$prefix/weir,image.tag=$tag")
 # Users who may not create namespaces can still install into one that exists.
 if [[ $(kubectl get namespace "$NAMESPACE" 2>&1) = *NotFound* ]]; then helm+=(--create-namespace); fi

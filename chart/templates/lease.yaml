@@ -1,4 +1,3 @@
-{{- include "weir.completeValues" . -}}
 {{- /* weir writes these and would create them itself. As part of the release they are deleted with it. */}}
 {{- define "weir.lease" }}
 {{- $old := lookup "coordination.k8s.io/v1" "Lease" .namespace .name }}

@@ -1,4 +1,3 @@
-{{- include "weir.completeValues" . -}}
 {{- if .Values.serviceMonitor.enabled }}
 apiVersion: monitoring.coreos.com/v1
 kind: ServiceMonitor

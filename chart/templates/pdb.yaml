@@ -1,4 +1,3 @@
-{{- include "weir.completeValues" . -}}
 {{- if and .Values.podDisruptionBudget.enabled (gt (include "weir.replicas" . | int) 1) }}
 apiVersion: policy/v1
 kind: PodDisruptionBudget

@@ -1,4 +1,3 @@
-{{- include "weir.completeValues" . -}}
 {{- if not .Values.auth.existingSecret }}
 {{- $name := include "weir.secret" . }}
 apiVersion: v1

@@ -1,4 +1,3 @@
-{{- include "weir.completeValues" . -}}
 apiVersion: v1
 kind: Service
 metadata:

@@ -1,4 +1,3 @@
-{{- include "weir.completeValues" . -}}
 {{- $commands := list }}
 {{- if .Values.services.enabled }}{{ $commands = append $commands "delete-endpointslices" }}{{ end }}
 {{- if .Values.uninstall.startFunctions }}{{ $commands = append $commands "start-functions" }}{{ end }}

@@ -1,4 +1,3 @@
-{{- include "weir.completeValues" . -}}
 {{- if and (eq (toString .Values.store.sync) "always") (or .Values.store.nats.url (.Values.env).WEIR_NATS_URL) -}}
 {{- fail "store.sync=always with an external NATS: weir cannot make these servers write each call to disk; set sync_interval: always in their jetstream configuration, and remove store.sync" -}}
 {{- end -}}

@@ -140,9 +140,6 @@ func TestImagesBelongToTheProject(t *testing.T) {
 			if err != nil || e.IsDir() {
 				return err
 			}
-			if e.Name() == "_upgrade.tpl" {
-				return nil // it replaces such an image in the values of an earlier release
-			}
 			text, err := os.ReadFile(path)
 			for _, name := range image.FindAllString(string(text), -1) {
 				t.Errorf("%s names the image %q, want ghcr.io/weir-run/…", path, strings.TrimSpace(name))

@@ -2,6 +2,7 @@ package chart
 
 import (
 	"fmt"
+	"os"
 	"regexp"
 	"strings"
 	"testing"
@@ -28,7 +29,10 @@ func TestRenderingsAreIdentical(t *testing.T) {
 func TestVersionsBecomeValidLabels(t *testing.T) {
 	valid := regexp.MustCompile(`^[A-Za-z0-9]([-_.A-Za-z0-9]{0,61}[A-Za-z0-9])?$`)
 	for _, version := range []string{"0.1.0+6e2e5ab1c3f4", "0.1.0+" + strings.Repeat("a", 51) + ".b-" + strings.Repeat("c", 20)} {
-		dir := withDefaults(t, read(t, chartDir+"/values.yaml"))
+		dir := t.TempDir()
+		if err := os.CopyFS(dir, os.DirFS(chartDir)); err != nil {
+			t.Fatal(err)
+		}
 		write(t, dir+"/Chart.yaml", fmt.Sprintf("{apiVersion: v2, name: weir, version: %q, appVersion: %[1]q}", version))
 		labels := regexp.MustCompile(`(?:helm.sh/chart|app.kubernetes.io/version): (.*)`).FindAllStringSubmatch(render(t, dir), -1)
 		if len(labels) == 0 {

@@ -8,9 +8,6 @@ import (
 	"text/template/parse"
 )
 
-// upgradeTemplate completes the values of earlier releases.
-const upgradeTemplate = "_upgrade.tpl"
-
 // templates returns the text of the chart's templates by file name.
 func templates(t *testing.T) map[string]string {
 	t.Helper()
@@ -25,23 +22,13 @@ func templates(t *testing.T) map[string]string {
 	return all
 }
 
-// Helm does not promise an order of templates, so each one has to complete the values.
-func TestTemplatesCompleteTheValuesFirst(t *testing.T) {
-	const first = `{{- include "weir.completeValues" . -}}` + "\n"
-	for name, text := range templates(t) {
-		if !strings.HasPrefix(name, "_") && !strings.HasPrefix(text, first) {
-			t.Errorf("for helm upgrade --reuse-values, %s must begin with %s", name, first)
-		}
-	}
-}
-
 // readByTemplates returns a function that reports whether a template of objects reads a value,
 // by its own name or as part of a group that is passed to range or toYaml.
 func readByTemplates(t *testing.T) func(path string) bool {
 	t.Helper()
 	var r reads
 	for name, text := range templates(t) {
-		if name == "NOTES.txt" || name == upgradeTemplate {
+		if name == "NOTES.txt" {
 			continue
 		}
 		tree, defined := parse.New(name), map[string]*parse.Tree{}

@@ -14,12 +14,10 @@ import (
 	"go.yaml.in/yaml/v3"
 )
 
-var update = flag.Bool("update", false, "add new values to testdata/values.txt and chart/added-values.yaml")
+var update = flag.Bool("update", false, "add new values to testdata/values.txt")
 
 const (
-	chartDir = "../../../chart"
-	// firstRelease has the values that every release has.
-	firstRelease = "testdata/b94f067"
+	chartDir     = "../../../chart"
 	updateAdvice = "run go test ./test/kube/chart -update"
 )
 
@@ -146,29 +144,5 @@ func TestReleasedValuesRemain(t *testing.T) {
 		if !released[line] {
 			t.Errorf("%s lacks %q: %s", list, line, updateAdvice)
 		}
-	}
-}
-
-// chart/added-values.yaml has the default of every value that an earlier release may lack.
-func TestAddedValuesMatchValuesYAML(t *testing.T) {
-	const file = chartDir + "/added-values.yaml"
-	want := "# The values that the first release did not have, for templates/_upgrade.tpl.\n" +
-		"# Generated from values.yaml by `go test ./test/kube/chart -update`.\n"
-	first, current := defaults(t, firstRelease), defaults(t, chartDir)
-	for _, path := range slices.Sorted(maps.Keys(current)) {
-		if _, ok := first[path]; ok {
-			continue
-		}
-		value, err := json.Marshal(current[path])
-		if err != nil {
-			t.Fatal(err)
-		}
-		want += fmt.Sprintf("%s: %s\n", path, value)
-	}
-	if *update {
-		write(t, file, want)
-	}
-	if got := read(t, file); got != want {
-		t.Errorf("%s does not match values.yaml: %s\ngot:\n%s\nwant:\n%s", file, updateAdvice, got, want)
 	}
 }

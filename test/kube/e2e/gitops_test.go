@@ -113,18 +113,3 @@ spec:
 		t.Errorf("replicas: %q, want %q", got, want)
 	}
 }
-
-// Released charts added their GOMEMLIMIT to that of the value env, and Kubernetes merges variables by
-// name. After an upgrade, the user's is the only one.
-func TestUpgradeKeepsOwnMemoryLimit(t *testing.T) {
-	c := requireNode(t)
-	namespace := c.namespace(t, "gomemlimit")
-	c.helm(t, "install", "weir", root+"/test/kube/chart/testdata/b94f067", "-n", namespace, "--set", "env.GOMEMLIMIT=300MiB,priorityClassName=missing")
-	for _, want := range []string{"300MiB", "200MiB"} {
-		c.helm(t, "upgrade", "weir", root+"/chart", "-n", namespace, "--reuse-values", "--set", "env.GOMEMLIMIT="+want)
-		got := c.k(t, "-n", namespace, "get", "deployment", "weir", "-o", `jsonpath={..env[?(@.name=="GOMEMLIMIT")]}`)
-		if got != `{"name":"GOMEMLIMIT","value":"`+want+`"}` {
-			t.Errorf("%s, want only %s", got, want)
-		}
-	}
-}

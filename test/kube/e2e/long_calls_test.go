@@ -158,7 +158,7 @@ func TestUpgradeServesUntilCallsEnd(t *testing.T) {
 		})
 	}
 
-	c.helm(t, "upgrade", "weir", root+"/chart", "-n", r.namespace, "--reuse-values", "--set", "resources.requests.cpu=11m")
+	c.helm(t, "upgrade", "weir", root+"/chart", "-n", r.namespace, "--reset-then-reuse-values", "--set", "resources.requests.cpu=11m")
 	waitForWeir("weir is told to stop", true)
 	long.FinishIn(rest)
 	ended := long.WaitForEnd().Ended

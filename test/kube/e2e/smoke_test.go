@@ -4,7 +4,6 @@ import (
 	"encoding/base64"
 	"fmt"
 	"net/http"
-	"strings"
 	"testing"
 )
 
@@ -40,10 +39,8 @@ func TestSmokeAsyncCall(t *testing.T) {
 	f.sendAsync(t, 1).expectAllSucceeded(t)
 }
 
-// helm upgrade --reuse-values updates a release of the first chart. The new pod of weir has the same
+// helm upgrade replaces weir's pod. The new pod of weir has the same
 // password and volume, keeps the results, and runs the calls that were queued.
-//
-// Both pods run this checkout's weir; the chart is what differs.
 func TestSmokeUpgrade(t *testing.T) {
 	c := requireNode(t)
 	r := &release{c: c, namespace: c.namespace(t, "upgrade"), single: true}
@@ -56,7 +53,7 @@ func TestSmokeUpgrade(t *testing.T) {
 	weirPod := func(field string) string {
 		return c.k(t, "-n", r.namespace, "get", "pod", "weir-0", "-o", "jsonpath={"+field+"}")
 	}
-	helm("install", "weir", root+"/test/kube/chart/testdata/b94f067", "--set", "store.embedded=true,resources.requests.cpu=10m")
+	helm("install", "weir", root+"/chart", "--set", "store.embedded=true,resources.requests.cpu=10m")
 	generated, err := base64.StdEncoding.DecodeString(c.k(t, "-n", r.namespace, "get", "secret", "weir-auth", "-o", "jsonpath={.data.password}"))
 	if err != nil {
 		t.Fatal(err)
@@ -68,7 +65,7 @@ func TestSmokeUpgrade(t *testing.T) {
 	queued := f.sendAsync(t, calls)
 	oldPod := weirPod(".metadata.uid")
 
-	helm("upgrade", "weir", root+"/chart", "--reuse-values")
+	helm("upgrade", "weir", root+"/chart", "--reset-then-reuse-values", "--set", "resources.requests.cpu=11m")
 
 	eventually(t, "weir has a new pod", func() error {
 		pods, err := c.pods(r.namespace, "app.kubernetes.io/name=weir")
@@ -78,9 +75,6 @@ func TestSmokeUpgrade(t *testing.T) {
 		return err
 	})
 	w := r.instances(t, 1)[0]
-	if image := weirPod(".spec.containers[0].image"); !strings.HasPrefix(image, "ghcr.io/weir-run/weir:") {
-		t.Errorf("the new pod has the image %s", image)
-	}
 	if a := send(t, http.MethodGet, w.url+"/system/functions", "admin:"+string(generated), nil); a.status != http.StatusOK {
 		t.Errorf("with the password of the installation: %d %s", a.status, a.body)
 	}
