@@ -2,8 +2,6 @@ package queue
 
 import (
 	"time"
-
-	"github.com/weir-run/weir/internal/scale/queue/storage"
 )
 
 const (
@@ -12,14 +10,6 @@ const (
 	// newerFormatLogInterval is the minimum time between two log lines about such items.
 	newerFormatLogInterval = time.Minute
 )
-
-// encodeCall returns a call in a format that all instances with this store can read.
-func (q *Queue) encodeCall(m *storage.Message) []byte {
-	if q.cfg.Store.CommonFormatVersion() == 1 && m.Lane() != storage.CallbackLane {
-		return storage.EncodeCallV1(m)
-	}
-	return m.Encode()
-}
 
 // leaveToNewerInstance returns the decision for a call whose message or record has a newer format.
 func (j *job) leaveToNewerInstance(err error) jobDecision {

@@ -83,21 +83,6 @@ func TestNewerDeadLetterIsLeftUnchanged(t *testing.T) {
 	}
 }
 
-func TestCallsAreStoredInTheSharedFormat(t *testing.T) {
-	runTest(t, queuetest.Config{SharedFormat: 1}, func(env *testEnv) {
-		weir := env.start(0, nil)
-		id := weir.submit(fn, nil)
-		if it, err := env.memory.Store().Get(ctx, id.Seq); err != nil || it.Data[0] != 1 {
-			t.Fatalf("got %q, %v, want format 1", it.Data, err)
-		}
-		env.putFunction(fn, 1, nil)
-		time.Sleep(2 * time.Second)
-		if call := weir.checkCall(id, storage.StateSucceeded, 1, ""); call.CallID != id.CallID() {
-			t.Errorf("the call has the X-Call-Id %s, its 202 had %s", call.CallID, id.CallID())
-		}
-	})
-}
-
 // Format 2 was released without a reader for format 1, and moved such calls to the dead letters.
 func TestCallThatAnotherVersionCouldNotReadCanBeSentAgain(t *testing.T) {
 	message, err := os.ReadFile("storage/testdata/format1/call")

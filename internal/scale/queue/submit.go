@@ -75,7 +75,7 @@ func (q *Queue) submit(ctx context.Context, m *storage.Message, key string, s sp
 
 // put stores a message, and wakes the instances.
 func (q *Queue) put(ctx context.Context, m *storage.Message, key string, s space.Share) (id storage.ID, duplicate bool, err error) {
-	data := q.encodeCall(m)
+	data := m.Encode()
 	if most := q.maxMessageSize(); len(data) > most {
 		return storage.ID{}, false, fmt.Errorf("%w: it has %d bytes with its headers, the maximum is %d", storage.ErrTooLarge, len(data), most)
 	}

@@ -20,14 +20,6 @@ import (
 // external servers has the retention policy of a work queue, with which a cluster can lose calls (see
 // delivery.Ack). NATS can change neither setting.
 
-// CommonFormatVersion implements storage.Store. Instances of format 1 may run until their stream is replaced.
-func (s *Store) CommonFormatVersion() int {
-	if s.oldQueue.Load() {
-		return 1
-	}
-	return storage.FormatVersion
-}
-
 const (
 	// migrationCheckInterval is the time between two checks whether the old stream is empty.
 	migrationCheckInterval = time.Second
@@ -85,7 +77,7 @@ func (s *Store) openLegacyQueue(ctx context.Context) (jetstream.Stream, error) {
 	}
 	if stream != nil {
 		s.oldQueue.Store(true)
-		s.log.Warn("the stream of queued calls has the retention policy of an older version of weir, with which a NATS cluster can lose calls when its servers restart; weir uses it, and replaces it as soon as it is empty and no older instance runs",
+		s.log.Warn("the stream of queued calls has the retention policy of an older version of weir, with which a NATS cluster can lose calls when its servers restart; weir uses it, and replaces it as soon as it is empty",
 			"stream", s.queueName())
 	}
 	return stream, s.explainError("stream "+s.queueName(), err)
@@ -202,17 +194,13 @@ func (r *streamMigrator) findQueue(ctx context.Context) (jetstream.Stream, error
 	return stream, err
 }
 
-// isUnused reports whether the old stream has no items, and no instance of format 1 runs. Those always wait for
-// callbacks, and would not delete the items of the new stream.
+// isUnused reports whether the old stream has no items.
 func (r *streamMigrator) isUnused(ctx context.Context, stream jetstream.Stream) (bool, error) {
-	if _, err := stream.GetMsg(ctx, 1, jetstream.WithGetMsgSubject(r.subject(">"))); !errors.Is(err, jetstream.ErrMsgNotFound) {
-		return false, err
-	}
-	c, err := stream.Consumer(ctx, consumerName(storage.CallbackLane))
-	if errors.Is(err, jetstream.ErrConsumerNotFound) {
+	_, err := stream.GetMsg(ctx, 1, jetstream.WithGetMsgSubject(r.subject(">")))
+	if errors.Is(err, jetstream.ErrMsgNotFound) {
 		return true, nil
 	}
-	return err == nil && c.CachedInfo().NumWaiting == 0, err
+	return false, err
 }
 
 // closeQueue makes the stream accept no more items; Put retries meanwhile. unused is false if an item came

@@ -110,25 +110,6 @@ func TestOldQueueIsUsedUntilItIsEmpty(t *testing.T) {
 	}
 }
 
-func TestOldQueueStaysWhileAnOldInstanceRuns(t *testing.T) {
-	t.Parallel()
-	s := openManual(t, Config{Name: "weir", URL: startNATS(t, "").URL})
-	c, err := s.js.CreateConsumer(t.Context(), s.queueName(), s.consumerConfig(storage.CallbackLane))
-	if err == nil {
-		_, err = c.Fetch(1, jetstream.FetchMaxWait(time.Hour))
-	}
-	if err != nil {
-		t.Fatal(err)
-	}
-	programtest.Eventually(t, "the old instance waits for callbacks", func() bool {
-		info, err := c.Info(t.Context())
-		return err == nil && info.NumWaiting > 0
-	})
-	if stream, err := (&streamMigrator{Store: s}).migrate(t.Context(), true); stream == nil {
-		t.Errorf("the old queue is gone: %v", err)
-	}
-}
-
 // replaceSteps is more than the number of requests and responses of a replacement.
 const replaceSteps = 24
 

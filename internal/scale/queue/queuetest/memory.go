@@ -23,8 +23,8 @@ type Config struct {
 	MaxData, MaxItems, MaxLane int
 	// MaxBytes limits the size of all items, and LetterBytes that of the dead letters. 0 means no limit.
 	MaxBytes, LetterBytes int64
-	// SharedFormat is that of storage.Store. Format is that of its items. The default of both is storage.FormatVersion.
-	SharedFormat, Format int
+	// Format is that of its items. The default is storage.FormatVersion.
+	Format int
 	// CanPutOnce is that of storage.Store. It is true for the embedded store, and false for external servers.
 	CanPutOnce bool
 	// FailBefore is called before a method of the store does anything. If it returns an error, the method
@@ -86,7 +86,7 @@ func NewMemory(cfg Config) *Memory {
 	cfg.Lease = cmp.Or(cfg.Lease, 15*time.Second)
 	cfg.Window = cmp.Or(cfg.Window, 2*time.Minute)
 	cfg.MaxData = cmp.Or(cfg.MaxData, 1<<20)
-	cfg.SharedFormat, cfg.Format = cmp.Or(cfg.SharedFormat, storage.FormatVersion), cmp.Or(cfg.Format, storage.FormatVersion)
+	cfg.Format = cmp.Or(cfg.Format, storage.FormatVersion)
 	m := &Memory{
 		cfg: cfg, items: map[uint64]*item{}, lanes: map[storage.Lane]*lane{}, keys: map[string]storedKey{},
 		records: map[storage.Nonce]record{}, now: time.Now,

@@ -395,9 +395,6 @@ func (s *Store) Secret(ctx context.Context) (secret [32]byte, err error) {
 	return secret, err
 }
 
-// CommonFormatVersion implements storage.Store.
-func (s *Store) CommonFormatVersion() int { return s.m.cfg.SharedFormat }
-
 // MaxItemSize implements storage.Store.
 func (s *Store) MaxItemSize() int { return s.m.cfg.MaxData }
 

@@ -1,7 +1,6 @@
 package storage
 
 import (
-	"bytes"
 	"errors"
 	"net/http"
 	"os"
@@ -35,10 +34,6 @@ func TestCallInFormat1(t *testing.T) {
 	}
 	if got, err := DecodeItem(it); err != nil || !reflect.DeepEqual(got, want) {
 		t.Errorf("%v\n got %+v\nwant %+v", err, got, want)
-	}
-	want.Header["X-None"] = nil
-	if got := EncodeCallV1(want); !bytes.Equal(got, it.Data) {
-		t.Errorf("encoded as\n%q, want\n%q", got, it.Data)
 	}
 	for n := 1; n < len(it.Data); n++ {
 		if _, err := decodeCallV1(it.Data[:n], 1); err == nil {

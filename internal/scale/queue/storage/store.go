@@ -112,8 +112,6 @@ type Store interface {
 
 	// Secret returns random bytes that are the same for all instances and never change.
 	Secret(ctx context.Context) ([32]byte, error)
-	// CommonFormatVersion returns the highest format that all instances which may use the store can read.
-	CommonFormatVersion() int
 	// MaxItemSize returns the maximum size of an item, a record or a dead letter, in bytes.
 	MaxItemSize() int
 	// LeaseDuration returns how long a delivered item may go without Extend.
