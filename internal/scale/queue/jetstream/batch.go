@@ -17,7 +17,7 @@ import (
 )
 
 // SaveAll implements storage.Store.
-func (s *Store) SaveAll(ctx context.Context, records []storage.EncodedRecord, keep time.Duration) error {
+func (s *recordStream) SaveAll(ctx context.Context, records []storage.EncodedRecord, keep time.Duration) error {
 	messages := make([]*nats.Msg, len(records))
 	for i, r := range records {
 		s.backend.BeforeSave(ctx, len(r.Data))
@@ -42,7 +42,7 @@ func checkStored(response []byte) error {
 }
 
 // AckAll implements storage.Store.
-func (s *Store) AckAll(ctx context.Context, deliveries []storage.Delivery) error {
+func (s *callStream) AckAll(ctx context.Context, deliveries []storage.Delivery) error {
 	if !s.traits.ackDeletes { // each takes two requests in a row; see Ack
 		errs := make([]error, len(deliveries))
 		var all sync.WaitGroup
@@ -52,7 +52,7 @@ func (s *Store) AckAll(ctx context.Context, deliveries []storage.Delivery) error
 		all.Wait()
 		return errors.Join(errs...)
 	}
-	if err := s.commitRecords(ctx); err != nil {
+	if err := s.outcomes.commitRecords(ctx); err != nil {
 		return err
 	}
 	messages := make([]*nats.Msg, len(deliveries))
@@ -69,7 +69,7 @@ func (s *Store) AckAll(ctx context.Context, deliveries []storage.Delivery) error
 }
 
 // requestAll sends the messages without waiting in between, and then checks all responses. It tries once.
-func (s *Store) requestAll(ctx context.Context, w *window, messages []*nats.Msg, check func(response []byte) error) error {
+func (s *session) requestAll(ctx context.Context, w *window, messages []*nats.Msg, check func(response []byte) error) error {
 	// Each message has its own reply subject, so that a second response to one cannot stand in for another.
 	inbox, open := s.conn.NewInbox()+".", make(map[string]bool, len(messages))
 	responses := make(chan *nats.Msg, 2*len(messages)) // has space for second responses too

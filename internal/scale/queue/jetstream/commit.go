@@ -11,25 +11,25 @@ import "context"
 //
 // Nobody waits for the sync of a removal. If it is lost, the item is delivered again, and its record says that it has ended.
 
-func (s *Store) commitItems(ctx context.Context) error {
+func (s *callStream) commitItems(ctx context.Context) error {
 	return s.backend.Commit(ctx, s.queueName(), true)
 }
 
-func (s *Store) commitDeadLetters(ctx context.Context) error {
+func (s *letterStream) commitDeadLetters(ctx context.Context) error {
 	return s.backend.Commit(ctx, s.cfg.lettersName(), false)
 }
 
-func (s *Store) commitRecords(ctx context.Context) error {
+func (s *recordStream) commitRecords(ctx context.Context) error {
 	return s.backend.Commit(ctx, s.cfg.recordsName(), false)
 }
 
 // commitRecordsNow is for a client that waits, and may cancel one call after the other.
-func (s *Store) commitRecordsNow(ctx context.Context) error {
+func (s *recordStream) commitRecordsNow(ctx context.Context) error {
 	return s.backend.Commit(ctx, s.cfg.recordsName(), true)
 }
 
 // commitRecordsThrough keeps the numbers up to last from being used again after a power failure. A reader would skip those records.
-func (s *Store) commitRecordsThrough(ctx context.Context, last uint64) error {
+func (s *recordStream) commitRecordsThrough(ctx context.Context, last uint64) error {
 	if last == s.committedRecord.Load() {
 		return nil
 	}

@@ -26,7 +26,7 @@ const (
 // minVersion is the first version of nats-server that supports a time to live for each message.
 var minVersion = [2]int{2, 11}
 
-func (s *Store) connect(ctx context.Context) (err error) {
+func (s *session) connect(ctx context.Context) (err error) {
 	options := s.options()
 	if deadline, ok := ctx.Deadline(); ok {
 		options = append(options, nats.Timeout(max(min(dialTimeout, time.Until(deadline)), time.Millisecond)))
@@ -43,14 +43,14 @@ func (s *Store) connect(ctx context.Context) (err error) {
 }
 
 // apiPrefix returns the beginning of the subjects of JetStream's API.
-func (s *Store) apiPrefix() string {
+func (s *session) apiPrefix() string {
 	if s.cfg.Domain == "" {
 		return jetstream.DefaultAPIPrefix
 	}
 	return "$JS." + s.cfg.Domain + ".API."
 }
 
-func (s *Store) options() []nats.Option {
+func (s *session) options() []nats.Option {
 	return []nats.Option{
 		nats.Name("weir " + s.cfg.Name),
 		nats.Timeout(dialTimeout), nats.MaxReconnects(-1), nats.ReconnectWait(reconnectWait),
@@ -77,12 +77,12 @@ func (s *Store) options() []nats.Option {
 	}
 }
 
-func (s *Store) isNATS211() bool {
+func (s *session) isNATS211() bool {
 	return strings.HasPrefix(s.conn.ConnectedServerVersion(), "2.11.")
 }
 
 // checkServer returns an error if the server is too old or has no JetStream.
-func (s *Store) checkServer(ctx context.Context) error {
+func (s *session) checkServer(ctx context.Context) error {
 	version := s.conn.ConnectedServerVersion()
 	var major, minor int
 	if _, err := fmt.Sscanf(version, "%d.%d", &major, &minor); err == nil && (major < minVersion[0] || major == minVersion[0] && minor < minVersion[1]) {

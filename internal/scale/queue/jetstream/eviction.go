@@ -27,7 +27,7 @@ type evictionWatch struct {
 	maxRecords int64
 }
 
-func (s *Store) watchEvictions(ctx context.Context, atStart *jetstream.StreamInfo) {
+func (s *recordStream) watchEvictions(ctx context.Context, atStart *jetstream.StreamInfo) {
 	w := evictionWatch{cfg: s.cfg, last: atStart.State}
 	for wait.Sleep(ctx, evictionCheckInterval) == nil {
 		if stream, err := s.js.Stream(ctx, atStart.Config.Name); err == nil { // others report an unavailable store

@@ -36,7 +36,7 @@ const (
 )
 
 // FetchWithin implements storage.Store.
-func (s *Store) FetchWithin(ctx context.Context, lane storage.Lane, n, maxBytes int, timeout time.Duration) ([]storage.Delivery, error) {
+func (s *callStream) FetchWithin(ctx context.Context, lane storage.Lane, n, maxBytes int, timeout time.Duration) ([]storage.Delivery, error) {
 	if err := checkLane(lane); err != nil {
 		return nil, err
 	}
@@ -100,7 +100,7 @@ func newPullRequest(n, bytes int, wait time.Duration) pullRequest {
 	return pullRequest{Batch: n, MaxBytes: bytes, NoWait: true, Expires: max(wait, 0)}
 }
 
-func (s *Store) pullByteLimit() int {
+func (s *callStream) pullByteLimit() int {
 	if time.Now().Unix() < s.slowUntil.Load() {
 		return slowLinkPullBytes
 	}
@@ -110,7 +110,7 @@ func (s *Store) pullByteLimit() int {
 var errRefused = errors.New("the NATS server refuses to deliver")
 
 // pull sends one request to the consumer of a lane.
-func (s *Store) pull(ctx context.Context, lane storage.Lane, request pullRequest) ([]storage.Delivery, pullStatus, error) {
+func (s *callStream) pull(ctx context.Context, lane storage.Lane, request pullRequest) ([]storage.Delivery, pullStatus, error) {
 	state := s.lanes.get(lane)
 	state.RLock()
 	defer state.RUnlock()
@@ -154,7 +154,7 @@ func (s *Store) pull(ctx context.Context, lane storage.Lane, request pullRequest
 
 // requeueLateItems ends a request to which the server may still respond. It returns items that
 // arrive late. Otherwise they would be delayed until their lease ends.
-func (s *Store) requeueLateItems(subscription *nats.Subscription, messages <-chan *nats.Msg) {
+func (s *callStream) requeueLateItems(subscription *nats.Subscription, messages <-chan *nats.Msg) {
 	closed := subscription.StatusChanged(nats.SubscriptionClosed)
 	if subscription.Drain() != nil {
 		return // the connection is closed
@@ -179,7 +179,7 @@ func (s *Store) requeueLateItems(subscription *nats.Subscription, messages <-cha
 // receivePulledItems receives items until the server has ended the request and all items have arrived. In a
 // cluster, items can arrive after the end of the request. That is why the pull is our own: the client's Fetch drops such
 // items, which then stay undelivered until their lease ends.
-func (s *Store) receivePulledItems(ctx context.Context, messages <-chan *nats.Msg, request pullRequest) (items []storage.Delivery, status pullStatus, err error) {
+func (s *callStream) receivePulledItems(ctx context.Context, messages <-chan *nats.Msg, request pullRequest) (items []storage.Delivery, status pullStatus, err error) {
 	timer := time.NewTimer(request.Expires + pullGrace)
 	defer timer.Stop()
 	var transferred chan struct{} // not nil when the response is late
@@ -277,7 +277,7 @@ func parseStatus(msg *nats.Msg) pullStatus {
 
 // delivery implements storage.Delivery.
 type delivery struct {
-	store  *Store
+	store  *callStream
 	leases *leases
 	msg    *nats.Msg
 	item   storage.Item
@@ -287,7 +287,7 @@ type delivery struct {
 	losses int    // of the queue, before this delivery
 }
 
-func (s *Store) newDelivery(msg *nats.Msg) (*delivery, error) {
+func (s *callStream) newDelivery(msg *nats.Msg) (*delivery, error) {
 	meta, err := msg.Metadata()
 	if err != nil {
 		return nil, err
@@ -327,7 +327,7 @@ func (d *delivery) WasLeased() bool { return d.leased }
 // after its slot is free again. A single external server pays it too, because the number of replicas can
 // change, and the policy cannot. The embedded server has no replicas, and uses a work queue.
 func (d *delivery) Ack(ctx context.Context) error {
-	if err := d.store.commitRecords(ctx); err != nil {
+	if err := d.store.outcomes.commitRecords(ctx); err != nil {
 		return err
 	}
 	if d.store.traits.ackDeletes {
@@ -371,7 +371,7 @@ func (d *delivery) Receipt() storage.Receipt {
 }
 
 // RedeliverNow implements storage.Store. The server accepts a second NAK for a delivery, which it finds by SEQ and NUMBER.
-func (s *Store) RedeliverNow(lane storage.Lane, receipts []storage.Receipt) error {
+func (s *callStream) RedeliverNow(lane storage.Lane, receipts []storage.Receipt) error {
 	state, now := s.lanes.get(lane), time.Now()
 	for _, r := range receipts {
 		subject := strings.Split(*state.ackSubject.Load(), ".")

@@ -52,7 +52,7 @@ func queueInfo(t testing.TB, s *Store) (info *jetstream.StreamInfo) {
 func waitReplaced(t testing.TB, stores ...*Store) {
 	t.Helper()
 	for _, s := range stores {
-		programtest.Eventually(t, "the old queue is replaced", func() bool { return s.CommonFormatVersion() == storage.FormatVersion })
+		programtest.Eventually(t, "the old queue is replaced", func() bool { return !s.oldQueue.Load() })
 		if config := queueInfo(t, s).Config; config.Retention != jetstream.LimitsPolicy || config.Subjects[0] != s.subject(">") {
 			t.Fatalf("the new queue has the settings %+v", config)
 		}
@@ -87,7 +87,7 @@ func TestOldQueueIsUsedUntilItIsEmpty(t *testing.T) {
 			createOldQueue(t, cfg)
 			s, other := openAt(t, cfg), openAt(t, cfg)
 			last := put(t, s, lane, "new")
-			if stream, err := (&streamMigrator{Store: s}).migrate(t.Context(), true); stream == nil || s.CommonFormatVersion() != 1 {
+			if stream, err := (&streamMigrator{Store: s}).migrate(t.Context(), true); stream == nil || !s.oldQueue.Load() {
 				t.Fatalf("the old queue has items, but is not used: %v", err)
 			}
 			var all []storage.Delivery
@@ -187,7 +187,7 @@ func TestPutDuringReplacementIsKept(t *testing.T) {
 func TestTwoInstancesReplaceOnce(t *testing.T) {
 	t.Parallel()
 	atEachStep(t, func(t *testing.T, s *Store) (interfere, check func()) {
-		other := &Store{cfg: s.cfg, log: s.log, conn: s.conn, js: s.js, meta: s.meta}
+		other := &Store{session: &session{cfg: s.cfg, log: s.log, conn: s.conn, js: s.js}, meta: s.meta}
 		var stored *jetstream.PubAck
 		interfere = func() {
 			_, _ = (&streamMigrator{Store: other}).migrate(t.Context(), true)

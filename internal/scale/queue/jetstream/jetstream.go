@@ -28,7 +28,6 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/nats-io/nats.go"
 	"github.com/nats-io/nats.go/jetstream"
 
 	"github.com/weir-run/weir/internal/scale/queue/jetstream/embedded"
@@ -172,54 +171,26 @@ func setDefault[T int | int64 | time.Duration](value *T, fallback T) {
 	}
 }
 
-// Store implements storage.Store. Call Close when it is no longer used.
+// Store implements storage.Store through the owners of its streams. It creates these streams, and keeps them in order.
+// Call Close when it is no longer used.
 type Store struct {
-	cfg     Config
-	log     *slog.Logger
-	backend backend
-	traits  traits
-	conn    *nats.Conn
-	js      jetstream.JetStream
+	*session
+	*callStream
+	*recordStream
+	*letterStream
 
-	queue, records, letters, meta jetstream.Stream
-	// recordsByID is records for reads in a random order; see withoutDirectReads.
-	recordsByID jetstream.Stream
+	meta jetstream.Stream
+	// secret is kept in case the server loses it.
+	secret atomic.Pointer[[32]byte]
 
-	// known has all streams by name, and knownQueue is one of them. The map does not change.
-	known      map[string]*knownStream
-	knownQueue *knownStream
-	// quorumAt is when the queue was last seen with a quorum.
-	quorumAt atomic.Pointer[time.Time]
 	// creating is true during Open if none of the streams has ever had a message.
 	creating bool
 	// peersDue is when it stops waiting for more servers, or zero before the wait.
 	peersDue time.Time
-
 	// oldQueue is true while the queue is a stream of format 1 on external servers.
 	oldQueue atomic.Bool
 	// maxWindow is the server's limit of the duplicate window, if Config.Window is above it.
 	maxWindow atomic.Int64
-	// slowUntil is the time, in Unix seconds, until which FetchWithin asks for at most slowLinkPullBytes.
-	slowUntil atomic.Int64
-	// committedRecord is the number of a record that is on the disk, like all before it.
-	committedRecord atomic.Uint64
-	// secret is kept in case the server loses it.
-	secret atomic.Pointer[[32]byte]
-	// suspected is signaled if a stream may be lost.
-	suspected chan struct{}
-	search    consumerListThrottle
-	// unserved is the last argument of SetUnservedLanes.
-	unserved atomic.Pointer[[]storage.Lane]
-
-	outage          outage
-	windows         windows
-	lanes           lanes
-	nonces          nonceIndex
-	recordSizes     recordSizes
-	redelivery      redeliveryDetector
-	letterCount     letterCounter
-	notifications   chan []byte
-	permissionError atomic.Pointer[string] // the last permission that the server denied
 
 	stop    context.CancelFunc
 	running sync.WaitGroup
@@ -235,14 +206,19 @@ func Open(ctx context.Context, cfg Config) (*Store, error) {
 	if err := cfg.applyDefaults(); err != nil {
 		return nil, err
 	}
-	s := &Store{cfg: cfg, log: cfg.Log, windows: newWindows(), notifications: make(chan []byte, maxNotifications), suspected: make(chan struct{}, 1)}
+	s := &Store{session: &session{
+		cfg: cfg, log: cfg.Log, windows: newWindows(), notifications: make(chan []byte, maxNotifications), suspected: make(chan struct{}, 1),
+	}}
+	s.recordStream = &recordStream{session: s.session}
+	s.callStream = &callStream{session: s.session, outcomes: s.recordStream}
+	s.letterStream = &letterStream{session: s.session}
 	var err error
 	s.backend, s.traits, err = startBackend(ctx, s)
 	if err != nil {
 		return nil, err
 	}
 	s.lanes.known = map[storage.Lane]*laneState{}
-	s.letterCount = letterCounter{store: s, turn: make(chan struct{}, 1)}
+	s.letterCount = letterCounter{store: s.letterStream, turn: make(chan struct{}, 1)}
 	s.known = map[string]*knownStream{}
 	for _, stream := range s.streamConfigs() {
 		s.known[stream.Name] = &knownStream{}
@@ -269,7 +245,7 @@ func (s *Store) open(ctx context.Context, sizer *streamSizer) error {
 	sizer.grow(ctx)
 	s.checkMaxPayload()
 	s.nonces = nonceIndex{lastAtOpen: s.queue.CachedInfo().State.LastSeq, shortLane: defaultShortLane, lanes: map[storage.Lane]*laneNonces{}}
-	s.nonces.ended.store = s
+	s.nonces.ended.store = s.recordStream
 	s.recordSizes.lastAtOpen = s.records.CachedInfo().State.LastSeq
 	s.redelivery.lastSeq, s.redelivery.connection = s.queue.CachedInfo().State.LastSeq, s.reconnectCount()
 	if err := s.subscribe(); err != nil {
@@ -307,12 +283,4 @@ func (s *Store) Close() error {
 	}
 	s.backend.Close()
 	return nil
-}
-
-// LeaseDuration implements storage.Store.
-func (s *Store) LeaseDuration() time.Duration { return s.cfg.Lease }
-
-// MaxItemSize implements storage.Store.
-func (s *Store) MaxItemSize() int {
-	return min(s.cfg.maxMessage(), max(int(s.conn.MaxPayload())-maxHeaderSize, 0))
 }

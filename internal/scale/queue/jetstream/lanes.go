@@ -77,7 +77,7 @@ func consumerName(lane storage.Lane) string {
 	return consumerPrefix + hex.EncodeToString(sum[:16])
 }
 
-func (s *Store) consumerConfig(lane storage.Lane) jetstream.ConsumerConfig {
+func (s *callStream) consumerConfig(lane storage.Lane) jetstream.ConsumerConfig {
 	return jetstream.ConsumerConfig{
 		Durable:       consumerName(lane),
 		FilterSubject: s.subject(lane),
@@ -92,7 +92,7 @@ func (s *Store) consumerConfig(lane storage.Lane) jetstream.ConsumerConfig {
 }
 
 // ensureLane creates the consumer of a lane, or updates its limit. The caller has locked state for reading.
-func (s *Store) ensureLane(ctx context.Context, lane storage.Lane, state *laneState) error {
+func (s *callStream) ensureLane(ctx context.Context, lane storage.Lane, state *laneState) error {
 	isCurrent := func() bool {
 		return state.ready.Load() && state.maxDeliveries.Load() == s.backend.Limits().DeliveriesPerLane
 	}
@@ -116,11 +116,11 @@ func (s *Store) ensureLane(ctx context.Context, lane storage.Lane, state *laneSt
 }
 
 // Backlogs implements storage.Store.
-func (s *Store) Backlogs(ctx context.Context) (map[storage.Lane]storage.Backlog, error) {
+func (s *callStream) Backlogs(ctx context.Context) (map[storage.Lane]storage.Backlog, error) {
 	ctx, cancel := withTimeout(ctx)
 	defer cancel()
 	before := s.knownQueue.position()
-	info, err := retry(ctx, s, func(ctx context.Context) (*jetstream.StreamInfo, error) {
+	info, err := retry(ctx, s.session, func(ctx context.Context) (*jetstream.StreamInfo, error) {
 		return s.queue.Info(ctx, jetstream.WithSubjectFilter(s.cfg.Name+".q.>"))
 	})
 	if err != nil {
@@ -176,7 +176,7 @@ func (s *Store) Backlogs(ctx context.Context) (map[storage.Lane]storage.Backlog,
 
 // subtractExpired finds expired items of other instances, which were killed. If a request for a
 // single byte fails because the next item is larger, there is an item to deliver.
-func (s *Store) subtractExpired(ctx context.Context, lanes []storage.Lane, all map[storage.Lane]storage.Backlog) error {
+func (s *callStream) subtractExpired(ctx context.Context, lanes []storage.Lane, all map[storage.Lane]storage.Backlog) error {
 	for _, lane := range lanes {
 		_, status, err := s.pull(ctx, lane, newPullRequest(1, 1, 0))
 		if err != nil {
@@ -194,7 +194,7 @@ func (s *Store) subtractExpired(ctx context.Context, lanes []storage.Lane, all m
 // them as acknowledged. That happens rarely, after a server was killed. consumers know fewer items than their
 // lanes have. A new consumer delivers all items. An item may also have been stored or removed at this moment,
 // so it counts as forgotten only if the next call finds it again.
-func (s *Store) redeliverSkippedItems(ctx context.Context, consumers []*jetstream.ConsumerInfo) error {
+func (s *callStream) redeliverSkippedItems(ctx context.Context, consumers []*jetstream.ConsumerInfo) error {
 	for _, c := range consumers {
 		lane := s.laneOf(c.Config.FilterSubject)
 		oldest, err := s.getMsg(ctx, s.queue, 1, jetstream.WithGetMsgSubject(s.subject(lane)))
@@ -235,7 +235,7 @@ func (l *lanes) clearLeasesOfEmptyLanes(backlogs map[storage.Lane]storage.Backlo
 // consumerListCostFactor: listing this many consumers takes as long as a request for a single one.
 const consumerListCostFactor = 64
 
-func (s *Store) eachLaneConsumer(ctx context.Context, all map[storage.Lane]storage.Backlog, do func(*jetstream.ConsumerInfo)) error {
+func (s *callStream) eachLaneConsumer(ctx context.Context, all map[storage.Lane]storage.Backlog, do func(*jetstream.ConsumerInfo)) error {
 	for lane := range all {
 		c, err := s.queue.Consumer(ctx, consumerName(lane))
 		if errors.Is(err, jetstream.ErrConsumerNotFound) {
@@ -248,7 +248,7 @@ func (s *Store) eachLaneConsumer(ctx context.Context, all map[storage.Lane]stora
 	return nil
 }
 
-func (s *Store) eachConsumer(ctx context.Context, do func(*jetstream.ConsumerInfo)) error {
+func (s *callStream) eachConsumer(ctx context.Context, do func(*jetstream.ConsumerInfo)) error {
 	list := s.queue.ListConsumers(ctx)
 	for c := range list.Info() {
 		do(c)
@@ -257,7 +257,7 @@ func (s *Store) eachConsumer(ctx context.Context, do func(*jetstream.ConsumerInf
 }
 
 // cleanUpConsumers regularly deletes the consumers of unused lanes.
-func (s *Store) cleanUpConsumers(ctx context.Context) {
+func (s *callStream) cleanUpConsumers(ctx context.Context) {
 	empty := map[storage.Lane]time.Time{}
 	for wait.Sleep(ctx, cleanupInterval) == nil {
 		if err := s.deleteIdleConsumers(ctx, time.Now(), empty); err != nil && ctx.Err() == nil {
@@ -268,7 +268,7 @@ func (s *Store) cleanUpConsumers(ctx context.Context) {
 
 // deleteIdleConsumers deletes the consumers of lanes that were empty for idleTimeout. It updates
 // empty, which has the time since when each lane is empty.
-func (s *Store) deleteIdleConsumers(ctx context.Context, now time.Time, empty map[storage.Lane]time.Time) error {
+func (s *callStream) deleteIdleConsumers(ctx context.Context, now time.Time, empty map[storage.Lane]time.Time) error {
 	backlogs, err := s.Backlogs(ctx)
 	if err != nil {
 		return err
@@ -305,7 +305,7 @@ func (s *Store) deleteIdleConsumers(ctx context.Context, now time.Time, empty ma
 
 // deleteUnusedConsumer deletes the consumer of a lane if the condition is true, unless it is in use. If another
 // instance fetches an item at the same moment, the item is delivered again.
-func (s *Store) deleteUnusedConsumer(ctx context.Context, lane storage.Lane, condition func(*jetstream.ConsumerInfo) bool) error {
+func (s *callStream) deleteUnusedConsumer(ctx context.Context, lane storage.Lane, condition func(*jetstream.ConsumerInfo) bool) error {
 	state := s.lanes.get(lane)
 	if !state.TryLock() {
 		return nil
@@ -320,7 +320,7 @@ func isIdle(c *jetstream.ConsumerInfo) bool {
 
 // deleteConsumer deletes the consumer of a lane if the condition is still true. The caller has locked
 // state for writing.
-func (s *Store) deleteConsumer(ctx context.Context, lane storage.Lane, state *laneState, condition func(*jetstream.ConsumerInfo) bool) error {
+func (s *callStream) deleteConsumer(ctx context.Context, lane storage.Lane, state *laneState, condition func(*jetstream.ConsumerInfo) bool) error {
 	ctx, cancel := withTimeout(ctx)
 	defer cancel()
 	c, err := s.queue.Consumer(ctx, consumerName(lane))

@@ -28,7 +28,7 @@ const (
 // letterCounter counts the dead letters of each lane. The server can only count by subject, and each dead letter has its own. So
 // the numbers are kept, and new dead letters are added to them. After a deletion, all are counted again.
 type letterCounter struct {
-	store *Store
+	store *letterStream
 	// turn has an element during a count, and guards the other fields.
 	turn chan struct{}
 
@@ -43,7 +43,7 @@ type letterCounter struct {
 }
 
 // CountDeadLetters implements storage.Store. A count goes on after ctx has ended, so that the next caller need not begin again.
-func (s *Store) CountDeadLetters(ctx context.Context) (map[storage.Lane]int, error) {
+func (s *letterStream) CountDeadLetters(ctx context.Context) (map[storage.Lane]int, error) {
 	const action = "count dead letters"
 	c := &s.letterCount
 	select {
@@ -155,7 +155,7 @@ func (c *letterCounter) addFromList(ctx context.Context) error {
 }
 
 // listLetterSubjects returns one page of subjects, and how many there are on all pages.
-func (s *Store) listLetterSubjects(ctx context.Context, offset uint64) (subjects map[string]uint64, total uint64, _ error) {
+func (s *letterStream) listLetterSubjects(ctx context.Context, offset uint64) (subjects map[string]uint64, total uint64, _ error) {
 	ctx, cancel := withTimeout(ctx)
 	defer cancel()
 	request, _ := json.Marshal(map[string]any{"subjects_filter": s.deadLetterSubject("*", "*"), "offset": offset}) // a text and a number
@@ -176,7 +176,7 @@ func (s *Store) listLetterSubjects(ctx context.Context, offset uint64) (subjects
 }
 
 // deadLetterLane returns the lane in the subject of a dead letter.
-func (s *Store) deadLetterLane(subject string) storage.Lane {
+func (s *letterStream) deadLetterLane(subject string) storage.Lane {
 	token, _, _ := strings.Cut(strings.TrimPrefix(subject, s.cfg.Name+".d."), ".")
 	return storage.Lane(strings.ReplaceAll(token, "/", "."))
 }

@@ -76,18 +76,18 @@ type consumerListThrottle struct {
 //
 // weir sets no limit for the stream, although that would lift the default of NATS 2.15: a server rejects a
 // stream whose limit is above that of the account, which may be set later.
-func (s *Store) createConsumer(ctx context.Context, lane storage.Lane) (jetstream.Consumer, error) {
+func (s *callStream) createConsumer(ctx context.Context, lane storage.Lane) (jetstream.Consumer, error) {
 	create := func(ctx context.Context) (jetstream.Consumer, error) {
 		return s.js.CreateOrUpdateConsumer(ctx, s.queueName(), s.consumerConfig(lane))
 	}
-	c, err := retry(ctx, s, create)
+	c, err := retry(ctx, s.session, create)
 	if !natserr.HasCode(err, natserr.CodeMaxConsumers) {
 		return c, err
 	}
 	if freeErr := s.deleteSpareConsumers(ctx); freeErr != nil {
 		err = errors.Join(err, freeErr)
 	} else {
-		c, err = retry(ctx, s, create)
+		c, err = retry(ctx, s.session, create)
 		if !natserr.HasCode(err, natserr.CodeMaxConsumers) {
 			return c, err
 		}
@@ -96,7 +96,7 @@ func (s *Store) createConsumer(ctx context.Context, lane storage.Lane) (jetstrea
 }
 
 // deleteSpareConsumers deletes some of the consumers for which isSpare is true.
-func (s *Store) deleteSpareConsumers(ctx context.Context) error {
+func (s *callStream) deleteSpareConsumers(ctx context.Context) error {
 	s.search.Lock()
 	defer s.search.Unlock()
 	if time.Now().Before(s.search.next) {

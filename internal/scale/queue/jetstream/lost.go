@@ -29,7 +29,7 @@ const (
 )
 
 // checkStreamsIfMissing has the streams checked soon if err may mean that one is missing.
-func (s *Store) checkStreamsIfMissing(err error) {
+func (s *session) checkStreamsIfMissing(err error) {
 	if errors.Is(err, jetstream.ErrStreamNotFound) || errors.Is(err, jetstream.ErrNoStreamResponse) {
 		select {
 		case s.suspected <- struct{}{}:
@@ -102,7 +102,7 @@ func (s *Store) observeStreamAtStart(info *jetstream.StreamInfo) {
 	s.observeStream(before, info)
 }
 
-func (s *Store) logLoss(stream string) {
+func (s *session) logLoss(stream string) {
 	lost := map[string]string{
 		s.queueName():                "the calls and callbacks that were queued; they will not run, so send them again",
 		s.cfg.Name + "-records":      "the states and results of calls, and the Idempotency-Keys",

@@ -13,7 +13,7 @@ import (
 // nonceSearch asks the embedded server for the records of many nonces at once. Hardly any new call has one, and
 // a request for each would take a tenth of the CPU time of a dataset with short calls.
 type nonceSearch struct {
-	store *Store
+	store *recordStream
 	// asking is held during a request, so that the next group can grow.
 	asking sync.Mutex
 
@@ -71,7 +71,7 @@ func (n *nonceSearch) mayHaveRecord(subjects []string) bool {
 	ctx, cancel := withTimeout(context.Background())
 	defer cancel()
 	s := n.store
-	response, err := attemptIn(ctx, s, s.windows.recordReads, 1, func(ctx context.Context) (*nats.Msg, error) {
+	response, err := attemptIn(ctx, s.session, s.windows.recordReads, 1, func(ctx context.Context) (*nats.Msg, error) {
 		return s.conn.RequestWithContext(ctx, s.apiPrefix()+"DIRECT.GET."+s.cfg.recordsName(), request)
 	})
 	// The status 404 is not enough: it also stands for one record that could not be read.

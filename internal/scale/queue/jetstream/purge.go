@@ -13,7 +13,7 @@ import (
 )
 
 // LastSequences implements storage.Store.
-func (s *Store) LastSequences(ctx context.Context) (item, letter uint64, err error) {
+func (s *session) LastSequences(ctx context.Context) (item, letter uint64, err error) {
 	last := func(name string) (uint64, error) {
 		stream, err := retry(ctx, s, func(ctx context.Context) (jetstream.Stream, error) { return s.js.Stream(ctx, name) })
 		if err != nil {
@@ -30,7 +30,7 @@ func (s *Store) LastSequences(ctx context.Context) (item, letter uint64, err err
 
 // RemoveOldest implements storage.Store. It does nothing on external servers: a purge also moves the lane's consumer, and
 // a cluster can lose items when that goes wrong; see delivery.Ack.
-func (s *Store) RemoveOldest(ctx context.Context, lane storage.Lane, first, last uint64) (removed bool, removeErr error) {
+func (s *callStream) RemoveOldest(ctx context.Context, lane storage.Lane, first, last uint64) (removed bool, removeErr error) {
 	if !s.traits.ackDeletes {
 		return false, nil
 	}
@@ -42,27 +42,16 @@ func (s *Store) RemoveOldest(ctx context.Context, lane storage.Lane, first, last
 	}
 	ctx, cancel := withTimeout(ctx)
 	defer cancel()
-	if err := s.commitRecordsNow(ctx); err != nil {
+	if err := s.outcomes.commitRecordsNow(ctx); err != nil {
 		return false, err
 	}
 	_, err := s.purge(ctx, s.queueName(), s.subject(lane), last)
 	return err == nil, natserr.Wrap("remove items of "+string(lane), err)
 }
 
-// DeleteDeadLetters implements storage.Store.
-func (s *Store) DeleteDeadLetters(ctx context.Context, lane storage.Lane, through uint64) (deleted int, _ error) {
-	if err := checkLane(lane); err != nil {
-		return 0, err
-	}
-	ctx, cancel := context.WithTimeout(ctx, storage.DeleteAllTimeout)
-	defer cancel()
-	n, err := s.purge(ctx, s.cfg.lettersName(), s.deadLetterSubject(laneToken(lane), "*"), through)
-	return n, natserr.Wrap("delete dead letters of "+string(lane), err)
-}
-
 // purge deletes the messages of a subject with numbers up to through. It sends the request itself, because the client
 // library drops the count, and only once, because a repetition would count nothing.
-func (s *Store) purge(ctx context.Context, stream, subject string, through uint64) (deleted int, purgeErr error) {
+func (s *session) purge(ctx context.Context, stream, subject string, through uint64) (deleted int, purgeErr error) {
 	if through == 0 { // for some versions of NATS, a sequence below 2 means all
 		return 0, nil
 	}

@@ -7,6 +7,7 @@ import (
 	"encoding/base64"
 	"fmt"
 	"strings"
+	"sync/atomic"
 	"time"
 
 	"github.com/nats-io/nats.go"
@@ -16,12 +17,29 @@ import (
 	"github.com/weir-run/weir/internal/scale/queue/storage"
 )
 
+// callStream owns the stream of the queued calls and callbacks, and its consumers.
+type callStream struct {
+	*session
+	queue jetstream.Stream
+	// outcomes must be on the disk before an item is removed, and know the calls that have left the queue.
+	outcomes *recordStream
+
+	lanes      lanes
+	nonces     nonceIndex
+	redelivery redeliveryDetector
+	search     consumerListThrottle
+	// slowUntil is the time, in Unix seconds, until which FetchWithin asks for at most slowLinkPullBytes.
+	slowUntil atomic.Int64
+	// unserved is the last argument of SetUnservedLanes.
+	unserved atomic.Pointer[[]storage.Lane]
+}
+
 // retryInterval is the time between two attempts of a request.
 const retryInterval = 100 * time.Millisecond
 
 // Put implements storage.Store. With external servers it retries until ctx ends. A message ID
 // prevents duplicates.
-func (s *Store) Put(ctx context.Context, lane storage.Lane, data []byte, key string) (seq uint64, duplicate bool, err error) {
+func (s *callStream) Put(ctx context.Context, lane storage.Lane, data []byte, key string) (seq uint64, duplicate bool, err error) {
 	seq, duplicate, err = s.putUnsynced(ctx, lane, data, key)
 	if err != nil {
 		return 0, false, err
@@ -29,7 +47,7 @@ func (s *Store) Put(ctx context.Context, lane storage.Lane, data []byte, key str
 	return seq, duplicate, s.commitItems(ctx)
 }
 
-func (s *Store) putUnsynced(ctx context.Context, lane storage.Lane, data []byte, key string) (seq uint64, duplicate bool, _ error) {
+func (s *callStream) putUnsynced(ctx context.Context, lane storage.Lane, data []byte, key string) (seq uint64, duplicate bool, _ error) {
 	action := "put into " + string(lane)
 	if err := checkLane(lane); err != nil {
 		return 0, false, err
@@ -67,33 +85,8 @@ func messageID(lane storage.Lane, key string) string {
 	return base64.RawURLEncoding.EncodeToString(sum[:])
 }
 
-// publish stores a message. It retries only if the server can detect duplicates.
-func (s *Store) publish(ctx context.Context, msg *nats.Msg) (*jetstream.PubAck, error) {
-	if _, hasID := msg.Header[jetstream.MsgIDHeader]; hasID {
-		return s.publishOnce(ctx, msg)
-	}
-	ctx, cancel := withTimeout(ctx)
-	defer cancel()
-	return attemptIn(ctx, s, s.windows.puts, 1, func(ctx context.Context) (*jetstream.PubAck, error) {
-		return s.js.PublishMsg(ctx, msg, jetstream.WithRetryAttempts(0))
-	})
-}
-
-// publishRetrying stores a message. Without an ID, it may store it twice.
-func (s *Store) publishRetrying(ctx context.Context, msg *nats.Msg) (*jetstream.PubAck, error) {
-	return retryIn(ctx, s, s.windowFor(msg.Subject), func(ctx context.Context) (*jetstream.PubAck, error) {
-		return s.js.PublishMsg(ctx, msg, jetstream.WithRetryAttempts(0))
-	})
-}
-
-// requestRetrying sends a request, and retries until there is a response.
-func (s *Store) requestRetrying(ctx context.Context, w *window, subject string, data []byte) error {
-	_, err := retryIn(ctx, s, w, func(ctx context.Context) (*nats.Msg, error) { return s.conn.RequestWithContext(ctx, subject, data) })
-	return err
-}
-
 // Get implements storage.Store.
-func (s *Store) Get(ctx context.Context, seq uint64) (storage.Item, error) {
+func (s *callStream) Get(ctx context.Context, seq uint64) (storage.Item, error) {
 	if seq == 0 {
 		return storage.Item{}, fmt.Errorf("item 0: %w", storage.ErrNotFound)
 	}
@@ -110,7 +103,7 @@ func (s *Store) Get(ctx context.Context, seq uint64) (storage.Item, error) {
 }
 
 // OldestItem implements storage.Store.
-func (s *Store) OldestItem(ctx context.Context, lane storage.Lane, after uint64) (storage.Item, error) {
+func (s *callStream) OldestItem(ctx context.Context, lane storage.Lane, after uint64) (storage.Item, error) {
 	if lane == "" {
 		lane = ">"
 	} else if err := checkLane(lane); err != nil {
@@ -124,16 +117,16 @@ func (s *Store) OldestItem(ctx context.Context, lane storage.Lane, after uint64)
 }
 
 // Remove implements storage.Store.
-func (s *Store) Remove(ctx context.Context, seq uint64) error {
-	if err := s.commitRecordsNow(ctx); err != nil {
+func (s *callStream) Remove(ctx context.Context, seq uint64) error {
+	if err := s.outcomes.commitRecordsNow(ctx); err != nil {
 		return err
 	}
 	return s.remove(ctx, seq, s.knownQueue.position().losses)
 }
 
 // remove removes an item that was read after this many losses. After one more, its number may be another item's.
-func (s *Store) remove(ctx context.Context, seq uint64, losses int) error {
-	_, err := retryIn(ctx, s, s.windows.removals, func(ctx context.Context) (any, error) {
+func (s *callStream) remove(ctx context.Context, seq uint64, losses int) error {
+	_, err := retryIn(ctx, s.session, s.windows.removals, func(ctx context.Context) (any, error) {
 		if s.knownQueue.position().losses != losses {
 			return nil, jetstream.ErrMsgNotFound
 		}
@@ -142,12 +135,7 @@ func (s *Store) remove(ctx context.Context, seq uint64, losses int) error {
 	return natserr.Wrap(fmt.Sprintf("remove item %d", seq), err)
 }
 
-// getMsg reads a message of a stream.
-func (s *Store) getMsg(ctx context.Context, stream jetstream.Stream, seq uint64, opts ...jetstream.GetMsgOpt) (*jetstream.RawStreamMsg, error) {
-	return retry(ctx, s, func(ctx context.Context) (*jetstream.RawStreamMsg, error) { return stream.GetMsg(ctx, seq, opts...) })
-}
-
-func (s *Store) toItem(msg *jetstream.RawStreamMsg) storage.Item {
+func (s *callStream) toItem(msg *jetstream.RawStreamMsg) storage.Item {
 	return storage.Item{Lane: s.laneOf(msg.Subject), Seq: msg.Sequence, Data: msg.Data, Stored: msg.Time, Format: itemFormat(msg.Header)}
 }
 
@@ -155,9 +143,9 @@ func (s *Store) toItem(msg *jetstream.RawStreamMsg) storage.Item {
 // (with '/' instead of the dots of the lane), NAME.m.… for values that all instances share, and
 // NAME.news for notifications, which are not stored.
 
-func (s *Store) subject(lane storage.Lane) string { return s.cfg.Name + ".q." + string(lane) }
+func (s *session) subject(lane storage.Lane) string { return s.cfg.Name + ".q." + string(lane) }
 
-func (s *Store) laneOf(subject string) storage.Lane {
+func (s *session) laneOf(subject string) storage.Lane {
 	return storage.Lane(strings.TrimPrefix(subject, s.cfg.Name+".q."))
 }
 

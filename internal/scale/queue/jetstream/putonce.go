@@ -44,7 +44,7 @@ type nonceIndex struct {
 
 // laneNonces has the calls of a lane that are queued and younger than Config.Window, and some that no longer are.
 type laneNonces struct {
-	store *Store
+	store *callStream
 	lane  storage.Lane
 
 	mu      sync.Mutex
@@ -70,10 +70,10 @@ type storedCall struct {
 }
 
 // CanPutOnce implements storage.Store. On external servers, this instance does not see what others store.
-func (s *Store) CanPutOnce() bool { return !s.traits.isShared }
+func (s *callStream) CanPutOnce() bool { return !s.traits.isShared }
 
 // PutOnce implements storage.Store.
-func (s *Store) PutOnce(ctx context.Context, lane storage.Lane, call []byte, nonce storage.Nonce, ahead storage.Ahead) (seq uint64, duplicate bool, err error) {
+func (s *callStream) PutOnce(ctx context.Context, lane storage.Lane, call []byte, nonce storage.Nonce, ahead storage.Ahead) (seq uint64, duplicate bool, err error) {
 	ctx, cancel := withTimeout(ctx)
 	defer cancel()
 	seq, duplicate, err = s.putOnceUnsynced(ctx, lane, call, nonce, ahead)
@@ -83,7 +83,7 @@ func (s *Store) PutOnce(ctx context.Context, lane storage.Lane, call []byte, non
 	return seq, duplicate, s.commitItems(ctx)
 }
 
-func (s *Store) putOnceUnsynced(ctx context.Context, lane storage.Lane, call []byte, nonce storage.Nonce, ahead storage.Ahead) (seq uint64, duplicate bool, err error) {
+func (s *callStream) putOnceUnsynced(ctx context.Context, lane storage.Lane, call []byte, nonce storage.Nonce, ahead storage.Ahead) (seq uint64, duplicate bool, err error) {
 	turn := &s.nonces.putting[nonce[0]]
 	turn.Lock()
 	defer turn.Unlock()
@@ -114,7 +114,7 @@ func (s *Store) putOnceUnsynced(ctx context.Context, lane storage.Lane, call []b
 	return seq, duplicate, nil
 }
 
-func (s *Store) noncesOf(lane storage.Lane) *laneNonces {
+func (s *callStream) noncesOf(lane storage.Lane) *laneNonces {
 	s.nonces.mu.Lock()
 	defer s.nonces.mu.Unlock()
 	l := s.nonces.lanes[lane]

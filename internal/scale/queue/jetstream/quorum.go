@@ -37,10 +37,10 @@ func hasQuorum(info *jetstream.StreamInfo) bool {
 }
 
 // sinceQuorum returns the time since the queue was last seen with a quorum.
-func (s *Store) sinceQuorum() time.Duration { return time.Since(*s.quorumAt.Load()) }
+func (s *session) sinceQuorum() time.Duration { return time.Since(*s.quorumAt.Load()) }
 
 // watchQuorum tries one server after the other while the queue has no quorum.
-func (s *Store) watchQuorum(ctx context.Context) {
+func (s *session) watchQuorum(ctx context.Context) {
 	logged := false
 	for wait.Sleep(ctx, quorumCheckInterval) == nil {
 		if s.sinceQuorum() < quorumCheckInterval {

@@ -23,10 +23,10 @@ type redeliveryDetector struct {
 }
 
 // reconnectCount returns the number of reconnections, which identifies the connection.
-func (s *Store) reconnectCount() uint64 { return s.conn.Stats().Reconnects }
+func (s *session) reconnectCount() uint64 { return s.conn.Stats().Reconnects }
 
 // updateLastSeqAfterReconnect updates lastSeq after a reconnection.
-func (s *Store) updateLastSeqAfterReconnect(ctx context.Context) error {
+func (s *callStream) updateLastSeqAfterReconnect(ctx context.Context) error {
 	r, connection := &s.redelivery, s.reconnectCount()
 	r.mu.Lock()
 	known := r.connection == connection
@@ -34,7 +34,7 @@ func (s *Store) updateLastSeqAfterReconnect(ctx context.Context) error {
 	if known {
 		return nil
 	}
-	info, err := retry(ctx, s, func(ctx context.Context) (*jetstream.StreamInfo, error) { return s.queue.Info(ctx) })
+	info, err := retry(ctx, s.session, func(ctx context.Context) (*jetstream.StreamInfo, error) { return s.queue.Info(ctx) })
 	if err != nil {
 		return err
 	}
@@ -46,7 +46,7 @@ func (s *Store) updateLastSeqAfterReconnect(ctx context.Context) error {
 
 // maybeRedelivered reports whether an item may have been delivered before, even if the server says
 // that it was not.
-func (s *Store) maybeRedelivered(seq uint64) bool {
+func (s *callStream) maybeRedelivered(seq uint64) bool {
 	s.redelivery.mu.Lock()
 	defer s.redelivery.mu.Unlock()
 	return seq <= s.redelivery.lastSeq || s.redelivery.connection != s.reconnectCount()

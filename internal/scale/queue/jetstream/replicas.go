@@ -121,7 +121,7 @@ func inCluster(info *jetstream.StreamInfo) bool {
 }
 
 // checkReplicas warns once if a stream in a cluster depends on a single server.
-func (s *Store) checkReplicas(info *jetstream.StreamInfo) {
+func (s *session) checkReplicas(info *jetstream.StreamInfo) {
 	name, n := info.Config.Name, int64(info.Config.Replicas)
 	if s.known[name].replicas.Swap(n) == n || !inCluster(info) {
 		return

@@ -13,12 +13,12 @@ import (
 
 // retry repeats a request until there is a response. A server that is killed does not respond to the
 // requests that it has received. do may run several times.
-func retry[T any](ctx context.Context, s *Store, do func(context.Context) (T, error)) (T, error) {
+func retry[T any](ctx context.Context, s *session, do func(context.Context) (T, error)) (T, error) {
 	return retryIn(ctx, s, nil, do)
 }
 
 // retryIn is retry for a request that many calls make at once. Each attempt waits for the window.
-func retryIn[T any](ctx context.Context, s *Store, w *window, do func(context.Context) (T, error)) (T, error) {
+func retryIn[T any](ctx context.Context, s *session, w *window, do func(context.Context) (T, error)) (T, error) {
 	ctx, cancel := withTimeout(ctx)
 	defer cancel()
 	for {
@@ -36,12 +36,12 @@ func retryIn[T any](ctx context.Context, s *Store, w *window, do func(context.Co
 
 // attemptWithTimeout gives up after attemptTimeout, unless the request or its response is still being transferred. Another
 // attempt would have to wait for that, and then take as long.
-func attemptWithTimeout[T any](ctx context.Context, s *Store, do func(context.Context) (T, error)) (T, error) {
+func attemptWithTimeout[T any](ctx context.Context, s *session, do func(context.Context) (T, error)) (T, error) {
 	return attemptIn(ctx, s, nil, 1, do)
 }
 
 // attemptIn is attemptWithTimeout for n requests of a window. It also keeps waiting while they are queued in the server.
-func attemptIn[T any](parent context.Context, s *Store, w *window, n int, do func(context.Context) (T, error)) (response T, err error) {
+func attemptIn[T any](parent context.Context, s *session, w *window, n int, do func(context.Context) (T, error)) (response T, err error) {
 	if err := w.acquire(parent, n); err != nil {
 		return response, err
 	}
@@ -74,7 +74,7 @@ func attemptIn[T any](parent context.Context, s *Store, w *window, n int, do fun
 
 // flushConnection returns when all that weir and the server have sent so far has arrived, or the connection is
 // lost. It sends a ping, which cannot overtake anything.
-func (s *Store) flushConnection(ctx context.Context) {
+func (s *session) flushConnection(ctx context.Context) {
 	ctx, cancel := withTimeout(ctx)
 	defer cancel()
 	if s.conn.IsConnected() {

@@ -19,10 +19,10 @@ func (s *Store) secretSubject() string { return s.cfg.Name + ".m.secret" }
 func (s *Store) Secret(ctx context.Context) ([32]byte, error) {
 	ctx, cancel := withTimeout(ctx)
 	defer cancel()
-	msg, err := s.lastMessage(ctx, s.meta, s.secretSubject())
+	msg, err := s.lastMessage(ctx, nil, s.meta, s.secretSubject())
 	for errors.Is(err, jetstream.ErrMsgNotFound) {
 		if err = s.offerSecret(ctx); err == nil {
-			msg, err = s.lastMessage(ctx, s.meta, s.secretSubject())
+			msg, err = s.lastMessage(ctx, nil, s.meta, s.secretSubject())
 		}
 	}
 	if err != nil {

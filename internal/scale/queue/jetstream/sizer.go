@@ -165,7 +165,7 @@ func (z *streamSizer) choose(ctx context.Context, streams []streamNeed) sizePlan
 func (z *streamSizer) readQuota(ctx context.Context, own []streamNeed) (quota, error) {
 	ctx, cancel := withTimeout(ctx)
 	defer cancel()
-	account, err := retry(ctx, z.store, z.store.js.AccountInfo)
+	account, err := retry(ctx, z.store.session, z.store.js.AccountInfo)
 	if err != nil {
 		return nil, err
 	}

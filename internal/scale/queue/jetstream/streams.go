@@ -16,7 +16,7 @@ import (
 
 func (c *Config) queueName() string { return c.Name + "-queue" }
 
-func (s *Store) queueName() string { return s.cfg.queueName() }
+func (s *session) queueName() string { return s.cfg.queueName() }
 
 func (c *Config) recordsName() string { return c.Name + "-records" }
 
@@ -236,7 +236,7 @@ func mergeConfig(current, want jetstream.StreamConfig) (_ jetstream.StreamConfig
 }
 
 // explainError is natserr.Wrap with advice for common mistakes in the setup of the server.
-func (s *Store) explainError(action string, err error) error {
+func (s *session) explainError(action string, err error) error {
 	if err == nil {
 		return nil
 	}

@@ -55,7 +55,7 @@ func (k *knownStream) countLoss() {
 }
 
 // lookUpStream looks up a stream, and observes it.
-func (s *Store) lookUpStream(ctx context.Context, name string) (jetstream.Stream, error) {
+func (s *session) lookUpStream(ctx context.Context, name string) (jetstream.Stream, error) {
 	before := s.known[name].position()
 	stream, err := s.js.Stream(ctx, name)
 	if err == nil {
@@ -65,7 +65,7 @@ func (s *Store) lookUpStream(ctx context.Context, name string) (jetstream.Stream
 }
 
 // observeStream learns from the description of a stream. before is its position before the request.
-func (s *Store) observeStream(before streamPosition, info *jetstream.StreamInfo) {
+func (s *session) observeStream(before streamPosition, info *jetstream.StreamInfo) {
 	if !s.traits.failsAlone {
 		return
 	}
@@ -86,7 +86,7 @@ func (s *Store) observeStream(before streamPosition, info *jetstream.StreamInfo)
 }
 
 // Health implements storage.HealthReporter.
-func (s *Store) Health() storage.Health {
+func (s *session) Health() storage.Health {
 	h := storage.Health{Unavailable: s.traits.failsAlone && s.sinceQuorum() > switchServerAfter, Losses: map[string]int{}}
 	h.Cause = s.outage.explain(h.Unavailable)
 	for name, known := range s.known {

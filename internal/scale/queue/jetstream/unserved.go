@@ -11,7 +11,7 @@ import (
 var _ storage.ConsumerKeeper = (*Store)(nil)
 
 // SetUnservedLanes implements storage.ConsumerKeeper. Only external servers limit the consumers.
-func (s *Store) SetUnservedLanes(lanes []storage.Lane) {
+func (s *callStream) SetUnservedLanes(lanes []storage.Lane) {
 	if !s.traits.isShared {
 		return
 	}
@@ -24,7 +24,7 @@ func (s *Store) SetUnservedLanes(lanes []storage.Lane) {
 
 // isSpare reports whether another lane may have a consumer's place: its lane is empty, or it is unserved and has had no
 // delivery for a lease. By then, a call that still runs is claimed by its instance, and does not start twice.
-func (s *Store) isSpare(c *jetstream.ConsumerInfo) bool {
+func (s *callStream) isSpare(c *jetstream.ConsumerInfo) bool {
 	if isIdle(c) {
 		return true
 	}

@@ -2,7 +2,6 @@ package jetstream
 
 import (
 	"context"
-	"math"
 
 	"github.com/nats-io/nats.go/jetstream"
 
@@ -11,7 +10,7 @@ import (
 )
 
 // ItemUsage implements storage.Store.
-func (s *Store) ItemUsage(ctx context.Context) (storage.Usage, error) {
+func (s *callStream) ItemUsage(ctx context.Context) (storage.Usage, error) {
 	info, err := s.queue.Info(ctx, jetstream.WithSubjectFilter(s.cfg.Name+".q.>"))
 	if err != nil {
 		return storage.Usage{}, natserr.Wrap("measure the lanes", err)
@@ -21,20 +20,6 @@ func (s *Store) ItemUsage(ctx context.Context) (storage.Usage, error) {
 		u.Items[s.laneOf(subject)] = int(n)
 	}
 	u.DiskFree, u.DiskReserve, err = s.backend.DiskSpace()
-	return u, err
-}
-
-// DeadLetterUsage implements storage.Store.
-func (s *Store) DeadLetterUsage(ctx context.Context) (storage.Usage, error) {
-	info, err := s.letters.Info(ctx)
-	if err != nil {
-		return storage.Usage{}, natserr.Wrap("measure the dead letters", err)
-	}
-	u := storage.Usage{Bytes: int64(info.State.Bytes), MaxBytes: usableBytes(info, s.cfg.LetterBytes), MaxTotal: s.backend.Limits().Letters, DiskFree: math.MaxInt64}
-	areMany := u.MaxTotal > 0 && int(info.State.Msgs) >= u.MaxTotal/2
-	if areMany || u.Bytes >= u.MaxBytes/2 {
-		u.Items, err = s.CountDeadLetters(ctx)
-	}
 	return u, err
 }
 

@@ -35,7 +35,7 @@ func newWindows() windows {
 }
 
 // windowFor returns the window for a message to one of the store's subjects.
-func (s *Store) windowFor(subject string) *window {
+func (s *session) windowFor(subject string) *window {
 	switch kind := strings.TrimPrefix(subject, s.cfg.Name); {
 	case strings.HasPrefix(kind, ".q."):
 		return s.windows.puts

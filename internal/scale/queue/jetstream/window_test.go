@@ -42,7 +42,7 @@ func storeOutcomes(t *testing.T, s *Store, d *serialDisk, n int, limit time.Dura
 	for range n {
 		all.Go(func() {
 			for err := errStoreBusy; err != nil && ctx.Err() == nil; {
-				_, err = retryIn(ctx, s, s.windows.recordWrites, d.write)
+				_, err = retryIn(ctx, s.session, s.windows.recordWrites, d.write)
 			}
 		})
 	}
@@ -65,7 +65,7 @@ func TestSlowStoreGetsNoExtraWork(t *testing.T) {
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			d := &serialDisk{perWrite: row.perWrite, roundTrip: row.roundTrip}
-			storeOutcomes(t, &Store{conn: &nats.Conn{}, windows: newWindows()}, d, n, row.limit)
+			storeOutcomes(t, &Store{session: &session{conn: &nats.Conn{}, windows: newWindows()}}, d, n, row.limit)
 			if d.writes > row.mostWrites {
 				t.Errorf("%+v: got %d writes", row, d.writes)
 			}
@@ -76,7 +76,7 @@ func TestSlowStoreGetsNoExtraWork(t *testing.T) {
 //test:slow
 func TestOutcomesPassAFloodOfImpatientSubmissions(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		s, d := &Store{conn: &nats.Conn{}, windows: newWindows()}, &serialDisk{perWrite: 10 * time.Millisecond}
+		s, d := &Store{session: &session{conn: &nats.Conn{}, windows: newWindows()}}, &serialDisk{perWrite: 10 * time.Millisecond}
 		flood, stop := context.WithCancel(t.Context())
 		var clients sync.WaitGroup
 		for range 300 {
@@ -84,7 +84,7 @@ func TestOutcomesPassAFloodOfImpatientSubmissions(t *testing.T) {
 				for flood.Err() == nil {
 					ctx, hangUp := context.WithCancel(flood)
 					time.AfterFunc(time.Second/2, hangUp)
-					_, _ = retryIn(ctx, s, s.windows.puts, d.write)
+					_, _ = retryIn(ctx, s.session, s.windows.puts, d.write)
 				}
 			})
 		}
@@ -97,7 +97,7 @@ func TestOutcomesPassAFloodOfImpatientSubmissions(t *testing.T) {
 
 func TestSubmissionsOutlastAPause(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		s, back := &Store{conn: &nats.Conn{}, windows: newWindows()}, time.Now().Add(8500*time.Millisecond)
+		s, back := &Store{session: &session{conn: &nats.Conn{}, windows: newWindows()}}, time.Now().Add(8500*time.Millisecond)
 		d := &serialDisk{perWrite: 100 * time.Microsecond, freeAt: back}
 		var clients sync.WaitGroup
 		for range 600 {
@@ -105,7 +105,7 @@ func TestSubmissionsOutlastAPause(t *testing.T) {
 				// The ping of an attempt waits for a paused server too, so nothing is repeated.
 				ctx, cancel := withTimeout(t.Context())
 				defer cancel()
-				if _, err := attemptIn(ctx, s, s.windows.puts, 1, func(context.Context) (any, error) { return d.write(ctx) }); err != nil {
+				if _, err := attemptIn(ctx, s.session, s.windows.puts, 1, func(context.Context) (any, error) { return d.write(ctx) }); err != nil {
 					t.Error(err)
 				}
 			})
