@@ -115,7 +115,8 @@ func progressText(p dataset.Progress, perSecond float64) string {
 		text += fmt.Sprintf(", %d retrying", p.Retrying)
 	}
 	text += fmt.Sprintf(", %.1f/s", perSecond)
-	if p.Total > 0 && perSecond > 0 {
+	// The rate says nothing about calls that wait for a retry.
+	if p.Total > 0 && perSecond > 0 && p.Done+p.Retrying < p.Total {
 		text += fmt.Sprintf(", %s left", time.Duration(float64(p.Total-p.Done)/perSecond)*time.Second)
 	}
 	return text
