@@ -37,15 +37,12 @@ func TestCommands(t *testing.T) {
 	}{
 		{"help", 0, "generate"},
 		{"-h", 0, "generate"},
-		{"-help", 0, "generate"},
 		{"--help", 0, "generate"},
 		{"help up", 0, "fprocess:"},
-		{"up -help", 0, "fprocess:"},
 		{"help settings", 0, "WEIR_HOLD_TIMEOUT (default 2m)\n    How long"},
 		{"version", 0, "Version: "},
 		{"-version", 0, "Version: "},
 		{"--version up", 0, "Version: "},
-		{"-version=true", 0, "Version: "},
 		{"completion bash", 0, "complete -o default"},
 		{"completion zsh", 0, "#compdef weir"},
 		{"completion fish", 0, "complete -c weir"},
@@ -58,15 +55,8 @@ func TestCommands(t *testing.T) {
 		{"help genrate", 1, "did you mean generate?"},
 		{"completion bsh", 1, "did you mean bash"},
 		{"--verison", 2, "did you mean --version?"},
-		{"generate -namspace a", 2, "did you mean --namespace?"},
+		{"generate --namspace a", 2, "did you mean --namespace?"},
 		{"up -f", 2, "see weir up --help"},
-
-		// Flags in the style of Go's package flag.
-		{"generate --f missing.yml", 1, "missing.yml"},
-		{"generate -yaml=missing.yml --n a -restricted", 1, "missing.yml"},
-		{"generate -f -namespace", 1, "-namespace"},
-		{"-- generate -f missing.yml", 1, "missing.yml"},
-		{"inject -zero-after 1m first.yml --f second.yml", 1, "first.yml"},
 		{"inject -- -only", 1, "open -only:"},
 	} {
 		code, got, other := runArguments(t, strings.Fields(c.args)...)

@@ -67,12 +67,12 @@ func TestGenerateOptions(t *testing.T) {
 	for _, c := range []struct{ args, want, unwanted string }{
 		{"-f stack.yml --filter fig*", "name: figlet\n", "name: resize\n"},
 		{"--yaml stack.yml --regex ^r", "name: resize\n", "name: figlet\n"},
-		{"-namespace team", "namespace: team\n", "namespace: images\n"},
+		{"--namespace team", "namespace: team\n", "namespace: images\n"},
 		{"--weir-url http://weir.system:80/", "value: http://weir.system:80\n", "http://weir:8080"},
 		{"--weir-url=", "OPENFAAS_NAME", "WEIR_GATEWAY_URL"},
-		{"-restricted", "runAsUser: 12000\n", "allowPrivilegeEscalation: true"},
+		{"--restricted", "runAsUser: 12000\n", "allowPrivilegeEscalation: true"},
 		{"-n team", "namespace: team\n", "namespace: images\n"},
-		{"-read-template=false", "name: resize\n", "node index.js"},
+		{"--read-template=false", "name: resize\n", "node index.js"},
 	} {
 		code, out, log := generate(t, generateDir, strings.Fields(c.args)...)
 		if code != 0 || !strings.Contains(out, c.want) || strings.Contains(out, c.unwanted) {
@@ -144,7 +144,7 @@ func TestGenerateErrors(t *testing.T) {
 		{"functions: [", "", 1, []string{"stack.yaml:1: invalid YAML: "}},
 		{"functions: {}", "", 1, []string{"stack file stack.yaml contains no functions"}},
 		{head, "", 1, []string{"stack.yaml: no functions"}},
-		{head + "functions: {a: {image: a}}", "-filter b", 1, []string{"no functions matching"}},
+		{head + "functions: {a: {image: a}}", "--filter b", 1, []string{"no functions matching"}},
 		{head + "functions: {a: {image: a, lang: go}}", "", 1, []string{"stack.yaml:2: function \"a\": open template/go/template.yml: no such file or directory: run faas-cli template pull"}},
 		{head + "functions: {a: {image: a, environment_file: [env.yml]}}", "", 1, []string{"environment_file: open env.yml: no such file"}},
 		{head + "functions: {a: {image: a}, B: {image: b}, c: {}}", "", 1, []string{`invalid function "B": name "B": `, `stack.yaml:2: function "c" has no image`}},

@@ -99,9 +99,6 @@ var (
 	helpFlag    = regexp.MustCompile(`(?m)^  (?:(-[a-z][a-z-]*),?|   )(?: (--[a-z][a-z-]*)|\s)`)
 )
 
-// oneDash lists the commands whose long flags were released with one dash.
-var oneDash = []string{"weir", "weir generate"}
-
 // TestReleasedFlags lists the commands and flags that the help of a program names, and that it accepts.
 //
 //test:slow
@@ -127,9 +124,6 @@ func TestReleasedFlags(t *testing.T) {
 		help := accepts(program, binary, args, "-h")
 		_, flags, _ := strings.Cut(help, "\nFlags:")
 		for _, entry := range helpFlag.FindAllStringSubmatch(cmp.Or(flags, help), -1) {
-			if slices.Contains(oneDash, strings.Join(append([]string{program}, args...), " ")) {
-				entry = append(entry, strings.TrimPrefix(entry[2], "-"))
-			}
 			for _, flag := range entry[1:] {
 				if !slices.Contains([]string{"", "-h", "-help", "--help"}, flag) {
 					// -h ends the program with 0 after it has accepted the arguments before it. The first -h
@@ -146,6 +140,7 @@ func TestReleasedFlags(t *testing.T) {
 		}
 	}
 	visit("weir", weir)
+	accepts("weir", weir, []string{"-version"})
 	visit("fwatchdog", fwatchdog)
 	check(t, "testdata/flags.txt", today)
 }

@@ -19,7 +19,7 @@ import (
 func Main(args []string, o server.Options) (exitCode int) {
 	socket.ReserveProcessors(os.Getenv("GOMAXPROCS") != "")
 	root := newRootCommand(o)
-	root.SetArgs(normalizeFlagDashes(root, args))
+	root.SetArgs(argumentsFor(root, args))
 	err := root.Execute()
 	if err == nil {
 		return 0

@@ -247,7 +247,7 @@ func templateFprocess(f *stack.Function) (commandLine string, _ error) {
 	case errors.Is(err, fs.ErrNotExist) && slices.Contains(build.BuiltInNames(), f.Lang):
 		return "", nil // the Dockerfiles of the built-in templates set it
 	case errors.Is(err, fs.ErrNotExist):
-		return "", fmt.Errorf("%w: run faas-cli template pull, or use -read-template=false if the image sets fprocess", err)
+		return "", fmt.Errorf("%w: run faas-cli template pull, or use --read-template=false if the image sets fprocess", err)
 	case err != nil:
 		return "", err
 	}

@@ -36,7 +36,7 @@ func (o *outputFormat) String() string {
 
 func (o *outputFormat) Set(text string) error {
 	o.json = text == "json"
-	if !o.json && text != "text" && text != "table" {
+	if !o.json && text != "text" {
 		return errors.New("expected text or json")
 	}
 	return nil

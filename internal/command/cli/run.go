@@ -23,9 +23,6 @@ import (
 	"github.com/weir-run/weir/internal/local/stack"
 )
 
-// runFlagAliases are the names that the flags of weir run have as labels, or in other tools.
-var runFlagAliases = map[string]string{"max": "max-replicas", "zero-after": "idle", "idle-timeout": "idle"}
-
 func newRunCommand(o server.Options) *cobra.Command {
 	var f runFlags
 	cmd := &cobra.Command{
@@ -99,8 +96,7 @@ func (f *runFlags) register(flags *pflag.FlagSet) {
 	flags.StringArrayVarP(&f.labels, "label", "l", nil, "a label or annotation, as `NAME=VALUE`; repeat it for more")
 	flags.BoolVarP(&f.verbose, "verbose", "v", false, "print the full logs of weir and fwatchdog")
 	flags.SetNormalizeFunc(func(_ *pflag.FlagSet, name string) pflag.NormalizedName {
-		name = strings.ReplaceAll(name, "_", "-")
-		return pflag.NormalizedName(cmp.Or(runFlagAliases[name], name))
+		return pflag.NormalizedName(strings.ReplaceAll(name, "_", "-"))
 	})
 }
 

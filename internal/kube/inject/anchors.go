@@ -3,7 +3,6 @@ package inject
 import (
 	"cmp"
 	"slices"
-	"strings"
 )
 
 // A change to a value with an anchor would also apply to its aliases. An alias that must have another value
@@ -51,35 +50,4 @@ func (e *textEditor) protectMergeKey(merged, old, want *node) {
 	} else if now == nil || slices.ContainsFunc(slices.Concat(merged.fields, now.fields), leaks) {
 		e.protectFromAnchorChanges(merged)
 	}
-}
-
-// undoLegacyMergeWrapper undoes what earlier releases wrote instead of a copy: they moved an anchor or alias, indented by two
-// more spaces, into the merge key of a new mapping with the changed fields. old is a mapping that only keeps
-// its first field. undone reports whether that is such a merge key.
-func (e *textEditor) undoLegacyMergeWrapper(old, key *node) (undone bool) {
-	first := old.written[0]
-	merged := first.value
-	switch {
-	case first.name != mergeKey || old.start != old.open || merged.kind != kindMapping || e.source[first.key.start:merged.start] != "<<: ":
-		return false
-	case old.flow && (merged.anchor != "" || merged.target != nil):
-		e.replaceText(old.start, merged.start, "")
-		e.replaceText(merged.end, old.end, "")
-		return true
-	case old.flow || merged.flow || merged.anchor == "":
-		return false
-	}
-	from, space := old.start, ""
-	if key != nil && strings.TrimSpace(e.source[key.end:old.start]) == ":" {
-		from, space = len(strings.TrimRight(e.source[:lineEnd(e.source, key.end)], "\r\n")), " "
-	}
-	e.replaceText(from, merged.start, space)
-	line := lineEnd(e.source, merged.start)
-	for ; line < merged.end; line = lineEnd(e.source, line) {
-		if strings.HasPrefix(e.source[line:], "  ") {
-			e.replaceText(line, line+2, "")
-		}
-	}
-	e.replaceText(line, lineEnd(e.source, old.end), "")
-	return true
 }

@@ -118,13 +118,11 @@ func (e *textEditor) changeMapping(old, want, key *node) {
 	}
 	wanted, had, written := fieldsByName(want.fields), fieldsByName(old.fields), fieldsByName(old.written)
 	var entries []entrySpan
-	kept := 0
 	for _, f := range old.written {
 		value := wanted[f.name]
 		// A field that only overrode a merge key is not needed any more.
 		deleted := f.name != mergeKey && (value == nil || value != f.value && equal(value, findField(old.inherited, f.name)))
 		if !deleted {
-			kept++
 			if value != nil {
 				e.changeValue(f.value, value, f.key, old.flow)
 			} else {
@@ -138,9 +136,6 @@ func (e *textEditor) changeMapping(old, want, key *node) {
 		if written[f.name] == nil && f.value != had[f.name] {
 			added.fields = append(added.fields, f)
 		}
-	}
-	if kept == 1 && !isBlock(added) && e.undoLegacyMergeWrapper(old, key) {
-		return
 	}
 	e.changeEntries(old, entries, added)
 }

@@ -42,10 +42,7 @@ func TestOneWriterGetsNoSleep(t *testing.T) {
 }
 
 func TestSleepOfOneWriterIsRepaired(t *testing.T) {
-	pairs := [][2]string{}
-	for _, name := range []string{"earlier", "anchors"} {
-		pairs = append(pairs, [2]string{readFile(t, "testdata/"+name+".yaml"), readFile(t, "testdata/"+name+".injected.yaml")})
-	}
+	pairs := [][2]string{{readFile(t, "testdata/earlier.yaml"), readFile(t, "testdata/earlier.injected.yaml")}}
 	for _, lifecycle := range []string{"", "lifecycle: {}", "lifecycle:", "lifecycle: {preStop: null, postStart: {exec: {}}}"} {
 		input := deployment("", "", "", web+";"+lifecycle)
 		injected, _ := must(t, Options{}, input)

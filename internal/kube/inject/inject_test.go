@@ -329,8 +329,8 @@ func TestSharedValues(t *testing.T) {
 // TestEarlierMergeKeys: weir 333e053 wrote the file, with merge keys in place of copies. Do not write it again.
 func TestEarlierMergeKeys(t *testing.T) {
 	injected, want := readFile(t, "testdata/anchors.injected.yaml"), readFile(t, "testdata/anchors.yaml")
-	if back, _ := must(t, Options{Remove: true}, injected); back != want {
-		t.Errorf("--remove gives\n%s\nwant\n%s", back, want)
+	if back, _ := must(t, Options{Remove: true}, injected); fmt.Sprint(objects(t, back)) != fmt.Sprint(objects(t, want)) {
+		t.Errorf("--remove gives\n%s\nwant the objects of\n%s", back, want)
 	}
 	if again, _ := must(t, Options{}, injected); again != injected {
 		t.Errorf("another run changes it to:\n%s", again)
