@@ -140,7 +140,7 @@ func TestGenerateErrors(t *testing.T) {
 		{"", "", 1, []string{"neither stack.yaml nor stack.yml exists in this directory: name the stack file with -f"}},
 		{"", "-f other.yml", 1, []string{"other.yml: no such file"}},
 		{"", "stack.yml", 1, []string{`unexpected argument "stack.yml": use -f`}},
-		{"", "-files x", 2, []string{"unknown flag: --files: see weir generate --help"}},
+		{"", "--files x", 2, []string{"unknown flag: --files: see weir generate --help"}},
 		{"functions: [", "", 1, []string{"stack.yaml:1: invalid YAML: "}},
 		{"functions: {}", "", 1, []string{"stack file stack.yaml contains no functions"}},
 		{head, "", 1, []string{"stack.yaml: no functions"}},
