@@ -2,6 +2,7 @@ package build
 
 import (
 	"context"
+	"path/filepath"
 	"sync"
 	"time"
 )
@@ -32,6 +33,7 @@ func (p *Project) Watch(ctx context.Context, server Server) {
 	running.Go(func() { p.prune(ctx, server.DirectoriesInUse) })
 	followed := map[*projectFunction]bool{}
 	var edits debouncer
+	release, _ := filepath.EvalSymlinks(p.dir)
 	for tick := time.Tick(stackInterval); ; {
 		for _, f := range p.allFunctions() {
 			if !followed[f] {
@@ -45,6 +47,13 @@ func (p *Project) Watch(ctx context.Context, server Server) {
 		case <-p.changed:
 			server.ApplyChanges()
 		case <-tick:
+			// No notification tells that a link above the project has moved.
+			if now, err := filepath.EvalSymlinks(p.dir); err == nil && now != release {
+				release = now
+				for f := range followed {
+					f.watcher.Hurry()
+				}
+			}
 			if !p.hasStackChanged(&edits) {
 				continue
 			}

@@ -6,19 +6,36 @@ import (
 	"fmt"
 	"io"
 	"io/fs"
+	"mime"
 	"os"
 	"path/filepath"
+	"slices"
+	"strings"
 	"syscall"
+
+	"github.com/weir-run/weir/internal/local/stack"
 )
 
 // MaxPrivateSize is the size up to which a file at the top of a folder is never shared, so that a build may edit it.
 const MaxPrivateSize = 1 << 20
 
-// Copies says where a build has its copy of each file, and what that looked like at first.
-type Copies map[entry]entry
+var sharedMediaTypes = []string{"image/", "audio/", "video/", "font/", "text/html", "text/css", "text/javascript", "application/pdf"}
 
-// Copier copies the folders of a Listing into one build. A file that has changed neither in the project nor in the
-// previous build becomes a hard link to that build's copy, which takes no space and hardly any time. No build links to
+// Copies says where a build has its copy of each file, and what that looked like at first.
+type Copies map[version]entry
+
+// version identifies the content of a file in the project.
+type version struct {
+	entry
+	changeTime int64
+}
+
+func (l *Listing) versionOf(path string) version {
+	return version{l.entries[path], l.changeTimes[path]}
+}
+
+// Copier copies the folders of a Listing into one build. A file that can be shared, and has changed neither in the project nor in the
+// previous build, becomes a hard link to that build's copy, which takes no space and hardly any time. No build links to
 // the project itself, because its handler could then change the user's file.
 type Copier struct {
 	Listing  *Listing
@@ -51,7 +68,7 @@ func (c *Copier) Copy(ctx context.Context, folder Folder, to string) error {
 		source, target := c.Listing.entries[path], filepath.Join(to, name)
 		if source.mode.IsDir() {
 			err = os.MkdirAll(target, 0o700)
-		} else if !c.link(source, target) {
+		} else if !c.link(c.Listing.versionOf(path), target) {
 			err = c.copyFile(root, path, target, canShare(name, source))
 		}
 		if err != nil {
@@ -61,20 +78,29 @@ func (c *Copier) Copy(ctx context.Context, folder Folder, to string) error {
 	return nil
 }
 
-// canShare reports whether two builds may have the same copy of a file. Two versions of a handler would damage a
-// database, because each keeps its journal in its own directory.
+// canShare reports whether two builds may have the same copy of a file. What one version of a handler writes into it or locks
+// would reach the other, so only files are shared that take long to copy: large ones, and pages and media, which come by the
+// thousand. Databases never are, because each version would keep its journal in its own directory.
 func canShare(name string, source entry) bool {
-	mayBeEdited := filepath.Dir(name) == "." && source.size <= MaxPrivateSize
-	return !mayBeEdited && !outputPatterns.Match(filepath.Base(name))
+	if source.size > MaxPrivateSize {
+		return !outputPatterns.Match(filepath.Base(name))
+	}
+	mediaType := mime.TypeByExtension(filepath.Ext(name))
+	hasType := func(prefix string) bool { return strings.HasPrefix(mediaType, prefix) }
+	return filepath.Dir(name) != "." && slices.ContainsFunc(sharedMediaTypes, hasType)
 }
 
-func (c *Copier) link(source entry, target string) (linked bool) {
+func (c *Copier) link(source version, target string) (linked bool) {
 	previous, exists := c.Previous[source]
 	if !exists {
 		return false
 	}
 	info, err := os.Lstat(previous.real)
-	if err != nil || fileEntry(previous.real, info) != previous || os.Link(previous.real, target) != nil {
+	if err != nil || fileEntry(previous.real, info) != previous {
+		return false
+	}
+	isOpenDatabase := source.size > MaxPrivateSize && stack.IsBeingWritten(previous.real)
+	if isOpenDatabase || os.Link(previous.real, target) != nil {
 		return false
 	}
 	c.Made[source] = fileEntry(target, info)
@@ -105,7 +131,7 @@ func (c *Copier) copyFile(root *os.Root, path, target string, shared bool) error
 	}
 	info, err = os.Lstat(target)
 	if err == nil && shared {
-		c.Made[source] = fileEntry(target, info)
+		c.Made[c.Listing.versionOf(path)] = fileEntry(target, info)
 	}
 	return err
 }

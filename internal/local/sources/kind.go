@@ -16,7 +16,7 @@ const (
 	kindOutput kind = iota
 	// kindData is a source other than code, such as a page, a table or a model.
 	kindData
-	// kindCode is a source even if Git ignores it, because a compiler writes it or it holds secrets.
+	// kindCode is a source even if Git ignores it, because a tool generates it or it holds secrets.
 	kindCode
 	// kindStack is the stack file, whose changes have their own way.
 	kindStack
@@ -27,12 +27,13 @@ const journalSuffix = ".journal"
 
 var (
 	outputPatterns = patterns(
-		"*.log", "*.log.*", "*.out", "*.err", "*.pid", "*.jsonl", "*.ndjson", "*"+journalSuffix, "log/", "logs/",
+		"*.log", "*.log.*", "*.out", "*.err", "*.pid", "*.jsonl", "*.ndjson", "*"+journalSuffix, "/log/", "/logs/",
 		"*.db", "*.sqlite", "*.sqlite3", "*.duckdb", "*.rdb", "*.aof", "*.mdb", "*-journal", "*-wal", "*-shm", "*.wal",
 		"*.tmp", ".coverage", ".cache/", ".idea/", ".vscode/",
 	)
 	codePatterns = patterns(
-		"*.py", "*.js", "*.mjs", "*.cjs", "*.ts", "*.css", "*.go", "*.sh", "*.rb", "*.php", "*.wasm", "*.so", "*.jar",
+		"*.py", "*.js", "*.mjs", "*.cjs", "*.ts", "*.css", "*.html", "*.go", "*.sh", "*.rb", "*.php", "*.wasm", "*.so", "*.node", "*.jar", "*.mo",
+		"requirements*.txt", "package*.json", ".npmrc", "go.mod", "go.sum", "go.work", "Dockerfile",
 		".env", ".env.*", "*.env", "*.local.*", "config.*", "settings.*", "secrets.*", "credentials.*",
 	)
 )
@@ -52,11 +53,12 @@ var (
 	}
 	// scratchPrefixes and scratchSuffixes are those of editors' locks and backups, and of unfinished downloads.
 	scratchPrefixes = []string{".#", ".~lock.", "~$"}
-	scratchSuffixes = []string{"~", "#", ".swp", ".swo", ".swx", ".kate-swp", ".crdownload"}
+	scratchSuffixes = []string{"~", ".swp", ".swo", ".swx", ".kate-swp", ".crdownload"}
 )
 
 func isScratch(name string) bool {
-	return slices.Contains(scratchNames, name) ||
+	isAutoSave := strings.HasPrefix(name, "#") && strings.HasSuffix(name, "#")
+	return isAutoSave || slices.Contains(scratchNames, name) ||
 		slices.ContainsFunc(scratchPrefixes, func(prefix string) bool { return strings.HasPrefix(name, prefix) }) ||
 		slices.ContainsFunc(scratchSuffixes, func(suffix string) bool { return strings.HasSuffix(name, suffix) })
 }
@@ -89,8 +91,8 @@ func (l *Listing) isOutput(path string) bool {
 			top = filepath.Clean(folder.Path)
 		}
 	}
-	// If Git ignores the whole folder, a tool generates it, as for a static site. Its files are sources nonetheless.
-	isGenerated := top != "." && l.ignored.MatchPath(top, l.entries[top].mode.IsDir())
+	// If Git ignores any name in the folder, a tool generates it, as for a static site. Its files are sources nonetheless.
+	isGenerated := l.ignored.Match(filepath.Join(top, "any name"))
 	if rule := l.ignored.MatchDetail(path); rule.Matched && !isGenerated {
 		return rule.Ignored
 	}

@@ -9,6 +9,7 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+	"syscall"
 
 	"github.com/git-pkgs/gitignore"
 
@@ -62,10 +63,13 @@ type Listing struct {
 	selection Selection
 	root      string // the project, without links
 	entries   map[string]entry
-	paths     map[Folder][]string // parents come before their content
-	errs      map[Folder]error
-	ignored   *gitignore.Matcher
-	own       []fs.FileInfo
+	// changeTimes tell a file from another one with the same size and modification time, as in reproducible archives. They
+	// start no build, because backups and indexers change them too.
+	changeTimes map[string]int64
+	paths       map[Folder][]string // parents come before their content
+	errs        map[Folder]error
+	ignored     *gitignore.Matcher
+	own         []fs.FileInfo
 	// linkTargets are the real paths to which the links in the folders lead.
 	linkTargets []string
 }
@@ -74,11 +78,12 @@ type Listing struct {
 // editors' files, installed packages, the project's secrets and weir's own files.
 func List(s Selection) *Listing {
 	l := &Listing{
-		selection: s,
-		entries:   map[string]entry{},
-		paths:     map[Folder][]string{},
-		errs:      map[Folder]error{},
-		ignored:   gitignore.New("", gitignore.MaxIgnoreFileSize(stack.MaxFileSize)),
+		selection:   s,
+		entries:     map[string]entry{},
+		changeTimes: map[string]int64{},
+		paths:       map[Folder][]string{},
+		errs:        map[Folder]error{},
+		ignored:     gitignore.New("", gitignore.MaxIgnoreFileSize(stack.MaxFileSize)),
 	}
 	for _, path := range s.Own {
 		if info, err := os.Stat(path); err == nil {
@@ -177,6 +182,7 @@ func (w *walker) add(path, real string, info fs.FileInfo) error {
 	switch {
 	case info.Mode().IsRegular():
 		l.entries[path] = fileEntry(real, info)
+		l.changeTimes[path] = changeTime(info.Sys().(*syscall.Stat_t))
 		l.paths[w.folder] = append(l.paths[w.folder], path)
 	case info.IsDir():
 		return w.addDirectory(path, real)

@@ -105,7 +105,7 @@ func TestWhatIsASource(t *testing.T) {
 		"handler.py": true, "page.html": true, "model.bin": true, "cities.csv": true, "package.json": true, "log/log.go": true,
 		"dist/main.js": true, ".env": true, "config.json": true, "out/server": true, "prices.db": true,
 		"nohup.out": false, "app.log.1": false, "logs/today": false, "results.jsonl": false, "answers.txt": false,
-		"shop.sqlite3": false, "shop.db-wal": false, "out/report.html": false, "sub/table.csv": false,
+		"shop.sqlite3": false, "shop.db-wal": false, "out/report.csv": false, "dist/index.html": true, "templates/logs/list.jinja": true, "sub/table.csv": false,
 	} {
 		if got := List(p.Selection).isSource("app/" + path); got != want {
 			t.Errorf("%s is a source: %t, want %t", path, got, want)
@@ -114,16 +114,18 @@ func TestWhatIsASource(t *testing.T) {
 }
 
 func TestGeneratedFolderHasSources(t *testing.T) {
-	p := newProject(t, ".gitignore", "app/\n", "app/index.html", "")
-	if l := List(p.Selection); !l.isSource("app/index.html") || l.isSource("app/build.log") {
-		t.Error("want the page to be a source, and the log not")
+	for _, ignore := range [][]string{{".gitignore", "app/"}, {".gitignore", "app/*\n!app/.gitkeep"}, {"app/.gitignore", "*"}} {
+		l := List(newProject(t, append(ignore, "app/logo.png", "")...).Selection)
+		if !l.isSource("app/logo.png") || l.isSource("app/build.log") {
+			t.Errorf("%q: want the picture to be a source, and the log not", ignore)
+		}
 	}
 }
 
 func TestBuildGetsOnlyFilesOfTheProject(t *testing.T) {
 	outside := newProject(t, "secret", "")
 	p := newProject(t, ".gitignore", "*.bin\n", "lib/util.py", "", "app/handler.py", "", "app/model.bin", "", "app/shop.db", "",
-		"app/.handler.py.swp", "", "app/.git/HEAD", "", "app/node_modules/a/index.js", "", "app/env/pyvenv.cfg", "",
+		"app/.handler.py.swp", "", "app/#handler.py#", "", "app/C#/a", "", "app/.git/HEAD", "", "app/node_modules/a/index.js", "", "app/env/pyvenv.cfg", "",
 		"app/build/image", "", "app/weir.txt", "", "app/data/call", "")
 	p.Own = []string{p.path("app/weir.txt"), p.path("app/data"), p.path("missing")}
 	for name, target := range map[string]string{
@@ -139,7 +141,7 @@ func TestBuildGetsOnlyFilesOfTheProject(t *testing.T) {
 	defer socket.Close()
 
 	dir, c := p.build(nil)
-	if got, want := filesIn(dir), []string{"absolute.py", "handler.py", "model.bin", "relative/util.py", "shop.db"}; !slices.Equal(got, want) {
+	if got, want := filesIn(dir), []string{"C#/a", "absolute.py", "handler.py", "model.bin", "relative/util.py", "shop.db"}; !slices.Equal(got, want) {
 		t.Errorf("got %q, want %q", got, want)
 	}
 	if notes := strings.Join(c.Listing.Skipped, "\n"); !strings.Contains(notes, `"app/secret" is left out: it links to a place outside`) || strings.Contains(notes, "dangling") {
@@ -149,11 +151,16 @@ func TestBuildGetsOnlyFilesOfTheProject(t *testing.T) {
 
 func TestBuildsShareOnlyUnchangedFiles(t *testing.T) {
 	large := strings.Repeat("x", MaxPrivateSize+1)
-	p := newProject(t, "app/model.bin", large, "app/images/a.png", "a", "app/go.mod", "", "app/shop.db", large,
-		"app/sub/edited", "old", "app/sub/written", "old")
+	p := newProject(t, "app/model.bin", large, "app/images/a.png", "a", "app/index.js", "", "app/shop.db", large,
+		"app/index/.lock", "", "app/data/rates.json", "{}", "app/sub/edited.html", "old", "app/sub/written.html", "old")
 	first, c := p.build(nil)
-	p.write("app/sub/edited", "newer")
-	p.must(os.WriteFile(filepath.Join(first, "sub/written"), []byte("by the handler"), 0o600))
+	before := List(p.Selection)
+	programtest.Eventually(t, "a page is replaced by one with the same size and time", func() bool {
+		p.write("app/sub/edited.html", "new")
+		p.must(os.Chtimes(p.path("app/sub/edited.html"), time.Time{}, time.Unix(0, before.entries["app/sub/edited.html"].modTime)))
+		return List(p.Selection).versionOf("app/sub/edited.html") != before.versionOf("app/sub/edited.html")
+	})
+	p.must(os.WriteFile(filepath.Join(first, "sub/written.html"), []byte("by the handler"), 0o600))
 	second, c := p.build(c.Made)
 	p.must(os.RemoveAll(first))
 	third, _ := p.build(c.Made)
@@ -163,7 +170,9 @@ func TestBuildsShareOnlyUnchangedFiles(t *testing.T) {
 		infoB, _ := os.Stat(b)
 		return os.SameFile(infoA, infoB)
 	}
-	for name, want := range map[string]bool{"model.bin": true, "images/a.png": true, "go.mod": false, "shop.db": false} {
+	for name, want := range map[string]bool{
+		"model.bin": true, "images/a.png": true, "index.js": false, "shop.db": false, "index/.lock": false, "data/rates.json": false,
+	} {
 		if got := isSame(filepath.Join(second, name), filepath.Join(third, name)); got != want {
 			t.Errorf("%s is shared: %t, want %t", name, got, want)
 		}
@@ -171,7 +180,7 @@ func TestBuildsShareOnlyUnchangedFiles(t *testing.T) {
 			t.Errorf("the handler can change %s in the project", name)
 		}
 	}
-	for name, want := range map[string]string{"sub/edited": "newer", "sub/written": "old"} {
+	for name, want := range map[string]string{"sub/edited.html": "new", "sub/written.html": "old"} {
 		if got, _ := os.ReadFile(filepath.Join(second, name)); string(got) != want {
 			t.Errorf("%s has %q, want %q", name, got, want)
 		}
@@ -251,8 +260,11 @@ func TestCodeDoesNotWaitForFilesThatNeverRest(t *testing.T) {
 	if look("app/handler.py", "1") || look("app/1.jpg", "") {
 		t.Error("a build begins while files arrive")
 	}
-	w.urgentAt = w.urgentAt.Add(-maxRestWait)
-	if !look("app/2.jpg", "") {
-		t.Error("the code still waits")
+	w.codeAt = w.codeAt.Add(-maxRestWait)
+	if look("app/2.jpg", "") {
+		t.Error("a build begins in the middle of an upload")
+	}
+	if !look("app/2.jpg", "more") {
+		t.Error("the code still waits for a file that keeps changing")
 	}
 }

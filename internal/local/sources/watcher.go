@@ -15,9 +15,11 @@ import (
 
 const (
 	// restTime is how long sources must stay the same before a build, because one edit may write several files.
-	restTime = 200 * time.Millisecond
-	// maxRestWait is how long changed code or settings wait for other files to rest.
+	restTime = 300 * time.Millisecond
+	// maxRestWait is how long changed code or settings wait for other files to rest. Code waits for up to maxCopyWait while
+	// files come or go, because a generator or an upload is then under way.
 	maxRestWait = 2 * time.Second
+	maxCopyWait = time.Minute
 	// minLookInterval is the time between two looks without a notification. It grows by lookIntervalPerEntry for each
 	// file of the project, so that looking takes about 0.5 % of a processor.
 	minLookInterval      = time.Second
@@ -48,9 +50,10 @@ type Watcher struct {
 
 	last, built *Listing
 	unfinished  []string // real paths
-	// resting is false while files keep changing. urgentAt is when code or settings last changed during that time.
-	resting  bool
-	urgentAt time.Time
+	// resting is false while files keep changing. During that time, code has last changed at codeAt, and Hurry was
+	// first called at hurriedAt.
+	resting           bool
+	codeAt, hurriedAt time.Time
 
 	hurried  chan struct{}
 	notified chan struct{}
@@ -109,7 +112,7 @@ func (w *Watcher) Wait(ctx context.Context) bool {
 		case <-regular:
 			return true
 		case <-w.hurried:
-			w.urgentAt = cmp.Or(w.urgentAt, time.Now())
+			w.hurriedAt = cmp.Or(w.hurriedAt, time.Now())
 			return true
 		case <-closing:
 			if slices.ContainsFunc(w.unfinished, func(path string) bool { return !stack.IsBeingWritten(path) }) {
@@ -153,15 +156,23 @@ func (w *Watcher) Look(s Selection) (now *Listing, changes Changes, ready bool) 
 	}
 	recent := w.changesSince(previous).Sources
 	if slices.ContainsFunc(recent, func(path string) bool { return now.kindOf(path) == kindCode }) {
-		w.urgentAt = time.Now()
+		w.codeAt = time.Now()
 	}
 	w.resting = len(recent) == 0 && !hasNewWatches // a file may have come between the listing and the watch
-	isOverdue := !w.urgentAt.IsZero() && time.Since(w.urgentAt) >= maxRestWait
-	ready = len(recent) == 0 || isOverdue
+	codeWait := maxRestWait
+	if slices.ContainsFunc(recent, func(path string) bool { return now.Has(path) != previous.Has(path) }) {
+		codeWait = maxCopyWait
+	}
+	ready = len(recent) == 0 || hasWaited(w.codeAt, codeWait) || hasWaited(w.hurriedAt, maxRestWait)
 	if ready {
-		w.urgentAt = time.Time{}
+		w.codeAt = time.Time{}
+		w.hurriedAt = time.Time{}
 	}
 	return now, changes, ready
+}
+
+func hasWaited(since time.Time, wait time.Duration) bool {
+	return !since.IsZero() && time.Since(since) >= wait
 }
 
 // MarkBuilt makes the last look the one with which later ones are compared.
