@@ -18,7 +18,7 @@ const (
 )
 
 func headerDoubt(upper, lower sampleRow) error {
-	return fmt.Errorf("line %d could be a title or the header: add --header-line %[1]d if it is the header, or --header-line %d if that line is; if the file has no header, name its columns with --columns", upper.line, lower.line)
+	return fmt.Errorf("line %d could be a title or the header: add --header-line %[1]d if it is the header, or else the header's line, such as --header-line %d; if the file has no header, name its columns with --columns", upper.line, lower.line)
 }
 
 // findHeader returns the separator and the header, which is the first line if the table has no rows.
@@ -57,7 +57,8 @@ func isOneColumn(rows []sampleRow, separator byte) bool {
 		return false
 	}
 	isUneven := slices.ContainsFunc(rows, func(r sampleRow) bool { return filledWidth(r.cells) > len(rows[i].cells) })
-	if isUneven && (mayBeText || rows[i].isSpaced()) {
+	isProse := 2*count(rows[i:], sampleRow.isSpaced) > count(rows[i:], sampleRow.hasSeveralCells)
+	if isUneven && (mayBeText || isProse) {
 		return true
 	}
 	return count(rows[1:], sampleRow.isUndivided) >= count(rows[i:], sampleRow.hasSeveralCells)

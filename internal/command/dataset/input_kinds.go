@@ -12,7 +12,7 @@ type cellKind int
 const (
 	kindEmpty cellKind = iota
 	kindWords          // no digit
-	kindCode           // digits and other characters, as in Q1 or a date
+	kindCode           // digits and other characters, as in Q1 or a date, or a mail address
 	kindNumber
 	kindYear
 	kindCount
@@ -28,7 +28,7 @@ func kindOf(cell string) cellKind {
 	switch {
 	case cell == "":
 		return kindEmpty
-	case !strings.ContainsAny(cell, "0123456789"):
+	case !strings.ContainsAny(cell, "0123456789@"):
 		return kindWords
 	case yearPattern.MatchString(cell):
 		return kindYear

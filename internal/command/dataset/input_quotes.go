@@ -38,10 +38,14 @@ func (in *rowReader) checkJoinedLines(row []byte) error {
 	}
 	// Among many cells of several lines, some have the right number of commas by chance. Only IDs are evidence there.
 	mayBeChance := in.hasMultilineCells && !kindOf(cells[0]).hasDigits()
+	// The lines of a letter or poem end with commas, which gives the first one a cell too many.
+	isLetter := separators(first) >= len(cells) && first[len(first)-1] == in.separator
 	var lines, rows int
 	for line := range bytes.FieldsFuncSeq(rest, func(c rune) bool { return c == '\n' }) {
 		lines++
-		if separators(line) == len(cells)-1 && isLikeRow(strings.Split(string(line), string(in.separator)), cells) {
+		isCode := line[0] == ' ' && first[0] != ' '
+		isText := isCode || isLetter && line[len(line)-1] == in.separator
+		if separators(line) == len(cells)-1 && !isText && isLikeRow(strings.Split(string(line), string(in.separator)), cells) {
 			rows++
 		}
 	}

@@ -12,6 +12,8 @@ func TestOpenQuoteSwallowsNoRows(t *testing.T) {
 	for _, table := range []string{
 		"id,stars,title\nr1,4,\"Best buy\nr2,5,Good\nr3,4,Monitor 27\"\n",
 		"name,title\nAl,\"Best buy\nBo,Monitor 27\"\n",
+		"name,note\nAl,\"Best buy\nBo,\nCy,\nDi,27\"\n",
+		"id,title,note\n1,\"Best buy,\n2,Good,\n3,Monitor 27\",\n",
 		"title,stars\n\"Best buy,4\nGood,5\n\nMonitor 27\",3\n",
 		"id,title,stars\n1,\"Best buy,4\n2,Monitor 27\",3\n",
 	} {
@@ -51,6 +53,10 @@ func TestCellsOfSeveralLinesStayValid(t *testing.T) {
 	} {
 		text, _ := json.Marshal(cell)
 		checkFile(t, "a", "id,text\n1,\""+cell+"\"", FormatCSV, fmt.Sprintf(`2:{"id":"1","text":%s}`, text))
+	}
+	for _, cell := range []string{"Dear Bob,\n\nThanks a lot,\nBest regards,\nAda", "def add(a,b):\n    return sum([a,b])", "[\n  1,\n  2,\n  3\n]"} {
+		text, _ := json.Marshal(cell)
+		checkFile(t, "a", "name,text\nHi,\""+cell+"\"", FormatCSV, fmt.Sprintf(`2:{"name":"Hi","text":%s}`, text))
 	}
 	checkFile(t, "a", "name,address\nAl,\"Main St\nRome, IT\"\nBo,\"Elm St\nOslo,NO\"", FormatCSV,
 		`2:{"name":"Al","address":"Main St\nRome, IT"}|3:{"name":"Bo","address":"Elm St\nOslo,NO"}`)

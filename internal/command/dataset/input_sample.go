@@ -128,10 +128,13 @@ type sampleRow struct {
 	followsEmptyRow  bool
 }
 
-// hasSeveralCells is also true for a single name after an empty corner, which is how pandas writes one column.
+// hasSeveralCells is also true for a single name after an empty corner, which is how pandas writes one column beside its index.
 func (r sampleRow) hasSeveralCells() bool {
 	width := filledWidth(r.cells)
-	return width == 2 || width > 2 && filledWidth(r.cells[:width-1]) > 0
+	if width <= 2 {
+		return width == 2
+	}
+	return width == len(r.cells) || filledWidth(r.cells[:width-1]) > 0
 }
 
 func (r sampleRow) isUndivided() bool { return len(r.cells) == 1 }

@@ -59,10 +59,17 @@ func TestHeaderInDoubtIsRefused(t *testing.T) {
 		"item,price\n\nTea,free\nJam,3":                                                    "--header-line 1",
 		"my tags\na;b;c\nd;e\nf;g;h":                                                       "--header-line 1",
 		"text\ngood\n\nx|y\nbad\nfine":                                                     "--header-line",
-		"1,Al\n2,Bo":                                                                       "--columns",
+		"# exported\n# by tool, v2\nid,name,x\n1,a,b\n2,b,c":                               "--header-line 3",
+		"Department,Sales\n\nName,Email\nAda,ada@x.org\nBob,bob@x.org":                     "--header-line 3",
+		"1,Al\n2,Bo": "--columns",
 	} {
 		checkFile(t, "table", input, FormatCSV, "!"+want)
 	}
+}
+
+func TestHeaderMayNameOnlyItsLastColumn(t *testing.T) {
+	checkFile(t, "table", ",,total\nAda,Rome,1\nBob,Oslo,2", FormatCSV,
+		`2:{"column1":"Ada","column2":"Rome","total":"1"}|3:{"column1":"Bob","column2":"Oslo","total":"2"}`)
 }
 
 func TestEmptyLineInATableDropsNoRecord(t *testing.T) {
