@@ -728,16 +728,12 @@ components:
       allOf:
         - $ref: "#/components/schemas/Call"
         - type: object
-          required: [number, place, bodySize]
+          required: [number, bodySize]
           properties:
             number:
               type: integer
               format: int64
               description: The position among the dead letters.
-            place:
-              type: integer
-              format: int64
-              description: The same value as `number`, for older clients.
             method:
               type: string
               description: The method of the request.
