@@ -217,6 +217,7 @@ func (b bigPods) Watch(context.Context, metav1.ListOptions) (watch.Interface, er
 func heap() (held uint64) {
 	var m runtime.MemStats
 	runtime.GC()
+	runtime.GC() // a sync.Pool keeps its items through one collection
 	runtime.ReadMemStats(&m)
 	return m.HeapAlloc
 }

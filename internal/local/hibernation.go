@@ -62,7 +62,6 @@ func (p *Provider) recordSleepEvent(r *replica, e contract.Event) {
 	e.Text = fmt.Sprintf("%.300s", e.Text)
 	switch e.Kind {
 	case contract.EventServing:
-		r.warnOfIgnoredSchedule()
 		r.sleep.kept, r.sleep.message, h.StopReason, news = true, "", "", false
 		r.workload.bumpVersion() // the autoscaler may have just decided to stop it
 	case contract.EventHibernated:

@@ -78,7 +78,7 @@ type Provider struct {
 	done      chan struct{} // closed when the context of Run ends
 	forceStop chan struct{} // closed by ForceStop
 
-	minTrialPatience time.Duration // tests shorten it
+	minTrialPatience, maxWatchdogSilence time.Duration // tests shorten them
 
 	tempDir        instanceDir  // has the temporary directories of the fwatchdogs
 	secretsDir     *instanceDir // has the links to the secrets; nil without Config.CacheDir
@@ -137,7 +137,7 @@ func New(cfg Config) (*Provider, error) {
 		cfg: cfg, id: hex.EncodeToString(random), fwatchdog: fwatchdog,
 		functions: map[function.Ref]*workload{}, first: s, stackStatus: function.StackStatus{Unbuilt: s.unbuilt},
 		done: make(chan struct{}), forceStop: make(chan struct{}),
-		minTrialPatience: minTrialPatience,
+		minTrialPatience: minTrialPatience, maxWatchdogSilence: maxWatchdogSilence,
 	}
 	p.cfg.Uses = func() map[function.Ref]autoscaler.Usage { return p.usageWithPendingStops(cfg.Uses()) }
 	p.tempDir.parent, p.secretsDir = cfg.TempDir, newSecretsDir(cfg.CacheDir)

@@ -77,7 +77,6 @@ func (s *watchdogSession) readStderr(line string) {
 	if isMarked {
 		source = sourceWatchdog
 	}
-	s.readLegacyEvent(line)
 	s.copyLine(line, source)
 	if strings.Contains(line, "ddress already in use") || strings.Contains(line, "EADDRINUSE") {
 		s.r.sawAddrInUse.Store(true)

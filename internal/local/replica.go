@@ -39,6 +39,9 @@ const (
 // anyway.
 const listenTimeout = time.Second
 
+// maxWatchdogSilence is far longer than fwatchdog needs for its first events.
+const maxWatchdogSilence = 10 * time.Second
+
 // forceStopTime is how long a replica may still take to stop after ForceStop. A wrapper such as npx can double
 // one Ctrl-C, and most programs need no longer.
 const forceStopTime = time.Second
@@ -270,7 +273,9 @@ func (r *replica) runProcess() error {
 	}
 	p.setProcess(r, uid, start)
 	start.mu.Unlock()
+	silence := time.AfterFunc(p.maxWatchdogSilence, r.warnOfOldWatchdog)
 	r.waitForExit(process, start, ports)
+	silence.Stop()
 	process.finish()
 	// The kernel counts the kills of all replicas together. weir's count may include an old kill of some worker, and
 	// fwatchdog's a recent one of a neighbor, so an exit is called an OOM kill only if both agree.
@@ -286,6 +291,17 @@ func (r *replica) runProcess() error {
 		p.limitReplicasAfterPortConflict(r)
 	}
 	return exit
+}
+
+// warnOfOldWatchdog is called when a process has run for maxWatchdogSilence.
+func (r *replica) warnOfOldWatchdog() {
+	p := r.workload.provider
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if r.hasProcess() && !r.reservation.acceptsControlMessages() {
+		p.Event(r.def.ref, function.Event{Warning: true, Reason: "OldWatchdog", Message: fmt.Sprintf(
+			"%s: %s does not talk to weir, so it is probably too old. Install the fwatchdog that belongs to this weir", r.name, p.fwatchdog)})
+	}
 }
 
 // hasServed reports whether the gateway has got a response from a process that was no failure.
@@ -346,7 +362,7 @@ func (r *replica) waitForExit(process *watchdogProcess, start *watchdogSession, 
 	}
 }
 
-// terminate sends contract.ControlStop or ControlKill. A legacy fwatchdog gets SIGTERM for each.
+// terminate sends contract.ControlStop or ControlKill. A fwatchdog that does not take them yet gets SIGTERM for each.
 func (r *replica) terminate(process *watchdogProcess, kind string) {
 	r.workload.provider.mu.Lock()
 	defer r.workload.provider.mu.Unlock()

@@ -205,7 +205,7 @@ func (s *memoryReservation) markAsleep() {
 	}
 }
 
-// onExit notices an OOM kill that fwatchdog has not reported, because it is a legacy one, or was the victim. It takes
+// onExit notices an OOM kill that fwatchdog has not reported, because it was the victim. It takes
 // the lock itself. It reports whether the kernel has counted a kill that no other exit explains.
 func (sc *scheduler) onExit(r *replica, code int) (counted bool) {
 	if code != 128+int(syscall.SIGKILL) {

@@ -475,24 +475,3 @@ func TestPreemptionWaitsForTheAnswer(t *testing.T) {
 		app.expect("after its answer", capacity.PhaseStopping, admissionNotWaiting, warmupDone)
 	})
 }
-
-func TestLegacyWatchdogIsPreemptedWithoutAnAnswer(t *testing.T) {
-	simulate(t, func(t *testing.T, sim *simulation) {
-		sim.cfg.MaxReplicas = 1
-		app := sim.queue("app")
-		sim.roundAfter(0)
-		<-app.mayStart
-		app.serveRequest()
-		sim.roundAfter(time.Second)
-		sim.queue("always")
-		sim.roundAfter(legacyIdleTime - instant)
-		if !app.described().InUse {
-			t.Error("it is idle before it could report work")
-		}
-		sim.roundAfter(instant)
-		sim.roundAfter(0) // holds new requests back
-		sim.roundAfter(0)
-		app.expectMessages()
-		app.expect("after legacyIdleTime", capacity.PhaseStopping, admissionNotWaiting, warmupDone)
-	})
-}

@@ -5,7 +5,6 @@ import (
 	"time"
 
 	"github.com/weir-run/weir/internal/base/contract"
-	"github.com/weir-run/weir/internal/base/function"
 )
 
 // fwatchdog hibernates a handler by itself, so it must know the idle times of weir/schedule. Callers hold the Provider's mu.
@@ -44,12 +43,4 @@ func (r *replica) hibernateAfter() time.Duration {
 		return r.def.hibernateAfter
 	}
 	return cmp.Or(r.reservation.idleTime, r.def.hibernateAfter)
-}
-
-// warnOfIgnoredSchedule is called when a handler that may hibernate has started.
-func (r *replica) warnOfIgnoredSchedule() {
-	if r.workload.def.hasScheduledIdleTimeouts() && !r.reservation.acceptsControlMessages() {
-		r.workload.provider.Event(r.def.ref, function.Event{Warning: true, Reason: "BadSetting",
-			Message: "the idle times of weir/schedule do not apply to hibernation, because fwatchdog is too old: update it"})
-	}
 }

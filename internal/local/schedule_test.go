@@ -9,11 +9,9 @@ import (
 func TestWarningsThatHibernationIgnoresTheSchedule(t *testing.T) {
 	t.Parallel()
 	const ignored = "the idle times of weir/schedule do not apply to hibernation, because "
-	for name, c := range map[string]struct{ environment, wrapper, want string }{
+	for name, c := range map[string]struct{ environment, want string }{
 		"it applies":    {},
 		"own idle time": {environment: "handler_idle_timeout: 1h", want: "handler_idle_timeout is set"},
-		// Such a fwatchdog has events, but does not say that it accepts control messages.
-		"legacy fwatchdog": {wrapper: `echo '{"kind": "serving"}' >&3; unset WEIR_PARENT_PIPE; exec 3<&-`, want: "fwatchdog is too old"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
@@ -23,7 +21,6 @@ func TestWarningsThatHibernationIgnoresTheSchedule(t *testing.T) {
     environment: {mode: http, handler_sleep: hibernate, `+c.environment+`}
     annotations: {weir/zero: "true", weir/schedule: '{"Default":{"ScaleDownTimeout":[{"Time":"00:00","Value":3600}]}}'}
 `)
-			s.wrapFwatchdog(c.wrapper)
 			s.open().scale("f", 1)
 			s.waitServing(1)
 			s.stop()

@@ -208,9 +208,6 @@ func isIdleEnoughToPreempt(lastUse, now time.Time) bool {
 	return now.Sub(lastUse) >= contract.MinIdleBeforePreempt
 }
 
-// legacyIdleTime is how long a fwatchdog without control messages needs to report background work.
-const legacyIdleTime = 11 * time.Second
-
 // inUse reports whether it is pointless to preempt w, or the functions that need it.
 func (sc *scheduler) inUse(w *workload, now time.Time) bool {
 	use := w.withoutHeldRequests(sc.uses[w.def.ref])
@@ -222,7 +219,7 @@ func (sc *scheduler) inUse(w *workload, now time.Time) bool {
 		if s.start.awaitsFirstRequest() || s.replica.work != "" && (!s.acceptsControlMessages() || now.Sub(w.memory.declinedAt) < busyPreemptionBackoff) {
 			return true
 		}
-		if s.phase.Awake() && !s.acceptsControlMessages() && (s.replica.def.hibernateAfter > 0 || now.Sub(w.lastUse(use)) < legacyIdleTime) {
+		if s.phase.Awake() && !s.acceptsControlMessages() { // it is starting
 			return true
 		}
 	}

@@ -51,7 +51,6 @@ type watchdogSession struct {
 	namesOwnPort bool     // its output has named a port of weir run
 	unusable     string   // of the last EventSlowStart
 	elsewhere    string   // likewise
-	stopReason   string   // of the last EventStopping, for completeLegacyEvent
 	failures     []string // messages that are to be printed when their line arrives
 }
 
@@ -66,7 +65,7 @@ func (s *watchdogSession) readEvents(fd uintptr) (ended bool) {
 		s.hasEvents, s.partial = true, lines[len(lines)-1]
 		for _, line := range lines[:len(lines)-1] {
 			if e := (contract.Event{}); json.Unmarshal(line, &e) == nil {
-				s.handleEvent(s.completeLegacyEvent(e))
+				s.handleEvent(e)
 			}
 		}
 	}
@@ -146,7 +145,7 @@ func (s *watchdogSession) handleEvent(e contract.Event) {
 
 // notListeningText describes a handler that runs, but does not serve. The caller holds mu.
 func (s *watchdogSession) notListeningText(waited time.Duration) string {
-	if s.elsewhere != "" && s.given == 0 { // a legacy fwatchdog also sends it without upstream_url
+	if s.elsewhere != "" {
 		return fmt.Sprintf("the server listens only at %.200s after %s, not at its %s. Unless it is still starting, remove that setting, so that weir finds the port",
 			s.elsewhere, waited, contract.SettingName("upstream_url"))
 	}

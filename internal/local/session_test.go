@@ -7,6 +7,7 @@ import (
 	"strconv"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/weir-run/weir/internal/base/function"
 	"github.com/weir-run/weir/test/support/programtest"
@@ -62,20 +63,15 @@ func TestCrashAfterHarmlessPortWarning(t *testing.T) {
 	for name, c := range map[string]struct {
 		script, environment string
 		replicas            int
-		legacy              bool
 	}{
 		"before it listens": {script: complain + serve, replicas: 2},
 		"after it listens":  {script: serve + complain, replicas: 2},
 		"upstream_url":      {script: complain + serve, environment: "upstream_url: 'http://127.0.0.1:$PORT'", replicas: 2},
 		"on another port":   {script: complain + "$SERVER " + programtest.FreeAddr(t) + "; ", replicas: 1},
-		"legacy fwatchdog":  {script: complain + serve, replicas: 2, legacy: true},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			s := newScriptFixture(t, c.script+"exit 3", c.environment)
-			if c.legacy {
-				s.wrapFwatchdog("unset WEIR_PARENT_PIPE; exec 3<&-")
-			}
 			s.open().scale("f", c.replicas)
 			words := strings.Fields(s.get(s.waitServing(c.replicas)[0].Addr, "/"))
 			pid, err := strconv.Atoi(words[len(words)-1])
@@ -88,6 +84,15 @@ func TestCrashAfterHarmlessPortWarning(t *testing.T) {
 			}
 		})
 	}
+}
+
+func TestOldWatchdogIsNamed(t *testing.T) {
+	t.Parallel()
+	s := newScriptFixture(t, serveAtPort, "")
+	s.wrapFwatchdog("unset WEIR_PARENT_PIPE; exec 3<&-")
+	s.open().maxWatchdogSilence = time.Millisecond
+	s.scale("f", 1)
+	programtest.Eventually(t, "weir warns", func() bool { return strings.Contains(s.log.String(), "probably too old") })
 }
 
 func TestFailedStartAfterWarningThatAnotherReplicaSurvives(t *testing.T) {

@@ -38,8 +38,7 @@ func TestSlowStartWithUnixSocket(t *testing.T) {
 func TestLongStartWithAnotherListener(t *testing.T) {
 	t.Parallel()
 	for name, c := range map[string]struct{ environment, port, elsewhere, want string }{
-		"side port":                       {upstreamAtPort, "0", "http://127.0.0.1:7000", "listens only at http://127.0.0.1:7000"},
-		"Unix socket of legacy fwatchdog": {"", "1", "unix:///control", "has opened no port"},
+		"side port": {upstreamAtPort, "0", "http://127.0.0.1:7000", "listens only at http://127.0.0.1:7000"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()

@@ -5,9 +5,6 @@ import "fmt"
 // FormatFreedMemory writes the sizes of an EventHibernated for people, such as "26 of 348 MiB".
 func FormatFreedMemory(bytes, total int64) string {
 	const mib = 1 << 20
-	if total < bytes { // an older fwatchdog reports no total
-		return fmt.Sprintf("%.1f MiB", float64(bytes)/mib)
-	}
 	decimals := 0
 	if total < 10*mib {
 		decimals = 1

@@ -15,7 +15,7 @@ type Hibernation struct {
 	// Replicas is how many hibernate now, and FreedBytes the memory that they have freed.
 	Replicas   int   `json:"replicas"`
 	FreedBytes int64 `json:"freedBytes"`
-	// TotalBytes is what they had before, without mapped files. It is 0 with an older fwatchdog.
+	// TotalBytes is what they had before, without mapped files.
 	TotalBytes int64 `json:"totalBytes"`
 	// Wakes counts the ends of hibernations. They have taken WakeSeconds together.
 	Wakes           uint64  `json:"wakes"`

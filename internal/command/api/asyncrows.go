@@ -18,7 +18,7 @@ type Row struct {
 	IsProblem bool   `json:"isProblem,omitempty"`
 }
 
-// Rows describes the calls of the function with this name. s may come from an older weir.
+// Rows describes the calls of the function with this name.
 func (s AsyncStatus) Rows(name string) (rows []Row) {
 	add := func(applies bool, label, text string) {
 		if applies {

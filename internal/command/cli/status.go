@@ -96,12 +96,12 @@ func statusDocument(f client.Function, d *client.Description) (jsonFields map[st
 	return d.JSON
 }
 
-// explainReplicas explains the number of replicas. An older weir has no summary.
+// explainReplicas explains the number of replicas.
 func explainReplicas(d *client.Description) string {
 	if hasAbortedStart(d) { // the autoscaler takes that for a change by a user
 		return "the last start has failed: scaled to zero until the next request"
 	}
-	return cmp.Or(d.Autoscaling.Summary, d.Autoscaling.Why, "no decision yet")
+	return cmp.Or(d.Autoscaling.Summary, "no decision yet")
 }
 
 // startProblem says why replicas do not start, or returns "".
@@ -226,9 +226,6 @@ func statusDetails(f client.Function, d *client.Description) *table {
 	}
 	for _, row := range d.Async.Rows(f.Name) {
 		t.addField(row.Label, row.Text)
-	}
-	if e.Backlog > 0 && d.Async.Calls.Queued == 0 { // an older weir has only this number
-		t.addField("Waiting calls", strconv.Itoa(e.Backlog))
 	}
 	t.addField("URL", f.Client.URL+"/function/"+f.Name)
 	if e.Why != explainReplicas(d) {

@@ -41,7 +41,7 @@ func unusableCacheError(err error) error {
 func alreadyRunningError(file, pidPath string) error {
 	text, _ := os.ReadFile(pidPath)
 	pid, err := strconv.Atoi(string(text))
-	if err != nil { // an older version writes no such file
+	if err != nil { // the other weir has not written it yet
 		return fmt.Errorf("weir up is already running for %s: use that one, or stop it first", file)
 	}
 	return fmt.Errorf("weir up is already running for %s as process %d: use that one, or stop it with kill %d", file, pid, pid)

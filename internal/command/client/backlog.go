@@ -13,9 +13,6 @@ import (
 // BacklogSnapshot returns what the function has in the store now.
 func (f Function) BacklogSnapshot(ctx context.Context) (e queue.BacklogSnapshot, err error) {
 	err = f.Client.get(ctx, "/system/async-backlog?function="+url.QueryEscape(f.Name), &e)
-	if HasStatus(err, http.StatusNotFound) {
-		err = fmt.Errorf("the weir at %s is too old to change all calls at once: update it, or give the IDs", f.Client.URL)
-	}
 	return e, err
 }
 

@@ -3,7 +3,6 @@ package client
 
 import (
 	"bytes"
-	"cmp"
 	"context"
 	"crypto/tls"
 	"crypto/x509"
@@ -224,7 +223,7 @@ func (c *Client) errorOf(response *http.Response) error {
 		return errors.New(text)
 	}
 	e := &Error{Status: response.StatusCode, Text: strings.TrimSpace(string(text))}
-	e.Code = cmp.Or(response.Header.Get(contract.HeaderError), legacyErrorCode(e))
+	e.Code = response.Header.Get(contract.HeaderError)
 	return e
 }
 

@@ -33,11 +33,6 @@ func TestErrorCodeDoesNotDependOnText(t *testing.T) {
 	}{
 		{503, "stopped", "other words", contract.ErrorFunctionStopped},
 		{503, "queue_away", "weir has no queue at the moment", "queue_away"},
-		// An older weir sends no code.
-		{503, "", "function f.default: it was stopped by its owner (weir/stopped)", contract.ErrorFunctionStopped},
-		{503, "", "weir has no queue for asynchronous calls, because neither WEIR_DATA_DIR nor WEIR_NATS_URL is set", contract.ErrorNoQueue},
-		{404, "", "no such dead letter: it was sent again or deleted, or the call did not fail", contract.ErrorNoDeadLetter},
-		{404, "", `no such call: "no such dead letter"`, ""},
 	} {
 		if err := functionAt(t, c.status, c.code, c.text).Wake(t.Context()); !HasCode(err, c.want) || err.Error() != c.text {
 			t.Errorf("a response with code %q and text %q gives %#v, want the code %q", c.code, c.text, err, c.want)
@@ -48,7 +43,6 @@ func TestErrorCodeDoesNotDependOnText(t *testing.T) {
 func TestLogEndsWithItsError(t *testing.T) {
 	for line, want := range map[string]string{
 		`{"error":"disk failure","text":"other words"}`:                     "the log of f ends here: disk failure",
-		`{"text":"weir: the log ends here: disk failure"}`:                  "the log of f ends here: disk failure", // of an older weir
 		`{"instance":"f-1","text":"weir: the log ends here: disk failure"}`: "<nil>",
 	} {
 		err := functionAt(t, http.StatusOK, "", line).Logs(t.Context(), logs.Request{}, func(logs.Message) error { return nil })

@@ -90,7 +90,6 @@ func (f Function) Describe(ctx context.Context) (*Description, error) {
 	if json.Unmarshal(text, d) != nil || json.Unmarshal(text, &d.JSON) != nil || d.JSON == nil {
 		return nil, f.Client.notWeirError("the response does not describe a function")
 	}
-	d.fillFromLegacy()
 	return d, nil
 }
 

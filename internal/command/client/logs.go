@@ -2,7 +2,6 @@ package client
 
 import (
 	"bufio"
-	"cmp"
 	"context"
 	"encoding/json"
 	"fmt"
@@ -51,8 +50,8 @@ func (f Function) Logs(ctx context.Context, r logs.Request, yield func(logs.Mess
 		if json.Unmarshal(lines.Bytes(), &m) != nil {
 			return fmt.Errorf("the log of %s ends within a line: check the connection to %s, and repeat the command", f.Name, f.Client.URL)
 		}
-		if why := cmp.Or(m.Error, legacyLogError(m.Message)); why != "" {
-			return fmt.Errorf("the log of %s ends here: %s", f.Name, why)
+		if m.Error != "" {
+			return fmt.Errorf("the log of %s ends here: %s", f.Name, m.Error)
 		}
 		if err := yield(m.Message); err != nil {
 			return err

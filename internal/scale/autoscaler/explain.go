@@ -1,7 +1,6 @@
 package autoscaler
 
 import (
-	"cmp"
 	"context"
 	"encoding/json"
 	"net/http"
@@ -82,7 +81,7 @@ func (a *Autoscaler) Explain(ref function.Ref) Explanation {
 		return a.ownExplanation(ref)
 	}
 	if e, ok := a.leadersExplanation(ref); ok {
-		e.Leading, e.Summary = false, cmp.Or(e.Summary, e.Why, policy.Decision{}.Summary(policy.SummaryContext{}).Headline) // an older leader sends none
+		e.Leading = false
 		return e
 	}
 	e := Explanation{Why: "the load and the last decision are unknown because no leader responds; try again in a few seconds", Changes: []ReplicaChange{}}

@@ -20,8 +20,6 @@ type DeadLetter struct {
 	storage.Call
 	// Number is its position among the dead letters, which are listed in this order.
 	Number uint64 `json:"number"`
-	// Place is Number, for clients that know it by this name.
-	Place  uint64 `json:"place"`
 	Method string `json:"method,omitempty"`
 	Path   string `json:"path,omitempty"`
 	Host   string `json:"host,omitempty"`
@@ -169,7 +167,7 @@ func (in *Inspector) DeadLetter(ctx context.Context, id storage.ID) (DeadLetter,
 
 // decodeDeadLetter decodes a stored dead letter. m is nil if its message cannot be read.
 func decodeDeadLetter(letter *storage.StoredDeadLetter) (d DeadLetter, m *storage.Message) {
-	d.Number, d.Place = letter.Seq, letter.Seq
+	d.Number = letter.Seq
 	rec, data, err := storage.SplitDeadLetter(letter.Data)
 	if err != nil {
 		ref, _ := storage.RefOf(letter.Lane)
