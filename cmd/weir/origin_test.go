@@ -1,6 +1,7 @@
 package main_test
 
 import (
+	"encoding/base64"
 	"fmt"
 	"net"
 	"net/http"
@@ -83,6 +84,32 @@ func TestFunctionHasAPortOfItsOwn(t *testing.T) {
 
 	save("weir/max: 2", "weir/max: 2")
 	await(second, "/", 0, "")
+
+	_, taken, _ := net.SplitHostPort(p.Addr)
+	save("weir/listen: "+taken, "weir/max: 2")
+	p.Until("the status names the taken port", func() bool {
+		_, body := askPort(p.Addr, "/system/function/shop", "Authorization", "Basic "+base64.StdEncoding.EncodeToString([]byte("admin:"+programtest.WeirPassword)))
+		return strings.Contains(body, "a free port")
+	})
+}
+
+func TestRedirectStaysAsItIsForAProxyWithoutHeaders(t *testing.T) {
+	t.Parallel()
+	p := newRun(t, "--", "python3", "-m", "http.server", "--bind", "127.0.0.1", "$PORT")
+	p.Env = append(p.Env, "PATH="+languagePath(t))
+	p.launchRun()
+	for host, want := range map[string]string{p.Addr: "/function/f/tmp/", "shop.example.com": "/tmp/"} {
+		r, _ := http.NewRequest(http.MethodGet, p.URL+"/function/f/tmp", nil)
+		r.Host = host
+		response, err := client.Transport.RoundTrip(r)
+		if err != nil {
+			t.Fatal(err)
+		}
+		_ = response.Body.Close()
+		if got := response.Header.Get("Location"); got != want {
+			t.Errorf("with the host %s: %s to %q, want %s", host, response.Status, got, want)
+		}
+	}
 }
 
 func TestSecondUpStartsBesideTheFirst(t *testing.T) {

@@ -72,6 +72,9 @@ func afterHost(path string) string {
 	return plainPath(rest)
 }
 
+// IsVisibilityKey reports whether a label or annotation can make a function or its paths private.
+func IsVisibilityKey(key string) bool { return key == defaultVisibilityKey || key == pathVisibilityKey }
+
 func (p *parser) readVisibility() {
 	visibility := &p.Access.Visibility
 	if v, found := p.findValue(defaultVisibilityKey, systemSlimFaas); found {

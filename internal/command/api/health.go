@@ -41,7 +41,7 @@ func (a *API) Health(fn *function.Function, symptoms fleet.Symptoms, details boo
 }
 
 func (a *API) invalidSettings(fn *function.Function) []function.InvalidSetting {
-	return slices.Concat(fn.InvalidSettings, a.gateway.Dispatchers().IgnoredDependencies(fn.Ref))
+	return slices.Concat(fn.InvalidSettings, a.gateway.Dispatchers().IgnoredDependencies(fn.Ref), a.gateway.UnopenedOwnPort(fn))
 }
 
 // judgeHealth has the kinds of trouble in the order of their urgency.

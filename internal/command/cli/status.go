@@ -48,9 +48,13 @@ the last output of a program in trouble, each replica, the settings that weir ha
 		}
 		functions, err := c.resolveFunctions(cmd, args...)
 		var instances instanceStatus
-		if !format.json && (err == nil || errors.Is(err, errNoFunction)) {
+		if err == nil || errors.Is(err, errNoFunction) {
 			instances = c.readInstanceStatus(cmd, args)
-			defer func() { c.readStoreNotices(cmd).print(cmd) }()
+			if format.json {
+				instances.memory = nil // only the notes about the stack file tell of a fault
+			} else {
+				defer func() { c.readStoreNotices(cmd).print(cmd) }()
+			}
 			defer instances.printNotes(cmd)
 		}
 		if errors.Is(err, errNoFunction) && len(instances.unbuilt) > 0 {

@@ -2,6 +2,7 @@ package httpserver
 
 import (
 	"context"
+	"net"
 	"net/http"
 	"net/netip"
 	"sync"
@@ -131,6 +132,16 @@ func ExpireContext(w http.ResponseWriter) {
 func ClientDisconnected(w http.ResponseWriter) bool {
 	r := unwrapResponse(w)
 	return r != nil && r.conn.socket.ClosedByPeer()
+}
+
+// LocalPort returns the port at which the request that w responds to has arrived, or "" if w does not come from a Server.
+func LocalPort(w http.ResponseWriter) string {
+	r := unwrapResponse(w)
+	if r == nil {
+		return ""
+	}
+	_, port, _ := net.SplitHostPort(r.conn.socket.LocalAddr().String()) // it is empty after an error
+	return port
 }
 
 // CheckClient cancels the context of the request that w responds to, like a disconnect, if hasLeft is true for the two ends

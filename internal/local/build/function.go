@@ -4,6 +4,7 @@ import (
 	"context"
 	"encoding/json"
 	"fmt"
+	"maps"
 	"os"
 	"path/filepath"
 	"slices"
@@ -27,8 +28,8 @@ type projectFunction struct {
 	built   *stack.Function // the result of the last successful build, or nil
 	failure string          // of the last attempt, or ""
 	builds  []cachedBuild   // those on the disk, oldest first
-	// keyed is the last entry with weir/keys, until the function is built without them.
-	keyed *stack.Function
+	// labeled has the labels and annotations for built: those of wanted, except for what keepRestrictions holds back.
+	labeled *stack.Function
 	// refresh asks for a build even if only output has changed, or if the last attempt has failed.
 	refresh bool
 
@@ -43,8 +44,12 @@ type projectFunction struct {
 // want sets the entry of the stack file. The caller holds the Project's mu.
 func (f *projectFunction) want(e *stack.Function) {
 	f.wanted = e
-	if e != nil && hasKeys(e) {
-		f.keyed = e
+	switch {
+	case e == nil: // it may come back before its build is forgotten
+	case f.labeled == nil:
+		f.labeled = e
+	default:
+		f.labeled = keepRestrictions(f.labeled, e)
 	}
 	f.watcher.Hurry()
 }
@@ -59,11 +64,7 @@ func (f *projectFunction) runnable() *stack.Function {
 	}
 	e := f.built.Clone()
 	e.Position, e.Keys = f.wanted.Position, f.wanted.Keys // lines move without a new build
-	e.Labels, e.Annotations = f.wanted.Labels, f.wanted.Annotations
-	if f.keyed != nil && !hasKeys(e) {
-		e.Labels = withKeysOf(f.keyed.Labels, e.Labels)
-		e.Annotations = withKeysOf(f.keyed.Annotations, e.Annotations)
-	}
+	e.Labels, e.Annotations = f.labeled.Labels, f.labeled.Annotations
 	e.BuildError = f.failure
 	return e
 }
@@ -98,7 +99,7 @@ func (f *projectFunction) update(ctx context.Context, waitForRest bool) {
 		f.watcher.MarkBuilt()
 		f.build(ctx, e, listing, extra)
 	}
-	f.removeKeys(e)
+	f.applyAllLabels(e)
 }
 
 func (f *projectFunction) isOutdated(e *stack.Function) bool {
@@ -146,6 +147,9 @@ func (f *projectFunction) hasReasonToBuild(changes sources.Changes) bool {
 	}
 	for _, path := range changes.Output {
 		f.note(fmt.Sprintf("%q has changed, but is no source, so it starts no build; if the function reads it, send SIGHUP to weir", path))
+	}
+	for _, path := range changes.Unfinished {
+		f.note(fmt.Sprintf("%q is still open for writing; it starts a build when it is closed", path))
 	}
 	return refresh && failed
 }
@@ -216,15 +220,17 @@ func (f *projectFunction) buildFiles(ctx context.Context, e *stack.Function, lis
 	return nil
 }
 
-// removeKeys opens the function if e, which is built from the present sources, has no keys.
-func (f *projectFunction) removeKeys(e *stack.Function) {
+// applyAllLabels ends the wait of keepRestrictions if e is the latest entry, and is built from the present sources.
+func (f *projectFunction) applyAllLabels(e *stack.Function) {
 	p := f.project
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	isCurrent := e == f.wanted && f.failure == ""
-	if f.keyed == nil || !isCurrent || (e != nil && hasKeys(e)) {
+	if e != f.wanted || f.failure != "" {
 		return
 	}
-	f.keyed = nil
-	p.publish()
+	before := f.labeled
+	f.labeled = e
+	if e != nil && !(maps.Equal(before.Labels, e.Labels) && maps.Equal(before.Annotations, e.Annotations)) {
+		p.publish()
+	}
 }

@@ -130,3 +130,18 @@ func TestNewCodeNeverRunsWithoutItsNewKeys(t *testing.T) {
 	write(t, p.dir, "app/index.sh", "")
 	programtest.Eventually(t, "the new code is built", func() bool { return p.loaded(0).Directory != old.Directory })
 }
+
+func TestPrivatePathStaysPrivateWhileTheBuildFails(t *testing.T) {
+	const key = "SlimFaas/PathsStartWithVisibility"
+	p := newKeyedProject(t, "app")
+	for _, step := range []struct{ handler, paths, want string }{
+		{"app", "Private:/admin,Private:/debug", "Private:/admin,Private:/debug"},
+		{"missing", "Private:/debug", "Private:/admin,Private:/debug"},
+		{"app", "Private:/debug", "Private:/debug"},
+	} {
+		write(t, p.dir, "stack.yaml", "functions: {app: {lang: dockerfile, handler: "+step.handler+", annotations: {"+key+": '"+step.paths+"'}}}")
+		if err := p.Build(t.Context()); err != nil || p.loaded(0).Annotations[key] != step.want {
+			t.Errorf("%+v: got %v, %v", step, p.loaded(0).Annotations, err)
+		}
+	}
+}

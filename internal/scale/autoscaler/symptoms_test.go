@@ -117,7 +117,7 @@ func TestWhenFailuresAreOver(t *testing.T) {
 		var log fleet.FailureLog
 		for _, outcome := range c.outcomes {
 			if outcome == '-' {
-				log.AddUnanswered(now.Add(-c.ago))
+				log.AddUnanswered(now.Add(-c.ago), 0)
 			} else {
 				log.Add(now.Add(-c.ago), 1, strings.Count(string(outcome), "x"))
 			}

@@ -39,11 +39,11 @@ func (d *Dispatcher) CountOutcome(now time.Time, failed bool) {
 	}
 }
 
-// CountUnanswered is CountOutcome for a request whose client has left before the response.
-func (d *Dispatcher) CountUnanswered(now time.Time) {
+// CountUnanswered is CountOutcome for a request whose client has left before the response. waited is 0 if no handler has got it.
+func (d *Dispatcher) CountUnanswered(now time.Time, waited time.Duration) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	d.outcomes.AddUnanswered(now)
+	d.outcomes.AddUnanswered(now, waited)
 }
 
 // CountLeftDuringStart counts a request for fleet.Failures.LeftDuringStart.

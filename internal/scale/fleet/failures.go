@@ -7,6 +7,10 @@ const (
 	FailureWindow = time.Minute
 	// failureBucketWidth is the resolution of the window, which may be longer by this much.
 	failureBucketWidth = 10 * time.Second
+	// A handler hangs if hangClients in turn have each waited hangPatience for it in vain, and no request has ended otherwise.
+	// Clients that only start a job leave sooner, and a browser drops all its requests at once.
+	hangClients  = 3
+	hangPatience = 5 * time.Second
 )
 
 // Failures counts the requests that have ended in the FailureWindow up to the last one. The window does not
@@ -32,6 +36,10 @@ type FailureLog struct {
 	lastFailure    time.Time
 	succeededSince int
 
+	// gaveUp counts the clients for hangClients. The last of them has left at gaveUpAt.
+	gaveUp   int
+	gaveUpAt time.Time
+
 	leftDuringStart     int
 	lastLeftDuringStart time.Time
 }
@@ -45,6 +53,11 @@ func bucketOf(t time.Time) int64 { return t.Unix() / int64(failureBucketWidth/ti
 
 // Add counts requests that have just ended, and those of them that have failed.
 func (l *FailureLog) Add(now time.Time, requests, failed int) {
+	l.gaveUp = 0
+	l.addOutcomes(now, requests, failed)
+}
+
+func (l *FailureLog) addOutcomes(now time.Time, requests, failed int) {
 	l.count(now, requests, failed)
 	if failed > 0 {
 		l.lastFailure = now
@@ -54,8 +67,19 @@ func (l *FailureLog) Add(now time.Time, requests, failed int) {
 	}
 }
 
-// AddUnanswered counts a request whose client has left before the response. It has neither failed nor succeeded.
-func (l *FailureLog) AddUnanswered(now time.Time) { l.count(now, 1, 0) }
+// AddUnanswered counts a request whose client has left after it had waited for the handler. It has neither failed nor
+// succeeded, unless the handler hangs.
+func (l *FailureLog) AddUnanswered(now time.Time, waited time.Duration) {
+	if waited >= hangPatience && now.Add(-waited).After(l.gaveUpAt) {
+		l.gaveUp++
+		l.gaveUpAt = now
+	}
+	if l.gaveUp >= hangClients {
+		l.addOutcomes(now, 1, 1)
+	} else {
+		l.count(now, 1, 0)
+	}
+}
 
 func (l *FailureLog) count(now time.Time, requests, failed int) {
 	step := bucketOf(now)

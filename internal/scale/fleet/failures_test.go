@@ -21,3 +21,28 @@ func TestFailureLogForgetsOldRequests(t *testing.T) {
 		}
 	}
 }
+
+func TestOnlyClientsThatWaitInTurnRevealAHang(t *testing.T) {
+	for name, c := range map[string]struct {
+		waited, apart time.Duration
+		answers       bool
+		want          int
+	}{
+		"a hang":                  {waited: 6 * time.Second, apart: 7 * time.Second, want: 3},
+		"a closed tab":            {waited: time.Minute},
+		"jobs that are only sent": {waited: time.Second, apart: 7 * time.Second},
+		"long polls beside pages": {waited: 6 * time.Second, apart: 7 * time.Second, answers: true},
+	} {
+		var log FailureLog
+		for i := range 5 {
+			now := time.Unix(1000, 0).Add(time.Duration(i) * c.apart)
+			log.AddUnanswered(now, c.waited)
+			if c.answers {
+				log.Add(now, 1, 0)
+			}
+		}
+		if got := log.Read().Failed; got != c.want {
+			t.Errorf("%s: %d requests have failed, want %d", name, got, c.want)
+		}
+	}
+}

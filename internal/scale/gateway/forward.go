@@ -404,7 +404,7 @@ func (inv *invocation) modifyResponse(status int, h http.Header) {
 	if inv.neededKey {
 		makePrivate(h)
 	}
-	inv.prefix.fixRedirect(inv.r, status, h)
+	inv.prefix.fixRedirect(inv.w, inv.r, status, h)
 	inv.setClientHeaders(h)
 	inv.addServerTiming(h)
 }

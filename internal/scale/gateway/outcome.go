@@ -18,8 +18,10 @@ func (inv *invocation) countOutcome(now time.Time) {
 	case inv.isHealthCheck():
 	case inv.standIn && inv.dispatcher.StartStatus().Failure == "": // the browser is still waiting
 	case inv.isAsync() && !inv.reachedHandler(): // the queue counts no attempt either
-	case inv.unanswered && !inv.isAsync(): // browsers drop their requests at every reload
-		inv.dispatcher.CountUnanswered(now)
+	case inv.unanswered && !inv.isAsync() && inv.maybeHandled:
+		inv.dispatcher.CountUnanswered(now, now.Sub(inv.start))
+	case inv.unanswered && !inv.isAsync(): // it has waited for a start or a slot
+		inv.dispatcher.CountUnanswered(now, 0)
 	default:
 		inv.dispatcher.CountOutcome(now, inv.hasFailed())
 	}

@@ -83,6 +83,23 @@ func (g *Gateway) servicePortsOpen() bool {
 	return g.servicePorts == nil || g.servicePorts.complete.Load()
 }
 
+// UnopenedOwnPort returns the weir/listen of a function as an invalid setting, if its port could not be opened.
+func (g *Gateway) UnopenedOwnPort(fn *function.Function) []function.InvalidSetting {
+	s, port := g.servicePorts, fn.Spec.Listen.Port
+	if s == nil || port == 0 {
+		return nil
+	}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if !s.failed[port] {
+		return nil
+	}
+	return []function.InvalidSetting{{
+		Object: fn.Ref.String(), Key: function.ListenAnnotation, Value: strconv.Itoa(port),
+		Expected: "a free port that this user may open; weir keeps trying, and its log has the error",
+	}}
+}
+
 // Run opens and closes ports as the functions change, until ctx is done. The ports stay open when Run returns.
 func (s *ServicePorts) Run(ctx context.Context) error {
 	synced := s.g.cfg.Fleet.Synced()
