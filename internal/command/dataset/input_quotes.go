@@ -32,6 +32,9 @@ func (in *rowReader) checkJoinedLines(row []byte) error {
 	}
 	cells, _ := in.cells(row) // the row's user reports the error
 	separators := func(line []byte) int { return bytes.Count(line, []byte{in.separator}) }
+	if len(cells) < in.columns && separators(first) == in.columns-1 { // the quote is closed in a later column
+		cells = strings.Split(string(first), string(in.separator))
+	}
 	if len(cells) < 2 || separators(first) < len(cells)-1 {
 		in.hasMultilineCells = true
 		return nil

@@ -14,6 +14,7 @@ func TestOpenQuoteSwallowsNoRows(t *testing.T) {
 		"name,title\nAl,\"Best buy\nBo,Monitor 27\"\n",
 		"name,note\nAl,\"Best buy\nBo,\nCy,\nDi,27\"\n",
 		"id,title,note\n1,\"Best buy,\n2,Good,\n3,Monitor 27\",\n",
+		"id,title,size\n1,\"Big TV,55\n2,Radio,5\n3,Monitor,27\"\n4,Desk,60\n",
 		"title,stars\n\"Best buy,4\nGood,5\n\nMonitor 27\",3\n",
 		"id,title,stars\n1,\"Best buy,4\n2,Monitor 27\",3\n",
 	} {
