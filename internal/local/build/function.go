@@ -83,7 +83,9 @@ func (f *projectFunction) update(ctx context.Context, waitForRest bool) {
 	e, extra := f.wanted, p.file.Copy
 	p.mu.Unlock()
 	stackFile := filepath.Join(p.dir, filepath.Base(p.cfg.Stack))
-	listing, changes, ready := f.watcher.Look(sources.Selection{Stack: stackFile, Folders: foldersOf(e, extra), Own: p.cfg.OwnFiles})
+	selection := sources.Selection{Stack: stackFile, Folders: foldersOf(e, extra), Own: p.cfg.OwnFiles}
+	settings := buildSettings(e, extra)
+	listing, changes, ready := f.watcher.Look(selection, settings != f.settings)
 	if waitForRest && !ready {
 		return
 	}
@@ -93,7 +95,6 @@ func (f *projectFunction) update(ctx context.Context, waitForRest bool) {
 	if f.isOutdated(e) { // want has asked for another look
 		return
 	}
-	settings := buildSettings(e, extra)
 	if f.hasReasonToBuild(changes) || settings != f.settings {
 		f.settings = settings
 		f.watcher.MarkBuilt()

@@ -64,9 +64,9 @@ func (p *project) watch() *Watcher {
 	p.t.Cleanup(n.Close)
 	n.entries.Store(int64(time.Hour / lookIntervalPerEntry))
 	w := NewWatcher(n)
-	w.Look(p.Selection)
+	w.Look(p.Selection, false)
 	w.MarkBuilt()
-	w.Look(p.Selection)
+	w.Look(p.Selection, false)
 	return w
 }
 
@@ -76,7 +76,7 @@ func (p *project) awaitSources(w *Watcher) Changes {
 	found := make(chan Changes, 1)
 	go func() {
 		for w.Wait(p.t.Context()) {
-			if _, changes, ready := w.Look(p.Selection); ready && len(changes.Sources) > 0 {
+			if _, changes, ready := w.Look(p.Selection, false); ready && len(changes.Sources) > 0 {
 				w.MarkBuilt()
 				found <- changes
 				return
@@ -217,9 +217,9 @@ func TestChangeShowsWithoutNotifications(t *testing.T) {
 	n := NewNotifier(func(string) {})
 	n.Close()
 	w := NewWatcher(n)
-	w.Look(p.Selection)
+	w.Look(p.Selection, false)
 	w.MarkBuilt()
-	w.Look(p.Selection)
+	w.Look(p.Selection, false)
 	p.write("app/handler.py", "1")
 	if got := p.awaitSources(w).Sources; !slices.Equal(got, []string{"app/handler.py"}) {
 		t.Errorf("got %q", got)
@@ -240,7 +240,7 @@ func TestDownloadCountsWhenItIsClosed(t *testing.T) {
 	}
 	_, err = download.WriteString("the rest")
 	p.must(err)
-	if _, got, _ := w.Look(p.Selection); len(got.Sources) > 0 {
+	if _, got, _ := w.Look(p.Selection, false); len(got.Sources) > 0 {
 		t.Errorf("after another part: %+v", got)
 	}
 	p.must(download.Close())
@@ -254,7 +254,7 @@ func TestCodeDoesNotWaitForFilesThatNeverRest(t *testing.T) {
 	w := p.watch()
 	look := func(files ...string) (ready bool) {
 		p.write(files...)
-		_, _, ready = w.Look(p.Selection)
+		_, _, ready = w.Look(p.Selection, false)
 		return ready
 	}
 	if look("app/handler.py", "1") || look("app/1.jpg", "") {

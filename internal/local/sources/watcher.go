@@ -66,7 +66,7 @@ func NewWatcher(n *Notifier) *Watcher {
 	return &Watcher{notifier: n, hurried: make(chan struct{}, 1), notified: make(chan struct{}, 1), paths: map[string]bool{}}
 }
 
-// Hurry asks for a look that waits only a moment for the files to rest.
+// Hurry asks for a look now.
 func (w *Watcher) Hurry() { signal(w.hurried) }
 
 func signal(c chan struct{}) {
@@ -141,8 +141,8 @@ func (w *Watcher) mayMatter(real string) bool {
 }
 
 // Look lists the files, and compares them with those of the last build. If ready is false, they are still changing, and
-// a build should wait for the next look.
-func (w *Watcher) Look(s Selection) (now *Listing, changes Changes, ready bool) {
+// a build should wait for the next look. One for new settings waits only a moment.
+func (w *Watcher) Look(s Selection, hasNewSettings bool) (now *Listing, changes Changes, ready bool) {
 	w.takeNotifications() // the listing includes their changes
 	now = List(s)
 	previous := cmp.Or(w.last, now)
@@ -163,7 +163,11 @@ func (w *Watcher) Look(s Selection) (now *Listing, changes Changes, ready bool) 
 	if slices.ContainsFunc(recent, func(path string) bool { return now.Has(path) != previous.Has(path) }) {
 		codeWait = maxCopyWait
 	}
-	ready = len(recent) == 0 || hasWaited(w.codeAt, codeWait) || hasWaited(w.hurriedAt, maxRestWait)
+	hurriedWait := codeWait
+	if hasNewSettings {
+		hurriedWait = maxRestWait
+	}
+	ready = len(recent) == 0 || hasWaited(w.codeAt, codeWait) || hasWaited(w.hurriedAt, hurriedWait)
 	if ready {
 		w.codeAt = time.Time{}
 		w.hurriedAt = time.Time{}
