@@ -86,7 +86,6 @@ func (in *csvReader) next() (record, error) {
 
 func (in *csvReader) nextObject() (record, error) {
 	for {
-		in.rows.columns = len(in.header)
 		r, err := in.rows.next()
 		if err != nil || r.tooLong {
 			return r, err

@@ -26,6 +26,10 @@ func (o *inputOptions) checksQuotes() bool { return o.Quotes == "" && o.olderVer
 // checkJoinedLines refuses a row of several lines if most of them look like rows of their own. An opening quote that was meant
 // as text has then been closed by another, as in 27".
 func (in *rowReader) checkJoinedLines(row []byte) error {
+	if in.columns == 0 {
+		header, _ := in.cells(row) // the row's user reports the error
+		in.columns = len(header)
+	}
 	first, rest, isJoined := bytes.Cut(row, []byte("\n"))
 	if !isJoined {
 		return nil
@@ -70,7 +74,7 @@ func isLikeRow(parts, cells []string) bool {
 		if strings.Contains(cell, "\n") || isEmptyCell(cell) || isEmptyCell(parts[i]) {
 			continue
 		}
-		if kindOf(cell).isNumber() != kindOf(parts[i]).isNumber() {
+		if kindOf(cell).isNumber() != kindOf(strings.TrimSuffix(parts[i], `"`)).isNumber() {
 			return false
 		}
 	}

@@ -25,7 +25,7 @@ type rowReader struct {
 	quotesAreText bool
 	// checksQuotes turns checkJoinedLines on. hasMultilineCells is true once that has accepted a row of several lines.
 	checksQuotes, hasMultilineCells bool
-	// columns is the number of the header's cells, or 0 before the header.
+	// columns is the number of cells of the first row, for checkJoinedLines.
 	columns int
 }
 
