@@ -66,7 +66,7 @@ func NewWatcher(n *Notifier) *Watcher {
 	return &Watcher{notifier: n, hurried: make(chan struct{}, 1), notified: make(chan struct{}, 1), paths: map[string]bool{}}
 }
 
-// Hurry asks for a look now.
+// Hurry asks for a look soon.
 func (w *Watcher) Hurry() { signal(w.hurried) }
 
 func signal(c chan struct{}) {
@@ -113,7 +113,9 @@ func (w *Watcher) Wait(ctx context.Context) bool {
 			return true
 		case <-w.hurried:
 			w.hurriedAt = cmp.Or(w.hurriedAt, time.Now())
-			return true
+			if w.resting { // otherwise a look before restTime would find the files at rest
+				return true
+			}
 		case <-closing:
 			if slices.ContainsFunc(w.unfinished, func(path string) bool { return !stack.IsBeingWritten(path) }) {
 				return true
