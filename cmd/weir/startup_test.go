@@ -169,7 +169,7 @@ func TestFailingFunctions(t *testing.T) {
 		`msg="requests rejected" function=crash\.default`, `msg="requests rejected" function=missing\.default`,
 		`msg="requests rejected" function=deaf\.default`, `msg="requests rejected" function=remote\.default`,
 		// The output of the handler, not that of fwatchdog.
-		`ended with exit status 3 .*: \S+ \S+ stderr: no database here \|`,
+		`ended with exit status 3 .*; last output: no database here"`,
 	} {
 		re := regexp.MustCompile(pattern)
 		p.Until("the log has "+pattern, func() bool { return re.MatchString(p.Log.String()) })

@@ -160,6 +160,7 @@ func checkKeepsFields(t testing.TB, what string, before []byte, after string) {
 		t.Errorf("%s was %s, and is %s", what, before, after)
 	}
 	delete(old, "callback")
+	delete(old, "place") // number has it
 	if header, ok := old["header"].(map[string]any); ok {
 		delete(header, "X-Callback-Url")
 		delete(header, "Content-Length") // bodySize has it
