@@ -8,6 +8,7 @@ import (
 	"net/http"
 	"net/url"
 	"strconv"
+	"strings"
 	"time"
 
 	"github.com/openfaas/faas-provider/logs"
@@ -35,8 +36,9 @@ type logErrorMessage struct {
 
 // showLogs writes the log lines of a function as JSON, one a line.
 func (a *API) showLogs(w http.ResponseWriter, r *request) {
-	if a.cfg.Logs == nil {
-		gateway.WriteText(w, http.StatusNotImplemented, "weir reads logs only on Kubernetes, or with WEIR_PROVIDER=local")
+	// With the local provider, clients that do not ask for lines of JSON keep the response that they know.
+	if a.cfg.Logs == nil || a.cfg.Deployer == nil && !strings.Contains(r.Header.Get("Accept"), contract.LogContentType) {
+		gateway.WriteText(w, http.StatusNotImplemented, "with WEIR_PROVIDER=local, use weir logs, or send Accept: "+contract.LogContentType)
 		return
 	}
 	query, err := parseLogsQuery(r.URL.Query())

@@ -70,13 +70,14 @@ func TestLogs(t *testing.T) {
 	}
 }
 
-func TestLocalLogsNeedNoAcceptHeader(t *testing.T) {
+// TestLocalLogsAreAskedFor: other requests get the 501 of earlier releases.
+func TestLocalLogsAreAskedFor(t *testing.T) {
 	a := newAPIFixture(t, func(c *testConfig) {
 		c.Logs = &fakeDeployer{logs: func(_ context.Context, _ logs.Request, yield func(logs.Message) error) error {
 			return yield(logs.Message{Text: "line"})
 		}}
 	})
-	for accept, want := range map[string]int{"": 200, "*/*": 200, "application/x-ndjson": 200} {
+	for accept, want := range map[string]int{"": 501, "*/*": 501, "application/x-ndjson": 200} {
 		rec := a.request("GET", "/system/logs?name=echo", "", func(r *http.Request) {
 			withPassword(r)
 			r.Header.Set("Accept", accept)
