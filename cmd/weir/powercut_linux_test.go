@@ -55,10 +55,19 @@ func (d *loopDisk) cutPower(journal bool) {
 	}
 }
 
+// mountAgain must not get the old file system back, which lives on in the mount namespaces that other tests have made meanwhile.
+// Removing the mount point detaches it there too.
 func (d *loopDisk) mountAgain() {
-	if out, err := exec.Command("sh", "-c", `umount "$1" && mount -o loop "$0" "$1"`, d.image, d.dir).CombinedOutput(); err != nil {
-		d.t.Fatalf("mount again: %v: %s", err, out)
+	run := func(script string) []byte {
+		out, err := exec.Command("sh", "-c", script, d.image, d.dir).CombinedOutput()
+		if err != nil {
+			d.t.Fatalf("%s: %v: %s", script, err, out)
+		}
+		return out
 	}
+	run(`umount "$1" && rmdir "$1" && mkdir "$1"`)
+	programtest.Eventually(d.t, "the loop device is released", func() bool { return len(run(`losetup --associated "$0"`)) == 0 })
+	run(`mount -o loop "$0" "$1"`)
 }
 
 // acceptedCall is a call that has got its 202.
