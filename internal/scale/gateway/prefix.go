@@ -3,7 +3,6 @@ package gateway
 import (
 	"cmp"
 	"net/http"
-	"net/netip"
 	"net/url"
 	"strings"
 
@@ -44,11 +43,10 @@ func isDirect(r *http.Request) bool {
 	return !hasProxyHeader(r) && r.Header["X-Forwarded-Proto"] == nil && r.ProtoAtLeast(1, 1)
 }
 
-// namesOtherPort reports whether a request from this machine has the Host of another port, as from a proxy that adds no header.
+// namesOtherPort reports whether a request has the Host of another port, as from a proxy that adds no header.
 func namesOtherPort(w http.ResponseWriter, r *http.Request) bool {
-	peer, _ := netip.ParseAddrPort(r.RemoteAddr) // the zero value is not loopback
 	own := httpserver.LocalPort(w)
-	return peer.Addr().IsLoopback() && own != "" && own != cmp.Or((&url.URL{Host: r.Host}).Port(), "80")
+	return own != "" && own != cmp.Or((&url.URL{Host: r.Host}).Port(), "80")
 }
 
 // fixRedirect adds the prefix to a function's redirect that would lead its client to weir's 404.
@@ -56,7 +54,7 @@ func (p PathPrefix) fixRedirect(w http.ResponseWriter, r *http.Request, status i
 	if status/100 != 3 || p.Path == "" || !isDirect(r) {
 		return
 	}
-	if namesOtherPort(w, r) && !p.isBrowserNavigation(r) { // a browser may come through a tunnel, such as that of ssh
+	if namesOtherPort(w, r) && !p.isBrowserNavigation(r) { // a browser may come through a tunnel or a port mapping
 		return
 	}
 	location := withoutOrigin(h.Get("Location"), r.Host)
