@@ -3,13 +3,14 @@ package local
 import (
 	"crypto/sha256"
 	"encoding/json"
-	"errors"
 	"fmt"
 	"log/slog"
 	"maps"
 	"os"
 	"path/filepath"
 	"time"
+
+	"github.com/google/renameio/v2"
 )
 
 const (
@@ -97,13 +98,9 @@ func (c *peakMemoryCache) write(peaks map[string]int64) error {
 	if err := os.MkdirAll(dir, 0o700); err != nil {
 		return err
 	}
-	f, err := os.CreateTemp(dir, "new-")
+	text, err := json.Marshal(peakMemoryFile{peakMemoryFileVersion, peaks})
 	if err != nil {
 		return err
 	}
-	defer os.Remove(f.Name())
-	if err := errors.Join(json.NewEncoder(f).Encode(peakMemoryFile{peakMemoryFileVersion, peaks}), f.Close()); err != nil {
-		return err
-	}
-	return os.Rename(f.Name(), c.path)
+	return renameio.WriteFile(c.path, text, 0o600, renameio.WithTempDir(dir))
 }

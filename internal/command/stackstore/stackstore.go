@@ -8,7 +8,6 @@ package stackstore
 import (
 	"crypto/sha256"
 	"encoding/json"
-	"errors"
 	"fmt"
 	"log/slog"
 	"maps"
@@ -16,6 +15,8 @@ import (
 	"path/filepath"
 	"slices"
 	"time"
+
+	"github.com/google/renameio/v2"
 
 	"github.com/weir-run/weir/internal/command/server"
 )
@@ -195,15 +196,11 @@ func (s projectStores) claim(dir string, stack storeOwner) error {
 	if stack.Path != stack.Target {
 		stack.Links[stack.Path] = stack.Started
 	}
-	path := filepath.Join(dir, storeOwnerFile)
-	f, err := os.OpenFile(path+".new", os.O_CREATE|os.O_WRONLY|os.O_TRUNC, 0o600)
+	text, err := json.Marshal(stack)
 	if err != nil {
 		return err
 	}
-	if err := errors.Join(json.NewEncoder(f).Encode(stack), f.Sync(), f.Close()); err != nil {
-		return err
-	}
-	return os.Rename(f.Name(), path)
+	return renameio.WriteFile(filepath.Join(dir, storeOwnerFile), text, 0o600, renameio.WithTempDir(dir))
 }
 
 // logOthers says where else the user's calls may be, unless the start is like the last one.

@@ -9,6 +9,8 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/google/renameio/v2"
+
 	"github.com/weir-run/weir/internal/scale/queue/jetstream/natsfile"
 	"github.com/weir-run/weir/internal/scale/queue/storage"
 )
@@ -32,10 +34,7 @@ func migrateDirectory(dir string, queue natsfile.Stream, consumerPrefix string) 
 	if err := queue.RemoveConsumers(consumerPrefix); err != nil || format == storage.FormatText {
 		return err
 	}
-	if err := os.WriteFile(path+".new", []byte(storage.FormatText+"\n"), 0o600); err != nil {
-		return err
-	}
-	return os.Rename(path+".new", path)
+	return renameio.WriteFile(path, []byte(storage.FormatText+"\n"), 0o600, renameio.WithTempDir(dir))
 }
 
 // syncDirectories makes the names in dir, and those that lead to it, survive a power failure. It ignores errors, because weir may
