@@ -8,9 +8,6 @@ import (
 
 func newMachineMemory(proc string) machineMemory { return readMachineMemory }
 
-// newGopsutilMemory does without gopsutil on macOS; see readMachineMemory.
-func newGopsutilMemory(proc string) machineMemory { return readMachineMemory }
-
 // readMachineMemory returns the kernel's measure, which memory_pressure prints too. It has steps of 1 %.
 // gopsutil starts vm_stat for each sample if cgo is off. It also counts active caches and memory that
 // can be compressed as used, so that a healthy Mac looks much fuller than it is.

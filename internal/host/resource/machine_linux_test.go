@@ -10,7 +10,6 @@ import (
 func fileWith(text string) *fstest.MapFile { return &fstest.MapFile{Data: []byte(text)} }
 
 func TestMeminfo(t *testing.T) {
-	t.Setenv("HOST_PROC", "/proc") // gopsutil must not follow it
 	const full, arc = "MemTotal:  8388608 kB\nMemAvailable:  1024 kB\n", "c_min   4   1048576\nsize   4   5242880\n"
 	for _, c := range []struct {
 		meminfo, zfs string
@@ -30,10 +29,8 @@ func TestMeminfo(t *testing.T) {
 		if err := os.CopyFS(proc, fstest.MapFS{"meminfo": fileWith(c.meminfo), "spl/kstat/zfs/arcstats": fileWith(c.zfs)}); err != nil {
 			t.Fatal(err)
 		}
-		for name, read := range map[string]machineMemory{"own": newMachineMemory(proc), "gopsutil": newGopsutilMemory(proc)} {
-			if _, got, err := read(); got != c.want || (err != nil) != (c.want == 0) {
-				t.Errorf("%s: %+v: %d, %v", name, c, got, err)
-			}
+		if _, got, err := newMachineMemory(proc)(); got != c.want || (err != nil) != (c.want == 0) {
+			t.Errorf("%+v: %d, %v", c, got, err)
 		}
 	}
 }

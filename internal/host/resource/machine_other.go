@@ -3,39 +3,16 @@
 package resource
 
 import (
-	"bytes"
-	"context"
 	"errors"
 	"fmt"
 	"io/fs"
-	"os"
 	"path"
-
-	"github.com/shirou/gopsutil/v3/common"
-	"github.com/shirou/gopsutil/v3/mem"
 )
 
 // newMachineMemory reads the proc file system that is mounted at the absolute path proc. It makes little garbage,
-// because OOMHeadroom reads for each MiB of a buffered body.
+// because OOMHeadroom reads for each MiB of a buffered body. gopsutil would also subtract the watermarks of the host from the
+// memory of a container without MemAvailable, and fail at any line that it cannot parse.
 func newMachineMemory(proc string) machineMemory { return withZFSCache(proc, newMeminfoParser(proc)) }
-
-// newGopsutilMemory is newMachineMemory with gopsutil, wherever that gives the same numbers. Without MemAvailable, gopsutil
-// subtracts the watermarks of the host from the memory of a container. It also fails at any line that it cannot parse.
-func newGopsutilMemory(proc string) machineMemory {
-	own := newMeminfoParser(proc)
-	if text, _ := os.ReadFile(path.Join(proc, "meminfo")); !bytes.Contains(text, []byte("MemAvailable:")) {
-		return withZFSCache(proc, own)
-	}
-	// The variable HOST_PROC is meant for a handler that monitors another system.
-	ctx := context.WithValue(context.Background(), common.EnvKey, common.EnvMap{common.HostProcEnvKey: proc})
-	return withZFSCache(proc, func() (total, available uint64, err error) {
-		stat, err := mem.VirtualMemoryWithContext(ctx)
-		if err != nil || stat.Total == 0 { // it reports no error for a file that it cannot open
-			return own()
-		}
-		return stat.Total, stat.Available, nil
-	})
-}
 
 func newMeminfoParser(proc string) machineMemory {
 	f, meminfo := fileReader{root: newHostFS()}, path.Join(proc[1:], "meminfo")

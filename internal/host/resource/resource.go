@@ -1,21 +1,14 @@
 // Package resource measures the memory, file descriptors, processes and disk space that a process uses, and its limits.
 //
-// gopsutil measures the machine's memory for the guards. It does not read cgroup v2, leaves out the machine's threads, counts
-// descriptors by listing them, finds children by starting pgrep, and does not say whether a file system is read-only. So this package
-// asks the kernel for the rest.
+// It asks the kernel itself. gopsutil does not read cgroup v2, leaves out the machine's threads, counts descriptors by listing them,
+// and does not say whether a file system is read-only.
 //
 // Files are not kept open between samples: that would halve the cost of a sample, but use the descriptors that are being measured.
 package resource
 
 // MemorySource measures the bytes of this process's cgroups, without caches. If they have no limit, the last sample is the
 // memory of this process and its descendants, and its limit is that plus the machine's available memory.
-func MemorySource() Source {
-	source := newMemorySource(newHostFS())
-	if m, ok := source.(*memorySource); ok {
-		m.host = newGopsutilMemory("/proc")
-	}
-	return source
-}
+func MemorySource() Source { return newMemorySource(newHostFS()) }
 
 // ProcessesSource counts the processes and threads of this process's cgroups.
 func ProcessesSource() Source { return newPidsSource(newHostFS()) }
