@@ -3,6 +3,7 @@ package function
 import (
 	"slices"
 	"strings"
+	"unicode"
 
 	"github.com/weir-run/weir/internal/base/spelling"
 )
@@ -14,27 +15,20 @@ func invalidValueCause(weirKey string, v rawValue) string {
 	number, isNumber := spelling.ParseNumber(v.text)
 	_, isDuration := spelling.ParseDuration(v.text)
 	on, isBool := spelling.ParseBool(v.text)
+	isOff := isBool && !on
 	switch name {
-	case "retry-codes", "depends-on", "schedule", "awake", "ignore-paths", "ignore-peers", "ignore-ports": // they have commas and quotes
-		return spelling.DescribeInvisibleRune(v.text)
-	case "page": // any text may be HTML
-		return ""
 	case "zero":
 		if isDuration {
 			return "the idle time belongs in weir/zero-after"
 		}
 	case "zero-after":
-		if isBool && !on || slices.Contains([]string{"never", "none"}, strings.ToLower(v.text)) {
+		if isOff || slices.Contains([]string{"never", "none"}, strings.ToLower(v.text)) {
 			return "to keep the function running, set weir/zero to false"
 		}
-		return spelling.ExplainInvalidDuration(v.text)
 	case "sessions":
 		if isBool && on {
 			return "write how long an unused session lasts, such as 30m"
 		}
-		return spelling.ExplainInvalidDuration(v.text)
-	case "hold-timeout", "down-window", "retry-min-wait", "retry-max-wait":
-		return spelling.ExplainInvalidDuration(v.text)
 	case "async-rate":
 		if isNumber && number > 0 {
 			return "for calls in a second, write " + truncate(v.text) + "/s"
@@ -48,7 +42,7 @@ func invalidValueCause(weirKey string, v rawValue) string {
 			return "for a percentage, write " + truncate(v.text) + "%"
 		}
 	}
-	return spelling.ExplainInvalid(v.text)
+	return ""
 }
 
 // keyAliases are what people who know other autoscalers call weir's keys, without separators.
@@ -79,7 +73,7 @@ func lowerLettersOnly(r rune) rune {
 // stripInvisible removes white space and invisible characters.
 func stripInvisible(text string) string {
 	return strings.Map(func(r rune) rune {
-		if r <= ' ' || spelling.IsInvisible(r) {
+		if r <= ' ' || unicode.IsSpace(r) || unicode.Is(unicode.Cf, r) {
 			return -1
 		}
 		return r

@@ -31,8 +31,6 @@ func CheckLabel(key, text string) error {
 	}
 	if same := suggestLabelValue(key, text); same != "" && !MeansKeys(key, text) {
 		advice = fmt.Sprintf("write %q, or %s", same, advice)
-	} else if cause := spelling.DescribeInvisibleRune(text); cause != "" {
-		advice = cause
 	}
 	return fmt.Errorf("label %s=%s: Kubernetes rejects it, because a label's value has %s; %s", key, quote(shownValue(key, text)), labelValueRule, advice)
 }
@@ -47,9 +45,7 @@ func CheckAnnotationKey(key string) error {
 
 func invalidKeyError(kind, key string) error {
 	advice := "rename it"
-	if cause := spelling.DescribeInvisibleRune(key); cause != "" {
-		advice = cause
-	} else if kind == "label" && CheckAnnotationKey(key) == nil {
+	if kind == "label" && CheckAnnotationKey(key) == nil {
 		advice = "move it to annotations, whose keys may have capitals anywhere"
 	}
 	return fmt.Errorf("%s %s: Kubernetes rejects it, because a key has %s, after an optional lower-case prefix such as example.com/; %s",

@@ -102,7 +102,7 @@ func (p *parser) findFunctionKey() (by labelSystem, isFunction bool) {
 		}
 		switch yes, ok := spelling.ParseBool(v.text); {
 		case !ok:
-			p.reject(v, spelling.WithCause(expectedBool, spelling.ExplainInvalid(v.text)))
+			p.reject(v, expectedBool)
 		case yes:
 			return by, true
 		case by == systemWeir:
@@ -125,11 +125,7 @@ func (p *parser) readSetting(s *setting, marked labelSystem) {
 			p.given[s.keys[systemWeir]] = v
 			return
 		}
-		cause := invalidValueCause(s.keys[systemWeir], v)
-		if v.key == slimFaasScaleKey { // JSON
-			cause = spelling.DescribeInvisibleRune(v.text)
-		}
-		p.reject(v, spelling.WithCause(expected, cause))
+		p.reject(v, spelling.WithCause(expected, invalidValueCause(s.keys[systemWeir], v)))
 		break
 	}
 	if def := s.defaults[marked]; def != "" {
@@ -244,7 +240,10 @@ func (p *parser) checkUnknownKeys() {
 				continue
 			}
 			if meant := cmp.Or(keyForAlias(key), similarKey(stripInvisible(key))); meant != "" {
-				p.reject(rawValue{key, text, place.name, systemWeir}, spelling.WithCause("the key "+meant, spelling.DescribeInvisibleRune(key)))
+				if key != stripInvisible(key) {
+					meant += ", not " + quote(key)
+				}
+				p.reject(rawValue{key, text, place.name, systemWeir}, "the key "+meant)
 			} else if strings.HasPrefix(key, weirPrefix) {
 				p.reject(rawValue{key, text, place.name, systemWeir}, "one of "+strings.Join(knownKeys()[:len(settings)+1], ", "))
 			}
@@ -611,8 +610,7 @@ func (p *parser) readDependsOn(v rawValue) (expectation string) {
 		return fmt.Sprintf("at most %d function names", MaxDependsOn)
 	}
 	if len(invalid) > 0 {
-		expected := "NAME or NAME.NAMESPACE separated by commas; " + quote(invalid[0]) + " is invalid, the others are used"
-		p.reject(v, spelling.WithCause(expected, spelling.DescribeInvisibleRune(invalid[0])))
+		p.reject(v, "NAME or NAME.NAMESPACE separated by commas; "+quote(invalid[0])+" is invalid, the others are used")
 	}
 	p.DependsOn, p.DependsOnKey = refs, v.key
 	return ""

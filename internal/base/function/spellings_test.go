@@ -30,18 +30,15 @@ func TestValuesAsPeopleWriteThem(t *testing.T) {
 
 func TestMessagesNameTheCause(t *testing.T) {
 	for _, c := range [][3]string{
-		{"weir/zero-after", "5\u00a0min", "no-break space"}, {"weir/max", "1\u202f000", "no-break space"}, {"weir/zero", "true\u200b", "invisible"},
-		{"weir/zero-after", "1,5h", `decimal comma: write "1.5h"`}, {"weir/target-proportion", "0,7", `write "0.7"`},
-		{"weir/target-proportion", "70", "write 70%"}, {"weir/target", "70%", "weir/target-proportion"}, {"weir/zero", `"true"`, "quotes"},
-		{"weir/zero-after", "5M", "months"}, {"weir/zero-after", "never", "set weir/zero to false"}, {"weir/zero", "5m", "weir/zero-after"},
+		{"weir/zero-after", "5\u00a0min", `="5\u00a0min": expected`}, {"weir/zero", "true\u200b", `="true\u200b": expected`},
+		{"weir/target-proportion", "0,7", `="0,7": expected`}, {"weir/zero-after", "5M", `="5M": expected`},
+		{"weir/target-proportion", "70", "write 70%"}, {"weir/target", "70%", "weir/target-proportion"}, {"weir/zero", `"true"`, `="\"true\"": expected`},
+		{"weir/zero-after", "never", "set weir/zero to false"}, {"weir/zero", "5m", "weir/zero-after"},
 		{"weir/zeroafter", "5m", "the key weir/zero-after"}, {"weir/min-replicas", "2", "the key weir/min"}, {"weir/idle_timeout", "5m", "the key weir/zero-after"},
-		{"\u00a0\u00a0weir/zero", "true", "the key weir/zero; it has a no-break space"}, {"weir/max\u00a0", "3", "the key weir/max; it has a no-break space"},
+		{"\u00a0\u00a0weir/zero", "true", `the key weir/zero, not "\u00a0\u00a0weir/zero"`}, {"weir/max\u00a0", "3", `the key weir/max, not "weir/max\u00a0"`},
 	} {
-		if _, invalid := parseAnnotation(c[0], c[1]); len(invalid) != 1 || !strings.Contains(invalid[0].Expected, c[2]) {
+		if _, invalid := parseAnnotation(c[0], c[1]); len(invalid) != 1 || !strings.Contains(invalid[0].String(), c[2]) {
 			t.Errorf("%q=%q: %v, want %q", c[0], c[1], invalid, c[2])
 		}
-	}
-	if _, invalid := parseAnnotation("weir/retry-codes", "429,5000"); len(invalid) != 1 || strings.Contains(invalid[0].Expected, "decimal") {
-		t.Errorf("the comma of a list: %v", invalid)
 	}
 }

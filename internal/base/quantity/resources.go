@@ -48,8 +48,8 @@ func CheckCPU(text string) *ValidationError {
 	if valid {
 		return &ValidationError{Text: fmt.Sprintf("%s means millions of cores: write %sm for thousandths of a core", unit, digits)}
 	}
-	cause := spelling.ExplainInvalid(text)
-	if number, ok := spelling.ParseNumber(digits); ok && cause == "" {
+	cause := ""
+	if number, ok := spelling.ParseNumber(digits); ok {
 		switch strings.ToLower(unit) {
 		case "%":
 			cause = "for this share of one core, write " + strconv.FormatFloat(number*10, 'g', 10, 64) + "m"
@@ -65,9 +65,6 @@ func CheckCPU(text string) *ValidationError {
 // ExplainInvalid returns a clause that says why an amount of bytes is invalid and what to write, such as for 40MB and
 // 1g, or "". As in Docker, these units are powers of 1024.
 func ExplainInvalid(text string) string {
-	if cause := spelling.ExplainInvalid(text); cause != "" {
-		return cause
-	}
 	digits, unit := splitDigitsAndUnit(text)
 	letter := strings.TrimSuffix(strings.TrimSuffix(strings.ToUpper(unit), "B"), "I")
 	meant := digits + letter + "i"

@@ -202,7 +202,7 @@ func (s *Setting) normalize(text string) (string, error) {
 	case *bool:
 		isTrue, ok := spelling.ParseBool(text)
 		if !ok && text != "" {
-			return "", errors.New(spelling.WithCause("true or false, yes or no, on or off", spelling.ExplainInvalid(text)))
+			return "", errors.New("true or false, yes or no, on or off")
 		}
 		return strconv.FormatBool(isTrue), nil
 	}
@@ -243,7 +243,7 @@ func (s *Setting) parseNumber(text string) (int64, error) {
 	}
 	n, err := strconv.ParseInt(text, 10, 32)
 	if err != nil {
-		return 0, errors.New(spelling.WithCause("a whole number of at most 2147483647", spelling.ExplainInvalid(text)))
+		return 0, errors.New("a whole number of at most 2147483647")
 	}
 	return n, nil
 }
@@ -271,7 +271,7 @@ func ParseDuration(text string) (time.Duration, error) {
 	}
 	d, ok := spelling.ParseDuration(text)
 	if !ok || d < 0 || d > maxNumber {
-		return 0, errors.New(spelling.WithCause("seconds such as 30, or a duration such as 1m30s, not negative", spelling.ExplainInvalidDuration(text)))
+		return 0, errors.New("seconds such as 30, or a duration such as 1m30s, not negative")
 	}
 	return d, nil
 }

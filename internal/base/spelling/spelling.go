@@ -1,5 +1,5 @@
 // Package spelling parses booleans, durations and percentages as people write them in labels, annotations and settings.
-// It ignores white space around a value. It also explains invalid values, and suggests corrections for misspelled names.
+// It ignores white space around a value. It also suggests corrections for misspelled names.
 package spelling
 
 import (
@@ -103,4 +103,12 @@ func parseDurationUnit(name string) (unit string, times time.Duration) {
 func mayBeMonths(text string) bool {
 	number, unit := cutLeading(text, "0123456789. ")
 	return number != "" && unit == "M"
+}
+
+// WithCause appends a cause, unless it is empty, to a description of valid values.
+func WithCause(expected, cause string) string {
+	if cause == "" {
+		return expected
+	}
+	return expected + "; " + cause
 }

@@ -54,18 +54,6 @@ func TestShare(t *testing.T) {
 	}
 }
 
-func TestCause(t *testing.T) {
-	for text, want := range map[string]string{
-		"5\u00a0min": "no-break space (U+00A0)", "5m\u200b": "invisible character (U+200B)", "1,5h": `decimal comma: write "1.5h"`,
-		"0,750": `decimal comma: write "0.750"`, "1,000": `write "1000", or "1.000"`, `"5m"`: "quotes", "“5m”": "quotes", "${IDLE}": "variable",
-		"5m # idle": "comment", "5M": "months", "1h 30": "no unit", "1.5": "no unit", "soon": "", "": "", "1,2,3": "", "500h": "",
-	} {
-		if got := ExplainInvalidDuration(text); !strings.Contains(got, want) || want == "" && got != "" {
-			t.Errorf("DurationCause(%q) = %q, want %q", text, got, want)
-		}
-	}
-}
-
 // FuzzSpelling: what Go's parsers accept has the same meaning.
 func FuzzSpelling(f *testing.F) {
 	for _, seed := range []string{"1h30m", "1 hour, 30 minutes", "T", "70%", "1,5", "-0.5s", "15000w 15000w"} {
@@ -81,8 +69,5 @@ func FuzzSpelling(f *testing.F) {
 			t.Errorf("Bool(%q) = %v, %v", text, b, ok)
 		}
 		ParseFraction(text)
-		if cause := ExplainInvalidDuration(text); strings.ContainsAny(cause, "\n\x1b") {
-			t.Errorf("the cause of %q has a control character: %q", text, cause)
-		}
 	})
 }

@@ -13,7 +13,7 @@ type durationFlag time.Duration
 func (f *durationFlag) Set(text string) error {
 	d, ok := spelling.ParseDuration(text)
 	if !ok {
-		return errors.New(spelling.WithCause("expected a duration such as 30s, 10m or 1d", spelling.ExplainInvalidDuration(text)))
+		return errors.New("expected a duration such as 30s, 10m or 1d")
 	}
 	*f = durationFlag(d)
 	return nil

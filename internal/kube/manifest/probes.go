@@ -120,6 +120,6 @@ func (p *fieldErrors) checkProbeAnnotations(annotations map[string]string) {
 		if n.seconds {
 			expected += ", or a duration such as 30s"
 		}
-		p.add(fieldPath("annotations", n.key), "annotation "+n.key, text, spelling.WithCause(expected, spelling.ExplainInvalid(text)))
+		p.add(fieldPath("annotations", n.key), "annotation "+n.key, text, expected)
 	}
 }

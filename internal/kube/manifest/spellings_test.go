@@ -30,11 +30,11 @@ func TestMistakesAreNamedWithTheirFix(t *testing.T) {
 		{d: memory("1.5 GiB"), problem: "write 1.5Gi"},
 		{d: memory("512 Mi"), problem: "a space: write 512Mi"},
 		{d: memory("512K"), problem: "write 512Ki"},
-		{d: memory("1,5Gi"), problem: `decimal comma: write "1.5Gi"`},
-		{d: memory("40\u00a0Mi"), problem: "no-break space"},
+		{d: memory("1,5Gi"), problem: `"1,5Gi": expected an amount such as 128Mi`},
+		{d: memory("40\u00a0Mi"), problem: `"40\u00a0Mi": expected`},
 		{d: memory("128"), problem: "write 128Mi"},
 		{d: request{Requests: &types.FunctionResources{Memory: "40m"}}, warning: `requests memory "40m": m means thousandths`},
-		{d: cpu("0,5"), problem: `write "0.5"`},
+		{d: cpu("0,5"), problem: `"0,5": expected a number of cores such as 0.5`},
 		{d: cpu("50%"), problem: "write 500m"},
 		{d: cpu("2 cores"), problem: "write 2"},
 		{d: cpu("500M"), warning: "write 500m"},
@@ -44,7 +44,7 @@ func TestMistakesAreNamedWithTheirFix(t *testing.T) {
 		{d: label("team", "a\u00a0"), problem: `write "a"`},
 		{d: label("my team", "a"), problem: "rename it"},
 		{d: label("SlimFaas/Function", "true"), problem: "move it to annotations"},
-		{d: request{Annotations: &map[string]string{"weir/zero\u00a0": "true"}}, problem: "no-break space"},
+		{d: request{Annotations: &map[string]string{"weir/zero\u00a0": "true"}}, problem: `"weir/zero\u00a0": Kubernetes rejects it`},
 	} {
 		c.d.Service, c.d.Image = "f", "f:1"
 		err, warnings := Validate(&c.d), strings.Join(Warnings(&c.d), "\n")

@@ -93,14 +93,12 @@ func (p *parser) mergedEntries(e entry, expected string, depth int) (entries []e
 			p.fail(key.Line, "%s: expected a name as the key; put quotes around a value that begins with { or [", quoteForMessage(e.path))
 		default:
 			child := e.child(p.expandVariables(key.Value, e.child(key.Value, key.Line, key)), key.Line, value)
-			if i := strings.IndexFunc(child.key, isInvisible); i >= 0 {
-				p.fail(key.Line, "the key %s has %s", quoteForMessage(child.key), describeFirstRune(child.key[i:]))
+			if strings.ContainsFunc(child.key, isInvisible) || strings.ContainsFunc(child.key, unicode.IsControl) {
+				p.fail(key.Line, "the key %s has an invisible character", quoteForMessage(child.key))
 				continue
-			} else if strings.ContainsFunc(child.key, unicode.IsControl) {
-				p.fail(key.Line, "the key %s has a control character: remove it", quoteForMessage(child.key))
-				continue
-			} else if problem := describeFirstRune(child.key); problem != "" {
-				p.warn(key.Line, "the key %s has %s", quoteForMessage(child.key), problem)
+			}
+			if found := describeRune(child.key, isLookalike); found != "" {
+				p.warn(key.Line, "the key %s has %s: %s", quoteForMessage(child.key), found, plainTextAdvice)
 			}
 			entries = append(entries, child)
 		}

@@ -70,9 +70,6 @@ func Parse(data []byte, path string, o Options) (*File, error) {
 	p.file = &File{Path: path, sources: map[string]string{path: text}}
 	if root := p.parseDocument(text); root != nil {
 		p.parseRoot(root)
-		if len(p.errs) > 0 {
-			p.reportSuspiciousCharacter(text, false)
-		}
 	}
 	if p.expanded > maxExpandedBytes {
 		return nil, fmt.Errorf("%s: an alias contains itself, or aliases and variables expand to more than %d MiB", path, maxExpandedBytes>>20)

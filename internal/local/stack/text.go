@@ -4,7 +4,6 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"regexp"
 	"strings"
 	"unicode"
 	"unicode/utf8"
@@ -59,41 +58,13 @@ func (p *parser) parseDocument(text string) *yaml.Node {
 	}
 	if err != nil {
 		line, message := spelling.LocateYAMLError(parsed, func(text string) error { _, _, err := firstDocument(text); return err })
-		// A character far before the error may be harmless, in a block of text.
-		if cause := p.reportSuspiciousCharacter(text, true); cause > 0 && cause >= line-1 {
-			return nil
-		}
-		content := strings.Split(parsed, "\n")[line-1]
-		p.fail(line, "invalid YAML: %s", spelling.WithCause(fmt.Sprintf("%.300s", message), yamlErrorAdvice(message, content)))
+		p.fail(line, "invalid YAML: %.300s; %s", message, syntaxAdvice(parsed, line))
 		return nil
 	}
 	if more {
 		p.warn(0, "only the first YAML document is read: remove the line --- after it to use the rest")
 	}
 	return root
-}
-
-var (
-	// reservedIndicatorPattern matches a line whose value begins with a character that YAML reserves.
-	reservedIndicatorPattern = regexp.MustCompile("^\\s*(?:-|[^\\s:]+:)\\s+([*&!@%`|>])")
-	// partlyQuotedPattern matches a line whose value goes on after its closing quote.
-	partlyQuotedPattern = regexp.MustCompile(`^\s*(?:-|[^\s:]+:)\s+(?:"[^"\\]*"|'[^']*')\s*[^\s#,\]}']`)
-)
-
-// yamlErrorAdvice says what to do about an error of the library in a line, or returns "".
-func yamlErrorAdvice(message, line string) string {
-	special := reservedIndicatorPattern.FindStringSubmatch(line)
-	switch {
-	case strings.Contains(message, "escape") || strings.Contains(message, "hexdecimal"):
-		return `use single quotes around a value that contains \`
-	case partlyQuotedPattern.MatchString(line):
-		return "put the whole value in quotes, of another kind than those in it"
-	case strings.HasPrefix(message, "mapping values are not allowed"), strings.HasPrefix(message, "did not find expected key"):
-		return `check the indentation of this line and the one before, and put quotes around values that contain ": "`
-	case special != nil:
-		return "put quotes around a value that begins with " + special[1]
-	}
-	return ""
 }
 
 // firstDocument returns the top node of the first document, and whether others follow.
@@ -109,79 +80,52 @@ func firstDocument(text string) (root *yaml.Node, more bool, err error) {
 	return first.Content[0], !errors.Is(err, io.EOF) && (err != nil || !isNull(next.Content[0])), nil
 }
 
-const typographicQuotes = "“”„‘’‚«»"
+const (
+	typographicQuotes = "“”„‘’‚«»"
+	plainTextAdvice   = "use plain spaces, quotes and dashes"
+)
 
 // isInvisible reports whether a character looks like a space or like nothing, but is text to YAML.
 func isInvisible(r rune) bool {
 	return r > unicode.MaxASCII && unicode.IsSpace(r) || r == '\u200b' || r == '\u2060' || r == '\ufeff'
 }
 
-// describeRune says what is wrong with a character that word processors and web pages put in place of
-// one of YAML, or returns "".
-func describeRune(r rune) string {
-	switch {
-	case r == '\u00a0' || r == '\u202f':
-		return fmt.Sprintf("a no-break space (%U): replace it with a normal space", r)
-	case isInvisible(r):
-		return fmt.Sprintf("an invisible character (%U): remove it, or replace it with a normal space", r)
-	case strings.ContainsRune(typographicQuotes, r):
-		return fmt.Sprintf(`a typographic quote (%c): replace it with " or '`, r)
-	case r == '–' || r == '—':
-		return fmt.Sprintf("a typographic dash (%c): replace it with - or --", r)
-	case r == '：':
-		return "a full-width colon (：): replace it with : and a space"
-	}
-	return ""
+// isLookalike reports whether word processors and web pages put a character in place of one of ASCII.
+func isLookalike(r rune) bool {
+	return isInvisible(r) || strings.ContainsRune(typographicQuotes+"–—：", r)
 }
 
-// describeFirstRune describes the first such character of text.
-func describeFirstRune(text string) string {
+// describeRune names the first character of text that matches, or returns "". The rest of text may be a secret.
+func describeRune(text string, matches func(rune) bool) string {
 	for _, r := range text {
-		if problem := describeRune(r); problem != "" {
-			return problem
+		if matches(r) {
+			return fmt.Sprintf("the character %q (%[1]U)", r)
 		}
 	}
 	return ""
 }
 
-// valueStartPattern matches a line up to the first character of its value.
-var valueStartPattern = regexp.MustCompile(`^[ \t]*(- +)?([\w./-]+:? *)?.?`)
-
-// reportSuspiciousCharacter reports the first line with a character that is the likely cause of errors. It
-// returns its number, or 0. Some characters are only a cause if the text is invalid YAML.
-func (p *parser) reportSuspiciousCharacter(text string, invalid bool) (number int) {
-	for i, line := range strings.Split(text, "\n") {
-		content := strings.TrimLeft(line, " \t")
-		isControl := func(r rune) bool { return unicode.IsControl(r) && r != '\t' && r != '\u0085' }
-		switch problem := describeFirstRune(valueStartPattern.FindString(line)); {
-		case strings.ContainsFunc(line, isControl):
-			r, _ := utf8.DecodeRuneInString(line[strings.IndexFunc(line, isControl):])
-			p.fail(i+1, "the line has a control character (%U): expected text in UTF-8", r)
-		case invalid && strings.Contains(line[:len(line)-len(content)], "\t"):
-			p.fail(i+1, "the line is indented with a tab, which YAML does not allow: use spaces")
-		case invalid && strings.HasPrefix(line, "```"):
-			p.fail(i+1, "the line is a code fence of Markdown: remove it, and the one at the end")
-		case problem != "":
-			p.fail(i+1, "the line has %s", problem)
-		default:
-			continue
+// syntaxAdvice says what to do about a syntax error in a line. YAML often fails one line after the mistake.
+func syntaxAdvice(text string, line int) string {
+	lines := strings.Split(text, "\n")
+	for n := line; n >= max(1, line-1); n-- {
+		content, _, _ := strings.Cut(lines[n-1], "#")
+		if found := describeRune(content, func(r rune) bool { return isLookalike(r) || unicode.IsControl(r) }); found != "" {
+			return fmt.Sprintf("line %d has %s: %s", n, found, plainTextAdvice)
 		}
-		return i + 1
 	}
-	return 0
+	return "check the indentation, and put a value with special characters in single quotes"
 }
 
 // checkValue warns of characters that have probably become part of a value by accident.
 func (p *parser) checkValue(line int, path, value string) {
 	first, _ := utf8.DecodeRuneInString(value)
 	last, _ := utf8.DecodeLastRuneInString(value)
-	switch {
-	case isInvisible(first), strings.ContainsRune(typographicQuotes, first) && strings.ContainsRune(typographicQuotes+`"'`, last):
-		p.warn(line, "%s: the value begins with %s", quoteForMessage(path), describeRune(first))
-	case isInvisible(last):
-		p.warn(line, "%s: the value ends with %s", quoteForMessage(path), describeRune(last))
-	case isCommandKey(path) && describeFirstRune(value) != "":
-		p.warn(line, "%s: the command has %s", quoteForMessage(path), describeFirstRune(value))
+	isQuoted := strings.ContainsRune(typographicQuotes, first) && strings.ContainsRune(typographicQuotes+`"'`, last)
+	if isQuoted || isInvisible(first) || isInvisible(last) || isCommandKey(path) {
+		if found := describeRune(value, isLookalike); found != "" {
+			p.warn(line, "%s: the value has %s: %s", quoteForMessage(path), found, plainTextAdvice)
+		}
 	}
 }
 
