@@ -3,12 +3,14 @@ package dataset
 import (
 	"cmp"
 	"fmt"
+	"regexp"
 	"slices"
 	"strings"
 )
 
-// The header is the first row with several cells. It has a rival if a row soon after it follows an empty row, or fills columns
-// for which it has no name. Unless the kinds of the cells plainly say which of the two is the header, the table is refused.
+// Rows with a single cell at the top are a title, and the next row is the header. It has a rival if a row soon after it fills
+// columns for which it has no name, or looks like a header itself. Unless the cells plainly say which of the two is right,
+// the table is refused.
 
 const (
 	// maxTitleRows is how far below the first row with several cells a rival is sought.
@@ -34,111 +36,122 @@ func (s tableSample) findHeader() (separator byte, header sampleRow, err error) 
 	first := max(0, slices.IndexFunc(rows, sampleRow.hasSeveralCells))
 	repeatsFirst := func(r sampleRow) bool { return r.row > rows[first].row && slices.Equal(r.cells, rows[first].cells) }
 	rows = slices.DeleteFunc(slices.Clone(rows), repeatsFirst)
-	i, doubt := settleRival(rows[first:])
+	i, doubt := skipWideTitle(rows[first:])
 	i += first
 	for _, r := range rows[:i+1] {
 		if r.err != nil { // it may be the header
 			return 0, header, fmt.Errorf("%w; %s", r.err, headerLineAdvice)
 		}
 	}
-	return separator, rows[i], cmp.Or(err, doubt, checkTitle(rows, first), checkIsNoRecord(rows[i:]))
+	if doubt == nil && first > 0 && !endsTitle(rows[first-1], rows[first:]) {
+		doubt = headerDoubt(rows[first-1], rows[first])
+	}
+	return separator, rows[i], cmp.Or(err, doubt, checkRivals(rows[i:]), checkIsNoRecord(rows[i:]))
 }
 
 // isOneColumn reports whether the first row has no separator, and those in the other rows are text.
 func isOneColumn(rows []sampleRow, separator byte) bool {
 	mayBeText := separator == ';' || separator == '|' // CSV need not quote these
+	undivided := count(rows[1:], sampleRow.isUndivided)
 	i := slices.IndexFunc(rows, sampleRow.hasSeveralCells)
 	switch {
-	case len(rows[0].cells) > 1:
+	case !rows[0].isUndivided():
 		return false
 	case i < 0: // a comma or tab at the end of every row begins an empty cell
-		return mayBeText || len(rows) == 1 || slices.ContainsFunc(rows[1:], sampleRow.isUndivided)
-	case i < maxTitleRows && rows[i].followsEmptyRow, compareFirst(rows[i:]).suggestsHeader() && !rows[i].isSpaced():
+		return mayBeText || undivided > 0
+	case i < maxTitleRows && rows[i].followsEmptyRow, namesNumbers(rows[i:]):
 		return false
 	}
 	isUneven := slices.ContainsFunc(rows, func(r sampleRow) bool { return filledWidth(r.cells) > len(rows[i].cells) })
-	isProse := 2*count(rows[i:], sampleRow.isSpaced) > count(rows[i:], sampleRow.hasSeveralCells)
-	if isUneven && (mayBeText || isProse) {
+	if isUneven && (mayBeText || most(rows[i:], sampleRow.isSpaced)) {
 		return true
 	}
-	return count(rows[1:], sampleRow.isUndivided) >= count(rows[i:], sampleRow.hasSeveralCells)
+	return 2*undivided >= len(rows[1:])
 }
 
-// settleRival returns the index of the header, given that rows[0] is the first row that can be one.
-func settleRival(rows []sampleRow) (int, error) {
+// endsTitle reports whether the single cell above a table can be neither the header of one column, nor one that lacks a name.
+func endsTitle(above sampleRow, table []sampleRow) bool {
+	header := table[0]
+	isPair := filledWidth(header.cells) == 2
+	switch {
+	case 2*count(table, sampleRow.isUndivided) >= len(table), isPair && compareFirst(table).suggestsRecord():
+		return false
+	case header.followsEmptyRow, namesNumbers(table):
+		return true
+	case isPair, header.isSpaced(): // "name" above "Doe, Jane"
+		return false
+	}
+	isEven := !slices.ContainsFunc(table, func(r sampleRow) bool { return len(r.cells) != len(header.cells) })
+	isPhrase := isEven && strings.Contains(above.cells[0], " ")
+	return isPhrase || !above.isUndivided() // a spreadsheet gives a title the cells of its table
+}
+
+// namesNumbers reports whether the first row has plain names above columns with digits.
+func namesNumbers(table []sampleRow) bool {
+	return compareFirst(table).suggestsHeader() && !table[0].hasDigits() && !table[0].isSpaced()
+}
+
+// skipWideTitle returns the index of the header. That is 0, unless a row fills columns for which the first has no name.
+func skipWideTitle(rows []sampleRow) (int, error) {
 	first := rows[0]
 	isWider := func(r sampleRow) bool { return r.fillsUnnamedColumn(first) }
-	isDoubleSpaced := len(rows) > 2 && count(rows[1:], func(r sampleRow) bool { return r.followsEmptyRow }) == len(rows)-1
-	for i := 1; i < min(len(rows), maxTitleRows); i++ {
-		rival := rows[i]
-		isApart := rival.followsEmptyRow && !isDoubleSpaced
-		isMostlyWider := isWider(rival) && 2*count(rows[i:], isWider) > max(len(rows[i:]), min(i, 2))
-		if !isApart && !isMostlyWider {
+	i := slices.IndexFunc(possibleHeaders(rows), isWider)
+	if i < 0 || !beginsApart(rows[i:]) && !most(rows[i:], isWider) {
+		return 0, nil
+	}
+	table := rows[i:]
+	c, isApart := compareFirst(table), beginsApart(table)
+	lacksCells := most(table, func(r sampleRow) bool { return filledWidth(r.cells) > len(first.cells) }) // so it is no valid header
+	hasNames := namesNumbers(table) || c.alike == 0 && c.unlike > 1                                      // one odd cell may be a value
+	isRecord := c.suggestsRecord() && (c.beginsAlike || !isApart)
+	switch {
+	case isRecord, !isApart && !c.suggestsHeader() && first.beginsInLowerCase():
+		return 0, nil
+	case isApart && mayBeTitle(rows[:i]) && (hasNames || lacksCells && !c.suggestsRecord()):
+		return i, nil
+	}
+	return 0, headerDoubt(first, rows[i])
+}
+
+// checkRivals refuses a table if two of three signs speak for a later row as its header: an empty row above it,
+// cells that are unlike those below it, and the style of the first row.
+func checkRivals(rows []sampleRow) error {
+	for i := 1; i < len(possibleHeaders(rows)); i++ {
+		isApart := beginsApart(rows[i:])
+		hasStyle := mayBeTitle(rows[:i]) && hasStyleOfTitle(rows[0], rows[i:])
+		if !isApart && !hasStyle {
 			continue
 		}
 		c := compareFirst(rows[i:])
-		switch {
-		case c.suggestsRecord() && (c.beginsAlike || !isApart):
-			return 0, nil
-		case isWider(rival) && isPlainTitle(rows[:i], rival, c):
-			return i, nil
-		case isWider(rival), mayBeHeader(rows, i, c):
-			return 0, headerDoubt(first, rival)
+		if c.suggestsHeader() || isApart && hasStyle && !c.suggestsRecord() {
+			return headerDoubt(rows[0], rows[i])
 		}
 	}
-	return 0, nil
+	return nil
 }
 
-// mayBeHeader reports whether anything besides the empty row above it speaks for rows[i], and against rows[0].
-func mayBeHeader(rows []sampleRow, i int, c comparison) bool {
-	first, rival := rows[0], rows[i]
-	fillsLastColumn := func(r sampleRow) bool { return filledWidth(r.cells) >= filledWidth(first.cells) }
-	switch {
-	case rival.isProse():
-		return c.suggestsHeader() && (i == 1 || !rival.hasDigits())
-	case c.suggestsHeader(), !slices.ContainsFunc(rows[i:], fillsLastColumn) && i+1 < len(rows):
-		return true
-	case i == 1 && (first.isProse() || first.isSpaced() != rival.isSpaced()):
-		return true
-	}
-	isNear := i <= maxWideTitleRows && i+1 < len(rows)
-	return isNear && first.hasCapitals() && !rival.hasCapitals() && rows[i+1].hasCapitals()
+// possibleHeaders leaves out the last row, which would have no records.
+func possibleHeaders(rows []sampleRow) []sampleRow { return rows[:min(len(rows)-1, maxTitleRows)] }
+
+func mayBeTitle(rows []sampleRow) bool {
+	return count(rows, sampleRow.hasSeveralCells) <= maxWideTitleRows
 }
 
-// isPlainTitle reports whether rows that are narrower than header can only be its title.
-func isPlainTitle(title []sampleRow, header sampleRow, c comparison) bool {
-	hasEnded := header.followsEmptyRow || !title[len(title)-1].hasSeveralCells()
-	if !hasEnded || count(title, sampleRow.hasSeveralCells) > maxWideTitleRows {
-		return false
-	}
-	if len(title[0].cells) < filledWidth(header.cells) { // as a header, it would lack cells
-		return !c.suggestsRecord()
-	}
-	// A single cell with a digit above words may be an address.
-	return c.suggestsHeader() && c.alike == 0 && (c.unlike > 1 || !header.hasDigits())
+// beginsApart reports whether an empty row is above a table. Some programs write one after each row, which says nothing.
+func beginsApart(table []sampleRow) bool {
+	return table[0].followsEmptyRow && !most(table[1:], func(r sampleRow) bool { return r.followsEmptyRow })
 }
 
-// checkTitle refuses single cells above rows[i] that could also be the header of one column, or one that lacks a name.
-func checkTitle(rows []sampleRow, i int) error {
-	if i == 0 {
-		return nil
-	}
-	above, header, c := rows[i-1], rows[i], compareFirst(rows[i:])
-	isPadded := len(above.cells) > 1
-	isPair := filledWidth(header.cells) == 2
-	isEven := !slices.ContainsFunc(rows[i:], func(r sampleRow) bool { return len(r.cells) != len(header.cells) })
-	switch {
-	case 2*count(rows[i:], sampleRow.isUndivided) >= len(rows[i:]):
-	case c.suggestsHeader() && header.followsEmptyRow:
-		return nil
-	case header.isSpaced() && !isPadded: // "name" above "Doe, Jane"
-	case c.suggestsHeader() && !header.hasDigits():
-		return nil
-	case isPair && c.suggestsRecord():
-	case header.followsEmptyRow, !isPair && isPadded, !isPair && isEven && above.isProse():
-		return nil
-	}
-	return headerDoubt(above, header)
+var datePattern = regexp.MustCompile(`\d{4}`)
+
+// hasStyleOfTitle looks for signs that need no column of numbers.
+func hasStyleOfTitle(title sampleRow, table []sampleRow) bool {
+	header := table[0]
+	hasDate := slices.ContainsFunc(title.cells, datePattern.MatchString) && !header.hasDigits()
+	isSentence := title.isSpaced() && !header.isSpaced()
+	isAboveNames := header.beginsInLowerCase() && !most(table[1:], sampleRow.beginsInLowerCase)
+	isTooWide := !slices.ContainsFunc(table, func(r sampleRow) bool { return filledWidth(r.cells) >= filledWidth(title.cells) })
+	return !title.beginsInLowerCase() && (hasDate || isSentence || isAboveNames || isTooWide)
 }
 
 // checkIsNoRecord refuses a header, rows[0], that has only numbers, or begins with one and is like the rows below it.
@@ -149,6 +162,10 @@ func checkIsNoRecord(rows []sampleRow) error {
 		return nil
 	}
 	return fmt.Errorf("line %d should be the header, but looks like a record: %s", header.line, headerAdvice)
+}
+
+func most(rows []sampleRow, matches func(sampleRow) bool) bool {
+	return 2*count(rows, matches) > len(rows)
 }
 
 func count(rows []sampleRow, matches func(sampleRow) bool) (n int) {

@@ -10,25 +10,28 @@ import (
 type cellKind int
 
 const (
-	kindEmpty cellKind = iota
-	kindWords          // no digit
-	kindCode           // digits and other characters, as in Q1 or a date, or a mail address
+	kindEmpty cellKind = iota // also n/a and the like
+	kindWords                 // no digit, or prose
+	kindCode                  // digits and other characters, as in Q1 or a date, a mail address or a URL
 	kindNumber
 	kindYear
 	kindCount
 )
 
 var (
+	emptyPattern  = regexp.MustCompile(`^(?i:|-|\?|#?n/?a|nan|null|none)$`)
 	yearPattern   = regexp.MustCompile(`^(19|20)\d\d$`)
 	numberPattern = regexp.MustCompile(`^[-+]?[\d.,]+$`)
+	codePattern   = regexp.MustCompile(`[\d@]|://`)
+	prosePattern  = regexp.MustCompile(`\pL\pL \pL\pL`)
 )
 
 func kindOf(cell string) cellKind {
 	cell = strings.TrimSpace(cell)
 	switch {
-	case cell == "":
+	case emptyPattern.MatchString(cell):
 		return kindEmpty
-	case !strings.ContainsAny(cell, "0123456789@"):
+	case !codePattern.MatchString(cell), prosePattern.MatchString(cell):
 		return kindWords
 	case yearPattern.MatchString(cell):
 		return kindYear
@@ -43,7 +46,7 @@ func (k cellKind) isNumber() bool  { return k >= kindNumber }
 
 // comparison says how a row relates to the rows below it.
 type comparison struct {
-	// alike counts its cells with digits that have the usual kind of their column, and unlike all that have another.
+	// unlike counts its cells whose kind is rare in their column, and alike its other codes and numbers.
 	alike, unlike int
 	// beginsAlike is true if the first cell counts as alike, as an ID does.
 	beginsAlike bool
@@ -61,7 +64,7 @@ func compareFirst(rows []sampleRow) (c comparison) {
 		kind, usual := kindOf(cell), slices.Max(counts[i][kindWords:])
 		switch {
 		case kind == kindEmpty || usual == 0:
-		case counts[i][kind] < usual:
+		case 4*counts[i][kind] < usual:
 			c.unlike++
 		case kind.hasDigits():
 			c.alike++

@@ -3,6 +3,7 @@ package dataset
 import (
 	"bytes"
 	"fmt"
+	"regexp"
 	"slices"
 	"strings"
 )
@@ -19,6 +20,9 @@ const (
 )
 
 const quotesAdvice = "add --quotes text if each line is a row and quotes are part of the values, or --quotes csv if quotes enclose cells"
+
+// inchesPattern matches the end of 27" or 13.3", but not that of 1,299".
+var inchesPattern = regexp.MustCompile(`\b\d\d?"`)
 
 // checksQuotes is false for an older run, which keeps its records.
 func (o *inputOptions) checksQuotes() bool { return o.Quotes == "" && o.olderVersion == 0 }
@@ -56,7 +60,9 @@ func (in *rowReader) checkJoinedLines(row []byte) error {
 			rows++
 		}
 	}
-	if mayBeChance || 2*rows <= lines {
+	// A single comma, as in $1,299, proves little, unless an ID begins the row or the closing quote may mean inches.
+	isSlight := rows*(len(cells)-1) < 2 && !kindOf(cells[0]).hasDigits() && !inchesPattern.Match(rest)
+	if mayBeChance || isSlight || 2*rows <= lines {
 		in.hasMultilineCells = true
 		return nil
 	}

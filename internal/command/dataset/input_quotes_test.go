@@ -55,7 +55,8 @@ func TestCellsOfSeveralLinesStayValid(t *testing.T) {
 		text, _ := json.Marshal(cell)
 		checkFile(t, "a", "id,text\n1,\""+cell+"\"", FormatCSV, fmt.Sprintf(`2:{"id":"1","text":%s}`, text))
 	}
-	for _, cell := range []string{"Dear Bob,\n\nThanks a lot,\nBest regards,\nAda", "def add(a,b):\n    return sum([a,b])", "[\n  1,\n  2,\n  3\n]"} {
+	for _, cell := range []string{"Dear Bob,\n\nThanks a lot,\nBest regards,\nAda", "def add(a,b):\n    return sum([a,b])", "[\n  1,\n  2,\n  3\n]",
+		"Oak chair\nNow only $1,299", "1 Main St\nLondon,UK"} {
 		text, _ := json.Marshal(cell)
 		checkFile(t, "a", "name,text\nHi,\""+cell+"\"", FormatCSV, fmt.Sprintf(`2:{"name":"Hi","text":%s}`, text))
 	}

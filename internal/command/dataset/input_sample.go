@@ -6,6 +6,7 @@ import (
 	"slices"
 	"strings"
 	"unicode"
+	"unicode/utf8"
 )
 
 // The separator and the header are found in the first sampleLines lines, or sampleBytes. A pipe must deliver these before
@@ -143,16 +144,13 @@ func (r sampleRow) isUndivided() bool { return len(r.cells) == 1 }
 func (r sampleRow) isSpaced() bool { return len(r.cells) > 1 && strings.HasPrefix(r.cells[1], " ") }
 
 func (r sampleRow) hasDigits() bool {
-	return slices.ContainsFunc(r.cells, func(cell string) bool { return kindOf(cell).hasDigits() })
+	return slices.ContainsFunc(r.cells, func(cell string) bool { return strings.ContainsFunc(cell, unicode.IsDigit) })
 }
 
-func (r sampleRow) hasCapitals() bool {
-	return slices.ContainsFunc(r.cells, func(cell string) bool { return strings.ContainsFunc(cell, unicode.IsUpper) })
-}
-
-// isProse reports whether r is more than one word for each cell.
-func (r sampleRow) isProse() bool {
-	return r.hasDigits() || slices.ContainsFunc(r.cells, func(cell string) bool { return strings.Contains(strings.TrimSpace(cell), " ") })
+// beginsInLowerCase is true for many headers, and for few titles.
+func (r sampleRow) beginsInLowerCase() bool {
+	first, _ := utf8.DecodeRuneInString(strings.Join(r.cells, ""))
+	return unicode.IsLower(first)
 }
 
 // fillsUnnamedColumn ignores the first column, which many tables leave without a name.

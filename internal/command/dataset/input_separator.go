@@ -50,11 +50,11 @@ func (s tableSample) findSeparator(candidates []byte) (best byte, tie error) {
 	return best, tie
 }
 
-// separatorScore returns the longest run of divided rows, and for a tie all of these and how many are as wide as the row above.
+// separatorScore returns the longest run of divided rows, and for a tie how many are as wide as the row above.
 // A run is the better measure because the commas in a title and in 1,5 do not continue through the header between them.
-// The first two count lines, or a wrong separator could win with the lines inside of quoted cells.
+// It counts lines, or a wrong separator could win with the lines inside of quoted cells.
 func separatorScore(rows []sampleRow) []int {
-	var run, longest, divided, even int
+	var run, longest, even int
 	if len(rows) > 1 && rows[0].isSpaced() && len(rows[0].cells) != len(rows[1].cells) { // a title such as "Sales, May"
 		rows = rows[1:]
 	}
@@ -67,12 +67,11 @@ func separatorScore(rows []sampleRow) []int {
 		}
 		run += r.lines
 		longest = max(longest, run)
-		divided += r.lines
 		if i > 0 && len(r.cells) == len(rows[i-1].cells) {
 			even++
 		}
 	}
-	return []int{longest, divided, even}
+	return []int{longest, even}
 }
 
 // separatorForFirstRow is findSeparator among those that give the first row a fitting number of cells. Without any, it returns

@@ -61,10 +61,23 @@ func TestHeaderInDoubtIsRefused(t *testing.T) {
 		"text\ngood\n\nx|y\nbad\nfine":                                                     "--header-line",
 		"# exported\n# by tool, v2\nid,name,x\n1,a,b\n2,b,c":                               "--header-line 3",
 		"Department,Sales\n\nName,Email\nAda,ada@x.org\nBob,bob@x.org":                     "--header-line 3",
-		"1,Al\n2,Bo": "--columns",
+		"Company,Acme\nname,price\nAl,1\nBo,2":                                             "--header-line 2",
+		"Acme,Sales,Confidential\nName,Price\nAl,1\nBo,2":                                  "--header-line 2",
+		"Sales\n\nurl\nhttp://a/b\nhttp://c/d":                                             "--header-line 3",
+		"1,Al\n2,Bo":                                                                       "--columns",
 	} {
 		checkFile(t, "table", input, FormatCSV, "!"+want)
 	}
+}
+
+func TestTitleMayHaveSeveralParts(t *testing.T) {
+	const table = `"Data Source","World Development Indicators",
+
+"Last Updated Date","2024-06-28",
+
+"Country Name","Country Code","Indicator Name","1960",
+"Aruba","ABW","Population","54608",`
+	checkFile(t, "table", table, FormatCSV, `6:{"Country Name":"Aruba","Country Code":"ABW","Indicator Name":"Population","1960":"54608"}`)
 }
 
 func TestHeaderMayNameOnlyItsLastColumn(t *testing.T) {
@@ -74,6 +87,15 @@ func TestHeaderMayNameOnlyItsLastColumn(t *testing.T) {
 
 func TestEmptyLineInATableDropsNoRecord(t *testing.T) {
 	for _, c := range [][2]string{
+		{"First name,Last name\n\nAda,Byron\nAl,Turing", `3:{"First name":"Ada","Last name":"Byron"}|4:{"First name":"Al","Last name":"Turing"}`},
+		{"a,b\nAda,1\n\nCy,n/a\nDi,4", `2:{"a":"Ada","b":"1"}|4:{"a":"Cy","b":"n/a"}|5:{"a":"Di","b":"4"}`},
+		{"a,b,c\ncat,Katze,\ndog,Hund,\n,,\nred,rot,\nsun,Sonne,",
+			`2:{"a":"cat","b":"Katze","c":""}|3:{"a":"dog","b":"Hund","c":""}|5:{"a":"red","b":"rot","c":""}|6:{"a":"sun","b":"Sonne","c":""}`},
+		{"text,label\n\nWorth 5 stars for me,good\nBroke,bad", `3:{"text":"Worth 5 stars for me","label":"good"}|4:{"text":"Broke","label":"bad"}`},
+		{"url\nhttp://a/b?x=1,2\nhttp://c/d", `2:{"url":"http://a/b?x=1,2"}|3:{"url":"http://c/d"}`},
+		{"name,city,\nAl,Rome,call\nBo,Oslo,mail", `2:{"name":"Al","city":"Rome","column3":"call"}|3:{"name":"Bo","city":"Oslo","column3":"mail"}`},
+		{"Name,Q1\n\nAl,yes\nBo,no", `3:{"Name":"Al","Q1":"yes"}|4:{"Name":"Bo","Q1":"no"}`},
+		{"Item,Price\nTea,free\nJam,3", `2:{"Item":"Tea","Price":"free"}|3:{"Item":"Jam","Price":"3"}`},
 		{"a,b\n\nu,v\nx,y", `3:{"a":"u","b":"v"}|4:{"a":"x","b":"y"}`},
 		{"name,city,\n\nAl,Rome\nBo,Oslo", `3:{"name":"Al","city":"Rome"}|4:{"name":"Bo","city":"Oslo"}`},
 		{"url\n\nexample.com\na.org/x", `3:{"url":"example.com"}|4:{"url":"a.org/x"}`},
