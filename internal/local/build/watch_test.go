@@ -30,7 +30,7 @@ func TestWatchWaitsForRestOfFile(t *testing.T) {
 		defer stop()
 		p, err := New(Config{Stack: filepath.Join(sources, "stack.yaml"), Dir: dir, Output: io.Discard})
 		if err == nil {
-			err = p.Build(ctx)
+			err = p.Start()
 		}
 		if err != nil {
 			t.Fatal(err)
