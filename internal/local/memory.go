@@ -6,7 +6,7 @@ import (
 	"slices"
 	"time"
 
-	diskusage "github.com/shirou/gopsutil/v4/disk"
+	diskusage "github.com/shirou/gopsutil/v3/disk"
 	"golang.org/x/sys/unix"
 
 	"github.com/weir-run/weir/internal/base/function"

@@ -25,6 +25,17 @@ func TestNoDrawingModules(t *testing.T) {
 	}
 }
 
+// TestM1CPUDoesNotCrash: gopsutil asks for a go-m1cpu that, with cgo, crashes at start on Apple's M5.
+func TestM1CPUDoesNotCrash(t *testing.T) {
+	text, err := os.ReadFile(filepath.Join(root, "go.mod"))
+	if err != nil {
+		t.Fatal(err)
+	}
+	if old := regexp.MustCompile(`go-m1cpu v0\.(1\.\d+|2\.0)`).Find(text); old != nil {
+		t.Errorf("go.mod has %s, want v0.2.1 or later", old)
+	}
+}
+
 func TestDependabotWatchesGoImage(t *testing.T) {
 	imageIn := func(file string) string {
 		text, err := os.ReadFile(filepath.Join(root, file))

@@ -8,7 +8,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/shirou/gopsutil/v4/process"
+	"github.com/shirou/gopsutil/v3/process"
 )
 
 // ListenersOfTree returns the TCP listeners of the process root and its descendants. Orphans cannot be found,

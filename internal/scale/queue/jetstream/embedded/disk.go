@@ -7,7 +7,7 @@ import (
 	"sync/atomic"
 
 	"github.com/nats-io/nats.go/jetstream"
-	"github.com/shirou/gopsutil/v4/disk"
+	"github.com/shirou/gopsutil/v3/disk"
 
 	"github.com/weir-run/weir/internal/scale/queue/storage"
 )
