@@ -33,7 +33,7 @@ func TestLightRequestsKeepPodWithoutLoad(t *testing.T) {
 		measure := c.measurer()
 		cold := measure(fleet.Demand{Waiting: 1, OnlyLight: true})
 		cold.Started = 0
-		if decision, _ := policy.Decide(time.Now(), &c.fn.Spec, &cold, policy.State{}); cold.Open != 1 || !cold.LoadKnown || decision.Load != 0 {
+		if decision, _, _ := policy.Decide(time.Now(), &c.fn.Spec, &cold, policy.State{}); cold.Open != 1 || !cold.LoadKnown || decision.Load != 0 {
 			t.Errorf("during a start: %+v", cold)
 		}
 		d := measure(fleet.Demand{Requests: 50, Light: 50, Running: 1, Pods: map[string]fleet.PodDemand{"f-0": {UID: "f-0", Light: 50}}})

@@ -73,7 +73,6 @@ func (c *demandCollector) collect(ctx context.Context, all bool) {
 	c.addObserverLoadToDemand()
 	d := &c.demand
 	d.ZeroBlocker = findScaleToZeroBlocker(c.fn, c.pods)
-	d.ZeroBlocked = d.ZeroBlocker.Blocks()
 	limits, limited, draining := 0, 0, 0
 	lacking, running := 0, 0 // pods that lack resources, and the requests that run in them
 	for _, p := range c.pods {
@@ -129,6 +128,7 @@ func (c *demandCollector) collect(ctx context.Context, all bool) {
 		d.SaturatedAt = perPod
 	}
 	d.Started -= min(draining, max(0, d.Started-d.Replicas)) // these are no replicas any more, and must not hide a burst
+	d.Pods = c.describePods()
 }
 
 // capMeansAtOpenRequests removes an error of measurement. Pods and gateways are read at slightly different times, so one request

@@ -38,11 +38,10 @@ type reductionPace struct {
 	slowWrites int // see maxSlowWrites
 }
 
-func (p *reductionPace) limit(d *policy.Decision) {
+// observe begins anew once no reduction is wanted.
+func (p *reductionPace) observe(d policy.Decision) {
 	if d.Wanted >= d.From {
 		*p = reductionPace{}
-	} else if p.step > 0 && d.Replicas > 0 {
-		d.Replicas = max(d.Replicas, d.From-p.step)
 	}
 }
 

@@ -12,7 +12,7 @@ import (
 	"github.com/weir-run/weir/internal/scale/fleet"
 )
 
-// This file collects the input of policy.PlanScaleDown, and writes its result.
+// This file collects the policy.Pods, and writes the policy.ScaleDown.
 
 // drainPlan is a policy.ScaleDown with what tells whether it must be written.
 type drainPlan struct {
@@ -29,29 +29,35 @@ type drainState struct {
 	forbidden bool
 }
 
-func (c *demandCollector) planScaleDown(d policy.Decision) (policy.Decision, drainPlan) {
-	r := policy.Replicas{
+func (c *demandCollector) describePods() policy.Pods {
+	r := policy.Pods{
 		OldVersion: c.fn.OldVersion, Requests: c.inFlight, Ejected: c.unhealthy, Sessions: c.sessions.enabled, MayEndSessions: c.sessions.blocker != "",
 		MayCutCalls: c.fn.Kind != function.KindProcess && !c.fn.Fixed && c.deletionMayCutCalls(), Drained: c.t.drain.drained, CannotMark: c.t.drain.forbidden,
+		MaxStep: c.t.pace.step,
 	}
 	if r.Sessions || r.MayCutCalls {
 		r.All, r.InRollout = c.describeReplicas(), c.inRollout()
 	}
-	d, plan := policy.PlanScaleDown(d, &c.fn.Spec, &c.demand, &r)
-	c.t.pace.limit(&d)
+	return r
+}
+
+func (c *demandCollector) drainPlan(plan policy.ScaleDown) drainPlan {
 	remark := slices.ContainsFunc(c.pods, func(p *fleet.Pod) bool {
 		return !isLeaving(p) && p.Info().Draining != slices.Contains(plan.Draining, p.Info().Name)
 	})
-	return d, drainPlan{plan, remark, c.sessions.pods()}
+	return drainPlan{plan, remark, c.sessions.pods()}
 }
 
 // deletionMayCutCalls reports whether the function gets asynchronous calls, and has a pod that might not finish them
 // after its deletion. If the user has limited that time with shutdown_timeout, weir does not add to it.
 func (c *demandCollector) deletionMayCutCalls() bool {
 	return c.longestCall() > 0 && slices.ContainsFunc(c.pods, func(p *fleet.Pod) bool {
-		counters := c.t.pods[p.Info().UID].Counters
+		counters, wasRead := c.read[p.Info().UID]
+		if !wasRead {
+			counters = c.t.pods[p.Info().UID]
+		}
 		mayHaveCalls := p.State() == fleet.PodStarted || p.State() == fleet.PodStarting && c.callsIn(p) > 0
-		return mayHaveCalls && !counters.ByShutdownTimeout && drainAdvice(p.Info(), counters) != ""
+		return mayHaveCalls && !counters.ByShutdownTimeout && drainAdvice(p.Info(), counters.Counters) != ""
 	})
 }
 

@@ -92,7 +92,7 @@ func (s surplus) explain(d policy.Decision, sc policy.SummaryContext) (cause, re
 	case policy.ReasonStopped:
 		return keeps + " because asynchronous calls must finish first", "wait for the calls, or cancel them"
 	}
-	return d.Summary(sc).Headline, cmp.Or(d.ZeroBlocker.Remedy, d.DrainAdvice, "remove that cause, and weir scales down")
+	return d.Summary(sc).Headline, cmp.Or(d.Remedy(), "remove that cause, and weir scales down")
 }
 
 // eventProblem has no headline, so that its Event is repeated only by time, however the numbers change.

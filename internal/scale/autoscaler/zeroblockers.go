@@ -5,11 +5,14 @@ import (
 	"slices"
 
 	"github.com/weir-run/weir/internal/base/function"
-	"github.com/weir-run/weir/internal/scale/autoscaler/policy"
 	"github.com/weir-run/weir/internal/scale/fleet"
 )
 
 var (
+	noWatchdogBlocker = function.ScaleToZeroBlocker{
+		Cause:  "its pods have no fwatchdog, and may get requests directly from their Service, which weir cannot count",
+		Remedy: "add the sidecar that counts them with weir inject, or, if all requests come through weir, set the annotation weir/gateway-only to true",
+	}
 	uncountedServiceBlocker = function.ScaleToZeroBlocker{
 		Cause:  "its pods have no fwatchdog, so weir cannot count the requests that they get from their Service (weir/service)",
 		Remedy: "add the sidecar that counts them with weir inject, or add fwatchdog to the image",
@@ -45,7 +48,7 @@ func findScaleToZeroBlocker(fn *function.Function, pods []*fleet.Pod) function.S
 	case withoutWatchdog && ownService:
 		return uncountedServiceBlocker
 	case withoutWatchdog && !fn.Spec.GatewayOnly:
-		return policy.NoWatchdogBlocker
+		return noWatchdogBlocker
 	}
 	for _, p := range fn.ServicePorts {
 		if p.Target != 0 { // fwatchdog counts the requests to one port

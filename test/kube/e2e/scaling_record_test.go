@@ -102,7 +102,7 @@ var (
 	scaledEvent = regexp.MustCompile(`^(\d+) to (\d+) replicas \((\S+)\): (.*)$`)
 	wokenLine   = regexp.MustCompile(`msg=woken function=(\S+) replicas=(\d+) `)
 	wokenEvent  = regexp.MustCompile(`^scaled from zero: (\d+) replicas requested$`)
-	loadReason  = regexp.MustCompile(`^(\S+) (.+) \(60s average (\S+), 6s average (\S+)\), target (\S+) per replica(?:, plus \S+ replicas for running and waiting requests \(60s average (\S+), 6s average (\S+)\))?: (\d+) wanted \(min (\d+), max (\d+)\), (\d+) started(, panic mode)?(?:, \d+ async calls ready to run)?(; replicas stay .+)?$`)
+	loadReason  = regexp.MustCompile(`^(\S+) (.+) \(60s average (\S+), 6s average (\S+)\), target (\S+) per replica(?:, plus \S+ replicas for running and waiting requests \(60s average (\S+), 6s average (\S+)\))?: (\d+) wanted \(min (\d+), max (\d+)\), (\d+) started(, panic mode)?(?:, \d+ async calls ready to run)?(; keeps .+ because they were in use .+)?(?:; (?:keeps|scales up to) .+)?$`)
 )
 
 // firstRequest is the reason in the record of a change from zero that a gateway made for a

@@ -13,6 +13,13 @@ import (
 	"github.com/weir-run/weir/test/support/programtest"
 )
 
+// allReasons are those of Decide. The first eight change replicas.
+var allReasons = []Reason{
+	ReasonLoad, ReasonPanic, ReasonReplicaBounds, ReasonIdle, ReasonWake, ReasonSchedule, ReasonLostNode, ReasonUnhealthyPod,
+	ReasonSteady, ReasonAtZero, ReasonNoData, ReasonExternallyScaled, ReasonFixedReplicas, ReasonStopped, ReasonZeroBlocked,
+	ReasonNotAllPodsRead, ReasonPodMetricsMissing, ReasonPeerUnreachable, ReasonUnready,
+}
+
 // source returns the random numbers that a test case is made of.
 type source interface{ IntN(n int) int }
 
@@ -64,7 +71,10 @@ func randomDemand(r source, now time.Time, replicas int) Demand {
 	d := Demand{
 		Replicas: replicas, Started: max(0, replicas-r.IntN(3)),
 		LoadKnown: r.IntN(8) > 0, Complete: r.IntN(4) > 0, PeersRead: r.IntN(8) > 0,
-		UnreadyBusy: r.IntN(10) == 0, MaxInflight: r.IntN(3) * 5, SaturatedAt: r.IntN(8) / 6 * r.IntN(5), NeverScaled: r.IntN(4) == 0, ZeroBlocked: r.IntN(4) == 0, Created: noon,
+		UnreadyBusy: r.IntN(10) == 0, MaxInflight: r.IntN(3) * 5, SaturatedAt: r.IntN(8) / 6 * r.IntN(5), NeverScaled: r.IntN(4) == 0, Created: noon,
+	}
+	if r.IntN(4) == 0 {
+		d.ZeroBlocker = bypassed
 	}
 	if r.IntN(10) == 0 {
 		d.UnreadPods = 1 + r.IntN(3)
@@ -143,7 +153,7 @@ func checkRandomLoad(t *testing.T, r source, ticks int, seen map[Reason]int) {
 		if d.active() {
 			idle = 0
 		}
-		got, next := Decide(now, spec, &d, s)
+		got, _, next := Decide(now, spec, &d, s)
 		for _, violation := range append(violations(spec, &d, got, idle, next.replacements.replicas > 0), summaryViolations(got)...) {
 			t.Fatalf("tick %d: %s\nspec %+v\ndemand %+v\ndecision %+v\n%s", tick, violation, *spec, d, got, got.Explain())
 		}
@@ -195,7 +205,10 @@ type arguments struct {
 	s    State
 }
 
-func (a arguments) decide() (Decision, State) { return Decide(a.now, a.spec, a.d, a.s) }
+func (a arguments) decide() (Decision, State) {
+	d, _, next := Decide(a.now, a.spec, a.d, a.s)
+	return d, next
+}
 
 // checkDeterministic: the same arguments give the same result, even after other calls
 // with the same State and with the next one.

@@ -1,9 +1,8 @@
 package policy
 
 import (
+	"maps"
 	"math"
-	"slices"
-	"strings"
 	"testing"
 	"time"
 
@@ -11,6 +10,8 @@ import (
 )
 
 var noon = time.Date(2026, 3, 4, 12, 0, 0, 0, time.UTC)
+
+var bypassed = function.ScaleToZeroBlocker{Cause: "its Service bypasses weir", Remedy: "route it through weir"}
 
 // target10 is a Spec with target 10 and proportion 1.
 func target10() *function.Spec {
@@ -26,6 +27,7 @@ type simulation struct {
 	d     Demand
 	state State
 	last  Decision
+	plan  ScaleDown
 }
 
 func newSimulation(t *testing.T, spec *function.Spec, replicas int) *simulation {
@@ -50,7 +52,7 @@ func steadySimulation(t *testing.T, spec *function.Spec, replicas int, load floa
 // decide calls Decide after some time, but does not change the replicas.
 func (s *simulation) decide(after time.Duration) Decision {
 	s.now = s.now.Add(after)
-	s.last, s.state = Decide(s.now, s.spec, &s.d, s.state)
+	s.last, s.plan, s.state = Decide(s.now, s.spec, &s.d, s.state)
 	return s.last
 }
 
@@ -434,18 +436,19 @@ func TestScalingDownRequiresAllData(t *testing.T) {
 			s := steadySimulation(t, spec, 8, 80)
 			s.d.Running = 20
 			s.d.Busy = []string{"f-1", "f-2"}
+			s.d.Pods.Requests = map[string]int{"f-1": 15, "f-2": 5}
 			for range 90 {
 				s.decide(time.Second)
 			}
 			s.want(4, ReasonLoad)
-			if !slices.Equal(s.last.BusyPods, s.d.Busy) {
-				t.Errorf("busy pods %v", s.last.BusyPods)
+			if !maps.Equal(s.plan.Costs, s.d.Pods.Requests) {
+				t.Errorf("deletion costs %v", s.plan.Costs)
 			}
 			complete := s.d
 			c.change(&s.d)
 			s.decide(time.Second)
 			s.want(8, c.reason)
-			if s.last.Wanted != 4 || s.last.BusyPods != nil || s.last.ReadAll != (c.reason == ReasonNotAllPodsRead) {
+			if s.last.Wanted != 4 || s.plan.Costs != nil || s.last.ReadAll != (c.reason == ReasonNotAllPodsRead) {
 				t.Errorf("%+v", s.last)
 			}
 			// Scaling up does not require all data.
@@ -475,10 +478,10 @@ func TestReadAll(t *testing.T) {
 		s.decide(time.Second)
 	}
 	s.d.Complete = false
-	first, _ := Decide(s.now, s.spec, &s.d, s.state)
+	first, _, _ := Decide(s.now, s.spec, &s.d, s.state)
 	complete := s.d
 	complete.Complete = true
-	second, _ := Decide(s.now, s.spec, &complete, s.state)
+	second, _, _ := Decide(s.now, s.spec, &complete, s.state)
 	if !first.ReadAll || first.ChangesReplicas() || second.Replicas != 4 || second.ReadAll {
 		t.Errorf("%+v\n%+v", first, second)
 	}
@@ -531,15 +534,6 @@ func TestSystemClockChanges(t *testing.T) {
 }
 
 func TestWhy(t *testing.T) {
-	seen := map[Reason]bool{}
-	for _, r := range allReasons {
-		d := Decision{Reason: r, Type: function.ScaleTypeCapacity, From: 3, Wanted: 2, Load: 12.5, Stable: 11, Panic: 12, Target: 5, Started: 3, Min: 1, Max: 20, UnreadPods: 1, IdleAfter: time.Minute}
-		why := d.Explain()
-		if seen[r] || r == "" || why == "" || strings.Contains(why, "%!") || strings.ContainsAny(string(r), " _\n") {
-			t.Errorf("%q: %s", r, why)
-		}
-		seen[r] = true
-	}
 	s := steadySimulation(t, target10(), 3, 30)
 	s.d.Running = 65
 	s.decide(6 * time.Second)
@@ -588,7 +582,7 @@ func TestScaleToZero(t *testing.T) {
 	}
 	s.run(time.Hour)
 	s.want(0, ReasonAtZero)
-	if s.state.load.sums != nil || s.state.down.past != nil {
+	if s.state.averages.load.sums != nil || s.state.peaks.downWindow.wanted.past != nil {
 		t.Error("a function at zero uses memory")
 	}
 }
@@ -838,7 +832,7 @@ func TestStoppedByHand(t *testing.T) {
 func TestDirectRequests(t *testing.T) {
 	s := idleSimulation(t)
 	s.spec.Min = 2
-	s.d.Replicas, s.d.Started, s.d.ZeroBlocked = 5, 5, true
+	s.d.Replicas, s.d.Started, s.d.ZeroBlocker = 5, 5, bypassed
 	s.run(10*time.Minute - time.Second)
 	s.want(2, ReasonSteady)
 	s.run(time.Hour)
@@ -846,7 +840,7 @@ func TestDirectRequests(t *testing.T) {
 	s.d.ExternallyScaled = true
 	s.run(time.Minute)
 	s.want(2, ReasonZeroBlocked)
-	s.d.ZeroBlocked = false
+	s.d.ZeroBlocker = function.ScaleToZeroBlocker{}
 	s.decide(time.Second)
 	s.want(0, ReasonIdle)
 }
@@ -1026,7 +1020,8 @@ func backlogAtRate(by function.ScaleType, perSecond float64, service time.Durati
 
 func TestOneKilledPodDoesNotScaleToTheMaximum(t *testing.T) {
 	d := Demand{LoadKnown: true, Replicas: 1, Started: 1, Running: 1, Calls: 1, Backlog: 40, CallsAfterOOMKill: 1}
-	if pods := d.occupiedPods(&function.Spec{}); pods != 2 {
+	w := work{Demand: &d, spec: &function.Spec{}}
+	if pods := w.occupiedPods(); pods != 2 {
 		t.Errorf("the calls fill %v pods, although one new pod can take all of them", pods)
 	}
 }

@@ -1,8 +1,6 @@
 package policy
 
 import (
-	"cmp"
-	"math"
 	"time"
 
 	"github.com/weir-run/weir/internal/base/function"
@@ -39,9 +37,7 @@ type Demand struct {
 	// ExternallyScaled: another autoscaler changes the replicas, except from and to
 	// zero.
 	ExternallyScaled bool
-	// ZeroBlocked: the function may have work that neither its pods nor weir count, or that
-	// could not wake it. ZeroBlocker explains it.
-	ZeroBlocked bool
+	// ZeroBlocker is set if the function may have work that neither its pods nor weir count, or that could not wake it.
 	ZeroBlocker function.ScaleToZeroBlocker
 	// Fixed: the replicas cannot be changed.
 	Fixed bool
@@ -118,149 +114,17 @@ type Demand struct {
 	// Dependents keep the function from being scaled to zero.
 	Dependents Dependents
 	Sessions   Sessions
-
-	// line is set by Decide, in its own copy.
-	line startLine
-}
-
-// sanitizeLoad returns v, or 0 if v is not a valid amount.
-func sanitizeLoad(v float64) float64 {
-	if v > 0 && !math.IsInf(v, 1) {
-		return min(v, maxLoad)
-	}
-	return 0
-}
-
-// load is the demand in the unit of the function's type.
-func (d *Demand) load(spec *function.Spec) float64 {
-	if !d.LoadKnown {
-		return 0
-	}
-	switch spec.Type {
-	case function.ScaleTypeRPS:
-		return sanitizeLoad(d.Rate) + sanitizeLoad(d.ObservedRate)
-	case function.ScaleTypeCPU:
-		return sanitizeLoad(d.CPU)
-	case function.ScaleTypeQueue:
-		// Running calls have left the backlog but still need capacity.
-		return sanitizeLoad(d.Running) + sanitizeLoad(d.ObservedRunning) + sanitizeLoad(d.Queued) + d.gatewayWaitingLoad() + d.runnableCalls(spec)
-	}
-	return d.runningAndRejected() + d.totalWaitingLoad(spec)
-}
-
-// runningAndRejected is limited to twice the running requests, even if a client repeats
-// rejected ones endlessly.
-func (d *Demand) runningAndRejected() float64 {
-	return sanitizeLoad(d.Running) + sanitizeLoad(d.ObservedRunning) + min(sanitizeLoad(d.Rejected), sanitizeLoad(d.Running))
-}
-
-// totalWaitingLoad is the load of all requests and async calls that wait.
-func (d *Demand) totalWaitingLoad(spec *function.Spec) float64 {
-	return sanitizeLoad(d.Queued) + d.gatewayWaitingLoad() + d.backlogLoad(spec)
-}
-
-// occupiedPods is how many pods the running and waiting requests fill. It is the least that a
-// function needs, whatever it is scaled by: if requests wait, its pods are full. Requests
-// that run in pods without a limit do not count, because they fill none. Async calls do, because a pod gets only so many.
-func (d *Demand) occupiedPods(spec *function.Spec) float64 {
-	if !d.LoadKnown {
-		return 0
-	}
-	pods := d.podsWithUsualLimits(spec)
-	if d.CallsAfterOOMKill > 0 {
-		calls := sanitizeLoad(d.Calls) + d.backlogLoad(spec)
-		// A new pod has no such limit, and may be all that is needed. So this at most doubles the pods that have started.
-		pods = max(pods, min(calls/float64(d.CallsAfterOOMKill), 2*float64(max(1, d.Started))))
-	}
-	return pods
-}
-
-// podsWithUsualLimits is occupiedPods as long as no pod gets fewer calls after an OOM kill.
-func (d *Demand) podsWithUsualLimits(spec *function.Spec) float64 {
-	waiting, slots := d.totalWaitingLoad(spec), cmp.Or(d.MaxInflight, spec.Concurrency)
-	if d.SaturatedAt > 0 && (slots <= 0 || d.SaturatedAt < slots) {
-		slots = d.SaturatedAt
-	}
-	if slots <= 0 {
-		calls := min(sanitizeLoad(d.Calls), sanitizeLoad(d.Running)+sanitizeLoad(d.ObservedRunning))
-		if d.CallsPerPod > 0 && d.CallsPerPod < function.DefaultRequestTarget {
-			backlog := d.backlogLoad(spec)
-			return (waiting-backlog)/function.DefaultRequestTarget + (calls+backlog)/float64(d.CallsPerPod)
-		}
-		if spec.Type == function.ScaleTypeRPS || spec.Type == function.ScaleTypeCPU { // the others have them in their load
-			waiting += calls
-		}
-		return waiting / function.DefaultRequestTarget
-	}
-	return (d.runningAndRejected() + waiting) / float64(slots)
-}
-
-// waitingAtGateways is the number of requests that wait there. While no pod has started, these are all open ones except light ones.
-func (d *Demand) waitingAtGateways() float64 {
-	if d.Started <= 0 {
-		return max(sanitizeLoad(d.Waiting), float64(d.Open-d.OpenLight))
-	}
-	return sanitizeLoad(d.Waiting)
-}
-
-// gatewayWaitingLoad is the load of the requests that wait at the gateways. Their number shows
-// for how long there were too few pods, not how many more are needed. So it is at most
-// the higher one of two numbers: the concurrency of new requests, and the concurrency
-// that finishes all waiting requests soon.
-func (d *Demand) gatewayWaitingLoad() float64 {
-	if d.Stalled != "" {
-		return 0
-	}
-	waiting := d.waitingAtGateways()
-	if d.Started <= 0 {
-		return d.loadBeforeFirstPod(waiting)
-	}
-	return min(waiting, max(sanitizeLoad(d.Arrivals)*d.Service.Seconds(), d.concurrencyFor(waiting, d.soon())))
-}
-
-// soon is the time in which waiting work should be finished.
-func (d *Demand) soon() time.Duration { return max(PanicWindow, d.line.catchUpTime()) }
-
-// concurrencyFor returns how many of n requests must run at once to finish all in the given time. Until one has been timed, each counts.
-func (d *Demand) concurrencyFor(n float64, within time.Duration) float64 {
-	if d.Service <= 0 {
-		return n
-	}
-	return min(n, n*d.Service.Seconds()/within.Seconds())
-}
-
-// backlogLoad is the load of the async calls that are ready to run: the concurrency that
-// finishes all of them soon, because more pods would hardly start before the work is done.
-func (d *Demand) backlogLoad(spec *function.Spec) float64 {
-	return min(d.runnableCalls(spec), d.concurrencyFor(sanitizeLoad(d.Backlog), d.soon()))
-}
-
-// runnableCalls is how many calls of the backlog further replicas could start. Held calls and those beyond AsyncRate cannot run.
-func (d *Demand) runnableCalls(spec *function.Spec) float64 {
-	if d.Stalled != "" {
-		return 0
-	}
-	n := sanitizeLoad(sanitizeLoad(d.Backlog) - sanitizeLoad(d.HeldBacklog))
-	if spec.AsyncRate.IsSet() {
-		n = min(n, d.missingForRate(spec.AsyncRate.PerSecond))
-	}
-	return n
-}
-
-// missingForRate is how many more calls would run at once if perSecond of them started each second. Until a call has
-// ended, their duration is unknown, and the number of running ones may double.
-func (d *Demand) missingForRate(perSecond float64) float64 {
-	running := sanitizeLoad(d.Running)
-	if d.Service <= 0 {
-		return min(max(1, running), perSecond*PanicWindow.Seconds())
-	}
-	return max(0, perSecond*d.Service.Seconds()-running)
+	// Pods decide how far a reduction may go.
+	Pods Pods
 }
 
 // active reports whether there is work, or whether there are requests, or were since the last evaluation.
 func (d *Demand) active() bool {
-	return d.Open > 0 || d.Working > 0 || d.Backlog > 0 || d.LoadKnown &&
-		(d.Running > 0 || d.Rejected > 0 || d.Queued > 0 || d.Waiting > 0 || d.Rate > 0)
+	hasLoad := d.Running > 0 || d.Rejected > 0 || d.Queued > 0 || d.Waiting > 0 || d.Rate > 0
+	if d.LoadKnown && hasLoad {
+		return true
+	}
+	return d.Open > 0 || d.Working > 0 || d.Backlog > 0
 }
 
 // WaitingInPods is the part of Running that waits.

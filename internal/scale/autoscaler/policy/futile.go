@@ -1,6 +1,6 @@
 package policy
 
-import "github.com/weir-run/weir/internal/base/function"
+import "cmp"
 
 // Stall is why no replica could do the work that waits. It can follow "because".
 type Stall string
@@ -10,46 +10,45 @@ const (
 	StallDependency  Stall = "a dependency stays down"
 )
 
-// observeStall forgets the earlier load when a stall begins, because it was that of the same work, and again when it ends.
-func (s *State) observeStall(d *Demand) {
-	if stalled := d.Stalled != ""; stalled != s.stalled {
-		s.stalled = stalled
-		s.forgetLoad()
+// stall notices when a Stall begins or ends. The load before either was that of the same work, and no longer counts.
+type stall struct{ isOn bool }
+
+func (s *stall) changes(e *evaluation) bool {
+	wasOn := s.isOn
+	s.isOn = e.Stalled != ""
+	if s.isOn && e.out.parts.waiting > 0 {
+		e.out.parts.uncounted = "waiting work does not count because " + string(e.Stalled)
 	}
+	return s.isOn != wasOn
 }
 
-// usefulShare is the share of the load that counts. Work that a new replica would not help with keeps the present replicas,
-// but adds none: these are the Abandoned requests, and a small batch. needed is the replicas for the whole load.
-func (d *Demand) usefulShare(spec *function.Spec, target, needed float64, smallBatch bool) float64 {
+// usefulWork is a Demand without the work that a new replica would not help with. Such work keeps the present replicas,
+// but adds none.
+type usefulWork struct {
+	Demand
+	// why is the sentence of the last rule that has left out work, or empty.
+	why string
+}
+
+// share returns the share of the load that counts.
+func (u *usefulWork) share(e *evaluation) float64 {
+	if u.why == "" || e.present <= 0 {
+		return 1
+	}
 	// With exactly the present replicas, the slightest further load would round up to one more.
-	present := float64(d.Replicas) - 0.5
-	if needed <= max(0, present) || d.Replicas <= 0 {
+	counted := max(float64(e.present)-0.5, e.replicasIf(&u.Demand))
+	all := e.replicasForAllWork()
+	if counted >= all {
 		return 1
 	}
-	if d.Abandoned <= 0 && !smallBatch {
-		return 1
-	}
-	useful := *d
-	useful.Running -= sanitizeLoad(d.Abandoned)
-	if smallBatch {
-		calls := max(sanitizeLoad(d.Calls), float64(d.Started))
-		useful.Running -= calls
-		useful.Waiting -= 1 + calls/2 // the queue sends so many ahead to the gateway
-		useful.Calls = 0
-		useful.Backlog = 0
-	}
-	return min(1, max(present, useful.load(spec)/target, useful.occupiedPods(spec))/needed)
+	e.out.parts.uncounted = cmp.Or(e.out.parts.uncounted, u.why)
+	return counted / all
 }
 
-// uncountedText explains the work that has added no replicas.
-func (d Decision) uncountedText() string {
-	switch b := d.trace; {
-	case b.stall != "" && b.waiting > 0:
-		return "waiting work does not count because " + string(b.stall)
-	case b.smallBatch:
-		return "the async calls add no replica because they will end before it could start"
-	case b.abandoned:
-		return "abandoned requests add no replica because new ones have not helped"
+// leaveOutAbandoned takes Demand.Abandoned out of the useful work.
+func leaveOutAbandoned(useful *usefulWork) {
+	if useful.Abandoned > 0 {
+		useful.Running -= sanitizeLoad(useful.Abandoned)
+		useful.why = "abandoned requests add no replica because new ones have not helped"
 	}
-	return ""
 }

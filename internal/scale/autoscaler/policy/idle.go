@@ -1,17 +1,16 @@
 package policy
 
 import (
+	"cmp"
 	"math"
 	"time"
-
-	"github.com/weir-run/weir/internal/base/function"
 )
 
-// idleTracker is since when a function has had no requests. The clocks of other
+// idleTime is since when a function has had no requests. The clocks of other
 // machines are used only in the first evaluation. Later it is enough that one of
 // their timestamps has changed: then there was a request since the last
 // evaluation.
-type idleTracker struct {
+type idleTime struct {
 	since time.Duration // the last activity
 	// known: since is valid, because all pods and all instances of weir were read at least once.
 	known bool
@@ -27,66 +26,69 @@ type idleTracker struct {
 // infiniteIdleTime is longer than any function is idle, and sums of it do not overflow.
 const infiniteIdleTime = time.Duration(math.MaxInt64 / 4)
 
-// timedDemand is a Demand with its time on both clocks.
-type timedDemand struct {
-	now     time.Time
-	at      time.Duration
-	elapsed time.Duration // since the last evaluation
-	demand  *Demand
-}
-
-func (i idleTracker) observe(o timedDemand) idleTracker {
-	d := o.demand
-	maxAge := o.elapsed
+func (i *idleTime) observe(e *evaluation) {
+	if e.woken {
+		i.since = e.at
+	}
+	maxAge := e.elapsed
 	if !i.initialized {
 		maxAge = infiniteIdleTime
-		i.since = o.at - timeSince(o.now, d.Created, maxAge)
+		i.since = e.at - timeSince(e.now, e.Created, maxAge)
 	}
 	i.since = max(i.since,
-		o.activityTime(i.start, d.LastStart, maxAge),
-		o.activityTime(i.end, d.LastEnd, maxAge),
-		o.activityTime(i.wake, d.LastWake, maxAge))
-	if d.Complete && d.UnreadPods == 0 {
-		i.start, i.allReadAt = d.LastStart, o.at
-	} else if d.LastStart.After(i.start) {
-		i.start = d.LastStart
+		e.activityTime(i.start, e.LastStart, maxAge),
+		e.activityTime(i.end, e.LastEnd, maxAge),
+		e.activityTime(i.wake, e.LastWake, maxAge))
+	if e.Complete && e.UnreadPods == 0 {
+		i.start = e.LastStart
+		i.allReadAt = e.at
+	} else if e.LastStart.After(i.start) {
+		i.start = e.LastStart
 	}
-	i.end, i.wake = d.LastEnd, d.LastWake
+	i.end = e.LastEnd
+	i.wake = e.LastWake
 	i.initialized = true
-	if !i.known && d.LoadKnown && d.Complete && d.PeersRead && d.UnreadPods == 0 {
-		i.known, i.since = true, o.at
+	if !i.known && e.LoadKnown && e.Complete && e.PeersRead && e.UnreadPods == 0 {
+		i.known = true
+		i.since = e.at
 	}
-	if d.active() {
-		i.since = o.at
+	if e.active() {
+		i.since = e.at
 	}
-	return i
 }
 
-// mustReadAllPods reports whether all pods must be read because a sample shows no
-// requests, and the others were not read since the last activity. Their older
-// requests would otherwise look new when they are read before scaling to zero.
-func (i idleTracker) mustReadAllPods(d *Demand) bool { return !d.active() && i.allReadAt < i.since }
+// measure gives the evaluation the idle time, and the Decision its limit. A wake-up time of the schedule counts as activity.
+//
+// The idle time is unconfirmed if a sample shows no requests, and the other pods were not read since the last activity. Their
+// older requests would look new if they were first read just before scaling to zero.
+func (i *idleTime) measure(e *evaluation) {
+	e.idle = max(0, e.at-i.since)
+	wokenAt, isScheduled := e.spec.Schedule.LastWakeTime(e.now)
+	if isScheduled {
+		e.idle = timeSince(e.now, wokenAt, e.idle)
+	}
+	e.idleKnown = i.known
+	e.idleUnconfirmed = !e.active() && i.allReadAt < i.since
+	if !e.spec.ScaleToZero {
+		return
+	}
+	e.out.Idle = e.idle
+	e.out.IdleAfter = cmp.Or(e.HibernateAfter, e.spec.Schedule.IdleTimeout(e.now, e.spec.ZeroAfter))
+	e.out.BusyReason = e.BusyReason
+	e.out.sleep.isBlocked = e.ZeroBlocker.Blocks()
+	e.out.sleep.idleSinceSchedule = isScheduled && e.now.Sub(wokenAt)-e.idle <= 2*TickInterval // the wake-up itself is activity, too
+}
 
 // activityTime returns the time of the request that has changed a timestamp, on the State's
 // clock. If the timestamp has not changed, it returns a time very long ago.
-func (o timedDemand) activityTime(before, after time.Time, maxAge time.Duration) (onStateClock time.Duration) {
+func (e *evaluation) activityTime(before, after time.Time, maxAge time.Duration) (onStateClock time.Duration) {
 	if !after.After(before) {
 		return -infiniteIdleTime
 	}
-	return o.at - timeSince(o.now, after, maxAge)
+	return e.at - timeSince(e.now, after, maxAge)
 }
 
 // timeSince is how long ago t was, from 0 to maxAge.
 func timeSince(now, t time.Time, maxAge time.Duration) time.Duration {
 	return min(max(0, now.Sub(t)), maxAge)
-}
-
-// idleFor is the time without activity. A wake-up time of the schedule counts as
-// activity.
-func (s *State) idleFor(now time.Time, spec *function.Spec) time.Duration {
-	idle := s.at - s.idle.since
-	if at, ok := spec.Schedule.LastWakeTime(now); ok {
-		idle = min(idle, now.Sub(at))
-	}
-	return max(0, idle)
 }

@@ -35,8 +35,8 @@ func (r *Replica) inUse() bool { return r.HasSessions || r.Works }
 
 func (r *Replica) isDrained() bool { return r.Draining && r.Calls == 0 && !r.inUse() }
 
-// Replicas is what a scale-down needs to know beyond the Demand.
-type Replicas struct {
+// Pods is what a scale-down needs to know of the single pods.
+type Pods struct {
 	// All are the oldest first. They are needed only with Sessions or MayCutCalls.
 	All []Replica
 	// Requests has the present requests by pod. Ejected pods only fail.
@@ -53,107 +53,140 @@ type Replicas struct {
 	// Drained is that of the last ScaleDown that was written. With CannotMark, a reduction waits for a moment without calls.
 	Drained    []string
 	CannotMark bool
+	// MaxStep is the most pods that a reduction removes, unless it is to zero. 0 means any number.
+	MaxStep int
 }
 
 // ScaleDown is the next step of a scale-down. The names are sorted.
 type ScaleDown struct {
-	// Costs is the order in which the provider removes pods, the lowest first. Other pods have 0.
+	// Costs is the order in which the provider removes pods, the lowest first. Other pods have 0. It may be nil.
 	Costs map[string]int
 	// Draining pods get no new calls or sessions, and the Drained ones have none left.
 	Draining, Drained []string
 }
 
-// PlanScaleDown follows Decide, and is as pure. It limits a reduction to the pods that can go now, and gives the Decision the reason.
-func PlanScaleDown(d Decision, spec *function.Spec, demand *Demand, r *Replicas) (Decision, ScaleDown) {
-	var plan ScaleDown
-	if r.OldVersion != nil && !spec.Stopped {
-		// Only the last pod of the old version outranks the maximum.
-		d.keep(min(r.OldVersion.FewestReplicas(d.needed), d.Max), ReasonOldVersion)
-		d.keep(r.OldVersion.FewestReplicas(1), ReasonOldVersion)
+func (p *ScaleDown) setCost(pod string, cost int) {
+	if p.Costs == nil {
+		p.Costs = map[string]int{}
 	}
-	if r.MayEndSessions {
-		d.keep(d.From, ReasonSessions)
-	}
-	if r.Sessions || r.MayCutCalls {
-		plan = d.drainSurplus(spec, demand, r)
-	}
-	plan.Costs = make(map[string]int, len(d.BusyPods))
-	for _, name := range d.BusyPods {
-		plan.Costs[name] = r.Requests[name]
-	}
-	for _, name := range slices.Concat(r.Ejected, plan.Drained) {
-		plan.Costs[name] = function.DeletionCostStopFirst
-	}
-	for _, p := range r.All {
-		if p.HasSessions { // also if a user or another autoscaler reduces the replicas
-			plan.Costs[p.Name] = function.DeletionCostStopLast
-		}
-	}
-	return d, plan
+	p.Costs[pod] = cost
 }
 
-// blockers can follow "because".
-var blockers = map[Reason]string{
-	ReasonCallsRunning: "asynchronous calls must finish first",
-	ReasonSessions:     "sessions must end first",
-	ReasonOldVersion:   "Kubernetes might remove needed pods of the old version",
-}
-
-// keep limits a reduction to so many replicas.
-func (d *Decision) keep(replicas int, reason Reason) {
-	replicas = min(replicas, d.From)
-	if replicas <= d.Replicas {
+// spareBusyPods lets a reduction remove idle pods first.
+func spareBusyPods(e *evaluation, c choice) {
+	if c.replicas >= e.Replicas || c.reason == ReasonStopped {
 		return
 	}
-	d.Replicas, d.trace.blocker = replicas, blockers[reason]
-	if !d.ChangesReplicas() && d.Reason != ReasonStopped {
-		d.Reason = reason
+	for _, name := range e.Busy {
+		e.plan.setCost(name, e.Pods.Requests[name])
 	}
 }
 
-func (d *Decision) drainSurplus(spec *function.Spec, demand *Demand, r *Replicas) (plan ScaleDown) {
-	anyCalls := slices.ContainsFunc(r.All, func(p Replica) bool { return p.Calls > 0 })
-	if anyCalls && (r.InRollout || demand.UnreadyBusy) {
-		d.keep(d.From, ReasonCallsRunning)
+// rankForDeletion puts failing and drained pods first, and those with sessions last. That also applies if a user or
+// another autoscaler reduces the replicas.
+func rankForDeletion(e *evaluation) {
+	for _, name := range slices.Concat(e.Pods.Ejected, e.plan.Drained) {
+		e.plan.setCost(name, function.DeletionCostStopFirst)
+	}
+	for _, p := range e.Pods.All {
+		if p.HasSessions {
+			e.plan.setCost(p.Name, function.DeletionCostStopLast)
+		}
+	}
+}
+
+// keepOldVersion leaves enough pods of the only version that serves. Only its last pod outranks the maximum.
+func keepOldVersion(e *evaluation, c choice) choice {
+	old := e.Pods.OldVersion
+	if old == nil || e.spec.Stopped {
+		return c
+	}
+	fewest := max(min(old.FewestReplicas(c.needed), e.out.Max), old.FewestReplicas(1))
+	return c.limitReduction(e, fewest, ReasonOldVersion, "because Kubernetes might remove needed pods of the old version")
+}
+
+// keepSessions prevents a reduction if the provider might choose a pod with sessions.
+func keepSessions(e *evaluation, c choice) choice {
+	if !e.Pods.MayEndSessions {
+		return c
+	}
+	return awaitSessions(e, c, e.Replicas)
+}
+
+func awaitSessions(e *evaluation, c choice, replicas int) choice {
+	return c.limitReduction(e, replicas, ReasonSessions, "because sessions must end first")
+}
+
+func awaitCalls(e *evaluation, c choice, replicas int) choice {
+	return c.limitReduction(e, replicas, ReasonCallsRunning, "because asynchronous calls must finish first")
+}
+
+// drainSurplus marks the surplus pods, and limits a reduction to those that are drained.
+func drainSurplus(e *evaluation, c choice) choice {
+	pods := &e.Pods
+	if !pods.Sessions && !pods.MayCutCalls {
+		return c
+	}
+	anyCalls := slices.ContainsFunc(pods.All, func(p Replica) bool { return p.Calls > 0 })
+	cannotChoose := pods.InRollout || e.UnreadyBusy
+	if anyCalls && cannotChoose {
+		c = awaitCalls(e, c, e.Replicas)
 	}
 	// Without full knowledge, the pods stay, and may as well run calls. But one new session would keep a pod for long.
-	if !r.Sessions && (d.Reason == ReasonPodMetricsMissing || d.Reason == ReasonPeerUnreachable) {
-		return plan
+	lacksReadings := c.reason == ReasonPodMetricsMissing || c.reason == ReasonPeerUnreachable
+	if lacksReadings && !pods.Sessions {
+		return c
 	}
 	// An idle function's last pod is never marked: if the leader failed then, no call could start.
-	if r.InRollout || d.Wanted == 0 && !(anyCalls && spec.Stopped) {
-		return plan
+	stopsWithCalls := anyCalls && e.spec.Stopped
+	goesToSleep := e.out.Wanted == 0 && !stopsWithCalls
+	if pods.InRollout || goesToSleep {
+		return c
 	}
-	needed, keep := d.Wanted, 0
-	if r.Sessions {
-		needed = d.ReplicasForNewSessions()
-	} else if !spec.Stopped { // a burst gets the draining pods back at once
-		needed = max(needed, min(d.ReplicasForCurrentLoad(), d.Max, d.From))
+	keep := markSurplus(e)
+	switch {
+	case e.Sessions.Pods > 0, pods.Sessions && !anyCalls && !pods.CannotMark:
+		return awaitSessions(e, c, keep)
+	case anyCalls, !pods.CannotMark:
+		return awaitCalls(e, c, keep)
 	}
-	for _, p := range r.ranked(demand) {
+	return c
+}
+
+// markSurplus puts the pods that drain into the plan, and returns how many replicas must stay for now.
+func markSurplus(e *evaluation) (keep int) {
+	needed := e.out.Wanted
+	if e.Pods.Sessions {
+		needed = e.out.ReplicasForNewSessions()
+	} else if !e.spec.Stopped { // a burst gets the draining pods back at once
+		needed = max(needed, min(e.out.ReplicasForCurrentLoad(), e.out.Max, e.Replicas))
+	}
+	for _, p := range e.Pods.ranked(e.Demand) {
 		if p.Position >= needed {
-			plan.Draining = append(plan.Draining, p.Name)
+			e.plan.Draining = append(e.plan.Draining, p.Name)
 		}
 		if p.Position >= needed && p.isDrained() {
-			plan.Drained = append(plan.Drained, p.Name)
+			e.plan.Drained = append(e.plan.Drained, p.Name)
 		}
-		if p.Position < needed || !p.isDrained() || !slices.Contains(r.Drained, p.Name) {
+		if p.Position < needed || !p.isDrained() || !slices.Contains(e.Pods.Drained, p.Name) {
 			keep = max(keep, p.Position+1)
 		}
 	}
-	switch {
-	case demand.Sessions.Pods > 0, r.Sessions && !anyCalls && !r.CannotMark:
-		d.keep(keep, ReasonSessions)
-	case anyCalls, !r.CannotMark:
-		d.keep(keep, ReasonCallsRunning)
+	slices.Sort(e.plan.Draining)
+	slices.Sort(e.plan.Drained)
+	return keep
+}
+
+// limitStep applies Pods.MaxStep.
+func limitStep(e *evaluation, c choice) choice {
+	if e.Pods.MaxStep <= 0 || c.replicas == 0 {
+		return c
 	}
-	slices.Sort(plan.Draining)
-	slices.Sort(plan.Drained)
-	return plan
+	return c.limitReduction(e, e.Replicas-e.Pods.MaxStep, c.reason, "because larger steps have taken too long to write")
 }
 
 // ranked returns the replicas with their positions.
-func (r *Replicas) ranked(demand *Demand) []Replica {
+func (r *Pods) ranked(demand *Demand) []Replica {
 	if demand.FixedOrder {
 		return r.All
 	}

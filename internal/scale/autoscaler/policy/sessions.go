@@ -11,17 +11,28 @@ type Sessions struct {
 	Tagged, Untagged float64
 }
 
-// usableShare returns the share of a load for which replicas are of use. The whole load would fill so many replicas.
-// Untagged requests can use one. Tagged ones count for up to twice their pods, so that new sessions find room.
-func (s Sessions) usableShare(replicas float64) float64 {
+// sessionShare returns the share of the load for which replicas are of use. Untagged requests can use one.
+// Tagged ones count for up to twice their pods, so that new sessions find room.
+func sessionShare(e *evaluation) float64 {
+	s := e.Sessions
+	replicas := e.replicasForAllWork()
 	if s.Tagged+s.Untagged == 0 || replicas <= 1 {
 		return 1
 	}
-	return 1 - s.Tagged - s.Untagged + min(s.Untagged, 1/replicas) + min(s.Tagged, 2*float64(max(1, s.Pods))/replicas)
+	share := 1 - s.Tagged - s.Untagged + min(s.Untagged, 1/replicas) + min(s.Tagged, 2*float64(max(1, s.Pods))/replicas)
+	e.out.UncountedShare = 1 - share
+	return share
+}
+
+// delaySleepForSessions waits until the last session has ended. Hibernation keeps them, and need not wait.
+func delaySleepForSessions(e *evaluation) {
+	if e.spec.ScaleToZero && e.Sessions.Pods > 0 && !e.out.Hibernates {
+		e.out.IdleAfter = max(e.out.IdleAfter, e.idle+e.Sessions.Left)
+	}
 }
 
 // ReplicasForNewSessions is how many replicas should get new sessions. Draining is slow, so all that the load does not need
 // drain at once, although one step removes at most half. A burst gets them back, but a busy moment does not.
 func (d *Decision) ReplicasForNewSessions() int {
-	return max(d.Wanted-d.trace.keptByHalving, d.Min, min(d.panicReplicas(), d.Max))
+	return max(d.Wanted-d.laterSteps, d.Min, min(d.panicReplicas(), d.Max))
 }

@@ -35,40 +35,47 @@ type startLine struct {
 	together int
 }
 
-func (l startLine) observe(o timedDemand) startLine {
-	d := o.demand
-	length := int(math.Ceil(min(d.waitingAtGateways(), maxDesiredReplicas)))
-	switch {
-	case d.Stalled != "", length == 0 && sanitizeLoad(d.Backlog) == 0:
-		return startLine{}
-	case d.Started > 0:
-		l.served += o.elapsed
-		if l.served > l.waited { // the line is no longer that of the start
-			return startLine{}
-		}
-		return l
-	case !l.exists, l.served > 0:
-		l = startLine{exists: true, shortest: maxWindow{}.record(o.at-TickInterval, 0, burstSpan)}
-	default:
-		l.waited += o.elapsed
-	}
-	l.lackedNode = l.lackedNode || d.LacksNode
-	l.shortest = l.shortest.record(o.at, -length, burstSpan+TickInterval/2) // ticks are not exactly on time
-	l.together = max(l.together, length+l.shortest.max())
-	return l
+// lineLimit is how much of a startLine counts. The zero value lets all of it count.
+type lineLimit struct {
+	together int
+	catchUp  time.Duration
 }
 
-func (l *startLine) catchUpTime() time.Duration {
+// observe follows the line, and returns its limit.
+func (l *startLine) observe(e *evaluation) lineLimit {
+	l.follow(e)
 	if !l.lackedNode {
-		return minCatchUpTime
+		return lineLimit{}
 	}
-	return min(max(minCatchUpTime, l.waited/catchUpFactor), maxCatchUpTime)
+	return lineLimit{together: l.together, catchUp: min(max(minCatchUpTime, l.waited/catchUpFactor), maxCatchUpTime)}
+}
+
+func (l *startLine) follow(e *evaluation) {
+	length := int(math.Ceil(min(e.waitingAtGateways(), maxDesiredReplicas)))
+	switch {
+	case e.Stalled != "", length == 0 && sanitizeLoad(e.Backlog) == 0:
+		*l = startLine{}
+		return
+	case e.Started > 0:
+		l.served += e.elapsed
+		if l.served > l.waited { // the line is no longer that of the start
+			*l = startLine{}
+		}
+		return
+	case !l.exists, l.served > 0:
+		*l = startLine{exists: true, shortest: maxWindow{}.record(e.at-TickInterval, 0, burstSpan)}
+	default:
+		l.waited += e.elapsed
+	}
+	l.lackedNode = l.lackedNode || e.LacksNode
+	l.shortest = l.shortest.record(e.at, -length, burstSpan+TickInterval/2) // ticks are not exactly on time
+	l.together = max(l.together, length+l.shortest.max())
 }
 
 // loadBeforeFirstPod is how many of the waiting requests count while no pod has started.
-func (d *Demand) loadBeforeFirstPod(waiting float64) float64 {
-	if d.ServiceIsGuess || !d.line.lackedNode {
+func (w *work) loadBeforeFirstPod(waiting float64) float64 {
+	if w.ServiceIsGuess || w.line.catchUp == 0 {
 		return waiting
 	}
-	return min(waiting, max(float64(d.line.together), d.concurrencyFor(waiting, d.line.catchUpTime())))
+	return min(waiting, max(float64(w.line.together), w.concurrencyFor(waiting, w.line.catchUp)))
 }

@@ -1,6 +1,10 @@
 package policy
 
-import "time"
+import (
+	"time"
+
+	"github.com/weir-run/weir/internal/base/function"
+)
 
 const (
 	// burstSpan is the time within which requests or calls arrive together.
@@ -16,9 +20,9 @@ const (
 	expectedPaceWeight = 5
 )
 
-// batch follows a function's backlog of async calls. It is small as long as its calls have arrived together, and
-// the started pods will finish them before a pod that was requested for them could have started.
-type batch struct {
+// smallBatch follows a function's backlog of async calls, which adds no replicas while it is small. It is small as long as its
+// calls have arrived together, and the started pods will finish them before a pod that was requested for them could have started.
+type smallBatch struct {
 	exists, isLarge bool
 	// age is the time since it began, and emptyFor that since it last had a backlog.
 	age, emptyFor time.Duration
@@ -31,23 +35,39 @@ type batch struct {
 	service time.Duration
 }
 
-func (b batch) observe(o timedDemand) batch {
-	d := o.demand
-	backlog := sanitizeLoad(d.Backlog)
+// leaveOut takes the calls of a small batch out of the useful work, as long as they wait or run.
+func (b *smallBatch) leaveOut(e *evaluation, useful *usefulWork) {
+	b.follow(e)
+	isSmall := b.exists && !b.isLarge
+	hasEnded := (b.emptyFor-TickInterval)/lastCallsFactor > e.Service
+	if !isSmall || hasEnded || e.spec.Type == function.ScaleTypeQueue {
+		return
+	}
+	calls := max(sanitizeLoad(e.Calls), float64(e.Started))
+	useful.Running -= calls
+	useful.Waiting -= 1 + calls/2 // the queue sends so many ahead to the gateway
+	useful.Calls = 0
+	useful.Backlog = 0
+	useful.why = "the async calls add no replica because they will end before it could start"
+}
+
+func (b *smallBatch) follow(e *evaluation) {
+	backlog := sanitizeLoad(e.Backlog)
 	if b.exists {
-		b.age += o.elapsed
-		b.emptyFor += o.elapsed
+		b.age += e.elapsed
+		b.emptyFor += e.elapsed
 	} else {
-		b.service = d.Service
+		b.service = e.Service
 	}
 	if backlog > 0 {
 		b.exists = true
 		b.emptyFor = 0
 	}
 	if !b.exists || b.emptyFor >= batchGap {
-		return batch{}
+		*b = smallBatch{}
+		return
 	}
-	keepsGrowing := backlog > b.backlog && b.age > min(burstSpan, d.StartTime/batchArrivalShare)
+	keepsGrowing := backlog > b.backlog && b.age > min(burstSpan, e.StartTime/batchArrivalShare)
 	if backlog != b.backlog {
 		b.movedAt = b.age
 	}
@@ -56,22 +76,16 @@ func (b batch) observe(o timedDemand) batch {
 		b.size = backlog
 		b.grownAt = b.age
 	}
-	isOverdue := d.Calls > 0 && b.age-b.movedAt > max(burstSpan, TickInterval+lastCallsFactor*b.service)
-	isPredictable := d.Started > 0 && b.service > 0 && !isOverdue
-	if keepsGrowing || !isPredictable || b.age.Seconds()+b.secondsLeft(d) >= d.StartTime.Seconds() {
+	isOverdue := e.Calls > 0 && b.age-b.movedAt > max(burstSpan, TickInterval+lastCallsFactor*b.service)
+	isPredictable := e.Started > 0 && b.service > 0 && !isOverdue
+	if keepsGrowing || !isPredictable || b.age.Seconds()+b.secondsLeft(e) >= e.StartTime.Seconds() {
 		b.isLarge = true
 	}
-	return b
 }
 
 // secondsLeft is how long the started pods will need for the backlog.
-func (b batch) secondsLeft(d *Demand) float64 {
-	expectedPace := b.service.Seconds() / max(1, sanitizeLoad(d.Calls), float64(d.Started))
+func (b *smallBatch) secondsLeft(e *evaluation) float64 {
+	expectedPace := b.service.Seconds() / max(1, sanitizeLoad(e.Calls), float64(e.Started))
 	pace := (expectedPaceWeight*expectedPace + (b.age - b.grownAt).Seconds()) / (expectedPaceWeight + b.size - b.backlog)
 	return b.backlog * pace
-}
-
-// isSmall reports whether the calls of a small batch still wait or run. One takes service.
-func (b batch) isSmall(service time.Duration) bool {
-	return b.exists && !b.isLarge && (b.emptyFor-TickInterval)/lastCallsFactor <= service
 }

@@ -88,7 +88,7 @@ func TestSummary(t *testing.T) {
 			s.run(settle)
 		}},
 		{want: "scales to zero in 3m 40s unless it is used | Load: no requests for 1m 20s", play: func(s *simulation) { sleepy(s); s.run(80 * time.Second) }},
-		{want: "1 replica, the minimum | Load: no requests running", play: func(s *simulation) { sleepy(s); s.d.ZeroBlocked = true; s.run(time.Minute) }},
+		{want: "1 replica, the minimum | Load: no requests running", play: func(s *simulation) { sleepy(s); s.d.ZeroBlocker = bypassed; s.run(time.Minute) }},
 		{want: "keeps 3 replicas in case the load rises | Load: no requests for 10s | Needed: 1 replica | Next: scales to zero in 20s", play: func(s *simulation) {
 			s.spec.ScaleToZero, s.spec.ZeroAfter, s.d.Replicas, s.d.Started = true, 30*time.Second, 3, 3
 			s.run(11 * time.Second)
@@ -102,7 +102,7 @@ func TestSummary(t *testing.T) {
 		}},
 		{want: "keeps 1 replica because its Service bypasses weir | Load: no requests for 6m | Remedy: route it through weir", play: func(s *simulation) {
 			sleepy(s)
-			s.d.ZeroBlocked, s.d.ZeroBlocker = true, function.ScaleToZeroBlocker{Cause: "its Service bypasses weir", Remedy: "route it through weir"}
+			s.d.ZeroBlocker = bypassed
 			s.run(6 * time.Minute)
 		}},
 		{want: "scales to zero in 3m 40s unless it is used | Load: needed by shop.ns 1m 20s ago", SummaryContext: SummaryContext{NeededBy: "shop.ns"},
@@ -120,7 +120,10 @@ func TestSummary(t *testing.T) {
 			s.spec.Schedule = &function.Schedule{Location: time.UTC, WakeUp: []function.TimeOfDay{function.TimeOfDay(13 * time.Hour)}}
 			s.run(62 * time.Minute)
 		}},
-		{want: "starting from zero for waiting requests", SummaryContext: SummaryContext{Open: 1}, play: func(s *simulation) { s.d.Replicas, s.d.Started, s.d.Waiting = 0, 0, 1; s.step(time.Second) }},
+		{want: "starting from zero for waiting requests", SummaryContext: SummaryContext{Open: 1}, play: func(s *simulation) {
+			s.d.Replicas, s.d.Started, s.d.Waiting, s.d.Open = 0, 0, 1, 1
+			s.step(time.Second)
+		}},
 		{want: "starting 1 replica for waiting requests", play: func(s *simulation) { s.d.Replicas, s.d.Started, s.d.Waiting = 0, 0, 1; s.run(3 * time.Second) }},
 		{want: "starting 1 replica because scale to zero is off", play: func(s *simulation) { s.d.Replicas, s.d.Started, s.d.NeverScaled = 0, 0, true; s.step(time.Second) }},
 		{want: "4 replicas, set by another autoscaler", play: func(s *simulation) { s.d.Replicas, s.d.ExternallyScaled = 4, true; s.run(settle) }},
@@ -160,12 +163,15 @@ var (
 // summaryViolations checks a summary as a reader would, for the random decisions of the property test.
 func summaryViolations(d Decision) (all []string) {
 	text, headline := d.Summary(SummaryContext{}).String(), d.Summary(SummaryContext{}).Headline
+	if headline == "" || d.Explain() == "" {
+		all = append(all, "no explanation: "+text)
+	}
 	if badWords.MatchString(text) || d.Replicas > d.From && strings.HasPrefix(headline, "keeps") {
 		all = append(all, "wrong words: "+text)
 	}
 	m := division.FindStringSubmatch(text)
 	if m == nil {
-		if strings.Contains(text, "per replica") {
+		if strings.Contains(text, "per replica") && !strings.Contains(text, "Load: less than") {
 			all = append(all, "no division: "+text)
 		}
 		return all
@@ -185,7 +191,7 @@ func summaryViolations(d Decision) (all []string) {
 }
 
 func TestPanicModeIsNamedOnlyIfItDecides(t *testing.T) {
-	d := Decision{Reason: ReasonPanic, InPanicMode: true, Load: 2, Stable: 0.1, Panic: 2, Target: 9, Wanted: 1, Min: 1, Max: 20}
+	d := Decision{Reason: ReasonPanic, InPanicMode: true, Load: 2, Stable: 0.1, Panic: 2, Target: 9, Wanted: 1, Min: 1, Max: 20, parts: loadParts{known: true}}
 	if why := d.Explain(); strings.Contains(why, "panic") {
 		t.Errorf("for two requests: %s", why)
 	}

@@ -1,0 +1,83 @@
+package policy
+
+import (
+	"cmp"
+
+	"github.com/weir-run/weir/internal/base/contract"
+	"github.com/weir-run/weir/internal/scale/autoscaler/format"
+)
+
+// This file has the rules that follow from settings and from the present replicas, and remember nothing.
+
+func fixed(e *evaluation) choice {
+	return alone(e.present, ReasonFixedReplicas, "runs outside of weir, which does not scale it")
+}
+
+func stopped() choice {
+	return alone(0, ReasonStopped, "stopped by its owner ("+contract.SettingName("weir/stopped")+")")
+}
+
+func externallyScaled(e *evaluation) choice {
+	return headline(e.present, ReasonExternallyScaled, format.Replicas(e.present)+", set by another autoscaler")
+}
+
+// withoutLoad keeps the replicas while the load is unknown, or raises them to the minimum.
+func withoutLoad(e *evaluation) choice {
+	if e.present < e.out.Min {
+		return headline(e.out.Min, ReasonReplicaBounds, format.Replicas(e.out.Min)+", the minimum; no replica reports its load")
+	}
+	return choice{reason: ReasonNoData}.raise(e.present, "because no replica reports its load")
+}
+
+// keepAtStart keeps the replicas of SlimFaas/ReplicasAtStart whatever the load, until the function has been idle for its
+// idle time. It adds none, because they may have been removed to make room.
+func keepAtStart(e *evaluation, c choice) choice {
+	kept := min(e.spec.AtStart, e.present)
+	if !e.spec.SlimFaas.KeepsAtStart || kept < max(1, c.replicas) {
+		return c
+	}
+	if e.idleKnown && e.idle >= e.spec.Schedule.IdleTimeout(e.now, e.spec.ZeroAfter) {
+		return c
+	}
+	return c.hold(e, kept, "while requests come (SlimFaas/ReplicasAtStart)")
+}
+
+// removeAtMostHalf keeps half of the started pods, as Knative does. It follows the down-window, or each of its steps would
+// last one. Pods that are stopping may still count as started, and must not raise the replicas.
+func removeAtMostHalf(e *evaluation, c choice) choice {
+	half := min(e.Started/2, e.present)
+	if half <= c.replicas {
+		return c
+	}
+	e.out.laterSteps = half - c.replicas
+	return c.raise(half, "because one step removes at most half")
+}
+
+// keepWorking keeps the pods that are in use without a request.
+func keepWorking(e *evaluation, c choice) choice {
+	c.needed = max(c.needed, e.Working)
+	working := min(e.Working, e.present)
+	if working <= max(c.replicas, e.out.Min) {
+		return c
+	}
+	e.out.BusyReason = e.BusyReason
+	return c.raise(working, "because "+cmp.Or(e.BusyReason, "they work"))
+}
+
+// withinBounds applies the minimum and the maximum. It also settles the reason, which is panic mode only for an increase.
+func withinBounds(e *evaluation, c choice) choice {
+	if c.replicas <= e.out.Min {
+		c.why = sentence{}
+	}
+	onlyForMin := e.present < e.out.Min && c.replicas <= e.out.Min
+	c.replicas = min(max(c.replicas, e.out.Min), e.out.Max)
+	switch {
+	case c.replicas == e.present:
+		c.reason = ReasonSteady
+	case e.present > e.out.Max || onlyForMin:
+		c.reason = ReasonReplicaBounds
+	case c.replicas < e.present:
+		c.reason = ReasonLoad
+	}
+	return c
+}
