@@ -16,7 +16,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/weir-run/weir/internal/scale/autoscaler"
+	"github.com/weir-run/weir/internal/scale/autoscaler/report"
 	"github.com/weir-run/weir/internal/scale/queue/storage"
 	"github.com/weir-run/weir/test/support/programtest"
 )
@@ -168,8 +168,8 @@ func TestBacklogScalesUp(t *testing.T) {
 	p := startAsync(t, "functions:\n"+loggingFunction(t, "many", requests, []string{"max_inflight: 5"},
 		[]string{`com.openfaas.scale.type: capacity`, `com.openfaas.scale.target: "4"`, `com.openfaas.scale.max: "20"`, `weir/zero: "true"`}))
 	ids, first := p.submitMany(calls, "many?ms=1000")
-	explain := func() (e autoscaler.Explanation) {
-		var response struct{ Autoscaling *autoscaler.Explanation }
+	explain := func() (e report.Explanation) {
+		var response struct{ Autoscaling *report.Explanation }
 		response.Autoscaling = &e
 		if r, err := p.do(http.MethodGet, "/system/function/many", nil); err == nil && r.StatusCode == http.StatusOK {
 			if err := json.Unmarshal([]byte(r.text), &response); err != nil {

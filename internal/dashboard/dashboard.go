@@ -13,7 +13,7 @@ import (
 
 	"github.com/weir-run/weir/internal/base/function"
 	"github.com/weir-run/weir/internal/command/api"
-	"github.com/weir-run/weir/internal/scale/autoscaler"
+	"github.com/weir-run/weir/internal/scale/autoscaler/report"
 	"github.com/weir-run/weir/internal/scale/fleet"
 )
 
@@ -26,7 +26,7 @@ type Config struct {
 	// Ready is Gateway.Ready.
 	Ready func() bool
 	// Activities is Autoscaler.Activities.
-	Activities func(ctx context.Context, details string) (map[string]autoscaler.Activity, error)
+	Activities func(ctx context.Context, details string) (map[string]report.Activity, error)
 	Version    string
 	// Async is true if weir has a store for asynchronous calls.
 	Async bool
@@ -117,7 +117,7 @@ type functionRow struct {
 	AsyncRows []api.Row             `json:"asyncRows,omitempty"`
 	AsyncHint string                `json:"asyncHint,omitempty"`
 	// Activity is nil if it is unknown.
-	*autoscaler.Activity
+	*report.Activity
 }
 
 func (cfg Config) serveOverview(w http.ResponseWriter, r *http.Request) {
@@ -156,7 +156,7 @@ func (cfg Config) serveOverview(w http.ResponseWriter, r *http.Request) {
 		if f.Name != details {
 			f.Health.Output = nil
 		}
-		o.Functions = append(o.Functions, functionRow{Name: f.Name, Fixed: true, Health: f.Health, Activity: &autoscaler.Activity{Summary: f.Summary}})
+		o.Functions = append(o.Functions, functionRow{Name: f.Name, Fixed: true, Health: f.Health, Activity: &report.Activity{Summary: f.Summary}})
 	}
 	w.Header().Set("Content-Type", "application/json")
 	out := io.Writer(w)

@@ -12,7 +12,7 @@ import (
 
 	"github.com/weir-run/weir/internal/base/function"
 	"github.com/weir-run/weir/internal/base/mask"
-	"github.com/weir-run/weir/internal/scale/autoscaler"
+	"github.com/weir-run/weir/internal/scale/autoscaler/report"
 	"github.com/weir-run/weir/internal/scale/dispatch"
 )
 
@@ -61,7 +61,7 @@ func (b briefLog) Handle(_ context.Context, record slog.Record) error {
 	text := record.Message
 	for _, a := range append(slices.Collect(record.Attrs), b.attrs...) {
 		// The provider says why a replica has not started, or has exited and so has no metrics.
-		if _, unread := a.Value.Any().(autoscaler.ScrapeError); unread || a.Equal(slog.String("reason", string(dispatch.ReasonNotStarted))) {
+		if _, unread := a.Value.Any().(report.ScrapeError); unread || a.Equal(slog.String("reason", string(dispatch.ReasonNotStarted))) {
 			return nil
 		}
 		if a.Key != "function" && a.Key != "event" {

@@ -12,7 +12,7 @@ import (
 
 	"github.com/weir-run/weir/internal/base/function"
 	"github.com/weir-run/weir/internal/command/api"
-	"github.com/weir-run/weir/internal/scale/autoscaler"
+	"github.com/weir-run/weir/internal/scale/autoscaler/report"
 )
 
 // parallelRequests is how many functions are described at once.
@@ -32,7 +32,7 @@ type Description struct {
 	Replicas          int
 	AvailableReplicas int
 	InvocationCount   float64
-	Autoscaling       autoscaler.Explanation
+	Autoscaling       report.Explanation
 	Health            api.Health
 	Faults            []function.InvalidSetting
 	Missing           string

@@ -15,6 +15,7 @@ import (
 
 	"github.com/weir-run/weir/internal/base/function"
 	"github.com/weir-run/weir/internal/scale/autoscaler/policy"
+	"github.com/weir-run/weir/internal/scale/autoscaler/report"
 	"github.com/weir-run/weir/internal/scale/autoscaler/scrape"
 	"github.com/weir-run/weir/internal/scale/fleet"
 )
@@ -97,6 +98,12 @@ func (c *cluster) run(body func(a *Autoscaler)) {
 	}
 }
 
+// reconfigure changes the Config between two evaluations.
+func (a *Autoscaler) reconfigure(change func(*Config)) {
+	change(&a.cfg)
+	a.createSteps()
+}
+
 func (c *cluster) localDemand() fleet.DemandReport {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -118,8 +125,11 @@ func (c *cluster) Read(_ context.Context, pod *fleet.Pod) (scrape.Counters, erro
 	if counters == nil {
 		return scrape.Counters{}, errors.New("connection refused")
 	}
+	if !counters.At.IsZero() {
+		counters.HeldSeconds += counters.Held * time.Since(counters.At).Seconds()
+	}
+	counters.At = time.Now()
 	now := *counters
-	now.At = time.Now()
 	if !counters.LastStart.IsZero() {
 		now.LastStart = counters.LastStart.Add(time.Duration(c.reads[name]%3) * 128) // like the rounding error of a float
 	}
@@ -204,7 +214,7 @@ func wait(d time.Duration) {
 	synctest.Sleep(d)
 }
 
-func explain(a *Autoscaler, c *cluster) Explanation { return a.Explain(c.fn.Ref) }
+func explain(a *Autoscaler, c *cluster) report.Explanation { return a.Explain(c.fn.Ref) }
 
 func TestAutoscalerFollowsLoad(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
@@ -425,7 +435,7 @@ func TestAutoscalerSamplesPods(t *testing.T) {
 				total += n
 			}
 			c.mu.Unlock()
-			if most := 3*sampleSize(100) + 100; total > most {
+			if most := 3*14 + 100; total > most {
 				t.Errorf("%d pods read in 3 ticks, expected at most %d", total, most)
 			}
 			c.setLoad(0.5)
@@ -440,14 +450,6 @@ func TestAutoscalerSamplesPods(t *testing.T) {
 			}
 		})
 	})
-}
-
-func TestSampleSize(t *testing.T) {
-	for pods, want := range map[int]int{0: 0, 1: 1, 3: 3, 4: 4, 10: 7, 50: 12, 1000: 16, 100000: 16} {
-		if got := sampleSize(pods); got != want {
-			t.Errorf("%d pods: %d are read, expected %d", pods, got, want)
-		}
-	}
 }
 
 // The metrics address of a watchdog behind a URL is unknown, so its load comes from

@@ -27,6 +27,7 @@ import (
 	"github.com/weir-run/weir/internal/base/contract"
 	"github.com/weir-run/weir/internal/base/function"
 	"github.com/weir-run/weir/internal/command/api"
+	"github.com/weir-run/weir/internal/scale/autoscaler/measure"
 	"github.com/weir-run/weir/internal/scale/autoscaler/scrape"
 	"github.com/weir-run/weir/internal/scale/dispatch"
 	"github.com/weir-run/weir/internal/scale/fleet"
@@ -207,9 +208,9 @@ func BenchmarkTick(b *testing.B) {
 	if w.provider.writes > 0 {
 		b.Errorf("%d changes of replicas, expected none under constant load", w.provider.writes)
 	}
-	for _, t := range w.scaler.functions {
-		if d := t.last; d.Started != podsEach || d.UnreadPods != 0 || math.Abs(d.Stable-float64(2*podsEach)) >= 0.1 {
-			b.Fatalf("%s: the decision does not match the counters: %+v", t.ref, d)
+	for ref := range w.scaler.functions {
+		if d := w.scaler.ownExplanation(ref); d.Started != podsEach || math.Abs(d.Stable-float64(2*podsEach)) >= 0.1 {
+			b.Fatalf("%s: the decision does not match the counters: %+v", ref, d)
 		}
 	}
 	w.readAsPeer(b)
@@ -231,7 +232,7 @@ func (w *testWeir) readAsPeer(b *testing.B) {
 	defer server.Close()
 	read := func() float64 {
 		cpu := cpuTime()
-		reports, complete, err := w.scaler.peers.read(b.Context(), []string{server.Listener.Addr().String()})
+		reports, complete, err := w.scaler.peers.Read(b.Context(), []string{server.Listener.Addr().String()})
 		if err != nil || !complete || len(reports) != 1 || len(reports[0].Functions) != len(w.refs) {
 			b.Errorf("%d reports, complete %v, %v", len(reports), complete, err)
 		}
@@ -350,11 +351,12 @@ func BenchmarkScrape(b *testing.B) {
 		took = append(took, time.Since(begin).Seconds()*1e3)
 		cpu, podCPU = cpu+cpuTime()-cpuBefore, podCPU+cpuTimeOf(b, pid)-podCPUBefore
 	}
-	for _, t := range a.functions {
-		if len(t.pods) != podsEach || t.last.UnreadPods > 0 {
-			b.Fatalf("%s: %d of %d pods were read: %+v", t.ref, len(t.pods), podsEach, t.last)
+	for ref, t := range a.functions {
+		snapshot := a.meter.Read(ctx, time.Now(), measure.Input{Entry: f.Get(ref)}, t.history)
+		if pods := snapshot.PreviousCounters(); len(pods) != podsEach {
+			b.Fatalf("%s: %d of %d pods were read", ref, len(pods), podsEach)
 		}
-		for uid, c := range t.pods {
+		for uid, c := range snapshot.PreviousCounters() {
 			if c.Requests < float64(len(took)) || c.InFlightSeconds <= 0 || c.LastStart.IsZero() {
 				b.Fatalf("%s after %d requests: %+v", uid, len(took), c)
 			}
@@ -475,13 +477,8 @@ func (a *Autoscaler) tickAndWait(ctx context.Context) {
 	all := slices.Collect(maps.Values(a.functions))
 	a.mu.Unlock()
 	for _, t := range all {
-		for evaluating := true; evaluating; {
-			t.mu.Lock()
-			evaluating = t.evaluating
-			t.mu.Unlock()
-			if evaluating {
-				time.Sleep(100 * time.Microsecond)
-			}
+		for t.busy.Load() {
+			time.Sleep(100 * time.Microsecond)
 		}
 	}
 }

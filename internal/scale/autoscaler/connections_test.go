@@ -18,9 +18,8 @@ func TestConnectionsKeepPodWithoutLoad(t *testing.T) {
 		if e := explain(c.Autoscaler, c.cluster); !strings.Contains(e.KeptAwake, "weir/busy-while-connected: 500") {
 			t.Errorf("%+v", e)
 		}
-		one := demandCollector{a: c.Autoscaler, t: &trackedFunction{}, fn: c.entry().Function(), pods: c.entry().Pods(), gateways: []gatewayDemand{{demand: &c.localDemand().Functions[0]}}}
-		if one.collect(t.Context(), true); !slices.Equal(one.demand.Busy, []string{"f-0"}) {
-			t.Errorf("the pod would be removed first: %+v", one.demand)
+		if d := c.measureOnce(c.Autoscaler); !slices.Equal(d.Busy, []string{"f-0"}) {
+			t.Errorf("the pod would be removed first: %+v", d)
 		}
 		c.setGateway(fleet.Demand{})
 		c.expect(c.fn.Spec.ZeroAfter+5*time.Second, 0)

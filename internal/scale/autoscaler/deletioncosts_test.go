@@ -24,7 +24,8 @@ type busyCluster struct {
 
 func newBusyCluster(t *testing.T, pods int) *busyCluster {
 	c := &busyCluster{callCluster: newCallCluster(t, function.KindDeployment, pods, 0), requests: map[string]int{}}
-	c.a.cfg.Provider, c.a.cfg.Counters, c.longest = c, c, 0
+	c.a.reconfigure(func(cfg *Config) { cfg.Provider, cfg.Counters = c, c })
+	c.longest = 0
 	return c
 }
 
@@ -132,15 +133,18 @@ func TestYoungestOfEquallyBusyPodsGoes(t *testing.T) {
 	}
 }
 
+// slowPatch is longer than a reduction may take.
+const slowPatch = 3 * time.Second
+
 func TestScaleDownEndsAlthoughEachWriteOutlastsAReduction(t *testing.T) {
 	c := newBusyCluster(t, 40)
-	c.patchTime = maxReductionAge + time.Second
+	c.patchTime = slowPatch
 	c.shrinkTo(4, 5000)
 }
 
 func TestScaleDownRegainsItsSpeedAfterSlowWrites(t *testing.T) {
 	c := newBusyCluster(t, 100)
-	c.requests["f-0"], c.patchTime = 1, maxReductionAge+time.Second
+	c.requests["f-0"], c.patchTime = 1, slowPatch
 	c.fn.Spec.Min, c.fn.Spec.Max = 99, 99
 	c.step(1)
 	c.patchTime = 0
@@ -153,7 +157,7 @@ type timedCluster struct{ *busyCluster }
 func (c timedCluster) ProtectPods(ctx context.Context, _ function.Ref, costs map[string]int) error {
 	for _, p := range c.live {
 		if costs[p.Name] != c.costs[p.Name] && ctx.Err() == nil {
-			time.Sleep(writeTimeout / 8)
+			time.Sleep(1250 * time.Millisecond) // eight fit into the timeout of a write
 			c.costs[p.Name] = costs[p.Name]
 		}
 	}
@@ -163,7 +167,8 @@ func (c timedCluster) ProtectPods(ctx context.Context, _ function.Ref, costs map
 func TestScaleDownTakesSmallerStepsAfterATimeout(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newBusyCluster(t, 20)
-		c.a.cfg.Provider, c.costs = timedCluster{c}, map[string]int{}
+		c.a.reconfigure(func(cfg *Config) { cfg.Provider = timedCluster{c} })
+		c.costs = map[string]int{}
 		c.shrinkTo(10, 5000)
 	})
 }

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/weir-run/weir/internal/base/function"
+	"github.com/weir-run/weir/internal/scale/autoscaler/measure"
 	"github.com/weir-run/weir/internal/scale/autoscaler/policy"
 	"github.com/weir-run/weir/internal/scale/fleet"
 )
@@ -16,15 +17,20 @@ import (
 // measurer returns a function that lets a Tick pass, and collects the cluster's Demand.
 func (c *cluster) measurer() func(gateway fleet.Demand) policy.Demand {
 	a := New(Config{Fleet: c.fleet, Counters: c, Log: slog.New(slog.DiscardHandler)})
+	var history *measure.History
 	return func(gateway fleet.Demand) policy.Demand {
 		time.Sleep(TickInterval)
-		m := demandCollector{a: a, t: a.ensureTracked(c.fn.Ref), fn: c.entry().Function(), pods: c.entry().Pods(), now: time.Now(),
-			gateways: []gatewayDemand{{"own", time.Now(), &gateway}}}
-		m.collect(c.t.Context(), false)
-		m.collect(c.t.Context(), false) // as after Decision.ReadAll
-		m.saveReadings()
-		return m.demand
+		in := measure.Input{Entry: c.entry(), Gateways: []measure.GatewayDemand{{Gateway: "own", Now: time.Now(), Demand: &gateway}}}
+		snapshot := a.meter.Read(c.t.Context(), time.Now(), in, history)
+		history = snapshot.History()
+		return snapshot.Demand
 	}
+}
+
+// measureOnce returns the Demand of a first evaluation that reads all pods.
+func (c *cluster) measureOnce(a *Autoscaler) policy.Demand {
+	in := measure.Input{Entry: c.entry(), Gateways: a.demandByFunction()[c.fn.Ref.String()]}
+	return a.meter.ReadAll(c.t.Context(), a.meter.Read(c.t.Context(), time.Now(), in, nil)).Demand
 }
 
 func TestLongRequestsCountWithTheirDuration(t *testing.T) {
@@ -75,7 +81,7 @@ func TestServingPodsDoNotStandForOthers(t *testing.T) {
 			for _, p := range c.entry().Pods()[100:] {
 				p.SetStatus(fleet.PodStatus{State: state, Kind: fleet.KindWatchdog})
 			}
-			if d := c.measurer()(fleet.Demand{}); math.Round(d.Running) != 200 || len(c.reads) > 2*maxSampleSize {
+			if d := c.measurer()(fleet.Demand{}); math.Round(d.Running) != 200 || len(c.reads) > 2*16 {
 				t.Errorf("with 900 new pods that are %s: %g of 200 requests in %d readings", state, d.Running, len(c.reads))
 			}
 		})
@@ -177,7 +183,7 @@ func TestOnlyDirectRejectionsCount(t *testing.T) {
 					}}}
 				}
 				a.EvaluateAndWait(t.Context(), c.entry(), s.tick)
-				total := int(a.ensureTracked(c.fn.Ref).activity.snapshot(time.Now(), true).Rejected)
+				total := a.reporter.Activities("")["f.ns"].Rejected
 				if got := total - counted; got != s.want {
 					t.Errorf("%s, step %d: %d rejections count, want %d", name, i, got, s.want)
 				}

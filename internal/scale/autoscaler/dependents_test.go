@@ -65,8 +65,9 @@ func TestDependentThatStopsWakesNoSleeper(t *testing.T) {
 		if tc.hibernates {
 			c.fn.Hibernation.Replicas = 1
 		}
-		a := &Autoscaler{cfg: Config{Provider: c}}
-		if a.postponeHibernation(t.Context(), &c.fn, policy.Dependents{Count: 1, Wakes: tc.wakes}); (c.wakes.Load() > 0) != tc.want {
+		c.setReplicas(1)
+		New(Config{Provider: c}).writer.KeepAwake(t.Context(), time.Now(), c.entry(), policy.Dependents{Count: 1, Wakes: tc.wakes}, &policy.State{})
+		if (c.wakes.Load() > 0) != tc.want {
 			t.Errorf("%+v: %d wake-ups", tc, c.wakes.Load())
 		}
 	}

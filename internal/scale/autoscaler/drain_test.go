@@ -57,11 +57,8 @@ func TestPendingPodHasNoLoad(t *testing.T) {
 			fn.Spec.ZeroAfter = time.Hour
 			fn.Pods = []function.Pod{{Name: "new", UID: "new", Created: time.Now(), Pending: pending, Observer: observer}}
 			c.fleet.Put(&fn)
-			a := New(Config{Fleet: c.fleet, Counters: c})
-			m := demandCollector{a: a, t: a.ensureTracked(fn.Ref), fn: &fn, pods: c.entry().Pods(), now: time.Now()}
-			m.readObservers(t.Context())
-			if m.collect(t.Context(), true); m.demand.UnreadPods != unread {
-				t.Errorf("pending %v, observer %v: %d unread pods", pending, observer, m.demand.UnreadPods)
+			if d := c.measureOnce(New(Config{Fleet: c.fleet, Counters: c, LocalDemand: c.localDemand})); d.UnreadPods != unread {
+				t.Errorf("pending %v, observer %v: %d unread pods", pending, observer, d.UnreadPods)
 			}
 		}
 	}

@@ -5,6 +5,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/weir-run/weir/internal/scale/autoscaler/measure"
 	"github.com/weir-run/weir/internal/scale/autoscaler/policy"
 	"github.com/weir-run/weir/internal/scale/fleet"
 )
@@ -64,8 +65,8 @@ func TestHeldRequestsShowAsWaiting(t *testing.T) {
 		c.run(func(a *Autoscaler) {
 			const usual = "1 replica for 4 requests at once | Load: 1 request running and 3 waiting | Target: 5 per replica"
 			wait(3 * time.Second)
-			if e := explain(a, c); oneLine(policy.Summary{Headline: e.Summary, Facts: e.Facts}) != usual || e.Load != 4 || e.MemoryWait != (MemoryWait{}) {
-				t.Errorf("an older fwatchdog: %+v", e)
+			if e := explain(a, c); oneLine(policy.Summary{Headline: e.Summary, Facts: e.Facts}) != usual || e.Load != 4 || e.MemoryWait != (measure.MemoryWait{}) {
+				t.Errorf("while the handler starts: %+v", e)
 			}
 			for range 3 {
 				c.mu.Lock()
@@ -75,7 +76,7 @@ func TestHeldRequestsShowAsWaiting(t *testing.T) {
 				c.mu.Unlock()
 				wait(time.Second)
 			}
-			got := a.ownActivities(c.fn.Ref.String())[c.fn.Ref.String()]
+			got := a.reporter.Activities(c.fn.Ref.String())[c.fn.Ref.String()]
 			if oneLine(policy.Summary{Headline: got.Summary, Facts: got.Facts}) != "requests wait for memory; raise the memory limit, or for a leak set handler_max_requests | Scaling: "+usual || got.Running != 4 || got.Held != 3 || got.MemoryWait.IdleBytes != 40 {
 				t.Errorf("during the wait: %+v", got)
 			}
@@ -84,7 +85,7 @@ func TestHeldRequestsShowAsWaiting(t *testing.T) {
 				t.Errorf("after it: %+v", e)
 			}
 			wait(time.Minute)
-			if e := explain(a, c); e.MemoryWait != (MemoryWait{}) {
+			if e := explain(a, c); e.MemoryWait != (measure.MemoryWait{}) {
 				t.Errorf("a minute later: %+v", e)
 			}
 		})

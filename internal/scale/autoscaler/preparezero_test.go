@@ -36,10 +36,11 @@ func TestLastPodStaysUntilZeroIsPrepared(t *testing.T) {
 				cluster.leading.Store(false)
 				var from atomic.Pointer[time.Time]
 				cluster.run(func(a *Autoscaler) {
-					a.cfg.PrepareZero = func(context.Context, function.Ref) (time.Time, error) {
+					prepare := func(context.Context, function.Ref) (time.Time, error) {
 						from.CompareAndSwap(nil, new(time.Now().Add(delay)))
 						return *from.Load(), c.err
 					}
+					a.reconfigure(func(cfg *Config) { cfg.PrepareZero = prepare })
 					cluster.leading.Store(true)
 					for i := 0; from.Load() == nil && cluster.written() == "" && i < 100; i++ {
 						wait(TickInterval)

@@ -231,7 +231,8 @@ func TestStatusNamesTheSettingForLongCalls(t *testing.T) {
 func TestStatusNamesTheSettingForUpdatesOfWeir(t *testing.T) {
 	for longest, want := range map[float64]string{59: "", 61: "shutdownTimeout"} {
 		c := newCallCluster(t, function.KindProcess, 1, 0)
-		c.a.cfg.CallDrainTime, c.a.cfg.CallDrainSetting, c.counters, c.longest = time.Minute, "shutdownTimeout", scrape.Counters{}, longest
+		c.a.reconfigure(func(cfg *Config) { cfg.CallDrainTime, cfg.CallDrainSetting = time.Minute, "shutdownTimeout" })
+		c.counters, c.longest = scrape.Counters{}, longest
 		c.step(3)
 		if _, named, _ := strings.Cut(explain(c.a, c.cluster).Summary, "long calls need a higher "); named != want {
 			t.Errorf("a call of %v s: got %q, want %q", longest, named, want)

@@ -20,7 +20,7 @@ func TestWaitingRequestsAreLoadWithoutMetrics(t *testing.T) {
 		events    int
 	}{
 		"blocked port":            {serves, false, 2 * TickInterval, 1},
-		"blocked port, exclusive": {serves, true, scrapeFailureDelay + 2*TickInterval, 1},
+		"blocked port, exclusive": {serves, true, 22 * time.Second, 1},
 		"dead pod":                {unreachable, false, 2 * TickInterval, 0},
 	} {
 		t.Run(name, func(t *testing.T) {

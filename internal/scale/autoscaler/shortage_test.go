@@ -59,14 +59,14 @@ func TestSummaryNamesALastingShortage(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			c := newCluster(t, capacitySpec(), 1)
 			c.run(func(a *Autoscaler) {
-				for _, seconds := range []float64{1, minShortageSeconds, 0} {
+				for _, seconds := range []float64{1, 5, 0} {
 					c.mu.Lock()
 					c.pods["f-0"].Shortage = contract.Resource(resource)
 					c.pods["f-0"].ShortageSeconds = seconds
 					c.mu.Unlock()
 					wait(2 * time.Second)
 					got := explain(a, c).Summary
-					if named := got == "f-0 is short of "+text; named != (seconds == minShortageSeconds) {
+					if named := got == "f-0 is short of "+text; named != (seconds == 5) {
 						t.Errorf("after %g s: %q", seconds, got)
 					}
 				}

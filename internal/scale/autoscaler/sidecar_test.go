@@ -13,6 +13,8 @@ import (
 
 	"github.com/weir-run/weir/internal/base/contract"
 	"github.com/weir-run/weir/internal/base/function"
+	"github.com/weir-run/weir/internal/scale/autoscaler/measure"
+	"github.com/weir-run/weir/internal/scale/autoscaler/report"
 	"github.com/weir-run/weir/internal/scale/autoscaler/scrape"
 	"github.com/weir-run/weir/internal/scale/fleet"
 )
@@ -65,7 +67,7 @@ func (c *observedCluster) Scale(_ context.Context, _ function.Ref, replicas int,
 }
 
 func (c *observedCluster) ReadObserver(ctx context.Context, p *fleet.Pod, _ string) (o scrape.ObserverMetrics, err error) {
-	if isOnUnreachableNode(p) { // as long as a real scrape waits
+	if len(measure.UnreachableNodes([]*fleet.Pod{p})) > 0 { // as long as a real scrape waits
 		ctx, cancel := context.WithTimeout(ctx, 3*time.Second)
 		defer cancel()
 		<-ctx.Done()
@@ -192,27 +194,50 @@ func TestObservedLoad(t *testing.T) {
 }
 
 func TestIdleConnectionsAddNoReplicas(t *testing.T) {
-	for name, old := range map[string]bool{"present observer": false, "old observer": true} {
-		for _, ready := range []bool{true, false} {
-			spec := zeroSpec()
-			spec.BusyWhileConnected = true
-			testObserved(t, spec, 1, func(t *testing.T, c *observedCluster) {
-				c.pod = func(p *function.Pod) { p.Ready, p.UID = ready, "new" }
-				c.resize(1)
-				c.set(func(_ string, o *scrape.ObserverMetrics) error {
-					if o.InFlight, o.Idle = 120, 120; old {
-						o.Idle, o.CountsIdle, o.InFlightSeconds = 0, true, 120*time.Since(c.fn.Created).Seconds()
-					}
-					return nil
-				})
-				for range 300 {
-					if wait(TickInterval); c.replicas() != 1 {
-						t.Fatalf("%s, ready %v: %d replicas", name, ready, c.replicas())
-					}
-				}
+	for _, ready := range []bool{true, false} {
+		spec := zeroSpec()
+		spec.BusyWhileConnected = true
+		testObserved(t, spec, 1, func(t *testing.T, c *observedCluster) {
+			c.pod = func(p *function.Pod) { p.Ready, p.UID = ready, "new" }
+			c.resize(1)
+			c.set(func(_ string, o *scrape.ObserverMetrics) error {
+				o.InFlight, o.Idle = 120, 120
+				return nil
 			})
+			for range 300 {
+				if wait(TickInterval); c.replicas() != 1 {
+					t.Fatalf("ready %v: %d replicas", ready, c.replicas())
+				}
+			}
+		})
+	}
+}
+
+func TestOutdatedFwatchdogIsReportedOnce(t *testing.T) {
+	check := func(t *testing.T, c *cluster) {
+		wait(10 * time.Second)
+		c.mu.Lock()
+		defer c.mu.Unlock()
+		if len(c.events) != 1 || c.events[0].Reason != "OldWatchdog" || !strings.Contains(c.events[0].Message, "f-0 is too old") {
+			t.Errorf("got %+v", c.events)
 		}
 	}
+	testObserved(t, zeroSpec(), 1, func(t *testing.T, c *observedCluster) {
+		c.set(func(_ string, o *scrape.ObserverMetrics) error {
+			o.Outdated = true
+			return nil
+		})
+		check(t, c.cluster)
+	})
+	synctest.Test(t, func(t *testing.T) {
+		c := newCluster(t, zeroSpec(), 1)
+		counters, err := scrape.ParseCounters(strings.NewReader("watchdog_ready 1\nwatchdog_requests_held 0\n"))
+		if err != nil {
+			t.Fatal(err)
+		}
+		c.pods["f-0"] = &counters
+		c.run(func(*Autoscaler) { check(t, c) })
+	})
 }
 
 // With an HPA, the observed load changes no replicas, but still decides when the function goes to zero.
@@ -318,7 +343,7 @@ func TestRolloutAddsObserver(t *testing.T) {
 
 func TestKeptAwake(t *testing.T) {
 	testObserved(t, zeroSpec(), 2, func(t *testing.T, c *observedCluster) {
-		says := func(parts ...string) Explanation {
+		says := func(parts ...string) report.Explanation {
 			t.Helper()
 			wait(2 * TickInterval)
 			e := explain(c.Autoscaler, c.cluster)

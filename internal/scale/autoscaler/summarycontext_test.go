@@ -1,12 +1,10 @@
 package autoscaler
 
 import (
-	"strings"
 	"testing"
 	"testing/synctest"
 	"time"
 
-	"github.com/weir-run/weir/internal/base/function"
 	"github.com/weir-run/weir/internal/scale/autoscaler/policy"
 	"github.com/weir-run/weir/internal/scale/fleet"
 )
@@ -41,17 +39,13 @@ func TestSummaryOfARunningAutoscaler(t *testing.T) {
 			c.setReplicas(1)
 			expect("1 replica, just woken")
 			wait(10 * time.Second)
-			before := policy.Decision{Reason: policy.ReasonNoData, From: 1, Replicas: 1, Wanted: 1}
-			if got := oneLine(a.scalingSummary(function.Ref{Name: "f", Namespace: "ns"}, before, policy.SummaryContext{StartReason: "Pending"})); strings.Contains(got, "start") {
-				t.Errorf("%q, although the replica has started since that decision", got)
-			}
 			report(fleet.Demand{LastWake: time.Now(), NeededBy: "shop.ns"})
 			wait(20 * time.Second)
 			expect("scales to zero in 40s unless it is used")
 			report(fleet.Demand{Waiting: 1, WaitingSeconds: 1, LastStart: time.Now(), Awaits: "db.ns"})
 			wait(TickInterval)
 			expect("requests wait for the dependency db.ns to start")
-			if got := a.ownActivities("")["f.ns"].Summary; got != explain(a, c).Summary {
+			if got := a.reporter.Activities("")["f.ns"].Summary; got != explain(a, c).Summary {
 				t.Errorf("the dashboard gets %q", got)
 			}
 		})

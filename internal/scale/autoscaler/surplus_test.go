@@ -81,18 +81,18 @@ func TestSurplusIsReportedAfterHalfAnHour(t *testing.T) {
 			metrics: "0 +1 direct-requests", cause: "because its volumes would go. Remedy: retain them.",
 		},
 		"unreadable metrics": {
-			start:   withPods(6, func(c *callCluster) { c.a.cfg.Counters = unreadablePods{} }),
+			start:   withPods(6, func(c *callCluster) { c.a.reconfigure(func(cfg *Config) { cfg.Counters = unreadablePods{} }) }),
 			metrics: "1 +5 no-data", cause: "no replica reports its load",
 		},
 		"unreadable metrics block zero": {
 			start: withPods(1, func(c *callCluster) {
 				c.fn.Spec.ScaleToZero = true
-				c.a.cfg.Counters = unreadablePods{}
+				c.a.reconfigure(func(cfg *Config) { cfg.Counters = unreadablePods{} })
 			}),
 			metrics: "0 +1 no-data", cause: "no replica reports its load",
 		},
 		"failing writes": {
-			start:   withPods(4, func(c *callCluster) { c.a.cfg.Provider = refusingProvider{c} }),
+			start:   withPods(4, func(c *callCluster) { c.a.reconfigure(func(cfg *Config) { cfg.Provider = refusingProvider{c} }) }),
 			metrics: "1 +3 scaling-down", cause: "reductions fail",
 		},
 		"a call in a rollout": {
@@ -148,7 +148,7 @@ func TestSurplusIsReportedAfterHalfAnHour(t *testing.T) {
 				t.Errorf("metrics %q, want %q", got, test.metrics)
 			}
 			events := c.surplusEvents()
-			shown := c.a.ownActivities("")["f.ns"]
+			shown := c.a.reporter.Activities("")["f.ns"]
 			if test.cause == "" {
 				if len(events) > 0 || shown.ReplicaProblem != "" {
 					t.Errorf("a healthy function has the Events %v and the problem %q", events, shown.ReplicaProblem)
@@ -170,12 +170,12 @@ func TestSurplusLastsThroughOtherReasonsAndEndsWithItsCause(t *testing.T) {
 	c.longest = 0
 	c.fn.OldVersion = sparePods(3)
 	c.step(20 * minute)
-	c.a.cfg.Counters = unreadablePods{}
+	c.a.reconfigure(func(cfg *Config) { cfg.Counters = unreadablePods{} })
 	c.step(15 * minute)
 	if events := c.surplusEvents(); len(events) != 1 {
 		t.Fatalf("Events after 35 minutes: %v", events)
 	}
-	c.a.cfg.Counters = c
+	c.a.reconfigure(func(cfg *Config) { cfg.Counters = c })
 	c.step(30 * minute)
 	if events := c.surplusEvents(); len(events) != 2 {
 		t.Fatalf("Kubernetes deletes an Event after an hour, but weir has sent %v", events)

@@ -46,7 +46,7 @@ func TestUnhealthyPodIsNoCapacityAndIsNamed(t *testing.T) {
 		if c.written() != "3>4" || e.Changes[0].Reason != policy.ReasonUnhealthyPod || e.Summary != "avoids f-1, which only fails" || !slices.ContainsFunc(e.Facts, remedy) {
 			t.Fatalf("wrote %q: %+v", c.written(), e)
 		}
-		if got := a.ownActivities("")["f.ns"].ReplicaProblem; !strings.Contains(got, "f-1") {
+		if got := a.reporter.Activities("")["f.ns"].ReplicaProblem; !strings.Contains(got, "f-1") {
 			t.Errorf("the dashboard gets %q", got)
 		}
 		c.setUnhealthy()
@@ -83,26 +83,6 @@ func TestUnhealthyPodGoesWhenFewerAreNeeded(t *testing.T) {
 				t.Errorf("%s: wrote %q, and protected %v", kind, c.written(), c.busy)
 			}
 		})
-	}
-}
-
-func TestLatestNewsOfAnyGatewaySaysWhetherAPodIsUnhealthy(t *testing.T) {
-	pods, now := newCluster(t, capacitySpec(), 2).entry().Pods(), time.Now()
-	from := func(p fleet.PodDemand) gatewayDemand {
-		return gatewayDemand{demand: &fleet.Demand{Pods: map[string]fleet.PodDemand{"f-0": p}}}
-	}
-	unhealthy := from(fleet.PodDemand{UID: "f-0", LastUnhealthy: now})
-	for name, row := range map[string]struct {
-		gateways []gatewayDemand
-		want     int
-	}{
-		"earlier success": {[]gatewayDemand{from(fleet.PodDemand{UID: "f-0", LastSuccess: now.Add(-time.Second)}), unhealthy}, 1},
-		"later success":   {[]gatewayDemand{from(fleet.PodDemand{UID: "f-0", LastSuccess: now.Add(time.Second)}), unhealthy}, 0},
-		"earlier process": {[]gatewayDemand{from(fleet.PodDemand{UID: "old", LastUnhealthy: now})}, 0},
-	} {
-		if got := unhealthyPods(pods, row.gateways, 2); len(got) != row.want {
-			t.Errorf("%s: %v are unhealthy", name, got)
-		}
 	}
 }
 

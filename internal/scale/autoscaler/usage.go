@@ -5,6 +5,7 @@ import (
 
 	"github.com/weir-run/weir/internal/base/function"
 	"github.com/weir-run/weir/internal/base/order"
+	"github.com/weir-run/weir/internal/scale/autoscaler/measure"
 	"github.com/weir-run/weir/internal/scale/fleet"
 )
 
@@ -25,24 +26,24 @@ func (u Usage) HasOpenRequests() bool { return u.Running > 0 || u.Waiting > 0 }
 
 // Usages returns the present Usage of all functions. It may be called at any time.
 func (a *Autoscaler) Usages() map[function.Ref]Usage {
-	demand := map[string][]gatewayDemand{}
+	demand := map[string][]measure.GatewayDemand{}
 	own := a.cfg.LocalDemand()
 	for i := range own.Functions {
-		demand[own.Functions[i].Function] = []gatewayDemand{{demand: &own.Functions[i]}}
+		demand[own.Functions[i].Function] = []measure.GatewayDemand{{Demand: &own.Functions[i]}}
 	}
 	dependents := a.cfg.Fleet.Dependencies().Dependents
 	uses := map[function.Ref]Usage{}
 	for entry := range a.cfg.Fleet.All() {
 		ref := entry.Function().Ref
-		u := Usage{Waiting: a.backlog(ref).Ready}
+		u := Usage{Waiting: a.cfg.Backlog(ref).Ready}
 		for _, g := range demand[ref.String()] {
-			d := g.demand
+			d := g.Demand
 			u.Running, u.Pods = d.Running, d.Pods
 			u.Waiting += d.Waiting
 			u.Last = order.Latest(d.LastWake, order.Latest(d.LastStart, d.LastEnd))
 		}
 		for _, e := range dependents[ref] {
-			if awakeDependents([]*fleet.Entry{e}, demand).AnyAwake() {
+			if measure.AwakeDependents([]*fleet.Entry{e}, demand).AnyAwake() {
 				u.NeededBy = append(u.NeededBy, e.Function().Ref)
 			}
 		}

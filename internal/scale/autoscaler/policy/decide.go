@@ -119,6 +119,3 @@ func (s *State) forgetLoad() {
 	s.peaks = peaks{}
 	s.averages = averages{}
 }
-
-// EvaluatedAt returns the time that Decide was last called with, or zero.
-func (s *State) EvaluatedAt() time.Time { return s.tick }

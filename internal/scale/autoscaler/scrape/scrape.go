@@ -37,9 +37,10 @@ type Counters struct {
 	Held float64
 	// HeldSeconds is the total time in which requests of InFlight have waited, and MemorySeconds the part of it for
 	// memory. IdleBytes and RequestBytes are the memory that belongs to no request, and the most that one has needed.
-	// An older fwatchdog has none of the four.
 	HeldSeconds, MemorySeconds float64
 	IdleBytes, RequestBytes    int64
+	// Outdated: fwatchdog holds requests, but is too old to have HeldSeconds.
+	Outdated bool
 	// Shortage is the resource whose threshold has held requests back for the longest time, or "". ShortageSeconds is that time.
 	Shortage        contract.Resource
 	ShortageSeconds float64
@@ -189,6 +190,7 @@ func ParseCounters(r io.Reader) (Counters, error) {
 		Cold:  sum(contract.MetricMemoryPeak, func(base string) bool { return base == contract.PeakBaseCold }),
 		Warm:  sum(contract.MetricMemoryPeak, func(base string) bool { return base == contract.PeakBaseWarm }),
 	}
+	c.Outdated = found.has(contract.MetricRequestsHeld) && !found.has(contract.MetricHeldSeconds)
 	c.AbandonedCompleted = sum(contract.MetricAbandonedCompleted, nil)
 	c.OOMLimit = int(min(sum(contract.MetricOOMLimit, nil), 1e9))
 	c.SuggestedInflight = int(min(sum(contract.MetricSuggestedInflight, nil), 1e9))

@@ -42,10 +42,10 @@ var ErrNotObserver = errors.New("the response is not that of fwatchdog observe")
 type ObserverMetrics struct {
 	At                                  time.Time
 	InFlight, InFlightSeconds, Requests float64
-	// Idle is the part of InFlight that is no load. If the observer is too old to tell, CountsIdle is set, and
-	// InFlightSeconds includes that part.
-	Idle       float64
-	CountsIdle bool
+	// Idle is the part of InFlight that is no load.
+	Idle float64
+	// Outdated: the observer is too old to tell that part.
+	Outdated bool
 	// LastActive is on the clock of the pod's node.
 	LastActive time.Time
 	// Unsure is why it may miss activity, or "".
@@ -168,7 +168,8 @@ func parseObserverMetrics(r io.Reader, at time.Time) (ObserverMetrics, error) {
 		At: at, InFlight: min(sum(contract.MetricInFlight), function.MaxConcurrency), InFlightSeconds: sum(contract.MetricInFlightSeconds),
 		Requests: sum(contract.MetricRequests), LastActive: unixTime(sum(contract.MetricLastStart)),
 	}
-	o.Idle, o.CountsIdle = min(sum(contract.MetricObserverIdleConnections), o.InFlight), found[contract.MetricObserverIdleConnections] == nil
+	o.Idle = min(sum(contract.MetricObserverIdleConnections), o.InFlight)
+	o.Outdated = found[contract.MetricObserverIdleConnections] == nil
 	each(contract.MetricObserverUnreliable, func(value float64, labels map[string]string) {
 		if value > 0 && !slices.Contains(unreliableReasons, o.Unsure) {
 			o.Unsure = labels["reason"]

@@ -67,7 +67,7 @@ func TestRealObserver(t *testing.T) {
 	defer served.Close()
 	spec := &function.Spec{BusyWhileConnected: true}
 	await("a busy peer", EncodeObserverRules(&function.ObserverSidecar{}, spec, nil), func(o ObserverMetrics) bool {
-		return o.InFlight == 1 && !o.CountsIdle && slices.ContainsFunc(o.Peers, func(p ActivePeer) bool {
+		return o.InFlight == 1 && !o.Outdated && slices.ContainsFunc(o.Peers, func(p ActivePeer) bool {
 			return p.Peer == client && p.Port == 6379 && p.State != contract.PeerStateActive
 		})
 	})
