@@ -6,6 +6,7 @@ import (
 	"regexp"
 	"slices"
 	"strings"
+	"unicode"
 )
 
 // Rows with a single cell at the top are a title, and the next row is the header. It has a rival if a row soon after it fills
@@ -142,26 +143,36 @@ func beginsApart(table []sampleRow) bool {
 	return table[0].followsEmptyRow && !most(table[1:], func(r sampleRow) bool { return r.followsEmptyRow })
 }
 
-var datePattern = regexp.MustCompile(`\d{4}`)
+var (
+	datePattern        = regexp.MustCompile(`\d{4}`)
+	numberStartPattern = regexp.MustCompile(`^\s*[-+.]?\d`)
+)
 
 // hasStyleOfTitle looks for signs that need no column of numbers.
 func hasStyleOfTitle(title sampleRow, table []sampleRow) bool {
 	header := table[0]
-	hasDate := slices.ContainsFunc(title.cells, datePattern.MatchString) && !header.hasDigits()
 	isSentence := title.isSpaced() && !header.isSpaced()
 	isAboveNames := header.beginsInLowerCase() && !most(table[1:], sampleRow.beginsInLowerCase)
-	isTooWide := !slices.ContainsFunc(table, func(r sampleRow) bool { return filledWidth(r.cells) >= filledWidth(title.cells) })
-	return !title.beginsInLowerCase() && (hasDate || isSentence || isAboveNames || isTooWide)
+	isTooWide := count(table, func(r sampleRow) bool { return filledWidth(r.cells) >= filledWidth(title.cells) }) == 0
+	hasDate := slices.ContainsFunc(title.cells, datePattern.MatchString) && !header.hasDigits()
+	if !header.followsEmptyRow { // many tables have a year in their header, or an empty last column
+		hasDate = false
+		isTooWide = isTooWide && len(header.cells) < len(title.cells)
+	}
+	return !title.beginsInLowerCase() && (isSentence || isAboveNames || isTooWide || hasDate)
 }
 
-// checkIsNoRecord refuses a header, rows[0], that has only numbers, or begins with one and is like the rows below it.
+// checkIsNoRecord refuses a header, rows[0], that begins with a number or a date, and has no letter or is like the rows below it.
 func checkIsNoRecord(rows []sampleRow) error {
-	header, c := rows[0], compareFirst(rows)
-	hasNames := slices.ContainsFunc(header.cells, func(cell string) bool { return strings.Trim(cell, "0123456789.,+- ") != "" })
-	if len(header.cells) == 0 || !kindOf(header.cells[0]).isNumber() || hasNames && (!c.beginsAlike || c.unlike > 0) {
+	text := strings.Join(rows[0].cells, ",")
+	if !numberStartPattern.MatchString(text) {
 		return nil
 	}
-	return fmt.Errorf("line %d should be the header, but looks like a record: %s", header.line, headerAdvice)
+	c := compareFirst(rows)
+	if isLikeRecords := c.beginsAlike && c.unlike == 0; !isLikeRecords && strings.ContainsFunc(text, unicode.IsLetter) {
+		return nil
+	}
+	return fmt.Errorf("line %d should be the header, but looks like a record: %s", rows[0].line, headerAdvice)
 }
 
 func most(rows []sampleRow, matches func(sampleRow) bool) bool {

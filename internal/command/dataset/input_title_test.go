@@ -64,6 +64,10 @@ func TestHeaderInDoubtIsRefused(t *testing.T) {
 		"Company,Acme\nname,price\nAl,1\nBo,2":                                             "--header-line 2",
 		"Acme,Sales,Confidential\nName,Price\nAl,1\nBo,2":                                  "--header-line 2",
 		"Sales\n\nurl\nhttp://a/b\nhttp://c/d":                                             "--header-line 3",
+		"2024-01-01,12.5\n2024-01-02,13.5":                                                 "--columns",
+		"2024-01-01,Rome\n2024-01-02,Oslo":                                                 "--columns",
+		"1.0e+00,2.5e-01\n2.0e+00,3.5e-01":                                                 "--columns",
+		"+49 30 1234\n+49 40 5678":                                                         "--columns",
 		"1,Al\n2,Bo":                                                                       "--columns",
 	} {
 		checkFile(t, "table", input, FormatCSV, "!"+want)
@@ -96,6 +100,9 @@ func TestEmptyLineInATableDropsNoRecord(t *testing.T) {
 		{"name,city,\nAl,Rome,call\nBo,Oslo,mail", `2:{"name":"Al","city":"Rome","column3":"call"}|3:{"name":"Bo","city":"Oslo","column3":"mail"}`},
 		{"Name,Q1\n\nAl,yes\nBo,no", `3:{"Name":"Al","Q1":"yes"}|4:{"Name":"Bo","Q1":"no"}`},
 		{"Item,Price\nTea,free\nJam,3", `2:{"Item":"Tea","Price":"free"}|3:{"Item":"Jam","Price":"3"}`},
+		{"A,B,C\nCard,open,\nMug,5,", `2:{"A":"Card","B":"open","C":""}|3:{"A":"Mug","B":"5","C":""}`},
+		{"Name,Sales 2023\nAcme,unknown\nBeta,120", `2:{"Name":"Acme","Sales 2023":"unknown"}|3:{"Name":"Beta","Sales 2023":"120"}`},
+		{"md5,path\n3fa9,x\n77b1,y", `2:{"md5":"3fa9","path":"x"}|3:{"md5":"77b1","path":"y"}`},
 		{"a,b\n\nu,v\nx,y", `3:{"a":"u","b":"v"}|4:{"a":"x","b":"y"}`},
 		{"name,city,\n\nAl,Rome\nBo,Oslo", `3:{"name":"Al","city":"Rome"}|4:{"name":"Bo","city":"Oslo"}`},
 		{"url\n\nexample.com\na.org/x", `3:{"url":"example.com"}|4:{"url":"a.org/x"}`},
