@@ -5,14 +5,12 @@ import (
 	"fmt"
 
 	"github.com/nats-io/nats.go"
-	"github.com/nats-io/nats.go/jetstream"
 
 	"github.com/weir-run/weir/internal/scale/queue/jetstream/embedded"
-	"github.com/weir-run/weir/internal/scale/queue/jetstream/natsfile"
 	"github.com/weir-run/weir/internal/scale/queue/storage"
 )
 
-// backend is the NATS server of a Store: an embedded.Server, or externalServers. The methods are in the order of their use.
+// backend is the NATS server of a Store: an embeddedServer, or externalServers. The methods are in the order of their use.
 type backend interface {
 	Connect(options ...nats.Option) (*nats.Conn, error)
 	// MaxRecords returns the limit with which the stream of the records is opened.
@@ -23,30 +21,14 @@ type backend interface {
 	// Explain adds advice to a jetstream.APIError.
 	Explain(action string, err error) error
 	// Attach is called when all streams exist, and Run then watches the server until ctx ends.
-	Attach(context.Context, embedded.Streams) error
+	Attach(context.Context) error
 	Run(ctx context.Context)
 	Close()
-
-	localResources
-}
-
-// localResources is what a server takes of weir's own memory and disk. embedded.Server describes the methods.
-type localResources interface {
-	Limits() embedded.Limits
-	CountKey()
-	BeforeGet(ctx context.Context, seq uint64) error
-	AfterLookUp(context.Context, jetstream.Stream, *jetstream.RawStreamMsg)
-
-	DiskSpace() (free, reserve int64, _ error)
-	CheckDisk(ctx context.Context, size int) error
-	BeforeSave(ctx context.Context, size int)
-	Commit(ctx context.Context, stream string, urgent bool) error
-	Files(stream string) (_ natsfile.Stream, ok bool)
 }
 
 // traits has the fixed properties of a backend, which decide how a Store uses JetStream.
 type traits struct {
-	// ackDeletes makes the queue a work queue, in which an acknowledgement deletes its item. See delivery.Ack.
+	// ackDeletes makes the queue a work queue, in which an acknowledgement deletes its item. See delivery.Ack for the reason.
 	ackDeletes bool
 	// directReads is AllowDirect for the records. Such reads leave far less garbage, but may go to a follower; see baseConfig.
 	directReads bool
@@ -79,5 +61,5 @@ func startBackend(ctx context.Context, s *Store) (backend, traits, error) {
 	if err != nil {
 		return nil, traits{}, fmt.Errorf("store of calls in %s: %w", c.Dir, err)
 	}
-	return server, traits{ackDeletes: true, directReads: true, consumersInMemory: true}, nil
+	return embeddedServer{Server: server, store: s}, traits{ackDeletes: true, directReads: true, consumersInMemory: true}, nil
 }

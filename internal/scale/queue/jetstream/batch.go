@@ -20,7 +20,6 @@ import (
 func (s *recordStream) SaveAll(ctx context.Context, records []storage.EncodedRecord, keep time.Duration) error {
 	messages := make([]*nats.Msg, len(records))
 	for i, r := range records {
-		s.backend.BeforeSave(ctx, len(r.Data))
 		messages[i] = s.recordMessage(r.ID, r.Data, keep)
 	}
 	return natserr.Wrap(fmt.Sprintf("save %d records", len(records)), s.requestAll(ctx, s.windows.recordWrites, messages, checkStored))
@@ -41,31 +40,15 @@ func checkStored(response []byte) error {
 	return nil
 }
 
-// AckAll implements storage.Store.
+// AckAll implements storage.Store. Each item takes two requests in a row; see Ack.
 func (s *callStream) AckAll(ctx context.Context, deliveries []storage.Delivery) error {
-	if !s.traits.ackDeletes { // each takes two requests in a row; see Ack
-		errs := make([]error, len(deliveries))
-		var all sync.WaitGroup
-		for i, d := range deliveries {
-			all.Go(func() { errs[i] = d.Ack(ctx) })
-		}
-		all.Wait()
-		return errors.Join(errs...)
-	}
-	if err := s.outcomes.commitRecords(ctx); err != nil {
-		return err
-	}
-	messages := make([]*nats.Msg, len(deliveries))
+	errs := make([]error, len(deliveries))
+	var all sync.WaitGroup
 	for i, d := range deliveries {
-		messages[i] = &nats.Msg{Subject: d.(*delivery).msg.Reply, Data: []byte("+ACK")}
+		all.Go(func() { errs[i] = d.Ack(ctx) })
 	}
-	if err := s.requestAll(ctx, s.windows.removals, messages, func([]byte) error { return nil }); err != nil {
-		return natserr.Wrap(fmt.Sprintf("acknowledge %d items", len(deliveries)), err)
-	}
-	for _, d := range deliveries {
-		d.(*delivery).leases.remove(d.Item().Seq)
-	}
-	return nil
+	all.Wait()
+	return errors.Join(errs...)
 }
 
 // requestAll sends the messages without waiting in between, and then checks all responses. It tries once.

@@ -22,13 +22,13 @@ func TestSaveAllFails(t *testing.T) {
 		want    error
 	}{
 		"one record is rejected": {func(t *testing.T, s *Store) error {
-			config := s.records.CachedInfo().Config
+			config := s.outcomes.records.CachedInfo().Config
 			config.MaxMsgSize = 1000
 			_, err := s.js.UpdateStream(t.Context(), config)
 			return err
 		}, storage.ErrTooLarge},
 		"the stream is missing": {func(t *testing.T, s *Store) error {
-			return s.js.DeleteStream(t.Context(), s.records.CachedInfo().Config.Name)
+			return s.js.DeleteStream(t.Context(), s.outcomes.records.CachedInfo().Config.Name)
 		}, storage.ErrUnavailable},
 		"one record is confirmed three times, and the others never": {func(t *testing.T, s *Store) error {
 			_, err := s.conn.Subscribe(s.cfg.Name+".r.>", func(msg *nats.Msg) {
@@ -36,7 +36,7 @@ func TestSaveAllFails(t *testing.T) {
 					_ = msg.Respond([]byte(`{"stream":"other","seq":1}`))
 				}
 			})
-			return errors.Join(err, s.js.DeleteStream(t.Context(), s.records.CachedInfo().Config.Name))
+			return errors.Join(err, s.js.DeleteStream(t.Context(), s.outcomes.records.CachedInfo().Config.Name))
 		}, storage.ErrUnavailable},
 	} {
 		t.Run(name, func(t *testing.T) {

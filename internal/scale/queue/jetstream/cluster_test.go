@@ -50,7 +50,7 @@ func TestItemsAfterEndOfRequest(t *testing.T) {
 			for _, msg := range c.messages {
 				messages <- msg
 			}
-			items, end, err := s.receivePulledItems(t.Context(), messages, pullRequest{Batch: 3})
+			items, end, err := s.calls.receivePulledItems(t.Context(), messages, pullRequest{Batch: 3})
 			if err != nil || len(items) != c.items || end != c.end {
 				t.Errorf("got %d items, status %d, %v; want %d items, status %d", len(items), end, err, c.items, c.end)
 			}
@@ -105,7 +105,7 @@ func TestClusterDeliversOnce(t *testing.T) {
 //test:idle
 func TestDeadLetterNeedsQuorum(t *testing.T) {
 	t.Parallel()
-	s := openAtLeaderWithoutFollowers(t, func(s *Store) jetstream.Stream { return s.letters })
+	s := openAtLeaderWithoutFollowers(t, func(s *Store) jetstream.Stream { return s.deadLetters.letters })
 	if err := s.AddDeadLetter(t.Context(), lane, newID(1), []byte("x")); err == nil {
 		t.Error("the dead letter counts as stored")
 	}

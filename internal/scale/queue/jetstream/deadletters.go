@@ -17,6 +17,7 @@ import (
 type letterStream struct {
 	*session
 	letters     jetstream.Stream
+	lookUp      lookUpFunc
 	letterCount letterCounter
 }
 
@@ -32,22 +33,16 @@ func (s *letterStream) AddDeadLetter(ctx context.Context, lane storage.Lane, id 
 	if err := checkLane(lane); err != nil {
 		return err
 	}
-	if err := s.backend.CheckDisk(ctx, len(letter)); err != nil {
-		return err
-	}
 	msg := &nats.Msg{Subject: s.deadLetterSubject(laneToken(lane), id.String()), Data: letter,
 		Header: nats.Header{jetstream.ExpectedLastSubjSeqHeader: {"0"}}}
 	_, err := s.publishRetrying(ctx, msg)
 	if natserr.IsWrongSequence(err) {
 		// It was stored before, or an earlier attempt waits for a quorum that it may never get.
-		if _, loadErr := s.lastMessage(ctx, nil, s.letters, msg.Subject); loadErr == nil {
+		if _, loadErr := s.lookUp(ctx, nil, s.letters, msg.Subject); loadErr == nil {
 			err = nil
 		}
 	}
-	if err != nil {
-		return natserr.Wrap("store dead letter of "+itemName(id), err)
-	}
-	return s.commitDeadLetters(ctx)
+	return natserr.Wrap("store dead letter of "+itemName(id), err)
 }
 
 // OldestDeadLetter implements storage.Store.
@@ -68,7 +63,7 @@ func (s *letterStream) OldestDeadLetter(ctx context.Context, lane storage.Lane, 
 
 // LoadDeadLetter implements storage.Store.
 func (s *letterStream) LoadDeadLetter(ctx context.Context, id storage.ID) (storage.StoredDeadLetter, error) {
-	msg, err := s.lastMessage(ctx, nil, s.letters, s.deadLetterSubject("*", id.String()))
+	msg, err := s.lookUp(ctx, nil, s.letters, s.deadLetterSubject("*", id.String()))
 	if err != nil {
 		return storage.StoredDeadLetter{}, natserr.Wrap("dead letter of "+itemName(id), err)
 	}
@@ -108,11 +103,16 @@ func (s *letterStream) DeleteDeadLetters(ctx context.Context, lane storage.Lane,
 
 // DeadLetterUsage implements storage.Store.
 func (s *letterStream) DeadLetterUsage(ctx context.Context) (storage.Usage, error) {
+	return s.usage(ctx, 0)
+}
+
+// usage measures the dead letters, of which there may be maxTotal, or any number for 0.
+func (s *letterStream) usage(ctx context.Context, maxTotal int) (storage.Usage, error) {
 	info, err := s.letters.Info(ctx)
 	if err != nil {
 		return storage.Usage{}, natserr.Wrap("measure the dead letters", err)
 	}
-	u := storage.Usage{Bytes: int64(info.State.Bytes), MaxBytes: usableBytes(info, s.cfg.LetterBytes), MaxTotal: s.backend.Limits().Letters, DiskFree: math.MaxInt64}
+	u := storage.Usage{Bytes: int64(info.State.Bytes), MaxBytes: usableBytes(info, s.cfg.LetterBytes), MaxTotal: maxTotal, DiskFree: math.MaxInt64}
 	areMany := u.MaxTotal > 0 && int(info.State.Msgs) >= u.MaxTotal/2
 	if areMany || u.Bytes >= u.MaxBytes/2 {
 		u.Items, err = s.CountDeadLetters(ctx)

@@ -6,7 +6,6 @@ import (
 	"crypto/x509"
 	"errors"
 	"fmt"
-	"math"
 	"os"
 	"strings"
 	"sync"
@@ -14,15 +13,12 @@ import (
 	"github.com/nats-io/nats.go"
 	"github.com/nats-io/nats.go/jetstream"
 
-	"github.com/weir-run/weir/internal/scale/queue/jetstream/embedded"
 	"github.com/weir-run/weir/internal/scale/queue/jetstream/natserr"
-	"github.com/weir-run/weir/internal/scale/queue/jetstream/natsfile"
 	"github.com/weir-run/weir/internal/scale/queue/storage"
 )
 
 // externalServers is the backend for Config.URL. quota.go, replicas.go, quorum.go and lost.go deal with what only such servers do.
 type externalServers struct {
-	noLocalResources
 	store *Store
 }
 
@@ -159,20 +155,5 @@ func (x externalServers) MaxRecords() int64 { return x.store.cfg.MaxRecords }
 func (externalServers) CheckNewStream(string) error { return nil }
 func (externalServers) MarkCreated(string) error    { return nil }
 
-func (externalServers) Attach(context.Context, embedded.Streams) error { return nil }
-func (externalServers) Close()                                         {}
-
-// noLocalResources limits nothing, because external servers have their own memory and disks.
-type noLocalResources struct{}
-
-func (noLocalResources) Limits() embedded.Limits                 { return embedded.Limits{DeliveriesPerLane: -1} }
-func (noLocalResources) CountKey()                               {}
-func (noLocalResources) BeforeGet(context.Context, uint64) error { return nil }
-
-func (noLocalResources) AfterLookUp(context.Context, jetstream.Stream, *jetstream.RawStreamMsg) {}
-
-func (noLocalResources) DiskSpace() (free, reserve int64, _ error)  { return math.MaxInt64, 0, nil }
-func (noLocalResources) CheckDisk(context.Context, int) error       { return nil }
-func (noLocalResources) BeforeSave(context.Context, int)            {}
-func (noLocalResources) Commit(context.Context, string, bool) error { return nil }
-func (noLocalResources) Files(string) (natsfile.Stream, bool)       { return "", false }
+func (externalServers) Attach(context.Context) error { return nil }
+func (externalServers) Close()                       {}

@@ -268,7 +268,7 @@ func leader(t testing.TB, s *Store, servers []*natstest.Server) (n int) {
 	waitFor(t, "a leader", func() bool {
 		ctx, cancel := withTimeout(t.Context())
 		defer cancel()
-		info, err := s.queue.Info(ctx)
+		info, err := s.calls.queue.Info(ctx)
 		if err != nil || info.Cluster == nil {
 			return false
 		}
@@ -284,7 +284,7 @@ func leader(t testing.TB, s *Store, servers []*natstest.Server) (n int) {
 func replicasAreCurrent(t testing.TB, s *Store) bool {
 	ctx, cancel := withTimeout(t.Context())
 	defer cancel()
-	info, err := s.queue.Info(ctx)
+	info, err := s.calls.queue.Info(ctx)
 	if err != nil || info.Cluster == nil || info.Cluster.Leader == "" || len(info.Cluster.Replicas) != 2 {
 		return false
 	}
@@ -448,7 +448,7 @@ func TestStreamSettingsAreUpdated(t *testing.T) {
 	if _, _, err := s.Put(t.Context(), lane, nil, ""); !errors.Is(err, storage.ErrFull) {
 		t.Fatalf("put above the new limit: got %v, want ErrFull", err)
 	}
-	if got := s.queue.CachedInfo().Config; got.Duplicates != time.Hour || got.MaxMsgsPerSubject != 1 {
+	if got := s.calls.queue.CachedInfo().Config; got.Duplicates != time.Hour || got.MaxMsgsPerSubject != 1 {
 		t.Fatalf("%+v", got)
 	}
 	conn, err := nats.Connect(server.URL)

@@ -325,27 +325,18 @@ func (d *delivery) WasLeased() bool { return d.leased }
 //
 // With limits they remain, and redeliverSkippedItems finds them. The price is one more request for each call,
 // after its slot is free again. A single external server pays it too, because the number of replicas can
-// change, and the policy cannot. The embedded server has no replicas, and uses a work queue.
+// change, and the policy cannot. The embedded server has no replicas, and uses a work queue; see embeddedDelivery.
 func (d *delivery) Ack(ctx context.Context) error {
-	if err := d.store.outcomes.commitRecords(ctx); err != nil {
+	if err := d.store.remove(ctx, d.item.Seq, d.losses); err != nil && !errors.Is(err, storage.ErrNotFound) {
 		return err
 	}
-	if d.store.traits.ackDeletes {
-		if err := d.store.requestRetrying(ctx, d.store.windows.removals, d.msg.Reply, []byte("+ACK")); err != nil {
-			return natserr.Wrap(fmt.Sprintf("acknowledge item %d", d.item.Seq), err)
-		}
-	} else {
-		if err := d.store.remove(ctx, d.item.Seq, d.losses); err != nil && !errors.Is(err, storage.ErrNotFound) {
-			return err
-		}
-		if d.store.knownQueue.position().losses != d.losses {
-			return nil
-		}
-		// This only updates the consumer's counts at once. It also notices the deletion by itself.
-		ctx, cancel := context.WithTimeout(ctx, pullGrace)
-		defer cancel()
-		_, _ = d.store.conn.RequestWithContext(ctx, d.msg.Reply, []byte("+ACK"))
+	if d.store.knownQueue.position().losses != d.losses {
+		return nil
 	}
+	// This only updates the consumer's counts at once. It also notices the deletion by itself.
+	ctx, cancel := context.WithTimeout(ctx, pullGrace)
+	defer cancel()
+	_, _ = d.store.conn.RequestWithContext(ctx, d.msg.Reply, []byte("+ACK"))
 	d.leases.remove(d.item.Seq)
 	return nil
 }

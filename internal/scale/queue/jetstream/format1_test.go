@@ -43,7 +43,7 @@ func queueInfo(t testing.TB, s *Store) (info *jetstream.StreamInfo) {
 	programtest.WaitFor(t, "the queue exists", func() (err error) {
 		ctx, cancel := context.WithTimeout(t.Context(), attemptTimeout)
 		defer cancel()
-		info, err = s.queue.Info(ctx)
+		info, err = s.calls.queue.Info(ctx)
 		return err
 	})
 	return info

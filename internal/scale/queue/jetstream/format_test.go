@@ -56,7 +56,7 @@ func TestNewerStreamsAreLeftUnchanged(t *testing.T) {
 	cfg := Config{URL: startNATS(t, "").URL}
 	s := openAt(t, cfg)
 	cfg.LetterBytes, cfg.MaxBytes = 1<<20, 1<<20
-	for _, stream := range []jetstream.Stream{s.queue, s.records, s.letters, s.meta} {
+	for _, stream := range []jetstream.Stream{s.calls.queue, s.outcomes.records, s.deadLetters.letters, s.meta} {
 		config := stream.CachedInfo().Config
 		if config.Metadata[formatMetadataKey] != storage.FormatText {
 			t.Errorf("%s has the metadata %v", config.Name, config.Metadata)

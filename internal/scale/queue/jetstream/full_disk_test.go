@@ -78,7 +78,7 @@ func TestRecordsDoNotFillTheDisk(t *testing.T) {
 	for range 2 {
 		ack(t, fetch(t, s, lane, 1)[0])
 	}
-	waitFor(t, "an empty queue keeps the reserve", func() bool { return errors.Is(s.backend.CheckDisk(t.Context(), 1), storage.ErrFull) })
+	waitFor(t, "an empty queue keeps the reserve", func() bool { return errors.Is(embeddedCallsOf(s).server.CheckDisk(t.Context(), 1), storage.ErrFull) })
 }
 
 //test:slow
@@ -96,7 +96,7 @@ func TestOldResultsKeepNoCallOut(t *testing.T) {
 		}
 		ack(t, fetch(t, s, lane, 1)[0])
 	}
-	if info, _ := s.records.Info(t.Context()); info.State.Msgs < 50 {
+	if info, _ := s.outcomes.records.Info(t.Context()); info.State.Msgs < 50 {
 		t.Errorf("only %d results are left", info.State.Msgs)
 	}
 }

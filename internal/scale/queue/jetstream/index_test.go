@@ -47,19 +47,19 @@ func addMany(t *testing.T, s *Store, n int, message func(storage.ID) *nats.Msg) 
 
 func addRecords(t *testing.T, s *Store, n int) {
 	t.Helper()
-	addMany(t, s, n, func(id storage.ID) *nats.Msg { return s.recordMessage(id, make([]byte, 300), time.Hour) })
+	addMany(t, s, n, func(id storage.ID) *nats.Msg { return s.outcomes.recordMessage(id, make([]byte, 300), time.Hour) })
 }
 
 func addLetters(t *testing.T, s *Store, lane storage.Lane, n int) {
 	t.Helper()
 	addMany(t, s, n, func(id storage.ID) *nats.Msg {
-		return &nats.Msg{Subject: s.deadLetterSubject(laneToken(lane), id.String()), Data: make([]byte, 600)}
+		return &nats.Msg{Subject: s.deadLetters.deadLetterSubject(laneToken(lane), id.String()), Data: make([]byte, 600)}
 	})
 }
 
 func countRecords(t *testing.T, s *Store) int64 {
 	t.Helper()
-	if err := s.backend.(*embedded.Server).UpdateLimits(t.Context()); err != nil {
+	if err := embeddedCallsOf(s).server.UpdateLimits(t.Context()); err != nil {
 		t.Fatal(err)
 	}
 	stream, err := s.js.Stream(t.Context(), s.cfg.recordsName())
@@ -100,7 +100,7 @@ func TestOverfullStoreOpensWholeOrNotAtAll(t *testing.T) {
 	cfg := withLimit(t.TempDir(), &limit)
 	s := open(t, cfg)
 	addMany(t, s, 900, func(id storage.ID) *nats.Msg { // with fixed IDs, because their number is estimated from their hashes
-		return s.recordMessage(storage.ID{Seq: id.Seq}, make([]byte, 300), time.Hour)
+		return s.outcomes.recordMessage(storage.ID{Seq: id.Seq}, make([]byte, 300), time.Hour)
 	})
 	addLetters(t, s, lane, 600)
 	replaced := storage.ID{Seq: 901}
@@ -175,7 +175,7 @@ func TestDatasetWaitsForAShortLaneWhenKeysHaveNoRoom(t *testing.T) {
 	var limit atomic.Int64
 	limit.Store(smallLimit)
 	s := open(t, withLimit(t.TempDir(), &limit))
-	s.nonces.shortLane = 10
+	embeddedCallsOf(s).nonces.shortLane = 10
 	putOnce := func() error {
 		ref, _ := storage.RefOf(lane)
 		m := &storage.Message{Function: ref, Method: "POST", Path: "/", Nonce: randomID(0).Nonce, Keyed: true}
@@ -183,7 +183,7 @@ func TestDatasetWaitsForAShortLaneWhenKeysHaveNoRoom(t *testing.T) {
 		return err
 	}
 	const maxKeys = 2140 // what fits into smallLimit
-	for range s.nonces.shortLane + maxKeys {
+	for range embeddedCallsOf(s).nonces.shortLane + maxKeys {
 		if err := putOnce(); err != nil {
 			t.Fatal(err)
 		}

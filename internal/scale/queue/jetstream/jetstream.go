@@ -30,7 +30,6 @@ import (
 
 	"github.com/nats-io/nats.go/jetstream"
 
-	"github.com/weir-run/weir/internal/scale/queue/jetstream/embedded"
 	"github.com/weir-run/weir/internal/scale/queue/jetstream/natserr"
 	"github.com/weir-run/weir/internal/scale/queue/storage"
 )
@@ -44,7 +43,7 @@ type Config struct {
 
 	// Dir is the directory of the embedded server. Only one process can use it.
 	Dir string
-	// Sync makes the embedded store survive a power failure; see commit.go.
+	// Sync makes the embedded store survive a power failure; see embeddedServer.
 	Sync bool
 	// Listen is the HOST:PORT at which the embedded server accepts connections, for example of the
 	// nats command. If it is empty, the server opens no port. Addresses other than loopback require
@@ -174,10 +173,15 @@ func setDefault[T int | int64 | time.Duration](value *T, fallback T) {
 // Store implements storage.Store through the owners of its streams. It creates these streams, and keeps them in order.
 // Call Close when it is no longer used.
 type Store struct {
+	// These are the owners below, or the wrappers of embeddedServer.
+	storage.ItemStore
+	storage.RecordStore
+	storage.DeadLetterStore
+
 	*session
-	*callStream
-	*recordStream
-	*letterStream
+	calls       *callStream
+	outcomes    *recordStream
+	deadLetters *letterStream
 
 	meta jetstream.Stream
 	// secret is kept in case the server loses it.
@@ -209,16 +213,19 @@ func Open(ctx context.Context, cfg Config) (*Store, error) {
 	s := &Store{session: &session{
 		cfg: cfg, log: cfg.Log, windows: newWindows(), notifications: make(chan []byte, maxNotifications), suspected: make(chan struct{}, 1),
 	}}
-	s.recordStream = &recordStream{session: s.session}
-	s.callStream = &callStream{session: s.session, outcomes: s.recordStream}
-	s.letterStream = &letterStream{session: s.session}
+	s.calls = &callStream{session: s.session, maxDeliveries: func() int64 { return -1 }}
+	s.calls.lanes.known = map[storage.Lane]*laneState{}
+	s.outcomes = &recordStream{session: s.session, lookUp: s.lastMessage}
+	s.deadLetters = &letterStream{session: s.session, lookUp: s.lastMessage}
+	s.deadLetters.letterCount = letterCounter{store: s.deadLetters, turn: make(chan struct{}, 1)}
+	s.ItemStore = s.calls
+	s.RecordStore = s.outcomes
+	s.DeadLetterStore = s.deadLetters
 	var err error
 	s.backend, s.traits, err = startBackend(ctx, s)
 	if err != nil {
 		return nil, err
 	}
-	s.lanes.known = map[storage.Lane]*laneState{}
-	s.letterCount = letterCounter{store: s.letterStream, turn: make(chan struct{}, 1)}
 	s.known = map[string]*knownStream{}
 	for _, stream := range s.streamConfigs() {
 		s.known[stream.Name] = &knownStream{}
@@ -244,29 +251,24 @@ func (s *Store) open(ctx context.Context, sizer *streamSizer) error {
 	}
 	sizer.grow(ctx)
 	s.checkMaxPayload()
-	s.nonces = nonceIndex{lastAtOpen: s.queue.CachedInfo().State.LastSeq, shortLane: defaultShortLane, lanes: map[storage.Lane]*laneNonces{}}
-	s.nonces.ended.store = s.recordStream
-	s.recordSizes.lastAtOpen = s.records.CachedInfo().State.LastSeq
-	s.redelivery.lastSeq, s.redelivery.connection = s.queue.CachedInfo().State.LastSeq, s.reconnectCount()
+	s.calls.redelivery.lastSeq = s.calls.queue.CachedInfo().State.LastSeq
+	s.calls.redelivery.connection = s.reconnectCount()
 	if err := s.subscribe(); err != nil {
 		return natserr.Wrap("subscribe to notifications", err)
 	}
-	err = s.backend.Attach(ctx, embedded.Streams{
-		JetStream: s.js, Queue: s.queue, Records: s.records, RecordsByID: s.recordsByID, Letters: s.letters, CountDeliveries: s.lanes.countLeases,
-	})
-	if err != nil {
+	if err := s.backend.Attach(ctx); err != nil {
 		return err
 	}
 	s.creating = false
 	s.quorumAt.Store(new(time.Now()))
-	for _, stream := range []jetstream.Stream{s.queue, s.records, s.letters, s.meta} {
+	for _, stream := range []jetstream.Stream{s.calls.queue, s.outcomes.records, s.deadLetters.letters, s.meta} {
 		s.observeStreamAtStart(stream.CachedInfo())
 	}
 	background, stop := context.WithCancel(context.Background())
 	s.stop = stop
-	records := s.records.CachedInfo()
-	s.running.Go(func() { s.watchEvictions(background, records) })
-	s.running.Go(func() { s.cleanUpConsumers(background) })
+	records := s.outcomes.records.CachedInfo()
+	s.running.Go(func() { s.outcomes.watchEvictions(background, records) })
+	s.running.Go(func() { s.calls.cleanUpConsumers(background) })
 	s.running.Go(func() { s.backend.Run(background) })
 	s.running.Go(func() { s.migrateLegacyQueue(background) })
 	return nil

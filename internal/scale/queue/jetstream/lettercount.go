@@ -29,6 +29,8 @@ const (
 // the numbers are kept, and new dead letters are added to them. After a deletion, all are counted again.
 type letterCounter struct {
 	store *letterStream
+	// files are those of the stream if they can be read, which is faster. Otherwise it is "".
+	files natsfile.Stream
 	// turn has an element during a count, and guards the other fields.
 	turn chan struct{}
 
@@ -78,13 +80,12 @@ func (c *letterCounter) update(ctx context.Context) error {
 	info := stream.CachedInfo()
 	added := info.State.LastSeq - c.lastSeq
 	onlyAdded := info.Created.Equal(c.created) && info.State.LastSeq >= c.lastSeq && info.State.Msgs == c.total+added
-	files, hasFiles := s.backend.Files(info.Config.Name)
-	hasFiles = hasFiles && info.Config.Compression == jetstream.NoCompression
+	hasFiles := c.files != "" && info.Config.Compression == jetstream.NoCompression
 	switch {
 	case onlyAdded && added == 0:
 		return nil
 	case onlyAdded && hasFiles:
-		return c.addFromFiles(files, info.State)
+		return c.addFromFiles(c.files, info.State)
 	case onlyAdded && added*deadLetterReadCost <= info.State.Msgs:
 		return c.addByReading(ctx, info.State.LastSeq)
 	case info.State.Msgs > manyDeadLetters && time.Now().Before(c.nextRecount):
@@ -94,7 +95,7 @@ func (c *letterCounter) update(ctx context.Context) error {
 	began := time.Now()
 	all := letterCounter{store: s, lanes: map[storage.Lane]int{}}
 	if hasFiles {
-		err = all.addFromFiles(files, info.State)
+		err = all.addFromFiles(c.files, info.State)
 	} else {
 		err = all.addFromList(ctx)
 	}

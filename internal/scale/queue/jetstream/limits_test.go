@@ -38,7 +38,7 @@ func TestLimitOfConsumers(t *testing.T) {
 		got, _ := s.Fetch(t.Context(), "c", 1, time.Second)
 		return len(got) == 1
 	})
-	if _, err := s.queue.Consumer(t.Context(), consumerName("b")); err != nil {
+	if _, err := s.calls.queue.Consumer(t.Context(), consumerName("b")); err != nil {
 		t.Errorf("the consumer that is in use: %v", err)
 	}
 	ack(t, b...)
@@ -54,9 +54,9 @@ func TestLimitOfBatch(t *testing.T) {
 		t.Fatalf("got %d items, want 1 or 2", len(got))
 	}
 	// Somebody changes the consumer while weir uses it.
-	config := s.consumerConfig(lane)
+	config := s.calls.consumerConfig(lane)
 	config.MaxRequestExpires, config.MaxRequestMaxBytes = time.Millisecond, 100
-	if _, err := s.queue.UpdateConsumer(t.Context(), config); err != nil {
+	if _, err := s.calls.queue.UpdateConsumer(t.Context(), config); err != nil {
 		t.Fatal(err)
 	}
 	if got := fetch(t, s, lane, 16); len(got) == 0 {
@@ -69,7 +69,7 @@ func TestLimitOfDuplicateWindow(t *testing.T) {
 	server := natstest.New(t, natstest.Options{JetStream: `limits { duplicate_window: "1m" }`})
 	for range 2 { // creates the streams, and finds them
 		s, log := openLogged(t, Config{URL: server.URL, Window: 10 * time.Minute})
-		if got := s.queue.CachedInfo().Config.Duplicates; got != time.Minute {
+		if got := s.calls.queue.CachedInfo().Config.Duplicates; got != time.Minute {
 			t.Errorf("got a window of %v, want 1m", got)
 		}
 		if !strings.Contains(log.String(), "WEIR_ASYNC_WINDOW") || !strings.Contains(log.String(), "duplicate_window") {

@@ -3,7 +3,6 @@ package jetstream
 import (
 	"context"
 	"encoding/json"
-	"errors"
 	"math"
 
 	"github.com/nats-io/nats.go/jetstream"
@@ -28,25 +27,10 @@ func (s *session) LastSequences(ctx context.Context) (item, letter uint64, err e
 	return item, letter, err
 }
 
-// RemoveOldest implements storage.Store. It does nothing on external servers: a purge also moves the lane's consumer, and
-// a cluster can lose items when that goes wrong; see delivery.Ack.
-func (s *callStream) RemoveOldest(ctx context.Context, lane storage.Lane, first, last uint64) (removed bool, removeErr error) {
-	if !s.traits.ackDeletes {
-		return false, nil
-	}
-	switch oldest, err := s.OldestItem(ctx, lane, 0); {
-	case errors.Is(err, storage.ErrNotFound):
-		return true, nil
-	case err != nil || oldest.Seq < first:
-		return false, err
-	}
-	ctx, cancel := withTimeout(ctx)
-	defer cancel()
-	if err := s.outcomes.commitRecordsNow(ctx); err != nil {
-		return false, err
-	}
-	_, err := s.purge(ctx, s.queueName(), s.subject(lane), last)
-	return err == nil, natserr.Wrap("remove items of "+string(lane), err)
+// RemoveOldest implements storage.Store. It does nothing: a purge also moves the lane's consumer, and a cluster can lose items
+// when that goes wrong; see delivery.Ack.
+func (s *callStream) RemoveOldest(context.Context, storage.Lane, uint64, uint64) (removed bool, _ error) {
+	return false, nil
 }
 
 // purge deletes the messages of a subject with numbers up to through. It sends the request itself, because the client

@@ -5,6 +5,7 @@ import (
 	"crypto/rand"
 	"crypto/sha256"
 	"encoding/base64"
+	"errors"
 	"fmt"
 	"strings"
 	"sync/atomic"
@@ -21,11 +22,10 @@ import (
 type callStream struct {
 	*session
 	queue jetstream.Stream
-	// outcomes must be on the disk before an item is removed, and know the calls that have left the queue.
-	outcomes *recordStream
+	// maxDeliveries returns how many items of a lane may be delivered and not acknowledged, or -1.
+	maxDeliveries func() int64
 
 	lanes      lanes
-	nonces     nonceIndex
 	redelivery redeliveryDetector
 	search     consumerListThrottle
 	// slowUntil is the time, in Unix seconds, until which FetchWithin asks for at most slowLinkPullBytes.
@@ -40,24 +40,31 @@ const retryInterval = 100 * time.Millisecond
 // Put implements storage.Store. With external servers it retries until ctx ends. A message ID
 // prevents duplicates.
 func (s *callStream) Put(ctx context.Context, lane storage.Lane, data []byte, key string) (seq uint64, duplicate bool, err error) {
-	seq, duplicate, err = s.putUnsynced(ctx, lane, data, key)
-	if err != nil {
+	if err := s.checkItem(lane, data); err != nil {
 		return 0, false, err
 	}
-	return seq, duplicate, s.commitItems(ctx)
+	return s.publishItem(ctx, lane, data, key)
 }
 
-func (s *callStream) putUnsynced(ctx context.Context, lane storage.Lane, data []byte, key string) (seq uint64, duplicate bool, _ error) {
-	action := "put into " + string(lane)
+// CanPutOnce implements storage.Store. This instance does not see what others store.
+func (s *callStream) CanPutOnce() bool { return false }
+
+// PutOnce implements storage.Store; see CanPutOnce.
+func (s *callStream) PutOnce(context.Context, storage.Lane, []byte, storage.Nonce, storage.Ahead) (seq uint64, duplicate bool, _ error) {
+	return 0, false, errors.ErrUnsupported
+}
+
+func (s *callStream) checkItem(lane storage.Lane, data []byte) error {
 	if err := checkLane(lane); err != nil {
-		return 0, false, err
+		return err
 	}
 	if len(data) > s.MaxItemSize() {
-		return 0, false, fmt.Errorf("%s: %w: %d bytes, the maximum is %d", action, storage.ErrTooLarge, len(data), s.MaxItemSize())
+		return fmt.Errorf("put into %s: %w: %d bytes, the maximum is %d", lane, storage.ErrTooLarge, len(data), s.MaxItemSize())
 	}
-	if err := s.backend.CheckDisk(ctx, len(data)); err != nil {
-		return 0, false, fmt.Errorf("%s: %w", action, err)
-	}
+	return nil
+}
+
+func (s *callStream) publishItem(ctx context.Context, lane storage.Lane, data []byte, key string) (seq uint64, duplicate bool, _ error) {
 	msg := &nats.Msg{Subject: s.subject(lane), Data: data, Header: nats.Header{formatHeader: {storage.FormatText}}}
 	switch {
 	case key != "":
@@ -68,13 +75,10 @@ func (s *callStream) putUnsynced(ctx context.Context, lane storage.Lane, data []
 	before := s.knownQueue.position()
 	ack, err := s.publish(ctx, msg)
 	if err != nil {
-		return 0, false, natserr.Wrap(action, err)
+		return 0, false, natserr.Wrap("put into "+string(lane), err)
 	}
 	if s.traits.failsAlone && !ack.Duplicate && s.knownQueue.recordLastSeq(before, ack.Sequence, 1) {
 		s.logLoss(s.queueName())
-	}
-	if key != "" && !ack.Duplicate {
-		s.backend.CountKey()
 	}
 	return ack.Sequence, ack.Duplicate && key != "", nil
 }
@@ -92,9 +96,6 @@ func (s *callStream) Get(ctx context.Context, seq uint64) (storage.Item, error) 
 	}
 	ctx, cancel := withTimeout(ctx)
 	defer cancel()
-	if err := s.backend.BeforeGet(ctx, seq); err != nil {
-		return storage.Item{}, err
-	}
 	msg, err := s.getMsg(ctx, s.queue, seq)
 	if err != nil {
 		return storage.Item{}, natserr.Wrap(fmt.Sprintf("item %d", seq), err)
@@ -118,9 +119,6 @@ func (s *callStream) OldestItem(ctx context.Context, lane storage.Lane, after ui
 
 // Remove implements storage.Store.
 func (s *callStream) Remove(ctx context.Context, seq uint64) error {
-	if err := s.outcomes.commitRecordsNow(ctx); err != nil {
-		return err
-	}
 	return s.remove(ctx, seq, s.knownQueue.position().losses)
 }
 

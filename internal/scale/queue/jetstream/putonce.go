@@ -44,7 +44,7 @@ type nonceIndex struct {
 
 // laneNonces has the calls of a lane that are queued and younger than Config.Window, and some that no longer are.
 type laneNonces struct {
-	store *callStream
+	store *embeddedCalls
 	lane  storage.Lane
 
 	mu      sync.Mutex
@@ -69,11 +69,9 @@ type storedCall struct {
 	expires int64 // in Unix nanoseconds
 }
 
-// CanPutOnce implements storage.Store. On external servers, this instance does not see what others store.
-func (s *callStream) CanPutOnce() bool { return !s.traits.isShared }
+func (s *embeddedCalls) CanPutOnce() bool { return true }
 
-// PutOnce implements storage.Store.
-func (s *callStream) PutOnce(ctx context.Context, lane storage.Lane, call []byte, nonce storage.Nonce, ahead storage.Ahead) (seq uint64, duplicate bool, err error) {
+func (s *embeddedCalls) PutOnce(ctx context.Context, lane storage.Lane, call []byte, nonce storage.Nonce, ahead storage.Ahead) (seq uint64, duplicate bool, err error) {
 	ctx, cancel := withTimeout(ctx)
 	defer cancel()
 	seq, duplicate, err = s.putOnceUnsynced(ctx, lane, call, nonce, ahead)
@@ -83,7 +81,7 @@ func (s *callStream) PutOnce(ctx context.Context, lane storage.Lane, call []byte
 	return seq, duplicate, s.commitItems(ctx)
 }
 
-func (s *callStream) putOnceUnsynced(ctx context.Context, lane storage.Lane, call []byte, nonce storage.Nonce, ahead storage.Ahead) (seq uint64, duplicate bool, err error) {
+func (s *embeddedCalls) putOnceUnsynced(ctx context.Context, lane storage.Lane, call []byte, nonce storage.Nonce, ahead storage.Ahead) (seq uint64, duplicate bool, err error) {
 	turn := &s.nonces.putting[nonce[0]]
 	turn.Lock()
 	defer turn.Unlock()
@@ -100,7 +98,7 @@ func (s *callStream) putOnceUnsynced(ctx context.Context, lane storage.Lane, cal
 	if needsID || ahead.Items >= int64(s.nonces.shortLane) || ahead.Bytes >= shortLaneBytes {
 		key = nonce.String()
 	}
-	if key != "" && s.backend.Limits().TooManyKeys {
+	if key != "" && s.server.Limits().TooManyKeys {
 		return 0, false, queued.refuse()
 	}
 	seq, duplicate, err = s.putUnsynced(ctx, lane, call, key)
@@ -114,7 +112,7 @@ func (s *callStream) putOnceUnsynced(ctx context.Context, lane storage.Lane, cal
 	return seq, duplicate, nil
 }
 
-func (s *callStream) noncesOf(lane storage.Lane) *laneNonces {
+func (s *embeddedCalls) noncesOf(lane storage.Lane) *laneNonces {
 	s.nonces.mu.Lock()
 	defer s.nonces.mu.Unlock()
 	l := s.nonces.lanes[lane]

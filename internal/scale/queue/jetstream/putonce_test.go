@@ -70,11 +70,11 @@ func TestPutOnceKnowsCallsAfterPruningAndRestart(t *testing.T) {
 	}
 	ack(t, fetch(t, s, lane, 1)...)
 	waitFor(t, "the removal", func() bool { _, err := s.Get(t.Context(), first); return err != nil })
-	s.noncesOf(lane).pruneAt = 2
+	embeddedCallsOf(s).noncesOf(lane).pruneAt = 2
 	for range 2 {
 		putOnce(t, s, ended, first)
 		putOnce(t, s, queued, second)
-		if n := len(s.noncesOf(lane).calls); n != 1 {
+		if n := len(embeddedCallsOf(s).noncesOf(lane).calls); n != 1 {
 			t.Errorf("got %d nonces in memory, want that of the queued call", n)
 		}
 		s.Close()
@@ -97,7 +97,7 @@ func TestPutOnceReadsOnlyTheWindowAfterARestart(t *testing.T) {
 	}
 	s.Close()
 	s = open(t, cfg)
-	l, before := s.noncesOf(lane), s.conn.Stats().OutMsgs
+	l, before := embeddedCallsOf(s).noncesOf(lane), s.conn.Stats().OutMsgs
 	if err := l.readUnread(t.Context(), between); err != nil {
 		t.Fatal(err)
 	}
@@ -113,7 +113,7 @@ func TestPutOnceReadsOnlyTheStartOfALongLane(t *testing.T) {
 	t.Parallel()
 	cfg, calls := Config{Dir: t.TempDir(), Window: time.Hour}, map[uint64]*storage.Message{}
 	s := open(t, cfg)
-	s.nonces.shortLane = 10
+	embeddedCallsOf(s).nonces.shortLane = 10
 	for range 2 * maxParallelPuts {
 		m := keyedCall()
 		m.Header.Set(storage.HeaderDataset, "1")
@@ -121,12 +121,12 @@ func TestPutOnceReadsOnlyTheStartOfALongLane(t *testing.T) {
 	}
 	s.Close()
 	s = open(t, cfg)
-	s.nonces.shortLane = 10
+	embeddedCallsOf(s).nonces.shortLane = 10
 	putOnce(t, s, keyedCall(), 0)
-	if n := len(s.noncesOf(lane).calls); n >= len(calls) {
+	if n := len(embeddedCallsOf(s).noncesOf(lane).calls); n >= len(calls) {
 		t.Errorf("got %d nonces, want only the first ones", n)
 	}
-	s.nonces.shortLane = defaultShortLane // as if the known calls had ended
+	embeddedCallsOf(s).nonces.shortLane = defaultShortLane // as if the known calls had ended
 	for seq, m := range calls {
 		putOnce(t, s, m, seq)
 	}

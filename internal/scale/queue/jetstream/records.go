@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"strconv"
 	"strings"
-	"sync/atomic"
 	"time"
 
 	"github.com/nats-io/nats.go"
@@ -23,9 +22,7 @@ type recordStream struct {
 	records jetstream.Stream
 	// recordsByID is records for reads in a random order; see withoutDirectReads.
 	recordsByID jetstream.Stream
-	recordSizes recordSizes
-	// committedRecord is the number of a record that is on the disk, like all before it.
-	committedRecord atomic.Uint64
+	lookUp      lookUpFunc
 }
 
 // itemName names a call in an error. Errors are logged, and the ID is a secret.
@@ -41,7 +38,6 @@ func (s *recordStream) noncePattern(nonce storage.Nonce) string {
 
 // recordMessage returns the message for a record. The server counts whole seconds, so keep is rounded up.
 func (s *recordStream) recordMessage(id storage.ID, record []byte, keep time.Duration) *nats.Msg {
-	s.recordSizes.add(len(record))
 	msg := &nats.Msg{Subject: s.recordSubject(id), Data: record, Header: nats.Header{}}
 	if keep > 0 {
 		seconds := int64((keep + time.Second - 1) / time.Second)
@@ -52,21 +48,19 @@ func (s *recordStream) recordMessage(id storage.ID, record []byte, keep time.Dur
 
 // Save implements storage.Store.
 func (s *recordStream) Save(ctx context.Context, id storage.ID, record []byte, keep time.Duration) error {
-	s.backend.BeforeSave(ctx, len(record))
 	_, err := s.publishRetrying(ctx, s.recordMessage(id, record, keep))
 	return natserr.Wrap("save record of "+itemName(id), err)
 }
 
 // SaveUnlessEnded implements storage.Store. Its first write expects that there is no record yet.
 func (s *recordStream) SaveUnlessEnded(ctx context.Context, id storage.ID, record []byte, keep time.Duration, ended func([]byte) bool) error {
-	s.backend.BeforeSave(ctx, len(record))
 	msg := s.recordMessage(id, record, keep)
 	for expected := uint64(0); ; {
 		msg.Header.Set(jetstream.ExpectedLastSubjSeqHeader, strconv.FormatUint(expected, 10))
 		if _, err := s.publishRetrying(ctx, msg); !natserr.IsWrongSequence(err) {
 			return natserr.Wrap("save record of "+itemName(id), err)
 		}
-		switch stored, err := s.lastMessage(ctx, s.windows.recordReads, s.recordsByID, msg.Subject); {
+		switch stored, err := s.lookUp(ctx, s.windows.recordReads, s.recordsByID, msg.Subject); {
 		case err == nil && ended(stored.Data):
 			return storage.ErrEnded
 		case err == nil && stored.Sequence != expected:
@@ -82,7 +76,7 @@ func (s *recordStream) SaveUnlessEnded(ctx context.Context, id storage.ID, recor
 
 // Load implements storage.Store.
 func (s *recordStream) Load(ctx context.Context, id storage.ID) (encodedRecord []byte, _ error) {
-	msg, err := s.lastMessage(ctx, s.windows.recordReads, s.recordsByID, s.recordSubject(id))
+	msg, err := s.lookUp(ctx, s.windows.recordReads, s.recordsByID, s.recordSubject(id))
 	if err != nil {
 		return nil, natserr.Wrap("record of "+itemName(id), err)
 	}
@@ -91,7 +85,7 @@ func (s *recordStream) Load(ctx context.Context, id storage.ID) (encodedRecord [
 
 // FindByNonce implements storage.Store. If there are several records, it returns the last one.
 func (s *recordStream) FindByNonce(ctx context.Context, nonce storage.Nonce) (storage.ID, error) {
-	msg, err := s.lastMessage(ctx, s.windows.recordReads, s.records, s.noncePattern(nonce))
+	msg, err := s.lookUp(ctx, s.windows.recordReads, s.records, s.noncePattern(nonce))
 	if err != nil {
 		return storage.ID{}, natserr.Wrap("record by nonce", err)
 	}
@@ -113,26 +107,8 @@ func (s *recordStream) OldestRecord(ctx context.Context, after uint64) (recordSe
 	return msg.Sequence, storage.EncodedRecord{ID: id, Data: msg.Data}, nil
 }
 
-// recordSizes knows how large the records are that this process has saved.
-type recordSizes struct {
-	// lastAtOpen is the number of the last record that an earlier process has saved.
-	lastAtOpen uint64
-	largest    atomic.Int64
-}
-
-func (r *recordSizes) add(size int) {
-	for known := r.largest.Load(); int64(size) > known; known = r.largest.Load() {
-		r.largest.CompareAndSwap(known, int64(size))
-	}
-}
-
-// MaxRecordSize implements storage.Store. Only the embedded server has no other writers.
-func (s *recordStream) MaxRecordSize(after uint64) int {
-	if s.traits.isShared || after < s.recordSizes.lastAtOpen {
-		return s.MaxItemSize()
-	}
-	return int(s.recordSizes.largest.Load())
-}
+// MaxRecordSize implements storage.Store. Other instances may have saved records of any size.
+func (s *recordStream) MaxRecordSize(uint64) int { return s.MaxItemSize() }
 
 // LastRecordSequence implements storage.Store.
 func (s *recordStream) LastRecordSequence(ctx context.Context) (uint64, error) {
@@ -140,6 +116,5 @@ func (s *recordStream) LastRecordSequence(ctx context.Context) (uint64, error) {
 	if err != nil {
 		return 0, natserr.Wrap("last record", err)
 	}
-	last := stream.CachedInfo().State.LastSeq
-	return last, s.commitRecordsThrough(ctx, last)
+	return stream.CachedInfo().State.LastSeq, nil
 }

@@ -70,8 +70,8 @@ func TestReplicasWithoutSetting(t *testing.T) {
 		go func() { defer close(opened); opened <- openAt(t, Config{URL: url}) }()
 		time.Sleep(peersWaitTimeout / 5)
 		start(2)
-		if s := <-opened; s != nil && s.queue.CachedInfo().Config.Replicas < 3 && time.Since(began) < peersWaitTimeout {
-			t.Errorf("the queue has %d replicas after %v", s.queue.CachedInfo().Config.Replicas, time.Since(began))
+		if s := <-opened; s != nil && s.calls.queue.CachedInfo().Config.Replicas < 3 && time.Since(began) < peersWaitTimeout {
+			t.Errorf("the queue has %d replicas after %v", s.calls.queue.CachedInfo().Config.Replicas, time.Since(began))
 		}
 	})
 	t.Run("the account has no space for copies of all streams", func(t *testing.T) {
@@ -97,7 +97,7 @@ func TestLossOfOnlyCopyIsNoticed(t *testing.T) {
 	running := fetch(t, s, lane, 1)
 	var leader string
 	waitFor(t, "the queue is marked as used", func() bool {
-		info, err := s.queue.Info(t.Context())
+		info, err := s.calls.queue.Info(t.Context())
 		if err != nil {
 			return false
 		}

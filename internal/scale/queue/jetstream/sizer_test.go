@@ -153,7 +153,7 @@ func TestStreamNeverShrinksBelowItsData(t *testing.T) {
 	if _, err := Open(t.Context(), cfg); err == nil || !strings.Contains(err.Error(), "WEIR_ASYNC_MAX_STORE") {
 		t.Errorf("got %v, want the name of the setting", err)
 	}
-	if info, err := s.records.Info(t.Context()); err != nil || info.State.Msgs != 40 {
+	if info, err := s.outcomes.records.Info(t.Context()); err != nil || info.State.Msgs != 40 {
 		t.Errorf("got %+v, %v; want 40 records", info, err)
 	}
 }

@@ -485,7 +485,7 @@ func TestIdleConsumerIsDeletedAndRecreated(t *testing.T) {
 	t.Parallel()
 	s := openEmbedded(t)
 	consumers := func() (n int) {
-		info, err := s.queue.Info(t.Context())
+		info, err := s.calls.queue.Info(t.Context())
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -497,7 +497,7 @@ func TestIdleConsumerIsDeletedAndRecreated(t *testing.T) {
 	fetch(t, s, "call.default.busy", 1)
 	now, empty := time.Now(), map[storage.Lane]time.Time{}
 	for i, want := range []int{2, 2, 1} {
-		if err := s.deleteIdleConsumers(t.Context(), now.Add(time.Duration(i)*idleTimeout*6/10), empty); err != nil {
+		if err := s.calls.deleteIdleConsumers(t.Context(), now.Add(time.Duration(i)*idleTimeout*6/10), empty); err != nil {
 			t.Fatal(err)
 		}
 		if got := consumers(); got != want {
@@ -507,7 +507,7 @@ func TestIdleConsumerIsDeletedAndRecreated(t *testing.T) {
 	put(t, s, lane, "again")
 	ack(t, fetch(t, s, lane, 1)...)
 	// Another instance deletes the consumer.
-	if err := s.queue.DeleteConsumer(t.Context(), consumerName(lane)); err != nil {
+	if err := s.calls.queue.DeleteConsumer(t.Context(), consumerName(lane)); err != nil {
 		t.Fatal(err)
 	}
 	put(t, s, lane, "and again")
@@ -521,16 +521,16 @@ func TestForgottenItemIsDelivered(t *testing.T) {
 	put(t, s, lane, "x")
 	fetch(t, s, lane, 1)
 	// With this setting, the consumer forgets the item when its lease ends.
-	config := s.consumerConfig(lane)
+	config := s.calls.consumerConfig(lane)
 	config.MaxDeliver = 1
 	if _, err := s.js.UpdateConsumer(t.Context(), s.queueName(), config); err != nil {
 		t.Fatal(err)
 	}
 	waitFor(t, "the consumer has forgotten the item", func() bool {
-		c, err := s.queue.Consumer(t.Context(), consumerName(lane))
+		c, err := s.calls.queue.Consumer(t.Context(), consumerName(lane))
 		return err == nil && c.CachedInfo().NumAckPending == 0
 	})
-	if _, err := s.js.UpdateConsumer(t.Context(), s.queueName(), s.consumerConfig(lane)); err != nil {
+	if _, err := s.js.UpdateConsumer(t.Context(), s.queueName(), s.calls.consumerConfig(lane)); err != nil {
 		t.Fatal(err)
 	}
 	waitFor(t, "the item is delivered", func() bool {
@@ -555,3 +555,5 @@ func TestConsumersHaveNoFiles(t *testing.T) {
 		t.Errorf("got files %v, want none", files)
 	}
 }
+
+func embeddedCallsOf(s *Store) *embeddedCalls { return s.ItemStore.(*embeddedCalls) }

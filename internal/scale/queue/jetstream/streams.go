@@ -84,19 +84,19 @@ func (s *Store) ensureStreams(ctx context.Context, sizer *streamSizer) error {
 		items.FirstSeq = uint64(time.Now().UnixMilli())
 	}
 	if !s.traits.ackDeletes { // the queue of format 1 was always a work queue
-		s.queue, err = s.openLegacyQueue(ctx)
+		s.calls.queue, err = s.openLegacyQueue(ctx)
 	}
-	if err == nil && s.queue == nil {
-		s.queue, err = s.ensureStreamWithReserve(ctx, items, lost[items.Name])
-	}
-	if err == nil {
-		s.records, err = s.ensureStream(ctx, records, lost[records.Name])
+	if err == nil && s.calls.queue == nil {
+		s.calls.queue, err = s.ensureStreamWithReserve(ctx, items, lost[items.Name])
 	}
 	if err == nil {
-		s.recordsByID, err = s.withoutDirectReads(ctx, s.records)
+		s.outcomes.records, err = s.ensureStream(ctx, records, lost[records.Name])
 	}
 	if err == nil {
-		s.letters, err = s.ensureStreamWithReserve(ctx, letters, false)
+		s.outcomes.recordsByID, err = s.withoutDirectReads(ctx, s.outcomes.records)
+	}
+	if err == nil {
+		s.deadLetters.letters, err = s.ensureStreamWithReserve(ctx, letters, false)
 	}
 	return err
 }

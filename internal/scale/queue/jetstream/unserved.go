@@ -11,15 +11,15 @@ import (
 var _ storage.ConsumerKeeper = (*Store)(nil)
 
 // SetUnservedLanes implements storage.ConsumerKeeper. Only external servers limit the consumers.
-func (s *callStream) SetUnservedLanes(lanes []storage.Lane) {
+func (s *Store) SetUnservedLanes(lanes []storage.Lane) {
 	if !s.traits.isShared {
 		return
 	}
 	// From now on, any instance may delete their consumers, and with them the knowledge of earlier deliveries.
 	for _, lane := range lanes {
-		s.lanes.get(lane).unservedThrough.Store(s.knownQueue.position().lastSeq)
+		s.calls.lanes.get(lane).unservedThrough.Store(s.knownQueue.position().lastSeq)
 	}
-	s.unserved.Store(&lanes)
+	s.calls.unserved.Store(&lanes)
 }
 
 // isSpare reports whether another lane may have a consumer's place: its lane is empty, or it is unserved and has had no

@@ -34,7 +34,7 @@ func TestUnservedLaneGivesUpItsConsumer(t *testing.T) {
 		return got
 	}
 	ack(t, fetchWhenPossible("new", 1)...)
-	if _, err := s.queue.Consumer(t.Context(), consumerName("busy")); err != nil {
+	if _, err := s.calls.queue.Consumer(t.Context(), consumerName("busy")); err != nil {
 		t.Errorf("the consumer of the function that exists: %v", err)
 	}
 

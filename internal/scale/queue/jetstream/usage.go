@@ -2,6 +2,7 @@ package jetstream
 
 import (
 	"context"
+	"math"
 
 	"github.com/nats-io/nats.go/jetstream"
 
@@ -19,8 +20,8 @@ func (s *callStream) ItemUsage(ctx context.Context) (storage.Usage, error) {
 	for subject, n := range info.State.Subjects {
 		u.Items[s.laneOf(subject)] = int(n)
 	}
-	u.DiskFree, u.DiskReserve, err = s.backend.DiskSpace()
-	return u, err
+	u.DiskFree = math.MaxInt64
+	return u, nil
 }
 
 // usableBytes returns the size of a stream, which an instance that has started later may have lowered.

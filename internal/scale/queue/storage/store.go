@@ -29,6 +29,29 @@ var (
 // Store stores calls durably. Several goroutines and several instances of weir can use it at once.
 // Its methods return when their context ends, and their errors wrap those above.
 type Store interface {
+	ItemStore
+	RecordStore
+	DeadLetterStore
+
+	// LastSequences returns the highest numbers that an item and a dead letter have got so far, in any lane.
+	LastSequences(ctx context.Context) (item, letter uint64, err error)
+
+	// Notify sends a notification to all instances with this store, including this one. It may be
+	// lost.
+	Notify(message []byte) error
+	// Notifications returns the channel of received notifications, which is always the same.
+	Notifications() <-chan []byte
+
+	// Secret returns random bytes that are the same for all instances and never change.
+	Secret(ctx context.Context) ([32]byte, error)
+	// MaxItemSize returns the maximum size of an item, a record or a dead letter, in bytes.
+	MaxItemSize() int
+	// LeaseDuration returns how long a delivered item may go without Extend.
+	LeaseDuration() time.Duration
+}
+
+// ItemStore has the queued calls and callbacks.
+type ItemStore interface {
 	// Put appends data to a lane, and returns its sequence number when it is durable. Sequence
 	// numbers rise and are unique in the store. A second Put with the same lane and key within the
 	// store's window stores nothing, and returns the number of the first one and true.
@@ -59,10 +82,12 @@ type Store interface {
 	RedeliverNow(lane Lane, receipts []Receipt) error
 	// Backlogs returns the number of items of all lanes that are not empty.
 	Backlogs(ctx context.Context) (map[Lane]Backlog, error)
-	// ItemUsage returns what the items occupy, and DeadLetterUsage what the dead letters do.
+	// ItemUsage returns what the items occupy.
 	ItemUsage(ctx context.Context) (Usage, error)
-	DeadLetterUsage(ctx context.Context) (Usage, error)
+}
 
+// RecordStore has the states and results of calls.
+type RecordStore interface {
 	// Save stores the record of a call and replaces an earlier one. It is deleted after keep, or
 	// never if keep is 0. If the records need too much space, the store may delete the oldest ones.
 	// A call that loses its record while it waits for a retry gets all its attempts again.
@@ -85,7 +110,10 @@ type Store interface {
 	MaxRecordSize(after uint64) int
 	// LastRecordSequence returns the number of the last Save, or 0.
 	LastRecordSequence(ctx context.Context) (uint64, error)
+}
 
+// DeadLetterStore has the calls that have failed.
+type DeadLetterStore interface {
 	// AddDeadLetter stores a dead letter until it is deleted. A second one of the same call is
 	// ignored.
 	AddDeadLetter(ctx context.Context, lane Lane, id ID, letter []byte) error
@@ -98,24 +126,11 @@ type Store interface {
 	DeleteDeadLetter(ctx context.Context, id ID) error
 	// DeleteDeadLetters deletes the dead letters of a lane with numbers up to through, and returns how many.
 	DeleteDeadLetters(ctx context.Context, lane Lane, through uint64) (int, error)
-	// LastSequences returns the highest numbers that an item and a dead letter have got so far, in any lane.
-	LastSequences(ctx context.Context) (item, letter uint64, err error)
 	// CountDeadLetters returns the number of dead letters of all lanes that have any. It is cheap unless some were
 	// deleted since the last call. If there are very many, it may then return older numbers for some seconds.
 	CountDeadLetters(ctx context.Context) (map[Lane]int, error)
-
-	// Notify sends a notification to all instances with this store, including this one. It may be
-	// lost.
-	Notify(message []byte) error
-	// Notifications returns the channel of received notifications, which is always the same.
-	Notifications() <-chan []byte
-
-	// Secret returns random bytes that are the same for all instances and never change.
-	Secret(ctx context.Context) ([32]byte, error)
-	// MaxItemSize returns the maximum size of an item, a record or a dead letter, in bytes.
-	MaxItemSize() int
-	// LeaseDuration returns how long a delivered item may go without Extend.
-	LeaseDuration() time.Duration
+	// DeadLetterUsage returns what the dead letters occupy.
+	DeadLetterUsage(ctx context.Context) (Usage, error)
 }
 
 // DeleteAllTimeout limits Store.DeleteDeadLetters. The store deletes them in one step, which takes many seconds for a million.

@@ -69,7 +69,7 @@ func (e *Server) mostRecordBlocks(loaded int) int {
 }
 
 func (e *Server) newLoadedBlocks(stream jetstream.Stream, most func(loaded int) int) *loadedBlocks {
-	list := &natsfile.BlockList{Stream: e.files(stream.CachedInfo().Config.Name)}
+	list := &natsfile.BlockList{Stream: e.Files(stream.CachedInfo().Config.Name)}
 	return &loadedBlocks{
 		blockOf: list.BlockOf,
 		most:    most,
@@ -77,17 +77,19 @@ func (e *Server) newLoadedBlocks(stream jetstream.Stream, most func(loaded int) 
 	}
 }
 
-// BeforeGet waits until the block of an item of the queue may be loaded.
-func (e *Server) BeforeGet(ctx context.Context, seq uint64) error { return e.itemBlocks.load(ctx, seq) }
+// AwaitItemBlock waits until the block of an item of the queue may be loaded.
+func (e *Server) AwaitItemBlock(ctx context.Context, seq uint64) error {
+	return e.itemBlocks.load(ctx, seq)
+}
 
-// AfterLookUp is called with a message that was found by its subject in one of Streams.
-func (e *Server) AfterLookUp(ctx context.Context, stream jetstream.Stream, msg *jetstream.RawStreamMsg) {
-	switch stream {
-	case e.streams.Records, e.streams.RecordsByID:
-		e.recordBlocks.noteRead(ctx, msg)
-	case e.streams.Letters:
-		e.letterBlocks.noteRead(ctx, msg)
-	}
+// CountRecordBlock counts the block of a record that was found by its subject.
+func (e *Server) CountRecordBlock(ctx context.Context, msg *jetstream.RawStreamMsg) {
+	e.recordBlocks.noteRead(ctx, msg)
+}
+
+// CountLetterBlock is CountRecordBlock for a dead letter.
+func (e *Server) CountLetterBlock(ctx context.Context, msg *jetstream.RawStreamMsg) {
+	e.letterBlocks.noteRead(ctx, msg)
 }
 
 // noteRead is load for a message whose block was unknown before.

@@ -59,7 +59,7 @@ func (e *Server) takeOverSyncs() {
 	e.mu.Unlock()
 	for stream, c := range e.committers {
 		c.syncing.Lock()
-		c.tail = natsfile.NewTail(e.files(stream))
+		c.tail = natsfile.NewTail(e.Files(stream))
 		c.syncing.Unlock()
 		natsfile.DeferSyncs(srv, stream)
 	}

@@ -45,8 +45,8 @@ type Config struct {
 // Streams is what a Server needs from its client to limit the streams.
 type Streams struct {
 	JetStream jetstream.JetStream
-	// RecordsByID is Records for reads in a random order.
-	Queue, Records, RecordsByID, Letters jetstream.Stream
+	// RecordsByID is the stream of the records, for reads in a random order.
+	Queue, RecordsByID, Letters jetstream.Stream
 	// CountDeliveries returns how many items were delivered and not acknowledged.
 	CountDeliveries func() int64
 }

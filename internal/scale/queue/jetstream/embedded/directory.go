@@ -64,7 +64,7 @@ func (e *Server) MarkCreated(stream string) error {
 // CheckNewStream returns an error if the server could not read an existing stream, or if the stream
 // was created before and is missing. A new stream would hide that calls are lost.
 func (e *Server) CheckNewStream(stream string) error {
-	path := string(e.files(stream))
+	path := string(e.Files(stream))
 	if _, err := os.Stat(path); errors.Is(err, fs.ErrNotExist) {
 		file := filepath.Join(e.cfg.Dir, createdStreamsFile)
 		created, err := os.ReadFile(file)
@@ -76,12 +76,10 @@ func (e *Server) CheckNewStream(stream string) error {
 	return fmt.Errorf("%s cannot be read (%s): restore it from a backup, or move it away to start with an empty queue, without the calls in it", path, e.log.text())
 }
 
-func (e *Server) files(stream string) natsfile.Stream {
+// Files returns the files of a stream.
+func (e *Server) Files(stream string) natsfile.Stream {
 	return natsfile.StreamIn(e.cfg.Dir, stream)
 }
-
-// Files returns the files of a stream.
-func (e *Server) Files(stream string) (_ natsfile.Stream, ok bool) { return e.files(stream), true }
 
 // Explain adds the server's log and advice to an error of JetStream's API that keeps the store from opening.
 func (e *Server) Explain(action string, err error) error {

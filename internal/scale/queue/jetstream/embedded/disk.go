@@ -89,9 +89,9 @@ func (e *Server) CheckDisk(ctx context.Context, size int) error {
 	})
 }
 
-// BeforeSave is called before a record is saved. When the disk is about to fill up, or the records have half of
+// MakeSpaceForRecord is called before a record is saved. When the disk is about to fill up, or the records have half of
 // the room that they share with the queue, new records replace the oldest. Old results would otherwise keep new calls out.
-func (e *Server) BeforeSave(ctx context.Context, size int) {
+func (e *Server) MakeSpaceForRecord(ctx context.Context, size int) {
 	if e.disk.recordBytes.Add(int64(size)) < recordCheckBytes {
 		return
 	}

@@ -58,7 +58,7 @@ func Start(ctx context.Context, cfg Config) (*Server, error) {
 	if err := os.MkdirAll(cfg.Dir, 0o700); err != nil {
 		return nil, err
 	}
-	if err := migrateDirectory(cfg.Dir, e.files(cfg.Queue), cfg.ConsumerPrefix); err != nil {
+	if err := migrateDirectory(cfg.Dir, e.Files(cfg.Queue), cfg.ConsumerPrefix); err != nil {
 		return nil, err
 	}
 	if err := e.checkMemory(); err != nil {

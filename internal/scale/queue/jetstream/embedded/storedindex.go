@@ -5,12 +5,12 @@ import "fmt"
 // checkMemory returns an error if the index of the directory does not fit into the memory. The server builds all of it when it
 // starts, so weir would be killed after each restart.
 func (e *Server) checkMemory() error {
-	records, err := e.files(e.cfg.Records).EstimateSubjects()
+	records, err := e.Files(e.cfg.Records).EstimateSubjects()
 	if err != nil {
 		return err
 	}
 	use := indexUse{records: min(records, e.MaxRecords())}
-	if err := e.files(e.cfg.Letters).EachMessage(0, func(uint64, []byte) { use.letters++ }); err != nil {
+	if err := e.Files(e.cfg.Letters).EachMessage(0, func(uint64, []byte) { use.letters++ }); err != nil {
 		return err
 	}
 	limit := e.cfg.MemoryLimit()
@@ -26,7 +26,7 @@ func (e *Server) checkMemory() error {
 // MaxRecords returns the limit that the records had when the directory was last used, which the indexKeeper changes. The files
 // still have some that were deleted for it.
 func (e *Server) MaxRecords() int64 {
-	if limit, ok := e.files(e.cfg.Records).MaxMessages(); ok {
+	if limit, ok := e.Files(e.cfg.Records).MaxMessages(); ok {
 		return limit
 	}
 	return e.cfg.MaxRecords // the server reports a damaged file
