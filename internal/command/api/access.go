@@ -138,9 +138,12 @@ func (a *authenticator) credentialsOf(r *http.Request) (c function.Caller) {
 // isFromOtherPage reports whether a page of another origin has caused a request, other than by a link. A browser adds a password
 // that it knows to those too.
 func (a *authenticator) isFromOtherPage(r *http.Request) bool {
-	// A navigation that the app's service worker passes on has no destination. A page's script cannot ask for that mode.
 	dest := r.Header.Get("Sec-Fetch-Dest")
-	if r.Method == http.MethodGet && (dest == "document" || dest == "empty" && r.Header.Get("Sec-Fetch-Mode") == "navigate") {
+	// If the app's service worker passes a navigation on, its destination is "empty", as for a script's request. The mode tells
+	// them apart: browsers do not let a script set "navigate".
+	isFromServiceWorker := dest == "empty" && r.Header.Get("Sec-Fetch-Mode") == "navigate"
+	isNavigation := dest == "document" || isFromServiceWorker
+	if r.Method == http.MethodGet && isNavigation {
 		return false
 	}
 	// A WebSocket has only an Origin, and an Ingress may have replaced the Host.

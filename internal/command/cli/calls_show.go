@@ -193,7 +193,7 @@ func callDetails(call storage.Call, request *queue.RequestPreview) *table {
 	t.addField("Started", relativeTime(call.Started))
 	t.addField("Next attempt", relativeTime(call.Next))
 	if call.Code != 0 {
-		t.addField("Response", fmt.Sprintf("status %d after %s", call.Code, time.Duration(call.Seconds*float64(time.Second)).Round(time.Millisecond)))
+		t.addField("Response", fmt.Sprintf("status %d after %s", call.Code, time.Duration(call.AttemptSeconds*float64(time.Second)).Round(time.Millisecond)))
 	}
 	if callback := call.Callback; callback != nil {
 		t.addField("Callback", joinNonEmpty(", ", callback.URL, string(callback.State), callback.Reason))

@@ -63,7 +63,7 @@ func sanitizeForTerminal(text string) string {
 	return b.String()
 }
 
-// sanitizeLinesForTerminal is printable for a text that keeps its line breaks.
+// sanitizeLinesForTerminal is sanitizeForTerminal for a text that keeps its line breaks.
 func sanitizeLinesForTerminal(text string) string {
 	lines := strings.Split(text, "\n")
 	for i := range lines {

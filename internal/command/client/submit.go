@@ -62,7 +62,8 @@ func (c *Client) Submit(ctx context.Context, function, path string, header http.
 	if response.StatusCode == http.StatusUnauthorized && withPassword {
 		return "", c.rejectedPasswordError()
 	}
-	if response.StatusCode == http.StatusUnauthorized { // of weir/keys or of a proxy, because the request has no password
+	// The request had no password, so this 401 comes from weir/keys, or from a proxy in front of weir.
+	if response.StatusCode == http.StatusUnauthorized {
 		return "", &Error{Status: response.StatusCode, Code: contract.ErrorNoKey,
 			Text: function + ` needs a valid key (status 401): add -H "X-Api-Key: $KEY" with one of its keys`}
 	}

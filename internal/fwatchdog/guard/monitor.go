@@ -39,10 +39,10 @@ type resourceMonitor struct {
 	cleared   bool    // usage is far enough from all thresholds for the guard to clear
 
 	tripped time.Time // zero if the guard has not tripped
-	// idleRemaining is remaining in the last idle sample before the guard tripped, or 0.
-	idleRemaining float64
-	shortSince    time.Time // see Shortage
-	leak          leakDetector
+	// remainingWhenIdle is the value of remaining in the last sample without requests before the guard tripped, or 0.
+	remainingWhenIdle float64
+	shortSince        time.Time // see Shortage
+	leak              leakDetector
 
 	// State of the log.
 	tripLogged    time.Time // last message about a trip
@@ -183,7 +183,8 @@ func (m *resourceMonitor) exceeded() bool {
 // isBackAtBaseline reports whether usage is below the threshold while no request runs, or
 // nearer to its last level without requests than to the threshold.
 func (m *resourceMonitor) isBackAtBaseline() bool {
-	return !m.exceeded() && (m.idle || m.idleRemaining > 0 && m.remaining > m.idleRemaining/2)
+	isNearIdleLevel := m.remainingWhenIdle > 0 && m.remaining > m.remainingWhenIdle/2
+	return !m.exceeded() && (m.idle || isNearIdleLevel)
 }
 
 // updateTrip trips or clears the guard.
@@ -203,7 +204,7 @@ func (m *resourceMonitor) updateTrip(now time.Time, g *Guard) {
 		m.tripped = time.Time{}
 	}
 	if m.idle && m.tripped.IsZero() {
-		m.idleRemaining = m.remaining
+		m.remainingWhenIdle = m.remaining
 	}
 	if m.kind == Memory && m.idle && m.exceeded() && !m.singleLogged {
 		m.singleLogged = true

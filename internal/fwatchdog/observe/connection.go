@@ -128,7 +128,8 @@ func (c *connection) recordPeerData(s *sockdiag.TCPSocket, d sockdiag.Counters, 
 	c.certain, c.large = s.DataOut == 0 || s.Unread > 0, d.In > maxHeartbeatBytes*uint64(d.DataIn)
 }
 
-// markHTTP limits a wait that may be for nothing.
+// markHTTP is called when the protocol is known to be HTTP. Data that may be no request, and so may never get a response,
+// then counts as in flight only for c.limit.
 func (c *connection) markHTTP() {
 	if c.limit != forever {
 		c.waitsUntil = min(c.waitsUntil, c.asked+c.limit)

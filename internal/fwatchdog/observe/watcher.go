@@ -36,10 +36,11 @@ func openSocketMonitor() (socketMonitor, error) {
 }
 
 const (
-	// The time between dumps follows their cost: they get 1/targetCPUShareDivisor of a core between minDumpInterval and
-	// defaultDumpInterval, and never more than 1/maxCPUShareDivisor. A read of the metrics makes one early if that is cheap.
+	// The time between dumps is targetIntervalPerCost times the cost of one, which takes 0.1 % of a core, but stays between
+	// minDumpInterval and defaultDumpInterval. It is never less than minIntervalPerCost times the cost, which takes 2 %.
+	// A read of the metrics makes a dump early if that is cheap.
 	minDumpInterval, defaultDumpInterval      = 1500 * time.Millisecond, 2 * time.Second
-	targetCPUShareDivisor, maxCPUShareDivisor = 1000, 50
+	targetIntervalPerCost, minIntervalPerCost = 1000, 50
 	// maxDumpDelay is how late a dump may be before the numbers are stale.
 	maxDumpDelay = 5 * time.Second
 	// eventBatchDelay lets events gather, so that they do not each wake the observer.
@@ -128,7 +129,7 @@ func (w *socketWatcher) run(ctx context.Context) {
 }
 
 func (w *socketWatcher) interval() time.Duration {
-	return max(minDumpInterval, min(defaultDumpInterval, w.cost*targetCPUShareDivisor), w.cost*maxCPUShareDivisor)
+	return max(minDumpInterval, min(defaultDumpInterval, w.cost*targetIntervalPerCost), w.cost*minIntervalPerCost)
 }
 
 // update reads the events, and makes a dump if the last one is older than maxAge.
@@ -208,7 +209,7 @@ func (w *socketWatcher) currentReport(rules *contract.ObserverRules, withPeers b
 	}
 	late := now.Sub(w.dumped) > w.interval()+maxDumpDelay
 	if w.kernel != nil {
-		w.update(now, min(w.interval(), w.cost*targetCPUShareDivisor/4))
+		w.update(now, min(w.interval(), w.cost*targetIntervalPerCost/4))
 	}
 	r := w.classifier.report(now, withPeers)
 	r.unsupported = w.kernel == nil

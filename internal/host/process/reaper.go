@@ -56,7 +56,7 @@ type Reaper struct {
 	null     *os.File
 	closed   bool
 	spared   []int  // the process groups of IgnoreExistingDaemons
-	mark     string // the coredumpFilterMark the processes that IgnoreExistingDaemons does not spare; "" for all
+	mark     string // after IgnoreExistingDaemons, only processes with this coredumpFilterMark are stopped; "" stops all
 
 	terminating sync.Mutex
 	terminated  map[int]bool // the targets of kill(2) by which daemons have received SIGTERM

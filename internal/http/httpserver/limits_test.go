@@ -531,15 +531,16 @@ func (w *wrapped) Unwrap() http.ResponseWriter { return w.ResponseWriter }
 // TestClose: the handlers of aborted requests learn that their clients get no response.
 func TestClose(t *testing.T) {
 	t.Parallel()
-	started, canceled := make(chan struct{}), make(chan struct{})
+	started := make(chan struct{})
+	var canceled atomic.Bool
 	s, addr := startServer(t, func(w http.ResponseWriter, r *http.Request) {
 		close(started)
 		<-r.Context().Done()
-		close(canceled)
+		canceled.Store(true)
 	})
 	c := dial(t, addr)
 	io.WriteString(c, "GET / HTTP/1.1\r\nHost: h\r\n\r\n")
 	<-started
 	_ = s.Close()
-	<-canceled
+	programtest.Eventually(t, "the request is canceled", canceled.Load)
 }

@@ -78,11 +78,12 @@ type Reconciler struct {
 	// assigned has the ports that the leader has assigned but not written yet.
 	assigned map[portKey]int
 	released map[int]time.Time
-	// For functions with weir/ready-at-zero: the slices that should list weir, the leader's handovers, and
-	// the timer of the next update.
+	// readySlices has the slices that should list weir as ready, for each function with weir/ready-at-zero.
 	readySlices map[function.Ref]readyAtZeroSlices
-	handovers   map[types.NamespacedName]*handoverToPods
-	timer       *time.Timer
+	// handovers has the slices that still list weir, until the function's pods have taken over.
+	handovers map[types.NamespacedName]*handoverToPods
+	// timer triggers the next update, if one of these needs another check.
+	timer *time.Timer
 }
 
 // portKey identifies a port of a Service.

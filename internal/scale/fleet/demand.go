@@ -44,7 +44,7 @@ type Demand struct {
 	OnlyLight bool `json:"onlyLight,omitempty"`
 	// Rejected counts the requests of clients that no pod could accept.
 	Rejected uint64 `json:"rejected,omitempty"`
-	// Failures are only displayed. An older weir reports none.
+	// Failures are only displayed. A report may lack them during a rolling update.
 	Failures Failures `json:"failures,omitzero"`
 	// LastStart and LastEnd are when a request last arrived and ended, LastWake is when
 	// a wake-up was last requested. Zero means never.

@@ -9,7 +9,8 @@ import (
 )
 
 // A browser whose session has ended is a new visitor. Two more cookies tell every instance of weir when that is certain. They are
-// separate from the tag, which older instances compare as a whole, and from each other, because responses overtake each other.
+// separate from the tag, so that instances of two versions agree on the tag during a rolling update. They are separate from each
+// other, because responses overtake each other.
 const (
 	// usedSuffix names the cookie with the time of a recent response, in Unix milliseconds.
 	usedSuffix = "_used"

@@ -12,7 +12,7 @@ import (
 func newCallbackResult(m *storage.Message, id storage.ID, state *storage.Call, a *Response) *storage.CallbackResult {
 	r := &storage.CallbackResult{
 		ID: id, Message: m, Call: state, Ended: state.Ended,
-		Status: state.Code, Took: time.Duration(state.Seconds * float64(time.Second)),
+		Status: state.Code, Took: time.Duration(state.AttemptSeconds * float64(time.Second)),
 	}
 	if a != nil {
 		r.Header, r.Body = resultHeader(a.Header), a.Body

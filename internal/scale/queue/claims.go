@@ -94,7 +94,7 @@ func (c *peerClaims) receive(message []byte, now time.Time) {
 	}
 }
 
-// noticePeer is for the activity reports, which older versions send too.
+// noticePeer records an instance that has sent an activity report. During a rolling update, that may be all that it sends.
 func (c *peerClaims) noticePeer(instance uint64, now time.Time) {
 	c.mu.Lock()
 	defer c.mu.Unlock()

@@ -61,7 +61,7 @@ func sharesOOMKills(r *storage.Record, a *Response, fn *function.Function) bool 
 	if !a.crashed() || r.Crashes == 0 || a.PodWasOOMKilled {
 		return false
 	}
-	previousStart := r.Ended.Add(-time.Duration(r.Seconds * float64(time.Second)))
+	previousStart := r.Ended.Add(-time.Duration(r.AttemptSeconds * float64(time.Second)))
 	return !fn.OOMKill.At.Before(previousStart.Truncate(time.Second)) // the time of a kill has whole seconds
 }
 

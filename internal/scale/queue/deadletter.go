@@ -90,7 +90,7 @@ const (
 )
 
 // park delays a failed call in its lane while the dead letters are full, so that it does not block other calls. Its state
-// is StateRetrying, because an older weir would remove a call whose state is final.
+// is StateRetrying, because during a rolling update, another instance may remove every call whose state is final.
 func (j *job) park(ended *storage.Record) (later time.Time) {
 	delay := min(minParkingTime+time.Duration(j.queue.delivered.Load())*parkingTimePerCall, maxParkingTime)
 	rec := *ended

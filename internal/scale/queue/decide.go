@@ -170,7 +170,7 @@ func decide(rec *storage.Record, a Response, rules function.RetryPolicy, at deci
 	rec.Refusals = 0
 	rec.Attempts++
 	rec.MaxAttempts = max(1, rules.Attempts)
-	rec.Code, rec.Ended, rec.Seconds = a.Status, at.now, a.Took.Seconds()
+	rec.Code, rec.Ended, rec.AttemptSeconds = a.Status, at.now, a.Took.Seconds()
 	rec.Reason, rec.Next = "", time.Time{}
 	why := fmt.Sprintf("%s answered %d", at.responder, a.Status)
 	if a.Reason != "" {

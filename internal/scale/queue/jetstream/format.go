@@ -6,7 +6,7 @@ import (
 	"github.com/weir-run/weir/internal/scale/queue/storage"
 )
 
-// These have storage.FormatVersion. Older versions of weir ignore them, and did not write them.
+// These have storage.FormatVersion. Stored data may lack them.
 const (
 	// formatHeader is a header of each item.
 	formatHeader = "Weir-Format"

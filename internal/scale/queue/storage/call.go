@@ -82,11 +82,11 @@ type Call struct {
 	Started     time.Time `json:"started,omitzero"` // the last attempt
 	Ended       time.Time `json:"ended,omitzero"`   // the last attempt
 	Next        time.Time `json:"next,omitzero"`    // the next attempt
-	// Seconds is the duration of the last attempt.
-	Seconds  float64         `json:"seconds,omitempty"`
-	Result   *Result         `json:"result,omitempty"`
-	Callback *CallbackStatus `json:"callback,omitempty"`
-	Resent   string          `json:"resent,omitempty"` // Message.Resent
+	// AttemptSeconds is the duration of the last attempt.
+	AttemptSeconds float64         `json:"seconds,omitempty"`
+	Result         *Result         `json:"result,omitempty"`
+	Callback       *CallbackStatus `json:"callback,omitempty"`
+	Resent         string          `json:"resent,omitempty"` // Message.Resent
 	// Progress is the latest report of the running attempt. Only lookups set it, so it is never stored.
 	Progress *progress.Report `json:"progress,omitempty"`
 	// Stderr is an excerpt of the last attempt's standard error, if that has failed. Only Record.ForOwner sets it.

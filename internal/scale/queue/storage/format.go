@@ -9,11 +9,12 @@ import (
 // FormatVersion is the version of the stored formats that this weir writes; it reads all earlier ones. A new
 // version needs a reader for this one, and a fixture in cmd/weir/testdata/stores.
 //
-// The Store keeps the version next to each item, because released versions of weir reject a message with
-// a line that they do not know, and still run during a rolling update.
+// The Store keeps the version next to each item, and not in it: during a rolling update, another
+// instance may reject a message with a line that it does not know.
 const FormatVersion = 2
 
-// ErrNewerFormat: the data has a format that this weir does not know. It is not changed or removed.
+// ErrNewerFormat: the data has a format that this weir does not know. It is not changed or removed, because a newer instance
+// may run beside this one, or replace it.
 var ErrNewerFormat = errors.New("a newer version of weir has stored it")
 
 // DecodeItem returns the call or callback of an item in any format up to FormatVersion.

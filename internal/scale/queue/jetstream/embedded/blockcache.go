@@ -37,8 +37,8 @@ const (
 // are too many blocks, the server must unload the least recently used one. It unloads a block if its first two
 // items are read in reverse order, because that looks like the end of a scan.
 type loadedBlocks struct {
-	// blockOf is natsfile.BlockList.BlockOf, and is called with mu.
-	blockOf func(seq uint64) (firstSeq uint64, ok bool)
+	// firstSeqOfBlock is natsfile.BlockList.FirstSeqOfBlock, and is called with mu.
+	firstSeqOfBlock func(seq uint64) (firstSeq uint64, ok bool)
 	// most returns how many blocks may be loaded. It gets their present number.
 	most   func(loaded int) int
 	unload func(ctx context.Context, start uint64) bool
@@ -71,9 +71,9 @@ func (e *Server) mostRecordBlocks(loaded int) int {
 func (e *Server) newLoadedBlocks(stream jetstream.Stream, most func(loaded int) int) *loadedBlocks {
 	list := &natsfile.BlockList{Stream: e.Files(stream.CachedInfo().Config.Name)}
 	return &loadedBlocks{
-		blockOf: list.BlockOf,
-		most:    most,
-		unload:  func(ctx context.Context, firstSeq uint64) bool { return unloadBlock(ctx, stream, firstSeq) },
+		firstSeqOfBlock: list.FirstSeqOfBlock,
+		most:            most,
+		unload:          func(ctx context.Context, firstSeq uint64) bool { return unloadBlock(ctx, stream, firstSeq) },
 	}
 }
 
@@ -107,7 +107,7 @@ func (l *loadedBlocks) load(ctx context.Context, seq uint64) error {
 	deadline := time.Now().Add(blockLoadTimeout) // includes the wait for others that load a block
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	firstSeq, ok := l.blockOf(seq)
+	firstSeq, ok := l.firstSeqOfBlock(seq)
 	if !ok {
 		return nil
 	}

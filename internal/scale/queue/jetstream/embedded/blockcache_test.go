@@ -8,11 +8,11 @@ import (
 
 func TestLeastRecentlyUsedBlockIsUnloaded(t *testing.T) {
 	t.Parallel()
-	blockOf := func(seq uint64) (uint64, bool) { return max(1, seq/100*100), seq < 1000 }
+	firstSeqOfBlock := func(seq uint64) (uint64, bool) { return max(1, seq/100*100), seq < 1000 }
 	var unloaded []uint64
 	fails := map[uint64]bool{}
 	most := 8
-	blocks := loadedBlocks{blockOf: blockOf, most: func(int) int { return most }, unload: func(_ context.Context, start uint64) bool {
+	blocks := loadedBlocks{firstSeqOfBlock: firstSeqOfBlock, most: func(int) int { return most }, unload: func(_ context.Context, start uint64) bool {
 		unloaded = append(unloaded, start)
 		return !fails[start]
 	}}

@@ -26,9 +26,9 @@ type BlockList struct {
 	scanned   time.Time
 }
 
-// BlockOf returns the first sequence number of an item's block. It returns false for the last
+// FirstSeqOfBlock returns the first sequence number of an item's block. It returns false for the last
 // block, which is always in memory.
-func (l *BlockList) BlockOf(seq uint64) (firstSeq uint64, ok bool) {
+func (l *BlockList) FirstSeqOfBlock(seq uint64) (firstSeq uint64, ok bool) {
 	if len(l.sorted) == 0 || seq >= l.sorted[len(l.sorted)-1] {
 		l.scan(time.Now())
 	}

@@ -21,7 +21,7 @@ func TestServerVersionIsKnown(t *testing.T) {
 	}
 }
 
-func TestBlockOf(t *testing.T) {
+func TestFirstSeqOfBlock(t *testing.T) {
 	list := BlockList{Stream: StreamIn(t.TempDir(), "queue")}
 	if err := os.MkdirAll(list.Stream.messageDir(), 0o700); err != nil {
 		t.Fatal(err)
@@ -39,7 +39,7 @@ func TestBlockOf(t *testing.T) {
 	}
 	const lastBlock = 0
 	for seq, want := range map[uint64]uint64{1: 1, 50: 1, 199: 100, 200: 200, 999: 900, 1000: lastBlock, 2000: lastBlock} {
-		if got, ok := list.BlockOf(seq); got != want || ok != (want != lastBlock) {
+		if got, ok := list.FirstSeqOfBlock(seq); got != want || ok != (want != lastBlock) {
 			t.Errorf("message %d: got the block at %d (%t), want %d", seq, got, ok, want)
 		}
 	}
