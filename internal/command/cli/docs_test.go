@@ -50,7 +50,7 @@ fwatchdog has [its own page](fwatchdog.md).
 ## Connect to a running weir
 
 %s
-All commands that talk to a running weir take these flags:
+´weir status´, ´logs´, ´wake´, ´scale´ and ´calls´ take these flags:
 
 %s
 ### Environment variables
@@ -111,6 +111,10 @@ func commandSection(cmd *cobra.Command) string {
 	if help == "" {
 		help = cmd.Short + "."
 	}
+	isSameAsParent := cmd.HasParent() && cmd.Long == cmd.Parent().Long
+	if isSameAsParent {
+		help = `The same as "` + cmd.Parent().CommandPath() + `", with the same flags.`
+	}
 	parts := []string{"\n## " + cmd.CommandPath() + "\n", codeBlock("text", cmd.UseLine()), helpAsMarkdown(help)}
 	if len(cmd.Aliases) > 0 {
 		parts = append(parts, "The command is also available as `"+strings.Join(cmd.Aliases, "` and `")+"`.\n")
@@ -121,11 +125,8 @@ func commandSection(cmd *cobra.Command) string {
 	if connects {
 		connectionFlags().VisitAll(func(f *pflag.Flag) { cmd.Flag(f.Name).Hidden = true })
 	}
-	if cmd.HasAvailableLocalFlags() {
+	if cmd.HasAvailableLocalFlags() && !isSameAsParent {
 		parts = append(parts, flagTable(cmd.LocalFlags()))
-	}
-	if connects {
-		parts = append(parts, "The command takes the [connection flags](#connect-to-a-running-weir).\n")
 	}
 	return strings.Join(parts, "\n")
 }
