@@ -2,6 +2,7 @@ package settings
 
 import (
 	"os"
+	"reflect"
 	"strings"
 	"sync"
 
@@ -11,48 +12,41 @@ import (
 // environLock is held while LoadFromProcessEnv changes the environment of this process.
 var environLock sync.Mutex
 
-// LoadFromProcessEnv is Load for the settings of this process: envconfig reads them from its environment, and applies the
-// defaults. env has that environment, and what the command line changes in it.
+// LoadFromProcessEnv is Load for the settings of this process: envconfig reads them from its environment. env has that
+// environment, and what the command line changes in it.
 //
-// envconfig knows no aliases and no values such as 2Mi, stops at the first error, and would take a handler's PORT
-// for PREFIX_PORT. Where it would go wrong, LoadFromProcessEnv sets PREFIX_NAME until it returns. So call it before anything
-// else is started.
+// envconfig knows one name for each setting, PREFIX_NAME. If the value comes from an alias or a flag, that variable is set
+// until LoadFromProcessEnv returns. So call it before anything else is started.
 func LoadFromProcessEnv(spec any, prefix string, lowerCase bool, env map[string]string) (used map[string]Variable, invalid []*Error) {
 	environLock.Lock()
 	defer environLock.Unlock()
-	corrections := map[string]string{}
-	used, invalid = resolveValues(spec, prefix, lowerCase, env, func(s Setting, text string) {
-		if found, ok := s.envconfigValue(prefix); !ok || found != text {
-			corrections[prefix+"_"+strings.ToUpper(s.Names[0])] = text
-		}
-	})
-	for name, text := range corrections {
-		restore := setenv(name, text)
-		defer restore()
-	}
-	if err := envconfig.Process(prefix, spec); err != nil {
-		panic(err) // resolveValues has checked all values
-	}
-	return used, invalid
-}
-
-// envconfigValue returns the text that envconfig finds for the setting without help.
-func (s *Setting) envconfigValue(prefix string) (text string, ok bool) {
-	name := strings.ToUpper(s.Names[0])
-	for _, variable := range []string{prefix + "_" + name, name} {
-		if text, ok := os.LookupEnv(variable); ok {
-			return text, true
+	fields := findFields(spec, prefix, lowerCase, env)
+	// envconfig gets a struct of Decoders without tags. With a tag, it would take a handler's PORT for PREFIX_PORT.
+	var decoders []reflect.StructField
+	for _, f := range fields {
+		name := strings.ToUpper(f.Names[0])
+		decoders = append(decoders, reflect.StructField{Name: name, Type: reflect.TypeFor[envconfig.Decoder]()})
+		if variable := prefix + "_" + name; os.Getenv(variable) != f.variable.Value {
+			restore, err := setenv(variable, f.variable.Value)
+			f.err = err
+			defer restore()
 		}
 	}
-	text = s.Tag.Get("default")
-	return text, text != ""
+	target := reflect.New(reflect.StructOf(decoders))
+	for i, f := range fields {
+		target.Elem().Field(i).Set(reflect.ValueOf(f))
+	}
+	if err := envconfig.Process(prefix, target.Interface()); err != nil {
+		panic(err) // each field keeps its own error
+	}
+	return results(fields)
 }
 
 // setenv sets a variable of this process until restore is called.
-func setenv(name, value string) (restore func()) {
+func setenv(name, value string) (restore func(), err error) {
 	before, wasSet := os.LookupEnv(name)
-	if err := os.Setenv(name, value); err != nil {
-		panic(err) // resolveValues has checked the value
+	if os.Setenv(name, value) != nil {
+		return func() {}, errZeroByte
 	}
 	return func() {
 		if wasSet { // Unsetenv would move the variable to the end of os.Environ
@@ -60,5 +54,5 @@ func setenv(name, value string) (restore func()) {
 		} else {
 			_ = os.Unsetenv(name)
 		}
-	}
+	}, nil
 }

@@ -96,49 +96,53 @@ func (e *Error) Error() string {
 //
 // Load neither reads nor changes the environment of this process. For that, see LoadFromProcessEnv.
 func Load(spec any, prefix string, lowerCase bool, env map[string]string) (used map[string]Variable, invalid []*Error) {
-	fields := reflect.ValueOf(spec).Elem()
-	return resolveValues(spec, prefix, lowerCase, env, func(s Setting, text string) { setField(fields.FieldByName(s.Name), text) })
+	fields := findFields(spec, prefix, lowerCase, env)
+	for _, f := range fields {
+		_ = f.Decode(f.variable.Value) // always nil
+	}
+	return results(fields)
 }
 
-// resolveValues calls set for every setting, with its value or default as normalize returns it.
-func resolveValues(spec any, prefix string, lowerCase bool, env map[string]string, set func(Setting, string)) (used map[string]Variable, invalid []*Error) {
-	used = map[string]Variable{}
+// field is the envconfig.Decoder of one setting.
+type field struct {
+	Setting
+	value    reflect.Value
+	variable Variable // zero if none is set
+	err      error
+}
+
+// findFields gives each field of spec its default, and finds the variable that sets it.
+func findFields(spec any, prefix string, lowerCase bool, env map[string]string) (fields []*field) {
 	for _, s := range List(spec) {
-		name := s.Names[0]
-		text, err := s.normalize(s.Tag.Get("default"))
-		if err != nil {
-			panic(fmt.Sprintf("settings: default of %s: expected %v", name, err))
+		f := &field{Setting: s, value: reflect.ValueOf(spec).Elem().FieldByName(s.Name)}
+		if err := f.set(s.Tag.Get("default")); err != nil {
+			panic(fmt.Sprintf("settings: default of %s: expected %v", s.Names[0], err))
 		}
-		if v, ok := s.find(env, prefix, lowerCase); ok {
-			used[name] = v
-			if value, err := s.normalize(v.Value); err != nil {
-				invalid = append(invalid, NewError(v.Name, v.Value, err.Error()))
-			} else {
-				text = value
-			}
+		f.variable, _ = s.find(env, prefix, lowerCase)
+		fields = append(fields, f)
+	}
+	return fields
+}
+
+// Decode keeps its error, because envconfig would stop at the first, and a user should see all mistakes at once.
+func (f *field) Decode(text string) error {
+	if text != "" && f.err == nil {
+		f.err = f.set(text)
+	}
+	return nil
+}
+
+func results(fields []*field) (used map[string]Variable, invalid []*Error) {
+	used = map[string]Variable{}
+	for _, f := range fields {
+		if f.variable.Name != "" {
+			used[f.Names[0]] = f.variable
 		}
-		set(s, text)
+		if f.err != nil {
+			invalid = append(invalid, NewError(f.variable.Name, f.variable.Value, f.err.Error()))
+		}
 	}
 	return used, invalid
-}
-
-// setField stores a result of normalize, which is always valid.
-func setField(field reflect.Value, text string) {
-	switch v := field.Addr().Interface().(type) {
-	case encoding.TextUnmarshaler:
-		_ = v.UnmarshalText([]byte(text))
-	case *bool:
-		*v = text == "true"
-	case *time.Duration:
-		*v, _ = time.ParseDuration(text)
-	default:
-		if field.Kind() == reflect.String {
-			field.SetString(text)
-		} else {
-			n, _ := strconv.ParseInt(text, 10, 64)
-			field.SetInt(n)
-		}
-	}
 }
 
 // find returns the first variable that is set. For a bool with two names, this is the first
@@ -184,44 +188,47 @@ func isServiceLink(v Variable) bool {
 	return ok && strings.HasSuffix(v.Name, "_PORT") && slices.Contains([]string{"tcp", "udp", "sctp"}, protocol)
 }
 
-// normalize checks a value and returns it in the form that envconfig reads. "" becomes the
-// zero value. The error describes valid values.
-func (s *Setting) normalize(text string) (string, error) {
+var errZeroByte = errors.New("text without a zero byte")
+
+// set stores a value if it is valid. "" is the zero value. The error describes valid values.
+func (f *field) set(text string) error {
 	if strings.ContainsRune(text, 0) {
-		return "", errors.New("text without a zero byte")
+		return errZeroByte
 	}
-	if n, err := strconv.Atoi(text); err == nil && s.Type.Kind() == reflect.Int {
+	if n, err := strconv.Atoi(text); err == nil && f.Type.Kind() == reflect.Int {
 		text = strconv.Itoa(n) // for oneof: 03 is 3
 	}
-	if words := s.Tag.Get("oneof"); words != "" && !slices.Contains(strings.Split(words, ","), text) {
-		return "", errors.New("one of " + strings.ReplaceAll(words, ",", ", "))
+	if words := f.Tag.Get("oneof"); words != "" && !slices.Contains(strings.Split(words, ","), text) {
+		return errors.New("one of " + strings.ReplaceAll(words, ",", ", "))
 	}
-	switch v := reflect.New(s.Type).Interface().(type) {
-	case encoding.TextUnmarshaler:
-		return text, v.UnmarshalText([]byte(text))
-	case *bool:
+	parsed := reflect.New(f.Type)
+	if unmarshaler, ok := parsed.Interface().(encoding.TextUnmarshaler); ok {
+		err := unmarshaler.UnmarshalText([]byte(text))
+		if err == nil {
+			f.value.Set(parsed.Elem())
+		}
+		return err
+	}
+	switch f.Type.Kind() {
+	case reflect.String:
+		f.value.SetString(text)
+	case reflect.Bool:
 		isTrue, ok := spelling.ParseBool(text)
 		if !ok && text != "" {
-			return "", errors.New("true or false, yes or no, on or off")
+			return errors.New("true or false, yes or no, on or off")
 		}
-		return strconv.FormatBool(isTrue), nil
-	}
-	if s.Type.Kind() == reflect.String {
-		return text, nil
-	}
-	n, err := s.parseNumber(text)
-	if err != nil {
-		return "", err
-	}
-	if text != "" {
-		if err := s.checkRange(n); err != nil {
-			return "", err
+		f.value.SetBool(isTrue)
+	default:
+		n, err := f.parseNumber(text)
+		if err == nil && text != "" {
+			err = f.checkRange(n)
 		}
+		if err != nil {
+			return err
+		}
+		f.value.SetInt(n)
 	}
-	if s.Type == reflect.TypeFor[time.Duration]() {
-		return time.Duration(n).String(), nil
-	}
-	return strconv.FormatInt(n, 10), nil
+	return nil
 }
 
 // parseNumber parses a duration (in nanoseconds), an int64 (a number of bytes) or an int.
