@@ -145,7 +145,7 @@ func beginsApart(table []sampleRow) bool {
 
 var (
 	datePattern        = regexp.MustCompile(`\d{4}`)
-	numberStartPattern = regexp.MustCompile(`^\s*[-+.]?\d`)
+	numberStartPattern = regexp.MustCompile(`^\s*[-+]?\.?\d`)
 )
 
 // hasStyleOfTitle looks for signs that need no column of numbers.

@@ -68,6 +68,7 @@ func TestHeaderInDoubtIsRefused(t *testing.T) {
 		"2024-01-01,Rome\n2024-01-02,Oslo":                                                 "--columns",
 		"1.0e+00,2.5e-01\n2.0e+00,3.5e-01":                                                 "--columns",
 		"+49 30 1234\n+49 40 5678":                                                         "--columns",
+		"-.5,-.6\n.1,-.2":                                                                  "--columns",
 		"1,Al\n2,Bo":                                                                       "--columns",
 	} {
 		checkFile(t, "table", input, FormatCSV, "!"+want)
