@@ -21,12 +21,14 @@ func externallyScaled(e *evaluation) choice {
 	return headline(e.present, ReasonExternallyScaled, format.Replicas(e.present)+", set by another autoscaler")
 }
 
-// withoutLoad keeps the replicas while the load is unknown, or raises them to the minimum.
+// withoutLoad keeps the replicas while the load is unknown, or raises them to the minimum. All of them may be needed.
 func withoutLoad(e *evaluation) choice {
+	c := choice{reason: ReasonNoData}.raise(e.present, "because no replica reports its load")
 	if e.present < e.out.Min {
-		return headline(e.out.Min, ReasonReplicaBounds, format.Replicas(e.out.Min)+", the minimum; no replica reports its load")
+		c = headline(e.out.Min, ReasonReplicaBounds, format.Replicas(e.out.Min)+", the minimum; no replica reports its load")
 	}
-	return choice{reason: ReasonNoData}.raise(e.present, "because no replica reports its load")
+	c.needed = e.present
+	return c
 }
 
 // keepAtStart keeps the replicas of SlimFaas/ReplicasAtStart whatever the load, until the function has been idle for its

@@ -17,7 +17,7 @@ import (
 var allReasons = []Reason{
 	ReasonLoad, ReasonPanic, ReasonReplicaBounds, ReasonIdle, ReasonWake, ReasonSchedule, ReasonLostNode, ReasonUnhealthyPod,
 	ReasonSteady, ReasonAtZero, ReasonNoData, ReasonExternallyScaled, ReasonFixedReplicas, ReasonStopped, ReasonZeroBlocked,
-	ReasonNotAllPodsRead, ReasonPodMetricsMissing, ReasonPeerUnreachable, ReasonUnready,
+	ReasonNotAllPodsRead, ReasonPodMetricsMissing, ReasonPeerUnreachable, ReasonUnready, ReasonOldVersion, ReasonCallsRunning,
 }
 
 // source returns the random numbers that a test case is made of.
@@ -118,6 +118,7 @@ func checkRandomLoad(t *testing.T, r source, ticks int, seen map[Reason]int) {
 	losesNodes := spec.Max%4 == 0
 	now, replicas := noon, r.IntN(3)*r.IntN(6)
 	var s State
+	k := deployment{hasCalls: r.IntN(3) == 0}
 	defer func() {
 		if t.Failed() {
 			t.Logf("spec %+v", *spec)
@@ -137,6 +138,8 @@ func checkRandomLoad(t *testing.T, r source, ticks int, seen map[Reason]int) {
 		if r.IntN(60) == 0 {
 			spec.Max = spec.Min + r.IntN(30)
 		}
+		k.scale(replicas, ScaleDown{}, true)
+		k.advance(r)
 		d := randomDemand(r, now, replicas)
 		if quiet--; quiet > 0 {
 			d = Demand{Replicas: d.Replicas, Started: d.Started, LoadKnown: d.LoadKnown, Complete: d.Complete, PeersRead: d.PeersRead, UnreadPods: d.UnreadPods, UnreadyBusy: d.UnreadyBusy, Created: noon}
@@ -150,47 +153,55 @@ func checkRandomLoad(t *testing.T, r source, ticks int, seen map[Reason]int) {
 		if spec.Max%3 == 0 && tick%70 > 40 {
 			d.Unhealthy, d.FixedOrder = min(tick/5%3, (d.Replicas-d.Lost)/2), spec.Max%2 == 0
 		}
+		k.describe(r, &d)
 		if d.active() {
 			idle = 0
 		}
-		got, _, next := Decide(now, spec, &d, s)
-		for _, violation := range append(violations(spec, &d, got, idle, next.replacements.replicas > 0), summaryViolations(got)...) {
-			t.Fatalf("tick %d: %s\nspec %+v\ndemand %+v\ndecision %+v\n%s", tick, violation, *spec, d, got, got.Explain())
-		}
+		got, plan, next := Decide(now, spec, &d, s)
+		broken := append(violations(spec, &d, got, idle, next.replacements.replicas > 0), summaryViolations(got)...)
 		checkDeterministic(t, arguments{now, spec, &d, s}, got, next)
 		checkMonotonic(t, r, arguments{now, spec, &d, s}, got)
 		s = next
 		seen[got.Reason]++
 		if r.IntN(8) > 0 { // else the write failed
 			replicas = got.Replicas
+			broken = append(broken, k.apply(spec, &d, got, plan)...)
+		}
+		if len(broken) > 0 {
+			t.Fatalf("tick %d: %q\ndemand %+v\ndecision %+v\n%s", tick, broken, d, got, got.Explain())
 		}
 	}
 }
 
+// ruleList has the names of rules that do not hold.
+type ruleList []string
+
+func (l *ruleList) check(name string, holds bool) {
+	if !holds {
+		*l = append(*l, name)
+	}
+}
+
 // violations returns the rules that a decision violates. spare: some replicas are lost, unhealthy or extra.
-func violations(spec *function.Spec, d *Demand, got Decision, idle time.Duration, spare bool) []string {
+func violations(spec *function.Spec, d *Demand, got Decision, idle time.Duration, spare bool) (broken ruleList) {
 	least := max(1, spec.Min)
 	complete := d.Complete && d.PeersRead && d.UnreadPods == 0 && !d.UnreadyBusy
 	known := d.LoadKnown && !d.ExternallyScaled && !d.Fixed
 	toZero := got.Replicas == 0 && d.Replicas > 0
 	changes := slices.Contains(allReasons[:8], got.Reason)
-	var broken []string
-	rule := func(name string, holds bool) {
-		if !holds {
-			broken = append(broken, name)
-		}
-	}
+	mustWait := spare || d.Pods.OldVersion != nil || d.Pods.MayCutCalls
+	rule := broken.check
 	rule("the reason is one of Reasons", slices.Contains(allReasons, got.Reason))
 	rule("the reason shows whether replicas change", changes == got.ChangesReplicas() || spec.Stopped)
 	rule("not below min", spec.Stopped || got.Replicas >= least || got.Wanted == 0 && (spec.ScaleToZero || d.Replicas == 0) || d.ExternallyScaled || d.Fixed)
-	rule("not above max", got.Replicas <= max(least, spec.Max) || got.Replicas == d.Replicas && (!known || !complete) || spare && got.Replicas <= d.Replicas)
+	rule("not above max", got.Replicas <= max(least, spec.Max) || got.Replicas == d.Replicas && (!known || !complete) || mustWait && got.Replicas <= d.Replicas)
 	rule("not to zero with requests", spec.Stopped || !toZero || !d.active())
 	rule("to zero only after the idle time", spec.Stopped || !toZero || spec.ScaleToZero && !d.Fixed && idle >= got.IdleAfter && got.Idle >= got.IdleAfter)
 	rule("not down without complete data", spec.Stopped || got.Replicas >= d.Replicas || complete)
 	rule("not down in panic mode", got.Replicas >= d.Replicas || !got.InPanicMode || toZero || d.Replicas > spec.Max || spare)
 	rule("not below half", got.Replicas >= d.Started/2 || got.Replicas >= min(d.Replicas, spec.Max) || toZero || got.Replicas == spec.Max || spare)
 	rule("externally scaled: only to and from zero", !d.ExternallyScaled || !got.ChangesReplicas() || got.Replicas == 0 || d.Replicas == 0)
-	rule("stopped: at zero", !spec.Stopped || d.Fixed || got.Replicas == 0)
+	rule("stopped: at zero", !spec.Stopped || d.Fixed || got.Replicas == 0 || d.Pods.MayCutCalls && d.Open > 0)
 	rule("fixed: no change", !d.Fixed || !got.ChangesReplicas())
 	rule("without data only up to min", d.LoadKnown || got.Replicas == d.Replicas || got.Replicas == 0 || got.Replicas == least || d.Replicas == 0 || spare)
 	rule("not down to the lost pods", got.Replicas >= d.Replicas || toZero || got.Replicas >= least+d.Lost)
