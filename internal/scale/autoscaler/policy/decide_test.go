@@ -339,12 +339,9 @@ func TestNoData(t *testing.T) {
 	s.want(6, ReasonReplicaBounds)
 }
 
-// TestMaxStep: one decision at most halves the started pods, or multiplies them by
-// 1000.
+// TestMaxStep: one decision at most halves the started pods.
 func TestMaxStep(t *testing.T) {
-	spec := target10()
-	spec.Max = 5000
-	s := steadySimulation(t, spec, 9, 90)
+	s := steadySimulation(t, target10(), 9, 90)
 	s.d.Running = 0
 	for range 59 {
 		s.decide(time.Second)
@@ -357,18 +354,6 @@ func TestMaxStep(t *testing.T) {
 	s.d.Started = 30
 	s.decide(time.Second)
 	s.want(1, ReasonSteady)
-	s.d.Started = 1
-	s.d.Running = 1e6
-	s.run(6 * time.Second)
-	s.want(5000, ReasonSteady)
-
-	s = steadySimulation(t, spec, 1, 10)
-	s.d.Running = 1e6
-	s.decide(3 * time.Second)
-	s.want(1000, ReasonPanic)
-	s.d.Running = math.MaxFloat64
-	s.decide(3 * time.Second)
-	s.want(1000, ReasonPanic)
 }
 
 // TestDownWindow: replicas are not reduced below the highest number wanted within it.

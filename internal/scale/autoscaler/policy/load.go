@@ -17,8 +17,6 @@ const (
 	PanicWindow = StableWindow / 10
 	// Panic mode begins when the load of the panic window needs panicThreshold times the started pods.
 	panicThreshold = 2
-	// One decision scales up to at most maxScaleUpRate times the started pods.
-	maxScaleUpRate = 1000
 )
 
 const (
@@ -89,14 +87,9 @@ func (d *Decision) panicReplicas() int  { return d.replicasWith(d.Panic, d.extra
 // ReplicasForCurrentLoad is how many replicas the present load needs, regardless of the windows and the limits.
 func (d *Decision) ReplicasForCurrentLoad() int { return d.replicasWith(d.Load, d.extra.now) }
 
-// limitGrowth applies maxScaleUpRate.
-func limitGrowth(e *evaluation, replicas int) int {
-	return min(replicas, maxScaleUpRate*max(1, e.Started))
-}
-
 // forStableLoad chooses the replicas for the mean load of the stable window.
 func forStableLoad(e *evaluation) choice {
-	replicas := limitGrowth(e, e.out.stableReplicas())
+	replicas := e.out.stableReplicas()
 	return choice{replicas: replicas, reason: ReasonLoad, needed: replicas}
 }
 
@@ -128,7 +121,7 @@ func (p *panicMode) apply(e *evaluation, c choice) choice {
 		return c
 	}
 	e.out.InPanicMode = true
-	forLoad := max(c.replicas, limitGrowth(e, forPanic))
+	forLoad := max(c.replicas, forPanic)
 	p.replicas = max(p.replicas, e.present, forLoad)
 	c = choice{replicas: p.replicas, reason: ReasonPanic, needed: p.replicas}
 	if p.replicas <= max(forLoad, e.out.Min) {

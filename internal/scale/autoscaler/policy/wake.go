@@ -51,7 +51,7 @@ func (w *wake) choose(e *evaluation) choice {
 	switch {
 	case w.requested && e.at-w.requestedAt >= FallbackWakeDelay:
 		if !e.ExternallyScaled {
-			replicas = min(max(replicas, min(e.out.panicReplicas(), maxScaleUpRate)), e.out.Max)
+			replicas = min(max(replicas, e.out.panicReplicas()), e.out.Max)
 		}
 		return start(replicas, ReasonWake, " for waiting requests")
 	case e.spec.WorkingHours.Include(e.now):
