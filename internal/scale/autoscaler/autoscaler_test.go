@@ -634,9 +634,9 @@ func TestBacklogWakes(t *testing.T) {
 		change func(*function.Spec)
 		want   string
 	}{
-		"capacity":          {func(*function.Spec) {}, "0>8"},
-		"queue":             {func(s *function.Spec) { s.Type = function.ScaleTypeQueue }, "0>8"},
-		"rps":               {func(s *function.Spec) { s.Type = function.ScaleTypeRPS }, "0>1"},
+		"capacity":          {func(*function.Spec) {}, "0>1 1>8"},
+		"queue":             {func(s *function.Spec) { s.Type = function.ScaleTypeQueue }, "0>1 1>8"},
+		"rps":               {func(s *function.Spec) { s.Type = function.ScaleTypeRPS }, "0>1 1>2"},
 		"async-concurrency": {func(s *function.Spec) { s.AsyncConcurrency = 1 }, "0>1"},
 		"at-start":          {func(s *function.Spec) { s.Type, s.AtStart = function.ScaleTypeCPU, 3 }, "0>3"},
 	} {
@@ -655,10 +655,9 @@ func TestBacklogWakes(t *testing.T) {
 						t.Fatalf("not the leader, but wrote %s", c.written())
 					}
 					c.leading.Store(true)
-					wait(time.Second + policy.FallbackWakeDelay)
-					first, _, _ := strings.Cut(c.written(), " ")
-					if first != row.want {
-						t.Errorf("wrote %q, want %s first", c.written(), row.want)
+					wait(2*TickInterval + policy.FallbackWakeDelay)
+					if c.written() != row.want {
+						t.Errorf("wrote %q, want %s", c.written(), row.want)
 					}
 					e := explain(a, c)
 					if len(e.Changes) == 0 || e.Changes[len(e.Changes)-1].Reason != policy.ReasonWake {

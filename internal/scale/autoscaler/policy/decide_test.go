@@ -776,7 +776,9 @@ func TestLostWake(t *testing.T) {
 	s.run(FallbackWakeDelay)
 	s.want(0, ReasonAtZero)
 	s.step(time.Second)
-	s.want(4, ReasonWake)
+	s.want(1, ReasonWake)
+	s.step(time.Second)
+	s.want(4, ReasonPanic)
 
 	s = newSimulation(t, zeroAfter10m(), 0)
 	s.d.LoadKnown, s.d.Waiting = false, 3

@@ -50,9 +50,6 @@ func (w *wake) choose(e *evaluation) choice {
 	hasNotRun := e.NeverScaled || w.stopped
 	switch {
 	case w.requested && e.at-w.requestedAt >= FallbackWakeDelay:
-		if !e.ExternallyScaled {
-			replicas = min(max(replicas, e.out.panicReplicas()), e.out.Max)
-		}
 		return start(replicas, ReasonWake, " for waiting requests")
 	case e.spec.WorkingHours.Include(e.now):
 		return start(replicas, ReasonSchedule, " for the working hours")
