@@ -103,11 +103,12 @@ func faasCLIRelease(t *testing.T) *release {
 var sharedFaasCLIRelease *release
 
 // useLocalImage prevents that the node, which has no registry, pulls the image of a function that
-// faas-cli has created.
+// faas-cli has created. It waits for the new pod, because requests fail at once while the first one cannot start.
 func useLocalImage(t *testing.T, r *release, name string) {
 	t.Helper()
 	r.c.k(t, "-n", r.namespace, "patch", "deployment", name, "--type=json", "-p",
 		`[{"op":"add","path":"/spec/template/spec/containers/0/imagePullPolicy","value":"Never"}]`)
+	r.c.k(t, "-n", r.namespace, "rollout", "status", "deployment", name, "--timeout", waitTimeout.String())
 }
 
 // OpenFaaS's faas-cli can deploy, list, describe, invoke and remove functions, manage secrets
