@@ -55,7 +55,7 @@ func TestOOMKillIsNamedAfterTheRestart(t *testing.T) {
 			}
 			defer response.Body.Close()
 			return io.ReadAll(response.Body)
-		}, append(remedy, `"problem":"Pod f-`, `"label":"Out of memory"`)...)
+		}, append(remedy, `"trouble":"Out of memory"`, `"label":"Out of memory","text":"Pod f-`)...)
 	}
 	shows("exactly one Event", func() ([]byte, error) {
 		events, err := r.c.kubectl("", "-n", r.namespace, "get", "events", "--field-selector", "reason=OutOfMemory,involvedObject.name=f",
