@@ -29,7 +29,10 @@ func (c *cluster) measurer() func(gateway fleet.Demand) policy.Demand {
 
 // measureOnce returns the Demand of a first evaluation that reads all pods.
 func (c *cluster) measureOnce(a *Autoscaler) policy.Demand {
-	in := measure.Input{Entry: c.entry(), Gateways: a.demandByFunction()[c.fn.Ref.String()]}
+	in := measure.Input{Entry: c.entry()}
+	for _, demand := range c.localDemand().Functions {
+		in.Gateways = append(in.Gateways, measure.GatewayDemand{Demand: &demand})
+	}
 	return a.meter.ReadAll(c.t.Context(), a.meter.Read(c.t.Context(), time.Now(), in, nil)).Demand
 }
 
