@@ -80,7 +80,7 @@ func (r *replica) awaitProcessSlot() (acquired bool) {
 	p := r.workload.provider
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	for r.awaitsBuild() || r.blockingReplica() != nil {
+	for r.blockingReplica() != nil {
 		p.changed.Wait()
 	}
 	if !r.stopping {

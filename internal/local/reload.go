@@ -121,9 +121,7 @@ func (p *Provider) redefine(w *workload, d *functionDefinition) {
 			w.resize(0) // the next request starts it
 		}
 	}
-	if w.def.source.Building {
-		w.redefineWaitingReplicas(d)
-	} else if !d.sameProcess(w.def) {
+	if !d.sameProcess(w.def) {
 		w.newVersion = newVersion{pending: true}
 		w.revision++
 		w.revisionFirstLine = w.history.nextLine()

@@ -389,9 +389,7 @@ func (r *replica) pod() function.Pod {
 		Stopping: r.stopping, BusyReason: r.work, Ready: r.ports != nil && !r.stopping, LastExit: r.lastExit, Exit: r.exit, Crashes: r.crashes, Message: r.sleep.message,
 		CrashLoop: r.crashLoop,
 	}
-	if r.awaitsBuild() {
-		pod.Reason, pod.Message = "Building", "it starts when weir up has built the function"
-	} else if r.reservation != nil && r.reservation.waiting != "" {
+	if r.reservation != nil && r.reservation.waiting != "" {
 		pod.Reason, pod.Message = "WaitingForRoom", r.reservation.waiting
 	} else if r.backOff {
 		pod.Reason, pod.Failure = "BackOff", r.failure

@@ -94,9 +94,6 @@ func (r *stackDefinitions) addFunction(e *stack.Function, namespace string) {
 		r.warnings = append(r.warnings, e.PositionOf("annotations", w.Key).Sprintf("%s: %s", name, w.Text))
 	}
 	switch {
-	case e.Building:
-		d.server = true // it may turn out to be one
-		d.oneCopy = d.runsOnce()
 	case e.URL == "":
 		d.release = findRelease(d.directory)
 		r.readProcessSettings(d, e)

@@ -193,9 +193,6 @@ func (w *workload) publish() {
 	} else if w.holdFrom.After(now) {
 		w.holdFrom = now
 	}
-	if w.def.source.Building {
-		w.holdFrom = w.created.Add(maxFirstBuildHold)
-	}
 	w.fillMemoryStatus(fn)
 	fn.HoldFrom = w.holdFrom
 	if w.failedStart != "" {

@@ -74,13 +74,12 @@ func (l *serverLaunch) buildAndServe(file string) error {
 	defer unlock()
 	project, err := build.New(build.Config{
 		Stack: file, Dir: dir, OwnFiles: l.ownFiles(dir), Output: l.Output, Weir: weirModuleSource(l.Version, l.Commit),
-		Check: local.CheckProcess,
 	})
 	if err != nil {
 		return err
 	}
 	defer project.Close()
-	if err := project.Start(); err != nil {
+	if err := project.Build(context.Background()); err != nil {
 		return err
 	}
 	defer l.useProjectStore(file, project.FunctionNames())()

@@ -34,11 +34,9 @@ type Config struct {
 	Output io.Writer
 	// Weir is the source of this program.
 	Weir WeirModuleSource
-	// Check may be nil. Its error fails the build of a function, which would otherwise make the whole stack invalid.
-	Check func(*stack.Function) error
 }
 
-// Project is a stack file with its handlers and templates. Use New, Start, Watch and Close in this order.
+// Project is a stack file with its handlers and templates. Use New, Build, Watch and Close in this order.
 type Project struct {
 	cfg      Config
 	dir      string // the absolute directory of the stack file
@@ -46,8 +44,6 @@ type Project struct {
 	noted    sync.Map // functions and built-in templates that have been printed
 	// changed means that Load has a new result.
 	changed chan struct{}
-	// cancelFirstBuilds ends the builds of Start.
-	cancelFirstBuilds func()
 
 	reading sync.Mutex
 	reader  stack.Reader
@@ -74,8 +70,7 @@ func New(cfg Config) (*Project, error) {
 	}
 	p := &Project{
 		cfg: cfg, dir: filepath.Dir(path), functions: map[string]*projectFunction{}, changed: make(chan struct{}, 1),
-		reader:            stack.Reader{Path: cfg.Stack, Options: stack.Options{LookupEnv: os.LookupEnv}},
-		cancelFirstBuilds: func() {},
+		reader: stack.Reader{Path: cfg.Stack, Options: stack.Options{LookupEnv: os.LookupEnv}},
 	}
 	p.notifier = sources.NewNotifier(func(message string) { p.printPrefixed("weir up", message) })
 	return p, nil
@@ -83,35 +78,21 @@ func New(cfg Config) (*Project, error) {
 
 // Close deletes the builds, so nothing may run from them any more.
 func (p *Project) Close() {
-	p.cancelFirstBuilds()
-	for _, f := range p.allFunctions() {
-		f.firstBuild.Wait()
-	}
 	p.notifier.Close()
 	_ = removeAllBuilds(p.cfg.Dir) // New tries again
 }
 
-// Start reads the stack file, and begins to build all functions. It returns when one of them can run, or when all
-// have failed, whose errors it prints. An error means that the stack file is invalid.
-func (p *Project) Start() error {
+// Build reads the stack file, and builds all functions whose sources or settings have changed. If a function fails,
+// Build prints the error. An error means that the stack file is invalid; then nothing changes.
+func (p *Project) Build(ctx context.Context) error {
 	if err := p.readStack(); err != nil {
 		return err
 	}
-	ctx, cancel := context.WithCancel(context.Background())
-	p.cancelFirstBuilds = cancel
-	functions := p.allFunctions()
-	succeeded := make(chan bool, len(functions))
-	for _, f := range functions {
-		f.firstBuild.Go(func() {
-			f.update(ctx, false)
-			succeeded <- !f.hasFailed()
-		})
+	var building sync.WaitGroup
+	for _, f := range p.allFunctions() {
+		building.Go(func() { f.update(ctx, false) })
 	}
-	for range functions {
-		if <-succeeded {
-			break
-		}
-	}
+	building.Wait()
 	select {
 	case <-p.changed: // the caller loads this result itself
 	default:
@@ -120,7 +101,7 @@ func (p *Project) Start() error {
 }
 
 // Load returns the last successful build of each function with its present labels and annotations, and the error of a
-// later stack file. Call it after Start.
+// later stack file. Call it after a successful Build.
 func (p *Project) Load() (*stack.File, error) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -129,14 +110,14 @@ func (p *Project) Load() (*stack.File, error) {
 		f := p.functions[e.Name]
 		if runnable := f.runnable(); runnable != nil {
 			result.Functions = append(result.Functions, runnable)
-		} else {
+		} else if f.failure != "" {
 			result.Unbuilt = append(result.Unbuilt, &stack.Function{Name: e.Name, Namespace: e.Namespace, BuildError: f.failure})
 		}
 	}
 	return result, p.rejected
 }
 
-// FunctionNames returns the names in the stack file, also of functions that could not be built. Call it after Start.
+// FunctionNames returns the names in the stack file, also of functions that could not be built. Call it after a successful Build.
 func (p *Project) FunctionNames() (names []string) {
 	p.mu.Lock()
 	defer p.mu.Unlock()

@@ -42,17 +42,6 @@ func buildStack(t *testing.T, functions string) (stack, output string) {
 	return buildProject(t, sources)
 }
 
-// buildAll reads the stack file, and waits for all builds that are due.
-func (p *Project) buildAll(ctx context.Context) error {
-	if err := p.readStack(); err != nil {
-		return err
-	}
-	for _, f := range p.allFunctions() {
-		f.update(ctx, false)
-	}
-	return nil
-}
-
 // buildProject builds the project in sources. It returns the new stack and the output.
 func buildProject(t *testing.T, sources string) (stack, output string) {
 	t.Helper()
@@ -63,7 +52,7 @@ func buildProject(t *testing.T, sources string) (stack, output string) {
 		t.Fatal(err)
 	}
 	t.Cleanup(p.Close)
-	if err := p.buildAll(context.Background()); err != nil {
+	if err := p.Build(context.Background()); err != nil {
 		return "", err.Error()
 	}
 	file, err := p.Load()

@@ -8,7 +8,6 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
-	"sync"
 	"time"
 
 	"github.com/weir-run/weir/internal/local/sources"
@@ -23,8 +22,6 @@ type projectFunction struct {
 	project *Project
 	name    string
 	watcher *sources.Watcher
-	// firstBuild has the update that Project.Start begins.
-	firstBuild sync.WaitGroup
 
 	// The Project's mu guards these fields.
 	wanted  *stack.Function // the entry in the stack file, or nil if it was removed
@@ -57,18 +54,13 @@ func (f *projectFunction) want(e *stack.Function) {
 	f.watcher.Hurry()
 }
 
-// runnable returns what the provider is to run, or nil if all builds have failed. The caller holds the Project's mu.
+// runnable returns what the provider is to run, or nil if there is no build yet. The caller holds the Project's mu.
 func (f *projectFunction) runnable() *stack.Function {
 	if !needsBuild(f.wanted) {
 		return f.wanted.Clone()
 	}
-	if f.built == nil && f.failure != "" {
-		return nil
-	}
 	if f.built == nil {
-		e := f.wanted.Clone()
-		e.Building = true
-		return e
+		return nil
 	}
 	e := f.built.Clone()
 	e.Position, e.Keys = f.wanted.Position, f.wanted.Keys // lines move without a new build
@@ -79,7 +71,6 @@ func (f *projectFunction) runnable() *stack.Function {
 
 // follow builds the function after each change, until ctx is done.
 func (f *projectFunction) follow(ctx context.Context) {
-	f.firstBuild.Wait()
 	for f.watcher.Wait(ctx) {
 		f.update(ctx, true)
 	}
@@ -110,12 +101,6 @@ func (f *projectFunction) update(ctx context.Context, waitForRest bool) {
 		f.build(ctx, e, listing, extra)
 	}
 	f.applyAllLabels(e)
-}
-
-func (f *projectFunction) hasFailed() bool {
-	f.project.mu.Lock()
-	defer f.project.mu.Unlock()
-	return f.failure != ""
 }
 
 func (f *projectFunction) isOutdated(e *stack.Function) bool {
@@ -223,9 +208,6 @@ func (f *projectFunction) buildFiles(ctx context.Context, e *stack.Function, lis
 	copier := &sources.Copier{Listing: listing, Previous: f.copies, Made: sources.Copies{}}
 	b := &builder{project: f.project, name: f.name, dir: dir, entry: e, copier: copier}
 	err = b.build(ctx, extra)
-	if check := f.project.cfg.Check; err == nil && check != nil {
-		err = check(e)
-	}
 	for _, message := range slices.Concat(listing.Skipped, copier.Skipped) {
 		f.note(message)
 	}

@@ -60,7 +60,7 @@ func TestGoHandlerModules(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			if err := p.buildAll(context.Background()); err != nil {
+			if err := p.Build(context.Background()); err != nil {
 				t.Fatal(err)
 			}
 			_, messages, _ := strings.Cut(output.String(), "\n") // after the name of the template

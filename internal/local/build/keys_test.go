@@ -36,7 +36,7 @@ func (p keyedProject) setKey(key string) {
 
 func (p keyedProject) buildWithKey(key string) *stack.Function {
 	p.setKey(key)
-	if err := p.buildAll(p.t.Context()); err != nil {
+	if err := p.Build(p.t.Context()); err != nil {
 		p.t.Fatal(err)
 	}
 	file, _ := p.Load()
@@ -110,10 +110,10 @@ func TestOldVersionStaysClosedUntilThePublicOneIsBuilt(t *testing.T) {
 	}
 	p.Refresh()
 	check("before the build", "second")
-	_ = p.buildAll(t.Context())
+	_ = p.Build(t.Context())
 	check("after a failed build", "second")
 	write(t, p.dir, "public/Dockerfile", shellDockerfile)
-	_ = p.buildAll(t.Context())
+	_ = p.Build(t.Context())
 	check("after the build", "")
 }
 
@@ -140,7 +140,7 @@ func TestPrivatePathStaysPrivateWhileTheBuildFails(t *testing.T) {
 		{"app", "Private:/debug", "Private:/debug"},
 	} {
 		write(t, p.dir, "stack.yaml", "functions: {app: {lang: dockerfile, handler: "+step.handler+", annotations: {"+key+": '"+step.paths+"'}}}")
-		if err := p.buildAll(t.Context()); err != nil || p.loaded(0).Annotations[key] != step.want {
+		if err := p.Build(t.Context()); err != nil || p.loaded(0).Annotations[key] != step.want {
 			t.Errorf("%+v: got %v, %v", step, p.loaded(0).Annotations, err)
 		}
 	}

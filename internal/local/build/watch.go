@@ -30,7 +30,6 @@ type Server interface {
 func (p *Project) Watch(ctx context.Context, server Server) {
 	var running sync.WaitGroup
 	defer running.Wait()
-	defer p.cancelFirstBuilds()
 	running.Go(func() { p.prune(ctx, server.DirectoriesInUse) })
 	followed := map[*projectFunction]bool{}
 	var edits debouncer

@@ -30,7 +30,7 @@ func TestWatchWaitsForRestOfFile(t *testing.T) {
 		defer stop()
 		p, err := New(Config{Stack: filepath.Join(sources, "stack.yaml"), Dir: dir, Output: io.Discard})
 		if err == nil {
-			err = p.Start()
+			err = p.Build(ctx)
 		}
 		if err != nil {
 			t.Fatal(err)

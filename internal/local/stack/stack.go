@@ -62,8 +62,6 @@ type Function struct {
 	BuildPort bool
 	// BuildError is why the latest build has failed, or "". The other fields then describe an earlier build.
 	BuildError string
-	// Building is true until the first build has ended. The function then lacks all that its template adds.
-	Building bool
 
 	// The other settings are for clusters.
 	Image                  string

@@ -36,7 +36,6 @@ func TestFaultLastsUntilAReplicaWorks(t *testing.T) {
 		},
 		"woken after a failure":  {{pod: noImage, want: fleet.FaultCannotStart}, {zero: true, want: fleet.FaultCannotStart}, {want: fleet.FaultCannotStart}, {ready: true}},
 		"repaired while at zero": {{pod: noImage, want: fleet.FaultCannotStart}, {zero: true, want: fleet.FaultCannotStart}, {zero: true, revision: "2"}},
-		"first build":            {{pod: function.Pod{Reason: "Building"}, lasts: time.Minute}, {ready: true}},
 		"late volume":            {{pod: function.Pod{Reason: "FailedMount", Pending: true}, want: fleet.FaultDown}, {}},
 		"new node":               {{pod: noNode, lasts: 3 * time.Minute}, {ready: true}},
 		"no node":                {{pod: noNode, lasts: 11 * time.Minute, want: fleet.FaultNoNode}},

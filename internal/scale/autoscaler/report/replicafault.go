@@ -27,7 +27,7 @@ const (
 // passingReasons are those of replicas that start, or start again, without anybody's help.
 var passingReasons = []string{
 	"", "ContainerCreating", "PodInitializing", "SchedulingGated", function.ReasonUnschedulable, "Error", "Completed", "OOMKilled", "CrashLoopBackOff",
-	"Building", "WaitingForRoom", "WaitingForOldReplica", "WaitingForPort", "NotListening", "NotReady", "BackOff",
+	"WaitingForRoom", "WaitingForOldReplica", "WaitingForPort", "NotListening", "NotReady", "BackOff",
 }
 
 func newFault(kind fleet.FaultKind, exit *function.ProcessExit, texts ...string) *fleet.Fault {
