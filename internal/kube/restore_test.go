@@ -109,13 +109,15 @@ func TestRolloutPreventsZero(t *testing.T) {
 				return fn.ZeroBlocker.String() == "" && len(fn.Pods) == 1 && fn.Pods[0].Ready
 			}
 			eventually(t, "a complete rollout", free)
+			oldRevision := l.function(t, ref).Revision
 			p.patch(t, "f", broken)
+			// The new pod can appear before the controller names its revision in the workload.
 			eventually(t, "the new version", func() bool {
 				seen, _ := l.cache.latestTarget(ref)
 				meta, _ := p.get(t, "f")
 				fn := l.function(t, ref)
 				hasNewPod := slices.ContainsFunc(fn.Pods, func(pod function.Pod) bool { return !pod.Ready && !pod.Stopping })
-				return seen.version == meta.ResourceVersion && (hasNewPod || name == "OnDelete")
+				return seen.version == meta.ResourceVersion && fn.Revision != oldRevision && (hasNewPod || name == "OnDelete")
 			})
 			if !l.function(t, ref).ZeroBlocker.Blocks() {
 				t.Error("it may be scaled to zero during a failed rollout")
