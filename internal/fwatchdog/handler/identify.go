@@ -72,6 +72,10 @@ func identifyPort(ctx context.Context, address netip.AddrPort, dials *proxy.Dial
 		return portNotHTTP
 	case bytes.Contains(response, []byte("\nServer: Medusa/")): // its page accepts a POST, and so would pass for the application
 		return portSupervisor
+	case isPumaControl(response, "404 Not Found", "Unsupported action"): // without a token, a GET stops the server
+		return portSupervisor
+	case isPumaControl(response, "403 Forbidden", "Invalid auth token"): // an application may say the same, so it remains a last resort
+		return portDebugTool
 	case bytes.Contains(response, []byte("WebSockets request was expected")): // node --inspect
 		return portDebugger
 	case isMetrics(response):
@@ -120,6 +124,11 @@ func fetchResponsePrefix(ctx context.Context, address netip.AddrPort, path strin
 	_ = c.SetReadDeadline(time.Now().Add(identifyBodyTimeout))
 	rest, _ := io.ReadFull(c, response[first:])
 	return response[:first+rest]
+}
+
+// isPumaControl reports whether a response is the error of puma's --control-url with this status and body.
+func isPumaControl(response []byte, status, body string) bool {
+	return bytes.HasPrefix(response, []byte("HTTP/1.1 "+status)) && bytes.HasSuffix(response, []byte("\r\n\r\n"+body))
 }
 
 // isHTTP2Settings reports whether b begins with the SETTINGS frame that an HTTP/2 server sends first.
