@@ -83,9 +83,13 @@ func TestOnlyALocalCallerLooksLocal(t *testing.T) {
 func TestOwnAddressMayChange(t *testing.T) {
 	t.Parallel()
 	skipWithoutOwnNetwork(t)
-	seen, _ := callersSeen(t, "-wrap 3000 --", "HOST=0.0.0.0 upstream_reuse=off CALLERS=192.0.2.2,move,192.0.2.3")
-	if want := []string{"192.0.2.2 192.0.2.2 127.0.0.2", "192.0.2.3 192.0.2.3 127.0.0.2"}; !slices.Equal(seen, want) {
-		t.Errorf("got %q, want %q", seen, want)
+	for _, env := range []string{"upstream_reuse=off", "upstream_reuse=on", "H2=1"} {
+		t.Run(env, func(t *testing.T) {
+			seen, _ := callersSeen(t, "-wrap 3000 --", env+" HOST=0.0.0.0 CALLERS=192.0.2.2,move,192.0.2.3")
+			if want := []string{"192.0.2.2 192.0.2.2 127.0.0.2", "192.0.2.3 192.0.2.3 127.0.0.2"}; !slices.Equal(seen, want) {
+				t.Errorf("got %q, want %q", seen, want)
+			}
+		})
 	}
 }
 

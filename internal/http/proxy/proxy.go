@@ -134,7 +134,8 @@ type Proxy struct {
 	abandoned sync.Map // its keys are the *AbandonedRequest in Wait
 
 	userTimeouts userTimeouts
-	interrupted  atomic.Bool // see MarkUpstreamStopping
+	interrupted  atomic.Bool            // see MarkUpstreamStopping
+	source       atomic.Pointer[source] // nil before the first outside connection, and after its loss
 
 	protocols protocolProbes
 	// The clients for HTTP/2 are nil until they are used.

@@ -4,7 +4,14 @@ import (
 	"context"
 	"net"
 	"net/http"
+	"net/netip"
+	"time"
+
+	"github.com/weir-run/weir/internal/http/socket"
 )
+
+// sourceCheckInterval spares most requests the system calls of checkSource.
+const sourceCheckInterval = 100 * time.Millisecond
 
 // OutsideDialer opens the connections for callers whom the upstream must not take for localhost. These connections
 // carry no other requests, and the others carry none of theirs.
@@ -23,13 +30,53 @@ type route struct {
 	diverted string
 }
 
+// source is the address that the outside connections come from.
+type source struct {
+	addr    netip.Addr
+	checked time.Time // zero before the first check
+}
+
 func (p *Proxy) routeOf(w http.ResponseWriter, r *http.Request) route {
 	if p.Divert != nil {
 		if address := p.Divert(w, r); address != "" {
 			return route{diverted: address}
 		}
 	}
-	return route{outside: p.Outside != nil && p.Outside.IsOutside(r)}
+	if p.Outside == nil || !p.Outside.IsOutside(r) {
+		return route{}
+	}
+	p.checkSource()
+	return route{outside: true}
+}
+
+// checkSource gives up the outside connections if the machine has lost their source address, as a laptop does in another
+// network. The kernel reports no error for them, so a request would wait until TCP gives up.
+func (p *Proxy) checkSource() {
+	s := p.source.Load()
+	if s == nil || time.Since(s.checked) < sourceCheckInterval {
+		return
+	}
+	if socket.IsLostSource(s.addr) {
+		p.replaceSource(nil)
+	} else {
+		p.source.CompareAndSwap(s, &source{addr: s.addr, checked: time.Now()})
+	}
+}
+
+// recordSource takes a new outside connection.
+func (p *Proxy) recordSource(c net.Conn) {
+	local, isTCP := c.LocalAddr().(*net.TCPAddr)
+	if s := p.source.Load(); isTCP && (s == nil || s.addr != local.AddrPort().Addr()) {
+		p.replaceSource(&source{addr: local.AddrPort().Addr()})
+	}
+}
+
+// replaceSource closes the idle connections of the last source. s may be nil.
+func (p *Proxy) replaceSource(s *source) {
+	if old := p.source.Swap(s); old != nil && (s == nil || s.addr != old.addr) {
+		p.pool.closeIdle()
+		closeIdleConnections(p.outsideHTTP2.Swap(nil))
+	}
 }
 
 func (p *Proxy) dialRoute(ctx context.Context, d net.Dialer, via route) (net.Conn, error) {
@@ -38,7 +85,11 @@ func (p *Proxy) dialRoute(ctx context.Context, d net.Dialer, via route) (net.Con
 	case via.diverted != "":
 		address = via.diverted
 	case via.outside:
-		return p.Outside.DialOutside(ctx, d, address)
+		c, err := p.Outside.DialOutside(ctx, d, address)
+		if err == nil {
+			p.recordSource(c)
+		}
+		return c, err
 	}
 	return Dial(ctx, d, network, address)
 }

@@ -1,6 +1,7 @@
 package socket
 
 import (
+	"errors"
 	"net"
 	"net/netip"
 	"strings"
@@ -16,4 +17,14 @@ func IsLoopback(peer string) bool {
 func SetSource(d *net.Dialer, from netip.Addr) {
 	d.LocalAddr = net.TCPAddrFromAddrPort(netip.AddrPortFrom(from, 0))
 	d.Control = func(_, _ string, raw syscall.RawConn) error { return raw.Control(choosePortAtConnect) }
+}
+
+// IsLostSource reports whether this machine can no longer send from an address. It sends nothing, and is false if it cannot tell.
+func IsLostSource(from netip.Addr) bool {
+	const anyPort = 9
+	c, err := net.DialUDP("udp", net.UDPAddrFromAddrPort(netip.AddrPortFrom(from, 0)), net.UDPAddrFromAddrPort(netip.AddrPortFrom(from, anyPort)))
+	if err == nil {
+		_ = c.Close()
+	}
+	return errors.Is(err, syscall.EADDRNOTAVAIL) || errors.Is(err, syscall.ENETUNREACH) // the second with ip_nonlocal_bind
 }
