@@ -16,9 +16,11 @@ var redirectStatuses = []int{
 	http.StatusMovedPermanently, http.StatusFound, http.StatusSeeOther, http.StatusTemporaryRedirect, http.StatusPermanentRedirect,
 }
 
-// followRedirects delivers a request, and follows the redirects that stay within its function. It returns the last response.
+// followRedirects delivers a request, and follows the redirects that stay within its function. It returns the last response,
+// unless that would repeat work that the handler has done. Then it returns the redirect, which fails the call without a retry.
 func followRedirects(r *http.Request, spec *function.Spec, deliver func(*http.Request) Response) Response {
 	response := deliver(r)
+	var afterWork *Response
 	for range maxRedirects {
 		if !slices.Contains(redirectStatuses, response.Status) || isRetried(&spec.Retry, &response) {
 			break
@@ -27,10 +29,16 @@ func followRedirects(r *http.Request, spec *function.Spec, deliver func(*http.Re
 		if !ok || entersPrivatePath(&spec.Access, r.RequestURI, target) {
 			break
 		}
-		took := response.Took
-		r = redirectedRequest(r, response.Status, target)
+		redirect := response
+		if afterWork == nil && hasDoneWork(r, redirect.Status) {
+			afterWork = &redirect
+		}
+		r = redirectedRequest(r, redirect.Status, target)
 		response = deliver(r)
-		response.Took += took
+		response.Took += redirect.Took
+	}
+	if afterWork != nil && (!response.Began || isRetried(&spec.Retry, &response)) {
+		return *afterWork
 	}
 	return response
 }
@@ -60,15 +68,18 @@ func entersPrivatePath(access *function.Access, from, to string) bool {
 	return access.HidesPath(stranger, to) && !access.HidesPath(stranger, from)
 }
 
-// redirectedRequest returns the request that follows a redirect. After 303, or 302 to a POST, the handler has done its work and
-// names a page to fetch. Other redirects repeat the request. That includes 301, because a GET would drop the call's body and
-// still count as a success.
+// hasDoneWork reports whether a redirect only names a page to fetch. Other redirects ask to repeat the request. That includes
+// 301, because a GET would drop the call's body and still count as a success.
+func hasDoneWork(r *http.Request, status int) bool {
+	return status == http.StatusSeeOther || status == http.StatusFound && r.Method == http.MethodPost
+}
+
+// redirectedRequest returns the request that follows a redirect.
 func redirectedRequest(r *http.Request, status int, target string) *http.Request {
 	next := r.Clone(r.Context())
 	next.RequestURI = target
-	isPostAndFound := status == http.StatusFound && r.Method == http.MethodPost
 	switch {
-	case status == http.StatusSeeOther, isPostAndFound:
+	case hasDoneWork(r, status):
 		next.Method = http.MethodGet
 		next.Body, next.GetBody, next.ContentLength = http.NoBody, nil, 0
 		for _, name := range []string{"Content-Encoding", "Content-Length", "Content-Type"} {

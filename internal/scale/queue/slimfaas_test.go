@@ -105,6 +105,37 @@ func TestSlimFaasCallFollowsRedirects(t *testing.T) {
 	}
 }
 
+func TestFailedPageDoesNotRepeatTheCall(t *testing.T) {
+	for name, c := range map[string]struct {
+		status int
+		page   queue.Response
+		posts  int
+	}{
+		"error after 303":     {303, queue.Response{Status: 500}, 1},
+		"rejection after 302": {302, queue.Response{Status: 429, Reason: "queue-full"}, 1},
+		"error after 307":     {307, queue.Response{Status: 500}, 3}, // the handler has not done its work
+	} {
+		t.Run(name, func(t *testing.T) {
+			runTest(t, queuetest.Config{}, func(env *testEnv) {
+				posts := 0
+				env.putFunction(fn, 1, fromSlimFaas).respond = func(r *http.Request) queue.Response {
+					if r.RequestURI == "/page" {
+						return c.page
+					}
+					posts++
+					return queue.Response{Status: c.status, Header: http.Header{"Location": {"/page"}}}
+				}
+				weir := env.start(0, nil)
+				id := weir.submit(fn, nil)
+				env.waitUntilEmpty(time.Minute)
+				if call := weir.getCall(id); posts != c.posts || call.State == storage.StateSucceeded {
+					env.t.Errorf("got %d runs and the call %+v, want %d and a failure", posts, call, c.posts)
+				}
+			})
+		})
+	}
+}
+
 func TestRedirectLoopEnds(t *testing.T) {
 	runTest(t, queuetest.Config{}, func(env *testEnv) {
 		env.putFunction(fn, 1, fromSlimFaas).respond = func(*http.Request) queue.Response {
