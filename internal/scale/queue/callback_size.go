@@ -42,7 +42,11 @@ func (j *job) whyCallbackIsTooLarge(r jobDecision) string {
 	if !isSmallHeader(result.Header) {
 		return fmt.Sprintf("the headers of the response are too large for a callback; keep them below %d KiB and %d lines", maxResultHeader>>10, maxResultLines)
 	}
-	if size, limit := result.EncodedSize(), j.q.maxMessageSize(); size > limit {
+	limit := j.q.cfg.Store.MaxItemSize()
+	if j.q.callbacks.client.ReceiverOf(j.m.Callback).Own { // it becomes a call
+		limit = j.q.maxMessageSize()
+	}
+	if size := result.EncodedSize(); size > limit {
 		return fmt.Sprintf("the callback has %d bytes with its headers, but the store takes only %d; raise max_payload on the NATS servers", size, limit)
 	}
 	return ""

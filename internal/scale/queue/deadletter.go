@@ -36,8 +36,8 @@ type DeadLetter struct {
 // ErrUndecodable: a dead letter cannot be sent again, because its content is not a call.
 var ErrUndecodable = errors.New("the dead letter cannot be read as a call")
 
-// addDeadLetter stores the call as a dead letter. If it is too large, the body of the response is
-// omitted, or a part of a message that cannot be read. If neither result is true, the Queue has ended.
+// addDeadLetter stores the call as a dead letter. If it is too large, the body of the response is omitted, or the end of a message
+// that cannot be read or of a callback that nearly fills an item. If neither result is true, the Queue has ended.
 func (j *job) addDeadLetter(rec *storage.Record) (stored, full bool) {
 	message := j.currentDelivery().Item().Data
 	kept := *rec
@@ -51,8 +51,10 @@ func (j *job) addDeadLetter(rec *storage.Record) (stored, full bool) {
 			kept.LastStderr = ""
 			letter = storage.EncodeDeadLetter(&kept, message)
 		}
-		if over := len(letter) - most; over > 0 {
-			letter = storage.EncodeDeadLetter(&kept, message[:max(0, len(message)-over)])
+		if len(letter) > most {
+			kept.Reason = withCause(kept.Reason, "too large to be kept whole or sent again")
+			room := most - len(storage.EncodeDeadLetter(&kept, nil))
+			letter = storage.EncodeDeadLetter(&kept, message[:max(0, room)])
 		}
 	}
 	lane := j.lane

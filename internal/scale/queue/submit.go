@@ -16,7 +16,7 @@ import (
 // deadLetterOverhead is the size of a dead letter without its message and without the response.
 const deadLetterOverhead = 8 << 10
 
-// maxMessageSize returns how large a call or a callback may be, so that it also fits into a dead letter.
+// maxMessageSize returns how large a call may be, so that it also fits into a dead letter.
 func (q *Queue) maxMessageSize() int { return q.cfg.Store.MaxItemSize() - deadLetterOverhead }
 
 // Submit stores a call, and returns when the store has it. It sets m.Nonce, and m.Accepted if it is
