@@ -1,9 +1,15 @@
 package queue
 
 import (
+	"bytes"
 	"context"
+	"crypto/sha256"
 	"errors"
 	"fmt"
+	"io"
+	"mime"
+	"mime/multipart"
+	"net/textproto"
 
 	"github.com/weir-run/weir/internal/scale/queue/storage"
 )
@@ -26,11 +32,45 @@ func (q *Queue) fingerprintOf(ctx context.Context, m *storage.Message) (string, 
 	}
 	var body storage.Nonce
 	if !m.IsOfLaterStage() { // a handler that is retried may compute another body, such as one with a timestamp
-		body = storage.HashToNonce(bodyWithoutBoundary(m))
+		body = hashBody(m)
 	}
 	request := fmt.Sprintf("%q %q %s %q %t", m.Method, m.Path, body, credentials, m.IsOfDataset())
 	fingerprint, err := q.deriveNonce(ctx, "fingerprint", request)
 	return fingerprint.String(), err
+}
+
+// maxPartDepth is how many levels of a multipart body are parsed. Each level scans its content again.
+const maxPartDepth = 4
+
+// hashBody returns the same hash for multipart bodies that differ only in their boundaries, also in those of nested parts.
+func hashBody(m *storage.Message) storage.Nonce {
+	if sum, ok := hashPart(textproto.MIMEHeader{"Content-Type": m.Header["Content-Type"]}, bytes.NewReader(m.Body), maxPartDepth); ok {
+		return storage.HashToNonce(sum)
+	}
+	return storage.HashToNonce(bodyWithoutBoundary(m))
+}
+
+// hashPart hashes content, and removes from its header what depends on its boundary. ok is false if it is malformed.
+func hashPart(header textproto.MIMEHeader, content io.Reader, depth int) (sum []byte, ok bool) {
+	hash := sha256.New()
+	mediaType, params, _ := mime.ParseMediaType(header.Get("Content-Type"))
+	if params["boundary"] == "" || depth == 0 {
+		_, err := io.Copy(hash, content)
+		return hash.Sum(nil), err == nil
+	}
+	header.Set("Content-Type", mediaType)
+	header.Del("Content-Length")
+	for parts := multipart.NewReader(content, params["boundary"]); ; {
+		part, err := parts.NextRawPart()
+		if err != nil {
+			return hash.Sum(nil), err == io.EOF // a wrapped EOF means that the end is missing
+		}
+		sum, ok := hashPart(part.Header, part, depth-1)
+		if !ok {
+			return nil, false
+		}
+		fmt.Fprintf(hash, "%q %x\n", part.Header, sum)
+	}
 }
 
 // checkRepeat returns ErrKeyReused unless m repeats the request that has this fingerprint. Callbacks, forwarded record keys and

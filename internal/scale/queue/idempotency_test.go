@@ -34,6 +34,18 @@ func asForm(boundary, value string) func(*storage.Message) {
 	}
 }
 
+// asNestedForm has the value as a file in a part of the type multipart/mixed.
+func asNestedForm(outer, inner, file, value string) func(*storage.Message) {
+	return func(m *storage.Message) {
+		m.Header.Set("Content-Type", "multipart/form-data; boundary="+outer)
+		m.Body = []byte("--" + outer + "\r\nContent-Type: multipart/mixed; boundary=\"" + inner + "\"\r\n\r\n" +
+			"--" + inner + "\r\nContent-Disposition: file; filename=" + file + "\r\n\r\n" + value + "\r\n--" + inner + "--\r\n" +
+			"\r\n--" + outer + "--\r\n")
+	}
+}
+
+func withoutEnd(m *storage.Message) { m.Body = m.Body[:len(m.Body)-len("--\r\n")] }
+
 func TestKeyStandsForOneRequest(t *testing.T) {
 	for name, c := range map[string]struct {
 		first, second *storage.Message
@@ -47,6 +59,11 @@ func TestKeyStandsForOneRequest(t *testing.T) {
 		"other credentials":        {order(), order(otherCredentials), false},
 		"form with a new boundary": {order(asForm("abc", "tea")), order(asForm("vwxyz", "tea")), true},
 		"other form":               {order(asForm("abc", "tea")), order(asForm("abc", "coffee")), false},
+		"nested form":              {order(asNestedForm("ab", "cd", "a", "tea")), order(asNestedForm("uvw", "xyz", "a", "tea")), true},
+		"other nested value":       {order(asNestedForm("ab", "cd", "a", "tea")), order(asNestedForm("ab", "cd", "a", "coffee")), false},
+		"other nested file name":   {order(asNestedForm("ab", "cd", "a", "tea")), order(asNestedForm("ab", "cd", "b", "tea")), false},
+		"same broken form":         {order(asForm("abc", "tea"), withoutEnd), order(asForm("xyz", "tea"), withoutEnd), true},
+		"other broken form":        {order(asForm("abc", "tea"), withoutEnd), order(asForm("abc", "coffee"), withoutEnd), false},
 		"stage with another body":  {order(asStage), order(asStage, otherBody), true},
 		"stage of another user":    {order(asStage), order(asStage, otherCredentials), false},
 		"poses as a stage":         {order(), order(asStage, otherBody), false},
