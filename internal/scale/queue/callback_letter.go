@@ -20,16 +20,12 @@ func (j *job) completeCallback(rec *storage.Record) (later time.Time) {
 		letter := *rec
 		letter.ID, letter.Reason = j.id.String(), withCause(reasonCallback, rec.Reason)
 		switch stored, full := j.addDeadLetter(&letter); {
-		case stored:
-			rec.DeadLetter = letter.ID
-		case !full:
-			return time.Time{}
-		case j.q.itemSpace.IsHalfFull(j.lane, len(j.currentDelivery().Item().Data)):
-			// All functions share this lane, and the rest of it is for callbacks that can still succeed.
-			rec.Reason = withCause(rec.Reason, "not kept, because the dead letters are full")
-		default:
+		case full:
 			return j.park(rec)
+		case !stored:
+			return time.Time{}
 		}
+		rec.DeadLetter = letter.ID
 	}
 	if j.saveResult(rec) && j.ack() {
 		j.q.callbacks.countEnded(j.receiver, rec)

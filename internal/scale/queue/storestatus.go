@@ -91,7 +91,7 @@ func (q *Queue) StoreStatus(ctx context.Context) (StoreStatus, error) {
 		if q.deadLetterSpace.LacksMemory(lane) {
 			remedy = q.cfg.Memory.HardLimitRemedy()
 		}
-		add(NoticeFullDeadLetters, lane, "the dead letters of %s are full, so its failed calls stay in the queue, and its failed callbacks can be lost: run weir calls retry --all %[1]s or weir calls delete --all %[1]s, or %[2]s", q.shortName(ref), remedy)
+		add(NoticeFullDeadLetters, lane, "the dead letters of %s are full, so its failed calls and callbacks stay in the queue: run weir calls retry --all %[1]s or weir calls delete --all %[1]s, or %[2]s", q.shortName(ref), remedy)
 	}
 	return s, nil
 }

@@ -103,7 +103,6 @@ func (s *embeddedCalls) ItemUsage(ctx context.Context) (storage.Usage, error) {
 	if err != nil {
 		return u, err
 	}
-	u.MaxDelivered = int(s.maxDeliveries())
 	u.DiskFree, u.DiskReserve, err = s.server.DiskSpace()
 	return u, err
 }

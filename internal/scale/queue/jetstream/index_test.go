@@ -14,7 +14,6 @@ import (
 	"github.com/nats-io/nats.go"
 
 	"github.com/weir-run/weir/internal/scale/queue/jetstream/embedded"
-	"github.com/weir-run/weir/internal/scale/queue/space"
 	"github.com/weir-run/weir/internal/scale/queue/storage"
 	"github.com/weir-run/weir/test/support/programtest"
 )
@@ -153,9 +152,6 @@ func TestLaneWithManyRetriesGetsNoFirstDeliveries(t *testing.T) {
 	want := storage.Backlog{Items: embedded.MinDeliveries + more, Delivered: embedded.MinDeliveries, Withheld: more}
 	if got, err := s.Backlogs(t.Context()); err != nil || got[lane] != want {
 		t.Errorf("got %+v, %v, want %+v", got, err, want)
-	}
-	if !space.NewKeeper(s.MaxItemSize, s.ItemUsage).IsHalfFull(lane, 1) {
-		t.Error("the lane does not count as half full")
 	}
 	put(t, s, "other", "works")
 	if len(fetch(t, s, "other", 1)) != 1 {

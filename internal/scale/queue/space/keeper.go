@@ -239,16 +239,6 @@ func (k *Keeper) LacksMemory(lane storage.Lane) bool {
 	return !k.fitsMemory(k.lane(lane), nearlyFullShare)
 }
 
-// IsHalfFull reports whether a lane has half of the bytes that are open to it, or half of the items that it may hold or delay.
-func (k *Keeper) IsHalfFull(lane storage.Lane, itemSize int) bool {
-	k.update(time.Now().Add(-usageMinAge))
-	k.mu.Lock()
-	defer k.mu.Unlock()
-	l := k.lane(lane)
-	hasHalfOf := func(limit int) bool { return limit > 0 && 2*l.items > int64(limit) }
-	return hasHalfOf(k.usage.MaxItems) || hasHalfOf(k.usage.MaxDelivered) || !k.fits(l, int64(itemSize), 1)
-}
-
 // FullLanes returns the lanes that have nearly used their share.
 func (k *Keeper) FullLanes() (full []storage.Lane) {
 	k.update(time.Now().Add(-usageMinAge))

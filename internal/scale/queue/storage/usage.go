@@ -6,8 +6,6 @@ type Usage struct {
 	Items map[Lane]int
 	// MaxItems is the limit of one lane, or 0.
 	MaxItems int
-	// MaxDelivered is how many of one lane may run or wait for another delivery, or 0 if that is no limit.
-	MaxDelivered int
 	// MaxTotal is how many of all lanes the store has memory for, or 0 if that is no limit.
 	MaxTotal        int
 	Bytes, MaxBytes int64
