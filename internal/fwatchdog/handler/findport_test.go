@@ -33,20 +33,21 @@ func TestIdentify(t *testing.T) {
 		metrics, root http.HandlerFunc
 		want          portKind
 	}{
-		"application":               {http.NotFound, func(http.ResponseWriter, *http.Request) { t.Error("request for /") }, portHTTP},
-		"application with metrics":  {metrics, respond("hello"), portHTTP},
-		"exporter with a home page": {metrics, respond(`<a href="/metrics">Metrics</a>`), portMaybeMetrics},
-		"metrics or API":            {metrics, http.NotFound, portMaybeMetrics},
-		"exporter":                  {metrics, metrics, portMetrics},
-		"gRPC":                      {raw("\x00\x00\x00\x04\x00\x00\x00\x00\x00"), http.NotFound, portHTTP2},
-		"Redis":                     {raw("-ERR unknown command\r\n"), http.NotFound, portNotHTTP},
-		"HTTPS":                     {raw("HTTP/1.0 400 Bad Request\r\n\r\nClient sent an HTTP request to an HTTPS server.\n"), http.NotFound, portNotHTTP},
-		"unknown host":              {raw("HTTP/1.1 400 Bad Request\r\n\r\n"), http.NotFound, portHTTP},
-		"supervisord":               {raw("HTTP/1.1 404 Not Found\r\nServer: Medusa/1.12\r\n\r\n"), http.NotFound, portSupervisor},
-		"puma's control port":       {puma("404 Not Found", "Unsupported action"), http.NotFound, portSupervisor},
-		"the same with a token":     {puma("403 Forbidden", "Invalid auth token"), http.NotFound, portDebugTool},
-		"application with a token":  {puma("403 Forbidden", "Invalid auth value"), http.NotFound, portHTTP},
-		"closes":                    {raw(""), http.NotFound, portNotHTTP},
+		"application":                   {http.NotFound, func(http.ResponseWriter, *http.Request) { t.Error("request for /") }, portHTTP},
+		"application with metrics":      {metrics, respond("hello"), portHTTP},
+		"exporter with a home page":     {metrics, respond(`<a href="/metrics">Metrics</a>`), portMaybeMetrics},
+		"metrics or API":                {metrics, http.NotFound, portMaybeMetrics},
+		"exporter":                      {metrics, metrics, portMetrics},
+		"gRPC":                          {raw("\x00\x00\x00\x04\x00\x00\x00\x00\x00"), http.NotFound, portHTTP2},
+		"Redis":                         {raw("-ERR unknown command\r\n"), http.NotFound, portNotHTTP},
+		"HTTPS":                         {raw("HTTP/1.0 400 Bad Request\r\n\r\nClient sent an HTTP request to an HTTPS server.\n"), http.NotFound, portNotHTTP},
+		"unknown host":                  {raw("HTTP/1.1 400 Bad Request\r\n\r\n"), http.NotFound, portHTTP},
+		"supervisord":                   {raw("HTTP/1.1 404 Not Found\r\nServer: Medusa/1.12\r\n\r\n"), http.NotFound, portSupervisor},
+		"puma's control port":           {puma("404 Not Found", "Unsupported action"), http.NotFound, portSupervisor},
+		"the same with a token":         {puma("403 Forbidden", "Invalid auth token"), http.NotFound, portDebugTool},
+		"application with puma's words": {puma("404 Not Found\r\nDate: Fri, 08 Jan 2027 09:00:00 GMT", "Unsupported action"), http.NotFound, portHTTP},
+		"application with a token":      {puma("403 Forbidden", "Invalid auth value"), http.NotFound, portHTTP},
+		"closes":                        {raw(""), http.NotFound, portNotHTTP},
 	} {
 		mux := http.NewServeMux()
 		mux.Handle("/metrics", c.metrics)

@@ -127,8 +127,10 @@ func fetchResponsePrefix(ctx context.Context, address netip.AddrPort, path strin
 }
 
 // isPumaControl reports whether a response is the error of puma's --control-url with this status and body.
+// Unlike other servers, puma sends no Date.
 func isPumaControl(response []byte, status, body string) bool {
-	return bytes.HasPrefix(response, []byte("HTTP/1.1 "+status)) && bytes.HasSuffix(response, []byte("\r\n\r\n"+body))
+	hasDate := bytes.Contains(bytes.ToLower(response), []byte("\r\ndate:"))
+	return !hasDate && bytes.HasPrefix(response, []byte("HTTP/1.1 "+status)) && bytes.HasSuffix(response, []byte("\r\n\r\n"+body))
 }
 
 // isHTTP2Settings reports whether b begins with the SETTINGS frame that an HTTP/2 server sends first.
