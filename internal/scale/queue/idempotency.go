@@ -54,13 +54,15 @@ func hashBody(m *storage.Message) storage.Nonce {
 func hashPart(header textproto.MIMEHeader, content io.Reader, depth int) (sum []byte, ok bool) {
 	hash := sha256.New()
 	mediaType, params, _ := mime.ParseMediaType(header.Get("Content-Type"))
-	if params["boundary"] == "" || depth == 0 {
+	boundary := params["boundary"]
+	if boundary == "" || depth == 0 {
 		_, err := io.Copy(hash, content)
 		return hash.Sum(nil), err == nil
 	}
-	header.Set("Content-Type", mediaType)
+	delete(params, "boundary")
+	header.Set("Content-Type", mime.FormatMediaType(mediaType, params))
 	header.Del("Content-Length")
-	for parts := multipart.NewReader(content, params["boundary"]); ; {
+	for parts := multipart.NewReader(content, boundary); ; {
 		part, err := parts.NextRawPart()
 		if err != nil {
 			return hash.Sum(nil), err == io.EOF // a wrapped EOF means that the end is missing

@@ -1,6 +1,7 @@
 package queue_test
 
 import (
+	"bytes"
 	"errors"
 	"net/http"
 	"testing"
@@ -44,6 +45,10 @@ func asNestedForm(outer, inner, file, value string) func(*storage.Message) {
 	}
 }
 
+func withNestedStart(m *storage.Message) {
+	m.Body = bytes.Replace(m.Body, []byte("multipart/mixed;"), []byte("multipart/mixed; start=a;"), 1)
+}
+
 func withoutEnd(m *storage.Message) { m.Body = m.Body[:len(m.Body)-len("--\r\n")] }
 
 func TestKeyStandsForOneRequest(t *testing.T) {
@@ -62,6 +67,7 @@ func TestKeyStandsForOneRequest(t *testing.T) {
 		"nested form":              {order(asNestedForm("ab", "cd", "a", "tea")), order(asNestedForm("uvw", "xyz", "a", "tea")), true},
 		"other nested value":       {order(asNestedForm("ab", "cd", "a", "tea")), order(asNestedForm("ab", "cd", "a", "coffee")), false},
 		"other nested file name":   {order(asNestedForm("ab", "cd", "a", "tea")), order(asNestedForm("ab", "cd", "b", "tea")), false},
+		"other nested parameter":   {order(asNestedForm("ab", "cd", "a", "tea")), order(asNestedForm("ab", "cd", "a", "tea"), withNestedStart), false},
 		"same broken form":         {order(asForm("abc", "tea"), withoutEnd), order(asForm("xyz", "tea"), withoutEnd), true},
 		"other broken form":        {order(asForm("abc", "tea"), withoutEnd), order(asForm("abc", "coffee"), withoutEnd), false},
 		"stage with another body":  {order(asStage), order(asStage, otherBody), true},
