@@ -125,6 +125,7 @@ func TestOutputBeforeExitIsComplete(t *testing.T) {
 			t.Fatalf("%d bytes, %v", len(out), err)
 		}
 	}
+	programtest.Eventually(t, "the pids are logged", func() bool { return len(s.stderr.lines()) == 3 })
 	killPids(s.stderr.String())
 }
 

@@ -182,6 +182,18 @@ func wantLog(t *testing.T, log *writeRecorder, want string) {
 	}
 }
 
+// awaitStderr waits for the log of standard error, which is not complete with the response if another process has the pipe
+// open. That may be a job, or the child of a parallel test just before its exec.
+func (s *server) awaitStderr(want string) {
+	s.t.Helper()
+	programtest.WaitFor(s.t, "the standard error in the log", func() error {
+		if got := withoutTimes(s.stderr); got != want {
+			return fmt.Errorf("%d bytes %.200q, want %d bytes %.200q", len(got), got, len(want), want)
+		}
+		return nil
+	})
+}
+
 func TestClassic(t *testing.T) {
 	t.Parallel()
 	s, log, _ := serveClassic(t, "cat; echo err >&2")
@@ -230,7 +242,7 @@ func TestClassicOptions(t *testing.T) {
 	run("combine_output=false", func(t *testing.T) {
 		s, _, _ := serveClassic(t, "echo out; echo err >&2", with(func(h *Handler) { h.CombineOutput, h.PrefixLogs = false, true }))
 		s.want(nil, 200, "out\n")
-		wantLog(t, s.stderr, "@ stderr: err\n")
+		s.awaitStderr("@ stderr: err\n")
 	})
 	run("content_type", func(t *testing.T) {
 		s, _, _ := serveClassic(t, "echo {}", with(func(h *Handler) { h.ContentType = "application/json" }))
@@ -274,12 +286,13 @@ func TestStderrIsLogged(t *testing.T) {
 	inAllModes(t, func(t *testing.T, m Mode) {
 		s := serveShell(t, "echo one >&2; echo out; printf 'two\nlast' >&2", mode(m), with(func(h *Handler) { h.PrefixLogs = true }))
 		s.want(nil, 200, "out\n")
-		wantLog(t, s.stderr, "@ stderr: one\n@ stderr: two\n@ stderr: last\n")
+		s.awaitStderr("@ stderr: one\n@ stderr: two\n@ stderr: last\n")
 
 		s = serveShell(t, "head -c 100000 /dev/zero | tr '\\0' x >&2; echo >&2; echo out", mode(m), with(func(h *Handler) { h.LogBufferSize = 1000 }))
 		s.want(nil, 200, "out\n")
-		if got := s.stderr.lines(); len(got) < 100 || strings.Count(s.stderr.String(), "x") != 100000 || len(got[0]) != 1001 {
-			t.Errorf("long line: %d lines, %d bytes", len(got), len(s.stderr.String()))
+		s.awaitStderr(strings.Repeat(strings.Repeat("x", 1000)+"\n", 100))
+		if got := s.stderr.lines(); len(got) != 100 {
+			t.Errorf("long line: %d writes, want 100", len(got))
 		}
 
 		s = serveShell(t, "echo dropped >&2; echo out", mode(m), with(func(h *Handler) { h.Stderr = nil }))
@@ -287,10 +300,11 @@ func TestStderrIsLogged(t *testing.T) {
 
 		s = serveShell(t, "echo before >&2; setsid sleep 600 >/dev/null & echo $!", mode(m))
 		_, pid, err := s.post(nil)
-		if err != nil || s.stderr.String() != "before\n" {
-			t.Errorf("stderr is still open in another session: logged %q, %v", s.stderr.String(), err)
+		defer killPids(pid)
+		if err != nil {
+			t.Fatalf("with stderr still open in another session: %v", err)
 		}
-		killPids(pid)
+		s.awaitStderr("before\n")
 	})
 }
 
