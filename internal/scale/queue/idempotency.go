@@ -7,9 +7,10 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"mime"
 	"mime/multipart"
 	"net/textproto"
+	"regexp"
+	"strings"
 
 	"github.com/weir-run/weir/internal/scale/queue/storage"
 )
@@ -42,6 +43,10 @@ func (q *Queue) fingerprintOf(ctx context.Context, m *storage.Message) (string, 
 // maxPartDepth is how many levels of a multipart body are parsed. Each level scans its content again.
 const maxPartDepth = 4
 
+// boundaryParameter captures the boundary in a Content-Type. mime.ParseMediaType refuses the whole header if a value lacks
+// its quotes, as the common type=application/dicom does.
+var boundaryParameter = regexp.MustCompile(`(?i);\s*boundary\s*=\s*("[^"]+"|[^;\s]+)`)
+
 // hashBody returns the same hash for multipart bodies that differ only in their boundaries, also in those of nested parts.
 func hashBody(m *storage.Message) storage.Nonce {
 	if sum, ok := hashPart(textproto.MIMEHeader{"Content-Type": m.Header["Content-Type"]}, bytes.NewReader(m.Body), maxPartDepth); ok {
@@ -53,14 +58,14 @@ func hashBody(m *storage.Message) storage.Nonce {
 // hashPart hashes content, and removes from its header what depends on its boundary. ok is false if it is malformed.
 func hashPart(header textproto.MIMEHeader, content io.Reader, depth int) (sum []byte, ok bool) {
 	hash := sha256.New()
-	mediaType, params, _ := mime.ParseMediaType(header.Get("Content-Type"))
-	boundary := params["boundary"]
-	if boundary == "" || depth == 0 {
+	contentType := header.Get("Content-Type")
+	match := boundaryParameter.FindStringSubmatch(contentType)
+	if match == nil || depth == 0 {
 		_, err := io.Copy(hash, content)
 		return hash.Sum(nil), err == nil
 	}
-	delete(params, "boundary")
-	header.Set("Content-Type", mime.FormatMediaType(mediaType, params))
+	parameter, boundary := match[0], strings.Trim(match[1], `"`)
+	header.Set("Content-Type", strings.Replace(contentType, parameter, "", 1))
 	header.Del("Content-Length")
 	for parts := multipart.NewReader(content, boundary); ; {
 		part, err := parts.NextRawPart()

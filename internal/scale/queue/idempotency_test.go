@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"errors"
 	"net/http"
+	"strings"
 	"testing"
 	"time"
 
@@ -45,6 +46,11 @@ func asNestedForm(outer, inner, file, value string) func(*storage.Message) {
 	}
 }
 
+// withUnquotedType adds a parameter as DICOM clients write it.
+func withUnquotedType(m *storage.Message) {
+	m.Header.Set("Content-Type", strings.Replace(m.Header.Get("Content-Type"), ";", "; type=application/dicom;", 1))
+}
+
 func withNestedStart(m *storage.Message) {
 	m.Body = bytes.Replace(m.Body, []byte("multipart/mixed;"), []byte("multipart/mixed; start=a;"), 1)
 }
@@ -64,6 +70,9 @@ func TestKeyStandsForOneRequest(t *testing.T) {
 		"other credentials":        {order(), order(otherCredentials), false},
 		"form with a new boundary": {order(asForm("abc", "tea")), order(asForm("vwxyz", "tea")), true},
 		"other form":               {order(asForm("abc", "tea")), order(asForm("abc", "coffee")), false},
+		"unquoted type":            {order(asForm("abc", "tea"), withUnquotedType), order(asForm("xyz", "tea"), withUnquotedType), true},
+		"other with unquoted type": {order(asForm("abc", "tea"), withUnquotedType), order(asForm("abc", "milk"), withUnquotedType), false},
+		"unquoted boundary":        {order(asForm("==a/b==", "tea")), order(asForm("==x/y==", "tea")), true},
 		"nested form":              {order(asNestedForm("ab", "cd", "a", "tea")), order(asNestedForm("uvw", "xyz", "a", "tea")), true},
 		"other nested value":       {order(asNestedForm("ab", "cd", "a", "tea")), order(asNestedForm("ab", "cd", "a", "coffee")), false},
 		"other nested file name":   {order(asNestedForm("ab", "cd", "a", "tea")), order(asNestedForm("ab", "cd", "b", "tea")), false},
