@@ -158,6 +158,7 @@ describe('health', { concurrency: 4 }, () => {
     await shows('#dead-letters h2', 'Dead letters (3)');
     write('letters.fixed');
     for (let i = 0; i < 3; i++) await weir.call('/function/letters');
+    await shows('[data-key=Failed] dd', '3 of 6)'); // before any call is counted, the badge has the dead letters too
     await shows('#trouble', '3 dead letters');
     assert.match(await weir.command('status'), /^letters .*\[3 dead letters\]/m);
   });
