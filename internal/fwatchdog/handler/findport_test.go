@@ -28,6 +28,7 @@ func TestIdentify(t *testing.T) {
 	puma := func(status, body string) http.HandlerFunc {
 		return raw("HTTP/1.1 " + status + "\r\nContent-Type: text/plain\r\nConnection: close\r\nContent-Length: 18\r\n\r\n" + body)
 	}
+	unsupported := puma("404 Not Found", "Unsupported action")
 	metrics := respond("# TYPE up gauge\nup 1\n")
 	for name, c := range map[string]struct {
 		metrics, root http.HandlerFunc
@@ -43,10 +44,9 @@ func TestIdentify(t *testing.T) {
 		"HTTPS":                         {raw("HTTP/1.0 400 Bad Request\r\n\r\nClient sent an HTTP request to an HTTPS server.\n"), http.NotFound, portNotHTTP},
 		"unknown host":                  {raw("HTTP/1.1 400 Bad Request\r\n\r\n"), http.NotFound, portHTTP},
 		"supervisord":                   {raw("HTTP/1.1 404 Not Found\r\nServer: Medusa/1.12\r\n\r\n"), http.NotFound, portSupervisor},
-		"puma's control port":           {puma("404 Not Found", "Unsupported action"), http.NotFound, portSupervisor},
-		"the same with a token":         {puma("403 Forbidden", "Invalid auth token"), http.NotFound, portDebugTool},
-		"application with puma's words": {puma("404 Not Found\r\nDate: Fri, 08 Jan 2027 09:00:00 GMT", "Unsupported action"), http.NotFound, portHTTP},
-		"application with a token":      {puma("403 Forbidden", "Invalid auth value"), http.NotFound, portHTTP},
+		"puma's control port":           {unsupported, respond(`{"started_at":"2027-01-09T02:40:21Z","backlog":0}`), portSupervisor},
+		"application with puma's words": {unsupported, unsupported, portHTTP},
+		"application with a token":      {puma("403 Forbidden", "Invalid auth token"), http.NotFound, portHTTP},
 		"closes":                        {raw(""), http.NotFound, portNotHTTP},
 	} {
 		mux := http.NewServeMux()

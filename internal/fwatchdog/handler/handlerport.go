@@ -21,7 +21,7 @@ const (
 	portHTTP2                    // serves only HTTP/2
 	// The following kinds are chosen only if the handler opens nothing better.
 	portMaybeMetrics // serves metrics, but perhaps not only these
-	portDebugTool    // serves HTTP, but is one of toolPorts, or responds like a tool
+	portDebugTool    // serves HTTP, but is one of toolPorts
 	portUnresponsive // has not responded yet
 	// The following kinds are never chosen.
 	portReserved // one of toolPorts, before it is examined
@@ -33,7 +33,7 @@ const (
 )
 
 func (k portKind) String() string {
-	return [...]string{"PORT", "HTTP", "HTTP", "HTTP/2", "perhaps metrics", "perhaps a tool", "no response", "usually a debugger or metrics", "metrics", "debugger", "process control", "not HTTP", "forwards to fwatchdog"}[k]
+	return [...]string{"PORT", "HTTP", "HTTP", "HTTP/2", "perhaps metrics", "HTTP", "no response", "usually a debugger or metrics", "metrics", "debugger", "process control", "not HTTP", "forwards to fwatchdog"}[k]
 }
 
 // portRank is lowest for the best port. Nothing decides between ports of one rank.

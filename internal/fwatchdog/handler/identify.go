@@ -72,10 +72,8 @@ func identifyPort(ctx context.Context, address netip.AddrPort, dials *proxy.Dial
 		return portNotHTTP
 	case bytes.Contains(response, []byte("\nServer: Medusa/")): // its page accepts a POST, and so would pass for the application
 		return portSupervisor
-	case isPumaControl(response, "404 Not Found", "Unsupported action"): // without a token, a GET stops the server
+	case isPumaControl(ctx, address, response, dials): // a GET there stops the server
 		return portSupervisor
-	case isPumaControl(response, "403 Forbidden", "Invalid auth token"): // an application may say the same, so it remains a last resort
-		return portDebugTool
 	case bytes.Contains(response, []byte("WebSockets request was expected")): // node --inspect
 		return portDebugger
 	case isMetrics(response):
@@ -126,11 +124,11 @@ func fetchResponsePrefix(ctx context.Context, address netip.AddrPort, path strin
 	return response[:first+rest]
 }
 
-// isPumaControl reports whether a response is the error of puma's --control-url with this status and body.
-// Unlike other servers, puma sends no Date.
-func isPumaControl(response []byte, status, body string) bool {
-	hasDate := bytes.Contains(bytes.ToLower(response), []byte("\r\ndate:"))
-	return !hasDate && bytes.HasPrefix(response, []byte("HTTP/1.1 "+status)) && bytes.HasSuffix(response, []byte("\r\n\r\n"+body))
+// isPumaControl reports whether a port with this response for /metrics is puma's --control-url without a token.
+// An application may send the same error, so puma's statistics must be there too.
+func isPumaControl(ctx context.Context, address netip.AddrPort, response []byte, dials *proxy.DialCounter) bool {
+	return bytes.HasSuffix(response, []byte("\r\n\r\nUnsupported action")) &&
+		bytes.Contains(fetchResponsePrefix(ctx, address, "/stats", dials), []byte(`{"started_at":`))
 }
 
 // isHTTP2Settings reports whether b begins with the SETTINGS frame that an HTTP/2 server sends first.
