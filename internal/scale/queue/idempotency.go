@@ -59,11 +59,12 @@ func hashBody(m *storage.Message) storage.Nonce {
 func hashPart(header textproto.MIMEHeader, content io.Reader, depth int) (sum []byte, ok bool) {
 	hash := sha256.New()
 	contentType := header.Get("Content-Type")
-	match := boundaryParameter.FindStringSubmatch(contentType)
-	if match == nil || depth == 0 {
+	matches := boundaryParameter.FindAllStringSubmatch(contentType, -1)
+	if matches == nil || depth == 0 {
 		_, err := io.Copy(hash, content)
 		return hash.Sum(nil), err == nil
 	}
+	match := matches[len(matches)-1] // curl appends its own boundary to one that the user has set
 	parameter, boundary := match[0], strings.Trim(match[1], `"`)
 	header.Set("Content-Type", strings.Replace(contentType, parameter, "", 1))
 	header.Del("Content-Length")

@@ -51,6 +51,11 @@ func withUnquotedType(m *storage.Message) {
 	m.Header.Set("Content-Type", strings.Replace(m.Header.Get("Content-Type"), ";", "; type=application/dicom;", 1))
 }
 
+// withCopiedBoundary adds a boundary that the body does not use, as in a header that was copied from a browser to curl.
+func withCopiedBoundary(m *storage.Message) {
+	m.Header.Set("Content-Type", strings.Replace(m.Header.Get("Content-Type"), ";", "; boundary=copied;", 1))
+}
+
 func withNestedStart(m *storage.Message) {
 	m.Body = bytes.Replace(m.Body, []byte("multipart/mixed;"), []byte("multipart/mixed; start=a;"), 1)
 }
@@ -73,6 +78,7 @@ func TestKeyStandsForOneRequest(t *testing.T) {
 		"unquoted type":            {order(asForm("abc", "tea"), withUnquotedType), order(asForm("xyz", "tea"), withUnquotedType), true},
 		"other with unquoted type": {order(asForm("abc", "tea"), withUnquotedType), order(asForm("abc", "milk"), withUnquotedType), false},
 		"unquoted boundary":        {order(asForm("==a/b==", "tea")), order(asForm("==x/y==", "tea")), true},
+		"second boundary":          {order(asForm("abc", "tea"), withCopiedBoundary), order(asForm("xyz", "tea"), withCopiedBoundary), true},
 		"nested form":              {order(asNestedForm("ab", "cd", "a", "tea")), order(asNestedForm("uvw", "xyz", "a", "tea")), true},
 		"other nested value":       {order(asNestedForm("ab", "cd", "a", "tea")), order(asNestedForm("ab", "cd", "a", "coffee")), false},
 		"other nested file name":   {order(asNestedForm("ab", "cd", "a", "tea")), order(asNestedForm("ab", "cd", "b", "tea")), false},
