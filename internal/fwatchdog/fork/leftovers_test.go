@@ -119,9 +119,10 @@ func TestTermComesBeforeKill(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			started, cleaned := newPidFile(t), newPidFile(t)
+			// A subshell writes the pid: outside the group, a process is found only while its stdout is the handler's.
 			s := serveBash(t, `started=`+string(started)+`; work() {
 				trap 'sleep 0.1; seq 50000 && echo 1 >`+string(cleaned)+`; exit' TERM
-				sh -c 'echo $$ >'$started'; exec sleep 600' & wait; }; `+script, grace(time.Hour))
+				sh -c '(echo $$ >'$started'); exec sleep 600' & wait; }; `+script, grace(time.Hour))
 			conn, _ := s.dial("GET / HTTP/1.1\r\nHost: x\r\n\r\n")
 			pid := started.read(t)
 			if !strings.HasPrefix(name, "leftover") {
