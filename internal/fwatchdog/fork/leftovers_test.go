@@ -110,7 +110,7 @@ func TestTermComesBeforeKill(t *testing.T) {
 	t.Parallel()
 	for name, script := range map[string]string{
 		"plain":                 `work`,
-		"filter":                `exec > >(tee /dev/null) 2>&1; work`,
+		"filter":                `exec > >(tee $started.log) 2>&1; until [ -e $started.log ]; do sleep 0.01; done; work`,
 		"pipeline":              `sleep 600 | work`,
 		"other group":           `export -f work; export started; setsid bash -c work & wait`,
 		"leftover":              `work & until [ -s $started ]; do sleep 0.01; done`,
