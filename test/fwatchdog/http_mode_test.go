@@ -178,8 +178,8 @@ func TestUpgrade(t *testing.T) {
 	} {
 		open = append(open, w.upgrade(headers...))
 	}
-	w.waitMetric("http_requests_in_flight", 3)
 	for range 2 { // each takes as long as the timeouts
+		w.waitMetric("http_requests_in_flight", 3) // a slot is free only when the handler has given up, too
 		wantFailed(t, w.do("GET", "/hang", ""), 504)
 	}
 	for _, c := range open {

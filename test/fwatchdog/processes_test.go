@@ -125,7 +125,8 @@ func TestLastLogLinesPassFilters(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			w := start(t, signalHandler(t, "kill_grace=1h", script(t,
-				`exec > >(x=$(cat); sleep 0.2; echo "$x; filtered"); exec `+programtest.Build(t, "testdata/pid1")))...).ready()
+				`exec > >(echo filter up; x=$(cat); sleep 0.2; echo "$x; filtered"); exec `+programtest.Build(t, "testdata/pid1")))...).ready()
+			w.WaitLog("filter up\n")
 			want := "handler up; filtered\n"
 			if exit == 0 {
 				want = "handler SIGTERM; filtered\n"
