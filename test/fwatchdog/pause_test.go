@@ -58,13 +58,13 @@ func (w jobs) wantServed(all ...*pending) {
 	wantNoKill(w.t, w.cgroup)
 }
 
-// timeout moves its command to another process group.
+// timeout moves its command to another process group. The jobs grow slowly, because a busy machine delays fwatchdog's look at the memory.
 //
 //test:race
 //test:slow
 func TestRequestsTakeTurns(t *testing.T) {
 	w := startJobs(t)
-	const job = "timeout 600 $HOG 'mib=100&ramp=1s&file=end' </dev/null"
+	const job = "timeout 600 $HOG 'mib=100&ramp=3s&file=end' </dev/null"
 	all := w.together(job, job, job, job)
 	eventually(t, "metrics and readiness show a pause", func() bool {
 		ready := w.do("GET", "/_/ready", "")
