@@ -6,6 +6,7 @@ import (
 	"strconv"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/weir-run/weir/test/support/programtest"
 )
@@ -77,12 +78,22 @@ func TestWrapGivesTheServerTheTimeOfRequests(t *testing.T) {
 // The server exits only when its connections have closed.
 func TestWrapEndsStreamsBeforeItKills(t *testing.T) {
 	t.Parallel()
-	w := startWrapped(t, `const server = require('http').createServer((q, r) => r.writeHead(200, {'content-type': 'text/event-stream'}).write('data: 1\n\n'));
-		server.listen(named, '127.0.0.1'); process.on('SIGTERM', () => server.close())`, "shutdown_timeout=100ms").ready()
-	w.send("GET / HTTP/1.1\r\nHost: a\r\n\r\n").in.ReadString('1')
-	w.waitMetric("http_requests_in_flight", 1)
-	w.Signal(sigterm)
-	w.wantExit(0)
+	const server = `const server = require('http').createServer((q, r) => r.writeHead(200, {'content-type': 'text/event-stream'}).write('data: 1\n\n'));
+		server.listen(named, '127.0.0.1'); process.on('SIGTERM', () => server.close())`
+	programtest.WithGrowingTimeout(t, func(timeout time.Duration) bool {
+		w := startWrapped(t, server, "shutdown_timeout="+timeout.String()).ready()
+		if _, err := w.send("GET / HTTP/1.1\r\nHost: a\r\n\r\n").in.ReadString('1'); err != nil {
+			t.Fatal(err)
+		}
+		w.waitMetric("http_requests_in_flight", 1)
+		w.Signal(sigterm)
+		w.Wait()
+		if w.logLines("stopping the handler, so that it can end them") == 0 { // the timeout came before the signal
+			return false
+		}
+		w.wantExit(0)
+		return true
+	})
 }
 
 func TestWrappedServerSleepsAndWakes(t *testing.T) {
