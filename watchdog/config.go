@@ -53,6 +53,8 @@ type Config struct {
 	replica       bool   `ignored:"true"`
 	refuseServers bool   `ignored:"true"`
 	serverPort    string `ignored:"true"`
+	// startedByWeirRun is contract.EnvStartedByWeirRun.
+	startedByWeirRun bool `ignored:"true"`
 	// logMark is contract.EnvLogMark.
 	logMark string `ignored:"true"`
 	// parentIdleTime is contract.EnvIdleTime.

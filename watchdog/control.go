@@ -6,33 +6,29 @@ import (
 	"time"
 
 	"github.com/weir-run/weir/internal/base/contract"
+	"github.com/weir-run/weir/internal/base/stoptime"
 	"github.com/weir-run/weir/internal/fwatchdog/handler"
 	"github.com/weir-run/weir/internal/fwatchdog/parent"
 )
 
 // How a local replica is controlled by the weir that has started it; see contract.ControlMessage.
 
-const (
-	// parentExitGrace is how long requests may take to finish after weir's end.
-	parentExitGrace = 5 * time.Second
-	// slotReleaseGrace is how long a request may still have its slot when weir already has its response.
-	slotReleaseGrace = 50 * time.Millisecond
-)
+// slotReleaseGrace is how long a request may still have its slot when weir already has its response.
+const slotReleaseGrace = 50 * time.Millisecond
 
 // serveControlMessages handles control messages until weir has ended, and then ends the Watchdog.
 func (w *Watchdog) serveControlMessages(drain context.CancelCauseFunc) {
 	parent.Receive(func(message contract.ControlMessage) { w.handleControlMessage(message, drain) }, w.Wake)
-	sleeps := w.supervisor != nil && w.supervisor.State().Paused()
 	w.parentAdmission.ParentExited()
+	w.stopping.order.Store(&stopOrder{occasion: stoptime.Handover}) // the next weir waits for this process
 	drain(errors.New("weir has ended"))
-	if !sleeps { // a sleeper waits for the wake lock, and then has kill_grace
-		time.AfterFunc(parentExitGrace, w.Kill)
-	}
 }
 
 func (w *Watchdog) handleControlMessage(message contract.ControlMessage, drain context.CancelCauseFunc) {
 	switch message.Kind {
 	case contract.ControlStop:
+		signalBy := time.Now().Add(time.Duration(message.Millis) * time.Millisecond)
+		w.stopping.order.Store(&stopOrder{occasion: stoptime.Occasion(message.Text), signalBy: signalBy})
 		drain(errors.New("weir stops this replica"))
 	case contract.ControlKill:
 		w.Kill()
@@ -56,11 +52,11 @@ func (w *Watchdog) handlePreemptRequest() {
 	for end := time.Now().Add(slotReleaseGrace); inFlight() && time.Now().Before(end); {
 		time.Sleep(idlePollInterval)
 	}
-	switch {
+	switch work := w.scriptWork.Load(); {
 	case inFlight():
 		w.onEvent(handler.PreemptRefused{Reason: "a request is in flight"})
-	case w.hasBackgroundJobs.Load():
-		w.onEvent(handler.PreemptRefused{Reason: backgroundJobText})
+	case work != nil:
+		w.onEvent(handler.PreemptRefused{Reason: *work})
 	case w.supervisor == nil:
 		w.onEvent(handler.PreemptAllowed{})
 	default:

@@ -1,23 +1,27 @@
 package watchdog
 
 import (
+	"cmp"
 	"context"
 	"errors"
+	"fmt"
 	"syscall"
 	"time"
 
 	"github.com/weir-run/weir/health"
+	"github.com/weir-run/weir/internal/base/contract"
+	"github.com/weir-run/weir/internal/base/stoptime"
 	"github.com/weir-run/weir/internal/base/wait"
 	"github.com/weir-run/weir/internal/fwatchdog/admission"
 	"github.com/weir-run/weir/internal/fwatchdog/handler"
 	"github.com/weir-run/weir/internal/host/process"
+	"github.com/weir-run/weir/internal/http/stream"
 )
 
-// drain continues to serve for healthcheck_interval, so that clients and Services can
-// notice that the pod is not ready. Then it closes the listener and waits for the
-// requests in progress.
+// drain follows the timeline of package stoptime, up to the time at which stop closes the remaining connections.
 func (w *Watchdog) drain(cause error, handlerExit <-chan error) error {
-	reason, began := "shutting down", time.Now()
+	w.stopping.began = time.Now()
+	reason := "shutting down"
 	if cause != nil && !errors.Is(cause, context.Canceled) {
 		reason = cause.Error()
 	}
@@ -27,159 +31,189 @@ func (w *Watchdog) drain(cause error, handlerExit <-chan error) error {
 	}
 	w.health.Set(health.Draining)
 	w.lock.close()
+	t, _ := w.timeline()
+	if err := w.pause(t.ClosePort, handlerExit); err != nil {
+		return err
+	}
+
+	w.log.printf("No new connections allowed, draining: %d requests", w.admission.Stats().RunningOrWaiting())
+	if t, now := w.timeline(); w.callsHaveGracePeriod() {
+		w.log.printf("asynchronous calls may run for another %s", max(0, t.Signal-now).Round(time.Second))
+	}
+	ctx, cancel := context.WithCancel(context.Background())
+	defer cancel()
+	responded := w.shutdownServer(ctx)
+	defer w.scheduleKill()
+	if err := w.awaitSignalTime(responded, handlerExit); err != nil {
+		return err
+	}
+	w.warnOfUnfinishedWork()
+	if w.runningCount() == 0 {
+		return nil // stop sends the signal, after it has closed the idle connections to the server
+	}
+	return w.signalAndAwaitResponses(responded)
+}
+
+// awaitSignalTime returns when the handler is to get its signal. responded is the result of shutdownServer.
+func (w *Watchdog) awaitSignalTime(responded <-chan struct{}, handlerExit <-chan error) error {
+	mayHandleSignal := w.stopping.facts.Server
+	for {
+		t, now := w.timeline()
+		switch {
+		case now >= t.Signal:
+			w.logAbortedRequests()
+			w.rejectWaiting()
+			return nil
+		case w.onlyLeft(firstStreamKind(t, now), responded):
+			if n := w.runningCount(); n > 0 {
+				w.log.printf("only %d streams are open: stopping the handler, so that it can end them", n)
+			}
+			return nil
+		case now >= t.EarlySignal && mayHandleSignal:
+			mayHandleSignal = w.reaper.AnyHandlesStopSignal()
+			if mayHandleSignal {
+				w.log.printf("%d requests still run: stopping the handler, so that it can save its data before the platform kills it; "+
+					"to let requests finish first, set shutdown_timeout", w.runningCount())
+				w.rejectWaiting()
+				return nil
+			}
+		}
+		if err := w.pause(idlePollInterval, handlerExit); err != nil {
+			return err
+		}
+	}
+}
+
+// signalAndAwaitResponses asks the handler to exit, and returns when its responses have ended or are to be cut.
+func (w *Watchdog) signalAndAwaitResponses(responded <-chan struct{}) error {
+	t, now := w.timeline()
+	hasProcess := w.reaper.AnyRunning()
+	if !hasProcess && now >= t.Signal {
+		return nil
+	}
+	w.stopping.facts.Signaled = now
+	w.signaledAt.Store(new(time.Now()))
+	if hasProcess {
+		w.chain.AsyncCalls.MarkInterrupted()
+	}
+	if hasProcess && w.proxy != nil {
+		w.proxy.MarkUpstreamStopping()
+	}
+	for lastRan, nextCheck := now, now; w.runningCount() > 0 || !isClosed(responded); t, now = w.timeline() {
+		if hasProcess && now >= nextCheck {
+			nextCheck = now + exitPollInterval
+			w.reaper.Terminate()
+			if w.reaper.AnyRunning() {
+				lastRan = now
+			}
+		}
+		switch {
+		case hasProcess && now >= lastRan+failFlushTimeout: // its last data has had time to be sent
+			return nil
+		case now >= t.CloseStreams && w.onlyLeft(min(stream.GRPC, firstStreamKind(t, now)), responded):
+			w.log.printf("closing %d streams, so that the handler does not wait for them", w.runningCount())
+			return nil
+		case now >= t.CloseAll:
+			w.log.errorf("closing %d requests that have not ended in time", w.runningCount())
+			return nil
+		}
+		if err := w.pause(idlePollInterval, nil); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// scheduleKill is called when the drain ends.
+func (w *Watchdog) scheduleKill() {
+	_, now := w.timeline()
+	f := &w.stopping.facts
+	f.Signaled = cmp.Or(f.Signaled, now)
+	f.Closed = now
+	t, _ := w.timeline()
+	w.killAt = time.Now().Add(t.Kill - now)
+}
+
+// pause returns nil after d, or the error that ends the drain before that.
+func (w *Watchdog) pause(d time.Duration, handlerExit <-chan error) error {
 	select {
-	case <-time.After(w.cfg.HealthcheckInterval):
+	case <-time.After(d):
+		return nil
 	case err := <-handlerExit:
 		w.failRequests()
 		return err
 	case <-w.kill:
 		return ErrKilled
 	}
-
-	w.log.printf("No new connections allowed, draining: %d requests", w.admission.Stats().RunningOrWaiting())
-	timeout, cancel := w.drainDeadline(began)
-	defer cancel()
-	requestsEnd := time.Now().Add(w.cfg.ShutdownTimeout)
-	if w.cfg.killGraceUsesShutdownTimeout() {
-		w.killAt = requestsEnd.Add(w.cfg.KillGrace)
-	}
-	closed, closedAt, pagesEnd := w.shutdownServer(timeout), time.Now(), w.pageDeadline(began)
-	signalDue, late := w.signalDue(), false
-	for !late && timeout.Err() == nil && !w.onlyStreamsLeft(closed, closedAt, pagesEnd) {
-		select {
-		case <-signalDue:
-			late = w.reaper.AnyHandlesStopSignal() // any other server has nothing to save, and would only cut its requests
-		case <-time.After(idlePollInterval):
-		case err := <-handlerExit:
-			w.failRequests()
-			return err
-		case <-w.kill:
-			return ErrKilled
-		}
-	}
-	if !w.killAt.IsZero() && time.Now().After(requestsEnd) { // calls have taken longer, which must not cost the server its time
-		w.killAt = time.Now().Add(w.cfg.KillGrace)
-	}
-	if late {
-		w.rejectWaiting()
-	}
-	if timeout.Err() == nil && w.runningCount() > 0 && w.reaper.AnyRunning() {
-		w.logSignalDespiteRequests(late)
-		if err := w.terminateAndWait(timeout); err != nil {
-			return err
-		}
-	} else if err := w.awaitResponses(timeout, nil); err != nil {
-		return err
-	}
-	if timeout.Err() == nil {
-		return nil
-	}
-	w.log.errorf("%v: aborting %d requests", context.Cause(timeout), w.runningCount())
-	w.rejectWaiting()
-	if w.runningCount() == 0 || !w.reaper.AnyRunning() {
-		return nil
-	}
-	if w.cfg.wrapsServer() && w.signaledAt.Load() != nil { // it waits for the end of its streams, as nginx does after SIGQUIT
-		return nil
-	}
-	// The handler may still end its responses properly.
-	w.killAt = time.Now().Add(w.cfg.KillGrace)
-	grace, cancel := context.WithDeadline(context.Background(), w.killAt)
-	defer cancel()
-	return w.terminateAndWait(grace)
 }
 
-// signalDue returns a channel that receives after signalDelayLimit, or never if there is none.
-func (w *Watchdog) signalDue() <-chan time.Time {
-	if limit, ok := w.cfg.signalDelayLimit(); ok {
-		return time.After(limit)
+// firstStreamKind returns the first kind of request that no longer delays the signal.
+func firstStreamKind(t stoptime.Timeline, now time.Duration) stream.Kind {
+	switch {
+	case now >= t.AwaitGETs:
+		return stream.GET
+	case now >= t.AwaitGRPC:
+		return stream.GRPC
 	}
-	return nil
+	return stream.Endless
 }
 
-func (w *Watchdog) logSignalDespiteRequests(late bool) {
-	if late {
-		w.log.printf("%d requests still run: stopping the handler, so that it can save its data before the platform kills it; "+
-			"to let requests finish first, set shutdown_timeout", w.runningCount())
-		return
+// onlyLeft reports whether all requests have their responses, except those of this kind and the later ones.
+func (w *Watchdog) onlyLeft(kind stream.Kind, responded <-chan struct{}) bool {
+	s := w.admission.Stats()
+	left := w.chain.Streams.AtLeast(kind) // after the slots, so that one that has just ended cannot stand in for a request
+	switch {
+	case s.SlotsInUse() > left, s.Waiting[admission.CauseSlot] > 0, w.chain.AsyncCalls.AnyRunning():
+		return false
+	case isClosed(responded):
+		return true
+	case left == 0:
+		return false
+	case kind == stream.GET: // weir has sent its last request long ago
+		return true
 	}
-	w.log.printf("only %d endless streams, long polls and upgraded connections are open: stopping the handler, so that it can end them", w.runningCount())
-	if w.chain.Polls != nil && w.chain.Polls.Count(0) > 0 {
-		w.log.printf("a slow request looks like a long poll; to let light requests finish before the stop signal, set shutdown_timeout")
+	// Another connection may have a request that was not read yet.
+	return !w.server.Accepting() && w.server.Connections() <= w.chain.Streams.AtLeast(stream.EndlessOnHTTP1)
+}
+
+func isClosed(c <-chan struct{}) bool {
+	select {
+	case <-c:
+		return true
+	default:
+		return false
 	}
 }
 
 // runningCount returns the number of requests and probes that have a slot.
 func (w *Watchdog) runningCount() int { return w.admission.Stats().SlotsInUse() }
 
-// onlyStreamsLeft reports whether all requests have their responses, except endless streams, upgraded
-// connections and long polls. closed is the result of shutdownServer, which was called at closedAt, and pagesEnd that of pageDeadline.
-func (w *Watchdog) onlyStreamsLeft(closed <-chan struct{}, closedAt, pagesEnd time.Time) bool {
-	streams, http1Streams := w.chain.Streams.Count()
-	upgraded, polls := 0, 0
-	if w.chain.Polls != nil && time.Since(closedAt) >= w.cfg.pollDelayLimit() && (!w.chain.Polls.AnyAwaitsPage(pollDrainTime) || time.Now().After(pagesEnd)) {
-		polls = w.chain.Polls.Count(pollDrainTime)
-	}
-	if w.proxy != nil {
-		upgraded = w.proxy.UpgradedConnCount()
-	}
-	if s := w.admission.Stats(); s.SlotsInUse() > streams+upgraded+polls || s.Waiting[admission.CauseSlot] > 0 || w.chain.AsyncCalls.AnyRunning() {
-		return false
-	}
-	select {
-	case <-closed:
-		return true
-	default: // another connection may have a request that was not read yet
-		return polls > 0 || streams > 0 && !w.server.Accepting() && w.server.Connections() <= http1Streams
+// callsHaveGracePeriod reports whether a running asynchronous call makes the pod's grace period the limit of the stop.
+func (w *Watchdog) callsHaveGracePeriod() bool {
+	_, limit := w.callTime()
+	return limit == contract.DrainLimitGracePeriod && w.chain.AsyncCalls.AnyRunning()
+}
+
+// warnOfUnfinishedWork is called before scripts get their signal. No client would notice the end of such work.
+func (w *Watchdog) warnOfUnfinishedWork() {
+	const text = "stopping although %s. To protect such work, make it an asynchronous call"
+	if work := w.scriptWork.Load(); work != nil {
+		w.log.logFailure(fmt.Sprintf(text, *work))
+	} else if w.cfg.forksPerRequest() && w.runningCount() == 0 && w.reaper.AnyRunning() {
+		w.log.logFailure(fmt.Sprintf(text, "a background process of an earlier request still runs"))
 	}
 }
 
-// terminateAndWait asks the handler to exit, and waits until the responses have ended, the
-// handler has exited, or ctx is done.
-func (w *Watchdog) terminateAndWait(ctx context.Context) error {
-	w.signaledAt.CompareAndSwap(nil, new(time.Now()))
-	w.chain.AsyncCalls.MarkInterrupted()
-	if w.proxy != nil {
-		w.proxy.MarkUpstreamStopping()
-	}
-	w.reaper.Terminate()
-	return w.awaitResponses(ctx, func() bool {
-		w.reaper.Terminate()
-		return w.reaper.AnyRunning()
-	})
-}
-
-// awaitResponses waits until all responses have ended or ctx is done. If handlerRuns is set, it
-// waits only failFlushTimeout, for the last data, after that has returned false.
-func (w *Watchdog) awaitResponses(ctx context.Context, handlerRuns func() bool) error {
-	ctx, cancel := context.WithCancel(ctx)
-	defer cancel()
-	ended := make(chan struct{})
-	go func() {
-		defer close(ended)
-		<-w.shutdownServer(ctx)
-		<-w.awaitSlotsReleased(ctx)
-	}()
-	for {
-		select {
-		case <-ended:
-			return nil
-		case <-w.kill:
-			return ErrKilled
-		case <-time.After(exitPollInterval):
-			if handlerRuns != nil && !handlerRuns() {
-				handlerRuns = nil
-				defer time.AfterFunc(failFlushTimeout, cancel).Stop()
-			}
-		}
+func (w *Watchdog) logAbortedRequests() {
+	switch n := w.runningCount(); {
+	case w.callsHaveGracePeriod():
+		w.log.errorf("the pod's grace period of %s is nearly over: aborting %d requests", w.chain.AsyncCalls.GracePeriod(), n)
+	case n > 0:
+		w.log.errorf("shutdown_timeout of %s exceeded: aborting %d requests", w.cfg.ShutdownTimeout, n)
 	}
 }
 
 const (
-	// pollDrainTime is enough for most pages. After podHealthcheckInterval, it ends within the 10 s of docker stop.
-	pollDrainTime = 3 * time.Second
-	// podPageDrainTime counts from the stop signal. It ends well within the 30 s that a pod has by default.
-	podPageDrainTime = 20 * time.Second
 	// rejectFlushTimeout limits how long rejectWaiting waits for the responses to be sent.
 	rejectFlushTimeout = 100 * time.Millisecond
 	// failFlushTimeout limits how long failRequests waits for the responses to be sent.

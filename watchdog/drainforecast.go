@@ -4,6 +4,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/weir-run/weir/internal/base/contract"
+	"github.com/weir-run/weir/internal/http/stream"
 )
 
 // registerDrainMetrics adds the metrics from which weir learns whether it may delete a pod that has requests.
@@ -29,7 +30,7 @@ func (w *Watchdog) registerDrainMetrics() {
 	})
 	for _, limit := range []string{contract.DrainLimitShutdownTimeout, contract.DrainLimitGracePeriod} {
 		gauge(contract.MetricCallDrainSeconds, prometheus.Labels{"limit": limit}, func() float64 {
-			if d, applies := w.cfg.callDrainTime(w.chain.AsyncCalls.GracePeriod()); applies == limit {
+			if d, applies := w.callTime(); applies == limit {
 				return d.Seconds()
 			}
 			return 0
@@ -38,12 +39,8 @@ func (w *Watchdog) registerDrainMetrics() {
 	risk(contract.DrainRiskNoExecTimeout, func() bool { return longest == 0 })
 	risk(contract.DrainRiskShortShutdownTimeout, func() bool { return w.cfg.ShutdownTimeout < longest })
 	risk(contract.DrainRiskStreams, func() bool {
-		streams, _ := w.chain.Streams.Count()
-		if w.chain.Polls != nil {
-			streams += w.chain.Polls.Count(0)
-		}
-		// Files are sent without regard to exec_timeout.
-		return streams > 0 || w.proxy != nil && w.proxy.UpgradedConnCount() > 0 || w.cfg.Mode == ModeStatic && w.runningCount() > 0
+		sendsFiles := w.cfg.Mode == ModeStatic && w.runningCount() > 0 // without regard to exec_timeout
+		return sendsFiles || w.chain.Streams.AtLeast(stream.Endless) > 0
 	})
 	// exec_timeout counts neither waits nor pauses.
 	risk(contract.DrainRiskWaiting, func() bool { return w.admission.Stats().AnyWaiting || w.resources.turns.Stats().Paused > 0 })

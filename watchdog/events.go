@@ -136,7 +136,7 @@ func (w *Watchdog) portAdvice() string {
 
 func (w *Watchdog) warnOfKill(grace time.Duration) {
 	setting := "kill_grace"
-	if w.health.State() >= health.Draining && w.cfg.killGraceUsesShutdownTimeout() {
+	if w.health.State() >= health.Draining && w.cfg.Mode == ModeHTTP && w.cfg.unset.kill.matches(w.cfg.KillGrace) {
 		setting = "shutdown_timeout"
 	}
 	if at := w.signaledAt.Load(); at != nil {

@@ -73,7 +73,7 @@ func (w *Watchdog) newForkHandler() *fork.Handler {
 	}
 	h.Memory.Free = w.cfg.newFreeMemoryFunc()
 	if w.cfg.replica && w.cfg.AwakeWhileBusy {
-		h.OnJobs = w.reportBackgroundJobs
+		h.OnWork = w.reportScriptWork
 	}
 	if w.cfg.refuseServers {
 		failRequestsIfProgramIsServer(h)

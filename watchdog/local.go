@@ -35,17 +35,14 @@ func handlerEnviron(environ []string) (own []string) {
 	})
 }
 
-// backgroundJobText can follow "because".
-const backgroundJobText = "a background job of an earlier request still runs"
-
-// reportBackgroundJobs keeps weir from stopping the replica as idle while a script's job runs.
-func (w *Watchdog) reportBackgroundJobs(anyRuns bool) {
-	w.hasBackgroundJobs.Store(anyRuns)
-	event := contract.Event{Kind: contract.EventBusy}
-	if anyRuns {
-		event.Text = backgroundJobText
+// reportScriptWork keeps weir from stopping the replica while a script's work outlives its request. See fork.Handler.OnWork.
+func (w *Watchdog) reportScriptWork(work string) {
+	if work == "" {
+		w.scriptWork.Store(nil)
+	} else {
+		w.scriptWork.Store(&work)
 	}
-	parent.Send(event)
+	parent.Send(contract.Event{Kind: contract.EventBusy, Text: work})
 }
 
 const (

@@ -185,6 +185,7 @@ func loadConfig(command, environ []string, env map[string]string, defaultMode Mo
 	cfg.fromArguments = len(command) > 0
 	cfg.replica, cfg.serverPort = env[contract.EnvReplica] != "", env[contract.EnvServerPort]
 	cfg.parentIdleTime, _ = time.ParseDuration(env[contract.EnvIdleTime])
+	cfg.startedByWeirRun = env[contract.EnvStartedByWeirRun] != ""
 	cfg.logMark = env[contract.EnvLogMark]
 	cfg.refuseServers = cfg.replica && used["mode"].Value == ""
 	cfg.LockPath = LockPath(environ)
@@ -231,7 +232,7 @@ func (v *envSettings) config(used map[string]settings.Variable, defaultMode Mode
 		c.ContentType = ""
 	}
 	if unset("healthcheck_interval") {
-		c.HealthcheckInterval = c.defaultHealthcheckInterval()
+		c.HealthcheckInterval = min(c.WriteTimeout, c.platform().HealthcheckInterval())
 	}
 	if unset("shutdown_timeout") {
 		c.ShutdownTimeout = c.WriteTimeout

@@ -1,73 +1,76 @@
 package watchdog
 
 import (
+	"sync/atomic"
 	"time"
 
+	"github.com/weir-run/weir/internal/base/contract"
 	"github.com/weir-run/weir/internal/base/settings"
+	"github.com/weir-run/weir/internal/base/stoptime"
 )
 
-// A platform kills a container some seconds after its stop signal, and a server may need them to save its data. So
-// requests may delay the server's signal for only half of that time: under docker stop, the port closes after 1 s, a
-// request of 20 s gets until 5 s, and the server has the other 5.
-//
-// That does not apply where requests are known to have longer: in a pod, under a local weir, or if the user has set a timeout.
+// This file collects the facts from which package stoptime computes the timeline of a stop. drain.go follows it.
 
-const (
-	// podHealthcheckInterval is the default of healthcheck_interval in a pod, whose Service learns of a stop only after
-	// the signal. OpenFaaS's 30 s would use up the whole grace period.
-	podHealthcheckInterval = 5 * time.Second
-	// shortHealthcheckInterval is the default elsewhere. Other platforms stop routing before they signal.
-	shortHealthcheckInterval = time.Second
-)
-
-// mayBePod is also true for DefaultConfig, which has no environment.
-func (c *Config) mayBePod() bool { return len(c.Environ) == 0 || c.inPod() }
-
-func (c *Config) defaultHealthcheckInterval() time.Duration {
-	if c.mayBePod() {
-		return min(c.WriteTimeout, podHealthcheckInterval)
+// platform takes a program without an environment, as with DefaultConfig, for one in a pod.
+func (c *Config) platform() stoptime.Platform {
+	if len(c.Environ) == 0 {
+		return stoptime.Pod
 	}
-	return min(c.WriteTimeout, shortHealthcheckInterval)
+	return stoptime.PlatformOf(settings.ParseEnviron(c.Environ))
 }
 
-// platformStopTime returns the default time between the stop signal and SIGKILL, outside a pod.
-func (c *Config) platformStopTime() time.Duration {
-	switch env := settings.ParseEnviron(c.Environ); {
-	case env["FLY_MACHINE_ID"] != "", env["NOMAD_ALLOC_ID"] != "":
-		return 5 * time.Second
-	case env["ECS_CONTAINER_METADATA_URI_V4"] != "":
-		return 30 * time.Second
-	}
-	return 10 * time.Second // Docker, podman and Cloud Run
-}
-
-// signalDelayLimit returns how long requests may delay the signal to a server that handles it, from the closing of the
-// port. ok is false if they have all of shutdown_timeout.
-func (c *Config) signalDelayLimit() (limit time.Duration, ok bool) {
-	if c.Mode != ModeHTTP || c.mayBePod() || c.replica {
-		return 0, false
+// stopFacts returns the facts that are known at the start.
+func (c *Config) stopFacts() stoptime.Facts {
+	f := stoptime.Facts{
+		Platform:            c.platform(),
+		HealthcheckInterval: c.HealthcheckInterval,
+		HealthcheckSet:      !c.unset.healthcheck.matches(c.HealthcheckInterval),
+		ShutdownTimeout:     c.ShutdownTimeout,
+		ShutdownTimeoutSet:  !c.unset.shutdown.matches(c.ShutdownTimeout),
+		KillGrace:           c.KillGrace,
+		KillGraceSet:        !c.unset.kill.matches(c.KillGrace),
+		Server:              c.Mode == ModeHTTP,
 	}
 	t := c.timeouts()
-	if !c.unset.shutdown.matches(c.ShutdownTimeout) || max(t.Exec, t.Write, t.Read) > 0 {
-		return 0, false
+	setByWeirRun := c.startedByWeirRun && c.ShutdownTimeout == contract.RunShutdownTimeout
+	setByUser := f.ShutdownTimeoutSet && !setByWeirRun
+	f.TimeoutSet = setByUser || max(t.Exec, t.Write, t.Read) > 0
+	if c.replica {
+		f.Platform = stoptime.Local
 	}
-	limit = c.platformStopTime() / 2
-	if c.unset.healthcheck.matches(c.HealthcheckInterval) { // who sets it has allowed for it
-		limit -= c.HealthcheckInterval
-	}
-	return limit, true
+	return f
 }
 
-// pollDelayLimit returns how long light requests may delay the signal to a wrapped server, from the closing of the port.
-// The shorter default of healthcheck_interval takes no time from them.
-func (c *Config) pollDelayLimit() time.Duration {
-	if c.unset.healthcheck.matches(c.HealthcheckInterval) {
-		return pollDrainTime + min(c.WriteTimeout, podHealthcheckInterval) - c.HealthcheckInterval
-	}
-	return pollDrainTime
+// stopState is what the timeline of a stop depends on. Only the goroutine of Run changes it, except for order.
+type stopState struct {
+	facts stoptime.Facts
+	began time.Time
+	order atomic.Pointer[stopOrder] // nil unless a local weir stops this replica
 }
 
-// killGraceUsesShutdownTimeout reports whether a stopping server gets what requests have left of ShutdownTimeout.
-func (c *Config) killGraceUsesShutdownTimeout() bool {
-	return c.Mode == ModeHTTP && c.unset.kill.matches(c.KillGrace)
+// stopOrder is the last contract.ControlStop.
+type stopOrder struct {
+	occasion stoptime.Occasion
+	signalBy time.Time
+}
+
+// callTime is stoptime.Facts.CallTime. It is safe for concurrent use.
+func (w *Watchdog) callTime() (_ time.Duration, limit string) {
+	f := w.cfg.stopFacts()
+	f.GracePeriod = w.chain.AsyncCalls.GracePeriod()
+	return f.CallTime()
+}
+
+// timeline returns the timeline as the facts are now, and the present time in it.
+func (w *Watchdog) timeline() (t stoptime.Timeline, now time.Duration) {
+	f := w.stopping.facts
+	f.CallRuns = w.chain.AsyncCalls.AnyRunning()
+	f.GracePeriod = w.chain.AsyncCalls.GracePeriod()
+	if order := w.stopping.order.Load(); order != nil {
+		f.Occasion = order.occasion
+		f.SignalBy = order.signalBy.Sub(w.stopping.began)
+	}
+	// The time of the requests begins anew when a sleeping handler has had to wait for room.
+	sincePortClosed := min(time.Since(w.stopping.began)-f.HealthcheckInterval, w.parentAdmission.TimeSinceLastWait())
+	return stoptime.Plan(f), f.HealthcheckInterval + sincePortClosed
 }

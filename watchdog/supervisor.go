@@ -94,9 +94,6 @@ func (w *Watchdog) httpRunner() (_ call.Runner, err error) {
 	p.Reuse, p.OnConnect, p.HTTP2 = reuseModes[c.Reuse], w.metrics.registerConnectionCounter(), httpserver.HasHTTP2
 	p.HideDisconnect, p.Memory.Free = c.HideDisconnect, c.newFreeMemoryFunc()
 	p.Follower = &call.AbandonedTracker{Timeout: cmp.Or(w.timeouts.Exec, c.WriteTimeout), KeepsSlot: c.MaxInflight > 0, Warnf: w.log.warnf}
-	if c.signalsDespitePolls() {
-		w.chain.Polls, p.OnDownload = new(call.PollCounter), call.MarkDownload
-	}
 	only, _ := strconv.ParseUint(c.serverPort, 10, 16)
 	cfg := handler.Config{
 		Command: c.Command, Environ: c.Environ, FindPort: c.UpstreamURL == "", OnlyPort: uint16(only), NamedPort: c.wrappedServerPort(), OwnsProcess: w.OwnsProcess,
@@ -128,9 +125,6 @@ func (w *Watchdog) httpRunner() (_ call.Runner, err error) {
 	}
 	w.hibernation.denyIOUring()
 	cfg.HibernateDir = w.hibernation.dir
-	if w.parentAdmission != nil && w.hibernation.enabled() {
-		w.parentAdmission.MarkHibernatable()
-	}
 	w.proxy, w.supervisor = p, handler.New(cfg)
 	w.resources.HandlerPID, w.resources.Asleep = w.supervisor.PID, w.supervisor.IsAsleep
 	w.admission.Handler = w.supervisor

@@ -46,11 +46,6 @@ func Wrap(port string, command, environ []string) (Config, error) {
 
 func (c *Config) wrapsServer() bool { return c.wrapPort != 0 }
 
-// signalsDespitePolls reports whether light requests delay the server's stop signal only for pollDelayLimit, or until pageDeadline.
-func (c *Config) signalsDespitePolls() bool {
-	return c.wrapsServer() && c.unset.shutdown.matches(c.ShutdownTimeout)
-}
-
 func (c *Config) wrappedServerURL() string { return fmt.Sprint("http://127.0.0.1:", c.wrapPort) }
 
 // wrappedServerPort returns the port of -wrap, or 0 if there is none or upstream_url replaces it.

@@ -1,16 +1,13 @@
 package main_test
 
 import (
-	"bufio"
 	"fmt"
-	"net"
 	"net/http"
 	"strings"
 	"sync"
 	"sync/atomic"
 	"syscall"
 	"testing"
-	"time"
 
 	"github.com/weir-run/weir/test/support/programtest"
 )
@@ -84,23 +81,15 @@ func testSecondSignal(t *testing.T, setting string) {
 func TestShutdownTimeout(t *testing.T) {
 	t.Parallel()
 	p := startLocal(t, "functions:\n"+function(t, "echo", []string{"shutdown_timeout: 1s"}, scaledToZero), "WEIR_SHUTDOWN_TIMEOUT=1s")
-	c, err := net.Dial("tcp", p.Addr)
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer func() { _ = c.Close() }()
-	fmt.Fprintf(c, "GET /function/echo/upgrade HTTP/1.1\r\nHost: x\r\nConnection: Upgrade\r\nUpgrade: websocket\r\n\r\n")
-	// A request is in flight before it is upgraded, also while its function starts.
-	_ = c.SetReadDeadline(time.Now().Add(programtest.WaitTimeout))
-	if r, err := http.ReadResponse(bufio.NewReader(c), nil); err != nil || r.StatusCode != http.StatusSwitchingProtocols {
-		t.Fatalf("the upgrade returned %v, %v; want status 101", r, err)
-	}
+	p.get("/function/echo").check(t, http.StatusOK)
+	wait := p.startRequests(1, "/function/echo?ms=600000")
+	p.Until("a long request runs", func() bool { return p.inFlight("echo") == 1 })
 	p.Signal(syscall.SIGTERM)
 	if code := p.Wait(); code != 0 {
 		t.Errorf("exit code %d", code)
 	}
-	if !strings.Contains(p.FinalLog(), "upgraded connections closed: still open after WEIR_SHUTDOWN_TIMEOUT") {
-		t.Error("the log does not say that a connection was closed")
+	if wait() != 0 || !strings.Contains(p.FinalLog(), "requests aborted: still running after WEIR_SHUTDOWN_TIMEOUT") {
+		t.Error("the request was not aborted, or the log does not say so")
 	}
 	p.CheckLeftovers()
 }

@@ -41,6 +41,8 @@ type functionDefinition struct {
 	grace, shutdownTimeout, killGrace time.Duration
 	// server is true if replicas start an HTTP server.
 	server bool
+	// script is true if they start a process for each request, and limitsRequests if they have a max_inflight.
+	script, limitsRequests bool
 	// upstreamPort is the port of this machine that upstream_url names by its number, or 0.
 	upstreamPort int
 	// oneCopy is true if weir adds no copies of that server by itself; see onecopy.go.
@@ -131,6 +133,8 @@ func (r *stackDefinitions) readProcessSettings(d *functionDefinition, e *stack.F
 	if e.Requests != nil {
 		d.requestedMemory, _ = quantity.Parse(e.Requests.Memory) // the parser has warned of a mistake
 	}
+	d.script = !isHTTP && command != ""
+	d.limitsRequests = cfg.MaxInflight > 0
 	d.shutdownTimeout, d.killGrace = cfg.ShutdownTimeout, cfg.KillGrace
 	d.grace = cfg.HealthcheckInterval + cfg.ShutdownTimeout + cfg.KillGrace + stopGraceMargin
 }

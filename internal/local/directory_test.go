@@ -17,7 +17,8 @@ func TestDirectoryWithoutLock(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	removeStaleDirectories(parent, slog.New(slog.DiscardHandler), nil)
+	p := &Provider{cfg: Config{Log: slog.New(slog.DiscardHandler)}, first: new(stackDefinitions)}
+	p.removeStaleDirectories(parent, nil)
 	if _, err := os.Stat(empty); err == nil {
 		t.Error("the empty directory is left behind")
 	}

@@ -1,6 +1,7 @@
 package local
 
 import (
+	"cmp"
 	"context"
 	"slices"
 	"time"
@@ -9,8 +10,9 @@ import (
 	"github.com/weir-run/weir/internal/scale/fleet"
 )
 
-// A retired replica lingers until its asynchronous calls have ended, for which they have WEIR_ASYNC_MAX_TIME. It gets no
-// new calls, but still serves requests, because its successor may have to wait for it. The caller holds the Provider's mu.
+// A retired replica lingers until its asynchronous calls have ended, for which they have WEIR_ASYNC_MAX_TIME. At a reload, it
+// also lingers for its requests if it is the only copy, and for the work of its scripts. It gets no new calls, but still serves
+// requests, because its successor may have to wait for it. The caller holds the Provider's mu.
 
 const (
 	// callPollInterval is how often the calls of such a replica are counted.
@@ -19,6 +21,10 @@ const (
 	lateRequestTime = 5 * time.Minute
 	// idleMomentPatience is how long the only copy of a function looks for a moment without requests, in which to stop.
 	idleMomentPatience = 2 * time.Second
+	// maxWorkTime is how long an old version of a script stays for the work that outlives its requests, which may be endless.
+	maxWorkTime = 5 * time.Minute
+	// workReportTime is how long after the end of a request fwatchdog may take to report that its work goes on.
+	workReportTime = 250 * time.Millisecond
 )
 
 // DrainPods marks exactly the active replicas with these names as draining.
@@ -52,7 +58,11 @@ func (r *replica) drainCalls() (mustWait bool) {
 			p.cfg.Log.Info("replica stops when its asynchronous calls have ended; to stop it now, cancel them", "function", r.def.ref.String(), "replica", r.name)
 		}
 	}
-	if !r.finishesCalls() && !r.finishesRequests() {
+	if cause := r.lingerCause(); cause != r.lingersFor {
+		r.lingersFor = cause
+		w.publish()
+	}
+	if r.lingersFor == "" {
 		return false
 	}
 	if !p.pollsCalls {
@@ -65,6 +75,19 @@ func (r *replica) drainCalls() (mustWait bool) {
 		})
 	}
 	return true
+}
+
+// lingerCause returns why a retired replica must not stop yet, or "". The text can follow "because".
+func (r *replica) lingerCause() string {
+	switch {
+	case r.finishesCalls():
+		return "asynchronous calls still run"
+	case r.finishesRequests():
+		return "requests still run"
+	case r.finishesWork():
+		return cmp.Or(r.work, "requests still run")
+	}
+	return ""
 }
 
 // finishesCalls reports whether the replica lingers for its calls. It does not if the user has removed the function, or
@@ -97,7 +120,7 @@ func (r *replica) finishesCalls() bool {
 // then stops at an idle moment, if one comes soon.
 func (r *replica) finishesRequests() bool {
 	w := r.workload
-	if !w.provider.running || w.deleted || !r.hasProcess() || w.maxProcesses() > 1 || !r.servesForNewVersion() {
+	if !w.provider.running || w.deleted || !r.hasProcess() || !r.isOnlyCopyBeforeNewVersion() {
 		return false
 	}
 	e := w.provider.fleet.Get(r.def.ref)
@@ -116,6 +139,47 @@ func (r *replica) finishesRequests() bool {
 	})
 }
 
+// finishesWork reports whether an old version of a script lingers for its background jobs and abandoned requests. It also
+// outlasts the requests that may still leave some, unless new ones keep arriving because it has no successor.
+func (r *replica) finishesWork() bool {
+	if !r.mayStayForWork() {
+		return false
+	}
+	e := r.workload.provider.fleet.Get(r.def.ref)
+	hasRequests := e != nil && slices.ContainsFunc(e.Pods(), func(pod *fleet.Pod) bool {
+		requests := pod.RequestsBeforeRetired.Load()
+		if r.drain.superseded {
+			requests += pod.RequestsAfterRetired.Load()
+		}
+		return pod.Info().UID == r.uid && requests > 0
+	})
+	awaitsRequests := hasRequests && time.Since(r.retired) < r.def.shutdownTimeout
+	if r.work != "" || awaitsRequests || r.lastWork.IsZero() {
+		r.lastWork = time.Now()
+	}
+	return time.Since(r.lastWork) < workReportTime
+}
+
+func (r *replica) mayStayForWork() bool {
+	w := r.workload
+	if !r.def.script || !r.isStopPending() || !r.hasProcess() || !w.provider.running || w.deleted {
+		return false
+	}
+	wasReplaced := !r.def.sameProcess(w.def) || !r.lastWork.IsZero() // a later reload may have undone the change
+	return wasReplaced && time.Since(r.retired) < maxWorkTime
+}
+
+func (r *replica) staysForWork() bool { return r.work != "" && r.mayStayForWork() }
+
+// leavesItsPlace reports whether the replica no longer counts towards its function's maximum, so that its work does not keep the
+// new version out. With max_inflight it still counts, because two replicas would run more scripts at once than the owner allows.
+func (r *replica) leavesItsPlace() bool { return r.staysForWork() && !r.def.limitsRequests }
+
+// isOnlyCopyBeforeNewVersion reports whether the function has no replica from this one's stop until the new version has started.
+func (r *replica) isOnlyCopyBeforeNewVersion() bool {
+	return r.workload.maxProcesses() <= 1 && r.servesForNewVersion()
+}
+
 // servesForNewVersion reports whether a new version is to replace the retired replica, and no active replica has started.
 func (r *replica) servesForNewVersion() bool {
 	w := r.workload
@@ -131,6 +195,8 @@ func (w *workload) reuseDrainingReplica() (found bool) {
 	}
 	r := w.stopping[i]
 	r.retired, r.drain, r.needs = time.Time{}, drainState{}, w.def.needs
+	r.lingersFor = ""
+	r.lastWork = time.Time{}
 	w.active = append(w.active, r)
 	slices.SortStableFunc(w.active, func(a, b *replica) int { return a.created.Compare(b.created) })
 	w.provider.forgetRetired(r)

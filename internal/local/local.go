@@ -97,6 +97,8 @@ type Provider struct {
 	started []*replica
 	changed sync.Cond
 	running bool // true from the start of Run until its context ends
+	// signalBy is the argument of SignalBy, or zero.
+	signalBy time.Time
 	// retired are the replicas that linger or are stopping, including those of removed functions.
 	retired       []*replica
 	collectsStops bool // true during batchStops
@@ -167,14 +169,14 @@ func (p *Provider) Run(ctx context.Context, f *fleet.Fleet) error {
 	if ctx.Err() != nil {
 		return nil
 	}
-	removeStaleDirectories(p.cfg.TempDir, p.cfg.Log, ctx.Done())
+	p.removeStaleDirectories(p.cfg.TempDir, ctx.Done())
 	closeInheritedOnExec()
 	if err := p.tempDir.create(); err != nil {
 		return err
 	}
 	defer p.tempDir.close()
 	if p.secretsDir != nil {
-		removeStaleDirectories(p.secretsDir.parent, p.cfg.Log, ctx.Done())
+		p.removeStaleDirectories(p.secretsDir.parent, ctx.Done())
 		defer p.secretsDir.close()
 	}
 	p.mu.Lock()
@@ -207,6 +209,13 @@ func (p *Provider) Run(ctx context.Context, f *fleet.Fleet) error {
 	close(ended)
 	background.Wait()
 	return nil
+}
+
+// SignalBy says that weir's container stops, so that servers need their signal by this time. Call it before the context of Run ends.
+func (p *Provider) SignalBy(deadline time.Time) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.signalBy = deadline
 }
 
 // ForceStop makes replicas that are stopping, now or later, kill their programs after a moment. Call it at most once.
@@ -381,5 +390,6 @@ func (p *Provider) setBusyReason(r *replica, work string) {
 		r.workload.bumpVersion() // the autoscaler may have just decided to stop it
 	}
 	r.work = work
+	p.changed.Broadcast() // see leavesItsPlace
 	r.workload.publish()
 }

@@ -44,7 +44,9 @@ func (r *replica) blockingReplica() (found *replica) {
 	}
 	// A function that a reload has removed may be the same one with another name.
 	same := func(other *replica) bool {
-		return other.def.ref == r.def.ref || other.workload.deleted && other.def.sameProcess(r.def)
+		isRenamed := other.workload.deleted && other.def.sameProcess(r.def)
+		isOwn := other.def.ref == r.def.ref && !other.leavesItsPlace()
+		return isOwn || isRenamed
 	}
 	free := r.workload.maxProcesses()
 	for _, other := range started {

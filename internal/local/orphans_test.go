@@ -9,7 +9,7 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-func TestSleepersOfKilledWeirAreAwaited(t *testing.T) {
+func TestReplicasOfKilledWeirAreAwaited(t *testing.T) {
 	t.Parallel()
 	replica, err := os.Open(t.TempDir())
 	if err != nil {
@@ -20,8 +20,8 @@ func TestSleepersOfKilledWeirAreAwaited(t *testing.T) {
 	close(aborted)
 	for lock, want := range map[int]bool{unix.LOCK_SH: false, unix.LOCK_UN: true} {
 		_ = unix.Flock(int(replica.Fd()), lock)
-		if ended := awaitOrphanedSleepers(filepath.Dir(replica.Name()), slog.New(slog.DiscardHandler), aborted); ended != want {
-			t.Errorf("after the flock operation %d, the sleepers have ended: %t", lock, ended)
+		if ended := awaitOrphanedReplicas(filepath.Dir(replica.Name()), minOrphanStopTime, slog.New(slog.DiscardHandler), aborted); ended != want {
+			t.Errorf("after the flock operation %d, the replicas have ended: %t", lock, ended)
 		}
 	}
 }

@@ -5,7 +5,6 @@ import (
 	"cmp"
 	"errors"
 	"fmt"
-	"log/slog"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -139,35 +138,6 @@ func makeDirectory(parent string) (dir string, lock *os.File, err error) {
 		_ = lock.Close()
 	}
 	return "", nil, fmt.Errorf("temporary directory for replicas: %w", err)
-}
-
-// removeStaleDirectories removes the directories of killed instances, and ends their processes.
-func removeStaleDirectories(parent string, log *slog.Logger, abort <-chan struct{}) {
-	dirs, _ := filepath.Glob(filepath.Join(parent, directoryPattern))
-	for _, dir := range dirs {
-		info, err := os.Lstat(dir)
-		if err != nil || !info.IsDir() {
-			continue
-		}
-		if stat, ok := info.Sys().(*syscall.Stat_t); !ok || int(stat.Uid) != os.Geteuid() {
-			continue
-		}
-		lock, err := os.OpenFile(filepath.Join(dir, lockName), os.O_RDWR|syscall.O_NOFOLLOW, 0)
-		if err != nil {
-			// If it is empty, its instance was killed before it created the lock, or is about to
-			// create it and then makes another directory. Otherwise it is not weir's.
-			_ = unix.Rmdir(dir)
-			continue
-		}
-		if unix.Flock(int(lock.Fd()), unix.LOCK_EX|unix.LOCK_NB) == nil && awaitOrphanedSleepers(dir, log, abort) {
-			killed := removeDirectoryAndProcesses(dir, stopGraceMargin, abort)
-			if killed > 0 {
-				log.Warn("processes that a killed weir had left were killed without waiting for "+contract.SettingName("kill_grace")+", so unsaved data is lost", "after", stopGraceMargin)
-			}
-			log.Info("removed the temporary directory that a killed weir had left", "directory", dir, "processes", killed)
-		}
-		_ = lock.Close()
-	}
 }
 
 // maxKillRounds limits how often removeDirectoryAndProcesses searches for processes, because they may fork meanwhile.

@@ -62,13 +62,17 @@ type replica struct {
 	sawAddrInUse atomic.Bool
 
 	// The Provider's mu protects these fields:
-	retired  time.Time // when weir decided to stop it
-	drain    drainState
-	surplus  bool      // see Provider.DrainPods
-	lastCall time.Time // when it last had an asynchronous call after it was retired
-	stopping bool      // stop is closed
+	retired time.Time // when weir decided to stop it
+	drain   drainState
+	// lingersFor is the last result of lingerCause.
+	lingersFor string
+	surplus    bool      // see Provider.DrainPods
+	lastCall   time.Time // when it last had an asynchronous call after it was retired
+	stopping   bool      // stop is closed
 	// lastEarlyRequest is when it last had a request from before it was retired.
 	lastEarlyRequest time.Time
+	// lastWork is when finishesWork has last seen work, or a request that may leave some.
+	lastWork time.Time
 	// needs are those of the last definition that has described its process.
 	needs []function.Ref
 	// stopsAfter are the dependents for which it lingers. hadDependents stays true when they have ended.
@@ -313,7 +317,7 @@ func (p *Provider) hasServed(ref function.Ref, uid string) bool {
 // waitForExit waits until a process has exited. It publishes its address, and stops it when the replica stops.
 func (r *replica) waitForExit(process *watchdogProcess, start *watchdogSession, ports ports) {
 	var startTimer, forceTimer, killTimer <-chan time.Time
-	var forceStop <-chan struct{}
+	var weirStops, forceStop <-chan struct{}
 	command := r.workload.provider.cfg.Command
 	if command != nil && r.def.server {
 		startTimer = time.After(command.StartTimeout)
@@ -343,8 +347,12 @@ func (r *replica) waitForExit(process *watchdogProcess, start *watchdogSession, 
 			start.reportStartTimeout(command.StartTimeout)
 		case <-stop:
 			stop, forceStop = nil, r.workload.provider.forceStop
+			weirStops = r.workload.provider.done
 			r.terminate(process, contract.ControlStop)
 			killTimer = time.After(r.def.grace)
+		case <-weirStops:
+			weirStops = nil
+			r.send(contract.ControlStop) // the occasion has changed
 		case <-forceStop:
 			forceStop, forceTimer = nil, time.After(forceStopTime)
 		case <-forceTimer:
@@ -364,13 +372,25 @@ func (r *replica) waitForExit(process *watchdogProcess, start *watchdogSession, 
 
 // terminate sends contract.ControlStop or ControlKill. A fwatchdog that does not take them yet gets SIGTERM for each.
 func (r *replica) terminate(process *watchdogProcess, kind string) {
-	r.workload.provider.mu.Lock()
-	defer r.workload.provider.mu.Unlock()
-	if r.reservation.acceptsControlMessages() {
-		r.reservation.session.send(contract.ControlMessage{Kind: kind})
-	} else {
+	if !r.send(kind) {
 		_ = process.Signal(unix.SIGTERM)
 	}
+}
+
+// send sends a control message with the occasion of the stop, and reports whether fwatchdog takes such messages.
+func (r *replica) send(kind string) (sent bool) {
+	p := r.workload.provider
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if !r.reservation.acceptsControlMessages() {
+		return false
+	}
+	message := contract.ControlMessage{Kind: kind, Text: string(r.stopOccasion())}
+	if !p.signalBy.IsZero() {
+		message.Millis = time.Until(p.signalBy).Milliseconds()
+	}
+	r.reservation.session.send(message)
+	return true
 }
 
 // reportKill warns that a program has got SIGKILL.
@@ -412,6 +432,8 @@ func (r *replica) pod() function.Pod {
 		pod.Message = "stops when its stopping dependents have ended"
 	} else if r.finishesCalls() && pod.Reason == "" {
 		pod.Message = "stops when its asynchronous calls have ended; to stop it now, use weir calls cancel"
+	} else if r.lingersFor != "" && pod.Reason == "" {
+		pod.Message = "has not stopped yet, because " + r.lingersFor
 	}
 	if r.ports != nil {
 		pod.Addr, pod.MetricsAddr = loopback(r.ports.function), loopback(r.ports.metrics)

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/weir-run/weir/internal/base/function"
+	"github.com/weir-run/weir/internal/base/stoptime"
 	"github.com/weir-run/weir/internal/scale/autoscaler"
 )
 
@@ -86,9 +87,26 @@ func (p *Provider) stopUnneededReplicas() {
 	}
 }
 
+// stopOccasion returns why a retired replica stops, which selects the timeline of its fwatchdog.
+func (r *replica) stopOccasion() stoptime.Occasion {
+	w, p := r.workload, r.workload.provider
+	switch {
+	case !p.signalBy.IsZero():
+		return stoptime.ContainerStops
+	case !p.running:
+		return stoptime.WeirStops
+	case r.def.server && r.isOnlyCopyBeforeNewVersion():
+		return stoptime.Handover
+	case w.deleted || !r.def.sameProcess(w.def):
+		return stoptime.Reload
+	}
+	return stoptime.Routine
+}
+
 // signalStop marks r as stopping in the Fleet, then stops it.
 func (r *replica) signalStop() {
 	r.stopping, r.stopsAfter = true, nil
+	r.lingersFor = ""
 	r.reservation.onStop()
 	r.workload.publish()
 	close(r.stop)
@@ -121,13 +139,16 @@ func (r *replica) hasStoppingDependent() bool {
 
 // mustStartAfter reports whether r must not start beside old, the last replica of a function, which has had to linger. A
 // successor may need its GPU, and a new dependent would connect to a database that is about to stop. That is the lesser
-// harm if old's dependents need r in order to end, or if calls delay the stop.
+// harm if old's dependents need r in order to end, or if calls or jobs delay the stop.
 func (r *replica) mustStartAfter(old *replica) bool {
 	if !old.hadDependents || old.workload.hasProcess() {
 		return false
 	}
-	return r.def.ref == old.def.ref ||
-		r.dependsOn(old) && !r.hasStoppingDependent() && !slices.ContainsFunc(old.selfAndDependentsStoppingFirst(), (*replica).finishesCalls)
+	if r.def.ref == old.def.ref {
+		return true
+	}
+	delaysStop := func(other *replica) bool { return other.finishesCalls() || other.staysForWork() }
+	return r.dependsOn(old) && !r.hasStoppingDependent() && !slices.ContainsFunc(old.selfAndDependentsStoppingFirst(), delaysStop)
 }
 
 // usageWithPendingStops adds the dependents of lingering replicas to uses, because the gateway forgets what a reload has

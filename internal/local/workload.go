@@ -190,6 +190,9 @@ func (w *workload) publish() {
 	}
 	if old, now := w.blockingReplica(), time.Now(); old != nil {
 		fn.AwaitedPod, w.holdFrom = old.name, now.Add(old.maxStopDuration())
+		if old.servesForNewVersion() {
+			fn.AwaitedPodServes = old.lingersFor
+		}
 	} else if w.holdFrom.After(now) {
 		w.holdFrom = now
 	}

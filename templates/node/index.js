@@ -6,6 +6,7 @@ const http = require("node:http");
 const { parse } = require("node:querystring");
 
 const { loadHandler } = require("./load");
+const { stopAtSignal } = require("./stop");
 
 // fwatchdog has these timeouts. If this server closed an idle connection, fwatchdog
 // could be sending the next request on it.
@@ -158,6 +159,7 @@ async function serve(handler, request, response) {
 loadHandler().then(
   (handler) => {
     const server = http.createServer(noTimeouts, (request, response) => serve(handler, request, response));
+    stopAtSignal(server);
     server.listen({ host: "127.0.0.1", port: Number(process.env.http_port || 3000), backlog });
   },
   (e) => {

@@ -10,6 +10,7 @@ from urllib.parse import parse_qsl, unquote, urlsplit
 from function import handler
 from handler_flask import request_context, wsgi_environ
 from handler_result import Stream, parse_result
+from handler_stop import awaited, serve_until_signal
 
 
 class Event:
@@ -142,11 +143,19 @@ class Connection(BaseHTTPRequestHandler):
                 self.wfile.flush()
         self.wfile.write(b"0\r\n\r\n")
 
-    do_GET = do_HEAD = do_POST = do_PUT = do_PATCH = do_DELETE = do_OPTIONS = respond
+    def respond_before_exit(self) -> None:
+        awaited.add(self.connection)
+        try:
+            self.respond()
+            self.wfile.flush()
+        finally:
+            awaited.discard(self.connection)
+
+    do_GET = do_HEAD = do_POST = do_PUT = do_PATCH = do_DELETE = do_OPTIONS = respond_before_exit
 
     def log_message(self, *_):
         pass  # fwatchdog logs each request
 
 
 if __name__ == "__main__":
-    Server(("127.0.0.1", int(os.getenv("http_port", "5000"))), Connection).serve_forever()
+    serve_until_signal(Server(("127.0.0.1", int(os.getenv("http_port", "5000"))), Connection))

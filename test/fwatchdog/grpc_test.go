@@ -286,7 +286,7 @@ func TestGRPCHealthWatchDoesNotHoldDrain(t *testing.T) {
 	w.Signal(sigterm)
 	w.WaitLog("draining: 2 requests")
 	running.echo("b").finish()
-	w.WaitLog("only 1 endless streams")
+	w.WaitLog("only 1 streams")
 	watch.finish()
 	w.wantExit(0)
 }

@@ -32,7 +32,8 @@ const (
 	// ControlSetIdleTime replaces EnvIdleTime, and the idle time of a handler that hibernates, with Millis.
 	ControlSetIdleTime = "idleTime"
 	// ControlStop and ControlKill act like the first and the second SIGTERM, but do not count as signals. A supervisor that
-	// signals all processes would otherwise cause the second one.
+	// signals all processes would otherwise cause the second one. The Text of ControlStop is a stoptime.Occasion, and its Millis
+	// are the time that is left until stoptime.Facts.SignalBy. A later ControlStop replaces both.
 	ControlStop = "stop"
 	ControlKill = "kill"
 )

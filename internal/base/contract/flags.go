@@ -3,10 +3,14 @@ package contract
 import (
 	"strings"
 	"sync/atomic"
+	"time"
 )
 
 // EnvStartedByWeirRun is an environment variable that weir run sets for its fwatchdog, whose messages then name flags.
 const EnvStartedByWeirRun = "WEIR_RUN"
+
+// RunShutdownTimeout is the shutdown_timeout that weir run sets by itself. It does not say that a container has that much time.
+const RunShutdownTimeout = time.Hour
 
 // RunFlagBySetting has the settings of fwatchdog and the labels for which weir run has a flag of their own.
 var RunFlagBySetting = map[string]string{

@@ -10,8 +10,8 @@ const (
 	// EnvReplica is always set. If the user has chosen no mode, a request then fails if its process is an HTTP server.
 	//
 	// The TMPDIR of each replica is a directory of its own, and they have one parent. Each fwatchdog holds a shared flock
-	// on that parent. After weir's end, it wakes a handler only when it has that lock exclusively. If its handler may
-	// hibernate, it also holds a shared flock on its own directory, for which the next weir waits.
+	// on that parent. After weir's end, it wakes a handler only when it has that lock exclusively. It also holds a shared
+	// flock on its own directory, for which the next weir waits.
 	EnvReplica = "WEIR_REPLICA"
 	// EnvIdleTime is the function's weir/zero-after, as Go writes a duration. fwatchdog reports EventBusy within it.
 	EnvIdleTime = "WEIR_IDLE_TIME"

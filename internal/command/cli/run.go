@@ -141,15 +141,15 @@ func (f *runFlags) prepareRun(args []string, stdout io.Writer) (*runSession, err
 			return nil, err
 		}
 	}
-	r.settings = map[string]string{
-		"WEIR_PROVIDER": "local", "WEIR_STACK": "weir run",
-		"WEIR_SHUTDOWN_TIMEOUT": cmp.Or(os.Getenv("WEIR_SHUTDOWN_TIMEOUT"), "10s"),
-	}
+	r.settings = map[string]string{"WEIR_PROVIDER": "local", "WEIR_STACK": "weir run"}
 	if err := r.openPorts(*f, args); err != nil {
 		return nil, err
 	}
 	return r, r.choosePasswordFileAndStoreDir(*f)
 }
+
+// runShutdownTimeout is the default of WEIR_SHUTDOWN_TIMEOUT under weir run, where a person waits.
+const runShutdownTimeout = 10 * time.Second
 
 // serve runs weir with the command as its only function.
 func (r *runSession) serve(l *serverLaunch) error {
@@ -157,6 +157,7 @@ func (r *runSession) serve(l *serverLaunch) error {
 		l.Log, l.stopping, r.command.Brief = slog.New(brief), brief.printStopping, brief.printEvent
 	}
 	l.Listeners, l.Local, l.hangupStops = r.listeners, r.configureLocalProvider, true
+	l.config.UseDefaultShutdownTimeout(runShutdownTimeout)
 	l.RootFunction = r.function.Name
 	l.started = func(ctx context.Context, w *server.Server) { r.printURLs(ctx, w, l.config.BasicAuthUser) }
 	return l.serve()

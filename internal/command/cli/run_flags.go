@@ -13,6 +13,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/weir-run/weir/internal/base/contract"
 	"github.com/weir-run/weir/internal/base/function"
 	"github.com/weir-run/weir/internal/base/light"
 	"github.com/weir-run/weir/internal/base/waitlist"
@@ -56,7 +57,7 @@ func (f *runFlags) toFunction(args []string, dir string) (_ *stack.Function, sta
 	fn := &stack.Function{
 		Command: args, Directory: dir, Labels: map[string]string{},
 		// As without weir, a request may take as long as its client waits, also on a replica that is being removed.
-		Environment: map[string]string{"mode": f.mode, "exec_timeout": "0", "shutdown_timeout": "1h"},
+		Environment: map[string]string{"mode": f.mode, "exec_timeout": "0", "shutdown_timeout": contract.RunShutdownTimeout.String()},
 		Annotations: map[string]string{"weir/function": "true", "weir/zero": "true", "weir/zero-after": f.idle},
 	}
 	check := func(ok bool, flag string, value any, expected string) {

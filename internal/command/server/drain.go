@@ -22,7 +22,9 @@ var ErrInterrupted = errors.New("interrupted")
 //
 // With the embedded store, the asynchronous calls come before all that: no successor can start while they run, and they may
 // need the gateway themselves. After Ctrl-C, new requests would only prolong the stop.
-func (w *Server) drain(force context.Context, cause error) {
+func (w *Server) drain(force context.Context, cause error, stopProvider stopFunc) {
+	local := w.beginLocalStop(stopProvider)
+	defer local.close()
 	timeout := w.config.ShutdownTimeout
 	var callsEnded <-chan struct{}
 	if w.config.usesEmbeddedNATS() && !errors.Is(cause, ErrInterrupted) {
@@ -44,6 +46,7 @@ func (w *Server) drain(force context.Context, cause error) {
 	}
 	ctx, cancel := context.WithTimeout(force, timeout)
 	defer cancel()
+	ctx = local.stopReplicasBesideStreams(ctx, callsEnded)
 	var ports sync.WaitGroup
 	ports.Go(func() { _ = w.servicePorts.Shutdown(ctx) }) // WaitUntilIdle reports its requests
 	err := w.server.Shutdown(ctx)
@@ -74,11 +77,14 @@ func (w *Server) drainCalls(force context.Context, timeout time.Duration) (ended
 
 // logAbortedDrain warns of work that drain has not waited for. The reason why ctx is done replaces %s.
 func (w *Server) logAbortedDrain(ctx context.Context, format string) {
-	if errors.Is(ctx.Err(), context.Canceled) {
+	switch {
+	case errors.Is(context.Cause(ctx), errStreamsEnd):
+		w.log.Info("closing the remaining streams")
+	case errors.Is(ctx.Err(), context.Canceled):
 		w.log.Warn(fmt.Sprintf(format, "at the second signal"))
-		return
+	default:
+		w.log.Warn(fmt.Sprintf(format, "after WEIR_SHUTDOWN_TIMEOUT"), "timeout", w.config.ShutdownTimeout)
 	}
-	w.log.Warn(fmt.Sprintf(format, "after WEIR_SHUTDOWN_TIMEOUT"), "timeout", w.config.ShutdownTimeout)
 }
 
 // defaultDrainInterval is 0 for the local provider, because there is no load balancer.

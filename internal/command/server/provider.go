@@ -64,6 +64,8 @@ type backend struct {
 	applyChanges func() error    // likewise, after files have changed
 	reject       func(error)     // reports an invalid stack file; nil for Kubernetes
 	hurry        func()          // ends the wait for stopping replicas; nil for Kubernetes
+	// signalBy is that of the local provider, or nil.
+	signalBy func(time.Time)
 	// directoriesInUse is that of the local provider, or nil.
 	directoriesInUse func() []string
 	// countRunnable is that of the local provider, or nil.
@@ -91,7 +93,7 @@ func (w *Server) newBackend() (backend, error) {
 		return backend{}, err
 	}
 	return backend{
-		provider: p, logs: p, reload: p.Reload, applyChanges: p.ApplyChanges, reject: p.RejectStack, hurry: p.ForceStop,
+		provider: p, logs: p, reload: p.Reload, applyChanges: p.ApplyChanges, reject: p.RejectStack, hurry: p.ForceStop, signalBy: p.SignalBy,
 		directoriesInUse: p.DirectoriesInUse, countRunnable: p.CountRunnable, namespace: namespace,
 	}, nil
 }

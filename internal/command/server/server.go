@@ -268,7 +268,7 @@ func ListenTCP(address string) (net.Listener, error) { return net.Listen("tcp", 
 
 // Run serves until drain is done, and then finishes the running requests. If force is done,
 // it aborts them. It stops each part before the parts that it depends on: server,
-// asynchronous calls, gateway, autoscaler, provider.
+// asynchronous calls, gateway, autoscaler, provider. Only local replicas stop sooner; see localstop.go.
 func (w *Server) Run(drain, force context.Context) error {
 	defer w.scraper.Close()
 	defer w.registerInstance(drain)()
@@ -279,6 +279,8 @@ func (w *Server) Run(drain, force context.Context) error {
 	defer stopInfra()
 	scaling, stopScaling := context.WithCancel(infra)
 	defer stopScaling()
+	providing, stopProvider := context.WithCancel(infra)
+	defer stopProvider()
 	queueing, stopQueue := context.WithCancel(infra)
 	defer stopQueue()
 
@@ -293,7 +295,11 @@ func (w *Server) Run(drain, force context.Context) error {
 	}
 	start(&all, infra, "memory", w.memory.Run)
 	start(&all, infra, "fleet", w.fleet.Run)
-	start(&all, infra, "provider", func(ctx context.Context) error { return w.provider.Run(ctx, w.fleet) })
+	providerEnded := make(chan struct{})
+	start(&all, providing, "provider", func(ctx context.Context) error {
+		defer close(providerEnded)
+		return w.provider.Run(ctx, w.fleet)
+	})
 	start(&all, infra, "gateway", w.gateway.Run)
 	start(&all, infra, "service ports", w.servicePorts.Run)
 	start(&autoscaling, scaling, "autoscaler", w.autoscaler.Run)
@@ -317,11 +323,19 @@ func (w *Server) Run(drain, force context.Context) error {
 		"listen", w.listener.Addr().String(), "metrics", w.metricsListener.Addr().String())
 	w.logLoginHint()
 
+	stopProviding := func() (ended <-chan struct{}) {
+		// The provider releases the leader's Lease when it stops. The autoscaler must
+		// not change anything after that.
+		stopScaling()
+		autoscaling.Wait()
+		stopProvider()
+		return providerEnded
+	}
 	var err error
 	select {
 	case err = <-failed:
 	case <-drain.Done():
-		w.drain(force, context.Cause(drain))
+		w.drain(force, context.Cause(drain), stopProviding)
 	}
 	_ = w.server.Close()
 	_ = w.servicePorts.Close()
@@ -331,10 +345,7 @@ func (w *Server) Run(drain, force context.Context) error {
 	calls.Wait()
 	_ = w.progress.Close()
 	_ = w.gateway.Close()
-	// The provider releases the leader's Lease when it stops. The autoscaler must
-	// not change anything after that.
-	stopScaling()
-	autoscaling.Wait()
+	stopProviding()
 	stopInfra()
 	_ = w.metrics.Close()
 	all.Wait()

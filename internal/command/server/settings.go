@@ -93,6 +93,8 @@ type Config struct {
 
 	// corsOriginsSet tells a * that the user has chosen from the default.
 	corsOriginsSet bool
+	// shutdownTimeoutSet means that the user has chosen ShutdownTimeout, and so has given a container that much time.
+	shutdownTimeoutSet bool
 	// resultSizeSet is false if AsyncResultSize has no value; see bodyLimits.
 	resultSizeSet bool
 	// defaultStore is the directory of UseDefaultStore, if it is in use.
@@ -113,6 +115,13 @@ func (l *logLevel) UnmarshalText(text []byte) error {
 
 // minDefaultResultTime applies if WEIR_ASYNC_MAX_AGE is lower, because whoever limits calls does not mean their results.
 const minDefaultResultTime = time.Hour
+
+// UseDefaultShutdownTimeout replaces ShutdownTimeout, unless the user has set it.
+func (s *Config) UseDefaultShutdownTimeout(d time.Duration) {
+	if !s.shutdownTimeoutSet {
+		s.ShutdownTimeout = d
+	}
+}
 
 // ReadConfig reads the settings of this process at its start. The error has a line for every invalid
 // variable, with its value and what was expected.
@@ -136,6 +145,7 @@ func ReadConfig(env map[string]string) (*Config, error) {
 		s.AsyncResultTime = max(s.AsyncMaxAge, minDefaultResultTime)
 	}
 	s.resultSizeSet = used["async_result_size"].Value != ""
+	s.shutdownTimeoutSet = used["shutdown_timeout"].Value != ""
 	s.corsOriginsSet = used["cors_origins"].Value != ""
 	var errs []error
 	for _, err := range invalid {

@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/weir-run/weir/internal/fwatchdog/admission"
+	"github.com/weir-run/weir/internal/http/stream"
 )
 
 // A Call is one request with all its state. It is also the request's ResponseWriter: see response.go.
@@ -42,12 +43,11 @@ type Call struct {
 	holdLimit time.Duration
 	// marksBefore is Departures.marks at the start of an awaited request.
 	marksBefore int
+	// kind is how the request counts in Chain.Streams.
+	kind stream.Kind
 
 	eventStream   bool
-	endless       bool // the response is counted in Chain.Streams
 	upgraded      bool // it counts in Chain.Upgraded
-	mayPoll       bool // the request is counted in Chain.Polls
-	awaitsPage    bool // it is a light navigation whose body has not begun
 	awaited       bool // it counts in Departures.awaited
 	writeTimedOut bool
 	rejected      bool // the handler has not received the request

@@ -14,6 +14,7 @@ import (
 	"github.com/weir-run/weir/internal/fwatchdog/admission"
 	"github.com/weir-run/weir/internal/fwatchdog/handler"
 	"github.com/weir-run/weir/internal/http/httpserver"
+	"github.com/weir-run/weir/internal/http/stream"
 )
 
 // Mode is the kind of a Runner. Time limits and error responses depend on it.
@@ -55,8 +56,7 @@ type Chain struct {
 	Responds func(r *http.Request, status int)
 
 	// The Chain counts these for the drain and the liveness probe.
-	Streams    StreamCounter
-	Polls      *PollCounter // may be nil
+	Streams    stream.Counter // has GETs only in a replica, because no other stop tells them from other requests
 	AsyncCalls AsyncCalls
 	Unanswered Unanswered
 	// Abandoned counts the requests that have timed out or lost their client, and still have a slot of max_inflight.
@@ -160,6 +160,7 @@ func (c *Call) releaseSlot() {
 	}
 	c.Ticket.Failed = c.Status >= http.StatusInternalServerError && !c.rejected
 	if c.lingering == nil {
+		c.chain.Streams.Set(&c.kind, stream.Ordinary)
 		c.End = c.chain.Admission.Release(&c.Ticket)
 		return
 	}
@@ -171,15 +172,16 @@ func (c *Call) releaseSlot() {
 	go func() {
 		<-c.lingering
 		c.chain.Abandoned.Add(-abandoned)
+		c.chain.Streams.Set(&c.kind, stream.Ordinary)
 		c.chain.Admission.Release(&c.Ticket)
 	}()
 }
 
 // invoke runs an admitted request within its time limits. repeat means that the request must be admitted and sent again.
 func (c *Call) invoke() (repeat bool) {
-	defer c.endStream()
-	c.beginPoll()
-	defer c.endPoll()
+	if c.chain.IsReplica && c.Request.Method == http.MethodGet {
+		c.chain.Streams.Set(&c.kind, stream.GET)
+	}
 	c.beginAwaited()
 	defer c.endAwaited()
 	if c.Ticket.AsyncTime > 0 {

@@ -12,6 +12,7 @@ import (
 	"github.com/weir-run/weir/internal/fwatchdog/admission"
 	"github.com/weir-run/weir/internal/http/grpccall"
 	"github.com/weir-run/weir/internal/http/httpserver"
+	"github.com/weir-run/weir/internal/http/stream"
 )
 
 // timeoutClock applies the time limits to one request, and knows which of them has ended it. Runners keep
@@ -222,14 +223,14 @@ func (c *timeoutClock) ignoresWriteTimeout() bool {
 	case ModeInProcess:
 		return false
 	}
-	return isEventStream(c.call.chain.ContentType)
+	return stream.IsEventStream(c.call.chain.ContentType)
 }
 
 // beginResponse is called with the header of the handler's response. A response that is aborted
 // cannot say why, so the gateway learns the deadline of an asynchronous call in advance.
 func (c *timeoutClock) beginResponse(h http.Header) {
 	if types := h["Content-Type"]; len(types) > 0 {
-		c.call.eventStream = isEventStream(types[0])
+		c.call.eventStream = stream.IsEventStream(types[0])
 	}
 	if c.maxAsyncTime > 0 {
 		c.mu.Lock()

@@ -11,6 +11,7 @@ import (
 	"github.com/weir-run/weir/internal/base/wait"
 	"github.com/weir-run/weir/internal/fwatchdog/admission"
 	"github.com/weir-run/weir/internal/fwatchdog/fork"
+	"github.com/weir-run/weir/internal/http/stream"
 )
 
 // ErrProgramIsServer is for fork.Handler.Refuse.
@@ -37,7 +38,7 @@ func ForkRunner(h *fork.Handler) Runner {
 
 // processDeadline returns when the process is stopped. For an event stream, it also extends the time for writes.
 func (c *Call) processDeadline(exec, write time.Time) time.Time {
-	if isEventStream(c.chain.ContentType) {
+	if stream.IsEventStream(c.chain.ContentType) {
 		_ = http.NewResponseController(c).SetWriteDeadline(exec)
 		return exec
 	}

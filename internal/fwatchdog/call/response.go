@@ -10,6 +10,7 @@ import (
 	"slices"
 
 	"github.com/weir-run/weir/internal/base/contract"
+	"github.com/weir-run/weir/internal/http/stream"
 )
 
 // A Call is a ResponseWriter that records the status and the length of the response. From responses of the handler,
@@ -55,8 +56,8 @@ func (c *Call) WriteHeader(status int) {
 	if status >= http.StatusBadRequest && c.report != nil {
 		h.Set(contract.HeaderFailure, c.report.encode(c, status))
 	}
-	if c.clock != nil && isEndlessStream(c.Request, h) {
-		c.beginStream()
+	if c.clock != nil {
+		c.markStream(stream.KindOf(c.Request, status, h))
 	}
 	c.addServerTiming()
 	c.Status = status
@@ -67,12 +68,7 @@ func (c *Call) Write(p []byte) (int, error) {
 	if c.Status == 0 {
 		c.WriteHeader(http.StatusOK)
 	}
-	if c.mayPoll {
-		c.chain.Polls.beginWrite()
-		c.endPageWait()
-		defer c.chain.Polls.endWrite(c.Bytes, len(p))
-	}
-	if c.endless { // no longer awaited, but it may be what keeps the only worker busy
+	if c.kind >= stream.Endless { // no longer awaited, but it may be what keeps the only worker busy
 		c.chain.Unanswered.Departures.RecordOutput()
 	}
 	c.beginWrite()
@@ -99,10 +95,6 @@ func (c *Call) FlushError() error {
 	if c.Status == 0 {
 		c.WriteHeader(http.StatusOK)
 	}
-	if c.mayPoll {
-		c.chain.Polls.beginWrite()
-		defer c.chain.Polls.endWrite(c.Bytes, 0)
-	}
 	c.beginWrite()
 	err := http.NewResponseController(c.ResponseWriter).Flush()
 	c.recordWrite(err)
@@ -128,7 +120,7 @@ func (c *Call) Hijack() (net.Conn, *bufio.ReadWriter, error) {
 		c.chain.Upgraded.Add(1)
 		c.addServerTiming()
 		c.forgetDepartures()
-		c.markLongLived()
+		c.markStream(stream.Endless)
 		c.recordResponseStart(http.StatusSwitchingProtocols)
 		c.beginWrite()
 		if c.Status == 0 {
@@ -136,6 +128,21 @@ func (c *Call) Hijack() (net.Conn, *bufio.ReadWriter, error) {
 		}
 	}
 	return conn, rw, err
+}
+
+// markStream counts the request as a stream, if it is one, until its slot is free.
+func (c *Call) markStream(kind stream.Kind) {
+	if kind <= c.kind {
+		return
+	}
+	c.chain.Streams.Set(&c.kind, kind)
+	if kind < stream.Endless {
+		return
+	}
+	c.endAwaited()
+	if c.fromHandler {
+		c.chain.Admission.MarkLongLived(&c.Ticket)
+	}
 }
 
 func (c *Call) recordResponseStart(status int) {

@@ -38,6 +38,8 @@ func (c *call) continueWithoutClient(reason error) {
 
 // limitUnattendedTime applies the limits that the context of the request can no longer signal.
 func (c *call) limitUnattendedTime() {
+	c.h.addWork(&c.h.work.abandoned, 1)
+	defer c.h.addWork(&c.h.work.abandoned, -1)
 	limit := cmp.Or(c.h.unattendedTime, defaultMaxUnattendedTime)
 	var expired <-chan time.Time
 	if c.deadline.IsZero() {

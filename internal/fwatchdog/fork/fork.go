@@ -120,8 +120,9 @@ type Handler struct {
 	ErrorLog io.Writer
 	// Logf, if set, logs warnings.
 	Logf func(format string, args ...any)
-	// OnJobs, if set, is called when the first background job begins to run on its own, and when the last one has ended.
-	OnJobs func(anyRuns bool)
+	// OnWork, if set, is told of the work that outlives its request: background jobs, and scripts whose client has left.
+	// The text can follow "because", and is empty when all has ended.
+	OnWork func(text string)
 
 	// Stderr receives the standard error of the processes, one Write per line; nil
 	// drops it.
@@ -156,7 +157,7 @@ type Handler struct {
 	quietTime      time.Duration // 0 means defaultOutputIdleTimeout
 	holdTime       time.Duration // 0 means defaultFirstOutputDelay
 	unattendedTime time.Duration // 0 means defaultMaxUnattendedTime
-	jobs           jobCount
+	work           workCount
 	once           sync.Once
 	baseEnv        []string // variables in Environ that a request cannot replace
 	headerEnv      []string // Http_… in Environ: a request header replaces them

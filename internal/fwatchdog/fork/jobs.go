@@ -13,10 +13,12 @@ import (
 // jobPollInterval is how often a job is checked for its end, which only its parent learns directly.
 const jobPollInterval = 250 * time.Millisecond
 
-// jobCount counts the calls whose process group still has a job.
-type jobCount struct {
-	mu      sync.Mutex
-	running int
+// workCount counts the work that outlives its request.
+type workCount struct {
+	mu        sync.Mutex
+	jobs      int // calls whose process group still has a job
+	abandoned int // scripts that run on without their client; see disconnect.go
+	reported  string
 }
 
 // inputDeadline returns until when the rest of the input is written after the script has ended.
@@ -49,13 +51,13 @@ func (c *call) jobAwaitsInput() (awaits bool) {
 
 // releaseJobs closes the pipes of a successful call, except that stderr is logged for as long as a job has it open.
 func (c *call) releaseJobs() {
-	if c.h.OnJobs != nil && !c.child.GroupExited() {
-		c.h.addJobs(1)
+	if c.h.OnWork != nil && !c.child.GroupExited() {
+		c.h.addWork(&c.h.work.jobs, 1)
 		go func() {
 			for !c.child.GroupExited() {
 				time.Sleep(jobPollInterval)
 			}
-			c.h.addJobs(-1)
+			c.h.addWork(&c.h.work.jobs, -1)
 		}()
 	}
 	if stderr := c.stderr; stderr != nil && stderr.hasWriters() {
@@ -70,12 +72,19 @@ func (c *call) releaseJobs() {
 	c.closePipes()
 }
 
-func (h *Handler) addJobs(n int) {
-	h.jobs.mu.Lock()
-	defer h.jobs.mu.Unlock()
-	hadAny := h.jobs.running > 0
-	h.jobs.running += n
-	if hasAny := h.jobs.running > 0; hasAny != hadAny {
-		h.OnJobs(hasAny)
+// addWork adds n to a count of h.work, and tells OnWork if its text changes.
+func (h *Handler) addWork(count *int, n int) {
+	h.work.mu.Lock()
+	defer h.work.mu.Unlock()
+	*count += n
+	text := ""
+	if h.work.jobs > 0 {
+		text = "a background job of an earlier request still runs"
+	} else if h.work.abandoned > 0 {
+		text = "a script still runs after its client has left"
+	}
+	if text != h.work.reported && h.OnWork != nil {
+		h.work.reported = text
+		h.OnWork(text)
 	}
 }

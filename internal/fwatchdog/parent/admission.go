@@ -15,7 +15,7 @@ type AdmissionError string
 func (e AdmissionError) Error() string { return string(e) }
 
 // WakeAdmission gets the permission for a sleeping handler to take its memory: from weir, or after weir's end by taking turns
-// with its other replicas. WithDeadline also works for nil, which never waits.
+// with its other replicas.
 type WakeAdmission struct {
 	asks    atomic.Bool
 	answers chan error
@@ -30,9 +30,6 @@ type WakeAdmission struct {
 func NewWakeAdmission(dir string) *WakeAdmission {
 	return &WakeAdmission{answers: make(chan error, 1), alone: make(chan struct{}), turns: openWakeLock(dir)}
 }
-
-// MarkHibernatable makes the successor of a killed weir wait for this process, which may need the wakeLock.
-func (r *WakeAdmission) MarkHibernatable() { r.turns.holdSharedLock() }
 
 // RequireApproval applies contract.ControlRequireAdmission.
 func (r *WakeAdmission) RequireApproval() { r.asks.Store(true) }
@@ -77,8 +74,11 @@ func (r *WakeAdmission) Await(ctx context.Context) error {
 	}
 }
 
-// timeSinceLastWait returns the time since Await has last waited, which is 0 while it does.
-func (r *WakeAdmission) timeSinceLastWait() time.Duration {
+// TimeSinceLastWait returns the time since Await has last waited, which is 0 while it does. It also works for nil, which never waits.
+func (r *WakeAdmission) TimeSinceLastWait() time.Duration {
+	if r == nil {
+		return math.MaxInt64
+	}
 	if r.waiting.Load() {
 		return 0
 	}
@@ -86,28 +86,4 @@ func (r *WakeAdmission) timeSinceLastWait() time.Duration {
 		return time.Since(*end)
 	}
 	return math.MaxInt64
-}
-
-// WithDeadline is context.WithDeadlineCause, except that the time from now to the deadline begins anew after each wait
-// for admission. A zero deadline is none. Only context.Cause tells why the result is done.
-func (r *WakeAdmission) WithDeadline(ctx context.Context, deadline time.Time, cause error) (context.Context, context.CancelFunc) {
-	timeout := time.Until(deadline)
-	if deadline.IsZero() {
-		return ctx, func() {}
-	}
-	if r == nil || timeout <= 0 {
-		return context.WithDeadlineCause(ctx, deadline, cause)
-	}
-	ctx, cancel := context.WithCancelCause(ctx)
-	go func() {
-		for left := timeout; left > 0; left = timeout - r.timeSinceLastWait() {
-			select {
-			case <-time.After(max(left, time.Millisecond)):
-			case <-ctx.Done():
-				return
-			}
-		}
-		cancel(cause)
-	}()
-	return ctx, func() { cancel(nil) }
 }

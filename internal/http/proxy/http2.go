@@ -280,7 +280,6 @@ func (x *exchange) writeHTTP2Response(response *http.Response, limit *streamDead
 		_ = http.NewResponseController(x.w).SetWriteDeadline(x.execDeadline)
 	}
 	limit.set(x.deadline())
-	x.reportDownload(response.ContentLength >= 0)
 	x.w.WriteHeader(head.status)
 	if head.hasNoBody(x.r.Method) {
 		return StageResponding, nil

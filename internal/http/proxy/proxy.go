@@ -87,8 +87,6 @@ type Proxy struct {
 	Reuse ReusePolicy
 	// OnConnect, if set, is called for each new connection that can carry requests.
 	OnConnect func()
-	// OnDownload, if set, is called before a response that will end by itself: it has a length, or is a file.
-	OnDownload func(http.ResponseWriter)
 	// Vet, if set, must allow each new connection before it is opened. If it returns holds, that is asked afterwards,
 	// and the connection is replaced if it returns false.
 	Vet func(context.Context) (holds func() bool, err error)
@@ -129,7 +127,7 @@ type Proxy struct {
 	base             string                 // prefix of every path: empty, or a path without a trailing slash
 
 	pool      idleConnPool
-	tunnels   openTunnels
+	streams   openStreams
 	server    serverInfo
 	abandoned sync.Map // its keys are the *AbandonedRequest in Wait
 
@@ -237,9 +235,6 @@ func (p *Proxy) Probe(ctx context.Context) error {
 	return c.Close()
 }
 
-// UpgradedConnCount returns the number of upgraded connections.
-func (p *Proxy) UpgradedConnCount() int { return p.tunnels.count() }
-
 // StopReuse closes the idle connections. From then on, connections are closed after
 // each request. Running requests and upgraded connections continue.
 func (p *Proxy) StopReuse() {
@@ -247,11 +242,12 @@ func (p *Proxy) StopReuse() {
 	p.closeIdleHTTP2()
 }
 
-// Close closes the idle, the upgraded and the abandoned connections. Running requests continue.
+// Close closes the idle and the abandoned connections, and calls CloseStreams. Other requests continue.
 // Later requests open new connections.
 func (p *Proxy) Close() {
 	p.StopReuse()
-	p.tunnels.close()
+	p.streams.refuseTunnels()
+	p.CloseStreams()
 	p.dropAbandoned()
 }
 

@@ -44,7 +44,11 @@ func (x *exchange) writeResponse() error {
 		// This fails if w does not support deadlines. Then it has none.
 		_ = http.NewResponseController(x.w).SetWriteDeadline(x.execDeadline)
 	}
-	x.reportDownload(!x.head.chunked && x.head.length >= 0)
+	if x.head.eventStream && x.request == &x.own {
+		s := eventStream{x.conn}
+		x.proxy.streams.add(s)
+		defer x.proxy.streams.remove(s)
+	}
 	x.announceTrailers(h)
 	x.w.WriteHeader(x.head.status)
 	if x.streamed {
@@ -68,12 +72,6 @@ func (x *exchange) writeResponse() error {
 		_ = http.NewResponseController(x.w).Flush() // the caller aborts the response anyway
 	}
 	return err
-}
-
-func (x *exchange) reportDownload(hasLength bool) {
-	if report := x.proxy.OnDownload; report != nil && (hasLength || x.head.Get("Content-Disposition") != "") {
-		report(x.w)
-	}
 }
 
 // passRawHeader gives the header to the server as lines, except for the fields that the caller inspects, and

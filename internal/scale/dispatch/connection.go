@@ -41,7 +41,6 @@ func (d *Dispatcher) ConvertToLongLived(w *Waiter) *LongLivedConnection {
 	defer d.mu.Unlock()
 	now := time.Now()
 	d.recordOutcome(w, w.endpoint, now) // the end of the connection may be hours away
-	w.countIn(nil)
 	if w.pod.Info().Observer == nil || !w.isClient() {
 		if w.Session.Enabled && w.state == stateRunningInSlot {
 			w.sessionStream = true

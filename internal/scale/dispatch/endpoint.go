@@ -275,6 +275,15 @@ func (p *endpoint) addInFlight(w *Waiter, n int, now time.Time) {
 	}
 }
 
+// MarkStream is called when the response is a stream, for which a retired pod does not wait. Only the request's goroutine may call it.
+func (w *Waiter) MarkStream() {
+	w.countIn(nil)
+	if w.late {
+		w.late = false
+		w.pod.LateRequests.Add(-1)
+	}
+}
+
 // countIn moves the request to a counter, or with nil out of its present one.
 func (w *Waiter) countIn(counter *atomic.Int32) {
 	if w.countedIn != nil {

@@ -368,8 +368,8 @@ type Pod struct {
 	// Calls is the number of asynchronous calls that this instance of weir has in the pod. LateRequests are the running
 	// requests that the pod has got while it drained its calls. The dispatcher counts both.
 	Calls, LateRequests atomic.Int32
-	// These are the running requests of clients that it has got before and after it was retired, without event streams and
-	// upgraded connections. The dispatcher counts them too.
+	// These are the running requests of clients that it has got before and after it was retired, without streams. The dispatcher
+	// counts them too.
 	RequestsBeforeRetired, RequestsAfterRetired atomic.Int32
 
 	oomLimit       atomic.Pointer[OOMLimit] // nil unless it has run out of memory

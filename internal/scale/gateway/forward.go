@@ -13,6 +13,7 @@ import (
 	"github.com/weir-run/weir/internal/http/httpserver"
 	"github.com/weir-run/weir/internal/http/proxy"
 	"github.com/weir-run/weir/internal/http/requestbody"
+	"github.com/weir-run/weir/internal/http/stream"
 	"github.com/weir-run/weir/internal/scale/dispatch"
 	"github.com/weir-run/weir/internal/scale/fleet"
 )
@@ -55,6 +56,8 @@ type invocation struct {
 	unanswered bool
 	// longLived: the request has become a long-lived connection, which its client may end at any time.
 	longLived bool
+	// kind is how the response counts in Gateway.streams.
+	kind stream.Kind
 	// briefWait: the last pod was asked to reject the request for requeueing after its MaxPodQueueTime.
 	briefWait bool
 	// interrupted: the last pod's fwatchdog reported that the handler exited while it
@@ -279,6 +282,7 @@ func (inv *invocation) sendAttempt() (err error) {
 	inv.maybeHandled, inv.byLimiter = true, false
 	endAttempt := inv.traceAttempt()
 	defer func() {
+		inv.g.streams.Set(&inv.kind, stream.Ordinary)
 		inv.dispatcher.Release(&inv.waiter, result)
 		endAttempt(err)
 	}()
@@ -392,6 +396,10 @@ func (inv *invocation) inspectsResponseHeader(status int, name string) bool {
 // modifyResponse is called before the head of a response goes to the client.
 func (inv *invocation) modifyResponse(status int, h http.Header) {
 	inv.status = statusForMetrics(status, h)
+	if kind := stream.KindOf(inv.r, status, h); kind != stream.Ordinary && !inv.isAsync() {
+		inv.g.streams.Set(&inv.kind, kind)
+		inv.waiter.MarkStream()
+	}
 	delete(h, contract.HeaderError) // a function may pass on the response to a request of its own
 	if inv.rejectionForwarded && inv.rejectReason == contract.RejectNoCapacity {
 		h.Set(contract.HeaderError, contract.RejectNoCapacity)

@@ -17,6 +17,8 @@ import (
 	"go.opentelemetry.io/otel/trace"
 
 	"github.com/weir-run/weir/internal/base/function"
+	"github.com/weir-run/weir/internal/http/httpserver"
+	"github.com/weir-run/weir/internal/http/stream"
 	"github.com/weir-run/weir/internal/scale/dispatch"
 	"github.com/weir-run/weir/internal/scale/memory"
 )
@@ -52,6 +54,7 @@ type Gateway struct {
 	errorLog, deliveryErrorLog errorLog
 	leftDuringStartLog         errorLog
 	draining                   atomic.Bool
+	streams                    stream.Counter
 	lookups                    *memory.Account
 	// servicePorts is nil before NewServicePorts.
 	servicePorts *ServicePorts
@@ -113,6 +116,19 @@ func (g *Gateway) WaitUntilIdle(ctx context.Context) error {
 			return ctx.Err()
 		}
 	}
+}
+
+// OnlyStreamsLeft reports whether all requests have their responses, except streams. It is false until server and the
+// functions' own ports have stopped accepting connections.
+func (g *Gateway) OnlyStreamsLeft(server *httpserver.Server) bool {
+	connections := 0 // one may have a request that has not reached the dispatcher, such as a slow upload
+	for _, s := range append(g.servicePorts.httpServers(), server) {
+		if s.Accepting() {
+			return false
+		}
+		connections += s.Connections()
+	}
+	return connections <= g.streams.AtLeast(stream.EndlessOnHTTP1) && g.dispatch.RequestsInProgress() <= g.streams.AtLeast(stream.GRPC)
 }
 
 // Close stops background work, closes idle connections, and rejects requests

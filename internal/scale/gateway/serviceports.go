@@ -233,6 +233,18 @@ func (s *ServicePorts) stopAccepting() []portServer {
 	return all
 }
 
+// httpServers returns the servers of the ports that serve only HTTP, as all do on one machine.
+func (s *ServicePorts) httpServers() (servers []*httpserver.Server) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	for _, p := range s.open {
+		if server, ok := p.server.(*httpserver.Server); ok {
+			servers = append(servers, server)
+		}
+	}
+	return servers
+}
+
 // Shutdown stops accepting connections, and waits for the running requests until ctx is done.
 func (s *ServicePorts) Shutdown(ctx context.Context) error {
 	var all sync.WaitGroup

@@ -46,6 +46,8 @@ type SummaryContext struct {
 	AwaitedDependency, NeededBy string
 	// OldPod is Function.AwaitedPod, and OldProcess the same for a local function.
 	OldPod, OldProcess string
+	// OldProcessServes is Function.AwaitedPodServes.
+	OldProcessServes string
 	// MaxAdvice is that of the Function.
 	MaxAdvice string
 	// WaitsFor is the resource that a pod lacks while requests wait, or empty.

@@ -207,6 +207,8 @@ func (d Decision) idleCause(s SummaryContext) string {
 // is normal.
 func (d Decision) addStartDelays(m *Summary, s SummaryContext) {
 	switch missing := min(d.From, d.Replicas) - d.Started; {
+	case s.OldProcessServes != "":
+		m.OverrideHeadline("the new version is waiting: the old replica " + s.OldProcess + " serves on, because " + s.OldProcessServes)
 	case missing <= 0:
 	case s.OldProcess != "":
 		m.OverrideHeadline("requests wait until the old replica " + s.OldProcess + " has stopped")

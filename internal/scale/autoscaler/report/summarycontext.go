@@ -26,6 +26,7 @@ func summaryContextOf(c *measure.Snapshot) summaryContext {
 	s.MaxAdvice = fn.MaxAdvice
 	if fn.Kind == function.KindProcess {
 		s.OldPod, s.OldProcess = "", fn.AwaitedPod
+		s.OldProcessServes = fn.AwaitedPodServes
 	}
 	if d.Started < d.Replicas {
 		s.Failure, s.StartReason, s.Crashed = fn.StartFailure(), c.Entry.NotStartedReason(), fn.HasCrashed()
