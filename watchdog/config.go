@@ -92,7 +92,7 @@ type Config struct {
 	// How long new connections are still accepted after SIGTERM. A load balancer needs that time to notice the stop.
 	HealthcheckInterval time.Duration `envconfig:"healthcheck_interval" derived:"5s in a pod, else 1s; at most 'write_timeout'"`
 	// How long requests may take to finish after 'healthcheck_interval'. If it is unset, asynchronous calls get the pod's
-	// grace period, and outside a pod a server may get its stop signal while requests still run.
+	// grace period, and a server may get its stop signal while requests still run.
 	ShutdownTimeout time.Duration `envconfig:"shutdown_timeout" derived:"'write_timeout' if it is set, else the longest of 30s, 'exec_timeout' and 'read_timeout'"`
 	// Time between the stop signal and SIGKILL to the handler. If it is unset, a server gets 30s when it goes to sleep, and at
 	// a stop also what requests have left of 'shutdown_timeout'.
