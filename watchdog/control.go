@@ -20,7 +20,7 @@ const slotReleaseGrace = 50 * time.Millisecond
 func (w *Watchdog) serveControlMessages(drain context.CancelCauseFunc) {
 	parent.Receive(func(message contract.ControlMessage) { w.handleControlMessage(message, drain) }, w.Wake)
 	w.parentAdmission.ParentExited()
-	w.stopping.order.Store(&stopOrder{occasion: stoptime.Handover}) // the next weir waits for this process
+	w.stopping.order.Store(&stopOrder{occasion: stoptime.WeirKilled})
 	drain(errors.New("weir has ended"))
 }
 
@@ -52,11 +52,11 @@ func (w *Watchdog) handlePreemptRequest() {
 	for end := time.Now().Add(slotReleaseGrace); inFlight() && time.Now().Before(end); {
 		time.Sleep(idlePollInterval)
 	}
-	switch work := w.scriptWork.Load(); {
+	switch work, _ := w.scriptWork.Load().(string); {
 	case inFlight():
 		w.onEvent(handler.PreemptRefused{Reason: "a request is in flight"})
-	case work != nil:
-		w.onEvent(handler.PreemptRefused{Reason: *work})
+	case work != "":
+		w.onEvent(handler.PreemptRefused{Reason: work})
 	case w.supervisor == nil:
 		w.onEvent(handler.PreemptAllowed{})
 	default:

@@ -4,14 +4,12 @@ import (
 	"cmp"
 	"context"
 	"errors"
-	"fmt"
 	"syscall"
 	"time"
 
 	"github.com/weir-run/weir/health"
 	"github.com/weir-run/weir/internal/base/contract"
 	"github.com/weir-run/weir/internal/base/stoptime"
-	"github.com/weir-run/weir/internal/base/wait"
 	"github.com/weir-run/weir/internal/fwatchdog/admission"
 	"github.com/weir-run/weir/internal/fwatchdog/handler"
 	"github.com/weir-run/weir/internal/host/process"
@@ -61,7 +59,7 @@ func (w *Watchdog) awaitSignalTime(responded <-chan struct{}, handlerExit <-chan
 		t, now := w.timeline()
 		switch {
 		case now >= t.Signal:
-			w.logAbortedRequests()
+			w.logAbortedRequests(t)
 			w.rejectWaiting()
 			return nil
 		case w.onlyLeft(firstStreamKind(t, now), responded):
@@ -196,20 +194,21 @@ func (w *Watchdog) callsHaveGracePeriod() bool {
 
 // warnOfUnfinishedWork is called before scripts get their signal. No client would notice the end of such work.
 func (w *Watchdog) warnOfUnfinishedWork() {
-	const text = "stopping although %s. To protect such work, make it an asynchronous call"
-	if work := w.scriptWork.Load(); work != nil {
-		w.log.logFailure(fmt.Sprintf(text, *work))
-	} else if w.cfg.forksPerRequest() && w.runningCount() == 0 && w.reaper.AnyRunning() {
-		w.log.logFailure(fmt.Sprintf(text, "a background process of an earlier request still runs"))
+	work, _ := w.scriptWork.Load().(string)
+	if work == "" && w.cfg.forksPerRequest() && w.runningCount() == 0 && w.reaper.AnyRunning() {
+		work = "a background process of an earlier request still runs"
+	}
+	if work != "" {
+		w.log.logFailure("stopping although " + work + ". To protect such work, make it an asynchronous call")
 	}
 }
 
-func (w *Watchdog) logAbortedRequests() {
+func (w *Watchdog) logAbortedRequests(t stoptime.Timeline) {
 	switch n := w.runningCount(); {
 	case w.callsHaveGracePeriod():
 		w.log.errorf("the pod's grace period of %s is nearly over: aborting %d requests", w.chain.AsyncCalls.GracePeriod(), n)
 	case n > 0:
-		w.log.errorf("shutdown_timeout of %s exceeded: aborting %d requests", w.cfg.ShutdownTimeout, n)
+		w.log.errorf("shutdown_timeout of %s exceeded: aborting %d requests", t.Signal-t.ClosePort, n)
 	}
 }
 
@@ -234,7 +233,7 @@ func (w *Watchdog) rejectWaiting() {
 	w.admission.Close(admission.ErrShuttingDown)
 	ctx, cancel := context.WithTimeout(context.Background(), rejectFlushTimeout)
 	defer cancel()
-	<-w.shutdownServer(ctx)
+	_ = w.server.Shutdown(ctx)
 }
 
 // markHandlerDead rejects all further requests, because there is no handler.
@@ -266,18 +265,6 @@ func (w *Watchdog) shutdownServer(ctx context.Context) (responsesDone <-chan str
 	return done
 }
 
-// awaitSlotsReleased returns a channel that is closed when all slots are free, or when ctx is done.
-// An upgraded connection has a slot.
-func (w *Watchdog) awaitSlotsReleased(ctx context.Context) (released <-chan struct{}) {
-	done := make(chan struct{})
-	go func() {
-		defer close(done)
-		for w.runningCount() > 0 && wait.Sleep(ctx, idlePollInterval) == nil {
-		}
-	}()
-	return done
-}
-
 // stop ends all connections and processes. The connections are closed first, so that no client takes the end of a
 // process for the end of its response. It returns how the handler of mode http has exited.
 func (w *Watchdog) stop() (status process.Status) {
@@ -296,8 +283,8 @@ func (w *Watchdog) stop() (status process.Status) {
 	} else if w.reaper.Stop(grace, 0, w.kill) {
 		w.onEvent(handler.HandlerKilled{Grace: w.cfg.KillGrace})
 	}
-	ctx, cancel := context.WithTimeout(context.Background(), abortTimeout)
-	defer cancel()
-	<-w.awaitSlotsReleased(ctx)
+	for end := time.Now().Add(abortTimeout); w.runningCount() > 0 && time.Now().Before(end); {
+		time.Sleep(idlePollInterval)
+	}
 	return status
 }

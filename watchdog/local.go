@@ -36,13 +36,15 @@ func handlerEnviron(environ []string) (own []string) {
 }
 
 // reportScriptWork keeps weir from stopping the replica while a script's work outlives its request. See fork.Handler.OnWork.
-func (w *Watchdog) reportScriptWork(work string) {
-	if work == "" {
-		w.scriptWork.Store(nil)
-	} else {
-		w.scriptWork.Store(&work)
+func (w *Watchdog) reportScriptWork(jobs, abandoned bool) {
+	work := ""
+	if jobs {
+		work = "a background job of an earlier request still runs"
+	} else if abandoned {
+		work = "a script still runs after its client has left"
 	}
-	parent.Send(contract.Event{Kind: contract.EventBusy, Text: work})
+	w.scriptWork.Store(work)
+	parent.Send(contract.Event{Kind: contract.EventBusy, Text: work, HasSlot: abandoned})
 }
 
 const (

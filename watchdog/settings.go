@@ -232,7 +232,7 @@ func (v *envSettings) config(used map[string]settings.Variable, defaultMode Mode
 		c.ContentType = ""
 	}
 	if unset("healthcheck_interval") {
-		c.HealthcheckInterval = min(c.WriteTimeout, c.platform().HealthcheckInterval())
+		c.HealthcheckInterval = min(c.WriteTimeout, c.platform().HealthcheckInterval)
 	}
 	if unset("shutdown_timeout") {
 		c.ShutdownTimeout = c.WriteTimeout

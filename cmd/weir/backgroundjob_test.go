@@ -45,14 +45,15 @@ func startHook(t *testing.T, settings, annotations string) (p *program, reload f
 
 //test:slow
 func TestWorkOfAScriptOutlivesAReload(t *testing.T) {
-	for _, c := range []struct{ name, path, annotations, cause string }{
-		{"job", "/job", "", "a background job"},
-		{"job of the only replica", "/job", `weir/max: "1"`, "a background job"},
-		{"abandoned POST", "/slow", "", "a script still runs after its client has left"},
+	for _, c := range []struct{ name, path, settings, annotations, cause string }{
+		{"job", "/job", "", "", "a background job"},
+		{"job of the only replica", "/job", "", `weir/max: "1"`, "a background job"},
+		{"job of the only slot", "/job", "max_inflight: 1", `weir/max: "1"`, "a background job"},
+		{"abandoned POST", "/slow", "", "", "a script still runs after its client has left"},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			t.Parallel()
-			p, reload := startHook(t, "shutdown_timeout: 1ms, exec_timeout: 1h", "weir/zero: true, weir/zero-after: 1s, "+c.annotations)
+			p, reload := startHook(t, "shutdown_timeout: 1ms, exec_timeout: 1h, "+c.settings, "weir/zero: true, weir/zero-after: 1s, "+c.annotations)
 			client, err := net.Dial("tcp", p.Addr)
 			if err != nil {
 				t.Fatal(err)

@@ -21,10 +21,6 @@ const (
 	lateRequestTime = 5 * time.Minute
 	// idleMomentPatience is how long the only copy of a function looks for a moment without requests, in which to stop.
 	idleMomentPatience = 2 * time.Second
-	// maxWorkTime is how long an old version of a script stays for the work that outlives its requests, which may be endless.
-	maxWorkTime = 5 * time.Minute
-	// workReportTime is how long after the end of a request fwatchdog may take to report that its work goes on.
-	workReportTime = 250 * time.Millisecond
 )
 
 // DrainPods marks exactly the active replicas with these names as draining.
@@ -61,6 +57,7 @@ func (r *replica) drainCalls() (mustWait bool) {
 	if cause := r.lingerCause(); cause != r.lingersFor {
 		r.lingersFor = cause
 		w.publish()
+		p.changed.Broadcast() // see mustStartAfter
 	}
 	if r.lingersFor == "" {
 		return false
@@ -90,90 +87,58 @@ func (r *replica) lingerCause() string {
 	return ""
 }
 
-// finishesCalls reports whether the replica lingers for its calls. It does not if the user has removed the function, or
-// stops weir, which has waited for the calls before.
+// mayLinger is false if the user has removed the function, or stops weir, which has waited for calls and requests before.
+func (r *replica) mayLinger() bool {
+	return r.isStopPending() && r.hasProcess() && r.workload.provider.running && !r.workload.deleted
+}
+
+// finishesCalls reports whether the replica lingers for its calls.
 //
 // With shutdown_timeout, fwatchdog waits for the calls itself, but behind a closed port. So the replica lingers only while
 // nothing else can serve, and until its calls have ended or outlasted that time. fwatchdog then allows it once more for the
-// requests that may just have begun. Unlike weir, it can tell them from endless streams.
+// requests that may just have begun.
 func (r *replica) finishesCalls() bool {
-	p := r.workload.provider
 	limited := lookupSetting(r.def.environment, "shutdown_timeout") != ""
-	if !r.isStopPending() || !p.running || r.workload.deleted || !r.hasProcess() || limited && !r.servesForNewVersion() {
+	if !r.mayLinger() || limited && !r.servesForNewVersion() {
 		return false
 	}
-	e := p.fleet.Get(r.def.ref)
-	return e != nil && slices.ContainsFunc(e.Pods(), func(pod *fleet.Pod) bool {
-		switch {
-		case pod.Info().UID != r.uid:
-			return false
-		case pod.Calls.Load() > 0:
-			r.lastCall = time.Now()
-			return !limited || time.Since(r.retired) < r.def.shutdownTimeout
-		}
-		return pod.LateRequests.Load() > 0 && time.Since(r.lastCall) < lateRequestTime && !limited
-	})
+	pod := r.fleetPod()
+	if pod == nil {
+		return false
+	}
+	if pod.Calls.Load() > 0 {
+		r.lastCall = time.Now()
+		return !limited || time.Since(r.retired) < r.def.shutdownTimeout
+	}
+	return pod.LateRequests.Load() > 0 && time.Since(r.lastCall) < lateRequestTime && !limited
 }
 
 // finishesRequests reports whether the only copy of a function serves on at a reload. Once it stops, new requests wait for its
 // running ones, which may in turn be waiting for a call to their own function. So it outlasts those from before the reload, and
 // then stops at an idle moment, if one comes soon.
 func (r *replica) finishesRequests() bool {
-	w := r.workload
-	if !w.provider.running || w.deleted || !r.hasProcess() || !r.isOnlyCopyBeforeNewVersion() {
+	pod := r.fleetPod()
+	if pod == nil || !r.mayLinger() || !r.isOnlyCopyBeforeNewVersion() || time.Since(r.retired) >= r.def.shutdownTimeout {
 		return false
 	}
-	e := w.provider.fleet.Get(r.def.ref)
-	if e == nil || time.Since(r.retired) >= r.def.shutdownTimeout {
-		return false
+	if pod.RequestsBeforeRetired.Load() > 0 {
+		r.lastEarlyRequest = time.Now()
+		return true
 	}
-	return slices.ContainsFunc(e.Pods(), func(pod *fleet.Pod) bool {
-		if pod.Info().UID != r.uid {
-			return false
-		}
-		if pod.RequestsBeforeRetired.Load() > 0 {
-			r.lastEarlyRequest = time.Now()
-			return true
-		}
-		return pod.RequestsAfterRetired.Load() > 0 && time.Since(r.lastEarlyRequest) < idleMomentPatience
-	})
+	return pod.RequestsAfterRetired.Load() > 0 && time.Since(r.lastEarlyRequest) < idleMomentPatience
 }
 
-// finishesWork reports whether an old version of a script lingers for its background jobs and abandoned requests. It also
-// outlasts the requests that may still leave some, unless new ones keep arriving because it has no successor.
-func (r *replica) finishesWork() bool {
-	if !r.mayStayForWork() {
-		return false
-	}
-	e := r.workload.provider.fleet.Get(r.def.ref)
-	hasRequests := e != nil && slices.ContainsFunc(e.Pods(), func(pod *fleet.Pod) bool {
-		requests := pod.RequestsBeforeRetired.Load()
-		if r.drain.superseded {
-			requests += pod.RequestsAfterRetired.Load()
+// fleetPod returns the Fleet's pod of the replica's process, or nil.
+func (r *replica) fleetPod() *fleet.Pod {
+	if e := r.workload.provider.fleet.Get(r.def.ref); e != nil {
+		for _, pod := range e.Pods() {
+			if pod.Info().UID == r.uid {
+				return pod
+			}
 		}
-		return pod.Info().UID == r.uid && requests > 0
-	})
-	awaitsRequests := hasRequests && time.Since(r.retired) < r.def.shutdownTimeout
-	if r.work != "" || awaitsRequests || r.lastWork.IsZero() {
-		r.lastWork = time.Now()
 	}
-	return time.Since(r.lastWork) < workReportTime
+	return nil
 }
-
-func (r *replica) mayStayForWork() bool {
-	w := r.workload
-	if !r.def.script || !r.isStopPending() || !r.hasProcess() || !w.provider.running || w.deleted {
-		return false
-	}
-	wasReplaced := !r.def.sameProcess(w.def) || !r.lastWork.IsZero() // a later reload may have undone the change
-	return wasReplaced && time.Since(r.retired) < maxWorkTime
-}
-
-func (r *replica) staysForWork() bool { return r.work != "" && r.mayStayForWork() }
-
-// leavesItsPlace reports whether the replica no longer counts towards its function's maximum, so that its work does not keep the
-// new version out. With max_inflight it still counts, because two replicas would run more scripts at once than the owner allows.
-func (r *replica) leavesItsPlace() bool { return r.staysForWork() && !r.def.limitsRequests }
 
 // isOnlyCopyBeforeNewVersion reports whether the function has no replica from this one's stop until the new version has started.
 func (r *replica) isOnlyCopyBeforeNewVersion() bool {
@@ -189,14 +154,16 @@ func (r *replica) servesForNewVersion() bool {
 // reuseDrainingReplica makes a replica active again that only finishes its calls, and reports whether there was one. It counts
 // towards the maximum, so a new replica might have to wait for it.
 func (w *workload) reuseDrainingReplica() (found bool) {
-	i := slices.IndexFunc(w.stopping, func(r *replica) bool { return r.finishesCalls() && r.def.sameProcess(w.def) && !r.hadDependents })
+	i := slices.IndexFunc(w.stopping, func(r *replica) bool {
+		return r.finishesCalls() && r.def.sameProcess(w.def) && !r.hadDependents && !r.stay.closed
+	})
 	if i < 0 {
 		return false
 	}
 	r := w.stopping[i]
 	r.retired, r.drain, r.needs = time.Time{}, drainState{}, w.def.needs
 	r.lingersFor = ""
-	r.lastWork = time.Time{}
+	r.stay = stayState{}
 	w.active = append(w.active, r)
 	slices.SortStableFunc(w.active, func(a, b *replica) int { return a.created.Compare(b.created) })
 	w.provider.forgetRetired(r)

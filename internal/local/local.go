@@ -16,6 +16,7 @@ import (
 	"maps"
 	"math"
 	"path/filepath"
+	"slices"
 	"strconv"
 	"sync"
 	"sync/atomic"
@@ -218,6 +219,13 @@ func (p *Provider) SignalBy(deadline time.Time) {
 	p.signalBy = deadline
 }
 
+// AnyServerRuns reports whether a server has started, and so may have data to save.
+func (p *Provider) AnyServerRuns() bool {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	return slices.ContainsFunc(p.started, func(r *replica) bool { return r.def.server && (r.startTime > 0 || r.workload.isStarted(r)) })
+}
+
 // ForceStop makes replicas that are stopping, now or later, kill their programs after a moment. Call it at most once.
 func (p *Provider) ForceStop() { close(p.forceStop) }
 
@@ -383,13 +391,13 @@ func (p *Provider) setPorts(r *replica, ports *ports) {
 }
 
 // setBusyReason records why a replica is in use without requests, or with "" that it is not.
-func (p *Provider) setBusyReason(r *replica, work string) {
+func (p *Provider) setBusyReason(r *replica, work string, hasSlot bool) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if r.work == "" && work != "" {
 		r.workload.bumpVersion() // the autoscaler may have just decided to stop it
 	}
 	r.work = work
-	p.changed.Broadcast() // see leavesItsPlace
+	r.workHasSlot = hasSlot
 	r.workload.publish()
 }

@@ -45,7 +45,7 @@ func (r *replica) blockingReplica() (found *replica) {
 	// A function that a reload has removed may be the same one with another name.
 	same := func(other *replica) bool {
 		isRenamed := other.workload.deleted && other.def.sameProcess(r.def)
-		isOwn := other.def.ref == r.def.ref && !other.leavesItsPlace()
+		isOwn := other.def.ref == r.def.ref && !other.stay.leftItsPlace
 		return isOwn || isRenamed
 	}
 	free := r.workload.maxProcesses()

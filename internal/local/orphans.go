@@ -67,7 +67,7 @@ func (p *Provider) removeStaleDirectories(parent string, abort <-chan struct{}) 
 func awaitOrphanedReplicas(dir string, stopTime time.Duration, log *slog.Logger, abort <-chan struct{}) (finished bool) {
 	left := countSavingReplicas(dir)
 	if left > 0 {
-		log.Info("waiting for the programs of a killed weir, which save their data", "programs", left)
+		log.Warn("waiting for the programs of a killed weir, which save their data", "programs", left)
 	}
 	for moved := time.Now(); left > 0 && time.Since(moved) < stopTime; {
 		select {

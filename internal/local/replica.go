@@ -64,6 +64,7 @@ type replica struct {
 	// The Provider's mu protects these fields:
 	retired time.Time // when weir decided to stop it
 	drain   drainState
+	stay    stayState
 	// lingersFor is the last result of lingerCause.
 	lingersFor string
 	surplus    bool      // see Provider.DrainPods
@@ -71,8 +72,6 @@ type replica struct {
 	stopping   bool      // stop is closed
 	// lastEarlyRequest is when it last had a request from before it was retired.
 	lastEarlyRequest time.Time
-	// lastWork is when finishesWork has last seen work, or a request that may leave some.
-	lastWork time.Time
 	// needs are those of the last definition that has described its process.
 	needs []function.Ref
 	// stopsAfter are the dependents for which it lingers. hadDependents stays true when they have ended.
@@ -97,8 +96,10 @@ type replica struct {
 	// failure is function.Pod.Failure during that delay, or with a problem.
 	failure string
 	// work is function.Pod.BusyReason.
-	work  string
-	sleep sleepState
+	work string
+	// workHasSlot means that the work includes a script whose client has left.
+	workHasSlot bool
+	sleep       sleepState
 	// reservation is nil unless it has a process, or waits for admission.
 	reservation *memoryReservation
 	// These two are true from an OOM kill until the next start.
@@ -403,10 +404,11 @@ func (r *replica) reportKill(who string) {
 
 // pod returns the replica as a pod. The caller holds the Provider's mu.
 func (r *replica) pod() function.Pod {
+	closed := r.stopping || r.stay.closed
 	pod := function.Pod{
 		Name: r.name, UID: r.uid, Created: r.created, RunningSince: r.runningSince, GracePeriod: r.def.grace, Asleep: r.sleep.hibernates,
 		Draining: r.drain.draining || r.surplus && !r.isStopRequested(), Retired: r.drain.draining, Superseded: r.drain.superseded, StderrToken: r.stderrAccessToken,
-		Stopping: r.stopping, BusyReason: r.work, Ready: r.ports != nil && !r.stopping, LastExit: r.lastExit, Exit: r.exit, Crashes: r.crashes, Message: r.sleep.message,
+		Stopping: closed, BusyReason: r.work, Ready: r.ports != nil && !closed, LastExit: r.lastExit, Exit: r.exit, Crashes: r.crashes, Message: r.sleep.message,
 		CrashLoop: r.crashLoop,
 	}
 	if r.reservation != nil && r.reservation.waiting != "" {

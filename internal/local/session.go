@@ -131,7 +131,7 @@ func (s *watchdogSession) handleEvent(e contract.Event) {
 	case e.Kind == contract.EventNotReady:
 		s.readyStatus = e.Status
 	case e.Kind == contract.EventBusy:
-		p.setBusyReason(s.r, fmt.Sprintf("%.300s", e.Text))
+		p.setBusyReason(s.r, fmt.Sprintf("%.300s", e.Text), e.HasSlot)
 	case e.Kind == contract.EventAddressTaken:
 		s.addressTaken = true
 	case e.Kind == contract.EventKilled:

@@ -146,18 +146,14 @@ func (w *workload) replaceOutdatedReplicas() (done bool) {
 
 // isStarted reports whether the Fleet has found the replica ready.
 func (w *workload) isStarted(r *replica) bool {
-	e := w.provider.fleet.Get(w.def.ref)
-	return e != nil && slices.ContainsFunc(e.Pods(), func(p *fleet.Pod) bool {
-		return p.Info().UID == r.uid && p.State() == fleet.PodStarted && !p.Status().LacksResources && p.Status().Condition != fleet.ConditionFailed
-	})
+	p := r.fleetPod()
+	return p != nil && p.State() == fleet.PodStarted && !p.Status().LacksResources && p.Status().Condition != fleet.ConditionFailed
 }
 
 // hasFailed reports whether the Fleet has found that the replica's handler cannot start again.
 func (w *workload) hasFailed(r *replica) bool {
-	e := w.provider.fleet.Get(w.def.ref)
-	return e != nil && slices.ContainsFunc(e.Pods(), func(p *fleet.Pod) bool {
-		return p.Info().UID == r.uid && p.Status().Condition == fleet.ConditionFailed
-	})
+	p := r.fleetPod()
+	return p != nil && p.Status().Condition == fleet.ConditionFailed
 }
 
 // stopAll stops all replicas of a deleted function.

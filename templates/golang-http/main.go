@@ -9,6 +9,7 @@ import (
 	"net/http"
 	"os"
 	"os/signal"
+	"sync"
 	"sync/atomic"
 	"syscall"
 	"time"
@@ -16,25 +17,21 @@ import (
 	"handler/function"
 )
 
-// handlerCatchesSIGTERM is set by buildhandler.go.
-const handlerCatchesSIGTERM = false
+// Go cannot tell whether the handler catches SIGTERM too. So the signal is caught only during a slow request, and is sent again
+// when the requests have ended. At any other time, it has the effect that it would have without this file.
+const (
+	// slowRequestTime spares quick requests the cost of catching a signal. They end before fwatchdog sends it.
+	slowRequestTime = 100 * time.Millisecond
+	// saveTime is the least time between the two signals, for a handler that would give up its save at the second.
+	saveTime = 3 * time.Second
+)
 
-// abandonedTime is how long a stop waits for handlers whose clients have all left. They may never return.
-const abandonedTime = 2 * time.Second
-
-// awaited counts the running requests that still have their client.
-var awaited atomic.Int64
-
-func handle(w http.ResponseWriter, r *http.Request) {
-	awaited.Add(1)
-	stopWatching := context.AfterFunc(r.Context(), func() { awaited.Add(-1) })
-	defer func() {
-		if stopWatching() {
-			awaited.Add(-1)
-		}
-	}()
-	function.Handle(w, r)
-}
+var (
+	// slowRequests counts those that still have their client. Any other may never end.
+	slowRequests atomic.Int64
+	// caught has a value when a slow request has caught the signal.
+	caught = make(chan struct{}, 1)
+)
 
 func main() {
 	server := &http.Server{
@@ -42,32 +39,67 @@ func main() {
 		// Not a ServeMux: it would redirect paths such as //x.
 		Handler: http.HandlerFunc(handle),
 	}
-	stop := make(chan os.Signal, 1)
-	signal.Notify(stop, syscall.SIGTERM)
-	go finishRequestsAndExit(server, stop)
+	go finishRequestsAtSignal(server)
 	// No timeouts: fwatchdog has them. If this server closed an idle connection,
 	// fwatchdog could be sending the next request on it.
 	if err := server.ListenAndServe(); err != http.ErrServerClosed {
 		log.Fatal(err)
 	}
-	select {} // until the signal or the handler ends the process
+	for { // until the signal or the handler ends the process
+		time.Sleep(time.Hour)
+	}
 }
 
-// finishRequestsAndExit leaves the exit to a handler that catches the signal, because it may still be saving its data.
-func finishRequestsAndExit(server *http.Server, stop chan os.Signal) {
-	<-stop
+func handle(w http.ResponseWriter, r *http.Request) {
+	ctx, cancel := context.WithCancel(r.Context())
+	var catching sync.WaitGroup
+	catching.Add(1)
+	timer := time.AfterFunc(slowRequestTime, func() {
+		defer catching.Done()
+		catchSignal(ctx)
+	})
+	defer func() {
+		cancel()
+		if !timer.Stop() {
+			catching.Wait() // fwatchdog may signal as soon as it has the response
+		}
+	}()
+	function.Handle(w, r)
+}
+
+// catchSignal keeps SIGTERM from ending the process until ctx is done.
+func catchSignal(ctx context.Context) {
+	slowRequests.Add(1)
+	defer slowRequests.Add(-1)
+	signals := make(chan os.Signal, 1)
+	signal.Notify(signals, syscall.SIGTERM)
+	context.AfterFunc(ctx, func() {
+		signal.Stop(signals)
+		close(signals)
+	})
+	for range signals {
+		select {
+		case caught <- struct{}{}:
+		default:
+		}
+	}
+}
+
+func finishRequestsAtSignal(server *http.Server) {
+	<-caught
+	saved := time.After(saveTime)
 	for {
-		hasClients := awaited.Load() > 0 // fwatchdog disconnects those that take too long
-		ctx, cancel := context.WithTimeout(context.Background(), abandonedTime)
+		anyAwaited := slowRequests.Load() > 0
+		ctx, cancel := context.WithTimeout(context.Background(), time.Second)
 		err := server.Shutdown(ctx)
 		cancel()
-		if err == nil || !hasClients {
+		if err == nil || !anyAwaited {
 			break
 		}
 	}
-	signal.Stop(stop)
-	if !handlerCatchesSIGTERM {
-		// Unlike os.Exit, this spares a library that catches the signal.
-		_ = syscall.Kill(os.Getpid(), syscall.SIGTERM)
+	<-saved
+	for slowRequests.Load() > 0 { // an upgraded connection, for which Shutdown does not wait
+		time.Sleep(slowRequestTime)
 	}
+	_ = syscall.Kill(os.Getpid(), syscall.SIGTERM)
 }

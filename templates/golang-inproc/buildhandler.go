@@ -13,11 +13,9 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
-	"io/fs"
 	"os"
 	"os/exec"
 	"path/filepath"
-	"regexp"
 	"slices"
 	"strings"
 )
@@ -87,9 +85,6 @@ func buildAsMainModule(handler *module, command []string) error {
 		return err
 	}
 	source = bytes.Replace(source, fmt.Appendf(nil, "\t%q", templateImport), fmt.Appendf(nil, "\tfunction %q", handler.Module.Path), 1)
-	if handlerCatchesSIGTERM() {
-		source = bytes.Replace(source, []byte("handlerCatchesSIGTERM = false"), []byte("handlerCatchesSIGTERM = true"), 1)
-	}
 	// An old version in the handler's go.mod must not apply to main.go, or to the defaults of the standard library.
 	version := "go" + strings.Join(strings.Split(template.Go, ".")[:2], ".")
 	source = append(fmt.Appendf(nil, "//go:build %s\n\n//go:debug default=%[1]s\n\n", version), source...)
@@ -105,28 +100,6 @@ func buildAsMainModule(handler *module, command []string) error {
 	_, err = runGo(handlerDir, append(slices.Clip(command), file)...)
 	return err
 }
-
-// handlerCatchesSIGTERM reports whether the handler's own code asks for that signal. A running program cannot find that out.
-func handlerCatchesSIGTERM() (found bool) {
-	_ = filepath.WalkDir(handlerDir, func(path string, _ fs.DirEntry, _ error) error {
-		if filepath.Base(path) == "vendor" {
-			return fs.SkipDir
-		}
-		if strings.HasSuffix(path, ".go") && !strings.HasSuffix(path, "_test.go") {
-			source, _ := os.ReadFile(path) // the build reports an error
-			if notifiesOfSIGTERM.Match(source) && !isCommand.Match(source) {
-				found = true
-			}
-		}
-		return nil
-	})
-	return found
-}
-
-var (
-	notifiesOfSIGTERM = regexp.MustCompile(`signal\.Notify(Context)?\([^\n]*SIGTERM`)
-	isCommand         = regexp.MustCompile(`(?m)^package main\b`)
-)
 
 // addRequirements adds the modules that main.go needs to the handler's go.mod, whose own lines stay.
 func addRequirements(handler, template *module) error {

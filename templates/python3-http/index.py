@@ -10,7 +10,6 @@ from urllib.parse import parse_qsl, unquote, urlsplit
 from function import handler
 from handler_flask import request_context, wsgi_environ
 from handler_result import Stream, parse_result
-from handler_stop import awaited, serve_until_signal
 
 
 class Event:
@@ -143,19 +142,11 @@ class Connection(BaseHTTPRequestHandler):
                 self.wfile.flush()
         self.wfile.write(b"0\r\n\r\n")
 
-    def respond_before_exit(self) -> None:
-        awaited.add(self.connection)
-        try:
-            self.respond()
-            self.wfile.flush()
-        finally:
-            awaited.discard(self.connection)
-
-    do_GET = do_HEAD = do_POST = do_PUT = do_PATCH = do_DELETE = do_OPTIONS = respond_before_exit
+    do_GET = do_HEAD = do_POST = do_PUT = do_PATCH = do_DELETE = do_OPTIONS = respond
 
     def log_message(self, *_):
         pass  # fwatchdog logs each request
 
 
 if __name__ == "__main__":
-    serve_until_signal(Server(("127.0.0.1", int(os.getenv("http_port", "5000"))), Connection))
+    Server(("127.0.0.1", int(os.getenv("http_port", "5000"))), Connection).serve_forever()

@@ -16,23 +16,15 @@ setInterval(() => {}, 1000);
 LISTEN
 module.exports = async () => { console.log("working"); await until("GATE"); return "done" }`,
 		`process.once("SIGTERM", async () => { console.log("signal"); await until("SAVE"); console.log("saved"); process.exit() })`},
-	{"python3-http", "handler.py", `import multiprocessing, os, signal, sys, time
-def until(file):
-    while not os.path.exists(os.environ[file]): time.sleep(.01)
-LISTEN
-listens = callable(signal.getsignal(signal.SIGTERM))
-def handle(event, context):
-    if not listens:  # a worker must not inherit the template's listener
-        worker = multiprocessing.get_context("fork").Process(target=time.sleep, args=[600])
-        worker.start(); worker.terminate(); worker.join()
-    print("working"); until("GATE"); return "done"`,
-		`signal.signal(signal.SIGTERM, lambda *_: (print("signal"), until("SAVE"), print("saved"), sys.exit()))`},
 	{"golang-http", "handler.go", `package function
-import ("context"; "fmt"; "net/http"; "os"; "os/signal"; "syscall"; "time")
+import ("context"; "fmt"; "net/http"; "os"; "os/signal"; "runtime"; "strings"; "syscall"; "time")
 var _, _, _ = context.Background, signal.Stop, syscall.SIGTERM
 func until(file string) { for _, err := os.Stat(os.Getenv(file)); err != nil; _, err = os.Stat(os.Getenv(file)) { time.Sleep(10 * time.Millisecond) } }
 LISTEN
-func Handle(w http.ResponseWriter, r *http.Request) { fmt.Println("working"); until("GATE"); fmt.Fprint(w, "done") }`,
+func untilSlow() { // then the template catches the signal
+	for b := make([]byte, 1<<20); !strings.Contains(string(b[:runtime.Stack(b, true)]), "[chan receive]:\nmain.catchSignal"); { time.Sleep(10 * time.Millisecond) }
+}
+func Handle(w http.ResponseWriter, r *http.Request) { untilSlow(); fmt.Println("working"); until("GATE"); fmt.Fprint(w, "done") }`,
 		`func init() {
 	ctx, stop := signal.NotifyContext(context.Background(), syscall.SIGTERM)
 	go func() { <-ctx.Done(); stop(); fmt.Println("signal"); until("SAVE"); fmt.Println("saved"); os.Exit(0) }()

@@ -36,6 +36,7 @@ type Event struct {
 	Elsewhere string `json:"elsewhere,omitempty"`
 	Unusable  string `json:"unusable,omitempty"`
 	Repeats   bool   `json:"repeats,omitempty"`
+	HasSlot   bool   `json:"hasSlot,omitempty"`
 }
 
 // Kinds of an Event. Those about the handler are for mode http, and are repeated at each wake-up.
@@ -75,6 +76,7 @@ const (
 	// EventBusy means that the handler works although no request begins or ends, so that it must not be stopped as
 	// idle. That holds until the next such event without Text. Text names the cause, and can follow "because":
 	// "its processes use 97 % of a processor", "clients use its own port 8000 directly" or "GET /events is still open".
+	// HasSlot means that the work includes a script whose client has left.
 	EventBusy = "busy"
 	// EventHibernated means that the handler has begun to hibernate, and has freed Bytes of its Total memory.
 	EventHibernated = "hibernated"

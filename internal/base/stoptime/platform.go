@@ -3,19 +3,24 @@ package stoptime
 import "time"
 
 // A Platform sends the stop signal, and kills what still runs some time later.
-type Platform int
+type Platform struct {
+	// HealthcheckInterval is the default of that setting.
+	HealthcheckInterval time.Duration
+	// signal is the deadline for the server's signal: half of the time until the kill. 0 means none.
+	signal time.Duration
+}
 
-const (
+var (
 	// Local is a weir on the same machine. It waits for as long as the settings say.
-	Local Platform = iota
+	Local = Platform{}
 	// Docker kills after 10 s, like podman and Cloud Run. It also stands for every platform that is not known.
-	Docker
+	Docker = Platform{HealthcheckInterval: time.Second, signal: 5 * time.Second}
 	// Fly kills after 5 s, like Nomad.
-	Fly
+	Fly = Platform{HealthcheckInterval: time.Second, signal: 2500 * time.Millisecond}
 	// ECS kills after 30 s.
-	ECS
-	// Pod is Kubernetes, which kills after 30 s.
-	Pod
+	ECS = Platform{HealthcheckInterval: time.Second, signal: 15 * time.Second}
+	// Pod kills after 30 s too. But its Service learns of the stop only after the signal, so requests arrive and end later.
+	Pod = Platform{HealthcheckInterval: 5 * time.Second, signal: 20 * time.Second}
 )
 
 // PlatformOf recognizes the platform of a container by its environment variables.
@@ -29,26 +34,4 @@ func PlatformOf(env map[string]string) Platform {
 		return ECS
 	}
 	return Docker
-}
-
-// HealthcheckInterval returns the default of that setting. A pod's Service learns of a stop only after the signal, whereas other
-// platforms stop routing before it. OpenFaaS's 30 s would use up the whole grace period.
-func (p Platform) HealthcheckInterval() time.Duration {
-	if p == Pod {
-		return 5 * time.Second
-	}
-	return time.Second
-}
-
-// signalTime is half of the time until the kill. A pod has more, because it still accepts requests for 5 s.
-func (p Platform) signalTime() time.Duration {
-	switch p {
-	case Pod:
-		return 20 * time.Second
-	case ECS:
-		return 15 * time.Second
-	case Fly:
-		return 2500 * time.Millisecond
-	}
-	return 5 * time.Second
 }

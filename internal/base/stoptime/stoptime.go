@@ -19,6 +19,8 @@ const (
 	GoodbyeTime = 2 * time.Second
 	// patience is how long a response that may be endless can keep others waiting. Most pages need less.
 	patience = 3 * time.Second
+	// orphanTime replaces shutdown_timeout for WeirKilled.
+	orphanTime = 5 * time.Second
 )
 
 // Never is the time of a step that is left out.
@@ -36,6 +38,8 @@ const (
 	Handover Occasion = "handover"
 	// WeirStops is weir's own stop, for which a person or systemd waits.
 	WeirStops Occasion = "weirStops"
+	// WeirKilled leaves requests without their clients, and the next weir waits until the replica has ended.
+	WeirKilled Occasion = "weirKilled"
 	// ContainerStops is weir's own stop as the first process of a container.
 	ContainerStops Occasion = "containerStops"
 )
@@ -82,6 +86,9 @@ func Plan(f Facts) Timeline {
 	if forCalls, limit := f.CallTime(); f.CallRuns && limit == contract.DrainLimitGracePeriod {
 		t.Signal = forCalls
 	}
+	if f.Occasion == WeirKilled {
+		t.Signal = min(t.Signal, t.ClosePort+orphanTime)
+	}
 	t.EarlySignal = t.Signal
 	if deadline, ok := f.signalDeadline(); ok {
 		t.EarlySignal = min(deadline, t.Signal)
@@ -99,7 +106,7 @@ func Plan(f Facts) Timeline {
 
 	signaled := cmp.Or(f.Signaled, t.EarlySignal)
 	switch f.Occasion {
-	case Reload, Handover, WeirStops:
+	case Reload, Handover, WeirStops, WeirKilled:
 		t.CloseStreams = signaled + GoodbyeTime
 	default: // an earlier end would cut streams that are about to finish
 		t.CloseStreams = max(signaled, t.EarlySignal) + GoodbyeTime
@@ -130,9 +137,9 @@ func (f Facts) signalDeadline() (deadline time.Duration, ok bool) {
 	case f.Platform == Local, f.Platform == Pod && f.CallRuns:
 		return 0, false
 	case f.HealthcheckSet:
-		return f.HealthcheckInterval + f.Platform.signalTime(), true
+		return f.HealthcheckInterval + f.Platform.signal, true
 	}
-	return f.Platform.signalTime(), true
+	return f.Platform.signal, true
 }
 
 // CallTime returns how long asynchronous calls may run, and which of the contract's drain limits says so. They may take much

@@ -9,8 +9,9 @@ const s = time.Second
 
 // defaults returns the facts of a server without settings.
 func defaults(p Platform) Facts {
-	f := Facts{Platform: p, HealthcheckInterval: p.HealthcheckInterval(), ShutdownTimeout: 30 * s, KillGrace: 5 * s, Server: true}
+	f := Facts{Platform: p, HealthcheckInterval: p.HealthcheckInterval, ShutdownTimeout: 30 * s, KillGrace: 5 * s, Server: true}
 	if p == Local { // weir sets these
+		f.HealthcheckInterval = s
 		f.HealthcheckSet = true
 		f.KillGraceSet = true
 		f.KillGrace = 35 * s
@@ -65,6 +66,7 @@ func TestTimeline(t *testing.T) {
 		{"a reload of the only copy", Local, at(Handover), seconds{1, 31, 31, 3, 31, 66}},
 		{"a timeout does not prolong that", Local, func(f *Facts) { at(Handover)(f); f.TimeoutSet = true }, seconds{1, 31, 31, 3, 31, 66}},
 		{"weir stops", Local, at(WeirStops), seconds{1, 31, 31, 3, 31, 66}},
+		{"weir was killed", Local, at(WeirKilled), seconds{1, 6, 6, 3, 6, 41}},
 		{"weir's container stops", Local, at(ContainerStops), seconds{1, 5, 31, 7, 31, 66}},
 		{"with a timeout", Local, func(f *Facts) { at(ContainerStops)(f); f.TimeoutSet = true }, seconds{1, 31, 31, 33, 33, 68}},
 	} {

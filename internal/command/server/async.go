@@ -130,7 +130,7 @@ func (w *Server) queueConfig(store storage.Store) queue.Config {
 	if w.cluster != nil { // on one machine, an Event is a line of the log, which has one for each dead letter already
 		config.SendEvent = w.provider.Event
 	}
-	if w.countRunnable == nil {
+	if w.local == nil {
 		config.ReadStderr = newStderrReader(w.cluster).read
 		config.ReadMemoryPeak = func(ctx context.Context, pod *fleet.Pod) oomlimit.Peak {
 			counters, _ := w.scraper.Read(ctx, pod) // after an error, the peak is unknown
@@ -139,7 +139,7 @@ func (w *Server) queueConfig(store storage.Store) queue.Config {
 		config.SampleThreads = podSampler{w.scraper}.sample
 	} else if proctable.CanCountRunnable() {
 		config.Processors = resource.Processors()
-		config.SampleThreads = machineSampler{config.Processors, w.countRunnable}.sample
+		config.SampleThreads = machineSampler{config.Processors, w.local.CountRunnable}.sample
 		config.TriggerScaling = func(ref function.Ref) { w.autoscaler.Trigger(ref) } // which is created later
 	}
 	config.Callbacks.Retry.Attempts = s.CallbackAttempts

@@ -23,13 +23,22 @@ var ErrInterrupted = errors.New("interrupted")
 // With the embedded store, the asynchronous calls come before all that: no successor can start while they run, and they may
 // need the gateway themselves. After Ctrl-C, new requests would only prolong the stop.
 func (w *Server) drain(force context.Context, cause error, stopProvider stopFunc) {
-	local := w.beginLocalStop(stopProvider)
-	defer local.close()
+	callsEnded := make(chan struct{})
+	var replicas sync.WaitGroup
+	defer replicas.Wait()
+	draining, endDrain := context.WithCancelCause(force)
+	defer endDrain(nil)
+	if w.local != nil {
+		replicas.Go(func() {
+			w.stopReplicasDuringDrain(draining, callsEnded, stopProvider)
+			endDrain(errStreamsEnd)
+		})
+	}
 	timeout := w.config.ShutdownTimeout
-	var callsEnded <-chan struct{}
-	if w.config.usesEmbeddedNATS() && !errors.Is(cause, ErrInterrupted) {
+	callsComeFirst := w.config.usesEmbeddedNATS() && !errors.Is(cause, ErrInterrupted)
+	if callsComeFirst {
 		began := time.Now()
-		callsEnded = w.drainCalls(force, w.config.DrainInterval+timeout)
+		go w.drainCalls(force, w.config.DrainInterval+timeout, callsEnded)
 		select {
 		case <-callsEnded:
 		case <-time.After(timeout):
@@ -41,12 +50,11 @@ func (w *Server) drain(force context.Context, cause error, stopProvider stopFunc
 		w.cluster.AwaitEndpointRemoval(force)
 	}
 	isForced := wait.Sleep(force, w.config.DrainInterval) != nil // the following steps then only report what they abort
-	if callsEnded == nil {
-		callsEnded = w.drainCalls(force, timeout)
+	if !callsComeFirst {
+		go w.drainCalls(force, timeout, callsEnded)
 	}
-	ctx, cancel := context.WithTimeout(force, timeout)
+	ctx, cancel := context.WithTimeout(draining, timeout)
 	defer cancel()
-	ctx = local.stopReplicasBesideStreams(ctx, callsEnded)
 	var ports sync.WaitGroup
 	ports.Go(func() { _ = w.servicePorts.Shutdown(ctx) }) // WaitUntilIdle reports its requests
 	err := w.server.Shutdown(ctx)
@@ -62,17 +70,13 @@ func (w *Server) drain(force context.Context, cause error, stopProvider stopFunc
 }
 
 // drainCalls starts no more asynchronous calls, and interrupts those that still run after the timeout.
-func (w *Server) drainCalls(force context.Context, timeout time.Duration) (ended <-chan struct{}) {
-	done := make(chan struct{})
-	go func() {
-		defer close(done)
-		ctx, cancel := context.WithTimeout(force, timeout)
-		defer cancel()
-		if w.async != nil && w.async.Drain(ctx) != nil {
-			w.logAbortedDrain(ctx, "asynchronous calls aborted: still running %s; they will run again")
-		}
-	}()
-	return done
+func (w *Server) drainCalls(force context.Context, timeout time.Duration, ended chan<- struct{}) {
+	defer close(ended)
+	ctx, cancel := context.WithTimeout(force, timeout)
+	defer cancel()
+	if w.async != nil && w.async.Drain(ctx) != nil {
+		w.logAbortedDrain(ctx, "asynchronous calls aborted: still running %s; they will run again")
+	}
 }
 
 // logAbortedDrain warns of work that drain has not waited for. The reason why ctx is done replaces %s.

@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"os"
-	"sync"
 	"time"
 
 	"github.com/weir-run/weir/internal/base/settings"
@@ -13,7 +12,7 @@ import (
 )
 
 // Local replicas end with weir, so they stop while the gateway still forwards their responses: as soon as only streams are
-// left. In a container, they stop at the latest when its timeline says so, and their requests go on meanwhile.
+// left. In a container, they stop at the latest when a server needs its signal, and their running requests go on meanwhile.
 
 const (
 	// streamPollInterval is how often a stopping weir checks whether only streams are left.
@@ -28,23 +27,11 @@ var errStreamsEnd = errors.New("only streams are left")
 // A stopFunc begins a stop. It may be called more than once, also concurrently.
 type stopFunc func() (ended <-chan struct{})
 
-// localStop stops the replicas during a drain. It is nil on Kubernetes, and then does nothing.
-type localStop struct {
-	server       *Server
-	stopReplicas stopFunc
-	began        time.Time
-	facts        stoptime.Facts
-	deadline     *time.Timer // nil outside a container
-	running      sync.WaitGroup
-}
-
-// beginLocalStop is called at the stop signal. Call close when the context of stopReplicasBesideStreams is done.
-func (w *Server) beginLocalStop(stopReplicas stopFunc) *localStop {
-	if w.signalBy == nil {
-		return nil
-	}
-	s := &localStop{server: w, stopReplicas: stopReplicas, began: time.Now()}
-	s.facts = stoptime.Facts{
+// stopReplicasDuringDrain runs from the stop signal until ctx is done. It returns before that when the streams are to be
+// closed that no replica has ended, such as those of a function with a url.
+func (w *Server) stopReplicasDuringDrain(ctx context.Context, callsEnded <-chan struct{}, stopReplicas stopFunc) {
+	began := time.Now()
+	facts := stoptime.Facts{
 		Occasion:            stoptime.WeirStops,
 		HealthcheckInterval: w.config.DrainInterval,
 		HealthcheckSet:      true,
@@ -52,49 +39,27 @@ func (w *Server) beginLocalStop(stopReplicas stopFunc) *localStop {
 		TimeoutSet:          w.config.shutdownTimeoutSet,
 	}
 	if os.Getpid() == 1 {
-		s.facts.Occasion = stoptime.Routine
-		s.facts.Platform = stoptime.PlatformOf(settings.ParseEnviron(os.Environ()))
-		latest := stoptime.Plan(s.facts).EarlySignal
-		w.signalBy(s.began.Add(latest))
-		if !s.facts.TimeoutSet {
-			s.deadline = time.AfterFunc(latest, func() { stopReplicas() })
-		}
-	}
-	return s
-}
-
-// stopReplicasBesideStreams is called when the port closes. The context that it returns is also done when the streams are to be
-// closed that no replica has ended, such as those of a function with a url.
-func (s *localStop) stopReplicasBesideStreams(ctx context.Context, callsEnded <-chan struct{}) context.Context {
-	if s == nil {
-		return ctx
-	}
-	ctx, end := context.WithCancelCause(ctx)
-	s.running.Go(func() {
-		defer end(errStreamsEnd)
-		<-callsEnded
-		for !s.server.gateway.OnlyStreamsLeft(s.server.server) {
-			if wait.Sleep(ctx, streamPollInterval) != nil {
-				return
+		facts.Occasion = stoptime.Routine
+		facts.Platform = stoptime.PlatformOf(settings.ParseEnviron(os.Environ()))
+		deadline := stoptime.Plan(facts).EarlySignal
+		w.local.SignalBy(began.Add(deadline))
+		defer time.AfterFunc(deadline, func() {
+			if !facts.TimeoutSet && w.local.AnyServerRuns() { // nothing else has data to save
+				stopReplicas()
+				_ = w.gateway.Close() // rejects the requests that wait for a replica
 			}
-		}
-		s.facts.Signaled = time.Since(s.began)
-		select {
-		case <-s.stopReplicas():
-		case <-ctx.Done():
-		}
-		left := stoptime.Plan(s.facts).CloseStreams - time.Since(s.began)
-		_ = wait.Sleep(ctx, max(left, lastDataTime))
-	})
-	return ctx
-}
-
-func (s *localStop) close() {
-	if s == nil {
-		return
+		}).Stop()
 	}
-	if s.deadline != nil {
-		s.deadline.Stop()
+	<-callsEnded
+	for !w.gateway.OnlyStreamsLeft(w.server) {
+		if wait.Sleep(ctx, streamPollInterval) != nil {
+			return
+		}
 	}
-	s.running.Wait()
+	facts.Signaled = time.Since(began)
+	select {
+	case <-stopReplicas():
+	case <-ctx.Done():
+	}
+	_ = wait.Sleep(ctx, max(stoptime.Plan(facts).CloseStreams-time.Since(began), lastDataTime))
 }

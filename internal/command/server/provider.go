@@ -57,20 +57,11 @@ type clusterProvider interface {
 // backend is a provider with its optional abilities. They are assigned where the provider is
 // created, not found by type assertion, so that the compiler notices a missing method.
 type backend struct {
-	provider     provider
-	logs         api.LogReader   // nil if cluster reads them
-	cluster      clusterProvider // nil for the local provider
-	reload       func() error    // reads the stack file again; nil for Kubernetes
-	applyChanges func() error    // likewise, after files have changed
-	reject       func(error)     // reports an invalid stack file; nil for Kubernetes
-	hurry        func()          // ends the wait for stopping replicas; nil for Kubernetes
-	// signalBy is that of the local provider, or nil.
-	signalBy func(time.Time)
-	// directoriesInUse is that of the local provider, or nil.
-	directoriesInUse func() []string
-	// countRunnable is that of the local provider, or nil.
-	countRunnable func(function.Ref) (threads, handlers int)
-	namespace     string // of functions that are called without one
+	provider  provider
+	logs      api.LogReader   // nil if cluster reads them
+	cluster   clusterProvider // nil for the local provider
+	local     *local.Provider // nil for Kubernetes
+	namespace string          // of functions that are called without one
 }
 
 func (w *Server) newBackend() (backend, error) {
@@ -92,17 +83,14 @@ func (w *Server) newBackend() (backend, error) {
 	if err != nil {
 		return backend{}, err
 	}
-	return backend{
-		provider: p, logs: p, reload: p.Reload, applyChanges: p.ApplyChanges, reject: p.RejectStack, hurry: p.ForceStop, signalBy: p.SignalBy,
-		directoriesInUse: p.DirectoriesInUse, countRunnable: p.CountRunnable, namespace: namespace,
-	}, nil
+	return backend{provider: p, logs: p, local: p, namespace: namespace}, nil
 }
 
 // RejectStack is local.Provider.RejectStack. It needs the local provider.
-func (w *Server) RejectStack(err error) { w.reject(err) }
+func (w *Server) RejectStack(err error) { w.local.RejectStack(err) }
 
 // DirectoriesInUse is local.Provider.DirectoriesInUse. It needs the local provider.
-func (w *Server) DirectoriesInUse() []string { return w.directoriesInUse() }
+func (w *Server) DirectoriesInUse() []string { return w.local.DirectoriesInUse() }
 
 // IsHibernationEnabled reports whether the idle handlers of a function hibernate.
 func (w *Server) IsHibernationEnabled(ref function.Ref) bool {

@@ -272,8 +272,8 @@ func ListenTCP(address string) (net.Listener, error) { return net.Listen("tcp", 
 func (w *Server) Run(drain, force context.Context) error {
 	defer w.scraper.Close()
 	defer w.registerInstance(drain)()
-	if w.hurry != nil {
-		defer context.AfterFunc(force, w.hurry)()
+	if w.local != nil {
+		defer context.AfterFunc(force, w.local.ForceStop)()
 	}
 	infra, stopInfra := context.WithCancel(context.Background())
 	defer stopInfra()
@@ -356,15 +356,15 @@ func (w *Server) Run(drain, force context.Context) error {
 // Reload makes the local provider read its stack again. If the new one is invalid,
 // the old one stays in use.
 func (w *Server) Reload() {
-	if w.reload == nil {
+	if w.local == nil {
 		w.log.Info("SIGHUP ignored: only WEIR_PROVIDER=local has a file to reload")
 		return
 	}
-	w.logReload(w.reload())
+	w.logReload(w.local.Reload())
 }
 
 // ApplyChanges is Reload for the watcher of weir up. It leaves out the versions that did not start, and have not changed.
-func (w *Server) ApplyChanges() { w.logReload(w.applyChanges()) }
+func (w *Server) ApplyChanges() { w.logReload(w.local.ApplyChanges()) }
 
 func (w *Server) logReload(err error) {
 	if err != nil {

@@ -81,7 +81,7 @@ func TestJobOfASuccessfulScriptGoesOn(t *testing.T) {
 			t.Parallel()
 			answered, finished, jobs := newPidFile(t), newPidFile(t), make(chan bool, 2)
 			s := serveShell(t, "("+answered.await()+"; echo words >&2; echo 1 >"+string(finished)+") "+redirection+" echo accepted",
-				with(func(h *Handler) { h.OnWork = func(work string) { jobs <- work != "" } }))
+				with(func(h *Handler) { h.OnWork = func(anyRuns, _ bool) { jobs <- anyRuns } }))
 			s.want(nil, 200, "accepted\n")
 			programtest.Eventually(t, "the job is reported", func() bool { return len(jobs) > 0 })
 			answered.open(t)

@@ -120,9 +120,8 @@ type Handler struct {
 	ErrorLog io.Writer
 	// Logf, if set, logs warnings.
 	Logf func(format string, args ...any)
-	// OnWork, if set, is told of the work that outlives its request: background jobs, and scripts whose client has left.
-	// The text can follow "because", and is empty when all has ended.
-	OnWork func(text string)
+	// OnWork, if set, is called when background jobs begin or cease to run, or scripts whose client has left.
+	OnWork func(jobs, abandoned bool)
 
 	// Stderr receives the standard error of the processes, one Write per line; nil
 	// drops it.

@@ -18,7 +18,6 @@ type workCount struct {
 	mu        sync.Mutex
 	jobs      int // calls whose process group still has a job
 	abandoned int // scripts that run on without their client; see disconnect.go
-	reported  string
 }
 
 // inputDeadline returns until when the rest of the input is written after the script has ended.
@@ -72,19 +71,13 @@ func (c *call) releaseJobs() {
 	c.closePipes()
 }
 
-// addWork adds n to a count of h.work, and tells OnWork if its text changes.
+// addWork adds n, which is 1 or -1, to a count of h.work.
 func (h *Handler) addWork(count *int, n int) {
 	h.work.mu.Lock()
 	defer h.work.mu.Unlock()
+	hadAny := *count > 0
 	*count += n
-	text := ""
-	if h.work.jobs > 0 {
-		text = "a background job of an earlier request still runs"
-	} else if h.work.abandoned > 0 {
-		text = "a script still runs after its client has left"
-	}
-	if text != h.work.reported && h.OnWork != nil {
-		h.work.reported = text
-		h.OnWork(text)
+	if hasAny := *count > 0; hasAny != hadAny && h.OnWork != nil {
+		h.OnWork(h.work.jobs > 0, h.work.abandoned > 0)
 	}
 }

@@ -1,0 +1,70 @@
+package local
+
+import "time"
+
+// At a reload, an old replica of a script stays for the work that outlives its requests: background jobs, and scripts whose
+// client has left. The new version serves meanwhile, so such a replica leaves its place within the function's maximum. With
+// max_inflight, it does so only when no script has a slot, or more would run at once than the owner allows.
+// The caller holds the Provider's mu.
+
+const (
+	// maxWorkTime is how long the replica stays at most, because its work may be endless.
+	maxWorkTime = 5 * time.Minute
+	// workReportTime is how long after the end of a request fwatchdog may take to report that its work goes on.
+	workReportTime = 250 * time.Millisecond
+)
+
+// stayState belongs to a retired replica.
+type stayState struct {
+	// lastRequest is when it last had a request that may leave work. It is zero until the replica begins to stay.
+	lastRequest time.Time
+	// closed means that it gets no more requests, and leftItsPlace that it no longer counts towards the maximum.
+	closed, leftItsPlace bool
+}
+
+// finishesWork reports whether the replica stays for its work, or for requests that may still leave some.
+func (r *replica) finishesWork() bool {
+	w, stay := r.workload, &r.stay
+	wasReplaced := !r.def.sameProcess(w.def) || !stay.lastRequest.IsZero() // a later reload may have undone the change
+	if !r.def.script || !wasReplaced || !r.mayLinger() || time.Since(r.retired) >= maxWorkTime {
+		return false
+	}
+	if r.workHasSlot || r.awaitsRequests() || stay.lastRequest.IsZero() {
+		stay.lastRequest = time.Now()
+	}
+	settled := time.Since(stay.lastRequest) >= workReportTime
+	if r.work == "" {
+		return !settled
+	}
+	hasOnlyJobs := !r.workHasSlot
+	mustHandOver := r.def.limitsRequests && hasOnlyJobs
+	if !stay.closed && (r.drain.superseded || mustHandOver) {
+		stay.closed = true
+		stay.lastRequest = time.Now() // one may be on its way
+		w.publish()
+		return true
+	}
+	hasHandedOver := stay.closed && settled && hasOnlyJobs
+	if !stay.leftItsPlace && (hasHandedOver || !r.def.limitsRequests) {
+		stay.leftItsPlace = true
+		w.provider.changed.Broadcast()
+	}
+	return true
+}
+
+// awaitsRequests leaves out the later requests of a replica that still gets new ones, because those would never end.
+func (r *replica) awaitsRequests() bool {
+	pod := r.fleetPod()
+	isOverdue := r.work == "" && time.Since(r.retired) >= r.def.shutdownTimeout
+	if pod == nil || isOverdue {
+		return false
+	}
+	requests := pod.RequestsBeforeRetired.Load()
+	if r.drain.superseded || r.stay.closed {
+		requests += pod.RequestsAfterRetired.Load()
+	}
+	return requests > 0
+}
+
+// staysForWork reports what finishesWork has last found.
+func (r *replica) staysForWork() bool { return r.work != "" && r.lingersFor == r.work }
