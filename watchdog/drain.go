@@ -40,20 +40,20 @@ func (w *Watchdog) drain(cause error, handlerExit <-chan error) error {
 	}
 	ctx, cancel := context.WithCancel(context.Background())
 	defer cancel()
-	responded := w.shutdownServer(ctx)
+	go func() { w.stopping.responded.Store(w.server.Shutdown(ctx) == nil) }()
 	defer w.scheduleKill()
-	if err := w.awaitSignalTime(responded, handlerExit); err != nil {
+	if err := w.awaitSignalTime(handlerExit); err != nil {
 		return err
 	}
 	w.warnOfUnfinishedWork()
 	if w.runningCount() == 0 {
 		return nil // stop sends the signal, after it has closed the idle connections to the server
 	}
-	return w.signalAndAwaitResponses(responded)
+	return w.signalAndAwaitResponses()
 }
 
-// awaitSignalTime returns when the handler is to get its signal. responded is the result of shutdownServer.
-func (w *Watchdog) awaitSignalTime(responded <-chan struct{}, handlerExit <-chan error) error {
+// awaitSignalTime returns when the handler is to get its signal.
+func (w *Watchdog) awaitSignalTime(handlerExit <-chan error) error {
 	mayHandleSignal := w.stopping.facts.Server
 	for {
 		t, now := w.timeline()
@@ -62,7 +62,7 @@ func (w *Watchdog) awaitSignalTime(responded <-chan struct{}, handlerExit <-chan
 			w.logAbortedRequests(t)
 			w.rejectWaiting()
 			return nil
-		case w.onlyLeft(firstStreamKind(t, now), responded):
+		case w.onlyLeft(firstStreamKind(t, now)):
 			if n := w.runningCount(); n > 0 {
 				w.log.printf("only %d streams are open: stopping the handler, so that it can end them", n)
 			}
@@ -83,7 +83,7 @@ func (w *Watchdog) awaitSignalTime(responded <-chan struct{}, handlerExit <-chan
 }
 
 // signalAndAwaitResponses asks the handler to exit, and returns when its responses have ended or are to be cut.
-func (w *Watchdog) signalAndAwaitResponses(responded <-chan struct{}) error {
+func (w *Watchdog) signalAndAwaitResponses() error {
 	t, now := w.timeline()
 	hasProcess := w.reaper.AnyRunning()
 	if !hasProcess && now >= t.Signal {
@@ -97,7 +97,7 @@ func (w *Watchdog) signalAndAwaitResponses(responded <-chan struct{}) error {
 	if hasProcess && w.proxy != nil {
 		w.proxy.MarkUpstreamStopping()
 	}
-	for lastRan, nextCheck := now, now; w.runningCount() > 0 || !isClosed(responded); t, now = w.timeline() {
+	for lastRan, nextCheck := now, now; w.runningCount() > 0 || !w.stopping.responded.Load(); t, now = w.timeline() {
 		if hasProcess && now >= nextCheck {
 			nextCheck = now + exitPollInterval
 			w.reaper.Terminate()
@@ -108,7 +108,7 @@ func (w *Watchdog) signalAndAwaitResponses(responded <-chan struct{}) error {
 		switch {
 		case hasProcess && now >= lastRan+failFlushTimeout: // its last data has had time to be sent
 			return nil
-		case now >= t.CloseStreams && w.onlyLeft(min(stream.GRPC, firstStreamKind(t, now)), responded):
+		case now >= t.CloseStreams && w.onlyLeft(min(stream.GRPC, firstStreamKind(t, now))):
 			w.log.printf("closing %d streams, so that the handler does not wait for them", w.runningCount())
 			return nil
 		case now >= t.CloseAll:
@@ -157,13 +157,13 @@ func firstStreamKind(t stoptime.Timeline, now time.Duration) stream.Kind {
 }
 
 // onlyLeft reports whether all requests have their responses, except those of this kind and the later ones.
-func (w *Watchdog) onlyLeft(kind stream.Kind, responded <-chan struct{}) bool {
+func (w *Watchdog) onlyLeft(kind stream.Kind) bool {
 	s := w.admission.Stats()
 	left := w.chain.Streams.AtLeast(kind) // after the slots, so that one that has just ended cannot stand in for a request
 	switch {
 	case s.SlotsInUse() > left, s.Waiting[admission.CauseSlot] > 0, w.chain.AsyncCalls.AnyRunning():
 		return false
-	case isClosed(responded):
+	case w.stopping.responded.Load():
 		return true
 	case left == 0:
 		return false
@@ -172,15 +172,6 @@ func (w *Watchdog) onlyLeft(kind stream.Kind, responded <-chan struct{}) bool {
 	}
 	// Another connection may have a request that was not read yet.
 	return !w.server.Accepting() && w.server.Connections() <= w.chain.Streams.AtLeast(stream.EndlessOnHTTP1)
-}
-
-func isClosed(c <-chan struct{}) bool {
-	select {
-	case <-c:
-		return true
-	default:
-		return false
-	}
 }
 
 // runningCount returns the number of requests and probes that have a slot.
@@ -248,21 +239,14 @@ func (w *Watchdog) failRequests() {
 	w.markHandlerDead()
 	ctx, cancel := context.WithTimeout(context.Background(), failFlushTimeout)
 	defer cancel()
-	select {
-	case <-w.shutdownServer(ctx):
-	case <-w.kill:
-	}
-}
-
-// shutdownServer returns a channel that is closed when all requests have their responses, or
-// when ctx is done. Upgraded connections do not count.
-func (w *Watchdog) shutdownServer(ctx context.Context) (responsesDone <-chan struct{}) {
-	done := make(chan struct{})
 	go func() {
-		defer close(done)
+		defer cancel()
 		_ = w.server.Shutdown(ctx)
 	}()
-	return done
+	select {
+	case <-ctx.Done():
+	case <-w.kill:
+	}
 }
 
 // stop ends all connections and processes. The connections are closed first, so that no client takes the end of a

@@ -41,11 +41,13 @@ func (c *Config) stopFacts() stoptime.Facts {
 	return f
 }
 
-// stopState is what the timeline of a stop depends on. Only the goroutine of Run changes it, except for order.
+// stopState is the progress of a stop. Only the goroutine of Run uses facts and began.
 type stopState struct {
 	facts stoptime.Facts
 	began time.Time
 	order atomic.Pointer[stopOrder] // nil unless a local weir stops this replica
+	// responded means that the port is closed, and all requests have their responses. Upgraded connections do not count.
+	responded atomic.Bool
 }
 
 // stopOrder is the last contract.ControlStop.

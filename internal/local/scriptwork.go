@@ -37,7 +37,9 @@ func (r *replica) finishesWork() bool {
 		return !settled
 	}
 	hasOnlyJobs := !r.workHasSlot
-	mustHandOver := r.def.limitsRequests && hasOnlyJobs
+	// The successor of a group's member waits for the jobs in any case, so the old version had better serve on.
+	blocksSuccessor := r.def.limitsRequests && r.def.spec.Group == "" && w.blockingReplica() != nil
+	mustHandOver := blocksSuccessor && hasOnlyJobs
 	if !stay.closed && (r.drain.superseded || mustHandOver) {
 		stay.closed = true
 		stay.lastRequest = time.Now() // one may be on its way

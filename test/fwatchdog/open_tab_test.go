@@ -44,3 +44,16 @@ func TestRestartDoesNotWaitForAnOpenTab(t *testing.T) {
 	eventually(t, "a new process serves", func() bool { return w.do("GET", "/", "").body != first })
 	w.WaitLog("stdout: saved")
 }
+
+// A gRPC stream may end by itself, so it delays the signal, but it is closed like any other stream.
+//
+//test:slow
+func TestGRPCStreamIsClosedInTime(t *testing.T) {
+	t.Parallel()
+	w := startGRPC(t, "FLY_MACHINE_ID=1", "shutdown_timeout=", "exec_timeout=0", "write_timeout=", "read_timeout=", "kill_grace=1h")
+	dialGRPC(t, w.Addr).open().echo("a")
+	w.Signal(sigterm)
+	w.WaitLog("so that it can save its data")
+	w.WaitLog("closing 1 streams")
+	w.wantExit(0)
+}

@@ -26,8 +26,8 @@ func untilSlow() { // then the template catches the signal
 }
 func Handle(w http.ResponseWriter, r *http.Request) { untilSlow(); fmt.Println("working"); until("GATE"); fmt.Fprint(w, "done") }`,
 		`func init() {
-	ctx, stop := signal.NotifyContext(context.Background(), syscall.SIGTERM)
-	go func() { <-ctx.Done(); stop(); fmt.Println("signal"); until("SAVE"); fmt.Println("saved"); os.Exit(0) }()
+	ctx, _ := signal.NotifyContext(context.Background(), syscall.SIGTERM)
+	go func() { <-ctx.Done(); fmt.Println("signal"); until("SAVE"); fmt.Println("saved"); os.Exit(0) }()
 }`},
 }
 
