@@ -17,17 +17,14 @@ LISTEN
 module.exports = async () => { console.log("working"); await until("GATE"); return "done" }`,
 		`process.once("SIGTERM", async () => { console.log("signal"); await until("SAVE"); console.log("saved"); process.exit() })`},
 	{"golang-http", "handler.go", `package function
-import ("context"; "fmt"; "net/http"; "os"; "os/signal"; "runtime"; "strings"; "syscall"; "time")
-var _, _, _ = context.Background, signal.Stop, syscall.SIGTERM
-func until(file string) { for _, err := os.Stat(os.Getenv(file)); err != nil; _, err = os.Stat(os.Getenv(file)) { time.Sleep(10 * time.Millisecond) } }
+import ("fmt"; "net/http"; "os"; "time")
 LISTEN
-func untilSlow() { // then the template catches the signal
-	for b := make([]byte, 1<<20); !strings.Contains(string(b[:runtime.Stack(b, true)]), "[chan receive]:\nmain.catchSignal"); { time.Sleep(10 * time.Millisecond) }
-}
-func Handle(w http.ResponseWriter, r *http.Request) { untilSlow(); fmt.Println("working"); until("GATE"); fmt.Fprint(w, "done") }`,
-		`func init() {
-	ctx, _ := signal.NotifyContext(context.Background(), syscall.SIGTERM)
-	go func() { <-ctx.Done(); fmt.Println("signal"); until("SAVE"); fmt.Println("saved"); os.Exit(0) }()
+func until(file string) { for _, err := os.Stat(os.Getenv(file)); err != nil; _, err = os.Stat(os.Getenv(file)) { time.Sleep(10 * time.Millisecond) } }
+func Handle(w http.ResponseWriter, r *http.Request) { fmt.Println("working"); until("GATE"); fmt.Fprint(w, "done") }`,
+		`import ("context"; "os/signal"; "syscall")
+func init() {
+	ctx, stop := signal.NotifyContext(context.Background(), syscall.SIGTERM)
+	go func() { <-ctx.Done(); stop(); fmt.Println("signal"); until("SAVE"); fmt.Println("saved"); os.Exit(0) }()
 }`},
 }
 
@@ -76,7 +73,7 @@ func TestTemplatesDoNotWaitForAHungRequestWithoutAClient(t *testing.T) {
 			function := tpl.buildFrom(t, context)
 			function.env = append(function.env, "GATE=/missing", "kill_grace=1h")
 			w, _ := function.start(t)
-			client := w.send(rawHead("GET", "/", "hung"))
+			client := w.send(rawPost("/", "hung", "unread"))
 			w.WaitLog("working\n")
 			client.Close()
 			w.Signal(sigterm)
