@@ -85,9 +85,6 @@ func buildAsMainModule(handler *module, command []string) error {
 		return err
 	}
 	source = bytes.Replace(source, fmt.Appendf(nil, "\t%q", templateImport), fmt.Appendf(nil, "\tfunction %q", handler.Module.Path), 1)
-	if mark := []byte("handlerUsesSignals = false"); bytes.Contains(source, mark) && handlerUsesSignals(command) {
-		source = bytes.Replace(source, mark, []byte("handlerUsesSignals = true"), 1)
-	}
 	// An old version in the handler's go.mod must not apply to main.go, or to the defaults of the standard library.
 	version := "go" + strings.Join(strings.Split(template.Go, ".")[:2], ".")
 	source = append(fmt.Appendf(nil, "//go:build %s\n\n//go:debug default=%[1]s\n\n", version), source...)
@@ -102,13 +99,6 @@ func buildAsMainModule(handler *module, command []string) error {
 	}
 	_, err = runGo(handlerDir, append(slices.Clip(command), file)...)
 	return err
-}
-
-// handlerUsesSignals reports whether the handler or one of its libraries imports os/signal. command is that of the build.
-func handlerUsesSignals(command []string) bool {
-	flags := command[3:]                                                                       // after build -o OUTPUT
-	packages, _ := runGo(handlerDir, slices.Concat([]string{"list", "-e", "-deps"}, flags)...) // the build reports any error
-	return slices.Contains(strings.Fields(string(packages)), "os/signal")
 }
 
 // addRequirements adds the modules that main.go needs to the handler's go.mod, whose own lines stay.

@@ -36,15 +36,6 @@ func TestServerSavesBesideAnOpenTab(t *testing.T) {
 	w.wantExit(0)
 }
 
-//test:slow
-func TestRestartDoesNotWaitForAnOpenTab(t *testing.T) {
-	t.Parallel()
-	w := startBesideOpenTab(t, "handler_max_requests=5")
-	first := w.do("GET", "/", "").body
-	eventually(t, "a new process serves", func() bool { return w.do("GET", "/", "").body != first })
-	w.WaitLog("stdout: saved")
-}
-
 // A gRPC stream may end by itself, so it delays the signal, but it is closed like any other stream.
 //
 //test:slow

@@ -16,16 +16,6 @@ setInterval(() => {}, 1000);
 LISTEN
 module.exports = async () => { console.log("working"); await until("GATE"); return "done" }`,
 		`process.once("SIGTERM", async () => { console.log("signal"); await until("SAVE"); console.log("saved"); process.exit() })`},
-	{"golang-http", "handler.go", `package function
-import ("fmt"; "net/http"; "os"; "time")
-LISTEN
-func until(file string) { for _, err := os.Stat(os.Getenv(file)); err != nil; _, err = os.Stat(os.Getenv(file)) { time.Sleep(10 * time.Millisecond) } }
-func Handle(w http.ResponseWriter, r *http.Request) { fmt.Println("working"); until("GATE"); fmt.Fprint(w, "done") }`,
-		`import ("context"; "os/signal"; "syscall")
-func init() {
-	ctx, stop := signal.NotifyContext(context.Background(), syscall.SIGTERM)
-	go func() { <-ctx.Done(); stop(); fmt.Println("signal"); until("SAVE"); fmt.Println("saved"); os.Exit(0) }()
-}`},
 }
 
 // The handler gets its signal during a request, as it does when the platform's time runs out.

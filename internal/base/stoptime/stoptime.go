@@ -15,8 +15,8 @@ import (
 )
 
 const (
-	// GoodbyeTime is how long a server has after its signal to end its streams itself.
-	GoodbyeTime = 2 * time.Second
+	// goodbyeTime is how long a server has after its signal to end its streams itself.
+	goodbyeTime = 2 * time.Second
 	// patience is how long a response that may be endless can keep others waiting. Most pages need less.
 	patience = 3 * time.Second
 	// orphanTime replaces shutdown_timeout for WeirKilled.
@@ -107,9 +107,9 @@ func Plan(f Facts) Timeline {
 	signaled := cmp.Or(f.Signaled, t.EarlySignal)
 	switch f.Occasion {
 	case Reload, Handover, WeirStops, WeirKilled:
-		t.CloseStreams = signaled + GoodbyeTime
+		t.CloseStreams = signaled + goodbyeTime
 	default: // an earlier end would cut streams that are about to finish
-		t.CloseStreams = max(signaled, t.EarlySignal) + GoodbyeTime
+		t.CloseStreams = max(signaled, t.EarlySignal) + goodbyeTime
 	}
 
 	if signaled >= t.Signal { // the time of the requests is over, but the handler may still end them properly

@@ -12,7 +12,8 @@ import (
 )
 
 // Local replicas end with weir, so they stop while the gateway still forwards their responses: as soon as only streams are
-// left. In a container, they stop at the latest when a server needs its signal, and their running requests go on meanwhile.
+// left. In a container, they also stop when a server needs its signal, and their running requests go on meanwhile.
+// Asynchronous calls and waiting requests delay that, because they need replicas that still accept requests.
 
 const (
 	// streamPollInterval is how often a stopping weir checks whether only streams are left.
@@ -38,20 +39,21 @@ func (w *Server) stopReplicasDuringDrain(ctx context.Context, callsEnded <-chan 
 		ShutdownTimeout:     w.config.ShutdownTimeout,
 		TimeoutSet:          w.config.shutdownTimeoutSet,
 	}
+	deadline := stoptime.Never
 	if os.Getpid() == 1 {
 		facts.Occasion = stoptime.Routine
 		facts.Platform = stoptime.PlatformOf(settings.ParseEnviron(os.Environ()))
-		deadline := stoptime.Plan(facts).EarlySignal
+		deadline = stoptime.Plan(facts).EarlySignal
 		w.local.SignalBy(began.Add(deadline))
-		defer time.AfterFunc(deadline, func() {
-			if !facts.TimeoutSet && w.local.AnyServerRuns() { // nothing else has data to save
-				stopReplicas()
-				_ = w.gateway.Close() // rejects the requests that wait for a replica
-			}
-		}).Stop()
 	}
 	<-callsEnded
 	for !w.gateway.OnlyStreamsLeft(w.server) {
+		isDue := !facts.TimeoutSet && time.Since(began) >= deadline
+		if isDue && w.local.AnyServerRuns() && !w.gateway.Dispatchers().AnyWaiting() { // only a server has data to save
+			stopReplicas()
+			_ = w.gateway.Close() // no request may begin to wait for a replica now
+			deadline = stoptime.Never
+		}
 		if wait.Sleep(ctx, streamPollInterval) != nil {
 			return
 		}

@@ -14,7 +14,6 @@ import (
 	"time"
 
 	"github.com/weir-run/weir/internal/base/contract"
-	"github.com/weir-run/weir/internal/base/stoptime"
 	"github.com/weir-run/weir/internal/base/wait"
 	"github.com/weir-run/weir/internal/host/portlock"
 	"github.com/weir-run/weir/internal/host/process"
@@ -93,10 +92,8 @@ func (s *Supervisor) stopGracefully(ctx context.Context) {
 
 // stopAndCleanUp stops the handler's processes, and removes what would be in the way of the next ones.
 func (s *Supervisor) stopAndCleanUp(ctx context.Context, grace time.Duration) {
-	s.cfg.Proxy.Reset()                                                            // many servers wait for idle connections before they exit
-	closeStreams := time.AfterFunc(stoptime.GoodbyeTime, s.cfg.Proxy.CloseStreams) // and for these too, while requests wait
+	s.cfg.Proxy.Reset() // many servers wait for idle connections before they exit
 	s.stopProcesses(grace)
-	closeStreams.Stop()
 	s.cfg.Proxy.Reset()
 	if s.hasTerminal() {
 		process.TakeTerminal(os.Stdin)

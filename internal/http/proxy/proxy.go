@@ -127,7 +127,7 @@ type Proxy struct {
 	base             string                 // prefix of every path: empty, or a path without a trailing slash
 
 	pool      idleConnPool
-	streams   openStreams
+	tunnels   openTunnels
 	server    serverInfo
 	abandoned sync.Map // its keys are the *AbandonedRequest in Wait
 
@@ -242,12 +242,11 @@ func (p *Proxy) StopReuse() {
 	p.closeIdleHTTP2()
 }
 
-// Close closes the idle and the abandoned connections, and calls CloseStreams. Other requests continue.
+// Close closes the idle, the upgraded and the abandoned connections. Running requests continue.
 // Later requests open new connections.
 func (p *Proxy) Close() {
 	p.StopReuse()
-	p.streams.refuseTunnels()
-	p.CloseStreams()
+	p.tunnels.close()
 	p.dropAbandoned()
 }
 

@@ -44,11 +44,6 @@ func (x *exchange) writeResponse() error {
 		// This fails if w does not support deadlines. Then it has none.
 		_ = http.NewResponseController(x.w).SetWriteDeadline(x.execDeadline)
 	}
-	if x.head.eventStream && x.request == &x.own {
-		s := eventStream{x.conn}
-		x.proxy.streams.add(s)
-		defer x.proxy.streams.remove(s)
-	}
 	x.announceTrailers(h)
 	x.w.WriteHeader(x.head.status)
 	if x.streamed {

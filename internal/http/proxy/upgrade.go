@@ -7,6 +7,7 @@ import (
 	"net/http"
 	"os"
 	"slices"
+	"sync"
 	"time"
 
 	"github.com/weir-run/weir/internal/base/contract"
@@ -64,10 +65,10 @@ func (x *exchange) runTunnel() error {
 	x.reportLongLived()
 	t := &tunnel{client, x.conn.Detach(), x.traffic, x.request.Memory}
 	defer t.upstream.Close()
-	if !x.proxy.streams.add(t) {
+	if !x.proxy.tunnels.add(t) {
 		return nil
 	}
-	defer x.proxy.streams.remove(t)
+	defer x.proxy.tunnels.remove(t)
 	x.proxy.userTimeouts.watch(t.upstream, x.proxy.UnacknowledgedTimeout)
 	defer x.proxy.userTimeouts.forget(t.upstream)
 
@@ -190,4 +191,40 @@ func (t *tunnel) write(dst net.Conn, p []byte) error {
 		_ = tcp.SetLinger(0) // or the kernel would keep the unsent data
 	}
 	return err
+}
+
+// openTunnels are the open tunnels of a Proxy.
+type openTunnels struct {
+	mu     sync.Mutex
+	open   map[*tunnel]struct{}
+	closed bool
+}
+
+// add registers t. It returns false after close.
+func (ts *openTunnels) add(t *tunnel) (added bool) {
+	ts.mu.Lock()
+	defer ts.mu.Unlock()
+	if ts.closed {
+		return false
+	}
+	if ts.open == nil {
+		ts.open = map[*tunnel]struct{}{}
+	}
+	ts.open[t] = struct{}{}
+	return true
+}
+
+func (ts *openTunnels) remove(t *tunnel) {
+	ts.mu.Lock()
+	defer ts.mu.Unlock()
+	delete(ts.open, t)
+}
+
+func (ts *openTunnels) close() {
+	ts.mu.Lock()
+	defer ts.mu.Unlock()
+	ts.closed = true
+	for t := range ts.open {
+		t.close()
+	}
 }

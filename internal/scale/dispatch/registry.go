@@ -217,6 +217,16 @@ func (r *Registry) removeDispatcher(d *Dispatcher) {
 	}
 }
 
+// AnyWaiting reports whether a request waits for a pod.
+func (r *Registry) AnyWaiting() bool {
+	for _, d := range r.allDispatchers() {
+		if d.Load().Waiting > 0 {
+			return true
+		}
+	}
+	return false
+}
+
 // RequestsInProgress returns the number of requests that wait for a pod or run in one.
 func (r *Registry) RequestsInProgress() (n int) {
 	for _, d := range r.allDispatchers() {
