@@ -75,6 +75,7 @@ func (w *Watchdog) awaitSignalTime(handlerExit <-chan error) error {
 				w.rejectWaiting()
 				return nil
 			}
+			w.log.printf("the handler does not handle the signal, so it gets it when %d requests have ended", w.runningCount())
 		}
 		if err := w.pause(idlePollInterval, handlerExit); err != nil {
 			return err

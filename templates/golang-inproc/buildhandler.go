@@ -10,12 +10,14 @@ package main
 
 import (
 	"bytes"
+	"cmp"
 	"encoding/json"
 	"errors"
 	"fmt"
 	"os"
 	"os/exec"
 	"path/filepath"
+	"runtime"
 	"slices"
 	"strings"
 )
@@ -24,6 +26,8 @@ const (
 	handlerDir = "function"
 	// templateImport is the path under which main.go and the template's go.mod know the handler.
 	templateImport = "handler/function"
+	// signalFile exists only in golang-http.
+	signalFile = "defaultsignal.go"
 )
 
 func main() {
@@ -97,8 +101,32 @@ func buildAsMainModule(handler *module, command []string) error {
 	if err := os.WriteFile(file, source, 0o600); err != nil {
 		return err
 	}
-	_, err = runGo(handlerDir, append(slices.Clip(command), file)...)
+	return compile(command, file)
+}
+
+// compile builds mainFile, together with signalFile unless the program uses signals itself.
+func compile(command []string, mainFile string) error {
+	command = append(slices.Clip(command), mainFile)
+	if source, err := os.ReadFile(signalFile); err == nil && cmp.Or(os.Getenv("GOOS"), runtime.GOOS) == "linux" {
+		file := filepath.Join(filepath.Dir(mainFile), signalFile)
+		if err := os.WriteFile(file, source, 0o600); err != nil {
+			return err
+		}
+		if _, err := runGo(handlerDir, append(slices.Clip(command), file)...); err != nil {
+			return err
+		}
+		program, err := os.ReadFile(command[slices.Index(command, "-o")+1])
+		if err != nil || !usesSignals(program) {
+			return err
+		}
+	}
+	_, err := runGo(handlerDir, command...)
 	return err
+}
+
+// usesSignals relies on the linker, which keeps the name of every function that the program can call, and drops the others.
+func usesSignals(program []byte) bool {
+	return bytes.Contains(program, []byte("os/signal.Notify")) || bytes.Contains(program, []byte("os/signal.Ignore"))
 }
 
 // addRequirements adds the modules that main.go needs to the handler's go.mod, whose own lines stay.
