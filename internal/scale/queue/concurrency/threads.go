@@ -13,6 +13,8 @@ import (
 // less done. So a server is now and then given twice the calls, and threads whose number does not follow are left out.
 
 const (
+	// threadsPerProcessor is 2 also for long calls that only compute, although they share a cache. With 1, processors are idle at
+	// the end of a batch, and in the waits that the samples miss.
 	threadsPerProcessor = 2
 	// busyShare is the share of their time from which processors count as busy.
 	busyShare = 0.9
