@@ -350,6 +350,7 @@ bench-deps: bin/express/server.js bin/jupyterlab/bin/jupyter-lab ## Install the 
 	  $$(test -d /usr/lib/python3/dist-packages/PIL || echo pillow:python3-pil) \
 	  parallel:parallel xz:xz-utils wrk:wrk nginx:nginx-light haproxy:haproxy ip:iproute2 nsenter:util-linux \
 	  convert:imagemagick ffmpeg:ffmpeg gunicorn:gunicorn /usr/bin/flask:python3-flask javac:default-jdk-headless \
+	  uvicorn:uvicorn $$(for p in starlette httptools uvloop; do test -d /usr/lib/python3/dist-packages/$$p || echo python3-$$p:python3-$$p; done) \
 	  /usr/share/tomcat10/bin/catalina.sh:tomcat10 $$(test -d /usr/share/tomcat10-examples || echo tomcat10-examples:tomcat10-examples)'
 
 bin/express/server.js: $(wildcard bench/testdata/express/*) | node-deps

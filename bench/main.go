@@ -9,6 +9,7 @@
 //	go run ./bench -only quota                        the same with half a processor each
 //	go run ./bench -only chain                        compare weir and fwatchdog with two nginx
 //	go run ./bench -only shapes,chain -shapes small,post-1k -rounds 3 -fwatchdog bin/fwatchdog -weir bin/weir
+//	go run ./bench -only templates -of-watchdog PATH  compare the templates with other servers, after make bench-deps
 //	go run ./bench -only quiet                        compare fwatchdog with nginx when idle and at 10 requests/s
 //	go run ./bench -only guards                       run real programs with and without guards, after make bench-deps
 //	go run ./bench -only guards -rows '^ffmpeg.*cold' -rounds 1 -logs /tmp/logs -fwatchdog bin/fwatchdog
@@ -95,6 +96,7 @@ var cases = []benchCase{
 	{"shapes", 9, "ip wrk nginx haproxy", proxyShapes},
 	{"quota", 3, "ip wrk nginx haproxy", proxyQuota},
 	{"chain", 9, "ip wrk nginx weir", chain},
+	{"templates", 5, "ip wrk node uvicorn weir", templates},
 	{"quiet pod", 5, "ip nginx", quietPod},
 	{"http throughput", 3, "", httpThroughput},
 	{"http latency", 3, "", awake(httpLatency)},

@@ -25,7 +25,7 @@ type namespaceReport struct {
 // runInNamespace runs a case in a child process with a new network namespace. Without root, that needs
 // a new user namespace, which a process with threads cannot enter itself.
 func (c benchCase) runInNamespace(ctx context.Context, s settings, r *report) error {
-	argv := s.role("namespace", c.name, s.dir, "-fwatchdog", s.fwatchdog, "-weir", s.weir,
+	argv := s.role("namespace", c.name, s.dir, "-fwatchdog", s.fwatchdog, "-weir", s.weir, "-of-watchdog", s.ofWatchdog,
 		"-time", s.time.String(), "-rounds", strconv.Itoa(s.rounds))
 	if len(s.shapes) > 0 {
 		argv = append(argv, "-shapes", s.shapes.String())

@@ -2,15 +2,14 @@ package main
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"os"
 	"os/exec"
 	"path/filepath"
-	"strconv"
 	"strings"
 
 	"github.com/weir-run/weir/bench/cgroup"
+	"github.com/weir-run/weir/internal/host/proctable"
 	"github.com/weir-run/weir/test/support/programtest"
 )
 
@@ -19,6 +18,7 @@ var debianPackages = map[string]string{
 	"convert": "imagemagick", "ffmpeg": "ffmpeg", "gunicorn": "gunicorn python3-flask", "javac": "default-jdk-headless",
 	"wrk": "wrk", "nginx": "nginx-light", "haproxy": "haproxy", "ip": "iproute2", "nsenter": "util-linux",
 	"django-admin": "python3-django", "fincore": "util-linux-extra", "java": "default-jre-headless", "node": "nodejs",
+	"uvicorn": "uvicorn python3-starlette python3-httptools python3-uvloop",
 }
 
 // checkInstalled returns an error that names all programs that are not in PATH.
@@ -169,15 +169,12 @@ func (s settings) startFwatchdogProxy(ctx context.Context, quota *cgroup.Group) 
 	return s.startLogged(ctx, fwatchdogName, fwatchdogAddr, quota, env, s.fwatchdog)
 }
 
-// withChildren returns the processes of the servers, including workers.
-func withChildren(servers []*server) (pids []int, err error) {
+// withChildren returns the processes of the servers, including workers and handlers.
+func withChildren(servers []*server) (pids []int) {
 	for _, srv := range servers {
-		children, failed := childrenOf(strconv.Itoa(srv.pid()))
-		pids, err = append(pids, srv.pid()), errors.Join(err, failed)
-		for _, child := range children {
-			pid, invalid := strconv.Atoi(child)
-			pids, err = append(pids, pid), errors.Join(err, invalid)
+		for _, p := range proctable.Tree(srv.pid()) {
+			pids = append(pids, p.PID)
 		}
 	}
-	return pids, err
+	return pids
 }

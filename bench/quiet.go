@@ -97,9 +97,8 @@ func trickle(ctx context.Context, client *http.Client, servers []*server) error 
 func cpuShares(servers []*server, load func() error) ([]float64, error) {
 	seconds := func() (all []float64, err error) {
 		for i := range servers {
-			pids, unlisted := withChildren(servers[i : i+1])
-			cpu, unread := processCPU(pids...)
-			all, err = append(all, cpu.Seconds()), errors.Join(err, unlisted, unread)
+			cpu, unread := processCPU(withChildren(servers[i : i+1])...)
+			all, err = append(all, cpu.Seconds()), errors.Join(err, unread)
 		}
 		return all, err
 	}

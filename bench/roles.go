@@ -43,6 +43,7 @@ var roles = map[string]func(addr string, args []string) error{
 	"lookup":       lookupProxy,
 	"provider":     provider,
 	"rejecting":    rejectingServer,
+	"greeting":     greetingServer,
 	"forking":      processPerRequest,
 	// Clients.
 	"burst": burstClients,

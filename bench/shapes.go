@@ -32,22 +32,24 @@ const (
 	smallLength   = int64(len(smallResponse))
 )
 
+var browserHeader = []string{
+	"User-Agent: Mozilla/5.0 (X11; Linux x86_64) AppleWebKit/537.36 Chrome/140.0 Safari/537.36",
+	"Accept: application/json, */*",
+	"Accept-Encoding: gzip, br",
+	"Accept-Language: en-GB,en;q=0.9",
+	"Cookie: s=" + strings.Repeat("c", 300),
+	"Authorization: Bearer " + strings.Repeat("t", 600),
+	"X-Forwarded-For: 192.0.2.1",
+	"X-Forwarded-Proto: https",
+	"X-Request-Id: 0123456789abcdef",
+	"Traceparent: 00-" + strings.Repeat("1", 32) + "-" + strings.Repeat("2", 16) + "-01",
+	"Referer: https://shop.example/cart",
+}
+
 var shapes = []shape{
 	{name: "small", path: smallPath, length: smallLength, conns: 32},
 	{name: "one-client", path: smallPath, length: smallLength, conns: 1},
-	{name: "real-headers", path: smallPath, length: smallLength, conns: 32, header: []string{
-		"User-Agent: Mozilla/5.0 (X11; Linux x86_64) AppleWebKit/537.36 Chrome/140.0 Safari/537.36",
-		"Accept: application/json, */*",
-		"Accept-Encoding: gzip, br",
-		"Accept-Language: en-GB,en;q=0.9",
-		"Cookie: s=" + strings.Repeat("c", 300),
-		"Authorization: Bearer " + strings.Repeat("t", 600),
-		"X-Forwarded-For: 192.0.2.1",
-		"X-Forwarded-Proto: https",
-		"X-Request-Id: 0123456789abcdef",
-		"Traceparent: 00-" + strings.Repeat("1", 32) + "-" + strings.Repeat("2", 16) + "-01",
-		"Referer: https://shop.example/cart",
-	}},
+	{name: "real-headers", path: smallPath, length: smallLength, conns: 32, header: browserHeader},
 	{name: "post-1k", path: smallPath, length: smallLength, conns: 32, post: 1024},
 	{name: "get-100k", path: "/100k", length: 100_000, conns: 32},
 	{name: "get-10m", path: "/10m", length: 10_000_000, conns: 4},
@@ -166,10 +168,7 @@ func (sh shape) measure(ctx context.Context, s settings, to route) (sample, erro
 	for _, line := range sh.header {
 		args = append(args, "-H", line)
 	}
-	pids, err := withChildren(to.servers)
-	if err != nil {
-		return sample{}, err
-	}
+	pids := withChildren(to.servers)
 	before, err := processCPU(pids...)
 	if err != nil {
 		return sample{}, err

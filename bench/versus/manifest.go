@@ -5,7 +5,7 @@ import (
 	"time"
 )
 
-// deployment has the probes of docs/start/limit.md. Its idle time is Knative's default.
+// deployment has probes of /_/ready and /_/health. Its idle time is Knative's default.
 const deployment = `---
 apiVersion: apps/v1
 kind: Deployment
