@@ -1,5 +1,4 @@
-# A sample function with its Service. For your own function, replace the image and the names.
-# make kube-install deploys it with an image that it builds.
+# The sample function of make kube-install, which builds its image. For your own, copy the manifest of docs/start/pod.md.
 apiVersion: apps/v1
 kind: Deployment
 metadata: {name: hello, annotations: {weir/function: "true", weir/zero: "true"}}

@@ -1,4 +1,4 @@
-"""The server of the README's example. It knows nothing of fwatchdog, and needs two seconds for each request."""
+"""The server of the README and the pod guide. It knows nothing of fwatchdog, and needs ten seconds for /slow."""
 
 import time
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
@@ -6,7 +6,8 @@ from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 
 class Slow(BaseHTTPRequestHandler):
     def do_GET(self) -> None:
-        time.sleep(2)
+        if self.path == "/slow":
+            time.sleep(10)
         self.send_response(200)
         self.end_headers()
         self.wfile.write(b"Hello\n")

@@ -56,7 +56,7 @@ func (r *release) installOnWorkers(t *testing.T, values ...string) (leader, foll
 	return leader, follower
 }
 
-// probed is a function with one replica, at most highest, and the readiness probe of docs/start/limit.md.
+// probed is a function with one replica, at most highest, and a readiness probe of /_/ready.
 func probed(name string, highest int, annotations map[string]string) functionSpec {
 	all := map[string]string{"weir/function": "true", "weir/max": fmt.Sprint(highest)}
 	maps.Copy(all, annotations)

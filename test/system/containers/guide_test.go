@@ -13,7 +13,7 @@ import (
 const (
 	guide              = "docs/start/container.md"
 	existingImageGuide = "docs/start/existing-image.md"
-	limitGuide         = "docs/start/limit.md"
+	podGuide           = "docs/start/pod.md"
 )
 
 // TestGuide runs the container guide, for a user who has no image of this project.
@@ -64,13 +64,12 @@ func TestGuide(t *testing.T) {
 	}
 }
 
-// checkBurst sends the burst of limitGuide to the slow page of the container, and expects the output that it shows.
+// checkBurst sends the burst of podGuide to the slow page of the container, and expects the output that it shows.
 func checkBurst(t *testing.T) {
 	t.Helper()
-	blocks := codeBlocks(t, limitGuide, "sh")
+	blocks := codeBlocks(t, podGuide, "sh")
 	burst := blocks[slices.IndexFunc(blocks, func(block string) bool { return strings.HasPrefix(block, "seq 10 ") })]
-	// On a busy machine, the rejections can take longer than the script's pause.
-	script := strings.NewReplacer("localhost:8080 &", "localhost:8080/slow &", "sleep 1\n", "read _\n").Replace(burst)
+	script := strings.Replace(burst, "kubectl wait", "read _ #", 1) // there is no pod
 	cmd := exec.Command("sh", "-c", script)
 	input, err := cmd.StdinPipe()
 	if err != nil {
@@ -80,7 +79,7 @@ func checkBurst(t *testing.T) {
 	shell.WaitLog(strings.Repeat("429\n", 8))
 	input.Close()
 	shell.Wait()
-	if got, want := shell.FinalLog(), codeBlock(t, limitGuide, "text"); got != want {
+	if got, want := shell.FinalLog(), codeBlock(t, podGuide, "text"); got != want {
 		t.Errorf("the burst printed:\n%swant:\n%s", got, want)
 	}
 }

@@ -20,18 +20,22 @@ func readPage(t *testing.T, name string) string {
 	return string(text)
 }
 
-// TestTryTheLimit runs the commands of docs/start/limit.md, and expects the output that it shows.
-// Conditions replace its two pauses, which are too short for a busy machine.
-func TestTryTheLimit(t *testing.T) {
+// TestBurstOfThePodGuide sends the burst of docs/start/pod.md to a fwatchdog outside a pod, and expects the output that it shows.
+func TestBurstOfThePodGuide(t *testing.T) {
 	if _, err := exec.LookPath("curl"); err != nil {
 		t.Skip("curl is not installed")
 	}
 	t.Parallel()
-	blocks := regexp.MustCompile("(?s)```\\w+\n(.*?)```").FindAllStringSubmatch(readPage(t, "docs/start/limit.md"), 3)
-	if len(blocks) != 3 {
-		t.Fatal("the page lacks the server's commands, the client's, or their output")
+	page := readPage(t, "docs/start/pod.md")
+	if !strings.Contains(page, "```dockerfile\n"+readPage(t, "examples/limit/Dockerfile")+"```") {
+		t.Error("the page does not show examples/limit/Dockerfile")
 	}
-	serve, burst, want := blocks[0][1], blocks[1][1], blocks[2][1]
+	_, section, _ := strings.Cut(page, "\n## Send a burst\n")
+	blocks := regexp.MustCompile("(?s)```\\w+\n(.*?)```").FindAllStringSubmatch(section, 2)
+	if len(blocks) != 2 {
+		t.Fatal("the page lacks the commands of the burst, or their output")
+	}
+	burst, want := blocks[0][1], blocks[1][1]
 
 	dir := t.TempDir()
 	if err := os.WriteFile(filepath.Join(dir, "hold"), []byte("while [ -e hold ]; do sleep 0.05; done"), 0o644); err != nil {
@@ -42,10 +46,10 @@ func TestTryTheLimit(t *testing.T) {
 		cmd.Dir, cmd.Env = dir, []string{"PATH=" + os.Getenv("PATH")}
 		return cmd
 	}
-	server := shell(serve, "make build", `mkdir bin; ln -s "$BUILT" bin/fwatchdog`, "sleep 4", "sh hold", " fwatchdog\n", " exec fwatchdog\n")
+	server := shell(`max_inflight=2 fprocess='sh hold' exec "$BUILT"`)
 	w := programtest.StartWatchdogBy(t, server, "BUILT="+programtest.BuildFwatchdog(t), "listen_address=127.0.0.1").Ready()
 
-	cmd := shell(burst, "localhost:8080", w.Addr, "localhost:8081/metrics", w.MetricsURL, "sleep 1\n", "read _\n", "wait\n", "rm hold; wait\n")
+	cmd := shell(burst, "localhost:8080", w.Addr, "localhost:8081/metrics", w.MetricsURL, "kubectl wait", "read _ #", "wait $!", "rm hold; wait $!")
 	input, err := cmd.StdinPipe()
 	if err != nil {
 		t.Fatal(err)
