@@ -11,6 +11,7 @@ import (
 // prints "signal", and exits when it has saved, for which it waits for the file SAVE.
 var stopHandlers = []struct{ template, file, source, listener string }{
 	{"node", "handler.js", `const { existsSync } = require("fs");
+require("child_process"); // otherwise SIGTERM simply ends the process
 const until = async (file) => { while (!existsSync(process.env[file])) await new Promise((r) => setTimeout(r, 10)) };
 setInterval(() => {}, 1000);
 LISTEN

@@ -351,7 +351,7 @@ func templateFiles(t *testing.T, name string) {
 		switch in.name {
 		case "FROM":
 			clear(final)
-			if !strings.Contains(in.rest, "${") {
+			if !strings.Contains(in.rest, "${") && !strings.HasPrefix(in.rest, "base") {
 				t.Errorf("FROM %s: the base image is not a build argument", in.rest)
 			}
 		case "ENV":

@@ -54,7 +54,7 @@ func (b *builder) findTemplate(ctx context.Context, root *os.Root, dir string) (
 var handlerFiles = map[string][]string{
 	"bash-streaming": {"handler.sh"},
 	"dockerfile":     {"Dockerfile"},
-	"node":           {"handler.js", "handler.mjs", "handler"},
+	"node":           {"handler.js", "handler.mjs", "handler.cjs", "handler.ts", "handler.mts", "handler.cts", "handler"},
 	"python3-http":   {"handler.py", "handler"},
 }
 

@@ -32,8 +32,8 @@ var (
 		"*.tmp", ".coverage", ".cache/", ".idea/", ".vscode/",
 	)
 	codePatterns = patterns(
-		"*.py", "*.js", "*.mjs", "*.cjs", "*.ts", "*.css", "*.html", "*.go", "*.sh", "*.rb", "*.php", "*.wasm", "*.so", "*.node", "*.jar", "*.mo",
-		"requirements*.txt", "package*.json", ".npmrc", "go.mod", "go.sum", "go.work", "Dockerfile",
+		"*.py", "*.js", "*.mjs", "*.cjs", "*.ts", "*.mts", "*.cts", "*.css", "*.html", "*.go", "*.sh", "*.rb", "*.php", "*.wasm", "*.so", "*.node", "*.jar", "*.mo",
+		"requirements*.txt", "package*.json", ".npmrc", "pip.conf", ".netrc", "go.mod", "go.sum", "go.work", "Dockerfile",
 		".env", ".env.*", "*.env", "*.local.*", "config.*", "settings.*", "secrets.*", "credentials.*",
 	)
 )
