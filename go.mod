@@ -3,6 +3,7 @@ module github.com/weir-run/weir
 go 1.27.0
 
 require (
+	github.com/distribution/reference v0.7.0
 	github.com/drone/envsubst v1.0.3
 	github.com/fsnotify/fsnotify v1.10.1
 	github.com/getkin/kin-openapi v0.154.0

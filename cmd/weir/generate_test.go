@@ -22,12 +22,18 @@ var update = flag.Bool("update", false, "write the golden files")
 // generate runs weir generate in a directory.
 func generate(t *testing.T, dir string, args ...string) (exitCode int, stdout, stderr string) {
 	t.Helper()
+	return runIn(t, dir, append([]string{"generate"}, args...)...)
+}
+
+// runIn runs a command of weir that needs no server.
+func runIn(t *testing.T, dir string, args ...string) (exitCode int, stdout, stderr string) {
+	t.Helper()
 	self, err := os.Executable()
 	if err != nil {
 		t.Fatal(err)
 	}
 	var out, log bytes.Buffer
-	cmd := exec.Command(self, append([]string{"generate"}, args...)...)
+	cmd := exec.Command(self, args...)
 	// An invalid setting does not matter.
 	cmd.Dir, cmd.Env = dir, []string{weirMark + "=1", "WEIR_PROVIDER=invalid", "REGISTRY=example.test"}
 	cmd.Stdout, cmd.Stderr = &out, &log

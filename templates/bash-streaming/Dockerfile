@@ -6,6 +6,9 @@ FROM ${BASE_IMAGE}
 
 COPY --from=watchdog /fwatchdog /usr/bin/fwatchdog
 
+# Alpine has no time zones, so date and other programs would ignore TZ.
+RUN if command -v apk >/dev/null; then apk add --no-cache tzdata || echo "The image gets no time zones." >&2; fi
+
 ARG ADDITIONAL_PACKAGE=
 RUN if [ -n "$ADDITIONAL_PACKAGE" ]; then apk add --no-cache $ADDITIONAL_PACKAGE; fi
 
@@ -16,6 +19,7 @@ RUN chmod -R a+rX .
 
 # A number, because runAsNonRoot of Kubernetes cannot check a name.
 USER 12000
+ENV HOME=/tmp
 
 ENV mode=streaming
 ENV fprocess="sh ./index.sh"

@@ -19,7 +19,7 @@ var groups = map[string]struct{ folders, modules string }{
 		"github.com/spf13/ github.com/schollz/progressbar/ github.com/openfaas/faas-provider/ github.com/prometheus/client_golang/ go.opentelemetry.io/ github.com/go-logr/ golang.org/x/ sigs.k8s.io/yaml github.com/google/renameio/"},
 	"kube": {"scale fwatchdog http host base", "k8s.io/ github.com/openfaas/faas-provider/ go.yaml.in/yaml golang.org/x/sync/"},
 	"local": {"scale fwatchdog http host base",
-		"github.com/openfaas/faas-provider/logs go.yaml.in/yaml sigs.k8s.io/yaml github.com/drone/envsubst golang.org/x/text/ github.com/moby/buildkit/frontend/dockerfile/ github.com/shirou/gopsutil/v3/disk github.com/fsnotify/fsnotify github.com/git-pkgs/gitignore github.com/google/renameio/"},
+		"github.com/openfaas/faas-provider/logs go.yaml.in/yaml sigs.k8s.io/yaml github.com/drone/envsubst golang.org/x/text/ github.com/moby/buildkit/frontend/dockerfile/ github.com/shirou/gopsutil/v3/disk github.com/fsnotify/fsnotify github.com/git-pkgs/gitignore github.com/distribution/reference github.com/google/renameio/"},
 	"scale": {"http host base",
 		"github.com/prometheus/ go.opentelemetry.io/otel/ github.com/openfaas/faas-provider/logs github.com/nats-io/ github.com/minio/highwayhash golang.org/x/sync/ golang.org/x/time/rate github.com/google/renameio/ github.com/shirou/gopsutil/v3/disk"},
 	"fwatchdog": {"http host base", "github.com/prometheus/client_golang/ github.com/openfaas/faas-middleware/ github.com/shirou/gopsutil/v3/"},

@@ -68,6 +68,7 @@ environment variables: "weir help settings" lists them.`,
 	})
 	addGroup(root, "Run programs on this machine:",
 		newRunCommand(o),
+		newNewCommand(),
 		newUpCommand(o),
 	)
 	addGroup(root, "Use a running weir:",
@@ -77,8 +78,9 @@ environment variables: "weir help settings" lists them.`,
 		newScaleCommand(),
 		newCallsCommand(),
 	)
-	addGroup(root, "Prepare objects for Kubernetes:",
+	addGroup(root, "Prepare images and objects for Kubernetes:",
 		newInjectCommand(o.Version),
+		newBuildCommand(o),
 		newGenerateCommand(),
 	)
 	root.AddCommand(newKeyCommand(), newVersionCommand(versionLine), newSettingsHelpTopic(), newUninstallCommand(server.DeleteSlicesCommand, o), newUninstallCommand(server.StartFunctionsCommand, o))

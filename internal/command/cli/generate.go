@@ -10,14 +10,11 @@ import (
 	"io"
 	"io/fs"
 	"maps"
-	"net/http"
 	"net/url"
 	"os"
 	"path/filepath"
-	"regexp"
 	"slices"
 	"strings"
-	"time"
 
 	"github.com/openfaas/faas-provider/types"
 	"github.com/spf13/cobra"
@@ -27,13 +24,15 @@ import (
 	"github.com/weir-run/weir/internal/base/settings"
 	"github.com/weir-run/weir/internal/kube/manifest"
 	"github.com/weir-run/weir/internal/local/build"
+	"github.com/weir-run/weir/internal/local/image"
 	"github.com/weir-run/weir/internal/local/stack"
 )
 
 // generateOptions have the names that they have in faas-cli, if it has them.
 type generateOptions struct {
-	file, namespace, filter, regex, weirURL string
-	readTemplate, restricted                bool
+	stackSelection
+	namespace, weirURL       string
+	readTemplate, restricted bool
 }
 
 func newGenerateCommand() *cobra.Command {
@@ -43,7 +42,9 @@ func newGenerateCommand() *cobra.Command {
 		Short: "Print the Deployments and Services for a stack file",
 		Long: `Prints a Deployment and a Service for each function of a stack file: the objects that faas-cli deploy
 would create. It needs no cluster, and builds no images. After an error it prints nothing on stdout.
-Warnings, such as for misspelt keys and invalid labels, go to stderr.`,
+Warnings, such as for misspelt keys and invalid labels, go to stderr.
+
+An image that "weir build --push" has pushed is named with its digest, so that new code replaces the pods.`,
 		Example: `  weir generate | kubectl apply -f -
   weir generate -f shop.yml -n staging --filter 'api-*' > functions.yaml`,
 		RunE: func(_ *cobra.Command, args []string) error {
@@ -57,11 +58,8 @@ Warnings, such as for misspelt keys and invalid labels, go to stderr.`,
 		},
 	}
 	flags := cmd.Flags()
-	flags.StringVarP(&o.file, "file", "f", "", "the stack `FILE` or its URL (default stack.yaml, stack.yml, or the only YAML file with functions)")
-	flags.StringVar(&o.file, "yaml", "", "the stack `FILE`, as faas-cli names this flag")
+	o.register(flags, "the stack `FILE` or its URL")
 	flags.StringVarP(&o.namespace, "namespace", "n", "", "the `NAMESPACE` of the objects (default that of the function in the stack file, or none)")
-	flags.StringVar(&o.filter, "filter", "", "only functions whose name matches this `PATTERN`, such as 'api-*'")
-	flags.StringVar(&o.regex, "regex", "", "only functions whose name matches this regular `EXPRESSION`")
 	flags.BoolVar(&o.readTemplate, "read-template", true, "read the fprocess of functions with a lang from ./template")
 	flags.BoolVar(&o.restricted, "restricted", false, "for a namespace that enforces Pod Security restricted: run as user 12000, without capabilities")
 	flags.StringVar(&o.weirURL, "weir-url", "http://weir:8080", "the `URL` at which pods reach weir, which handlers get in WEIR_GATEWAY_URL; empty for none")
@@ -80,19 +78,14 @@ func (o generateOptions) printManifests() error {
 
 // writeManifests writes the objects of all functions, or returns the errors of all functions.
 func (o generateOptions) writeManifests(out, warnings io.Writer) error {
-	file, err := o.readStackFile()
-	if file != nil {
-		for _, warning := range slices.Concat(file.Warnings, file.Notes) {
-			fmt.Fprintln(warnings, "warning:", warning)
-		}
-	}
-	switch {
-	case err != nil:
+	file, err := o.load(stack.Options{Cluster: true}, warnings)
+	if err != nil {
 		return err
-	case len(file.Functions) == 0 && o.filter+o.regex != "":
-		return fmt.Errorf("stack file %s contains no functions matching --filter or --regex", file.Path)
-	case len(file.Functions) == 0:
-		return fmt.Errorf("stack file %s contains no functions", file.Path)
+	}
+	if o.url() == nil {
+		if err := image.Pin(file, projectOwnFiles(file.Path, os.Getenv("WEIR_DATA_DIR")), warnings); err != nil {
+			return err
+		}
 	}
 	slices.SortFunc(file.Functions, func(a, b *stack.Function) int { return cmp.Compare(a.Name, b.Name) })
 	var errs []error
@@ -116,55 +109,6 @@ func (o generateOptions) writeManifests(out, warnings io.Writer) error {
 		errs = append(errs, o.writeFunction(out, f))
 	}
 	return errors.Join(errs...)
-}
-
-// readStackFile reads the selected functions from a file or a URL.
-func (o generateOptions) readStackFile() (*stack.File, error) {
-	pattern := o.regex
-	if o.filter != "" && o.regex != "" {
-		return nil, errors.New("use --filter or --regex, not both")
-	} else if o.filter != "" {
-		pattern = "^" + strings.ReplaceAll(regexp.QuoteMeta(o.filter), `\*`, ".*") + "$"
-	}
-	selected, err := regexp.Compile(pattern)
-	if err != nil {
-		return nil, fmt.Errorf("--regex: %w", err)
-	}
-	options := stack.Options{Cluster: true, LookupEnv: os.LookupEnv, Select: selected.MatchString}
-	if u, err := url.Parse(o.file); err == nil && (u.Scheme == "http" || u.Scheme == "https") {
-		name := u.Scheme + "://" + u.Host + u.EscapedPath() // without a password or token
-		text, err := downloadStackFile(o.file)
-		if err != nil {
-			return nil, fmt.Errorf("stack file %s: %w", name, err)
-		}
-		return stack.Parse(text, name, options)
-	}
-	if o.file == "" {
-		o.file, err = stack.Find(".")
-		if errors.Is(err, stack.ErrNoFile) {
-			return nil, errors.New("neither stack.yaml nor stack.yml exists in this directory: name the stack file with -f")
-		} else if err != nil {
-			return nil, err
-		}
-	}
-	return stack.Read(o.file, options)
-}
-
-// downloadTimeout is that of faas-cli.
-const downloadTimeout = 2 * time.Minute
-
-// downloadStackFile returns a stack file, or enough of it to see that it is too large.
-func downloadStackFile(address string) ([]byte, error) {
-	client := &http.Client{Timeout: downloadTimeout, Transport: &http.Transport{Proxy: http.ProxyFromEnvironment}}
-	response, err := client.Get(address)
-	if err != nil {
-		return nil, cmp.Or(errors.Unwrap(err), err) // without the URL
-	}
-	defer func() { _ = response.Body.Close() }()
-	if response.StatusCode != http.StatusOK {
-		return nil, fmt.Errorf("the server responds with status %d", response.StatusCode)
-	}
-	return io.ReadAll(io.LimitReader(response.Body, stack.MaxFileSize+1))
 }
 
 func (o generateOptions) writeFunction(out io.Writer, f *stack.Function) error {

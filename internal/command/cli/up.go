@@ -15,6 +15,7 @@ import (
 	"github.com/weir-run/weir/internal/command/stackstore"
 	"github.com/weir-run/weir/internal/local"
 	"github.com/weir-run/weir/internal/local/build"
+	"github.com/weir-run/weir/internal/local/image"
 	"github.com/weir-run/weir/internal/local/stack"
 )
 
@@ -47,7 +48,7 @@ Asynchronous calls are stored in your home directory, and continue when you star
 			if file == "" {
 				file, err = stack.Find(".")
 				if errors.Is(err, stack.ErrNoFile) {
-					return fmt.Errorf("%w: create stack.yaml as `weir help up` shows, use -f FILE, or serve a program without a file with `weir run -- COMMAND`", err)
+					return fmt.Errorf("%w: create one with `weir new` or as `weir help up` shows, use -f FILE, or serve a program without a file with `weir run -- COMMAND`", err)
 				} else if err != nil {
 					return err
 				}
@@ -60,7 +61,7 @@ Asynchronous calls are stored in your home directory, and continue when you star
 			return runWithConfigAndLog(o, values, func(l *serverLaunch) error { return l.buildAndServe(file) })
 		},
 	}
-	cmd.Flags().StringVarP(&file, "file", "f", "", "the stack `FILE` (default stack.yaml, stack.yml, or the only YAML file with functions)")
+	cmd.Flags().StringVarP(&file, "file", "f", "", "the stack `FILE` "+stackFileDefault)
 	return cmd
 }
 
@@ -73,7 +74,7 @@ func (l *serverLaunch) buildAndServe(file string) error {
 	}
 	defer unlock()
 	project, err := build.New(build.Config{
-		Stack: file, Dir: dir, OwnFiles: l.ownFiles(dir), Output: l.Output, Weir: weirModuleSource(l.Version, l.Commit),
+		Stack: file, Dir: dir, OwnFiles: projectOwnFiles(file, l.config.DataDir), Output: l.Output, Weir: weirModuleSource(l.Version, l.Commit),
 	})
 	if err != nil {
 		return err
@@ -108,11 +109,14 @@ func (l *serverLaunch) openMetricsPort() {
 	l.Listeners = map[string]net.Listener{l.config.MetricsListen: listener}
 }
 
-// ownFiles returns the places to which weir writes. They may be in the project, as nohup.out is.
-func (l *serverLaunch) ownFiles(buildDir string) []string {
+// projectOwnFiles returns the places to which weir writes. They may be in the project, as nohup.out is.
+func projectOwnFiles(file, data string) []string {
 	state, _ := server.StateDir() // without one, weir writes nothing there
-	own := []string{"/dev/stdout", "/dev/stderr", filepath.Dir(buildDir), state, os.TempDir()}
-	if data := l.config.DataDir; data != "" {
+	own := []string{"/dev/stdout", "/dev/stderr", state, os.TempDir(), image.RecordPath(file)}
+	if dir, err := buildDir(file); err == nil {
+		own = append(own, filepath.Dir(dir))
+	}
+	if data != "" {
 		own = append(own, data)
 		for _, name := range []string{"jetstream", "password", "secret-links", "sizes"} { // data may be a handler's folder itself
 			own = append(own, filepath.Join(data, name))

@@ -26,10 +26,11 @@ type builder struct {
 }
 
 func (b *builder) build(ctx context.Context, extra []string) error {
-	fprocess, err := b.assembleBuildContext(ctx, extra)
+	template, err := b.assembleBuildContext(ctx, extra)
 	if err != nil {
 		return err
 	}
+	fprocess := template.Fprocess
 	image, err := readDockerfile(filepath.Join(b.dir, "Dockerfile"), b.entry.BuildArgs)
 	if err != nil {
 		return err

@@ -16,29 +16,39 @@ import (
 // defaultHandlerFolder is where a template expects the handler.
 const defaultHandlerFolder = "function"
 
-// assembleBuildContext copies the template and then the handler to the build directory, as faas-cli does. It
-// returns the fprocess of template.yml.
-func (b *builder) assembleBuildContext(ctx context.Context, extra []string) (fprocess string, err error) {
+// Template is the content of a template.yml.
+type Template struct {
+	Fprocess string
+	Folder   string `yaml:"handler_folder"`
+	// Welcome tells the author of a new function where to begin.
+	Welcome      string        `yaml:"welcome_message"`
+	BuildOptions []BuildOption `yaml:"build_options"`
+}
+
+// BuildOption is a set of system packages that an image can get.
+type BuildOption struct {
+	Name     string
+	Packages []string
+}
+
+// assembleBuildContext copies the template and then the handler to the build directory, as faas-cli does.
+func (b *builder) assembleBuildContext(ctx context.Context, extra []string) (settings Template, err error) {
 	// Paths in a Root cannot leave it, not even through symbolic links.
 	root, err := os.OpenRoot(b.project.dir)
 	if err != nil {
-		return "", err
+		return settings, err
 	}
 	defer func() { _ = root.Close() }()
 	template, err := templatePath(b.entry.Lang)
 	if err != nil {
-		return "", err
-	}
-	var settings struct {
-		Fprocess string
-		Folder   string `yaml:"handler_folder"`
+		return settings, err
 	}
 	text, copyTemplate, err := b.findTemplate(ctx, root, template)
 	if err != nil {
-		return "", err
+		return settings, err
 	}
 	if err := yaml.Unmarshal(text, &settings); err != nil {
-		return "", fmt.Errorf("%s: %w", filepath.Join(template, "template.yml"), err)
+		return settings, fmt.Errorf("%s: %w", filepath.Join(template, "template.yml"), err)
 	}
 	if b.entry.Lang != "dockerfile" { // its Dockerfile is in the directory of the handler
 		b.handler = defaultHandlerFolder
@@ -46,22 +56,22 @@ func (b *builder) assembleBuildContext(ctx context.Context, extra []string) (fpr
 			b.handler = settings.Folder
 		}
 		if !filepath.IsLocal(b.handler) {
-			return "", fmt.Errorf("%s: handler_folder %q: expected a path inside the template", filepath.Join(template, "template.yml"), b.handler)
+			return settings, fmt.Errorf("%s: handler_folder %q: expected a path inside the template", filepath.Join(template, "template.yml"), b.handler)
 		}
 		if err := copyTemplate(); err != nil {
-			return "", fmt.Errorf("template: %w", err)
+			return settings, fmt.Errorf("template: %w", err)
 		}
 	}
 	target := filepath.Join(b.dir, b.handler)
 	if err := b.copier.Copy(ctx, sources.Folder{Path: b.entry.Handler, IsHandler: true}, target); err != nil {
-		return "", fmt.Errorf("handler: %w", err)
+		return settings, fmt.Errorf("handler: %w", err)
 	}
 	for _, path := range extra {
 		if err := b.copier.Copy(ctx, sources.Folder{Path: path}, filepath.Join(target, filepath.Clean("/"+path))); err != nil {
-			return "", fmt.Errorf("configuration.copy: %w", err)
+			return settings, fmt.Errorf("configuration.copy: %w", err)
 		}
 	}
-	return settings.Fprocess, nil
+	return settings, nil
 }
 
 func templatePath(lang string) (string, error) {

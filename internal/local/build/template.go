@@ -70,6 +70,9 @@ func checkHandlerFile(listing *sources.Listing, lang, handler string) error {
 	return nil
 }
 
+// manifestFiles list the dependencies of a handler.
+var manifestFiles = []string{"go.mod", "package.json", "requirements.txt"}
+
 // copyBuiltIn copies a built-in template without its example, which would respond in place of a
 // missing handler. It keeps the example's manifests, so that a handler needs none.
 func copyBuiltIn(lang, to string) error {
@@ -78,7 +81,7 @@ func copyBuiltIn(lang, to string) error {
 			return err
 		}
 		relative := strings.TrimPrefix(name, lang+"/")
-		if strings.HasPrefix(relative, defaultHandlerFolder+"/") && e.Name() != "go.mod" && e.Name() != "package.json" {
+		if strings.HasPrefix(relative, defaultHandlerFolder+"/") && !slices.Contains(manifestFiles, e.Name()) {
 			return nil
 		}
 		return copyBuiltInFile(name, filepath.Join(to, relative))

@@ -23,6 +23,9 @@ type Options struct {
 	// Cluster is true if the functions will run on a cluster, not on this machine. What faas-cli
 	// accepts is then at most a warning, and PORT is a variable like any other.
 	Cluster bool
+	// Images is true if only the keys for building images are read. The others may need files and variables that a
+	// build lacks. It needs Cluster.
+	Images bool
 	// Select, if it is set, chooses the functions that are read.
 	Select func(name string) bool
 }
@@ -32,10 +35,11 @@ var (
 	// localOnlyKeys only have an effect on this machine, and clusterOnlyKeys only on a cluster.
 	localOnlyKeys   = []string{"url", "directory"}
 	clusterOnlyKeys = []string{"limits", "requests", "constraints", "readonly_root_filesystem"}
+	imageKeys       = []string{"lang", "handler", "image", "build_args", "build_options", "skip_build"}
 	functionKeys    = slices.Concat(
 		[]string{"fprocess", "environment", "environment_file", "labels", "annotations", "page_file", "namespace"}, localOnlyKeys,
-		[]string{"lang", "handler", "image", "build_args", "secrets"}, clusterOnlyKeys,
-		[]string{"registry_auth", "skip_build", "build_options", "build_secrets", "build_platforms", "platforms", "copy", "publish"},
+		imageKeys, []string{"secrets"}, clusterOnlyKeys,
+		[]string{"registry_auth", "build_secrets", "build_platforms", "platforms", "copy", "publish"},
 	)
 )
 
@@ -202,6 +206,9 @@ func (p *parser) parseFunction(e entry) {
 	fields := p.mappingEntries(e, "the keys of a function, such as fprocess: COMMAND")
 	for _, field := range fields {
 		record(field)
+		if p.Images && slices.Contains(functionKeys, field.key) && !slices.Contains(imageKeys, field.key) {
+			continue
+		}
 		p.unused = p.isIgnoredKey(field)
 		switch field.key {
 		case "fprocess":
@@ -218,6 +225,12 @@ func (p *parser) parseFunction(e entry) {
 			pageFile = &field
 		case "build_args":
 			f.BuildArgs = texts(p.keyValuePairs(field))
+		case "build_options":
+			if p.Images {
+				f.BuildOptions = p.stringList(field, record)
+			}
+		case "skip_build":
+			f.SkipBuild = p.Images && p.parseBool(field)
 		case "namespace":
 			f.Namespace = p.scalarText(field)
 		case "url":
@@ -291,6 +304,8 @@ func (p *parser) parseFunction(e entry) {
 // expect one.
 func (p *parser) isIgnoredKey(e entry) bool {
 	switch {
+	case p.Images:
+		return false
 	case p.Cluster && slices.Contains(localOnlyKeys, e.key):
 		p.addMessage(&p.file.Notes, e.line, "%s has no effect on a cluster", quoteForMessage(e.path))
 	case !p.Cluster && (e.key == "requests" || e.key == "secrets"): // a function can run without them, so a mistake is only a warning

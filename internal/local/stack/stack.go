@@ -56,6 +56,9 @@ type Function struct {
 	Lang      string
 	Handler   string
 	BuildArgs map[string]string
+	// BuildOptions name sets of system packages in template.yml. They and SkipBuild are only read with Options.Images.
+	BuildOptions []string
+	SkipBuild    bool
 	// TemplateSource is set if configuration.templates lists Lang: a repository, or DefaultTemplateSource.
 	TemplateSource string
 	// BuildPort is true if the build has chosen the fixed port of the server. The next build has another one.

@@ -23,7 +23,7 @@ make_base() {
 }
 
 prepare() {
-  need podman:podman runc:runc iptables:iptables ip:iproute2 unshare:util-linux curl:curl
+  need podman:podman buildah:buildah docker-registry:docker-registry runc:runc iptables:iptables ip:iproute2 unshare:util-linux curl:curl
   need "${CHROMIUM:-chromium}:chromium"
   if [ "$(id -u)" != 0 ]; then
     echo "These tests need root, for namespaces and cgroups: sudo env \"PATH=\$PATH\" make test-containers" >&2
