@@ -55,7 +55,7 @@ func (h *appHost) start(ctx context.Context, s settings) (err error) {
 		"HOME=" + h.dir, "TMPDIR=" + h.dir, "WEIR_FWATCHDOG=" + watchdog,
 		"WEIR_LISTEN=" + addr, "WEIR_METRICS_LISTEN=127.0.0.1:0", "WEIR_BASIC_AUTH_PASSWORD=" + password,
 	}
-	h.weir, err = spawnServer(ctx, weirName, addr, false, env, h.cgroup.Argv("env", "-C", h.dir, weir, "up")...)
+	h.weir, err = spawnServer(ctx, weirName, addr, false, env, h.cgroup.Argv("env", "-C", h.dir, weir, "up", "--verbose")...)
 	if err == nil {
 		_, err = h.weir.await(ctx, "/healthz", isOK)
 	}

@@ -16,7 +16,7 @@ import (
 func newUp(t *testing.T, stack string, env ...string) *program {
 	p := newProgram(t, append(env, "WEIR_FWATCHDOG="+programtest.BuildFwatchdog(t))...)
 	p.Write("stack.yaml", stack)
-	p.Args = []string{"up"}
+	p.Args = []string{"up", "--verbose"}
 	return p
 }
 

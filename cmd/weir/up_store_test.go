@@ -71,7 +71,7 @@ func TestUpNamesTheCallsOfAnEarlierRun(t *testing.T) {
 	p.submitAccepted("f", "one")
 	p.stopGracefully()
 	p.Launch().Ready()
-	p.WaitLog(`weir calls cancel --all NAME" function=f`)
+	p.WaitLog("weir | f: asynchronous calls of an earlier run continue; to stop them, run weir calls cancel --all NAME")
 }
 
 //test:slow

@@ -45,7 +45,7 @@ func TestPrintedURLsWork(t *testing.T) {
 `
 	p := newProgram(t, "WEIR_FWATCHDOG="+programtest.BuildFwatchdog(t), "WEIR_LISTEN=:0", "WEIR_DASHBOARD_LISTEN=0.0.0.0:0")
 	p.Write("stack.yaml", stack)
-	p.Args = []string{"up"}
+	p.Args = []string{"up", "--verbose"}
 	p.Launch()
 	printed := func(pattern string) (found []string) {
 		t.Helper()

@@ -4,8 +4,6 @@ import (
 	"slices"
 	"strings"
 	"time"
-
-	"github.com/weir-run/weir/internal/base/function"
 )
 
 // RunCommand has the settings for weir run, whose function is a command that the user has typed and watches.
@@ -20,8 +18,6 @@ type RunCommand struct {
 	ServerPort int
 	// StartTimeout is how long requests wait for the server to listen.
 	StartTimeout time.Duration
-	// Brief, if it is set, gets the Events. The output then has only the command's lines and fwatchdog's failures.
-	Brief func(function.Event)
 	// OwnPorts are the ports of weir, and SparePort is one to suggest in their place.
 	OwnPorts  []int
 	SparePort int
@@ -34,8 +30,6 @@ func (c *RunCommand) serverPort() int {
 	}
 	return c.ServerPort
 }
-
-func (c *RunCommand) hasBriefOutput() bool { return c != nil && c.Brief != nil }
 
 // settingAdvice tells the user how to change a setting of fwatchdog. c may be nil.
 func (c *RunCommand) settingAdvice(name, value string) string {

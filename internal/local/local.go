@@ -40,6 +40,8 @@ type Config struct {
 	Load func() (*stack.File, error)
 	// Command is nil except for weir run.
 	Command *RunCommand
+	// Brief, if it is set, gets the Events. Output then has only the handlers' lines and fwatchdog's failures.
+	Brief func(function.Ref, function.Event)
 	// Namespace is the default namespace.
 	Namespace string
 	// Fwatchdog is the path of fwatchdog.
@@ -241,8 +243,8 @@ func (p *Provider) Peers() []string { return nil }
 
 // Event logs warnings. The autoscaler logs the others itself.
 func (p *Provider) Event(ref function.Ref, e function.Event) {
-	if p.cfg.Command.hasBriefOutput() {
-		p.cfg.Command.Brief(e)
+	if p.cfg.Brief != nil {
+		p.cfg.Brief(ref, e)
 	}
 	level := slog.LevelDebug
 	if e.Warning {

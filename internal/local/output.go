@@ -29,18 +29,20 @@ var linePrefix = regexp.MustCompile(`^\d{4}/\d\d/\d\d \d\d:\d\d:\d\d (?:(stdout|
 func (s *watchdogSession) copyLine(line string, source lineSource) {
 	cfg := &s.r.workload.provider.cfg
 	s.r.workload.history.add(s.r.name, source, line)
-	if cfg.Command != nil {
+	if cfg.Command != nil || cfg.Brief != nil {
 		prefix := linePrefix.FindStringSubmatch(line)
-		if prefix != nil && prefix[1] != "" {
+		isHandlers := prefix != nil && prefix[1] != ""
+		isWatchdogs := prefix != nil && source == sourceWatchdog // without prefix_logs, a handler may write such a time itself
+		if isHandlers && cfg.Command != nil {
 			text := line[len(prefix[0]):]
 			// Servers word the error of a port in many ways, and some write it to stdout.
 			s.namesOwnPort = s.namesOwnPort || !s.listens && slices.ContainsFunc(cfg.Command.OwnPorts, func(port int) bool {
 				return strings.Contains(text, strconv.Itoa(port))
 			})
 		}
-		if prefix != nil && cfg.Command.hasBriefOutput() {
+		if hasPrefix := isHandlers || isWatchdogs; hasPrefix && cfg.Brief != nil {
 			line = line[len(prefix[0]):]
-			if prefix[1] == "" && !s.takeAnnouncedFailure(line) {
+			if isWatchdogs && !s.takeAnnouncedFailure(line) {
 				return
 			}
 		}

@@ -137,7 +137,7 @@ func (s *watchdogSession) handleEvent(e contract.Event) {
 	case e.Kind == contract.EventKilled:
 		s.r.reportKill("the program")
 	case e.Kind == contract.EventFailure && e.Repeats: // recordSleepEvent has told it
-	case e.Kind == contract.EventFailure && command.hasBriefOutput():
+	case e.Kind == contract.EventFailure && p.cfg.Brief != nil:
 		first, _, _ := strings.Cut(e.Text, "\n")
 		s.failures = append(s.failures, first)
 	}

@@ -12,7 +12,7 @@ test('a failed build and a rejected stack file show until they are repaired, but
     shout: { lang: 'node', handler: './shout' },
   };
   const files = { 'shout/handler.js': 'module.exports = () => "shouted";', 'shout/package.json': '{' };
-  const [browser, weir] = await Promise.all([startBrowser(), startWeir(functions, {}, { files, args: ['up'] })]);
+  const [browser, weir] = await Promise.all([startBrowser(), startWeir(functions, {}, { files, args: ['up', '--verbose'] })]);
   t.after(() => Promise.all([browser.close(), weir.stop()]));
   const [page, ownersPage] = await Promise.all([browser.newPage(), browser.newPage()]);
   for (const each of [page, ownersPage]) each.setDefaultTimeout(60000);

@@ -181,11 +181,7 @@ func (a *API) resolveFunctionOrWriteError(w http.ResponseWriter, r *request, nam
 		gateway.WriteText(w, http.StatusServiceUnavailable, conflict)
 		return http.StatusServiceUnavailable
 	}
-	text := function.ErrNotFound.Error() + ": " + ref.String()
-	if r.scope.page != allFunctions {
-		text += ". If it exists, pages of this origin may not see it: " + enableCORSAdvice
-	}
-	gateway.WriteText(w, http.StatusNotFound, text)
+	gateway.WriteText(w, http.StatusNotFound, a.unknownFunctionText(r, ref))
 	return http.StatusNotFound
 }
 

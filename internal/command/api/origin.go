@@ -24,7 +24,7 @@ func (a *API) serveAtRoot(w http.ResponseWriter, r *http.Request, ref function.R
 	case e == nil && !a.isFleetSynced():
 		writeNotSyncedError(w)
 	case e == nil:
-		gateway.WriteText(w, http.StatusNotFound, function.ErrNotFound.Error()+": "+ref.String())
+		gateway.WriteText(w, http.StatusNotFound, a.unknownFunctionText(req, ref))
 	case a.admit(w, req, e):
 		a.invoke(w, req)
 	}

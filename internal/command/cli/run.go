@@ -5,7 +5,6 @@ import (
 	"context"
 	"fmt"
 	"io"
-	"log/slog"
 	"net"
 	"os"
 	"slices"
@@ -94,7 +93,7 @@ func (f *runFlags) register(flags *pflag.FlagSet) {
 	flags.StringVar(&f.timeout, "timeout", "", "the maximum `DURATION` of a request (default no limit)")
 	flags.StringArrayVarP(&f.env, "env", "e", nil, "a setting of fwatchdog or a variable of COMMAND, as `NAME=VALUE`; repeat it for more")
 	flags.StringArrayVarP(&f.labels, "label", "l", nil, "a label or annotation, as `NAME=VALUE`; repeat it for more")
-	flags.BoolVarP(&f.verbose, "verbose", "v", false, "print the full logs of weir and fwatchdog")
+	flags.BoolVarP(&f.verbose, "verbose", "v", false, verboseUsage)
 	flags.SetNormalizeFunc(func(_ *pflag.FlagSet, name string) pflag.NormalizedName {
 		return pflag.NormalizedName(strings.ReplaceAll(name, "_", "-"))
 	})
@@ -123,7 +122,7 @@ func (f *runFlags) prepareRun(args []string, stdout io.Writer) (*runSession, err
 	if err != nil {
 		return nil, fmt.Errorf("current directory: %w", err)
 	}
-	r := &runSession{stdout: stdout, unlock: func() {}, verbose: f.verbose || os.Getenv("WEIR_LOG_LEVEL") != "" || os.Getenv("WEIR_LOG_FORMAT") != ""}
+	r := &runSession{stdout: stdout, unlock: func() {}, verbose: f.verbose || hasLogSettings()}
 	r.function, r.command.StartTimeout, err = f.toFunction(args, dir)
 	if err != nil {
 		return nil, &exitError{code: 2, err: err}
@@ -153,10 +152,10 @@ const runShutdownTimeout = 10 * time.Second
 
 // serve runs weir with the command as its only function.
 func (r *runSession) serve(l *serverLaunch) error {
-	if brief := (briefLog{out: l.Output}); !r.verbose {
-		l.Log, l.stopping, r.command.Brief = slog.New(brief), brief.printStopping, brief.printEvent
-	}
 	l.Listeners, l.Local, l.hangupStops = r.listeners, r.configureLocalProvider, true
+	if !r.verbose {
+		briefLog{out: l.Output}.use(l)
+	}
 	l.config.UseDefaultShutdownTimeout(runShutdownTimeout)
 	l.RootFunction = r.function.Name
 	l.started = func(ctx context.Context, w *server.Server) { r.printURLs(ctx, w, l.config.BasicAuthUser) }
@@ -190,26 +189,33 @@ func (r *runSession) printURLs(ctx context.Context, w *server.Server, user strin
 	if !r.spec.ScaleToZero {
 		text = ref.Name + " runs until Ctrl-C stops weir.\n\n"
 	}
-	line := func(label, value string) {
-		if value != "" {
-			text += fmt.Sprintf("  %-10s %s\n", label, value)
-		}
-	}
-	line("URL", w.GatewayURL()+"/")
-	line("Browser", w.AppURL(ref))
-	line("API", w.FunctionURL(ref))
-	line("Async", "curl -i -d DATA "+w.GatewayURL()+"/async-function/"+ref.Name)
-	line("Metrics", w.MetricsURL())
-	line("Dashboard", w.DashboardURL())
-	password := "the password in WEIR_BASIC_AUTH_PASSWORD"
-	if r.passwordFile != "" {
-		password = "password: cat " + shellQuote(r.passwordFile)
-	}
-	line("Login", "user "+user+", "+password)
+	text += blockLine("URL", w.GatewayURL()+"/") + blockLine("Browser", w.AppURL(ref)) + blockLine("API", w.FunctionURL(ref))
+	text += serviceLines(w, ref.Name, user, r.passwordFile)
 	if env := r.function.Environment; env["mode"] == "http" && env["http_upstream_url"] == "" && r.command.ServerPort == 0 {
 		text += "\nTo find the server's port, weir may ask it for /metrics. A 404 for that in its log is harmless.\n"
 	}
 	fmt.Fprintln(r.stdout, text)
+}
+
+// serviceLines end the block that weir run and weir up print. passwordFile is empty if a setting has the password.
+func serviceLines(w *server.Server, function, user, passwordFile string) string {
+	password := "the password in WEIR_BASIC_AUTH_PASSWORD"
+	passwordFile = cmp.Or(passwordFile, os.Getenv("WEIR_BASIC_AUTH_PASSWORD_FILE"))
+	if passwordFile != "" {
+		password = "password: cat " + shellQuote(passwordFile)
+	}
+	return blockLine("Async", "curl -i -d DATA "+w.GatewayURL()+"/async-function/"+function) +
+		blockLine("Metrics", w.MetricsURL()) +
+		blockLine("Dashboard", w.DashboardURL()) +
+		blockLine("Login", "user "+user+", "+password)
+}
+
+// blockLine returns "" without a value.
+func blockLine(label, value string) string {
+	if value == "" {
+		return ""
+	}
+	return fmt.Sprintf("  %-10s %s\n", label, value)
 }
 
 // withSecondsIfUnitless returns a duration as the user has typed it, but a plain number as seconds.

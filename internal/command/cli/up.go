@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io"
 	"net"
 	"os"
 	"path/filepath"
@@ -15,24 +16,27 @@ import (
 	"github.com/weir-run/weir/internal/command/stackstore"
 	"github.com/weir-run/weir/internal/local"
 	"github.com/weir-run/weir/internal/local/build"
-	"github.com/weir-run/weir/internal/local/image"
 	"github.com/weir-run/weir/internal/local/stack"
 )
 
 func newUpCommand(o server.Options) *cobra.Command {
 	var file string
+	var verbose bool
 	cmd := &cobra.Command{
 		Use:   "up",
 		Short: "Build and run the functions of a stack file",
-		Long: `Builds the functions of a stack file, and runs them as processes that scale to and from zero. It needs no
-container engine. When you save a source file or the stack file, it builds and replaces what has changed.
+		Long: `Builds the functions of a stack file, and runs them as processes. It needs no container engine. When you save a
+source file or the stack file, it builds and replaces what has changed.
 
-A stack.yaml can be as short as this:
+A function with weir/zero starts with its first request, and stops when it is idle. The others keep running.
+
+"weir new" creates a function from a template. For your own programs, a stack.yaml can be as short as this:
 
     functions:
       site:
         fprocess: python3 -m http.server --bind 127.0.0.1 $PORT
         environment: {mode: http}
+        annotations: {weir/zero: "true"}
       shout:
         fprocess: tr a-z A-Z
 
@@ -41,7 +45,7 @@ For a second weir up, set WEIR_LISTEN; its metrics then take a free port.
 Asynchronous calls are stored in your home directory, and continue when you start the same stack file again.`,
 		Example: `  weir up
   WEIR_LISTEN=127.0.0.1:9000 weir up -f shop.yml`,
-		RunE: func(_ *cobra.Command, args []string) (err error) {
+		RunE: func(cmd *cobra.Command, args []string) (err error) {
 			if len(args) > 0 {
 				return fmt.Errorf("unexpected argument %q: expected weir up [-f FILE]", args[0])
 			}
@@ -58,15 +62,18 @@ Asynchronous calls are stored in your home directory, and continue when you star
 			if os.Getenv("WEIR_LISTEN") == "" {
 				values["WEIR_DASHBOARD_LISTEN"] = cmp.Or(os.Getenv("WEIR_DASHBOARD_LISTEN"), "127.0.0.1:8083")
 			}
-			return runWithConfigAndLog(o, values, func(l *serverLaunch) error { return l.buildAndServe(file) })
+			return runWithConfigAndLog(o, values, func(l *serverLaunch) error {
+				return l.buildAndServe(file, verbose || hasLogSettings(), cmd.OutOrStdout())
+			})
 		},
 	}
 	cmd.Flags().StringVarP(&file, "file", "f", "", "the stack `FILE` "+stackFileDefault)
+	cmd.Flags().BoolVarP(&verbose, "verbose", "v", false, verboseUsage)
 	return cmd
 }
 
 // buildAndServe builds and serves the functions of a stack file, and builds them again whenever their sources change.
-func (l *serverLaunch) buildAndServe(file string) error {
+func (l *serverLaunch) buildAndServe(file string, verbose bool, stdout io.Writer) error {
 	file = stack.AnchorPath(file) // before the build, during which a link may move
 	dir, unlock, err := lockBuildDir(file)
 	if err != nil {
@@ -83,12 +90,19 @@ func (l *serverLaunch) buildAndServe(file string) error {
 	if err := project.Build(context.Background()); err != nil {
 		return err
 	}
+	l.Local = func(c *local.Config) { c.Load = project.Load }
+	if !verbose {
+		briefLog{out: l.Output, namesFunctions: true, notices: upNotices}.use(l)
+	}
 	defer l.useProjectStore(file, project.FunctionNames())()
 	l.openMetricsPort()
-	l.Local = func(c *local.Config) { c.Load = project.Load }
 	l.reloading = project.Refresh
 	l.started = func(ctx context.Context, w *server.Server) {
-		go w.LogFunctionURLs(ctx)
+		if verbose {
+			go w.LogFunctionURLs(ctx)
+		} else {
+			go printStackURLs(ctx, stdout, w, l.config.BasicAuthUser)
+		}
 		go pruneOtherProjects(dir)
 		project.Watch(ctx, w)
 	}
@@ -112,7 +126,7 @@ func (l *serverLaunch) openMetricsPort() {
 // projectOwnFiles returns the places to which weir writes. They may be in the project, as nohup.out is.
 func projectOwnFiles(file, data string) []string {
 	state, _ := server.StateDir() // without one, weir writes nothing there
-	own := []string{"/dev/stdout", "/dev/stderr", state, os.TempDir(), image.RecordPath(file)}
+	own := []string{"/dev/stdout", "/dev/stderr", state, os.TempDir()}
 	if dir, err := buildDir(file); err == nil {
 		own = append(own, filepath.Dir(dir))
 	}

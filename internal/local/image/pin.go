@@ -37,7 +37,7 @@ func Pin(file *stack.File, ownFiles []string, warnings io.Writer) error {
 		}
 		if changed {
 			fmt.Fprintln(warnings, "warning:", f.Position.Sprintf("%s has changed since weir build --push, so its image is named without a digest: run that command again, or delete %s if another tool builds your images",
-				f.Name, RecordPath(file.Path)))
+				f.Name, recordPath(file.Path)))
 			continue
 		}
 		f.Image += "@" + r.Digest

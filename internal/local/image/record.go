@@ -10,6 +10,8 @@ import (
 	"syscall"
 
 	"github.com/google/renameio/v2"
+
+	"github.com/weir-run/weir/internal/local/stack"
 )
 
 // recordVersion is the version of the file's format.
@@ -33,13 +35,13 @@ type recordFile struct {
 	Images  records `json:"images"`
 }
 
-// RecordPath returns the file that records the pushes for all stack files in one directory.
-func RecordPath(stackFile string) string {
-	return filepath.Join(filepath.Dir(stackFile), "weir-images.json")
+// recordPath returns the file that records the pushes for all stack files in one directory.
+func recordPath(stackFile string) string {
+	return filepath.Join(filepath.Dir(stackFile), stack.ImagesFile)
 }
 
 func readRecords(stackFile string) (records, error) {
-	path := RecordPath(stackFile)
+	path := recordPath(stackFile)
 	text, err := os.ReadFile(path)
 	if errors.Is(err, fs.ErrNotExist) {
 		return records{}, nil
@@ -83,7 +85,7 @@ func writeRecord(stackFile, name string, r record) error {
 	}
 	all[name] = r
 	text, _ := json.MarshalIndent(recordFile{Version: recordVersion, Images: all}, "", "  ") // it has only text and a number
-	if err := renameio.WriteFile(RecordPath(stackFile), append(text, '\n'), 0o644); err != nil {
+	if err := renameio.WriteFile(recordPath(stackFile), append(text, '\n'), 0o644); err != nil {
 		return fmt.Errorf("the image is in its registry, but weir generate will not know its digest: %w", err)
 	}
 	return nil

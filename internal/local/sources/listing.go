@@ -214,7 +214,7 @@ func (w *walker) addDirectory(path, real string) error {
 		isBuildOfFaasCLI := isTop && w.folder.IsHandler && (child.Name() == "build" || child.Name() == "template")
 		childPath := filepath.Join(path, child.Name())
 		// A handler in the directory of the stack file must not get the secrets of all functions.
-		if isBuildOfFaasCLI || childPath == stack.SecretsDir || isScratch(child.Name()) {
+		if isBuildOfFaasCLI || childPath == stack.SecretsDir || childPath == stack.ImagesFile || isScratch(child.Name()) {
 			continue
 		}
 		err := w.addChild(childPath, filepath.Join(real, child.Name()), child)

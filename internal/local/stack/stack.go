@@ -11,6 +11,9 @@ import (
 	"github.com/weir-run/weir/internal/base/function"
 )
 
+// ImagesFile is the file beside the stack file in which weir build records its pushes.
+const ImagesFile = "weir-images.json"
+
 // File is the content of a stack file.
 type File struct {
 	// Path is the path as the user has given it. It is empty if the functions come from no file.

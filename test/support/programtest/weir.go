@@ -90,9 +90,15 @@ func (w *Weir) Launch() *Weir {
 
 var serves = regexp.MustCompile(`msg="weir serves" .* listen=(\S+) metrics=(\S+)`)
 
+// block matches what weir up prints without --verbose.
+var block = regexp.MustCompile(`  Async .* http://(\S+)/async-function/NAME\n  Metrics +http://(\S+)/metrics\n`)
+
 // listening reports whether weir listens. If so, it sets the addresses.
 func (w *Weir) listening() bool {
 	found := serves.FindStringSubmatch(w.Log.String())
+	if found == nil {
+		found = block.FindStringSubmatch(w.Log.String())
+	}
 	if found != nil {
 		w.Addr, w.URL, w.MetricsURL = found[1], "http://"+found[1], "http://"+found[2]+"/metrics"
 	}
