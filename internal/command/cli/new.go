@@ -79,7 +79,8 @@ func createFunction(file string, f stack.NewFunction, out io.Writer) (err error)
 		return err
 	}
 	if file == "" {
-		if file, err = stack.Find("."); errors.Is(err, stack.ErrNoFile) {
+		file, err = stack.Find(".")
+		if errors.Is(err, stack.ErrNoFile) {
 			file = "stack.yaml"
 		} else if err != nil {
 			return err

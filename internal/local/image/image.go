@@ -49,7 +49,8 @@ func (b *Builder) Build(ctx context.Context, file *stack.File) error {
 	}
 	var pushed records
 	if b.Push {
-		if pushed, err = readRecords(file.Path); err != nil {
+		pushed, err = readRecords(file.Path)
+		if err != nil {
 			return err
 		}
 	}
@@ -74,7 +75,8 @@ func (b *Builder) buildTarget(ctx context.Context, file *stack.File, t target, l
 	defer func() { _ = os.RemoveAll(dir) }()
 	next := record{Handler: t.Handler}
 	if b.Push { // before the copy, so that an edit during the build counts as a later one
-		if next.Sources, err = sourcesChecksum(file, t.Handler, b.OwnFiles); err != nil {
+		next.Sources, err = sourcesChecksum(file, t.Handler, b.OwnFiles)
+		if err != nil {
 			return err
 		}
 	}
@@ -82,7 +84,8 @@ func (b *Builder) buildTarget(ctx context.Context, file *stack.File, t target, l
 	if err != nil {
 		return err
 	}
-	if next.Inputs, err = in.checksum(b.Platform, b.EngineArgs); err != nil {
+	next.Inputs, err = in.checksum(b.Platform, b.EngineArgs)
+	if err != nil {
 		return err
 	}
 	if !b.Rebuild && next.Inputs == last.Inputs && b.engine.canPull(ctx, t.name, last.Digest) {
@@ -98,7 +101,8 @@ func (b *Builder) buildTarget(ctx context.Context, file *stack.File, t target, l
 		b.printf(t.Function, "built %s", t.name)
 		return nil
 	}
-	if next.Digest, err = b.engine.push(ctx, t.name, filepath.Join(dir, "digest")); err != nil {
+	next.Digest, err = b.engine.push(ctx, t.name, filepath.Join(dir, "digest"))
+	if err != nil {
 		return err
 	}
 	b.printf(t.Function, "pushed %s@%s", t.name, next.Digest)
