@@ -4,12 +4,13 @@ from __future__ import annotations
 
 import io
 import sys
-from collections.abc import Callable, Iterator
-from contextlib import contextmanager, suppress
-from email.message import Message
+from collections.abc import Iterator
+from contextlib import AbstractContextManager, contextmanager, nullcontext, suppress
 from functools import lru_cache
 from typing import Any
 from urllib.parse import unquote
+
+from handler_request import Request
 
 
 @lru_cache(maxsize=1)
@@ -23,54 +24,46 @@ def flask_app() -> Any:
     return new_app(app_class) if app_class else None
 
 
-def wsgi_environ(method: str, target: str, headers: Message, body: bytes) -> dict[str, Any]:
+def wsgi_environ(request: Request) -> dict[str, Any]:
     """Return a request as PEP 3333 describes it."""
-    path, _, query = target.partition("?")
     environ: dict[str, Any] = {
-        "REQUEST_METHOD": method,
+        "REQUEST_METHOD": request.method,
         "SCRIPT_NAME": "",
-        "PATH_INFO": unquote(path, "latin-1"),
-        "QUERY_STRING": query,
-        "CONTENT_TYPE": headers.get("Content-Type", ""),
-        "CONTENT_LENGTH": str(len(body)),
+        "PATH_INFO": unquote(request.path, "latin-1"),
+        "QUERY_STRING": request.query,
+        "CONTENT_LENGTH": str(len(request.body)),
         "SERVER_NAME": "localhost",
         "SERVER_PORT": "80",
         "SERVER_PROTOCOL": "HTTP/1.1",
         "wsgi.version": (1, 0),
         "wsgi.url_scheme": "http",
-        "wsgi.input": io.BytesIO(body),
+        "wsgi.input": io.BytesIO(request.body),
         "wsgi.errors": sys.stderr,
     }
-    for name, value in headers.items():
+    for name, value in request.headers():
         # The body is already decoded. A name with "_" could pose as the one with "-".
         if name.lower() != "transfer-encoding" and "_" not in name:
             key = "HTTP_" + name.upper().replace("-", "_")
             environ[key] = f"{environ[key]}, {value}" if key in environ else value
+    environ["CONTENT_TYPE"] = environ.get("HTTP_CONTENT_TYPE", "")
     return environ
 
 
-def call_plain(handle: Callable[..., object], *args: object) -> object:
-    return handle(*args)
+def aborts() -> tuple[type[Exception], ...]:
+    """Return the type of the exceptions that flask.abort raises, if the handler has imported Flask."""
+    return (sys.modules["werkzeug.exceptions"].HTTPException,) if flask_app() else ()
 
 
-def call_with_flask(handle: Callable[..., object], *args: object) -> object:
-    try:
-        return handle(*args)
-    except sys.modules["werkzeug.exceptions"].HTTPException as e:  # from flask.abort
-        return e
+def request_context(request: Request) -> AbstractContextManager[None]:
+    app = flask_app()
+    return pushed(app.request_context(wsgi_environ(request))) if app else nullcontext()
 
 
 @contextmanager
-def request_context(environ: dict[str, Any]) -> Iterator[Callable[..., object]]:
-    """Yield a function that calls the handler, and returns its result."""
-    app = flask_app()
-    if app is None:
-        yield call_plain
-        return
-    context = app.request_context(environ)
+def pushed(context: Any) -> Iterator[None]:
     context.push()
     try:
-        yield call_with_flask
+        yield
     finally:
         with suppress(AssertionError):  # the handler has left the context of its own app on top
             context.pop()

@@ -146,7 +146,7 @@ func TestPythonTemplateResults(t *testing.T) {
 			`["00000000-0000-0000-0000-000000000001", "1.10", "Thu, 02 Jan 2020 00:00:00 GMT", "Thu, 02 Jan 2020 02:04:05 GMT", {"x": 1}]`, ""},
 		{`object()`, 500, failed, ""},
 		{`{"body": handle}`, 500, failed, ""},
-		{`later()`, 500, failed, ""},
+		{`{"body": later()}`, 500, failed, ""},
 		{`[object()]`, 500, failed, ""},
 		// Values with a text of their own.
 		{`640, 480`, 200, "(640, 480)", text},
