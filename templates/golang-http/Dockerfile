@@ -13,13 +13,20 @@ WORKDIR /src
 COPY . .
 # GO_IMAGE may have an older Go than the template asks for. The handler's own go.mod still applies.
 RUN version=$(go env GOVERSION) && version=${version#go} && go mod edit -go="${version%%[!0-9.]*}"
-RUN CGO_ENABLED=0 go run -trimpath -exec "env GOOS=$TARGETOS GOARCH=$TARGETARCH" buildhandler.go handler -trimpath -ldflags "-s -w"
+# timetzdata adds the time zones, which the base image lacks.
+RUN CGO_ENABLED=0 go run -trimpath -exec "env GOOS=$TARGETOS GOARCH=$TARGETARCH" buildhandler.go handler -trimpath -tags timetzdata -ldflags "-s -w"
+# Of the handler's files, the image gets only static/, under two paths that share their files. Any user may read them.
+RUN mkdir -p function/static app/function && cp -Rl function/static app && cp -Rl function/static app/function && chmod -R a+rX app
 
 FROM ${BASE_IMAGE}
 COPY --from=watchdog /fwatchdog /usr/bin/fwatchdog
 WORKDIR /home/app
+COPY --from=build /src/app .
 COPY --from=build /src/handler .
 
+# The user has no entry in /etc/passwd.
+ENV HOME=/tmp
+ENV USER=app
 # A number, because runAsNonRoot of Kubernetes cannot check a name.
 USER 12000
 

@@ -43,6 +43,9 @@ func build(output string, flags []string) error {
 		return err
 	}
 	command := append([]string{"build", "-o", output}, flags...)
+	if err := useHandlerNetrc(); err != nil {
+		return err
+	}
 	if !handlerHas("go.mod") {
 		if _, err := runGo(handlerDir, "mod", "init", templateImport); err != nil {
 			return err
@@ -69,6 +72,18 @@ func build(output string, flags []string) error {
 	}
 	fmt.Printf("The handler does not build in its own directory, so it was built as the module %s, without its vendor/ and go.work. To use these, correct this:\n%v\n", templateImport, err)
 	return nil
+}
+
+// useHandlerNetrc gives go the logins for private proxies, if the handler has some.
+func useHandlerNetrc() error {
+	if !handlerHas(".netrc") {
+		return nil
+	}
+	path, err := filepath.Abs(filepath.Join(handlerDir, ".netrc"))
+	if err != nil {
+		return err
+	}
+	return os.Setenv("NETRC", path)
 }
 
 func buildAsMainModule(handler *module, command []string) error {

@@ -8,12 +8,19 @@ ARG TARGETARCH
 ARG GOPROXY=
 WORKDIR /src
 COPY . .
-RUN CGO_ENABLED=0 go run -trimpath -exec "env GOOS=$TARGETOS GOARCH=$TARGETARCH" buildhandler.go handler -trimpath -ldflags "-s -w"
+# timetzdata adds the time zones, which the base image lacks.
+RUN CGO_ENABLED=0 go run -trimpath -exec "env GOOS=$TARGETOS GOARCH=$TARGETARCH" buildhandler.go handler -trimpath -tags timetzdata -ldflags "-s -w"
+# Of the handler's files, the image gets only static/, under two paths that share their files. Any user may read them.
+RUN mkdir -p function/static app/function && cp -Rl function/static app && cp -Rl function/static app/function && chmod -R a+rX app
 
 FROM ${BASE_IMAGE}
 WORKDIR /home/app
+COPY --from=build /src/app .
 COPY --from=build /src/handler /usr/bin/fwatchdog
 
+# The user has no entry in /etc/passwd.
+ENV HOME=/tmp
+ENV USER=app
 # A number, because runAsNonRoot of Kubernetes cannot check a name.
 USER 12000
 

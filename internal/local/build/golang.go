@@ -3,6 +3,8 @@ package build
 import (
 	"bytes"
 	"context"
+	"errors"
+	"io/fs"
 	"os"
 	"path/filepath"
 	"regexp"
@@ -10,6 +12,9 @@ import (
 
 // goBuildHelperFile is the program with which weir's own templates build a handler, also in their Dockerfiles.
 const goBuildHelperFile = "buildhandler.go"
+
+// goStaticDir has the files that a Go handler reads, as in OpenFaaS's templates.
+const goStaticDir = "static"
 
 var goModule = regexp.MustCompile(`(?m)^module\s+"?([^\s"]+)`)
 
@@ -37,13 +42,38 @@ func (b *builder) addHandlerModule(ctx context.Context) error {
 	return b.run(ctx, b.dir, "go", "work", "init", ".", folder)
 }
 
+// linkStaticFiles puts the handler's static/ into the working directory too, as the Dockerfiles of weir's Go templates do.
+// A symbolic link would not do, because filepath.WalkDir does not follow it.
+func (b *builder) linkStaticFiles() error {
+	if b.hasTemplateFile(goStaticDir) {
+		return nil
+	}
+	handler := filepath.Join(b.dir, b.handler)
+	err := fs.WalkDir(os.DirFS(handler), goStaticDir, func(name string, e fs.DirEntry, err error) error {
+		switch {
+		case err != nil:
+			return err
+		case e.IsDir():
+			return os.Mkdir(filepath.Join(b.dir, name), 0o700)
+		}
+		return os.Link(filepath.Join(handler, name), filepath.Join(b.dir, name))
+	})
+	if errors.Is(err, fs.ErrNotExist) {
+		return nil
+	}
+	return err
+}
+
 func (b *builder) buildGo(ctx context.Context, program string) error {
 	if b.hasTemplateFile(goBuildHelperFile) {
 		warning, err := b.runForOutput(ctx, b.dir, "go", "run", goBuildHelperFile, program)
 		if warning != "" {
 			b.project.printPrefixed(b.name, warning)
 		}
-		return err
+		if err != nil {
+			return err
+		}
+		return b.linkStaticFiles()
 	}
 	if err := b.addHandlerModule(ctx); err != nil {
 		return err
