@@ -37,7 +37,7 @@ func (b *builder) findTemplate(ctx context.Context, root *os.Root, dir string) (
 			lang, filepath.Join(root.Name(), "template"), strings.Join(BuiltInNames(), ", "))
 	}
 	note := "using weir's built-in template " + lang
-	if slices.Contains(openFaaSTemplateNames, lang) {
+	if b.entry.ForFaasCLI && slices.Contains(openFaaSTemplateNames, lang) {
 		note += "; if the handler is written for OpenFaaS's, run `faas-cli template store pull " + lang + "`"
 	}
 	if _, noted := b.project.noted.LoadOrStore(b.name+" "+lang, true); !noted {

@@ -23,10 +23,18 @@ func TestProjectTemplateComesFirst(t *testing.T) {
 	}
 }
 
+func TestProjectOfFaasCLILearnsOfTheOriginalTemplate(t *testing.T) {
+	sources := t.TempDir()
+	write(t, sources, "stack.yaml", "provider: {name: openfaas}\nfunctions:\n  hello: {lang: bash-streaming, handler: ./hello}\n", "hello/handler.sh", "")
+	if _, output := buildProject(t, sources); !strings.Contains(output, "`faas-cli template store pull bash-streaming`") {
+		t.Errorf("output: %s", output)
+	}
+}
+
 func TestBuiltInTemplate(t *testing.T) {
 	for _, c := range []struct{ lang, file, text, want string }{
 		{"static", "index.html", "", "built-in template static\n"},
-		{"bash-streaming", "handler.sh", "", "`faas-cli template store pull bash-streaming`"},
+		{"bash-streaming", "handler.sh", "", "built-in template bash-streaming\n"},
 		{"dockerfile", "Dockerfile", shellDockerfile, "sh ./index.sh"}, // not the cat of template.yml
 		// The example must not take the place of a handler with the wrong name.
 		{"bash-streaming", "main.sh", "", "not built: ./hello has no handler.sh"},

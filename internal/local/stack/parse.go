@@ -122,7 +122,7 @@ func (p *parser) reportUnknownKey(e entry, known []string) {
 }
 
 func (p *parser) parseRoot(root *yaml.Node) {
-	hasFunctions := false
+	hasFunctions, hasProvider := false, false
 	for _, e := range p.mappingEntries(entry{value: root}, "functions: with the functions below it") {
 		p.unused = e.key != "functions" && slices.Contains(topKeys, e.key)
 		switch e.key {
@@ -143,6 +143,7 @@ func (p *parser) parseRoot(root *yaml.Node) {
 				p.warn(e.line, "version %s is unknown: the file is read as version 1.0", quoteForMessage(version))
 			}
 		case "provider":
+			hasProvider = true
 			p.parseProvider(e)
 		case "configuration":
 			p.parseConfiguration(e)
@@ -155,6 +156,7 @@ func (p *parser) parseRoot(root *yaml.Node) {
 	p.unused = false
 	for _, f := range p.file.Functions {
 		f.TemplateSource = p.templateSources[f.Lang]
+		f.ForFaasCLI = hasProvider
 	}
 	if !hasFunctions && len(p.errs) == 0 {
 		p.fail(0, "no functions: expected functions: with the functions below it")

@@ -64,6 +64,8 @@ type Function struct {
 	SkipBuild    bool
 	// TemplateSource is set if configuration.templates lists Lang: a repository, or DefaultTemplateSource.
 	TemplateSource string
+	// ForFaasCLI is true if the file has the key provider, which only faas-cli needs.
+	ForFaasCLI bool
 	// BuildPort is true if the build has chosen the fixed port of the server. The next build has another one.
 	BuildPort bool
 	// BuildError is why the latest build has failed, or "". The other fields then describe an earlier build.
