@@ -22,7 +22,8 @@ async function main() {
     try {
       await invoke(request, await readBody(request), response);
     } catch (error) {
-      if (error !== request.errored) sendError(response, error); // otherwise the client has left during its upload
+      const isAbortedUpload = request.errored && error === request.errored;
+      if (!isAbortedUpload) sendError(response, error);
     }
   });
   server.maxHeadersCount = 0;

@@ -81,11 +81,18 @@ function toJSON(value) {
  * @param {any} value
  */
 function refuseHiddenContent(key, value) {
-  const isBuiltIn = typeof value === "object" && kindOf(value) !== "object";
-  if (!isBuiltIn || Object.keys(value).length > 0) return value;
-  if ((value.size ?? value.byteLength) === 0) return value;
+  if (!isStream(value) && !hidesContent(value)) return value;
   const place = key === "" ? "the result" : `the result's field ${key}`;
-  throw new TypeError(`${place} cannot be sent, because JSON has no form for this: ${kindOf(value)}`);
+  throw new TypeError(`${place} cannot be sent, because JSON has no form for this: ${value.constructor?.name || kindOf(value)}`);
+}
+
+/**
+ * @param {any} value
+ * @returns {boolean} whether it is a built-in object that has no properties, but is not empty
+ */
+function hidesContent(value) {
+  const isBuiltIn = typeof value === "object" && kindOf(value) !== "object";
+  return isBuiltIn && Object.keys(value).length === 0 && (value.size ?? value.byteLength) !== 0;
 }
 
 module.exports = { asChunk, encode, isStream, kindOf, typeOf };

@@ -3,16 +3,17 @@
 // Sends a handler's result, or an error in its place.
 
 const { RequestError } = require("./errors");
-const { labelAsUTF8, setHead, setHeaders } = require("./head");
-const { ChunkReader } = require("./reader");
+const { labelAsUTF8, setHead } = require("./head");
 const { encode, isStream, kindOf } = require("./result");
-const { sendResponseBody, sendStream } = require("./stream");
 
 /** @typedef {import("node:http").ServerResponse} ServerResponse */
 /** @typedef {import("./head").HeaderValues} HeaderValues */
 
-/** The encodings that fetch unpacks, although it leaves the headers as they are. */
-const unpackedByFetch = /\b(gzip|deflate|br|zstd)\b/i;
+/** @type {typeof import("./stream") | undefined} */
+let streamModule;
+
+/** Most handlers never stream, and start sooner without this module. */
+const streaming = () => (streamModule ??= require("./stream"));
 
 /**
  * Sends a result. It never throws, because in a handler's callback that would end the process.
@@ -35,15 +36,11 @@ function send(response, status, headers, value) {
  */
 async function sendResult(response, status, headers, value) {
   if (value instanceof Error && status === 200) throw value;
+  if (typeof value?.then === "function") return sendResult(response, status, headers, await value);
   const kind = kindOf(value);
-  if (kind === "Promise") return sendResult(response, status, headers, await value);
-  if (kind === "Blob" || kind === "File") return sendResponse(response, status, headers, new Response(value));
-  if (kind === "Response") return sendResponse(response, status, headers, value);
-  if (isStream(value)) {
-    const reader = new ChunkReader(value, response);
-    setHead(response, status, headers);
-    return sendStream(response, reader);
-  }
+  if (kind === "Blob" || kind === "File") return streaming().sendResponse(response, status, headers, new Response(value));
+  if (kind === "Response") return streaming().sendResponse(response, status, headers, value);
+  if (isStream(value)) return streaming().sendStream(response, status, headers, value);
   sendWhole(response, status, headers, value);
 }
 
@@ -60,29 +57,6 @@ function sendWhole(response, status, headers, value) {
   if (typeof body === "string" && body !== "") labelAsUTF8(response);
   if (status !== 204 && status !== 304) response.setHeader("Content-Length", Buffer.byteLength(body));
   response.end(body);
-}
-
-/**
- * Sends a Response. A status other than 200 replaces its own, and its headers replace the given ones.
- *
- * @param {ServerResponse} response
- * @param {number} status
- * @param {HeaderValues} headers
- * @param {Response} result
- */
-async function sendResponse(response, status, headers, result) {
-  if (result.bodyUsed) throw new TypeError("the Response cannot be sent, because its body has been read");
-  const reader = result.body && new ChunkReader(result.body, response);
-  setHead(response, status === 200 ? result.status : status, headers);
-  setHeaders(response, result.headers);
-  const isFetched = result.url !== "";
-  if (isFetched && unpackedByFetch.test(result.headers.get("Content-Encoding") ?? "")) {
-    response.removeHeader("Content-Encoding");
-    response.removeHeader("Content-Length");
-  }
-  if (reader) return sendResponseBody(response, reader);
-  if (response.req.method !== "HEAD" && response.hasHeader("Content-Length")) response.setHeader("Content-Length", 0);
-  response.end();
 }
 
 /**

@@ -4,20 +4,29 @@
 
 const { setImmediate } = require("node:timers/promises");
 
-const { isEventStream, labelAsUTF8 } = require("./head");
+const { isEventStream, labelAsUTF8, setHead, setHeaders } = require("./head");
+const { ChunkReader } = require("./reader");
 const { typeOf } = require("./result");
 
 /** @typedef {import("node:http").ServerResponse} ServerResponse */
-/** @typedef {InstanceType<typeof import("./reader").ChunkReader>} ChunkReader */
+/** @typedef {import("./head").HeaderValues} HeaderValues */
+/** @typedef {InstanceType<typeof ChunkReader>} Reader */
 /** @typedef {import("./result").Chunk} Chunk */
+
+/** The encodings that fetch unpacks, although it leaves the headers as they are. */
+const unpackedByFetch = /\b(gzip|deflate|br|zstd)\b/i;
 
 /**
  * Sends a stream or a generator. Its first chunk decides the default Content-Type.
  *
  * @param {ServerResponse} response
- * @param {ChunkReader} reader
+ * @param {number} status
+ * @param {HeaderValues} headers
+ * @param {unknown} stream
  */
-async function sendStream(response, reader) {
+async function sendStream(response, status, headers, stream) {
+  const reader = new ChunkReader(stream, response);
+  setHead(response, status, headers);
   const first = await awaitFirstChunk(response, reader);
   if (first && !response.hasHeader("Content-Type")) response.setHeader("Content-Type", typeOf(first));
   if (typeof first === "string") labelAsUTF8(response);
@@ -25,10 +34,33 @@ async function sendStream(response, reader) {
 }
 
 /**
+ * Sends a Response. A status other than 200 replaces its own, and its headers replace the given ones.
+ *
+ * @param {ServerResponse} response
+ * @param {number} status
+ * @param {HeaderValues} headers
+ * @param {Response} result
+ */
+async function sendResponse(response, status, headers, result) {
+  if (result.bodyUsed) throw new TypeError("the Response cannot be sent, because its body has been read");
+  const reader = result.body && new ChunkReader(result.body, response);
+  setHead(response, status === 200 ? result.status : status, headers);
+  setHeaders(response, result.headers);
+  const isFetched = result.url !== "";
+  if (isFetched && unpackedByFetch.test(result.headers.get("Content-Encoding") ?? "")) {
+    response.removeHeader("Content-Encoding");
+    response.removeHeader("Content-Length");
+  }
+  if (reader) return sendResponseBody(response, reader);
+  if (response.req.method !== "HEAD" && response.hasHeader("Content-Length")) response.setHeader("Content-Length", 0);
+  response.end();
+}
+
+/**
  * Sends the body of a Response. That is always a stream, but most are complete at once, and get a Content-Length.
  *
  * @param {ServerResponse} response
- * @param {ChunkReader} reader
+ * @param {Reader} reader
  */
 async function sendResponseBody(response, reader) {
   const first = await awaitFirstChunk(response, reader);
@@ -47,7 +79,7 @@ async function sendResponseBody(response, reader) {
  * because its first event may take hours.
  *
  * @param {ServerResponse} response
- * @param {ChunkReader} reader
+ * @param {Reader} reader
  */
 function awaitFirstChunk(response, reader) {
   return isEventStream(response) ? reader.peekIfReady() : reader.peek();
@@ -57,7 +89,7 @@ function awaitFirstChunk(response, reader) {
  * Sends the remaining chunks, and fails if they do not add up to the handler's Content-Length.
  *
  * @param {ServerResponse} response
- * @param {ChunkReader} reader
+ * @param {Reader} reader
  */
 async function sendChunks(response, reader) {
   if (!mayHaveBody(response)) {
@@ -97,4 +129,4 @@ function mayHaveBody({ req, statusCode }) {
   return req.method !== "HEAD" && statusCode !== 204 && statusCode !== 304;
 }
 
-module.exports = { sendResponseBody, sendStream };
+module.exports = { sendResponse, sendStream };

@@ -32,7 +32,7 @@ prepare() {
   make -s bin/compose/bin/docker-compose bin/ollama/bin/ollama test/browser/node_modules
   make_base "$base" python3 python3-pip findutils grep tzdata systemd \
     gettext-base gosu nginx python3-uvicorn redis-server supervisor tini # for testdata/images
-  make_base "$node_base" nodejs npm
+  make_base "$node_base" nodejs npm findutils
   go list -deps -test . ./cmd/weir ./test/system/containers >/dev/null # downloads the modules
 }
 
