@@ -28,16 +28,33 @@ function invokerOf(app) {
  */
 function toRequest({ method, url, headers }, body, signal) {
   const hasBody = body.length > 0 && method !== "GET" && method !== "HEAD";
+  const options = {
+    method,
+    headers: /** @type {Record<string, string>} */ (headers),
+    body: hasBody ? streamOf(body) : null,
+    duplex: "half",
+    signal,
+  };
   try {
-    return new Request(`http://${headers.host}${url}`, {
-      method,
-      headers: /** @type {Record<string, string>} */ (headers),
-      body: hasBody ? /** @type {Buffer<ArrayBuffer>} */ (body) : null,
-      signal,
-    });
+    return new Request(`http://${headers.host}${url}`, options);
   } catch {
     throw new RequestError(400, "the request's method or Host is not allowed in a Request");
   }
+}
+
+/**
+ * A Request would copy a Buffer twice.
+ *
+ * @param {Buffer} bytes
+ * @returns {ReadableStream<Uint8Array>}
+ */
+function streamOf(bytes) {
+  return new ReadableStream({
+    start(controller) {
+      controller.enqueue(bytes);
+      controller.close();
+    },
+  });
 }
 
 /**
