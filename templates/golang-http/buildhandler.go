@@ -119,10 +119,11 @@ func buildAsMainModule(handler *module, command []string) error {
 	return compile(command, file)
 }
 
-// compile builds mainFile, together with signalFile unless the program uses signals itself.
+// compile builds mainFile, together with signalFile unless the program uses signals itself. With cgo, that cannot be seen.
 func compile(command []string, mainFile string) error {
 	command = append(slices.Clip(command), mainFile)
-	if source, err := os.ReadFile(signalFile); err == nil && cmp.Or(os.Getenv("GOOS"), runtime.GOOS) == "linux" {
+	isPureGoOnLinux := cmp.Or(os.Getenv("GOOS"), runtime.GOOS) == "linux" && os.Getenv("CGO_ENABLED") == "0"
+	if source, err := os.ReadFile(signalFile); err == nil && isPureGoOnLinux {
 		file := filepath.Join(filepath.Dir(mainFile), signalFile)
 		if err := os.WriteFile(file, source, 0o600); err != nil {
 			return err

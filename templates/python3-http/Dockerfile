@@ -33,10 +33,13 @@ RUN chmod -R a+rX .
 FROM base
 COPY --from=watchdog /fwatchdog /usr/bin/fwatchdog
 WORKDIR /home/app
+# A newer package must not be mixed with the files of the base image's version.
+COPY --from=packages /home/app/replaced.txt .
+RUN if [ -s replaced.txt ]; then pip uninstall --yes -r replaced.txt; fi
 COPY --from=packages /home/app/installed /
 COPY --from=sources /home/app .
 # The base image has no bytecode, and the function cannot write it. Each start would compile these modules again.
-RUN python3 -c 'import asyncio, index'
+RUN python3 -c 'import asyncio, importlib.util, handler_server'
 
 # The user has no entry in /etc/passwd.
 ENV HOME=/tmp

@@ -9,6 +9,8 @@ from urllib.parse import parse_qsl, unquote
 
 from handler_request import Request
 
+HOSTNAME = os.getenv("HOSTNAME", "localhost")
+
 
 class Headers(Message):
     """Names ignore case. Unlike in Message, a missing one raises KeyError."""
@@ -42,4 +44,5 @@ class Event:
 
 
 class Context:
-    hostname = os.getenv("HOSTNAME", "localhost")
+    def __init__(self) -> None:
+        self.hostname = HOSTNAME

@@ -29,6 +29,9 @@ FRAMING_HEADERS = {"content-length", "transfer-encoding", "connection"}
 # A dict with one of these keys describes the response. Any other dict is the body.
 RESPONSE_KEYS = {"statusCode", "body", "headers"}
 
+# Beside them, such a value says no more than the status 200.
+SUCCESS = {"200", "ok", "success"}
+
 # The size of the chunks of a file.
 BLOCK = 64 * 1024
 
@@ -144,8 +147,7 @@ def is_headers(value: object) -> bool:
 
 def check_keys(result: dict[Any, Any]) -> None:
     """Refuse a dict that would lose its data or its status, and go out with 200."""
-    # Nothing is lost with {"status": 200} or {"isBase64Encoded": False}.
-    lost = [key for key, value in result.items() if key not in RESPONSE_KEYS and value not in (200, False, None)]
+    lost = [key for key, value in result.items() if key not in RESPONSE_KEYS and value and str(value).lower() not in SUCCESS]
     if not lost:
         return
     reason = f"handle returned a response with the unknown keys {lost}: use statusCode and headers, and put all data into body"

@@ -3,20 +3,24 @@ date and the log line, and closes the connections that it no longer needs."""
 
 from __future__ import annotations
 
+import contextvars
+import os
 import socket
 import sys
+import threading
 import traceback
 from collections.abc import Awaitable
 from contextlib import suppress
 from http import HTTPStatus
-from socketserver import StreamRequestHandler, ThreadingTCPServer
 from types import ModuleType
+from typing import NoReturn
 
 from handler_event import Context, Event
 from handler_flask import aborts, request_context
 from handler_loop import LOOP
 from handler_request import Request, read_request
 from handler_result import TEXT, Response, Stream, parse_result
+from handler_thread import thread_has_state
 from handler_unpack import Refusal, unpack_body
 
 BODYLESS = {HTTPStatus.NO_CONTENT, HTTPStatus.NOT_MODIFIED}
@@ -24,46 +28,78 @@ BODYLESS = {HTTPStatus.NO_CONTENT, HTTPStatus.NOT_MODIFIED}
 # A larger body is sent apart from its header, which saves a copy of it.
 MAX_JOINED = 64 * 1024
 
+# Connections that can wait to be accepted. fwatchdog opens one for each concurrent request.
+BACKLOG = 1024
+
 
 class ClientLeft(Exception):
     """fwatchdog has closed the connection."""
 
 
-class Server(ThreadingTCPServer):
-    allow_reuse_address = True
-    daemon_threads = True
-    # Connections that can wait to be accepted. fwatchdog opens one for each concurrent request.
-    request_queue_size = 1024
+def serve_in_background(port: int, handler: ModuleType) -> None:
+    listener = socket.create_server(("127.0.0.1", port), backlog=BACKLOG)
+    listener.settimeout(None)  # the handler may have called socket.setdefaulttimeout
 
-    def __init__(self, port: int, handler: ModuleType) -> None:
-        super().__init__(("127.0.0.1", port), Connection)
+    def accept() -> None:
+        while True:
+            with suppress(OSError):  # such as a lack of descriptors
+                Connection(listener.accept()[0], handler).continue_in_new_thread()
+
+    threading.Thread(target=accept, daemon=True).start()
+
+
+class Connection:
+    """A call that is not a GET leaves nothing for the next one: if it has stored something in its
+    thread, a new thread serves the connection."""
+
+    def __init__(self, connection: socket.socket, handler: ModuleType) -> None:
+        connection.settimeout(None)
+        connection.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, True)
+        self.connection = connection
+        self.input = connection.makefile("rb")
         self.handler = handler
 
-
-class Connection(StreamRequestHandler):
-    """After an exception, socketserver logs it and closes the connection. A stream then lacks its
-    last chunk, so that it does not look complete."""
-
-    server: Server
-    connection: socket.socket
-    disable_nagle_algorithm = True
-
-    def handle(self) -> None:
-        self.connection.settimeout(None)  # the handler may have called socket.setdefaulttimeout
-        with suppress(ClientLeft):
-            while True:
-                self.serve_request()
-
-    def serve_request(self) -> None:
+    def continue_in_new_thread(self) -> None:
         try:
-            request = read_request(self.rfile)
+            threading.Thread(target=self.serve, daemon=True).start()
+        except RuntimeError:  # there are too many
+            traceback.print_exc(file=sys.stderr)
+            self.close()
+
+    def serve(self) -> None:
+        """After an exception, a stream lacks its last chunk, so that it does not look complete."""
+        try:
+            while True:
+                method = contextvars.Context().run(self.serve_request)
+                if method != "GET" and thread_has_state():
+                    break
+        except BaseException as e:  # noqa: BLE001 (the thread ends here)
+            if not isinstance(e, ClientLeft):
+                traceback.print_exc(file=sys.stderr)
+            self.close()
+        else:
+            self.continue_in_new_thread()
+
+    def close(self) -> None:
+        with suppress(OSError):
+            self.connection.shutdown(socket.SHUT_WR)  # a forked process may have the socket too
+        self.input.close()
+        self.connection.close()
+
+    def serve_request(self) -> str:
+        """Return the method of the request."""
+        try:
+            request = read_request(self.input)
         except (EOFError, ConnectionError) as e:
             raise ClientLeft from e
+        if request.method == "PRI":  # fwatchdog asks whether this server speaks HTTP/2
+            self.send(plain_response(HTTPStatus.HTTP_VERSION_NOT_SUPPORTED, "only HTTP/1.1"), request.method)
+            raise ClientLeft
         try:
             unpack_body(request)
         except Refusal as e:
             self.send(plain_response(e.status, str(e)), request.method)
-            return
+            return request.method
         with request_context(request):
             response = self.call_handler(request)
             try:
@@ -71,6 +107,7 @@ class Connection(StreamRequestHandler):
             finally:
                 if isinstance(response.body, Stream):
                     response.body.close()
+        return request.method
 
     def call_handler(self, request: Request) -> Response:
         try:
@@ -82,11 +119,15 @@ class Connection(StreamRequestHandler):
             return plain_response(HTTPStatus.INTERNAL_SERVER_ERROR, "the function failed")
 
     def result_of_handler(self, request: Request) -> object:
+        pid = os.getpid()
         try:
-            result = self.server.handler.handle(Event(request), Context())
+            result = self.handler.handle(Event(request), Context())
             return LOOP.wait(result) if isinstance(result, Awaitable) else result
         except aborts() as e:
             return e
+        finally:
+            if os.getpid() != pid:
+                exit_forked_child()
 
     def send(self, response: Response, method: str) -> None:
         body = response.body
@@ -133,6 +174,16 @@ class Connection(StreamRequestHandler):
         except ConnectionError:
             pass
         raise ClientLeft
+
+
+def exit_forked_child() -> NoReturn:
+    """End a process that the handler has forked, because it must not respond as well."""
+    error = sys.exc_info()[1]
+    code = error.code if isinstance(error, SystemExit) else error
+    if code is not None and not isinstance(code, int):
+        traceback.print_exc(file=sys.stderr)
+        code = 1
+    os._exit(code or 0)
 
 
 def plain_response(status: HTTPStatus, text: str) -> Response:

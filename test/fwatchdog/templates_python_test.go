@@ -156,6 +156,7 @@ func TestPythonTemplateSendsWhatTheHandlerMeant(t *testing.T) {
 		{`{"status": 401, "body": "wrong key"}`, 500, pythonFailure, ""},
 		{`{"title": "a", "body": "b"}`, 500, pythonFailure, ""},
 		{`{"status": 200, "body": "ok", "isBase64Encoded": False}`, 200, "ok", ""},
+		{`{"status": "Success", "body": "ok", "cookies": []}`, 200, "ok", ""},
 		{`{"statusCode": 202, "message": "lost"}`, 202, "", ""},
 		{`type("Response", (), {"__repr__": lambda _: "<Response [404]>"})()`, 500, pythonFailure, ""},
 		{`memoryview(b"view")`, 200, "view", ""},

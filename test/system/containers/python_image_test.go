@@ -112,6 +112,20 @@ func TestPythonImageHasPrivatePackagesButNoToken(t *testing.T) {
 		})
 	}
 
+	t.Run("a package of the base image is replaced", func(t *testing.T) {
+		prepared := t.TempDir()
+		writeFile(t, filepath.Join(prepared, "Dockerfile"), "FROM "+base+"\n"+
+			`RUN dir=$(python3 -c 'import site; print(site.getsitepackages()[0])') && mkdir -p $dir/fromindex-0.1.dist-info && cd $dir`+
+			` && touch left.py && printf 'Metadata-Version: 2.1\nName: fromindex\nVersion: 0.1\n' >fromindex-0.1.dist-info/METADATA`+
+			` && printf '%s,,\n' left.py fromindex-0.1.dist-info/METADATA fromindex-0.1.dist-info/RECORD >fromindex-0.1.dist-info/RECORD`)
+		podman(t, "build", "--tag=localhost/prepared", prepared)
+		buildOn(t, "localhost/prepared", contextWith(t, "python3-http", map[string]string{
+			"requirements.txt": "--index-url " + withLogin + "fromindex==1.0\n",
+			"handler.py":       "import importlib.util, fromindex\ndef handle(event, context): return str(importlib.util.find_spec('left'))",
+		}))
+		wantFunction(t, "None")
+	})
+
 	t.Run("an edit installs nothing", func(t *testing.T) {
 		context := contextWith(t, "python3-http", map[string]string{"requirements.txt": "--index-url " + withLogin + "fromindex\n"})
 		buildOn(t, base, context)
