@@ -26,6 +26,7 @@ type logOutput struct {
 func (o *logOutput) open(stdout, stderr io.Writer, c *Config) {
 	o.stderr = logs.New(stderr)
 	o.log = newLogger(withMark(o.stderr, c.logMark), c.LogFormat)
+	o.log.announces = c.replica && !c.startedByWeirRun && o.log.json == nil
 	o.accessLog = newLogger(withMark(o.stderr.Batched(), c.logMark), c.LogFormat)
 	o.prefix, o.maxLine = c.PrefixLogs && o.log.json == nil, c.LogBufferSize
 	o.stderr.OnDropped = func(lines uint64) { o.log.warnf("%d log lines dropped: nobody has read stderr", lines) }

@@ -15,7 +15,7 @@ func TestUpIsBrief(t *testing.T) {
     fprocess: sh -c 'echo 2020/01/01 10:00:00 my own line >&2'
     environment: {prefix_logs: "false"}
     annotations: {weir/zero: "true"}
-  fail: {fprocess: "false"}
+  fail: {fprocess: "false", environment: {max_inflght: 2, max_body: 1}}
   broken: {lang: static, handler: absent}
 `
 	p := newProgram(t, "WEIR_FWATCHDOG="+programtest.BuildFwatchdog(t))
@@ -28,6 +28,11 @@ func TestUpIsBrief(t *testing.T) {
 	p.WaitLog(" | 2020/01/01 10:00:00 my own line\n")
 	p.get("/function/fail").check(t, http.StatusInternalServerError)
 	p.WaitLog(" | GET / - 500")
+	p.WaitLog("did you mean max_inflight?")
+	if _, err := p.do("POST", "/function/fail", strings.NewReader("too large")); err != nil {
+		t.Fatal(err)
+	}
+	p.WaitLog(" | POST / - 413")
 	p.get("/function/broken").check(t, http.StatusNotFound, "broken does not build")
 	p.get("/function/broken", "X-Forwarded-For: 203.0.113.1").check(t, http.StatusNotFound, "no such function")
 

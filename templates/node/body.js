@@ -27,6 +27,9 @@ const unpackers = new Map([
   ["br", "brotliDecompressSync"],
 ]);
 
+// Other values of Content-Encoding, such as the "UTF-8" of some clients, are left to the handler.
+const compression = /\b(gzip|deflate|br|zstd|compress)\b/;
+
 /**
  * Returns the body. After unpacking it, readBody changes the request's headers to match.
  *
@@ -39,8 +42,8 @@ async function readBody(request) {
   let body = await receive(request);
   if (body.length === 0 || keepsRawBody) return body;
 
-  const encoding = headers["content-encoding"]?.toLowerCase() || "identity";
-  if (encoding !== "identity") {
+  const encoding = headers["content-encoding"]?.toLowerCase() ?? "";
+  if (compression.test(encoding)) {
     body = unpack(body, encoding);
     delete headers["content-encoding"];
     delete headers["transfer-encoding"];

@@ -6,7 +6,8 @@ const { isUtf8 } = require("node:buffer");
 
 const { RequestError } = require("./errors");
 
-const utf8 = new TextDecoder("utf-8", { fatal: true });
+// It keeps a byte order mark, so that the text has the signature of the bytes.
+const utf8 = new TextDecoder("utf-8", { fatal: true, ignoreBOM: true });
 
 const [percentSign, plusSign, space] = Buffer.from("%+ ");
 
@@ -20,8 +21,8 @@ const [percentSign, plusSign, space] = Buffer.from("%+ ");
 function parseBody(bytes, contentType) {
   if (!contentType) return isUtf8(bytes) ? bytes.toString() : bytes;
   const type = contentType.split(";", 1)[0].trim().toLowerCase();
-  if (type === "application/json" || type.endsWith("+json")) return parseJSON(bytes, decoderFor(bytes, contentType));
-  if (type === "application/x-www-form-urlencoded") return parseForm(bytes, decoderFor(bytes, contentType));
+  if (type === "application/json" || type.endsWith("+json")) return parseJSON(bytes, contentType);
+  if (type === "application/x-www-form-urlencoded") return parseFormInItsCharset(bytes, contentType);
   if (type.startsWith("text/")) return decode(bytes, decoderFor(bytes, contentType));
   return bytes;
 }
@@ -34,6 +35,7 @@ function parseBody(bytes, contentType) {
 function decoderFor(bytes, contentType) {
   let charset = /;\s*charset=["']?([^\s;,"']+)/i.exec(contentType)?.[1].toLowerCase();
   if (!charset || charset === "utf-8" || bytes.length === 0) return utf8;
+  if (charset === "us-ascii" && isUtf8(bytes)) return utf8; // TextDecoder would take it as Windows-1252
   // TextDecoder would take it as little-endian, whatever the byte order mark says.
   if (charset === "utf-16" && bytes[0] === 0xfe && bytes[1] === 0xff) charset = "utf-16be";
   try {
@@ -57,17 +59,36 @@ function decode(bytes, decoder) {
 }
 
 /**
+ * JSON should be UTF-8, and many clients name another charset by mistake. So that counts only if the bytes are no such JSON.
+ *
  * @param {Buffer} bytes
- * @param {typeof utf8} decoder
+ * @param {string} contentType
  * @returns {unknown}
  */
-function parseJSON(bytes, decoder) {
+function parseJSON(bytes, contentType) {
   if (bytes.length === 0) return {};
-  const text = decode(bytes, decoder);
+  const text = isUtf8(bytes) && !bytes.includes(0) ? bytes.toString() : decode(bytes, decoderFor(bytes, contentType));
   try {
-    return JSON.parse(text);
+    return JSON.parse(text.replace(/^\uFEFF/, ""));
   } catch {
     throw new RequestError(400, "the request's body is not JSON");
+  }
+}
+
+/**
+ * A form may name its charset in a field, as browsers and PayPal do.
+ *
+ * @param {Buffer} bytes
+ * @param {string} contentType
+ * @returns {Record<string, string | string[]>}
+ */
+function parseFormInItsCharset(bytes, contentType) {
+  try {
+    return parseForm(bytes, decoderFor(bytes, contentType));
+  } catch (error) {
+    const charset = /(?:^|&)_?charset_?=([\w-]+)/.exec(bytes.toString("latin1"))?.[1];
+    if (!charset) throw error;
+    return parseForm(bytes, decoderFor(bytes, `; charset=${charset}`));
   }
 }
 

@@ -24,7 +24,15 @@ function kindOf(value) {
  */
 function isStream(value) {
   if (typeof value?.toJSON === "function") return false;
-  return typeof value?.[Symbol.asyncIterator] === "function" || kindOf(value) === "Generator";
+  return (typeof value?.[Symbol.asyncIterator] === "function" && !isPage(value)) || kindOf(value) === "Generator";
+}
+
+/**
+ * @param {any} iterable
+ * @returns {boolean} whether it holds a list and has no methods of a stream, like a page of results from an API's client
+ */
+function isPage(iterable) {
+  return Object.values(iterable).some(Array.isArray) && !(iterable.pipe || iterable.getReader || iterable.next);
 }
 
 /**
@@ -88,10 +96,10 @@ function refuseHiddenContent(key, value) {
 
 /**
  * @param {any} value
- * @returns {boolean} whether it is a built-in object that has no properties, but is not empty
+ * @returns {boolean} whether it is a built-in object that has no properties, but is not empty. An error's text is not meant for callers.
  */
 function hidesContent(value) {
-  const isBuiltIn = typeof value === "object" && kindOf(value) !== "object";
+  const isBuiltIn = typeof value === "object" && kindOf(value) !== "object" && !(value instanceof Error);
   return isBuiltIn && Object.keys(value).length === 0 && (value.size ?? value.byteLength) !== 0;
 }
 

@@ -1,10 +1,9 @@
 """Runs the coroutines and async generators of all calls on one event loop.
 
-The methods import asyncio themselves, because it would slow the start of handlers that do not use it."""
+The methods import asyncio and queue themselves, which spares the start of handlers that do not use them."""
 
 from __future__ import annotations
 
-import queue
 import threading
 from collections.abc import AsyncIterable, Awaitable, Callable, Iterator
 from typing import TYPE_CHECKING
@@ -67,6 +66,8 @@ class Loop:
 
     def wait(self, awaitable: Awaitable[object]) -> object:
         """Return the result of an awaitable, or raise its exception."""
+        import queue
+
         done: queue.SimpleQueue[asyncio.Task[object]] = queue.SimpleQueue()
 
         async def result() -> object:
@@ -86,6 +87,7 @@ class Loop:
     def iterate(self, source: AsyncIterable[object], check_client: Callable[[], None]) -> Iterator[object]:
         """Yield the chunks of source. Cancel it if the iterator is closed, or check_client raises an exception."""
         import asyncio
+        import queue
 
         chunks: queue.SimpleQueue[tuple[object, asyncio.Event] | None] = queue.SimpleQueue()
 

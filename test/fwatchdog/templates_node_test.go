@@ -68,6 +68,8 @@ func TestNodeTemplateResults(t *testing.T) {
 		{`context.headers(new Headers({"X-One": "1"})).succeed("a")`, 200, "a", "X-One: 1"},
 		{`context.headers({"Content-Type": "text/html; charset=ISO-8859-1"}).succeed("é")`, 200, "é", "Content-Type: text/html; charset=utf-8"},
 		{`context.succeed("x".repeat(4e6)); throw new Error("afterwards")`, 200, strings.Repeat("x", 4e6), ""},
+		{`context.status(504).succeed({error: new DOMException("late")})`, 504, `{"error":{}}`, ""},
+		{`({page: [1], async *[Symbol.asyncIterator]() {}})`, 200, `{"page":[1]}`, ""},
 		{`({empty: {}, none: new Map(), at: new Date(0), text: "{}"})`, 200, `{"empty":{},"none":{},"at":"1970-01-01T00:00:00.000Z","text":"{}"}`, ""},
 	} {
 		t.Run(c.expression, func(t *testing.T) {
@@ -210,6 +212,14 @@ func TestNodeTemplateBodies(t *testing.T) {
 			`{"a":["1","2","3"],"b":"","c":"é +%zz%4=","user[name]":"é","__proto__":"x","toString":"y"}`},
 		{form + "; charset=iso-8859-1", "", "%E9=\xe9", 200, `{"é":"é"}`},
 		{form, "", "a=%E9", 400, ""},
+		{form, "", "charset=windows-1252&name=J%F6rg", 200, `{"charset":"windows-1252","name":"Jörg"}`},
+		{form, "", "charset=windows-1252&name=J%C3%B6rg", 200, `{"charset":"windows-1252","name":"Jörg"}`},
+		{isJSON + "; charset=ISO-8859-1", "", `"Zoë"`, 200, `"Zoë"`},
+		{isJSON + "; charset=ISO-8859-1", "", "\"Zo\xeb\"", 200, `"Zoë"`},
+		{isJSON + "; charset=binary", "", `"Zoë"`, 200, `"Zoë"`},
+		{isJSON + "; charset=utf-16le", "", "1\x00", 200, `1`},
+		{"text/plain; charset=us-ascii", "", "Zoë", 200, `"Zoë"`},
+		{"text/csv", "", "\ufeffa", 200, "\"\ufeffa\""},
 		{isJSON, "gzip", packed, 200, `{"a":"é"}`},
 		{"text/plain", "GZIP", packed + packed, 200, `"{\"a\":\"é\"}{\"a\":\"é\"}"`},
 		{"text/plain", "deflate", packWith(zlib.NewWriter, "a"), 200, `"a"`},
@@ -228,6 +238,8 @@ func TestNodeTemplateBodies(t *testing.T) {
 			t.Errorf("%s %s %.40q: %d %.120s, want %d %.120s", c.contentType, c.encoding, c.body, r.StatusCode, r.body, c.status, want)
 		}
 	}
+	wantBody(t, w.do("POST", "/", "[1]", "Content-Type: "+isJSON, "Content-Encoding: UTF-8"), `[[1],"UTF-8"]`)
+	wantBody(t, w.do("POST", "/", "a", "Content-Type: x/y", "Content-Encoding: snappy"), `[{"type":"Buffer","data":[97]},"snappy"]`)
 	var fields []string
 	for i := range 1500 {
 		fields = append(fields, fmt.Sprintf("the-price-%d=5", i))

@@ -65,9 +65,9 @@ const (
 	// EventNotReady means that ready_path has not passed yet, and has responded with a new Status. It is sent in every mode.
 	EventNotReady = "notReady"
 	// EventFailure precedes a line of the log that a user of weir run must see, and has it in Text, without the
-	// time. In every mode, these are a request with the status 500 or 504, a handler that cannot sleep or
-	// hibernate, and a command that is not found or not executable. With Repeats,
-	// an EventStopping has told the cause.
+	// time. In every mode, these are a request with the status 413, 500 or 504, a handler that cannot sleep or
+	// hibernate, and a command that is not found or not executable. Except under weir run, so is every warning and error.
+	// With Repeats, an EventStopping has told the cause.
 	EventFailure = "failure"
 	// EventAddressTaken precedes fwatchdog's exit if another replica has the handler's address.
 	EventAddressTaken = "addressTaken"

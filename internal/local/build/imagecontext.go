@@ -36,6 +36,9 @@ func WriteImageContext(ctx context.Context, cfg Config, e *stack.Function, extra
 	if err != nil {
 		return Template{}, err
 	}
+	if fileExists(filepath.Join(cfg.Dir, b.handler, ".env")) {
+		project.printPrefixed(e.Name, "the handler's .env goes into the image, where every user of the registry can read it: move passwords and keys to the function's secrets")
+	}
 	if e.Lang == "golang-inproc" {
 		if err := b.addWeirModule(); err != nil {
 			return Template{}, fmt.Errorf("the source of weir: %w", err)

@@ -76,7 +76,12 @@ func (b *builder) installNodePackages(ctx context.Context, dir string) error {
 		return fmt.Errorf("package.json: %w", err)
 	}
 	if manifest.needsSources() || fileExists(filepath.Join(dir, "binding.gyp")) || npmFileSetting.Match(files[".npmrc"]) {
-		return b.runNPM(ctx, dir)
+		err := b.runNPM(ctx, dir)
+		if err != nil && !manifest.hasPackages() && manifest.DevDependencies != nil { // a script such as husky needs these
+			b.project.printPrefixed(b.name, "an install script has failed. The handler needs no packages and runs anyway, but its image would not build: "+err.Error())
+			return ctx.Err()
+		}
+		return err
 	}
 	if !manifest.hasPackages() {
 		return nil

@@ -96,10 +96,11 @@ const printRates = `node -p 'require("rates")'`
 func TestNodeInstallGetsTheHandlersFiles(t *testing.T) {
 	needNPM(t)
 	for name, c := range map[string]struct{ manifest, command string }{
-		"folder":    {`{"dependencies": {"rates": "file:rates"}}`, printRates},
-		"tarball":   {`{"optionalDependencies": {"rates": "rates.tgz"}}`, printRates},
-		"workspace": {`{"workspaces": ["rates"]}`, printRates},
-		"script":    {`{"scripts": {"postinstall": "cp rates/index.js made.js"}}`, `node -p 'require("./made")'`},
+		"folder":               {`{"dependencies": {"rates": "file:rates"}}`, printRates},
+		"tarball":              {`{"optionalDependencies": {"rates": "rates.tgz"}}`, printRates},
+		"workspace":            {`{"workspaces": ["rates"]}`, printRates},
+		"only for development": {`{"scripts": {"prepare": "missing-tool"}, "devDependencies": {}}`, "echo 19"},
+		"script":               {`{"scripts": {"postinstall": "cp rates/index.js made.js"}}`, `node -p 'require("./made")'`},
 	} {
 		t.Run(name, func(t *testing.T) {
 			p := newInstallProject(t, "lang: node", "handler.ts", "", "package.json", c.manifest, "rates.tgz", npmTarball(),
