@@ -10,7 +10,6 @@ import (
 	"os/exec"
 	"path/filepath"
 	"regexp"
-	"slices"
 	"strings"
 	"time"
 
@@ -31,16 +30,12 @@ func (s settings) functionTemplates() []functionTemplate {
 	return []functionTemplate{
 		{"python3-http", "handler.py", "Starlette", "python3 " + sources + "/starlette_app.py", 1.5},
 		{"node", "handler.js", "Express", "node " + sources + "/express_app.js", 2.5},
-		{"golang-http", "handler.go", "net/http", strings.Join(s.role("greeting", peerAddr), " "), 2},
+		{"golang-http", "handler.go", "net/http", strings.Join(s.role("greeting", "127.0.0.1"), " "), 2},
 	}
 }
 
-const (
-	peerPort = "5000"
-	peerAddr = "127.0.0.1:" + peerPort
-	// templateBoundBody is the largest request body to which a bound applies.
-	templateBoundBody = 1 << 10
-)
+// templateBoundBody is the largest request body to which a bound applies.
+const templateBoundBody = 1 << 10
 
 var templateShapes = []shape{
 	{name: "GET", path: "/", length: smallLength, conns: 16, header: browserHeader},
@@ -169,12 +164,19 @@ func (t functionTemplate) startWeirUp(ctx context.Context, s settings, dir strin
 }
 
 func (t functionTemplate) startPeer(ctx context.Context, s settings) (*server, error) {
-	env := []string{"PORT=" + peerPort, "NODE_PATH=" + programtest.File("bin/express/node_modules")}
-	if s.ofWatchdog == "" {
-		return startServer(ctx, t.peerName+" alone", peerAddr, s.quiet, env, strings.Fields(t.peerCommand)...)
+	addr, err := freeAddr()
+	if err != nil {
+		return nil, err
 	}
-	env = slices.Concat(env, []string{"mode=http", "fprocess=" + t.peerCommand, "upstream_url=http://" + peerAddr})
-	return s.watchdog(ctx, t.peerName+" behind "+ofWatchdogName, s.ofWatchdog, env...)
+	_, port, _ := strings.Cut(addr, ":")
+	env := []string{"PORT=" + port, "NODE_PATH=" + programtest.File("bin/express/node_modules")}
+	if s.ofWatchdog == "" {
+		return startServer(ctx, t.peerName+" alone", addr, s.quiet, env, strings.Fields(t.peerCommand)...)
+	}
+	env = append(env, "mode=http", "fprocess="+t.peerCommand, "upstream_url=http://"+addr)
+	// of-watchdog leaves its server running, but the end of a PID namespace does not.
+	argv := []string{"unshare", "--pid", "--fork", "--kill-child", s.ofWatchdog}
+	return s.watchdogBy(ctx, t.peerName+" behind "+ofWatchdogName, argv, env...)
 }
 
 // timeStart returns the milliseconds until a server's first response, and stops it.
@@ -190,8 +192,8 @@ func timeStart(start func() (*server, error)) (float64, error) {
 }
 
 // greetingServer is the Go function of testdata/templates as a plain server.
-func greetingServer(addr string, _ []string) error {
-	return http.ListenAndServe(addr, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+func greetingServer(host string, _ []string) error {
+	return http.ListenAndServe(host+":"+os.Getenv("PORT"), http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		_, _ = io.Copy(io.Discard, r.Body)
 		_, _ = io.WriteString(w, smallResponse)
 	}))
