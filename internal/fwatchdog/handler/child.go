@@ -23,6 +23,8 @@ const (
 	// quickly, and a start of minutes does not cause many attempts.
 	minProbeInterval = 2 * time.Millisecond
 	maxProbeInterval = 50 * time.Millisecond
+	// probeDelayDivisor keeps the delay until a start is detected below this part of its time.
+	probeDelayDivisor = 16
 	// slowStartThreshold is the time after which the first StartSlow is reported.
 	slowStartThreshold = 5 * time.Second
 	// daemonCheckInterval is the interval of checks whether a daemonized handler still
@@ -44,6 +46,14 @@ type launchedProcess struct {
 	stopForwarding func() // of signals
 }
 
+// probeInterval returns the pause after an attempt. A search for ports costs more than a refused connection, so it is rarer.
+func (s *Supervisor) probeInterval(sinceStart time.Duration) time.Duration {
+	if s.cfg.FindPort || s.cfg.NamedPort != 0 {
+		return sinceStart + minProbeInterval
+	}
+	return max(minProbeInterval, sinceStart/probeDelayDivisor)
+}
+
 // start starts the command, if there is one, and waits until the handler accepts connections.
 func (s *Supervisor) start(ctx context.Context, maxInterval time.Duration) error {
 	if len(s.cfg.Command) > 0 && s.launch == nil {
@@ -55,7 +65,7 @@ func (s *Supervisor) start(ctx context.Context, maxInterval time.Duration) error
 		}
 	}
 	begin, nextDelay := time.Now(), slowStartThreshold
-	for interval := minProbeInterval; ; interval = min(2*interval, maxInterval) {
+	for {
 		late := time.Since(begin) >= nextDelay
 		var urls []string
 		if late && s.launch != nil { // before the probe, so that a port which opens meanwhile does not count as a wrong one
@@ -74,7 +84,7 @@ func (s *Supervisor) start(ctx context.Context, maxInterval time.Duration) error
 			s.reportSlowStart(StartSlow{After: nextDelay, Err: err}, urls)
 			nextDelay *= 2
 		}
-		if err := wait.Sleep(ctx, interval); err != nil {
+		if err := wait.Sleep(ctx, min(s.probeInterval(time.Since(begin)), maxInterval)); err != nil {
 			return err
 		}
 		if err := s.earlyExitError(); err != nil {
