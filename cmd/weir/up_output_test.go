@@ -15,7 +15,8 @@ func TestUpIsBrief(t *testing.T) {
     fprocess: sh -c 'echo 2020/01/01 10:00:00 my own line >&2'
     environment: {prefix_logs: "false"}
     annotations: {weir/zero: "true"}
-  fail: {fprocess: "false", environment: {max_inflght: 2, max_body: 1}}
+  fail: {fprocess: "false", environment: {max_inflght: 2}}
+  echo: {fprocess: cat, environment: {max_body: 1}}
   broken: {lang: static, handler: absent}
 `
 	p := newProgram(t, "WEIR_FWATCHDOG="+programtest.BuildFwatchdog(t))
@@ -29,7 +30,7 @@ func TestUpIsBrief(t *testing.T) {
 	p.get("/function/fail").check(t, http.StatusInternalServerError)
 	p.WaitLog(" | GET / - 500")
 	p.WaitLog("did you mean max_inflight?")
-	if _, err := p.do("POST", "/function/fail", strings.NewReader("too large")); err != nil {
+	if _, err := p.do("POST", "/function/echo", strings.NewReader("too large")); err != nil {
 		t.Fatal(err)
 	}
 	p.WaitLog(" | POST / - 413")

@@ -1,6 +1,7 @@
 package cli
 
 import (
+	"bytes"
 	"context"
 	"fmt"
 	"io"
@@ -24,7 +25,8 @@ var upNotices = []string{
 func printStackURLs(ctx context.Context, out io.Writer, w *server.Server, user string) {
 	isFirst := true
 	w.FollowFunctions(ctx, func(added []function.Ref) {
-		table := tabwriter.NewWriter(out, 0, 0, 2, ' ', 0)
+		var block bytes.Buffer // for one write, which no line of the log can interrupt
+		table := tabwriter.NewWriter(&block, 0, 0, 2, ' ', 0)
 		if isFirst {
 			fmt.Fprint(table, "weir serves these functions, and replaces one when you save its files. Ctrl-C stops weir.\n\n")
 		}
@@ -38,7 +40,8 @@ func printStackURLs(ctx context.Context, out io.Writer, w *server.Server, user s
 		if isFirst {
 			fmt.Fprintf(table, "\n%s\n", serviceLines(w, "NAME", user, w.PasswordFile()))
 		}
-		_ = table.Flush() // weir serves also if nobody reads this
+		_ = table.Flush()
+		_, _ = block.WriteTo(out) // weir serves also if nobody reads this
 		isFirst = false
 	})
 }

@@ -12,7 +12,7 @@ import (
 )
 
 // weirCommands are the commands of cmd/weir.
-var weirCommands = []string{"calls", "completion", "generate", "help", "inject", "key", "logs", "run", "scale", "status", "up", "version", "wake"}
+var weirCommands = []string{"build", "calls", "completion", "generate", "help", "inject", "key", "logs", "new", "run", "scale", "status", "up", "version", "wake"}
 
 const wrongProgramText = `This program is fwatchdog, not weir: Go gives it that name when it installs %s
 without /cmd/... at the end. In a checkout, "make build" puts weir and fwatchdog into bin/.

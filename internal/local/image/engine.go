@@ -91,11 +91,11 @@ func (e *engine) command(ctx context.Context, args ...string) *exec.Cmd {
 	return cmd
 }
 
-// run shows the messages of a command, and sends its standard output to stdout.
-func (e *engine) run(ctx context.Context, stdout io.Writer, args ...string) error {
+// run sends both streams of a command to output.
+func (e *engine) run(ctx context.Context, output io.Writer, args ...string) error {
 	cmd := e.command(ctx, args...)
-	cmd.Stdout = stdout
-	cmd.Stderr = e.output
+	cmd.Stdout = output
+	cmd.Stderr = output
 	if err := cmd.Run(); err != nil {
 		return fmt.Errorf("%s %s: %w", e, args[0], err)
 	}
