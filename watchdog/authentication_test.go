@@ -264,3 +264,26 @@ func TestLoginOfOfWatchdogIsNotDropped(t *testing.T) {
 		}
 	}
 }
+
+func TestOneShotAndIssuerAreRefusedOnlyWhenOn(t *testing.T) {
+	const jwt = "jwt_auth=true OPENFAAS_NAME=f OPENFAAS_NAMESPACE=fn "
+	for env, refused := range map[string]string{
+		"one_shot=true":                      "one_shot",
+		"one_shot=1":                         "one_shot",
+		"one_shot=false":                     "",
+		"one_shot=True":                      "",
+		"one_shot=true mode=classic":         "",
+		"jwt_auth_issuer=https://id.example": "",
+		jwt:                                  "",
+		jwt + "jwt_auth_issuer=https://id.example":                               "jwt_auth_issuer",
+		jwt + "jwt_auth_issuer=https://id.example mode=classic":                  "jwt_auth_issuer",
+		jwt + "jwt_auth_issuer=http://gateway.openfaas:8080/":                    "",
+		jwt + "jwt_auth_issuer=http://gateway.openfaas:8080 jwt_auth_local=true": "jwt_auth_issuer",
+	} {
+		cfg := mustConfig(t, ModeStreaming, strings.Fields("fprocess=cat "+env)...)
+		err := cfg.Validate()
+		if (err == nil) != (refused == "") || err != nil && !strings.HasPrefix(err.Error(), refused+"=") {
+			t.Errorf("%s: got %v, want refused: %q", env, err, refused)
+		}
+	}
+}

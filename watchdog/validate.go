@@ -5,8 +5,6 @@ import (
 	"fmt"
 	"net/netip"
 	"net/url"
-	"path/filepath"
-	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -31,25 +29,7 @@ func (c *Config) Validate() error {
 	if !c.SuppressLock && c.LockPath == "" {
 		invalid = append(invalid, settings.NewError("Config.LockPath", "", "a path, unless SuppressLock is true"))
 	}
-	return errors.Join(append(invalid, c.checkOAuthLogin())...)
-}
-
-// checkOAuthLogin refuses the settings of of-watchdog's login, because ignoring them would publish the function. It looks for
-// three that the login requires: a handler may have its own oauth_enabled. FromEnv does not call it, so that the rest of a
-// stack file still runs.
-func (c *Config) checkOAuthLogin() error {
-	env := settings.ParseEnviron(c.Environ)
-	enabled, _ := strconv.ParseBool(env["oauth_enabled"])
-	switch {
-	case !enabled || env["oauth_base_url"] == "" || env["oauth_signing_key"] == "":
-		return nil
-	case c.Mode == ModeClassic: // classic-watchdog has no login
-		return nil
-	case len(c.Command) > 0 && slices.Contains([]string{"fwatchdog", "of-watchdog"}, filepath.Base(c.Command[0])): // it gets the settings
-		return nil
-	}
-	return settings.NewError("oauth_enabled", env["oauth_enabled"], "false, because fwatchdog lacks of-watchdog's OAuth login, and the function would be public. "+
-		"Keep of-watchdog for this function, or protect it with a login proxy or weir/keys and then remove oauth_enabled")
+	return errors.Join(append(invalid, c.checkMissingFeatures()...)...)
 }
 
 // reportFunc is called for each invalid setting with its lower-case name, its
