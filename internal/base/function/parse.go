@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"encoding/json"
 	"fmt"
+	"maps"
 	"slices"
 	"strconv"
 	"strings"
@@ -136,10 +137,14 @@ func (p *parser) readSetting(s *setting, marked labelSystem) {
 	}
 }
 
-// findValue returns the value of a key from the first place that has one. Empty values do not count.
+// findValue returns the value of a key from the first place that has one. Empty values do not count, and
+// the key's newer name comes first.
 func (p *parser) findValue(key string, by labelSystem) (rawValue, bool) {
 	if key == "" {
 		return rawValue{}, false
+	}
+	if v, found := p.findValue(newerSlimFaasKeys[key], by); found {
+		return v, true
 	}
 	for _, place := range sourcesByPrecedence {
 		if text := strings.TrimSpace(place.of(p.src)[key]); text != "" {
@@ -228,7 +233,7 @@ var knownKeys = sync.OnceValue(func() (keys []string) {
 			}
 		}
 	}
-	return keys
+	return append(keys, slices.Sorted(maps.Values(newerSlimFaasKeys))...)
 })
 
 // checkUnknownKeys reports misspelled keys, and all unknown keys that begin with weir/. The

@@ -12,6 +12,12 @@ const (
 	slimFaasScaleKey = slimFaasPrefix + "Scale"
 )
 
+// newerSlimFaasKeys has the names that SlimFaas has given two keys in 0.89.2. It reads both, and prefers the new one.
+var newerSlimFaasKeys = map[string]string{
+	slimFaasPrefix + "ReplicasMin":     slimFaasPrefix + "MinIdleReplicas",
+	slimFaasPrefix + "ReplicasAtStart": slimFaasPrefix + "MinActiveReplicas",
+}
+
 // SlimFaasSpec has what a function that comes from SlimFaas relies on, and weir has no settings for.
 type SlimFaasSpec struct {
 	// IsFunction: it has SlimFaas/Function. Its asynchronous calls have the headers of SlimFaas, and follow redirects.
@@ -50,10 +56,8 @@ func hasTriggers(text string) bool {
 
 // slimFaasReplacements say what to use in place of an ignored annotation.
 var slimFaasReplacements = map[string]string{
-	slimFaasPrefix + "Configuration":     "For retries, set weir/retry-attempts and weir/retry-codes",
-	slimFaasPrefix + "DefaultTrust":      "To admit fewer callers, set weir/keys",
-	slimFaasPrefix + "MinActiveReplicas": "Set SlimFaas/ReplicasAtStart",
-	slimFaasPrefix + "MinIdleReplicas":   "Set weir/min",
+	slimFaasPrefix + "Configuration": "For retries, set weir/retry-attempts and weir/retry-codes",
+	slimFaasPrefix + "DefaultTrust":  "To admit fewer callers, set weir/keys",
 }
 
 // slimFaasWarnings returns a warning for each annotation of SlimFaas that weir ignores, or reads only in part.

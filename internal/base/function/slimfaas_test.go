@@ -28,7 +28,7 @@ func TestSlimFaasTriggersPreventZero(t *testing.T) {
 func TestIgnoredSlimFaasAnnotationsGetAWarning(t *testing.T) {
 	for _, c := range []struct{ key, value, want string }{
 		{"SlimFaas/Configuration", "{}", "weir/retry-attempts"},
-		{"SlimFaas/MinIdleReplicas", "1", "weir/min"},
+		{"SlimFaas/MinIdleReplicas", "1", ""},
 		{"SlimFaas/SubscribeEvents", "reload", "weir ignores the annotation SlimFaas/SubscribeEvents"},
 		{"SlimFaas/Scale", scaleWithTrigger, "weir/zero"},
 		{"SlimFaas/Scale", `{"Triggers":[]}`, ""},
@@ -44,6 +44,18 @@ func TestIgnoredSlimFaasAnnotationsGetAWarning(t *testing.T) {
 		}
 		if c.want != "" && (len(got) != 1 || got[0].Key != c.key || !strings.Contains(got[0].Text, c.want)) {
 			t.Errorf("%s=%s: got %v, want a warning with %q", c.key, c.value, got, c.want)
+		}
+	}
+}
+
+func TestNewerNamesOfSlimFaasComeFirst(t *testing.T) {
+	older := map[string]string{"SlimFaas/ReplicasMin": "2", "SlimFaas/ReplicasAtStart": "3"}
+	newer := map[string]string{"SlimFaas/MinIdleReplicas": "2", "SlimFaas/MinActiveReplicas": "3"}
+	both := map[string]string{"SlimFaas/ReplicasMin": "0", "SlimFaas/ReplicasAtStart": "9", "SlimFaas/MinIdleReplicas": "2", "SlimFaas/MinActiveReplicas": "3"}
+	for _, keys := range []map[string]string{older, newer, both} {
+		spec, _, invalid := Parse(marked(systemSlimFaas, keys))
+		if spec.Min != 2 || spec.AtStart != 3 || spec.ScaleToZero || !spec.SlimFaas.KeepsAtStart || len(invalid) > 0 {
+			t.Errorf("%v: got %+v, invalid: %v", keys, spec, invalid)
 		}
 	}
 }
