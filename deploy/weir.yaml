@@ -5,30 +5,6 @@
 #   kubectl -n weir create secret generic weir-auth --from-literal=password="$(head -c 24 /dev/urandom | base64)"
 #   kubectl -n weir apply -f deploy/weir.yaml
 ---
-apiVersion: networking.k8s.io/v1
-kind: NetworkPolicy
-metadata:
-  name: weir
-  labels:
-    app.kubernetes.io/name: weir
-    app.kubernetes.io/instance: weir
-    app.kubernetes.io/version: "0.1.0"
-spec:
-  podSelector:
-    matchLabels:
-      app.kubernetes.io/name: weir
-      app.kubernetes.io/instance: weir
-  policyTypes: [Ingress]
-  ingress:
-    - ports: [{port: http}]
-    - ports: [{port: metrics}]
-      from:
-        - podSelector:
-            matchLabels:
-              app.kubernetes.io/name: weir
-              app.kubernetes.io/instance: weir
-        - podSelector: {}
----
 apiVersion: policy/v1
 kind: PodDisruptionBudget
 metadata:

@@ -66,9 +66,9 @@ func TestNetworkPolicyAdmitsNamedSources(t *testing.T) {
 	const all = "services.enabled=true,dashboard.service=true,"
 	const from, servicesFrom = "networkPolicy.from[0].podSelector.matchLabels.app=proxy", "networkPolicy.servicesFrom[0].podSelector.matchLabels.app=caller"
 	for values, want := range map[string]string{
-		"replicas=2":              "http:[] 8083:[] 10000:[]",
-		from:                      "http:[proxy] 8083:[proxy] 10000:[proxy]",
-		from + "," + servicesFrom: "http:[proxy] 8083:[proxy] 10000:[caller]",
+		from:                      "http:[proxy] 8083:[proxy] 10000:[proxy] metrics:[]",
+		from + "," + servicesFrom: "http:[proxy] 8083:[proxy] 10000:[caller] metrics:[]",
+		from + ",networkPolicy.metricsFrom[0].podSelector.matchLabels.app=prometheus": "http:[proxy] 8083:[proxy] 10000:[proxy] metrics:[ prometheus]",
 	} {
 		var policy struct {
 			Spec struct {
@@ -91,12 +91,41 @@ func TestNetworkPolicyAdmitsNamedSources(t *testing.T) {
 			for _, peer := range rule.From {
 				apps = append(apps, peer.Pods.Labels.App)
 			}
-			if port := rule.Ports[0].Port; port != "metrics" {
-				rules = append(rules, fmt.Sprintf("%s:%v", port, apps))
-			}
+			rules = append(rules, fmt.Sprintf("%s:%v", rule.Ports[0].Port, apps))
 		}
 		if got := strings.Join(rules, " "); got != want {
 			t.Errorf("%s: %s, want %s", values, got, want)
+		}
+	}
+}
+
+func TestNoNetworkPolicyWithoutClients(t *testing.T) {
+	const metricsFrom = "networkPolicy.metricsFrom[0].podSelector.matchLabels.app=prometheus"
+	for _, values := range []string{"services.enabled=true", metricsFrom} {
+		if strings.Contains(render(t, chartDir, values), "kind: NetworkPolicy") {
+			t.Errorf("%s: a policy opens a namespace that denies all", values)
+		}
+	}
+	if notes := renderNotes(t, metricsFrom); !strings.Contains(notes, "metricsFrom has no effect") {
+		t.Errorf("the notes are %s", notes)
+	}
+	out, err := tryHelm(t, "template", "weir", chartDir, "--kube-version", "1.35", "--set", "networkPolicy.servicesFrom[0].podSelector.matchLabels.app=caller")
+	if err == nil || !strings.Contains(out, "needs networkPolicy.from") {
+		t.Errorf("servicesFrom alone: %v, %.200q", err, out)
+	}
+}
+
+func TestLoadBalancerKeepsTheAddressesOfCallers(t *testing.T) {
+	for values, want := range map[string]string{
+		"service.type=LoadBalancer":                                       "Local",
+		"service.type=LoadBalancer,service.externalTrafficPolicy=Cluster": "Cluster",
+		"service.type=NodePort":                                           "",
+		"service.type=NodePort,service.externalTrafficPolicy=Local":       "Local",
+		"service.externalTrafficPolicy=Local":                             "", // Kubernetes would refuse it
+	} {
+		_, rest, _ := strings.Cut(render(t, chartDir, values), "externalTrafficPolicy: ")
+		if got, _, _ := strings.Cut(rest, "\n"); got != want {
+			t.Errorf("%s: %q, want %q", values, got, want)
 		}
 	}
 }

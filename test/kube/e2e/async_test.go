@@ -374,26 +374,6 @@ func TestEmbeddedStoreIsRestricted(t *testing.T) {
 			t.Errorf("process %d: %s", p.pid, violation)
 		}
 	}
-	var policy struct {
-		Spec struct {
-			PodSelector struct{ MatchLabels map[string]string }
-			PolicyTypes []string
-		}
-	}
-	if err := r.c.get("/apis/networking.k8s.io/v1/namespaces/"+r.namespace+"/networkpolicies/weir", &policy); err != nil {
-		t.Fatal(err)
-	}
-	pods, err := r.c.pods(r.namespace, "app.kubernetes.io/name=weir")
-	if err != nil {
-		t.Fatal(err)
-	}
-	for _, p := range pods {
-		for name, value := range policy.Spec.PodSelector.MatchLabels {
-			if p.Metadata.Labels[name] != value {
-				t.Errorf("the NetworkPolicy selects %s=%s, and %s has %q", name, value, p.Metadata.Name, p.Metadata.Labels[name])
-			}
-		}
-	}
 }
 
 // sharedAsyncRelease stores calls on its own volume, in a namespace where Pod

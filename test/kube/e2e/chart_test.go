@@ -149,7 +149,7 @@ func TestChartRenders(t *testing.T) {
 	}{
 		"the defaults": {nil, func(all []manifest) string {
 			d := find(all, "Deployment", "weir").container(t)
-			for _, kind := range []string{"Secret", "PodDisruptionBudget", "NetworkPolicy", "Service", "ServiceAccount"} {
+			for _, kind := range []string{"Secret", "PodDisruptionBudget", "Service", "ServiceAccount"} {
 				if find(all, kind, "") == nil {
 					return "no " + kind
 				}
@@ -255,6 +255,7 @@ func TestChartRenders(t *testing.T) {
 		"everything else": {[]string{"env.WEIR_LOG_FORMAT=json", "env.WEIR_HOLD_REQUESTS=7", "imagePullSecrets[0].name=pull", "priorityClassName=system-cluster-critical",
 			"nodeSelector.disk=ssd", "tolerations[0].operator=Exists", "podLabels.team=x", "podAnnotations.note=y", "service.type=NodePort",
 			"service.annotations.a=b", "serviceAccount.annotations.c=d", "networkPolicy.metricsFrom[0].namespaceSelector.matchLabels.name=monitoring",
+			"networkPolicy.from[0].podSelector.matchLabels.app=proxy",
 			"affinity.nodeAffinity.preferredDuringSchedulingIgnoredDuringExecution[0].weight=1",
 			"affinity.nodeAffinity.preferredDuringSchedulingIgnoredDuringExecution[0].preference.matchExpressions[0].key=k",
 			"affinity.nodeAffinity.preferredDuringSchedulingIgnoredDuringExecution[0].preference.matchExpressions[0].operator=Exists"}, func(all []manifest) string {
