@@ -69,7 +69,7 @@ func TestVisitorOfALocalWeirDoesNotLookLocal(t *testing.T) {
 	visitor, address := newVisitor(t)
 	p := newLocal(t, `functions:
   server: {fprocess: python3 app.py, environment: {mode: http}}
-  cgi: {fprocess: sh cgi.sh, environment: {cgi_response: true}}`, "WEIR_DATA_DIR=data")
+  cgi: {fprocess: sh cgi.sh, environment: {cgi_response: true}}`, "WEIR_DATA_DIR=data", "WEIR_CALLBACK_ALLOW=127.0.0.1")
 	writePeerServer(t, p, "127.0.0.1")
 	p.Write("cgi.sh", `printf 'Content-Type: text/plain\n\ncame from %s.' "$REMOTE_ADDR"`)
 	p.Launch().Ready()

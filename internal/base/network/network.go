@@ -10,6 +10,8 @@ var privateNets = []netip.Prefix{
 	netip.MustParsePrefix("198.18.0.0/15"), // RFC 2544: tests
 	netip.MustParsePrefix("fc00::/7"),      // RFC 4193
 	netip.MustParsePrefix("fec0::/10"),     // RFC 3879
+
+	netip.MustParsePrefix("34.118.224.0/20"), netip.MustParsePrefix("2600:2d00:0:4::/64"), // the Services of every GKE cluster
 }
 
 // IsPrivate reports whether an address belongs to a private network.

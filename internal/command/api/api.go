@@ -33,6 +33,8 @@ type Config struct {
 	Log    *slog.Logger
 	// Namespace is the namespace of names without one.
 	Namespace string
+	// Namespaces are the others that weir serves. "*" stands for all.
+	Namespaces []string
 	// Root is the name of the function that gets all paths without a route, or "".
 	Root string
 	// Conflict returns why this instance does not serve a namespace although it is configured

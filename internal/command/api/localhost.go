@@ -33,10 +33,8 @@ func (a *API) resolveSubdomain(ref function.Ref) function.Ref {
 	if a.cfg.Fleet.Get(ref) != nil || a.cfg.Fleet.Get(function.Ref{Name: ref.Namespace, Namespace: a.cfg.Namespace}) == nil {
 		return ref
 	}
-	for e := range a.cfg.Fleet.All() {
-		if e.Function().Namespace == ref.Namespace {
-			return ref
-		}
+	if a.hasFunctionsIn(ref.Namespace) {
+		return ref
 	}
 	return function.Ref{Name: ref.Namespace}
 }

@@ -130,6 +130,40 @@ func TestStrangersCallbackReachesNoPrivateFunction(t *testing.T) {
 	}
 }
 
+// The fixture's WEIR_CALLBACK_ALLOW has weir's host "weir", and not "closed".
+func TestStrangersCallbackReachesNoFunctionUnlessAllowed(t *testing.T) {
+	t.Parallel()
+	a := newTeamsFixture(t)
+	const next = "http://closed/async-function/theirs.theirs"
+	for _, url := range []string{next, "http://closed/function/echo", "http://closed/async-function/missing"} {
+		if text := a.expect("POST", "/async-function/echo", withCallback(url), 403); !strings.Contains(text, "WEIR_CALLBACK_ALLOW") {
+			t.Errorf("%s: got %q", url, text)
+		}
+	}
+	withKey := func(key string) func(*http.Request) {
+		return func(r *http.Request) { r.Header.Set("X-Api-Key", key) }
+	}
+	for _, insider := range []func(*http.Request){fromPrivateNetwork, withPassword, asOwner, withKey("their key")} {
+		if code := a.awaitEnd(a.submit(mineRef, "", withCallback(next), insider), withPassword).Callback.Code; code != 202 {
+			t.Errorf("an insider's callback: got %d", code)
+		}
+	}
+
+	t.Log("a later stage")
+	a.respondWithCallback(mineRef, next)
+	first := a.submit(mineRef, "", withCallback("http://weir/async-function/echo"))
+	if code := a.awaitEnd(a.awaitEnd(first, nil).Callback.Call, nil).Callback.Code; code != 403 {
+		t.Errorf("got %d", code)
+	}
+
+	t.Log("a made-up key for a function that comes later")
+	second := a.awaitEnd(a.submit(echoRef, "", withCallback("http://closed/async-function/hidden"), withKey("made up")), nil).Callback.Call
+	a.put(hiddenRef, true)
+	if call := a.awaitEnd(second, nil); call.State != storage.StateFailed {
+		t.Errorf("got %+v", call)
+	}
+}
+
 func TestStrangersCallbackWaitsInVainForAPrivateFunction(t *testing.T) {
 	t.Parallel()
 	a := newTeamsFixture(t)

@@ -196,6 +196,9 @@ func (a *API) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		}
 		return
 	}
+	if a.refuseMissingHost(w, r, target) {
+		return
+	}
 	var allow []string
 	for i := range routes {
 		t := &routes[i]

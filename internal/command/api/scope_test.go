@@ -74,7 +74,7 @@ func newTeamsFixture(t *testing.T) *teamsFixture {
 
 	var err error
 	a.queue, err = queue.New(queue.Config{Store: queuetest.NewMemory(queuetest.Config{}).Store(), Fleet: a.fleet, Log: slog.New(slog.DiscardHandler),
-		Callbacks: callback.Config{Own: []string{"weir"}, Namespace: "fn"}})
+		Callbacks: callback.Config{Own: []string{"weir", "closed"}, Allow: []string{"weir"}, Namespace: "fn"}})
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -124,7 +124,7 @@ func (w *Server) queueConfig(store storage.Store) queue.Config {
 		ResultTTL: s.AsyncResultTime, ResultSize: resultSize,
 		Callbacks: callback.Config{
 			Allow: splitList(s.CallbackAllow), DenyPrivate: s.CallbackDenyPrivate, Own: w.ownHosts(), Namespace: w.namespace,
-			Timeout: s.CallbackTimeout, MaxBody: callbackSize, Concurrency: s.CallbackConcurrency,
+			IsInCluster: w.network.isInCluster, Timeout: s.CallbackTimeout, MaxBody: callbackSize, Concurrency: s.CallbackConcurrency,
 		},
 	}
 	if w.cluster != nil { // on one machine, an Event is a line of the log, which has one for each dead letter already

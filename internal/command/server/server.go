@@ -9,6 +9,7 @@ import (
 	"log/slog"
 	"net"
 	"net/http"
+	"os"
 	"slices"
 	"sync"
 	"time"
@@ -62,6 +63,7 @@ type Server struct {
 	closers []func()
 
 	backend
+	network    *ownNetwork
 	memory     *memory.Budget
 	fleet      *fleet.Fleet
 	gateway    *gateway.Gateway
@@ -116,6 +118,7 @@ func New(s *Config, o Options) (_ *Server, err error) {
 	}
 	w.scraper, w.memory = scrape.New(), w.newMemoryBudget()
 	listenHost, _, _ := net.SplitHostPort(s.Listen) // ReadConfig has checked it
+	w.network = newOwnNetwork(listenAddresses(""), os.Getenv("KUBERNETES_SERVICE_HOST"))
 	gatewayConfig := gateway.Config{
 		Config: dispatch.Config{
 			Fleet: w.fleet, Provider: w.provider, Log: log, Share: w.instanceRank, Memory: w.memory,
@@ -123,10 +126,11 @@ func New(s *Config, o Options) (_ *Server, err error) {
 			Trigger: func(ref function.Ref) { w.autoscaler.Trigger(ref) }, // which is created later
 		},
 		AsyncMaxTime: s.AsyncMaxTime, CORSOrigins: splitList(s.CorsOrigins), MaxBody: s.MaxBody, ListenHost: listenHost,
-		AccessLevel: slog.LevelDebug, Tracer: traces.Tracer, Propagator: traces.Propagator,
+		IsOwnCaller: w.network.isOwnCaller, AccessLevel: slog.LevelDebug, Tracer: traces.Tracer, Propagator: traces.Propagator,
 	}
 	if w.cluster != nil {
 		gatewayConfig.SameVersionSince = w.cluster.SameVersionSince
+		w.network.podName = w.cluster.PodNameByIP
 	}
 	w.gateway, err = gateway.New(gatewayConfig)
 	if err != nil {
@@ -139,6 +143,7 @@ func New(s *Config, o Options) (_ *Server, err error) {
 		Explain: w.explainReplicas, AsyncCORS: s.corsOriginsSet, Root: o.RootFunction,
 	}
 	if w.cluster != nil {
+		apiConfig.Namespaces = splitList(s.Namespace)
 		apiConfig.Deployer = w.cluster
 		apiConfig.Conflict = w.cluster.WhyNotServed
 		w.cluster.CountRequestsWith(w.gateway.Dispatchers().RequestCount)

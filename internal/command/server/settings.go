@@ -67,8 +67,8 @@ type Config struct {
 	AsyncResultTime time.Duration `envconfig:"ASYNC_RESULT_TIME" min:"1s" desc:"How long weir keeps a call's result, if the store has room. The default is WEIR_ASYNC_MAX_AGE, and at least 1h."`
 	AsyncResultSize int64         `envconfig:"ASYNC_RESULT_SIZE" min:"0" max:"8Mi" desc:"The largest response body that weir stores as a result, or sends as a callback. The default is WEIR_ASYNC_MAX_BODY, but at least 1Mi, and at most 8Mi or 1/32 of weir's memory limit. A lower value does not apply to callbacks."`
 
-	CallbackAllow       string        `envconfig:"CALLBACK_ALLOW" desc:"Hosts and networks (CIDR), separated by commas, that may receive callbacks although weir would refuse them, such as loopback, or a private network for strangers."`
-	CallbackDenyPrivate bool          `envconfig:"CALLBACK_DENY_PRIVATE" default:"false" desc:"Refuse callbacks to private networks (10.0.0.0/8, 172.16.0.0/12, 192.168.0.0/16, 100.64.0.0/10, fc00::/7) for all callers, not only for strangers. Callbacks to weir's own functions still work."`
+	CallbackAllow       string        `envconfig:"CALLBACK_ALLOW" desc:"Hosts and networks (CIDR), separated by commas, that may receive callbacks although weir would refuse them, such as loopback, or a private network for strangers. A host of weir itself opens all functions without keys to the callbacks of strangers."`
+	CallbackDenyPrivate bool          `envconfig:"CALLBACK_DENY_PRIVATE" default:"false" desc:"Refuse callbacks to private networks (10.0.0.0/8, 172.16.0.0/12, 192.168.0.0/16, 100.64.0.0/10, fc00::/7) and to the cluster for all callers, not only for strangers. Callbacks to weir's own functions still work."`
 	CallbackTimeout     time.Duration `envconfig:"CALLBACK_TIMEOUT" min:"1ms" default:"30s" desc:"The timeout of one callback request."`
 	CallbackConcurrency int           `envconfig:"CALLBACK_CONCURRENCY" min:"1" max:"1024" default:"8" desc:"How many callbacks each instance of weir sends to one host at once. It sends fewer if they are large."`
 	CallbackAttempts    int           `envconfig:"CALLBACK_ATTEMPTS" min:"1" default:"10" desc:"How many times weir tries to deliver a callback."`

@@ -113,8 +113,8 @@ func (c *callbackSender) collectors() []prometheus.Collector {
 // that may be ErrCallbackNeedsKey or ErrCallbackIsPrivate. The host is resolved when the callback is sent.
 func (q *Queue) CheckCallback(url string, caller function.Caller) error {
 	to := q.callbacks.client.ReceiverOf(url)
-	if e := q.cfg.Fleet.Get(to.Ref); to.Own && e != nil {
-		return checkAccess(&e.Function().Spec.Access, caller, to.Path)
+	if to.Own {
+		return q.callbacks.checkReceiver(q.cfg.Fleet.Get(to.Ref), caller, to.Host(), to.Path)
 	}
 	return q.callbacks.client.CheckURL(url, caller)
 }

@@ -9,35 +9,49 @@ import (
 
 	"github.com/weir-run/weir/internal/base/contract"
 	"github.com/weir-run/weir/internal/base/function"
+	"github.com/weir-run/weir/internal/scale/fleet"
 	"github.com/weir-run/weir/internal/scale/queue/storage"
 )
 
 var (
 	// ErrCallbackNeedsKey means that a callback goes to a function with weir/keys, and the caller has none of them.
 	ErrCallbackNeedsKey = errors.New("the caller who asked for the callback has no key of this function (weir/keys)")
-	// ErrCallbackIsPrivate means that a stranger's callback goes to a private function or path.
-	ErrCallbackIsPrivate = errors.New("the callback goes to a private function or path: from a public address or through a proxy, that needs a key or weir's password")
+	// ErrCallbackIsPrivate means that a stranger's callback goes to one of weir's functions.
+	ErrCallbackIsPrivate = errors.New("the callback goes to a function, which is private: from a public address or through a proxy, that needs a key or weir's password. " +
+		"To let everybody use the functions' public paths, add the callback's host to WEIR_CALLBACK_ALLOW")
 )
 
-// checkAccess returns why a caller's callback may not become a call of a raw path and query, or nil.
-func checkAccess(access *function.Access, caller function.Caller, target string) error {
+// checkAccess returns why a caller's callback to a host of weir may not become a call of a raw path and query, or nil. A proxy
+// may publish only some functions, so all count as a private network.
+func (c *callbackSender) checkAccess(access *function.Access, caller function.Caller, host, target string) error {
+	isUnknown := caller.IsStranger() && !access.Knows(caller)
 	switch {
 	case !access.Admits(caller):
 		return ErrCallbackNeedsKey
-	case access.HidesPath(caller, target):
+	case isUnknown && !c.client.Allows(host), access.HidesPath(caller, target):
 		return ErrCallbackIsPrivate
 	}
 	return nil
 }
 
-// admitCallback checks the call that a callback becomes, or marks it for a check before it runs.
+// checkReceiver is checkAccess for a function that may not exist yet. Only a key that it will list can then help a stranger.
+func (c *callbackSender) checkReceiver(e *fleet.Entry, caller function.Caller, host, target string) error {
+	switch {
+	case e != nil:
+		return c.checkAccess(&e.Function().Spec.Access, caller, host, target)
+	case caller.HasCredentials():
+		return nil
+	}
+	return c.checkAccess(&function.Access{}, caller, host, target)
+}
+
+// admitCallback checks the call that a callback becomes. If its function is missing, it marks it for another check before it runs.
 func (c *callbackSender) admitCallback(m *storage.Message) error {
 	e := c.q.cfg.Fleet.Get(m.Function)
 	if e == nil {
 		m.Header.Set(storage.HeaderUnchecked, "true")
-		return nil
 	}
-	return checkAccess(&e.Function().Spec.Access, m.Caller(), m.Path)
+	return c.checkReceiver(e, m.Caller(), m.Host, m.Path)
 }
 
 // refuseUnchecked ends a call with storage.HeaderUnchecked if its caller may not use the function. The call becomes a dead
@@ -46,7 +60,7 @@ func (j *job) refuseUnchecked(access *function.Access) (r jobDecision, refused b
 	if j.m.Header[storage.HeaderUnchecked] == nil || j.m.Resent != (storage.ID{}) {
 		return r, false
 	}
-	err := checkAccess(access, j.m.Caller(), j.m.Path)
+	err := j.q.callbacks.checkAccess(access, j.m.Caller(), j.m.Host, j.m.Path)
 	if err == nil {
 		return r, false
 	}

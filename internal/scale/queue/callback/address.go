@@ -19,6 +19,8 @@ type addressGuard struct {
 	denyPrivate bool
 	hosts       map[string]bool // allowed by name, in lower case
 	nets        []netip.Prefix  // allowed even if refusedNets has them
+	// isInCluster is Config.IsInCluster.
+	isInCluster func(netip.Addr) bool
 	// local returns the addresses of this host.
 	local func() ([]net.Addr, error)
 }
@@ -101,6 +103,19 @@ func (g *addressGuard) check(addr netip.Addr, forStranger bool) error {
 	return nil
 }
 
+// checkAddressOf is check for an address to which a host has resolved. The name of a Service is private, whatever its address.
+func (g *addressGuard) checkAddressOf(host string, addr netip.Addr, forStranger bool) error {
+	if err := g.check(addr, forStranger); err != nil {
+		return err
+	}
+	host = canonicalHost(host)
+	isService := strings.HasSuffix(host, ".svc") || strings.HasSuffix(host, ".cluster.local")
+	if isService && !g.allows(addr.WithZone("").Unmap()) {
+		return g.checkPrivate(addr, forStranger)
+	}
+	return nil
+}
+
 func (g *addressGuard) allows(addr netip.Addr) bool {
 	for _, prefix := range g.nets {
 		if prefix.Contains(addr) {
@@ -116,11 +131,10 @@ func (g *addressGuard) checkDenylist(addr netip.Addr, forStranger bool) error {
 			return refusedError(addr.String(), r.why)
 		}
 	}
-	if g.denyPrivate && network.IsPrivate(addr) {
-		return refusedError(addr.String(), "is private (WEIR_CALLBACK_DENY_PRIVATE)")
-	}
-	if forStranger && network.IsPrivate(addr) { // the stranger reads the error, and must not learn the address of a name
-		return refusedError("the receiver", "is private, and the caller has come from a public address or through a proxy without a key")
+	if g.isPrivate(addr) {
+		if err := g.checkPrivate(addr, forStranger); err != nil {
+			return err
+		}
 	}
 	local, err := g.local()
 	if err != nil {
@@ -132,6 +146,24 @@ func (g *addressGuard) checkDenylist(addr netip.Addr, forStranger bool) error {
 				return refusedError(addr.String(), "is an address of this host")
 			}
 		}
+	}
+	return nil
+}
+
+func (g *addressGuard) isPrivate(addr netip.Addr) bool {
+	if network.IsPrivate(addr) {
+		return true
+	}
+	return g.isInCluster != nil && g.isInCluster(addr)
+}
+
+// checkPrivate returns nil if a callback may go to an address that counts as private.
+func (g *addressGuard) checkPrivate(addr netip.Addr, forStranger bool) error {
+	switch {
+	case forStranger: // the stranger reads the error, and must not learn the address of a name
+		return refusedError("the receiver", "is private, and the caller has come from a public address or through a proxy without a key")
+	case g.denyPrivate:
+		return refusedError(addr.String(), "is private (WEIR_CALLBACK_DENY_PRIVATE)")
 	}
 	return nil
 }

@@ -54,6 +54,7 @@ func NewClient(cfg Config, functions *fleet.Fleet) (*Client, error) {
 		return nil, err
 	}
 	guard.denyPrivate = cfg.DenyPrivate
+	guard.isInCluster = cfg.IsInCluster
 	own, err := parseOwnHosts(cfg.Own)
 	if err != nil {
 		return nil, err
@@ -97,7 +98,7 @@ func (c *Client) dial(ctx context.Context, network, address string, forStranger 
 	d.ControlContext = func(_ context.Context, _, address string, _ syscall.RawConn) error {
 		addr, err := netip.ParseAddrPort(address)
 		if err == nil {
-			err = c.guard.check(addr.Addr(), forStranger)
+			err = c.guard.checkAddressOf(host, addr.Addr(), forStranger)
 		}
 		if errors.Is(err, ErrRefused) {
 			refused.Store(&err)

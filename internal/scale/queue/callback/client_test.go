@@ -5,6 +5,7 @@ import (
 	"io"
 	"net/http"
 	"net/http/httptest"
+	"net/netip"
 	"testing"
 	"time"
 
@@ -77,6 +78,32 @@ func TestPrivateAddressIsRefusedOnlyForStrangers(t *testing.T) {
 	m.SetCaller(function.Caller{function.CallerIsStranger})
 	if _, _, err := c.Post(t.Context(), c.ReceiverOf("http://10.1.2.3/"), m); !errors.Is(err, ErrRefused) {
 		t.Errorf("a stored callback: got %v, want ErrRefused", err)
+	}
+}
+
+func TestClusterWithPublicAddressesIsPrivate(t *testing.T) {
+	pods := netip.MustParsePrefix("2001:db8:1::/56")
+	for _, denyPrivate := range []bool{false, true} {
+		c := newTestClient(t, Config{IsInCluster: pods.Contains, DenyPrivate: denyPrivate, Allow: []string{"203.0.113.7"}})
+		for _, row := range []struct {
+			host, addr string
+			isForAll   bool
+		}{
+			{"gke.example", "34.118.224.20", false},
+			{"gke.example", "2600:2d00:0:4::20", false},
+			{"pod.example", "2001:db8:1:2::3", false},
+			{"billing.shop.svc", "203.0.113.9", false},
+			{"Billing.shop.svc.cluster.local.", "203.0.113.9", false},
+			{"allowed.shop.svc", "203.0.113.7", true},
+			{"hook.svc.example", "203.0.113.9", true},
+		} {
+			addr := netip.MustParseAddr(row.addr)
+			forInsider, forStranger := c.guard.checkAddressOf(row.host, addr, false), c.guard.checkAddressOf(row.host, addr, true)
+			isForInsiders := row.isForAll || !denyPrivate
+			if (forInsider == nil) != isForInsiders || (forStranger == nil) != row.isForAll {
+				t.Errorf("%+v with DenyPrivate %v: got %v, and for a stranger %v", row, denyPrivate, forInsider, forStranger)
+			}
+		}
 	}
 }
 

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"crypto/x509"
 	"net"
+	"net/netip"
 	"time"
 
 	"github.com/weir-run/weir/internal/base/function"
@@ -23,8 +24,10 @@ type Config struct {
 	Allow []string
 	// DenyPrivate refuses private networks for all callers.
 	DenyPrivate bool
+	// IsInCluster reports whether a public address belongs to weir's cluster, and so counts as private. May be nil.
+	IsInCluster func(netip.Addr) bool
 	// Own has the names of weir itself, as HOST or HOST:PORT. A callback to one of them becomes a
-	// call of the function in its path.
+	// call of the function in its path. For a stranger, the host must also be in Allow.
 	Own []string
 	// Namespace is the default namespace of functions in such paths.
 	Namespace string

@@ -80,6 +80,18 @@ func (c *Client) CheckURL(text string, caller function.Caller) error {
 	return nil
 }
 
+// Allows reports whether Config.Allow has the host of a URL, which may have a port, by its name or as an address.
+func (c *Client) Allows(host string) bool {
+	host = canonicalHost((&url.URL{Host: host}).Hostname())
+	if addr, err := netip.ParseAddr(host); err == nil {
+		return c.guard.allows(addr)
+	}
+	return c.guard.allowsHost(host)
+}
+
+// Host returns the host of the URL, with its port if it has one.
+func (r *Receiver) Host() string { return r.url.Host }
+
 func parseURL(text string) (*url.URL, error) {
 	if len(text) > maxURLLength {
 		return nil, fmt.Errorf("the URL is %d bytes long, expected at most %d", len(text), maxURLLength)
