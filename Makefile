@@ -371,7 +371,7 @@ sim: ## Simulate the autoscaler and update bench/simulations.md; TRACES=DIR also
 ##@ Generated files
 
 docs: ## Write the generated tables and the command reference anew
-	$(GO) test ./watchdog ./internal/command/server ./internal/command/cli -run TestDocs -update
+	CGO_ENABLED=0 $(GO) test -trimpath -vet=off ./watchdog ./internal/command/server ./internal/command/cli -run TestDocs -update
 
 deploy: ## Write deploy/weir.yaml from the chart (HELM)
 	HELM=$(HELM) deploy/make.sh
