@@ -53,6 +53,8 @@ type Config struct {
 	replica       bool   `ignored:"true"`
 	refuseServers bool   `ignored:"true"`
 	serverPort    string `ignored:"true"`
+	// urlNamesPort is contract.EnvURLNamesPort.
+	urlNamesPort bool `ignored:"true"`
 	// startedByWeirRun is contract.EnvStartedByWeirRun.
 	startedByWeirRun bool `ignored:"true"`
 	// logMark is contract.EnvLogMark.

@@ -51,31 +51,12 @@ func (w *Watchdog) onEvent(event handler.Event) {
 	case handler.PortAmbiguous:
 		w.onPortAmbiguous(e)
 	case handler.LoopbackUsed:
-		w.warnOfLoopback(fmt.Sprintf("no other address of this machine reaches it at %s", e.Address), "let it listen on 127.0.0.1 or 0.0.0.0")
+		w.warnOfLoopback("this machine has no other address", "connect it to a network")
+	case handler.NoOutsideRoute:
+		parent.Send(contract.Event{Kind: contract.EventNoOutsideRoute, Text: e.Err.Error()})
+		w.log.errorf("error: requests from the network get 502: %v", e.Err)
 	case handler.StartSlow:
-		elsewhere := strings.Join(e.Elsewhere, " or ")
-		parent.Send(contract.Event{Kind: contract.EventSlowStart, Seconds: int(e.After.Seconds()), Unusable: e.Unusable, Elsewhere: elsewhere})
-		where := ""
-		if elsewhere != "" && w.cfg.wrappedServerPort() != 0 {
-			where = wrapPortAdvice(e.Elsewhere)
-		} else if elsewhere != "" {
-			where = "; the handler listens elsewhere, so set upstream_url=" + elsewhere
-		} else if e.Sockets != nil {
-			where = "; if the handler serves HTTP on its Unix socket, set upstream_url=" + strings.Join(e.Sockets, " or ")
-		} else if w.interactive && e.Unusable == "" {
-			return // the command may be a shell, whose user needs no advice about ports
-		} else if len(w.cfg.Command) > 0 {
-			where = "; the handler does not listen anywhere yet"
-		}
-		reason := fmt.Sprintf("found no TCP port of the handler%s. %s", where, w.portConflictHint())
-		if port := w.cfg.wrappedServerPort(); port != 0 {
-			reason = fmt.Sprintf("%v (-wrap %d)%s", e.Err, port, where)
-		} else if w.cfg.UpstreamURL != "" {
-			reason = fmt.Sprintf("%v (upstream_url=%s)%s", e.Err, w.cfg.UpstreamURL, where)
-		} else if e.Unusable != "" {
-			reason = fmt.Sprintf("the handler listens only on %s; to use one of these, set upstream_url=http://HOST:PORT. %s", e.Unusable, w.portConflictHint())
-		}
-		w.log.warnf("not ready after %s: %s", e.After, reason)
+		w.onSlowStart(e)
 	case handler.NoPortChosen:
 		w.log.errorf("the handler has exited before it served a port; see its output for the cause. Only if that is a port: %s", w.portConflictHint())
 	case handler.HandlerKilled:
@@ -113,6 +94,37 @@ func (w *Watchdog) onEvent(event handler.Event) {
 	case handler.BusyEvent:
 		w.onHandlerBusy(e)
 	}
+}
+
+func (w *Watchdog) onSlowStart(e handler.StartSlow) {
+	if e.Loading {
+		parent.Send(contract.Event{Kind: contract.EventLoading, Seconds: int(e.After.Seconds())})
+		w.log.warnf("not ready after %s: %v, so it is probably still loading", e.After, e.Err)
+		return
+	}
+	elsewhere := strings.Join(e.Elsewhere, " or ")
+	parent.Send(contract.Event{Kind: contract.EventSlowStart, Seconds: int(e.After.Seconds()), Unusable: e.Unusable, Elsewhere: elsewhere})
+	where := ""
+	if elsewhere != "" && w.cfg.wrappedServerPort() != 0 {
+		where = wrapPortAdvice(e.Elsewhere)
+	} else if elsewhere != "" {
+		where = "; the handler listens elsewhere, so set upstream_url=" + elsewhere
+	} else if e.Sockets != nil {
+		where = "; if the handler serves HTTP on its Unix socket, set upstream_url=" + strings.Join(e.Sockets, " or ")
+	} else if w.interactive && e.Unusable == "" {
+		return // the command may be a shell, whose user needs no advice about ports
+	} else if len(w.cfg.Command) > 0 {
+		where = "; the handler does not listen anywhere yet"
+	}
+	reason := fmt.Sprintf("found no TCP port of the handler%s. %s", where, w.portConflictHint())
+	if port := w.cfg.wrappedServerPort(); port != 0 {
+		reason = fmt.Sprintf("%v (-wrap %d)%s", e.Err, port, where)
+	} else if w.cfg.UpstreamURL != "" {
+		reason = fmt.Sprintf("%v (upstream_url=%s)%s", e.Err, w.cfg.UpstreamURL, where)
+	} else if e.Unusable != "" {
+		reason = fmt.Sprintf("the handler listens only on %s; to use one of these, set upstream_url=http://HOST:PORT. %s", e.Unusable, w.portConflictHint())
+	}
+	w.log.warnf("not ready after %s: %s", e.After, reason)
 }
 
 func (w *Watchdog) onPortAmbiguous(a handler.PortAmbiguous) {
@@ -192,6 +204,7 @@ func (w *Watchdog) onStateChange(c handler.StateChange) {
 		if w.cfg.UpstreamURL != "" {
 			parent.Send(contract.Event{Kind: contract.EventServing})
 		}
+		parent.Send(contract.Event{Kind: contract.EventStarted})
 		if w.cfg.ReadyPath == "" {
 			w.lock.setReady()
 		}

@@ -34,7 +34,7 @@ type envSettings struct {
 	// finds the best limit up to 64, and 'auto' up to 1000.
 	InflightLimit maxInflightSetting `envconfig:"max_inflight" default:"0"`
 	// With 'true', all callers reach the server from loopback, so that it takes them for localhost. With 'false', none does,
-	// and they go to the container's own address if the server listens there. It has no effect with 'upstream_url'.
+	// and they go to the container's own address if the server listens there. It has no effect with an image's 'upstream_url'.
 	UpstreamLoopback bool `envconfig:"upstream_loopback" derived:"only callers on loopback do" modes:"http"`
 	Config
 }
@@ -184,6 +184,7 @@ func loadConfig(command, environ []string, env map[string]string, defaultMode Mo
 	cfg := v.config(used, defaultMode)
 	cfg.fromArguments = len(command) > 0
 	cfg.replica, cfg.serverPort = env[contract.EnvReplica] != "", env[contract.EnvServerPort]
+	cfg.urlNamesPort = env[contract.EnvURLNamesPort] != ""
 	cfg.parentIdleTime, _ = time.ParseDuration(env[contract.EnvIdleTime])
 	cfg.startedByWeirRun = env[contract.EnvStartedByWeirRun] != ""
 	cfg.logMark = env[contract.EnvLogMark]

@@ -96,7 +96,7 @@ func (w *Watchdog) httpRunner() (_ call.Runner, err error) {
 	p.Follower = &call.AbandonedTracker{Timeout: cmp.Or(w.timeouts.Exec, c.WriteTimeout), KeepsSlot: c.MaxInflight > 0, Warnf: w.log.warnf}
 	only, _ := strconv.ParseUint(c.serverPort, 10, 16)
 	cfg := handler.Config{
-		Command: c.Command, Environ: c.Environ, FindPort: c.UpstreamURL == "", OnlyPort: uint16(only), NamedPort: c.wrappedServerPort(), OwnsProcess: w.OwnsProcess,
+		Command: c.Command, Environ: c.Environ, FindPort: c.UpstreamURL == "", OnlyPort: uint16(only), Named: c.namedAddress(), OwnsProcess: w.OwnsProcess,
 		IdleTimeout: c.HandlerIdleTimeout, WakeTimeout: cmp.Or(w.timeouts.Exec, w.timeouts.Silence.Value), IdleGrace: c.idleKillGrace(), Abort: w.kill, HibernateTimeout: c.HibernateTimeout,
 		BusyWithin: cmp.Or(c.HandlerIdleTimeout, c.parentIdleTime), MeasureWork: c.AwakeWhileBusy, OnDemand: c.HandlerIdleTimeout > 0 || c.replica,
 		MaxRequests: c.HandlerMaxRequests, JobTimeout: w.timeouts.HandlerTimeout(),

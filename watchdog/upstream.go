@@ -105,9 +105,27 @@ func (w *Watchdog) warnOfLoopback(cause, remedy string) {
 	w.log.warnf("warning: the handler sees every caller as localhost, because %s; to change that, %s", cause, remedy)
 }
 
-// warnOfLoopbackURL is for an upstream_url, which is always used as it is.
+// namedAddress returns the address of upstream_url if that only names the port of the command's server, and otherwise zero.
+func (c *Config) namedAddress() netip.AddrPort {
+	namesPort := c.wrappedServerPort() != 0 || c.urlNamesPort && len(c.Command) > 0
+	u, err := url.Parse(c.UpstreamURL)
+	if !namesPort || err != nil || u.Scheme != "http" {
+		return netip.AddrPort{}
+	}
+	host := strings.ToLower(u.Hostname())
+	if host == "localhost" || host == "0.0.0.0" || host == "::" {
+		host = "127.0.0.1"
+	}
+	address, err := netip.ParseAddrPort(net.JoinHostPort(host, cmp.Or(u.Port(), "80")))
+	if err != nil || !address.Addr().IsLoopback() {
+		return netip.AddrPort{}
+	}
+	return address
+}
+
+// warnOfLoopbackURL is for an upstream_url that is used as it is.
 func (w *Watchdog) warnOfLoopbackURL() {
-	if u, err := url.Parse(w.cfg.UpstreamURL); err == nil && w.cfg.AvoidLoopback && w.cfg.wrappedServerPort() == 0 && (isLoopback(u.Hostname()) || u.Scheme == "unix") {
+	if u, err := url.Parse(w.cfg.UpstreamURL); err == nil && w.cfg.AvoidLoopback && !w.cfg.namedAddress().IsValid() && (isLoopback(u.Hostname()) || u.Scheme == "unix") {
 		w.warnOfLoopback("upstream_loopback=false has no effect with upstream_url", "use -wrap PORT instead")
 	}
 }

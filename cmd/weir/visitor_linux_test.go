@@ -69,6 +69,7 @@ func TestVisitorOfALocalWeirDoesNotLookLocal(t *testing.T) {
 	visitor, address := newVisitor(t)
 	p := newLocal(t, `functions:
   server: {fprocess: python3 app.py, environment: {mode: http}}
+  named: {fprocess: python3 app.py, environment: {mode: http, upstream_url: "http://localhost:$PORT"}}
   cgi: {fprocess: sh cgi.sh, environment: {cgi_response: true}}`, "WEIR_DATA_DIR=data", "WEIR_CALLBACK_ALLOW=127.0.0.1")
 	writePeerServer(t, p, "127.0.0.1")
 	p.Write("cgi.sh", `printf 'Content-Type: text/plain\n\ncame from %s.' "$REMOTE_ADDR"`)
@@ -87,7 +88,7 @@ func TestVisitorOfALocalWeirDoesNotLookLocal(t *testing.T) {
 	for i, forged := range []http.Header{
 		{}, {"X-Weir-Visitor": {"127.0.0.1"}}, {"Connection": {"X-Weir-Visitor"}}, {"X-Forwarded-For": {"127.0.0.1"}},
 	} {
-		for _, name := range []string{"server", "cgi"} {
+		for _, name := range []string{"server", "named", "cgi"} {
 			if text := visit("/function/"+name, forged); !strings.HasSuffix(text, "came from "+address+".") {
 				t.Errorf("%s with %v: %q", name, forged, text)
 			}

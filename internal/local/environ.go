@@ -68,6 +68,9 @@ func (c *Config) replicaEnviron(d *functionDefinition, ports ports, dir, secrets
 	if port := c.Command.serverPort(); port != 0 {
 		env[contract.EnvServerPort] = strconv.Itoa(port)
 	}
+	if d.source.Lang == "" { // a template's server works as in its image
+		env[contract.EnvURLNamesPort] = "true"
+	}
 	env["TMPDIR"], env[contract.EnvReplica], env[contract.EnvIdleTime] = dir, "true", d.spec.ZeroAfter.String()
 	env[contract.EnvLogMark] = watchdogLineMark
 	return sortedEnv(env)

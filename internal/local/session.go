@@ -40,7 +40,7 @@ type watchdogSession struct {
 	serverPort   int      // where the server gets its requests, once it listens on a TCP port of this machine
 	exposure     string   // why stopIfExposed has stopped the process
 	listens      bool     // fwatchdog has found the server
-	starting     bool     // between EventStarting and EventServing
+	starting     bool     // between EventStarting and EventStarted
 	missing      string   // of the last EventProgramMissing, until EventProgramFound or until the replica is ready again
 	rivalPorts   string   // of the last EventPortAmbiguous, until EventServing
 	slowToListen bool     // the status has said that it does not listen
@@ -108,6 +108,14 @@ func (s *watchdogSession) handleEvent(e contract.Event) {
 		s.unusable, s.elsewhere = e.Unusable, e.Elsewhere
 		s.slowToListen = true
 		p.setStartProblem(s.r, startProblem{reason: reasonNotListening, text: s.notListeningText(waited)}, false)
+	case e.Kind == contract.EventLoading:
+		s.listens = true
+		text := fmt.Sprintf("the server listens, but has accepted no connection after %s, so it is probably still loading", waited)
+		p.setStartProblem(s.r, startProblem{reason: reasonNotReady, text: text}, false)
+	case e.Kind == contract.EventStarted:
+		s.starting = false
+	case e.Kind == contract.EventNoOutsideRoute:
+		p.Event(s.r.def.ref, function.Event{Warning: true, Reason: "NoOutsideRoute", Message: fmt.Sprintf("%s: requests from the network get 502: %.400s", s.r.name, e.Text)})
 	case e.Kind == contract.EventServing && command != nil && e.Port != 0 && slices.Contains(command.OwnPorts, e.Port):
 		// Some systems allow that for another address. fwatchdog would forward requests to weir.
 		s.listens = false
@@ -115,7 +123,6 @@ func (s *watchdogSession) handleEvent(e contract.Event) {
 		_ = s.process.Kill()
 	case e.Kind == contract.EventServing:
 		s.listens = true
-		s.starting = false
 		s.serverPort = cmp.Or(e.Port, s.r.def.upstreamPort, s.handlerPort)
 		s.stopIfExposed()
 		s.rivalPorts = ""
@@ -190,7 +197,7 @@ type startProblem struct {
 
 const (
 	reasonNotListening = "NotListening"
-	reasonNotReady     = "NotReady" // it listens, but its ready_path fails
+	reasonNotReady     = "NotReady" // it listens, but still loads, or its ready_path fails
 )
 
 // setStartProblem records a problem. With fail, requests no longer wait for the replica, and only another failure replaces it.

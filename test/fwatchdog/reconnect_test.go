@@ -29,3 +29,18 @@ func TestRejectionKeepsHTTP2Connection(t *testing.T) {
 		t.Errorf("the client had to connect %d more times", n)
 	}
 }
+
+func TestRequestThatHasWaitedEndsItsConnection(t *testing.T) {
+	t.Parallel()
+	w := startHTTP(t, "max_inflight=1", "max_queue=1")
+	if w.send(rawHead("GET", "/", "alone")).response().Close {
+		t.Error("a request that has not waited ends its connection")
+	}
+	release := w.hold("first")
+	waiting := w.send(rawHead("GET", "/", "second"))
+	w.waitMetric("watchdog_queue_depth", 1)
+	release()
+	if r := waiting.response(); r.StatusCode != 200 || !r.Close {
+		t.Errorf("got %d, and the connection ends: %t", r.StatusCode, r.Close)
+	}
+}

@@ -78,7 +78,7 @@ const (
 	HeaderCallbackURL = "X-Callback-Url"
 	// HeaderForwardedFor lists the addresses of the client and of proxies.
 	HeaderForwardedFor = "X-Forwarded-For"
-	// HeaderLocalProxy is the address of a proxy on weir's machine, which weir has left out of HeaderForwardedFor.
+	// HeaderLocalProxy is the address of a proxy on weir's machine, or before a function's Service, which weir has left out of HeaderForwardedFor.
 	HeaderLocalProxy = "X-Weir-Local-Proxy"
 	// HeaderPeerAddress is the address from which the watchdog received a request that already named a client.
 	HeaderPeerAddress = "X-Watchdog-Peer"

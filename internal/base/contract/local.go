@@ -7,6 +7,8 @@ const (
 	HandlerEnvPrefix = "WEIR_HANDLER_"
 	// EnvServerPort is the only port that fwatchdog looks for. The handler gets it in PORT.
 	EnvServerPort = "WEIR_SERVER_PORT"
+	// EnvURLNamesPort makes an upstream_url on loopback only name the handler's port, as -wrap does.
+	EnvURLNamesPort = "WEIR_URL_NAMES_PORT"
 	// EnvReplica is always set. If the user has chosen no mode, a request then fails if its process is an HTTP server.
 	//
 	// The TMPDIR of each replica is a directory of its own, and they have one parent. Each fwatchdog holds a shared flock
@@ -59,6 +61,12 @@ const (
 	// EventServing means that the handler listens, and precedes its first request. Port is the one that fwatchdog
 	// has chosen, and 0 with upstream_url or before EventPortAmbiguous. It follows each new choice, and may be repeated without one.
 	EventServing = "serving"
+	// EventLoading replaces EventSlowStart if the handler's port is open, but it has accepted no connection.
+	EventLoading = "loading"
+	// EventStarted means that the handler has accepted a connection.
+	EventStarted = "started"
+	// EventNoOutsideRoute means that callers from the network get an error, which is in Text, because they would look local.
+	EventNoOutsideRoute = "noOutsideRoute"
 	// EventPortAmbiguous means that fwatchdog refuses requests until the next EventServing, because each of the addresses
 	// in Text may be the application's.
 	EventPortAmbiguous = "portAmbiguous"

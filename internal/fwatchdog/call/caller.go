@@ -16,7 +16,7 @@ import (
 func (c *Call) addCallerAddress() {
 	h := c.Request.Header
 	name := contract.HeaderForwardedFor
-	if hasValue(h[name]) || hasValue(h["Forwarded"]) || hasValue(h["X-Real-Ip"]) {
+	if contract.NamesClient(h) {
 		name = contract.HeaderPeerAddress
 	} else {
 		delete(h, contract.HeaderPeerAddress)
@@ -36,8 +36,6 @@ func (c *Call) takeVisitorAddress() {
 		delete(c.Request.Header, contract.HeaderVisitor)
 	}
 }
-
-func hasValue(values []string) bool { return len(values) > 1 || len(values) == 1 && values[0] != "" }
 
 // withoutToken returns the items of comma-separated lists, except for token.
 func withoutToken(lists []string, token string) []string {

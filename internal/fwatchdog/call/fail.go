@@ -101,7 +101,8 @@ func errorResponse(err error, classic bool) (status int, body string) {
 		return http.StatusInternalServerError, exit.Text
 	case errors.Is(err, syscall.E2BIG): // headers become environment variables of the process
 		return http.StatusRequestHeaderFieldsTooLarge, err.Error() + "\n"
-	case errors.Is(err, proxy.ErrUnreachable), errors.Is(err, proxy.ErrBadResponse), errors.Is(err, fork.ErrResponseTooLarge), errors.Is(err, fork.ErrBadCGIHeader):
+	case errors.Is(err, proxy.ErrUnreachable), errors.Is(err, proxy.ErrNoOutsideRoute), errors.Is(err, proxy.ErrBadResponse),
+		errors.Is(err, fork.ErrResponseTooLarge), errors.Is(err, fork.ErrBadCGIHeader):
 		return http.StatusBadGateway, err.Error() + "\n"
 	case isAdmissionDenied(err):
 		return http.StatusServiceUnavailable, err.Error() + "\n"

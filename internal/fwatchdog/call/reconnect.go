@@ -1,6 +1,7 @@
 package call
 
 import (
+	"slices"
 	"sync"
 	"time"
 
@@ -14,8 +15,8 @@ const (
 	connCloseInterval = 20 * time.Millisecond
 )
 
-// askClientToReconnect makes the rejection of a request end its HTTP/1 connection. A Service balances connections, so the
-// client would otherwise stay with this pod while others are idle.
+// askClientToReconnect ends the HTTP/1 connection of a request that is rejected, or has waited for a slot. A Service balances
+// connections, so the client would otherwise stay with this pod while others are idle.
 func (c *Call) askClientToReconnect() {
 	r := c.Request
 	if r.ProtoMajor != 1 {
@@ -24,7 +25,7 @@ func (c *Call) askClientToReconnect() {
 	if r.Header[contract.HeaderStartTime] != nil || c.fromMonitor {
 		return // gateways and probes choose the pod themselves
 	}
-	if r.Close || c.chain.Draining() {
+	if r.Close || c.chain.Draining() || slices.Equal(c.Header()["Connection"], connectionClose) {
 		return // the connection ends anyway
 	}
 	if c.chain.closes.allow(time.Now()) {

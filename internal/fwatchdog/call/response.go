@@ -10,6 +10,7 @@ import (
 	"slices"
 
 	"github.com/weir-run/weir/internal/base/contract"
+	"github.com/weir-run/weir/internal/fwatchdog/admission"
 	"github.com/weir-run/weir/internal/http/stream"
 )
 
@@ -49,6 +50,9 @@ func (c *Call) WriteHeader(status int) {
 	}
 	if c.chain.Draining() && status != http.StatusSwitchingProtocols {
 		h["Connection"] = connectionClose
+	}
+	if c.Ticket.Waits.For(admission.CauseSlot) > 0 && status != http.StatusSwitchingProtocols {
+		c.askClientToReconnect()
 	}
 	if status >= http.StatusInternalServerError && c.Ticket.AsyncTime > 0 && c.chain.AsyncCalls.interrupted.Load() {
 		h.Set(contract.HeaderInterrupted, contract.RejectDraining)

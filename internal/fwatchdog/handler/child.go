@@ -15,6 +15,7 @@ import (
 	"github.com/weir-run/weir/internal/host/portlock"
 	"github.com/weir-run/weir/internal/host/process"
 	"github.com/weir-run/weir/internal/host/proctable"
+	"github.com/weir-run/weir/internal/host/sockdiag"
 )
 
 const (
@@ -41,20 +42,20 @@ const (
 type launchedProcess struct {
 	*process.Child
 	finder         *portFinder                // nil without Config.FindPort
-	scanner        *proctable.ListenerScanner // nil without Config.NamedPort
+	scanner        *proctable.ListenerScanner // nil without Config.Named
 	output         sync.WaitGroup
 	stopForwarding func() // of signals
 }
 
 // probeInterval returns the pause after an attempt. A search for ports costs more than a refused connection, so it is rarer.
 func (s *Supervisor) probeInterval(sinceStart time.Duration) time.Duration {
-	if s.cfg.FindPort || s.cfg.NamedPort != 0 {
+	if s.cfg.choosesAddress() {
 		return sinceStart + minProbeInterval
 	}
 	return max(minProbeInterval, sinceStart/probeDelayDivisor)
 }
 
-// start starts the command, if there is one, and waits until the handler accepts connections.
+// start starts the command, if there is one, and waits until the handler has accepted a connection.
 func (s *Supervisor) start(ctx context.Context, maxInterval time.Duration) error {
 	if len(s.cfg.Command) > 0 && s.launch == nil {
 		if err := s.neighbors.reserveAddress(ctx); err != nil {
@@ -64,6 +65,8 @@ func (s *Supervisor) start(ctx context.Context, maxInterval time.Duration) error
 			return err
 		}
 	}
+	accept := acceptCheck{proxy: s.cfg.Proxy, confirmListener: s.neighbors.confirmOwnListener, isAccepted: sockdiag.IsAccepted}
+	defer accept.close()
 	begin, nextDelay := time.Now(), slowStartThreshold
 	for {
 		late := time.Since(begin) >= nextDelay
@@ -73,22 +76,27 @@ func (s *Supervisor) start(ctx context.Context, maxInterval time.Duration) error
 		}
 		err := errNoPortChosen
 		if s.findPort(ctx) {
-			if err = s.probeOwnListener(ctx); err == nil && s.cfg.NamedPort != 0 {
+			if err = accept.await(ctx); err == nil && s.cfg.Named.IsValid() {
 				s.settleNamedPortAddress()
 			}
 			if err == nil || errors.Is(err, portlock.ErrTaken) {
 				return err
 			}
 		}
+		loading := err == errLoading
 		if late && ctx.Err() == nil {
-			s.reportSlowStart(StartSlow{After: nextDelay, Err: err}, urls)
+			s.reportSlowStart(StartSlow{After: nextDelay, Err: err, Loading: loading}, urls)
 			nextDelay *= 2
 		}
-		if err := wait.Sleep(ctx, min(s.probeInterval(time.Since(begin)), maxInterval)); err != nil {
+		pause := min(s.probeInterval(time.Since(begin)), maxInterval)
+		if loading {
+			pause = 0 // the check has waited
+		}
+		if err := wait.Sleep(ctx, pause); err != nil {
 			return err
 		}
 		if err := s.earlyExitError(); err != nil {
-			if (s.cfg.FindPort || s.cfg.NamedPort != 0) && s.launch.Status().ExitCode() != 0 {
+			if s.cfg.choosesAddress() && !accept.hasConnected && s.launch.Status().ExitCode() != 0 {
 				s.cfg.OnEvent(NoPortChosen{})
 			}
 			return err
@@ -100,7 +108,7 @@ var errNoPortChosen = errors.New("no port has been chosen")
 
 // findPort reports whether the handler's address is known.
 func (s *Supervisor) findPort(ctx context.Context) (known bool) {
-	if s.cfg.NamedPort != 0 {
+	if s.cfg.Named.IsValid() {
 		address, _ := s.namedPortAddress()
 		s.cfg.Proxy.SetAddress(address.String())
 	}
@@ -108,6 +116,10 @@ func (s *Supervisor) findPort(ctx context.Context) (known bool) {
 }
 
 func (s *Supervisor) reportSlowStart(d StartSlow, urls []string) {
+	if d.Loading {
+		s.cfg.OnEvent(d)
+		return
+	}
 	if s.cfg.FindPort {
 		d.Unusable = s.launch.finder.describePorts(0)
 	}
@@ -129,7 +141,7 @@ func (s *Supervisor) startProcess() (err error) {
 		if err != nil {
 			return err
 		}
-	} else if s.cfg.NamedPort != 0 {
+	} else if s.cfg.Named.IsValid() {
 		l.scanner = proctable.NewListenerScanner(0)
 	}
 	s.cfg.OnEvent(event)
@@ -255,7 +267,7 @@ func (s *Supervisor) serve(ctx context.Context) error {
 			watch.again <- struct{}{}
 		case <-child:
 			if s.pid.Swap(0) != 0 { // otherwise the exit is known from before a hibernation
-				if s.earlyExitError() != nil || s.cfg.Proxy.Probe(ctx) != nil {
+				if s.earlyExitError() != nil || s.cfg.Proxy.CheckListening(ctx) != nil {
 					return s.exitError()
 				}
 				s.cfg.Logf("the handler exited with code 0, but a process that it started accepts connections: continuing with that process")

@@ -135,11 +135,3 @@ func (n *replicaIsolation) release() {
 		n.claim.Release()
 	}
 }
-
-// probeOwnListener returns nil if the handler itself accepts connections.
-func (s *Supervisor) probeOwnListener(ctx context.Context) error {
-	if err := s.neighbors.confirmOwnListener(ctx); err != nil {
-		return err
-	}
-	return s.cfg.Proxy.Probe(ctx)
-}

@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"github.com/weir-run/weir/internal/host/proctable"
+	"github.com/weir-run/weir/internal/http/proxy"
 	"github.com/weir-run/weir/internal/http/socket"
 )
 
@@ -29,11 +30,29 @@ import (
 // secondLoopback reaches a server on all addresses without selecting the site that it may have only on 127.0.0.1. Only Linux has it.
 var secondLoopback = netip.AddrFrom4([4]byte{127, 0, 0, 2})
 
-// pathTrialTimeout limits the first connection on a path, which a firewall may drop. It allows for one repeated SYN.
-const pathTrialTimeout = 1500 * time.Millisecond
+const (
+	// pathTrialTimeout limits the first connection on a path, which a firewall may drop. It allows for one repeated SYN.
+	pathTrialTimeout = 1500 * time.Millisecond
+	// firewallMemory is how long callers then get the error without another trial.
+	firewallMemory = 10 * time.Second
+)
 
-var errPathsDropped = errors.New("connections from the container's own address time out; " +
-	"allow them in the firewall, or set upstream_loopback=true if the server may take every caller for localhost")
+var errPathDropped = errors.New("a firewall, such as the kubelet's, drops connections to it from this machine's own address")
+
+// noRouteError says why a caller from outside cannot reach the handler at address. failure is the error of tryPaths.
+func noRouteError(address netip.AddrPort, failure error) error {
+	cause := fmt.Sprintf("no other address of this machine reaches it at %s", address)
+	remedy := "Let it listen on 0.0.0.0"
+	switch {
+	case failure == errPathDropped:
+		cause, remedy = failure.Error(), remedy+", allow these connections"
+	case errors.Is(failure, syscall.EADDRNOTAVAIL), errors.Is(failure, syscall.EADDRINUSE):
+		cause, remedy = "this machine has no free port for another connection", "Widen net.ipv4.ip_local_port_range, let the server keep its connections open"
+	case address.Addr().Is6():
+		remedy = "Let it listen on 127.0.0.1 or 0.0.0.0"
+	}
+	return fmt.Errorf("%w, because %s. %s, or set upstream_loopback=true if it has no pages that are only for localhost", proxy.ErrNoOutsideRoute, cause, remedy)
+}
 
 // path has the two ends of a connection to the handler.
 type path struct {
@@ -58,6 +77,9 @@ type outsideDialer struct {
 	// found is the path that has worked for the handler at address, or zero.
 	found   path
 	address string
+	// refusal is the error of the last search for a path, or nil. Until refuseUntil, no other search begins.
+	refusal     error
+	refuseUntil time.Time
 }
 
 // setListeners takes all addresses at which the handler is known to listen.
@@ -66,6 +88,7 @@ func (o *outsideDialer) setListeners(listeners []netip.AddrPort) {
 	defer o.mu.Unlock()
 	o.listeners = slices.Clone(listeners)
 	o.found = path{}
+	o.refuseUntil = time.Time{}
 }
 
 // IsOutside is false for the checks of fwatchdog itself, which have no address.
@@ -73,13 +96,17 @@ func (o *outsideDialer) IsOutside(r *http.Request) bool {
 	if o.forAll {
 		return true
 	}
-	return r.RemoteAddr != "" && !socket.IsLoopback(r.RemoteAddr)
+	return r.RemoteAddr != "" && !socket.IsLocalhost(r.RemoteAddr)
 }
 
 func (o *outsideDialer) DialOutside(ctx context.Context, d net.Dialer, address string) (net.Conn, error) {
 	o.mu.Lock()
 	found, isCurrent := o.found, o.found.from.IsValid() && o.address == address
+	refusal, refuseUntil := o.refusal, o.refuseUntil
 	o.mu.Unlock()
+	if time.Now().Before(refuseUntil) {
+		return nil, refusal
+	}
 	if isCurrent {
 		c, err := found.dial(ctx, d)
 		// The own address may change, as with DHCP, and a server may restart itself on another.
@@ -90,48 +117,85 @@ func (o *outsideDialer) DialOutside(ctx context.Context, d net.Dialer, address s
 	return o.findPath(ctx, d, address)
 }
 
-// findPath returns the first connection that works. It comes from loopback only if the handler accepts no other.
+// findPath returns the first connection that works. If only one from loopback would, the error wraps proxy.ErrNoOutsideRoute.
 func (o *outsideDialer) findPath(ctx context.Context, d net.Dialer, address string) (net.Conn, error) {
 	known, err := netip.ParseAddrPort(address)
 	if err != nil || !known.Addr().IsLoopback() {
 		return d.DialContext(ctx, "tcp", address)
 	}
 	paths := o.candidates(known)
-	if c, err := o.tryPaths(ctx, d, paths, address); c != nil || err != nil {
-		return c, err
+	c, failure := o.tryPaths(ctx, d, paths, address)
+	if c != nil || isTimeout(failure) {
+		return c, failure
 	}
 	local, err := d.DialContext(ctx, "tcp", address)
-	if err != nil {
+	if err != nil && !errors.Is(err, syscall.EADDRNOTAVAIL) {
 		return nil, err
 	}
-	if c, err := o.tryPaths(ctx, d, paths, address); c != nil || err != nil { // the port may have opened just now
+	if err == nil {
+		if o.forAll && len(ownAddresses()) == 0 { // without a network, all callers are local
+			o.reported.Do(func() { o.report(LoopbackUsed{}) })
+			return local, nil
+		}
 		_ = local.Close()
-		return c, err
 	}
-	o.reported.Do(func() { o.report(LoopbackUsed{known}) })
-	return local, nil
+	if failure != errPathDropped { // the port may have opened just now
+		if c, failure = o.tryPaths(ctx, d, paths, address); c != nil || isTimeout(failure) {
+			return c, failure
+		}
+	}
+	return nil, o.refuse(known, failure)
 }
 
-// tryPaths returns neither a connection nor an error if all paths are refused.
+// refuse reports that the handler cannot be reached from outside, unless that is known, and returns the error.
+func (o *outsideDialer) refuse(address netip.AddrPort, failure error) error {
+	err := noRouteError(address, failure)
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	if o.refusal == nil || o.refusal.Error() != err.Error() {
+		o.report(NoOutsideRoute{err})
+	}
+	o.refusal = err
+	if failure == errPathDropped {
+		o.refuseUntil = time.Now().Add(firewallMemory)
+	}
+	return err
+}
+
+// tryPaths returns the first connection, or the most telling error. That is a timeout if the handler may only be busy, or
+// the request has run out of time. It is nil without paths.
 func (o *outsideDialer) tryPaths(ctx context.Context, d net.Dialer, paths []path, address string) (_ net.Conn, failure error) {
 	d.Timeout = pathTrialTimeout
+	var silent []netip.AddrPort
 	for _, p := range paths {
+		if slices.Contains(silent, p.to) { // a machine with containers has many addresses
+			continue
+		}
+		began, wasBusy := time.Now(), hasBacklog(p.to.Port())
 		c, err := p.dial(ctx, d)
-		if err == nil {
+		switch {
+		case err == nil:
 			o.mu.Lock()
 			defer o.mu.Unlock()
 			o.found = p
 			o.address = address
 			return c, nil
-		}
-		if ctx.Err() != nil {
+		case !isTimeout(err):
+			if failure == nil || errors.Is(failure, syscall.ECONNREFUSED) {
+				failure = err
+			}
+		case wasBusy, hasBacklog(p.to.Port()), time.Since(began) < pathTrialTimeout: // a full backlog also drops connections
 			return nil, err
-		}
-		if cause, ok := errors.AsType[net.Error](err); ok && cause.Timeout() {
-			failure = fmt.Errorf("%w: %w", errPathsDropped, err)
+		default:
+			silent, failure = append(silent, p.to), errPathDropped
 		}
 	}
 	return nil, failure
+}
+
+func isTimeout(err error) bool {
+	cause, ok := errors.AsType[net.Error](err)
+	return ok && cause.Timeout()
 }
 
 // candidates returns the paths to the handler at the loopback address known, the best first.
@@ -161,7 +225,7 @@ func (o *outsideDialer) candidates(known netip.AddrPort) (paths []path) {
 
 // ownAddresses returns those of the container or machine that are not loopback, IPv4 first.
 func ownAddresses() (own []netip.Addr) {
-	addresses, _ := net.InterfaceAddrs() // without any, the handler is reached through loopback, and the log says so
+	addresses, _ := net.InterfaceAddrs() // without any, callers from outside get an error
 	for _, a := range addresses {
 		prefix, err := netip.ParsePrefix(a.String())
 		if err != nil {

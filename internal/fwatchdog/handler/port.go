@@ -9,7 +9,6 @@ import (
 
 	"github.com/weir-run/weir/internal/base/settings"
 	"github.com/weir-run/weir/internal/host/portlock"
-	"github.com/weir-run/weir/internal/host/proctable"
 )
 
 // handlerPorts are above the ephemeral range of Linux (32768 to 60999). Below it are the ports that programs have by
@@ -36,12 +35,15 @@ func (s *Supervisor) portForHandler() (uint16, error) {
 	return uint16(s.port.Number), nil
 }
 
-// namedPortAddress returns an address at which the handler listens on Config.NamedPort, such as ::1 or that of the container, and its
-// listeners. Until one is seen, it is 127.0.0.1: the listener may be hidden, or belong to a process that the command only controls.
+// namedPortAddress returns an address at which the handler listens on the port of Config.Named, such as ::1 or that of the container, and its
+// listeners. Until one is seen, it is Config.Named: the listener may be hidden, or belong to a process that the command only controls.
 func (s *Supervisor) namedPortAddress() (_ netip.AddrPort, listeners []netip.AddrPort) {
-	found := slices.DeleteFunc(s.launch.scanner.Scan(s.launch.Pid(), s.cfg.OwnsProcess), func(a netip.AddrPort) bool { return a.Port() != s.cfg.NamedPort })
+	found := slices.DeleteFunc(s.launch.scanner.Scan(s.launch.Pid(), s.cfg.OwnsProcess), func(a netip.AddrPort) bool { return a.Port() != s.cfg.Named.Port() })
 	if len(found) == 0 {
-		return netip.AddrPortFrom(proctable.Loopback4, s.cfg.NamedPort), nil
+		return s.cfg.Named, nil
+	}
+	if slices.Contains(found, s.cfg.Named) {
+		return s.cfg.Named, found
 	}
 	return connectAddress(slices.MinFunc(found, netip.AddrPort.Compare)), found
 }

@@ -77,6 +77,7 @@ func (CommandLaunched) event()      {}
 func (PortChosen) event()           {}
 func (PortAmbiguous) event()        {}
 func (LoopbackUsed) event()         {}
+func (NoOutsideRoute) event()       {}
 func (StartSlow) event()            {}
 func (NoPortChosen) event()         {}
 func (HandlerKilled) event()        {}
@@ -122,13 +123,17 @@ type PortChosen struct {
 // PortAmbiguous reports that requests are refused until the next PortChosen, because each of the Addresses may be the application's.
 type PortAmbiguous struct{ Addresses []netip.AddrPort }
 
-// LoopbackUsed reports once that a caller from outside reaches the handler from loopback, at this Address.
-type LoopbackUsed struct{ Address netip.AddrPort }
+// LoopbackUsed reports once that Config.AvoidLoopback has no effect, because the machine has no other address.
+type LoopbackUsed struct{}
+
+// NoOutsideRoute reports that callers from outside get Err. It is repeated only for another cause.
+type NoOutsideRoute struct{ Err error }
 
 // StartSlow reports that the handler does not accept connections After its start, and again each time that has doubled.
 type StartSlow struct {
 	After     time.Duration
 	Err       error    // of the last attempt to connect
+	Loading   bool     // its port is open; the following fields are then empty
 	Unusable  string   // describes the handler's ports, if none of them was chosen
 	Elsewhere []string // without Config.FindPort, the URLs of its TCP ports
 	Sockets   []string // the URLs of its Unix sockets, which many programs open long before their port

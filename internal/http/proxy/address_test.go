@@ -16,7 +16,7 @@ import (
 func TestSetAddress(t *testing.T) {
 	p := NewWithoutAddress()
 	defer p.Close()
-	if err := p.Probe(t.Context()); !errors.Is(err, ErrUnreachable) {
+	if _, err := p.Knock(t.Context()); !errors.Is(err, ErrUnreachable) {
 		t.Errorf("without an address: %v", err)
 	}
 	second := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { io.WriteString(w, "second") }))
@@ -53,7 +53,7 @@ func TestVetReplacesAConnectionAndKeepsNoneOpen(t *testing.T) {
 		}
 		return nil, intruder
 	}
-	if err := p.Probe(t.Context()); !errors.Is(err, intruder) || p.Dials.Begun.Load() != 1 {
+	if _, err := p.Knock(t.Context()); !errors.Is(err, intruder) || p.Dials.Begun.Load() != 1 {
 		t.Errorf("got %v after %d connections, want the error of Vet after one", err, p.Dials.Begun.Load())
 	}
 }

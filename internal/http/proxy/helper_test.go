@@ -516,3 +516,9 @@ func status(res *http.Response) string {
 	}
 	return res.Status
 }
+
+func (p *idleConnPool) empty() bool {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	return len(p.idle) == 0
+}

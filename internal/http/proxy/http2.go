@@ -127,7 +127,7 @@ func (x *exchange) forwardHTTP2() (stage FailureStage, err error) {
 	if err == nil || err == ErrRejected {
 		return stage, err
 	}
-	if errors.Is(err, ErrUnreachable) {
+	if errors.Is(err, ErrUnreachable) || errors.Is(err, ErrNoOutsideRoute) {
 		return StageNotSent, err
 	}
 	if bodyErr == nil {

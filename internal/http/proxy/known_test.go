@@ -90,7 +90,7 @@ func (s realServer) run(t *testing.T) string {
 		}
 	})
 	p := newProxy(t, "http://"+address)
-	programtest.Eventually(t, "the server listens", func() bool { return p.Probe(t.Context()) == nil })
+	programtest.Eventually(t, "the server listens", func() bool { return p.CheckListening(t.Context()) == nil })
 	p.Close()
 	return address
 }

@@ -99,12 +99,6 @@ func (p *idleConnPool) idleTimeout() time.Duration {
 	return defaultIdleTimeout
 }
 
-func (p *idleConnPool) empty() bool {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	return len(p.idle) == 0
-}
-
 func (p *idleConnPool) isClosed() bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()

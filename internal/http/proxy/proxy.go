@@ -183,7 +183,7 @@ func New(upstream string) (*Proxy, error) {
 //
 // The error is nil if the response is complete, and after an upgrade. Otherwise it
 // is or wraps context.Canceled (the client has disconnected),
-// context.DeadlineExceeded, ErrUnreachable, ErrBadResponse or a *requestbody.Error.
+// context.DeadlineExceeded, ErrUnreachable, ErrNoOutsideRoute, ErrBadResponse or a *requestbody.Error.
 // Then either nothing was written to w, or a part of the response was, and the
 // caller must abort the connection. If the client has not sent its complete body,
 // Serve has already set Connection: close in the header of w.
@@ -218,21 +218,6 @@ func (p *Proxy) ServeIfAccepted(w http.ResponseWriter, r *http.Request, exec, wr
 		return unsentError{err}
 	}
 	return err
-}
-
-// Probe opens a connection to the upstream. If there is no idle connection yet, it
-// keeps this one for the next request; otherwise it closes it. The error wraps
-// ErrUnreachable, or is the error of ctx.
-func (p *Proxy) Probe(ctx context.Context) error {
-	c, err := p.dial(ctx, time.Time{})
-	if err != nil {
-		return err
-	}
-	if p.pool.empty() {
-		p.pool.put(c, time.Now())
-		return nil
-	}
-	return c.Close()
 }
 
 // StopReuse closes the idle connections. From then on, connections are closed after
@@ -284,6 +269,9 @@ func (p *Proxy) dialAt(ctx context.Context, via route, deadline time.Time) (*con
 			c.outside = via.outside
 		}
 		return c, err
+	}
+	if errors.Is(err, ErrNoOutsideRoute) {
+		return nil, err
 	}
 	if ctx.Err() == nil {
 		p.server.markUnreachable()
@@ -460,8 +448,10 @@ func (c *conn) interrupt() {
 }
 
 // closeWrite closes the sending side. Until the upstream writes, it cannot tell that from a disconnect.
-func (c *conn) closeWrite() {
-	if half, ok := c.Conn.Conn.(interface{ CloseWrite() error }); ok {
+func (c *conn) closeWrite() { closeWrite(c.Conn.Conn) }
+
+func closeWrite(c net.Conn) {
+	if half, ok := c.(interface{ CloseWrite() error }); ok {
 		_ = half.CloseWrite()
 	}
 }

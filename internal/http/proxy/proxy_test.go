@@ -77,13 +77,8 @@ func TestUnixUpstream(t *testing.T) {
 func TestUnreachable(t *testing.T) {
 	forBothEntryPoints(t, func(t *testing.T, via entryPoint) {
 		f := newProxyServer(t, via, newProxy(t, unusedURL(t)))
-		if err := f.p.Probe(t.Context()); !errors.Is(err, ErrUnreachable) {
-			t.Errorf("Probe: %v", err)
-		}
-		ctx, cancel := context.WithCancel(t.Context())
-		cancel()
-		if err := f.p.Probe(ctx); !errors.Is(err, context.Canceled) {
-			t.Errorf("Probe: %v", err)
+		if _, err := f.p.Knock(t.Context()); !errors.Is(err, ErrUnreachable) {
+			t.Errorf("Knock: %v", err)
 		}
 		res, _, err := get(t, f.Server, "/")
 		if err != nil || res.StatusCode != http.StatusBadGateway {

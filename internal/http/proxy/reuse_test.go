@@ -90,31 +90,6 @@ func TestReadableDuringSignals(t *testing.T) {
 	}
 }
 
-func TestProbeKeepsOneConnection(t *testing.T) {
-	t.Parallel()
-	f := newProxyServer(t, viaServe, newProxy(t, rawUpstream(t, respond(okResponse))))
-	f.p.IdleTimeout = time.Hour
-	if err := f.p.Probe(t.Context()); err != nil {
-		t.Fatal(err)
-	}
-	c := f.p.pool.idle[0]
-	if err := f.p.Probe(t.Context()); err != nil {
-		t.Fatal(err)
-	}
-	if n := f.p.idleConns(); n != 1 {
-		t.Errorf("%d idle connections after two probes, want 1", n)
-	}
-	if _, body, err := get(t, f.Server, "/"); err != nil || body != "ok" {
-		t.Fatalf("%q %v", body, err)
-	}
-	if err := f.wait(t); err != nil {
-		t.Error(err)
-	}
-	if f.p.idleConns() != 1 || f.p.pool.idle[0] != c {
-		t.Error("the request did not use the connection of the probe")
-	}
-}
-
 func TestIdleTimeout(t *testing.T) {
 	forBothEntryPoints(t, func(t *testing.T, via entryPoint) {
 		var open atomic.Int32

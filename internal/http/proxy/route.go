@@ -2,6 +2,7 @@ package proxy
 
 import (
 	"context"
+	"errors"
 	"net"
 	"net/http"
 	"net/netip"
@@ -12,6 +13,10 @@ import (
 
 // sourceCheckInterval spares most requests the system calls of checkSource.
 const sourceCheckInterval = 100 * time.Millisecond
+
+// ErrNoOutsideRoute is in the error of an OutsideDialer if the upstream listens, but only for local callers. Unlike after
+// ErrUnreachable, another attempt does not help.
+var ErrNoOutsideRoute = errors.New("the server would take this caller for localhost")
 
 // OutsideDialer opens the connections for callers whom the upstream must not take for localhost. These connections
 // carry no other requests, and the others carry none of theirs.

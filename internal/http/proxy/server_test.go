@@ -245,7 +245,7 @@ func TestSingleThreadedServer(t *testing.T) {
 			ignoreBodies(c, br)
 		})))
 		f.p.IdleTimeout = time.Hour
-		if err := f.p.Probe(t.Context()); err != nil {
+		if _, _, err := get(t, f.Server, "/"); err != nil {
 			t.Fatal(err)
 		}
 		checkPaths(t, f, 40)

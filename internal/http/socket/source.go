@@ -8,9 +8,10 @@ import (
 	"syscall"
 )
 
-// IsLoopback reports whether a peer, as in http.Request.RemoteAddr, is on loopback.
-func IsLoopback(peer string) bool {
-	return strings.HasPrefix(peer, "127.") || strings.HasPrefix(peer, "[::1]:")
+// IsLocalhost reports whether a peer, as in http.Request.RemoteAddr, is 127.0.0.1 or ::1. Other loopback addresses
+// stand for callers from elsewhere, as 127.0.0.6 does in Istio.
+func IsLocalhost(peer string) bool {
+	return strings.HasPrefix(peer, "127.0.0.1:") || strings.HasPrefix(peer, "[::1]:")
 }
 
 // SetSource makes d connect from an address of this machine. It replaces d.Control.

@@ -13,11 +13,7 @@ import (
 // weir and a proxy on its own machine count as one hop, so that the last address is that of the proxy's visitor. The proxy's
 // address is then returned in localProxy instead, for contract.HeaderLocalProxy.
 func (g *Gateway) forwardedFor(r *http.Request) (clients, localProxy string) {
-	peer, _, err := net.SplitHostPort(r.RemoteAddr)
-	if err != nil {
-		peer = r.RemoteAddr
-	}
-	before := strings.Join(r.Header[contract.HeaderForwardedFor], ", ")
+	before, peer := forwardedForAndPeer(r)
 	switch {
 	case before == "" || peer == "":
 		return before + peer, ""
@@ -25,6 +21,14 @@ func (g *Gateway) forwardedFor(r *http.Request) (clients, localProxy string) {
 		return before, peer
 	}
 	return before + ", " + peer, ""
+}
+
+func forwardedForAndPeer(r *http.Request) (clients, peer string) {
+	peer, _, err := net.SplitHostPort(r.RemoteAddr)
+	if err != nil {
+		peer = r.RemoteAddr
+	}
+	return strings.Join(r.Header[contract.HeaderForwardedFor], ", "), peer
 }
 
 // isOwnAddress reports whether a peer is on this machine. Package net writes each address in only one way.
@@ -38,6 +42,9 @@ func (inv *invocation) setForwardedFor() {
 		return
 	}
 	clients, localProxy := inv.g.forwardedFor(inv.r)
+	if inv.viaService && contract.NamesClient(inv.r.Header) { // the same request reaches a ready pod without weir
+		clients, localProxy = forwardedForAndPeer(inv.r)
+	}
 	inv.request.Header.Set(contract.HeaderForwardedFor, clients)
 	if localProxy != "" || inv.r.Header[contract.HeaderLocalProxy] != nil {
 		inv.request.Header.Set(contract.HeaderLocalProxy, localProxy)

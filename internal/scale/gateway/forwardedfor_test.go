@@ -3,6 +3,8 @@ package gateway
 import (
 	"net/http"
 	"testing"
+
+	"github.com/weir-run/weir/internal/http/proxy"
 )
 
 func TestOnlyAProxyOnThisMachineAddsNoHop(t *testing.T) {
@@ -27,5 +29,22 @@ func TestClientCannotClaimALocalProxy(t *testing.T) {
 	s.start("f", noWatchdogPod(t, "f-0", functionHandler()))
 	if got, _ := s.sendRequest("/f/request", "X-Weir-Local-Proxy", "forged"); got.Header["X-Weir-Local-Proxy"] != nil {
 		t.Errorf("got %v", got.Header)
+	}
+}
+
+func TestServiceOfAFunctionAddsNoHop(t *testing.T) {
+	g := new(Gateway)
+	for given, want := range map[string]string{
+		"X-Forwarded-For": "192.0.2.1|10.0.0.6",
+		"X-Real-Ip":       "|10.0.0.6", // a new X-Forwarded-For would take precedence
+		"Other":           "10.0.0.6|",
+	} {
+		inv := &invocation{g: g, viaService: true, request: new(proxy.Request), r: &http.Request{RemoteAddr: "10.0.0.6:1", Header: http.Header{given: {"192.0.2.1"}}}}
+		inv.setForwardedFor()
+		sent := inv.r.Header.Clone()
+		inv.request.Header.ApplyTo(sent)
+		if got := sent.Get("X-Forwarded-For") + "|" + sent.Get("X-Weir-Local-Proxy"); got != want {
+			t.Errorf("with %s: got %q, want %q", given, got, want)
+		}
 	}
 }

@@ -35,10 +35,10 @@ func storeVisitor(stored http.Header, r *http.Request, f *function.Function) {
 	}
 }
 
-// visitorOf returns the address of the caller, or "" if that is on loopback. Only weir's own peer counts, as for a server
+// visitorOf returns the address of the caller, or "" if that is localhost. Only weir's own peer counts, as for a server
 // without weir.
 func visitorOf(r *http.Request) string {
-	if socket.IsLoopback(r.RemoteAddr) {
+	if socket.IsLocalhost(r.RemoteAddr) {
 		return ""
 	}
 	host, _, _ := net.SplitHostPort(r.RemoteAddr)
