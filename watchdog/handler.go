@@ -72,8 +72,14 @@ func (w *Watchdog) newForkHandler() *fork.Handler {
 		Examine:        newWrongModeDetector(w.log),
 	}
 	h.Memory.Free = w.cfg.newFreeMemoryFunc()
-	if w.cfg.replica && w.cfg.AwakeWhileBusy {
-		h.OnWork = w.reportScriptWork
+	h.OnWork = func(jobs, abandoned bool) {
+		w.resources.SetLastingWork(jobs || abandoned)
+		if w.cfg.replica && w.cfg.AwakeWhileBusy {
+			w.reportScriptWork(jobs, abandoned)
+		}
+	}
+	if w.OwnsProcess {
+		w.resources.HasDaemons = newDaemonCheck()
 	}
 	if w.cfg.refuseServers {
 		failRequestsIfProgramIsServer(h)

@@ -24,6 +24,8 @@ type capacity struct {
 	// usedUp means that even an idle handler gets only one request per trialRequestInterval. diskFull applies the same limit
 	// only to requests that write.
 	usedUp, diskFull bool
+	// closed means that not even such a request starts: see lastingWork.
+	closed bool
 	// leaked replaces usedUp if waiting has not helped: see leakDetector.
 	leaked bool
 	// nearlyOut means that any request can lead to usedUp, so that each needs a new sample.
@@ -40,7 +42,7 @@ func (a capacity) intersect(b capacity) capacity {
 	a.rejects, a.nearlyOut = a.rejects || b.rejects, a.nearlyOut || b.nearlyOut
 	a.tripped = wait.Earlier(a.tripped, b.tripped)
 	a.usedUp, a.diskFull = a.usedUp || b.usedUp, a.diskFull || b.diskFull
-	a.leaked = a.leaked || b.leaked
+	a.leaked, a.closed = a.leaked || b.leaked, a.closed || b.closed
 	return a
 }
 

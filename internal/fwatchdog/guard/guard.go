@@ -79,6 +79,8 @@ type Guard struct {
 	Asleep func() bool
 	// Quiet reports whether no thread of the handler wants to run. It may be nil.
 	Quiet func() bool
+	// HasDaemons reports whether processes run that earlier requests have started. It may be nil.
+	HasDaemons func() bool
 	// WatchdogMemory returns the bytes of this process. It may be nil.
 	WatchdogMemory func() int64
 	// OnChange is called, without a lock, when the Gate may give other answers. It may be nil.
@@ -90,6 +92,7 @@ type Guard struct {
 	Gate Gate
 
 	maxInflight int
+	work        lastingWork
 
 	interval  atomic.Int64 // from the last sample to the next; 0 outside of Run
 	nearlyOut atomic.Bool  // see capacity.nearlyOut
@@ -269,6 +272,10 @@ func (s *sampler) sample(now time.Time) {
 	g.Gate.reclassifyStreams(now)
 	o := g.Gate.currentLoad()
 	s.last, r.at = now, now
+	if estimates {
+		g.lookForDaemons(o)
+	}
+	o.lastingWork = g.work.runs()
 	// Reading all threads is expensive, and matters only while requests wait for the end of a step.
 	r.quiet = estimates && o.waiting > 0 && g.Quiet != nil && g.Gate.anyRoute((*route).unmeasured) && g.Quiet()
 	if estimates && g.WatchdogMemory != nil && g.Gate.anyRoute((*route).unmeasured) {

@@ -29,7 +29,7 @@ type resourceMonitor struct {
 	// Results of the last sample.
 	samples   []resource.Sample
 	known     bool    // a sample could be taken
-	idle      bool    // no request ran before or after it was taken
+	idle      bool    // neither a request nor lastingWork ran before or after it was taken
 	raised    float64 // highest share of a limit to which the threshold is raised, or 0
 	capped    bool    // maxReserve has replaced the threshold
 	usage     float64 // highest share of a limit
@@ -70,7 +70,7 @@ func (m *resourceMonitor) takeSample(load requestLoad, g *Guard) (sampled bool) 
 	var err error
 	m.samples, err = m.source.Read(m.samples[:0])
 	after := g.Gate.currentLoad()
-	m.idle = load.running == 0 && after.running == 0 && after.finished == load.finished
+	m.idle = load.running == 0 && after.running == 0 && after.finished == load.finished && !load.lastingWork
 	if err == nil {
 		m.baseline.update(m.samples, load, m.idle)
 	}
@@ -230,6 +230,8 @@ func (m *resourceMonitor) allowedCapacity(o requestLoad, now time.Time) capacity
 	}
 	a.running, a.tripped = 0, m.tripped
 	switch {
+	case o.lastingWork && m.kind != Disk && m.exceeded(): // the end of a job frees no disk space
+		a.closed = true
 	case m.kind == Memory || m.single: // single requests still run: an idle handler would not collect its garbage
 	case m.kind == Disk && m.isDefault:
 		a.diskFull = true
@@ -241,7 +243,7 @@ func (m *resourceMonitor) allowedCapacity(o requestLoad, now time.Time) capacity
 	}
 	// Above a default threshold, requests wait as long as others keep starting or ending. They are rejected once that
 	// stalls.
-	stalled := o.running > 0 && min(now.Sub(m.tripped), now.Sub(o.lastStart), now.Sub(o.lastEnd)) > smallRequestSettleTime
+	stalled := (o.running > 0 || a.closed) && min(now.Sub(m.tripped), now.Sub(o.lastStart), now.Sub(o.lastEnd)) > smallRequestSettleTime
 	a.rejects = !m.isDefault || m.single || a.usedUp || stalled
 	return a
 }

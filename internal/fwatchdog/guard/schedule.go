@@ -158,7 +158,7 @@ func (g *Guard) NeedsSample(now time.Time, toAdmit bool) bool {
 	if toAdmit && interval > 0 && g.nearlyOut.Load() {
 		return true
 	}
-	if interval <= maxSampleAge || toAdmit && interval == steadyInterval && g.Gate.currentLoad().openRequests() == 0 {
+	if interval <= maxSampleAge || toAdmit && interval == steadyInterval && g.Gate.currentLoad().openRequests() == 0 && !g.work.runs() {
 		return false
 	}
 	g.mu.Lock()

@@ -1,0 +1,52 @@
+package fwatchdog_test
+
+import (
+	"fmt"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"github.com/weir-run/weir/bench/cgroup"
+	"github.com/weir-run/weir/test/support/programtest"
+)
+
+// memoryJob holds 12 MiB until the file "end" exists.
+const memoryJob = `import os, sys, time
+data = b"x" * (12 << 20)
+print("job", "has", "its memory", file=sys.stderr, flush=True)
+while not os.path.exists(os.path.dirname(sys.argv[0]) + "/end"):
+    time.sleep(0.05)
+`
+
+//test:slow
+func TestWorkThatOutlivesItsRequestCountsAsLoad(t *testing.T) {
+	needsExactMemory(t)
+	t.Parallel()
+	for name, script := range map[string]string{"job": "%s >/dev/null &", "daemon": "setsid %s >/dev/null </dev/null &"} {
+		t.Run(name, func(t *testing.T) {
+			dir := t.TempDir()
+			writeFile(t, filepath.Join(dir, "job.py"), memoryJob)
+			writeFile(t, filepath.Join(dir, "hook.sh"), "exec 3>>"+dir+"/log\n"+fmt.Sprintf(script, interpreter(t, "python3")+" -IS "+dir+"/job.py 2>&3"))
+			w := startLimited(t, cgroup.Limits{Memory: 256 * mib}, "mode=streaming", "upstream_url=", "fprocess=sh "+dir+"/hook.sh")
+			accepted := 0
+			for w.status("/_/ready") == 200 {
+				if r := w.do("POST", "/", ""); r.StatusCode != 200 {
+					break
+				}
+				accepted++
+				eventually(t, "the job has its memory", func() bool {
+					log, _ := os.ReadFile(dir + "/log")
+					return strings.Count(string(log), "job has") == accepted
+				})
+			}
+			wantRejected(t, w.do("POST", "/", ""), 503, "memory")
+			if running := len(programtest.Descendants(w.Pid())); accepted < 8 || running != accepted {
+				t.Errorf("%d jobs were accepted, and %d run", accepted, running)
+			}
+			writeFile(t, filepath.Join(dir, "end"), "")
+			w.waitStatus("/_/ready", 200)
+			wantStatus(t, w.do("POST", "/", ""), 200)
+		})
+	}
+}
