@@ -47,6 +47,8 @@ type watchScope struct {
 	unreadable bool
 	// stale has the kinds of objects whose watch is denied.
 	stale map[string]bool
+	// records are those of its Lease. They are never modified, only replaced.
+	records scaleRecords
 }
 
 // namespaceCache is the content of one namespace.
@@ -394,6 +396,7 @@ func (c *objectCache) publishFunction(ns *namespaceCache, name string) {
 	ns.updatePortRule(w)
 	c.syncReadyAtZero(w)
 	fn := w.toFunction(ns.hpaCount[workloadKey{w.kind, name}] > 0)
+	c.keepOwnReplicas(w, fn)
 	w.zeroHPA = ns.scaleToZeroHPAOf(workloadKey{w.kind, name})
 	w.markOverduePods(time.Now())
 	ns.fillVersions(w, fn)

@@ -149,7 +149,10 @@ func New(cfg Config) (*Provider, error) {
 
 // refreshServedNamespaces applies a change of the Leases for a namespace, or for client.AllNamespaces.
 func (p *Provider) refreshServedNamespaces(namespace string) {
-	if scope := p.namespaceLeases.ScopeOf(namespace); p.namespaceLeases.IsOwnerKnown(scope) {
+	scope := p.namespaceLeases.ScopeOf(namespace)
+	isOwnerKnown := p.namespaceLeases.IsOwnerKnown(scope) // first, so that the records are at least as new
+	p.cache.putScaleRecords(scope, storedRecords(p.namespaceLeases.RenewedOwnLease(scope)))
+	if isOwnerKnown {
 		p.cache.lockAndMarkListed(scope, kindLeases)
 	}
 	p.cache.refreshServed(namespace)

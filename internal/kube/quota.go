@@ -13,7 +13,7 @@ import (
 // share as soon as its pod has ended, and then nothing can scale them down. So before the leader stops, it reduces such
 // functions to the pods that they have. That deletes no pod, and the next leader adds what the load still needs.
 // Withdrawing them all the time would not help, because only a new attempt shows that the quota has room again.
-// This does not cover a lost node, a rollout, a StatefulSet or a function with an HPA.
+// This does not cover a lost node, a rollout, a StatefulSet, or a function that has an HPA or keeps its own replicas.
 
 // withdrawTimeout is a part of the ten seconds that the chart's grace period leaves after the requests.
 const withdrawTimeout = 3 * time.Second
@@ -58,6 +58,9 @@ func (c *objectCache) withdrawals(namespace string) (all []withdrawal) {
 	for _, w := range ns.workloads {
 		fn := w.published
 		if fn == nil || fn.ExternallyScaled || !isQuotaRefusal(w.creationFailure.Message) {
+			continue
+		}
+		if w.config.keepsOwnReplicas { // the reduced number would become its own
 			continue
 		}
 		// In a rollout, and in a StatefulSet with a gap, a reduction could delete a pod.

@@ -34,6 +34,8 @@ type scaleRecord struct {
 	Generation int64 `json:"g,omitempty"`
 	// Called: it had a request through the gateway while it had no Service.
 	Called bool `json:"c,omitempty"`
+	// Own is the last number of replicas above zero of a workload that keeps its own, and otherwise 0.
+	Own int `json:"o,omitempty"`
 }
 
 // scaleRecords are stored by scaleTarget.recordKey.
@@ -60,7 +62,7 @@ func storedRecords(lease *coordinationv1.Lease) (all scaleRecords) {
 // put keeps the record of a later generation, because the write for t will then fail.
 func (all scaleRecords) put(t *scaleTarget) {
 	if old := all[t.recordKey()]; old.Generation <= t.generation {
-		all[t.recordKey()] = scaleRecord{t.replicas, t.generation, old.Called}
+		all[t.recordKey()] = scaleRecord{Replicas: t.replicas, Generation: t.generation, Called: old.Called, Own: old.Own}
 	}
 }
 
@@ -108,7 +110,7 @@ func (c *objectCache) initialScaleRecords(scope string) scaleRecords {
 	all := scaleRecords{}
 	for _, w := range c.workloadStates(scope) {
 		if w.replicas == 0 && w.spec != nil && w.spec.ScaleToZero {
-			all[w.recordKey()] = scaleRecord{Replicas: w.spec.Min, Generation: w.generation}
+			all[w.recordKey()] = scaleRecord{Replicas: max(w.spec.Min, w.ownReplicas), Generation: w.generation}
 		}
 	}
 	return all

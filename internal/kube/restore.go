@@ -22,6 +22,8 @@ type workloadState struct {
 	served bool
 	// hasService and lacksService are both false if weir does not look for a Service.
 	hasService, lacksService bool
+	// ownReplicas is 0 unless the workload keeps its own number of replicas, and this instance has seen it.
+	ownReplicas int
 }
 
 // workloadStates returns the workloads of a scope.
@@ -31,7 +33,11 @@ func (c *objectCache) workloadStates(scope string) (all []workloadState) {
 	for _, ns := range c.namespacesOf(scope) {
 		served := c.synced(ns.name)
 		for _, w := range ns.workloads {
-			all = append(all, workloadState{w.scaleTarget, &w.config.spec, served, w.hasService(), w.lacksService()})
+			state := workloadState{scaleTarget: w.scaleTarget, spec: &w.config.spec, served: served, hasService: w.hasService(), lacksService: w.lacksService()}
+			if w.config.keepsOwnReplicas {
+				state.ownReplicas = w.lastReplicas
+			}
+			all = append(all, state)
 		}
 		for _, t := range ns.nonFunctionsAtZero {
 			all = append(all, workloadState{scaleTarget: t, served: served})
@@ -80,10 +86,13 @@ func (p *Provider) reconcileScaleRecords(ctx context.Context, a *client.API, sco
 		editing, cancel := context.WithTimeout(ctx, client.WriteTimeout)
 		all, err := p.editScaleRecords(editing, a, scope, func(all scaleRecords) {
 			for _, id := range called {
-				all[id] = scaleRecord{all[id].Replicas, all[id].Generation, true}
+				r := all[id]
+				r.Called = true
+				all[id] = r
 			}
 			if leader {
 				all.dropOutdated(workloads)
+				all.putOwnReplicas(workloads)
 			}
 		})
 		cancel()

@@ -42,10 +42,13 @@ func (p *testNamespace) records(t *testing.T) (all scaleRecords) {
 // Later versions must read this.
 func TestFormatOfRecords(t *testing.T) {
 	var all scaleRecords
-	must(t, json.Unmarshal([]byte(`{"5d1c0a9e42b7":{"r":2,"g":7,"c":true}}`), &all))
+	must(t, json.Unmarshal([]byte(`{"5d1c0a9e42b7":{"r":2,"g":7,"c":true},"000000000001":{"o":3}}`), &all))
 	w := scaleTarget{uid: "0b0e5f6a-1c2d-4e3f-8a9b-5d1c0a9e42b7"}
 	if scaleRecordsAnnotation != "weir/workloads-v1" || all[w.recordKey()] != (scaleRecord{Replicas: 2, Generation: 7, Called: true}) {
 		t.Errorf("%s: %+v", scaleRecordsAnnotation, all)
+	}
+	if r := all["000000000001"]; r != (scaleRecord{Own: 3}) {
+		t.Errorf("the record of a workload with data: %+v", r)
 	}
 }
 

@@ -49,6 +49,10 @@ type workload struct {
 	// config is never modified, only replaced, because published functions share it.
 	config *workloadConfig
 
+	// dataBlocker is the result of podDataBlocker, if that applies.
+	dataBlocker function.ScaleToZeroBlocker
+	// lastReplicas is the last number of replicas above zero that this instance has seen, or 0.
+	lastReplicas int
 	// replicasWriter is only valid in a workload that was just read.
 	replicasWriter replicasWriter
 	drift          replicaDrift
@@ -117,12 +121,14 @@ type workloadConfig struct {
 	metricsPort    int // see pods.MetricsPort
 	deletesPVCs    bool
 	fromStackFile  bool
+	// keepsOwnReplicas: see keepOwnReplicas.
+	keepsOwnReplicas bool
 	// sleepWarning and drainWarning are texts of the warning WriterStopsLate. The second applies to a fwatchdog.
 	sleepWarning, drainWarning string
 }
 
 func readDeployment(d *appsv1.Deployment) parsedObject {
-	parsed := readWorkload(&d.ObjectMeta, d.Spec.Replicas, d.Spec.Selector, &d.Spec.Template, scaleTarget{
+	parsed := readWorkload(&d.ObjectMeta, d.Spec.Replicas, d.Spec.Selector, &d.Spec.Template, nil, scaleTarget{
 		kind: kindDeployments, generationObserved: d.Status.ObservedGeneration >= d.Generation, oneWriter: d.Spec.Strategy.Type == appsv1.RecreateDeploymentStrategyType,
 	})
 	if w := parsed.workload; w != nil {
@@ -136,7 +142,7 @@ func readDeployment(d *appsv1.Deployment) parsedObject {
 }
 
 func readStatefulSet(s *appsv1.StatefulSet) parsedObject {
-	parsed := readWorkload(&s.ObjectMeta, s.Spec.Replicas, s.Spec.Selector, &s.Spec.Template, scaleTarget{
+	parsed := readWorkload(&s.ObjectMeta, s.Spec.Replicas, s.Spec.Selector, &s.Spec.Template, s.Spec.VolumeClaimTemplates, scaleTarget{
 		kind: kindStatefulSets, generationObserved: s.Status.ObservedGeneration >= s.Generation,
 	})
 	if w := parsed.workload; w != nil {
@@ -149,8 +155,10 @@ func readStatefulSet(s *appsv1.StatefulSet) parsedObject {
 	return parsed
 }
 
-// readWorkload reads what both kinds have in common. t has the fields that depend on the kind.
-func readWorkload(meta *metav1.ObjectMeta, replicas *int32, labelSelector *metav1.LabelSelector, template *corev1.PodTemplateSpec, t scaleTarget) parsedObject {
+// readWorkload reads what both kinds have in common. claims and t depend on the kind.
+func readWorkload(meta *metav1.ObjectMeta, replicas *int32, labelSelector *metav1.LabelSelector, template *corev1.PodTemplateSpec,
+	claims []corev1.PersistentVolumeClaim, t scaleTarget,
+) parsedObject {
 	parsed := parsedObject{ref: client.ObjectRef{Kind: t.kind, Namespace: meta.Namespace, Name: meta.Name, UID: meta.UID}}
 	selector, err := metav1.LabelSelectorAsSelector(labelSelector)
 	if meta.DeletionTimestamp != nil || err != nil { // the API server accepts no invalid selector
@@ -162,22 +170,30 @@ func readWorkload(meta *metav1.ObjectMeta, replicas *int32, labelSelector *metav
 		t.replicas = int(*replicas)
 	}
 	parsed.target = t
-	spec, marked, invalid := function.Parse(function.SpecSources{
+	src := function.SpecSources{
 		Kind: t.kind, Namespace: meta.Namespace, Name: meta.Name,
 		Annotations: meta.Annotations, Labels: meta.Labels,
 		TemplateAnnotations: template.Annotations, TemplateLabels: template.Labels,
-	})
+	}
+	spec, marked, invalid := function.Parse(src)
 	parsed.invalid, parsed.template = invalid, services.TemplateOf(template, &spec)
 	if !marked {
 		return parsed
 	}
 	w := &workload{
-		scaleTarget: t, created: meta.CreationTimestamp.Time,
+		scaleTarget: t, created: meta.CreationTimestamp.Time, lastReplicas: t.replicas,
 		config: &workloadConfig{
 			spec: spec, invalid: invalid, info: infoOf(meta, template), fromStackFile: meta.Labels[manifest.ManagedByLabel] == manifest.ManagedBy,
 			deletionCost: template.Annotations[deletionCostKey], graceWarning: pods.GracePeriodWarning(template),
 			hasObserver: pods.HasObserver(&template.Spec), metricsPort: pods.MetricsPort(template, &spec),
 		},
+	}
+	if !src.IsMarkedForOtherSystem() { // those systems' functions are written to be copied and stopped
+		w.config.keepsOwnReplicas = !hasValidMax(src, invalid) && pods.WritesLastingVolume(&template.Spec, claims)
+		// weir inject has made the same test, and adds its sidecar in spite of it only if it is told to.
+		if spec.ScaleToZero && !spec.DiscardData && !w.config.hasObserver {
+			w.dataBlocker = podDataBlocker(template, claims)
+		}
 	}
 	if t.oneWriter { // it must stop at once, even if that refuses connections
 		w.config.sleepWarning, w.config.drainWarning = pods.PreStopSleepWarning(&template.Spec), pods.DrainWarning(template)
@@ -198,6 +214,8 @@ func readWorkload(meta *metav1.ObjectMeta, replicas *int32, labelSelector *metav
 func (w *workload) update(latest *workload) (selectorChanged bool) {
 	selectorChanged = w.selector.String() != latest.selector.String()
 	w.scaleTarget, w.creationFailure, w.rollingOut = latest.scaleTarget, latest.creationFailure, latest.rollingOut
+	w.dataBlocker = latest.dataBlocker
+	w.lastReplicas = cmp.Or(latest.replicas, w.lastReplicas)
 	if w.revision != "" && w.revision != latest.revision {
 		w.untriedRevision = latest.revision
 	}
@@ -238,7 +256,7 @@ func (w *workload) toFunction(hasHPA bool) *function.Function {
 // sameState compares two functions that have the same config.
 func sameState(a, b *function.Function) bool {
 	return a.Replicas == b.Replicas && a.Version == b.Version && a.ExternallyScaled == b.ExternallyScaled && a.ZeroBlocker == b.ZeroBlocker && a.FailedVersion == b.FailedVersion &&
-		a.OldVersion == b.OldVersion && a.UndoUntried == b.UndoUntried && a.Revision == b.Revision &&
+		a.OldVersion == b.OldVersion && a.UndoUntried == b.UndoUntried && a.Revision == b.Revision && a.Spec.Min == b.Spec.Min &&
 		a.AwaitedPod == b.AwaitedPod && a.Reason == b.Reason && a.Message == b.Message && slices.Equal(a.Pods, b.Pods) && slices.Equal(a.ServicePorts, b.ServicePorts)
 }
 

@@ -34,7 +34,7 @@ func (c *objectCache) scaleToZeroBlocker(w *workload) function.ScaleToZeroBlocke
 	if w.config.deletesPVCs {
 		return volumeLossBlocker
 	}
-	if reason := cmp.Or(w.hpaConflict(), c.serviceBlocker(w)); reason.Blocks() {
+	if reason := cmp.Or(w.dataBlocker, w.hpaConflict(), c.serviceBlocker(w)); reason.Blocks() {
 		return reason
 	}
 	if w.lacksService() && !w.wasCalled {

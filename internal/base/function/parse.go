@@ -44,6 +44,12 @@ func (s *SpecSources) has(key string) bool {
 	return false
 }
 
+// IsMarkedForOtherSystem reports whether the workload is also a function of OpenFaaS or SlimFaas.
+func (s *SpecSources) IsMarkedForOtherSystem() bool {
+	p := parser{src: s}
+	return s.has(functionMarkerKeys[systemOpenFaaS]) || p.isTrue(functionMarkerKeys[systemSlimFaas], systemSlimFaas)
+}
+
 // rawValue is the text of one label or annotation. by is the system that its key belongs to.
 type rawValue struct {
 	key, text, place string
@@ -447,6 +453,7 @@ func (p *parser) readTargetUtilization(v rawValue) (expected string) {
 
 func (p *parser) readScaleToZero(v rawValue) (expected string)  { return readBool(&p.zero, v) }
 func (p *parser) readGatewayOnly(v rawValue) (expected string)  { return readBool(&p.GatewayOnly, v) }
+func (p *parser) readDiscardData(v rawValue) (expected string)  { return readBool(&p.DiscardData, v) }
 func (p *parser) readStopped(v rawValue) (expected string)      { return readBool(&p.Stopped, v) }
 func (p *parser) readStartWithAny(v rawValue) (expected string) { return readBool(&p.StartWithAny, v) }
 func (p *parser) readCORS(v rawValue) (expected string)         { return readBool(&p.CORS, v) }

@@ -48,6 +48,7 @@ var settings = []setting{
 	{perLabelSystem{weirPrefix + "hold-timeout", "", ""}, perLabelSystem{}, (*parser).readHoldTimeout},
 	{perLabelSystem{weirPrefix + "sessions", "", ""}, perLabelSystem{}, (*parser).readSessions},
 	{perLabelSystem{weirPrefix + "gateway-only", "", ""}, perLabelSystem{}, (*parser).readGatewayOnly},
+	{perLabelSystem{weirPrefix + "discard-data", "", ""}, perLabelSystem{}, (*parser).readDiscardData},
 	{perLabelSystem{weirPrefix + "stopped", "", ""}, perLabelSystem{}, (*parser).readStopped},
 	{perLabelSystem{weirPrefix + "down-window", "com.openfaas.scale.down.window", ""}, perLabelSystem{}, (*parser).readScaleDownWindow},
 	{perLabelSystem{weirPrefix + "at-start", "", "SlimFaas/ReplicasAtStart"}, perLabelSystem{}, (*parser).readReplicasAtStart},

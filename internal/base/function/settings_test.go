@@ -113,6 +113,7 @@ func TestEverySettingHasAnEffect(t *testing.T) {
 		"weir/keys":                 "none",
 		"weir/owner-keys":           HashKey("owner"),
 		"weir/cors":                 "true",
+		"weir/discard-data":         "true",
 		"weir/port":                 "3000",
 		"weir/listen":               "4873",
 		"weir/metrics-port":         "9081",

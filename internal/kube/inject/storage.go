@@ -59,10 +59,11 @@ func mountPath(mount *node) string { return path.Clean(mount.get("mountPath").St
 // ephemeralDataMounts returns the mounts of a container that may have data and end with the pod. certain is true if
 // the name of one says that it has data.
 func (w *workload) ephemeralDataMounts(c *node) (mounts []*node, certain bool) {
+	lasting := w.writableMountsWithLifetime(c, kubespec.PersistentLifetime)
 	mounts = filter(w.writableMountsWithLifetime(c, kubespec.PodLifetime, kubespec.UnknownLifetime), func(m *node) bool {
 		dir, volumeName := mountPath(m), m.get("name").String()
 		if strings.HasPrefix(dir, "/.") || // the dotfiles of a user without a home
-			slices.ContainsFunc(w.writableMountsWithLifetime(c, kubespec.PersistentLifetime), func(l *node) bool { return strings.HasPrefix(mountPath(l), dir+"/") }) {
+			slices.ContainsFunc(lasting, func(l *node) bool { return strings.HasPrefix(mountPath(l), dir+"/") }) {
 			return false
 		}
 		// The innermost name that says something decides: /data/cache is a cache.
@@ -80,6 +81,16 @@ func (w *workload) ephemeralDataMounts(c *node) (mounts []*node, certain bool) {
 		})
 	})
 	return mounts, certain
+}
+
+// WhyDataIsLost is the test by which weir inject leaves a workload out, for the Kubernetes provider. object is a
+// Deployment or StatefulSet in JSON. The result is "" if it has no data that ends with its pods.
+func WhyDataIsLost(object []byte) string {
+	parsed, err := document{text: string(object), json: true}.parse()
+	if err != nil {
+		return "its manifest cannot be checked, because " + err.Error()
+	}
+	return (&workload{node: parsed}).whyDataIsLost()
 }
 
 // whyDataIsLost returns why the workload has data that ends with its pods, or "".

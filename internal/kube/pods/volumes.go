@@ -12,12 +12,20 @@ import (
 // WritesSharedVolume reports whether a container can write to a volume that outlives its pod. The claim
 // templates of a StatefulSet are not among these volumes: Kubernetes never runs two pods with the same name.
 func WritesSharedVolume(pod *corev1.PodSpec) bool {
-	containers := slices.Concat(pod.InitContainers, pod.Containers)
 	return slices.ContainsFunc(pod.Volumes, func(v corev1.Volume) bool {
-		return slices.ContainsFunc(containers, func(c corev1.Container) bool {
-			return slices.ContainsFunc(c.VolumeMounts, func(m corev1.VolumeMount) bool { return m.Name == v.Name && !m.ReadOnly }) ||
-				slices.ContainsFunc(c.VolumeDevices, func(d corev1.VolumeDevice) bool { return d.Name == v.Name })
-		}) && volumeSourceOf(&v.VolumeSource).MayHaveConcurrentWriters()
+		return isWritable(pod, v.Name) && volumeSourceOf(&v.VolumeSource).MayHaveConcurrentWriters()
+	})
+}
+
+// WritesLastingVolume is WritesSharedVolume, but also counts the claim templates of a StatefulSet.
+func WritesLastingVolume(pod *corev1.PodSpec, claims []corev1.PersistentVolumeClaim) bool {
+	return WritesSharedVolume(pod) || slices.ContainsFunc(claims, func(c corev1.PersistentVolumeClaim) bool { return isWritable(pod, c.Name) })
+}
+
+func isWritable(pod *corev1.PodSpec, volume string) bool {
+	return slices.ContainsFunc(slices.Concat(pod.InitContainers, pod.Containers), func(c corev1.Container) bool {
+		return slices.ContainsFunc(c.VolumeMounts, func(m corev1.VolumeMount) bool { return m.Name == volume && !m.ReadOnly }) ||
+			slices.ContainsFunc(c.VolumeDevices, func(d corev1.VolumeDevice) bool { return d.Name == volume })
 	})
 }
 

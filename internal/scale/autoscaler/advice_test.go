@@ -6,6 +6,8 @@ import (
 	"testing"
 	"testing/synctest"
 	"time"
+
+	"github.com/weir-run/weir/internal/scale/autoscaler/policy"
 )
 
 const computing = "its processes use 97 % of a processor"
@@ -98,5 +100,28 @@ func TestMaxAdviceIsToldOnce(t *testing.T) {
 				}
 			}
 		})
+	})
+}
+
+func TestOwnReplicasNameTheSettingThatLiftsThem(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		spec := capacitySpec()
+		spec.Min = 3
+		spec.Max = 3
+		c := newCluster(t, spec, 0)
+		c.fn.MaxAdvice = "Set weir/max."
+		c.setReplicas(3)
+		c.run(func(a *Autoscaler) {
+			for _, load := range []float64{0, 20} {
+				c.setLoad(load)
+				wait(2 * time.Minute)
+				if e := explain(a, c); !slices.Contains(e.Facts, policy.SummaryRow{Label: "Copies", Text: c.fn.MaxAdvice}) {
+					t.Errorf("at a load of %v: %s, %v", load, e.Summary, e.Facts)
+				}
+			}
+		})
+		if told := c.told("MaxReached"); c.written() != "" || len(told) != 1 || !strings.Contains(told[0], "3 copies") {
+			t.Errorf("wrote %q, and warned %q", c.written(), told)
+		}
 	})
 }

@@ -93,6 +93,9 @@ func (d Decision) summaryWithConstraints(s SummaryContext) Summary {
 		m.Headline, next = next+" unless it is used", ""
 	default:
 		m.Headline = count + ", the minimum"
+		if d.Min > 1 {
+			m.Add("Copies", s.MaxAdvice)
+		}
 	}
 	m.Add("Next", next)
 	switch {

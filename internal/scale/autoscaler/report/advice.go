@@ -16,15 +16,19 @@ type adviceLog struct {
 	workReportedAt time.Time
 }
 
-// advise warns the owner of a local function, once, that its load needs more replicas than it may have. It
+// advise warns the owner of a function with MaxAdvice, once, that its load needs more replicas than it may have. It
 // also warns if only a busy program keeps the function awake, once in each period without requests.
 func (l *adviceLog) advise(provider Provider, c *measure.Snapshot, d policy.Decision, awake awakeReasons) {
 	warn := func(reason, message string) {
 		provider.Event(c.Function.Ref, function.Event{Warning: true, Reason: reason, Message: message})
 	}
-	if c.Function.MaxAdvice != "" && !l.maxReported && d.Started > 0 && d.Max == 1 && d.ReplicasForCurrentLoad() > 1 {
+	if c.Function.MaxAdvice != "" && !l.maxReported && d.Started > 0 && d.ReplicasForCurrentLoad() > d.Max {
 		l.maxReported = true
-		warn("MaxReached", "requests may have to wait, because only one copy of the server runs. "+c.Function.MaxAdvice)
+		copies := "one copy of the server runs"
+		if d.Max > 1 {
+			copies = fmt.Sprintf("%d copies of the server run", d.Max)
+		}
+		warn("MaxReached", "requests may have to wait, because only "+copies+". "+c.Function.MaxAdvice)
 	}
 	if d.BusyReason == "" || d.IdleAfter == 0 {
 		return
