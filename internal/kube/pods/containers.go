@@ -23,6 +23,8 @@ type container struct {
 	isDefault bool
 	// hasSettings: it has a variable that only functions have.
 	hasSettings bool
+	// mayBeWatchdog: see the function of that name.
+	mayBeWatchdog bool
 	// hasProbe: it has a readiness or startup probe.
 	hasProbe    bool
 	maxInflight int
@@ -54,7 +56,7 @@ func ContainersOf(annotations map[string]string, ordinary, init []corev1.Contain
 			isDefault:   c.Name != "" && c.Name == annotations[defaultContainerKey],
 			hasProbe:    c.ReadinessProbe != nil || c.StartupProbe != nil,
 			processors:  int(c.Resources.Limits.Cpu().Value()),
-			hasSettings: hasFunctionEnvVars(c),
+			hasSettings: hasFunctionEnvVars(c), mayBeWatchdog: mayBeWatchdog(*c),
 		})
 	}
 	for i := range ordinary {
@@ -92,6 +94,8 @@ func hasFunctionEnvVars(c *corev1.Container) bool {
 var (
 	// proxySidecarNames are in the names of sidecars that may receive the function's requests.
 	proxySidecarNames = []string{"proxy", "sidecar", "envoy", "nginx"}
+	// loginSidecarNames are in the names of sidecars that check logins.
+	loginSidecarNames = []string{"auth", "oauth", "oauth2", "oidc", "sso", "login"}
 	// helperSidecarNames are in the names of sidecars that do not: meshes intercept connections to the
 	// function's own port, and the others collect logs, metrics or secrets.
 	helperSidecarNames = []string{"linkerd", "istio", "kuma", "daprd", "cloudsql", "exporter", "fluent", "fluentd", "fluentbit",
@@ -149,6 +153,16 @@ func (all Containers) functionContainerIndex(r *PortSelectionRule, port int) int
 		func(c *container) bool { return c.listensOn(port) },
 		func(c *container) bool { return c == &all[first] },
 	)
+}
+
+// hasWatchdogBehindProxy reports whether the function's port may belong to a container that forwards to fwatchdog in another.
+func (all Containers) hasWatchdogBehindProxy(port int) bool {
+	return len(all) > 1 && slices.ContainsFunc(all, func(c container) bool {
+		if !c.mayBeWatchdog || c.listensOn(port) {
+			return false
+		}
+		return len(c.ports) > 0 || port != defaultPort // a fwatchdog need not declare its port
+	})
 }
 
 // FunctionContainerIndex returns the index of the function's container in a template, as far as that

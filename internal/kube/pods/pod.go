@@ -98,6 +98,7 @@ func (p *Pod) ApplyPortRule(r *PortSelectionRule) {
 	c := &p.containers[i]
 	p.container, p.Info.MaxInflight, p.Info.RunningSince = c.name, c.maxInflight, c.runningSince
 	p.Info.Processors = c.processors
+	p.Info.WatchdogBehindProxy = p.containers.hasWatchdogBehindProxy(p.port)
 	p.Info.OOMKilled = c.oomKilled
 	p.Info.CrashLoop = c.crashLoop
 	p.setObserverPorts()

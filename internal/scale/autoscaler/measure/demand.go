@@ -20,6 +20,7 @@ func (c *reading) measureDemand(ctx context.Context, all bool) {
 	watchdogs, others := c.classifyPods()
 	c.addGatewayDemand()
 	c.addForwardedRequests(others)
+	c.addProxiedLoad(ctx)
 	c.addWatchdogLoad(ctx, watchdogs, all)
 	c.capMeansAtOpenRequests()
 	c.addObserverLoadToDemand()
@@ -84,7 +85,11 @@ func (c *reading) addConcurrencyLimit() {
 				p.RecordLearnedLimit(reported.Limit)
 			}
 		}
-		if n := p.ConcurrencyLimit(); n > 0 {
+		n := p.ConcurrencyLimit()
+		if n == 0 && hasProxiedWatchdog(p) {
+			n = c.LatestCounters(p).MaxInflight
+		}
+		if n > 0 {
 			sum += n
 			limited++
 		}

@@ -63,10 +63,17 @@ func (c *reading) addGatewayDemand() {
 
 // addForwardedRequests adds the requests that the gateways sent to the pods with these UIDs.
 func (c *reading) addForwardedRequests(uids map[string]bool) {
+	load, progress := c.forwardedLoad(uids)
+	c.Demand.Running += load.running
+	c.Demand.Rate += load.started
+	c.progress.add(progress)
+}
+
+// forwardedLoad returns what the gateways know of the pods with these UIDs.
+func (c *reading) forwardedLoad(uids map[string]bool) (load loadRates, progress podProgress) {
 	if len(uids) == 0 {
-		return
+		return load, progress
 	}
-	d := &c.Demand
 	for _, g := range c.Gateways {
 		last, span := c.lastReading(g)
 		for name, p := range g.Demand.Pods {
@@ -77,12 +84,13 @@ func (c *reading) addForwardedRequests(uids map[string]bool) {
 			if before.UID != p.UID {
 				before = fleet.PodDemand{}
 			}
-			d.Running += span.meanRequests(p.RunningSeconds, before.RunningSeconds, p.Running)
+			load.running += span.meanRequests(p.RunningSeconds, before.RunningSeconds, p.Running)
 			if span > 0 && p.Attempts >= before.Attempts {
-				d.Rate += float64(p.Attempts-before.Attempts) / float64(span)
+				load.started += float64(p.Attempts-before.Attempts) / float64(span)
 			}
 			finished := float64(p.Attempts) - float64(before.Attempts) - float64(p.Running-before.Running)
-			c.progress.add(podProgress{seconds: max(0, p.RunningSeconds-before.RunningSeconds), finished: max(0, finished), running: float64(p.Running)})
+			progress.add(podProgress{seconds: max(0, p.RunningSeconds-before.RunningSeconds), finished: max(0, finished), running: float64(p.Running)})
 		}
 	}
+	return load, progress
 }

@@ -38,7 +38,7 @@ func (c *reading) addWatchdogLoad(ctx context.Context, watchdogs []*fleet.Pod, a
 			picked = samplePods(pods, c.Now)
 		}
 		d.Complete = d.Complete && len(picked) == len(pods)
-		if sum, read := c.readLoadRates(ctx, picked); read > 0 {
+		if sum, read := c.sumLoadRates(c.readPodsCached(ctx, picked)); read > 0 {
 			total.add(sum, float64(len(pods))/float64(read))
 			d.LoadKnown = true
 		}
@@ -61,10 +61,10 @@ func (c *reading) addWatchdogLoad(ctx context.Context, watchdogs []*fleet.Pod, a
 	}
 }
 
-// readLoadRates reads the pods, and returns the load and the number of those that responded.
-func (c *reading) readLoadRates(ctx context.Context, picked []*fleet.Pod) (sum loadRates, read int) {
+// sumLoadRates returns the load and the number of the pods that have responded.
+func (c *reading) sumLoadRates(readings []podReading) (sum loadRates, read int) {
 	d := &c.Demand
-	for _, r := range c.readPodsCached(ctx, picked) {
+	for _, r := range readings {
 		if r.err != nil {
 			d.UnreadPods++
 			if r.pod.State() == fleet.PodStarted {

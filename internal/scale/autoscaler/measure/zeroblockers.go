@@ -17,6 +17,10 @@ var (
 		Cause:  "its pods have no fwatchdog, so weir cannot count the requests that they get from their Service (weir/service)",
 		Remedy: "add the sidecar that counts them with weir inject, or add fwatchdog to the image",
 	}
+	proxyBlocker = function.ScaleToZeroBlocker{
+		Cause:  "another container gets its requests before fwatchdog, and weir cannot count those that it answers alone",
+		Remedy: "add the sidecar that counts them with weir inject, or, if all requests come through weir's gateway, set weir/gateway-only to true and weir/service to none",
+	}
 	oldPodsBlocker = function.ScaleToZeroBlocker{
 		Cause:  "older pods without the sidecar still run, whose requests weir cannot count",
 		Remedy: "this ends with the rollout",
@@ -42,12 +46,15 @@ func findScaleToZeroBlocker(fn *function.Function, pods []*fleet.Pod) function.S
 	})
 	// Callers of the function's own Service bypass weir while a pod is ready, whatever GatewayOnly says.
 	ownService := len(fn.ServicePorts) > 0 || fn.Spec.Service != "" && fn.Spec.Service != function.NoService
+	hasUncounted := withoutWatchdog && (ownService || !fn.Spec.GatewayOnly)
 	switch {
-	case withoutWatchdog && fn.Observed && (ownService || !fn.Spec.GatewayOnly):
+	case hasUncounted && fn.Observed:
 		return oldPodsBlocker
-	case withoutWatchdog && ownService:
+	case hasUncounted && slices.ContainsFunc(pods, hasProxiedWatchdog):
+		return proxyBlocker
+	case hasUncounted && ownService:
 		return uncountedServiceBlocker
-	case withoutWatchdog && !fn.Spec.GatewayOnly:
+	case hasUncounted:
 		return noWatchdogBlocker
 	}
 	for _, p := range fn.ServicePorts {
