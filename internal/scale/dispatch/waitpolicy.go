@@ -51,17 +51,27 @@ func (p *waitPolicy) timeoutError(w *Waiter, e *fleet.Entry, anyStarted bool) er
 	case !anyStarted && fn.Fixed:
 		return functionError(p.ref, ReasonNotStarted, "no response from its address within %s; see /system/function/%s", hold, p.ref)
 	case !anyStarted:
-		why := triedPortText(e) + "; see the log of the replicas"
-		if reason := e.NotStartedReason(); reason != "" {
-			why = fmt.Sprintf(": %s; see /system/function/%s", reason, p.ref)
-		}
-		return functionError(p.ref, ReasonNotStarted, "no replica started within %s (%d of %d exist)%s", hold, len(e.Pods()), fn.Replicas, why)
+		return functionError(p.ref, ReasonNotStarted, "no replica started within %s (%d of %d exist)%s", hold, len(e.Pods()), fn.Replicas, p.whyNoneStarted(e))
 	case p.dependencies.hasWaiters():
 		return functionError(p.ref, ReasonDependencyNotStarted, "its dependency %s did not start within %s", p.dependencies.pending, hold)
 	case w.pinned != nil:
 		return functionError(p.ref, ReasonNoFreeSlot, "no free slot in the replica of this session within %s", hold)
 	}
 	return functionError(p.ref, ReasonNoFreeSlot, "no free slot in its replicas (%d started) within %s", e.StartedPodCount(), hold)
+}
+
+// whyNoneStarted returns the end of the error for a function without a started pod.
+func (p *waitPolicy) whyNoneStarted(e *fleet.Entry) string {
+	pod, isUnreached := e.LongestUnreached()
+	switch reason := e.NotStartedReason(); {
+	case reason != "":
+		return fmt.Sprintf(": %s; see /system/function/%s", reason, p.ref)
+	case isUnreached && pod.Refused:
+		return "; weir tried port " + pod.Port + "; see the log of the replicas, and check weir/port and the NetworkPolicies"
+	case isUnreached:
+		return "; a pod is ready, but weir cannot connect to its port " + pod.Port + "; check that the NetworkPolicies allow this"
+	}
+	return triedPortText(e) + "; see the log of the replicas"
 }
 
 // checkStopped returns an error if the owner has stopped the function, or a dependency that it needs to start.

@@ -89,9 +89,10 @@ type Prober struct {
 
 // probeState is the Prober's state of one pod. Prober.mu guards it.
 type probeState struct {
-	phase probePhase
-	class probeClass
-	index int // in the heap of its phase
+	phase     probePhase
+	class     probeClass
+	spokeHTTP bool
+	index     int // in the heap of its phase
 	// repeat: something changed while the pod was being probed.
 	repeat bool
 	// failures counts consecutive probes without a response, discarded the consecutive
@@ -102,8 +103,9 @@ type probeState struct {
 	notStartedSince     time.Time // zero if the pod is started
 	conn                *probeConn
 	connectError        error // of the last probe, if it could not connect
-	spokeHTTP           bool
-	hangUps             int // consecutive probes whose connection the pod has closed without a response
+	// unreachedSince is since when the provider has called the pod ready while no probe could connect, or nil.
+	unreachedSince *time.Time
+	hangUps        int // consecutive probes whose connection the pod has closed without a response
 	// lag is the longest time that the pod has lately taken to say that it is full. It fades by an eighth with each probe.
 	lag time.Duration
 }
@@ -501,6 +503,11 @@ func (pr *Prober) updateStatus(p *Pod, out probeResult) {
 	})
 	pr.mu.Lock()
 	p.probe.connectError = out.err
+	if out.outcome != outcomeUnreachable || !p.Info().Ready {
+		p.probe.unreachedSince = nil
+	} else if p.probe.unreachedSince == nil {
+		p.probe.unreachedSince = new(time.Now())
+	}
 	pr.mu.Unlock()
 	if s := p.Status(); s.State != old.State || s.Kind != old.Kind {
 		pr.Log.Debug("pod status changed", "function", p.entry.Function().Ref.String(), "pod", p.Info().Name,

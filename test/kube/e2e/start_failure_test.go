@@ -86,3 +86,21 @@ func TestPodsThatCannotStart(t *testing.T) {
 	}
 	all.Wait()
 }
+
+// The test node enforces no NetworkPolicies, so a closed port stands for one that rejects connections.
+func TestReadyPodThatWeirCannotReach(t *testing.T) {
+	c := requireCluster(t)
+	r := c.install(t, "e2e-unreached", "env.WEIR_HOLD_TIMEOUT=35s")
+	w := r.instances(t, 2)[0]
+	f := r.deploy(t, scaleToZero("closed", map[string]string{"weir/port": "9999"}))
+	if a := send(t, "GET", w.url+f.path(), "", nil); a.status != 503 || !strings.Contains(a.body, "NetworkPolicies") {
+		t.Errorf("the caller gets %d: %s", a.status, a.body)
+	}
+	eventually(t, "an Event that names the port and NetworkPolicies", func() error {
+		events, err := c.kubectl("", "-n", r.namespace, "get", "events", "-o", "jsonpath={.items[*].message}", "--field-selector", "reason=PodUnreachable")
+		if err == nil && !(strings.Contains(events, "port 9999") && strings.Contains(events, "NetworkPolicies")) {
+			err = fmt.Errorf("%q", events)
+		}
+		return err
+	})
+}

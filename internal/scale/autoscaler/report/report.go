@@ -102,8 +102,9 @@ func (r *Reporter) Update(t *Status, c *measure.Snapshot, d policy.Decision, dow
 	sc.faults = t.faults.update(now, c.Function, c.Counters, c.PreviousCounters())
 	sc.calls = r.summarizeCalls(c)
 	sc.symptoms = t.symptoms.observe(c, sc.faults)
+	silentPod, refusingPod := unreachedProblems(c)
 	// These problems lead the summary, and are Events too.
-	problems := slices.Concat(oomLimitProblem(c), shortageProblem(c, sc.WaitsFor), unhealthyProblem(c), sc.faults.abandonedSlotsProblem())
+	problems := slices.Concat(silentPod, oomLimitProblem(c), shortageProblem(c, sc.WaitsFor), unhealthyProblem(c), sc.faults.abandonedSlotsProblem())
 	sc.problems = slices.Concat(problems, surplus.summaryProblem(d, sc.SummaryContext, now), nodeWaitProblem(c))
 	awake := findAwakeReasons(c)
 
@@ -121,7 +122,7 @@ func (r *Reporter) Update(t *Status, c *measure.Snapshot, d policy.Decision, dow
 		r.cfg.Provider.Event(t.Ref, function.Event{Warning: true, Reason: "NotScaledToZero", Message: d.Explain()})
 	}
 	t.advice.advise(r.cfg.Provider, c, d, awake)
-	t.problems.report(&r.cfg, c.Function, slices.Concat(blockedMetricsProblem(c), outdatedWatchdogProblem(c), observerProblem(c), problems,
+	t.problems.report(&r.cfg, c.Function, slices.Concat(blockedMetricsProblem(c), outdatedWatchdogProblem(c), observerProblem(c), refusingPod, problems,
 		surplus.eventProblem(d, now), sc.faults.crashProblem(now), sc.calls.longCallsProblem(), streamsProblem(c.Sessions)), now)
 }
 
