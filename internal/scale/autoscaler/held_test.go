@@ -1,6 +1,7 @@
 package autoscaler
 
 import (
+	"strings"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -90,4 +91,30 @@ func TestHeldRequestsShowAsWaiting(t *testing.T) {
 			}
 		})
 	})
+}
+
+func TestWaitBesideAmpleMemoryAsksForNoHigherLimit(t *testing.T) {
+	type memory struct{ usage, peak float64 }
+	for m, advised := range map[memory]bool{{usage: 0.08, peak: 0.01}: false, {usage: 0.08, peak: 0.7}: true, {usage: 0.8}: true} {
+		synctest.Test(t, func(t *testing.T) {
+			c := newCluster(t, capacitySpec(), 1)
+			c.setLoad(4)
+			pod := c.pods["f-0"]
+			pod.Held = 3
+			pod.MemoryUsage = m.usage
+			pod.MemoryPeak.Cold = m.peak
+			c.entry().Pods()[0].SetStatus(fleet.PodStatus{State: fleet.PodStarted, Kind: fleet.KindWatchdog, LacksResources: true, Lacks: "memory"})
+			c.run(func(a *Autoscaler) {
+				for range 3 {
+					c.mu.Lock()
+					pod.MemorySeconds += 3
+					c.mu.Unlock()
+					wait(time.Second)
+				}
+				if got := explain(a, c).Summary; strings.Contains(got, "raise the memory limit") != advised {
+					t.Errorf("%+v: %s", m, got)
+				}
+			})
+		})
+	}
 }

@@ -30,7 +30,11 @@ func findResourceWait(c *measure.Snapshot, previous resourceWait) resourceWait {
 		return resourceWait{}
 	}
 	for _, p := range c.Pods {
-		if lacks := p.Status().Lacks; lacks != "" && p.State() == fleet.PodStarted {
+		lacks := p.Status().Lacks
+		if lacks == contract.ResourceMemory && c.LatestCounters(p).HasAmpleMemory() {
+			continue
+		}
+		if lacks != "" && p.State() == fleet.PodStarted {
 			return resourceWait{resource: lacks, at: c.Now}
 		}
 	}

@@ -39,6 +39,8 @@ type Counters struct {
 	// memory. IdleBytes and RequestBytes are the memory that belongs to no request, and the most that one has needed.
 	HeldSeconds, MemorySeconds float64
 	IdleBytes, RequestBytes    int64
+	// MemoryUsage is the share of the memory limit that is in use, or 0 if that is unknown.
+	MemoryUsage float64
 	// Outdated: fwatchdog holds requests, but is too old to have HeldSeconds.
 	Outdated bool
 	// Shortage is the resource whose threshold has held requests back for the longest time, or "". ShortageSeconds is that time.
@@ -93,7 +95,7 @@ var metricFamilies = []string{
 	contract.MetricIdleMemory, contract.MetricRequestMemory, contract.MetricMemoryPeak, contract.MetricLightRequests, contract.MetricLightInFlight,
 	contract.MetricDrainSeconds, contract.MetricDrainRisk, contract.MetricRestartSeconds, contract.MetricAbandonedRequests, contract.MetricCrashes,
 	contract.MetricCallDrainSeconds, contract.MetricRunnableThreads, contract.MetricShortageSeconds, contract.MetricOOMLimit, contract.MetricSuggestedInflight,
-	contract.MetricAbandonedCompleted,
+	contract.MetricAbandonedCompleted, contract.MetricResourceUsage,
 }
 
 var scrapeQuery = url.Values{"name[]": metricFamilies}.Encode()
@@ -190,6 +192,7 @@ func ParseCounters(r io.Reader) (Counters, error) {
 		Cold:  sum(contract.MetricMemoryPeak, func(base string) bool { return base == contract.PeakBaseCold }),
 		Warm:  sum(contract.MetricMemoryPeak, func(base string) bool { return base == contract.PeakBaseWarm }),
 	}
+	c.MemoryUsage = sum(contract.MetricResourceUsage, isMemoryCause)
 	c.Outdated = found.has(contract.MetricRequestsHeld) && !found.has(contract.MetricHeldSeconds)
 	c.AbandonedCompleted = sum(contract.MetricAbandonedCompleted, nil)
 	c.OOMLimit = int(min(sum(contract.MetricOOMLimit, nil), 1e9))
