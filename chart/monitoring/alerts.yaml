@@ -140,8 +140,10 @@ groups:
         expr: |
           sum by (namespace, pod) (rate(watchdog_rejected_total{reason!~"draining|handler"}[5m]))
             / sum by (namespace, pod) (rate(http_requests_total[5m])) > 0.05
+          and on (namespace, pod) watchdog_ready
           unless on () sum(rate(weir_repeats_total{cause="refused"}[5m])) >= 0.9 * sum(rate(watchdog_rejected_total[5m]))
-        for: 5m
+        # The rates show a burst for five minutes after its end.
+        for: 10m
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.pod }} rejects {{ $value | humanizePercentage }} of its requests."

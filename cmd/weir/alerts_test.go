@@ -80,6 +80,8 @@ func TestAlertsFireOnlyForFaults(t *testing.T) {
 		"direct errors":          {series: series{ready: always, pod(500): many}, alerts: "FunctionPodFails"},
 		"direct clients give up": {series: series{ready: always, pod(499): many}, alerts: "FunctionPodFails"},
 		"direct rejections":      {series: series{ready: always, pod(200): many, pod(429): few, full: few, retried: never}, alerts: "FunctionRejectsRequests"},
+		"burst that is over":     {series: series{ready: always, pod(200): many, pod(429): "0x14 900+900x1 1800x3", full: "0x14 900+900x1 1800x3", retried: never}},
+		"deleted pod":            {series: series{ready: "1x18 stale", pod(429): "0+200x18 stale", full: "0+200x18 stale", retried: never}},
 		"lack of memory":         {series: series{ready: always, pod(503): few, `watchdog_rejected_total{reason="memory"}`: few}, alerts: "FunctionLacksResources FunctionRejectsRequests"},
 	} {
 		c.series["weir_leading"] = always
