@@ -90,7 +90,8 @@ func hasCommand() bool { return flag.NArg() > 0 && os.Args[len(os.Args)-flag.NAr
 // command returns the arguments after --.
 func command() []string {
 	if flag.NArg() > 0 && !hasCommand() {
-		log.Printf("the arguments %q are ignored: put -- before them if they are the handler's command", mask.Command(flag.Args()))
+		log.Printf("the arguments %q are ignored: put -- before them if they are the handler's command. "+
+			"To run them once, as in a Job, replace fwatchdog with them: use the container's command instead of args, or docker run --entrypoint", mask.Command(flag.Args()))
 		return nil
 	}
 	return flag.Args()

@@ -47,7 +47,7 @@ func ProbeWarning(template *corev1.PodTemplateSpec) string {
 	if drain == nil {
 		return ""
 	}
-	const advice = "Requests to the Service may fail when the function is scaled to zero. Use a probe of /_/ready with periodSeconds: 2 and failureThreshold: 1."
+	const advice = "Requests to the Service may fail when the function is scaled to zero. Use an HTTP probe of fwatchdog with periodSeconds: 2 and failureThreshold: 1."
 	probe := c.ReadinessProbe
 	if probe == nil {
 		return "The container has no readinessProbe. " + advice
