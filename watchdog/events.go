@@ -52,9 +52,8 @@ func (w *Watchdog) onEvent(event handler.Event) {
 		w.onPortAmbiguous(e)
 	case handler.LoopbackUsed:
 		w.warnOfLoopback("this machine has no other address", "connect it to a network")
-	case handler.NoOutsideRoute:
-		parent.Send(contract.Event{Kind: contract.EventNoOutsideRoute, Text: e.Err.Error()})
-		w.log.errorf("error: requests from the network get 502: %v", e.Err)
+	case handler.OutsideRoute:
+		w.onOutsideRoute(e)
 	case handler.StartSlow:
 		w.onSlowStart(e)
 	case handler.NoPortChosen:
@@ -93,6 +92,17 @@ func (w *Watchdog) onEvent(event handler.Event) {
 		parent.Send(contract.Event{Kind: contract.EventOutOfMemory})
 	case handler.BusyEvent:
 		w.onHandlerBusy(e)
+	}
+}
+
+func (w *Watchdog) onOutsideRoute(e handler.OutsideRoute) {
+	if e.Err == nil {
+		parent.Send(contract.Event{Kind: contract.EventOutsideRoute})
+		return
+	}
+	parent.Send(contract.Event{Kind: contract.EventOutsideRoute, Text: e.Err.Error()})
+	if !e.Repeats {
+		w.log.logFailure("error: requests from the network get 502: " + e.Err.Error())
 	}
 }
 

@@ -35,7 +35,7 @@ type envSettings struct {
 	InflightLimit maxInflightSetting `envconfig:"max_inflight" default:"0"`
 	// With 'true', all callers reach the server from loopback, so that it takes them for localhost. With 'false', none does,
 	// and they go to the container's own address if the server listens there. It has no effect with an image's 'upstream_url'.
-	UpstreamLoopback bool `envconfig:"upstream_loopback" derived:"only callers on loopback do" modes:"http"`
+	UpstreamLoopback bool `envconfig:"upstream_loopback" derived:"only callers from localhost do" modes:"http"`
 	Config
 }
 

@@ -193,3 +193,32 @@ func TestSubmitSendsThePasswordOfAStranger(t *testing.T) {
 	c.stdin = "hello\n"
 	c.run("calls submit f -H Via:proxy", 0, `"response":"hello`)
 }
+
+//test:slow
+func TestStatusSaysWhyVisitorsFail(t *testing.T) {
+	t.Parallel()
+	visitor, _ := newVisitor(t)
+	addresses, _ := net.InterfaceAddrs()
+	for _, a := range addresses {
+		if ip := a.(*net.IPNet).IP; ip.IsGlobalUnicast() && ip.To4() == nil {
+			t.Skip("this machine has an address that reaches ::1")
+		}
+	}
+	if l, err := net.Listen("tcp", "[::1]:0"); err != nil || l.Close() != nil {
+		t.Skip("this machine has no IPv6")
+	}
+	p := newLocal(t, `functions: {f: {fprocess: python3 -m http.server --bind ::1 $PORT, environment: {mode: http}}}`)
+	writePeerServer(t, p, "")
+	p.Launch().Ready()
+	response, err := visitor.Get(p.URL + "/function/f")
+	if err != nil {
+		t.Fatal(err)
+	}
+	response.Body.Close()
+	if response.StatusCode != http.StatusBadGateway {
+		t.Errorf("a visitor has got %s", response.Status)
+	}
+	p.get("/function/f").check(t, http.StatusOK, "app.py")
+	p.WaitLog("requests from the network get 502")
+	newTerminal(t, p.Dir).run("status f", 0, "upstream_loopback=true")
+}

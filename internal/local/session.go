@@ -114,8 +114,8 @@ func (s *watchdogSession) handleEvent(e contract.Event) {
 		p.setStartProblem(s.r, startProblem{reason: reasonNotReady, text: text}, false)
 	case e.Kind == contract.EventStarted:
 		s.starting = false
-	case e.Kind == contract.EventNoOutsideRoute:
-		p.Event(s.r.def.ref, function.Event{Warning: true, Reason: "NoOutsideRoute", Message: fmt.Sprintf("%s: requests from the network get 502: %.400s", s.r.name, e.Text)})
+	case e.Kind == contract.EventOutsideRoute:
+		p.setVisitorError(s.r, fmt.Sprintf("%.400s", e.Text))
 	case e.Kind == contract.EventServing && command != nil && e.Port != 0 && slices.Contains(command.OwnPorts, e.Port):
 		// Some systems allow that for another address. fwatchdog would forward requests to weir.
 		s.listens = false
@@ -222,6 +222,16 @@ func (p *Provider) setStartProblem(r *replica, problem startProblem, fail bool) 
 		r.failure = failure
 	}
 	r.workload.publish()
+}
+
+// setVisitorError records function.Function.VisitorError. It outlasts the replica, but not its version.
+func (p *Provider) setVisitorError(r *replica, text string) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if w := r.workload; r.def.sameProcess(w.def) {
+		w.visitorError, w.visitorErrorRevision = text, w.revision
+		w.publish()
+	}
 }
 
 func (p *Provider) setStderrToken(r *replica, token string) {

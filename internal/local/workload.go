@@ -39,6 +39,9 @@ type workload struct {
 	failedExit  *function.ProcessExit
 	// revision counts the changes of the process. The output of the present one begins at revisionFirstLine of history.
 	revision, revisionFirstLine int
+	// visitorError is function.Function.VisitorError, for as long as visitorErrorRevision is the revision.
+	visitorError         string
+	visitorErrorRevision int
 	// lastReady is function.Function.LastReady.
 	lastReady time.Time
 	// holdFrom is function.Function.HoldFrom.
@@ -191,6 +194,9 @@ func (w *workload) publish() {
 		}
 	} else if w.holdFrom.After(now) {
 		w.holdFrom = now
+	}
+	if w.visitorErrorRevision == w.revision {
+		fn.VisitorError = w.visitorError
 	}
 	w.fillMemoryStatus(fn)
 	fn.HoldFrom = w.holdFrom

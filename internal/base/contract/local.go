@@ -65,8 +65,8 @@ const (
 	EventLoading = "loading"
 	// EventStarted means that the handler has accepted a connection.
 	EventStarted = "started"
-	// EventNoOutsideRoute means that callers from the network get an error, which is in Text, because they would look local.
-	EventNoOutsideRoute = "noOutsideRoute"
+	// EventOutsideRoute has the error of callers from the network in Text, if they would look local. Without Text, they reach the handler.
+	EventOutsideRoute = "outsideRoute"
 	// EventPortAmbiguous means that fwatchdog refuses requests until the next EventServing, because each of the addresses
 	// in Text may be the application's.
 	EventPortAmbiguous = "portAmbiguous"

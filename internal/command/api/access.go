@@ -69,7 +69,7 @@ func (a *API) callbackCaller(q AsyncQueue, r *request) (function.Caller, error) 
 	if e := a.findFunction(ref); own && e != nil {
 		called = append(called, &e.Function().Spec.Access)
 	}
-	caller := a.gateway.Identify(r.Request, a.auth.credentialsOf(r.Request), called...)
+	caller := gateway.Identify(r.Request, a.auth.credentialsOf(r.Request), called...)
 	switch err := q.CheckCallback(url, caller); {
 	case errors.Is(err, queue.ErrCallbackNeedsKey):
 		return nil, &gateway.ErrorResponse{Status: http.StatusForbidden, Reason: contract.ErrorNoKey,
@@ -103,7 +103,7 @@ func (a *API) mayFollowCallback(q CallManager, r *request, call *storage.Call) b
 
 // callerOf returns the caller of a request. If it is a stranger, a function that lists one of its keys still knows it.
 func (a *API) callerOf(r *http.Request) function.Caller {
-	return a.gateway.Identify(r, a.auth.credentialsOf(r))
+	return gateway.Identify(r, a.auth.credentialsOf(r))
 }
 
 // TakeCredentials is for gateway.ServicePorts.

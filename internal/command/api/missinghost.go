@@ -47,7 +47,7 @@ func (a *API) isFunctionHost(r *http.Request, ref function.Ref) bool {
 		return false
 	}
 	// A client in weir's own network that names a port has dialed an alias of weir, and could as well send another Host.
-	isAlias := strings.Contains(r.Host, ":") && !a.gateway.Identify(r, nil).IsStranger()
+	isAlias := strings.Contains(r.Host, ":") && !gateway.Identify(r, nil).IsStranger()
 	return !isAlias
 }
 

@@ -7,7 +7,7 @@ import (
 	"github.com/weir-run/weir/internal/base/network"
 )
 
-// ownNetwork knows the addresses that are public, and yet belong to weir's machine or cluster.
+// ownNetwork knows the addresses that are public, and yet belong to weir's cluster.
 type ownNetwork struct {
 	// machine has the public addresses of this machine or pod.
 	machine []netip.Addr
@@ -44,12 +44,6 @@ func publicAddresses(texts ...string) (public []netip.Addr) {
 		}
 	}
 	return public
-}
-
-// isOwnCaller is gateway.Config.IsOwnCaller. It trusts no guessed range, which may have nodes that pass visitors on, or other
-// customers of the provider.
-func (n *ownNetwork) isOwnCaller(addr netip.Addr) bool {
-	return slices.Contains(n.machine, addr) || n.isPod(addr)
 }
 
 // isInCluster is callback.Config.IsInCluster.

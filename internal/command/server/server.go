@@ -126,7 +126,7 @@ func New(s *Config, o Options) (_ *Server, err error) {
 			Trigger: func(ref function.Ref) { w.autoscaler.Trigger(ref) }, // which is created later
 		},
 		AsyncMaxTime: s.AsyncMaxTime, CORSOrigins: splitList(s.CorsOrigins), MaxBody: s.MaxBody, ListenHost: listenHost,
-		IsOwnCaller: w.network.isOwnCaller, AccessLevel: slog.LevelDebug, Tracer: traces.Tracer, Propagator: traces.Propagator,
+		AccessLevel: slog.LevelDebug, Tracer: traces.Tracer, Propagator: traces.Propagator,
 	}
 	if w.cluster != nil {
 		gatewayConfig.SameVersionSince = w.cluster.SameVersionSince

@@ -77,7 +77,7 @@ type outsideDialer struct {
 	// found is the path that has worked for the handler at address, or zero.
 	found   path
 	address string
-	// refusal is the error of the last search for a path, or nil. Until refuseUntil, no other search begins.
+	// refusal is the error of the last search that has found no path. Until refuseUntil, no other search begins.
 	refusal     error
 	refuseUntil time.Time
 }
@@ -152,10 +152,11 @@ func (o *outsideDialer) refuse(address netip.AddrPort, failure error) error {
 	err := noRouteError(address, failure)
 	o.mu.Lock()
 	defer o.mu.Unlock()
-	if o.refusal == nil || o.refusal.Error() != err.Error() {
-		o.report(NoOutsideRoute{err})
+	repeats := o.refusal != nil && o.refusal.Error() == err.Error()
+	if !repeats || o.found.from.IsValid() {
+		o.report(OutsideRoute{Err: err, Repeats: repeats})
 	}
-	o.refusal = err
+	o.refusal, o.found = err, path{}
 	if failure == errPathDropped {
 		o.refuseUntil = time.Now().Add(firewallMemory)
 	}
@@ -177,6 +178,9 @@ func (o *outsideDialer) tryPaths(ctx context.Context, d net.Dialer, paths []path
 		case err == nil:
 			o.mu.Lock()
 			defer o.mu.Unlock()
+			if !o.found.from.IsValid() {
+				o.report(OutsideRoute{})
+			}
 			o.found = p
 			o.address = address
 			return c, nil

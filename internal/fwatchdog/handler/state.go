@@ -77,7 +77,7 @@ func (CommandLaunched) event()      {}
 func (PortChosen) event()           {}
 func (PortAmbiguous) event()        {}
 func (LoopbackUsed) event()         {}
-func (NoOutsideRoute) event()       {}
+func (OutsideRoute) event()         {}
 func (StartSlow) event()            {}
 func (NoPortChosen) event()         {}
 func (HandlerKilled) event()        {}
@@ -126,8 +126,11 @@ type PortAmbiguous struct{ Addresses []netip.AddrPort }
 // LoopbackUsed reports once that Config.AvoidLoopback has no effect, because the machine has no other address.
 type LoopbackUsed struct{}
 
-// NoOutsideRoute reports that callers from outside get Err. It is repeated only for another cause.
-type NoOutsideRoute struct{ Err error }
+// OutsideRoute reports that callers from outside get Err, or for nil, that they reach the handler.
+type OutsideRoute struct {
+	Err     error
+	Repeats bool // the last Err was the same
+}
 
 // StartSlow reports that the handler does not accept connections After its start, and again each time that has doubled.
 type StartSlow struct {

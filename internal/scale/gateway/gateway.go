@@ -10,7 +10,6 @@ package gateway
 import (
 	"context"
 	"log/slog"
-	"net/netip"
 	"sync/atomic"
 	"time"
 
@@ -35,8 +34,6 @@ type Config struct {
 	CORSOrigins []string
 	// ListenHost is the host of the address on which weir listens. Programs on this machine that connect to it have it as their own.
 	ListenHost string
-	// IsOwnCaller reports whether a public address is that of this machine, or of a pod in weir's cluster. May be nil.
-	IsOwnCaller func(netip.Addr) bool
 	// MaxBody limits a request body, in bytes. 0 is no limit.
 	MaxBody int64
 	// SameVersionSince returns since when all instances of weir are known to have this one's version. Nil means a single instance.

@@ -39,7 +39,7 @@ func (h *serviceHandler) hidesRequest(r *http.Request, access *function.Access, 
 	if !access.Visibility.HasPrivatePaths() {
 		return false
 	}
-	return access.HidesPath(h.g.Identify(r, h.takeCredentials(r)), target)
+	return access.HidesPath(Identify(r, h.takeCredentials(r)), target)
 }
 
 // hidesConnection is the same for a connection whose bytes weir does not read, and which can ask for any path. Only the
@@ -49,5 +49,5 @@ func (s *tcpServer) hidesConnection(client net.Conn, access *function.Access) bo
 	if s.port == 0 {
 		isPrivate = access.Visibility.HasPrivatePaths()
 	}
-	return isPrivate && s.g.Identify(&http.Request{RemoteAddr: client.RemoteAddr().String()}, nil).IsStranger()
+	return isPrivate && Identify(&http.Request{RemoteAddr: client.RemoteAddr().String()}, nil).IsStranger()
 }

@@ -4,7 +4,6 @@ import (
 	"fmt"
 	"net"
 	"net/http"
-	"net/netip"
 	"testing"
 
 	"github.com/weir-run/weir/internal/base/function"
@@ -13,13 +12,12 @@ import (
 
 func TestWhoIsAStranger(t *testing.T) {
 	access := &function.Access{Hashes: []string{function.HashKey("right")}}
-	g := &Gateway{cfg: Config{IsOwnCaller: func(addr netip.Addr) bool { return addr.String() == "203.0.113.1" }}}
 	isStranger := func(peer, header string, credentials ...string) bool {
-		return g.Identify(&http.Request{RemoteAddr: peer, Header: http.Header{header: {""}}}, credentials, access).IsStranger()
+		return Identify(&http.Request{RemoteAddr: peer, Header: http.Header{header: {""}}}, credentials, access).IsStranger()
 	}
 	for peer, want := range map[string]bool{
 		"127.0.0.1:1": false, "[::1]:1": false, "10.1.2.3:1": false, "[::ffff:192.168.0.2]:1": false, "[fd00::2]:1": false, "[fe80::2%eth0]:1": false,
-		"203.0.113.9:1": true, "[2001:db8::2]:1": true, "": true, "[::ffff:203.0.113.1]:1": false,
+		"203.0.113.9:1": true, "[2001:db8::2]:1": true, "": true,
 	} {
 		if got := isStranger(peer, "X-Forwarded-Proto"); got != want {
 			t.Errorf("%q: got %v, want %v", peer, got, want)

@@ -55,3 +55,11 @@ func (l *problemLog) report(cfg *Config, fn *function.Function, problems []repli
 		cfg.Provider.Event(fn.Ref, function.Event{Warning: true, Reason: p.reason, Message: p.text})
 	}
 }
+
+// visitorProblem is no Event, because fwatchdog has logged it.
+func visitorProblem(fn *function.Function) []replicaProblem {
+	if fn.VisitorError == "" {
+		return nil
+	}
+	return []replicaProblem{{headline: "requests from the network get 502", label: "Network", text: "Requests from the network get 502: " + fn.VisitorError}}
+}

@@ -17,6 +17,7 @@ func (r *Reporter) currentSummary(ref function.Ref, d policy.Decision, s summary
 	// This is the order of urgency, from low to high. A row that applies takes the headline or appends to it.
 	m = withFaultAtZero(m, fn, s.symptoms.Fault)           // takes it
 	m = withProblems(m, s.problems)                        // takes it: a shortage, then ejected pods, then abandoned slots
+	m = withProblems(m, visitorProblem(fn))                // takes it
 	m = s.calls.addTo(m)                                   // appends
 	m = withWorkingHours(m, fn, r.cfg.Now())               // appends
 	m = withSessions(m, s.sessions, d)                     // appends
