@@ -57,6 +57,10 @@ func (w *Watchdog) onEvent(event handler.Event) {
 	case handler.StartSlow:
 		w.onSlowStart(e)
 	case handler.NoPortChosen:
+		if port := w.cfg.wrappedServerPort(); port != 0 {
+			w.log.errorf("the command has exited before it served port %d; see its output for the cause", port)
+			break
+		}
 		w.log.errorf("the handler has exited before it served a port; see its output for the cause. Only if that is a port: %s", w.portConflictHint())
 	case handler.HandlerKilled:
 		parent.Send(contract.Event{Kind: contract.EventKilled})

@@ -250,14 +250,17 @@ func echo(w http.ResponseWriter, r *http.Request) {
 	_, _ = w.Write(body)
 }
 
+// postHead has the header of a gateway, whose connection stays open after a wait. The next request on it then shows a misread body.
+const postHead = "POST / HTTP/1.1\r\nHost: x\r\nX-Start-Time: 1\r\n"
+
 func post(id, body string) string {
-	return fmt.Sprintf("POST / HTTP/1.1\r\nHost: x\r\nX-Id: %s\r\nContent-Length: %d\r\n\r\n%s", id, len(body), body)
+	return fmt.Sprintf(postHead+"X-Id: %s\r\nContent-Length: %d\r\n\r\n%s", id, len(body), body)
 }
 
 // chunked returns a request with chunks of random sizes and a trailer.
 func chunked(id, body string, announce bool, rnd *rand.Rand) string {
 	var b strings.Builder
-	fmt.Fprintf(&b, "POST / HTTP/1.1\r\nHost: x\r\nX-Id: %s\r\nTransfer-Encoding: chunked\r\n", id)
+	fmt.Fprintf(&b, postHead+"X-Id: %s\r\nTransfer-Encoding: chunked\r\n", id)
 	if announce {
 		b.WriteString("Trailer: X-Up\r\n")
 	}

@@ -194,31 +194,26 @@ func TestSubmitSendsThePasswordOfAStranger(t *testing.T) {
 	c.run("calls submit f -H Via:proxy", 0, `"response":"hello`)
 }
 
+// weir runs in a network without an address of its own, and the visitor comes as from a mesh.
+//
 //test:slow
 func TestStatusSaysWhyVisitorsFail(t *testing.T) {
 	t.Parallel()
-	visitor, _ := newVisitor(t)
-	addresses, _ := net.InterfaceAddrs()
-	for _, a := range addresses {
-		if ip := a.(*net.IPNet).IP; ip.IsGlobalUnicast() && ip.To4() == nil {
-			t.Skip("this machine has an address that reaches ::1")
-		}
+	if out, err := exec.Command("unshare", "-rn", "sh", "-c", "ip link set lo up && command -v curl").CombinedOutput(); err != nil {
+		t.Skipf("network namespaces or curl are not available: %v %s", err, out)
 	}
-	if l, err := net.Listen("tcp", "[::1]:0"); err != nil || l.Close() != nil {
-		t.Skip("this machine has no IPv6")
-	}
-	p := newLocal(t, `functions: {f: {fprocess: python3 -m http.server --bind ::1 $PORT, environment: {mode: http}}}`)
-	writePeerServer(t, p, "")
-	p.Launch().Ready()
-	response, err := visitor.Get(p.URL + "/function/f")
-	if err != nil {
-		t.Fatal(err)
-	}
-	response.Body.Close()
-	if response.StatusCode != http.StatusBadGateway {
-		t.Errorf("a visitor has got %s", response.Status)
-	}
-	p.get("/function/f").check(t, http.StatusOK, "app.py")
-	p.WaitLog("requests from the network get 502")
-	newTerminal(t, p.Dir).run("status f", 0, "upstream_loopback=true")
+	p := newLocal(t, `functions: {f: {fprocess: python3 app.py, environment: {mode: http}}}`)
+	writePeerServer(t, p, "127.0.0.1")
+	const script = `ip link set lo up
+		(curl -fs --retry 60 --retry-delay 1 --retry-connrefused "$1/function/f/local"
+		curl -s --interface 127.0.0.6 -o /dev/null -w 'the visitor got %{http_code}\n' "$1/function/f"
+		until WEIR_URL=$1 "$0" status f | grep 'Network:.*upstream_loopback=true'; do sleep 0.1; done) &
+		exec "$0"`
+	cmd := exec.Command("unshare", "-rn", "sh", "-c", script, programtest.BuildWeir(t), p.URL)
+	cmd.Dir = p.Dir
+	cmd.Env = p.Env
+	p.Program = programtest.Start(t, cmd)
+	p.WaitLog("/local came from 127.0.0.1.")
+	p.WaitLog("the visitor got 502")
+	p.WaitLog("Network:")
 }

@@ -482,7 +482,7 @@ components:
       headers:
         X-Weir-Error: {$ref: "#/components/headers/Error"}
     Forbidden:
-      description: A page of another origin has sent the request, an owner's key is not enough, the caller has no key for the function that receives the callback, or a stranger has named a private path.
+      description: A page of another origin has sent the request, an owner's key is not enough, the caller has no key for the function that receives the callback, or a stranger has named a private path, or a function as the receiver.
       content: {text/plain: {schema: {type: string}}}
       headers:
         X-Weir-Error: {$ref: "#/components/headers/Error"}

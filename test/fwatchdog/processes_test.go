@@ -86,7 +86,7 @@ signal.signal(signal.SIGHUP, lambda *_: os.write(1, b"master reloads\n"))
 if os.fork() == 0:
     signal.signal(signal.SIGHUP, signal.SIG_DFL)
     server = socket.create_server(("127.0.0.1", int(os.environ["LISTEN"].split(":")[1])))
-    signal.pause()
+    while True: server.accept()[0].close()
 os.write(1, b"worker ended by %d\n" % os.wait()[1])
 `)
 	w := start(t, "mode=http", "fprocess="+interpreter(t, "python3")+" "+file).ready()

@@ -5,6 +5,7 @@ import (
 	"net"
 	"net/http"
 	"net/http/httptest"
+	"slices"
 	"testing"
 	"time"
 
@@ -53,7 +54,11 @@ func TestIdentify(t *testing.T) {
 		mux.Handle("/metrics", c.metrics)
 		mux.Handle("/", c.root)
 		s := httptest.NewServer(mux)
-		if got := identifyPort(t.Context(), s.Listener.Addr().(*net.TCPAddr).AddrPort(), new(proxy.DialCounter)); got != c.want {
+		address := s.Listener.Addr().(*net.TCPAddr).AddrPort()
+		if c.want == portHTTP && slices.Contains(toolPorts, address.Port()) { // the kernel can choose one
+			c.want = portDebugTool
+		}
+		if got := identifyPort(t.Context(), address, new(proxy.DialCounter)); got != c.want {
 			t.Errorf("%s: %s, want %s", name, got, c.want)
 		}
 		s.Close()

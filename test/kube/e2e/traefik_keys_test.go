@@ -135,11 +135,8 @@ func TestKeysBehindTraefik(t *testing.T) {
 	byPath("/function/shop?report="+gateway+"/function/later", "").waitFor(t, http.StatusOK)
 	byPath("/function/shop?report="+gateway+model.path(), "").waitFor(t, http.StatusUnauthorized)
 
-	t.Log("a visitor's callback reaches no function, and a pod with a public address is no stranger")
+	t.Log("a visitor's callback reaches no function")
 	keyedCall{url: traefik + "/async-function/shop", host: public, callback: "http://" + public + "/function/later"}.expect(t, http.StatusForbidden)
-	c.k(t, "-n", r.namespace, "annotate", "deployment", "later", "SlimFaas/DefaultVisibility=Private")
-	byPath("/function/later", "").waitFor(t, http.StatusForbidden)
-	byPath("/function/shop?report="+gateway+"/function/later", "").expect(t, http.StatusOK)
 
 	t.Log("a rotation replaces no pod")
 	podsAndTemplate := func() string {
