@@ -250,17 +250,19 @@ func echo(w http.ResponseWriter, r *http.Request) {
 	_, _ = w.Write(body)
 }
 
-// postHead has the header of a gateway, whose connection stays open after a wait. The next request on it then shows a misread body.
-const postHead = "POST / HTTP/1.1\r\nHost: x\r\nX-Start-Time: 1\r\n"
-
 func post(id, body string) string {
-	return fmt.Sprintf(postHead+"X-Id: %s\r\nContent-Length: %d\r\n\r\n%s", id, len(body), body)
+	return fmt.Sprintf("POST / HTTP/1.1\r\nHost: x\r\nX-Id: %s\r\nContent-Length: %d\r\n\r\n%s", id, len(body), body)
+}
+
+// asGateway keeps the connection open after a wait, so that the next request on it shows a misread body.
+func asGateway(request string) string {
+	return strings.Replace(request, "\r\n", "\r\n"+fromGateway, 1)
 }
 
 // chunked returns a request with chunks of random sizes and a trailer.
 func chunked(id, body string, announce bool, rnd *rand.Rand) string {
 	var b strings.Builder
-	fmt.Fprintf(&b, postHead+"X-Id: %s\r\nTransfer-Encoding: chunked\r\n", id)
+	fmt.Fprintf(&b, "POST / HTTP/1.1\r\nHost: x\r\nX-Id: %s\r\nTransfer-Encoding: chunked\r\n", id)
 	if announce {
 		b.WriteString("Trailer: X-Up\r\n")
 	}
@@ -293,7 +295,7 @@ func TestQueueIsServedInOrder(t *testing.T) {
 	for i, size := range []int{0, 5, 4096, shortBody - 1, shortBody, shortBody + 1, 1 << 20} {
 		id, body := strconv.Itoa(i), unique(size)
 		for j, raw := range []string{post(id, body), chunked(id, body, true, rnd)} {
-			clients = append(clients, b.enqueue(2*i+j+1, raw))
+			clients = append(clients, b.enqueue(2*i+j+1, asGateway(raw)))
 			bodies, order = append(bodies, body), append(order, id)
 		}
 	}
@@ -328,6 +330,7 @@ func TestBodyThatArrivesInPieces(t *testing.T) {
 			if seed%2 == 0 {
 				raw = chunked("piece", body, seed%4 == 0, rnd)
 			}
+			raw = asGateway(raw)
 			header := strings.Index(raw, "\r\n\r\n") + 4
 			b := startBusy(t, echo)
 			c := b.send("")

@@ -202,14 +202,14 @@ func TestStatusSaysWhyVisitorsFail(t *testing.T) {
 	if out, err := exec.Command("unshare", "-rn", "sh", "-c", "ip link set lo up && command -v curl").CombinedOutput(); err != nil {
 		t.Skipf("network namespaces or curl are not available: %v %s", err, out)
 	}
-	p := newLocal(t, `functions: {f: {fprocess: python3 app.py, environment: {mode: http}}}`)
+	p := newLocal(t, `functions: {f: {fprocess: python3 app.py, environment: {mode: http}}}`, "WEIR_LISTEN=127.0.0.1:8080")
 	writePeerServer(t, p, "127.0.0.1")
 	const script = `ip link set lo up
 		(curl -fs --retry 60 --retry-delay 1 --retry-connrefused "$1/function/f/local"
 		curl -s --interface 127.0.0.6 -o /dev/null -w 'the visitor got %{http_code}\n' "$1/function/f"
 		until WEIR_URL=$1 "$0" status f | grep 'Network:.*upstream_loopback=true'; do sleep 0.1; done) &
 		exec "$0"`
-	cmd := exec.Command("unshare", "-rn", "sh", "-c", script, programtest.BuildWeir(t), p.URL)
+	cmd := exec.Command("unshare", "-rn", "sh", "-c", script, programtest.BuildWeir(t), "http://127.0.0.1:8080")
 	cmd.Dir = p.Dir
 	cmd.Env = p.Env
 	p.Program = programtest.Start(t, cmd)
