@@ -140,7 +140,8 @@ func (o *outsideDialer) findPath(ctx context.Context, d net.Dialer, address stri
 		_ = local.Close()
 	}
 	if failure != errPathDropped { // the port may have opened just now
-		if c, failure = o.tryPaths(ctx, d, paths, address); c != nil || isTimeout(failure) {
+		c, failure = o.tryPaths(ctx, d, paths, address)
+		if c != nil || isTimeout(failure) {
 			return c, failure
 		}
 	}
