@@ -130,7 +130,7 @@ func (f *runFlags) applyLabels(fn *stack.Function) error {
 			delete(fn.Annotations, key)
 		}
 	}
-	spec, _, invalid := function.Parse(function.SpecSources{Namespace: "default", Annotations: fn.Annotations, Labels: fn.Labels})
+	spec, _, invalid := function.Parse(function.SpecSources{Kind: function.KindProcess, Namespace: "default", Annotations: fn.Annotations, Labels: fn.Labels})
 	if len(invalid) > 0 {
 		return fmt.Errorf("--label %.100q: expected %s", invalid[0].Key+"="+invalid[0].Value, invalid[0].Expected)
 	}

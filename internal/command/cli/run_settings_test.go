@@ -73,6 +73,12 @@ func TestRunSetsAMaximumOnlyOnRequest(t *testing.T) {
 	}
 }
 
+func TestRunTakesTheLabelsOfOneMachine(t *testing.T) {
+	if _, _, err := parseRun(t, "-l weir/listen=8090"); err != nil {
+		t.Error(err)
+	}
+}
+
 func TestRunNotesInheritedSettings(t *testing.T) {
 	for line, want := range map[string]int{"": 1, "--max-inflight 2": 0, "-e max_inflight=2": 0} {
 		f, _, _ := parseRun(t, line)
