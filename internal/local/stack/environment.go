@@ -50,8 +50,8 @@ func (p *parser) readEnvironmentFile(key string, item entry) []variable {
 		data, err := readFile(path)
 		p.file.sources[path] = decodeText(data)
 		switch {
-		case errors.Is(err, fs.ErrNotExist) && !p.Cluster: // such files are often not in Git
-			p.warn(item.line, "%s: %s does not exist, so the function runs without its variables", quoteForMessage(key), quoteForMessage(path))
+		case errors.Is(err, fs.ErrNotExist) && !p.Cluster:
+			p.fail(item.line, "%s: %s does not exist: create it, even if it stays empty, or remove it from the list", quoteForMessage(key), quoteForMessage(path))
 		case err != nil:
 			p.fail(item.line, "%s: %s", quoteForMessage(key), quoteForMessage(err.Error()))
 		default:

@@ -88,7 +88,7 @@ func (f *File) checkNotTruncated(last *File) error {
 		at := Position{path, strings.Count(strings.TrimRight(text, "\n "), "\n") + 1}
 		switch {
 		case strings.TrimSpace(text) == "":
-			return fmt.Errorf("%s is empty or missing. To remove its variables, remove it from environment_file", path)
+			return fmt.Errorf("%s is empty. To remove its variables, remove it from environment_file", path)
 		case lost && IsBeingWritten(path):
 			return fmt.Errorf("%s %w", path, errStillBeingWritten)
 		case lost && strings.HasPrefix(old, text) && strings.HasSuffix(strings.TrimSpace(text), ":"):

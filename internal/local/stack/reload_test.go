@@ -20,9 +20,13 @@ const whole = `functions:
       weir/max: 20
 `
 
-func newReader(t *testing.T, text string) *Reader {
+func newReader(t *testing.T, text string, emptyFiles ...string) *Reader {
 	t.Helper()
-	r := &Reader{Path: write(t, filepath.Join(t.TempDir(), "stack.yml"), text)}
+	dir := t.TempDir()
+	for _, name := range emptyFiles {
+		write(t, filepath.Join(dir, name), "")
+	}
+	r := &Reader{Path: write(t, filepath.Join(dir, "stack.yml"), text)}
 	if _, err := r.Read(); err != nil {
 		t.Fatal(err)
 	}
@@ -61,7 +65,7 @@ func TestNewVersions(t *testing.T) {
 
 // An editor need not end a file with a line break, also if only its first line is left.
 func TestOnlyFirstLineIsLeft(t *testing.T) {
-	r := newReader(t, "functions: {f: {environment_file: .env}}")
+	r := newReader(t, "functions: {f: {environment_file: .env}}", ".env")
 	for _, text := range []string{"A=1\nB=2", "A=1"} {
 		write(t, filepath.Join(filepath.Dir(r.Path), ".env"), text)
 		if _, err := r.Read(); err != nil {
@@ -100,7 +104,7 @@ func TestFileThatIsBeingWritten(t *testing.T) {
 }
 
 func TestChangesOfEnvironmentFile(t *testing.T) {
-	r := newReader(t, "functions: {f: {environment_file: env.yml}}")
+	r := newReader(t, "functions: {f: {environment_file: env.yml}}", "env.yml")
 	for _, c := range []struct {
 		text string
 		ok   bool

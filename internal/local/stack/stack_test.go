@@ -205,7 +205,7 @@ func TestMessages(t *testing.T) {
 		{head + "configuration:\n  templates:\n  - sorce: a\n", "f.yml:5: configuration.templates.sorce: unknown key", nowhere},
 		{head + "    limits:\n      memory: 40m\n", `f.yml:4: f.limits.memory "40m": `, cluster},
 		{head + "    secrets: {a: b}\n", "f.yml:3: f.secrets: expected a single value", cluster},
-		{head + "    environment_file: none.yml\n", "f.yml:3: f.environment_file: ", cluster},
+		{head + "    environment_file: none.yml\n", "f.yml:3: f.environment_file: ", both},
 		{head + "    environment_file: /dev/zero\n", "f.yml:3: f.environment_file: /dev/zero is a directory or a device", both},
 		{head + "---\nfunctions: {}\n", "only the first YAML document", nowhere},
 		{"functions: &a\n  <<: *a\n", "an alias contains itself", both},
