@@ -125,6 +125,18 @@ func TestVersionThatFailsOnceIsNotGivenUp(t *testing.T) {
 }
 
 //test:slow
+func TestExitDuringARequestBringsNoOldVersionBack(t *testing.T) {
+	s := startSite(t, "")
+	s.Write("two.sh", "echo x >>attempts; "+s.working)
+	s.deploy(siteStack("sh two.sh", "two", ""))
+	for i := range 3 {
+		s.Until("the new version starts", func() bool { return s.attempts() > i })
+		s.request(http.MethodPost, "/function/f/crash", "").check(t, http.StatusBadGateway)
+	}
+	s.checkVersion("two")
+}
+
+//test:slow
 func TestLastWorkingVersionGetsTheNewLabels(t *testing.T) {
 	s := startSite(t, "")
 	s.deploy(siteStack("sh two.sh", "two", "weir/keys: none"))

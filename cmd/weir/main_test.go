@@ -281,6 +281,7 @@ func handle() {
 			}
 		}
 	})
+	mux.HandleFunc("/crash", func(http.ResponseWriter, *http.Request) { os.Exit(1) })
 	mux.HandleFunc("/next", func(http.ResponseWriter, *http.Request) { next <- struct{}{} })
 	mux.HandleFunc("/upgrade", func(w http.ResponseWriter, r *http.Request) {
 		c, rw, err := http.NewResponseController(w).Hijack()

@@ -12,14 +12,14 @@ import (
 )
 
 // newFolderProject returns a project whose function f has the whole directory as its handler.
-func newFolderProject(t *testing.T, script string, env ...string) (p *program, cache string) {
-	cache = t.TempDir()
-	env = append(env, "WEIR_FWATCHDOG="+programtest.BuildFwatchdog(t), "PATH="+os.Getenv("PATH"), "HOME="+cache, "XDG_CACHE_HOME="+cache)
+func newFolderProject(t *testing.T, script string, env ...string) (p *program, home string) {
+	home = t.TempDir()
+	env = append(env, "WEIR_FWATCHDOG="+programtest.BuildFwatchdog(t), "PATH="+os.Getenv("PATH"), "HOME="+home, "XDG_CACHE_HOME="+filepath.Join(home, "cache"))
 	p = newProgram(t, env...)
 	p.Write("stack.yaml", "functions: {f: {lang: bash-streaming, handler: .}}\n")
 	p.Write("handler.sh", script)
 	p.Args = []string{"up"}
-	return p, cache
+	return p, home
 }
 
 //test:slow
@@ -54,9 +54,9 @@ func TestUpKeepsABuildWhileItIsInUse(t *testing.T) {
 	const script = `read -r job; printf VERSION; test -z "$job" && exit
 touch "$job.begun"; until test -e "$job.go"; do sleep 0.1; done; cp function/handler.sh "$job.done"`
 	version := func(name string) string { return strings.Replace(script, "VERSION", name, 1) }
-	p, cache := newFolderProject(t, version("one"))
+	p, home := newFolderProject(t, version("one"))
 	builds := func() int {
-		dirs, _ := filepath.Glob(filepath.Join(cache, "weir", "*", "f", "build-*"))
+		dirs, _ := filepath.Glob(filepath.Join(home, ".local/state/weir/builds/*/f/build-*/function"))
 		return len(dirs)
 	}
 	job := filepath.Join(t.TempDir(), "job")

@@ -31,6 +31,8 @@ type functionDefinition struct {
 	environment map[string]string
 	// directory is the working directory of replicas.
 	directory string
+	// files is nil unless that directory is a build.
+	files stack.HandlerFiles
 	// release is nil if that directory does not exist.
 	release *release
 	// secrets are the files of the secrets that replicas get.

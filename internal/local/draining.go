@@ -142,7 +142,8 @@ func (r *replica) fleetPod() *fleet.Pod {
 
 // isOnlyCopyBeforeNewVersion reports whether the function has no replica from this one's stop until the new version has started.
 func (r *replica) isOnlyCopyBeforeNewVersion() bool {
-	return r.workload.maxProcesses() <= 1 && r.servesForNewVersion()
+	stopsFirst := r.workload.maxProcesses() <= 1 || r.workload.files.stopsFirst
+	return stopsFirst && r.servesForNewVersion()
 }
 
 // servesForNewVersion reports whether a new version is to replace the retired replica, and no active replica has started.

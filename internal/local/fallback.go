@@ -9,7 +9,7 @@ import (
 	"github.com/weir-run/weir/internal/base/function"
 )
 
-// A function with one replica stops its old version before the new one starts, so a mistake in the new one would leave
+// A function with one replica or with files stops its old version before the new one starts, so a mistake in the new one would leave
 // nothing to serve. weir then falls back: it starts the last definition that has worked, with the labels of the new one.
 // If that fails too, as after a script was saved in place, weir returns to the new one, and keeps restarting it as usual.
 // Requests wait during both attempts. trial.go decides when a start has failed.
@@ -52,7 +52,7 @@ func (w *workload) hasAlternative() bool {
 	case f.working == nil, f.exhausted, f.working.sameProcess(w.def):
 		return false
 	}
-	return f.working.hasOneReplicaAtMost() || w.def.hasOneReplicaAtMost()
+	return w.files.stopsFirst || f.working.hasOneReplicaAtMost() || w.def.hasOneReplicaAtMost()
 }
 
 // pendingAlternative returns the definition that may yet start in place of the present one, or nil. A process that has

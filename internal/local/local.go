@@ -80,6 +80,8 @@ type Provider struct {
 	replicas  sync.WaitGroup
 	done      chan struct{} // closed when the context of Run ends
 	forceStop chan struct{} // closed by ForceStop
+	// orphansEnded is closed when Run no longer waits for the processes of a killed weir.
+	orphansEnded chan struct{}
 
 	minTrialPatience, maxWatchdogSilence time.Duration // tests shorten them
 
@@ -141,7 +143,7 @@ func New(cfg Config) (*Provider, error) {
 	p := &Provider{
 		cfg: cfg, id: hex.EncodeToString(random), fwatchdog: fwatchdog,
 		functions: map[function.Ref]*workload{}, first: s, stackStatus: function.StackStatus{Unbuilt: s.unbuilt},
-		done: make(chan struct{}), forceStop: make(chan struct{}),
+		done: make(chan struct{}), forceStop: make(chan struct{}), orphansEnded: make(chan struct{}),
 		minTrialPatience: minTrialPatience, maxWatchdogSilence: maxWatchdogSilence,
 	}
 	p.cfg.Uses = func() map[function.Ref]autoscaler.Usage { return p.usageWithPendingStops(cfg.Uses()) }
@@ -170,9 +172,11 @@ func (p *Provider) addWorkload(d *functionDefinition) *workload {
 // and waits for them. It returns an error if it cannot create a temporary directory.
 func (p *Provider) Run(ctx context.Context, f *fleet.Fleet) error {
 	if ctx.Err() != nil {
+		close(p.orphansEnded)
 		return nil
 	}
 	p.removeStaleDirectories(p.cfg.TempDir, ctx.Done())
+	close(p.orphansEnded)
 	closeInheritedOnExec()
 	if err := p.tempDir.create(); err != nil {
 		return err

@@ -42,11 +42,9 @@ func (r *replica) blockingReplica() (found *replica) {
 	if r.stopping || slices.Contains(started, r) {
 		return nil
 	}
-	// A function that a reload has removed may be the same one with another name.
 	same := func(other *replica) bool {
-		isRenamed := other.workload.deleted && other.def.sameProcess(r.def)
 		isOwn := other.def.ref == r.def.ref && !other.stay.leftItsPlace
-		return isOwn || isRenamed
+		return isOwn || r.mayBeRenamed(other)
 	}
 	free := r.workload.maxProcesses()
 	for _, other := range started {
@@ -55,11 +53,28 @@ func (r *replica) blockingReplica() (found *replica) {
 		}
 	}
 	for _, other := range started {
-		if (free <= 0 && same(other) || r.mayNeedPortOf(other) || r.mustStartAfter(other)) && (found == nil || other.isStopRequested()) {
+		takesLastPlace := free <= 0 && same(other)
+		blocks := takesLastPlace || r.mayNeedPortOf(other) || r.mustStartAfter(other) || r.needsFilesOf(other)
+		if blocks && (found == nil || other.isStopRequested()) {
 			found = other
 		}
 	}
 	return found
+}
+
+// mayBeRenamed reports whether r may belong to the function of old, which a reload has removed. The same edit may have
+// changed its variables or its command, so a new server that runs once waits for each removed one with the same files.
+func (r *replica) mayBeRenamed(old *replica) bool {
+	if !old.workload.deleted {
+		return false
+	}
+	d, before := r.def, old.def
+	sameHandler := d.files != nil && d.source.Handler == before.source.Handler
+	samePlace := d.directory == before.directory || sameHandler
+	sameCommand := d.info.EnvProcess == before.info.EnvProcess
+	mayBeSameProgram := sameCommand || d.oneCopy && before.server
+	isNew := r.workload.created.After(old.created)
+	return d.sameProcess(before) || isNew && samePlace && mayBeSameProgram
 }
 
 // blockingReplica returns the stopping replica that the function's requests wait for, or nil.
@@ -79,6 +94,7 @@ func (w *workload) blockingReplica() (found *replica) {
 // awaitProcessSlot waits until the replica may start a process, and returns false if it is stopped before.
 // Call releaseProcessSlot when all processes have ended.
 func (r *replica) awaitProcessSlot() (acquired bool) {
+	r.stopOldVersionWithFiles()
 	p := r.workload.provider
 	p.mu.Lock()
 	defer p.mu.Unlock()

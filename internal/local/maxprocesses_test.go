@@ -57,6 +57,11 @@ func TestSingleCopyEndsBeforeTheNextStarts(t *testing.T) {
 			s.scale("g", 1)
 			return "g"
 		},
+		"rename and a new variable": func(s *fixture, t *testing.T) string {
+			s.reloadWith(saverStack(t, "g", 1, "new"))
+			s.scale("g", 1)
+			return "g"
+		},
 		"crash": func(s *fixture, t *testing.T) string { kill(t, s.watchdogPIDs("f")[0]); return "" },
 	} {
 		t.Run(cause, func(t *testing.T) {

@@ -7,6 +7,7 @@ import (
 
 	"github.com/weir-run/weir/internal/base/contract"
 	"github.com/weir-run/weir/internal/base/settings"
+	"github.com/weir-run/weir/internal/local/stack"
 )
 
 func TestHandlerGetsTheProxyAndCAsButNoSecrets(t *testing.T) {
@@ -24,7 +25,7 @@ func TestHandlerGetsTheProxyAndCAsButNoSecrets(t *testing.T) {
 	} {
 		cfg := Config{Environ: strings.Fields(c.machine), GatewayURL: func() string { return "http://192.0.2.1:8080" }}
 		handlerVariables := func(cfg Config, function string) (all []string) {
-			d := &functionDefinition{environment: settings.ParseEnviron(strings.Fields(function))}
+			d := &functionDefinition{source: &stack.Function{}, environment: settings.ParseEnviron(strings.Fields(function))}
 			for _, variable := range cfg.replicaEnviron(d, validationPorts, "/replica", "") {
 				if variable, ok := strings.CutPrefix(variable, contract.HandlerEnvPrefix); ok {
 					all = append(all, variable)

@@ -8,6 +8,8 @@ import (
 	"slices"
 	"strings"
 	"testing"
+
+	"github.com/weir-run/weir/internal/local/stack"
 )
 
 //test:slow
@@ -72,7 +74,7 @@ func TestReloadFollowsALinkOnlyToAReleaseThatStarts(t *testing.T) {
 
 func TestDiskGuardNeedsNoDirectoryThatIsCleaned(t *testing.T) {
 	c := &Config{TempDir: t.TempDir()}
-	d := &functionDefinition{}
+	d := &functionDefinition{source: &stack.Function{}}
 	env := c.replicaEnviron(d, validationPorts, "/replica", "")
 	if !slices.Contains(env, "disk_path="+c.TempDir) {
 		t.Errorf("got %v", env)

@@ -30,8 +30,10 @@ func (p *Provider) reload(retry bool) error {
 	return nil
 }
 
-// DirectoriesInUse returns the working directories in which a replica runs, or may start without another reload.
+// DirectoriesInUse returns the working directories in which a replica runs, or may start without another reload. It first
+// waits until the processes of a killed weir have ended, whose directories it does not know.
 func (p *Provider) DirectoriesInUse() (dirs []string) {
+	<-p.orphansEnded
 	p.reloading.Lock() // a reload that has read its functions is about to use them
 	defer p.reloading.Unlock()
 	p.mu.Lock()

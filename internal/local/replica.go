@@ -115,8 +115,15 @@ func (r *replica) run() {
 			r.releaseProcessSlot()
 			return
 		}
+		if r.def.files != nil {
+			r.def.files.Enter()
+		}
 		start := time.Now()
 		err := r.runProcess()
+		if r.def.files != nil {
+			exit, exited := errors.AsType[*exitError](err)
+			r.def.files.Leave(exited && (exit.served || exit.hadRequest))
+		}
 		if stopping := r.releaseProcessSlot(); stopping {
 			return
 		}
@@ -289,9 +296,11 @@ func (r *replica) runProcess() error {
 	// On Linux, fwatchdog adopts its handler's orphans, and ends them before a regular exit.
 	leftNothing = runtime.GOOS == "linux" && start.hasEvents && process.status.ExitCode() == 0
 	succeeded := p.hasServed(r.def.ref, uid) // the Fleet forgets that with the address
+	hadRequest := p.hasHadRequest(r, uid)
 	p.setPorts(r, nil)
 	exit := start.explainExit(process.status)
 	exit.succeeded = succeeded
+	exit.hadRequest = hadRequest
 	if exit.inUse && !exit.early && !PortInUse(ports.handler) {
 		p.limitReplicasAfterPortConflict(r)
 	}
@@ -325,6 +334,7 @@ func (r *replica) waitForExit(process *watchdogProcess, start *watchdogSession, 
 	}
 	began := time.Now()
 	go start.watchTrial(process.done)
+	go r.watchForFiles(process.done)
 	go func() {
 		if r.def.server {
 			start.pollReadyPath(process.done)
@@ -419,6 +429,9 @@ func (r *replica) pod() function.Pod {
 		pod.Reason, pod.Message = "WaitingForOldReplica", "the maximum of replicas includes "+other.name+" until it has ended"
 		if r.mayNeedPortOf(other) {
 			pod.Reason, pod.Message = "WaitingForPort", "it may need the same port as "+other.name
+		}
+		if r.needsFilesOf(other) {
+			pod.Reason, pod.Message = "WaitingForOldReplica", "it gets the handler's files when "+other.name+" has ended"
 		}
 		if r.mustStartAfter(other) {
 			pod.Reason, pod.Message = "WaitingForOldReplica", "it starts when "+other.name+" and its stopping dependents have ended"

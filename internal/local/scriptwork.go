@@ -37,8 +37,9 @@ func (r *replica) finishesWork() bool {
 		return !settled
 	}
 	hasOnlyJobs := !r.workHasSlot
-	// The successor of a group's member waits for the jobs in any case, so the old version had better serve on.
-	blocksSuccessor := r.def.limitsRequests && r.def.spec.Group == "" && w.blockingReplica() != nil
+	// The successor of a group's member, or of a version with files, waits for the jobs in any case, so the old one had better serve on.
+	awaitsJobs := r.def.spec.Group != "" || w.files.stopsFirst
+	blocksSuccessor := r.def.limitsRequests && !awaitsJobs && w.blockingReplica() != nil
 	mustHandOver := blocksSuccessor && hasOnlyJobs
 	if !stay.closed && (r.drain.superseded || mustHandOver) {
 		stay.closed = true

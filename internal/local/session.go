@@ -266,6 +266,8 @@ type exitError struct {
 	early, served, inUse bool
 	// succeeded is true if it has served a request without a failure, and clean if its exit code is 0.
 	succeeded, clean bool
+	// hadRequest is true if it has taken a request, whatever became of that.
+	hadRequest bool
 	// oomKilled is true if the kernel has killed the handler for lack of memory.
 	oomKilled bool
 	// output is the end of what it has written. Clients must not see it.

@@ -78,7 +78,7 @@ func (r *stackDefinitions) addError(at stack.Position, format string, args ...an
 
 func (r *stackDefinitions) addFunction(e *stack.Function, namespace string) {
 	name := e.Name
-	d := &functionDefinition{source: e, port: new(serverPort), environment: maps.Clone(e.Environment), directory: e.Directory, secrets: e.SecretFiles}
+	d := &functionDefinition{source: e, port: new(serverPort), environment: maps.Clone(e.Environment), directory: e.Directory, files: e.Files, secrets: e.SecretFiles}
 	var err error
 	d.ref, err = function.ParseRef(name, cmp.Or(e.Namespace, namespace))
 	if err != nil || d.ref.Name != name {

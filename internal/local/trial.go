@@ -31,7 +31,8 @@ func (p *Provider) judgeExit(r *replica, err error, runTime, delay time.Duration
 	}
 	wasReady := r.startTime > 0
 	ranLong := wasReady && runTime >= restartBackoffResetTime
-	if exit.succeeded || ranLong {
+	// A client may be able to crash it, and must not bring back a version that lacks a login.
+	if exit.succeeded || exit.hadRequest || ranLong {
 		r.recordWorking()
 		return false
 	}
@@ -42,6 +43,12 @@ func (p *Provider) judgeExit(r *replica, err error, runTime, delay time.Duration
 		return false
 	}
 	return r.abandonVersion(exitFailure(r.name, describeExit(err, runTime)))
+}
+
+// hasHadRequest reports whether the gateway has sent a request to a process of r that has taken it, or still has it.
+func (p *Provider) hasHadRequest(r *replica, uid string) bool {
+	sent := p.cfg.Uses()[r.def.ref].Pods[r.name]
+	return sent.UID == uid && (sent.Attempts > 0 || sent.Running > 0 || sent.Light > 0)
 }
 
 // watchTrial gives up a version on trial whose process runs on, but does not get ready. It returns when the process is ready,

@@ -54,6 +54,7 @@ type workload struct {
 	memory      memoryState
 	newVersion  newVersion
 	fallback    fallbackState
+	files       filesState
 }
 
 // resize sets the number of replicas.

@@ -75,13 +75,18 @@ Asynchronous calls are stored in your home directory, and continue when you star
 // buildAndServe builds and serves the functions of a stack file, and builds them again whenever their sources change.
 func (l *serverLaunch) buildAndServe(file string, verbose bool, stdout io.Writer) error {
 	file = stack.AnchorPath(file) // before the build, during which a link may move
-	dir, unlock, err := lockBuildDir(file)
+	dir, unlock, err := lockCacheDir(file)
 	if err != nil {
 		return err
 	}
 	defer unlock()
+	builds, unlockBuilds, err := lockBuildsDir(file, filepath.Base(dir))
+	if err != nil {
+		return err
+	}
+	defer unlockBuilds()
 	project, err := build.New(build.Config{
-		Stack: file, Dir: dir, OwnFiles: projectOwnFiles(file, l.config.DataDir), Output: l.Output, Weir: weirModuleSource(l.Version, l.Commit),
+		Stack: file, Dir: dir, BuildsDir: builds, OwnFiles: projectOwnFiles(file, l.config.DataDir), Output: l.Output, Weir: weirModuleSource(l.Version, l.Commit),
 	})
 	if err != nil {
 		return err
@@ -127,7 +132,7 @@ func (l *serverLaunch) openMetricsPort() {
 func projectOwnFiles(file, data string) []string {
 	state, _ := server.StateDir() // without one, weir writes nothing there
 	own := []string{"/dev/stdout", "/dev/stderr", state, os.TempDir()}
-	if dir, err := buildDir(file); err == nil {
+	if dir, err := cacheDir(file); err == nil {
 		own = append(own, filepath.Dir(dir))
 	}
 	if data != "" {
@@ -155,8 +160,8 @@ func pruneOtherProjects(ownDir string) {
 	}
 }
 
-// buildDir returns the directory for the builds of a stack file, in the user's cache.
-func buildDir(file string) (string, error) {
+// cacheDir returns the directory for the dependencies of a stack file, in the user's cache.
+func cacheDir(file string) (string, error) {
 	path, err := filepath.Abs(file)
 	if err != nil {
 		return "", err

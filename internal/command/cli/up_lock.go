@@ -10,12 +10,12 @@ import (
 	"github.com/weir-run/weir/internal/command/server"
 )
 
-// pidFile is in the directory for the builds of a stack file, and names the process that has locked it.
+// pidFile is in the cache of a stack file, and names the process that has locked it.
 const pidFile = "weir.pid"
 
-// lockBuildDir creates and locks the directory for the builds of a stack file.
-func lockBuildDir(file string) (dir string, unlock func(), err error) {
-	dir, err = buildDir(file)
+// lockCacheDir creates and locks the cache of a stack file.
+func lockCacheDir(file string) (dir string, unlock func(), err error) {
+	dir, err = cacheDir(file)
 	if err != nil {
 		return "", nil, unusableCacheError(err)
 	}
@@ -34,6 +34,24 @@ func lockBuildDir(file string) (dir string, unlock func(), err error) {
 	}, nil
 }
 
+// lockBuildsDir creates and locks the directory for the builds of a stack file. They have the handlers' files, so they are not in the
+// cache, which users may delete at any time. dir is "" if there is no other place.
+func lockBuildsDir(file, project string) (dir string, unlock func(), err error) {
+	state, err := server.StateDir()
+	dir = filepath.Join(state, "builds", project)
+	if err != nil || os.MkdirAll(dir, 0o700) != nil {
+		return "", func() {}, nil
+	}
+	unlock, err = server.LockDir(dir)
+	if errors.Unwrap(err) != nil { // an error of the system
+		return "", nil, fmt.Errorf("weir up cannot write to the directory of its builds: %w; make it writable, or set XDG_STATE_HOME", err)
+	}
+	if err != nil {
+		return "", nil, alreadyRunningError(file, "")
+	}
+	return dir, unlock, nil
+}
+
 func unusableCacheError(err error) error {
 	return fmt.Errorf("weir up cannot write to its cache, by default in the home directory: %w; set HOME, or on Linux XDG_CACHE_HOME, to a writable directory", err)
 }
@@ -41,7 +59,7 @@ func unusableCacheError(err error) error {
 func alreadyRunningError(file, pidPath string) error {
 	text, _ := os.ReadFile(pidPath)
 	pid, err := strconv.Atoi(string(text))
-	if err != nil { // the other weir has not written it yet
+	if err != nil { // the other weir has not written it yet, or has another cache
 		return fmt.Errorf("weir up is already running for %s: use that one, or stop it first", file)
 	}
 	return fmt.Errorf("weir up is already running for %s as process %d: use that one, or stop it with kill %d", file, pid, pid)

@@ -6,6 +6,7 @@
 package build
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -18,6 +19,7 @@ import (
 	"sync"
 
 	"github.com/weir-run/weir/internal/base/function"
+	"github.com/weir-run/weir/internal/local/builddir"
 	"github.com/weir-run/weir/internal/local/sources"
 	"github.com/weir-run/weir/internal/local/stack"
 )
@@ -26,8 +28,10 @@ import (
 type Config struct {
 	// Stack is the path of the stack file. Templates and handlers are in its directory.
 	Stack string
-	// Dir is the directory for everything that is built. Only one Project may use it.
+	// Dir is the cache for dependencies. Only one Project may use it.
 	Dir string
+	// BuildsDir is for the builds, which have the handlers' files. Only one Project may use it. The default is Dir.
+	BuildsDir string
 	// OwnFiles are the paths of weir's log and directories. If they are in a handler's folder, no build gets them.
 	OwnFiles []string
 	// Output receives errors and progress, each line after the name of the function.
@@ -42,6 +46,8 @@ type Project struct {
 	dir      string // the absolute directory of the stack file
 	notifier *sources.Notifier
 	noted    sync.Map // functions and built-in templates that have been printed
+	// earlier has the builds that New has found, by the name of their function.
+	earlier map[string]*builddir.Set
 	// changed means that Load has a new result.
 	changed chan struct{}
 
@@ -55,8 +61,7 @@ type Project struct {
 	functions map[string]*projectFunction
 }
 
-// New returns a Project without building it. It removes the builds of earlier runs, but keeps their
-// dependencies.
+// New returns a Project without building it. It takes over the dependencies and the handlers' files of earlier runs.
 func New(cfg Config) (*Project, error) {
 	path, err := filepath.Abs(cfg.Stack)
 	if err != nil {
@@ -65,21 +70,22 @@ func New(cfg Config) (*Project, error) {
 	if info, err := os.Stat(path); err == nil && !info.Mode().IsRegular() {
 		return nil, fmt.Errorf("%s is a directory, a pipe or a device: expected a stack file that weir can watch for changes", cfg.Stack)
 	}
-	if err := removeAllBuilds(cfg.Dir); err != nil {
-		return nil, err
-	}
+	cfg.BuildsDir = cmp.Or(cfg.BuildsDir, cfg.Dir)
 	p := &Project{
 		cfg: cfg, dir: filepath.Dir(path), functions: map[string]*projectFunction{}, changed: make(chan struct{}, 1),
 		reader: stack.Reader{Path: cfg.Stack, Options: stack.Options{LookupEnv: os.LookupEnv}},
 	}
+	p.earlier = p.openBuildDirs(cfg.BuildsDir)
 	p.notifier = sources.NewNotifier(func(message string) { p.printPrefixed("weir up", message) })
 	return p, nil
 }
 
-// Close deletes the builds, so nothing may run from them any more.
+// Close deletes the builds except for the handlers' files, so nothing may run from them any more.
 func (p *Project) Close() {
 	p.notifier.Close()
-	_ = removeAllBuilds(p.cfg.Dir) // New tries again
+	for _, f := range p.allFunctions() {
+		f.dirs.Close()
+	}
 }
 
 // Build reads the stack file, and builds all functions whose sources or settings have changed. If a function fails,
@@ -149,7 +155,11 @@ func (p *Project) readStack() error {
 	for _, e := range file.Functions {
 		entries[e.Name] = e
 		if p.functions[e.Name] == nil {
-			p.functions[e.Name] = &projectFunction{project: p, name: e.Name, watcher: sources.NewWatcher(p.notifier)}
+			dirs := p.earlier[e.Name]
+			if dirs == nil {
+				dirs = p.openBuildDir(p.cfg.BuildsDir, e.Name)
+			}
+			p.functions[e.Name] = &projectFunction{project: p, name: e.Name, watcher: sources.NewWatcher(p.notifier), dirs: dirs}
 		}
 	}
 	for name, f := range p.functions {

@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 	"maps"
-	"os"
 	"path/filepath"
 
 	"github.com/weir-run/weir/internal/local/sources"
@@ -61,5 +60,5 @@ func (b *builder) build(ctx context.Context, extra []string) error {
 		b.entry.Fprocess = b.env["fprocess"]
 	}
 	b.entry.Directory, b.entry.Environment = b.dir, b.env
-	return os.WriteFile(filepath.Join(b.dir, completeMarkerFile), nil, 0o600)
+	return nil
 }

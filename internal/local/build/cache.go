@@ -8,11 +8,11 @@ import (
 	"path/filepath"
 	"slices"
 	"time"
+
+	"github.com/weir-run/weir/internal/local/builddir"
 )
 
 const (
-	// buildDirPattern matches the directories of builds in the directory of a function.
-	buildDirPattern = "build-*"
 	// pruneBuildsInterval is how often Watch deletes the builds from which nothing runs.
 	pruneBuildsInterval = 2 * time.Second
 	// rebuildInterval is the time between attempts to replace a deleted build. They may need a network that is down.
@@ -27,7 +27,7 @@ const (
 
 // cachedBuild has the directories that a successful build needs. The user may delete them at any time.
 type cachedBuild struct {
-	dir          string
+	*builddir.Build
 	dependencies []string
 }
 
@@ -36,60 +36,96 @@ func (b cachedBuild) isDeleted() bool {
 		_, err := os.Stat(filepath.Join(dir, completeMarkerFile))
 		return errors.Is(err, fs.ErrNotExist)
 	}
-	return lacksMarker(b.dir) || slices.ContainsFunc(b.dependencies, lacksMarker)
+	return lacksMarker(b.Dir) || slices.ContainsFunc(b.dependencies, lacksMarker)
 }
 
-// removeAllBuilds deletes the builds in a Config.Dir, but not their dependencies.
-func removeAllBuilds(projectDir string) error {
-	names, _ := fs.Glob(os.DirFS(projectDir), "*/"+buildDirPattern) // the pattern is valid
-	for _, name := range names {
-		if err := os.RemoveAll(filepath.Join(projectDir, name)); err != nil {
-			return err
+// openBuildDirs returns the builds that earlier runs have left in a directory, by the name of their function.
+func (p *Project) openBuildDirs(parent string) map[string]*builddir.Set {
+	sets := map[string]*builddir.Set{}
+	entries, _ := os.ReadDir(parent) // the first build reports an error
+	for _, e := range entries {
+		if e.IsDir() {
+			sets[e.Name()] = p.openBuildDir(parent, e.Name())
 		}
 	}
-	return nil
+	return sets
+}
+
+func (p *Project) openBuildDir(parent, name string) *builddir.Set {
+	return builddir.Open(filepath.Join(parent, name), func(message string) { p.printPrefixed(name, message) })
+}
+
+// retireEarlierBuilds deletes the builds of earlier runs, except for the handlers' files.
+func (p *Project) retireEarlierBuilds() {
+	for name, dirs := range p.earlier {
+		dirs.RetireEarlier()
+		p.logFilesWithoutBuild(name, dirs)
+	}
+	if p.cfg.BuildsDir == p.cfg.Dir {
+		return
+	}
+	for _, dirs := range p.openBuildDirs(p.cfg.Dir) { // of a run that had no BuildsDir
+		dirs.RetireEarlier()
+		dirs.LogWaitingFiles()
+	}
+}
+
+// logFilesWithoutBuild tells where the files of a function stay that was removed or renamed, or needs no build any more.
+func (p *Project) logFilesWithoutBuild(name string, dirs *builddir.Set) {
+	p.mu.Lock()
+	f := p.functions[name]
+	getsBuild := f != nil && f.wanted != nil && needsBuild(f.wanted)
+	p.mu.Unlock()
+	if !getsBuild {
+		dirs.LogWaitingFiles()
+	}
 }
 
 // prune deletes what is no longer needed, until ctx is done.
 func (p *Project) prune(ctx context.Context, directoriesInUse func() []string) {
 	p.pruneDependencies()
+	directoriesInUse() // the handlers of a killed weir may still be saving
+	if ctx.Err() != nil {
+		return
+	}
+	p.retireEarlierBuilds()
 	builds, dependencies := time.Tick(pruneBuildsInterval), time.Tick(pruneInterval)
 	for {
 		select {
 		case <-ctx.Done():
 			return
 		case <-builds:
-			p.pruneBuilds(directoriesInUse)
+			for _, f := range p.allFunctions() {
+				f.pruneBuilds(directoriesInUse)
+			}
 		case <-dependencies:
 			p.pruneDependencies()
 		}
 	}
 }
 
-// pruneBuilds deletes the builds that Load no longer returns, and that the server does not use.
-func (p *Project) pruneBuilds(directoriesInUse func() []string) {
-	var unused []string
+// pruneBuilds retires the builds that Load no longer returns, and that the server does not use.
+func (f *projectFunction) pruneBuilds(directoriesInUse func() []string) {
+	p := f.project
 	p.mu.Lock()
-	for _, f := range p.functions {
-		for _, b := range f.builds {
-			if f.built == nil || b.dir != f.built.Directory {
-				unused = append(unused, b.dir)
-			}
-		}
-	}
+	unused := slices.DeleteFunc(slices.Clone(f.builds), func(b cachedBuild) bool { return f.built != nil && b.Dir == f.built.Directory })
 	p.mu.Unlock()
 	if len(unused) == 0 {
 		return
 	}
 	inUse := directoriesInUse() // only now, because the server may have loaded one of them a moment ago
-	unused = slices.DeleteFunc(unused, func(dir string) bool { return slices.Contains(inUse, dir) })
-	for _, dir := range unused {
-		_ = os.RemoveAll(dir) // Close tries again
-	}
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	for _, f := range p.functions {
-		f.builds = slices.DeleteFunc(f.builds, func(b cachedBuild) bool { return slices.Contains(unused, b.dir) })
+	for _, b := range unused {
+		if slices.Contains(inUse, b.Dir) {
+			continue
+		}
+		b.Retire()
+		p.mu.Lock()
+		f.builds = slices.DeleteFunc(f.builds, func(other cachedBuild) bool { return other.Build == b.Build })
+		wasLast := len(f.builds) == 0
+		p.mu.Unlock()
+		if wasLast {
+			p.logFilesWithoutBuild(f.name, f.dirs)
+		}
 	}
 }
 

@@ -5,11 +5,11 @@ import (
 	"encoding/json"
 	"fmt"
 	"maps"
-	"os"
 	"path/filepath"
 	"slices"
 	"time"
 
+	"github.com/weir-run/weir/internal/local/builddir"
 	"github.com/weir-run/weir/internal/local/sources"
 	"github.com/weir-run/weir/internal/local/stack"
 )
@@ -22,6 +22,7 @@ type projectFunction struct {
 	project *Project
 	name    string
 	watcher *sources.Watcher
+	dirs    *builddir.Set
 
 	// The Project's mu guards these fields.
 	wanted  *stack.Function // the entry in the stack file, or nil if it was removed
@@ -36,8 +37,7 @@ type projectFunction struct {
 	// Only update uses these.
 	settings  string // of the last attempt
 	latest    cachedBuild
-	copies    sources.Copies // of latest
-	rebuildAt time.Time      // the earliest time for another attempt to replace a deleted build
+	rebuildAt time.Time // the earliest time for another attempt to replace a deleted build
 	notes     []string
 }
 
@@ -130,7 +130,7 @@ func (f *projectFunction) hasReasonToBuild(changes sources.Changes) bool {
 	p.mu.Unlock()
 	changed := changes.Sources
 	if refresh {
-		changed = slices.Concat(changed, changes.Output, changes.Unfinished)
+		changed = slices.Concat(changed, changes.Output, changes.Unfinished, changes.Touched)
 	}
 	switch {
 	case removed:
@@ -141,7 +141,7 @@ func (f *projectFunction) hasReasonToBuild(changes sources.Changes) bool {
 	case len(changed) > 1:
 		p.printPrefixed(f.name, fmt.Sprintf("building again, because %d files have changed, such as %q", len(changed), changed[0]))
 		return true
-	case f.latest.dir != "" && time.Now().After(f.rebuildAt) && f.latest.isDeleted():
+	case f.latest.Build != nil && time.Now().After(f.rebuildAt) && f.latest.isDeleted():
 		p.printPrefixed(f.name, "its build was deleted from the cache; building it again")
 		f.rebuildAt = time.Now().Add(rebuildInterval)
 		return true
@@ -172,7 +172,7 @@ func (f *projectFunction) build(ctx context.Context, e *stack.Function, listing 
 		e = e.Clone()
 		err = f.buildFiles(ctx, e, listing, extra)
 	} else {
-		f.latest, f.copies = cachedBuild{}, nil
+		f.latest = cachedBuild{}
 	}
 	if ctx.Err() != nil {
 		return
@@ -197,26 +197,25 @@ func (f *projectFunction) build(ctx context.Context, e *stack.Function, listing 
 
 // buildFiles builds in a new directory, because the last build may still be running. It completes e.
 func (f *projectFunction) buildFiles(ctx context.Context, e *stack.Function, listing *sources.Listing, extra []string) error {
-	parent := filepath.Join(f.project.cfg.Dir, f.name)
-	if err := os.MkdirAll(parent, 0o700); err != nil {
-		return err
-	}
-	dir, err := os.MkdirTemp(parent, buildDirPattern)
+	dir, err := f.dirs.Add()
 	if err != nil {
 		return err
 	}
-	copier := &sources.Copier{Listing: listing, Previous: f.copies, Made: sources.Copies{}}
-	b := &builder{project: f.project, name: f.name, dir: dir, entry: e, copier: copier}
+	copier := &sources.Copier{Listing: listing}
+	b := &builder{project: f.project, name: f.name, dir: dir.Dir, entry: e, copier: copier}
 	err = b.build(ctx, extra)
 	for _, message := range slices.Concat(listing.Skipped, copier.Skipped) {
 		f.note(message)
 	}
+	if err == nil {
+		err = dir.Finish()
+	}
 	if err != nil {
-		_ = os.RemoveAll(dir) // Close tries again
+		dir.Retire()
 		return err
 	}
-	f.latest = cachedBuild{dir: dir, dependencies: b.dependencies}
-	f.copies = copier.Made
+	e.Files = dir
+	f.latest = cachedBuild{Build: dir, dependencies: b.dependencies}
 	f.rebuildAt = time.Time{}
 	return nil
 }

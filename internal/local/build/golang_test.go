@@ -64,7 +64,7 @@ func TestGoHandlerModules(t *testing.T) {
 				t.Fatal(err)
 			}
 			_, messages, _ := strings.Cut(output.String(), "\n") // after the name of the template
-			programs, _ := filepath.Glob(filepath.Join(target, "tax", buildDirPattern, "handler"))
+			programs, _ := filepath.Glob(filepath.Join(target, "tax", "build-*", "handler"))
 			builds := c.message == "" || c.message == fallback
 			if !strings.Contains(messages, c.message) || c.message == "" && messages != "" || (len(programs) == 1) != builds {
 				t.Fatalf("programs %q, want the message %q:\n%s", programs, c.message, messages)

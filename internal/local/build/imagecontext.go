@@ -28,7 +28,7 @@ func WriteImageContext(ctx context.Context, cfg Config, e *stack.Function, extra
 			secrets[0], stack.SecretsDir)
 	}
 	project := &Project{cfg: cfg, dir: filepath.Dir(stackFile)}
-	b := &builder{project: project, name: e.Name, dir: cfg.Dir, entry: e, copier: &sources.Copier{Listing: listing, Made: sources.Copies{}}}
+	b := &builder{project: project, name: e.Name, dir: cfg.Dir, entry: e, copier: &sources.Copier{Listing: listing}}
 	template, err := b.assembleBuildContext(ctx, extra)
 	for _, message := range slices.Concat(listing.Skipped, b.copier.Skipped) {
 		project.printPrefixed(e.Name, message)

@@ -14,6 +14,8 @@ import (
 	"slices"
 	"strings"
 	"time"
+
+	"github.com/weir-run/weir/internal/local/builddir"
 )
 
 // installAndCompile installs the dependencies of the template and of the handler, and compiles Go code.
@@ -107,7 +109,7 @@ func runWithEnv(ctx context.Context, dir string, env []string, program string, a
 }
 
 // completeMarkerFile is a file that exists in the directory of a build or of dependencies once that is complete.
-const completeMarkerFile = ".complete"
+const completeMarkerFile = builddir.MarkerFile
 
 // cachedDependencyDir returns a directory for dependencies that depends on the content of the given files.
 // Builds with the same content share it. install fills it the first time.

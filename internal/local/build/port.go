@@ -11,7 +11,6 @@ import (
 	"strings"
 
 	"github.com/weir-run/weir/internal/host/portlock"
-	"github.com/weir-run/weir/internal/local/sources"
 )
 
 // fixedPortPool are for servers that listen on a fixed port. They are above those of the local provider, and below
@@ -20,7 +19,7 @@ import (
 var fixedPortPool = portlock.NewPortPool(30000, 32699, 1)
 
 // maxSourceSize is the maximum size of a template's file that may contain the port of the server.
-const maxSourceSize = sources.MaxPrivateSize
+const maxSourceSize = 1 << 20
 
 // The servers of OpenFaaS's templates listen on all addresses, but only fwatchdog connects to them.
 var (

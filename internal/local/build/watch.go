@@ -22,7 +22,8 @@ type Server interface {
 	ApplyChanges()
 	// RejectStack reports that the stack file is invalid.
 	RejectStack(error)
-	// DirectoriesInUse returns the working directories of replicas that run, or may start before the next Load.
+	// DirectoriesInUse returns the working directories of replicas that run, or may start before the next Load. It first
+	// waits until the processes of a killed weir have ended.
 	DirectoriesInUse() []string
 }
 

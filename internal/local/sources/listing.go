@@ -64,7 +64,7 @@ type Listing struct {
 	root      string // the project, without links
 	entries   map[string]entry
 	// changeTimes tell a file from another one with the same size and modification time, as in reproducible archives. They
-	// start no build, because backups and indexers change them too.
+	// start a build only on request, because backups and indexers change them too.
 	changeTimes map[string]int64
 	paths       map[Folder][]string // parents come before their content
 	errs        map[Folder]error
@@ -267,6 +267,18 @@ func causeOf(err error) error {
 		return pathError.Err
 	}
 	return err
+}
+
+// touchedSince returns the files that differ only in their change times, in alphabetical order.
+func (l *Listing) touchedSince(old *Listing) []string {
+	var touched []string
+	for path, at := range l.changeTimes {
+		if at != old.changeTimes[path] && l.entries[path] == old.entries[path] && l.kindOf(path) != kindStack {
+			touched = append(touched, path)
+		}
+	}
+	slices.Sort(touched)
+	return touched
 }
 
 // changedSince returns the files that are new, gone or different, in alphabetical order.

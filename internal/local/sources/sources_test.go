@@ -3,6 +3,7 @@ package sources
 import (
 	"net"
 	"os"
+	"os/exec"
 	"path/filepath"
 	"runtime"
 	"slices"
@@ -50,10 +51,10 @@ func (p *project) write(files ...string) {
 }
 
 // build copies app to a new directory.
-func (p *project) build(previous Copies) (dir string, c *Copier) {
+func (p *project) build() (dir string, c *Copier) {
 	p.t.Helper()
 	dir = p.t.TempDir()
-	c = &Copier{Listing: List(p.Selection), Previous: previous, Made: Copies{}}
+	c = &Copier{Listing: List(p.Selection)}
 	p.must(c.Copy(p.t.Context(), app, dir))
 	return dir, c
 }
@@ -140,7 +141,7 @@ func TestBuildGetsOnlyFilesOfTheProject(t *testing.T) {
 	p.must(err)
 	defer socket.Close()
 
-	dir, c := p.build(nil)
+	dir, c := p.build()
 	if got, want := filesIn(dir), []string{"C#/a", "absolute.py", "handler.py", "model.bin", "relative/util.py", "shop.db"}; !slices.Equal(got, want) {
 		t.Errorf("got %q, want %q", got, want)
 	}
@@ -149,41 +150,43 @@ func TestBuildGetsOnlyFilesOfTheProject(t *testing.T) {
 	}
 }
 
-func TestBuildsShareOnlyUnchangedFiles(t *testing.T) {
-	large := strings.Repeat("x", MaxPrivateSize+1)
-	p := newProject(t, "app/model.bin", large, "app/images/a.png", "a", "app/index.js", "", "app/shop.db", large,
-		"app/index/.lock", "", "app/data/rates.json", "{}", "app/sub/edited.html", "old", "app/sub/written.html", "old")
-	first, c := p.build(nil)
-	before := List(p.Selection)
-	programtest.Eventually(t, "a page is replaced by one with the same size and time", func() bool {
-		p.write("app/sub/edited.html", "new")
-		p.must(os.Chtimes(p.path("app/sub/edited.html"), time.Time{}, time.Unix(0, before.entries["app/sub/edited.html"].modTime)))
-		return List(p.Selection).versionOf("app/sub/edited.html") != before.versionOf("app/sub/edited.html")
-	})
-	p.must(os.WriteFile(filepath.Join(first, "sub/written.html"), []byte("by the handler"), 0o600))
-	second, c := p.build(c.Made)
-	p.must(os.RemoveAll(first))
-	third, _ := p.build(c.Made)
+func TestNoBuildCanChangeTheFilesOfAnother(t *testing.T) {
+	large := strings.Repeat("x", 2<<20)
+	p := newProject(t, "app/table.csv", large, "app/static/page.html", large)
+	first, _ := p.build()
+	second, _ := p.build()
+	for _, name := range filesIn(second) {
+		p.must(os.WriteFile(filepath.Join(second, name), []byte("by the handler"), 0o600))
+		for _, dir := range []string{first, p.path("app")} {
+			if got, _ := os.ReadFile(filepath.Join(dir, name)); string(got) != large {
+				t.Errorf("%s in %s has %d bytes", name, dir, len(got))
+			}
+		}
+	}
+}
 
-	isSame := func(a, b string) bool {
-		infoA, _ := os.Stat(a)
-		infoB, _ := os.Stat(b)
-		return os.SameFile(infoA, infoB)
+func TestFileWithTheSameSizeAndTimeCountsAsTouched(t *testing.T) {
+	p := newProject(t, "app/handler.py", "old", "app/other.py", "")
+	w := p.watch()
+	programtest.Eventually(t, "the change shows", func() bool { // change times are coarse
+		p.write("app/handler.py", "new")
+		p.must(os.Chtimes(p.path("app/handler.py"), time.Time{}, time.Unix(0, w.built.entries["app/handler.py"].modTime)))
+		_, changes, _ := w.Look(p.Selection, false)
+		return slices.Equal(changes.Touched, []string{"app/handler.py"})
+	})
+}
+
+func TestTableThatGitTracksIsASource(t *testing.T) {
+	if _, err := exec.LookPath("git"); err != nil {
+		t.Skip("git is not installed")
 	}
-	for name, want := range map[string]bool{
-		"model.bin": true, "images/a.png": true, "index.js": false, "shop.db": false, "index/.lock": false, "data/rates.json": false,
-	} {
-		if got := isSame(filepath.Join(second, name), filepath.Join(third, name)); got != want {
-			t.Errorf("%s is shared: %t, want %t", name, got, want)
-		}
-		if isSame(filepath.Join(third, name), p.path("app/"+name)) {
-			t.Errorf("the handler can change %s in the project", name)
-		}
-	}
-	for name, want := range map[string]string{"sub/edited.html": "new", "sub/written.html": "old"} {
-		if got, _ := os.ReadFile(filepath.Join(second, name)); string(got) != want {
-			t.Errorf("%s has %q, want %q", name, got, want)
-		}
+	p := newProject(t, "app/prompts.jsonl", "", "app/shop.db", "")
+	p.must(exec.Command("git", "-C", p.dir, "init").Run())
+	p.must(exec.Command("git", "-C", p.dir, "add", ".").Run())
+	w := p.watch()
+	p.write("app/results.jsonl", "{}", "app/shop.db", "new", "app/prompts.jsonl", "{}")
+	if got := p.awaitSources(w).Sources; !slices.Equal(got, []string{"app/prompts.jsonl"}) {
+		t.Errorf("got %q", got)
 	}
 }
 

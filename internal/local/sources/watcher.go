@@ -40,6 +40,8 @@ type Changes struct {
 	Output []string
 	// Unfinished are sources that a program still has open for writing, such as downloads. They count when it closes them.
 	Unfinished []string
+	// Touched have the same size and modification time, but may have another content.
+	Touched []string
 }
 
 // Watcher follows the folders of one function. One goroutine calls Wait and Look in turn; others may call only Hurry.
@@ -50,6 +52,7 @@ type Watcher struct {
 
 	last, built *Listing
 	unfinished  []string // real paths
+	tracked     trackedTables
 	// resting is false while files keep changing. During that time, code has last changed at codeAt, and Hurry was
 	// first called at hurriedAt.
 	resting           bool
@@ -137,9 +140,13 @@ func (w *Watcher) mayMatter(real string) bool {
 	}
 	info, err := os.Stat(real)
 	if err != nil {
-		return w.last.entries[path].mode.IsDir() || w.last.isSource(path)
+		return w.last.entries[path].mode.IsDir() || w.isSource(path)
 	}
-	return !w.last.isOwn(info) && (info.IsDir() || w.last.isSource(path))
+	return !w.last.isOwn(info) && (info.IsDir() || w.isSource(path))
+}
+
+func (w *Watcher) isSource(path string) bool {
+	return w.last.isSource(path) || w.tracked.has(w.last.root, path)
 }
 
 // Look lists the files, and compares them with those of the last build. If ready is false, they are still changing, and
@@ -152,6 +159,7 @@ func (w *Watcher) Look(s Selection, hasNewSettings bool) (now *Listing, changes 
 	hasNewWatches := w.subscribe()
 
 	changes = w.changesSince(cmp.Or(w.built, now))
+	changes.Touched = now.touchedSince(cmp.Or(w.built, now))
 	w.unfinished = nil
 	for _, path := range changes.Unfinished {
 		w.unfinished = append(w.unfinished, now.entries[path].real)
@@ -190,7 +198,11 @@ func (w *Watcher) changesSince(old *Listing) (c Changes) {
 		if !listing.Has(path) {
 			listing = old
 		}
-		switch kind := listing.kindOf(path); {
+		kind := listing.kindOf(path)
+		if kind == kindOutput && w.tracked.has(w.last.root, path) {
+			kind = kindData
+		}
+		switch {
 		case kind == kindStack:
 		case kind == kindOutput:
 			c.Output = append(c.Output, path)

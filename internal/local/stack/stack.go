@@ -70,6 +70,8 @@ type Function struct {
 	BuildPort bool
 	// BuildError is why the latest build has failed, or "". The other fields then describe an earlier build.
 	BuildError string
+	// Files is nil unless Directory is a build.
+	Files HandlerFiles
 
 	// The other settings are for clusters.
 	Image                  string
@@ -81,6 +83,16 @@ type Function struct {
 	Position Position
 	// Keys has the position of each key that the file sets, such as "limits" and "limits.memory".
 	Keys map[string]Position
+}
+
+// HandlerFiles are the files that a handler writes into the directory of one build. The methods may take a while.
+type HandlerFiles interface {
+	// Exist reports whether there are any.
+	Exist() bool
+	// Enter is called before a process starts. It fetches the files from the function's builds that have no process.
+	Enter()
+	// Leave is called when the process has ended. served is false if it has failed to start.
+	Leave(served bool)
 }
 
 // UsesTemplate reports whether a template wraps the function's handler. With lang: dockerfile, the whole program is the user's.

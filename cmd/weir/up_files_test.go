@@ -1,0 +1,63 @@
+package main_test
+
+import (
+	"net/http"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+)
+
+// notesHandler appends each body to a file in its working directory, and responds with its version and that file.
+func notesHandler(version string) string {
+	return `def handle(event, context):
+    with open("notes", "ab") as notes: notes.write(event.body)
+    return "` + version + ` " + open("notes").read()
+`
+}
+
+//test:slow
+func TestUpKeepsTheFilesOfAHandler(t *testing.T) {
+	t.Parallel()
+	p, home := newFolderProject(t, "")
+	p.Env = append(p.Env, "PATH="+languagePath(t))
+	p.Write("stack.yaml", "functions: {f: {lang: python3-http, handler: ., labels: {weir/min: 2}}}\n")
+	p.Write("handler.py", notesHandler("one"))
+	add := func(note, want string) {
+		t.Helper()
+		p.request(http.MethodPost, "/function/f", note).check(t, http.StatusOK, want)
+	}
+	p.Launch().Ready()
+	add("a", "one a")
+	p.WaitLog("an image would not keep them")
+
+	p.Write("handler.py", notesHandler("two"))
+	notes := "a"
+	p.Until("the new version has each note that the old one has taken", func() bool {
+		notes += "."
+		response := p.request(http.MethodPost, "/function/f", ".")
+		response.check(t, http.StatusOK, " "+notes)
+		return strings.HasPrefix(response.text, "two")
+	})
+
+	p.Write("handler.py", "raise SystemExit(1)")
+	p.WaitLog("the last working one starts again")
+	add("b", "two "+notes+"b")
+	if log := p.Log.String(); strings.Count(log, "an image would not keep them") != 1 {
+		t.Errorf("want one note about images:\n%s", log)
+	}
+
+	p.stopGracefully()
+	if err := os.RemoveAll(filepath.Join(home, "cache")); err != nil {
+		t.Fatal(err)
+	}
+	p.Write("handler.py", notesHandler("three"))
+	p.Launch().Ready()
+	add("c", "three "+notes+"bc")
+
+	p.Write("stack.yaml", "functions: {g: {lang: python3-http, handler: .}}\n")
+	p.WaitLog("f | no build takes the files that the handler has written")
+	if left, _ := filepath.Glob(filepath.Join(home, ".local/state/weir/builds/*/f/build-*/notes")); len(left) != 1 {
+		t.Errorf("the notes of the removed function are in %q", left)
+	}
+}

@@ -1,0 +1,122 @@
+package local
+
+import (
+	"slices"
+	"time"
+
+	"github.com/weir-run/weir/internal/base/function"
+	"github.com/weir-run/weir/internal/local/stack"
+)
+
+// Under weir up, each version of a function runs in the directory of its build, and the files that its handler writes move from
+// one to the next. They cannot move while they are in use, so a version that has some stops before the next one starts. As for
+// a function with one replica, requests wait meanwhile, and fallback.go brings the old version back if the new one fails.
+
+const (
+	// minFilesInterval is the time between two looks for a function's first files. For a large build, it is
+	// filesIntervalFactor times as long as a look takes.
+	minFilesInterval    = 2 * time.Second
+	filesIntervalFactor = 200
+
+	filesNote = "The handler has written files into its build. weir up moves them to the next build, but an image would not keep them: " +
+		"in a cluster, use a volume or a database server."
+)
+
+// filesState belongs to a function. The Provider's mu protects it.
+type filesState struct {
+	// stopsFirst is true if the last old version has had files.
+	stopsFirst bool
+	// noted is true once the user has got the filesNote.
+	noted bool
+}
+
+// isOtherBuildOf reports whether two replicas run different builds of a function. A new namespace does not change its builds.
+func (r *replica) isOtherBuildOf(other *replica) bool {
+	areBuilds := r.def.files != nil && other.def.files != nil
+	return areBuilds && r.def.ref.Name == other.def.ref.Name && r.def.files != other.def.files
+}
+
+// needsFilesOf reports whether r must wait for the end of another replica's process. The caller holds the Provider's mu.
+func (r *replica) needsFilesOf(other *replica) bool {
+	return r.workload.files.stopsFirst && r.isOtherBuildOf(other)
+}
+
+// stopOldVersionWithFiles is called before each process, because an old version may get its first files while the new one fails.
+func (r *replica) stopOldVersionWithFiles() {
+	w, p := r.workload, r.workload.provider
+	builds := r.otherBuilds()
+	if len(builds) == 0 {
+		return
+	}
+	hasFiles := slices.ContainsFunc(builds, stack.HandlerFiles.Exist)
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if r.isStopRequested() || !r.def.sameProcess(w.def) {
+		return
+	}
+	if !hasFiles {
+		if slices.ContainsFunc(w.active, r.isOtherBuildOf) { // otherwise another replica may just have fetched them
+			w.files.stopsFirst = false
+			p.changed.Broadcast()
+		}
+		return
+	}
+	w.files.stopsFirst = true
+	w.noteFiles()
+	p.batchStops(func() {
+		for _, other := range slices.Clone(w.active) {
+			if r.isOtherBuildOf(other) {
+				w.stop(other)
+			}
+		}
+	})
+	w.startMissingReplicas()
+	w.publish()
+}
+
+// otherBuilds returns the function's other builds in which a process runs, or may start.
+func (r *replica) otherBuilds() (builds []stack.HandlerFiles) {
+	p := r.workload.provider
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	for _, other := range slices.Concat(p.started, r.workload.active) {
+		if r.isOtherBuildOf(other) && !slices.Contains(builds, other.def.files) {
+			builds = append(builds, other.def.files)
+		}
+	}
+	return builds
+}
+
+// watchForFiles gives the filesNote when the handler has written its first file. It returns then, or when done is closed.
+func (r *replica) watchForFiles(done <-chan struct{}) {
+	w, p := r.workload, r.workload.provider
+	for interval := minFilesInterval; r.def.files != nil; {
+		select {
+		case <-done:
+			return
+		case <-time.After(interval):
+		}
+		p.mu.Lock()
+		noted, isOldest := w.files.noted, slices.Index(w.active, r) == 0
+		p.mu.Unlock()
+		if noted {
+			return
+		}
+		start := time.Now()
+		if isOldest && r.def.files.Exist() {
+			p.mu.Lock()
+			w.noteFiles()
+			p.mu.Unlock()
+		}
+		interval = max(minFilesInterval, filesIntervalFactor*time.Since(start))
+	}
+}
+
+// noteFiles gives the filesNote once. The caller holds the Provider's mu.
+func (w *workload) noteFiles() {
+	if !w.files.noted {
+		w.files.noted = true
+		w.provider.Event(w.def.ref, function.Event{Warning: true, Reason: "HandlerFiles", Message: filesNote})
+		w.publish()
+	}
+}
