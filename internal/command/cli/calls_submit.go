@@ -38,9 +38,9 @@ func newSubmitCommand() *cobra.Command {
 		Use:        "submit NAME [FILE]",
 		SuggestFor: []string{"send", "batch", "map"},
 		Short:      "Queue a call for each record of a file, and collect the results",
-		Long: `Queue one asynchronous call for each record of FILE, or of stdin. A record is a line, a row of a .csv file, or an
-element of the array in a JSON file. gzip is unpacked, and blank lines are skipped. The record is the body of a POST,
-with the type application/json if it is JSON, and text/plain otherwise.
+		Long: `Queue one asynchronous call for each record of FILE, or of stdin. A record is a line, an element of the array in a
+JSON file, or a row of a .csv or .tsv file, as a JSON object. gzip is unpacked, and blank lines are skipped. The record
+is the body of a POST, with the type application/json if it is JSON, and text/plain otherwise.
 
 Write one JSON line for each record when its call ends, with the record's number, the call's ID, its state, and the
 status and body of the response. The exit code is 0 if each record has a whole, successful result.
@@ -49,7 +49,7 @@ With --results, the same command goes on where it was interrupted, and --retry-f
 have no such result. Without it, the calls go on, but nobody collects their results.`,
 		Example: `  weir calls submit wc books.txt
   weir calls submit embed records.jsonl --results results.jsonl
-  weir calls submit greet people.csv --format csv --with-input --results greetings.jsonl
+  weir calls submit greet people.csv --with-input --results greetings.jsonl
   cut -d, -f2 people.csv | weir calls submit greet --path '/hello?lang=de' -H 'X-Tenant: shop'`,
 		Args: cobra.ArbitraryArgs,
 		ValidArgsFunction: func(cmd *cobra.Command, args []string, prefix string) ([]string, cobra.ShellCompDirective) {

@@ -188,9 +188,6 @@ func (r *Run) chooseFormat(file *inputFile) (err error) {
 		if err != nil {
 			return err
 		}
-		if chosen == "" && file.isTable() && r.Format != FormatJSON {
-			r.Notef("each row is sent as text, and so is the header; with --format csv, each row becomes a JSON object")
-		}
 	}
 	r.Format = cmp.Or(r.Format, FormatLines)
 	if r.Dialect.Quotes != "" && r.Format != FormatCSV && r.Format != formatRows {

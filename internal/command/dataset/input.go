@@ -21,15 +21,15 @@ const (
 )
 
 const (
-	// formatRows is a CSV file whose rows are sent as text.
+	// formatRows is that of a run that an earlier version has begun with a table. It sends each row as text, also the header.
 	formatRows Format = "rows"
 	// formatRawLines is that of a journal of version 1, which did not unpack gzip.
 	formatRawLines Format = "raw lines"
 )
 
-// flagValue returns the format that the user has chosen to get f.
+// flagValue returns the format that a user may name to go on with f.
 func (f Format) flagValue() Format {
-	if f == formatRawLines {
+	if f == formatRawLines || f == formatRows {
 		return FormatLines
 	}
 	return f

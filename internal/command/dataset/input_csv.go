@@ -13,7 +13,7 @@ import (
 
 const (
 	headerLineAdvice = "to choose the header, use --header-line N"
-	headerAdvice     = headerLineAdvice + "; if the file has no header, name its columns with --columns"
+	headerAdvice     = headerLineAdvice + "; if the file has no header, name its columns with --columns, or use --format lines"
 	// maxListedColumns keeps a note about the columns to a few lines.
 	maxListedColumns = 20
 )

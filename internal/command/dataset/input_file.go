@@ -4,7 +4,6 @@ import (
 	"bufio"
 	"bytes"
 	"encoding/json"
-	"errors"
 	"fmt"
 	"io"
 	"os"
@@ -59,46 +58,10 @@ func (f *inputFile) format(chosen Format, o *inputOptions) (Format, error) {
 		return chosen, nil
 	case beginsWithMultilineJSON(head), f.extension == ".json" && isJSONDocument(withNextLine(head, text)):
 		return FormatJSON, nil
-	case f.isTable() && (o.Quotes != "" || !f.hasQuotesAsText(o)):
-		return formatRows, nil
+	case f.extension == ".csv", f.extension == ".tsv":
+		return FormatCSV, nil
 	}
 	return FormatLines, nil
-}
-
-func (f *inputFile) isTable() bool { return f.extension == ".csv" || f.extension == ".tsv" }
-
-// hasQuotesAsText reports whether each line is a row, whatever its quotes. Cells often contain commas, so the same number of
-// these in each line counts only if the file is no valid CSV.
-func (f *inputFile) hasQuotesAsText(o *inputOptions) bool {
-	if f.hasEqualLines("\t", o) {
-		return true
-	}
-	oneColumn := true
-	err := eachRecord(f.reader(), formatRows, o, nil, func(r record) error {
-		oneColumn = oneColumn && (r.line > 1 || !bytes.ContainsAny(r.body, ",;\t|")) && !bytes.Contains(r.body, []byte("\n"))
-		return nil
-	})
-	return errors.Is(err, errOpenQuote) && (oneColumn || f.hasEqualLines(",", o) || f.hasEqualLines(";", o))
-}
-
-// hasEqualLines reports whether each line has a separator equally often.
-func (f *inputFile) hasEqualLines(separator string, o *inputOptions) bool {
-	count, equal := 0, true
-	_ = eachRecord(f.reader(), FormatLines, o, nil, func(r record) error { // the check of the file reports errors
-		before := count
-		count = bytes.Count(r.body, []byte(separator))
-		equal = count > 0 && (before == 0 || count == before)
-		return stopIf(!equal)
-	})
-	return equal
-}
-
-// stopIf ends eachRecord without an error.
-func stopIf(stop bool) error {
-	if stop {
-		return io.EOF
-	}
-	return nil
 }
 
 // withNextLine adds the end of head's last line, without its middle, and the start of the next one.
@@ -167,8 +130,8 @@ func firstJSONValue(text []byte) (value json.RawMessage, err error) {
 
 // binaryKinds has the first bytes of files that people take for datasets.
 var binaryKinds = map[string]string{
-	"PK\x03\x04":       "a workbook or a ZIP archive: save the sheet as CSV and use --format csv, or unpack the archive",
-	"\xd0\xcf\x11\xe0": "a workbook or another Office file: save the sheet as CSV, and use --format csv",
+	"PK\x03\x04":       "a workbook or a ZIP archive: save the sheet as CSV, or unpack the archive",
+	"\xd0\xcf\x11\xe0": "a workbook or another Office file: save the sheet as CSV",
 	"PAR1\x15":         "a Parquet file: export it as JSON lines or CSV",
 	"%PDF-":            "a PDF file: to process it as a whole, send its path or URL as a line",
 	"\x28\xb5\x2f\xfd": "packed with zstd: pipe it in with zstdcat",

@@ -57,8 +57,10 @@ func TestFilesAreReadAsWhatTheyAre(t *testing.T) {
 		{"a.json", "{'a': NaN}\n{'a': NaN}", "1:{'a': NaN}|2:{'a': NaN}"},
 		{"a.json", longArray + "\n[2]", "1:" + longArray + "|2:[2]"},
 		{"a.json", longArray + "\n", "1:1"},
-		{"a.tsv", "\"\tO\na\tO\n\"\tO", "1:\"\tO|2:a\tO|3:\"\tO"},
-		{"a.csv", "tweet\n\"cut\nb", "1:tweet|2:\"cut|3:b"},
+		{"A.TSV", "a\tb\n1\tx", `2:{"a":"1","b":"x"}`},
+		{"a.Csv.gz", packed("a,b\n1,x"), `2:{"a":"1","b":"x"}`},
+		{"a.csv", "1,2\n3,4", "!--format lines"},
+		{"a.csv", "[\n1,\n2]", "1:1|2:2"},
 		{"a.json", "// comment\n[\n1]", "!begins in line 1"},
 		{"a.json", "[1, 2]\n\n[3]", "1:[1, 2]|3:[3]"},
 		{"a.json", "{oops\n{ }", "1:{oops|2:{ }"},
@@ -66,8 +68,8 @@ func TestFilesAreReadAsWhatTheyAre(t *testing.T) {
 		{"a.json", "[\n1,\n2", "!incomplete"},
 		{"a.txt", "[\n\"a\n", "1:[|2:\"a"},
 		{"a.txt", "a\x01b\x01ä", "1:a\x01b\x01ä"},
-		{"a.csv", "a;b\r\n1;\"x\r\n\r\n\"\"y\"\r\n\r\n2;5\" disk", "1:a;b|2:1;\"x\n\n\"\"y\"|4:2;5\" disk"},
-		{"a.tsv", "a\tb\n1\t\"x\n2\t\"y\" z", "1:a\tb|2:1\t\"x|3:2\t\"y\" z"},
+		{"a.csv", "a;b\r\n1;\"x\r\n\r\n\"\"y\"\r\n\r\n2;5\" disk", `2:{"a":"1","b":"x\n\n\"y"}|4:{"a":"2","b":"5\" disk"}`},
+		{"a.tsv", "a\tb\n1\t\"x\n2\t\"y\" z", `2:{"a":"1","b":"\"x"}|3:{"a":"2","b":"\"y\" z"}`},
 		{"a.csv", "a,b\n1,\"x\ny\n2,z", "!line 2: a cell begins with"},
 		{"a.csv", "PK\x03\x04", "!save the sheet as CSV"},
 		{"a.tar.gz", packed(strings.Repeat("\x00", tarMagicOffset) + "ustar  \x00a,b\n"), "!is a tar archive"},
@@ -77,6 +79,7 @@ func TestFilesAreReadAsWhatTheyAre(t *testing.T) {
 		checkFile(t, c[0], c[1], "", c[2])
 	}
 	checkFile(t, "a.json", "%PDF-\n[\n", FormatLines, "1:%PDF-|2:[")
+	checkFile(t, "a.csv", "a,b\n1,x", FormatLines, "1:a,b|2:1,x")
 }
 
 func TestCSVAsExcelSavesIt(t *testing.T) {

@@ -60,6 +60,29 @@ func TestBegunRunKeepsItsRecords(t *testing.T) {
 	}
 }
 
+func TestBegunRunKeepsSendingRowsAsText(t *testing.T) {
+	const table = "a,b\n1,\"x\ny\"\n"
+	dir := t.TempDir()
+	input, results := filepath.Join(dir, "people.csv"), filepath.Join(dir, "out")
+	journal := `{"version":5,"request":"f.default"}` + "\nf rows\n" + queued(1, "a,b")
+	for name, text := range map[string]string{input: table, results: "", results + JournalSuffix: journal} {
+		if err := os.WriteFile(name, []byte(text), 0o600); err != nil {
+			t.Fatal(err)
+		}
+	}
+	f, _ := os.Open(input)
+	defer f.Close()
+	file, _ := asInputFile(f)
+	for _, chosen := range []Format{"", FormatLines} {
+		r := &Run{Config: Config{Function: "f.default", ResultsFile: results, Format: chosen}}
+		err := cmp.Or(r.openFiles(), r.chooseFormat(file), r.close())
+		records, _ := readAs(file.reader(), r.Format)
+		if got := strings.Join(records, "|"); err != nil || got != "1:a,b|2:1,\"x\ny\"" {
+			t.Errorf("--format %q: got %q, %v", chosen, got, err)
+		}
+	}
+}
+
 // The programs have written these journals, and have queued the first record.
 func TestReleasedJournalsKeepTheirRecords(t *testing.T) {
 	const report = "Report,South,Final,Public,\n\ncity,2020,2021,2022,2023\nRome,1,2,3,4\nOslo,5,6,7,8\n"
