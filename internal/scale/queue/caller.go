@@ -3,8 +3,6 @@ package queue
 import (
 	"errors"
 	"net/http"
-	"slices"
-	"strings"
 	"time"
 
 	"github.com/weir-run/weir/internal/base/contract"
@@ -69,37 +67,13 @@ func (j *job) refuseUnchecked(access *function.Access) (r jobDecision, refused b
 	return jobDecision{action: actionDeadLetter, rec: &rec}, true
 }
 
-// hideKeys removes what may be a key from the header of a dead letter. A deleted function may have had keys, and so may the
-// receiver of a callback, for which the caller was stored.
-func (in *Inspector) hideKeys(m *storage.Message) {
-	e := in.fleet.Get(m.Function)
-	mayHaveKey := e == nil || e.Function().Spec.Access.NeedsKey || m.Caller().HasCredentials()
-	storage.RemoveCaller(m.Header)
-	for _, name := range []string{"Authorization", contract.HeaderAPIKey} {
-		if values := m.Header.Values(name); len(values) > 0 && (mayHaveKey || slices.ContainsFunc(values, in.containsKey)) {
-			m.Header.Set(name, function.HiddenValue)
-		}
-	}
-}
-
-// hideCookies removes the cookies from the header of a dead letter, because they are logins. The call that a callback has
-// become has those of a response.
-func hideCookies(h http.Header) {
-	for _, name := range []string{"Cookie", "Set-Cookie"} {
+// hideCredentials removes the logins from the header of a dead letter that is shown. The call that a callback has become has the
+// cookies of a response.
+func hideCredentials(h http.Header) {
+	storage.RemoveCaller(h)
+	for _, name := range []string{"Authorization", contract.HeaderAPIKey, "Cookie", "Set-Cookie"} {
 		if h[name] != nil {
 			h.Set(name, function.HiddenValue)
 		}
 	}
-}
-
-// containsKey reports whether a header's value has a key of any function, or one that weir has made.
-func (in *Inspector) containsKey(value string) bool {
-	key := function.KeyIn(value)
-	hash := function.HashKey(key)
-	for e := range in.fleet.All() {
-		if e.Function().Spec.Access.Lists(hash) {
-			return true
-		}
-	}
-	return strings.Contains(key, function.KeyPrefix) || strings.Contains(value, function.KeyPrefix)
 }

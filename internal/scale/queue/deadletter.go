@@ -161,8 +161,7 @@ func (in *Inspector) DeadLetter(ctx context.Context, id storage.ID) (DeadLetter,
 	}
 	d, m := decodeDeadLetter(&letter)
 	if m != nil {
-		in.hideKeys(m) // d has the same header
-		hideCookies(m.Header)
+		hideCredentials(m.Header) // d has the same header
 	}
 	return d, nil
 }
