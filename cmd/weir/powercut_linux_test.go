@@ -25,11 +25,23 @@ type loopDisk struct {
 }
 
 func newLoopDisk(t *testing.T, fileSystem string) *loopDisk {
+	return mountNewDisk(t, fileSystem, t.TempDir(), `truncate -s 2G "$1" && mkfs.$0 -q "$1" && mount -o loop "$1" "$2"`)
+}
+
+// newThinDisk returns a disk whose image lies in a small pool. Its journal has its space from the start, so it outlasts failWrites.
+func newThinDisk(t *testing.T) *loopDisk {
+	pool := t.TempDir()
+	t.Cleanup(func() { _ = unix.Unmount(pool, unix.MNT_DETACH) })
+	return mountNewDisk(t, "ext4", pool, `mount -t tmpfs -o size=420m pool "${1%/*}" && truncate -s 400M "$1" &&
+		mkfs.$0 -q -b 4096 -e continue -E lazy_itable_init=0 "$1" && fallocate -l 400M "$1" && mount -o loop "$1" "$2"`)
+}
+
+// mountNewDisk runs a script that gets the file system, the image and the mount point.
+func mountNewDisk(t *testing.T, fileSystem, imageDir, script string) *loopDisk {
 	if _, err := exec.LookPath("mkfs." + fileSystem); err != nil || os.Getuid() != 0 {
 		t.Skipf("needs root and mkfs.%s", fileSystem)
 	}
-	d := &loopDisk{t: t, image: filepath.Join(t.TempDir(), "image"), dir: t.TempDir()}
-	script := `truncate -s 2G "$1" && mkfs.$0 -q "$1" && mount -o loop "$1" "$2"`
+	d := &loopDisk{t: t, image: filepath.Join(imageDir, "image"), dir: t.TempDir()}
 	if out, err := exec.Command("sh", "-c", script, fileSystem, d.image, d.dir).CombinedOutput(); err != nil {
 		t.Skipf("cannot mount %s: %v: %s", fileSystem, err, out)
 	}
@@ -55,19 +67,26 @@ func (d *loopDisk) cutPower(journal bool) {
 	}
 }
 
+// failWrites gives the free blocks of a thin disk back to its pool, and fills that. Linux then keeps what it cannot write in its cache.
+func (d *loopDisk) failWrites() (end func()) {
+	d.run(`sync -f "$1" && fstrim "$1" && ! cat /dev/zero >"$0.ballast"`)
+	return func() { d.run(`rm "$0.ballast"`) }
+}
+
+func (d *loopDisk) run(script string) []byte {
+	out, err := exec.Command("sh", "-c", script, d.image, d.dir).CombinedOutput()
+	if err != nil {
+		d.t.Fatalf("%s: %v: %s", script, err, out)
+	}
+	return out
+}
+
 // mountAgain must not get the old file system back, which lives on in the mount namespaces that other tests have made meanwhile.
 // Removing the mount point detaches it there too.
 func (d *loopDisk) mountAgain() {
-	run := func(script string) []byte {
-		out, err := exec.Command("sh", "-c", script, d.image, d.dir).CombinedOutput()
-		if err != nil {
-			d.t.Fatalf("%s: %v: %s", script, err, out)
-		}
-		return out
-	}
-	run(`umount "$1" && rmdir "$1" && mkdir "$1"`)
-	programtest.Eventually(d.t, "the loop device is released", func() bool { return len(run(`losetup --associated "$0"`)) == 0 })
-	run(`mount -o loop "$0" "$1"`)
+	d.run(`umount "$1" && rmdir "$1" && mkdir "$1"`)
+	programtest.Eventually(d.t, "the loop device is released", func() bool { return len(d.run(`losetup --associated "$0"`)) == 0 })
+	d.run(`mount -o loop "$0" "$1"`)
 }
 
 // acceptedCall is a call that has got its 202.
@@ -102,6 +121,14 @@ func (l *mixedLoad) start(round int) {
 	}
 }
 
+// runUntil starts the clients, and returns when weir has accepted so many more calls.
+func (l *mixedLoad) runUntil(round, calls int) {
+	l.p.waitStore()
+	enough := l.count() + calls
+	l.start(round)
+	l.p.Until("enough calls are accepted", func() bool { return l.count() >= enough })
+}
+
 func (l *mixedLoad) submit(random *rand.Rand) (accepted bool) {
 	call := acceptedCall{path: "echo", body: fmt.Sprint(random.Uint64())}
 	var headers []string
@@ -133,11 +160,60 @@ func (l *mixedLoad) submit(random *rand.Rand) (accepted bool) {
 func TestPowerCutsLoseNothing(t *testing.T) {
 	t.Parallel()
 	for _, fileSystem := range []string{"ext4", "xfs"} {
-		t.Run(fileSystem, func(t *testing.T) { testPowerCuts(t, newLoopDisk(t, fileSystem)) })
+		t.Run(fileSystem, func(t *testing.T) { testFaults(t, newLoopDisk(t, fileSystem), cutPowerRepeatedly) })
+	}
+	t.Run("after failed writes", func(t *testing.T) { testFaults(t, newThinDisk(t), failWritesAndCutPower) })
+}
+
+func cutPowerRepeatedly(p *program, disk *loopDisk, load *mixedLoad) {
+	for round := range programtest.Rounds(1, 3, 20) {
+		p.Launch().Ready()
+		load.runUntil(round, 500+50*round)
+		disk.cutPower(round%2 == 0)
+		p.Kill()
+		load.clients.Wait()
+		disk.mountAgain()
 	}
 }
 
-func testPowerCuts(t *testing.T, disk *loopDisk) {
+// failWritesAndCutPower lets weir recover by itself, and then by a restart. Neither may leave a hole in a file.
+func failWritesAndCutPower(p *program, disk *loopDisk, load *mixedLoad) {
+	p.Launch().Ready()
+	for round, restarts := range []bool{false, true} {
+		p.waitStore()
+		p.submitAccepted("later", "before the fault")
+		endFault := disk.failWrites()
+		load.start(2 * round)
+		p.Until("the status blames the disk", func() bool {
+			r, err := p.do(http.MethodGet, "/system/async-store", nil)
+			return err == nil && strings.Contains(r.text, "check the disk")
+		})
+		load.clients.Wait()
+		if restarts {
+			p.Kill()
+			endFault()
+			p.Launch().Ready()
+		} else {
+			endFault()
+			p.WaitLog("the store of calls can write again")
+		}
+		load.runUntil(2*round+1, 100)
+		p.Kill()
+		load.clients.Wait()
+		disk.run(`sync -f "$1" || true`) // the damage that follows can then only be that of the failed writes
+		disk.cutPower(true)
+		disk.mountAgain()
+		p.Launch().Ready()
+		p.waitStore()
+		if strings.Contains(p.Log.String(), "is damaged") {
+			p.t.Errorf("weir has appended to a file that was not on the disk; restarted: %v", restarts)
+		}
+	}
+	p.Kill()
+}
+
+// testFaults checks that all calls end which weir has accepted during the faults.
+func testFaults(t *testing.T, disk *loopDisk, faults func(*program, *loopDisk, *mixedLoad)) {
 	var received sync.Map
 	receiver := httptest.NewServer(http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) {
 		received.Store(r.Header.Get("X-Call-Id"), true)
@@ -150,17 +226,7 @@ func testPowerCuts(t *testing.T, disk *loopDisk) {
 	}
 	p := newLocal(t, stack(true), "WEIR_DATA_DIR="+filepath.Join(disk.dir, "data"), "WEIR_CALLBACK_ALLOW=127.0.0.1")
 	load := &mixedLoad{p: p, receiver: receiver.URL}
-	for round := range programtest.Rounds(1, 3, 20) {
-		p.Launch().Ready()
-		p.waitStore()
-		enough := load.count() + 500 + 50*round
-		load.start(round)
-		p.Until("enough calls are accepted", func() bool { return load.count() >= enough })
-		disk.cutPower(round%2 == 0)
-		p.Kill()
-		load.clients.Wait()
-		disk.mountAgain()
-	}
+	faults(p, disk, load)
 
 	p.Write("stack.yaml", stack(false))
 	p.Launch().Ready()

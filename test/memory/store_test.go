@@ -18,6 +18,7 @@ import (
 
 	"github.com/weir-run/weir/internal/scale/queue"
 	"github.com/weir-run/weir/internal/scale/queue/storage"
+	"github.com/weir-run/weir/test/support/programtest"
 )
 
 // failRecords leaves dead letters with bodies, and lists them while they are added.
@@ -93,6 +94,24 @@ func TestReadersDoNotKillWeir(t *testing.T) {
 	readResults(r, "readers", random)
 	r.get(r.URL + "/function/readers")
 	r.finish()
+}
+
+// Each retry of a callback reads two old blocks of the store, while the results fill new ones.
+//
+//test:idle
+func TestLargeResultsForAReceiverThatIsDownDoNotKillWeir(t *testing.T) {
+	const calls, size = 150, 1_000_000
+	r := newRig(t, 128, "embedded", "large")
+	receiver := "http://" + programtest.FreeAddr(t)
+	for range calls {
+		r.submit("large", "", 100, size, receiver)
+	}
+	r.await("all calls have ended", func() bool {
+		var backlog queue.BacklogSnapshot
+		err := json.Unmarshal([]byte(r.get(r.adminURL()+"/system/async-backlog?function=large")), &backlog)
+		return err == nil && backlog.Calls == 0
+	})
+	r.checkAlive()
 }
 
 // addDeadLetters stores dead letters for a function past weir, which is much faster than calls that fail.

@@ -18,8 +18,8 @@
 //
 // The embedded store reserves nothing, so it counts as live memory: if it grows by 100 MiB, the next measurement makes the budget
 // 300 MiB. It limits itself, in package jetstream/embedded. Its index may take 65 % of the limit less 80 MiB, which is 280 of
-// 512 MiB, and the keys of queued calls have further room (indexshare.go). The blocks that it has read for results may take an
-// eighth of the limit, and more while Budget.SpareForReads finds memory (blockcache.go). writes.go limits those that it writes.
+// 512 MiB, and the keys of queued calls have further room (indexshare.go). The loaded blocks of each stream may take a
+// sixteenth of the limit, and more while Budget.SpareForReads finds memory (blockcache.go). writes.go slows writes in a shortage.
 //
 // # Who gets how much
 //

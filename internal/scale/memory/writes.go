@@ -9,8 +9,8 @@ import (
 	"github.com/weir-run/weir/internal/base/wait"
 )
 
-// The embedded store writes files of storeBlockSize, called blocks. It keeps a block in memory for StoreCacheTime after its last
-// use, and has no setting for that, so fast writes fill the memory. While there is no room for another block, writes are therefore
+// The embedded store writes files of storeBlockSize, called blocks. It unloads old blocks when memory is short, but their
+// buffers stay live for some collections, and each new block may need another. While there is no room for one, writes are therefore
 // slowed to 1/shortageDivisor of the limit in each StoreCacheTime. They cannot stop altogether, because calls end by writing.
 const (
 	// StoreCacheTime is nats-server's defaultCacheBufferExpiration.

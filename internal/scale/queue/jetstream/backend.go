@@ -23,6 +23,10 @@ type backend interface {
 	// Attach is called when all streams exist, and Run then watches the server until ctx ends.
 	Attach(context.Context) error
 	Run(ctx context.Context)
+	// SpaceForRecords returns how many bytes the disk allows for the records, which have so many now.
+	SpaceForRecords(ctx context.Context, used int64) (int64, error)
+	// Outage returns why the server cannot write, if only the backend knows that.
+	Outage() error
 	Close()
 }
 

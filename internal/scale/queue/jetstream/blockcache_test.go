@@ -90,6 +90,27 @@ func TestLookupsLimitMemory(t *testing.T) { // not parallel: it measures the mem
 	}
 }
 
+// The server would keep each block that it has written and then read for ten seconds, whatever the collector needs.
+//
+//test:slow
+func TestDeliveredItemsLimitMemory(t *testing.T) { // not parallel: it measures the memory of the process
+	const items, limit = 100, 128 << 20
+	s := open(t, Config{Dir: t.TempDir(), MemoryLimit: func() int64 { return limit }})
+	data := make([]byte, 1_000_000)
+	before := heapSize()
+	for range items {
+		if _, _, err := s.Put(t.Context(), lane, data, ""); err != nil {
+			t.Fatal(err)
+		}
+		if deliveries, err := s.FetchWithin(t.Context(), lane, 1, len(data), time.Minute); len(deliveries) != 1 {
+			t.Fatalf("got %d items, %v", len(deliveries), err)
+		}
+	}
+	if got := heapSize() - before; got > limit/4 {
+		t.Errorf("%d items of 1 MB have taken %d MiB", items, got>>20)
+	}
+}
+
 func heapSize() int64 {
 	var m runtime.MemStats
 	runtime.GC() // the second call empties pools of buffers

@@ -60,6 +60,7 @@ func (s *embeddedCalls) putUnsynced(ctx context.Context, lane storage.Lane, data
 		return 0, false, fmt.Errorf("put into %s: %w", lane, err)
 	}
 	seq, duplicate, err = s.publishItem(ctx, lane, data, key)
+	s.server.LimitBlocks(s.queueName())
 	if err == nil && key != "" && !duplicate {
 		s.server.CountKey()
 	}
@@ -67,11 +68,7 @@ func (s *embeddedCalls) putUnsynced(ctx context.Context, lane storage.Lane, data
 }
 
 func (s *embeddedCalls) Get(ctx context.Context, seq uint64) (storage.Item, error) {
-	ctx, cancel := withTimeout(ctx)
-	defer cancel()
-	if err := s.server.AwaitItemBlock(ctx, seq); err != nil {
-		return storage.Item{}, err
-	}
+	defer s.server.LimitLookups(seq)
 	return s.callStream.Get(ctx, seq)
 }
 
@@ -79,6 +76,7 @@ func (s *embeddedCalls) Remove(ctx context.Context, seq uint64) error {
 	if err := s.commitRecordsNow(ctx); err != nil {
 		return err
 	}
+	defer s.server.LimitBlocks(s.queueName())
 	return s.callStream.Remove(ctx, seq)
 }
 
@@ -109,6 +107,7 @@ func (s *embeddedCalls) ItemUsage(ctx context.Context) (storage.Usage, error) {
 
 func (s *embeddedCalls) FetchWithin(ctx context.Context, lane storage.Lane, n, maxBytes int, wait time.Duration) ([]storage.Delivery, error) {
 	deliveries, err := s.callStream.FetchWithin(ctx, lane, n, maxBytes, wait)
+	s.server.LimitBlocks(s.queueName())
 	for i, d := range deliveries {
 		deliveries[i] = &embeddedDelivery{delivery: d.(*delivery), calls: s}
 	}
@@ -119,6 +118,7 @@ func (s *embeddedCalls) AckAll(ctx context.Context, deliveries []storage.Deliver
 	if err := s.commitRecords(ctx); err != nil {
 		return err
 	}
+	defer s.server.LimitBlocks(s.queueName())
 	messages := make([]*nats.Msg, len(deliveries))
 	for i, d := range deliveries {
 		messages[i] = &nats.Msg{Subject: d.(*embeddedDelivery).msg.Reply, Data: []byte("+ACK")}
@@ -142,6 +142,7 @@ func (d *embeddedDelivery) Ack(ctx context.Context) error {
 	if err := d.calls.commitRecords(ctx); err != nil {
 		return err
 	}
+	defer d.calls.server.LimitBlocks(d.calls.queueName())
 	if err := d.calls.requestRetrying(ctx, d.calls.windows.removals, d.msg.Reply, []byte("+ACK")); err != nil {
 		return natserr.Wrap(fmt.Sprintf("acknowledge item %d", d.item.Seq), err)
 	}

@@ -14,7 +14,7 @@ type embeddedLetters struct {
 }
 
 func newEmbeddedLetters(letters *letterStream, server *embedded.Server) *embeddedLetters {
-	letters.lookUp = countingBlocks(letters.lookUp, server.CountLetterBlock)
+	letters.lookUp = limitingBlocks(letters.lookUp, server, letters.cfg.lettersName())
 	letters.letterCount.files = server.Files(letters.cfg.lettersName())
 	return &embeddedLetters{letterStream: letters, server: server}
 }
@@ -26,6 +26,7 @@ func (s *embeddedLetters) AddDeadLetter(ctx context.Context, lane storage.Lane, 
 	if err := s.letterStream.AddDeadLetter(ctx, lane, id, letter); err != nil {
 		return err
 	}
+	s.server.LimitBlocks(s.cfg.lettersName())
 	return s.server.Commit(ctx, s.cfg.lettersName(), false)
 }
 

@@ -21,13 +21,14 @@ type embeddedRecords struct {
 }
 
 func newEmbeddedRecords(records *recordStream, server *embedded.Server) *embeddedRecords {
-	records.lookUp = countingBlocks(records.lookUp, server.CountRecordBlock)
+	records.lookUp = limitingBlocks(records.lookUp, server, records.cfg.recordsName())
 	return &embeddedRecords{recordStream: records, server: server, lastAtOpen: records.records.CachedInfo().State.LastSeq}
 }
 
-// admit makes space for a record, and notes its size.
+// admit makes space and room for a record, and notes its size.
 func (s *embeddedRecords) admit(ctx context.Context, record []byte) {
 	s.server.MakeSpaceForRecord(ctx, len(record))
+	s.server.LimitBlocks(s.cfg.recordsName())
 	size := int64(len(record))
 	for known := s.largest.Load(); size > known; known = s.largest.Load() {
 		s.largest.CompareAndSwap(known, size)

@@ -26,21 +26,23 @@ type embeddedServer struct {
 
 func (e embeddedServer) Attach(ctx context.Context) error {
 	s := e.store
+	for _, stream := range e.DamagedStreams() {
+		if known := s.known[stream]; known != nil {
+			known.countLoss()
+		}
+	}
 	s.ItemStore = newEmbeddedCalls(s.calls, s.outcomes, e.Server)
 	s.RecordStore = newEmbeddedRecords(s.outcomes, e.Server)
 	s.DeadLetterStore = newEmbeddedLetters(s.deadLetters, e.Server)
 	return e.Server.Attach(ctx, embedded.Streams{
-		JetStream: s.js, Queue: s.calls.queue, RecordsByID: s.outcomes.recordsByID, Letters: s.deadLetters.letters, CountDeliveries: s.calls.lanes.countLeases,
+		JetStream: s.js, Queue: s.calls.queue, CountDeliveries: s.calls.lanes.countLeases,
 	})
 }
 
-// countingBlocks wraps a lookUpFunc, so that the server counts the block that it has loaded for the message.
-func countingBlocks(lookUp lookUpFunc, count func(context.Context, *jetstream.RawStreamMsg)) lookUpFunc {
+// limitingBlocks wraps a lookUpFunc, so that the block that the server has loaded for the message counts against its limit.
+func limitingBlocks(lookUp lookUpFunc, server *embedded.Server, name string) lookUpFunc {
 	return func(ctx context.Context, w *window, stream jetstream.Stream, subject string) (*jetstream.RawStreamMsg, error) {
-		msg, err := lookUp(ctx, w, stream, subject)
-		if err == nil {
-			count(ctx, msg)
-		}
-		return msg, err
+		defer server.LimitBlocks(name)
+		return lookUp(ctx, w, stream, subject)
 	}
 }

@@ -43,28 +43,28 @@ func (w *evictionWatch) observe(now time.Time, state jetstream.StreamState) {
 	if !moved || now.Sub(w.logged) < evictionLogInterval {
 		return
 	}
-	keptFor := now.Sub(state.FirstTime).Round(time.Second)
-	level := slog.LevelWarn
-	if keptFor >= longEnough {
-		level = slog.LevelInfo
-	}
-	log := func(cause string, args ...any) {
-		w.cfg.Log.Log(context.Background(), level, "results are deleted before WEIR_ASYNC_RESULT_TIME, because "+cause, args...)
-	}
+	log := func(cause string, args ...any) { logEviction(w.cfg.Log, now.Sub(state.FirstTime), cause, args...) }
 	switch {
 	case isFull(state.Bytes, w.cfg.RecordBytes):
-		log("they take too much space; read them sooner, use callbacks, or lower WEIR_ASYNC_RESULT_SIZE",
-			"kept_for", keptFor, "max_bytes", w.cfg.RecordBytes)
+		log(causeTooMuchSpace, "max_bytes", w.cfg.RecordBytes)
 	case isFull(state.Msgs, w.cfg.MaxRecords):
-		log("there are too many; read them sooner, or use callbacks",
-			"kept_for", keptFor, "max_results", w.cfg.MaxRecords)
+		log("there are too many; read them sooner, or use callbacks", "max_results", w.cfg.MaxRecords)
 	case w.maxRecords > 0 && isFull(state.Msgs, w.maxRecords):
-		log("weir's memory has no room for more; read them sooner, delete dead letters, or "+w.cfg.MemoryRemedy,
-			"kept_for", keptFor, "max_results", w.maxRecords)
+		log("weir's memory has no room for more; read them sooner, delete dead letters, or "+w.cfg.MemoryRemedy, "max_results", w.maxRecords)
 	default:
 		return
 	}
 	w.logged = now
+}
+
+const causeTooMuchSpace = "they take too much space; read them sooner, use callbacks, or raise WEIR_ASYNC_MAX_STORE"
+
+func logEviction(log *slog.Logger, keptFor time.Duration, cause string, args ...any) {
+	level := slog.LevelWarn
+	if keptFor >= longEnough {
+		level = slog.LevelInfo
+	}
+	log.With("kept_for", keptFor.Round(time.Second)).Log(context.Background(), level, "results are deleted before WEIR_ASYNC_RESULT_TIME, because "+cause, args...)
 }
 
 // isFull allows a margin of 1 %, because the server deletes whole records, and others expire between two checks.

@@ -6,6 +6,7 @@ import (
 	"crypto/x509"
 	"errors"
 	"fmt"
+	"math"
 	"os"
 	"strings"
 	"sync"
@@ -151,9 +152,15 @@ func (x externalServers) Run(ctx context.Context) {
 
 func (x externalServers) MaxRecords() int64 { return x.store.cfg.MaxRecords }
 
+// SpaceForRecords is unlimited, because the stream has reserved its size.
+func (externalServers) SpaceForRecords(context.Context, int64) (int64, error) {
+	return math.MaxInt64, nil
+}
+
 // A lost stream is created again, and reported; see lost.go.
 func (externalServers) CheckNewStream(string) error { return nil }
 func (externalServers) MarkCreated(string) error    { return nil }
 
 func (externalServers) Attach(context.Context) error { return nil }
+func (externalServers) Outage() error                { return nil }
 func (externalServers) Close()                       {}

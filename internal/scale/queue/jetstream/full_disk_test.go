@@ -4,9 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"os"
 	"os/exec"
-	"path/filepath"
 	"strings"
 	"testing"
 	"time"
@@ -119,15 +117,12 @@ func TestFullDiskLosesNothing(t *testing.T) {
 		}
 		return err
 	}
-	filler := filepath.Join(dir, "other-file")
 	for round := range 3 {
-		if err := os.WriteFile(filler, make([]byte, 8<<20), 0o600); err != nil {
-			t.Log(err)
-		}
 		for i := 0; try(fmt.Sprintf("%d.%d", round, i)) == nil; i++ {
 		}
-		if err := os.Remove(filler); err != nil {
-			t.Fatal(err)
+		// The recovery needs space for the copy of a block.
+		if out, err := exec.Command("mount", "-o", fmt.Sprintf("remount,size=%dm", 42+10*round), dir).CombinedOutput(); err != nil {
+			t.Fatalf("%s", out)
 		}
 		waitFor(t, "the store can write again", func() bool { return try(fmt.Sprintf("after %d", round)) == nil })
 		for _, d := range fetch(t, s, lane, 40) {

@@ -5,7 +5,7 @@
 //
 //   - NAME-queue has the items, with one subject for each lane. A subject for each item would cost too much
 //     memory. New items are rejected at MaxBytes, or at MaxLane. Package space divides the bytes among the lanes.
-//   - NAME-records has one record for each call, with a time to live. The oldest are deleted when it is full.
+//   - NAME-records has one record for each call, with a time to live. resulttrimmer.go says which are deleted when it is full.
 //   - NAME-dead-letters rejects new ones when it is full.
 //   - NAME-meta has the secret, and the lock of format1.go.
 //
@@ -87,8 +87,8 @@ type Config struct {
 	//
 	// On external servers, the defaults of MaxBytes, RecordBytes and LetterBytes shrink to fit the account; see quota.go.
 	MaxBytes, MaxLane int64
-	// RecordBytes and MaxRecords limit the records. The oldest ones are deleted. The defaults are 1
-	// GiB and 1,000,000. MemoryLimit may allow fewer.
+	// RecordBytes and MaxRecords limit the records, of which old ones are deleted. The defaults are a quarter of
+	// MaxBytes, but at least 1 GiB, and 1,000,000. MemoryLimit may allow fewer.
 	RecordBytes, MaxRecords int64
 	// LetterBytes limits the dead letters. New ones are rejected. The default is 1 GiB.
 	LetterBytes int64
@@ -106,7 +106,7 @@ const (
 	defaultMaxQueueBytes         = 16 << 30
 	defaultMaxExternalQueueBytes = 4 << 30
 	defaultMaxLaneItems          = 1_000_000
-	defaultMaxRecordBytes        = 1 << 30
+	minDefaultRecordBytes        = 1 << 30
 	defaultMaxDeadLetterBytes    = 1 << 30
 	defaultMaxRecords            = 1_000_000
 	defaultDuplicateWindow       = 2 * time.Minute
@@ -153,7 +153,7 @@ func (c *Config) applyDefaults() error {
 	}
 	setDefault(&c.MaxBytes, defaultMaxQueueBytes)
 	setDefault(&c.MaxLane, defaultMaxLaneItems)
-	setDefault(&c.RecordBytes, defaultMaxRecordBytes)
+	setDefault(&c.RecordBytes, max(minDefaultRecordBytes, c.MaxBytes/4))
 	setDefault(&c.MaxRecords, defaultMaxRecords)
 	setDefault(&c.LetterBytes, defaultMaxDeadLetterBytes)
 	setDefault(&c.Window, defaultDuplicateWindow)
@@ -216,6 +216,7 @@ func Open(ctx context.Context, cfg Config) (*Store, error) {
 	s.calls = &callStream{session: s.session, maxDeliveries: func() int64 { return -1 }}
 	s.calls.lanes.known = map[storage.Lane]*laneState{}
 	s.outcomes = &recordStream{session: s.session, lookUp: s.lastMessage}
+	s.outcomes.trimmer = newResultTrimmer(s.outcomes)
 	s.deadLetters = &letterStream{session: s.session, lookUp: s.lastMessage}
 	s.deadLetters.letterCount = letterCounter{store: s.deadLetters, turn: make(chan struct{}, 1)}
 	s.ItemStore = s.calls
@@ -268,6 +269,7 @@ func (s *Store) open(ctx context.Context, sizer *streamSizer) error {
 	s.stop = stop
 	records := s.outcomes.records.CachedInfo()
 	s.running.Go(func() { s.outcomes.watchEvictions(background, records) })
+	s.running.Go(func() { s.outcomes.trimmer.run(background, records.State.LastSeq) })
 	s.running.Go(func() { s.calls.cleanUpConsumers(background) })
 	s.running.Go(func() { s.backend.Run(background) })
 	s.running.Go(func() { s.migrateLegacyQueue(background) })

@@ -23,6 +23,7 @@ type recordStream struct {
 	// recordsByID is records for reads in a random order; see withoutDirectReads.
 	recordsByID jetstream.Stream
 	lookUp      lookUpFunc
+	trimmer     *resultTrimmer
 }
 
 // itemName names a call in an error. Errors are logged, and the ID is a secret.
@@ -36,8 +37,9 @@ func (s *recordStream) noncePattern(nonce storage.Nonce) string {
 	return s.cfg.Name + ".r." + nonce.String() + ".*"
 }
 
-// recordMessage returns the message for a record. The server counts whole seconds, so keep is rounded up.
+// recordMessage returns the message for a record that is about to be saved. The server counts whole seconds, so keep is rounded up.
 func (s *recordStream) recordMessage(id storage.ID, record []byte, keep time.Duration) *nats.Msg {
+	s.trimmer.countSave(len(record))
 	msg := &nats.Msg{Subject: s.recordSubject(id), Data: record, Header: nats.Header{}}
 	if keep > 0 {
 		seconds := int64((keep + time.Second - 1) / time.Second)
@@ -99,12 +101,16 @@ func (s *recordStream) FindByNonce(ctx context.Context, nonce storage.Nonce) (st
 
 // OldestRecord implements storage.Store.
 func (s *recordStream) OldestRecord(ctx context.Context, after uint64) (recordSeq uint64, found storage.EncodedRecord, readErr error) {
-	msg, err := s.getMsg(ctx, s.records, after+1, jetstream.WithGetMsgSubject(">")) // with a narrower pattern, the server searches all subjects
+	msg, err := s.nextMessage(ctx, after)
 	if err != nil {
 		return 0, storage.EncodedRecord{}, natserr.Wrap("oldest record", err)
 	}
 	id, _ := storage.ParseID(strings.Replace(strings.TrimPrefix(msg.Subject, s.cfg.Name+".r."), ".", "-", 1)) // zero if weir has not stored it
 	return msg.Sequence, storage.EncodedRecord{ID: id, Data: msg.Data}, nil
+}
+
+func (s *recordStream) nextMessage(ctx context.Context, after uint64) (*jetstream.RawStreamMsg, error) {
+	return s.getMsg(ctx, s.records, after+1, jetstream.WithGetMsgSubject(">")) // with a narrower pattern, the server searches all subjects
 }
 
 // MaxRecordSize implements storage.Store. Other instances may have saved records of any size.

@@ -48,7 +48,7 @@ func TestQuotaCostsNoCopies(t *testing.T) {
 		cfg := inAccount(startAccountCluster(t, "max_file: 10GB"))
 		fixed := cfg
 		fixed.MaxBytes = defaultMaxExternalQueueBytes
-		fixed.RecordBytes = defaultMaxRecordBytes
+		fixed.RecordBytes = minDefaultRecordBytes
 		fixed.LetterBytes = defaultMaxDeadLetterBytes
 		old := openAt(t, fixed)
 		seq := put(t, old, lane, "early")

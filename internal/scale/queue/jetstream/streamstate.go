@@ -89,6 +89,10 @@ func (s *session) observeStream(before streamPosition, info *jetstream.StreamInf
 func (s *session) Health() storage.Health {
 	h := storage.Health{Unavailable: s.traits.failsAlone && s.sinceQuorum() > switchServerAfter, Losses: map[string]int{}}
 	h.Cause = s.outage.explain(h.Unavailable)
+	if cause := s.backend.Outage(); cause != nil {
+		h.Unavailable = true
+		h.Cause = cause
+	}
 	for name, known := range s.known {
 		h.Losses[strings.TrimPrefix(name, s.cfg.Name+"-")] = known.position().losses
 	}

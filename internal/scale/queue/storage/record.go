@@ -81,6 +81,16 @@ func DecodeRecord(data []byte) (*Record, error) {
 	return r, nil
 }
 
+// FunctionOfEnded returns the function in the record of a call that has ended. It decodes no more than that.
+func FunctionOfEnded(record []byte) (function string, ok bool) {
+	var head struct {
+		Function string `json:"function"`
+		State    State  `json:"state"`
+	}
+	err := json.Unmarshal(record, &head)
+	return head.Function, err == nil && head.State.Ended()
+}
+
 // NewRecord returns the record of a queued call.
 func NewRecord(id ID, m *Message) *Record {
 	r := &Record{Call: Call{ID: id.String(), CallID: m.CallID, Function: m.Function.String(), State: StateQueued, Accepted: m.Accepted}}

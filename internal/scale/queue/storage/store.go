@@ -89,7 +89,7 @@ type ItemStore interface {
 // RecordStore has the states and results of calls.
 type RecordStore interface {
 	// Save stores the record of a call and replaces an earlier one. It is deleted after keep, or
-	// never if keep is 0. If the records need too much space, the store may delete the oldest ones.
+	// never if keep is 0. If the records need too much space, the store may delete old ones.
 	// A call that loses its record while it waits for a retry gets all its attempts again.
 	Save(ctx context.Context, id ID, record []byte, keep time.Duration) error
 	// SaveAll is like Save for each record, but cheaper. It need not repeat a failed request. After an error, some of

@@ -15,11 +15,10 @@ const recordCommitPause = 20 * time.Millisecond
 
 // committer lets all who wait for a stream share one sync.
 type committer struct {
-	pause time.Duration
+	server *Server
+	pause  time.Duration
 	// first is synced before the stream itself. It may be nil.
 	first *committer
-	// failed is called when a sync has failed.
-	failed func(error)
 
 	syncing sync.Mutex // guards tail and began
 	tail    *natsfile.Tail
@@ -41,28 +40,23 @@ func (e *Server) newCommitters() map[string]*committer {
 	if !e.cfg.Sync {
 		return nil
 	}
-	// After a failed sync, the kernel may have dropped the data, so the server must read its files again.
-	failed := func(err error) { e.log.Errorf("Critical write error: %v", err) }
-	items := &committer{failed: failed}
+	items := &committer{server: e}
 	return map[string]*committer{
 		e.cfg.Queue:   items,
-		e.cfg.Letters: {failed: failed},
+		e.cfg.Letters: {server: e},
 		// A call starts before it is synced. If only its record survived, a repetition with its key would count as a duplicate.
-		e.cfg.Records: {failed: failed, pause: recordCommitPause, first: items},
+		e.cfg.Records: {server: e, pause: recordCommitPause, first: items},
 	}
 }
 
-// takeOverSyncs must follow each start of the server, once the streams exist. Until then, the server syncs each message.
-func (e *Server) takeOverSyncs() {
-	e.mu.Lock()
-	srv := e.running
-	e.mu.Unlock()
-	for stream, c := range e.committers {
-		c.syncing.Lock()
-		c.tail = natsfile.NewTail(e.Files(stream))
-		c.syncing.Unlock()
-		natsfile.DeferSyncs(srv, stream)
+// setTail replaces the tail. It is nil while the server syncs the stream itself, or has stopped for good.
+func (c *committer) setTail(tail *natsfile.Tail) {
+	c.syncing.Lock()
+	defer c.syncing.Unlock()
+	if c.tail != nil {
+		c.tail.Close()
 	}
+	c.tail = tail
 }
 
 // Commit returns when all that a stream has acknowledged is on the disk. It does nothing without Config.Sync.
@@ -121,9 +115,9 @@ func (c *committer) run(this *commit) {
 		return
 	}
 	if err := c.tail.Sync(); err != nil {
-		c.failed(err)
-		this.err = fmt.Errorf("sync the store: %w: %w", storage.ErrUnavailable, err)
+		c.server.log.Errorf("Critical write error: %v", err)
 	}
+	this.err = c.server.Outage() // a sync that follows a failed one succeeds, but proves nothing
 }
 
 // commitAll follows a stop, at which the server syncs only the files that it has open.

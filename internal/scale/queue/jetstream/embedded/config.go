@@ -1,9 +1,10 @@
 // Package embedded runs the NATS server of a store in this process, and keeps it within weir's memory and disk:
 //
-//   - server.go and directory.go check the directory, start the server, and restart it after a failed write.
+//   - server.go and directory.go check the directory, and start the server.
+//   - recover.go repairs the directory after a kill, and restarts the server after a failed write.
 //   - commit.go lets concurrent writers share their syncs.
 //   - indexshare.go says how much memory its index gets, and indexkeeper.go applies that.
-//   - blockcache.go limits the memory for the files that it has read.
+//   - blockcache.go limits the memory for the files that it has read or written.
 //   - disk.go keeps it from filling the disk.
 //
 // Package jetstream creates the streams, and reads and writes them like those of any other server.
@@ -45,18 +46,13 @@ type Config struct {
 // Streams is what a Server needs from its client to limit the streams.
 type Streams struct {
 	JetStream jetstream.JetStream
-	// RecordsByID is the stream of the records, for reads in a random order.
-	Queue, RecordsByID, Letters jetstream.Stream
+	Queue     jetstream.Stream
 	// CountDeliveries returns how many items were delivered and not acknowledged.
 	CountDeliveries func() int64
 }
 
-const (
-	// requestTimeout limits each request to the server.
-	requestTimeout = 10 * time.Second
-	// retryInterval is the time between two attempts to unload a block.
-	retryInterval = 100 * time.Millisecond
-)
+// requestTimeout limits each request to the server.
+const requestTimeout = 10 * time.Second
 
 func withTimeout(ctx context.Context) (context.Context, context.CancelFunc) {
 	return context.WithTimeout(ctx, requestTimeout)

@@ -3,6 +3,7 @@ package embedded
 import (
 	"context"
 	"fmt"
+	"math"
 	"sync"
 	"sync/atomic"
 
@@ -81,8 +82,11 @@ func (e *Server) DiskSpace() (free, reserve int64, _ error) {
 	return space.free - space.reserve, space.reserve, err
 }
 
-// CheckDisk returns storage.ErrFull unless the disk has space for an item or a dead letter.
+// CheckDisk returns storage.ErrFull unless the disk has space for an item or a dead letter, or the Outage.
 func (e *Server) CheckDisk(ctx context.Context, size int) error {
+	if err := e.Outage(); err != nil {
+		return err
+	}
 	return e.disk.check(size, func() bool {
 		info, err := e.streams.Queue.Info(ctx)
 		return err == nil && info.State.Msgs > 0
@@ -98,6 +102,30 @@ func (e *Server) MakeSpaceForRecord(ctx context.Context, size int) {
 	if err := e.disk.resizeRecords(ctx, e); err != nil {
 		e.cfg.Log.Debug("the limit of the records was not adapted to the disk", "error", err)
 	}
+}
+
+// SpaceForRecords returns the size at which MakeSpaceForRecord would stop the records, which have so many bytes now. If they
+// are beyond it, they only stop growing, and the limit of their stream says where.
+func (e *Server) SpaceForRecords(ctx context.Context, used int64) (int64, error) {
+	space, err := e.disk.measure()
+	if err != nil {
+		return 0, err
+	}
+	shared, err := e.spaceBesideRecords(ctx, space)
+	limit := max((shared+used)/2, MinDiskReserve/2)
+	if used > limit {
+		return math.MaxInt64, err
+	}
+	return limit, err
+}
+
+// spaceBesideRecords returns what the queue has or could get.
+func (e *Server) spaceBesideRecords(ctx context.Context, space diskSpace) (int64, error) {
+	queue, err := e.streams.JetStream.Stream(ctx, e.cfg.Queue)
+	if err != nil {
+		return 0, err
+	}
+	return space.free - space.reserve + int64(queue.CachedInfo().State.Bytes), nil
 }
 
 func (g *diskGuard) resizeRecords(ctx context.Context, e *Server) error {
@@ -140,10 +168,9 @@ func (g *diskGuard) mustLimitRecords(ctx context.Context, e *Server, space diskS
 	if err != nil {
 		return false, err
 	}
-	queue, err := e.streams.JetStream.Stream(ctx, e.cfg.Queue)
+	room, err = e.spaceBesideRecords(ctx, space)
 	if err != nil {
 		return false, err
 	}
-	room += int64(queue.CachedInfo().State.Bytes)
 	return margin*int64(records.CachedInfo().State.Bytes) > max(room, MinDiskReserve/2), nil
 }

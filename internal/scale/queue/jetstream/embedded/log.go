@@ -1,6 +1,7 @@
 package embedded
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"log/slog"
@@ -20,6 +21,8 @@ type serverLog struct {
 
 	mu    sync.Mutex
 	lines []string
+	// failure is the line that has set cannotWrite.
+	failure string
 }
 
 const maxLogLines = 8
@@ -33,13 +36,13 @@ func (l *serverLog) write(level slog.Level, format string, args []any) {
 	if level < slog.LevelWarn {
 		return
 	}
-	for _, failure := range []string{"critical write error", "Critical write error", "will be DISABLED", "disabling JetStream"} {
-		if strings.Contains(text, failure) {
-			l.cannotWrite.Store(true)
-		}
-	}
 	l.mu.Lock()
 	defer l.mu.Unlock()
+	for _, failure := range []string{"critical write error", "Critical write error", "will be DISABLED", "disabling JetStream"} {
+		if strings.Contains(text, failure) && !l.cannotWrite.Swap(true) {
+			l.failure = text
+		}
+	}
 	if len(l.lines) < maxLogLines {
 		l.lines = append(l.lines, text)
 	}
@@ -49,7 +52,16 @@ func (l *serverLog) clear() {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.lines = nil
+	l.failure = ""
 	l.cannotWrite.Store(false)
+}
+
+// writeError returns the end of the line that has reported a failed write, which has the error of the operating system.
+func (l *serverLog) writeError() string {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	parts := strings.Split(l.failure, ": ")
+	return cmp.Or(parts[len(parts)-1], "see the log")
 }
 
 func (l *serverLog) text() string {

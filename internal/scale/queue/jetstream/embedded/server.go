@@ -8,12 +8,12 @@ import (
 	"path/filepath"
 	"strconv"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/nats-io/nats-server/v2/server"
 	"github.com/nats-io/nats.go"
 
-	"github.com/weir-run/weir/internal/base/wait"
 	"github.com/weir-run/weir/internal/scale/queue/jetstream/natsfile"
 	"github.com/weir-run/weir/internal/scale/queue/storage"
 )
@@ -21,8 +21,6 @@ import (
 const (
 	// startTimeout limits the start of the server, which needs some seconds to read several GiB.
 	startTimeout = 2 * time.Minute
-	// writeFailureCheckInterval is the time between two checks whether the server can write.
-	writeFailureCheckInterval = 500 * time.Millisecond
 	// unlimitedServerStorage disables the server's own limit. The streams and Reserve have limits.
 	unlimitedServerStorage = 1 << 60
 	// syncInterval is how often data is written to the disk if Sync is false.
@@ -37,17 +35,19 @@ type Server struct {
 	disk    *diskGuard
 	// committers is nil without Config.Sync.
 	committers map[string]*committer
+	caches     map[string]*blockCache
+	damaged    []string
+	// outage is set while the server is restarted after a failed write.
+	outage atomic.Pointer[error]
 
 	// Attach sets these.
-	streams                                Streams
-	index                                  *indexKeeper
-	itemBlocks, recordBlocks, letterBlocks *loadedBlocks
+	streams Streams
+	index   *indexKeeper
 	// changingRecords is held while the limits of the records are changed.
 	changingRecords sync.Mutex
 
 	mu      sync.Mutex
 	running *server.Server
-	killed  bool // the previous server of this directory was killed
 }
 
 // Start checks the directory, and starts the server.
@@ -55,6 +55,7 @@ func Start(ctx context.Context, cfg Config) (*Server, error) {
 	cfg.applyDefaults()
 	e := &Server{cfg: cfg, log: &serverLog{log: cfg.Log}, disk: &diskGuard{cfg: cfg}}
 	e.committers = e.newCommitters()
+	e.caches = map[string]*blockCache{cfg.Queue: {}, cfg.Records: {}, cfg.Letters: {}}
 	if err := os.MkdirAll(cfg.Dir, 0o700); err != nil {
 		return nil, err
 	}
@@ -65,18 +66,16 @@ func Start(ctx context.Context, cfg Config) (*Server, error) {
 		return nil, err
 	}
 	markerPath := filepath.Join(cfg.Dir, InUseMarkerFile)
-	if _, err := os.Stat(markerPath); err == nil {
-		e.killed = true
-		if err := natsfile.CompleteStreamUpdates(cfg.Dir); err != nil {
+	_, err := os.Stat(markerPath)
+	killed := err == nil
+	if killed {
+		if err := e.recoverFromKill(); err != nil {
 			return nil, err
 		}
 	}
-	incomplete, err := natsfile.CheckBlocks(cfg.Dir, e.killed)
+	e.damaged, err = e.repairBlocks(killed)
 	if err != nil {
 		return nil, err
-	}
-	if len(incomplete) > 0 {
-		cfg.Log.Warn("weir was killed while it was writing; deleting the incomplete end, which was not acknowledged", "files", incomplete)
 	}
 	e.options = server.Options{
 		ServerName: cfg.Name, DontListen: true, NoSigs: true, NoLog: true,
@@ -161,15 +160,25 @@ func (e *Server) start(ctx context.Context) error {
 }
 
 // InUseMarkerFile exists while a server uses the directory. If it exists before a start, the previous server
-// was killed.
+// was killed, or could not write.
 const InUseMarkerFile = "weir-store-in-use"
 
 // Close stops the server and removes the InUseMarkerFile.
 func (e *Server) Close() {
 	e.stop()
-	if e.commitAll() == nil {
+	if e.commitAll() == nil && e.Outage() == nil {
 		os.Remove(filepath.Join(e.cfg.Dir, InUseMarkerFile))
 	}
+	for _, c := range e.committers {
+		c.setTail(nil)
+	}
+}
+
+// server returns the running server, or nil.
+func (e *Server) server() *server.Server {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	return e.running
 }
 
 func (e *Server) stop() {
@@ -200,9 +209,21 @@ func (e *Server) Connect(options ...nats.Option) (*nats.Conn, error) {
 func (e *Server) Attach(ctx context.Context, streams Streams) error {
 	e.streams = streams
 	e.index = &indexKeeper{server: e, excess: unlimitedMemory}
-	e.limitLoadedBlocks()
-	e.takeOverSyncs()
+	e.takeOverStreams()
 	return e.UpdateLimits(ctx)
+}
+
+// takeOverStreams must follow each start of the server, once the streams exist. Until then, the server syncs each message.
+func (e *Server) takeOverStreams() {
+	for stream, cache := range e.caches {
+		store := natsfile.StoreOf(e.server(), stream)
+		store.LimitBlockSize(e.blockSize())
+		cache.attach(store)
+		if c := e.committers[stream]; c != nil {
+			c.setTail(natsfile.NewTail(e.Files(stream)))
+			store.DeferSyncs()
+		}
+	}
 }
 
 // Run keeps the server running and its limits up to date, until ctx ends.
@@ -215,39 +236,9 @@ func (e *Server) Run(ctx context.Context) {
 
 // InProcessConn connects to the current server.
 func (e *Server) InProcessConn() (net.Conn, error) {
-	e.mu.Lock()
-	srv := e.running
-	e.mu.Unlock()
+	srv := e.server()
 	if srv == nil {
 		return nil, storage.ErrUnavailable
 	}
 	return srv.InProcessConn()
-}
-
-// restartAfterWriteFailures restarts the server after a write error, for example because the disk was full, as soon as
-// there is space. Until then the server does not respond.
-func (e *Server) restartAfterWriteFailures(ctx context.Context) {
-	for wait.Sleep(ctx, writeFailureCheckInterval) == nil {
-		if !e.hasFailed() {
-			continue
-		}
-		e.cfg.Log.Error("the store of calls cannot write; asynchronous calls are rejected until it can", "dir", e.cfg.Dir, "error", e.log.text())
-		e.stop()
-		_ = e.commitAll() // the next start finds what is missing
-		for e.disk.check(0, func() bool { return false }) != nil || e.start(ctx) != nil {
-			e.stop()
-			if wait.Sleep(ctx, writeFailureCheckInterval) != nil {
-				return
-			}
-		}
-		e.takeOverSyncs()
-		e.cfg.Log.Info("the store of calls can write again", "dir", e.cfg.Dir)
-	}
-}
-
-func (e *Server) hasFailed() bool {
-	e.mu.Lock()
-	srv := e.running
-	e.mu.Unlock()
-	return srv == nil || !srv.JetStreamEnabled() || e.log.cannotWrite.Load()
 }

@@ -1,13 +1,11 @@
 package natsfile
 
 import (
-	"bytes"
 	"crypto/sha256"
 	"encoding/binary"
 	"fmt"
+	"hash"
 	"io/fs"
-	"os"
-	"path/filepath"
 	"slices"
 	"strconv"
 	"strings"
@@ -15,10 +13,6 @@ import (
 	"github.com/minio/highwayhash"
 )
 
-// When the server starts, it silently deletes an invalid record and everything after it in the
-// file, up to 8 MiB of calls. weir therefore checks the files first. Only the end of a file may be
-// invalid: a killed server leaves an incomplete record in the last one, and a power failure in any that was not synced yet.
-//
 // A record of nats-server 2.15: length with a bit for headers, sequence number, time, length of the
 // subject; subject, length of the headers (if there are any), headers, data; checksum.
 
@@ -30,71 +24,7 @@ const (
 	seqFlagBits = 3 << 62
 	// maxRecordSize is more than the size of any record.
 	maxRecordSize = 64 << 20
-	sectorSize    = 512
 )
-
-// CheckBlocks checks all streams of a directory. It returns the incomplete records, which are only
-// allowed after a server was killed. It then also syncs the files, in that server's place.
-func CheckBlocks(dir string, killed bool) (incomplete []string, err error) {
-	streams, err := streamsIn(dir)
-	if err != nil {
-		return nil, err
-	}
-	for _, stream := range streams {
-		record, err := Stream(stream).checkBlocks(killed)
-		if err != nil {
-			return nil, fmt.Errorf("%w: the server would delete the calls after this position; restore the directory from a backup, or move the file away to continue without its calls", err)
-		}
-		if record != "" {
-			incomplete = append(incomplete, record)
-		}
-	}
-	return incomplete, nil
-}
-
-func (s Stream) checkBlocks(killed bool) (incomplete string, err error) {
-	entries, err := os.ReadDir(s.messageDir())
-	if os.IsNotExist(err) {
-		return "", nil
-	} else if err != nil {
-		return "", err
-	}
-	numbers := blockNumbers(entries)
-	for i, n := range numbers {
-		path := s.blockPath(n)
-		data, err := os.ReadFile(path)
-		if err == nil && killed {
-			err = SyncPath(path)
-		}
-		if err != nil {
-			return "", err
-		}
-		if bytes.HasPrefix(data, []byte("cmp")) {
-			continue // a user has enabled compression
-		}
-		key := sha256.Sum256(fmt.Appendf(nil, "%s-%d", filepath.Base(string(s)), n))
-		valid := validPrefixLength(data, key)
-		if valid == len(data) {
-			continue
-		}
-		mayBeIncomplete := killed && (i == len(numbers)-1 || lacksLastSector(data))
-		if !mayBeIncomplete || hasRecordAfter(data, valid, key) {
-			return "", fmt.Errorf("%s is damaged at byte %d of %d", path, valid, len(data))
-		}
-		incomplete = fmt.Sprintf("%s: the last %d bytes", path, len(data)-valid)
-		// The server's index may count the missing records. Without one, it reads the files.
-		if err := os.RemoveAll(filepath.Join(s.messageDir(), "index.db")); err != nil {
-			return "", err
-		}
-	}
-	return incomplete, nil
-}
-
-// lacksLastSector reports whether a file ends as a power failure leaves it: with a whole sector, or with zeros after one.
-func lacksLastSector(data []byte) bool {
-	rest := data[len(data)-len(data)%sectorSize:]
-	return len(bytes.Trim(rest, "\x00")) == 0
-}
 
 func blockNumbers(entries []fs.DirEntry) (numbers []int) {
 	for _, e := range entries {
@@ -107,29 +37,75 @@ func blockNumbers(entries []fs.DirEntry) (numbers []int) {
 	return numbers
 }
 
-// validPrefixLength returns the length of the valid records at the beginning of data.
-func validPrefixLength(data []byte, key [32]byte) int {
-	hash, err := highwayhash.New64(key[:])
-	if err != nil {
+// recordCheck checks the records of one block.
+type recordCheck struct{ hash hash.Hash64 }
+
+func newRecordCheck(stream string, block int) recordCheck {
+	key := sha256.Sum256(fmt.Appendf(nil, "%s-%d", stream, block))
+	h, _ := highwayhash.New64(key[:]) // the key has the right size
+	return recordCheck{hash: h}
+}
+
+// length returns the length of the first record, or 0 if it is invalid.
+func (c recordCheck) length(data []byte) int {
+	n, body, subject := parseRecord(data)
+	if n == 0 {
 		return 0
 	}
-	var checksum [checksumSize]byte
-	length := 0
-	for length < len(data) {
-		n, body, subject := parseRecord(data[length:])
-		if n == 0 {
-			break
-		}
-		hash.Reset()
-		hash.Write(data[length+4 : length+20])
-		hash.Write(data[length+recordHeaderSize : length+recordHeaderSize+subject])
-		hash.Write(data[length+body : length+n-checksumSize])
-		if !bytes.Equal(hash.Sum(checksum[:0]), data[length+n-checksumSize:length+n]) {
-			break
-		}
+	c.hash.Reset()
+	c.hash.Write(data[4:20])
+	c.hash.Write(data[recordHeaderSize : recordHeaderSize+subject])
+	c.hash.Write(data[body : n-checksumSize])
+	if c.hash.Sum64() != binary.LittleEndian.Uint64(data[n-checksumSize:]) {
+		return 0
+	}
+	return n
+}
+
+// prefixLength returns the length of the valid records at the beginning of data.
+func (c recordCheck) prefixLength(data []byte) (length int) {
+	for n := c.length(data); n > 0; n = c.length(data[length:]) {
 		length += n
 	}
 	return length
+}
+
+// suffix returns the valid records at the end of data. A search from the front could take a part of a call's body for a record.
+func (c recordCheck) suffix(data []byte) []byte {
+	start := len(data)
+	for at := start - 1; at >= 0; at-- {
+		if n, _, _ := parseRecord(data[at:]); at+n == start && c.length(data[at:]) > 0 {
+			start = at
+		}
+	}
+	return data[start:]
+}
+
+// validRecords returns the records of a block without the invalid ones. Where their lengths are lost too, it goes on with the suffix.
+func (c recordCheck) validRecords(data []byte, mayBeIncomplete bool) (valid []byte) {
+	for {
+		n := c.prefixLength(data)
+		valid = append(valid, data[:n]...)
+		data = data[n:]
+		invalid, _, _ := parseRecord(data)
+		if invalid == 0 || c.length(data[invalid:]) == 0 {
+			break
+		}
+		data = data[invalid:]
+	}
+	if mayBeIncomplete && isCut(data) { // what follows its header is its body
+		return valid
+	}
+	return append(valid, c.suffix(data)...)
+}
+
+// isCut reports whether data is the beginning of a longer record.
+func isCut(data []byte) bool {
+	if len(data) < recordHeaderSize {
+		return true
+	}
+	n := int(binary.LittleEndian.Uint32(data) &^ headersFlag)
+	return len(data) < n && n <= maxRecordSize
 }
 
 // parseRecord returns the length of the first record, the position after its subject, and the
@@ -149,11 +125,4 @@ func parseRecord(data []byte) (n, body, subject int) {
 		return 0, 0, 0
 	}
 	return n, body, subject
-}
-
-// hasRecordAfter reports whether valid records follow an invalid one. If so, the file is damaged: a
-// killed server leaves nothing after an incomplete record.
-func hasRecordAfter(data []byte, start int, key [32]byte) bool {
-	n, _, _ := parseRecord(data[start:])
-	return n > 0 && start+n < len(data) && validPrefixLength(data[start+n:], key) > 0
 }

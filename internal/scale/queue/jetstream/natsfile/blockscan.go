@@ -82,7 +82,7 @@ func eachHeader(path string, visit func(seq uint64, subject []byte)) error {
 		}
 		length := int(binary.LittleEndian.Uint32(header) &^ headersFlag)
 		if length < len(header) || length > maxRecordSize {
-			return nil // CheckBlocks reports damage
+			return nil // RepairBlocks deals with damage
 		}
 		visit(binary.LittleEndian.Uint64(header[4:]), header[recordHeaderSize:])
 		if length <= in.Buffered() {

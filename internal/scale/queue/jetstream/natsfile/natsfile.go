@@ -28,6 +28,8 @@ func StreamIn(dir, name string) Stream {
 
 func streamsIn(dir string) ([]string, error) { return filepath.Glob(string(StreamIn(dir, "*"))) }
 
+func (s Stream) name() string { return filepath.Base(string(s)) }
+
 func (s Stream) messageDir() string { return filepath.Join(string(s), "msgs") }
 
 func (s Stream) blockPath(number int) string {

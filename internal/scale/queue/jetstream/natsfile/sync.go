@@ -4,9 +4,7 @@ import (
 	"errors"
 	"io/fs"
 	"os"
-	"reflect"
 	"slices"
-	"sync"
 	"sync/atomic"
 
 	"github.com/nats-io/nats-server/v2/server"
@@ -20,49 +18,14 @@ import (
 
 // DeferSyncs makes a server with SyncAlways leave the syncs of a stream's messages to a Tail, until the server stops. An unknown
 // version of the server goes on to sync each message.
-func DeferSyncs(srv *server.Server, stream string) {
-	if !slices.Contains(KnownVersions, "v"+server.VERSION) {
+func (s Store) DeferSyncs() {
+	if !s.files.IsValid() {
 		return
 	}
-	store := storeOf(srv, stream)
-	if store == nil {
-		return
-	}
-	files := reflect.ValueOf(store)
-	defer lock(files)()
-	field(files, "syncOnFlush").Interface().(*atomic.Bool).Store(true)
-	field(files, "syncAlways").Interface().(*atomic.Bool).Store(false)
-	field(files, "fcfg").Interface().(*server.FileStoreConfig).SyncAlways = false // or a change of the limits would undo the above
-}
-
-// storeOf returns the server's file store of a stream, or nil.
-func storeOf(srv *server.Server, stream string) server.StreamStore {
-	account := reflect.ValueOf(srv.GlobalAccount())
-	unlock := lock(account)
-	jetStream := reflect.ValueOf(field(account, "js").Elem().Interface())
-	unlock()
-	if jetStream.IsNil() {
-		return nil
-	}
-	unlock = lock(jetStream)
-	found := field(jetStream, "streams").Elem().MapIndex(reflect.ValueOf(stream))
-	unlock()
-	if !found.IsValid() {
-		return nil
-	}
-	return found.Interface().(interface{ Store() server.StreamStore }).Store()
-}
-
-// field returns a pointer to a private field of the struct that owner points to.
-func field(owner reflect.Value, name string) reflect.Value {
-	f := owner.Elem().FieldByName(name)
-	return reflect.NewAt(f.Type(), f.Addr().UnsafePointer())
-}
-
-func lock(owner reflect.Value) (unlock func()) {
-	mu := field(owner, "mu").Interface().(sync.Locker)
-	mu.Lock()
-	return mu.Unlock
+	defer lock(s.files)()
+	field(s.files, "syncOnFlush").Interface().(*atomic.Bool).Store(true)
+	field(s.files, "syncAlways").Interface().(*atomic.Bool).Store(false)
+	field(s.files, "fcfg").Interface().(*server.FileStoreConfig).SyncAlways = false // or a change of the limits would undo the above
 }
 
 // Tail syncs what the server appends to a stream. Unlike the server's own flush, it lets others write meanwhile, so that they can
@@ -70,15 +33,20 @@ func lock(owner reflect.Value) (unlock func()) {
 type Tail struct {
 	stream Stream
 	last   int // the newest block at the previous Sync; the server appends to no older one
+	// file is that block, or nil. It stays open, because Linux does not tell a file that is opened later of a failed write which it
+	// has reported to the server.
+	file *os.File
 }
 
 // NewTail returns the Tail of a stream whose files are synced.
 func NewTail(s Stream) *Tail {
 	entries, _ := os.ReadDir(s.messageDir()) // without them, the first Sync takes all blocks
-	return &Tail{stream: s, last: slices.Max(append(blockNumbers(entries), 0))}
+	t := &Tail{stream: s, last: slices.Max(append(blockNumbers(entries), 0))}
+	_ = t.open(t.last) // Sync tries again
+	return t
 }
 
-// Sync returns when all messages that the server has acknowledged so far are on the disk.
+// Sync returns when all messages that the server has acknowledged so far are on the disk. After an error, it must not be trusted again.
 func (t *Tail) Sync() error {
 	entries, err := os.ReadDir(t.stream.messageDir())
 	if err != nil {
@@ -88,12 +56,37 @@ func (t *Tail) Sync() error {
 		if n < t.last {
 			continue
 		}
-		if err := SyncPath(t.stream.blockPath(n)); err != nil && !errors.Is(err, fs.ErrNotExist) { // the server deletes empty blocks
+		err := t.open(n)
+		if err == nil {
+			err = t.file.Sync()
+		}
+		if err != nil && !errors.Is(err, fs.ErrNotExist) { // the server deletes empty blocks
 			return err
 		}
 		t.last = n
 	}
 	return nil
+}
+
+// open makes a block the open file, unless it is already. The server replaces the file of a block that it compacts.
+func (t *Tail) open(block int) (err error) {
+	path := t.stream.blockPath(block)
+	wanted, err := os.Stat(path)
+	if err != nil {
+		return err
+	}
+	if current, err := t.file.Stat(); err == nil && os.SameFile(current, wanted) {
+		return nil
+	}
+	t.Close()
+	t.file, err = os.Open(path)
+	return err
+}
+
+// Close releases the open file.
+func (t *Tail) Close() {
+	_ = t.file.Close() // it was only read, or is nil
+	t.file = nil
 }
 
 // SyncPath syncs a file or a directory.

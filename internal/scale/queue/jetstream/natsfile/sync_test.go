@@ -1,7 +1,6 @@
 package natsfile
 
 import (
-	"reflect"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -28,12 +27,12 @@ func TestDeferredSyncsOutlastAChangeOfLimits(t *testing.T) {
 	if _, err := js.AddStream(&nats.StreamConfig{Name: "calls"}); err != nil {
 		t.Fatal(err)
 	}
-	DeferSyncs(srv, "missing")
-	DeferSyncs(srv, "calls")
+	StoreOf(srv, "missing").DeferSyncs()
+	StoreOf(srv, "calls").DeferSyncs()
 	if _, err := js.UpdateStream(&nats.StreamConfig{Name: "calls", MaxMsgs: 10}); err != nil {
 		t.Fatal(err)
 	}
-	files := reflect.ValueOf(storeOf(srv, "calls"))
+	files := StoreOf(srv, "calls").files
 	for name, want := range map[string]bool{"syncAlways": false, "syncOnFlush": true} {
 		if got := field(files, name).Interface().(*atomic.Bool).Load(); got != want {
 			t.Errorf("%s is %v", name, got)
