@@ -28,12 +28,12 @@ func newLoopDisk(t *testing.T, fileSystem string) *loopDisk {
 	return mountNewDisk(t, fileSystem, t.TempDir(), `truncate -s 2G "$1" && mkfs.$0 -q "$1" && mount -o loop "$1" "$2"`)
 }
 
-// newThinDisk returns a disk whose image lies in a small pool. Its journal has its space from the start, so it outlasts failWrites.
+// newThinDisk returns a disk whose image lies in a small pool.
 func newThinDisk(t *testing.T) *loopDisk {
 	pool := t.TempDir()
 	t.Cleanup(func() { _ = unix.Unmount(pool, unix.MNT_DETACH) })
-	return mountNewDisk(t, "ext4", pool, `mount -t tmpfs -o size=420m pool "${1%/*}" && truncate -s 400M "$1" &&
-		mkfs.$0 -q -b 4096 -e continue -E lazy_itable_init=0 "$1" && fallocate -l 400M "$1" && mount -o loop "$1" "$2"`)
+	return mountNewDisk(t, "ext4", pool, `mount -t tmpfs -o size=260m pool "${1%/*}" && truncate -s 256M "$1" &&
+		mkfs.$0 -q -b 4096 -e continue -E lazy_itable_init=0 "$1" && fallocate -l 256M "$1" && mount -o loop "$1" "$2"`)
 }
 
 // mountNewDisk runs a script that gets the file system, the image and the mount point.
@@ -67,9 +67,15 @@ func (d *loopDisk) cutPower(journal bool) {
 	}
 }
 
-// failWrites gives the free blocks of a thin disk back to its pool, and fills that. Linux then keeps what it cannot write in its cache.
-func (d *loopDisk) failWrites() (end func()) {
-	d.run(`sync -f "$1" && fstrim "$1" && ! cat /dev/zero >"$0.ballast"`)
+// failAppends takes the sectors that the queue's last block will grow into from a thin disk, and fills its pool. Linux then keeps
+// what it cannot write in its cache. A failed write of other sectors could make the file system read-only.
+func (d *loopDisk) failAppends() (end func()) {
+	d.run(`set -e; block=$(ls -v "$1"/data/jetstream/*/streams/*-queue/msgs/*.blk | tail -n 1)
+		fallocate --keep-size --length 8MiB "$block"; sync -f "$1"
+		filefrag -v -b4096 "$block" | grep unwritten | tr .: ' ' | while read -r _ _ _ first _ length _; do
+			fallocate --punch-hole --offset $((first * 4096)) --length $((length * 4096)) "$0"
+		done
+		! cat /dev/zero >"$0.ballast"`)
 	return func() { d.run(`rm "$0.ballast"`) }
 }
 
@@ -182,16 +188,13 @@ func failWritesAndCutPower(p *program, disk *loopDisk, load *mixedLoad) {
 	for round, restarts := range []bool{false, true} {
 		p.waitStore()
 		p.submitAccepted("later", "before the fault")
-		endFault := disk.failWrites()
+		endFault := disk.failAppends()
 		load.start(2 * round)
-		p.Until("the status blames the disk", func() bool {
-			r, err := p.do(http.MethodGet, "/system/async-store", nil)
-			return err == nil && strings.Contains(r.text, "check the disk")
-		})
-		load.clients.Wait()
+		p.WaitLog("Critical write error")
 		if restarts {
 			p.Kill()
 			endFault()
+			load.clients.Wait()
 			p.Launch().Ready()
 		} else {
 			endFault()

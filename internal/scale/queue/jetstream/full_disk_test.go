@@ -120,6 +120,9 @@ func TestFullDiskLosesNothing(t *testing.T) {
 	for round := range 3 {
 		for i := 0; try(fmt.Sprintf("%d.%d", round, i)) == nil; i++ {
 		}
+		if h := s.Health(); !h.Unavailable || !strings.Contains(h.Cause.Error(), "no space left on device); check the disk") {
+			t.Errorf("got the health %+v", h)
+		}
 		// The recovery needs space for the copy of a block.
 		if out, err := exec.Command("mount", "-o", fmt.Sprintf("remount,size=%dm", 42+10*round), dir).CombinedOutput(); err != nil {
 			t.Fatalf("%s", out)
