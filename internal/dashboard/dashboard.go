@@ -101,6 +101,7 @@ type overview struct {
 	RejectedStack string `json:"rejectedStack,omitempty"`
 	// StoreProblems are those of api.API, and its MemoryNotice.
 	StoreProblems []string      `json:"storeProblems,omitempty"`
+	DeadLetters   int           `json:"deadLetters,omitempty"`
 	Functions     []functionRow `json:"functions"`
 }
 
@@ -110,8 +111,11 @@ type functionRow struct {
 	Ready    int    `json:"ready"`
 	Max      int    `json:"max"`
 	// Fixed: weir cannot scale the function.
-	Fixed     bool                  `json:"fixed,omitempty"`
+	Fixed bool `json:"fixed,omitempty"`
+	// Unbuilt: the function does not exist, so the API knows nothing of it.
+	Unbuilt   bool                  `json:"unbuilt,omitempty"`
 	Health    api.Health            `json:"health,omitzero"`
+	Reason    string                `json:"reason,omitempty"` // of Health
 	Memory    function.MemoryStatus `json:"memory,omitzero"`
 	Async     api.AsyncStatus       `json:"async,omitzero"`
 	AsyncRows []api.Row             `json:"asyncRows,omitempty"`
@@ -129,6 +133,7 @@ func (cfg Config) serveOverview(w http.ResponseWriter, r *http.Request) {
 	if notice := cfg.API.MemoryNotice(); notice != "" && !scope.IsOwner() {
 		o.StoreProblems = append(o.StoreProblems, notice)
 	}
+	o.DeadLetters = cfg.API.DeadLetterCount(scope)
 	details := r.URL.Query().Get("details")
 	activities, err := cfg.Activities(r.Context(), details)
 	if !cfg.Ready() {
@@ -142,6 +147,7 @@ func (cfg Config) serveOverview(w http.ResponseWriter, r *http.Request) {
 			Memory: fn.Memory, Async: cfg.API.AsyncStatus(fn.Ref)}
 		activity, known := activities[row.Name]
 		row.Health = cfg.API.Health(fn, activity.Symptoms, row.Name == details)
+		row.Reason = row.Health.Reason()
 		if known {
 			activity.Symptoms = fleet.Symptoms{} // the page gets the verdict
 			row.Activity = &activity
@@ -156,7 +162,7 @@ func (cfg Config) serveOverview(w http.ResponseWriter, r *http.Request) {
 		if f.Name != details {
 			f.Health.Output = nil
 		}
-		o.Functions = append(o.Functions, functionRow{Name: f.Name, Fixed: true, Health: f.Health, Activity: &report.Activity{Summary: f.Summary}})
+		o.Functions = append(o.Functions, functionRow{Name: f.Name, Fixed: true, Unbuilt: true, Health: f.Health, Activity: &report.Activity{Summary: f.Summary}})
 	}
 	w.Header().Set("Content-Type", "application/json")
 	out := io.Writer(w)

@@ -1,6 +1,8 @@
 package local
 
 import (
+	"cmp"
+	"regexp"
 	"slices"
 	"strings"
 
@@ -25,8 +27,12 @@ func exitFailure(replica string, exit *function.ProcessExit) function.FailedVers
 	return function.FailedVersion{Cause: "its process exits", Details: replica + " at " + exit.Summary, Exit: exit, Remedy: "Correct or undo the change; weir logs has the whole output."}
 }
 
+// errorLine matches a line of a build's output that names a place in a file, or says that it is an error.
+var errorLine = regexp.MustCompile(`(?im)^(\S+:\d+:\d+: |.*\berror\b).*`)
+
 func buildFailure(buildError string) function.FailedVersion {
-	cause, _, _ := strings.Cut(buildError, "\n")
+	firstLine, _, _ := strings.Cut(buildError, "\n")
+	cause := cmp.Or(errorLine.FindString(buildError), firstLine)
 	return function.FailedVersion{NotBuilt: true, Cause: cause, Details: buildError, Remedy: "Correct or undo the change; weir up has printed the whole output."}
 }
 

@@ -9,6 +9,7 @@ import (
 	"regexp"
 	"slices"
 	"strconv"
+	"strings"
 	"time"
 
 	"github.com/weir-run/weir/internal/base/contract"
@@ -210,6 +211,15 @@ func (s *watchdogSession) endOutage() {
 }
 
 var leadingAssignment = regexp.MustCompile(`^\s*\w+=`)
+
+// programName returns the first word of the command, or "" if that sets a variable, which may be a secret.
+func (d *functionDefinition) programName() string {
+	words := strings.Fields(lookupSetting(d.environment, "function_process", "fprocess"))
+	if len(words) == 0 || leadingAssignment.MatchString(words[0]) {
+		return ""
+	}
+	return strings.Trim(words[0], `'"`)
+}
 
 // missingProgramAdvice is for a command that cannot be started. Clients may see it.
 func (r *replica) missingProgramAdvice() string {

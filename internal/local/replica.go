@@ -223,6 +223,9 @@ func describeExit(err error, runTime time.Duration) *function.ProcessExit {
 	if exit, exited := errors.AsType[*exitError](err); exited {
 		last.Output = exit.output
 		last.Lines = exit.output.Lines()
+		if exit.program != "" {
+			last.Summary += fmt.Sprintf(", without starting %.100q", exit.program)
+		}
 		if exit.advice != "" {
 			last.Summary += ". " + exit.advice
 		}

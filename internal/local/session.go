@@ -270,8 +270,9 @@ type exitError struct {
 	hadRequest bool
 	// oomKilled is true if the kernel has killed the handler for lack of memory.
 	oomKilled bool
-	// output is the end of what it has written. Clients must not see it.
-	output function.Output
+	// output is the end of what it has written, and program what could not be started. Clients must see neither.
+	output  function.Output
+	program string
 }
 
 func (e *exitError) Error() string { return e.status }
@@ -294,6 +295,9 @@ func (s *watchdogSession) explainExit(status process.Status) *exitError {
 		e.inUse, e.advice = true, s.r.portAdvice(s.wanted)
 	case status.Code == exitNotFound, status.Code == exitNotExecutable:
 		e.advice = "A program is missing or not executable. " + s.r.missingProgramAdvice()
+		if len(e.output) == 0 { // a shell would have named another one
+			e.program = s.r.def.programName()
+		}
 	case s.namesOwnPort:
 		e.advice = s.r.workload.provider.cfg.Command.ownPortAdvice()
 	case status.ExitCode() == 0:

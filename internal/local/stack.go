@@ -41,8 +41,9 @@ func (cfg Config) load() (*stackDefinitions, error) {
 		}
 	}
 	for _, f := range file.Unbuilt {
-		ref := function.Ref{Name: f.Name, Namespace: cmp.Or(f.Namespace, cfg.Namespace)}
-		r.unbuilt = append(r.unbuilt, &function.Function{Ref: ref, FailedVersion: buildFailure(f.BuildError)})
+		d := functionDefinition{ref: function.Ref{Name: f.Name, Namespace: cmp.Or(f.Namespace, cfg.Namespace)}}
+		d.applySettings(f)
+		r.unbuilt = append(r.unbuilt, &function.Function{Ref: d.ref, Spec: d.spec, FailedVersion: buildFailure(f.BuildError)})
 	}
 	r.checkGroupConflicts()
 	r.checkOwnPorts()

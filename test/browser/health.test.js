@@ -25,6 +25,7 @@ const functions = {
   slow: shell('slow.sh', { 'weir/max': '1' }),
   loads: shell('loads.sh'),
   crashes: server('crashes.js'),
+  typo: { ...sample('', 5), fprocess: 'pyhton3 serve.py' },
   left: server('serve.js'),
   letters: { fprocess: 'test -e letters.fixed', environment: { mode: 'serializing' }, annotations: { 'weir/retry-attempts': '1' } },
 };
@@ -95,11 +96,17 @@ describe('health', { concurrency: 4 }, () => {
     const { shows, isHealthy } = await watch(t, 'script');
     await weir.call('/function/script');
     await shows('#trouble', 'Failing');
-    await shows('#summary', 'scaled to zero');
+    await shows('#summary', /^many of its requests fail; .*scaled to zero/);
     await shows('#output pre', 'wrods.sh');
     assert.match(await weir.command('status', 'script'), /\[Failing\].*Standard error:\n.*wrods\.sh/s);
     weir.reload({ ...functions, script: { ...functions.script, fprocess: 'cat' } });
     await isHealthy();
+  });
+
+  test('the headline names a program that does not exist', async t => {
+    const { shows } = await watch(t, 'typo');
+    assert.doesNotMatch(await weir.call('/function/typo'), /pyhton3/);
+    await shows('#summary', 'without starting "pyhton3"');
   });
 
   test('a slow start is never red', async t => {
@@ -123,6 +130,7 @@ describe('health', { concurrency: 4 }, () => {
     await shows('#pods li', /starting · last exit/);
     await refreshes(2);
     assert.deepEqual(await badges(), ['', 'Cannot start']);
+    await shows('#summary', /^loads-1 at .*exit status 1/);
     write('loads.fixed');
     write('loads.go');
     await isHealthy();
@@ -162,4 +170,21 @@ describe('health', { concurrency: 4 }, () => {
     await shows('#trouble', '3 dead letters');
     assert.match(await weir.command('status'), /^letters .*\[3 dead letters\]/m);
   });
+});
+
+test('the dead letters of a removed function are counted, and Retry keeps the focus in their section', async t => {
+  const failing = { fprocess: 'false', environment: { mode: 'serializing' }, annotations: { 'weir/retry-attempts': '1' } };
+  const own = await startWeir({ kept: failing, removed: failing });
+  t.after(own.stop);
+  const page = await browser.newPage();
+  t.after(() => page.close());
+  page.setDefaultTimeout(60000);
+  await logIn(page, own);
+  for (const name of ['kept', 'removed']) await own.call(`/async-function/${name}`);
+  await page.getByText('Dead letters (2)').waitFor();
+  own.reload({ kept: { ...failing, fprocess: 'true' } });
+  await page.locator('#functions [data-key="removed.default"]').waitFor({ state: 'detached' });
+  assert.equal(await page.locator('#dead-total').textContent(), '(2)');
+  await page.locator('#dead-letters li', { hasText: 'kept' }).getByText('Retry').press('Enter');
+  await page.locator('#dead-letters h2:focus').waitFor();
 });

@@ -41,6 +41,16 @@ describe('the starting page', { concurrency: 4 }, () => {
     });
   }
 
+  test('a paused function has a page too', async t => {
+    const weir = await startWeir({ shop: sample('hello', 5, { 'weir/starting-page': 'true', 'weir/stopped': 'true' }) });
+    t.after(weir.stop);
+    const browser = await startBrowser();
+    t.after(() => browser.close());
+    const page = await browser.newPage();
+    assert.equal((await page.goto(`${weir.gateway}/function/shop`)).status(), 503);
+    await page.getByRole('heading', { name: 'shop is paused' }).waitFor();
+  });
+
   test('the page says that a function cannot start, and fits a phone in the dark', async t => {
     const { page } = await open(t, () => 'exit 3', { colorScheme: 'dark' });
     await page.getByRole('heading', { name: 'shop cannot start' }).waitFor();

@@ -41,6 +41,6 @@ func (v FailedVersion) Output() Output {
 type StackStatus struct {
 	// Rejected is why the latest file is not in use, or "".
 	Rejected string
-	// Unbuilt are the functions whose first build has failed. They do not exist, so they have only Ref and FailedVersion.
+	// Unbuilt are the functions whose first build has failed. They do not exist, so they have only Ref, Spec and FailedVersion.
 	Unbuilt []*Function
 }

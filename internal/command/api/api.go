@@ -53,6 +53,8 @@ type Config struct {
 	Retries func(function.Ref) queue.RetryStats
 	// Progress counts the asynchronous calls of a function. May be nil.
 	Progress func(function.Ref) queue.Progress
+	// DeadLetterCount counts those of all functions, also of removed ones. May be nil.
+	DeadLetterCount func() int
 	// Notices returns the recent notices of the store. May be nil.
 	Notices func() []queue.StoreNotice
 	// AsyncMaxBody limits the body of an asynchronous call, in bytes. 0 selects DefaultAsyncMaxBody.

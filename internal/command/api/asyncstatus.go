@@ -36,6 +36,17 @@ func (a *API) AsyncStatus(ref function.Ref) (s AsyncStatus) {
 	return s
 }
 
+// DeadLetterCount counts the dead letters that a scope can list. It does not wait for the store.
+func (a *API) DeadLetterCount(scope Scope) (n int) {
+	if !scope.IsOwner() && a.cfg.DeadLetterCount != nil {
+		return a.cfg.DeadLetterCount()
+	}
+	for e := range a.FunctionsIn(scope) {
+		n += a.AsyncStatus(e.Function().Ref).Calls.Dead
+	}
+	return n
+}
+
 // StoreProblems says which parts of the store are full, and which calls have no function. An owner learns only of
 // their own functions. It does not wait for the store.
 func (a *API) StoreProblems(scope Scope) (texts []string) {

@@ -31,7 +31,7 @@ func TestHealthNamesTheMostUrgentTrouble(t *testing.T) {
 		"dead letters":      {dead: 3, invalid: 1, want: "3 dead letters"},
 		"typing mistake":    {invalid: 1, want: "Invalid setting"},
 	} {
-		if got := judgeHealth(&c.fn, c.symptoms, AsyncStatus{Calls: queue.Progress{Dead: c.dead}}, c.invalid, now); got.Trouble != c.want {
+		if got := judgeHealth(&c.fn, c.symptoms, AsyncStatus{Calls: queue.Progress{Dead: c.dead}}, make([]function.InvalidSetting, c.invalid), now); got.Trouble != c.want {
 			t.Errorf("%s: got %+v, want %q", name, got, c.want)
 		}
 	}

@@ -3,6 +3,7 @@ package api
 import (
 	"iter"
 	"net/http"
+	"slices"
 	"strings"
 
 	"github.com/weir-run/weir/internal/base/function"
@@ -88,7 +89,8 @@ func (a *API) ownerOf(r *http.Request) (hash string) {
 		return ""
 	}
 	hash = function.HashKey(strings.TrimSpace(key))
-	if !a.cfg.Fleet.IsOwner(hash) {
+	owns := func(fn *function.Function) bool { return fn.Spec.Access.IsOwner(hash) }
+	if !a.cfg.Fleet.IsOwner(hash) && !slices.ContainsFunc(a.stackStatus().Unbuilt, owns) {
 		return ""
 	}
 	return hash

@@ -1,6 +1,7 @@
 package api
 
 import (
+	"github.com/weir-run/weir/internal/base/function"
 	"github.com/weir-run/weir/internal/base/mask"
 	"github.com/weir-run/weir/internal/scale/fleet"
 )
@@ -28,23 +29,27 @@ func (h StackHealth) IsZero() bool { return h.Rejected == "" && len(h.Unbuilt) =
 
 // StackHealth tells an owner only that the file was rejected, because the mistakes may quote anybody's settings.
 func (a *API) StackHealth(scope Scope) (h StackHealth) {
-	reader, isLocal := a.cfg.Logs.(LocalReader)
-	if !isLocal {
-		return h
-	}
-	status := reader.StackStatus()
+	status := a.stackStatus()
 	if status.Rejected != "" {
 		h.Rejected = "The stack file was rejected, so weir applies no change until it is corrected."
-	}
-	if scope.IsOwner() {
-		return h
-	}
-	if status.Rejected != "" {
-		h.Rejected += "\n" + mask.Excerpt(status.Rejected, maxStackErrorBytes)
+		if !scope.IsOwner() {
+			h.Rejected += "\n" + mask.Excerpt(status.Rejected, maxStackErrorBytes)
+		}
 	}
 	for _, fn := range status.Unbuilt {
+		if scope.IsOwner() && !fn.Spec.Access.IsOwner(scope.owner) {
+			continue
+		}
 		const summary = "it does not build, so its requests get 404; weir builds it again when you save a file"
 		h.Unbuilt = append(h.Unbuilt, UnbuiltFunction{Name: fn.Ref.String(), Summary: summary, Health: a.Health(fn, fleet.Symptoms{}, true)})
 	}
 	return h
+}
+
+// stackStatus is zero in a cluster.
+func (a *API) stackStatus() function.StackStatus {
+	if reader, isLocal := a.cfg.Logs.(LocalReader); isLocal {
+		return reader.StackStatus()
+	}
+	return function.StackStatus{}
 }

@@ -157,6 +157,7 @@ func New(s *Config, o Options) (_ *Server, err error) {
 		w.async = w.newQueue()
 		apiConfig.Async = func(ctx context.Context) (api.AsyncQueue, error) { return w.async.Queue(ctx) }
 		apiConfig.Retries, apiConfig.Progress, apiConfig.Notices = w.async.Retries, w.async.Progress, w.async.Notices
+		apiConfig.DeadLetterCount = w.async.DeadLetterCount
 		autoscalerConfig.Backlog = w.async.Backlog
 	}
 	if s.hasStore() && !s.usesEmbeddedNATS() { // with the embedded store, a longer stop is a longer outage

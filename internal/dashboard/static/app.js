@@ -20,6 +20,8 @@ const join = (separator, ...parts) => parts.filter(Boolean).join(separator);
 let overview = { functions: [] };
 let page = 0;
 
+const selectedFunction = () => overview.functions.find(f => f.name === selectedName());
+
 // Requests
 
 async function request(method, path, body) {
@@ -31,6 +33,7 @@ async function request(method, path, body) {
     signal: AbortSignal.timeout(requestTimeout),
   });
   const text = await response.text();
+  if (response.status === 401) throw Object.assign(new Error('Your password or key is no longer valid. Reload this page to log in again.'), { status: 401 });
   if (!response.ok) throw Object.assign(new Error(text.trim() || `status ${response.status}`), { status: response.status });
   return method === 'GET' ? JSON.parse(text) : undefined;
 }
@@ -83,7 +86,9 @@ function setChildren(parent, template, items, update) {
     if (parent.children[i] !== child) parent.insertBefore(child, parent.children[i] ?? null);
     update(child, item);
   });
-  if (document.activeElement !== focused) focused.focus({ preventScroll: true }); // it was moved
+  if (document.activeElement === focused) return;
+  // The focus of a removed item goes to the heading. On the next item's button, a held key would act again.
+  (focused.isConnected ? focused : $('h2', parent.closest('section'))).focus({ preventScroll: true });
 }
 
 /**
@@ -207,7 +212,7 @@ function showFunctions() {
     setText($('.badge', row), f.health?.trouble ?? '');
     $('a', row).href = `#${f.name}`;
     setText($('a', row), f.name);
-    setText($('small', row), join('; ', f.summary ?? f.why, f.asyncHint), f.health);
+    setText($('small', row), join('; ', f.reason, f.summary ?? f.why, f.asyncHint), f.health);
     setText(row.cells[2], `${f.ready}/${f.replicas}`, f.health && f.ready < f.replicas);
     setText(row.cells[3], number(f.running));
     setText(row.cells[4], number(f.waiting));
@@ -235,21 +240,22 @@ function drawGraph(svg, ...series) {
 
 function showSelected() {
   const name = selectedName();
-  const f = overview.functions.find(f => f.name === name);
+  const f = selectedFunction();
   $('main').classList.toggle('selected', name !== '');
   $('#details').hidden = !name;
-  $('#calls').hidden = !name || !overview.async;
-  $('#dead-letters').hidden = !overview.async;
+  $('#calls').hidden = !name || !overview.async || Boolean(f?.unbuilt);
+  $('#dead-letters').hidden = !overview.async || Boolean(f?.unbuilt);
   $('#scale').hidden = !f || Boolean(f.fixed);
   for (const control of document.querySelectorAll('#scale > :not(#wake)')) control.toggleAttribute('hidden', Boolean(overview.owner));
   setText($('#name'), name);
   $('#details').classList.toggle('unknown', !f);
+  $('#details').classList.toggle('unbuilt', Boolean(f?.unbuilt));
   $('#details').classList.toggle('healthy', !f?.health);
   setText($('#trouble'), f?.health?.trouble ?? '');
-  setText($('#summary'), f?.summary ?? '', f?.health);
-  setText($('#cause'), f?.health?.cause ?? '', true);
+  setText($('#summary'), join('; ', f?.reason, f?.summary), f?.health);
+  setText($('#cause'), f?.reason ? '' : (f?.health?.cause ?? ''), true);
   setOutput($('#output'), f?.health?.output ?? [], true);
-  const dead = (name ? [f] : overview.functions).reduce((total, f) => total + (f?.async?.calls?.dead ?? 0), 0);
+  const dead = name ? f?.async?.calls?.dead : overview.deadLetters;
   setText($('#dead-total'), dead ? `(${number(dead)})` : '');
   setText($('#why'), f?.why ?? '');
   const failures = f?.failures;
@@ -380,12 +386,12 @@ const polls = [
     showSelected();
   }, error => {
     $('main').classList.add('stale');
-    setText($('#warning'), `These values are out of date because the request to weir failed (${error.message}). Trying again.`);
+    const stale = `These values are out of date because the request to weir failed (${error.message}). Trying again.`;
+    setText($('#warning'), error.status === 401 ? error.message : stale);
   }),
-  poll(() => selectedName() && `system/function/${selectedName()}`, showPods, error => {
+  poll(() => selectedName() && !selectedFunction()?.unbuilt && `system/function/${selectedName()}`, showPods, error => {
     // While weir is away, the last state stays, as in the overview.
-    const hasRow = overview.functions.some(f => f.name === selectedName()); // as one that has never been built
-    if (error.status === 400 || error.status === 404) showPods({ missing: !hasRow && error.message });
+    if (error.status === 400 || error.status === 404) showPods({ missing: !selectedFunction() && error.message });
   }),
   pollCalls($('#calls'), 'system/async-calls', 'calls', id => ({
     Cancel: () => confirm('Cancel this call? It cannot be sent again.') && changeCall('The call was canceled.', 'DELETE', `async-call/${id}`),

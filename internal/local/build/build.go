@@ -117,7 +117,7 @@ func (p *Project) Load() (*stack.File, error) {
 		if runnable := f.runnable(); runnable != nil {
 			result.Functions = append(result.Functions, runnable)
 		} else if f.failure != "" {
-			result.Unbuilt = append(result.Unbuilt, &stack.Function{Name: e.Name, Namespace: e.Namespace, BuildError: f.failure})
+			result.Unbuilt = append(result.Unbuilt, &stack.Function{Name: e.Name, Namespace: e.Namespace, Annotations: e.Annotations, Labels: e.Labels, BuildError: f.failure})
 		}
 	}
 	return result, p.rejected

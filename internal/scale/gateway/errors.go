@@ -148,8 +148,8 @@ func (inv *invocation) writeError(e *ErrorResponse) {
 		grpccall.WriteTrailersOnly(inv.w, inv.r, e.Status, e.Text)
 		return
 	}
-	if html := inv.maintenancePage(e); html != "" {
-		inv.writeOwnPage(html, retryAfterStartSeconds)
+	if inv.showsPausedPage(e) {
+		inv.writePage(waitingPage{Title: inv.dispatcher.Ref().Name + " is paused", Why: "Its owner has stopped it, or something that it needs.", Reload: retryAfterStartSeconds})
 		return
 	}
 	http.Error(inv.w, e.Text, e.Status)

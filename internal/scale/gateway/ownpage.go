@@ -8,13 +8,14 @@ import (
 	"github.com/weir-run/weir/internal/scale/dispatch"
 )
 
-// maintenancePage returns the HTML of weir/page if it replaces the text of an error, and otherwise "".
-func (inv *invocation) maintenancePage(e *ErrorResponse) string {
+// showsPausedPage reports whether a page replaces the text of an error.
+func (inv *invocation) showsPausedPage(e *ErrorResponse) bool {
 	isPaused := e.Reason == string(dispatch.ReasonStopped)
 	if !isPaused || inv.isAsync() || inv.isHealthCheck() || !isNavigation(inv.r) {
-		return ""
+		return false
 	}
-	return inv.entry.Function().Spec.Page
+	spec := &inv.entry.Function().Spec
+	return spec.StartingPage || spec.Page != ""
 }
 
 // writeOwnPage responds with the HTML of weir/page. It gets no Content-Security-Policy, because it takes the place of

@@ -98,15 +98,18 @@ func acceptsHTML(values []string) bool {
 	return false
 }
 
+// waitingPage has the values of startingPage. Reload is in seconds.
+type waitingPage struct {
+	Title, Why string
+	Failed     bool
+	Reload     int
+}
+
 // writeStartingPage responds with a page that says what the start waits for, and reloads itself. It is for
 // visitors, so it has none of the provider's codes and remedies.
 func (inv *invocation) writeStartingPage() {
 	start, name := inv.dispatcher.StartStatus(), inv.dispatcher.Ref().Name
-	page := struct {
-		Title, Why string
-		Failed     bool
-		Reload     int
-	}{Title: name + " is starting", Why: explainStart(start), Failed: start.Failure != "", Reload: startingReloadSeconds}
+	page := waitingPage{Title: name + " is starting", Why: explainStart(start), Failed: start.Failure != "", Reload: startingReloadSeconds}
 	code := errorCodeStarting
 	if page.Failed {
 		code = string(dispatch.ReasonNotStarted)
@@ -117,13 +120,19 @@ func (inv *invocation) writeStartingPage() {
 	h := inv.w.Header()
 	inv.setResponseHeaders(h)
 	h.Set(contract.HeaderError, code)
+	inv.writePage(page)
+}
+
+// writePage responds with the function's own page if it has one, and otherwise with weir's.
+func (inv *invocation) writePage(page waitingPage) {
 	if html := inv.entry.Function().Spec.Page; html != "" {
 		inv.writeOwnPage(html, page.Reload)
 		return
 	}
+	h := inv.w.Header()
 	setPageHeaders(h, page.Reload)
 	h.Set("Content-Security-Policy", startingPageCSP)
-	inv.w.WriteHeader(inv.status)
+	inv.w.WriteHeader(http.StatusServiceUnavailable)
 	_ = startingPage.Execute(inv.w, page) // fails only if the client disconnected
 }
 

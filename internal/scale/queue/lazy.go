@@ -135,6 +135,18 @@ func (l *LazyQueue) Progress(ref function.Ref) Progress {
 	return Progress{}
 }
 
+// DeadLetterCount counts those of all lanes, or is 0 until the store is open.
+func (l *LazyQueue) DeadLetterCount() (n int) {
+	if q := l.queue.Load(); q != nil {
+		for _, f := range q.allQueues() {
+			f.mu.Lock()
+			n += f.progress.Dead
+			f.mu.Unlock()
+		}
+	}
+	return n
+}
+
 // Notices is Queue.Notices if the store is open.
 func (l *LazyQueue) Notices() []StoreNotice {
 	if q := l.queue.Load(); q != nil {

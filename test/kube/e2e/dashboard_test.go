@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"io"
 	"net/http"
+	"regexp"
 	"strings"
 	"testing"
 )
@@ -22,19 +23,45 @@ func TestDashboardOfEveryInstance(t *testing.T) {
 	}
 	for _, url := range dashboards {
 		eventually(t, url+" shows four requests", func() error {
-			req, _ := http.NewRequest(http.MethodGet, url+"/overview?details=f."+r.namespace, nil)
-			req.SetBasicAuth("admin", password)
-			req.Header.Set("X-Weir-Dashboard", "1")
-			response, err := plainClient.Do(req)
-			if err != nil {
-				return err
-			}
-			defer response.Body.Close()
-			text, err := io.ReadAll(response.Body)
-			if !strings.Contains(string(text), `{"running":4`) && !strings.Contains(string(text), `{"running":3.9`) {
-				return fmt.Errorf("%s %s, %v", response.Status, text, err)
-			}
-			return nil
+			return overviewHas(url, "f."+r.namespace, `\{"running":(4|3\.9)`)
 		})
 	}
+
+	t.Log("they also show why a function does not start")
+	for name, c := range map[string]struct {
+		env    map[string]string
+		image  string
+		reason string
+	}{
+		"crashes": {env: map[string]string{"max_inflight": "invalid"}, reason: "exit code 1"},
+		"missing": {image: "registry.invalid/none:1", reason: "registry.invalid"},
+	} {
+		r.deploy(t, functionSpec{Name: name, Replicas: 1, Env: c.env, Patch: func(d map[string]any) {
+			if c.image != "" {
+				container(d)["image"], container(d)["imagePullPolicy"] = c.image, "IfNotPresent"
+			}
+		}})
+		for _, url := range dashboards {
+			eventually(t, url+" shows the trouble of "+name, func() error {
+				return overviewHas(url, name+"."+r.namespace, `"name":"`+name+`[^{]*"health":\{"trouble":.*?"reason":"(\\"|[^"])*`+c.reason)
+			})
+		}
+	}
+}
+
+// overviewHas returns an error unless what the dashboard's page reads matches a pattern.
+func overviewHas(dashboard, details, pattern string) error {
+	req, _ := http.NewRequest(http.MethodGet, dashboard+"/overview?details="+details, nil)
+	req.SetBasicAuth("admin", password)
+	req.Header.Set("X-Weir-Dashboard", "1")
+	response, err := plainClient.Do(req)
+	if err != nil {
+		return err
+	}
+	defer response.Body.Close()
+	text, err := io.ReadAll(response.Body)
+	if !regexp.MustCompile(pattern).Match(text) {
+		return fmt.Errorf("%s %s, %v", response.Status, text, err)
+	}
+	return nil
 }

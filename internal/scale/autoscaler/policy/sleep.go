@@ -63,7 +63,7 @@ func (d *Decision) idleTimeLeft() string {
 // sleepCountdown says when an idle function is scaled to zero, or is empty.
 func (d *Decision) sleepCountdown() string {
 	switch {
-	case !d.countsDownToSleep():
+	case !d.countsDownToSleep(), d.sleep.awaitsFirstPod: // that pod has started since the decision, which has the time for a start
 		return ""
 	case d.Hibernates:
 		return "hibernates in " + d.idleTimeLeft()
