@@ -79,7 +79,7 @@ func (w *Watchdog) newForkHandler() *fork.Handler {
 		}
 	}
 	if w.OwnsProcess {
-		w.resources.HasDaemons = newDaemonCheck()
+		w.resources.ScriptUse = newScriptMeter()
 	}
 	if w.cfg.refuseServers {
 		failRequestsIfProgramIsServer(h)

@@ -21,8 +21,8 @@ func hasValidMax(src function.SpecSources, invalid []function.InvalidSetting) bo
 	return key != "" && !slices.ContainsFunc(invalid, func(s function.InvalidSetting) bool { return s.Key == key })
 }
 
-// keepOwnReplicas makes the workload's own number of replicas the minimum and the maximum of fn. A setting that asks
-// for more raises both.
+// keepOwnReplicas makes the workload's own number of replicas the minimum and the maximum of fn. A higher weir/min
+// raises both. Settings that would add pods only for a while do not.
 func (c *objectCache) keepOwnReplicas(w *workload, fn *function.Function) {
 	if !w.config.keepsOwnReplicas || fn.ExternallyScaled {
 		return
@@ -32,7 +32,7 @@ func (c *objectCache) keepOwnReplicas(w *workload, fn *function.Function) {
 	spec := &fn.Spec
 	fn.ManualMax = spec.Max // weir scale works like kubectl scale
 	fn.MaxAdvice = ownReplicasAdvice
-	spec.Min = max(own, spec.Min, spec.AtStart, spec.WorkingHours.HighestMin())
+	spec.Min = max(own, spec.Min)
 	spec.Max = spec.Min
 }
 

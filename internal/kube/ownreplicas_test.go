@@ -51,7 +51,7 @@ func TestWorkloadWithLastingVolumeKeepsItsReplicas(t *testing.T) {
 		},
 		"lower min":       {spec: writer, settings: []string{"weir/min", "2"}, want: "3-3"},
 		"higher min":      {spec: writer, settings: []string{"weir/min", "4"}, want: "4-4"},
-		"higher at-start": {spec: writer, settings: []string{"weir/at-start", "5"}, want: "5-5"},
+		"higher at-start": {spec: writer, settings: []string{"weir/at-start", "5"}, want: "3-3"},
 		"mistyped max":    {spec: writer, settings: []string{"weir/max", "one"}, want: "3-3"},
 		"max":             {spec: writer, settings: []string{"weir/max", "8"}, want: "1-8"},
 		"HPA":             {spec: writer, hasHPA: true, want: "1-20"},

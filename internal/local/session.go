@@ -295,7 +295,7 @@ func (s *watchdogSession) explainExit(status process.Status) *exitError {
 		e.inUse, e.advice = true, s.r.portAdvice(s.wanted)
 	case status.Code == exitNotFound, status.Code == exitNotExecutable:
 		e.advice = "A program is missing or not executable. " + s.r.missingProgramAdvice()
-		if len(e.output) == 0 { // a shell would have named another one
+		if len(e.output) == 0 || e.output[0].Source == sourceNames[sourceWatchdog] { // a shell would have named another one
 			e.program = s.r.def.programName()
 		}
 	case s.namesOwnPort:

@@ -50,3 +50,28 @@ func TestWorkThatOutlivesItsRequestCountsAsLoad(t *testing.T) {
 		})
 	}
 }
+
+// The model is loaded after the script has left its daemon.
+//
+//test:slow
+func TestSmallDaemonDoesNotKeepRequestsFromAModel(t *testing.T) {
+	needsExactMemory(t)
+	t.Parallel()
+	dir := t.TempDir()
+	writeFile(t, dir+"/hook.sh", "cd "+dir+"; [ -e started ] || setsid sleep 600 >/dev/null 2>&1 </dev/null & touch started")
+	writeFile(t, dir+"/model.py", `import os, sys, time
+while not os.path.exists(os.path.dirname(sys.argv[0]) + "/started"):
+    time.sleep(0.05)
+model = b"x" * (462 << 20)
+print("model", "loaded", flush=True)
+time.sleep(600)
+`)
+	argv := []string{"sh", "-c", `"$1" -IS "$2" & exec "$0"`, fwatchdogPath(t), interpreter(t, "python3"), dir + "/model.py"}
+	w := startLimitedBy(t, cgroup.Limits{Memory: 512 * mib}, argv, "mode=streaming", "upstream_url=", "fprocess=sh "+dir+"/hook.sh")
+	wantStatus(t, w.do("POST", "/", ""), 200)
+	w.WaitLog("model loaded")
+	w.waitStatus("/_/ready", 200)
+	for range 3 {
+		wantStatus(t, w.do("POST", "/", ""), 200)
+	}
+}

@@ -33,16 +33,20 @@ const (
 // idleBaseline is the usage without requests.
 type idleBaseline struct {
 	policy  baselinePolicy
-	samples []resource.Sample // as the source returned them
+	samples []resource.Sample // in the order of the source
 	final   bool
 }
 
-func (b *idleBaseline) update(samples []resource.Sample, load requestLoad, idle bool) {
+// update takes samples, of which lastingWork uses the amount lasting.
+func (b *idleBaseline) update(samples []resource.Sample, load requestLoad, idle bool, lasting uint64) {
 	if b.policy == baselineIgnored || b.policy == baselineBeforeRequests && !load.noRequestsYet() {
 		b.final = true
 	}
 	if idle && !b.final {
 		b.samples = append(b.samples[:0], samples...)
+		for i := range b.samples {
+			b.samples[i].Used -= min(lasting, b.samples[i].Used)
+		}
 		b.final = b.policy == baselineAtStart
 	}
 }

@@ -79,8 +79,8 @@ type Guard struct {
 	Asleep func() bool
 	// Quiet reports whether no thread of the handler wants to run. It may be nil.
 	Quiet func() bool
-	// HasDaemons reports whether processes run that earlier requests have started. It may be nil.
-	HasDaemons func() bool
+	// ScriptUse measures all processes that the scripts of requests have started, and these themselves. It may be nil.
+	ScriptUse func() ProcessUse
 	// WatchdogMemory returns the bytes of this process. It may be nil.
 	WatchdogMemory func() int64
 	// OnChange is called, without a lock, when the Gate may give other answers. It may be nil.
@@ -273,9 +273,8 @@ func (s *sampler) sample(now time.Time) {
 	o := g.Gate.currentLoad()
 	s.last, r.at = now, now
 	if estimates {
-		g.lookForDaemons(o)
+		o.lastingWork = g.measureLastingWork(o, now)
 	}
-	o.lastingWork = g.work.runs()
 	// Reading all threads is expensive, and matters only while requests wait for the end of a step.
 	r.quiet = estimates && o.waiting > 0 && g.Quiet != nil && g.Gate.anyRoute((*route).unmeasured) && g.Quiet()
 	if estimates && g.WatchdogMemory != nil && g.Gate.anyRoute((*route).unmeasured) {

@@ -1,28 +1,60 @@
 package guard
 
-import "sync/atomic"
+import (
+	"sync/atomic"
+	"time"
+)
 
 // The work of a script can outlive its request: as a background job, a daemon, or a script whose client has left. Requests
-// have caused what it uses, so the handler is not idle meanwhile, and no request starts above a threshold. One at a time
+// have caused what it uses, so that is no part of the idle baseline, and no request starts above a threshold. One at a time
 // would be no limit, because each may leave more work behind.
 
-// lastingWork says whether there is such work.
+const (
+	// Work below both these sizes, such as an ssh-agent, is not why a threshold is exceeded.
+	minLastingShare = 0.02
+	minLastingBytes = 8 << 20
+	// lastingUseInterval limits how often the processes are read.
+	lastingUseInterval = 100 * time.Millisecond
+)
+
+// ProcessUse is what some processes use together.
+type ProcessUse struct{ Bytes, Processes int64 }
+
+// lastingWork follows such work.
 type lastingWork struct {
 	reported atomic.Bool // see SetLastingWork
-	found    atomic.Bool // by Guard.HasDaemons, in the last sample without requests
+	found    atomic.Bool // use is not zero
+
+	// Only the goroutine that samples uses these.
+	use      ProcessUse
+	measured time.Time
 }
 
-func (w *lastingWork) runs() bool { return w.reported.Load() || w.found.Load() }
-
-// SetLastingWork says whether background jobs, or scripts without a client, run now.
+// SetLastingWork says whether background jobs, or scripts without a client, are known to run. Daemons are not.
 func (g *Guard) SetLastingWork(runs bool) { g.work.reported.Store(runs) }
 
-// lookForDaemons precedes a sample. While requests run, their processes could not be told from daemons.
-func (g *Guard) lookForDaemons(load requestLoad) {
-	if g.HasDaemons == nil || load.openRequests() > 0 {
-		return
+// measureLastingWork precedes a sample. The processes of running requests count too, but only beside work that is known to run.
+func (g *Guard) measureLastingWork(load requestLoad, now time.Time) ProcessUse {
+	w := &g.work
+	isDue := g.ScriptUse != nil && now.Sub(w.measured) >= lastingUseInterval
+	if isDue && (w.reported.Load() || load.openRequests() == 0) {
+		w.use, w.measured = g.ScriptUse(), now
+		w.found.Store(w.use.Processes > 0)
 	}
-	if found := g.HasDaemons(); g.Gate.currentLoad().lastStart.Equal(load.lastStart) {
-		g.work.found.Store(found)
+	return w.use
+}
+
+// isStarvedBy reports whether the threshold is exceeded, and lasting work has a part in that.
+func (m *resourceMonitor) isStarvedBy(work ProcessUse) bool {
+	if !m.exceeded() {
+		return false
 	}
+	least := minLastingShare * float64(m.samples[0].Limit)
+	switch m.kind {
+	case Memory:
+		return float64(work.Bytes) >= max(minLastingBytes, min(least, m.maxReserve()))
+	case Processes:
+		return work.Processes > 1 && float64(work.Processes) >= least
+	}
+	return false
 }

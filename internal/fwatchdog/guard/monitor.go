@@ -29,7 +29,7 @@ type resourceMonitor struct {
 	// Results of the last sample.
 	samples   []resource.Sample
 	known     bool    // a sample could be taken
-	idle      bool    // neither a request nor lastingWork ran before or after it was taken
+	idle      bool    // no request ran before or after it was taken
 	raised    float64 // highest share of a limit to which the threshold is raised, or 0
 	capped    bool    // maxReserve has replaced the threshold
 	usage     float64 // highest share of a limit
@@ -70,9 +70,13 @@ func (m *resourceMonitor) takeSample(load requestLoad, g *Guard) (sampled bool) 
 	var err error
 	m.samples, err = m.source.Read(m.samples[:0])
 	after := g.Gate.currentLoad()
-	m.idle = load.running == 0 && after.running == 0 && after.finished == load.finished && !load.lastingWork
+	m.idle = load.running == 0 && after.running == 0 && after.finished == load.finished
 	if err == nil {
-		m.baseline.update(m.samples, load, m.idle)
+		var lasting uint64
+		if m.kind == Memory {
+			lasting = uint64(load.lastingWork.Bytes)
+		}
+		m.baseline.update(m.samples, load, m.idle, lasting)
 	}
 	known := err == nil && m.compareWithThreshold()
 	switch {
@@ -206,7 +210,7 @@ func (m *resourceMonitor) updateTrip(now time.Time, g *Guard) {
 	if m.idle && m.tripped.IsZero() {
 		m.remainingWhenIdle = m.remaining
 	}
-	if m.kind == Memory && m.idle && m.exceeded() && !m.singleLogged {
+	if m.kind == Memory && m.idle && m.exceeded() && !m.singleLogged && !m.isStarvedBy(g.work.use) {
 		m.singleLogged = true
 		g.log("memory: %s without any running request, threshold %s: accepting one request at a time", m.describe(), m.describeThreshold())
 	}
@@ -230,7 +234,7 @@ func (m *resourceMonitor) allowedCapacity(o requestLoad, now time.Time) capacity
 	}
 	a.running, a.tripped = 0, m.tripped
 	switch {
-	case o.lastingWork && m.kind != Disk && m.exceeded(): // the end of a job frees no disk space
+	case m.isStarvedBy(o.lastingWork):
 		a.closed = true
 	case m.kind == Memory || m.single: // single requests still run: an idle handler would not collect its garbage
 	case m.kind == Disk && m.isDefault:

@@ -158,7 +158,8 @@ func (g *Guard) NeedsSample(now time.Time, toAdmit bool) bool {
 	if toAdmit && interval > 0 && g.nearlyOut.Load() {
 		return true
 	}
-	if interval <= maxSampleAge || toAdmit && interval == steadyInterval && g.Gate.currentLoad().openRequests() == 0 && !g.work.runs() {
+	hasLastingWork := g.work.reported.Load() || g.work.found.Load()
+	if interval <= maxSampleAge || toAdmit && interval == steadyInterval && g.Gate.currentLoad().openRequests() == 0 && !hasLastingWork {
 		return false
 	}
 	g.mu.Lock()

@@ -50,6 +50,8 @@ func noRouteError(address netip.AddrPort, failure error) error {
 		cause, remedy = "this machine has no free port for another connection", "Widen net.ipv4.ip_local_port_range, let the server keep its connections open"
 	case address.Addr().Is6():
 		remedy = "Let it listen on 127.0.0.1 or 0.0.0.0"
+	case !slices.ContainsFunc(ownAddresses(), netip.Addr.Is4):
+		cause, remedy = "it listens only on IPv4, and this machine has no such address", "Let it listen on [::]"
 	}
 	return fmt.Errorf("%w, because %s. %s, or set upstream_loopback=true if it has no pages that are only for localhost", proxy.ErrNoOutsideRoute, cause, remedy)
 }

@@ -96,3 +96,12 @@ func TestSummaryShowsTheRestOfTheStartTimeout(t *testing.T) {
 	s.stays(10 * time.Minute)
 	s.wantFact("Start timeout", "scales to zero in 50m")
 }
+
+// The status counts a pod that has started since the decision.
+func TestStartTimeoutIsNoCountdownToSleep(t *testing.T) {
+	d := Decision{Idle: 6 * time.Second, IdleAfter: StartTimeout, sleep: sleepOutlook{awaitsFirstPod: true}}
+	d.Started = 1
+	if got := d.sleepCountdown(); got != "" {
+		t.Errorf("got %q", got)
+	}
+}

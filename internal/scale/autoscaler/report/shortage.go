@@ -94,7 +94,7 @@ func shortageProblem(c *measure.Snapshot, waitsFor contract.Resource) []replicaP
 		reason:   "ResourceShortage",
 		label:    "Shortage",
 		headline: fmt.Sprintf("%s is short of %s; %s", pod, resource.DisplayName(), resource.Remedy()),
-		text: fmt.Sprintf("%s is short of %s, so it runs at most one request at a time, and the others wait or get 503. "+
+		text: fmt.Sprintf("%s is short of %s, so it runs one request at a time or none, and the others wait or get 503. "+
 			"Its log has the usage and the threshold. Unless you have set that threshold too low, %s.", pod, resource.DisplayName(), resource.Remedy()),
 	}}
 }
