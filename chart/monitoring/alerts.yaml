@@ -114,8 +114,8 @@ groups:
             ) > 0
         labels: {severity: critical}
         annotations:
-          summary: "NATS has lost the data of weir's stream {{ $labels.stream }}."
-          description: The log of weir says what is lost. Send lost calls again, and give the servers persistent volumes and three replicas.
+          summary: "The store has lost data of weir's stream {{ $labels.stream }}."
+          description: The log of weir says what is lost. Send lost calls again. Check the disk, or give the NATS servers persistent volumes and three replicas.
   - name: fwatchdog
     rules:
       - alert: FunctionPodFails

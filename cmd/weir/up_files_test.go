@@ -30,6 +30,7 @@ func TestUpKeepsTheFilesOfAHandler(t *testing.T) {
 	p.Launch().Ready()
 	add("a", "one a")
 	p.WaitLog("an image would not keep them")
+	newTerminal(t, p.Dir).run("status f --url "+p.URL, 0, "an image would not keep them")
 
 	p.Write("handler.py", notesHandler("two"))
 	notes := "a"

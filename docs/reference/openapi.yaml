@@ -752,7 +752,7 @@ components:
             header:
               type: object
               additionalProperties: {type: array, items: {type: string}}
-              description: The headers of the request. Cookies, and those that may contain a key of a function, are hidden.
+              description: The headers of the request. Cookies, Authorization and X-Api-Key are hidden.
             body:
               type: string
               format: byte

@@ -196,6 +196,9 @@ func (w *workload) publish() {
 	} else if w.holdFrom.After(now) {
 		w.holdFrom = now
 	}
+	if w.files.noted {
+		fn.FilesNote = filesNote
+	}
 	if w.visitorErrorRevision == w.revision {
 		fn.VisitorError = w.visitorError
 	}

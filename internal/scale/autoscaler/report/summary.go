@@ -26,5 +26,8 @@ func (r *Reporter) currentSummary(ref function.Ref, d policy.Decision, s summary
 	m = withUntriedVersion(m, fn)                          // appends
 	m = withOOMKill(m, fn.OOMKill, time.Now())             // appends
 	m = s.faults.addCrashes(m)                             // appends
+	if fn.FilesNote != "" {
+		m.Add("Files", fn.FilesNote)
+	}
 	return m
 }
