@@ -6,6 +6,8 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+
+	"github.com/weir-run/weir/test/support/programtest"
 )
 
 // notesHandler appends each body to a file in its working directory, and responds with its version and that file.
@@ -30,7 +32,7 @@ func TestUpKeepsTheFilesOfAHandler(t *testing.T) {
 	p.Launch().Ready()
 	add("a", "one a")
 	p.WaitLog("an image would not keep them")
-	newTerminal(t, p.Dir).run("status f --url "+p.URL, 0, "an image would not keep them")
+	newTerminal(t, p.Dir, "WEIR_URL="+p.URL, "WEIR_PASSWORD="+programtest.WeirPassword).run("status f", 0, "an image would not keep them")
 
 	p.Write("handler.py", notesHandler("two"))
 	notes := "a"
