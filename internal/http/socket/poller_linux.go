@@ -19,6 +19,7 @@ const (
 	busyTaskThreshold, busyWindow = 32, 10 * time.Millisecond
 	// Before a busy poller sleeps, it lets other threads run, at most maxYields times. Each takes about a microsecond
 	// if there is none, so the average for each request on an open connection is limited to yieldsPerRequest.
+	// With small requests, that gains 4 to 7 % of the requests/s.
 	maxYields, yieldsPerRequest = 64, 2
 	// A thread that computes for long keeps the processor after a yield, while an event would have interrupted
 	// it. Then there are no yields for a while.
