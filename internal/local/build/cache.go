@@ -14,7 +14,7 @@ import (
 
 const (
 	// pruneBuildsInterval is how often Watch deletes the builds from which nothing runs.
-	pruneBuildsInterval = 2 * time.Second
+	pruneBuildsInterval = 500 * time.Millisecond
 	// rebuildInterval is the time between attempts to replace a deleted build. They may need a network that is down.
 	rebuildInterval = 30 * time.Second
 	// usedMarkerFile has the time of the last use of a set of dependencies as its modification time.

@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"io/fs"
 	"maps"
+	"net"
 	"os"
 	"path/filepath"
 	"strings"
@@ -114,7 +115,7 @@ func TestWhatMovesToTheNextBuild(t *testing.T) {
 		},
 		"caches": {
 			first:   files{"lib/a.py": "", "node_modules/a": ""},
-			written: files{"lib/__pycache__/a.pyc": "", "node_modules/.cache/a": ""},
+			written: files{"lib/__pycache__/a.pyc": "", "node_modules/.cache/a": "", ".cache/index": ""},
 		},
 		"a directory that the project now has too": {
 			written: files{"uploads/a": "x", "uploads/__pycache__/a": ""}, second: files{"uploads/.keep": ""},
@@ -126,6 +127,13 @@ func TestWhatMovesToTheNextBuild(t *testing.T) {
 		"a changed source that the user edits": {
 			first: files{"notes": "seed"}, written: files{"notes": "mine"}, second: files{"notes": "edit"},
 			want: files{"notes": "edit"}, stays: files{"notes": "mine"},
+		},
+		"a changed source that the user deletes": {
+			first: files{"draft": "seed"}, written: files{"draft": "mine"}, stays: files{"draft": "mine"},
+		},
+		"a page into which the handler has filled a setting": {
+			first: files{"index.html": "API"}, written: files{"index.html": "old.example"}, second: files{"index.html": "API"},
+			want: files{"index.html": "API"}, stays: files{"index.html": "old.example"},
 		},
 		"a file that the user adds": {
 			written: files{"notes": "mine", "other": "x"}, second: files{"notes": "edit"},
@@ -213,6 +221,32 @@ func TestNoFileMovesIntoARetiredBuild(t *testing.T) {
 	f.run(second, true, files{"db": "mine"})
 	f.run(first, false, nil)
 	f.check(second.Dir, files{"db": "mine"})
+}
+
+func TestEditInTheMiddleOfALargeSourceWins(t *testing.T) {
+	for _, size := range []int{maxHashedSize / 4, maxHashedSize} {
+		f, half := newFunction(t), strings.Repeat("x", size/2)
+		first, second := f.build(files{"db": half + "10" + half}), f.build(files{"db": half + "20" + half})
+		f.run(first, true, files{"db": "mine"})
+		f.run(second, true, nil)
+		if got, _ := os.ReadFile(second.path("db")); string(got) != half+"20"+half {
+			t.Errorf("with %d bytes, the build has %.20q", size, got)
+		}
+		f.checkLogged(first.path("db"))
+	}
+}
+
+func TestSocketInANewDirectoryDoesNotMove(t *testing.T) {
+	f := newFunction(t)
+	first, second := f.build(nil), f.build(nil)
+	f.run(first, true, files{"run/notes": "mine"})
+	t.Chdir(first.Dir) // the path of a socket must be short
+	l, err := net.ListenUnix("unix", &net.UnixAddr{Name: "run/control"})
+	f.must(err)
+	l.SetUnlinkOnClose(false)
+	f.must(l.Close())
+	f.run(second, true, nil)
+	f.check(second.Dir, files{"run/notes": "mine"})
 }
 
 func TestLinksMoveAsLinks(t *testing.T) {

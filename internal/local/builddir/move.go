@@ -46,7 +46,7 @@ func (b *Build) moveFilesTo(next *Build) {
 	for _, dir := range m.merged {
 		_ = os.Remove(b.path(dir)) // unless a file stays in it
 	}
-	b.set.logEach(m.staying, "%q does not move to the next build, which has its own version of the file; delete it when you no longer need it")
+	b.set.logEach(m.staying, "%q does not move to the next build, which follows your project for that file; delete it when you no longer need it")
 }
 
 func (m *move) add(c *contents) {
@@ -78,8 +78,7 @@ func isDir(path string) bool {
 // findPlaceFor decides whether a unit moves, and returns the files that it replaces. It replaces only the unused copy of the
 // source that the handler has changed. So an edit of the project wins, and no file of a handler is lost.
 func (m *move) findPlaceFor(u unit) (replaced []string, ok bool) {
-	_, isSource := m.from.record[u[0]]
-	if isSource && !m.from.served && !m.from.inherited[u[0]] { // a version that failed to start may have damaged it
+	if _, isSource := m.from.record[u[0]]; isSource && !m.mayMoveChangedSource(u[0]) {
 		return nil, false
 	}
 	database := databaseOf(u[0])
@@ -97,6 +96,16 @@ func (m *move) findPlaceFor(u unit) (replaced []string, ok bool) {
 		replaced = append(replaced, path)
 	}
 	return replaced, true
+}
+
+// codeExtensions are those of sources that hold no data. A handler that changes one fills in its settings, and does so again.
+var codeExtensions = []string{".html", ".htm", ".css", ".js", ".mjs", ".cjs", ".ts", ".py", ".go", ".sh", ".conf"}
+
+// mayMoveChangedSource reports whether the handler's version of a file of the project is data that the next build needs.
+func (m *move) mayMoveChangedSource(path string) bool {
+	_, isStillSource := m.to.record[path]
+	mayBeDamaged := !m.from.served && !m.from.inherited[path] // by a version that has failed to start
+	return isStillSource && !mayBeDamaged && !slices.Contains(codeExtensions, filepath.Ext(path))
 }
 
 // resumeMove completes a move during which weir has been killed.
@@ -119,7 +128,7 @@ func (s *Set) carryOut(from, to string, paths []string) {
 			failures = append(failures, fmt.Sprintf("%q does not move to the next build: %v", source, err))
 			continue
 		}
-		redirectLinks(target, from, to)
+		adaptToBuild(target, from, to)
 	}
 	s.logEach(failures, "%s")
 	_ = os.Remove(filepath.Join(s.dir, moveFile))
@@ -135,10 +144,14 @@ func renameToFreePath(source, target string) error {
 	return errors.Unwrap(os.Rename(source, target)) // without the paths
 }
 
-// redirectLinks makes the links at or below path follow their targets from one build to another.
-func redirectLinks(path, from, to string) {
+// adaptToBuild makes the links at or below path follow their targets from one build to another. It removes sockets, at which
+// nothing listens any more, and which would keep the next process from listening.
+func adaptToBuild(path, from, to string) {
 	realFrom, _ := filepath.EvalSymlinks(from) // as the handler sees its working directory
 	_ = filepath.WalkDir(path, func(link string, e fs.DirEntry, err error) error {
+		if err == nil && e.Type() == fs.ModeSocket {
+			_ = os.Remove(link)
+		}
 		if err != nil || e.Type() != fs.ModeSymlink {
 			return nil
 		}

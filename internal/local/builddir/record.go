@@ -6,7 +6,6 @@ import (
 	"crypto/sha256"
 	"errors"
 	"fmt"
-	"io"
 	"io/fs"
 	"os"
 	"path/filepath"
@@ -21,8 +20,8 @@ const (
 	recordSuffix = ".record"
 	recordHeader = "weir build record 1\n"
 	recordLine   = "%q %d %d %d %q\n"
-	// sampleSize is how much of each end of a file is hashed. All of a model would take too long at each save.
-	sampleSize = 1 << 20
+	// maxHashedSize is the size above which a file is known by its time. A model would take too long to read at each save.
+	maxHashedSize = 16 << 20
 )
 
 // record has the files of a build before its first process, by their relative paths.
@@ -32,7 +31,7 @@ type record map[string]original
 type original struct {
 	kind          fs.FileMode // only the type
 	size, modTime int64
-	// sample is a checksum, by which the versions of a regular file in two builds are compared.
+	// sample is a checksum or a time, by which the versions of a regular file in two builds are compared.
 	sample string
 }
 
@@ -48,7 +47,7 @@ func makeRecord(dir string) (record, error) {
 		}
 		o := original{kind: e.Type(), size: info.Size(), modTime: info.ModTime().UnixNano()}
 		if o.kind.IsRegular() {
-			o.sample, err = sampleOf(path, o.size)
+			o.sample, err = sampleOf(path, o)
 		}
 		name, _ := filepath.Rel(dir, path) // it is below dir
 		r[name] = o
@@ -60,17 +59,12 @@ func makeRecord(dir string) (record, error) {
 	return r, err
 }
 
-func sampleOf(path string, size int64) (string, error) {
-	file, err := os.Open(path)
-	if err != nil {
-		return "", err
+func sampleOf(path string, o original) (string, error) {
+	if o.size > maxHashedSize {
+		return fmt.Sprintf("%d@%d", o.size, o.modTime), nil
 	}
-	defer func() { _ = file.Close() }()
-	sum := sha256.New()
-	head := io.NewSectionReader(file, 0, sampleSize)
-	tail := io.NewSectionReader(file, max(sampleSize, size-sampleSize), sampleSize)
-	_, err = io.Copy(sum, io.MultiReader(head, tail))
-	return fmt.Sprintf("%d-%.16x", size, sum.Sum(nil)), err
+	content, err := os.ReadFile(path)
+	return fmt.Sprintf("%d-%.16x", o.size, sha256.Sum256(content)), err
 }
 
 // isUnchanged reports whether a file is still that of the record. A power cut can shorten it without a change of its time.

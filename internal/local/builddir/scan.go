@@ -11,7 +11,7 @@ import (
 
 var (
 	// cacheNames are what interpreters and tools derive from the code.
-	cacheNames = []string{"__pycache__", ".mypy_cache", ".pytest_cache", ".ruff_cache", ".DS_Store"}
+	cacheNames = []string{"__pycache__", ".cache", ".mypy_cache", ".pytest_cache", ".ruff_cache", ".DS_Store"}
 	// journalSuffixes follow the name of a database in those of the files that SQLite and DuckDB keep beside it.
 	journalSuffixes = []string{"-wal", "-shm", "-journal", ".wal"}
 )

@@ -9,6 +9,7 @@ import (
 	"os"
 	"path/filepath"
 	"syscall"
+	"time"
 )
 
 // Copier copies the folders of a Listing into one build. Each build gets files of its own, which its handler may change. Where
@@ -69,11 +70,13 @@ func (c *Copier) copyFile(root *os.Root, path, target string) error {
 	if err != nil || !info.Mode().IsRegular() {
 		return err
 	}
-	if clone(file, target, info.Mode().Perm()) {
-		return nil
+	if !clone(file, target, info.Mode().Perm()) {
+		// The limit ends the copy of a file that keeps growing.
+		if err := WriteFile(target, io.LimitReader(file, info.Size()), info.Mode().Perm()); err != nil {
+			return err
+		}
 	}
-	// The limit ends the copy of a file that keeps growing.
-	return WriteFile(target, io.LimitReader(file, info.Size()), info.Mode().Perm())
+	return os.Chtimes(target, time.Time{}, info.ModTime()) // by which package builddir tells the versions of a large file apart
 }
 
 // WriteFile creates a file of a build, or replaces an existing one.
