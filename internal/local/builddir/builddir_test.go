@@ -113,6 +113,7 @@ func TestWhatMovesToTheNextBuild(t *testing.T) {
 			written: files{"data.db": "notes", "lib/a b\n\xff": "x", "uploads/a/b": "y", "empty/": ""},
 			want:    files{"b.py": "2", "data.db": "notes", "lib/a b\n\xff": "x", "uploads/a/b": "y", "empty/": ""},
 		},
+		"only an empty directory": {written: files{"scratch/": ""}},
 		"caches": {
 			first:   files{"lib/a.py": "", "node_modules/a": ""},
 			written: files{"lib/__pycache__/a.pyc": "", "node_modules/.cache/a": "", ".cache/index": ""},

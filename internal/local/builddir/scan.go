@@ -2,6 +2,7 @@ package builddir
 
 import (
 	"errors"
+	"io"
 	"io/fs"
 	"os"
 	"path/filepath"
@@ -37,7 +38,26 @@ func (c *contents) hasHandlerFiles() bool { return len(c.handlers) > 0 || len(c.
 func (b *Build) scan(dir string) *contents {
 	c := &contents{}
 	b.addDirectory(c, dir)
+	// Beside other files, a handler may count on its empty directories. Without any, it starts as it did the first time.
+	if dir == "." && !slices.ContainsFunc(c.handlers, b.hasContent) {
+		c.caches = append(c.caches, slices.Concat(c.handlers...)...)
+		c.handlers = nil
+	}
 	return c
+}
+
+// hasContent is false only for an empty directory.
+func (b *Build) hasContent(u unit) bool {
+	if !isDir(b.path(u[0])) {
+		return true
+	}
+	dir, err := os.Open(b.path(u[0]))
+	if err != nil {
+		return true
+	}
+	defer func() { _ = dir.Close() }()
+	_, err = dir.Readdirnames(1)
+	return err != io.EOF
 }
 
 func (b *Build) addDirectory(c *contents, dir string) {
