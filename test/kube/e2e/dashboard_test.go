@@ -36,11 +36,13 @@ func TestDashboardOfEveryInstance(t *testing.T) {
 		"crashes": {env: map[string]string{"max_inflight": "invalid"}, reason: "exit code 1"},
 		"missing": {image: "registry.invalid/none:1", reason: "registry.invalid"},
 	} {
-		r.deploy(t, functionSpec{Name: name, Replicas: 1, Env: c.env, Patch: func(d map[string]any) {
+		spec := functionSpec{Name: name, Replicas: 1, Annotations: map[string]string{"weir/function": "true"}, Env: c.env}
+		spec.Patch = func(d map[string]any) {
 			if c.image != "" {
 				container(d)["image"], container(d)["imagePullPolicy"] = c.image, "IfNotPresent"
 			}
-		}})
+		}
+		r.deploy(t, spec)
 		for _, url := range dashboards {
 			eventually(t, url+" shows the trouble of "+name, func() error {
 				return overviewHas(url, name+"."+r.namespace, `"name":"`+name+`[^{]*"health":\{"trouble":.*?"reason":"(\\"|[^"])*`+c.reason)
