@@ -36,3 +36,23 @@ func TestSlimFaasKeepsItsReplicasAtStartWhileRequestsCome(t *testing.T) {
 		})
 	}
 }
+
+func TestSlimFaasAddsItsReplicasAtStartOnceWhenRequestsBegin(t *testing.T) {
+	spec := zeroAfter10m()
+	spec.AtStart, spec.SlimFaas.KeepsAtStart, spec.ScaleToZero = 3, true, false
+	s := newSimulation(t, spec, 1)
+	want := func(when string, replicas int) {
+		t.Helper()
+		if d := s.run(time.Minute); d.Replicas != replicas {
+			t.Fatalf("%s: %d replicas, want %d: %s", when, d.Replicas, replicas, d.Explain())
+		}
+	}
+	for range 2 {
+		want("without requests", 1)
+		s.d.LastStart = s.now
+		want("after a request", 3)
+		s.d.Replicas, s.d.Started, s.d.LastStart = 1, 1, s.now
+		want("after they were removed", 1)
+		s.run(time.Hour)
+	}
+}

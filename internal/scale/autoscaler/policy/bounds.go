@@ -31,19 +31,6 @@ func withoutLoad(e *evaluation) choice {
 	return c
 }
 
-// keepAtStart keeps the replicas of SlimFaas/ReplicasAtStart whatever the load, until the function has been idle for its
-// idle time. It adds none, because they may have been removed to make room.
-func keepAtStart(e *evaluation, c choice) choice {
-	kept := min(e.spec.AtStart, e.present)
-	if !e.spec.SlimFaas.KeepsAtStart || kept < max(1, c.replicas) {
-		return c
-	}
-	if e.idleKnown && e.idle >= e.spec.Schedule.IdleTimeout(e.now, e.spec.ZeroAfter) {
-		return c
-	}
-	return c.hold(e, kept, "while requests come (SlimFaas/ReplicasAtStart)")
-}
-
 // removeAtMostHalf keeps half of the started pods, as Knative does. It follows the down-window, or each of its steps would
 // last one. Pods that are stopping may still count as started, and must not raise the replicas.
 func removeAtMostHalf(e *evaluation, c choice) choice {

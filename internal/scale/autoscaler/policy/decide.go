@@ -65,7 +65,7 @@ func Decide(now time.Time, spec *function.Spec, d *Demand, s State) (Decision, S
 		c = s.peaks.panicMode.apply(e, c)
 		c = s.peaks.retention.apply(e, c)
 		c = s.peaks.downWindow.apply(e, c)
-		c = keepAtStart(e, c)
+		c = s.atStart.apply(e, c)
 		c = removeAtMostHalf(e, c)
 		c = keepWorking(e, c)
 		c = withinBounds(e, c)
@@ -99,6 +99,7 @@ type State struct {
 	stall        stall
 	line         startLine
 	smallBatch   smallBatch
+	atStart      replicasAtStart
 	averages     averages
 	idle         idleTime
 	firstPod     firstPod

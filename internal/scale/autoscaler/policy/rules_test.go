@@ -167,7 +167,7 @@ func TestRuleKeepAtStart(t *testing.T) {
 		"adds none":     {given: atStart(12, 0), in: 1, want: 8, says: "ReplicasAtStart"},
 		"idle":          {given: atStart(3, time.Hour), in: 1, want: 1},
 		"weir/at-start": {given: func(e *evaluation) { e.spec.AtStart = 3 }, in: 1, want: 1},
-	}.check(t, keepAtStart)
+	}.check(t, new(replicasAtStart).apply)
 }
 
 func TestRuleRemoveAtMostHalf(t *testing.T) {
