@@ -15,6 +15,9 @@ const (
 	minLastingBytes = 8 << 20
 	// lastingUseInterval limits how often the processes are read.
 	lastingUseInterval = 100 * time.Millisecond
+	// For lastingGrowthTime after the work has grown by minLastingBytes, each request needs a new sample. Jobs could
+	// otherwise fill the memory between two.
+	lastingGrowthTime = 5 * time.Second
 )
 
 // ProcessUse is what some processes use together.
@@ -24,10 +27,14 @@ type ProcessUse struct{ Bytes, Processes int64 }
 type lastingWork struct {
 	reported atomic.Bool // see SetLastingWork
 	found    atomic.Bool // use is not zero
+	grows    atomic.Bool // see lastingGrowthTime
 
 	// Only the goroutine that samples uses these.
 	use      ProcessUse
 	measured time.Time
+	// grown is the time of the last growth, and lowest the fewest bytes since.
+	grown  time.Time
+	lowest int64
 }
 
 // SetLastingWork says whether background jobs, or scripts without a client, are known to run. Daemons are not.
@@ -40,7 +47,12 @@ func (g *Guard) measureLastingWork(load requestLoad, now time.Time) ProcessUse {
 	if isDue && (w.reported.Load() || load.openRequests() == 0) {
 		w.use, w.measured = g.ScriptUse(), now
 		w.found.Store(w.use.Processes > 0)
+		w.lowest = min(w.lowest, w.use.Bytes)
+		if w.use.Bytes-w.lowest >= minLastingBytes {
+			w.grown, w.lowest = now, w.use.Bytes
+		}
 	}
+	w.grows.Store(now.Sub(w.grown) < lastingGrowthTime)
 	return w.use
 }
 

@@ -155,7 +155,7 @@ func (g *Guard) planNextSample(now time.Time, load requestLoad) (interval time.D
 // wants to start a request. Under steady traffic, one that would run alone does not have to wait.
 func (g *Guard) NeedsSample(now time.Time, toAdmit bool) bool {
 	interval := time.Duration(g.interval.Load())
-	if toAdmit && interval > 0 && g.nearlyOut.Load() {
+	if toAdmit && interval > 0 && (g.nearlyOut.Load() || g.work.grows.Load()) {
 		return true
 	}
 	hasLastingWork := g.work.reported.Load() || g.work.found.Load()
