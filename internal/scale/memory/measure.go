@@ -50,6 +50,15 @@ type measurement struct {
 
 func garbageRoom(forRuntime int64) int64 { return max(minGarbage, forRuntime/garbageDivisor) }
 
+// storeMargin is for the embedded store, which takes a whole block at once, also while the runtime is at its limit. It
+// begins above 64 MiB, because less memory could not spare it.
+func (b *Budget) storeMargin(limit int64) int64 {
+	if !b.cfg.CachesWrites {
+		return 0
+	}
+	return min(storeBlockSize, max(0, limit-64<<20)/8)
+}
+
 // withMargin returns the limit that leaves the runtime so many bytes.
 func withMargin(forRuntime int64) int64 {
 	return (forRuntime + baseMargin) * marginDivisor / (marginDivisor - 1)
@@ -62,7 +71,7 @@ func (b *Budget) resize(u Usage, unreserved int64) *measurement {
 		if b.cfg.GoLimit > 0 && b.cfg.GoLimit < u.Limit {
 			m.Limit = min(u.Limit, withMargin(b.cfg.GoLimit))
 		}
-		available := min(m.Limit, u.Resident+u.Free)
+		available := min(m.Limit, min(u.Limit, u.Resident+u.Free)-b.storeMargin(u.Limit))
 		m.forRuntime = available - baseMargin - available/marginDivisor
 		m.room = m.forRuntime - garbageRoom(m.forRuntime) - unreserved
 		m.size = max(m.room, m.Limit/minSizeDivisor-min(u.Sockets, b.sockets.Load()))
