@@ -44,7 +44,17 @@ func TestReloadFollowsALinkOnlyToAReleaseThatStarts(t *testing.T) {
 	}
 	s.scale("f", 1)
 	first := s.waitReplicas("f", 1)[0]
-	s.get(first.Addr, "/") // until weir knows its port, it would have to stop first
+	s.get(first.Addr, "/")
+	eventually(t, "weir knows the port, without which the replica would have to stop first", func() string {
+		s.Provider.mu.Lock()
+		defer s.Provider.mu.Unlock()
+		for _, w := range s.Provider.functions {
+			if w.def.port.unknown {
+				return "it is unknown"
+			}
+		}
+		return ""
+	})
 	for _, to := range []string{"one", "missing", "one"} {
 		move(to)
 		check(s.Reload())
