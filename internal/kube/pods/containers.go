@@ -94,8 +94,6 @@ func hasFunctionEnvVars(c *corev1.Container) bool {
 var (
 	// proxySidecarNames are in the names of sidecars that may receive the function's requests.
 	proxySidecarNames = []string{"proxy", "sidecar", "envoy", "nginx"}
-	// loginSidecarNames are in the names of sidecars that check logins.
-	loginSidecarNames = []string{"auth", "oauth", "oauth2", "oidc", "sso", "login"}
 	// helperSidecarNames are in the names of sidecars that do not: meshes intercept connections to the
 	// function's own port, and the others collect logs, metrics or secrets.
 	helperSidecarNames = []string{"linkerd", "istio", "kuma", "daprd", "cloudsql", "exporter", "fluent", "fluentd", "fluentbit",

@@ -21,11 +21,9 @@ func TestRequestsGoThroughLoginSidecar(t *testing.T) {
 		targets []ServicePort
 		port    int
 	}{
-		"usual":              {login, []ServicePort{to("", 4180)}, 4180},
-		"any name of a port": {login, []ServicePort{to("proxy", 4180)}, 4180},
-		"undeclared port":    {"{name: oauth2-proxy}", []ServicePort{to("", 4180)}, 4180},
-		"both published":     {login, []ServicePort{to("http", 8080), to("proxy", 4180)}, 8080},
-		"other sidecar":      {"{name: files, ports: [{containerPort: 4180}]}", []ServicePort{to("files", 4180)}, 8080},
+		"usual":          {login, []ServicePort{to("", 4180)}, 4180},
+		"both published": {login, []ServicePort{to("http", 8080), to("proxy", 4180)}, 8080},
+		"other sidecar":  {"{name: files, ports: [{containerPort: 4180}]}", []ServicePort{to("files", 4180)}, 8080},
 	} {
 		p := Read(podtest.FromYAML(t, "containers: ["+app+", "+row.sidecar+"]", ""))
 		p.ApplyPortRule(&PortSelectionRule{workload: "app", firstContainer: "app", Targets: row.targets})

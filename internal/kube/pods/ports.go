@@ -136,8 +136,6 @@ func (all Containers) FunctionPort(r *PortSelectionRule) int {
 		// A Service may expose only a secondary port of a function that gets its requests from weir.
 		case known && t.TCP:
 		case known && container < 0 && target.number == 80: // a Service without targetPort
-		case known && all.mayCheckLogins(container, ownContainer) && !r.isTarget(own):
-			chosen = cmp.Or(chosen, target.number) // whatever its name, because the gateway must not skip the login
 		// Then only a sidecar that receives the requests first has precedence.
 		case certain && (container < 0 || container == ownContainer || !IsMainPort(t.Name)):
 		case known && !certain && IsMainPort(t.Name) && container >= 0 && container != ownContainer && !r.isMainTarget(own):
@@ -147,22 +145,6 @@ func (all Containers) FunctionPort(r *PortSelectionRule) int {
 		}
 	}
 	return int(cmp.Or(chosen, suggested))
-}
-
-// mayCheckLogins reports whether a port may be that of a sidecar that checks logins. owner is the container that has
-// the port, or -1, and own is the function's.
-func (all Containers) mayCheckLogins(owner, own int) bool {
-	for i := range all {
-		mayOwnPort := i == owner || owner < 0 && len(all[i].declaredPorts()) == 0
-		if mayOwnPort && i != own && hasWord(all[i].name.Value(), loginSidecarNames) {
-			return true
-		}
-	}
-	return false
-}
-
-func (r *PortSelectionRule) isTarget(p containerPort) bool {
-	return slices.ContainsFunc(r.Targets, func(t ServicePort) bool { return p.matches(t.Target) })
 }
 
 func (r *PortSelectionRule) isMainTarget(p containerPort) bool {
