@@ -111,7 +111,8 @@ func (c *call) readRemainingOutput(first, buf []byte) []byte {
 	}
 }
 
-// copyOutput sends part and the further output to the client, until that ends or the process is stopped.
+// copyOutput sends the process's stdout to the client, beginning with part, which has been read already. It returns when stdout
+// ends. If the client leaves before that, the process is killed, or runs on while its output is dropped.
 func (c *call) copyOutput(h responseHead, part, buf []byte) {
 	for body := h.bodyWriter(c.w); ; {
 		_, err := body.Write(part)

@@ -179,7 +179,8 @@ func (c *Child) StopDetachedWriters(grace time.Duration) {
 	stopProcesses(c.groupAndOutputWriters, grace)
 }
 
-// StopStdoutWriters stops the processes of an exited child's group that have its stdout as theirs, or as their stderr.
+// StopStdoutWriters stops the processes that an exited child has left in its process group, if their stdout or stderr
+// still leads to the child's stdout pipe. Those that have redirected both keep running.
 func (c *Child) StopStdoutWriters(grace time.Duration) {
 	stopProcesses(func() []proctable.Process {
 		return slices.DeleteFunc(c.groupAndOutputWriters(), func(p proctable.Process) bool {

@@ -199,7 +199,7 @@ func (p *Proxy) ServeIfAccepted(w http.ResponseWriter, r *http.Request, exec, wr
 	req.w, req.r, req.MaxBody, req.HTTP2 = w, r, p.MaxBody, p.HTTP2
 	req.Reuse, req.AcceptResponse = p.Reuse, accept
 	x.route = p.routeOf(w, r)
-	if x.route.diverted != "" {
+	if x.route.divertedAddress != "" {
 		req.Reuse, req.HTTP2 = ReuseNever, false
 	}
 	if p.BufferBody && hasBody(r) && !grpccall.IsGRPC(r) {

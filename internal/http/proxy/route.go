@@ -11,7 +11,7 @@ import (
 	"github.com/weir-run/weir/internal/http/socket"
 )
 
-// sourceCheckInterval spares most requests the system calls of checkSource.
+// sourceCheckInterval spares most requests the system calls of dropOutsideIfSourceLost.
 const sourceCheckInterval = 100 * time.Millisecond
 
 // ErrNoOutsideRoute is in the error of an OutsideDialer if the upstream listens, but only for local callers. Unlike after
@@ -31,8 +31,8 @@ type OutsideDialer interface {
 type route struct {
 	// outside selects Proxy.Outside.
 	outside bool
-	// diverted is the result of Proxy.Divert.
-	diverted string
+	// divertedAddress is the result of Proxy.Divert.
+	divertedAddress string
 }
 
 // source is the address that the outside connections come from.
@@ -44,19 +44,19 @@ type source struct {
 func (p *Proxy) routeOf(w http.ResponseWriter, r *http.Request) route {
 	if p.Divert != nil {
 		if address := p.Divert(w, r); address != "" {
-			return route{diverted: address}
+			return route{divertedAddress: address}
 		}
 	}
 	if p.Outside == nil || !p.Outside.IsOutside(r) {
 		return route{}
 	}
-	p.checkSource()
+	p.dropOutsideIfSourceLost()
 	return route{outside: true}
 }
 
-// checkSource gives up the outside connections if the machine has lost their source address, as a laptop does in another
-// network. The kernel reports no error for them, so a request would wait until TCP gives up.
-func (p *Proxy) checkSource() {
+// dropOutsideIfSourceLost gives up the outside connections if the machine has lost their source address, as a laptop does in
+// another network. The kernel reports no error for them, so a request would wait until TCP gives up.
+func (p *Proxy) dropOutsideIfSourceLost() {
 	s := p.source.Load()
 	if s == nil || time.Since(s.checked) < sourceCheckInterval {
 		return
@@ -87,8 +87,8 @@ func (p *Proxy) replaceSource(s *source) {
 func (p *Proxy) dialRoute(ctx context.Context, d net.Dialer, via route) (net.Conn, error) {
 	network, address := p.Address()
 	switch {
-	case via.diverted != "":
-		address = via.diverted
+	case via.divertedAddress != "":
+		address = via.divertedAddress
 	case via.outside:
 		c, err := p.Outside.DialOutside(ctx, d, address)
 		if err == nil {

@@ -50,7 +50,7 @@ func (w *workload) removeInjection() (*node, error) {
 func (w *workload) prepareForKubectlApply(result *node) *node {
 	if w.needsKubectlAdoption() {
 		w.warn("is printed twice, first unchanged, because kubectl apply only removes what it has applied before")
-		w.adopted = append(w.adopted, adoptionManifest(w.node, w.document))
+		w.adopted = append(w.adopted, renderUnchangedCopy(w.node, w.document))
 		result = result.withValueAt(nil, "metadata", "resourceVersion") // applying the first copy changes it
 	}
 	return result
@@ -76,7 +76,7 @@ func adoptionManifests(manifests []string, d document) string {
 	return text
 }
 
-func adoptionManifest(o *node, d document) string {
+func renderUnchangedCopy(o *node, d document) string {
 	s := renderStyle{json: d.json, step: "  "}
 	if d.json {
 		return s.renderFlow(o, "") + "\n"

@@ -76,7 +76,7 @@ func (f *projectFunction) follow(ctx context.Context) {
 	}
 }
 
-// update looks at the function's files, and builds it if there is a reason.
+// update builds the function if its sources or its settings have changed, or if its build was deleted from the cache.
 func (f *projectFunction) update(ctx context.Context, waitForRest bool) {
 	p := f.project
 	p.mu.Lock()
@@ -84,7 +84,7 @@ func (f *projectFunction) update(ctx context.Context, waitForRest bool) {
 	p.mu.Unlock()
 	stackFile := filepath.Join(p.dir, filepath.Base(p.cfg.Stack))
 	selection := sources.Selection{Stack: stackFile, Folders: foldersOf(e, extra), Own: p.cfg.OwnFiles}
-	settings := buildSettings(e, extra)
+	settings := settingsFingerprint(e, extra)
 	listing, changes, ready := f.watcher.Look(selection, settings != f.settings)
 	if waitForRest && !ready {
 		return
@@ -109,8 +109,8 @@ func (f *projectFunction) isOutdated(e *stack.Function) bool {
 	return e != f.wanted
 }
 
-// buildSettings returns all that a build reads from the stack file.
-func buildSettings(e *stack.Function, extra []string) string {
+// settingsFingerprint returns a text that changes with all that a build reads from the stack file.
+func settingsFingerprint(e *stack.Function, extra []string) string {
 	if e == nil {
 		return ""
 	}

@@ -236,7 +236,7 @@ func (w *walker) addChild(path, real string, child fs.DirEntry) error {
 	if err != nil {
 		return err
 	}
-	if w.listing.isOwn(info) {
+	if w.listing.belongsToWeir(info) {
 		return nil
 	}
 	return w.add(path, real, info)
@@ -257,7 +257,7 @@ func (w *walker) followLink(link string) (real string, _ fs.FileInfo, _ error) {
 	return real, info, nil
 }
 
-func (l *Listing) isOwn(info fs.FileInfo) bool {
+func (l *Listing) belongsToWeir(info fs.FileInfo) bool {
 	return slices.ContainsFunc(l.own, func(own fs.FileInfo) bool { return os.SameFile(own, info) })
 }
 

@@ -142,7 +142,7 @@ func (w *Watcher) mayMatter(real string) bool {
 	if err != nil {
 		return w.last.entries[path].mode.IsDir() || w.isSource(path)
 	}
-	return !w.last.isOwn(info) && (info.IsDir() || w.isSource(path))
+	return !w.last.belongsToWeir(info) && (info.IsDir() || w.isSource(path))
 }
 
 func (w *Watcher) isSource(path string) bool {

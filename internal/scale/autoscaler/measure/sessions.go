@@ -38,7 +38,7 @@ type Sessions struct {
 	Left map[string]time.Duration
 	// home is the pod of the clients without a tag, or "". It cannot drain.
 	home string
-	// Blocker says why Kubernetes might delete one of them in a reduction, or is "".
+	// Blocker says why Kubernetes might delete a pod with sessions in a reduction, or is "".
 	Blocker string
 	// Streams is the most slots that streams hold in one pod with a limit, and Slots is that limit.
 	Streams, Slots int

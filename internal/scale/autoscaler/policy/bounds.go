@@ -42,8 +42,8 @@ func removeAtMostHalf(e *evaluation, c choice) choice {
 	return c.raise(half, "because one step removes at most half")
 }
 
-// keepWorking keeps the pods that are in use without a request.
-func keepWorking(e *evaluation, c choice) choice {
+// keepPodsInUse keeps the pods that are in use without a request.
+func keepPodsInUse(e *evaluation, c choice) choice {
 	c.needed = max(c.needed, e.Working)
 	working := min(e.Working, e.present)
 	if working <= max(c.replicas, e.out.Min) {

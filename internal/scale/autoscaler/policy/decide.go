@@ -24,7 +24,7 @@ func Decide(now time.Time, spec *function.Spec, d *Demand, s State) (Decision, S
 
 	// What counts as load.
 	s.peaks.panicMode.observe(e)
-	if s.stall.changes(e) {
+	if s.stallWatch.changes(e) {
 		s.forgetLoad()
 	}
 	e.line = s.line.observe(e)
@@ -67,7 +67,7 @@ func Decide(now time.Time, spec *function.Spec, d *Demand, s State) (Decision, S
 		c = s.peaks.downWindow.apply(e, c)
 		c = s.atStart.apply(e, c)
 		c = removeAtMostHalf(e, c)
-		c = keepWorking(e, c)
+		c = keepPodsInUse(e, c)
 		c = withinBounds(e, c)
 	}
 	c = explainBlockedZero(e, c)
@@ -96,7 +96,7 @@ type State struct {
 	at      time.Duration // the same moment on the State's clock
 	present int           // evaluation.present at that time
 
-	stall        stall
+	stallWatch   stallWatch
 	line         startLine
 	smallBatch   smallBatch
 	atStart      replicasAtStart

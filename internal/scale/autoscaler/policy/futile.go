@@ -10,10 +10,10 @@ const (
 	StallDependency  Stall = "a dependency stays down"
 )
 
-// stall notices when a Stall begins or ends. The load before either was that of the same work, and no longer counts.
-type stall struct{ isOn bool }
+// stallWatch notices when a Stall begins or ends. The load before either was that of the same work, and no longer counts.
+type stallWatch struct{ isOn bool }
 
-func (s *stall) changes(e *evaluation) bool {
+func (s *stallWatch) changes(e *evaluation) bool {
 	wasOn := s.isOn
 	s.isOn = e.Stalled != ""
 	if s.isOn && e.out.parts.waiting > 0 {

@@ -29,8 +29,8 @@ const (
 // averages remembers the load for the two windows.
 type averages struct{ load, extra loadWindow }
 
-// extraLoad is how many replicas running and waiting requests need in addition to those for the load: now, and on
-// average in the two windows.
+// extraLoad counts the replicas that a function needs beyond those for its target. A function that scales by CPU, for example,
+// may use little of it while requests fill all its slots. stable and panic are the averages of the two windows.
 type extraLoad struct{ now, stable, panic float64 }
 
 // measure returns the present load, and the extra replicas.

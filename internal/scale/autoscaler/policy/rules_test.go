@@ -178,12 +178,12 @@ func TestRuleRemoveAtMostHalf(t *testing.T) {
 	}.check(t, removeAtMostHalf)
 }
 
-func TestRuleKeepWorking(t *testing.T) {
+func TestRuleKeepPodsInUse(t *testing.T) {
 	working := func(e *evaluation) { e.Working = 3; e.BusyReason = "it computes" }
 	ruleCases{
 		"more than the load needs": {given: working, in: 1, want: 3, says: "because it computes"},
 		"fewer":                    {given: working, in: 5, want: 5},
-	}.check(t, keepWorking)
+	}.check(t, keepPodsInUse)
 }
 
 func TestRuleWithinBounds(t *testing.T) {
