@@ -3,7 +3,6 @@ package policy
 import (
 	"cmp"
 
-	"github.com/weir-run/weir/internal/base/contract"
 	"github.com/weir-run/weir/internal/scale/autoscaler/format"
 )
 
@@ -11,10 +10,6 @@ import (
 
 func fixed(e *evaluation) choice {
 	return alone(e.present, ReasonFixedReplicas, "runs outside of weir, which does not scale it")
-}
-
-func stopped() choice {
-	return alone(0, ReasonStopped, "stopped by its owner ("+contract.SettingName("weir/stopped")+")")
 }
 
 func externallyScaled(e *evaluation) choice {

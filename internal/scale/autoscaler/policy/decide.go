@@ -3,6 +3,13 @@
 // Decide names every rule, in order. A rule takes the choice of those before it, and returns it or another one. The last
 // rule that has changed the number is the explanation. A rule that remembers something is a type with a field in State, and
 // the others are functions. To add one, give it a line in Decide and a table in rules_test.go.
+//
+// The call of e.want divides the rules that keep replicas:
+//
+//   - A rule above it keeps pods in use: they go on getting calls and sessions. Put it before withinBounds, or it can exceed the maximum.
+//   - A rule below it only delays the removal of pods, which drain meanwhile. It calls limitReduction, and can exceed the maximum.
+//
+// None of these sees a function with weir/stopped, which has its own short list in decideStop.
 package policy
 
 import (
@@ -41,13 +48,16 @@ func Decide(now time.Time, spec *function.Spec, d *Demand, s State) (Decision, S
 	delaySleepForSessions(e)
 	s.wake.observe(e)
 
+	if spec.Stopped && !d.Fixed {
+		decision := decideStop(e)
+		return decision, e.plan, s
+	}
+
 	// How many replicas it wants. The first case that applies chooses.
 	var c choice
 	switch {
 	case d.Fixed:
 		c = fixed(e)
-	case spec.Stopped:
-		c = stopped()
 	case e.isAtZero():
 		s.peaks = peaks{}
 		c = s.wake.choose(e)
@@ -83,6 +93,7 @@ func Decide(now time.Time, spec *function.Spec, d *Demand, s State) (Decision, S
 	c = drainSurplus(e, c)
 	c = limitStep(e, c)
 	rankForDeletion(e)
+	e.out.ReadAll = mustReadAll(e)
 
 	return e.decision(c), e.plan, s
 }

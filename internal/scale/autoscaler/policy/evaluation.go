@@ -41,6 +41,7 @@ func (s *State) begin(now time.Time, spec *function.Spec, d *Demand) evaluation 
 		Type: spec.Type, Target: max(minTarget, sanitizeLoad(spec.TargetPerReplica(d.MaxInflight)*spec.Proportion)),
 		UnreadPods: d.UnreadPods, Backlog: int(sanitizeLoad(d.Backlog)), StartTime: d.StartTime,
 		Dependents: d.Dependents, Hibernates: d.HibernateAfter > 0, parts: e.parts(),
+		spares: spareCounts{lost: d.Lost, unhealthy: d.Unhealthy},
 	}
 	return e
 }
@@ -57,7 +58,6 @@ func (e *evaluation) decision(c choice) Decision {
 	d.Replicas = c.replicas
 	d.Reason = c.reason
 	d.why = c.why
-	d.ReadAll = mustReadAll(e)
 	return d
 }
 
@@ -115,16 +115,12 @@ func (c choice) hold(e *evaluation, replicas int, clause string) choice {
 }
 
 // limitReduction returns c with at least so many replicas, as far as they exist. If no reduction is left, that has the given reason.
-// A function that is being stopped keeps that as its explanation.
 func (c choice) limitReduction(e *evaluation, replicas int, reason Reason, clause string) choice {
 	replicas = min(replicas, e.Replicas)
-	switch {
-	case replicas <= c.replicas:
+	if replicas <= c.replicas {
 		return c
-	case c.reason == ReasonStopped:
-		c.replicas = replicas
-		return c
-	case replicas == e.Replicas:
+	}
+	if replicas == e.Replicas {
 		c.reason = reason
 	}
 	return c.raise(replicas, clause)

@@ -35,10 +35,6 @@ func (s *replacements) subtractFrom(d *Demand) (servingLoad int) {
 
 // apply adds the lost and unhealthy pods, up to the maximum.
 func (s *replacements) apply(e *evaluation, c choice) choice {
-	e.out.spares = spareCounts{lost: e.Lost, unhealthy: e.Unhealthy}
-	if c.reason == ReasonStopped {
-		return c
-	}
 	s.needed = c.replicas
 	extra := e.Lost + s.forUnhealthy.extraReplicas(e.Demand, s.needed)
 	switch {

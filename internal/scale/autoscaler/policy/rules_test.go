@@ -236,11 +236,10 @@ func (m margin) FewestReplicas(needed int) int { return needed + int(m) }
 func TestRuleKeepOldVersion(t *testing.T) {
 	rollout := func(e *evaluation) { e.Pods.OldVersion = margin(3) }
 	ruleCases{
-		"no rollout":     {in: 2, want: 2},
-		"smaller step":   {given: rollout, in: 2, want: 5, says: "old version"},
-		"no step":        {given: rollout, in: 6, want: 8, reason: ReasonOldVersion, says: "old version"},
-		"lower maximum":  {given: func(e *evaluation) { rollout(e); e.out.Max = 2 }, in: 2, want: 4, says: "old version"},
-		"owner stops it": {given: func(e *evaluation) { rollout(e); e.spec.Stopped = true }},
+		"no rollout":    {in: 2, want: 2},
+		"smaller step":  {given: rollout, in: 2, want: 5, says: "old version"},
+		"no step":       {given: rollout, in: 6, want: 8, reason: ReasonOldVersion, says: "old version"},
+		"lower maximum": {given: func(e *evaluation) { rollout(e); e.out.Max = 2 }, in: 2, want: 4, says: "old version"},
 	}.check(t, keepOldVersion)
 }
 
@@ -251,16 +250,17 @@ func TestRuleKeepSessions(t *testing.T) {
 	}.check(t, keepSessions)
 }
 
-func TestRuleDrainSurplus(t *testing.T) {
-	// The pods a to e have calls, and f to h drain without any.
-	drained := func(names ...string) func(*evaluation) {
-		return func(e *evaluation) {
-			e.Pods = Pods{MayCutCalls: true, Drained: names}
-			for i, name := range strings.Split("abcdefgh", "") {
-				e.Pods.All = append(e.Pods.All, Replica{Name: name, Serves: true, Calls: max(0, 5-i), Draining: i >= 5})
-			}
+// drained gives the pods a to e calls, and lets f to h drain without any. The last write has named some of them as drained.
+func drained(names ...string) func(*evaluation) {
+	return func(e *evaluation) {
+		e.Pods = Pods{MayCutCalls: true, Drained: names}
+		for i, name := range strings.Split("abcdefgh", "") {
+			e.Pods.All = append(e.Pods.All, Replica{Name: name, Serves: true, Calls: max(0, 5-i), Draining: i >= 5})
 		}
 	}
+}
+
+func TestRuleDrainSurplus(t *testing.T) {
 	ruleCases{
 		"no calls":           {in: 2, want: 2},
 		"costs not yet sent": {given: drained(), in: 2, want: 8, reason: ReasonCallsRunning, says: "calls must finish"},
@@ -271,6 +271,29 @@ func TestRuleDrainSurplus(t *testing.T) {
 			e.Pods.InRollout = true
 		}},
 	}.check(t, drainSurplus)
+}
+
+func TestOnlyCallsDelayAStop(t *testing.T) {
+	threeDrained := drained("f", "g", "h")
+	for name, c := range map[string]struct {
+		given          func(*evaluation)
+		want, draining int
+	}{
+		"old version":        {given: func(e *evaluation) { e.Pods.OldVersion = margin(3) }},
+		"unready pod":        {given: func(e *evaluation) { e.UnreadyBusy = true }},
+		"costs not yet sent": {given: drained(), want: 8, draining: 8},
+		"three are drained":  {given: threeDrained, want: 5, draining: 8},
+		"small steps":        {given: func(e *evaluation) { threeDrained(e); e.Pods.MaxStep = 2 }, want: 6, draining: 8},
+		"calls and unready":  {given: func(e *evaluation) { threeDrained(e); e.UnreadyBusy = true }, want: 8, draining: 8},
+		"calls in a rollout": {given: func(e *evaluation) { threeDrained(e); e.Pods.InRollout = true }, want: 8},
+	} {
+		e := newEvaluation(c.given)
+		e.spec.Stopped = true
+		got, plan, _ := Decide(noon, e.spec, e.Demand, State{})
+		if got.Replicas != c.want || got.Reason != ReasonStopped || len(plan.Draining) != c.draining {
+			t.Errorf("%s: %d (%s) with %d draining, want %d with %d", name, got.Replicas, got.Reason, len(plan.Draining), c.want, c.draining)
+		}
+	}
 }
 
 func TestRuleLimitStep(t *testing.T) {

@@ -57,6 +57,10 @@ type Pods struct {
 	MaxStep int
 }
 
+func (r *Pods) haveCalls() bool {
+	return slices.ContainsFunc(r.All, func(p Replica) bool { return p.Calls > 0 })
+}
+
 // ScaleDown is the next step of a scale-down. The names are sorted.
 type ScaleDown struct {
 	// Costs is the order in which the provider removes pods, the lowest first. Other pods have 0. It may be nil.
@@ -74,7 +78,7 @@ func (p *ScaleDown) setCost(pod string, cost int) {
 
 // spareBusyPods lets a reduction remove idle pods first.
 func spareBusyPods(e *evaluation, c choice) {
-	if c.replicas >= e.Replicas || c.reason == ReasonStopped {
+	if c.replicas >= e.Replicas {
 		return
 	}
 	for _, name := range e.Busy {
@@ -98,7 +102,7 @@ func rankForDeletion(e *evaluation) {
 // keepOldVersion leaves enough pods of the only version that serves. Only its last pod outranks the maximum.
 func keepOldVersion(e *evaluation, c choice) choice {
 	old := e.Pods.OldVersion
-	if old == nil || e.spec.Stopped {
+	if old == nil {
 		return c
 	}
 	fewest := max(min(old.FewestReplicas(c.needed), e.out.Max), old.FewestReplicas(1))
@@ -127,7 +131,7 @@ func drainSurplus(e *evaluation, c choice) choice {
 	if !pods.Sessions && !pods.MayCutCalls {
 		return c
 	}
-	anyCalls := slices.ContainsFunc(pods.All, func(p Replica) bool { return p.Calls > 0 })
+	anyCalls := pods.haveCalls()
 	cannotChoose := pods.InRollout || e.UnreadyBusy
 	if anyCalls && cannotChoose {
 		c = awaitCalls(e, c, e.Replicas)
@@ -138,12 +142,11 @@ func drainSurplus(e *evaluation, c choice) choice {
 		return c
 	}
 	// An idle function's last pod is never marked: if the leader failed then, no call could start.
-	stopsWithCalls := anyCalls && e.spec.Stopped
-	goesToSleep := e.out.Wanted == 0 && !stopsWithCalls
+	goesToSleep := e.out.Wanted == 0
 	if pods.InRollout || goesToSleep {
 		return c
 	}
-	keep := markSurplus(e)
+	keep := markSurplus(e, replicasForNewWork(e))
 	switch {
 	case e.Sessions.Pods > 0, pods.Sessions && !anyCalls && !pods.CannotMark:
 		return awaitSessions(e, c, keep)
@@ -153,14 +156,16 @@ func drainSurplus(e *evaluation, c choice) choice {
 	return c
 }
 
-// markSurplus puts the pods that drain into the plan, and returns how many replicas must stay for now.
-func markSurplus(e *evaluation) (keep int) {
-	needed := e.out.Wanted
+// replicasForNewWork returns how many pods do not drain. A burst gets the others back at once.
+func replicasForNewWork(e *evaluation) int {
 	if e.Pods.Sessions {
-		needed = e.out.ReplicasForNewSessions()
-	} else if !e.spec.Stopped { // a burst gets the draining pods back at once
-		needed = max(needed, min(e.out.ReplicasForCurrentLoad(), e.out.Max, e.Replicas))
+		return e.out.ReplicasForNewSessions()
 	}
+	return max(e.out.Wanted, min(e.out.ReplicasForCurrentLoad(), e.out.Max, e.Replicas))
+}
+
+// markSurplus lets all but the needed pods drain, and returns how many replicas must stay for now.
+func markSurplus(e *evaluation, needed int) (keep int) {
 	for _, p := range e.Pods.ranked(e.Demand) {
 		if p.Position >= needed {
 			e.plan.Draining = append(e.plan.Draining, p.Name)
