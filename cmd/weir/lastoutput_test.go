@@ -41,7 +41,7 @@ func TestLastOutputIsTheProgramsOwnInEveryLogFormat(t *testing.T) {
 		}
 	}
 	p.WaitLog("plain-1 | " + dated + "\n")
-	if logs := p.get("/system/logs?name=plain", "Accept: application/x-ndjson").text; !strings.Contains(logs, "5000") || strings.Contains(logs, `\u001f`) {
+	if logs := p.get("/system/logs?name=plain").text; !strings.Contains(logs, "5000") || strings.Contains(logs, `\u001f`) {
 		t.Errorf("the log lacks the output, or has fwatchdog's marks: %.500s", logs)
 	}
 }

@@ -45,7 +45,7 @@ type Config struct {
 	Explain func(function.Ref) (any, fleet.Symptoms)
 	// Deployer creates and deletes functions. If nil, such requests get a 501.
 	Deployer Deployer
-	// Logs reads the logs of functions. The default is Deployer.
+	// Logs reads the logs of functions. It is required without a Deployer, which is the default.
 	Logs LogReader
 	// Async returns the queue of asynchronous calls, or why it is not open. If nil, they are rejected.
 	Async func(context.Context) (AsyncQueue, error)

@@ -185,7 +185,7 @@ func TestNotImplemented(t *testing.T) {
 	for _, c := range []struct{ method, target string }{
 		{"POST", "/system/functions"}, {"PUT", "/system/functions"}, {"DELETE", "/system/functions"},
 		{"POST", "/system/namespace/x"}, {"GET", "/system/namespace/"},
-		{"GET", "/system/secrets"}, {"POST", "/system/secrets"}, {"GET", "/system/logs?name=echo&follow=true"},
+		{"GET", "/system/secrets"}, {"POST", "/system/secrets"},
 	} {
 		rec := a.request(c.method, c.target, "{}", withPassword)
 		if rec.Code != 501 || !strings.Contains(rec.Body.String(), "WEIR_") {

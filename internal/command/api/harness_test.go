@@ -1,6 +1,7 @@
 package api
 
 import (
+	"context"
 	"fmt"
 	"io"
 	"log/slog"
@@ -9,6 +10,8 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"github.com/openfaas/faas-provider/logs"
 
 	"github.com/weir-run/weir/internal/base/function"
 	"github.com/weir-run/weir/internal/scale/dispatch"
@@ -84,6 +87,9 @@ func newAPIFixture(t testing.TB, change func(*testConfig)) *apiFixture {
 	}}
 	if change != nil {
 		change(&cfg)
+	}
+	if cfg.Logs == nil && cfg.Deployer == nil {
+		cfg.Logs = &fakeDeployer{logs: func(context.Context, logs.Request, func(logs.Message) error) error { return nil }}
 	}
 	a.handler = cfg.start(t, a.provider)
 	a.Gateway = a.handler.gateway

@@ -8,7 +8,6 @@ import (
 	"net/http"
 	"net/url"
 	"strconv"
-	"strings"
 	"time"
 
 	"github.com/openfaas/faas-provider/logs"
@@ -36,11 +35,6 @@ type logErrorMessage struct {
 
 // showLogs writes the log lines of a function as JSON, one a line.
 func (a *API) showLogs(w http.ResponseWriter, r *request) {
-	// With the local provider, clients that do not ask for lines of JSON keep the response that they know.
-	if a.cfg.Logs == nil || a.cfg.Deployer == nil && !strings.Contains(r.Header.Get("Accept"), contract.LogContentType) {
-		gateway.WriteText(w, http.StatusNotImplemented, "with WEIR_PROVIDER=local, use weir logs, or send Accept: "+contract.LogContentType)
-		return
-	}
 	query, err := parseLogsQuery(r.URL.Query())
 	if err != nil {
 		gateway.WriteText(w, http.StatusBadRequest, err.Error())

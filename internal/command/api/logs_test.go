@@ -70,20 +70,19 @@ func TestLogs(t *testing.T) {
 	}
 }
 
-// TestLocalLogsAreAskedFor: other requests get the 501 of earlier releases.
-func TestLocalLogsAreAskedFor(t *testing.T) {
+func TestLocalLogsNeedNoAcceptHeader(t *testing.T) {
 	a := newAPIFixture(t, func(c *testConfig) {
 		c.Logs = &fakeDeployer{logs: func(_ context.Context, _ logs.Request, yield func(logs.Message) error) error {
 			return yield(logs.Message{Text: "line"})
 		}}
 	})
-	for accept, want := range map[string]int{"": 501, "*/*": 501, "application/x-ndjson": 200} {
+	for _, accept := range []string{"", "*/*", "application/x-ndjson"} {
 		rec := a.request("GET", "/system/logs?name=echo", "", func(r *http.Request) {
 			withPassword(r)
 			r.Header.Set("Accept", accept)
 		})
-		if rec.Code != want {
-			t.Errorf("Accept: %s: got %d, want %d", accept, rec.Code, want)
+		if rec.Code != 200 || !strings.Contains(rec.Body.String(), `"text":"line"`) {
+			t.Errorf("Accept: %s: got %d %s", accept, rec.Code, rec.Body)
 		}
 	}
 }
