@@ -26,14 +26,28 @@ const (
 	redisPort = 6379
 )
 
+// programs are known by their response for /metrics, and would otherwise pass for the application.
+// If an application may respond the same, the response for /stats must contain stats too.
+var programs = []struct {
+	kind     portKind
+	response *regexp.Regexp
+	stats    string
+}{
+	{portNotHTTP, regexp.MustCompile(`(?s)^HTTP/1\.. 400 .*(HTTPS (port|server)|SSL-enabled server port|requires TLS)`), ""}, // HTTPS of Apache, nginx, Tomcat and Go
+	{portSupervisor, regexp.MustCompile(`\nServer: Medusa/`), ""},                                                            // supervisord
+	{portSupervisor, regexp.MustCompile(`\r\n\r\nUnsupported action$`), `{"started_at":`},                                    // puma --control-url, where a GET stops the server
+	{portDebugger, regexp.MustCompile(`WebSockets request was expected`), ""},                                                // node --inspect
+}
+
 var (
+	// http2Pattern matches the SETTINGS frame that an HTTP/2 server sends first.
+	http2Pattern = regexp.MustCompile(`(?s)^\x00..\x04\x00{5}`)
+	// metricsPattern matches the formats of Prometheus, and metricsLinkPattern the home page of an exporter.
+	metricsPattern     = regexp.MustCompile(`version=0\.0\.4|application/openmetrics-text|\n# (HELP|TYPE) `)
+	metricsLinkPattern = regexp.MustCompile(`(?i)(href=["']?|\nlocation: *)[./]*metrics\b`)
 	// redirectPattern matches a redirect of the request for contract.ReadyPath that keeps or drops the path, as one to
 	// HTTPS does, and captures its origin. A redirect to a login page has another path, or a query.
 	redirectPattern = regexp.MustCompile(`(?i)\nlocation: *(https?://[^/?\s]+)(/|` + contract.ReadyPath + `)?\r\n`)
-	// tlsPattern matches what Apache, nginx, Tomcat and Go answer on a port for HTTPS.
-	tlsPattern = regexp.MustCompile(`(?s)^HTTP/1\.. 400 .*(HTTPS (port|server)|SSL-enabled server port|requires TLS)`)
-	// metricsLinkPattern matches the home page of an exporter.
-	metricsLinkPattern = regexp.MustCompile(`(?i)(href=["']?|\nlocation: *)[./]*metrics\b`)
 )
 
 // ListenerURLs returns the addresses of proctable.ListenersOfTree in the form of upstream_url.
@@ -59,26 +73,30 @@ func ServesApplication(ctx context.Context, address netip.AddrPort) bool {
 // identifyPort finds out what a port of the handler serves. It asks for /metrics, for which most
 // applications do no work, and for / only if it gets metrics.
 func identifyPort(ctx context.Context, address netip.AddrPort, dials *proxy.DialCounter) portKind {
+	get := func(path string) []byte { return fetchResponsePrefix(ctx, address, path, dials) }
 	if address.Port() == frontProxyPort {
-		if kind, ok := identifyRedirectOrLoop(fetchResponsePrefix(ctx, address, contract.ReadyPath, dials)); ok {
+		if kind, ok := identifyRedirectOrLoop(get(contract.ReadyPath)); ok {
 			return kind
 		}
 	}
-	response := fetchResponsePrefix(ctx, address, "/metrics", dials)
-	switch {
-	case isHTTP2Settings(response):
+	response := get("/metrics")
+	if http2Pattern.Match(response) {
 		return portHTTP2
-	case !bytes.HasPrefix(response, []byte("HTTP/1.")), tlsPattern.Match(response):
+	}
+	if !bytes.HasPrefix(response, []byte("HTTP/1.")) {
 		return portNotHTTP
-	case bytes.Contains(response, []byte("\nServer: Medusa/")): // its page accepts a POST, and so would pass for the application
-		return portSupervisor
-	case isPumaControl(ctx, address, response, dials): // a GET there stops the server
-		return portSupervisor
-	case bytes.Contains(response, []byte("WebSockets request was expected")): // node --inspect
-		return portDebugger
-	case isMetrics(response):
-		root := fetchResponsePrefix(ctx, address, "/", dials)
-		if isMetrics(root) {
+	}
+	for _, program := range programs {
+		if !program.response.Match(response) {
+			continue
+		}
+		if program.stats == "" || bytes.Contains(get("/stats"), []byte(program.stats)) {
+			return program.kind
+		}
+	}
+	if metricsPattern.Match(response) {
+		root := get("/")
+		if metricsPattern.Match(root) {
 			return portMetrics
 		}
 		if _, status, _ := bytes.Cut(root, []byte(" ")); len(status) == 0 || status[0] > '3' || metricsLinkPattern.Match(root) {
@@ -122,23 +140,4 @@ func fetchResponsePrefix(ctx context.Context, address netip.AddrPort, path strin
 	_ = c.SetReadDeadline(time.Now().Add(identifyBodyTimeout))
 	rest, _ := io.ReadFull(c, response[first:])
 	return response[:first+rest]
-}
-
-// isPumaControl reports whether a port with this response for /metrics is puma's --control-url without a token.
-// An application may send the same error, so puma's statistics must be there too.
-func isPumaControl(ctx context.Context, address netip.AddrPort, response []byte, dials *proxy.DialCounter) bool {
-	return bytes.HasSuffix(response, []byte("\r\n\r\nUnsupported action")) &&
-		bytes.Contains(fetchResponsePrefix(ctx, address, "/stats", dials), []byte(`{"started_at":`))
-}
-
-// isHTTP2Settings reports whether b begins with the SETTINGS frame that an HTTP/2 server sends first.
-func isHTTP2Settings(b []byte) bool {
-	return len(b) >= 9 && b[0] == 0 && string(b[3:9]) == "\x04\x00\x00\x00\x00\x00"
-}
-
-// isMetrics reports whether an HTTP response is in a format of Prometheus.
-func isMetrics(response []byte) bool {
-	return slices.ContainsFunc([]string{"version=0.0.4", "application/openmetrics-text", "\n# HELP ", "\n# TYPE "}, func(mark string) bool {
-		return bytes.Contains(response, []byte(mark))
-	})
 }

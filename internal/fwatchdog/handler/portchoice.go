@@ -12,12 +12,12 @@ import (
 // a caller stays: later ports get no bytes, and a rival in its first rivalPeriod causes a refusal. Only a port that may be
 // a backend or a status page can still give way; see givesWayTo.
 
-// rivalPeriod is how long after a port has opened another one may still belong to the program's start. A supervisor's child
-// that opens PORT differs from a notebook's only in the time.
+// rivalPeriod is how long after the chosen port has opened a new one counts as its rival. Only the time tells
+// the application that a supervisor starts on PORT from a program that a notebook's user starts there later.
 const rivalPeriod = 30 * time.Second
 
-// choose sends requests to the best port, or refuses them. A refusal lasts until a better port is chosen: it must not end when
-// the application crashes, and leaves its admin page alone.
+// choose sends requests to the best port, or refuses them. A refusal ends only when a better port is chosen. If it
+// ended when one of the rivals closes, a crash of the application would send its callers to the admin page.
 func (f *portFinder) choose() {
 	best, chosen := f.bestPorts(), f.chosen
 	switch {
