@@ -21,14 +21,8 @@ export function sample(name, maxInflight, annotations = {}) {
   };
 }
 
-// startWeir returns the URLs of the gateway and the dashboard, and functions to call and to stop weir.
-// files are written beside the stack file, and args are those of weir, such as up.
-export async function startWeir(functions, env = {}, { files = {}, args = [] } = {}) {
-  const dir = mkdtempSync(`${tmpdir()}/weir-browser-`);
-  for (const [name, text] of Object.entries({ 'stack.yaml': JSON.stringify({ functions }), ...files })) {
-    mkdirSync(dirname(`${dir}/${name}`), { recursive: true });
-    writeFileSync(`${dir}/${name}`, text);
-  }
+// launch returns when weir serves, with its log until then.
+async function launch(dir, args, env) {
   const weir = spawn(`${bin}/weir-local`, args, {
     cwd: dir,
     stdio: ['ignore', 'ignore', 'pipe'],
@@ -45,6 +39,18 @@ export async function startWeir(functions, env = {}, { files = {}, args = [] } =
   }
   if (!log.includes('weir serves')) throw new Error(`weir did not start:\n${log}`);
   weir.stderr.resume();
+  return { weir, exited, log };
+}
+
+// startWeir returns the URLs of the gateway and the dashboard, and functions to call and to stop weir.
+// files are written beside the stack file, and args are those of weir, such as up.
+export async function startWeir(functions, env = {}, { files = {}, args = [] } = {}) {
+  const dir = mkdtempSync(`${tmpdir()}/weir-browser-`);
+  for (const [name, text] of Object.entries({ 'stack.yaml': JSON.stringify({ functions }), ...files })) {
+    mkdirSync(dirname(`${dir}/${name}`), { recursive: true });
+    writeFileSync(`${dir}/${name}`, text);
+  }
+  let { weir, exited, log } = await launch(dir, args, env);
   const gateway = `http://${log.match(/ listen=(\S+)/)[1]}`;
   return {
     dir,
@@ -61,6 +67,13 @@ export async function startWeir(functions, env = {}, { files = {}, args = [] } =
     reload(changed) {
       writeFileSync(`${dir}/stack.yaml`, JSON.stringify({ functions: changed }));
       weir.kill('SIGHUP');
+    },
+    // restart stops weir, waits for the function meanwhile, and starts weir again with the same gateway.
+    async restart(meanwhile) {
+      weir.kill();
+      await exited;
+      await meanwhile();
+      ({ weir, exited, log } = await launch(dir, args, { ...env, WEIR_LISTEN: new URL(gateway).host }));
     },
     async stop() {
       weir.kill();

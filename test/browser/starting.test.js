@@ -1,11 +1,11 @@
 // Tests of the starting page in Chromium, with the real programs: make browser
 import assert from 'node:assert/strict';
-import { writeFileSync } from 'node:fs';
+import { readFileSync, writeFileSync } from 'node:fs';
 import { describe, test } from 'node:test';
 import { bin, sample, startBrowser, startWeir } from './programs.js';
 
 // open starts weir with the function shop, which runs a script, and opens the function on a phone. The test
-// fails if the page violates its Content-Security-Policy, or requests anything but itself.
+// fails if the page violates its Content-Security-Policy, or requests anything but itself and weir's health check.
 async function open(t, script, { fragment = '', ...device }) {
   const browser = await startBrowser();
   t.after(() => browser.close());
@@ -17,7 +17,8 @@ async function open(t, script, { fragment = '', ...device }) {
   const url = `${weir.gateway}/function/shop/cart?item=1`;
   const errors = [];
   page.on('console', message => message.text().includes('Content Security Policy') && errors.push(message.text()));
-  page.on('request', request => request.url() !== url && errors.push(request.url()));
+  const expected = [url, `${weir.gateway}/function/shop/_/health`];
+  page.on('request', request => !expected.includes(request.url()) && errors.push(request.url()));
   t.after(() => assert.deepEqual(errors, []));
   assert.equal((await page.goto(url + fragment)).status(), 503);
   return { weir, page, url };
@@ -25,6 +26,33 @@ async function open(t, script, { fragment = '', ...device }) {
 
 const longPage = `require('http').createServer((_, response) => response.setHeader('Content-Type', 'text/html')
   .end('<div style="height:3000px"></div><h2 id=section>The section</h2><div style="height:3000px"></div>')).listen(process.env.PORT, '127.0.0.1')`;
+
+// noIcon keeps browsers from requesting /favicon.ico.
+const noIcon = '<link rel=icon href=data:,>';
+
+// loggingApp notes the requests of browsers.
+const loggingApp = `require('http').createServer((request, response) => {
+  if (request.headers['user-agent']?.includes('Chrome')) require('fs').appendFileSync('requests', request.method + ' ' + request.url + '\\n');
+  response.setHeader('Content-Type', 'text/html').end('${noIcon}<h1>The shop</h1>');
+}).listen(process.env.PORT, '127.0.0.1')`;
+
+// openSlowApp opens /cart?item=1 of loggingApp. finishStart lets the app start, and returns the requests that it has got.
+async function openSlowApp(t, annotations, root = weir => `${weir.gateway}/function/shop`) {
+  const browser = await startBrowser();
+  t.after(() => browser.close());
+  const files = { 'app.js': loggingApp, 'start.sh': `until [ -e go ]; do sleep 0.1; done; exec ${process.execPath} app.js` };
+  const weir = await startWeir({ shop: { ...sample('', 5, annotations), fprocess: 'sh start.sh' } }, { WEIR_SHUTDOWN_TIMEOUT: '30s' }, { files });
+  t.after(weir.stop);
+  const page = await browser.newPage();
+  page.setDefaultTimeout(60000);
+  assert.equal((await page.goto(`${root(weir)}/cart?item=1`)).status(), 503);
+  async function finishStart() {
+    writeFileSync(`${weir.dir}/go`, '');
+    await page.getByText('The shop').waitFor();
+    return readFileSync(`${weir.dir}/requests`, 'utf8');
+  }
+  return { weir, page, finishStart };
+}
 
 describe('the starting page', { concurrency: 4 }, () => {
   for (const [name, fragment, javaScriptEnabled] of [['without scripts', '', false], ['at a URL with a fragment', '#top', true]]) {
@@ -38,6 +66,29 @@ describe('the starting page', { concurrency: 4 }, () => {
       writeFileSync(`${weir.dir}/go`, '');
       await page.getByText(/hello/i).waitFor();
       assert.equal(page.url(), url + fragment);
+    });
+  }
+
+  for (const [name, annotations, root] of [
+    ["weir's page", { 'weir/starting-page': 'true' }],
+    ["a function's own page at its host", { 'weir/page': `${noIcon}<h1>shop is starting</h1>` }, weir => weir.gateway.replace('127.0.0.1', 'shop.localhost')],
+  ]) {
+    test(`${name} outlasts a restart of weir, and the application gets one request`, async t => {
+      const { weir, page, finishStart } = await openSlowApp(t, annotations, root);
+      await weir.restart(async () => {
+        for (let i = 0; i < 3; i++) {
+          assert.ok(!(await page.waitForEvent('requestfailed')).isNavigationRequest(), 'the browser shows its error page');
+        }
+        await page.getByRole('heading', { name: 'shop is starting' }).waitFor();
+      });
+      assert.equal(await finishStart(), 'GET /cart?item=1\n');
+    });
+  }
+
+  for (const policy of ["script-src 'none'", "connect-src 'none'"]) {
+    test(`a function's own page with ${policy} turns into the application`, async t => {
+      const { finishStart } = await openSlowApp(t, { 'weir/page': `${noIcon}<meta http-equiv="Content-Security-Policy" content="${policy}">` });
+      assert.equal(await finishStart(), 'GET /cart?item=1\n');
     });
   }
 

@@ -23,9 +23,8 @@ func (inv *invocation) showsPausedPage(e *ErrorResponse) bool {
 func (inv *invocation) writeOwnPage(html string, reloadSeconds int) {
 	h := inv.w.Header()
 	setPageHeaders(h, reloadSeconds)
-	seconds := strconv.Itoa(reloadSeconds)
-	h.Set("Refresh", seconds)
-	html += "<script>" + reloadScript(seconds) + "</script>" // browsers also run it after </html>
+	h.Set("Refresh", strconv.Itoa(reloadSeconds))
+	html += inv.reloadElement(reloadSeconds) // browsers also run it after </html>
 	h.Set("Content-Length", strconv.Itoa(len(html)))
 	inv.w.WriteHeader(http.StatusServiceUnavailable)
 	_, _ = io.WriteString(inv.w, html) // fails only if the client disconnected

@@ -3,8 +3,11 @@ package gateway
 import (
 	"cmp"
 	"crypto/sha256"
+	_ "embed"
 	"encoding/base64"
+	"fmt"
 	"html/template"
+	"io"
 	"net/http"
 	"strconv"
 	"strings"
@@ -22,16 +25,16 @@ const startingStyle = `:root{color-scheme:light dark}` +
 	`main{max-width:32rem;padding:1.5rem;overflow-wrap:anywhere}` +
 	`h1{font-size:1.6rem;line-height:1.25}small{opacity:.75}`
 
-// reloadScript is only for a URL with a fragment, where a refresh scrolls instead of reloading. A refresh to another URL
-// would lose the fragment, which weir does not know, and a reload would stay at the top of the application's page. So the script
-// gives the page an equivalent address, from which the real one is a new navigation. seconds is an expression.
-func reloadScript(seconds string) string {
-	return `if(location.href.includes("#"))setTimeout(()=>{const url=location.href;` +
-		`try{history.replaceState(null,"",url.replace("#",/^[^#]*\?/.test(url)?"&#":"?#"));location.replace(url)}catch{location.reload()}` +
-		`},1000*` + seconds + `)`
-}
+// reloadScript takes the place of a page's refresh, which remains for browsers that do not run it.
+//
+//go:embed startingpage.js
+var reloadScript string
 
-var startingScript = reloadScript(`document.querySelector("[http-equiv]").content`)
+// reloadElement returns the element that runs reloadScript.
+func (inv *invocation) reloadElement(seconds int) string {
+	path, _, _ := strings.Cut(inv.request.Path, "?")
+	return fmt.Sprintf(`<script data-seconds="%d" data-path="%s">%s</script>`, seconds, template.HTMLEscapeString(path), reloadScript)
+}
 
 // startingPage has an empty icon, so that browsers do not request /favicon.ico.
 var startingPage = template.Must(template.New("").Parse(`<!DOCTYPE html>
@@ -42,18 +45,16 @@ var startingPage = template.Must(template.New("").Parse(`<!DOCTYPE html>
 <link rel="icon" href="data:,">
 <title>{{.Title}}</title>
 <style>` + startingStyle + `</style>
-<script>` + startingScript + `</script>
 <main>
 <h1>{{.Title}}</h1>
 <p>{{.Why}}</p>
 {{if .Failed}}<p><small>If it is yours, weir status or the dashboard shows the cause.</small></p>
 {{end}}<p><small>This page reloads itself, and shows the application as soon as it runs.</small></p>
 </main>
-</html>
 `))
 
-var startingPageCSP = "default-src 'none'; style-src " + cspHashSource(startingStyle) + "; script-src " + cspHashSource(startingScript) +
-	"; img-src data:; base-uri 'none'; form-action 'none'"
+var startingPageCSP = "default-src 'none'; style-src " + cspHashSource(startingStyle) + "; script-src " + cspHashSource(reloadScript) +
+	"; connect-src 'self'; img-src data:; base-uri 'none'; form-action 'none'"
 
 // cspHashSource returns what allows an inline style or script in a Content-Security-Policy.
 func cspHashSource(text string) string {
@@ -133,7 +134,8 @@ func (inv *invocation) writePage(page waitingPage) {
 	setPageHeaders(h, page.Reload)
 	h.Set("Content-Security-Policy", startingPageCSP)
 	inv.w.WriteHeader(http.StatusServiceUnavailable)
-	_ = startingPage.Execute(inv.w, page) // fails only if the client disconnected
+	_ = startingPage.Execute(inv.w, page) // both fail only if the client disconnected
+	_, _ = io.WriteString(inv.w, inv.reloadElement(page.Reload))
 }
 
 func setPageHeaders(h http.Header, reloadSeconds int) {
