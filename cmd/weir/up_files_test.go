@@ -5,7 +5,9 @@ import (
 	"os"
 	"path/filepath"
 	"strings"
+	"syscall"
 	"testing"
+	"time"
 
 	"github.com/weir-run/weir/test/support/programtest"
 )
@@ -62,5 +64,34 @@ func TestUpKeepsTheFilesOfAHandler(t *testing.T) {
 	p.WaitLog("f | no build takes the files that the handler has written")
 	if left, _ := filepath.Glob(filepath.Join(home, ".local/state/weir/builds/*/f/build-*/notes")); len(left) != 1 {
 		t.Errorf("the notes of the removed function are in %q", left)
+	}
+}
+
+//test:slow
+func TestUpDeletesTheBuildsOfAKilledProject(t *testing.T) {
+	t.Parallel()
+	killed, home := newFolderProject(t, "echo note > notes")
+	find := func(pattern string) []string {
+		paths, _ := filepath.Glob(filepath.Join(home, ".local/state/weir/builds/*", pattern))
+		return paths
+	}
+	killed.Launch().Ready()
+	killed.get("/function/f").check(t, http.StatusOK)
+	killed.Signal(syscall.SIGKILL)
+	killed.Wait()
+	for _, marker := range find(".used") {
+		if err := os.Chtimes(marker, time.Time{}, time.Now().AddDate(0, 0, -2)); err != nil {
+			t.Fatal(err)
+		}
+	}
+
+	other := newProgram(t, killed.Env...)
+	other.Write("stack.yaml", "functions: {g: {fprocess: cat}}\n")
+	other.Args = []string{"up"}
+	other.Launch().Ready()
+	other.Until("the sources are deleted", func() bool { return len(find("f/build-*/function")) == 0 })
+	other.stopGracefully()
+	if len(find("f/build-*/notes")) != 1 {
+		t.Error("the handler's file is gone")
 	}
 }

@@ -109,6 +109,7 @@ func (l *serverLaunch) buildAndServe(file string, verbose bool, stdout io.Writer
 			go printStackURLs(ctx, stdout, w, l.config.BasicAuthUser)
 		}
 		go pruneOtherProjects(dir)
+		go retireAbandonedBuilds()
 		project.Watch(ctx, w)
 	}
 	return l.serve()
@@ -155,6 +156,25 @@ func pruneOtherProjects(ownDir string) {
 		}
 		if unlock, err := server.LockDir(dir); err == nil {
 			build.RemoveDependencies(build.UnusedDependencies(dir))
+			unlock()
+		}
+	}
+}
+
+// retireAbandonedBuilds deletes the builds of killed instances whose projects have not run again.
+func retireAbandonedBuilds() {
+	parent, err := buildsParent()
+	if err != nil {
+		return
+	}
+	projects, _ := os.ReadDir(parent)
+	for _, project := range projects {
+		dir := filepath.Join(parent, project.Name())
+		if !build.IsAbandoned(dir) {
+			continue
+		}
+		if unlock, err := server.LockDir(dir); err == nil {
+			build.RetireAbandoned(dir)
 			unlock()
 		}
 	}

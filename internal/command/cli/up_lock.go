@@ -37,8 +37,8 @@ func lockCacheDir(file string) (dir string, unlock func(), err error) {
 // lockBuildsDir creates and locks the directory for the builds of a stack file. They have the handlers' files, so they are not in the
 // cache, which users may delete at any time. dir is "" if there is no other place.
 func lockBuildsDir(file, project string) (dir string, unlock func(), err error) {
-	state, err := server.StateDir()
-	dir = filepath.Join(state, "builds", project)
+	parent, err := buildsParent()
+	dir = filepath.Join(parent, project)
 	if err != nil || os.MkdirAll(dir, 0o700) != nil {
 		return "", func() {}, nil
 	}
@@ -50,6 +50,12 @@ func lockBuildsDir(file, project string) (dir string, unlock func(), err error) 
 		return "", nil, alreadyRunningError(file, "")
 	}
 	return dir, unlock, nil
+}
+
+// buildsParent returns the directory that has one for the builds of each stack file.
+func buildsParent() (string, error) {
+	state, err := server.StateDir()
+	return filepath.Join(state, "builds"), err
 }
 
 func unusableCacheError(err error) error {

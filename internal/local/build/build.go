@@ -75,6 +75,7 @@ func New(cfg Config) (*Project, error) {
 		cfg: cfg, dir: filepath.Dir(path), functions: map[string]*projectFunction{}, changed: make(chan struct{}, 1),
 		reader: stack.Reader{Path: cfg.Stack, Options: stack.Options{LookupEnv: os.LookupEnv}},
 	}
+	markUsed(cfg.BuildsDir)
 	p.earlier = p.openBuildDirs(cfg.BuildsDir)
 	p.notifier = sources.NewNotifier(func(message string) { p.printPrefixed("weir up", message) })
 	return p, nil

@@ -9,20 +9,26 @@ import (
 	"slices"
 	"time"
 
+	"github.com/weir-run/weir/internal/base/wait"
 	"github.com/weir-run/weir/internal/local/builddir"
 )
 
 const (
 	// pruneBuildsInterval is how often Watch deletes the builds from which nothing runs.
 	pruneBuildsInterval = 500 * time.Millisecond
+	// maxReplacementTime is how long after a build the next one waits for the end of the version before, which a call may delay for hours.
+	maxReplacementTime      = 5 * time.Second
+	replacementPollInterval = 50 * time.Millisecond
 	// rebuildInterval is the time between attempts to replace a deleted build. They may need a network that is down.
 	rebuildInterval = 30 * time.Second
-	// usedMarkerFile has the time of the last use of a set of dependencies as its modification time.
+	// usedMarkerFile has the time of the last use of a set of dependencies, or of a Config.BuildsDir, as its modification time.
 	usedMarkerFile = ".used"
 	// maxUnusedTime lets the dependencies of another branch or project outlast a holiday.
 	maxUnusedTime = 30 * 24 * time.Hour
-	// pruneInterval is how often Watch marks the dependencies in use, and deletes old ones.
+	// pruneInterval is how often Watch marks what is in use, and deletes old dependencies.
 	pruneInterval = time.Hour
+	// abandonedTime is how long the builds of a killed weir stay. By then its handlers have ended, and no restart is under way.
+	abandonedTime = 24 * time.Hour
 )
 
 // cachedBuild has the directories that a successful build needs. The user may delete them at any time.
@@ -70,6 +76,23 @@ func (p *Project) retireEarlierBuilds() {
 	}
 }
 
+// IsAbandoned reports whether a Config.BuildsDir may have builds of a weir that was killed long ago.
+func IsAbandoned(buildsDir string) bool {
+	info, err := os.Stat(filepath.Join(buildsDir, usedMarkerFile))
+	return err == nil && time.Since(info.ModTime()) > abandonedTime
+}
+
+// RetireAbandoned deletes those builds, except for the handlers' files. No other program may use the directory meanwhile.
+func RetireAbandoned(buildsDir string) {
+	functions, _ := os.ReadDir(buildsDir)
+	for _, f := range functions {
+		if f.IsDir() {
+			builddir.Open(filepath.Join(buildsDir, f.Name()), func(string) {}).RetireEarlier() // the log is that of another project
+		}
+	}
+	_ = os.Remove(filepath.Join(buildsDir, usedMarkerFile))
+}
+
 // logFilesWithoutBuild tells where the files of a function stay that was removed or renamed, or needs no build any more.
 func (p *Project) logFilesWithoutBuild(name string, dirs *builddir.Set) {
 	p.mu.Lock()
@@ -99,9 +122,20 @@ func (p *Project) prune(ctx context.Context, directoriesInUse func() []string) {
 				f.pruneBuilds(directoriesInUse)
 			}
 		case <-dependencies:
+			markUsed(p.cfg.BuildsDir)
 			p.pruneDependencies()
 		}
 	}
+}
+
+// makeRoom precedes a build, so that quick saves do not put a third copy of a large file on the disk.
+func (f *projectFunction) makeRoom(ctx context.Context, directoriesInUse func() []string) {
+	for f.dirs.RunsLargeFilesTwice() && time.Since(f.builtAt) < maxReplacementTime {
+		if wait.Sleep(ctx, replacementPollInterval) != nil {
+			return
+		}
+	}
+	f.pruneBuilds(directoriesInUse)
 }
 
 // pruneBuilds retires the builds that Load no longer returns, and that the server does not use.

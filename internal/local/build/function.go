@@ -34,9 +34,10 @@ type projectFunction struct {
 	// refresh asks for a build even if only output has changed, or if the last attempt has failed.
 	refresh bool
 
-	// Only update uses these.
+	// Only the goroutine that calls update uses these.
 	settings  string // of the last attempt
 	latest    cachedBuild
+	builtAt   time.Time // of latest
 	rebuildAt time.Time // the earliest time for another attempt to replace a deleted build
 	notes     []string
 }
@@ -70,8 +71,9 @@ func (f *projectFunction) runnable() *stack.Function {
 }
 
 // follow builds the function after each change, until ctx is done.
-func (f *projectFunction) follow(ctx context.Context) {
+func (f *projectFunction) follow(ctx context.Context, directoriesInUse func() []string) {
 	for f.watcher.Wait(ctx) {
+		f.makeRoom(ctx, directoriesInUse)
 		f.update(ctx, true)
 	}
 }
@@ -216,6 +218,7 @@ func (f *projectFunction) buildFiles(ctx context.Context, e *stack.Function, lis
 	}
 	e.Files = dir
 	f.latest = cachedBuild{Build: dir, dependencies: b.dependencies}
+	f.builtAt = time.Now()
 	f.rebuildAt = time.Time{}
 	return nil
 }

@@ -39,7 +39,7 @@ func (p *Project) Watch(ctx context.Context, server Server) {
 		for _, f := range p.allFunctions() {
 			if !followed[f] {
 				followed[f] = true
-				running.Go(func() { f.follow(ctx) })
+				running.Go(func() { f.follow(ctx, server.DirectoriesInUse) })
 			}
 		}
 		select {

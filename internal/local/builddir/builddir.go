@@ -41,7 +41,8 @@ type Build struct {
 	Dir string
 	set *Set
 	// record is nil until Finish.
-	record record
+	record       record
+	hasLargeFile bool
 
 	// The Set's mu guards these fields.
 	processes int
@@ -129,6 +130,7 @@ func (b *Build) Finish() error {
 	b.set.mu.Lock()
 	defer b.set.mu.Unlock()
 	b.record = r
+	b.hasLargeFile = r.hasLargeFile()
 	return b.writeMarker()
 }
 
@@ -184,6 +186,19 @@ func (b *Build) handOverTo(next *Build) {
 	if b.retired {
 		b.retire()
 	}
+}
+
+// RunsLargeFilesTwice reports whether several builds that have a large file also have a process.
+func (s *Set) RunsLargeFilesTwice() bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	count := 0
+	for _, b := range s.builds {
+		if b.processes > 0 && b.hasLargeFile {
+			count++
+		}
+	}
+	return count > 1
 }
 
 // Retire deletes the build, except for the handler's files. No process may start in it afterwards.

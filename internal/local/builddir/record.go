@@ -67,6 +67,15 @@ func sampleOf(path string, o original) (string, error) {
 	return fmt.Sprintf("%d-%.16x", o.size, sha256.Sum256(content)), err
 }
 
+func (r record) hasLargeFile() bool {
+	for _, o := range r {
+		if o.size > maxHashedSize {
+			return true
+		}
+	}
+	return false
+}
+
 // isUnchanged reports whether a file is still that of the record. A power cut can shorten it without a change of its time.
 func (r record) isUnchanged(path string, info fs.FileInfo) bool {
 	o, exists := r[path]
