@@ -10,7 +10,7 @@ import (
 	"testing"
 )
 
-// site is weir up with the server f, which runs once. Its command is a script that starts the handler of the tests.
+// site is weir up with the server f, which has one copy. Its command is a script that starts the handler of the tests.
 type site struct {
 	*program
 	// working is the text of a script that starts.

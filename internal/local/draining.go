@@ -7,12 +7,11 @@ import (
 	"time"
 
 	"github.com/weir-run/weir/internal/base/function"
-	"github.com/weir-run/weir/internal/scale/fleet"
 )
 
 // A retired replica lingers until its asynchronous calls have ended, for which they have WEIR_ASYNC_MAX_TIME. At a reload, it
 // also lingers for its requests if it is the only copy, and for the work of its scripts. It gets no new calls, but still serves
-// requests, because its successor may have to wait for it. The caller holds the Provider's mu.
+// requests, because its successor may have to wait for it.
 
 const (
 	// callPollInterval is how often the calls of such a replica are counted.
@@ -45,13 +44,13 @@ type drainState struct{ draining, superseded bool }
 // it has stopping dependents and no successor, it still takes calls, because theirs may wait for them.
 func (r *replica) drainCalls() (mustWait bool) {
 	w, p := r.workload, r.workload.provider
-	hasSuccessor := slices.ContainsFunc(w.active, w.isStarted)
-	next := drainState{draining: hasSuccessor || len(r.stopsAfter) == 0, superseded: hasSuccessor && !r.def.sameProcess(w.def)}
+	hasSuccessor := w.hasStartedReplica()
+	next := drainState{draining: hasSuccessor || len(r.stopsAfter) == 0, superseded: hasSuccessor && r.isOutdated()}
 	if before := r.drain; next != before {
 		r.drain = next
 		w.publish() // before the calls are counted
 		if !before.draining && r.finishesCalls() {
-			p.cfg.Log.Info("replica stops when its asynchronous calls have ended; to stop it now, cancel them", "function", r.def.ref.String(), "replica", r.name)
+			p.cfg.Log.Info("replica stops when its asynchronous calls have ended; to stop it now, cancel them", "function", r.def.Ref.String(), "replica", r.name)
 		}
 	}
 	if cause := r.lingerCause(); cause != r.lingersFor {
@@ -82,7 +81,7 @@ func (r *replica) lingerCause() string {
 	case r.finishesRequests():
 		return "requests still run"
 	case r.finishesWork():
-		return cmp.Or(r.work, "requests still run")
+		return cmp.Or(r.run.work, "requests still run")
 	}
 	return ""
 }
@@ -98,7 +97,7 @@ func (r *replica) mayLinger() bool {
 // nothing else can serve, and until its calls have ended or outlasted that time. fwatchdog then allows it once more for the
 // requests that may just have begun.
 func (r *replica) finishesCalls() bool {
-	limited := lookupSetting(r.def.environment, "shutdown_timeout") != ""
+	limited := r.def.Setting("shutdown_timeout") != ""
 	if !r.mayLinger() || limited && !r.servesForNewVersion() {
 		return false
 	}
@@ -108,7 +107,7 @@ func (r *replica) finishesCalls() bool {
 	}
 	if pod.Calls.Load() > 0 {
 		r.lastCall = time.Now()
-		return !limited || time.Since(r.retired) < r.def.shutdownTimeout
+		return !limited || time.Since(r.retiredAt) < r.def.ShutdownTimeout
 	}
 	return pod.LateRequests.Load() > 0 && time.Since(r.lastCall) < lateRequestTime && !limited
 }
@@ -118,7 +117,7 @@ func (r *replica) finishesCalls() bool {
 // then stops at an idle moment, if one comes soon.
 func (r *replica) finishesRequests() bool {
 	pod := r.fleetPod()
-	if pod == nil || !r.mayLinger() || !r.isOnlyCopyBeforeNewVersion() || time.Since(r.retired) >= r.def.shutdownTimeout {
+	if pod == nil || !r.mayLinger() || !r.isOnlyCopyBeforeNewVersion() || time.Since(r.retiredAt) >= r.def.ShutdownTimeout {
 		return false
 	}
 	if pod.RequestsBeforeRetired.Load() > 0 {
@@ -126,18 +125,6 @@ func (r *replica) finishesRequests() bool {
 		return true
 	}
 	return pod.RequestsAfterRetired.Load() > 0 && time.Since(r.lastEarlyRequest) < idleMomentPatience
-}
-
-// fleetPod returns the Fleet's pod of the replica's process, or nil.
-func (r *replica) fleetPod() *fleet.Pod {
-	if e := r.workload.provider.fleet.Get(r.def.ref); e != nil {
-		for _, pod := range e.Pods() {
-			if pod.Info().UID == r.uid {
-				return pod
-			}
-		}
-	}
-	return nil
 }
 
 // isOnlyCopyBeforeNewVersion reports whether the function has no replica from this one's stop until the new version has started.
@@ -149,22 +136,21 @@ func (r *replica) isOnlyCopyBeforeNewVersion() bool {
 // servesForNewVersion reports whether a new version is to replace the retired replica, and no active replica has started.
 func (r *replica) servesForNewVersion() bool {
 	w := r.workload
-	return w.want > 0 && !r.def.sameProcess(w.def) && !slices.ContainsFunc(w.active, w.isStarted)
+	return w.want > 0 && r.isOutdated() && !w.hasStartedReplica()
 }
 
 // reuseDrainingReplica makes a replica active again that only finishes its calls, and reports whether there was one. It counts
 // towards the maximum, so a new replica might have to wait for it.
 func (w *workload) reuseDrainingReplica() (found bool) {
-	i := slices.IndexFunc(w.stopping, func(r *replica) bool {
-		return r.finishesCalls() && r.def.sameProcess(w.def) && !r.hadDependents && !r.stay.closed
+	i := slices.IndexFunc(w.retired, func(r *replica) bool {
+		return r.finishesCalls() && !r.isOutdated() && !r.hadDependents && !r.stay.closed
 	})
 	if i < 0 {
 		return false
 	}
-	r := w.stopping[i]
-	r.retired, r.drain, r.needs = time.Time{}, drainState{}, w.def.needs
-	r.lingersFor = ""
-	r.stay = stayState{}
+	r := w.retired[i]
+	r.retirement = retirement{}
+	r.needs = w.def.Needs
 	w.active = append(w.active, r)
 	slices.SortStableFunc(w.active, func(a, b *replica) int { return a.created.Compare(b.created) })
 	w.provider.forgetRetired(r)

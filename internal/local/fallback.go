@@ -1,153 +1,91 @@
 package local
 
 import (
+	"cmp"
 	"fmt"
 	"os"
 	"slices"
 	"time"
 
 	"github.com/weir-run/weir/internal/base/function"
+	"github.com/weir-run/weir/internal/local/child"
+	"github.com/weir-run/weir/internal/local/program"
+	"github.com/weir-run/weir/internal/local/restart"
 )
 
-// A function with one replica or with files stops its old version before the new one starts, so a mistake in the new one would leave
-// nothing to serve. weir then falls back: it starts the last definition that has worked, with the labels of the new one.
-// If that fails too, as after a script was saved in place, weir returns to the new one, and keeps restarting it as usual.
-// Requests wait during both attempts. trial.go decides when a start has failed.
-//
-//	          it does not start               it does not start
-//	latest ──────────────────────▶ fallback ──────────────────────▶ latest, exhausted
-//	   ▲                              │                                   │
-//	   └──────────────────────────────┴───────────────────────────────────┘ Reload, or another definition
-//
-// The caller holds the Provider's mu.
-
-// fallbackState is the place of a function in that diagram.
-type fallbackState struct {
-	// working is the last definition whose process has worked, or nil. startTime is how long that took to start.
-	working   *functionDefinition
-	startTime time.Duration
-	// rejected is the latest definition while the fallback runs in its place, and otherwise nil. failure says why.
-	rejected *functionDefinition
-	failure  function.FailedVersion
-	// exhausted is true if the fallback has failed too.
-	exhausted bool
-}
+// restart.Fallback says which version runs after one has failed to start. This file gives it the facts, and replaces the replicas.
 
 // recordWorking notes that the last process of r has worked.
 func (r *replica) recordWorking() {
-	r.workload.fallback.working = r.def
-	r.workload.fallback.startTime = r.startTime
+	r.workload.fallback.Working = r.def
+	r.workload.fallback.StartTime = r.run.startTime
 }
 
-func (d *functionDefinition) hasOneReplicaAtMost() bool {
-	return d.oneCopy || d.spec.Max == 1 || d.port.allowsOnlyOneReplica()
-}
-
-// hasAlternative reports whether another definition would start if the present one failed.
-func (w *workload) hasAlternative() bool {
-	f := &w.fallback
-	switch {
-	case f.rejected != nil:
-		return true
-	case f.working == nil, f.exhausted, f.working.sameProcess(w.def):
-		return false
-	}
-	return w.files.stopsFirst || f.working.hasOneReplicaAtMost() || w.def.hasOneReplicaAtMost()
-}
+func (w *workload) hasAlternative() bool { return w.fallback.HasAlternative(w.def, w.files.stopsFirst) }
 
 // pendingAlternative returns the definition that may yet start in place of the present one, or nil. A process that has
 // run for long counts as working however it ends, so the one before it is not needed again.
-func (w *workload) pendingAlternative() *functionDefinition {
+func (w *workload) pendingAlternative() *program.Version {
 	hasRunLong := func(r *replica) bool {
-		return r.def.sameProcess(w.def) && w.isStarted(r) && time.Since(r.runningSince) >= restartBackoffResetTime
+		return !r.isOutdated() && r.isStarted() && time.Since(r.run.since) >= restart.LongRun
 	}
 	switch {
-	case w.fallback.rejected != nil:
-		return w.fallback.rejected
+	case w.fallback.Rejected != nil:
+		return w.fallback.Rejected
 	case w.hasAlternative() && !slices.ContainsFunc(w.active, hasRunLong):
-		return w.fallback.working
+		return w.fallback.Working
 	}
 	return nil
 }
 
-// abandonVersion replaces the definition of r, whose start has failed, by its alternative. It changes nothing while
-// another replica can serve, or while the cause may be a dependency that has yet to start.
-func (r *replica) abandonVersion(failure function.FailedVersion) (abandoned bool) {
+// canFallBack reports whether a failed start of r would give up its version. That is not so while another replica
+// can serve, or while the cause may be a dependency that has yet to start.
+func (p *Provider) canFallBack(r *replica) bool {
 	w := r.workload
-	if r.isStopRequested() || !r.def.sameProcess(w.def) || !w.hasAlternative() {
+	if r.isRetired() || r.isOutdated() || !w.hasAlternative() {
 		return false
 	}
-	canServe := func(other *replica) bool { return other != r && w.isStarted(other) }
-	if _, lacksDependency := w.missingDependency(); lacksDependency || slices.ContainsFunc(w.active, canServe) {
-		return false
+	_, lacksDependency := p.fleet.MissingDependency(w.def.Ref)
+	return !lacksDependency && !slices.ContainsFunc(w.active, func(other *replica) bool { return other != r && other.isStarted() })
+}
+
+// judgeTrial gives up a version whose process runs on, but does not get ready. It waits no less than requests do for a start from zero.
+func (p *Provider) judgeTrial(r *replica, e child.Unready) {
+	w := r.workload
+	hold := cmp.Or(w.def.Spec.HoldTimeout, p.cfg.HoldTime)
+	patience := max(p.minTrialPatience, hold, 2*w.fallback.StartTime.Round(time.Second))
+	_, lacksDependency := p.fleet.MissingDependency(w.def.Ref)
+	stall := r.run.trial.Judge(restart.Sample{At: time.Now(), Patience: patience, Works: e.Works, ProgramMissing: e.Missing != "", LacksDependency: lacksDependency})
+	wasReady := r.run.startTime > 0
+	if wasReady || !p.canFallBack(r) {
+		return
 	}
-	if w.fallback.rejected == nil {
-		w.fallBack(failure)
-	} else {
-		w.returnToLatest()
+	switch stall {
+	case restart.ProgramStaysMissing:
+		w.abandonVersion(r.missingProgramFailure(e.Missing))
+	case restart.NeverReady:
+		w.abandonVersion(function.FailedVersion{
+			Cause:   "it does not get ready",
+			Details: fmt.Sprintf("%s was not ready after %s", r.name, patience),
+			Remedy:  "Correct or undo the change; if the start needs more time, raise weir/hold-timeout.",
+		})
 	}
-	return true
 }
 
-func (w *workload) fallBack(failure function.FailedVersion) {
-	w.provider.Event(w.def.ref, function.Event{Warning: true, Reason: "FallBack",
-		Message: "the new version does not start (" + failure.Cause + "), so the last working one starts again. " + retryAdvice()})
-	failure.Remedy += " " + retryAdvice()
-	w.fallback.rejected = w.def
-	w.fallback.failure = failure
-	w.switchTo(w.fallback.working.withLabelsOf(w.def))
-}
-
-func (w *workload) returnToLatest() {
-	w.provider.Event(w.def.ref, function.Event{Warning: true, Reason: "FallBack",
-		Message: "the last working version does not start either, so weir keeps trying the new one"})
-	latest := w.fallback.rejected
-	w.fallback.rejected = nil
-	w.fallback.exhausted = true
-	w.switchTo(latest)
-}
-
-// switchTo replaces all replicas at once, because none of them serves.
-func (w *workload) switchTo(d *functionDefinition) {
-	w.provider.batchStops(func() {
-		for len(w.active) > 0 {
-			w.stop(w.active[0])
-		}
-		w.provider.redefine(w, d)
+// abandonVersion replaces all replicas at once by those of the alternative, because none of them serves.
+func (w *workload) abandonVersion(failure function.FailedVersion) {
+	p := w.provider
+	message := "the last working version does not start either, so weir keeps trying the new one"
+	if w.fallback.Rejected == nil {
+		advice := fmt.Sprintf("To try the new version again without a change of the stack file, run kill -HUP %d.", os.Getpid())
+		message = "the new version does not start (" + failure.Cause + "), so the last working one starts again. " + advice
+		failure.Remedy += " " + advice
+		w.rejection = failure
+	}
+	p.warn(w.def.Ref, "FallBack", message)
+	p.batchStops(func() {
+		next := w.fallback.Abandon(w.def)
+		w.retireAll()
+		p.redefine(w, next)
 	})
-}
-
-func retryAdvice() string {
-	return fmt.Sprintf("To try the new version again without a change of the stack file, run kill -HUP %d.", os.Getpid())
-}
-
-// withLabelsOf returns a definition that runs one replica of the process of d. The other labels are those of latest,
-// so that a key that the owner has removed does not work again.
-func (d *functionDefinition) withLabelsOf(latest *functionDefinition) *functionDefinition {
-	merged := *d
-	merged.source = latest.source
-	merged.invalidSettings = latest.invalidSettings
-	merged.needs = latest.needs
-	merged.spec = latest.spec
-	merged.spec.Group = d.spec.Group // the group is part of the process
-	merged.spec.GroupShare = d.spec.GroupShare
-	merged.spec.Max = 1
-	merged.oneCopy = latest.oneCopy
-	merged.setInfo(latest.source)
-	return &merged
-}
-
-// definitionAfterReload returns the definition that is to run when the stack file has latest. Without retry, a version
-// that has failed is not tried again, because each attempt pauses the function.
-func (w *workload) definitionAfterReload(latest *functionDefinition, retry bool) *functionDefinition {
-	f := &w.fallback
-	if f.rejected != nil && !retry && latest.sameProcess(f.rejected) {
-		f.rejected = latest
-		return w.def.withLabelsOf(latest)
-	}
-	f.rejected = nil
-	if retry || !latest.sameProcess(w.def) {
-		f.exhausted = false
-	}
-	return latest
 }

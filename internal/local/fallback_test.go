@@ -8,6 +8,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/weir-run/weir/internal/local/restart"
 	"github.com/weir-run/weir/test/support/programtest"
 )
 
@@ -52,10 +53,10 @@ func TestVersionThatNeverListensIsGivenUp(t *testing.T) {
 	eventually(t, "the end of the trial", func() string {
 		s.mu.Lock()
 		defer s.mu.Unlock()
-		if s.functions[ref("f")].fallback.rejected == nil {
+		if s.functions[ref("f")].fallback.Rejected == nil {
 			return "not yet"
 		}
-		s.minTrialPatience = minTrialPatience // for the fallback
+		s.minTrialPatience = restart.MinPatience // for the fallback
 		return ""
 	})
 	if cause := s.waitFallback(); cause != "it does not get ready" {

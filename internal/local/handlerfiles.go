@@ -4,7 +4,6 @@ import (
 	"slices"
 	"time"
 
-	"github.com/weir-run/weir/internal/base/function"
 	"github.com/weir-run/weir/internal/local/stack"
 )
 
@@ -22,7 +21,7 @@ const (
 		"in a cluster, use a volume or a database server."
 )
 
-// filesState belongs to a function. The Provider's mu protects it.
+// filesState belongs to a function.
 type filesState struct {
 	// stopsFirst is true if the last old version has had files.
 	stopsFirst bool
@@ -32,26 +31,27 @@ type filesState struct {
 
 // isOtherBuildOf reports whether two replicas run different builds of a function. A new namespace does not change its builds.
 func (r *replica) isOtherBuildOf(other *replica) bool {
-	areBuilds := r.def.files != nil && other.def.files != nil
-	return areBuilds && r.def.ref.Name == other.def.ref.Name && r.def.files != other.def.files
+	areBuilds := r.def.Files != nil && other.def.Files != nil
+	return areBuilds && r.def.Ref.Name == other.def.Ref.Name && r.def.Files != other.def.Files
 }
 
-// needsFilesOf reports whether r must wait for the end of another replica's process. The caller holds the Provider's mu.
+// needsFilesOf reports whether r must wait for the end of another replica's process.
 func (r *replica) needsFilesOf(other *replica) bool {
 	return r.workload.files.stopsFirst && r.isOtherBuildOf(other)
 }
 
 // stopOldVersionWithFiles is called before each process, because an old version may get its first files while the new one fails.
-func (r *replica) stopOldVersionWithFiles() {
-	w, p := r.workload, r.workload.provider
-	builds := r.otherBuilds()
+// It takes the lock itself.
+func (p *Provider) stopOldVersionWithFiles(r *replica) {
+	w := r.workload
+	builds := p.otherBuilds(r)
 	if len(builds) == 0 {
 		return
 	}
 	hasFiles := slices.ContainsFunc(builds, stack.HandlerFiles.Exist)
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if r.isStopRequested() || !r.def.sameProcess(w.def) {
+	if r.isRetired() || r.isOutdated() {
 		return
 	}
 	if !hasFiles {
@@ -66,7 +66,7 @@ func (r *replica) stopOldVersionWithFiles() {
 	p.batchStops(func() {
 		for _, other := range slices.Clone(w.active) {
 			if r.isOtherBuildOf(other) {
-				w.stop(other)
+				p.retire(other)
 			}
 		}
 	})
@@ -74,23 +74,23 @@ func (r *replica) stopOldVersionWithFiles() {
 	w.publish()
 }
 
-// otherBuilds returns the function's other builds in which a process runs, or may start.
-func (r *replica) otherBuilds() (builds []stack.HandlerFiles) {
-	p := r.workload.provider
+// otherBuilds returns the function's other builds in which a process runs, or may start. It takes the lock itself.
+func (p *Provider) otherBuilds(r *replica) (builds []stack.HandlerFiles) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	for _, other := range slices.Concat(p.started, r.workload.active) {
-		if r.isOtherBuildOf(other) && !slices.Contains(builds, other.def.files) {
-			builds = append(builds, other.def.files)
+		if r.isOtherBuildOf(other) && !slices.Contains(builds, other.def.Files) {
+			builds = append(builds, other.def.Files)
 		}
 	}
 	return builds
 }
 
 // watchForFiles gives the filesNote when the handler has written its first file. It returns then, or when done is closed.
-func (r *replica) watchForFiles(done <-chan struct{}) {
-	w, p := r.workload, r.workload.provider
-	for interval := minFilesInterval; r.def.files != nil; {
+// It takes the lock itself.
+func (p *Provider) watchForFiles(r *replica, done <-chan struct{}) {
+	w := r.workload
+	for interval := minFilesInterval; ; {
 		select {
 		case <-done:
 			return
@@ -103,7 +103,7 @@ func (r *replica) watchForFiles(done <-chan struct{}) {
 			return
 		}
 		start := time.Now()
-		if isOldest && r.def.files.Exist() {
+		if isOldest && r.def.Files.Exist() {
 			p.mu.Lock()
 			w.noteFiles()
 			p.mu.Unlock()
@@ -112,11 +112,11 @@ func (r *replica) watchForFiles(done <-chan struct{}) {
 	}
 }
 
-// noteFiles gives the filesNote once. The caller holds the Provider's mu.
+// noteFiles gives the filesNote once.
 func (w *workload) noteFiles() {
 	if !w.files.noted {
 		w.files.noted = true
-		w.provider.Event(w.def.ref, function.Event{Warning: true, Reason: "HandlerFiles", Message: filesNote})
+		w.provider.warn(w.def.Ref, "HandlerFiles", filesNote)
 		w.publish()
 	}
 }

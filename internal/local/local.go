@@ -1,8 +1,16 @@
 // Package local runs functions as processes on this machine. A stack file of faas-cli defines them.
 // Each replica is a fwatchdog with its own ports. It stops when weir ends, even if weir is killed.
 //
-// All functions start with zero replicas. The autoscaler then starts those that need at least one.
-// Labels and annotations of OpenFaaS and SlimFaas work too, but the defaults are those of weir.
+// This package keeps the table of functions and their replicas, and applies reloads. Four others do the rest, and know nothing of it:
+//
+//	program  what a function's process is             reload.go
+//	child    runs one process, and sends events       replica.go, events.go
+//	restart  when to start again, or to fall back     exit.go, fallback.go
+//	room     when a replica may start or wake         makeroom.go
+//
+// All functions start with zero replicas. The autoscaler then starts those that need at least one. A replica is active until weir
+// retires it; it may then linger before it gets its signal (stoporder.go). One lock protects the table. Exported methods take it,
+// and the caller of any other holds it, unless its comment says otherwise.
 package local
 
 import (
@@ -23,6 +31,12 @@ import (
 	"time"
 
 	"github.com/weir-run/weir/internal/base/function"
+	"github.com/weir-run/weir/internal/base/settings"
+	"github.com/weir-run/weir/internal/host/proctable"
+	"github.com/weir-run/weir/internal/local/child"
+	"github.com/weir-run/weir/internal/local/program"
+	"github.com/weir-run/weir/internal/local/restart"
+	"github.com/weir-run/weir/internal/local/room"
 	"github.com/weir-run/weir/internal/local/stack"
 	"github.com/weir-run/weir/internal/scale/autoscaler"
 	"github.com/weir-run/weir/internal/scale/fleet"
@@ -39,7 +53,7 @@ type Config struct {
 	// Stack then only appears in messages.
 	Load func() (*stack.File, error)
 	// Command is nil except for weir run.
-	Command *RunCommand
+	Command *program.RunCommand
 	// Brief, if it is set, gets the Events. Output then has only the handlers' lines and fwatchdog's failures.
 	Brief func(function.Ref, function.Event)
 	// Namespace is the default namespace.
@@ -73,30 +87,23 @@ type Config struct {
 
 // Provider runs the replicas. It is safe for concurrent use.
 type Provider struct {
-	cfg       Config
-	id        string // random, different after each start of weir
-	fwatchdog string
-	serial    atomic.Uint64 // for IDs and versions
-	replicas  sync.WaitGroup
-	done      chan struct{} // closed when the context of Run ends
-	forceStop chan struct{} // closed by ForceStop
+	cfg        Config
+	id         string        // random, different after each start of weir
+	serial     atomic.Uint64 // for IDs and versions
+	machine    *child.Machine
+	goroutines sync.WaitGroup
+	done       chan struct{} // closed when the context of Run ends
 	// orphansEnded is closed when Run no longer waits for the processes of a killed weir.
 	orphansEnded chan struct{}
-
-	minTrialPatience, maxWatchdogSilence time.Duration // tests shorten them
-
-	tempDir        instanceDir  // has the temporary directories of the fwatchdogs
-	secretsDir     *instanceDir // has the links to the secrets; nil without Config.CacheDir
-	secretsWarning sync.Once    // says that secretsDir cannot be written
 
 	reloading sync.Mutex // held during Reload
 
 	mu          sync.Mutex
 	functions   map[function.Ref]*workload
-	first       *stackDefinitions // those of New, whose messages Run logs
-	fleet       *fleet.Fleet      // nil before Run
-	scheduler   *scheduler
-	sizes       *peakMemoryCache
+	replicas    map[*room.Replica]*replica
+	first       *program.Stack // that of New, whose messages Run logs
+	fleet       *fleet.Fleet   // nil before Run
+	room        *room.Scheduler
 	stackStatus function.StackStatus
 	// started are the replicas that have a process. changed wakes those that wait to start one.
 	started []*replica
@@ -108,6 +115,8 @@ type Provider struct {
 	retired       []*replica
 	collectsStops bool // true during batchStops
 	pollsCalls    bool // a timer of drainCalls runs
+
+	minTrialPatience time.Duration // tests shorten it
 }
 
 // New reads the stack file. The error lists all mistakes with file and line.
@@ -130,7 +139,7 @@ func New(cfg Config) (*Provider, error) {
 	if cfg.Load == nil {
 		cfg.Load = (&stack.Reader{Path: stack.AnchorPath(cfg.Stack), Options: stack.Options{LookupEnv: cfg.lookupEnv}}).Read
 	}
-	s, err := cfg.load()
+	s, err := program.Load(cfg.Load, cfg.Namespace)
 	if err != nil {
 		return nil, err
 	}
@@ -141,30 +150,35 @@ func New(cfg Config) (*Provider, error) {
 	random := make([]byte, 4)
 	_, _ = rand.Read(random) // never fails
 	p := &Provider{
-		cfg: cfg, id: hex.EncodeToString(random), fwatchdog: fwatchdog,
-		functions: map[function.Ref]*workload{}, first: s, stackStatus: function.StackStatus{Unbuilt: s.unbuilt},
-		done: make(chan struct{}), forceStop: make(chan struct{}), orphansEnded: make(chan struct{}),
-		minTrialPatience: minTrialPatience, maxWatchdogSilence: maxWatchdogSilence,
+		cfg:              cfg,
+		id:               hex.EncodeToString(random),
+		done:             make(chan struct{}),
+		orphansEnded:     make(chan struct{}),
+		functions:        map[function.Ref]*workload{},
+		replicas:         map[*room.Replica]*replica{},
+		first:            s,
+		stackStatus:      function.StackStatus{Unbuilt: s.Unbuilt},
+		minTrialPatience: restart.MinPatience,
 	}
-	p.cfg.Uses = func() map[function.Ref]autoscaler.Usage { return p.usageWithPendingStops(cfg.Uses()) }
-	p.tempDir.parent, p.secretsDir = cfg.TempDir, newSecretsDir(cfg.CacheDir)
 	p.changed.L = &p.mu
-	p.scheduler, p.sizes = newScheduler(p), openPeakMemoryCache(cfg.CacheDir, cfg.Stack)
-	for _, d := range s.functions {
-		p.addWorkload(d)
+	p.machine = child.NewMachine(child.Config{
+		Host:      program.Host{Environ: cfg.Environ, TempDir: cfg.TempDir, GatewayURL: cfg.GatewayURL, Command: cfg.Command},
+		Fwatchdog: fwatchdog, CacheDir: cfg.CacheDir, Output: cfg.Output, Brief: cfg.Brief != nil, Log: cfg.Log,
+	})
+	p.room = room.New(room.Config{MaxReplicas: cfg.MaxReplicas, HoldTime: cfg.HoldTime, CacheDir: cfg.CacheDir, Stack: cfg.Stack, Event: p.Event, Log: cfg.Log})
+	for _, d := range s.Functions {
+		p.addWorkload(program.NewVersion(d))
 	}
 	return p, nil
 }
 
-func (p *Provider) addWorkload(d *functionDefinition) *workload {
-	if port := p.cfg.Command.serverPort(); port != 0 {
-		*d.port = serverPort{fixed: port}
+func (p *Provider) addWorkload(d *program.Version) *workload {
+	if port := p.cfg.Command.FixedPort(); port != 0 {
+		*d.Port = program.ServerPort{Fixed: port}
 	}
-	w := &workload{provider: p, def: d, created: time.Now()}
-	w.memory.sizeKey = d.peakMemoryCacheKey()
-	w.memory.peak = p.sizes.peaks[w.memory.sizeKey]
+	w := &workload{provider: p, def: d, created: time.Now(), room: p.room.Add(d.Definition)}
 	w.bumpVersion()
-	p.functions[d.ref] = w
+	p.functions[d.Ref] = w
 	return w
 }
 
@@ -175,19 +189,15 @@ func (p *Provider) Run(ctx context.Context, f *fleet.Fleet) error {
 		close(p.orphansEnded)
 		return nil
 	}
-	p.removeStaleDirectories(p.cfg.TempDir, ctx.Done())
+	err := p.machine.Open(f, p.first.Functions, ctx.Done())
 	close(p.orphansEnded)
-	closeInheritedOnExec()
-	if err := p.tempDir.create(); err != nil {
+	if err != nil {
 		return err
 	}
-	defer p.tempDir.close()
-	if p.secretsDir != nil {
-		p.removeStaleDirectories(p.secretsDir.parent, ctx.Done())
-		defer p.secretsDir.close()
-	}
+	defer p.machine.Close()
 	p.mu.Lock()
-	p.fleet, p.running = f, true
+	p.fleet, p.room.Fleet = f, f
+	p.running, p.room.Running = true, true
 	p.logMessages(p.first)
 	for _, w := range p.functions {
 		p.reportInvalidSettings(w)
@@ -197,22 +207,25 @@ func (p *Provider) Run(ctx context.Context, f *fleet.Fleet) error {
 	f.MarkSynced()
 	var background sync.WaitGroup
 	ended := make(chan struct{})
-	background.Go(func() { p.scheduler.run(ended) })
-	background.Go(func() { p.sizes.run(p.cfg.Log, ended) })
+	background.Go(func() { p.makeRoom(ended) })
+	background.Go(func() { p.room.SaveSizes(ended) })
 
 	<-ctx.Done()
 	p.mu.Lock()
-	p.running = false
+	p.running, p.room.Running = false, false
 	close(p.done)
+	for _, r := range p.retired {
+		if r.stopping {
+			p.sendStop(r) // the occasion has changed
+		}
+	}
 	p.batchStops(func() {
 		for _, w := range p.functions {
-			for len(w.active) > 0 {
-				w.stop(w.active[0])
-			}
+			w.retireAll()
 		}
 	})
 	p.mu.Unlock()
-	p.replicas.Wait()
+	p.goroutines.Wait()
 	close(ended)
 	background.Wait()
 	return nil
@@ -229,11 +242,11 @@ func (p *Provider) SignalBy(deadline time.Time) {
 func (p *Provider) AnyServerRuns() bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	return slices.ContainsFunc(p.started, func(r *replica) bool { return r.def.server && (r.startTime > 0 || r.workload.isStarted(r)) })
+	return slices.ContainsFunc(p.started, func(r *replica) bool { return r.def.Server && (r.run.startTime > 0 || r.isStarted()) })
 }
 
 // ForceStop makes replicas that are stopping, now or later, kill their programs after a moment. Call it at most once.
-func (p *Provider) ForceStop() { close(p.forceStop) }
+func (p *Provider) ForceStop() { p.machine.ForceStop() }
 
 // IsLeader implements autoscaler.Provider. There are no other instances.
 func (p *Provider) IsLeader() bool {
@@ -257,7 +270,11 @@ func (p *Provider) Event(ref function.Ref, e function.Event) {
 	p.cfg.Log.Log(context.Background(), level, e.Message, "function", ref.String(), "event", e.Reason)
 }
 
-// findWorkload returns a function. The caller holds mu.
+// warn needs no lock.
+func (p *Provider) warn(ref function.Ref, reason, message string) {
+	p.Event(ref, function.Event{Warning: true, Reason: reason, Message: message})
+}
+
 func (p *Provider) findWorkload(ref function.Ref) (*workload, error) {
 	w := p.functions[ref]
 	if w == nil {
@@ -276,7 +293,7 @@ func (p *Provider) Wake(_ context.Context, ref function.Ref, replicas int) error
 		return err
 	case replicas < 1:
 		return fmt.Errorf("wake %s to %d replicas: expected at least 1", ref, replicas)
-	case w.def.addr == "" && w.want > 0:
+	case w.def.Addr == "" && w.want > 0:
 		w.wakeHandlers()
 		return nil
 	}
@@ -301,23 +318,24 @@ func (p *Provider) Scale(_ context.Context, ref function.Ref, replicas int, vers
 }
 
 func (p *Provider) scale(w *workload, n int) error {
-	ref := w.def.ref
+	ref := w.def.Ref
 	switch {
-	case w.def.addr != "":
-		return fmt.Errorf("%s runs elsewhere, at %s: %w", ref, w.def.addr, function.ErrNotScalable)
+	case w.def.Addr != "":
+		return fmt.Errorf("%s runs elsewhere, at %s: %w", ref, w.def.Addr, function.ErrNotScalable)
 	case !p.running:
 		return fmt.Errorf("%s: %w: it is not running", ref, function.ErrUnavailable)
 	}
 	if limit := w.maxReplicas(); n > limit {
-		p.Event(ref, function.Event{Warning: true, Reason: "MaxReached", Message: fmt.Sprintf("%d replicas requested, the maximum is %d", n, limit)})
+		p.warn(ref, "MaxReached", fmt.Sprintf("%d replicas requested, the maximum is %d", n, limit))
 		n = limit
 	}
-	if limit, awake := p.scheduler.replicaQuota(w); n > limit && n > w.want {
+	p.describeForRoom()
+	if limit, awake := p.room.ReplicaQuota(w.room); n > limit && n > w.want {
 		message := fmt.Sprintf("%d replicas requested, but all functions together may have %d, and have %d already", n, p.cfg.MaxReplicas, awake)
 		if limit <= w.want {
 			return fmt.Errorf("%s: %w: %s", ref, function.ErrNoCapacity, message)
 		}
-		p.Event(ref, function.Event{Warning: true, Reason: "MachineFull", Message: message})
+		p.warn(ref, "MachineFull", message)
 		n = limit
 	}
 	if n != w.want || !w.scaled {
@@ -340,70 +358,41 @@ func (p *Provider) ProtectPods(_ context.Context, ref function.Ref, busy map[str
 	return nil
 }
 
-// nextProcessUID returns the ID of the next process.
+// nextProcessUID needs no lock.
 func (p *Provider) nextProcessUID() string {
 	return p.id + "-" + strconv.FormatUint(p.serial.Add(1), 10)
 }
 
-// setProcess records the new process of a replica.
-func (p *Provider) setProcess(r *replica, uid string, process *watchdogSession) {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	r.uid, r.ports, r.backOff, r.failure = uid, nil, false, ""
-	r.problem = startProblem{}
-	r.runningSince = time.Now()
-	r.startTime = 0
-	r.reservation.onProcessStart(process)
-	r.workload.publish()
+// lookupEnv returns a variable of weir's environment.
+func (cfg Config) lookupEnv(name string) (string, bool) {
+	value, found := settings.ParseEnviron(cfg.Environ)[name]
+	return value, found
 }
 
-// setExited records that a process has exited by itself. The next one starts after a delay.
-func (p *Provider) setExited(r *replica, failure, lastExit string, exit *function.ProcessExit) {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	r.backOff, r.failure, r.lastExit, r.exit = true, failure, lastExit, exit
-	if w := r.workload; r.def.sameProcess(w.def) {
-		w.newVersion.recordExit(r.name, exit)
+// logMessages logs the warnings and notes of a stack file.
+func (p *Provider) logMessages(s *program.Stack) {
+	for _, warning := range s.Warnings {
+		p.cfg.Log.Warn(warning)
 	}
-	r.workload.publish()
-}
-
-// countCrash must precede setExited, which publishes it.
-func (p *Provider) countCrash(r *replica, exit string) {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	r.crashes = r.crashes.Add(time.Now(), exit)
-}
-
-// recordOOMKill keeps a kill for the status, also after its replica has gone.
-func (p *Provider) recordOOMKill(r *replica) {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	r.workload.memory.lastKill = function.OOMKill{At: time.Now(), Pod: r.name, Local: true}
-}
-
-// setPorts records that a replica listens, or with nil that it does not.
-func (p *Provider) setPorts(r *replica, ports *ports) {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	if ports == nil {
-		r.sleep = sleepState{}
+	for _, note := range s.Notes {
+		p.cfg.Log.Info("stack file: "+note, "file", p.cfg.Stack)
 	}
-	if ports == nil && r.stopping {
-		return // a stopping replica keeps its address
-	}
-	r.ports = ports
-	r.workload.publish()
 }
 
-// setBusyReason records why a replica is in use without requests, or with "" that it is not.
-func (p *Provider) setBusyReason(r *replica, work string, hasSlot bool) {
+// CountRunnable is proctable.CountRunnable for the fwatchdogs of a function.
+func (p *Provider) CountRunnable(ref function.Ref) (threads, handlers int) {
+	var watchdogs []int
 	p.mu.Lock()
-	defer p.mu.Unlock()
-	if r.work == "" && work != "" {
-		r.workload.bumpVersion() // the autoscaler may have just decided to stop it
+	for _, r := range p.started {
+		if r.def.Ref == ref && r.run.pid != 0 {
+			watchdogs = append(watchdogs, r.run.pid)
+		}
 	}
-	r.work = work
-	r.workHasSlot = hasSlot
-	r.workload.publish()
+	p.mu.Unlock()
+	for _, pid := range watchdogs {
+		runnable, children := proctable.CountRunnable(pid)
+		threads += runnable
+		handlers += children
+	}
+	return threads, handlers
 }

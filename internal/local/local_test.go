@@ -17,6 +17,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/weir-run/weir/internal/base/function"
+	"github.com/weir-run/weir/internal/local/program"
 	"github.com/weir-run/weir/internal/scale/fleet"
 	"github.com/weir-run/weir/test/support/programtest"
 )
@@ -42,17 +43,17 @@ func TestReplicaEnvironment(t *testing.T) {
 			}
 		}
 		for name := range env {
-			if !slices.Contains([]string{"PATH", "HOME", "LANG", "TMPDIR", "PORT", "port", "metrics_port", "listen_address", "port_of_handler", replicaVariable, "OPENFAAS_NAME", "healthcheck_interval", "cgi_headers", "fprocess", "_"}, name) {
+			if !slices.Contains([]string{"PATH", "HOME", "LANG", "TMPDIR", "PORT", "port", "metrics_port", "listen_address", "port_of_handler", program.ReplicaVariable, "OPENFAAS_NAME", "healthcheck_interval", "cgi_headers", "fprocess", "_"}, name) {
 				t.Errorf("got variable %s=%s, want it removed", name, env[name])
 			}
 		}
-		for _, name := range []string{"PORT", "port", "metrics_port", replicaVariable} {
+		for _, name := range []string{"PORT", "port", "metrics_port", program.ReplicaVariable} {
 			if env[name] == "" || seen[env[name]] {
 				t.Errorf("got %s=%q, want a unique value", name, env[name])
 			}
 			seen[env[name]] = true
 		}
-		if _, err := os.Stat(filepath.Join(env[replicaVariable], ".lock")); err != nil || env["TMPDIR"] != s.temp {
+		if _, err := os.Stat(filepath.Join(env[program.ReplicaVariable], ".lock")); err != nil || env["TMPDIR"] != s.temp {
 			t.Errorf("temporary directory %s: %v", env["TMPDIR"], err)
 		}
 	}

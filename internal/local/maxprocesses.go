@@ -11,17 +11,17 @@ import (
 
 // maxReplicas returns how many replicas Scale may request.
 func (w *workload) maxReplicas() int {
-	if w.def.port.allowsOnlyOneReplica() {
+	if w.def.Port.AllowsOnlyOneReplica() {
 		return 1
 	}
-	return w.def.spec.Max
+	return w.def.Spec.Max
 }
 
 // spec returns the specification of the function, with the maximum for the autoscaler.
 func (w *workload) spec() function.Spec {
-	spec := w.def.spec
+	spec := w.def.Spec
 	spec.Max = w.maxReplicas()
-	if w.def.oneCopy {
+	if w.def.OneCopy {
 		spec.Max = min(spec.Max, max(1, w.want))
 	}
 	spec.Min, spec.AtStart = min(spec.Min, spec.Max), min(spec.AtStart, spec.Max)
@@ -30,8 +30,8 @@ func (w *workload) spec() function.Spec {
 
 // maxProcesses returns how many replicas may have a process, including those that are stopping.
 func (w *workload) maxProcesses() int {
-	if w.def.source.BuildPort && !w.def.oneCopy { // only the port limits it, so an old build serves until the new one is ready
-		return w.def.spec.Max
+	if w.def.Source.BuildPort && !w.def.OneCopy { // only the port limits it, so an old build serves until the new one is ready
+		return w.def.Spec.Max
 	}
 	return w.spec().Max
 }
@@ -43,7 +43,7 @@ func (r *replica) blockingReplica() (found *replica) {
 		return nil
 	}
 	same := func(other *replica) bool {
-		isOwn := other.def.ref == r.def.ref && !other.stay.leftItsPlace
+		isOwn := other.def.Ref == r.def.Ref && !other.stay.leftItsPlace
 		return isOwn || r.mayBeRenamed(other)
 	}
 	free := r.workload.maxProcesses()
@@ -55,7 +55,7 @@ func (r *replica) blockingReplica() (found *replica) {
 	for _, other := range started {
 		takesLastPlace := free <= 0 && same(other)
 		blocks := takesLastPlace || r.mayNeedPortOf(other) || r.mustStartAfter(other) || r.needsFilesOf(other)
-		if blocks && (found == nil || other.isStopRequested()) {
+		if blocks && (found == nil || other.isRetired()) {
 			found = other
 		}
 	}
@@ -63,18 +63,18 @@ func (r *replica) blockingReplica() (found *replica) {
 }
 
 // mayBeRenamed reports whether r may belong to the function of old, which a reload has removed. The same edit may have
-// changed its variables or its command, so a new server that runs once waits for each removed one with the same files.
+// changed its variables or its command, so a new server with one copy waits for each removed one with the same files.
 func (r *replica) mayBeRenamed(old *replica) bool {
 	if !old.workload.deleted {
 		return false
 	}
 	d, before := r.def, old.def
-	sameHandler := d.files != nil && d.source.Handler == before.source.Handler
-	samePlace := d.directory == before.directory || sameHandler
-	sameCommand := d.info.EnvProcess == before.info.EnvProcess
-	mayBeSameProgram := sameCommand || d.oneCopy && before.server
+	sameHandler := d.Files != nil && d.Source.Handler == before.Source.Handler
+	samePlace := d.Directory == before.Directory || sameHandler
+	sameCommand := d.Info.EnvProcess == before.Info.EnvProcess
+	mayBeSameProgram := sameCommand || d.OneCopy && before.Server
 	isNew := r.workload.created.After(old.created)
-	return d.sameProcess(before) || isNew && samePlace && mayBeSameProgram
+	return d.SameProcess(before) || isNew && samePlace && mayBeSameProgram
 }
 
 // blockingReplica returns the stopping replica that the function's requests wait for, or nil.
@@ -84,7 +84,7 @@ func (w *workload) blockingReplica() (found *replica) {
 		if other == nil {
 			return nil
 		}
-		if other.isStopRequested() {
+		if other.isRetired() {
 			found = other
 		}
 	}
@@ -92,10 +92,9 @@ func (w *workload) blockingReplica() (found *replica) {
 }
 
 // awaitProcessSlot waits until the replica may start a process, and returns false if it is stopped before.
-// Call releaseProcessSlot when all processes have ended.
-func (r *replica) awaitProcessSlot() (acquired bool) {
-	r.stopOldVersionWithFiles()
-	p := r.workload.provider
+// Call releaseProcessSlot when all processes have ended. Both take the lock themselves.
+func (p *Provider) awaitProcessSlot(r *replica) (acquired bool) {
+	p.stopOldVersionWithFiles(r)
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	for r.blockingReplica() != nil {
@@ -107,14 +106,13 @@ func (r *replica) awaitProcessSlot() (acquired bool) {
 	return !r.stopping
 }
 
-func (r *replica) releaseProcessSlot() (stopping bool) {
-	p := r.workload.provider
+func (p *Provider) releaseProcessSlot(r *replica) (stopping bool) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.started = slices.DeleteFunc(p.started, func(other *replica) bool { return other == r })
-	r.problem = startProblem{}
-	r.work = ""
-	r.reservation.release()
+	r.run.live = live{}
+	r.workload.describeForRoom()
+	r.room.Release()
 	p.stopUnneededReplicas()
 	p.changed.Broadcast()
 	return r.stopping

@@ -73,7 +73,7 @@ func TestSingleCopyEndsBeforeTheNextStarts(t *testing.T) {
 			eventually(t, "the port is known", func() string { // fwatchdog's event can arrive after its response
 				s.mu.Lock()
 				defer s.mu.Unlock()
-				if s.functions[ref("f")].def.port.unknown {
+				if s.functions[ref("f")].def.Port.Unknown {
 					return "not yet"
 				}
 				return ""

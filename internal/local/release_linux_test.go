@@ -5,11 +5,7 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
-	"slices"
-	"strings"
 	"testing"
-
-	"github.com/weir-run/weir/internal/local/stack"
 )
 
 //test:slow
@@ -49,7 +45,7 @@ func TestReloadFollowsALinkOnlyToAReleaseThatStarts(t *testing.T) {
 		s.Provider.mu.Lock()
 		defer s.Provider.mu.Unlock()
 		for _, w := range s.Provider.functions {
-			if w.def.port.unknown {
+			if w.def.Port.Unknown {
 				return "it is unknown"
 			}
 		}
@@ -80,17 +76,4 @@ func TestReloadFollowsALinkOnlyToAReleaseThatStarts(t *testing.T) {
 	move("two")
 	check(s.Reload())
 	waitIn("two", 0)
-}
-
-func TestDiskGuardNeedsNoDirectoryThatIsCleaned(t *testing.T) {
-	c := &Config{TempDir: t.TempDir()}
-	d := &functionDefinition{source: &stack.Function{}}
-	env := c.replicaEnviron(d, validationPorts, "/replica", "")
-	if !slices.Contains(env, "disk_path="+c.TempDir) {
-		t.Errorf("got %v", env)
-	}
-	d.environment = map[string]string{"disk_size": "1Gi"}
-	if env := c.replicaEnviron(d, validationPorts, "/replica", ""); strings.Contains(fmt.Sprint(env), "disk_path") {
-		t.Errorf("disk_size would count the files of others: %v", env)
-	}
 }

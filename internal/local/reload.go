@@ -4,6 +4,7 @@ import (
 	"slices"
 
 	"github.com/weir-run/weir/internal/base/function"
+	"github.com/weir-run/weir/internal/local/program"
 )
 
 // Reload reads the stack file again. It adds and removes functions, and replaces replicas with
@@ -17,14 +18,14 @@ func (p *Provider) ApplyChanges() error { return p.reload(false) }
 func (p *Provider) reload(retry bool) error {
 	p.reloading.Lock()
 	defer p.reloading.Unlock()
-	s, err := p.cfg.load()
+	s, err := program.Load(p.cfg.Load, p.cfg.Namespace)
 	if err != nil {
 		p.RejectStack(err)
 		return err
 	}
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	p.stackStatus = function.StackStatus{Unbuilt: s.unbuilt}
+	p.stackStatus = function.StackStatus{Unbuilt: s.Unbuilt}
 	p.logMessages(s)
 	p.batchStops(func() { p.applyStackDefinitions(s, retry) })
 	return nil
@@ -41,27 +42,28 @@ func (p *Provider) DirectoriesInUse() (dirs []string) {
 	replicas := slices.Clone(p.retired)
 	for _, w := range p.functions {
 		replicas = append(replicas, w.active...)
-		dirs = append(dirs, w.def.directory)
+		dirs = append(dirs, w.def.Directory)
 		if d := w.pendingAlternative(); d != nil {
-			dirs = append(dirs, d.directory)
+			dirs = append(dirs, d.Directory)
 		}
 	}
 	for _, r := range replicas {
-		dirs = append(dirs, r.def.directory)
+		dirs = append(dirs, r.def.Directory)
 	}
 	return dirs
 }
 
-func (p *Provider) applyStackDefinitions(s *stackDefinitions, retry bool) {
+func (p *Provider) applyStackDefinitions(s *program.Stack, retry bool) {
 	var changed []*workload
 	known := map[function.Ref]bool{}
-	for _, d := range s.functions {
-		known[d.ref] = true
-		w := p.functions[d.ref]
-		if w != nil && (w.def.addr != "") == (d.addr != "") {
-			d.inheritRelease(w.def)
-			d = w.definitionAfterReload(d, retry)
-			if !d.sameProcess(w.def) {
+	for _, definition := range s.Functions {
+		d := program.NewVersion(definition)
+		known[d.Ref] = true
+		w := p.functions[d.Ref]
+		if w != nil && (w.def.Addr != "") == (d.Addr != "") {
+			d.InheritRelease(w.def.Definition)
+			d = w.fallback.AfterReload(w.def, d, retry)
+			if !d.SameProcess(w.def) {
 				changed = append(changed, w)
 			}
 			p.redefine(w, d)
@@ -94,8 +96,8 @@ func (w *workload) stopReplicasLosingDependency() {
 		isLost := func(other *replica) bool {
 			return r.dependsOn(other) && other.isStopPending() && other.hasProcess() && !other.workload.hasProcess()
 		}
-		if !r.def.sameProcess(w.def) && slices.ContainsFunc(w.provider.retired, isLost) {
-			w.stop(r)
+		if r.isOutdated() && slices.ContainsFunc(w.provider.retired, isLost) {
+			w.provider.retire(r)
 			w.startMissingReplicas()
 		}
 	}
@@ -103,36 +105,36 @@ func (w *workload) stopReplicasLosingDependency() {
 
 func (p *Provider) removeWorkload(w *workload) {
 	w.stopAll()
-	delete(p.functions, w.def.ref)
+	delete(p.functions, w.def.Ref)
+	p.room.Remove(w.room)
 	if p.fleet != nil {
-		p.fleet.Delete(w.def.ref)
+		p.fleet.Delete(w.def.Ref)
 	}
 }
 
-func (p *Provider) redefine(w *workload, d *functionDefinition) {
-	changed := !slices.Equal(w.def.invalidSettings, d.invalidSettings)
-	if before := &w.def.spec; w.want == 0 && !d.spec.ScaleToZero && (before.ScaleToZero || before.Stopped) {
+func (p *Provider) redefine(w *workload, d *program.Version) {
+	changed := !slices.Equal(w.def.InvalidSettings, d.InvalidSettings)
+	if before := &w.def.Spec; w.want == 0 && !d.Spec.ScaleToZero && (before.ScaleToZero || before.Stopped) {
 		w.scaled = false // the autoscaler starts the minimum again
 	}
-	w.memory.failed = failedStarts{} // the user may have repaired it
-	if d.sameProcess(w.def) {
-		d.port = w.def.port
+	w.describeForRoom()
+	w.room.OnReload(!d.SameProcess(w.def))
+	if d.SameProcess(w.def) {
+		d.Port = w.def.Port
 	} else {
-		w.memory.least, w.memory.insufficientSize = 0, 0 // the new program may be smaller
-		if d.spec.ScaleToZero && len(w.active) > 0 && w.countSleepers() == len(w.active) {
+		if d.Spec.ScaleToZero && len(w.active) > 0 && w.room.CountSleepers() == len(w.active) {
 			w.resize(0) // the next request starts it
 		}
-	}
-	if !d.sameProcess(w.def) {
+		w.visitorError = ""
 		w.newVersion = newVersion{pending: true}
 		w.revision++
-		w.revisionFirstLine = w.history.nextLine()
+		w.revisionFirstLine = w.history.NextLine()
 	}
-	limitedToOne := d.oneCopy && !w.def.oneCopy
+	limitedToOne := d.OneCopy && !w.def.OneCopy
 	w.def = d
 	for _, r := range w.active {
-		if r.def.sameProcess(d) {
-			r.needs = d.needs
+		if r.def.SameProcess(d) {
+			r.needs = d.Needs
 		}
 		select {
 		case r.reloaded <- struct{}{}:
@@ -153,12 +155,12 @@ func (p *Provider) redefine(w *workload, d *functionDefinition) {
 	}
 	w.publish()
 	if !w.replaceOutdatedReplicas() {
-		p.replicas.Go(func() { p.finishUpdate(w, d) })
+		p.goroutines.Go(func() { p.finishUpdate(w, d) })
 	}
 }
 
 // finishUpdate replaces replicas until all have the definition d, or until there is a newer one.
-func (p *Provider) finishUpdate(w *workload, d *functionDefinition) {
+func (p *Provider) finishUpdate(w *workload, d *program.Version) {
 	for {
 		changed := p.fleet.Changed()
 		p.mu.Lock()
@@ -177,8 +179,8 @@ func (p *Provider) finishUpdate(w *workload, d *functionDefinition) {
 
 // reportInvalidSettings creates an event for each invalid label and annotation.
 func (p *Provider) reportInvalidSettings(w *workload) {
-	for _, setting := range w.def.invalidSettings {
-		message := w.def.source.PositionOfSetting(setting).Sprintf("%s; %s", setting, setting.Consequence())
-		p.Event(w.def.ref, function.Event{Warning: true, Reason: "BadSetting", Message: message})
+	for _, setting := range w.def.InvalidSettings {
+		message := w.def.Source.PositionOfSetting(setting).Sprintf("%s; %s", setting, setting.Consequence())
+		p.warn(w.def.Ref, "BadSetting", message)
 	}
 }

@@ -5,7 +5,6 @@ import "time"
 // At a reload, an old replica of a script stays for the work that outlives its requests: background jobs, and scripts whose
 // client has left. The new version serves meanwhile, so such a replica leaves its place within the function's maximum. With
 // max_inflight, it does so only when no script has a slot, or more would run at once than the owner allows.
-// The caller holds the Provider's mu.
 
 const (
 	// maxWorkTime is how long the replica stays at most, because its work may be endless.
@@ -25,21 +24,21 @@ type stayState struct {
 // finishesWork reports whether the replica stays for its work, or for requests that may still leave some.
 func (r *replica) finishesWork() bool {
 	w, stay := r.workload, &r.stay
-	wasReplaced := !r.def.sameProcess(w.def) || !stay.lastRequest.IsZero() // a later reload may have undone the change
-	if !r.def.script || !wasReplaced || !r.mayLinger() || time.Since(r.retired) >= maxWorkTime {
+	wasReplaced := r.isOutdated() || !stay.lastRequest.IsZero() // a later reload may have undone the change
+	if !r.def.Script || !wasReplaced || !r.mayLinger() || time.Since(r.retiredAt) >= maxWorkTime {
 		return false
 	}
-	if r.workHasSlot || r.awaitsRequests() || stay.lastRequest.IsZero() {
+	if r.run.workHasSlot || r.awaitsRequests() || stay.lastRequest.IsZero() {
 		stay.lastRequest = time.Now()
 	}
 	settled := time.Since(stay.lastRequest) >= workReportTime
-	if r.work == "" {
+	if r.run.work == "" {
 		return !settled
 	}
-	hasOnlyJobs := !r.workHasSlot
+	hasOnlyJobs := !r.run.workHasSlot
 	// The successor of a group's member, or of a version with files, waits for the jobs in any case, so the old one had better serve on.
-	awaitsJobs := r.def.spec.Group != "" || w.files.stopsFirst
-	blocksSuccessor := r.def.limitsRequests && !awaitsJobs && w.blockingReplica() != nil
+	awaitsJobs := r.def.Spec.Group != "" || w.files.stopsFirst
+	blocksSuccessor := r.def.LimitsRequests && !awaitsJobs && w.blockingReplica() != nil
 	mustHandOver := blocksSuccessor && hasOnlyJobs
 	if !stay.closed && (r.drain.superseded || mustHandOver) {
 		stay.closed = true
@@ -48,7 +47,7 @@ func (r *replica) finishesWork() bool {
 		return true
 	}
 	hasHandedOver := stay.closed && settled && hasOnlyJobs
-	if !stay.leftItsPlace && (hasHandedOver || !r.def.limitsRequests) {
+	if !stay.leftItsPlace && (hasHandedOver || !r.def.LimitsRequests) {
 		stay.leftItsPlace = true
 		w.provider.changed.Broadcast()
 	}
@@ -58,7 +57,7 @@ func (r *replica) finishesWork() bool {
 // awaitsRequests leaves out the later requests of a replica that still gets new ones, because those would never end.
 func (r *replica) awaitsRequests() bool {
 	pod := r.fleetPod()
-	isOverdue := r.work == "" && time.Since(r.retired) >= r.def.shutdownTimeout
+	isOverdue := r.run.work == "" && time.Since(r.retiredAt) >= r.def.ShutdownTimeout
 	if pod == nil || isOverdue {
 		return false
 	}
@@ -70,4 +69,4 @@ func (r *replica) awaitsRequests() bool {
 }
 
 // staysForWork reports what finishesWork has last found.
-func (r *replica) staysForWork() bool { return r.work != "" && r.lingersFor == r.work }
+func (r *replica) staysForWork() bool { return r.run.work != "" && r.lingersFor == r.run.work }

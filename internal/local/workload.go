@@ -3,45 +3,40 @@ package local
 import (
 	"cmp"
 	"fmt"
-	"maps"
-	"net"
 	"slices"
 	"strconv"
 	"time"
 
 	"github.com/weir-run/weir/internal/base/function"
 	"github.com/weir-run/weir/internal/base/order"
-	"github.com/weir-run/weir/internal/scale/fleet"
+	"github.com/weir-run/weir/internal/local/child"
+	"github.com/weir-run/weir/internal/local/program"
+	"github.com/weir-run/weir/internal/local/restart"
+	"github.com/weir-run/weir/internal/local/room"
 )
 
-// workload is a function with its replicas. The caller of its methods holds the Provider's mu.
+// workload is a function with its replicas.
 type workload struct {
 	provider *Provider
-	def      *functionDefinition
+	def      *program.Version
 	created  time.Time
-	history  logHistory // has its own lock
+	history  child.History // has its own lock
 
 	// want is the requested number of replicas. version changes with want and the definition.
 	want int
 	// scaled is true if the number of replicas was set.
 	scaled  bool
 	version uint64
-	// active are the replicas that should run, oldest first. stopping are the retired ones.
-	active, stopping []*replica
-	started          int // number of replicas started so far
-	load             map[string]int
-	deleted          bool
-	// zeroedAt is when a Command was last scaled to zero because it had failed, after zeroedDelay.
-	zeroedAt    time.Time
-	zeroedDelay time.Duration
-	// failedStart and failedExit describe that failure, until the next replica starts.
-	failedStart string
-	failedExit  *function.ProcessExit
+	// active are the replicas that should run, oldest first. retired are those that linger or are stopping.
+	active, retired []*replica
+	started         int // number of replicas started so far
+	load            map[string]int
+	deleted         bool
+	failedCommand   failedCommand
 	// revision counts the changes of the process. The output of the present one begins at revisionFirstLine of history.
 	revision, revisionFirstLine int
-	// visitorError is function.Function.VisitorError, for as long as visitorErrorRevision is the revision.
-	visitorError         string
-	visitorErrorRevision int
+	// visitorError is function.Function.VisitorError. It outlasts the replicas, but not the revision.
+	visitorError string
 	// lastReady is function.Function.LastReady.
 	lastReady time.Time
 	// holdFrom is function.Function.HoldFrom.
@@ -51,15 +46,20 @@ type workload struct {
 	// hibernation has what outlasts the replicas, and toldStop its StopReason until the next hibernation.
 	hibernation function.Hibernation
 	toldStop    string
-	memory      memoryState
-	newVersion  newVersion
-	fallback    fallbackState
-	files       filesState
+	room        *room.Function
+	// publishedRoom is the last status of room that the Fleet has got.
+	publishedRoom room.Status
+	lastOOMKill   function.OOMKill
+	newVersion    newVersion
+	fallback      restart.Fallback
+	// rejection says why fallback has a rejected version.
+	rejection function.FailedVersion
+	files     filesState
 }
 
 // resize sets the number of replicas.
 func (w *workload) resize(n int) {
-	w.provider.cfg.Log.Debug("replicas", "function", w.def.ref.String(), "from", w.want, "to", n)
+	w.provider.cfg.Log.Debug("replicas", "function", w.def.Ref.String(), "from", w.want, "to", n)
 	w.want = n
 	w.bumpVersion()
 	for len(w.active) < n {
@@ -88,15 +88,48 @@ func (w *workload) startMissingReplicas() {
 }
 
 func (w *workload) startReplica() {
+	p, name := w.provider, w.def.Ref.Name+"-"+strconv.Itoa(w.started+1)
 	w.started++
-	w.failedStart, w.memory.oomKilled = "", false
 	r := &replica{
-		workload: w, def: w.def, needs: w.def.needs, created: time.Now(), stop: make(chan struct{}), wake: make(chan struct{}, 1), reloaded: make(chan struct{}, 1),
-		name: w.def.ref.Name + "-" + strconv.Itoa(w.started),
+		workload: w,
+		def:      w.def,
+		name:     name,
+		created:  time.Now(),
+		room:     w.room.NewReplica(w.def.Definition, name),
+		stop:     make(chan struct{}),
+		reloaded: make(chan struct{}, 1),
+		needs:    w.def.Needs,
+		run:      run{uid: p.nextProcessUID()},
 	}
-	r.uid = w.provider.nextProcessUID()
 	w.active = append(w.active, r)
-	w.provider.replicas.Go(r.run)
+	p.replicas[r.room] = r
+	w.failedCommand.message = ""
+	history := restart.HistoryAfterZero(w.failedCommand.delay, r.created.Sub(w.failedCommand.at))
+	p.goroutines.Go(func() { p.supervise(r, history) })
+}
+
+// replicas yields the active replicas, and then the retired ones.
+func (w *workload) replicas(yield func(*replica) bool) {
+	for _, list := range [...][]*replica{w.active, w.retired} {
+		for _, r := range list {
+			if !yield(r) {
+				return
+			}
+		}
+	}
+}
+
+func (w *workload) hasStartedReplica() bool {
+	return slices.ContainsFunc(w.active, (*replica).isStarted)
+}
+
+// hasProcess reports whether an active replica has a fwatchdog.
+func (w *workload) hasProcess() bool { return slices.ContainsFunc(w.active, (*replica).hasProcess) }
+
+func (w *workload) retireAll() {
+	for len(w.active) > 0 {
+		w.provider.retire(w.active[0])
+	}
 }
 
 // stopOneOf stops one replica: if possible one that does not listen, then one whose handler cannot start again, then
@@ -106,16 +139,16 @@ func (w *workload) startReplica() {
 func (w *workload) stopOneOf(of []*replica) {
 	r := slices.MinFunc(of, func(a, b *replica) int {
 		return cmp.Or(
-			order.FalseFirst(a.ports != nil, b.ports != nil),
-			order.FalseFirst(!w.hasFailed(a), !w.hasFailed(b)),
+			order.FalseFirst(a.run.ports != nil, b.run.ports != nil),
+			order.FalseFirst(!a.hasFailed(), !b.hasFailed()),
 			order.FalseFirst(w.load[a.name] != function.DeletionCostStopFirst, w.load[b.name] != function.DeletionCostStopFirst),
 			order.FalseFirst(w.load[a.name] == function.DeletionCostStopLast, w.load[b.name] == function.DeletionCostStopLast),
-			order.FalseFirst(a.work != "", b.work != ""),
-			order.FalseFirst(a.sleep.kept, b.sleep.kept),
+			order.FalseFirst(a.run.work != "", b.run.work != ""),
+			order.FalseFirst(a.run.sleep.kept, b.run.sleep.kept),
 			cmp.Compare(w.load[a.name], w.load[b.name]),
 			b.created.Compare(a.created))
 	})
-	w.stop(r)
+	w.provider.retire(r)
 }
 
 // replaceOutdatedReplicas replaces replicas with an old definition one by one. It starts a new one first if the maximum
@@ -127,9 +160,9 @@ func (w *workload) replaceOutdatedReplicas() (done bool) {
 		var old []*replica
 		ready := true
 		for _, r := range w.active {
-			if !r.def.sameProcess(w.def) {
+			if r.isOutdated() {
 				old = append(old, r)
-			} else if !w.isStarted(r) {
+			} else if !r.isStarted() {
 				ready = false
 			}
 		}
@@ -148,97 +181,12 @@ func (w *workload) replaceOutdatedReplicas() (done bool) {
 	}
 }
 
-// isStarted reports whether the Fleet has found the replica ready.
-func (w *workload) isStarted(r *replica) bool {
-	p := r.fleetPod()
-	return p != nil && p.State() == fleet.PodStarted && !p.Status().LacksResources && p.Status().Condition != fleet.ConditionFailed
-}
-
-// hasFailed reports whether the Fleet has found that the replica's handler cannot start again.
-func (w *workload) hasFailed(r *replica) bool {
-	p := r.fleetPod()
-	return p != nil && p.Status().Condition == fleet.ConditionFailed
-}
-
 // stopAll stops all replicas of a deleted function.
 func (w *workload) stopAll() {
 	w.deleted = true
-	w.history.close()
+	w.history.Close()
 	w.want = 0
-	for len(w.active) > 0 {
-		w.stop(w.active[0])
-	}
-}
-
-// publish updates the function in the Fleet.
-func (w *workload) publish() {
-	if w.provider.fleet == nil || w.deleted {
-		return
-	}
-	verb := "stop"
-	if w.def.hibernateAfter > 0 {
-		verb = "hibernate"
-	}
-	fn := &function.Function{
-		Ref: w.def.ref, Kind: function.KindProcess, Spec: w.spec(), InvalidSettings: w.def.invalidSettings,
-		Replicas: w.want, Version: w.versionText(), NeverScaled: !w.scaled, ManualMax: w.maxReplicas(),
-		Revision: strconv.Itoa(w.revision), LastReady: w.lastReady, Created: w.created, Info: w.def.info, Hibernation: w.hibernationStatus(),
-		BusyAdvice: "To " + verb + " it anyway, " + w.provider.cfg.Command.settingAdvice("awake_while_busy", "false"),
-	}
-	if w.def.oneCopy {
-		fn.MaxAdvice = oneCopyAdvice()
-	}
-	if old, now := w.blockingReplica(), time.Now(); old != nil {
-		fn.AwaitedPod, w.holdFrom = old.name, now.Add(old.maxStopDuration())
-		if old.servesForNewVersion() {
-			fn.AwaitedPodServes = old.lingersFor
-		}
-	} else if w.holdFrom.After(now) {
-		w.holdFrom = now
-	}
-	if w.files.noted {
-		fn.FilesNote = filesNote
-	}
-	if w.visitorErrorRevision == w.revision {
-		fn.VisitorError = w.visitorError
-	}
-	w.fillMemoryStatus(fn)
-	fn.HoldFrom = w.holdFrom
-	if w.failedStart != "" {
-		fn.Reason, fn.Message = ReasonStartFailed, w.failedStart
-		fn.Exit = w.failedExit
-	}
-	for _, list := range [][]*replica{w.active, w.stopping} {
-		for _, r := range list {
-			fn.Pods = append(fn.Pods, r.pod())
-		}
-	}
-	if w.def.addr != "" {
-		fn.Kind, fn.Fixed, fn.Replicas = function.KindURL, true, 1
-		fn.Pods = []function.Pod{w.externalURLPod()}
-	}
-	w.fillFailedVersion(fn)
-	w.provider.fleet.Put(fn)
-}
-
-// externalURLPod returns the pod of a function with url. The Fleet checks whether it is ready.
-func (w *workload) externalURLPod() function.Pod {
-	pod := function.Pod{Name: "url", UID: w.def.addr, Addr: w.def.addr, Ready: true, Permanent: true, Created: w.created}
-	if port := w.def.spec.MetricsPort; port != 0 {
-		host, _, _ := net.SplitHostPort(w.def.addr) // the address is valid
-		pod.MetricsAddr = net.JoinHostPort(host, strconv.Itoa(port))
-	}
-	return pod
-}
-
-// sameProcess reports whether two definitions start the same process.
-func (d *functionDefinition) sameProcess(other *functionDefinition) bool {
-	if d == other {
-		return true
-	}
-	sameGroup := d.spec.Group == other.spec.Group && d.spec.GroupShare == other.spec.GroupShare
-	return sameGroup && d.grace == other.grace && d.directory == other.directory && d.release.equal(other.release) &&
-		maps.Equal(d.environment, other.environment) && slices.Equal(d.secrets, other.secrets)
+	w.retireAll()
 }
 
 func (w *workload) versionText() string { return fmt.Sprintf("%s-%d", w.provider.id, w.version) }

@@ -19,6 +19,7 @@ import (
 	"github.com/weir-run/weir/internal/base/function"
 	"github.com/weir-run/weir/internal/command/server"
 	"github.com/weir-run/weir/internal/local"
+	"github.com/weir-run/weir/internal/local/program"
 	"github.com/weir-run/weir/internal/local/stack"
 )
 
@@ -103,7 +104,7 @@ func (f *runFlags) register(flags *pflag.FlagSet) {
 type runSession struct {
 	function *stack.Function
 	spec     function.Spec
-	command  local.RunCommand
+	command  program.RunCommand
 	// settings replace variables of the environment.
 	settings map[string]string
 	// listeners are open already, so that another weir run cannot take their ports. The key is the address.

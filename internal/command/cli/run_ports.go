@@ -14,7 +14,7 @@ import (
 
 	"github.com/weir-run/weir/internal/command/server"
 	"github.com/weir-run/weir/internal/http/socket"
-	"github.com/weir-run/weir/internal/local"
+	"github.com/weir-run/weir/internal/local/child"
 )
 
 // Without --port, weir run tries 8080, 8180 and so on, because servers like the ports right after 8080.
@@ -32,7 +32,7 @@ var digitsPattern = regexp.MustCompile(`[0-9]+`)
 // avoids the ports that the command line names, because the server probably needs them.
 func (r *runSession) openPorts(f runFlags, args []string) error {
 	named := digitsPattern.FindAllString(fmt.Sprint(args, f.env, " ", f.serverPort), -1)
-	isFree := func(port int) bool { return !slices.Contains(named, strconv.Itoa(port)) && !local.PortInUse(port) }
+	isFree := func(port int) bool { return !slices.Contains(named, strconv.Itoa(port)) && !child.PortInUse(port) }
 	r.listeners = map[string]net.Listener{}
 	// open uses the first port that is free. The last one need not be free at ::1.
 	open := func(variable string, ports ...int) (port int, err error) {
@@ -94,7 +94,7 @@ func (r *runSession) openPorts(f runFlags, args []string) error {
 	if os.Getenv("WEIR_METRICS_LISTEN") == "" {
 		r.settings["WEIR_METRICS_LISTEN"] = loopbackAddress(0)
 	}
-	if i := slices.IndexFunc(usual[1:], func(p int) bool { return p != port && !local.PortInUse(p) }); i >= 0 {
+	if i := slices.IndexFunc(usual[1:], func(p int) bool { return p != port && !child.PortInUse(p) }); i >= 0 {
 		r.command.SparePort = usual[1+i]
 	}
 	return nil
