@@ -7,12 +7,15 @@ import (
 	"github.com/nats-io/nats.go"
 
 	"github.com/weir-run/weir/internal/scale/queue/jetstream/embedded"
+	"github.com/weir-run/weir/internal/scale/queue/jetstream/natsfile"
 	"github.com/weir-run/weir/internal/scale/queue/storage"
 )
 
 // backend is the NATS server of a Store: an embeddedServer, or externalServers. The methods are in the order of their use.
 type backend interface {
 	Connect(options ...nats.Option) (*nats.Conn, error)
+	// Files returns those of a stream, or "" if weir cannot read them.
+	Files(stream string) natsfile.Stream
 	// MaxRecords returns the limit with which the stream of the records is opened.
 	MaxRecords() int64
 	// CheckNewStream returns an error if a missing stream must not be created. MarkCreated is called once it exists.
@@ -20,9 +23,13 @@ type backend interface {
 	MarkCreated(name string) error
 	// Explain adds advice to a jetstream.APIError.
 	Explain(action string, err error) error
-	// Attach is called when all streams exist, and Run then watches the server until ctx ends.
-	Attach(context.Context) error
+	// Attach is called when all streams exist, and returns the parts of the Store. Run then watches the server until ctx ends.
+	Attach(context.Context) (parts, error)
 	Run(ctx context.Context)
+	// MaxDeliveries returns how many items of a lane may be delivered and not acknowledged, or -1.
+	MaxDeliveries() int64
+	// LimitBlocks is called after a request for which the server may have loaded a block of a stream into weir's memory.
+	LimitBlocks(stream string)
 	// SpaceForRecords returns how many bytes the disk allows for the records, which have so many now.
 	SpaceForRecords(ctx context.Context, used int64) (int64, error)
 	// Outage returns why the server cannot write, if only the backend knows that.

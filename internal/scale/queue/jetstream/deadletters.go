@@ -10,6 +10,7 @@ import (
 	"github.com/nats-io/nats.go/jetstream"
 
 	"github.com/weir-run/weir/internal/scale/queue/jetstream/natserr"
+	"github.com/weir-run/weir/internal/scale/queue/jetstream/natsfile"
 	"github.com/weir-run/weir/internal/scale/queue/storage"
 )
 
@@ -17,8 +18,19 @@ import (
 type letterStream struct {
 	*session
 	letters     jetstream.Stream
-	lookUp      lookUpFunc
 	letterCount letterCounter
+}
+
+// newLetterStream takes the files of the stream, or "" if they cannot be read.
+func newLetterStream(session *session, files natsfile.Stream) *letterStream {
+	s := &letterStream{session: session}
+	s.letterCount = letterCounter{store: s, files: files, turn: make(chan struct{}, 1)}
+	return s
+}
+
+func (s *letterStream) lookUp(ctx context.Context, subject string) (*jetstream.RawStreamMsg, error) {
+	defer s.backend.LimitBlocks(s.cfg.lettersName())
+	return s.lastMessage(ctx, nil, s.letters, subject)
 }
 
 // laneToken returns a lane as one part of a dead letter's subject.
@@ -38,7 +50,7 @@ func (s *letterStream) AddDeadLetter(ctx context.Context, lane storage.Lane, id 
 	_, err := s.publishRetrying(ctx, msg)
 	if natserr.IsWrongSequence(err) {
 		// It was stored before, or an earlier attempt waits for a quorum that it may never get.
-		if _, loadErr := s.lookUp(ctx, nil, s.letters, msg.Subject); loadErr == nil {
+		if _, loadErr := s.lookUp(ctx, msg.Subject); loadErr == nil {
 			err = nil
 		}
 	}
@@ -63,7 +75,7 @@ func (s *letterStream) OldestDeadLetter(ctx context.Context, lane storage.Lane, 
 
 // LoadDeadLetter implements storage.Store.
 func (s *letterStream) LoadDeadLetter(ctx context.Context, id storage.ID) (storage.StoredDeadLetter, error) {
-	msg, err := s.lookUp(ctx, nil, s.letters, s.deadLetterSubject("*", id.String()))
+	msg, err := s.lookUp(ctx, s.deadLetterSubject("*", id.String()))
 	if err != nil {
 		return storage.StoredDeadLetter{}, natserr.Wrap("dead letter of "+itemName(id), err)
 	}

@@ -22,7 +22,6 @@ type embeddedCalls struct {
 }
 
 func newEmbeddedCalls(calls *callStream, outcomes *recordStream, server *embedded.Server) *embeddedCalls {
-	calls.maxDeliveries = func() int64 { return server.Limits().DeliveriesPerLane }
 	return &embeddedCalls{callStream: calls, server: server, nonces: nonceIndex{
 		lastAtOpen: calls.queue.CachedInfo().State.LastSeq,
 		shortLane:  defaultShortLane,

@@ -14,8 +14,6 @@ type embeddedLetters struct {
 }
 
 func newEmbeddedLetters(letters *letterStream, server *embedded.Server) *embeddedLetters {
-	letters.lookUp = limitingBlocks(letters.lookUp, server, letters.cfg.lettersName())
-	letters.letterCount.files = server.Files(letters.cfg.lettersName())
 	return &embeddedLetters{letterStream: letters, server: server}
 }
 

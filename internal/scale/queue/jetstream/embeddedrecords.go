@@ -21,7 +21,6 @@ type embeddedRecords struct {
 }
 
 func newEmbeddedRecords(records *recordStream, server *embedded.Server) *embeddedRecords {
-	records.lookUp = limitingBlocks(records.lookUp, server, records.cfg.recordsName())
 	return &embeddedRecords{recordStream: records, server: server, lastAtOpen: records.records.CachedInfo().State.LastSeq}
 }
 

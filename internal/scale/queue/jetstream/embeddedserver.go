@@ -3,8 +3,6 @@ package jetstream
 import (
 	"context"
 
-	"github.com/nats-io/nats.go/jetstream"
-
 	"github.com/weir-run/weir/internal/scale/queue/jetstream/embedded"
 )
 
@@ -24,25 +22,22 @@ type embeddedServer struct {
 	store *Store
 }
 
-func (e embeddedServer) Attach(ctx context.Context) error {
+func (e embeddedServer) Attach(ctx context.Context) (parts, error) {
 	s := e.store
 	for _, stream := range e.DamagedStreams() {
 		if known := s.known[stream]; known != nil {
 			known.countLoss()
 		}
 	}
-	s.ItemStore = newEmbeddedCalls(s.calls, s.outcomes, e.Server)
-	s.RecordStore = newEmbeddedRecords(s.outcomes, e.Server)
-	s.DeadLetterStore = newEmbeddedLetters(s.deadLetters, e.Server)
-	return e.Server.Attach(ctx, embedded.Streams{
-		JetStream: s.js, Queue: s.calls.queue, CountDeliveries: s.calls.lanes.countLeases,
-	})
+	streams := embedded.Streams{JetStream: s.js, Queue: s.calls.queue, CountDeliveries: s.calls.lanes.countLeases}
+	if err := e.Server.Attach(ctx, streams); err != nil {
+		return parts{}, err
+	}
+	return parts{
+		ItemStore:       newEmbeddedCalls(s.calls, s.outcomes, e.Server),
+		RecordStore:     newEmbeddedRecords(s.outcomes, e.Server),
+		DeadLetterStore: newEmbeddedLetters(s.deadLetters, e.Server),
+	}, nil
 }
 
-// limitingBlocks wraps a lookUpFunc, so that the block that the server has loaded for the message counts against its limit.
-func limitingBlocks(lookUp lookUpFunc, server *embedded.Server, name string) lookUpFunc {
-	return func(ctx context.Context, w *window, stream jetstream.Stream, subject string) (*jetstream.RawStreamMsg, error) {
-		defer server.LimitBlocks(name)
-		return lookUp(ctx, w, stream, subject)
-	}
-}
+func (e embeddedServer) MaxDeliveries() int64 { return e.Limits().DeliveriesPerLane }

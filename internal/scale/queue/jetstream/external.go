@@ -15,6 +15,7 @@ import (
 	"github.com/nats-io/nats.go/jetstream"
 
 	"github.com/weir-run/weir/internal/scale/queue/jetstream/natserr"
+	"github.com/weir-run/weir/internal/scale/queue/jetstream/natsfile"
 	"github.com/weir-run/weir/internal/scale/queue/storage"
 )
 
@@ -142,6 +143,11 @@ func (x externalServers) Explain(action string, err error) error {
 	return natserr.Wrap(action, err)
 }
 
+func (x externalServers) Attach(context.Context) (parts, error) {
+	s := x.store
+	return parts{ItemStore: s.calls, RecordStore: s.outcomes, DeadLetterStore: s.deadLetters}, nil
+}
+
 func (x externalServers) Run(ctx context.Context) {
 	var tasks sync.WaitGroup
 	tasks.Go(func() { x.store.watchStreams(ctx) })
@@ -161,6 +167,10 @@ func (externalServers) SpaceForRecords(context.Context, int64) (int64, error) {
 func (externalServers) CheckNewStream(string) error { return nil }
 func (externalServers) MarkCreated(string) error    { return nil }
 
-func (externalServers) Attach(context.Context) error { return nil }
-func (externalServers) Outage() error                { return nil }
-func (externalServers) Close()                       {}
+// The servers use their own disks and memory.
+func (externalServers) Files(string) natsfile.Stream { return "" }
+func (externalServers) MaxDeliveries() int64         { return -1 }
+func (externalServers) LimitBlocks(string)           {}
+
+func (externalServers) Outage() error { return nil }
+func (externalServers) Close()        {}

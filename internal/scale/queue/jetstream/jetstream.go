@@ -173,10 +173,7 @@ func setDefault[T int | int64 | time.Duration](value *T, fallback T) {
 // Store implements storage.Store through the owners of its streams. It creates these streams, and keeps them in order.
 // Call Close when it is no longer used.
 type Store struct {
-	// These are the owners below, or the wrappers of embeddedServer.
-	storage.ItemStore
-	storage.RecordStore
-	storage.DeadLetterStore
+	parts
 
 	*session
 	calls       *callStream
@@ -200,6 +197,13 @@ type Store struct {
 	running sync.WaitGroup
 }
 
+// parts are what the callers of a Store reach: the owners of its streams, or the wrappers of embeddedServer.
+type parts struct {
+	storage.ItemStore
+	storage.RecordStore
+	storage.DeadLetterStore
+}
+
 var _ storage.Store = (*Store)(nil)
 
 // Open starts the embedded server or connects to external ones, and creates missing streams. If the
@@ -213,20 +217,14 @@ func Open(ctx context.Context, cfg Config) (*Store, error) {
 	s := &Store{session: &session{
 		cfg: cfg, log: cfg.Log, windows: newWindows(), notifications: make(chan []byte, maxNotifications), suspected: make(chan struct{}, 1),
 	}}
-	s.calls = &callStream{session: s.session, maxDeliveries: func() int64 { return -1 }}
-	s.calls.lanes.known = map[storage.Lane]*laneState{}
-	s.outcomes = &recordStream{session: s.session, lookUp: s.lastMessage}
-	s.outcomes.trimmer = newResultTrimmer(s.outcomes)
-	s.deadLetters = &letterStream{session: s.session, lookUp: s.lastMessage}
-	s.deadLetters.letterCount = letterCounter{store: s.deadLetters, turn: make(chan struct{}, 1)}
-	s.ItemStore = s.calls
-	s.RecordStore = s.outcomes
-	s.DeadLetterStore = s.deadLetters
 	var err error
 	s.backend, s.traits, err = startBackend(ctx, s)
 	if err != nil {
 		return nil, err
 	}
+	s.calls = newCallStream(s.session)
+	s.outcomes = newRecordStream(s.session)
+	s.deadLetters = newLetterStream(s.session, s.backend.Files(cfg.lettersName()))
 	s.known = map[string]*knownStream{}
 	for _, stream := range s.streamConfigs() {
 		s.known[stream.Name] = &knownStream{}
@@ -257,7 +255,8 @@ func (s *Store) open(ctx context.Context, sizer *streamSizer) error {
 	if err := s.subscribe(); err != nil {
 		return natserr.Wrap("subscribe to notifications", err)
 	}
-	if err := s.backend.Attach(ctx); err != nil {
+	s.parts, err = s.backend.Attach(ctx)
+	if err != nil {
 		return err
 	}
 	s.creating = false

@@ -85,7 +85,7 @@ func (s *callStream) consumerConfig(lane storage.Lane) jetstream.ConsumerConfig 
 		AckPolicy:     jetstream.AckExplicitPolicy,
 		AckWait:       s.cfg.Lease,
 		MaxDeliver:    -1,
-		MaxAckPending: int(s.maxDeliveries()),
+		MaxAckPending: int(s.backend.MaxDeliveries()),
 		MaxWaiting:    4096, // requests of all instances together
 		MemoryStorage: s.traits.consumersInMemory,
 	}
@@ -94,7 +94,7 @@ func (s *callStream) consumerConfig(lane storage.Lane) jetstream.ConsumerConfig 
 // ensureLane creates the consumer of a lane, or updates its limit. The caller has locked state for reading.
 func (s *callStream) ensureLane(ctx context.Context, lane storage.Lane, state *laneState) error {
 	isCurrent := func() bool {
-		return state.ready.Load() && state.maxDeliveries.Load() == s.maxDeliveries()
+		return state.ready.Load() && state.maxDeliveries.Load() == s.backend.MaxDeliveries()
 	}
 	if isCurrent() {
 		return nil
@@ -104,7 +104,7 @@ func (s *callStream) ensureLane(ctx context.Context, lane storage.Lane, state *l
 	if isCurrent() {
 		return nil
 	}
-	maxDeliveries := s.maxDeliveries()
+	maxDeliveries := s.backend.MaxDeliveries()
 	c, err := s.createConsumer(ctx, lane)
 	if err != nil {
 		return err
@@ -146,7 +146,7 @@ func (s *callStream) Backlogs(ctx context.Context) (map[storage.Lane]storage.Bac
 		leased, expired := s.lanes.get(lane).leases.count(time.Now())
 		// After a server was killed, NumAckPending can include deleted items. They must not hide the undelivered ones.
 		b.Delivered = max(min(c.NumAckPending, b.Items-int(c.NumPending))-expired, 0)
-		if most := s.maxDeliveries(); most > 0 && int64(c.NumAckPending) >= most {
+		if most := s.backend.MaxDeliveries(); most > 0 && int64(c.NumAckPending) >= most {
 			b.Withheld = int(c.NumPending)
 		}
 		all[lane] = b

@@ -22,8 +22,6 @@ import (
 type callStream struct {
 	*session
 	queue jetstream.Stream
-	// maxDeliveries returns how many items of a lane may be delivered and not acknowledged, or -1.
-	maxDeliveries func() int64
 
 	lanes      lanes
 	redelivery redeliveryDetector
@@ -32,6 +30,10 @@ type callStream struct {
 	slowUntil atomic.Int64
 	// unserved is the last argument of SetUnservedLanes.
 	unserved atomic.Pointer[[]storage.Lane]
+}
+
+func newCallStream(session *session) *callStream {
+	return &callStream{session: session, lanes: lanes{known: map[storage.Lane]*laneState{}}}
 }
 
 // retryInterval is the time between two attempts of a request.

@@ -22,8 +22,13 @@ type recordStream struct {
 	records jetstream.Stream
 	// recordsByID is records for reads in a random order; see withoutDirectReads.
 	recordsByID jetstream.Stream
-	lookUp      lookUpFunc
 	trimmer     *resultTrimmer
+}
+
+func newRecordStream(session *session) *recordStream {
+	s := &recordStream{session: session}
+	s.trimmer = newResultTrimmer(s)
+	return s
 }
 
 // itemName names a call in an error. Errors are logged, and the ID is a secret.
@@ -62,7 +67,7 @@ func (s *recordStream) SaveUnlessEnded(ctx context.Context, id storage.ID, recor
 		if _, err := s.publishRetrying(ctx, msg); !natserr.IsWrongSequence(err) {
 			return natserr.Wrap("save record of "+itemName(id), err)
 		}
-		switch stored, err := s.lookUp(ctx, s.windows.recordReads, s.recordsByID, msg.Subject); {
+		switch stored, err := s.lookUp(ctx, s.recordsByID, msg.Subject); {
 		case err == nil && ended(stored.Data):
 			return storage.ErrEnded
 		case err == nil && stored.Sequence != expected:
@@ -76,9 +81,14 @@ func (s *recordStream) SaveUnlessEnded(ctx context.Context, id storage.ID, recor
 	}
 }
 
+func (s *recordStream) lookUp(ctx context.Context, handle jetstream.Stream, subject string) (*jetstream.RawStreamMsg, error) {
+	defer s.backend.LimitBlocks(s.cfg.recordsName())
+	return s.lastMessage(ctx, s.windows.recordReads, handle, subject)
+}
+
 // Load implements storage.Store.
 func (s *recordStream) Load(ctx context.Context, id storage.ID) (encodedRecord []byte, _ error) {
-	msg, err := s.lookUp(ctx, s.windows.recordReads, s.recordsByID, s.recordSubject(id))
+	msg, err := s.lookUp(ctx, s.recordsByID, s.recordSubject(id))
 	if err != nil {
 		return nil, natserr.Wrap("record of "+itemName(id), err)
 	}
@@ -87,7 +97,7 @@ func (s *recordStream) Load(ctx context.Context, id storage.ID) (encodedRecord [
 
 // FindByNonce implements storage.Store. If there are several records, it returns the last one.
 func (s *recordStream) FindByNonce(ctx context.Context, nonce storage.Nonce) (storage.ID, error) {
-	msg, err := s.lookUp(ctx, s.windows.recordReads, s.records, s.noncePattern(nonce))
+	msg, err := s.lookUp(ctx, s.records, s.noncePattern(nonce))
 	if err != nil {
 		return storage.ID{}, natserr.Wrap("record by nonce", err)
 	}

@@ -72,9 +72,6 @@ func (s *session) getMsg(ctx context.Context, stream jetstream.Stream, seq uint6
 	return retry(ctx, s, func(ctx context.Context) (*jetstream.RawStreamMsg, error) { return stream.GetMsg(ctx, seq, opts...) })
 }
 
-// lookUpFunc is session.lastMessage, or a wrapper of it.
-type lookUpFunc func(ctx context.Context, w *window, stream jetstream.Stream, subject string) (*jetstream.RawStreamMsg, error)
-
 // lastMessage returns the last message of a subject, which may be in any block of the stream. w may be nil.
 func (s *session) lastMessage(ctx context.Context, w *window, stream jetstream.Stream, subject string) (*jetstream.RawStreamMsg, error) {
 	return retryIn(ctx, s, w, func(ctx context.Context) (*jetstream.RawStreamMsg, error) {
