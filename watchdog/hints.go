@@ -5,7 +5,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/weir-run/weir/internal/fwatchdog/handler"
+	"github.com/weir-run/weir/internal/fwatchdog/portfinder"
 )
 
 // modeHintInterval limits how often processes are examined.
@@ -26,7 +26,7 @@ func newWrongModeDetector(log *logger) (inspectProcess func(pid int)) {
 			return
 		}
 		last = time.Now()
-		if found := handler.ListenerURLs(pid, false); len(found) > 0 {
+		if found := portfinder.ListenerURLs(pid, false); len(found) > 0 {
 			logged = true
 			log.warnf("the process of a request that takes long listens at %s: if it is an HTTP server, set mode=http and upstream_url=%s",
 				strings.Join(found, ", "), found[0])

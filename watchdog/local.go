@@ -12,8 +12,8 @@ import (
 	"github.com/weir-run/weir/internal/base/settings"
 	"github.com/weir-run/weir/internal/fwatchdog/call"
 	"github.com/weir-run/weir/internal/fwatchdog/fork"
-	"github.com/weir-run/weir/internal/fwatchdog/handler"
 	"github.com/weir-run/weir/internal/fwatchdog/parent"
+	"github.com/weir-run/weir/internal/fwatchdog/portfinder"
 	"github.com/weir-run/weir/internal/host/proctable"
 )
 
@@ -75,7 +75,7 @@ func failRequestsIfProgramIsServer(h *fork.Handler) {
 			if port >= lowestEphemeralPort || slices.Contains(browserDriverPorts, port) {
 				continue
 			}
-			if port == uint16(given) || handler.ServesApplication(ctx, l) {
+			if port == uint16(given) || portfinder.ServesApplication(ctx, l) {
 				return fmt.Errorf("%w (it listens on port %d), but it runs as a program that responds on stdout: "+
 					"add \"mode: http\" to the function's environment in the stack file, or \"mode: streaming\" if this is intended", call.ErrProgramIsServer, port)
 			}

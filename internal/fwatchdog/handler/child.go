@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/weir-run/weir/internal/base/wait"
+	"github.com/weir-run/weir/internal/fwatchdog/portfinder"
 	"github.com/weir-run/weir/internal/host/portlock"
 	"github.com/weir-run/weir/internal/host/process"
 	"github.com/weir-run/weir/internal/host/proctable"
@@ -41,7 +42,7 @@ const (
 // launchedProcess is one run of the command.
 type launchedProcess struct {
 	*process.Child
-	finder         *portFinder                // nil without Config.FindPort
+	finder         *portfinder.Finder         // nil without Config.FindPort
 	scanner        *proctable.ListenerScanner // nil without Config.Named
 	output         sync.WaitGroup
 	stopForwarding func() // of signals
@@ -72,7 +73,7 @@ func (s *Supervisor) start(ctx context.Context, maxInterval time.Duration) error
 		late := time.Since(begin) >= nextDelay
 		var urls []string
 		if late && s.launch != nil { // before the probe, so that a port which opens meanwhile does not count as a wrong one
-			urls = ListenerURLs(s.launch.Pid(), s.cfg.OwnsProcess)
+			urls = portfinder.ListenerURLs(s.launch.Pid(), s.cfg.OwnsProcess)
 		}
 		err := errNoPortChosen
 		if s.findPort(ctx) {
@@ -112,7 +113,7 @@ func (s *Supervisor) findPort(ctx context.Context) (known bool) {
 		address, _ := s.namedPortAddress()
 		s.cfg.Proxy.SetAddress(address.String())
 	}
-	return !s.cfg.FindPort || s.launch.finder.updateChoice(ctx)
+	return !s.cfg.FindPort || s.launch.finder.Update(ctx)
 }
 
 func (s *Supervisor) reportSlowStart(d StartSlow, urls []string) {
@@ -121,7 +122,7 @@ func (s *Supervisor) reportSlowStart(d StartSlow, urls []string) {
 		return
 	}
 	if s.cfg.FindPort {
-		d.Unusable = s.launch.finder.describePorts(0)
+		d.Unusable = s.launch.finder.DescribeOthers()
 	}
 	for _, url := range urls {
 		if strings.HasPrefix(url, "unix:") {
@@ -229,7 +230,7 @@ func (s *Supervisor) serve(ctx context.Context) error {
 	defer helpers.Wait()
 	defer cancel()
 	if s.cfg.FindPort {
-		helpers.Go(func() { s.launch.finder.watch(ctx, s.refusals) })
+		helpers.Go(func() { s.launch.finder.Watch(ctx, s.refusals) })
 	}
 	watch := s.newIdleWatcher(work)
 	if s.cfg.BusyWithin > 0 {

@@ -57,9 +57,7 @@ func (v *servingPeriod) awaitEnd(ctx context.Context, deadline time.Time) bool {
 // RecordResponse records that the handler has begun a response to r.
 func (s *Supervisor) RecordResponse(r *http.Request, status int) {
 	if f := s.finder.Load(); f != nil && status != http.StatusContinue {
-		if p := f.current.Load(); p != nil {
-			p.recordResponse(r, status)
-		}
+		f.RecordResponse(r, status)
 	}
 	if !s.served.Load() { // most calls need not write
 		s.served.Store(true)

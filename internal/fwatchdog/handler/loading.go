@@ -8,10 +8,11 @@ import (
 	"time"
 
 	"github.com/weir-run/weir/internal/base/wait"
+	"github.com/weir-run/weir/internal/fwatchdog/portfinder"
 	"github.com/weir-run/weir/internal/http/proxy"
 )
 
-// Many servers open their port at once, and respond with 503 while they load. A proxy on frontProxyPort responds with
+// Many servers open their port at once, and respond with 503 while they load. A proxy on port 80 responds with
 // 502 until the application behind it listens.
 
 const (
@@ -28,7 +29,7 @@ func isRepeatable(r *http.Request) bool {
 
 func (s *Supervisor) usesFrontProxy() bool {
 	_, address := s.cfg.Proxy.Address()
-	return strings.HasSuffix(address, fmt.Sprint(":", frontProxyPort))
+	return strings.HasSuffix(address, fmt.Sprint(":", portfinder.FrontProxyPort))
 }
 
 // serveWhileLoading is Proxy.Serve while the handler may be loading. It repeats a GET or HEAD that gets 503. That ends with

@@ -13,6 +13,7 @@ import (
 	"syscall"
 	"time"
 
+	"github.com/weir-run/weir/internal/fwatchdog/portfinder"
 	"github.com/weir-run/weir/internal/host/proctable"
 	"github.com/weir-run/weir/internal/http/proxy"
 	"github.com/weir-run/weir/internal/http/socket"
@@ -175,7 +176,7 @@ func (o *outsideDialer) tryPaths(ctx context.Context, d net.Dialer, paths []path
 		if slices.Contains(silent, p.to) { // a machine with containers has many addresses
 			continue
 		}
-		began, wasBusy := time.Now(), hasBacklog(p.to.Port())
+		began, wasBusy := time.Now(), portfinder.HasBacklog(p.to.Port())
 		c, err := p.dial(ctx, d)
 		switch {
 		case err == nil:
@@ -191,7 +192,7 @@ func (o *outsideDialer) tryPaths(ctx context.Context, d net.Dialer, paths []path
 			if failure == nil || errors.Is(failure, syscall.ECONNREFUSED) {
 				failure = err
 			}
-		case wasBusy, hasBacklog(p.to.Port()), time.Since(began) < pathTrialTimeout: // a full backlog also drops connections
+		case wasBusy, portfinder.HasBacklog(p.to.Port()), time.Since(began) < pathTrialTimeout: // a full backlog also drops connections
 			return nil, err
 		default:
 			silent, failure = append(silent, p.to), errPathDropped

@@ -3,17 +3,53 @@ package handler
 import (
 	"fmt"
 	"net"
+	"net/http"
 	"net/netip"
 	"slices"
 	"strconv"
+	"strings"
 
 	"github.com/weir-run/weir/internal/base/settings"
+	"github.com/weir-run/weir/internal/fwatchdog/portfinder"
 	"github.com/weir-run/weir/internal/host/portlock"
+	"github.com/weir-run/weir/internal/host/proctable"
 )
 
 // handlerPorts are above the ephemeral range of Linux (32768 to 60999). Below it are the ports that programs have by
 // default, and the handler may start such a program.
 var handlerPorts = portlock.NewPortPool(62000, 65535, 1)
+
+// preparePortFinder sets l.finder, and returns the handler's PORT and its environment. Call it before the handler starts.
+func (s *Supervisor) preparePortFinder(l *launchedProcess) (port uint16, environ []string, err error) {
+	port, err = s.portForHandler()
+	if err != nil {
+		return 0, nil, fmt.Errorf("free port for the handler: %w", err)
+	}
+	scanner := proctable.NewListenerScanner(port)
+	l.finder = portfinder.New(portfinder.Config{
+		Command: s.cfg.Command, Environ: s.cfg.Environ, Port: port, Only: s.cfg.OnlyPort != 0,
+		Last: s.history.ports, LongestStart: s.history.longest, Dials: &s.cfg.Proxy.Dials,
+		Listeners: func() []netip.AddrPort { return scanner.Scan(l.Pid(), s.cfg.OwnsProcess) },
+		Lineages:  func() map[uint16][]int { return proctable.AncestorsByPort(l.Pid(), s.cfg.OwnsProcess) },
+		Use: func(address netip.AddrPort, listeners []netip.AddrPort) {
+			s.outside.setListeners(listeners)
+			s.cfg.Proxy.SetAddress(address.String())
+		},
+		OnChosen:    func(address netip.AddrPort, others string) { s.cfg.OnEvent(PortChosen{address, others}) },
+		OnAmbiguous: func(rivals []netip.AddrPort) { s.cfg.OnEvent(PortAmbiguous{rivals}) },
+	})
+	s.finder.Store(l.finder)
+	environ = slices.DeleteFunc(slices.Clone(s.cfg.Environ), func(v string) bool { return strings.HasPrefix(v, "PORT=") })
+	return port, append(environ, "PORT="+strconv.Itoa(int(port))), nil
+}
+
+// frontProxyBypassAddress is Proxy.Divert.
+func (s *Supervisor) frontProxyBypassAddress(w http.ResponseWriter, r *http.Request) string {
+	if f := s.finder.Load(); f != nil {
+		return f.BypassAddress(w, r, s.ownPorts)
+	}
+	return ""
+}
 
 // portForHandler returns the value of PORT for the next start.
 func (s *Supervisor) portForHandler() (uint16, error) {
@@ -45,7 +81,7 @@ func (s *Supervisor) namedPortAddress() (_ netip.AddrPort, listeners []netip.Add
 	if slices.Contains(found, s.cfg.Named) {
 		return s.cfg.Named, found
 	}
-	return connectAddress(slices.MinFunc(found, netip.AddrPort.Compare)), found
+	return portfinder.ConnectAddress(slices.MinFunc(found, netip.AddrPort.Compare)), found
 }
 
 // settleNamedPortAddress is called when the handler has accepted a connection. It scans again, because the port may have opened

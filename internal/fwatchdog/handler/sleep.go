@@ -9,12 +9,12 @@ import (
 	"net"
 	"net/http"
 	"os"
-	"slices"
 	"syscall"
 	"time"
 
 	"github.com/weir-run/weir/internal/base/contract"
 	"github.com/weir-run/weir/internal/base/wait"
+	"github.com/weir-run/weir/internal/fwatchdog/portfinder"
 	"github.com/weir-run/weir/internal/host/portlock"
 	"github.com/weir-run/weir/internal/host/process"
 )
@@ -48,9 +48,7 @@ type startHistory struct {
 	longest time.Duration // the longest time until the handler was ready
 	pause   time.Duration // after the last failed start; 0 after a sleep
 	givenUp time.Duration // after how long a start was last given up; 0 after a success
-	port    uint16        // the chosen port, if that was not the one in PORT
-	fixed   bool          // the chosen port was not a random one
-	others  []uint16      // the fixed ports that were open beside the chosen one
+	ports   portfinder.Memory
 
 	retryDelay  time.Duration // until a failed start is repeated without a request
 	failedTrial time.Duration // how long the handler ran in its last failed trial
@@ -85,7 +83,9 @@ func (s *Supervisor) sleep(ctx context.Context) {
 // stopGracefully stops a handler that has not failed.
 func (s *Supervisor) stopGracefully(ctx context.Context) {
 	s.awaitProbes(ctx)
-	s.history.recordPorts(s.launch.finder)
+	if s.cfg.FindPort {
+		s.history.ports = s.launch.finder.Memory()
+	}
 	s.history.pause, s.history.crashed = 0, false
 	s.stopAndCleanUp(ctx, s.cfg.IdleGrace)
 }
@@ -166,7 +166,7 @@ func (s *Supervisor) failWake(ctx context.Context, a *startAttempt, cause error)
 // handler's last address, and otherwise "".
 func (s *Supervisor) blockedPortHint() string {
 	network, address := s.cfg.Proxy.Address()
-	if network == "unix" || s.cfg.FindPort && s.history.port == 0 || s.cfg.Reaper.AnyRunning() {
+	if network == "unix" || s.cfg.FindPort && s.history.ports.Port == 0 || s.cfg.Reaper.AnyRunning() {
 		return "" // the port in PORT was free, or the handler itself may have the port
 	}
 	l, err := net.Listen(network, address)
@@ -217,23 +217,4 @@ func (s *Supervisor) awaitReadyPath(ctx context.Context) (lastStatus int, _ erro
 		}
 		s.findPort(ctx)
 	}
-}
-
-// recordPorts remembers the choice of f, which may be nil, unless the server's port may be another one.
-func (h *startHistory) recordPorts(f *portFinder) {
-	if f == nil || f.chosenPortClosed() || f.ambiguous.Load() {
-		return
-	}
-	mayBeServer := func(p *handlerPort) bool { return p.result != nil || f.chosen.isDescendantOf(p) }
-	if f.chosen.random && slices.ContainsFunc(f.portsBestFirst(), mayBeServer) {
-		return
-	}
-	h.fixed = !f.chosen.random
-	chosen := f.chosen.address.Port()
-	if chosen != f.given {
-		h.port = chosen
-	} else if chosen != h.port {
-		h.port = 0
-	}
-	h.others = slices.DeleteFunc(slices.Clone(f.side), f.isEphemeral)
 }

@@ -1,4 +1,4 @@
-package handler
+package portfinder
 
 import (
 	"context"
@@ -6,12 +6,14 @@ import (
 	"net/netip"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
 
 	"github.com/weir-run/weir/internal/fwatchdog/activity"
 	"github.com/weir-run/weir/internal/host/proctable"
+	"github.com/weir-run/weir/internal/http/proxy"
 )
 
 // The processes of a fakeHandler, each with its ancestors.
@@ -42,10 +44,11 @@ func (p fakePort) as(kind portKind) fakePort {
 	return p
 }
 
-// fakeHandler has a portFinder that works as under a Supervisor. It needs a synctest bubble.
+// fakeHandler has a Finder that works as under a Supervisor. It needs a synctest bubble.
 type fakeHandler struct {
-	finder   *portFinder
+	finder   *Finder
 	refusals chan struct{}
+	used     atomic.Uint32
 
 	mu       sync.Mutex
 	ports    []fakePort
@@ -55,13 +58,19 @@ type fakeHandler struct {
 
 func newFakeHandler(ctx context.Context) *fakeHandler {
 	h := &fakeHandler{refusals: make(chan struct{}, 1)}
-	h.finder = &portFinder{offered: givenPort, given: givenPort, scan: h.scan, owners: h.owners, identify: h.identify, use: connectAddress, report: func(Event) {}}
+	h.finder = New(Config{
+		Command: []string{"server"}, Port: givenPort, Listeners: h.scan, Lineages: h.owners,
+		Use:      func(address netip.AddrPort, _ []netip.AddrPort) { h.used.Store(uint32(address.Port())) },
+		OnChosen: func(netip.AddrPort, string) {}, OnAmbiguous: func([]netip.AddrPort) {},
+	})
+	h.finder.identify = h.identify
+	h.finder.hasBacklog = func(uint16) bool { return false }
 	go func() {
-		for ctx.Err() == nil && !h.finder.updateChoice(ctx) {
-			time.Sleep(maxProbeInterval)
+		for ctx.Err() == nil && !h.finder.Update(ctx) {
+			time.Sleep(50 * time.Millisecond)
 		}
 		if ctx.Err() == nil {
-			h.finder.watch(ctx, h.refusals)
+			h.finder.Watch(ctx, h.refusals)
 		}
 	}()
 	return h
@@ -96,7 +105,7 @@ func (h *fakeHandler) owners() map[uint16][]int {
 	return lineages
 }
 
-func (h *fakeHandler) identify(ctx context.Context, address netip.AddrPort) portKind {
+func (h *fakeHandler) identify(ctx context.Context, address netip.AddrPort, _ *proxy.DialCounter) portKind {
 	h.mu.Lock()
 	h.examined = append(h.examined, address.Port())
 	kind := h.ports[slices.IndexFunc(h.ports, func(p fakePort) bool { return p.number == address.Port() })].kind
@@ -109,13 +118,10 @@ func (h *fakeHandler) identify(ctx context.Context, address netip.AddrPort) port
 
 // target returns the port that gets the requests, refused, or 0 while they wait.
 func (h *fakeHandler) target() uint16 {
-	if h.finder.ambiguous.Load() {
+	if h.finder.IsAmbiguous() {
 		return refused
 	}
-	if p := h.finder.current.Load(); p != nil {
-		return p.address.Port()
-	}
-	return 0
+	return uint16(h.used.Load())
 }
 
 func (h *fakeHandler) hasExamined(port uint16) bool {
@@ -152,7 +158,7 @@ func TestChoiceWithoutCallers(t *testing.T) {
 	}
 	r1, r2 := randomPorts(t)
 	server, side, helper := public(7000, top), private(9001, top), private(r1, child)
-	given, front := public(givenPort, top), public(frontProxyPort, sibling)
+	given, front := public(givenPort, top), public(FrontProxyPort, sibling)
 	for name, steps := range map[string][]step{
 		"two public ports":               {{ports{server, public(8404, top)}, refused}},
 		"a default number is no proof":   {{ports{server, public(8000, top)}, refused}},
@@ -185,8 +191,8 @@ func TestChoiceWithoutCallers(t *testing.T) {
 		"front in a reload":              {{ports{front, given}, 80}, {ports{given}, 80}, {ports{front, given}, 80}},
 		"front after PORT":               {{ports{given}, givenPort}, {ports{front, given}, 80}},
 		"front that waits for PORT":      {{ports{front.as(portUnresponsive), given}, 80}},
-		"front with hidden descriptors":  {{ports{public(frontProxyPort, nil), given}, 80}},
-		"port 80 of the same process":    {{ports{public(frontProxyPort, top), given}, givenPort}},
+		"front with hidden descriptors":  {{ports{public(FrontProxyPort, nil), given}, 80}},
+		"port 80 of the same process":    {{ports{public(FrontProxyPort, top), given}, givenPort}},
 		"port 80 that redirects":         {{ports{front.as(portRedirect), given}, givenPort}},
 		"port 80 that leads back":        {{ports{front.as(portProxyLoop)}, 0}, {ports{front, server}, 7000}},
 		"port 80 only before the server": {{ports{front}, 80}, {ports{given}, givenPort}},
@@ -218,7 +224,7 @@ func TestPortThatOpensAfterARequest(t *testing.T) {
 		"late cell at an unusual port":     {private(8889, top), websocket, 31 * s, public(givenPort, child), 8889},
 		"late cell of a public notebook":   {public(8888, top), get, 31 * s, public(givenPort, child), 8888},
 		"cell that has detached":           {private(8888, top), post, 10 * s, public(givenPort, sibling), refused},
-		"cell on port 80":                  {private(8888, top), post, 10 * s, public(frontProxyPort, child), 8888},
+		"cell on port 80":                  {private(8888, top), post, 10 * s, public(FrontProxyPort, child), 8888},
 		"kernel of a notebook":             {private(8888, top), get, s, private(random, child), 8888},
 		"child of a page on a usual port":  {private(8000, top), get, 10 * s, public(givenPort, child), refused},
 		"tool of a page on a usual port":   {private(5000, top), get, 40 * s, public(4040, child), 5000},
@@ -246,13 +252,13 @@ func TestPortThatOpensAfterARequest(t *testing.T) {
 			for h.target() == 0 {
 				time.Sleep(time.Millisecond)
 			}
-			switch first := h.finder.current.Load(); c.request {
+			switch c.request {
 			case websocket:
-				first.recordResponse(&http.Request{Method: get}, http.StatusSwitchingProtocols)
+				h.finder.RecordResponse(&http.Request{Method: get}, http.StatusSwitchingProtocols)
 			case notFound:
-				first.recordResponse(&http.Request{Method: post}, http.StatusNotFound)
+				h.finder.RecordResponse(&http.Request{Method: post}, http.StatusNotFound)
 			default:
-				first.recordResponse(&http.Request{Method: c.request}, http.StatusOK)
+				h.finder.RecordResponse(&http.Request{Method: c.request}, http.StatusOK)
 			}
 			<-second
 			h.listen(c.first, c.second)

@@ -1,4 +1,4 @@
-package handler
+package portfinder
 
 import (
 	"bytes"
@@ -13,7 +13,6 @@ import (
 	"time"
 
 	"github.com/weir-run/weir/internal/base/contract"
-	"github.com/weir-run/weir/internal/host/proctable"
 	"github.com/weir-run/weir/internal/http/proxy"
 )
 
@@ -22,6 +21,8 @@ const (
 	maxPortIdentifyBytes = 2 << 10
 	// identifyBodyTimeout limits the wait for the rest of a response that has begun.
 	identifyBodyTimeout = 50 * time.Millisecond
+	// FrontProxyPort is where images have a proxy before their application, often with a password.
+	FrontProxyPort = 80
 	// redisPort is the default of Redis, which logs an attack when it reads the word "Host:".
 	redisPort = 6379
 )
@@ -40,6 +41,12 @@ var programs = []struct {
 }
 
 var (
+	// defaultPorts are those of web frameworks.
+	defaultPorts = []uint16{80, 3000, 4000, 4567, 5000, 8000, 8080, 8888, 9292}
+	// toolPorts are the defaults of debuggers, metrics exporters and sockets for live reloads. They are left alone for
+	// uncertainPortDelay, because some debuggers accept only one connection.
+	toolPorts = []uint16{2112, 2345, 5005, 5678, 6060, 9090, 9100, 9229, 9404, 9464, 24678, 35729}
+
 	// http2Pattern matches the SETTINGS frame that an HTTP/2 server sends first.
 	http2Pattern = regexp.MustCompile(`(?s)^\x00..\x04\x00{5}`)
 	// metricsPattern matches the formats of Prometheus, and metricsLinkPattern the home page of an exporter.
@@ -50,31 +57,16 @@ var (
 	redirectPattern = regexp.MustCompile(`(?i)\nlocation: *(https?://[^/?\s]+)(/|` + contract.ReadyPath + `)?\r\n`)
 )
 
-// ListenerURLs returns the addresses of proctable.ListenersOfTree in the form of upstream_url.
-func ListenerURLs(root int, orphans bool) (urls []string) {
-	for _, l := range proctable.ListenersOfTree(root, orphans) {
-		if addr := l.Address.Addr().Unmap(); addr.IsUnspecified() {
-			urls = append(urls, "http://"+netip.AddrPortFrom(proctable.Loopback4, l.Address.Port()).String())
-		} else if addr.IsValid() {
-			urls = append(urls, "http://"+netip.AddrPortFrom(addr, l.Address.Port()).String())
-		} else if strings.HasPrefix(l.Path, "/") {
-			urls = append(urls, "unix://"+l.Path)
-		}
-	}
-	slices.Sort(urls)
-	return slices.Compact(urls)
-}
-
 // ServesApplication reports whether the listener at address speaks HTTP, and does not seem to be a debugger or for metrics.
 func ServesApplication(ctx context.Context, address netip.AddrPort) bool {
-	return !slices.Contains(toolPorts, address.Port()) && identifyPort(ctx, connectAddress(address), new(proxy.DialCounter)) <= portHTTP2
+	return !slices.Contains(toolPorts, address.Port()) && identify(ctx, ConnectAddress(address), new(proxy.DialCounter)) <= portHTTP2
 }
 
-// identifyPort finds out what a port of the handler serves. It asks for /metrics, for which most
+// identify finds out what a port of the handler serves. It asks for /metrics, for which most
 // applications do no work, and for / only if it gets metrics.
-func identifyPort(ctx context.Context, address netip.AddrPort, dials *proxy.DialCounter) portKind {
+func identify(ctx context.Context, address netip.AddrPort, dials *proxy.DialCounter) portKind {
 	get := func(path string) []byte { return fetchResponsePrefix(ctx, address, path, dials) }
-	if address.Port() == frontProxyPort {
+	if address.Port() == FrontProxyPort {
 		if kind, ok := identifyRedirectOrLoop(get(contract.ReadyPath)); ok {
 			return kind
 		}

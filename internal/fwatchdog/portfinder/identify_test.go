@@ -1,4 +1,4 @@
-package handler
+package portfinder
 
 import (
 	"io"
@@ -58,7 +58,7 @@ func TestIdentify(t *testing.T) {
 		if c.want == portHTTP && slices.Contains(toolPorts, address.Port()) { // the kernel can choose one
 			c.want = portDebugTool
 		}
-		if got := identifyPort(t.Context(), address, new(proxy.DialCounter)); got != c.want {
+		if got := identify(t.Context(), address, new(proxy.DialCounter)); got != c.want {
 			t.Errorf("%s: %s, want %s", name, got, c.want)
 		}
 		s.Close()
@@ -94,12 +94,11 @@ func TestPortThatAcceptsNothingIsPassedOver(t *testing.T) {
 	}
 	defer l.Close()
 	address := l.Addr().(*net.TCPAddr).AddrPort()
-	go identifyPort(t.Context(), address, new(proxy.DialCounter))
+	go identify(t.Context(), address, new(proxy.DialCounter))
 	chosen := func(age time.Duration) bool {
-		f := &portFinder{began: time.Now().Add(-age), use: connectAddress, report: func(Event) {}}
-		f.ports = map[uint16]*handlerPort{address.Port(): {address: address, kind: portUnresponsive, opened: f.began}}
-		f.choose()
-		return f.chosen != nil
+		began := time.Now().Add(-age)
+		p := &port{address: address, kind: portUnresponsive, opened: began, backlog: HasBacklog(address.Port())}
+		return choose(choice{began: began}, []*port{p}, time.Now()).chosen != nil
 	}
 	programtest.Eventually(t, "the port is passed over", func() bool { return !chosen(uncertainPortDelay) })
 	if !chosen(unacceptingPortDelay) {
