@@ -24,15 +24,16 @@ func (r *replica) recordWorking() {
 func (w *workload) hasAlternative() bool { return w.fallback.HasAlternative(w.def, w.files.stopsFirst) }
 
 // pendingAlternative returns the definition that may yet start in place of the present one, or nil. A process that has
-// run for long counts as working however it ends, so the one before it is not needed again.
+// served or has run for long counts as working however it ends, so the one before it is not needed again.
 func (w *workload) pendingAlternative() *program.Version {
-	hasRunLong := func(r *replica) bool {
-		return !r.isOutdated() && r.isStarted() && time.Since(r.run.since) >= restart.LongRun
+	hasWorked := func(r *replica) bool {
+		hasRunLong := r.isStarted() && time.Since(r.run.since) >= restart.LongRun
+		return !r.isOutdated() && (hasRunLong || r.hasServed())
 	}
 	switch {
 	case w.fallback.Rejected != nil:
 		return w.fallback.Rejected
-	case w.hasAlternative() && !slices.ContainsFunc(w.active, hasRunLong):
+	case w.hasAlternative() && !slices.ContainsFunc(w.active, hasWorked):
 		return w.fallback.Working
 	}
 	return nil

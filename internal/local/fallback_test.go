@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"slices"
 	"testing"
 	"time"
 
@@ -124,4 +125,24 @@ func TestVersionIsNotGivenUpWhileItsDependencyIsDown(t *testing.T) {
 	s.waitFailure("BackOff")
 	s.scale("db", 1)
 	s.waitFallback()
+}
+
+func TestDirectoryOfTheFallbackIsFreeOnceTheNewVersionHasServed(t *testing.T) {
+	t.Parallel()
+	old, next := t.TempDir(), t.TempDir()
+	stackIn := func(directory string) string {
+		return "functions: {f: {fprocess: " + hello(t) + ", directory: " + directory + ", environment: {mode: http}}}"
+	}
+	s := newFixture(t, stackIn(old)).open()
+	s.startServer()
+	s.reloadWith(stackIn(next))
+	s.waitReplicas("f", 1)
+	s.waitServing(1)
+	if !slices.Contains(s.DirectoriesInUse(), old) {
+		t.Error("the fallback's directory is free before the first response")
+	}
+	s.fleet.Get(ref("f")).Pods()[0].MarkServed()
+	if slices.Contains(s.DirectoriesInUse(), old) {
+		t.Error("it is still in use after that")
+	}
 }

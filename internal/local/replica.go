@@ -159,6 +159,12 @@ func (r *replica) fleetPod() *fleet.Pod {
 // isStarted reports whether the Fleet has found the replica ready.
 func (r *replica) isStarted() bool { return r.fleetPod().CanServe() }
 
+// hasServed reports whether the gateway has got a response from its process that was no failure.
+func (r *replica) hasServed() bool {
+	pod := r.fleetPod()
+	return pod != nil && pod.HasServed()
+}
+
 // hasFailed reports whether the Fleet has found that the replica's handler cannot start again.
 func (r *replica) hasFailed() bool {
 	pod := r.fleetPod()

@@ -31,9 +31,8 @@ type retirement struct {
 
 // retire lets a replica stop as soon as the rule allows.
 func (p *Provider) retire(r *replica) {
-	w, pod := r.workload, r.fleetPod()
-	hasServed := pod != nil && pod.HasServed()
-	if hasServed || r.isStarted() {
+	w := r.workload
+	if r.hasServed() || r.isStarted() {
 		r.recordWorking()
 	}
 	r.retiredAt = time.Now()
