@@ -69,7 +69,7 @@ func (p *Process) explainExit() Exit {
 		if len(e.Output) == 0 || e.Output[0].Source == sourceNames[sourceWatchdog] { // a shell would have named another one
 			e.Program = p.def.ProgramName()
 		}
-	case r.namesOwnPort:
+	case p.namesOwnPort.Load():
 		e.Advice = p.command.OwnPortAdvice()
 	case e.Ending == restart.Clean:
 		// Express calls the callback of listen also after an error, and then exits like this.

@@ -48,7 +48,7 @@ func (p *Process) copyLine(line string, source lineSource) {
 // noteOwnPort looks only for the number: servers word the error of a port in many ways, and some write it to stdout.
 func (p *Process) noteOwnPort(text string) {
 	if slices.ContainsFunc(p.command.OwnPorts, func(port int) bool { return strings.Contains(text, strconv.Itoa(port)) }) {
-		p.inOwner(func() { p.reports.namesOwnPort = p.reports.namesOwnPort || !p.reports.listens })
+		p.namesOwnPort.Store(true)
 	}
 }
 

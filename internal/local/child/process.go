@@ -13,6 +13,7 @@ package child
 import (
 	"fmt"
 	"runtime"
+	"sync/atomic"
 	"time"
 
 	"github.com/weir-run/weir/internal/base/contract"
@@ -64,6 +65,8 @@ type Process struct {
 	messages chan contract.ControlMessage
 	wake     chan struct{}
 	calls    chan func() // see inOwner
+	// namesOwnPort: the output has named a port of weir run. The readers set it, because each line of an access log may do so.
+	namesOwnPort atomic.Bool
 
 	state    state
 	watchdog *watchdog

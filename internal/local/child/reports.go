@@ -43,7 +43,6 @@ type reports struct {
 
 	addressInUse bool // the output has said so
 	wanted       int  // the port that it has named then, or 0
-	namesOwnPort bool // the output has named a port of weir run
 }
 
 // startReading reads the events and the output in goroutines of their own. The result is closed at their end.
