@@ -95,3 +95,23 @@ func TestUpDeletesTheBuildsOfAKilledProject(t *testing.T) {
 		t.Error("the handler's file is gone")
 	}
 }
+
+//test:slow
+func TestUpSaysWhyASaveHasNoEffectYet(t *testing.T) {
+	t.Parallel()
+	release := filepath.Join(t.TempDir(), "release")
+	p, _ := newFolderProject(t, "echo note > notes; until [ -e "+release+" ]; do sleep 0.1; done >/dev/null 2>&1 & printf one")
+	p.Launch().Ready()
+	p.get("/function/f").check(t, http.StatusOK, "one")
+
+	p.Write("handler.sh", "printf two")
+	const notice = "the new version is waiting for the handler's files: f-1 serves on, because a background job"
+	p.WaitLog(notice)
+	if err := os.WriteFile(release, nil, 0o600); err != nil {
+		t.Fatal(err)
+	}
+	p.Until("the new version serves", func() bool { return p.get("/function/f").text == "two" })
+	if log := p.Log.String(); strings.Count(log, notice) != 1 {
+		t.Errorf("want one notice:\n%s", log)
+	}
+}

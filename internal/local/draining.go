@@ -61,6 +61,7 @@ func (r *replica) drainCalls() (mustWait bool) {
 	if r.lingersFor == "" {
 		return false
 	}
+	r.noteWaitForFiles()
 	if !p.pollsCalls {
 		p.pollsCalls = true
 		time.AfterFunc(callPollInterval, func() {

@@ -16,6 +16,8 @@ const (
 	// filesIntervalFactor times as long as a look takes.
 	minFilesInterval    = 2 * time.Second
 	filesIntervalFactor = 200
+	// filesWaitNoteDelay is how long an old version may serve on before the user is told why.
+	filesWaitNoteDelay = 2 * time.Second
 
 	filesNote = "The handler has written files into its build. weir up moves them to the next build, but an image would not keep them: " +
 		"in a cluster, use a volume or a database server."
@@ -119,4 +121,15 @@ func (w *workload) noteFiles() {
 		w.provider.warn(w.def.Ref, "HandlerFiles", filesNote)
 		w.publish()
 	}
+}
+
+// noteWaitForFiles says once why a save has no effect yet. The work of a lingering replica can take minutes or hours.
+func (r *replica) noteWaitForFiles() {
+	w := r.workload
+	if r.notedWait || !w.files.stopsFirst || !r.servesForNewVersion() || time.Since(r.retiredAt) < filesWaitNoteDelay {
+		return
+	}
+	r.notedWait = true
+	w.provider.warn(w.def.Ref, "HandlerFiles", "the new version is waiting for the handler's files: "+r.name+" serves on, because "+r.lingersFor+
+		". To avoid such waits, let the handler write outside its build")
 }

@@ -22,6 +22,8 @@ type retirement struct {
 	stay      stayState
 	// lingersFor is the last result of lingerCause.
 	lingersFor string
+	// notedWait is true once noteWaitForFiles has told that.
+	notedWait bool
 	// lastCall is when it last had an asynchronous call, and lastEarlyRequest a request from before retiredAt.
 	lastCall, lastEarlyRequest time.Time
 	// stopsAfter are the dependents for which it lingers. hadDependents stays true when they have ended.
