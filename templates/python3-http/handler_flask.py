@@ -10,7 +10,7 @@ from functools import lru_cache
 from typing import Any
 from urllib.parse import unquote
 
-from handler_request import Request
+from handler_request import Request, parse_headers
 
 
 @lru_cache(maxsize=1)
@@ -40,7 +40,7 @@ def wsgi_environ(request: Request) -> dict[str, Any]:
         "wsgi.input": io.BytesIO(request.body),
         "wsgi.errors": sys.stderr,
     }
-    for name, value in request.headers():
+    for name, value in parse_headers(request.head):
         # The body is already decoded. A name with "_" could pose as the one with "-".
         if name.lower() != "transfer-encoding" and "_" not in name:
             key = "HTTP_" + name.upper().replace("-", "_")

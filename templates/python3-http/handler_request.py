@@ -20,9 +20,10 @@ class Request:
         self.head = head
         self.body = body
 
-    def headers(self) -> list[tuple[str, str]]:
-        fields = (line.partition(": ") for line in self.head.split("\r\n")[1:-1])
-        return [(name, value) for name, _, value in fields]
+
+def parse_headers(head: str) -> list[tuple[str, str]]:
+    fields = (line.partition(": ") for line in head.split("\r\n")[1:-1])
+    return [(name, value) for name, _, value in fields]
 
 
 def read_request(stream: io.BufferedIOBase) -> Request:

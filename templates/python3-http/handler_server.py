@@ -37,34 +37,45 @@ class ClientLeft(Exception):
 
 
 def serve_in_background(port: int, handler: ModuleType) -> None:
-    listener = socket.create_server(("127.0.0.1", port), backlog=BACKLOG)
-    listener.settimeout(None)  # the handler may have called socket.setdefaulttimeout
+    descriptor = take_descriptor(socket.create_server(("127.0.0.1", port), backlog=BACKLOG))
 
     def accept() -> None:
+        listener = open_socket(descriptor)
         while True:
             with suppress(OSError):  # such as a lack of descriptors
-                Connection(listener.accept()[0], handler).continue_in_new_thread()
+                serve_in_new_thread(take_descriptor(listener.accept()[0]), handler)
 
     threading.Thread(target=accept, daemon=True).start()
+
+
+def serve_in_new_thread(descriptor: int, handler: ModuleType) -> None:
+    try:
+        threading.Thread(target=lambda: Connection(descriptor, handler).serve(), daemon=True).start()
+    except RuntimeError:  # there are too many
+        traceback.print_exc(file=sys.stderr)
+        os.close(descriptor)
+
+
+def take_descriptor(opened: socket.socket) -> int:
+    """Threads pass descriptors, because with gevent a socket works only in the thread that has made it."""
+    return opened.detach()  # eventlet would close a socket that no variable holds during this call
+
+
+def open_socket(descriptor: int) -> socket.socket:
+    opened = socket.socket(fileno=descriptor)
+    opened.settimeout(None)  # the handler may have called socket.setdefaulttimeout
+    return opened
 
 
 class Connection:
     """A call that is not a GET leaves nothing for the next one: if it has stored something in its
     thread, a new thread serves the connection."""
 
-    def __init__(self, connection: socket.socket, handler: ModuleType) -> None:
-        connection.settimeout(None)
-        connection.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, True)
-        self.connection = connection
-        self.input = connection.makefile("rb")
+    def __init__(self, descriptor: int, handler: ModuleType) -> None:
+        self.connection = open_socket(descriptor)
+        self.connection.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, True)
+        self.input = self.connection.makefile("rb")
         self.handler = handler
-
-    def continue_in_new_thread(self) -> None:
-        try:
-            threading.Thread(target=self.serve, daemon=True).start()
-        except RuntimeError:  # there are too many
-            traceback.print_exc(file=sys.stderr)
-            self.close()
 
     def serve(self) -> None:
         """After an exception, a stream lacks its last chunk, so that it does not look complete."""
@@ -78,7 +89,8 @@ class Connection:
                 traceback.print_exc(file=sys.stderr)
             self.close()
         else:
-            self.continue_in_new_thread()
+            self.input.close()
+            serve_in_new_thread(take_descriptor(self.connection), self.handler)
 
     def close(self) -> None:
         with suppress(OSError):
@@ -167,12 +179,15 @@ class Connection:
 
     def check_client(self) -> None:
         """fwatchdog sends nothing during a response, so there is nothing to read until it closes the connection."""
+        self.connection.setblocking(False)  # gevent would wait despite MSG_DONTWAIT
         try:
-            self.connection.recv(1, socket.MSG_PEEK | socket.MSG_DONTWAIT)
+            self.connection.recv(1, socket.MSG_PEEK)
         except BlockingIOError:
             return
         except ConnectionError:
             pass
+        finally:
+            self.connection.setblocking(True)
         raise ClientLeft
 
 

@@ -10,7 +10,7 @@ import threading
 import zlib
 from http import HTTPStatus
 
-from handler_request import Request
+from handler_request import Request, parse_headers
 
 ZLIB_ENCODINGS = {"gzip", "x-gzip", "deflate"}
 
@@ -59,7 +59,7 @@ def unpack_body(request: Request) -> None:
     """Change a request as if the client had not compressed its body."""
     if RAW_BODY or not request.body or "\nContent-Encoding:" not in request.head:
         return
-    given = ", ".join(value for name, value in request.headers() if name == "Content-Encoding")
+    given = ", ".join(value for name, value in parse_headers(request.head) if name == "Content-Encoding")
     encodings = [name for name in re.findall(r"[^\s,]+", given.lower()) if name != "identity"]
     if COMPRESSIONS.isdisjoint(encodings):
         return

@@ -116,3 +116,32 @@ async def handle(event, context):
 `)
 	wantBody(t, w.do("GET", "/", ""), "loaded")
 }
+
+// A socket of gevent works only in the thread that has made it, and it waits although MSG_DONTWAIT is set.
+//
+//test:slow
+func TestPythonTemplateWithPatchedSockets(t *testing.T) {
+	t.Parallel()
+	for _, c := range []struct{ name, module, patch string }{
+		{"gevent", "gevent.monkey", "patch_all()"},
+		{"grequests", "gevent.monkey", "patch_all(thread=False, select=False)"},
+		{"eventlet", "eventlet", "monkey_patch()"},
+	} {
+		t.Run(c.name, func(t *testing.T) {
+			t.Parallel()
+			w := startPythonTemplate(t, "import "+c.module+"\n"+c.module+"."+c.patch+`
+
+import threading
+
+state = threading.local()
+
+def handle(event, context):
+    state.size = len(event.body)
+    return iter(["", str(state.size)])
+`, pythonWith(t, c.module))
+			for _, size := range []int{1, 3_000_000, 2} {
+				wantBody(t, w.do("POST", "/", strings.Repeat("x", size)), strconv.Itoa(size))
+			}
+		})
+	}
+}

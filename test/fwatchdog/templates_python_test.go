@@ -284,3 +284,16 @@ def work():
 		})
 	}
 }
+
+//test:slow
+func TestPythonTemplateHasTheWholeRequestInTheAttributesOfItsEvent(t *testing.T) {
+	t.Parallel()
+	w := startPythonTemplate(t, `
+import pickle
+
+def handle(event, context):
+    fields = vars(pickle.loads(pickle.dumps(event)))
+    return f"{sorted(fields)} {fields['headers']['content-length']}"
+`)
+	wantBody(t, w.do("POST", "/", "abc"), "['body', 'headers', 'method', 'path', 'query'] 3")
+}
