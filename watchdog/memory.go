@@ -66,6 +66,18 @@ func (m *memoryReleaser) run(ctx context.Context) {
 	}
 }
 
+// limitGarbage returns the unused part of the heap to the operating system if that has reached a quarter of the free memory.
+// With hundreds of scripts, the heap is large, and the runtime would let it triple: it does not know how little they leave.
+func limitGarbage(freeBytes int64) {
+	heap := []runtimemetrics.Sample{{Name: "/memory/classes/heap/objects:bytes"}, {Name: "/memory/classes/heap/free:bytes"}, {Name: "/gc/heap/live:bytes"}}
+	runtimemetrics.Read(heap)
+	held := heap[0].Value.Uint64() + heap[1].Value.Uint64()
+	live := heap[2].Value.Uint64()
+	if int64(held)-int64(live) >= max(freeBytes/4, gcAllocThreshold) {
+		debug.FreeOSMemory()
+	}
+}
+
 // allocatedBytes returns how much has been allocated since the start.
 func allocatedBytes() uint64 {
 	sample := []runtimemetrics.Sample{{Name: "/gc/heap/allocs:bytes"}}

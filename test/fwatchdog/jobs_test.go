@@ -75,3 +75,42 @@ time.sleep(600)
 		wantStatus(t, w.do("POST", "/", ""), 200)
 	}
 }
+
+// Each script holds buffers of fwatchdog, and the runtime lets a heap grow to three times what is in use.
+//
+//test:slow
+func TestGarbageBesideManyScriptsDoesNotKillTheWatchdog(t *testing.T) {
+	needsExactMemory(t)
+	t.Parallel()
+	script := filepath.Join(t.TempDir(), "wait.sh")
+	writeFile(t, script, "echo started; exec sleep 600")
+	w := startLimited(t, cgroup.Limits{Memory: 2048 * mib}, "mode=streaming", "upstream_url=", "fprocess=sh "+script)
+	var clients []*conn
+	for range 300 {
+		c := w.send("POST / HTTP/1.1\r\nHost: a\r\nContent-Length: 0\r\n\r\n")
+		c.waitLine("started")
+		clients = append(clients, c)
+	}
+	used, err := w.cgroup.Memory()
+	if err != nil {
+		t.Fatal(err)
+	}
+	if err := w.cgroup.SetMemory(used * 120 / 100); err != nil {
+		t.Fatal(err)
+	}
+	for _, c := range clients {
+		c.Close()
+	}
+	// The guard now reads all processes again and again, which produces garbage.
+	reads := func() (n int) {
+		text, _ := os.ReadFile(fmt.Sprintf("/proc/%d/io", w.Pid()))
+		_, count, _ := strings.Cut(string(text), "syscr:")
+		fmt.Sscan(count, &n)
+		return n
+	}
+	before := reads()
+	eventually(t, "the guard has measured the scripts many times", func() bool { return w.kills() > 0 || reads() > before+30_000 })
+	if n := w.kills(); n > 0 {
+		t.Errorf("%d OOM kills", n)
+	}
+}

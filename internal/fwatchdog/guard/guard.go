@@ -83,6 +83,8 @@ type Guard struct {
 	ScriptUse func() ProcessUse
 	// WatchdogMemory returns the bytes of this process. It may be nil.
 	WatchdogMemory func() int64
+	// OnFreeMemory is called, without a lock, with the bytes that each sample has found below the nearest limit. It may be nil.
+	OnFreeMemory func(bytes int64)
 	// OnChange is called, without a lock, when the Gate may give other answers. It may be nil.
 	OnChange func()
 	// SetAlarm must arrange for RequestSample to be called after d, or cancel that call if d is 0. Canceling should be
@@ -319,10 +321,20 @@ func (s *sampler) sample(now time.Time) {
 	})
 	g.mu.Unlock()
 	g.notifyChange()
+	s.reportFreeMemory()
 	if oomMessage != "" {
 		g.log("%s", oomMessage)
 	}
 	if advice := g.Gate.memoryAdvice(now); advice != "" {
 		g.log("%s", advice)
+	}
+}
+
+func (s *sampler) reportFreeMemory() {
+	for _, m := range s.monitors {
+		if m.kind == Memory && m.known && s.guard.OnFreeMemory != nil {
+			free, _ := resource.NearestLimit(m.samples)
+			s.guard.OnFreeMemory(free)
+		}
 	}
 }
