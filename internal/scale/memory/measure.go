@@ -19,6 +19,9 @@ const (
 	// Garbage gets 1/garbageDivisor of the rest, and at least minGarbage. With less, the collector would run all the time.
 	garbageDivisor = 8
 	minGarbage     = 16 << 20
+	// The runtime does not keep its limit while a collection waits for a thread that busy processors do not run, and large
+	// results make much garbage in that time. So the limit leaves lateGarbage free, as far as the live memory allows.
+	lateGarbage = 24 << 20
 	// The budget is at least 1/minSizeDivisor of the limit, so that work goes on beside a large store, or functions that fill a shared cgroup.
 	minSizeDivisor = 16
 	// Measurements are busyInterval apart while 1/busyDivisor of the budget is in use, and otherwise idleInterval.
@@ -80,6 +83,15 @@ func (b *Budget) resize(u Usage, unreserved int64) *measurement {
 	return m
 }
 
+// runtimeLimit returns the memory limit for the runtime when so many bytes are live.
+func (m *measurement) runtimeLimit(live int64) int64 {
+	needed := live + live/garbageDivisor + minGarbage
+	// If other processes have taken the memory, forRuntime can be less than the live memory. Collecting all the time would
+	// not help then, so garbage keeps its room while weir uses less than half of the limit.
+	most := max(m.forRuntime, m.Limit/2)
+	return max(m.forRuntime-lateGarbage, min(needed, most))
+}
+
 // Run measures until ctx ends. It also sets the memory limit of the runtime, so that garbage stays within the present limit.
 func (b *Budget) Run(ctx context.Context) error {
 	if b.Limit() == 0 {
@@ -105,9 +117,7 @@ func (b *Budget) Run(ctx context.Context) error {
 		if m.isNearlyFull(heap.live) {
 			b.nearlyFull.raise()
 		}
-		// If other processes have taken the memory, forRuntime can be less than the live memory. Collecting all the time would
-		// not help then, so garbage keeps its room while weir uses less than half of the limit.
-		limit := min(usersLimit, max(m.forRuntime, min(heap.live+heap.live/garbageDivisor+minGarbage, m.Limit/2)))
+		limit := min(usersLimit, m.runtimeLimit(heap.lasting))
 		// The measurements vary a little all the time, and such changes are not worth passing on.
 		if step := limit / 128; limit < runtimeLimit-step || limit-step > runtimeLimit {
 			debug.SetMemoryLimit(limit)
@@ -131,6 +141,8 @@ type heapWatcher struct {
 	at               time.Time
 	cycle            uint64
 	live, unreserved int64
+	// lasting is the lower of the last two values of live, each of which includes the garbage that was made during its collection.
+	lasting int64
 	// leastLive is the lowest value of live so far, which is that of an idle weir. unreserved never falls below it: if
 	// reservations are larger than their use, live minus reserved is too low.
 	leastLive int64
@@ -160,6 +172,7 @@ func (h *heapWatcher) await(ctx context.Context) {
 // update takes the result of a new collection, if there is one.
 func (h *heapWatcher) update() {
 	if live, cycle := liveMemory(); cycle != h.cycle {
+		h.lasting = min(h.live, live)
 		h.at, h.cycle, h.live, h.leastLive = time.Now(), cycle, live, min(h.leastLive, live)
 		h.unreserved = max(h.leastLive, live-h.budget.heap.Load())
 	}
