@@ -2,6 +2,7 @@ package jetstream
 
 import (
 	"context"
+	"errors"
 	"slices"
 	"sync/atomic"
 	"time"
@@ -143,16 +144,19 @@ func (t *resultTrimmer) limits(ctx context.Context, info *jetstream.StreamInfo) 
 	return []recordLimit{byBytes, byNumber}, nil
 }
 
+// readThrough reads one record at a time. For a batch, the server would count the remaining records, and once the stream has a
+// gap, it visits all subjects for that, while the connection waits.
 func (t *resultTrimmer) readThrough(ctx context.Context, last uint64) error {
 	for t.position < last {
-		messages, err := t.stream.nextMessages(ctx, t.position)
-		if err != nil || len(messages) == 0 {
+		msg, err := t.stream.nextMessage(ctx, t.position)
+		t.stream.backend.LimitBlocks(t.stream.cfg.recordsName())
+		if errors.Is(err, jetstream.ErrMsgNotFound) {
+			return nil
+		} else if err != nil {
 			return err
 		}
-		for _, msg := range messages {
-			t.index.add(msg)
-			t.position = msg.Sequence
-		}
+		t.index.add(msg)
+		t.position = msg.Sequence
 	}
 	return nil
 }
