@@ -11,6 +11,7 @@ import (
 	"github.com/nats-io/nats.go/jetstream"
 
 	"github.com/weir-run/weir/internal/scale/queue/jetstream/embedded"
+	"github.com/weir-run/weir/internal/scale/queue/jetstream/natsfile"
 	"github.com/weir-run/weir/internal/scale/queue/storage"
 )
 
@@ -181,4 +182,23 @@ func TestResultIndexForgetsWhatTheServerHasDeleted(t *testing.T) {
 			t.Errorf("%+v: got result %d", step, oldest)
 		}
 	}
+}
+
+//test:slow
+func TestBlocksThatOldResultsKeepCountAsMemory(t *testing.T) {
+	t.Parallel()
+	const memory, bytes, blocks = 5 << 20, 16 << 20, 10
+	s := open(t, Config{Dir: t.TempDir(), RecordBytes: bytes, MemoryLimit: func() int64 { return memory }})
+	large := encodedRecord("render", storage.StateSucceeded, 700_000)
+	for range blocks {
+		saveRecord(t, s, encodedRecord("invoice", storage.StateSucceeded, 10))
+		for range natsfile.SmallBlockSize / len(large) {
+			saveRecord(t, s, large)
+			waitFor(t, "there is headroom", func() bool { return int(recordState(t, s).Bytes) < bytes-len(large) })
+		}
+	}
+	waitFor(t, "fewer records fit", func() bool {
+		stream, err := s.js.Stream(t.Context(), s.cfg.recordsName())
+		return err == nil && stream.CachedInfo().Config.MaxMsgs < embedded.IndexShare(memory)/embedded.RecordCost-100
+	})
 }

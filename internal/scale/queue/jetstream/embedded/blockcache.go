@@ -85,6 +85,14 @@ func (e *Server) mostBlocks(loaded int) int {
 	return max(1, int(limit/blockCacheDivisor/e.blockSize()), loaded+int(borrowable/e.blockSize()))
 }
 
+// sparseBlocks returns how many more blocks a stream has than its bytes need.
+func (e *Server) sparseBlocks(stream string, bytes int64) int64 {
+	c := e.caches[stream]
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return max(0, int64(c.store.FullBlocks())-bytes/e.blockSize())
+}
+
 func (e *Server) blockSize() int64 {
 	if e.cfg.MemoryLimit() < largeBlocksMemory {
 		return natsfile.SmallBlockSize

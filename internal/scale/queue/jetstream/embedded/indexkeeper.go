@@ -67,6 +67,8 @@ func (k *indexKeeper) update(ctx context.Context) error {
 		letters:    int64(letters.CachedInfo().State.Msgs),
 		deliveries: e.streams.CountDeliveries(),
 		keys:       k.keys.count(time.Now(), e.cfg.Window),
+
+		sparseBlocks: e.sparseBlocks(e.cfg.Records, int64(records.CachedInfo().State.Bytes)),
 	}
 	k.bytes.Store(use.bytes() + use.keys*keyCost)
 	limit := e.cfg.MemoryLimit()

@@ -23,6 +23,8 @@ const (
 	LetterCost   = 230
 	deliveryCost = 190
 	keyCost      = 150
+	// blockCost is for a block that stays for a few results of a quiet function, after those of a busy one were deleted.
+	blockCost = 10 << 10
 	// A delivered item that waits for a retry also has a record.
 	retryCost = deliveryCost + RecordCost
 
@@ -39,9 +41,9 @@ const (
 )
 
 // indexUse counts the entries of the index.
-type indexUse struct{ records, letters, deliveries, keys int64 }
+type indexUse struct{ records, letters, deliveries, keys, sparseBlocks int64 }
 
-// bytes leaves out the keys.
+// bytes leaves out the keys and the blocks.
 func (u indexUse) bytes() int64 {
 	return u.records*RecordCost + u.letters*LetterCost + u.deliveries*deliveryCost
 }
@@ -96,7 +98,7 @@ func (u indexUse) limits(share, excess int64) indexLimits {
 	forRetries := max(share*15/16-letters, share/16)
 	free := forRetries - rounded(u.deliveries*retryCost)
 
-	forRecords := share + excess - letters - rounded(u.deliveries*deliveryCost)
+	forRecords := share + excess - letters - rounded(u.deliveries*deliveryCost) - rounded(u.sparseBlocks*blockCost)
 	return indexLimits{
 		letters:           share * 7 / 8 / LetterCost,
 		deliveriesPerLane: max(MinDeliveries, min(forRetries, 3*free)/retryCost),

@@ -56,6 +56,12 @@ func (s Store) Loaded() []Block {
 	return loaded
 }
 
+// FullBlocks returns the number of all blocks but the last.
+func (s Store) FullBlocks() (n int) {
+	s.withFullBlocks(func(blocks reflect.Value) { n = blocks.Len() })
+	return n
+}
+
 func lastUse(block reflect.Value) (unixNanoseconds int64) {
 	defer lock(block)()
 	return max(field(block, "llts").Elem().Int(), field(block, "lwts").Elem().Int())
