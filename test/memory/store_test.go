@@ -106,21 +106,16 @@ func TestLargeResultsForAReceiverThatIsDownDoNotKillWeir(t *testing.T) {
 	for range calls {
 		r.submit("large", "", 100, size, receiver)
 	}
-	r.awaitEmptyBacklog("large")
+	r.await("all calls have ended", func() bool {
+		var backlog queue.BacklogSnapshot
+		err := json.Unmarshal([]byte(r.get(r.adminURL()+"/system/async-backlog?function=large")), &backlog)
+		return err == nil && backlog.Calls == 0
+	})
 	r.checkAlive()
 }
 
-func (r *rig) awaitEmptyBacklog(function string) {
-	r.t.Helper()
-	r.await("all calls of "+function+" have ended", func() bool {
-		var backlog queue.BacklogSnapshot
-		err := json.Unmarshal([]byte(r.get(r.adminURL()+"/system/async-backlog?function="+function)), &backlog)
-		return err == nil && backlog.Calls == 0
-	})
-}
-
-// addToStore stores n messages past weir, which is much faster than calls.
-func (r *rig) addToStore(n int, subjectOf func(storage.ID) string, data []byte) {
+// addDeadLetters stores dead letters for a function past weir, which is much faster than calls that fail.
+func (r *rig) addDeadLetters(function string, n int) {
 	conn, err := nats.Connect(r.natsAddress)
 	if err != nil {
 		r.t.Fatal(err)
@@ -129,46 +124,16 @@ func (r *rig) addToStore(n int, subjectOf func(storage.ID) string, data []byte) 
 	for i := range n {
 		id := storage.ID{Seq: uint64(i + 1)}
 		binary.BigEndian.PutUint64(id.Nonce[:], rand.Uint64())
+		subject := "weir.d.call/default/" + function + "." + id.String()
 		if i%1000 == 999 {
-			_, err = conn.Request(subjectOf(id), data, patience)
+			_, err = conn.Request(subject, zeros[:600], patience)
 		} else {
-			err = conn.Publish(subjectOf(id), data)
+			err = conn.Publish(subject, zeros[:600])
 		}
 		if err != nil {
 			r.t.Fatal(err)
 		}
 	}
-}
-
-// submitMany queues n small calls as fast as it can.
-func (r *rig) submitMany(n int64, function, query string) {
-	var left atomic.Int64
-	left.Store(n)
-	var clients sync.WaitGroup
-	for range 16 {
-		clients.Go(func() {
-			for left.Add(-1) >= 0 && !r.Exited() {
-				r.submit(function, query, 60, 0, "")
-			}
-		})
-	}
-	clients.Wait()
-}
-
-// The store's index has room for about 121,000 records. Nothing slows the calls down for the trimming.
-//
-//test:idle
-func TestFloodOfResultsDisplacesNoOthers(t *testing.T) {
-	const earlier, calls = 100_000, 40_000
-	r := newRig(t, 128, "listening", "flood", "quiet")
-	r.submit("quiet", "", 60, 100, "")
-	r.awaitEmptyBacklog("quiet")
-	result := storage.Record{Function: "flood.default", State: storage.StateSucceeded}
-	r.addToStore(earlier, func(id storage.ID) string { return "weir.r." + id.Nonce.String() + ".1" }, result.Encode())
-	r.submitMany(calls, "flood", "")
-	r.awaitEmptyBacklog("flood")
-	r.get(r.adminURL() + r.pathsOfCalls("quiet")[0])
-	r.finish()
 }
 
 // The store's index has room for about 116,000 dead letters, and beside them for 6,000 parked calls.
@@ -177,9 +142,19 @@ func TestFloodOfResultsDisplacesNoOthers(t *testing.T) {
 func TestFailingRecordsDoNotKillWeir(t *testing.T) {
 	const earlier, records = 113_000, 13_000
 	r := newRig(t, 128, "listening", "failing", "other")
-	r.addToStore(earlier, func(id storage.ID) string { return "weir.d.call/default/failing." + id.String() }, zeros[:600])
+	r.addDeadLetters("failing", earlier)
 	r.await("weir has counted them", func() bool { return strings.Contains(r.status("failing"), fmt.Sprint(earlier, " dead")) })
-	r.submitMany(records, "failing", "status=402")
+	var left atomic.Int64
+	left.Store(records)
+	var clients sync.WaitGroup
+	for range 16 {
+		clients.Go(func() {
+			for left.Add(-1) >= 0 && !r.Exited() {
+				r.submit("failing", "status=402", 60, 0, "")
+			}
+		})
+	}
+	clients.Wait()
 	r.await("the status says what to delete or raise", func() bool {
 		text := r.get(r.adminURL() + "/system/async-store")
 		return strings.Contains(text, "weir calls delete --all failing, or give") && strings.Contains(text, queue.NoticeManyRetries)

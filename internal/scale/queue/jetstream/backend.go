@@ -32,9 +32,6 @@ type backend interface {
 	LimitBlocks(stream string)
 	// SpaceForRecords returns how many bytes the disk allows for the records, which have so many now.
 	SpaceForRecords(ctx context.Context, used int64) (int64, error)
-	// IsOverfull reports whether the store was opened with more records than its memory allows, and still has them. Their limit
-	// then follows their number down, so freeing a part of it again and again would delete them all.
-	IsOverfull() bool
 	// Outage returns why the server cannot write, if only the backend knows that.
 	Outage() error
 	Close()

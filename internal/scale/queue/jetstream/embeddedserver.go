@@ -40,6 +40,4 @@ func (e embeddedServer) Attach(ctx context.Context) (parts, error) {
 	}, nil
 }
 
-func (e embeddedServer) IsOverfull() bool { return e.Limits().IsOverfull }
-
 func (e embeddedServer) MaxDeliveries() int64 { return e.Limits().DeliveriesPerLane }

@@ -48,21 +48,16 @@ func (w *evictionWatch) observe(now time.Time, state jetstream.StreamState) {
 	case isFull(state.Bytes, w.cfg.RecordBytes):
 		log(causeTooMuchSpace, "max_bytes", w.cfg.RecordBytes)
 	case isFull(state.Msgs, w.cfg.MaxRecords):
-		log(causeTooMany, "max_results", w.cfg.MaxRecords)
+		log("there are too many; read them sooner, or use callbacks", "max_results", w.cfg.MaxRecords)
 	case w.maxRecords > 0 && isFull(state.Msgs, w.maxRecords):
-		log(causeNoMemory+w.cfg.MemoryRemedy, "max_results", w.maxRecords)
+		log("weir's memory has no room for more; read them sooner, delete dead letters, or "+w.cfg.MemoryRemedy, "max_results", w.maxRecords)
 	default:
 		return
 	}
 	w.logged = now
 }
 
-const (
-	causeTooMuchSpace = "they take too much space; read them sooner, use callbacks, or raise WEIR_ASYNC_MAX_STORE"
-	causeTooMany      = "there are too many; read them sooner, or use callbacks"
-	// Config.MemoryRemedy completes causeNoMemory.
-	causeNoMemory = "weir's memory has no room for more; read them sooner, delete dead letters, or "
-)
+const causeTooMuchSpace = "they take too much space; read them sooner, use callbacks, or raise WEIR_ASYNC_MAX_STORE"
 
 func logEviction(log *slog.Logger, keptFor time.Duration, cause string, args ...any) {
 	level := slog.LevelWarn

@@ -170,7 +170,6 @@ func (externalServers) MarkCreated(string) error    { return nil }
 // The servers use their own disks and memory.
 func (externalServers) Files(string) natsfile.Stream { return "" }
 func (externalServers) MaxDeliveries() int64         { return -1 }
-func (externalServers) IsOverfull() bool             { return false }
 func (externalServers) LimitBlocks(string)           {}
 
 func (externalServers) Outage() error { return nil }

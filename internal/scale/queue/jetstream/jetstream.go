@@ -88,7 +88,7 @@ type Config struct {
 	// On external servers, the defaults of MaxBytes, RecordBytes and LetterBytes shrink to fit the account; see quota.go.
 	MaxBytes, MaxLane int64
 	// RecordBytes and MaxRecords limit the records, of which old ones are deleted. The defaults are a quarter of
-	// MaxBytes, but at least 1 GiB, and room for a million results. MemoryLimit may allow fewer.
+	// MaxBytes, but at least 1 GiB, and 1,000,000. MemoryLimit may allow fewer.
 	RecordBytes, MaxRecords int64
 	// LetterBytes limits the dead letters. New ones are rejected. The default is 1 GiB.
 	LetterBytes int64
@@ -108,7 +108,7 @@ const (
 	defaultMaxLaneItems          = 1_000_000
 	minDefaultRecordBytes        = 1 << 30
 	defaultMaxDeadLetterBytes    = 1 << 30
-	defaultMaxRecords            = 1_070_000 // a million, and what the resultTrimmer keeps free
+	defaultMaxRecords            = 1_000_000
 	defaultDuplicateWindow       = 2 * time.Minute
 	defaultLease                 = 15 * time.Second
 )

@@ -1,7 +1,6 @@
 package jetstream
 
 import (
-	"slices"
 	"time"
 
 	"github.com/nats-io/nats.go/jetstream"
@@ -9,29 +8,17 @@ import (
 	"github.com/weir-run/weir/internal/scale/queue/storage"
 )
 
-// volume is how much of their stream some records take.
-type volume struct{ bytes, records int64 }
-
-// unit chooses the part of a volume that a limit counts.
-type unit func(volume) int64
-
-func inBytes(v volume) int64   { return v.bytes }
-func inRecords(v volume) int64 { return v.records }
+// minIndexedSize leaves out the records that are too small to fill the stream before their number does.
+const minIndexedSize = 1 << 10
 
 // resultIndex has the stored results of each function, by its name. The server cannot tell, because only a record's data names it.
 type resultIndex map[string]*functionResults
 
 type functionResults struct {
 	results []indexedResult // oldest first
-	// dropped counts the entries that may still take memory in front of results.
-	dropped int
 	bytes   int64
 	// keep is the time to live of the newest result, or 0.
 	keep time.Duration
-}
-
-func (f *functionResults) volume() volume {
-	return volume{bytes: f.bytes, records: int64(len(f.results))}
 }
 
 // indexedResult is small, because there can be a million.
@@ -41,14 +28,15 @@ type indexedResult struct {
 	size, stored uint32
 }
 
-func (r indexedResult) volume() volume { return volume{bytes: int64(r.size), records: 1} }
-
 func (r indexedResult) age(now time.Time) time.Duration {
 	return now.Sub(time.Unix(int64(r.stored), 0))
 }
 
 // add ignores the records of calls that have not ended, which the queue still needs.
 func (x resultIndex) add(msg *jetstream.RawStreamMsg) {
+	if len(msg.Data) < minIndexedSize {
+		return
+	}
 	function, hasEnded := storage.FunctionOfEnded(msg.Data)
 	if !hasEnded {
 		return
@@ -75,25 +63,22 @@ func (x resultIndex) prune(now time.Time, firstSeq uint64) {
 	}
 }
 
-// largest returns the function that has the most, and its results. These are empty only if the index is.
-// Of equal functions it takes the first by name, so that all instances choose the same.
-func (x resultIndex) largest(amount unit) (function string, oldestFirst []indexedResult) {
+// largest returns the function with the most bytes and its oldest result. ok is false if the index is empty.
+func (x resultIndex) largest() (function string, oldest indexedResult, ok bool) {
 	var most int64
 	for name, f := range x {
-		has := amount(f.volume())
-		winsTie := has == most && name < function
-		if has > most || winsTie {
+		if f.bytes > most {
 			function = name
-			oldestFirst = f.results
-			most = has
+			oldest = f.results[0]
+			most = f.bytes
 		}
 	}
-	return function, oldestFirst
+	return function, oldest, most > 0
 }
 
-func (x resultIndex) total(amount unit) (sum int64) {
+func (x resultIndex) bytes() (sum int64) {
 	for _, f := range x {
-		sum += amount(f.volume())
+		sum += f.bytes
 	}
 	return sum
 }
@@ -102,11 +87,7 @@ func (x resultIndex) dropOldest(function string) {
 	f := x[function]
 	f.bytes -= int64(f.results[0].size)
 	f.results = f.results[1:]
-	f.dropped++
 	if len(f.results) == 0 {
 		delete(x, function)
-	} else if f.dropped > len(f.results)/4 {
-		f.results = slices.Clone(f.results)
-		f.dropped = 0
 	}
 }

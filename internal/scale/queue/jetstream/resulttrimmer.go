@@ -3,34 +3,27 @@ package jetstream
 import (
 	"context"
 	"errors"
-	"slices"
 	"sync/atomic"
 	"time"
 
 	"github.com/nats-io/nats.go/jetstream"
+
+	"github.com/weir-run/weir/internal/scale/queue/jetstream/natserr"
+	"github.com/weir-run/weir/internal/scale/queue/storage"
 )
 
 const (
-	// The trimmer keeps these parts of the limits free, for the records that arrive while it works. The memory that the
-	// server saves on the free records is about what the resultIndex needs for the others.
-	freeBytesDivisor   = 8
-	freeRecordsDivisor = 16
-	// While results take less than 1/minResultsDivisor of a limit, other records have filled the stream, and no function is to blame.
-	minResultsDivisor = 8
-	// It looks at the stream whenever this instance has saved trimStepBytes or trimStepRecords, and after each evictionCheckInterval.
-	trimStepBytes   = 1 << 20
-	trimStepRecords = 128
-	// It deletes up to maxDeletions results at once, but at most 1/deletionDivisor of a function's, so that equal ones take turns.
-	maxDeletions    = 256
-	deletionDivisor = 64
+	// The trimmer keeps 1/headroomDivisor of the limit free, for the records that arrive while it works.
+	headroomDivisor = 8
+	// It looks at the stream whenever this instance has saved trimStepBytes, and after each evictionCheckInterval.
+	trimStepBytes = 1 << 20
 )
 
 // resultTrimmer keeps the results of one function from displacing those of the others. The server deletes the oldest records of a
-// full stream, whoever they belong to. So shortly before that, the trimmer deletes the oldest of the function that has the most:
-// the most bytes if the stream runs out of bytes, and the most results if it runs out of records.
+// full stream, whoever they belong to. So shortly before that, the trimmer deletes the oldest of the function with the most bytes.
 //
-// It learns the functions by reading the stream, and begins with that when half of a limit is used. Each instance does so by itself,
-// and they all choose the same results. The server still deletes the oldest records if the trimmer falls behind.
+// It learns the functions by reading the stream, and begins with that when half of the limit is used. Each instance does so by itself,
+// and they all choose the same results. The server still deletes the oldest records if there are too many, or if the trimmer falls behind.
 type resultTrimmer struct {
 	stream *recordStream
 	saved  atomic.Int64 // bytes since the last round
@@ -42,21 +35,13 @@ type resultTrimmer struct {
 	logged   time.Time
 }
 
-// recordLimit is a limit at which the server deletes the oldest records.
-type recordLimit struct {
-	amount    unit
-	max, free int64
-	// cause and logKey are for the log.
-	cause, logKey string
-}
-
 func newResultTrimmer(stream *recordStream) *resultTrimmer {
 	return &resultTrimmer{stream: stream, wake: make(chan struct{}, 1), index: resultIndex{}}
 }
 
 // countSave is called for each record that this instance saves.
 func (t *resultTrimmer) countSave(size int) {
-	if t.saved.Add(max(int64(size), trimStepBytes/trimStepRecords)) < trimStepBytes {
+	if t.saved.Add(int64(size)) < trimStepBytes {
 		return
 	}
 	select {
@@ -82,74 +67,58 @@ func (t *resultTrimmer) run(ctx context.Context, lastAtOpen uint64) {
 }
 
 func (t *resultTrimmer) trim(ctx context.Context, lastAtOpen uint64) error {
-	info, err := t.observe(ctx)
+	info, limit, err := t.measure(ctx)
 	if err != nil {
 		return err
 	}
-	limits, err := t.limits(ctx, info)
-	isHalfUsed := func(l recordLimit) bool { return l.amount(volumeOf(info.State)) >= l.max/2 }
-	if err != nil || !slices.ContainsFunc(limits, isHalfUsed) {
-		return err
-	}
-	if err := t.readThrough(ctx, info.State.LastSeq); err != nil || info.State.LastSeq == lastAtOpen {
-		return err
-	}
-	for _, limit := range limits {
-		if err := t.keepBelow(ctx, limit); err != nil {
-			return err
-		}
-	}
-	return nil
-}
-
-func volumeOf(state jetstream.StreamState) volume {
-	return volume{bytes: int64(state.Bytes), records: int64(state.Msgs)}
-}
-
-// observe returns the stream's description, and takes what the server has deleted out of the index.
-func (t *resultTrimmer) observe(ctx context.Context) (*jetstream.StreamInfo, error) {
-	ctx, cancel := withTimeout(ctx)
-	defer cancel()
-	stream, err := t.stream.js.Stream(ctx, t.stream.cfg.recordsName())
-	if err != nil {
-		return nil, err
-	}
-	info := stream.CachedInfo()
-	if info.State.LastSeq < t.position { // the stream was lost
+	state, most := info.State, limit-limit/headroomDivisor
+	if state.LastSeq < t.position { // the stream was lost
 		clear(t.index)
 		t.position = 0
 	}
+	t.index.prune(time.Now(), state.FirstSeq)
+	if int64(state.Bytes) < limit/2 || fillsByNumber(info, most) {
+		return nil
+	}
+	if err := t.readThrough(ctx, state.LastSeq); err != nil || state.LastSeq == lastAtOpen {
+		return err
+	}
+	// The reading may have taken long, and other instances may have trimmed meanwhile.
+	info, _, err = t.measure(ctx)
+	if err != nil {
+		return err
+	}
 	t.index.prune(time.Now(), info.State.FirstSeq)
-	return info, nil
+	if t.index.bytes() < limit/headroomDivisor { // small records have filled the stream, so no function is known to be the largest
+		return nil
+	}
+	// The index has more than the stream if it still has results that other instances have deleted.
+	return t.delete(ctx, max(int64(info.State.Bytes), t.index.bytes())-most, limit)
 }
 
-func (t *resultTrimmer) limits(ctx context.Context, info *jetstream.StreamInfo) ([]recordLimit, error) {
+// measure returns the stream's description, and how many bytes it may have.
+func (t *resultTrimmer) measure(ctx context.Context) (_ *jetstream.StreamInfo, limit int64, _ error) {
 	ctx, cancel := withTimeout(ctx)
 	defer cancel()
 	s := t.stream
-	space, err := s.backend.SpaceForRecords(ctx, int64(info.State.Bytes))
+	stream, err := s.js.Stream(ctx, s.cfg.recordsName())
 	if err != nil {
-		return nil, err
+		return nil, 0, err
 	}
-	bytes := min(space, usableBytes(info, s.cfg.RecordBytes))
-	byBytes := recordLimit{amount: inBytes, max: bytes, free: bytes / freeBytesDivisor, cause: causeTooMuchSpace, logKey: "max_bytes"}
-	records := info.Config.MaxMsgs
-	if records <= 0 || s.backend.IsOverfull() {
-		return []recordLimit{byBytes}, nil
-	}
-	byNumber := recordLimit{amount: inRecords, max: records, free: records / freeRecordsDivisor, cause: causeTooMany, logKey: "max_results"}
-	if records < s.cfg.MaxRecords {
-		byNumber.cause = causeNoMemory + s.cfg.MemoryRemedy
-	}
-	return []recordLimit{byBytes, byNumber}, nil
+	info := stream.CachedInfo()
+	space, err := s.backend.SpaceForRecords(ctx, int64(info.State.Bytes))
+	return info, min(space, usableBytes(info, s.cfg.RecordBytes)), err
 }
 
-// readThrough reads one record at a time. For a batch, the server would count the remaining records, and once the stream has a
-// gap, it visits all subjects for that, while the connection waits.
+// fillsByNumber reports whether records of the present mean size reach their maximum number before they have so many bytes.
+func fillsByNumber(info *jetstream.StreamInfo, bytes int64) bool {
+	meanSize := int64(info.State.Bytes / max(1, info.State.Msgs))
+	return info.Config.MaxMsgs > 0 && meanSize*info.Config.MaxMsgs < bytes
+}
+
 func (t *resultTrimmer) readThrough(ctx context.Context, last uint64) error {
 	for t.position < last {
 		msg, err := t.stream.nextMessage(ctx, t.position)
-		t.stream.backend.LimitBlocks(t.stream.cfg.recordsName())
 		if errors.Is(err, jetstream.ErrMsgNotFound) {
 			return nil
 		} else if err != nil {
@@ -161,41 +130,23 @@ func (t *resultTrimmer) readThrough(ctx context.Context, last uint64) error {
 	return nil
 }
 
-// keepBelow deletes results until the free part of a limit is free. A result that another instance has deleted counts too, or
-// both would free that much.
-func (t *resultTrimmer) keepBelow(ctx context.Context, limit recordLimit) error {
-	info, err := t.observe(ctx) // the reading may have taken long, and other instances may have trimmed meanwhile
-	indexed := t.index.total(limit.amount)
-	if err != nil || indexed < limit.max/minResultsDivisor {
-		return err
-	}
-	// The index has more than the stream if it still has results that other instances have deleted.
-	excess := max(limit.amount(volumeOf(info.State)), indexed) - (limit.max - limit.free)
-	for excess > 0 && len(t.index) > 0 {
-		function, results := t.index.largest(limit.amount)
-		most := min(maxDeletions, 1+len(results)/deletionDivisor)
-		var doomed []uint64
-		for ; excess > 0 && len(doomed) < most; results = results[1:] {
-			doomed = append(doomed, results[0].seq)
-			excess -= limit.amount(results[0].volume())
+// delete frees excess bytes. A result that another instance has deleted counts too, or both would free that much.
+func (t *resultTrimmer) delete(ctx context.Context, excess, limit int64) error {
+	for excess > 0 {
+		function, oldest, ok := t.index.largest()
+		if !ok {
+			return nil
 		}
-		if err := t.stream.deleteAll(ctx, doomed); err != nil {
+		_, err := retry(ctx, t.stream.session, func(ctx context.Context) (any, error) { return nil, t.stream.records.DeleteMsg(ctx, oldest.seq) })
+		if err != nil && !errors.Is(natserr.Kind(err), storage.ErrNotFound) {
 			return err
 		}
-		t.logDeletion(function, limit)
-		for range doomed {
-			t.index.dropOldest(function)
+		t.index.dropOldest(function)
+		excess -= int64(oldest.size)
+		if now := time.Now(); now.Sub(t.logged) >= evictionLogInterval {
+			t.logged = now
+			logEviction(t.stream.log, oldest.age(now), causeTooMuchSpace, "function", function, "max_bytes", limit)
 		}
 	}
 	return nil
-}
-
-// logDeletion is called while the index still has the deleted results.
-func (t *resultTrimmer) logDeletion(function string, limit recordLimit) {
-	now := time.Now()
-	if now.Sub(t.logged) < evictionLogInterval {
-		return
-	}
-	t.logged = now
-	logEviction(t.stream.log, t.index[function].results[0].age(now), limit.cause, "function", function, limit.logKey, limit.max)
 }

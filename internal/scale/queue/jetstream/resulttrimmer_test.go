@@ -3,7 +3,6 @@ package jetstream
 import (
 	"errors"
 	"os/exec"
-	"sync/atomic"
 	"testing"
 	"time"
 
@@ -29,13 +28,13 @@ func saveRecord(t *testing.T, s *Store, record []byte) storage.ID {
 	return id
 }
 
-func recordState(t *testing.T, s *Store) jetstream.StreamState {
+func recordBytes(t *testing.T, s *Store) int64 {
 	t.Helper()
 	stream, err := s.js.Stream(t.Context(), s.cfg.recordsName())
 	if err != nil {
 		t.Fatal(err)
 	}
-	return stream.CachedInfo().State
+	return int64(stream.CachedInfo().State.Bytes)
 }
 
 // checkBatchDisplacesOnlyItself saves twice the limit through the stores in turn, no faster than they trim.
@@ -49,7 +48,7 @@ func checkBatchDisplacesOnlyItself(t *testing.T, limit int64, stores ...*Store) 
 	first := saveRecord(t, s, large)
 	for i := range 2 * int(limit) / len(large) {
 		kept["the newest result"] = saveRecord(t, stores[i%len(stores)], large)
-		waitFor(t, "there is headroom", func() bool { return int64(recordState(t, s).Bytes) < limit-int64(len(large)) })
+		waitFor(t, "there is headroom", func() bool { return recordBytes(t, s) < limit-int64(len(large)) })
 	}
 	for name, id := range kept {
 		if _, err := s.Load(t.Context(), id); err != nil {
@@ -59,7 +58,7 @@ func checkBatchDisplacesOnlyItself(t *testing.T, limit int64, stores ...*Store) 
 	if _, err := s.Load(t.Context(), first); !errors.Is(err, storage.ErrNotFound) {
 		t.Errorf("the oldest result of the batch: got %v", err)
 	}
-	if used := int64(recordState(t, s).Bytes); used < limit*2/3 {
+	if used := recordBytes(t, s); used < limit*2/3 {
 		t.Errorf("only %d of %d bytes are left", used, limit)
 	}
 }
@@ -84,74 +83,6 @@ func TestLargestFunctionLosesItsResultsFirst(t *testing.T) {
 	})
 }
 
-// checkFloodDisplacesOnlyItself saves twice the limit in small results through the stores in turn, no faster than they trim.
-func checkFloodDisplacesOnlyItself(t *testing.T, limit int, stores ...*Store) {
-	s, small := stores[0], encodedRecord("clicks", storage.StateSucceeded, 10)
-	kept := map[string]storage.ID{
-		"a small result":               saveRecord(t, s, encodedRecord("invoice", storage.StateSucceeded, 10)),
-		"a result with the most bytes": saveRecord(t, s, encodedRecord("report", storage.StateSucceeded, 700_000)),
-		"a call that waits":            saveRecord(t, s, encodedRecord("clicks", storage.StateRetrying, 10)),
-	}
-	first := saveRecord(t, s, small)
-	const batch = trimStepRecords / 2
-	for i := range 2 * limit / batch {
-		through := stores[i%len(stores)]
-		addMany(t, through, batch, func(id storage.ID) *nats.Msg {
-			kept["the newest result"] = id
-			return through.outcomes.recordMessage(id, small, time.Hour)
-		})
-		waitFor(t, "there is headroom", func() bool { return int(recordState(t, s).Msgs) <= limit-batch })
-	}
-	for name, id := range kept {
-		if _, err := s.Load(t.Context(), id); err != nil {
-			t.Errorf("%s: %v", name, err)
-		}
-	}
-	if _, err := s.Load(t.Context(), first); !errors.Is(err, storage.ErrNotFound) {
-		t.Errorf("the oldest result of the flood: got %v", err)
-	}
-	if left := int(recordState(t, s).Msgs); left < limit*9/10 {
-		t.Errorf("only %d of %d results are left", left, limit)
-	}
-}
-
-//test:slow
-func TestFunctionWithTheMostResultsLosesThemFirst(t *testing.T) {
-	t.Parallel()
-	const limit = 3000
-	t.Run("by number", func(t *testing.T) {
-		checkFloodDisplacesOnlyItself(t, limit, open(t, Config{Dir: t.TempDir(), MaxRecords: limit}))
-	})
-	t.Run("by memory", func(t *testing.T) {
-		const memory = 5 << 20
-		s := open(t, Config{Dir: t.TempDir(), MemoryLimit: func() int64 { return memory }})
-		checkFloodDisplacesOnlyItself(t, int(embedded.IndexShare(memory)/embedded.RecordCost), s)
-	})
-	t.Run("two instances", func(t *testing.T) {
-		cfg := Config{URL: startNATS(t, "").URL, MaxBytes: 1 << 26, RecordBytes: 1 << 26, LetterBytes: 1 << 26, MaxRecords: 2 * limit}
-		checkFloodDisplacesOnlyItself(t, 2*limit, openAt(t, cfg), openAt(t, cfg))
-	})
-}
-
-func TestOverfullStoreIsNotTrimmed(t *testing.T) {
-	t.Parallel()
-	const stored = 1400
-	var limit atomic.Int64
-	cfg := withLimit(t.TempDir(), &limit)
-	s, small := open(t, cfg), encodedRecord("clicks", storage.StateSucceeded, 10)
-	addMany(t, s, stored, func(id storage.ID) *nats.Msg { return s.outcomes.recordMessage(id, small, time.Hour) })
-	s.Close()
-	limit.Store(smallLimit)
-	s = open(t, cfg)
-	saveRecord(t, s, small)
-	if err := newResultTrimmer(s.outcomes).trim(t.Context(), 0); err != nil {
-		t.Fatal(err)
-	}
-	if got := countRecords(t, s); got != stored {
-		t.Errorf("got %d of %d results", got, stored)
-	}
-}
-
 func TestLimitOfResultsFollowsTheStore(t *testing.T) {
 	for store, want := range map[int64]int64{64 << 20: 1 << 30, 10 << 30: 2560 << 20} {
 		cfg := Config{Dir: "data", MaxBytes: store}
@@ -174,12 +105,8 @@ func TestResultIndexForgetsWhatTheServerHasDeleted(t *testing.T) {
 		firstSeq, want uint64
 	}{{0, 1, 1}, {0, 2, 2}, {62*time.Minute + 30*time.Second, 2, 4}, {2 * time.Hour, 2, 0}} {
 		index.prune(now.Add(step.after), step.firstSeq)
-		var oldest uint64
-		if _, results := index.largest(inBytes); len(results) > 0 {
-			oldest = results[0].seq
-		}
-		if oldest != step.want {
-			t.Errorf("%+v: got result %d", step, oldest)
+		if _, oldest, _ := index.largest(); oldest.seq != step.want {
+			t.Errorf("%+v: got result %d", step, oldest.seq)
 		}
 	}
 }

@@ -24,8 +24,6 @@ type Limits struct {
 	DeliveriesPerLane int64
 	// TooManyKeys is true while there is no memory for further message IDs.
 	TooManyKeys bool
-	// IsOverfull is true while the index keeps more than a rounding error above its share; see indexKeeper.excess.
-	IsOverfull bool
 }
 
 // indexKeeper keeps the index of the embedded server within its share of the memory; see indexshare.go. It sets the limit of
@@ -79,7 +77,6 @@ func (k *indexKeeper) update(ctx context.Context) error {
 		Letters:           int(limits.letters),
 		DeliveriesPerLane: min(limits.deliveriesPerLane, max(e.cfg.MaxLane, MinDeliveries)),
 		TooManyKeys:       use.keys >= use.maxKeys(limit),
-		IsOverfull:        k.excess > IndexShare(limit)/limitSteps,
 	})
 	if limits.records == records.CachedInfo().Config.MaxMsgs {
 		return nil

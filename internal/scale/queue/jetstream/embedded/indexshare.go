@@ -11,7 +11,7 @@ import "github.com/weir-run/weir/internal/scale/queue/jetstream/natsfile"
 //
 //   - Dead letters may take seven eighths. Further failed calls are parked.
 //   - Delivered items may take what the dead letters leave, but for a sixteenth. Then a lane delivers only those again.
-//   - Records get the rest, which is at least that sixteenth. The client deletes results shortly before that is full.
+//   - Records get the rest, which is at least that sixteenth. New ones replace the oldest.
 //
 // The server also remembers the message ID of each Put with a key, for all of Config.Window. These keys have room of their own,
 // and beyond it they borrow from the index. PutOnce needs a key only behind a long lane, so a dataset that has used all that
