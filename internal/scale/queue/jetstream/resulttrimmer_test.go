@@ -121,7 +121,7 @@ func TestBlocksThatOldResultsKeepCountAsMemory(t *testing.T) {
 		saveRecord(t, s, encodedRecord("invoice", storage.StateSucceeded, 10))
 		for range natsfile.SmallBlockSize / len(large) {
 			saveRecord(t, s, large)
-			waitFor(t, "there is headroom", func() bool { return int(recordState(t, s).Bytes) < bytes-len(large) })
+			waitFor(t, "there is headroom", func() bool { return int(recordBytes(t, s)) < bytes-len(large) })
 		}
 	}
 	waitFor(t, "fewer records fit", func() bool {
